@@ -24,8 +24,8 @@ demo: build ## the main job, end to end, on embedded defaults (KEEP=1 leaves it 
 
 # With -vet=off, `go test` does not analyse every dependency once more: `make lint` runs all of vet.
 test: ## unit and integration tests and the simulation's first seeds; needs Go only (LONG=1 has all crash points and slow tests)
-ifdef LONG # `make sim`, `make planted` and `make test-upgrade` run what this leaves out; the slowest package begins first
-	@$(GO) test -vet=off -timeout 30m -skip EarlierBuild tidewater/server $(filter-out tidewater/server %/test/sim,$(shell $(GO) list ./...))
+ifdef LONG # `make sim` and `make planted` run what this leaves out; the slowest package begins first
+	@$(GO) test -vet=off -timeout 30m tidewater/server $(filter-out tidewater/server %/test/sim,$(shell $(GO) list ./...))
 else
 	$(GO) test -short -vet=off -timeout 30m ./...
 endif

@@ -53,14 +53,13 @@ func wantReason(t *testing.T, r reason, want string) {
 
 func TestReasonsOfAPartition(t *testing.T) {
 	for want, change := range map[string]func(s *admin.PartitionStatus, leader, follower *report.Partition){
-		// A follower of an older build does not report its end.
-		"":                               func(_ *admin.PartitionStatus, _, f *report.Partition) { f.LogEnd = 0 },
+		"":                               func(*admin.PartitionStatus, *report.Partition, *report.Partition) {},
 		"read because it lacks broker 3": func(s *admin.PartitionStatus, _, _ *report.Partition) { s.Leader, s.Missing = -1, []int32{3} },
 		"no answer from broker 3":        func(s *admin.PartitionStatus, _, _ *report.Partition) { s.Missing = []int32{3} },
 		"writes wait 2 s for broker 3": func(_ *admin.PartitionStatus, l, _ *report.Partition) {
 			l.Waiting, l.Awaited = 2*time.Second, []int32{3}
 		},
-		"to reach broker 3": func(_ *admin.PartitionStatus, _, f *report.Partition) { f.LogEnd = -1 },
+		"to reach broker 3": func(_ *admin.PartitionStatus, _, f *report.Partition) { f.LogEnd = 0 },
 		"send it 90 %":      func(_ *admin.PartitionStatus, l, _ *report.Partition) { l.MeanRate = 1800 },
 	} {
 		status := admin.PartitionStatus{Topic: "t", Partition: 2, Leader: 1}

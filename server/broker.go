@@ -133,6 +133,10 @@ func Open(ctx context.Context, cfg Config, log *slog.Logger) (b *Broker, err err
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
+	// This comes before the lock, because a start first finishes an interrupted promote.
+	if err := datadir.CheckLevels(cfg.dataDirs().All()...); err != nil {
+		return nil, err
+	}
 	start := failover.Start{Settings: cfg.MirrorSettings, RPC: cfg.RPCSettings, DataDir: cfg.DataDir, Bucket: cfg.Bucket, Log: log,
 		OpenStore: func() (objstore.Store, error) { return OpenStore(cfg) }}
 	err = start.Run(ctx, func(ctx context.Context, origin failover.Origin) error {

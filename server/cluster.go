@@ -132,18 +132,14 @@ func (b *Broker) openController(ctx context.Context) (err error) {
 	if err := b.plans.CommitRecovery(ctx, b.member); err != nil {
 		return err
 	}
-	successor := offline.Successor{Keys: b.keys, OpenToAll: b.cfg.OpenToAll(), Defaults: b.cfg.fileDefaults()}
+	successor := offline.Successor{OpenToAll: b.cfg.OpenToAll(), Defaults: b.cfg.fileDefaults()}
 	if err := b.plans.ImportMetadata(ctx, b.member, successor); err != nil {
 		return err
 	}
 	if !b.member.Alone() {
 		b.controller.Handle(b.member.Network.Handle)
 	}
-	b.controller.Subscribe(func(_, now *cluster.View) {
-		b.member.FollowLevel(now)
-		b.wakeController()
-	})
-	b.member.FollowLevel(b.controller.View())
+	b.controller.Subscribe(func(_, _ *cluster.View) { b.wakeController() })
 	b.run(Loop{"controller checkpoints", b.controller.Run})
 	return nil
 }
@@ -155,7 +151,7 @@ func (b *Broker) controllerConfig() cluster.Config {
 		DefaultPartitions: b.cfg.DefaultPartitions, DefaultReplicationFactor: b.cfg.DefaultReplicationFactor, Log: b.log,
 		DelegationLifetime: b.cfg.DelegationTokenMaxLifetime, DelegationExpiry: b.cfg.DelegationTokenExpiryTime,
 		BrokerConfigs: b.cfg.KafkaProperties, EvenAfter: b.cfg.BalanceAfter, NoCatalog: b.cfg.CatalogAddr == "", NoTables: !b.role.tiered,
-		CheckCatalogs: b.cfg.CheckCatalogs, CheckPolicy: b.cfg.CheckPolicy, FirstLevel: b.cfg.firstLevel, NoBucket: b.cfg.Bucket == "",
+		CheckCatalogs: b.cfg.CheckCatalogs, CheckPolicy: b.cfg.CheckPolicy, NoBucket: b.cfg.Bucket == "",
 	}
 	if !b.member.Alone() {
 		cfg.Peers, cfg.Groups, cfg.Space = b.member.Peers(), cluster.GroupsOn(b.dataDirs), b.dataDirs.Space

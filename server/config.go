@@ -116,8 +116,7 @@ type Config struct {
 	downAfter int
 	// leaderlessFor replaces the constant of this name in tests on slow machines.
 	leaderlessFor time.Duration
-	// These are passed to the packages cluster and replicas, for tests of shared files.
-	firstLevel       uint32
+	// These are passed to package replicas, for tests of shared files.
 	journalFileBytes int64
 	replicasFault    replicas.Fault
 }

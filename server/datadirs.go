@@ -50,7 +50,7 @@ func (b *Broker) openJournals(context.Context) error {
 		},
 	}
 	if n := b.member.Network; n != nil {
-		cfg.Transport, cfg.Answers, cfg.RoundTrip = n, n.Answers, b.member.RoundTrip
+		cfg.Transport, cfg.Answers, cfg.RoundTrip = n, n.Answers, n.RoundTrip
 	}
 	var err error
 	if b.dataDirs, err = replicas.OpenDirs(cfg, b.dirs); err != nil {

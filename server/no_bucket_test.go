@@ -31,7 +31,7 @@ func TestTieredTopicNeedsABucket(t *testing.T) {
 		t.Errorf("alter: %+v, %v; replace: %+v, %v", changed, changeErr, replaced, replaceErr)
 	}
 
-	// A topic that brings its id skips the check, like one of an older build.
+	// A topic that brings its id skips the check, like one that a broker with a bucket has created.
 	if _, err := n.topics.CreateTopic(ctx, cluster.TopicSpec{ID: [16]byte{1, 2, 3}, Name: "old", Partitions: 1, ReplicationFactor: 1,
 		Configs: map[string]string{"remote.storage.enable": "true", "tidewater.iceberg.mode": "key_value"}}, false); err != nil {
 		t.Fatal(err)

@@ -2,14 +2,11 @@ package server
 
 import (
 	"net/http"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"tidewater/broker/replicas/datadir"
 	"tidewater/recovery/offline"
 	"tidewater/tiering/manifest"
 )
@@ -78,9 +75,4 @@ func TestRehearsalLeavesTheBucketAlone(t *testing.T) {
 		t.Errorf("incarnation %d", real.Incarnation)
 	}
 	serves()
-	// Builds that do not know rehearsals refuse the directory.
-	text, err := os.ReadFile(filepath.Join(cfg.DataDir, datadir.IdentityFile))
-	if err != nil || !strings.Contains(string(text), `"version": 4`) {
-		t.Errorf("%v, identity %s", err, text)
-	}
 }

@@ -2,8 +2,6 @@ package server
 
 import (
 	"bytes"
-	"encoding/binary"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -12,7 +10,6 @@ import (
 	"testing"
 
 	"tidewater/broker/admin"
-	"tidewater/broker/cluster"
 	"tidewater/broker/replicas/datadir"
 	"tidewater/internal/record"
 )
@@ -148,40 +145,12 @@ func TestSharedFilesKeepAReplicaThatIsSetAside(t *testing.T) {
 	}
 }
 
-// journalVersions returns the format versions of all journal files. That of a shared file is 2.
-func (n *node) journalVersions() (versions []uint16) {
+// hasSharedFile reports whether the header of a journal file has the flag of shared files.
+func (n *node) hasSharedFile() bool {
+	const flagsAt = 56 // docs/formats/journal.md
 	names, _ := filepath.Glob(filepath.Join(n.cfg.DataDir, datadir.JournalDir, "*"))
-	for _, name := range names {
-		if b, _ := os.ReadFile(name); bytes.HasPrefix(b, []byte("TWJOURNL")) {
-			versions = append(versions, binary.LittleEndian.Uint16(b[8:]))
-		}
-	}
-	return versions
-}
-
-// An older build cannot read shared files, and a broker may go back to it until the feature level
-// is raised. The same load makes shared files afterwards.
-func TestNoSharedFileBelowItsFeatureLevel(t *testing.T) {
-	t.Parallel()
-	cfg := testConfig(t.TempDir())
-	cfg.firstLevel, cfg.journalFileBytes = cluster.LevelSharedFiles-1, 2<<20
-	n := openNode(t, cfg)
-	n.topic("t", 1, nil)
-	const batches = 24
-	produce := func() error {
-		code := n.produce("t", 0, batchOf(t, nil, largeValue("t", 0))).ErrorCode
-		return errors.Join(unless(code == 0, fmt.Sprint("error code ", code)), n.seal())
-	}
-	for range batches {
-		until(t, "produce", produce)
-		if versions := n.journalVersions(); slices.Max(versions) > 1 {
-			t.Fatalf("the journal has files of the versions %v", versions)
-		}
-	}
-	if err := n.controller.SetFeatureLevel(t.Context(), cluster.LevelSharedFiles, false); err != nil {
-		t.Fatal(err)
-	}
-	until(t, "the journal begins a shared file", func() error {
-		return errors.Join(produce(), unless(slices.Max(n.journalVersions()) > 1, "not yet"))
+	return slices.ContainsFunc(names, func(name string) bool {
+		b, _ := os.ReadFile(name)
+		return bytes.HasPrefix(b, []byte("TWJOURNL")) && b[flagsAt]&1 != 0
 	})
 }

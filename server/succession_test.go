@@ -137,42 +137,6 @@ func TestSuccessorsKeepTheDefaultsOfTheirSource(t *testing.T) {
 	}
 }
 
-// Shows that nothing expires after a restore from a build that did not store its defaults, until
-// the operator has confirmed the new ones.
-func TestRetentionWaitsForUnknownDefaults(t *testing.T) {
-	w := newWorld(t)
-	old := openNode(t, w.config())
-	r := *old.member.Registered.Load()
-	r.Defaults = nil
-	old.member.Registered.Store(&r)
-	if _, err := old.controller.RegisterBroker(t.Context(), r); err != nil {
-		t.Fatal(err)
-	}
-	old.topic("t", 1, tiered())
-	old.fill("t", 0, 0, 5)
-	old.untilInBucket()
-	old.close()
-	n, report := w.restoreWith(func(c *Config) { c.KafkaProperties = map[string]string{"log.retention.ms": "1"} })
-	n.wantRestoreProblem("retention and compaction are paused")
-	n.mustHold("t", 0, 5)
-	if err := n.partitions.All()[0].Retain(t.Context()); err != nil || !n.settingsOf("t").CompactionPaused ||
-		report.Inherited[kafkaconfig.DefaultsConfirmed] != "false" {
-		t.Fatalf("%v, report %+v", err, report)
-	}
-	if grace := n.controller.View().Settings().DeleteGrace; grace < 365*24*time.Hour {
-		t.Errorf("deleted objects stay for %s", grace)
-	}
-	n.fill("t", 0, 5, 6) // it commits after a log start that Retain has proposed
-	n.mustHold("t", 0, 6)
-	n.jobFails(mount.Request{Action: mount.Unmount, Topic: "t"}, "retention and compaction are paused")
-	n.setProperty(kafkaconfig.DefaultsConfirmed, "true")
-	n.wantRestoreProblem("")
-	until(t, "retention runs", func() error {
-		o, err := n.partitions.All()[0].Offsets()
-		return errors.Join(err, unless(o.LogStart >= 5, "not yet"))
-	})
-}
-
 // Shows that leader epochs and schema ids rise over restores that abandon each other, also for a
 // topic that is created again.
 func TestEpochsAndIDsNeverGoBack(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 	"tidewater/internal/record"
 )
 
-// An earlier build has accepted topics whose namespace the catalog refuses. They take records, are
+// Some topics have got a namespace that the catalog refuses. They take records, are
 // a problem with a remedy, and block neither a restore nor their own repair or deletion. A topic
 // with the longest name has a table.
 func TestTableThatCannotStartBlocksNothing(t *testing.T) {

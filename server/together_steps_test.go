@@ -117,7 +117,7 @@ func (r *together) produceLarge() bool {
 	}
 	r.say("produce large batches to %s", name)
 	r.appendRecords(name, t, largeRecords, largeRecordBytes, r.send)
-	r.eventually("the source has a shared file", func() error { return unless(slices.Max(r.source.journalVersions()) > 1, "not yet") })
+	r.eventually("the source has a shared file", func() error { return unless(r.source.hasSharedFile(), "not yet") })
 	return true
 }
 

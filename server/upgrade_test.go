@@ -16,20 +16,19 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"tidewater/broker/cluster"
+	"tidewater/internal/featurelevel"
 )
 
 const featureLevel = "tidewater.version"
 
-// buildBefore makes the test binary of the build before this one
-// (broker/cluster/features_old.go).
-func buildBefore(t *testing.T) string {
+// buildLater makes the test binary of a build with one more feature level (later_level_test.go).
+func buildLater(t *testing.T) string {
 	t.Helper()
-	path := filepath.Join(t.TempDir(), "before")
-	build := exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off", "-tags", "tidewater_before", "-o", path, ".")
+	path := filepath.Join(t.TempDir(), "later")
+	build := exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off", "-tags", "tidewater_later", "-o", path, ".")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build the build before: %v\n%s", err, out)
+		t.Fatalf("compile the later build: %v\n%s", err, out)
 	}
 	return path
 }
@@ -115,20 +114,17 @@ func (u *upgrade) refusal(i int, build string) string {
 	return c.logged.String()
 }
 
-// levelBefore is the highest feature level of the build before this one.
-const levelBefore = int16(cluster.FeatureLevelMax) - 1
-
-// Shows that a cluster is brought from the build before to this one broker by
-// broker, under load, without a failed request for clients with default
-// retries; that a broker can go back until the feature level is raised; that it
-// cannot be raised too early; and that afterwards the old build is refused in
-// words that name both.
+// Shows that a cluster is brought from this build to a later one broker by broker, under load,
+// without a failed request for clients with default retries; that a broker can go back until the
+// feature level is raised; that it cannot be raised too early; and that afterwards this build is
+// refused in words that name both levels.
 func TestRollingUpgrade(t *testing.T) {
 	if testing.Short() {
 		t.Skip("compiles another build")
 	}
 	t.Parallel()
-	before, now := buildBefore(t), os.Args[0]
+	before, later := os.Args[0], buildLater(t)
+	levelBefore, levelLater := int16(featurelevel.Max), featurelevel.Max+1
 	u := &upgrade{t: t, cfgs: threeOf(t, testConfig)}
 	var seeds []string
 	for i := range u.cfgs {
@@ -150,22 +146,22 @@ func TestRollingUpgrade(t *testing.T) {
 	l := startLoad(t, open("producer", kgo.DefaultProduceTopic("t"), kgo.ProducerLinger(0)))
 	l.more(t, 50)
 	joined(t, consumed)
-	for i, build := range []string{now, before, now} { // the first goes back once
+	for i, build := range []string{later, before, later} { // the first goes back once
 		u.become(0, build)
 		l.more(t, 30)
 		if levels, most := u.features(); slices.Max(levels) != levelBefore || most[0] != []int16{levelBefore + 1, levelBefore}[i%2] {
 			t.Errorf("step %d: levels %v, brokers can %v", i, levels, most)
 		}
 	}
-	if said, err := u.raise(cluster.FeatureLevelMax); err != kerr.InvalidUpdateVersion ||
-		!strings.Contains(said, fmt.Sprintf("broker 2's build works at %d to %d", cluster.FeatureLevelMin, levelBefore)) {
+	if said, err := u.raise(levelLater); err != kerr.InvalidUpdateVersion ||
+		!strings.Contains(said, fmt.Sprintf("broker 2's build works at %d to %d", featurelevel.Min, levelBefore)) {
 		t.Errorf("raised while two brokers cannot: %v: %s", err, said)
 	}
 	for i := 1; i < 3; i++ {
-		u.become(i, now)
+		u.become(i, later)
 		l.more(t, 30)
 	}
-	if said, err := u.raise(cluster.FeatureLevelMax); err != nil {
+	if said, err := u.raise(levelLater); err != nil {
 		t.Fatalf("raise the feature level: %v: %s", err, said)
 	}
 	if said, err := u.raise(uint32(levelBefore)); err != kerr.InvalidUpdateVersion {
@@ -173,19 +169,19 @@ func TestRollingUpgrade(t *testing.T) {
 	}
 	l.more(t, 30)
 	until(t, "the broker that goes back has heard", func() error {
-		if levels, _ := u.features(); slices.Min(levels) < int16(cluster.FeatureLevelMax) {
+		if levels, _ := u.features(); slices.Min(levels) < int16(levelLater) {
 			return fmt.Errorf("levels %v", levels)
 		}
 		return nil
 	})
 	if said := u.refusal(2, before); !strings.Contains(said,
-		fmt.Sprintf("the cluster works at feature level %d, this build at %d to %d", levelBefore+1, cluster.FeatureLevelMin, levelBefore)) {
+		fmt.Sprintf("the cluster works at feature level %d, this build at %d to %d", levelBefore+1, featurelevel.Min, levelBefore)) {
 		t.Errorf("a build that is too old says:\n%s", said)
 	}
 	l.more(t, 30) // two of three go on
-	u.kids[2] = launchBuild(t, now, u.cfgs[2])
+	u.kids[2] = launchBuild(t, later, u.cfgs[2])
 	u.kids[2].serves(t)
-	u.become(0, now)
+	u.become(0, later)
 	l.end(t)
 	sameLog(t, u.client, "t", partitions, l)
 	until(t, "everything is consumed", func() error {

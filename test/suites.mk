@@ -3,9 +3,6 @@
 
 # In the gate.
 
-test-upgrade: ## data and clusters of an earlier build, which is built from this clone's history
-	$(GO) test -count=1 -v -run 'EarlierBuild' ./cmd/tidewater
-
 harness: build ## real brokers under faults, needs root (NODES=3 TIME=5m SEED=1 TABLES=4)
 	@why=$$(test/faults/needs) || { echo "harness: $$why"; exit 1; }
 	$(GO) build -o bin/harness ./test/faults
@@ -116,5 +113,5 @@ package-test: ## the Debian package in a chroot: install, verify the unit, run, 
 docker-test: build ## the image and docker-compose.yml: up, restarts, a kill, log and table agree; needs Docker
 	./test/e2e/docker
 
-.PHONY: test-upgrade harness hostile planted e2e test-all sim-restores race-packages race-brokers together failover moves monitoring console-test
+.PHONY: harness hostile planted e2e test-all sim-restores race-packages race-brokers together failover moves monitoring console-test
 .PHONY: docs-test oidc-test connect-test proxy-test migrate-test debezium stores catalogs rck engines products compat compat-clients compat-c compat-java helm-test kubernetes package-test docker-test

@@ -3,7 +3,6 @@ package admin
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -131,7 +130,7 @@ func (ps *Problems) Cluster(ctx context.Context) (problems []Problem, open []Ope
 }
 
 // all asks the other brokers for their problems and adds this broker's. A broker that does not
-// answer in time is a problem itself. One of an older build, which cannot answer, is not.
+// answer in time is a problem itself.
 func (ps *Problems) all(ctx context.Context) []Problem {
 	all := ps.own(time.Now())
 	if ps.Network == nil {
@@ -140,9 +139,7 @@ func (ps *Problems) all(ctx context.Context) []Problem {
 	ctx, stop := context.WithTimeout(ctx, problemsTimeout)
 	defer stop()
 	for r := range rpc.Problems.AskAll(ctx, ps.Network, ps.Others(), rpc.None{}) {
-		switch {
-		case errors.Is(r.Err, peer.ErrUnknownMethod):
-		case r.Err != nil:
+		if r.Err != nil {
 			all = append(all, Problem{Broker: r.Node, Kind: ProblemUnanswered,
 				Cause:  shortened(fmt.Sprintf("broker %d does not report its problems: %v", r.Node, r.Err)),
 				Remedy: fmt.Sprintf("ask it with 'tidewater cluster status --admin', and see the log of broker %d", r.Node)})

@@ -8,6 +8,7 @@ import (
 	"tidewater/internal/objstore"
 	"tidewater/tiering/archive"
 	"tidewater/tiering/manifest"
+	"tidewater/tiering/restore"
 )
 
 // Claim is what taking a bucket into use needs. Like Ends it has no goroutine, clock or randomness
@@ -123,6 +124,10 @@ func (cfg *Config) claim() Claim {
 		URL: cfg.URL, Store: cfg.Store, Layout: cfg.Layout, Node: cfg.Node, Boot: cfg.Boot, InUse: cfg.InUse, SaveInUse: cfg.SaveInUse, Writer: writer,
 		Probe: func(ctx context.Context, isNew bool) error {
 			if isNew {
+				// CheckNew has not seen a bucket that was unreachable then, or that the cluster got later.
+				if err := restore.CheckLevels(ctx, cfg.Store); err != nil {
+					return err
+				}
 				return objstore.Probe(ctx, cfg.Pinned(), writer())
 			}
 			return objstore.ProbeAgain(ctx, cfg.Pinned(), writer())

@@ -9,7 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"tidewater/broker/cluster"
 	"tidewater/internal/limit/scheduler"
 	"tidewater/internal/loop"
 	"tidewater/internal/observe/metrics"
@@ -230,6 +229,6 @@ func (b *Bucket) housekeeperConfig() archive.HousekeeperConfig {
 		Window: b.cfg.window(), Least: b.cfg.clusterPeriods, Start: b.Start,
 		State: b.cfg.State, Ends: b.cutEnds, Live: b.Live,
 		Gone:     func(node int32) bool { return b.cfg.Controller().View().Broker(node) == nil },
-		Untiered: b.untiered, Readable: cluster.ReadableSecrets, MetadataGrace: b.cfg.DeleteGrace,
+		Untiered: b.untiered,
 	}
 }

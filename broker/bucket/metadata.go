@@ -111,7 +111,7 @@ func (b *Bucket) Reaching(ctx context.Context) (nodes []int32) {
 		nodes = append(nodes, b.cfg.Node)
 	}
 	for r := range rpc.Reach.AskAll(ctx, b.cfg.Network, b.cfg.Others(), rpc.None{}) {
-		if r.Err == nil { // a build that does not know the question may lack the right to write, too
+		if r.Err == nil {
 			nodes = append(nodes, r.Node)
 		}
 	}

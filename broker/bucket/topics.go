@@ -12,7 +12,7 @@ import (
 
 // ReadTopics returns the topics whose records are in the bucket, from the cluster metadata there.
 func ReadTopics(metadata []byte) ([]restore.Topic, error) {
-	v, err := cluster.DecodeSupportedView(metadata)
+	v, err := cluster.DecodeView(metadata)
 	if err != nil {
 		return nil, fmt.Errorf("read cluster metadata: %w", err)
 	}
@@ -27,7 +27,7 @@ func Topics(v *cluster.View) []restore.Topic {
 
 // ReadDeleted is restore.Config.Deleted.
 func ReadDeleted(metadata []byte) (ids []record.TopicID, _ error) {
-	v, err := cluster.DecodeSupportedView(metadata)
+	v, err := cluster.DecodeView(metadata)
 	if err != nil {
 		return nil, fmt.Errorf("read cluster metadata: %w", err)
 	}
@@ -39,7 +39,7 @@ func ReadDeleted(metadata []byte) (ids []record.TopicID, _ error) {
 
 // ReadDiscarded is restore.Config.Discarded.
 func ReadDiscarded(metadata []byte) ([]restore.Topic, error) {
-	v, err := cluster.DecodeSupportedView(metadata)
+	v, err := cluster.DecodeView(metadata)
 	if err != nil {
 		return nil, fmt.Errorf("read cluster metadata: %w", err)
 	}

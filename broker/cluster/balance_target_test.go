@@ -54,7 +54,7 @@ func TestRepairOutlivesItsTarget(t *testing.T) {
 // as the others are a majority: the partition can be repaired then. One that is away for a
 // moment is waited for.
 func TestMoveOutlivesItsTarget(t *testing.T) {
-	p := &Partition{Replicas: []Replica{{4, 14}, {2, 2}, {3, 3}, {1, 1}}, Leader: 2,
+	p := &Partition{Replicas: []Replica{{Node: 4, ID: 14}, {Node: 2, ID: 2}, {Node: 3, ID: 3}, {Node: 1, ID: 1}}, Leader: 2,
 		Move: &Move{Adding: []uint64{14}, Removing: []uint64{1}, Joining: true}}
 	s := &GroupStatus{Leading: true, Replica: 2, Committed: 400, Members: Members{Voters: []uint64{1, 2, 3}, Learners: []uint64{14}}}
 	for id := range uint64(3) {

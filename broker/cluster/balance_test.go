@@ -45,7 +45,8 @@ func (w *plannerWorld) register(id int32, racks int) {
 func (w *plannerWorld) lead(id record.TopicID) {
 	cmd := &ReportLeaders{}
 	for i, p := range w.s.v.topics[id].Partitions {
-		cmd.Reports = append(cmd.Reports, LeaderReport{Partition: record.PartitionID{Topic: id, Partition: int32(i)}, Leader: p.Replicas[0].Node})
+		cmd.Reports = append(cmd.Reports, LeaderReport{Partition: record.PartitionID{Topic: id, Partition: int32(i)},
+			Leader: p.Replicas[0].Node, Epoch: p.LeaderEpoch + 1})
 	}
 	w.apply(cmd)
 }
@@ -212,7 +213,10 @@ func TestBalancerComesToRest(t *testing.T) {
 			case w.r.IntN(3) == 0:
 				w.register(node, racks) // another disk
 			case w.r.IntN(2) == 0:
-				w.apply(&SetBrokerMode{Node: node, Draining: !b.Draining})
+				// SetBrokerMode refuses to leave too few brokers, but the balancer must cope with that, too.
+				changed := *b
+				changed.Draining = !b.Draining
+				brokerTable.put(w.s, node, &changed)
 			default:
 				cmd := &SetLiveness{NowMs: w.now.UnixMilli(), Offline: []int32{node}}
 				if b.Offline {
@@ -292,7 +296,8 @@ func TestNextStep(t *testing.T) {
 		}
 		return m
 	}
-	p := &Partition{Replicas: []Replica{{4, 14}, {2, 2}, {1, 1}}, Leader: 1, Move: &Move{Adding: []uint64{14}, Removing: []uint64{1}}}
+	p := &Partition{Replicas: []Replica{{Node: 4, ID: 14}, {Node: 2, ID: 2}, {Node: 1, ID: 1}},
+		Leader: 1, Move: &Move{Adding: []uint64{14}, Removing: []uint64{1}}}
 	joining := *p
 	joining.Move = &Move{Adding: []uint64{14}, Removing: []uint64{1}, Joining: true}
 	for name, tc := range map[string]struct {

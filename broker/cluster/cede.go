@@ -58,7 +58,7 @@ func (c *Controller) cede(ctx context.Context, s spaces, cutOff bool) error {
 		reach = c.cfg.ReachBucket(ctx)
 	}
 	of := func(node int32) trouble {
-		return trouble{full: s.rank(node, GroupID(), true) == int(SpaceFull), cutOff: !slices.Contains(reach, node)}
+		return trouble{full: s.rank(node, GroupID()) == int(SpaceFull), cutOff: !slices.Contains(reach, node)}
 	}
 	own := of(c.cfg.Node)
 	own.cutOff = own.cutOff || cutOff

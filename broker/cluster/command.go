@@ -1,8 +1,9 @@
 package cluster
 
 import (
-	"encoding/binary"
 	"fmt"
+
+	"github.com/fxamacker/cbor/v2"
 )
 
 // Command is a change of the state, as the controller's Raft log stores it
@@ -10,24 +11,12 @@ import (
 // times before.
 type Command interface {
 	kind() uint64
-	appendTo(b []byte) []byte
-	decode(c *cursor)
 	apply(s *state) (result any, err error)
 }
 
-// The head of an encoded command. The first byte has the high bit set, which
-// tells a command from a record batch; header, checksum and identity are the
-// journal's.
-const (
-	commandMagic = 0xC1
-	// commandVersionLeast is the version of commands without newer parts.
-	commandVersionLeast = 2
-)
-
-// laterVersion is implemented by commands that got more parts later. They are encoded in the lowest
-// version that has all their parts, so that as many builds as possible can read them. They must not
-// have parts for which the cluster's feature level is too low.
-type laterVersion interface{ version() byte }
+// commandMagic begins an encoded command. Its high bit distinguishes a command from a record batch.
+// Checksum and identity are those of the journal's record.
+const commandMagic = 0xC1
 
 // CommandBytesMax limits an encoded command. The largest are topics with a schema in their
 // properties, and parts of a restore.
@@ -103,56 +92,45 @@ func newCommand(kind uint64) Command {
 // RequestID distinguishes a repeated command from a new one. Seq counts the requests of a broker
 // since its start with the number Session. The zero value is none.
 type RequestID struct {
-	Node    int32
-	Session uint64
-	Seq     uint64 // from 1 on
+	Node    int32  `cbor:"1,keyasint,omitempty"`
+	Session uint64 `cbor:"2,keyasint,omitempty"`
+	Seq     uint64 `cbor:"3,keyasint,omitempty"` // from 1 on
+}
+
+// envelope is a command with its kind and its request.
+type envelope struct {
+	Kind    uint64          `cbor:"1,keyasint,omitempty"`
+	Request RequestID       `cbor:"2,keyasint,omitempty"`
+	Command cbor.RawMessage `cbor:"3,keyasint"`
 }
 
 // EncodeCommand appends the stored form of cmd to b.
 func EncodeCommand(b []byte, id RequestID, cmd Command) []byte {
-	version := byte(commandVersionLeast)
-	if v, ok := cmd.(laterVersion); ok {
-		version = v.version()
-	}
-	b = append(b, commandMagic, version, version)
-	if b = binary.AppendUvarint(b, id.Seq); id.Seq > 0 {
-		b = binary.AppendVarint(b, int64(id.Node))
-		b = binary.AppendUvarint(b, id.Session)
-	}
-	b = binary.AppendUvarint(b, cmd.kind())
-	return cmd.appendTo(b)
+	b = append(b, commandMagic, formatVersion, formatVersion) // the second is the minimum reader version
+	return append(b, marshal(envelope{cmd.kind(), id, marshal(cmd)})...)
 }
 
 // DecodeCommand decodes what EncodeCommand wrote. For a newer version or kind it returns an error
 // that names it. A replica that gets this error must stop, not skip the command.
 func DecodeCommand(b []byte) (RequestID, Command, error) {
-	c := newCursor(b)
-	magic, version, reader := c.Uint8(), c.Uint8(), c.Uint8()
-	if c.Err() == nil && magic != commandMagic {
-		return RequestID{}, nil, fmt.Errorf("%w: command begins with %#02x, not %#02x", ErrFormat, magic, commandMagic)
+	const headerBytes = 3
+	if len(b) < headerBytes || b[0] != commandMagic {
+		return RequestID{}, nil, fmt.Errorf("%w: command begins with %.3x, not with %x and two versions", ErrFormat, b, commandMagic)
 	}
-	if c.Err() == nil && (version < 1 || reader > commandVersion) {
+	if version, reader := b[1], b[2]; version < 1 || reader > formatVersion {
 		return RequestID{}, nil, fmt.Errorf("%w: command has version %d for readers from %d on, this build reads %d",
-			ErrFormat, version, reader, commandVersion)
+			ErrFormat, version, reader, formatVersion)
 	}
-	c.version = version
-	var id RequestID
-	if version >= 2 {
-		if id.Seq = c.uvarint(); id.Seq > 0 {
-			id.Node, id.Session = c.int32(), c.uvarint()
-		}
+	var e envelope
+	if err := unmarshal(b[headerBytes:], &e); err != nil {
+		return RequestID{}, nil, fmt.Errorf("decode command: %w", err)
 	}
-	kind := c.uvarint()
-	if c.Err() != nil {
-		return RequestID{}, nil, fmt.Errorf("decode command: %w", c.err())
-	}
-	cmd := newCommand(kind)
+	cmd := newCommand(e.Kind)
 	if cmd == nil {
-		return RequestID{}, nil, fmt.Errorf("%w: unknown command kind %d", ErrFormat, kind)
+		return RequestID{}, nil, fmt.Errorf("%w: unknown command kind %d", ErrFormat, e.Kind)
 	}
-	cmd.decode(c)
-	if err := c.end(); err != nil {
-		return RequestID{}, nil, fmt.Errorf("decode command of kind %d: %w", kind, err)
+	if err := unmarshal(e.Command, cmd); err != nil {
+		return RequestID{}, nil, fmt.Errorf("decode command of kind %d: %w", e.Kind, err)
 	}
-	return id, cmd, nil
+	return e.Request, cmd, nil
 }

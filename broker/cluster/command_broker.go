@@ -1,69 +1,20 @@
 package cluster
 
 import (
-	"encoding/binary"
 	"fmt"
 
 	"tidewater/internal/record"
-	"tidewater/internal/wire"
 )
 
 // RegisterBroker adds a broker or updates its registration. The result is the *Broker.
 type RegisterBroker struct {
-	Registration Registration
+	Registration Registration `cbor:"1,keyasint,omitempty"`
 	// ReplaceDisk: the node has another data directory than before, and the
 	// old one is not coming back.
-	ReplaceDisk bool
+	ReplaceDisk bool `cbor:"2,keyasint,omitempty"`
 }
 
 func (r *RegisterBroker) kind() uint64 { return kindRegisterBroker }
-
-func (r *RegisterBroker) version() byte {
-	switch {
-	case len(r.Registration.Defaults) > 0:
-		return successionVersion
-	case r.Registration.Build != "":
-		return 3
-	}
-	return commandVersionLeast
-}
-
-func (r *RegisterBroker) appendTo(p []byte) []byte {
-	g := &r.Registration
-	p = binary.AppendVarint(p, int64(g.ID))
-	p = append(p, g.Boot[:]...)
-	p = wire.AppendBytes(p, g.Rack)
-	p = appendList(p, g.Listeners, appendListener)
-	p = append(p, g.Disk[:]...)
-	p = wire.AppendBytes(p, g.RPCAddr)
-	p = binary.AppendUvarint(p, g.Session)
-	p = binary.AppendUvarint(p, uint64(g.FeatureMin))
-	p = binary.AppendUvarint(p, uint64(g.FeatureMax))
-	if p = wire.AppendBool(p, r.ReplaceDisk); r.version() >= 3 {
-		p = wire.AppendBytes(p, g.Build)
-	}
-	if r.version() >= successionVersion {
-		p = appendProps(p, g.Defaults)
-	}
-	return p
-}
-
-func (r *RegisterBroker) decode(c *cursor) {
-	r.Registration = Registration{ID: c.int32(), Boot: c.ID(), Rack: c.string(), Listeners: list(c, decodeListener)}
-	g := &r.Registration
-	if c.version < 2 {
-		g.FeatureMin, g.FeatureMax = 1, 1
-		return
-	}
-	g.Disk, g.RPCAddr, g.Session = c.ID(), c.string(), c.uvarint()
-	g.FeatureMin, g.FeatureMax = c.featureLevel(), c.featureLevel()
-	if r.ReplaceDisk = c.bool(); c.version >= 3 {
-		g.Build = c.string()
-	}
-	if c.version >= successionVersion {
-		g.Defaults = c.props()
-	}
-}
 
 func (r *RegisterBroker) apply(s *state) (any, error) {
 	g := &r.Registration
@@ -75,7 +26,7 @@ func (r *RegisterBroker) apply(s *state) (any, error) {
 	if err := r.refused(s, old); err != nil {
 		return nil, err
 	}
-	if old == nil || old.Disk != g.Disk && old.Disk != [16]byte{} {
+	if old == nil || old.Disk != g.Disk {
 		// A new replica id for a new disk: the old one may have voted.
 		b.Controller, b.ReplicaFloor = s.v.nextControllerID, s.v.nextReplicaID
 		s.v.nextControllerID++
@@ -100,7 +51,7 @@ func (r *RegisterBroker) refused(s *state, old *Broker) error {
 	if err := canWork(s.v.featureLevel, g.FeatureMin, g.FeatureMax); err != nil {
 		return err
 	}
-	if old == nil || old.Disk == [16]byte{} {
+	if old == nil {
 		return nil
 	}
 	if old.Disk != g.Disk && !r.ReplaceDisk {
@@ -116,19 +67,12 @@ func (r *RegisterBroker) refused(s *state, old *Broker) error {
 
 // SetLiveness marks brokers as offline since NowMs, or as online.
 type SetLiveness struct {
-	NowMs           int64 // milliseconds since the Unix epoch, by the leader's clock
-	Offline, Online []int32
+	NowMs   int64   `cbor:"1,keyasint,omitempty"` // milliseconds since the Unix epoch, by the leader's clock
+	Offline []int32 `cbor:"2,keyasint,omitempty"`
+	Online  []int32 `cbor:"3,keyasint,omitempty"`
 }
 
 func (r *SetLiveness) kind() uint64 { return kindSetLiveness }
-
-func (r *SetLiveness) appendTo(p []byte) []byte {
-	return appendNodes(appendNodes(binary.AppendVarint(p, r.NowMs), r.Offline), r.Online)
-}
-
-func (r *SetLiveness) decode(c *cursor) {
-	r.NowMs, r.Offline, r.Online = c.varint(), decodeNodes(c), decodeNodes(c)
-}
 
 func (r *SetLiveness) apply(s *state) (any, error) {
 	set := func(id int32, offline bool, sinceMs int64) {
@@ -149,22 +93,12 @@ func (r *SetLiveness) apply(s *state) (any, error) {
 
 // SetBrokerConfigs replaces a broker's dynamic properties if their version is still Expected.
 type SetBrokerConfigs struct {
-	Node     int32 // or ClusterDefault
-	Expected uint64
-	Props    map[string]string
+	Node     int32             `cbor:"1,keyasint,omitempty"` // or ClusterDefault
+	Expected uint64            `cbor:"2,keyasint,omitempty"`
+	Props    map[string]string `cbor:"3,keyasint"`
 }
 
 func (r *SetBrokerConfigs) kind() uint64 { return kindSetBrokerConfigs }
-
-func (r *SetBrokerConfigs) appendTo(p []byte) []byte {
-	p = binary.AppendVarint(p, int64(r.Node))
-	p = binary.AppendUvarint(p, r.Expected)
-	return appendProps(p, r.Props)
-}
-
-func (r *SetBrokerConfigs) decode(c *cursor) {
-	r.Node, r.Expected, r.Props = c.int32(), c.uvarint(), c.props()
-}
 
 func (r *SetBrokerConfigs) apply(s *state) (any, error) {
 	if r.Node != ClusterDefault && s.v.brokers[r.Node] == nil {
@@ -172,36 +106,22 @@ func (r *SetBrokerConfigs) apply(s *state) (any, error) {
 	}
 	version := uint64(0)
 	if old := s.v.brokerConfigs[r.Node]; old != nil {
-		version = old.version
+		version = old.Version
 	}
 	if version != r.Expected {
 		return nil, fmt.Errorf("%w: properties of broker %d", ErrConflict, r.Node)
 	}
-	brokerConfigTable.put(s, r.Node, &brokerConfig{props: r.Props, version: version + 1})
+	brokerConfigTable.put(s, r.Node, &brokerConfig{Props: r.Props, Version: version + 1})
 	return nil, nil
 }
 
 // ReportLeaders records leaders. It ignores reports that are older than what is known, or about
 // deleted partitions.
-type ReportLeaders struct{ Reports []LeaderReport }
+type ReportLeaders struct {
+	Reports []LeaderReport `cbor:"1,keyasint,omitempty"`
+}
 
 func (r *ReportLeaders) kind() uint64 { return kindReportLeaders }
-
-func (r *ReportLeaders) appendTo(p []byte) []byte {
-	return appendList(p, r.Reports, func(p []byte, l LeaderReport) []byte {
-		p = append(p, l.Partition.Topic[:]...)
-		p = binary.AppendVarint(p, int64(l.Partition.Partition))
-		p = binary.AppendVarint(p, int64(l.Leader))
-		return binary.AppendVarint(p, int64(l.Epoch))
-	})
-}
-
-func (r *ReportLeaders) decode(c *cursor) {
-	r.Reports = list(c, func(c *cursor) LeaderReport {
-		return LeaderReport{Partition: record.PartitionID{Topic: c.ID(), Partition: c.int32()},
-			Leader: c.int32(), Epoch: record.LeaderEpoch(c.int32())}
-	})
-}
 
 // apply copies each topic once, even if all ten thousand of its partitions are reported.
 func (r *ReportLeaders) apply(s *state) (any, error) {

@@ -1,54 +1,29 @@
 package cluster
 
 import (
-	"encoding/binary"
 	"fmt"
 	"slices"
 
 	"tidewater/internal/record"
-	"tidewater/internal/wire"
 )
 
 // MoveOp starts or cancels the move of one partition.
 type MoveOp struct {
-	Partition record.PartitionID
+	Partition record.PartitionID `cbor:"1,keyasint"`
 	// Expected are the ids of the replicas for which the move was planned, in their order.
-	Expected []uint64
+	Expected []uint64 `cbor:"2,keyasint,omitempty"`
 	// Target are the brokers that should have the replicas, the most preferred first; nil cancels the
 	// current move.
-	Target []int32
+	Target []int32 `cbor:"3,keyasint,omitempty"`
 }
 
 // MovePartitions starts or cancels moves. The result is an []error in the order of Ops.
 type MovePartitions struct {
-	NowMs int64 // milliseconds since the Unix epoch
-	Ops   []MoveOp
+	NowMs int64    `cbor:"1,keyasint,omitempty"` // milliseconds since the Unix epoch
+	Ops   []MoveOp `cbor:"2,keyasint,omitempty"`
 }
 
 func (r *MovePartitions) kind() uint64 { return kindMovePartitions }
-
-func (r *MovePartitions) appendTo(p []byte) []byte {
-	return appendList(binary.AppendVarint(p, r.NowMs), r.Ops, func(p []byte, o MoveOp) []byte {
-		p = appendPartitionID(p, o.Partition)
-		p = appendList(p, o.Expected, binary.AppendUvarint)
-		return appendNodes(p, o.Target)
-	})
-}
-
-func (r *MovePartitions) decode(c *cursor) {
-	r.NowMs = c.varint()
-	r.Ops = list(c, func(c *cursor) MoveOp {
-		return MoveOp{Partition: decodePartitionID(c), Expected: list(c, (*cursor).uvarint), Target: decodeNodes(c)}
-	})
-}
-
-func appendPartitionID(p []byte, id record.PartitionID) []byte {
-	return binary.AppendVarint(append(p, id.Topic[:]...), int64(id.Partition))
-}
-
-func decodePartitionID(c *cursor) record.PartitionID {
-	return record.PartitionID{Topic: c.ID(), Partition: c.int32()}
-}
 
 func (r *MovePartitions) apply(s *state) (any, error) {
 	errs := make([]error, len(r.Ops))
@@ -156,25 +131,14 @@ func ordered(rs []Replica, ids []uint64) []Replica {
 // StepMove records the progress of a move: either the joint change is about to start, or the group
 // has its new members.
 type StepMove struct {
-	Partition record.PartitionID
+	Partition record.PartitionID `cbor:"1,keyasint"`
 	// Adding and Removing identify the move.
-	Adding, Removing []uint64
-	Done             bool
+	Adding   []uint64 `cbor:"2,keyasint,omitempty"`
+	Removing []uint64 `cbor:"3,keyasint,omitempty"`
+	Done     bool     `cbor:"4,keyasint,omitempty"`
 }
 
 func (r *StepMove) kind() uint64 { return kindStepMove }
-
-func (r *StepMove) appendTo(p []byte) []byte {
-	p = appendPartitionID(p, r.Partition)
-	p = appendList(p, r.Adding, binary.AppendUvarint)
-	p = appendList(p, r.Removing, binary.AppendUvarint)
-	return wire.AppendBool(p, r.Done)
-}
-
-func (r *StepMove) decode(c *cursor) {
-	r.Partition = decodePartitionID(c)
-	r.Adding, r.Removing, r.Done = list(c, (*cursor).uvarint), list(c, (*cursor).uvarint), c.bool()
-}
 
 func (r *StepMove) apply(s *state) (any, error) {
 	return nil, s.changePartition(r.Partition, func(p Partition) (Partition, error) {
@@ -197,48 +161,19 @@ func (r *StepMove) apply(s *state) (any, error) {
 
 // SetBrokerMode puts a broker into maintenance, or drains it, or ends either.
 type SetBrokerMode struct {
-	Node                  int32
-	Maintenance, Draining bool
+	Node        int32 `cbor:"1,keyasint,omitempty"`
+	Maintenance bool  `cbor:"2,keyasint,omitempty"`
+	Draining    bool  `cbor:"3,keyasint,omitempty"`
 	// KeepMaintenance and KeepDraining leave that mode as it is when the command is applied. So two
 	// people can change one mode each at the same time.
-	KeepMaintenance, KeepDraining bool
+	KeepMaintenance bool `cbor:"4,keyasint,omitempty"`
+	KeepDraining    bool `cbor:"5,keyasint,omitempty"`
 	// CountsOn are brokers that must not be in maintenance when this is applied: while Node is away,
 	// majorities may need them.
-	CountsOn []int32
+	CountsOn []int32 `cbor:"6,keyasint,omitempty"`
 }
 
 func (r *SetBrokerMode) kind() uint64 { return kindSetBrokerMode }
-
-func (r *SetBrokerMode) version() byte {
-	switch {
-	case len(r.CountsOn) > 0:
-		return 7
-	case r.KeepMaintenance || r.KeepDraining:
-		return 6
-	}
-	return commandVersionLeast
-}
-
-func (r *SetBrokerMode) appendTo(p []byte) []byte {
-	p = wire.AppendBool(wire.AppendBool(binary.AppendVarint(p, int64(r.Node)), r.Maintenance), r.Draining)
-	if r.version() >= 6 {
-		p = wire.AppendBool(wire.AppendBool(p, r.KeepMaintenance), r.KeepDraining)
-	}
-	if r.version() >= 7 {
-		p = appendNodes(p, r.CountsOn)
-	}
-	return p
-}
-
-func (r *SetBrokerMode) decode(c *cursor) {
-	r.Node, r.Maintenance, r.Draining = c.int32(), c.bool(), c.bool()
-	if c.version >= 6 {
-		r.KeepMaintenance, r.KeepDraining = c.bool(), c.bool()
-	}
-	if c.version >= 7 {
-		r.CountsOn = decodeNodes(c)
-	}
-}
 
 func (r *SetBrokerMode) apply(s *state) (any, error) {
 	old := s.v.brokers[r.Node]
@@ -257,9 +192,8 @@ func (r *SetBrokerMode) apply(s *state) (any, error) {
 	if !r.KeepDraining {
 		b.Draining = r.Draining
 	}
-	// The view in which the sender checked the other brokers may be old. Commands from below feature
-	// level 5 lack KeepMaintenance, and were applied without this check.
-	if r.KeepMaintenance && b.Draining && !old.Draining {
+	// The view in which the sender checked the other brokers may be old.
+	if b.Draining && !old.Draining {
 		if err := s.v.drainable(r.Node); err != nil {
 			return nil, err
 		}
@@ -269,11 +203,11 @@ func (r *SetBrokerMode) apply(s *state) (any, error) {
 }
 
 // UnregisterBroker removes a broker without replicas from the cluster.
-type UnregisterBroker struct{ Node int32 }
+type UnregisterBroker struct {
+	Node int32 `cbor:"1,keyasint,omitempty"`
+}
 
-func (r *UnregisterBroker) kind() uint64             { return kindUnregisterBroker }
-func (r *UnregisterBroker) appendTo(p []byte) []byte { return binary.AppendVarint(p, int64(r.Node)) }
-func (r *UnregisterBroker) decode(c *cursor)         { r.Node = c.int32() }
+func (r *UnregisterBroker) kind() uint64 { return kindUnregisterBroker }
 
 func (r *UnregisterBroker) apply(s *state) (any, error) {
 	if s.v.brokers[r.Node] == nil {

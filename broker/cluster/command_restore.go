@@ -1,11 +1,9 @@
 package cluster
 
 import (
-	"encoding/binary"
 	"fmt"
 
 	"tidewater/internal/record"
-	"tidewater/internal/wire"
 	"tidewater/security/auth"
 )
 
@@ -15,103 +13,28 @@ import (
 type Restore struct {
 	// Topics keep their id, name, properties, time of creation and leader epochs. Their replicas name
 	// the new brokers; the replica ids are still 0.
-	Topics         []*Topic
-	Deletions      []*Deletion
-	KeptTables     []*KeptTable
-	ClusterConfigs map[string]string // for ClusterDefault; empty leaves them
+	Topics         []*Topic          `cbor:"1,keyasint,omitempty"`
+	Deletions      []*Deletion       `cbor:"2,keyasint,omitempty"`
+	KeptTables     []*KeptTable      `cbor:"3,keyasint,omitempty"`
+	ClusterConfigs map[string]string `cbor:"4,keyasint"` // for ClusterDefault; empty leaves them
 	// The counters are raised to at least these values.
-	ProducerIDFloor int64
-	ReplicaIDFloor  uint64
+	ProducerIDFloor int64  `cbor:"5,keyasint,omitempty"`
+	ReplicaIDFloor  uint64 `cbor:"6,keyasint,omitempty"`
 	// Credentials, ACLs, quotas and resources are not changed.
-	Credentials []*UserCredential
-	ACLs        []auth.ACL
-	Quotas      []QuotaChange
-	Resources   []ResourceConfig
+	Credentials []*UserCredential `cbor:"7,keyasint,omitempty"`
+	ACLs        []auth.ACL        `cbor:"8,keyasint,omitempty"`
+	Quotas      []QuotaChange     `cbor:"9,keyasint,omitempty"`
+	Resources   []ResourceConfig  `cbor:"10,keyasint,omitempty"`
 	// Secret is that of the lost cluster; empty if the snapshot had none that could be decrypted.
-	Secret []byte
+	Secret []byte `cbor:"11,keyasint,omitempty"`
 	// EpochFloor is above the leader epochs of all earlier incarnations. Goals are those of Topics.
-	EpochFloor record.LeaderEpoch
-	Goals      []Goal
+	EpochFloor record.LeaderEpoch `cbor:"12,keyasint,omitempty"`
+	Goals      []Goal             `cbor:"13,keyasint,omitempty"`
 	// Final: the restore is complete.
-	Final bool
+	Final bool `cbor:"14,keyasint,omitempty"`
 }
 
 func (r *Restore) kind() uint64 { return kindRestore }
-
-func (r *Restore) version() byte {
-	switch {
-	case r.EpochFloor > 0 || len(r.Goals) > 0:
-		return successionVersion
-	case len(r.Secret) > 0:
-		return 9
-	case len(r.Resources) > 0:
-		return 6
-	case len(r.Quotas) > 0:
-		return 5
-	case len(r.Credentials)+len(r.ACLs) > 0:
-		return 4
-	}
-	return commandVersionLeast
-}
-
-func (r *Restore) appendTo(p []byte) []byte {
-	p = appendList(p, r.Topics, func(p []byte, one *Topic) []byte { return topicTable.appendStored(p, one.ID, one) })
-	p = appendList(p, r.Deletions, func(p []byte, one *Deletion) []byte { return deletionTable.appendStored(p, one.Topic, one) })
-	p = appendList(p, r.KeptTables, func(p []byte, one *KeptTable) []byte { return keptTableTable.appendStored(p, one.Topic, one) })
-	p = appendProps(p, r.ClusterConfigs)
-	p = binary.AppendVarint(p, r.ProducerIDFloor)
-	p = binary.AppendUvarint(p, r.ReplicaIDFloor)
-	if p = wire.AppendBool(p, r.Final); r.version() >= 4 {
-		p = appendList(appendList(p, r.Credentials, appendCredential), r.ACLs, appendACL)
-	}
-	if r.version() >= 5 {
-		p = appendList(p, r.Quotas, appendQuotaChange)
-	}
-	if r.version() >= 6 {
-		p = appendList(p, r.Resources, appendResource)
-	}
-	if r.version() >= 9 {
-		p = wire.AppendBytes(p, string(r.Secret))
-	}
-	if r.version() >= successionVersion {
-		p = appendList(appendEpoch(p, r.EpochFloor), r.Goals, appendGoal)
-	}
-	return p
-}
-
-func (r *Restore) decode(c *cursor) {
-	r.Topics = list(c, versioned(decodeTopic))
-	r.Deletions = list(c, versioned(decodeDeletion))
-	r.KeptTables = list(c, versioned(decodeKeptTable))
-	r.ClusterConfigs = c.props()
-	r.ProducerIDFloor, r.ReplicaIDFloor, r.Final = c.varint(), c.uvarint(), c.bool()
-	if c.version >= 4 {
-		r.Credentials, r.ACLs = list(c, decodeCredential), list(c, decodeACL)
-	}
-	if c.version >= 5 {
-		r.Quotas = list(c, decodeQuotaChange)
-	}
-	if c.version >= 6 {
-		r.Resources = list(c, decodeResource)
-	}
-	if c.version >= 9 {
-		r.Secret = []byte(c.string())
-	}
-	if c.version >= successionVersion {
-		r.EpochFloor, r.Goals = record.LeaderEpoch(c.int32()), list(c, decodeGoal)
-	}
-}
-
-func appendEpoch(p []byte, e record.LeaderEpoch) []byte { return binary.AppendVarint(p, int64(e)) }
-
-func versioned[T any](decode func(*cursor) T) func(*cursor) T {
-	return func(c *cursor) T {
-		outer := c.version
-		defer func() { c.version = outer }()
-		c.entity()
-		return decode(c)
-	}
-}
 
 func (r *Restore) apply(s *state) (any, error) {
 	if !s.v.restoring {
@@ -135,7 +58,7 @@ func (r *Restore) apply(s *state) (any, error) {
 		}
 	}
 	if len(r.ClusterConfigs) > 0 && s.v.brokerConfigs[ClusterDefault] == nil {
-		brokerConfigTable.put(s, ClusterDefault, &brokerConfig{props: r.ClusterConfigs, version: 1})
+		brokerConfigTable.put(s, ClusterDefault, &brokerConfig{Props: r.ClusterConfigs, Version: 1})
 	}
 	for _, u := range r.Credentials {
 		credentialTable.put(s, u.key(), u)

@@ -1,45 +1,23 @@
 package cluster
 
 import (
-	"encoding/binary"
 	"fmt"
 
 	"tidewater/internal/record"
-	"tidewater/internal/wire"
 )
 
 // CreateTopic creates a topic. The result is the *Topic. The replicas get their Raft ids when the
 // command is applied.
 type CreateTopic struct {
-	ID         record.TopicID
-	Name       string
-	Internal   bool
-	CreatedMs  int64
-	Assignment [][]int32
-	Configs    map[string]string
+	ID         record.TopicID    `cbor:"1,keyasint"`
+	Name       string            `cbor:"2,keyasint,omitempty"`
+	Internal   bool              `cbor:"3,keyasint,omitempty"`
+	CreatedMs  int64             `cbor:"4,keyasint,omitempty"`
+	Assignment [][]int32         `cbor:"5,keyasint,omitempty"`
+	Configs    map[string]string `cbor:"6,keyasint"`
 }
 
 func (t *CreateTopic) kind() uint64 { return kindCreateTopic }
-
-func (t *CreateTopic) appendTo(p []byte) []byte {
-	p = append(p, t.ID[:]...)
-	p = wire.AppendBytes(p, t.Name)
-	p = wire.AppendBool(p, t.Internal)
-	p = binary.AppendVarint(p, t.CreatedMs)
-	p = appendList(p, t.Assignment, appendNodes)
-	return appendProps(p, t.Configs)
-}
-
-func (t *CreateTopic) decode(c *cursor) {
-	t.ID, t.Name, t.Internal, t.CreatedMs = c.ID(), c.string(), c.bool(), c.varint()
-	t.Assignment, t.Configs = list(c, decodeNodes), c.props()
-}
-
-func appendNodes(p []byte, nodes []int32) []byte {
-	return appendList(p, nodes, func(p []byte, n int32) []byte { return binary.AppendVarint(p, int64(n)) })
-}
-
-func decodeNodes(c *cursor) []int32 { return list(c, (*cursor).int32) }
 
 func (t *CreateTopic) apply(s *state) (any, error) {
 	if err := s.nameFree(t.Name, t.ID); err != nil {
@@ -92,7 +70,7 @@ const firstEpochMax = 1 << 30
 // begins a new log, so its length counts from the epoch floor. A topic that follows another
 // cluster's bucket has that cluster's epochs, which this log does not know.
 func (s *state) firstEpoch(configs map[string]string) record.LeaderEpoch {
-	if s.v.featureLevel < levelEpochs || configs["tidewater.readreplica"] != "" {
+	if configs["tidewater.readreplica"] != "" {
 		return -1
 	}
 	return record.LeaderEpoch(min(record.Index(s.v.epochFloor)+s.v.applied, firstEpochMax))
@@ -101,9 +79,6 @@ func (s *state) firstEpoch(configs map[string]string) record.LeaderEpoch {
 // rememberEpochs raises firstEpoch to the epochs of a topic that is deleted. A mount or a recovery
 // makes them jump without entries in the controller's log.
 func (s *state) rememberEpochs(t *Topic) {
-	if s.v.featureLevel < levelEpochJumps {
-		return
-	}
 	for i := range t.Partitions {
 		if gap := min(t.Partitions[i].LeaderEpoch, firstEpochMax) - s.firstEpoch(nil); gap > 0 {
 			s.v.epochFloor += gap
@@ -127,17 +102,11 @@ func (s *state) assign(assignment [][]int32, first record.LeaderEpoch) []Partiti
 
 // DeleteTopic replaces a topic by a Deletion, which is the result. The command contains what the
 // cleanup needs from the topic's properties.
-type DeleteTopic struct{ Deletion Deletion }
+type DeleteTopic struct {
+	Deletion Deletion `cbor:"1,keyasint,omitempty"`
+}
 
 func (d *DeleteTopic) kind() uint64 { return kindDeleteTopic }
-func (d *DeleteTopic) appendTo(p []byte) []byte {
-	return deletionTable.appendStored(p, d.Deletion.Topic, &d.Deletion)
-}
-
-func (d *DeleteTopic) decode(c *cursor) {
-	c.entity()
-	d.Deletion = *decodeDeletion(c)
-}
 
 func (d *DeleteTopic) apply(s *state) (any, error) {
 	t := s.v.topics[d.Deletion.Topic]
@@ -160,22 +129,12 @@ func (d *DeleteTopic) apply(s *state) (any, error) {
 
 // CreatePartitions adds partitions to the From that exist. The result is the *Topic.
 type CreatePartitions struct {
-	Topic      record.TopicID
-	From       int32
-	Assignment [][]int32
+	Topic      record.TopicID `cbor:"1,keyasint"`
+	From       int32          `cbor:"2,keyasint,omitempty"`
+	Assignment [][]int32      `cbor:"3,keyasint,omitempty"`
 }
 
 func (n *CreatePartitions) kind() uint64 { return kindCreatePartitions }
-
-func (n *CreatePartitions) appendTo(p []byte) []byte {
-	p = append(p, n.Topic[:]...)
-	p = binary.AppendVarint(p, int64(n.From))
-	return appendList(p, n.Assignment, appendNodes)
-}
-
-func (n *CreatePartitions) decode(c *cursor) {
-	n.Topic, n.From, n.Assignment = c.ID(), c.int32(), list(c, decodeNodes)
-}
 
 func (n *CreatePartitions) apply(s *state) (any, error) {
 	t := s.v.topics[n.Topic]
@@ -197,22 +156,12 @@ func (n *CreatePartitions) apply(s *state) (any, error) {
 // SetTopicConfigs replaces a topic's properties if their version is still Expected. The result is
 // the *Topic.
 type SetTopicConfigs struct {
-	Topic    record.TopicID
-	Expected uint64
-	Props    map[string]string
+	Topic    record.TopicID    `cbor:"1,keyasint"`
+	Expected uint64            `cbor:"2,keyasint,omitempty"`
+	Props    map[string]string `cbor:"3,keyasint"`
 }
 
 func (k *SetTopicConfigs) kind() uint64 { return kindSetTopicConfigs }
-
-func (k *SetTopicConfigs) appendTo(p []byte) []byte {
-	p = append(p, k.Topic[:]...)
-	p = binary.AppendUvarint(p, k.Expected)
-	return appendProps(p, k.Props)
-}
-
-func (k *SetTopicConfigs) decode(c *cursor) {
-	k.Topic, k.Expected, k.Props = c.ID(), c.uvarint(), c.props()
-}
 
 func (k *SetTopicConfigs) apply(s *state) (any, error) {
 	t := s.v.topics[k.Topic]

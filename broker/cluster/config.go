@@ -48,8 +48,10 @@ type Proposer interface {
 type Members struct {
 	// Voters are those of the current configuration. In a joint configuration, Outgoing are the voters
 	// of the old one. Learners have no vote.
-	Voters, Outgoing, Learners []uint64
-	Replicas                   []multiraft.Member // and their progress
+	Voters   []uint64           `cbor:"1,keyasint,omitempty"`
+	Outgoing []uint64           `cbor:"2,keyasint,omitempty"`
+	Learners []uint64           `cbor:"3,keyasint,omitempty"`
+	Replicas []multiraft.Member `cbor:"4,keyasint,omitempty"` // and their progress
 }
 
 // Config configures a Controller. Zero fields get the defaults in parentheses.
@@ -74,8 +76,6 @@ type Config struct {
 	FS  vfs.FS
 	Dir string
 
-	// FirstLevel (FeatureLevelMax) is the feature level of a new cluster. Only tests set it.
-	FirstLevel uint32
 	// DefaultPartitions (1) and DefaultReplicationFactor (the number of brokers, at most 3) are for
 	// topics that are created with -1. Internal topics get at least three replicas if there are three
 	// brokers.

@@ -48,24 +48,25 @@ type ConfigOp struct {
 
 // LeaderReport says that a broker leads a partition in an epoch.
 type LeaderReport struct {
-	Partition record.PartitionID
-	Leader    int32
-	Epoch     record.LeaderEpoch
+	Partition record.PartitionID `cbor:"1,keyasint"`
+	Leader    int32              `cbor:"2,keyasint,omitempty"`
+	Epoch     record.LeaderEpoch `cbor:"3,keyasint,omitempty"`
 }
 
 // Registration is what a broker reports about itself.
 type Registration struct {
-	ID        int32
-	Boot      [16]byte
-	Rack      string
-	Listeners []Listener
+	ID        int32      `cbor:"1,keyasint,omitempty"`
+	Boot      [16]byte   `cbor:"2,keyasint"`
+	Rack      string     `cbor:"3,keyasint,omitempty"`
+	Listeners []Listener `cbor:"4,keyasint,omitempty"`
 	// Disk, RPCAddr, Session, FeatureMin, FeatureMax, Build and Defaults are as in Broker.
-	Disk                   [16]byte
-	RPCAddr                string
-	Session                uint64
-	FeatureMin, FeatureMax uint32
-	Build                  string
-	Defaults               map[string]string
+	Disk       [16]byte          `cbor:"5,keyasint"`
+	RPCAddr    string            `cbor:"6,keyasint,omitempty"`
+	Session    uint64            `cbor:"7,keyasint,omitempty"`
+	FeatureMin uint32            `cbor:"8,keyasint,omitempty"`
+	FeatureMax uint32            `cbor:"9,keyasint,omitempty"`
+	Build      string            `cbor:"10,keyasint,omitempty"`
+	Defaults   map[string]string `cbor:"11,keyasint,omitempty"`
 }
 
 // Controller is this broker's replica of the controller, with the methods that change the cluster.

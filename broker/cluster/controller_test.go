@@ -14,6 +14,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"tidewater/internal/featurelevel"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
 	"tidewater/security/auth"
@@ -565,11 +566,11 @@ func TestStoreOfAnotherLevelIsRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	v := sampleView()
-	v.featureLevel = FeatureLevelMax + 1
+	v.featureLevel = featurelevel.Max + 1
 	if err := st.replace(v); err != nil {
 		t.Fatal(err)
 	}
-	if err := st.write([]Change{{Key: brokerTable.storedKey(7), Value: []byte{entityVersion + 1}}}); err != nil {
+	if err := st.write([]Change{{Key: brokerTable.storedKey(7), Value: []byte{formatVersion + 1}}}); err != nil {
 		t.Fatal(err)
 	}
 	if err := errors.Join(st.sync(), st.close()); err != nil {
@@ -577,15 +578,14 @@ func TestStoreOfAnotherLevelIsRefused(t *testing.T) {
 	}
 	_, _, err = openStore(fs, "c", slog.New(slog.DiscardHandler))
 	if want := fmt.Sprintf("works at feature level %d, this build at %d to %d",
-		FeatureLevelMax+1, FeatureLevelMin, FeatureLevelMax); !errors.Is(err, ErrFenced) || !strings.Contains(err.Error(), want) {
+		featurelevel.Max+1, featurelevel.Min, featurelevel.Max); !errors.Is(err, ErrFenced) || !strings.Contains(err.Error(), want) {
 		t.Errorf("got %v, want %s", err, want)
 	}
 }
 
-// Shows that a data directory and a bucket below the lowest level are refused with a remedy, and
-// that those at this level are read.
+// Shows that a store below the lowest level is refused with a remedy.
 func TestLevelsBelowTheLowestAreRefused(t *testing.T) {
-	for level, refused := range map[uint32]bool{FeatureLevelMin - 1: true, FeatureLevelMin: false} {
+	for level, refused := range map[uint32]bool{featurelevel.Min - 1: true, featurelevel.Min: false} {
 		fs, v := vfs.NewMem(), sampleView()
 		v.featureLevel = level
 		st, _, err := openStore(fs, "c", slog.New(slog.DiscardHandler))
@@ -599,17 +599,13 @@ func TestLevelsBelowTheLowestAreRefused(t *testing.T) {
 		if onDisk == nil {
 			onDisk = st.close()
 		}
-		_, inBucket := DecodeSupportedView(v.Export(ExportOptions{}))
-		for _, err := range []error{onDisk, inBucket} {
-			if (err != nil) != refused || refused && !strings.Contains(err.Error(), "an earlier build") {
-				t.Errorf("level %d: got %v, want refused: %t", level, err, refused)
-			}
+		if (onDisk != nil) != refused || refused && !strings.Contains(onDisk.Error(), "use a build that supports") {
+			t.Errorf("level %d: got %v, want refused: %t", level, onDisk, refused)
 		}
 	}
 }
 
-// Shows that a feature level is raised when every registered broker can, never
-// lowered, and that what it brings is not said before.
+// Shows that a feature level is raised when every registered broker supports it, and never lowered.
 func TestFeatureLevelIsRaisedByAll(t *testing.T) {
 	s := stateOf(emptyView())
 	apply := func(cmd Command) error {
@@ -617,7 +613,7 @@ func TestFeatureLevelIsRaisedByAll(t *testing.T) {
 		return err
 	}
 	if err := apply(&Bootstrap{Identity: Identity{[16]byte{1}, 1}, FeatureLevel: 1,
-		Founders: []Member{{Node: 1, Replica: 1}, {Node: 2, Replica: 2}}}); err != nil {
+		Founders: []Member{{Node: 1, Replica: 1, Disk: [16]byte{1}}, {Node: 2, Replica: 2, Disk: [16]byte{2}}}}); err != nil {
 		t.Fatal(err)
 	}
 	join := func(node int32, least, most uint32) error {
@@ -645,7 +641,7 @@ func TestFeatureLevelIsRaisedByAll(t *testing.T) {
 		}
 	}
 	if r := (&Registration{ID: 1, Build: "b"}); !s.v.Lacks(r) {
-		t.Error("a build that there was no room for is not missed at level 2")
+		t.Error("the view lacks the broker's build, and does not report that")
 	}
 }
 
@@ -659,21 +655,6 @@ func sampleUser(t *testing.T, name string) *UserCredential {
 	return &UserCredential{User: name, Credential: c}
 }
 
-// A broker of an older build would ignore tidewater.iceberg.time.type, so topics get it only when
-// all know it.
-func TestTimeTypeNeedsItsLevel(t *testing.T) {
-	c, _, _ := cluster(t, 1)
-	v := *c.View()
-	props := map[string]string{"tidewater.iceberg.time.type": "string"}
-	if _, _, err := (planner{cfg: &c.cfg, v: &v}).checked(props); err != nil {
-		t.Error(err)
-	}
-	v.featureLevel = levelTimeType - 1
-	if _, _, err := (planner{cfg: &c.cfg, v: &v}).checked(props); err == nil || !strings.Contains(err.Error(), "tidewater features raise") {
-		t.Errorf("below the level: %v", err)
-	}
-}
-
 // ACLs are refused if there are too many, or if one makes no sense.
 func TestACLsAreCheckedAndLimited(t *testing.T) {
 	c, _, _ := cluster(t, 1)
@@ -682,25 +663,6 @@ func TestACLsAreCheckedAndLimited(t *testing.T) {
 	}
 	if err := c.AlterACLs(context.Background(), []auth.ACL{{Name: "senseless"}}, nil); !errors.Is(err, ErrInvalidRequest) {
 		t.Errorf("got %v", err)
-	}
-}
-
-// A broker of an older build would store records without their policy.
-func TestPoliciesNeedTheirLevel(t *testing.T) {
-	c, _, _ := cluster(t, 1)
-	now, before := *c.View(), *c.View()
-	before.featureLevel = LevelPolicies - 1
-	for name, value := range map[string]string{
-		topicconfig.PolicyMasks: "a: remove", topicconfig.PolicyRules: "r: true", topicconfig.PolicyTrialRules: "r: true", topicconfig.PolicyPayload: "true",
-		topicconfig.PolicyKeySchema: "true", topicconfig.PolicyValueSchema: "true", "redpanda.value.schema.id.validation": "true",
-	} {
-		props := map[string]string{name: value}
-		if _, _, err := (planner{cfg: &c.cfg, v: &now}).checked(props); err != nil {
-			t.Error(err)
-		}
-		if _, _, err := (planner{cfg: &c.cfg, v: &before}).checked(props); err == nil || !strings.Contains(err.Error(), "tidewater features raise") {
-			t.Errorf("%s below the level: %v", name, err)
-		}
 	}
 }
 

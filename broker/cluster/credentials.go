@@ -2,13 +2,11 @@ package cluster
 
 import (
 	"context"
-	"encoding/binary"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 
-	"tidewater/internal/wire"
 	"tidewater/security/auth"
 )
 
@@ -23,16 +21,15 @@ const (
 var credentialTable = table[string, *UserCredential]{
 	about: about{letter: 'u', title: "users", secret: true,
 		commands: map[uint64]func() Command{kindAlterCredentials: func() Command { return &AlterCredentials{} }}},
-	rows:    func(v *View) *map[string]*UserCredential { return &v.credentials },
-	key:     textKeys,
-	version: 4,
-	codec:   withKey(appendCredential, decodeCredential, (*UserCredential).key),
+	rows:  func(v *View) *map[string]*UserCredential { return &v.credentials },
+	key:   textKeys,
+	codec: withKey((*UserCredential).key),
 }
 
 // UserCredential is what the controller stores for a user's password, for one mechanism.
 type UserCredential struct {
-	User string
-	auth.Credential
+	User            string `cbor:"1,keyasint,omitempty"`
+	auth.Credential `cbor:"2,keyasint"`
 }
 
 // Credential returns the credential of a user for a mechanism.
@@ -76,20 +73,11 @@ func (c *Controller) AlterCredentials(ctx context.Context, set, remove []*UserCr
 
 // AlterCredentials sets and removes users' credentials.
 type AlterCredentials struct {
-	Set    []*UserCredential
-	Remove []*UserCredential // only user and mechanism count
+	Set    []*UserCredential `cbor:"1,keyasint,omitempty"`
+	Remove []*UserCredential `cbor:"2,keyasint,omitempty"` // only user and mechanism count
 }
 
-func (a *AlterCredentials) kind() uint64  { return kindAlterCredentials }
-func (a *AlterCredentials) version() byte { return 4 }
-
-func (a *AlterCredentials) appendTo(p []byte) []byte {
-	return appendList(appendList(p, a.Set, appendCredential), a.Remove, appendCredential)
-}
-
-func (a *AlterCredentials) decode(c *cursor) {
-	a.Set, a.Remove = list(c, decodeCredential), list(c, decodeCredential)
-}
+func (a *AlterCredentials) kind() uint64 { return kindAlterCredentials }
 
 func (a *AlterCredentials) apply(s *state) (any, error) {
 	for _, u := range a.Remove {
@@ -127,27 +115,3 @@ func mechanismByte(m auth.Mechanism) byte {
 func credentialKey(user string, m auth.Mechanism) string { return string(mechanismByte(m)) + user }
 
 func (u *UserCredential) key() string { return credentialKey(u.User, u.Mechanism) }
-
-func appendCredential(b []byte, u *UserCredential) []byte {
-	b = append(wire.AppendBytes(b, u.User), mechanismByte(u.Mechanism))
-	b = binary.AppendUvarint(b, uint64(u.Iterations))
-	for _, secret := range [][]byte{u.Salt, u.StoredKey, u.ServerKey} {
-		b = wire.AppendBytes(b, string(secret))
-	}
-	return b
-}
-
-func decodeCredential(c *cursor) *UserCredential {
-	u := &UserCredential{User: c.string()}
-	switch c.Uint8() {
-	case 1:
-		u.Mechanism = auth.ScramSHA256
-	case 2:
-		u.Mechanism = auth.ScramSHA512
-	default:
-		c.Fail("unknown mechanism")
-	}
-	u.Iterations = int(c.int31())
-	u.Salt, u.StoredKey, u.ServerKey = []byte(c.string()), []byte(c.string()), []byte(c.string())
-	return u
-}

@@ -3,13 +3,11 @@ package cluster
 import (
 	"context"
 	"crypto/subtle"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"time"
 
-	"tidewater/internal/wire"
 	"tidewater/security/auth"
 )
 
@@ -35,10 +33,13 @@ const (
 var delegationTable = table[string, *auth.Delegation]{
 	about: about{letter: 'o', title: "delegation tokens", secret: true,
 		commands: map[uint64]func() Command{kindSetDelegation: func() Command { return &SetDelegation{} }}},
-	rows:    func(v *View) *map[string]*auth.Delegation { return &v.delegations },
-	key:     textKeys,
-	version: 6,
-	codec:   withKey(appendDelegation, decodeDelegation, func(t *auth.Delegation) string { return t.ID }),
+	rows:  func(v *View) *map[string]*auth.Delegation { return &v.delegations },
+	key:   textKeys,
+	codec: withKey(func(t *auth.Delegation) string { return t.ID }),
+	loading: func(_ *View, t *auth.Delegation) error {
+		*t = *t.WithSecret(t.Secret) // a decoded token lacks its cache of credentials
+		return nil
+	},
 }
 
 var (
@@ -87,7 +88,7 @@ func (c *Controller) Delegate(ctx context.Context, t auth.Delegation, lifetime t
 		t.ID, t.IssuedMs, t.EndsMs = id.String(), now.UnixMilli(), now.Add(lifetime).UnixMilli()
 		t.ExpiresMs = min(now.Add(p.cfg.DelegationExpiry).UnixMilli(), t.EndsMs)
 		made = t.WithSecret(secret)
-		if size := len(appendDelegation(nil, made)); size > delegationBytesMax {
+		if size := len(marshal(made)); size > delegationBytesMax {
 			return nil, fmt.Errorf("%w: a delegation token of %d bytes, at most %d are kept: name fewer renewers", ErrPolicy, size, delegationBytesMax)
 		}
 		return p.setDelegation(made, 0), nil
@@ -181,21 +182,12 @@ func (p planner) setDelegation(t *auth.Delegation, was int64) *SetDelegation {
 // SetDelegation creates a delegation token or changes one, and removes those that had expired at
 // OverMs.
 type SetDelegation struct {
-	Token  *auth.Delegation
-	WasMs  int64 // the expiry before, 0 for a new token
-	OverMs int64
+	Token  *auth.Delegation `cbor:"1,keyasint"`
+	WasMs  int64            `cbor:"2,keyasint,omitempty"` // the expiry before, 0 for a new token
+	OverMs int64            `cbor:"3,keyasint,omitempty"`
 }
 
-func (r *SetDelegation) kind() uint64  { return kindSetDelegation }
-func (r *SetDelegation) version() byte { return 6 }
-
-func (r *SetDelegation) appendTo(p []byte) []byte {
-	return binary.AppendVarint(binary.AppendVarint(appendDelegation(p, r.Token), r.WasMs), r.OverMs)
-}
-
-func (r *SetDelegation) decode(c *cursor) {
-	r.Token, r.WasMs, r.OverMs = decodeDelegation(c), c.varint(), c.varint()
-}
+func (r *SetDelegation) kind() uint64 { return kindSetDelegation }
 
 func (r *SetDelegation) apply(s *state) (any, error) {
 	was := int64(0)
@@ -205,7 +197,7 @@ func (r *SetDelegation) apply(s *state) (any, error) {
 	if was != r.WasMs { // a renewal must not undo that the token was ended
 		return nil, fmt.Errorf("%w: delegation token %s", ErrConflict, r.Token.ID)
 	}
-	delegationTable.put(s, r.Token.ID, r.Token)
+	delegationTable.put(s, r.Token.ID, r.Token.WithSecret(r.Token.Secret)) // a decoded token lacks its cache of credentials
 	s.endDelegations(func(t *auth.Delegation) bool { return t.ExpiresMs <= r.OverMs })
 	return nil, nil
 }
@@ -217,22 +209,4 @@ func (s *state) endDelegations(which func(*auth.Delegation) bool) {
 			delegationTable.remove(s, t.ID)
 		}
 	}
-}
-
-func appendDelegation(b []byte, t *auth.Delegation) []byte {
-	b = wire.AppendBytes(wire.AppendBytes(b, t.ID), string(t.Secret))
-	b = wire.AppendBytes(wire.AppendBytes(b, string(t.Owner)), string(t.Requester))
-	b = appendList(b, t.Renewers, func(b []byte, p auth.Principal) []byte { return wire.AppendBytes(b, string(p)) })
-	for _, ms := range [...]int64{t.IssuedMs, t.ExpiresMs, t.EndsMs} {
-		b = binary.AppendVarint(b, ms)
-	}
-	return b
-}
-
-func decodeDelegation(c *cursor) *auth.Delegation {
-	t, secret := auth.Delegation{ID: c.string()}, []byte(c.string())
-	t.Owner, t.Requester = auth.Principal(c.string()), auth.Principal(c.string())
-	t.Renewers = list(c, func(c *cursor) auth.Principal { return auth.Principal(c.string()) })
-	t.IssuedMs, t.ExpiresMs, t.EndsMs = c.varint(), c.varint(), c.varint()
-	return t.WithSecret(secret)
 }

@@ -1,13 +1,11 @@
 package cluster
 
 import (
-	"encoding/binary"
 	"fmt"
 	"maps"
 	"slices"
 
 	"tidewater/internal/record"
-	"tidewater/internal/wire"
 )
 
 // What deleted topics leave behind: files and objects that have to be removed, and tables that were
@@ -21,44 +19,42 @@ const (
 var deletionTable = table[record.TopicID, *Deletion]{
 	about: about{letter: 'd', title: "deleted topics whose files are being collected",
 		commands: map[uint64]func() Command{kindForgetDeletions: func() Command { return &ForgetDeletions{} }}},
-	rows:    func(v *View) *map[record.TopicID]*Deletion { return &v.deletions },
-	key:     topicKeys,
-	version: entityVersionLeast,
-	codec:   withKey(appendDeletion, decodeDeletion, func(d *Deletion) record.TopicID { return d.Topic }),
+	rows:  func(v *View) *map[record.TopicID]*Deletion { return &v.deletions },
+	key:   topicKeys,
+	codec: withKey(func(d *Deletion) record.TopicID { return d.Topic }),
 }
 
 var keptTableTable = table[record.TopicID, *KeptTable]{
 	about: about{letter: 'k', title: "tables of deleted topics",
 		commands: map[uint64]func() Command{kindForgetKeptTable: func() Command { return &ForgetKeptTable{} }}},
-	rows:    func(v *View) *map[record.TopicID]*KeptTable { return &v.keptTables },
-	key:     topicKeys,
-	version: entityVersionLeast,
-	codec:   withKey(appendKeptTable, decodeKeptTable, func(k *KeptTable) record.TopicID { return k.Topic }),
+	rows:  func(v *View) *map[record.TopicID]*KeptTable { return &v.keptTables },
+	key:   topicKeys,
+	codec: withKey(func(k *KeptTable) record.TopicID { return k.Topic }),
 }
 
 // Deletion is a deleted topic whose files and objects still have to be removed.
 type Deletion struct {
-	Topic     record.TopicID
-	Name      string
-	DeletedMs int64
+	Topic     record.TopicID `cbor:"1,keyasint"`
+	Name      string         `cbor:"2,keyasint,omitempty"`
+	DeletedMs int64          `cbor:"3,keyasint,omitempty"`
 	// Partitions is how many the topic had.
-	Partitions int32
+	Partitions int32 `cbor:"4,keyasint,omitempty"`
 	// KeepObjects: the bucket's objects stay (tidewater.remote.delete=false).
-	KeepObjects bool
+	KeepObjects bool `cbor:"5,keyasint,omitempty"`
 	// KeepTable: the table stays, and is listed among the KeptTables.
-	KeepTable bool
+	KeepTable bool `cbor:"6,keyasint,omitempty"`
 	// Tiered and Namespace say what has to be removed. Namespace is empty for a topic without a table.
-	Tiered    bool
-	Namespace string
+	Tiered    bool   `cbor:"7,keyasint,omitempty"`
+	Namespace string `cbor:"8,keyasint,omitempty"`
 }
 
 // KeptTable is a table whose topic was deleted. It is listed so that a new
 // topic of the same name does not write into it unknowingly.
 type KeptTable struct {
-	Topic     record.TopicID
-	Name      string // the topic's name
-	Namespace string
-	DeletedMs int64
+	Topic     record.TopicID `cbor:"1,keyasint"`
+	Name      string         `cbor:"2,keyasint,omitempty"` // the topic's name
+	Namespace string         `cbor:"3,keyasint,omitempty"`
+	DeletedMs int64          `cbor:"4,keyasint,omitempty"`
 }
 
 // Deletions returns the topics whose cleanup is not complete, the oldest first.
@@ -79,17 +75,11 @@ func (v *View) KeptTables() []*KeptTable {
 }
 
 // ForgetDeletions removes deletions whose cleanup is complete.
-type ForgetDeletions struct{ Topics []record.TopicID }
+type ForgetDeletions struct {
+	Topics []record.TopicID `cbor:"1,keyasint,omitempty"`
+}
 
 func (f *ForgetDeletions) kind() uint64 { return kindForgetDeletions }
-
-func (f *ForgetDeletions) appendTo(p []byte) []byte {
-	return appendList(p, f.Topics, func(p []byte, id record.TopicID) []byte { return append(p, id[:]...) })
-}
-
-func (f *ForgetDeletions) decode(c *cursor) {
-	f.Topics = list(c, func(c *cursor) record.TopicID { return c.ID() })
-}
 
 func (f *ForgetDeletions) apply(s *state) (any, error) {
 	for _, id := range f.Topics {
@@ -101,11 +91,11 @@ func (f *ForgetDeletions) apply(s *state) (any, error) {
 }
 
 // ForgetKeptTable removes a table from the KeptTables.
-type ForgetKeptTable struct{ Topic record.TopicID }
+type ForgetKeptTable struct {
+	Topic record.TopicID `cbor:"1,keyasint"`
+}
 
-func (f *ForgetKeptTable) kind() uint64             { return kindForgetKeptTable }
-func (f *ForgetKeptTable) appendTo(p []byte) []byte { return append(p, f.Topic[:]...) }
-func (f *ForgetKeptTable) decode(c *cursor)         { f.Topic = c.ID() }
+func (f *ForgetKeptTable) kind() uint64 { return kindForgetKeptTable }
 
 func (f *ForgetKeptTable) apply(s *state) (any, error) {
 	if s.v.keptTables[f.Topic] == nil {
@@ -113,28 +103,4 @@ func (f *ForgetKeptTable) apply(s *state) (any, error) {
 	}
 	keptTableTable.remove(s, f.Topic)
 	return nil, nil
-}
-
-func appendDeletion(b []byte, d *Deletion) []byte {
-	b = append(b, d.Topic[:]...)
-	b = wire.AppendBytes(b, d.Name)
-	b = binary.AppendVarint(b, d.DeletedMs)
-	b = binary.AppendVarint(b, int64(d.Partitions))
-	b = wire.AppendBool(wire.AppendBool(wire.AppendBool(b, d.KeepObjects), d.KeepTable), d.Tiered)
-	return wire.AppendBytes(b, d.Namespace)
-}
-
-func decodeDeletion(c *cursor) *Deletion {
-	return &Deletion{Topic: c.ID(), Name: c.string(), DeletedMs: c.varint(), Partitions: c.int32(),
-		KeepObjects: c.bool(), KeepTable: c.bool(), Tiered: c.bool(), Namespace: c.string()}
-}
-
-func appendKeptTable(b []byte, k *KeptTable) []byte {
-	b = append(b, k.Topic[:]...)
-	b = wire.AppendBytes(wire.AppendBytes(b, k.Name), k.Namespace)
-	return binary.AppendVarint(b, k.DeletedMs)
-}
-
-func decodeKeptTable(c *cursor) *KeptTable {
-	return &KeptTable{Topic: c.ID(), Name: c.string(), Namespace: c.string(), DeletedMs: c.varint()}
 }

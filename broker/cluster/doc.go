@@ -51,10 +51,10 @@
 //  2. table.go has the map in entities and the table in the list below it.
 //
 // The rest follows from the list: the store, snapshots, copies on write, the limit of the
-// metadata's size. The formats need three more things: a letter and numbers that were never used
-// (all are in docs/formats/controller.md), a feature level from which on the entity is written
-// (features.go), and samples for the golden bytes (format_test.go). A restore from the bucket
-// brings an entity back only if Restore and planRest do.
+// metadata's size. The formats need four more things: a key for each field (codec.go), a letter and
+// kinds that were never used (docs/formats/controller.md), a feature level (package featurelevel),
+// and samples for the golden bytes (format_test.go). A restore from the bucket brings an entity
+// back only if Restore and planRest do.
 //
 // Goroutines: the callbacks of the machine and the tasks of Raft.Do run on the loop of group 0,
 // which owns the state and the waiters. Run has three more loops. One syncs the store every second.

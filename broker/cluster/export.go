@@ -50,16 +50,16 @@ func DecodeView(b []byte) (*View, error) {
 		return nil, fmt.Errorf("%w: cluster metadata snapshot: CRC-32C is %08x, trailer says %08x", ErrFormat, got, sum)
 	}
 	header := Identity{ClusterID: [16]byte(b[8:24]), Incarnation: binary.BigEndian.Uint64(b[24:])}
-	c := newCursor(body[fixed:])
-	tenant := c.string()
+	r := wire.NewReader(body[fixed:])
+	tenant := string(r.Bytes())
 	var rest [12]byte
-	if copy(rest[:], c.Take(len(rest))); c.Err() != nil {
-		return nil, fmt.Errorf("decode header of cluster metadata snapshot: %w", c.err())
+	if copy(rest[:], r.Take(len(rest))); r.Err() != nil {
+		return nil, fmt.Errorf("%w: header of cluster metadata snapshot: %w", ErrFormat, r.Err())
 	}
 	if tenant != metadataTenant || rest != [12]byte{} {
 		return nil, fmt.Errorf("%w: cluster metadata snapshot: tenant %q, key id and flags %x are not known to this build", ErrFormat, tenant, rest)
 	}
-	v, err := decodePairs(c)
+	v, err := decodePairs(&r)
 	if err != nil {
 		return nil, fmt.Errorf("decode cluster metadata snapshot: %w", err)
 	}
@@ -69,13 +69,13 @@ func DecodeView(b []byte) (*View, error) {
 	return v, nil
 }
 
-func decodePairs(c *cursor) (*View, error) {
+func decodePairs(r *wire.Reader) (*View, error) {
 	v := emptyView()
-	last, counters := "", false
-	for range c.count() {
-		key, value := c.string(), c.bytes()
-		if c.Err() != nil {
-			return nil, c.err()
+	last, hasCounters := "", false
+	for range r.Count(1) {
+		key, value := string(r.Bytes()), r.Bytes()
+		if r.Err() != nil {
+			break
 		}
 		if key <= last {
 			return nil, fmt.Errorf("%w: keys are not sorted", ErrFormat)
@@ -83,10 +83,13 @@ func decodePairs(c *cursor) (*View, error) {
 		if err := v.load(key, value); err != nil {
 			return nil, err
 		}
-		last, counters = key, counters || key[0] == metaValue.letter
+		last, hasCounters = key, hasCounters || key[0] == metaValue.letter
 	}
-	if !counters {
+	if err := r.End(); err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrFormat, err)
+	}
+	if !hasCounters {
 		return nil, fmt.Errorf("%w: identity and counters are missing", ErrFormat)
 	}
-	return &v, c.end()
+	return &v, nil
 }

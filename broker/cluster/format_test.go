@@ -39,21 +39,21 @@ func samples() map[string]Command {
 			ProducerIDFloor: 6, ReplicaIDFloor: 8, Final: true},
 		"forget-deletions":  &ForgetDeletions{[]record.TopicID{id}},
 		"forget-kept-table": &ForgetKeptTable{id},
-		"register-broker-3": &RegisterBroker{Registration: Registration{ID: 1, Boot: [16]byte{9}, Disk: [16]byte{5}, Session: 3,
+		"register-broker-build": &RegisterBroker{Registration: Registration{ID: 1, Boot: [16]byte{9}, Disk: [16]byte{5}, Session: 3,
 			FeatureMin: 1, FeatureMax: 2, Build: "v1.2"}},
 		"set-feature-level": &SetFeatureLevel{2},
 		"set-liveness":      &SetLiveness{NowMs: 7, Offline: []int32{2}, Online: []int32{1, 3}},
 		"move-partitions": &MovePartitions{NowMs: 9, Ops: []MoveOp{{Partition: record.PartitionID{Topic: id, Partition: 1}, Expected: []uint64{4, 5},
 			Target: []int32{1, 2}}, {Partition: record.PartitionID{Topic: id}}}},
-		"step-move":         &StepMove{Partition: record.PartitionID{Topic: id}, Adding: []uint64{6}, Removing: []uint64{4}, Done: true},
-		"set-broker-mode":   &SetBrokerMode{Node: 2, Maintenance: true},
-		"set-broker-mode-6": &SetBrokerMode{Node: 2, Maintenance: true, KeepDraining: true},
-		"set-broker-mode-7": &SetBrokerMode{Node: 2, Maintenance: true, KeepDraining: true, CountsOn: []int32{1, 3}},
-		"unregister-broker": &UnregisterBroker{Node: 2},
+		"step-move":                 &StepMove{Partition: record.PartitionID{Topic: id}, Adding: []uint64{6}, Removing: []uint64{4}, Done: true},
+		"set-broker-mode":           &SetBrokerMode{Node: 2, Maintenance: true},
+		"set-broker-mode-keep":      &SetBrokerMode{Node: 2, Maintenance: true, KeepDraining: true},
+		"set-broker-mode-counts-on": &SetBrokerMode{Node: 2, Maintenance: true, KeepDraining: true, CountsOn: []int32{1, 3}},
+		"unregister-broker":         &UnregisterBroker{Node: 2},
 		"recover": &Recover{Node: 1, Controller: 9, Lost: []LostBroker{{Node: 2, Disk: [16]byte{5}}},
 			Partitions:     []RecoveredReplica{{Partition: record.PartitionID{Topic: id}, From: 4, To: 8}},
 			ReplicaIDFloor: 10, ControllerIDFloor: 11, ProducerIDFloor: 12},
-		"recover-8": &Recover{Node: 1,
+		"recover-cut": &Recover{Node: 1,
 			Partitions: []RecoveredReplica{{Partition: record.PartitionID{Topic: id}, From: 4, To: 8, Cut: LogCut{Epoch: 65, End: 100}}}},
 		"alter-credentials": &AlterCredentials{Set: []*UserCredential{sampleCredential()}, Remove: []*UserCredential{{User: "bob",
 			Credential: auth.Credential{Mechanism: auth.ScramSHA512, Salt: []byte{}, StoredKey: []byte{}, ServerKey: []byte{}}}}},
@@ -63,24 +63,24 @@ func samples() map[string]Command {
 			Limits: []QuotaLimit{{Kind: quota.Connections}}}}},
 		"set-delegation":       &SetDelegation{Token: sampleDelegation(), WasMs: 4, OverMs: 2},
 		"set-resource-configs": &SetResourceConfigs{sampleResource()},
-		"restore-topic-7": &Restore{Topics: []*Topic{{ID: id, Name: "t",
+		"restore-cuts": &Restore{Topics: []*Topic{{ID: id, Name: "t",
 			Partitions: []Partition{{Leader: NoLeader, LeaderEpoch: 1004}, {Leader: NoLeader, LeaderEpoch: 1005,
 				Cuts: []LogCut{{Epoch: 1001, End: 50}, {Epoch: 1005, End: 100}}}}}}},
-		"create-secret": &CreateSecret{bytes.Repeat([]byte{0xab}, clusterSecretBytes)},
-		"restore-9":     &Restore{Secret: bytes.Repeat([]byte{0xab}, clusterSecretBytes)},
+		"create-secret":  &CreateSecret{bytes.Repeat([]byte{0xab}, clusterSecretBytes)},
+		"restore-secret": &Restore{Secret: bytes.Repeat([]byte{0xab}, clusterSecretBytes)},
 		"mount-topic": &MountTopic{CreateTopic: CreateTopic{ID: id, Name: "t", CreatedMs: 4,
 			Assignment: [][]int32{{1, 2}}, Configs: map[string]string{"a": "b"}}},
-		"close-topic":        &CloseTopic{Topic: id, Open: true},
-		"release-topic":      &ReleaseTopic{Deletion: Deletion{Topic: id, Partitions: 3, KeepObjects: true}, ClosedAt: 9, ConfigVersion: 2},
-		"register-broker-11": &RegisterBroker{Registration: Registration{ID: 1, Defaults: map[string]string{"k": "v"}}},
-		"restore-11":         &Restore{EpochFloor: 2030, Goals: []Goal{{id, 3}}},
-		"set-goals":          &SetGoals{[]Goal{{id, 3}, {}}},
-		"set-transform":      &SetTransform{Expected: 6, Transform: sampleTransform()},
-		"delete-transform":   &DeleteTransform{Name: "mask", Expected: 7},
-		"forget-mount":       &ForgetMount{Topic: id},
-		"restore-6":          &Restore{Resources: []ResourceConfig{sampleResource()}},
-		"restore-5":          &Restore{Quotas: []QuotaChange{sampleQuota()}},
-		"restore-4":          &Restore{Credentials: []*UserCredential{sampleCredential()}, ACLs: []auth.ACL{sampleACL()}},
+		"close-topic":              &CloseTopic{Topic: id, Open: true},
+		"release-topic":            &ReleaseTopic{Deletion: Deletion{Topic: id, Partitions: 3, KeepObjects: true}, ClosedAt: 9, ConfigVersion: 2},
+		"register-broker-defaults": &RegisterBroker{Registration: Registration{ID: 1, Defaults: map[string]string{"k": "v"}}},
+		"restore-goals":            &Restore{EpochFloor: 2030, Goals: []Goal{{id, 3}}},
+		"set-goals":                &SetGoals{[]Goal{{id, 3}, {}}},
+		"set-transform":            &SetTransform{Expected: 6, Transform: sampleTransform()},
+		"delete-transform":         &DeleteTransform{Name: "mask", Expected: 7},
+		"forget-mount":             &ForgetMount{Topic: id},
+		"restore-resources":        &Restore{Resources: []ResourceConfig{sampleResource()}},
+		"restore-quotas":           &Restore{Quotas: []QuotaChange{sampleQuota()}},
+		"restore-users":            &Restore{Credentials: []*UserCredential{sampleCredential()}, ACLs: []auth.ACL{sampleACL()}},
 	}
 }
 
@@ -117,8 +117,8 @@ func sampleTransform() *Transform {
 
 func sampleTopic() *Topic {
 	return &Topic{ID: record.TopicID{7}, Name: "t.x", CreatedMs: 4, ConfigVersion: 2, Configs: map[string]string{"a": "b"},
-		Partitions: []Partition{{Replicas: []Replica{{1, 10}, {2, 11}}, Leader: 2, LeaderEpoch: 3}, {Leader: NoLeader, LeaderEpoch: -1},
-			{Replicas: []Replica{{3, 14}, {1, 12}}, Leader: 1, LeaderEpoch: 2, Moved: true, Move: &Move{Adding: []uint64{14},
+		Partitions: []Partition{{Replicas: []Replica{{Node: 1, ID: 10}, {Node: 2, ID: 11}}, Leader: 2, LeaderEpoch: 3}, {Leader: NoLeader, LeaderEpoch: -1},
+			{Replicas: []Replica{{Node: 3, ID: 14}, {Node: 1, ID: 12}}, Leader: 1, LeaderEpoch: 2, Moved: true, Move: &Move{Adding: []uint64{14},
 				Removing: []uint64{12}, Before: []uint64{12}, Joining: true, StartedMs: 7}}}}
 }
 
@@ -131,12 +131,12 @@ func sampleView() *View {
 	v.brokers[1] = &Broker{ID: 1, Boot: [16]byte{9}, BootCount: 3, Listeners: []Listener{{"kafka", "h", 9092}}, Disk: [16]byte{5},
 		RPCAddr: "h:33145", Session: 4, Controller: 2, ReplicaFloor: 6, FeatureMin: 1, FeatureMax: 2, Offline: true, OfflineSinceMs: 8, Maintenance: true}
 	v.brokers[2] = &Broker{ID: 2, BootCount: 1, Controller: 3, FeatureMin: 1, FeatureMax: 2, Build: "v1.2"}
-	v.sessions[1] = &session{number: 4, top: 2, done: [sessionWindow / 64]uint64{6}}
+	v.sessions[1] = &session{Number: 4, Top: 2, Done: [sessionWindow / 64]uint64{6}}
 	v.deletions[record.TopicID{8}] = &Deletion{Topic: record.TopicID{8}, Name: "gone", Partitions: 1}
 	v.keptTables[record.TopicID{8}] = &KeptTable{Topic: record.TopicID{8}, Name: "gone", Namespace: "topics"}
 	v.brokerConfigs[ClusterDefault] = &brokerConfig{map[string]string{"log.retention.ms": "1"}, 1}
 	v.credentials[credentialKey("alice", auth.ScramSHA256)] = sampleCredential()
-	v.acls[string(appendACL(nil, sampleACL()))] = sampleACL()
+	v.acls[aclKey(sampleACL())] = sampleACL()
 	v.quotas[sampleQuota().Entity] = quota.Limits{quota.ProducerBytes: 1 << 20, quota.RequestTime: 12.5}
 	v.resources[sampleResource().Resource] = sampleResource()
 	v.mounts[t.ID] = &Mount{Topic: t.ID, FromBucket: 2, ClosedAt: 9, Released: t}
@@ -183,40 +183,14 @@ func TestGoldenBytes(t *testing.T) {
 	}
 }
 
-// What earlier builds wrote is read: kept bytes, and what they mean now.
-func TestOldVersions(t *testing.T) {
-	datadriven.RunTest(t, "testdata/formats-1", func(t *testing.T, d *datadriven.TestData) string {
-		b, err := hex.DecodeString(strings.TrimSpace(d.Input))
-		if err != nil {
-			t.Fatal(err)
-		}
-		switch d.Cmd {
-		case "command":
-			_, cmd, err := DecodeCommand(b)
-			if err != nil {
-				t.Fatal(err)
-			}
-			return hex.EncodeToString(EncodeCommand(nil, RequestID{}, cmd)) + "\n"
-		case "entity":
-			key, _ := hex.DecodeString(d.CmdArgs[0].Vals[0])
-			v := emptyView()
-			if err := v.load(string(key), b); err != nil {
-				t.Fatal(err)
-			}
-			now := v.stored(string(key))
-			return fmt.Sprintf("%x\n", now)
-		}
-		d.Fatalf(t, "unknown command %s", d.Cmd)
-		return ""
-	})
-}
-
 // Unknown versions, kinds and damaged bytes are refused by name.
 func TestRefusedByName(t *testing.T) {
 	good := EncodeCommand(nil, RequestID{}, &AllocateProducerIDs{Count: 1})
 	for name, change := range map[string]func([]byte) []byte{
-		"newer version": func(b []byte) []byte { b[1], b[2] = commandVersion+1, commandVersion+1; return b },
-		"kind":          func(b []byte) []byte { b[4] = 99; return b },
+		"newer version": func(b []byte) []byte { b[1], b[2] = formatVersion+1, formatVersion+1; return b },
+		"kind": func(b []byte) []byte {
+			return append(b[:3], marshal(envelope{Kind: 99, Command: marshal(struct{}{})})...)
+		},
 		"magic":         func(b []byte) []byte { b[0] = 0; return b },
 		"cut":           func(b []byte) []byte { return b[:len(b)-1] },
 		"after the end": func(b []byte) []byte { return append(b, 0) },
@@ -226,8 +200,8 @@ func TestRefusedByName(t *testing.T) {
 		}
 	}
 	// A newer writer that older readers may read is read.
-	if _, _, err := DecodeCommand(append([]byte{commandMagic, 8, 2}, good[3:]...)); err != nil {
-		t.Errorf("version 8 for readers from 2: %v", err)
+	if _, _, err := DecodeCommand(append([]byte{commandMagic, 8, formatVersion}, good[3:]...)); err != nil {
+		t.Errorf("version 8 for readers of this version: %v", err)
 	}
 	blob := sampleView().EncodeWithSecrets()
 	for i := range blob {
@@ -252,7 +226,7 @@ func FuzzDecodeCommand(f *testing.F) {
 			}
 			return
 		}
-		again := EncodeCommand(nil, id, cmd) // in the newest version
+		again := EncodeCommand(nil, id, cmd)
 		if _, twice, err := DecodeCommand(again); err != nil || !bytes.Equal(EncodeCommand(nil, id, twice), again) {
 			t.Fatalf("decoded and encoded, %v:\n%x\n%x", err, b, again)
 		}
@@ -272,7 +246,7 @@ func FuzzDecodeView(f *testing.F) {
 			}
 			return
 		}
-		again := v.EncodeWithSecrets() // in the newest version
+		again := v.EncodeWithSecrets()
 		if twice, err := DecodeView(again); err != nil || !bytes.Equal(twice.EncodeWithSecrets(), again) {
 			t.Fatalf("decoded and encoded differ: %v", err)
 		}
@@ -286,7 +260,7 @@ func FuzzLoadEntity(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, key string, value []byte) {
 		v := emptyView()
-		if v.load(key, value) == nil && value[0] == entityVersion && !bytes.Equal(v.stored(key), value) {
+		if v.load(key, value) == nil && !bytes.Equal(v.stored(key), value) {
 			t.Fatalf("key %q: decoded and encoded differ", key)
 		}
 	})

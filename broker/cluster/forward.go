@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"maps"
@@ -10,7 +9,6 @@ import (
 
 	"tidewater/broker/peer"
 	"tidewater/internal/record"
-	"tidewater/internal/wire"
 )
 
 const (
@@ -25,12 +23,22 @@ const (
 	retryEvery = 100 * time.Millisecond
 )
 
-// Answers to MethodPropose and MethodRead; docs/formats/controller.md.
+// leaderAnswer is the answer to MethodPropose, MethodRead and MethodRegister.
+type leaderAnswer struct {
+	Status byte         `cbor:"1,keyasint,omitempty"`
+	Index  record.Index `cbor:"2,keyasint,omitempty"` // up to which the leader has applied the log
+	Member *Membership  `cbor:"3,keyasint,omitempty"` // of a broker that has registered
+	Reason string       `cbor:"4,keyasint,omitempty"`
+}
+
+// The values of leaderAnswer.Status.
 const (
-	answerDone      = 0 // Index
+	answerDone      = 0
 	answerNotLeader = 1 // nothing was proposed, or it was replaced
 	answerUnknown   = 2 // it may still happen
-	answerRefused   = 3 // text: it never can
+	answerRefused   = 3 // Reason says why it never can
+	answerFenced    = 4 // Reason says what an operator must do
+	answerLater     = 5 // Reason says what the broker has to wait for
 )
 
 // do sends a command to the leader, and waits until this replica has applied it. If the command may
@@ -223,19 +231,19 @@ func (c *Controller) waitApplied(ctx context.Context, at record.Index) error {
 // handlePropose proposes another broker's command here.
 func (c *Controller) handlePropose(ctx context.Context, _ int32, data []byte) ([]byte, error) {
 	if _, _, err := DecodeCommand(data); err != nil {
-		return wire.AppendBytes([]byte{answerRefused}, err.Error()), nil
+		return encode(leaderAnswer{Status: answerRefused, Reason: err.Error()}), nil
 	}
 	if !c.Leadership().Leading {
-		return []byte{answerNotLeader}, nil
+		return encode(leaderAnswer{Status: answerNotLeader}), nil
 	}
 	_, err := c.doHere(ctx, data)
 	switch {
 	case errors.Is(err, ErrNotController):
-		return []byte{answerNotLeader}, nil
+		return encode(leaderAnswer{Status: answerNotLeader}), nil
 	case errors.Is(err, ErrUnknownOutcome):
-		return []byte{answerUnknown}, nil
+		return encode(leaderAnswer{Status: answerUnknown}), nil
 	case errors.Is(err, ErrInvalidRequest) && len(data) > CommandBytesMax:
-		return wire.AppendBytes([]byte{answerRefused}, err.Error()), nil
+		return encode(leaderAnswer{Status: answerRefused, Reason: err.Error()}), nil
 	}
 	// The replica of the requesting broker gets the same result when it applies the command.
 	return c.answerIndex(), nil
@@ -245,7 +253,7 @@ func (c *Controller) handlePropose(ctx context.Context, _ int32, data []byte) ([
 // that.
 func (c *Controller) handleRead(ctx context.Context, _ int32, _ []byte) ([]byte, error) {
 	if c.leading() != nil || c.confirm(ctx) != nil {
-		return []byte{answerNotLeader}, nil
+		return encode(leaderAnswer{Status: answerNotLeader}), nil
 	}
 	return c.answerIndex(), nil
 }
@@ -267,29 +275,22 @@ func (c *Controller) confirm(ctx context.Context) error {
 }
 
 func (c *Controller) answerIndex() []byte {
-	return binary.AppendUvarint([]byte{answerDone}, uint64(c.View().applied))
+	return encode(leaderAnswer{Status: answerDone, Index: c.View().applied})
 }
 
 func decodeAnswer(b []byte) (record.Index, error) {
-	c := newCursor(b)
-	var at record.Index
-	var err error
-	switch status := c.Uint8(); status {
-	case answerDone:
-		at = record.Index(c.uvarint())
-	case answerNotLeader:
-		err = fmt.Errorf("%w: the broker asked does not lead any more", ErrNotController)
-	case answerUnknown:
-		err = ErrUnknownOutcome
-	case answerRefused:
-		err = fmt.Errorf("%w: %s", ErrInvalidRequest, c.string())
-	default:
-		c.Fail(fmt.Sprintf("answer %d is not known", status))
+	a, err := decode[leaderAnswer](b)
+	switch {
+	case err != nil:
+		return 0, fmt.Errorf("%w: read the controller's answer: %w", ErrUnknownOutcome, err)
+	case a.Status == answerDone:
+		return a.Index, nil
+	case a.Status == answerNotLeader:
+		return 0, fmt.Errorf("%w: the broker asked does not lead any more", ErrNotController)
+	case a.Status == answerRefused:
+		return 0, fmt.Errorf("%w: %s", ErrInvalidRequest, a.Reason)
 	}
-	if bad := c.end(); bad != nil {
-		return 0, fmt.Errorf("%w: read the controller's answer: %w", ErrUnknownOutcome, bad)
-	}
-	return at, err
+	return 0, ErrUnknownOutcome
 }
 
 // Handle registers the controller's handlers. Call it before the network knows the other brokers.

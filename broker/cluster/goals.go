@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"encoding/binary"
 	"fmt"
 	"maps"
 	"slices"
@@ -20,34 +19,23 @@ const kindSetGoals = 30
 var goalTable = table[record.TopicID, int]{
 	about: about{letter: 'g', title: "replication factors that topics lack",
 		commands: map[uint64]func() Command{kindSetGoals: func() Command { return &SetGoals{} }}},
-	rows:    func(v *View) *map[record.TopicID]int { return &v.goals },
-	key:     topicKeys,
-	version: successionVersion,
-	codec: codec[record.TopicID, int]{
-		encode: func(b []byte, id record.TopicID, replicas int) []byte { return appendGoal(b, Goal{id, replicas}) },
-		decode: func(c *cursor) (record.TopicID, int) { g := decodeGoal(c); return g.Topic, g.Replicas },
-	},
+	rows:  func(v *View) *map[record.TopicID]int { return &v.goals },
+	key:   topicKeys,
+	codec: asPair[record.TopicID, int](),
 }
 
 // Goal is the number of replicas that each partition of a topic should get; 0 is no goal.
 type Goal struct {
-	Topic    record.TopicID
-	Replicas int
+	Topic    record.TopicID `cbor:"1,keyasint"`
+	Replicas int            `cbor:"2,keyasint,omitempty"`
 }
-
-func appendGoal(b []byte, g Goal) []byte {
-	return binary.AppendVarint(append(b, g.Topic[:]...), int64(g.Replicas))
-}
-
-func decodeGoal(c *cursor) Goal { return Goal{Topic: c.ID(), Replicas: int(c.int32())} }
 
 // SetGoals sets and removes goals.
-type SetGoals struct{ Goals []Goal }
+type SetGoals struct {
+	Goals []Goal `cbor:"1,keyasint,omitempty"`
+}
 
-func (g *SetGoals) kind() uint64             { return kindSetGoals }
-func (g *SetGoals) version() byte            { return successionVersion }
-func (g *SetGoals) appendTo(p []byte) []byte { return appendList(p, g.Goals, appendGoal) }
-func (g *SetGoals) decode(c *cursor)         { g.Goals = list(c, decodeGoal) }
+func (g *SetGoals) kind() uint64 { return kindSetGoals }
 
 func (g *SetGoals) apply(s *state) (any, error) {
 	for _, one := range g.Goals {
@@ -115,7 +103,7 @@ func (d *duties) succession(ctx context.Context, _ time.Time) error {
 		}
 	}
 	if left := SetAside(v); len(left) < len(v.Settings().SetAside) {
-		cmd := &SetBrokerConfigs{Node: ClusterDefault, Expected: v.brokerConfigs[ClusterDefault].version, Props: withSetAside(v, left)}
+		cmd := &SetBrokerConfigs{Node: ClusterDefault, Expected: v.brokerConfigs[ClusterDefault].Version, Props: withSetAside(v, left)}
 		if err := d.propose(ctx, cmd); err != nil {
 			return fmt.Errorf("record that topics are no longer set aside: %w", err)
 		}

@@ -13,24 +13,24 @@ import (
 
 // GroupStatus is the status of a partition's group, as the asked broker sees it.
 type GroupStatus struct {
-	Partition record.PartitionID
+	Partition record.PartitionID `cbor:"1,keyasint"`
 	// Leading: this broker leads the group in Term, is ready, and has its members on disk. If it is
 	// false, the other fields are empty.
-	Leading   bool
-	Term      uint64
-	Replica   uint64 // the leader's own
-	Committed record.Index
-	Members   Members
+	Leading   bool         `cbor:"2,keyasint,omitempty"`
+	Term      uint64       `cbor:"3,keyasint,omitempty"`
+	Replica   uint64       `cbor:"4,keyasint,omitempty"` // the leader's own
+	Committed record.Index `cbor:"5,keyasint,omitempty"`
+	Members   Members      `cbor:"6,keyasint,omitempty"`
 }
 
 // GroupOp asks a partition's leader to change the members, or to transfer its leadership.
 type GroupOp struct {
-	Partition record.PartitionID
+	Partition record.PartitionID `cbor:"1,keyasint"`
 	// Term is the term of the status on which the op is based. A later leader refuses it.
-	Term    uint64
-	Changes []raftpb.ConfChangeSingle // together: several are a joint change
+	Term    uint64                    `cbor:"2,keyasint,omitempty"`
+	Changes []raftpb.ConfChangeSingle `cbor:"3,keyasint,omitempty"` // together: several are a joint change
 	// Transfer is the replica that should lead, 0 for none.
-	Transfer uint64
+	Transfer uint64 `cbor:"4,keyasint,omitempty"`
 }
 
 // Groups are the groups of the partitions on this broker, which the controller's leader asks about:

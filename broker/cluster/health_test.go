@@ -11,7 +11,7 @@ import (
 func TestPartitionWithoutMajorityHasNoLeaderOnAnyBroker(t *testing.T) {
 	v := &View{}
 	v.brokers = map[int32]*Broker{2: {ID: 2}, 3: {ID: 3}, 4: {ID: 4}}
-	topic := &Topic{Name: "t", Partitions: []Partition{{Leader: 2, Replicas: []Replica{{2, 1}, {3, 2}, {4, 3}}}}}
+	topic := &Topic{Name: "t", Partitions: []Partition{{Leader: 2, Replicas: []Replica{{Node: 2, ID: 1}, {Node: 3, ID: 2}, {Node: 4, ID: 3}}}}}
 	for _, c := range []struct {
 		lastUp int32 // the brokers with higher ids are down
 		moving bool

@@ -65,10 +65,7 @@ func planImport(now, from *View, o ImportOptions) ([]*Restore, error) {
 	first := &Restore{Deletions: from.Deletions(), KeptTables: from.KeptTables(),
 		ClusterConfigs:  topicconfig.Merge(from.BrokerConfigs(ClusterDefault), o.Inherited),
 		ProducerIDFloor: max(from.nextProducerID, o.ProducerIDFloor) + producerIDGap,
-		ReplicaIDFloor:  max(from.nextReplicaID, o.Floors.ReplicaID)}
-	if now.featureLevel >= LevelSuccession {
-		first.EpochFloor = o.Floors.Epoch
-	}
+		ReplicaIDFloor:  max(from.nextReplicaID, o.Floors.ReplicaID), EpochFloor: o.Floors.Epoch}
 	cmds := []*Restore{first}
 	partitions, size := 0, 0
 	for _, t := range from.Topics() {
@@ -76,7 +73,7 @@ func planImport(now, from *View, o ImportOptions) ([]*Restore, error) {
 		if err != nil {
 			return nil, err
 		}
-		bytes := len(topicTable.appendStored(nil, n.ID, n))
+		bytes := len(marshal(n))
 		if partitions+len(n.Partitions) > restorePartitionsMax || size+bytes > restoreBytesMax || len(cmds) == 1 {
 			cmds = append(cmds, &Restore{})
 			partitions, size = 0, 0
@@ -85,14 +82,12 @@ func planImport(now, from *View, o ImportOptions) ([]*Restore, error) {
 		last := cmds[len(cmds)-1]
 		last.Topics = append(last.Topics, n)
 		// The lost cluster may itself have been restored, and not have grown yet.
-		if want := max(t.ReplicationFactor(), from.goals[t.ID]); want > n.ReplicationFactor() && now.featureLevel >= LevelSuccession {
+		if want := max(t.ReplicationFactor(), from.goals[t.ID]); want > n.ReplicationFactor() {
 			last.Goals = append(last.Goals, Goal{t.ID, want})
 		}
 	}
 	cmds = append(cmds, planRest(from)...)
-	if now.featureLevel >= levelSecret {
-		cmds[len(cmds)-1].Secret = from.secret
-	}
+	cmds[len(cmds)-1].Secret = from.secret
 	cmds[len(cmds)-1].Final = true
 	return cmds, nil
 }
@@ -109,7 +104,7 @@ func planRest(from *View) []*Restore {
 		return cmds[len(cmds)-1]
 	}
 	for _, u := range from.Credentials() {
-		r := room(len(appendCredential(nil, u)))
+		r := room(len(marshal(u)))
 		r.Credentials = append(r.Credentials, u)
 	}
 	for _, at := range slices.Sorted(maps.Keys(from.acls)) {
@@ -118,13 +113,13 @@ func planRest(from *View) []*Restore {
 	}
 	for _, e := range from.Quotas().Entities() {
 		q := quotaOf(e, from.quotas[e])
-		r := room(len(appendQuotaChange(nil, q)))
+		r := room(len(marshal(q)))
 		r.Quotas = append(r.Quotas, q)
 	}
 	for _, k := range []ResourceKind{ClientMetrics, Group} {
 		for _, name := range from.Resources(k) {
 			one := from.resources[Resource{k, name}]
-			r := room(len(appendResource(nil, one)))
+			r := room(len(marshal(one)))
 			r.Resources = append(r.Resources, one)
 		}
 	}
@@ -145,9 +140,7 @@ func reassigned(now *View, t *Topic, o ImportOptions) (*Topic, error) {
 	n.Partitions = unassigned(nodes)
 	for i := range n.Partitions {
 		n.Partitions[i].LeaderEpoch, n.Partitions[i].Cuts = t.Partitions[i].LeaderEpoch, t.Partitions[i].Cuts
-		if now.featureLevel >= levelLogCuts {
-			o.cut(&n.Partitions[i], record.PartitionID{Topic: t.ID, Partition: int32(i)})
-		}
+		o.cut(&n.Partitions[i], record.PartitionID{Topic: t.ID, Partition: int32(i)})
 	}
 	return &n, nil
 }

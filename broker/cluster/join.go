@@ -76,7 +76,7 @@ func (j *Joiner) Hello(context.Context, int32, []byte) ([]byte, error) {
 		// A new cluster needs the answer of every seed, so no other broker founds one with this one.
 		return nil, j.cfg.JoinOnly
 	}
-	return h.encode(), nil
+	return encode(h), nil
 }
 
 // Join asks the seeds until this broker has a membership. It saves the membership and returns it.
@@ -160,7 +160,7 @@ func askSeeds(ctx context.Context, peers Peers, seeds []string) []seedAnswer {
 			a := seedAnswer{addr: addr}
 			b, err := peers.Ask(ctx, addr, MethodHello, nil)
 			if a.err = err; err == nil {
-				a.hello, a.err = decodeHello(b)
+				a.hello, a.err = decode[hello](b)
 			}
 			out[i] = a
 		})
@@ -270,7 +270,7 @@ func (j *Joiner) register(ctx context.Context, addr string) (Membership, error) 
 	ctx, stop := context.WithTimeout(ctx, requestTimeout)
 	defer stop()
 	call := registerCall{Registration: j.cfg.Registration}
-	answer, err := j.cfg.Peers.Ask(ctx, addr, MethodRegister, call.encode())
+	answer, err := j.cfg.Peers.Ask(ctx, addr, MethodRegister, encode(call))
 	if err != nil {
 		return Membership{}, fmt.Errorf("register at %s: %w", addr, err)
 	}

@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +10,7 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"tidewater/internal/featurelevel"
 	"tidewater/internal/record"
 )
 
@@ -103,7 +103,7 @@ func (d *duties) bootstrap(ctx context.Context, _ time.Time) error {
 	if d.c.View().identity != (Identity{}) || m.Identity == (Identity{}) || !m.Founder || d.c.cfg.Peers == nil {
 		return nil
 	}
-	cmd := &Bootstrap{Identity: m.Identity, FeatureLevel: cmp.Or(d.c.cfg.FirstLevel, FeatureLevelMax), Restoring: m.Restoring, Founders: m.Members}
+	cmd := &Bootstrap{Identity: m.Identity, FeatureLevel: featurelevel.Max, Restoring: m.Restoring, Founders: m.Members}
 	if err := d.propose(ctx, cmd); err != nil {
 		return fmt.Errorf("bootstrap cluster: %w", err)
 	}

@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"encoding/binary"
 	"slices"
 
 	"tidewater/internal/record"
@@ -11,6 +10,7 @@ import (
 // from a lost majority. Records that clients got before it at End or above are lost, and other
 // records have their offsets since.
 type LogCut struct {
+	_ struct{} `cbor:",toarray"` // a partition may have several, so their fields have no keys
 	// Epoch is the last leader epoch that may have existed before the loss.
 	Epoch record.LeaderEpoch
 	End   record.Offset
@@ -46,47 +46,4 @@ func (p *Partition) LostFrom(epoch record.LeaderEpoch) (end record.Offset, ok bo
 		}
 	}
 	return 0, false
-}
-
-// placedCut is a cut with the number of its partition, as a topic's value lists it.
-type placedCut struct {
-	partition int32
-	cut       LogCut
-}
-
-func (t *Topic) cuts() (out []placedCut) {
-	for i := range t.Partitions {
-		for _, c := range t.Partitions[i].Cuts {
-			out = append(out, placedCut{int32(i), c})
-		}
-	}
-	return out
-}
-
-func appendCut(b []byte, c placedCut) []byte {
-	b = binary.AppendVarint(b, int64(c.partition))
-	return binary.AppendVarint(binary.AppendVarint(b, int64(c.cut.Epoch)), int64(c.cut.End))
-}
-
-func decodeCut(c *cursor) placedCut {
-	return placedCut{c.int32(), decodeLogCut(c)}
-}
-
-func decodeLogCut(c *cursor) LogCut {
-	return LogCut{Epoch: record.LeaderEpoch(c.int32()), End: record.Offset(c.varint())}
-}
-
-// decodeCuts reads what a topic's value has behind its partitions from version 7 on.
-func (t *Topic) decodeCuts(c *cursor) {
-	if c.version < 7 {
-		return
-	}
-	for _, p := range list(c, decodeCut) {
-		if p.partition < 0 || int(p.partition) >= len(t.Partitions) {
-			c.Fail("the end of a log names a partition that the topic does not have")
-			return
-		}
-		at := &t.Partitions[p.partition]
-		at.Cuts = append(at.Cuts, p.cut)
-	}
 }

@@ -10,7 +10,7 @@ import (
 // later restore gave its log.
 func TestPartitionRemembersWhereRestoresEndedIt(t *testing.T) {
 	var p Partition
-	for _, c := range []LogCut{{1010, 100}, {2020, 250}, {3030, 400}, {4040, 250}} {
+	for _, c := range []LogCut{{Epoch: 1010, End: 100}, {Epoch: 2020, End: 250}, {Epoch: 3030, End: 400}, {Epoch: 4040, End: 250}} {
 		p.Cuts = addCut(p.Cuts, c)
 	}
 	for epoch, want := range map[record.LeaderEpoch]record.Offset{1: 100, 1010: 100, 1011: 250, 3000: 250, 4040: 250} {
@@ -24,7 +24,7 @@ func TestPartitionRemembersWhereRestoresEndedIt(t *testing.T) {
 		}
 	}
 	for i := range record.Offset(2 * logCutsMax) {
-		p.Cuts = addCut(p.Cuts, LogCut{5000 + record.LeaderEpoch(i), 1000 + i})
+		p.Cuts = addCut(p.Cuts, LogCut{Epoch: 5000 + record.LeaderEpoch(i), End: 1000 + i})
 	}
 	if len(p.Cuts) != logCutsMax {
 		t.Errorf("%d restores are remembered, want %d", len(p.Cuts), logCutsMax)

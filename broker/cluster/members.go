@@ -1,12 +1,13 @@
 package cluster
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"time"
+
+	"tidewater/internal/featurelevel"
 )
 
 // Bootstrap gives a new cluster its identity. To repeat it with the same identity is no error. With
@@ -15,8 +16,7 @@ func (c *Controller) Bootstrap(ctx context.Context, id Identity, restoring bool)
 	if id.ClusterID == [16]byte{} {
 		return fmt.Errorf("%w: the cluster id is zero", ErrInvalidRequest)
 	}
-	level := cmp.Or(c.cfg.FirstLevel, FeatureLevelMax)
-	_, err := c.do(ctx, &Bootstrap{Identity: id, FeatureLevel: level, Restoring: restoring, Founders: c.cfg.Membership.Members})
+	_, err := c.do(ctx, &Bootstrap{Identity: id, FeatureLevel: featurelevel.Max, Restoring: restoring, Founders: c.cfg.Membership.Members})
 	return err
 }
 
@@ -52,9 +52,6 @@ func (c *Controller) register(ctx context.Context, r Registration) (*Broker, err
 		if err := c.View().placed(c.cfg.Node, c.cfg.Membership.Replica); err != nil {
 			return nil, err
 		}
-	}
-	if c.View().featureLevel < LevelSuccession {
-		r.Defaults = nil
 	}
 	// This comes first: a registered broker gets partitions, and applies its retention to them.
 	if ops := overridesFor(c.View(), &r); len(ops) > 0 {
@@ -99,7 +96,7 @@ func (c *Controller) askPlace(ctx context.Context, r Registration) error {
 	maps.Copy(addrs, c.View().peerAddrs(c.cfg.Node))
 	call := registerCall{Registration: r, Replica: c.cfg.Membership.Replica}
 	for _, addr := range addrs {
-		if b, err := c.cfg.Peers.Ask(ctx, addr, MethodRegister, call.encode()); err == nil {
+		if b, err := c.cfg.Peers.Ask(ctx, addr, MethodRegister, encode(call)); err == nil {
 			if _, err = decodeRegistered(b); errors.Is(err, ErrFenced) {
 				return err
 			}
@@ -128,7 +125,7 @@ func (c *Controller) ReportLeaders(ctx context.Context, reports []LeaderReport) 
 	return nil
 }
 
-// leaderReportsMax keeps a command below CommandBytesMax: a report has at most 31 bytes.
+// leaderReportsMax keeps a command below CommandBytesMax: a report has at most 39 bytes.
 const leaderReportsMax = 10_000
 
 // AllocateProducerIDs reserves n producer ids from first on. They were never used before, not even

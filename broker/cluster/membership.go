@@ -11,29 +11,29 @@ import (
 // group starts for the first time, and only a recovery from a lost majority changes it. A directory
 // without a membership gets one from Joiner.Join.
 type Membership struct {
-	Identity
+	Identity `cbor:"1,keyasint"`
 	// Node and Disk identify the broker and the directory that this membership was
 	// issued to. A copy under another node id or in another directory is invalid.
-	Node int32
-	Disk [16]byte
+	Node int32    `cbor:"2,keyasint,omitempty"`
+	Disk [16]byte `cbor:"3,keyasint"`
 	// Replica is the broker's id in the controller's group.
-	Replica uint64
+	Replica uint64 `cbor:"4,keyasint,omitempty"`
 	// Members are the members of the group when the membership was created, so that a new replica can
 	// answer them. For a founder they are the first voters, and all founders have the same.
-	Members []Member
+	Members []Member `cbor:"5,keyasint,omitempty"`
 	// Founder: this broker is one of the first voters. Any other replica starts without members, and
 	// the group's leader adds it.
-	Founder bool
+	Founder bool `cbor:"6,keyasint,omitempty"`
 	// Restoring: the cluster starts with an import. It is the same for all founders.
-	Restoring bool
+	Restoring bool `cbor:"7,keyasint,omitempty"`
 }
 
 // Member is a replica of the controller's group.
 type Member struct {
-	Node    int32
-	Replica uint64
-	Disk    [16]byte
-	Addr    string // host:port between brokers
+	Node    int32    `cbor:"1,keyasint,omitempty"`
+	Replica uint64   `cbor:"2,keyasint,omitempty"`
+	Disk    [16]byte `cbor:"3,keyasint"`
+	Addr    string   `cbor:"4,keyasint,omitempty"` // host:port between brokers
 }
 
 // Alone returns the membership of a cluster of one broker without seeds.

@@ -29,43 +29,44 @@ const NoLeader int32 = -1
 
 // Broker is a broker of the cluster. Values in a View are shared, and must not be changed.
 type Broker struct {
-	ID int32
+	ID int32 `cbor:"1,keyasint,omitempty"`
 	// Boot is a random id that the broker chooses at each start. It distinguishes a restart from a
 	// repeated registration.
-	Boot      [16]byte
-	Rack      string // empty for none
-	Listeners []Listener
+	Boot      [16]byte   `cbor:"2,keyasint"`
+	Rack      string     `cbor:"3,keyasint,omitempty"` // empty for none
+	Listeners []Listener `cbor:"4,keyasint,omitempty"`
 	// BootCount is the number of different boots. The names of tail series contain it.
-	BootCount uint64
+	BootCount uint64 `cbor:"5,keyasint,omitempty"`
 
-	// Disk is the id of the broker's data directory, zero if the broker never reported one.
-	Disk [16]byte
+	// Disk is the id of the broker's data directory.
+	Disk [16]byte `cbor:"6,keyasint"`
 	// RPCAddr is its address for other brokers, empty in a cluster of one broker.
-	RPCAddr string
+	RPCAddr string `cbor:"7,keyasint,omitempty"`
 	// Session counts the starts of the data directory; the broker's
 	// connections carry it.
-	Session uint64
+	Session uint64 `cbor:"8,keyasint,omitempty"`
 	// Controller is its replica id in the controller's group.
-	Controller uint64
+	Controller uint64 `cbor:"9,keyasint,omitempty"`
 	// ReplicaFloor: replicas with lower ids were on a disk that this broker no longer has. They have to
 	// be replaced, and are never opened.
-	ReplicaFloor uint64
+	ReplicaFloor uint64 `cbor:"10,keyasint,omitempty"`
 	// FeatureMin and FeatureMax are the feature levels that its build supports.
-	FeatureMin, FeatureMax uint32
+	FeatureMin uint32 `cbor:"11,keyasint,omitempty"`
+	FeatureMax uint32 `cbor:"12,keyasint,omitempty"`
 	// Build is its version.
-	Build string
+	Build string `cbor:"13,keyasint,omitempty"`
 	// Defaults are the settings of its file that a successor of the cluster needs
-	// (kafkaconfig.FileDefaults); nil below LevelSuccession.
-	Defaults map[string]string
+	// (kafkaconfig.FileDefaults); nil while it joins the cluster.
+	Defaults map[string]string `cbor:"14,keyasint,omitempty"`
 
 	// Offline: it has not answered the controller's leader since OfflineSinceMs (Unix milliseconds). It
 	// gets no new replicas.
-	Offline        bool
-	OfflineSinceMs int64
+	Offline        bool  `cbor:"15,keyasint,omitempty"`
+	OfflineSinceMs int64 `cbor:"16,keyasint,omitempty"`
 	// Maintenance: other replicas lead instead of its own, wherever one can, until an operator ends it.
 	// Draining: its replicas move away, so that it can be unregistered.
-	Maintenance bool
-	Draining    bool
+	Maintenance bool `cbor:"17,keyasint,omitempty"`
+	Draining    bool `cbor:"18,keyasint,omitempty"`
 }
 
 // Placeable reports whether new replicas may be put on the broker.
@@ -86,23 +87,23 @@ const ListenerKafka = "kafka"
 
 // Listener is an address at which clients or brokers reach a broker.
 type Listener struct {
-	Name string // as in the broker's configuration: kafka, internal …
-	Host string
-	Port int32
+	Name string `cbor:"1,keyasint,omitempty"` // as in the broker's configuration: kafka, internal …
+	Host string `cbor:"2,keyasint,omitempty"`
+	Port int32  `cbor:"3,keyasint,omitempty"`
 }
 
 // Topic is a topic. Values in a View are shared, and must not be changed.
 type Topic struct {
-	ID         record.TopicID
-	Name       string
-	Internal   bool
-	CreatedMs  int64 // milliseconds since the Unix epoch
-	Partitions []Partition
+	ID         record.TopicID `cbor:"1,keyasint"`
+	Name       string         `cbor:"2,keyasint,omitempty"`
+	Internal   bool           `cbor:"3,keyasint,omitempty"`
+	CreatedMs  int64          `cbor:"4,keyasint,omitempty"` // milliseconds since the Unix epoch
+	Partitions []Partition    `cbor:"5,keyasint,omitempty"`
 	// Configs are the topic's own properties under their canonical names. For all others, the broker's
 	// defaults apply.
-	Configs map[string]string
+	Configs map[string]string `cbor:"6,keyasint"`
 	// ConfigVersion rises by one with each change of Configs, and by ConfigVersions.Raise.
-	ConfigVersion uint64
+	ConfigVersion uint64 `cbor:"7,keyasint,omitempty"`
 }
 
 // OwnSettings returns the settings that follow from the topic's own properties, without the
@@ -142,32 +143,33 @@ func (t *Topic) ReplicationFactor() int {
 type Partition struct {
 	// Replicas are all replicas, the most preferred first. During a move, those of the target come
 	// first, then those that leave.
-	Replicas []Replica
+	Replicas []Replica `cbor:"1,keyasint,omitempty"`
 	// Move is the current move, nil for none.
-	Move *Move
+	Move *Move `cbor:"2,keyasint,omitempty"`
 	// Moved: a move was started at some time. So the group exists, and replicas may have left it
 	// (Joining).
-	Moved bool
+	Moved bool `cbor:"3,keyasint,omitempty"`
 	// Leader is the broker that reported last that it leads, NoLeader before the first report.
 	// LeaderEpoch is its epoch. Before the first report, the first epoch will be above LeaderEpoch; -1
 	// allows any. It never decreases.
-	Leader      int32
-	LeaderEpoch record.LeaderEpoch
+	Leader      int32              `cbor:"4,keyasint,omitempty"`
+	LeaderEpoch record.LeaderEpoch `cbor:"5,keyasint,omitempty"`
 	// Cuts are the ends that the log had after losses, the oldest first. Epochs and offsets increase.
-	Cuts []LogCut
+	Cuts []LogCut `cbor:"6,keyasint,omitempty"`
 }
 
 // Replica is a replica of a partition: its Raft id and its broker. The id is never used again, for
 // any partition.
 type Replica struct {
+	_    struct{} `cbor:",toarray"` // a partition may have several, so their fields have no keys
 	Node int32
 	ID   uint64
 }
 
 // Identity identifies a cluster and its incarnation.
 type Identity struct {
-	ClusterID   [16]byte
-	Incarnation uint64
+	ClusterID   [16]byte `cbor:"1,keyasint"`
+	Incarnation uint64   `cbor:"2,keyasint,omitempty"`
 }
 
 // FormatID returns a cluster id in the form that clients and people see.

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"encoding/binary"
 	"fmt"
 	"maps"
 	"slices"
@@ -11,7 +10,6 @@ import (
 	"tidewater/internal/logio"
 	"tidewater/internal/observe/problem"
 	"tidewater/internal/record"
-	"tidewater/internal/wire"
 )
 
 // Topics that come from the bucket, or leave for it (package recovery/mount):
@@ -24,9 +22,6 @@ const (
 	kindCloseTopic   = 27
 	kindReleaseTopic = 28
 	kindForgetMount  = 29
-
-	mountCommandVersion = 10
-	mountEntityVersion  = 9
 )
 
 var mountTable = table[record.TopicID, *Mount]{
@@ -36,21 +31,20 @@ var mountTable = table[record.TopicID, *Mount]{
 		kindReleaseTopic: func() Command { return &ReleaseTopic{} },
 		kindForgetMount:  func() Command { return &ForgetMount{} },
 	}},
-	rows:    func(v *View) *map[record.TopicID]*Mount { return &v.mounts },
-	key:     topicKeys,
-	version: mountEntityVersion,
-	codec:   withKey(appendMount, decodeMount, func(m *Mount) record.TopicID { return m.Topic }),
+	rows:  func(v *View) *map[record.TopicID]*Mount { return &v.mounts },
+	key:   topicKeys,
+	codec: withKey(func(m *Mount) record.TopicID { return m.Topic }),
 }
 
 // Mount is the state of a topic that was mounted, or that is being unmounted.
 type Mount struct {
-	Topic record.TopicID
+	Topic record.TopicID `cbor:"1,keyasint"`
 	// FromBucket is how many of the first partitions began with records in the bucket.
-	FromBucket int32
+	FromBucket int32 `cbor:"2,keyasint,omitempty"`
 	// ClosedAt is the Index of the command since which the topic accepts no records, 0 if it does.
-	ClosedAt record.Index
+	ClosedAt record.Index `cbor:"3,keyasint,omitempty"`
 	// Released is the topic as it was last, once the cluster has given it up; nil before.
-	Released *Topic
+	Released *Topic `cbor:"4,keyasint,omitempty"`
 }
 
 // Mount returns the state of a topic, the zero value for one that was neither mounted nor closed.
@@ -86,16 +80,10 @@ func Released(v *View) (topics []*Topic) {
 	return topics
 }
 
-// mountVersion is part of the commands in this file.
-type mountVersion struct{}
-
-func (mountVersion) version() byte { return mountCommandVersion }
-
 // MountTopic creates a topic whose partitions begin with records in the bucket. The result is the
 // *Topic.
 type MountTopic struct {
-	CreateTopic
-	mountVersion
+	CreateTopic `cbor:"1,keyasint"`
 }
 
 func (m *MountTopic) kind() uint64 { return kindMountTopic }
@@ -110,16 +98,11 @@ func (m *MountTopic) apply(s *state) (any, error) {
 
 // CloseTopic makes a topic refuse new records, or with Open accept them again.
 type CloseTopic struct {
-	mountVersion
-	Topic record.TopicID
-	Open  bool
+	Topic record.TopicID `cbor:"1,keyasint"`
+	Open  bool           `cbor:"2,keyasint,omitempty"`
 }
 
 func (k *CloseTopic) kind() uint64 { return kindCloseTopic }
-func (k *CloseTopic) appendTo(p []byte) []byte {
-	return wire.AppendBool(append(p, k.Topic[:]...), k.Open)
-}
-func (k *CloseTopic) decode(c *cursor) { k.Topic, k.Open = c.ID(), c.bool() }
 
 func (k *CloseTopic) apply(s *state) (any, error) {
 	if s.v.topics[k.Topic] == nil {
@@ -138,21 +121,12 @@ func (k *CloseTopic) apply(s *state) (any, error) {
 // ReleaseTopic removes a closed topic and keeps its objects and tables. The other fields are the
 // state of the topic when the sender found all its records in the bucket.
 type ReleaseTopic struct {
-	mountVersion
-	Deletion      Deletion
-	ClosedAt      record.Index
-	ConfigVersion uint64
+	Deletion      Deletion     `cbor:"1,keyasint,omitempty"`
+	ClosedAt      record.Index `cbor:"2,keyasint,omitempty"`
+	ConfigVersion uint64       `cbor:"3,keyasint,omitempty"`
 }
 
 func (r *ReleaseTopic) kind() uint64 { return kindReleaseTopic }
-
-func (r *ReleaseTopic) appendTo(p []byte) []byte {
-	return binary.AppendUvarint(binary.AppendUvarint(appendDeletion(p, &r.Deletion), uint64(r.ClosedAt)), r.ConfigVersion)
-}
-
-func (r *ReleaseTopic) decode(c *cursor) {
-	r.Deletion, r.ClosedAt, r.ConfigVersion = *decodeDeletion(c), record.Index(c.uvarint()), c.uvarint()
-}
 
 func (r *ReleaseTopic) apply(s *state) (any, error) {
 	id := r.Deletion.Topic
@@ -170,13 +144,10 @@ func (r *ReleaseTopic) apply(s *state) (any, error) {
 
 // ForgetMount removes a released topic from the state.
 type ForgetMount struct {
-	mountVersion
-	Topic record.TopicID
+	Topic record.TopicID `cbor:"1,keyasint"`
 }
 
-func (f *ForgetMount) kind() uint64             { return kindForgetMount }
-func (f *ForgetMount) appendTo(p []byte) []byte { return append(p, f.Topic[:]...) }
-func (f *ForgetMount) decode(c *cursor)         { f.Topic = c.ID() }
+func (f *ForgetMount) kind() uint64 { return kindForgetMount }
 
 func (f *ForgetMount) apply(s *state) (any, error) {
 	if s.v.Mount(f.Topic).Released != nil {
@@ -185,32 +156,8 @@ func (f *ForgetMount) apply(s *state) (any, error) {
 	return nil, nil
 }
 
-func appendMount(b []byte, m *Mount) []byte {
-	b = binary.AppendUvarint(binary.AppendVarint(append(b, m.Topic[:]...), int64(m.FromBucket)), uint64(m.ClosedAt))
-	if b = wire.AppendBool(b, m.Released != nil); m.Released != nil {
-		b = topicTable.appendStored(b, m.Topic, m.Released)
-	}
-	return b
-}
-
-func decodeMount(c *cursor) *Mount {
-	m := &Mount{Topic: c.ID(), FromBucket: c.int32(), ClosedAt: record.Index(c.uvarint())}
-	if c.bool() {
-		m.Released = versioned(decodeTopic)(c)
-	}
-	return m
-}
-
 // Mounts sends the commands about mounted and unmounted topics.
 type Mounts struct{ *Controller }
-
-// canMount returns an error if some broker may not understand these commands.
-func (p planner) canMount() error {
-	if p.v.featureLevel < levelMounts {
-		return fmt.Errorf("%w: this needs feature level %d: upgrade all brokers, then run 'tidewater features raise'", ErrInvalidRequest, levelMounts)
-	}
-	return p.ready()
-}
 
 // NewTopicID returns an id for Mount.
 func (c Mounts) NewTopicID() (record.TopicID, error) { return newTopicID(c.cfg.Random) }
@@ -218,7 +165,7 @@ func (c Mounts) NewTopicID() (record.TopicID, error) { return newTopicID(c.cfg.R
 // Mount is CreateTopic for a topic whose partitions begin with records in the bucket.
 func (c Mounts) Mount(ctx context.Context, s TopicSpec, validateOnly bool) error {
 	_, err := c.change(ctx, validateOnly, func(p planner) (Command, error) {
-		if err := p.canMount(); err != nil {
+		if err := p.ready(); err != nil {
 			return nil, err
 		}
 		create, err := p.createTopic(s)
@@ -233,7 +180,7 @@ func (c Mounts) Mount(ctx context.Context, s TopicSpec, validateOnly bool) error
 // SetClosed makes a topic refuse new records, or accept them again.
 func (c Mounts) SetClosed(ctx context.Context, id record.TopicID, closed bool) error {
 	_, err := c.change(ctx, false, func(p planner) (Command, error) {
-		return asCommand(&CloseTopic{Topic: id, Open: !closed}, p.canMount())
+		return asCommand(&CloseTopic{Topic: id, Open: !closed}, p.ready())
 	})
 	return err
 }

@@ -6,12 +6,13 @@ import "slices"
 // Then one joint change makes the target replicas the voters.
 type Move struct {
 	// Adding and Removing are ids of the partition's Replicas.
-	Adding, Removing []uint64
+	Adding   []uint64 `cbor:"1,keyasint,omitempty"`
+	Removing []uint64 `cbor:"2,keyasint,omitempty"`
 	// Before are the ids before the move, in their order. A cancelled move returns to them.
-	Before []uint64
+	Before []uint64 `cbor:"3,keyasint,omitempty"`
 	// Joining: the joint change may have started, so the move cannot be cancelled.
-	Joining   bool
-	StartedMs int64 // milliseconds since the Unix epoch
+	Joining   bool  `cbor:"4,keyasint,omitempty"`
+	StartedMs int64 `cbor:"5,keyasint,omitempty"` // milliseconds since the Unix epoch
 }
 
 // Nodes returns the brokers of the replicas, in the order of preference, each once. During a move,

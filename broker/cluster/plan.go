@@ -33,43 +33,19 @@ func (p planner) props(own map[string]string) map[string]string {
 func (p planner) checked(own map[string]string) (map[string]string, topicconfig.Settings, error) {
 	canonical, faults := topicconfig.Normalize(own)
 	settings, more := topicconfig.Parse(p.props(canonical))
-	more = append(more, levelFaults(p.v.featureLevel, LevelTablesOnDemand, canonical, topicconfig.LoadLag, topicconfig.AllowIncomplete)...)
-	more = append(more, levelFaults(p.v.featureLevel, levelAutoTables, canonical, topicconfig.TableRegistry, topicconfig.TableKeyFields)...)
-	more = append(more, levelFaults(p.v.featureLevel, levelUpserts, canonical, topicconfig.TableUpsert, topicconfig.TableFormatVersion)...)
-	more = append(more, levelFaults(p.v.featureLevel, levelExternalCatalogs, canonical, topicconfig.TableCatalog, topicconfig.TablePublish)...)
-	more = append(more, levelFaults(p.v.featureLevel, levelSubstitutes, canonical, topicconfig.TableUUIDType, topicconfig.TableFixedType)...)
-	more = append(more, levelFaults(p.v.featureLevel, LevelPolicies, canonical, topicconfig.PolicyNames()...)...)
-	more = append(more, levelFaults(p.v.featureLevel, LevelDeadLetters, canonical, topicconfig.TakesDeadLetters)...)
-	if settings.Iceberg.Mode == topicconfig.ModeAuto {
-		more = append(more, levelFaults(p.v.featureLevel, levelAutoTables, canonical, topicconfig.TableMode)...)
-	}
 	if faults = append(faults, more...); len(faults) > 0 {
 		return nil, settings, &ConfigError{Faults: faults}
-	}
-	// A broker with an older build would continue to write columns of type time.
-	if settings.Iceberg.TimeType != topicconfig.TimeAsTime && p.v.featureLevel < levelTimeType {
-		const name = "tidewater.iceberg.time.type"
-		return nil, settings, &ConfigError{Faults: []topicconfig.Fault{{Name: name, Value: canonical[name],
-			Reason: fmt.Sprintf("needs feature level %d: upgrade all brokers, then run 'tidewater features raise'", levelTimeType)}}}
 	}
 	return canonical, settings, nil
 }
 
 // checkTieredCompaction finds why a topic cannot be both tiered and compacted.
-func (p planner) checkTieredCompaction(topic string, s *topicconfig.Settings) []topicconfig.Fault {
-	fault := topicconfig.Fault{Name: "cleanup.policy", Value: "compact", Allowed: "delete, while remote.storage.enable=true"}
-	switch {
-	case !s.Tiered || !s.CleanupCompact || s.ReadReplica != "":
-		return nil
-	case InternalTopic(topic):
-		fault.Reason = "a restore needs all records of this topic, and its coordinator keeps it short"
-	case p.v.featureLevel < LevelTieredCompaction:
-		fault.Reason = fmt.Sprintf("a tiered topic can be compacted from feature level %d on: "+
-			"upgrade all brokers and read replicas, then run 'tidewater features raise'", LevelTieredCompaction)
-	default:
+func checkTieredCompaction(topic string, s *topicconfig.Settings) []topicconfig.Fault {
+	if !s.Tiered || !s.CleanupCompact || s.ReadReplica != "" || !InternalTopic(topic) {
 		return nil
 	}
-	return []topicconfig.Fault{fault}
+	return []topicconfig.Fault{{Name: "cleanup.policy", Value: "compact", Allowed: "delete, while remote.storage.enable=true",
+		Reason: "a restore needs all records of this topic, and its coordinator keeps it short"}}
 }
 
 // schemasTopic is that of the schema registry. Unlike an InternalTopic, clients may write to it.
@@ -96,7 +72,7 @@ func (p planner) createTopic(s TopicSpec) (*CreateTopic, error) {
 	}
 	if s.ID.IsZero() { // a copy has the id of the topic that it follows
 		faults := append(topicconfig.CheckOwn(settings), topicconfig.CheckTable(topicconfig.Settings{}, settings)...)
-		faults = append(faults, p.checkTieredCompaction(s.Name, &settings)...)
+		faults = append(faults, checkTieredCompaction(s.Name, &settings)...)
 		faults = append(faults, checkPolicyTopic(s.Name, &settings)...)
 		if len(faults) > 0 {
 			return nil, &ConfigError{Faults: faults}
@@ -250,7 +226,7 @@ func (p planner) setTopicConfigs(id record.TopicID, change func(own map[string]s
 		return nil, err
 	}
 	old, _ := topicconfig.Parse(p.props(t.Configs))
-	if faults := slices.Concat(topicconfig.CheckChange(old, now), p.checkTieredCompaction(t.Name, &now), checkPolicyTopic(t.Name, &now)); len(faults) > 0 {
+	if faults := slices.Concat(topicconfig.CheckChange(old, now), checkTieredCompaction(t.Name, &now), checkPolicyTopic(t.Name, &now)); len(faults) > 0 {
 		return nil, &ConfigError{Faults: faults}
 	}
 	if canonical, err = p.permitted(canonical, old, now); err != nil {
@@ -327,7 +303,7 @@ func (p planner) setBrokerConfigs(node int32, change func(own map[string]string)
 	old := p.v.brokerConfigs[node]
 	var own map[string]string
 	if old != nil {
-		own, cmd.Expected = old.props, old.version
+		own, cmd.Expected = old.Props, old.Version
 	}
 	var err error
 	if cmd.Props, err = change(own); err != nil {
@@ -344,9 +320,6 @@ func (p planner) brokerFaults(node int32, props map[string]string) []topicconfig
 	faults = append(faults, kafkaconfig.IdleFaults(props)...)
 	faults = append(faults, kafkaconfig.ClusterFaults(props)...)
 	faults = append(faults, kafkaconfig.UploadFaults(props)...)
-	faults = append(faults, levelFaults(p.v.featureLevel, LevelTablesOnDemand, props, topicconfig.TargetLag, topicconfig.LoadLag)...)
-	faults = append(faults, levelFaults(p.v.featureLevel, levelAutoTables, props, kafkaconfig.TableTopics)...)
-	faults = append(faults, levelFaults(p.v.featureLevel, LevelDeadLetters, props, kafkaconfig.DeadLetterCreate, kafkaconfig.DeadLetterPrefix)...)
 	known := map[string]bool{}
 	for _, d := range slices.Concat(kafkaconfig.Idle(), kafkaconfig.Uploads()) {
 		known[d.Name] = true

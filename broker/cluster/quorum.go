@@ -3,7 +3,6 @@ package cluster
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
 	"fmt"
 	"slices"
 	"sync"
@@ -15,24 +14,26 @@ import (
 
 // Quorum describes the controller's group, as its leader sees it. Its log has Indexes, not Offsets.
 type Quorum struct {
-	Leader int32
-	Term   uint64
+	Leader int32  `cbor:"1,keyasint,omitempty"`
+	Term   uint64 `cbor:"2,keyasint,omitempty"`
 	// Committed is the last entry that a majority has.
-	Committed record.Index
+	Committed record.Index `cbor:"3,keyasint,omitempty"`
 	// Voters and Observers are the replicas with and without a vote, by broker. The vote of a replaced
 	// disk counts until another replica gets it. Its Node is NoLeader.
-	Voters, Observers []QuorumReplica
+	Voters    []QuorumReplica `cbor:"4,keyasint,omitempty"`
+	Observers []QuorumReplica `cbor:"5,keyasint,omitempty"`
 }
 
 // QuorumReplica is the progress of a broker's replica of the controller.
 type QuorumReplica struct {
-	Node int32
+	Node int32 `cbor:"1,keyasint,omitempty"`
 	// Match is the last entry that the replica is known to have on disk.
-	Match record.Index
+	Match record.Index `cbor:"2,keyasint,omitempty"`
 	// HeardMs is when the leader last heard from the broker. CaughtUpMs is when the replica last had
 	// everything that the leader had. Both are in ms since the Unix epoch, -1 if this leader does not
 	// know, and exact to a DutyEvery.
-	HeardMs, CaughtUpMs int64
+	HeardMs    int64 `cbor:"3,keyasint,omitempty"`
+	CaughtUpMs int64 `cbor:"4,keyasint,omitempty"`
 }
 
 // caughtUp records, on the controller's leader, when each replica last had the whole log. Raft
@@ -98,7 +99,7 @@ func (c *Controller) Quorum(ctx context.Context) (Quorum, error) {
 	if err != nil {
 		return Quorum{}, fmt.Errorf("%w: ask the controller, broker %d, for its quorum: %w", ErrNotController, l.Leader, err)
 	}
-	return decodeQuorum(b)
+	return decode[Quorum](b)
 }
 
 // quorumHere returns it on the leader.
@@ -184,29 +185,5 @@ func (c *Controller) handleQuorum(ctx context.Context, _ int32, _ []byte) ([]byt
 	if err != nil {
 		return nil, err
 	}
-	return encodeQuorum(&q), nil
-}
-
-func encodeQuorum(q *Quorum) []byte {
-	b := binary.AppendVarint([]byte{helloVersion}, int64(q.Leader))
-	b = binary.AppendUvarint(binary.AppendUvarint(b, q.Term), uint64(q.Committed))
-	for _, rs := range [][]QuorumReplica{q.Voters, q.Observers} {
-		b = appendList(b, rs, func(b []byte, r QuorumReplica) []byte {
-			b = binary.AppendUvarint(binary.AppendVarint(b, int64(r.Node)), uint64(r.Match))
-			return binary.AppendVarint(binary.AppendVarint(b, r.HeardMs), r.CaughtUpMs)
-		})
-	}
-	return b
-}
-
-func decodeQuorum(b []byte) (Quorum, error) {
-	c := newCursor(b)
-	c.hello()
-	q := Quorum{Leader: c.int32(), Term: c.uvarint(), Committed: record.Index(c.uvarint())}
-	for _, rs := range []*[]QuorumReplica{&q.Voters, &q.Observers} {
-		*rs = list(c, func(c *cursor) QuorumReplica {
-			return QuorumReplica{Node: c.int32(), Match: record.Index(c.uvarint()), HeardMs: c.varint(), CaughtUpMs: c.varint()}
-		})
-	}
-	return q, c.end()
+	return encode(q), nil
 }

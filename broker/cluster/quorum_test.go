@@ -53,22 +53,22 @@ func sampleQuorum() *Quorum {
 
 // The bytes of a call that brokers of different builds make to each other.
 func TestQuorumBytes(t *testing.T) {
-	const want = "010407ac020204ad02d00fd00f02ac02880e010106090101"
-	b := encodeQuorum(sampleQuorum())
+	const want = "01a5010202070319012c0482a401020219012d031903e8041903e8a401010219012c0319038404200581a40103020903200420"
+	b := encode(sampleQuorum())
 	if got := hex.EncodeToString(b); got != want {
 		t.Errorf("got %s", got)
 	}
 }
 
 func FuzzDecodeQuorum(f *testing.F) {
-	f.Add(encodeQuorum(sampleQuorum()))
+	f.Add(encode(sampleQuorum()))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		q, err := decodeQuorum(b)
+		q, err := decode[Quorum](b)
 		if err != nil {
 			return
 		}
-		again, err := decodeQuorum(encodeQuorum(&q))
-		if err != nil || !bytes.Equal(encodeQuorum(&again), encodeQuorum(&q)) {
+		again, err := decode[Quorum](encode(&q))
+		if err != nil || !bytes.Equal(encode(&again), encode(&q)) {
 			t.Errorf("%+v, then %+v, %v", q, again, err)
 		}
 	})

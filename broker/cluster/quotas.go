@@ -2,13 +2,12 @@ package cluster
 
 import (
 	"context"
-	"encoding/binary"
+	"errors"
 	"fmt"
 	"math"
 	"slices"
 	"sync"
 
-	"tidewater/internal/wire"
 	"tidewater/security/quota"
 )
 
@@ -22,24 +21,26 @@ var quotaTable = table[quota.Entity, quota.Limits]{
 		commands: map[uint64]func() Command{kindAlterQuotas: func() Command { return &AlterQuotas{} }}},
 	rows: func(v *View) *map[quota.Entity]quota.Limits { return &v.quotas },
 	key: keyCodec[quota.Entity]{
-		append: appendEntity,
-		parse:  func(key string) quota.Entity { return decodeEntity(newCursor([]byte(key))) },
+		append: func(b []byte, e quota.Entity) []byte { return append(b, marshal(e)...) },
+		parse: func(key string) (e quota.Entity) {
+			_ = unmarshal([]byte(key), &e) // append has written it
+			return e
+		},
 	},
-	version:  5,
-	codec:    codec[quota.Entity, quota.Limits]{appendQuota, decodeQuota},
+	codec:    codec[quota.Entity, quota.Limits]{encodeQuota, decodeQuota},
 	onChange: func(v *View) { v.quotaLookup = &quotaLookup{} },
 }
 
 // QuotaChange sets quotas of one entity and removes others.
 type QuotaChange struct {
-	Entity quota.Entity
-	Limits []QuotaLimit // by kind, each once
+	Entity quota.Entity `cbor:"1,keyasint,omitempty"`
+	Limits []QuotaLimit `cbor:"2,keyasint,omitempty"` // by kind, each once
 }
 
 // QuotaLimit is one quota of an entity; 0 a second removes it.
 type QuotaLimit struct {
-	Kind      quota.Kind
-	PerSecond float64
+	Kind      quota.Kind `cbor:"1,keyasint,omitempty"`
+	PerSecond float64    `cbor:"2,keyasint,omitempty"`
 }
 
 // Validate returns an error for an impossible change.
@@ -101,12 +102,11 @@ func (v *View) Quotas() *quota.Table {
 }
 
 // AlterQuotas sets and removes client quotas.
-type AlterQuotas struct{ Changes []QuotaChange }
+type AlterQuotas struct {
+	Changes []QuotaChange `cbor:"1,keyasint,omitempty"`
+}
 
-func (a *AlterQuotas) kind() uint64             { return kindAlterQuotas }
-func (a *AlterQuotas) version() byte            { return 5 }
-func (a *AlterQuotas) appendTo(p []byte) []byte { return appendList(p, a.Changes, appendQuotaChange) }
-func (a *AlterQuotas) decode(c *cursor)         { a.Changes = list(c, decodeQuotaChange) }
+func (a *AlterQuotas) kind() uint64 { return kindAlterQuotas }
 
 func (a *AlterQuotas) apply(s *state) (any, error) {
 	for _, q := range a.Changes {
@@ -138,62 +138,35 @@ func quotaOf(e quota.Entity, limits quota.Limits) QuotaChange {
 	return q
 }
 
-func appendEntity(b []byte, e quota.Entity) []byte {
-	for _, n := range [...]quota.Name{e.User, e.ClientID, e.IP} {
-		b = wire.AppendBytes(append(b, byte(n.Match)), n.Text)
+// UnmarshalCBOR implements cbor.Unmarshaler. It refuses limits that the state cannot hold.
+func (q *QuotaChange) UnmarshalCBOR(b []byte) error {
+	type fields QuotaChange // without this method
+	if err := decoder.Unmarshal(b, (*fields)(q)); err != nil {
+		return err
 	}
-	return b
-}
-
-func decodeEntity(c *cursor) (e quota.Entity) {
-	for _, n := range [...]*quota.Name{&e.User, &e.ClientID, &e.IP} {
-		n.Match, n.Text = quota.Match(c.Uint8()), c.string()
-	}
-	return e
-}
-
-func appendQuotaChange(b []byte, q QuotaChange) []byte {
-	return appendList(appendEntity(b, q.Entity), q.Limits, func(b []byte, l QuotaLimit) []byte {
-		return binary.BigEndian.AppendUint64(append(b, byte(l.Kind)), math.Float64bits(l.PerSecond))
-	})
-}
-
-func decodeQuotaChange(c *cursor) QuotaChange {
-	q := QuotaChange{Entity: decodeEntity(c), Limits: list(c, func(c *cursor) QuotaLimit {
-		return QuotaLimit{quota.Kind(c.Uint8()), c.float()}
-	})}
 	for i, l := range q.Limits {
 		if l.Kind >= quota.Kinds || i > 0 && l.Kind <= q.Limits[i-1].Kind {
-			c.Fail("unknown kind of quota, or not sorted")
-			return QuotaChange{}
+			return errors.New("the kinds of quotas are unknown, or not sorted")
+		}
+		if l.PerSecond < 0 || math.IsNaN(l.PerSecond) || math.IsInf(l.PerSecond, 0) {
+			return errors.New("a quota is negative or not finite")
 		}
 	}
-	return q
+	return nil
 }
 
-// float reads 8 bytes, big-endian, of a finite number that is not negative.
-func (c *cursor) float() float64 {
-	bits := c.Uint64()
-	if bits >= math.Float64bits(math.Inf(1)) { // also negative numbers
-		c.Fail("number is negative or not finite")
-		return 0
+func encodeQuota(e quota.Entity, limits quota.Limits) []byte { return encode(quotaOf(e, limits)) }
+
+func decodeQuota(b []byte) (e quota.Entity, limits quota.Limits, err error) {
+	q, err := decode[QuotaChange](b)
+	if err != nil {
+		return e, limits, err
 	}
-	return math.Float64frombits(bits)
-}
-
-func appendQuota(b []byte, e quota.Entity, limits quota.Limits) []byte {
-	return appendQuotaChange(b, quotaOf(e, limits))
-}
-
-// decodeQuota reads a stored value.
-func decodeQuota(c *cursor) (e quota.Entity, limits quota.Limits) {
-	q := decodeQuotaChange(c)
 	if len(q.Limits) == 0 || slices.ContainsFunc(q.Limits, func(l QuotaLimit) bool { return l.PerSecond == 0 }) {
-		c.Fail("no quota")
-		return e, limits
+		return e, limits, fmt.Errorf("%w: a stored quota has no limit", ErrFormat)
 	}
 	for _, l := range q.Limits {
 		limits[l.Kind] = l.PerSecond
 	}
-	return q.Entity, limits
+	return q.Entity, limits, nil
 }

@@ -262,7 +262,7 @@ func StillPlaced(ctx context.Context, peers Peers, addrs []string, r Registratio
 	answers := make(chan error, len(addrs))
 	for _, addr := range addrs {
 		go func() { // ends with ctx
-			b, err := peers.Ask(ctx, addr, MethodRegister, call.encode())
+			b, err := peers.Ask(ctx, addr, MethodRegister, encode(call))
 			if err == nil {
 				_, err = decodeRegistered(b)
 			}
@@ -310,12 +310,8 @@ func (c *Controller) keepPlace(ctx context.Context) error {
 	}
 }
 
-// Cut notes where the log of a recovered partition ends, so that groups do not go on behind it. A
-// cluster below the level that knows it goes without.
-func (r *RecoveryPlan) Cut(v *View, id record.PartitionID, end record.Offset, aboveTerm uint64) {
-	if v.featureLevel < levelLogCuts {
-		return
-	}
+// Cut notes where the log of a recovered partition ends, so that groups do not go on behind it.
+func (r *RecoveryPlan) Cut(id record.PartitionID, end record.Offset, aboveTerm uint64) {
 	for i := range r.Command.Partitions {
 		if p := &r.Command.Partitions[i]; p.Partition == id {
 			p.Cut = LogCut{Epoch: record.LeaderEpoch(aboveTerm), End: end}

@@ -79,7 +79,8 @@ func TestRecoveryTakesOnlyWhatIsLost(t *testing.T) {
 		t.Fatal(err)
 	}
 	v := s.View()
-	if p := v.PartitionOf(part(0)); len(p.Replicas) != 1 || p.Replicas[0] != (Replica{1, plan.Groups[0].Replica}) || p.Leader != NoLeader || !p.Joining() {
+	if p := v.PartitionOf(part(0)); len(p.Replicas) != 1 || p.Replicas[0] != (Replica{Node: 1, ID: plan.Groups[0].Replica}) ||
+		p.Leader != NoLeader || !p.Joining() {
 		t.Errorf("partition 0 is %+v", p)
 	}
 	for _, n := range []int32{1, 2, 3} {

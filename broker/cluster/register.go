@@ -2,89 +2,56 @@ package cluster
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"strings"
-
-	"tidewater/internal/wire"
-)
-
-// answerFenced is an answer to MethodRegister whose text says what an operator must do. The text of
-// answerLater says for what the broker has to wait.
-const (
-	answerFenced = 4
-	answerLater  = 5
 )
 
 // registerCall is the request of MethodRegister.
 type registerCall struct {
-	Registration
+	Registration `cbor:"1,keyasint"`
 	// Replica is the broker's id in the controller's group, if it has a membership and asks whether
 	// that is still valid; 0 if it has none.
-	Replica uint64
+	Replica uint64 `cbor:"2,keyasint,omitempty"`
 	// PassedOn: another broker has forwarded the request to the leader.
-	PassedOn bool
-}
-
-func (r *registerCall) encode() []byte {
-	b := wire.AppendBool([]byte{helloVersion}, r.PassedOn)
-	cmd := RegisterBroker{Registration: r.Registration}
-	cmd.Registration.Build, cmd.Registration.Defaults = "", nil // the cluster's level is known only from the answer
-	return cmd.appendTo(binary.AppendUvarint(b, r.Replica))
-}
-
-func decodeRegister(b []byte) (registerCall, error) {
-	c := newCursor(b)
-	c.hello()
-	r := registerCall{PassedOn: c.bool(), Replica: c.uvarint()}
-	var cmd RegisterBroker
-	cmd.decode(c)
-	r.Registration = cmd.Registration
-	return r, c.end()
+	PassedOn bool `cbor:"3,keyasint,omitempty"`
 }
 
 func decodeRegistered(b []byte) (Membership, error) {
-	c := newCursor(b)
-	c.hello()
-	var m Membership
-	var err error
-	switch status := c.Uint8(); status {
-	case answerDone:
-		m = decodeMembership(c)
-	case answerFenced:
-		err = fmt.Errorf("%w: %s", ErrFenced, c.string())
-	case answerLater:
-		err = fmt.Errorf("%w: %s", ErrNotReady, c.string())
-	default:
-		c.Fail(fmt.Sprintf("answer %d is not known", status))
+	a, err := decode[leaderAnswer](b)
+	switch {
+	case err != nil:
+		return Membership{}, err
+	case a.Status == answerDone && a.Member != nil:
+		return *a.Member, nil
+	case a.Status == answerFenced:
+		return Membership{}, fmt.Errorf("%w: %s", ErrFenced, a.Reason)
+	case a.Status == answerLater:
+		return Membership{}, fmt.Errorf("%w: %s", ErrNotReady, a.Reason)
 	}
-	if bad := c.end(); bad != nil {
-		return Membership{}, bad
-	}
-	return m, err
+	return Membership{}, fmt.Errorf("%w: answer %d has no membership", ErrFormat, a.Status)
 }
 
 // handleRegister adds a broker to the cluster, or forwards the request to the leader. A repeated
 // request gets the same answer.
 func (c *Controller) handleRegister(ctx context.Context, _ int32, request []byte) ([]byte, error) {
-	r, err := decodeRegister(request)
+	r, err := decode[registerCall](request)
 	if err != nil {
 		return nil, err
 	}
 	l := c.Leadership()
 	if !l.Leading && !r.PassedOn && l.Leader != NoLeader {
 		r.PassedOn = true
-		return c.cfg.Peers.Call(ctx, l.Leader, MethodRegister, r.encode())
+		return c.cfg.Peers.Call(ctx, l.Leader, MethodRegister, encode(r))
 	}
 	m, err := c.takeIn(ctx, r)
 	switch {
 	case err == nil:
-		return appendMembership([]byte{helloVersion, answerDone}, &m), nil
+		return encode(leaderAnswer{Status: answerDone, Member: &m}), nil
 	case errors.Is(err, ErrFenced):
-		return wire.AppendBytes([]byte{helloVersion, answerFenced}, strings.TrimPrefix(err.Error(), ErrFenced.Error()+": ")), nil
+		return encode(leaderAnswer{Status: answerFenced, Reason: strings.TrimPrefix(err.Error(), ErrFenced.Error()+": ")}), nil
 	}
-	return wire.AppendBytes([]byte{helloVersion, answerLater}, err.Error()), nil
+	return encode(leaderAnswer{Status: answerLater, Reason: err.Error()}), nil
 }
 
 // takeIn registers a broker without a membership, and returns one. If the broker has one, takeIn
@@ -103,6 +70,8 @@ func (c *Controller) takeIn(ctx context.Context, r registerCall) (Membership, er
 		}
 		return c.membershipOf(c.View().Broker(r.ID)), c.newAddress(ctx, &r.Registration)
 	}
+	// The broker registers its defaults later. Until then, overridesFor must count it as new.
+	r.Defaults = nil
 	cmd := &RegisterBroker{Registration: r.Registration}
 	if old := v.brokers[r.ID]; old != nil && old.Disk != r.Disk {
 		if err := c.gone(ctx, old, r.Disk); err != nil {
@@ -172,7 +141,7 @@ func (c *Controller) gone(ctx context.Context, old *Broker, disk [16]byte) error
 		ctx, stop := context.WithTimeout(ctx, attemptTimeout)
 		defer stop()
 		if b, err := c.cfg.Peers.Ask(ctx, old.RPCAddr, MethodHello, nil); err == nil {
-			if h, err := decodeHello(b); err == nil && h.Node == old.ID && h.Disk == old.Disk {
+			if h, err := decode[hello](b); err == nil && h.Node == old.ID && h.Disk == old.Disk {
 				return fmt.Errorf("%w: node id %d is that of the broker at %s, which runs: choose another --node-id", ErrFenced, old.ID, old.RPCAddr)
 			} else if err == nil && h.Node == old.ID && h.Disk == disk {
 				return nil

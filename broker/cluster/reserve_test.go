@@ -57,23 +57,19 @@ func TestUsersLeaveAReserve(t *testing.T) {
 	}
 }
 
-// An ACL is deleted by either form of its address, also if a build before stored it as the client
-// wrote it.
+// An ACL is deleted by either form of its address.
 func TestACLsAreFoundByEitherFormOfAnAddress(t *testing.T) {
 	c, _, _ := cluster(t, 1)
-	old, mapped := sampleACL(), sampleACL()
-	old.Host, mapped.Host = "0:0:0:0:0:0:0:1", "::ffff:10.0.0.1"
-	if _, err := c.do(t.Context(), &AlterACLs{Add: []auth.ACL{old}}); err != nil {
-		t.Fatal(err)
-	}
-	if err := c.AlterACLs(t.Context(), []auth.ACL{old, mapped}, nil); err != nil {
+	long, mapped := sampleACL(), sampleACL()
+	long.Host, mapped.Host = "0:0:0:0:0:0:0:1", "::ffff:10.0.0.1"
+	if err := c.AlterACLs(t.Context(), []auth.ACL{long, mapped}, nil); err != nil {
 		t.Fatal(err)
 	}
 	all := c.View().Rules().All()
 	if len(all) != 2 || all[0].Host != "10.0.0.1" || all[1].Host != "::1" {
 		t.Errorf("the ACLs are %+v", all)
 	}
-	if err := c.AlterACLs(t.Context(), nil, all); err != nil || len(c.View().acls) != 0 {
+	if err := c.AlterACLs(t.Context(), nil, []auth.ACL{long, all[0]}); err != nil || len(c.View().acls) != 0 {
 		t.Errorf("after all are deleted, %+v are left, %v", c.View().acls, err)
 	}
 }

@@ -2,14 +2,12 @@ package cluster
 
 import (
 	"context"
-	"encoding/binary"
 	"fmt"
 	"maps"
 	"slices"
 
 	"tidewater/internal/kafkaconfig"
 	"tidewater/internal/topicconfig"
-	"tidewater/internal/wire"
 )
 
 const (
@@ -30,8 +28,7 @@ var resourceTable = table[Resource, ResourceConfig]{
 		append: func(b []byte, r Resource) []byte { return append(append(b, byte(r.Kind)), r.Name...) },
 		parse:  func(key string) Resource { return Resource{ResourceKind(key[0]), key[1:]} },
 	},
-	version: 6,
-	codec:   withKey(appendResource, decodeResource, func(r ResourceConfig) Resource { return r.Resource }),
+	codec: withKey(func(r ResourceConfig) Resource { return r.Resource }),
 }
 
 // ResourceKind is the kind of a Resource, with the numbers of Kafka's protocol.
@@ -45,17 +42,17 @@ const (
 
 // Resource is something that has properties, but is neither a topic nor a broker.
 type Resource struct {
-	Kind ResourceKind
-	Name string
+	Kind ResourceKind `cbor:"1,keyasint,omitempty"`
+	Name string       `cbor:"2,keyasint,omitempty"`
 }
 
 // ResourceConfig are a resource's properties.
 type ResourceConfig struct {
-	Resource Resource
+	Resource Resource `cbor:"1,keyasint,omitempty"`
 	// Version is the Index of the command that set them. So resources that were removed and created
 	// again never have the same one. 0 is none.
-	Version uint64
-	Props   map[string]string
+	Version uint64            `cbor:"2,keyasint,omitempty"`
+	Props   map[string]string `cbor:"3,keyasint"`
 }
 
 // properties returns the definitions of the properties of a kind, nil for an unknown kind.
@@ -130,11 +127,8 @@ func (p planner) setResource(r Resource, props map[string]string) (*SetResourceC
 	} else if faults := (kafkaconfig.Group{Own: props, Broker: p.cfg.BrokerConfigs}).Faults(); len(faults) > 0 {
 		return nil, &ConfigError{faults}
 	}
-	if faults := levelFaults(p.v.featureLevel, LevelDeadLetters, props, kafkaconfig.DeadLetterTopic, kafkaconfig.DeadLetterCopy); len(faults) > 0 {
-		return nil, &ConfigError{faults}
-	}
 	set := &SetResourceConfigs{ResourceConfig{r, p.v.resources[r].Version, props}}
-	if size := len(set.appendTo(nil)); r.Kind == Group && size > groupBytesMax && len(props) > 0 {
+	if size := len(marshal(set)); r.Kind == Group && size > groupBytesMax && len(props) > 0 {
 		return nil, fmt.Errorf("%w: a group's name and properties of %d bytes, at most %d are kept", ErrPolicy, size, groupBytesMax)
 	}
 	return set, nil
@@ -153,12 +147,11 @@ func (r Resource) applied(own map[string]string, ops []ConfigOp) (map[string]str
 }
 
 // SetResourceConfigs replaces a resource's properties if their version has not changed.
-type SetResourceConfigs struct{ Config ResourceConfig }
+type SetResourceConfigs struct {
+	Config ResourceConfig `cbor:"1,keyasint,omitempty"`
+}
 
-func (r *SetResourceConfigs) kind() uint64             { return kindSetResourceConfigs }
-func (r *SetResourceConfigs) version() byte            { return 6 }
-func (r *SetResourceConfigs) appendTo(p []byte) []byte { return appendResource(p, r.Config) }
-func (r *SetResourceConfigs) decode(c *cursor)         { r.Config = decodeResource(c) }
+func (r *SetResourceConfigs) kind() uint64 { return kindSetResourceConfigs }
 
 func (r *SetResourceConfigs) apply(s *state) (any, error) {
 	if s.v.resources[r.Config.Resource].Version != r.Config.Version {
@@ -175,13 +168,4 @@ func (s *state) putResource(r Resource, props map[string]string) {
 	} else {
 		resourceTable.put(s, r, ResourceConfig{r, uint64(s.v.applied), props})
 	}
-}
-
-func appendResource(b []byte, r ResourceConfig) []byte {
-	b = wire.AppendBytes(append(b, byte(r.Resource.Kind)), r.Resource.Name)
-	return appendProps(binary.AppendUvarint(b, r.Version), r.Props)
-}
-
-func decodeResource(c *cursor) ResourceConfig {
-	return ResourceConfig{Resource{ResourceKind(c.Uint8()), c.string()}, c.uvarint(), c.props()}
 }

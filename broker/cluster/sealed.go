@@ -7,15 +7,13 @@ import (
 	"maps"
 	"slices"
 
-	"tidewater/internal/wire"
 	"tidewater/security/keyring"
 )
 
 // The secrets of the metadata snapshot in the bucket. Others than brokers read the bucket, and
 // could guess passwords offline if they had what the controller keeps of them. So the snapshot has
 // each user with name and mechanism, and in the place of the stored key either nothing or the whole
-// credential, encrypted with a key of the operator's. Builds that do not know this let nobody in as
-// such a user.
+// credential, encrypted with a key of the operator's.
 
 // ExportOptions say how a snapshot for the bucket treats secrets.
 type ExportOptions struct {
@@ -30,8 +28,8 @@ var loginValue = single{
 	about:  about{letter: 'l', title: "whether clients must log in"},
 	clear:  func(v *View) { v.loginRequired = false },
 	isSet:  func(v *View) bool { return v.loginRequired },
-	encode: func(v *View) []byte { return wire.AppendBool([]byte{8}, v.loginRequired) },
-	decode: func(v *View, c *cursor) { v.loginRequired = c.bool() },
+	value:  func(v *View) any { return v.loginRequired },
+	decode: func(v *View, b []byte) (err error) { v.loginRequired, err = decode[bool](b); return err },
 }
 
 // Export returns the metadata as one blob for the bucket. It has no delegation tokens, and users'
@@ -47,14 +45,14 @@ func (v *View) Export(o ExportOptions) []byte {
 		s := &UserCredential{User: u.User}
 		s.Mechanism, s.Iterations = u.Mechanism, u.Iterations
 		if o.Keys != nil {
-			s.StoredKey = o.Keys.Seal(v.sealedAs(credentialTable.letter, at), appendCredential(nil, u))
+			s.StoredKey = o.Keys.Seal(v.sealedAs(credentialTable.letter, at), marshal(u))
 		}
 		public.credentials[at] = s
 	}
 	if v.secret != nil && o.Keys != nil {
 		public.secret = o.Keys.Seal(v.sealedAs(secretValue.letter, ""), v.secret)
 	}
-	public.loginRequired = o.LoginRequired && v.featureLevel >= levelSecret
+	public.loginRequired = o.LoginRequired
 	return public.EncodeWithSecrets()
 }
 
@@ -82,7 +80,7 @@ func (v *View) Unseal(keys *keyring.Ring) (opened *View, locked []string, err er
 		}
 		out.credentials[at] = u
 	}
-	if len(v.secret) > clusterSecretBytes {
+	if v.secret != nil {
 		if out.secret, err = keys.Open(v.sealedAs(secretValue.letter, ""), v.secret); err != nil {
 			failed = append(failed, err)
 		}
@@ -97,9 +95,6 @@ func (v *View) Unseal(keys *keyring.Ring) (opened *View, locked []string, err er
 // unsealCredential returns nil for a credential that nobody can log in with.
 func (v *View) unsealCredential(keys *keyring.Ring, at string) (*UserCredential, error) {
 	u := v.credentials[at]
-	if u.Validate() == nil {
-		return u, nil // by a build that did not encrypt
-	}
 	if len(u.StoredKey) == 0 {
 		return nil, nil
 	}
@@ -107,26 +102,12 @@ func (v *View) unsealCredential(keys *keyring.Ring, at string) (*UserCredential,
 	if err != nil {
 		return nil, err
 	}
-	c := newCursor(text)
-	u = decodeCredential(c)
-	if err := errors.Join(c.end(), u.Validate()); err != nil {
+	u = &UserCredential{}
+	if err := errors.Join(unmarshal(text, u), u.Validate()); err != nil {
 		return nil, fmt.Errorf("%w: %w", keyring.ErrDamaged, err)
 	}
 	return u, nil
 }
 
-// ReadableSecrets reports whether everybody who reads a snapshot gets users' credentials: builds
-// before feature level 7 wrote such ones.
-func ReadableSecrets(snapshot []byte) bool {
-	v, err := DecodeView(snapshot)
-	return err == nil && slices.ContainsFunc(v.Credentials(), func(u *UserCredential) bool { return u.Validate() == nil })
-}
-
-// RequiresLogin reports whether the cluster of a snapshot lets in nobody without a login. Snapshots
-// below feature level 7 do not say it; there it is assumed if the cluster has users or ACLs.
-func (v *View) RequiresLogin() bool {
-	if v.featureLevel >= levelSecret {
-		return v.loginRequired
-	}
-	return len(v.credentials)+len(v.acls) > 0
-}
+// RequiresLogin reports whether the cluster of a snapshot serves clients only after a login.
+func (v *View) RequiresLogin() bool { return v.loginRequired }

@@ -32,23 +32,20 @@ func TestBrokersShareKeys(t *testing.T) {
 	})
 }
 
-// A cluster of the build before gets its secret when it reaches the feature level, and only one.
-// Until then each process has keys of its own.
-func TestOlderClusterGetsASecret(t *testing.T) {
+// A cluster gets its secret when it is founded, and only one. Until then each process has keys of
+// its own.
+func TestClusterGetsOneSecret(t *testing.T) {
 	c := open(t, vfs.NewCrashableMem(), &fakeRaft{})
 	t.Cleanup(func() { _ = c.Close() })
 	d := &duties{c: c}
-	if _, err := c.do(t.Context(), &Bootstrap{Identity: testIdentity, FeatureLevel: levelSecret - 1}); err != nil {
-		t.Fatal(err)
-	}
 	if err := d.step(t.Context()); err != nil || c.View().secret != nil {
-		t.Fatalf("a secret below its feature level: %v", err)
+		t.Fatalf("a secret before the cluster is founded: %v", err)
 	}
 	own := c.DeriveKey("a")
 	if !bytes.Equal(own, c.DeriveKey("a")) {
 		t.Error("the process's own key changes")
 	}
-	if _, err := c.do(t.Context(), &SetFeatureLevel{levelSecret}); err != nil {
+	if err := c.Bootstrap(t.Context(), testIdentity, false); err != nil {
 		t.Fatal(err)
 	}
 	if err := d.step(t.Context()); err != nil {

@@ -1,37 +1,35 @@
 package cluster
 
-import "encoding/binary"
-
 // sessionWindow is how many of a broker's newest requests are remembered. A broker has fewer
 // current requests, and an older one counts as applied.
 const sessionWindow = 1024
 
 // session has the applied requests of one broker since one start.
 type session struct {
-	number uint64
-	top    uint64 // the highest Seq applied
-	// done has a bit for each of the sessionWindow numbers up to top: bit Seq mod sessionWindow is set
+	Number uint64 `cbor:"1,keyasint,omitempty"`
+	Top    uint64 `cbor:"2,keyasint,omitempty"` // the highest Seq applied
+	// Done has a bit for each of the sessionWindow numbers up to Top: bit Seq mod sessionWindow is set
 	// if the request was applied.
-	done [sessionWindow / 64]uint64
+	Done [sessionWindow / 64]uint64 `cbor:"3,keyasint"`
 }
 
 func (s *session) has(seq uint64) bool {
-	if seq+sessionWindow <= s.top {
+	if seq+sessionWindow <= s.Top {
 		return true
 	}
-	return seq <= s.top && s.done[seq%sessionWindow/64]&(1<<(seq%64)) != 0
+	return seq <= s.Top && s.Done[seq%sessionWindow/64]&(1<<(seq%64)) != 0
 }
 
 func (s *session) add(seq uint64) {
-	if seq >= s.top+sessionWindow {
-		s.done = [sessionWindow / 64]uint64{}
+	if seq >= s.Top+sessionWindow {
+		s.Done = [sessionWindow / 64]uint64{}
 	} else {
-		for n := s.top + 1; n < seq; n++ {
-			s.done[n%sessionWindow/64] &^= 1 << (n % 64)
+		for n := s.Top + 1; n < seq; n++ {
+			s.Done[n%sessionWindow/64] &^= 1 << (n % 64)
 		}
 	}
-	s.done[seq%sessionWindow/64] |= 1 << (seq % 64)
-	s.top = max(s.top, seq)
+	s.Done[seq%sessionWindow/64] |= 1 << (seq % 64)
+	s.Top = max(s.Top, seq)
 }
 
 // once reports whether a request was not applied yet, and records it as applied. A broker that was
@@ -41,9 +39,9 @@ func (s *state) once(id RequestID) bool {
 	switch {
 	case id.Seq == 0:
 		return true
-	case old == nil || old.number < id.Session:
-		old = &session{number: id.Session}
-	case old.number > id.Session || old.has(id.Seq):
+	case old == nil || old.Number < id.Session:
+		old = &session{Number: id.Session}
+	case old.Number > id.Session || old.has(id.Seq):
 		return false
 	}
 	now := *old
@@ -53,27 +51,8 @@ func (s *state) once(id RequestID) bool {
 }
 
 var sessionTable = table[int32, *session]{
-	about:   about{letter: 's', title: "requests of brokers"},
-	rows:    func(v *View) *map[int32]*session { return &v.sessions },
-	key:     nodeKeys,
-	version: entityVersionLeast,
-	codec:   codec[int32, *session]{appendSession, decodeSession},
-}
-
-func appendSession(b []byte, node int32, k *session) []byte {
-	b = binary.AppendVarint(b, int64(node))
-	b = binary.AppendUvarint(b, k.number)
-	b = binary.AppendUvarint(b, k.top)
-	for _, w := range k.done {
-		b = binary.BigEndian.AppendUint64(b, w)
-	}
-	return b
-}
-
-func decodeSession(c *cursor) (int32, *session) {
-	node, k := c.int32(), &session{number: c.uvarint(), top: c.uvarint()}
-	for i := range k.done {
-		k.done[i] = c.Uint64()
-	}
-	return node, k
+	about: about{letter: 's', title: "requests of brokers"},
+	rows:  func(v *View) *map[int32]*session { return &v.sessions },
+	key:   nodeKeys,
+	codec: asPair[int32, *session](),
 }

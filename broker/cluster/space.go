@@ -2,14 +2,11 @@ package cluster
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"sync"
 	"time"
 
-	"tidewater/broker/peer"
 	"tidewater/internal/record"
 )
 
@@ -43,8 +40,8 @@ const (
 // directories has replicas on different disks.
 type DiskSpace struct {
 	// Most is the value for all replicas that are not in Others.
-	Most   Space
-	Others map[record.PartitionID]Space
+	Most   Space                        `cbor:"1,keyasint,omitempty"`
+	Others map[record.PartitionID]Space `cbor:"2,keyasint"`
 }
 
 func (s *DiskSpace) of(id record.PartitionID) Space {
@@ -55,27 +52,16 @@ func (s *DiskSpace) of(id record.PartitionID) Space {
 }
 
 // spaces are the last answers of the brokers, by node.
-type spaces map[int32]spaceAnswer
+type spaces map[int32]DiskSpace
 
-type spaceAnswer struct {
-	DiskSpace
-	// silent: the broker's build does not measure. It keeps and gets leadership as if its disk had
-	// space, with one exception: it gets no partition of which another replica's disk is full, since
-	// its own may be full too.
-	silent bool
-}
-
-// rank orders the replicas of a partition by how well their disks suit a leader, 0 first. someFull
-// says that the disk of one of them is full.
-func (s spaces) rank(node int32, id record.PartitionID, someFull bool) int {
+// rank orders the replicas of a partition by how well their disks suit a leader, 0 first.
+func (s spaces) rank(node int32, id record.PartitionID) int {
 	a, heard := s[node]
 	switch {
 	case s == nil: // disk space is not measured in this cluster
 		return int(SpaceEnough)
-	case !heard, a.silent && someFull:
+	case !heard:
 		return int(SpaceFull)
-	case a.silent:
-		return int(SpaceEnough)
 	}
 	return int(a.of(id))
 }
@@ -83,7 +69,7 @@ func (s spaces) rank(node int32, id record.PartitionID, someFull bool) int {
 // full reports whether the disk of a replica is known to be full.
 func (s spaces) full(node int32, id record.PartitionID) bool {
 	a, heard := s[node]
-	return heard && !a.silent && a.of(id) == SpaceFull
+	return heard && a.of(id) == SpaceFull
 }
 
 // heirs returns the replicas that should replace the leader of a partition, best first, or none if
@@ -91,15 +77,12 @@ func (s spaces) full(node int32, id record.PartitionID) bool {
 // one that is in sync gets the leadership.
 func (s spaces) heirs(v *View, id record.PartitionID, p *Partition) []uint64 {
 	full := s.full(p.Leader, id)
-	// This also holds after the leadership has left the full disk. Otherwise it would go on from there
-	// to a silent broker that is preferred.
-	someFull := full || slices.ContainsFunc(p.Target(), func(r Replica) bool { return s.full(r.Node, id) })
 	rank := func(r Replica) int {
 		if r.Node == p.Leader && !full {
 			// The minute after a full disk keeps a replica from becoming leader, not a leader from staying.
 			return int(SpaceEnough)
 		}
-		return s.rank(r.Node, id, someFull)
+		return s.rank(r.Node, id)
 	}
 	fit := slices.DeleteFunc(slices.Clone(p.Target()), func(r Replica) bool { return !v.eligible(p, r) })
 	// The sort is stable, so of equal replicas the preferred one comes first. If all disks have space,
@@ -185,48 +168,26 @@ func (c *Controller) spacesFor(ctx context.Context) spaces {
 }
 
 // spaceOf returns the disk space of one broker, which may be this one.
-func (c *Controller) spaceOf(ctx context.Context, node int32) (spaceAnswer, error) {
+func (c *Controller) spaceOf(ctx context.Context, node int32) (DiskSpace, error) {
 	if node == c.cfg.Node {
-		return spaceAnswer{DiskSpace: c.cfg.Space()}, nil
+		return c.cfg.Space(), nil
 	}
 	b, err := c.callNode(ctx, node, MethodSpace, nil)
-	if errors.Is(err, peer.ErrUnknownMethod) {
-		return spaceAnswer{silent: true}, nil
-	}
 	if err != nil {
-		return spaceAnswer{}, err
+		return DiskSpace{}, err
 	}
-	s, err := decodeSpace(b)
-	return spaceAnswer{DiskSpace: s}, err
+	return decode[DiskSpace](b)
 }
 
 func (c *Controller) handleSpace(context.Context, int32, []byte) ([]byte, error) {
-	return encodeSpace(c.cfg.Space()), nil
+	return encode(c.cfg.Space()), nil
 }
 
-func encodeSpace(s DiskSpace) []byte {
-	ids := slices.SortedFunc(maps.Keys(s.Others), record.PartitionID.Compare)
-	return appendList([]byte{helloVersion, byte(s.Most)}, ids, func(b []byte, id record.PartitionID) []byte {
-		return append(appendPartitionID(b, id), byte(s.Others[id]))
-	})
-}
-
-func decodeSpace(b []byte) (DiskSpace, error) {
-	c := newCursor(b)
-	c.hello()
-	s := DiskSpace{Most: c.space(), Others: map[record.PartitionID]Space{}}
-	list(c, func(c *cursor) struct{} {
-		id := decodePartitionID(c)
-		s.Others[id] = c.space()
-		return struct{}{}
-	})
-	return s, c.end()
-}
-
-func (c *cursor) space() Space {
-	s := Space(c.Uint8())
-	if s > SpaceFull {
-		c.Fail(fmt.Sprintf("disk space %d is not known", s))
+// UnmarshalCBOR implements cbor.Unmarshaler. It refuses unknown values.
+func (s *Space) UnmarshalCBOR(b []byte) error {
+	err := decoder.Unmarshal(b, (*byte)(s))
+	if err == nil && *s > SpaceFull {
+		return fmt.Errorf("disk space %d is not known", *s)
 	}
-	return s
+	return err
 }

@@ -121,47 +121,24 @@ func TestAllDisksFull(t *testing.T) {
 	})
 }
 
-// A broker of a build that does not measure its disks keeps what it leads, and takes over
-// from no full disk: nobody knows whether its own is full, too.
-func TestOlderBuildIsNoWayOutOfFullDisk(t *testing.T) {
-	inCluster(t, 3, func(w *world) {
-		id := w.create(w.leader(), "t", 9, 3).ID
-		w.until("the preferred ones lead", func() bool { return w.preferredLeads(id) == 9 })
-		older, full := w.follower(), w.leader()
-		w.mu.Lock()
-		older.older = true
-		w.mu.Unlock()
-		time.Sleep(5 * time.Second)
-		full.spaceIs(DiskSpace{Most: SpaceFull})
-		w.becomes(10*time.Second, "the third broker takes over", func() bool {
-			led := w.ledBy(id)
-			return led[full.id] == 0 && led[older.id] == 3 && led[6-older.id-full.id] == 6
-		})
-		time.Sleep(20 * time.Second) // preferred replicas lead again, but not the older broker
-		if led := w.ledBy(id); led[older.id] != 3 {
-			t.Errorf("the older broker leads %d partitions, want the 3 that it had", led[older.id])
-		}
-	})
-}
-
 // The bytes of a call that brokers of different builds make to each other.
 func TestDiskSpaceBytes(t *testing.T) {
 	s := DiskSpace{Most: SpaceRegained, Others: map[record.PartitionID]Space{{Topic: record.TopicID{1, 2}, Partition: 3}: SpaceFull}}
-	const want = "01" + "01" + "01" + "01020000000000000000000000000000" + "06" + "02"
-	if got := hex.EncodeToString(encodeSpace(s)); got != want {
+	const want = "01" + "a2" + "0101" + "02a1" + "a2" + "015001020000000000000000000000000000" + "0203" + "02"
+	if got := hex.EncodeToString(encode(s)); got != want {
 		t.Errorf("got %s", got)
 	}
 }
 
 func FuzzDecodeDiskSpace(f *testing.F) {
-	f.Add(encodeSpace(DiskSpace{Most: SpaceFull, Others: map[record.PartitionID]Space{{Partition: 1}: SpaceEnough}}))
+	f.Add(encode(DiskSpace{Most: SpaceFull, Others: map[record.PartitionID]Space{{Partition: 1}: SpaceEnough}}))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		s, err := decodeSpace(b)
+		s, err := decode[DiskSpace](b)
 		if err != nil {
 			return
 		}
-		again, err := decodeSpace(encodeSpace(s))
-		if err != nil || !bytes.Equal(encodeSpace(again), encodeSpace(s)) {
+		again, err := decode[DiskSpace](encode(s))
+		if err != nil || !bytes.Equal(encode(again), encode(s)) {
 			t.Errorf("%+v, then %+v, %v", s, again, err)
 		}
 	})

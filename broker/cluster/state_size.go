@@ -26,8 +26,9 @@ type measure struct {
 	most    string
 }
 
-// changedFactor is how much more bytes a change may take in the state than in its command.
-const changedFactor = 4
+// changedFactor is how many times more bytes a change may take in the state than in its command.
+// A partition with one replica has 2 bytes in CreateTopic, and up to 18 in its Topic.
+const changedFactor = 9
 
 // checkRoom refuses a command that would make the state too large. It allows commands that make the
 // state smaller, and those that are needed for that or to operate the cluster. While there is much

@@ -17,6 +17,11 @@ const (
 	storeOpenFilesMax  = 64
 )
 
+// storePebbleFormat is the format of Pebble's files. Pebble upgrades a store to it when it opens
+// one, and cannot undo that. With pebble.FormatNewest, an update of the library could therefore
+// keep a broker from going back to the previous build.
+const storePebbleFormat = pebble.FormatValueSeparation
+
 // storeFormat is the value of the key formatKey; docs/formats/controller.md.
 const (
 	formatKey   = "\x00format"
@@ -44,7 +49,7 @@ func openStore(fs vfs.FS, dir string, log *slog.Logger) (*store, *state, error) 
 	db, err := pebble.Open(dir, &pebble.Options{
 		FS: fs, Cache: cache, MaxOpenFiles: storeOpenFilesMax,
 		MemTableSize: storeMemTableBytes, MemTableStopWritesThreshold: 4,
-		FormatMajorVersion: pebble.FormatNewest,
+		FormatMajorVersion: storePebbleFormat,
 		Logger:             storeLogger{log},
 	})
 	if err != nil {

@@ -18,9 +18,6 @@ import (
 //	the leader epochs                 continue above those of all earlier incarnations (Floors)
 //	the replication factors           come back when brokers join (goals.go)
 
-// successionVersion is the version of commands and values that need LevelSuccession.
-const successionVersion = 11
-
 // Settings returns the properties that hold for the cluster as a whole.
 func (v *View) Settings() kafkaconfig.ClusterSettings {
 	return kafkaconfig.ParseCluster(v.BrokerConfigs(ClusterDefault))
@@ -50,8 +47,7 @@ func overridesFor(v *View, r *Registration) (ops []ConfigOp) {
 	if v.identity.Incarnation < 2 || v.restoring || len(r.Defaults) == 0 {
 		return nil
 	}
-	// A broker that has served clients is not new, even if its build did not store its defaults.
-	if b := v.brokers[r.ID]; b != nil && (b.Defaults != nil || len(b.Listeners) > 0) {
+	if b := v.brokers[r.ID]; b != nil && b.Defaults != nil { // it has registered before
 		return nil
 	}
 	props := kafkaconfig.Overrides(layersOf(v), r.Defaults)
@@ -64,13 +60,11 @@ func overridesFor(v *View, r *Registration) (ops []ConfigOp) {
 // epochFloorValue is above the leader epochs of all earlier incarnations of the cluster. The
 // deletion of a topic may raise it (rememberEpochs).
 var epochFloorValue = single{
-	about: about{letter: 'e', title: "the lowest leader epoch"},
-	clear: func(v *View) { v.epochFloor = 0 },
-	isSet: func(v *View) bool { return v.epochFloor > 0 },
-	encode: func(v *View) []byte {
-		return appendEpoch([]byte{successionVersion}, v.epochFloor)
-	},
-	decode: func(v *View, c *cursor) { v.epochFloor = record.LeaderEpoch(c.int32()) },
+	about:  about{letter: 'e', title: "the lowest leader epoch"},
+	clear:  func(v *View) { v.epochFloor = 0 },
+	isSet:  func(v *View) bool { return v.epochFloor > 0 },
+	value:  func(v *View) any { return v.epochFloor },
+	decode: func(v *View, b []byte) (err error) { v.epochFloor, err = decode[record.LeaderEpoch](b); return err },
 }
 
 // Floors are above the leader epochs and the Raft replica ids of all earlier incarnations, also of
@@ -99,7 +93,7 @@ func (f *Floors) Raise(v *View, restores uint32) {
 func WithSetAside(v *View, names []string) *View {
 	s := stateOf(*Without(v, func(t *Topic) bool { return slices.Contains(names, t.Name) }))
 	s.shared = allLetters
-	brokerConfigTable.put(s, ClusterDefault, &brokerConfig{props: withSetAside(v, slices.Concat(SetAside(v), names)), version: 1})
+	brokerConfigTable.put(s, ClusterDefault, &brokerConfig{Props: withSetAside(v, slices.Concat(SetAside(v), names)), Version: 1})
 	return s.View()
 }
 
@@ -131,13 +125,6 @@ const namedMax = 5
 
 // SuccessionProblems returns what a restore or promote has left for the operator to do.
 func SuccessionProblems(v *View) (found []problem.Problem) {
-	if !v.Settings().DefaultsConfirmed {
-		found = append(found, problem.Problem{
-			Cause: "retention and compaction are paused, nothing leaves the bucket, and disks may fill up: " +
-				"the bucket does not have the topic defaults of the cluster that was restored or promoted",
-			Remedy: "give all brokers the kafka-properties, delete-grace and restore-window of the old cluster, then run 'tidewater cluster properties --set " +
-				kafkaconfig.DefaultsConfirmed + "=true'"})
-	}
 	for _, name := range SetAside(v) {
 		found = append(found, problem.Problem{
 			Cause: fmt.Sprintf("topic %s is set aside and accepts no records: "+

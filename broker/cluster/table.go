@@ -80,9 +80,8 @@ type anyTable interface {
 	// stored returns the stored value of a row by its key without the letter, nil if there is no
 	// such row.
 	stored(v *View, key string) []byte
-	// load reads a stored value after its version into v, and returns the stored key that it
-	// belongs to.
-	load(v *View, c *cursor) (key string)
+	// load reads a stored value into v, and returns the stored key that it belongs to.
+	load(v *View, b []byte) (key string, err error)
 }
 
 // table is a table with rows of type V by keys of type K.
@@ -90,14 +89,9 @@ type table[K comparable, V any] struct {
 	about
 	rows func(*View) *map[K]V
 	key  keyCodec[K]
-	// version is the lowest that holds any value. Replicas of all builds must store the same bytes,
-	// so values with parts that came later have a higher one, which versionOf returns (nil: there
-	// are none).
-	version   byte
-	versionOf func(V) byte
 	codec[K, V]
 	// loading is called before a row from the store is added; nil does nothing.
-	loading func(v *View, c *cursor, value V)
+	loading func(v *View, value V) error
 	// onChange is called with each change of a row. It drops what the View has made of the rows;
 	// nil does nothing.
 	onChange func(v *View)
@@ -120,25 +114,19 @@ func (t *table[K, V]) stored(v *View, stored string) []byte {
 	if !ok {
 		return nil
 	}
-	return t.appendStored(nil, key, value)
+	return t.encode(key, value)
 }
 
-// appendStored appends a value as it is stored, with its version.
-func (t *table[K, V]) appendStored(b []byte, key K, value V) []byte {
-	version := t.version
-	if t.versionOf != nil {
-		version = t.versionOf(value)
+func (t *table[K, V]) load(v *View, b []byte) (string, error) {
+	key, value, err := t.decode(b)
+	if err == nil && t.loading != nil {
+		err = t.loading(v, value)
 	}
-	return t.encode(append(b, version), key, value)
-}
-
-func (t *table[K, V]) load(v *View, c *cursor) string {
-	key, value := t.decode(c)
-	if t.loading != nil {
-		t.loading(v, c, value)
+	if err != nil {
+		return "", err
 	}
 	(*t.rows(v))[key] = value
-	return t.storedKey(key)
+	return t.storedKey(key), nil
 }
 
 // put adds a row, or replaces it.
@@ -161,19 +149,37 @@ func (t *table[K, V]) own(s *state, key K) map[K]V {
 	return *rows
 }
 
-// codec is the form of a row's value in the store, after its version.
+// codec is the form of a row's value in the store. Each value repeats its key, so that a load
+// notices a value under a wrong key.
 type codec[K comparable, V any] struct {
-	encode func(b []byte, key K, value V) []byte
-	decode func(c *cursor) (K, V)
+	encode func(K, V) []byte
+	decode func([]byte) (K, V, error)
 }
 
 // withKey is the codec of values that contain their key.
-func withKey[K comparable, V any](encode func([]byte, V) []byte, decode func(*cursor) V, key func(V) K) codec[K, V] {
+func withKey[K comparable, V any](keyOf func(V) K) codec[K, V] {
 	return codec[K, V]{
-		encode: func(b []byte, _ K, value V) []byte { return encode(b, value) },
-		decode: func(c *cursor) (K, V) {
-			value := decode(c)
-			return key(value), value
+		encode: func(_ K, value V) []byte { return encode(value) },
+		decode: func(b []byte) (key K, value V, err error) {
+			if value, err = decode[V](b); err == nil {
+				key = keyOf(value)
+			}
+			return key, value, err
+		},
+	}
+}
+
+// asPair is the codec of values that do not contain their key.
+func asPair[K comparable, V any]() codec[K, V] {
+	type pair struct {
+		Key   K `cbor:"1,keyasint"`
+		Value V `cbor:"2,keyasint"`
+	}
+	return codec[K, V]{
+		encode: func(key K, value V) []byte { return encode(pair{key, value}) },
+		decode: func(b []byte) (K, V, error) {
+			p, err := decode[pair](b)
+			return p.Key, p.Value, err
 		},
 	}
 }
@@ -183,13 +189,19 @@ type single struct {
 	about
 	clear  func(*View)
 	isSet  func(*View) bool
-	encode func(*View) []byte // with the version, nil for none
-	decode func(*View, *cursor)
+	value  func(*View) any // what is stored
+	decode func(*View, []byte) error
 }
 
-func (o *single) reset(v *View)                   { o.clear(v) }
-func (o *single) storedKey() string               { return string(o.letter) }
-func (o *single) stored(v *View, _ string) []byte { return o.encode(v) }
+func (o *single) reset(v *View)     { o.clear(v) }
+func (o *single) storedKey() string { return string(o.letter) }
+
+func (o *single) stored(v *View, _ string) []byte {
+	if !o.isSet(v) {
+		return nil
+	}
+	return encode(o.value(v))
+}
 
 func (o *single) appendKeys(keys []string, v *View) []string {
 	if o.isSet(v) {
@@ -198,10 +210,7 @@ func (o *single) appendKeys(keys []string, v *View) []string {
 	return keys
 }
 
-func (o *single) load(v *View, c *cursor) string {
-	o.decode(v, c)
-	return o.storedKey()
-}
+func (o *single) load(v *View, b []byte) (string, error) { return o.storedKey(), o.decode(v, b) }
 
 // changed notes that the state's value is to be stored again.
 func (o *single) changed(s *state) { s.dirty[o.storedKey()] = struct{}{} }
@@ -248,19 +257,15 @@ func tableOf(letter byte) anyTable {
 
 // load puts one stored key and value into an empty or growing view.
 func (v *View) load(key string, value []byte) error {
-	c := newCursor(value)
 	if len(key) == 0 {
 		return fmt.Errorf("%w: empty key", ErrFormat)
-	}
-	if c.entity(); c.Err() != nil {
-		return fmt.Errorf("read value of key %q: %w", key, c.err())
 	}
 	t := tableOf(key[0])
 	if t == nil {
 		return fmt.Errorf("%w: unknown key %q", ErrFormat, key)
 	}
-	want := t.load(v, c)
-	if err := c.end(); err != nil {
+	want, err := t.load(v, value)
+	if err != nil {
 		return fmt.Errorf("decode value of key %q: %w", key, err)
 	}
 	if key != want {

@@ -48,7 +48,7 @@ func (p planner) createClientTopic(s TopicSpec) (*CreateTopic, error) {
 // permitted checks that the client may change a topic's settings from old to now, and returns the
 // topic's own properties.
 func (p planner) permitted(own map[string]string, old, now topicconfig.Settings) (map[string]string, error) {
-	// A topic that is tiered already can still be changed: an older build has let it in.
+	// A topic that is tiered already can still be changed: another broker may have a bucket.
 	if p.cfg.NoBucket && now.Tiered && !old.Tiered {
 		return nil, &ConfigError{Faults: []topicconfig.Fault{{Name: "remote.storage.enable", Value: "true",
 			Reason:  "this cluster has no bucket, so its topics can be neither tiered nor tables",

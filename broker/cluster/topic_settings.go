@@ -3,6 +3,7 @@ package cluster
 import (
 	"maps"
 	"sync"
+	"time"
 
 	"tidewater/internal/topicconfig"
 )
@@ -18,8 +19,7 @@ type parsedSettings struct {
 // follow changes to another view. It keeps the settings that are the same there, because a large
 // policy takes a millisecond to parse.
 func (s *parsedSettings) follow(v *View, node int32) {
-	if old := s.view; old == nil || old.featureLevel != v.featureLevel ||
-		old.brokerConfigs[ClusterDefault] != v.brokerConfigs[ClusterDefault] || old.brokerConfigs[node] != v.brokerConfigs[node] {
+	if old := s.view; old == nil || old.brokerConfigs[ClusterDefault] != v.brokerConfigs[ClusterDefault] || old.brokerConfigs[node] != v.brokerConfigs[node] {
 		s.byTopic = map[*Topic]topicconfig.Settings{}
 	}
 	maps.DeleteFunc(s.byTopic, func(t *Topic, _ topicconfig.Settings) bool { return v.Topic(t.ID) != t })
@@ -47,13 +47,14 @@ func (c *Controller) Settings(t *Topic) topicconfig.Settings {
 	return s
 }
 
+// noCatalogTargetLag limits the default target lag of tables if engines find them without the
+// broker. The long default is right only if readers cause commits.
+const noCatalogTargetLag = time.Minute
+
 func (p planner) settings(t *Topic) topicconfig.Settings {
 	s, _ := topicconfig.Parse(p.props(t.Configs)) // invalid ones fall back to defaults
-	// The defaults may be shorter than those of the cluster that this one continues. Internal topics do
-	// not use them.
-	if !t.Internal && !p.v.Settings().DefaultsConfirmed {
-		s.CleanupDelete, s.CompactionPaused = false, true
+	if p.cfg.NoCatalog && !s.Iceberg.TargetLagSet {
+		s.Iceberg.TargetLag = min(s.Iceberg.TargetLag, noCatalogTargetLag)
 	}
-	s.Iceberg.TargetLag = targetLag(&s.Iceberg, p.v.featureLevel, p.cfg.NoCatalog)
 	return s
 }

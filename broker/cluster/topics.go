@@ -19,7 +19,7 @@ func (c *Controller) CreateTopic(ctx context.Context, s TopicSpec, validateOnly 
 		if err = checkNotSetAside(p.v, s.Name); err != nil {
 			return nil, err
 		}
-		if s.ReplicationFactor == -1 && s.Assignment == nil && p.v.featureLevel >= LevelSuccession {
+		if s.ReplicationFactor == -1 && s.Assignment == nil {
 			goal = p.v.Settings().ReplicationFactor
 		}
 		planned, err = p.createClientTopic(s)

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"maps"
@@ -10,7 +9,6 @@ import (
 	"strings"
 
 	"tidewater/internal/record"
-	"tidewater/internal/wire"
 	"tidewater/security/auth"
 )
 
@@ -20,7 +18,6 @@ import (
 const (
 	kindSetTransform    = 31
 	kindDeleteTransform = 32
-	transformVersion    = 12
 
 	// transformsMax limits the transforms of a cluster, which every broker has in memory.
 	transformsMax = 2000
@@ -33,10 +30,9 @@ var transformTable = table[string, *Transform]{
 		kindSetTransform:    func() Command { return &SetTransform{} },
 		kindDeleteTransform: func() Command { return &DeleteTransform{} },
 	}},
-	rows:    func(v *View) *map[string]*Transform { return &v.transforms },
-	key:     textKeys,
-	version: transformVersion,
-	codec:   withKey(appendTransform, decodeTransform, func(t *Transform) string { return t.Name }),
+	rows:  func(v *View) *map[string]*Transform { return &v.transforms },
+	key:   textKeys,
+	codec: withKey(func(t *Transform) string { return t.Name }),
 }
 
 // TransformState says whether a transform runs.
@@ -56,49 +52,50 @@ const (
 
 // Transform is a transform. Values in a View are shared, and must not be changed.
 type Transform struct {
-	Name string
+	Name string `cbor:"1,keyasint,omitempty"`
 	// Revision is the Index of the command that stored this value.
-	Revision uint64
+	Revision uint64 `cbor:"2,keyasint,omitempty"`
 	// Version counts the deploys, from 1. DeployedMs is the time of the last one, in ms since the
 	// Unix epoch.
-	Version    int32
-	DeployedMs int64
+	Version    int32 `cbor:"3,keyasint,omitempty"`
+	DeployedMs int64 `cbor:"4,keyasint,omitempty"`
 
 	// The code is the record at CodeOffset of TransformCodeTopic. Digest is its SHA-256.
-	CodeOffset  record.Offset
-	Digest      string
-	Language    string
-	Env         map[string]string
-	MemoryBytes int64
+	CodeOffset  record.Offset     `cbor:"5,keyasint,omitempty"`
+	Digest      string            `cbor:"6,keyasint,omitempty"`
+	Language    string            `cbor:"7,keyasint,omitempty"`
+	Env         map[string]string `cbor:"8,keyasint"`
+	MemoryBytes int64             `cbor:"9,keyasint,omitempty"`
 	// ProcessBytes is the most memory of a process that runs the code.
-	ProcessBytes int64
+	ProcessBytes int64 `cbor:"10,keyasint,omitempty"`
 
-	Input      TopicRef
-	Outputs    []TopicRef
-	DeadLetter TopicRef // the zero value: a record that fails stops the transform
+	Input      TopicRef   `cbor:"11,keyasint,omitempty"`
+	Outputs    []TopicRef `cbor:"12,keyasint,omitempty"`
+	DeadLetter TopicRef   `cbor:"13,keyasint,omitempty"` // the zero value: a record that fails stops the transform
 
 	// Run is a random number in the name of the group. It changes when a user moves the position.
-	Run uint64
+	Run uint64 `cbor:"14,keyasint,omitempty"`
 	// Partitions is how many partitions the input had at that time. These must have an offset in
 	// the group. Later ones begin at 0.
-	Partitions int32
+	Partitions int32 `cbor:"15,keyasint,omitempty"`
 
 	// User has the rights and quotas of the transform. Only Principal, Host, Groups and ByPassword
 	// are stored. ByPassword says that the user had a password, which makes its deletion visible.
-	User auth.Client
+	User auth.Client `cbor:"16,keyasint,omitempty"`
 	// OwnDeploy says that this user has deployed it, and so must keep the right to do that.
-	OwnDeploy bool
+	OwnDeploy bool `cbor:"17,keyasint,omitempty"`
 
 	// Cause says why the transform has stopped, and what to do. Detail may quote a record, so only
 	// readers of the input may see it.
-	State         TransformState
-	Cause, Detail string
+	State  TransformState `cbor:"18,keyasint,omitempty"`
+	Cause  string         `cbor:"19,keyasint,omitempty"`
+	Detail string         `cbor:"20,keyasint,omitempty"`
 }
 
 // TopicRef is a topic with the id that it had at a deploy.
 type TopicRef struct {
-	ID   record.TopicID
-	Name string
+	ID   record.TopicID `cbor:"1,keyasint"`
+	Name string         `cbor:"2,keyasint,omitempty"`
 }
 
 // Ref returns the id and the name of the topic.
@@ -143,13 +140,9 @@ func (ts Transforms) Held(causes map[string]string) *View {
 
 // Check returns why t cannot be stored, in place of the transform of its name.
 func (ts Transforms) Check(t *Transform) error {
-	if ts.View.featureLevel < levelTransforms {
-		return fmt.Errorf("%w: transforms need feature level %d: upgrade all brokers and read replicas, then run 'tidewater features raise'",
-			ErrLevelTooLow, levelTransforms)
-	}
 	bare := *t
 	bare.Cause, bare.Detail = "", "" // a stop must always fit
-	if size := len(appendTransform(nil, &bare)); size > transformBytesMax {
+	if size := len(marshal(&bare)); size > transformBytesMax {
 		return fmt.Errorf("%w: the transform's topics and environment have %d bytes, at most %d are kept", ErrPolicy, size, transformBytesMax)
 	}
 	if t.State == TransformRunning && ts.feedsItself(t) {
@@ -225,18 +218,11 @@ func (t *Transform) revision() uint64 {
 
 // SetTransform stores a transform if the present one has the revision Expected; 0 is none.
 type SetTransform struct {
-	Expected  uint64
-	Transform *Transform
+	Expected  uint64     `cbor:"1,keyasint,omitempty"`
+	Transform *Transform `cbor:"2,keyasint"`
 }
 
-func (c *SetTransform) kind() uint64  { return kindSetTransform }
-func (c *SetTransform) version() byte { return transformVersion }
-
-func (c *SetTransform) appendTo(p []byte) []byte {
-	return appendTransform(binary.AppendUvarint(p, c.Expected), c.Transform)
-}
-
-func (c *SetTransform) decode(r *cursor) { c.Expected, c.Transform = r.uvarint(), decodeTransform(r) }
+func (c *SetTransform) kind() uint64 { return kindSetTransform }
 
 func (c *SetTransform) apply(s *state) (any, error) {
 	t := *c.Transform
@@ -250,17 +236,11 @@ func (c *SetTransform) apply(s *state) (any, error) {
 
 // DeleteTransform removes a transform if it has the revision Expected.
 type DeleteTransform struct {
-	Name     string
-	Expected uint64
+	Name     string `cbor:"1,keyasint,omitempty"`
+	Expected uint64 `cbor:"2,keyasint,omitempty"`
 }
 
-func (c *DeleteTransform) kind() uint64     { return kindDeleteTransform }
-func (c *DeleteTransform) version() byte    { return transformVersion }
-func (c *DeleteTransform) decode(r *cursor) { c.Name, c.Expected = r.string(), r.uvarint() }
-
-func (c *DeleteTransform) appendTo(p []byte) []byte {
-	return binary.AppendUvarint(wire.AppendBytes(p, c.Name), c.Expected)
-}
+func (c *DeleteTransform) kind() uint64 { return kindDeleteTransform }
 
 func (c *DeleteTransform) apply(s *state) (any, error) {
 	if s.v.transforms[c.Name].revision() != c.Expected {
@@ -269,34 +249,3 @@ func (c *DeleteTransform) apply(s *state) (any, error) {
 	transformTable.remove(s, c.Name)
 	return nil, nil
 }
-
-func appendTransform(b []byte, t *Transform) []byte {
-	b = binary.AppendUvarint(wire.AppendBytes(b, t.Name), t.Revision)
-	b = binary.AppendVarint(binary.AppendVarint(b, int64(t.Version)), t.DeployedMs)
-	b = wire.AppendBytes(wire.AppendBytes(binary.AppendVarint(b, int64(t.CodeOffset)), t.Digest), t.Language)
-	b = binary.AppendVarint(binary.AppendVarint(appendProps(b, t.Env), t.MemoryBytes), t.ProcessBytes)
-	b = appendTopicRef(appendList(appendTopicRef(b, t.Input), t.Outputs, appendTopicRef), t.DeadLetter)
-	b = binary.AppendVarint(binary.AppendUvarint(b, t.Run), int64(t.Partitions))
-	b = wire.AppendBytes(wire.AppendBytes(b, string(t.User.Principal)), t.User.Host)
-	b = appendList(b, t.User.Groups, func(b []byte, group string) []byte { return wire.AppendBytes(b, group) })
-	b = append(wire.AppendBool(wire.AppendBool(b, t.User.ByPassword), t.OwnDeploy), byte(t.State))
-	return wire.AppendBytes(wire.AppendBytes(b, t.Cause), t.Detail)
-}
-
-func decodeTransform(c *cursor) *Transform {
-	return &Transform{
-		Name: c.string(), Revision: c.uvarint(), Version: c.int32(), DeployedMs: c.varint(),
-		CodeOffset: record.Offset(c.varint()), Digest: c.string(), Language: c.string(), Env: c.props(),
-		MemoryBytes: c.varint(), ProcessBytes: c.varint(),
-		Input: decodeTopicRef(c), Outputs: list(c, decodeTopicRef), DeadLetter: decodeTopicRef(c),
-		Run: c.uvarint(), Partitions: c.int32(),
-		User:      auth.Client{Principal: auth.Principal(c.string()), Host: c.string(), Groups: list(c, (*cursor).string), ByPassword: c.bool()},
-		OwnDeploy: c.bool(), State: TransformState(c.Uint8()), Cause: c.string(), Detail: c.string(),
-	}
-}
-
-func appendTopicRef(b []byte, t TopicRef) []byte {
-	return wire.AppendBytes(append(b, t.ID[:]...), t.Name)
-}
-
-func decodeTopicRef(c *cursor) TopicRef { return TopicRef{c.ID(), c.string()} }

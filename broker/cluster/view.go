@@ -21,7 +21,7 @@ type View struct {
 	names       map[string]*Topic // derived from topics
 	rules       *rules            // derived from acls
 	quotaLookup *quotaLookup      // derived from quotas
-	secret      []byte            // nil below levelSecret; see Controller.DeriveKey
+	secret      []byte            // nil until the leader has created it; see Controller.DeriveKey
 	// loginRequired is only in snapshots for the bucket; see ExportOptions.
 	loginRequired bool
 
@@ -83,7 +83,7 @@ const ClusterDefault int32 = -1
 // brokers; nil if there are none.
 func (v *View) BrokerConfigs(node int32) map[string]string {
 	if c := v.brokerConfigs[node]; c != nil {
-		return c.props
+		return c.Props
 	}
 	return nil
 }
@@ -94,7 +94,7 @@ func (v *View) PropertiesVersion(t *Topic, node int32) uint64 {
 	version := t.ConfigVersion
 	for _, id := range []int32{ClusterDefault, node} {
 		if c := v.brokerConfigs[id]; c != nil {
-			version += c.version
+			version += c.Version
 		}
 	}
 	return version
@@ -126,6 +126,6 @@ func (v *View) Moving() []record.PartitionID {
 }
 
 type brokerConfig struct {
-	props   map[string]string
-	version uint64
+	Props   map[string]string `cbor:"1,keyasint"`
+	Version uint64            `cbor:"2,keyasint,omitempty"`
 }

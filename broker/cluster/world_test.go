@@ -17,6 +17,7 @@ import (
 	"tidewater/broker/log/multiraft"
 	"tidewater/broker/peer"
 	"tidewater/internal/disk"
+	"tidewater/internal/featurelevel"
 	"tidewater/internal/record"
 )
 
@@ -60,7 +61,6 @@ type node struct {
 	done     sync.WaitGroup
 	failed   error // why it could not start
 	space    DiskSpace
-	older    bool // its build does not measure disk space
 	dead     bool // crashed: nothing leaves it or is saved any more
 }
 
@@ -101,7 +101,7 @@ func (n *node) wipe() {
 
 func (n *node) registration() Registration {
 	return Registration{ID: n.id, Boot: [16]byte{byte(n.id), byte(n.boots)}, Rack: n.rack, Disk: n.diskID, RPCAddr: n.addr, Session: n.boots,
-		FeatureMin: FeatureLevelMin, FeatureMax: FeatureLevelMax}
+		FeatureMin: featurelevel.Min, FeatureMax: featurelevel.Max}
 }
 
 // start runs the broker: it joins, opens its controller and registers, in the
@@ -309,7 +309,7 @@ func (n *node) Ask(ctx context.Context, addr string, m peer.Method, request []by
 	n.w.mu.Lock()
 	h, hook := to.handlers[m], n.w.onCall
 	n.w.mu.Unlock()
-	if h == nil || to.older && m == MethodSpace {
+	if h == nil {
 		return nil, fmt.Errorf("method %d: %w", m, peer.ErrUnknownMethod)
 	}
 	var loseRequest, loseAnswer bool

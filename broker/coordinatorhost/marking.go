@@ -112,7 +112,6 @@ func (c *Coordinators) EndHere(topic string, partition int32, m logio.Marker, do
 		done(fmt.Errorf("%w: %s-%d", logio.ErrUnknownPartition, topic, partition))
 		return
 	}
-	m.Dated = true
 	if topic == cluster.ConsumerOffsetsTopic {
 		c.Groups.EndTransaction(partition, m, done)
 		return

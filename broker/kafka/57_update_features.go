@@ -7,7 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"tidewater/broker/cluster"
+	"tidewater/internal/featurelevel"
 	"tidewater/security/auth"
 )
 
@@ -22,24 +22,18 @@ type kafkaFeature struct {
 	min, level int16
 }
 
-// Kafka's metadata.version 3.3-IV3, which is the lowest that its tools know, and the last ones of
-// its releases 4.3 and 4.4.
-const metadataVersionMin, metadataVersion43, metadataVersion44 = 7, 30, 33
+// Kafka's metadata.version 3.3-IV3, which is the lowest that its tools know, and the last one of
+// its release 4.4.
+const metadataVersionMin, metadataVersion44 = 7, 33
 
-// kafkaFeatures returns Kafka's features in a cluster of a level.
-func kafkaFeatures(level uint32) []kafkaFeature {
-	metadata, share := int16(metadataVersion44), int16(2)
-	if level < cluster.LevelDeadLetters {
-		metadata, share = metadataVersion43, 1
-	}
-	return []kafkaFeature{
-		{"metadata.version", metadataVersionMin, metadata},
-		{"group.version", 0, 1},   // the consumer protocol
-		{"streams.version", 0, 1}, // the streams protocol
-		{"share.version", 0, share},
-		// Leaders add partitions to transactions, and each end raises the producer's epoch (KIP-890).
-		{"transaction.version", 0, 2},
-	}
+// kafkaFeatures are the features of Kafka that every cluster has.
+var kafkaFeatures = []kafkaFeature{
+	{"metadata.version", metadataVersionMin, metadataVersion44},
+	{"group.version", 0, 1},   // the consumer protocol
+	{"streams.version", 0, 1}, // the streams protocol
+	{"share.version", 0, 2},
+	// Leaders add partitions to transactions, and each end raises the producer's epoch (KIP-890).
+	{"transaction.version", 0, 2},
 }
 
 // UpdateFeatures (key 57): v0-v2 (KIP-584, KIP-778).
@@ -89,9 +83,9 @@ func (s *Server) raise(ctx context.Context, m *kmsg.UpdateFeaturesRequest) error
 // features tells clients the range of this build and the cluster's level.
 func (s *Server) features(version int16, resp *kmsg.ApiVersionsResponse) {
 	supported := kmsg.NewApiVersionsResponseSupportedFeature()
-	supported.Name, supported.MinVersion, supported.MaxVersion = featureLevel, int16(cluster.FeatureLevelMin), int16(cluster.FeatureLevelMax)
+	supported.Name, supported.MinVersion, supported.MaxVersion = featureLevel, int16(featurelevel.Min), int16(featurelevel.Max)
 	resp.SupportedFeatures = append(resp.SupportedFeatures, supported)
-	for _, f := range kafkaFeatures(cluster.FeatureLevelMax) {
+	for _, f := range kafkaFeatures {
 		supported.Name, supported.MinVersion, supported.MaxVersion = f.name, f.min, f.level
 		if version >= 4 || f.min > 0 { // older versions have no minimum 0 (KAFKA-17011)
 			resp.SupportedFeatures = append(resp.SupportedFeatures, supported)
@@ -105,7 +99,7 @@ func (s *Server) features(version int16, resp *kmsg.ApiVersionsResponse) {
 	finalized.Name, finalized.MinVersionLevel, finalized.MaxVersionLevel = featureLevel, int16(level), int16(level)
 	resp.FinalizedFeaturesEpoch = int64(epoch)
 	resp.FinalizedFeatures = append(resp.FinalizedFeatures, finalized)
-	for _, f := range kafkaFeatures(level) {
+	for _, f := range kafkaFeatures {
 		finalized.Name, finalized.MinVersionLevel, finalized.MaxVersionLevel = f.name, f.level, f.level
 		resp.FinalizedFeatures = append(resp.FinalizedFeatures, finalized)
 	}

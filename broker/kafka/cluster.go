@@ -162,7 +162,6 @@ func clusterCode(err error) *kerr.Error {
 		{cluster.ErrElectionNotNeeded, kerr.ElectionNotNeeded},
 		{cluster.ErrPreferredNotAvailable, kerr.PreferredLeaderNotAvailable},
 		{cluster.ErrFeatureLevel, kerr.InvalidUpdateVersion},
-		{cluster.ErrLevelTooLow, kerr.UnsupportedVersion},
 		{auth.ErrInvalidACL, kerr.InvalidRequest},
 		{cluster.ErrNoDelegation, kerr.DelegationTokenAuthDisabled},
 		{cluster.ErrUnknownDelegation, kerr.DelegationTokenNotFound},

@@ -32,11 +32,8 @@ func signDeadLetters(v View, r *request, props map[string]string) error {
 	if err := r.need(auth.Write, auth.Topic, topic); err != nil {
 		return err
 	}
-	// Below that level the controller refuses the property, and says what to do.
-	if v.FeatureLevel() >= cluster.LevelDeadLetters {
-		if err := CheckDeadLetterTopic(v, topic); err != nil {
-			return refuse(kerr.InvalidConfig, err.Error())
-		}
+	if err := CheckDeadLetterTopic(v, topic); err != nil {
+		return refuse(kerr.InvalidConfig, err.Error())
 	}
 	user, err := json.Marshal(DeadLetterUser{r.who.Principal, r.who.Host, r.who.Groups, r.who.ByPassword})
 	props[kafkaconfig.DeadLetterUser] = string(user)

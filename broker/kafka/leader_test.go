@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/broker/cluster"
+	"tidewater/internal/featurelevel"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )
@@ -255,9 +256,9 @@ func TestFeatures(t *testing.T) {
 	versions := kmsg.NewPtrApiVersionsRequest()
 	versions.Version, versions.ClientSoftwareName, versions.ClientSoftwareVersion = 4, "test", "1"
 	said := w.Server.apiVersions(within(t), &request{}, versions).(*kmsg.ApiVersionsResponse)
-	if len(said.FinalizedFeatures) != 1+len(kafkaFeatures(1)) || said.FinalizedFeatures[0].MaxVersionLevel != 1 || said.FinalizedFeaturesEpoch != 7 ||
-		len(said.SupportedFeatures) != 1+len(kafkaFeatures(1)) || said.SupportedFeatures[1].Name != "metadata.version" ||
-		said.SupportedFeatures[0].MaxVersion != int16(cluster.FeatureLevelMax) {
+	if len(said.FinalizedFeatures) != 1+len(kafkaFeatures) || said.FinalizedFeatures[0].MaxVersionLevel != 1 || said.FinalizedFeaturesEpoch != 7 ||
+		len(said.SupportedFeatures) != 1+len(kafkaFeatures) || said.SupportedFeatures[1].Name != "metadata.version" ||
+		said.SupportedFeatures[0].MaxVersion != int16(featurelevel.Max) {
 		t.Errorf("clients are told %+v", said)
 	}
 	for _, c := range []struct {

@@ -69,8 +69,7 @@ func (m *Member) Find(ctx context.Context, past Past) (err error) {
 }
 
 // foundAlone gives the broker a controller with one replica, which other brokers can join. That is
-// for a new directory without seeds, a restored one, or one from before clusters had several
-// brokers.
+// for a new directory without seeds, or a restored one.
 func (m *Member) foundAlone(restoring bool) (*cluster.Membership, error) {
 	id := m.cfg.Identity
 	alone := cluster.Alone(id.InCluster(), m.cfg.Node, id.Disk)

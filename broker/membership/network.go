@@ -59,9 +59,7 @@ type Member struct {
 	// The network uses clusterID and receiver, and serves peers before they are known.
 	clusterID atomic.Pointer[[16]byte]
 	receiver  atomic.Pointer[replicas.Dirs]
-	// longLeases is set if every broker's build respects longer leases (cluster.LevelFarBrokers).
-	longLeases atomic.Bool
-	leads      replicas.Leaderships // to report to the controller
+	leads     replicas.Leaderships // to report to the controller
 }
 
 // New returns a Member that does not listen yet.
@@ -178,19 +176,6 @@ func (m *Member) Others() []int32 {
 		}
 	}
 	return nodes
-}
-
-// FollowLevel takes note of the cluster's feature level. The broker calls it with each view.
-func (m *Member) FollowLevel(v *cluster.View) {
-	m.longLeases.Store(v.FeatureLevel() >= cluster.LevelFarBrokers)
-}
-
-// RoundTrip is multiraft.Config.RoundTrip.
-func (m *Member) RoundTrip(node int32) time.Duration {
-	if !m.longLeases.Load() {
-		return 0
-	}
-	return m.Network.RoundTrip(node)
 }
 
 // Visit connects a command to the other brokers, as the stopped broker with this identity. The

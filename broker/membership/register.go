@@ -11,6 +11,7 @@ import (
 
 	"tidewater/broker/cluster"
 	"tidewater/broker/log/multiraft"
+	"tidewater/internal/featurelevel"
 	"tidewater/internal/loop"
 	"tidewater/internal/record"
 )
@@ -22,7 +23,7 @@ const againAfter = time.Second
 func (m *Member) registration() cluster.Registration {
 	return cluster.Registration{
 		ID: m.cfg.Node, Rack: m.cfg.Rack, Disk: m.cfg.Identity.Disk, Session: m.cfg.Identity.Session, RPCAddr: m.Addr(),
-		FeatureMin: cluster.FeatureLevelMin, FeatureMax: cluster.FeatureLevelMax, Build: m.cfg.Build, Defaults: m.cfg.Defaults,
+		FeatureMin: featurelevel.Min, FeatureMax: featurelevel.Max, Build: m.cfg.Build, Defaults: m.cfg.Defaults,
 	}
 }
 
@@ -67,8 +68,7 @@ func (m *Member) Register(ctx context.Context, listens []net.Addr) error {
 	}
 }
 
-// CheckRegistration has Report register the broker again if a view lacks parts of its registration
-// that the cluster could not store before.
+// CheckRegistration has Report register the broker again if a view lacks parts of its registration.
 func (m *Member) CheckRegistration(v *cluster.View) {
 	if r := m.Registered.Load(); r != nil && v.Lacks(r) {
 		loop.Wake(m.leads.Wake)

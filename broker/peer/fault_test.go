@@ -17,6 +17,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"tidewater/broker/log/multiraft"
+	"tidewater/internal/featurelevel"
 )
 
 // proxied opens two networks that are up, a's way to b through a proxy.
@@ -353,7 +354,7 @@ func allocated() uint64 {
 // that we do not know are passed over. One that does not is refused by name.
 func TestNewerPeer(t *testing.T) {
 	a := open(t, 1, nil)
-	nc, theirs := dialRaw(t, a, func(h *hello) { h.newest = 9 })
+	nc, theirs := dialRaw(t, a, func(h *hello) { h.newest = 900 })
 	if theirs.refusal != 0 || theirs.newest != versionNewest {
 		t.Fatalf("%+v", theirs)
 	}
@@ -366,9 +367,20 @@ func TestNewerPeer(t *testing.T) {
 	if s := a.Stats(); s.Peers[0].Links[0].FramesSkipped != 1 {
 		t.Errorf("%+v", s)
 	}
-	_, theirs = dialRaw(t, a, func(h *hello) { h.newest, h.oldest = 9, 5 })
-	if theirs.refusal != CodeVersion || !strings.Contains(theirs.text, "node 7 speaks 5 to 9") {
+	_, theirs = dialRaw(t, a, func(h *hello) { h.newest, h.oldest = 900, 500 })
+	if theirs.refusal != CodeVersion || !strings.Contains(theirs.text, "node 7 speaks 500 to 900") {
 		t.Errorf("%+v", theirs)
+	}
+}
+
+// A broker of an earlier build gets a refusal with the remedy, which it logs.
+func TestBrokerBelowTheLowestLevelIsRefused(t *testing.T) {
+	a := open(t, 1, nil)
+	for _, version := range []uint16{1, featurelevel.Min - 1} {
+		_, theirs := dialRaw(t, a, func(h *hello) { h.newest, h.oldest = version, version })
+		if theirs.refusal != CodeVersion || !strings.HasSuffix(theirs.text, "run the cluster's build on the broker that joins") {
+			t.Errorf("version %d: %+v", version, theirs)
+		}
 	}
 }
 

@@ -5,12 +5,15 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+
+	"tidewater/internal/featurelevel"
 )
 
-// The versions of the connection that this broker supports.
+// The versions of the connection that this broker supports. They begin at the lowest feature level,
+// so a broker below that level cannot connect.
 const (
-	versionOldest = 1
-	versionNewest = 1
+	versionOldest = featurelevel.Min
+	versionNewest = versionOldest
 )
 
 // Sizes of a hello; docs/formats/peer.md has its fields.
@@ -117,7 +120,9 @@ func readHello(r io.Reader) (hello, error) {
 func agree(ours, theirs *hello) (uint16, *Error) {
 	v := min(ours.newest, theirs.newest)
 	if v < ours.oldest || v < theirs.oldest {
-		return 0, &Error{CodeVersion, fmt.Sprintf("no common protocol version: node %d speaks %d to %d, node %d speaks %d to %d",
+		// The other broker logs this text, too, so it has the remedy for both.
+		return 0, &Error{CodeVersion, fmt.Sprintf("no common protocol version: node %d speaks %d to %d, node %d speaks %d to %d: "+
+			"these builds of Tidewater cannot be in one cluster; run the cluster's build on the broker that joins",
 			ours.node, ours.oldest, ours.newest, theirs.node, theirs.oldest, theirs.newest)}
 	}
 	if conflict(ours.cluster, theirs.cluster) {

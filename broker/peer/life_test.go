@@ -266,7 +266,7 @@ func TestWatchAndRemote(t *testing.T) {
 	late := newInboxOf()
 	a.Watch(late.watch)
 	late.until(t, "b up for a late watcher", late.saw("2/201 true"))
-	if r, ok := a.Remote(2); !ok || r != (Remote{Boot: 201, Version: 1, Features: 6, Level: 3}) {
+	if r, ok := a.Remote(2); !ok || r != (Remote{Boot: 201, Version: versionNewest, Features: 6, Level: 3}) {
 		t.Errorf("%+v, %v", r, ok)
 	}
 	if s := a.Stats(); len(s.Peers) != 1 || !s.Peers[0].Up || s.Peers[0].RoundTrip <= 0 {

@@ -225,7 +225,7 @@ func (n *Network) HandleStream(m Method, h StreamHandler) {
 }
 
 // Started says that all handlers are set. Until then, a method without one is answered with ErrBusy
-// and not with ErrUnknownMethod, which callers take for the sign of an earlier build.
+// and not with ErrUnknownMethod, which says that this broker's build or role lacks the method.
 func (n *Network) Started() {
 	n.handlersMu.Lock()
 	defer n.handlersMu.Unlock()

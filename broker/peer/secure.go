@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"syscall"
 )
 
 // tlsHandshake is the first byte of a TLS connection. A hello without TLS begins with the T of
@@ -53,10 +52,9 @@ func (n *Network) answerTLS(nc *begunConn) error {
 }
 
 // onlyPlain reports whether a failed TLS handshake looks as if the other end does not use TLS.
-// Builds that do not answer such a handshake close the connection.
 func onlyPlain(err error) bool {
 	var answer tls.RecordHeaderError
-	return errors.Is(err, errTLS) && (errors.As(err, &answer) || errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE))
+	return errors.Is(err, errTLS) && errors.As(err, &answer)
 }
 
 // secureDialed is the dialer's side of TLS.

@@ -1,13 +1,11 @@
 package peer
 
 import (
-	"bytes"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"net"
 	"net/netip"
@@ -117,51 +115,9 @@ func TestBothKindsOfConnections(t *testing.T) {
 	if _, err := only.Ask(ctx, plain.Addr().String(), 1, nil); !onlyPlain(err) {
 		t.Errorf("with TLS to a broker without: %v", err)
 	}
-	// Builds that do not answer TLS close the connection.
-	plain.Handle(1, func(context.Context, int32, []byte) ([]byte, error) { return []byte("yes"), nil })
-	if got, err := both.Ask(ctx, closesTLS(t, plain.Addr().String()), 1, nil); err != nil || string(got) != "yes" {
-		t.Errorf("to an older build without TLS: %q, %v", got, err)
-	}
 	if _, err := Open(Config{Boot: 1, Plaintext: true}); err == nil {
 		t.Error("it needs no TLS")
 	}
-}
-
-// closesTLS passes connections on to addr, and closes those that begin with TLS.
-func closesTLS(t *testing.T, addr string) string {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = l.Close() })
-	go func() {
-		for {
-			in, err := l.Accept()
-			if err != nil {
-				return
-			}
-			first := make([]byte, helloPrefix)
-			if _, err := io.ReadFull(in, first); err != nil || string(first[:4]) != helloMagic {
-				_ = in.Close()
-				continue
-			}
-			out, err := net.Dial("tcp", addr)
-			if err != nil {
-				_ = in.Close()
-				continue
-			}
-			go func() {
-				defer in.Close()
-				_, _ = io.Copy(in, out)
-			}()
-			go func() {
-				defer out.Close()
-				_, _ = io.Copy(out, io.MultiReader(bytes.NewReader(first), in))
-			}()
-		}
-	}()
-	return l.Addr().String()
 }
 
 // Strangers who hold more connections than there are places, and replace those that end, keep no

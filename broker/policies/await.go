@@ -97,8 +97,7 @@ func (p *Policies) ReachFloors(ctx context.Context) error {
 // than that in this broker's view.
 func (p *Policies) Await(ctx context.Context, id record.TopicID) error {
 	v := p.cfg.Controller.View()
-	// Below that level there are no policies, but a request can unset one.
-	if p.cfg.Network == nil || v.FeatureLevel() < cluster.LevelPolicies {
+	if p.cfg.Network == nil {
 		return nil
 	}
 	ctx, stop := context.WithTimeout(ctx, awaitWithin)

@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"time"
 
-	"tidewater/broker/cluster"
 	"tidewater/broker/log/partition"
 	"tidewater/internal/guard"
 	"tidewater/internal/limit/rate"
@@ -59,9 +58,6 @@ func (ps *Set) runBucketCompaction(ctx context.Context) error {
 	p := pace{bytesPerSecond: cfg.CompactionBytesPerSecond}
 	limits := &partition.Compaction{KeysBytesMax: cfg.Memory / keysShare, Pace: p.wait, Settled: ps.trimmedEverywhere, Salt: keysSalt}
 	return cfg.Scheduler.Every(ctx, scheduler.Compact, compactEvery, func() {
-		if ps.view().FeatureLevel() < cluster.LevelTieredCompaction {
-			return
-		}
 		for _, h := range ps.All() {
 			err := guard.Call(func() error { return cfg.Bucket.Compact(ctx, h.Partition, limits) })
 			ps.stepped(ctx, h, "compaction in the bucket", &h.compactingBucket, err)

@@ -91,6 +91,7 @@ func openJournal(cfg *DirsConfig, d *Dir) ([]journal.Group, error) {
 		return nil, err
 	}
 	d.shared = shared.NewStore(d.Disk, datadir.JournalDir)
+	d.shared.Enable()
 	d.sweeper = shared.NewSweeper(d.shared, cfg.Log.With("dir", d.Path))
 	j, recovered, err := journal.Open(journal.Config{
 		FS: d.Disk, Dir: datadir.JournalDir, EndMin: end, ClusterID: cfg.ClusterID, Incarnation: cfg.Incarnation,

@@ -84,8 +84,7 @@ func (ps *Set) sealIn(d *Dir, asks map[int32][]rpc.PartitionMark) {
 	}
 }
 
-// askLeadersToSeal sends rpc.Hurry to each leader. It ignores failures: the next round asks again,
-// and a broker of an older build uploads in its own time.
+// askLeadersToSeal sends rpc.Hurry to each leader. It ignores failures: the next round asks again.
 func (ps *Set) askLeadersToSeal(ctx context.Context, asks map[int32][]rpc.PartitionMark) {
 	if ps.cfg.Network == nil {
 		return

@@ -35,11 +35,6 @@ import (
 func (ps *Set) Sync(v *cluster.View) error {
 	ps.syncing.Lock()
 	defer ps.syncing.Unlock()
-	if v.FeatureLevel() >= cluster.LevelSharedFiles {
-		for _, d := range ps.dirs.all {
-			d.shared.Enable()
-		}
-	}
 	// The folders of these replicas are free again.
 	maps.DeleteFunc(ps.leaving, func(_ record.PartitionID, h *Replica) bool { return h.Gone() })
 	var missing []absent

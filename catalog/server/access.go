@@ -62,7 +62,7 @@ type Target struct {
 	// View says that the request is for the view with this name. A view belongs to no topic.
 	View bool
 	// Topic is the topic that an existing table belongs to, or did until the topic was deleted. It is
-	// empty for other tables, and may be for those of earlier builds.
+	// empty for other tables.
 	Topic string
 	// Metadata are those of an existing table, if they are known.
 	Metadata table.Metadata

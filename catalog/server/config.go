@@ -74,9 +74,6 @@ type Config struct {
 	// TopicOf returns the name of the topic that a table's metadata name as their owner, and "" if
 	// they name none that exists. It may be nil.
 	TopicOf func(table.Metadata) string
-	// Upgraded returns an error, with its remedy, while the cluster may have brokers of a build without
-	// views and access delegation. It may be nil.
-	Upgraded func() error
 	// Amend returns more updates for a commit that turns the table before into after. They become part
 	// of that commit. It may be nil.
 	Amend func(ident catalog.Ident, before, after table.Metadata) []table.Update
@@ -132,9 +129,6 @@ func (c Config) withDefaults() Config {
 	}
 	if c.TopicOf == nil {
 		c.TopicOf = func(table.Metadata) string { return "" }
-	}
-	if c.Upgraded == nil {
-		c.Upgraded = func() error { return nil }
 	}
 	if c.Delegated == nil {
 		c.Delegated = func(*http.Request, Delegated) error { return nil }

@@ -273,10 +273,6 @@ func (s *Server) grantStaged(r *http.Request, ident catalog.Ident, location stri
 // ownFolder returns the key of a table's location, or errNoFolder unless only this table can have
 // files there.
 func (s *Server) ownFolder(ctx context.Context, ident catalog.Ident, location string) (string, error) {
-	// Older brokers give namespaces folders that are named like those of tables.
-	if err := s.cfg.Upgraded(); err != nil {
-		return "", fmt.Errorf("%w: %w", errNoFolder, err)
-	}
 	key, ok := s.places.tableFolder(location)
 	if !ok {
 		return "", fmt.Errorf("%w: its location %.300s is not named like the folders that the catalog chooses; "+

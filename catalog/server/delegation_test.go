@@ -105,8 +105,6 @@ func TestAccessFollowsTheRights(t *testing.T) {
 		}
 	}
 	wantAccess(t, vending(t, store, nil), "GET "+tablesOfN+"/none/credentials", "", "403")
-	early := vending(t, store, func(c *server.Config) { c.Upgraded = func() error { return errors.New("raise the level") } }, read)
-	wantIn(t, expect(t, early, 403, "GET "+tablesOfN+"/t/credentials", ""), "raise the level")
 
 	// An engine with a key of its own gets none, and an unchanged table renews the keys of the others.
 	s := vending(t, store, nil, read)

@@ -9,8 +9,8 @@ import (
 )
 
 // checkHistory refuses metadata in which a snapshot is its own ancestor. Engines follow parents
-// without a limit. A table that has such a snapshot from an earlier build, in before, can still be
-// changed and repaired. before is nil for a new table.
+// without a limit. A writer can also overwrite the metadata file, so a table that has such a
+// snapshot in before can still be changed and repaired. before is nil for a new table.
 func checkHistory(before, after table.Metadata) error {
 	id, found := cycleOf(after)
 	if found && before != nil {

@@ -22,8 +22,8 @@ import (
 // The broker deletes files below the location of a table: all that the table names when it is
 // dropped with purge, and orphans of topics' tables. So no table gets a folder that is another
 // table's, or inside or around one. A client may only choose a new folder next to those that the
-// catalog chooses itself. With the right AnyFile it may choose any, and so could all clients of
-// earlier builds. That is why each deletion checks again (tablefs.Folder).
+// catalog chooses itself. With the right AnyFile it may choose any. That is why each deletion
+// checks again (tablefs.Folder).
 
 // places chooses and checks the folders of tables.
 type places struct{ cfg *Config }
@@ -185,22 +185,11 @@ func (p places) metadataIn(uri, location string) string {
 	return elsewhere
 }
 
-// completed returns the record of a table, with MetadataIn also if an earlier build wrote it.
-func (p places) completed(e *entry) record {
-	r := e.record
-	if r.MetadataIn == "" {
-		r.MetadataIn = p.metadataIn(r.Metadata, e.metadata.Location())
-	}
-	return r
-}
-
 // checkUnmoved returns errBadMetadata if the file that r names has another location than it had.
 // A writer of the table can overwrite that file, and the location decides which objects the broker
 // reads, copies and deletes for the table.
 func (p places) checkUnmoved(r record, location string) error {
-	// The pointers of earlier builds do not say where the file was. A topic's table never moves.
-	pinned := r.MetadataIn == inLocation || r.MetadataIn == "" && r.Topic != ""
-	if pinned && p.metadataIn(r.Metadata, location) != inLocation {
+	if r.MetadataIn == inLocation && p.metadataIn(r.Metadata, location) != inLocation {
 		return fmt.Errorf("%w %s was overwritten: it is not in the location that it names, %.200s", errBadMetadata, r.Metadata, location)
 	}
 	return nil

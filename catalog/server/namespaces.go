@@ -32,8 +32,8 @@ func (s *Server) fenced(r record) error {
 	return nil
 }
 
-// namespace returns the newest record of an existing namespace. One whose object is corrupt, or was
-// written too large by an earlier build, exists without properties.
+// namespace returns the newest record of an existing namespace. One whose object is corrupt or too
+// large exists without properties.
 func (s *Server) namespace(ctx context.Context, n catalog.Namespace) (record, error) {
 	if err := n.Validate(); err != nil {
 		return record{}, err

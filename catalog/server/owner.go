@@ -1,8 +1,6 @@
 package server
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"strings"
@@ -45,26 +43,6 @@ func ownerOf(m table.Metadata) string {
 	}
 	id, _, _ := strings.Cut(words[2], "@")
 	return id
-}
-
-// StoreTopic writes the name of a table's topic into its pointer, if an earlier build has written
-// that without one. Every commit does the same; this is for tables that get none.
-func StoreTopic(ctx context.Context, s *Server, ident catalog.Ident) error {
-	old, _ := s.cache.get(s.tableSeries(ident).dir)
-	if old == nil || old.metadata == nil || old.record.Topic != "" || s.fenced(old.record) != nil {
-		return nil
-	}
-	r := s.newRecord(tableFormat, old.record.Number+1)
-	r.pointLike(s.places.completed(old))
-	r.Topic = s.cfg.TopicOf(old.metadata)
-	if r.Topic == "" {
-		return nil
-	}
-	err := s.point(ctx, ident, old.under(r))
-	if errors.Is(err, catalog.ErrConflict) {
-		return nil // a commit came first
-	}
-	return err
 }
 
 // mayOwn returns an error unless the client of a request may change a table's properties from

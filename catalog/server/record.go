@@ -42,11 +42,10 @@ type record struct {
 	// Of a table: where its metadata is, and its uuid.
 	Metadata string `json:"metadata,omitempty"`
 	Table    string `json:"table-uuid,omitempty"`
-	// View: Metadata and Table are those of a view (views.go). Earlier builds take it for a table that
-	// cannot be read.
+	// View: Metadata and Table are those of a view (views.go).
 	View bool `json:"view,omitempty"`
 	// MetadataIn says where the metadata file was when it got its first pointer: inLocation or
-	// elsewhere (location.go). Earlier builds omit it.
+	// elsewhere (location.go).
 	MetadataIn string `json:"metadata-in,omitempty"`
 	// Topic is the name of the topic whose ACLs apply to the table (owner.go).
 	Topic string `json:"topic,omitempty"`

@@ -61,7 +61,7 @@ func (s *Server) rename(ctx context.Context, from, to catalog.Ident, k kind, id 
 	gone.pointLike(old.record)
 	gone.Dropped, gone.RenamedTo, gone.Rename = true, target, s.cfg.UUID().String()
 	if k == aTable {
-		gone.MetadataIn, gone.Topic = s.places.completed(old).MetadataIn, s.topicAfter(old, old.metadata)
+		gone.Topic = s.topicAfter(old, old.metadata)
 	}
 	if err := s.point(ctx, from, &entry{record: gone}); err != nil {
 		return err
@@ -137,8 +137,7 @@ func (s *Server) arrived(ctx context.Context, to catalog.Ident, gone record) (bo
 		return true, nil
 	}
 	// A table without a name gets no commits, so its metadata file stays. If the file is gone,
-	// the table arrived and left again, and its record there was cleaned, or written by a build
-	// without such ids.
+	// the table arrived and left again, and its record there was cleaned.
 	key, err := s.cfg.key(gone.Metadata)
 	if err != nil {
 		return false, err

@@ -21,8 +21,7 @@ import (
 func (s *Server) TakeOver(ctx context.Context, names ...catalog.Ident) error {
 	var dirs []string
 	for _, n := range names {
-		// An earlier build may have accepted a topic whose table cannot be created. If a table with an
-		// overlong namespace exists after all, the list below has it.
+		// No table can be created under an invalid name, so such a name needs no fence.
 		if n.Validate() == nil && tablename.CheckNewNamespace(n.Namespace) == nil {
 			dirs = append(dirs, s.tableSeries(n).dir)
 		}

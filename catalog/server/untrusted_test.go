@@ -170,7 +170,7 @@ func TestRenameTrustsNoOverwrittenMetadata(t *testing.T) {
 	}
 }
 
-// The catalog writes no namespace that it cannot read. One that an earlier build wrote exists
+// The catalog writes no namespace that it cannot read. One whose object is too large exists
 // without properties.
 func TestLargeNamespaceBlocksNothing(t *testing.T) {
 	store := mem()
@@ -272,23 +272,6 @@ func TestTableKeepsItsTopic(t *testing.T) {
 	}
 }
 
-// The pointers of earlier builds have no topic. They get it without a commit.
-func TestPointerOfAnEarlierBuildGetsItsTopic(t *testing.T) {
-	store := mem()
-	setup(t, store)
-	s := open(t, store, func(c *server.Config) { c.TopicOf = func(table.Metadata) string { return "orders" } })
-	if _, err := s.LoadTable(t.Context(), ident); err != nil {
-		t.Fatal(err)
-	}
-	if err := server.StoreTopic(t.Context(), s, ident); err != nil {
-		t.Fatal(err)
-	}
-	s = open(t, store, func(c *server.Config) {
-		c.Access = guard{secret: "x", allowed: func(_ server.Right, on server.Target) bool { return on.Topic != "orders" }}
-	})
-	expect(t, s, 403, "GET /v1/namespaces/n/tables/t", "")
-}
-
 // Namespaces and tables share one tree of folders. No choice of names puts a table into or around
 // another one, or among the catalog's objects.
 func TestFoldersOfTablesDoNotNest(t *testing.T) {
@@ -313,7 +296,7 @@ func TestFoldersOfTablesDoNotNest(t *testing.T) {
 	}
 }
 
-// An earlier build or an administrator has put a table into the folder of another one. Its purge
+// An administrator has put a table into the folder of another one. Its purge
 // leaves the other table's files, and those of a table with gc.enabled=false.
 func TestPurgeSparesFilesThatOthersUse(t *testing.T) {
 	for _, place := range []string{"/data", "", "gc.enabled"} {

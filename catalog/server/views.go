@@ -178,9 +178,6 @@ func (s *Server) pointToView(ctx context.Context, ident catalog.Ident, old recor
 
 // addView gives a free name to a new view. put writes the pointer after the one that it gets.
 func (s *Server) addView(ctx context.Context, ident catalog.Ident, put func(free record) (*viewEntry, error)) (*viewEntry, error) {
-	if err := s.cfg.Upgraded(); err != nil {
-		return nil, fmt.Errorf("%w: views are not available yet: %w", catalog.ErrInvalid, err)
-	}
 	for range attemptsMax {
 		free, err := s.vacant(ctx, ident, aView)
 		if err == nil {

@@ -290,14 +290,6 @@ func TestRenameOfAViewIsCompleted(t *testing.T) {
 	expect(t, s, 404, "GET "+views+"/v", "")
 }
 
-func TestViewsWaitForTheUpgrade(t *testing.T) {
-	store := mem()
-	setup(t, store)
-	s := open(t, store, func(c *server.Config) { c.Upgraded = func() error { return errors.New("raise the level") } })
-	wantIn(t, expect(t, s, 400, "POST "+views, newView("v", "select 1")), "raise the level")
-	wantIn(t, expect(t, s, 400, "POST /v1/namespaces/n/register-view", `{"name":"v"}`), "raise the level")
-}
-
 // The console's list has the views of all namespaces, whichever server has made them.
 func TestViewsOfAllNamespaces(t *testing.T) {
 	store := mem()

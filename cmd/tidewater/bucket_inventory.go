@@ -77,7 +77,7 @@ func readBill(c *cobra.Command) (b bill.Bill, _ error) {
 		return b, fmt.Errorf("ask the brokers for their requests: %w", err)
 	}
 	if len(b.Missing) > 0 {
-		fmt.Fprintf(c.ErrOrStderr(), "The requests of brokers %v are missing: they did not answer, or run an earlier build.\n", b.Missing)
+		fmt.Fprintf(c.ErrOrStderr(), "The requests of brokers %v are missing: they did not answer.\n", b.Missing)
 	}
 	return b, nil
 }

@@ -242,7 +242,8 @@ BROKER is an ID, or 'self' for the broker at --admin.`,
 			if err != nil {
 				return err
 			}
-			if err := a.put(c.Context(), fmt.Sprintf("/v1/brokers/%d/maintenance", id), modeRequest(args[0] == "on", force), nil); err != nil {
+			mode := map[string]bool{"on": args[0] == "on", "force": force}
+			if err := a.put(c.Context(), fmt.Sprintf("/v1/brokers/%d/maintenance", id), mode, nil); err != nil {
 				return fmt.Errorf("set maintenance of broker %d: %w", id, err)
 			}
 			if args[0] == "off" {
@@ -273,16 +274,6 @@ BROKER is an ID, or 'self' for the broker at --admin.`,
 
 func addForce(c *cobra.Command, force *bool) {
 	c.Flags().BoolVar(force, "force", false, "proceed even if partitions, or the controller, may lose their majority because other brokers are missing")
-}
-
-// modeRequest is the request to take a broker into a mode or out of it. Builds before this one
-// do not know force.
-func modeRequest(on, force bool) map[string]bool {
-	m := map[string]bool{"on": on}
-	if force {
-		m["force"] = true
-	}
-	return m
 }
 
 // ledAlone counts the partitions that a broker leads and no other can.
@@ -380,7 +371,7 @@ are copied from the remaining ones.`,
 				return err
 			}
 			path := fmt.Sprintf("/v1/brokers/%d/draining", id)
-			if err := a.put(c.Context(), path, modeRequest(!cancel, force), nil); err != nil {
+			if err := a.put(c.Context(), path, map[string]bool{"on": !cancel, "force": force}, nil); err != nil {
 				return fmt.Errorf("decommission broker %d: %w", id, err)
 			}
 			if cancel {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"tidewater/broker/replicas/datadir"
 	"tidewater/internal/devenv/s3"
 	"tidewater/server"
 )
@@ -87,6 +88,10 @@ func runDev(c *cobra.Command, cfg server.Config, s3Addr string, nodes int) error
 	// What is between brokers is judged once each has its addresses and certificates.
 	if err := single.Validate(); err != nil {
 		return usageError{err}
+	}
+	// The store and the settings of the brokers are written to the directory before a broker opens it.
+	if err := datadir.CheckLevels(cfg.DataDir, filepath.Join(cfg.DataDir, "node"), filepath.Join(cfg.DataDir, "node-1")); err != nil {
+		return err
 	}
 	begin := time.Now()
 	nodeDir := cfg.DataDir

@@ -6,12 +6,12 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"errors"
+	"flag"
 	"fmt"
 	"io"
 	"io/fs"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -24,61 +24,31 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// earlierCommit is a build of long ago. What it wrote stays readable.
-const earlierCommit = "05221628209a"
+// earlierBuild writes the data in these tests. No release exists yet, so by default this build
+// does. From the first release on, the tests must also run with that release.
+var earlierBuild = flag.String("earlier-build", "", "absolute path of an earlier tidewater whose data this build must read; empty is this build")
 
-// lastCommit is a recent build, at feature level 9.
-const lastCommit = "bbb4669c"
-
-// withEarlierBuilds runs a test with each of the two builds.
-func withEarlierBuilds(t *testing.T, test func(t *testing.T, commit string)) {
-	t.Parallel()
-	for _, commit := range []string{earlierCommit, lastCommit} {
-		t.Run(commit, func(t *testing.T) {
-			t.Parallel()
-			test(t, commit)
-		})
-	}
-}
-
-// buildEarlier builds the command of a commit, which it takes from this clone's history.
-func buildEarlier(t *testing.T, commit string) (path string) {
+// earlierBrokers returns a cluster whose brokers start with earlierBuild.
+func earlierBrokers(t *testing.T, n int) *brokers {
 	t.Helper()
 	if testing.Short() {
-		t.Skip("compiles another build")
+		t.Skip("writes every kind of data, and restarts the brokers")
 	}
-	dir := t.TempDir()
-	path = filepath.Join(dir, "earlier")
-	for _, step := range [][]string{
-		{"git", "-C", "../..", "archive", "--output", filepath.Join(dir, "tree.tar"), commit},
-		{"tar", "-xf", filepath.Join(dir, "tree.tar"), "-C", dir},
-		{"go", "build", "-o", path, "./cmd/tidewater"},
-	} {
-		c := exec.CommandContext(t.Context(), step[0], step[1:]...)
-		if c.Env = append(os.Environ(), "CGO_ENABLED=0"); step[0] == "go" {
-			c.Dir = dir
-		}
-		if out, err := c.CombinedOutput(); err != nil {
-			t.Fatalf("%s: %v\n%s(the build of commit %s needs the whole history: git fetch --unshallow)", strings.Join(step, " "), err, out, commit)
-		}
-	}
-	return path
+	t.Parallel()
+	bs := newBrokers(t, n, n)
+	bs.earlier = *earlierBuild
+	return bs
 }
 
 // A broker of the earlier build is killed. This build opens its data directory, and restores its
 // bucket to another directory: both have every record, offset, property, user, ACL and schema.
-func TestDataOfAnEarlierBuild(t *testing.T) { withEarlierBuilds(t, dataOfAnEarlierBuild) }
-
-func dataOfAnEarlierBuild(t *testing.T, commit string) {
-	bs := newBrokers(t, 1, 1)
-	bs.earlier = buildEarlier(t, commit)
-	if commit != earlierCommit { // later builds write passwords to the bucket only with a key
-		keys := filepath.Join(bs.dir, "metadata.keys")
-		if err := os.WriteFile(keys, []byte(base64.StdEncoding.EncodeToString(bytes.Repeat([]byte{7}, 32))+"\n"), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		bs.keys[0]["metadata-key-file"] = keys
+func TestDataOfAnEarlierBuild(t *testing.T) {
+	bs := earlierBrokers(t, 1)
+	keys := filepath.Join(bs.dir, "metadata.keys")
+	if err := os.WriteFile(keys, []byte(base64.StdEncoding.EncodeToString(bytes.Repeat([]byte{7}, 32))+"\n"), 0o600); err != nil {
+		t.Fatal(err)
 	}
+	bs.keys[0]["metadata-key-file"] = keys
 	store := bs.withBucket("bucket", ".8")
 	bs.start(0)
 	bs.writeEverything()
@@ -108,12 +78,8 @@ func dataOfAnEarlierBuild(t *testing.T, commit string) {
 
 // Three brokers of the earlier build become brokers of this one, one after the other, and nothing
 // is missing at any time.
-func TestClusterOfAnEarlierBuild(t *testing.T) { withEarlierBuilds(t, clusterOfAnEarlierBuild) }
-
-func clusterOfAnEarlierBuild(t *testing.T, commit string) {
-	bs := newBrokers(t, 3, 3)
-	earlier := buildEarlier(t, commit)
-	bs.earlier = earlier
+func TestClusterOfAnEarlierBuild(t *testing.T) {
+	bs := earlierBrokers(t, 3)
 	bs.withBucket("bucket", ".8")
 	bs.start(0, 1, 2)
 	bs.writeEverything()

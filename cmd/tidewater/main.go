@@ -107,9 +107,6 @@ Exit codes: 0 success, 1 failure, 2 invalid command line, 3 a verification found
 		SilenceErrors: true,
 	}
 	root.SetFlagErrorFunc(func(c *cobra.Command, err error) error {
-		if gone := replacedCommand(c, c.Flags().Args()); gone != nil {
-			return gone
-		}
 		var meant string
 		if unknown := (*pflag.NotExistError)(nil); errors.As(err, &unknown) {
 			meant = spelling.DidYouMean(unknown.GetSpecifiedName(), flagNames(c))
@@ -128,6 +125,12 @@ Exit codes: 0 success, 1 failure, 2 invalid command line, 3 a verification found
 	return root
 }
 
+// flagNames returns the names of a command's flags.
+func flagNames(c *cobra.Command) (names []string) {
+	c.Flags().VisitAll(func(f *pflag.Flag) { names = append(names, f.Name) })
+	return names
+}
+
 // markUsage has everything that is wrong with a command line found before the
 // command runs, as a usage error, for exit code 2.
 func markUsage(c *cobra.Command) {
@@ -137,9 +140,6 @@ func markUsage(c *cobra.Command) {
 	if c.HasSubCommands() {
 		c.DisableFlagsInUseLine = true
 		c.Args = func(c *cobra.Command, args []string) error {
-			if gone := replacedCommand(c, args); gone != nil {
-				return gone
-			}
 			if len(args) > 0 {
 				var known []string
 				for _, sub := range c.Commands() {

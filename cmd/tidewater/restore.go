@@ -10,7 +10,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"tidewater/internal/kafkaconfig"
 	"tidewater/internal/objstore"
 	"tidewater/recovery/offline"
 	"tidewater/server"
@@ -224,12 +223,7 @@ func printRestoreNotes(c *cobra.Command, report *offline.RestoreReport) {
 func printInherited(c *cobra.Command, props map[string]string) {
 	var list []string
 	for _, name := range slices.Sorted(maps.Keys(props)) {
-		if name == kafkaconfig.DefaultsConfirmed {
-			fmt.Fprintln(c.ErrOrStderr(), "the bucket does not have the topic defaults of the old brokers: "+
-				"retention and compaction wait until you confirm the new ones, as 'tidewater cluster status' says")
-		} else {
-			list = append(list, name+"="+props[name])
-		}
+		list = append(list, name+"="+props[name])
 	}
 	if len(list) > 0 {
 		fmt.Fprintf(c.ErrOrStderr(), "these defaults of the old brokers override the settings files from now on ('tidewater cluster properties'): %s\n",

@@ -77,9 +77,6 @@ func runJob(c *cobra.Command, a *adminClient, name string, job maintain.Job) (ta
 		case <-time.After(progressEvery):
 		}
 		err = a.get(c.Context(), "/v1/tables/"+url.PathEscape(table)+"/job", &r)
-		if said := (*errAdmin)(nil); errors.As(err, &said) && said.status == http.StatusMethodNotAllowed { // an older broker
-			_, err = a.putTable(c.Context(), table, "job", maintain.Job{Kind: maintain.JobProgress}, &r)
-		}
 	}
 	return table, r, err
 }

@@ -20,7 +20,6 @@ func TestUnknownSizesAreNotZero(t *testing.T) {
 		{logio.TieredSize{BucketBytes: -1, WaitingBytes: 3}.Encode(), "[7 - 3]", "[7,null,3]"},
 		{logio.TieredSize{BucketBytes: 500}.Encode(), "[7 500 0]", "[7,500,0]"},
 		{logio.TieredSize{WaitingBytes: 30, TailBytes: 20}.Encode(), "[7 20 10]", "[7,20,10]"},
-		{logio.TieredSize{WaitingBytes: 30, TailBytes: 20}.Encode()[:16], "[7 0 30]", "[7,0,30]"}, // of an older broker
 	} {
 		p := kmsg.DescribeLogDirsResponseDirTopicPartition{Size: 7}
 		if c.tag != nil {

@@ -109,8 +109,7 @@ type Partition struct {
 	Number      int32  `json:"number"`
 	DiskBytes   int64  `json:"disk_bytes,omitempty"`
 	MemoryBytes int64  `json:"memory_bytes,omitempty"`
-	// LogEnd is the exclusive end of the replica's own log, -1 if that is empty. It is 0 in the reports
-	// of older builds.
+	// LogEnd is the exclusive end of the replica's own log.
 	LogEnd int64 `json:"log_end,omitempty"`
 	// Node is the broker that has the replica. Reports.Topics sets it.
 	Node int32 `json:"-"`

@@ -8,7 +8,7 @@ import (
 // Reports are the answers of the cluster's brokers to one request.
 type Reports struct {
 	Brokers []*Report
-	// Missing are the brokers that are down, did not answer in time, or run a build without reports.
+	// Missing are the brokers that are down, or did not answer in time.
 	Missing []int32
 
 	request Request
@@ -87,7 +87,7 @@ type Topic struct {
 // than five seconds ago, in order.
 func (t Topic) Behind(number int32) (nodes []int32) {
 	for _, p := range t.followers[number] {
-		if leader := t.Led[number]; leader != nil && p.LogEnd != 0 && max(p.LogEnd, 0) < leader.EarlierEnd {
+		if leader := t.Led[number]; leader != nil && p.LogEnd < leader.EarlierEnd {
 			nodes = append(nodes, p.Node)
 		}
 	}

@@ -18,7 +18,7 @@ const (
 
 // OnlyMarkers is the time of a position after which the log has only markers of transactions. Many
 // consumers commit the offset after their last record, so such a lag never ends.
-const OnlyMarkers = -2 // older builds send -1 for a record without a timestamp
+const OnlyMarkers = -2 // -1 is Kafka's value for a record without a timestamp
 
 // times reads the timestamps of records within these limits. A group that does not advance costs
 // one read a minute, however many people look at it.

@@ -41,7 +41,7 @@ type Drill struct {
 
 // DrillResult is the result of one drill. docs/operations/drill.md explains the numbers.
 type DrillResult struct {
-	// Cluster is empty if the drill failed before it found a cluster, or ran an older build.
+	// Cluster is empty if the drill failed before it found a cluster.
 	Cluster  string
 	Finished time.Time
 	Failures int64

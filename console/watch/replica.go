@@ -75,8 +75,7 @@ func (w *Watcher) askRole(ctx context.Context, address string) (*admin.Role, err
 		return nil, errors.New("the broker is starting or stopping (HTTP status 503)")
 	case errors.Is(err, statusError(http.StatusNotFound)), errors.Is(err, statusError(http.StatusUnauthorized)),
 		errors.Is(err, statusError(http.StatusForbidden)):
-		// An older build answers an unknown path with one of these, depending on its token.
-		return nil, fmt.Errorf("%w: this is no admin address, or the broker runs an older build", err)
+		return nil, fmt.Errorf("%w: this is no admin address", err)
 	case err != nil:
 		return nil, err
 	}

@@ -84,7 +84,7 @@ func TestHostileAnswersAreFailures(t *testing.T) {
 		},
 		"headers exceeded":    func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("X", strings.Repeat("x", 1<<20)) },
 		"status 302":          http.RedirectHandler("/elsewhere", http.StatusFound).ServeHTTP,
-		"older build":         http.NotFound,
+		"no admin address":    http.NotFound,
 		"not that of":         answer(role("<script>alert(1)</script>", "1")),
 		"not that of a":       answer(role(ours, "-1")),
 		"is not that of":      answer(role(ours, "1e999")),

@@ -13,7 +13,6 @@ import (
 // The properties of Cluster.
 const (
 	BalanceEnable     = "tidewater.balance.enable"
-	DefaultsConfirmed = "tidewater.defaults.confirmed"
 	DeleteGrace       = "tidewater.delete.grace.ms"
 	RestoreWindow     = "tidewater.restore.window.ms"
 	TableTopics       = "tidewater.iceberg.topics"
@@ -33,9 +32,6 @@ var clusterTable = sync.OnceValue(func() Table {
 	return table(
 		boolean().named(BalanceEnable, "true", "Whether replicas and preferred leaders are moved to even out the load of the brokers. "+
 			"Replicas of brokers that are lost or leave the cluster are replaced in either case."),
-		boolean().named(DefaultsConfirmed,
-			"true", "While this is false, retention and compaction remove nothing, deleted objects stay in the bucket, and group offsets do not expire. "+
-				"A restore or promote sets it to false if the bucket lacks the defaults of the old cluster's brokers."),
 		millis.named(DeleteGrace, "0", "The least delete-grace of all brokers, in milliseconds."+inherited),
 		millis.named(RestoreWindow, "0", "The least restore-window of all brokers, in milliseconds."+inherited),
 		integer(0).named(OffsetsRetention, "0", "The least time for which all brokers keep the offsets of a group without members, in minutes."+inherited),
@@ -63,7 +59,7 @@ func validPatterns(list string) bool {
 
 // ClusterSettings are the typed values of Cluster. Numbers that are not set are 0.
 type ClusterSettings struct {
-	Balance, DefaultsConfirmed                   bool
+	Balance                                      bool
 	DeleteGrace, RestoreWindow, OffsetsRetention time.Duration
 	ReplicationFactor                            int16
 	SetAside                                     []string
@@ -74,16 +70,12 @@ type ClusterSettings struct {
 	DeadLetterPrefix string
 }
 
-// forEver is a period that never ends, and to which others can be added.
-const forEver = 100 * 365 * 24 * time.Hour
-
 // ParseCluster returns the settings in the default properties of all brokers. An invalid value
 // counts as not set.
 func ParseCluster(props map[string]string) ClusterSettings {
 	text := func(name string) string { return clusterTable().must(name).text(props) }
-	s := ClusterSettings{
+	return ClusterSettings{
 		Balance:           topicconfig.BoolText(text(BalanceEnable)) == "true",
-		DefaultsConfirmed: topicconfig.BoolText(text(DefaultsConfirmed)) == "true",
 		DeleteGrace:       millis(parse(text(DeleteGrace))),
 		RestoreWindow:     millis(parse(text(RestoreWindow))),
 		OffsetsRetention:  millis(parse(text(OffsetsRetention)) * time.Minute.Milliseconds()),
@@ -93,11 +85,6 @@ func ParseCluster(props map[string]string) ClusterSettings {
 		DeadLetterPrefix:  text(DeadLetterPrefix),
 		SetAside:          topicconfig.SplitList(text(TopicsSetAside)),
 	}
-	// The periods of the old cluster are not known, and may have been longer than any other.
-	if !s.DefaultsConfirmed {
-		s.DeleteGrace, s.OffsetsRetention = forEver, forEver
-	}
-	return s
 }
 
 // ClusterFaults says what is wrong with the values of Cluster.

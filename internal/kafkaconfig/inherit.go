@@ -46,7 +46,7 @@ func (f FileDefaults) Encode() map[string]string {
 
 // BrokerLayers are the properties of one broker.
 type BrokerLayers struct {
-	// File is the result of FileDefaults.Encode, nil if the broker's build did not store it.
+	// File is the result of FileDefaults.Encode.
 	File map[string]string
 	// Dynamic are the properties that were set for this broker while it ran.
 	Dynamic map[string]string
@@ -91,24 +91,15 @@ func Inherit(from Source, own map[string]string) map[string]string {
 	out := map[string]string{}
 	var brokers []map[string]string // the topic defaults of each
 	for _, b := range from.Brokers {
-		if b.File != nil {
-			brokers = append(brokers, topicDefaults(b.File, from.Cluster, b.Dynamic))
-			continue
-		}
-		// The file is unknown, so the operator has to confirm that of the successor. Only what was set at
-		// run time counts: a guess would override the file that the operator confirms.
-		out[DefaultsConfirmed] = "false"
-		set, _ := topicconfig.BrokerDefaults(b.Dynamic) // the brokers have checked them
-		brokers = append(brokers, set)
+		brokers = append(brokers, topicDefaults(b.File, from.Cluster, b.Dynamic))
 	}
 	bare, ours := topicDefaults(from.Cluster), topicDefaults(own, from.Cluster)
 	for _, d := range topicconfig.Definitions() {
-		known := slices.DeleteFunc(slices.Clone(brokers), func(b map[string]string) bool { _, has := b[d.Name]; return !has })
 		// Local retention depends on the size of the disks, and removes nothing from the log.
-		if len(d.Synonyms) == 0 || len(known) == 0 || strings.HasPrefix(d.Name, "local.") {
+		if len(d.Synonyms) == 0 || len(brokers) == 0 || strings.HasPrefix(d.Name, "local.") {
 			continue
 		}
-		theirs, keep := known[0][d.Name], keepers[d.Name]
+		theirs, keep := brokers[0][d.Name], keepers[d.Name]
 		if keep == nil {
 			// Clients may depend on it, as on message.max.bytes. The successor's own choice wins.
 			if theirs != bare[d.Name] && ours[d.Name] == bare[d.Name] {
@@ -117,7 +108,7 @@ func Inherit(from Source, own map[string]string) map[string]string {
 			continue
 		}
 		// If the old brokers disagreed, any of them might have led a partition.
-		for _, b := range known[1:] {
+		for _, b := range brokers[1:] {
 			theirs = keep(theirs, b[d.Name])
 		}
 		// The successor may keep more than its source. Neither of two policies does that.
@@ -187,7 +178,7 @@ func inheritLimits(from Source, own map[string]string) map[string]string {
 	// Up to its default, the grace period only protects readers, so the successor may shorten it.
 	raise(DeleteGrace, highest(DeleteGrace, 0), DeleteGraceDefault.Milliseconds())
 	week := Broker(nil).Int(OffsetsRetention)
-	if slices.ContainsFunc(from.Brokers, func(b BrokerLayers) bool { return b.File != nil }) {
+	if len(from.Brokers) > 0 {
 		raise(OffsetsRetention, highest(OffsetsRetention, week), min(week, Broker(own).Int(OffsetsRetention)))
 	}
 	// The operator may have chosen a smaller cluster. A cluster-wide value has overridden the old

@@ -37,13 +37,7 @@ func TestSuccessorKeepsWhatItsSourceKept(t *testing.T) {
 		"own offsets expire": {from: one(nil), own: props{OffsetsRetention: "1"}, want: props{OffsetsRetention: "10080"}},
 		"periods": {from: Source{Brokers: []BrokerLayers{{File: FileDefaults{DeleteGrace: 2 * time.Hour, RestoreWindow: 24 * time.Hour}.Encode()}}},
 			want: props{DeleteGrace: "7200000", RestoreWindow: "86400000"}},
-		"three brokers":  {from: Source{Brokers: one(nil).Brokers, ReplicationFactor: 3}, want: props{ReplicationFactor: "3"}},
-		"an older build": {from: Source{Brokers: []BrokerLayers{{}}}, want: props{DefaultsConfirmed: "false"}},
-		// The operator confirms the successor's files. A cluster-wide guess would override them.
-		"an older build that compacts": {from: Source{Brokers: []BrokerLayers{{}}},
-			own: props{"log.cleanup.policy": "compact", "log.retention.hours": "1", OffsetsRetention: "1"}, want: props{DefaultsConfirmed: "false"}},
-		"set for one broker of an older build": {from: Source{Brokers: []BrokerLayers{{}, {Dynamic: props{"log.retention.ms": "-1"}}}},
-			want: props{DefaultsConfirmed: "false", "log.retention.ms": "-1"}},
+		"three brokers": {from: Source{Brokers: one(nil).Brokers, ReplicationFactor: 3}, want: props{ReplicationFactor: "3"}},
 	} {
 		got := Inherit(c.from, file(c.own))
 		if !maps.Equal(got, c.want) {

@@ -127,7 +127,7 @@ const BeganTag = 10_000
 // stored before, so that a policy leaves the hashes in them as they are.
 const ReplayTag = 10_010
 
-// PlacesTag is the tagged field for Marker.Places. 10,002 was that of Marker.PlaceBits.
+// PlacesTag is the tagged field for Marker.Places.
 const PlacesTag = 10_003
 
 // Marker ends a transaction of a producer in one partition.
@@ -150,14 +150,9 @@ type Marker struct {
 	// Places names the partitions of the transaction, in the form of package txn; empty is
 	// not known. A restore finds by it the marker that a partition lacks.
 	Places string
-	// PlaceBits is what markers of builds before name instead: one bit of 64 for each
-	// partition. It is read and not written.
-	PlaceBits uint64
 	// Written is when a marker that was read from a log was written there, in ms since the
 	// Unix epoch.
 	Written int64
-	// Dated: the log keeps Began, and knows for good which transactions have ended.
-	Dated bool
 }
 
 // OpenTransaction is a transaction that is open in a log, and when it began by its coordinator's

@@ -1,6 +1,10 @@
 package logio
 
-import "encoding/binary"
+import (
+	"encoding/binary"
+
+	"tidewater/internal/wire"
+)
 
 // TieredSizeTag is a tagged field of DescribeLogDirs, whose own fields only have local sizes. A
 // client that sets the tag in its request gets a TieredSize under the same tag in each tiered
@@ -29,12 +33,7 @@ func (s TieredSize) Encode() []byte {
 // DecodeTieredSize reads the result of Encode, and returns false if b is too short. It ignores
 // further bytes, so that a later build can add fields.
 func DecodeTieredSize(b []byte) (TieredSize, bool) {
-	if len(b) < 16 {
-		return TieredSize{}, false
-	}
-	s := TieredSize{BucketBytes: int64(binary.BigEndian.Uint64(b)), WaitingBytes: int64(binary.BigEndian.Uint64(b[8:]))}
-	if len(b) >= 24 { // older builds end before it
-		s.TailBytes = int64(binary.BigEndian.Uint64(b[16:]))
-	}
-	return s, true
+	r := wire.NewReader(b)
+	s := TieredSize{BucketBytes: r.Int64(), WaitingBytes: r.Int64(), TailBytes: r.Int64()}
+	return s, r.Err() == nil
 }

@@ -43,8 +43,8 @@ func ParseTopicID(s string) (TopicID, error) {
 // PartitionID names one partition and, since it is never reused, its Raft
 // group.
 type PartitionID struct {
-	Topic     TopicID
-	Partition int32
+	Topic     TopicID `cbor:"1,keyasint,omitempty"`
+	Partition int32   `cbor:"2,keyasint,omitempty"`
 }
 
 func (p PartitionID) String() string { return fmt.Sprintf("%s-%d", p.Topic, p.Partition) }

@@ -18,7 +18,7 @@ const (
 	LevelBytesMax = 200
 	LevelsMax     = 4
 	// NewBytesMax limits a whole new namespace, with its dots. The keys of its tables' objects then
-	// stay below the 1024 bytes that stores accept. Earlier builds have created longer ones.
+	// stay below the 1024 bytes that stores accept.
 	NewBytesMax = 400
 )
 

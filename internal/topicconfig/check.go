@@ -78,7 +78,7 @@ func CheckChange(old, now Settings) []Fault {
 	if old.ReadReplica != now.ReadReplica {
 		faults = append(faults, notFollowed(now.ReadReplica, quoteOrEmpty(old.ReadReplica)))
 	}
-	// A topic whose namespace an earlier build should have refused needs another one.
+	// A topic with an invalid namespace has no table yet, and needs another namespace.
 	sameTable := old.Iceberg.On() && now.Iceberg.On() && old.Iceberg.Catalog == now.Iceberg.Catalog
 	if sameTable && old.Iceberg.Namespace != now.Iceberg.Namespace && old.Iceberg.checkNamespace() == nil {
 		faults = append(faults, Fault{Name: "tidewater.iceberg.namespace", Value: now.Iceberg.Namespace,
@@ -92,8 +92,8 @@ func CheckChange(old, now Settings) []Fault {
 }
 
 // CheckTable finds why no table can be made with the settings that a topic gets. old is the zero
-// value for a new topic. What a topic has from an earlier build does not block other changes, so
-// Parse does not check these rules.
+// value for a new topic. A topic that comes from the bucket has not passed this check. Its faults
+// must not block other changes, so Parse does not check these rules.
 func CheckTable(old, now Settings) []Fault {
 	faults := checkJSONSchema(old, now)
 	chosen := old.Iceberg.Namespace != now.Iceberg.Namespace || now.Iceberg.On() && !old.Iceberg.On()

@@ -66,9 +66,6 @@ func checkDefaultLags(defaults map[string]string) (faults []Fault) {
 
 // resolveCopy replaces Kafka's -1 in the lags. It follows resolveLocal.
 func resolveCopy(s *Settings) {
-	// Older builds accepted remote.log.copy.disable without effect, also with a table. That table
-	// goes on.
-	s.CopyDisabled = s.CopyDisabled && !s.Iceberg.On()
 	if s.CopyLag == sameAsLocal {
 		s.CopyLag = s.LocalRetention
 	}

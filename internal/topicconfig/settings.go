@@ -27,8 +27,6 @@ type Settings struct {
 	MinCompactionLag       time.Duration
 	MaxCompactionLag       time.Duration
 	MinCleanableDirtyRatio float64
-	// CompactionPaused keeps compaction from beginning. No topic property sets it: the cluster does.
-	CompactionPaused bool
 
 	MaxMessageBytes   int
 	MinInsyncReplicas int

@@ -13,7 +13,6 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"tidewater/broker/peer"
 	"tidewater/broker/peer/rpc"
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/loop"
@@ -196,8 +195,7 @@ func (s *Service) Do(ctx context.Context, c *Call) (a Answer, err error) {
 	return a, err
 }
 
-// ask sends a call to one broker. A broker that is down has no instances, and neither has one of an
-// earlier build.
+// ask sends a call to one broker. A broker that is down has no instances.
 func (s *Service) ask(ctx context.Context, node int32, c *Call) (Answer, error) {
 	if node == s.cfg.Node {
 		return s.answer(ctx, c)
@@ -237,9 +235,6 @@ func (s *Service) forward(ctx context.Context, node int32, c *Call) (a Answer, e
 	defer done()
 	head, _ := json.Marshal(sent) // it has only texts and numbers
 	parts, err := rpc.Consumer.Ask(ctx, s.cfg.Network, node, []string{string(head), string(c.Body)})
-	if errors.Is(err, peer.ErrUnknownMethod) {
-		return a, errNotHere
-	}
 	if err == nil {
 		a.Body, err = decodeParts(parts, &a)
 	}

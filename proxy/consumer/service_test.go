@@ -24,9 +24,9 @@ type world struct {
 	name     Name
 	order    []int32 // of the brokers for name
 
-	down, earlier int32 // a broker that is down, and one of an earlier build
-	lose          bool  // the next answer
-	carried       int   // calls that have reached a broker
+	down    int32 // a broker that is down
+	lose    bool  // the next answer
+	carried int   // calls that have reached a broker
 }
 
 func newWorld(t *testing.T) *world {
@@ -50,9 +50,6 @@ func newWorld(t *testing.T) *world {
 func (w *world) Up(node int32) (uint64, bool) { return 1, node != w.down }
 
 func (w *world) Call(ctx context.Context, node int32, _ peer.Method, request []byte) ([]byte, error) {
-	if node == w.earlier {
-		return nil, peer.ErrUnknownMethod
-	}
 	_, handle := rpc.Consumer.Answer(w.services[node].Answer)
 	answer, err := handle(ctx, 0, request)
 	if w.carried++; w.lose {
@@ -71,16 +68,16 @@ func (w *world) want(verb Verb, code fault.Code) {
 	}
 }
 
-// During a rolling upgrade, brokers that lack the proxy own no instances. An instance stays where
-// it is when they come back, and is lost only with its owner.
+// A broker that is down owns no instances. An instance stays where it is when that broker comes
+// back, and is lost only with its owner.
 func TestInstanceStaysWithItsOwner(t *testing.T) {
 	w := newWorld(t)
-	w.earlier = w.order[0]
+	w.down = w.order[0]
 	w.want(Create, 0)
 	if n := w.services[w.order[1]].Instances(); n != 1 {
 		t.Fatalf("the second broker has %d instances", n)
 	}
-	w.earlier = 0
+	w.down = 0
 	w.want(Assignment, 0)
 	w.want(Create, fault.NameTaken)
 	w.down = w.order[1]

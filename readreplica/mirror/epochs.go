@@ -11,10 +11,9 @@ import (
 )
 
 // Clients see the source's leader epochs. But they ignore an epoch that is lower than one they
-// know, and they check their position only when the epoch rises. Restores by older builds could
-// begin again at an epoch that the replica had shown. A restored cluster that has not started has
-// no epoch of its own yet. In both cases the replica shows a raised epoch, until the source's pass
-// it:
+// know, and they check their position only when the epoch rises. A restored cluster that has not
+// started has no epoch of its own yet, so its logs may end in an epoch that the replica has shown.
+// The replica then shows a raised epoch, until the source's epochs pass it:
 //
 //	incarnation   1   2            3
 //	source        1   1002  1003   1002  1003 …  1600

@@ -82,7 +82,7 @@ func (f *followedLog) read(l *Leaders, epoch record.LeaderEpoch) error {
 	return err
 }
 
-// The replica's controller has a higher epoch than the source, which an older build has restored.
+// The replica's controller has a higher epoch than the source, which was restored.
 // Consumers get records again, and learn where the logs differ. A restart raises nothing further.
 func TestReplicaServesASourceWhoseEpochsWentBack(t *testing.T) {
 	f := newFollowedLog(t)

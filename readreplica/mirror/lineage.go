@@ -62,7 +62,7 @@ func (m *Mirror) FollowedLog(topic string, partition int32) (group.FollowedLog, 
 	}
 	id, l := record.PartitionID{Topic: t.ID, Partition: partition}, m.Leaders.epochs.lineage.Load()
 	return group.FollowedLog{
-		Origin: group.Origin{Topic: t.ID, Incarnation: l.incarnation}, SinceMs: t.CreatedMs,
+		Origin:    group.Origin{Topic: t.ID, Incarnation: l.incarnation},
 		Epoch:     m.Leaders.epochs.of(id, m.source.Partition(id)).shown,
 		SharedEnd: func(older uint32) (record.Offset, bool) { return l.sharedEnd(id, older) },
 	}, true

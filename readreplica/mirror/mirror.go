@@ -139,7 +139,7 @@ func (m *Mirror) Partition(id record.PartitionID) *readreplica.Partition {
 
 // topics reads the followed topics, and who may log in, out of the source's newest metadata.
 func (m *Mirror) topics(blob []byte) ([]readreplica.Topic, error) {
-	v, err := cluster.DecodeSupportedView(blob)
+	v, err := cluster.DecodeView(blob)
 	if err != nil {
 		return nil, fmt.Errorf("read cluster metadata: %w", err)
 	}

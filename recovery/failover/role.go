@@ -102,12 +102,11 @@ func (r *Roles) ask(ctx context.Context, addrs []string) []*Role {
 	for i, addr := range addrs {
 		asking.Go(func() {
 			answer, err := rpc.Role.AskAt(ctx, r.network, addr, request)
-			if errors.Is(err, peer.ErrBusy) || errors.Is(err, peer.ErrUnknownMethod) {
+			if errors.Is(err, peer.ErrBusy) {
 				<-time.After(roleAgain)
 				answer, err = rpc.Role.AskAt(ctx, r.network, addr, request)
 			}
-			// In builds without this call, only writable brokers have an address for other brokers.
-			if role := new(Role); errors.Is(err, peer.ErrUnknownMethod) || err == nil && json.Unmarshal(answer, role) == nil {
+			if role := new(Role); err == nil && json.Unmarshal(answer, role) == nil {
 				roles[i] = role
 			}
 		})

@@ -15,6 +15,7 @@ import (
 	"tidewater/broker/cluster"
 	"tidewater/broker/coordinator/group"
 	"tidewater/broker/log/partition"
+	"tidewater/internal/featurelevel"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 	"tidewater/recovery/restored"
@@ -32,9 +33,9 @@ type source struct {
 	partitions int32
 	replicas   int
 	configs    map[string]string
-	// groups are the offsets of its groups. schemas is nil unless an offer lists them.
+	// groups are the offsets of its groups. Only an offer has schemas.
 	groups  group.TopicOffsets
-	schemas *[]schema.Carried
+	schemas []schema.Carried
 }
 
 func dirOf(l manifest.Layout, topic string, id record.TopicID, number int32) manifest.Dir {
@@ -75,8 +76,9 @@ type start struct {
 	CRC   uint32          `json:"crc"`
 }
 
-// formatVersion is that of all objects of this package.
-const formatVersion = 1
+// formatVersion is that of all objects of this package. It is the lowest feature level, so that no
+// mount claims a topic whose records this build cannot read.
+const formatVersion = featurelevel.Min
 
 // prepare stores the first manifest and the start of each new partition. copied is that of
 // restore.Adoption.
@@ -191,6 +193,9 @@ func getJSON(ctx context.Context, store objstore.Store, key string, into any) er
 	var head struct{ Version int }
 	if json.Unmarshal(body, &head) == nil && head.Version > formatVersion {
 		return fmt.Errorf("read %s: %w", key, manifest.ErrVersion)
+	}
+	if head.Version > 0 && head.Version < featurelevel.Min {
+		return featurelevel.TooOld("object " + key)
 	}
 	if err := json.Unmarshal(body, into); err != nil {
 		return fmt.Errorf("read %s: %w: %w", key, manifest.ErrCorrupt, err)

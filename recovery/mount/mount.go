@@ -30,8 +30,8 @@ type Offer struct {
 	Configs     map[string]string `json:"configs"`
 	// Groups are the offsets that the topic's groups had at the unmount.
 	Groups group.TopicOffsets `json:"groups,omitempty"`
-	// Schemas are those of the topic. It is nil if the cluster was below feature level 10.
-	Schemas *[]schema.Carried `json:"schemas,omitempty"`
+	// Schemas are those of the topic.
+	Schemas []schema.Carried `json:"schemas,omitempty"`
 }
 
 // summary returns the offer without its large parts.

@@ -26,7 +26,7 @@ func (j *job) restore(ctx context.Context) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
-	v, err := cluster.DecodeSupportedView(at.Metadata.Blob)
+	v, err := cluster.DecodeView(at.Metadata.Blob)
 	if err != nil {
 		return Result{}, err
 	}
@@ -170,7 +170,7 @@ func (j *job) rehearseLogs(ctx context.Context, overlay objstore.Store, at *rest
 	}
 	created := func(topic string) int64 { return v.TopicByName(topic).CreatedMs } // v has all of topics
 	return restored.Run(ctx, restored.Config{
-		Cache: cache, SaveFork: true,
+		Cache: cache,
 		Restore: restore.Config{Store: overlay, Tenant: j.cfg.Layout.Tenant, ClusterID: j.cfg.Layout.ClusterID, Writer: j.id, At: at, Now: j.cfg.Now,
 			Topics: func([]byte) ([]restore.Topic, error) { return topics, nil }},
 		Metadata: func([]byte) (restored.Metadata, error) {

@@ -39,15 +39,10 @@ const (
 	idsMax = 10_000
 )
 
-// schemasOf returns the schemas of a topic whose records are all in the bucket. The result is nil
-// if they cannot be asked for.
-func (j *job) schemasOf(ctx context.Context, t *cluster.Topic) (*[]schema.Carried, error) {
-	if j.cfg.Schemas == nil {
+// schemasOf returns the schemas of a topic whose records are all in the bucket.
+func (j *job) schemasOf(ctx context.Context, t *cluster.Topic) (found []schema.Carried, _ error) {
+	if j.cfg.Schemas == nil || j.cfg.Controller.View().TopicByName(schema.Topic) == nil {
 		return nil, nil
-	}
-	found := []schema.Carried{}
-	if j.cfg.Controller.View().TopicByName(schema.Topic) == nil {
-		return &found, nil
 	}
 	sel, refs := schema.Selection{Topic: t.Name}, schemaRefs{ids: map[int]bool{}, guids: map[uuid.UUID]bool{}}
 	for n := range int32(len(t.Partitions)) {
@@ -68,7 +63,7 @@ func (j *job) schemasOf(ctx context.Context, t *cluster.Topic) (*[]schema.Carrie
 	if err != nil {
 		return nil, fmt.Errorf("read its schemas: %w", err)
 	}
-	return &found, nil
+	return found, nil
 }
 
 // findIDs adds the schema ids and GUIDs in a log to refs. whole is false if the reads were not
@@ -154,15 +149,12 @@ const overrideHelp = "add --ignore-schema-conflicts to mount it all the same; co
 // carrySchemas adds the schemas of an offer to the registry. With dryRun it only checks that it
 // can.
 func (j *job) carrySchemas(ctx context.Context, from *source, spec cluster.TopicSpec, dryRun bool) error {
-	switch {
-	case j.cfg.Schemas == nil, from.schemas != nil && len(*from.schemas) == 0:
+	if j.cfg.Schemas == nil || len(from.schemas) == 0 {
 		return nil
-	case from.schemas == nil:
-		return j.withoutSchemas(from, spec, dryRun)
 	}
 	var done schema.Carriage
 	if err := j.askRegistry(ctx, func() (err error) {
-		done, err = j.cfg.Schemas.Carry(ctx, schema.Cargo{Versions: *from.schemas, From: from.name,
+		done, err = j.cfg.Schemas.Carry(ctx, schema.Cargo{Versions: from.schemas, From: from.name,
 			To: spec.Name, DryRun: dryRun, Force: j.IgnoreSchemaConflicts})
 		return err
 	}); err != nil {
@@ -184,22 +176,6 @@ func (j *job) carrySchemas(ctx context.Context, from *source, spec cluster.Topic
 	}
 	if len(done.Conflicts) > 0 && !dryRun {
 		j.note("schema ids that stand for other schemas in this cluster: %s", some(done.Conflicts))
-	}
-	return nil
-}
-
-// withoutSchemas decides about a topic whose schemas cannot be compared, because one of the two
-// clusters is below the feature level for that.
-func (j *job) withoutSchemas(from *source, spec cluster.TopicSpec, dryRun bool) error {
-	if from.layout.ClusterID == j.cfg.Layout.ClusterID {
-		return nil // the registry is the same
-	}
-	why := fmt.Sprintf("its schemas cannot be compared with this cluster's, because one of the clusters was below feature level %d", cluster.LevelSuccession)
-	if j.cfg.Controller.Settings(&cluster.Topic{Configs: spec.Configs}).Iceberg.UsesRegistry() && !j.IgnoreSchemaConflicts {
-		return fmt.Errorf("%s. Check that its schemas have the same ids here, and %s", why, overrideHelp)
-	}
-	if !dryRun {
-		j.note("%s: records with a schema id need the same id here", why)
 	}
 	return nil
 }

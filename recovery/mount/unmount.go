@@ -93,11 +93,6 @@ func (j *job) movable(t *cluster.Topic) error {
 	if s := j.cfg.Controller.Settings(t); !s.Tiered || s.CopyDisabled {
 		return errors.New("its records do not go to the bucket: set remote.storage.enable=true and remote.log.copy.disable=false first")
 	}
-	// The offer has the topic's retention, which is not known until the operator confirms the defaults.
-	if !j.cfg.Controller.View().Settings().DefaultsConfirmed {
-		return errors.New("retention and compaction are paused since a restore, so the topic cannot take them along: " +
-			"'tidewater cluster status' says how to confirm them")
-	}
 	return nil
 }
 

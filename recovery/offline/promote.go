@@ -76,9 +76,9 @@ type PromoteReport struct {
 	// OwnAccess says that the read replica had users or ACLs of its own. Those of the source replace
 	// them.
 	OwnAccess bool `json:"own_access,omitempty"`
-	// Brokers is how many brokers the read replica had. Older reports lack it.
+	// Brokers is how many brokers the read replica had.
 	Brokers int `json:"brokers,omitempty"`
-	// Promoted is when the read replica stopped for the writable cluster. Older reports lack it.
+	// Promoted is when the read replica stopped for the writable cluster.
 	Promoted time.Time `json:"promoted,omitzero"`
 }
 
@@ -218,7 +218,7 @@ func (p *promoter) topics(ctx context.Context) ([]restore.Topic, error) {
 		return nil, fmt.Errorf("these topics are not tiered and would be empty after the promote: %s; "+
 			"set remote.storage.enable=true for them on the source, or name them in --without-topics", topicNames(untiered))
 	}
-	v, err := cluster.DecodeSupportedView(m.Blob)
+	v, err := cluster.DecodeView(m.Blob)
 	if err != nil {
 		return nil, fmt.Errorf("read cluster metadata: %w", err)
 	}

@@ -51,8 +51,8 @@ type GroupOffset struct {
 	Partition int32  `json:"partition"`
 	Offset    int64  `json:"offset"`
 	Metadata  string `json:"metadata,omitempty"`
-	TimeMs    int64  `json:"time_ms,omitempty"` // of the commit; 0 from older builds
-	// Epoch and TopicID say which records the offset refers to. Older builds leave them out.
+	TimeMs    int64  `json:"time_ms,omitempty"` // of the commit
+	// Epoch and TopicID say which records the offset refers to.
 	Epoch   int32          `json:"leader_epoch,omitempty"`
 	TopicID record.TopicID `json:"topic_id,omitzero"`
 }

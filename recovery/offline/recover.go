@@ -81,6 +81,9 @@ func (r *Recovery) Commit() error { return r.plan.save(r.cfg.Dirs.First) }
 
 // CancelRecovery deletes a plan that the broker has not carried out yet.
 func CancelRecovery(dir string) error {
+	if err := datadir.CheckLevels(dir); err != nil {
+		return err
+	}
 	unlock, err := disk.Lock(dir)
 	if err != nil {
 		return notLocked(err)
@@ -217,7 +220,7 @@ func (r *Recovery) describe(ctx context.Context, id *datadir.Identity, v *cluste
 		if err != nil {
 			return err
 		}
-		plan.Cut(v, g.ID, end, g.AboveTerm)
+		plan.Cut(g.ID, end, g.AboveTerm)
 		bucketEnd, err := bucket.End(ctx, t, known[g.ID], committed)
 		if err != nil {
 			ahead = append(ahead, err)

@@ -190,6 +190,9 @@ func Restore(ctx context.Context, cfg RestoreConfig) (*RestoreReport, error) {
 	if cfg.Scope.Partial() && !cfg.Scope.Confirmed && !cfg.Rehearse {
 		return nil, ErrUnconfirmed
 	}
+	if err := datadir.CheckLevels(cfg.Dirs.All()...); err != nil {
+		return nil, err
+	}
 	dir := cfg.Dirs.First
 	local, err := disk.NewOS(dir, slog.Default())
 	if err != nil {
@@ -314,7 +317,7 @@ func (r *restorer) find(ctx context.Context) (*restored.Cluster, error) {
 	// Each attempt takes an incarnation, and finds all topics that are damaged for one of its steps.
 	for attempt := 1; ; attempt++ {
 		found, err := restored.Run(ctx, restored.Config{Restore: r.withoutDamaged(c), Cache: cache,
-			SaveFork: true, KeepOpen: r.cfg.keepOpen && len(r.damaged) == 0,
+			KeepOpen:    r.cfg.keepOpen && len(r.damaged) == 0,
 			KeepPartial: r.cfg.KeepPartial, Metadata: r.metadata})
 		if attempt == attemptsMax || !r.setAsideDamaged(err) {
 			return found, err
@@ -327,7 +330,7 @@ const attemptsMax = 4
 
 // metadata is restored.Config.Metadata.
 func (r *restorer) metadata(blob []byte) (restored.Metadata, error) {
-	v, err := cluster.DecodeSupportedView(blob)
+	v, err := cluster.DecodeView(blob)
 	if err != nil {
 		return restored.Metadata{}, err
 	}

@@ -14,7 +14,6 @@ import (
 	"tidewater/broker/log/partition"
 	"tidewater/broker/replicas/datadir"
 	"tidewater/internal/record"
-	"tidewater/security/keyring"
 )
 
 // RestoreFile holds what a restore found, until every partition has begun from it. It is written
@@ -26,11 +25,10 @@ const RestoreFile = "restore.json"
 // nil plan, which is that of a directory without a restore under way.
 type RestorePlan struct {
 	Version        int                 `json:"version"`
-	Metadata       []byte              `json:"metadata"` // cluster.View as exported
+	Metadata       []byte              `json:"metadata"` // cluster.View, with its secrets decrypted
 	NextProducerID int64               `json:"next_producer_id"`
 	Partitions     []RestoredPartition `json:"partitions"`
-	// Floors are missing in the plans of older builds.
-	Floors cluster.Floors `json:"floors,omitzero"`
+	Floors         cluster.Floors      `json:"floors,omitzero"`
 	// CopyBack are the topics that the broker restores by itself, as they were at the time At.
 	CopyBack []string  `json:"copy_back,omitempty"`
 	At       time.Time `json:"at,omitzero"`
@@ -50,15 +48,11 @@ type RestoredPartition struct {
 	Restored partition.Restored
 }
 
-// restoreVersion is 2 since no restored log has an open transaction. A plan with KeptOpen has 3: a
-// build that does not know it would forget the transactions, and never end them.
-const restoreVersion, restoreVersionKeptOpen = 2, 3
+const restoreVersion = 1
 
 // Save writes the plan into a data directory.
 func (p *RestorePlan) Save(dir string) error {
-	if p.Version = restoreVersion; p.KeptOpen {
-		p.Version = restoreVersionKeptOpen
-	}
+	p.Version = restoreVersion
 	text, err := json.Marshal(p)
 	if err != nil {
 		return err
@@ -69,11 +63,8 @@ func (p *RestorePlan) Save(dir string) error {
 // LoadRestorePlan reads the plan of a restored data directory; nil if there is none.
 func LoadRestorePlan(dir string) (*RestorePlan, error) {
 	plan := &RestorePlan{dir: dir, byID: map[record.PartitionID]*partition.Restored{}}
-	path := filepath.Join(dir, RestoreFile)
-	if keptOpen, _ := readPlan(path, restoreVersionKeptOpen, plan); !keptOpen {
-		if found, err := readPlan(path, restoreVersion, plan); !found {
-			return nil, err
-		}
+	if found, err := readPlan(filepath.Join(dir, RestoreFile), restoreVersion, plan); !found {
+		return nil, err
 	}
 	for i := range plan.Partitions {
 		p := &plan.Partitions[i]
@@ -99,18 +90,6 @@ func (p *RestorePlan) Partition(id record.PartitionID) *partition.Restored {
 		return nil
 	}
 	return p.byID[id]
-}
-
-// View returns the old cluster's metadata, for the controller to import. locked are the users whose
-// passwords are not in it.
-func (p *RestorePlan) View(keys *keyring.Ring) (v *cluster.View, locked []string, err error) {
-	v, err = cluster.DecodeView(p.Metadata)
-	if err != nil {
-		return nil, nil, fmt.Errorf("read restored metadata: %w", err)
-	}
-	// The restore decrypted the secrets, unless a build that does not encrypt them made the plan.
-	v, locked, _ = v.Unseal(keys)
-	return v, locked, nil
 }
 
 // ImportOptions say from where on the restored cluster assigns producer ids, offsets and epochs.

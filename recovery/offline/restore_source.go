@@ -92,7 +92,7 @@ func (r *restorer) checkReplaces(ctx context.Context, source manifest.Layout) (u
 
 // registeredBrokers is restore.Config.Brokers.
 func registeredBrokers(metadata []byte) (ids []int32, _ error) {
-	v, err := cluster.DecodeSupportedView(metadata)
+	v, err := cluster.DecodeView(metadata)
 	if err != nil {
 		return nil, fmt.Errorf("read cluster metadata: %w", err)
 	}
@@ -143,7 +143,7 @@ func topicNames(names []string) string {
 // untieredTopics reads the topics out of a metadata blob whose records are not in the bucket.
 // Internal topics count, too.
 func (r *restorer) untieredTopics(blob []byte) ([]string, error) {
-	v, err := cluster.DecodeSupportedView(blob)
+	v, err := cluster.DecodeView(blob)
 	if err != nil {
 		return nil, fmt.Errorf("read cluster metadata: %w", err)
 	}

@@ -6,10 +6,8 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"strings"
 	"time"
 
-	"tidewater/broker/access"
 	"tidewater/broker/cluster"
 	"tidewater/broker/coordinatorhost"
 	"tidewater/broker/membership"
@@ -97,7 +95,6 @@ func (p *Plans) CommitRecovery(ctx context.Context, m *membership.Member) error 
 
 // Successor describes the broker that continues a restored cluster.
 type Successor struct {
-	Keys      *access.Keys
 	OpenToAll bool              // its clients need no login
 	Defaults  map[string]string // as RestoreConfig.Defaults
 }
@@ -112,12 +109,9 @@ func (p *Plans) ImportMetadata(ctx context.Context, m *membership.Member, s Succ
 		return fmt.Errorf("the restore in data directory %s is not finished, but its plan %s is missing: restore again, into an empty directory",
 			p.dir, RestoreFile)
 	}
-	from, locked, err := p.Restore.View(s.Keys.Ring())
+	from, err := cluster.DecodeView(p.Restore.Metadata)
 	if err != nil {
-		return err
-	}
-	if len(locked) > 0 {
-		p.log.Warn("restored users need a new password ('tidewater user set NAME')", "users", strings.Join(locked, ", "))
+		return fmt.Errorf("read restored metadata: %w", err)
 	}
 	if from.RequiresLogin() && s.OpenToAll {
 		p.log.Warn("the lost cluster required a login, but this broker accepts clients without one; " +

@@ -45,7 +45,7 @@ func tornCluster(t *testing.T) *archivetest.Cluster {
 				l.Open = []logio.OpenTransaction{{ProducerID: 7, FirstOffset: first, Began: began}}
 				continue
 			}
-			marker, err := partition.EncodeMarker(logio.Marker{ProducerID: 7, Commit: true, Began: began, Dated: true}, began)
+			marker, err := partition.EncodeMarker(logio.Marker{ProducerID: 7, Commit: true, Began: began}, began)
 			must(t, err)
 			l.AppendBatch(marker)
 		}
@@ -74,7 +74,7 @@ func replayBytes(t *testing.T, c *archivetest.Cluster, n int, snapshot, batches 
 func restoreFrom(t *testing.T, c *archivetest.Cluster, store objstore.Store, writer string) *Cluster {
 	cache, err := remote.OpenCache(remote.CacheConfig{})
 	must(t, err)
-	found, err := Run(t.Context(), Config{Cache: cache, SaveFork: true,
+	found, err := Run(t.Context(), Config{Cache: cache,
 		Metadata: func([]byte) (Metadata, error) {
 			return Metadata{Has: func(string, int32) bool { return true }, HasTable: func(string) bool { return true }}, nil
 		},

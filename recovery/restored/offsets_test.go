@@ -28,7 +28,7 @@ func offsetsOf(t *testing.T, commits [][2]int64) (*offsetsLog, *txn.Past) {
 		one.Add(0, key.AppendTo(nil), (&kmsg.OffsetCommitValue{Version: 3, Offset: c[1]}).AppendTo(nil))
 		b, err := one.Build(0)
 		if batches = append(batches, b); err == nil && c[0] > 0 {
-			markers = append(markers, logio.Marker{ProducerID: c[0], Commit: true, Began: 5, Dated: true})
+			markers = append(markers, logio.Marker{ProducerID: c[0], Commit: true, Began: 5})
 			b, err = partition.EncodeMarker(markers[len(markers)-1], 6)
 			batches = append(batches, b)
 		}

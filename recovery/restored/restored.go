@@ -26,8 +26,6 @@ type Config struct {
 	KeepOpen bool
 	// KeepPartial keeps all commits, even of transactions that may lack records. Plan.Lost names those.
 	KeepPartial bool
-	// SaveFork stores where the restored logs leave those of the source (restore.Fork).
-	SaveFork bool
 	// Fault plants errors that the simulation's checkers must catch.
 	Fault Fault
 }
@@ -53,6 +51,8 @@ func (m Metadata) created(topic string) int64 {
 
 // Fault switches off a rule. The zero value is the only one fit for data.
 type Fault struct {
+	// ForkLost does not store where the restored logs leave those of the source (restore.Fork).
+	ForkLost bool
 	// NewestMarkers looks for markers in the newest part of each log only.
 	NewestMarkers bool
 	// Unreported keeps back which committed transactions may lack records.
@@ -284,7 +284,7 @@ func (r *restorer) search(ctx context.Context, plan *restore.Plan, past *txn.Pas
 func (r *restorer) saveFork(ctx context.Context, plan *restore.Plan, metadata Metadata, logs map[txn.Place]txn.Log,
 	ends []txn.End, aborted []restore.Aborted,
 ) error {
-	if !r.SaveFork {
+	if r.Fault.ForkLost {
 		return nil
 	}
 	committed := map[part]bool{}
@@ -346,7 +346,6 @@ func (r *restorer) readDecisions(ctx context.Context, plan *restore.Plan, past *
 func (r *restorer) lacking(ends []txn.End, cut []txn.Cut, of map[txn.Place]*restore.Partition) (map[record.PartitionID][][]byte, []manifest.LostPart, error) {
 	markers := map[record.PartitionID][][]byte{}
 	for _, x := range ends {
-		x.Marker.Dated = true
 		b, err := partition.EncodeMarker(x.Marker, r.Restore.Now().UnixMilli())
 		if err != nil {
 			return nil, nil, err

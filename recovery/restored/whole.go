@@ -157,7 +157,7 @@ func (r *restorer) abort(ctx context.Context, plan *restore.Plan, past *txn.Past
 				continue // no reader gets its records
 			}
 			m := e.Marker
-			m.Commit, m.Dated = false, true
+			m.Commit = false
 			b, err := partition.EncodeMarker(m, m.Written)
 			if err != nil {
 				return nil, err

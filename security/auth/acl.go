@@ -71,13 +71,13 @@ const wildcard = "*"
 
 // ACL is one rule. Two equal values are the same rule.
 type ACL struct {
-	Resource   ResourceType
-	Pattern    Pattern
-	Name       string
-	Principal  Principal // a user, Everybody or a role; see also Membership
-	Host       string    // an address, or "*"
-	Operation  Operation
-	Permission Permission
+	Resource   ResourceType `cbor:"1,keyasint,omitempty"`
+	Pattern    Pattern      `cbor:"2,keyasint,omitempty"`
+	Name       string       `cbor:"3,keyasint,omitempty"`
+	Principal  Principal    `cbor:"4,keyasint,omitempty"` // a user, Everybody or a role; see also Membership
+	Host       string       `cbor:"5,keyasint,omitempty"` // an address, or "*"
+	Operation  Operation    `cbor:"6,keyasint,omitempty"`
+	Permission Permission   `cbor:"7,keyasint,omitempty"`
 }
 
 // ErrInvalidACL: the ACL can never apply.

@@ -44,11 +44,11 @@ const (
 // Credential is what SCRAM stores for a user's password (RFC 5802). It is enough to check the
 // password, but not to recover it.
 type Credential struct {
-	Mechanism  Mechanism // ScramSHA256 or ScramSHA512
-	Iterations int
-	Salt       []byte
-	StoredKey  []byte
-	ServerKey  []byte
+	Mechanism  Mechanism `cbor:"1,keyasint,omitempty"` // ScramSHA256 or ScramSHA512
+	Iterations int       `cbor:"2,keyasint,omitempty"`
+	Salt       []byte    `cbor:"3,keyasint,omitempty"`
+	StoredKey  []byte    `cbor:"4,keyasint,omitempty"`
+	ServerKey  []byte    `cbor:"5,keyasint,omitempty"`
 }
 
 // ErrInvalidCredential: no password matches it.

@@ -11,15 +11,18 @@ import (
 // Delegation is a delegation token (KIP-48). A client with the token logs in as its owner, with
 // SCRAM and the token's id as the user. It never changes.
 type Delegation struct {
-	ID string
+	ID string `cbor:"1,keyasint,omitempty"`
 	// Secret is random. Its base64 form is the password.
-	Secret []byte
+	Secret []byte `cbor:"2,keyasint,omitempty"`
 	// Requester created the token for the owner, which may be the same principal (KIP-373).
-	Owner, Requester Principal
-	Renewers         []Principal
+	Owner     Principal   `cbor:"3,keyasint,omitempty"`
+	Requester Principal   `cbor:"4,keyasint,omitempty"`
+	Renewers  []Principal `cbor:"5,keyasint,omitempty"`
 	// Milliseconds since the Unix epoch. The token is valid until ExpiresMs, which can be extended up
 	// to EndsMs.
-	IssuedMs, ExpiresMs, EndsMs int64
+	IssuedMs  int64 `cbor:"6,keyasint,omitempty"`
+	ExpiresMs int64 `cbor:"7,keyasint,omitempty"`
+	EndsMs    int64 `cbor:"8,keyasint,omitempty"`
 
 	credentials *[2]tokenCredential
 }

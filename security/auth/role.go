@@ -48,9 +48,6 @@ func (a *ACL) MemberOf() (role string, ok bool) {
 	return role, ok && *a == Membership(role, a.Principal)
 }
 
-// NeedsRoles reports whether the ACL has a principal that builds without roles do not know.
-func (a *ACL) NeedsRoles() bool { return !strings.HasPrefix(string(a.Principal), userPrefix) }
-
 // ValidateRole returns why a text is not the name of a role.
 func ValidateRole(name string) error {
 	foreign := func(r rune) bool {

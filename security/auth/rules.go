@@ -84,14 +84,15 @@ func (r *Rules) about(kind ResourceType, name string, fn func([]ACL)) {
 
 // Client is somebody who asks.
 type Client struct {
-	Principal Principal
-	Host      string // the address it comes from, as netip.Addr writes it, without a zone
+	Principal Principal `cbor:"1,keyasint,omitempty"`
+	Host      string    `cbor:"2,keyasint,omitempty"` // the address it comes from, as netip.Addr writes it, without a zone
 	// How it logged in, as in Login.
-	ByToken, ByPassword bool
+	ByToken    bool `cbor:"-"`
+	ByPassword bool `cbor:"3,keyasint,omitempty"`
 	// Groups are those of Login. They must not be changed.
-	Groups []string
+	Groups []string `cbor:"4,keyasint,omitempty"`
 	// ForTransform is set if a broker sends the request for a transform. No login sets it.
-	ForTransform bool
+	ForTransform bool `cbor:"-"`
 }
 
 // speaksOf says whether an ACL is about an operation. What lets somebody read,

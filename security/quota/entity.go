@@ -21,8 +21,8 @@ const (
 
 // Name is one part of an Entity.
 type Name struct {
-	Match Match
-	Text  string // of Exact only, not empty
+	Match Match  `cbor:"1,keyasint,omitempty"`
+	Text  string `cbor:"2,keyasint,omitempty"` // of Exact only, not empty
 }
 
 // Named is the Name of one user, client id or address.
@@ -35,7 +35,11 @@ func (n Name) compare(m Name) int {
 
 // Entity is what a quota applies to: a user, a client id, a user's client id, or an
 // address.
-type Entity struct{ User, ClientID, IP Name }
+type Entity struct {
+	User     Name `cbor:"1,keyasint,omitempty"`
+	ClientID Name `cbor:"2,keyasint,omitempty"`
+	IP       Name `cbor:"3,keyasint,omitempty"`
+}
 
 // nameBytesMax bounds names, in quotas and in accounts.
 const nameBytesMax = 1 << 10

@@ -7,7 +7,9 @@ import (
 	"fmt"
 	"time"
 
+	"tidewater/internal/featurelevel"
 	"tidewater/internal/objstore"
+	"tidewater/tiering/restore"
 )
 
 const (
@@ -43,6 +45,9 @@ func (b Bucket) Check(ctx context.Context) []Finding {
 	}
 	if err != nil {
 		return []Finding{bucketFailure("bucket read", err, "s3:ListBucket and s3:GetObject")}
+	}
+	if err := restore.CheckLevels(ctx, b.Store); errors.Is(err, featurelevel.ErrTooOld) {
+		return []Finding{{Check: "bucket read", Status: Failed, Detail: err.Error(), Remedy: "change the build or the bucket"}}
 	}
 	found := []Finding{passed("bucket read", "the credentials may list the bucket"), b.clock(ctx)}
 	if b.ReadOnly {

@@ -29,13 +29,18 @@ func Run(ctx context.Context, cfg server.Config, memoryBytes int64) (found []Fin
 	found = append(found, Finding{Check: "settings", Status: OK, Detail: "all are valid"})
 	found = append(found, checkCertificates(&cfg)...)
 	found = append(found, checkKeytab(&cfg)...)
+	// The checks of disks write files, which must not get into a directory of an earlier build.
+	dirs := append([]string{cfg.DataDir}, cfg.MoreDataDirs...)
+	if err := datadir.CheckLevels(dirs...); err != nil {
+		return append(found, Finding{Check: "identity", Status: Failed, Detail: err.Error(), Remedy: "change the build or the directory"})
+	}
 	id, known, err := datadir.LoadIdentity(cfg.DataDir)
 	if f, bad := checkIdentity(&cfg, id, known, err); bad {
 		found = append(found, f)
 	}
 	quiet := slog.New(slog.DiscardHandler)
 	open := func(dir string) (disk.FS, error) { return disk.NewOS(dir, quiet) }
-	for _, dir := range append([]string{cfg.DataDir}, cfg.MoreDataDirs...) {
+	for _, dir := range dirs {
 		found = append(found, Disk{Dir: dir, Open: open, TightBytes: replicas.TightBytes}.Check()...)
 	}
 	root := os.DirFS("/")

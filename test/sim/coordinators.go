@@ -207,7 +207,6 @@ func (proc *process) mark(m logio.Marker, places []txn.Place, done func(left []t
 
 // endHere writes a marker to a partition of this process.
 func (proc *process) endHere(topic string, partition int32, m logio.Marker, done func(error)) {
-	m.Dated = true
 	proc.parts[proc.w.place(txn.Place{Topic: topic, Partition: partition}).slot].endTransaction(m, done)
 }
 

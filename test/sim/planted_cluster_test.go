@@ -9,6 +9,7 @@ import (
 	"tidewater/broker/log/partition"
 	"tidewater/broker/tables"
 	"tidewater/internal/disk"
+	"tidewater/recovery/restored"
 	"tidewater/tiering/archive"
 )
 
@@ -134,7 +135,8 @@ func TestPlantedClusterFaults(t *testing.T) {
 				s.RestoreEvery, s.WipeEvery, s.TransferEvery = 8*time.Second, 700*time.Millisecond, 150*time.Millisecond
 				s.JoinDelay = 5 * time.Second
 			}),
-			Tables: tables.Fault{TrustLateReplica: true}, NoForks: true,
+			// A fork would tell the committer where the restored log ends, and hide the fault.
+			Tables: tables.Fault{TrustLateReplica: true}, Restore: restored.Fault{ForkLost: true},
 		}, []Rule{rows}},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -110,7 +110,7 @@ func (w *world) restore(ctx context.Context) (c *cluster, err error) {
 	keep := w.cfg.KeepPartial || w.active.handover.complete
 	// As in offline.Promote, transactions continue only if no log is lost.
 	keepOpen := w.active.handover.complete && len(w.tiered()) == len(w.topics)
-	found, err := restored.Run(ctx, restored.Config{Cache: cache, KeepPartial: keep, KeepOpen: keepOpen, SaveFork: !w.cfg.NoForks,
+	found, err := restored.Run(ctx, restored.Config{Cache: cache, KeepPartial: keep, KeepOpen: keepOpen,
 		Fault: w.cfg.Restore, Metadata: fullMetadata, Restore: restore.Config{
 			Store: store, ClusterID: w.ids.cluster, Writer: fmt.Sprintf("restore %016x", w.rng.Uint64()), Now: w.clock,
 			Fence: func(ctx context.Context, l manifest.Layout, _ []byte) error {

@@ -63,8 +63,6 @@ type Config struct {
 	Tiered     compact.Fault
 	BucketMove move.Fault
 	Mount      mount.Fault
-	// NoForks has restores store no fork, as in earlier builds.
-	NoForks bool
 	// KeepPartial sets restored.Config.KeepPartial. UntruncatedTable is a planted fault: committers
 	// leave the rows of aborted transactions in the table.
 	KeepPartial, UntruncatedTable bool

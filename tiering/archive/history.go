@@ -124,7 +124,7 @@ func (p *Partition) keepExpired(next *manifest.Manifest, known int) {
 	expired := p.cfg.Expired()
 	for i := known; i < len(next.Retired); i++ {
 		if r, kind := manifest.ParseObjectKey(next.Retired[i].Key); kind != "" && r.Last < expired {
-			// The grace period begins later. Builds without a window respect that, too.
+			// The grace period begins later.
 			next.Retired[i].Since += (periods.Window - periods.Grace).Milliseconds()
 		}
 	}

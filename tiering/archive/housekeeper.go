@@ -50,10 +50,6 @@ type HousekeeperConfig struct {
 	Untiered func(record.PartitionID) bool
 	// TopicGrace is how long a deleted topic's objects are kept. 0 is a day.
 	TopicGrace time.Duration
-	// Readable reports whether the blob of a ClusterState has secrets that are not encrypted. Older
-	// metadata with such a blob is deleted MetadataGrace after it was written. nil: none has.
-	Readable      func(blob []byte) bool
-	MetadataGrace time.Duration
 	// Window is how long restore points are kept; with 0 none are written. Start returns the log start
 	// that the bucket has stored for a partition.
 	Window time.Duration
@@ -93,8 +89,6 @@ type Housekeeper struct {
 	series    []manifest.Series // as last listed
 	listed    time.Time
 	dead      map[manifest.Series]*seriesTrim // looked up by key only
-	// readableAt is when dropReadable looks next.
-	readableAt time.Time
 	// reapRefused is when the bucket refused to delete the objects of a deleted topic.
 	reapRefused time.Time
 	reaper      Reaper
@@ -169,7 +163,7 @@ func (k *Housekeeper) load(ctx context.Context, epoch record.LeaderEpoch) error 
 	if max(k.meta.Epoch, k.cut.Epoch) > epoch {
 		return fmt.Errorf("%w: cluster metadata of controller epoch %d, this is %d", manifest.ErrFenced, max(k.meta.Epoch, k.cut.Epoch), epoch)
 	}
-	k.epoch, k.loaded, k.readableAt = epoch, true, time.Time{}
+	k.epoch, k.loaded = epoch, true
 	return nil
 }
 
@@ -313,9 +307,6 @@ func (k *Housekeeper) cleanUp(ctx context.Context) error {
 		} else if err != nil {
 			faults = append(faults, err)
 		}
-	}
-	if err := k.dropReadable(ctx); err != nil {
-		faults = append(faults, err)
 	}
 	return errors.Join(append(faults, k.expireHistory(ctx))...)
 }

@@ -45,7 +45,7 @@ func (m *Manifest) AppendTo(b []byte) []byte {
 		e.str(r.Key)
 		e.i64(r.Since)
 	}
-	e.compaction(start, m.Compaction)
+	e.compaction(m.Compaction)
 	return sealFrom(e.b, start)
 }
 
@@ -79,7 +79,7 @@ func Decode(p []byte) (*Manifest, error) {
 	for range d.Count32(retiredBytesMin) {
 		m.Retired = append(m.Retired, Retired{Key: d.str(), Since: d.Int64()})
 	}
-	m.Compaction = d.compaction(p)
+	m.Compaction = d.compaction()
 	if err := d.end("manifest"); err != nil {
 		return nil, fmt.Errorf("decode manifest: %w", err)
 	}

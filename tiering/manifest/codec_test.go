@@ -170,8 +170,8 @@ func TestDamageIsNoticed(t *testing.T) {
 		}
 	}
 	newer := bytes.Clone(formats()[4].sample)
-	newer[7] = 9 // minimum reader version
-	if _, err := manifest.DecodeTail(newer); err == nil || !strings.Contains(err.Error(), "version 9") {
+	newer[7] = 99 // minimum reader version
+	if _, err := manifest.DecodeTail(newer); err == nil || !strings.Contains(err.Error(), "version 99") {
 		t.Errorf("a newer version is answered with %v", err)
 	}
 }

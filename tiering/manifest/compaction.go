@@ -1,7 +1,6 @@
 package manifest
 
 import (
-	"encoding/binary"
 	"fmt"
 	"slices"
 
@@ -29,20 +28,7 @@ type Expiry struct {
 // Waiting reports whether some offsets wait for their time.
 func (e Expiry) Waiting() bool { return e.End > e.Done }
 
-// compactionVersion is the version of a manifest that ends in a Compaction. Manifests without one
-// keep the version before, which older builds can read.
-const compactionVersion = 2
-
-// versionAt is the position of the two versions in a header.
-const versionAt = 4
-
-// compaction appends c to the manifest that begins at start, unless c is zero.
-func (e *encoder) compaction(start int, c Compaction) {
-	if c == (Compaction{}) {
-		return
-	}
-	binary.BigEndian.PutUint16(e.b[start+versionAt:], compactionVersion)
-	binary.BigEndian.PutUint16(e.b[start+versionAt+2:], compactionVersion)
+func (e *encoder) compaction(c Compaction) {
 	e.i64(int64(c.CleanTo))
 	for _, x := range []Expiry{c.Tombstones, c.Markers} {
 		e.i64(int64(x.Done))
@@ -51,11 +37,7 @@ func (e *encoder) compaction(start int, c Compaction) {
 	}
 }
 
-// compaction reads the Compaction at the end of a manifest, if its version has one.
-func (d *decoder) compaction(manifest []byte) (c Compaction) {
-	if binary.BigEndian.Uint16(manifest[versionAt:]) < compactionVersion {
-		return c
-	}
+func (d *decoder) compaction() (c Compaction) {
 	c.CleanTo = record.Offset(d.Int64())
 	for _, x := range []*Expiry{&c.Tombstones, &c.Markers} {
 		*x = Expiry{Done: record.Offset(d.Int64()), End: record.Offset(d.Int64()), SinceMs: d.Int64()}

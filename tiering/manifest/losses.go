@@ -22,8 +22,7 @@ type Losses struct {
 	Gaps     []Gap
 	// Parts are the parts of committed transactions that may be missing records.
 	Parts []LostPart
-	// Late lists the brokers whose last upload was long before the loss. Older builds omit this
-	// field.
+	// Late lists the brokers whose last upload was long before the loss.
 	Late []LateBroker
 }
 
@@ -87,9 +86,6 @@ func (l *Losses) AppendTo(b []byte) []byte {
 		e.i64(int64(p.First))
 		e.i64(int64(p.Missing))
 	}
-	if len(l.Late) == 0 {
-		return sealFrom(e.b, start) // omit the empty list, so that older builds can decode the object
-	}
 	e.u32(uint32(len(l.Late)))
 	for _, b := range l.Late {
 		e.u32(uint32(b.Node))
@@ -125,20 +121,18 @@ func DecodeLosses(p []byte) (*Losses, error) {
 			Topic: d.str(), Partition: int32(d.Uint32()), ProducerID: d.Int64(), First: record.Offset(d.Int64()), Missing: record.Offset(d.Int64()),
 		})
 	}
-	if d.Len() > 0 {
-		for range d.Count32(lateBytesMin) {
-			b := LateBroker{Node: int32(d.Uint32()), Wrote: d.Int64()}
-			for range d.Count32(2 + 4) {
-				b.Partitions = append(b.Partitions, LatePartition{d.str(), int32(d.Uint32())})
-			}
-			l.Late = append(l.Late, b)
+	for range d.Count32(lateBytesMin) {
+		b := LateBroker{Node: int32(d.Uint32()), Wrote: d.Int64()}
+		for range d.Count32(2 + 4) {
+			b.Partitions = append(b.Partitions, LatePartition{d.str(), int32(d.Uint32())})
 		}
+		l.Late = append(l.Late, b)
 	}
 	return l, d.end("losses of a restore")
 }
 
 // ReadLosses reads the losses of the restore that created an incarnation. The result is empty if no
-// restore created the incarnation, or if an older build did not store its losses.
+// restore created the incarnation, or if that restore ended before it stored them.
 func ReadLosses(ctx context.Context, store objstore.Store, l Layout) (*Losses, error) {
 	body, err := store.Get(ctx, l.Losses(), 0, -1)
 	if errors.Is(err, objstore.ErrNotFound) {

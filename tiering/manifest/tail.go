@@ -44,7 +44,7 @@ type Tail struct {
 }
 
 // openBytes is the encoded size of an open transaction in an extent.
-const openBytes = 32
+const openBytes = 24
 
 const extentBytesMin = 2 + 16 + 4 + 4 + 8*5 + 8 + 8 + 8 + 4 + 8 + 8 + 4
 
@@ -76,14 +76,11 @@ func (e *encoder) extent(x *Extent) {
 	e.u64(x.Manifest)
 	e.i64(int64(x.Archived))
 	e.i64(x.MaxTimestamp)
-	// Older builds decode this field as a list of int64 pairs and ignore it. To stay compatible, each
-	// transaction is encoded as two pairs.
-	e.u32(uint32(2 * len(x.Open)))
+	e.u32(uint32(len(x.Open)))
 	for _, o := range x.Open {
 		e.i64(o.ProducerID)
 		e.i64(int64(o.FirstOffset))
 		e.i64(o.Began)
-		e.i64(0)
 	}
 	e.i64(x.Position)
 	e.i64(x.Length)
@@ -99,13 +96,8 @@ func (d *decoder) extent() Extent {
 	x.Manifest = d.Uint64()
 	x.Archived = record.Offset(d.Int64())
 	x.MaxTimestamp = d.Int64()
-	pairs := d.Count32(openBytes / 2)
-	if pairs%2 != 0 {
-		d.Fail("half an open transaction")
-	}
-	for range pairs / 2 {
+	for range d.Count32(openBytes) {
 		x.Open = append(x.Open, logio.OpenTransaction{ProducerID: d.Int64(), FirstOffset: record.Offset(d.Int64()), Began: d.Int64()})
-		d.Int64()
 	}
 	x.Position, x.Length, x.CRC = d.Int64(), d.Int64(), d.Uint32()
 	return x

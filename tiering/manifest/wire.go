@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"hash/crc32"
 
+	"tidewater/internal/featurelevel"
 	"tidewater/internal/wire"
 )
 
@@ -40,8 +41,9 @@ const (
 	magicLosses       = "TWls"
 )
 
-// version is the format version of all objects, except manifests of compactionVersion.
-const version = 1
+// version is the format version of all objects. It is the lowest feature level, so that a reader
+// refuses every object below that level.
+const version = featurelevel.Min
 
 // Header begins every object.
 type Header struct {
@@ -71,14 +73,14 @@ func readHeader(d *decoder, magic string) (Header, error) {
 	if d.Err() != nil || got != magic {
 		return h, fmt.Errorf("%w: magic is %q, want %q", ErrCorrupt, got, magic)
 	}
-	newest := uint16(version)
-	if magic == magicManifest {
-		newest = compactionVersion
-	}
-	if needed > newest {
-		return h, fmt.Errorf("%w: %q version %d, readable from version %d on; this is version %d", ErrVersion, magic, written, needed, newest)
+	if needed > version {
+		return h, fmt.Errorf("%w: %q version %d, readable from version %d on; this is version %d", ErrVersion, magic, written, needed, version)
 	}
 	h.ClusterID = d.ID()
+	// Some callers verify the checksum later. If only one of the versions is low, that is damage.
+	if 0 < needed && max(written, needed) < featurelevel.Min {
+		return h, featurelevel.TooOld("cluster " + ClusterName(h.ClusterID) + " in the bucket")
+	}
 	h.Incarnation, h.KeyID, h.Flags = d.Uint32(), d.Uint32(), d.Uint32()
 	h.Tenant = string(d.Take(int(d.Uint8())))
 	if d.Err() != nil {

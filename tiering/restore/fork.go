@@ -27,7 +27,7 @@ type Fork struct {
 	AtMs       int64           `json:"at_ms,omitempty"`
 	RestoredMs int64           `json:"restored_ms,omitempty"`
 	Partitions []ForkPartition `json:"partitions"`
-	// Whole says that the restore left out neither a topic nor later records. Older builds omit it.
+	// Whole says that the restore left out neither a topic nor later records.
 	Whole bool `json:"whole,omitempty"`
 }
 
@@ -62,8 +62,8 @@ func (f *Fork) Save(ctx context.Context, store objstore.Store, l manifest.Layout
 var ErrNotReplaced = errors.New("no promote or restore has replaced this cluster")
 
 // FindFork returns where the newest incarnation, or one that it continues, has left the incarnation
-// old. The fork is nil if that is not known: a build without forks made the restore, or the newest
-// incarnation does not descend from old.
+// old. The fork is nil if that is not known: the bucket has lost it, or the newest incarnation does
+// not descend from old.
 func FindFork(ctx context.Context, store objstore.Store, old manifest.Layout) (*Fork, error) {
 	l, err := newestComplete(ctx, store, old)
 	if err != nil {

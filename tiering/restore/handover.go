@@ -63,7 +63,7 @@ type Answer struct {
 	Metadata bool `json:"metadata"`
 	// Changed is an Index of the controller's log, at or above every change of topics, users and ACLs
 	// that this broker has confirmed or will confirm. Saved is the Index up to which it has saved the
-	// metadata. Builds that confirm changes after a stop have neither.
+	// metadata.
 	Changed    record.Index      `json:"changed,omitempty"`
 	Saved      record.Index      `json:"saved,omitempty"`
 	Partitions []AnswerPartition `json:"partitions"`

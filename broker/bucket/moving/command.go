@@ -3,6 +3,7 @@ package moving
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,6 +11,8 @@ import (
 
 	"tidewater/broker/cluster"
 	"tidewater/iceberg/relocate"
+	"tidewater/internal/featurelevel"
+	"tidewater/internal/objstore"
 	"tidewater/tiering/manifest"
 	"tidewater/tiering/move"
 	"tidewater/tiering/restore"
@@ -42,6 +45,12 @@ func (b *Buckets) Move(ctx context.Context, o Options) (move.Report, error) {
 	if err != nil {
 		return move.Report{}, fmt.Errorf("--to: %w", err)
 	}
+	// A move writes its first steps to both buckets. move.Run reports all other errors of the stores.
+	for _, store := range []objstore.Store{b.Configured(), to.Store} {
+		if err := restore.CheckLevels(ctx, store); errors.Is(err, featurelevel.ErrTooOld) {
+			return move.Report{}, err
+		}
+	}
 	return move.Run(ctx, b.follow, move.Options{
 		To: to.bucket(), ID: rand.Text(), AnswerWait: o.AnswerWait, PauseMax: o.PauseMax, Workers: o.Workers, Progress: o.Progress,
 		Prepare: func(ctx context.Context, from move.Bucket) (move.Plan, error) {
@@ -61,8 +70,7 @@ func (b *Buckets) Cancel(ctx context.Context) (current, abandoned string, err er
 	return move.Cancel(ctx, b.follow)
 }
 
-// brokersOf returns the brokers that must answer a move. It refuses clusters that may have brokers
-// of a build that does not follow moves.
+// brokersOf returns the brokers that must answer a move.
 func brokersOf(ctx context.Context, from move.Bucket, o Options) (brokers []string, err error) {
 	ids, err := restore.Clusters(ctx, from.Store, "")
 	switch {
@@ -77,11 +85,6 @@ func brokersOf(ctx context.Context, from move.Bucket, o Options) (brokers []stri
 		v, err := viewOf(ctx, from, id)
 		if err != nil {
 			return nil, fmt.Errorf("read the metadata of cluster %s: %w", manifest.ClusterName(id), err)
-		}
-		if v.FeatureLevel() < cluster.LevelBucketMove {
-			return nil, fmt.Errorf("cluster %s is at feature level %d, and a move needs %d: "+
-				"upgrade all brokers and read replicas, and run 'tidewater features raise'",
-				manifest.ClusterName(id), v.FeatureLevel(), cluster.LevelBucketMove)
 		}
 		for _, broker := range v.Brokers() {
 			if !slices.Contains(o.Without, broker.ID) {

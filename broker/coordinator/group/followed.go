@@ -26,8 +26,6 @@ type Origin struct {
 // FollowedLog is a partition of the source as a broker of a read replica knows it.
 type FollowedLog struct {
 	Origin
-	// SinceMs is when the replica began to follow this topic, in ms since the Unix epoch.
-	SinceMs int64
 	// Epoch is the leader epoch that this broker would show to clients.
 	Epoch record.LeaderEpoch
 	// SharedEnd returns the first offset at which the log of an older incarnation may have other
@@ -56,11 +54,6 @@ func (c *Config) current(at place, o offset) (_ offset, ok bool) {
 	log, followed := c.followed(at)
 	switch {
 	case !followed:
-	case o.origin == Origin{}:
-		// An older build has stored it. Only its time says which topic it is for.
-		if o.committed < log.SinceMs {
-			return o, false
-		}
 	case o.origin.Topic != log.Topic:
 		return o, false
 	case o.origin.Incarnation < log.Incarnation:

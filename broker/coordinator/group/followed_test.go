@@ -48,17 +48,15 @@ func TestOffsetOnAReplicaCountsOnlyForItsLog(t *testing.T) {
 	want(-1)
 }
 
-// The origin of an offset survives in its record. An offset of an older build has none, and counts
-// only if it is younger than the topic.
+// The origin of an offset survives in its record. An offset without one is for another topic.
 func TestOriginOfAnOffsetIsStored(t *testing.T) {
 	c := Config{Partitions: func() int32 { return 1 }}
 	c.fill()
 	c.Followed = func(string, int32) (FollowedLog, bool) {
-		return FollowedLog{Origin: Origin{fakeID("t"), 3}, SinceMs: 50}, true
+		return FollowedLog{Origin: Origin{fakeID("t"), 3}}, true
 	}
 	for o, counts := range map[offset]bool{
 		{offset: 7, epoch: 2, expires: 99, origin: Origin{fakeID("t"), 3}}: true,
-		{offset: 7, epoch: 2, expires: -1, committed: 60}:                  true,
 		{offset: 7, epoch: 2, expires: -1, committed: 40}:                  false,
 	} {
 		r := offsetRecord("g", place{"t", 0}, o)

@@ -22,7 +22,7 @@ const (
 	Available Delivery = 0
 	Acquired  Delivery = 1 // by a member, for a while
 	Done      Delivery = 2 // acknowledged
-	Archiving Delivery = 3 // waits for its dead letter; from feature level 18 on
+	Archiving Delivery = 3 // waits for its dead letter
 	Archived  Delivery = 4 // not to be delivered again, or nothing to deliver
 )
 

@@ -74,7 +74,7 @@ func (f *facts) follow(before *facts) {
 		f.commits, f.forgotten = before.commits, before.forgotten
 		f.noteAbort(before)
 	case f.state != empty || f.epoch > 0 || f.previous >= 0:
-		// The id is older than this record. A build that does not know the list has removed the others.
+		// The id is older than this record, and its earlier records are below the start of the log.
 		f.forgotten, f.aborted = f.updated, max(f.started, 0)
 	}
 	f.remember()

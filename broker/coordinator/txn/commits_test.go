@@ -119,8 +119,8 @@ func TestCommitsAreBounded(t *testing.T) {
 	}
 }
 
-// A build that does not know the list has removed the older records of an id. Then it is not known
-// where the id's transactions wrote before, and the coordinator records that.
+// The log lacks the older records of an id. Then it is not known where the id's transactions wrote
+// before, and the coordinator records that.
 func TestRemovedRecordsWithoutCommitsAreForgotten(t *testing.T) {
 	for _, c := range []struct {
 		name string

@@ -229,8 +229,8 @@ func TestNewEpochHidesOlderMarkers(t *testing.T) {
 	}
 }
 
-// Shows that markers name partitions exactly, also of many topics, within their bounds; that a
-// list with more than fits says so; and that bits of markers from builds before are understood.
+// Shows that markers name partitions exactly, also of many topics, within their bounds, and that a
+// list with more than fits says so.
 func TestMarkersNamePartitions(t *testing.T) {
 	var many, few []Place
 	for n := range 2000 {
@@ -241,17 +241,13 @@ func TestMarkersNamePartitions(t *testing.T) {
 	}
 	for _, places := range [][]Place{nil, {{"a", 0}, {"a", 1}, {"a", 7}, {"b", 64}}, few, many} {
 		text := encodePlaces(places, reachBytesMax)
-		r := reachOf(&logio.Marker{Places: text})
+		r := decodePlaces(text)
 		if len(text) > reachBytesMax || r.complete != (len(places) < len(many) || len(places) == len(few)) || r.complete && !slices.Equal(r.places, places) {
 			t.Errorf("%d partitions in %d bytes came back as %d, complete: %t", len(places), len(text), len(r.places), r.complete)
 		}
 		if r.may(Place{"other", 0}) == r.complete {
 			t.Errorf("%d partitions: another one may be in the transaction: %t", len(places), !r.complete)
 		}
-	}
-	old := reachOf(&logio.Marker{PlaceBits: Place{"t", 1}.bit()})
-	if !old.may(Place{"t", 1}) || !old.may(Place{"t", 65}) || old.may(Place{"t", 2}) {
-		t.Errorf("bits are read as %+v", old)
 	}
 }
 
@@ -303,7 +299,7 @@ func TestMarkerClaimsNoPartitionsOfRemovedRecords(t *testing.T) {
 	at := Place{"t", 0}
 	p := NewPast(map[Place]Log{at: {End: 5, Producers: []logio.ProducerState{{ID: 7, Epoch: 2, TxnStart: 3, Began: 10}}}}, 20)
 	p.put(&facts{state: completeCommit, producer: 7, epoch: 2, started: 10, updated: 11})
-	if ends, _ := p.Ends(); len(ends) != 1 || !ends[0].Marker.Commit || reachOf(&ends[0].Marker).complete {
+	if ends, _ := p.Ends(); len(ends) != 1 || !ends[0].Marker.Commit || decodePlaces(ends[0].Marker.Places).complete {
 		t.Errorf("%+v, want a commit that does not name all partitions", ends)
 	}
 }
@@ -337,9 +333,9 @@ func TestMarkerBehindDeletedRecordsEndsTransactions(t *testing.T) {
 func FuzzMarkerPlaces(f *testing.F) {
 	f.Add(encodePlaces([]Place{{"a", 0}, {"a", 1}, {"b", 64}}, reachBytesMax))
 	f.Fuzz(func(t *testing.T, text string) {
-		r := reachOf(&logio.Marker{Places: text})
+		r := decodePlaces(text)
 		if len(text) < 1<<10 && len(r.places) < 100 && r.complete && slices.IsSortedFunc(r.places, comparePlaces) {
-			if again := reachOf(&logio.Marker{Places: encodePlaces(r.places, reachBytesMax)}); !slices.Equal(again.places, r.places) {
+			if again := decodePlaces(encodePlaces(r.places, reachBytesMax)); !slices.Equal(again.places, r.places) {
 				t.Errorf("%q is %v, and then %v", text, r.places, again.places)
 			}
 		}

@@ -186,12 +186,12 @@ func (p *Past) history(producer int64) []deal {
 			d := &list[at]
 			d.outcome, d.updated, d.partly = outcomeOf(m.Commit), max(d.updated, m.Written), false
 			if d.marked = d.marked || m.Places != ""; !d.wrote.complete {
-				d.wrote.learn(reachOf(m))
+				d.wrote.learn(decodePlaces(m.Places))
 			}
 			continue
 		}
 		d := deal{outcome: outcomeOf(m.Commit), epoch: m.ProducerEpoch, began: m.Began, updated: m.Written,
-			wrote: reachOf(m), mayRaise: m.MayRaise, marked: m.Places != ""}
+			wrote: decodePlaces(m.Places), mayRaise: m.MayRaise, marked: m.Places != ""}
 		if m.Raised {
 			d.epoch-- // the batches have the epoch before the marker's
 		}

@@ -2,11 +2,7 @@ package txn
 
 import (
 	"encoding/binary"
-	"hash/fnv"
-	"io"
 	"slices"
-
-	"tidewater/internal/logio"
 )
 
 // reach is the set of partitions that a transaction wrote to, as far as a marker or record names
@@ -15,9 +11,6 @@ type reach struct {
 	places []Place // sorted
 	// complete: the transaction wrote nowhere else.
 	complete bool
-	// bits is the form of older builds: one bit of 64 for each partition. Several partitions may share
-	// a bit. 0: the marker names nothing.
-	bits uint64
 }
 
 // reachBytesMax bounds the list in a marker, whose record has room for 4 KiB. Of a larger
@@ -60,14 +53,6 @@ func encodePlaces(places []Place, bytesMax int) string {
 		places = places[n:]
 	}
 	return string(out)
-}
-
-// reachOf returns the partitions that a marker names.
-func reachOf(m *logio.Marker) reach {
-	if m.Places == "" {
-		return reach{bits: m.PlaceBits}
-	}
-	return decodePlaces(m.Places)
 }
 
 // decodePlaces decodes what encodePlaces has encoded. A list that cannot be decoded counts as
@@ -127,7 +112,6 @@ func (r *reach) learn(o reach) {
 		o.places = append(slices.Clone(o.places), r.places...)
 		slices.SortFunc(o.places, comparePlaces)
 		o.places = slices.Compact(o.places)
-		o.bits = max(o.bits, r.bits) // all markers of one transaction have the same bits, or none
 	}
 	*r = o
 }
@@ -140,14 +124,6 @@ func (r *reach) has(at Place) bool {
 
 // may reports whether the transaction may have written to a partition.
 func (r *reach) may(at Place) bool {
-	// Without a complete list, any partition is possible, unless the bits of an older build exclude it.
-	return r.has(at) || !r.complete && (r.bits == 0 || r.bits&at.bit() != 0)
-}
-
-// bit returns the partition's bit in logio.Marker.PlaceBits. Other partitions may have the same
-// one.
-func (p Place) bit() uint64 {
-	h := fnv.New64a()
-	io.WriteString(h, p.Topic)
-	return 1 << ((h.Sum64() + uint64(p.Partition)) % 64)
+	// Without a complete list, any partition is possible.
+	return r.has(at) || !r.complete
 }

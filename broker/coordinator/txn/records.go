@@ -23,7 +23,7 @@ func encodeKey(id string) []byte {
 	return k.AppendTo(nil)
 }
 
-// commitsTag is the tagged field with facts.commits. Kafka and older builds ignore it.
+// commitsTag is the tagged field with facts.commits. Kafka ignores it.
 const commitsTag = 10_004
 
 // encodeValue returns the value of a record that follows others of its id.

@@ -13,13 +13,8 @@ import (
 // fileMagic begins every journal file.
 const fileMagic = "TWJOURNL"
 
-// Versions of the format. A file has the lowest one that can describe it, and needs a reader of
-// that version.
-const (
-	versionOrdinary = 1
-	versionShared   = 2
-	formatVersion   = versionShared // the highest that this program reads
-)
+// formatVersion is the version that this program writes, and the highest that it reads.
+const formatVersion = 1
 
 const (
 	flagShared  = 1 << 0
@@ -50,12 +45,12 @@ func (h *header) put(block []byte) {
 	clear(block)
 	le := binary.LittleEndian
 	copy(block, fileMagic)
-	version, flags := uint16(versionOrdinary), uint32(0)
+	flags := uint32(0)
 	if h.shared {
-		version, flags = versionShared, flagShared
+		flags = flagShared
 	}
-	le.PutUint16(block[8:], version)
-	le.PutUint16(block[10:], version)
+	le.PutUint16(block[8:], formatVersion)
+	le.PutUint16(block[10:], formatVersion) // minimum reader version
 	copy(block[12:], h.clusterID[:])
 	le.PutUint64(block[28:], h.incarnation)
 	// Reserved: 36: tenant (16 bytes, zero for the default tenant). 52: key id (0 for unencrypted).

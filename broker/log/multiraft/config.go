@@ -91,8 +91,7 @@ type Config struct {
 	// (quiesce.go). nil is for hosts without heartbeats between brokers: then only PeerDown counts.
 	Answers func(node int32, within time.Duration) bool
 	// RoundTrip returns how long another broker takes to answer, 0 if that is unknown. Leaders request
-	// longer leases of voters that are far away (lease.go). nil: all brokers are close. Builds before
-	// cluster.LevelFarBrokers do not respect longer leases, so it must return 0 while there may be any.
+	// longer leases of voters that are far away (lease.go). nil: all brokers are close.
 	RoundTrip func(node int32) time.Duration
 	// TickEvery is the length of Raft's tick (0: TickEveryDefault). Followers notice a silent leader
 	// after 10 to 20 ticks. They notice a dead broker when PeerDown is called.

@@ -143,8 +143,7 @@ func (r *leaseRenewal) answerOf(member uint64) int {
 //	id of a read   time sent
 //	id of a read   time sent  length of the lease
 //
-// Without a length, the lease lasts leaseTicks. Brokers below cluster.LevelFarBrokers know only
-// that.
+// Without a length, the lease lasts leaseTicks.
 const stampBytes = 8
 
 // stampOf returns when a heartbeat was sent and how long a lease it requests, from its context or
@@ -355,7 +354,7 @@ func (g *Group) sendPromise(m *raftpb.Message) {
 	}
 }
 
-// hearPromise records the promise in a vote for this replica. Brokers of older builds send none.
+// hearPromise records the promise in a vote for this replica.
 func (g *Group) hearPromise(m *raftpb.Message) {
 	if m.Reject || m.Term != g.hard.Term {
 		return

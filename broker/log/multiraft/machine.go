@@ -108,12 +108,12 @@ type Snapshot struct {
 
 // Member is one replica of a group as its leader sees it.
 type Member struct {
-	Replica uint64
-	Voter   bool // in a joint configuration: of either set
+	Replica uint64 `cbor:"1,keyasint,omitempty"`
+	Voter   bool   `cbor:"2,keyasint,omitempty"` // in a joint configuration: of either set
 	// Match is the last entry that is known to be durable on this member.
-	Match record.Index
+	Match record.Index `cbor:"3,keyasint,omitempty"`
 	// Active: it answered within the last election timeout. In a quiesced group: its broker is up.
-	Active bool
+	Active bool `cbor:"4,keyasint,omitempty"`
 	// Copying: it is installing a snapshot.
-	Copying bool
+	Copying bool `cbor:"5,keyasint,omitempty"`
 }

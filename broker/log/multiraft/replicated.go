@@ -21,16 +21,13 @@ import (
 //	  │◄──────────────────── Raft's acknowledgement ┤ flushed
 //	  │ CommittedByOthers or Commit                 │
 //
-// Brokers of older builds neither mark nor report. The machine then gets only the commit.
-//
 // A replica with an entry in memory does not vote for a candidate without it, as if the entry were
 // on disk. So such an entry is lost only if a majority elects a leader without it, and each member
 // of that majority never had the entry, or crashed before it flushed it. replicatedAheadMax limits
 // how much can be lost that way.
 
 // replicatedContext marks the append messages that request a report, and the heartbeats that carry
-// the report. Both are handled before Raft gets a message. "held" is an older name of "replicated",
-// which brokers of other builds know.
+// the report. Both are handled before Raft gets a message.
 const replicatedContext = "held"
 
 // replicatedAheadMax limits the uncommitted bytes of a group. Above it, AskReplicated does nothing,

@@ -132,28 +132,6 @@ func TestNobodyAskedForHeld(t *testing.T) {
 	}
 }
 
-// Followers of an older build do not report. The machine gets the commit.
-func TestHeldIsNotKnownToOldFollowers(t *testing.T) {
-	c, leader, others := heldCluster(t, Fault{})
-	index := leader.ask("a")
-	old := func(m *Message) {
-		if m.Type == raftpb.MsgApp {
-			m.Context = nil // as for a follower that ignores it
-		}
-	}
-	for _, m := range others {
-		c.pass(m, old)
-	}
-	c.pass(leader, nil)
-	if tape := leader.tape[0]; tape.held != 0 || tape.committed >= index {
-		t.Fatalf("held %d, committed %d", tape.held, tape.committed)
-	}
-	c.settle()
-	if tape := leader.tape[0]; tape.held != 0 || tape.committed < index {
-		t.Fatalf("held %d, committed %d of %d", tape.held, tape.committed, index)
-	}
-}
-
 // What a follower reported to the leader of an earlier term does not count.
 func TestHeldOfAnEarlierTerm(t *testing.T) {
 	c, leader, others := heldCluster(t, Fault{})

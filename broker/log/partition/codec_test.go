@@ -85,11 +85,11 @@ func TestStoredForms(t *testing.T) {
 	golden(t, "producers", snapshot)
 	ended := sampleProducers(t)
 	ended.byID[6].ended = 1_700_000_000_123
-	golden(t, "producers-2", encodeSnapshot(testIdentity(), 100, &ended))
-	if _, _, back, err := decodeSnapshot(encodeSnapshot(testIdentity(), 100, &ended)); err != nil || !bytes.Equal(back.encode(nil, 2), ended.encode(nil, 2)) {
+	golden(t, "producers-ended", encodeSnapshot(testIdentity(), 100, &ended))
+	if _, _, back, err := decodeSnapshot(encodeSnapshot(testIdentity(), 100, &ended)); err != nil || !bytes.Equal(back.encode(nil), ended.encode(nil)) {
 		t.Errorf("a snapshot with dated markers came back as %+v, %v", back, err)
 	}
-	m := logio.Marker{ProducerID: 6, ProducerEpoch: 1, Commit: true, CoordinatorEpoch: 9, Began: ended.byID[6].ended, Dated: true}
+	m := logio.Marker{ProducerID: 6, ProducerEpoch: 1, Commit: true, CoordinatorEpoch: 9, Began: ended.byID[6].ended}
 	for name, places := range map[string]string{"marker": "", "marker-partitions": "\x01\x01t\x01\x00\x01"} {
 		m.Places = places
 		dated, err := EncodeMarker(m, 1_700_000_000_456)
@@ -101,21 +101,16 @@ func TestStoredForms(t *testing.T) {
 			t.Errorf("a marker came back as %+v, %v", back, err)
 		}
 	}
-	// The build before wrote this one.
-	if back, err := parseMarker(readGolden(t, "marker-places")); err != nil ||
-		back != (marker{commit: true, coordinatorEpoch: 9, began: m.Began, placeBits: 5}) {
-		t.Errorf("a marker of the build before is read as %+v, %v", back, err)
-	}
 	p := samplePosition()
 	golden(t, "mark", p.encode())
 	if back, with, err := decodeMark(p.encode()); err != nil || with != nil || !reflect.DeepEqual(back, p) {
 		t.Errorf("mark came back as %+v with %v, %v", back, with, err)
 	}
-	for name, s := range map[string]producers{"mark-producers": s, "mark-producers-2": ended} {
+	for name, s := range map[string]producers{"mark-producers": s, "mark-producers-ended": ended} {
 		both := state{position: p, producers: s}
 		golden(t, name, both.encodeMark())
 		back, with, err := decodeMark(both.encodeMark())
-		if err != nil || with == nil || !reflect.DeepEqual(back, p) || !bytes.Equal(with.encode(nil, 2), s.encode(nil, 2)) {
+		if err != nil || with == nil || !reflect.DeepEqual(back, p) || !bytes.Equal(with.encode(nil), s.encode(nil)) {
 			t.Errorf("%s came back as %+v with %+v, %v", name, back, with, err)
 		}
 	}
@@ -269,8 +264,7 @@ func FuzzMark(f *testing.F) {
 		}
 		again := p.encode()
 		if with != nil {
-			version := with.version()
-			again = seal(with.encode(p.appendTo(nil, version+1), version))
+			again = seal(with.encode(p.appendTo(nil)))
 		}
 		if back, _, err := decodeMark(again); err != nil || len(again) != len(data) || !reflect.DeepEqual(back, p) {
 			t.Fatalf("%+v came back as %+v, %v", p, back, err)

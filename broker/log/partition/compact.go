@@ -129,7 +129,7 @@ func (r *compaction) begin() []segment.Info {
 	// Tiered topics are compacted in the bucket, not here, and a topic that still has an archived
 	// part waits (ForgetArchive). If p.repaired is set, Repair has rewritten a segment and must put
 	// it in place first.
-	idle := !s.CleanupCompact || s.CompactionPaused || s.Tiered || p.marks.archived > 0 || p.stopped != nil || p.repaired != nil
+	idle := !s.CleanupCompact || s.Tiered || p.marks.archived > 0 || p.stopped != nil || p.repaired != nil
 	if !idle {
 		r.cleaner.Aborted(p.live.producers.txns.aborted)
 	}

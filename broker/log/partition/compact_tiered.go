@@ -25,9 +25,6 @@ func (p *Partition) ForTieredCompaction() cleaner.Tiered {
 		Rules: compactionRules(&p.settings), LogStart: p.marks.logStart, Aborted: slices.Clone(txns.aborted),
 		End: min(p.localStart, p.marks.archived, txns.firstUndecided(p.highWatermark)),
 	}
-	if p.settings.CompactionPaused {
-		t.End = t.LogStart
-	}
 	p.mu.Unlock()
 	if p.cfg.Pin != nil {
 		if at, ok := p.cfg.Pin(); ok {

@@ -20,10 +20,8 @@ type position struct {
 }
 
 const (
-	markMagic = "TWPM"
-	// In version 3 the epochs are followed by producers in the form of snapshot version 2, in version 2
-	// by those of snapshot version 1. Version 1 has no producers.
-	markVersion = 3
+	markMagic   = "TWPM"
+	markVersion = 1
 	// markProducersMax limits the producers in a mark, in bytes: about 24 producers. If there are more,
 	// a start uses the last snapshot and the batches after it.
 	markProducersMax = 4 << 10
@@ -44,8 +42,8 @@ func (p *position) apply(c command) {
 	}
 }
 
-// encode returns version 1: at most 48 + 12*epochsMax bytes, about 48 KiB.
-func (p *position) encode() []byte { return seal(p.appendTo(nil, 1)) }
+// encode returns a mark without producers: at most 48 + 12*epochsMax bytes, about 48 KiB.
+func (p *position) encode() []byte { return seal(p.appendTo(nil)) }
 
 // encodeMark returns the content of a mark at s. It includes the producers if they are few, so that
 // a start need not search for them.
@@ -53,14 +51,13 @@ func (s *state) encodeMark() []byte {
 	if s.producers.encodedBytes(markProducersMax) > markProducersMax {
 		return s.position.encode()
 	}
-	version := s.producers.version()
-	return seal(s.producers.encode(s.position.appendTo(nil, version+1), version))
+	return seal(s.producers.encode(s.position.appendTo(nil)))
 }
 
-func (p *position) appendTo(b []byte, version uint16) []byte {
+func (p *position) appendTo(b []byte) []byte {
 	b = append(b, markMagic...)
-	b = binary.BigEndian.AppendUint16(b, version)
-	b = binary.BigEndian.AppendUint16(b, version)
+	b = binary.BigEndian.AppendUint16(b, markVersion)
+	b = binary.BigEndian.AppendUint16(b, markVersion)
 	b = binary.BigEndian.AppendUint32(b, uint32(p.floor))
 	b = binary.BigEndian.AppendUint64(b, uint64(p.next))
 	b = binary.BigEndian.AppendUint64(b, uint64(p.logStart))
@@ -87,9 +84,8 @@ func decodeMark(data []byte) (position, *producers, error) {
 		p.epochs = append(p.epochs, logio.EpochStart{Epoch: record.LeaderEpoch(f.Uint32()), Start: record.Offset(f.Int64())})
 	}
 	var s *producers
-	if version := binary.BigEndian.Uint16(data[len(markMagic):]); version >= 2 {
-		with := decodeProducers(f, version-1)
-		s = &with
+	if f.Len() > 0 {
+		s = new(decodeProducers(f))
 	}
 	if err := f.end(what); err != nil {
 		return position{}, nil, err

@@ -24,7 +24,7 @@ func TestLeaderKnowsWhenTransactionsBegan(t *testing.T) {
 	}
 	begin(0, 100) // offset 0
 	begin(1, 100) // offset 1, of the same transaction
-	if err := w.end(logio.Marker{ProducerID: 7, Commit: true, CoordinatorEpoch: 1, Began: 100, Dated: true}); err != nil {
+	if err := w.end(logio.Marker{ProducerID: 7, Commit: true, CoordinatorEpoch: 1, Began: 100}); err != nil {
 		t.Fatal(err)
 	}
 	begin(2, 200) // offset 3

@@ -13,27 +13,15 @@ import (
 // batches only (docs/formats/producers.md). It is stored next to the segments, on disk and in the
 // bucket.
 const (
-	snapshotMagic = "TWPS"
-	// snapshotVersion has the start times of the transactions that have ended last; version 1 does not.
-	snapshotVersion = 2
+	snapshotMagic   = "TWPS"
+	snapshotVersion = 1
 )
-
-// version returns the lowest version that can store the state. Only markers with a start time need
-// version 2.
-func (s *producers) version() uint16 {
-	for _, p := range s.byID {
-		if p.ended != 0 {
-			return 2
-		}
-	}
-	return 1
-}
 
 // encodeSnapshot returns the state at next. The result depends on nothing else.
 func encodeSnapshot(id segment.Identity, next record.Offset, s *producers) []byte {
-	b, version := append([]byte(nil), snapshotMagic...), s.version()
-	b = binary.BigEndian.AppendUint16(b, version)
-	b = binary.BigEndian.AppendUint16(b, version)
+	b := append([]byte(nil), snapshotMagic...)
+	b = binary.BigEndian.AppendUint16(b, snapshotVersion)
+	b = binary.BigEndian.AppendUint16(b, snapshotVersion)
 	b = append(b, id.ClusterID[:]...)
 	b = binary.BigEndian.AppendUint64(b, id.Incarnation)
 	b = binary.BigEndian.AppendUint32(b, id.KeyID)
@@ -43,14 +31,14 @@ func encodeSnapshot(id segment.Identity, next record.Offset, s *producers) []byt
 	b = append(b, id.Partition.Topic[:]...)
 	b = binary.BigEndian.AppendUint32(b, uint32(id.Partition.Partition))
 	b = binary.BigEndian.AppendUint64(b, uint64(next))
-	b = s.encode(b, version)
+	b = s.encode(b)
 	return seal(b)
 }
 
-func (s *producers) encode(b []byte, version uint16) []byte {
+func (s *producers) encode(b []byte) []byte {
 	b = binary.BigEndian.AppendUint32(b, uint32(len(s.byID)))
 	for _, id := range s.ids() {
-		b = s.byID[id].encode(binary.BigEndian.AppendUint64(b, uint64(id)), version)
+		b = s.byID[id].encode(binary.BigEndian.AppendUint64(b, uint64(id)))
 	}
 	b = binary.BigEndian.AppendUint32(b, uint32(len(s.txns.undecided)))
 	for _, t := range s.txns.undecided {
@@ -72,9 +60,6 @@ func (s *producers) encodedBytes(enough int64) int64 {
 	if n > enough {
 		return n
 	}
-	if s.version() >= 2 {
-		n += endedBytes * int64(len(s.byID))
-	}
 	for _, p := range s.byID {
 		n += recentBytes * int64(len(p.recent))
 	}
@@ -83,19 +68,16 @@ func (s *producers) encodedBytes(enough int64) int64 {
 
 // Sizes of the parts, to check counts before memory is taken.
 const (
-	producerFixedBytes = 8 + 2 + 4 + 8 + 1
-	endedBytes         = 8
+	producerFixedBytes = 8 + 2 + 4 + 8 + 8 + 1
 	recentBytes        = 4 + 4 + 8 + 4 + 8
 	undecidedBytes     = 16
 	abortedBytes       = 24
 )
 
-func (p *producer) encode(b []byte, version uint16) []byte {
+func (p *producer) encode(b []byte) []byte {
 	b = binary.BigEndian.AppendUint16(b, uint16(p.epoch))
 	b = binary.BigEndian.AppendUint32(b, uint32(p.coordinatorEpoch))
-	if version >= 2 {
-		b = binary.BigEndian.AppendUint64(b, uint64(p.ended))
-	}
+	b = binary.BigEndian.AppendUint64(b, uint64(p.ended))
 	b = binary.BigEndian.AppendUint64(b, uint64(p.usedMs))
 	b = append(b, byte(len(p.recent)))
 	for _, r := range p.recent {
@@ -128,7 +110,7 @@ func decodeSnapshot(data []byte) (segment.Identity, record.Offset, producers, er
 		return id, 0, producers{}, fmt.Errorf("%w: %s is encrypted by key %d", ErrVersion, what, id.KeyID)
 	}
 	next := record.Offset(f.Int64())
-	s := decodeProducers(f, binary.BigEndian.Uint16(data[len(snapshotMagic):]))
+	s := decodeProducers(f)
 	if err := f.end(what); err != nil {
 		return id, 0, producers{}, err
 	}
@@ -138,7 +120,7 @@ func decodeSnapshot(data []byte) (segment.Identity, record.Offset, producers, er
 	return id, next, s, nil
 }
 
-func decodeProducers(f *fields, version uint16) producers {
+func decodeProducers(f *fields) producers {
 	var s producers
 	n := f.Count32(producerFixedBytes)
 	s.byID = make(map[int64]*producer, n)
@@ -149,10 +131,7 @@ func decodeProducers(f *fields, version uint16) producers {
 			f.Fail("producers are not sorted")
 		}
 		last = id
-		s.byID[id] = decodeProducer(f, version)
-	}
-	if version == 2 && s.version() < version { // one form here, too
-		f.Fail("version 2 without need")
+		s.byID[id] = decodeProducer(f)
 	}
 	for range f.Count32(undecidedBytes) {
 		s.txns.undecided = append(s.txns.undecided, transaction{producer: f.Int64(), first: record.Offset(f.Int64()), marker: -1})
@@ -164,12 +143,8 @@ func decodeProducers(f *fields, version uint16) producers {
 	return s
 }
 
-func decodeProducer(f *fields, version uint16) *producer {
-	p := &producer{epoch: int16(f.Uint16()), coordinatorEpoch: int32(f.Uint32())}
-	if version >= 2 {
-		p.ended = f.Int64()
-	}
-	p.usedMs = f.Int64()
+func decodeProducer(f *fields) *producer {
+	p := &producer{epoch: int16(f.Uint16()), coordinatorEpoch: int32(f.Uint32()), ended: f.Int64(), usedMs: f.Int64()}
 	n := int(f.Uint8())
 	if n > recentMax {
 		f.Fail("too many batches of a producer")

@@ -63,7 +63,7 @@ func ReplaySnapshot(ctx context.Context, id segment.Identity, snapshot []byte, n
 			out.Spans = append(out.Spans, span)
 			out.Markers = append(out.Markers, logio.Marker{
 				ProducerID: b.ProducerID(), ProducerEpoch: b.ProducerEpoch(), Commit: m.commit, CoordinatorEpoch: m.coordinatorEpoch,
-				Began: m.began, Places: m.places, PlaceBits: m.placeBits, Written: b.MaxTimestamp(),
+				Began: m.began, Places: m.places, Written: b.MaxTimestamp(),
 				Raised: known != nil && known.epoch < b.ProducerEpoch(), MayRaise: known == nil,
 			})
 		}

@@ -106,7 +106,6 @@ type marker struct {
 	coordinatorEpoch int32
 	began            int64  // when the transaction began, by its coordinator's clock; 0 if not known
 	places           string // logio.Marker.Places
-	placeBits        uint64 // logio.Marker.PlaceBits
 }
 
 // These headers of a marker's record say when its transaction began, and which partitions it wrote
@@ -114,8 +113,6 @@ type marker struct {
 const (
 	beganHeader  = "began"      // eight bytes, big-endian
 	placesHeader = "partitions" // logio.Marker.Places
-	// placeBitsHeader was written by older builds, eight bytes.
-	placeBitsHeader = "places"
 )
 
 // parseMarker reads a control batch. It has one record. The key is version and type (0 abort, 1
@@ -141,11 +138,8 @@ func parseMarker(b record.Batch) (marker, error) {
 		switch {
 		case h.Key == placesHeader:
 			m.places = string(h.Value)
-		case len(h.Value) != 8:
-		case h.Key == beganHeader:
+		case h.Key == beganHeader && len(h.Value) == 8:
 			m.began = int64(binary.BigEndian.Uint64(h.Value))
-		case h.Key == placeBitsHeader:
-			m.placeBits = binary.BigEndian.Uint64(h.Value)
 		}
 	}
 	return m, nil

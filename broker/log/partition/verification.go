@@ -145,10 +145,10 @@ func EncodeMarker(m logio.Marker, nowMs int64) (record.Batch, error) {
 		kind = 1
 	}
 	var headers []record.Header
-	if m.Dated && m.Began > 0 {
+	if m.Began > 0 {
 		headers = []record.Header{{Key: beganHeader, Value: binary.BigEndian.AppendUint64(nil, uint64(m.Began))}}
 	}
-	if m.Dated && m.Places != "" {
+	if m.Places != "" {
 		headers = append(headers, record.Header{Key: placesHeader, Value: []byte(m.Places)})
 	}
 	// Key: version 0, type 0 (abort) or 1 (commit). Value: version 0, coordinator epoch.

@@ -228,7 +228,7 @@ func TestLateMarkersOfOldClientsEndNothing(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	marker := logio.Marker{ProducerID: 7, Commit: true, CoordinatorEpoch: 1, Began: 1000, Dated: true}
+	marker := logio.Marker{ProducerID: 7, Commit: true, CoordinatorEpoch: 1, Began: 1000}
 	begin(0, 1000)
 	if err := w.end(marker); err != nil {
 		t.Fatal(err)

@@ -4,7 +4,6 @@ import (
 	"hash/crc32"
 	"testing"
 
-	"tidewater/broker/log/shared"
 	"tidewater/internal/disk"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
@@ -37,36 +36,29 @@ func wantExtents(t *testing.T, l *Log, in Info) []logio.Extent {
 	return extents
 }
 
-// An extent says what a read returns. A restart keeps the extents of the active segment, and from
-// the feature level of shared files on also those of sealed ones.
+// An extent says what a read returns. A restart keeps the extents of active and sealed segments.
 func TestExtentsDescribeWhatWasWritten(t *testing.T) {
-	for _, raised := range []bool{false, true} {
-		fs, s := disk.NewMem(0), newStory(100_000)
-		store := shared.NewStore(fs, "journal")
-		if raised {
-			store.Enable()
+	fs, s := disk.NewMem(0), newStory(100_000)
+	change := func(c *Config) { c.SegmentBytes = 3 * extentBytes }
+	l := openLog(t, fs, change)
+	restart := func() {
+		if err := l.Close(); err != nil {
+			t.Fatal(err)
 		}
-		change := func(c *Config) { c.SegmentBytes, c.Shared = 3*extentBytes, store }
-		l := openLog(t, fs, change)
-		restart := func() {
-			if err := l.Close(); err != nil {
-				t.Fatal(err)
-			}
-			l = openLog(t, fs, change)
-		}
-		appendAll(t, l, s.add(t, 5))
-		restart()
-		for len(l.Segments()) < 2 {
-			appendAll(t, l, s.add(t, 7))
-		}
-		sealed, active := l.Segments()[0], l.Segments()[1]
-		extents := wantExtents(t, l, sealed)
-		if len(extents) < 2 || len(extents) > 3 || extents[0].Epoch == logio.EpochUnknown || l.Extents(active) != nil {
-			t.Errorf("the sealed segment has the extents %v, and the active one %v", extents, l.Extents(active))
-		}
-		if restart(); raised && len(wantExtents(t, l, sealed)) != len(extents) || !raised && l.Extents(sealed) != nil {
-			t.Errorf("level raised: %v; after a restart the extents are %v", raised, l.Extents(sealed))
-		}
+		l = openLog(t, fs, change)
+	}
+	appendAll(t, l, s.add(t, 5))
+	restart()
+	for len(l.Segments()) < 2 {
+		appendAll(t, l, s.add(t, 7))
+	}
+	sealed, active := l.Segments()[0], l.Segments()[1]
+	extents := wantExtents(t, l, sealed)
+	if len(extents) < 2 || len(extents) > 3 || extents[0].Epoch == logio.EpochUnknown || l.Extents(active) != nil {
+		t.Errorf("the sealed segment has the extents %v, and the active one %v", extents, l.Extents(active))
+	}
+	if restart(); len(wantExtents(t, l, sealed)) != len(extents) {
+		t.Errorf("after a restart the extents are %v", l.Extents(sealed))
 	}
 }
 

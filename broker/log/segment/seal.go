@@ -79,12 +79,7 @@ func (l *Log) writeIndex(p *part) error {
 	}
 	buf := disk.Alloc(int(indexFileBytes(len(p.points))))
 	h := fileHeader{identity: l.cfg.Identity, generation: generationOf(p.info.Name), base: p.info.Base, first: p.info.First}
-	// Extents came with the feature level of shared files.
-	extents := p.extents
-	if l.cfg.Shared == nil || !l.cfg.Shared.Enabled() {
-		extents = nil
-	}
-	encodeIndex(buf, h, p.info, p.points, extents)
+	encodeIndex(buf, h, p.info, p.points, p.extents)
 	_, err = f.WriteAt(buf, 0)
 	if err == nil {
 		err = f.Sync()

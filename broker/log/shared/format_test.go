@@ -15,11 +15,11 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "rewrite the golden files")
 
-// goldenDirectory has the files of filledWorld, as feature level 17 wrote them.
-const goldenDirectory = "testdata/level-17.zip"
+// goldenDirectory has the files of filledWorld.
+const goldenDirectory = "testdata/directory.zip"
 
-// This build reads and frees the journal, shared files and segments that the first one wrote.
-func TestOldFilesStayReadable(t *testing.T) {
+// This build reads and frees the journal, shared files and segments of the golden directory.
+func TestGoldenFilesAreReadable(t *testing.T) {
 	w := filledWorld(t)
 	if *rewrite {
 		w.must(save(w.mem))

@@ -84,8 +84,8 @@ func NewStore(fs disk.FS, dir string) *Store {
 		changed: map[record.PartitionID]bool{}}
 }
 
-// Enable lets the journal begin shared files, if the file system can free a part of a file. Builds
-// before feature level 17 cannot read them. Existing ones are read and swept without it.
+// Enable lets the journal begin shared files, if the file system can free a part of a file.
+// Existing ones are read and swept without it.
 func (s *Store) Enable() { s.enabled.Store(s.fs.Sparse()) }
 
 // Enabled reports whether the journal may begin shared files.

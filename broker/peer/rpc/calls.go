@@ -16,9 +16,6 @@ var (
 	// Table tells the leaders of a table's partitions how far the table is. The answer is that of
 	// Ends.
 	Table = Call[EndsRequest, EndsAnswer]{0x41, endsRequest, endsAnswer}
-	// Freshen asks the broker that writes a table to bring it up to date. The names are the parts of
-	// the table's namespace, then its own.
-	Freshen = Call[[]string, None]{0x42, names, none}
 	// Forget has a coordinator delete its groups' offsets in topics, which it names.
 	Forget = Call[[]string, None]{0x43, names, none}
 	// Read reads committed, stable records of a log that a broker leads.

@@ -10,7 +10,7 @@ import (
 	"tidewater/internal/record"
 )
 
-// Every name that fits keeps the folder that older builds gave it. Longer ones are cut to fit.
+// A folder has the whole name of its topic if that fits. Longer names are cut.
 func TestPartitionFolderFitsAFileSystem(t *testing.T) {
 	for _, partition := range []int32{0, 10, math.MaxInt32} {
 		id := record.PartitionID{Topic: record.TopicID{1}, Partition: partition}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"tidewater/broker/cluster"
+	"tidewater/internal/featurelevel"
 )
 
 // IdentityFile says which cluster a data directory belongs to and in which of
@@ -93,15 +94,8 @@ func (d *DiskID) UnmarshalText(text []byte) error {
 	return err
 }
 
-// identityVersion 2 has disk, session and the controller's group; 1 is that of
-// a cluster of one. Where there are several directories it is 3: a build that does not
-// support them would start their replicas empty, so it must refuse. A rehearsal has 4: a
-// build that does not know what that is would use the bucket as if it owned it.
-const (
-	identityVersion          = 2
-	identityVersionDisks     = 3
-	identityVersionRehearsal = 4
-)
+// identityVersion is the lowest feature level, so that LoadIdentity refuses a directory below it.
+const identityVersion = featurelevel.Min
 
 // Known reports whether the directory belongs to a cluster.
 func (i *Identity) Known() bool { return i.Cluster != "" }
@@ -133,7 +127,8 @@ func (i *Identity) Join(m *cluster.Membership) {
 	}
 }
 
-// LoadIdentity reads a data directory's identity, false if it has none.
+// LoadIdentity reads a data directory's identity, false if it has none. The error is
+// featurelevel.ErrTooOld for a directory that is too old for this build.
 func LoadIdentity(dir string) (Identity, bool, error) {
 	path := filepath.Join(dir, IdentityFile)
 	text, err := os.ReadFile(path)
@@ -143,15 +138,21 @@ func LoadIdentity(dir string) (Identity, bool, error) {
 	if err != nil {
 		return Identity{}, false, fmt.Errorf("read %s: %w", path, err)
 	}
+	// The version comes first: the other fields of another version may not fit into Identity.
+	var head struct{ Version int }
+	switch err := json.Unmarshal(text, &head); {
+	case err != nil:
+		return Identity{}, false, fmt.Errorf("read %s: %w", path, err)
+	case head.Version < 1 || head.Version > identityVersion:
+		return Identity{}, false, fmt.Errorf("%s has version %d, this build reads %d: use the build that wrote it", path, head.Version, identityVersion)
+	case head.Version < featurelevel.Min:
+		return Identity{}, false, featurelevel.TooOld("data directory " + dir)
+	}
 	var i Identity
 	if err := json.Unmarshal(text, &i); err != nil {
 		return Identity{}, false, fmt.Errorf("read %s: %w", path, err)
 	}
-	if i.Version < 1 || i.Version > identityVersionRehearsal {
-		return Identity{}, false, fmt.Errorf("%s has version %d, this build reads 1 to %d: use the build that wrote it",
-			path, i.Version, identityVersionRehearsal)
-	}
-	if !i.Known() && i.Version > 1 {
+	if !i.Known() {
 		return i, true, nil
 	}
 	if i.ClusterID, err = cluster.ParseID(i.Cluster); err != nil {
@@ -160,31 +161,22 @@ func LoadIdentity(dir string) (Identity, bool, error) {
 	return i, true, nil
 }
 
+// CheckLevels returns featurelevel.ErrTooOld if one of the directories is too old for this build.
+// Call it before anything writes there: even a lock rewrites a file. Lock reports other faults.
+func CheckLevels(dirs ...string) error {
+	for _, dir := range dirs {
+		if _, _, err := LoadIdentity(dir); errors.Is(err, featurelevel.ErrTooOld) {
+			return err
+		}
+	}
+	return nil
+}
+
 // NewIdentity returns the identity of a directory that belongs to no cluster yet.
 func NewIdentity(node int32) Identity {
 	i := Identity{NodeID: node}
 	_, _ = rand.Read(i.Disk[:]) // never fails
 	return i
-}
-
-// upgrade gives an identity of version 1 what it lacks: such a broker was alone.
-func (i *Identity) upgrade() {
-	if i.Version == 1 {
-		_, _ = rand.Read(i.Disk[:]) // never fails
-		m := cluster.Alone(i.InCluster(), i.NodeID, i.Disk)
-		i.Join(&m)
-	}
-}
-
-// version is the oldest one whose builds understand this identity.
-func (i *Identity) version() int {
-	switch {
-	case i.Rehearsal:
-		return identityVersionRehearsal
-	case len(i.Disks) > 0:
-		return identityVersionDisks
-	}
-	return identityVersion
 }
 
 // begin counts a start of the broker.
@@ -205,7 +197,7 @@ func NewCluster() cluster.Identity {
 
 // Save writes the identity so that it lasts.
 func (i Identity) Save(dir string) error {
-	i.Version = i.version()
+	i.Version = identityVersion
 	text, err := json.MarshalIndent(i, "", "  ")
 	if err != nil {
 		return err

@@ -29,6 +29,9 @@ type Config struct {
 	Node  int32    // the broker's id
 }
 
+// All returns the paths of all directories, beginning with First.
+func (c Config) All() []string { return append([]string{c.First}, c.More...) }
+
 // Dir is a locked data directory.
 type Dir struct {
 	Path   string
@@ -54,6 +57,9 @@ func Lock(cfg Config) (*Locked, error) {
 
 // LockUnchecked is Lock without CheckJournal. No replica may start in the directories.
 func LockUnchecked(cfg Config) (_ *Locked, err error) {
+	if err := CheckLevels(cfg.All()...); err != nil {
+		return nil, err
+	}
 	l := &Locked{}
 	defer func() {
 		if err != nil {
@@ -270,7 +276,6 @@ func (i *Identity) checkNew(f *foundDir) error {
 func (l *Locked) Begin(now time.Time) error {
 	id := &l.Identity
 	first := l.Dirs[0].Path
-	id.upgrade()
 	if !l.found && len(l.Dirs) > 1 {
 		// The identities of the others name the first one's disk id. It is saved before
 		// them: after a crash a new one would be drawn, and they would seem another broker's.

@@ -6,7 +6,6 @@
 package local
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -73,7 +72,7 @@ func (b *Broker) hosted(id record.PartitionID, tiered map[record.PartitionID]log
 	memoryStart, memoryBytes := h.InMemory()
 	p.DiskBytes, p.MemoryBytes = h.LocalBytes(), memoryBytes
 	o, leading := h.Marks()
-	if p.LogEnd = cmp.Or(int64(o.LogEnd), -1); !leading {
+	if p.LogEnd = int64(o.LogEnd); !leading {
 		return true
 	}
 	p.Undecided, p.Waiting = int64(o.HighWatermark-o.LastStable), h.Uncommitted()
