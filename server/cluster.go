@@ -99,7 +99,7 @@ func (b *Broker) controllerPart() Part {
 		if !b.controller.Leadership().Leading {
 			return nil // all brokers would report the same
 		}
-		return append(cluster.SuccessionProblems(b.controller.View()), cluster.Mounts{Controller: b.controller}.Problems()...)
+		return append(b.controller.View().SuccessionProblems(), b.controller.View().UnmountProblems()...)
 	}
 	return Part{
 		Name: "controller", Open: b.openController,

@@ -214,7 +214,7 @@ func (n *node) dyingJob(t *testing.T, r mount.Request, step int64) (ended bool) 
 		}
 	}
 	s := mount.New(mount.Config{
-		Node: n.cfg.NodeID, Layout: n.bucket.Layout(), Controller: cluster.Mounts{Controller: n.controller},
+		Node: n.cfg.NodeID, Layout: n.bucket.Layout(), Controller: n.controller,
 		Dir: t.TempDir(), Log: slog.New(slog.DiscardHandler),
 		Store: &objstore.Fault{Store: n.bucket.Store(), Before: count, After: count,
 			Rule: func(objstore.Call) objstore.Effect { return objstore.Effect{Err: ctx.Err()} }},
@@ -282,8 +282,8 @@ func TestUnmountAndMountSurviveACrashAtEveryStep(t *testing.T) {
 	source.wantRestoreProblem("cannot be mounted until its unmount has ended")
 	all(source, mount.Unmount, false)
 	source.wantRestoreProblem("")
-	if v := source.controller.View(); v.TopicCount()+len(cluster.Released(v)) > 0 {
-		t.Fatalf("the source keeps %v and %v", v.Topics(), cluster.Released(v))
+	if v := source.controller.View(); v.TopicCount()+len(v.Released()) > 0 {
+		t.Fatalf("the source keeps %v and %v", v.Topics(), v.Released())
 	}
 	all(target, mount.Mount, true)
 	source.jobFails(mount.Request{Action: mount.Mount, Topic: name(8)}, target.ClusterID(), "is mounting it")
@@ -301,7 +301,7 @@ func TestUnmountAndMountSurviveACrashAtEveryStep(t *testing.T) {
 }
 
 func released(v *cluster.View, name string) bool {
-	for _, t := range cluster.Released(v) {
+	for _, t := range v.Released() {
 		if t.Name == name {
 			return true
 		}

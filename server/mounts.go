@@ -36,7 +36,7 @@ func (b *Broker) openMounts(context.Context) error {
 		return b.ensureTopic(ctx, b.role.coordinatorTopic(cluster.ConsumerOffsetsTopic))
 	}
 	b.mounts = mount.New(mount.Config{
-		Node: b.cfg.NodeID, Store: b.bucket.Store(), Layout: b.bucket.Layout(), Controller: cluster.Mounts{Controller: b.controller},
+		Node: b.cfg.NodeID, Store: b.bucket.Store(), Layout: b.bucket.Layout(), Controller: b.controller,
 		Network: b.member.Calls(), Dir: filepath.Join(b.cfg.DataDir, datadir.CopyingDir), Log: b.log, GuardRelease: b.tables.Final.Unmount,
 		Groups:  &mount.Groups{Read: b.coordinators.ReadTopicOffsets, Add: b.coordinators.AddTopicOffsets, CreateTopic: createOffsetsTopic},
 		Schemas: &mount.Schemas{Export: b.schemas.Export, Carry: b.schemas.Carry},

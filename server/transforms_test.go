@@ -397,7 +397,7 @@ func TestTransformHasTheRightsOfItsUser(t *testing.T) {
 	ada.untilDone()
 	wantOutput(t, n, "out", 0, "1", root...)
 
-	group := cluster.Transforms{View: n.controller.View()}.Get("x").Group()
+	group := n.controller.View().Transform("x").Group()
 	committed, _ := n.admin.CommitOffsets(ctx, group, kadm.OffsetsList{{Topic: "in"}}.Offsets())
 	deleted, _ := n.admin.DeleteGroup(ctx, group)
 	fencer, _ := openClient(t, n.KafkaAddr(), append(root, kgo.TransactionalID(group+".0"))...)

@@ -81,7 +81,7 @@ func checkName(name string) error {
 func (c *caller) do(ctx context.Context, actor auditlog.Actor) error {
 	switch c.req.Verb {
 	case api.List:
-		for _, t := range c.s.transforms().All() {
+		for _, t := range c.s.cfg.Controller.View().Transforms() {
 			if c.sees(t) {
 				c.resp.Transforms = append(c.resp.Transforms, c.summary(t))
 			}
@@ -127,7 +127,7 @@ func (c *caller) change(ctx context.Context, actor auditlog.Actor, do func(conte
 	if err != nil {
 		return err
 	}
-	old := cluster.Transforms{View: v}.Get(c.req.Name)
+	old := v.Transform(c.req.Name)
 	if old == nil && c.req.Verb != api.Deploy {
 		return c.unknown()
 	}
@@ -188,7 +188,7 @@ func (c *caller) find(ctx context.Context) (*cluster.Transform, error) {
 	fresh, cancel := context.WithTimeout(ctx, openPatience)
 	defer cancel()
 	_, _ = c.s.cfg.Controller.Fresh(fresh)
-	if t := c.s.transforms().Get(c.req.Name); t != nil && c.sees(t) {
+	if t := c.s.cfg.Controller.View().Transform(c.req.Name); t != nil && c.sees(t) {
 		return t, nil
 	}
 	return nil, c.unknown()

@@ -24,7 +24,7 @@ func (c *caller) set(ctx context.Context, t cluster.Transform) (*cluster.Transfo
 	if z := c.s.cfg.Authorizer; z != nil && !z.Administers(&c.who) {
 		ctx = cluster.ForUser(ctx, true)
 	}
-	return c.s.store().Set(ctx, t)
+	return c.s.cfg.Controller.SetTransform(ctx, t)
 }
 
 // fenceAll ends the sessions of a transform in all partitions. The caller has changed the transform
@@ -88,7 +88,7 @@ func (c *caller) mayMove(t *cluster.Transform) error {
 }
 
 func (c *caller) delete(ctx context.Context, t *cluster.Transform) (*cluster.Transform, error) {
-	if err := c.s.store().Delete(ctx, t); err != nil {
+	if err := c.s.cfg.Controller.DeleteTransform(ctx, t); err != nil {
 		return nil, err
 	}
 	err := c.fenceAll(ctx, t)

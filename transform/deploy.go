@@ -83,8 +83,8 @@ func (c *caller) define(old *cluster.Transform, d *api.Deployment) (t cluster.Tr
 		return t, err
 	}
 	t.OwnDeploy = t.User.Principal == c.who.Principal
-	all := c.s.transforms()
-	if err := c.bindTopics(all.View, &t, d); err != nil {
+	v := c.s.cfg.Controller.View()
+	if err := c.bindTopics(v, &t, d); err != nil {
 		return t, err
 	}
 	if old != nil && old.Input != t.Input {
@@ -93,7 +93,7 @@ func (c *caller) define(old *cluster.Transform, d *api.Deployment) (t cluster.Tr
 		}
 		t.Detail = "" // it is for the readers of the old input
 	}
-	return t, all.Check(&t)
+	return t, v.CheckTransform(&t)
 }
 
 // user returns the user whose rights and quotas the transform is to have.

@@ -32,15 +32,15 @@ const (
 // guard stops the transforms that have lost a topic, their user or a right. The controller's leader
 // does it, because such a transform may have no partition anywhere. The Kafka API has already begun
 // to refuse its requests.
-func (s *Service) guard(ctx context.Context, all cluster.Transforms) {
-	if l := s.cfg.Controller.Leadership(); !l.Leading || !l.Ready || all.View.Restoring() {
+func (s *Service) guard(ctx context.Context, v *cluster.View) {
+	if l := s.cfg.Controller.Leadership(); !l.Leading || !l.Ready || v.Restoring() {
 		return
 	}
-	for _, t := range all.All() {
+	for _, t := range v.Transforms() {
 		if t.State != cluster.TransformRunning {
 			continue
 		}
-		if why := s.lacks(all.View, t); why != nil && s.halt(ctx, t, why) != nil {
+		if why := s.lacks(v, t); why != nil && s.halt(ctx, t, why) != nil {
 			return // one cause usually fails all of them
 		}
 	}
@@ -84,7 +84,7 @@ func (s *Service) halt(ctx context.Context, t *cluster.Transform, why *stop) err
 	defer cancel()
 	stopped := *t
 	stopped.State, stopped.Cause, stopped.Detail = cluster.TransformStopped, why.cause, printable(why.detail, detailBytesMax)
-	_, err := s.store().Set(ctx, stopped)
+	_, err := s.cfg.Controller.SetTransform(ctx, stopped)
 	if errors.Is(err, cluster.ErrTransformChanged) {
 		return nil
 	}

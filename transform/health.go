@@ -56,7 +56,7 @@ func (s *Service) reported() []*cluster.Transform {
 	if !s.open.Load() || !s.cfg.Controller.Leadership().Leading {
 		return nil
 	}
-	return s.transforms().All()
+	return s.cfg.Controller.View().Transforms()
 }
 
 func stopped(t *cluster.Transform) bool {

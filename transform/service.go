@@ -107,11 +107,11 @@ func (s *Service) Wake() { loop.Wake(s.wake) }
 func (s *Service) Run(ctx context.Context) error {
 	defer s.stopRunners(func(*runner) bool { return true })
 	for {
-		all := s.transforms()
-		s.follow(ctx, all)
-		s.guard(ctx, all)
+		v := s.cfg.Controller.View()
+		s.follow(ctx, v)
+		s.guard(ctx, v)
 		var again <-chan time.Time
-		if len(all.All()) > 0 {
+		if len(v.Transforms()) > 0 {
 			again = time.After(guardEvery)
 		}
 		select {
@@ -125,19 +125,11 @@ func (s *Service) Run(ctx context.Context) error {
 	}
 }
 
-func (s *Service) transforms() cluster.Transforms {
-	return cluster.Transforms{View: s.cfg.Controller.View()}
-}
-
-func (s *Service) store() cluster.TransformStore {
-	return cluster.TransformStore{Controller: s.cfg.Controller}
-}
-
 // follow starts and stops runners until they match the transforms and the leaders.
-func (s *Service) follow(ctx context.Context, all cluster.Transforms) {
+func (s *Service) follow(ctx context.Context, v *cluster.View) {
 	led := map[string][]int32{}
-	for _, t := range all.All() {
-		if input := all.View.Topic(t.Input.ID); input != nil && t.State == cluster.TransformRunning && !all.View.Restoring() {
+	for _, t := range v.Transforms() {
+		if input := v.Topic(t.Input.ID); input != nil && t.State == cluster.TransformRunning && !v.Restoring() {
 			for p := range int32(len(input.Partitions)) {
 				if s.cfg.Leader(input, p) == s.cfg.Node {
 					led[t.Name] = append(led[t.Name], p)
@@ -145,15 +137,17 @@ func (s *Service) follow(ctx context.Context, all cluster.Transforms) {
 			}
 		}
 	}
-	s.stopRunners(func(r *runner) bool { return led[r.t.Name] == nil || all.Get(r.t.Name).Revision != r.t.Revision })
+	s.stopRunners(func(r *runner) bool { return led[r.t.Name] == nil || v.Transform(r.t.Name).Revision != r.t.Revision })
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	// A transform of the same name may have another input, whose readers must not get the old
 	// lines.
-	maps.DeleteFunc(s.histories, func(name string, h *history) bool { return all.Get(name) == nil || all.Get(name).Input != h.input })
+	maps.DeleteFunc(s.histories, func(name string, h *history) bool {
+		return v.Transform(name) == nil || v.Transform(name).Input != h.input
+	})
 	for name, partitions := range led { // order does not matter
-		if t := all.Get(name); s.runners[name] == nil {
+		if t := v.Transform(name); s.runners[name] == nil {
 			if s.histories[name] == nil {
 				s.histories[name] = &history{input: t.Input}
 			}

@@ -72,7 +72,7 @@ func openSession(ctx context.Context, c *client, t *cluster.Transform, partition
 	if err != nil {
 		return nil, fmt.Errorf("read the transform from the controller: %w", err)
 	}
-	if now := (cluster.Transforms{View: v}).Get(t.Name); now == nil || now.Revision != t.Revision {
+	if now := v.Transform(t.Name); now == nil || now.Revision != t.Revision {
 		return nil, cluster.ErrTransformChanged
 	}
 	err = c.kafka.AtCoordinator(ctx, retryFor(openPatience), loopback.GroupCoordinator, t.Group(), func(node int32) error {

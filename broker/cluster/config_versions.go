@@ -7,16 +7,13 @@ import (
 	"tidewater/internal/record"
 )
 
-// ConfigVersions changes Topic.ConfigVersion without a change of the properties.
-type ConfigVersions struct{ Controller *Controller }
-
 var errVersionReached = errors.New("the topic has that version")
 
-// Raise raises the version of a topic to least, with one command for each step. It changes nothing
-// if only this broker's view was behind.
-func (vs ConfigVersions) Raise(ctx context.Context, id record.TopicID, least uint64) (err error) {
+// RaiseConfigVersion raises a topic's ConfigVersion to least, with one command for each step, and
+// keeps its properties. It changes nothing if only this broker's view was behind.
+func (c *Controller) RaiseConfigVersion(ctx context.Context, id record.TopicID, least uint64) (err error) {
 	for err == nil {
-		_, err = vs.Controller.change(ctx, false, func(p planner) (Command, error) {
+		_, err = c.change(ctx, false, func(p planner) (Command, error) {
 			t := p.v.Topic(id)
 			if t == nil || t.ConfigVersion >= least {
 				return nil, errVersionReached

@@ -102,7 +102,7 @@ func (d *duties) succession(ctx context.Context, _ time.Time) error {
 			return fmt.Errorf("record that topics have their replicas: %w", err)
 		}
 	}
-	if left := SetAside(v); len(left) < len(v.Settings().SetAside) {
+	if left := v.SetAside(); len(left) < len(v.Settings().SetAside) {
 		cmd := &SetBrokerConfigs{Node: ClusterDefault, Expected: v.brokerConfigs[ClusterDefault].Version, Props: withSetAside(v, left)}
 		if err := d.propose(ctx, cmd); err != nil {
 			return fmt.Errorf("record that topics are no longer set aside: %w", err)

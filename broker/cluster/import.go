@@ -48,7 +48,7 @@ func (c *Controller) Import(ctx context.Context, from *View, o ImportOptions) er
 		return err
 	}
 	// The transforms do not run before the last command has ended the restore.
-	for _, t := range (Transforms{from}).All() {
+	for _, t := range from.Transforms() {
 		if _, err := c.do(ctx, &SetTransform{Transform: t}); err != nil && !errors.Is(err, ErrConflict) { // an earlier attempt has stored it
 			return fmt.Errorf("import transform %s: %w", t.Name, err)
 		}

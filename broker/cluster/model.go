@@ -102,7 +102,7 @@ type Topic struct {
 	// Configs are the topic's own properties under their canonical names. For all others, the broker's
 	// defaults apply.
 	Configs map[string]string `cbor:"6,keyasint"`
-	// ConfigVersion rises by one with each change of Configs, and by ConfigVersions.Raise.
+	// ConfigVersion rises by one with each change of Configs, and by RaiseConfigVersion.
 	ConfigVersion uint64 `cbor:"7,keyasint,omitempty"`
 }
 

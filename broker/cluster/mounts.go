@@ -57,7 +57,7 @@ func (v *View) Mount(id record.TopicID) Mount {
 
 // RefusesRecords returns the error that an append to a topic gets, or nil if the topic accepts
 // records.
-func RefusesRecords(v *View, id record.TopicID) error {
+func (v *View) RefusesRecords(id record.TopicID) error {
 	// A replica runs on for a moment after the view has lost its topic, and a release also ends the
 	// close. The mounted topic would lack what the replica acks in that moment.
 	if v.Topic(id) == nil {
@@ -70,7 +70,7 @@ func RefusesRecords(v *View, id record.TopicID) error {
 }
 
 // Released returns the topics that the cluster has given up and not offered to others yet, by name.
-func Released(v *View) (topics []*Topic) {
+func (v *View) Released() (topics []*Topic) {
 	for m := range maps.Values(v.mounts) {
 		if m.Released != nil {
 			topics = append(topics, m.Released)
@@ -156,14 +156,11 @@ func (f *ForgetMount) apply(s *state) (any, error) {
 	return nil, nil
 }
 
-// Mounts sends the commands about mounted and unmounted topics.
-type Mounts struct{ *Controller }
+// NewTopicID returns an id for MountTopic.
+func (c *Controller) NewTopicID() (record.TopicID, error) { return newTopicID(c.cfg.Random) }
 
-// NewTopicID returns an id for Mount.
-func (c Mounts) NewTopicID() (record.TopicID, error) { return newTopicID(c.cfg.Random) }
-
-// Mount is CreateTopic for a topic whose partitions begin with records in the bucket.
-func (c Mounts) Mount(ctx context.Context, s TopicSpec, validateOnly bool) error {
+// MountTopic is CreateTopic for a topic whose partitions begin with records in the bucket.
+func (c *Controller) MountTopic(ctx context.Context, s TopicSpec, validateOnly bool) error {
 	_, err := c.change(ctx, validateOnly, func(p planner) (Command, error) {
 		if err := p.ready(); err != nil {
 			return nil, err
@@ -177,16 +174,17 @@ func (c Mounts) Mount(ctx context.Context, s TopicSpec, validateOnly bool) error
 	return err
 }
 
-// SetClosed makes a topic refuse new records, or accept them again.
-func (c Mounts) SetClosed(ctx context.Context, id record.TopicID, closed bool) error {
+// SetTopicClosed makes a topic refuse new records, or accept them again.
+func (c *Controller) SetTopicClosed(ctx context.Context, id record.TopicID, closed bool) error {
 	_, err := c.change(ctx, false, func(p planner) (Command, error) {
 		return asCommand(&CloseTopic{Topic: id, Open: !closed}, p.ready())
 	})
 	return err
 }
 
-// Release removes a closed topic, if it still is as in the view seen. Its objects and tables stay.
-func (c Mounts) Release(ctx context.Context, seen *View, id record.TopicID) error {
+// ReleaseTopic removes a closed topic, if it still is as in the view seen. Its objects and tables
+// stay.
+func (c *Controller) ReleaseTopic(ctx context.Context, seen *View, id record.TopicID) error {
 	t := seen.Topic(id)
 	_, err := c.change(ctx, false, func(p planner) (Command, error) {
 		d, err := p.deleteTopic(id)
@@ -199,16 +197,15 @@ func (c Mounts) Release(ctx context.Context, seen *View, id record.TopicID) erro
 	return err
 }
 
-// Forget removes a released topic from the state, after it was offered.
-func (c Mounts) Forget(ctx context.Context, id record.TopicID) error {
+// ForgetMount removes a released topic from the state, after it was offered.
+func (c *Controller) ForgetMount(ctx context.Context, id record.TopicID) error {
 	_, err := c.do(ctx, &ForgetMount{Topic: id})
 	return err
 }
 
-// Problems reports the unmounts that have begun and not ended. An unmount that fails stays in that
-// state until an operator repeats or cancels it.
-func (c Mounts) Problems() (out []problem.Problem) {
-	v := c.View()
+// UnmountProblems reports the unmounts that have begun and not ended. An unmount that fails stays
+// in that state until an operator repeats or cancels it.
+func (v *View) UnmountProblems() (out []problem.Problem) {
 	var closed []string
 	for id, m := range v.mounts {
 		if t := v.Topic(id); t != nil && m.ClosedAt > 0 {
@@ -221,7 +218,7 @@ func (c Mounts) Problems() (out []problem.Problem) {
 			Remedy: fmt.Sprintf("if the command has stopped, run 'tidewater topic unmount %s' again, or with --cancel", name),
 		})
 	}
-	for _, t := range Released(v) {
+	for _, t := range v.Released() {
 		out = append(out, problem.Problem{
 			Cause:  fmt.Sprintf("topic %s has left this cluster, and cannot be mounted until its unmount has ended", t.Name),
 			Remedy: fmt.Sprintf("if the command has stopped, run 'tidewater topic unmount %s' again", t.Name),

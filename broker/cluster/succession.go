@@ -24,9 +24,9 @@ func (v *View) Settings() kafkaconfig.ClusterSettings {
 }
 
 // Inherited returns the cluster-wide properties that a successor gets in addition to those of the
-// snapshot from. own is Broker.Defaults of the successor's first broker.
-func Inherited(from *View, own map[string]string) map[string]string {
-	return kafkaconfig.Inherit(layersOf(from), own)
+// snapshot v. own is Broker.Defaults of the successor's first broker.
+func (v *View) Inherited(own map[string]string) map[string]string {
+	return kafkaconfig.Inherit(layersOf(v), own)
 }
 
 func layersOf(v *View) kafkaconfig.Source {
@@ -90,15 +90,15 @@ func (f *Floors) Raise(v *View, restores uint32) {
 
 // WithSetAside returns the view of a snapshot without some topics. Their names stay
 // reserved until they are restored, or until an operator gives them up.
-func WithSetAside(v *View, names []string) *View {
-	s := stateOf(*Without(v, func(t *Topic) bool { return slices.Contains(names, t.Name) }))
+func (v *View) WithSetAside(names []string) *View {
+	s := stateOf(*v.Without(func(t *Topic) bool { return slices.Contains(names, t.Name) }))
 	s.shared = allLetters
-	brokerConfigTable.put(s, ClusterDefault, &brokerConfig{Props: withSetAside(v, slices.Concat(SetAside(v), names)), Version: 1})
+	brokerConfigTable.put(s, ClusterDefault, &brokerConfig{Props: withSetAside(v, slices.Concat(v.SetAside(), names)), Version: 1})
 	return s.View()
 }
 
 // SetAside returns the names of the topics that are set aside.
-func SetAside(v *View) []string {
+func (v *View) SetAside() []string {
 	return slices.DeleteFunc(v.Settings().SetAside, func(name string) bool { return v.TopicByName(name) != nil })
 }
 
@@ -114,7 +114,7 @@ func withSetAside(v *View, names []string) map[string]string {
 // checkNotSetAside refuses a new, empty topic in the place of one that is set aside. Producers
 // would write to it, and consumers would skip the records that are still in the bucket.
 func checkNotSetAside(v *View, name string) error {
-	if !slices.Contains(SetAside(v), name) {
+	if !slices.Contains(v.SetAside(), name) {
 		return nil
 	}
 	return fmt.Errorf("%w: topic %s is set aside since a restore or promote; 'tidewater cluster status' says what to do", ErrPolicy, name)
@@ -124,8 +124,8 @@ func checkNotSetAside(v *View, name string) error {
 const namedMax = 5
 
 // SuccessionProblems returns what a restore or promote has left for the operator to do.
-func SuccessionProblems(v *View) (found []problem.Problem) {
-	for _, name := range SetAside(v) {
+func (v *View) SuccessionProblems() (found []problem.Problem) {
+	for _, name := range v.SetAside() {
 		found = append(found, problem.Problem{
 			Cause: fmt.Sprintf("topic %s is set aside and accepts no records: "+
 				"a restore or promote has left it in the bucket, because it is damaged or still has to be copied", name),

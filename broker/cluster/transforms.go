@@ -114,38 +114,35 @@ func (t *Transform) Written() []TopicRef {
 	return append(slices.Clip(t.Outputs), t.DeadLetter)
 }
 
-// Transforms reads the transforms of a view.
-type Transforms struct{ View *View }
+// Transform finds a transform, nil if there is none.
+func (v *View) Transform(name string) *Transform { return v.transforms[name] }
 
-// Get finds a transform, nil if there is none.
-func (ts Transforms) Get(name string) *Transform { return ts.View.transforms[name] }
-
-// All lists the transforms by name.
-func (ts Transforms) All() []*Transform {
-	return slices.SortedFunc(maps.Values(ts.View.transforms), func(a, b *Transform) int { return strings.Compare(a.Name, b.Name) })
+// Transforms lists the transforms by name.
+func (v *View) Transforms() []*Transform {
+	return slices.SortedFunc(maps.Values(v.transforms), func(a, b *Transform) int { return strings.Compare(a.Name, b.Name) })
 }
 
-// Held returns the view of a snapshot in which some transforms are TransformHeld. causes has their
-// causes by name.
-func (ts Transforms) Held(causes map[string]string) *View {
-	s := stateOf(*ts.View)
+// WithHeldTransforms returns the view of a snapshot in which some transforms are TransformHeld.
+// causes has their causes by name.
+func (v *View) WithHeldTransforms(causes map[string]string) *View {
+	s := stateOf(*v)
 	s.shared = allLetters             // the view stays as it is
 	for name, cause := range causes { // order does not matter
-		held := *ts.Get(name)
+		held := *v.Transform(name)
 		held.State, held.Cause, held.Detail = TransformHeld, cause, ""
 		transformTable.put(s, name, &held)
 	}
 	return s.View()
 }
 
-// Check returns why t cannot be stored, in place of the transform of its name.
-func (ts Transforms) Check(t *Transform) error {
+// CheckTransform returns why t cannot be stored, in place of the transform of its name.
+func (v *View) CheckTransform(t *Transform) error {
 	bare := *t
 	bare.Cause, bare.Detail = "", "" // a stop must always fit
 	if size := len(marshal(&bare)); size > transformBytesMax {
 		return fmt.Errorf("%w: the transform's topics and environment have %d bytes, at most %d are kept", ErrPolicy, size, transformBytesMax)
 	}
-	if t.State == TransformRunning && ts.feedsItself(t) {
+	if t.State == TransformRunning && v.feedsItself(t) {
 		return fmt.Errorf("%w: the output would reach the input %s again, directly or through other transforms: choose another output",
 			ErrPolicy, t.Input.Name)
 	}
@@ -154,9 +151,9 @@ func (ts Transforms) Check(t *Transform) error {
 
 // feedsItself reports whether there is a path of transforms from a topic that t writes to its
 // input.
-func (ts Transforms) feedsItself(t *Transform) bool {
+func (v *View) feedsItself(t *Transform) bool {
 	next := map[record.TopicID][]TopicRef{}
-	for _, other := range ts.View.transforms { // order does not matter
+	for _, other := range v.transforms { // order does not matter
 		if other.Name != t.Name {
 			next[other.Input.ID] = append(next[other.Input.ID], other.Written()...)
 		}
@@ -175,13 +172,11 @@ func (ts Transforms) feedsItself(t *Transform) bool {
 // ErrTransformChanged reports that a transform is no longer the one that the caller has read.
 var ErrTransformChanged = errors.New("the transform was changed meanwhile: look at it with 'tidewater transform describe', and try again")
 
-// TransformStore changes transforms.
-type TransformStore struct{ Controller *Controller }
-
-// Set stores a transform, and returns it with its new revision. t.Revision must be that of the
-// transform that it replaces, or 0 for a new one. Otherwise the error is ErrTransformChanged.
-func (ts TransformStore) Set(ctx context.Context, t Transform) (*Transform, error) {
-	stored, err := ts.Controller.change(ctx, false, func(p planner) (Command, error) {
+// SetTransform stores a transform, and returns it with its new revision. t.Revision must be that
+// of the transform that it replaces, or 0 for a new one. Otherwise the error is
+// ErrTransformChanged.
+func (c *Controller) SetTransform(ctx context.Context, t Transform) (*Transform, error) {
+	stored, err := c.change(ctx, false, func(p planner) (Command, error) {
 		if p.v.transforms[t.Name].revision() != t.Revision {
 			return nil, ErrTransformChanged
 		}
@@ -190,7 +185,7 @@ func (ts TransformStore) Set(ctx context.Context, t Transform) (*Transform, erro
 				return nil, err
 			}
 		}
-		return &SetTransform{Expected: t.Revision, Transform: &t}, Transforms{p.v}.Check(&t)
+		return &SetTransform{Expected: t.Revision, Transform: &t}, p.v.CheckTransform(&t)
 	})
 	if result, ok := stored.(*Transform); ok || err != nil {
 		return result, err
@@ -198,9 +193,9 @@ func (ts TransformStore) Set(ctx context.Context, t Transform) (*Transform, erro
 	return nil, ErrUnknownOutcome // a snapshot has replaced the log, and the result with it
 }
 
-// Delete removes a transform, if it still has its revision.
-func (ts TransformStore) Delete(ctx context.Context, t *Transform) error {
-	_, err := ts.Controller.change(ctx, false, func(p planner) (Command, error) {
+// DeleteTransform removes a transform, if it still has its revision.
+func (c *Controller) DeleteTransform(ctx context.Context, t *Transform) error {
+	_, err := c.change(ctx, false, func(p planner) (Command, error) {
 		if p.v.transforms[t.Name].revision() != t.Revision {
 			return nil, ErrTransformChanged
 		}

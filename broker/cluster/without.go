@@ -2,7 +2,7 @@ package cluster
 
 // Without returns the view of a snapshot without some of its topics. They count as deleted topics
 // whose objects and tables stay, so that groups forget their offsets and nothing else is removed.
-func Without(v *View, drop func(*Topic) bool) *View {
+func (v *View) Without(drop func(*Topic) bool) *View {
 	s := stateOf(*v)
 	s.shared = allLetters // v stays as it is
 	for _, t := range v.Topics() {

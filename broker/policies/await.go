@@ -77,7 +77,7 @@ func (p *Policies) Answer(ctx context.Context, r Enforce) (confirmed []int32, _ 
 func (p *Policies) ReachFloors(ctx context.Context) error {
 	ctx, stop := context.WithTimeout(ctx, awaitWithin)
 	defer stop()
-	v, versions := p.cfg.Controller.View(), cluster.ConfigVersions{Controller: p.cfg.Controller}
+	v := p.cfg.Controller.View()
 	for _, replica := range p.cfg.Replicas.All() {
 		t := v.Topic(replica.ID().Topic)
 		if t == nil {
@@ -85,7 +85,7 @@ func (p *Policies) ReachFloors(ctx context.Context) error {
 		}
 		known := partition.ConfigFloorAt(t.ConfigVersion)
 		if floor := known.Max(replica.Partition); floor > known && replica.Leadership().Leading {
-			if err := versions.Raise(ctx, t.ID, uint64(floor)); err != nil {
+			if err := p.cfg.Controller.RaiseConfigVersion(ctx, t.ID, uint64(floor)); err != nil {
 				return fmt.Errorf("%s refuses records until this broker gets the topic's newest policy from the controller: %w", replica.Name(), err)
 			}
 		}

@@ -286,7 +286,7 @@ func (ps *Set) openFiles(r *absent) (*opening, error) {
 		// h.Partition is set below. Nothing calls Wake before the group has started.
 		Wake:     func() { d.pending.add(h) },
 		Sealed:   func() { d.sealed.Store(true) },
-		Restored: first, Closed: func() error { return cluster.RefusesRecords(ps.view(), id.Topic) },
+		Restored: first, Closed: func() error { return ps.view().RefusesRecords(id.Topic) },
 	}
 	if g, ok := d.Host.Recovered(id); ok {
 		// The journal has the group. Its mark says how far the segments go; the start replays the

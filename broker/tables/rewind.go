@@ -42,7 +42,7 @@ type Rewind struct {
 // RestoreWindow returns how far back a restore can go, by the cluster's settings and those of all
 // its brokers. It is at least the default of delete-grace.
 func RestoreWindow(v *cluster.View) time.Duration {
-	set, files := v.Settings(), kafkaconfig.ParseCluster(cluster.Inherited(v, nil))
+	set, files := v.Settings(), kafkaconfig.ParseCluster(v.Inherited(nil))
 	return max(set.RestoreWindow, set.DeleteGrace, files.RestoreWindow, files.DeleteGrace, kafkaconfig.DeleteGraceDefault)
 }
 

@@ -183,6 +183,6 @@ func (m *Mirror) Properties(t *cluster.Topic) map[string]string {
 		return t.Configs
 	}
 	// the source has checked them
-	defaults, _ := topicconfig.BrokerDefaults(topicconfig.Merge(v.BrokerConfigs(cluster.ClusterDefault), cluster.Inherited(v, nil)))
+	defaults, _ := topicconfig.BrokerDefaults(topicconfig.Merge(v.BrokerConfigs(cluster.ClusterDefault), v.Inherited(nil)))
 	return topicconfig.Merge(topicconfig.Merge(defaults, there.Configs), t.Configs)
 }

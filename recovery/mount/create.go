@@ -60,7 +60,7 @@ func (j *job) plan(ctx context.Context, from *source, id record.TopicID) (cluste
 		return spec, fmt.Errorf("the new topic must be tiered, because its records are in the bucket: " +
 			"do not set remote.storage.enable or tidewater.readreplica")
 	}
-	return spec, j.cfg.Controller.Mount(ctx, spec, true)
+	return spec, j.cfg.Controller.MountTopic(ctx, spec, true)
 }
 
 // reserved reports whether a topic holds the state of brokers.
@@ -112,7 +112,7 @@ const leaderWait = 10 * time.Second
 // clients can use it. Call awaitGroups first.
 func (j *job) create(ctx context.Context, spec cluster.TopicSpec, offsets group.TopicOffsets) error {
 	j.step("creating topic %s", spec.Name)
-	if err := j.cfg.Controller.Mount(ctx, spec, false); err != nil {
+	if err := j.cfg.Controller.MountTopic(ctx, spec, false); err != nil {
 		return err
 	}
 	if err := j.addOffsets(ctx, spec.Name, offsets); err != nil {

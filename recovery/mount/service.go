@@ -47,17 +47,17 @@ type Config struct {
 	Fault Fault
 }
 
-// Controller is the cluster's controller: cluster.Mounts, or a simulated connection to it.
+// Controller is the cluster's controller: *cluster.Controller, or a simulated connection to it.
 type Controller interface {
 	View() *cluster.View
 	Fresh(context.Context) (*cluster.View, error)
 	WaitView(context.Context, func(*cluster.View) bool) (*cluster.View, error)
 	Settings(*cluster.Topic) topicconfig.Settings
 	NewTopicID() (record.TopicID, error)
-	Mount(ctx context.Context, s cluster.TopicSpec, validateOnly bool) error
-	SetClosed(ctx context.Context, id record.TopicID, closed bool) error
-	Release(ctx context.Context, seen *cluster.View, id record.TopicID) error
-	Forget(context.Context, record.TopicID) error
+	MountTopic(ctx context.Context, s cluster.TopicSpec, validateOnly bool) error
+	SetTopicClosed(ctx context.Context, id record.TopicID, closed bool) error
+	ReleaseTopic(ctx context.Context, seen *cluster.View, id record.TopicID) error
+	ForgetMount(context.Context, record.TopicID) error
 }
 
 // Fault plants bugs, so that the simulation can show that it catches them. The zero value plants

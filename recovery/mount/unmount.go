@@ -33,7 +33,7 @@ func (j *job) unmount(ctx context.Context) (Result, error) {
 		return Result{}, err
 	}
 	// An interrupted unmount comes first: a producer may have created a new topic of that name since.
-	released := cluster.Released(v)
+	released := v.Released()
 	t := v.TopicByName(j.Topic)
 	if i := slices.IndexFunc(released, func(t *cluster.Topic) bool { return t.Name == j.Topic }); i >= 0 {
 		t = released[i]
@@ -60,7 +60,7 @@ func (j *job) release(ctx context.Context, t *cluster.Topic) error {
 	if err := j.movable(t); err != nil {
 		return err
 	}
-	if err := j.cfg.Controller.SetClosed(ctx, t.ID, true); err != nil {
+	if err := j.cfg.Controller.SetTopicClosed(ctx, t.ID, true); err != nil {
 		return err
 	}
 	v := j.cfg.Controller.View()
@@ -75,7 +75,7 @@ func (j *job) release(ctx context.Context, t *cluster.Topic) error {
 		if err := j.saveOffsets(ctx, t); err != nil { // the release deletes them
 			return err
 		}
-		return j.cfg.Controller.Release(ctx, v, t.ID)
+		return j.cfg.Controller.ReleaseTopic(ctx, v, t.ID)
 	}
 	if err == nil && j.cfg.GuardRelease != nil {
 		err = j.cfg.GuardRelease(ctx, t, release)
@@ -105,7 +105,7 @@ func (j *job) cancel(ctx context.Context) error {
 	if t == nil {
 		return errors.New("the cluster has no such topic; if its unmount has removed it, run that again without --cancel, and mount the topic here")
 	}
-	if err := j.cfg.Controller.SetClosed(ctx, t.ID, false); err != nil {
+	if err := j.cfg.Controller.SetTopicClosed(ctx, t.ID, false); err != nil {
 		return err
 	}
 	j.dropSavedOffsets(ctx, t)
@@ -317,7 +317,7 @@ func (j *job) offer(ctx context.Context, t *cluster.Topic) (Offer, error) {
 	if err := store.Put(ctx, l.Offer(t.Name, t.ID), body); err != nil {
 		return o, err
 	}
-	if err := j.cfg.Controller.Forget(ctx, t.ID); err != nil {
+	if err := j.cfg.Controller.ForgetMount(ctx, t.ID); err != nil {
 		return o, err
 	}
 	j.dropSavedOffsets(ctx, t) // only now: until then the offer may be written again

@@ -415,7 +415,7 @@ func (r *restorer) report(c *restored.Cluster) (*RestoreReport, error) {
 	out.At, out.SetAside, out.Omitted, out.Unmounted = r.at, r.setAside, r.omitted, r.unmounted
 	out.Replaced, out.Renamed, out.TableFaults, out.OlderPolicies = r.replaced, r.renamed, r.tableFaults, r.olderPolicies
 	out.CopyBack = r.copyBack
-	out.Aborted, out.Damaged, out.Inherited = found.Aborted, r.damaged, cluster.Inherited(v, r.cfg.Defaults)
+	out.Aborted, out.Damaged, out.Inherited = found.Aborted, r.damaged, v.Inherited(r.cfg.Defaults)
 	for _, p := range found.Partitions {
 		out.addLog(&p)
 		if p.Behind > 0 {

@@ -73,7 +73,7 @@ func (r *restorer) withoutDamaged(c restore.Config) restore.Config {
 		if err != nil {
 			return nil, fmt.Errorf("read cluster metadata: %w", err)
 		}
-		return cluster.WithSetAside(v, damagedNames(r.damaged)).EncodeWithSecrets(), nil
+		return v.WithSetAside(damagedNames(r.damaged)).EncodeWithSecrets(), nil
 	}
 	return c
 }

@@ -137,9 +137,9 @@ func (r *restorer) edit(ctx context.Context, l manifest.Layout, blob []byte) ([]
 		}
 	}
 	if len(r.copyBack) > 0 {
-		v = cluster.WithSetAside(v, r.copyBack)
+		v = v.WithSetAside(r.copyBack)
 	}
-	return cluster.Without(v, func(t *cluster.Topic) bool { return unmounted[t.ID] || left(t) }).EncodeWithSecrets(), nil
+	return v.Without(func(t *cluster.Topic) bool { return unmounted[t.ID] || left(t) }).EncodeWithSecrets(), nil
 }
 
 // compareTopics notes the topics of the newest metadata that the restored ones lack, or have with

@@ -27,9 +27,9 @@ func holdTransforms(metadata []byte, found *restored.Cluster) ([]byte, map[strin
 	if err != nil {
 		return nil, nil, fmt.Errorf("read cluster metadata: %w", err)
 	}
-	transforms, causes := cluster.Transforms{View: v}, map[string]string{}
-	for _, t := range transforms.All() {
-		if cause := doubt(transforms, t, found); cause != "" {
+	causes := map[string]string{}
+	for _, t := range v.Transforms() {
+		if cause := doubt(v, t, found); cause != "" {
 			causes[t.Name] = fmt.Sprintf("after a restore, %s. Compare the output with the input, then run 'tidewater transform resume %s', "+
 				"with --from to read input again", cause, t.Name)
 		}
@@ -37,16 +37,16 @@ func holdTransforms(metadata []byte, found *restored.Cluster) ([]byte, map[strin
 	if len(causes) == 0 {
 		return metadata, nil, nil
 	}
-	return transforms.Held(causes).EncodeWithSecrets(), causes, nil
+	return v.WithHeldTransforms(causes).EncodeWithSecrets(), causes, nil
 }
 
 // doubt returns why a transform's output may not match its position, or "".
-func doubt(in cluster.Transforms, t *cluster.Transform, found *restored.Cluster) string {
+func doubt(v *cluster.View, t *cluster.Transform, found *restored.Cluster) string {
 	// The plan does not say whose transaction is torn. Any one in a partition that the transform
 	// writes may be its own.
 	var torn []string
 	for _, x := range found.Plan.Lost {
-		if writes(in, t, x) && len(torn) < tornPartsMax {
+		if writes(v, t, x) && len(torn) < tornPartsMax {
 			torn = append(torn, fmt.Sprintf("%s-%d from offset %d", x.Topic, x.Partition, x.Missing))
 		}
 	}
@@ -54,7 +54,7 @@ func doubt(in cluster.Transforms, t *cluster.Transform, found *restored.Cluster)
 		return "a committed transaction may lack records in " + strings.Join(torn, ", ")
 	}
 	for _, ref := range t.Written() {
-		if topic := in.View.Topic(ref.ID); topic != nil && (!topic.OwnSettings().Tiered || topic.OwnSettings().CopyDisabled) {
+		if topic := v.Topic(ref.ID); topic != nil && (!topic.OwnSettings().Tiered || topic.OwnSettings().CopyDisabled) {
 			return fmt.Sprintf("topic %s lacks the records that were not copied to the bucket", ref.Name)
 		}
 	}
@@ -65,8 +65,8 @@ func doubt(in cluster.Transforms, t *cluster.Transform, found *restored.Cluster)
 }
 
 // writes reports whether a transform's transactions can include the partition of x.
-func writes(in cluster.Transforms, t *cluster.Transform, x manifest.LostPart) bool {
-	if offsets := in.View.TopicByName(cluster.ConsumerOffsetsTopic); offsets != nil && x.Topic == offsets.Name {
+func writes(v *cluster.View, t *cluster.Transform, x manifest.LostPart) bool {
+	if offsets := v.TopicByName(cluster.ConsumerOffsetsTopic); offsets != nil && x.Topic == offsets.Name {
 		return x.Partition == record.KeyedPartition(t.Group(), int32(len(offsets.Partitions)))
 	}
 	return slices.ContainsFunc(t.Written(), func(ref cluster.TopicRef) bool { return ref.Name == x.Topic })

@@ -121,7 +121,7 @@ func (p *Plans) ImportMetadata(ctx context.Context, m *membership.Member, s Succ
 		return err
 	}
 	o := p.Restore.ImportOptions()
-	if o.Inherited = cluster.Inherited(from, s.Defaults); len(o.Inherited) > 0 {
+	if o.Inherited = from.Inherited(s.Defaults); len(o.Inherited) > 0 {
 		p.log.Info("cluster-wide properties keep the defaults of the old cluster; they override kafka-properties ('tidewater cluster properties')",
 			"properties", o.Inherited)
 	}

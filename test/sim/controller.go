@@ -18,7 +18,7 @@ import (
 // replica, which commits each command at once and never crashes. The brokers learn its views late
 // (followController), and its answers get lost (controllerClient).
 type realController struct {
-	controller.Mounts
+	*controller.Controller
 	layout manifest.Layout
 }
 
@@ -109,7 +109,7 @@ func catchUp(proc *process) {
 
 // controllerClient implements mount.Controller for one job.
 type controllerClient struct {
-	controller.Mounts
+	*controller.Controller
 	t *task
 }
 
@@ -118,7 +118,7 @@ func (c controllerClient) View() *controller.View {
 	if c.t.proc != nil {
 		return c.t.proc.view
 	}
-	return c.Mounts.View()
+	return c.Controller.View()
 }
 
 // call sends a request to the controller. The request or its answer may get lost.
@@ -152,22 +152,22 @@ func (c controllerClient) WaitView(context.Context, func(*controller.View) bool)
 	return nil, context.DeadlineExceeded
 }
 
-// Mount implements mount.Controller.
-func (c controllerClient) Mount(ctx context.Context, s controller.TopicSpec, validateOnly bool) error {
-	return c.call(func() error { return c.Mounts.Mount(ctx, s, validateOnly) })
+// MountTopic implements mount.Controller.
+func (c controllerClient) MountTopic(ctx context.Context, s controller.TopicSpec, validateOnly bool) error {
+	return c.call(func() error { return c.Controller.MountTopic(ctx, s, validateOnly) })
 }
 
-// SetClosed implements mount.Controller.
-func (c controllerClient) SetClosed(ctx context.Context, id record.TopicID, closed bool) error {
-	return c.call(func() error { return c.Mounts.SetClosed(ctx, id, closed) })
+// SetTopicClosed implements mount.Controller.
+func (c controllerClient) SetTopicClosed(ctx context.Context, id record.TopicID, closed bool) error {
+	return c.call(func() error { return c.Controller.SetTopicClosed(ctx, id, closed) })
 }
 
-// Release implements mount.Controller.
-func (c controllerClient) Release(ctx context.Context, seen *controller.View, id record.TopicID) error {
-	return c.call(func() error { return c.Mounts.Release(ctx, seen, id) })
+// ReleaseTopic implements mount.Controller.
+func (c controllerClient) ReleaseTopic(ctx context.Context, seen *controller.View, id record.TopicID) error {
+	return c.call(func() error { return c.Controller.ReleaseTopic(ctx, seen, id) })
 }
 
-// Forget implements mount.Controller.
-func (c controllerClient) Forget(ctx context.Context, id record.TopicID) error {
-	return c.call(func() error { return c.Mounts.Forget(ctx, id) })
+// ForgetMount implements mount.Controller.
+func (c controllerClient) ForgetMount(ctx context.Context, id record.TopicID) error {
+	return c.call(func() error { return c.Controller.ForgetMount(ctx, id) })
 }

@@ -230,7 +230,7 @@ func runJob(ctx context.Context, t *task, c *realController, r mount.Request) {
 
 // jobConfig returns the configuration of package mount for the broker of a task, without a store.
 func jobConfig(t *task, c *realController) mount.Config {
-	cfg := mount.Config{Layout: c.layout, Controller: controllerClient{c.Mounts, t}, Now: t.w.clock, Sleep: t.sleep, Log: t.w.log, Fault: t.w.cfg.Mount}
+	cfg := mount.Config{Layout: c.layout, Controller: controllerClient{c.Controller, t}, Now: t.w.clock, Sleep: t.sleep, Log: t.w.log, Fault: t.w.cfg.Mount}
 	if t.proc != nil {
 		cfg.Node, cfg.Replica, cfg.Network = t.proc.node.id, t.proc.partition, jobNetwork{t}
 	}

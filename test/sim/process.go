@@ -272,7 +272,7 @@ func (proc *process) partitionConfig(id record.PartitionID) partition.Config {
 			if proc.view == nil {
 				return nil
 			}
-			return controller.RefusesRecords(proc.view, id.Topic)
+			return proc.view.RefusesRecords(id.Topic)
 		}
 	}
 	switch id.Topic {
