@@ -144,7 +144,14 @@ func TestOldBucketIsRefusedUnchanged(t *testing.T) {
 		"cluster that gets a bucket": func() error { return tryStart(t, w.configIn(withoutBucket.DataDir)) },
 		"read replica":               func() error { return tryStart(t, replica) },
 		"restore":                    func() error { _, err := Restore(ctx, w.config(), takeOver, nil); return err },
-		"drill":                      func() error { _, err := Drill(ctx, w.config(), drill.Options{Dir: t.TempDir()}, quiet); return err },
+		"drill": func() error {
+			// A drill has its errors in the report, as texts.
+			r, err := Drill(ctx, w.config(), drill.Options{Dir: t.TempDir()}, quiet)
+			if err == nil && len(r.Failures) == 1 && strings.Contains(r.Failures[0].Detail, featurelevel.ErrTooOld.Error()) {
+				return featurelevel.ErrTooOld
+			}
+			return errors.Join(err, fmt.Errorf("report %+v", r))
+		},
 		"bucket check": func() error {
 			audit, err := Audit(w.config())
 			if err == nil {
