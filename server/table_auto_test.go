@@ -20,7 +20,7 @@ func autoTable() map[string]string {
 	return map[string]string{"remote.storage.enable": "true", topicconfig.TableMode: "auto"}
 }
 
-// One load is enough for a reader to get new columns, a takeover and the first dead letter.
+// One load is enough for a reader to get new columns, a retyping and the first dead letter.
 func TestLoadOfATableInModeAuto(t *testing.T) {
 	cfg := newWorld(t).config()
 	cfg.RegistryAddr, cfg.CatalogAddr = "127.0.0.1:0", "127.0.0.1:0"
@@ -56,7 +56,7 @@ func TestLoadOfATableInModeAuto(t *testing.T) {
 		t.Error(err)
 	}
 
-	// A takeover that would round a number is a problem in the cluster's status.
+	// A retyping that would round a number is a problem in the cluster's status.
 	for _, value := range []string{`{"id": 9007199254740993}`, `{"id": 0.5}`} {
 		if _, err := load("t", value); err != nil {
 			t.Fatal(err)

@@ -2,7 +2,6 @@ package columns
 
 import (
 	"encoding/base64"
-	"math"
 	"strconv"
 
 	"tidewater/schema/serde"
@@ -90,13 +89,11 @@ func (p *parser) addCount(n *node, rep int16, v int64) bool {
 	return p.addTime(n.leaf, rep, v)
 }
 
-var floatWords = map[string]float64{"NaN": math.NaN(), "Infinity": math.Inf(1), "-Infinity": math.Inf(-1)}
-
 func (p *parser) connectFloat(n *node, rep int16) bool {
 	var v float64
 	var ok bool
 	if c := p.Peek(); c == '"' {
-		v, ok = floatWords[string(p.quoted())]
+		v, ok = serde.NonFinite(p.quoted())
 	} else if d := (serde.Number{}); (c == '-' || c-'0' <= 9) && p.Number(&d) {
 		var err error
 		if n.single {

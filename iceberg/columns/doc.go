@@ -5,6 +5,8 @@
 //	                       |
 //	value --Builder (Type bound to the table's schema; a Plan for each schema that values name) --> leaf columns (values, levels)
 //
+// Package schema/serde reads the single values of JSON and Avro; the walks here store them.
+//
 // A Builder holds one row group as typed leaf columns with Parquet's definition and repetition
 // levels. A compiled plan walks each value once and writes directly to the columns. It builds no
 // row or map in between, and allocates nothing per record. If a value turns out not to fit, the

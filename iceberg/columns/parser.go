@@ -235,53 +235,30 @@ func (p *parser) member(n *node, next *int) (child *node, ok bool) {
 // mapping reads an object into map n.
 func (p *parser) mapping(n *node, rep int16) bool {
 	n.forget()
-	p.At++
-	if p.Peek() == '}' {
-		p.At++
-		p.null(n, rep, n.def)
-		return true
-	}
 	key := n.key.leaf
-	for {
-		if p.Peek() != '"' {
-			return p.NotJSON()
-		}
-		start := len(key.Data)
-		var ok bool
-		if key.Data, ok = p.AppendText(key.Data); !ok {
-			return false
-		}
-		key.endBytes(rep)
-		name := string(key.Data[start:])
+	ok := p.Each(func(text []byte, _ int) bool {
+		name := string(text)
 		if _, there := n.keys[name]; there {
 			return p.Fail("is given twice") || p.Under("["+name+"]")
 		}
 		n.keys[name] = struct{}{}
-		if p.Peek() != ':' {
-			return p.NotJSON()
-		}
-		p.At++
+		key.addBytes(rep, text)
 		if !p.element(n.elem, rep) {
 			return p.Under("[" + name + "]")
 		}
-		rep = n.rep
-		switch p.Peek() {
-		case '}':
-			p.At++
-			return true
-		case ',':
-			p.At++
-		default:
-			return p.NotJSON()
-		}
+		rep = n.rep // only the first entry begins a new map
+		return true
+	})
+	if ok && len(n.keys) == 0 {
+		p.null(n, rep, n.def)
 	}
+	return ok
 }
 
 // array reads an array into list n.
 func (p *parser) array(n *node, rep int16) bool {
 	p.At++
-	if p.Peek() == ']' {
-		p.At++
+	if p.Accept(']') {
 		p.null(n, rep, n.def)
 		return true
 	}
@@ -290,14 +267,8 @@ func (p *parser) array(n *node, rep int16) bool {
 			return p.Under(fmt.Sprintf("[%d]", i))
 		}
 		rep = n.rep
-		switch p.Peek() {
-		case ']':
-			p.At++
-			return true
-		case ',':
-			p.At++
-		default:
-			return p.NotJSON()
+		if !p.Accept(',') {
+			return p.Accept(']') || p.NotJSON()
 		}
 	}
 }

@@ -10,7 +10,7 @@ import (
 )
 
 // A field of plain JSON may be 10 first and 10.5 later. Iceberg cannot make its long column a
-// double one, so the field gets a second column. That column then takes over the first one's name
+// double one, so the field gets a second column. That column then gets the first one's name
 // and values, in files that are written again:
 //
 //	before   price long, id 7    price__double double, id 12

@@ -9,6 +9,7 @@ import (
 	"strconv"
 
 	"tidewater/schema/avro"
+	"tidewater/schema/serde"
 )
 
 // avroWriter turns Avro's JSON encoding (serde.Standard) into its binary encoding. JSON.checkSize
@@ -162,13 +163,8 @@ func (w *avroWriter) scalar(t *avro.Type, j JSON) bool {
 
 // floatOf reads a number. The numbers that JSON lacks are strings, as Java writes them.
 func floatOf(j JSON, bits int) (float64, bool) {
-	switch string(j) {
-	case `"NaN"`:
-		return math.NaN(), true
-	case `"Infinity"`:
-		return math.Inf(1), true
-	case `"-Infinity"`:
-		return math.Inf(-1), true
+	if text, ok := j.Text(); ok {
+		return serde.NonFinite(text)
 	}
 	f, err := strconv.ParseFloat(string(j), bits)
 	return f, err == nil

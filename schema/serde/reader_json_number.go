@@ -235,3 +235,11 @@ func significant(dst, number []byte) []byte {
 	}
 	return bytes.Trim(dst, "0")
 }
+
+var nonFinite = map[string]float64{"NaN": math.NaN(), "Infinity": math.Inf(1), "-Infinity": math.Inf(-1)}
+
+// NonFinite reads a number that JSON lacks from the string that Java writes for it.
+func NonFinite(text []byte) (v float64, ok bool) {
+	v, ok = nonFinite[string(text)]
+	return v, ok
+}
