@@ -11,14 +11,14 @@ import (
 	"tidewater/schema/avro"
 )
 
-const errAvro = flaw("does not fit its Avro schema")
+const errAvro = violationError("does not fit its Avro schema")
 
 // avro reads a value of type t, and masks it.
-func (d *decoder) avro(name string, t *avro.Type, p place, depth int) error {
+func (d *decoder) avro(name string, t *avro.Type, p maskPosition, depth int) error {
 	from := d.At
 	if p.removed() {
 		// Avro cannot leave out a field, so it gets an empty value.
-		if err := d.avro(name, t, place{}, depth); err != nil {
+		if err := d.avro(name, t, maskPosition{}, depth); err != nil {
 			return err
 		}
 		if d.cut(from, d.At); !d.avroEmpty(t, 0) {
@@ -53,7 +53,7 @@ func (d *decoder) avro(name string, t *avro.Type, p place, depth int) error {
 	return nil
 }
 
-func (d *decoder) avroRecord(name string, t *avro.Type, p place, depth int) error {
+func (d *decoder) avroRecord(name string, t *avro.Type, p maskPosition, depth int) error {
 	at, err := d.open(name, objectNode, depth)
 	for i := 0; i < len(t.Fields) && err == nil; i++ {
 		f := t.Fields[i]
@@ -66,7 +66,7 @@ func (d *decoder) avroRecord(name string, t *avro.Type, p place, depth int) erro
 }
 
 // avroBlocks reads an array or a map.
-func (d *decoder) avroBlocks(name string, kind nodeKind, element *avro.Type, p place, depth int) error {
+func (d *decoder) avroBlocks(name string, kind nodeKind, element *avro.Type, p maskPosition, depth int) error {
 	at, err := d.open(name, kind, depth)
 	if err != nil {
 		return err

@@ -73,7 +73,7 @@ func checkShape(e ast.NavigableExpr, loops int) error {
 }
 
 // bounds returns the options for the program of one rule.
-func bounds(p *patterns) []cel.ProgramOption {
+func bounds(p *patternCompiler) []cel.ProgramOption {
 	return []cel.ProgramOption{
 		cel.CostLimit(costMax), cel.CostTracking(textCost{}), cel.InterruptCheckFrequency(1), cel.CustomDecoratorV2(comparisons),
 		cel.OptimizeRegex(
@@ -141,9 +141,9 @@ func comparisons(step interpreter.InterpretableV2) (interpreter.InterpretableV2,
 // weigh returns left minus the weight of a value. It stops once that is negative.
 func weigh(v ref.Val, left int) int {
 	switch v := v.(type) {
-	case *list:
+	case *celList:
 		return left - v.d.weight(v.at)
-	case *object:
+	case *celObject:
 		return left - v.d.weight(v.at)
 	case traits.Iterable:
 		fields, isMap := v.(traits.Mapper)
@@ -165,13 +165,13 @@ func (d *decoder) weight(at int32) (n int) {
 	return n
 }
 
-// patterns compiles the patterns of one rule.
-type patterns struct{ bytes int }
+// patternCompiler compiles the patterns of one rule.
+type patternCompiler struct{ bytes int }
 
 var errPatterns = errors.New(`its patterns are too large: use fewer classes such as \pL, or lower counts in {}`)
 
 // compile returns a call of matches with a constant pattern.
-func (p *patterns) compile(call interpreter.InterpretableCall, text string) (interpreter.InterpretableCall, error) {
+func (p *patternCompiler) compile(call interpreter.InterpretableCall, text string) (interpreter.InterpretableCall, error) {
 	tree, err := syntax.Parse(text, syntax.Perl)
 	if err != nil {
 		return nil, err

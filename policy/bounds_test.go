@@ -78,7 +78,7 @@ func TestDecodingEndsWithItsBatch(t *testing.T) {
 	id := w.register(language.Avro, `{"type":"array","items":{"type":"record","name":"r","fields":[{"name":"f","type":"null"}]}}`)
 	ctx, cancel := context.WithCancel(t.Context())
 	w.onAsk = cancel
-	work := new(work)
+	work := new(batchProcessor)
 	p := w.masks("a: remove")
 	m, _ := newMasker(p, nil, false)
 	work.begin(ctx, p, w.checker.schemas, m)

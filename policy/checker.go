@@ -62,18 +62,18 @@ type Config struct {
 // Checker applies policies to batches. It is safe for concurrent use.
 type Checker struct {
 	cfg      Config
-	schemas  *schemas
-	programs *programs
+	schemas  *schemaResolver
+	programs *programCache
 	memory   *fair.Limit
 	works    sync.Pool
 
 	mu    sync.Mutex
-	turns map[fair.Client]*turns // of the clients that work or wait
+	turns map[fair.Client]*clientSemaphore // of the clients that work or wait
 }
 
-// turns limits how many batches of one client are in work. No turns are shared between clients: one
-// record can take seconds, and the Go scheduler shares the processors in the meantime.
-type turns struct {
+// clientSemaphore limits how many batches of one client are in work. No turns are shared between
+// clients: one record can take seconds, and the Go scheduler shares the processors in the meantime.
+type clientSemaphore struct {
 	taken chan struct{}
 	users int
 }
@@ -81,11 +81,11 @@ type turns struct {
 // NewChecker returns a Checker.
 func NewChecker(cfg Config) *Checker {
 	return &Checker{
-		cfg: cfg, schemas: &schemas{registry: cfg.Registry, cache: cfg.Schemas, now: cfg.Now},
-		programs: newPrograms(), turns: map[fair.Client]*turns{},
+		cfg: cfg, schemas: &schemaResolver{registry: cfg.Registry, cache: cfg.Schemas, now: cfg.Now},
+		programs: newPrograms(), turns: map[fair.Client]*clientSemaphore{},
 		// Usual batches fit into Own, and never wait for memory.
 		memory: fair.New(fair.Config{Max: cfg.MemoryBytes, Own: memoryFactor * 4 * bodyBytesLeast}),
-		works:  sync.Pool{New: func() any { return new(work) }},
+		works:  sync.Pool{New: func() any { return new(batchProcessor) }},
 	}
 }
 
@@ -141,7 +141,7 @@ func (c *Checker) inTurn(ctx context.Context, p *Policy, r Request, masker *mask
 	var memory fair.Share
 	c.memory.Join(&memory, r.Client)
 	defer memory.Leave()
-	w := c.works.Get().(*work)
+	w := c.works.Get().(*batchProcessor)
 	if err := w.open(ctx, r.Batch, &memory); err != nil {
 		return nil, err
 	}
@@ -168,11 +168,11 @@ func (c *Checker) inTurn(ctx context.Context, p *Policy, r Request, masker *mask
 }
 
 // turnsOf returns the turns of a client, which the caller uses until it calls leave.
-func (c *Checker) turnsOf(client fair.Client) (t *turns, leave func()) {
+func (c *Checker) turnsOf(client fair.Client) (t *clientSemaphore, leave func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if t = c.turns[client]; t == nil {
-		t = &turns{taken: make(chan struct{}, max(runtime.GOMAXPROCS(0)/2, 1))}
+		t = &clientSemaphore{taken: make(chan struct{}, max(runtime.GOMAXPROCS(0)/2, 1))}
 		c.turns[client] = t
 	}
 	t.users++
@@ -186,7 +186,7 @@ func (c *Checker) turnsOf(client fair.Client) (t *turns, leave func()) {
 }
 
 // open reserves memory for a batch, and decompresses it.
-func (w *work) open(ctx context.Context, b record.Batch, memory *fair.Share) error {
+func (w *batchProcessor) open(ctx context.Context, b record.Batch, memory *fair.Share) error {
 	size := len(b) - record.HeaderBytes
 	if size > bodyBytesMax {
 		return errLarge
@@ -216,7 +216,7 @@ func (w *work) open(ctx context.Context, b record.Batch, memory *fair.Share) err
 var errUnreadable = fmt.Errorf("%w: the records cannot be read", logio.ErrInvalidRecord)
 
 // batch applies the policy to the records of the open batch.
-func (w *work) batch(b record.Batch) (record.Batch, error) {
+func (w *batchProcessor) batch(b record.Batch) (record.Batch, error) {
 	var refusal logio.BatchError
 	seen := int32(0)
 	defer func() { w.policy.records.Add(int64(seen)) }()

@@ -21,9 +21,9 @@ const (
 )
 
 const (
-	errNodes = flaw("has more than 100,000 fields and items")
-	errDepth = flaw("is nested deeper than 100 levels")
-	errGrown = flaw("becomes too large with the masks")
+	errNodes = violationError("has more than 100,000 fields and items")
+	errDepth = violationError("is nested deeper than 100 levels")
+	errGrown = violationError("becomes too large with the masks")
 )
 
 type nodeKind uint8
@@ -84,7 +84,7 @@ func (d *decoder) reset(ctx context.Context, in []byte, m *masker) {
 
 // decode reads all of a key or value. With a masker, out then has the masked data, unless misfit is
 // set.
-func (d *decoder) decode(ctx context.Context, e encoded, m *masker) (err error) {
+func (d *decoder) decode(ctx context.Context, e typedPayload, m *masker) (err error) {
 	d.reset(ctx, e.data, m)
 	switch {
 	case e.Message != nil:
@@ -165,6 +165,6 @@ func (d *decoder) cut(from, to int) {
 // refuse notes that a mask does not fit a field.
 func (d *decoder) refuse(m *mask) {
 	if d.misfit == nil {
-		d.misfit = flaw(fmt.Sprintf("has a field %s of a type that %s does not fit", m.Name(), m.Action))
+		d.misfit = violationError(fmt.Sprintf("has a field %s of a type that %s does not fit", m.Name(), m.Action))
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"tidewater/internal/topicconfig"
 )
 
-const errJSON = flaw("is not JSON")
+const errJSON = violationError("is not JSON")
 
 func (d *decoder) json() error {
 	if !utf8.ValidString(d.in) {
@@ -23,7 +23,7 @@ func (d *decoder) json() error {
 }
 
 // jsonValue reads a value, and replaces or hashes it if a mask says so.
-func (d *decoder) jsonValue(name string, p place, depth int) (err error) {
+func (d *decoder) jsonValue(name string, p maskPosition, depth int) (err error) {
 	first := d.Peek()
 	from, at := d.At, len(d.nodes)
 	switch {
@@ -32,7 +32,7 @@ func (d *decoder) jsonValue(name string, p place, depth int) (err error) {
 	case first == '{' && p.hit == nil:
 		return d.jsonObject(name, p, depth)
 	case first == '{':
-		err = d.jsonObject(name, place{}, depth)
+		err = d.jsonObject(name, maskPosition{}, depth)
 	default:
 		err = d.jsonScalar(name, first)
 	}
@@ -56,7 +56,7 @@ func (d *decoder) jsonValue(name string, p place, depth int) (err error) {
 	return nil
 }
 
-func (d *decoder) jsonList(name string, p place, depth int) error {
+func (d *decoder) jsonList(name string, p maskPosition, depth int) error {
 	at, err := d.open(name, listNode, depth)
 	if err != nil {
 		return err
@@ -74,7 +74,7 @@ func (d *decoder) jsonList(name string, p place, depth int) error {
 	return nil
 }
 
-func (d *decoder) jsonObject(name string, p place, depth int) error {
+func (d *decoder) jsonObject(name string, p maskPosition, depth int) error {
 	at, err := d.open(name, objectNode, depth)
 	if err != nil {
 		return err
@@ -89,7 +89,7 @@ func (d *decoder) jsonObject(name string, p place, depth int) error {
 		inner := d.masker.enter(p, field)
 		removed := inner.removed()
 		if removed {
-			inner = place{}
+			inner = maskPosition{}
 		} else if !kept && d.in[from] == ',' {
 			d.cut(from, from+1)
 		}

@@ -136,9 +136,9 @@ func sum(h hash.Hash, data []byte, to *[sha256.Size]byte) []byte {
 	return h.Sum(to[:0])
 }
 
-// place is where a part of a value is, as far as masks are concerned. The items of a list have the
-// place of the list. No mask applies at or below the zero value.
-type place struct {
+// maskPosition is where a part of a value is, as far as masks are concerned. The items of a list
+// have the place of the list. No mask applies at or below the zero value.
+type maskPosition struct {
 	// alive has a bit for each mask whose path continues below the place, which is depth names deep.
 	alive uint64
 	depth int
@@ -148,20 +148,20 @@ type place struct {
 
 const _ = uint64(1) << (topicconfig.MasksMax - 1) // each mask has a bit in place.alive
 
-func (p place) masked() bool  { return p.alive != 0 || p.hit != nil }
-func (p place) removed() bool { return p.hit != nil && p.hit.Action == topicconfig.MaskRemove }
+func (p maskPosition) masked() bool  { return p.alive != 0 || p.hit != nil }
+func (p maskPosition) removed() bool { return p.hit != nil && p.hit.Action == topicconfig.MaskRemove }
 
 // root returns the place of a whole value. m may be nil.
-func (m *masker) root() place {
+func (m *masker) root() maskPosition {
 	if m == nil {
-		return place{}
+		return maskPosition{}
 	}
-	return place{alive: ^uint64(0) >> (64 - len(m.masks))}
+	return maskPosition{alive: ^uint64(0) >> (64 - len(m.masks))}
 }
 
 // enter returns the place of a field. Case does not matter, because it does not for some readers.
-func (m *masker) enter(p place, name string, aliases ...string) place {
-	next := place{depth: p.depth + 1}
+func (m *masker) enter(p maskPosition, name string, aliases ...string) maskPosition {
+	next := maskPosition{depth: p.depth + 1}
 	for left := p.alive; left != 0; left &= left - 1 {
 		one := &m.masks[bits.TrailingZeros64(left)]
 		want := one.Path[p.depth]
@@ -170,7 +170,7 @@ func (m *masker) enter(p place, name string, aliases ...string) place {
 			matches = matches || strings.EqualFold(want, alias)
 		}
 		if matches && len(one.Path) == next.depth {
-			return place{hit: one}
+			return maskPosition{hit: one}
 		}
 		if matches {
 			next.alive |= 1 << one.index

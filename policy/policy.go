@@ -83,7 +83,7 @@ func (p *Policy) Violations() (all []Violations) {
 	return all
 }
 
-// flaw says why a record fails a check. It never has a part of the record.
-type flaw string
+// violationError says why a record fails a check. It never has a part of the record.
+type violationError string
 
-func (f flaw) Error() string { return string(f) }
+func (f violationError) Error() string { return string(f) }

@@ -13,21 +13,21 @@ import (
 // rules of one topic can take 8 MiB.
 const programsBytesMax = 64 << 20
 
-// programs is the cache of compiled rules, by their text. Topics with the same rule share it.
-type programs struct {
+// programCache is the cache of compiled rules, by their text. Topics with the same rule share it.
+type programCache struct {
 	mu             sync.Mutex
 	known          *simplelru.LRU[string, *program]
 	held, bytesMax int
 }
 
-func newPrograms() *programs {
-	ps := &programs{bytesMax: programsBytesMax}
+func newPrograms() *programCache {
+	ps := &programCache{bytesMax: programsBytesMax}
 	ps.known, _ = simplelru.NewLRU(math.MaxInt32, func(_ string, p *program) { ps.held -= p.bytes }) // the size is valid
 	return ps
 }
 
 // appendAll appends the programs of rules. It compiles those that it lacks.
-func (ps *programs) appendAll(ctx context.Context, to []*program, rules []*rule) ([]*program, error) {
+func (ps *programCache) appendAll(ctx context.Context, to []*program, rules []*rule) ([]*program, error) {
 	for _, r := range rules {
 		ps.mu.Lock()
 		p, ok := ps.known.Get(r.text)
@@ -47,7 +47,7 @@ func (ps *programs) appendAll(ctx context.Context, to []*program, rules []*rule)
 	return to, nil
 }
 
-func (ps *programs) add(text string, p *program) {
+func (ps *programCache) add(text string, p *program) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	ps.known.Remove(text)

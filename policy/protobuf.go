@@ -17,9 +17,9 @@ import (
 // that consumers see, and the other occurrence is not stored.
 
 const (
-	errProtobuf = flaw("does not fit its Protobuf schema")
+	errProtobuf = violationError("does not fit its Protobuf schema")
 	// errUnknownField: a mask cannot know whether the field is one of its own under another number.
-	errUnknownField = flaw("has a field that its Protobuf schema lacks")
+	errUnknownField = violationError("has a field that its Protobuf schema lacks")
 )
 
 func (d *decoder) protobuf(of protoreflect.MessageDescriptor, data []byte) error {
@@ -41,7 +41,7 @@ func (d *decoder) protobuf(of protoreflect.MessageDescriptor, data []byte) error
 	}
 	out, err := proto.MarshalOptions{Deterministic: true}.MarshalAppend(d.out, m)
 	if d.out = out; err != nil {
-		d.misfit = flaw("lacks a required field after the masks")
+		d.misfit = violationError("lacks a required field after the masks")
 	}
 	return nil
 }
@@ -172,10 +172,10 @@ func (d *decoder) item(name string, f protoreflect.FieldDescriptor, v protorefle
 }
 
 // maskMessage applies the masks below a place.
-func (d *decoder) maskMessage(m protoreflect.Message, p place) {
+func (d *decoder) maskMessage(m protoreflect.Message, p maskPosition) {
 	switch m.Descriptor().FullName() {
 	case "google.protobuf.Any", "google.protobuf.Struct", "google.protobuf.Value", "google.protobuf.ListValue":
-		d.misfit = flaw("has a google.protobuf.Any or Struct on the path of a mask")
+		d.misfit = violationError("has a google.protobuf.Any or Struct on the path of a mask")
 		return
 	}
 	m.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
@@ -196,7 +196,7 @@ func (d *decoder) maskMessage(m protoreflect.Message, p place) {
 	})
 }
 
-func (d *decoder) maskMap(of protoreflect.FieldDescriptor, m protoreflect.Map, p place) {
+func (d *decoder) maskMap(of protoreflect.FieldDescriptor, m protoreflect.Map, p maskPosition) {
 	if p.hit != nil {
 		d.refuse(p.hit)
 	}
@@ -211,7 +211,7 @@ func (d *decoder) maskMap(of protoreflect.FieldDescriptor, m protoreflect.Map, p
 }
 
 // maskItem returns one value of a field's type after the masks.
-func (d *decoder) maskItem(f protoreflect.FieldDescriptor, v protoreflect.Value, p place) protoreflect.Value {
+func (d *decoder) maskItem(f protoreflect.FieldDescriptor, v protoreflect.Value, p maskPosition) protoreflect.Value {
 	if p.hit == nil {
 		if f.Message() != nil {
 			d.maskMessage(v.Message(), p)

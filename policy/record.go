@@ -11,8 +11,8 @@ import (
 	"tidewater/schema/serde"
 )
 
-// work applies a policy to one batch at a time. It keeps its buffers from batch to batch.
-type work struct {
+// batchProcessor applies a policy to one batch at a time. It keeps its buffers from batch to batch.
+type batchProcessor struct {
 	ctx      context.Context
 	policy   *Policy
 	masker   *masker // nil without masks
@@ -21,7 +21,7 @@ type work struct {
 
 	reader    record.Reader
 	decoder   decoder
-	variables variables
+	variables celVariables
 	body      []byte // the masked records so far
 	masked    []byte // the masked value of the current record
 
@@ -30,21 +30,21 @@ type work struct {
 	retry error
 }
 
-func (w *work) begin(ctx context.Context, p *Policy, all *schemas, m *masker) {
+func (w *batchProcessor) begin(ctx context.Context, p *Policy, all *schemaResolver, m *masker) {
 	w.ctx, w.policy, w.masker, w.schemas = ctx, p, m, batchSchemas{all: all}
 	w.body, w.retry = w.body[:0], nil
 }
 
 // end drops the references to the batch, its schemas and its keys.
-func (w *work) end() {
-	w.ctx, w.policy, w.masker, w.schemas, w.variables = nil, nil, nil, batchSchemas{}, variables{}
+func (w *batchProcessor) end() {
+	w.ctx, w.policy, w.masker, w.schemas, w.variables = nil, nil, nil, batchSchemas{}, celVariables{}
 	clear(w.programs)
 	w.reader.Release()
 	w.decoder.reset(context.Background(), nil, nil)
 }
 
 // fail notes that a part of the current record has failed a check, unless err is nil.
-func (w *work) fail(c *check, part string, err error) {
+func (w *batchProcessor) fail(c *check, part string, err error) {
 	switch {
 	case err == nil || w.ctx.Err() != nil && !errors.Is(err, logio.ErrNotChecked):
 	case errors.Is(err, logio.ErrNotChecked):
@@ -62,7 +62,7 @@ func (w *work) fail(c *check, part string, err error) {
 const theKey, theValue = "the key ", "the value "
 
 // record applies all checks to a record. It sets fault, retry and masked.
-func (w *work) record(r *record.Record) {
+func (w *batchProcessor) record(r *record.Record) {
 	p := w.policy
 	w.fault = ""
 	if p.cfg.Key.On && r.Key != nil {
@@ -73,7 +73,7 @@ func (w *work) record(r *record.Record) {
 	if r.Value != nil && (p.cfg.Value.On || p.decodes) {
 		unusable = w.value(r)
 	}
-	w.variables = variables{record: r, decoder: &w.decoder}
+	w.variables = celVariables{record: r, decoder: &w.decoder}
 	for i, rule := range p.rules {
 		switch program := w.programs[i]; {
 		case program.readsValue && r.Value == nil: // a tombstone
@@ -85,7 +85,7 @@ func (w *work) record(r *record.Record) {
 	}
 }
 
-func (w *work) key(r *record.Record) {
+func (w *batchProcessor) key(r *record.Record) {
 	p := w.policy
 	key, err := w.schemas.identify(w.ctx, serde.Key(r))
 	if err == nil {
@@ -101,10 +101,10 @@ func (w *work) key(r *record.Record) {
 
 // errHeader: consumers that ignore the header would read the value in another way than the broker.
 // With any schema of the registry in the header, a producer could get any value past the checks.
-const errHeader = flaw("has its schema in a header, which counts only if " + topicconfig.PolicyValueSchema + " accepts it")
+const errHeader = violationError("has its schema in a header, which counts only if " + topicconfig.PolicyValueSchema + " accepts it")
 
 // value checks and masks a value. It returns why rules cannot read it.
-func (w *work) value(r *record.Record) error {
+func (w *batchProcessor) value(r *record.Record) error {
 	p, d := w.policy, &w.decoder
 	whole := serde.Value(r)
 	value, err := w.schemas.identify(w.ctx, whole)
@@ -145,14 +145,14 @@ func (w *work) value(r *record.Record) error {
 }
 
 // checkSubject returns nil if a key or value names a schema of its subject.
-func (w *work) checkSubject(e encoded, strategy topicconfig.Strategy, suffix string) error {
+func (w *batchProcessor) checkSubject(e typedPayload, strategy topicconfig.Strategy, suffix string) error {
 	if e.Type == (serde.Type{}) {
 		return errNoID
 	}
 	name := subjectName{first: w.policy.topic, second: suffix}
 	if strategy != topicconfig.TopicName {
 		if name.second = e.RecordName(); name.second == "" {
-			return flaw("names a schema that has no record name or title")
+			return violationError("names a schema that has no record name or title")
 		}
 		if name.dash = "-"; strategy == topicconfig.RecordName {
 			name.first, name.dash = "", ""
@@ -162,10 +162,10 @@ func (w *work) checkSubject(e encoded, strategy topicconfig.Strategy, suffix str
 }
 
 // errRepeated: readers differ in which of the fields they take, so no check of either holds.
-const errRepeated = flaw("has two fields with the same name")
+const errRepeated = violationError("has two fields with the same name")
 
 // checkPayload checks what decoding has not.
-func (w *work) checkPayload(e encoded) error {
+func (w *batchProcessor) checkPayload(e typedPayload) error {
 	if w.decoder.repeated {
 		return errRepeated
 	}
@@ -176,13 +176,13 @@ func (w *work) checkPayload(e encoded) error {
 }
 
 // finishMask sets masked, or returns why the decoded value cannot be masked.
-func (w *work) finishMask(e encoded) error {
+func (w *batchProcessor) finishMask(e typedPayload) error {
 	d := &w.decoder
 	if d.misfit != nil {
 		return d.misfit
 	}
 	if kind := d.nodes[0].kind; kind != objectNode && kind != listNode {
-		return flaw("has no fields") // it could be a secret, or a text with fields in it
+		return violationError("has no fields") // it could be a secret, or a text with fields in it
 	}
 	// Avro and Protobuf fit by the way they are masked.
 	if e.JSON != nil && string(d.out) != d.in {

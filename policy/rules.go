@@ -76,7 +76,7 @@ func compileRule(expression string) (*program, error) {
 			r.selected = append(r.selected, name)
 		}
 	}
-	var used patterns
+	var used patternCompiler
 	r.Program, err = env.Program(checked, append(bounds(&used), cel.EvalOptions(cel.OptOptimize))...)
 	r.bytes = programBytes + bytesPerCharacter*len(expression) + used.bytes*3/2
 	return r, err
@@ -99,7 +99,7 @@ func advice(message string) string {
 }
 
 // evaluate returns nil if the rule is true for a record.
-func (r *program) evaluate(ctx context.Context, v *variables) error {
+func (r *program) evaluate(ctx context.Context, v *celVariables) error {
 	var result ref.Val
 	var err error
 	v.decoder.steps, v.decoder.selected, v.decoder.otherCase = 0, r.selected, false
@@ -110,18 +110,18 @@ func (r *program) evaluate(ctx context.Context, v *variables) error {
 	}
 	switch {
 	case v.decoder.otherCase:
-		return flaw("reads a field, and the value has a name that differs only in case")
+		return violationError("reads a field, and the value has a name that differs only in case")
 	case err == nil && result == types.True:
 		return nil
 	case err == nil && result == types.False:
-		return flaw("is false")
+		return violationError("is false")
 	case errors.As(err, new(interpreter.EvalCancelledError)):
-		return flaw("takes too much work")
+		return violationError("takes too much work")
 	case err != nil:
 		// CEL's error can quote the record. A name is safe to show only if the expression has it.
 		if name, ok := strings.CutPrefix(err.Error(), "no such key: "); ok && slices.Contains(r.selected, name) {
-			return flaw("cannot be evaluated: the field " + name + " is missing")
+			return violationError("cannot be evaluated: the field " + name + " is missing")
 		}
 	}
-	return flaw("cannot be evaluated: a field is missing, or has another type")
+	return violationError("cannot be evaluated: a field is missing, or has another type")
 }

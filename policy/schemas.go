@@ -26,9 +26,9 @@ const (
 )
 
 const (
-	errNoID      = flaw("does not name a schema")
-	errNoMessage = flaw("does not name a message of its schema")
-	errUnknown   = flaw("names a schema that the registry does not have")
+	errNoID      = violationError("does not name a schema")
+	errNoMessage = violationError("does not name a message of its schema")
+	errUnknown   = violationError("names a schema that the registry does not have")
 )
 
 // errRegistry has no details, because these can have the id, which is a part of the record.
@@ -39,28 +39,28 @@ type subjectName struct{ first, dash, second string }
 
 func (s subjectName) String() string { return s.first + s.dash + s.second }
 
-// encoded is a key or value with what is needed to decode it.
-type encoded struct {
+// typedPayload is a key or value with what is needed to decode it.
+type typedPayload struct {
 	name       serde.Ref
 	serde.Type // zero for plain JSON
 	// prefix has the bytes before data, which name the schema and the message.
 	prefix, data []byte
 }
 
-// question asks for a schema, or whether a subject has it.
-type question struct {
+// registryQuery asks for a schema, or whether a subject has it.
+type registryQuery struct {
 	name    serde.Ref
 	subject subjectName // zero for the schema itself
 }
 
-// answer is what the registry has said.
-type answer struct {
+// registryAnswer is what the registry has said.
+type registryAnswer struct {
 	schema *serde.Schema
 	err    error
 }
 
-// schemas asks the registry for what the cache lacks, and bridges its outages.
-type schemas struct {
+// schemaResolver asks the registry for what the cache lacks, and bridges its outages.
+type schemaResolver struct {
 	registry  serde.Registry
 	cache     *serde.Cache
 	now       func() time.Time
@@ -68,7 +68,7 @@ type schemas struct {
 }
 
 // get answers a question. asks counts the requests of the caller's batch.
-func (s *schemas) get(ctx context.Context, q question, asks *int) answer {
+func (s *schemaResolver) get(ctx context.Context, q registryQuery, asks *int) registryAnswer {
 	key, subject := serde.CacheKey{Ref: q.name}, q.subject.String()
 	if subject != "" {
 		key.Query = "/subjects?subject=" + url.QueryEscape(subject)
@@ -77,13 +77,13 @@ func (s *schemas) get(ctx context.Context, q question, asks *int) answer {
 	until := s.downUntil.Load()
 	down := until != nil && s.now().Before(*until)
 	if fresh || cached && (down || *asks >= asksMax) {
-		return answer{schema: old.Schema}
+		return registryAnswer{schema: old.Schema}
 	}
 	if down {
-		return answer{err: errRegistry}
+		return registryAnswer{err: errRegistry}
 	}
 	if *asks++; *asks > asksMax {
-		return answer{err: fmt.Errorf("%w: the batch names too many schemas that the broker has not read yet", logio.ErrNotChecked)}
+		return registryAnswer{err: fmt.Errorf("%w: the batch names too many schemas that the broker has not read yet", logio.ErrNotChecked)}
 	}
 	if a, ok := s.ask(ctx, key, subject); ok {
 		return a
@@ -93,59 +93,59 @@ func (s *schemas) get(ctx context.Context, q question, asks *int) answer {
 		s.downUntil.Store(&next)
 	}
 	if !cached {
-		return answer{err: errRegistry}
+		return registryAnswer{err: errRegistry}
 	}
 	// Producers with known schemas go on while the registry is away. The old answer counts as fresh
 	// again, or each batch would wait for a request that times out.
 	s.cache.Put(key, old, serde.FreshFor)
-	return answer{schema: old.Schema}
+	return registryAnswer{schema: old.Schema}
 }
 
 // ask sends a question to the registry, and updates the cache. It returns false if there is no
 // answer.
-func (s *schemas) ask(ctx context.Context, key serde.CacheKey, subject string) (_ answer, ok bool) {
+func (s *schemaResolver) ask(ctx context.Context, key serde.CacheKey, subject string) (_ registryAnswer, ok bool) {
 	ctx, stop := context.WithTimeout(ctx, askWithin)
 	defer stop()
 	if subject == "" {
 		found, err := s.cache.Load(ctx, s.registry, key.Ref)
 		if errors.Is(err, serde.ErrNoSchema) {
-			return answer{err: errUnknown}, true
+			return registryAnswer{err: errUnknown}, true
 		}
-		return answer{schema: found}, err == nil
+		return registryAnswer{schema: found}, err == nil
 	}
 	got, err := s.registry(ctx, key.Ref.Path()+key.Query)
 	var subjects []string
 	switch {
 	case err != nil || got.Again || got.Status >= http.StatusInternalServerError:
-		return answer{}, false
+		return registryAnswer{}, false
 	case got.Status != http.StatusOK:
 		err = errUnknown
 	case json.Unmarshal(got.Body, &subjects) != nil || !slices.Contains(subjects, subject):
-		err = flaw(fmt.Sprintf("names a schema that is not registered under the subject %.300s", subject))
+		err = violationError(fmt.Sprintf("names a schema that is not registered under the subject %.300s", subject))
 	default:
 		s.cache.Put(key, serde.CacheEntry{}, serde.FreshFor)
-		return answer{}, true
+		return registryAnswer{}, true
 	}
 	s.cache.Remove(key)
-	return answer{err: err}, true
+	return registryAnswer{err: err}, true
 }
 
 // batchSchemas remembers the answers for one batch, so that its records take no lock. Only here
 // is a "no" remembered.
 type batchSchemas struct {
-	all   *schemas
-	known map[question]answer
+	all   *schemaResolver
+	known map[registryQuery]registryAnswer
 	held  int
 	asks  int
 }
 
-func (b *batchSchemas) get(ctx context.Context, q question) answer {
+func (b *batchSchemas) get(ctx context.Context, q registryQuery) registryAnswer {
 	a, ok := b.known[q]
 	if !ok {
 		a = b.all.get(ctx, q, &b.asks)
 		size := entryBytes + a.schema.Bytes()
 		if b.held += size; b.known == nil || b.held > heldBytesMax {
-			b.known, b.held = map[question]answer{}, size
+			b.known, b.held = map[registryQuery]registryAnswer{}, size
 		}
 		b.known[q] = a
 	}
@@ -154,19 +154,19 @@ func (b *batchSchemas) get(ctx context.Context, q question) answer {
 
 // registered returns nil if a subject has a schema.
 func (b *batchSchemas) registered(ctx context.Context, name serde.Ref, subject subjectName) error {
-	return b.get(ctx, question{name, subject}).err
+	return b.get(ctx, registryQuery{name, subject}).err
 }
 
 // identify finds the schema and the payload of a key or value.
-func (b *batchSchemas) identify(ctx context.Context, whole serde.Encoded) (e encoded, err error) {
+func (b *batchSchemas) identify(ctx context.Context, whole serde.Encoded) (e typedPayload, err error) {
 	if !whole.HasSchema() {
-		return encoded{data: whole.Data}, nil
+		return typedPayload{data: whole.Data}, nil
 	}
 	var named bool
 	if e.name, named = whole.Ref(); !named {
 		return e, errNoID
 	}
-	a := b.get(ctx, question{name: e.name})
+	a := b.get(ctx, registryQuery{name: e.name})
 	if a.err != nil {
 		return e, a.err
 	}
@@ -177,7 +177,7 @@ func (b *batchSchemas) identify(ctx context.Context, whole serde.Encoded) (e enc
 	if e.Type, err = a.schema.Type(indexes); errors.Is(err, serde.ErrNoMessage) {
 		return e, errNoMessage
 	} else if err != nil {
-		return e, flaw("names a schema that is invalid, or larger than 1 MiB")
+		return e, violationError("names a schema that is invalid, or larger than 1 MiB")
 	}
 	e.prefix = whole.Data[:len(whole.Data)-len(e.data)]
 	return e, nil

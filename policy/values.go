@@ -17,19 +17,19 @@ import (
 	"tidewater/schema/serde"
 )
 
-// variables are those of the rules for one record. Only what a rule reads is converted, and only
+// celVariables are those of the rules for one record. Only what a rule reads is converted, and only
 // once.
-type variables struct {
+type celVariables struct {
 	record       *record.Record
 	decoder      *decoder
 	key, headers ref.Val
 }
 
 // Parent implements interpreter.Activation.
-func (v *variables) Parent() interpreter.Activation { return nil }
+func (v *celVariables) Parent() interpreter.Activation { return nil }
 
 // ResolveName implements interpreter.Activation.
-func (v *variables) ResolveName(name string) (any, bool) {
+func (v *celVariables) ResolveName(name string) (any, bool) {
 	switch name {
 	case "value":
 		return v.decoder.show(0), true
@@ -70,13 +70,13 @@ func (d *decoder) show(at int32) ref.Val {
 	}
 	switch n.kind {
 	case objectNode:
-		n.shown = &object{d: d, at: at}
+		n.shown = &celObject{d: d, at: at}
 	case listNode:
 		items := make([]ref.Val, 0, n.number)
 		for i := at + 1; i < n.end; i = d.nodes[i].end {
 			items = append(items, d.show(i))
 		}
-		n.shown = &list{types.NewRefValList(types.DefaultTypeAdapter, items), d, at}
+		n.shown = &celList{types.NewRefValList(types.DefaultTypeAdapter, items), d, at}
 	default:
 		n.shown = n.scalar()
 	}
@@ -143,33 +143,33 @@ func (d *decoder) compare(at int32) {
 	}
 }
 
-// list is a list whose comparisons are counted.
-type list struct {
+// celList is a list whose comparisons are counted.
+type celList struct {
 	traits.Lister
 	d  *decoder
 	at int32
 }
 
 // Equal implements ref.Val.
-func (l *list) Equal(other ref.Val) ref.Val {
+func (l *celList) Equal(other ref.Val) ref.Val {
 	l.d.compare(l.at)
 	return l.Lister.Equal(other)
 }
 
 // Contains implements traits.Container.
-func (l *list) Contains(item ref.Val) ref.Val {
+func (l *celList) Contains(item ref.Val) ref.Val {
 	l.d.compare(l.at)
 	return l.Lister.Contains(item)
 }
 
-// object is a traits.Mapper. Most rules read a few fields, which needs no map.
-type object struct {
+// celObject is a traits.Mapper. Most rules read a few fields, which needs no map.
+type celObject struct {
 	d      *decoder
 	at     int32
 	mapped traits.Mapper
 }
 
-func (o *object) whole() traits.Mapper {
+func (o *celObject) whole() traits.Mapper {
 	if o.mapped == nil {
 		nodes := o.d.nodes
 		fields := make(map[ref.Val]ref.Val, nodes[o.at].number)
@@ -182,7 +182,7 @@ func (o *object) whole() traits.Mapper {
 }
 
 // Find implements traits.Mapper.
-func (o *object) Find(key ref.Val) (ref.Val, bool) {
+func (o *celObject) Find(key ref.Val) (ref.Val, bool) {
 	nodes := o.d.nodes
 	name, ok := key.(types.String)
 	if ok && o.d.isJSON {
@@ -201,7 +201,7 @@ func (o *object) Find(key ref.Val) (ref.Val, bool) {
 
 // checkCase notes if the object has a name that the rule selects in another case. Some readers of
 // JSON would take that field, which the rule has not checked.
-func (o *object) checkCase(name string) {
+func (o *celObject) checkCase(name string) {
 	d := o.d
 	if !slices.Contains(d.selected, name) {
 		return
@@ -214,16 +214,16 @@ func (o *object) checkCase(name string) {
 }
 
 // Equal implements ref.Val.
-func (o *object) Equal(other ref.Val) ref.Val {
+func (o *celObject) Equal(other ref.Val) ref.Val {
 	o.d.compare(o.at)
 	return o.whole().Equal(other)
 }
 
-func (o *object) Type() ref.Type                              { return types.MapType }
-func (o *object) Size() ref.Val                               { return types.Int(o.d.nodes[o.at].number) }
-func (o *object) Value() any                                  { return o.whole().Value() }
-func (o *object) Get(key ref.Val) ref.Val                     { return o.whole().Get(key) }
-func (o *object) Contains(key ref.Val) ref.Val                { return o.whole().Contains(key) }
-func (o *object) Iterator() traits.Iterator                   { return o.whole().Iterator() }
-func (o *object) ConvertToType(t ref.Type) ref.Val            { return o.whole().ConvertToType(t) }
-func (o *object) ConvertToNative(t reflect.Type) (any, error) { return o.whole().ConvertToNative(t) }
+func (o *celObject) Type() ref.Type                              { return types.MapType }
+func (o *celObject) Size() ref.Val                               { return types.Int(o.d.nodes[o.at].number) }
+func (o *celObject) Value() any                                  { return o.whole().Value() }
+func (o *celObject) Get(key ref.Val) ref.Val                     { return o.whole().Get(key) }
+func (o *celObject) Contains(key ref.Val) ref.Val                { return o.whole().Contains(key) }
+func (o *celObject) Iterator() traits.Iterator                   { return o.whole().Iterator() }
+func (o *celObject) ConvertToType(t ref.Type) ref.Val            { return o.whole().ConvertToType(t) }
+func (o *celObject) ConvertToNative(t reflect.Type) (any, error) { return o.whole().ConvertToNative(t) }

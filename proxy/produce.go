@@ -176,7 +176,7 @@ func (x *exchange) encodeSide(f format.Format, s *side, t *client.Topic, v forma
 		if id <= 0 && (len(text) == 0 || !s.id.IsNull()) {
 			return nil, fault.New(fault.BadSchema, "want a string as %s_schema, or a number from 1 on as %[1]s_schema_id", s.name)
 		}
-		choice := format.Choice{Format: f, ID: int32(id), Text: string(text), Subject: t.Name + "-" + s.name}
+		choice := format.SchemaSelector{Format: f, ID: int32(id), Text: string(text), Subject: t.Name + "-" + s.name}
 		if s.encoder, err = x.schemas.Encoder(x.ctx, &x.kafka.Who, choice); err != nil {
 			return nil, err
 		}

@@ -292,7 +292,7 @@ func (c *cluster) readData(t *client.Topic, side string, v format.JSON) ([]byte,
 	var (
 		data           format.JSON
 		kind, strategy string
-		choice         format.Choice
+		choice         format.SchemaSelector
 	)
 	for name, field := range v.Fields() {
 		if string(name) == "data" {
@@ -317,12 +317,12 @@ func (c *cluster) readData(t *client.Topic, side string, v format.JSON) ([]byte,
 	return encoded, &dataInfo{strings.ToUpper(string(e.Format)), len(encoded), e.Subject, e.ID, e.Version}, err
 }
 
-func (c *cluster) encoder(choice format.Choice, strategy, topic, side string) (*format.Encoder, error) {
+func (c *cluster) encoder(choice format.SchemaSelector, strategy, topic, side string) (*format.Encoder, error) {
 	f := choice.Format
 	switch {
 	case f != "" && f != format.String && !slices.Contains(format.Embedded(), f):
 		return nil, fault.New(fault.Invalid, "want the type BINARY, JSON, STRING, AVRO, JSONSCHEMA or PROTOBUF")
-	case f != "" && !f.HasSchema() && (choice != format.Choice{Format: f} || strategy != ""):
+	case f != "" && !f.HasSchema() && (choice != format.SchemaSelector{Format: f} || strategy != ""):
 		return nil, fault.New(fault.Invalid, "the type %s has no schema and no subject", strings.ToUpper(string(f)))
 	case f != "" && !f.HasSchema():
 		return &format.Encoder{Format: f}, nil

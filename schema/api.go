@@ -13,11 +13,11 @@ import (
 	"tidewater/schema/language"
 )
 
-// answer handles one request. A raw value is written unchanged, any other as JSON.
-type answer func(r *http.Request) (any, error)
+// apiHandler handles one request. A raw value is written unchanged, any other as JSON.
+type apiHandler func(r *http.Request) (any, error)
 
-// raw is a schema's own text.
-type raw string
+// rawSchemaText is a schema's own text.
+type rawSchemaText string
 
 // Answer is the answer for a client.
 type Answer struct {
@@ -43,27 +43,27 @@ const AnswerBytesMax = 32 << 20
 // Do handles a request of the HTTP API of Confluent's registry. The caller has limited the size of
 // its body.
 func (r *Registry) Do(req *http.Request) Answer {
-	out := answering{header: http.Header{}}
+	out := answerRecorder{header: http.Header{}}
 	r.api.ServeHTTP(&out, req)
 	return out.Answer
 }
 
-// answering collects the answer of a route. Only the router itself writes to the client.
-type answering struct {
+// answerRecorder collects the answer of a route. Only the router itself writes to the client.
+type answerRecorder struct {
 	Answer
 	header http.Header
 }
 
-func (a *answering) Header() http.Header    { return a.header }
-func (a *answering) WriteHeader(status int) { a.Status = status }
-func (a *answering) Write(b []byte) (int, error) {
+func (a *answerRecorder) Header() http.Header    { return a.header }
+func (a *answerRecorder) WriteHeader(status int) { a.Status = status }
+func (a *answerRecorder) Write(b []byte) (int, error) {
 	a.Body = append(a.Body, b...)
 	return len(b), nil
 }
 
 func (r *Registry) routes() *http.ServeMux {
 	mux := http.NewServeMux()
-	for pattern, do := range map[string]answer{
+	for pattern, do := range map[string]apiHandler{
 		"GET /{$}":           func(*http.Request) (any, error) { return struct{}{}, nil },
 		"GET /schemas/types": func(*http.Request) (any, error) { return r.types(), nil },
 		"GET /contexts":      r.getContexts,
@@ -104,7 +104,7 @@ func (r *Registry) routes() *http.ServeMux {
 			value, err := do(req)
 			a := Tell(value, err)
 			a.Again = a.Again && !(errors.Is(err, errUnsure) && !Repeatable(req.Method))
-			w.(*answering).Answer = a
+			w.(*answerRecorder).Answer = a
 		})
 	}
 	return mux
@@ -115,7 +115,7 @@ func Tell(value any, err error) Answer {
 	if err != nil {
 		return Refuse(err)
 	}
-	if text, ok := value.(raw); ok {
+	if text, ok := value.(rawSchemaText); ok {
 		return Answer{Status: http.StatusOK, Body: []byte(text)}
 	}
 	body, err := json.Marshal(value)
@@ -181,14 +181,16 @@ func (r *Registry) types() (names []language.Name) {
 	return names
 }
 
-// Switches are the parameters of a query that decide what a change does.
-type Switches struct {
+// ChangeOptions are the parameters of a query that decide what a change does.
+type ChangeOptions struct {
 	Permanent bool `json:"permanent"`
 	Force     bool `json:"force"`
 }
 
 // SwitchesOf returns the switches of a request.
-func SwitchesOf(req *http.Request) Switches { return Switches{is(req, "permanent"), is(req, "force")} }
+func SwitchesOf(req *http.Request) ChangeOptions {
+	return ChangeOptions{is(req, "permanent"), is(req, "force")}
+}
 
 // is returns the value of a switch. Python's clients send True.
 func is(req *http.Request, parameter string) bool {

@@ -25,15 +25,15 @@ func (r *Registry) getContexts(req *http.Request) (any, error) {
 	return slices.Compact(out), err
 }
 
-// choice says which elements of a list the client requests. The query is parsed once, because it
-// may be as long as the list.
-type choice struct {
+// listFilter says which elements of a list the client requests. The query is parsed once, because
+// it may be as long as the list.
+type listFilter struct {
 	prefix                           string // of subjects
 	deleted, deletedOnly, latestOnly bool
 }
 
-func choiceOf(req *http.Request) choice {
-	c := choice{deletedOnly: is(req, "deletedOnly"), latestOnly: is(req, "latestOnly")}
+func choiceOf(req *http.Request) listFilter {
+	c := listFilter{deletedOnly: is(req, "deletedOnly"), latestOnly: is(req, "latestOnly")}
 	c.deleted = c.deletedOnly || is(req, "deleted")
 	c.prefix = strings.TrimPrefix(req.URL.Query().Get("subjectPrefix"), ":*:") // which stands for all contexts
 	return c
@@ -144,7 +144,7 @@ func (r *Registry) getText(req *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return raw(v.(*Version).Text), nil
+	return rawSchemaText(v.(*Version).Text), nil
 }
 
 func (r *Registry) getUsers(req *http.Request) (any, error) {
@@ -201,7 +201,7 @@ func (r *Registry) getTextByID(req *http.Request) (any, error) {
 		return nil, err
 	}
 	text, err := r.format(req, &one)
-	return raw(text), err
+	return rawSchemaText(text), err
 }
 
 // Sources is a schema with the texts that it needs, in the form for a language.Parser.
@@ -226,20 +226,20 @@ func (s *state) sourcesOf(one *Schema) (out Sources, err error) {
 	return out, err
 }
 
-// place identifies a version.
-type place struct {
+// subjectVersion identifies a version.
+type subjectVersion struct {
 	Subject string `json:"subject"`
 	Version int    `json:"version"`
 }
 
 // places returns the versions that have the schema which a request names by its id or GUID.
-func (r *Registry) places(req *http.Request) (out []place, err error) {
+func (r *Registry) places(req *http.Request) (out []subjectVersion, err error) {
 	only, c := req.URL.Query().Get("subject"), choiceOf(req)
 	collect := func(s *state, fits func(id int) bool) {
 		for _, name := range s.names(c.deleted) {
 			for _, v := range s.find(name, c.deleted) {
 				if fits(v.ID) && (only == "" || only == name) {
-					out = append(out, place{name, v.Version})
+					out = append(out, subjectVersion{name, v.Version})
 				}
 			}
 		}

@@ -7,7 +7,7 @@ import (
 )
 
 func (r *Registry) postVersion(req *http.Request) (any, error) {
-	var given Given
+	var given Registration
 	if err := r.body(req, &given); err != nil {
 		return nil, err
 	}

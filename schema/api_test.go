@@ -255,8 +255,8 @@ func TestCarriedIDKeepsTheGapAfterARestore(t *testing.T) {
 	w.ask("POST /subjects/s/versions "+given(one, ""), `200 {"id":1}`)
 	w.incarnation = 2
 	w.open()
-	carried := Carried{Version: Version{Subject: "mounted", Version: 1, ID: 2, Schema: Schema{Text: `"long"`}}}
-	if _, err := w.api.Carry(t.Context(), Cargo{Versions: []Carried{carried}}); err != nil {
+	carried := CarriedVersion{Version: Version{Subject: "mounted", Version: 1, ID: 2, Schema: Schema{Text: `"long"`}}}
+	if _, err := w.api.Carry(t.Context(), CarryRequest{Versions: []CarriedVersion{carried}}); err != nil {
 		t.Fatal(err)
 	}
 	w.ask("POST /subjects/t/versions "+given(`"int"`, ""), `200 {"id":100003}`)

@@ -18,8 +18,8 @@ import (
 // schemas there under the same names. Export selects them in the old registry, and Carry adds them
 // to the new one. Only brokers call the two: they are no part of the HTTP API.
 
-// Selection says which schemas a topic uses.
-type Selection struct {
+// ExportRequest says which schemas a topic uses.
+type ExportRequest struct {
 	Topic string `json:"topic"`
 	// IDs and GUIDs were found in its records. Sampled says that not all records were read.
 	IDs     []int       `json:"ids"`
@@ -27,8 +27,8 @@ type Selection struct {
 	Sampled bool        `json:"sampled"`
 }
 
-// Carried is a version that moves with a topic.
-type Carried struct {
+// CarriedVersion is a version that moves with a topic.
+type CarriedVersion struct {
 	Version
 	// Needed says that records of the topic may have its id, or need it as a reference. The others are
 	// only the rest of their subjects.
@@ -45,7 +45,7 @@ type versionName struct {
 
 // Export returns all versions of the subjects that are named after the topic or have one of its
 // ids or GUIDs, and the versions that they refer to. Each comes after its references.
-func (r *Registry) Export(ctx context.Context, sel Selection) (out []Carried, err error) {
+func (r *Registry) Export(ctx context.Context, sel ExportRequest) (out []CarriedVersion, err error) {
 	err = r.look(ctx, func(s *state) error {
 		found := map[int]bool{}
 		for _, id := range sel.IDs {
@@ -71,7 +71,7 @@ func (r *Registry) Export(ctx context.Context, sel Selection) (out []Carried, er
 				}
 			}
 			if !seen {
-				i, out = len(out), append(out, Carried{Version: *v})
+				i, out = len(out), append(out, CarriedVersion{Version: *v})
 			}
 			at[name], out[i].Needed = i, needed
 		}
@@ -102,19 +102,19 @@ func ownSuffix(subject, topic string) string {
 	return ""
 }
 
-// Cargo is the request of Carry.
-type Cargo struct {
+// CarryRequest is the request of Carry.
+type CarryRequest struct {
 	// Versions are the result of Export for the topic From, which has the name To in this cluster.
-	Versions []Carried `json:"versions"`
-	From     string    `json:"from"`
-	To       string    `json:"to"`
+	Versions []CarriedVersion `json:"versions"`
+	From     string           `json:"from"`
+	To       string           `json:"to"`
 	// DryRun adds nothing. Without Force, nothing is added either if there is a conflict.
 	DryRun bool `json:"dry_run"`
 	Force  bool `json:"force"`
 }
 
-// Carriage is the result of Carry. Its lists are sorted.
-type Carriage struct {
+// CarryResult is the result of Carry. Its lists are sorted.
+type CarryResult struct {
 	// Added are the ids that the registry did not have.
 	Added []int `json:"added"`
 	// Conflicts are the needed ids that belong to other schemas in this registry, or whose references
@@ -126,11 +126,11 @@ type Carriage struct {
 
 // Carry adds the schemas of a topic from another registry, under their ids. It changes no version
 // that exists. After an error it can be called again.
-func (r *Registry) Carry(ctx context.Context, c Cargo) (Carriage, error) {
-	var plan carrier
+func (r *Registry) Carry(ctx context.Context, c CarryRequest) (CarryResult, error) {
+	var plan carryPlanner
 	var epoch record.LeaderEpoch
 	decide := func(s *state) error {
-		plan, epoch = carrier{Cargo: c, s: s, placed: map[versionName]*Version{}, byID: map[int]*Schema{}, taken: map[string]bool{}}, r.epoch
+		plan, epoch = carryPlanner{CarryRequest: c, s: s, placed: map[versionName]*Version{}, byID: map[int]*Schema{}, taken: map[string]bool{}}, r.epoch
 		return plan.decide()
 	}
 	stops := func() bool {
@@ -142,7 +142,7 @@ func (r *Registry) Carry(ctx context.Context, c Cargo) (Carriage, error) {
 	}
 	free, err := r.toWrite(ctx)
 	if err != nil {
-		return Carriage{}, err
+		return CarryResult{}, err
 	}
 	defer free()
 	if err := r.look(ctx, decide); err != nil || stops() {
@@ -154,15 +154,15 @@ func (r *Registry) Carry(ctx context.Context, c Cargo) (Carriage, error) {
 			err = fault(codeStore, "Subject '%s' is being changed concurrently: try again", v.Subject)
 		}
 		if err != nil {
-			return Carriage{}, err
+			return CarryResult{}, err
 		}
 	}
 	return plan.result(), nil
 }
 
-// carrier plans a Carry.
-type carrier struct {
-	Cargo
+// carryPlanner plans a Carry.
+type carryPlanner struct {
+	CarryRequest
 	s *state
 	// placed has the version here for each carried one that has no conflict.
 	placed map[versionName]*Version
@@ -174,13 +174,13 @@ type carrier struct {
 	guidConflicts    []string
 }
 
-func (c *carrier) result() Carriage {
-	return Carriage{Added: sortedSet(c.added), Conflicts: sortedSet(c.conflicts), GUIDConflicts: sortedSet(c.guidConflicts)}
+func (c *carryPlanner) result() CarryResult {
+	return CarryResult{Added: sortedSet(c.added), Conflicts: sortedSet(c.conflicts), GUIDConflicts: sortedSet(c.guidConflicts)}
 }
 
 func sortedSet[T cmp.Ordered](s []T) []T { return slices.Compact(slices.Sorted(slices.Values(s))) }
 
-func (c *carrier) decide() error {
+func (c *carryPlanner) decide() error {
 	theirs := map[versionName]int{}
 	for _, v := range c.Versions {
 		if known := c.s.byID[v.ID]; known == nil || sameText(known, &v.Schema) {
@@ -220,7 +220,7 @@ func (c *carrier) decide() error {
 // A GUID is a hash of the text, the metadata, and the subjects and versions of the references. So
 // it changes if a reference moves to another subject, and two registries can have the same GUID
 // for schemas whose references differ in content.
-func (c *carrier) checkGUIDs() {
+func (c *carryPlanner) checkGUIDs() {
 	// The registry answers a GUID with the lowest id that has it.
 	after := maps.Clone(c.s.byID)
 	maps.Copy(after, c.byID)
@@ -246,7 +246,7 @@ func (c *carrier) checkGUIDs() {
 
 // decodesAlike reports whether a schema of this registry has the same text as a carried one, and
 // so have all that they refer to. compared has the references that were followed already.
-func (c *carrier) decodesAlike(here, theirs *Schema, carried map[versionName]*Schema, compared map[versionName]bool) bool {
+func (c *carryPlanner) decodesAlike(here, theirs *Schema, carried map[versionName]*Schema, compared map[versionName]bool) bool {
 	if !sameText(here, theirs) || !slices.Equal(here.References, theirs.References) {
 		return false
 	}
@@ -266,7 +266,7 @@ func (c *carrier) decodesAlike(here, theirs *Schema, carried map[versionName]*Sc
 
 // home returns the subject here for the versions of a carried one. A subject that has versions of
 // its own is left alone: its clients would get a foreign schema as the latest.
-func (c *carrier) home(subject string, theirs map[versionName]int) string {
+func (c *carryPlanner) home(subject string, theirs map[versionName]int) string {
 	name := subject
 	if suffix := ownSuffix(subject, c.From); suffix != "" {
 		name = c.To + suffix
@@ -283,7 +283,7 @@ func (c *carrier) home(subject string, theirs map[versionName]int) string {
 
 // schemaHere returns a carried schema as this registry stores it under its id, or would store it.
 // ok is false if the id belongs to another schema, or if a reference could not be placed.
-func (c *carrier) schemaHere(v *Version) (_ *Schema, ok bool) {
+func (c *carryPlanner) schemaHere(v *Version) (_ *Schema, ok bool) {
 	one := v.Schema
 	one.References = nil
 	ids := map[string]int{} // of its references, by name

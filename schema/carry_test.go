@@ -12,7 +12,7 @@ import (
 // put registers a record type, which may contain the first version of another subject.
 func (w *world) put(subject, name, contains string) {
 	w.t.Helper()
-	given := Given{Schema: Schema{Text: fmt.Sprintf(`{"type":"record","name":%q,"fields":[]}`, name)}}
+	given := Registration{Schema: Schema{Text: fmt.Sprintf(`{"type":"record","name":%q,"fields":[]}`, name)}}
 	if contains != "" {
 		given.Text = fmt.Sprintf(`{"type":"record","name":%q,"fields":[{"name":"f","type":%q}]}`, name, contains)
 		given.References = references{{Name: contains, Subject: contains, Version: 1}}
@@ -66,7 +66,7 @@ func TestSchemasMoveWithATopic(t *testing.T) {
 		{what: "the same schema", has: [][2]string{{"a", "A"}, {"b", "Unused"}}, sampled: true,
 			result: "{[3 4] [] []}", want: "Item/1=3 a/1=1 b/1=2 new-value/1=2 new-value/2=4 (Item) "},
 	} {
-		versions, err := old.api.Export(t.Context(), Selection{Topic: "orders", IDs: []int{4, 99}, Sampled: c.sampled})
+		versions, err := old.api.Export(t.Context(), ExportRequest{Topic: "orders", IDs: []int{4, 99}, Sampled: c.sampled})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -74,7 +74,7 @@ func TestSchemasMoveWithATopic(t *testing.T) {
 		for _, one := range c.has {
 			w.put(one[0], one[1], "")
 		}
-		cargo, before := Cargo{Versions: versions, From: "orders", To: "new", Force: c.force, DryRun: true}, w.contents()
+		cargo, before := CarryRequest{Versions: versions, From: "orders", To: "new", Force: c.force, DryRun: true}, w.contents()
 		if got, err := w.api.Carry(t.Context(), cargo); err != nil || fmt.Sprint(got) != c.result || w.contents() != before {
 			t.Errorf("%s: the dry run returns %v, %v and leaves %s", c.what, got, err, w.contents())
 		}
@@ -94,7 +94,7 @@ func TestGUIDsMoveWithATopic(t *testing.T) {
 	old.put("Item", "Item", "")            // 2
 	old.put("shop.Order", "Order", "Item") // 3
 	named := uuid.UUID(old.api.state.byID[3].guid)
-	versions, err := old.api.Export(t.Context(), Selection{Topic: "orders", GUIDs: []uuid.UUID{named, {9}}})
+	versions, err := old.api.Export(t.Context(), ExportRequest{Topic: "orders", GUIDs: []uuid.UUID{named, {9}}})
 	if err != nil || len(versions) != 2 {
 		t.Fatalf("exported %v, %v", versions, err)
 	}
@@ -111,7 +111,8 @@ func TestGUIDsMoveWithATopic(t *testing.T) {
 		"its id is taken":                        {func(w *world) { w.put("a", "A", ""); w.put("Item", "Item", ""); w.put("c", "C", "") }, true},
 		"its reference moves to another subject": {func(w *world) { w.put("Item", "A", "") }, true},
 		"the same GUID with another reference": {func(w *world) {
-			if _, err := w.api.Register(t.Context(), "Item", &Given{Schema: Schema{Text: `{"type":"fixed","name":"Item","size":1}`}}, false); err != nil {
+			other := Schema{Text: `{"type":"fixed","name":"Item","size":1}`}
+			if _, err := w.api.Register(t.Context(), "Item", &Registration{Schema: other}, false); err != nil {
 				t.Fatal(err)
 			}
 			w.put("shop.Order", "Order", "Item")
@@ -121,7 +122,7 @@ func TestGUIDsMoveWithATopic(t *testing.T) {
 		c.prepare(w)
 		before := w.contents()
 		for range 2 { // the second time is after a crash
-			got, err := w.api.Carry(t.Context(), Cargo{Versions: versions, From: "orders", To: "orders"})
+			got, err := w.api.Carry(t.Context(), CarryRequest{Versions: versions, From: "orders", To: "orders"})
 			if err != nil || len(got.Conflicts) > 0 || slices.Contains(got.GUIDConflicts, named.String()) != c.conflict {
 				t.Errorf("%s: got %v, %v", what, got, err)
 			}

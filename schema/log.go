@@ -60,7 +60,7 @@ type Registry struct {
 	next  record.Offset
 	state *state
 	// ours maps schemas as other registries write them to this registry's own form.
-	ours map[identity]identity
+	ours map[contentHash]contentHash
 	// incarnation is the one in which the newest id was assigned.
 	incarnation uint64
 }
@@ -68,7 +68,7 @@ type Registry struct {
 // New returns a Registry that has read nothing yet.
 func New(cfg Config) *Registry {
 	r := &Registry{cfg: cfg, languages: Languages(), reading: make(chan struct{}, 1), writing: make(chan struct{}, 1),
-		turn: make(chan struct{}, 1), ours: map[identity]identity{}, state: newState()}
+		turn: make(chan struct{}, 1), ours: map[contentHash]contentHash{}, state: newState()}
 	r.api = r.routes()
 	return r
 }
@@ -114,7 +114,7 @@ func (r *Registry) catchUp(ctx context.Context) error {
 	if log != r.log || r.next < o.LogStart {
 		r.log, r.next, r.state, r.incarnation = log, o.LogStart, newState(), 1
 	}
-	var of reading // with its own memory: a batch may be large
+	var of logReplay // with its own memory: a batch may be large
 	defer func() {
 		if of.passed > 0 {
 			r.cfg.Logger.Warn("skipped invalid schema registry records", "topic", Topic, "count", of.passed, "first_offset", int64(of.first), "error", of.why)
@@ -140,22 +140,22 @@ func (r *Registry) catchUp(ctx context.Context) error {
 	return nil
 }
 
-// reading reads records for catchUp and counts the invalid ones, which are skipped as in other
+// logReplay reads records for catchUp and counts the invalid ones, which are skipped as in other
 // registries. catchUp logs them in one line, because other clients can write any number of them.
-type reading struct {
+type logReplay struct {
 	record.Reader
 	passed int
 	first  record.Offset
 	why    error
 }
 
-func (r *reading) pass(at record.Offset, why error) {
+func (r *logReplay) pass(at record.Offset, why error) {
 	if r.passed++; r.passed == 1 {
 		r.first, r.why = at, why
 	}
 }
 
-func (r *Registry) batch(of *reading, b record.Batch) error {
+func (r *Registry) batch(of *logReplay, b record.Batch) error {
 	if b.NextOffset() <= r.next {
 		return nil
 	}
@@ -228,7 +228,7 @@ func (r *Registry) toWrite(ctx context.Context) (free func(), err error) {
 
 // write appends changes that were decided in a leader epoch, and waits until they are committed.
 // The caller holds writing.
-func (r *Registry) write(ctx context.Context, epoch record.LeaderEpoch, changes ...change) error {
+func (r *Registry) write(ctx context.Context, epoch record.LeaderEpoch, changes ...pendingRecord) error {
 	log, err := r.cfg.Log()
 	if err == nil && log == nil {
 		err = logio.ErrNotAvailable // it was just deleted

@@ -73,7 +73,7 @@ type Schema struct {
 	GUID string `json:"guid,omitempty"`
 
 	// Set when Text is canonical:
-	identity identity
+	identity contentHash
 	guid     guid
 }
 
@@ -136,13 +136,13 @@ type modeValue struct {
 	Mode Mode `json:"mode"`
 }
 
-// change is a record to be written.
-type change struct {
+// pendingRecord is a record to be written.
+type pendingRecord struct {
 	key   any
 	value any // nil removes the key
 }
 
-func (c change) encode() (key, value []byte, err error) {
+func (c pendingRecord) encode() (key, value []byte, err error) {
 	if key, err = json.Marshal(c.key); err != nil || c.value == nil {
 		return key, nil, err
 	}

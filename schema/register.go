@@ -28,15 +28,15 @@ const (
 	attempts = 50
 )
 
-// read is a client's schema after parsing.
-type read struct {
+// parsedSchema is a client's schema after parsing.
+type parsedSchema struct {
 	Schema // with its canonical text
 	parsed language.Schema
 }
 
 // read parses a schema for a subject. If the client has to correct it, the error is an *Error.
-func (r *Registry) read(ctx context.Context, given *Schema, normalize bool) (*read, error) {
-	out := &read{Schema: *given}
+func (r *Registry) read(ctx context.Context, given *Schema, normalize bool) (*parsedSchema, error) {
+	out := &parsedSchema{Schema: *given}
 	var sources []language.Source
 	out.Language = cmp.Or(given.Language, language.Avro)
 	parse := r.languages[out.Language]
@@ -147,9 +147,9 @@ func (s *state) version(name string, number int, deleted bool) *Version {
 
 // match checks whether the subject has the same schema in the form that another registry wrote. If
 // so, it replaces the schema in one with that form.
-func (r *Registry) match(ctx context.Context, name string, one *read) error {
+func (r *Registry) match(ctx context.Context, name string, one *parsedSchema) error {
 	var versions []*Version
-	ours := map[*Version]identity{}
+	ours := map[*Version]contentHash{}
 	if err := r.look(ctx, func(s *state) error {
 		if s.lookup(name, &one.Schema, true) != nil {
 			return nil
@@ -199,7 +199,7 @@ func (r *Registry) match(ctx context.Context, name string, one *read) error {
 // would be registered.
 func (s *state) lookup(name string, one *Schema, deleted bool) *Version {
 	versions := s.find(name, deleted)
-	for _, as := range []identity{one.identity, s.inherit(name, one).identity} {
+	for _, as := range []contentHash{one.identity, s.inherit(name, one).identity} {
 		for _, v := range slices.Backward(versions) {
 			if v.identity == as {
 				return v
@@ -254,8 +254,9 @@ func (r *Registry) Lookup(ctx context.Context, name string, given *Schema, norma
 	return found, err
 }
 
-// Given is a schema to register. ID and Version are 0, unless it comes from another registry.
-type Given struct {
+// Registration is a schema to register. ID and Version are 0, unless it comes from another
+// registry.
+type Registration struct {
 	Schema
 	ID      int `json:"id"`
 	Version int `json:"version"`
@@ -263,7 +264,7 @@ type Given struct {
 
 // Register registers a schema under a subject, unless the subject has it already. It returns the
 // version.
-func (r *Registry) Register(ctx context.Context, name string, given *Given, normalize bool) (*Version, error) {
+func (r *Registry) Register(ctx context.Context, name string, given *Registration, normalize bool) (*Version, error) {
 	if err := r.look(ctx, func(s *state) error {
 		normalize = normalize || s.normalizes(name)
 		return nil
@@ -287,7 +288,7 @@ func (r *Registry) Register(ctx context.Context, name string, given *Given, norm
 }
 
 // mayWrite returns why a schema may not be registered.
-func (s *state) mayWrite(name string, given *Given) error {
+func (s *state) mayWrite(name string, given *Registration) error {
 	switch mode := s.mode(name); {
 	case mode == ReadOnly || mode == ReadOnlyOverride:
 		return fault(codeNotPermitted, "Subject '%s' is in read-only mode: change the mode with PUT /mode", name)
@@ -311,7 +312,7 @@ func (s *state) hasRoom() error {
 
 // register makes one attempt. It returns nil without an error if other changes came first. A
 // comparison takes long, so it is made before writing is locked.
-func (r *Registry) register(ctx context.Context, name string, given *Given, one *read) (*Version, error) {
+func (r *Registry) register(ctx context.Context, name string, given *Registration, one *parsedSchema) (*Version, error) {
 	var (
 		v       *Version
 		level   Level
@@ -361,10 +362,10 @@ func (r *Registry) register(ctx context.Context, name string, given *Given, one 
 // version does not count.
 func (r *Registry) writeVersion(ctx context.Context, epoch record.LeaderEpoch, v *Version) (*Version, error) {
 	key := schemaKey(v.Subject, v.Version)
-	if err := r.write(ctx, epoch, change{key, v}); err != nil {
+	if err := r.write(ctx, epoch, pendingRecord{key, v}); err != nil {
 		return nil, err
 	}
-	instead := change{key, nil}
+	instead := pendingRecord{key, nil}
 	if err := r.look(ctx, func(s *state) error {
 		if now := s.version(v.Subject, v.Version, true); now != nil {
 			instead.value = now
@@ -381,7 +382,7 @@ func (r *Registry) writeVersion(ctx context.Context, epoch record.LeaderEpoch, v
 }
 
 // place assigns an id and a version to a schema. The caller holds turn.
-func (r *Registry) place(name string, given *Given, one *read) (*Version, error) {
+func (r *Registry) place(name string, given *Registration, one *parsedSchema) (*Version, error) {
 	v := &Version{Subject: name, Version: 1, Schema: one.Schema}
 	if given.ID <= 0 {
 		v.Schema = *r.state.inherit(name, &one.Schema)
@@ -412,7 +413,7 @@ func (r *Registry) place(name string, given *Given, one *read) (*Version, error)
 }
 
 // compare returns why a schema is not compatible with earlier versions, in their order.
-func (r *Registry) compare(ctx context.Context, one *read, level Level, earlier []*Version) (reasons []string, err error) {
+func (r *Registry) compare(ctx context.Context, one *parsedSchema, level Level, earlier []*Version) (reasons []string, err error) {
 	if level == "NONE" || len(earlier) == 0 {
 		return nil, nil
 	}

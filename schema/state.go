@@ -17,10 +17,10 @@ import (
 // them.
 type state struct {
 	subjects map[string]*subject // a subject without versions is kept only if it has properties
-	all      properties
+	all      subjectSettings
 	byID     map[int]*Schema
 	uses     map[int]int // how many versions have each id
-	ids      map[identity]int
+	ids      map[contentHash]int
 	newestID int
 	bytes    int64 // approximate memory use
 }
@@ -35,20 +35,20 @@ const idMax = math.MaxInt32
 type subject struct {
 	name     string
 	versions []*Version
-	properties
+	subjectSettings
 }
 
-// properties are "" and nil if nothing was set.
-type properties struct {
+// subjectSettings are "" and nil if nothing was set.
+type subjectSettings struct {
 	config *SubjectConfig
 	mode   Mode
 }
 
-// identity is equal for schemas that get the same id.
-type identity [sha256.Size]byte
+// contentHash is equal for schemas that get the same id.
+type contentHash [sha256.Size]byte
 
 func newState() *state {
-	return &state{subjects: map[string]*subject{}, byID: map[int]*Schema{}, uses: map[int]int{}, ids: map[identity]int{}}
+	return &state{subjects: map[string]*subject{}, byID: map[int]*Schema{}, uses: map[int]int{}, ids: map[contentHash]int{}}
 }
 
 func (s *Schema) identify() {
@@ -138,7 +138,7 @@ func (s *state) take(key, value []byte) error {
 
 // forget removes a subject that has neither versions nor properties.
 func (s *state) forget(name string) {
-	if of := s.subjects[name]; of != nil && len(of.versions) == 0 && of.properties == (properties{}) {
+	if of := s.subjects[name]; of != nil && len(of.versions) == 0 && of.subjectSettings == (subjectSettings{}) {
 		delete(s.subjects, name)
 		s.bytes -= int64(len(name)) + entryBytes
 	}
@@ -162,11 +162,11 @@ func (s *state) clear(only *string) {
 
 // properties returns the properties of a subject, which it adds if necessary. For "" it returns the
 // global properties.
-func (s *state) properties(name string) *properties {
+func (s *state) properties(name string) *subjectSettings {
 	if name == "" {
 		return &s.all
 	}
-	return &s.subject(name).properties
+	return &s.subject(name).subjectSettings
 }
 
 func (s *state) subject(name string) *subject {

@@ -9,14 +9,14 @@ import (
 
 // change calls fn with a state that includes all committed records, and writes the changes that fn
 // returns.
-func (r *Registry) change(ctx context.Context, fn func(s *state) ([]change, error)) error {
+func (r *Registry) change(ctx context.Context, fn func(s *state) ([]pendingRecord, error)) error {
 	free, err := r.toWrite(ctx)
 	if err != nil {
 		return err
 	}
 	defer free()
 	var (
-		changes []change
+		changes []pendingRecord
 		epoch   record.LeaderEpoch
 	)
 	if err := r.look(ctx, func(s *state) (err error) {
@@ -41,14 +41,14 @@ func (s *state) unused(name string, forGood bool, versions ...*Version) error {
 }
 
 // keepNewest returns a record that keeps the newest id when the last version with it is removed.
-func (s *state) keepNewest() change {
-	return change{noopKey{Kind: keyNoop}, newestID{s.newestID}}
+func (s *state) keepNewest() pendingRecord {
+	return pendingRecord{noopKey{Kind: keyNoop}, newestID{s.newestID}}
 }
 
 // DeleteSubject deletes all versions of a subject, and returns their numbers. The first deletion is
 // soft: the ids stay known. With forGood it is permanent.
 func (r *Registry) DeleteSubject(ctx context.Context, name string, forGood bool) (numbers []int, err error) {
-	err = r.change(ctx, func(s *state) (out []change, err error) {
+	err = r.change(ctx, func(s *state) (out []pendingRecord, err error) {
 		all, left := s.find(name, true), s.find(name, false)
 		switch {
 		case len(all) == 0:
@@ -63,19 +63,19 @@ func (r *Registry) DeleteSubject(ctx context.Context, name string, forGood bool)
 		}
 		if forGood {
 			for _, v := range all {
-				numbers, out = append(numbers, v.Version), append(out, change{schemaKey(name, v.Version), nil})
+				numbers, out = append(numbers, v.Version), append(out, pendingRecord{schemaKey(name, v.Version), nil})
 			}
 			return append(out, s.keepNewest()), s.unused(name, true, all...)
 		}
 		for _, v := range left {
 			numbers = append(numbers, v.Version)
 		}
-		out = append(out, change{subjectKey(keyDeleteSubject, name), deletion{name, numbers[len(numbers)-1]}})
+		out = append(out, pendingRecord{subjectKey(keyDeleteSubject, name), deletion{name, numbers[len(numbers)-1]}})
 		if s.subjects[name].config != nil {
-			out = append(out, change{subjectKey(keyConfig, name), nil})
+			out = append(out, pendingRecord{subjectKey(keyConfig, name), nil})
 		}
 		if s.subjects[name].mode != "" {
-			out = append(out, change{subjectKey(keyMode, name), nil})
+			out = append(out, pendingRecord{subjectKey(keyMode, name), nil})
 		}
 		return out, s.unused(name, false, left...)
 	})
@@ -84,7 +84,7 @@ func (r *Registry) DeleteSubject(ctx context.Context, name string, forGood bool)
 
 // DeleteVersion deletes one version, softly or, with forGood, permanently. It returns its number.
 func (r *Registry) DeleteVersion(ctx context.Context, name string, number int, forGood bool) (int, error) {
-	err := r.change(ctx, func(s *state) ([]change, error) {
+	err := r.change(ctx, func(s *state) ([]pendingRecord, error) {
 		if len(s.find(name, forGood)) == 0 {
 			return nil, noSubject(name)
 		}
@@ -101,11 +101,11 @@ func (r *Registry) DeleteVersion(ctx context.Context, name string, number int, f
 			return nil, err
 		}
 		if number = v.Version; forGood {
-			return []change{{schemaKey(name, number), nil}, s.keepNewest()}, s.unused(name, true, v)
+			return []pendingRecord{{schemaKey(name, number), nil}, s.keepNewest()}, s.unused(name, true, v)
 		}
 		gone := *v
 		gone.Deleted = true
-		return []change{{schemaKey(name, number), gone}}, s.unused(name, false, v)
+		return []pendingRecord{{schemaKey(name, number), gone}}, s.unused(name, false, v)
 	})
 	return number, err
 }
@@ -113,13 +113,13 @@ func (r *Registry) DeleteVersion(ctx context.Context, name string, number int, f
 // SetConfig sets the rules for new schemas of a subject; "" stands for all subjects, and nil
 // removes the setting. It returns the old one.
 func (r *Registry) SetConfig(ctx context.Context, name string, c *SubjectConfig) (before *SubjectConfig, err error) {
-	err = r.change(ctx, func(s *state) ([]change, error) {
+	err = r.change(ctx, func(s *state) ([]pendingRecord, error) {
 		before = s.configured(name)
 		if c == nil {
 			if before == nil {
 				return nil, noConfig(name)
 			}
-			return []change{{subjectKey(keyConfig, name), nil}}, nil
+			return []pendingRecord{{subjectKey(keyConfig, name), nil}}, nil
 		}
 		if c.Level != "" && !c.Level.valid() {
 			return nil, fault(codeInvalidLevel,
@@ -136,7 +136,7 @@ func (r *Registry) SetConfig(ctx context.Context, name string, c *SubjectConfig)
 				c.Normalize = before.Normalize
 			}
 		}
-		return []change{{subjectKey(keyConfig, name), c}}, nil
+		return []pendingRecord{{subjectKey(keyConfig, name), c}}, nil
 	})
 	return before, err
 }
@@ -164,7 +164,7 @@ func noMode(name string) *Error {
 // setting. SetMode returns the old mode. Import mode requires that there are no schemas yet,
 // unless forced: imported IDs could already belong to other schemas.
 func (r *Registry) SetMode(ctx context.Context, name string, m Mode, force bool) (before Mode, err error) {
-	err = r.change(ctx, func(s *state) ([]change, error) {
+	err = r.change(ctx, func(s *state) ([]pendingRecord, error) {
 		if name == "" {
 			before = s.all.mode
 		} else if of := s.subjects[name]; of != nil {
@@ -174,13 +174,13 @@ func (r *Registry) SetMode(ctx context.Context, name string, m Mode, force bool)
 		case m == "" && before == "":
 			return nil, noMode(name)
 		case m == "":
-			return []change{{subjectKey(keyMode, name), nil}}, nil
+			return []pendingRecord{{subjectKey(keyMode, name), nil}}, nil
 		case !m.valid() || m == ReadOnlyOverride && name != "":
 			return nil, fault(codeInvalidMode, "Invalid mode. Valid values are READWRITE, READONLY, READONLY_OVERRIDE (global mode only) and IMPORT")
 		case m == Import && !force && s.hasVersions(name):
 			return nil, fault(codeNotPermitted, "Cannot import since found existing subjects: set force=true to import anyway")
 		}
-		return []change{{subjectKey(keyMode, name), modeValue{m}}}, s.hasRoom()
+		return []pendingRecord{{subjectKey(keyMode, name), modeValue{m}}}, s.hasRoom()
 	})
 	return before, err
 }

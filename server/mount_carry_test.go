@@ -18,9 +18,9 @@ import (
 // addSchema gives a node's registry a schema with an id.
 func (n *node) addSchema(subject string, id int, text string) {
 	n.t.Helper()
-	v := schema.Carried{Version: schema.Version{Subject: subject, Version: 1, ID: id, Schema: schema.Schema{Text: text}}}
+	v := schema.CarriedVersion{Version: schema.Version{Subject: subject, Version: 1, ID: id, Schema: schema.Schema{Text: text}}}
 	until(n.t, "the schema is added", func() error {
-		_, err := n.schemas.Carry(n.t.Context(), schema.Cargo{Versions: []schema.Carried{v}})
+		_, err := n.schemas.Carry(n.t.Context(), schema.CarryRequest{Versions: []schema.CarriedVersion{v}})
 		return err
 	})
 }

@@ -14,13 +14,13 @@ import (
 const exportMethod, carryMethod = "export schemas", "carry schemas"
 
 // Export calls schema.Registry.Export on the leader.
-func (r *Registry) Export(ctx context.Context, sel schema.Selection) (out []schema.Carried, err error) {
+func (r *Registry) Export(ctx context.Context, sel schema.ExportRequest) (out []schema.CarriedVersion, err error) {
 	err = r.call(ctx, exportMethod, sel, &out)
 	return out, err
 }
 
 // Carry calls schema.Registry.Carry on the leader.
-func (r *Registry) Carry(ctx context.Context, c schema.Cargo) (out schema.Carriage, err error) {
+func (r *Registry) Carry(ctx context.Context, c schema.CarryRequest) (out schema.CarryResult, err error) {
 	err = r.call(ctx, carryMethod, c, &out)
 	return out, err
 }

@@ -39,7 +39,7 @@ type avroCompiler struct {
 
 // avroScalars has the encoding of each scalar type, and its column if it has no logical type.
 var avroScalars = map[string]struct {
-	wire wire
+	wire wireEncoding
 	kind Kind
 }{
 	"boolean": {wireBool, Bool}, "int": {wireInt, Int}, "long": {wireLong, Long}, "float": {wireFloat, Float}, "double": {wireDouble, Double},

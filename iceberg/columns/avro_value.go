@@ -14,13 +14,13 @@ import (
 type avroWalk struct{ walk }
 
 // parse reads a whole value as one row.
-func (w *avroWalk) parse(s *step, value []byte) bool {
+func (w *avroWalk) parse(s *planStep, value []byte) bool {
 	w.begin(value)
 	return w.value(s, 0) && w.AvroEnd()
 }
 
 // value reads a value and adds it to the columns of its step.
-func (w *avroWalk) value(s *step, rep int16) bool {
+func (w *avroWalk) value(s *planStep, rep int16) bool {
 	switch s.wire {
 	case wireNull:
 		return true
@@ -62,7 +62,7 @@ func (w *avroWalk) value(s *step, rep int16) bool {
 	return w.blocks(s, rep)
 }
 
-func (w *avroWalk) number(s *step, rep int16) bool {
+func (w *avroWalk) number(s *planStep, rep int16) bool {
 	v, ok := w.AvroLong()
 	if !ok || s.to == nil {
 		return ok
@@ -86,7 +86,7 @@ func (w *avroWalk) number(s *step, rep int16) bool {
 	return w.addNumber(s.to.leaf, rep, v)
 }
 
-func (w *avroWalk) float(s *step, rep int16) bool {
+func (w *avroWalk) float(s *planStep, rep int16) bool {
 	v, ok := w.AvroFloat()
 	switch {
 	case !ok || s.to == nil:
@@ -100,7 +100,7 @@ func (w *avroWalk) float(s *step, rep int16) bool {
 
 // text stores a value that has no column of its own as JSON text: a record within a record of the
 // same type, or something that is nested too deep for a table.
-func (w *avroWalk) text(s *step, rep int16) (ok bool) {
+func (w *avroWalk) text(s *planStep, rep int16) (ok bool) {
 	if s.to == nil {
 		_, ok = w.AvroToJSON(nil, s.avro, s.style, serde.TextBytesMax)
 		return ok
@@ -113,7 +113,7 @@ func (w *avroWalk) text(s *step, rep int16) (ok bool) {
 }
 
 // opaque adds a value that Avro writes as bytes.
-func (w *avroWalk) opaque(s *step, rep int16, b []byte) bool {
+func (w *avroWalk) opaque(s *planStep, rep int16, b []byte) bool {
 	leaf := s.to.leaf
 	if leaf.Kind == UUID || s.column.Format == UUIDText {
 		var id [16]byte
@@ -176,7 +176,7 @@ func parseUUID(id *[16]byte, text []byte) bool {
 	return true
 }
 
-func (w *avroWalk) record(s *step, rep int16) bool {
+func (w *avroWalk) record(s *planStep, rep int16) bool {
 	for i, part := range s.parts {
 		if !w.value(part, rep) {
 			return w.Under(s.names[i])
@@ -188,7 +188,7 @@ func (w *avroWalk) record(s *step, rep int16) bool {
 	return true
 }
 
-func (w *avroWalk) union(s *step, rep int16) bool {
+func (w *avroWalk) union(s *planStep, rep int16) bool {
 	n, ok := w.AvroBranch(len(s.parts))
 	if !ok {
 		return false
@@ -209,7 +209,7 @@ func (w *avroWalk) union(s *step, rep int16) bool {
 }
 
 // blocks reads an array or a map.
-func (w *avroWalk) blocks(s *step, rep int16) bool {
+func (w *avroWalk) blocks(s *planStep, rep int16) bool {
 	if s.to != nil && s.wire == wireMap {
 		s.to.forget()
 	}
@@ -242,7 +242,7 @@ func (w *avroWalk) blocks(s *step, rep int16) bool {
 }
 
 // entry reads an element of an array, or a key of a map and its value.
-func (w *avroWalk) entry(s *step, rep int16) bool {
+func (w *avroWalk) entry(s *planStep, rep int16) bool {
 	if w.absent > absentMax {
 		return w.Fail("more than %d fields are left out", absentMax)
 	}

@@ -14,7 +14,7 @@ import (
 // Builder collects rows of one table as leaf columns. It is for one caller at
 // a time. Rows are appended whole or not at all.
 type Builder struct {
-	tree  *tree
+	tree  *nodeBuilder
 	rows  int
 	value *Type // as given to NewBuilder
 	// values is the struct of all columns but the metadata.
@@ -27,7 +27,7 @@ type Builder struct {
 	// ofKeys: values is ColumnKeyFields, and the builder fills it in another one's last row (Keys).
 	ofKeys bool
 
-	json     parser
+	json     jsonWalk
 	avro     avroWalk
 	protobuf protobufWalk
 }

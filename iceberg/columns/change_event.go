@@ -26,7 +26,7 @@ type ChangeEvent struct {
 
 // ChangeEvents reads events. The zero value is ready for use.
 type ChangeEvents struct {
-	json parser
+	json jsonWalk
 	avro avroWalk
 }
 
@@ -62,7 +62,7 @@ func (e *ChangeEvents) JSON(value []byte) (event ChangeEvent, reason string) {
 }
 
 // AvroEvent is the schema of events in Avro.
-type AvroEvent struct{ root *step }
+type AvroEvent struct{ root *planStep }
 
 // NewAvroEvent returns an error unless c is the Avro schema of events.
 func NewAvroEvent(c *Compiled) (*AvroEvent, error) {
@@ -77,13 +77,13 @@ func NewAvroEvent(c *Compiled) (*AvroEvent, error) {
 func (e *ChangeEvents) Avro(schema *AvroEvent, value []byte) (event ChangeEvent, reason string) {
 	w := &e.avro
 	w.begin(value)
-	ok := w.eachField(schema.root, func(name string, s *step) (ok bool) {
+	ok := w.eachField(schema.root, func(name string, s *planStep) (ok bool) {
 		from := w.At
 		switch {
 		case name == "op" && s.wire == wireBytes:
 			event.Op, ok = w.AvroBytes()
 		case name == "source" && s.wire == wireRecord:
-			ok = w.eachField(s, func(name string, s *step) (ok bool) {
+			ok = w.eachField(s, func(name string, s *planStep) (ok bool) {
 				if name != "lsn" || s.wire != wireLong {
 					return w.value(s, 0)
 				}
@@ -105,7 +105,7 @@ func (e *ChangeEvents) Avro(schema *AvroEvent, value []byte) (event ChangeEvent,
 
 // eachField calls read for each field of a record, which must move the cursor past the value. For a
 // union it passes the type that the value has.
-func (w *avroWalk) eachField(record *step, read func(name string, s *step) bool) bool {
+func (w *avroWalk) eachField(record *planStep, read func(name string, s *planStep) bool) bool {
 	for i, s := range record.parts {
 		if s.wire == wireUnion {
 			n, ok := w.AvroBranch(len(s.parts))

@@ -77,11 +77,11 @@ type Column struct {
 	// Def is empty if MaxDef is 0, and Rep if MaxRep is 0.
 	Def, Rep []int16
 
-	mark mark
+	mark rowStart
 }
 
-// mark is where a row began, so that the row can be removed again.
-type mark struct{ values, data, def, rep int }
+// rowStart is where a row began, so that the row can be removed again.
+type rowStart struct{ values, data, def, rep int }
 
 // Values returns the number of values that are not null.
 func (c *Column) Values() int {
@@ -161,14 +161,14 @@ func (c *Column) bytes() int {
 }
 
 func (c *Column) begin() {
-	c.mark = mark{values: c.Values(), data: len(c.Data), def: len(c.Def), rep: len(c.Rep)}
+	c.mark = rowStart{values: c.Values(), data: len(c.Data), def: len(c.Def), rep: len(c.Rep)}
 }
 
 func (c *Column) rollback() { c.truncate(c.mark) }
 
-func (c *Column) reset() { c.truncate(mark{}) }
+func (c *Column) reset() { c.truncate(rowStart{}) }
 
-func (c *Column) truncate(m mark) {
+func (c *Column) truncate(m rowStart) {
 	switch c.Store {
 	case Bools:
 		c.Bools = c.Bools[:m.values]

@@ -58,23 +58,23 @@ func refuse(place, problem, remedy string) error {
 // anything else as JSON text.
 func anyValue() *Type { return &Type{Kind: String, Format: AnyJSON} }
 
-// together are the parts of one schema: the schema itself, the target of its $ref, and those in its
-// allOf.
-type together []part
+// schemaConjunction has the parts of one schema: the schema itself, the target of its $ref, and
+// those in its allOf.
+type schemaConjunction []subschema
 
-type part struct {
+type subschema struct {
 	*fastjson.Object
 	refs []string // references that lead here, the outermost first
 }
 
 // get returns a keyword of the first part that has it.
-func (s together) get(key string) *fastjson.Value {
+func (s schemaConjunction) get(key string) *fastjson.Value {
 	v, _ := s.find(key)
 	return v
 }
 
 // find is like get. It also returns the references that lead to that part.
-func (s together) find(key string) (*fastjson.Value, []string) {
+func (s schemaConjunction) find(key string) (*fastjson.Value, []string) {
 	for _, p := range s {
 		if v := p.Get(key); v != nil {
 			return v, p.refs
@@ -114,12 +114,12 @@ func (c *compiler) schema(v *fastjson.Value, place string, refs []string) (t *Ty
 
 // gather adds the parts of schema v. It returns false if a reference has no target in this text, or
 // leads back to an enclosing schema.
-func (c *compiler) gather(parts together, v *fastjson.Value, refs []string) (together, bool) {
+func (c *compiler) gather(parts schemaConjunction, v *fastjson.Value, refs []string) (schemaConjunction, bool) {
 	object, err := v.Object()
 	if c.looked++; err != nil || c.looked > lookedMax {
 		return parts, false // true, false, or not a schema
 	}
-	parts = append(parts, part{object, refs})
+	parts = append(parts, subschema{object, refs})
 	if ref := object.Get("$ref"); ref != nil {
 		target := string(ref.GetStringBytes())
 		to := c.definition(target)
@@ -170,7 +170,7 @@ func alternative(v *fastjson.Value) (one *fastjson.Value, null bool) {
 }
 
 // typeNames reads "type": one or several names. null is returned separately.
-func typeNames(s together) (names []string, nullable bool) {
+func typeNames(s schemaConjunction) (names []string, nullable bool) {
 	v := s.get("type")
 	list := v.GetArray()
 	switch {
@@ -189,7 +189,7 @@ func typeNames(s together) (names []string, nullable bool) {
 	return names, nullable
 }
 
-func (c *compiler) typed(name string, s together, place string) (*Type, error) {
+func (c *compiler) typed(name string, s schemaConjunction, place string) (*Type, error) {
 	switch name {
 	case "integer":
 		return &Type{Kind: Long}, nil
@@ -214,7 +214,7 @@ func (c *compiler) typed(name string, s together, place string) (*Type, error) {
 // not numbers, as that schema says, but the unscaled number in base64.
 const connectDecimal = "org.apache.kafka.connect.data.Decimal"
 
-func decimalOf(s together) *Type {
+func decimalOf(s schemaConjunction) *Type {
 	scale, err := strconv.Atoi(string(s.get("connect.parameters").GetStringBytes("scale")))
 	if err != nil || scale < 0 || scale > serde.DecimalDigitsMax {
 		return anyValue()
@@ -222,7 +222,7 @@ func decimalOf(s together) *Type {
 	return &Type{Kind: Decimal, Precision: serde.DecimalDigitsMax, Scale: scale}
 }
 
-func stringKind(s together) Kind {
+func stringKind(s schemaConjunction) Kind {
 	switch string(s.get("format").GetStringBytes()) {
 	case "date-time":
 		return Timestamp
@@ -234,7 +234,7 @@ func stringKind(s together) Kind {
 	return String
 }
 
-func (c *compiler) array(s together, place string) (*Type, error) {
+func (c *compiler) array(s schemaConjunction, place string) (*Type, error) {
 	items, refs := s.find("items")
 	if items == nil || items.Type() != fastjson.TypeObject || s.get("prefixItems") != nil {
 		return anyValue(), nil // items of any type, or of one type for each place
@@ -246,7 +246,7 @@ func (c *compiler) array(s together, place string) (*Type, error) {
 	return &Type{Kind: List, Elem: elem, ElemNullable: nullable}, nil
 }
 
-func (c *compiler) object(s together, place string) (*Type, error) {
+func (c *compiler) object(s schemaConjunction, place string) (*Type, error) {
 	t := &Type{Kind: Struct}
 	for _, p := range s {
 		if err := c.fields(t, p.Get("properties").GetObject(), place, p.refs); err != nil {
@@ -258,7 +258,7 @@ func (c *compiler) object(s together, place string) (*Type, error) {
 	case len(t.Fields) > 0:
 		require(t, s)
 		// If other parts have additional properties, additionalProperties of one part would exclude them.
-		t.Closed = slices.ContainsFunc(s, func(p part) bool {
+		t.Closed = slices.ContainsFunc(s, func(p subschema) bool {
 			own := p.Get("properties").GetObject()
 			return isFalse(p.Get("additionalProperties")) && own != nil && own.Len() == len(t.Fields) && p.Get("patternProperties") == nil
 		})
@@ -299,7 +299,7 @@ func (c *compiler) fields(t *Type, properties *fastjson.Object, place string, re
 }
 
 // require marks the required fields.
-func require(t *Type, s together) {
+func require(t *Type, s schemaConjunction) {
 	for _, p := range s {
 		for _, r := range p.Get("required").GetArray() {
 			name := string(r.GetStringBytes())

@@ -8,7 +8,7 @@ import (
 )
 
 // encoded reads the value at the cursor into n, a column whose values have an Encoding.
-func (p *parser) encoded(n *node, rep int16) bool {
+func (p *jsonWalk) encoded(n *node, rep int16) bool {
 	at, ok := p.At, false
 	switch n.encoding {
 	case asFloat:
@@ -39,7 +39,7 @@ func (p *parser) encoded(n *node, rep int16) bool {
 }
 
 // quoted reads the string at the cursor. It returns nil for any other value.
-func (p *parser) quoted() []byte {
+func (p *jsonWalk) quoted() []byte {
 	if p.Peek() != '"' {
 		return nil
 	}
@@ -49,7 +49,7 @@ func (p *parser) quoted() []byte {
 	return nil
 }
 
-func (p *parser) base64() ([]byte, bool) {
+func (p *jsonWalk) base64() ([]byte, bool) {
 	if p.Peek() != '"' {
 		return nil, false
 	}
@@ -58,7 +58,7 @@ func (p *parser) base64() ([]byte, bool) {
 	return b, ok && err == nil
 }
 
-func (p *parser) integer() (int64, bool) {
+func (p *jsonWalk) integer() (int64, bool) {
 	var d serde.Number
 	if c := p.Peek(); c != '-' && c-'0' > 9 || !p.Number(&d) {
 		return 0, false
@@ -67,7 +67,7 @@ func (p *parser) integer() (int64, bool) {
 }
 
 // addCount adds a whole number, a date, a time or a moment.
-func (p *parser) addCount(n *node, rep int16, v int64) bool {
+func (p *jsonWalk) addCount(n *node, rep int16, v int64) bool {
 	switch n.encoding {
 	case asNanos:
 		v, _ = serde.Nanos.Micros(v) // it cannot overflow
@@ -89,7 +89,7 @@ func (p *parser) addCount(n *node, rep int16, v int64) bool {
 	return p.addTime(n.leaf, rep, v)
 }
 
-func (p *parser) connectFloat(n *node, rep int16) bool {
+func (p *jsonWalk) connectFloat(n *node, rep int16) bool {
 	var v float64
 	var ok bool
 	if c := p.Peek(); c == '"' {
@@ -113,7 +113,7 @@ func (p *parser) connectFloat(n *node, rep int16) bool {
 }
 
 // scaled reads an object with the members scale and value.
-func (p *parser) scaled(leaf *Column, rep int16) bool {
+func (p *jsonWalk) scaled(leaf *Column, rep int16) bool {
 	var scale int64
 	var unscaled []byte
 	members := 0

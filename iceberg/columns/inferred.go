@@ -39,12 +39,12 @@ const (
 // Inferred adds JSON objects without a schema to a Builder, and finds the columns that they need.
 type Inferred struct {
 	b    *Builder
-	p    *parser
+	p    *jsonWalk
 	root *inferredStruct
 	// overflow is the node of ColumnOverflow. It is nil for keys, whose text is in ColumnKey.
 	overflow *node
 	// rest are the members of the current value that have no column, in the order of its text.
-	rest []span
+	rest []memberSpan
 	// room is how many more columns Wanted may return.
 	room    int
 	settled bool
@@ -55,36 +55,36 @@ type Inferred struct {
 // inferredStruct is a struct of the table, with its columns by the names of their fields.
 type inferredStruct struct {
 	*node
-	members []*member
-	byName  map[string]*member
+	members []*inferredField
+	byName  map[string]*inferredField
 	depth   int // the number of structs and lists around its fields
 	// open means that the struct may get more fields.
 	open   bool
 	wanted wantedStruct
 }
 
-// member is a field of values, with all its columns.
-type member struct {
+// inferredField is a field of values, with all its columns.
+type inferredField struct {
 	name    string
 	index   int // in inferredStruct.members
-	columns []candidate
+	columns []candidateColumn
 	// fixed means that the topic's JSON Schema names the field. It then has one column, and a value of
 	// another type does not fit.
 	fixed bool
 	seen  uint64 // as node.seen
 }
 
-// candidate is a column of a member.
-type candidate struct {
+// candidateColumn is a column of a member.
+type candidateColumn struct {
 	*node
 	lists  int             // how many lists are around its elements; 0 if it is no list
 	inner  Kind            // of those elements, or its own
 	object *inferredStruct // if inner is Struct
 }
 
-// span is a member in the text of a value. It begins at from, its value at value, and to is its
-// end.
-type span struct {
+// memberSpan is a member in the text of a value. It begins at from, its value at value, and to is
+// its end.
+type memberSpan struct {
 	in              *inferredStruct
 	name            string
 	from, value, to int
@@ -118,7 +118,7 @@ func (n *node) size() (nodes int) {
 }
 
 func (in *Inferred) newObject(n *node, depth int) *inferredStruct {
-	o := &inferredStruct{node: n, byName: map[string]*member{}, depth: depth}
+	o := &inferredStruct{node: n, byName: map[string]*inferredField{}, depth: depth}
 	o.open = in.room > 0 && depth <= inferredDepthMax && (depth == 0 || len(n.fields) < nestedFieldsMax)
 	for i, f := range n.fields {
 		if n.columns[i].ID == 0 {
@@ -130,12 +130,12 @@ func (in *Inferred) newObject(n *node, depth int) *inferredStruct {
 		}
 		m := o.byName[name]
 		if m == nil {
-			m = &member{name: name, index: len(o.members)}
+			m = &inferredField{name: name, index: len(o.members)}
 			o.byName[name], o.members = m, append(o.members, m)
 		}
 		switch {
 		case !f.absent:
-			m.fixed, m.columns = true, []candidate{in.newCandidate(f, depth)}
+			m.fixed, m.columns = true, []candidateColumn{in.newCandidate(f, depth)}
 		case !m.fixed:
 			f.field = name
 			m.columns = append(m.columns, in.newCandidate(f, depth))
@@ -144,8 +144,8 @@ func (in *Inferred) newObject(n *node, depth int) *inferredStruct {
 	return o
 }
 
-func (in *Inferred) newCandidate(f *node, depth int) candidate {
-	c := candidate{node: f}
+func (in *Inferred) newCandidate(f *node, depth int) candidateColumn {
+	c := candidateColumn{node: f}
 	for n := f; ; n = n.elem {
 		if n.absent {
 			n.nullable, n.required = n.optional, !n.optional
@@ -256,7 +256,7 @@ func (in *Inferred) object(o *inferredStruct, rep int16) bool {
 	}
 	ok := p.Each(func(name []byte, from int) bool {
 		// Most producers write the fields in the same order each time.
-		var m *member
+		var m *inferredField
 		if next < len(o.members) && o.members[next].name == string(name) {
 			m = o.members[next]
 		} else if m = o.byName[string(name)]; m == nil {
@@ -287,7 +287,7 @@ func (in *Inferred) object(o *inferredStruct, rep int16) bool {
 
 // member reads the value at the cursor into the first column of m that holds it. If there is none,
 // it returns nil and leaves the cursor where it was.
-func (in *Inferred) member(m *member, rep int16) (column *node, ok bool) {
+func (in *Inferred) member(m *inferredField, rep int16) (column *node, ok bool) {
 	p := in.p
 	if m.fixed {
 		c := &m.columns[0]
@@ -306,7 +306,7 @@ func (in *Inferred) member(m *member, rep int16) (column *node, ok bool) {
 }
 
 // number is member for a number, which it reads only once.
-func (in *Inferred) number(m *member, rep int16) (column *node, ok bool) {
+func (in *Inferred) number(m *inferredField, rep int16) (column *node, ok bool) {
 	p, at := in.p, in.p.At
 	var d serde.Number
 	if !p.Number(&d) {
@@ -369,7 +369,7 @@ func (in *Inferred) without(o *inferredStruct, name []byte, from int) bool {
 	if o.open && p.Peek() == 'n' && len(name) <= inferredNameMax {
 		return p.Literal("null")
 	}
-	s := span{in: o, name: string(name), from: from, value: p.At}
+	s := memberSpan{in: o, name: string(name), from: from, value: p.At}
 	if !p.Skip(0) {
 		return p.Under(s.name)
 	}

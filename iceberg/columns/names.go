@@ -152,54 +152,54 @@ func holds(have ice.Type, want *Type) bool {
 	return true
 }
 
-// place says where the fields of a struct are. Iceberg has two names for a nested field. The full
-// one has "element" and "value" for each enclosing list and map. The short one omits them if they
-// are structs.
-type place struct{ full, short string }
+// fieldPath says where the fields of a struct are. Iceberg has two names for a nested field. The
+// full one has "element" and "value" for each enclosing list and map. The short one omits them if
+// they are structs.
+type fieldPath struct{ full, short string }
 
-func (p place) field(name string) place { return place{p.full + name, p.short + name} }
-func (p place) below() place            { return place{p.full + ".", p.short + "."} }
+func (p fieldPath) field(name string) fieldPath { return fieldPath{p.full + name, p.short + name} }
+func (p fieldPath) below() fieldPath            { return fieldPath{p.full + ".", p.short + "."} }
 
 // part returns the place of a list's elements, or of a map's keys or values.
-func (p place) part(name string, isStruct bool) place {
+func (p fieldPath) part(name string, isStruct bool) fieldPath {
 	if isStruct {
-		return place{p.full + "." + name, p.short}
+		return fieldPath{p.full + "." + name, p.short}
 	}
-	return place{p.full + "." + name, p.short + "." + name}
+	return fieldPath{p.full + "." + name, p.short + "." + name}
 }
 
-// names are the names of a table's columns and their parts, in lower case, since most SQL engines
-// ignore case.
-type names struct {
+// columnNames has the names of a table's columns and their parts, in lower case, since most SQL
+// engines ignore case.
+type columnNames struct {
 	full, short map[string]string
 	reserved    []string // not possible as a full or a short name
 }
 
 // namesOf returns the names of all columns. It includes partition fields, whose names must differ
 // from those of columns.
-func namesOf(columns []ice.NestedField, partitions []string) *names {
-	n := &names{full: map[string]string{}, short: map[string]string{}}
+func namesOf(columns []ice.NestedField, partitions []string) *columnNames {
+	n := &columnNames{full: map[string]string{}, short: map[string]string{}}
 	n.reserved = slices.Concat(reservedNames, metadataNames(), []string{ColumnValue, ColumnOverflow, ColumnKeyFields}, partitions)
-	n.addFields(columns, place{})
+	n.addFields(columns, fieldPath{})
 	return n
 }
 
-func (n *names) addFields(fields []ice.NestedField, at place) {
+func (n *columnNames) addFields(fields []ice.NestedField, at fieldPath) {
 	for _, f := range fields {
 		n.add(at.field(f.Name))
 		n.addParts(f.Type, at.field(f.Name))
 	}
 }
 
-func (n *names) add(at place) {
+func (n *columnNames) add(at fieldPath) {
 	n.full[strings.ToLower(at.full)] = at.full
 	n.short[strings.ToLower(at.short)] = at.short
 }
 
-func (n *names) addParts(t ice.Type, at place) {
+func (n *columnNames) addParts(t ice.Type, at fieldPath) {
 	part := func(name string, t ice.Type) {
 		_, isStruct := t.(*ice.StructType)
-		n.add(place{at.full + "." + name, at.short + "." + name})
+		n.add(fieldPath{at.full + "." + name, at.short + "." + name})
 		n.addParts(t, at.part(name, isStruct))
 	}
 	switch t := t.(type) {
@@ -215,7 +215,7 @@ func (n *names) addParts(t ice.Type, at place) {
 
 // fits reports whether a new column of type t can have this name. The parts of lists and maps
 // cannot choose their names, so theirs must be free, too. The fields of a struct choose their own.
-func (n *names) fits(name string, t *Type, at place) bool {
+func (n *columnNames) fits(name string, t *Type, at fieldPath) bool {
 	at = at.field(name)
 	if name == "" || name != printable(name) || !n.free(at) {
 		return false
@@ -236,7 +236,7 @@ func (n *names) fits(name string, t *Type, at place) bool {
 }
 
 // free reports whether a new column, or a part of one, can have the names of a place.
-func (n *names) free(at place) bool {
+func (n *columnNames) free(at fieldPath) bool {
 	if slices.ContainsFunc(n.reserved, func(r string) bool { return strings.EqualFold(r, at.full) || strings.EqualFold(r, at.short) }) {
 		return false
 	}
@@ -253,7 +253,7 @@ func (n *names) free(at place) bool {
 }
 
 // choose returns the name and comment for the column of a field that has none yet.
-func (n *names) choose(f *Field, at place) (name, comment string) {
+func (n *columnNames) choose(f *Field, at fieldPath) (name, comment string) {
 	second := secondName(f.Name, f.Type)
 	name = f.Name
 	for i := 1; !n.fits(name, f.Type, at); i++ {

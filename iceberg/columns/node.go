@@ -39,14 +39,14 @@ type node struct {
 	keys map[string]struct{}
 }
 
-// tree builds the nodes and leaves of a table's schema.
-type tree struct {
+// nodeBuilder builds the nodes and leaves of a table's schema.
+type nodeBuilder struct {
 	root   *node
 	leaves []*Column
 }
 
-func newTree(sc *ice.Schema) (*tree, error) {
-	t := &tree{root: &node{kind: Struct}}
+func newTree(sc *ice.Schema) (*nodeBuilder, error) {
+	t := &nodeBuilder{root: &node{kind: Struct}}
 	for _, f := range sc.Fields() {
 		if !Writable(f.Type) {
 			if f.Required {
@@ -62,7 +62,7 @@ func newTree(sc *ice.Schema) (*tree, error) {
 }
 
 // node builds the node of a field. def and rep are the levels of its parent.
-func (t *tree) node(name string, id int, typ ice.Type, required bool, def, rep int16, path []string) *node {
+func (t *nodeBuilder) node(name string, id int, typ ice.Type, required bool, def, rep int16, path []string) *node {
 	k, _ := KindOf(typ)
 	n := &node{name: name, kind: k, id: id, optional: !required, lo: len(t.leaves), rep: rep, absent: true}
 	if n.optional {

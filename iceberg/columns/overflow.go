@@ -20,7 +20,7 @@ func (in *Inferred) writeOverflow() {
 
 // appendSpans reads the object or array at the cursor, and appends the spans that are in it. It
 // returns the later spans.
-func (p *parser) appendSpans(dst []byte, spans []span) ([]byte, []span) {
+func (p *jsonWalk) appendSpans(dst []byte, spans []memberSpan) ([]byte, []memberSpan) {
 	open := p.Peek()
 	dst = append(dst, open)
 	p.Each(func(_ []byte, from int) bool {
@@ -48,7 +48,7 @@ func (p *parser) appendSpans(dst []byte, spans []span) ([]byte, []span) {
 // only of null, [] and {}. Whether ColumnOverflow has those depends on the columns that the table
 // had at the time. A text that is not JSON is appended as it is.
 func AppendContent(dst, text []byte) []byte {
-	var p parser
+	var p jsonWalk
 	if p.begin(text); !p.Skip(0) || !p.JSONEnd() {
 		return append(dst, text...)
 	}
@@ -57,7 +57,7 @@ func AppendContent(dst, text []byte) []byte {
 }
 
 // appendContent is AppendContent for the valid value at the cursor.
-func (p *parser) appendContent(dst []byte) []byte {
+func (p *jsonWalk) appendContent(dst []byte) []byte {
 	open, at := p.Peek(), p.At
 	if open != '{' && open != '[' {
 		if p.Skip(0); open == 'n' {

@@ -43,12 +43,12 @@ func (t *Type) parts() int {
 	return n
 }
 
-// wire is how a value is encoded.
-type wire uint8
+// wireEncoding is how a value is encoded.
+type wireEncoding uint8
 
 // The encodings of Avro. Protocol Buffers share wireArray and wireMap.
 const (
-	wireNull wire = iota
+	wireNull wireEncoding = iota
 	wireBool
 	wireInt
 	wireLong
@@ -73,7 +73,7 @@ const (
 
 // layout is a part of a schema.
 type layout struct {
-	wire wire
+	wire wireEncoding
 	// column is the type of its column. If it is nil, there is none, and the values are skipped.
 	column *Type
 	// nullable: it may be null.
@@ -128,17 +128,17 @@ func refuseAt(of string, path []string, problem, remedy string) error {
 
 // Plan is a compiled schema that is bound to the columns of a Builder.
 type Plan struct {
-	root *step
+	root *planStep
 	json *node // instead of root, if values are JSON
 	// orNull: the whole value may be null.
 	orNull bool
 }
 
-// step is a part of a schema, with the columns for its values.
-type step struct {
+// planStep is a part of a schema, with the columns for its values.
+type planStep struct {
 	*layout
 	to    *node // nil: the values are skipped
-	parts []*step
+	parts []*planStep
 	// absent are the fields of the struct that the schema does not have.
 	absent []*node
 	// first and last are positions that protobufWalk has stored for a field of the current message.
@@ -161,8 +161,8 @@ func (b *Builder) Plan(c *Compiled) (*Plan, error) {
 	return &Plan{root: root}, nil
 }
 
-func plan(l *layout, to *node, at string) (*step, error) {
-	s := &step{layout: l, to: to}
+func plan(l *layout, to *node, at string) (*planStep, error) {
+	s := &planStep{layout: l, to: to}
 	if to != nil {
 		if err := to.takes(l, at); err != nil {
 			return nil, err
@@ -217,7 +217,7 @@ func (n *node) takes(l *layout, at string) error {
 
 // lacks finds the fields of the struct that the schema does not have. In a union, all types but one
 // are null in each value.
-func (s *step) lacks(at string) error {
+func (s *planStep) lacks(at string) error {
 	for _, f := range s.to.fields {
 		there := false
 		for _, part := range s.parts {

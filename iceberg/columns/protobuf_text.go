@@ -23,7 +23,7 @@ func freeForm(m protoreflect.MessageDescriptor) bool {
 }
 
 // text keeps a message that has no columns of its own as JSON text, by the names of the schema.
-func (w *protobufWalk) text(s *step, rep int16, at int32) bool {
+func (w *protobufWalk) text(s *planStep, rep int16, at int32) bool {
 	var b []byte
 	for ; at != none; at = w.noted[at].next { // a message that is there several times is all of them together
 		b = append(b, w.Data[w.noted[at].from:w.noted[at].to]...)

@@ -16,11 +16,11 @@ import (
 // are noted before they are read.
 type protobufWalk struct {
 	walk
-	noted []noted // of the messages at hand, outermost first
+	noted []fieldOccurrence // of the messages at hand, outermost first
 }
 
-// noted is where a field is in the value, without its tag and length.
-type noted struct {
+// fieldOccurrence is where a field is in the value, without its tag and length.
+type fieldOccurrence struct {
 	from, to int32
 	next     int32 // the next of the same field, or none
 	wire     protowire.Type
@@ -36,9 +36,9 @@ const (
 )
 
 // parse reads the whole of a value as one row.
-func (w *protobufWalk) parse(s *step, value []byte) bool {
+func (w *protobufWalk) parse(s *planStep, value []byte) bool {
 	w.begin(value)
-	w.noted = append(w.noted[:0], noted{to: int32(len(value)), next: none, wire: protowire.BytesType})
+	w.noted = append(w.noted[:0], fieldOccurrence{to: int32(len(value)), next: none, wire: protowire.BytesType})
 	ok := w.message(s, 0, 0)
 	if cap(w.noted) > notedKept {
 		w.noted = nil
@@ -47,7 +47,7 @@ func (w *protobufWalk) parse(s *step, value []byte) bool {
 }
 
 // message reads a message. Where its field was noted several times, it is all of them together.
-func (w *protobufWalk) message(s *step, rep int16, at int32) bool {
+func (w *protobufWalk) message(s *planStep, rep int16, at int32) bool {
 	below := len(w.noted)
 	for _, part := range s.parts {
 		part.first, part.last = none, none
@@ -70,17 +70,17 @@ func (w *protobufWalk) message(s *step, rep int16, at int32) bool {
 }
 
 // next reads the field at a place, and moves that behind it.
-func (w *protobufWalk) next(at *int32, end int32) (number protowire.Number, one noted, ok bool) {
+func (w *protobufWalk) next(at *int32, end int32) (number protowire.Number, one fieldOccurrence, ok bool) {
 	number, wire, n := protowire.ConsumeTag(w.Data[*at:end])
 	if n < 0 || number > protowire.MaxValidNumber {
-		return 0, noted{}, w.broken(*at)
+		return 0, fieldOccurrence{}, w.broken(*at)
 	}
 	from := *at + int32(n)
 	size := protowire.ConsumeFieldValue(number, wire, w.Data[from:end])
 	if size < 0 {
-		return 0, noted{}, w.broken(from)
+		return 0, fieldOccurrence{}, w.broken(from)
 	}
-	one = noted{from: from, to: from + int32(size), next: none, wire: wire}
+	one = fieldOccurrence{from: from, to: from + int32(size), next: none, wire: wire}
 	*at = one.to
 	switch wire {
 	case protowire.BytesType:
@@ -94,7 +94,7 @@ func (w *protobufWalk) next(at *int32, end int32) (number protowire.Number, one 
 
 // note finds the fields of a message. Those that the schema does not have, or has of another
 // kind, mean nothing.
-func (w *protobufWalk) note(s *step, in noted) bool {
+func (w *protobufWalk) note(s *planStep, in fieldOccurrence) bool {
 	for at := in.from; at < in.to; {
 		number, one, ok := w.next(&at, in.to)
 		if !ok {
@@ -136,7 +136,7 @@ func (l *layout) reads(wire protowire.Type) bool {
 }
 
 // field adds what was noted of a field to its columns.
-func (w *protobufWalk) field(s *step, rep int16) bool {
+func (w *protobufWalk) field(s *planStep, rep int16) bool {
 	switch {
 	case s.wire == wireArray || s.wire == wireMap:
 		return w.repeated(s, rep)
@@ -152,7 +152,7 @@ func (w *protobufWalk) field(s *step, rep int16) bool {
 }
 
 // single adds one value that is no message, at none that which stands for a missing one.
-func (w *protobufWalk) single(s *step, rep int16, at int32) bool {
+func (w *protobufWalk) single(s *planStep, rep int16, at int32) bool {
 	if s.wire == wireText {
 		return w.text(s, rep, at)
 	}
@@ -207,7 +207,7 @@ func whole(k protoreflect.Kind, v uint64) int64 {
 }
 
 // scalar adds a number.
-func (w *protobufWalk) scalar(s *step, rep int16, v uint64) bool {
+func (w *protobufWalk) scalar(s *planStep, rep int16, v uint64) bool {
 	leaf := s.to.leaf
 	switch s.kind {
 	case protoreflect.BoolKind:
@@ -236,7 +236,7 @@ func (w *protobufWalk) scalar(s *step, rep int16, v uint64) bool {
 }
 
 // moment adds a google.protobuf.Timestamp: seconds (1) and nanoseconds (2).
-func (w *protobufWalk) moment(s *step, rep int16, b []byte) bool {
+func (w *protobufWalk) moment(s *planStep, rep int16, b []byte) bool {
 	var seconds, nanos int64
 	for len(b) > 0 {
 		id, wire, n := protowire.ConsumeTag(b)
@@ -266,7 +266,7 @@ func (w *protobufWalk) moment(s *step, rep int16, b []byte) bool {
 }
 
 // repeated adds the elements of a list, or the entries of a map.
-func (w *protobufWalk) repeated(s *step, rep int16) bool {
+func (w *protobufWalk) repeated(s *planStep, rep int16) bool {
 	if s.wire == wireMap {
 		s.to.forget()
 	}
@@ -300,7 +300,7 @@ func (w *protobufWalk) repeated(s *step, rep int16) bool {
 }
 
 // entry adds an element that is not packed, or a key and its value.
-func (w *protobufWalk) entry(s *step, rep int16, one noted) bool {
+func (w *protobufWalk) entry(s *planStep, rep int16, one fieldOccurrence) bool {
 	if w.absent > absentMax {
 		return w.Fail("more than %d fields are left out", absentMax)
 	}
@@ -328,7 +328,7 @@ func (w *protobufWalk) entry(s *step, rep int16, one noted) bool {
 }
 
 // keyed adds the key (1) of a map's entry and finds its value (2).
-func (w *protobufWalk) keyed(s *step, rep int16, entry noted) (value noted, there, ok bool) {
+func (w *protobufWalk) keyed(s *planStep, rep int16, entry fieldOccurrence) (value fieldOccurrence, there, ok bool) {
 	var key []byte
 	for at := entry.from; at < entry.to; {
 		number, one, ok := w.next(&at, entry.to)

@@ -26,8 +26,8 @@ const (
 	replacedComment = "has replaced a column of whole numbers, with the field id "
 )
 
-// Pair is a column of whole numbers, and the double column that replaces it.
-type Pair struct {
+// RetypedColumn is a column of whole numbers, and the double column that replaces it.
+type RetypedColumn struct {
 	// Name is the full name of the first column, and Second that of the other.
 	Name, Second string
 	// LongID and DoubleID are the field ids of their values. In a list, that is the element's.
@@ -40,7 +40,7 @@ type Pair struct {
 
 // Retyping says how the rows of a table change when double columns replace long ones.
 type Retyping struct {
-	Pairs []Pair
+	Pairs []RetypedColumn
 	// Source has both columns of each pair, and Target only the double ones.
 	Source, Target *ice.Schema
 	// older has the field id of each long column, by that of its double column.
@@ -102,7 +102,7 @@ func (t *Retyping) addPairs(fields []ice.NestedField, at string, current *ice.Sc
 		if double == nil {
 			continue
 		}
-		pair := Pair{Name: at + f.Name, Second: at + f.Name, DoubleID: double[len(double)-1], Due: strings.HasSuffix(f.Doc, dueComment)}
+		pair := RetypedColumn{Name: at + f.Name, Second: at + f.Name, DoubleID: double[len(double)-1], Due: strings.HasSuffix(f.Doc, dueComment)}
 		var long []int
 		if pair.Due {
 			name := sourceOf(&f)
@@ -173,11 +173,11 @@ func (t *Retyping) retype(fields []ice.NestedField, _ string) []ice.NestedField 
 }
 
 // KeepBoth returns a table's schema in which the retyping of these pairs is not due any more.
-func KeepBoth(current *ice.Schema, pairs []Pair) *ice.Schema {
+func KeepBoth(current *ice.Schema, pairs []RetypedColumn) *ice.Schema {
 	fields := mapStructs(current.Fields(), "", func(fields []ice.NestedField, _ string) []ice.NestedField {
 		for i := range fields {
 			ids := idsOf(&fields[i], Double)
-			if ids != nil && slices.ContainsFunc(pairs, func(p Pair) bool { return p.DoubleID == ids[len(ids)-1] }) {
+			if ids != nil && slices.ContainsFunc(pairs, func(p RetypedColumn) bool { return p.DoubleID == ids[len(ids)-1] }) {
 				fields[i].Doc += keptComment
 			}
 		}

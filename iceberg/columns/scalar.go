@@ -11,7 +11,7 @@ import (
 	"tidewater/schema/serde"
 )
 
-func (p *parser) number(n *node, rep int16) bool {
+func (p *jsonWalk) number(n *node, rep int16) bool {
 	at := p.At
 	var d serde.Number
 	if !p.Number(&d) {
@@ -40,7 +40,7 @@ func (p *parser) number(n *node, rep int16) bool {
 }
 
 // decimal adds a decimal of Kafka Connect: a number, or its unscaled digits in base64.
-func (p *parser) decimal(n *node, rep int16, encoded bool) bool {
+func (p *jsonWalk) decimal(n *node, rep int16, encoded bool) bool {
 	at, t := p.At, n.leaf.Type.(ice.DecimalType)
 	var v decimal128.Num
 	ok := false

@@ -6,26 +6,26 @@ import (
 	"tidewater/schema/serde"
 )
 
-// kinds is a set of Kinds.
-type kinds uint32
+// kindSet is a set of Kinds.
+type kindSet uint32
 
-const allKinds = kinds(math.MaxUint32)
+const allKinds = kindSet(math.MaxUint32)
 
-func (k kinds) has(one Kind) bool { return k&(1<<one) != 0 }
+func (k kindSet) has(one Kind) bool { return k&(1<<one) != 0 }
 
-// shape says which columns hold a JSON value exactly.
-type shape struct {
+// jsonShape says which columns hold a JSON value exactly.
+type jsonShape struct {
 	// lists is the number of arrays around the value's innermost parts.
 	lists int
 	// kinds are those that hold all of these parts. It is allKinds if there are only nulls and empty
 	// arrays, and empty if the parts differ, as in [1, "a"] and [1, [2]].
-	kinds kinds
+	kinds kindSet
 	// fraction means that a number is written with a point or an exponent.
 	fraction bool
 }
 
 // fits reports whether a column holds the value. The column has that many lists around a kind.
-func (s shape) fits(lists int, inner Kind) bool {
+func (s jsonShape) fits(lists int, inner Kind) bool {
 	if s.kinds == allKinds {
 		return s.lists <= lists && inner != Map
 	}
@@ -33,22 +33,22 @@ func (s shape) fits(lists int, inner Kind) bool {
 }
 
 // shape returns the shape of the value at the cursor, and leaves the cursor where it was.
-func (p *parser) shape() (shape, bool) {
+func (p *jsonWalk) shape() (jsonShape, bool) {
 	switch p.Peek() {
 	case '"':
-		return shape{kinds: 1 << String}, true
+		return jsonShape{kinds: 1 << String}, true
 	case '{':
-		return shape{kinds: 1 << Struct}, true
+		return jsonShape{kinds: 1 << Struct}, true
 	}
-	s, at := shape{kinds: allKinds}, p.At
+	s, at := jsonShape{kinds: allKinds}, p.At
 	ok := p.addShape(&s, 0)
 	p.At = at
 	return s, ok
 }
 
 // addShape reads the value at the cursor, which is inside that many arrays, and adds it to s.
-func (p *parser) addShape(s *shape, lists int) bool {
-	var holders kinds
+func (p *jsonWalk) addShape(s *jsonShape, lists int) bool {
+	var holders kindSet
 	switch p.Peek() {
 	case 'n':
 		return p.Literal("null")
@@ -80,7 +80,7 @@ func (p *parser) addShape(s *shape, lists int) bool {
 	return p.Skip(lists)
 }
 
-func (s *shape) add(holders kinds, lists int) {
+func (s *jsonShape) add(holders kindSet, lists int) {
 	if s.kinds &= holders; lists != s.lists {
 		s.kinds = 0
 	}
@@ -88,7 +88,7 @@ func (s *shape) add(holders kinds, lists int) {
 
 // isMoment reports whether the value at the cursor is a string that a column of dates or times
 // holds. No value brings such a column, but a schema may have.
-func (p *parser) isMoment(k Kind) (ok bool) {
+func (p *jsonWalk) isMoment(k Kind) (ok bool) {
 	if k != Timestamp && k != Date && k != Time || p.Peek() != '"' {
 		return false
 	}
@@ -106,7 +106,7 @@ func (p *parser) isMoment(k Kind) (ok bool) {
 }
 
 // kindsOfNumber returns the kinds that hold the number exactly.
-func kindsOfNumber(d *serde.Number) (k kinds) {
+func kindsOfNumber(d *serde.Number) (k kindSet) {
 	if _, ok := d.ExactLong(); ok {
 		k |= 1 << Long
 	}

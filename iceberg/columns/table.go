@@ -85,7 +85,7 @@ func TableSchema(t *Type) *ice.Schema {
 		fields = append(fields, ice.NestedField{ID: next(), Name: ColumnOverflow, Type: ice.PrimitiveTypes.String})
 	}
 	e := evolution{next: next, names: namesOf(fields, nil)}
-	return ice.NewSchema(0, append(fields, e.newFields(t.Fields, place{})...)...)
+	return ice.NewSchema(0, append(fields, e.newFields(t.Fields, fieldPath{})...)...)
 }
 
 // metadata are the columns that every table of ours begins with. All but the first two are
@@ -135,7 +135,7 @@ func Evolve(current *ice.Schema, lastColumnID int, t *Type, partitions []string)
 	if err != nil {
 		return current, false, err
 	}
-	fields = e.fields(fields, values, place{}, own)
+	fields = e.fields(fields, values, fieldPath{}, own)
 	if !e.changed {
 		return current, false, nil
 	}
@@ -185,7 +185,7 @@ func leaves(t ice.Type) (n int) {
 // evolution brings the schema of a table up to values.
 type evolution struct {
 	next    func() int // ids of new columns
-	names   *names
+	names   *columnNames
 	changed bool
 }
 
@@ -194,8 +194,8 @@ func (e *evolution) own(have []ice.NestedField, want []Field) ([]ice.NestedField
 	for _, w := range want {
 		i := slices.IndexFunc(have, func(f ice.NestedField) bool { return f.Name == w.Name })
 		if i < 0 {
-			e.names.add(place{}.field(w.Name))
-			have = append(have, ice.NestedField{ID: e.next(), Name: w.Name, Type: e.newType(w.Type, place{}.field(w.Name))})
+			e.names.add(fieldPath{}.field(w.Name))
+			have = append(have, ice.NestedField{ID: e.next(), Name: w.Name, Type: e.newType(w.Type, fieldPath{}.field(w.Name))})
 			e.changed = true
 			continue
 		}
@@ -203,16 +203,16 @@ func (e *evolution) own(have []ice.NestedField, want []Field) ([]ice.NestedField
 			return nil, fmt.Errorf("somebody changed its column %s from %s to %s: rename that column, and the table gets a new one",
 				w.Name, w.Type, have[i].Type)
 		}
-		have[i].Type = e.evolve(have[i].Type, w.Type, place{}.field(w.Name))
+		have[i].Type = e.evolve(have[i].Type, w.Type, fieldPath{}.field(w.Name))
 	}
 	return have, nil
 }
 
 // fields brings the fields of a struct up to those of values. own are further ones that it must
 // keep as they are.
-func (e *evolution) fields(have []ice.NestedField, want []Field, at place, own []Field) []ice.NestedField {
+func (e *evolution) fields(have []ice.NestedField, want []Field, at fieldPath, own []Field) []ice.NestedField {
 	columns := have
-	if at == (place{}) {
+	if at == (fieldPath{}) {
 		columns = valueColumns(have)
 	}
 	out := slices.Clone(have)
@@ -242,7 +242,7 @@ func (e *evolution) fields(have []ice.NestedField, want []Field, at place, own [
 }
 
 // evolve brings a type up to values of type want, which it holds.
-func (e *evolution) evolve(have ice.Type, want *Type, at place) ice.Type {
+func (e *evolution) evolve(have ice.Type, want *Type, at fieldPath) ice.Type {
 	switch h := have.(type) {
 	case *ice.StructType:
 		return &ice.StructType{FieldList: e.fields(h.FieldList, want.Fields, at.below(), nil)}
@@ -264,7 +264,7 @@ func (e *evolution) stays(required bool, want *Type) bool {
 	return required && !want.ElemNullable
 }
 
-func (e *evolution) newFields(want []Field, at place) []ice.NestedField {
+func (e *evolution) newFields(want []Field, at fieldPath) []ice.NestedField {
 	fields := make([]ice.NestedField, len(want))
 	for i := range want {
 		fields[i] = e.newField(&want[i], at)
@@ -272,7 +272,7 @@ func (e *evolution) newFields(want []Field, at place) []ice.NestedField {
 	return fields
 }
 
-func (e *evolution) newField(f *Field, at place) ice.NestedField {
+func (e *evolution) newField(f *Field, at fieldPath) ice.NestedField {
 	e.changed = true
 	name, comment := e.names.choose(f, at)
 	switch kind := f.Type.innermost(); {
@@ -285,9 +285,9 @@ func (e *evolution) newField(f *Field, at place) ice.NestedField {
 }
 
 // newType makes the Iceberg type of t. Parts are optional, as columns are.
-func (e *evolution) newType(t *Type, at place) ice.Type {
+func (e *evolution) newType(t *Type, at fieldPath) ice.Type {
 	part := func(name string) (int, ice.Type) {
-		e.names.add(place{at.full + "." + name, at.short + "." + name})
+		e.names.add(fieldPath{at.full + "." + name, at.short + "." + name})
 		id := e.next()
 		return id, e.newType(t.Elem, at.part(name, t.Elem.Kind == Struct))
 	}
@@ -298,7 +298,7 @@ func (e *evolution) newType(t *Type, at place) ice.Type {
 		id, elem := part("element")
 		return &ice.ListType{ElementID: id, Element: elem}
 	case Map:
-		e.names.add(place{at.full + ".key", at.short + ".key"})
+		e.names.add(fieldPath{at.full + ".key", at.short + ".key"})
 		key := e.next()
 		id, value := part("value")
 		return &ice.MapType{KeyID: key, KeyType: ice.PrimitiveTypes.String, ValueID: id, ValueType: value}

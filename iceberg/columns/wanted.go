@@ -17,7 +17,7 @@ type wantedStruct struct {
 // 10 and 10.5 make one column.
 type wantedField struct {
 	name string
-	shape
+	jsonShape
 	parts wantedStruct // of a Struct
 }
 
@@ -44,19 +44,19 @@ func (in *Inferred) want() (lacks bool) {
 
 // wantDouble notes a double column for a member whose numbers were whole so far. Such a column
 // replaces another one (Retyping), so it needs no room.
-func (in *Inferred) wantDouble(member span) bool {
+func (in *Inferred) wantDouble(member memberSpan) bool {
 	m := member.in.byName[member.name]
 	if m == nil || in.settled {
 		return false
 	}
 	in.p.At = member.value
 	s, _ := in.p.shape() // the text was checked
-	isWhole := func(c candidate) bool { return c.inner == Long && c.lists == s.lists }
+	isWhole := func(c candidateColumn) bool { return c.inner == Long && c.lists == s.lists }
 	if s.kinds != 1<<Double || !slices.ContainsFunc(m.columns, isWhole) {
 		return false
 	}
 	if member.in.wanted.find(member.name, s) == nil {
-		member.in.wanted.add(&wantedField{name: member.name, shape: s})
+		member.in.wanted.add(&wantedField{name: member.name, jsonShape: s})
 		in.changes++
 	}
 	return true
@@ -83,7 +83,7 @@ func (in *Inferred) wantMember(into *wantedStruct, room int, name string, depth 
 	f := into.find(name, s)
 	known := f != nil
 	if !known {
-		f = &wantedField{name: name, shape: s}
+		f = &wantedField{name: name, jsonShape: s}
 	}
 	// A field that does not fit any more is still read for the answer, but takes no room.
 	fits, before := known || len(into.fields) < room && in.room > 0, in.room
@@ -128,7 +128,7 @@ func (in *Inferred) wantObjects(into *wantedStruct, depth int) (lacks bool) {
 	return lacks
 }
 
-func (w *wantedStruct) find(name string, s shape) *wantedField {
+func (w *wantedStruct) find(name string, s jsonShape) *wantedField {
 	for _, f := range w.byName[name] {
 		if f.lists == s.lists && f.kinds&s.kinds != 0 {
 			return f
@@ -184,7 +184,7 @@ func (w *wantedStruct) typeFields() (fields []Field) {
 }
 
 // kind returns the kind of a new column for the innermost parts of values.
-func (s shape) kind() Kind {
+func (s jsonShape) kind() Kind {
 	// A producer that writes 10.0 will write 10.5 later.
 	if s.fraction && s.kinds.has(Double) {
 		return Double

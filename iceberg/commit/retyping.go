@@ -47,7 +47,7 @@ type retyping struct {
 	*columns.Retyping
 	t      *snapshot.Table
 	writer *translate.Translator
-	due    []columns.Pair
+	due    []columns.RetypedColumn
 }
 
 // retype completes all retypings that are due. It also repeats earlier ones, for files
@@ -59,7 +59,8 @@ func retype(ctx context.Context, t *snapshot.Table, writer *translate.Translator
 		if plan == nil {
 			return nil
 		}
-		o := &retyping{Retyping: plan, t: t, writer: writer, due: slices.DeleteFunc(slices.Clone(plan.Pairs), func(p columns.Pair) bool { return !p.Due })}
+		o := &retyping{Retyping: plan, t: t, writer: writer,
+			due: slices.DeleteFunc(slices.Clone(plan.Pairs), func(p columns.RetypedColumn) bool { return !p.Due })}
 		var updates []icetable.Update
 		err := guard.Call(func() (err error) { updates, err = o.prepare(ctx); return err }) // it reads files that users wrote
 		switch {
@@ -142,7 +143,7 @@ func (o *retyping) prepare(ctx context.Context) (updates []icetable.Update, _ er
 // concerns reports whether a file may have values in one of the long columns.
 func (o *retyping) concerns(f *scan.Part) bool {
 	values, nulls := f.ValueCounts(), f.NullValueCounts()
-	return slices.ContainsFunc(o.Pairs, func(p columns.Pair) bool {
+	return slices.ContainsFunc(o.Pairs, func(p columns.RetypedColumn) bool {
 		n, counted := values[p.LongID]
 		// Our files count all their columns. An engine may leave the counts out.
 		return counted && (p.Due || n > nulls[p.LongID]) || !counted && p.Due && !snapshot.Wrote(o.t.Meta.Location(), f.FilePath())
@@ -255,7 +256,7 @@ func (o *retyping) columnsOf(part *scan.Part) (*ice.Schema, error) {
 func (o *retyping) keepBoth(ctx context.Context, why error) error {
 	t, pairs := o.t, o.due
 	if one, ok := errors.AsType[pairError](why); ok {
-		if i := slices.IndexFunc(pairs, func(p columns.Pair) bool { return p.DoubleID == one.doubleID }); i >= 0 {
+		if i := slices.IndexFunc(pairs, func(p columns.RetypedColumn) bool { return p.DoubleID == one.doubleID }); i >= 0 {
 			pairs = pairs[i : i+1]
 		}
 	}

@@ -64,7 +64,7 @@ func (m SchemaID) Rows(to *columns.Builder, table Table) Rows {
 
 func newSchemaIDRows(schemas Schemas, to *columns.Builder, table Table) *schemaIDRows {
 	return &schemaIDRows{schemas: schemas, rows: to, table: table, partsMax: schemaPartsMax,
-		known: map[serde.Ref]*known{}, envelopes: map[string]*known{}, columns: map[string]bool{}}
+		known: map[serde.Ref]*roundSchema{}, envelopes: map[string]*roundSchema{}, columns: map[string]bool{}}
 }
 
 // schemaIDRows adds values that name their schema to the rows of a table.
@@ -75,8 +75,8 @@ type schemaIDRows struct {
 	// connectTypes makes the logical types of Connect and Debezium count in Avro. It is off in mode
 	// value_schema_id_prefix, whose tables have their plain numbers.
 	connectTypes bool
-	known        map[serde.Ref]*known
-	envelopes    map[string]*known // by the text of Connect's schema
+	known        map[serde.Ref]*roundSchema
+	envelopes    map[string]*roundSchema // by the text of Connect's schema
 	// parts are those of known and envelopes, and partsMax is what they may be.
 	parts, partsMax int
 	// work is the sum of the parts of all schemas that were bound to the table.
@@ -87,17 +87,17 @@ type schemaIDRows struct {
 	columns map[string]bool
 }
 
-// known is a schema that was asked for.
-type known struct {
+// roundSchema is a schema that was asked for.
+type roundSchema struct {
 	*serde.Schema
 	refused string // why no value of it fits
 	// types are what values of it may be: the one of Avro under "", messages of Protocol Buffers
 	// under the indexes that values name them by.
-	types map[string]*judged
+	types map[string]*typeBinding
 }
 
-// judged is what is known of a type of values.
-type judged struct {
+// typeBinding is what is known of a type of values.
+type typeBinding struct {
 	plan    *columns.Plan // nil where the table cannot have its values
 	refused string        // why never
 	columns bool          // it can when it gets columns
@@ -173,10 +173,10 @@ func (r *schemaIDRows) appendEnvelope(ctx context.Context, partition int32, rec 
 	return reason, ok, err
 }
 
-func (r *schemaIDRows) envelope(schema []byte) *known {
+func (r *schemaIDRows) envelope(schema []byte) *roundSchema {
 	k := r.envelopes[string(schema)]
 	if k == nil {
-		k = &known{Schema: &serde.Schema{Language: languageConnect, Text: string(schema)}, types: map[string]*judged{}}
+		k = &roundSchema{Schema: &serde.Schema{Language: languageConnect, Text: string(schema)}, types: map[string]*typeBinding{}}
 		r.hold(1 + k.Bytes()/textBytesPerPart)
 		r.envelopes[k.Text] = k
 	}
@@ -213,12 +213,12 @@ func shorten(reason string) string {
 }
 
 // ask gets a schema from the registry, and keeps it for the round.
-func (r *schemaIDRows) ask(ctx context.Context, name serde.Ref) (*known, error) {
+func (r *schemaIDRows) ask(ctx context.Context, name serde.Ref) (*roundSchema, error) {
 	s, refused, err := r.schemas.lookUp(ctx, name)
 	if err != nil {
 		return nil, err
 	}
-	k := &known{Schema: s, refused: refused, types: map[string]*judged{}}
+	k := &roundSchema{Schema: s, refused: refused, types: map[string]*typeBinding{}}
 	r.hold(1 + s.Bytes()/textBytesPerPart)
 	r.known[name] = k
 	return k, nil
@@ -237,7 +237,7 @@ func (r *schemaIDRows) hold(parts int) {
 }
 
 // add adds a row of a value of schema k.
-func (r *schemaIDRows) add(ctx context.Context, partition int32, rec *record.Record, k *known,
+func (r *schemaIDRows) add(ctx context.Context, partition int32, rec *record.Record, k *roundSchema,
 	message serde.MessageIndexes, value []byte,
 ) (reason string, ok bool, err error) {
 	j := k.types[string(message)]
@@ -263,8 +263,8 @@ func (r *schemaIDRows) add(ctx context.Context, partition int32, rec *record.Rec
 }
 
 // judge sees whether the table can have values of a type.
-func (r *schemaIDRows) judge(k *known, message serde.MessageIndexes) *judged {
-	j, parts := &judged{}, 1
+func (r *schemaIDRows) judge(k *roundSchema, message serde.MessageIndexes) *typeBinding {
+	j, parts := &typeBinding{}, 1
 	if err := guard.Call(func() error {
 		compiled, err := r.compile(k.Schema, message)
 		if field := r.table.RowField; err == nil && field != "" && !r.rows.OfKeys() && k.Language != languageConnect {
@@ -316,7 +316,7 @@ func (r *schemaIDRows) compile(s *serde.Schema, message serde.MessageIndexes) (*
 }
 
 // fit binds a schema to the table's columns, or notes that it needs others.
-func (r *schemaIDRows) fit(j *judged, a *columns.Compiled) (err error) {
+func (r *schemaIDRows) fit(j *typeBinding, a *columns.Compiled) (err error) {
 	_, changed, err := columns.Evolve(r.table.Schema, r.table.Schema.HighestFieldID(), a.Type, r.table.Partitions)
 	switch {
 	case err != nil:

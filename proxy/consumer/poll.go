@@ -110,7 +110,7 @@ func (in *instance) read(ctx context.Context, want Want) (Answer, error) {
 	case pg.Records > 0:
 		// Whatever has ended the page comes first in a later poll.
 		pg.Body = append(pg.Body, ']')
-	case errors.Is(err, format.ErrRoom):
+	case errors.Is(err, format.ErrTooLarge):
 		pg.Larger = true
 	case err != nil && !fault.Temporary(err):
 		in.first++ // the next poll returns the records of other partitions
@@ -130,7 +130,7 @@ type page struct {
 
 var (
 	errFull       = errors.New("the page is full")
-	errLargeBatch = fmt.Errorf("its batch is %w", format.ErrRoom)
+	errLargeBatch = fmt.Errorf("its batch is %w", format.ErrTooLarge)
 )
 
 // addPartition adds what a leader has answered for one partition. An error ends the page.
@@ -189,7 +189,7 @@ func (pg *page) addBatches(ctx context.Context, p *partition, got *kmsg.FetchRes
 func (pg *page) explain(p *partition, err error) error {
 	var e *fault.Error
 	switch {
-	case errors.Is(err, format.ErrRoom) && pg.want.Room >= largeRoom, errors.Is(err, record.ErrCorrupt), errors.Is(err, record.ErrCodec):
+	case errors.Is(err, format.ErrTooLarge) && pg.want.Room >= largeRoom, errors.Is(err, record.ErrCorrupt), errors.Is(err, record.ErrCodec):
 		return unreadable(p, err)
 	case errors.As(err, &e) && (e.Code == fault.BadData || e.Code == fault.BadSchema):
 		return unreadable(p, err)
@@ -252,7 +252,7 @@ func (pg *page) appendRecord(ctx context.Context, p *partition, r *record.Record
 	separator := `,"headers":[`
 	for _, h := range r.Headers {
 		if len(b)+len(`\u0000`)*len(h.Key)+len(h.Value) > room {
-			return nil, format.ErrRoom
+			return nil, format.ErrTooLarge
 		}
 		b = serde.AppendQuoted(append(append(b, separator...), `{"key":`...), h.Key)
 		b, separator = append(format.AppendBase64(append(b, `,"value":`...), h.Value), '}'), ","
@@ -261,7 +261,7 @@ func (pg *page) appendRecord(ctx context.Context, p *partition, r *record.Record
 		b = append(b, ']')
 	}
 	if len(b) > room {
-		return nil, format.ErrRoom
+		return nil, format.ErrTooLarge
 	}
 	return append(b, '}'), nil
 }

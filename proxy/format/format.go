@@ -53,8 +53,8 @@ const valueBytesMax, partsMax, depthMax = 2 << 20, 100_000, 100
 
 var (
 	errLimits = fmt.Errorf("it has more than %d bytes, %d fields and items, or %d levels", valueBytesMax, partsMax, depthMax)
-	// ErrRoom says that the JSON of a key or value is longer than the caller allows.
-	ErrRoom = errors.New("too large for the proxy")
+	// ErrTooLarge says that the JSON of a key or value is longer than the caller allows.
+	ErrTooLarge = errors.New("too large for the proxy")
 )
 
 // Encoder turns JSON into the bytes of a key or value. One for a format without a schema needs only
@@ -150,14 +150,14 @@ func (e *Encoder) appendPayload(ctx context.Context, dst []byte, j JSON) ([]byte
 	return proto.MarshalOptions{Deterministic: true}.MarshalAppend(append(dst, 0), message)
 }
 
-// AppendJSON appends a key or value in a format. It returns ErrRoom rather than append much more
-// than bytesMax.
+// AppendJSON appends a key or value in a format. It returns ErrTooLarge rather than append much
+// more than bytesMax.
 func (s *Schemas) AppendJSON(ctx context.Context, who *auth.Client, dst []byte, f Format, v serde.Encoded, bytesMax int) ([]byte, error) {
 	switch {
 	case v.Data == nil:
 		return append(dst, "null"...), nil
 	case len(v.Data) > bytesMax:
-		return nil, ErrRoom
+		return nil, ErrTooLarge
 	case f == Binary:
 		return AppendBase64(dst, v.Data), nil
 	case f == PlainJSON:
@@ -189,7 +189,7 @@ func (s *Schemas) AppendJSON(ctx context.Context, who *auth.Client, dst []byte, 
 	})
 	switch {
 	case errors.Is(err, serde.ErrTooMuchText):
-		return nil, ErrRoom
+		return nil, ErrTooLarge
 	case err != nil:
 		return nil, fault.New(fault.BadData, "%v", err)
 	}

@@ -55,9 +55,9 @@ func NewSchemas(registry Registry, cache *serde.Cache, authorizer *auth.Authoriz
 	}
 }
 
-// Choice is how a request names a schema: by ID, by Text, or by its Version in the subject. Without
-// any of them it is the subject's latest.
-type Choice struct {
+// SchemaSelector is how a request names a schema: by ID, by Text, or by its Version in the subject.
+// Without any of them it is the subject's latest.
+type SchemaSelector struct {
 	// Format may be empty, except with Text. The schema then decides.
 	Format      Format
 	ID, Version int32
@@ -68,7 +68,7 @@ type Choice struct {
 }
 
 // Encoder returns the encoder for a schema. It registers a Text that the subject lacks.
-func (s *Schemas) Encoder(ctx context.Context, who *auth.Client, c Choice) (*Encoder, error) {
+func (s *Schemas) Encoder(ctx context.Context, who *auth.Client, c SchemaSelector) (*Encoder, error) {
 	if err := s.allow(who, auth.Read); err != nil {
 		return nil, err
 	}
@@ -116,7 +116,7 @@ func digest(parts ...any) string {
 	return string(h.Sum(nil))
 }
 
-func (s *Schemas) subject(ctx context.Context, who *auth.Client, c Choice) (string, error) {
+func (s *Schemas) subject(ctx context.Context, who *auth.Client, c SchemaSelector) (string, error) {
 	if !c.ByRecord {
 		return c.Subject, nil
 	}
@@ -137,7 +137,7 @@ func (s *Schemas) subject(ctx context.Context, who *auth.Client, c Choice) (stri
 }
 
 // version finds the id and version of a schema in its subject.
-func (s *Schemas) version(ctx context.Context, who *auth.Client, subject string, c Choice) (serde.CacheEntry, error) {
+func (s *Schemas) version(ctx context.Context, who *auth.Client, subject string, c SchemaSelector) (serde.CacheEntry, error) {
 	var found struct{ ID, Version int32 }
 	path, keep := "/subjects/"+url.PathEscape(subject), serde.FreshFor
 	if c.Text == "" {

@@ -24,8 +24,8 @@ import (
 	"tidewater/tiering/restore"
 )
 
-// source is a topic whose logs are in a bucket, and that no broker writes there.
-type source struct {
+// sourceTopic is a topic whose logs are in a bucket, and that no broker writes there.
+type sourceTopic struct {
 	store      objstore.Store
 	layout     manifest.Layout
 	name       string
@@ -35,7 +35,7 @@ type source struct {
 	configs    map[string]string
 	// groups are the offsets of its groups. Only an offer has schemas.
 	groups  group.TopicOffsets
-	schemas []schema.Carried
+	schemas []schema.CarriedVersion
 }
 
 func dirOf(l manifest.Layout, topic string, id record.TopicID, number int32) manifest.Dir {
@@ -43,7 +43,7 @@ func dirOf(l manifest.Layout, topic string, id record.TopicID, number int32) man
 }
 
 // plan returns the new topic, after it has checked that the cluster can create it.
-func (j *job) plan(ctx context.Context, from *source, id record.TopicID) (cluster.TopicSpec, error) {
+func (j *job) plan(ctx context.Context, from *sourceTopic, id record.TopicID) (cluster.TopicSpec, error) {
 	v, err := j.cfg.Controller.Fresh(ctx)
 	if err != nil {
 		return cluster.TopicSpec{}, err
@@ -68,8 +68,8 @@ func reserved(name string) bool { return cluster.InternalTopic(name) || name == 
 
 var errReserved = fmt.Errorf("the topics of groups, transactions and schemas belong to their cluster: 'tidewater restore' brings them back with it")
 
-// start is the object at manifest.Dir.Start.
-type start struct {
+// startObject is the object at manifest.Dir.Start.
+type startObject struct {
 	Version int `json:"version"`
 	// State is the JSON of a partition.Restored, and CRC its checksum.
 	State json.RawMessage `json:"state"`
@@ -82,7 +82,7 @@ const formatVersion = featurelevel.Min
 
 // prepare stores the first manifest and the start of each new partition. copied is that of
 // restore.Adoption.
-func (j *job) prepare(ctx context.Context, from *source, spec cluster.TopicSpec, copied func(int64)) (logs []Log, err error) {
+func (j *job) prepare(ctx context.Context, from *sourceTopic, spec cluster.TopicSpec, copied func(int64)) (logs []Log, err error) {
 	for n := range from.partitions {
 		if copied == nil {
 			j.step("preparing partition %d of %d", n+1, from.partitions)
@@ -97,7 +97,7 @@ func (j *job) prepare(ctx context.Context, from *source, spec cluster.TopicSpec,
 			return nil, err
 		}
 		// The start of an earlier attempt stays. It is for the same log.
-		if _, err := createJSON(ctx, j.cfg.Store, to.Dir.Start(), start{formatVersion, state, manifest.CRC(state)}); err != nil {
+		if _, err := createJSON(ctx, j.cfg.Store, to.Dir.Start(), startObject{formatVersion, state, manifest.CRC(state)}); err != nil {
 			return nil, fmt.Errorf("partition %d: %w", n, err)
 		}
 		logs = append(logs, Log{Start: first.LogStart, End: first.Next})
@@ -128,8 +128,8 @@ func (j *job) create(ctx context.Context, spec cluster.TopicSpec, offsets group.
 	return nil
 }
 
-// Starts reads what the replicas of mounted partitions begin with.
-type Starts struct {
+// StartReader reads what the replicas of mounted partitions begin with.
+type StartReader struct {
 	Store  objstore.Store
 	Layout manifest.Layout
 	// failed is when the bucket last failed to answer, in ns since the Unix epoch.
@@ -144,7 +144,7 @@ func StartsIn(ctx context.Context, b *bucket.Bucket) func(topic string, id recor
 			return nil, errors.New("its records are in the bucket: set --bucket")
 		}
 	}
-	starts := &Starts{Store: b.Store(), Layout: b.Layout()}
+	starts := &StartReader{Store: b.Store(), Layout: b.Layout()}
 	return func(topic string, id record.PartitionID) (*partition.Restored, error) {
 		return starts.Read(ctx, topic, id)
 	}
@@ -155,14 +155,14 @@ func StartsIn(ctx context.Context, b *bucket.Bucket) func(topic string, id recor
 const startTimeout, startPause = 5 * time.Second, 5 * time.Second
 
 // Read returns the start of a partition.
-func (s *Starts) Read(ctx context.Context, topic string, id record.PartitionID) (*partition.Restored, error) {
+func (s *StartReader) Read(ctx context.Context, topic string, id record.PartitionID) (*partition.Restored, error) {
 	if time.Since(time.Unix(0, s.failed.Load())) < startPause {
 		return nil, fmt.Errorf("read the start of a mounted partition: %w", objstore.ErrUnavailable)
 	}
 	ctx, stop := context.WithTimeout(ctx, startTimeout)
 	defer stop()
 	key := manifest.Dir{Layout: s.Layout, Topic: topic, ID: id}.Start()
-	var object start
+	var object startObject
 	if err := getJSON(ctx, s.Store, key, &object); err != nil {
 		if ctx.Err() != nil {
 			s.failed.Store(time.Now().UnixNano())

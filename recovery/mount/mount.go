@@ -31,7 +31,7 @@ type Offer struct {
 	// Groups are the offsets that the topic's groups had at the unmount.
 	Groups group.TopicOffsets `json:"groups,omitempty"`
 	// Schemas are those of the topic.
-	Schemas []schema.Carried `json:"schemas,omitempty"`
+	Schemas []schema.CarriedVersion `json:"schemas,omitempty"`
 }
 
 // summary returns the offer without its large parts.
@@ -122,7 +122,7 @@ func (j *job) named(ctx context.Context, folders []string, o *Offer) (found []st
 }
 
 // find returns the offer that the request names, and its folder.
-func (j *job) find(ctx context.Context) (from *source, folder string, err error) {
+func (j *job) find(ctx context.Context) (from *sourceTopic, folder string, err error) {
 	folders, err := j.folders(ctx)
 	if err != nil {
 		return nil, "", err
@@ -145,13 +145,13 @@ func (j *job) find(ctx context.Context) (from *source, folder string, err error)
 	if errOwner != nil || errID != nil || l.Offer(o.Topic, id) != folders[0]+offerName {
 		return nil, "", fmt.Errorf("read %s: %w: it describes another topic", folders[0]+offerName, manifest.ErrCorrupt)
 	}
-	return &source{store: j.cfg.Store, layout: l, name: o.Topic, id: id, partitions: o.Partitions, replicas: o.Replicas, configs: o.Configs,
+	return &sourceTopic{store: j.cfg.Store, layout: l, name: o.Topic, id: id, partitions: o.Partitions, replicas: o.Replicas, configs: o.Configs,
 		groups: o.Groups, schemas: o.Schemas}, folders[0], nil
 }
 
 // valid returns an error if a restore of the old cluster has brought the topic back, or still may.
 // That happens only if the restore began before the offer was stored.
-func valid(ctx context.Context, from *source) error {
+func valid(ctx context.Context, from *sourceTopic) error {
 	newest, err := manifest.NewestIncarnation(ctx, from.store, from.layout)
 	for n := newest; err == nil && n > from.layout.Incarnation; n-- {
 		l := from.layout.At(n)
@@ -212,7 +212,7 @@ func (j *job) mount(ctx context.Context) (Result, error) {
 	return result, nil
 }
 
-func (j *job) adopt(ctx context.Context, from *source, id record.TopicID) ([]Log, error) {
+func (j *job) adopt(ctx context.Context, from *sourceTopic, id record.TopicID) ([]Log, error) {
 	spec, err := j.plan(ctx, from, id)
 	if err != nil {
 		return nil, err
@@ -240,7 +240,7 @@ func (j *job) adopt(ctx context.Context, from *source, id record.TopicID) ([]Log
 
 // claim reserves an offer for this cluster, and returns the id of the new topic. The claim fixes
 // the new name, too.
-func (j *job) claim(ctx context.Context, from *source, folder string) (c claim, id record.TopicID, err error) {
+func (j *job) claim(ctx context.Context, from *sourceTopic, folder string) (c claim, id record.TopicID, err error) {
 	own := manifest.ClusterName(j.cfg.Layout.ClusterID)
 	if err = getJSON(ctx, j.cfg.Store, folder+claimName, &c); errors.Is(err, objstore.ErrNotFound) {
 		// A claim is never given back, so everything that can be checked is checked before it.

@@ -37,7 +37,7 @@ func (j *job) restore(ctx context.Context) (Result, error) {
 	if !j.cfg.Controller.Settings(t).Tiered {
 		return Result{}, errors.New("it was not tiered, so the bucket has none of its records")
 	}
-	from := &source{name: t.Name, id: t.ID, partitions: int32(len(t.Partitions)), replicas: t.ReplicationFactor(), configs: t.Configs}
+	from := &sourceTopic{name: t.Name, id: t.ID, partitions: int32(len(t.Partitions)), replicas: t.ReplicationFactor(), configs: t.Configs}
 	id, err := j.cfg.Controller.NewTopicID()
 	if err != nil {
 		return Result{}, err
@@ -132,7 +132,7 @@ func (j *job) moment(ctx context.Context) (at *restore.Moment, last *manifest.Po
 
 // rehearse restores the topic, with the state of transactions, into the overlay from.store. The
 // logs there end at the wanted time, and have no open transaction.
-func (j *job) rehearse(ctx context.Context, from *source, at *restore.Moment, v *cluster.View,
+func (j *job) rehearse(ctx context.Context, from *sourceTopic, at *restore.Moment, v *cluster.View,
 	last map[record.PartitionID]manifest.Span,
 ) (r Result, err error) {
 	found, err := j.rehearseLogs(ctx, from.store, at, v, restore.Topic{Name: from.name, ID: from.id, Partitions: from.partitions})

@@ -25,8 +25,8 @@ import (
 
 // Schemas reaches the cluster's schema registry. schema.Registry describes the functions.
 type Schemas struct {
-	Export func(context.Context, schema.Selection) ([]schema.Carried, error)
-	Carry  func(context.Context, schema.Cargo) (schema.Carriage, error)
+	Export func(context.Context, schema.ExportRequest) ([]schema.CarriedVersion, error)
+	Carry  func(context.Context, schema.CarryRequest) (schema.CarryResult, error)
 }
 
 const (
@@ -40,11 +40,11 @@ const (
 )
 
 // schemasOf returns the schemas of a topic whose records are all in the bucket.
-func (j *job) schemasOf(ctx context.Context, t *cluster.Topic) (found []schema.Carried, _ error) {
+func (j *job) schemasOf(ctx context.Context, t *cluster.Topic) (found []schema.CarriedVersion, _ error) {
 	if j.cfg.Schemas == nil || j.cfg.Controller.View().TopicByName(schema.Topic) == nil {
 		return nil, nil
 	}
-	sel, refs := schema.Selection{Topic: t.Name}, schemaRefs{ids: map[int]bool{}, guids: map[uuid.UUID]bool{}}
+	sel, refs := schema.ExportRequest{Topic: t.Name}, schemaRefs{ids: map[int]bool{}, guids: map[uuid.UUID]bool{}}
 	for n := range int32(len(t.Partitions)) {
 		j.step("looking for schema ids in partition %d of %d", n+1, len(t.Partitions))
 		whole, err := j.findIDs(ctx, dirOf(j.cfg.Layout, t.Name, t.ID, n), max(samplesMax/len(t.Partitions), samplesMin), refs)
@@ -148,13 +148,13 @@ const overrideHelp = "add --ignore-schema-conflicts to mount it all the same; co
 
 // carrySchemas adds the schemas of an offer to the registry. With dryRun it only checks that it
 // can.
-func (j *job) carrySchemas(ctx context.Context, from *source, spec cluster.TopicSpec, dryRun bool) error {
+func (j *job) carrySchemas(ctx context.Context, from *sourceTopic, spec cluster.TopicSpec, dryRun bool) error {
 	if j.cfg.Schemas == nil || len(from.schemas) == 0 {
 		return nil
 	}
-	var done schema.Carriage
+	var done schema.CarryResult
 	if err := j.askRegistry(ctx, func() (err error) {
-		done, err = j.cfg.Schemas.Carry(ctx, schema.Cargo{Versions: from.schemas, From: from.name,
+		done, err = j.cfg.Schemas.Carry(ctx, schema.CarryRequest{Versions: from.schemas, From: from.name,
 			To: spec.Name, DryRun: dryRun, Force: j.IgnoreSchemaConflicts})
 		return err
 	}); err != nil {

@@ -224,19 +224,19 @@ func (s *Service) Job(id string) (Job, error) {
 	return Job{}, fmt.Errorf("%w: this broker has no job %s; it may have restarted: run the command again", cluster.ErrInvalidRequest, id)
 }
 
-// Remembered is a job with its request.
-type Remembered struct {
+// JobWithRequest is a job with its request.
+type JobWithRequest struct {
 	Request Request
 	Began   time.Time
 	State   Job
 }
 
 // Jobs returns the last 64 jobs since the broker started, the oldest first.
-func (s *Service) Jobs() (all []Remembered) {
+func (s *Service) Jobs() (all []JobWithRequest) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, j := range s.jobs {
-		all = append(all, Remembered{j.Request, j.began, j.state})
+		all = append(all, JobWithRequest{j.Request, j.began, j.state})
 	}
 	return all
 }

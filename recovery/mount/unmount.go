@@ -150,7 +150,7 @@ var errCanceled = errors.New("the unmount was canceled")
 
 // drain waits until the manifests of a closed topic have all that it acked.
 func (j *job) drain(ctx context.Context, v *cluster.View, t *cluster.Topic) error {
-	q := question{Topic: t.ID, ClosedAt: v.Mount(t.ID).ClosedAt}
+	q := closedRequest{Topic: t.ID, ClosedAt: v.Mount(t.ID).ClosedAt}
 	// A replica that does not know of the close could become leader and ack more. So the ends count
 	// only after every broker with a replica has answered once.
 	closed := false
@@ -192,8 +192,8 @@ func (j *job) stored(ctx context.Context, dir manifest.Dir, log closedLog) error
 	return nil
 }
 
-// question is the request of rpc.Closed. Its answer is a closedLog by partition.
-type question struct {
+// closedRequest is the request of rpc.Closed. Its answer is a closedLog by partition.
+type closedRequest struct {
 	Topic    record.TopicID `json:"topic"`
 	ClosedAt record.Index   `json:"closed_at"`
 }
@@ -206,7 +206,7 @@ type closedLog struct {
 }
 
 // ask collects the answers of all brokers that have a replica of the topic.
-func (j *job) ask(ctx context.Context, t *cluster.Topic, q question) (map[int32]closedLog, error) {
+func (j *job) ask(ctx context.Context, t *cluster.Topic, q closedRequest) (map[int32]closedLog, error) {
 	var nodes []int32
 	for i := range t.Partitions {
 		nodes = append(nodes, t.Partitions[i].Nodes()...)
@@ -238,7 +238,7 @@ func (j *job) ask(ctx context.Context, t *cluster.Topic, q question) (map[int32]
 // AnswerClosed answers rpc.Closed. It also has the partitions that this broker leads upload all
 // their records.
 func (s *Service) AnswerClosed(ctx context.Context, _ int32, request []byte) ([]byte, error) {
-	var q question
+	var q closedRequest
 	if err := json.Unmarshal(request, &q); err != nil {
 		return nil, fmt.Errorf("%w: %w", rpc.ErrMessage, err)
 	}

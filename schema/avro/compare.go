@@ -24,13 +24,13 @@ const (
 // recursion. Two recursive schemas can have as many pairs as the product of their type counts, each
 // nested in the previous one. A recursion of that depth would end the process.
 type comparison struct {
-	pairs []pair
+	pairs []typePair
 	known map[[2]*Type]bool
 	at    int // the pair that is being compared
 	steps int
 }
 
-type pair struct {
+type typePair struct {
 	reader, writer *Type
 	inside         int    // the pair that this one is a part of
 	name           string // its name within that pair
@@ -57,7 +57,7 @@ func compare(reader, writer *Type) *language.Reason {
 func (c *comparison) add(r, w *Type, name string) {
 	if c.steps++; !c.known[[2]*Type{r, w}] {
 		c.known[[2]*Type{r, w}] = true
-		c.pairs = append(c.pairs, pair{r, w, c.at, name})
+		c.pairs = append(c.pairs, typePair{r, w, c.at, name})
 	}
 }
 

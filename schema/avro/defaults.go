@@ -25,8 +25,8 @@ const (
 // errDefaults ends the check. After all other errors a union's next branch is tried.
 var errDefaults = errors.New("the defaults of the schema are refused")
 
-// defaults checks the defaults of a schema, and computes their size without encoding them.
-type defaults struct {
+// defaultsChecker checks the defaults of a schema, and computes their size without encoding them.
+type defaultsChecker struct {
 	// sizes are those of the fields' defaults; -1 stands for one whose size is being computed.
 	sizes        map[*Field]int
 	steps, depth int
@@ -35,7 +35,7 @@ type defaults struct {
 // checkDefaults returns an error if a default does not match the type of its field, or if all
 // defaults together are larger than clients can be asked to encode.
 func checkDefaults(records []*Type) error {
-	d := defaults{sizes: map[*Field]int{}}
+	d := defaultsChecker{sizes: map[*Field]int{}}
 	total := 0
 	for _, r := range records {
 		for _, f := range r.Fields {
@@ -61,7 +61,7 @@ func tooManyDefaults() error {
 
 // of returns the size of a field's default. It is computed once, however often the field's record
 // is used.
-func (d *defaults) of(f *Field) (int, error) {
+func (d *defaultsChecker) of(f *Field) (int, error) {
 	size, known := d.sizes[f]
 	if size < 0 {
 		return 0, fmt.Errorf("%w: the default of field %.200q contains itself", errDefaults, f.Name)
@@ -81,7 +81,7 @@ func (d *defaults) of(f *Field) (int, error) {
 
 // size returns how many bytes a default of type n has. Each result is at most defaultBytesMax, so
 // that sums of a few cannot overflow.
-func (d *defaults) size(v any, n *Type) (size int, err error) {
+func (d *defaultsChecker) size(v any, n *Type) (size int, err error) {
 	d.depth++
 	defer func() { d.depth-- }()
 	if text, ok := v.(string); ok {
@@ -117,7 +117,7 @@ func (d *defaults) size(v any, n *Type) (size int, err error) {
 	return size, err
 }
 
-func (d *defaults) record(v any, n *Type) (size int, err error) {
+func (d *defaultsChecker) record(v any, n *Type) (size int, err error) {
 	values, ok := v.(map[string]any)
 	if !ok {
 		return 0, mismatch(v, "an object")
@@ -144,7 +144,7 @@ func (d *defaults) record(v any, n *Type) (size int, err error) {
 	return size, nil
 }
 
-func (d *defaults) array(v any, n *Type) (int, error) {
+func (d *defaultsChecker) array(v any, n *Type) (int, error) {
 	values, ok := v.([]any)
 	if !ok {
 		return 0, mismatch(v, "an array")
@@ -162,7 +162,7 @@ func (d *defaults) array(v any, n *Type) (int, error) {
 	return size, nil
 }
 
-func (d *defaults) entries(v any, n *Type) (int, error) {
+func (d *defaultsChecker) entries(v any, n *Type) (int, error) {
 	values, ok := v.(map[string]any)
 	if !ok {
 		return 0, mismatch(v, "an object")
@@ -182,7 +182,7 @@ func (d *defaults) entries(v any, n *Type) (int, error) {
 
 // union returns the largest size among the matching branches, because libraries differ in which one
 // they choose.
-func (d *defaults) union(v any, n *Type) (int, error) {
+func (d *defaultsChecker) union(v any, n *Type) (int, error) {
 	size := -1
 	for _, b := range n.Branches {
 		of, err := 0, error(nil)

@@ -8,9 +8,10 @@ import (
 	"github.com/valyala/fastjson"
 )
 
-// writer formats a schema as Avro's Java library does: no white space, Avro's own attributes in a
-// fixed order, then the others. So a schema has the same text, whichever client registers it.
-type writer struct {
+// canonicalWriter formats a schema as Avro's Java library does: no white space, Avro's own
+// attributes in a fixed order, then the others. So a schema has the same text, whichever client
+// registers it.
+type canonicalWriter struct {
 	out []byte
 	// normal selects fully qualified names, and sorts the other attributes by name.
 	normal bool
@@ -28,13 +29,13 @@ func write(text string, normal bool) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("the schema is nested deeper than %d levels: %w", fastjson.MaxDepth, err)
 	}
-	w := writer{normal: normal}
+	w := canonicalWriter{normal: normal}
 	w.schema(v, "")
 	return string(w.out), nil
 }
 
 // schema writes a schema in which unqualified names belong to namespace space.
-func (w *writer) schema(v *fastjson.Value, space string) {
+func (w *canonicalWriter) schema(v *fastjson.Value, space string) {
 	switch v.Type() {
 	case fastjson.TypeString:
 		w.quoted(w.name(string(v.GetStringBytes()), space))
@@ -52,7 +53,7 @@ func (w *writer) schema(v *fastjson.Value, space string) {
 	}
 }
 
-func (w *writer) object(o *fastjson.Object, space string) {
+func (w *canonicalWriter) object(o *fastjson.Object, space string) {
 	name, inside := string(o.Get("name").GetStringBytes()), space
 	if n := o.Get("namespace"); n != nil {
 		inside = string(n.GetStringBytes())
@@ -89,7 +90,7 @@ func (w *writer) object(o *fastjson.Object, space string) {
 	w.out = append(w.out, '}')
 }
 
-func (w *writer) field(v *fastjson.Value, space string) {
+func (w *canonicalWriter) field(v *fastjson.Value, space string) {
 	o, err := v.Object()
 	if err != nil {
 		w.out = v.MarshalTo(w.out)
@@ -113,7 +114,7 @@ func (w *writer) field(v *fastjson.Value, space string) {
 }
 
 // others writes the attributes that Avro does not define.
-func (w *writer) others(o *fastjson.Object, known []string) {
+func (w *canonicalWriter) others(o *fastjson.Object, known []string) {
 	type attribute struct {
 		key   string
 		value *fastjson.Value
@@ -137,7 +138,7 @@ func (w *writer) others(o *fastjson.Object, known []string) {
 var primitives = []string{"null", "boolean", "int", "long", "float", "double", "bytes", "string"}
 
 // name returns the name by which a type is referenced from namespace space.
-func (w *writer) name(name, space string) string {
+func (w *canonicalWriter) name(name, space string) string {
 	if slices.Contains(primitives, name) {
 		return name
 	}
@@ -151,7 +152,7 @@ func (w *writer) name(name, space string) string {
 	return name
 }
 
-func (w *writer) list(v *fastjson.Value, each func(*fastjson.Value)) {
+func (w *canonicalWriter) list(v *fastjson.Value, each func(*fastjson.Value)) {
 	w.out = append(w.out, '[')
 	for i, one := range v.GetArray() {
 		if i > 0 {
@@ -162,7 +163,7 @@ func (w *writer) list(v *fastjson.Value, each func(*fastjson.Value)) {
 	w.out = append(w.out, ']')
 }
 
-func (w *writer) key(k string) {
+func (w *canonicalWriter) key(k string) {
 	if last := w.out[len(w.out)-1]; last != '{' {
 		w.out = append(w.out, ',')
 	}
@@ -170,7 +171,7 @@ func (w *writer) key(k string) {
 	w.out = append(w.out, ':')
 }
 
-func (w *writer) quoted(s string) {
+func (w *canonicalWriter) quoted(s string) {
 	var a fastjson.Arena
 	w.out = a.NewString(s).MarshalTo(w.out)
 }

@@ -54,7 +54,7 @@ type Field struct {
 // typesOf returns the types of a schema that package avroschema has parsed, the root first, and all
 // its records.
 func typesOf(schema *avro.Schema) (root *Type, records []*Type, err error) {
-	b := builder{named: map[string]*Type{}}
+	b := typeBuilder{named: map[string]*Type{}}
 	b.build(schema.Root(), "", &root)
 	for _, r := range b.references {
 		if *r.to = b.find(r.name, r.space); *r.to == nil {
@@ -83,7 +83,7 @@ func (n *Type) markEmpty(visited map[*Type]bool) {
 	n.Empty = len(n.NonEmptyFields) == 0
 }
 
-type builder struct {
+type typeBuilder struct {
 	named      map[string]*Type
 	records    []*Type
 	references []reference
@@ -95,7 +95,7 @@ type reference struct {
 	to          **Type
 }
 
-func (b *builder) find(name, space string) *Type {
+func (b *typeBuilder) find(name, space string) *Type {
 	if !strings.Contains(name, ".") && b.named[space+"."+name] != nil {
 		return b.named[space+"."+name]
 	}
@@ -103,7 +103,7 @@ func (b *builder) find(name, space string) *Type {
 }
 
 // build stores the type of n, which is in namespace space, in *to.
-func (b *builder) build(n *avro.SchemaNode, space string, to **Type) {
+func (b *typeBuilder) build(n *avro.SchemaNode, space string, to **Type) {
 	out := &Type{Kind: n.Type, Logical: n.LogicalType, Precision: n.Precision, Scale: n.Scale,
 		Size: n.Size, Symbols: n.Symbols, hasEnumDefault: n.HasEnumDefault, Empty: n.Type == "null" || n.Type == "fixed" && n.Size == 0}
 	out.ConnectName, _ = n.Props["connect.name"].(string)

@@ -17,8 +17,8 @@ import (
 // written as JSON at once: a tree of Go values would lose the order of keys, and take a hundred
 // times the memory of its input.
 
-// item is the start of a value: a map, an array, or a whole scalar.
-type item struct {
+// valueHead is the start of a value: a map, an array, or a whole scalar.
+type valueHead struct {
 	open   byte  // '{', '[', or 0 for a scalar
 	count  int64 // entries or elements; untilBreak if a break byte ends them
 	scalar any
@@ -35,14 +35,14 @@ var (
 )
 
 type transcoder struct {
-	next    func(in []byte) (it item, rest []byte, err error) // uses at least one byte
+	next    func(in []byte) (it valueHead, rest []byte, err error) // uses at least one byte
 	in      []byte
 	out     bytes.Buffer
 	encoder *json.Encoder
 	inKey   bool // what is being written is part of a key
 }
 
-func transcode(b []byte, next func([]byte) (item, []byte, error)) ([]byte, error) {
+func transcode(b []byte, next func([]byte) (valueHead, []byte, error)) ([]byte, error) {
 	t := &transcoder{next: next, in: b}
 	t.encoder = json.NewEncoder(&t.out)
 	t.encoder.SetEscapeHTML(false)
@@ -64,7 +64,7 @@ func (t *transcoder) value(depth int) (err error) {
 	if t.out.Len() > TextBytesMax {
 		return errLong
 	}
-	var it item
+	var it valueHead
 	if it, t.in, err = t.next(t.in); err != nil {
 		return err
 	}
@@ -140,27 +140,27 @@ func isMessagePackContainer(first byte) bool {
 
 func messagePackJSON(b []byte) ([]byte, error) { return transcode(b, nextMessagePack) }
 
-func nextMessagePack(in []byte) (item, []byte, error) {
+func nextMessagePack(in []byte) (valueHead, []byte, error) {
 	switch msgp.NextType(in) {
 	case msgp.MapType:
 		n, rest, err := msgp.ReadMapHeaderBytes(in)
-		return item{open: '{', count: int64(n)}, rest, err
+		return valueHead{open: '{', count: int64(n)}, rest, err
 	case msgp.ArrayType:
 		n, rest, err := msgp.ReadArrayHeaderBytes(in)
-		return item{open: '[', count: int64(n)}, rest, err
+		return valueHead{open: '[', count: int64(n)}, rest, err
 	case msgp.ExtensionType, msgp.TimeType, msgp.Complex64Type, msgp.Complex128Type:
 		if at, rest, err := msgp.ReadTimeBytes(in); err == nil {
-			return item{scalar: at.UTC().Format("2006-01-02T15:04:05.999999999Z")}, rest, nil
+			return valueHead{scalar: at.UTC().Format("2006-01-02T15:04:05.999999999Z")}, rest, nil
 		}
 		// Only the application knows what another extension means: show all its bytes.
 		rest, err := msgp.Skip(in)
 		if err != nil {
-			return item{}, nil, err
+			return valueHead{}, nil, err
 		}
-		return item{scalar: in[:len(in)-len(rest)]}, rest, nil
+		return valueHead{scalar: in[:len(in)-len(rest)]}, rest, nil
 	}
 	v, rest, err := msgp.ReadIntfBytes(in)
-	return item{scalar: v}, rest, err
+	return valueHead{scalar: v}, rest, err
 }
 
 // The major types of CBOR (RFC 8949, 3.1) that have other values inside.
@@ -179,19 +179,19 @@ func isCBORContainer(b []byte) bool {
 
 func cborJSON(b []byte) ([]byte, error) { return transcode(b, nextCBOR) }
 
-func nextCBOR(in []byte) (item, []byte, error) {
+func nextCBOR(in []byte) (valueHead, []byte, error) {
 	for len(in) > 0 && in[0]>>5 >= cborArray && in[0]>>5 <= cborTag {
 		major := in[0] >> 5
 		n, rest, err := cborArgument(in)
 		switch {
 		case err != nil:
-			return item{}, nil, err
+			return valueHead{}, nil, err
 		case major == cborArray:
-			return item{open: '[', count: n}, rest, nil
+			return valueHead{open: '[', count: n}, rest, nil
 		case major == cborMap:
-			return item{open: '{', count: n}, rest, nil
+			return valueHead{open: '{', count: n}, rest, nil
 		case n == untilBreak:
-			return item{}, nil, errCBORHead
+			return valueHead{}, nil, errCBORHead
 		}
 		// A tag is left out, and its content shown. That includes big numbers: the time to print
 		// one in decimal grows faster than its size.
@@ -199,7 +199,7 @@ func nextCBOR(in []byte) (item, []byte, error) {
 	}
 	var v any
 	rest, err := cbor.UnmarshalFirst(in, &v)
-	return item{scalar: v}, rest, err
+	return valueHead{scalar: v}, rest, err
 }
 
 var errCBORHead = errors.New("a length or tag is invalid")

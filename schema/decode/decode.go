@@ -89,7 +89,7 @@ func (v Value) IsJSON() bool { return v.Format != Text && v.Format != Hex }
 // Decoder decodes keys and values. It keeps the schemas that it has read, so use one for a request
 // of one person, whose rights the function given to New checks.
 type Decoder struct {
-	schemas schemas
+	schemas schemaLookups
 	// limited is set by LimitGrowth. grown is by how many bytes the texts since then are longer than
 	// usual for their inputs.
 	limited bool
@@ -105,7 +105,7 @@ func (d *Decoder) LimitGrowth() { d.limited, d.grown = true, 0 }
 
 // New returns a decoder that gets schemas from lookup.
 func New(lookup Lookup) *Decoder {
-	return &Decoder{schemas: schemas{lookup: lookup, known: map[serde.Ref]lookupResult{}}}
+	return &Decoder{schemas: schemaLookups{lookup: lookup, known: map[serde.Ref]lookupResult{}}}
 }
 
 // Decode decodes a value in one of Choices. It never fails: see Value.Problem.

@@ -22,8 +22,8 @@ const (
 
 var schemaFormats = map[language.Name]Format{language.Avro: Avro, language.Protobuf: Protobuf, language.JSON: JSONSchema}
 
-// schemas remembers the results of a Decoder's lookups.
-type schemas struct {
+// schemaLookups remembers the results of a Decoder's lookups.
+type schemaLookups struct {
 	lookup       Lookup
 	known        map[serde.Ref]lookupResult
 	held, misses int
@@ -34,7 +34,7 @@ type lookupResult struct {
 	err    error
 }
 
-func (s *schemas) decode(ctx context.Context, e serde.Encoded) (Value, error) {
+func (s *schemaLookups) decode(ctx context.Context, e serde.Encoded) (Value, error) {
 	ref, named := e.Ref()
 	switch {
 	case !named && e.Header != nil:
@@ -53,7 +53,7 @@ func (s *schemas) decode(ctx context.Context, e serde.Encoded) (Value, error) {
 	return Value{Format: schemaFormats[found.Language], Text: string(text), SchemaID: ref.String()}, nil
 }
 
-func (s *schemas) get(ctx context.Context, ref serde.Ref) (*serde.Schema, error) {
+func (s *schemaLookups) get(ctx context.Context, ref serde.Ref) (*serde.Schema, error) {
 	if r, ok := s.known[ref]; ok {
 		return r.schema, r.err
 	}

@@ -10,7 +10,7 @@ import (
 // tuple holds the item schemas of an array: the positional ones, then one for the rest.
 type tuple struct {
 	places []*compiled.Schema
-	rest   rest
+	rest   additionalSchema
 }
 
 // at returns the schema of the item at position i.
@@ -30,7 +30,7 @@ func (c *comparison) itemsOf(s *compiled.Schema) tuple {
 		all = items
 	}
 	if all != nil {
-		return tuple{places, rest{plain(all), "items", "ADDITIONAL_ITEMS"}}
+		return tuple{places, additionalSchema{plain(all), "items", "ADDITIONAL_ITEMS"}}
 	}
 	return tuple{places, c.restOf(s.AdditionalItems, s.UnevaluatedItems, "Items")}
 }

@@ -6,7 +6,7 @@ import (
 
 // choose checks that w is compatible with one branch of the reader's choice. If w is itself a
 // choice, promised repeats the check for each of its branches.
-func (c *comparison) choose(w *compiled.Schema, read choice) []reason {
+func (c *comparison) choose(w *compiled.Schema, read alternatives) []reason {
 	if len(read.branches) == 0 {
 		return nil
 	}
@@ -31,12 +31,12 @@ func (c *comparison) choose(w *compiled.Schema, read choice) []reason {
 			kind = "COMBINED_TYPE_SUBSCHEMAS_CHANGED"
 		}
 	}
-	return one(kind, "the writer schema is not compatible with any of the %d branches of %s%s", len(read.branches), read.keyword, nearest(misfit))
+	return one(kind, "the writer schema is not compatible with any of the %d branches of %s%s", len(read.branches), read.keyword, closestMismatch(misfit))
 }
 
 // excludes reports whether a value can match only one branch of a choice. oneOf guarantees that.
 // The branches of anyOf must have disjoint types.
-func (c *comparison) excludes(written choice) bool {
+func (c *comparison) excludes(written alternatives) bool {
 	var taken compiled.Types
 	for _, b := range written.branches {
 		types := c.typesOf(plain(b))
@@ -49,7 +49,7 @@ func (c *comparison) excludes(written choice) bool {
 }
 
 // choiceOfTypes converts a schema with several types to a choice with one branch per type.
-func (c *comparison) choiceOfTypes(s *compiled.Schema) []choice {
+func (c *comparison) choiceOfTypes(s *compiled.Schema) []alternatives {
 	if s.Types == nil {
 		return nil
 	}
@@ -70,7 +70,7 @@ func (c *comparison) choiceOfTypes(s *compiled.Schema) []choice {
 	if len(branches) < 2 {
 		return nil
 	}
-	return []choice{{"type", branches}}
+	return []alternatives{{"type", branches}}
 }
 
 // compareNot compares in the opposite direction: w must exclude everything that r excludes. Types

@@ -33,9 +33,9 @@ const (
 // Recursive schemas are compared under the assumption that the current pair is compatible. If it is
 // not, the positive results found under that assumption are discarded.
 type comparison struct {
-	answers  map[question]*answer
-	fits     []question // positive results in order, to undo a wrong assumption
-	work     int        // what is left of workMax
+	answers  map[comparisonKey]*comparisonResult
+	fits     []comparisonKey // positive results in order, to undo a wrong assumption
+	work     int             // what is left of workMax
 	depth    int
 	inside   int // nesting depth in the data and in the subschemas of w
 	any      *compiled.Schema
@@ -43,7 +43,7 @@ type comparison struct {
 	matchers map[string]matcher
 
 	// Cached results for single schemas.
-	parts     cache[[]part]
+	parts     cache[[]includedSchema]
 	merges    cache[*compiled.Schema]
 	types     cache[compiled.Types]
 	byType    cache[[]*compiled.Schema]
@@ -64,11 +64,11 @@ func (c cache[V]) get(s *compiled.Schema, work func() V) V {
 	return v
 }
 
-// rule compares a few keywords that belong together.
-type rule int
+// keywordRule compares a few keywords that belong together.
+type keywordRule int
 
 const (
-	allRules rule = iota // the two schemas as a whole
+	allRules keywordRule = iota // the two schemas as a whole
 	typeRule
 	valueRule
 	numberRule
@@ -89,13 +89,13 @@ const (
 	rulesEnd
 )
 
-// question asks whether w guarantees the constraints of r for one rule.
-type question struct {
+// comparisonKey asks whether w guarantees the constraints of r for one rule.
+type comparisonKey struct {
 	w, r *compiled.Schema
-	rule rule
+	rule keywordRule
 }
 
-type answer struct {
+type comparisonResult struct {
 	open    bool // still being computed
 	inside  int  // comparison.inside when the question was first asked
 	assumed bool // was asked while open
@@ -105,25 +105,25 @@ type answer struct {
 // reason is a language.Reason whose path begins at the pair that was compared.
 type reason struct {
 	kind   string
-	path   *step
+	path   *pathSegment
 	format string
 	args   []any
 }
 
-type step struct {
+type pathSegment struct {
 	name string
-	rest *step
+	rest *pathSegment
 }
 
 func newComparison() *comparison {
 	yes, no := true, false
 	return &comparison{
-		answers:   map[question]*answer{},
+		answers:   map[comparisonKey]*comparisonResult{},
 		work:      workMax,
 		any:       &compiled.Schema{Bool: &yes},
 		none:      &compiled.Schema{Bool: &no},
 		matchers:  map[string]matcher{},
-		parts:     cache[[]part]{},
+		parts:     cache[[]includedSchema]{},
 		merges:    cache[*compiled.Schema]{},
 		types:     cache[compiled.Types]{},
 		byType:    cache[[]*compiled.Schema]{},
@@ -159,7 +159,7 @@ func (c *comparison) compare(w, r *compiled.Schema) []reason {
 	case isBool(r, false):
 		return one("TYPE_CHANGED", "the reader schema rejects all values")
 	}
-	return c.once(question{w, r, allRules}, func() []reason {
+	return c.once(comparisonKey{w, r, allRules}, func() []reason {
 		if branches := onlyChoice(w); branches != nil && len(choicesOf(r)) == 0 {
 			return c.compareBranches(branches, r)
 		}
@@ -168,7 +168,7 @@ func (c *comparison) compare(w, r *compiled.Schema) []reason {
 			found = append(found, under(part.path, c.compare(w, part.schema))...)
 		}
 		for rule := typeRule; rule < rulesEnd; rule++ {
-			found = append(found, c.promised(question{w, r, rule})...)
+			found = append(found, c.promised(comparisonKey{w, r, rule})...)
 		}
 		return found
 	})
@@ -186,7 +186,8 @@ func (c *comparison) compareInside(w, r *compiled.Schema) []reason {
 func (c *comparison) compareBranches(branches []*compiled.Schema, r *compiled.Schema) []reason {
 	for _, b := range branches {
 		if found := c.compareInside(b, r); len(found) > 0 {
-			return one("SUM_TYPE_NARROWED", "the writer schema has %d branches, and the reader schema cannot read all of them%s", len(branches), nearest(found))
+			return one("SUM_TYPE_NARROWED", "the writer schema has %d branches, and the reader schema cannot read all of them%s",
+				len(branches), closestMismatch(found))
 		}
 	}
 	return nil
@@ -194,7 +195,7 @@ func (c *comparison) compareBranches(branches []*compiled.Schema, r *compiled.Sc
 
 // promised checks one rule. It tries the keywords of w, then the schemas that w includes, then each
 // choice of w, in which every branch must satisfy the rule.
-func (c *comparison) promised(q question) []reason {
+func (c *comparison) promised(q comparisonKey) []reason {
 	found := c.apply(q.w, q)
 	if len(found) == 0 {
 		return nil
@@ -226,7 +227,7 @@ func (c *comparison) promised(q question) []reason {
 	})
 }
 
-func (c *comparison) promisedByAll(written choice, q question) bool {
+func (c *comparison) promisedByAll(written alternatives, q comparisonKey) bool {
 	if q.rule == oneOfRule && !c.excludes(written) {
 		return false
 	}
@@ -239,17 +240,17 @@ func (c *comparison) promisedByAll(written choice, q question) bool {
 }
 
 // promisedInside checks the same rule for a subschema of w.
-func (c *comparison) promisedInside(s *compiled.Schema, q question) []reason {
+func (c *comparison) promisedInside(s *compiled.Schema, q comparisonKey) []reason {
 	if !c.spend(5) {
 		return nil
 	}
 	c.inside++
 	defer func() { c.inside-- }()
-	return c.promised(question{plain(s), q.r, q.rule})
+	return c.promised(comparisonKey{plain(s), q.r, q.rule})
 }
 
 // apply compares the keywords of one rule, without those of included schemas.
-func (c *comparison) apply(w *compiled.Schema, q question) []reason {
+func (c *comparison) apply(w *compiled.Schema, q comparisonKey) []reason {
 	r := q.r
 	switch q.rule {
 	case typeRule:
@@ -279,9 +280,9 @@ func (c *comparison) apply(w *compiled.Schema, q question) []reason {
 	case containsRule:
 		return c.compareContains(w, r)
 	case anyOfRule:
-		return c.choose(w, choice{"anyOf", r.AnyOf})
+		return c.choose(w, alternatives{"anyOf", r.AnyOf})
 	case oneOfRule:
-		return c.choose(w, choice{"oneOf", r.OneOf})
+		return c.choose(w, alternatives{"oneOf", r.OneOf})
 	case notRule:
 		return c.compareNot(w, r)
 	default:
@@ -292,7 +293,7 @@ func (c *comparison) apply(w *compiled.Schema, q question) []reason {
 // once caches the answer to a question. A question that recurs while it is open is assumed to be
 // compatible if the comparison has descended into the data or into a subschema of w, because both
 // are finite. Otherwise r refers to itself for the same data, and no data is valid for it.
-func (c *comparison) once(q question, work func() []reason) []reason {
+func (c *comparison) once(q comparisonKey, work func() []reason) []reason {
 	if a, ok := c.answers[q]; ok {
 		if a.open && a.inside == c.inside {
 			return one("TYPE_CHANGED", "the schema refers to itself in an endless loop")
@@ -306,7 +307,7 @@ func (c *comparison) once(q question, work func() []reason) []reason {
 	if !c.spend(10) {
 		return nil
 	}
-	a, before := &answer{open: true, inside: c.inside}, len(c.fits)
+	a, before := &comparisonResult{open: true, inside: c.inside}, len(c.fits)
 	c.answers[q] = a
 	c.depth++
 	found := work()
@@ -348,15 +349,15 @@ func under(name string, found []reason) []reason {
 	}
 	out := make([]reason, len(found))
 	for i, f := range found {
-		out[i] = reason{f.kind, &step{name, f.path}, f.format, f.args}
+		out[i] = reason{f.kind, &pathSegment{name, f.path}, f.format, f.args}
 	}
 	return out
 }
 
-// nearest formats the first reason why the closest alternative is incompatible.
-type nearest []reason
+// closestMismatch formats the first reason why the closest alternative is incompatible.
+type closestMismatch []reason
 
-func (n nearest) String() string {
+func (n closestMismatch) String() string {
 	if n[0].path == nil {
 		return fmt.Sprintf("; %.200s", n[0].text())
 	}
@@ -364,7 +365,7 @@ func (n nearest) String() string {
 }
 
 // String returns a path such as /properties/name. The root is /.
-func (s *step) String() string {
+func (s *pathSegment) String() string {
 	if s == nil {
 		return "/"
 	}

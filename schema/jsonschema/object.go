@@ -8,38 +8,38 @@ import (
 	compiled "github.com/santhosh-tekuri/jsonschema/v6"
 )
 
-// rest is the schema of all undeclared properties or items, and the keyword that sets it. Without
-// such a keyword, the content model is open. With false, it is closed.
-type rest struct {
+// additionalSchema is the schema of all undeclared properties or items, and the keyword that sets
+// it. Without such a keyword, the content model is open. With false, it is closed.
+type additionalSchema struct {
 	schema        *compiled.Schema
 	keyword, kind string
 }
 
 // restOf reads additionalProperties or additionalItems, which is a schema or a boolean. It falls
 // back to the unevaluated… keyword, which means the same for a schema that includes no others.
-func (c *comparison) restOf(additional any, unevaluated *compiled.Schema, of string) rest {
+func (c *comparison) restOf(additional any, unevaluated *compiled.Schema, of string) additionalSchema {
 	kind := map[string]string{"Properties": "PROPERTIES", "Items": "ITEMS"}[of]
 	switch value := additional.(type) {
 	case bool:
 		if value {
-			return rest{c.any, "additional" + of, "ADDITIONAL_" + kind}
+			return additionalSchema{c.any, "additional" + of, "ADDITIONAL_" + kind}
 		}
-		return rest{c.none, "additional" + of, "ADDITIONAL_" + kind}
+		return additionalSchema{c.none, "additional" + of, "ADDITIONAL_" + kind}
 	case *compiled.Schema:
-		return rest{plain(value), "additional" + of, "ADDITIONAL_" + kind}
+		return additionalSchema{plain(value), "additional" + of, "ADDITIONAL_" + kind}
 	}
 	if unevaluated != nil {
-		return rest{plain(unevaluated), "unevaluated" + of, "UNEVALUATED_" + kind}
+		return additionalSchema{plain(unevaluated), "unevaluated" + of, "UNEVALUATED_" + kind}
 	}
-	return rest{c.any, "additional" + of, "ADDITIONAL_" + kind}
+	return additionalSchema{c.any, "additional" + of, "ADDITIONAL_" + kind}
 }
 
-func (c *comparison) restOfProperties(s *compiled.Schema) rest {
+func (c *comparison) restOfProperties(s *compiled.Schema) additionalSchema {
 	return c.restOf(s.AdditionalProperties, s.UnevaluatedProperties, "Properties")
 }
 
 // compareRest compares the schemas for undeclared properties or items.
-func (c *comparison) compareRest(w, r rest) []reason {
+func (c *comparison) compareRest(w, r additionalSchema) []reason {
 	found := c.compareInside(w.schema, r.schema)
 	switch {
 	case len(found) == 0:

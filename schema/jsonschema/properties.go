@@ -67,10 +67,10 @@ func (c *comparison) comparePatternProperties(w, r *compiled.Schema) []reason {
 		case len(misfit) == 0:
 		case c.isOpen(w):
 			found = append(found, under(path, one("PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL",
-				"the writer schema allows any value for properties that match this pattern%s", nearest(misfit)))...)
+				"the writer schema allows any value for properties that match this pattern%s", closestMismatch(misfit)))...)
 		default:
 			found = append(found, under(path, one("PROPERTY_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL",
-				"the writer schema may allow properties that match this pattern, with values that the reader schema rejects%s", nearest(misfit)))...)
+				"the writer schema may allow properties that match this pattern, with values that the reader schema rejects%s", closestMismatch(misfit)))...)
 		}
 	}
 	return found
@@ -91,7 +91,7 @@ func (c *comparison) compareAdditionalProperties(w, r *compiled.Schema) []reason
 		if misfit := c.compareInside(w.PatternProperties[p], read.schema); len(misfit) > 0 {
 			found = append(found, under("patternProperties/"+p.String(),
 				one("PROPERTY_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL",
-					"the writer schema allows properties that match this pattern, but the reader schema lacks the pattern%s", nearest(misfit)))...)
+					"the writer schema allows properties that match this pattern, but the reader schema lacks the pattern%s", closestMismatch(misfit)))...)
 		}
 	}
 	return found
@@ -152,7 +152,7 @@ func (c *comparison) compareDependencies(w, r *compiled.Schema) []reason {
 		if s := written.schemas[name]; s != nil && len(misfit) > 0 {
 			misfit = c.compare(s, read.schemas[name])
 		} else if len(misfit) > 0 {
-			misfit = one("DEPENDENCY_SCHEMA_ADDED", "the reader schema adds a dependent schema for this property%s", nearest(misfit))
+			misfit = one("DEPENDENCY_SCHEMA_ADDED", "the reader schema adds a dependent schema for this property%s", closestMismatch(misfit))
 		}
 		found = append(found, under("dependencies/"+name, misfit)...)
 	}

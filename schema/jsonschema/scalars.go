@@ -160,24 +160,25 @@ func (c *comparison) compareNumbers(w, r *compiled.Schema) []reason {
 		return nil
 	}
 	return slices.Concat(
-		limit{"maximum", "MAXIMUM", 1, w.Maximum, w.ExclusiveMaximum}.compare(r.Maximum, false),
-		limit{"minimum", "MINIMUM", -1, w.Minimum, w.ExclusiveMinimum}.compare(r.Minimum, false),
-		limit{"exclusiveMaximum", "EXCLUSIVE_MAXIMUM", 1, w.ExclusiveMaximum, w.Maximum}.compare(r.ExclusiveMaximum, true),
-		limit{"exclusiveMinimum", "EXCLUSIVE_MINIMUM", -1, w.ExclusiveMinimum, w.Minimum}.compare(r.ExclusiveMinimum, true),
+		numericBound{"maximum", "MAXIMUM", 1, w.Maximum, w.ExclusiveMaximum}.compare(r.Maximum, false),
+		numericBound{"minimum", "MINIMUM", -1, w.Minimum, w.ExclusiveMinimum}.compare(r.Minimum, false),
+		numericBound{"exclusiveMaximum", "EXCLUSIVE_MAXIMUM", 1, w.ExclusiveMaximum, w.Maximum}.compare(r.ExclusiveMaximum, true),
+		numericBound{"exclusiveMinimum", "EXCLUSIVE_MINIMUM", -1, w.ExclusiveMinimum, w.Minimum}.compare(r.ExclusiveMinimum, true),
 		c.compareMultiples(w, r),
 	)
 }
 
-// limit is a bound of the writer schema. same is the value of keyword, and other is the value of
-// its inclusive or exclusive counterpart. sign is 1 for upper bounds and -1 for lower bounds.
-type limit struct {
+// numericBound is a bound of the writer schema. same is the value of keyword, and other is the
+// value of its inclusive or exclusive counterpart. sign is 1 for upper bounds and -1 for lower
+// bounds.
+type numericBound struct {
 	keyword, kind string
 	sign          int
 	same, other   *big.Rat
 }
 
 // compare checks the bound against the reader's value for the same keyword.
-func (l limit) compare(read *big.Rat, exclusive bool) []reason {
+func (l numericBound) compare(read *big.Rat, exclusive bool) []reason {
 	if read == nil || l.same != nil && l.same.Cmp(read)*l.sign <= 0 {
 		return nil
 	}

@@ -47,7 +47,7 @@ func Parse(text string, references []language.Source) (language.Schema, error) {
 
 // compile returns a text as a schema and as JSON.
 func compile(compiler *compiled.Compiler, text string, references []language.Source) (root *compiled.Schema, doc any, err error) {
-	var size extent
+	var size compileCost
 	if doc, err = decode(text, &size); err != nil {
 		return nil, nil, fmt.Errorf("the JSON schema %w", err)
 	}

@@ -11,14 +11,14 @@ import (
 // treated as a cycle.
 const hopsMax = 100
 
-// part is a schema that another includes. Both apply to the same data.
-type part struct {
+// includedSchema is a schema that another includes. Both apply to the same data.
+type includedSchema struct {
 	path   string
 	schema *compiled.Schema
 }
 
-// choice is the branches of anyOf or oneOf.
-type choice struct {
+// alternatives is the branches of anyOf or oneOf.
+type alternatives struct {
 	keyword  string
 	branches []*compiled.Schema
 }
@@ -44,26 +44,26 @@ func references(s *compiled.Schema) []*compiled.Schema {
 }
 
 // included returns the schemas that always apply in addition to the keywords of s.
-func (c *comparison) included(s *compiled.Schema) []part {
-	return c.parts.get(s, func() []part {
-		var parts []part
+func (c *comparison) included(s *compiled.Schema) []includedSchema {
+	return c.parts.get(s, func() []includedSchema {
+		var parts []includedSchema
 		for _, ref := range references(s) {
-			parts = append(parts, part{"", ref})
+			parts = append(parts, includedSchema{"", ref})
 		}
 		for i, member := range s.AllOf {
-			parts = append(parts, part{"allOf/" + strconv.Itoa(i), member})
+			parts = append(parts, includedSchema{"allOf/" + strconv.Itoa(i), member})
 		}
 		return parts
 	})
 }
 
-func choicesOf(s *compiled.Schema) []choice {
-	var choices []choice
+func choicesOf(s *compiled.Schema) []alternatives {
+	var choices []alternatives
 	if len(s.AnyOf) > 0 {
-		choices = append(choices, choice{"anyOf", s.AnyOf})
+		choices = append(choices, alternatives{"anyOf", s.AnyOf})
 	}
 	if len(s.OneOf) > 0 {
-		choices = append(choices, choice{"oneOf", s.OneOf})
+		choices = append(choices, alternatives{"oneOf", s.OneOf})
 	}
 	return choices
 }

@@ -29,8 +29,8 @@ const (
 	exponentMax    = 400
 )
 
-// extent measures the properties of schemas that determine the cost of compiling them.
-type extent struct {
+// compileCost measures the properties of schemas that determine the cost of compiling them.
+type compileCost struct {
 	parts     int
 	pathBytes int
 	places    int
@@ -41,7 +41,7 @@ type extent struct {
 }
 
 // decode parses JSON and checks that the cost of compiling it is within the limits.
-func decode(text string, size *extent) (any, error) {
+func decode(text string, size *compileCost) (any, error) {
 	doc, err := compiled.UnmarshalJSON(strings.NewReader(text))
 	if err != nil {
 		return nil, syntaxFault(err)
@@ -56,7 +56,7 @@ func decode(text string, size *extent) (any, error) {
 }
 
 // add counts a value at the given nesting level and path length in bytes.
-func (e *extent) add(value any, levels, path int) error {
+func (e *compileCost) add(value any, levels, path int) error {
 	switch value := value.(type) {
 	case json.Number:
 		return checkNumber(string(value))
@@ -84,7 +84,7 @@ func (e *extent) add(value any, levels, path int) error {
 
 // addPlaces counts the ids and anchors of an object, and a $ref that points outside the
 // definitions.
-func (e *extent) addPlaces(object map[string]any) {
+func (e *compileCost) addPlaces(object map[string]any) {
 	for _, keyword := range []string{"id", "$id", "$anchor", "$dynamicAnchor"} {
 		if _, ok := object[keyword].(string); ok {
 			e.places++
@@ -100,7 +100,7 @@ func (e *extent) addPlaces(object map[string]any) {
 	}
 }
 
-func (e *extent) check(levels int) error {
+func (e *compileCost) check(levels int) error {
 	switch {
 	case e.parts > partsMax:
 		return fmt.Errorf("has, with its references, more than %d objects: split it into smaller schemas", partsMax)

@@ -67,8 +67,8 @@ type validation struct {
 	instructions int
 }
 
-// stop is the panic that ends a validation.
-type stop struct{ err error }
+// validationAbort is the panic that ends a validation.
+type validationAbort struct{ err error }
 
 // NewValidator reads a text like Parse.
 func NewValidator(text string, references []language.Source) (*Validator, error) {
@@ -174,7 +174,7 @@ func (v *Validator) Validate(ctx context.Context, value []byte) (err error) {
 	}
 	defer func() {
 		if p := recover(); p != nil {
-			stopped, ours := p.(stop)
+			stopped, ours := p.(validationAbort)
 			if !ours {
 				panic(p)
 			}
@@ -223,7 +223,7 @@ func (v *validation) step(value any) {
 	}
 	v.spend(1 + members/membersPerStep)
 	if v.applied++; v.applied%stepsPerMeasure == 0 && runtime.Callers(framesMax, make([]uintptr, 1)) > 0 {
-		panic(stop{ErrWork})
+		panic(validationAbort{ErrWork})
 	}
 }
 
@@ -232,10 +232,10 @@ func (v *validation) spend(steps int) {
 		return
 	}
 	if v.stepsLeft -= steps; v.stepsLeft < 0 {
-		panic(stop{ErrWork})
+		panic(validationAbort{ErrWork})
 	}
 	if err := v.ctx.Err(); err != nil {
-		panic(stop{err})
+		panic(validationAbort{err})
 	}
 }
 
@@ -253,13 +253,13 @@ func (p *countedPattern) MatchString(s string) bool {
 	if p.expression == nil {
 		tree, err := syntax.Parse(p.text, syntax.Perl)
 		if err != nil {
-			panic(stop{ErrPattern})
+			panic(validationAbort{ErrPattern})
 		}
 		if p.instructions = instructions(tree); p.of.instructions+p.instructions > instructionsMax {
-			panic(stop{ErrWork})
+			panic(validationAbort{ErrWork})
 		}
 		if p.expression, err = regexp.Compile(p.text); err != nil {
-			panic(stop{ErrPattern})
+			panic(validationAbort{ErrPattern})
 		}
 		p.of.instructions += p.instructions
 	}

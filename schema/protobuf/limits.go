@@ -101,8 +101,8 @@ func skipComment(text string, i int) int {
 	return i + length
 }
 
-// size is the cost that a file adds to linking the files that import it.
-type size struct {
+// linkCost is the cost that a file adds to linking the files that import it.
+type linkCost struct {
 	ways  int // import paths to the file and its public imports
 	types int // messages and extensions on all these paths
 }
@@ -146,18 +146,18 @@ func checkSize(file *descriptorpb.FileDescriptorProto) (types, lookups int, err 
 // checkImports limits the number of import paths. The linker searches each path for a name, and the
 // paths double with every level at which files import two others publicly. bracketed is the result
 // of checkText.
-func (f *files) checkImports(name string, file *descriptorpb.FileDescriptorProto, bracketed int) error {
+func (f *fileSet) checkImports(name string, file *descriptorpb.FileDescriptorProto, bracketed int) error {
 	types, lookups, err := checkSize(file)
 	if err != nil {
 		return err
 	}
-	all := size{1, types}
+	all := linkCost{1, types}
 	public := all
 	for i, path := range file.GetDependency() {
 		s := f.sizes[path]
-		all = size{all.ways + s.ways, all.types + s.types}
+		all = linkCost{all.ways + s.ways, all.types + s.types}
 		if slices.Contains(file.GetPublicDependency(), int32(i)) {
-			public = size{public.ways + s.ways, public.types + s.types}
+			public = linkCost{public.ways + s.ways, public.types + s.types}
 		}
 		if all.ways > importsMax {
 			return fmt.Errorf("imports lead to other files in more than %d ways: import fewer files, or fewer of them publicly", importsMax)

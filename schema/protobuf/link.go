@@ -31,19 +31,19 @@ const schemaName = "(this schema)"
 //go:embed known
 var known embed.FS
 
-// files are a schema and all that it imports, by name.
-type files struct {
+// fileSet has a schema and all that it imports, by name.
+type fileSet struct {
 	linked   map[string]linker.File
-	sizes    map[string]size
+	sizes    map[string]linkCost
 	packages map[protoreflect.FullName]struct{} // including parent packages
 	symbols  linker.Symbols
 }
 
 // link reads a schema with its references.
-func link(text string, references []language.Source) (linker.Result, *files, error) {
-	f := &files{
+func link(text string, references []language.Source) (linker.Result, *fileSet, error) {
+	f := &fileSet{
 		linked:   map[string]linker.File{},
-		sizes:    map[string]size{},
+		sizes:    map[string]linkCost{},
 		packages: map[protoreflect.FullName]struct{}{},
 	}
 	for _, r := range references {
@@ -62,7 +62,7 @@ func link(text string, references []language.Source) (linker.Result, *files, err
 }
 
 // find returns the file with that name, or nil if there is none.
-func (f *files) find(name string) (linker.File, error) {
+func (f *fileSet) find(name string) (linker.File, error) {
 	if file := f.linked[name]; file != nil {
 		return file, nil
 	}
@@ -79,7 +79,7 @@ func (f *files) find(name string) (linker.File, error) {
 		if file, err = linker.NewFileRecursive(found.Desc); err != nil {
 			return nil, err
 		}
-		f.sizes[name] = size{1, 100} // descriptor.proto has the most
+		f.sizes[name] = linkCost{1, 100} // descriptor.proto has the most
 	}
 	f.linked[name] = file
 	f.packaged(file.Package())
@@ -87,20 +87,20 @@ func (f *files) find(name string) (linker.File, error) {
 }
 
 // packaged records a package and its parent packages.
-func (f *files) packaged(name protoreflect.FullName) {
+func (f *fileSet) packaged(name protoreflect.FullName) {
 	for ; name != ""; name = name.Parent() {
 		f.packages[name] = struct{}{}
 	}
 }
 
 // declared reports whether any of the files declares a name.
-func (f *files) declared(name protoreflect.FullName) bool {
+func (f *fileSet) declared(name protoreflect.FullName) bool {
 	_, ok := f.packages[name]
 	return ok || f.symbols.Lookup(name) != nil
 }
 
 // add parses and links one file whose imports are already available.
-func (f *files) add(name, text string) (linker.Result, error) {
+func (f *fileSet) add(name, text string) (linker.Result, error) {
 	if encoded(text) {
 		var err error
 		if text, err = f.decode(name, text); err != nil {
@@ -154,7 +154,7 @@ const metaFile = "confluent/meta.proto"
 
 // lacksMetaImport reports whether a file uses the options of metaFile and does not import it.
 // Confluent's registry accepts that, and Connect's ProtobufConverter writes such files.
-func (f *files) lacksMetaImport(file *ast.FileNode) bool {
+func (f *fileSet) lacksMetaImport(file *ast.FileNode) bool {
 	if f.linked[metaFile] == nil && f.declared("confluent.field_meta") {
 		return false // a reference declares them under another name
 	}
@@ -178,7 +178,7 @@ func (f *files) lacksMetaImport(file *ast.FileNode) bool {
 }
 
 // imports resolves a file's imports and checks the limits.
-func (f *files) imports(name string, file *descriptorpb.FileDescriptorProto, bracketed int) (linker.Files, error) {
+func (f *fileSet) imports(name string, file *descriptorpb.FileDescriptorProto, bracketed int) (linker.Files, error) {
 	var all linker.Files
 	for _, path := range file.GetDependency() {
 		i, err := f.find(path)
@@ -202,7 +202,7 @@ func encoded(text string) bool {
 }
 
 // decode converts a serialized FileDescriptorProto to .proto text.
-func (f *files) decode(name, encoded string) (string, error) {
+func (f *fileSet) decode(name, encoded string) (string, error) {
 	raw, err := base64.StdEncoding.DecodeString(encoded)
 	if err != nil {
 		return "", errors.New("neither the text of a .proto file nor a serialized FileDescriptorProto in base64")
@@ -231,7 +231,7 @@ func (f *files) decode(name, encoded string) (string, error) {
 }
 
 // FindFileByPath implements protodesc.Resolver.
-func (f *files) FindFileByPath(path string) (protoreflect.FileDescriptor, error) {
+func (f *fileSet) FindFileByPath(path string) (protoreflect.FileDescriptor, error) {
 	if file := f.linked[path]; file != nil {
 		return file, nil
 	}
@@ -239,7 +239,7 @@ func (f *files) FindFileByPath(path string) (protoreflect.FileDescriptor, error)
 }
 
 // FindDescriptorByName implements protodesc.Resolver.
-func (f *files) FindDescriptorByName(name protoreflect.FullName) (protoreflect.Descriptor, error) {
+func (f *fileSet) FindDescriptorByName(name protoreflect.FullName) (protoreflect.Descriptor, error) {
 	for _, file := range f.linked {
 		if d := file.FindDescriptorByName(name); d != nil {
 			return d, nil

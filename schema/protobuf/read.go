@@ -15,29 +15,29 @@ const (
 	comparedMax = 1 << 19 // fields and messages: imports can make pairs of all packages of two schemas
 )
 
-// pair is a message as it was written and as it is read.
-type pair struct {
+// messagePair is a message as it was written and as it is read.
+type messagePair struct {
 	written, read protoreflect.MessageDescriptor
 }
 
 // comparison holds the results for one pair.
 type comparison struct {
-	pair
+	messagePair
 	path    string
 	reasons []language.Reason
-	users   []use
+	users   []fieldComparison
 }
 
-// use is a field of a compared message whose own messages are another comparison.
-type use struct {
+// fieldComparison is a field of a compared message whose own messages are another comparison.
+type fieldComparison struct {
 	by     *comparison
 	reason language.Reason
 }
 
-// reading compares two schemas. Messages that both schemas declare are compared at their
+// compatibilityCheck compares two schemas. Messages that both schemas declare are compared at their
 // declarations. Imported messages are compared once, for all fields that use them.
-type reading struct {
-	found    map[pair]*comparison
+type compatibilityCheck struct {
+	found    map[messagePair]*comparison
 	all      []*comparison // the first compares the schemas themselves
 	compared int           // fields and messages
 }
@@ -48,13 +48,13 @@ type reading struct {
 func (s *schema) CanRead(written language.Schema) []language.Reason {
 	was := written.(*schema).file
 	root := &comparison{path: "#"}
-	r := &reading{found: map[pair]*comparison{}, all: []*comparison{root}}
+	r := &compatibilityCheck{found: map[messagePair]*comparison{}, all: []*comparison{root}}
 	if was.Package() != s.file.Package() {
 		root.add("PACKAGE_CHANGED", "/", "the package is %q, and was %q when data was written", s.file.Package(), was.Package())
 	}
 	r.types(root, "", was, s.file)
 	for i := 1; i < len(r.all); i++ { // the loop appends to r.all
-		r.messages(r.all[i], "", r.all[i].pair)
+		r.messages(r.all[i], "", r.all[i].messagePair)
 	}
 	if r.compared > comparedMax {
 		root.add("FIELD_NAMED_TYPE_CHANGED", "/", "more than %d fields and messages to compare: import fewer messages of one name from several packages",
@@ -69,7 +69,7 @@ func (s *schema) CanRead(written language.Schema) []language.Reason {
 }
 
 // spread propagates failures: it adds a reason for each field whose message type cannot be read.
-func (r *reading) spread() {
+func (r *compatibilityCheck) spread() {
 	var failed []*comparison
 	for _, c := range r.all {
 		if len(c.reasons) > 0 {
@@ -99,7 +99,7 @@ func (c *comparison) tell(r language.Reason) {
 }
 
 // types compares the messages that two scopes declare. Enums may change freely.
-func (r *reading) types(c *comparison, path string, written, read scope) {
+func (r *compatibilityCheck) types(c *comparison, path string, written, read scope) {
 	byName := map[protoreflect.Name]protoreflect.MessageDescriptor{}
 	for _, m := range list(read.Messages()) {
 		byName[m.Name()] = m
@@ -111,7 +111,7 @@ func (r *reading) types(c *comparison, path string, written, read scope) {
 		if declared[m.FullName()] != nil {
 			continue
 		} else if now := byName[m.Name()]; now != nil {
-			r.messages(c, at, pair{m, now})
+			r.messages(c, at, messagePair{m, now})
 		} else {
 			c.add("MESSAGE_REMOVED", at, "message %s is missing, and data was written with it", m.Name())
 		}
@@ -119,7 +119,7 @@ func (r *reading) types(c *comparison, path string, written, read scope) {
 }
 
 // messages compares a pair, and what is declared in it.
-func (r *reading) messages(c *comparison, path string, p pair) {
+func (r *compatibilityCheck) messages(c *comparison, path string, p messagePair) {
 	written, read := byNumber(p.written), byNumber(p.read)
 	if r.compared += len(written) + len(read); r.compared > comparedMax {
 		return
@@ -170,7 +170,7 @@ func place(f protoreflect.FieldDescriptor) string {
 
 // oneofs reports the reader's oneofs in which the writer could set several fields at once. It
 // returns the names of all oneofs of the reader.
-func (r *reading) oneofs(c *comparison, path string, read protoreflect.MessageDescriptor,
+func (r *compatibilityCheck) oneofs(c *comparison, path string, read protoreflect.MessageDescriptor,
 	written map[protoreflect.FieldNumber]protoreflect.FieldDescriptor,
 ) map[protoreflect.Name]bool {
 	names := map[protoreflect.Name]bool{}
@@ -240,7 +240,7 @@ func encodingOf(f protoreflect.FieldDescriptor) encoding {
 }
 
 // fields compares a field as it was written and as it is read.
-func (r *reading) fields(c *comparison, path string, written, read protoreflect.FieldDescriptor) {
+func (r *compatibilityCheck) fields(c *comparison, path string, written, read protoreflect.FieldDescriptor) {
 	if !r.values(c, path, "field "+string(read.Name()), written, read) {
 		return
 	}
@@ -256,7 +256,7 @@ func (r *reading) fields(c *comparison, path string, written, read protoreflect.
 }
 
 // values compares the types of two fields, and reports whether they have the same encoding.
-func (r *reading) values(c *comparison, path, what string, written, read protoreflect.FieldDescriptor) bool {
+func (r *compatibilityCheck) values(c *comparison, path, what string, written, read protoreflect.FieldDescriptor) bool {
 	was, is := encodingOf(written), encodingOf(read)
 	switch {
 	case was != is:
@@ -288,8 +288,8 @@ func typeOf(f protoreflect.FieldDescriptor) string {
 }
 
 // used compares the message types of a field. It compares their names without the package.
-func (r *reading) used(c *comparison, path, what string, written, read protoreflect.FieldDescriptor) {
-	p := pair{written.Message(), read.Message()}
+func (r *compatibilityCheck) used(c *comparison, path, what string, written, read protoreflect.FieldDescriptor) {
+	p := messagePair{written.Message(), read.Message()}
 	name := local(p.read)
 	if was := local(p.written); was != name {
 		c.add("FIELD_NAMED_TYPE_CHANGED", path, "%s is read as message %s, and was written as %s", what, name, was)
@@ -300,11 +300,11 @@ func (r *reading) used(c *comparison, path, what string, written, read protorefl
 	}
 	of := r.found[p]
 	if of == nil {
-		of = &comparison{pair: p, path: "#/" + strings.ReplaceAll(name, ".", "/")}
+		of = &comparison{messagePair: p, path: "#/" + strings.ReplaceAll(name, ".", "/")}
 		r.found[p] = of
 		r.all = append(r.all, of)
 	}
-	of.users = append(of.users, use{c, language.Reason{
+	of.users = append(of.users, fieldComparison{c, language.Reason{
 		Kind: "FIELD_NAMED_TYPE_CHANGED",
 		Path: c.path + path,
 		Text: fmt.Sprintf("%s has messages that cannot be read: see %s", what, of.path),

@@ -12,11 +12,11 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 )
 
-// order selects how to arrange elements whose order does not matter.
-type order int
+// elementOrder selects how to arrange elements whose order does not matter.
+type elementOrder int
 
 const (
-	inOrder order = iota // as they are declared
+	inOrder elementOrder = iota // as they are declared
 	sorted
 )
 
@@ -26,14 +26,14 @@ type writer struct {
 	file     linker.File
 	options  proto.UnmarshalOptions // resolves the extensions visible to the file
 	declared func(protoreflect.FullName) bool
-	order    order
+	order    elementOrder
 	depth    int
 }
 
 // write formats a file as text, independent of its original layout. declared reports which names
 // exist, so that types can use short names. Messages, including maps and groups, keep their order,
 // because records identify a message by its indexes.
-func write(file linker.File, edition descriptorpb.Edition, declared func(protoreflect.FullName) bool, o order) (string, error) {
+func write(file linker.File, edition descriptorpb.Edition, declared func(protoreflect.FullName) bool, o elementOrder) (string, error) {
 	seen := extensions{linker.ResolverFromFile(file), map[extension]protoreflect.ExtensionType{}}
 	w := &writer{
 		file:     file,
@@ -139,7 +139,7 @@ func declaring(s scope) map[protoreflect.FullName]protoreflect.FieldDescriptor {
 
 // types writes the contents of a scope, including the fields of a message. A map or group
 // implicitly declares a message, so its field must be written at that message's position.
-func (w *writer) types(s scope, members []member) {
+func (w *writer) types(s scope, members []fieldGroup) {
 	fields := declaring(s)
 	for _, m := range list(s.Messages()) {
 		switch f := fields[m.FullName()]; {
@@ -148,7 +148,7 @@ func (w *writer) types(s scope, members []member) {
 		case f.IsExtension():
 			w.extend(f)
 		default:
-			n := 1 + slices.IndexFunc(members, func(m member) bool { return slices.Contains(m, f) })
+			n := 1 + slices.IndexFunc(members, func(m fieldGroup) bool { return slices.Contains(m, f) })
 			w.members(members[:n])
 			members = members[n:]
 		}

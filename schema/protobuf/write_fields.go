@@ -9,8 +9,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// member is a direct element of a message: one field, or the fields of a oneof.
-type member []protoreflect.FieldDescriptor
+// fieldGroup is a direct element of a message: one field, or the fields of a oneof.
+type fieldGroup []protoreflect.FieldDescriptor
 
 // oneof returns the declared oneof of a field. It ignores the synthetic oneof of a proto3 optional
 // field.
@@ -22,11 +22,11 @@ func oneof(f protoreflect.FieldDescriptor) protoreflect.OneofDescriptor {
 }
 
 // membersOf returns the members of a message in declaration order.
-func membersOf(m protoreflect.MessageDescriptor) []member {
-	var all []member
+func membersOf(m protoreflect.MessageDescriptor) []fieldGroup {
+	var all []fieldGroup
 	for _, f := range list(m.Fields()) {
 		if o := oneof(f); o == nil {
-			all = append(all, member{f})
+			all = append(all, fieldGroup{f})
 		} else if o.Fields().Get(0).Number() == f.Number() {
 			all = append(all, list(o.Fields()))
 		}
@@ -35,8 +35,8 @@ func membersOf(m protoreflect.MessageDescriptor) []member {
 }
 
 // sortedMembers sorts members. Those that declare a message stay in their order.
-func sortedMembers(members []member) []member {
-	var free, declaring []member
+func sortedMembers(members []fieldGroup) []fieldGroup {
+	var free, declaring []fieldGroup
 	for _, m := range members {
 		if slices.ContainsFunc(m, func(f protoreflect.FieldDescriptor) bool { return f.IsMap() || group(f) }) {
 			declaring = append(declaring, m)
@@ -45,8 +45,8 @@ func sortedMembers(members []member) []member {
 		slices.SortFunc(m, func(a, b protoreflect.FieldDescriptor) int { return cmp.Compare(a.Number(), b.Number()) })
 		free = append(free, m)
 	}
-	slices.SortFunc(free, func(a, b member) int { return cmp.Compare(a[0].Number(), b[0].Number()) })
-	all := make([]member, 0, len(members))
+	slices.SortFunc(free, func(a, b fieldGroup) int { return cmp.Compare(a[0].Number(), b[0].Number()) })
+	all := make([]fieldGroup, 0, len(members))
 	for _, d := range declaring {
 		n := 0
 		for n < len(free) && free[n][0].Number() < d[0].Number() {
@@ -58,7 +58,7 @@ func sortedMembers(members []member) []member {
 	return append(all, free...)
 }
 
-func (w *writer) members(members []member) {
+func (w *writer) members(members []fieldGroup) {
 	for _, m := range members {
 		o := oneof(m[0])
 		if o == nil {

@@ -118,24 +118,24 @@ func jsonName(name string) string {
 	return b.String()
 }
 
-// setting is a field of options that is set.
-type setting struct {
+// optionValue is a field of options that is set.
+type optionValue struct {
 	field protoreflect.FieldDescriptor
 	value protoreflect.Value
 }
 
-func settings(m protoreflect.Message) []setting {
-	var all []setting
+func settings(m protoreflect.Message) []optionValue {
+	var all []optionValue
 	m.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
-		all = append(all, setting{f, v})
+		all = append(all, optionValue{f, v})
 		return true
 	})
-	slices.SortFunc(all, func(a, b setting) int { return cmp.Compare(a.field.Number(), b.field.Number()) })
+	slices.SortFunc(all, func(a, b optionValue) int { return cmp.Compare(a.field.Number(), b.field.Number()) })
 	return all
 }
 
 // values returns the formatted value of a setting, or several values for a list or map.
-func (s setting) values() []string {
+func (s optionValue) values() []string {
 	var all []string
 	switch {
 	case s.field.IsMap():

@@ -275,7 +275,7 @@ func (m *mounts) activate(ctx context.Context, c *target, created *controller.To
 	w.stats.Mounts++
 	w.ids.cluster, w.ids.topic = c.layout.ClusterID, t.id
 	w.topics, w.parts, w.unmounted = []*topic{&t}, nil, append(w.unmounted, w.parts...)
-	starts := &mount.Starts{Store: w.backingStore.Mem, Layout: c.layout}
+	starts := &mount.StartReader{Store: w.backingStore.Mem, Layout: c.layout}
 	for _, old := range m.from.parts {
 		next := newModel(&t, old.id.Partition, old.slot, false)
 		w.parts = append(w.parts, next)
@@ -325,7 +325,7 @@ var errNoStart = errors.New("a mounted partition waits for the bucket")
 // because a process runs no events while it starts.
 func mountedStart(proc *process, t *model) (*partition.Restored, error) {
 	store := proc.w.backingStore.faulty(bucketUser{node: proc.node, pass: func(time.Duration) {}})
-	first, err := (&mount.Starts{Store: store, Layout: proc.node.c.layout}).Read(context.Background(), t.topic.name, t.id)
+	first, err := (&mount.StartReader{Store: store, Layout: proc.node.c.layout}).Read(context.Background(), t.topic.name, t.id)
 	if errors.Is(err, objstore.ErrUnavailable) {
 		err = errNoStart
 	}

@@ -6,15 +6,15 @@ import (
 	"unicode/utf8"
 )
 
-// parser reads one JSON text into the columns.
-type parser struct {
+// jsonWalk reads one JSON text into the columns.
+type jsonWalk struct {
 	walk
 	instance uint64
 	scratch  []byte
 }
 
 // parse reads the whole text, an object, as one row with the fields of root.
-func (p *parser) parse(root *node, text []byte) bool {
+func (p *jsonWalk) parse(root *node, text []byte) bool {
 	p.begin(text)
 	if p.Peek() != '{' {
 		return p.noObject()
@@ -23,7 +23,7 @@ func (p *parser) parse(root *node, text []byte) bool {
 }
 
 // noObject fails for a text that does not begin with an object.
-func (p *parser) noObject() bool {
+func (p *jsonWalk) noObject() bool {
 	if p.At < len(p.Data) && p.Skip(0) && p.JSONEnd() {
 		p.At = 0
 		p.Peek()
@@ -33,7 +33,7 @@ func (p *parser) noObject() bool {
 }
 
 // found describes the value at the cursor, for the reason in a dead letter.
-func (p *parser) found() string {
+func (p *jsonWalk) found() string {
 	const shownMax = 32
 	rest := p.Data[p.At:]
 	if len(rest) > shownMax {
@@ -46,7 +46,7 @@ func (p *parser) found() string {
 }
 
 // element reads the value at the cursor into n, an element of a list or map.
-func (p *parser) element(n *node, rep int16) bool {
+func (p *jsonWalk) element(n *node, rep int16) bool {
 	if p.absent > absentMax {
 		return p.Fail("more than %d fields are left out", absentMax)
 	}
@@ -54,7 +54,7 @@ func (p *parser) element(n *node, rep int16) bool {
 }
 
 // value reads the value at the cursor into n.
-func (p *parser) value(n *node, rep int16) bool {
+func (p *jsonWalk) value(n *node, rep int16) bool {
 	switch c := p.Peek(); {
 	case c == 'n':
 		if !n.nullable {
@@ -104,7 +104,7 @@ func (p *parser) value(n *node, rep int16) bool {
 }
 
 // verbatim stores the value at the cursor as text.
-func (p *parser) verbatim(leaf *Column, rep int16) bool {
+func (p *jsonWalk) verbatim(leaf *Column, rep int16) bool {
 	from := p.At
 	if !p.Skip(0) {
 		return false
@@ -113,7 +113,7 @@ func (p *parser) verbatim(leaf *Column, rep int16) bool {
 	return true
 }
 
-func (p *parser) moment(n *node, rep int16) bool {
+func (p *jsonWalk) moment(n *node, rep int16) bool {
 	at, ok := p.At, false
 	if p.scratch, ok = p.AppendText(p.scratch[:0]); !ok {
 		return false
@@ -150,7 +150,7 @@ func (p *parser) moment(n *node, rep int16) bool {
 }
 
 // object reads an object into struct n.
-func (p *parser) object(n *node, rep int16) bool {
+func (p *jsonWalk) object(n *node, rep int16) bool {
 	p.instance++
 	instance, next := p.instance, 0
 	p.At++
@@ -190,7 +190,7 @@ func (p *parser) object(n *node, rep int16) bool {
 }
 
 // missing sets the fields of n to null that its object did not have.
-func (p *parser) missing(n *node, rep int16, instance uint64) bool {
+func (p *jsonWalk) missing(n *node, rep int16, instance uint64) bool {
 	for _, f := range n.fields {
 		if f.seen == instance {
 			continue
@@ -205,7 +205,7 @@ func (p *parser) missing(n *node, rep int16, instance uint64) bool {
 
 // member reads a name and its colon. It returns the field of n with that name, nil if there is
 // none. next is the index of the field if the names come in order.
-func (p *parser) member(n *node, next *int) (child *node, ok bool) {
+func (p *jsonWalk) member(n *node, next *int) (child *node, ok bool) {
 	if p.Peek() != '"' {
 		return nil, p.NotJSON()
 	}
@@ -233,7 +233,7 @@ func (p *parser) member(n *node, next *int) (child *node, ok bool) {
 }
 
 // mapping reads an object into map n.
-func (p *parser) mapping(n *node, rep int16) bool {
+func (p *jsonWalk) mapping(n *node, rep int16) bool {
 	n.forget()
 	key := n.key.leaf
 	ok := p.Each(func(text []byte, _ int) bool {
@@ -256,7 +256,7 @@ func (p *parser) mapping(n *node, rep int16) bool {
 }
 
 // array reads an array into list n.
-func (p *parser) array(n *node, rep int16) bool {
+func (p *jsonWalk) array(n *node, rep int16) bool {
 	p.At++
 	if p.Accept(']') {
 		p.null(n, rep, n.def)
