@@ -12,9 +12,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"tidewater/schema/language"
+	"tidewater/schema/serde"
 )
 
 // messageBrowser uses the console's pages for messages as a browser does.
@@ -231,6 +235,9 @@ func TestConsoleMessagesFollowTheACLs(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	// The broker's cache has the schema of the records, as after a request of another user.
+	cached := serde.CacheEntry{Schema: &serde.Schema{Language: language.Avro, Text: `"int"`}}
+	n.schemas.Cache.Put(serde.CacheKey{Ref: serde.Ref{ID: 1}}, cached, time.Hour)
 	b := newMessageBrowser(t, n)
 	b.load("/topics/read/messages", nil, 200, "Log in")
 	b.load("/login", url.Values{"user": {"alice"}, "password": {"pencil"}, "next": {"/topics/read/messages"}}, 200, "000000000154")

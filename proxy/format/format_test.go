@@ -2,18 +2,24 @@ package format
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http"
 	"reflect"
 	"strings"
 	"testing"
+	"time"
 	"unicode/utf8"
 
 	library "github.com/twmb/avro"
 
+	"tidewater/proxy/fault"
+	"tidewater/schema"
 	"tidewater/schema/avro"
 	"tidewater/schema/serde"
+	"tidewater/security/auth"
 )
 
 // tree builds from the parts of a value what encoding/json makes of it.
@@ -165,5 +171,23 @@ func TestAvroWorkIsLimited(t *testing.T) {
 	enums := avroType(t, `{"type":"array","items":{"type":"enum","name":"E","symbols":[`+strings.Join(symbols, ",")+`]}}`)
 	if _, err := toAvro(enums, []byte(`[`+strings.Repeat(`"s4999",`, 90_000)+`"s0"]`)); err == nil || !strings.Contains(err.Error(), "too much work") {
 		t.Errorf("many symbols of a large enum: %v", err)
+	}
+}
+
+// Policies rely on the cache while the registry is away, so a client's own texts must not fill it.
+func TestUnregisteredTextsEvictNoSchema(t *testing.T) {
+	cache, known := serde.NewCache(time.Now, 100), serde.CacheKey{Ref: serde.Ref{ID: 1}}
+	cache.Put(known, serde.CacheEntry{}, serde.FreshFor)
+	s := NewSchemas(func(context.Context, string, string, []byte) (schema.Answer, error) {
+		return schema.Answer{Status: http.StatusInternalServerError}, nil
+	}, cache, nil, nil)
+	for i := range 20 {
+		text := fmt.Sprintf(`{"type":"record","name":"R%d","fields":[]}`, i)
+		if _, err := s.Encoder(t.Context(), &auth.Client{}, SchemaSelector{Format: Avro, Text: text, ByRecord: true}); !fault.Temporary(err) {
+			t.Fatalf("got %v", err)
+		}
+	}
+	if _, found, _ := cache.Get(known); !found {
+		t.Error("the known schema was evicted")
 	}
 }

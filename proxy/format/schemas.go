@@ -75,11 +75,8 @@ func (s *Schemas) Encoder(ctx context.Context, who *auth.Client, c SchemaSelecto
 	e := &Encoder{ID: c.ID, schemas: s, who: who}
 	var err error
 	if c.ID == 0 {
-		if e.Subject, err = s.subject(ctx, who, c); err != nil {
-			return nil, err
-		}
-		found, err := s.version(ctx, who, e.Subject, c)
-		if err != nil {
+		var found serde.CacheEntry
+		if e.Subject, found, err = s.findInSubject(ctx, who, c); err != nil {
 			return nil, err
 		}
 		e.ID, e.Version = found.ID, found.Version
@@ -110,30 +107,41 @@ func (f Format) language() language.Name {
 	return map[Format]language.Name{Avro: language.Avro, JSONSchema: language.JSON, Protobuf: language.Protobuf}[f]
 }
 
-func digest(parts ...any) string {
+// queryKey returns a key of a fixed size for a question whose parts a client has chosen.
+func queryKey(parts ...any) serde.CacheKey {
 	h := sha256.New()
 	fmt.Fprintf(h, "%q", parts)
-	return string(h.Sum(nil))
+	return serde.CacheKey{Query: "proxy " + string(h.Sum(nil))}
 }
 
-func (s *Schemas) subject(ctx context.Context, who *auth.Client, c SchemaSelector) (string, error) {
+// findInSubject returns the subject of a schema, and its id and version there.
+func (s *Schemas) findInSubject(ctx context.Context, who *auth.Client, c SchemaSelector) (subject string, found serde.CacheEntry, err error) {
 	if !c.ByRecord {
-		return c.Subject, nil
+		found, err = s.version(ctx, who, c.Subject, c)
+		return c.Subject, found, err
 	}
 	if c.Text == "" {
-		return "", fault.New(fault.BadSchema, "a subject by the name of the record needs schema or schema_id")
+		return "", found, fault.New(fault.BadSchema, "a subject by the name of the record needs schema or schema_id")
 	}
-	e, _ := s.cached(digest(c.Format, c.Text), serde.FreshFor, func() (serde.CacheEntry, error) {
-		return serde.CacheEntry{Schema: serde.NewSchema(schema.Sources{Language: c.Format.language(), Text: c.Text}, serde.SchemaBytesMax)}, nil
-	})
-	t, err := s.compile(ctx, who, e.Schema)
+	key := queryKey(c.Format, c.Text)
+	text, cached, _ := s.cache.Get(key) // the meaning of a text does not age
+	if !cached {
+		text.Schema = serde.NewSchema(schema.Sources{Language: c.Format.language(), Text: c.Text}, serde.SchemaBytesMax)
+	}
+	t, err := s.compile(ctx, who, text.Schema)
 	if err != nil {
-		return "", err
+		return "", found, err
 	}
 	if t.RecordName() == "" {
-		return "", fault.New(fault.BadSchema, "the schema has no name for its record")
+		return "", found, fault.New(fault.BadSchema, "the schema has no name for its record")
 	}
-	return c.Subject + t.RecordName(), nil
+	subject = c.Subject + t.RecordName()
+	// Cache the text only once the registry has it. Otherwise a client could evict the schemas that
+	// policies need during an outage of the registry.
+	if found, err = s.version(ctx, who, subject, c); err == nil && !cached {
+		s.cache.Put(key, text, serde.FreshFor)
+	}
+	return subject, found, err
 }
 
 // version finds the id and version of a schema in its subject.
@@ -145,7 +153,7 @@ func (s *Schemas) version(ctx context.Context, who *auth.Client, subject string,
 		if c.Version == 0 {
 			which, keep = "latest", latestFor
 		}
-		return s.cached(digest(subject, which), keep, func() (serde.CacheEntry, error) {
+		return s.cached(queryKey(subject, which), keep, func() (serde.CacheEntry, error) {
 			_, err := s.ask(ctx, who, http.MethodGet, path+"/versions/"+which, nil, &found)
 			return serde.CacheEntry{ID: found.ID, Version: found.Version}, err
 		})
@@ -153,7 +161,7 @@ func (s *Schemas) version(ctx context.Context, who *auth.Client, subject string,
 	if len(c.Text) > serde.SchemaBytesMax {
 		return serde.CacheEntry{}, fault.New(fault.BadSchema, "the schema has more than %d bytes", serde.SchemaBytesMax)
 	}
-	return s.cached(digest(subject, c.Format, c.Text), keep, func() (serde.CacheEntry, error) {
+	return s.cached(queryKey(subject, c.Format, c.Text), keep, func() (serde.CacheEntry, error) {
 		body, _ := json.Marshal(map[string]any{"schemaType": c.Format.language(), "schema": c.Text}) // these are strings
 		// A schema that the subject has already needs no right to write.
 		status, err := s.ask(ctx, who, http.MethodPost, path, body, &found)
@@ -227,8 +235,7 @@ func (s *Schemas) ask(ctx context.Context, who *auth.Client, method, path string
 }
 
 // cached returns what load returns, or has returned within keep.
-func (s *Schemas) cached(query string, keep time.Duration, load func() (serde.CacheEntry, error)) (serde.CacheEntry, error) {
-	key := serde.CacheKey{Query: "proxy " + query}
+func (s *Schemas) cached(key serde.CacheKey, keep time.Duration, load func() (serde.CacheEntry, error)) (serde.CacheEntry, error) {
 	if e, _, fresh := s.cache.Get(key); fresh {
 		return e, nil
 	}
