@@ -21,7 +21,7 @@ var updateGolden = flag.Bool("update-golden", false, "write golden bytes again")
 
 func sampleHello() hello {
 	return hello{newest: 1, oldest: 1, link: linkAppend, refusal: CodeWrongNode, cluster: [16]byte{0xc1, 0xc2}, node: 3, want: 2,
-		boot: 77, features: 5, level: 9, text: "this is node 3"}
+		boot: 77, text: "this is node 3"}
 }
 
 func sampleMessages() []multiraft.Message {

@@ -61,10 +61,6 @@ type Config struct {
 	// ClusterID returns the cluster's id, all zeros until it is known. It is called often and must not
 	// block. If both ends know their cluster's id, the two must be equal.
 	ClusterID func() [16]byte
-	// Features and Level describe what this broker supports, apart from the version of the connection.
-	// Peers read them with Remote.
-	Features uint64
-	Level    uint32
 	// Addr is the host:port to listen on.
 	Addr string
 	// TLS returns the newest certificates and trusted CAs. It is called for each connection. nil:

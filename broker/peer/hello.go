@@ -21,6 +21,7 @@ const (
 	helloMagic    = "TWPR"
 	helloPrefix   = 6
 	helloFixed    = 52 // between prefix and text
+	helloReserved = 12 // zeros at the end of the fixed fields
 	helloBytesMax = 1 << 10
 	helloTextMax  = 256
 )
@@ -37,8 +38,6 @@ type hello struct {
 	node           int32
 	want           int32 // expected node id of the other end, -1 for any
 	boot           uint64
-	features       uint64
-	level          uint32
 	text           string // of the refusal
 }
 
@@ -55,8 +54,7 @@ func (h *hello) appendTo(b []byte) []byte {
 	b = binary.BigEndian.AppendUint32(b, uint32(h.node))
 	b = binary.BigEndian.AppendUint32(b, uint32(h.want))
 	b = binary.BigEndian.AppendUint64(b, h.boot)
-	b = binary.BigEndian.AppendUint64(b, h.features)
-	b = binary.BigEndian.AppendUint32(b, h.level)
+	b = append(b, make([]byte, helloReserved)...)
 	b = binary.BigEndian.AppendUint16(b, uint16(len(text)))
 	b = append(b, text...)
 	return appendSum(b, at)
@@ -89,8 +87,6 @@ func decodeHello(b []byte) (hello, error) {
 	h.node = int32(binary.BigEndian.Uint32(f[24:]))
 	h.want = int32(binary.BigEndian.Uint32(f[28:]))
 	h.boot = binary.BigEndian.Uint64(f[32:])
-	h.features = binary.BigEndian.Uint64(f[40:])
-	h.level = binary.BigEndian.Uint32(f[48:])
 	size := int(binary.BigEndian.Uint16(f[52:]))
 	if size > helloTextMax || size > len(f)-helloFixed-2 {
 		return h, fmt.Errorf("%w: text of %d bytes in a hello", errFormat, size)

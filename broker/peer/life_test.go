@@ -257,18 +257,15 @@ func TestClusterLearnedLater(t *testing.T) {
 	}
 }
 
-// A late watcher is told who is up; what a peer says of itself can be asked.
-func TestWatchAndRemote(t *testing.T) {
+// A late watcher is told who is up.
+func TestLateWatcher(t *testing.T) {
 	a := open(t, 1, nil)
-	b := open(t, 2, func(c *Config) { c.Features, c.Level = 6, 3 })
+	b := open(t, 2, nil)
 	join(a, b)
 	a.in.until(t, "b up", a.in.saw("2/201 true"))
 	late := newInboxOf()
 	a.Watch(late.watch)
 	late.until(t, "b up for a late watcher", late.saw("2/201 true"))
-	if r, ok := a.Remote(2); !ok || r != (Remote{Boot: 201, Version: versionNewest, Features: 6, Level: 3}) {
-		t.Errorf("%+v, %v", r, ok)
-	}
 	if s := a.Stats(); len(s.Peers) != 1 || !s.Peers[0].Up || s.Peers[0].RoundTrip <= 0 {
 		t.Errorf("%+v", s)
 	}

@@ -128,7 +128,7 @@ func (n *Network) peer(node int32) *peer { return (*n.peers.Load())[node] }
 
 func (n *Network) hello(link linkKind, want int32) hello {
 	return hello{newest: versionNewest, oldest: versionOldest, link: link, cluster: n.cfg.ClusterID(),
-		node: n.cfg.Node, want: want, boot: n.cfg.Boot, features: n.cfg.Features, level: n.cfg.Level}
+		node: n.cfg.Node, want: want, boot: n.cfg.Boot}
 }
 
 // SetPeers sets the addresses of all brokers, host:port by node id. They may include this broker. A
@@ -365,27 +365,6 @@ func (n *Network) RoundTrip(node int32) time.Duration {
 // time, in order. A process that was restarted is first down with its old boot id, and then up with
 // its new one. fn must not block.
 func (n *Network) Watch(fn func(node int32, boot uint64, up bool)) { n.watch.add(fn) }
-
-// Remote is the information from a peer's hello.
-type Remote struct {
-	Boot     uint64
-	Version  int // of the connection
-	Features uint64
-	Level    uint32
-}
-
-// Remote returns the information from the hello of a connected peer.
-func (n *Network) Remote(node int32) (Remote, bool) {
-	p := n.peer(node)
-	if p == nil {
-		return Remote{}, false
-	}
-	c := p.links[linkControl].conn.Load()
-	if c == nil {
-		return Remote{}, false
-	}
-	return Remote{Boot: c.theirs.boot, Version: int(c.version), Features: c.theirs.features, Level: c.theirs.level}, true
-}
 
 // clockLoop sends heartbeats.
 func (n *Network) clockLoop() {

@@ -114,21 +114,6 @@ func eachWindow(ctx context.Context, store objstore.Store, prefixes []string, fn
 // listKeys is the size of a page of a list.
 const listKeys = 1000
 
-func listAll(ctx context.Context, store objstore.Store, prefix string) ([]objstore.Info, error) {
-	var out []objstore.Info
-	for after := ""; ; {
-		page, err := store.List(ctx, prefix, after, 0)
-		if err != nil {
-			return nil, fmt.Errorf("list %s: %w", prefix, err)
-		}
-		out = append(out, page.Objects...)
-		if !page.More || len(page.Objects) == 0 {
-			return out, nil
-		}
-		after = page.Objects[len(page.Objects)-1].Key
-	}
-}
-
 // wantedManifestsMax bounds the manifests that orphansAmong reads. A writer keeps at most 64, and
 // older ones exist only because the bucket refuses deletes.
 const wantedManifestsMax = 256

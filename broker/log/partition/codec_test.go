@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
-	"strings"
 	"testing"
 
 	"tidewater/broker/log/journal"
@@ -36,25 +35,6 @@ func golden(t *testing.T, name string, data []byte) {
 	if got := hex.Dump(data); got != string(want) {
 		t.Errorf("%s: the format changed:\n%s\nwant\n%s", name, got, want)
 	}
-}
-
-// readGolden returns the bytes of a hex dump in testdata.
-func readGolden(t *testing.T, name string) []byte {
-	t.Helper()
-	dump, err := os.ReadFile(filepath.Join("testdata", name+".hex"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	var out []byte
-	for line := range strings.Lines(string(dump)) {
-		digits, _, _ := strings.Cut(line[10:], "|")
-		b, err := hex.DecodeString(strings.ReplaceAll(digits, " ", ""))
-		if err != nil {
-			t.Fatal(err)
-		}
-		out = append(out, b...)
-	}
-	return out
 }
 
 func sampleProducers(t testing.TB) producers {
