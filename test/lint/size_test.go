@@ -8,6 +8,7 @@ import (
 	"go/token"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 )
@@ -19,6 +20,16 @@ const (
 	fileLinesMax = 600
 	funcLinesMax = 70
 )
+
+// packageLinesMax limits a package, with its comments and without its tests. structFieldsMax limits
+// the state of a type. Beyond these limits, some state and its code want a place of their own.
+const (
+	packageLinesMax = 8000
+	structFieldsMax = 30
+)
+
+// plainData matches the names of configs and reports, which may have any number of fields.
+var plainData = regexp.MustCompile(`(Config|Settings|Report|Stats)$`)
 
 // coreDirs are the packages that the simulation runs in one goroutine from
 // one seed: what they may not call would make a seed unrepeatable.
@@ -43,7 +54,7 @@ var banned = map[string]string{
 
 const root = "../.."
 
-// TestTree shows that no file or function is too long, no core calls the wall
+// TestTree shows that no package, file, struct or function is too large, no core calls the wall
 // clock or global randomness, and no package hides work in init; exceptions
 // stand in testdata/allowed.txt, each still needed.
 func TestTree(t *testing.T) {
@@ -57,7 +68,10 @@ func TestTree(t *testing.T) {
 		}
 		t.Errorf("%s: %s (%s)", key, detail, "mend it, or list it with its reason in test/lint/testdata/allowed.txt")
 	}
+	packageLines := map[string]int{}
 	walk(t, func(path string, f *ast.File, fset *token.FileSet) {
+		packageLines[filepath.Dir(path)] += fset.File(f.Pos()).LineCount()
+		checkStructs(f, filepath.Dir(path), fault)
 		comments := commentLines(f, fset)
 		if n := fset.File(f.Pos()).LineCount(); n-comments(1, n) > fileLinesMax {
 			fault("file-lines", path, fmt.Sprintf("%d lines, at most %d", n, fileLinesMax))
@@ -80,6 +94,11 @@ func TestTree(t *testing.T) {
 			}
 		}
 	})
+	for dir, n := range packageLines {
+		if n > packageLinesMax {
+			fault("package-lines", dir, fmt.Sprintf("%d lines, at most %d", n, packageLinesMax))
+		}
+	}
 	for key := range allow {
 		if !used[key] && !strings.HasPrefix(key, "word ") { // TestWordsArePlain checks those
 			t.Errorf("testdata/allowed.txt: %q is no longer needed: delete the line", key)
@@ -129,6 +148,18 @@ func commentLines(f *ast.File, fset *token.FileSet) func(from, to int) int {
 			}
 		}
 		return n
+	}
+}
+
+func checkStructs(f *ast.File, dir string, fault func(rule, where, detail string)) {
+	for n := range ast.Preorder(f) {
+		spec, ok := n.(*ast.TypeSpec)
+		if !ok || plainData.MatchString(spec.Name.Name) {
+			continue
+		}
+		if s, ok := spec.Type.(*ast.StructType); ok && s.Fields.NumFields() > structFieldsMax {
+			fault("struct-fields", dir+"."+spec.Name.Name, fmt.Sprintf("%d fields, at most %d", s.Fields.NumFields(), structFieldsMax))
+		}
 	}
 }
 
