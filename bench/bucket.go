@@ -85,7 +85,7 @@ func (r *result) addSpread(name, unit string, numbers []float64) *result {
 }
 
 // slowStore starts a store with its files in memory, and a slowRelay in front of it.
-func (w *world) slowStore(ctx context.Context) (*run.Process, error) {
+func (w *testbed) slowStore(ctx context.Context) (*run.Process, error) {
 	dir, err := os.MkdirTemp(w.b.memoryDir, "tidewater-bench-")
 	if err != nil {
 		return nil, err
@@ -104,7 +104,7 @@ func (w *world) slowStore(ctx context.Context) (*run.Process, error) {
 
 // limitStore decides whether processes and clients that start from now on use the slowRelay. It
 // returns a description of the store.
-func (w *world) limitStore(limit bool) string {
+func (w *testbed) limitStore(limit bool) string {
 	if !limit {
 		w.endpoint = w.ports.s3
 		return "store without limits"
@@ -115,7 +115,7 @@ func (w *world) limitStore(limit bool) string {
 
 // writeHistory leaves a bucket whose cluster is gone, with topics of the given names and shapes. A
 // broker creates the topics, and package history writes their records.
-func (w *world) writeHistory(ctx context.Context, topics ...*history.Topic) error {
+func (w *testbed) writeHistory(ctx context.Context, topics ...*history.Topic) error {
 	p, err := w.broker(ctx, "first")
 	if err != nil {
 		return err
@@ -142,7 +142,7 @@ func (w *world) writeHistory(ctx context.Context, topics ...*history.Topic) erro
 }
 
 // createForHistory creates a topic, fills in its ids, and waits until the bucket's metadata has it.
-func (w *world) createForHistory(ctx context.Context, t *history.Topic) error {
+func (w *testbed) createForHistory(ctx context.Context, t *history.Topic) error {
 	k, err := w.client()
 	if err != nil {
 		return err
@@ -170,7 +170,7 @@ const (
 )
 
 // command runs the binary to its end. It returns the output and the peak resident bytes.
-func (w *world) command(ctx context.Context, args ...string) (output []byte, peakBytes float64, err error) {
+func (w *testbed) command(ctx context.Context, args ...string) (output []byte, peakBytes float64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, commandMax)
 	defer cancel()
 	var out bytes.Buffer
@@ -199,11 +199,11 @@ func (w *world) command(ctx context.Context, args ...string) (output []byte, pea
 }
 
 // onBucket returns the flags for a data directory and the bucket.
-func (w *world) onBucket(dir string) []string {
+func (w *testbed) onBucket(dir string) []string {
 	return append([]string{"--data-dir", filepath.Join(w.dir, dir)}, launch.BucketFlags(w.bucketURL())...)
 }
 
 // restoreTo restores the cluster into a new data directory. The results are those of command.
-func (w *world) restoreTo(ctx context.Context, dir string) ([]byte, float64, error) {
+func (w *testbed) restoreTo(ctx context.Context, dir string) ([]byte, float64, error) {
 	return w.command(ctx, append([]string{"restore", "--take-over"}, w.onBucket(dir)...)...)
 }

@@ -53,7 +53,7 @@ func coldAndRestore(ctx context.Context, b *bench) (err error) {
 }
 
 // fillBucket produces the data set, and waits until it is in the bucket and deleted from the disk.
-func (w *world) fillBucket(ctx context.Context, k *kgo.Client) error {
+func (w *testbed) fillBucket(ctx context.Context, k *kgo.Client) error {
 	if err := createTopic(ctx, k, coldTopic, 1, "retention.ms", "-1", "remote.storage.enable", "true",
 		"segment.bytes", "134217728", "segment.ms", coldSegmentMs); err != nil {
 		return err
@@ -79,7 +79,7 @@ func rawSizes() []int64 { return []int64{chunkBytes, aheadBytes} }
 
 // coldCases reads the same bytes with raw GETs, with Fetch, and with raw GETs again. The second raw
 // loop shows whether the machine's speed changed in the meantime.
-func (w *world) coldCases(ctx context.Context, p, store *run.Process) error {
+func (w *testbed) coldCases(ctx context.Context, p, store *run.Process) error {
 	raw := map[int64][]float64{} // MB/s by size of the GETs
 	if err := w.rawLoops(ctx, store, raw); err != nil {
 		return err
@@ -107,7 +107,7 @@ func (w *world) coldCases(ctx context.Context, p, store *run.Process) error {
 
 // rawLoops reads all segment objects of the topic with sequential GETs, once for each GET size. It
 // appends the throughput to mbps.
-func (w *world) rawLoops(ctx context.Context, store *run.Process, mbps map[int64][]float64) error {
+func (w *testbed) rawLoops(ctx context.Context, store *run.Process, mbps map[int64][]float64) error {
 	s, err := w.openBucket()
 	if err != nil {
 		return err
@@ -151,7 +151,7 @@ func getAll(ctx context.Context, s objstore.Store, o objstore.Info, size int64) 
 }
 
 // openBucket returns the broker's own S3 client, with credentials that may only read.
-func (w *world) openBucket() (*objstore.S3, error) {
+func (w *testbed) openBucket() (*objstore.S3, error) {
 	return objstore.OpenS3(objstore.Config{Endpoint: "http://" + w.endpoint, Region: s3.Region,
 		Bucket: s3.Bucket, AccessKey: launch.ReadOnlyKey, SecretKey: launch.SecretKey})
 }

@@ -52,7 +52,7 @@ func coldCrowd(ctx context.Context, b *bench) (err error) {
 	// fetches once a second.
 	var aloneMs float64
 	for _, fetchBytes := range []int32{0, defaultFetchBytes, crowdRate} {
-		c := &crowdCase{w: w, topic: t, fetchBytes: fetchBytes}
+		c := &coldReadCase{w: w, topic: t, fetchBytes: fetchBytes}
 		r, p99, servedPercent, err := c.measure(ctx)
 		if err != nil {
 			return err
@@ -70,16 +70,16 @@ func coldCrowd(ctx context.Context, b *bench) (err error) {
 	return nil
 }
 
-// crowdCase is one case of coldCrowd.
-type crowdCase struct {
-	w     *world
+// coldReadCase is one case of coldCrowd.
+type coldReadCase struct {
+	w     *testbed
 	topic *history.Topic
 	// fetchBytes is the limit of each Fetch; 0 means that there are no readers.
 	fetchBytes int32
 	bytes      atomic.Int64 // that all readers got
 }
 
-func (c *crowdCase) readers() int {
+func (c *coldReadCase) readers() int {
 	if c.fetchBytes == 0 {
 		return 0
 	}
@@ -87,7 +87,7 @@ func (c *crowdCase) readers() int {
 }
 
 // measure runs the case on a new broker process.
-func (c *crowdCase) measure(ctx context.Context) (r *result, p99Ms, servedPercent float64, err error) {
+func (c *coldReadCase) measure(ctx context.Context) (r *result, p99Ms, servedPercent float64, err error) {
 	w := c.w
 	p, err := w.broker(ctx, "node")
 	if err != nil {
@@ -135,7 +135,7 @@ func (c *crowdCase) measure(ctx context.Context) (r *result, p99Ms, servedPercen
 }
 
 // prepare creates a tiered topic for the producer, and returns its load.
-func (c *crowdCase) prepare(ctx context.Context) (generator.Spec, error) {
+func (c *coldReadCase) prepare(ctx context.Context) (generator.Spec, error) {
 	s := generator.Spec{
 		Kind: generator.Latency, Brokers: []string{c.w.ports.kafka}, Topic: fmt.Sprintf("live-%d", c.fetchBytes), Rate: crowdProduceRate,
 		BatchBytes: 128 << 10, LingerMs: 5, WarmSeconds: crowdWarm.Seconds(), Seconds: float64(c.w.b.scaled(crowdSeconds)),
@@ -152,7 +152,7 @@ func (c *crowdCase) prepare(ctx context.Context) (generator.Spec, error) {
 }
 
 // read runs reader i until ctx ends. A reader that is late fetches without a pause.
-func (c *crowdCase) read(ctx context.Context, i int, begin time.Time) error {
+func (c *coldReadCase) read(ctx context.Context, i int, begin time.Time) error {
 	t, n := c.topic, c.readers()
 	perPartition := (n + t.Partitions - 1) / t.Partitions
 	batch := t.Segments * t.Batches * (i / t.Partitions) / perPartition

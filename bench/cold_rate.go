@@ -51,7 +51,7 @@ func coldRate(ctx context.Context, b *bench) (err error) {
 	return nil
 }
 
-func (w *world) coldRateCase(ctx context.Context, store *run.Process, t *history.Topic, limit bool) error {
+func (w *testbed) coldRateCase(ctx context.Context, store *run.Process, t *history.Topic, limit bool) error {
 	r := newResult("cold-rate", "consumers: %d, %s", t.Partitions, w.limitStore(limit))
 	plainMB, plain, err := w.plainLoops(ctx, t)
 	if err != nil {
@@ -103,7 +103,7 @@ func eachPartition(ctx context.Context, t *history.Topic, read func(context.Cont
 }
 
 // plainLoops reads the segment objects of each partition with one GET of 8 MiB after the other.
-func (w *world) plainLoops(ctx context.Context, t *history.Topic) (mb float64, u use, err error) {
+func (w *testbed) plainLoops(ctx context.Context, t *history.Topic) (mb float64, u cpuUsage, err error) {
 	s, err := w.openBucket()
 	if err != nil {
 		return 0, u, err
@@ -133,7 +133,7 @@ func (w *world) plainLoops(ctx context.Context, t *history.Topic) (mb float64, u
 }
 
 // consumeAll reads a partition with Kafka's default limits, and returns its size.
-func (w *world) consumeAll(ctx context.Context, t *history.Topic, partition int32) (sum int64, err error) {
+func (w *testbed) consumeAll(ctx context.Context, t *history.Topic, partition int32) (sum int64, err error) {
 	r, err := w.openColdReader(t.Name, partition, 0)
 	if err != nil {
 		return 0, err

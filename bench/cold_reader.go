@@ -37,7 +37,7 @@ type coldReader struct {
 	buffer    []byte
 }
 
-func (w *world) openColdReader(topic string, partition int32, at record.Offset) (*coldReader, error) {
+func (w *testbed) openColdReader(topic string, partition int32, at record.Offset) (*coldReader, error) {
 	conn, err := net.Dial("tcp", w.ports.kafka)
 	if err != nil {
 		return nil, err
@@ -94,7 +94,7 @@ func (r *coldReader) exchange(req kmsg.Request, resp kmsg.Response) error {
 
 // fetchAt reads and checks one batch. It retries errors that Kafka clients retry, because a broker
 // that has just started may not lead the partition yet.
-func (w *world) fetchAt(ctx context.Context, topic string, partition int32, at record.Offset) error {
+func (w *testbed) fetchAt(ctx context.Context, topic string, partition int32, at record.Offset) error {
 	r, err := w.openColdReader(topic, partition, at)
 	if err != nil {
 		return err
@@ -111,7 +111,7 @@ func (w *world) fetchAt(ctx context.Context, topic string, partition int32, at r
 
 // awaitLeaders waits until the broker serves each partition of a topic. It reads no record, so the
 // broker's cache stays empty.
-func (w *world) awaitLeaders(ctx context.Context, t *history.Topic) error {
+func (w *testbed) awaitLeaders(ctx context.Context, t *history.Topic) error {
 	k, err := w.client()
 	if err != nil {
 		return err

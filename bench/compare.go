@@ -31,12 +31,12 @@ func notCompared() []string {
 // outcomes holds the results of a comparison run.
 type outcomes struct {
 	all   []*result
-	plots []plotted
+	plots []plotLine
 	disk  float64 // MB/s in direct writes
 }
 
-// plotted is one line of a plot.
-type plotted struct {
+// plotLine is one line of a plot.
+type plotLine struct {
 	row     row
 	broker  string
 	latency *generator.Histogram
@@ -146,7 +146,7 @@ func (o *outcomes) judge(row, figure string) string {
 }
 
 // close writes the table, the plots and the raw files.
-func (v *versus) close() error {
+func (v *kafkaComparison) close() error {
 	failed := []error{v.results.close(v.found.table()), v.runs.Close()}
 	for _, r := range rows() {
 		var lines []plot.Line

@@ -48,7 +48,7 @@ func connections(ctx context.Context, b *bench) (err error) {
 	if err != nil {
 		return err
 	}
-	all := make([]*wire, manyConnections)
+	all := make([]*kafkaConn, manyConnections)
 	defer func() {
 		for _, c := range all {
 			if c != nil {
@@ -58,7 +58,7 @@ func connections(ctx context.Context, b *bench) (err error) {
 	}()
 	at := time.Now()
 	for i := range all {
-		if all[i], err = dialWire(w.ports.kafka); err != nil {
+		if all[i], err = dialKafkaConn(w.ports.kafka); err != nil {
 			return fmt.Errorf("connection %d: %w", i, err)
 		}
 		if _, err := all[i].ask(fetchOnce()); err != nil { // the broker closes a connection that sends no request within 30 s
@@ -89,7 +89,7 @@ func fetchOnce() *kmsg.FetchRequest {
 // served measures how long a new client takes from dialing to its second response, while the
 // connections in asking send requests. It also measures the broker's CPU and memory, and returns
 // the resident bytes.
-func (w *world) served(ctx context.Context, p *run.Process, name string, asking []*wire, memoryBefore float64) (resident float64, err error) {
+func (w *testbed) served(ctx context.Context, p *run.Process, name string, asking []*kafkaConn, memoryBefore float64) (resident float64, err error) {
 	ended, stop := context.WithCancel(ctx)
 	defer stop()
 	var running sync.WaitGroup
@@ -153,7 +153,7 @@ func (w *world) served(ctx context.Context, p *run.Process, name string, asking 
 
 // greet connects and sends a new client's first requests: ApiVersions and Metadata.
 func greet(addr string) error {
-	c, err := dialWire(addr)
+	c, err := dialKafkaConn(addr)
 	if err != nil {
 		return err
 	}

@@ -92,7 +92,7 @@ func diskBusy(dir string) (time.Duration, bool) {
 
 // againstDisk measures the disk's own rate before a row of Tidewater with large batches. The result
 // measures it again, and adds the row's rate as a share of the mean of both.
-func (r *running) againstDisk(of row) (func(out *result, mbps float64) error, error) {
+func (r *runningCluster) againstDisk(of row) (func(out *result, mbps float64) error, error) {
 	if r.name != tidewater || of.batch < 128<<10 {
 		return func(*result, float64) error { return nil }, nil
 	}

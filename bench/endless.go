@@ -92,7 +92,7 @@ func limitUploads(ctx context.Context, k *kgo.Client, bytesPerSecond int64) erro
 // brokerOnSmallDisk starts a broker whose data directory is a tmpfs of smallDiskBytes, and returns
 // its path. The broker has a mount namespace of its own, so this needs no privileges, and the file
 // system ends with the process.
-func (w *world) brokerOnSmallDisk(ctx context.Context) (string, error) {
+func (w *testbed) brokerOnSmallDisk(ctx context.Context) (string, error) {
 	dir := filepath.Join(w.dir, "small")
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return "", err
@@ -138,7 +138,7 @@ func watchDisk(path string) (peak func() (int64, error)) {
 }
 
 // reportEndless checks that the log has all acked records, and adds the result.
-func (w *world) reportEndless(ctx context.Context, k *kgo.Client, r *result, l loaded, peakBytes int64) error {
+func (w *testbed) reportEndless(ctx context.Context, k *kgo.Client, r *result, l loadResult, peakBytes int64) error {
 	have, err := records(ctx, k, endlessTopic)
 	if err != nil {
 		return err

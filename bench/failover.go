@@ -18,17 +18,17 @@ const (
 	failoverLoad = 2 * time.Second
 )
 
-// site is one of two places with one broker, which is either writable or a read replica.
-type site struct {
+// failoverSite is one of two places with one broker, which is either writable or a read replica.
+type failoverSite struct {
 	name, kafka, admin string
 	process            *run.Process
 }
 
 // drill runs the steps of docs/operations/failover.md.
 type drill struct {
-	w    *world
-	a, b *site
-	l    *promises
+	w    *testbed
+	a, b *failoverSite
+	l    *ledgerProducer
 }
 
 // failover runs the figure failover: the writes move from site a to b and back, under load. The
@@ -42,8 +42,8 @@ func failover(ctx context.Context, b *bench) (err error) {
 	if _, err := w.slowStore(ctx); err != nil {
 		return err
 	}
-	d := &drill{w: w, l: newPromises(), a: &site{name: "a", kafka: w.ports.kafka, admin: w.ports.admin},
-		b: &site{name: "b", kafka: w.ports.replicaKafka, admin: w.ports.replicaAdmin}}
+	d := &drill{w: w, l: newLedgerProducer(), a: &failoverSite{name: "a", kafka: w.ports.kafka, admin: w.ports.admin},
+		b: &failoverSite{name: "b", kafka: w.ports.replicaKafka, admin: w.ports.replicaAdmin}}
 	if err := d.start(ctx, d.a, "broker"); err != nil {
 		return err
 	}
@@ -77,14 +77,14 @@ func failover(ctx context.Context, b *bench) (err error) {
 }
 
 // start runs `tidewater broker` or `tidewater replica` on a site.
-func (d *drill) start(ctx context.Context, s *site, command string) (err error) {
+func (d *drill) start(ctx context.Context, s *failoverSite, command string) (err error) {
 	s.process, err = d.w.processes.StartBroker(ctx, "site-"+s.name, launch.Broker{Command: command, DataDir: filepath.Join(d.w.dir, s.name),
 		Kafka: s.kafka, Admin: s.admin, Flags: launch.BucketFlags(d.w.bucketURL())})
 	return err
 }
 
 // loadOn starts the load on a site, and lets it run for a while.
-func (d *drill) loadOn(ctx context.Context, s *site) (stop func(), err error) {
+func (d *drill) loadOn(ctx context.Context, s *failoverSite) (stop func(), err error) {
 	if stop, err = d.l.load(ctx, []string{s.kafka}, 0); err != nil {
 		return nil, err
 	}
@@ -96,7 +96,7 @@ func (d *drill) loadOn(ctx context.Context, s *site) (stop func(), err error) {
 }
 
 // promote returns the seconds from the start of the command to the first ack of the site.
-func (d *drill) promote(ctx context.Context, s *site, flags ...string) (float64, error) {
+func (d *drill) promote(ctx context.Context, s *failoverSite, flags ...string) (float64, error) {
 	begin := time.Now()
 	if _, _, err := d.w.command(ctx, append([]string{"replica", "promote", "--admin", s.admin}, flags...)...); err != nil {
 		return 0, err
@@ -105,14 +105,14 @@ func (d *drill) promote(ctx context.Context, s *site, flags ...string) (float64,
 	return time.Since(begin).Seconds(), err
 }
 
-func (d *drill) failback(ctx context.Context, s *site) error {
+func (d *drill) failback(ctx context.Context, s *failoverSite) error {
 	_, _, err := d.w.command(ctx, append([]string{"replica", "failback"}, d.w.onBucket(s.name)...)...)
 	return err
 }
 
 // move promotes one site while clients write to the other, and then makes that a read replica. It
 // returns the seconds of both steps.
-func (d *drill) move(ctx context.Context, from, to *site) (promote, standby float64, err error) {
+func (d *drill) move(ctx context.Context, from, to *failoverSite) (promote, standby float64, err error) {
 	stop, err := d.loadOn(ctx, from)
 	if err != nil {
 		return 0, 0, err

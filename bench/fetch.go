@@ -11,7 +11,7 @@ import (
 )
 
 // fetchCase reads back what a produce case wrote.
-func fetchCase(ctx context.Context, w *world, p *run.Process, name string, want int64) error {
+func fetchCase(ctx context.Context, w *testbed, p *run.Process, name string, want int64) error {
 	r, u, before, after, err := w.readAll(ctx, loadTopic, p)
 	if err != nil {
 		return err
@@ -31,7 +31,7 @@ func fetchCase(ctx context.Context, w *world, p *run.Process, name string, want 
 
 // readAll reads a whole topic. It returns the time and CPU used, and the broker's metrics from
 // before and after.
-func (w *world) readAll(ctx context.Context, topic string, p ...*run.Process) (r *generator.Reader, u use, before, after map[string]float64, err error) {
+func (w *testbed) readAll(ctx context.Context, topic string, p ...*run.Process) (r *generator.Reader, u cpuUsage, before, after map[string]float64, err error) {
 	k, err := w.client(kgo.BrokerMaxReadBytes(generator.AnswerMax))
 	if err != nil {
 		return

@@ -66,7 +66,7 @@ func groupsOf(ctx context.Context, b *bench, protocol string) (err error) {
 		return err
 	}
 	ctx, stop := context.WithTimeout(ctx, groupsTimeout)
-	c := &crowd{w: w, protocol: protocol, stop: stop}
+	c := &memberPool{w: w, protocol: protocol, stop: stop}
 	defer func() { stop(); c.running.Wait() }()
 
 	rounds := []struct {
@@ -81,26 +81,26 @@ func groupsOf(ctx context.Context, b *bench, protocol string) (err error) {
 	return c.rest(ctx, p)
 }
 
-// crowd holds the members of all groups.
-type crowd struct {
-	w        *world
+// memberPool holds the members of all groups.
+type memberPool struct {
+	w        *testbed
 	protocol string
 	stop     context.CancelFunc
 	running  sync.WaitGroup
-	members  []*attending
+	members  []*trackedMember
 	err      atomic.Pointer[error]
 	slowest  atomic.Int64 // highest heartbeat latency, in nanoseconds
 	beats    atomic.Int64
 }
 
-// attending is a member with a flag that other goroutines may read. settled is true while the
+// trackedMember is a member with a flag that other goroutines may read. settled is true while the
 // member has joined and owns a partition.
-type attending struct {
+type trackedMember struct {
 	member
 	settled atomic.Bool
 }
 
-func (c *crowd) failed() error {
+func (c *memberPool) failed() error {
 	if err := c.err.Load(); err != nil {
 		return *err
 	}
@@ -109,7 +109,7 @@ func (c *crowd) failed() error {
 
 // round adds more members to each group. It measures the time until all groups are stable and each
 // new member owns a partition.
-func (c *crowd) round(ctx context.Context, k *kgo.Client, p *run.Process, name string, more int) error {
+func (c *memberPool) round(ctx context.Context, k *kgo.Client, p *run.Process, name string, more int) error {
 	c.slowest.Store(0)
 	m := startMeter(p)
 	came := len(c.members)
@@ -122,7 +122,7 @@ func (c *crowd) round(ctx context.Context, k *kgo.Client, p *run.Process, name s
 	}
 	dialed := time.Since(m.at)
 	err := run.Wait(ctx, groupsTimeout, "all groups to be stable", func() (bool, error) {
-		if slices.ContainsFunc(c.members[came:], func(a *attending) bool { return !a.settled.Load() }) {
+		if slices.ContainsFunc(c.members[came:], func(a *trackedMember) bool { return !a.settled.Load() }) {
 			return false, c.failed()
 		}
 		return stableGroups(ctx, k) == manyGroups, c.failed()
@@ -151,7 +151,7 @@ func stableGroups(ctx context.Context, k *kgo.Client) int {
 }
 
 // rest measures the CPU cost of stable groups that only send heartbeats.
-func (c *crowd) rest(ctx context.Context, p *run.Process) error {
+func (c *memberPool) rest(ctx context.Context, p *run.Process) error {
 	c.beats.Store(0)
 	m := startMeter(p)
 	if err := pause(ctx, idleFor); err != nil {
@@ -164,16 +164,16 @@ func (c *crowd) rest(ctx context.Context, p *run.Process) error {
 }
 
 // come starts a new member of a group. The member stays until ctx ends.
-func (c *crowd) come(ctx context.Context, group string) error {
-	conn, err := dialWire(c.w.ports.kafka)
+func (c *memberPool) come(ctx context.Context, group string) error {
+	conn, err := dialKafkaConn(c.w.ports.kafka)
 	if err != nil {
 		return err
 	}
-	a := &attending{}
+	a := &trackedMember{}
 	if c.protocol == "classic" {
-		a.member = &classicMember{wire: conn, group: group, every: groupsBeat}
+		a.member = &classicMember{kafkaConn: conn, group: group, every: groupsBeat}
 	} else {
-		a.member = &consumerMember{wire: conn, group: group, id: fmt.Sprintf("%s-%d", group, len(c.members))}
+		a.member = &consumerMember{kafkaConn: conn, group: group, id: fmt.Sprintf("%s-%d", group, len(c.members))}
 	}
 	c.members = append(c.members, a)
 	c.running.Go(func() {
@@ -188,7 +188,7 @@ func (c *crowd) come(ctx context.Context, group string) error {
 	return nil
 }
 
-func (c *crowd) attend(ctx context.Context, a *attending) error {
+func (c *memberPool) attend(ctx context.Context, a *trackedMember) error {
 	for ctx.Err() == nil {
 		at, settled := time.Now(), a.settled.Load()
 		rest, err := a.step()

@@ -20,7 +20,7 @@ const javaRecordsPerSecond = 100_000
 // javaRow produces with kafka-producer-perf-test and reads the records back with
 // kafka-consumer-perf-test. The producer uses acks=all, the row's batch size and linger, and
 // otherwise its defaults.
-func javaRow(ctx context.Context, r *running, of row) error {
+func javaRow(ctx context.Context, r *runningCluster, of row) error {
 	return r.withTopic(ctx, of.partitions, func(topic string) error {
 		records := r.v.seconds * javaRecordsPerSecond
 		mb := float64(records) * generator.RecordBytes / 1e6
@@ -69,7 +69,7 @@ func javaRow(ctx context.Context, r *running, of row) error {
 }
 
 // java runs one of Kafka's tools, and returns its output and the CPU seconds it used.
-func (r *running) java(ctx context.Context, of row, tool string, args ...string) (string, float64, error) {
+func (r *runningCluster) java(ctx context.Context, of row, tool string, args ...string) (string, float64, error) {
 	cmd := r.v.kafka.Tool("org.apache.kafka.tools."+tool, args...)
 	if r.v.pin {
 		pinTo(cmd, generatorCore)

@@ -24,15 +24,15 @@ const (
 	brokerCore, generatorCore = 0, 1
 )
 
-// versus is one run of the comparison with Apache Kafka. The contenders run one at a time, and each
-// runs the same benchmarks, called rows.
+// kafkaComparison is one run of the comparison with Apache Kafka. The contenders run one at a time,
+// and each runs the same benchmarks, called rows.
 //
 //	for one node, then three:
 //	  for each contender: disk probe ▸ start ▸ warm up ▸ row ▸ row ▸ … ▸ stop
 //
 // A row creates its own topic, runs a generator process against it, waits until all bytes are in
 // segments, checks the acked records, and deletes the topic.
-type versus struct {
+type kafkaComparison struct {
 	*bench
 	kafka   *peer.Kafka
 	quick   bool
@@ -49,7 +49,7 @@ func kafkaCommand(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	v := &versus{bench: &bench{}}
+	v := &kafkaComparison{bench: &bench{}}
 	var only, peers string
 	f := flag.NewFlagSet("bench kafka", flag.ContinueOnError)
 	f.StringVar(&v.binary, "binary", "bin/tidewater", "the tidewater binary")
@@ -81,7 +81,7 @@ func kafkaCommand(ctx context.Context, args []string) error {
 }
 
 // choose validates and applies -only and -brokers.
-func (v *versus) choose(only, peers string) error {
+func (v *kafkaComparison) choose(only, peers string) error {
 	if v.seconds < 1 {
 		return errors.New("-seconds: want 1 or more")
 	}
@@ -105,12 +105,12 @@ func (v *versus) choose(only, peers string) error {
 	return nil
 }
 
-func (v *versus) wantsRow(r row) bool {
+func (v *kafkaComparison) wantsRow(r row) bool {
 	return len(v.only) == 0 || slices.ContainsFunc(v.only, func(name string) bool { return strings.HasPrefix(r.name, name) })
 }
 
-func (v *versus) run(ctx context.Context) error {
-	facts, err := machineFacts(ctx, v.binary, v.dir)
+func (v *kafkaComparison) run(ctx context.Context) error {
+	facts, err := readMachineInfo(ctx, v.binary, v.dir)
 	if err != nil {
 		return err
 	}
@@ -140,7 +140,7 @@ func (v *versus) run(ctx context.Context) error {
 }
 
 // contend starts one contender and runs the chosen rows against it.
-func (v *versus) contend(ctx context.Context, c contender, nodes int, chosen []row) (err error) {
+func (v *kafkaComparison) contend(ctx context.Context, c brokerVariant, nodes int, chosen []row) (err error) {
 	w, err := v.newWorld()
 	if err != nil {
 		return err
@@ -176,7 +176,7 @@ func (v *versus) contend(ctx context.Context, c contender, nodes int, chosen []r
 }
 
 // note stores measurements of the machine. values are triples of name, unit and value.
-func (v *versus) note(broker, what string, values ...any) {
+func (v *kafkaComparison) note(broker, what string, values ...any) {
 	r := newResult("machine", "%s", what)
 	r.Broker = broker
 	for i := 0; i+2 < len(values); i += 3 {
@@ -189,7 +189,7 @@ func (v *versus) note(broker, what string, values ...any) {
 
 // generate runs a generator process and appends its result to runs.jsonl. cpu is the process's
 // total CPU seconds.
-func (v *versus) generate(ctx context.Context, broker, row string, s generator.Spec) (r generator.Result, cpu float64, err error) {
+func (v *kafkaComparison) generate(ctx context.Context, broker, row string, s generator.Spec) (r generator.Result, cpu float64, err error) {
 	if r, cpu, err = runGenerator(ctx, s, v.pin); err != nil {
 		return r, cpu, err
 	}

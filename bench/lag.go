@@ -43,7 +43,7 @@ func lag(ctx context.Context, b *bench) (err error) {
 	if err := createTopic(ctx, source, lagTopic, 1, "retention.ms", "-1", "remote.storage.enable", "true"); err != nil {
 		return err
 	}
-	f := &follow{acked: map[uint64]time.Time{}, seen: map[uint64]time.Time{}}
+	f := &lagTracker{acked: map[uint64]time.Time{}, seen: map[uint64]time.Time{}}
 	if err := f.produce(ctx, source, 0); err != nil {
 		return err
 	}
@@ -64,7 +64,7 @@ func lag(ctx context.Context, b *bench) (err error) {
 }
 
 // replica starts the read replica and a consumer on it.
-func (w *world) replica(ctx context.Context) (*run.Process, *kgo.Client, error) {
+func (w *testbed) replica(ctx context.Context) (*run.Process, *kgo.Client, error) {
 	p, err := w.processes.StartBroker(ctx, "replica", launch.Broker{Command: "replica", DataDir: filepath.Join(w.dir, "replica"),
 		Kafka: w.ports.replicaKafka, Admin: w.ports.replicaAdmin, Flags: launch.BucketFlagsAs(w.bucketURL(), launch.ReadOnlyKey)})
 	if err != nil {
@@ -74,8 +74,8 @@ func (w *world) replica(ctx context.Context) (*run.Process, *kgo.Client, error) 
 	return p, k, err
 }
 
-// follow stores when each record was acked and when it was consumed, by record number.
-type follow struct {
+// lagTracker stores when each record was acked and when it was consumed, by record number.
+type lagTracker struct {
 	mu          sync.Mutex
 	acked, seen map[uint64]time.Time
 	replica     *run.Process // nil until the measurement begins
@@ -86,7 +86,7 @@ type follow struct {
 // The source uploads once a second, and the replica looks four times a second. Left alone, the two
 // keep their phase, so the moment at which the replica has started adds 0 to 250 ms to a whole run.
 // A pause that is a little longer than the replica's own lets each run pass through all phases.
-func (f *follow) shiftPhase() error {
+func (f *lagTracker) shiftPhase() error {
 	if f.replica == nil {
 		return nil
 	}
@@ -97,7 +97,7 @@ func (f *follow) shiftPhase() error {
 	return f.replica.Signal(syscall.SIGCONT)
 }
 
-func (f *follow) produce(ctx context.Context, k *kgo.Client, n uint64) error {
+func (f *lagTracker) produce(ctx context.Context, k *kgo.Client, n uint64) error {
 	err := k.ProduceSync(ctx, &kgo.Record{Value: binary.BigEndian.AppendUint64(nil, n)}).FirstErr()
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -106,7 +106,7 @@ func (f *follow) produce(ctx context.Context, k *kgo.Client, n uint64) error {
 }
 
 // run produces records 1 to last, one each tick, while a consumer reads.
-func (f *follow) run(ctx context.Context, source, follower *kgo.Client, last uint64) error {
+func (f *lagTracker) run(ctx context.Context, source, follower *kgo.Client, last uint64) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(last)*lagEvery+lagWait)
 	defer cancel()
 	done := make(chan error, 1)
@@ -124,7 +124,7 @@ func (f *follow) run(ctx context.Context, source, follower *kgo.Client, last uin
 }
 
 // consume stores the arrival time of each record until it receives record number last.
-func (f *follow) consume(ctx context.Context, k *kgo.Client, last uint64) error {
+func (f *lagTracker) consume(ctx context.Context, k *kgo.Client, last uint64) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(last)*lagEvery+lagWait)
 	defer cancel()
 	for {
@@ -148,7 +148,7 @@ func (f *follow) consume(ctx context.Context, k *kgo.Client, last uint64) error 
 	}
 }
 
-func (f *follow) add(b *bench, u use) error {
+func (f *lagTracker) add(b *bench, u cpuUsage) error {
 	var lags []float64
 	for n := uint64(1); n < uint64(len(f.acked)); n++ {
 		seen, ok := f.seen[n]

@@ -24,7 +24,7 @@ import (
 //
 // The relay and the table watcher are goroutines of this process.
 type lakehouse struct {
-	*versus
+	*kafkaComparison
 	sink       *peer.Sink // nil if no row runs Kafka
 	memoryDir  string
 	repeats    int // runs of a repeated row
@@ -101,7 +101,7 @@ func lakehouseCommand(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	l := &lakehouse{versus: &versus{bench: &bench{}}}
+	l := &lakehouse{kafkaComparison: &kafkaComparison{bench: &bench{}}}
 	var only string
 	f := flag.NewFlagSet("bench lakehouse", flag.ContinueOnError)
 	f.StringVar(&l.binary, "binary", "bin/tidewater", "the tidewater binary")
@@ -167,7 +167,7 @@ func inTurns(chosen []lakeRow, repeats int) []lakeRow {
 }
 
 func (l *lakehouse) run(ctx context.Context, chosen []lakeRow) error {
-	facts, err := machineFacts(ctx, l.binary, l.dir)
+	facts, err := readMachineInfo(ctx, l.binary, l.dir)
 	if err != nil {
 		return err
 	}

@@ -60,7 +60,7 @@ func startKafkaWithSink(ctx context.Context, r *lakeRun) error {
 		return err
 	}
 	unmeasured := len(r.w.processes.Running())
-	kafka, err := startKafka(ctx, r.l.versus, r.w, 1, false)
+	kafka, err := startKafka(ctx, r.l.kafkaComparison, r.w, 1, false)
 	if err != nil {
 		return err
 	}

@@ -41,7 +41,7 @@ const (
 type lakeRun struct {
 	l     *lakehouse
 	row   lakeRow
-	w     *world
+	w     *testbed
 	store *run.Process
 	relay *relay
 	table *tableWatcher // nil without a table
@@ -60,7 +60,7 @@ type lakeRun struct {
 
 // runRow runs a row once and adds its figures to out.
 func (l *lakehouse) runRow(ctx context.Context, row lakeRow, out *result) (err error) {
-	if err := (&running{v: l.versus}).settle(ctx); err != nil {
+	if err := (&runningCluster{v: l.kafkaComparison}).settle(ctx); err != nil {
 		return err
 	}
 	r := &lakeRun{l: l, row: row}

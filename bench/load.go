@@ -23,27 +23,27 @@ type load struct {
 	bytesMax int64
 }
 
-// loaded is the result of a load.
-type loaded struct {
+// loadResult is the result of a load.
+type loadResult struct {
 	acked, failed int64
 	// took is the time from the first record to the last ack.
 	took      time.Duration
 	perSecond []float64 // MB acked in each second
 }
 
-func (l loaded) mb() float64 { return float64(l.acked) * recordBytes / 1e6 }
+func (l loadResult) mb() float64 { return float64(l.acked) * recordBytes / 1e6 }
 
 // flushMax limits the wait for the last acks of a load. Without it, the client would retry forever
 // if the broker died.
 const flushMax = time.Minute
 
-func (w *world) produce(ctx context.Context, l load) (loaded, error) {
+func (w *testbed) produce(ctx context.Context, l load) (loadResult, error) {
 	ctx, cancel := context.WithTimeout(ctx, l.limit+flushMax)
 	defer cancel()
 	k, err := w.client(kgo.DefaultProduceTopic(l.topic), kgo.ProducerBatchMaxBytes(l.batchBytes),
 		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.RecordPartitioner(kgo.RoundRobinPartitioner()))
 	if err != nil {
-		return loaded{}, err
+		return loadResult{}, err
 	}
 	defer k.Close()
 	var acked, failed atomic.Int64
@@ -56,7 +56,7 @@ func (w *world) produce(ctx context.Context, l load) (loaded, error) {
 		failed.Add(1)
 		first.CompareAndSwap(nil, &err)
 	}
-	var out loaded
+	var out loadResult
 	stop := everySecond(func() { out.perSecond = append(out.perSecond, float64(acked.Load())*recordBytes/1e6) })
 	values, at := generator.Payload(), time.Now()
 	for n := int64(0); n*recordBytes < l.bytesMax && time.Since(at) < l.limit && ctx.Err() == nil; n++ {

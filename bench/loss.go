@@ -79,7 +79,7 @@ func loseCluster(ctx context.Context, b *bench, loadFor time.Duration) (out loss
 	if err := createLedgerTopic(ctx, brokers); err != nil {
 		return out, err
 	}
-	l := newPromises()
+	l := newLedgerProducer()
 	stop, err := l.load(ctx, brokers, lossTransactional)
 	if err != nil {
 		return out, err
@@ -125,14 +125,14 @@ func loseCluster(ctx context.Context, b *bench, loadFor time.Duration) (out loss
 
 // namedIn reports whether the output of a restore has the producer for each partition that lacks a
 // record.
-func namedIn(report []byte, t ledger.Torn) bool {
+func namedIn(report []byte, t ledger.TornTransaction) bool {
 	return !slices.ContainsFunc(t.Lacking, func(partition int32) bool {
 		return !bytes.Contains(report, fmt.Appendf(nil, "%s-%d: a committed transaction of producer %d may lack", ledgerTopic, partition, t.ProducerID))
 	})
 }
 
 // startCluster starts brokers with default settings, and returns them with their Kafka addresses.
-func (w *world) startCluster(ctx context.Context, n int) ([]*run.Process, []string, error) {
+func (w *testbed) startCluster(ctx context.Context, n int) ([]*run.Process, []string, error) {
 	kafka, err1 := countUp(w.ports.kafka, n)
 	admin, err2 := countUp(w.ports.admin, n)
 	rpc, err3 := countUp(w.ports.rpc, n)

@@ -33,8 +33,8 @@ const (
 	pacedFile  = 64 << 20
 )
 
-// facts describes the machine and the build, so that readers can compare results.
-type facts struct {
+// machineInfo describes the machine and the build, so that readers can compare results.
+type machineInfo struct {
 	Time    time.Time `json:"time"`
 	CPU     string    `json:"cpu"`
 	Cores   int       `json:"cores"`
@@ -46,16 +46,16 @@ type facts struct {
 	Kafka   string    `json:"kafka,omitempty"` // the version compared with
 	Command string    `json:"command"`
 	LoadAvg string    `json:"load_average_before"`
-	Disk    diskFacts `json:"disk"`
+	Disk    diskInfo  `json:"disk"`
 	// The throughput of a memory copy on one core, and of one loopback connection.
 	CopyMBps     float64 `json:"memory_copy_mb_per_s"`
 	LoopbackMBps float64 `json:"loopback_mb_per_s"`
 }
 
-// diskFacts holds the results of the disk probe. The probe does sequential O_DIRECT writes of 1 MiB
+// diskInfo holds the results of the disk probe. The probe does sequential O_DIRECT writes of 1 MiB
 // with one fdatasync at the end, reads them back, and then writes 4 KiB blocks with an fdatasync
 // after each.
-type diskFacts struct {
+type diskInfo struct {
 	FileSystem     string  `json:"file_system"`
 	Direct         bool    `json:"o_direct"`
 	WriteMBps      float64 `json:"write_1mib_mb_per_s"`
@@ -66,7 +66,7 @@ type diskFacts struct {
 	SyncP99Micro   float64 `json:"write_4kib_fdatasync_p99_us"`
 }
 
-func (f facts) String() string {
+func (f machineInfo) String() string {
 	return fmt.Sprintf("%s, %d cores (%s), %s memory, Linux %s, %s, commit %s; disk (%s): %.0f MB/s in O_DIRECT writes of 1 MiB, and %.0f MB/s in reads, "+
 		"4 KiB write and fdatasync %.0f a second (p50 %.0f µs, p99 %.0f µs); memory copy %.0f MB/s a core, loopback %.0f MB/s a connection. Command: %s",
 		f.Time.Format("2006-01-02 15:04 UTC"), f.Cores, f.CPU, f.Memory, f.Kernel, f.Go, f.Commit, f.Disk.FileSystem, f.Disk.WriteMBps,
@@ -74,8 +74,8 @@ func (f facts) String() string {
 		f.CopyMBps, f.LoopbackMBps, f.Command)
 }
 
-func machineFacts(ctx context.Context, binary, dir string) (facts, error) {
-	f := facts{Time: time.Now().UTC(), Cores: runtime.NumCPU(), Go: runtime.Version(),
+func readMachineInfo(ctx context.Context, binary, dir string) (machineInfo, error) {
+	f := machineInfo{Time: time.Now().UTC(), Cores: runtime.NumCPU(), Go: runtime.Version(),
 		Command: strings.TrimSpace("go run ./bench " + strings.Join(os.Args[1:], " "))}
 	f.CPU = lineAfter("/proc/cpuinfo", "model name")
 	f.Memory = lineAfter("/proc/meminfo", "MemTotal")
@@ -118,8 +118,8 @@ func lineAfter(file, key string) string {
 }
 
 // probeDisk measures the raw performance of the disk, without a broker.
-func probeDisk(dir string) (diskFacts, error) {
-	d := diskFacts{FileSystem: fileSystem(dir), Direct: true}
+func probeDisk(dir string) (diskInfo, error) {
+	d := diskInfo{FileSystem: fileSystem(dir), Direct: true}
 	name := filepath.Join(dir, fmt.Sprintf("tidewater-bench-probe-%d", os.Getpid()))
 	f, err := os.OpenFile(name, os.O_CREATE|os.O_RDWR|syscall.O_DIRECT, 0o600)
 	if err != nil {
@@ -161,7 +161,7 @@ func probeReads(f *os.File, buf []byte, size int) (float64, error) {
 
 // probeSyncs times writes of one block, each followed by an fdatasync. It overwrites existing
 // blocks, so the file system does not allocate.
-func (d *diskFacts) probeSyncs(f *os.File, block []byte, size int) error {
+func (d *diskInfo) probeSyncs(f *os.File, block []byte, size int) error {
 	var took []float64
 	begin := time.Now()
 	for len(took) < probeSyncs && time.Since(begin) < probeTimeout {

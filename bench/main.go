@@ -175,7 +175,7 @@ func (b *bench) run(ctx context.Context, only string) error {
 	if b.binary, err = filepath.Abs(b.binary); err != nil {
 		return err
 	}
-	facts, err := machineFacts(ctx, b.binary, b.dir)
+	facts, err := readMachineInfo(ctx, b.binary, b.dir)
 	if err != nil {
 		return err
 	}

@@ -12,9 +12,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// wire is a minimal Kafka connection with one request in flight. It is much cheaper than a full
-// client, so one process can hold thousands.
-type wire struct {
+// kafkaConn is a minimal Kafka connection with one request in flight. It is much cheaper than a
+// full client, so one process can hold thousands.
+type kafkaConn struct {
 	net.Conn
 	buf []byte
 	seq int32
@@ -25,16 +25,16 @@ const askTimeout = 3 * time.Minute
 
 var formatter = kmsg.NewRequestFormatter(kmsg.FormatterClientID("bench"))
 
-func dialWire(addr string) (*wire, error) {
+func dialKafkaConn(addr string) (*kafkaConn, error) {
 	c, err := net.DialTimeout("tcp", addr, readyTimeout)
 	if err != nil {
 		return nil, err
 	}
-	return &wire{Conn: c}, nil
+	return &kafkaConn{Conn: c}, nil
 }
 
 // ask sends a request and reads its response. The caller must set the request's version.
-func (w *wire) ask(req kmsg.Request) (kmsg.Response, error) {
+func (w *kafkaConn) ask(req kmsg.Request) (kmsg.Response, error) {
 	w.seq++
 	w.buf = formatter.AppendRequest(w.buf[:0], req, w.seq)
 	if err := w.SetDeadline(time.Now().Add(askTimeout)); err != nil {
@@ -74,7 +74,7 @@ type member interface {
 
 // classicMember speaks the classic protocol: join, sync, heartbeats.
 type classicMember struct {
-	*wire
+	*kafkaConn
 	group, id  string
 	every      time.Duration
 	generation int32
@@ -160,7 +160,7 @@ func (m *classicMember) join() error {
 
 // consumerMember speaks the consumer protocol (KIP-848): heartbeats.
 type consumerMember struct {
-	*wire
+	*kafkaConn
 	group, id string
 	epoch     int32
 	has       []kmsg.ConsumerGroupHeartbeatRequestTopic

@@ -91,9 +91,9 @@ type meter struct {
 	withheld float64
 }
 
-// use is the time and the CPU seconds that a meter measured. own is the CPU of this program, and
-// other is the CPU of everything except this program and the measured processes.
-type use struct {
+// cpuUsage is the time and the CPU seconds that a meter measured. own is the CPU of this program,
+// and other is the CPU of everything except this program and the measured processes.
+type cpuUsage struct {
 	took     time.Duration
 	cpu      []float64 // by process, in the order given
 	own      float64
@@ -117,10 +117,10 @@ func (m *meter) read() ([]float64, float64) {
 	return out, own
 }
 
-func (m *meter) stop() use {
+func (m *meter) stop() cpuUsage {
 	cpu, own := m.read()
 	machine, withheld := readMachineCPU()
-	u := use{took: time.Since(m.at), cpu: cpu, own: own - m.own, other: machine - m.machine - (own - m.own)}
+	u := cpuUsage{took: time.Since(m.at), cpu: cpu, own: own - m.own, other: machine - m.machine - (own - m.own)}
 	u.withheld = withheld - m.withheld
 	for i := range cpu {
 		u.cpu[i] -= m.cpu[i]
@@ -131,7 +131,7 @@ func (m *meter) stop() use {
 
 // addOther adds the CPU use of unrelated processes to a result. A high value makes the result
 // unreliable.
-func (u use) addOther(r *result) *result {
+func (u cpuUsage) addOther(r *result) *result {
 	return r.add("others on the machine used", fmt.Sprintf("of %d cores", runtime.NumCPU()), max(0, u.other/u.took.Seconds()))
 }
 

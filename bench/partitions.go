@@ -58,12 +58,12 @@ func manyTopics(ctx context.Context, b *bench) (err error) {
 }
 
 // plain starts a broker without a bucket.
-func (w *world) plain(ctx context.Context) (*run.Process, error) {
+func (w *testbed) plain(ctx context.Context) (*run.Process, error) {
 	return w.processes.StartBroker(ctx, "broker", w.withoutBucket("many"))
 }
 
 // makeMany creates the topic and measures the time until each partition has a leader.
-func (w *world) makeMany(ctx context.Context, p *run.Process) error {
+func (w *testbed) makeMany(ctx context.Context, p *run.Process) error {
 	k, err := w.client()
 	if err != nil {
 		return err
@@ -86,7 +86,7 @@ func (w *world) makeMany(ctx context.Context, p *run.Process) error {
 }
 
 // allLed waits until metadata names a leader for each partition.
-func (w *world) allLed(ctx context.Context, k *kgo.Client) error {
+func (w *testbed) allLed(ctx context.Context, k *kgo.Client) error {
 	return run.Wait(ctx, manyTimeout, "a leader for each partition", func() (bool, error) {
 		topics, err := kadm.NewClient(k).ListTopics(ctx, manyTopic)
 		if err != nil {
@@ -103,7 +103,7 @@ func (w *world) allLed(ctx context.Context, k *kgo.Client) error {
 }
 
 // restIdle measures CPU and memory of a broker that has nothing to do.
-func (w *world) restIdle(ctx context.Context, p *run.Process, name string) error {
+func (w *testbed) restIdle(ctx context.Context, p *run.Process, name string) error {
 	if err := pause(ctx, manyIdleWait); err != nil {
 		return err
 	}
@@ -123,7 +123,7 @@ func (w *world) restIdle(ctx context.Context, p *run.Process, name string) error
 
 // restart stops the broker with signal s and starts it again. It measures the time until the broker
 // is ready and until each partition has a leader.
-func (w *world) restart(ctx context.Context, p *run.Process, s os.Signal, name string) (*run.Process, error) {
+func (w *testbed) restart(ctx context.Context, p *run.Process, s os.Signal, name string) (*run.Process, error) {
 	at := time.Now()
 	if err := p.Stop(s, endTimeout); err != nil {
 		return nil, err
@@ -150,7 +150,7 @@ func (w *world) restart(ctx context.Context, p *run.Process, s os.Signal, name s
 
 // loadMany sends one record of manyRate bytes per second to each partition, and measures the
 // throughput and its cost.
-func (w *world) loadMany(ctx context.Context, p *run.Process) error {
+func (w *testbed) loadMany(ctx context.Context, p *run.Process) error {
 	k, err := w.client(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0), kgo.MaxBufferedRecords(2*manyPartitions),
 		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.RecordDeliveryTimeout(manyTimeout))
 	if err != nil {

@@ -23,8 +23,8 @@ const (
 	logLines = 10
 )
 
-// world holds the directory, the ports and the processes of one measurement.
-type world struct {
+// testbed holds the directory, the ports and the processes of one measurement.
+type testbed struct {
 	b         *bench
 	dir       string
 	ports     ports
@@ -40,12 +40,12 @@ type ports struct{ s3, kafka, admin, catalog, rpc, replicaKafka, replicaAdmin st
 // portsEach is the number of consecutive ports reserved for each purpose: one per broker.
 const portsEach = 3
 
-func (b *bench) newWorld() (*world, error) {
+func (b *bench) newWorld() (*testbed, error) {
 	dir, err := os.MkdirTemp(b.dir, "tidewater-bench-")
 	if err != nil {
 		return nil, err
 	}
-	w := &world{b: b, dir: dir, processes: launch.New(b.binary, dir, readyTimeout)}
+	w := &testbed{b: b, dir: dir, processes: launch.New(b.binary, dir, readyTimeout)}
 	w.processes.WorkDir = dir
 	all := []*string{&w.ports.s3, &w.ports.kafka, &w.ports.admin, &w.ports.catalog, &w.ports.rpc, &w.ports.replicaKafka, &w.ports.replicaAdmin}
 	first, err := run.FreePorts(portsEach * len(all))
@@ -61,7 +61,7 @@ func (b *bench) newWorld() (*world, error) {
 
 // close ends every process and removes the directory. After a failure it first prints the last
 // lines of the logs.
-func (w *world) close(failed *error) {
+func (w *testbed) close(failed *error) {
 	if *failed != nil {
 		w.processes.PrintLogs(os.Stderr, logLines)
 	}
@@ -76,12 +76,12 @@ func (w *world) close(failed *error) {
 }
 
 // store starts the development store as a separate process.
-func (w *world) store(ctx context.Context) (*run.Process, error) {
+func (w *testbed) store(ctx context.Context) (*run.Process, error) {
 	return w.processes.StartStore(ctx, w.bucketDir, w.ports.s3)
 }
 
 // tiered starts a store, a broker on its bucket, and a client of that broker.
-func (w *world) tiered(ctx context.Context, opts ...kgo.Opt) (store, node *run.Process, k *kgo.Client, err error) {
+func (w *testbed) tiered(ctx context.Context, opts ...kgo.Opt) (store, node *run.Process, k *kgo.Client, err error) {
 	if store, err = w.store(ctx); err != nil {
 		return nil, nil, nil, err
 	}
@@ -93,32 +93,32 @@ func (w *world) tiered(ctx context.Context, opts ...kgo.Opt) (store, node *run.P
 }
 
 // broker runs `tidewater dev` on the store's bucket and waits until it serves.
-func (w *world) broker(ctx context.Context, dir string) (*run.Process, error) {
+func (w *testbed) broker(ctx context.Context, dir string) (*run.Process, error) {
 	return w.processes.StartBroker(ctx, "broker", w.devOnBucket(dir))
 }
 
 // dev returns `tidewater dev` on the world's ports.
-func (w *world) dev(dir string) launch.Broker {
+func (w *testbed) dev(dir string) launch.Broker {
 	return launch.Broker{Command: "dev", DataDir: filepath.Join(w.dir, dir), Kafka: w.ports.kafka, Admin: w.ports.admin, Catalog: w.ports.catalog}
 }
 
-func (w *world) devOnBucket(dir string) launch.Broker {
+func (w *testbed) devOnBucket(dir string) launch.Broker {
 	return w.dev(dir).With("--bucket", w.bucketURL())
 }
 
 // withoutBucket returns `tidewater broker` on the world's ports.
-func (w *world) withoutBucket(dir string) launch.Broker {
+func (w *testbed) withoutBucket(dir string) launch.Broker {
 	return launch.Broker{Command: "broker", DataDir: filepath.Join(w.dir, dir), Kafka: w.ports.kafka, Admin: w.ports.admin}
 }
 
 // alone starts `tidewater dev` with the store in the same process as the broker.
-func (w *world) alone(dir string) (*run.Process, error) {
+func (w *testbed) alone(dir string) (*run.Process, error) {
 	return w.processes.Spawn("broker", w.dev(dir).With("--s3-addr", w.ports.s3))
 }
 
-func (w *world) bucketURL() string { return launch.BucketURL(w.endpoint, "") }
+func (w *testbed) bucketURL() string { return launch.BucketURL(w.endpoint, "") }
 
-func (w *world) client(opts ...kgo.Opt) (*kgo.Client, error) {
+func (w *testbed) client(opts ...kgo.Opt) (*kgo.Client, error) {
 	return kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(w.ports.kafka), kgo.ClientID("bench")}, opts...)...)
 }
 

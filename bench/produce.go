@@ -71,7 +71,7 @@ func produceCase(ctx context.Context, b *bench, partitions, batch int32) (err er
 	return fetchCase(ctx, w, p, name, l.acked)
 }
 
-func addProduce(ctx context.Context, w *world, p *run.Process, name string, l loaded, drained time.Duration, u use) error {
+func addProduce(ctx context.Context, w *testbed, p *run.Process, name string, l loadResult, drained time.Duration, u cpuUsage) error {
 	r := newResult("produce", "%s", name)
 	r.add("", "MB/s acked", l.mb()/l.took.Seconds())
 	r.add("broker", "CPU-s per GB", 1000*u.cpu[0]/l.mb())

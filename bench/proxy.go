@@ -45,7 +45,7 @@ func httpProxy(ctx context.Context, b *bench) (err error) {
 		return err
 	}
 	p := &proxyClient{"http://" + addr, &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: proxyClients}}}
-	report := func(what string, records float64, u use) error {
+	report := func(what string, records float64, u cpuUsage) error {
 		r := newResult("proxy", "%s, %.0f JSON values of %d bytes", what, records, orderBytes)
 		r.add("", "records per CPU-s", records/u.cpu[0]).add("broker", "CPU-s", u.cpu[0])
 		return b.results.add(u.addOther(r))

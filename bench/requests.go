@@ -17,11 +17,11 @@ const month = 30 * 24 * time.Hour
 // requestPrices are the dollars of one request to S3 Standard in us-east-1. Deletes are free.
 var requestPrices = map[string]float64{"put": 5e-6, "put_stream": 5e-6, "list": 5e-6, "get": 4e-7, "head": 4e-7}
 
-// storeUse is a broker's requests to the store and their price, per second.
-type storeUse struct{ requests, dollars float64 }
+// storeUsage is a broker's requests to the store and their price, per second.
+type storeUsage struct{ requests, dollars float64 }
 
-// storeUseOf compares two readings of a broker's metrics.
-func storeUseOf(before, after map[string]float64, seconds float64) (u storeUse) {
+// storeUsageOf compares two readings of a broker's metrics.
+func storeUsageOf(before, after map[string]float64, seconds float64) (u storeUsage) {
 	for name, value := range after {
 		if operation, ok := strings.CutPrefix(name, `tidewater_bucket_requests_total{operation="`); ok {
 			rate := (value - before[name]) / seconds
@@ -32,7 +32,7 @@ func storeUseOf(before, after map[string]float64, seconds float64) (u storeUse) 
 	return u
 }
 
-func (u storeUse) addCost(r *result) *result {
+func (u storeUsage) addCost(r *result) *result {
 	return r.add("to the store", "requests/s", u.requests).add("which cost", "$ a month", u.dollars*month.Seconds())
 }
 
@@ -48,7 +48,7 @@ func busyRequests(ctx context.Context, b *bench) error {
 				return err
 			}
 			var meter errgroup.Group
-			var used storeUse
+			var used storeUsage
 			meter.Go(func() (err error) { used, err = c.storeUse(ctx); return err })
 			g, err := c.send(ctx, generator.Random, row.rate, float64(b.seconds))
 			if err = errors.Join(err, meter.Wait()); err != nil {
@@ -65,9 +65,9 @@ func busyRequests(ctx context.Context, b *bench) error {
 
 // storeUse measures the requests after the warm-up, in which the table and the first manifests are
 // created.
-func (c *busyCluster) storeUse(ctx context.Context) (storeUse, error) {
+func (c *busyCluster) storeUse(ctx context.Context) (storeUsage, error) {
 	if err := pause(ctx, busyWarmUp); err != nil {
-		return storeUse{}, err
+		return storeUsage{}, err
 	}
 	began := time.Now()
 	before, err := metrics(ctx, c.ports.admin)
@@ -75,8 +75,8 @@ func (c *busyCluster) storeUse(ctx context.Context) (storeUse, error) {
 		err = pause(ctx, c.b.runFor())
 	}
 	if err != nil {
-		return storeUse{}, err
+		return storeUsage{}, err
 	}
 	after, err := metrics(ctx, c.ports.admin)
-	return storeUseOf(before, after, time.Since(began).Seconds()), err
+	return storeUsageOf(before, after, time.Since(began).Seconds()), err
 }

@@ -18,7 +18,7 @@ import (
 
 // restore runs the figure restore. It kills the broker, deletes its data directory, and times each
 // step until a client can read offset 0 again.
-func (w *world) restore(ctx context.Context, p *run.Process) error {
+func (w *testbed) restore(ctx context.Context, p *run.Process) error {
 	if err := p.Stop(syscall.SIGKILL, endTimeout); err != nil {
 		return err
 	}

@@ -70,7 +70,7 @@ func restoreLarge(ctx context.Context, b *bench, name string, partitions, segmen
 
 // openLarge starts a broker, fetches the first record, checks the topic, and stops the broker. It
 // adds the times since begin to r, and returns that of the first fetch.
-func (w *world) openLarge(ctx context.Context, t *history.Topic, r *result, begin time.Time) (time.Duration, error) {
+func (w *testbed) openLarge(ctx context.Context, t *history.Topic, r *result, begin time.Time) (time.Duration, error) {
 	p, err := w.broker(ctx, "node")
 	if err != nil {
 		return 0, err
@@ -99,7 +99,7 @@ func (w *world) openLarge(ctx context.Context, t *history.Topic, r *result, begi
 }
 
 // fetchMany checks n batches, from the partitions in turn.
-func (w *world) fetchMany(ctx context.Context, t *history.Topic, n int, offset func(i int) record.Offset) error {
+func (w *testbed) fetchMany(ctx context.Context, t *history.Topic, n int, offset func(i int) record.Offset) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(checkers)
 	for i := 0; i < n && ctx.Err() == nil; i++ {

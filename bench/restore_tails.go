@@ -27,7 +27,7 @@ func restoreTails(ctx context.Context, b *bench) (err error) {
 		return err
 	}
 	w.limitStore(false)
-	l := newPromises()
+	l := newLedgerProducer()
 	objects, stored, err := w.leaveTails(ctx, l, b.scaled(liveTails))
 	if err != nil {
 		return err
@@ -63,7 +63,7 @@ func restoreTails(ctx context.Context, b *bench) (err error) {
 
 // leaveTails runs a broker under load until it has written at least n tail objects, and kills it.
 // It returns their number, and a time before which all acked records are in the bucket.
-func (w *world) leaveTails(ctx context.Context, l *promises, n int) (objects int, stored time.Time, err error) {
+func (w *testbed) leaveTails(ctx context.Context, l *ledgerProducer, n int) (objects int, stored time.Time, err error) {
 	p, err := w.processes.Spawn("broker", w.devOnBucket("node").With("--tail-every", "100ms"))
 	if err != nil {
 		return 0, stored, err
@@ -95,7 +95,7 @@ func (w *world) leaveTails(ctx context.Context, l *promises, n int) (objects int
 }
 
 // tailObjects counts the tail objects in the store's directory.
-func (w *world) tailObjects() (int, error) {
+func (w *testbed) tailObjects() (int, error) {
 	files, err := filepath.Glob(filepath.Join(w.bucketDir, s3.Bucket, "*", "*", "*", "tail", "*", "0*"))
 	return len(files), err
 }

@@ -40,11 +40,11 @@ type results struct {
 	dir     string
 	lines   *os.File // results.jsonl, one result a line
 	samples *os.File // samples.jsonl, the raw numbers behind them
-	facts   facts
+	facts   machineInfo
 	all     []*result
 }
 
-func openResults(dir string, f facts) (*results, error) {
+func openResults(dir string, f machineInfo) (*results, error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, err
 	}

@@ -29,7 +29,7 @@ type row struct {
 	rate       float64
 	lingerMs   int
 	bytes      int64 // size of the data set that the row fetches
-	make       func(context.Context, *running, row) error
+	make       func(context.Context, *runningCluster, row) error
 }
 
 const (
@@ -87,7 +87,7 @@ func rows() []row {
 
 // span holds the resource counters from the start of a row.
 type span struct {
-	r        *running
+	r        *runningCluster
 	at       time.Time
 	cpu      float64
 	machine  float64
@@ -96,7 +96,7 @@ type span struct {
 	read     float64
 }
 
-func (r *running) begin() span {
+func (r *runningCluster) begin() span {
 	s := span{r: r, at: time.Now()}
 	s.machine, s.withheld = readMachineCPU()
 	s.cpu, s.wrote, s.read = r.used()
@@ -104,7 +104,7 @@ func (r *running) begin() span {
 }
 
 // used sums the brokers' CPU seconds and bytes to and from disks.
-func (r *running) used() (cpu, wrote, read float64) {
+func (r *runningCluster) used() (cpu, wrote, read float64) {
 	for _, pid := range r.pids {
 		c, _ := readCPU(pid) // a killed broker counts as 0
 		cpu += c
@@ -148,19 +148,19 @@ func readIO(pid int) map[string]float64 {
 	return out
 }
 
-func (r *running) result(of row) *result {
+func (r *runningCluster) result(of row) *result {
 	out := newResult(of.name, "%s", of.title)
 	out.Broker = r.name
 	return out
 }
 
 // keep stores a result for the comparison table and in results.jsonl.
-func (r *running) keep(out *result) error {
+func (r *runningCluster) keep(out *result) error {
 	r.v.found.all = append(r.v.found.all, out)
 	return r.v.results.add(out)
 }
 
-func produceRow(ctx context.Context, r *running, of row) error {
+func produceRow(ctx context.Context, r *runningCluster, of row) error {
 	return r.withTopic(ctx, of.partitions, func(topic string) error {
 		s := r.spec(generator.Produce, topic)
 		s.BatchBytes, s.LingerMs, s.BytesMax = of.batch, of.lingerMs, diskMax
@@ -198,7 +198,7 @@ func produceRow(ctx context.Context, r *running, of row) error {
 }
 
 // countRecords fails unless consumers can read as many records as were acked.
-func (r *running) countRecords(ctx context.Context, topic string, want int64) error {
+func (r *runningCluster) countRecords(ctx context.Context, topic string, want int64) error {
 	k, err := kgo.NewClient(kgo.SeedBrokers(r.brokers...))
 	if err != nil {
 		return err
@@ -216,7 +216,7 @@ func (r *running) countRecords(ctx context.Context, topic string, want int64) er
 	return nil
 }
 
-func latencyRow(ctx context.Context, r *running, of row) error {
+func latencyRow(ctx context.Context, r *runningCluster, of row) error {
 	return r.withTopic(ctx, of.partitions, func(topic string) error {
 		s := r.latencySpec(of, topic)
 		disk, err := probePaced(r.v.dir, time.Duration(s.WarmSeconds*float64(time.Second)))
@@ -232,14 +232,14 @@ func latencyRow(ctx context.Context, r *running, of row) error {
 	})
 }
 
-func (r *running) latencySpec(of row, topic string) generator.Spec {
+func (r *runningCluster) latencySpec(of row, topic string) generator.Spec {
 	s := r.spec(generator.Latency, topic)
 	s.BatchBytes, s.LingerMs, s.Rate = of.batch, of.lingerMs, of.rate
 	s.WarmSeconds = min(10, s.Seconds/3)
 	return s
 }
 
-func (r *running) keepLatency(of row, g generator.Result, disk []float64, m span, cpu float64) error {
+func (r *runningCluster) keepLatency(of row, g generator.Result, disk []float64, m span, cpu float64) error {
 	out := r.result(of)
 	for _, p := range []float64{50, 99, 99.9} {
 		out.add(fmt.Sprintf("p%g", p), "ms", float64(g.EndToEnd.Percentile(p))/1000)
@@ -249,12 +249,12 @@ func (r *running) keepLatency(of row, g generator.Result, disk []float64, m span
 	out.add(diskAlone99, "ms", percentile(disk, 99))
 	out.add(diskAlone999, "ms", percentile(disk, 99.9))
 	out.add(rate, "MB/s", g.MBps())
-	r.v.found.plots = append(r.v.found.plots, plotted{row: of, broker: r.name, latency: g.EndToEnd})
+	r.v.found.plots = append(r.v.found.plots, plotLine{row: of, broker: r.name, latency: g.EndToEnd})
 	return r.keep(m.add(out, g.MB, cpu))
 }
 
 // readerRow is a latency row during which another process reads old records in a loop.
-func readerRow(ctx context.Context, r *running, of row) error {
+func readerRow(ctx context.Context, r *runningCluster, of row) error {
 	return r.withTopic(ctx, of.partitions, func(history string) error {
 		if err := r.load(ctx, of, history); err != nil {
 			return err
@@ -280,7 +280,7 @@ func readerRow(ctx context.Context, r *running, of row) error {
 
 // load fills a topic. If the row's data set is larger than memoryBytes, load also evicts it from
 // the page cache.
-func (r *running) load(ctx context.Context, of row, topic string) error {
+func (r *runningCluster) load(ctx context.Context, of row, topic string) error {
 	s := r.spec(generator.Produce, topic)
 	s.BatchBytes, s.LingerMs, s.BytesMax = loadBatch, 5, of.bytes
 	s.Seconds = 300
@@ -321,15 +321,15 @@ func dropCaches(dirs []string) error {
 	return nil
 }
 
-func fetchMemoryRow(ctx context.Context, r *running, of row) error {
+func fetchMemoryRow(ctx context.Context, r *runningCluster, of row) error {
 	return r.fetch(ctx, of, func(s *generator.Spec) { s.Round, s.Seconds = true, min(s.Seconds, 20) })
 }
 
-func fetchDiskRow(ctx context.Context, r *running, of row) error {
+func fetchDiskRow(ctx context.Context, r *runningCluster, of row) error {
 	return r.fetch(ctx, of, func(*generator.Spec) {})
 }
 
-func (r *running) fetch(ctx context.Context, of row, how func(*generator.Spec)) error {
+func (r *runningCluster) fetch(ctx context.Context, of row, how func(*generator.Spec)) error {
 	return r.withTopic(ctx, of.partitions, func(topic string) error {
 		if err := r.load(ctx, of, topic); err != nil {
 			return err
@@ -355,7 +355,7 @@ func (r *running) fetch(ctx context.Context, of row, how func(*generator.Spec)) 
 
 // allocations starts counting the broker's heap allocations. The returned function adds the
 // allocations per batch to a result.
-func (r *running) allocations(ctx context.Context) (func(out *result, records int64, batchRecords int) error, error) {
+func (r *runningCluster) allocations(ctx context.Context) (func(out *result, records int64, batchRecords int) error, error) {
 	if r.allocated == nil {
 		return func(*result, int64, int) error { return nil }, nil
 	}
@@ -368,7 +368,7 @@ func (r *running) allocations(ctx context.Context) (func(out *result, records in
 }
 
 // failoverRow kills the leader of partition 0 after a third of the measured time.
-func failoverRow(ctx context.Context, r *running, of row) error {
+func failoverRow(ctx context.Context, r *runningCluster, of row) error {
 	return r.withTopic(ctx, of.partitions, func(topic string) error {
 		k, err := kgo.NewClient(kgo.SeedBrokers(r.brokers...))
 		if err != nil {

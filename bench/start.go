@@ -85,7 +85,7 @@ func startRun(ctx context.Context, b *bench) (cold, stopped, killed float64, err
 // firstAck starts `tidewater dev` and returns the ms until a record is acked. It polls the port
 // every millisecond and creates the client only when the port is open. After a failed dial, a
 // client would back off for longer than the broker takes to start.
-func (w *world) firstAck(ctx context.Context) (*run.Process, float64, error) {
+func (w *testbed) firstAck(ctx context.Context) (*run.Process, float64, error) {
 	at := time.Now()
 	p, err := w.alone("data")
 	if err != nil {

@@ -27,14 +27,14 @@ const (
 
 // busyCluster is one broker or several, with a store whose files are in memory.
 type busyCluster struct {
-	*world
+	*testbed
 	k    *kgo.Client
 	pids map[int32]int
 }
 
 func withBusyCluster(ctx context.Context, b *bench, nodes int, work func(*busyCluster) error) (err error) {
 	c := &busyCluster{pids: map[int32]int{}}
-	if c.world, err = b.newWorld(); err != nil {
+	if c.testbed, err = b.newWorld(); err != nil {
 		return err
 	}
 	defer c.close(&err)
@@ -58,7 +58,7 @@ func withBusyCluster(ctx context.Context, b *bench, nodes int, work func(*busyCl
 		err = awaitBrokers(ctx, p, brokers)
 	}
 	if c.pids[1] = p.PID(); err == nil && nodes > 1 {
-		err = (&running{pids: c.pids, brokers: brokers}).readPids(p)
+		err = (&runningCluster{pids: c.pids, brokers: brokers}).readPids(p)
 	}
 	if err != nil {
 		return err

@@ -159,7 +159,7 @@ func (t *tableWatcher) await(ctx context.Context, acked int64, limit time.Durati
 }
 
 // countRows reads partitionColumn from all data files of a table, and returns the number of rows.
-func (w *world) countRows(ctx context.Context, table string) (sum int64, err error) {
+func (w *testbed) countRows(ctx context.Context, table string) (sum int64, err error) {
 	namespace, name, _ := strings.Cut(table, ".")
 	// The column can be null, and count(*) alone would read no data file.
 	query := fmt.Sprintf("select count(*), count(%s) from %q.%q", partitionColumn, namespace, name)

@@ -108,10 +108,10 @@ func (t *quietTopics) tableRows(ctx context.Context) (rows []tableRow, _ error) 
 
 // quietRun is what a broker did for a load of quiet topics.
 type quietRun struct {
-	use      use
+	cpuUsage cpuUsage
 	acksMs   []float64 // sorted
 	resident float64   // bytes at the end
-	storeUse
+	storeUsage
 	// These are per second.
 	cores, commits float64
 	// merged counts the files that merges replaced, and expired the snapshots that were removed.
@@ -124,7 +124,7 @@ func (q quietRun) result(format string, count int) *result {
 	r := newResult("tables", format, count)
 	r.add("ack p50", "ms", percentile(q.acksMs, 50)).add("p99", "ms", percentile(q.acksMs, 99))
 	r.add("broker", "cores", q.cores).add("resident", "MB", q.resident/1e6)
-	return q.use.addOther(q.addCost(r))
+	return q.cpuUsage.addOther(q.addCost(r))
 }
 
 // against adds what the tables of q cost in addition to the same topics without tables. The share
@@ -139,7 +139,7 @@ func (q quietRun) against(plain quietRun, r *result) *result {
 
 // quietTopics is a broker with many topics.
 type quietTopics struct {
-	w     *world
+	w     *testbed
 	node  *run.Process
 	k     *kgo.Client
 	names []string
@@ -201,12 +201,12 @@ func (t *quietTopics) measure(ctx context.Context, span time.Duration) (q quietR
 	if q.acksMs, err = t.produce(ctx, span); err != nil {
 		return q, err
 	}
-	q.use = m.stop()
+	q.cpuUsage = m.stop()
 	after, errMetrics := metrics(ctx, w.ports.admin)
 	mem, errMemory := memory(node.PID())
-	seconds := q.use.took.Seconds()
-	q.cores, q.resident, q.totals = q.use.cpu[0]/seconds, mem["VmRSS"], map[string]float64{}
-	q.storeUse = storeUseOf(before, after, seconds)
+	seconds := q.cpuUsage.took.Seconds()
+	q.cores, q.resident, q.totals = q.cpuUsage.cpu[0]/seconds, mem["VmRSS"], map[string]float64{}
+	q.storeUsage = storeUsageOf(before, after, seconds)
 	for name, value := range after {
 		if topic, ok := strings.CutPrefix(name, `tidewater_table_commits_total{topic="`); ok {
 			q.commits += (value - before[name]) / seconds

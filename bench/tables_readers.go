@@ -90,7 +90,7 @@ func (t *quietTopics) makeHistory(ctx context.Context) error {
 }
 
 // timeLoad returns the milliseconds of a load, which must have the records that were acked before.
-func (w *world) timeLoad(ctx context.Context, topic string, acked int64) (float64, error) {
+func (w *testbed) timeLoad(ctx context.Context, topic string, acked int64) (float64, error) {
 	began := time.Now()
 	have, err := w.loadRecords(ctx, topic)
 	if err == nil && have < acked {

@@ -59,7 +59,7 @@ func records(ctx context.Context, k *kgo.Client, topic string) (int64, error) {
 
 // waitSegments waits until the broker has written all log bytes to segments, and returns how long
 // that took.
-func (w *world) waitSegments(ctx context.Context) (time.Duration, error) {
+func (w *testbed) waitSegments(ctx context.Context) (time.Duration, error) {
 	at := time.Now()
 	err := run.Wait(ctx, time.Minute, "all bytes to be in segments", func() (bool, error) {
 		m, err := metrics(ctx, w.ports.admin)

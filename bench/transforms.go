@@ -31,17 +31,17 @@ const (
 	copyRateAim = 300_000
 )
 
-// transformWorld is a broker without a bucket, and a client of it.
-type transformWorld struct {
-	*world
+// transformTestbed is a broker without a bucket, and a client of it.
+type transformTestbed struct {
+	*testbed
 	broker *run.Process
 	k      *kgo.Client
 }
 
 // transforms runs the figure transforms.
 func transforms(ctx context.Context, b *bench) (err error) {
-	w := &transformWorld{}
-	if w.world, err = b.newWorld(); err != nil {
+	w := &transformTestbed{}
+	if w.testbed, err = b.newWorld(); err != nil {
 		return err
 	}
 	defer w.close(&err)
@@ -62,7 +62,7 @@ func transforms(ctx context.Context, b *bench) (err error) {
 }
 
 // speeds measures what working code costs, and how soon its output is there.
-func (w *transformWorld) speeds(ctx context.Context) (err error) {
+func (w *transformTestbed) speeds(ctx context.Context) (err error) {
 	code := map[string][]byte{}
 	if code["rust"], err = os.ReadFile(rustCopy); err != nil {
 		return fmt.Errorf("%w: run bench in the root of the repository", err)
@@ -79,7 +79,7 @@ func (w *transformWorld) speeds(ctx context.Context) (err error) {
 }
 
 // buildTemplate returns the code of `tidewater transform init`, which drops the field password.
-func (w *transformWorld) buildTemplate(ctx context.Context, language string) ([]byte, error) {
+func (w *transformTestbed) buildTemplate(ctx context.Context, language string) ([]byte, error) {
 	dir := filepath.Join(w.dir, language)
 	if _, err := project.Write(dir, "bench", language); err != nil {
 		return nil, err
@@ -101,7 +101,7 @@ func loginValue(n int) []byte {
 	return append(append(v, strings.Repeat("x", transformValueBytes-len(v)-2)...), `"}`...)
 }
 
-func (w *transformWorld) fill(ctx context.Context, topic string, records int) error {
+func (w *transformTestbed) fill(ctx context.Context, topic string, records int) error {
 	if err := createTopic(ctx, w.k, topic, transformPartitions); err != nil {
 		return err
 	}
@@ -118,7 +118,7 @@ func (w *transformWorld) fill(ctx context.Context, topic string, records int) er
 }
 
 // deploy deploys a transform at the end of its input. Its output has its name.
-func (w *transformWorld) deploy(ctx context.Context, name, input string, code []byte) (err error) {
+func (w *transformTestbed) deploy(ctx context.Context, name, input string, code []byte) (err error) {
 	d := &api.Deployment{Input: input, Outputs: []string{name}, DeadLetter: name + "-bad"}
 	if d.Code, err = api.Pack(code); err == nil {
 		_, err = api.Call(ctx, w.k, api.Request{Verb: api.Deploy, Name: name, Deployment: d})
@@ -127,7 +127,7 @@ func (w *transformWorld) deploy(ctx context.Context, name, input string, code []
 }
 
 // cpu returns the CPU seconds of the broker and its children, those that have ended included.
-func (w *transformWorld) cpu() float64 {
+func (w *transformTestbed) cpu() float64 {
 	pid := w.broker.PID()
 	sum, _ := readCPU(pid) // if the broker has died, the figure fails elsewhere
 	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
@@ -150,7 +150,7 @@ func (w *transformWorld) cpu() float64 {
 }
 
 // costs measures each kind of code, and a client that does the same.
-func (w *transformWorld) costs(ctx context.Context, code map[string][]byte) error {
+func (w *transformTestbed) costs(ctx context.Context, code map[string][]byte) error {
 	copying, err := w.clientCost(ctx, "many", manyRecords, false)
 	if err != nil {
 		return err
@@ -190,7 +190,7 @@ func (w *transformWorld) costs(ctx context.Context, code map[string][]byte) erro
 }
 
 // readFromStart has a transform read its whole input, and checks that it has written every record.
-func (w *transformWorld) readFromStart(ctx context.Context, name string, records int) error {
+func (w *transformTestbed) readFromStart(ctx context.Context, name string, records int) error {
 	ctx, cancel := context.WithTimeout(ctx, transformWait)
 	defer cancel()
 	for r := (api.Request{Verb: api.Resume, Name: name, From: "earliest"}); ; r = (api.Request{Verb: api.Describe, Name: name}) {
@@ -212,7 +212,7 @@ func (w *transformWorld) readFromStart(ctx context.Context, name string, records
 
 // clientCost returns the records per CPU-second of the broker and a client that consumes and
 // produces in transactions. With drop, it removes the field password as the Go transform does.
-func (w *transformWorld) clientCost(ctx context.Context, input string, records int, drop bool) (float64, error) {
+func (w *transformTestbed) clientCost(ctx context.Context, input string, records int, drop bool) (float64, error) {
 	ctx, cancel := context.WithTimeout(ctx, transformWait)
 	defer cancel()
 	name := "client-" + input

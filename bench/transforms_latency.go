@@ -27,7 +27,7 @@ const (
 )
 
 // paced sends transformRate records a second to a topic, and returns when each was sent and acked.
-func (w *transformWorld) paced(ctx context.Context, topic string, records int) (sent, acked []time.Time, _ error) {
+func (w *transformTestbed) paced(ctx context.Context, topic string, records int) (sent, acked []time.Time, _ error) {
 	k, err := w.client(kgo.DefaultProduceTopic(topic), kgo.ProducerLinger(0), kgo.RecordPartitioner(kgo.RoundRobinPartitioner()))
 	if err != nil {
 		return nil, nil, err
@@ -66,7 +66,7 @@ func between(from, to []time.Time) []float64 {
 
 // outputLatency measures the time from the ack of an input until a reader of committed records has
 // its output.
-func (w *transformWorld) outputLatency(ctx context.Context, code []byte) error {
+func (w *transformTestbed) outputLatency(ctx context.Context, code []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, w.b.runFor()+transformWait)
 	defer cancel()
 	if err := errors.Join(createTopic(ctx, w.k, "paced", transformPartitions), w.deploy(ctx, "prompt", "paced", code)); err != nil {
@@ -124,7 +124,7 @@ var runaways = []struct {
 
 // nextToRunaways measures the producer of another topic without and with transforms that run away
 // on each record. They have dead-letter topics, so they never stop.
-func (w *transformWorld) nextToRunaways(ctx context.Context) error {
+func (w *transformTestbed) nextToRunaways(ctx context.Context) error {
 	if err := createTopic(ctx, w.k, "other", transformPartitions); err != nil {
 		return err
 	}
@@ -144,7 +144,7 @@ func (w *transformWorld) nextToRunaways(ctx context.Context) error {
 }
 
 // nextTo switches transforms off and on in turns, and leaves them off.
-func (w *transformWorld) nextTo(ctx context.Context, what string, names []string) error {
+func (w *transformTestbed) nextTo(ctx context.Context, what string, names []string) error {
 	all := func(req api.Request) (err error) {
 		for i := 0; i < len(names) && err == nil; i++ {
 			req.Name = names[i]

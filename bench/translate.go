@@ -76,26 +76,26 @@ func addBenchmark(b *bench, out []byte) error {
 }
 
 // translateBacklog returns the number and size of the records, and what their table has cost.
-func translateBacklog(ctx context.Context, b *bench, mode string) (count, bytes int64, _ use, err error) {
+func translateBacklog(ctx context.Context, b *bench, mode string) (count, bytes int64, _ cpuUsage, err error) {
 	w, err := b.newWorld()
 	if err != nil {
-		return 0, 0, use{}, err
+		return 0, 0, cpuUsage{}, err
 	}
 	defer w.close(&err)
 	store, p, k, err := w.tiered(ctx)
 	if err != nil {
-		return 0, 0, use{}, err
+		return 0, 0, cpuUsage{}, err
 	}
 	defer k.Close()
 	if err := createTopic(ctx, k, flightsTopic, flightsPartitions, "retention.ms", "-1", "remote.storage.enable", "true", "segment.ms", "2000"); err != nil {
-		return 0, 0, use{}, err
+		return 0, 0, cpuUsage{}, err
 	}
 	count, bytes, err = produceFlights(ctx, k)
 	if err != nil {
-		return 0, 0, use{}, err
+		return 0, 0, cpuUsage{}, err
 	}
 	if err := waitTiered(ctx, k, flightsTopic, tierTimeout); err != nil {
-		return 0, 0, use{}, err
+		return 0, 0, cpuUsage{}, err
 	}
 	m := startMeter(p, store)
 	props := []string{"tidewater.iceberg.mode", mode}
@@ -103,15 +103,15 @@ func translateBacklog(ctx context.Context, b *bench, mode string) (count, bytes 
 		props = append(props, "tidewater.iceberg.json.schema", flights.Schema)
 	}
 	if err := alterTopic(ctx, k, flightsTopic, props...); err != nil {
-		return 0, 0, use{}, err
+		return 0, 0, cpuUsage{}, err
 	}
 	if err := w.waitTable(ctx, flightsTopic, count); err != nil {
-		return 0, 0, use{}, err
+		return 0, 0, cpuUsage{}, err
 	}
 	return count, bytes, m.stop(), nil
 }
 
-func translateResult(mode string, count, bytes int64, u use) *result {
+func translateResult(mode string, count, bytes int64, u cpuUsage) *result {
 	mb := float64(bytes) / 1e6
 	r := newResult("translate", "mode %s, %d flights as JSON, %.0f MB, from the log to the committed table", mode, count, mb)
 	r.add("", "records/s per core", float64(count)/u.cpu[0])
@@ -158,7 +158,7 @@ func produceFlights(ctx context.Context, k *kgo.Client) (count, bytes int64, err
 }
 
 // waitTable waits until the table's committed offsets cover want records.
-func (w *world) waitTable(ctx context.Context, topic string, want int64) error {
+func (w *testbed) waitTable(ctx context.Context, topic string, want int64) error {
 	var have int64
 	deadline := time.Now().Add(tableTimeout)
 	for {
@@ -178,7 +178,7 @@ func (w *world) waitTable(ctx context.Context, topic string, want int64) error {
 // tableRecords returns the number of records in the table. It reads the table property
 // tidewater.offsets (docs/formats/table.md), which is committed together with the data. A table
 // that does not exist yet, or is still catching up, has 0.
-func (w *world) tableRecords(ctx context.Context, topic string) (int64, error) {
+func (w *testbed) tableRecords(ctx context.Context, topic string) (int64, error) {
 	n, err := w.loadRecords(ctx, topic)
 	if errors.Is(err, errNotLoaded) {
 		return 0, nil
@@ -189,7 +189,7 @@ func (w *world) tableRecords(ctx context.Context, topic string) (int64, error) {
 var errNotLoaded = errors.New("the table does not exist or has not caught up")
 
 // loadRecords is tableRecords, but returns errNotLoaded with the catalog's reason.
-func (w *world) loadRecords(ctx context.Context, topic string) (int64, error) {
+func (w *testbed) loadRecords(ctx context.Context, topic string) (int64, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+w.ports.catalog+"/v1/namespaces/topics/tables/"+topic, nil)
 	if err != nil {
 		return 0, err

@@ -30,7 +30,7 @@ func uploads(ctx context.Context, b *bench) error {
 
 func uploadsRow(ctx context.Context, b *bench, partitions int32, rate float64) (err error) {
 	c := &busyCluster{}
-	if c.world, err = b.newWorld(); err != nil {
+	if c.testbed, err = b.newWorld(); err != nil {
 		return err
 	}
 	defer c.close(&err)
@@ -73,7 +73,7 @@ func uploadsRow(ctx context.Context, b *bench, partitions int32, rate float64) (
 		return err
 	}
 	grown := func(name string) float64 { return after["tidewater_"+name] - before["tidewater_"+name] }
-	produced, used := grown("produce_bytes_total"), storeUseOf(before, after, 1)
+	produced, used := grown("produce_bytes_total"), storeUsageOf(before, after, 1)
 	sent := grown(`bucket_transferred_bytes_total{operation="put"}`) + grown(`bucket_transferred_bytes_total{operation="put_stream"}`)
 	r := newResult("uploads", "%d partitions with %g MB/s together", partitions, rate/1e6)
 	r.add("to the store", "bytes per byte", sent/produced)

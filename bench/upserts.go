@@ -40,7 +40,7 @@ func upserts(ctx context.Context, b *bench) error {
 
 // upsertRun is one table with one row per key.
 type upsertRun struct {
-	*world
+	*testbed
 	k       *kgo.Client
 	broker  *run.Process
 	name    string // of its results
@@ -52,7 +52,7 @@ type upsertRun struct {
 func upsertVersion(ctx context.Context, b *bench, version int) (err error) {
 	u := &upsertRun{keys: b.scaled(upsertKeys), random: rand.New(rand.NewPCG(1, 2))}
 	u.name = fmt.Sprintf("format version %d, %d keys", version, u.keys)
-	if u.world, err = b.newWorld(); err != nil {
+	if u.testbed, err = b.newWorld(); err != nil {
 		return err
 	}
 	defer u.close(&err)
@@ -127,7 +127,7 @@ func (u *upsertRun) hour(ctx context.Context) error {
 	}
 	r := newResult("upserts", "%s, %d loads after %d random upserts each", u.name, minutes, n)
 	r.add("broker", "CPU-s per million", used.cpu[0]*1e6/float64(n*minutes)).add("in", "s", used.took.Seconds())
-	r.add("to the store", "requests in all", storeUseOf(before, after, 1).requests)
+	r.add("to the store", "requests in all", storeUsageOf(before, after, 1).requests)
 	return u.b.results.add(used.addOther(r))
 }
 
@@ -166,7 +166,7 @@ func (u *upsertRun) newOwner(ctx context.Context) (err error) {
 	if err := u.broker.Stop(os.Kill, endTimeout); err != nil {
 		return err
 	}
-	if u.broker, err = u.world.broker(ctx, "node"); err != nil {
+	if u.broker, err = u.testbed.broker(ctx, "node"); err != nil {
 		return err
 	}
 	began := time.Now()

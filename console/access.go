@@ -28,7 +28,7 @@ func accessPage(tab string) page {
 	return p
 }
 
-func usersPage(v *visit) error {
+func usersPage(v *pageRequest) error {
 	adm, err := v.admin()
 	if err != nil {
 		return err
@@ -70,7 +70,7 @@ func newACLRow(a kmsg.CreateACLsRequestCreation) aclRow {
 	return row
 }
 
-func aclsPage(v *visit) error {
+func aclsPage(v *pageRequest) error {
 	client, err := v.client()
 	if err != nil {
 		return err
@@ -104,7 +104,7 @@ func aclsPage(v *visit) error {
 
 type quotaRow struct{ Entity, Key, Limit string }
 
-func quotasPage(v *visit) error {
+func quotasPage(v *pageRequest) error {
 	adm, err := v.admin()
 	if err != nil {
 		return err

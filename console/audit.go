@@ -30,7 +30,7 @@ func (h auditOnce) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ int, _, _ ti
 // auditConnector records a request to a Connect worker with its result. The page that follows does
 // not show the result by its status, since it asks the worker again. The event does not have the
 // worker's message, which may quote a secret.
-func auditConnector(v *visit, c *connect.Client, verb, name string, details auditlog.Details, err error) {
+func auditConnector(v *pageRequest, c *connect.Client, verb, name string, details auditlog.Details, err error) {
 	status := http.StatusOK
 	if err != nil {
 		status = explain(err).status
@@ -68,7 +68,7 @@ type auditRow struct {
 }
 
 // auditPage shows the newest events that match the query.
-func auditPage(v *visit) error {
+func auditPage(v *pageRequest) error {
 	if err := v.need(auth.Read, auth.Topic, cluster.AuditLogTopic); err != nil {
 		return err
 	}
@@ -88,7 +88,7 @@ func auditPage(v *visit) error {
 }
 
 // read reads one page, from the cursor in the query on.
-func (list *auditList) read(v *visit, query url.Values) error {
+func (list *auditList) read(v *pageRequest, query url.Values) error {
 	// As with a search for messages, the time of the answer would tell another site about the events.
 	if site := v.r.Header.Get("Sec-Fetch-Site"); list.Filtered && (site == "cross-site" || site == "same-site") {
 		list.Missing = "This search comes from a link on another site, so it has not started. Check it, then press Search."

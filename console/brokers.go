@@ -31,7 +31,7 @@ type diskRow struct {
 	Tag    tag
 }
 
-func brokersPage(v *visit) error {
+func brokersPage(v *pageRequest) error {
 	if err := v.need(auth.Describe, auth.Cluster, auth.ClusterName); err != nil {
 		return err
 	}
@@ -71,7 +71,7 @@ func brokersPage(v *visit) error {
 
 // reachable returns the URL of one of this broker's servers as the visitor can use it, or nil if
 // listening is empty or no URL.
-func (v *visit) reachable(listening string) *url.URL {
+func (v *pageRequest) reachable(listening string) *url.URL {
 	u, err := url.Parse(listening)
 	if err != nil || listening == "" {
 		return nil
@@ -87,7 +87,7 @@ func newDiskRow(broker int32, d report.Disk) diskRow {
 	row := diskRow{Disk: d, Broker: broker, Tag: tag{Text: "unknown"}}
 	if d.Total > 0 && d.Free >= 0 {
 		row.Tag = tag{fmt.Sprintf("%.0f %% used", 100*float64(d.Total-d.Free)/float64(d.Total)), "ok"}
-		row.Used = newBar(row.Tag.Text, d.Total, share{"disk", d.Total - d.Free})
+		row.Used = newBar(row.Tag.Text, d.Total, barValue{"disk", d.Total - d.Free})
 		if d.Free < d.Total/10 {
 			row.Tag.Tone = "warn"
 		}
@@ -107,7 +107,7 @@ type bucketRow struct {
 	Cost     string
 }
 
-func bucketPage(v *visit) error {
+func bucketPage(v *pageRequest) error {
 	if err := v.need(auth.Describe, auth.Cluster, auth.ClusterName); err != nil {
 		return err
 	}
@@ -148,7 +148,7 @@ func bucketPage(v *visit) error {
 	if local > 0 {
 		h.Detail += fmt.Sprintf(" It would not bring back the records of %s without tiering.", plural(local, "topic"))
 	}
-	watched := watchedOf(v.cluster)
+	watched := watchViewOf(v.cluster)
 	if len(watched.Findings) > 0 {
 		h.Tone, h.Headline = "warn", watched.headline()
 	}
@@ -169,7 +169,7 @@ func bucketPage(v *visit) error {
 }
 
 // replicaBucketPage is the page Bucket of a read replica, which stores nothing there.
-func replicaBucketPage(v *visit) error {
+func replicaBucketPage(v *pageRequest) error {
 	span, spans := v.span()
 	rs := v.cluster.Reports.Ask(v.ctx, report.Request{Partitions: true, Bucket: true, Span: span, Series: []string{report.ReplicaLag}})
 	rows := slices.DeleteFunc(v.topicRows(rs.Topics()), func(t topicRow) bool { return !t.Followed })

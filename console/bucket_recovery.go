@@ -67,7 +67,7 @@ func costTiles(rs *report.Reports) []tile {
 }
 
 // recoveryTiles say how much a restore would lose, and how far back it can go.
-func recoveryTiles(v *visit, rs *report.Reports) []tile {
+func recoveryTiles(v *pageRequest, rs *report.Reports) []tile {
 	ctx, stop := context.WithTimeout(v.ctx, partTimeout)
 	defer stop()
 	window := v.cluster.RestoreWindow(ctx)
@@ -89,7 +89,7 @@ type jobRow struct {
 }
 
 // jobRows returns the newest jobs whose topics the visitor may describe.
-func jobRows(v *visit, rs *report.Reports) (rows []jobRow) {
+func jobRows(v *pageRequest, rs *report.Reports) (rows []jobRow) {
 	for _, r := range rs.Brokers {
 		if r.Bucket == nil {
 			continue

@@ -16,8 +16,8 @@ import (
 // drillOldAfter is the age from which a drill proves too little. It allows for a weekly schedule.
 const drillOldAfter = 8 * 24 * time.Hour
 
-// watched is what the pages show of package watch. It requires Describe on the cluster.
-type watched struct {
+// watchView is what the pages show of package watch. It requires Describe on the cluster.
+type watchView struct {
 	Replicas []replicaRow
 	Drill    drillCard
 	Findings []finding
@@ -35,8 +35,8 @@ type drillCard struct {
 	State tag // of Last
 }
 
-// watchedOf returns the newest results. It waits for no other process.
-func watchedOf(c *Cluster) (w watched) {
+// watchViewOf returns the newest results. It waits for no other process.
+func watchViewOf(c *Cluster) (w watchView) {
 	if c.Watcher == nil {
 		return w
 	}
@@ -130,7 +130,7 @@ func judgeDrill(d watch.Drill, now time.Time) (state tag, found []finding) {
 }
 
 // headline is that of the page Bucket if there are findings, and the bucket itself has no problem.
-func (w watched) headline() string {
+func (w watchView) headline() string {
 	has := func(kind string) bool {
 		return slices.ContainsFunc(w.Findings, func(f finding) bool { return f.Kind.Text == kind })
 	}
@@ -144,7 +144,7 @@ func (w watched) headline() string {
 }
 
 // charts returns the chart of the replicas' lag, or none if the broker watches no replica.
-func (w watched) charts(rs *report.Reports) []chart {
+func (w watchView) charts(rs *report.Reports) []chart {
 	if len(w.Replicas) == 0 {
 		return nil
 	}

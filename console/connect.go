@@ -30,8 +30,8 @@ func (c *Console) connectRoutes() {
 
 // onConnect returns a handler for the Connect cluster of the path. The visitor needs all the
 // operations on the Kafka cluster.
-func onConnect(h func(*visit, *connect.Client) error, operations ...auth.Operation) handler {
-	return func(v *visit) error {
+func onConnect(h func(*pageRequest, *connect.Client) error, operations ...auth.Operation) handler {
+	return func(v *pageRequest) error {
 		for _, o := range operations {
 			if err := v.need(o, auth.Cluster, auth.ClusterName); err != nil {
 				return err
@@ -70,7 +70,7 @@ type connectCluster struct {
 
 // connectPage lists the Connect clusters. It asks all at once, so that a dead one delays the page
 // by one timeout, and hides no other. If there is only one, the page leads there.
-func connectPage(v *visit) error {
+func connectPage(v *pageRequest) error {
 	if err := v.need(auth.Describe, auth.Cluster, auth.ClusterName); err != nil {
 		return err
 	}
@@ -127,7 +127,7 @@ type connectorRow struct {
 }
 
 // connectorsPage lists the connectors of a cluster, those with a failure first.
-func connectorsPage(v *visit, c *connect.Client) error {
+func connectorsPage(v *pageRequest, c *connect.Client) error {
 	all, err := c.Connectors(v.ctx)
 	health := connectHealth(all, err)
 	slices.SortStableFunc(all, func(a, b connect.Status) int { return trueFirst(a.HasFailed(), b.HasFailed()) })

@@ -50,10 +50,10 @@ type taskRow struct {
 // connectorFailure is a stack trace without secrets. Cause is the line with the innermost error.
 type connectorFailure struct{ Of, Cause, Trace string }
 
-func connectorPage(v *visit, c *connect.Client) error { return showConnector(v, c, nil) }
+func connectorPage(v *pageRequest, c *connect.Client) error { return showConnector(v, c, nil) }
 
 // showConnector shows a connector, and why a change failed unless failure is nil.
-func showConnector(v *visit, c *connect.Client, failure error) error {
+func showConnector(v *pageRequest, c *connect.Client, failure error) error {
 	name := v.r.URL.Query().Get("name")
 	p := page{Title: shorten(name, 120), Section: "/connect", Parent: &link{Text: c.Name(), URL: connectURL(c)}, Live: true}
 	view := &connectorView{URL: connectorURL(c, "connector", name)}
@@ -141,7 +141,7 @@ func connectorButtons(s connect.Status) (buttons []connectorButton) {
 }
 
 // addTopics adds the topics that the connector has used and the visitor may describe.
-func (view *connectorView) addTopics(v *visit, c *connect.Client, name, kind string) {
+func (view *connectorView) addTopics(v *pageRequest, c *connect.Client, name, kind string) {
 	topics, err := c.Topics(v.ctx, name)
 	if err != nil {
 		view.Missing = append(view.Missing, "The topics are not shown. "+err.Error())
@@ -207,7 +207,7 @@ var connectorActions = map[string]connect.Action{
 }
 
 // controlConnector applies the action of a button: one of connectorActions, or a task's restart.
-func controlConnector(v *visit, c *connect.Client) error {
+func controlConnector(v *pageRequest, c *connect.Client) error {
 	name, form := v.r.URL.Query().Get("name"), v.r.PostForm
 	verb := form.Get("action")
 	action, known := connectorActions[verb]

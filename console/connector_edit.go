@@ -42,7 +42,7 @@ type pluginRow struct {
 }
 
 // createConnectorPage lists the plugins, shows the form for one, and creates the connector.
-func createConnectorPage(v *visit, c *connect.Client) error {
+func createConnectorPage(v *pageRequest, c *connect.Client) error {
 	p := page{Title: "Create a connector", Section: "/connect", Parent: &link{Text: c.Name(), URL: connectURL(c)}}
 	class := v.r.URL.Query().Get("class")
 	if class == "" {
@@ -74,7 +74,7 @@ func createConnectorPage(v *visit, c *connect.Client) error {
 	return v.render("connector_form", p.withError(failure))
 }
 
-func showPlugins(v *visit, c *connect.Client, p page) error {
+func showPlugins(v *pageRequest, c *connect.Client, p page) error {
 	plugins, err := c.Plugins(v.ctx)
 	if err != nil {
 		return err
@@ -93,7 +93,7 @@ func showPlugins(v *visit, c *connect.Client, p page) error {
 func simpleName(class string) string { return class[strings.LastIndexByte(class, '.')+1:] }
 
 // editConnectorPage shows a connector's configuration without its secrets, and saves a new one.
-func editConnectorPage(v *visit, c *connect.Client) error {
+func editConnectorPage(v *pageRequest, c *connect.Client) error {
 	name := v.r.URL.Query().Get("name")
 	form := &connectorForm{Name: name, URL: connectorURL(c, "connector", name), Text: v.r.PostForm.Get("config"), Version: v.r.PostForm.Get("version")}
 	p := page{Title: "Edit " + shorten(name, 120), Section: "/connect", Parent: &link{Text: shorten(name, 120), URL: form.URL}, Data: form}
@@ -127,7 +127,7 @@ func editConnectorPage(v *visit, c *connect.Client) error {
 
 // submit validates the posted configuration, and saves it unless the visitor only asked for the
 // check. It returns the connector's name if it has saved.
-func (form *connectorForm) submit(v *visit, c *connect.Client, stored *connect.Config) (saved string, err error) {
+func (form *connectorForm) submit(v *pageRequest, c *connect.Client, stored *connect.Config) (saved string, err error) {
 	form.Text = v.r.PostForm.Get("config")
 	typed, err := parseProperties(form.Text)
 	if err != nil {
@@ -187,7 +187,7 @@ func listProperties(names []string) string {
 }
 
 // explain adds the documentation of a plugin's properties, the required ones first.
-func (form *connectorForm) explain(v *visit, c *connect.Client, class string) {
+func (form *connectorForm) explain(v *pageRequest, c *connect.Client, class string) {
 	all, _ := c.Definitions(v.ctx, class) // the form works without them
 	slices.SortStableFunc(all, func(a, b connect.Definition) int { return trueFirst(a.Required, b.Required) })
 	form.Class, form.Definitions = simpleName(class), all[:min(len(all), definitionsMax)]

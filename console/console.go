@@ -133,13 +133,13 @@ type Console struct {
 	sessions   *sessions
 	visits     *fair.Limit
 	tableReads *fair.Limit
-	queries    *turns
+	queries    *concurrencyLimiter
 	exchanges  *fair.Limit
-	messages   messageTurns
+	messages   messageLimiters
 	// formToken is the form token of visitors without a session.
 	formToken string
 
-	schemaCalls *turns
+	schemaCalls *concurrencyLimiter
 }
 
 // New returns a console. Until Attach, its pages say that the broker is starting.
@@ -147,10 +147,10 @@ func New(cfg Config) *Console {
 	c := &Console{cfg: cfg, path: pathOf(cfg.URL), mux: http.NewServeMux(), sessions: newSessions(time.Now),
 		visits: fair.New(fair.Config{Max: visitsMax}), formToken: rand.Text()}
 	c.tableReads = fair.New(fair.Config{Max: tableReadsMax})
-	c.queries = newTurns(queriesMax, queriesPerPersonMax)
+	c.queries = newConcurrencyLimiter(queriesMax, queriesPerPersonMax)
 	c.exchanges = fair.New(fair.Config{Max: exchangesMax})
-	c.messages = newMessageTurns()
-	c.schemaCalls = newTurns(schemaCallsMax, schemaCallsPerPersonMax)
+	c.messages = newMessageLimiters()
+	c.schemaCalls = newConcurrencyLimiter(schemaCallsMax, schemaCallsPerPersonMax)
 	c.routes()
 	return c
 }
@@ -207,7 +207,7 @@ func (c *Console) routes() {
 	c.handle("GET /access/acls", aclsPage)
 	c.handle("GET /access/quotas", quotasPage)
 	c.messageRoutes()
-	c.handle("/", func(*visit) error {
+	c.handle("/", func(*pageRequest) error {
 		return refuse(http.StatusNotFound, "There is no page at this address. Choose one from the menu.")
 	})
 }
@@ -249,7 +249,7 @@ func forAPI(r *http.Request) bool {
 
 // A handler answers a request. If it returns an error before it has written anything, the visitor
 // gets an error page.
-type handler func(*visit) error
+type handler func(*pageRequest) error
 
 // handle adds a page that requires a login, if the cluster has one.
 func (c *Console) handle(pattern string, h handler) { c.add(pattern, h, pageTimeout, false) }
@@ -265,7 +265,7 @@ func (c *Console) add(pattern string, h handler, timeout time.Duration, public b
 	c.mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
 		ctx, stop := context.WithTimeout(r.Context(), timeout)
 		defer stop()
-		v := &visit{console: c, cluster: c.cluster.Load(), ctx: ctx, w: w, r: r, from: clientnet.Addr(r.RemoteAddr)}
+		v := &pageRequest{console: c, cluster: c.cluster.Load(), ctx: ctx, w: w, r: r, from: clientnet.Addr(r.RemoteAddr)}
 		defer v.end()
 		err := v.admit(public)
 		if err == nil {

@@ -70,7 +70,7 @@ var errorTitles = map[int]string{
 
 // fail shows an error. For a request of htmx it sends only the text, which the page shows at its
 // top.
-func (v *visit) fail(err error) {
+func (v *pageRequest) fail(err error) {
 	partial := v.r.Header.Get("HX-Request") != ""
 	if errors.Is(err, errLoginNeeded) {
 		auditlog.Deny(v.r)

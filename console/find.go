@@ -11,7 +11,7 @@ type match struct{ Kind, Name, URL string }
 
 // findPage lists the topics, groups and subjects whose names contain a text. If there is only one,
 // it leads there.
-func findPage(v *visit) error {
+func findPage(v *pageRequest) error {
 	text := strings.TrimSpace(v.r.URL.Query().Get("q"))
 	var matches []match
 	lower := strings.ToLower(text)

@@ -128,7 +128,7 @@ type offsetRow struct {
 
 // groupOffsets returns the partitions in which a group has an offset or a member, by topic and
 // number. g may be nil.
-func (v *visit) groupOffsets(g *group, committed kadm.OffsetResponses, topics map[string]report.Topic) (rows []*offsetRow) {
+func (v *pageRequest) groupOffsets(g *group, committed kadm.OffsetResponses, topics map[string]report.Topic) (rows []*offsetRow) {
 	found := map[report.Position]*offsetRow{}
 	rowOf := func(topic string, n int32) *offsetRow {
 		key := report.Position{Topic: topic, Partition: n}
@@ -165,7 +165,7 @@ func (v *visit) groupOffsets(g *group, committed kadm.OffsetResponses, topics ma
 	return rows
 }
 
-func groupPage(v *visit) error {
+func groupPage(v *pageRequest) error {
 	id := v.r.URL.Query().Get("id")
 	if err := v.need(auth.Describe, auth.Group, id); err != nil {
 		return err
@@ -204,7 +204,7 @@ func groupPage(v *visit) error {
 	}
 	v.timeLags(lags)
 	for _, row := range rows {
-		row.Why = lagFactsOf(g, row, len(rows), rs, topics[row.Topic]).reason()
+		row.Why = lagInputsOf(g, row, len(rows), rs, topics[row.Topic]).reason()
 	}
 	p := page{Title: shorten(id, 200), Section: "/groups", Parent: &link{Text: "Groups", URL: "/groups"}}
 	health := groupVerdict(g, rows, total, rs.Latest(report.LagOf(id)), err)
@@ -229,7 +229,7 @@ func groupPage(v *visit) error {
 
 // withDeadLetters adds the dead-letter topic of a share group to its verdict, and returns why its
 // letters wait. The topic is a property of the group, so the visitor needs the right to read those.
-func (v *visit) withDeadLetters(h verdict, id string) (verdict, []finding) {
+func (v *pageRequest) withDeadLetters(h verdict, id string) (verdict, []finding) {
 	if !v.may(auth.DescribeConfigs, auth.Group, id) {
 		return h, nil
 	}
@@ -253,7 +253,7 @@ func (v *visit) withDeadLetters(h verdict, id string) (verdict, []finding) {
 var partitionColours = []string{"accent", "memory", "table", "bucket", "faint"}
 
 // lagCharts returns the history of a group's lag: in total, and in some partitions.
-func lagCharts(v *visit, id string, rows []*offsetRow, span report.Span) []chart {
+func lagCharts(v *pageRequest, id string, rows []*offsetRow, span report.Span) []chart {
 	request := report.Request{Series: []string{report.LagOf(id)}, Span: span}
 	var lines []line
 	for i, row := range rows {

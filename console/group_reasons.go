@@ -30,20 +30,20 @@ type reason struct {
 
 func partitionName(topic string, n int32) string { return fmt.Sprintf("partition %d of %s", n, topic) }
 
-// lagFacts is what is known about a group in one partition.
-type lagFacts struct {
+// lagInputs is what is known about a group in one partition.
+type lagInputs struct {
 	group *group // nil if the console cannot describe its protocol
 	row   *offsetRow
 	// reading is the zero value if the coordinator does not follow the partition.
-	reading   report.Reading
+	reading   report.GroupProgress
 	throttled bool // the partition's leader delays the member that reads it
 	hot       bool // the partition gets far more records than the others of its topic
 	// partitions counts those in which the group has an offset or a member.
 	partitions int
 }
 
-func lagFactsOf(g *group, row *offsetRow, partitions int, rs *report.Reports, topic report.Topic) lagFacts {
-	f := lagFacts{group: g, row: row, partitions: partitions, hot: row.Log != nil && isHot(row.Log, topic)}
+func lagInputsOf(g *group, row *offsetRow, partitions int, rs *report.Reports, topic report.Topic) lagInputs {
+	f := lagInputs{group: g, row: row, partitions: partitions, hot: row.Log != nil && isHot(row.Log, topic)}
 	if r := rs.Reading(row.Topic, row.Partition); r != nil {
 		if f.reading = *r; r.Committed != row.Committed {
 			f.reading.Still = 0 // the group has advanced since the measurement
@@ -57,7 +57,7 @@ func lagFactsOf(g *group, row *offsetRow, partitions int, rs *report.Reports, to
 }
 
 // reason finds out why the group lags in the partition.
-func (f lagFacts) reason() reason {
+func (f lagInputs) reason() reason {
 	row, log := f.row, f.row.Log
 	where := sentenceStart(partitionName(row.Topic, row.Partition))
 	because := func(word, cause, remedy string, next *link) reason {
@@ -114,12 +114,12 @@ func (f lagFacts) reason() reason {
 }
 
 // assignmentsKnown is false for groups whose assignments the console cannot decode.
-func (f lagFacts) assignmentsKnown() bool {
+func (f lagInputs) assignmentsKnown() bool {
 	return f.group != nil && !f.group.opaque
 }
 
 // speedUp says how a group can read a partition faster.
-func (f lagFacts) speedUp() string {
+func (f lagInputs) speedUp() string {
 	switch {
 	case f.hot:
 		return "This partition gets far more records than the others, so more members do not help. Spread the producers' keys, or make the consumer faster."

@@ -37,7 +37,7 @@ func (r *offsetRow) Change() string {
 	return "no change"
 }
 
-func resetPage(v *visit) error {
+func resetPage(v *pageRequest) error {
 	form := v.r.URL.Query()
 	id := form.Get("id")
 	if err := v.need(auth.Describe, auth.Group, id); err != nil {
@@ -70,7 +70,7 @@ func resetPage(v *visit) error {
 
 // planReset returns the partitions that a form selects, each with its target. These are all
 // partitions of the topics in which the group has offsets.
-func planReset(v *visit, adm *kadm.Client, form url.Values, committed kadm.OffsetResponses) ([]*offsetRow, error) {
+func planReset(v *pageRequest, adm *kadm.Client, form url.Values, committed kadm.OffsetResponses) ([]*offsetRow, error) {
 	partition, err := formNumber(form, "partition", 32)
 	if err != nil {
 		return nil, err
@@ -113,7 +113,7 @@ func planReset(v *visit, adm *kadm.Client, form url.Values, committed kadm.Offse
 }
 
 // resetTarget returns a function that finds the offset that a form means in a partition.
-func resetTarget(v *visit, adm *kadm.Client, form url.Values, topics []string) (func(*report.Partition) (int64, error), error) {
+func resetTarget(v *pageRequest, adm *kadm.Client, form url.Values, topics []string) (func(*report.Partition) (int64, error), error) {
 	switch form.Get("to") {
 	case "earliest":
 		return func(p *report.Partition) (int64, error) { return p.Start, nil }, nil
@@ -149,7 +149,7 @@ func resetTarget(v *visit, adm *kadm.Client, form url.Values, topics []string) (
 }
 
 // resetOffsets commits the offsets of a preview. Each is "TOPIC PARTITION OFFSET".
-func resetOffsets(v *visit) error {
+func resetOffsets(v *pageRequest) error {
 	id, offsets := v.r.PostForm.Get("id"), kadm.Offsets{}
 	for _, text := range v.r.PostForm["target"] {
 		o := kadm.Offset{LeaderEpoch: -1}

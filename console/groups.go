@@ -61,7 +61,7 @@ func groupState(state string) tag {
 
 // allGroups asks each broker for the groups that it coordinates. complete is false if a broker has
 // not answered, or still loads its groups.
-func (v *visit) allGroups(client *kgo.Client) (rows []*groupRow, complete bool) {
+func (v *pageRequest) allGroups(client *kgo.Client) (rows []*groupRow, complete bool) {
 	ctx, stop := context.WithTimeout(v.ctx, partTimeout)
 	defer stop()
 	complete = true
@@ -86,7 +86,7 @@ func (v *visit) allGroups(client *kgo.Client) (rows []*groupRow, complete bool) 
 
 // listGroups returns groups with their lag. rs must have the partitions. With a topic, it returns
 // the groups that have offsets in it. choose selects the rows to show.
-func (v *visit) listGroups(rs *report.Reports, topic string, choose func([]*groupRow) []*groupRow) *groupList {
+func (v *pageRequest) listGroups(rs *report.Reports, topic string, choose func([]*groupRow) []*groupRow) *groupList {
 	client, err := v.client()
 	if err != nil {
 		return &groupList{Gap: explain(err).text}
@@ -130,7 +130,7 @@ func (v *visit) listGroups(rs *report.Reports, topic string, choose func([]*grou
 
 // measureGroups sets the topics and the lag of groups from their committed offsets, in one topic or
 // in all. Share groups commit none, and keep the lag that their coordinator has measured.
-func (v *visit) measureGroups(adm *kadm.Client, rows []*groupRow, topics map[string]report.Topic, only string) {
+func (v *pageRequest) measureGroups(adm *kadm.Client, rows []*groupRow, topics map[string]report.Topic, only string) {
 	ctx, stop := context.WithTimeout(v.ctx, partTimeout)
 	defer stop()
 	rows = slices.DeleteFunc(slices.Clone(rows), func(g *groupRow) bool { return g.Type == "share" })
@@ -156,11 +156,11 @@ func (v *visit) measureGroups(adm *kadm.Client, rows []*groupRow, topics map[str
 	}
 }
 
-func groupsPage(v *visit) error {
+func groupsPage(v *pageRequest) error {
 	return showGroups(v, page{Title: "Groups", Section: "/groups"}, "")
 }
 
-func topicGroupsPage(v *visit) error {
+func topicGroupsPage(v *pageRequest) error {
 	p, t, err := v.topicPage("groups")
 	if err != nil {
 		return err
@@ -168,7 +168,7 @@ func topicGroupsPage(v *visit) error {
 	return showGroups(v, p, t.Name)
 }
 
-func showGroups(v *visit, p page, topic string) error {
+func showGroups(v *pageRequest, p page, topic string) error {
 	var pages pager
 	rs := v.cluster.Reports.Ask(v.ctx, report.Request{Partitions: true, Topic: topic})
 	list := v.listGroups(rs, topic, func(all []*groupRow) (shown []*groupRow) {

@@ -22,12 +22,12 @@ type loginForm struct {
 	ProviderLogout string
 }
 
-func (v *visit) loginForm(next string) loginForm {
+func (v *pageRequest) loginForm(next string) loginForm {
 	next = localPath(next)
 	return loginForm{ByToken: v.console.cfg.Login == TokenLogin, Next: next, Provider: v.providerLink(next)}
 }
 
-func loginPage(v *visit) error {
+func loginPage(v *pageRequest) error {
 	form := v.loginForm(v.r.URL.Query().Get("next"))
 	if v.admitted {
 		return v.redirect(form.Next)
@@ -38,7 +38,7 @@ func loginPage(v *visit) error {
 	return v.render("login", page{Title: "Log in", Data: form})
 }
 
-func logIn(v *visit) error {
+func logIn(v *pageRequest) error {
 	form := v.loginForm(v.r.PostForm.Get("next"))
 	if v.admitted {
 		return v.redirect(form.Next)
@@ -65,7 +65,7 @@ func logIn(v *visit) error {
 
 // checkPassword checks a user's password, or the admin token. Wrong passwords count toward the same
 // limit as at the Kafka port. A token is too long to be guessed.
-func (v *visit) checkPassword(user, password string) error {
+func (v *pageRequest) checkPassword(user, password string) error {
 	if v.console.cfg.Login == TokenLogin {
 		if want, ok := v.stamp(""); !ok || want != sha256.Sum256([]byte(strings.TrimSpace(password))) {
 			return auth.ErrDenied
@@ -81,7 +81,7 @@ func (v *visit) checkPassword(user, password string) error {
 
 // stamp returns the hash of a user's credentials or of the admin token, and false if there are
 // none.
-func (v *visit) stamp(user string) (digest, bool) {
+func (v *pageRequest) stamp(user string) (digest, bool) {
 	if v.console.cfg.Login == TokenLogin {
 		token, err := admin.ReadToken(v.console.cfg.TokenFile)
 		return sha256.Sum256([]byte(token)), err == nil
@@ -90,7 +90,7 @@ func (v *visit) stamp(user string) (digest, bool) {
 	return sha256.Sum256(stamp), ok
 }
 
-func logOut(v *visit) error {
+func logOut(v *pageRequest) error {
 	if v.session != nil {
 		v.console.sessions.end(v.session)
 		v.setCookie(v.cookieName(), "", -1)
@@ -103,7 +103,7 @@ func logOut(v *visit) error {
 
 // findSession returns the visitor's session and groups. It returns nil if there is no session, if
 // the user was deleted or got another password, or if the provider no longer confirms the login.
-func (v *visit) findSession() (s *session, groups []string) {
+func (v *pageRequest) findSession() (s *session, groups []string) {
 	cookie, err := v.r.Cookie(v.cookieName())
 	if err != nil {
 		return nil, nil
@@ -129,9 +129,11 @@ func (v *visit) findSession() (s *session, groups []string) {
 }
 
 // cookieName differs between brokers, because browsers send a host's cookies to all of its ports.
-func (v *visit) cookieName() string { return fmt.Sprintf("tidewater_session_%d", v.console.cfg.Node) }
+func (v *pageRequest) cookieName() string {
+	return fmt.Sprintf("tidewater_session_%d", v.console.cfg.Node)
+}
 
-func (v *visit) setCookie(name, value string, seconds int) {
+func (v *pageRequest) setCookie(name, value string, seconds int) {
 	// The origin or console-url shows that a proxy in front of the broker uses TLS.
 	secure := v.r.TLS != nil || strings.HasPrefix(v.r.Header.Get("Origin"), "https://") ||
 		strings.HasPrefix(v.r.URL.Path, providerPath) && strings.HasPrefix(v.console.cfg.URL, "https://")

@@ -25,7 +25,7 @@ const (
 // providerLink returns the link that begins a login at the provider. It is a link, because the
 // Content-Security-Policy stops a form that leads to another site. It names the console's own URL,
 // because the provider sends the browser there, and the ticket's cookie must be of that host.
-func (v *visit) providerLink(next string) *link {
+func (v *pageRequest) providerLink(next string) *link {
 	cfg := &v.console.cfg
 	if cfg.Provider == nil {
 		return nil
@@ -35,7 +35,7 @@ func (v *visit) providerLink(next string) *link {
 
 // beginProviderLogin sends the browser to the provider. Another site can link here, but the person
 // then logs in with their own account.
-func beginProviderLogin(v *visit) error {
+func beginProviderLogin(v *pageRequest) error {
 	next := localPath(v.r.URL.Query().Get("next"))
 	if v.admitted {
 		return v.redirect(next)
@@ -49,7 +49,7 @@ func beginProviderLogin(v *visit) error {
 }
 
 // finishProviderLogin takes the provider's answer, and begins a session.
-func finishProviderLogin(v *visit) error {
+func finishProviderLogin(v *pageRequest) error {
 	provider, answer := v.console.cfg.Provider, v.r.URL.Query()
 	var ticket string
 	if cookie, err := v.r.Cookie(v.ticketName()); err == nil {
@@ -94,7 +94,7 @@ func finishProviderLogin(v *visit) error {
 }
 
 // checkProviderUser decides whether a person who has logged in at the provider may use the console.
-func (v *visit) checkProviderUser(login *auth.Login) error {
+func (v *pageRequest) checkProviderUser(login *auth.Login) error {
 	who, name := login.Client(v.from.String()), loglimit.Cut(string(login.Principal))
 	// At some providers people choose their names, and one could choose that of an administrator.
 	if _, local := v.cluster.Stamp(who.Principal.User()); local || who.Principal == auth.Anonymous {
@@ -115,7 +115,7 @@ func (v *visit) checkProviderUser(login *auth.Login) error {
 }
 
 // providerLoginFailed logs a failed login, and shows the login page with the reason.
-func (v *visit) providerLoginFailed(next, user string, err error) error {
+func (v *pageRequest) providerLoginFailed(next, user string, err error) error {
 	v.cluster.Logins.Attempts.Failed("console", user, v.from, err)
 	p := page{Title: "Log in", Status: http.StatusForbidden, Data: v.loginForm(next)}
 	switch r := (*refusal)(nil); {
@@ -135,4 +135,6 @@ func (v *visit) providerLoginFailed(next, user string, err error) error {
 }
 
 // ticketName is the name of the cookie of a login in progress.
-func (v *visit) ticketName() string { return fmt.Sprintf("tidewater_login_%d", v.console.cfg.Node) }
+func (v *pageRequest) ticketName() string {
+	return fmt.Sprintf("tidewater_login_%d", v.console.cfg.Node)
+}

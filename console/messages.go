@@ -88,7 +88,7 @@ func showValue(v decode.Value, bytes int, indent bool, bytesMax int) shownValue 
 func (s shownValue) Null() bool { return s.Format == decode.Null }
 
 // messagesFrame returns the page that all views of messages share.
-func (v *visit) messagesFrame() (page, *cluster.Topic, error) {
+func (v *pageRequest) messagesFrame() (page, *cluster.Topic, error) {
 	p, t, err := v.topicPage("messages")
 	if err != nil {
 		return p, nil, err
@@ -101,9 +101,9 @@ func (v *visit) messagesFrame() (page, *cluster.Topic, error) {
 }
 
 // partial reports whether a script asks for a part of a page.
-func (v *visit) partial() bool { return v.r.Header.Get("HX-Request") != "" }
+func (v *pageRequest) partial() bool { return v.r.Header.Get("HX-Request") != "" }
 
-func messagesPage(v *visit) error {
+func messagesPage(v *pageRequest) error {
 	p, t, err := v.messagesFrame()
 	if err == nil {
 		err = v.need(auth.Read, auth.Topic, t.Name)
@@ -131,7 +131,7 @@ func messagesPage(v *visit) error {
 	return v.render("messages", p)
 }
 
-func (l *messageList) fill(v *visit) error {
+func (l *messageList) fill(v *pageRequest) error {
 	m, err := v.messageReader(l.Topic, l.Query)
 	if err != nil {
 		return err

@@ -28,7 +28,7 @@ type produceForm struct {
 	Note                                           string
 }
 
-func (v *visit) produceFrame() (page, error) {
+func (v *pageRequest) produceFrame() (page, error) {
 	p, t, err := v.messagesFrame()
 	if err != nil {
 		return p, err
@@ -44,7 +44,7 @@ func (v *visit) produceFrame() (page, error) {
 }
 
 // producePage shows the form, filled with a message if the query names one.
-func producePage(v *visit) error {
+func producePage(v *pageRequest) error {
 	p, err := v.produceFrame()
 	if err != nil {
 		return err
@@ -138,7 +138,7 @@ func (f *produceForm) record(topic string, partitions int) (r *kgo.Record, err e
 	return r, nil
 }
 
-func produceMessage(v *visit) error {
+func produceMessage(v *pageRequest) error {
 	p, err := v.produceFrame()
 	if err != nil {
 		return err
@@ -168,7 +168,7 @@ func brokenJSON(value []byte) bool {
 	return len(value) > 0 && (value[0] == '{' || value[0] == '[') && !json.Valid(value)
 }
 
-func (v *visit) produce(topic string, form *produceForm) (*kgo.Record, error) {
+func (v *pageRequest) produce(topic string, form *produceForm) (*kgo.Record, error) {
 	t := v.cluster.View().TopicByName(topic)
 	if t == nil {
 		return nil, kerr.UnknownTopicOrPartition

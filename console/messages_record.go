@@ -39,7 +39,7 @@ type shownHeader struct {
 }
 
 // withMessage reads one record of any transaction, and passes it to use.
-func (v *visit) withMessage(topic, partition, offset string, use func(*messageReader, *browse.Record) error) error {
+func (v *pageRequest) withMessage(topic, partition, offset string, use func(*messageReader, *browse.Record) error) error {
 	in := v.r.URL.Query()
 	q, err := parseMessageQuery(map[string][]string{"from": {"offset"}, "offset": {offset}, "partition": {cmp.Or(partition, "none")},
 		"uncommitted": {"1"}, "key": in["key"], "value": in["value"]})
@@ -65,7 +65,7 @@ func (v *visit) withMessage(topic, partition, offset string, use func(*messageRe
 	})
 }
 
-func messagePage(v *visit) error {
+func messagePage(v *pageRequest) error {
 	p, t, err := v.messagesFrame()
 	if err != nil {
 		return err
@@ -103,13 +103,13 @@ func (m *messageReader) detail(topic string, r *browse.Record) *messageDetail {
 }
 
 // attach makes the response a file that no browser shows as a page.
-func (v *visit) attach(name string) {
+func (v *pageRequest) attach(name string) {
 	v.w.Header().Set("Content-Type", "application/octet-stream")
 	v.w.Header().Set("Content-Disposition", `attachment; filename="`+name+`"`) // names of topics need no escaping
 }
 
 // downloadMessagePart sends the bytes of a key or value, or the whole message as JSON.
-func downloadMessagePart(v *visit) error {
+func downloadMessagePart(v *pageRequest) error {
 	_, t, err := v.topicPage("messages")
 	if err != nil {
 		return err
@@ -140,23 +140,23 @@ func downloadMessagePart(v *visit) error {
 	})
 }
 
-// downloaded is a message as JSON. Its key and value are decoded. Bytes that are neither text nor
+// messageJSON is a message as JSON. Its key and value are decoded. Bytes that are neither text nor
 // decoded are base64, under the names that "tidewater consume" uses.
-type downloaded struct {
-	Topic       string             `json:"topic"`
-	Partition   int32              `json:"partition"`
-	Offset      int64              `json:"offset"`
-	Timestamp   string             `json:"timestamp"`
-	Transaction browse.State       `json:"transaction,omitempty"`
-	Key         any                `json:"key,omitempty"`
-	KeyBytes    []byte             `json:"key_base64,omitempty"`
-	Value       any                `json:"value,omitempty"`
-	ValueBytes  []byte             `json:"value_base64,omitempty"`
-	Headers     []downloadedHeader `json:"headers,omitempty"`
-	Error       string             `json:"error,omitempty"`
+type messageJSON struct {
+	Topic       string       `json:"topic"`
+	Partition   int32        `json:"partition"`
+	Offset      int64        `json:"offset"`
+	Timestamp   string       `json:"timestamp"`
+	Transaction browse.State `json:"transaction,omitempty"`
+	Key         any          `json:"key,omitempty"`
+	KeyBytes    []byte       `json:"key_base64,omitempty"`
+	Value       any          `json:"value,omitempty"`
+	ValueBytes  []byte       `json:"value_base64,omitempty"`
+	Headers     []headerJSON `json:"headers,omitempty"`
+	Error       string       `json:"error,omitempty"`
 }
 
-type downloadedHeader struct {
+type headerJSON struct {
 	Key        string `json:"key"`
 	Value      any    `json:"value,omitempty"`
 	ValueBytes []byte `json:"value_base64,omitempty"`
@@ -173,7 +173,7 @@ func valueOrBytes(v decode.Value, raw []byte) (any, []byte) {
 }
 
 func (m *messageReader) line(topic string, r *browse.Record) []byte {
-	d := downloaded{Topic: topic, Partition: r.Partition, Offset: int64(r.Offset), Transaction: r.State, Error: r.Unreadable,
+	d := messageJSON{Topic: topic, Partition: r.Partition, Offset: int64(r.Offset), Transaction: r.State, Error: r.Unreadable,
 		Timestamp: time.UnixMilli(r.Timestamp).UTC().Format(time.RFC3339Nano)}
 	if r.Unreadable == "" {
 		key, value := m.decode(r)
@@ -181,7 +181,7 @@ func (m *messageReader) line(topic string, r *browse.Record) []byte {
 		d.Value, d.ValueBytes = valueOrBytes(value, r.Value)
 	}
 	for _, h := range r.Headers {
-		one := downloadedHeader{Key: h.Key}
+		one := headerJSON{Key: h.Key}
 		one.Value, one.ValueBytes = valueOrBytes(decode.Plain(h.Value), h.Value)
 		d.Headers = append(d.Headers, one)
 	}
@@ -205,7 +205,7 @@ const (
 
 // downloadMessages sends the messages of a list, and of its following pages, as lines of JSON. If
 // the file lacks any, its last line says why.
-func downloadMessages(v *visit) error {
+func downloadMessages(v *pageRequest) error {
 	_, t, err := v.topicPage("messages")
 	if err != nil {
 		return err

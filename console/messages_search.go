@@ -30,7 +30,7 @@ const (
 
 // messageReader reads and decodes the records of one topic for one request.
 type messageReader struct {
-	v       *visit
+	v       *pageRequest
 	q       *messageQuery
 	topic   string
 	log     *browse.Topic
@@ -46,7 +46,7 @@ type messageReader struct {
 	withoutTable bool
 }
 
-func (v *visit) messageReader(topic string, q *messageQuery) (*messageReader, error) {
+func (v *pageRequest) messageReader(topic string, q *messageQuery) (*messageReader, error) {
 	if err := v.need(auth.Read, auth.Topic, topic); err != nil {
 		return nil, err
 	}
@@ -66,14 +66,14 @@ func (v *visit) messageReader(topic string, q *messageQuery) (*messageReader, er
 
 // fromOtherSite reports whether another site has made the browser load this address. That site
 // cannot read the answer, but the time that a search takes would tell it about the records.
-func (v *visit) fromOtherSite() bool {
+func (v *pageRequest) fromOtherSite() bool {
 	site := v.r.Header.Get("Sec-Fetch-Site")
 	return site == "cross-site" || site == "same-site"
 }
 
 // loadSchema is a decode.Lookup. Load asks the registry before it reads the cache, and that request
 // checks the visitor's rights.
-func (v *visit) loadSchema(ctx context.Context, ref serde.Ref) (*serde.Schema, error) {
+func (v *pageRequest) loadSchema(ctx context.Context, ref serde.Ref) (*serde.Schema, error) {
 	return v.cluster.SchemaCache.Load(ctx, func(_ context.Context, path string) (schema.Answer, error) { return v.schemas(path) }, ref)
 }
 

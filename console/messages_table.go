@@ -99,20 +99,20 @@ var scriptParser = sync.OnceValue(func() *participle.Parser[scriptOr] {
 })
 
 // testOfFilter returns what a record must meet to pass the search's filter.
-func testOfFilter(q *messageQuery) (sql.Test, bool) {
+func testOfFilter(q *messageQuery) (sql.SearchPredicate, bool) {
 	if q.Filter == "" || len(q.Filter) > filter.SourceBytesMax { // the length bounds the parser's depth
-		return sql.Test{}, false
+		return sql.SearchPredicate{}, false
 	}
 	script, err := scriptParser().ParseString("", q.Filter)
 	if err != nil {
-		return sql.Test{}, false
+		return sql.SearchPredicate{}, false
 	}
 	return script.test(q), true
 }
 
-func (s *scriptOr) test(q *messageQuery) (or sql.Test) {
+func (s *scriptOr) test(q *messageQuery) (or sql.SearchPredicate) {
 	for _, all := range s.Any {
-		var and sql.Test
+		var and sql.SearchPredicate
 		for _, t := range all.All {
 			and.All = append(and.All, t.test(q))
 		}
@@ -122,18 +122,18 @@ func (s *scriptOr) test(q *messageQuery) (or sql.Test) {
 }
 
 // test returns the zero Test, which every record meets, for what a row cannot decide.
-func (s *scriptTest) test(q *messageQuery) sql.Test {
+func (s *scriptTest) test(q *messageQuery) sql.SearchPredicate {
 	switch {
 	case s.Inner != nil:
 		return s.Inner.test(q)
 	case s.Method, s.Operator[0] == '!', s.Operand == "null":
-		return sql.Test{}
+		return sql.SearchPredicate{}
 	case s.Path[0] == "key" && q.Key != decode.Auto, s.Path[0] == "value" && q.Value != decode.Auto:
-		return sql.Test{} // a format that somebody chose gives other values than the table has
+		return sql.SearchPredicate{} // a format that somebody chose gives other values than the table has
 	case slices.Contains(s.Path, "length"):
-		return sql.Test{} // a value that cannot be decoded is a text, and has a length, too
+		return sql.SearchPredicate{} // a value that cannot be decoded is a text, and has a length, too
 	}
-	t := sql.Test{Path: s.Path, Operator: s.Operator}
+	t := sql.SearchPredicate{Path: s.Path, Operator: s.Operator}
 	if s.Operator[0] == '=' {
 		t.Operator = "="
 	}
@@ -141,13 +141,13 @@ func (s *scriptTest) test(q *messageQuery) sql.Test {
 	case err == nil:
 		t.Operand = number
 	case s.Operator != "===": // the others convert between types: 1 == '1'
-		return sql.Test{}
+		return sql.SearchPredicate{}
 	case s.Operand == "true" || s.Operand == "false":
 		t.Operand = s.Operand == "true"
 	case s.Operand[0] == '\'' || s.Operand[0] == '"':
 		t.Operand = s.Operand[1 : len(s.Operand)-1]
 	default: // a number that is too large
-		return sql.Test{}
+		return sql.SearchPredicate{}
 	}
 	return t
 }

@@ -10,7 +10,7 @@ import (
 )
 
 // describe writes "?" for a test that every record meets.
-func describe(t sql.Test) string {
+func describe(t sql.SearchPredicate) string {
 	parts, separator := t.All, " & "
 	if t.Any != nil {
 		parts, separator = t.Any, " | "

@@ -43,7 +43,7 @@ type finding struct {
 	URL           string
 }
 
-func overviewPage(v *visit) error {
+func overviewPage(v *pageRequest) error {
 	var o overview
 	request := report.Request{Partitions: true, Series: []string{
 		report.Written, report.Read, report.AckMedian, report.AckP99, report.DiskBytes, report.BucketBytes,
@@ -54,7 +54,7 @@ func overviewPage(v *visit) error {
 	reported := rs.Topics()
 	o.Groups = v.listGroups(rs, "", func(all []*groupRow) []*groupRow { return all[:min(len(all), overviewGroups)] })
 	if v.may(auth.Describe, auth.Cluster, auth.ClusterName) {
-		status, watched := v.cluster.Admin.Status(v.ctx), watchedOf(v.cluster)
+		status, watched := v.cluster.Admin.Status(v.ctx), watchViewOf(v.cluster)
 		o.Findings = slices.Concat(findings(status), slowPartitions(v, reported), lateGroups(o.Groups.Rows), watched.Findings)
 		o.Health = clusterVerdict(status, len(o.Findings))
 		o.Tiles, o.Charts = overviewTiles(v.cluster, rs), slices.Concat(overviewCharts(v.cluster, rs), watched.charts(rs))

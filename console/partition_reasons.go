@@ -80,7 +80,7 @@ func reasonRank(r reason) int {
 
 // slowPartitions returns a finding for the worst partition of each topic that the visitor may
 // describe, the worst first.
-func slowPartitions(v *visit, topics map[string]report.Topic) (all []finding) {
+func slowPartitions(v *pageRequest, topics map[string]report.Topic) (all []finding) {
 	statuses, _ := v.cluster.Admin.Partitions("") // only the name of a topic can be wrong
 	type topicReason struct {
 		reason

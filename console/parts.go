@@ -40,31 +40,31 @@ func listNodes(nodes []int32) string {
 // bar is a horizontal bar of coloured pieces, with a text for those who cannot see it.
 type bar struct {
 	Label  string
-	Pieces []piece
+	Pieces []barSegment
 }
 
-// piece is a part of a bar. X and Width are percentages.
-type piece struct {
+// barSegment is a part of a bar. X and Width are percentages.
+type barSegment struct {
 	Class    string
 	X, Width float64
 }
 
-// share is an amount that gets a piece.
-type share struct {
+// barValue is an amount that gets a piece.
+type barValue struct {
 	class  string
 	amount int64
 }
 
-// pieceMin is the smallest width of a piece, so that a small amount stays visible.
-const pieceMin = 1.0
+// barSegmentMin is the smallest width of a piece, so that a small amount stays visible.
+const barSegmentMin = 1.0
 
 // newBar returns a bar whose whole width stands for total.
-func newBar(label string, total int64, shares ...share) bar {
+func newBar(label string, total int64, shares ...barValue) bar {
 	b, x := bar{Label: label}, 0.0
 	for _, s := range shares {
 		if s.amount > 0 && total > 0 {
-			width := max(100*float64(s.amount)/float64(total), pieceMin)
-			b.Pieces = append(b.Pieces, piece{s.class, x, width})
+			width := max(100*float64(s.amount)/float64(total), barSegmentMin)
+			b.Pieces = append(b.Pieces, barSegment{s.class, x, width})
 			x += width
 		}
 	}
@@ -78,7 +78,8 @@ func newBar(label string, total int64, shares ...share) bar {
 // bytesBar shows where the bytes of a topic, or of several, lie.
 func bytesBar(t report.Topic) bar {
 	label := fmt.Sprintf("%s in the bucket, %s on local disks, %s in memory", formatBytes(t.BucketBytes), formatBytes(t.DiskBytes), formatBytes(t.MemoryBytes))
-	return newBar(label, t.BucketBytes+t.DiskBytes+t.MemoryBytes, share{"bucket", t.BucketBytes}, share{"disk", t.DiskBytes}, share{"memory", t.MemoryBytes})
+	return newBar(label, t.BucketBytes+t.DiskBytes+t.MemoryBytes, barValue{"bucket", t.BucketBytes}, barValue{"disk", t.DiskBytes},
+		barValue{"memory", t.MemoryBytes})
 }
 
 // tile is one number with its unit. Line and Area are the paths of its sparkline, if it has one.
@@ -149,7 +150,7 @@ func (p page) withCharts() page {
 }
 
 // span returns the span that the query parameter "span" chooses, and links to all spans.
-func (v *visit) span() (chosen report.Span, links []link) {
+func (v *pageRequest) span() (chosen report.Span, links []link) {
 	for span, s := range []struct{ value, text string }{{"15m", "15 minutes"}, {"1h", "1 hour"}, {"24h", "24 hours"}} {
 		if v.r.URL.Query().Get("span") == s.value {
 			chosen = report.Span(span)
@@ -161,7 +162,7 @@ func (v *visit) span() (chosen report.Span, links []link) {
 }
 
 // withQuery returns the address of the current page with one query parameter changed.
-func (v *visit) withQuery(key, value string) string {
+func (v *pageRequest) withQuery(key, value string) string {
 	query := url.Values(maps.Clone(v.r.URL.Query()))
 	query.Del("done")
 	query.Set(key, value)
@@ -178,7 +179,7 @@ type pager struct {
 }
 
 // paginate returns the part of a list that the query parameter "page" chooses.
-func paginate[T any](v *visit, all []T) ([]T, pager) {
+func paginate[T any](v *pageRequest, all []T) ([]T, pager) {
 	n, _ := strconv.Atoi(v.r.URL.Query().Get("page")) // anything else is the first page
 	n = min(max(n, 1), max((len(all)+rowsMax-1)/rowsMax, 1))
 	p := pager{First: (n-1)*rowsMax + 1, Last: min(n*rowsMax, len(all)), Total: len(all)}
@@ -194,7 +195,7 @@ func paginate[T any](v *visit, all []T) ([]T, pager) {
 // ages returns how old the records at some positions are, by their timestamps. The result lacks
 // those that no broker could read in time, and all after the first report.TimesMax. An age can be
 // noRecord.
-func (v *visit) ages(positions []report.Position) map[report.Position]time.Duration {
+func (v *pageRequest) ages(positions []report.Position) map[report.Position]time.Duration {
 	ages := map[report.Position]time.Duration{}
 	if len(positions) == 0 {
 		return ages
@@ -248,7 +249,7 @@ func (l *lag) add(p *report.Partition, offset int64) {
 const lateAfter = time.Minute
 
 // timeLags sets Behind in some lags.
-func (v *visit) timeLags(lags []*lag) {
+func (v *pageRequest) timeLags(lags []*lag) {
 	var positions []report.Position
 	for _, l := range lags {
 		if l.Records > 0 && !slices.Contains(positions, l.next) {

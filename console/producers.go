@@ -40,7 +40,7 @@ func (p producerRow) Wrote() string {
 	return formatAgo(time.UnixMilli(p.LastTimestamp))
 }
 
-func producersPage(v *visit) error {
+func producersPage(v *pageRequest) error {
 	form := v.r.URL.Query()
 	data := map[string]any{"Topic": form.Get("topic"), "Partition": cmp.Or(form.Get("partition"), "0")}
 	p := page{Title: "Transactions", Section: "/transactions", Tabs: transactionTabs(true), Data: data}
@@ -55,7 +55,7 @@ func producersPage(v *visit) error {
 }
 
 // describeProducers adds the producers of a partition to the data of their page.
-func describeProducers(v *visit, topic string, partition int32, data map[string]any) error {
+func describeProducers(v *pageRequest, topic string, partition int32, data map[string]any) error {
 	if err := v.need(auth.Read, auth.Topic, topic); err != nil {
 		return err
 	}

@@ -12,27 +12,27 @@ import (
 // Each fault gets its own reason, and a healthy group gets none. test/e2e/console/operator.mjs
 // causes the faults in a real cluster.
 func TestReasonsOfALag(t *testing.T) {
-	stuck := report.Reading{Still: 2 * time.Minute, Written: 200, Window: time.Minute}
-	for want, change := range map[string]func(*lagFacts){
-		"":                                 func(f *lagFacts) { f.row.Lag.Behind.Tone = "ok" },
-		"has no leader":                    func(f *lagFacts) { f.row.Log = nil },
-		"the group has no members":         func(f *lagFacts) { f.group.Members, f.row.member, f.reading = nil, nil, stuck },
-		"its consumer reads 20":            func(f *lagFacts) { f.group.Members, f.row.member = nil, nil },
-		"its consumer has committed":       func(f *lagFacts) { f.group, f.row.member, f.reading = nil, nil, stuck },
-		"the group is rebalancing":         func(f *lagFacts) { f.group.State, f.reading = "PreparingRebalance", stuck },
-		"no member reads it":               func(f *lagFacts) { f.row.member, f.reading = nil, stuck },
-		"transaction is open at offset 41": func(f *lagFacts) { f.row.Log.Undecided, f.reading = 959, stuck },
-		"a quota throttles the member app": func(f *lagFacts) { f.throttled = true },
+	stuck := report.GroupProgress{Still: 2 * time.Minute, Written: 200, Window: time.Minute}
+	for want, change := range map[string]func(*lagInputs){
+		"":                                 func(f *lagInputs) { f.row.Lag.Behind.Tone = "ok" },
+		"has no leader":                    func(f *lagInputs) { f.row.Log = nil },
+		"the group has no members":         func(f *lagInputs) { f.group.Members, f.row.member, f.reading = nil, nil, stuck },
+		"its consumer reads 20":            func(f *lagInputs) { f.group.Members, f.row.member = nil, nil },
+		"its consumer has committed":       func(f *lagInputs) { f.group, f.row.member, f.reading = nil, nil, stuck },
+		"the group is rebalancing":         func(f *lagInputs) { f.group.State, f.reading = "PreparingRebalance", stuck },
+		"no member reads it":               func(f *lagInputs) { f.row.member, f.reading = nil, stuck },
+		"transaction is open at offset 41": func(f *lagInputs) { f.row.Log.Undecided, f.reading = 959, stuck },
+		"a quota throttles the member app": func(f *lagInputs) { f.throttled = true },
 		// The open transaction is far ahead, so the member does not wait for it.
-		"app has committed nothing there for 2 min":                 func(f *lagFacts) { f.row.Log.Undecided, f.reading = 5, stuck },
-		"reads 20 records/s while producers write 200 records/s. A": func(*lagFacts) {},
-		"more members do not help":                                  func(f *lagFacts) { f.hot = true },
-		"it needs 9.6 s":                                            func(f *lagFacts) { f.reading.Read = 300 },
+		"app has committed nothing there for 2 min":                 func(f *lagInputs) { f.row.Log.Undecided, f.reading = 5, stuck },
+		"reads 20 records/s while producers write 200 records/s. A": func(*lagInputs) {},
+		"more members do not help":                                  func(f *lagInputs) { f.hot = true },
+		"it needs 9.6 s":                                            func(f *lagInputs) { f.reading.Read = 300 },
 	} {
 		g := &group{State: "Stable", Members: []member{{Client: "app"}}}
 		row := &offsetRow{Topic: "t", Partition: 2, Committed: 40, Log: &report.Partition{End: 1000},
 			Lag: lag{Records: 960, Behind: tag{Tone: "warn"}}, Reader: "app", member: &g.Members[0]}
-		f := lagFacts{group: g, row: row, partitions: 3, reading: report.Reading{Read: 20, Written: 200, Window: time.Minute}}
+		f := lagInputs{group: g, row: row, partitions: 3, reading: report.GroupProgress{Read: 20, Written: 200, Window: time.Minute}}
 		change(&f)
 		wantReason(t, f.reason(), want)
 	}
@@ -40,7 +40,7 @@ func TestReasonsOfALag(t *testing.T) {
 
 func TestMarkersAreNoReasonOfALag(t *testing.T) {
 	row := &offsetRow{Committed: 40, Log: &report.Partition{End: 41}, Lag: lag{Records: 1, Behind: behindByMarkers}}
-	wantReason(t, lagFacts{row: row, reading: report.Reading{Still: time.Hour}}.reason(), "")
+	wantReason(t, lagInputs{row: row, reading: report.GroupProgress{Still: time.Hour}}.reason(), "")
 }
 
 func wantReason(t *testing.T, r reason, want string) {

@@ -94,7 +94,7 @@ var templates = sync.OnceValue(func() map[string]*template.Template {
 })
 
 // render sends a whole page: the layout around the "content" of templates/pages/NAME.html.
-func (v *visit) render(name string, p page) error {
+func (v *pageRequest) render(name string, p page) error {
 	p.FormToken, p.URL, p.Notice = v.formToken(), v.r.URL.RequestURI(), notices[v.r.URL.Query().Get("done")]
 	if v.admitted {
 		p.Frame = v.frame(p.Section)
@@ -103,7 +103,7 @@ func (v *visit) render(name string, p page) error {
 }
 
 // fragment sends one template that templates/pages/NAME.html defines, for htmx.
-func (v *visit) fragment(name, part string, data any) error {
+func (v *pageRequest) fragment(name, part string, data any) error {
 	return v.send(http.StatusOK, name, part, data)
 }
 
@@ -116,7 +116,7 @@ func execute(name, part string, data any) ([]byte, error) {
 	return out.Bytes(), nil
 }
 
-func (v *visit) send(status int, name, part string, data any) error {
+func (v *pageRequest) send(status int, name, part string, data any) error {
 	text, err := execute(name, part, data)
 	if err != nil {
 		return err
@@ -133,7 +133,7 @@ func write(w http.ResponseWriter, status int, body []byte) {
 	_, _ = w.Write(body) // a browser that went away is no loss
 }
 
-func (v *visit) frame(section string) *frame {
+func (v *pageRequest) frame(section string) *frame {
 	item := func(text, url string) link { return link{text, url, url == section} }
 	f := &frame{
 		Data: []link{item("Overview", "/"), item("Topics", "/topics"), item("Groups", "/groups"),

@@ -22,7 +22,7 @@ type roleCard struct {
 // Cut reports whether the card leaves out members or ACLs.
 func (c roleCard) Cut() bool { return max(c.MembersTotal, c.ACLTotal) > roleRowsMax }
 
-func rolesPage(v *visit) error {
+func rolesPage(v *pageRequest) error {
 	client, err := v.client()
 	if err != nil {
 		return err
@@ -48,7 +48,7 @@ func rolesPage(v *visit) error {
 
 // accountPage shows the visitor's principal, groups and roles. It needs no ACL: people who lack a
 // right find here what to tell an administrator.
-func accountPage(v *visit) error {
+func accountPage(v *pageRequest) error {
 	data := map[string]any{"Who": v.who, "Enforced": v.cluster.Authorizer != nil}
 	if z := v.cluster.Authorizer; z != nil {
 		data["Roles"], data["Super"] = z.Rules().RolesOf(&v.who), z.SuperUsers[v.who.Principal]

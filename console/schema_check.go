@@ -22,7 +22,7 @@ const (
 
 // askRegistry runs a request to the schema registry within the limits, if the visitor may read
 // schemas.
-func askRegistry(v *visit, request func() (schema.Answer, error)) (answer schema.Answer, err error) {
+func askRegistry(v *pageRequest, request func() (schema.Answer, error)) (answer schema.Answer, err error) {
 	if err := v.need(auth.Read, auth.Topic, schema.Topic); err != nil {
 		return answer, err
 	}
@@ -38,7 +38,7 @@ func schemaCheckURL(subject string) string {
 
 // schemaCheckPage checks whether a subject would accept a schema. It registers nothing. The form
 // begins with the newest version, and is posted because a schema is too long for a URL.
-func schemaCheckPage(v *visit) error {
+func schemaCheckPage(v *pageRequest) error {
 	subject := v.r.URL.Query().Get("subject")
 	var newest struct {
 		schemaVersion
@@ -79,7 +79,7 @@ func schemaCheckPage(v *visit) error {
 }
 
 // incompatibilities returns why a subject would refuse a schema, nothing if it would accept it.
-func incompatibilities(v *visit, subject, language, text string, references json.RawMessage) ([]string, error) {
+func incompatibilities(v *pageRequest, subject, language, text string, references json.RawMessage) ([]string, error) {
 	if strings.TrimSpace(text) == "" || len(text) > checkedBytesMax {
 		return nil, refuse(http.StatusBadRequest, "Paste a schema of at most 1 MiB.")
 	}

@@ -65,7 +65,7 @@ func nesting(text string) (deepest int) {
 func subjectURL(subject string) string { return "/schema?subject=" + url.QueryEscape(subject) }
 
 // readSchemas decodes what the schema registry has at a path.
-func (v *visit) readSchemas(path string, into any) error {
+func (v *pageRequest) readSchemas(path string, into any) error {
 	answer, err := v.schemas(path)
 	if err != nil {
 		return err
@@ -82,7 +82,7 @@ func decodeRegistryAnswer(answer schema.Answer, into any) error {
 	return json.Unmarshal(answer.Body, into)
 }
 
-func schemasPage(v *visit) error {
+func schemasPage(v *pageRequest) error {
 	var subjects []string
 	if err := v.readSchemas("/subjects", &subjects); err != nil {
 		return err
@@ -99,7 +99,7 @@ func schemasPage(v *visit) error {
 }
 
 // schemaPage shows a version of a subject, and how it differs from the version before.
-func schemaPage(v *visit) error {
+func schemaPage(v *pageRequest) error {
 	subject := v.r.URL.Query().Get("subject")
 	path := "/subjects/" + url.PathEscape(subject) + "/versions"
 	var versions []int

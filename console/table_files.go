@@ -11,7 +11,7 @@ import (
 
 // tableFilesPage lists the data files of a snapshot. Its links to other pages name that snapshot,
 // so that commits in between neither hide nor repeat a file.
-func tableFilesPage(v *visit) error {
+func tableFilesPage(v *pageRequest) error {
 	p, t, err := v.tableFrame()
 	if err == nil {
 		err = v.awaitTableRead()

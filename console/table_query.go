@@ -49,7 +49,7 @@ func newQueryForm(topic string, t *scan.Table) *queryForm {
 }
 
 // choose selects the snapshot that the URL names, and returns its id, or nil for the current one.
-func (f *queryForm) choose(v *visit) (*int64, error) {
+func (f *queryForm) choose(v *pageRequest) (*int64, error) {
 	if f.Snapshot = v.r.URL.Query().Get("snapshot"); f.Snapshot == "" {
 		return nil, nil
 	}
@@ -81,7 +81,7 @@ type queryAnswer struct {
 }
 
 // loadTables returns a topic's table, followed by its dead letters if it has any.
-func (v *visit) loadTables(t *cluster.Topic) ([]*scan.Table, error) {
+func (v *pageRequest) loadTables(t *cluster.Topic) ([]*scan.Table, error) {
 	rows, dead, err := v.loadTable(t)
 	switch {
 	case errors.Is(err, catalog.ErrNoTable):
@@ -94,7 +94,7 @@ func (v *visit) loadTables(t *cluster.Topic) ([]*scan.Table, error) {
 	return []*scan.Table{rows}, nil
 }
 
-func tableQueryPage(v *visit) error {
+func tableQueryPage(v *pageRequest) error {
 	p, t, err := v.tableFrame()
 	if err != nil {
 		return err
@@ -122,7 +122,7 @@ func tableQueryPage(v *visit) error {
 }
 
 // fill runs the query that the URL has, if any.
-func (a *queryAnswer) fill(v *visit, t *cluster.Topic) error {
+func (a *queryAnswer) fill(v *pageRequest, t *cluster.Topic) error {
 	began := time.Now()
 	stale := v.freshenTable(t)
 	ctx, stop := context.WithTimeout(v.ctx, queryTimeout)
@@ -187,7 +187,7 @@ func (a *queryAnswer) fill(v *visit, t *cluster.Topic) error {
 
 // duckDB returns the statements that run a query in DuckDB, or nothing if this broker has no
 // catalog.
-func (v *visit) duckDB(t *scan.Table, text string) string {
+func (v *pageRequest) duckDB(t *scan.Table, text string) string {
 	if v.cluster.Catalog == nil {
 		return ""
 	}

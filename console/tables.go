@@ -43,12 +43,12 @@ type tableRow struct {
 	// because it does not load each table.
 	Dead int64
 	// Elsewhere is nil for a table that is only in the cluster's own catalog.
-	Elsewhere *elsewhere
+	Elsewhere *externalTableView
 }
 
 func newTableRow(t *cluster.Topic, s *topicconfig.Iceberg, reported report.Topic) *tableRow {
 	row := &tableRow{Name: s.Namespace + "." + strings.ReplaceAll(t.Name, ".", "_"), Topic: t.Name,
-		Mode: s.Mode, Files: reported.Files, Dead: reported.DeadLetters, Elsewhere: elsewhereOf(s, reported),
+		Mode: s.Mode, Files: reported.Files, Dead: reported.DeadLetters, Elsewhere: externalTableViewOf(s, reported),
 		Lag: lag{allowed: s.TargetLag}}
 	for n := range int32(len(t.Partitions)) {
 		if p := reported.Led[n]; p != nil {
@@ -85,7 +85,7 @@ func (t *tableRow) health() (tone, headline string) {
 }
 
 // tableRows returns the tables of the topics that the visitor may describe, by name.
-func (v *visit) tableRows(reported map[string]report.Topic) (rows []*tableRow) {
+func (v *pageRequest) tableRows(reported map[string]report.Topic) (rows []*tableRow) {
 	if v.cluster.Table == nil {
 		return nil
 	}
@@ -99,7 +99,7 @@ func (v *visit) tableRows(reported map[string]report.Topic) (rows []*tableRow) {
 }
 
 // timeTables finds out how far tables are behind. A table is not late within its target lag.
-func (v *visit) timeTables(rows []*tableRow) {
+func (v *pageRequest) timeTables(rows []*tableRow) {
 	var lags []*lag
 	for _, t := range rows {
 		lags = append(lags, &t.Lag)
@@ -114,7 +114,7 @@ func (v *visit) timeTables(rows []*tableRow) {
 }
 
 // problems returns the cluster's problems of some kinds, if the visitor may see them.
-func (v *visit) problems(kinds ...admin.ProblemKind) []finding {
+func (v *pageRequest) problems(kinds ...admin.ProblemKind) []finding {
 	if !v.may(auth.Describe, auth.Cluster, auth.ClusterName) {
 		return nil
 	}
@@ -126,7 +126,7 @@ func (v *visit) problems(kinds ...admin.ProblemKind) []finding {
 	return all
 }
 
-func tablesPage(v *visit) error {
+func tablesPage(v *pageRequest) error {
 	rs := v.cluster.Reports.Ask(v.ctx, report.Request{Partitions: true})
 	rows, pages := paginate(v, v.tableRows(rs.Topics()))
 	v.timeTables(rows)
@@ -162,7 +162,7 @@ type snapshotRow struct {
 
 // tableFrame returns the page that all views of a table share. They need the right to read the
 // topic, as the catalog does to load its table.
-func (v *visit) tableFrame() (page, *cluster.Topic, error) {
+func (v *pageRequest) tableFrame() (page, *cluster.Topic, error) {
 	p, t, err := v.topicPage("table")
 	if err == nil {
 		err = v.need(auth.Read, auth.Topic, t.Name)
@@ -179,7 +179,7 @@ func (v *visit) tableFrame() (page, *cluster.Topic, error) {
 }
 
 // awaitTableRead waits until the visitor may read a table's files. The turn ends with the request.
-func (v *visit) awaitTableRead() error {
+func (v *pageRequest) awaitTableRead() error {
 	turn := new(fair.Share)
 	v.console.tableReads.Join(turn, fair.Client{Address: v.from, User: string(v.who.Principal)})
 	v.cleanup = append(v.cleanup, turn.Leave)
@@ -191,13 +191,13 @@ func (v *visit) awaitTableRead() error {
 
 // freshenTable commits the records that wait for a topic's table, as a load through the catalog
 // does.
-func (v *visit) freshenTable(t *cluster.Topic) error {
+func (v *pageRequest) freshenTable(t *cluster.Topic) error {
 	ctx, stop := context.WithTimeout(v.ctx, freshenWait)
 	defer stop()
 	return v.cluster.FreshenTable(ctx, t, string(v.who.Principal))
 }
 
-func tablePage(v *visit) error {
+func tablePage(v *pageRequest) error {
 	p, t, err := v.tableFrame()
 	if err == nil {
 		_ = v.freshenTable(t) // the page shows how far the table is behind

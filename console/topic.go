@@ -14,7 +14,7 @@ func topicURL(name, tab string) string { return "/topics/" + name + "/" + tab }
 // topicPage finds the topic that the path names as {name}, and returns a page with its title, tags
 // and tabs. tab is the last part of the current tab's path, such as "messages". The visitor needs
 // the right to describe the topic.
-func (v *visit) topicPage(tab string) (page, *cluster.Topic, error) {
+func (v *pageRequest) topicPage(tab string) (page, *cluster.Topic, error) {
 	name := v.r.PathValue("name")
 	if err := v.need(auth.Describe, auth.Topic, name); err != nil {
 		return page{}, nil, err

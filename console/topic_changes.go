@@ -45,7 +45,7 @@ func formNumber(form url.Values, field string, bits int) (int64, error) {
 }
 
 // createTopicPage shows the form, and creates the topic when the form is posted.
-func createTopicPage(v *visit) error {
+func createTopicPage(v *pageRequest) error {
 	var err error
 	form := v.r.PostForm
 	if v.r.Method == http.MethodPost {
@@ -59,7 +59,7 @@ func createTopicPage(v *visit) error {
 	}}.withError(err))
 }
 
-func createTopic(v *visit, name string, form url.Values) error {
+func createTopic(v *pageRequest, name string, form url.Values) error {
 	partitions, partitionsErr := formNumber(form, "partitions", 32)
 	replicas, replicasErr := formNumber(form, "replicas", 16)
 	adm, err := v.admin()
@@ -101,10 +101,10 @@ type property struct {
 	Open   bool
 }
 
-func settingsPage(v *visit) error { return showSettings(v, nil) }
+func settingsPage(v *pageRequest) error { return showSettings(v, nil) }
 
 // showSettings shows the settings of a topic, and why a change failed unless failure is nil.
-func showSettings(v *visit, failure error) error {
+func showSettings(v *pageRequest, failure error) error {
 	p, t, err := v.topicPage("settings")
 	if err != nil {
 		return err
@@ -169,8 +169,8 @@ func meaning(name, value string) string {
 
 // changeTopic returns a handler that makes a change to the topic of the path. change returns where
 // the browser goes next.
-func changeTopic(change func(v *visit, adm *kadm.Client, t *cluster.Topic) (next string, err error)) handler {
-	return func(v *visit) error {
+func changeTopic(change func(v *pageRequest, adm *kadm.Client, t *cluster.Topic) (next string, err error)) handler {
+	return func(v *pageRequest) error {
 		_, t, err := v.topicPage("settings")
 		if err != nil {
 			return err
@@ -187,7 +187,7 @@ func changeTopic(change func(v *visit, adm *kadm.Client, t *cluster.Topic) (next
 	}
 }
 
-func setProperty(v *visit, adm *kadm.Client, t *cluster.Topic) (string, error) {
+func setProperty(v *pageRequest, adm *kadm.Client, t *cluster.Topic) (string, error) {
 	form := v.r.PostForm
 	change := kadm.AlterConfig{Op: kadm.SetConfig, Name: form.Get("property"), Value: new(strings.TrimSpace(form.Get("value")))}
 	if form.Has("default") {
@@ -205,14 +205,14 @@ func setProperty(v *visit, adm *kadm.Client, t *cluster.Topic) (string, error) {
 }
 
 // confirmed checks that the visitor has typed the topic's name.
-func confirmed(v *visit, t *cluster.Topic) error {
+func confirmed(v *pageRequest, t *cluster.Topic) error {
 	if strings.TrimSpace(v.r.PostForm.Get("confirm")) != t.Name {
 		return refuse(http.StatusBadRequest, "Nothing was deleted. To confirm, type the name of the topic: %s", t.Name)
 	}
 	return nil
 }
 
-func deleteTopic(v *visit, adm *kadm.Client, t *cluster.Topic) (string, error) {
+func deleteTopic(v *pageRequest, adm *kadm.Client, t *cluster.Topic) (string, error) {
 	if err := confirmed(v, t); err != nil {
 		return "", err
 	}
@@ -231,7 +231,7 @@ const (
 )
 
 // trimTopic deletes the records below an offset, in one partition or in all.
-func trimTopic(v *visit, adm *kadm.Client, t *cluster.Topic) (string, error) {
+func trimTopic(v *pageRequest, adm *kadm.Client, t *cluster.Topic) (string, error) {
 	partition, partitionErr := formNumber(v.r.PostForm, "partition", 32)
 	before, offsetErr := formNumber(v.r.PostForm, "offset", 64) // -1 is the high watermark
 	if err := cmp.Or(partitionErr, offsetErr, confirmed(v, t)); err != nil {

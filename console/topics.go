@@ -25,7 +25,7 @@ type topicRow struct {
 }
 
 // topicRows returns the topics that the visitor may describe, by name.
-func (v *visit) topicRows(reported map[string]report.Topic) (rows []topicRow) {
+func (v *pageRequest) topicRows(reported map[string]report.Topic) (rows []topicRow) {
 	for _, t := range v.cluster.View().Topics() {
 		if !v.may(auth.Describe, auth.Topic, t.Name) {
 			continue
@@ -74,7 +74,7 @@ func healthOf(partitions ...admin.PartitionStatus) tag {
 // urgency orders tones, the worst first.
 func urgency(t tag) int { return map[string]int{"bad": -2, "warn": -1}[t.Tone] }
 
-func topicsPage(v *visit) error {
+func topicsPage(v *pageRequest) error {
 	statuses, err := v.cluster.Admin.Partitions("")
 	if err != nil {
 		return err
@@ -123,7 +123,7 @@ type partitionRow struct {
 	Bars   []bar
 }
 
-func partitionsPage(v *visit) error {
+func partitionsPage(v *pageRequest) error {
 	p, t, err := v.topicPage("partitions")
 	if err != nil {
 		return err
@@ -176,18 +176,18 @@ func partitionBars(p *report.Partition, s *topicconfig.Settings) []bar {
 	local := min(within(p.LocalStart), memory)
 	label := fmt.Sprintf("%s offsets are read from the bucket, %s from local disk, %s from memory",
 		formatCount(local), formatCount(memory-local), formatCount(total-memory))
-	bars := []bar{newBar(label, total, share{"bucket", local}, share{"disk", memory - local}, share{"memory", total - memory})}
+	bars := []bar{newBar(label, total, barValue{"bucket", local}, barValue{"disk", memory - local}, barValue{"memory", total - memory})}
 	if n := within(p.BucketEnd); s.Tiered {
-		bars = append(bars, newBar(formatCount(n)+" offsets are in the bucket", total, share{"bucket", n}))
+		bars = append(bars, newBar(formatCount(n)+" offsets are in the bucket", total, barValue{"bucket", n}))
 	}
 	if n := within(p.TableEnd); s.Iceberg.On() {
-		bars = append(bars, newBar(formatCount(n)+" offsets are in the table", total, share{"rows", n}))
+		bars = append(bars, newBar(formatCount(n)+" offsets are in the table", total, barValue{"rows", n}))
 	}
 	return bars
 }
 
 // topicHome leads to the first tab of a topic.
-func topicHome(v *visit) error {
+func topicHome(v *pageRequest) error {
 	_, t, err := v.topicPage("")
 	if err != nil {
 		return err

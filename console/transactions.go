@@ -26,7 +26,7 @@ var transactionStates = map[string]tag{
 	"CompleteCommit":    {"committed", "ok"}, "CompleteAbort": {Text: "aborted"}, "Empty": {Text: "idle"},
 }
 
-func transactionsPage(v *visit) error {
+func transactionsPage(v *pageRequest) error {
 	adm, err := v.admin()
 	if err != nil {
 		return err

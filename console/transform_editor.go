@@ -35,7 +35,7 @@ type transformForm struct {
 
 // testedRow is an input record next to its outputs.
 type testedRow struct {
-	api.Tried
+	api.TrialResult
 	In  shownRecord
 	Out []shownRecord
 }
@@ -44,7 +44,7 @@ type shownRecord struct{ Place, Key, Value string }
 
 // transformEditor edits a transform in JavaScript. Its buttons test the script on the newest
 // records of the input, and deploy it.
-func transformEditor(v *visit) error {
+func transformEditor(v *pageRequest) error {
 	f := &transformForm{Script: firstScript, Input: v.r.URL.Query().Get("input")}
 	p := page{Title: "New transform", Section: "/transforms", Parent: &link{Text: "Transforms", URL: "/transforms"}, Data: f}
 	if name := v.r.URL.Query().Get("name"); name != "" {
@@ -73,7 +73,7 @@ func transformEditor(v *visit) error {
 		return v.redirect(transformURL(r.Name))
 	default:
 		for _, t := range resp.Tried {
-			row := testedRow{Tried: t, In: showRecord(fmt.Sprintf("%d:%d", t.Input.Partition, t.Input.Offset), t.Input)}
+			row := testedRow{TrialResult: t, In: showRecord(fmt.Sprintf("%d:%d", t.Input.Partition, t.Input.Offset), t.Input)}
 			for _, out := range t.Outputs[:min(len(t.Outputs), testedRecords)] {
 				row.Out = append(row.Out, showRecord(out.Topic, out))
 			}
@@ -98,7 +98,7 @@ func (f *transformForm) load(t *api.Transform) error {
 }
 
 // request reads the posted form into f, and returns the call that its button stands for.
-func (f *transformForm) request(v *visit) (r api.Request, err error) {
+func (f *transformForm) request(v *pageRequest) (r api.Request, err error) {
 	field := func(name string) string { return strings.ReplaceAll(v.r.PostForm.Get(name), "\r\n", "\n") }
 	word := func(name string) string { return strings.TrimSpace(field(name)) }
 	f.Input, f.Outputs, f.DeadLetter, f.From = word("input"), word("outputs"), word("dead_letter"), word("from")

@@ -34,7 +34,7 @@ func (c *Console) transformRoutes() {
 func transformURL(name string) string { return "/transform?name=" + url.QueryEscape(name) }
 
 // callTransform makes a call as the visitor.
-func callTransform(v *visit, r api.Request) (*api.Response, error) {
+func callTransform(v *pageRequest, r api.Request) (*api.Response, error) {
 	client, err := v.client(kgo.RequestTimeoutOverhead(pageTimeout))
 	if err != nil {
 		return nil, err
@@ -61,7 +61,7 @@ type transformRow struct {
 	Tag tag
 }
 
-func transformsPage(v *visit) error {
+func transformsPage(v *pageRequest) error {
 	resp, err := callTransform(v, api.Request{Verb: api.List})
 	if err != nil {
 		return err
@@ -74,10 +74,10 @@ func transformsPage(v *visit) error {
 		Actions: []link{{Text: "New transform", URL: "/transform/edit"}}})
 }
 
-func transformPage(v *visit) error { return showTransform(v, nil) }
+func transformPage(v *pageRequest) error { return showTransform(v, nil) }
 
 // showTransform shows a transform, with the error of a change if there is one.
-func showTransform(v *visit, failed error) error {
+func showTransform(v *pageRequest, failed error) error {
 	resp, err := callTransform(v, api.Request{Verb: api.Describe, Name: v.r.URL.Query().Get("name")})
 	if err != nil {
 		return errors.Join(failed, err)
@@ -112,7 +112,7 @@ func showTransform(v *visit, failed error) error {
 	return v.render("transform", p)
 }
 
-func controlTransform(v *visit) error {
+func controlTransform(v *pageRequest) error {
 	form := v.r.PostForm
 	r := api.Request{Verb: api.Verb(form.Get("action")), Name: v.r.URL.Query().Get("name"), From: strings.TrimSpace(form.Get("from"))}
 	switch {

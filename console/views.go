@@ -26,7 +26,7 @@ var errNoViews = refuse(http.StatusNotFound, "This cluster writes no tables, so 
 
 // viewsPage lists the views that the visitor may describe. A view has the ACLs of a topic with its
 // name, as in the catalog.
-func viewsPage(v *visit) error {
+func viewsPage(v *pageRequest) error {
 	if v.cluster.Tables == nil {
 		return errNoViews
 	}
@@ -48,7 +48,7 @@ func viewsPage(v *visit) error {
 }
 
 // viewPage shows the current version of a view.
-func viewPage(v *visit) error {
+func viewPage(v *pageRequest) error {
 	if v.cluster.Tables == nil {
 		return errNoViews
 	}

@@ -76,13 +76,13 @@ func disaster(ctx context.Context, d *demo) error {
 	return d.verify(ctx, "after")
 }
 
-// acked holds the time of each ack that a producer received, by partition.
-type acked struct {
+// ackTimes holds the time of each ack that a producer received, by partition.
+type ackTimes struct {
 	mu sync.Mutex
 	at [partitions]map[record.Offset]time.Time
 }
 
-func (a *acked) add(r *kgo.Record) {
+func (a *ackTimes) add(r *kgo.Record) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.at[r.Partition] == nil {
@@ -91,7 +91,7 @@ func (a *acked) add(r *kgo.Record) {
 	a.at[r.Partition][record.Offset(r.Offset)] = time.Now()
 }
 
-func (a *acked) count() int {
+func (a *ackTimes) count() int {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	n := 0
@@ -103,7 +103,7 @@ func (a *acked) count() int {
 
 // beyond counts the acked records that a log lacks, and how long before the
 // kill the oldest of them was acked.
-func (a *acked) beyond(l *topicLog, killed time.Time) (lost int, window time.Duration) {
+func (a *ackTimes) beyond(l *topicLog, killed time.Time) (lost int, window time.Duration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for p, acks := range a.at {
@@ -118,7 +118,7 @@ func (a *acked) beyond(l *topicLog, killed time.Time) (lost int, window time.Dur
 }
 
 // killUnderLoad produces for a while and kills the broker in the middle of it.
-func (d *demo) killUnderLoad(ctx context.Context) (*acked, time.Time, error) {
+func (d *demo) killUnderLoad(ctx context.Context) (*ackTimes, time.Time, error) {
 	all, err := flights.Sample()
 	if err != nil {
 		return nil, time.Time{}, err
@@ -130,7 +130,7 @@ func (d *demo) killUnderLoad(ctx context.Context) (*acked, time.Time, error) {
 	defer k.Close()
 	load, stop := context.WithTimeout(ctx, loadFor)
 	defer stop()
-	acks := &acked{}
+	acks := &ackTimes{}
 	b := newBar("producing, ms", loadFor.Milliseconds())
 	begin, sent := time.Now(), 0
 	for tick := time.NewTicker(loadEvery); load.Err() == nil; sent++ {

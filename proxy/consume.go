@@ -102,7 +102,7 @@ func (x *exchange) number(name string, unset int64) (int64, error) {
 }
 
 // want reads the parameters of a poll. The timeout is negative if there is none.
-func (x *exchange) want() (w consumer.Want, timeout time.Duration, _ error) {
+func (x *exchange) want() (w consumer.PollOptions, timeout time.Duration, _ error) {
 	ms, err1 := x.number("timeout", -1)
 	bytes, err2 := x.number("max_bytes", math.MaxInt32)
 	count, err3 := x.number("count", math.MaxInt32)
@@ -169,7 +169,7 @@ func (x *exchange) readPartition() (any, error) {
 	if level != "read_uncommitted" && level != "read_committed" {
 		return nil, fault.New(fault.Malformed, "want the isolation.level read_uncommitted or read_committed")
 	}
-	at, err := x.place()
+	at, err := x.pathPartition()
 	if err != nil {
 		return nil, err
 	}

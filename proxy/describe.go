@@ -95,7 +95,7 @@ func (x *exchange) listPartitions() (any, error) {
 }
 
 func (x *exchange) getPartition() (any, error) {
-	at, err := x.place()
+	at, err := x.pathPartition()
 	if err != nil {
 		return nil, err
 	}
@@ -103,14 +103,14 @@ func (x *exchange) getPartition() (any, error) {
 }
 
 func (x *exchange) getOffsets() (any, error) {
-	at, err := x.place()
+	at, err := x.pathPartition()
 	if err != nil {
 		return nil, err
 	}
-	if err := x.kafka.Seek(x.ctx, []*client.Place{at}, client.Beginning, false); err != nil {
+	if err := x.kafka.Seek(x.ctx, []*client.PartitionPosition{at}, client.Beginning, false); err != nil {
 		return nil, err
 	}
 	beginning := at.Offset
-	err = x.kafka.Seek(x.ctx, []*client.Place{at}, client.End, false)
+	err = x.kafka.Seek(x.ctx, []*client.PartitionPosition{at}, client.End, false)
 	return map[string]int64{"beginning_offset": beginning, "end_offset": at.Offset}, err
 }

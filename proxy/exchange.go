@@ -46,8 +46,8 @@ const (
 	mediaV2, mediaJSON = "application/vnd.kafka.v2+json", "application/json"
 )
 
-// Door is how clients reach the proxy.
-type Door struct {
+// ListenerConfig is how clients reach the proxy.
+type ListenerConfig struct {
 	registry.Security
 	// Hosts are the names of this broker, in addition to localhost and IP addresses.
 	Hosts []string
@@ -55,7 +55,7 @@ type Door struct {
 }
 
 // Handler returns the HTTP API.
-func (p *Proxy) Handler(door Door) http.Handler {
+func (p *Proxy) Handler(door ListenerConfig) http.Handler {
 	byPath := map[string][]route{"/": nil}
 	for _, r := range routes() {
 		byPath[r.path] = append(byPath[r.path], r)
@@ -77,7 +77,7 @@ func (p *Proxy) Handler(door Door) http.Handler {
 // exchange is one request and its answer.
 type exchange struct {
 	*Proxy
-	door  *Door
+	door  *ListenerConfig
 	w     http.ResponseWriter
 	r     *http.Request
 	life  context.Context    // of the whole request
@@ -90,8 +90,8 @@ type exchange struct {
 	memory *limits.Reservation // until the answer is written
 }
 
-// streamed is the result of a handler that has written its answer itself.
-type streamed struct{}
+// streamedResponse is the result of a handler that has written its answer itself.
+type streamedResponse struct{}
 
 // serve answers with the route for the request's method.
 func (x *exchange) serve(all []route) {
@@ -186,7 +186,7 @@ func (x *exchange) refusal(err error) *fault.Error {
 // write sends an answer, and returns its status. value is nil for no body, or format.JSON, or it is
 // marshaled.
 func (x *exchange) write(value any) int {
-	if value == (streamed{}) {
+	if value == (streamedResponse{}) {
 		return x.status
 	}
 	control := http.NewResponseController(x.w)
@@ -326,8 +326,8 @@ func (x *exchange) topic(create bool) (*client.Topic, error) {
 	return x.kafka.Topic(x.ctx, x.r.PathValue("topic"), create)
 }
 
-// place returns the partition that the path names.
-func (x *exchange) place() (*client.Place, error) {
+// pathPartition returns the partition that the path names.
+func (x *exchange) pathPartition() (*client.PartitionPosition, error) {
 	t, err := x.topic(false)
 	if err != nil {
 		return nil, err
@@ -336,5 +336,5 @@ func (x *exchange) place() (*client.Place, error) {
 	if err != nil {
 		return nil, fault.New(fault.NoPartition, "a partition is a number from 0 on")
 	}
-	return &client.Place{Topic: t, Partition: int32(n), Position: loopback.NoPosition}, t.Check(int32(n))
+	return &client.PartitionPosition{Topic: t, Partition: int32(n), Position: loopback.NoPosition}, t.Check(int32(n))
 }

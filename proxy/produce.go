@@ -27,12 +27,12 @@ const (
 type produceRequest struct {
 	format     format.Format
 	records    format.JSON
-	key, value side
+	key, value payloadSchema
 	headers    int // so far
 }
 
-// side is what a request says about its keys, or about its values.
-type side struct {
+// payloadSchema is what a request says about its keys, or about its values.
+type payloadSchema struct {
 	name     string
 	missing  fault.Code // the error without a schema
 	text, id format.JSON
@@ -41,7 +41,7 @@ type side struct {
 
 // produce writes the records of a request of version 2. It writes none unless all can be encoded.
 func (x *exchange) produce() (any, error) {
-	r := &produceRequest{key: side{name: "key", missing: fault.NoKeySchema}, value: side{name: "value", missing: fault.NoSchema}}
+	r := &produceRequest{key: payloadSchema{name: "key", missing: fault.NoKeySchema}, value: payloadSchema{name: "value", missing: fault.NoSchema}}
 	if r.format = formatOf(x.mediaType()); x.mediaType() == mediaV2 {
 		r.format = format.Binary
 	} else if r.format == "" {
@@ -55,9 +55,9 @@ func (x *exchange) produce() (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	at := &client.Place{Partition: client.AnyPartition}
+	at := &client.PartitionPosition{Partition: client.AnyPartition}
 	if x.r.PathValue("partition") != "" {
-		at, err = x.place()
+		at, err = x.pathPartition()
 	} else {
 		at.Topic, err = x.topic(true)
 	}
@@ -114,7 +114,7 @@ func within(place string, err error) error {
 	return placed
 }
 
-func (x *exchange) encodeAll(r *produceRequest, at *client.Place) (records []client.Record, _ error) {
+func (x *exchange) encodeAll(r *produceRequest, at *client.PartitionPosition) (records []client.Record, _ error) {
 	const usualRecordBytes = 256
 	now, bytes := time.Now().UnixMilli(), 0
 	records = make([]client.Record, 0, min(len(r.records)/usualRecordBytes+1, recordsMax))
@@ -161,7 +161,7 @@ func (x *exchange) encode(r *produceRequest, t *client.Topic, item format.JSON, 
 	return nil
 }
 
-func (x *exchange) encodeSide(f format.Format, s *side, t *client.Topic, v format.JSON) (_ []byte, err error) {
+func (x *exchange) encodeSide(f format.Format, s *payloadSchema, t *client.Topic, v format.JSON) (_ []byte, err error) {
 	switch {
 	case v.IsNull():
 		return nil, nil
@@ -275,7 +275,7 @@ func (x *exchange) offsets(r *produceRequest, records []client.Record) (any, err
 	return format.JSON(fmt.Appendf(b, `],"key_schema_id":%s,"value_schema_id":%s}`, r.key.schemaID(), r.value.schemaID())), nil
 }
 
-func (s *side) schemaID() string {
+func (s *payloadSchema) schemaID() string {
 	if s.encoder != nil && s.encoder.ID > 0 {
 		return strconv.Itoa(int(s.encoder.ID))
 	}

@@ -50,7 +50,7 @@ func TestOpenProxyChecksTheHostOnEveryAddress(t *testing.T) {
 		"http://evil.example/": http.StatusForbidden, "http://balancer.example/": http.StatusOK, "https://any.example/": http.StatusOK,
 	} {
 		w := httptest.NewRecorder()
-		p.Handler(Door{Hosts: []string{"balancer.example"}}).ServeHTTP(w, httptest.NewRequest(http.MethodGet, url, nil))
+		p.Handler(ListenerConfig{Hosts: []string{"balancer.example"}}).ServeHTTP(w, httptest.NewRequest(http.MethodGet, url, nil))
 		if w.Code != want {
 			t.Errorf("%s: status %d, want %d", url, w.Code, want)
 		}
@@ -66,7 +66,7 @@ func TestImageCannotPoll(t *testing.T) {
 		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "http://10.0.0.1/consumers/g/instances/c/records", nil)
 		r.Header.Set("User-Agent", "Mozilla/5.0 (X11; Linux x86_64) AppleWebKit/537.36 (KHTML, like Gecko) Chrome/140.0.0.0 Safari/537.36")
 		r.Header.Set(cursorHeader, cursor)
-		if p.Handler(Door{}).ServeHTTP(w, r); w.Code != want {
+		if p.Handler(ListenerConfig{}).ServeHTTP(w, r); w.Code != want {
 			t.Errorf("cursor %q: status %d, want %d", cursor, w.Code, want)
 		}
 	}
@@ -88,7 +88,7 @@ func TestSmallBodyWithManyRecordsWaitsForMemory(t *testing.T) {
 		body := strings.NewReader("[" + strings.Repeat("{},", records) + "{}]")
 		w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, http.MethodPost, "http://localhost/topics/t", body)
 		r.Header.Set("Content-Type", mediaV2)
-		if p.Handler(Door{}).ServeHTTP(w, r); w.Code != want {
+		if p.Handler(ListenerConfig{}).ServeHTTP(w, r); w.Code != want {
 			t.Errorf("%d records: status %d, want %d", records, w.Code, want)
 		}
 	}
@@ -100,7 +100,7 @@ func TestClosedProxyRefusesRequests(t *testing.T) {
 	p.Open(Config{Memory: 64 << 20})
 	p.Close()
 	w := httptest.NewRecorder()
-	if p.Handler(Door{}).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "http://localhost/", nil)); w.Code != http.StatusServiceUnavailable {
+	if p.Handler(ListenerConfig{}).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "http://localhost/", nil)); w.Code != http.StatusServiceUnavailable {
 		t.Errorf("status %d", w.Code)
 	}
 }

@@ -57,7 +57,7 @@ func (c *cluster) produceStream() (any, error) {
 		results, err := s.step()
 		switch {
 		case errors.Is(err, io.EOF) && answered:
-			return streamed{}, nil
+			return streamedResponse{}, nil
 		case errors.Is(err, io.EOF):
 			return nil, fault.New(fault.Malformed, "want a record")
 		case err != nil:
@@ -67,7 +67,7 @@ func (c *cluster) produceStream() (any, error) {
 			s.closeConnection()
 		}
 		if !s.answer(results) || err != nil {
-			return streamed{}, nil
+			return streamedResponse{}, nil
 		}
 	}
 }

@@ -14,8 +14,8 @@ import (
 // markers of all transactions in the response. The results are cached by producer, so a transaction
 // that spans many responses is searched only once.
 
-// ending is the result of the search for a transaction's marker.
-type ending struct {
+// markerResult is the result of the search for a transaction's marker.
+type markerResult struct {
 	from   record.Offset // the transaction has records from here on, perhaps earlier ones too
 	marker record.Offset // offset of the marker, -1 if it was not found
 	end    record.Offset // without a marker: the search came to here, exclusive
@@ -64,7 +64,7 @@ func (p *Partition) decide(ctx context.Context, res *logio.ReadResult) error {
 	// The outcome of these transactions is still unknown. Save the progress of the search, and hide
 	// their records by lowering the last stable offset of this response.
 	for id, from := range open { // the order does not matter: the lowest offset counts
-		p.remember(id, ending{from: from, marker: -1, end: at})
+		p.remember(id, markerResult{from: from, marker: -1, end: at})
 		res.Offsets.LastStable = min(res.Offsets.LastStable, from)
 	}
 	clip(res, res.Offsets.LastStable)
@@ -83,18 +83,18 @@ func (p *Partition) track(b record.Batch, open map[int64]record.Offset, res *log
 		}
 	case known:
 		delete(open, id)
-		e := ending{from: from, marker: b.LastOffset(), abort: aborts(b)}
+		e := markerResult{from: from, marker: b.LastOffset(), abort: aborts(b)}
 		e.list(id, from, res)
 		p.remember(id, e)
 	}
 }
 
-func (p *Partition) remember(id int64, e ending) {
+func (p *Partition) remember(id int64, e markerResult) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	// The entries are only a cache, so dropping all of them just repeats some searches.
 	if p.endings == nil || len(p.endings) >= endingsMax {
-		p.endings = map[int64]ending{}
+		p.endings = map[int64]markerResult{}
 	}
 	p.endings[id] = e
 }
@@ -124,7 +124,7 @@ func (p *Partition) recall(open map[int64]record.Offset, res *logio.ReadResult, 
 }
 
 // list adds the transaction to res.Aborted if it was aborted.
-func (e *ending) list(id int64, from record.Offset, res *logio.ReadResult) {
+func (e *markerResult) list(id int64, from record.Offset, res *logio.ReadResult) {
 	if e.abort {
 		res.Aborted = append(res.Aborted, logio.AbortedTxn{ProducerID: id, FirstOffset: from, LastOffset: e.marker})
 	}

@@ -71,13 +71,13 @@ type Cluster struct {
 
 	mu     sync.Mutex
 	topics []Topic
-	parts  map[record.PartitionID]*follow // looked up by key; ids holds the order
+	parts  map[record.PartitionID]*followedPartition // looked up by key; ids holds the order
 	ids    []record.PartitionID
 	read   time.Time // everything that the source wrote before this time was read
 }
 
-// follow is a partition with the state that RunOnce keeps for it.
-type follow struct {
+// followedPartition is a partition with the state that RunOnce keeps for it.
+type followedPartition struct {
 	*Partition
 	src    *remote.Partition
 	wanted uint64 // highest manifest number announced
@@ -97,7 +97,7 @@ func Open(cfg Config) *Cluster {
 		cfg.ManifestEvery = defaultManifestEvery
 	}
 	cfg.Requests = max(cfg.Requests, 1)
-	return &Cluster{cfg: cfg, parts: map[record.PartitionID]*follow{}, read: cfg.Now()}
+	return &Cluster{cfg: cfg, parts: map[record.PartitionID]*followedPartition{}, read: cfg.Now()}
 }
 
 // Topics returns the topics of the newest metadata that was read.
@@ -253,14 +253,14 @@ func (c *Cluster) reset(topics []Topic) {
 	old := c.parts
 	oldIDs := c.ids
 	same := slices.Equal(topics, c.topics)
-	c.topics, c.parts, c.ids = topics, map[record.PartitionID]*follow{}, nil
+	c.topics, c.parts, c.ids = topics, map[record.PartitionID]*followedPartition{}, nil
 	for _, t := range topics {
 		for n := range t.Partitions {
 			id := record.PartitionID{Topic: t.ID, Partition: n}
 			f := old[id]
 			if f == nil {
 				src := remote.New(remote.Config{Store: c.cfg.Store, Cache: c.cfg.Cache, Dir: manifest.Dir{Layout: c.layout, Topic: t.Name, ID: id}})
-				f = &follow{Partition: newPartition(src, c.cfg.Layout.ClusterID, c.cfg.Now()), src: src}
+				f = &followedPartition{Partition: newPartition(src, c.cfg.Layout.ClusterID, c.cfg.Now()), src: src}
 				c.goBack(id)
 			}
 			c.parts[id] = f
@@ -296,16 +296,16 @@ func (c *Cluster) goBack(id record.PartitionID) {
 	}
 }
 
-func (c *Cluster) follow(id record.PartitionID) *follow {
+func (c *Cluster) follow(id record.PartitionID) *followedPartition {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.parts[id]
 }
 
-func (c *Cluster) follows() []*follow {
+func (c *Cluster) follows() []*followedPartition {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	list := make([]*follow, 0, len(c.ids))
+	list := make([]*followedPartition, 0, len(c.ids))
 	for _, id := range c.ids {
 		list = append(list, c.parts[id])
 	}
@@ -358,7 +358,7 @@ func (c *Cluster) readManifests(ctx context.Context, now time.Time) error {
 // due returns the indexes of the partitions whose manifests must be polled, and how many of them
 // are urgent. The urgent ones come first: they have no confirmed manifest or hold too much memory.
 // The others follow in round-robin order.
-func (c *Cluster) due(parts []*follow, now time.Time) (list []int, urgent int) {
+func (c *Cluster) due(parts []*followedPartition, now time.Time) (list []int, urgent int) {
 	heaviest := c.heaviest(now)
 	var others []int
 	for n := range parts {
@@ -375,7 +375,7 @@ func (c *Cluster) due(parts []*follow, now time.Time) (list []int, urgent int) {
 }
 
 // refresh polls the manifests of a group of parts concurrently, and returns an error for each.
-func refresh(ctx context.Context, parts []*follow, group []int) []error {
+func refresh(ctx context.Context, parts []*followedPartition, group []int) []error {
 	errs := make([]error, len(group))
 	var others sync.WaitGroup
 	for n, i := range group[1:] {
@@ -387,7 +387,7 @@ func refresh(ctx context.Context, parts []*follow, group []int) []error {
 }
 
 // due reports whether it is time to look for a newer manifest.
-func (f *follow) due(now time.Time, every, again time.Duration) bool {
+func (f *followedPartition) due(now time.Time, every, again time.Duration) bool {
 	if f.tried.After(f.looked) { // it could not be read
 		return now.Sub(f.tried) >= again
 	}
@@ -398,11 +398,11 @@ func (f *follow) due(now time.Time, every, again time.Duration) bool {
 // read in that state, so no tail can announce the manifest that would free the memory. It skips
 // partitions that were polled within SweepEvery, and returns nil if none is left or the limit
 // holds.
-func (c *Cluster) heaviest(now time.Time) *follow {
+func (c *Cluster) heaviest(now time.Time) *followedPartition {
 	if c.memory() <= c.cfg.MemoryMax {
 		return nil
 	}
-	var heaviest *follow
+	var heaviest *followedPartition
 	most := int64(0)
 	for _, f := range c.follows() {
 		if n := f.memory(); n > most && now.Sub(f.tried) >= c.cfg.SweepEvery {

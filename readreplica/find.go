@@ -118,7 +118,7 @@ func (p *Partition) eachTail(wanted func(*chunk) bool, fn func([]record.Batch) e
 	return fn(batchesOf(run))
 }
 
-func batchesOf(run []piece) []record.Batch {
+func batchesOf(run []cachedBatch) []record.Batch {
 	all := make([]record.Batch, len(run))
 	for i, b := range run {
 		all[i] = b.batch

@@ -31,22 +31,22 @@ type Partition struct {
 	stable   record.Offset // highest last stable offset that the source has reported
 	epoch    record.LeaderEpoch
 	epochs   []logio.EpochStart
-	newest   logio.EpochStart  // the newest epoch that a tail object stated; it begins at or below Start
-	spooled  []chunk           // contiguous batches up to run; older ones may be in the manifest, too
-	dropped  []chunk           // taken out of spooled
-	run      []piece           // contiguous batches up to end, after those that are spooled
-	waiting  []extent          // read, but after a gap
-	bytes    int64             // of run and waiting
-	told     mark              // the newest high watermark that the source has reported
-	lacks    mark              // the oldest reported one that is not served yet; zero: none
-	doubted  time.Time         // since when there may be a manifest that was not announced here; zero: there is none
-	endings  map[int64]ending  // by producer, see aborted.go
-	waiters  map[uint64]waiter // by turn
+	newest   logio.EpochStart       // the newest epoch that a tail object stated; it begins at or below Start
+	spooled  []chunk                // contiguous batches up to run; older ones may be in the manifest, too
+	dropped  []chunk                // taken out of spooled
+	run      []cachedBatch          // contiguous batches up to end, after those that are spooled
+	waiting  []extent               // read, but after a gap
+	bytes    int64                  // of run and waiting
+	told     watermarkSample        // the newest high watermark that the source has reported
+	lacks    watermarkSample        // the oldest reported one that is not served yet; zero: none
+	doubted  time.Time              // since when there may be a manifest that was not announced here; zero: there is none
+	endings  map[int64]markerResult // by producer, see aborted.go
+	waiters  map[uint64]waiter      // by turn
 	turn     uint64
 }
 
-// piece is one batch in memory.
-type piece struct {
+// cachedBatch is one batch in memory.
+type cachedBatch struct {
 	base, next record.Offset
 	batch      []byte
 }
@@ -63,8 +63,8 @@ type waiter struct {
 	fn    func()
 }
 
-// mark is a high watermark of the source, with its time by the source's clock.
-type mark struct {
+// watermarkSample is a high watermark of the source, with its time by the source's clock.
+type watermarkSample struct {
 	end record.Offset
 	at  time.Time
 }
@@ -86,7 +86,7 @@ func (p *Partition) apply(x *manifest.Extent, batches [][]byte, created time.Tim
 	// The series of different brokers are read in any order, so x may come from an earlier leader.
 	// Ignore its high watermark then, and let the other values only grow.
 	if x.Epoch >= p.epoch {
-		p.told = mark{x.HighWatermark, created}
+		p.told = watermarkSample{x.HighWatermark, created}
 	}
 	p.logStart = max(p.logStart, x.LogStart)
 	p.stable = max(p.stable, x.LastStable)
@@ -118,7 +118,7 @@ func (p *Partition) reckon() {
 	// Keep the old mark until it is reached, so that the lag keeps growing while newer marks arrive.
 	// The minimum covers a source whose high watermark went back.
 	if end >= min(p.lacks.end, p.told.end) {
-		p.lacks = mark{}
+		p.lacks = watermarkSample{}
 		if end < p.told.end {
 			p.lacks = p.told
 		}
@@ -165,7 +165,7 @@ func (p *Partition) take(i int) {
 		if p.lost(b) {
 			return
 		}
-		p.run = append(p.run, piece{base: b.BaseOffset(), next: b.NextOffset(), batch: raw})
+		p.run = append(p.run, cachedBatch{base: b.BaseOffset(), next: b.NextOffset(), batch: raw})
 		p.bytes += int64(len(raw))
 		p.end = b.NextOffset()
 		if n := len(p.epochs); n == 0 || p.epochs[n-1].Epoch < b.Epoch() {
@@ -227,7 +227,7 @@ func (p *Partition) takeDropped() []chunk {
 
 // oldest returns about bytesMax bytes of the oldest batches in memory, and their size. Only the
 // goroutine that calls apply and covered may call it, because those calls change the run.
-func (p *Partition) oldest(bytesMax int64) (run []piece, bytes int64) {
+func (p *Partition) oldest(bytesMax int64) (run []cachedBatch, bytes int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	n := 0
@@ -370,7 +370,7 @@ func (p *Partition) give(ctx context.Context, r logio.ReadRequest) (logio.ReadRe
 	}
 	p.mu.Unlock()
 	if onDisk {
-		var run []piece
+		var run []cachedBatch
 		run, err = spooled.read()
 		spooled.file.drop()
 		if err != nil {
@@ -429,10 +429,10 @@ func (p *Partition) holdChunk(o record.Offset) (chunk, bool) {
 }
 
 // pick returns the batches of run that a request selects, up to end (exclusive).
-func pick(run []piece, r logio.ReadRequest, end record.Offset, from logio.Source) logio.ReadResult {
+func pick(run []cachedBatch, r logio.ReadRequest, end record.Offset, from logio.Source) logio.ReadResult {
 	var res logio.ReadResult
 	size := 0
-	i, _ := slices.BinarySearchFunc(run, r.Offset, func(b piece, o record.Offset) int {
+	i, _ := slices.BinarySearchFunc(run, r.Offset, func(b cachedBatch, o record.Offset) int {
 		if b.next <= o {
 			return -1
 		}

@@ -23,7 +23,7 @@ func (p *Partition) begins(epoch record.LeaderEpoch, at record.Offset) {
 		p.unspool(i, len(p.spooled))
 		return
 	}
-	i := slices.IndexFunc(p.run, func(b piece) bool { return b.next > at && record.Batch(b.batch).Epoch() < epoch })
+	i := slices.IndexFunc(p.run, func(b cachedBatch) bool { return b.next > at && record.Batch(b.batch).Epoch() < epoch })
 	if i < 0 {
 		return
 	}

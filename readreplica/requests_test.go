@@ -46,7 +46,7 @@ func TestNewTopicCostsFewRequests(t *testing.T) {
 		second()
 	}
 	log := archivetest.New(5)
-	c.Set.Add(archive.Hosted{Source: log, Archive: archive.NewPartition(archive.Config{
+	c.Set.Add(archive.HostedPartition{Source: log, Archive: archive.NewPartition(archive.Config{
 		Store: c.Mem, Dir: manifest.Dir{Layout: c.Layout, Topic: "new", ID: other}, Source: log, Name: "1-1", Grace: time.Minute, Now: c.Now,
 	})})
 	for range 3 { // before the metadata has it

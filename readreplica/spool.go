@@ -72,7 +72,7 @@ func OpenSpool(filesystem disk.FS, dir string) (*Spool, error) {
 
 // write stores runs of batches, with a total size of bytes, in one new file. It returns the chunks
 // of each run; the caller must drop them.
-func (s *Spool) write(runs [][]piece, bytes int64) (chunks [][]chunk, err error) {
+func (s *Spool) write(runs [][]cachedBatch, bytes int64) (chunks [][]chunk, err error) {
 	free, err := s.fs.Free()
 	if err != nil {
 		return nil, fmt.Errorf("look for room on the disk: %w", err)
@@ -171,7 +171,7 @@ func (f *spoolFile) drop() {
 }
 
 // read returns the batches of a chunk, checked. The caller holds its file.
-func (c *chunk) read() ([]piece, error) {
+func (c *chunk) read() ([]cachedBatch, error) {
 	file, err := c.file.fs.Open(c.file.name)
 	if err != nil {
 		return nil, fmt.Errorf("open spool file: %w", err)
@@ -183,7 +183,7 @@ func (c *chunk) read() ([]piece, error) {
 		return nil, fmt.Errorf("read spool file: %w", err)
 	}
 	b = b[c.position-from:][:c.length:c.length]
-	var out []piece
+	var out []cachedBatch
 	next := c.base
 	for batch, err := range record.Batches(b) {
 		if err == nil {
@@ -192,7 +192,7 @@ func (c *chunk) read() ([]piece, error) {
 		if err != nil {
 			return nil, fmt.Errorf("read spool file %s: %w", c.file.name, err)
 		}
-		out = append(out, piece{base: batch.BaseOffset(), next: batch.NextOffset(), batch: batch})
+		out = append(out, cachedBatch{base: batch.BaseOffset(), next: batch.NextOffset(), batch: batch})
 		next = batch.NextOffset()
 	}
 	if next != c.next {
@@ -216,8 +216,8 @@ func (c *Cluster) makeRoom() error {
 		return nil
 	}
 	parts := c.follows()
-	slices.SortStableFunc(parts, func(a, b *follow) int { return cmp.Compare(b.memory(), a.memory()) })
-	var runs [][]piece
+	slices.SortStableFunc(parts, func(a, b *followedPartition) int { return cmp.Compare(b.memory(), a.memory()) })
+	var runs [][]cachedBatch
 	var sizes []int64
 	excess, total := held-c.cfg.MemoryMax/4*3, int64(0)
 	for _, f := range parts {

@@ -187,8 +187,8 @@ type ChangeOptions struct {
 	Force     bool `json:"force"`
 }
 
-// SwitchesOf returns the switches of a request.
-func SwitchesOf(req *http.Request) ChangeOptions {
+// ChangeOptionsOf returns the switches of a request.
+func ChangeOptionsOf(req *http.Request) ChangeOptions {
 	return ChangeOptions{is(req, "permanent"), is(req, "force")}
 }
 

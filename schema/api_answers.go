@@ -32,7 +32,7 @@ type listFilter struct {
 	deleted, deletedOnly, latestOnly bool
 }
 
-func choiceOf(req *http.Request) listFilter {
+func listFilterOf(req *http.Request) listFilter {
 	c := listFilter{deletedOnly: is(req, "deletedOnly"), latestOnly: is(req, "latestOnly")}
 	c.deleted = c.deletedOnly || is(req, "deleted")
 	c.prefix = strings.TrimPrefix(req.URL.Query().Get("subjectPrefix"), ":*:") // which stands for all contexts
@@ -41,7 +41,7 @@ func choiceOf(req *http.Request) listFilter {
 
 func (r *Registry) getSubjects(req *http.Request) (any, error) {
 	var out []string
-	c := choiceOf(req)
+	c := listFilterOf(req)
 	err := r.look(req.Context(), func(s *state) error {
 		for _, name := range s.names(c.deleted) {
 			if strings.HasPrefix(name, c.prefix) && (!c.deletedOnly || len(s.find(name, false)) == 0) {
@@ -55,7 +55,7 @@ func (r *Registry) getSubjects(req *http.Request) (any, error) {
 
 func (r *Registry) getSchemas(req *http.Request) (any, error) {
 	var out []*Version
-	c := choiceOf(req)
+	c := listFilterOf(req)
 	err := r.look(req.Context(), func(s *state) error {
 		for _, name := range s.names(c.deleted) {
 			if !strings.HasPrefix(name, c.prefix) {
@@ -79,7 +79,7 @@ func (r *Registry) getSchemas(req *http.Request) (any, error) {
 
 func (r *Registry) getVersions(req *http.Request) (any, error) {
 	var out []int
-	name, c := req.PathValue("subject"), choiceOf(req)
+	name, c := req.PathValue("subject"), listFilterOf(req)
 	err := r.look(req.Context(), func(s *state) error {
 		for _, v := range s.find(name, c.deleted) {
 			if !c.deletedOnly || v.Deleted {
@@ -234,7 +234,7 @@ type subjectVersion struct {
 
 // places returns the versions that have the schema which a request names by its id or GUID.
 func (r *Registry) places(req *http.Request) (out []subjectVersion, err error) {
-	only, c := req.URL.Query().Get("subject"), choiceOf(req)
+	only, c := req.URL.Query().Get("subject"), listFilterOf(req)
 	collect := func(s *state, fits func(id int) bool) {
 		for _, name := range s.names(c.deleted) {
 			for _, v := range s.find(name, c.deleted) {

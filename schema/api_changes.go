@@ -35,7 +35,7 @@ func (r *Registry) postLookup(req *http.Request) (any, error) {
 }
 
 func (r *Registry) deleteSubject(req *http.Request) (any, error) {
-	return r.DeleteSubject(req.Context(), req.PathValue("subject"), SwitchesOf(req).Permanent)
+	return r.DeleteSubject(req.Context(), req.PathValue("subject"), ChangeOptionsOf(req).Permanent)
 }
 
 func (r *Registry) deleteVersion(req *http.Request) (any, error) {
@@ -43,7 +43,7 @@ func (r *Registry) deleteVersion(req *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return r.DeleteVersion(req.Context(), req.PathValue("subject"), number, SwitchesOf(req).Permanent)
+	return r.DeleteVersion(req.Context(), req.PathValue("subject"), number, ChangeOptionsOf(req).Permanent)
 }
 
 func (r *Registry) postCompatibility(req *http.Request) (any, error) {
@@ -122,7 +122,7 @@ func (r *Registry) putMode(req *http.Request) (any, error) {
 		return nil, err
 	}
 	given.Mode = cmp.Or(Mode(strings.ToUpper(string(given.Mode))), "none")
-	_, err := r.SetMode(req.Context(), req.PathValue("subject"), given.Mode, SwitchesOf(req).Force)
+	_, err := r.SetMode(req.Context(), req.PathValue("subject"), given.Mode, ChangeOptionsOf(req).Force)
 	return given, err
 }
 

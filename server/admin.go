@@ -14,10 +14,10 @@ import (
 	"tidewater/internal/observe/metrics"
 )
 
-// adminPart serves health and metrics while the rest still opens: the broker is live, but not
+// adminComponent serves health and metrics while the rest still opens: the broker is live, but not
 // ready. A broker without admin-addr still reports its problems to the others.
-func (b *Broker) adminPart() Part {
-	return Part{
+func (b *Broker) adminComponent() Component {
+	return Component{
 		Name: "admin", Open: b.openAdmin,
 		Calls:   func(n *peer.Network) { n.Handle(rpc.Problems.Answer(b.answerProblems)) },
 		Loops:   func() []Loop { return []Loop{periodic("suppressed log lines", time.Minute, b.lines.Report)} },
@@ -53,7 +53,7 @@ func (b *Broker) adminCluster() *admin.Cluster {
 		return nil
 	}
 	c := &admin.Cluster{Node: b.cfg.NodeID, Controller: b.controller, Observer: b.observer(), Problems: b.problems(), Promotion: b.Promotion.Admin(b.written)}
-	for _, p := range b.parts {
+	for _, p := range b.components {
 		if p.Admin != nil {
 			p.Admin(c)
 		}
@@ -77,9 +77,9 @@ func (b *Broker) answerProblems(context.Context, int32, rpc.None) ([]rpc.Problem
 	return b.problems().Answer(), nil
 }
 
-// metricsPart begins to serve the metrics of all parts.
-func (b *Broker) metricsPart() Part {
-	return Part{Name: "metrics", Open: func(context.Context) error {
+// metricsComponent begins to serve the metrics of all components.
+func (b *Broker) metricsComponent() Component {
+	return Component{Name: "metrics", Open: func(context.Context) error {
 		b.registry.MustRegister(b.metrics(), b.took.Requests, b.took.Flushes, b.meter.Seconds,
 			collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 		return nil

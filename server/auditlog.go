@@ -15,10 +15,10 @@ import (
 	"tidewater/internal/record"
 )
 
-// auditLogPart records changes, unless the audit log is off. It comes before the first server, and
-// queues events until auditTopicPart writes them.
-func (b *Broker) auditLogPart() Part {
-	return Part{
+// auditLogComponent records changes, unless the audit log is off. It comes before the first server,
+// and queues events until auditTopicComponent writes them.
+func (b *Broker) auditLogComponent() Component {
+	return Component{
 		Name: "audit log", Open: b.openAuditLog,
 		Metrics:  func() metrics.Collector { return b.audit.Metrics() },
 		Problems: func() []admin.Source { return []admin.Source{{Kind: admin.ProblemAuditLog, Find: b.audit.Problems}} },
@@ -42,10 +42,10 @@ func (b *Broker) openAuditLog(context.Context) error {
 	return nil
 }
 
-// auditTopicPart writes the events. A broker whose audit log is off still appends the events of
-// others, because it may lead the topic.
-func (b *Broker) auditTopicPart() Part {
-	return Part{
+// auditTopicComponent writes the events. A broker whose audit log is off still appends the events
+// of others, because it may lead the topic.
+func (b *Broker) auditTopicComponent() Component {
+	return Component{
 		Name:  "audit topic",
 		Calls: func(n *peer.Network) { n.Handle(rpc.Audit.Answer(b.auditTopic().Answer)) },
 		Loops: func() []Loop {

@@ -56,20 +56,20 @@ type Broker struct {
 	// owner of the broker calls OpenPromoted.
 	Promotion *failover.Promotion
 
-	cfg    Config
-	origin failover.Origin
-	role   role
-	parts  []Part // all that this broker has, in the order in which they open
-	opened []Part // those that are open
-	began  time.Time
+	cfg        Config
+	origin     failover.Origin
+	role       role
+	components []Component // all that this broker has, in the order in which they open
+	opened     []Component // those that are open
+	began      time.Time
 
 	// These exist from the beginning.
 	log          *slog.Logger
-	rawLog       slog.Handler     // of log, without its limits and levels
-	levels       *loglevel.Levels // of log
-	lines        *loglimit.Lines  // limits the lines of log that clients can cause
-	handshakes   *handshake.Turns // limits the TLS handshakes at all ports for clients
-	attempts     *auth.Attempts   // limits failed logins at all ports
+	rawLog       slog.Handler       // of log, without its limits and levels
+	levels       *loglevel.Levels   // of log
+	lines        *loglimit.Lines    // limits the lines of log that clients can cause
+	handshakes   *handshake.Limiter // limits the TLS handshakes at all ports for clients
+	attempts     *auth.Attempts     // limits failed logins at all ports
 	certificates admin.Certificates
 	keys         *access.Keys
 	registry     *prometheus.Registry
@@ -83,12 +83,12 @@ type Broker struct {
 	proxy        proxy.Proxy
 
 	// openDisk sets these.
-	locked   *datadir.Locked
+	locked   *datadir.LockedDirs
 	identity datadir.Identity
 	dirs     []*replicas.Dir
 	plans    *offline.Plans
 
-	// The parts set these when they open. Those of a part that the broker lacks stay nil.
+	// The components set these when they open. Those of a component that the broker lacks stay nil.
 	audit         *auditlog.Log
 	console       *console.Console
 	member        *membership.Member
@@ -99,7 +99,7 @@ type Broker struct {
 	written       *bucket.Bucket // bucket, if the broker writes to it
 	dataDirs      *replicas.Dirs
 	controller    *cluster.Controller
-	gate          *access.Gate
+	authenticator *access.Authenticator
 	httpSecurity  registry.Security // that of kafka-addr, with httpTLS
 	httpTLS       *tls.Config
 	tables        *tables.Tables
@@ -113,7 +113,7 @@ type Broker struct {
 	kafka         *kafka.Server
 	http          []*httpserver.Server
 
-	known  atomic.Bool // all parts but those of the front are open and can be asked
+	known  atomic.Bool // all components but those of the front are open and can be asked
 	ready  atomic.Bool // Open has returned, and Close has not begun
 	loops  *errgroup.Group
 	cancel context.CancelCauseFunc
@@ -162,7 +162,7 @@ func newBroker(cfg Config, origin failover.Origin, log *slog.Logger) (*Broker, e
 	cfg.Replica = origin.Replica
 	levels := loglevel.Over(loglimit.NewHandler(log.Handler(), time.Now))
 	b := &Broker{
-		cfg: cfg, origin: origin, began: time.Now(), log: levels.Logger(), rawLog: log.Handler(), levels: levels, handshakes: handshake.NewTurns(),
+		cfg: cfg, origin: origin, began: time.Now(), log: levels.Logger(), rawLog: log.Handler(), levels: levels, handshakes: handshake.NewLimiter(),
 		certificates: watched, registry: prometheus.NewRegistry(), took: admin.NewDurations(), meter: storemeter.New(), change: make(chan struct{}, 1),
 	}
 	b.lines, b.jobs, b.transforms = loglimit.New(b.log, time.Now), scheduler.ForBroker(), transform.NewService()
@@ -174,7 +174,7 @@ func newBroker(cfg Config, origin failover.Origin, log *slog.Logger) (*Broker, e
 	return b, nil
 }
 
-// start locks the data directories, chooses the broker's role, and opens its parts.
+// start locks the data directories, chooses the broker's role, and opens its components.
 func (b *Broker) start(ctx context.Context) error {
 	if b.cfg.RPCAddr == "" {
 		// A broker alone has a time limit. With others, it waits for them as long as it takes.
@@ -190,16 +190,16 @@ func (b *Broker) start(ctx context.Context) error {
 	if b.Promotion = failover.NewPromotion(b.role.promote, b.role.findJoin, b.log); promoted != nil {
 		b.Promotion.Starting()
 	}
-	back, front := b.listParts()
-	b.parts = slices.Concat(back, front)
-	// The parts of the back use each other, so none of them runs before all are open.
-	if err := b.openParts(ctx, back...); err != nil {
+	back, front := b.listComponents()
+	b.components = slices.Concat(back, front)
+	// The components of the back use each other, so none of them runs before all are open.
+	if err := b.openComponents(ctx, back...); err != nil {
 		return err
 	}
 	b.wakeController()
 	b.known.Store(true)
 	for _, p := range front {
-		if err := b.openParts(ctx, p); err != nil {
+		if err := b.openComponents(ctx, p); err != nil {
 			return err
 		}
 	}

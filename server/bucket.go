@@ -34,10 +34,10 @@ import (
 // cacheFreeBytesMin is the least disk space that the cache of bucket objects leaves alone.
 const cacheFreeBytesMin = 256 << 20
 
-// bucketPart is the client of the bucket, and the cache for reads from it.
-func (b *Broker) bucketPart() Part {
+// bucketComponent is the client of the bucket, and the cache for reads from it.
+func (b *Broker) bucketComponent() Component {
 	if b.cfg.Bucket == "" {
-		return Part{Name: "no bucket", Open: func(context.Context) error {
+		return Component{Name: "no bucket", Open: func(context.Context) error {
 			if b.identity.InBucket {
 				return fmt.Errorf("cluster %s of data directory %s stores records in a bucket: set --bucket", b.identity.Cluster, b.cfg.DataDir)
 			}
@@ -51,7 +51,7 @@ func (b *Broker) bucketPart() Part {
 		}
 		return bytes
 	}
-	return Part{
+	return Component{
 		Name: "bucket",
 		Open: func(ctx context.Context) (err error) {
 			if prices, err = b.cfg.Prices(); err != nil {
@@ -159,10 +159,10 @@ func (b *Broker) pinnedStore() objstore.Store {
 	return b.deletes.Around(pinned.Store)
 }
 
-// tieringPart uploads records and metadata, and frees the disk of what the bucket has.
-func (b *Broker) tieringPart() Part {
+// tieringComponent uploads records and metadata, and frees the disk of what the bucket has.
+func (b *Broker) tieringComponent() Component {
 	requests := &bill.Service{Meter: b.meter, Started: b.began}
-	return Part{
+	return Component{
 		Name: "tiering", Absent: b.cfg.Bucket == "",
 		Open: func(context.Context) (err error) {
 			if requests.View, requests.Others = b.controller.View, b.member.Others; !b.member.Alone() {
@@ -190,9 +190,9 @@ func (b *Broker) tieringPart() Part {
 	}
 }
 
-// bucketMovesPart follows the cluster to another bucket.
-func (b *Broker) bucketMovesPart() Part {
-	return Part{
+// bucketMovesComponent follows the cluster to another bucket.
+func (b *Broker) bucketMovesComponent() Component {
+	return Component{
 		Name: "bucket moves", Absent: b.cfg.Bucket == "",
 		Loops: func() []Loop {
 			if b.cfg.storeFollows {
@@ -209,8 +209,8 @@ func (b *Broker) bucketMovesPart() Part {
 	}
 }
 
-// bucketCheckPart looks for missing and damaged objects in the background.
-func (b *Broker) bucketCheckPart() Part {
+// bucketCheckComponent looks for missing and damaged objects in the background.
+func (b *Broker) bucketCheckComponent() Component {
 	run := func(ctx context.Context) error {
 		cfg := checker.Config{
 			Audit:           check.Config{Store: b.bucket.Store(), ClusterID: b.identity.ClusterID, Topics: bucket.CheckedTopics},
@@ -222,7 +222,7 @@ func (b *Broker) bucketCheckPart() Part {
 		}
 		return b.checker.Run(ctx, cfg)
 	}
-	return Part{
+	return Component{
 		Name: "bucket check", Absent: b.cfg.Bucket == "" || b.cfg.BucketCheckRequestsPerHour == 0,
 		Loops:    func() []Loop { return []Loop{{"bucket check", run}} },
 		Problems: func() []admin.Source { return b.unlessFenced(admin.ProblemBucket, b.checker.Problems) },

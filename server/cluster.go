@@ -30,9 +30,9 @@ const (
 	restoreAgain = 100 * time.Millisecond
 )
 
-// networkPart listens for other brokers. A cluster of one broker has no network.
-func (b *Broker) networkPart() Part {
-	return Part{
+// networkComponent listens for other brokers. A cluster of one broker has no network.
+func (b *Broker) networkComponent() Component {
+	return Component{
 		Name: "network", Open: b.openNetwork,
 		Calls: func(n *peer.Network) { n.Handle(rpc.Sign.Answer(membership.AnswerSign)) },
 		Metrics: func() metrics.Collector {
@@ -71,9 +71,9 @@ func (b *Broker) openNetwork(ctx context.Context) error {
 	return b.roles.Check(ctx, b.member.OtherAddrs())
 }
 
-// membershipPart finds the broker's cluster, and reports to its controller from then on.
-func (b *Broker) membershipPart() Part {
-	return Part{
+// membershipComponent finds the broker's cluster, and reports to its controller from then on.
+func (b *Broker) membershipComponent() Component {
+	return Component{
 		Name: "membership",
 		Open: func(ctx context.Context) error {
 			if !b.identity.Known() && b.cfg.Bucket != "" {
@@ -93,15 +93,15 @@ func (b *Broker) membershipPart() Part {
 	}
 }
 
-// controllerPart is this broker's replica of the controller's group.
-func (b *Broker) controllerPart() Part {
+// controllerComponent is this broker's replica of the controller's group.
+func (b *Broker) controllerComponent() Component {
 	unfinished := func() []problem.Problem {
 		if !b.controller.Leadership().Leading {
 			return nil // all brokers would report the same
 		}
 		return append(b.controller.View().SuccessionProblems(), b.controller.View().UnmountProblems()...)
 	}
-	return Part{
+	return Component{
 		Name: "controller", Open: b.openController,
 		Loops:    func() []Loop { return []Loop{{"controller", b.followController}} },
 		Metrics:  func() metrics.Collector { return admin.ClusterMetrics(b.controller, b.observer()) },
@@ -116,7 +116,7 @@ func (b *Broker) openController(ctx context.Context) (err error) {
 		return fmt.Errorf("open controller: %w", err)
 	}
 	b.member.Controller = b.controller
-	b.gate = &access.Gate{
+	b.authenticator = &access.Authenticator{
 		Settings: &b.cfg.ClientSettings, Controller: b.controller, Source: b.role.sourceUsers, Attempts: b.attempts, Log: b.log, Lines: b.lines,
 	}
 	err = b.dirs[0].Host.Start(b.controller.GroupConfig())

@@ -37,15 +37,15 @@ func (b *Broker) newConsole() *console.Console {
 	return console.New(cfg)
 }
 
-// consolePart connects the console with the running broker. A broker without admin-addr still
+// consoleComponent connects the console with the running broker. A broker without admin-addr still
 // answers the consoles of the others.
-func (b *Broker) consolePart() Part {
+func (b *Broker) consoleComponent() Component {
 	var (
 		relay   *loopback.Relay
 		reports *report.Service
 		watcher *watch.Watcher
 	)
-	return Part{
+	return Component{
 		Name: "console",
 		Open: func(context.Context) (err error) {
 			var limited rpc.Network
@@ -107,17 +107,17 @@ func reportedJobs(s *mount.Service) func() []report.Job {
 	}
 }
 
-// attachConsole completes c with the parts of the broker, and lets the console show it.
+// attachConsole completes c with the components of the broker, and lets the console show it.
 func (b *Broker) attachConsole(c *console.Cluster) (err error) {
 	c.View, c.Settings = b.controller.View, b.controller.Settings
-	c.Authorizer, c.Logins, c.Stamp = b.gate.Authorizer(), b.gate.Logins(), b.gate.Users().Stamp
+	c.Authorizer, c.Logins, c.Stamp = b.authenticator.Authorizer(), b.authenticator.Logins(), b.authenticator.Users().Stamp
 	if b.cfg.CatalogAddr != "" {
 		c.Catalog = func() string { return b.cfg.HTTPScheme() + "://" + b.CatalogAddr() }
 	}
 	if c.Connect, err = connect.Clients(b.cfg.ConnectClusters, b.cfg.ConnectKeysFile); err != nil {
 		return err
 	}
-	for _, p := range b.parts {
+	for _, p := range b.components {
 		if p.Console != nil {
 			p.Console(c)
 		}

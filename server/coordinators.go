@@ -13,9 +13,9 @@ import (
 	"tidewater/internal/record"
 )
 
-// coordinatorsPart coordinates groups, share groups and transactions.
-func (b *Broker) coordinatorsPart() Part {
-	return Part{
+// coordinatorsComponent coordinates groups, share groups and transactions.
+func (b *Broker) coordinatorsComponent() Component {
+	return Component{
 		Name: "coordinators", Open: b.openCoordinators,
 		Calls: func(n *peer.Network) {
 			n.Handle(rpc.Forget.Answer(b.coordinators.AnswerForget))
@@ -57,7 +57,7 @@ func (b *Broker) openCoordinators(context.Context) (err error) {
 	return err
 }
 
-// transactionsPart lets clients use transactions.
-func (b *Broker) transactionsPart() Part {
-	return Part{Name: "transactions", Kafka: func(cfg *kafka.Config) { cfg.Transactions = b.coordinators.ForClients() }}
+// transactionsComponent lets clients use transactions.
+func (b *Broker) transactionsComponent() Component {
+	return Component{Name: "transactions", Kafka: func(cfg *kafka.Config) { cfg.Transactions = b.coordinators.ForClients() }}
 }

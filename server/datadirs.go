@@ -31,10 +31,10 @@ func (b *Broker) openDisk() error {
 	return nil
 }
 
-// journalsPart reads the journals and starts the loops of their Raft groups. The groups themselves
-// start later, with their replicas.
-func (b *Broker) journalsPart() Part {
-	return Part{
+// journalsComponent reads the journals and starts the loops of their Raft groups. The groups
+// themselves start later, with their replicas.
+func (b *Broker) journalsComponent() Component {
+	return Component{
 		Name: "journals", Open: b.openJournals,
 		Problems: func() []admin.Source { return []admin.Source{{Kind: admin.ProblemDisk, Find: b.dataDirs.Problems}} },
 	}

@@ -8,15 +8,16 @@ import (
 	"tidewater/broker/loopback"
 )
 
-// deadLettersPart writes the dead letters of share groups, as a client of the Kafka API.
-func (b *Broker) deadLettersPart() Part {
+// deadLettersComponent writes the dead letters of share groups, as a client of the Kafka API.
+func (b *Broker) deadLettersComponent() Component {
 	w := deadletters.New()
-	return Part{
+	return Component{
 		Name: "dead letters", Metrics: w.Metrics,
 		Open: func(context.Context) error {
 			w.Open(deadletters.Config{
 				Shares: b.coordinators.Shares, Controller: b.controller, Leader: b.coordinators.LeaderOf, Log: b.log,
-				Kafka: loopback.NewCaller(b.cfg.NodeID, b.kafka, b.member.Calls()), Authorizer: b.gate.Authorizer(), Password: b.gate.Users().Stamp,
+				Kafka: loopback.NewCaller(b.cfg.NodeID, b.kafka, b.member.Calls()), Authorizer: b.authenticator.Authorizer(),
+				Password: b.authenticator.Users().Stamp,
 			})
 			return nil
 		},

@@ -18,16 +18,16 @@ import (
 	"tidewater/security/kerberos"
 )
 
-// kafkaPart serves Kafka clients, and those of the schema registry with the same security.
-func (b *Broker) kafkaPart() Part {
-	return Part{Name: "kafka", Open: b.openKafka, Metrics: func() metrics.Collector { return admin.KafkaMetrics(b.kafka.Stats) }}
+// kafkaComponent serves Kafka clients, and those of the schema registry with the same security.
+func (b *Broker) kafkaComponent() Component {
+	return Component{Name: "kafka", Open: b.openKafka, Metrics: func() metrics.Collector { return admin.KafkaMetrics(b.kafka.Stats) }}
 }
 
-// kerberosPart checks the tickets of Kafka clients, and watches the keytab. gate is valid once the
-// controller's part is open.
-func kerberosPart(cfg *Config, gate func() *access.Gate) Part {
+// kerberosComponent checks the tickets of Kafka clients, and watches the keytab. gate is valid once
+// the controller's component is open.
+func kerberosComponent(cfg *Config, gate func() *access.Authenticator) Component {
 	var a *kerberos.Acceptor
-	return Part{
+	return Component{
 		Name: "kerberos", Absent: !cfg.UsesKerberos(),
 		Open: func(context.Context) (err error) {
 			a, err = kerberos.Open(cfg.Kerberos(cfg.KafkaProperties), gate().Log)
@@ -41,7 +41,7 @@ func kerberosPart(cfg *Config, gate func() *access.Gate) Part {
 }
 
 func (b *Broker) openKafka(ctx context.Context) error {
-	doors, err := b.gate.Doors()
+	doors, err := b.authenticator.Doors()
 	if err != nil {
 		return err
 	}
@@ -65,15 +65,15 @@ func (b *Broker) openKafka(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("%w (choose another with --kafka-addr or --kafka-listeners)", err)
 	}
-	b.httpSecurity = registry.Security{Logins: doors[0].Logins, CertificateName: doors[0].CertificateName, Authorizer: b.gate.Authorizer()}
+	b.httpSecurity = registry.Security{Logins: doors[0].Logins, CertificateName: doors[0].CertificateName, Authorizer: b.authenticator.Authorizer()}
 	b.httpTLS = doors[0].TLS
 	return b.serveClients("registry", b.cfg.RegistryAddr, b.cfg.RegistryIfFree, b.guard("registry", b.schemas.Handler(b.httpSecurity)))
 }
 
-// kafkaConfig connects the Kafka API with the parts of the broker.
+// kafkaConfig connects the Kafka API with the components of the broker.
 func (b *Broker) kafkaConfig() kafka.Config {
 	cfg := kafka.Config{
-		NodeID: b.cfg.NodeID, Authorizer: b.gate.Authorizer(), BrokerConfigs: b.settings,
+		NodeID: b.cfg.NodeID, Authorizer: b.authenticator.Authorizer(), BrokerConfigs: b.settings,
 
 		View: func() kafka.View { return b.controller.View() }, ControllerID: func() int32 { return b.controller.Leadership().Leader },
 		Alive: b.member.Alive, Answers: b.member.Answers,
@@ -94,7 +94,7 @@ func (b *Broker) kafkaConfig() kafka.Config {
 
 		Log: b.log, Loggers: b.levels, Lines: b.lines, Audit: b.audit, Took: b.took.Request, Traffic: &b.traffic, Tracer: b.cfg.Tracer,
 	}
-	for _, p := range b.parts {
+	for _, p := range b.components {
 		if p.Kafka != nil {
 			p.Kafka(&cfg)
 		}

@@ -15,9 +15,9 @@ import (
 	"tidewater/recovery/mount"
 )
 
-// mountsPart unmounts, mounts and restores topics.
-func (b *Broker) mountsPart() Part {
-	return Part{
+// mountsComponent unmounts, mounts and restores topics.
+func (b *Broker) mountsComponent() Component {
+	return Component{
 		Name: "mounts", Absent: b.cfg.Bucket == "", Open: b.openMounts,
 		Calls: func(n *peer.Network) {
 			n.Handle(rpc.Closed.Answer(b.mounts.AnswerClosed))

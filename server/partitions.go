@@ -17,9 +17,9 @@ import (
 	"tidewater/schema"
 )
 
-// partitionsPart opens the replicas on this broker, and maintains them.
-func (b *Broker) partitionsPart() Part {
-	return Part{
+// partitionsComponent opens the replicas on this broker, and maintains them.
+func (b *Broker) partitionsComponent() Component {
+	return Component{
 		Name: "partitions", Open: b.openPartitions,
 		Calls: func(n *peer.Network) {
 			n.Handle(rpc.Read.Answer(tables.AnswerRead(b.partitions)))
@@ -42,9 +42,9 @@ func (b *Broker) partitionsPart() Part {
 	}
 }
 
-// followersPart reports the followers that are stuck in partitions that this broker leads.
-func (b *Broker) followersPart() Part {
-	return Part{
+// followersComponent reports the followers that are stuck in partitions that this broker leads.
+func (b *Broker) followersComponent() Component {
+	return Component{
 		Name: "followers",
 		Problems: func() []admin.Source {
 			return []admin.Source{{Kind: admin.ProblemReplica, Find: b.partitions.Problems}}

@@ -11,10 +11,10 @@ import (
 	"tidewater/internal/observe/metrics"
 )
 
-// policiesPart validates and masks what producers send.
-func (b *Broker) policiesPart() Part {
+// policiesComponent validates and masks what producers send.
+func (b *Broker) policiesComponent() Component {
 	var p *policies.Policies
-	return Part{
+	return Component{
 		Name: "policies",
 		Open: func(context.Context) error {
 			p = policies.New(policies.Config{Settings: b.cfg.PolicySettings, Node: b.cfg.NodeID, Controller: b.controller, Registry: b.schemas.Get,

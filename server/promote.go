@@ -33,11 +33,11 @@ func withPort(configured, listening string) string {
 	return configured
 }
 
-// promotedOffsetsPart commits the offsets that groups had on the read replica, before the first
-// client of the promoted cluster comes.
-func (b *Broker) promotedOffsetsPart() Part {
+// promotedOffsetsComponent commits the offsets that groups had on the read replica, before the
+// first client of the promoted cluster comes.
+func (b *Broker) promotedOffsetsComponent() Component {
 	p := b.origin.Promotion
-	return Part{Name: "promoted offsets", Absent: p == nil || len(p.Offsets) == 0, Open: func(ctx context.Context) error {
+	return Component{Name: "promoted offsets", Absent: p == nil || len(p.Offsets) == 0, Open: func(ctx context.Context) error {
 		spec := b.role.coordinatorTopic(cluster.ConsumerOffsetsTopic)
 		spec.ReplicationFactor = 1
 		if err := b.ensureTopic(ctx, spec); err != nil {
@@ -47,12 +47,12 @@ func (b *Broker) promotedOffsetsPart() Part {
 	}}
 }
 
-// gatherBrokers runs a failover.Gathering if the read replica of p had other brokers.
+// gatherBrokers runs a failover.ClusterExpansion if the read replica of p had other brokers.
 func (b *Broker) gatherBrokers(p *offline.Promotion) {
 	if p.Replica == "" || b.member.Alone() || b.bucket == nil {
 		return
 	}
-	g := &failover.Gathering{
+	g := &failover.ClusterExpansion{
 		Promotion: p, DataDir: b.cfg.DataDir, Member: b.member, Bucket: b.bucket, ReplicationFactor: b.cfg.DefaultReplicationFactor, Log: b.log,
 	}
 	const name = "promoted brokers"

@@ -45,7 +45,7 @@ func TestReferenceOfMetrics(t *testing.T) {
 		rows = append(rows, row{m[1], kind, labels, m[2]})
 	}
 	for _, b.role = range []role{b.writable(), b.readReplica(), b.rehearsal()} {
-		b.parts = slices.Concat(b.listParts())
+		b.components = slices.Concat(b.listComponents())
 		for _, f := range b.metrics() {
 			add(map[prometheus.ValueType]string{prometheus.CounterValue: "counter", prometheus.GaugeValue: "gauge"}[f.Kind], f.Desc)
 		}

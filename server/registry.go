@@ -15,10 +15,10 @@ import (
 	"tidewater/schema"
 )
 
-// registryPart is the schema registry. Brokers without registry-addr have one, too: others may ask
-// them as the leader of its topic, and tables read schemas.
-func (b *Broker) registryPart() Part {
-	return Part{
+// registryComponent is the schema registry. Brokers without registry-addr have one, too: others may
+// ask them as the leader of its topic, and tables read schemas.
+func (b *Broker) registryComponent() Component {
+	return Component{
 		Name: "schema registry", Open: b.openRegistry,
 		Calls: func(n *peer.Network) { n.Handle(rpc.Schemas.Answer(b.schemas.Answer)) },
 		Console: func(c *console.Cluster) {

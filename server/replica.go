@@ -23,15 +23,15 @@ import (
 	"tidewater/recovery/offline"
 )
 
-// This file has the wiring that only a read replica has. Except for the parts and sourceGroups, its
-// methods need an open mirror.
+// This file has the wiring that only a read replica has. Except for the components and
+// sourceGroups, its methods need an open mirror.
 
 // followEvery is how often a read replica looks for news.
 const followEvery = 250 * time.Millisecond
 
-// mirrorPart follows the source's bucket, and runs promotes.
-func (b *Broker) mirrorPart() Part {
-	return Part{
+// mirrorComponent follows the source's bucket, and runs promotes.
+func (b *Broker) mirrorComponent() Component {
+	return Component{
 		Name: "mirror", Open: b.openMirror,
 		Calls: func(n *peer.Network) { n.Handle(rpc.GroupOffsets.Answer(b.failover().Groups.Answer)) },
 		Loops: func() []Loop {
@@ -46,7 +46,7 @@ func (b *Broker) mirrorPart() Part {
 		Metrics:  func() metrics.Collector { return b.replica.Metrics() },
 		Problems: func() []admin.Source { return []admin.Source{{Kind: admin.ProblemReplica, Find: b.replica.Problems}} },
 		Kafka: func(cfg *kafka.Config) {
-			cfg.Followed = kafka.Followed{Leader: b.replica.Leaders.Of, Properties: b.replica.Properties}
+			cfg.Followed = kafka.FollowedTopics{Leader: b.replica.Leaders.Of, Properties: b.replica.Properties}
 		},
 		Console: func(c *console.Cluster) { c.ReadReplica, c.Source = true, cluster.FormatID(b.replica.SourceID()) },
 	}
@@ -93,10 +93,10 @@ func (b *Broker) openMirror(ctx context.Context) error {
 	return nil
 }
 
-// replicaCatalogPart serves the source's tables, read-only.
-func (b *Broker) replicaCatalogPart() Part {
+// replicaCatalogComponent serves the source's tables, read-only.
+func (b *Broker) replicaCatalogComponent() Component {
 	var catalog *tables.ReadOnly
-	return Part{
+	return Component{
 		Name: "source catalog", Absent: b.cfg.CatalogAddr == "",
 		Open: func(context.Context) error {
 			cfg, door, err := b.catalogConfig(b.replica.Layout(), b.replica.SourceView)
@@ -152,7 +152,7 @@ func (b *Broker) replicaLeader(id record.PartitionID) (int32, record.LeaderEpoch
 // sourceGroups returns coordinatorhost.Config.Source. Clients come after openMirror.
 func (b *Broker) sourceGroups() *coordinatorhost.Source {
 	return &coordinatorhost.Source{
-		Inherited: func(name string) group.Inheritance { return b.replica.Inherited(name) },
+		Inherited: func(name string) group.InheritedOffsets { return b.replica.Inherited(name) },
 		Followed: func(topic string, partition int32) (group.FollowedLog, bool) {
 			return b.replica.FollowedLog(topic, partition)
 		},

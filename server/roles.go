@@ -14,35 +14,37 @@ import (
 	"tidewater/recovery/rehearsal"
 )
 
-// listParts returns the parts of the broker, in the order in which they open. The front begins when
-// the loops of the back run, and serves clients.
+// listComponents returns the components of the broker, in the order in which they open. The front
+// begins when the loops of the back run, and serves clients.
 //
-// A feature of some roles is in their lists below. A feature of all roles is in commonParts, or in
-// the front if it needs a running broker.
-func (b *Broker) listParts() (back, front []Part) {
+// A feature of some roles is in their lists below. A feature of all roles is in commonComponents,
+// or in the front if it needs a running broker.
+func (b *Broker) listComponents() (back, front []Component) {
 	// Each of these needs those before it. Close has their order of closing, which is not the reverse.
-	foundation := []Part{
-		b.auditLogPart(), b.adminPart(), b.networkPart(), b.membershipPart(), b.bucketPart(), b.journalsPart(), b.controllerPart(),
-		kerberosPart(&b.cfg, func() *access.Gate { return b.gate }),
+	foundation := []Component{
+		b.auditLogComponent(), b.adminComponent(), b.networkComponent(), b.membershipComponent(), b.bucketComponent(), b.journalsComponent(),
+		b.controllerComponent(),
+		kerberosComponent(&b.cfg, func() *access.Authenticator { return b.authenticator }),
 	}
-	// The parts after metricsPart can have no metrics.
-	front = []Part{
-		b.promotedOffsetsPart(), b.kafkaPart(), b.transformsPart(), b.deadLettersPart(), b.proxyPart(),
-		b.metricsPart(), b.auditTopicPart(), b.consolePart(),
+	// The components after metricsComponent can have no metrics.
+	front = []Component{
+		b.promotedOffsetsComponent(), b.kafkaComponent(), b.transformsComponent(), b.deadLettersComponent(), b.proxyComponent(),
+		b.metricsComponent(), b.auditTopicComponent(), b.consoleComponent(),
 	}
-	absent := func(p Part) bool { return p.Absent }
-	return slices.DeleteFunc(slices.Concat(foundation, b.role.parts), absent), slices.DeleteFunc(front, absent)
+	absent := func(p Component) bool { return p.Absent }
+	return slices.DeleteFunc(slices.Concat(foundation, b.role.components), absent), slices.DeleteFunc(front, absent)
 }
 
-// commonParts returns the parts that every role has in its list.
-func (b *Broker) commonParts() []Part {
-	return []Part{b.partitionsPart(), b.coordinatorsPart(), b.topicsPart(), b.trafficPart(), b.registryPart(), b.policiesPart()}
+// commonComponents returns the components that every role has in its list.
+func (b *Broker) commonComponents() []Component {
+	return []Component{b.partitionsComponent(), b.coordinatorsComponent(), b.topicsComponent(), b.trafficComponent(), b.registryComponent(),
+		b.policiesComponent()}
 }
 
-// A role is what a broker is for. It has the parts that follow the foundation, and the values in
-// which the shared parts differ between roles. No other file asks which role a broker has.
+// A role is what a broker is for. It has the components that follow the foundation, and the values
+// in which the shared components differ between roles. No other file asks which role a broker has.
 type role struct {
-	parts []Part
+	components []Component
 	// describe returns the answer of /health/role.
 	describe func() *admin.Role
 
@@ -98,8 +100,8 @@ func (b *Broker) writable() role {
 	r := b.ownLogs(admin.RoleWritable)
 	r.connect, r.transforms = b.connectBucket, true
 	// The tables come first: retention must know from the start what they need.
-	r.parts = slices.Concat([]Part{b.tablesPart()}, b.commonParts(), []Part{
-		b.followersPart(), b.transactionsPart(), b.mountsPart(), b.tieringPart(), b.bucketMovesPart(), b.bucketCheckPart(),
+	r.components = slices.Concat([]Component{b.tablesComponent()}, b.commonComponents(), []Component{
+		b.followersComponent(), b.transactionsComponent(), b.mountsComponent(), b.tieringComponent(), b.bucketMovesComponent(), b.bucketCheckComponent(),
 	})
 	return r
 }
@@ -107,7 +109,7 @@ func (b *Broker) writable() role {
 // readReplica is the role of a broker that serves the bucket of another cluster.
 func (b *Broker) readReplica() role {
 	r := b.ownLogs(admin.RoleReadReplica)
-	r.parts = append(b.commonParts(), b.mirrorPart(), b.replicaCatalogPart(), b.bucketMovesPart())
+	r.components = append(b.commonComponents(), b.mirrorComponent(), b.replicaCatalogComponent(), b.bucketMovesComponent())
 	r.readOnly, r.follows, r.tiered = true, true, false
 	r.describe, r.served, r.readable, r.leader = b.describeReplica, b.servedByReplica, b.readableOnReplica, b.replicaLeader
 	r.sourceUsers = &access.Source{Keys: b.keys, Open: b.cfg.OpenToAll(), Log: b.log}
@@ -121,7 +123,7 @@ func (b *Broker) readReplica() role {
 // rehearsal is the role of a broker that serves a rehearsed restore.
 func (b *Broker) rehearsal() role {
 	r := b.ownLogs(admin.RoleRehearsal)
-	r.parts = append(b.commonParts(), b.followersPart(), b.bucketMovesPart())
+	r.components = append(b.commonComponents(), b.followersComponent(), b.bucketMovesComponent())
 	return r
 }
 

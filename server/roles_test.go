@@ -178,7 +178,7 @@ func TestRolesSurvive(t *testing.T) {
 			}
 			return billing(t, n.KafkaAddr(), "other")
 		})
-		if got := n.gate.Authorizer().Rules().All(); !slices.Equal(got, want) {
+		if got := n.authenticator.Authorizer().Rules().All(); !slices.Equal(got, want) {
 			t.Errorf("%s: the ACLs are %+v", when, got)
 		}
 	}

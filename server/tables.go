@@ -22,9 +22,10 @@ import (
 // catalogTokens is the purpose of the key that signs the catalog's tokens.
 const catalogTokens = "iceberg catalog: login tokens"
 
-// tablesPart writes the Iceberg tables of topics. The loop of topicsPart starts their committers.
-func (b *Broker) tablesPart() Part {
-	return Part{
+// tablesComponent writes the Iceberg tables of topics. The loop of topicsComponent starts their
+// committers.
+func (b *Broker) tablesComponent() Component {
+	return Component{
 		Name: "tables", Absent: b.cfg.Bucket == "", Open: b.openTables, Close: func() { b.tables.Close() },
 		Calls: func(n *peer.Network) { b.tables.Handle(n) },
 		Loops: func() []Loop {
@@ -82,10 +83,10 @@ func (b *Broker) openTables(context.Context) error {
 
 // catalogConfig returns what the catalog of the cluster at layout needs, and the door of
 // kafka-addr. The catalog has the logins of that door, and the cluster's ACLs.
-func (b *Broker) catalogConfig(layout manifest.Layout, view func() *cluster.View) (tables.Config, access.Door, error) {
-	doors, err := b.gate.Doors()
+func (b *Broker) catalogConfig(layout manifest.Layout, view func() *cluster.View) (tables.Config, access.SecuredListener, error) {
+	doors, err := b.authenticator.Doors()
 	if err != nil {
-		return tables.Config{}, access.Door{}, err
+		return tables.Config{}, access.SecuredListener{}, err
 	}
 	door := doors[0]
 	cfg := tables.Config{
@@ -95,7 +96,7 @@ func (b *Broker) catalogConfig(layout manifest.Layout, view func() *cluster.View
 	if door.Logins != nil || door.CertificateName != nil || b.cfg.Authorization {
 		cfg.Security = &catalogauth.Config{
 			Logins: door.Logins, CertificateName: door.CertificateName, Key: func() []byte { return b.controller.DeriveKey(catalogTokens) },
-			Stamp: b.gate.Users().Stamp, Authorizer: b.gate.Authorizer(), Now: time.Now,
+			Stamp: b.authenticator.Users().Stamp, Authorizer: b.authenticator.Authorizer(), Now: time.Now,
 		}
 	}
 	return cfg, door, nil

@@ -216,7 +216,7 @@ func TestTieringSwitchedOnLater(t *testing.T) {
 }
 
 // machine is a state machine that keeps nothing.
-type machine struct{ multiraft.Basic }
+type machine struct{ multiraft.BaseStateMachine }
 
 func (machine) Append(multiraft.Entry) error { return nil }
 func (machine) Truncate(record.Index)        {}

@@ -14,9 +14,9 @@ import (
 	"tidewater/schema"
 )
 
-// topicsPart creates, changes and deletes topics.
-func (b *Broker) topicsPart() Part {
-	return Part{Name: "topics", Open: b.openTopics, Loops: func() []Loop { return []Loop{{"topics", b.topicFollower.Run}} },
+// topicsComponent creates, changes and deletes topics.
+func (b *Broker) topicsComponent() Component {
+	return Component{Name: "topics", Open: b.openTopics, Loops: func() []Loop { return []Loop{{"topics", b.topicFollower.Run}} },
 		Problems: func() []admin.Source {
 			return []admin.Source{admin.Timeless(admin.ProblemBucket, b.topicFollower.Problems)}
 		}}
@@ -57,10 +57,10 @@ func (b *Broker) ensureTopic(ctx context.Context, spec cluster.TopicSpec) error 
 	return nil
 }
 
-// trafficPart finds the busiest topics, for the metrics.
-func (b *Broker) trafficPart() Part {
+// trafficComponent finds the busiest topics, for the metrics.
+func (b *Broker) trafficComponent() Component {
 	names := func() func(record.TopicID) string { return topics.NamesIn(b.controller.View()) }
-	return Part{
+	return Component{
 		Name: "traffic",
 		Loops: func() []Loop {
 			return []Loop{periodic("topic traffic", traffic.UpdateEvery, func() { b.traffic.Update(names) })}

@@ -9,16 +9,16 @@ import (
 	"tidewater/transform"
 )
 
-// transformsPart runs transforms. They are clients of the Kafka API, so they open after it.
-func (b *Broker) transformsPart() Part {
+// transformsComponent runs transforms. They are clients of the Kafka API, so they open after it.
+func (b *Broker) transformsComponent() Component {
 	s := b.transforms
-	return Part{
+	return Component{
 		Name: "transforms", Absent: !b.role.transforms, Calls: s.Handle, Metrics: s.Metrics, Problems: s.Problems,
 		Open: func(context.Context) error {
 			s.Open(transform.Config{
 				Settings: b.cfg.TransformSettings, Node: b.cfg.NodeID, Controller: b.controller, Kafka: b.kafka, Schemas: b.schemas,
 				Network: b.member.Calls(), Others: b.member.Others, Partition: b.Partition, Leader: b.coordinators.LeaderOf,
-				Ends: b.coordinators.HighWatermarks, Tiered: b.role.tiered, Authorizer: b.gate.Authorizer(), Password: b.gate.Users().Stamp,
+				Ends: b.coordinators.HighWatermarks, Tiered: b.role.tiered, Authorizer: b.authenticator.Authorizer(), Password: b.authenticator.Users().Stamp,
 				CacheDir: filepath.Join(b.cfg.DataDir, datadir.TransformsDir), Audit: b.audit, Log: b.log,
 			})
 			return nil

@@ -17,7 +17,7 @@ import (
 // shown is what a client without a login sees of a user: salt and iterations.
 func shown(t *testing.T, n *node, user string) (salt, iterations string) {
 	t.Helper()
-	x, err := n.gate.Logins().Begin(auth.ScramSHA512, netip.Addr{})
+	x, err := n.authenticator.Logins().Begin(auth.ScramSHA512, netip.Addr{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -61,7 +61,7 @@ func (s *Service) Answer(ctx context.Context, who *auth.Client, actor auditlog.A
 		c.resp = api.Response{Error: err.Error(), Denied: errors.As(err, &refusal) && refusal.Denied}
 	}
 	// What the caller's own code has said can have secrets, so it is not in the audit event.
-	if why := (*stop)(nil); errors.As(err, &why) && why.detail != "" {
+	if why := (*fatalError)(nil); errors.As(err, &why) && why.detail != "" {
 		c.resp.Error += ": " + why.detail
 	}
 	answer, _ := json.Marshal(c.resp) // it has no value that fails
@@ -151,16 +151,16 @@ func (c *caller) details(now *cluster.Transform) auditlog.Details {
 	return d
 }
 
-// partly is the error of a change of which a part was made.
-type partly struct{ error }
+// partialError is the error of a change of which a part was made.
+type partialError struct{ error }
 
-func (p partly) Unwrap() error { return p.error }
+func (p partialError) Unwrap() error { return p.error }
 
 // record records the event of a change that has ended with err.
 func (s *Service) record(e auditlog.Event, err error) {
 	var refusal *api.Error
 	switch {
-	case err == nil, errors.As(err, new(partly)):
+	case err == nil, errors.As(err, new(partialError)):
 		e.Outcome = auditlog.Success
 	case errors.As(err, &refusal) && refusal.Denied:
 		e.Outcome = auditlog.Denied

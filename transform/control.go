@@ -39,7 +39,7 @@ func (c *caller) fenceAll(ctx context.Context, t *cluster.Transform) error {
 		return err
 	})
 	if err != nil {
-		return partly{fmt.Errorf("the transform is changed, but a broker may still commit a transaction from before: %w", err)}
+		return partialError{fmt.Errorf("the transform is changed, but a broker may still commit a transaction from before: %w", err)}
 	}
 	return nil
 }
@@ -119,7 +119,7 @@ func (c *caller) move(ctx context.Context, old *cluster.Transform, next cluster.
 		moved, err = c.setAt(ctx, next, at)
 	}
 	if err != nil {
-		return paused, partly{fmt.Errorf("%w; the transform does not run now", err)}
+		return paused, partialError{fmt.Errorf("%w; the transform does not run now", err)}
 	}
 	c.deleteGroup(ctx, old)
 	return moved, nil

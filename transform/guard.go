@@ -12,15 +12,17 @@ import (
 	"tidewater/security/auth"
 )
 
-// stop is an error after which a transform cannot go on without a person.
-type stop struct {
+// fatalError is an error after which a transform cannot go on without a person.
+type fatalError struct {
 	cause  string // what has happened, and what to do
 	detail string // may quote a record
 }
 
-func (s *stop) Error() string { return s.cause }
+func (s *fatalError) Error() string { return s.cause }
 
-func stopf(format string, args ...any) *stop { return &stop{cause: fmt.Sprintf(format, args...)} }
+func stopf(format string, args ...any) *fatalError {
+	return &fatalError{cause: fmt.Sprintf(format, args...)}
+}
 
 const (
 	// detailBytesMax limits what the controller and a dead letter keep of a reason.
@@ -47,7 +49,7 @@ func (s *Service) guard(ctx context.Context, v *cluster.View) {
 }
 
 // lacks returns why a transform cannot run, or nil.
-func (s *Service) lacks(v *cluster.View, t *cluster.Transform) *stop {
+func (s *Service) lacks(v *cluster.View, t *cluster.Transform) *fatalError {
 	if _, exists := s.cfg.Password(t.User.Principal.User()); t.User.ByPassword && !exists {
 		return stopf("its user %s was deleted: deploy the transform again, as another user", t.User.Principal)
 	}
@@ -79,7 +81,7 @@ func (s *Service) allows(who *auth.Client, o auth.Operation, topic string) bool 
 }
 
 // halt records that a transform has stopped, unless it has changed since t.
-func (s *Service) halt(ctx context.Context, t *cluster.Transform, why *stop) error {
+func (s *Service) halt(ctx context.Context, t *cluster.Transform, why *fatalError) error {
 	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
 	defer cancel()
 	stopped := *t

@@ -17,7 +17,7 @@ import (
 // A transform's code uses the schema registry with the rights of its user, which are those on the
 // topic _schemas.
 
-// readSchemas implements schemas.Ask.
+// readSchemas implements schemas.RequestFunc.
 func (c *client) readSchemas(ctx context.Context, method, path string, in, out any) error {
 	return c.askRegistry(ctx, auth.Read, method, path, in, out)
 }

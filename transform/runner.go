@@ -44,13 +44,13 @@ type runner struct {
 	tasks map[int32]*task // by partition
 
 	// The child, nil while there is none. Only run starts and ends it.
-	guestMu   sync.Mutex
-	guest     *guest.Guest
-	release   func()
-	startedAt time.Time
-	usedAt    time.Time // when its last round began
-	served    bool      // a task has had the child in this round
-	tenure    tenure
+	guestMu         sync.Mutex
+	guest           *guest.Guest
+	release         func()
+	startedAt       time.Time
+	usedAt          time.Time // when its last round began
+	served          bool      // a task has had the child in this round
+	preemptionState preemptionState
 }
 
 func startRunner(ctx context.Context, s *Service, t *cluster.Transform, h *history) *runner {
@@ -165,7 +165,7 @@ func (r *runner) round(ctx context.Context, due []*task) {
 // offerSlot ends the child if it has yielded. It also does if the child has had its turn, and
 // another transform needs its slot.
 func (r *runner) offerSlot() {
-	if r.s.slots.endRound(&r.tenure) {
+	if r.s.slots.endRound(&r.preemptionState) {
 		r.endGuest()
 	}
 	if r.guest != nil && time.Since(r.startedAt) > turnMin {
@@ -186,7 +186,7 @@ func (r *runner) each(ctx context.Context, tasks []*task, do func(*task) error) 
 		}
 		// The new view ends this runner. If the controller is not available, the task tries again,
 		// and finds the same cause.
-		if why := (*stop)(nil); errors.As(err, &why) {
+		if why := (*fatalError)(nil); errors.As(err, &why) {
 			// The deletion of the input also deletes the position, and is the better explanation.
 			err = errors.Join(err, r.s.halt(ctx, r.t, cmp.Or(r.s.lacks(r.s.cfg.Controller.View(), r.t), why)))
 		}
@@ -212,7 +212,7 @@ func (r *runner) startGuest(ctx context.Context) error {
 	if err != nil {
 		release()
 		if failure := (*guest.Failure)(nil); errors.As(err, &failure) {
-			return &stop{"its code fails when it starts: deploy a corrected version, or resume the transform", failure.Reason}
+			return &fatalError{"its code fails when it starts: deploy a corrected version, or resume the transform", failure.Reason}
 		}
 		return err
 	}
@@ -223,7 +223,7 @@ func (r *runner) startGuest(ctx context.Context) error {
 // throttle implements guest.Host.Throttle. Throttled code keeps its slot much longer, so it ends
 // if another transform starves for that. Its task tries again later.
 func (r *runner) throttle(ctx context.Context, used time.Duration) error {
-	return r.s.throttle.pause(ctx, r.t.User.Principal, used, func() error { return r.s.slots.yield(&r.tenure) })
+	return r.s.throttle.pause(ctx, r.t.User.Principal, used, func() error { return r.s.slots.yield(&r.preemptionState) })
 }
 
 func (r *runner) endGuest() {

@@ -30,7 +30,7 @@ type slots struct {
 	mu         sync.Mutex
 	processes  int
 	bytes      int64
-	places     map[waiter]*place
+	places     map[waiter]*queueTicket
 	starvesAt  time.Time // of the first in line; zero if there is none
 	protecting bool      // a tenure is protected
 }
@@ -42,15 +42,15 @@ type waiter struct {
 	call bool
 }
 
-// place is a waiter's place in the line.
-type place struct {
+// queueTicket is a waiter's place in the line.
+type queueTicket struct {
 	taken   chan struct{}
 	waiters int
 }
 
 func newSlots(bytesMax int64) *slots {
 	return &slots{bytesMax: bytesMax, wanted: make(chan struct{}), line: make(chan struct{}, 1), freed: make(chan struct{}, 1),
-		places: map[waiter]*place{}}
+		places: map[waiter]*queueTicket{}}
 }
 
 // acquire waits until a process of the given size fits. The caller calls release after it has
@@ -89,12 +89,12 @@ func (s *slots) acquire(ctx context.Context, who waiter, bytes int64) (release f
 }
 
 // count changes how many wait for a place, and returns it.
-func (s *slots) count(who waiter, by int) *place {
+func (s *slots) count(who waiter, by int) *queueTicket {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p := s.places[who]
 	if p == nil {
-		p = &place{taken: make(chan struct{}, 1)}
+		p = &queueTicket{taken: make(chan struct{}, 1)}
 		s.places[who] = p
 	}
 	if p.waiters += by; p.waiters == 0 {
@@ -120,8 +120,8 @@ func (s *slots) setStarvesAt(at time.Time) {
 	s.starvesAt = at
 }
 
-// tenure is the state of a transform whose throttled code may have to give up its slot.
-type tenure struct {
+// preemptionState is the state of a transform whose throttled code may have to give up its slot.
+type preemptionState struct {
 	yielded   bool // it has to release its slot after this round
 	lostWork  bool // it has yielded since it was last protected
 	protected bool // it keeps its slot until the end of this round
@@ -132,7 +132,7 @@ type tenure struct {
 //
 // Slow code begins its record again after a yield, so it might never finish. Therefore one
 // transform at a time is protected in its next attempt.
-func (s *slots) yield(t *tenure) error {
+func (s *slots) yield(t *preemptionState) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
@@ -147,7 +147,7 @@ func (s *slots) yield(t *tenure) error {
 }
 
 // endRound ends a transform's protection, and reports whether it has yielded in the round.
-func (s *slots) endRound(t *tenure) (yielded bool) {
+func (s *slots) endRound(t *preemptionState) (yielded bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if t.protected {

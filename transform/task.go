@@ -108,7 +108,7 @@ func (k *task) step(ctx context.Context) error {
 	k.notBefore = began
 	// The records before one that stops the transform, or is too slow, are committed first. So the
 	// position is at that record.
-	if why := (*stop)(nil); err == nil || (errors.As(err, &why) || errors.Is(err, errYielded)) && done > 0 {
+	if why := (*fatalError)(nil); err == nil || (errors.As(err, &why) || errors.Is(err, errYielded)) && done > 0 {
 		if err := k.commit(ctx, in, 0, done, outputs); errors.Is(err, errRoundOver) {
 			k.succeeded()
 			return nil // the next round reads the rest again
@@ -141,7 +141,7 @@ func (k *task) transform(ctx context.Context, in *input) (outputs []guest.Output
 	}
 	k.r.guestMu.Lock()
 	defer k.r.guestMu.Unlock()
-	if k.r.tenure.yielded || time.Since(k.r.usedAt) > roundMax && k.r.served {
+	if k.r.preemptionState.yielded || time.Since(k.r.usedAt) > roundMax && k.r.served {
 		return nil, 0, errRoundOver
 	}
 	k.r.served = true
@@ -220,9 +220,9 @@ func (k *task) deadLetter(in *input, i int, what, detail string) (guest.Output, 
 	return letter, nil
 }
 
-func (k *task) stopAt(in *input, i int, what, detail string) *stop {
+func (k *task) stopAt(in *input, i int, what, detail string) *fatalError {
 	t := k.r.t
-	return &stop{detail: detail, cause: fmt.Sprintf("it cannot process offset %d of %s-%d, because %s: deploy a corrected version, "+
+	return &fatalError{detail: detail, cause: fmt.Sprintf("it cannot process offset %d of %s-%d, because %s: deploy a corrected version, "+
 		"or skip the record with 'tidewater transform resume %s --from %d:%d'",
 		in.records[i].Offset, t.Input.Name, k.partition, what, t.Name, k.partition, in.after(i+1).next)}
 }

@@ -54,7 +54,8 @@ func TestThrottledCodeYieldsOnlyToATransformThatStarves(t *testing.T) {
 			release, _ := s.slots.acquire(t.Context(), waiter{user: "loops"}, 1)
 			all.Go(func() {
 				defer release()
-				if err := s.throttle.pause(t.Context(), "loops", time.Minute, func() error { return s.slots.yield(&tenure{}) }); errors.Is(err, errYielded) {
+				if err := s.throttle.pause(t.Context(), "loops", time.Minute, func() error { return s.slots.yield(&preemptionState{}) }); errors.Is(err,
+					errYielded) {
 					yielded.Add(1)
 				}
 			})
@@ -87,7 +88,7 @@ func TestSlowRecordsFinishAlthoughTheyYield(t *testing.T) {
 		var all sync.WaitGroup
 		for range 3 {
 			all.Go(func() {
-				var own tenure
+				var own preemptionState
 				for range 5 {
 					release, _ := s.slots.acquire(t.Context(), waiter{user: "slow"}, 1)
 					_ = s.throttle.pause(t.Context(), "slow", 2*time.Second, func() error { return s.slots.yield(&own) })

@@ -58,7 +58,7 @@ func (c *caller) withCode(ctx context.Context, turns *fair.Limit, as *client, pr
 	defer release()
 	started, err := trial.Start(ctx, program, as.readSchemas, c.throttle())
 	if err != nil {
-		return &stop{"the code does not start", printable(err.Error(), detailBytesMax)}
+		return &fatalError{"the code does not start", printable(err.Error(), detailBytesMax)}
 	}
 	defer started.Close()
 	return use(started)
@@ -106,7 +106,7 @@ func (c *caller) test(ctx context.Context) error {
 	err := c.withCode(ctx, c.s.tests, c.client, program, d.Code, func(t *trial.Trial) error {
 		records, err := c.newest(ctx, topic)
 		for room := testBytesMax; err == nil && len(records) > 0 && room > 0; records = records[1:] {
-			var tried api.Tried
+			var tried api.TrialResult
 			if tried, err = t.Run(ctx, records[0]); err == nil {
 				c.resp.Tried = append(c.resp.Tried, within(tried, &room))
 			}
@@ -120,7 +120,7 @@ func (c *caller) test(ctx context.Context) error {
 }
 
 // within subtracts the size of a result from room, and omits the outputs that do not fit.
-func within(t api.Tried, room *int) api.Tried {
+func within(t api.TrialResult, room *int) api.TrialResult {
 	t.Failure, *room = printable(t.Failure, detailBytesMax), *room-sizeOf(t.Input)
 	for _, line := range t.Printed {
 		*room -= lineOverhead + len(line)

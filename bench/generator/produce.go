@@ -35,7 +35,7 @@ func Payload() []byte {
 func (s Spec) producer(runs int, opts ...kgo.Opt) (*kgo.Client, error) {
 	return kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(s.Brokers...), kgo.ClientID("bench-producer"),
 		kgo.DefaultProduceTopic(s.Topic), kgo.ProducerBatchMaxBytes(s.BatchBytes), kgo.ProducerLinger(s.linger()),
-		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.RecordPartitioner(&inRuns{length: runs}),
+		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.RecordPartitioner(&stickyPartitioner{length: runs}),
 		kgo.MaxBufferedRecords(bufferedRecordsMax)}, opts...)...)
 }
 
@@ -82,10 +82,12 @@ func (s Spec) produce(ctx context.Context) (Result, error) {
 	return out, err
 }
 
-// inRuns is a partitioner that stays with a partition for a run of records.
-type inRuns struct{ length int }
+// stickyPartitioner is a partitioner that stays with a partition for a run of records.
+type stickyPartitioner struct{ length int }
 
-func (p *inRuns) ForTopic(string) kgo.TopicPartitioner { return &topicRuns{length: p.length} }
+func (p *stickyPartitioner) ForTopic(string) kgo.TopicPartitioner {
+	return &topicRuns{length: p.length}
+}
 
 type topicRuns struct{ length, n int }
 

@@ -32,10 +32,10 @@ type Cluster struct {
 	Bill       *bill.Service // the same
 	// ResolveTable carries out what a person chose for a table that stopped, and MaintainTable does a
 	// maintenance job. Both are nil if this broker writes no tables.
-	ResolveTable  func(ctx context.Context, table catalog.Ident, choice snapshot.Choice) error
+	ResolveTable  func(ctx context.Context, table catalog.Ident, choice snapshot.Resolution) error
 	MaintainTable func(ctx context.Context, table catalog.Ident, job maintain.Job) (maintain.Report, error)
 	// TableAges is nil except on a read replica that serves a catalog.
-	TableAges func() *tables.Ages
+	TableAges func() *tables.AgeStatus
 }
 
 // failure is the answer to a request that failed.
@@ -103,7 +103,8 @@ func statusCode(err error) int {
 		return http.StatusNotFound
 	case errors.Is(err, errInput), errors.Is(err, cluster.ErrInvalidReplicationFactor), errors.Is(err, maintain.ErrInvalidJob):
 		return http.StatusBadRequest
-	case errors.Is(err, cluster.ErrInvalidRequest), errors.Is(err, cluster.ErrMoving), errors.Is(err, snapshot.ErrNoChoice), errors.Is(err, commit.ErrNotReady):
+	case errors.Is(err, cluster.ErrInvalidRequest), errors.Is(err, cluster.ErrMoving), errors.Is(err, snapshot.ErrNoResolution),
+		errors.Is(err, commit.ErrNotReady):
 		return http.StatusConflict
 	case errors.Is(err, cluster.ErrNotController), errors.Is(err, cluster.ErrNotReady), errors.Is(err, cluster.ErrUnknownOutcome):
 		return http.StatusServiceUnavailable
@@ -201,7 +202,7 @@ func (c *Cluster) setReplicas(r *http.Request) (any, error) {
 // resolveTable carries out what a person chose for a table that stopped.
 func (c *Cluster) resolveTable(r *http.Request) (any, error) {
 	var want struct {
-		Choice snapshot.Choice `json:"choice"`
+		Choice snapshot.Resolution `json:"choice"`
 	}
 	ident, err := c.tableRequest(r, &want)
 	if err != nil {

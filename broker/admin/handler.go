@@ -59,7 +59,7 @@ func NewHandler(cfg Config) http.Handler {
 		cfg.Bundle.Handle(guarded)
 	}
 	cfg.handleCluster(guarded)
-	g := guard{tokenFile: cfg.TokenFile, loopback: cfg.Loopback, kerberos: cfg.Kerberos, log: cfg.Log, lines: cfg.Lines, audit: cfg.Audit}
+	g := authMiddleware{tokenFile: cfg.TokenFile, loopback: cfg.Loopback, kerberos: cfg.Kerberos, log: cfg.Log, lines: cfg.Lines, audit: cfg.Audit}
 	open.Handle("/", g.before(guarded))
 	return open
 }

@@ -20,13 +20,13 @@ func TestProgressOfATableJobIsNotLogged(t *testing.T) {
 	var logged strings.Builder
 	var jobs []maintain.JobKind
 	log, mux := slog.New(slog.NewTextHandler(&logged, nil)), http.NewServeMux()
-	c := &Cluster{ResolveTable: func(context.Context, catalog.Ident, snapshot.Choice) error { return nil },
+	c := &Cluster{ResolveTable: func(context.Context, catalog.Ident, snapshot.Resolution) error { return nil },
 		MaintainTable: func(_ context.Context, _ catalog.Ident, job maintain.Job) (maintain.Report, error) {
 			jobs = append(jobs, job.Kind)
 			return maintain.Report{Running: true}, nil
 		}}
 	(&Config{Cluster: func() *Cluster { return c }}).handleCluster(mux)
-	h := (&guard{loopback: true, log: log, lines: loglimit.New(log, time.Now)}).before(mux)
+	h := (&authMiddleware{loopback: true, log: log, lines: loglimit.New(log, time.Now)}).before(mux)
 	// The body of a GET must not start a job that is not logged.
 	for _, method := range []string{http.MethodGet, http.MethodPut} {
 		w, r := httptest.NewRecorder(), httptest.NewRequest(method, "/v1/tables/topics.t/job", strings.NewReader(`{"kind":"optimize"}`))

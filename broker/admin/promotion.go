@@ -15,8 +15,8 @@ type Promotion struct {
 	Cancel func(context.Context) (bool, error)
 }
 
-// Canceled is the answer to DELETE /v1/promotion.
-type Canceled struct {
+// CancelResponse is the answer to DELETE /v1/promotion.
+type CancelResponse struct {
 	Canceled bool `json:"canceled"`
 }
 
@@ -34,5 +34,5 @@ func (c *Cluster) cancelPromotion(r *http.Request) (any, error) {
 	ctx, stop := context.WithTimeout(r.Context(), changeTimeout)
 	defer stop()
 	canceled, err := c.Promotion.Cancel(ctx)
-	return Canceled{canceled}, err
+	return CancelResponse{canceled}, err
 }

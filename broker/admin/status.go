@@ -30,7 +30,7 @@ type ClusterStatus struct {
 	Balance         BalanceStatus `json:"balance"`
 	FeatureLevel    uint32        `json:"feature_level"`
 	// Tables is set on a read replica that serves tables.
-	Tables *tables.Ages `json:"tables,omitempty"`
+	Tables *tables.AgeStatus `json:"tables,omitempty"`
 	// Problems are those of all brokers that are up, with what to do.
 	Problems []Problem `json:"problems"`
 	// OpenPorts are those of all brokers that are up.

@@ -25,8 +25,8 @@ import (
 // Bounds of a token: shorter ones are guessed, longer files are none.
 const tokenMin, tokenMax = 16, 4 << 10
 
-// guard lets requests pass or answers them.
-type guard struct {
+// authMiddleware lets requests pass or answers them.
+type authMiddleware struct {
 	// tokenFile holds the token; it is read at every request, so that a new one
 	// holds at once. Empty: there is none.
 	tokenFile string
@@ -62,7 +62,7 @@ var errKerberos = errors.New("this broker has Kerberos logins and no admin token
 	"set admin-token-file on the brokers and use --token-file with the tidewater command")
 
 // before puts the guard before a handler.
-func (g *guard) before(h http.Handler) http.Handler {
+func (g *authMiddleware) before(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		code, err := g.admit(r)
 		if err == nil {
@@ -94,7 +94,7 @@ func (g *guard) before(h http.Handler) http.Handler {
 }
 
 // admit answers whether a request may pass, with the status of a refusal.
-func (g *guard) admit(r *http.Request) (int, error) {
+func (g *authMiddleware) admit(r *http.Request) (int, error) {
 	if g.tokenFile == "" {
 		switch {
 		case g.kerberos:

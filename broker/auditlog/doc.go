@@ -18,7 +18,7 @@
 //   - An event has only fields that this package picks by name. No request is copied as a whole, so
 //     a new secret in a request stays out.
 //   - An event says what the handler did. Each part of a Kafka request goes by its own code in the
-//     response (parts.go). An HTTP request goes by what its handler has decoded (fields.go).
+//     response (request_items.go). An HTTP request goes by what its handler has decoded (fields.go).
 //   - Events of one broker reach the topic in order, at least once.
 //   - The queue, the counters, the budgets and each event are bounded.
 //

@@ -60,7 +60,7 @@ func RecordsKafka(key int16) bool { return kafkaAPIs[kmsg.Key(key)] != nil }
 func KafkaEvents(call KafkaCall) iter.Seq[Event] {
 	return func(yield func(Event) bool) {
 		if describe := kafkaAPIs[kmsg.Key(call.Request.Key())]; describe != nil {
-			describe(&describer{KafkaCall: call, yield: yield, results: map[string]*result{}, answers: map[place][]*result{}})
+			describe(&describer{KafkaCall: call, yield: yield, results: map[string]*result{}, answers: map[itemKey][]*result{}})
 		}
 	}
 }
@@ -82,8 +82,8 @@ type describer struct {
 	KafkaCall
 	yield   func(Event) bool
 	stopped bool
-	results map[string]*result  // of resources that the response has once
-	answers map[place][]*result // of parts that it has as often as the request (parts.go)
+	results map[string]*result    // of resources that the response has once
+	answers map[itemKey][]*result // of parts that it has as often as the request (request_items.go)
 }
 
 // result is what a response says about a resource, or about a part of it.

@@ -29,12 +29,12 @@ const (
 // assigns its partitions itself sends none either, and the requests are the same. Such a consumer
 // commits again and again over one connection. So only the start of each series is recorded.
 type Commits struct {
-	groups map[uint64]series // by the hash of the name
+	groups map[uint64]commitCounter // by the hash of the name
 }
 
 var groupSeed = maphash.MakeSeed()
 
-type series struct {
+type commitCounter struct {
 	commits int
 	last    time.Time
 }
@@ -54,7 +54,7 @@ func (c *Commits) Routine(req kmsg.Request, now time.Time) bool {
 		if s.commits < seriesEventsMax || now.Sub(s.last) >= seriesGap {
 			return false
 		}
-		c.groups[group] = series{s.commits, now}
+		c.groups[group] = commitCounter{s.commits, now}
 		return true
 	}
 	return false
@@ -70,12 +70,12 @@ func (c *Commits) Note(req kmsg.Request, resp kmsg.Response, now time.Time) {
 	group := maphash.String(groupSeed, commit.Group)
 	s, known := c.groups[group]
 	if c.groups == nil || !known && len(c.groups) >= seriesMax {
-		c.groups = map[uint64]series{}
+		c.groups = map[uint64]commitCounter{}
 	}
 	if now.Sub(s.last) >= seriesGap {
 		s.commits = 0
 	}
-	c.groups[group] = series{s.commits + 1, now}
+	c.groups[group] = commitCounter{s.commits + 1, now}
 }
 
 // accepted reports whether the response to an OffsetCommit has a partition without an error.
@@ -88,10 +88,10 @@ func accepted(resp kmsg.Response) bool {
 
 func deleteGroups(d *describer, req *kmsg.DeleteGroupsRequest, resp *kmsg.DeleteGroupsResponse) {
 	for _, g := range resp.Groups {
-		d.answered(place{name: g.Group}, g.ErrorCode, nil)
+		d.answered(itemKey{name: g.Group}, g.ErrorCode, nil)
 	}
 	for _, group := range req.Groups {
-		d.emit("group.delete", group, nil, d.answerTo(place{name: group}, nil))
+		d.emit("group.delete", group, nil, d.answerTo(itemKey{name: group}, nil))
 	}
 }
 
@@ -105,31 +105,31 @@ func setOffsets(d *describer, req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCo
 	}
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
-			d.answered(place{nameOf(t.Topic, t.TopicID), p.Partition}, p.ErrorCode, nil)
+			d.answered(itemKey{nameOf(t.Topic, t.TopicID), p.Partition}, p.ErrorCode, nil)
 		}
 	}
-	var parts []part[int64]
+	var parts []requestItem[int64]
 	for _, t := range req.Topics {
 		for _, p := range t.Partitions {
-			parts = append(parts, part[int64]{place{nameOf(t.Topic, t.TopicID), p.Partition}, p.Offset})
+			parts = append(parts, requestItem[int64]{itemKey{nameOf(t.Topic, t.TopicID), p.Partition}, p.Offset})
 		}
 	}
-	emitParts(d, "group.set-offsets", req.Group, nil, parts, func(parts []part[int64]) Details { return Details{"offsets": byTopic(parts)} })
+	emitParts(d, "group.set-offsets", req.Group, nil, parts, func(parts []requestItem[int64]) Details { return Details{"offsets": byTopic(parts)} })
 }
 
 func deleteOffsets(d *describer, req *kmsg.OffsetDeleteRequest, resp *kmsg.OffsetDeleteResponse) {
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
-			d.answered(place{t.Topic, p.Partition}, p.ErrorCode, nil)
+			d.answered(itemKey{t.Topic, p.Partition}, p.ErrorCode, nil)
 		}
 	}
-	var parts []part[struct{}]
+	var parts []requestItem[struct{}]
 	for _, t := range req.Topics {
 		for _, p := range t.Partitions {
-			parts = append(parts, part[struct{}]{place: place{t.Topic, p.Partition}})
+			parts = append(parts, requestItem[struct{}]{itemKey: itemKey{t.Topic, p.Partition}})
 		}
 	}
-	emitParts(d, "group.delete-offsets", req.Group, resultOf(resp.ErrorCode, nil), parts, func(parts []part[struct{}]) Details {
+	emitParts(d, "group.delete-offsets", req.Group, resultOf(resp.ErrorCode, nil), parts, func(parts []requestItem[struct{}]) Details {
 		partitions := map[string][]int32{}
 		for _, p := range parts {
 			partitions[p.name] = append(partitions[p.name], p.partition)
@@ -149,40 +149,40 @@ func byAdministrator(req *kmsg.LeaveGroupRequest) bool {
 
 func removeMembers(d *describer, req *kmsg.LeaveGroupRequest, resp *kmsg.LeaveGroupResponse) {
 	for _, m := range resp.Members {
-		d.answered(place{name: *cmp.Or(m.InstanceID, &m.MemberID)}, m.ErrorCode, nil)
+		d.answered(itemKey{name: *cmp.Or(m.InstanceID, &m.MemberID)}, m.ErrorCode, nil)
 	}
-	var parts []part[struct{}]
+	var parts []requestItem[struct{}]
 	for _, m := range req.Members {
-		parts = append(parts, part[struct{}]{place: place{name: *cmp.Or(m.InstanceID, &m.MemberID)}})
+		parts = append(parts, requestItem[struct{}]{itemKey: itemKey{name: *cmp.Or(m.InstanceID, &m.MemberID)}})
 	}
 	emitParts(d, "group.remove-members", req.Group, resultOf(resp.ErrorCode, nil), parts,
-		func(parts []part[struct{}]) Details { return Details{"members": namesOf(parts)} })
+		func(parts []requestItem[struct{}]) Details { return Details{"members": namesOf(parts)} })
 }
 
 func setShareOffsets(d *describer, req *kmsg.AlterShareGroupOffsetsRequest, resp *kmsg.AlterShareGroupOffsetsResponse) {
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
-			d.answered(place{t.Topic, p.Partition}, p.ErrorCode, p.ErrorMessage)
+			d.answered(itemKey{t.Topic, p.Partition}, p.ErrorCode, p.ErrorMessage)
 		}
 	}
-	var parts []part[int64]
+	var parts []requestItem[int64]
 	for _, t := range req.Topics {
 		for _, p := range t.Partitions {
-			parts = append(parts, part[int64]{place{t.Topic, p.Partition}, p.StartOffset})
+			parts = append(parts, requestItem[int64]{itemKey{t.Topic, p.Partition}, p.StartOffset})
 		}
 	}
 	emitParts(d, "group.set-offsets", req.GroupID, resultOf(resp.ErrorCode, resp.ErrorMessage), parts,
-		func(parts []part[int64]) Details { return Details{"offsets": byTopic(parts), "share": true} })
+		func(parts []requestItem[int64]) Details { return Details{"offsets": byTopic(parts), "share": true} })
 }
 
 func deleteShareOffsets(d *describer, req *kmsg.DeleteShareGroupOffsetsRequest, resp *kmsg.DeleteShareGroupOffsetsResponse) {
 	for _, t := range resp.Topics {
-		d.answered(place{name: t.Topic}, t.ErrorCode, t.ErrorMessage)
+		d.answered(itemKey{name: t.Topic}, t.ErrorCode, t.ErrorMessage)
 	}
-	var parts []part[struct{}]
+	var parts []requestItem[struct{}]
 	for _, t := range req.Topics {
-		parts = append(parts, part[struct{}]{place: place{name: t.Topic}})
+		parts = append(parts, requestItem[struct{}]{itemKey: itemKey{name: t.Topic}})
 	}
 	emitParts(d, "group.delete-offsets", req.GroupID, resultOf(resp.ErrorCode, resp.ErrorMessage), parts,
-		func(parts []part[struct{}]) Details { return Details{"topics": namesOf(parts), "share": true} })
+		func(parts []requestItem[struct{}]) Details { return Details{"topics": namesOf(parts), "share": true} })
 }

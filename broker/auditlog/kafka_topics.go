@@ -121,25 +121,25 @@ func deleteTopics(d *describer, _ *kmsg.DeleteTopicsRequest, resp *kmsg.DeleteTo
 }
 
 func deleteRecords(d *describer, req *kmsg.DeleteRecordsRequest, resp *kmsg.DeleteRecordsResponse) {
-	starts := map[place]int64{} // of the logs after the request
+	starts := map[itemKey]int64{} // of the logs after the request
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
-			at := place{t.Topic, p.Partition}
+			at := itemKey{t.Topic, p.Partition}
 			if d.answered(at, p.ErrorCode, nil); p.ErrorCode == 0 {
 				starts[at] = p.LowWatermark
 			}
 		}
 	}
 	for _, t := range req.Topics {
-		var parts []part[int64]
+		var parts []requestItem[int64]
 		for _, p := range t.Partitions {
-			at := place{t.Topic, p.Partition}
+			at := itemKey{t.Topic, p.Partition}
 			if start, ok := starts[at]; ok && p.Offset == -1 { // that stands for the end of the log
 				p.Offset = start
 			}
-			parts = append(parts, part[int64]{at, p.Offset})
+			parts = append(parts, requestItem[int64]{at, p.Offset})
 		}
-		emitParts(d, "topic.delete-records", t.Topic, nil, parts, func(parts []part[int64]) Details { return Details{"before": byPartition(parts)} })
+		emitParts(d, "topic.delete-records", t.Topic, nil, parts, func(parts []requestItem[int64]) Details { return Details{"before": byPartition(parts)} })
 	}
 }
 
@@ -148,10 +148,10 @@ func createPartitions(d *describer, req *kmsg.CreatePartitionsRequest, resp *kms
 		return
 	}
 	for _, t := range resp.Topics {
-		d.answered(place{name: t.Topic}, t.ErrorCode, t.ErrorMessage)
+		d.answered(itemKey{name: t.Topic}, t.ErrorCode, t.ErrorMessage)
 	}
 	for _, t := range req.Topics {
-		d.emit("topic.add-partitions", t.Topic, Details{"partitions": t.Count}, d.answerTo(place{name: t.Topic}, nil))
+		d.emit("topic.add-partitions", t.Topic, Details{"partitions": t.Count}, d.answerTo(itemKey{name: t.Topic}, nil))
 	}
 }
 
@@ -208,28 +208,28 @@ func lower(constant fmt.Stringer) string {
 func reassign(d *describer, req *kmsg.AlterPartitionAssignmentsRequest, resp *kmsg.AlterPartitionAssignmentsResponse) {
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
-			d.answered(place{t.Topic, p.Partition}, p.ErrorCode, p.ErrorMessage)
+			d.answered(itemKey{t.Topic, p.Partition}, p.ErrorCode, p.ErrorMessage)
 		}
 	}
 	for _, t := range req.Topics {
-		var parts []part[[]int32]
+		var parts []requestItem[[]int32]
 		for _, p := range t.Partitions {
-			parts = append(parts, part[[]int32]{place{t.Topic, p.Partition}, p.Replicas}) // null cancels a move
+			parts = append(parts, requestItem[[]int32]{itemKey{t.Topic, p.Partition}, p.Replicas}) // null cancels a move
 		}
 		emitParts(d, "topic.reassign", t.Topic, resultOf(resp.ErrorCode, resp.ErrorMessage), parts,
-			func(parts []part[[]int32]) Details { return Details{"replicas": byPartition(parts)} })
+			func(parts []requestItem[[]int32]) Details { return Details{"replicas": byPartition(parts)} })
 	}
 }
 
 func moveToDirs(d *describer, req *kmsg.AlterReplicaLogDirsRequest, resp *kmsg.AlterReplicaLogDirsResponse) {
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
-			d.answered(place{t.Topic, p.Partition}, p.ErrorCode, nil)
+			d.answered(itemKey{t.Topic, p.Partition}, p.ErrorCode, nil)
 		}
 	}
 	for _, dir := range req.Dirs {
 		for _, t := range dir.Topics {
-			emitParts(d, "topic.move-to-dir", t.Topic, nil, partitionParts(t.Topic, t.Partitions), func(parts []part[struct{}]) Details {
+			emitParts(d, "topic.move-to-dir", t.Topic, nil, partitionParts(t.Topic, t.Partitions), func(parts []requestItem[struct{}]) Details {
 				return Details{"dir": cut(dir.Dir, textBytesMax), "partitions": partitionsOf(parts)}
 			})
 		}
@@ -245,9 +245,9 @@ func electLeaders(d *describer, req *kmsg.ElectLeadersRequest, resp *kmsg.ElectL
 		var partitions []int32
 		for _, p := range t.Partitions {
 			partitions = append(partitions, p.Partition)
-			d.answered(place{t.Topic, p.Partition}, p.ErrorCode, p.ErrorMessage)
+			d.answered(itemKey{t.Topic, p.Partition}, p.ErrorCode, p.ErrorMessage)
 		}
-		emitParts(d, "topic.elect-leaders", t.Topic, nil, partitionParts(t.Topic, partitions), func(parts []part[struct{}]) Details {
+		emitParts(d, "topic.elect-leaders", t.Topic, nil, partitionParts(t.Topic, partitions), func(parts []requestItem[struct{}]) Details {
 			return Details{"unclean": unclean, "partitions": partitionsOf(parts)}
 		})
 	}
@@ -258,13 +258,13 @@ func endTransactions(d *describer, req *kmsg.WriteTxnMarkersRequest, resp *kmsg.
 	for _, m := range resp.Markers {
 		for _, t := range m.Topics {
 			for _, p := range t.Partitions {
-				d.answered(place{t.Topic, p.Partition}, p.ErrorCode, nil)
+				d.answered(itemKey{t.Topic, p.Partition}, p.ErrorCode, nil)
 			}
 		}
 	}
 	for _, m := range req.Markers {
 		for _, t := range m.Topics {
-			emitParts(d, "topic.end-transaction", t.Topic, nil, partitionParts(t.Topic, t.Partitions), func(parts []part[struct{}]) Details {
+			emitParts(d, "topic.end-transaction", t.Topic, nil, partitionParts(t.Topic, t.Partitions), func(parts []requestItem[struct{}]) Details {
 				return Details{"producer_id": m.ProducerID, "commit": m.Committed, "partitions": partitionsOf(parts)}
 			})
 		}

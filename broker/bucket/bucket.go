@@ -99,10 +99,10 @@ type Controller interface {
 // Bucket is one broker's side of the bucket. It can be opened while the bucket is unreachable: what
 // needs the bucket waits, everything else goes on.
 type Bucket struct {
-	*Ends
+	*EndOffsets
 	cfg      Config
 	cache    *remote.Cache
-	tokens   [remote.WorkCount]chan struct{} // see RunCache
+	tokens   [remote.TaskKindCount]chan struct{} // see RunCache
 	claim    Claim
 	archives archive.Set
 	// segments is Config.Store for the archives of partitions. Their uploads are paced.
@@ -110,16 +110,16 @@ type Bucket struct {
 	limiter  archive.Limiter
 	sealed   chan struct{} // wakes the archive loop
 	// passes counts the archive loop's passes over all partitions. passFailed is about the last one.
-	passes     atomic.Int64
-	passFailed atomic.Bool
-	passed     atomic.Bool  // a newer incarnation owns the bucket
-	merges     atomic.Int64 // merged segments that were stored
-	compaction compaction
-	handover   *Handover
-	lag        lag
-	deleted    deleted
-	metadata   metadata
-	earlier    *earlier
+	passes             atomic.Int64
+	passFailed         atomic.Bool
+	passed             atomic.Bool  // a newer incarnation owns the bucket
+	merges             atomic.Int64 // merged segments that were stored
+	compaction         compaction
+	handover           *Handover
+	lag                lag
+	deleted            deletedTopics
+	metadata           metadata
+	predecessorMonitor *predecessorMonitor
 	// discardedAt is when the archive loop last called discard.
 	discardedAt time.Time
 	// steps is set before any of them runs. One cause fails several steps; the first names it best.
@@ -130,15 +130,15 @@ type Bucket struct {
 	keeping     chan struct{}
 	housekeeper *archive.Housekeeper
 
-	mu        sync.Mutex // guards what follows; it is locked before Ends.mu
-	parts     map[record.PartitionID]archived
+	mu        sync.Mutex // guards what follows; it is locked before EndOffsets.mu
+	parts     map[record.PartitionID]tieredPartition
 	notTiered map[record.PartitionID]*untieredPartition
 	// archivesMade counts the archives of this process.
 	archivesMade int
 }
 
-// archived is a partition that belongs in the bucket.
-type archived struct {
+// tieredPartition is a partition that belongs in the bucket.
+type tieredPartition struct {
 	topic string
 	p     *partition.Partition
 }
@@ -152,8 +152,9 @@ var pacing = pace.LaneConfig{Speedup: 4, Allowed: 64 << 20, Budget: 300 * time.M
 
 // Open opens the cache. It asks the bucket nothing.
 func Open(cfg Config) (*Bucket, error) {
-	b := &Bucket{cfg: cfg, claim: cfg.claim(), turn: make(chan struct{}, 1), parts: map[record.PartitionID]archived{}, Ends: NewEnds(Fault{})}
-	b.notTiered, b.earlier = map[record.PartitionID]*untieredPartition{}, newEarlier(&b.cfg)
+	b := &Bucket{cfg: cfg, claim: cfg.claim(), turn: make(chan struct{}, 1), parts: map[record.PartitionID]tieredPartition{},
+		EndOffsets: NewEndOffsets(Fault{})}
+	b.notTiered, b.predecessorMonitor = map[record.PartitionID]*untieredPartition{}, newPredecessorMonitor(&b.cfg)
 	b.segments = objstore.Paced{Store: cfg.Store, Step: cfg.Pacer.Lane(pacing).Step}
 	b.compaction.lane = cfg.Pacer.Lane(compactPacing)
 	b.handover, b.sealed = newHandover(b), make(chan struct{}, 1)
@@ -176,7 +177,7 @@ func (b *Bucket) Fenced() bool { return b.passed.Load() }
 func (b *Bucket) Archive(topic string, p *partition.Partition) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	a := archived{topic, p}
+	a := tieredPartition{topic, p}
 	b.parts[p.ID()] = a
 	delete(b.notTiered, p.ID())
 	if b.Connected() {
@@ -185,12 +186,12 @@ func (b *Bucket) Archive(topic string, p *partition.Partition) {
 }
 
 // upload starts the uploads of a partition. The caller holds mu, and the bucket is connected.
-func (b *Bucket) upload(a archived) {
-	b.archives.Add(archive.Hosted{Source: Source{a.p}, Archive: b.newArchive(a)})
+func (b *Bucket) upload(a tieredPartition) {
+	b.archives.Add(archive.HostedPartition{Source: Source{a.p}, Archive: b.newArchive(a)})
 }
 
 // newArchive returns an archive for a partition. The caller holds mu, and the bucket is connected.
-func (b *Bucket) newArchive(a archived) *archive.Partition {
+func (b *Bucket) newArchive(a tieredPartition) *archive.Partition {
 	// Tiering may be switched off and on within one leader epoch. The second archive uploads the same
 	// offsets again, and must not use the keys that wait for their deletion.
 	b.archivesMade++

@@ -26,11 +26,11 @@ const (
 
 // openCache opens the cache of bucket objects.
 func (b *Bucket) openCache() (err error) {
-	b.tokens = [remote.WorkCount]chan struct{}{remote.Ahead: make(chan struct{}, aheadWorkers), remote.Fill: make(chan struct{}, fillWorkers)}
+	b.tokens = [remote.TaskKindCount]chan struct{}{remote.Ahead: make(chan struct{}, aheadWorkers), remote.Fill: make(chan struct{}, fillWorkers)}
 	b.cache, err = remote.OpenCache(remote.CacheConfig{
 		FS: b.cfg.Disk, Dir: b.cfg.CacheDir, BytesMax: b.cfg.CacheBytes, FreeBytesMin: b.cfg.FreeBytesMin,
 		FetchBytesMax: b.cfg.Memory / memoryShare, MemoryBytesMax: b.cfg.Memory / memoryShare,
-		Now: b.cfg.Now, Wake: func(w remote.Work) { loop.Wake(b.tokens[w]) },
+		Now: b.cfg.Now, Wake: func(w remote.TaskKind) { loop.Wake(b.tokens[w]) },
 	})
 	if err != nil {
 		return fmt.Errorf("open chunk cache: %w", err)
@@ -44,7 +44,7 @@ func (b *Bucket) RunCache(ctx context.Context) error {
 	var workers sync.WaitGroup
 	for w, token := range b.tokens {
 		for range cap(token) {
-			workers.Go(func() { workCache(ctx, b.cache, remote.Work(w), token) })
+			workers.Go(func() { workCache(ctx, b.cache, remote.TaskKind(w), token) })
 		}
 	}
 	workers.Go(func() { _ = loop.Every(ctx, sweepEvery, b.cache.Sweep) })
@@ -60,7 +60,7 @@ func (b *Bucket) FreeCache(bytes int64) int64 { return b.cache.GiveBack(bytes) }
 
 // workCache does one kind of the cache's work whenever there is some. A token
 // means that there may be work for one more.
-func workCache(ctx context.Context, c *remote.Cache, w remote.Work, token <-chan struct{}) {
+func workCache(ctx context.Context, c *remote.Cache, w remote.TaskKind, token <-chan struct{}) {
 	for {
 		select {
 		case <-ctx.Done():

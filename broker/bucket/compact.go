@@ -32,11 +32,11 @@ var compactPacing = pace.LaneConfig{Speedup: 2, Budget: 2 * time.Second}
 type compaction struct {
 	counters compact.Counters
 	lane     *pace.Lane
-	parts    map[*archive.Partition]*compacted
+	parts    map[*archive.Partition]*compactedPartition
 }
 
-// compacted is a partition of a compacted topic.
-type compacted struct {
+// compactedPartition is a partition of a compacted topic.
+type compactedPartition struct {
 	*compact.Compactor
 	failure error // of the last try
 	pause   time.Duration
@@ -74,12 +74,12 @@ func (b *Bucket) Compact(ctx context.Context, p *partition.Partition, limits *pa
 }
 
 // compactorOf returns the compactor of a partition, or nil if this broker does not compact it.
-func (b *Bucket) compactorOf(p *partition.Partition, limits *partition.Compaction) *compacted {
+func (b *Bucket) compactorOf(p *partition.Partition, limits *partition.Compaction) *compactedPartition {
 	if _, leading := p.Marks(); !leading || !p.Compacted() {
 		return nil
 	}
 	list, parts := b.archives.List(), b.compaction.parts
-	i, found := slices.BinarySearchFunc(list, p.ID(), func(h archive.Hosted, id record.PartitionID) int { return h.Archive.Dir().ID.Compare(id) })
+	i, found := slices.BinarySearchFunc(list, p.ID(), func(h archive.HostedPartition, id record.PartitionID) int { return h.Archive.Dir().ID.Compare(id) })
 	if !found || list[i].Source != (Source{p}) {
 		return nil
 	}
@@ -88,7 +88,7 @@ func (b *Bucket) compactorOf(p *partition.Partition, limits *partition.Compactio
 		return c
 	}
 	// Forget the partitions that were dropped, so that the map is no larger than the broker needs.
-	b.compaction.parts = map[*archive.Partition]*compacted{}
+	b.compaction.parts = map[*archive.Partition]*compactedPartition{}
 	for _, h := range list {
 		if c := parts[h.Archive]; c != nil {
 			b.compaction.parts[h.Archive] = c
@@ -99,12 +99,12 @@ func (b *Bucket) compactorOf(p *partition.Partition, limits *partition.Compactio
 	cfg.Pace = func(ctx context.Context, bytes int64) error {
 		return errors.Join(limits.Pace(ctx, bytes), b.compaction.lane.Step(ctx, int(bytes)))
 	}
-	b.compaction.parts[a] = &compacted{Compactor: compact.New(cfg)}
+	b.compaction.parts[a] = &compactedPartition{Compactor: compact.New(cfg)}
 	return b.compaction.parts[a]
 }
 
 // run steps the compactor until it is idle. It leaves no keys in memory.
-func (c *compacted) run(ctx context.Context) error {
+func (c *compactedPartition) run(ctx context.Context) error {
 	defer c.Abandon()
 	for waited := time.Duration(0); waited < compactWaitMax; {
 		status, err := c.Step(ctx)

@@ -11,8 +11,8 @@ import (
 	"tidewater/tiering/restore"
 )
 
-// Claim is what taking a bucket into use needs. Like Ends it has no goroutine, clock or randomness
-// of its own.
+// Claim is what taking a bucket into use needs. Like EndOffsets it has no goroutine, clock or
+// randomness of its own.
 type Claim struct {
 	URL    string // for messages
 	Store  objstore.Store
@@ -100,7 +100,7 @@ func (b *Bucket) Connect(ctx context.Context) error {
 		return err
 	}
 	if !b.cfg.InUse {
-		b.earlier.warnOfOthers(ctx)
+		b.predecessorMonitor.warnOfOthers(ctx)
 	}
 	// A broker that restarts during a promote must not ack again.
 	if err := b.handover.Read(ctx); err != nil {
@@ -108,7 +108,7 @@ func (b *Bucket) Connect(ctx context.Context) error {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.Ends.Connect(series, archive.NewTails(archive.TailsConfig{
+	b.EndOffsets.Connect(series, archive.NewTails(archive.TailsConfig{
 		Store: b.cfg.Store, Layout: b.cfg.Layout, Series: series, Partitions: b.archives.List, Untiered: b.untiered, Limiter: &b.limiter, Now: b.cfg.Now,
 	}))
 	for _, a := range b.parts { // a set: the order does not matter

@@ -17,7 +17,7 @@ import (
 // untieredPartition is a partition that does not belong in the bucket. It may have objects from a
 // time when it did.
 type untieredPartition struct {
-	archived
+	tieredPartition
 	// discarder is nil until the partition has objects to delete. It belongs to the archive loop.
 	discarder *archive.Partition
 }
@@ -28,7 +28,7 @@ func (b *Bucket) Discard(topic string, p *partition.Partition) {
 	b.Drop(p.ID())
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.notTiered[p.ID()] = &untieredPartition{archived: archived{topic, p}}
+	b.notTiered[p.ID()] = &untieredPartition{tieredPartition: tieredPartition{topic, p}}
 }
 
 // discard deletes the objects of partitions that are no longer tiered, if it is time for that. Only
@@ -46,7 +46,7 @@ func (b *Bucket) discard(ctx context.Context) error {
 		u := parts[id]
 		if u.discarder == nil && (Source{u.p}).Marks().Forgotten {
 			b.mu.Lock()
-			u.discarder = b.newArchive(u.archived)
+			u.discarder = b.newArchive(u.tieredPartition)
 			b.mu.Unlock()
 		}
 		if u.discarder == nil {

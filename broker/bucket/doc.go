@@ -19,13 +19,13 @@
 //     answer is a bound that is too low, never too high.
 //
 // It also deletes the objects of partitions that are no longer tiered (discard.go), and what
-// earlier incarnations have left (earlier.go).
+// earlier incarnations have left (predecessor_monitor.go).
 //
-// Claim and Ends have no goroutine, clock or network of their own: the simulation runs them. Around
-// them, Open starts nothing. RunCache and the Loops run until their context ends.
+// Claim and EndOffsets have no goroutine, clock or network of their own: the simulation runs them.
+// Around them, Open starts nothing. RunCache and the Loops run until their context ends.
 //
-// Locks: Bucket.mu guards the partitions that are uploaded, and is taken before Ends.mu. No lock is
-// held during a request to the bucket or to another broker.
+// Locks: Bucket.mu guards the partitions that are uploaded, and is taken before EndOffsets.mu. No
+// lock is held during a request to the bucket or to another broker.
 //
 // Nothing here survives a crash except in the bucket: the next start claims a new tail series.
 package bucket

@@ -47,7 +47,7 @@ type HandoverConfig struct {
 	Up       func() []int32
 	// UploadTail uploads a tail object. Ends says how far the bucket holds the logs.
 	UploadTail func(context.Context) error
-	Ends       *Ends
+	Ends       *EndOffsets
 	// Applied returns the Index of the controller's view.
 	Applied func() record.Index
 	// Workers is how many partitions confirm their leader at a time. With 0, no goroutine is started.
@@ -68,7 +68,7 @@ type Handover struct {
 	cfg   HandoverConfig
 	steps restore.Handover
 	// newest is the newest step that this broker has read, never nil.
-	newest atomic.Pointer[seenStep]
+	newest atomic.Pointer[observedStep]
 
 	// The handover loop owns the rest.
 	looked         time.Time
@@ -79,8 +79,8 @@ type Handover struct {
 	answered       *restore.Answer
 }
 
-// seenStep is a step, and when this broker read it.
-type seenStep struct {
+// observedStep is a step, and when this broker read it.
+type observedStep struct {
 	restore.Step
 	at time.Time
 }
@@ -91,14 +91,14 @@ func NewHandover(cfg HandoverConfig) *Handover {
 		cfg.Stop = restore.Step{}
 	}
 	h := &Handover{cfg: cfg, steps: cfg.Steps, promised: cfg.Stop.Number}
-	h.newest.Store(&seenStep{cfg.Stop, cfg.Now()})
+	h.newest.Store(&observedStep{cfg.Stop, cfg.Now()})
 	return h
 }
 
 func newHandover(b *Bucket) *Handover {
 	return NewHandover(HandoverConfig{
 		Steps: restore.Handover{Store: b.cfg.Store, Layout: b.cfg.Layout}, Node: b.cfg.Node, Stop: b.cfg.Stop, SaveStop: b.cfg.SaveStop,
-		Writer: b.claim.Writer, Fenced: b.Fenced, Ends: b.Ends, Workers: confirmWorkers, Now: b.cfg.Now, Log: b.cfg.Log,
+		Writer: b.claim.Writer, Fenced: b.Fenced, Ends: b.EndOffsets, Workers: confirmWorkers, Now: b.cfg.Now, Log: b.cfg.Log,
 		UploadTail: func(ctx context.Context) error { return b.UploadTail(ctx, 0) },
 		Applied:    func() record.Index { return b.cfg.Controller().View().Applied() },
 		Up: func() []int32 {
@@ -163,7 +163,7 @@ func (h *Handover) Read(ctx context.Context) error {
 func (h *Handover) apply(step restore.Step) {
 	old := h.newest.Load()
 	for ; old.Number < step.Number; old = h.newest.Load() {
-		if h.newest.CompareAndSwap(old, &seenStep{step, h.cfg.Now()}) {
+		if h.newest.CompareAndSwap(old, &observedStep{step, h.cfg.Now()}) {
 			break
 		}
 	}

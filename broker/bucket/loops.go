@@ -146,7 +146,7 @@ func (b *Bucket) Loops() []func(context.Context) error {
 			if !b.Connected() || b.Fenced() {
 				return nil
 			}
-			return b.earlier.step(ctx)
+			return b.predecessorMonitor.step(ctx)
 		}).Run,
 		scrubber{&b.cfg, &b.archives}.run,
 		func(ctx context.Context) error {
@@ -207,7 +207,7 @@ func (b *Bucket) Flush(ctx context.Context) error {
 	err := errors.Join(b.UploadTail(ctx, 0), b.keepHouse(ctx))
 	// A tail object leaves out a partition until the archive loop has read its manifest. That happens
 	// soon after the partition was created, or this broker became its leader.
-	unread := func(p archive.Hosted) bool {
+	unread := func(p archive.HostedPartition) bool {
 		_, _, known := p.Archive.Manifest()
 		return p.Source.Marks().Leading && !known
 	}

@@ -24,7 +24,7 @@ func (b *Bucket) mergeSegments(ctx context.Context) error {
 		}
 		settings := c.Settings(topic)
 		limits := mergeLimits(&settings)
-		limits.SpareInherited = b.earlier.inWindow()
+		limits.SpareInherited = b.predecessorMonitor.inWindow()
 		prepared, err := led.Archive.PrepareMerge(ctx, limits)
 		if prepared {
 			b.merges.Add(1)

@@ -19,7 +19,7 @@ func (b *Bucket) Problems(now time.Time) []problem.Problem {
 		return b.failures(now)
 	}
 	found := append(b.failures(now), b.pausedProblems()...)
-	if lost := b.earlier.lost.Load(); lost != nil {
+	if lost := b.predecessorMonitor.lost.Load(); lost != nil {
 		found = append(found, *lost)
 	}
 	return found

@@ -31,7 +31,7 @@ func (s scrubber) run(ctx context.Context) error {
 
 // scrub deletes the orphans of a partition that this broker leads, and reports the objects
 // that are missing.
-func (s scrubber) scrub(ctx context.Context, led archive.Hosted) {
+func (s scrubber) scrub(ctx context.Context, led archive.HostedPartition) {
 	// Marks may be those of a leader that was replaced, and only the leader deletes orphans.
 	if !led.Source.Marks().Leading || !led.Archive.Settled() || confirmWithin(ctx, led.Source) != nil {
 		return

@@ -34,7 +34,7 @@ func (b *Bucket) TieredSizes() map[record.PartitionID]logio.TieredSize {
 }
 
 // hosted returns the partitions that belong in the bucket, in no order.
-func (b *Bucket) hosted() []archived {
+func (b *Bucket) hosted() []tieredPartition {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return slices.Collect(maps.Values(b.parts))
@@ -42,7 +42,7 @@ func (b *Bucket) hosted() []archived {
 
 // sizeMetrics returns the sizes of tiered topics.
 func (b *Bucket) sizeMetrics() metrics.Collector {
-	byTopic := func(size func(archived) int64) []metrics.Sample {
+	byTopic := func(size func(tieredPartition) int64) []metrics.Sample {
 		sums := map[string]int64{}
 		for _, a := range b.hosted() {
 			sums[a.topic] += size(a)
@@ -56,13 +56,13 @@ func (b *Bucket) sizeMetrics() metrics.Collector {
 	ofLed := func(size func(logio.TieredSize) int64) func() []metrics.Sample {
 		return func() []metrics.Sample {
 			sizes := b.TieredSizes()
-			return byTopic(func(a archived) int64 { return size(sizes[a.p.ID()]) })
+			return byTopic(func(a tieredPartition) int64 { return size(sizes[a.p.ID()]) })
 		}
 	}
 	topic := []string{"topic"}
 	return metrics.Collector{
 		metrics.Gauges("topic_local_bytes", "Bytes of a tiered topic on this broker's disks, those of followers included.", topic,
-			func() []metrics.Sample { return byTopic(func(a archived) int64 { return a.p.LocalBytes() }) }),
+			func() []metrics.Sample { return byTopic(func(a tieredPartition) int64 { return a.p.LocalBytes() }) }),
 		metrics.Gauges("topic_bucket_bytes", "Bytes of a tiered topic's segments in the bucket, in the partitions that this broker leads.", topic,
 			ofLed(func(s logio.TieredSize) int64 { return max(s.BucketBytes, 0) })),
 		metrics.Gauges("topic_upload_waiting_bytes",

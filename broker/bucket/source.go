@@ -15,10 +15,10 @@ type Source struct{ *partition.Partition }
 var _ archive.Source = Source{}
 
 // Marks implements archive.Source.
-func (s Source) Marks() archive.Marks {
+func (s Source) Marks() archive.SourceState {
 	o, leading := s.Partition.Marks()
 	end, manifest := s.Partition.Archived()
-	return archive.Marks{
+	return archive.SourceState{
 		Offsets: o, Leading: leading, Forgotten: end == 0 && manifest > 0,
 		CopyDisabled: s.CopyDisabled(), Compacted: s.Compacted(),
 	}

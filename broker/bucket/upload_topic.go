@@ -16,7 +16,7 @@ const demandEvery = 200 * time.Millisecond
 
 // UploadTopic brings everything to the bucket that is committed now in the partitions of a topic
 // that are led here. It returns rpc.ErrUploadsHeld if the bucket lacks records that an operator
-// holds back. It also returns nil if it makes no progress, so the caller must check Ends.End.
+// holds back. It also returns nil if it makes no progress, so the caller must check EndOffsets.End.
 func (b *Bucket) UploadTopic(ctx context.Context, topic record.TopicID) error {
 	want, held := map[record.PartitionID]record.Offset{}, b.limits().Paused
 	var archives []*archive.Partition

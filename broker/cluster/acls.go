@@ -17,7 +17,7 @@ const (
 )
 
 var aclTable = table[string, auth.ACL]{
-	about: about{letter: 'a', title: "ACLs",
+	tableInfo: tableInfo{letter: 'a', title: "ACLs",
 		commands: map[uint64]func() Command{kindAlterACLs: func() Command { return &AlterACLs{} }}},
 	rows:     func(v *View) *map[string]auth.ACL { return &v.acls },
 	key:      textKeys,

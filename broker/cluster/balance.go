@@ -367,7 +367,7 @@ func (b *balancer) evenBytes() {
 	}
 }
 
-type sized struct {
+type sizedPartition struct {
 	id    record.PartitionID
 	p     *Partition
 	bytes int64
@@ -375,13 +375,13 @@ type sized struct {
 
 // onOnly returns the healthy partitions that have a replica on one node and not on the other,
 // smallest first.
-func (b *balancer) onOnly(on, not int32) []sized {
-	var out []sized
+func (b *balancer) onOnly(on, not int32) []sizedPartition {
+	var out []sizedPartition
 	b.each(func(id record.PartitionID, p *Partition) {
 		if nodes := p.Nodes(); slices.Contains(nodes, on) && !slices.Contains(nodes, not) && b.healthy(p) {
-			out = append(out, sized{id, p, b.bytes[id]})
+			out = append(out, sizedPartition{id, p, b.bytes[id]})
 		}
 	})
-	slices.SortStableFunc(out, func(x, y sized) int { return int(min(max(x.bytes-y.bytes, -1), 1)) })
+	slices.SortStableFunc(out, func(x, y sizedPartition) int { return int(min(max(x.bytes-y.bytes, -1), 1)) })
 	return out
 }

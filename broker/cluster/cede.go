@@ -18,18 +18,18 @@ import (
 // So each transfer ends a trouble and begins none. Otherwise two brokers with different troubles
 // would pass the leadership back and forth.
 
-// trouble is what keeps a broker from doing all the work of the controller's leader.
-type trouble struct{ full, cutOff bool }
+// leaderHealth is what keeps a broker from doing all the work of the controller's leader.
+type leaderHealth struct{ full, cutOff bool }
 
 // lessThan reports whether t is a part of u, but not all of it.
-func (t trouble) lessThan(u trouble) bool {
+func (t leaderHealth) lessThan(u leaderHealth) bool {
 	return t != u && (!t.full || u.full) && (!t.cutOff || u.cutOff)
 }
 
 // controllerHeir returns the voter that should replace a leader of the controller with the given
 // trouble, or 0 if the leader should stay. The fewest troubles count first, then the longest log.
-func controllerHeir(v *View, m Members, leader trouble, of func(node int32) trouble) uint64 {
-	var best trouble
+func controllerHeir(v *View, m Members, leader leaderHealth, of func(node int32) leaderHealth) uint64 {
+	var best leaderHealth
 	var fit []uint64
 	for _, b := range v.Brokers() {
 		t := of(b.ID)
@@ -52,13 +52,13 @@ func (c *Controller) Cede(ctx context.Context, cutOff bool) error {
 	return c.cede(ctx, c.spacesFor(ctx), cutOff)
 }
 
-func (c *Controller) cede(ctx context.Context, s spaces, cutOff bool) error {
+func (c *Controller) cede(ctx context.Context, s spaceReports, cutOff bool) error {
 	reach := []int32(nil)
 	if c.cfg.ReachBucket != nil {
 		reach = c.cfg.ReachBucket(ctx)
 	}
-	of := func(node int32) trouble {
-		return trouble{full: s.rank(node, GroupID()) == int(SpaceFull), cutOff: !slices.Contains(reach, node)}
+	of := func(node int32) leaderHealth {
+		return leaderHealth{full: s.rank(node, GroupID()) == int(SpaceFull), cutOff: !slices.Contains(reach, node)}
 	}
 	own := of(c.cfg.Node)
 	own.cutOff = own.cutOff || cutOff

@@ -16,15 +16,15 @@ func TestTroubledBrokersDoNotPassTheControllerAround(t *testing.T) {
 		m.Voters = append(m.Voters, b.Controller)
 		m.Replicas = append(m.Replicas, multiraft.Member{Replica: b.Controller, Voter: true, Active: true, Match: 10})
 	}
-	all := []trouble{{}, {full: true}, {cutOff: true}, {full: true, cutOff: true}}
+	all := []leaderHealth{{}, {full: true}, {cutOff: true}, {full: true, cutOff: true}}
 	for mix := range len(all) * len(all) * len(all) {
-		troubles := map[int32]trouble{}
+		troubles := map[int32]leaderHealth{}
 		free := false
 		for i, b := range v.Brokers() {
 			troubles[b.ID] = all[mix>>(2*i)%len(all)]
-			free = free || troubles[b.ID] == trouble{}
+			free = free || troubles[b.ID] == leaderHealth{}
 		}
-		of := func(node int32) trouble { return troubles[node] }
+		of := func(node int32) leaderHealth { return troubles[node] }
 		for _, first := range v.Brokers() {
 			leader := first.ID
 			for transfers := 0; ; transfers++ {
@@ -41,7 +41,7 @@ func TestTroubledBrokersDoNotPassTheControllerAround(t *testing.T) {
 					}
 				}
 			}
-			if free && of(leader) != (trouble{}) {
+			if free && of(leader) != (leaderHealth{}) {
 				t.Errorf("from broker %d the controller came to broker %d: %+v", first.ID, leader, troubles)
 			}
 		}

@@ -84,8 +84,8 @@ type Controller struct {
 	nextID int64
 	endID  int64
 
-	caught  caughtUp // of the controller's replicas
-	measure measure
+	caught  catchUpTimes // of the controller's replicas
+	measure stateSize
 	parsed  parsedSettings
 	// roomBytes is stateBytesMax, except in tests.
 	roomBytes int64
@@ -192,7 +192,7 @@ func (c *Controller) change(ctx context.Context, validateOnly bool, plan func(pl
 			return nil, err
 		}
 		p := c.plan()
-		p.by = askerOf(ctx)
+		p.by = requesterOf(ctx)
 		cmd, err := plan(p)
 		if err == nil {
 			err = c.checkRoom(cmd, p.by)

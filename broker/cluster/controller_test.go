@@ -469,7 +469,7 @@ func TestImport(t *testing.T) {
 	if err := old.ReplaceResourceConfigs(ctx, resource.Resource, resource.Props, false); err != nil {
 		t.Fatal(err)
 	}
-	if err := (&duties{c: old}).step(ctx); err != nil { // creates the cluster's secret
+	if err := (&leaderTasks{c: old}).step(ctx); err != nil { // creates the cluster's secret
 		t.Fatal(err)
 	}
 	from, err := DecodeView(old.View().Export(ExportOptions{Keys: testKeys(t)}))

@@ -19,7 +19,7 @@ const (
 
 // The snapshot in the bucket has credentials only in encrypted form (Export).
 var credentialTable = table[string, *UserCredential]{
-	about: about{letter: 'u', title: "users", secret: true,
+	tableInfo: tableInfo{letter: 'u', title: "users", secret: true,
 		commands: map[uint64]func() Command{kindAlterCredentials: func() Command { return &AlterCredentials{} }}},
 	rows:  func(v *View) *map[string]*UserCredential { return &v.credentials },
 	key:   textKeys,

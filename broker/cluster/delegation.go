@@ -31,7 +31,7 @@ const (
 )
 
 var delegationTable = table[string, *auth.Delegation]{
-	about: about{letter: 'o', title: "delegation tokens", secret: true,
+	tableInfo: tableInfo{letter: 'o', title: "delegation tokens", secret: true,
 		commands: map[uint64]func() Command{kindSetDelegation: func() Command { return &SetDelegation{} }}},
 	rows:  func(v *View) *map[string]*auth.Delegation { return &v.delegations },
 	key:   textKeys,

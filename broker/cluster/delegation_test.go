@@ -141,7 +141,7 @@ func TestDelegationsAreRefused(t *testing.T) {
 	p := c.plan()
 	v := *p.v
 	v.delegations = map[string]*auth.Delegation{}
-	p.by = asker{user: true, reserved: true}
+	p.by = requester{user: true, reserved: true}
 	for i := range userDelegationsMax {
 		other := alice.Until(p.cfg.Now().UnixMilli())
 		v.delegations[string(rune(i))] = other
@@ -154,7 +154,7 @@ func TestDelegationsAreRefused(t *testing.T) {
 		t.Errorf("alice has many tokens, and bob gets none: %v", err)
 	}
 	admin := p
-	admin.by = asker{}
+	admin.by = requester{}
 	if err := admin.canDelegate(&alice); err != nil {
 		t.Errorf("an administrator has the limit of a user: %v", err)
 	}

@@ -17,7 +17,7 @@ const (
 )
 
 var deletionTable = table[record.TopicID, *Deletion]{
-	about: about{letter: 'd', title: "deleted topics whose files are being collected",
+	tableInfo: tableInfo{letter: 'd', title: "deleted topics whose files are being collected",
 		commands: map[uint64]func() Command{kindForgetDeletions: func() Command { return &ForgetDeletions{} }}},
 	rows:  func(v *View) *map[record.TopicID]*Deletion { return &v.deletions },
 	key:   topicKeys,
@@ -25,7 +25,7 @@ var deletionTable = table[record.TopicID, *Deletion]{
 }
 
 var keptTableTable = table[record.TopicID, *KeptTable]{
-	about: about{letter: 'k', title: "tables of deleted topics",
+	tableInfo: tableInfo{letter: 'k', title: "tables of deleted topics",
 		commands: map[uint64]func() Command{kindForgetKeptTable: func() Command { return &ForgetKeptTable{} }}},
 	rows:  func(v *View) *map[record.TopicID]*KeptTable { return &v.keptTables },
 	key:   topicKeys,

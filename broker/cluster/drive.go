@@ -117,7 +117,7 @@ const statusesMax = 1_000
 
 // moves carries out the next step of every move, with one call to each broker that leads moving
 // partitions.
-func (d *duties) moves(ctx context.Context, now time.Time) error {
+func (d *leaderTasks) moves(ctx context.Context, now time.Time) error {
 	v := d.c.View()
 	if v.moves == 0 || d.c.cfg.Groups == nil {
 		return nil
@@ -139,7 +139,7 @@ func (d *duties) moves(ctx context.Context, now time.Time) error {
 
 // moveOn gets the status of moving groups from the broker that leads them, and carries out their
 // next steps.
-func (d *duties) moveOn(ctx context.Context, v *View, now time.Time, node int32, ids []record.PartitionID) error {
+func (d *leaderTasks) moveOn(ctx context.Context, v *View, now time.Time, node int32, ids []record.PartitionID) error {
 	statuses, err := d.c.statuses(ctx, node, ids)
 	if err != nil {
 		return fmt.Errorf("ask for moving partitions: %w", err)

@@ -18,10 +18,10 @@ type counters struct {
 	Restoring        bool         `cbor:"8,keyasint,omitempty"`
 }
 
-var metaValue = single{
-	about: about{letter: 'm', title: "counters"},
-	clear: func(v *View) { v.nextReplicaID, v.nextControllerID = 1, 1 },
-	isSet: func(*View) bool { return true },
+var metaValue = singletonTable{
+	tableInfo: tableInfo{letter: 'm', title: "counters"},
+	clear:     func(v *View) { v.nextReplicaID, v.nextControllerID = 1, 1 },
+	isSet:     func(*View) bool { return true },
 	value: func(v *View) any {
 		return counters{v.identity, v.applied, v.term, v.featureLevel, v.nextProducerID, v.nextReplicaID, v.nextControllerID, v.restoring}
 	},
@@ -37,17 +37,17 @@ var metaValue = single{
 }
 
 var brokerTable = table[int32, *Broker]{
-	about: about{letter: 'b', title: "brokers"},
-	rows:  func(v *View) *map[int32]*Broker { return &v.brokers },
-	key:   nodeKeys,
-	codec: withKey(func(b *Broker) int32 { return b.ID }),
+	tableInfo: tableInfo{letter: 'b', title: "brokers"},
+	rows:      func(v *View) *map[int32]*Broker { return &v.brokers },
+	key:       nodeKeys,
+	codec:     withKey(func(b *Broker) int32 { return b.ID }),
 }
 
 var topicTable = table[record.TopicID, *Topic]{
-	about: about{letter: 't', title: "topics with their partitions and properties"},
-	rows:  func(v *View) *map[record.TopicID]*Topic { return &v.topics },
-	key:   topicKeys,
-	codec: withKey(func(t *Topic) record.TopicID { return t.ID }),
+	tableInfo: tableInfo{letter: 't', title: "topics with their partitions and properties"},
+	rows:      func(v *View) *map[record.TopicID]*Topic { return &v.topics },
+	key:       topicKeys,
+	codec:     withKey(func(t *Topic) record.TopicID { return t.ID }),
 	loading: func(v *View, t *Topic) error {
 		if v.names[t.Name] != nil {
 			return fmt.Errorf("%w: two topics have the name %s", ErrFormat, t.Name)
@@ -58,8 +58,8 @@ var topicTable = table[record.TopicID, *Topic]{
 }
 
 var brokerConfigTable = table[int32, *brokerConfig]{
-	about: about{letter: 'c', title: "properties of brokers"},
-	rows:  func(v *View) *map[int32]*brokerConfig { return &v.brokerConfigs },
-	key:   nodeKeys,
-	codec: asPair[int32, *brokerConfig](),
+	tableInfo: tableInfo{letter: 'c', title: "properties of brokers"},
+	rows:      func(v *View) *map[int32]*brokerConfig { return &v.brokerConfigs },
+	key:       nodeKeys,
+	codec:     asPair[int32, *brokerConfig](),
 }

@@ -17,7 +17,7 @@ import (
 const kindSetGoals = 30
 
 var goalTable = table[record.TopicID, int]{
-	about: about{letter: 'g', title: "replication factors that topics lack",
+	tableInfo: tableInfo{letter: 'g', title: "replication factors that topics lack",
 		commands: map[uint64]func() Command{kindSetGoals: func() Command { return &SetGoals{} }}},
 	rows:  func(v *View) *map[record.TopicID]int { return &v.goals },
 	key:   topicKeys,
@@ -89,7 +89,7 @@ func (b *balancer) grow() {
 
 // succession removes the goals that are reached, and frees the names of topics that were set aside
 // and are back.
-func (d *duties) succession(ctx context.Context, _ time.Time) error {
+func (d *leaderTasks) succession(ctx context.Context, _ time.Time) error {
 	v := d.c.View()
 	var ended []Goal
 	for _, id := range slices.SortedFunc(maps.Keys(v.goals), compareTopicIDs) {

@@ -22,7 +22,7 @@ type ImportOptions struct {
 	// ReplicationFactor limits that of the topics, which also cannot exceed the number of brokers; 0 is
 	// no limit.
 	ReplicationFactor int
-	Floors            Floors
+	Floors            IncarnationFloors
 	// Inherited are cluster-wide properties in addition to those of the snapshot; see Inherited.
 	Inherited map[string]string
 }

@@ -14,7 +14,7 @@ import (
 	"tidewater/internal/record"
 )
 
-// duties are the periodic tasks of the controller's leader: it compares the view with what the
+// leaderTasks are the periodic tasks of the controller's leader: it compares the view with what the
 // brokers report, and proposes the commands that follow:
 //
 //	bootstrap   gives a new cluster its identity
@@ -29,7 +29,7 @@ import (
 //
 // A new leader needs nothing from the old one except the view. The fields below are measurements
 // that it makes again.
-type duties struct {
+type leaderTasks struct {
 	c *Controller
 	// term is the Raft term in which the fields below were measured. A new leader starts without them.
 	// So it waits the full timeout before it marks a broker as offline.
@@ -38,7 +38,7 @@ type duties struct {
 	leadless time.Time           // since when no leader is known
 
 	spacedAt  time.Time                        // when spaces was measured
-	spaces    spaces                           // the brokers' disk space
+	spaces    spaceReports                     // the brokers' disk space
 	ledAt     time.Time                        // when leaders last ran
 	refused   map[record.PartitionID]time.Time // until when leaders ignores a partition
 	plannedAt time.Time                        // when balance last ran
@@ -49,7 +49,7 @@ type duties struct {
 
 // lookAfter runs the duties every DutyEvery until ctx ends or this broker is fenced.
 func (c *Controller) lookAfter(ctx context.Context) error {
-	d := &duties{c: c}
+	d := &leaderTasks{c: c}
 	t := time.NewTicker(c.cfg.DutyEvery)
 	defer t.Stop()
 	for {
@@ -69,7 +69,7 @@ func (c *Controller) lookAfter(ctx context.Context) error {
 }
 
 // step runs all duties once. An error in one does not stop the others.
-func (d *duties) step(ctx context.Context) error {
+func (d *leaderTasks) step(ctx context.Context) error {
 	c := d.c
 	now := c.cfg.Now()
 	l := c.Leadership()
@@ -83,7 +83,7 @@ func (d *duties) step(ctx context.Context) error {
 		return nil
 	}
 	if d.term != l.Term {
-		*d = duties{c: c, term: l.Term, heard: map[int32]time.Time{}, refused: map[record.PartitionID]time.Time{}}
+		*d = leaderTasks{c: c, term: l.Term, heard: map[int32]time.Time{}, refused: map[record.PartitionID]time.Time{}}
 	}
 	var errs []error
 	// Space comes first because leaders needs it. A duty that is outdated by another change
@@ -98,7 +98,7 @@ func (d *duties) step(ctx context.Context) error {
 }
 
 // bootstrap gives a new cluster the identity that its founders agreed on.
-func (d *duties) bootstrap(ctx context.Context, _ time.Time) error {
+func (d *leaderTasks) bootstrap(ctx context.Context, _ time.Time) error {
 	m := &d.c.cfg.Membership
 	if d.c.View().identity != (Identity{}) || m.Identity == (Identity{}) || !m.Founder || d.c.cfg.Peers == nil {
 		return nil
@@ -112,14 +112,14 @@ func (d *duties) bootstrap(ctx context.Context, _ time.Time) error {
 
 // propose proposes a command on this replica only. If another broker leads by now, the command
 // fails instead of being forwarded: it follows from measurements of this leader.
-func (d *duties) propose(ctx context.Context, cmd Command) error {
+func (d *leaderTasks) propose(ctx context.Context, cmd Command) error {
 	_, err := d.c.doHere(ctx, EncodeCommand(nil, RequestID{}, cmd))
 	return err
 }
 
 // liveness marks brokers as offline if they have not answered for OfflineAfter, and as online when
 // they are back.
-func (d *duties) liveness(ctx context.Context, now time.Time) error {
+func (d *leaderTasks) liveness(ctx context.Context, now time.Time) error {
 	c := d.c
 	if c.cfg.Peers == nil {
 		return nil
@@ -164,7 +164,7 @@ func (d *duties) liveness(ctx context.Context, now time.Time) error {
 
 // voters changes the members of the controller's group to those that planVoters returns. The task
 // runs on the group's loop, so that members and leadership do not change in between.
-func (d *duties) voters(_ context.Context, now time.Time) error {
+func (d *leaderTasks) voters(_ context.Context, now time.Time) error {
 	c := d.c
 	if c.cfg.Peers == nil || c.View().identity == (Identity{}) {
 		return nil
@@ -192,7 +192,7 @@ func (d *duties) voters(_ context.Context, now time.Time) error {
 }
 
 // balance begins the moves that the balancer plans.
-func (d *duties) balance(ctx context.Context, now time.Time) error {
+func (d *leaderTasks) balance(ctx context.Context, now time.Time) error {
 	c := d.c
 	if c.cfg.Groups == nil || c.cfg.Peers == nil || now.Sub(d.plannedAt) < c.cfg.PlanEvery {
 		return nil
@@ -218,7 +218,7 @@ func (d *duties) balance(ctx context.Context, now time.Time) error {
 
 // lasting reports whether the load has been uneven for EvenAfter. Partitions do not move for less:
 // producers notice a move, and the next new topics may even out the load anyway.
-func (d *duties) lasting(uneven bool, now time.Time) bool {
+func (d *leaderTasks) lasting(uneven bool, now time.Time) bool {
 	switch {
 	case !uneven:
 		d.uneven = time.Time{}
@@ -233,7 +233,7 @@ const weighEvery = time.Minute
 
 // weigh asks every broker for the sizes of the partitions that it leads. If a broker does not
 // answer, its last sizes stay.
-func (d *duties) weigh(ctx context.Context, now time.Time) {
+func (d *leaderTasks) weigh(ctx context.Context, now time.Time) {
 	if d.c.cfg.Sizes == nil || now.Sub(d.sizedAt) < weighEvery {
 		return
 	}
@@ -262,7 +262,7 @@ const seekAfter = 5 * time.Second
 // seekLeader handles two reasons why a broker finds no leader. Either the cluster has removed this
 // broker, and no member speaks to it any more: then another broker says so, and this one stops
 // (ErrFenced). Or all other brokers have new addresses: then the seeds may know them.
-func (d *duties) seekLeader(ctx context.Context, l Leadership, now time.Time) error {
+func (d *leaderTasks) seekLeader(ctx context.Context, l Leadership, now time.Time) error {
 	c := d.c
 	if l.Leader != NoLeader || c.cfg.Peers == nil {
 		d.leadless = time.Time{}

@@ -36,7 +36,7 @@ func (v *View) Turns(p *Partition) []uint64 {
 // planLeaders returns the leaders to move now, at most max: away from brokers in maintenance and
 // from full disks, and back to the preferred replicas. skip has the partitions that refused a short
 // time ago.
-func planLeaders(v *View, s spaces, skip func(record.PartitionID) bool, max int) []leaderMove {
+func planLeaders(v *View, s spaceReports, skip func(record.PartitionID) bool, max int) []leaderMove {
 	var out []leaderMove
 	for _, t := range v.Topics() {
 		for i := range t.Partitions {
@@ -68,7 +68,7 @@ const (
 )
 
 // leaders moves leadership to the preferred replicas, as far as disks have space.
-func (d *duties) leaders(ctx context.Context, now time.Time) error {
+func (d *leaderTasks) leaders(ctx context.Context, now time.Time) error {
 	if d.c.cfg.Groups == nil || d.c.cfg.Peers == nil || now.Sub(d.ledAt) < leaderEvery {
 		return nil
 	}
@@ -175,7 +175,7 @@ func (c *Controller) ElectLeaders(ctx context.Context, ids []record.PartitionID)
 
 // election returns the leader move that makes a partition's preferred replica the leader, or why
 // that is not possible.
-func (v *View) election(id record.PartitionID, s spaces) (leaderMove, error) {
+func (v *View) election(id record.PartitionID, s spaceReports) (leaderMove, error) {
 	p := v.PartitionOf(id)
 	if p == nil {
 		return leaderMove{}, fmt.Errorf("%w: partition %s", ErrUnknownTopic, id)

@@ -31,7 +31,7 @@ type machine struct {
 	// Only the group's loop uses these:
 	state   *state
 	entries []entry // not applied yet, in order
-	waiters map[place]func(any, error)
+	waiters map[entryID]func(any, error)
 	failure error // set once: nothing more is applied
 
 	// requests are this broker's own requests by their Seq, wherever they were proposed. requestMu
@@ -41,9 +41,9 @@ type machine struct {
 
 	view    atomic.Pointer[View]
 	lead    atomic.Pointer[Leadership]
-	applied atomic.Pointer[place] // what was written to the store, durable or not
-	told    atomic.Uint64         // all requests up to this Index have their results
-	written atomic.Int64          // bytes of keys and values that were written since the start
+	applied atomic.Pointer[entryID] // what was written to the store, durable or not
+	told    atomic.Uint64           // all requests up to this Index have their results
+	written atomic.Int64            // bytes of keys and values that were written since the start
 
 	background sync.WaitGroup       // the goroutines of Install
 	installed  atomic.Pointer[View] // waits for Restore
@@ -74,7 +74,7 @@ func (m *machine) tellChange() {
 }
 
 type entry struct {
-	place
+	entryID
 	id  RequestID
 	cmd Command // nil for Raft's own entries
 }
@@ -85,9 +85,9 @@ type outcome struct {
 	err    error
 }
 
-// place identifies an entry of the log. It has index and term, because a later term can replace the
-// entry at an Index.
-type place struct {
+// entryID identifies an entry of the log. It has index and term, because a later term can replace
+// the entry at an Index.
+type entryID struct {
 	index record.Index
 	term  uint64
 }
@@ -95,11 +95,11 @@ type place struct {
 type subscription struct{ fn func(old, now *View) }
 
 func newMachine(st *store, state *state) *machine {
-	m := &machine{store: st, stopped: make(chan struct{}), state: state, waiters: map[place]func(any, error){},
+	m := &machine{store: st, stopped: make(chan struct{}), state: state, waiters: map[entryID]func(any, error){},
 		requests: map[RequestID]chan outcome{}}
 	m.view.Store(state.View())
 	m.lead.Store(&Leadership{Leader: NoLeader})
-	m.applied.Store(&place{state.v.applied, state.v.term})
+	m.applied.Store(&entryID{state.v.applied, state.v.term})
 	m.told.Store(uint64(state.v.applied))
 	return m
 }
@@ -110,7 +110,7 @@ func (m *machine) Append(index record.Index, term uint64, data []byte) error {
 	if next := m.state.v.applied + record.Index(len(m.entries)) + 1; index > next {
 		return fmt.Errorf("%w: the log continues at Index %d, the controller's store at %d", ErrFormat, index, next)
 	}
-	e := entry{place: place{index, term}}
+	e := entry{entryID: entryID{index, term}}
 	if len(data) > 0 {
 		var err error
 		if e.id, e.cmd, err = DecodeCommand(data); err != nil {
@@ -129,7 +129,7 @@ func (m *machine) Truncate(last record.Index) {
 	for i, e := range m.entries {
 		if e.index > last {
 			for _, gone := range m.entries[i:] {
-				m.answer(gone.place, nil, fmt.Errorf("%w: the command was replaced", ErrNotController))
+				m.answer(gone.entryID, nil, fmt.Errorf("%w: the command was replaced", ErrNotController))
 			}
 			m.entries = m.entries[:i]
 			return
@@ -143,7 +143,7 @@ func (m *machine) Commit(last record.Index) {
 		return
 	}
 	type answer struct {
-		place
+		entryID
 		id RequestID
 		outcome
 	}
@@ -156,7 +156,7 @@ func (m *machine) Commit(last record.Index) {
 			continue
 		}
 		result, err := m.state.Apply(e.index, e.term, e.id, e.cmd)
-		answers = append(answers, answer{e.place, e.id, outcome{result, err}})
+		answers = append(answers, answer{e.entryID, e.id, outcome{result, err}})
 	}
 	if n == 0 {
 		return
@@ -170,13 +170,13 @@ func (m *machine) Commit(last record.Index) {
 	for _, c := range changes {
 		m.written.Add(int64(len(c.Key) + len(c.Value) + pairBytes))
 	}
-	m.applied.Store(&place{m.state.v.applied, m.state.v.term})
+	m.applied.Store(&entryID{m.state.v.applied, m.state.v.term})
 	m.publish()
 	for _, a := range answers {
 		if a.id.Seq > 0 && a.err != errRepeated {
 			m.answerRequest(a.id, a.outcome)
 		}
-		m.answer(a.place, a.result, a.err)
+		m.answer(a.entryID, a.result, a.err)
 	}
 	m.told.Store(uint64(m.state.v.applied))
 	m.tellChange()
@@ -204,7 +204,7 @@ func (m *machine) answerRequest(id RequestID, o outcome) {
 	}
 }
 
-func (m *machine) answer(at place, result any, err error) {
+func (m *machine) answer(at entryID, result any, err error) {
 	if done := m.waiters[at]; done != nil {
 		delete(m.waiters, at)
 		done(result, err)
@@ -228,7 +228,7 @@ func (m *machine) publish() {
 func (m *machine) Lead(l Leadership) {
 	m.lead.Store(&l)
 	m.tellChange()
-	m.abandon(func(p place) bool { return !l.Leading || p.term != l.Term }, ErrUnknownOutcome)
+	m.abandon(func(p entryID) bool { return !l.Leading || p.term != l.Term }, ErrUnknownOutcome)
 }
 
 // Stopped is called when the replica stops, because its disk failed or it was closed.
@@ -247,11 +247,11 @@ func (m *machine) fail(err error) {
 	if m.failure == nil {
 		m.failure = err
 	}
-	m.abandon(func(place) bool { return true }, fmt.Errorf("%w: %w", ErrUnknownOutcome, err))
+	m.abandon(func(entryID) bool { return true }, fmt.Errorf("%w: %w", ErrUnknownOutcome, err))
 }
 
 // abandon returns err to waiting callers. Their order does not matter.
-func (m *machine) abandon(which func(place) bool, err error) {
+func (m *machine) abandon(which func(entryID) bool, err error) {
 	for p := range m.waiters {
 		if which(p) {
 			m.answer(p, nil, err)
@@ -275,7 +275,7 @@ func (m *machine) propose(p Proposer, data []byte, done func(any, error)) {
 		done(nil, fmt.Errorf("%w: propose: %w", ErrNotController, err))
 		return
 	}
-	m.waiters[place{index, term}] = done
+	m.waiters[entryID{index, term}] = done
 }
 
 // subscribe is Controller.Subscribe.

@@ -25,7 +25,7 @@ const (
 )
 
 var mountTable = table[record.TopicID, *Mount]{
-	about: about{letter: 'n', title: "mounted and unmounted topics", commands: map[uint64]func() Command{
+	tableInfo: tableInfo{letter: 'n', title: "mounted and unmounted topics", commands: map[uint64]func() Command{
 		kindMountTopic:   func() Command { return &MountTopic{} },
 		kindCloseTopic:   func() Command { return &CloseTopic{} },
 		kindReleaseTopic: func() Command { return &ReleaseTopic{} },

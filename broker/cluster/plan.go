@@ -17,7 +17,7 @@ import (
 type planner struct {
 	cfg *Config
 	v   *View
-	by  asker
+	by  requester
 }
 
 // props merges a topic's own properties with the broker's defaults.

@@ -36,9 +36,9 @@ type QuorumReplica struct {
 	CaughtUpMs int64 `cbor:"4,keyasint,omitempty"`
 }
 
-// caughtUp records, on the controller's leader, when each replica last had the whole log. Raft
+// catchUpTimes records, on the controller's leader, when each replica last had the whole log. Raft
 // knows only its present progress.
-type caughtUp struct {
+type catchUpTimes struct {
 	mu   sync.Mutex // held for the fields below only
 	term uint64
 	at   map[uint64]time.Time
@@ -50,7 +50,7 @@ type caughtUp struct {
 
 // look records what the leader of term sees now. self is its own replica. For a replica that does
 // not answer, nothing new is known.
-func (u *caughtUp) look(term, self uint64, replicas []multiraft.Member, answers func(multiraft.Member) bool, now time.Time) {
+func (u *catchUpTimes) look(term, self uint64, replicas []multiraft.Member, answers func(multiraft.Member) bool, now time.Time) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.at == nil || u.term != term {
@@ -75,7 +75,7 @@ func (u *caughtUp) look(term, self uint64, replicas []multiraft.Member, answers 
 }
 
 // ms returns when a replica was last known to have everything, -1 for never.
-func (u *caughtUp) ms(replica uint64) int64 {
+func (u *catchUpTimes) ms(replica uint64) int64 {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if t, ok := u.at[replica]; ok {

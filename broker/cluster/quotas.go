@@ -17,7 +17,7 @@ const quotasMax = 50_000
 const kindAlterQuotas = 22
 
 var quotaTable = table[quota.Entity, quota.Limits]{
-	about: about{letter: 'q', title: "client quotas",
+	tableInfo: tableInfo{letter: 'q', title: "client quotas",
 		commands: map[uint64]func() Command{kindAlterQuotas: func() Command { return &AlterQuotas{} }}},
 	rows: func(v *View) *map[quota.Entity]quota.Limits { return &v.quotas },
 	key: keyCodec[quota.Entity]{

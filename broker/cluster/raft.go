@@ -11,7 +11,7 @@ import (
 )
 
 // HostedBy returns the controller's group on a multiraft.Host, for Config.Raft.
-func HostedBy(h Host) Raft { return hosted{h} }
+func HostedBy(h Host) Raft { return raftAdapter{h} }
 
 // Host has the methods of a multiraft.Host that the controller calls. A simulated shard has them,
 // too.
@@ -19,9 +19,9 @@ type Host interface {
 	Do(id record.PartitionID, task func(*multiraft.Group)) error
 }
 
-type hosted struct{ host Host }
+type raftAdapter struct{ host Host }
 
-func (h hosted) Do(task func(Proposer)) error {
+func (h raftAdapter) Do(task func(Proposer)) error {
 	return h.host.Do(GroupID(), func(g *multiraft.Group) { task(proposer{g}) })
 }
 
@@ -52,13 +52,13 @@ func membersOf(g *multiraft.Group) Members {
 }
 
 func (p proposer) Release(at record.Index, term uint64) {
-	p.g.Release(journal.Mark{Index: at, Term: term})
+	p.g.Release(journal.CheckpointMark{Index: at, Term: term})
 }
 
 // stateMachine adapts machine to multiraft. Clients of the controller wait for Commit, so
 // Replicated and CommittedByOthers are those of Basic.
 type stateMachine struct {
-	multiraft.Basic
+	multiraft.BaseStateMachine
 	*machine
 }
 

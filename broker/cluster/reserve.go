@@ -15,8 +15,8 @@ const reservedPart = 10
 
 type userKey struct{}
 
-// asker says for which kind of client a change is.
-type asker struct {
+// requester says for which kind of client a change is.
+type requester struct {
 	user     bool // not an administrator
 	reserved bool // administrators exist, so the reserve is not the user's
 	rights   SettingsRights
@@ -26,7 +26,7 @@ type asker struct {
 // cluster has administrators, because it checks ACLs. Changes without this mark may use the whole
 // limits.
 func ForUser(ctx context.Context, reserved bool) context.Context {
-	return context.WithValue(ctx, userKey{}, asker{user: true, reserved: reserved})
+	return context.WithValue(ctx, userKey{}, requester{user: true, reserved: reserved})
 }
 
 // SettingsRights returns an error if a client must not change a topic's settings from old to now.
@@ -36,25 +36,25 @@ type SettingsRights func(old, now *topicconfig.Settings) error
 // WithSettingsRights has the changes of topics under ctx checked by rights. Its error is returned
 // as it is.
 func WithSettingsRights(ctx context.Context, rights SettingsRights) context.Context {
-	a := askerOf(ctx)
+	a := requesterOf(ctx)
 	a.rights = rights
 	return context.WithValue(ctx, userKey{}, a)
 }
 
-func (a asker) mayConfigure(old, now *topicconfig.Settings) error {
+func (a requester) mayConfigure(old, now *topicconfig.Settings) error {
 	if a.rights == nil {
 		return nil
 	}
 	return a.rights(old, now)
 }
 
-func askerOf(ctx context.Context) asker {
-	a, _ := ctx.Value(userKey{}).(asker)
+func requesterOf(ctx context.Context) requester {
+	a, _ := ctx.Value(userKey{}).(requester)
 	return a
 }
 
 // most returns the part of a limit that the client may use.
-func (a asker) most(limit int64) int64 {
+func (a requester) most(limit int64) int64 {
 	if a.reserved {
 		return limit - limit/reservedPart
 	}
@@ -62,7 +62,7 @@ func (a asker) most(limit int64) int64 {
 }
 
 // reserveText explains in an error why the limit is lower than the documented one.
-func (a asker) reserveText() string {
+func (a requester) reserveText() string {
 	if a.reserved {
 		return "; the rest is reserved for administrators (Alter on the cluster)"
 	}

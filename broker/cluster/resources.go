@@ -21,7 +21,7 @@ const (
 )
 
 var resourceTable = table[Resource, ResourceConfig]{
-	about: about{letter: 'r', title: "properties of groups and of subscriptions to client metrics",
+	tableInfo: tableInfo{letter: 'r', title: "properties of groups and of subscriptions to client metrics",
 		commands: map[uint64]func() Command{kindSetResourceConfigs: func() Command { return &SetResourceConfigs{} }}},
 	rows: func(v *View) *map[Resource]ResourceConfig { return &v.resources },
 	key: keyCodec[Resource]{

@@ -24,12 +24,12 @@ type ExportOptions struct {
 }
 
 // loginValue is only in snapshots for the bucket; see ExportOptions.
-var loginValue = single{
-	about:  about{letter: 'l', title: "whether clients must log in"},
-	clear:  func(v *View) { v.loginRequired = false },
-	isSet:  func(v *View) bool { return v.loginRequired },
-	value:  func(v *View) any { return v.loginRequired },
-	decode: func(v *View, b []byte) (err error) { v.loginRequired, err = decode[bool](b); return err },
+var loginValue = singletonTable{
+	tableInfo: tableInfo{letter: 'l', title: "whether clients must log in"},
+	clear:     func(v *View) { v.loginRequired = false },
+	isSet:     func(v *View) bool { return v.loginRequired },
+	value:     func(v *View) any { return v.loginRequired },
+	decode:    func(v *View, b []byte) (err error) { v.loginRequired, err = decode[bool](b); return err },
 }
 
 // Export returns the metadata as one blob for the bucket. It has no delegation tokens, and users'

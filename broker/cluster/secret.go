@@ -19,8 +19,8 @@ const secretWait = 2 * time.Second
 const kindCreateSecret = 25
 
 // The snapshot for the bucket has the secret only encrypted; see Export.
-var secretValue = single{
-	about: about{letter: 'x', title: "the cluster's secret", secret: true,
+var secretValue = singletonTable{
+	tableInfo: tableInfo{letter: 'x', title: "the cluster's secret", secret: true,
 		commands: map[uint64]func() Command{kindCreateSecret: func() Command { return &CreateSecret{} }}},
 	clear:  func(v *View) { v.secret = nil },
 	isSet:  func(v *View) bool { return v.secret != nil },
@@ -66,7 +66,7 @@ func drawSecret(random io.Reader) ([]byte, error) {
 }
 
 // secret creates the cluster's secret if it has none.
-func (d *duties) secret(ctx context.Context, _ time.Time) error {
+func (d *leaderTasks) secret(ctx context.Context, _ time.Time) error {
 	v := d.c.View()
 	// A restore may bring the lost cluster's secret.
 	if v.secret != nil || v.identity == (Identity{}) || v.restoring {

@@ -37,7 +37,7 @@ func TestBrokersShareKeys(t *testing.T) {
 func TestClusterGetsOneSecret(t *testing.T) {
 	c := open(t, vfs.NewCrashableMem(), &fakeRaft{})
 	t.Cleanup(func() { _ = c.Close() })
-	d := &duties{c: c}
+	d := &leaderTasks{c: c}
 	if err := d.step(t.Context()); err != nil || c.View().secret != nil {
 		t.Fatalf("a secret before the cluster is founded: %v", err)
 	}

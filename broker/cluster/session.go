@@ -51,8 +51,8 @@ func (s *state) once(id RequestID) bool {
 }
 
 var sessionTable = table[int32, *session]{
-	about: about{letter: 's', title: "requests of brokers"},
-	rows:  func(v *View) *map[int32]*session { return &v.sessions },
-	key:   nodeKeys,
-	codec: asPair[int32, *session](),
+	tableInfo: tableInfo{letter: 's', title: "requests of brokers"},
+	rows:      func(v *View) *map[int32]*session { return &v.sessions },
+	key:       nodeKeys,
+	codec:     asPair[int32, *session](),
 }

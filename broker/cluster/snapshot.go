@@ -81,9 +81,9 @@ func (s stateMachine) Restore(snap multiraft.Snapshot) (mark []byte) {
 		}
 	}
 	m.entries = m.entries[:0]
-	m.applied.Store(&place{m.state.v.applied, m.state.v.term})
+	m.applied.Store(&entryID{m.state.v.applied, m.state.v.term})
 	m.publish()
-	m.abandon(func(p place) bool { return p.index <= m.state.v.applied }, ErrUnknownOutcome)
+	m.abandon(func(p entryID) bool { return p.index <= m.state.v.applied }, ErrUnknownOutcome)
 	m.told.Store(uint64(m.state.v.applied))
 	m.tellChange()
 	return nil

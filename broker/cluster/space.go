@@ -51,11 +51,11 @@ func (s *DiskSpace) of(id record.PartitionID) Space {
 	return s.Most
 }
 
-// spaces are the last answers of the brokers, by node.
-type spaces map[int32]DiskSpace
+// spaceReports are the last answers of the brokers, by node.
+type spaceReports map[int32]DiskSpace
 
 // rank orders the replicas of a partition by how well their disks suit a leader, 0 first.
-func (s spaces) rank(node int32, id record.PartitionID) int {
+func (s spaceReports) rank(node int32, id record.PartitionID) int {
 	a, heard := s[node]
 	switch {
 	case s == nil: // disk space is not measured in this cluster
@@ -67,7 +67,7 @@ func (s spaces) rank(node int32, id record.PartitionID) int {
 }
 
 // full reports whether the disk of a replica is known to be full.
-func (s spaces) full(node int32, id record.PartitionID) bool {
+func (s spaceReports) full(node int32, id record.PartitionID) bool {
 	a, heard := s[node]
 	return heard && a.of(id) == SpaceFull
 }
@@ -75,7 +75,7 @@ func (s spaces) full(node int32, id record.PartitionID) bool {
 // heirs returns the replicas that should replace the leader of a partition, best first, or none if
 // the leader should stay. It returns several if each of them is better than the leader. The first
 // one that is in sync gets the leadership.
-func (s spaces) heirs(v *View, id record.PartitionID, p *Partition) []uint64 {
+func (s spaceReports) heirs(v *View, id record.PartitionID, p *Partition) []uint64 {
 	full := s.full(p.Leader, id)
 	rank := func(r Replica) int {
 		if r.Node == p.Leader && !full {
@@ -110,7 +110,7 @@ const (
 
 // space asks all brokers for their disk space. If this broker's disk is full, another one should
 // lead the controller: every change of the cluster is a write on the leader's disk.
-func (d *duties) space(ctx context.Context, now time.Time) error {
+func (d *leaderTasks) space(ctx context.Context, now time.Time) error {
 	c := d.c
 	if c.cfg.Space == nil || c.cfg.Peers == nil || now.Sub(d.spacedAt) < spaceEvery {
 		return nil
@@ -126,10 +126,10 @@ func (d *duties) space(ctx context.Context, now time.Time) error {
 
 // askSpaces asks all brokers that are online, in parallel. If one does not answer, its last answer
 // stays. The answers of offline brokers are dropped.
-func (c *Controller) askSpaces(ctx context.Context, before spaces) spaces {
+func (c *Controller) askSpaces(ctx context.Context, before spaceReports) spaceReports {
 	ctx, stop := context.WithTimeout(ctx, spaceTimeout)
 	defer stop()
-	heard := spaces{}
+	heard := spaceReports{}
 	var mu sync.Mutex // guards heard
 	var asking sync.WaitGroup
 	for _, b := range c.View().Brokers() {
@@ -160,7 +160,7 @@ func (c *Controller) askSpaces(ctx context.Context, before spaces) spaces {
 }
 
 // spacesFor asks all brokers once, for an election that a user requested.
-func (c *Controller) spacesFor(ctx context.Context) spaces {
+func (c *Controller) spacesFor(ctx context.Context) spaceReports {
 	if c.cfg.Space == nil || c.cfg.Peers == nil {
 		return nil
 	}

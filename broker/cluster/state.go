@@ -16,7 +16,7 @@ type state struct {
 	v View
 	// shared are the tables of v that a published View has, too. table.own copies them before the next
 	// write. sharedLoads is the same for v.loads.
-	shared      letters
+	shared      tableSet
 	sharedLoads bool
 	// plain maps the name of a topic, with underscores for dots, to its id. Two topics with the same
 	// plain name would share a metric and a table.
@@ -48,7 +48,7 @@ func plainName(name string) string { return strings.ReplaceAll(name, ".", "_") }
 
 // View returns the present state, which never changes again.
 func (s *state) View() *View {
-	s.shared, s.sharedLoads = allLetters, true
+	s.shared, s.sharedLoads = allTables, true
 	v := s.v
 	return &v
 }

@@ -17,8 +17,8 @@ import (
 // stateBytesMax limits the state after a user's change.
 const stateBytesMax = snapshotBytesMax / 4 * 3
 
-// measure is the size of the state when it was last encoded completely.
-type measure struct {
+// stateSize is the size of the state when it was last encoded completely.
+type stateSize struct {
 	mu      sync.Mutex
 	done    bool
 	bytes   int64
@@ -33,7 +33,7 @@ const changedFactor = 9
 // checkRoom refuses a command that would make the state too large. It allows commands that make the
 // state smaller, and those that are needed for that or to operate the cluster. While there is much
 // space, it calculates nothing.
-func (c *Controller) checkRoom(cmd Command, by asker) error {
+func (c *Controller) checkRoom(cmd Command, by requester) error {
 	switch cmd.(type) {
 	case nil, *DeleteTransform, *DeleteTopic, *CloseTopic, *ReleaseTopic, *SetBrokerMode, *UnregisterBroker:
 		return nil // a deleted topic may take more for a while than it did before

@@ -59,23 +59,23 @@ func overridesFor(v *View, r *Registration) (ops []ConfigOp) {
 
 // epochFloorValue is above the leader epochs of all earlier incarnations of the cluster. The
 // deletion of a topic may raise it (rememberEpochs).
-var epochFloorValue = single{
-	about:  about{letter: 'e', title: "the lowest leader epoch"},
-	clear:  func(v *View) { v.epochFloor = 0 },
-	isSet:  func(v *View) bool { return v.epochFloor > 0 },
-	value:  func(v *View) any { return v.epochFloor },
-	decode: func(v *View, b []byte) (err error) { v.epochFloor, err = decode[record.LeaderEpoch](b); return err },
+var epochFloorValue = singletonTable{
+	tableInfo: tableInfo{letter: 'e', title: "the lowest leader epoch"},
+	clear:     func(v *View) { v.epochFloor = 0 },
+	isSet:     func(v *View) bool { return v.epochFloor > 0 },
+	value:     func(v *View) any { return v.epochFloor },
+	decode:    func(v *View, b []byte) (err error) { v.epochFloor, err = decode[record.LeaderEpoch](b); return err },
 }
 
-// Floors are above the leader epochs and the Raft replica ids of all earlier incarnations, also of
-// those from which a restore does not descend.
-type Floors struct {
+// IncarnationFloors are above the leader epochs and the Raft replica ids of all earlier
+// incarnations, also of those from which a restore does not descend.
+type IncarnationFloors struct {
 	Epoch     record.LeaderEpoch `json:"epoch"`
 	ReplicaID uint64             `json:"replica_id"`
 }
 
 // Raise lifts the floors above the newest snapshot of an incarnation that is some restores ago.
-func (f *Floors) Raise(v *View, restores uint32) {
+func (f *IncarnationFloors) Raise(v *View, restores uint32) {
 	// No partition has passed the length of the controller's log, not even a deleted one (firstEpoch).
 	top := int64(v.epochFloor) + int64(v.applied)
 	for _, t := range v.topics { // a maximum, so order does not matter
@@ -92,7 +92,7 @@ func (f *Floors) Raise(v *View, restores uint32) {
 // reserved until they are restored, or until an operator gives them up.
 func (v *View) WithSetAside(names []string) *View {
 	s := stateOf(*v.Without(func(t *Topic) bool { return slices.Contains(names, t.Name) }))
-	s.shared = allLetters
+	s.shared = allTables
 	brokerConfigTable.put(s, ClusterDefault, &brokerConfig{Props: withSetAside(v, slices.Concat(v.SetAside(), names)), Version: 1})
 	return s.View()
 }

@@ -54,8 +54,8 @@ var tables = []anyTable{
 	&loginValue,
 }
 
-// about is what a table is, whatever its rows are.
-type about struct {
+// tableInfo is what a table is, whatever its rows are.
+type tableInfo struct {
 	// letter begins the table's keys in the store, a to z. A letter is never used again.
 	letter byte
 	// title tells operators what takes the space when the metadata is too large.
@@ -67,12 +67,12 @@ type about struct {
 	commands map[uint64]func() Command
 }
 
-func (a *about) info() *about { return a }
+func (a *tableInfo) info() *tableInfo { return a }
 
 // anyTable is a table or a single value. A stored key is the letter and the row's key; a stored
 // value begins with its version.
 type anyTable interface {
-	info() *about
+	info() *tableInfo
 	// reset gives v the rows that there are before the first command.
 	reset(v *View)
 	// appendKeys adds the stored keys of all rows, in any order.
@@ -86,7 +86,7 @@ type anyTable interface {
 
 // table is a table with rows of type V by keys of type K.
 type table[K comparable, V any] struct {
-	about
+	tableInfo
 	rows func(*View) *map[K]V
 	key  keyCodec[K]
 	codec[K, V]
@@ -184,44 +184,46 @@ func asPair[K comparable, V any]() codec[K, V] {
 	}
 }
 
-// single is a value of which there is one. Its stored key is the letter alone.
-type single struct {
-	about
+// singletonTable is a value of which there is one. Its stored key is the letter alone.
+type singletonTable struct {
+	tableInfo
 	clear  func(*View)
 	isSet  func(*View) bool
 	value  func(*View) any // what is stored
 	decode func(*View, []byte) error
 }
 
-func (o *single) reset(v *View)     { o.clear(v) }
-func (o *single) storedKey() string { return string(o.letter) }
+func (o *singletonTable) reset(v *View)     { o.clear(v) }
+func (o *singletonTable) storedKey() string { return string(o.letter) }
 
-func (o *single) stored(v *View, _ string) []byte {
+func (o *singletonTable) stored(v *View, _ string) []byte {
 	if !o.isSet(v) {
 		return nil
 	}
 	return encode(o.value(v))
 }
 
-func (o *single) appendKeys(keys []string, v *View) []string {
+func (o *singletonTable) appendKeys(keys []string, v *View) []string {
 	if o.isSet(v) {
 		keys = append(keys, o.storedKey())
 	}
 	return keys
 }
 
-func (o *single) load(v *View, b []byte) (string, error) { return o.storedKey(), o.decode(v, b) }
+func (o *singletonTable) load(v *View, b []byte) (string, error) {
+	return o.storedKey(), o.decode(v, b)
+}
 
 // changed notes that the state's value is to be stored again.
-func (o *single) changed(s *state) { s.dirty[o.storedKey()] = struct{}{} }
+func (o *singletonTable) changed(s *state) { s.dirty[o.storedKey()] = struct{}{} }
 
-// letters is a set of tables.
-type letters uint32
+// tableSet is a set of tables.
+type tableSet uint32
 
-const allLetters = ^letters(0)
+const allTables = ^tableSet(0)
 
-func (l letters) has(letter byte) bool { return l&(1<<(letter-'a')) != 0 }
-func (l *letters) remove(letter byte)  { *l &^= 1 << (letter - 'a') }
+func (l tableSet) has(letter byte) bool { return l&(1<<(letter-'a')) != 0 }
+func (l *tableSet) remove(letter byte)  { *l &^= 1 << (letter - 'a') }
 
 // keyCodec is the form of a table's keys in the store. Numbers are big-endian, so that the store's
 // order is theirs.

@@ -24,7 +24,7 @@ type tapeState struct {
 // concerned with it: it counts its records, lets the log go of what it has
 // counted, and can be copied.
 type tape struct {
-	multiraft.Basic
+	multiraft.BaseStateMachine
 	n     *node
 	id    record.PartitionID
 	host  *multiraft.Host
@@ -59,7 +59,7 @@ func (t *tape) Commit(last record.Index) {
 		}
 		t.entries = t.entries[1:]
 	}
-	mark := journal.Mark{Index: s.index, Term: s.term}
+	mark := journal.CheckpointMark{Index: s.index, Term: s.term}
 	t.n.w.mu.Unlock()
 	if mark.Index > last {
 		return // the log is behind the disk after a crash

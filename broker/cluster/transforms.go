@@ -26,7 +26,7 @@ const (
 )
 
 var transformTable = table[string, *Transform]{
-	about: about{letter: 'f', title: "transforms", commands: map[uint64]func() Command{
+	tableInfo: tableInfo{letter: 'f', title: "transforms", commands: map[uint64]func() Command{
 		kindSetTransform:    func() Command { return &SetTransform{} },
 		kindDeleteTransform: func() Command { return &DeleteTransform{} },
 	}},
@@ -126,7 +126,7 @@ func (v *View) Transforms() []*Transform {
 // causes has their causes by name.
 func (v *View) WithHeldTransforms(causes map[string]string) *View {
 	s := stateOf(*v)
-	s.shared = allLetters             // the view stays as it is
+	s.shared = allTables              // the view stays as it is
 	for name, cause := range causes { // order does not matter
 		held := *v.Transform(name)
 		held.State, held.Cause, held.Detail = TransformHeld, cause, ""

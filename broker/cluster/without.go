@@ -4,7 +4,7 @@ package cluster
 // whose objects and tables stay, so that groups forget their offsets and nothing else is removed.
 func (v *View) Without(drop func(*Topic) bool) *View {
 	s := stateOf(*v)
-	s.shared = allLetters // v stays as it is
+	s.shared = allTables // v stays as it is
 	for _, t := range v.Topics() {
 		if drop(t) {
 			s.putTopic(t.ID, nil)

@@ -27,8 +27,8 @@ type CompactedLog interface {
 	Shorten(before, kept record.Offset) (done bool, err error)
 }
 
-// Renewed is a state that can write its current records again.
-type Renewed interface {
+// RenewableState is a state that can write its current records again.
+type RenewableState interface {
 	// Live returns the approximate number of records that the state needs.
 	Live() int
 	// BeginRenewal starts a renewal. All records up to the current end of the log are to be replaced,
@@ -60,7 +60,7 @@ func (p *Compactor) Due() time.Time { return p.due }
 // Step does the work that is due. epoch is the leader epoch in which the state was loaded. A log
 // with at most the given number of records is never shortened. Step uses the state only with mu
 // held, and the log only without it. If the log refuses a step, the next call repeats it.
-func (p *Compactor) Step(now time.Time, log CompactedLog, epoch record.LeaderEpoch, records int, mu sync.Locker, state Renewed) {
+func (p *Compactor) Step(now time.Time, log CompactedLog, epoch record.LeaderEpoch, records int, mu sync.Locker, state RenewableState) {
 	if now.Before(p.due) {
 		return
 	}
@@ -92,7 +92,7 @@ func (p *Compactor) Step(now time.Time, log CompactedLog, epoch record.LeaderEpo
 }
 
 // begin starts a renewal if most records of the log are superseded.
-func (p *Compactor) begin(now time.Time, o logio.Offsets, records int, mu sync.Locker, state Renewed) bool {
+func (p *Compactor) begin(now time.Time, o logio.Offsets, records int, mu sync.Locker, state RenewableState) bool {
 	mu.Lock()
 	defer mu.Unlock()
 	if int(o.HighWatermark-o.LogStart) <= max(records, dead*state.Live()) {
@@ -115,7 +115,7 @@ type Writes struct {
 // Renewal is the number of the last renewal, 0 for none.
 func (w *Writes) Renewal() int { return w.renewal }
 
-// BeginRenewal implements Renewed.
+// BeginRenewal implements RenewableState.
 func (w *Writes) BeginRenewal() {
 	w.renewal++
 	w.older = w.all

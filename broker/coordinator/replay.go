@@ -13,8 +13,8 @@ import (
 // retryAfter is how long a replay waits after the log could not be read.
 const retryAfter = 100 * time.Millisecond
 
-// Replayed is a log that can be read.
-type Replayed interface {
+// ReadableLog is a log that can be read.
+type ReadableLog interface {
 	Read(ctx context.Context, r logio.ReadRequest) (logio.ReadResult, error)
 	Offsets() (logio.Offsets, error)
 }
@@ -47,7 +47,7 @@ func (p *Replay) Due() time.Time { return p.retry }
 // Step reads the next piece, of about the given size, into a state, and reports whether it was the
 // last one. After an error, the next call from Due on tries again. Step returns a repeated error
 // only once.
-func (p *Replay) Step(ctx context.Context, now time.Time, log Replayed, bytes int, into State) (done bool, err error) {
+func (p *Replay) Step(ctx context.Context, now time.Time, log ReadableLog, bytes int, into State) (done bool, err error) {
 	if now.Before(p.retry) {
 		return false, nil
 	}
@@ -62,7 +62,7 @@ func (p *Replay) Step(ctx context.Context, now time.Time, log Replayed, bytes in
 	return false, err
 }
 
-func (p *Replay) piece(ctx context.Context, log Replayed, bytes int, into State) (done bool, err error) {
+func (p *Replay) piece(ctx context.Context, log ReadableLog, bytes int, into State) (done bool, err error) {
 	if !p.started {
 		// The end is fixed here. The coordinator that loads is the only one that writes to this log, and it
 		// serves no requests before the load is done.

@@ -8,7 +8,7 @@ import (
 )
 
 // Run calls Step when something is due, until ctx ends.
-func (c *Shell[C]) Run(ctx context.Context) error {
+func (c *Runtime[C]) Run(ctx context.Context) error {
 	for {
 		next := c.Step(ctx, c.cfg.Now())
 		t := time.NewTimer(max(0, next.Sub(c.cfg.Now())))
@@ -24,12 +24,12 @@ func (c *Shell[C]) Run(ctx context.Context) error {
 }
 
 // Woken has a value when Step must run earlier than it returned.
-func (c *Shell[C]) Woken() <-chan struct{} { return c.wake }
+func (c *Runtime[C]) Woken() <-chan struct{} { return c.wake }
 
 // Step does the work that is due at now. It loads one piece of each partition that is not loaded
 // yet, steps the other cores, and carries out their effects. It returns the latest time for the
 // next call; Woken may ask for an earlier one.
-func (c *Shell[C]) Step(ctx context.Context, now time.Time) (next time.Time) {
+func (c *Runtime[C]) Step(ctx context.Context, now time.Time) (next time.Time) {
 	next = now.Add(c.cfg.StepEvery)
 	c.mu.Lock()
 	c.sleeping = next // a request during this step that sets an earlier time wakes Run, which then steps once more
@@ -58,7 +58,7 @@ func Wait[R any](ctx context.Context, submit func(done func(R))) (r R, err error
 	}
 }
 
-func (c *Shell[C]) led() []*Shard[C] {
+func (c *Runtime[C]) led() []*Shard[C] {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	out := make([]*Shard[C], 0, len(c.shards))
@@ -69,7 +69,7 @@ func (c *Shell[C]) led() []*Shard[C] {
 }
 
 // stepShard steps a partition, and returns when to step it again, or zero for never.
-func (c *Shell[C]) stepShard(ctx context.Context, s *Shard[C], now time.Time) time.Time {
+func (c *Runtime[C]) stepShard(ctx context.Context, s *Shard[C], now time.Time) time.Time {
 	c.mu.Lock()
 	dropped, loading := s.core.Dropped(), s.core.Loading()
 	c.mu.Unlock()
@@ -97,7 +97,7 @@ func (c *Shell[C]) stepShard(ctx context.Context, s *Shard[C], now time.Time) ti
 // loadSome reads one piece of a partition, and reports whether it was the last one. A record that
 // cannot be decoded stops the load: without it, a key would start from an older state, and could
 // repeat a decision or reverse it.
-func (c *Shell[C]) loadSome(ctx context.Context, s *Shard[C], now time.Time) (done bool) {
+func (c *Runtime[C]) loadSome(ctx context.Context, s *Shard[C], now time.Time) (done bool) {
 	done, err := s.load.Step(ctx, now, s.log, c.cfg.LoadBytes, s.core.State())
 	if err != nil {
 		c.cfg.Log.Warn(c.cfg.What+" are not loaded yet", "partition", s.partition, "offset", s.load.Next(), "error", err)

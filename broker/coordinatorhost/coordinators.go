@@ -59,7 +59,7 @@ type Config struct {
 // Source is what the groups of a read replica need to know of its source. group.Config describes
 // the functions.
 type Source struct {
-	Inherited func(name string) group.Inheritance
+	Inherited func(name string) group.InheritedOffsets
 	Followed  func(topic string, partition int32) (group.FollowedLog, bool)
 	LostFrom  func(topic string, partition int32, epoch record.LeaderEpoch) (record.Offset, bool)
 }

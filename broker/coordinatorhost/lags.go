@@ -37,7 +37,7 @@ type lags struct {
 	ahead   int        // committed offsets above the end of their log
 	// trails follow the partitions with the highest lags. Each step replaces the map, so step may read
 	// it without mu.
-	trails map[groupPartition]trail
+	trails map[groupPartition]lagHistory
 }
 
 // groupLag is how far a group is behind in a topic, in records.
@@ -98,13 +98,13 @@ func (l *lags) step(ctx context.Context, c *Coordinators) {
 	}
 	l.ends = ends
 	found := map[groupTopic]groupLag{}
-	var marks highest
+	var marks topLags
 	now := time.Now()
 	c.eachOffset(func(at groupTopic, id record.PartitionID, committed record.Offset) {
 		if end, known := ends[id]; known {
 			lag, behind := found[at], max(0, end-committed)
 			found[at] = groupLag{at, lag.sum + behind, max(lag.most, behind)}
-			marks.add(mark{groupPartition{at, id.Partition}, now, committed, end})
+			marks.add(lagSample{groupPartition{at, id.Partition}, now, committed, end})
 		}
 	})
 	l.show(found, ahead)

@@ -33,7 +33,7 @@ import (
 // The epoch is there for markers that arrive late. If others have led the partition since, the
 // marker may belong to an earlier transaction of the producer, and must not end the present one.
 type Destination struct {
-	txn.Place
+	txn.TopicPartition
 	Epoch record.LeaderEpoch
 }
 
@@ -47,7 +47,7 @@ type Delivery struct {
 type Router struct {
 	// Lead returns the leader of a partition with its epoch, cluster.NoLeader if it has none, and
 	// false if the partition does not exist.
-	Lead func(txn.Place) (node int32, epoch record.LeaderEpoch, exists bool)
+	Lead func(txn.TopicPartition) (node int32, epoch record.LeaderEpoch, exists bool)
 	// Fault plants errors that the simulation's checkers must catch.
 	Fault Fault
 }
@@ -60,7 +60,7 @@ type Fault struct {
 
 // Route sorts partitions by their leaders. unled are the partitions without a leader: the
 // coordinator asks again, since they get one. missing are those that do not exist.
-func (r *Router) Route(places []txn.Place) (to []Delivery, unled, missing []txn.Place) {
+func (r *Router) Route(places []txn.TopicPartition) (to []Delivery, unled, missing []txn.TopicPartition) {
 	for _, p := range places {
 		node, epoch, exists := r.Lead(p)
 		switch {
@@ -111,44 +111,44 @@ func setTag(t *kmsg.Tags, key uint32, n int64) {
 
 // Left returns the partitions of which the leader's answer does not say that they have the marker.
 // A nil answer says nothing.
-func (d *Delivery) Left(resp *kmsg.WriteTxnMarkersResponse) (left []txn.Place) {
-	ended := map[txn.Place]bool{}
+func (d *Delivery) Left(resp *kmsg.WriteTxnMarkersResponse) (left []txn.TopicPartition) {
+	ended := map[txn.TopicPartition]bool{}
 	if resp != nil {
 		for _, m := range resp.Markers {
 			for _, t := range m.Topics {
 				for _, p := range t.Partitions {
-					ended[txn.Place{Topic: t.Topic, Partition: p.Partition}] = p.ErrorCode == 0
+					ended[txn.TopicPartition{Topic: t.Topic, Partition: p.Partition}] = p.ErrorCode == 0
 				}
 			}
 		}
 	}
 	for _, p := range d.To {
-		if !ended[p.Place] {
-			left = append(left, p.Place)
+		if !ended[p.TopicPartition] {
+			left = append(left, p.TopicPartition)
 		}
 	}
 	return left
 }
 
-// Marking is a request for markers in partitions that this broker leads.
-type Marking struct {
-	markers []*marking
+// MarkerRequest is a request for markers in partitions that this broker leads.
+type MarkerRequest struct {
+	markers []*pendingMarker
 
 	mu       sync.Mutex
 	waiting  int // partitions that have not answered
 	answered func()
 }
 
-// marking is one of its markers.
-type marking struct {
+// pendingMarker is one of its markers.
+type pendingMarker struct {
 	marker logio.Marker
 	to     []Destination
-	ended  map[txn.Place]bool // guarded by Marking.mu
+	ended  map[txn.TopicPartition]bool // guarded by MarkerRequest.mu
 }
 
-// NewMarking reads a request.
-func NewMarking(req *kmsg.WriteTxnMarkersRequest) *Marking {
-	out := &Marking{}
+// NewMarkerRequest reads a request.
+func NewMarkerRequest(req *kmsg.WriteTxnMarkersRequest) *MarkerRequest {
+	out := &MarkerRequest{}
 	for i := range req.Markers {
 		x := &req.Markers[i]
 		m := logio.Marker{ProducerID: x.ProducerID, ProducerEpoch: x.ProducerEpoch, Commit: x.Committed,
@@ -158,7 +158,7 @@ func NewMarking(req *kmsg.WriteTxnMarkersRequest) *Marking {
 		for _, t := range x.Topics {
 			epoch := record.LeaderEpoch(kafka.Tag(&t.UnknownTags, epochTag))
 			for _, p := range t.Partitions {
-				to = append(to, Destination{txn.Place{Topic: t.Topic, Partition: p}, epoch})
+				to = append(to, Destination{txn.TopicPartition{Topic: t.Topic, Partition: p}, epoch})
 			}
 		}
 		out.add(m, to)
@@ -166,14 +166,14 @@ func NewMarking(req *kmsg.WriteTxnMarkersRequest) *Marking {
 	return out
 }
 
-func (r *Marking) add(m logio.Marker, to []Destination) {
-	r.markers = append(r.markers, &marking{marker: m, to: to, ended: map[txn.Place]bool{}})
+func (r *MarkerRequest) add(m logio.Marker, to []Destination) {
+	r.markers = append(r.markers, &pendingMarker{marker: m, to: to, ended: map[txn.TopicPartition]bool{}})
 	r.waiting += len(to)
 }
 
 // Start has end write each marker to its partition. It calls answered once, when all partitions
 // have answered, which may be before Start returns.
-func (r *Marking) Start(end func(topic string, partition int32, m logio.Marker, done func(error)), answered func()) {
+func (r *MarkerRequest) Start(end func(topic string, partition int32, m logio.Marker, done func(error)), answered func()) {
 	r.mu.Lock()
 	r.answered = answered
 	r.waiting++ // for Start itself: it ends a request without partitions, too
@@ -185,14 +185,14 @@ func (r *Marking) Start(end func(topic string, partition int32, m logio.Marker, 
 			end(p.Topic, p.Partition, m, func(err error) {
 				// A producer that has a newer epoch got its marker: it could not have gone on
 				// without it.
-				r.done(one, p.Place, err == nil || errors.Is(err, logio.ErrInvalidProducerEpoch))
+				r.done(one, p.TopicPartition, err == nil || errors.Is(err, logio.ErrInvalidProducerEpoch))
 			})
 		}
 	}
-	r.done(nil, txn.Place{}, false)
+	r.done(nil, txn.TopicPartition{}, false)
 }
 
-func (r *Marking) done(one *marking, p txn.Place, ended bool) {
+func (r *MarkerRequest) done(one *pendingMarker, p txn.TopicPartition, ended bool) {
 	r.mu.Lock()
 	if ended {
 		one.ended[p] = true
@@ -207,7 +207,7 @@ func (r *Marking) done(one *marking, p txn.Place, ended bool) {
 
 // Response returns what is known so far. A partition that has not answered yet, or failed, has an
 // error code: whatever the reason, the coordinator asks again.
-func (r *Marking) Response() *kmsg.WriteTxnMarkersResponse {
+func (r *MarkerRequest) Response() *kmsg.WriteTxnMarkersResponse {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	resp := kmsg.NewPtrWriteTxnMarkersResponse()
@@ -215,7 +215,7 @@ func (r *Marking) Response() *kmsg.WriteTxnMarkersResponse {
 		out := kmsg.WriteTxnMarkersResponseMarker{ProducerID: one.marker.ProducerID}
 		for _, p := range one.to {
 			answer := kmsg.WriteTxnMarkersResponseMarkerTopicPartition{Partition: p.Partition}
-			if !one.ended[p.Place] {
+			if !one.ended[p.TopicPartition] {
 				answer.ErrorCode = kerr.NotLeaderForPartition.Code
 			}
 			out.Topics = append(out.Topics, kmsg.WriteTxnMarkersResponseMarkerTopic{Topic: p.Topic,

@@ -20,10 +20,10 @@ import (
 const markTimeout = 10 * time.Second
 
 // mark implements txn.Config.Mark: it ends a transaction in partitions wherever they are led.
-func (c *Coordinators) mark(m logio.Marker, places []txn.Place, done func(left []txn.Place)) {
+func (c *Coordinators) mark(m logio.Marker, places []txn.TopicPartition, done func(left []txn.TopicPartition)) {
 	c.marking.Go(func() {
 		v := c.cfg.View()
-		router := Router{Lead: func(p txn.Place) (int32, record.LeaderEpoch, bool) {
+		router := Router{Lead: func(p txn.TopicPartition) (int32, record.LeaderEpoch, bool) {
 			t := v.TopicByName(p.Topic)
 			if t == nil || int(p.Partition) >= len(t.Partitions) {
 				return cluster.NoLeader, 0, false
@@ -52,7 +52,7 @@ func (c *Coordinators) mark(m logio.Marker, places []txn.Place, done func(left [
 
 // deleted reports whether partitions no longer exist. This broker's view may be old, and a
 // transaction that got no marker would stay open for ever. So the controller's leader is asked.
-func (c *Coordinators) deleted(places []txn.Place) bool {
+func (c *Coordinators) deleted(places []txn.TopicPartition) bool {
 	v := c.cfg.View()
 	if c.cfg.Network != nil {
 		ctx, stop := context.WithTimeout(c.cfg.Running, freshTimeout)
@@ -88,7 +88,7 @@ func (c *Coordinators) deliver(d *Delivery, m logio.Marker) *kmsg.WriteTxnMarker
 
 // markHere writes markers to partitions that this broker leads, and waits for them until ctx ends.
 func (c *Coordinators) markHere(ctx context.Context, req *kmsg.WriteTxnMarkersRequest) *kmsg.WriteTxnMarkersResponse {
-	marking, all := NewMarking(req), make(chan struct{})
+	marking, all := NewMarkerRequest(req), make(chan struct{})
 	marking.Start(c.EndHere, func() { close(all) })
 	select {
 	case <-all:

@@ -37,17 +37,17 @@ type groupPartition struct {
 	partition int32
 }
 
-// mark is one measurement of a group in a partition.
-type mark struct {
+// lagSample is one measurement of a group in a partition.
+type lagSample struct {
 	of             groupPartition
 	at             time.Time
 	committed, end record.Offset
 }
 
-// highest collects the marks with the highest lags, in bounded memory.
-type highest []mark
+// topLags collects the marks with the highest lags, in bounded memory.
+type topLags []lagSample
 
-func (h *highest) add(m mark) {
+func (h *topLags) add(m lagSample) {
 	if m.end <= m.committed {
 		return
 	}
@@ -57,44 +57,44 @@ func (h *highest) add(m mark) {
 }
 
 // prune sorts the marks, and drops those beyond the limits.
-func (h *highest) prune() {
-	slices.SortFunc(*h, func(a, b mark) int {
+func (h *topLags) prune() {
+	slices.SortFunc(*h, func(a, b lagSample) int {
 		return cmp.Or(cmp.Compare(b.end-b.committed, a.end-a.committed), cmp.Compare(a.of.partition, b.of.partition))
 	})
 	perGroup := map[string]int{}
-	*h = slices.DeleteFunc(*h, func(m mark) bool {
+	*h = slices.DeleteFunc(*h, func(m lagSample) bool {
 		perGroup[m.of.group]++
 		return perGroup[m.of.group] > followedPerGroupMax
 	})
 	*h = (*h)[:min(len(*h), followedMax)]
 }
 
-// trail has the recent marks of a group in a partition, the oldest first. It never changes.
-type trail struct {
-	marks []mark
+// lagHistory has the recent marks of a group in a partition, the oldest first. It never changes.
+type lagHistory struct {
+	marks []lagSample
 	moved time.Time // of the first mark with the newest committed offset
 }
 
 // extend returns the trails that continue with a new mark, and those that begin with one.
-func extend(old map[groupPartition]trail, found highest) map[groupPartition]trail {
+func extend(old map[groupPartition]lagHistory, found topLags) map[groupPartition]lagHistory {
 	found.prune()
-	trails := make(map[groupPartition]trail, len(found))
+	trails := make(map[groupPartition]lagHistory, len(found))
 	for _, m := range found {
 		t := old[m.of]
 		switch n := len(t.marks); {
 		case n == 0 || m.committed < t.marks[n-1].committed || m.end < t.marks[n-1].end:
 			// After a reset of the offset, earlier marks would give a wrong rate.
-			t = trail{moved: m.at}
+			t = lagHistory{moved: m.at}
 		case m.committed > t.marks[n-1].committed:
 			t.moved = m.at
 		}
-		t.marks = slices.Concat(t.marks[max(len(t.marks)+1-marksMax, 0):], []mark{m})
+		t.marks = slices.Concat(t.marks[max(len(t.marks)+1-marksMax, 0):], []lagSample{m})
 		trails[m.of] = t
 	}
 	return trails
 }
 
-func (t trail) lag() PartitionLag {
+func (t lagHistory) lag() PartitionLag {
 	first, last := t.marks[0], t.marks[len(t.marks)-1]
 	l := PartitionLag{
 		Group: last.of.group, Topic: last.of.topic, Partition: last.of.partition, Committed: int64(last.committed), Records: int64(last.end - last.committed),

@@ -11,9 +11,9 @@ import (
 // A group with many partitions displaces no other group, and memory is bounded while lags are
 // collected.
 func TestFollowedPartitionsAreBounded(t *testing.T) {
-	var found highest
+	var found topLags
 	add := func(group string, partition int, lag record.Offset) {
-		if found.add(mark{of: groupPartition{groupTopic{group, "t"}, int32(partition)}, end: lag}); len(found) > 4*followedMax {
+		if found.add(lagSample{of: groupPartition{groupTopic{group, "t"}, int32(partition)}, end: lag}); len(found) > 4*followedMax {
 			t.Fatalf("%d marks are in memory", len(found))
 		}
 	}
@@ -35,12 +35,12 @@ func TestFollowedPartitionsAreBounded(t *testing.T) {
 }
 
 func TestTrailHasRatesAndStandstill(t *testing.T) {
-	var trails map[groupPartition]trail
-	m := mark{at: time.Unix(1e9, 0), end: 1000}
+	var trails map[groupPartition]lagHistory
+	m := lagSample{at: time.Unix(1e9, 0), end: 1000}
 	step := func(times int, read, written record.Offset) PartitionLag {
 		for range times {
 			m.at, m.committed, m.end = m.at.Add(LagsEvery), m.committed+read, m.end+written
-			trails = extend(trails, highest{m})
+			trails = extend(trails, topLags{m})
 		}
 		return trails[m.of].lag()
 	}

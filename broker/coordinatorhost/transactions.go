@@ -18,12 +18,12 @@ import (
 func (c *Coordinators) transactionConfig() txn.Config {
 	return txn.Config{
 		Partitions: func() int32 { return c.partitionsOf(cluster.TransactionStateTopic) },
-		OffsetsPlace: func(id string) (txn.Place, bool) {
+		OffsetsPlace: func(id string) (txn.TopicPartition, bool) {
 			n := c.partitionsOf(cluster.ConsumerOffsetsTopic)
 			if n == 0 { // the client looks for the group's coordinator only afterwards, which creates the topic
 				n = group.PartitionsDefault
 			}
-			return txn.Place{Topic: cluster.ConsumerOffsetsTopic, Partition: record.KeyedPartition(id, n)}, true
+			return txn.TopicPartition{Topic: cluster.ConsumerOffsetsTopic, Partition: record.KeyedPartition(id, n)}, true
 		},
 		ProducerID: c.cfg.ProducerID, Past: c.cfg.Past(cluster.TransactionStateTopic), Mark: c.mark, IDsBytesMax: c.cfg.Memory / 8, Log: c.cfg.Log,
 	}

@@ -74,7 +74,7 @@ func (d *delivery) run(ctx context.Context) error {
 }
 
 // discard archives records without letters, because their group has no dead-letter topic any more.
-func (d *delivery) discard(ctx context.Context, waiting []share.Letter) error {
+func (d *delivery) discard(ctx context.Context, waiting []share.DeadLetter) error {
 	// A former leader may have had a newer view than this broker, in which the topic is set.
 	key := d.source.Key()
 	v, err := d.w.cfg.Controller.Fresh(ctx)
@@ -161,9 +161,9 @@ func (d *delivery) send(ctx context.Context, letters []letter) error {
 	if err := results[0].Err; err != nil { // a policy's message never has a value
 		return fmt.Errorf("write to topic %s as %s: %w", d.topic.Name, d.user.Principal, err)
 	}
-	written := make([]share.Letter, len(letters))
+	written := make([]share.DeadLetter, len(letters))
 	for i, l := range letters {
-		if written[i] = l.Letter; l.omitted == "" {
+		if written[i] = l.DeadLetter; l.omitted == "" {
 			d.w.written.Add(1)
 		} else {
 			d.w.withoutContent.Add(1)

@@ -14,8 +14,8 @@
 //   - A letter that lacks the requested key and value says why, in a header.
 //
 // Goroutines: Run works on up to partitionsAtOnce share-partitions at a time, and sleeps while no
-// letter waits. Users and groups take turns (turns.go). Writer.mu guards the pauses and errors, and
-// is not held during a call.
+// letter waits. Users and groups take turns (fair_queue.go). Writer.mu guards the pauses and
+// errors, and is not held during a call.
 //
 // The share-partition's State has the waiting letters. After a crash, the next leader writes them
 // when a member fetches. It may repeat letters of the last second.

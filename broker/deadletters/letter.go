@@ -17,7 +17,7 @@ const bodyBytesMax = 16 << 20
 
 // letter is a dead letter before it is written.
 type letter struct {
-	share.Letter
+	share.DeadLetter
 	key, value []byte
 	// omitted is why the letter lacks the key and value that its group wants.
 	omitted string
@@ -25,10 +25,10 @@ type letter struct {
 
 func (l *letter) omit(why string) { l.key, l.value, l.omitted = nil, nil, why }
 
-func lettersFor(waiting []share.Letter) []letter {
+func lettersFor(waiting []share.DeadLetter) []letter {
 	letters := make([]letter, len(waiting))
 	for i, l := range waiting {
-		letters[i].Letter = l
+		letters[i].DeadLetter = l
 	}
 	return letters
 }

@@ -73,7 +73,7 @@ func (w *Writer) Open(cfg Config) { w.cfg = cfg }
 func (w *Writer) Run(ctx context.Context) error {
 	var workers sync.WaitGroup
 	defer workers.Wait()
-	all, ended := &turns{known: map[share.Key]bool{}}, make(chan *line, partitionsAtOnce)
+	all, ended := &fairQueue{known: map[share.Key]bool{}}, make(chan *queueNode, partitionsAtOnce)
 	again := time.After(0)
 	look := func() {
 		due, some := w.due()
@@ -108,7 +108,7 @@ func (w *Writer) Run(ctx context.Context) error {
 }
 
 // enqueue gives a share-partition a turn, unless it has one or a pause.
-func (w *Writer) enqueue(all *turns, p *share.Partition) {
+func (w *Writer) enqueue(all *fairQueue, p *share.Partition) {
 	key := p.Key()
 	w.mu.Lock()
 	last := w.pauses[key]

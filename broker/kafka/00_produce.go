@@ -132,9 +132,9 @@ func (s *Server) beginProduce(r *request, call *produceCall) {
 		return
 	}
 	// Transactional batches are verified together, and appended after that.
-	r.use.stop()
+	r.quotaUsage.stop()
 	s.verifyProduced(r, call)
-	r.use.start()
+	r.quotaUsage.start()
 	for i := range call.parts {
 		s.appendPart(call, client, r.from.backlog, i)
 	}

@@ -90,7 +90,7 @@ type fetch struct {
 
 // fetchedPartition is one partition of a Fetch, with its result.
 type fetchedPartition struct {
-	want       fetchWant
+	want       partitionRequest
 	remembered *sessionPart // nil without a session
 	log        Partition
 	topic      record.TopicID
@@ -104,7 +104,7 @@ type fetchedPartition struct {
 	sources [logio.SourceCount]int64
 	end     logio.EpochEnd // the diverging epoch; Epoch -1 for none
 	code    int16
-	leader  leading // sent together with an error; node -1 for none
+	leader  leaderAndEpoch // sent together with an error; node -1 for none
 	// preferred is the replica to read from instead, -1 for none.
 	preferred int32
 	shown     bool // in the answer
@@ -113,12 +113,12 @@ type fetchedPartition struct {
 	cancel func()       // cancels the notification
 }
 
-func (f *fetch) add(w fetchWant, remembered *sessionPart) {
+func (f *fetch) add(w partitionRequest, remembered *sessionPart) {
 	f.parts = append(f.parts, fetchedPartition{want: w, remembered: remembered})
 }
 
 // merge adds a partition. If the request had it before, the new entry replaces the old one.
-func (f *fetch) merge(w fetchWant) {
+func (f *fetch) merge(w partitionRequest) {
 	if i, again := f.listed[w.fetchKey]; again {
 		f.parts[i].want = w
 		return
@@ -136,14 +136,14 @@ func (p *fetchedPartition) diverging() bool { return p.end.Epoch >= 0 }
 func (c *conn) finishFetch(ctx context.Context, x *exchange) answer {
 	m := x.msg.(*kmsg.FetchRequest)
 	f := &c.fetch
-	x.use.start()
+	x.quotaUsage.start()
 	id, err := c.runFetch(ctx, &x.request, m)
 	code, _ := c.s.code(&x.request, err)
 	parts := f.encode(&x.request, code, id)
-	x.use.stop()
+	x.quotaUsage.stop()
 	c.holdFetch(f.size + len(f.head) + len(f.parts)*fetchedBytes)
-	if x.use.throttleMs() == 0 {
-		x.use.countFetch(len(f.head) + f.size)
+	if x.quotaUsage.throttleMs() == 0 {
+		x.quotaUsage.countFetch(len(f.head) + f.size)
 	}
 	f.count(c.s)
 	if c.s.cfg.Tracer != nil {
@@ -162,14 +162,14 @@ func (c *conn) runFetch(ctx context.Context, r *request, m *kmsg.FetchRequest) (
 		f.parts = f.parts[:0]
 		return 0, err
 	}
-	if c.throttleFetch(r.use) {
+	if c.throttleFetch(r.quotaUsage) {
 		return f.nothing(), nil
 	}
 	f.isolation, f.rack, f.batchLimit, f.tooLarge = isolation(m.IsolationLevel), m.Rack, r.batchLimit(m), false
 	wait := min(time.Duration(m.MaxWaitMillis)*time.Millisecond, c.s.cfg.FetchWaitMax)
 	f.patience = min(wait, unavailableWait)
 	f.wanted = min(int(max(m.MaxBytes, 0)), c.s.cfg.FetchBytesMax)
-	f.wanted = r.use.atOnce(quota.ConsumerBytes, f.within(f.wanted))
+	f.wanted = r.quotaUsage.atOnce(quota.ConsumerBytes, f.within(f.wanted))
 	if !c.grantFetch(ctx) {
 		return f.nothing(), nil
 	}
@@ -193,7 +193,7 @@ func (c *conn) runFetch(ctx context.Context, r *request, m *kmsg.FetchRequest) (
 	if !f.wantSession {
 		return 0, nil
 	}
-	who := holdersOf(c.counted.Load().client, c.nc.RemoteAddr().String())
+	who := sessionOwnersOf(c.counted.Load().client, c.nc.RemoteAddr().String())
 	return c.s.sessions.create(m, f, who, time.Now()), nil
 }
 
@@ -212,14 +212,14 @@ func (f *fetch) within(n int) int {
 // grantFetch reserves memory for the records. It returns false if there is none and ctx has ended.
 func (c *conn) grantFetch(ctx context.Context) bool {
 	f := &c.fetch
-	n, _ := c.parts.fetched.Take(ctx, int64(max(f.wanted-f.size, grantBytesMin)), grantBytesMin)
+	n, _ := c.memory.fetched.Take(ctx, int64(max(f.wanted-f.size, grantBytesMin)), grantBytesMin)
 	f.granted += int(n)
 	return n > 0
 }
 
 // holdFetch corrects the reservation to n bytes.
 func (c *conn) holdFetch(n int) {
-	c.parts.fetched.Add(int64(n - c.fetch.granted))
+	c.memory.fetched.Add(int64(n - c.fetch.granted))
 	c.fetch.granted = n
 }
 
@@ -328,7 +328,7 @@ func (f *fetch) askAgain(ctx context.Context, r *request, err error) bool {
 		return false
 	}
 	began := time.Now()
-	waited := newHints(ctx, r, f.patience).sleep()
+	waited := newLeaderHints(ctx, r, f.patience).sleep()
 	f.patience -= time.Since(began)
 	return waited
 }
@@ -339,7 +339,7 @@ func (s *Server) nameLeaders(ctx context.Context, r *request, f *fetch) {
 	if !f.failed || r.version < fetchLeaderMin {
 		return
 	}
-	h := newHints(ctx, r, hintWait)
+	h := newLeaderHints(ctx, r, hintWait)
 	for i := range f.parts {
 		p := &f.parts[i]
 		p.leader = s.hint(h, p.code, []byte(p.want.name), p.want.id, r.version >= fetchIDsMin, p.want.partition)
@@ -399,12 +399,12 @@ func (c *conn) waitFetch(ctx context.Context, r *request, wait time.Duration, en
 	}
 	timer := time.NewTimer(wait)
 	defer timer.Stop()
-	defer r.use.start()
+	defer r.quotaUsage.start()
 	defer c.waiting.Store(nil)
 	c.hurried.Store(false)
 	c.waiting.Store(&f.wake)
 	for !f.done(enough) {
-		r.use.stop()
+		r.quotaUsage.stop()
 		select {
 		case <-f.wake:
 		case <-timer.C:
@@ -415,7 +415,7 @@ func (c *conn) waitFetch(ctx context.Context, r *request, wait time.Duration, en
 		if c.hurried.Swap(false) || !c.grantFetch(ctx) {
 			return
 		}
-		r.use.start()
+		r.quotaUsage.start()
 		for i := range f.parts {
 			p := &f.parts[i]
 			if p.log == nil || !p.dirty.Swap(false) {

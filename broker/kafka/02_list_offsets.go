@@ -32,10 +32,10 @@ func (s *Server) listOffsets(ctx context.Context, r *request, m *kmsg.ListOffset
 	resp := m.ResponseKind().(*kmsg.ListOffsetsResponse)
 	ctx, cancel := context.WithTimeout(ctx, boundedTimeout(m.TimeoutMillis))
 	defer cancel()
-	listed := map[offsetPlace]int{}
+	listed := map[topicPartition]int{}
 	for _, t := range m.Topics {
 		for _, p := range t.Partitions {
-			listed[offsetPlace{t.Topic, p.Partition}]++
+			listed[topicPartition{t.Topic, p.Partition}]++
 		}
 	}
 	for _, t := range m.Topics {
@@ -46,7 +46,7 @@ func (s *Server) listOffsets(ctx context.Context, r *request, m *kmsg.ListOffset
 			rp.Partition = p.Partition
 			rp.Offset, rp.Timestamp, rp.LeaderEpoch = -1, -1, -1
 			found, err := logio.FoundOffset{}, errListedTwice
-			if listed[offsetPlace{t.Topic, p.Partition}] == 1 {
+			if listed[topicPartition{t.Topic, p.Partition}] == 1 {
 				found, err = s.listOffset(ctx, r, m, t.Topic, p)
 			}
 			if rp.ErrorCode, _ = s.code(r, err); rp.ErrorCode == kerr.OffsetNotAvailable.Code && m.Version < 5 {
@@ -66,7 +66,7 @@ func (s *Server) listOffsets(ctx context.Context, r *request, m *kmsg.ListOffset
 // unpack some megabytes.
 const searchesMax = 8
 
-type offsetPlace struct {
+type topicPartition struct {
 	topic     string
 	partition int32
 }
@@ -101,9 +101,9 @@ func (s *Server) listOffset(ctx context.Context, r *request, m *kmsg.ListOffsets
 		var place fair.Share
 		s.searches.Join(&place, r.from.counted.Load().client)
 		defer place.Leave()
-		r.use.stop()
+		r.quotaUsage.stop()
 		got, _ := place.Take(ctx, 1, 1)
-		r.use.start()
+		r.quotaUsage.start()
 		if got == 0 {
 			return none, ctx.Err()
 		}

@@ -47,7 +47,7 @@ func (s *Server) metadata(ctx context.Context, r *request, m *kmsg.MetadataReque
 	if m.Version >= 8 && m.Version <= 10 {
 		resp.AuthorizedOperations = r.clusterOperations(m.IncludeClusterAuthorizedOperations)
 	}
-	s.metadataTopics(newHints(ctx, r, metadataWait), r, m, resp)
+	s.metadataTopics(newLeaderHints(ctx, r, metadataWait), r, m, resp)
 	if m.IncludeTopicAuthorizedOperations {
 		for i := range resp.Topics {
 			if t := &resp.Topics[i]; t.ErrorCode == 0 && t.Topic != nil {
@@ -59,7 +59,7 @@ func (s *Server) metadata(ctx context.Context, r *request, m *kmsg.MetadataReque
 }
 
 // metadataTopics describes the requested topics, as far as the client may see them.
-func (s *Server) metadataTopics(h *hints, r *request, m *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) {
+func (s *Server) metadataTopics(h *leaderHints, r *request, m *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) {
 	if all := m.Topics == nil || m.Version == 0 && len(m.Topics) == 0; all {
 		for _, t := range s.cfg.View().Topics() {
 			if r.may(auth.Describe, auth.Topic, t.Name) {
@@ -108,7 +108,7 @@ const (
 	autoCreateTimeout    = 15 * time.Second
 )
 
-func (s *Server) metadataFor(h *hints, r *request, asked kmsg.MetadataRequestTopic, create *int) kmsg.MetadataResponseTopic {
+func (s *Server) metadataFor(h *leaderHints, r *request, asked kmsg.MetadataRequestTopic, create *int) kmsg.MetadataResponseTopic {
 	var t *cluster.Topic
 	err := error(nil)
 	switch id := record.TopicID(asked.TopicID); {
@@ -152,9 +152,9 @@ func (s *Server) topicOrCreate(ctx context.Context, r *request, name string, cre
 	*create--
 	ctx, cancel := context.WithTimeout(ctx, autoCreateTimeout)
 	defer cancel()
-	r.use.stop()
+	r.quotaUsage.stop()
 	t, err := s.autoCreate(ctx, r, cluster.TopicSpec{Name: name, Partitions: -1, ReplicationFactor: -1})
-	r.use.start()
+	r.quotaUsage.start()
 	if errors.Is(err, cluster.ErrTopicExists) {
 		if t := s.cfg.View().TopicByName(name); t != nil {
 			return t, nil
@@ -211,7 +211,7 @@ func (s *Server) metadataBroker(r *request, b *cluster.Broker) kmsg.MetadataResp
 	return rb
 }
 
-func (s *Server) metadataTopic(h *hints, r *request, t *cluster.Topic) kmsg.MetadataResponseTopic {
+func (s *Server) metadataTopic(h *leaderHints, r *request, t *cluster.Topic) kmsg.MetadataResponseTopic {
 	rt := kmsg.NewMetadataResponseTopic()
 	rt.Topic, rt.TopicID, rt.IsInternal = &t.Name, t.ID, t.Internal
 	rt.Partitions = make([]kmsg.MetadataResponseTopicPartition, 0, len(t.Partitions))

@@ -28,7 +28,7 @@ import (
 //   - v4 several keys; v5 for transactions v2; v6 share groups
 func (s *Server) findCoordinator(ctx context.Context, r *request, m *kmsg.FindCoordinatorRequest) kmsg.Response {
 	resp := m.ResponseKind().(*kmsg.FindCoordinatorResponse)
-	h := newHints(ctx, r, metadataWait)
+	h := newLeaderHints(ctx, r, metadataWait)
 	if m.Version < 4 {
 		c := s.coordinator(h, r, m.CoordinatorType, m.CoordinatorKey)
 		resp.ErrorCode, resp.ErrorMessage = c.ErrorCode, c.ErrorMessage
@@ -58,7 +58,7 @@ func (r *request) needCoordinator(kind int8, key string) error {
 	return r.needCluster(auth.ClusterAction)
 }
 
-func (s *Server) coordinator(h *hints, r *request, kind int8, key string) kmsg.FindCoordinatorResponseCoordinator {
+func (s *Server) coordinator(h *leaderHints, r *request, kind int8, key string) kmsg.FindCoordinatorResponseCoordinator {
 	c := kmsg.NewFindCoordinatorResponseCoordinator()
 	c.Key, c.NodeID, c.Port = key, -1, -1
 	b, err := s.coordinatorBroker(h, r, kind, key)
@@ -73,7 +73,7 @@ func (s *Server) coordinator(h *hints, r *request, kind int8, key string) kmsg.F
 
 // coordinatorBroker waits for an election as Metadata does: some clients give up a group
 // when its coordinator's broker cannot be reached for a second.
-func (s *Server) coordinatorBroker(h *hints, r *request, kind int8, key string) (*cluster.Broker, error) {
+func (s *Server) coordinatorBroker(h *leaderHints, r *request, kind int8, key string) (*cluster.Broker, error) {
 	if err := r.needCoordinator(kind, key); err != nil {
 		return nil, err
 	}

@@ -29,7 +29,7 @@ func (s *Server) deleteRecords(ctx context.Context, r *request, m *kmsg.DeleteRe
 		rt := kmsg.NewDeleteRecordsResponseTopic()
 		rt.Topic = t.Topic
 		// Fix all offsets first, so that one commit of the topic's table covers them.
-		trims, refusals := make([]trim, len(t.Partitions)), make([]error, len(t.Partitions))
+		trims, refusals := make([]trimFunc, len(t.Partitions)), make([]error, len(t.Partitions))
 		for i, p := range t.Partitions {
 			trims[i], refusals[i] = s.planTrim(r, t.Topic, p)
 		}
@@ -50,10 +50,10 @@ func (s *Server) deleteRecords(ctx context.Context, r *request, m *kmsg.DeleteRe
 	return resp
 }
 
-// trim deletes records of one partition, and returns its log start.
-type trim func(context.Context) (record.Offset, error)
+// trimFunc deletes records of one partition, and returns its log start.
+type trimFunc func(context.Context) (record.Offset, error)
 
-func (s *Server) planTrim(r *request, topic string, p kmsg.DeleteRecordsRequestTopicPartition) (trim, error) {
+func (s *Server) planTrim(r *request, topic string, p kmsg.DeleteRecordsRequestTopicPartition) (trimFunc, error) {
 	t, err := s.resolveFor(r, auth.Delete, []byte(topic), record.TopicID{}, false)
 	if err != nil {
 		return nil, err

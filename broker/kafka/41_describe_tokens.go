@@ -42,12 +42,12 @@ func (s *Server) describeTokens(_ context.Context, r *request, m *kmsg.DescribeD
 	return resp
 }
 
-// owners are those whose tokens a request is about. It can name very many, and there
+// tokenOwners are those whose tokens a request is about. It can name very many, and there
 // can be very many tokens.
-type owners map[auth.Principal]bool
+type tokenOwners map[auth.Principal]bool
 
-func wantedOwners(m *kmsg.DescribeDelegationTokenRequest) owners {
-	wanted := owners{}
+func wantedOwners(m *kmsg.DescribeDelegationTokenRequest) tokenOwners {
+	wanted := tokenOwners{}
 	for _, o := range m.Owners {
 		if p, err := principalOf(o.PrincipalType, o.PrincipalName); err == nil {
 			wanted[p] = true
@@ -57,7 +57,7 @@ func wantedOwners(m *kmsg.DescribeDelegationTokenRequest) owners {
 }
 
 // some says whether a token concerns one of them.
-func (w owners) some(t *auth.Delegation) bool {
+func (w tokenOwners) some(t *auth.Delegation) bool {
 	return w[t.Owner] || w[t.Requester] || slices.ContainsFunc(t.Renewers, func(p auth.Principal) bool { return w[p] })
 }
 

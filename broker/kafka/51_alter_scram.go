@@ -23,7 +23,7 @@ func (s *Server) alterSCRAM(ctx context.Context, r *request, m *kmsg.AlterUserSC
 	resp := m.ResponseKind().(*kmsg.AlterUserSCRAMCredentialsResponse)
 	ctx, cancel := context.WithTimeout(ctx, adminTimeoutDefault)
 	defer cancel()
-	w := scramWishes{errs: map[string]error{}, seen: map[string]bool{}}
+	w := scramAlterations{errs: map[string]error{}, seen: map[string]bool{}}
 	denied := r.needCluster(auth.Alter)
 	for _, d := range m.Deletions {
 		mechanism, err := scramMechanism(d.Mechanism)
@@ -62,15 +62,15 @@ func (s *Server) alterSCRAM(ctx context.Context, r *request, m *kmsg.AlterUserSC
 	return resp
 }
 
-// scramWishes are what a request wants of users, and what is wrong with it.
-type scramWishes struct {
+// scramAlterations are what a request wants of users, and what is wrong with it.
+type scramAlterations struct {
 	users       []string // in the order of the request
 	errs        map[string]error
 	seen        map[string]bool // user and mechanism
 	set, remove []*cluster.UserCredential
 }
 
-func (w *scramWishes) add(list *[]*cluster.UserCredential, u *cluster.UserCredential, errs ...error) {
+func (w *scramAlterations) add(list *[]*cluster.UserCredential, u *cluster.UserCredential, errs ...error) {
 	if _, known := w.errs[u.User]; !known {
 		w.users, w.errs[u.User] = append(w.users, u.User), nil
 	}
@@ -88,7 +88,7 @@ func (w *scramWishes) add(list *[]*cluster.UserCredential, u *cluster.UserCreden
 }
 
 // good returns the entries of list whose users have no error.
-func (w *scramWishes) good(list []*cluster.UserCredential) (out []*cluster.UserCredential) {
+func (w *scramAlterations) good(list []*cluster.UserCredential) (out []*cluster.UserCredential) {
 	for _, u := range list {
 		if w.errs[u.User] == nil {
 			out = append(out, u)

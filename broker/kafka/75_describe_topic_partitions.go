@@ -36,7 +36,7 @@ func (s *Server) describeTopicPartitions(ctx context.Context, r *request, m *kms
 		return resp
 	}
 	left := max(min(m.ResponsePartitionLimit, describedPartitionsMax), 1) // with none a client would ask on for ever
-	h := newHints(ctx, r, metadataWait)
+	h := newLeaderHints(ctx, r, metadataWait)
 	for _, name := range names {
 		if left <= 0 {
 			resp.NextCursor = describedCursor(name, 0)
@@ -124,7 +124,7 @@ func (s *Server) describedError(r *request, name string, err error) kmsg.Describ
 }
 
 // describeTopic returns the partitions from start up to end.
-func (s *Server) describeTopic(h *hints, r *request, t *cluster.Topic, start, end int32) kmsg.DescribeTopicPartitionsResponseTopic {
+func (s *Server) describeTopic(h *leaderHints, r *request, t *cluster.Topic, start, end int32) kmsg.DescribeTopicPartitionsResponseTopic {
 	rt := kmsg.NewDescribeTopicPartitionsResponseTopic()
 	rt.Topic, rt.TopicID, rt.IsInternal = &t.Name, t.ID, t.Internal
 	rt.AuthorizedOperations = r.operations(auth.Topic, t.Name)

@@ -51,7 +51,7 @@ func (s *Server) shareFetch(ctx context.Context, r *request, m *kmsg.ShareFetchR
 	a.acknowledge(ctx, member, acksOfFetch(m), m.IsRenewAck)
 	if m.ShareSessionEpoch == share.Closing {
 		s.cfg.Shares.Leave(member)
-	} else if !m.IsRenewAck && m.MaxRecords > 0 && m.MaxBytes > 0 && !r.from.throttleFetch(r.use) {
+	} else if !m.IsRenewAck && m.MaxRecords > 0 && m.MaxBytes > 0 && !r.from.throttleFetch(r.quotaUsage) {
 		f := shareFetch{answer: a, member: member, m: m, parts: parts}
 		f.run(ctx)
 	}
@@ -154,7 +154,7 @@ const (
 // run reads until there is something, time is up, or ctx ends.
 func (f *shareFetch) run(ctx context.Context) {
 	s, r := f.answer.s, f.answer.r
-	wanted := r.use.atOnce(quota.ConsumerBytes, min(int(f.m.MaxBytes), s.cfg.FetchBytesMax, len(f.parts)*shareReadBytesMax))
+	wanted := r.quotaUsage.atOnce(quota.ConsumerBytes, min(int(f.m.MaxBytes), s.cfg.FetchBytesMax, len(f.parts)*shareReadBytesMax))
 	timer := time.NewTimer(shareWait(&s.cfg, f.m))
 	defer timer.Stop()
 	for woken := 0; ; woken++ {
@@ -196,7 +196,7 @@ func (f *shareFetch) run(ctx context.Context) {
 			pauseShare(ctx, shareAgain)
 		}
 	}
-	r.use.take(quota.ConsumerBytes, float64(f.size))
+	r.quotaUsage.take(quota.ConsumerBytes, float64(f.size))
 	s.counters.fetchBytes.Add(int64(f.size))
 	r.from.fetch.answered.reset()
 }
@@ -208,10 +208,10 @@ func (f *shareFetch) round(ctx context.Context) (open []*share.Partition) {
 			return open
 		}
 		p, err := f.answer.open(ctx, f.member.Group, id)
-		var given []share.Given
+		var given []share.AcquiredRange
 		var batches []byte
 		if err == nil {
-			given, batches, err = p.Fetch(ctx, share.Want{
+			given, batches, err = p.Fetch(ctx, share.AcquireRequest{
 				Member: f.member.ID, Records: int(f.m.MaxRecords) - f.records, Exact: f.m.ShareAcquireMode == 1, BatchSize: int(f.m.BatchSize),
 				BytesMax: min(f.max-f.size, shareReadBytesMax), MinOne: f.size == 0,
 			})

@@ -42,11 +42,11 @@ func (s *Server) shareAcknowledge(ctx context.Context, r *request, m *kmsg.Share
 	return resp
 }
 
-func acksOf(m *kmsg.ShareAcknowledgeRequest) (out []ackOf) {
+func acksOf(m *kmsg.ShareAcknowledgeRequest) (out []partitionAcks) {
 	for i := range m.Topics {
 		for j := range m.Topics[i].Partitions {
 			p := &m.Topics[i].Partitions[j]
-			one := ackOf{PartitionID: record.PartitionID{Topic: m.Topics[i].TopicID, Partition: p.Partition}}
+			one := partitionAcks{PartitionID: record.PartitionID{Topic: m.Topics[i].TopicID, Partition: p.Partition}}
 			for _, b := range p.AcknowledgementBatches {
 				one.acks = append(one.acks, share.Acknowledgement{First: record.Offset(b.FirstOffset),
 					Last: record.Offset(b.LastOffset), Types: b.AcknowledgeTypes})
@@ -59,7 +59,7 @@ func acksOf(m *kmsg.ShareAcknowledgeRequest) (out []ackOf) {
 
 // acknowledged puts everything into the answer to a ShareAcknowledge.
 func (a *shareAnswer) acknowledged(ctx context.Context, resp *kmsg.ShareAcknowledgeResponse) {
-	h, at := newHints(ctx, a.r, hintWait), map[record.TopicID]int{}
+	h, at := newLeaderHints(ctx, a.r, hintWait), map[record.TopicID]int{}
 	for _, id := range a.order {
 		out := kmsg.NewShareAcknowledgeResponseTopicPartition()
 		out.Partition, out.ErrorCode, out.ErrorMessage = id.Partition, a.parts[id].AcknowledgeErrorCode, a.parts[id].AcknowledgeErrorMessage

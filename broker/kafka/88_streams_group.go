@@ -87,8 +87,8 @@ func (s *Server) makeInternal(ctx context.Context, r *request, missing []group.I
 	}
 	ctx, cancel := context.WithTimeout(ctx, autoCreateTimeout)
 	defer cancel()
-	r.use.stop()
-	defer r.use.start()
+	r.quotaUsage.stop()
+	defer r.quotaUsage.start()
 	var failed []string
 	for _, t := range missing {
 		_, err := s.autoCreate(ctx, r, cluster.TopicSpec{Name: t.Name, Partitions: t.Partitions, ReplicationFactor: t.ReplicationFactor, Configs: t.Configs})

@@ -23,10 +23,10 @@ type access struct {
 	by      *auth.Authorizer // nil: everything is allowed
 	who     *auth.Client     // the client whose rights are in decided
 	rules   *auth.Rules      // the ACLs on which decided is based
-	decided map[question]bool
+	decided map[accessCheck]bool
 }
 
-type question struct {
+type accessCheck struct {
 	operation auth.Operation
 	kind      auth.ResourceType
 	name      string
@@ -43,9 +43,9 @@ func (a *access) may(who *auth.Client, o auth.Operation, kind auth.ResourceType,
 		return true
 	}
 	if rules := a.by.Rules(); rules != a.rules || who != a.who || len(a.decided) >= decidedMax {
-		a.rules, a.who, a.decided = rules, who, map[question]bool{}
+		a.rules, a.who, a.decided = rules, who, map[accessCheck]bool{}
 	}
-	q := question{o, kind, name}
+	q := accessCheck{o, kind, name}
 	yes, known := a.decided[q]
 	if !known {
 		yes = a.by.Allows(a.rules, who, o, kind, name)

@@ -87,7 +87,7 @@ func (c *conn) awaitAnswerMemory(ctx context.Context, n int) bool {
 // reserveAnswer is like awaitAnswerMemory for an answer that can be smaller than want, but not than
 // least. It returns the reserved bytes, 0 if ctx ended first.
 func (c *conn) reserveAnswer(ctx context.Context, want, least int) int {
-	n, _ := c.parts.answers.Take(ctx, int64(want), int64(least))
+	n, _ := c.memory.answers.Take(ctx, int64(want), int64(least))
 	c.answerMemory += int(n)
 	return int(n)
 }
@@ -98,7 +98,7 @@ func (c *conn) setAnswerMemory(n int) {
 		n = 0
 	}
 	if n != c.answerMemory {
-		c.parts.answers.Add(int64(n - c.answerMemory))
+		c.memory.answers.Add(int64(n - c.answerMemory))
 		c.answerMemory = n
 	}
 }
@@ -115,14 +115,14 @@ func (cs *connections) closeStalled(now time.Time) {
 	defer cs.mu.Unlock()
 	for c := range cs.all { // a set
 		// Requests behind the Fetch, which the broker has read already, hold memory as well as its records.
-		if wake := c.waiting.Load(); wake != nil && (c.inFlight.Load() > 1 || c.parts.fetched.Used() > 0) {
+		if wake := c.waiting.Load(); wake != nil && (c.inFlight.Load() > 1 || c.memory.fetched.Used() > 0) {
 			c.hurried.Store(true)
 			select {
 			case *wake <- struct{}{}:
 			default:
 			}
 		}
-		if why := c.stalled(now); why != "" && c.parts.keepOthers(cs.memory) {
+		if why := c.stalled(now); why != "" && c.memory.keepOthers(cs.memory) {
 			cs.counters.stalledClosed.Add(1)
 			cs.lines.Warn(c.ip, "closed a connection that holds memory for which others wait", "user", c.counted.Load().who.Principal, "reason", why)
 			c.socket().Close() // without TLS's farewell, which could wait

@@ -131,9 +131,9 @@ func (s *Server) admitProduced(r *request, call *produceCall, p *producedPartiti
 		return nil
 	}
 	if call.recorded == nil {
-		r.use.stop()
+		r.quotaUsage.stop()
 		recorded, refusal := s.cfg.Audit.Admit(s.cutting, changeOf(r, changePatience))
-		if r.use.start(); refusal != nil {
+		if r.quotaUsage.start(); refusal != nil {
 			s.lines.Warn(r.from.ip, "refused a change to protect the audit log", "user", r.who.Principal, "api", apiName(r.key), "error", refusal)
 			return fmt.Errorf("%w: %w", logio.ErrBusy, refusal) // producers retry after this error
 		}

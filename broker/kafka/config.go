@@ -94,7 +94,7 @@ type Config struct {
 	// notices that a little later. nil uses Alive only.
 	Answers func(ctx context.Context, node int32) bool
 	// Followed is set on a read replica.
-	Followed Followed
+	Followed FollowedTopics
 	// Took gets the time that each request took, from when it was read until its answer was built,
 	// waits included. It may be nil.
 	Took func(api int16, d time.Duration)
@@ -125,7 +125,7 @@ type Config struct {
 	MemoryBytesMax int64
 	// Handshakes limits how many TLS handshakes run at the same time. Other servers may share it. nil:
 	// the server makes its own.
-	Handshakes *handshake.Turns
+	Handshakes *handshake.Limiter
 	// ConnectionsMax limits all connections, ConnectionsPerIPMax those of one client address
 	// (max.connections, max.connections.per.ip). Without the latter, an address can have nearly all
 	// connections that the others do not use.
@@ -222,7 +222,7 @@ func (c Config) withDefaults() Config {
 		c.Lines = loglimit.New(c.Log, time.Now)
 	}
 	if c.Handshakes == nil {
-		c.Handshakes = handshake.NewTurns()
+		c.Handshakes = handshake.NewLimiter()
 	}
 	setDefault(&c.RequestBytesMax, defaultRequestBytesMax)
 	setDefault(&c.MessageBytesMax, defaultMessageBytesMax)

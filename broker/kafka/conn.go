@@ -54,10 +54,10 @@ type conn struct {
 	// Until muted, no request is read (mute); nil for no limit.
 	muted atomic.Pointer[time.Time]
 
-	parts               holdings                // this connection's part of the memory limits
-	place, pendingPlace fair.Share              // of connections
-	counted             atomic.Pointer[counted] // the client as the limits count it
-	loginEnd            *time.Timer             // closes the connection if it does not log in; nil if it need not
+	memory                  connShares                    // this connection's part of the memory limits
+	connShare, pendingShare fair.Share                    // of connections
+	counted                 atomic.Pointer[limitIdentity] // the client as the limits count it
+	loginEnd                *time.Timer                   // closes the connection if it does not log in; nil if it need not
 
 	mu       sync.Mutex // orders deadlines against draining
 	draining bool
@@ -70,7 +70,7 @@ type conn struct {
 	// stepLeft is how many more bytes of a request may arrive before its deadline is extended.
 	stepLeft int
 	// reading is the memory reserved for the current request, got how many of its bytes have arrived.
-	reading charge
+	reading memoryCharge
 	got     int
 	// scratch is reused for requests whose decoded form does not refer to it.
 	scratch []byte
@@ -255,7 +255,7 @@ func (c *conn) readRequest(ctx context.Context) (*exchange, error) {
 	if err != nil {
 		return nil, c.giveUp(f, err)
 	}
-	x.held, c.reading = c.reading, charge{}
+	x.held, c.reading = c.reading, memoryCharge{}
 	return x, nil
 }
 

@@ -69,22 +69,22 @@ func (cs *connections) enter(c *conn) bool {
 		return false
 	}
 	who := c.client()
-	c.counted.Store(&counted{c.who, who})
-	cs.served.Join(&c.place, who)
-	cs.pending.Join(&c.pendingPlace, who)
+	c.counted.Store(&limitIdentity{c.who, who})
+	cs.served.Join(&c.connShare, who)
+	cs.pending.Join(&c.pendingShare, who)
 	ok := false
 	switch {
 	case c.known():
-		ok = c.place.TryTake(1)
-	case c.pendingPlace.TryTake(1):
+		ok = c.connShare.TryTake(1)
+	case c.pendingShare.TryTake(1):
 		ok = true
 	case cs.closeSilent(time.Now()):
-		c.pendingPlace.Add(1) // the closed one leaves soon
+		c.pendingShare.Add(1) // the closed one leaves soon
 		ok = true
 	}
 	if !ok {
-		c.place.Leave()
-		c.pendingPlace.Leave()
+		c.connShare.Leave()
+		c.pendingShare.Leave()
 		return false
 	}
 	cs.all[c] = struct{}{}
@@ -93,7 +93,7 @@ func (cs *connections) enter(c *conn) bool {
 		cs.loggingIn[c] = struct{}{}
 		c.loginEnd = time.AfterFunc(cs.loginMax, c.loginTimedOut)
 	}
-	c.parts.join(cs.memory, who)
+	c.memory.join(cs.memory, who)
 	return true
 }
 
@@ -101,7 +101,7 @@ func (cs *connections) enter(c *conn) bool {
 // that has many of them. The caller holds mu.
 func (cs *connections) closeSilent(now time.Time) bool {
 	for c := range cs.loggingIn { // order does not matter
-		if since := c.awaited.Load(); since != 0 && now.UnixNano()-since > int64(silentAfter) && c.pendingPlace.Excessive() {
+		if since := c.awaited.Load(); since != 0 && now.UnixNano()-since > int64(silentAfter) && c.pendingShare.Excessive() {
 			delete(cs.loggingIn, c)
 			cs.counters.refused.Add(1)
 			cs.lines.WarnOnce(c.ip, "too many connections that have not logged in; closing the ones that send nothing", "limit", cs.pending.Max())
@@ -124,18 +124,18 @@ func (c *conn) identify() error {
 		return nil
 	}
 	who := c.client()
-	c.counted.Store(&counted{c.who, who})
-	c.parts.is(&c.s.limits, who)
-	c.place.Is(who)
-	if !c.known() || c.place.Used() > 0 {
+	c.counted.Store(&limitIdentity{c.who, who})
+	c.memory.is(&c.s.limits, who)
+	c.connShare.Is(who)
+	if !c.known() || c.connShare.Used() > 0 {
 		return nil
 	}
-	if !c.place.TryTake(1) {
+	if !c.connShare.TryTake(1) {
 		c.s.counters.refused.Add(1)
 		return fmt.Errorf("%w of %s or from its address: the broker serves %d in all (max.connections)", errNoPlace, c.who.Principal, c.s.cfg.ConnectionsMax)
 	}
 	c.loginEnd.Stop() // if it is too late, the socket is closed
-	c.pendingPlace.Add(-1)
+	c.pendingShare.Add(-1)
 	c.s.conns.loggedIn(c)
 	return nil
 }
@@ -167,8 +167,8 @@ func (cs *connections) exit(c *conn) {
 	if cs.perIP[c.ip]--; cs.perIP[c.ip] == 0 {
 		delete(cs.perIP, c.ip)
 	}
-	c.place.Leave()
-	c.pendingPlace.Leave()
-	c.parts.leave(cs.memory)
+	c.connShare.Leave()
+	c.pendingShare.Leave()
+	c.memory.leave(cs.memory)
 	cs.counters.connections.Add(-1)
 }

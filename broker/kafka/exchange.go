@@ -21,7 +21,7 @@ type exchange struct {
 	api   *api
 	bytes int // of the request
 	// held and decoded are the memory reserved for the request and for its decoded message.
-	held, decoded charge
+	held, decoded memoryCharge
 	came          time.Time // when the request was complete
 	// produce is set for Produce. Its batches were appended; the results may be outstanding.
 	produce *produceCall
@@ -50,7 +50,7 @@ type request struct {
 	access     *access
 	msg        kmsg.Request // decoded; nil for Produce
 	failed     bool         // an error code was answered
-	use        *use
+	quotaUsage *quotaUsage
 	throttled  error // if not nil, mutate refuses each change with this error
 }
 
@@ -92,14 +92,14 @@ func (c *conn) receive(ctx context.Context, f frame) (*exchange, error) {
 	if x.unsupported {
 		return x, nil
 	}
-	x.use = c.useOf(h.clientID)
+	x.quotaUsage = c.useOf(h.clientID)
 	if x.produce != nil {
 		x.access = &c.appending
 		c.s.beginProduce(&x.request, x.produce)
 	} else if x.msg, x.decoded, err = c.decode(ctx, h, body.b); err == nil {
 		c.logIn(x)
 	}
-	x.use.stop()
+	x.quotaUsage.stop()
 	if err != nil {
 		return nil, err
 	}
@@ -115,7 +115,7 @@ func (c *conn) receive(ctx context.Context, f frame) (*exchange, error) {
 // decode decodes the body of a request. kmsg trusts the counts in it, and its structs can take many
 // times the memory of the bytes. So the schema is checked first, and large requests are decoded one
 // at a time. If a request names many things, decode first waits for memory for them.
-func (c *conn) decode(ctx context.Context, h header, body []byte) (msg kmsg.Request, held charge, err error) {
+func (c *conn) decode(ctx context.Context, h header, body []byte) (msg kmsg.Request, held memoryCharge, err error) {
 	named, err := c.s.apis[h.key].checkSchema(h.version, body)
 	if err != nil {
 		return nil, held, err
@@ -126,11 +126,11 @@ func (c *conn) decode(ctx context.Context, h header, body []byte) (msg kmsg.Requ
 		}
 	}
 	if len(body) > trustBytesMin {
-		if n, _ := c.parts.decoding.Take(ctx, 1, 1); n == 0 {
+		if n, _ := c.memory.decoding.Take(ctx, 1, 1); n == 0 {
 			held.release()
 			return nil, held, ctx.Err()
 		}
-		defer c.parts.decoding.Add(-1)
+		defer c.memory.decoding.Add(-1)
 	}
 	msg = kmsg.RequestForKey(h.key)
 	msg.SetVersion(h.version)
@@ -210,9 +210,9 @@ func (c *conn) handle(x *exchange, live, patience context.Context) kmsg.Response
 		defer done()
 	}
 	if x.api.here {
-		x.use.start()
+		x.quotaUsage.start()
 	}
-	defer x.use.stop()
+	defer x.quotaUsage.stop()
 	return x.api.handle(ctx, &x.request)
 }
 

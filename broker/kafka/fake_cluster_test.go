@@ -33,8 +33,8 @@ type fakeCluster struct {
 	lookupErr error
 	createErr error
 	others    []*cluster.Broker // beside node 1
-	led       leading           // what this broker's replicas know of their leader
-	elected   leading           // the leaders that they report from the fourth lookup on
+	led       leaderAndEpoch    // what this broker's replicas know of their leader
+	elected   leaderAndEpoch    // the leaders that they report from the fourth lookup on
 	lookups   int
 
 	quotas      atomic.Pointer[quota.Table]
@@ -45,7 +45,7 @@ type fakeCluster struct {
 
 func newFakeCluster() *fakeCluster {
 	return &fakeCluster{topics: map[record.TopicID]*cluster.Topic{}, logs: map[record.PartitionID]*fakeLog{},
-		configs: map[int32]map[string]string{}, resources: map[cluster.Resource]map[string]string{}, nextPID: 4000, led: leading{-1, -1}}
+		configs: map[int32]map[string]string{}, resources: map[cluster.Resource]map[string]string{}, nextPID: 4000, led: leaderAndEpoch{-1, -1}}
 }
 
 func (c *fakeCluster) Identity() cluster.Identity {

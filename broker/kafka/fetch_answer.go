@@ -12,7 +12,7 @@ import (
 func (f *fetch) encode(r *request, code int16, session int32) net.Buffers {
 	flexible := r.version >= 12
 	b := appendResponseHeader(f.head[:0], r.header, flexible)
-	b = binary.BigEndian.AppendUint32(b, uint32(r.use.throttleMs()))
+	b = binary.BigEndian.AppendUint32(b, uint32(r.quotaUsage.throttleMs()))
 	if r.version >= 7 {
 		b = binary.BigEndian.AppendUint16(b, uint16(code))
 		b = binary.BigEndian.AppendUint32(b, uint32(session))

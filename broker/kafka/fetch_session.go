@@ -24,7 +24,7 @@ type fetchSessions struct {
 	mu         sync.Mutex // guards everything below and all sessions
 	byID       map[int32]*fetchSession
 	byUse      *list.List // of *fetchSession, the least recently used first
-	held       map[holder]*held
+	held       map[sessionOwner]*sessionUsage
 	partitions int // in all sessions
 	evictions  int64
 }
@@ -45,7 +45,7 @@ type fetchSession struct {
 	order []*sessionPart
 	used  time.Time
 	place *list.Element
-	of    [len(holders{})]*held
+	of    [len(sessionOwners{})]*sessionUsage
 }
 
 // fetchKey identifies a partition as the client does: by topic name or by topic id.
@@ -55,8 +55,8 @@ type fetchKey struct {
 	partition int32
 }
 
-// fetchWant is what a client requests from a partition.
-type fetchWant struct {
+// partitionRequest is what a client requests from a partition.
+type partitionRequest struct {
 	fetchKey
 	offset       record.Offset
 	currentEpoch record.LeaderEpoch // -1: not known
@@ -66,14 +66,15 @@ type fetchWant struct {
 
 // sessionPart is a partition of a session, with the values that the client got last.
 type sessionPart struct {
-	fetchWant
+	partitionRequest
 	highWatermark, logStart record.Offset
 	removed                 bool
 	answered                bool // part of the answer that is being built, with records
 }
 
 func newFetchSessions(sessionsMax, partitionsMax int) *fetchSessions {
-	return &fetchSessions{sessionsMax: sessionsMax, partitionsMax: partitionsMax, byID: map[int32]*fetchSession{}, byUse: list.New(), held: map[holder]*held{}}
+	return &fetchSessions{sessionsMax: sessionsMax, partitionsMax: partitionsMax, byID: map[int32]*fetchSession{}, byUse: list.New(),
+		held: map[sessionOwner]*sessionUsage{}}
 }
 
 func (c *fetchSessions) stats() (sessions, partitions, evictions int64) {
@@ -119,7 +120,7 @@ func (c *fetchSessions) begin(m *kmsg.FetchRequest, f *fetch, now time.Time) err
 	s.epoch = nextSessionEpoch(s.epoch)
 	f.session = s
 	for _, p := range s.order {
-		f.add(p.fetchWant, p)
+		f.add(p.partitionRequest, p)
 	}
 	return nil
 }
@@ -139,7 +140,7 @@ func nextSessionEpoch(e int32) int32 {
 
 // change applies an incremental request to its session.
 func (c *fetchSessions) change(s *fetchSession, m *kmsg.FetchRequest) {
-	eachWant(m, func(w fetchWant) {
+	eachWant(m, func(w partitionRequest) {
 		p := s.parts[w.fetchKey]
 		if p == nil {
 			p = &sessionPart{highWatermark: -1, logStart: -1}
@@ -147,7 +148,7 @@ func (c *fetchSessions) change(s *fetchSession, m *kmsg.FetchRequest) {
 			s.order = append(s.order, p)
 			c.count(s, 0, 1)
 		}
-		p.fetchWant = w
+		p.partitionRequest = w
 	})
 	forgotten := false
 	for _, t := range m.ForgottenTopics {
@@ -166,7 +167,7 @@ func (c *fetchSessions) change(s *fetchSession, m *kmsg.FetchRequest) {
 }
 
 // create makes a session for the partitions of f, if there is space. It returns its id, 0 for none.
-func (c *fetchSessions) create(m *kmsg.FetchRequest, f *fetch, who holders, now time.Time) int32 {
+func (c *fetchSessions) create(m *kmsg.FetchRequest, f *fetch, who sessionOwners, now time.Time) int32 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(f.parts) == 0 || longNames(m) || !c.makeRoom(who, 1, len(f.parts), now) {
@@ -179,7 +180,7 @@ func (c *fetchSessions) create(m *kmsg.FetchRequest, f *fetch, who holders, now 
 		if s.parts[p.want.fetchKey] != nil {
 			continue
 		}
-		remembered := &sessionPart{fetchWant: p.want}
+		remembered := &sessionPart{partitionRequest: p.want}
 		remembered.told(p)
 		s.parts[p.want.fetchKey] = remembered
 		s.order = append(s.order, remembered)
@@ -259,12 +260,12 @@ func btoi(b bool) int {
 }
 
 // eachWant calls fn for every partition a request names.
-func eachWant(m *kmsg.FetchRequest, fn func(fetchWant)) {
+func eachWant(m *kmsg.FetchRequest, fn func(partitionRequest)) {
 	for i := range m.Topics {
 		t := &m.Topics[i]
 		for j := range t.Partitions {
 			p := &t.Partitions[j]
-			fn(fetchWant{
+			fn(partitionRequest{
 				fetchKey:     fetchKey{t.Topic, t.TopicID, p.Partition},
 				offset:       record.Offset(p.FetchOffset),
 				currentEpoch: record.LeaderEpoch(p.CurrentLeaderEpoch),

@@ -23,35 +23,35 @@ import (
 // Kafka.
 const sessionIdleMin = 2 * time.Minute
 
-// holder is an owner of sessions. Each session counts three times: for a client, for the client at
-// one address, and for one connection.
-type holder struct {
+// sessionOwner is an owner of sessions. Each session counts three times: for a client, for the
+// client at one address, and for one connection.
+type sessionOwner struct {
 	level int // the index in holders
 	user  string
 	from  netip.Prefix
 	conn  string
 }
 
-type holders [3]holder
+type sessionOwners [3]sessionOwner
 
-// holdersOf returns the holders of sessions that a client opens on a connection.
-func holdersOf(c fair.Client, conn string) holders {
+// sessionOwnersOf returns the holders of sessions that a client opens on a connection.
+func sessionOwnersOf(c fair.Client, conn string) sessionOwners {
 	from := clientnet.Of(c.Address)
-	whole := holder{user: c.User}
+	whole := sessionOwner{user: c.User}
 	if c.User == "" {
 		whole.from = from
 	}
-	return holders{whole, {1, c.User, from, ""}, {2, c.User, from, conn}}
+	return sessionOwners{whole, {1, c.User, from, ""}, {2, c.User, from, conn}}
 }
 
-// held counts the sessions of a holder.
-type held struct {
-	holder
+// sessionUsage counts the sessions of a holder.
+type sessionUsage struct {
+	sessionOwner
 	sessions, partitions int
 }
 
 // weigh returns the number of sessions, or of their partitions, whichever has reached its limit.
-func (h *held) weigh(partitions bool) int {
+func (h *sessionUsage) weigh(partitions bool) int {
 	switch {
 	case h == nil:
 		return 0
@@ -67,30 +67,30 @@ func (c *fetchSessions) count(s *fetchSession, sessions, partitions int) {
 	for _, h := range s.of {
 		h.sessions += sessions
 		if h.partitions += partitions; h.sessions == 0 {
-			delete(c.held, h.holder)
+			delete(c.held, h.sessionOwner)
 		}
 	}
 }
 
 // join assigns s to its holders.
-func (c *fetchSessions) join(s *fetchSession, who holders) {
+func (c *fetchSessions) join(s *fetchSession, who sessionOwners) {
 	for i, key := range who {
 		if c.held[key] == nil {
-			c.held[key] = &held{holder: key}
+			c.held[key] = &sessionUsage{sessionOwner: key}
 		}
 		s.of[i] = c.held[key]
 	}
 }
 
-func (s *fetchSession) holders() (who holders) {
+func (s *fetchSession) holders() (who sessionOwners) {
 	for i, h := range s.of {
-		who[i] = h.holder
+		who[i] = h.sessionOwner
 	}
 	return who
 }
 
 // makeRoom ends other sessions until there is space for more sessions and partitions of a client.
-func (c *fetchSessions) makeRoom(who holders, sessions, partitions int, now time.Time) bool {
+func (c *fetchSessions) makeRoom(who sessionOwners, sessions, partitions int, now time.Time) bool {
 	if partitions > c.partitionsMax {
 		return false
 	}
@@ -113,7 +113,7 @@ func (c *fetchSessions) makeRoom(who holders, sessions, partitions int, now time
 }
 
 // dispensable returns the session that has to end for a new one of a client, nil if there is none.
-func (c *fetchSessions) dispensable(who holders, partitions bool, more int, now time.Time) (out *fetchSession) {
+func (c *fetchSessions) dispensable(who sessionOwners, partitions bool, more int, now time.Time) (out *fetchSession) {
 	oldest := c.byUse.Front()
 	if oldest == nil {
 		return nil
@@ -127,7 +127,7 @@ func (c *fetchSessions) dispensable(who holders, partitions bool, more int, now 
 		}
 	}
 	for i, h := range out.of {
-		if h.holder != who[i] {
+		if h.sessionOwner != who[i] {
 			if h.weigh(partitions) > c.held[who[i]].weigh(partitions)+more {
 				return out
 			}

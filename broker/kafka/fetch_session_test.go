@@ -68,9 +68,9 @@ func TestPartitionsOfFetchSessionsAreSharedOut(t *testing.T) {
 	open := func(who fair.Client, parts int) int32 {
 		f := &fetch{wantSession: true}
 		for p := range parts {
-			f.add(fetchWant{fetchKey: fetchKey{name: "t", partition: int32(p)}}, nil)
+			f.add(partitionRequest{fetchKey: fetchKey{name: "t", partition: int32(p)}}, nil)
 		}
-		return c.create(fetchOf(11, "t", record.TopicID{}, 0), f, holdersOf(who, ""), now)
+		return c.create(fetchOf(11, "t", record.TopicID{}, 0), f, sessionOwnersOf(who, ""), now)
 	}
 	greedy, ordinary := address(1), address(2)
 	first := open(greedy, 50)
@@ -110,9 +110,9 @@ func TestFewFetchSessionsAreSafe(t *testing.T) {
 			}
 			f := &fetch{wantSession: true}
 			for p := range parts {
-				f.add(fetchWant{fetchKey: fetchKey{name: "t", partition: int32(p)}}, nil)
+				f.add(partitionRequest{fetchKey: fetchKey{name: "t", partition: int32(p)}}, nil)
 			}
-			id := c.create(fetchOf(11, "t", record.TopicID{}, 0), f, holdersOf(who, string(rune('a'+rnd.IntN(3)))), now)
+			id := c.create(fetchOf(11, "t", record.TopicID{}, 0), f, sessionOwnersOf(who, string(rune('a'+rnd.IntN(3)))), now)
 			if client > 0 {
 				small = append(small, id)
 			}

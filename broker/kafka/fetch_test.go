@@ -276,9 +276,9 @@ func TestFetchSessionsAreBounded(t *testing.T) {
 	make := func(parts int) int32 {
 		f := &fetch{wantSession: true}
 		for p := range parts {
-			f.add(fetchWant{fetchKey: fetchKey{name: "t", partition: int32(p)}}, nil)
+			f.add(partitionRequest{fetchKey: fetchKey{name: "t", partition: int32(p)}}, nil)
 		}
-		return c.create(fetchOf(11, "t", record.TopicID{}, 0), f, holdersOf(fair.Client{}, ""), now)
+		return c.create(fetchOf(11, "t", record.TopicID{}, 0), f, sessionOwnersOf(fair.Client{}, ""), now)
 	}
 	first := make(4)
 	now = now.Add(time.Minute)
@@ -303,8 +303,8 @@ func TestFetchSessionsKeepNoLongNames(t *testing.T) {
 	c := newFetchSessions(3, 10)
 	session := func(name string) int32 {
 		f := &fetch{wantSession: true}
-		f.add(fetchWant{fetchKey: fetchKey{name: name}}, nil)
-		return c.create(fetchOf(11, name, record.TopicID{}, 0), f, holdersOf(fair.Client{}, ""), time.Unix(1000, 0))
+		f.add(partitionRequest{fetchKey: fetchKey{name: name}}, nil)
+		return c.create(fetchOf(11, name, record.TopicID{}, 0), f, sessionOwnersOf(fair.Client{}, ""), time.Unix(1000, 0))
 	}
 	long := strings.Repeat("t", topicNameBytesMax+1)
 	id := session(long[1:])

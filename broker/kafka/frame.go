@@ -34,14 +34,14 @@ const (
 // bytes.
 type frame struct {
 	whole []byte
-	late  *arrival
+	late  *produceReader
 	bytes int // in all
 }
 
-// arrival reads a large Produce while the client still sends it. It is read field by field
+// produceReader reads a large Produce while the client still sends it. It is read field by field
 // (walker), and each batch gets memory of its own. So a batch that stays in memory does not keep
 // the other batches of the request there.
-type arrival struct {
+type produceReader struct {
 	c    *conn
 	left int // bytes not read yet
 	err  error
@@ -49,7 +49,7 @@ type arrival struct {
 
 // after returns n bytes: head, which was read before, and the bytes that follow. It returns nil if
 // the connection failed; err says why.
-func (a *arrival) after(head []byte, n int) []byte {
+func (a *produceReader) after(head []byte, n int) []byte {
 	b := rawbytes.Make(min(n, max(a.c.trustBytes, len(head))))
 	b, got, err := a.c.readOn(b, copy(b, head), n)
 	if a.left -= got; err != nil {
@@ -143,7 +143,7 @@ func (c *conn) readBody(key int16, size int) (frame, error) {
 	c.s.counters.bytesIn.Add(4)
 	c.stepLeft = 0
 	if key == int16(kmsg.Produce) && size > trustBytesMin {
-		return frame{late: &arrival{c: c, left: size}, bytes: size}, nil
+		return frame{late: &produceReader{c: c, left: size}, bytes: size}, nil
 	}
 	whole, _, err := c.readOn(c.firstBytes(key, size), 0, size)
 	if err != nil {

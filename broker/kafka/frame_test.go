@@ -37,8 +37,8 @@ func manyParts(t *testing.T, version int16) []byte {
 func lateFrame(c *conn, sent []byte, size int) frame {
 	c.br.Reset(iotest.HalfReader(bytes.NewReader(sent)))
 	c.reading.release()
-	c.reading, c.got = charge{of: &c.parts.large}, 0
-	return frame{late: &arrival{c: c, left: size}, bytes: size}
+	c.reading, c.got = memoryCharge{of: &c.memory.large}, 0
+	return frame{late: &produceReader{c: c, left: size}, bytes: size}
 }
 
 func readProduce(s *Server, f frame) (*produceCall, error) {

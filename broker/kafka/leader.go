@@ -9,8 +9,8 @@ import (
 	"tidewater/internal/record"
 )
 
-// leading is the leader of a partition and its epoch. node is -1 if the leader is not known.
-type leading struct {
+// leaderAndEpoch is the leader of a partition and its epoch. node is -1 if the leader is not known.
+type leaderAndEpoch struct {
 	node  int32
 	epoch record.LeaderEpoch
 }
@@ -21,7 +21,7 @@ type leaders struct {
 	self     int32
 	view     func() View
 	replicas Partitions
-	followed Followed
+	followed FollowedTopics
 	up       func(node int32) bool
 	answers  func(ctx context.Context, node int32) bool
 }
@@ -32,27 +32,27 @@ func newLeaders(cfg *Config) *leaders {
 
 // leader returns the newest leader that this broker knows: from its own replica, which hears
 // elections, or from the controller. Only the replica knows whether this broker still leads.
-func (ls *leaders) leader(id record.PartitionID, p *cluster.Partition) leading {
+func (ls *leaders) leader(id record.PartitionID, p *cluster.Partition) leaderAndEpoch {
 	if l, ok := ls.followed.leader(id); ok {
 		return l
 	}
 	node, epoch := ls.replicas.Leader(id)
 	switch hosted := epoch >= 0; {
 	case node >= 0 && epoch > p.LeaderEpoch:
-		return leading{node, epoch}
+		return leaderAndEpoch{node, epoch}
 	case hosted && node != ls.self && p.Leader == ls.self:
-		return leading{cluster.NoLeader, p.LeaderEpoch}
+		return leaderAndEpoch{cluster.NoLeader, p.LeaderEpoch}
 	}
-	return leading{p.Leader, p.LeaderEpoch}
+	return leaderAndEpoch{p.Leader, p.LeaderEpoch}
 }
 
-// hints finds the leaders for one answer.
-type hints struct {
-	ctx   context.Context
-	until time.Time // leaders that are not known by then are left out
-	named []int32   // the leaders that were found
-	there []int32   // brokers that answered since the request came
-	use   *use      // of the request: its time does not count while the answer waits
+// leaderHints finds the leaders for one answer.
+type leaderHints struct {
+	ctx        context.Context
+	until      time.Time   // leaders that are not known by then are left out
+	named      []int32     // the leaders that were found
+	there      []int32     // brokers that answered since the request came
+	quotaUsage *quotaUsage // of the request: its time does not count while the answer waits
 }
 
 const (
@@ -67,14 +67,14 @@ const (
 	metadataWait = 2 * time.Second
 )
 
-func newHints(ctx context.Context, r *request, wait time.Duration) *hints {
-	return &hints{ctx: ctx, until: time.Now().Add(wait), use: r.use}
+func newLeaderHints(ctx context.Context, r *request, wait time.Duration) *leaderHints {
+	return &leaderHints{ctx: ctx, until: time.Now().Add(wait), quotaUsage: r.quotaUsage}
 }
 
 // sleep waits a moment before the next check. It returns false if the client is gone.
-func (h *hints) sleep() bool {
-	h.use.stop()
-	defer h.use.start()
+func (h *leaderHints) sleep() bool {
+	h.quotaUsage.stop()
+	defer h.quotaUsage.start()
 	select {
 	case <-time.After(hintEvery):
 		return true
@@ -86,7 +86,7 @@ func (h *hints) sleep() bool {
 // awaitLeader waits, within bounds, while this broker's replica knows no leader, or while
 // leadership is being transferred. A broker that is cut off never hears of one, so the wait is
 // limited for the whole answer.
-func (ls *leaders) awaitLeader(h *hints, id record.PartitionID, p *cluster.Partition) {
+func (ls *leaders) awaitLeader(h *leaderHints, id record.PartitionID, p *cluster.Partition) {
 	for {
 		node, epoch := ls.replicas.Leader(id)
 		hosted := epoch >= 0
@@ -101,7 +101,7 @@ func (ls *leaders) awaitLeader(h *hints, id record.PartitionID, p *cluster.Parti
 
 // livingLeader returns the leader, if its broker is up. While there is none and enough replicas are
 // up to elect one, it waits, within bounds. Then node is -1.
-func (ls *leaders) livingLeader(h *hints, id record.PartitionID, p *cluster.Partition) leading {
+func (ls *leaders) livingLeader(h *leaderHints, id record.PartitionID, p *cluster.Partition) leaderAndEpoch {
 	for {
 		l := ls.leader(id, p)
 		if l.node >= 0 && ls.there(h, l.node) {
@@ -134,7 +134,7 @@ func (ls *leaders) electable(p *cluster.Partition) bool {
 
 // there reports whether a broker answers now. A client whose broker was killed asks another one
 // within a millisecond, and that one may not have noticed the loss yet.
-func (ls *leaders) there(h *hints, node int32) bool {
+func (ls *leaders) there(h *leaderHints, node int32) bool {
 	if node == ls.self || slices.Contains(h.there, node) {
 		return true
 	}

@@ -11,8 +11,8 @@ import (
 
 // hint returns the leader for an answer with an error that says that the client asked the wrong
 // broker, or used an old epoch (KIP-951). A broker never names itself.
-func (s *Server) hint(h *hints, code int16, name []byte, id record.TopicID, byID bool, partition int32) leading {
-	none := leading{-1, -1}
+func (s *Server) hint(h *leaderHints, code int16, name []byte, id record.TopicID, byID bool, partition int32) leaderAndEpoch {
+	none := leaderAndEpoch{-1, -1}
 	if code != kerr.NotLeaderForPartition.Code && code != kerr.FencedLeaderEpoch.Code {
 		return none
 	}
@@ -34,7 +34,7 @@ func (s *Server) hint(h *hints, code int16, name []byte, id record.TopicID, byID
 }
 
 // appendCurrentLeader writes the leader as a tagged field.
-func appendCurrentLeader(b []byte, tag uint64, l leading) []byte {
+func appendCurrentLeader(b []byte, tag uint64, l leaderAndEpoch) []byte {
 	b = binary.AppendUvarint(b, tag)
 	b = append(b, 4+4+1)
 	b = binary.BigEndian.AppendUint32(b, uint32(l.node))

@@ -45,7 +45,7 @@ func TestWrongBrokerNamesTheLeader(t *testing.T) {
 	w, topic := three(t)
 	w.cluster.mu.Lock()
 	w.cluster.lookupErr = logio.ErrNotLeader
-	w.cluster.led = leading{2, 30}
+	w.cluster.led = leaderAndEpoch{2, 30}
 	w.cluster.mu.Unlock()
 	c := w.dial(t)
 	for i, v := range []int16{9, 10, 13} {
@@ -87,7 +87,7 @@ func wantLeader(t *testing.T, version, code int16, node, epoch int32, told bool)
 func TestMetadataOfBrokersThatAreDown(t *testing.T) {
 	w, _ := three(t)
 	w.cluster.mu.Lock()
-	w.cluster.led = leading{2, 30}
+	w.cluster.led = leaderAndEpoch{2, 30}
 	w.cluster.mu.Unlock()
 	m := kmsg.NewPtrMetadataRequest()
 	m.Version = 12
@@ -132,14 +132,14 @@ func TestMetadataWaitsForAnElection(t *testing.T) {
 	for _, c := range []struct {
 		name     string
 		alive    []int32 // as far as this broker knows
-		elected  leading
+		elected  leaderAndEpoch
 		wantNode int32
 		wantAsks int // at most; 0 for any number
 	}{
-		{"known to be down", []int32{1, 2}, leading{2, 30}, 2, 0},
-		{"not noticed", []int32{1, 2, 3}, leading{2, 30}, 2, 0},
-		{"no majority", []int32{1}, leading{}, cluster.NoLeader, 1},
-		{"no election", []int32{1, 2}, leading{}, cluster.NoLeader, 0},
+		{"known to be down", []int32{1, 2}, leaderAndEpoch{2, 30}, 2, 0},
+		{"not noticed", []int32{1, 2, 3}, leaderAndEpoch{2, 30}, 2, 0},
+		{"no majority", []int32{1}, leaderAndEpoch{}, cluster.NoLeader, 1},
+		{"no election", []int32{1, 2}, leaderAndEpoch{}, cluster.NoLeader, 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -148,7 +148,7 @@ func TestMetadataWaitsForAnElection(t *testing.T) {
 				cfg.Answers = func(_ context.Context, node int32) bool { return node != 3 }
 			})
 			w.cluster.mu.Lock()
-			w.cluster.led, w.cluster.elected = leading{3, 29}, c.elected
+			w.cluster.led, w.cluster.elected = leaderAndEpoch{3, 29}, c.elected
 			w.cluster.mu.Unlock()
 			m := kmsg.NewPtrMetadataRequest()
 			m.Version = 12
@@ -175,7 +175,7 @@ func TestCoordinatorWaitsForAnElection(t *testing.T) {
 		offsets := w.topic(t, cluster.ConsumerOffsetsTopic, 1)
 		w.cluster.mu.Lock()
 		offsets.Partitions[0].Replicas = topic.Partitions[0].Replicas
-		w.cluster.led, w.cluster.elected = leading{3, 29}, leading{elected, 30}
+		w.cluster.led, w.cluster.elected = leaderAndEpoch{3, 29}, leaderAndEpoch{elected, 30}
 		w.cluster.mu.Unlock()
 		m := kmsg.NewPtrFindCoordinatorRequest()
 		m.Version, m.CoordinatorKeys = 4, []string{"g"}
@@ -191,9 +191,9 @@ func TestCoordinatorWaitsForAnElection(t *testing.T) {
 func TestMetadataOfABrokerThatIsCutOff(t *testing.T) {
 	w, topic := threeOf(t, func(cfg *Config) { cfg.Alive = func(int32) bool { return false } })
 	for _, c := range []struct {
-		replica leading
+		replica leaderAndEpoch
 		want    int32
-	}{{leading{1, 7}, 1}, {leading{-1, 7}, -1}} {
+	}{{leaderAndEpoch{1, 7}, 1}, {leaderAndEpoch{-1, 7}, -1}} {
 		w.cluster.mu.Lock()
 		topic.Partitions[0].Leader, topic.Partitions[0].LeaderEpoch = 1, 7
 		w.cluster.led = c.replica
@@ -213,7 +213,7 @@ func TestBrokerThatIsCutOffSendsAwayAtOnce(t *testing.T) {
 	w, topic := threeOf(t, func(cfg *Config) { cfg.Alive = func(int32) bool { return false } })
 	w.cluster.mu.Lock()
 	w.cluster.lookupErr = logio.ErrNotLeader
-	w.cluster.led = leading{-1, 7}
+	w.cluster.led = leaderAndEpoch{-1, 7}
 	w.cluster.mu.Unlock()
 	req := produceOf(13, "t", topic.ID, 0, -1, batchOf(t, 1, record.None))
 	c := w.dial(t)

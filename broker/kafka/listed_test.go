@@ -29,7 +29,7 @@ func emptyPartitions(n int) []byte {
 // the broker refuses a request with many of them, and reads it no further.
 func TestPartitionsWithoutRecordsAreBounded(t *testing.T) {
 	for _, more := range []bool{false, true} {
-		body := emptyPartitions(listedEmptyMax + btoi(more))
+		body := emptyPartitions(emptyEntriesMax + btoi(more))
 		if _, err := walkProduce(8, walker{b: body}); errors.Is(err, errMalformed) != more {
 			t.Errorf("too many %v: %v", more, err)
 		}

@@ -38,8 +38,8 @@ func (l *Listener) Validate() error {
 	return nil
 }
 
-// listening is a Listener with its socket.
-type listening struct {
+// boundListener is a Listener with its socket.
+type boundListener struct {
 	*Listener
 	socket net.Listener
 }
@@ -52,7 +52,7 @@ func (s *Server) listen() error {
 		if err != nil {
 			return errors.Join(fmt.Errorf("listen for Kafka clients: %w", err), s.closeSockets())
 		}
-		s.listening = append(s.listening, listening{l, socket})
+		s.listening = append(s.listening, boundListener{l, socket})
 	}
 	return nil
 }

@@ -60,13 +60,13 @@ func newLimits(cfg *Config, pressed func()) limits {
 	}
 }
 
-// holdings are the parts of the limits that one connection uses.
-type holdings struct {
+// connShares are the parts of the limits that one connection uses.
+type connShares struct {
 	large, small, logins, decoded, decoding, fetched, answers, changes fair.Share
 }
 
 // all returns each limit with the part that h uses.
-func (h *holdings) all(l *limits) [8]struct {
+func (h *connShares) all(l *limits) [8]struct {
 	limit *fair.Limit
 	share *fair.Share
 } {
@@ -79,19 +79,19 @@ func (h *holdings) all(l *limits) [8]struct {
 	}
 }
 
-func (h *holdings) join(l *limits, c fair.Client) {
+func (h *connShares) join(l *limits, c fair.Client) {
 	for _, one := range h.all(l) {
 		one.limit.Join(one.share, c)
 	}
 }
 
-func (h *holdings) is(l *limits, c fair.Client) {
+func (h *connShares) is(l *limits, c fair.Client) {
 	for _, one := range h.all(l) {
 		one.share.Is(c)
 	}
 }
 
-func (h *holdings) leave(l *limits) {
+func (h *connShares) leave(l *limits) {
 	for _, one := range h.all(l) {
 		one.share.Leave()
 	}
@@ -99,7 +99,7 @@ func (h *holdings) leave(l *limits) {
 
 // keepOthers reports whether others wait for memory that the connection uses, and it uses no less
 // than they do.
-func (h *holdings) keepOthers(l *limits) bool {
+func (h *connShares) keepOthers(l *limits) bool {
 	for _, one := range h.all(l) {
 		if one.share.Blocks() {
 			return true
@@ -112,15 +112,15 @@ func (h *holdings) keepOthers(l *limits) bool {
 func (c *conn) memoryFor(size int) *fair.Share {
 	switch {
 	case !c.known():
-		return &c.parts.logins
+		return &c.memory.logins
 	case size <= trustBytesMin:
-		return &c.parts.small
+		return &c.memory.small
 	}
-	return &c.parts.large
+	return &c.memory.large
 }
 
-// charge is a part of a limit that a request uses.
-type charge struct {
+// memoryCharge is a part of a limit that a request uses.
+type memoryCharge struct {
 	of    *fair.Share
 	bytes int
 }
@@ -136,7 +136,7 @@ func (c *conn) begin(ctx context.Context, size int) error {
 	if n == 0 {
 		return ctx.Err()
 	}
-	c.reading, c.got = charge{of, first}, 0
+	c.reading, c.got = memoryCharge{of, first}, 0
 	return nil
 }
 
@@ -149,15 +149,15 @@ func (c *conn) arrived(n int) {
 }
 
 // holdDecoded waits for the memory of a decoded request that names many things.
-func (c *conn) holdDecoded(ctx context.Context, n int) (charge, error) {
-	if got, _ := c.parts.decoded.Take(ctx, int64(n), int64(n)); got == 0 {
-		return charge{}, ctx.Err()
+func (c *conn) holdDecoded(ctx context.Context, n int) (memoryCharge, error) {
+	if got, _ := c.memory.decoded.Take(ctx, int64(n), int64(n)); got == 0 {
+		return memoryCharge{}, ctx.Err()
 	}
-	return charge{&c.parts.decoded, n}, nil
+	return memoryCharge{&c.memory.decoded, n}, nil
 }
 
 // release releases the memory. It can be called again.
-func (ch *charge) release() {
+func (ch *memoryCharge) release() {
 	if ch.bytes > 0 {
 		ch.of.Add(-int64(ch.bytes))
 		ch.bytes = 0
@@ -174,12 +174,12 @@ func (c *conn) crowded() bool {
 // change waits until the client may change the cluster. If ok, the caller calls done after the
 // change.
 func (c *conn) change(ctx context.Context) (done func(), ok bool) {
-	n, _ := c.parts.changes.Take(ctx, 1, 1)
-	return func() { c.parts.changes.Add(-1) }, n > 0
+	n, _ := c.memory.changes.Take(ctx, 1, 1)
+	return func() { c.memory.changes.Add(-1) }, n > 0
 }
 
-// counted is the client of a connection, as the limits count it.
-type counted struct {
+// limitIdentity is the client of a connection, as the limits count it.
+type limitIdentity struct {
 	who    *auth.Client
 	client fair.Client
 }

@@ -18,7 +18,7 @@ func (s *Server) appendProduceAnswer(ctx context.Context, b []byte, r *request, 
 	b = appendResponseHeader(b, r.header, flexible)
 	b = appendArrayLen(b, len(call.topics), flexible)
 	next := 0
-	h := newHints(ctx, r, hintWait)
+	h := newLeaderHints(ctx, r, hintWait)
 	for _, t := range call.topics {
 		if r.version >= produceIDsMin {
 			b = append(b, t.id[:]...)
@@ -33,7 +33,7 @@ func (s *Server) appendProduceAnswer(ctx context.Context, b []byte, r *request, 
 		b = appendTags(b, flexible)
 	}
 	if r.version >= 1 {
-		b = binary.BigEndian.AppendUint32(b, uint32(r.use.throttleMs()))
+		b = binary.BigEndian.AppendUint32(b, uint32(r.quotaUsage.throttleMs()))
 	}
 	if r.version >= produceLeaderMin {
 		b = s.appendEndpoints(r, b, h.named)
@@ -43,7 +43,7 @@ func (s *Server) appendProduceAnswer(ctx context.Context, b []byte, r *request, 
 	return closeFrame(b, start, 0)
 }
 
-func (s *Server) appendProducedPartition(b []byte, r *request, t *producedTopic, p *producedPartition, h *hints) []byte {
+func (s *Server) appendProducedPartition(b []byte, r *request, t *producedTopic, p *producedPartition, h *leaderHints) []byte {
 	flexible := r.version >= 9
 	code, text := s.produceCode(r, p.err)
 	base, appendTime, logStart := p.base, p.appendTime, p.logStart

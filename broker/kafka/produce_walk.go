@@ -26,7 +26,7 @@ func walkProduce(version int16, w walker) (*produceCall, error) {
 	call.timeout = min(time.Duration(max(w.int32(), 0))*time.Millisecond, produceTimeoutMax)
 	topics := w.array(flexible, 3)
 	call.topics = make([]producedTopic, 0, min(topics, 64))
-	var named listed
+	var named entryCounts
 	for range topics {
 		var t producedTopic
 		if version >= produceIDsMin {
@@ -58,26 +58,26 @@ func walkProduce(version int16, w walker) (*produceCall, error) {
 	return call, nil
 }
 
-// listed counts the entries of a Produce request. A partition without records takes 8 bytes in the
-// request, and 50 times as much in memory until it is answered.
-type listed struct {
+// entryCounts counts the entries of a Produce request. A partition without records takes 8 bytes in
+// the request, and 50 times as much in memory until it is answered.
+type entryCounts struct {
 	all   int // topics and partitions
 	empty int // partitions without a batch, and topics without partitions
 }
 
-// listedEmptyMax is how many partitions without a batch a request can have.
+// emptyEntriesMax is how many partitions without a batch a request can have.
 // Producers send no partition without a batch. The others use more bytes in the request
 // than in produceCall, and the request's bytes are counted while they arrive.
-const listedEmptyMax = 10_000
+const emptyEntriesMax = 10_000
 
-func (l *listed) add(recordBytes int) {
+func (l *entryCounts) add(recordBytes int) {
 	l.all++
 	if recordBytes < record.HeaderBytes {
 		l.empty++
 	}
 }
 
-func (l *listed) tooMany() bool { return l.all > namedMax || l.empty > listedEmptyMax }
+func (l *entryCounts) tooMany() bool { return l.all > namedMax || l.empty > emptyEntriesMax }
 
 // markRepeated marks partitions that the request has more than once.
 func (p *produceCall) markRepeated() {

@@ -19,9 +19,9 @@ import (
 type Server struct {
 	cfg         Config
 	log         *slog.Logger
-	listening   []listening    // fixed after Open
-	apis        map[int16]*api // fixed after Open
-	limits      limits         // of memory
+	listening   []boundListener // fixed after Open
+	apis        map[int16]*api  // fixed after Open
+	limits      limits          // of memory
 	conns       *connections
 	leaders     *leaders
 	sessions    *fetchSessions
@@ -105,7 +105,7 @@ func (s *Server) cutAll() {
 
 // acceptLoop accepts connections. If that fails, for example because there are too many open files,
 // it tries again after a pause that grows.
-func (s *Server) acceptLoop(l listening) {
+func (s *Server) acceptLoop(l boundListener) {
 	pause := time.Duration(0)
 	for {
 		nc, err := l.socket.Accept()

@@ -46,7 +46,7 @@ func (a *shareAnswer) fail(id record.PartitionID, err error) {
 	a.failed = true
 }
 
-func (a *shareAnswer) give(id record.PartitionID, given []share.Given, batches []byte) {
+func (a *shareAnswer) give(id record.PartitionID, given []share.AcquiredRange, batches []byte) {
 	p := a.part(id)
 	p.Records = batches
 	for _, g := range given {
@@ -73,14 +73,14 @@ func (a *shareAnswer) open(ctx context.Context, group string, id record.Partitio
 	return a.s.cfg.Shares.Open(ctx, share.Key{Group: group, PartitionID: id}, log)
 }
 
-// ackOf has the acknowledgements of a request for one partition.
-type ackOf struct {
+// partitionAcks has the acknowledgements of a request for one partition.
+type partitionAcks struct {
 	record.PartitionID
 	acks []share.Acknowledgement
 }
 
 // joined merges the acknowledgements of each partition: a request can name one a million times.
-func joined(all []ackOf) (out []ackOf) {
+func joined(all []partitionAcks) (out []partitionAcks) {
 	at := map[record.PartitionID]int{}
 	for _, one := range all {
 		i, known := at[one.PartitionID]
@@ -95,7 +95,7 @@ func joined(all []ackOf) (out []ackOf) {
 }
 
 // acknowledge processes acknowledgements. Each partition waits until its own state is stored.
-func (a *shareAnswer) acknowledge(ctx context.Context, m share.Member, all []ackOf, renew bool) {
+func (a *shareAnswer) acknowledge(ctx context.Context, m share.Member, all []partitionAcks, renew bool) {
 	all = joined(all)
 	errs := make([]error, len(all))
 	var keeping sync.WaitGroup
@@ -123,11 +123,11 @@ func (a *shareAnswer) acknowledge(ctx context.Context, m share.Member, all []ack
 // renewVersion is the first version that can renew locks.
 const renewVersion = 2
 
-func acksOfFetch(m *kmsg.ShareFetchRequest) (out []ackOf) {
+func acksOfFetch(m *kmsg.ShareFetchRequest) (out []partitionAcks) {
 	for i := range m.Topics {
 		for j := range m.Topics[i].Partitions {
 			p := &m.Topics[i].Partitions[j]
-			one := ackOf{PartitionID: record.PartitionID{Topic: m.Topics[i].TopicID, Partition: p.Partition}}
+			one := partitionAcks{PartitionID: record.PartitionID{Topic: m.Topics[i].TopicID, Partition: p.Partition}}
 			for _, b := range p.AcknowledgementBatches {
 				one.acks = append(one.acks, share.Acknowledgement{First: record.Offset(b.FirstOffset),
 					Last: record.Offset(b.LastOffset), Types: b.AcknowledgeTypes})
@@ -142,7 +142,7 @@ func acksOfFetch(m *kmsg.ShareFetchRequest) (out []ackOf) {
 
 // fetched fills in the answer to a ShareFetch.
 func (a *shareAnswer) fetched(ctx context.Context, resp *kmsg.ShareFetchResponse) {
-	h, at := newHints(ctx, a.r, hintWait), map[record.TopicID]int{}
+	h, at := newLeaderHints(ctx, a.r, hintWait), map[record.TopicID]int{}
 	for _, id := range a.order {
 		p := a.parts[id]
 		l := a.leader(h, id, p.ErrorCode, p.AcknowledgeErrorCode)
@@ -161,17 +161,17 @@ func (a *shareAnswer) fetched(ctx context.Context, resp *kmsg.ShareFetchResponse
 }
 
 // leader returns the leader to ask instead, if one of the codes says so; else node -1 and epoch -1.
-func (a *shareAnswer) leader(h *hints, id record.PartitionID, codes ...int16) leading {
+func (a *shareAnswer) leader(h *leaderHints, id record.PartitionID, codes ...int16) leaderAndEpoch {
 	for _, code := range codes {
 		if code == kerr.NotLeaderForPartition.Code || code == kerr.FencedLeaderEpoch.Code {
 			return a.s.hint(h, code, nil, id.Topic, true, id.Partition)
 		}
 	}
-	return leading{-1, -1}
+	return leaderAndEpoch{-1, -1}
 }
 
 // eachEndpoint calls fn with the address of each leader that the answer names.
-func (a *shareAnswer) eachEndpoint(h *hints, fn func(node int32, host string, port int32, rack *string)) {
+func (a *shareAnswer) eachEndpoint(h *leaderHints, fn func(node int32, host string, port int32, rack *string)) {
 	for _, b := range a.s.cfg.View().Brokers() {
 		if !slices.Contains(h.named, b.ID) {
 			continue

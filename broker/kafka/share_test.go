@@ -146,7 +146,7 @@ func TestShareDenied(t *testing.T) {
 func TestShareWithoutLeader(t *testing.T) {
 	w, topic := threeOf(t, func(cfg *Config) { cfg.Alive = func(int32) bool { return false } })
 	w.cluster.mu.Lock()
-	w.cluster.lookupErr, w.cluster.led = logio.ErrNotLeader, leading{-1, 7}
+	w.cluster.lookupErr, w.cluster.led = logio.ErrNotLeader, leaderAndEpoch{-1, 7}
 	w.cluster.mu.Unlock()
 	m := &sharer{c: w.dial(t), name: "m", topic: topic.ID}
 	if p := m.fetch(1, nil).Topics[0].Partitions[0]; p.ErrorCode != kerr.NotLeaderForPartition.Code ||

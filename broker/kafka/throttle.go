@@ -15,9 +15,9 @@ import (
 // client has to wait. Until then the broker does not read its further requests. Each broker counts
 // only what it serves itself.
 
-// use counts what a request uses of its client's quotas. It is nil while no quotas are set, and for
-// clients that have not logged in yet. The methods of a nil use do nothing.
-type use struct {
+// quotaUsage counts what a request uses of its client's quotas. It is nil while no quotas are set,
+// and for clients that have not logged in yet. The methods of a nil use do nothing.
+type quotaUsage struct {
 	s      *Server
 	quotas *quota.Table // when the request came; nil if only request.slow slows the client
 	client quota.Client
@@ -31,23 +31,23 @@ type use struct {
 }
 
 // useOf starts to count a request.
-func (c *conn) useOf(clientID string) *use {
+func (c *conn) useOf(clientID string) *quotaUsage {
 	t := c.s.cfg.View().Quotas()
 	if t == nil || !c.known() {
 		return nil
 	}
-	u := &use{s: c.s, quotas: t, client: quota.Client{User: c.who.Principal.User(), ClientID: clientID}, timed: t.Has(quota.RequestTime)}
+	u := &quotaUsage{s: c.s, quotas: t, client: quota.Client{User: c.who.Principal.User(), ClientID: clientID}, timed: t.Has(quota.RequestTime)}
 	u.start()
 	return u
 }
 
-func (u *use) start() {
+func (u *quotaUsage) start() {
 	if u != nil && u.timed {
 		u.begun = time.Now()
 	}
 }
 
-func (u *use) stop() {
+func (u *quotaUsage) stop() {
 	if u != nil && !u.begun.IsZero() {
 		u.spent += time.Since(u.begun)
 		u.begun = time.Time{}
@@ -56,7 +56,7 @@ func (u *use) stop() {
 
 // take uses n of a quota. It returns how long the client has to wait until it is within the quota
 // again.
-func (u *use) take(k quota.Kind, n float64) time.Duration {
+func (u *quotaUsage) take(k quota.Kind, n float64) time.Duration {
 	if u == nil || !u.quotas.Has(k) {
 		return 0
 	}
@@ -64,7 +64,7 @@ func (u *use) take(k quota.Kind, n float64) time.Duration {
 }
 
 // atOnce returns how much of n the client may use with one request.
-func (u *use) atOnce(k quota.Kind, n int) int {
+func (u *quotaUsage) atOnce(k quota.Kind, n int) int {
 	if u == nil {
 		return n
 	}
@@ -75,7 +75,7 @@ func (u *use) atOnce(k quota.Kind, n int) int {
 }
 
 // takeTime uses the quota for time, in hundredths of a second.
-func (u *use) takeTime() time.Duration {
+func (u *quotaUsage) takeTime() time.Duration {
 	if u == nil {
 		return 0
 	}
@@ -83,7 +83,7 @@ func (u *use) takeTime() time.Duration {
 }
 
 // throttle makes the client wait after this request.
-func (u *use) throttle(k quota.Kind, wait time.Duration) {
+func (u *quotaUsage) throttle(k quota.Kind, wait time.Duration) {
 	if wait > 0 {
 		u.s.counters.throttle(k, wait)
 		u.wait = max(u.wait, wait)
@@ -91,7 +91,7 @@ func (u *use) throttle(k quota.Kind, wait time.Duration) {
 }
 
 // throttleMs returns the wait for the answer.
-func (u *use) throttleMs() int32 {
+func (u *quotaUsage) throttleMs() int32 {
 	if u == nil {
 		return 0
 	}
@@ -101,26 +101,26 @@ func (u *use) throttleMs() int32 {
 // throttleProduce counts a Produce after its appends. The reader calls it, so that it reads nothing
 // further if the client has to wait.
 func (c *conn) throttleProduce(x *exchange) {
-	x.use.throttle(quota.ProducerBytes, x.use.take(quota.ProducerBytes, float64(x.bytes)))
-	x.use.throttle(quota.RequestTime, x.use.takeTime())
+	x.quotaUsage.throttle(quota.ProducerBytes, x.quotaUsage.take(quota.ProducerBytes, float64(x.bytes)))
+	x.quotaUsage.throttle(quota.RequestTime, x.quotaUsage.takeTime())
 	// A table or a disk can slow producers, too. Clients see no difference to a quota.
 	if x.produce.delay > 0 {
 		x.slow(c.s, x.produce.delay)
 	}
-	c.mute(x.use)
+	c.mute(x.quotaUsage)
 }
 
 // slow makes the client wait after this request, whether it has a quota or not.
 func (r *request) slow(s *Server, wait time.Duration) {
-	if r.use == nil {
-		r.use = &use{s: s}
+	if r.quotaUsage == nil {
+		r.quotaUsage = &quotaUsage{s: s}
 	}
-	r.use.wait = max(r.use.wait, wait)
+	r.quotaUsage.wait = max(r.quotaUsage.wait, wait)
 }
 
 // throttleFetch reports whether a Fetch returns no records because its client is over its quota.
 // Otherwise countFetch counts the records, and the next Fetch may have to wait.
-func (c *conn) throttleFetch(u *use) bool {
+func (c *conn) throttleFetch(u *quotaUsage) bool {
 	u.throttle(quota.ConsumerBytes, u.take(quota.ConsumerBytes, 0))
 	u.throttle(quota.RequestTime, u.take(quota.RequestTime, 0))
 	if u.throttleMs() == 0 {
@@ -131,18 +131,18 @@ func (c *conn) throttleFetch(u *use) bool {
 	return true
 }
 
-func (u *use) countFetch(bytes int) {
+func (u *quotaUsage) countFetch(bytes int) {
 	u.take(quota.ConsumerBytes, float64(bytes))
 	u.takeTime()
 }
 
 // answerHandled finishes a request that a handler has answered.
 func (c *conn) answerHandled(x *exchange, resp kmsg.Response) {
-	x.use.throttle(quota.RequestTime, x.use.takeTime())
-	if t, ok := resp.(kmsg.SetThrottleResponse); ok && x.use.throttleMs() > 0 {
-		t.SetThrottle(x.use.throttleMs())
+	x.quotaUsage.throttle(quota.RequestTime, x.quotaUsage.takeTime())
+	if t, ok := resp.(kmsg.SetThrottleResponse); ok && x.quotaUsage.throttleMs() > 0 {
+		t.SetThrottle(x.quotaUsage.throttleMs())
 	}
-	c.mute(x.use)
+	c.mute(x.quotaUsage)
 	c.out = appendAnswer(c.out, x.header, resp)
 }
 
@@ -153,7 +153,7 @@ func (r *request) mutate(n int, change func() (int, error)) error {
 	if r.throttled != nil {
 		return r.throttled
 	}
-	u := r.use
+	u := r.quotaUsage
 	if u == nil || !u.quotas.Has(quota.Mutations) {
 		_, err := change()
 		return err
@@ -174,7 +174,7 @@ func (r *request) mutate(n int, change func() (int, error)) error {
 
 // mute stops reading requests while the client has to wait. Requests that were read ahead are
 // answered.
-func (c *conn) mute(u *use) {
+func (c *conn) mute(u *quotaUsage) {
 	if u.throttleMs() == 0 {
 		return
 	}

@@ -15,14 +15,14 @@ import (
 // spanTopicsMax bounds the topics that a span names.
 const spanTopicsMax = 8
 
-// spanFacts are the attributes of a Produce or a Fetch.
-type spanFacts struct {
+// spanAttributes are the attributes of a Produce or a Fetch.
+type spanAttributes struct {
 	topics                     []string
 	partitions, bytes, records int
 	err                        error // of the first partition that failed
 }
 
-func (f *spanFacts) add(topic string, bytes, records int, err error) {
+func (f *spanAttributes) add(topic string, bytes, records int, err error) {
 	f.partitions, f.bytes, f.records = f.partitions+1, f.bytes+bytes, f.records+records
 	if topic != "" && len(f.topics) < spanTopicsMax && !slices.Contains(f.topics, topic) {
 		f.topics = append(f.topics, topic)
@@ -33,7 +33,7 @@ func (f *spanFacts) add(topic string, bytes, records int, err error) {
 }
 
 // attributes uses the names of OpenTelemetry's conventions for messaging, where there are any.
-func (f *spanFacts) attributes(r *request) ([]attribute.KeyValue, error) {
+func (f *spanAttributes) attributes(r *request) ([]attribute.KeyValue, error) {
 	all := []attribute.KeyValue{
 		attribute.String("messaging.system", "kafka"), tracing.Text("messaging.client.id", r.clientID),
 		tracing.Text("client.address", strings.TrimPrefix(r.clientHost, "/")),
@@ -49,7 +49,7 @@ func (f *spanFacts) attributes(r *request) ([]attribute.KeyValue, error) {
 // traceProduce records a Produce whose wait has ended, so that the logs do not change it any more.
 func (s *Server) traceProduce(x *exchange) {
 	s.cfg.Tracer.Request("produce", x.came, func() ([]attribute.KeyValue, error) {
-		var facts spanFacts
+		var facts spanAttributes
 		for i := range x.produce.parts {
 			p := &x.produce.parts[i]
 			facts.add(p.topic, int(p.bytes), int(p.count), p.err)
@@ -64,7 +64,7 @@ func (s *Server) traceFetch(x *exchange, f *fetch, err error) {
 		return
 	}
 	s.cfg.Tracer.Request("fetch", x.came, func() ([]attribute.KeyValue, error) {
-		facts, view, cold := spanFacts{err: err}, s.cfg.View(), int64(0)
+		facts, view, cold := spanAttributes{err: err}, s.cfg.View(), int64(0)
 		for i := range f.parts {
 			if p := &f.parts[i]; p.size > 0 || p.code != 0 {
 				facts.add(nameOf(view, p.topic), p.size, countRecords(p.batches), kerr.ErrorForCode(p.code))

@@ -10,7 +10,7 @@ import (
 // reads return zero. Strings and bytes are views of b.
 type walker struct {
 	b    []byte
-	late *arrival // nil if b has everything
+	late *produceReader // nil if b has everything
 	bad  bool
 }
 

@@ -16,8 +16,8 @@ const placeTimeout = 2 * time.Second
 
 var errJoinOnly = errors.New("join-only is set: start a broker that has the cluster's data, or restore the cluster from its bucket")
 
-// Past is what a command on the stopped broker has decided about its cluster.
-type Past struct {
+// OfflineDecision is what a command on the stopped broker has decided about its cluster.
+type OfflineDecision struct {
 	// Restoring says that the controller has to import the metadata of a restore.
 	Restoring bool
 	// Recovered returns the membership without the lost brokers. It is nil unless the start recovers
@@ -31,7 +31,7 @@ type Past struct {
 
 // Find finds the broker's cluster: that of its data directory, or a new one of its own. With seeds,
 // it waits until they know a cluster, or found one together.
-func (m *Member) Find(ctx context.Context, past Past) (err error) {
+func (m *Member) Find(ctx context.Context, past OfflineDecision) (err error) {
 	place, seeds := m.cfg.Identity.Membership(), m.cfg.SeedAddrs()
 	if m.cfg.Promoted != nil && place == nil {
 		seeds = []string{m.cfg.Promoted.Addr} // the other seeds may still belong to the read replica

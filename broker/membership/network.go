@@ -33,15 +33,16 @@ type Config struct {
 	Identity *datadir.Identity
 	DataDir  string
 	// Promoted is set if the broker belonged to a read replica of which another broker was promoted.
-	Promoted *Promoted
+	Promoted *PromotedCluster
 	// Started is when the broker began to start. DownAfter is for tests; 0 is the default.
 	Started   time.Time
 	DownAfter int
 	Log       *slog.Logger
 }
 
-// Promoted is the cluster that a promote has made: its id, and the address of its first broker.
-type Promoted struct{ Cluster, Addr string }
+// PromotedCluster is the cluster that a promote has made: its id, and the address of its first
+// broker.
+type PromotedCluster struct{ Cluster, Addr string }
 
 // Member is this broker as a member of its cluster.
 type Member struct {
@@ -125,7 +126,9 @@ func (m *Member) Calls() rpc.Network {
 }
 
 // Peers returns the network for the controller. The broker must not be alone.
-func (m *Member) Peers() cluster.Peers { return rpc.Advised{Network: m.Network, CA: m.cfg.RPCCA} }
+func (m *Member) Peers() cluster.Peers {
+	return rpc.TLSHintNetwork{Network: m.Network, CA: m.cfg.RPCCA}
+}
 
 // Segments implements partition.SegmentSource. The broker must not be alone.
 func (m *Member) Segments(ctx context.Context, node int32, id record.PartitionID, request []byte) (io.ReadCloser, error) {
@@ -191,5 +194,5 @@ func (s *Settings) Visit(node int32, id *datadir.Identity, log *slog.Logger) (_ 
 	if err != nil {
 		return nil, nil, err
 	}
-	return rpc.Advised{Network: n, CA: s.RPCCA}, n.Close, nil
+	return rpc.TLSHintNetwork{Network: n, CA: s.RPCCA}, n.Close, nil
 }

@@ -36,12 +36,12 @@ func (n *Network) acceptLoop() {
 // admit starts the loops of a connection. If too many have not authenticated yet, it closes an
 // older one.
 func (n *Network) admit(nc net.Conn) {
-	v := n.entrance.enter(nc)
+	v := n.handshakeLimiter.enter(nc)
 	n.loops.Go(func() { n.serve(v) })
 }
 
 // serve runs an accepted connection until it ends.
-func (n *Network) serve(v *visitor) {
+func (n *Network) serve(v *pendingConn) {
 	nc := v.nc
 	// Track the connection before the handshake, so that Close can interrupt the handshake.
 	n.track(nc, nil)
@@ -68,7 +68,7 @@ func (n *Network) serve(v *visitor) {
 	if p := n.peer(c.theirs.node); p != nil && c.link != linkAsk {
 		// Without TLS, anyone can claim the node id of a peer, so only TLS earns reserved places.
 		if c.secure() {
-			n.entrance.reserve(nc)
+			n.handshakeLimiter.reserve(nc)
 		}
 		p.seen(c.theirs.boot)
 	}
@@ -76,13 +76,13 @@ func (n *Network) serve(v *visitor) {
 }
 
 // welcome is the acceptor's side of TLS and hellos.
-func (n *Network) welcome(v *visitor) (*conn, error) {
+func (n *Network) welcome(v *pendingConn) (*conn, error) {
 	if err := v.nc.SetDeadline(time.Now().Add(n.cfg.helloTimeout)); err != nil {
 		return nil, err
 	}
-	// TLS and plaintext share the port. The first byte shows which one the dialer uses, and begunConn
+	// TLS and plaintext share the port. The first byte shows which one the dialer uses, and peekedConn
 	// returns that byte again to the next reader.
-	begun := &begunConn{Conn: v.nc, first: make([]byte, 1)}
+	begun := &peekedConn{Conn: v.nc, first: make([]byte, 1)}
 	if _, err := io.ReadFull(v.nc, begun.first); err != nil {
 		if op := (*net.OpError)(nil); errors.As(err, &op) {
 			err = op.Err // without the port, so that the log line is the same for all connections
@@ -127,7 +127,7 @@ func (n *Network) welcome(v *visitor) (*conn, error) {
 }
 
 // answerHello answers a broker's hello. It refuses the connection if the two cannot work together.
-func (n *Network) answerHello(nc net.Conn, theirs *hello, v *visitor) (version uint16, err error) {
+func (n *Network) answerHello(nc net.Conn, theirs *hello, v *pendingConn) (version uint16, err error) {
 	ours := n.hello(theirs.link, -1)
 	version, refusal := agree(&ours, theirs)
 	// place comes last, so that a connection that is refused for another reason is not counted.
@@ -159,7 +159,7 @@ func (n *Network) answerHello(nc net.Conn, theirs *hello, v *visitor) (version u
 // place counts a connection against ConnectionsMax, and reports whether it is within the limit. The
 // links of a known broker are never refused. There is one connection for each at most, so no other
 // client can keep such a broker out.
-func (n *Network) place(theirs *hello, v *visitor) bool {
+func (n *Network) place(theirs *hello, v *pendingConn) bool {
 	if theirs.link != linkAsk && n.peer(theirs.node) != nil {
 		return true
 	}

@@ -22,13 +22,13 @@ func TestPeerThatWasGivenUpIsToldSo(t *testing.T) {
 		told++
 		p.beat(c, kindPong, beat{at: uint64(n.now()), now: told, hears: hears})
 	}
-	p.pulse.connect(7)
+	p.failureDetector.connect(7)
 	pong(true)
 	if !p.hears(7) || !n.Answers(2, time.Minute) || n.Answers(2, 0) {
 		t.Error("a peer that answers does not count as such")
 	}
 	p.unreachable()
-	p.pulse.connect(7)
+	p.failureDetector.connect(7)
 	if p.hears(7) {
 		t.Error("a peer that was given up is not told")
 	}

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// asked tracks the calls and streams that this broker has started on a connection.
-type asked struct {
+// outboundCalls tracks the calls and streams that this broker has started on a connection.
+type outboundCalls struct {
 	slots chan struct{} // limits the current ones
 
 	mu      sync.Mutex // guards what follows
@@ -19,13 +19,13 @@ type asked struct {
 	err     error // the connection ended
 }
 
-func (a *asked) init(max int) {
+func (a *outboundCalls) init(max int) {
 	a.slots = make(chan struct{}, max)
 	a.calls, a.streams = map[uint64]chan reply{}, map[uint64]*streamReader{}
 }
 
 // enter waits for a slot.
-func (a *asked) enter(ctx context.Context) error {
+func (a *outboundCalls) enter(ctx context.Context) error {
 	// Try without ctx first. If both cases were ready, select could report ErrBusy despite a free slot.
 	select {
 	case a.slots <- struct{}{}:
@@ -40,9 +40,9 @@ func (a *asked) enter(ctx context.Context) error {
 	}
 }
 
-func (a *asked) leave() { <-a.slots }
+func (a *outboundCalls) leave() { <-a.slots }
 
-func (a *asked) addCall() (uint64, chan reply, error) {
+func (a *outboundCalls) addCall() (uint64, chan reply, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.err != nil {
@@ -54,14 +54,14 @@ func (a *asked) addCall() (uint64, chan reply, error) {
 	return a.last, ch, nil
 }
 
-func (a *asked) removeCall(id uint64) {
+func (a *outboundCalls) removeCall(id uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	delete(a.calls, id)
 }
 
 // answer passes an answer to its caller, if the caller is still waiting.
-func (a *asked) answer(r reply) {
+func (a *outboundCalls) answer(r reply) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if ch := a.calls[r.id]; ch != nil {
@@ -72,7 +72,7 @@ func (a *asked) answer(r reply) {
 }
 
 // fail ends all calls and streams, because the connection has ended.
-func (a *asked) fail(err error) {
+func (a *outboundCalls) fail(err error) {
 	a.mu.Lock()
 	a.err = fmt.Errorf("%w: %w", ErrLost, err)
 	streams := a.streams
@@ -87,7 +87,7 @@ func (a *asked) fail(err error) {
 	}
 }
 
-func (a *asked) lost() error {
+func (a *outboundCalls) lost() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.err
@@ -148,27 +148,27 @@ func (c *conn) call(ctx context.Context, m Method, body []byte) ([]byte, error) 
 
 // sayCancel tells the other end that the caller no longer waits.
 func (c *conn) sayCancel(id uint64) {
-	p := part{id: id}
+	p := streamFrame{id: id}
 	// A connection that ended needs no cancel.
 	_ = c.out.put(c.ctx, true, func(b []byte) []byte { return p.appendTo(b, kindCancel) })
 }
 
-// served tracks the calls and streams that this broker answers on a connection.
-type served struct {
+// inboundCalls tracks the calls and streams that this broker answers on a connection.
+type inboundCalls struct {
 	mu      sync.Mutex // guards what follows
-	running map[uint64]*serving
+	running map[uint64]*inboundCall
 }
 
-// serving is a call or stream that a handler is working on.
-type serving struct {
+// inboundCall is a call or stream that a handler is working on.
+type inboundCall struct {
 	cancel context.CancelFunc
 	stream *streamWriter // nil for a call
 }
 
-func (s *served) init() { s.running = map[uint64]*serving{} }
+func (s *inboundCalls) init() { s.running = map[uint64]*inboundCall{} }
 
 // add records a request. It returns false if max requests are running or the id is in use.
-func (s *served) add(id uint64, r *serving, max int) bool {
+func (s *inboundCalls) add(id uint64, r *inboundCall, max int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.running) >= max || s.running[id] != nil {
@@ -178,14 +178,14 @@ func (s *served) add(id uint64, r *serving, max int) bool {
 	return true
 }
 
-func (s *served) remove(id uint64) {
+func (s *inboundCalls) remove(id uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.running, id)
 }
 
 // part handles a cancel or a credit. Its call or stream may have ended.
-func (s *served) part(k kind, p part) {
+func (s *inboundCalls) part(k kind, p streamFrame) {
 	s.mu.Lock()
 	r := s.running[p.id]
 	s.mu.Unlock()
@@ -198,7 +198,7 @@ func (s *served) part(k kind, p part) {
 	}
 }
 
-func (s *served) fail() {
+func (s *inboundCalls) fail() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, r := range s.running {
@@ -222,7 +222,7 @@ func (c *conn) serve(k kind, req request) {
 		return
 	}
 	ctx, cancel := withTimeout(c.ctx, req.timeout)
-	r := &serving{cancel: cancel}
+	r := &inboundCall{cancel: cancel}
 	if k == kindOpen {
 		r.stream = newStreamWriter(ctx, c, req.id, int(min(req.window, math.MaxInt32)))
 	}

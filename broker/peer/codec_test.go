@@ -72,11 +72,11 @@ func samples() map[string][]byte {
 		"call":     (&request{id: 1, method: 2, timeout: 3, body: []byte("request")}).appendTo(nil, kindCall),
 		"answer":   (&reply{id: 1, body: []byte("answer")}).appendTo(nil, kindAnswer),
 		"refusal":  (&reply{id: 1, code: CodeBusy, body: []byte("too many")}).appendTo(nil, kindAnswer),
-		"cancel":   (&part{id: 1}).appendTo(nil, kindCancel),
+		"cancel":   (&streamFrame{id: 1}).appendTo(nil, kindCancel),
 		"open":     (&request{id: 2, method: 3, window: 1 << 20, body: []byte("segment")}).appendTo(nil, kindOpen),
-		"data":     (&part{id: 2, data: []byte("bytes")}).appendTo(nil, kindData),
+		"data":     (&streamFrame{id: 2, data: []byte("bytes")}).appendTo(nil, kindData),
 		"end":      (&reply{id: 2}).appendTo(nil, kindEnd),
-		"credit":   (&part{id: 2, credit: 512}).appendTo(nil, kindCredit),
+		"credit":   (&streamFrame{id: 2, credit: 512}).appendTo(nil, kindCredit),
 	}
 }
 
@@ -263,7 +263,7 @@ func FuzzParts(f *testing.F) {
 			same("reply", r.appendTo(nil, kindAnswer))
 		}
 		for _, k := range []kind{kindCancel, kindCredit, kindData} {
-			if p, err := decodePart(b, k); err == nil {
+			if p, err := decodeStreamFrame(b, k); err == nil {
 				same("part", p.appendTo(nil, k))
 			}
 		}

@@ -60,8 +60,8 @@ type conn struct {
 	out     *outbox
 	sent    *counters
 	got     *counters
-	asked   asked  // calls and streams of this end
-	serving served // calls and streams of the other end
+	asked   outboundCalls // calls and streams of this end
+	serving inboundCalls  // calls and streams of the other end
 
 	ctx    context.Context // ends with the connection
 	cancel context.CancelFunc
@@ -396,13 +396,13 @@ func (c *conn) dispatch(h header, b []byte) error {
 		}
 		return err
 	case kindData:
-		p, err := decodePart(b, h.kind)
+		p, err := decodeStreamFrame(b, h.kind)
 		if err == nil {
 			err = c.asked.data(p)
 		}
 		return err
 	case kindCancel, kindCredit:
-		p, err := decodePart(b, h.kind)
+		p, err := decodeStreamFrame(b, h.kind)
 		if err == nil {
 			c.serving.part(h.kind, p)
 		}

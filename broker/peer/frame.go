@@ -156,14 +156,14 @@ func decodeReply(b []byte) (reply, error) {
 	return reply{id: binary.BigEndian.Uint64(b), code: Code(binary.BigEndian.Uint16(b[8:])), body: b[replyFixed:]}, nil
 }
 
-// part is a piece of a stream, a credit for one, or a cancellation.
-type part struct {
+// streamFrame is a piece of a stream, a credit for one, or a cancellation.
+type streamFrame struct {
 	id     uint64
 	credit uint32 // of a credit
 	data   []byte // of a piece
 }
 
-func (p *part) appendTo(b []byte, k kind) []byte {
+func (p *streamFrame) appendTo(b []byte, k kind) []byte {
 	at := len(b)
 	b = begin(b, k)
 	b = binary.BigEndian.AppendUint64(b, p.id)
@@ -175,11 +175,11 @@ func (p *part) appendTo(b []byte, k kind) []byte {
 	return b
 }
 
-func decodePart(b []byte, k kind) (part, error) {
+func decodeStreamFrame(b []byte, k kind) (streamFrame, error) {
 	if len(b) < 8 || k == kindCredit && len(b) < 12 {
-		return part{}, fmt.Errorf("%w: frame of kind %d has %d bytes", errFormat, k, len(b))
+		return streamFrame{}, fmt.Errorf("%w: frame of kind %d has %d bytes", errFormat, k, len(b))
 	}
-	p := part{id: binary.BigEndian.Uint64(b)}
+	p := streamFrame{id: binary.BigEndian.Uint64(b)}
 	switch k {
 	case kindCredit:
 		p.credit = binary.BigEndian.Uint32(b[8:])

@@ -168,7 +168,7 @@ func (l *link) dial() (*conn, error) {
 		return nil, fmt.Errorf("connect to node %d at %s: %w", l.p.node, addr, err)
 	}
 	l.logged = ""
-	l.p.n.entrance.reserve(c.nc)
+	l.p.n.handshakeLimiter.reserve(c.nc)
 	l.sent.connects.Add(1)
 	l.conn.Store(c)
 	l.dialing, l.err = false, nil

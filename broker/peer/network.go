@@ -31,12 +31,12 @@ type Network struct {
 	peers atomic.Pointer[map[int32]*peer]
 	asks  chan struct{} // limits Ask
 
-	entrance   *entrance        // connections that have not authenticated
-	handshakes *handshake.Turns // of accepted connections
-	places     atomic.Int64     // authenticated connections that count against ConnectionsMax
-	lines      *loglimit.Lines
-	refused    atomic.Int64 // connections that were refused
-	stray      atomic.Int64 // Raft messages to brokers that are not peers
+	handshakeLimiter *handshakeLimiter  // connections that have not authenticated
+	handshakes       *handshake.Limiter // of accepted connections
+	places           atomic.Int64       // authenticated connections that count against ConnectionsMax
+	lines            *loglimit.Lines
+	refused          atomic.Int64 // connections that were refused
+	stray            atomic.Int64 // Raft messages to brokers that are not peers
 
 	handlersMu sync.RWMutex // guards what follows
 	calls      map[Method]CallHandler
@@ -75,8 +75,8 @@ func Open(cfg Config) (*Network, error) {
 	n := &Network{cfg: cfg, listener: listener, began: time.Now(), watch: newWatch(),
 		calls: map[Method]CallHandler{}, streams: map[Method]StreamHandler{},
 		asks:     make(chan struct{}, cfg.CallsMax),
-		accepted: map[net.Conn]*conn{}, counts: map[countKey]*flow{}, entrance: newEntrance(cfg.UnknownMax),
-		handshakes: handshake.NewTurns(), lines: loglimit.New(cfg.Log, time.Now)}
+		accepted: map[net.Conn]*conn{}, counts: map[countKey]*flow{}, handshakeLimiter: newHandshakeLimiter(cfg.UnknownMax),
+		handshakes: handshake.NewLimiter(), lines: loglimit.New(cfg.Log, time.Now)}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.peers.Store(&map[int32]*peer{})
 	if addr, ok := listener.Addr().(*net.TCPAddr); cfg.TLS == nil && ok && !addr.IP.IsLoopback() {

@@ -18,17 +18,17 @@ type peer struct {
 	// if a later heartbeat had hears unset.
 	answered atomic.Int64
 
-	mu      sync.Mutex // guards what follows
-	addr    string
-	pulse   pulse
-	up      bool
-	gaveUp  int64 // when the peer last went down
-	removed bool
-	linksAt int64 // when the append and request links had their last ping
+	mu              sync.Mutex // guards what follows
+	addr            string
+	failureDetector failureDetector
+	up              bool
+	gaveUp          int64 // when the peer last went down
+	removed         bool
+	linksAt         int64 // when the append and request links had their last ping
 }
 
 func newPeer(n *Network, node int32, addr string) *peer {
-	p := &peer{n: n, node: node, addr: addr, pulse: newPulse(int64(n.cfg.down())), linksAt: n.now()}
+	p := &peer{n: n, node: node, addr: addr, failureDetector: newFailureDetector(int64(n.cfg.down())), linksAt: n.now()}
 	p.ctx, p.cancel = context.WithCancel(n.ctx)
 	for k := range p.links {
 		p.links[k] = newLink(p, linkKind(k))
@@ -49,7 +49,7 @@ func (p *peer) remove() {
 	p.removed = true
 	if p.up {
 		p.up = false
-		p.n.watch.push(event{node: p.node, boot: p.pulse.boot})
+		p.n.watch.push(event{node: p.node, boot: p.failureDetector.boot})
 	}
 	p.mu.Unlock()
 	p.cancel()
@@ -83,11 +83,11 @@ func (p *peer) address() string {
 func (p *peer) connected(c *conn) {
 	p.mu.Lock()
 	// The peer has restarted. Report the old process as down before pulse forgets its boot id.
-	if p.up && p.pulse.boot != c.theirs.boot {
+	if p.up && p.failureDetector.boot != c.theirs.boot {
 		p.up = false
-		p.n.watch.push(event{node: p.node, boot: p.pulse.boot})
+		p.n.watch.push(event{node: p.node, boot: p.failureDetector.boot})
 	}
-	p.pulse.connect(c.theirs.boot)
+	p.failureDetector.connect(c.theirs.boot)
 	p.mu.Unlock()
 	p.ping(c)
 }
@@ -95,7 +95,7 @@ func (p *peer) connected(c *conn) {
 // unreachable notes that an attempt to open the control connection failed.
 func (p *peer) unreachable() {
 	p.mu.Lock()
-	p.pulse.fail()
+	p.failureDetector.fail()
 	down := p.judge()
 	p.mu.Unlock()
 	// reset takes link.mu, which comes before peer.mu in the lock order.
@@ -108,7 +108,7 @@ func (p *peer) unreachable() {
 // was restarted, seen closes the connections to the old process.
 func (p *peer) seen(boot uint64) {
 	p.mu.Lock()
-	restarted := p.pulse.boot != 0 && p.pulse.boot != boot
+	restarted := p.failureDetector.boot != 0 && p.failureDetector.boot != boot
 	p.mu.Unlock()
 	for _, l := range p.links {
 		if restarted {
@@ -125,16 +125,16 @@ func (p *peer) beat(c *conn, k kind, b beat) {
 	before := p.echoes(now)
 	// Only a pong on the dialed connection, from the current process, shows that this broker's pings
 	// arrive. A pong from the future cannot be the echo of one of them.
-	if k == kindPong && c.dialed && c.theirs.boot == p.pulse.boot && int64(b.at) <= now {
-		p.pulse.echo(int64(b.at))
+	if k == kindPong && c.dialed && c.theirs.boot == p.failureDetector.boot && int64(b.at) <= now {
+		p.failureDetector.echo(int64(b.at))
 		p.measure(now - int64(b.at))
 	}
 	// Pings and pongs on both control connections report the other direction.
-	p.pulse.say(c.theirs.boot, b.now, b.hears, now)
+	p.failureDetector.say(c.theirs.boot, b.now, b.hears, now)
 	switch {
 	case !b.hears:
 		p.answered.Store(0)
-	case k == kindPong && c.dialed && c.theirs.boot == p.pulse.boot:
+	case k == kindPong && c.dialed && c.theirs.boot == p.failureDetector.boot:
 		p.answered.Store(min(int64(b.at), now))
 	}
 	tell := !before && p.echoes(now)
@@ -160,7 +160,7 @@ func (p *peer) measure(rtt int64) {
 // judge recomputes whether the peer is up, and reports a change to the watchers. It returns true if
 // the peer just went down. The caller holds mu.
 func (p *peer) judge() (down bool) {
-	up := p.pulse.up(p.n.now()) && !p.removed
+	up := p.failureDetector.up(p.n.now()) && !p.removed
 	if up == p.up {
 		return false
 	}
@@ -168,7 +168,7 @@ func (p *peer) judge() (down bool) {
 	if !up {
 		p.gaveUp = p.n.now()
 	}
-	p.n.watch.push(event{node: p.node, boot: p.pulse.boot, up: up})
+	p.n.watch.push(event{node: p.node, boot: p.failureDetector.boot, up: up})
 	return !up
 }
 
@@ -176,20 +176,22 @@ func (p *peer) judge() (down bool) {
 // a peer that this broker considered down, however briefly, must answer a new ping before our
 // heartbeats set hears again. This matters because the peer may lead groups whose other replicas
 // have elected another leader. The caller holds mu.
-func (p *peer) echoes(now int64) bool { return p.pulse.roundTrip(now) && p.pulse.echoed >= p.gaveUp }
+func (p *peer) echoes(now int64) bool {
+	return p.failureDetector.roundTrip(now) && p.failureDetector.echoed >= p.gaveUp
+}
 
 // hears reports whether the process with this boot id answers our pings.
 func (p *peer) hears(boot uint64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.pulse.boot == boot && p.echoes(p.n.now())
+	return p.failureDetector.boot == boot && p.echoes(p.n.now())
 }
 
 func (p *peer) isUp() (uint64, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	// p.up can be one tick old, so check the deadlines again.
-	return p.pulse.boot, p.up && p.pulse.up(p.n.now())
+	return p.failureDetector.boot, p.up && p.failureDetector.up(p.n.now())
 }
 
 func (p *peer) ping(c *conn) {

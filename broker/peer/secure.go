@@ -19,13 +19,13 @@ var (
 	errOnlyPlain = errors.New("the connection uses TLS and this broker does not: set rpc-cert, rpc-key and rpc-ca on all brokers, or on none")
 )
 
-// begunConn is a connection of which the first bytes were read already.
-type begunConn struct {
+// peekedConn is a connection of which the first bytes were read already.
+type peekedConn struct {
 	net.Conn
 	first []byte
 }
 
-func (c *begunConn) Read(b []byte) (int, error) {
+func (c *peekedConn) Read(b []byte) (int, error) {
 	if len(c.first) > 0 {
 		n := copy(b, c.first)
 		c.first = c.first[n:]
@@ -36,7 +36,7 @@ func (c *begunConn) Read(b []byte) (int, error) {
 
 // answerTLS answers a dialer that uses TLS while this broker does not. The answer is not TLS, and
 // tells the dialer the reason.
-func (n *Network) answerTLS(nc *begunConn) error {
+func (n *Network) answerTLS(nc *peekedConn) error {
 	// Read the whole first record of the dialer. Otherwise the system resets the connection, and the
 	// answer is lost.
 	var record [5]byte // type, version, length

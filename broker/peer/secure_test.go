@@ -194,9 +194,9 @@ func TestHandshakesTakeTurns(t *testing.T) {
 // At the limit, an older connection goes: of the address that has the most, silent ones first.
 // Nobody takes the places of known brokers' addresses.
 func TestWhoHasToGo(t *testing.T) {
-	e := newEntrance(4)
+	e := newHandshakeLimiter(4)
 	gone, n := "", 0
-	enter := func(from, want string) *visitor {
+	enter := func(from, want string) *pendingConn {
 		t.Helper()
 		gone = ""
 		n++

@@ -79,7 +79,7 @@ func (s *streamReader) Read(b []byte) (int, error) {
 	for {
 		n, credit, err := s.take(b)
 		if credit > 0 {
-			p := part{id: s.id, credit: uint32(credit)}
+			p := streamFrame{id: s.id, credit: uint32(credit)}
 			// Credit bypasses the queue limit, so a full queue does not block Read.
 			_ = s.c.out.put(s.c.ctx, true, func(b []byte) []byte { return p.appendTo(b, kindCredit) })
 		}
@@ -175,7 +175,7 @@ func (s *streamReader) push(data []byte) error {
 	return nil
 }
 
-func (a *asked) addStream(s *streamReader) error {
+func (a *outboundCalls) addStream(s *streamReader) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.err != nil {
@@ -188,7 +188,7 @@ func (a *asked) addStream(s *streamReader) error {
 }
 
 // removeStream reports whether the stream was still open.
-func (a *asked) removeStream(id uint64) bool {
+func (a *outboundCalls) removeStream(id uint64) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	_, ok := a.streams[id]
@@ -196,7 +196,7 @@ func (a *asked) removeStream(id uint64) bool {
 	return ok
 }
 
-func (a *asked) streamOf(id uint64, remove bool) *streamReader {
+func (a *outboundCalls) streamOf(id uint64, remove bool) *streamReader {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	s := a.streams[id]
@@ -207,14 +207,14 @@ func (a *asked) streamOf(id uint64, remove bool) *streamReader {
 }
 
 // data passes a piece to its reader, if that still reads.
-func (a *asked) data(p part) error {
+func (a *outboundCalls) data(p streamFrame) error {
 	if s := a.streamOf(p.id, false); s != nil && len(p.data) > 0 {
 		return s.push(p.data)
 	}
 	return nil
 }
 
-func (a *asked) end(r reply) {
+func (a *outboundCalls) end(r reply) {
 	s := a.streamOf(r.id, true)
 	switch {
 	case s == nil:
@@ -250,7 +250,7 @@ func (s *streamWriter) Write(b []byte) (int, error) {
 		if err != nil {
 			return written, err
 		}
-		p := part{id: s.id, data: b[written : written+n]}
+		p := streamFrame{id: s.id, data: b[written : written+n]}
 		if err := s.c.out.put(s.ctx, false, func(b []byte) []byte { return p.appendTo(b, kindData) }); err != nil {
 			return written, err
 		}

@@ -51,7 +51,7 @@ func (b *wired) Send(ms []multiraft.Message) {
 
 // ledger is a machine that keeps its log.
 type ledger struct {
-	multiraft.Basic
+	multiraft.BaseStateMachine
 	b  *wired
 	id record.PartitionID
 
@@ -117,7 +117,7 @@ func (l *ledger) Commit(last record.Index) {
 		for l.terms[i].from > last {
 			i--
 		}
-		mark := journal.Mark{Index: last, Term: l.terms[i].term}
+		mark := journal.CheckpointMark{Index: last, Term: l.terms[i].term}
 		go func() { _ = l.b.host.Do(l.id, func(g *multiraft.Group) { g.Release(mark) }) }()
 	}
 }

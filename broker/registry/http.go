@@ -56,7 +56,7 @@ func (r *Registry) Handler(s Security) http.Handler { return &server{r, s} }
 func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	ctx, stop := context.WithTimeout(r.Context(), timeout)
 	defer stop()
-	httpserver.Decoded(r, new(schema.SwitchesOf(r)))
+	httpserver.Decoded(r, new(schema.ChangeOptionsOf(r)))
 	a, free, err := s.do(ctx, w, r)
 	defer free()
 	if err != nil {

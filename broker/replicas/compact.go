@@ -29,7 +29,7 @@ func (ps *Set) runCompaction(ctx context.Context) error {
 	if cfg.CompactionBytesPerSecond == 0 {
 		return nil
 	}
-	p := pace{bytesPerSecond: cfg.CompactionBytesPerSecond}
+	p := rateLimiter{bytesPerSecond: cfg.CompactionBytesPerSecond}
 	limits := &ps.Compaction
 	limits.KeysBytesMax, limits.Pace, limits.Settled = cfg.Memory/keysShare, p.wait, ps.settledEverywhere
 	limits.Salt = keysSalt
@@ -55,7 +55,7 @@ func (ps *Set) runBucketCompaction(ctx context.Context) error {
 	if cfg.CompactionBytesPerSecond == 0 || cfg.Bucket == nil {
 		return nil
 	}
-	p := pace{bytesPerSecond: cfg.CompactionBytesPerSecond}
+	p := rateLimiter{bytesPerSecond: cfg.CompactionBytesPerSecond}
 	limits := &partition.Compaction{KeysBytesMax: cfg.Memory / keysShare, Pace: p.wait, Settled: ps.trimmedEverywhere, Salt: keysSalt}
 	return cfg.Scheduler.Every(ctx, scheduler.Compact, compactEvery, func() {
 		for _, h := range ps.All() {
@@ -70,14 +70,14 @@ func keysSalt() (salt [16]byte) {
 	return salt
 }
 
-// pace limits the rate of one reader and writer.
-type pace struct {
+// rateLimiter limits the rate of one reader and writer.
+type rateLimiter struct {
 	bytesPerSecond int64
 	bucket         rate.Bucket
 }
 
 // wait blocks until the rate allows this many bytes more. For 0 it waits for inUsePause.
-func (p *pace) wait(ctx context.Context, bytes int64) error {
+func (p *rateLimiter) wait(ctx context.Context, bytes int64) error {
 	pause := inUsePause
 	if bytes > 0 {
 		pause = p.bucket.Take(time.Now(), float64(bytes), rate.Limit{PerSecond: float64(p.bytesPerSecond)})

@@ -32,11 +32,11 @@ type Dir struct {
 	sweepFailures sweepFailures
 	// pending are the replicas at which the segments loop looks in its next round. It looks at those in
 	// later once in laterEvery.
-	pending, later replicaSet
-	sealed         atomic.Bool // a replica has sealed a segment in this round of the segments loop
-	space          space
-	brake          brake
-	freeing        loglimit.Repeated // of FreeSpace
+	pending, later   replicaSet
+	sealed           atomic.Bool // a replica has sealed a segment in this round of the segments loop
+	space            diskSpace
+	producerThrottle producerThrottle
+	freeing          loglimit.RepeatFilter // of FreeSpace
 	// freedLogged is when FreeSpace last logged that it removed segments, freeFailed when it last
 	// failed.
 	freedLogged, freeFailed time.Time
@@ -44,7 +44,7 @@ type Dir struct {
 
 // OpenDisks opens the file system of each locked directory. wrap may be nil; tests use it for a bad
 // disk.
-func OpenDisks(locked *datadir.Locked, wrap func(disk.FS) disk.FS, log *slog.Logger) (all []*Dir, _ error) {
+func OpenDisks(locked *datadir.LockedDirs, wrap func(disk.FS) disk.FS, log *slog.Logger) (all []*Dir, _ error) {
 	for _, d := range locked.Dirs {
 		local, err := disk.NewOS(d.Path, log)
 		if err != nil {
@@ -84,7 +84,7 @@ type Dirs struct {
 	// recovered is what each journal had when it was opened, nil after Start.
 	recovered [][]journal.Group
 	// interrupted are the moves between directories that the last stop cut off.
-	interrupted []dirmove.Interrupted
+	interrupted []dirmove.InterruptedMove
 	dead        chan error        // gets the error of the first journal that fails
 	memory      *multiraft.Memory // of the entries in all directories, nil until Start
 	// braking is true while a directory limits its producers, so that other requests take no lock.

@@ -44,8 +44,8 @@ const (
 	steadyAfter = time.Minute
 )
 
-// space is the disk space of a data directory, as last read. It is safe for concurrent use.
-type space struct {
+// diskSpace is the disk space of a data directory, as last read. It is safe for concurrent use.
+type diskSpace struct {
 	mu          sync.Mutex
 	free, total int64     // bytes; 0 and 0 before the first look
 	fullAt      time.Time // when the disk was last seen full
@@ -54,26 +54,26 @@ type space struct {
 }
 
 // bound returns a share of the disk, at most bytesMax.
-func (s *space) bound(share float64, bytesMax int64) int64 {
+func (s *diskSpace) bound(share float64, bytesMax int64) int64 {
 	return min(int64(share*float64(s.total)), bytesMax)
 }
 
 // TightBytes returns the free space below which a disk of total bytes runs short of space.
 func TightBytes(total int64) int64 {
-	s := space{total: total}
+	s := diskSpace{total: total}
 	return s.bound(tightShare, tightBytesMax)
 }
 
 // SpareBytes returns the free space below which the key indexes of tables are deleted.
 func SpareBytes(total int64) int64 {
-	s := space{total: total}
+	s := diskSpace{total: total}
 	return s.bound(spareShare, spareBytesMax)
 }
 
 // look stores what the file system reports. journalFull means that the journal refuses entries. It
 // also does that when segments are written too slowly, so it counts only if a new journal file has
 // no room.
-func (s *space) look(now time.Time, free, total int64, journalFull bool) {
+func (s *diskSpace) look(now time.Time, free, total int64, journalFull bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.free, s.total = free, total
@@ -87,14 +87,14 @@ func (s *space) look(now time.Time, free, total int64, journalFull bool) {
 }
 
 // refused records that a write has found no space.
-func (s *space) refused(now time.Time) {
+func (s *diskSpace) refused(now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.fullAt = now
 }
 
 // state returns what the controller needs to know.
-func (s *space) state(now time.Time) cluster.Space {
+func (s *diskSpace) state(now time.Time) cluster.Space {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch ago := now.Sub(s.fullAt); {
@@ -107,7 +107,7 @@ func (s *space) state(now time.Time) cluster.Space {
 }
 
 // read returns the free and total bytes at the last look.
-func (s *space) read() (free, total int64) {
+func (s *diskSpace) read() (free, total int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.free, s.total
@@ -115,7 +115,7 @@ func (s *space) read() (free, total int64) {
 
 // lacks returns how many bytes should be freed, 0 if none. That is a tenth of the limit more than
 // needed: the disk of an endless topic stays at its limit, and each round lists all its segments.
-func (s *space) lacks() int64 {
+func (s *diskSpace) lacks() int64 {
 	free, total := s.read()
 	if tight := TightBytes(total); free < tight {
 		return tight + tight/10 - free
@@ -124,7 +124,7 @@ func (s *space) lacks() int64 {
 }
 
 // problem describes a disk that is full or nearly full, and returns "" for others.
-func (s *space) problem(now time.Time) string {
+func (s *diskSpace) problem(now time.Time) string {
 	full := s.state(now) == cluster.SpaceFull
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -145,7 +145,7 @@ func (ds *Dirs) watchSpace(ctx context.Context) error {
 		for _, d := range ds.all {
 			d.look(time.Now())
 			limit := producerLimit(d.space.read())
-			d.brake.limit.Store(limit)
+			d.producerThrottle.limit.Store(limit)
 			braking = braking || limit > 0
 		}
 		ds.braking.Store(braking)

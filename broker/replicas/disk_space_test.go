@@ -14,7 +14,7 @@ import (
 func TestSpaceOfDisk(t *testing.T) {
 	const total = 100 << 30
 	now := time.Unix(1_000_000, 0)
-	var s space
+	var s diskSpace
 	for _, step := range []struct {
 		after   time.Duration
 		freeGiB float64
@@ -43,7 +43,7 @@ func TestSpaceOfDisk(t *testing.T) {
 		}
 	}
 	// On a small disk the journal finds no space for its next file long before the bound.
-	small := space{}
+	small := diskSpace{}
 	small.look(now, journal.FileBytesDefault/2, 700<<20, true)
 	if got := small.state(now); got != cluster.SpaceFull {
 		t.Errorf("a journal without space for a file: %v", got)

@@ -12,7 +12,7 @@
 //	dirs.go            which data directory has which replica, and where a new one is placed
 //	set.go             the open replicas
 //	sync.go, sweep.go  open, configure and remove replicas until they match the view
-//	set_aside.go       replicas that cannot be opened
+//	offline_set.go       replicas that cannot be opened
 //	move.go            the queue of moves between data directories; package dirmove has the protocol
 //	jobs.go            the loops that write segments, apply retention, repair, compact and free space
 //	shared_files.go    the loop that frees what segments have left in shared files

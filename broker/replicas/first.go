@@ -14,7 +14,7 @@ var ErrNoStart = errors.New("a mounted partition waits for the bucket")
 // first returns what a replica begins with if the journal does not have it, nil for an empty log.
 // All replicas that found a group must begin with the same state. One that joins gets it from its
 // leader.
-func (ps *Set) first(r *absent, id record.PartitionID) (*partition.Restored, error) {
+func (ps *Set) first(r *missingReplica, id record.PartitionID) (*partition.RestoredState, error) {
 	if !r.mounted || ps.dirs.known(id) || r.topic.Partitions[r.number].Joining() {
 		return ps.cfg.Restored(id), nil
 	}

@@ -69,10 +69,10 @@ func (ps *Set) freeIn(ctx context.Context, d *Dir) {
 	}
 }
 
-// spare is a segment that can be removed from the disk, since the bucket has it.
-type spare struct {
+// evictableSegment is a segment that can be removed from the disk, since the bucket has it.
+type evictableSegment struct {
 	of *Replica
-	partition.Spare
+	partition.EvictableSegment
 	// unread: a table has yet to read its records from this replica.
 	unread bool
 }
@@ -81,7 +81,7 @@ type spare struct {
 // belong to, until need bytes are free. Segments that a table has yet to read go last: the table
 // then reads them from the bucket, which is slower.
 func (ps *Set) FreeSegments(ctx context.Context, d *Dir, need int64) (freed int64, err error) {
-	return freeOldest(ctx, ps.sparesIn(d), need, func(s spare) (int64, error) { return s.free(ctx) })
+	return freeOldest(ctx, ps.sparesIn(d), need, func(s evictableSegment) (int64, error) { return s.free(ctx) })
 }
 
 // NextToFree returns the replica whose segment FreeSegments tries first, nil if there is none.
@@ -93,8 +93,8 @@ func (ps *Set) NextToFree(d *Dir) *Replica {
 }
 
 // sparesIn returns the segments of a directory that may be removed, in the order of their removal.
-func (ps *Set) sparesIn(d *Dir) []spare {
-	var spares []spare
+func (ps *Set) sparesIn(d *Dir) []evictableSegment {
+	var spares []evictableSegment
 	for _, h := range ps.In(d) {
 		own := h.Spares()
 		if len(own) == 0 {
@@ -107,7 +107,7 @@ func (ps *Set) sparesIn(d *Dir) []spare {
 			// before.
 			newest = max(newest, s.Newest)
 			s.Newest = newest
-			spares = append(spares, spare{h, s, read && s.Next > tableEnd})
+			spares = append(spares, evictableSegment{h, s, read && s.Next > tableEnd})
 		}
 	}
 	slices.SortStableFunc(spares, compareSpares)
@@ -119,7 +119,7 @@ func (ps *Set) sparesIn(d *Dir) []spare {
 const busyTries, busyPause = 4, 20 * time.Millisecond
 
 // free removes the segment, and returns how many bytes that has freed.
-func (s spare) free(ctx context.Context) (int64, error) {
+func (s evictableSegment) free(ctx context.Context) (int64, error) {
 	for try := 1; ; try++ {
 		n, err := s.of.FreeBefore(ctx, s.Next)
 		if n > 0 || err != nil || try == busyTries {
@@ -134,7 +134,7 @@ func (s spare) free(ctx context.Context) (int64, error) {
 }
 
 // compareSpares orders segments as they are removed.
-func compareSpares(x, y spare) int {
+func compareSpares(x, y evictableSegment) int {
 	switch {
 	case x.unread == y.unread:
 		return cmp.Compare(x.Newest, y.Newest)
@@ -160,7 +160,7 @@ const freeErrorsMax = 5
 
 // freeOldest calls free for each segment in turn until need bytes are free. If the bucket does not
 // answer, the round ends: the next partition would only wait for it as well.
-func freeOldest(ctx context.Context, spares []spare, need int64, free func(spare) (int64, error)) (freed int64, err error) {
+func freeOldest(ctx context.Context, spares []evictableSegment, need int64, free func(evictableSegment) (int64, error)) (freed int64, err error) {
 	kept := map[*Replica]bool{} // partitions that must keep the rest
 	var errs []error
 	for _, s := range spares {

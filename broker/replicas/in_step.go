@@ -17,9 +17,9 @@ const (
 	StepEntries = 1000
 )
 
-// followersInStep are the brokers whose replica keeps up with the leader, as the group last
+// inSyncFollowers are the brokers whose replica keeps up with the leader, as the group last
 // answered.
-type followersInStep struct {
+type inSyncFollowers struct {
 	mu    sync.Mutex // guards what follows
 	asked time.Time
 	nodes map[int32]bool
@@ -55,7 +55,7 @@ func keepsUp(g *multiraft.Group, m *multiraft.Member) bool {
 }
 
 // update runs on the group's loop.
-func (s *followersInStep) update(g *multiraft.Group, p *cluster.Partition) {
+func (s *inSyncFollowers) update(g *multiraft.Group, p *cluster.Partition) {
 	nodes := map[int32]bool{}
 	for _, m := range g.Members() {
 		if node, ok := p.NodeOf(m.Replica); ok && keepsUp(g, &m) {

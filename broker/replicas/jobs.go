@@ -73,7 +73,7 @@ func (ps *Set) retain(ctx context.Context) error {
 }
 
 // stepped logs the result of a job's step for one partition, if it is worth a line.
-func (ps *Set) stepped(ctx context.Context, h *Replica, step string, t *loglimit.Repeated, err error) {
+func (ps *Set) stepped(ctx context.Context, h *Replica, step string, t *loglimit.RepeatFilter, err error) {
 	if ctx.Err() != nil {
 		return
 	}

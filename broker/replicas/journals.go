@@ -70,7 +70,7 @@ func openJournals(cfg *DirsConfig, dirs []*Dir) (*Dirs, error) {
 	if err := reading.Wait(); err != nil {
 		return nil, err
 	}
-	var moves []dirmove.Interrupted
+	var moves []dirmove.InterruptedMove
 	if len(dirs) > 1 {
 		var err error
 		if moves, err = dirmove.Recover(movable(dirs), recovered); err != nil {
@@ -163,7 +163,7 @@ func (ds *Dirs) Start() error {
 
 // endMoves ends the moves that a start has found, many at a time, so that they share the flushes of
 // the journals. There may be thousands if the broker was emptying a disk.
-func endMoves(dirs []*Dir, all []dirmove.Interrupted) error {
+func endMoves(dirs []*Dir, all []dirmove.InterruptedMove) error {
 	places := movable(dirs)
 	for i := range places {
 		if err := places[i].Sweep(); err != nil {

@@ -48,7 +48,7 @@ type move struct {
 	to      *Dir
 	running atomic.Pointer[dirmove.Move] // nil until it begins
 	// noted is the arrival that makes the next start continue the move. Only run uses it.
-	noted *dirmove.Arrival
+	noted *dirmove.IntentFile
 
 	// off: the move was canceled. stop cancels it if it has begun. Guarded by moves.mu.
 	off  bool
@@ -164,7 +164,7 @@ func (m *Moves) writeArrival(mv *move) {
 	if mv.noted != nil || err != nil || h.on == mv.to {
 		return
 	}
-	a := dirmove.NewArrival(h.ID(), h.folder, h.on.ID)
+	a := dirmove.NewIntentFile(h.ID(), h.folder, h.on.ID)
 	if err := a.Write(mv.to.Disk); err == nil {
 		mv.noted = &a
 	}
@@ -341,9 +341,9 @@ type haltable struct {
 }
 
 // Halt implements dirmove.Groups.
-func (g haltable) Halt(id record.PartitionID) (halted *multiraft.Halted, err error) {
+func (g haltable) Halt(id record.PartitionID) (halted *multiraft.HaltedReplica, err error) {
 	type result struct {
-		halted *multiraft.Halted
+		halted *multiraft.HaltedReplica
 		err    error
 	}
 	done := make(chan result, 1)

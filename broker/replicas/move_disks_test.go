@@ -385,7 +385,7 @@ func TestStartWithManyMovesUnderWay(t *testing.T) {
 	const moves = 500
 	var syncing, most atomic.Int32
 	for i := range moves {
-		a := dirmove.NewArrival(record.PartitionID{Topic: record.TopicID{9}, Partition: int32(i)},
+		a := dirmove.NewIntentFile(record.PartitionID{Topic: record.TopicID{9}, Partition: int32(i)},
 			fmt.Sprint(datadir.PartitionsDir, "/many-", i), datadir.DiskID{1})
 		if err := a.Write(mem[1]); err != nil {
 			t.Fatal(err)
@@ -465,7 +465,7 @@ func TestBrokerEndsWhileAReplicaIsHalted(t *testing.T) {
 func TestStartDoesNotMoveARemovedReplica(t *testing.T) {
 	t.Parallel()
 	mem := [2]*disk.Mem{disk.NewMem(0), disk.NewMem(0)}
-	a := dirmove.NewArrival(record.PartitionID{Topic: record.TopicID{9}}, datadir.PartitionsDir+"/removed-0", datadir.DiskID{1})
+	a := dirmove.NewIntentFile(record.PartitionID{Topic: record.TopicID{9}}, datadir.PartitionsDir+"/removed-0", datadir.DiskID{1})
 	if err := a.Write(mem[1]); err != nil {
 		t.Fatal(err)
 	}

@@ -12,7 +12,7 @@ import (
 // Shows that the lag of a follower that stands still grows with the log, and ends when it catches
 // up.
 func TestFollowerLagFollowsTheLog(t *testing.T) {
-	f := followers{behind: map[follower]standing{}}
+	f := followers{behind: map[follower]followerProgress{}}
 	var id record.PartitionID
 	for _, step := range []struct{ match, committed record.Index }{{5, 8}, {5, 20}, {19, 21}, {21, 21}} {
 		f.look(id, []multiraft.Member{{Replica: 2, Match: step.match, Active: true}}, step.committed, time.Time{})

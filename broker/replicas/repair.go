@@ -81,13 +81,13 @@ func (r *repairer) repair(ctx context.Context) {
 	}
 }
 
-// Unrepaired has the replicas whose damaged segments the last round has failed to repair.
-type Unrepaired struct {
+// RepairFailures has the replicas whose damaged segments the last round has failed to repair.
+type RepairFailures struct {
 	found atomic.Pointer[[]problem.Problem]
 }
 
 // Problems returns one problem for each such replica.
-func (u *Unrepaired) Problems() []problem.Problem {
+func (u *RepairFailures) Problems() []problem.Problem {
 	if found := u.found.Load(); found != nil {
 		return slices.Clone(*found)
 	}

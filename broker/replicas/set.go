@@ -32,12 +32,12 @@ type Replica struct {
 	bucket                         atomic.Bool
 	on                             *Dir   // the data directory that it is in
 	folder                         string // in that directory
-	followers                      followersInStep
+	followers                      inSyncFollowers
 	archived                       bool // its segments are uploaded to the bucket
 	compacted                      bool // its reader of the bucket expects compaction
-	compactingBucket               loglimit.Repeated
-	writing, retaining             loglimit.Repeated // of the loops that write segments and apply retention
-	mending, scrubbing, compacting loglimit.Repeated // of the loops that repair and compact
+	compactingBucket               loglimit.RepeatFilter
+	writing, retaining             loglimit.RepeatFilter // of the loops that write segments and apply retention
+	mending, scrubbing, compacting loglimit.RepeatFilter // of the loops that repair and compact
 }
 
 // Config is what the replicas of a broker need from the rest of it.
@@ -64,9 +64,9 @@ type Config struct {
 	// does.
 	Pin func(record.PartitionID) (record.Offset, bool)
 	// Restored returns what a partition begins with after a restore, nil for all others.
-	Restored func(record.PartitionID) *partition.Restored
+	Restored func(record.PartitionID) *partition.RestoredState
 	// Mounted reads from the bucket what a partition of a mounted topic begins with.
-	Mounted func(topic string, id record.PartitionID) (*partition.Restored, error)
+	Mounted func(topic string, id record.PartitionID) (*partition.RestoredState, error)
 	// Look is called when Sync has to run although the view has not changed.
 	Look func()
 	// Started is when the broker began to start. LeaderlessFor is for tests (0: leaderlessFor).
@@ -135,8 +135,8 @@ type Set struct {
 	Moves      *Moves
 	followers  followers
 	catchUp    catchUp
-	Aside      *SetAside
-	Unrepaired Unrepaired
+	Aside      *OfflineSet
+	Unrepaired RepairFailures
 
 	// Leads has the changes of leadership that the broker has not handled yet.
 	Leads Leaderships
@@ -181,9 +181,9 @@ func New(cfg Config) *Set {
 		Leads:  NewLeaderships(),
 		byID:   map[record.PartitionID]*Replica{}, haltedMoves: map[record.PartitionID]*haltedMove{}, leaving: map[record.PartitionID]*Replica{},
 	}
-	ps.followers.behind = map[follower]standing{}
+	ps.followers.behind = map[follower]followerProgress{}
 	ps.Moves = newMoves(ps)
-	ps.Aside = &SetAside{ps: ps, all: map[record.PartitionID]unopened{}}
+	ps.Aside = &OfflineSet{ps: ps, all: map[record.PartitionID]offlineReplica{}}
 	// In a cluster of one there is no leader to catch up with, so the broker is ready at once.
 	ps.catchUp.done.Store(cfg.Network == nil)
 	return ps

@@ -60,7 +60,7 @@ type sharedFiles struct {
 }
 
 func (s sharedFiles) run(ctx context.Context) error {
-	var failing loglimit.Repeated
+	var failing loglimit.RepeatFilter
 	return loop.Every(ctx, sweepEvery, func() {
 		err := s.sweep(ctx, shared.Paced)
 		if err == nil || ctx.Err() != nil {
@@ -82,11 +82,12 @@ func (s sharedFiles) sweep(ctx context.Context, u shared.Urgency) error {
 		}
 	}
 	folders := sync.OnceValues(s.folders)
-	return s.d.sweeper.Sweep(ctx, time.Now(), func(id record.PartitionID) (shared.Needed, error) { return s.needs(id, folders) }, u)
+	return s.d.sweeper.Sweep(ctx, time.Now(), func(id record.PartitionID) (shared.ReferencedRanges, error) { return s.needs(id, folders) }, u)
 }
 
-// needs is the directory's shared.Needs. folders returns the partitions that have a folder.
-func (s sharedFiles) needs(id record.PartitionID, folders func() (map[record.PartitionID]bool, error)) (shared.Needed, error) {
+// needs is the directory's shared.ReferencesFunc. folders returns the partitions that have a
+// folder.
+func (s sharedFiles) needs(id record.PartitionID, folders func() (map[record.PartitionID]bool, error)) (shared.ReferencedRanges, error) {
 	if s.ps.cfg.Fault.SweepSetAside {
 		if there, err := folders(); err == nil && !there[id] {
 			return nil, nil

@@ -31,16 +31,16 @@ const (
 
 // producerLimit returns the bytes per second that producers may write to a disk, 0 for no limit.
 func producerLimit(free, total int64) int64 {
-	s := space{total: total}
+	s := diskSpace{total: total}
 	if total <= 0 || free >= s.bound(nearlyShare, nearlyBytesMax) {
 		return 0
 	}
 	return max((free-s.bound(fullShare, fullBytesMax))/int64(spaceLasts/time.Second), producerBytesMin)
 }
 
-// brake decides how long the producers of one disk wait. It reads no clock, and is safe for
-// concurrent use.
-type brake struct {
+// producerThrottle decides how long the producers of one disk wait. It reads no clock, and is safe
+// for concurrent use.
+type producerThrottle struct {
 	limit   atomic.Int64 // bytes per second; 0 is no limit
 	delayed atomic.Int64 // for how long producers had to wait, in nanoseconds
 
@@ -49,7 +49,7 @@ type brake struct {
 }
 
 // delay counts produced bytes, and returns how long their producer waits.
-func (b *brake) delay(now time.Time, bytes int) time.Duration {
+func (b *producerThrottle) delay(now time.Time, bytes int) time.Duration {
 	limit := b.limit.Load()
 	if limit == 0 {
 		return 0
@@ -73,5 +73,5 @@ func (ds *Dirs) ProduceDelay(id record.PartitionID, bytes int) time.Duration {
 	if d == nil {
 		return 0
 	}
-	return d.brake.delay(time.Now(), bytes)
+	return d.producerThrottle.delay(time.Now(), bytes)
 }

@@ -27,7 +27,7 @@ func TestProducerLimitFollowsFreeSpace(t *testing.T) {
 // below that rate either.
 func TestSlowedProducerMeetsTheRateOfFreeing(t *testing.T) {
 	const total, batch, freedPerSecond, seconds = 10 << 30, 1 << 20, 10 << 20, 600
-	var b brake
+	var b producerThrottle
 	began := time.Unix(1_000_000, 0)
 	now, written := began, int64(0)
 	for now.Sub(began) < seconds*time.Second {

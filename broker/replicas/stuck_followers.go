@@ -29,7 +29,7 @@ const (
 // which each last got one.
 type followers struct {
 	mu     sync.Mutex
-	behind map[follower]standing
+	behind map[follower]followerProgress
 }
 
 type follower struct {
@@ -37,7 +37,7 @@ type follower struct {
 	replica uint64
 }
 
-type standing struct {
+type followerProgress struct {
 	match   record.Index
 	since   time.Time
 	copying bool
@@ -56,7 +56,7 @@ func (f *followers) look(id record.PartitionID, members []multiraft.Member, comm
 		case !m.Active || m.Match >= committed: // one whose broker is down is under-replicated, not stuck
 			delete(f.behind, key)
 		case !known || before.match != m.Match || before.copying != m.Copying:
-			f.behind[key] = standing{m.Match, now, m.Copying, committed - m.Match}
+			f.behind[key] = followerProgress{m.Match, now, m.Copying, committed - m.Match}
 		default:
 			before.lacking = committed - m.Match
 			f.behind[key] = before
@@ -68,14 +68,14 @@ func (f *followers) look(id record.PartitionID, members []multiraft.Member, comm
 func (f *followers) keep(led map[record.PartitionID]bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	maps.DeleteFunc(f.behind, func(k follower, _ standing) bool { return !led[k.id] })
+	maps.DeleteFunc(f.behind, func(k follower, _ followerProgress) bool { return !led[k.id] })
 }
 
 // stuck returns the followers that have not advanced for too long.
-func (f *followers) stuck(now time.Time) map[follower]standing {
+func (f *followers) stuck(now time.Time) map[follower]followerProgress {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	out := map[follower]standing{}
+	out := map[follower]followerProgress{}
 	for key, s := range f.behind {
 		if d := now.Sub(s.since); d >= copyingAfter || d >= stuckAfter && !s.copying {
 			out[key] = s

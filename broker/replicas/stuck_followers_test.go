@@ -12,7 +12,7 @@ import (
 // its broker answers. One that advances, however slowly, is not.
 func TestStuckReplicas(t *testing.T) {
 	id, now := record.PartitionID{Partition: 1}, time.Unix(1000, 0)
-	f := followers{behind: map[follower]standing{}}
+	f := followers{behind: map[follower]followerProgress{}}
 	for minute := range 3 {
 		committed := record.Index(100 + 10*minute)
 		f.look(id, []multiraft.Member{

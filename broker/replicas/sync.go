@@ -30,14 +30,14 @@ import (
 // removed ones whose files are still in use.
 
 // Sync opens, configures and removes replicas until they match the view. If one partition fails,
-// the others are still handled. A replica that cannot be opened is set aside (set_aside.go), and is
-// no error of Sync.
+// the others are still handled. A replica that cannot be opened is set aside (offline_set.go), and
+// is no error of Sync.
 func (ps *Set) Sync(v *cluster.View) error {
 	ps.syncing.Lock()
 	defer ps.syncing.Unlock()
 	// The folders of these replicas are free again.
 	maps.DeleteFunc(ps.leaving, func(_ record.PartitionID, h *Replica) bool { return h.Gone() })
-	var missing []absent
+	var missing []missingReplica
 	// Moves that have ended come first: they decide where a replica is opened below.
 	errs := []error{ps.settleMoves(v), ps.Aside.removeLeft(v)}
 	// Compare each partition with the view. Replicas that have to be opened are collected, and
@@ -77,8 +77,8 @@ func (ps *Set) foreign(t *cluster.Topic) bool {
 	return ps.cfg.Controller.Settings(t).ReadReplica != ""
 }
 
-// absent is a replica that this broker should run and does not run yet.
-type absent struct {
+// missingReplica is a replica that this broker should run and does not run yet.
+type missingReplica struct {
 	topic    *cluster.Topic
 	number   int32
 	id       uint64
@@ -87,14 +87,14 @@ type absent struct {
 	mounted  bool                 // the partition begins with records in the bucket
 }
 
-func (r *absent) partition() record.PartitionID {
+func (r *missingReplica) partition() record.PartitionID {
 	return record.PartitionID{Topic: r.topic.ID, Partition: r.number}
 }
 
 // compare compares one partition with the view. It removes a replica that was reassigned, and
 // applies new settings to one that stays. If a replica has to be opened, compare returns it with
 // missing = true.
-func (ps *Set) compare(v *cluster.View, t *cluster.Topic, number int32, s topicconfig.Settings) (r absent, missing bool, err error) {
+func (ps *Set) compare(v *cluster.View, t *cluster.Topic, number int32, s topicconfig.Settings) (r missingReplica, missing bool, err error) {
 	id := record.PartitionID{Topic: t.ID, Partition: number}
 	ps.mu.RLock()
 	h, a := ps.byID[id], ps.haltedMoves[id]
@@ -130,7 +130,7 @@ func (ps *Set) compare(v *cluster.View, t *cluster.Topic, number int32, s topicc
 		// Not ours, or the folder that it would get is still in use.
 		return r, false, nil
 	}
-	return absent{topic: t, number: number, id: held.ID, settings: s, version: v.PropertiesVersion(t, ps.cfg.Node),
+	return missingReplica{topic: t, number: number, id: held.ID, settings: s, version: v.PropertiesVersion(t, ps.cfg.Node),
 		mounted: number < v.Mount(t.ID).FromBucket}, true, nil
 }
 
@@ -147,8 +147,8 @@ const freshTimeout = 2 * time.Second
 // may still name a replica that has left its group since, and was removed from the journal. If it
 // started as a founding member, it would vote without its log and without its earlier votes.
 // Several such replicas could elect a leader that lacks committed records.
-func (ps *Set) startable(missing []absent) ([]absent, error) {
-	founding := func(r absent) bool {
+func (ps *Set) startable(missing []missingReplica) ([]missingReplica, error) {
+	founding := func(r missingReplica) bool {
 		return !ps.dirs.known(r.partition()) && !r.topic.Partitions[r.number].Joining()
 	}
 	if ps.cfg.Network == nil || !slices.ContainsFunc(missing, founding) {
@@ -163,7 +163,7 @@ func (ps *Set) startable(missing []absent) ([]absent, error) {
 		// Replicas that do not found a group can start without the controller.
 		return slices.DeleteFunc(missing, founding), fmt.Errorf("%w: %w", ErrNotFresh, err)
 	}
-	return slices.DeleteFunc(missing, func(r absent) bool {
+	return slices.DeleteFunc(missing, func(r missingReplica) bool {
 		p := v.PartitionOf(r.partition())
 		return founding(r) && (p == nil || p.Joining()) // the next Sync sees the newer view
 	}), nil
@@ -191,8 +191,8 @@ func sideBySide(n int, do func(i int)) {
 }
 
 // startAll opens and starts replicas. It returns one error for each, nil for those that run.
-func (ps *Set) startAll(missing []absent) []error {
-	opened, errs := make([]*opening, len(missing)), make([]error, len(missing))
+func (ps *Set) startAll(missing []missingReplica) []error {
+	opened, errs := make([]*openedReplica, len(missing)), make([]error, len(missing))
 	done := make([]atomic.Int32, len(missing)/startChunk+1) // of each chunk
 	sideBySide(len(missing), func(i int) {
 		opened[i], errs[i] = ps.openFiles(&missing[i])
@@ -212,15 +212,15 @@ func (ps *Set) startAll(missing []absent) []error {
 	return errs
 }
 
-// opening is a replica whose files are open and whose group has not started.
-type opening struct {
+// openedReplica is a replica whose files are open and whose group has not started.
+type openedReplica struct {
 	*Replica
 	group multiraft.GroupConfig
 }
 
 // start starts the Raft groups of replicas that were opened without an error, and adds its own
 // errors to errs.
-func (ps *Set) start(opened []*opening, errs []error) {
+func (ps *Set) start(opened []*openedReplica, errs []error) {
 	var at []int
 	var groups []multiraft.GroupConfig
 	for i, o := range opened {
@@ -264,7 +264,7 @@ func (ps *Set) place(id record.PartitionID, folder string) (*Dir, error) {
 }
 
 // openFiles opens the files of a replica and prepares the start of its group.
-func (ps *Set) openFiles(r *absent) (*opening, error) {
+func (ps *Set) openFiles(r *missingReplica) (*openedReplica, error) {
 	t, id := r.topic, r.partition()
 	folder := datadir.PartitionFolder(t.Name, id)
 	first, err := ps.first(r, id)
@@ -314,12 +314,12 @@ func (ps *Set) openFiles(r *absent) (*opening, error) {
 		return nil, fmt.Errorf("data directory %s: %w", d.Path, err)
 	}
 	h.Partition = p
-	return &opening{h, ps.groupOf(r, p, first)}, nil
+	return &openedReplica{h, ps.groupOf(r, p, first)}, nil
 }
 
 // groupOf returns the configuration of a replica's Raft group. first is what the partition begins
 // with, or nil.
-func (ps *Set) groupOf(r *absent, p *partition.Partition, first *partition.Restored) multiraft.GroupConfig {
+func (ps *Set) groupOf(r *missingReplica, p *partition.Partition, first *partition.RestoredState) multiraft.GroupConfig {
 	t, id := r.topic, p.ID()
 	// Clients know terms as leader epochs and ignore older ones. So the terms of a new group begin
 	// above the last epoch that is known to the controller or, after a restore, to the bucket.

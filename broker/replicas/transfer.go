@@ -24,15 +24,15 @@ func (ps *Set) HandOver(controller uint64) bool {
 	}
 	end := time.NewTimer(handOverTimeout)
 	defer end.Stop()
-	var led []replicaOf
+	var led []replicaKey
 	for _, h := range ps.All() {
 		if h.Leadership().Leading {
-			led = append(led, replicaOf{h.ID(), h.ReplicaID})
+			led = append(led, replicaKey{h.ID(), h.ReplicaID})
 		}
 	}
 	// The controller's group comes last, so that the controller can store the new leaders of the
 	// partitions.
-	moved := ps.dirs.transfer(end.C, led) && ps.dirs.transfer(end.C, []replicaOf{{cluster.GroupID(), controller}})
+	moved := ps.dirs.transfer(end.C, led) && ps.dirs.transfer(end.C, []replicaKey{{cluster.GroupID(), controller}})
 	if len(led) > 0 {
 		ps.cfg.Log.Info("transferred leadership to other brokers", "partitions", len(led), "all", moved)
 	}
@@ -44,18 +44,18 @@ func (ps *Set) HandOver(controller uint64) bool {
 func (ps *Set) TransferLeadership(h *Replica) {
 	end := time.NewTimer(moveTransfer)
 	defer end.Stop()
-	ps.dirs.transfer(end.C, []replicaOf{{h.ID(), h.ReplicaID}})
+	ps.dirs.transfer(end.C, []replicaKey{{h.ID(), h.ReplicaID}})
 }
 
-// replicaOf identifies this broker's replica of a group.
-type replicaOf struct {
+// replicaKey identifies this broker's replica of a group.
+type replicaKey struct {
 	group   record.PartitionID
 	replica uint64
 }
 
 // transfer transfers the leadership of groups and waits for the result. It returns false if end
 // fires first.
-func (ds *Dirs) transfer(end <-chan time.Time, led []replicaOf) bool {
+func (ds *Dirs) transfer(end <-chan time.Time, led []replicaKey) bool {
 	var moving sync.WaitGroup
 	for i, own := range led {
 		moving.Add(1)

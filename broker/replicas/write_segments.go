@@ -89,8 +89,8 @@ func (ps *Set) gone(h *Replica) bool {
 	return now != h
 }
 
-// waiting is a partition with bytes that are in no segment yet.
-type waiting struct {
+// writeCandidate is a partition with bytes that are in no segment yet.
+type writeCandidate struct {
 	*Replica
 	bytes   int64
 	sinceMs int64 // when the oldest of them was appended
@@ -100,7 +100,7 @@ type waiting struct {
 // quarters of chunkBytes, different for each chunk and replica. With the same number everywhere,
 // partitions that fill at the same rate would be written at the same time, on every broker with a
 // replica. Then no majority would be left that can answer quickly.
-func (w *waiting) enough() int64 {
+func (w *writeCandidate) enough() int64 {
 	const steps = 64
 	x := uint64(w.sinceMs)<<16 ^ uint64(w.number)<<8 ^ w.ReplicaID
 	x *= 0x9e3779b97f4a7c15 // the golden ratio's multiplicative hash
@@ -138,10 +138,10 @@ func (ps *Set) dueForSegments(d *Dir) (due []*Replica, pressed bool) {
 		}
 	}
 	pendingNow := d.pending.take()
-	small, nowMs := make([]waiting, 0, len(pendingNow)), time.Now().UnixMilli()
+	small, nowMs := make([]writeCandidate, 0, len(pendingNow)), time.Now().UnixMilli()
 	for _, h := range pendingNow {
 		waits := h.Partition.Pending()
-		p := waiting{h, waits.Bytes, waits.OldestMs}
+		p := writeCandidate{h, waits.Bytes, waits.OldestMs}
 		_, pinning := sinceMs[h]
 		switch {
 		case pinning && !waits.Writable:
@@ -177,11 +177,11 @@ func (ps *Set) dueForSegments(d *Dir) (due []*Replica, pressed bool) {
 
 // largest selects the partitions with the most bytes, until they have the given number of bytes
 // together. Each write costs a sync, whatever its size, so fewer partitions are better.
-func largest(small []waiting, bytes int64) (more, rest []waiting) {
+func largest(small []writeCandidate, bytes int64) (more, rest []writeCandidate) {
 	if bytes <= 0 {
 		return nil, small
 	}
-	slices.SortFunc(small, func(x, y waiting) int { return cmp.Compare(y.bytes, x.bytes) })
+	slices.SortFunc(small, func(x, y writeCandidate) int { return cmp.Compare(y.bytes, x.bytes) })
 	n := 0
 	for ; n < len(small) && bytes > 0; n++ {
 		bytes -= small[n].bytes

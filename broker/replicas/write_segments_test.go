@@ -10,7 +10,7 @@ import (
 // time. Were they written at the same moments, everybody would stand at once.
 func TestPartitionsThatFillAlikeAreWrittenOneAfterAnother(t *testing.T) {
 	const perRound = 64 << 10
-	all := make([]waiting, 24)
+	all := make([]writeCandidate, 24)
 	for i := range all {
 		all[i].Replica = &Replica{number: int32(i / 3), ReplicaID: uint64(1 + i%3)}
 	}
@@ -75,9 +75,9 @@ func TestWritersKeepUp(t *testing.T) {
 
 // Of those with less than a chunk the largest go first, as many as are needed.
 func TestLargestAreWrittenFirst(t *testing.T) {
-	var small []waiting
+	var small []writeCandidate
 	for _, bytes := range []int64{10, 40, 20, 40} {
-		small = append(small, waiting{bytes: bytes})
+		small = append(small, writeCandidate{bytes: bytes})
 	}
 	for _, c := range []struct {
 		bytes int64

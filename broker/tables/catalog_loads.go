@@ -67,19 +67,19 @@ func (t *Tables) confirmOwner(ctx context.Context, on server.Load) error {
 }
 
 // replay implements server.Config.Replay.
-func (t *Tables) replay(ctx context.Context, r server.Replay) (catalog.Replayed, error) {
+func (t *Tables) replay(ctx context.Context, r server.Replay) (catalog.ReplayResult, error) {
 	// The client has its rights to the table that has the name now, so that must be the topic's.
 	topic := t.topicOf(r.Ident())
 	if r.Metadata == nil && (topic == nil || t.cfg.Settings(topic).Iceberg.Catalog == "") {
-		return catalog.Replayed{}, fmt.Errorf("%w: %s", catalog.ErrNoTable, r.Ident())
+		return catalog.ReplayResult{}, fmt.Errorf("%w: %s", catalog.ErrNoTable, r.Ident())
 	}
 	if topic == nil || r.Metadata != nil && !ownedBy(r.Metadata, topic.ID) || !t.cfg.Settings(topic).Iceberg.On() {
-		return catalog.Replayed{}, fmt.Errorf("%w: no topic writes this table; name the topic's table, not that of its dead letters", catalog.ErrInvalid)
+		return catalog.ReplayResult{}, fmt.Errorf("%w: no topic writes this table; name the topic's table, not that of its dead letters", catalog.ErrInvalid)
 	}
 	report, err := t.Maintain(ctx, r.Ident(), maintain.Job{Kind: maintain.JobReplay, Continue: r.Continue, User: r.User})
 	if err != nil {
 		// The command repeats the request for a while, and then shows the error.
-		return catalog.Replayed{}, fmt.Errorf("%w: %w", catalog.ErrUnavailable, err)
+		return catalog.ReplayResult{}, fmt.Errorf("%w: %w", catalog.ErrUnavailable, err)
 	}
-	return catalog.Replayed{Moved: report.Letters, More: report.Running, Left: report.Left}, nil
+	return catalog.ReplayResult{Moved: report.Letters, More: report.Running, Left: report.Left}, nil
 }

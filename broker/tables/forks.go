@@ -31,7 +31,7 @@ func ReadForks(ctx context.Context, store objstore.Store, l manifest.Layout, inc
 		}
 		f := history.Fork{End: s.End, Uncommitted: s.Uncommitted, Aborted: abortedSpans(s.Aborted), Base: uint64(s.Base)}
 		for _, p := range s.Pasts {
-			f.Pasts = append(f.Pasts, history.Past{Source: uint64(p.Source), At: time.UnixMilli(p.AtMs), Restored: time.UnixMilli(p.RestoredMs)})
+			f.Pasts = append(f.Pasts, history.PointInTime{Source: uint64(p.Source), At: time.UnixMilli(p.AtMs), Restored: time.UnixMilli(p.RestoredMs)})
 		}
 		forks[id.Topic][id.Partition] = f
 	}

@@ -35,7 +35,7 @@ func hasRoom(d disk.FS, bytes int64) bool {
 	return errFree == nil && errTotal == nil && free-bytes > replicas.SpareBytes(total)
 }
 
-func openKeys(cfg *Config) (*upsert.Shared, error) {
+func openKeys(cfg *Config) (*upsert.IndexStore, error) {
 	k := cfg.Keys
 	return upsert.Open(upsert.Config{Dir: filepath.Join(k.Dir, datadir.KeysDir), DiskBytes: k.Bytes, MemoryBytes: k.Memory / keysMemoryShare,
 		Room:   func(bytes int64) bool { return hasRoom(k.Disk, bytes) },
@@ -43,7 +43,7 @@ func openKeys(cfg *Config) (*upsert.Shared, error) {
 }
 
 // freeKeys deletes the key indexes if the log needs their space.
-func freeKeys(cfg *Config, keys *upsert.Shared) {
+func freeKeys(cfg *Config, keys *upsert.IndexStore) {
 	bytes := keys.Bytes()
 	if bytes == 0 || hasRoom(cfg.Keys.Disk, 0) {
 		return

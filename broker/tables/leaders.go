@@ -31,7 +31,7 @@ type leaderClient struct {
 
 // run exchanges the progress of all tables until ctx ends.
 func (l leaderClient) run(ctx context.Context) error {
-	var failed loglimit.Repeated
+	var failed loglimit.RepeatFilter
 	return loop.Every(ctx, exchangeEvery, func() {
 		if err := l.exchange(ctx); failed.Worth(err, time.Now()) && err != nil && ctx.Err() == nil {
 			l.t.cfg.Log.Warn("failed to exchange progress between the writer of tables and their partition leaders; retrying", "error", err)

@@ -19,7 +19,7 @@ import (
 // request cannot go in circles while the writer changes.
 
 // Resolve carries out an operator's choice for a table that stopped.
-func (t *Tables) Resolve(ctx context.Context, ident catalog.Ident, choice snapshot.Choice) error {
+func (t *Tables) Resolve(ctx context.Context, ident catalog.Ident, choice snapshot.Resolution) error {
 	if loop := t.loopOf(ident); loop != nil {
 		return loop.Resolve(ctx, choice)
 	}
@@ -37,7 +37,7 @@ func (t *Tables) answerResolve(ctx context.Context, _ int32, names []string) (rp
 	if err != nil {
 		return rpc.None{}, err
 	}
-	return rpc.None{}, loop.Resolve(ctx, snapshot.Choice(choice))
+	return rpc.None{}, loop.Resolve(ctx, snapshot.Resolution(choice))
 }
 
 // Maintain does a maintenance job on a table and on its dead-letter table.

@@ -73,7 +73,7 @@ func (o originReader) of(ctx context.Context, topic record.TopicID) (*history.Or
 	if err != nil {
 		return nil, fmt.Errorf("open the catalog of cluster %s: %w", from.Cluster, err)
 	}
-	past := history.Past{Source: uint64(from.Incarnation)}
+	past := history.PointInTime{Source: uint64(from.Incarnation)}
 	if from.AtMs != 0 {
 		past.At = time.UnixMilli(from.AtMs)
 	}

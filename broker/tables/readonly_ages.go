@@ -26,8 +26,8 @@ const (
 	agesLoadsMax = 5
 )
 
-// Ages says how old the tables of a read replica are. It is a part of the cluster's status.
-type Ages struct {
+// AgeStatus says how old the tables of a read replica are. It is a part of the cluster's status.
+type AgeStatus struct {
 	// Tables counts the topics with a table. Lacking of them lack records that the replica's log has,
 	// and Unchecked have not been compared with the log yet.
 	Tables    int `json:"tables"`
@@ -113,14 +113,14 @@ func (r *ReadOnly) lacks(topic *cluster.Topic, ends map[int32]snapshot.Mark) boo
 }
 
 // Ages returns the result of the last checks, or nil if no followed topic has a table.
-func (r *ReadOnly) Ages() *Ages {
+func (r *ReadOnly) Ages() *AgeStatus {
 	all := slices.SortedFunc(maps.Values(*r.ages.Load()), func(a, b tableAge) int {
 		return cmp.Or(cmp.Compare(b.age, a.age), cmp.Compare(a.topic, b.topic))
 	})
 	if len(all) == 0 {
 		return nil
 	}
-	out := &Ages{Tables: len(all)}
+	out := &AgeStatus{Tables: len(all)}
 	for _, one := range all {
 		if one.checked.IsZero() {
 			out.Unchecked++

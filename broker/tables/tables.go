@@ -139,8 +139,8 @@ type Tables struct {
 	forks    forkCache
 	// metadata is for the metadata of all tables that are written here.
 	metadata *fair.Limit
-	loaded   commit.Loaded
-	keys     *upsert.Shared
+	loaded   commit.LoadedTables
+	keys     *upsert.IndexStore
 	// writerCalls is for the loads that wait for other brokers.
 	writerCalls *fair.Limit
 	// readOnly is set on a read replica, which has only the catalog.

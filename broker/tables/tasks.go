@@ -25,7 +25,7 @@ import (
 )
 
 const (
-	// spreadBytes is commit.Spread.Bytes. The owner translates this much in a tenth of a second.
+	// spreadBytes is commit.Distribution.Bytes. The owner translates this much in a tenth of a second.
 	spreadBytes = 8 << 20
 	// After these times the owner does the work of a task itself.
 	translateTimeout = roundMax
@@ -46,9 +46,9 @@ func newTasks(t *Tables) *taskRunner {
 	return &taskRunner{t: t, translateCalls: semaphore.NewWeighted(translateCallsMax), mergeCalls: semaphore.NewWeighted(mergeCallsMax)}
 }
 
-// spread returns the commit.Spread of a table.
-func (s *taskRunner) spread(of *tableWriter) commit.Spread {
-	return commit.Spread{Node: s.t.cfg.Node, Bytes: spreadBytes, Cores: runtime.GOMAXPROCS(0),
+// spread returns the commit.Distribution of a table.
+func (s *taskRunner) spread(of *tableWriter) commit.Distribution {
+	return commit.Distribution{Node: s.t.cfg.Node, Bytes: spreadBytes, Cores: runtime.GOMAXPROCS(0),
 		Leader: func(id record.PartitionID) int32 {
 			// Only the owner has the credentials for the files of an external table.
 			if topic := s.t.cfg.View().Topic(id.Topic); topic != nil && of.external == "" {

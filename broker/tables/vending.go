@@ -43,8 +43,8 @@ func delegate(cfg *server.Config, p *Warehouse) (v credentialVending) {
 }
 
 // auditAccess returns server.Config.Delegated for an audit log.
-func auditAccess(log *auditlog.Log) func(*http.Request, server.Delegated) error {
-	return func(r *http.Request, d server.Delegated) error {
+func auditAccess(log *auditlog.Log) func(*http.Request, server.DelegationEvent) error {
+	return func(r *http.Request, d server.DelegationEvent) error {
 		a := auditlog.Access{Actor: auditlog.Actor{Principal: d.User, Address: clientnet.Addr(r.RemoteAddr), Interface: auditlog.Catalog},
 			Table: d.Table.String(), Folder: d.Folder, Method: d.Method, Write: d.Write, Operator: d.Administrator}
 		if d.Refused {

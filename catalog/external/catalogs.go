@@ -49,7 +49,7 @@ func Open(entries Entries) (*Catalogs, error) {
 			continue
 		}
 		if e.SigV4 != "" {
-			client.Transport = signing{transport, e.awsKeys(), e}
+			client.Transport = signingTransport{transport, e.awsKeys(), e}
 		}
 		c.rest[e.Name] = &connection{entry: e, http: client, requests: semaphore.NewWeighted(requestsMax), stores: objstore.NewPool(),
 			starting: semaphore.NewWeighted(startingMax), listings: map[string]*listing{}}

@@ -59,15 +59,15 @@ func (e *Entry) awsKeys() aws.CredentialsProvider {
 	}))
 }
 
-// signing signs requests with AWS Signature Version 4.
-type signing struct {
+// signingTransport signs requests with AWS Signature Version 4.
+type signingTransport struct {
 	next  http.RoundTripper
 	keys  aws.CredentialsProvider
 	entry *Entry
 }
 
 // RoundTrip implements http.RoundTripper.
-func (s signing) RoundTrip(r *http.Request) (_ *http.Response, err error) {
+func (s signingTransport) RoundTrip(r *http.Request) (_ *http.Response, err error) {
 	// A provider of tokens, or the target of a redirect, must not get the session token.
 	if catalog, err := url.Parse(s.entry.URI); err != nil || r.URL.Host != catalog.Host {
 		return s.next.RoundTrip(r)

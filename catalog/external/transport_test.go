@@ -50,7 +50,7 @@ func TestSignaturesAreThoseOfAnotherSigner(t *testing.T) {
 		})
 		entry := Entry{URI: "https://catalog.example/iceberg", SigV4: "s3tables", Region: "eu-west-1"}
 		client, err := rest.Open(t.Context(), rest.Config{URI: entry.URI, Warehouse: "arn:aws:s3tables:bucket/lake", Credential: "id:secret",
-			TokenURI: "https://login.example/token", HTTP: &http.Client{Transport: signing{server, keys, &entry}}})
+			TokenURI: "https://login.example/token", HTTP: &http.Client{Transport: signingTransport{server, keys, &entry}}})
 		must(t, err)
 		ident := catalog.Ident{Namespace: catalog.Namespace{"a b", "c+ä"}, Name: "t"}
 		_, err = client.ListTables(t.Context(), ident.Namespace)

@@ -195,19 +195,19 @@ func (c *Client) ListTables(ctx context.Context, n catalog.Namespace) (names []c
 	return names, err
 }
 
-// Listed is a table in a list.
-type Listed struct {
+// ListedTable is a table in a list.
+type ListedTable struct {
 	catalog.Ident
 	// Catalog is the external catalog that has the table (catalog.HeaderExternal), or empty.
 	Catalog string
 }
 
 // List is ListTables with the catalog of each table.
-func (c *Client) List(ctx context.Context, n catalog.Namespace) ([]Listed, error) {
+func (c *Client) List(ctx context.Context, n catalog.Namespace) ([]ListedTable, error) {
 	if err := n.Validate(); err != nil {
 		return nil, err
 	}
-	var out []Listed
+	var out []ListedTable
 	token := ""
 	for range pagesMax {
 		var page struct {
@@ -226,7 +226,7 @@ func (c *Client) List(ctx context.Context, n catalog.Namespace) ([]Listed, error
 			return nil, fmt.Errorf("list tables of %s: %w", n, err)
 		}
 		for _, i := range page.Identifiers {
-			out = append(out, Listed{catalog.Ident{Namespace: i.Namespace, Name: i.Name}, i.Catalog})
+			out = append(out, ListedTable{catalog.Ident{Namespace: i.Namespace, Name: i.Name}, i.Catalog})
 		}
 		if token = page.Next; token == "" {
 			break

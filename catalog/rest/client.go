@@ -251,5 +251,5 @@ func lost(r request, err error) error {
 	if r.changes && !unsent {
 		return fmt.Errorf("%w: %w", catalog.ErrUnknown, err)
 	}
-	return away{error: fmt.Errorf("%w: %w", catalog.ErrUnavailable, err)}
+	return unavailableError{error: fmt.Errorf("%w: %w", catalog.ErrUnavailable, err)}
 }

@@ -20,16 +20,16 @@ var errTokenRefused = fmt.Errorf("%w: the token was refused", catalog.ErrDenied)
 // not one table: it does not answer, is overloaded, or asks for a pause.
 var ErrAway = errors.New("the catalog is away")
 
-type away struct {
+type unavailableError struct {
 	error
 	retryAfter time.Duration
 }
 
-func (a away) Unwrap() []error { return []error{a.error, ErrAway} }
+func (a unavailableError) Unwrap() []error { return []error{a.error, ErrAway} }
 
 // RetryAfter returns the pause for which the catalog has asked with an error, or 0.
 func RetryAfter(err error) time.Duration {
-	a, _ := errors.AsType[away](err)
+	a, _ := errors.AsType[unavailableError](err)
 	return a.retryAfter
 }
 
@@ -62,7 +62,7 @@ func refused(r request, got *http.Response, body []byte, now time.Time) error {
 	// A gateway gives these answers for a catalog that is down. It may have passed a change on before.
 	gateway := !r.changes && (status == http.StatusBadGateway || status == http.StatusGatewayTimeout)
 	if gateway || status == http.StatusTooManyRequests || status == http.StatusServiceUnavailable {
-		return away{err, retryAfter(got.Header, now)}
+		return unavailableError{err, retryAfter(got.Header, now)}
 	}
 	return err
 }

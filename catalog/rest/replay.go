@@ -10,7 +10,7 @@ import (
 
 // Replay has Tidewater's catalog move some dead letters to their topic's table. resume is false in
 // the first request of a replay. A repeated request does no harm.
-func (c *Client) Replay(ctx context.Context, ident catalog.Ident, resume bool) (done catalog.Replayed, _ error) {
+func (c *Client) Replay(ctx context.Context, ident catalog.Ident, resume bool) (done catalog.ReplayResult, _ error) {
 	if err := ident.Validate(); err != nil {
 		return done, err
 	}

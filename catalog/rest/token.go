@@ -74,12 +74,13 @@ func (c *Client) fetchToken(ctx context.Context) (string, time.Duration, error) 
 	q.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 	answer, err := c.cfg.HTTP.Do(q)
 	if err != nil {
-		return "", 0, away{error: fmt.Errorf("%w: %w", catalog.ErrUnavailable, err)}
+		return "", 0, unavailableError{error: fmt.Errorf("%w: %w", catalog.ErrUnavailable, err)}
 	}
 	defer answer.Body.Close()
 	b, err := io.ReadAll(io.LimitReader(answer.Body, 1<<20))
 	if err != nil || answer.StatusCode >= http.StatusInternalServerError || answer.StatusCode == http.StatusTooManyRequests {
-		return "", 0, away{fmt.Errorf("%w: token endpoint answers %d", catalog.ErrUnavailable, answer.StatusCode), retryAfter(answer.Header, c.cfg.Now())}
+		return "", 0, unavailableError{fmt.Errorf("%w: token endpoint answers %d", catalog.ErrUnavailable, answer.StatusCode),
+			retryAfter(answer.Header, c.cfg.Now())}
 	}
 	var token struct {
 		Token   string `json:"access_token"`

@@ -41,7 +41,7 @@ func decode(r *http.Request, into any) error {
 			size.Weight, bodyWeightMax)
 	default:
 		// The text has its room already. A short one can still stand for many values.
-		if err := partOf(r.Context()).load("", size.Weight-int64(len(body))); err != nil {
+		if err := reservationOf(r.Context()).load("", size.Weight-int64(len(body))); err != nil {
 			return err
 		}
 		err = json.Unmarshal(body, into)

@@ -89,7 +89,7 @@ func (s *Server) commit(ctx context.Context, c tableChange) (now *entry, before 
 		// If another commit has the number, no pointer will ever name this metadata file. A file that
 		// cannot be deleted only takes space.
 		if key, err := s.cfg.key(e.record.Metadata); err == nil && errors.Is(last, errTaken) && c.routine() && !s.cfg.KeepOldMetadata {
-			_, _ = s.places.files().Folder(next.Location()).Delete(ctx, key)
+			_, _ = s.locationPolicy.files().Folder(next.Location()).Delete(ctx, key)
 		}
 	}
 	return nil, nil, last
@@ -285,7 +285,7 @@ func (s *Server) applyToNothing(ctx context.Context, c tableChange) (table.Metad
 		return nil, fmt.Errorf("%w: %w", catalog.ErrInvalid, err)
 	}
 	if m.Location() == "" {
-		location, err := s.places.defaultLocation(ctx, c.Ident, m.TableUUID().String())
+		location, err := s.locationPolicy.defaultLocation(ctx, c.Ident, m.TableUUID().String())
 		if err != nil {
 			return nil, err
 		}

@@ -62,7 +62,7 @@ type Config struct {
 	ReadOnly bool
 	// Delegated is called before a client gets a session or a signature, and when the endpoint for one
 	// refuses it. Its error refuses the request with status 429. It may be nil.
-	Delegated func(*http.Request, Delegated) error
+	Delegated func(*http.Request, DelegationEvent) error
 	// Moved says that the warehouse may have been in another bucket. The server then checks that the
 	// snapshots of HTTP clients are in this one.
 	Moved bool
@@ -93,7 +93,7 @@ type Config struct {
 	// External is.
 	ExternalTables func() []ExternalTable
 	// Replay moves some dead letters to a table, and returns the answer for the client. It may be nil.
-	Replay func(ctx context.Context, request Replay) (catalog.Replayed, error)
+	Replay func(ctx context.Context, request Replay) (catalog.ReplayResult, error)
 
 	Now  func() time.Time
 	UUID func() uuid.UUID
@@ -131,7 +131,7 @@ func (c Config) withDefaults() Config {
 		c.TopicOf = func(table.Metadata) string { return "" }
 	}
 	if c.Delegated == nil {
-		c.Delegated = func(*http.Request, Delegated) error { return nil }
+		c.Delegated = func(*http.Request, DelegationEvent) error { return nil }
 	}
 	if c.Now == nil {
 		c.Now = time.Now

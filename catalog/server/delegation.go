@@ -43,8 +43,8 @@ const stagedParameter = "staged"
 // errNoFolder: the client has the rights to a table, but its folder cannot be opened safely.
 var errNoFolder = fmt.Errorf("%w: the catalog grants no access to the files of this table", catalog.ErrDenied)
 
-// Delegated is access to the files of a table that a client gets, or was refused.
-type Delegated struct {
+// DelegationEvent is access to the files of a table that a client gets, or was refused.
+type DelegationEvent struct {
 	Table catalog.Ident
 	// Method is a value of the header X-Iceberg-Access-Delegation.
 	Method string
@@ -122,7 +122,7 @@ func (s *Server) addDelegation(answer *loadedJSON, r *http.Request, ident catalo
 
 // recordDelegation passes access to Config.Delegated, before the client gets it. err is the error
 // that the client gets instead, if any. recorded returns the error for the answer.
-func (s *Server) recordDelegation(r *http.Request, access Delegated, err error) error {
+func (s *Server) recordDelegation(r *http.Request, access DelegationEvent, err error) error {
 	access.User, access.Administrator = r.Context().Value(clientKey{}).(Client).User() // ServeHTTP sets it
 	_, ofStore := errors.AsType[storeFailure](err)
 	switch {
@@ -158,7 +158,7 @@ func (s *Server) vendSession(r *http.Request, ident catalog.Ident, grant vend.Gr
 	}
 	if err == nil {
 		grant.Write = session.Write
-		err = s.recordDelegation(r, Delegated{Table: ident, Method: bySession, Grant: grant}, nil)
+		err = s.recordDelegation(r, DelegationEvent{Table: ident, Method: bySession, Grant: grant}, nil)
 	}
 	if err != nil {
 		return storageCredential{}, vendError(err)
@@ -187,7 +187,7 @@ func (s *Server) getCredentials(r *http.Request) (int, any, error) {
 	}
 	grant, err := s.grantOfRequest(r)
 	if err != nil {
-		return 0, nil, s.recordDelegation(r, Delegated{Table: identOf(r), Method: bySession}, err)
+		return 0, nil, s.recordDelegation(r, DelegationEvent{Table: identOf(r), Method: bySession}, err)
 	}
 	credential, err := s.vendSession(r, identOf(r), grant, r.URL.Query().Get(stagedParameter))
 	return http.StatusOK, map[string]any{"storage-credentials": []storageCredential{credential}}, err
@@ -209,7 +209,7 @@ func (s *Server) postSign(r *http.Request) (int, any, error) {
 		err = vendError(err)
 	}
 	grant.Write = request.Writes()
-	return http.StatusOK, signed, s.recordDelegation(r, Delegated{Table: identOf(r), Method: bySigning, Grant: grant}, err)
+	return http.StatusOK, signed, s.recordDelegation(r, DelegationEvent{Table: identOf(r), Method: bySigning, Grant: grant}, err)
 }
 
 // grantOfRequest returns the grant for the table in the path of a request.
@@ -233,7 +233,7 @@ func (s *Server) grantOfRequest(r *http.Request) (vend.Grant, error) {
 	if err != nil {
 		return vend.Grant{}, err
 	}
-	home, err := s.places.home(r.Context(), ident.Namespace)
+	home, err := s.locationPolicy.home(r.Context(), ident.Namespace)
 	if err != nil {
 		return vend.Grant{}, err
 	}
@@ -248,7 +248,7 @@ func (s *Server) grant(r *http.Request, ident catalog.Ident, e *entry) (vend.Gra
 	// A registered file may be anywhere, and have a name that writers could overwrite. Its location
 	// counts only after the catalog has written it to a file of its own.
 	location := e.metadata.Location()
-	if s.places.metadataIn(e.record.Metadata, location) != inLocation || !strings.HasSuffix(e.record.Metadata, ".metadata.json") {
+	if s.locationPolicy.metadataIn(e.record.Metadata, location) != inLocation || !strings.HasSuffix(e.record.Metadata, ".metadata.json") {
 		return vend.Grant{}, fmt.Errorf("%w: its metadata file was registered from another place; commit any change to the table", errNoFolder)
 	}
 	folder, err := s.ownFolder(r.Context(), ident, location)
@@ -263,7 +263,7 @@ func (s *Server) grantStaged(r *http.Request, ident catalog.Ident, location stri
 		return vend.Grant{}, err
 	}
 	// A dropped table is not among the others, but its files may still be there.
-	free, err := s.places.freeFolder(r.Context(), ident.Namespace, location)
+	free, err := s.locationPolicy.freeFolder(r.Context(), ident.Namespace, location)
 	if err == nil && (!free || s.cfg.ReadOnly) {
 		err = fmt.Errorf("%w: %.300s is no folder for a new table; leave the location out", errNoFolder, location)
 	}
@@ -273,7 +273,7 @@ func (s *Server) grantStaged(r *http.Request, ident catalog.Ident, location stri
 // ownFolder returns the key of a table's location, or errNoFolder unless only this table can have
 // files there.
 func (s *Server) ownFolder(ctx context.Context, ident catalog.Ident, location string) (string, error) {
-	key, ok := s.places.tableFolder(location)
+	key, ok := s.locationPolicy.tableFolder(location)
 	if !ok {
 		return "", fmt.Errorf("%w: its location %.300s is not named like the folders that the catalog chooses; "+
 			"create the table without a location, or give the engine a key of its own", errNoFolder, location)
@@ -283,11 +283,11 @@ func (s *Server) ownFolder(ctx context.Context, ident catalog.Ident, location st
 	}
 	// The reading may be minutes old, and have this table under its name before a rename.
 	for _, dir := range s.known.overlapping(key+"/", s.tableSeries(ident).dir) {
-		other, err := series{store: s.cfg.Store, dir: dir, format: tableFormat}.latest(ctx, record{})
+		other, err := versionSeries{store: s.cfg.Store, dir: dir, format: tableFormat}.latest(ctx, record{})
 		if err != nil {
 			return "", err
 		}
-		if other.corrupt != nil || (!other.Dropped || len(other.RenamedTo) > 0) && overlap(s.places.folderOf(other), key+"/") {
+		if other.corrupt != nil || (!other.Dropped || len(other.RenamedTo) > 0) && overlap(s.locationPolicy.folderOf(other), key+"/") {
 			return "", fmt.Errorf("%w: another table has a folder in or around %.300s; drop or move one of them", errNoFolder, location)
 		}
 	}

@@ -243,7 +243,7 @@ func TestAccessIsRecordedFirst(t *testing.T) {
 	var recorded []string
 	var full error
 	record := func(c *server.Config) {
-		c.Delegated = func(_ *http.Request, d server.Delegated) error {
+		c.Delegated = func(_ *http.Request, d server.DelegationEvent) error {
 			recorded = append(recorded, fmt.Sprintf("%s write=%t refused=%t", d.Table, d.Write, d.Refused))
 			return full
 		}

@@ -1,4 +1,4 @@
 package server
 
 // Waiting returns how many requests wait for memory.
-func (s *Server) Waiting() int { return s.room.beyond.Waiting() }
+func (s *Server) Waiting() int { return s.memoryBudget.beyond.Waiting() }

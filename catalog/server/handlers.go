@@ -121,7 +121,7 @@ func (s *Server) getNamespace(r *http.Request) (int, any, error) {
 	}
 	// Trino puts a new table into its namespace's location. Without one it has the catalog
 	// create the table first, and then refuses the folder, which has a metadata file by now.
-	home, err := s.places.home(r.Context(), n)
+	home, err := s.locationPolicy.home(r.Context(), n)
 	if err != nil {
 		return 0, nil, err
 	}
@@ -195,7 +195,7 @@ func (s *Server) postTable(r *http.Request) (int, any, error) {
 	if err := mayOwn(r, ident, nil, request.Properties); err != nil {
 		return 0, nil, err
 	}
-	if request.Location = s.places.requested(request.Location); request.Location != "" {
+	if request.Location = s.locationPolicy.requested(request.Location); request.Location != "" {
 		if err := s.mayPlace(r, ident, request.Location); err != nil {
 			return 0, nil, err
 		}
@@ -245,7 +245,7 @@ type commitJSON struct {
 // change is the commit for a table. It is carried out only if the client of the request may do
 // that.
 func (s *Server) change(r *http.Request, ident catalog.Ident, c *commitJSON) tableChange {
-	change := tableChange{Ident: ident, Requirements: c.Requirements, Updates: withoutLocalMoves(s.places, c.Updates)}
+	change := tableChange{Ident: ident, Requirements: c.Requirements, Updates: withoutLocalMoves(s.locationPolicy, c.Updates)}
 	placed := "" // a commit that lost a race has its metadata file there when it is tried again
 	change.Accepted = func(before, after table.Metadata) error {
 		location := after.Location()

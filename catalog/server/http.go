@@ -122,7 +122,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
-	r, leave := s.room.enter(w, r, client)
+	r, leave := s.memoryBudget.enter(w, r, client)
 	defer leave()
 	s.routes.ServeHTTP(w, r)
 }
@@ -152,7 +152,7 @@ func (s *Server) writeJSON(w http.ResponseWriter, r *http.Request, status int, v
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store") // answers have tokens and keys
 	w.WriteHeader(status)
-	partOf(r.Context()).answer(w, b)
+	reservationOf(r.Context()).answer(w, b)
 }
 
 func (s *Server) writeError(w http.ResponseWriter, r *http.Request, status int, kind, message string) {
@@ -214,7 +214,7 @@ func (s *Server) fail(w http.ResponseWriter, r *http.Request, err error) {
 		s.cfg.Log.Warn("catalog request failed", "method", r.Method, "path", loglimit.Cut(r.URL.Path), "error", err)
 	}
 	text := err.Error()
-	if w, ok := errors.AsType[worded](err); ok && status < http.StatusInternalServerError {
+	if w, ok := errors.AsType[publicError](err); ok && status < http.StatusInternalServerError {
 		text = w.answer
 	}
 	if ofStore && may(r, AnyFile, Target{}) != nil {

@@ -115,7 +115,7 @@ func (s *Server) OtherFolders(ctx context.Context, except catalog.Ident) ([]stri
 // refreshFolders reads the folders of all tables, if the last reading is too old.
 func (s *Server) refreshFolders(ctx context.Context) error {
 	// The reading is for all clients, and has many goroutines. A request's memory is for one of each.
-	ctx = context.WithValue(ctx, partKey{}, (*part)(nil))
+	ctx = context.WithValue(ctx, reservationKey{}, (*reservation)(nil))
 	return s.known.refresh(ctx, s.cfg.Now, func(last folderMap) (folderMap, error) {
 		all, err := s.living(ctx, last, folderReadsMax)
 		if all == nil {

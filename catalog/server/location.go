@@ -25,11 +25,11 @@ import (
 // catalog chooses itself. With the right AnyFile it may choose any. That is why each deletion
 // checks again (tablefs.Folder).
 
-// places chooses and checks the folders of tables.
-type places struct{ cfg *Config }
+// locationPolicy chooses and checks the folders of tables.
+type locationPolicy struct{ cfg *Config }
 
 // namespaceFolder is the key of a namespace's folder in the warehouse (see home).
-func (p places) namespaceFolder(n catalog.Namespace) string {
+func (p locationPolicy) namespaceFolder(n catalog.Namespace) string {
 	dir := p.cfg.Prefix
 	for _, level := range n {
 		if dir += "/" + folderName(level); dir+"/" == p.cfg.Prefix+"/"+catalogDir {
@@ -39,14 +39,14 @@ func (p places) namespaceFolder(n catalog.Namespace) string {
 	return dir
 }
 
-func (p places) files() tablefs.FS {
+func (p locationPolicy) files() tablefs.FS {
 	return tablefs.FS{Store: p.cfg.Store, Root: p.cfg.Root, Warehouse: p.cfg.Prefix}
 }
 
 // requested returns the location that a client names, or "" if that is on the client's own disk.
 // Engines that are set up for a local warehouse send such locations, and then use the one in the
 // answer.
-func (p places) requested(location string) string {
+func (p locationPolicy) requested(location string) string {
 	if _, err := p.cfg.key(location); err != nil && strings.HasPrefix(location, "file:") {
 		return ""
 	}
@@ -54,7 +54,7 @@ func (p places) requested(location string) string {
 }
 
 // withoutLocalMoves removes the updates that move a table or view to the client's own disk.
-func withoutLocalMoves[U interface{ Action() string }](p places, updates []U) []U {
+func withoutLocalMoves[U interface{ Action() string }](p locationPolicy, updates []U) []U {
 	return slices.DeleteFunc(slices.Clone(updates), func(u U) bool {
 		if u.Action() != table.UpdateSetLocation {
 			return false
@@ -70,19 +70,19 @@ func (s *Server) mayPlace(r *http.Request, ident catalog.Ident, location string)
 	if may(r, AnyFile, Target{Namespace: ident.Namespace, Table: ident.Name}) == nil {
 		return nil
 	}
-	free, err := s.places.freeFolder(r.Context(), ident.Namespace, location)
+	free, err := s.locationPolicy.freeFolder(r.Context(), ident.Namespace, location)
 	if err != nil || free {
 		return err
 	}
 	return fmt.Errorf("%w: location %s is not a new folder in %s, apart from those of other tables: "+
 		"leave the location out, or log in as a user that may alter the cluster",
-		catalog.ErrDenied, location, s.cfg.uri(s.places.namespaceFolder(ident.Namespace)))
+		catalog.ErrDenied, location, s.cfg.uri(s.locationPolicy.namespaceFolder(ident.Namespace)))
 }
 
 // freeFolder reports whether a location is a folder directly in that of a namespace, with no table
 // in it or around it. Files of a client may be there, since engines write a table's first files
 // before they create it.
-func (p places) freeFolder(ctx context.Context, n catalog.Namespace, location string) (bool, error) {
+func (p locationPolicy) freeFolder(ctx context.Context, n catalog.Namespace, location string) (bool, error) {
 	key, err := p.cfg.key(strings.TrimSuffix(location, "/"))
 	if err != nil {
 		return false, err
@@ -118,7 +118,7 @@ func (p places) freeFolder(ctx context.Context, n catalog.Namespace, location st
 // topics.orders. Such a namespace gets a folder at the top, where no table can be. That also holds
 // if there is no such table now: an engine may have access to the folder of one that is staged, or
 // was purged.
-func (p places) home(ctx context.Context, n catalog.Namespace) (string, error) {
+func (p locationPolicy) home(ctx context.Context, n catalog.Namespace) (string, error) {
 	for depth := 2; depth <= len(n); depth++ {
 		folder := p.namespaceFolder(n[:depth]) + "/"
 		taken, err := p.files().HasTable(ctx, folder)
@@ -138,7 +138,7 @@ var tableFolderName = regexp.MustCompile(`^[\w-]+-([0-9a-f]{8}|[0-9a-f]{32})$`)
 
 // tableFolder returns the key of a location, if that is a folder with the name of a table's, in the
 // folder of a namespace. So it neither has objects of the catalog nor of the log.
-func (p places) tableFolder(location string) (key string, ok bool) {
+func (p locationPolicy) tableFolder(location string) (key string, ok bool) {
 	key, err := p.cfg.key(strings.TrimSuffix(location, "/"))
 	inside, ok := strings.CutPrefix(key, p.cfg.Prefix+"/")
 	levels := strings.Split(inside, "/")
@@ -150,14 +150,14 @@ func (p places) tableFolder(location string) (key string, ok bool) {
 }
 
 // defaultLocation returns the location of a table for which none was chosen.
-func (p places) defaultLocation(ctx context.Context, i catalog.Ident, id string) (string, error) {
+func (p locationPolicy) defaultLocation(ctx context.Context, i catalog.Ident, id string) (string, error) {
 	home, err := p.home(ctx, i.Namespace)
 	return p.cfg.uri(fmt.Sprintf("%s/%s-%.8s", home, folderName(i.Name), id)), err
 }
 
 // folderOf returns the folder of the table that a pointer names, with a slash at the end. It is
 // empty if there is none in this bucket.
-func (p places) folderOf(r record) string {
+func (p locationPolicy) folderOf(r record) string {
 	key, err := p.cfg.key(r.Metadata)
 	if err != nil {
 		return ""
@@ -176,7 +176,7 @@ const (
 )
 
 // metadataIn returns record.MetadataIn for the metadata file at uri.
-func (p places) metadataIn(uri, location string) string {
+func (p locationPolicy) metadataIn(uri, location string) string {
 	key, err := p.cfg.key(uri)
 	own, ownErr := p.cfg.key(strings.TrimSuffix(location, "/") + "/metadata/" + path.Base(uri))
 	if err == nil && ownErr == nil && key == own {
@@ -188,7 +188,7 @@ func (p places) metadataIn(uri, location string) string {
 // checkUnmoved returns errBadMetadata if the file that r names has another location than it had.
 // A writer of the table can overwrite that file, and the location decides which objects the broker
 // reads, copies and deletes for the table.
-func (p places) checkUnmoved(r record, location string) error {
+func (p locationPolicy) checkUnmoved(r record, location string) error {
 	if r.MetadataIn == inLocation && p.metadataIn(r.Metadata, location) != inLocation {
 		return fmt.Errorf("%w %s was overwritten: it is not in the location that it names, %.200s", errBadMetadata, r.Metadata, location)
 	}

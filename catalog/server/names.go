@@ -75,10 +75,10 @@ func (s *Server) namespaceDir(n catalog.Namespace) string {
 	return dir
 }
 
-func (s *Server) namespaceSeries(n catalog.Namespace) series {
-	return series{store: s.cfg.Store, dir: s.namespaceDir(n[:len(n)-1]) + escape(n[len(n)-1]) + namespaceSuffix, format: namespaceFormat}
+func (s *Server) namespaceSeries(n catalog.Namespace) versionSeries {
+	return versionSeries{store: s.cfg.Store, dir: s.namespaceDir(n[:len(n)-1]) + escape(n[len(n)-1]) + namespaceSuffix, format: namespaceFormat}
 }
 
-func (s *Server) tableSeries(i catalog.Ident) series {
-	return series{store: s.cfg.Store, dir: s.namespaceDir(i.Namespace) + escape(i.Name) + tableSuffix, format: tableFormat}
+func (s *Server) tableSeries(i catalog.Ident) versionSeries {
+	return versionSeries{store: s.cfg.Store, dir: s.namespaceDir(i.Namespace) + escape(i.Name) + tableSuffix, format: tableFormat}
 }

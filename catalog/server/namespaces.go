@@ -189,7 +189,7 @@ func (s *Server) names(ctx context.Context, n catalog.Namespace) (tables map[str
 			format = tableFormat
 		}
 		asking.Go(func() error {
-			r, err := series{store: s.cfg.Store, dir: dir + folder + "/", format: format}.latestFrom(ctx, listed)
+			r, err := versionSeries{store: s.cfg.Store, dir: dir + folder + "/", format: format}.latestFrom(ctx, listed)
 			if err != nil || r.Number == 0 || r.Dropped {
 				return err
 			}

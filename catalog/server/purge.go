@@ -70,7 +70,7 @@ func (s *Server) Purge(ctx context.Context, grace time.Duration) (int, error) {
 	}
 	purged := 0
 	for _, r := range due {
-		alive := all.tables[tableIn{r.Table, s.places.folderOf(r.record)}]
+		alive := all.tables[tableIdentity{r.Table, s.locationPolicy.folderOf(r.record)}]
 		if alive && r.young {
 			// Read the pointer after the purge object, because the table may be dropped at this moment.
 			continue
@@ -176,24 +176,25 @@ func (s *Server) purgeRecord(ctx context.Context, key string) (record, error) {
 	return r, nil
 }
 
-// tableIn identifies a table. The uuid alone does not: a user can create a table with any uuid.
-type tableIn struct{ uuid, folder string }
+// tableIdentity identifies a table. The uuid alone does not: a user can create a table with any
+// uuid.
+type tableIdentity struct{ uuid, folder string }
 
-// living has the ids of the tables in the catalog, and the folders of their files.
-type living struct {
-	tables  map[tableIn]bool
+// liveTables has the ids of the tables in the catalog, and the folders of their files.
+type liveTables struct {
+	tables  map[tableIdentity]bool
 	folders folderMap
 }
 
 // living reads the pointers of all tables, up to atOnce at a time. It skips those that are
 // unchanged since the reading last, and then has only their folders. last may be nil. With an
 // error, it may return a part.
-func (s *Server) living(ctx context.Context, last folderMap, atOnce int) (*living, error) {
+func (s *Server) living(ctx context.Context, last folderMap, atOnce int) (*liveTables, error) {
 	newest, err := s.tableDirs(ctx)
 	if err != nil {
 		return nil, err
 	}
-	all := &living{tables: map[tableIn]bool{}, folders: folderMap{}}
+	all := &liveTables{tables: map[tableIdentity]bool{}, folders: folderMap{}}
 	var mu sync.Mutex // guards all
 	reads, ctx := errgroup.WithContext(ctx)
 	reads.SetLimit(atOnce)
@@ -205,7 +206,7 @@ func (s *Server) living(ctx context.Context, last folderMap, atOnce int) (*livin
 			continue
 		}
 		read := func() error {
-			r, err := series{store: s.cfg.Store, dir: dir, format: tableFormat}.latestFrom(ctx, listed)
+			r, err := versionSeries{store: s.cfg.Store, dir: dir, format: tableFormat}.latestFrom(ctx, listed)
 			if err != nil || r.Number == 0 || r.corrupt != nil {
 				return err
 			}
@@ -218,8 +219,8 @@ func (s *Server) living(ctx context.Context, last folderMap, atOnce int) (*livin
 			mu.Lock()
 			defer mu.Unlock()
 			if alive {
-				known.folder = s.places.folderOf(r)
-				all.tables[tableIn{r.Table, known.folder}] = true
+				known.folder = s.locationPolicy.folderOf(r)
+				all.tables[tableIdentity{r.Table, known.folder}] = true
 			}
 			all.folders[dir] = known
 			return err
@@ -241,7 +242,7 @@ type purge struct {
 	left   int      // files that the table names and that are not its own
 }
 
-func (s *Server) purge(ctx context.Context, r record, all *living) error {
+func (s *Server) purge(ctx context.Context, r record, all *liveTables) error {
 	key, err := s.cfg.key(r.Metadata)
 	if err != nil {
 		return nil //nolint:nilerr // it is in another bucket, and so are the table's files
@@ -251,7 +252,7 @@ func (s *Server) purge(ctx context.Context, r record, all *living) error {
 	}
 	e, err := s.readMetadata(ctx, r.Metadata, r.Metadata)
 	if err == nil {
-		err = s.places.checkUnmoved(r, e.metadata.Location())
+		err = s.locationPolicy.checkUnmoved(r, e.metadata.Location())
 	}
 	if errors.Is(err, errBadMetadata) {
 		s.cfg.Log.Warn("the metadata of a dropped table cannot be read; its files stay", "error", err)
@@ -266,7 +267,7 @@ func (s *Server) purge(ctx context.Context, r record, all *living) error {
 		s.cfg.Log.Info("kept the files of a dropped table, because it has gc.enabled=false", "location", m.Location(), "uuid", r.Table)
 		return nil
 	}
-	p := &purge{s: s, folder: s.places.files().Folder(m.Location())}
+	p := &purge{s: s, folder: s.locationPolicy.files().Folder(m.Location())}
 	p.folder.Others = all.folders.except("")
 	if err := p.snapshots(ctx, m); err != nil {
 		return err
@@ -299,7 +300,7 @@ func (p *purge) snapshots(ctx context.Context, m table.Metadata) error {
 			continue
 		}
 		lists = append(lists, snapshot.ManifestList)
-		files, err := snapshot.Manifests(p.s.places.files().IO(ctx))
+		files, err := snapshot.Manifests(p.s.locationPolicy.files().IO(ctx))
 		if p.passes(snapshot.ManifestList, err) {
 			continue
 		}
@@ -339,7 +340,7 @@ func (p *purge) snapshots(ctx context.Context, m table.Metadata) error {
 }
 
 func (p *purge) dataFiles(ctx context.Context, f iceberg.ManifestFile) error {
-	for e, err := range f.Entries(p.s.places.files().IO(ctx), false) {
+	for e, err := range f.Entries(p.s.locationPolicy.files().IO(ctx), false) {
 		if p.passes(f.FilePath(), err) {
 			return nil
 		}

@@ -39,7 +39,7 @@ func ReadPointer(key string, body []byte) (*Pointer, error) {
 		}
 		p := &Pointer{Metadata: r.Metadata, record: r}
 		if dir := path.Dir(key) + "/"; strings.HasSuffix(dir, tableSuffix) && !r.Dropped {
-			p.Next = series{dir: dir}.key(r.Number + 1)
+			p.Next = versionSeries{dir: dir}.key(r.Number + 1)
 		}
 		return p, nil
 	}

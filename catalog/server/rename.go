@@ -111,7 +111,7 @@ func (s *Server) completeRename(ctx context.Context, from catalog.Ident, gone re
 			}
 			// A table whose file was overwritten gets its new name all the same, so that it can be dropped.
 			e = e.under(r)
-			e.fault = s.places.checkUnmoved(r, e.metadata.Location())
+			e.fault = s.locationPolicy.checkUnmoved(r, e.metadata.Location())
 		}
 		if err := s.point(ctx, to, e); err != nil {
 			return err

@@ -21,7 +21,7 @@ type Replay struct {
 // replays serves the requests for replays.
 type replays struct {
 	allowed func(*http.Request, catalog.Ident, ...Right) (*entry, error)
-	run     func(context.Context, Replay) (catalog.Replayed, error)
+	run     func(context.Context, Replay) (catalog.ReplayResult, error)
 }
 
 func (p replays) post(r *http.Request) (int, any, error) {
@@ -33,7 +33,7 @@ func (p replays) post(r *http.Request) (int, any, error) {
 	if err == nil && p.run == nil {
 		err = fmt.Errorf("%w: this cluster does not write tables; use the one that does", catalog.ErrInvalid)
 	}
-	var done catalog.Replayed
+	var done catalog.ReplayResult
 	if err == nil {
 		user, _ := r.Context().Value(clientKey{}).(Client).User() // allowed has found the client
 		done, err = p.run(r.Context(), Replay{Target: targetOf(ident, e), User: user, Continue: r.URL.Query().Get("continue") == "true"})

@@ -16,20 +16,20 @@ import (
 )
 
 const (
-	// roomBytesMax is how many bytes of request bodies and of metadata files the requests of all
+	// budgetBytesMax is how many bytes of request bodies and of metadata files the requests of all
 	// clients have in memory at a time. What is decoded and answered takes several times as much.
-	roomBytesMax = 4 * bodyBytesMax
-	// roomReserve is the part of the room for administrators.
-	roomReserve = roomBytesMax / 16
-	// roomStep is how much a request takes at a time. Each gets the first step in any case: enough for
-	// a login, for most commits and for the metadata of small tables.
-	roomStep = 64 << 10
+	budgetBytesMax = 4 * bodyBytesMax
+	// budgetReserve is the part of the room for administrators.
+	budgetReserve = budgetBytesMax / 16
+	// budgetStep is how much a request takes at a time. Each gets the first step in any case: enough
+	// for a login, for most commits and for the metadata of small tables.
+	budgetStep = 64 << 10
 	// requestMetadataMax bounds the metadata of all tables in one request. A single table can have
 	// more.
 	requestMetadataMax = 2 * metadataWriteMax
-	// roomWait is how long a request waits for its part, and bodyWait how long a client may take to
+	// budgetWait is how long a request waits for its part, and bodyWait how long a client may take to
 	// send a body.
-	roomWait, bodyWait = 20 * time.Second, time.Minute
+	budgetWait, bodyWait = 20 * time.Second, time.Minute
 	// slowAfter is how long a client may take for the next part of its body or its answer while others
 	// wait for room.
 	slowAfter = 2 * time.Second
@@ -37,53 +37,53 @@ const (
 	answerStep = 256 << 10
 )
 
-// room is the memory that the requests of all clients share.
+// memoryBudget is the memory that the requests of all clients share.
 //
 // Requests take their part step by step. Large ones that arrive together could fill the room with
 // their first steps, and then each would wait for the others. So one request at a time goes beyond
 // the room: it ends, and the next one can.
-type room struct {
+type memoryBudget struct {
 	log    *slog.Logger
 	steps  *fair.Limit
 	beyond *fair.Limit // the one request that goes beyond the room
 
 	mu    sync.Mutex // may be held when a Limit is locked
-	parts map[*part]struct{}
+	parts map[*reservation]struct{}
 }
 
-func newRoom(log *slog.Logger) *room {
-	m := &room{log: log, beyond: fair.New(fair.Config{Max: 1}), parts: map[*part]struct{}{}}
-	m.steps = fair.New(fair.Config{Max: roomBytesMax, Reserve: roomReserve, Own: roomStep, Pressed: m.cutSlow})
+func newMemoryBudget(log *slog.Logger) *memoryBudget {
+	m := &memoryBudget{log: log, beyond: fair.New(fair.Config{Max: 1}), parts: map[*reservation]struct{}{}}
+	m.steps = fair.New(fair.Config{Max: budgetBytesMax, Reserve: budgetReserve, Own: budgetStep, Pressed: m.cutSlow})
 	return m
 }
 
-// part is what one request has of the room. Its methods do nothing for a nil part: that of a caller
-// in this process.
-type part struct {
-	room   *room
-	ctx    context.Context // of the request
-	conn   *http.ResponseController
-	client string // its address
-	steps  fair.Share
-	beyond fair.Share
-	tables map[string]int64 // bytes of the metadata that the request has loaded
+// reservation is what one request has of the room. Its methods do nothing for a nil part: that of a
+// caller in this process.
+type reservation struct {
+	memoryBudget *memoryBudget
+	ctx          context.Context // of the request
+	conn         *http.ResponseController
+	client       string // its address
+	steps        fair.Share
+	beyond       fair.Share
+	tables       map[string]int64 // bytes of the metadata that the request has loaded
 	// since is when the client began to send or to read its current step, in nanoseconds; 0 while the
 	// client is not waited for.
 	since atomic.Int64
 }
 
-// partKey is the key of a request's *part in its context.
-type partKey struct{}
+// reservationKey is the key of a request's *part in its context.
+type reservationKey struct{}
 
-func partOf(ctx context.Context) *part {
-	p, _ := ctx.Value(partKey{}).(*part)
+func reservationOf(ctx context.Context) *reservation {
+	p, _ := ctx.Value(reservationKey{}).(*reservation)
 	return p
 }
 
 // enter assigns a part of the room to a request. The caller calls leave when the request is
 // answered.
-func (m *room) enter(w http.ResponseWriter, r *http.Request, c Client) (in *http.Request, leave func()) {
-	p := &part{room: m, ctx: r.Context(), conn: http.NewResponseController(w), client: r.RemoteAddr, tables: map[string]int64{}}
+func (m *memoryBudget) enter(w http.ResponseWriter, r *http.Request, c Client) (in *http.Request, leave func()) {
+	p := &reservation{memoryBudget: m, ctx: r.Context(), conn: http.NewResponseController(w), client: r.RemoteAddr, tables: map[string]int64{}}
 	who := fair.Client{Address: clientnet.Addr(r.RemoteAddr)}
 	if c != nil {
 		who.User, who.Admin = c.User()
@@ -93,7 +93,7 @@ func (m *room) enter(w http.ResponseWriter, r *http.Request, c Client) (in *http
 	m.mu.Lock()
 	m.parts[p] = struct{}{}
 	m.mu.Unlock()
-	in = r.WithContext(context.WithValue(r.Context(), partKey{}, p))
+	in = r.WithContext(context.WithValue(r.Context(), reservationKey{}, p))
 	if r.ContentLength != 0 {
 		in.Body = &sharedBody{ReadCloser: r.Body, part: p}
 		_ = p.conn.SetReadDeadline(time.Now().Add(bodyWait)) // only tests have connections without deadlines
@@ -111,7 +111,7 @@ func (m *room) enter(w http.ResponseWriter, r *http.Request, c Client) (in *http
 
 // cutSlow ends requests whose clients keep the broker waiting and use no less of the room than
 // others do.
-func (m *room) cutSlow() {
+func (m *memoryBudget) cutSlow() {
 	now := time.Now()
 	for _, client := range m.cutSlowAt(now) {
 		m.log.Warn("closed a connection to the catalog: others wait for the memory that its request uses, and the client reads or sends too slowly",
@@ -120,7 +120,7 @@ func (m *room) cutSlow() {
 }
 
 // cutSlowAt returns the addresses of the clients that it disconnects.
-func (m *room) cutSlowAt(now time.Time) (clients []string) {
+func (m *memoryBudget) cutSlowAt(now time.Time) (clients []string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for p := range m.parts {
@@ -138,12 +138,12 @@ func (m *room) cutSlowAt(now time.Time) (clients []string) {
 	return clients
 }
 
-// step takes the next bytes, roomStep at most, and waits for them if it must.
-func (p *part) step() (int64, error) {
-	if p.beyond.Used() > 0 || p.steps.TryTake(roomStep) {
-		return roomStep, nil
+// step takes the next bytes, budgetStep at most, and waits for them if it must.
+func (p *reservation) step() (int64, error) {
+	if p.beyond.Used() > 0 || p.steps.TryTake(budgetStep) {
+		return budgetStep, nil
 	}
-	ctx, stop := context.WithTimeout(p.ctx, roomWait)
+	ctx, stop := context.WithTimeout(p.ctx, budgetWait)
 	defer stop()
 	beyond := make(chan int64)
 	go func() {
@@ -151,21 +151,21 @@ func (p *part) step() (int64, error) {
 		stop() // the wait for room is over, too
 		beyond <- n
 	}()
-	n, _ := p.steps.Take(ctx, roomStep, 1)
+	n, _ := p.steps.Take(ctx, budgetStep, 1)
 	stop()
 	switch turn := <-beyond; {
 	case n > 0:
 		p.beyond.Add(-turn) // both came at once
 		return n, nil
 	case turn > 0:
-		return roomStep, nil
+		return budgetStep, nil
 	}
 	return 0, fmt.Errorf("%w: other requests take all memory for request bodies and table metadata", catalog.ErrUnavailable)
 }
 
 // load takes room for the metadata of a table. If the request has loaded the table before, only the
 // difference counts.
-func (p *part) load(name string, bytes int64) error {
+func (p *reservation) load(name string, bytes int64) error {
 	if p == nil || bytes <= p.tables[name] {
 		return nil
 	}
@@ -190,7 +190,7 @@ func (p *part) load(name string, bytes int64) error {
 }
 
 // answer writes a response's body.
-func (p *part) answer(w io.Writer, body []byte) {
+func (p *reservation) answer(w io.Writer, body []byte) {
 	for len(body) > 0 {
 		if p != nil {
 			p.since.Store(time.Now().UnixNano())
@@ -210,7 +210,7 @@ func (p *part) answer(w io.Writer, body []byte) {
 // announces a body and does not send it takes one step.
 type sharedBody struct {
 	io.ReadCloser
-	part *part
+	part *reservation
 	free int64 // taken, and not read yet
 }
 

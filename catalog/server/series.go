@@ -30,7 +30,7 @@ const (
 // errTaken is the kind of catalog.ErrConflict in which an object was never written.
 var errTaken = errors.New("was written by another commit")
 
-// series is the numbered objects under one folder; the highest counts. Numbers
+// versionSeries is the numbered objects under one folder; the highest counts. Numbers
 // begin at 1, have no gap above the cleaned part, and are never used again: a
 // dropped name keeps its last object.
 //
@@ -38,13 +38,13 @@ var errTaken = errors.New("was written by another commit")
 // newest recordsKept and what is younger than recordsGrace, so if N is gone,
 // the series went on long ago, and the N+1 just written lies far below its end,
 // where no reader looks: readers take the highest of a list and go on from there.
-type series struct {
+type versionSeries struct {
 	store  objstore.Store
 	dir    string // ends in a slash
 	format string
 }
 
-func (s series) key(number uint64) string { return fmt.Sprintf("%s%020d", s.dir, number) }
+func (s versionSeries) key(number uint64) string { return fmt.Sprintf("%s%020d", s.dir, number) }
 
 func numberOf(key, dir string) (uint64, bool) {
 	digits, ok := strings.CutPrefix(key, dir)
@@ -57,7 +57,7 @@ func numberOf(key, dir string) (uint64, bool) {
 
 // get reads one object; missing is (zero, false, nil). A corrupt one is no error, so that a later
 // object can replace it: see record.corrupt.
-func (s series) get(ctx context.Context, number uint64) (record, bool, error) {
+func (s versionSeries) get(ctx context.Context, number uint64) (record, bool, error) {
 	b, err := s.store.Get(ctx, s.key(number), 0, recordBytesMax+1)
 	if errors.Is(err, objstore.ErrNotFound) {
 		return record{}, false, nil
@@ -80,7 +80,7 @@ func (s series) get(ctx context.Context, number uint64) (record, bool, error) {
 
 // latest returns the newest object, or the zero record if there is none. known is the caller's
 // cached record, or zero. With a cached record, one read shows whether it is still the newest.
-func (s series) latest(ctx context.Context, known record) (record, error) {
+func (s versionSeries) latest(ctx context.Context, known record) (record, error) {
 	newest := known
 	if newest.Number == 0 {
 		r, err := s.highest(ctx)
@@ -115,7 +115,7 @@ func (s series) latest(ctx context.Context, known record) (record, error) {
 
 // latestFrom is latest for a caller that has just listed the series, and saves another list. listed
 // is the highest number there, or 0.
-func (s series) latestFrom(ctx context.Context, listed uint64) (known record, err error) {
+func (s versionSeries) latestFrom(ctx context.Context, listed uint64) (known record, err error) {
 	if listed != 0 {
 		if known, _, err = s.get(ctx, listed); err != nil {
 			return record{}, err
@@ -125,7 +125,7 @@ func (s series) latestFrom(ctx context.Context, listed uint64) (known record, er
 }
 
 // has reports whether the record of a number is there.
-func (s series) has(ctx context.Context, number uint64) (bool, error) {
+func (s versionSeries) has(ctx context.Context, number uint64) (bool, error) {
 	_, err := s.store.Head(ctx, s.key(number))
 	if errors.Is(err, objstore.ErrNotFound) {
 		return false, nil
@@ -137,7 +137,7 @@ func (s series) has(ctx context.Context, number uint64) (bool, error) {
 }
 
 // highest lists the series.
-func (s series) highest(ctx context.Context) (record, error) {
+func (s versionSeries) highest(ctx context.Context) (record, error) {
 	numbers, err := s.list(ctx)
 	if err != nil {
 		return record{}, err
@@ -151,7 +151,7 @@ func (s series) highest(ctx context.Context) (record, error) {
 	return record{}, nil
 }
 
-type listed struct {
+type listedVersion struct {
 	number uint64
 	info   objstore.Info
 }
@@ -163,12 +163,12 @@ func pastSeries(key string) string {
 	if _, ok := numberOf(key, dir); !ok || !strings.HasSuffix(dir, tableSuffix) {
 		return key
 	}
-	return series{dir: dir}.key(math.MaxUint64)
+	return versionSeries{dir: dir}.key(math.MaxUint64)
 }
 
 // list returns objects of the series in ascending order. It may leave out all but the newest ones.
-func (s series) list(ctx context.Context) ([]listed, error) {
-	var out []listed
+func (s versionSeries) list(ctx context.Context) ([]listedVersion, error) {
+	var out []listedVersion
 	after := ""
 	for {
 		page, err := s.store.List(ctx, s.dir, after, 1000)
@@ -178,7 +178,7 @@ func (s series) list(ctx context.Context) ([]listed, error) {
 		for _, o := range page.Objects {
 			after = o.Key
 			if n, ok := numberOf(o.Key, s.dir); ok {
-				out = append(out, listed{n, o})
+				out = append(out, listedVersion{n, o})
 			}
 		}
 		if !page.More {
@@ -197,7 +197,7 @@ func (s series) list(ctx context.Context) ([]listed, error) {
 // put writes r as the successor of number r.Number-1. catalog.ErrConflict:
 // another object has the number. catalog.ErrUnknown: the object may exist, now
 // or later.
-func (s series) put(ctx context.Context, r record) error {
+func (s versionSeries) put(ctx context.Context, r record) error {
 	body, err := r.encode()
 	if err != nil {
 		return err
@@ -231,7 +231,7 @@ func (s series) put(ctx context.Context, r record) error {
 }
 
 // counts checks that the predecessor of a written object still exists.
-func (s series) counts(ctx context.Context, r record) error {
+func (s versionSeries) counts(ctx context.Context, r record) error {
 	if r.Number == 1 {
 		return nil // nothing is cleaned before there are recordsKept objects, and then 1 is taken or far below
 	}
@@ -247,7 +247,7 @@ func (s series) counts(ctx context.Context, r record) error {
 }
 
 // clean deletes objects that are neither among the newest nor young.
-func (s series) clean(ctx context.Context, newest uint64) error {
+func (s versionSeries) clean(ctx context.Context, newest uint64) error {
 	if newest <= recordsKept {
 		return nil
 	}

@@ -24,7 +24,7 @@ func example() record {
 // A write that continues a cleaned part of a series does not count, and what it
 // left is not read.
 func TestWriteBehindTheCleanedPartDoesNotCount(t *testing.T) {
-	s := series{store: objstore.NewMem(time.Now), dir: "w/t.table/", format: tableFormat}
+	s := versionSeries{store: objstore.NewMem(time.Now), dir: "w/t.table/", format: tableFormat}
 	for n := uint64(50); n <= 52; n++ {
 		r := example()
 		r.Number = n
@@ -60,7 +60,7 @@ func TestLatestGoesOnBehindALateList(t *testing.T) {
 	store := &objstore.Fault{Store: objstore.NewMem(time.Now), Rule: func(c objstore.Call) objstore.Effect {
 		return objstore.Effect{StaleBy: 2}
 	}}
-	s := series{store: store, dir: "w/t.table/", format: tableFormat}
+	s := versionSeries{store: store, dir: "w/t.table/", format: tableFormat}
 	for n := uint64(1); n <= 5; n++ {
 		r := example()
 		r.Number = n

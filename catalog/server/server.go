@@ -18,10 +18,10 @@ var errUnprocessable = errors.New("request contradicts itself")
 // Server is the catalog. It is an http.Handler for engines and a
 // catalog.Catalog for callers in this process.
 type Server struct {
-	cfg    Config
-	routes *http.ServeMux
-	room   *room
-	places places
+	cfg            Config
+	routes         *http.ServeMux
+	memoryBudget   *memoryBudget
+	locationPolicy locationPolicy
 	// loading limits how many metadata files callers in this process read at a time.
 	loading *semaphore.Weighted
 	known   knownFolders
@@ -74,14 +74,14 @@ func New(cfg Config) (*Server, error) {
 		return nil, err
 	}
 	cfg = cfg.withDefaults()
-	s := &Server{cfg: cfg, room: newRoom(cfg.Log), loading: semaphore.NewWeighted(loadsMax),
+	s := &Server{cfg: cfg, memoryBudget: newMemoryBudget(cfg.Log), loading: semaphore.NewWeighted(loadsMax),
 		cache: cache{now: cfg.Now, entries: map[string]*entry{}, pointers: map[string]pointer{}}}
-	s.routes, s.places = s.newRoutes(), places{&s.cfg}
+	s.routes, s.locationPolicy = s.newRoutes(), locationPolicy{&s.cfg}
 	return s, nil
 }
 
 // clean removes old objects of a series now and then. Failing costs only space.
-func (s *Server) clean(ctx context.Context, series series, newest uint64) {
+func (s *Server) clean(ctx context.Context, series versionSeries, newest uint64) {
 	if newest%recordsKept != 0 {
 		return
 	}

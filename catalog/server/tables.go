@@ -44,12 +44,12 @@ func (s *Server) current(ctx context.Context, ident catalog.Ident) (*entry, erro
 	}
 	if cached != nil && cached.record.Commit == r.Commit {
 		// Its client may read the answer long after the cache has dropped the table.
-		return cached, partOf(ctx).load(series.dir, cached.bytes)
+		return cached, reservationOf(ctx).load(series.dir, cached.bytes)
 	}
 	e, fault := &entry{}, r.corrupt
 	if r.holds(aTable) && fault == nil {
 		if e, err = s.readMetadata(ctx, series.dir, r.Metadata); err == nil {
-			err = s.places.checkUnmoved(r, e.metadata.Location())
+			err = s.locationPolicy.checkUnmoved(r, e.metadata.Location())
 		}
 		if errors.Is(err, errBadMetadata) {
 			fault = err
@@ -95,7 +95,7 @@ func (s *Server) readMetadata(ctx context.Context, name, uri string) (*entry, er
 		return nil, fmt.Errorf("%w %s is not below %s/", errBadMetadata, uri, s.cfg.Root)
 	}
 	var raw []byte
-	p := partOf(ctx)
+	p := reservationOf(ctx)
 	if p != nil {
 		var info objstore.Info
 		if info, err = s.cfg.Store.Head(ctx, key); err == nil {
@@ -205,7 +205,7 @@ func (s *Server) point(ctx context.Context, ident catalog.Ident, e *entry) error
 	if e.fault == nil { // else the next load finds the fault itself
 		s.cache.keep(series.dir, e)
 	}
-	s.known.update(series.dir, e.record, s.places.folderOf(e.record))
+	s.known.update(series.dir, e.record, s.locationPolicy.folderOf(e.record))
 	s.clean(ctx, series, e.record.Number)
 	return nil
 }
@@ -304,7 +304,7 @@ func (s *Server) newMetadata(ctx context.Context, request catalog.CreateRequest)
 	location := strings.TrimSuffix(request.Location, "/")
 	if location == "" {
 		var err error
-		if location, err = s.places.defaultLocation(ctx, request.Ident, id.String()); err != nil {
+		if location, err = s.locationPolicy.defaultLocation(ctx, request.Ident, id.String()); err != nil {
 			return nil, err
 		}
 	}
@@ -394,7 +394,7 @@ func (s *Server) registerTable(ctx context.Context, ident catalog.Ident, uri str
 	}
 	r := s.newRecord(tableFormat, before.Number+1)
 	r.Metadata, r.Table, r.Topic = uri, e.metadata.TableUUID().String(), s.topicAfter(old, e.metadata)
-	r.MetadataIn = s.places.metadataIn(uri, e.metadata.Location())
+	r.MetadataIn = s.locationPolicy.metadataIn(uri, e.metadata.Location())
 	if r.Topic == "" && r.Table == old.record.Table && ownerOf(e.metadata) != "" {
 		r.Topic = old.record.Topic // the table was dropped or unreadable, and its topic is gone
 	}
@@ -430,7 +430,7 @@ func (s *Server) dropOldMetadata(ctx context.Context, ident catalog.Ident, befor
 		return
 	}
 	// A user may have registered one of these files under a second name.
-	folder := s.places.files().Folder(after.Location())
+	folder := s.locationPolicy.files().Folder(after.Location())
 	var err error
 	if folder.Others, err = s.OtherFolders(ctx, ident); err == nil {
 		_, err = folder.Delete(ctx, old...)

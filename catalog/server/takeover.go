@@ -33,7 +33,7 @@ func (s *Server) TakeOver(ctx context.Context, names ...catalog.Ident) error {
 	dirs = slices.AppendSeq(dirs, maps.Keys(made))
 	slices.Sort(dirs)
 	for _, dir := range slices.Compact(dirs) {
-		if err := s.takeOver(ctx, series{store: s.cfg.Store, dir: dir, format: tableFormat}); err != nil {
+		if err := s.takeOver(ctx, versionSeries{store: s.cfg.Store, dir: dir, format: tableFormat}); err != nil {
 			return fmt.Errorf("take over %s: %w", dir, err)
 		}
 	}
@@ -67,7 +67,7 @@ func (s *Server) tableDirs(ctx context.Context) (map[string]uint64, error) {
 
 // takeOver continues one series with the same contents and this incarnation. A
 // name without a table is left free.
-func (s *Server) takeOver(ctx context.Context, of series) error {
+func (s *Server) takeOver(ctx context.Context, of versionSeries) error {
 	var last error
 	for range attemptsMax {
 		old, err := of.latest(ctx, record{})

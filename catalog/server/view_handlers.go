@@ -82,7 +82,7 @@ func (s *Server) postView(r *http.Request) (int, any, error) {
 	if request.Schema == nil || request.Version == nil {
 		return 0, nil, fmt.Errorf("%w: a view needs a schema and a view-version", catalog.ErrInvalid)
 	}
-	id, location := s.cfg.UUID(), s.places.requested(request.Location)
+	id, location := s.cfg.UUID(), s.locationPolicy.requested(request.Location)
 	if location != "" {
 		if err := s.mayPlace(r, ident, location); err != nil {
 			return 0, nil, err
@@ -90,7 +90,7 @@ func (s *Server) postView(r *http.Request) (int, any, error) {
 	}
 	e, err := s.addView(r.Context(), ident, func(free record) (_ *viewEntry, err error) {
 		if location == "" {
-			if location, err = s.places.defaultLocation(r.Context(), ident, id.String()); err != nil {
+			if location, err = s.locationPolicy.defaultLocation(r.Context(), ident, id.String()); err != nil {
 				return nil, err
 			}
 		}
@@ -140,7 +140,7 @@ func (s *Server) postViewCommit(r *http.Request) (int, any, error) {
 	if err := mayOnView(r, ident, Write, Read); err != nil {
 		return 0, nil, err
 	}
-	request.Updates = withoutLocalMoves(s.places, request.Updates)
+	request.Updates = withoutLocalMoves(s.locationPolicy, request.Updates)
 	e, err := s.commitView(r.Context(), ident, request, func(location string) error { return s.mayPlace(r, ident, location) })
 	return answerView("commit", ident, e, err)
 }

@@ -93,10 +93,10 @@ func (s *Server) loadView(ctx context.Context, ident catalog.Ident) (*viewEntry,
 	}
 	e, err := s.readView(ctx, r.Metadata)
 	if err == nil {
-		e.record, err = r, s.places.checkUnmoved(r, e.metadata.Location())
+		e.record, err = r, s.locationPolicy.checkUnmoved(r, e.metadata.Location())
 	}
 	if errors.Is(err, errBadMetadata) {
-		return nil, worded{fmt.Errorf("%w: %s", catalog.ErrUnreadable, err.Error()),
+		return nil, publicError{fmt.Errorf("%w: %s", catalog.ErrUnreadable, err.Error()),
 			fmt.Sprintf("view %s cannot be read: %v; drop the view, and create it again", ident, err)}
 	}
 	return e, err
@@ -114,7 +114,7 @@ func (s *Server) readView(ctx context.Context, uri string) (*viewEntry, error) {
 		if info.Size > viewReadMax {
 			return nil, fmt.Errorf("%w %s has %d bytes, and %d are the limit for a view", errBadMetadata, uri, info.Size, viewReadMax)
 		}
-		if err := partOf(ctx).load(viewMemory, info.Size); err != nil {
+		if err := reservationOf(ctx).load(viewMemory, info.Size); err != nil {
 			return nil, err
 		}
 		e.raw, err = s.cfg.Store.Get(ctx, key, 0, viewReadMax)
@@ -129,7 +129,7 @@ func (s *Server) readView(ctx context.Context, uri string) (*viewEntry, error) {
 	if err := size.CheckRead(); err != nil {
 		return nil, fmt.Errorf("%w %s: %w", errBadMetadata, uri, err)
 	}
-	if err := partOf(ctx).load(viewMemory, size.Weight); err != nil {
+	if err := reservationOf(ctx).load(viewMemory, size.Weight); err != nil {
 		return nil, err
 	}
 	if e.metadata, err = tablefile.View(e.raw); err != nil {
@@ -172,7 +172,7 @@ func (s *Server) writeView(ctx context.Context, ident catalog.Ident, old record,
 func (s *Server) pointToView(ctx context.Context, ident catalog.Ident, old record, uri string, e *viewEntry) error {
 	e.record = s.newRecord(tableFormat, old.Number+1)
 	e.record.View, e.record.Metadata, e.record.Table = true, uri, e.metadata.ViewUUID().String()
-	e.record.MetadataIn = s.places.metadataIn(uri, e.metadata.Location())
+	e.record.MetadataIn = s.locationPolicy.metadataIn(uri, e.metadata.Location())
 	return s.point(ctx, ident, &entry{record: e.record})
 }
 

@@ -17,13 +17,13 @@ var (
 	errInvalidView = errors.New("invalid view")
 )
 
-// worded is an error with a text of its own for HTTP clients.
-type worded struct {
+// publicError is an error with a text of its own for HTTP clients.
+type publicError struct {
 	error
 	answer string
 }
 
-func (w worded) Unwrap() error { return w.error }
+func (w publicError) Unwrap() error { return w.error }
 
 // kind says what a name in a namespace stands for. Tables and views share their names.
 type kind string
@@ -39,7 +39,7 @@ func (k kind) missing(ident catalog.Ident) error {
 	if k == aView {
 		cause = errNoView
 	}
-	return worded{fmt.Errorf("%w: %s", cause, ident), fmt.Sprintf("%s does not exist: %s", k, ident)}
+	return publicError{fmt.Errorf("%w: %s", cause, ident), fmt.Sprintf("%s does not exist: %s", k, ident)}
 }
 
 // taken returns the error for a name that is wanted for k, and that holder has.
@@ -49,9 +49,9 @@ func (k kind) taken(ident catalog.Ident, holder kind) error {
 		err = fmt.Errorf("%w: %s; drop or rename the view", catalog.ErrView, ident)
 	}
 	if holder != k {
-		return worded{err, fmt.Sprintf("%s with same name already exists: %s", holder, ident)}
+		return publicError{err, fmt.Sprintf("%s with same name already exists: %s", holder, ident)}
 	}
-	return worded{err, fmt.Sprintf("%s already exists: %s", k, ident)}
+	return publicError{err, fmt.Sprintf("%s already exists: %s", k, ident)}
 }
 
 // renameRefused rewords the error of a rename whose new name is taken, and returns other errors.
@@ -62,15 +62,15 @@ func renameRefused(from, to catalog.Ident, err error) error {
 	} else if !errors.Is(err, catalog.ErrExists) {
 		return err
 	}
-	return worded{err, fmt.Sprintf("Cannot rename %s to %s. %s already exists", from, to, holder)}
+	return publicError{err, fmt.Sprintf("Cannot rename %s to %s. %s already exists", from, to, holder)}
 }
 
 func noNamespace(n catalog.Namespace) error {
-	return worded{fmt.Errorf("%w: %s", catalog.ErrNoNamespace, n), fmt.Sprintf("Namespace does not exist: %s", n)}
+	return publicError{fmt.Errorf("%w: %s", catalog.ErrNoNamespace, n), fmt.Sprintf("Namespace does not exist: %s", n)}
 }
 
 func namespaceExists(n catalog.Namespace) error {
-	return worded{fmt.Errorf("%w: namespace %s", catalog.ErrExists, n), fmt.Sprintf("Namespace already exists: %s", n)}
+	return publicError{fmt.Errorf("%w: namespace %s", catalog.ErrExists, n), fmt.Sprintf("Namespace already exists: %s", n)}
 }
 
 // unmetWords say, by the type of a requirement, what has happened if it is not met.
@@ -88,6 +88,6 @@ var unmetWords = map[string]string{
 
 // unmet returns the error for a requirement of a commit that is not met.
 func unmet(requirement string, cause error) error {
-	return worded{fmt.Errorf("%w: %s: %w", catalog.ErrConflict, requirement, cause),
+	return publicError{fmt.Errorf("%w: %s: %w", catalog.ErrConflict, requirement, cause),
 		fmt.Sprintf("Requirement failed: %s: %s: %v", unmetWords[requirement], requirement, cause)}
 }

@@ -15,7 +15,7 @@
 // Sessions rely on the store's policies, and Signer on its check of signatures. Both attack the
 // store before they let an engine write (probe.go).
 //
-// Users share the calls of STS and the cache fairly (shares.go).
+// Users share the calls of STS and the cache fairly (user_sessions.go).
 //
 // There are no goroutines. Nothing is stored: sessions are cached in memory, and a new process
 // requests new ones. No lock is held over a request.

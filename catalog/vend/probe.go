@@ -60,11 +60,11 @@ func newProbe(b bucket, warehouse string, now func() time.Time) *probe {
 	return &probe{now: now, prefix: path.Join(b.Prefix, cmp.Or(warehouse, "warehouse"), probeFolder) + "/"}
 }
 
-// attack tries attacks on keys that begin with base. It returns the flaw of the store, or "".
-type attack func(ctx context.Context, base string) (flaw string, _ error)
+// probeFunc tries attacks on keys that begin with base. It returns the flaw of the store, or "".
+type probeFunc func(ctx context.Context, base string) (flaw string, _ error)
 
 // flaw returns the result of an attack, and runs it if that is too old.
-func (p *probe) flaw(ctx context.Context, run attack) (string, error) {
+func (p *probe) flaw(ctx context.Context, run probeFunc) (string, error) {
 	last, now := p.last.Load(), p.now()
 	known := last != nil && now.Sub(last.at) < probeKeptFor
 	// One request repeats the probe. The others use the last result, also for a while after a failure.

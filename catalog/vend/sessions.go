@@ -69,7 +69,7 @@ type Sessions struct {
 	bucket bucket
 	// issue is assume, downscope or signFolder.
 	issue    func(ctx context.Context, user, prefix string, write bool) (Session, error)
-	shares   *shares
+	shares   *userSessions
 	shared   singleflight.Group
 	calls    *fair.Limit
 	probe    *probe
@@ -83,7 +83,7 @@ func NewSessions(cfg SessionsConfig) (*Sessions, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Sessions{cfg: cfg, bucket: b, shares: newShares(), calls: fair.New(fair.Config{Max: callsMax}), probe: newProbe(b, cfg.Warehouse, cfg.Now)}
+	s := &Sessions{cfg: cfg, bucket: b, shares: newUserSessions(), calls: fair.New(fair.Config{Max: callsMax}), probe: newProbe(b, cfg.Warehouse, cfg.Now)}
 	switch b.Scheme {
 	case objstore.SchemeGCS:
 		s.issue = s.downscope

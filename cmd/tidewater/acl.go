@@ -23,8 +23,8 @@ func aclCommand() *cobra.Command {
 	return c
 }
 
-// aclWhat has the flags for the resources of an ACL.
-type aclWhat struct {
+// aclResourceFlags has the flags for the resources of an ACL.
+type aclResourceFlags struct {
 	literal, prefixes aclNames
 	cluster, prefix   bool
 	operations, hosts []string
@@ -44,7 +44,7 @@ func (n *aclNames) kinds() (kinds int) {
 	return kinds
 }
 
-func (w *aclWhat) flags(c *cobra.Command) {
+func (w *aclResourceFlags) flags(c *cobra.Command) {
 	f := c.Flags()
 	f.StringSliceVar(&w.literal.topics, "topic", nil, "topics, * for all; a list")
 	f.StringSliceVar(&w.literal.groups, "group", nil, "consumer groups, * for all; a list")
@@ -63,7 +63,7 @@ func (w *aclWhat) flags(c *cobra.Command) {
 
 // builders returns what the admin client adds or removes, one builder for each pattern type. A
 // principal without a type is a user.
-func (w *aclWhat) builders(principal string, deny bool) ([]*kadm.ACLBuilder, error) {
+func (w *aclResourceFlags) builders(principal string, deny bool) ([]*kadm.ACLBuilder, error) {
 	literal, prefixes := w.literal, w.prefixes
 	if w.prefix {
 		// The flag would apply to several kinds of names, and an ACL for too many names is a security hole.
@@ -97,7 +97,7 @@ func (w *aclWhat) builders(principal string, deny bool) ([]*kadm.ACLBuilder, err
 	return out, nil
 }
 
-func (w *aclWhat) builder(names aclNames, pattern kadm.ACLPattern, principal string, deny bool) (*kadm.ACLBuilder, error) {
+func (w *aclResourceFlags) builder(names aclNames, pattern kadm.ACLPattern, principal string, deny bool) (*kadm.ACLBuilder, error) {
 	if !strings.Contains(principal, ":") {
 		principal = "User:" + principal
 	}
@@ -121,7 +121,7 @@ func (w *aclWhat) builder(names aclNames, pattern kadm.ACLPattern, principal str
 }
 
 // add creates the ACLs for a principal.
-func (w *aclWhat) add(ctx context.Context, k *kgo.Client, principal string, deny bool) error {
+func (w *aclResourceFlags) add(ctx context.Context, k *kgo.Client, principal string, deny bool) error {
 	if w.namesTransforms() {
 		return w.addForTransforms(ctx, k, principal, deny)
 	}
@@ -147,7 +147,7 @@ func (w *aclWhat) add(ctx context.Context, k *kgo.Client, principal string, deny
 var errNoSuchACL = errors.New("no such ACL; 'tidewater acl list' shows the existing ones")
 
 // remove deletes the ACLs of a principal. It fails if there are none.
-func (w *aclWhat) remove(ctx context.Context, k *kgo.Client, principal string, deny bool) error {
+func (w *aclResourceFlags) remove(ctx context.Context, k *kgo.Client, principal string, deny bool) error {
 	if w.namesTransforms() {
 		return w.removeForTransforms(ctx, k, principal, deny)
 	}
@@ -175,7 +175,7 @@ func (w *aclWhat) remove(ctx context.Context, k *kgo.Client, principal string, d
 }
 
 func aclAdd(verb, short string) *cobra.Command {
-	var what aclWhat
+	var what aclResourceFlags
 	c := &cobra.Command{
 		Use:   verb + " PRINCIPAL --operation OPERATION",
 		Short: short,
@@ -191,7 +191,7 @@ func aclAdd(verb, short string) *cobra.Command {
 }
 
 func aclRemove() *cobra.Command {
-	var what aclWhat
+	var what aclResourceFlags
 	var deny bool
 	c := &cobra.Command{
 		Use:     "remove PRINCIPAL --operation OPERATION",

@@ -15,10 +15,12 @@ import (
 
 // The right to deploy a transform is an ACL on a resource of type User, which kadm cannot build.
 
-func (w *aclWhat) namesTransforms() bool { return len(w.transforms)+len(w.transformPrefixes) > 0 }
+func (w *aclResourceFlags) namesTransforms() bool {
+	return len(w.transforms)+len(w.transformPrefixes) > 0
+}
 
 // transformACLs returns the ACLs for --transform and --transform-prefix.
-func (w *aclWhat) transformACLs(principal string, deny bool) (all []kmsg.CreateACLsRequestCreation, _ error) {
+func (w *aclResourceFlags) transformACLs(principal string, deny bool) (all []kmsg.CreateACLsRequestCreation, _ error) {
 	if w.literal.kinds()+w.prefixes.kinds()+len(w.operations) > 0 || w.cluster || w.prefix {
 		return nil, usageError{errors.New("--transform and --transform-prefix are a right of their own: use them without --operation and other resources")}
 	}
@@ -48,7 +50,7 @@ func (w *aclWhat) transformACLs(principal string, deny bool) (all []kmsg.CreateA
 	return all, nil
 }
 
-func (w *aclWhat) addForTransforms(ctx context.Context, k kmsg.Requestor, principal string, deny bool) (err error) {
+func (w *aclResourceFlags) addForTransforms(ctx context.Context, k kmsg.Requestor, principal string, deny bool) (err error) {
 	req := kmsg.NewPtrCreateACLsRequest()
 	if req.Creations, err = w.transformACLs(principal, deny); err != nil {
 		return err
@@ -65,7 +67,7 @@ func (w *aclWhat) addForTransforms(ctx context.Context, k kmsg.Requestor, princi
 	return nil
 }
 
-func (w *aclWhat) removeForTransforms(ctx context.Context, k kmsg.Requestor, principal string, deny bool) error {
+func (w *aclResourceFlags) removeForTransforms(ctx context.Context, k kmsg.Requestor, principal string, deny bool) error {
 	acls, err := w.transformACLs(principal, deny)
 	if err != nil {
 		return err

@@ -91,7 +91,7 @@ func printStatus(c *cobra.Command, s *admin.ClusterStatus) error {
 }
 
 // tableAges says how old the tables of a read replica are.
-func tableAges(a *tables.Ages) string {
+func tableAges(a *tables.AgeStatus) string {
 	text := fmt.Sprintf("%d up to date", a.Tables-a.Lacking-a.Unchecked)
 	if a.Unchecked > 0 {
 		text += fmt.Sprintf(", %d not checked yet", a.Unchecked)

@@ -128,7 +128,7 @@ func consume(c *cobra.Command, topic string, f consumeFlags, start kgo.Offset) e
 	return err
 }
 
-func poll(c *cobra.Command, k *kgo.Client, f consumeFlags, by *recordDecoder, end *remaining) error {
+func poll(c *cobra.Command, k *kgo.Client, f consumeFlags, by *recordDecoder, end *stopOffsets) error {
 	left := f.count
 	for left != 0 && !end.done() {
 		fetches := k.PollFetches(c.Context())
@@ -160,9 +160,9 @@ func poll(c *cobra.Command, k *kgo.Client, f consumeFlags, by *recordDecoder, en
 	return nil
 }
 
-// printed is a record as --format json shows it; binary fields are base64 under
+// recordJSON is a record as --format json shows it; binary fields are base64 under
 // names of their own.
-type printed struct {
+type recordJSON struct {
 	Topic     string            `json:"topic"`
 	Partition int32             `json:"partition"`
 	Offset    int64             `json:"offset"`
@@ -184,12 +184,12 @@ func printRecord(w io.Writer, r *kgo.Record, format string) error {
 		_, err := fmt.Fprintf(w, "%d:%d\t%s\n", r.Partition, r.Offset, r.Value)
 		return err
 	default:
-		return newEncoder(w, format).Encode(printedOf(r))
+		return newEncoder(w, format).Encode(recordJSONOf(r))
 	}
 }
 
-func printedOf(r *kgo.Record) printed {
-	p := printed{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset, Timestamp: r.Timestamp.UTC()}
+func recordJSONOf(r *kgo.Record) recordJSON {
+	p := recordJSON{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset, Timestamp: r.Timestamp.UTC()}
 	p.Key, p.KeyBytes = textOrBytes(r.Key)
 	p.Value, p.ValBytes = textOrBytes(r.Value)
 	for _, h := range r.Headers {

@@ -11,16 +11,16 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// remaining says where a consume without --follow stops: at the ends that the partitions had when
+// stopOffsets says where a consume without --follow stops: at the ends that the partitions had when
 // it began. If only committed records are printed, these are the ends of the committed records. A
 // nil remaining never stops.
-type remaining struct {
+type stopOffsets struct {
 	next map[int32]int64 // partition -> exclusive end that was not reached yet
 	ends map[int32]int64
 }
 
 // endsOf asks for the ends, and refuses a topic or partition that is not there.
-func endsOf(ctx context.Context, k *kgo.Client, topic string, f consumeFlags) (*remaining, error) {
+func endsOf(ctx context.Context, k *kgo.Client, topic string, f consumeFlags) (*stopOffsets, error) {
 	adm := kadm.NewClient(k)
 	list := adm.ListEndOffsets
 	if f.committed {
@@ -40,7 +40,7 @@ func endsOf(ctx context.Context, k *kgo.Client, topic string, f consumeFlags) (*
 	if err != nil {
 		return nil, err
 	}
-	r := &remaining{next: map[int32]int64{}, ends: map[int32]int64{}}
+	r := &stopOffsets{next: map[int32]int64{}, ends: map[int32]int64{}}
 	for p, l := range ends[topic] {
 		first, _ := starts.Lookup(topic, p)
 		if (f.partition < 0 || p == f.partition) && l.Offset > max(first.Offset, f.offset) {
@@ -81,16 +81,16 @@ func fromLeaders(ctx context.Context, list func() (kadm.ListedOffsets, error)) (
 	}
 }
 
-func (r *remaining) done() bool { return r != nil && len(r.next) == 0 }
+func (r *stopOffsets) done() bool { return r != nil && len(r.next) == 0 }
 
 // past reports whether a record came after the end that consume began with.
-func (r *remaining) past(rec *kgo.Record) bool {
+func (r *stopOffsets) past(rec *kgo.Record) bool {
 	return r != nil && rec.Offset >= r.ends[rec.Partition]
 }
 
 // saw takes note of how far a partition was read; markers and aborted records
 // at the end are not shown, so the high watermark of the answer counts too.
-func (r *remaining) saw(p kgo.FetchTopicPartition) {
+func (r *stopOffsets) saw(p kgo.FetchTopicPartition) {
 	if r == nil {
 		return
 	}

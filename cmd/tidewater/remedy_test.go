@@ -62,15 +62,15 @@ func TestTableIsFoundByItsTopic(t *testing.T) {
 
 // A prefix for topics must not become one for groups: the ACL would hold for too many.
 func TestPrefixesHoldForOneKindOfNames(t *testing.T) {
-	mixed := aclWhat{literal: aclNames{topics: []string{"shop."}, groups: []string{"billing"}}, prefix: true, operations: []string{"read"}}
+	mixed := aclResourceFlags{literal: aclNames{topics: []string{"shop."}, groups: []string{"billing"}}, prefix: true, operations: []string{"read"}}
 	if _, err := mixed.builders("alice", false); err == nil || !strings.Contains(err.Error(), "--topic-prefix") {
 		t.Errorf("--prefix with topics and groups: %v", err)
 	}
-	apart := aclWhat{literal: aclNames{groups: []string{"billing"}}, prefixes: aclNames{topics: []string{"shop."}}, operations: []string{"read"}}
+	apart := aclResourceFlags{literal: aclNames{groups: []string{"billing"}}, prefixes: aclNames{topics: []string{"shop."}}, operations: []string{"read"}}
 	if made, err := apart.builders("alice", false); err != nil || len(made) != 2 {
 		t.Errorf("%d sets of ACLs, want one of literal names and one of prefixes; %v", len(made), err)
 	}
-	short := aclWhat{literal: aclNames{topics: []string{"shop."}}, prefix: true, operations: []string{"read"}}
+	short := aclResourceFlags{literal: aclNames{topics: []string{"shop."}}, prefix: true, operations: []string{"read"}}
 	if made, err := short.builders("alice", false); err != nil || len(made) != 1 {
 		t.Errorf("--topic with --prefix: %d sets of ACLs, %v", len(made), err)
 	}

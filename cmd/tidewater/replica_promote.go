@@ -161,7 +161,7 @@ do not want to wait: the source continues by itself 10 seconds after the promote
 		Example: "  tidewater replica cancel-promote --admin 127.0.0.1:9644",
 		Args:    cobra.NoArgs,
 		RunE: onAdmin(func(c *cobra.Command, a *adminClient, _ []string) error {
-			var answer admin.Canceled
+			var answer admin.CancelResponse
 			if err := a.do(c.Context(), http.MethodDelete, promotionPath, nil, &answer); err != nil {
 				return err
 			}

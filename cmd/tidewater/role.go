@@ -131,18 +131,18 @@ func roleDelete() *cobra.Command {
 }
 
 func roleGrant() *cobra.Command {
-	c := roleACLs("grant", "Allow a role operations on topics, groups, transactional IDs or the cluster", (*aclWhat).add)
+	c := roleACLs("grant", "Allow a role operations on topics, groups, transactional IDs or the cluster", (*aclResourceFlags).add)
 	c.Flags().Lookup("deny").Usage = "deny the operations to the role's members, even if another ACL allows them"
 	return c
 }
 
 func roleRevoke() *cobra.Command {
-	return roleACLs("revoke", "Remove ACLs that were granted with the same flags", (*aclWhat).remove)
+	return roleACLs("revoke", "Remove ACLs that were granted with the same flags", (*aclResourceFlags).remove)
 }
 
 // roleACLs returns a command that changes the ACLs of a role.
-func roleACLs(verb, short string, change func(w *aclWhat, ctx context.Context, k *kgo.Client, principal string, deny bool) error) *cobra.Command {
-	var what aclWhat
+func roleACLs(verb, short string, change func(w *aclResourceFlags, ctx context.Context, k *kgo.Client, principal string, deny bool) error) *cobra.Command {
+	var what aclResourceFlags
 	var deny bool
 	c := &cobra.Command{
 		Use:   verb + " ROLE --operation OPERATION",

@@ -40,7 +40,7 @@ func replayLetters(c *cobra.Command, name string) error {
 	if err != nil {
 		return err
 	}
-	total := catalog.Replayed{More: true}
+	total := catalog.ReplayResult{More: true}
 	for begun, failures := false, 0; total.More; {
 		step, err := client.Replay(c.Context(), table.Ident, begun)
 		if failures++; errors.Is(err, catalog.ErrUnavailable) && failures < replayTriesMax && c.Context().Err() == nil {
@@ -53,7 +53,7 @@ func replayLetters(c *cobra.Command, name string) error {
 		if step.Moved > 0 && total.Moved > 0 {
 			fmt.Fprintf(c.ErrOrStderr(), "%d moved so far\n", total.Moved+step.Moved)
 		}
-		total, begun, failures = catalog.Replayed{Moved: total.Moved + step.Moved, More: step.More, Left: step.Left}, true, 0
+		total, begun, failures = catalog.ReplayResult{Moved: total.Moved + step.Moved, More: step.More, Left: step.Left}, true, 0
 	}
 	if done, err := printJSON(c, total); done || err != nil {
 		return err

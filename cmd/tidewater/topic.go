@@ -199,15 +199,15 @@ func describePartitions(c *cobra.Command, k *kgo.Client, name string) error {
 }
 
 // partitionSize is where the bytes of a partition are, as its leader reports it.
-type partitionSize struct{ local, bucket, segments, waiting knownBytes }
+type partitionSize struct{ local, bucket, segments, waiting optionalBytes }
 
-// knownBytes is a size that may be missing: "-" in a table, null in JSON.
-type knownBytes struct {
+// optionalBytes is a size that may be missing: "-" in a table, null in JSON.
+type optionalBytes struct {
 	bytes int64
 	known bool
 }
 
-func (b knownBytes) String() string {
+func (b optionalBytes) String() string {
 	if !b.known {
 		return "-"
 	}
@@ -215,7 +215,7 @@ func (b knownBytes) String() string {
 }
 
 // MarshalJSON implements json.Marshaler.
-func (b knownBytes) MarshalJSON() ([]byte, error) {
+func (b optionalBytes) MarshalJSON() ([]byte, error) {
 	if !b.known {
 		return []byte("null"), nil
 	}
@@ -259,11 +259,11 @@ func partitionSizes(ctx context.Context, k *kgo.Client, t kadm.TopicDetail) map[
 }
 
 func sizeOf(p *kmsg.DescribeLogDirsResponseDirTopicPartition) partitionSize {
-	size := partitionSize{local: knownBytes{p.Size, true}}
+	size := partitionSize{local: optionalBytes{p.Size, true}}
 	p.UnknownTags.Each(func(tag uint32, value []byte) {
 		if s, ok := logio.DecodeTieredSize(value); ok && tag == logio.TieredSizeTag {
-			size.bucket, size.segments = knownBytes{s.BucketBytes + s.TailBytes, s.BucketBytes >= 0}, knownBytes{s.BucketBytes, s.BucketBytes >= 0}
-			size.waiting = knownBytes{s.WaitingBytes - s.TailBytes, true}
+			size.bucket, size.segments = optionalBytes{s.BucketBytes + s.TailBytes, s.BucketBytes >= 0}, optionalBytes{s.BucketBytes, s.BucketBytes >= 0}
+			size.waiting = optionalBytes{s.WaitingBytes - s.TailBytes, true}
 		}
 	})
 	return size

@@ -190,7 +190,7 @@ func runTopicJob(c *cobra.Command, a *adminClient, r mount.Request) (job mount.J
 	return job, nil
 }
 
-func printOffers(c *cobra.Command, offers []mount.Offer) error {
+func printOffers(c *cobra.Command, offers []mount.TopicOffer) error {
 	r, err := newRows(c, "Topic", "ID", "Partitions", "Unmounted by cluster")
 	if err != nil {
 		return err

@@ -41,7 +41,7 @@ func transformTest() *cobra.Command {
 			if f.Input = cmp.Or(f.Input, "input"); len(f.Outputs) == 0 {
 				f.Outputs = []string{"output"}
 			}
-			var all []api.Tried
+			var all []api.TrialResult
 			if file != "" {
 				all, err = tryOnFile(c, &f.Program, file)
 			} else {
@@ -61,7 +61,7 @@ func transformTest() *cobra.Command {
 	return c
 }
 
-func tryOnTopic(c *cobra.Command, f *programFlags, n int) ([]api.Tried, error) {
+func tryOnTopic(c *cobra.Command, f *programFlags, n int) ([]api.TrialResult, error) {
 	var d api.Deployment
 	if err := f.fill(&d); err != nil {
 		return nil, err
@@ -73,7 +73,7 @@ func tryOnTopic(c *cobra.Command, f *programFlags, n int) ([]api.Tried, error) {
 	return resp.Tried, nil
 }
 
-func tryOnFile(c *cobra.Command, p *guest.Program, file string) (all []api.Tried, err error) {
+func tryOnFile(c *cobra.Command, p *guest.Program, file string) (all []api.TrialResult, err error) {
 	var text []byte
 	if file == "-" {
 		text, err = io.ReadAll(c.InOrStdin())
@@ -103,34 +103,34 @@ func tryOnFile(c *cobra.Command, p *guest.Program, file string) (all []api.Tried
 	return all, nil
 }
 
-// tried is api.Tried for --format json, with records as consume prints them.
-type tried struct {
-	Input   printed   `json:"input"`
-	Outputs []printed `json:"outputs"`
-	Omitted int       `json:"omitted,omitempty"`
-	Printed []string  `json:"printed,omitempty"`
-	Failure string    `json:"failure,omitempty"`
+// trialResultJSON is api.TrialResult for --format json, with records as consume prints them.
+type trialResultJSON struct {
+	Input   recordJSON   `json:"input"`
+	Outputs []recordJSON `json:"outputs"`
+	Omitted int          `json:"omitted,omitempty"`
+	Printed []string     `json:"printed,omitempty"`
+	Failure string       `json:"failure,omitempty"`
 }
 
-func printedOfTried(r api.Record) printed {
+func recordJSONOfTrial(r api.Record) recordJSON {
 	k := &kgo.Record{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset, Timestamp: time.UnixMilli(r.TimestampMs), Key: r.Key, Value: r.Value}
 	for _, h := range r.Headers {
 		k.Headers = append(k.Headers, kgo.RecordHeader{Key: string(h.Key), Value: h.Value})
 	}
-	return printedOf(k)
+	return recordJSONOf(k)
 }
 
 // printTried prints the results. It returns an error if the code has failed on a record.
-func printTried(c *cobra.Command, all []api.Tried) error {
+func printTried(c *cobra.Command, all []api.TrialResult) error {
 	failures := 0
 	for _, t := range all {
-		one := tried{Input: printedOfTried(t.Input), Outputs: []printed{}, Omitted: t.Omitted, Printed: t.Printed, Failure: t.Failure}
+		one := trialResultJSON{Input: recordJSONOfTrial(t.Input), Outputs: []recordJSON{}, Omitted: t.Omitted, Printed: t.Printed, Failure: t.Failure}
 		text := fmt.Appendf(nil, "%d:%d\t%s\n", t.Input.Partition, t.Input.Offset, t.Input.Value)
 		for _, line := range t.Printed {
 			text = fmt.Appendf(text, "  log: %s\n", line)
 		}
 		for _, out := range t.Outputs {
-			one.Outputs, text = append(one.Outputs, printedOfTried(out)), fmt.Appendf(text, "  → %s\t%s\n", out.Topic, out.Value)
+			one.Outputs, text = append(one.Outputs, recordJSONOfTrial(out)), fmt.Appendf(text, "  → %s\t%s\n", out.Topic, out.Value)
 		}
 		switch {
 		case t.Failure != "":
@@ -155,7 +155,7 @@ func printTried(c *cobra.Command, all []api.Tried) error {
 }
 
 // askRegistry adapts a client of the schema registry.
-func askRegistry(registry *sr.Client) schemas.Ask {
+func askRegistry(registry *sr.Client) schemas.RequestFunc {
 	return func(ctx context.Context, method, path string, in, out any) error {
 		err := registry.Do(ctx, method, path, in, out)
 		switch answer := (*sr.ResponseError)(nil); {

@@ -76,7 +76,7 @@ func verifyTopic(c *cobra.Command, topic string) error {
 	}
 	var sources []translate.Source
 	for _, p := range log.Partitions {
-		sources = append(sources, fetched{p, ctx})
+		sources = append(sources, fetchSource{p, ctx})
 	}
 	own, err := openCatalog(c)
 	if err != nil {
@@ -164,11 +164,11 @@ func onReadReplica(props map[string]string) bool {
 	return s.ReadReplica != ""
 }
 
-// fetched is a partition read through the Fetch API, as verify wants it.
-type fetched struct {
+// fetchSource is a partition read through the Fetch API, as verify wants it.
+type fetchSource struct {
 	*fetch.Partition
 	ctx context.Context // verify asks for offsets within one call of the command
 }
 
 // Offsets implements translate.Source.
-func (f fetched) Offsets() (logio.Offsets, error) { return f.Partition.Offsets(f.ctx) }
+func (f fetchSource) Offsets() (logio.Offsets, error) { return f.Partition.Offsets(f.ctx) }

@@ -19,8 +19,8 @@ import (
 	"tidewater/internal/testwait"
 )
 
-// place is a record as the tests compare it.
-type place struct {
+// loggedRecord is a record as the tests compare it.
+type loggedRecord struct {
 	partition  int32
 	offset, ms int64
 	state      State
@@ -31,7 +31,7 @@ type abortedRange struct{ producer, first, marker int64 }
 type memoryPartition struct {
 	batches            []record.Batch
 	aborted            []abortedRange
-	records            []place
+	records            []loggedRecord
 	start, stable, end int64
 	err                error
 }
@@ -53,10 +53,10 @@ func newLog(partitions int) *memoryLog {
 
 func (l *memoryLog) Partitions() int32 { return int32(len(l.parts)) }
 
-func (l *memoryLog) Offsets(_ context.Context, ids []int32, ms int64, committed bool) (listed []Listed) {
+func (l *memoryLog) Offsets(_ context.Context, ids []int32, ms int64, committed bool) (listed []OffsetResult) {
 	for _, id := range ids {
 		p, offset := l.parts[id], int64(-1)
-		switch i := slices.IndexFunc(p.records, func(r place) bool { return r.ms >= ms }); {
+		switch i := slices.IndexFunc(p.records, func(r loggedRecord) bool { return r.ms >= ms }); {
 		case ms == Earliest:
 			offset = p.start
 		case ms == Latest && committed:
@@ -66,12 +66,12 @@ func (l *memoryLog) Offsets(_ context.Context, ids []int32, ms int64, committed 
 		case i >= 0:
 			offset = p.records[i].offset
 		}
-		listed = append(listed, Listed{offset, p.err})
+		listed = append(listed, OffsetResult{offset, p.err})
 	}
 	return listed
 }
 
-func (l *memoryLog) Fetch(_ context.Context, id int32, offset int64, bytesMax int32, committed bool) (f Fetched, err error) {
+func (l *memoryLog) Fetch(_ context.Context, id int32, offset int64, bytesMax int32, committed bool) (f FetchResult, err error) {
 	if l.beforeFetch != nil {
 		l.beforeFetch()
 	}
@@ -114,7 +114,7 @@ func (l *memoryLog) add(id int32, b record.Builder, state State, value []byte, k
 	}
 	for r := range reader.Heads(built) {
 		if !b.Control {
-			p.records = append(p.records, place{id, int64(r.Offset), r.Timestamp, state})
+			p.records = append(p.records, loggedRecord{id, int64(r.Offset), r.Timestamp, state})
 		}
 	}
 	p.push(built, state != Undecided)
@@ -187,12 +187,12 @@ func read(t *testing.T, l Log, q Query) Page {
 }
 
 // all follows the cursors to the end, through their form in a URL.
-func all(t *testing.T, l Log, q Query) (got []place) {
+func all(t *testing.T, l Log, q Query) (got []loggedRecord) {
 	t.Helper()
 	for {
 		page := read(t, l, q)
 		for _, r := range page.Records {
-			got = append(got, place{r.Partition, int64(r.Offset), r.Timestamp, r.State})
+			got = append(got, loggedRecord{r.Partition, int64(r.Offset), r.Timestamp, r.State})
 		}
 		if len(page.Failed) > 0 || len(page.Records) > q.Limit || page.Passed == 0 && page.Left > 0 || page.Skipped > page.Passed {
 			t.Fatalf("page with %d records, passed %d, left %d, failed %v", len(page.Records), page.Passed, page.Left, page.Failed)
@@ -230,7 +230,7 @@ func TestPagesHaveEveryRecordOnce(t *testing.T) {
 				return (every - offset%every) % every
 			}
 		}
-		var want []place
+		var want []loggedRecord
 		for _, p := range l.parts {
 			for _, rec := range p.records {
 				if rec.offset%every == 0 && (q.Uncommitted || rec.state != Aborted && rec.offset < p.stable) {
@@ -242,10 +242,10 @@ func TestPagesHaveEveryRecordOnce(t *testing.T) {
 		if q.Backward {
 			slices.Reverse(got)
 		}
-		if ordered && !hurried && !slices.IsSortedFunc(got, func(a, b place) int { return cmp.Compare(a.ms, b.ms) }) {
+		if ordered && !hurried && !slices.IsSortedFunc(got, func(a, b loggedRecord) int { return cmp.Compare(a.ms, b.ms) }) {
 			t.Fatalf("seed %d: not sorted by time: %v", seed, got)
 		}
-		slices.SortStableFunc(got, func(a, b place) int { return cmp.Compare(a.partition, b.partition) })
+		slices.SortStableFunc(got, func(a, b loggedRecord) int { return cmp.Compare(a.partition, b.partition) })
 		if !slices.Equal(got, want) {
 			t.Fatalf("seed %d: %+v\n got %v\nwant %v", seed, q, got, want)
 		}

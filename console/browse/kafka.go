@@ -17,9 +17,9 @@ type Log interface {
 	// Offsets answers like Kafka's ListOffsets for each of the partitions, in their order.
 	// timestamp is in milliseconds, or Earliest or Latest. If no record is that new, the offset is
 	// negative.
-	Offsets(ctx context.Context, partitions []int32, timestamp int64, committed bool) []Listed
+	Offsets(ctx context.Context, partitions []int32, timestamp int64, committed bool) []OffsetResult
 	// Fetch returns at least one whole batch, beginning with the one that has offset.
-	Fetch(ctx context.Context, partition int32, offset int64, bytesMax int32, committed bool) (Fetched, error)
+	Fetch(ctx context.Context, partition int32, offset int64, bytesMax int32, committed bool) (FetchResult, error)
 }
 
 // The special timestamps of Log.Offsets.
@@ -28,14 +28,14 @@ const (
 	Earliest = -2
 )
 
-// Listed is the answer of Log.Offsets for one partition.
-type Listed struct {
+// OffsetResult is the answer of Log.Offsets for one partition.
+type OffsetResult struct {
 	Offset int64
 	Err    error
 }
 
-// Fetched is the answer of Log.Fetch.
-type Fetched struct {
+// FetchResult is the answer of Log.Fetch.
+type FetchResult struct {
 	Batches []byte // the last batch may be cut short
 	Aborted []kmsg.FetchResponseTopicPartitionAbortedTransaction
 }
@@ -101,14 +101,14 @@ func isolation(committed bool) int8 {
 }
 
 // Offsets implements Log. The client splits the request by leader, and retries.
-func (t *Topic) Offsets(ctx context.Context, partitions []int32, timestamp int64, committed bool) []Listed {
+func (t *Topic) Offsets(ctx context.Context, partitions []int32, timestamp int64, committed bool) []OffsetResult {
 	timeout := listTimeout
 	if timestamp >= 0 {
 		timeout = searchTimeout
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	listed, index := make([]Listed, len(partitions)), map[int32]int{}
+	listed, index := make([]OffsetResult, len(partitions)), map[int32]int{}
 	asked := kmsg.ListOffsetsRequestTopic{Topic: t.name}
 	for i, p := range partitions {
 		listed[i].Err, index[p] = errNoAnswer, i
@@ -133,7 +133,7 @@ func (t *Topic) Offsets(ctx context.Context, partitions []int32, timestamp int64
 		for _, topic := range resp.Topics {
 			for _, p := range topic.Partitions {
 				if i, ok := index[p.Partition]; ok {
-					listed[i] = Listed{p.Offset, kerr.ErrorForCode(p.ErrorCode)}
+					listed[i] = OffsetResult{p.Offset, kerr.ErrorForCode(p.ErrorCode)}
 				}
 			}
 		}
@@ -147,7 +147,7 @@ var (
 )
 
 // Fetch implements Log.
-func (t *Topic) Fetch(ctx context.Context, partition int32, offset int64, bytesMax int32, committed bool) (Fetched, error) {
+func (t *Topic) Fetch(ctx context.Context, partition int32, offset int64, bytesMax int32, committed bool) (FetchResult, error) {
 	for attempt := 1; ; attempt++ {
 		got, err := t.fetchOnce(ctx, partition, offset, bytesMax, committed)
 		var refused *kerr.Error
@@ -156,18 +156,18 @@ func (t *Topic) Fetch(ctx context.Context, partition int32, offset int64, bytesM
 		}
 		select {
 		case <-ctx.Done():
-			return Fetched{}, ctx.Err()
+			return FetchResult{}, ctx.Err()
 		case <-time.After(retryPause):
 		}
 		if err := t.refresh(ctx); err != nil {
-			return Fetched{}, err
+			return FetchResult{}, err
 		}
 	}
 }
 
-func (t *Topic) fetchOnce(ctx context.Context, partition int32, offset int64, bytesMax int32, committed bool) (Fetched, error) {
+func (t *Topic) fetchOnce(ctx context.Context, partition int32, offset int64, bytesMax int32, committed bool) (FetchResult, error) {
 	if t.leaders[partition] < 0 {
-		return Fetched{}, kerr.LeaderNotAvailable
+		return FetchResult{}, kerr.LeaderNotAvailable
 	}
 	one := kmsg.NewFetchRequestTopicPartition()
 	one.Partition, one.FetchOffset, one.PartitionMaxBytes = partition, offset, bytesMax
@@ -179,14 +179,14 @@ func (t *Topic) fetchOnce(ctx context.Context, partition int32, offset int64, by
 		err = kerr.ErrorForCode(resp.ErrorCode)
 	}
 	if err != nil {
-		return Fetched{}, err
+		return FetchResult{}, err
 	}
 	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
-		return Fetched{}, errEmpty
+		return FetchResult{}, errEmpty
 	}
 	p := resp.Topics[0].Partitions[0]
 	if err = kerr.ErrorForCode(p.ErrorCode); err == nil && len(p.RecordBatches) == 0 {
 		err = errEmpty
 	}
-	return Fetched{p.RecordBatches, p.AbortedTransactions}, err
+	return FetchResult{p.RecordBatches, p.AbortedTransactions}, err
 }

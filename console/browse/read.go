@@ -114,7 +114,7 @@ type Page struct {
 	MatchErr error
 }
 
-type reading struct {
+type pageReader struct {
 	Query
 	log    Log
 	parts  map[int32]*partition
@@ -131,7 +131,7 @@ func Read(ctx context.Context, log Log, q Query) (Page, error) {
 	if q.Partition < AllPartitions || q.Partition >= log.Partitions() {
 		return Page{}, fmt.Errorf("the topic has no partition %d; choose one from 0 to %d", q.Partition, log.Partitions()-1)
 	}
-	r := &reading{Query: q, log: log, parts: map[int32]*partition{}, page: Page{Failed: map[int32]error{}}}
+	r := &pageReader{Query: q, log: log, parts: map[int32]*partition{}, page: Page{Failed: map[int32]error{}}}
 	r.begin(ctx)
 	r.page.Origin, r.until = r.cursor(), time.Now().Add(q.Budget)
 	for p := r.next(); p != nil && !r.ended && ctx.Err() == nil; p = r.next() {
@@ -158,10 +158,10 @@ func Read(ctx context.Context, log Log, q Query) (Page, error) {
 	return r.page, nil
 }
 
-func (r *reading) late() bool { return !time.Now().Before(r.until) }
+func (r *pageReader) late() bool { return !time.Now().Before(r.until) }
 
 // begin finds the offsets to read in each partition.
-func (r *reading) begin(ctx context.Context) {
+func (r *pageReader) begin(ctx context.Context) {
 	var ids []int32
 	for id := range r.log.Partitions() {
 		if r.Partition == AllPartitions || r.Partition == id {
@@ -212,7 +212,7 @@ func (r *reading) begin(ctx context.Context) {
 }
 
 // advance moves the partition's position to offset, but never back.
-func (r *reading) advance(p *partition, offset int64) {
+func (r *pageReader) advance(p *partition, offset int64) {
 	if r.Backward {
 		p.hi = min(p.hi, offset)
 	} else {
@@ -220,7 +220,7 @@ func (r *reading) advance(p *partition, offset int64) {
 	}
 }
 
-func (r *reading) cursor() Cursor {
+func (r *pageReader) cursor() Cursor {
 	c := make(Cursor, r.log.Partitions())
 	for id := range r.log.Partitions() {
 		switch p := r.parts[id]; {
@@ -236,7 +236,7 @@ func (r *reading) cursor() Cursor {
 }
 
 // next returns the partition whose next record could come first, or nil if none can enter the page.
-func (r *reading) next() (best *partition) {
+func (r *pageReader) next() (best *partition) {
 	for _, p := range r.order {
 		if !p.closed && p.lo < p.hi && r.fits(p.rank) && (best == nil || p.rank < best.rank) {
 			best = p
@@ -245,12 +245,12 @@ func (r *reading) next() (best *partition) {
 	return best
 }
 
-func (r *reading) fits(rank int64) bool {
+func (r *pageReader) fits(rank int64) bool {
 	return !r.page.Full || rank < r.page.Records[len(r.page.Records)-1].rank
 }
 
 // fail closes a partition, unless retention has only removed the records that were to be read.
-func (r *reading) fail(ctx context.Context, p *partition, err error) {
+func (r *pageReader) fail(ctx context.Context, p *partition, err error) {
 	if errors.Is(err, kerr.OffsetOutOfRange) {
 		if l := r.log.Offsets(ctx, []int32{p.id}, Earliest, false)[0]; l.Err == nil && l.Offset > p.lo {
 			p.lo = l.Offset
@@ -265,7 +265,7 @@ func (r *reading) fail(ctx context.Context, p *partition, err error) {
 const longSkip = 256
 
 // skip moves the partition past the offsets that Query.Skip rules out.
-func (r *reading) skip(p *partition) {
+func (r *pageReader) skip(p *partition) {
 	if r.Skip == nil {
 		return
 	}
@@ -284,7 +284,7 @@ func (r *reading) skip(p *partition) {
 }
 
 // step reads one window of a partition.
-func (r *reading) step(ctx context.Context, p *partition) (err error) {
+func (r *pageReader) step(ctx context.Context, p *partition) (err error) {
 	if r.skip(p); p.lo >= p.hi {
 		return nil
 	}
@@ -343,7 +343,7 @@ func (r *Record) detach() {
 
 // offer passes over records, and adds those that match to the page. It returns false if the
 // partition must not be read further now.
-func (r *reading) offer(p *partition, records []Record) bool {
+func (r *pageReader) offer(p *partition, records []Record) bool {
 	for len(records) > 0 {
 		matches, err := r.match(records)
 		r.ended = err != nil || r.late()
@@ -375,7 +375,7 @@ func (r *reading) offer(p *partition, records []Record) bool {
 	return true
 }
 
-func (r *reading) match(records []Record) ([]bool, error) {
+func (r *pageReader) match(records []Record) ([]bool, error) {
 	if r.Match == nil {
 		return slices.Repeat([]bool{true}, len(records)), nil
 	}
@@ -383,14 +383,14 @@ func (r *reading) match(records []Record) ([]bool, error) {
 }
 
 // rankOf returns a number that is smaller for records that come first.
-func (r *reading) rankOf(rec *Record) int64 {
+func (r *pageReader) rankOf(rec *Record) int64 {
 	if r.Backward {
 		return ^rec.Timestamp // the negative, without an overflow
 	}
 	return rec.Timestamp
 }
 
-func (r *reading) pass(p *partition, rec *Record) {
+func (r *pageReader) pass(p *partition, rec *Record) {
 	if r.Backward {
 		r.advance(p, int64(rec.Offset))
 	} else {
@@ -400,7 +400,7 @@ func (r *reading) pass(p *partition, rec *Record) {
 
 // insert adds a record to the page, and removes those that no longer fit. Their partitions go back
 // to them, so that the next page begins there.
-func (r *reading) insert(rec Record) {
+func (r *pageReader) insert(rec Record) {
 	rec.detach()
 	records := r.page.Records
 	at := sort.Search(len(records), func(i int) bool { return records[i].rank > rec.rank })

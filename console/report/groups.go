@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// Reading is how a group advances in a partition where it lags. Its coordinator measures that every
-// ten seconds, for the 16 partitions with the group's highest lags.
-type Reading struct {
+// GroupProgress is how a group advances in a partition where it lags. Its coordinator measures that
+// every ten seconds, for the 16 partitions with the group's highest lags.
+type GroupProgress struct {
 	Group     string `json:"group"`
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
@@ -34,15 +34,15 @@ type Consumer struct {
 const partitionLags = "partition"
 
 // PartitionLagOf is the series of a group's lag in one partition, in records. It is 0 while the
-// partition has no Reading.
+// partition has no GroupProgress.
 func PartitionLagOf(group, topic string, partition int32) string {
 	return fmt.Sprintf("%s/%s/%d/%s", partitionLags, topic, partition, group)
 }
 
 // Reading returns how Request.Group advances in a partition, nil if no coordinator follows that.
-func (rs *Reports) Reading(topic string, partition int32) *Reading {
+func (rs *Reports) Reading(topic string, partition int32) *GroupProgress {
 	for _, r := range rs.Brokers {
-		if i := slices.IndexFunc(r.Readings, func(x Reading) bool { return x.Topic == topic && x.Partition == partition }); i >= 0 {
+		if i := slices.IndexFunc(r.Readings, func(x GroupProgress) bool { return x.Topic == topic && x.Partition == partition }); i >= 0 {
 			return &r.Readings[i]
 		}
 	}

@@ -58,9 +58,9 @@ func TestSamplesMeasureTheirInterval(t *testing.T) {
 	took := prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: "took", Buckets: []float64{1, 2, 4}}, []string{"api"})
 	s := New(Config{
 		Requests: took, Dirs: func() []logio.LogDir { return nil }, Partitions: func(string) []Partition { return []Partition{partition} },
-		Readings: func() []Reading { return nil }, WatchedLag: func() (float64, bool) { return 3, true },
+		Readings: func() []GroupProgress { return nil }, WatchedLag: func() (float64, bool) { return 3, true },
 		Metrics:   metrics.Collector{metrics.Counter("produce_bytes_total", "", func() float64 { return written })},
-		Elsewhere: func(string) map[string]Elsewhere { return nil },
+		Elsewhere: func(string) map[string]ExternalTable { return nil },
 	})
 	took.WithLabelValues("Produce").Observe(3)
 	s.Sample(time.Unix(start, 0))

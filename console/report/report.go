@@ -26,9 +26,9 @@ import (
 )
 
 const (
-	// askTimeout limits the wait for other brokers, and timesTimeout the reads for Request.Times.
-	askTimeout   = 3 * time.Second
-	timesTimeout = time.Second
+	// askTimeout limits the wait for other brokers, and timestampsTimeout the reads for Request.Times.
+	askTimeout        = 3 * time.Second
+	timestampsTimeout = time.Second
 	// TimesMax limits Request.Times. Each may be a read from the bucket.
 	TimesMax = 64
 	// SlowAfter is the Partition.Waiting from which a partition counts as slow.
@@ -76,17 +76,17 @@ type Report struct {
 	// DeadLetters counts their dead letters since the broker began to write them, by topic.
 	DeadLetters map[string]int64 `json:"dead_letters,omitempty"`
 	// Elsewhere has, with Request.Partitions, those that are in another catalog, by topic.
-	Elsewhere map[string]Elsewhere `json:"elsewhere,omitempty"`
+	Elsewhere map[string]ExternalTable `json:"elsewhere,omitempty"`
 	// Times are in the order of the request, in Unix milliseconds; 0 where the broker does not know.
-	Times     []int64    `json:"times,omitempty"`
-	Readings  []Reading  `json:"readings,omitempty"`
-	Throttled []Consumer `json:"throttled,omitempty"`
-	Bucket    *Bucket    `json:"bucket,omitempty"`
+	Times     []int64         `json:"times,omitempty"`
+	Readings  []GroupProgress `json:"readings,omitempty"`
+	Throttled []Consumer      `json:"throttled,omitempty"`
+	Bucket    *Bucket         `json:"bucket,omitempty"`
 }
 
-// Elsewhere is a table in an external catalog, or its publication to Glue: see
+// ExternalTable is a table in an external catalog, or its publication to Glue: see
 // tables.ExternalState.
-type Elsewhere struct {
+type ExternalTable struct {
 	Table     string    `json:"table,omitempty"`
 	Error     string    `json:"error,omitempty"`
 	Published time.Time `json:"published,omitzero"`
@@ -154,12 +154,12 @@ type Config struct {
 	// rates, EarlierEnd and Awaited.
 	Partitions func(topic string) []Partition
 	// Elsewhere returns Report.Elsewhere for a topic, or for all if it is "".
-	Elsewhere func(topic string) map[string]Elsewhere
+	Elsewhere func(topic string) map[string]ExternalTable
 	// Awaited returns Partition.Awaited of a partition that this broker leads.
 	Awaited func(ctx context.Context, topic string, number int32) []int32
 	// Readings returns those of the groups that this broker coordinates, Throttled the consumers that
 	// it has delayed recently, and Jobs the jobs that it remembers.
-	Readings  func() []Reading
+	Readings  func() []GroupProgress
 	Throttled func() []Consumer
 	Jobs      func() []Job
 	// WatchedLag returns the value of that series, and false if there is none.
@@ -177,7 +177,7 @@ type Config struct {
 type Service struct {
 	cfg      Config
 	requests *prometheus.Registry // has only Config.Requests
-	times    *times
+	times    *timestampCache
 
 	mu      sync.Mutex
 	history history
@@ -186,7 +186,7 @@ type Service struct {
 
 // New returns a service without history. Run collects it.
 func New(cfg Config) *Service {
-	s := &Service{cfg: cfg, requests: prometheus.NewRegistry(), history: history{}, times: newTimes(cfg.Time)}
+	s := &Service{cfg: cfg, requests: prometheus.NewRegistry(), history: history{}, times: newTimestampCache(cfg.Time)}
 	s.requests.MustRegister(cfg.Requests)
 	return s
 }
@@ -246,12 +246,12 @@ func (s *Service) own(ctx context.Context, r Request) *Report {
 		s.findAwaited(ctx, out.Partitions)
 	}
 	if r.Group != "" {
-		out.Readings, out.Throttled = slices.DeleteFunc(s.cfg.Readings(), func(x Reading) bool { return x.Group != r.Group }), s.cfg.Throttled()
+		out.Readings, out.Throttled = slices.DeleteFunc(s.cfg.Readings(), func(x GroupProgress) bool { return x.Group != r.Group }), s.cfg.Throttled()
 	}
 	if r.Bucket {
 		out.Bucket = s.bucket()
 	}
-	ctx, stop := context.WithTimeout(ctx, timesTimeout)
+	ctx, stop := context.WithTimeout(ctx, timestampsTimeout)
 	defer stop()
 	for _, at := range r.Times[:min(len(r.Times), TimesMax)] {
 		out.Times = append(out.Times, s.times.of(ctx, at))

@@ -78,7 +78,7 @@ type Topic struct {
 	Rate, MeanRate float64
 	Files          int64 // of its table
 	DeadLetters    int64 // as in Report
-	Elsewhere      Elsewhere
+	Elsewhere      ExternalTable
 
 	followers map[int32][]*Partition
 }

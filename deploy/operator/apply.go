@@ -21,7 +21,7 @@ import (
 
 // apply makes the cluster's objects match the chart, with that many pods. It updates p.set. A
 // refused change writes nothing.
-func (p *pass) apply(ctx context.Context, pods int) error {
+func (p *reconciler) apply(ctx context.Context, pods int) error {
 	objects, changed, err := p.plan(ctx, pods)
 	if err != nil {
 		return err
@@ -46,7 +46,7 @@ func (p *pass) apply(ctx context.Context, pods int) error {
 
 // plan returns the cluster's objects with that many pods, and those that have to be written. It
 // fails if any of them would be refused.
-func (p *pass) plan(ctx context.Context, pods int) (objects, changed []*unstructured.Unstructured, err error) {
+func (p *reconciler) plan(ctx context.Context, pods int) (objects, changed []*unstructured.Unstructured, err error) {
 	if objects, err = p.render(); err != nil {
 		return nil, nil, err
 	}
@@ -75,7 +75,7 @@ func (p *pass) plan(ctx context.Context, pods int) (objects, changed []*unstruct
 
 // render returns the chart's objects, and sets p.template and p.settings. Each pod has the
 // checksum of its template, because the StatefulSet's revisions do not say which one is wanted.
-func (p *pass) render() ([]*unstructured.Unstructured, error) {
+func (p *reconciler) render() ([]*unstructured.Unstructured, error) {
 	objects, err := p.release.render(p.state.Brokers)
 	for _, o := range objects {
 		switch o.GetKind() {
@@ -90,7 +90,7 @@ func (p *pass) render() ([]*unstructured.Unstructured, error) {
 }
 
 // adapt makes the changes in which the operator's objects differ from Helm's.
-func (p *pass) adapt(o *unstructured.Unstructured, pods int) error {
+func (p *reconciler) adapt(o *unstructured.Unstructured, pods int) error {
 	o.SetNamespace(p.cluster.Namespace)
 	if o.GetKind() != "Secret" { // the passwords stay with the volumes
 		o.SetOwnerReferences([]meta.OwnerReference{p.ownerReference()})
@@ -112,12 +112,12 @@ func (p *pass) adapt(o *unstructured.Unstructured, pods int) error {
 	return nil
 }
 
-func (p *pass) ownerReference() meta.OwnerReference {
+func (p *reconciler) ownerReference() meta.OwnerReference {
 	return meta.OwnerReference{APIVersion: groupVersion.String(), Kind: "Cluster", Name: p.cluster.Name, UID: p.cluster.UID, Controller: new(true)}
 }
 
 // check reports whether an object has to be written, or returns why it must not or cannot be.
-func (p *pass) check(ctx context.Context, o *unstructured.Unstructured) (write bool, err error) {
+func (p *reconciler) check(ctx context.Context, o *unstructured.Unstructured) (write bool, err error) {
 	old := &unstructured.Unstructured{}
 	old.SetGroupVersionKind(o.GroupVersionKind())
 	if o.GetKind() == "Secret" { // never replaced, because each rendering has new passwords
@@ -153,13 +153,13 @@ func checksum(object any) string {
 	return fmt.Sprintf("%x", sha256.Sum256(text))
 }
 
-func (p *pass) applyObject(ctx context.Context, o *unstructured.Unstructured, options ...client.ApplyOption) error {
+func (p *reconciler) applyObject(ctx context.Context, o *unstructured.Unstructured, options ...client.ApplyOption) error {
 	return p.Apply(ctx, client.ApplyConfigurationFromUnstructured(o), append(options, client.FieldOwner(operatorName), client.ForceOwnership)...)
 }
 
 // deleteOld deletes the cluster's objects of one kind that no template and no pod needs: the
 // external addresses of brokers that are gone, and old settings.
-func (p *pass) deleteOld(ctx context.Context, kind string, list client.ObjectList, wanted []*unstructured.Unstructured) error {
+func (p *reconciler) deleteOld(ctx context.Context, kind string, list client.ObjectList, wanted []*unstructured.Unstructured) error {
 	needed := map[string]bool{}
 	for _, o := range wanted {
 		needed[o.GetKind()+"/"+o.GetName()] = true
@@ -187,6 +187,6 @@ func (p *pass) deleteOld(ctx context.Context, kind string, list client.ObjectLis
 }
 
 // deleteExactly deletes the object that was read, and not a newer one with its name.
-func (p *pass) deleteExactly(ctx context.Context, o client.Object) error {
+func (p *reconciler) deleteExactly(ctx context.Context, o client.Object) error {
 	return client.IgnoreNotFound(p.Delete(ctx, o, client.Preconditions{UID: new(o.GetUID())}, client.PropagationPolicy(meta.DeletePropagationBackground)))
 }

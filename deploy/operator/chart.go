@@ -150,7 +150,7 @@ func merge(into, from map[string]any, path string) error {
 
 // renderError returns the chart's own message without the position in its templates.
 func renderError(err error) error {
-	if refusal := (*unready)(nil); errors.As(err, &refusal) {
+	if refusal := (*conditionReason)(nil); errors.As(err, &refusal) {
 		return refusal
 	}
 	return invalid("spec.values: compare them with the chart's values.yaml: %v", err)

@@ -29,12 +29,12 @@ const (
 // clusters is the controller of Cluster resources.
 type clusters struct{ *operator }
 
-// pass is one look at a cluster, and at most one step of each kind.
-type pass struct {
+// reconciler makes one pass over a cluster, with at most one step of each kind.
+type reconciler struct {
 	*operator
 	cluster *Cluster
 	release *release
-	stored  *stored[state]
+	stored  *configMapValue[state]
 	state   *state // the value of stored
 	// template and settings are those of the resource's values. The StatefulSet may have older ones.
 	template podTemplate
@@ -55,7 +55,7 @@ func (c clusters) Reconcile(ctx context.Context, request ctrl.Request) (ctrl.Res
 	if err := c.Get(ctx, request.NamespacedName, cluster); err != nil {
 		return ctrl.Result{}, client.IgnoreNotFound(err)
 	}
-	p, next := &pass{operator: c.operator, cluster: cluster}, idleEvery
+	p, next := &reconciler{operator: c.operator, cluster: cluster}, idleEvery
 	if cluster.DeletionTimestamp != nil {
 		return ctrl.Result{}, p.finalize(ctx)
 	}
@@ -85,7 +85,7 @@ func (c clusters) Reconcile(ctx context.Context, request ctrl.Request) (ctrl.Res
 }
 
 // finalize deletes the claims of a deleted Cluster, if the resource still says so.
-func (p *pass) finalize(ctx context.Context) error {
+func (p *reconciler) finalize(ctx context.Context) error {
 	if p.cluster.Spec.Volumes.WhenDeleted == policyDelete && controllerutil.ContainsFinalizer(p.cluster, finalizer) {
 		if err := p.deleteClaims(ctx); err != nil {
 			return err
@@ -96,7 +96,7 @@ func (p *pass) finalize(ctx context.Context) error {
 
 // deleteClaims deletes the claims with the Cluster's name, if they are its own. The finalizer does
 // not prove that, because a manifest that was exported has it, too.
-func (p *pass) deleteClaims(ctx context.Context) error {
+func (p *reconciler) deleteClaims(ctx context.Context) error {
 	r, err := p.chart.release(&Cluster{ObjectMeta: p.cluster.ObjectMeta}) // the values may be invalid
 	if err != nil {
 		return err
@@ -118,7 +118,7 @@ func (p *pass) deleteClaims(ctx context.Context) error {
 }
 
 // observe reads the cluster's objects, and asks its brokers.
-func (p *pass) observe(ctx context.Context) (err error) {
+func (p *reconciler) observe(ctx context.Context) (err error) {
 	if p.release, err = p.chart.release(p.cluster); err != nil {
 		return err
 	}
@@ -158,7 +158,7 @@ func (p *pass) observe(ctx context.Context) (err error) {
 }
 
 // checkID refuses a spec.clusterID that contradicts the state or the rest of the resource.
-func (p *pass) checkID() error {
+func (p *reconciler) checkID() error {
 	switch spec := &p.cluster.Spec; {
 	case spec.ClusterID == "":
 	case spec.ReadReplica != nil:
@@ -172,7 +172,7 @@ func (p *pass) checkID() error {
 }
 
 // checkAccess refuses values with which the operator and new pods could not reach the old pods.
-func (p *pass) checkAccess() error {
+func (p *reconciler) checkAccess() error {
 	if p.set.UID == "" {
 		p.state.Access = nil // all pods will be new
 	}
@@ -190,12 +190,12 @@ func controlledBy(o client.Object, uid types.UID) bool {
 	return owner != nil && owner.UID == uid
 }
 
-func (p *pass) selector() client.MatchingLabels {
+func (p *reconciler) selector() client.MatchingLabels {
 	return client.MatchingLabels{"app.kubernetes.io/name": "tidewater", instanceLabel: p.cluster.Name}
 }
 
 // getOwn reads an object if it exists, and fails if it does not belong to this Cluster.
-func (p *pass) getOwn(ctx context.Context, kind, name string, into client.Object) error {
+func (p *reconciler) getOwn(ctx context.Context, kind, name string, into client.Object) error {
 	if err := p.Get(ctx, client.ObjectKey{Name: name}, into); err != nil {
 		return client.IgnoreNotFound(err)
 	}
@@ -212,7 +212,7 @@ func (p *pass) getOwn(ctx context.Context, kind, name string, into client.Object
 }
 
 // running returns the brokers that may answer, the ready ones first.
-func (p *pass) running() []int {
+func (p *reconciler) running() []int {
 	var ready, others []int
 	for _, pod := range p.brokerPods() {
 		if pod.ready {
@@ -225,7 +225,7 @@ func (p *pass) running() []int {
 }
 
 // remember notes which cluster runs, and on which volumes.
-func (p *pass) remember() error {
+func (p *reconciler) remember() error {
 	if id := p.state.ClusterID; id != "" && id != p.view.Cluster {
 		return blocked("OtherCluster", "the brokers belong to cluster %s, not %s: delete the ConfigMap %s to accept that",
 			p.view.Cluster, id, p.stored.object.Name)
@@ -248,7 +248,7 @@ func (p *pass) remember() error {
 }
 
 // act takes the next steps. It returns nil if the cluster is as its resource says.
-func (p *pass) act(ctx context.Context) error {
+func (p *reconciler) act(ctx context.Context) error {
 	// Wrong values must be found before any step.
 	if _, err := p.render(); err != nil {
 		return err
@@ -288,14 +288,14 @@ func (p *pass) act(ctx context.Context) error {
 	if err := p.lostVolumes(inBucket); err != nil {
 		return err
 	}
-	if why := (*unready)(nil); errors.As(rolling, &why) && why.reason == "Waiting" {
+	if why := (*conditionReason)(nil); errors.As(rolling, &why) && why.reason == "Waiting" {
 		rolling = cmp.Or(p.brokerFailure(ctx), rolling)
 	}
 	return cmp.Or(resizing, rolling, p.restoreRefused())
 }
 
 // lostVolumes says what to do if the brokers wait on empty volumes. inBucket is clustersInBucket.
-func (p *pass) lostVolumes(inBucket string) error {
+func (p *reconciler) lostVolumes(inBucket string) error {
 	switch {
 	case inBucket != "":
 		return blocked("VolumesLost", "the volumes are empty, and the bucket has %s, so the brokers found no new one. To restore it, set "+
@@ -313,7 +313,7 @@ func (p *pass) lostVolumes(inBucket string) error {
 		p.state.ClusterID, p.state.ClusterID, p.state.Incarnation, p.stored.object.Name)
 }
 
-func (p *pass) hasClaims() bool {
+func (p *reconciler) hasClaims() bool {
 	for broker := range p.state.Brokers {
 		if p.claims[p.release.claim(broker)] != nil {
 			return true
@@ -323,13 +323,13 @@ func (p *pass) hasClaims() bool {
 }
 
 // used reports whether the claim of a broker is the one on which that broker has run.
-func (p *pass) used(broker int) bool {
+func (p *reconciler) used(broker int) bool {
 	claim := p.claims[p.release.claim(broker)]
 	return claim != nil && claim.UID == p.state.Volumes[broker]
 }
 
 // volumesLost reports whether the cluster has existed, and none of its brokers' claims is left.
-func (p *pass) volumesLost() bool {
+func (p *reconciler) volumesLost() bool {
 	for broker := range p.state.Brokers {
 		if p.used(broker) {
 			return false
@@ -339,7 +339,7 @@ func (p *pass) volumesLost() bool {
 }
 
 // health returns what `tidewater cluster status` would list as problems.
-func (p *pass) health() error {
+func (p *reconciler) health() error {
 	v := p.view
 	if v == nil && p.state.ClusterID == "" {
 		return working("NoController", "the cluster has not started yet: %v", p.unanswered)

@@ -29,9 +29,10 @@ func newOperator(t *testing.T, objects ...client.Object) *operator {
 	return &operator{Client: api, events: &events.FakeRecorder{}, chart: chart}
 }
 
-// newPass returns a pass over a Cluster without any objects. spec has the members of a YAML map.
-func newPass(t *testing.T, spec, values string) *pass {
-	p := &pass{cluster: &Cluster{ObjectMeta: meta.ObjectMeta{Name: "main", UID: "1"}}, state: &state{Brokers: 3}}
+// newReconciler returns a reconciler for a Cluster without any objects. spec has the members of a
+// YAML map.
+func newReconciler(t *testing.T, spec, values string) *reconciler {
+	p := &reconciler{cluster: &Cluster{ObjectMeta: meta.ObjectMeta{Name: "main", UID: "1"}}, state: &state{Brokers: 3}}
 	check(t, yaml.Unmarshal([]byte("{values: {image: {repository: r}, bucket: b, "+values+"}, brokers: 3, "+spec+"}"), &p.cluster.Spec))
 	p.operator = newOperator(t, p.cluster)
 	var err error
@@ -40,13 +41,13 @@ func newPass(t *testing.T, spec, values string) *pass {
 	return p
 }
 
-func (p *pass) reconcile(t *testing.T) {
+func (p *reconciler) reconcile(t *testing.T) {
 	_, err := clusters{p.operator}.Reconcile(t.Context(), ctrl.Request{NamespacedName: client.ObjectKeyFromObject(p.cluster)})
 	check(t, errors.Join(err, client.IgnoreNotFound(p.Get(t.Context(), client.ObjectKeyFromObject(p.cluster), p.cluster))))
 }
 
 // adapted returns the settings and the StatefulSet as the operator would write them.
-func (p *pass) adapted(t *testing.T) (settings core.ConfigMap, set apps.StatefulSet) {
+func (p *reconciler) adapted(t *testing.T) (settings core.ConfigMap, set apps.StatefulSet) {
 	objects, err := p.render()
 	check(t, err)
 	for _, o := range objects {
@@ -60,9 +61,9 @@ func (p *pass) adapted(t *testing.T) (settings core.ConfigMap, set apps.Stateful
 
 // New settings get a ConfigMap of their own, and the old one stays while a pod has it.
 func TestOldPodsKeepTheirSettings(t *testing.T) {
-	p := newPass(t, "", "")
+	p := newReconciler(t, "", "")
 	old, set := p.adapted(t)
-	next, _ := newPass(t, "", "settings: {no-such-setting: 1}").adapted(t)
+	next, _ := newReconciler(t, "", "settings: {no-such-setting: 1}").adapted(t)
 	if mounted := set.Spec.Template.Spec.Volumes[0].ConfigMap.Name; mounted != old.Name || old.Name == next.Name {
 		t.Fatalf("the pods mount %s; the settings are in %s, and then in %s", mounted, old.Name, next.Name)
 	}
@@ -76,7 +77,7 @@ func TestOldPodsKeepTheirSettings(t *testing.T) {
 }
 
 func TestClusterWithAnIDFoundsNoOther(t *testing.T) {
-	p := newPass(t, "clusterID: "+someID, "")
+	p := newReconciler(t, "clusterID: "+someID, "")
 	p.reconcile(t)
 	var sets apps.StatefulSetList
 	check(t, p.List(t.Context(), &sets))
@@ -96,7 +97,7 @@ func TestVolumesGoOnlyOnRequest(t *testing.T) {
 		last  Policy
 		left  int
 	}{{true, policyDelete, 0}, {true, "Retain", 1}, {false, policyDelete, 1}} {
-		p, ctx := newPass(t, "volumes: {whenDeleted: Delete}", "tls: {existingSecret: tls}"), t.Context()
+		p, ctx := newReconciler(t, "volumes: {whenDeleted: Delete}", "tls: {existingSecret: tls}"), t.Context()
 		_, set := p.adapted(t)
 		if set.Spec.PersistentVolumeClaimRetentionPolicy.WhenDeleted != apps.RetainPersistentVolumeClaimRetentionPolicyType {
 			t.Error("the claims go with the StatefulSet")
@@ -122,13 +123,13 @@ func TestVolumesGoOnlyOnRequest(t *testing.T) {
 }
 
 func TestAccessOfRunningBrokersCannotChange(t *testing.T) {
-	old := newPass(t, "", "").release.access
+	old := newReconciler(t, "", "").release.access
 	for values, refused := range map[string]bool{
 		"tls: {existingSecret: new}": true, "auth: {existingSecret: new}": true, "auth: {enabled: false}": true,
 		"tls: {issuerRef: {name: other}}":              true,
 		"auth: {existingSecret: main-tidewater-admin}": false, "settings: {memory: 1GiB}": false,
 	} {
-		p := newPass(t, "", values)
+		p := newReconciler(t, "", values)
 		p.state.Access, p.set.UID = old, "2"
 		if err := p.checkAccess(); (err != nil) != refused {
 			t.Errorf("%s: %v", values, err)
@@ -139,7 +140,7 @@ func TestAccessOfRunningBrokersCannotChange(t *testing.T) {
 }
 
 func TestForeignObjectsAreRefused(t *testing.T) {
-	r := newPass(t, "", "").release
+	r := newReconciler(t, "", "").release
 	objects, err := decodeObjects(`{kind: Job, metadata: {name: main-tidewater}}
 ---
 {kind: Secret, metadata: {name: main-tidewater-admin}, type: kubernetes.io/service-account-token}

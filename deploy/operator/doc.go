@@ -11,7 +11,7 @@
 // NAME-state (state.go) and NAME-users (user.go). The operator writes there before it acts, so it
 // may be killed at any time.
 //
-// A new template of the pods goes to one broker first (trial.go).
+// A new template of the pods goes to one broker first (canary_rollout.go).
 //
 // docs/decisions/0050-kubernetes.md has the reasons.
 package main

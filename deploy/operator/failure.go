@@ -17,7 +17,7 @@ import (
 const usedBucket = "the bucket already has "
 
 // clustersInBucket returns the clusters because of which the brokers found no new one, or "".
-func (p *pass) clustersInBucket() string {
+func (p *reconciler) clustersInBucket() string {
 	for _, b := range p.brokerPods() {
 		if b.uid == "" || b.outdated || p.state.ClusterID != "" {
 			continue
@@ -31,7 +31,7 @@ func (p *pass) clustersInBucket() string {
 }
 
 // brokerFailure returns why a broker cannot run, or nil if no pod shows a reason.
-func (p *pass) brokerFailure(ctx context.Context) error {
+func (p *reconciler) brokerFailure(ctx context.Context) error {
 	for _, outdated := range []bool{false, true} { // a new pod says more about the resource
 		for _, b := range p.brokerPods() {
 			if b.uid == "" || b.ready || b.outdated != outdated {
@@ -45,7 +45,7 @@ func (p *pass) brokerFailure(ctx context.Context) error {
 	return nil
 }
 
-func (p *pass) podFailure(ctx context.Context, pod *core.Pod) string {
+func (p *reconciler) podFailure(ctx context.Context, pod *core.Pod) string {
 	for _, c := range pod.Status.Conditions {
 		switch text := strings.ToLower(strings.ReplaceAll(c.Message, " ", "")); {
 		case c.Type != core.PodScheduled || c.Reason != core.PodReasonUnschedulable:
@@ -99,7 +99,7 @@ func lastError(pod *core.Pod) string {
 
 // missingSource names a Secret or ConfigMap that a pod mounts and that does not exist. Only an
 // event would say so, and the operator may not read events. It does not read the objects' data.
-func (p *pass) missingSource(ctx context.Context, pod *core.Pod) string {
+func (p *reconciler) missingSource(ctx context.Context, pod *core.Pod) string {
 	var sources [][2]string
 	add := func(kind, name string, optional *bool) {
 		if optional == nil || !*optional {

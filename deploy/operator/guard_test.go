@@ -10,7 +10,7 @@ import (
 // guard renders the chart's guard.yaml as Helm would, if lookup finds these objects by their kind.
 // The test is here because `helm template` looks nothing up.
 func guard(t *testing.T, values string, brokers int, live map[string]map[string]any) error {
-	r := newPass(t, "", values).release
+	r := newReconciler(t, "", values).release
 	r.values["brokers"] = brokers
 	r.chart.templates.Funcs(template.FuncMap{"lookup": func(args ...string) map[string]any { return live[args[1]] }})
 	_, err := r.chart.include("guard.yaml", r.data)
@@ -20,7 +20,7 @@ func guard(t *testing.T, values string, brokers int, live map[string]map[string]
 var overrideWord = regexp.MustCompile(`override=(unsafe-\w+)`)
 
 func TestChartRefusesValuesThatCutBrokersOff(t *testing.T) {
-	objects, err := newPass(t, "", "").render()
+	objects, err := newReconciler(t, "", "").render()
 	check(t, err)
 	live := map[string]map[string]any{}
 	for _, o := range objects {

@@ -92,9 +92,9 @@ func run(ctx context.Context, namespace, chartDir, domain string) error {
 		manager.AddHealthzCheck("ping", healthz.Ping),
 		builder.ControllerManagedBy(manager).Named("clusters").WithOptions(options).WithEventFilter(changed).For(&Cluster{}).Complete(clusters{o}),
 		builder.ControllerManagedBy(manager).Named("contents").WithOptions(options).WithEventFilter(changed).For(&Cluster{}).
-			Watches(&Topic{}, toCluster[TopicSpec]()).Watches(&Schema{}, toCluster[SchemaSpec]()).Complete(contents{o, (*session).syncTopics}),
+			Watches(&Topic{}, toCluster[TopicSpec]()).Watches(&Schema{}, toCluster[SchemaSpec]()).Complete(contentController{o, (*session).syncTopics}),
 		builder.ControllerManagedBy(manager).Named("users").WithOptions(options).WithEventFilter(changed).For(&Cluster{}).
-			Watches(&User{}, toCluster[UserSpec]()).Complete(contents{o, (*session).syncUsers}),
+			Watches(&User{}, toCluster[UserSpec]()).Complete(contentController{o, (*session).syncUsers}),
 	)
 	if err != nil {
 		return err

@@ -11,7 +11,7 @@ const brokersMin = 3
 
 // resize moves state.Brokers towards spec.brokers. It returns nil if they are equal, or if the
 // brokers do not answer: then it is not known which of them the cluster needs.
-func (p *pass) resize(ctx context.Context) error {
+func (p *reconciler) resize(ctx context.Context) error {
 	s, want := p.state, p.cluster.Spec.Brokers
 	if p.view == nil {
 		return nil
@@ -42,7 +42,7 @@ func (p *pass) resize(ctx context.Context) error {
 }
 
 // decommission takes the next step of removing a broker from the cluster.
-func (p *pass) decommission(ctx context.Context, id int) error {
+func (p *reconciler) decommission(ctx context.Context, id int) error {
 	b := p.view.broker(id)
 	p.state.Draining = id
 	if err := p.stored.save(ctx, p.operator); err != nil {
@@ -62,7 +62,7 @@ func (p *pass) decommission(ctx context.Context, id int) error {
 }
 
 // deleteOldVolumes deletes the claims of decommissioned brokers, if the user has asked for that.
-func (p *pass) deleteOldVolumes(ctx context.Context) error {
+func (p *reconciler) deleteOldVolumes(ctx context.Context) error {
 	for id := range p.state.Volumes {
 		if p.cluster.Spec.Volumes.WhenDecommissioned != policyDelete || id < p.state.Brokers || !p.used(id) || p.view.broker(id) != nil {
 			continue

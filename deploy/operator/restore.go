@@ -27,17 +27,17 @@ const (
 func (r *Restore) key() string { return fmt.Sprint(r.ClusterID, "/", r.Incarnation) }
 
 // restoreWanted reports whether the resource names a restore that has not run.
-func (p *pass) restoreWanted() bool {
+func (p *reconciler) restoreWanted() bool {
 	return p.cluster.Spec.Restore != nil && p.cluster.Spec.Restore.key() != p.state.Restored
 }
 
 // restoreDue reports whether a restore is wanted, and the cluster is new or has lost all volumes.
-func (p *pass) restoreDue() bool {
+func (p *reconciler) restoreDue() bool {
 	return p.restoreWanted() && (p.state.ClusterID == "" && (len(p.pods) == 0 || p.state.Unfounded) || p.volumesLost())
 }
 
 // restoreRefused is for a cluster that has data: a restore never stops its brokers.
-func (p *pass) restoreRefused() error {
+func (p *reconciler) restoreRefused() error {
 	if !p.restoreWanted() {
 		return nil
 	}
@@ -46,7 +46,7 @@ func (p *pass) restoreRefused() error {
 }
 
 // restore takes the next step of a restore. It returns nil if the brokers may run.
-func (p *pass) restore(ctx context.Context) error {
+func (p *reconciler) restore(ctx context.Context) error {
 	job := &batch.Job{}
 	if err := p.getOwn(ctx, "Job", p.release.name+"-restore", job); err != nil {
 		return err
@@ -91,7 +91,7 @@ func (p *pass) restore(ctx context.Context) error {
 
 // followRestore reports on a Job that has not succeeded. It deletes the Job if that has failed, or
 // if it has not begun and the resource has changed.
-func (p *pass) followRestore(ctx context.Context, job *batch.Job, changed bool) error {
+func (p *reconciler) followRestore(ctx context.Context, job *batch.Job, changed bool) error {
 	var pods core.PodList
 	if err := p.List(ctx, &pods, client.MatchingLabels{batch.ControllerUidLabel: string(job.UID)}); err != nil {
 		return err
@@ -137,7 +137,7 @@ func lastLine(text string) string {
 // finishRestore notes that a restore has run, so that it never runs again. The Job's log names
 // what the bucket lacked, so the Job stays until another restore needs its name, or its claim is
 // deleted.
-func (p *pass) finishRestore(ctx context.Context, job *batch.Job) error {
+func (p *reconciler) finishRestore(ctx context.Context, job *batch.Job) error {
 	if key := job.Annotations[restoreAnnotation]; job.Annotations[notedAnnotation] == "" {
 		p.state.Restored, p.state.Brokers, p.state.Draining = key, brokersMin, 0
 		// The new incarnation is higher still if attempts have failed. The brokers will report it.
@@ -169,7 +169,7 @@ func (p *pass) finishRestore(ctx context.Context, job *batch.Job) error {
 }
 
 // restoreJob returns a Job that runs `tidewater restore` in the place of broker 0.
-func (p *pass) restoreJob() *batch.Job {
+func (p *reconciler) restoreJob() *batch.Job {
 	r, pod := p.cluster.Spec.Restore, *p.set.Spec.Template.DeepCopy()
 	pod.Labels["app.kubernetes.io/name"] = "tidewater-restore" // no Service of the brokers selects it
 	pod.Spec.RestartPolicy, pod.Spec.Affinity = core.RestartPolicyNever, nil

@@ -29,7 +29,7 @@ type brokerPod struct {
 	running, started, ready, available bool
 }
 
-func (p *pass) brokerPods() []brokerPod {
+func (p *reconciler) brokerPods() []brokerPod {
 	all := make([]brokerPod, p.state.Brokers)
 	for id := range all {
 		b, pod := &all[id], p.pods[p.release.pod(id)]
@@ -120,7 +120,7 @@ func nextRestart(pods []brokerPod, v *view, maintained types.UID) (*brokerPod, e
 }
 
 // roll takes the next step of a rollout. It returns nil if all pods are up to date and ready.
-func (p *pass) roll(ctx context.Context) error {
+func (p *reconciler) roll(ctx context.Context) error {
 	if p.set.Status.ObservedGeneration != p.set.Generation {
 		return working("Waiting", "Kubernetes has not seen the new StatefulSet yet")
 	}
@@ -160,7 +160,7 @@ func (p *pass) roll(ctx context.Context) error {
 
 // endMaintenance ends the maintenance of a pod that is not the next one any more. A pod that was
 // replaced has ended its maintenance with its startup probe.
-func (p *pass) endMaintenance(ctx context.Context, pods []brokerPod, next *brokerPod) error {
+func (p *reconciler) endMaintenance(ctx context.Context, pods []brokerPod, next *brokerPod) error {
 	uid := p.state.Maintenance
 	if uid == "" || p.view == nil || next != nil && next.uid == uid {
 		return nil
@@ -175,7 +175,7 @@ func (p *pass) endMaintenance(ctx context.Context, pods []brokerPod, next *broke
 }
 
 // restart replaces the pod of a running broker when it has accepted maintenance and leads nothing.
-func (p *pass) restart(ctx context.Context, pod *brokerPod) error {
+func (p *reconciler) restart(ctx context.Context, pod *brokerPod) error {
 	first := p.state.Maintenance != pod.uid
 	p.state.Maintenance = pod.uid
 	if err := p.stored.save(ctx, p.operator); err != nil {
@@ -210,7 +210,7 @@ func (p *pass) restart(ctx context.Context, pod *brokerPod) error {
 	return p.replace(ctx, pod, "leads nothing")
 }
 
-func (p *pass) replace(ctx context.Context, pod *brokerPod, why string) error {
+func (p *reconciler) replace(ctx context.Context, pod *brokerPod, why string) error {
 	if p.onTrial() && pod.outdated {
 		if err := p.offer(ctx, pod); err != nil {
 			return err

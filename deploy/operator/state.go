@@ -27,8 +27,8 @@ type state struct {
 	// Unfounded is set if the brokers have refused to found a cluster. So their volumes have none.
 	Unfounded bool `json:"unfounded,omitempty"`
 	// Proven is the newest template with which a broker has worked, and Trial that of a newer one.
-	Proven podTemplate `json:"proven,omitempty"`
-	Trial  trial       `json:"trial,omitzero"`
+	Proven podTemplate   `json:"proven,omitempty"`
+	Trial  canaryRollout `json:"trial,omitzero"`
 	// ProvenSettings is the ConfigMap that Proven mounts, if that is known.
 	ProvenSettings *unstructured.Unstructured `json:"provenSettings,omitempty"`
 	// Restored is the key of the last restore that has run.
@@ -39,8 +39,8 @@ type state struct {
 	Draining    int       `json:"draining,omitempty"`
 }
 
-// stored is a value in a ConfigMap that has no owner.
-type stored[T any] struct {
+// configMapValue is a value in a ConfigMap that has no owner.
+type configMapValue[T any] struct {
 	value  T
 	object core.ConfigMap
 }
@@ -51,8 +51,8 @@ const (
 	instanceLabel  = "app.kubernetes.io/instance"
 )
 
-func load[T any](ctx context.Context, o *operator, name string) (*stored[T], error) {
-	s := &stored[T]{}
+func load[T any](ctx context.Context, o *operator, name string) (*configMapValue[T], error) {
+	s := &configMapValue[T]{}
 	if err := o.Get(ctx, client.ObjectKey{Name: name}, &s.object); err != nil {
 		s.object.ObjectMeta = meta.ObjectMeta{Name: name, Labels: map[string]string{managedByLabel: operatorName}}
 		return s, client.IgnoreNotFound(err)
@@ -64,7 +64,7 @@ func load[T any](ctx context.Context, o *operator, name string) (*stored[T], err
 }
 
 // save writes the value if it has changed. It fails if somebody else has written since load.
-func (s *stored[T]) save(ctx context.Context, o *operator) error {
+func (s *configMapValue[T]) save(ctx context.Context, o *operator) error {
 	text, err := json.Marshal(s.value)
 	if err != nil || string(text) == s.object.Data[storedKey] {
 		return err

@@ -17,22 +17,22 @@ import (
 // messageBytesMax is just below what an event may have.
 const messageBytesMax = 1000
 
-// unready is why a condition is false.
-type unready struct {
+// conditionReason is why a condition is false.
+type conditionReason struct {
 	reason, message string
 	normal          bool // the operator is at work, and the user need not act
 }
 
-func (u *unready) Error() string { return u.message }
+func (u *conditionReason) Error() string { return u.message }
 
 // working describes a step that ends by itself.
 func working(reason, format string, args ...any) error {
-	return &unready{reason, fmt.Sprintf(format, args...), true}
+	return &conditionReason{reason, fmt.Sprintf(format, args...), true}
 }
 
 // blocked describes what the user has to change.
 func blocked(reason, format string, args ...any) error {
-	return &unready{reason, fmt.Sprintf(format, args...), false}
+	return &conditionReason{reason, fmt.Sprintf(format, args...), false}
 }
 
 func invalid(format string, args ...any) error { return blocked("Invalid", format, args...) }
@@ -40,7 +40,7 @@ func invalid(format string, args ...any) error { return blocked("Invalid", forma
 // setCondition makes a condition true if err is nil. A change is also an event.
 func setCondition[S any](ctx context.Context, o *operator, r *Resource[S], kind string, err error) {
 	c := meta.Condition{Type: kind, Status: meta.ConditionTrue, Reason: kind, ObservedGeneration: r.Generation}
-	why := &unready{reason: "Failed", normal: err == nil}
+	why := &conditionReason{reason: "Failed", normal: err == nil}
 	if err != nil {
 		errors.As(err, &why)
 		c.Status, c.Reason, c.Message = meta.ConditionFalse, why.reason, shorten(err.Error())

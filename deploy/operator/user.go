@@ -24,7 +24,7 @@ const (
 // syncUsers applies the User resources, and removes the users whose resources are gone. A list of
 // names stands in for finalizers, which would block the deletion of the operator's namespace.
 func (s *session) syncUsers(ctx context.Context) (resources int, err error) {
-	var managed *stored[[]string]
+	var managed *configMapValue[[]string]
 	var removeErr error
 	resources, err = syncAll(ctx, s, handlers[UserSpec]{
 		changesMax: userChangesMax,
@@ -55,7 +55,7 @@ func (s *session) syncUsers(ctx context.Context) (resources int, err error) {
 // removeUsers removes the managed users that no resource names. It also removes those that could
 // become super users without permission, whatever their resources say. If one of these is valid,
 // the same pass creates its user again.
-func (s *session) removeUsers(ctx context.Context, managed *stored[[]string], names []string) error {
+func (s *session) removeUsers(ctx context.Context, managed *configMapValue[[]string], names []string) error {
 	var errs []error
 	managed.value = slices.DeleteFunc(managed.value, func(name string) bool {
 		if slices.Contains(s.access.reserved, name) {
@@ -108,7 +108,7 @@ func (s *session) superUsers(ctx context.Context) ([]string, error) {
 	return names, nil
 }
 
-func (s *session) applyUser(ctx context.Context, name string, r *User, managed *stored[[]string]) error {
+func (s *session) applyUser(ctx context.Context, name string, r *User, managed *configMapValue[[]string]) error {
 	acls, err := r.Spec.rules(s.access.reserved)
 	if err = cmp.Or(err, s.checkRights(name, acls)); err != nil {
 		return err

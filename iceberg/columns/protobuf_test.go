@@ -313,11 +313,11 @@ func TestProtobufZerosAreBounded(t *testing.T) {
 func TestProtobufFieldsAreBounded(t *testing.T) {
 	c, _ := compileMessage(t, 1)
 	b, p := binaryRows(t, c)
-	value := bytes.Repeat(protowire.AppendTag(nil, 1, protowire.VarintType), 2*(notedMax+1)) // the tag is a number, too
+	value := bytes.Repeat(protowire.AppendTag(nil, 1, protowire.VarintType), 2*(fieldSpansMax+1)) // the tag is a number, too
 	if reason, ok := b.AppendValue(0, &record.Record{}, p, value); ok || !strings.Contains(reason, "more than") {
 		t.Errorf("took it, %q", reason)
 	}
-	if cap(b.protobuf.noted) > notedKept {
+	if cap(b.protobuf.noted) > fieldSpansKept {
 		t.Errorf("%d are kept", cap(b.protobuf.noted))
 	}
 }

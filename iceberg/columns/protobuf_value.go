@@ -28,11 +28,11 @@ type fieldOccurrence struct {
 
 const none = -1
 
-// notedMax bounds the memory of a value whose messages have millions of fields, and notedKept
-// what is kept of it for the next.
+// fieldSpansMax bounds the memory of a value whose messages have millions of fields, and
+// fieldSpansKept what is kept of it for the next.
 const (
-	notedMax  = 4_000_000
-	notedKept = 4096
+	fieldSpansMax  = 4_000_000
+	fieldSpansKept = 4096
 )
 
 // parse reads the whole of a value as one row.
@@ -40,7 +40,7 @@ func (w *protobufWalk) parse(s *planStep, value []byte) bool {
 	w.begin(value)
 	w.noted = append(w.noted[:0], fieldOccurrence{to: int32(len(value)), next: none, wire: protowire.BytesType})
 	ok := w.message(s, 0, 0)
-	if cap(w.noted) > notedKept {
+	if cap(w.noted) > fieldSpansKept {
 		w.noted = nil
 	}
 	return ok
@@ -104,8 +104,8 @@ func (w *protobufWalk) note(s *planStep, in fieldOccurrence) bool {
 		if !known || !s.parts[i].reads(one.wire) {
 			continue
 		}
-		if len(w.noted) >= notedMax {
-			return w.Fail("more than %d fields", notedMax)
+		if len(w.noted) >= fieldSpansMax {
+			return w.Fail("more than %d fields", fieldSpansMax)
 		}
 		part, place := s.parts[i], int32(len(w.noted))
 		if w.noted = append(w.noted, one); part.first == none {

@@ -58,7 +58,7 @@ func TestAbortedTransactionBringsNoDeletedRowBack(t *testing.T) {
 		"past time": func(w *world) *Committer {
 			later := time.Now().Add(time.Second)
 			w.parts[0].Cut(8)
-			w.forks[0] = history.Fork{End: 8, Uncommitted: []record.Offset{1}, Base: 1, Pasts: []history.Past{{Source: 1, At: later, Restored: later}}}
+			w.forks[0] = history.Fork{End: 8, Uncommitted: []record.Offset{1}, Base: 1, Pasts: []history.PointInTime{{Source: 1, At: later, Restored: later}}}
 			w.parts[0].AppendValues("x")
 			return w.committer()
 		},
@@ -170,7 +170,8 @@ func TestRestoreLeavesNoAbortedRowAndLosesNoOther(t *testing.T) {
 			t.Run(fmt.Sprintf("%s/past %v", way, past), func(t *testing.T) {
 				w := withAbortedTransaction(t, func(w *world) { remove(w, 4) })
 				if later := time.Now().Add(time.Second); past {
-					w.forks[0] = history.Fork{End: 9, Uncommitted: []record.Offset{1}, Base: 1, Pasts: []history.Past{{Source: 1, At: later, Restored: later}}}
+					w.forks[0] = history.Fork{End: 9, Uncommitted: []record.Offset{1}, Base: 1,
+						Pasts: []history.PointInTime{{Source: 1, At: later, Restored: later}}}
 				}
 				w.listAborted()
 				replaced, err := w.match()
@@ -308,7 +309,7 @@ func TestAbortedRowsComeBackWithTheirTransaction(t *testing.T) {
 			cfg.History.Forks = func(_ context.Context, incarnation uint64) (map[int32]history.Fork, bool, error) {
 				// The log of incarnation 2 differs from the transaction's first record on.
 				end := map[uint64]record.Offset{1: 9, 2: 1}[incarnation]
-				return map[int32]history.Fork{0: {End: end, Base: 1, Pasts: []history.Past{{Source: 1, At: later, Restored: later}}}}, true, nil
+				return map[int32]history.Fork{0: {End: end, Base: 1, Pasts: []history.PointInTime{{Source: 1, At: later, Restored: later}}}}, true, nil
 			}
 			c, err := New(cfg)
 			if err != nil {

@@ -74,7 +74,7 @@ type pendingRound struct {
 	letters, dropped int64
 	main             *snapshot.Change
 	upserts          *upsertDeletes // nil if each record adds a row
-	done             []translate.Done
+	done             []translate.RangeResult
 }
 
 // Round describes what a round did.
@@ -87,7 +87,7 @@ type Round struct {
 	AwaitsUpload bool
 	// LeftOut: the round did not include a partition, because that cannot be read (absent.go).
 	LeftOut bool
-	Done    []translate.Done
+	Done    []translate.RangeResult
 }
 
 // New returns a committer that has read nothing.
@@ -397,7 +397,7 @@ func (c *Committer) translate(ctx context.Context) (behind bool, err error) {
 // Records may be deleted before the table has them. If the cluster were restored in the next
 // moment, the old log start would bring them back, and the table would lack them. The next tail
 // object has the new log start, so a later round succeeds.
-func checkLost(cfg *Config, done []translate.Done) error {
+func checkLost(cfg *Config, done []translate.RangeResult) error {
 	for _, d := range done {
 		if d.Lost == 0 || cfg.BucketStart == nil {
 			continue
@@ -502,7 +502,7 @@ func (c *Committer) changes(ctx context.Context, result translate.Result, keys *
 // there already, after a crash between the two commits: its offsets never go back. The id of the
 // snapshot is chosen here, so that a retry can see whether an earlier attempt was applied
 // (snapshot/change.go).
-func (c *Committer) change(t *snapshot.Table, files []ice.DataFile, done []translate.Done) *snapshot.Change {
+func (c *Committer) change(t *snapshot.Table, files []ice.DataFile, done []translate.RangeResult) *snapshot.Change {
 	out := &snapshot.Change{ID: c.cfg.NewID(), TableUUID: t.Meta.TableUUID(), Files: files, From: map[int32]record.Offset{}, To: map[int32]snapshot.Mark{}}
 	for _, d := range done {
 		p := d.Partition.Partition

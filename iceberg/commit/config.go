@@ -48,7 +48,7 @@ func (t Topic) Rows() mode.Mode {
 	if t.Upsert == nil {
 		return t.Mode
 	}
-	return mode.Upserting{Mode: t.Mode, Upsert: t.Upsert}
+	return mode.UpsertFilter{Mode: t.Mode, Upsert: t.Upsert}
 }
 
 // Config is what a Committer needs.
@@ -72,9 +72,9 @@ type Config struct {
 	HasUpsert func(ctx context.Context, name string) error
 	// Keys has the key indexes of the broker's tables. With nil, each round of a table with one row
 	// per key reads the keys of all rows.
-	Keys *upsert.Shared
+	Keys *upsert.IndexStore
 
-	Spread Spread
+	Spread Distribution
 	// RoundBytes bounds the keys and values of a round. Default 256 MiB. It is also the default of
 	// History.CopyBytes.
 	RoundBytes int64

@@ -261,7 +261,7 @@ func TestLateCommitterKeepsTheStart(t *testing.T) {
 // An outside tool rolls main back: the table stops with a named choice; either
 // choice ends in order (ATTACKS 14b).
 func TestRollbackIsFound(t *testing.T) {
-	for _, choice := range []snapshot.Choice{snapshot.Retranslate, snapshot.Accept} {
+	for _, choice := range []snapshot.Resolution{snapshot.Retranslate, snapshot.Accept} {
 		w := newWorld(t, 1, true)
 		c := w.committer()
 		w.parts[0].AppendValues(`{"carrier": "UA"}`, `bad`)

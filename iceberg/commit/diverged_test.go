@@ -163,9 +163,9 @@ func TestStoppedTableFindsFurtherLosses(t *testing.T) {
 // The operator has copied the rows that the table reported. Shows that Accept removes no others,
 // and that it works once the table has reported them.
 func TestAcceptRemovesOnlyReportedRows(t *testing.T) {
-	for name, resolver := range map[string]func(*Committer) func(context.Context, snapshot.Choice) error{
-		"committer": func(c *Committer) func(context.Context, snapshot.Choice) error { return c.Resolve },
-		"loop": func(c *Committer) func(context.Context, snapshot.Choice) error {
+	for name, resolver := range map[string]func(*Committer) func(context.Context, snapshot.Resolution) error{
+		"committer": func(c *Committer) func(context.Context, snapshot.Resolution) error { return c.Resolve },
+		"loop": func(c *Committer) func(context.Context, snapshot.Resolution) error {
 			// Only the task runs, so that no round reports the loss before it.
 			return newLoop(t, c, LoopConfig{}).Resolve
 		},
@@ -421,7 +421,7 @@ func TestDivergedTableThatCannotGoBackIsReplaced(t *testing.T) {
 	w.restore(1)
 	c := w.committer()
 	w.wantStop(c, "from offset 1.")
-	if err := c.Resolve(t.Context(), snapshot.Accept); !errors.Is(err, snapshot.ErrNoChoice) || !strings.Contains(err.Error(), "rename or drop") {
+	if err := c.Resolve(t.Context(), snapshot.Accept); !errors.Is(err, snapshot.ErrNoResolution) || !strings.Contains(err.Error(), "rename or drop") {
 		t.Fatalf("Accept returns %v", err)
 	}
 	w.wantStop(c, "from offset 1.")

@@ -176,7 +176,7 @@ func TestNewExternalTableGetsTheNextNumber(t *testing.T) {
 	appendEach(w.parts[0], 1, "letter", goodFlight, goodFlight)
 	step(1, 1, 2)
 	w.restore(2)
-	w.forks[0] = history.Fork{End: 2, Base: 1, Pasts: []history.Past{{Source: 1, At: w.clock, Restored: time.Now()}}}
+	w.forks[0] = history.Fork{End: 2, Base: 1, Pasts: []history.PointInTime{{Source: 1, At: w.clock, Restored: time.Now()}}}
 	step(2, 1)
 	w.again()
 	appendEach(w.parts[0], 1, "letter", goodFlight, goodFlight, goodFlight)
@@ -244,7 +244,7 @@ func TestExternalUpsertTableGoesBackOrIsRebuilt(t *testing.T) {
 				return
 			}
 			_, err := c.RunOnce(t.Context())
-			if stopped, ok := errors.AsType[*snapshot.StoppedError](err); !ok || !slices.Equal(stopped.Choices, []snapshot.Choice{snapshot.Rebuild}) {
+			if stopped, ok := errors.AsType[*snapshot.StoppedError](err); !ok || !slices.Equal(stopped.Choices, []snapshot.Resolution{snapshot.Rebuild}) {
 				w.t.Fatalf("the round returns %v", err)
 			}
 			if err := c.Resolve(t.Context(), snapshot.Rebuild); err != nil {

@@ -35,7 +35,7 @@ func offsetIs(offset int64) ice.BooleanExpression {
 func (w *world) restoreTo(at time.Time, ends ...record.Offset) {
 	w.restore(ends...)
 	for p, f := range w.forks {
-		f.Base, f.Pasts = 1, []history.Past{{Source: 1, At: at, Restored: time.Now().Add(time.Second)}}
+		f.Base, f.Pasts = 1, []history.PointInTime{{Source: 1, At: at, Restored: time.Now().Add(time.Second)}}
 		w.forks[p] = f
 		w.parts[p].Trim(f.End)
 	}
@@ -185,7 +185,7 @@ func TestRestoreGoesBackBeforeADelete(t *testing.T) {
 	w.drain(w.committer())
 	w.equal("the table", w.rows(ident()), want(0, 1, 2, 3))
 
-	other.forks = map[int32]history.Fork{0: {End: 4, Base: 1, Pasts: []history.Past{{Source: 1, At: at, Restored: at.Add(time.Millisecond)}}}}
+	other.forks = map[int32]history.Fork{0: {End: 4, Base: 1, Pasts: []history.PointInTime{{Source: 1, At: at, Restored: at.Add(time.Millisecond)}}}}
 	other.drain(other.committer())
 	other.equal("the table that was changed since", other.rows(ident()), want(0, 1, 3))
 }
@@ -217,7 +217,7 @@ func (w *world) mount(end record.Offset, pending *bool) func() *Committer {
 			if !*pending {
 				return nil, nil
 			}
-			return &history.Origin{Catalog: w.tables(), Ident: ident(), Topic: old, Past: history.Past{Source: 1}, Newest: 1,
+			return &history.Origin{Catalog: w.tables(), Ident: ident(), Topic: old, Past: history.PointInTime{Source: 1}, Newest: 1,
 				Forks: func(context.Context, uint64) (map[int32]history.Fork, error) {
 					return map[int32]history.Fork{0: {End: end}}, nil
 				},

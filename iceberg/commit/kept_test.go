@@ -109,7 +109,7 @@ func (w *world) rollBack(id catalog.Ident, to int64) {
 }
 
 // resolve applies a choice with a new committer, and lets that catch up.
-func (w *world) resolve(choice snapshot.Choice) {
+func (w *world) resolve(choice snapshot.Resolution) {
 	w.t.Helper()
 	c := w.committer()
 	if err := c.Resolve(w.t.Context(), choice); err != nil {

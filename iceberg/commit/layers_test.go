@@ -142,7 +142,7 @@ func TestKeptTransactionHasItsRowsAndLetters(t *testing.T) {
 // Its log equals those of the incarnations 1 and 2 up to the two offsets.
 func (w *world) backToFirst(at time.Time, first, second record.Offset) *Committer {
 	w.owner.Incarnation = 3
-	c, pasts := w.committer(), []history.Past{{Source: 1, At: at, Restored: time.Now().Add(time.Second)}}
+	c, pasts := w.committer(), []history.PointInTime{{Source: 1, At: at, Restored: time.Now().Add(time.Second)}}
 	c.cfg.History.Forks = func(_ context.Context, incarnation uint64) (map[int32]history.Fork, bool, error) {
 		return map[int32]history.Fork{0: {End: map[uint64]record.Offset{1: first, 2: second}[incarnation], Base: 1, Pasts: pasts}}, true, nil
 	}

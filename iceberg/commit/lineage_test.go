@@ -73,7 +73,7 @@ func (l lives) restoreEach(before *world, further int, path string) {
 		next, want := life{source: uint64(len(l) - 1)}, l[len(l)-1].last
 		if source > 0 {
 			next.source, want = source, l[source].middle
-			next.fork.Pasts = []history.Past{{Source: source, At: want.at, Restored: distinctNow()}}
+			next.fork.Pasts = []history.PointInTime{{Source: source, At: want.at, Restored: distinctNow()}}
 		}
 		next.fork.End = want.end
 		next.middle = tableState{distinctNow(), want.end, want.texts}

@@ -42,7 +42,7 @@ var (
 type LoopConfig struct {
 	Scheduler *scheduler.Scheduler
 	// Loaded is shared by the tables of a broker. With nil, the table counts alone.
-	Loaded *Loaded
+	Loaded *LoadedTables
 	// TargetLag is how old a record may get before it is in the table, above 0
 	// (tidewater.iceberg.target.lag.ms).
 	TargetLag time.Duration
@@ -105,12 +105,12 @@ type Loop struct {
 func NewLoop(ctx context.Context, c *Committer, cfg LoopConfig) *Loop {
 	cfg.FreshenEvery = cmp.Or(cfg.FreshenEvery, 500*time.Millisecond)
 	cfg.GatherBytes = cmp.Or(cfg.GatherBytes, 32<<20)
-	cfg.Loaded = cmp.Or(cfg.Loaded, &Loaded{})
+	cfg.Loaded = cmp.Or(cfg.Loaded, &LoadedTables{})
 	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
 	now := c.cfg.Now()
 	l := &Loop{cfg: cfg, c: c, serial: cfg.Scheduler.Serial(), merges: cfg.Scheduler.Serial(), status: c.Status(),
 		schedule: roundSchedule{lag: cfg.TargetLag, phase: c.cfg.Random(), due: now},
-		upkeep:   newUpkeep(now, cfg.UpkeepSpread, c.cfg.Random())}
+		upkeep:   newMaintenanceTimer(now, cfg.UpkeepSpread, c.cfg.Random())}
 	c.dispatcher.wait, c.dispatcher.mergeWait = l.serial.Yield, l.merges.Yield
 	if c.cfg.External {
 		c.cfg.Catalog = yieldingCatalog{c.cfg.Catalog, l.serial.Yield}

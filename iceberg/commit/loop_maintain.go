@@ -16,14 +16,14 @@ import (
 // operator is the user of the jobs that operators start. No principal has this name.
 const operator = " operator"
 
-// upkeepEvery is how often a table removes old snapshots and looks for orphans. The first search is
-// at least upkeepFirst after the start. The second is upkeepSecond later, when the files that the
-// first one found may be deleted. So a broker that restarts more often than every six hours still
-// deletes them.
+// maintenanceEvery is how often a table removes old snapshots and looks for orphans. The first
+// search is at least maintenanceFirst after the start. The second is maintenanceSecond later, when
+// the files that the first one found may be deleted. So a broker that restarts more often than
+// every six hours still deletes them.
 const (
-	upkeepEvery  = 6 * time.Hour
-	upkeepFirst  = 10 * time.Minute
-	upkeepSecond = maintain.UnusedFor + time.Minute
+	maintenanceEvery  = 6 * time.Hour
+	maintenanceFirst  = 10 * time.Minute
+	maintenanceSecond = maintain.UnusedFor + time.Minute
 )
 
 // upkeepSchedule says when a table is expired and cleaned next.
@@ -33,9 +33,9 @@ type upkeepSchedule struct {
 	queued bool
 }
 
-func newUpkeep(now time.Time, spread time.Duration, random uint64) upkeepSchedule {
-	spread = min(max(spread, upkeepFirst), upkeepEvery)
-	return upkeepSchedule{due: now.Add(upkeepFirst + time.Duration(random%uint64(spread))), pause: upkeepSecond}
+func newMaintenanceTimer(now time.Time, spread time.Duration, random uint64) upkeepSchedule {
+	spread = min(max(spread, maintenanceFirst), maintenanceEvery)
+	return upkeepSchedule{due: now.Add(maintenanceFirst + time.Duration(random%uint64(spread))), pause: maintenanceSecond}
 }
 
 // runUpkeep is the job that removes old snapshots and deletes orphans.
@@ -60,18 +60,18 @@ func (l *Loop) runUpkeep() {
 	defer l.mu.Unlock()
 	switch {
 	case notReady:
-		l.upkeep = upkeepSchedule{due: l.c.cfg.Now().Add(upkeepFirst), pause: l.upkeep.pause}
+		l.upkeep = upkeepSchedule{due: l.c.cfg.Now().Add(maintenanceFirst), pause: l.upkeep.pause}
 	case err == nil && cleaned.Waiting == 0: // a second search would have nothing to delete
-		l.upkeep = upkeepSchedule{due: l.c.cfg.Now().Add(upkeepEvery), pause: upkeepEvery}
+		l.upkeep = upkeepSchedule{due: l.c.cfg.Now().Add(maintenanceEvery), pause: maintenanceEvery}
 	default:
-		l.upkeep = upkeepSchedule{due: l.c.cfg.Now().Add(l.upkeep.pause), pause: upkeepEvery}
+		l.upkeep = upkeepSchedule{due: l.c.cfg.Now().Add(l.upkeep.pause), pause: maintenanceEvery}
 	}
 }
 
 // Resolve carries out a person's choice for a stopped table; ErrNoChoice if there is
 // none to make. It looks at the table first: without new records nobody has since it was
 // changed.
-func (l *Loop) Resolve(ctx context.Context, choice snapshot.Choice) error {
+func (l *Loop) Resolve(ctx context.Context, choice snapshot.Resolution) error {
 	return l.do(ctx, operator, func(ctx context.Context) error {
 		l.c.reload(ctx)
 		l.c.ready = false
@@ -82,10 +82,10 @@ func (l *Loop) Resolve(ctx context.Context, choice snapshot.Choice) error {
 			return why
 		}
 		if stopped == nil || len(stopped.Choices) == 0 {
-			return fmt.Errorf("%w: table %s is not stopped for one", snapshot.ErrNoChoice, l.c.cfg.Ident)
+			return fmt.Errorf("%w: table %s is not stopped for one", snapshot.ErrNoResolution, l.c.cfg.Ident)
 		}
 		if !slices.Contains(stopped.Choices, choice) {
-			return fmt.Errorf("%w: %q; %w", snapshot.ErrNoChoice, choice, why)
+			return fmt.Errorf("%w: %q; %w", snapshot.ErrNoResolution, choice, why)
 		}
 		if now, _ := l.c.tables.Main.Divergence(); now.Exceeds(reported) {
 			return history.Unreported(why)

@@ -51,7 +51,7 @@ func HalfSpeed(now func() time.Time) func(context.Context) error {
 
 // planMerge queues the next merge, if there is one and none is being written.
 func (l *Loop) planMerge(ctx context.Context) {
-	paused := l.c.cfg.Now().Before(l.mergeAfter) || l.cfg.Loaded.tables.Load() > loadedMax+mergingMax
+	paused := l.c.cfg.Now().Before(l.mergeAfter) || l.cfg.Loaded.tables.Load() > loadedTablesMax+mergingMax
 	if l.merging || paused && !l.c.maintainer.Optimizing() {
 		return
 	}

@@ -513,11 +513,11 @@ func TestPartitionWithoutALeaderStopsOnlyItself(t *testing.T) {
 // A table keeps its metadata after a reader's round, unless very many other tables have theirs. It
 // merges its files in both cases.
 func TestTableDropsItsMetadataInACrowd(t *testing.T) {
-	for _, others := range []int32{0, loadedMax} {
+	for _, others := range []int32{0, loadedTablesMax} {
 		w := newWorld(t, 1, false)
 		c := merging(w.committer(), 4)
 		c.cfg.Now = time.Now
-		var loaded Loaded
+		var loaded LoadedTables
 		loaded.tables.Store(others)
 		l := newLoop(t, c, LoopConfig{
 			TargetLag: time.Hour, FreshenEvery: time.Millisecond, Loaded: &loaded, Upload: func(context.Context, string) error { return nil },

@@ -22,7 +22,7 @@ func TestOffsetsOfDeadLettersNeverGoBack(t *testing.T) {
 	c := w.committer()
 	w.parts[0].AppendValues("a", "b", "c")
 	w.drain(c)
-	done := []translate.Done{{Partition: w.parts[0].ID(), From: 0, To: 2, Epoch: 0}}
+	done := []translate.RangeResult{{Partition: w.parts[0].ID(), From: 0, To: 2, Epoch: 0}}
 	if got := c.change(c.tables.Main, nil, done).To[0]; got != (snapshot.Mark{End: 3, Epoch: 1}) {
 		t.Errorf("a round up to 2 moves a table from 3 to %+v", got)
 	}

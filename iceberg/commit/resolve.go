@@ -35,7 +35,7 @@ func (c *Committer) decided(ctx context.Context, p int32, from record.Offset) (m
 // Resolve applies an operator's choice for a stopped table: it commits offsets that match the main
 // branch, or removes the rows of lost records, so that the committer can continue. The choice
 // applies to the table and to its dead letters.
-func (c *Committer) Resolve(ctx context.Context, choice snapshot.Choice) error {
+func (c *Committer) Resolve(ctx context.Context, choice snapshot.Resolution) error {
 	// A pending round was made from the old offsets. The next round loads and checks everything again.
 	c.pending, c.ready = nil, false
 	// The old table stays as it is. The next round creates one with the next number.

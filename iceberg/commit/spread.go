@@ -37,8 +37,9 @@ const (
 
 var errOtherTask = errors.New("the answer belongs to another task")
 
-// Spread says how a committer uses other brokers and cores. With the zero value it works alone.
-type Spread struct {
+// Distribution says how a committer uses other brokers and cores. With the zero value it works
+// alone.
+type Distribution struct {
 	// Node is this broker, and Leader returns the one that leads a partition.
 	Node   int32
 	Leader func(record.PartitionID) int32
@@ -77,7 +78,7 @@ type taskDispatcher struct {
 func waitInPlace(wait func()) { wait() }
 
 // averageBytes returns the size of a round, and that of its average record; 0 if it had none.
-func averageBytes(done []translate.Done) (all, each int64) {
+func averageBytes(done []translate.RangeResult) (all, each int64) {
 	var records int64
 	for _, d := range done {
 		all, records = all+d.ValueBytes, records+int64(d.To-d.From)-d.Lost
@@ -123,7 +124,7 @@ func (s *taskDispatcher) translate(ctx context.Context, request translate.Reques
 	for i, r := range request.Ranges {
 		order[r.Source.ID()] = i
 	}
-	slices.SortFunc(result.Done, func(a, b translate.Done) int { return cmp.Compare(order[a.Partition], order[b.Partition]) })
+	slices.SortFunc(result.Done, func(a, b translate.RangeResult) int { return cmp.Compare(order[a.Partition], order[b.Partition]) })
 	return result, again, nil
 }
 
@@ -174,7 +175,7 @@ func (s *taskDispatcher) accept(a *Assignment, result *translate.Result) error {
 	if a.Err != nil {
 		return a.Err
 	}
-	continues := slices.EqualFunc(a.ranges, a.Output.Done, func(r translate.Range, d translate.Done) bool {
+	continues := slices.EqualFunc(a.ranges, a.Output.Done, func(r translate.Range, d translate.RangeResult) bool {
 		return d.Partition == r.Source.ID() && (d.From == r.From && d.From <= d.To && d.To <= r.To || s.cfg.Faults.AcceptLateOutput)
 	})
 	if !continues || a.Output.Task != a.Task.ID && !s.cfg.Faults.AcceptLateOutput {

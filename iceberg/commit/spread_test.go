@@ -23,7 +23,7 @@ func travel[T any](t *testing.T, message *T) (got T) {
 
 // spreading lets broker n+1 run the tasks of partition n. after may change each result.
 func (w *world) spreading(c *Committer, after func(*Assignment)) *Committer {
-	c.cfg.Spread = Spread{Bytes: 1, Leader: func(id record.PartitionID) int32 { return id.Partition + 1 },
+	c.cfg.Spread = Distribution{Bytes: 1, Leader: func(id record.PartitionID) int32 { return id.Partition + 1 },
 		Run: func(ctx context.Context, assigned []*Assignment) {
 			worker := Worker{Owner: w.owner, Topic: w.topic, Translate: translate.Config{FS: w.fs()}, Random: c.cfg.Random, Pace: unpaced,
 				Source: func(n int32) translate.Source { return w.parts[n] }}

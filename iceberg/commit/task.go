@@ -60,8 +60,8 @@ type Output struct {
 	DeadFiles [][]byte `json:"dead_files,omitempty"`
 	// Done has one element for each range. NeedsColumns means that one of them ends before a value for
 	// which the table lacks columns.
-	Done         []translate.Done `json:"done,omitempty"`
-	NeedsColumns bool             `json:"needs_columns,omitempty"`
+	Done         []translate.RangeResult `json:"done,omitempty"`
+	NeedsColumns bool                    `json:"needs_columns,omitempty"`
 	// Sources and Schemas are those of translate.Merged.
 	Sources []string       `json:"sources,omitempty"`
 	Schemas map[string]int `json:"schemas,omitempty"`

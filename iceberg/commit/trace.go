@@ -8,7 +8,7 @@ import (
 )
 
 // endTrace records a round. work is nil if tracing is off.
-func endTrace(work *tracing.Work, table catalog.Ident, round Round, err error) {
+func endTrace(work *tracing.Iteration, table catalog.Ident, round Round, err error) {
 	if work == nil {
 		return
 	}

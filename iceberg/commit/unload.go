@@ -18,15 +18,15 @@ const unloadAfter = 45 * time.Second
 // A client can load a thousand tables within seconds. Their metadata would fill the heap, and the
 // garbage collector would take the processors.
 const (
-	// loadedMax is the number of tables of a broker that keep their metadata between jobs.
-	loadedMax = 200
+	// loadedTablesMax is the number of tables of a broker that keep their metadata between jobs.
+	loadedTablesMax = 200
 	// mergingMax further tables keep them while they merge files. The others merge later.
 	mergingMax = 50
 )
 
-// Loaded counts the tables of a broker that have their metadata in memory. The zero value is ready
-// for use.
-type Loaded struct{ tables atomic.Int32 }
+// LoadedTables counts the tables of a broker that have their metadata in memory. The zero value is
+// ready for use.
+type LoadedTables struct{ tables atomic.Int32 }
 
 // identity returns a text that changes if the tables have to be prepared again.
 func identity(tables []*snapshot.Table) (text string) {
@@ -111,7 +111,7 @@ func (l *Loop) runUnload() {
 // limitLoaded drops the metadata if too many tables have theirs. Each job that may have loaded them
 // calls it at its end.
 func (l *Loop) limitLoaded() {
-	if l.setLoaded(l.c.unloaded == ""); !l.loaded || l.cfg.Loaded.tables.Load() <= loadedMax {
+	if l.setLoaded(l.c.unloaded == ""); !l.loaded || l.cfg.Loaded.tables.Load() <= loadedTablesMax {
 		return
 	}
 	// A plan needs the metadata. Without this one, a table that only readers commit would never merge.

@@ -24,12 +24,12 @@ func (c countedLoads) LoadTable(ctx context.Context, ident catalog.Ident) (*cata
 // An idle table with a short target lag leaves its room to the others, and costs no requests. It
 // still gets its next record within that lag.
 func TestIdleTableWithAShortLagStaysUnloaded(t *testing.T) {
-	for _, others := range []int32{0, loadedMax} {
+	for _, others := range []int32{0, loadedTablesMax} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t, 2, false)
 			offset(w)
 			var loads atomic.Int32
-			var loaded Loaded
+			var loaded LoadedTables
 			loaded.tables.Store(others)
 			c := w.committer()
 			c.cfg.Now, c.cfg.Catalog = time.Now, countedLoads{c.cfg.Catalog, &loads}

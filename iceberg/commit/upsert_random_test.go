@@ -33,7 +33,7 @@ var upsertSeeds = flag.Uint64("upsert-seeds", 6, "seeds of TestUpsertTableEquals
 // keyed is a world whose table has one row per key, and the records that its log has ever had.
 type keyed struct {
 	*world
-	keys    *upsert.Shared
+	keys    *upsert.IndexStore
 	faults  snapshot.Faults
 	records []keyedRecord
 	millis  int64

@@ -26,37 +26,37 @@ import (
 //   - The key has no row.
 //   - No truncate follows, and the row needs no values of an earlier one.
 
-// lastLetters finds these letters.
-type lastLetters struct {
+// deadLetterIndex finds these letters.
+type deadLetterIndex struct {
 	t         *snapshot.Table
 	keyOf     func([]byte) []byte
 	changeOf  func(context.Context, *record.Record) (mode.Change, error)
-	truncated upsert.Truncated
+	truncated upsert.TruncatePoint
 	// byKey has the newest letter of each key that may still be its last record.
-	byKey map[[sha256.Size]byte]lastLetter
+	byKey map[[sha256.Size]byte]deadLetterEntry
 }
 
-type lastLetter struct {
+type deadLetterEntry struct {
 	id       upsert.RowID
 	position int64
 	millis   int64
 	inLog    bool
 }
 
-func (l *lastLetters) digest(key []byte) [sha256.Size]byte { return sha256.Sum256(l.keyOf(key)) }
+func (l *deadLetterIndex) digest(key []byte) [sha256.Size]byte { return sha256.Sum256(l.keyOf(key)) }
 
 // replayable returns the letters in parts that may get a row in the topic's table t.
 func replayable(ctx context.Context, upserts mode.Upsert, t *snapshot.Table, letters *scan.Table, parts []*scan.Part) (map[upsert.RowID]bool, error) {
-	l := &lastLetters{t: t, keyOf: upserts.Keys(), byKey: map[[sha256.Size]byte]lastLetter{}}
+	l := &deadLetterIndex{t: t, keyOf: upserts.Keys(), byKey: map[[sha256.Size]byte]deadLetterEntry{}}
 	l.changeOf, l.truncated = upserts.Changes(), snapshot.TruncatedAt(t.Meta)
-	var keyless []lastLetter
+	var keyless []deadLetterEntry
 	for _, part := range parts {
 		err := letters.PartRecords(ctx, part, func(partition int32, rec *record.Record) error {
 			c, err := l.changeOf(ctx, rec)
 			if err != nil || c.Row == nil || c.Carries {
 				return err
 			}
-			letter := lastLetter{id: upsert.RowID{Partition: partition, Offset: int64(rec.Offset)}, position: c.Position, millis: rec.Timestamp}
+			letter := deadLetterEntry{id: upsert.RowID{Partition: partition, Offset: int64(rec.Offset)}, position: c.Position, millis: rec.Timestamp}
 			if c.Effect == mode.Append {
 				letter.inLog = true // no record replaces its row
 				keyless = append(keyless, letter)
@@ -86,7 +86,7 @@ func replayable(ctx context.Context, upserts mode.Upsert, t *snapshot.Table, let
 }
 
 // readLog removes the letters whose keys have other records that may be later.
-func (l *lastLetters) readLog(ctx context.Context) error {
+func (l *deadLetterIndex) readLog(ctx context.Context) error {
 	for _, s := range l.t.Config.Sources() {
 		p := s.ID().Partition
 		o, err := s.Offsets()
@@ -124,7 +124,7 @@ func (l *lastLetters) readLog(ctx context.Context) error {
 }
 
 // readRows removes the letters whose keys have a row.
-func (l *lastLetters) readRows(ctx context.Context) error {
+func (l *deadLetterIndex) readRows(ctx context.Context) error {
 	if len(l.byKey) == 0 {
 		return nil
 	}

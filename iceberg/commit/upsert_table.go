@@ -109,7 +109,7 @@ func (u *upserter) stopped(t *snapshot.Table) error {
 
 // checkMissed stops the table if records are missing in the ranges of a round. Otherwise it adds
 // the next PropertyCompacted to the round's change.
-func (u *upserter) checkMissed(ctx context.Context, t *snapshot.Table, done []translate.Done, c *snapshot.Change) error {
+func (u *upserter) checkMissed(ctx context.Context, t *snapshot.Table, done []translate.RangeResult, c *snapshot.Change) error {
 	below, err := t.OffsetsProperty(snapshot.PropertyCompacted)
 	if err != nil {
 		return err
@@ -156,7 +156,7 @@ func stopMissed(t *snapshot.Table, missed snapshot.PartitionOffsets) error {
 }
 
 // resolveMissed applies an operator's choice if the table has stopped for missed records.
-func (u *upserter) resolveMissed(ctx context.Context, choice snapshot.Choice) (stopped bool, _ error) {
+func (u *upserter) resolveMissed(ctx context.Context, choice snapshot.Resolution) (stopped bool, _ error) {
 	t := u.tables.Main
 	if u.stopped(t) == nil {
 		return false, nil
@@ -167,7 +167,7 @@ func (u *upserter) resolveMissed(ctx context.Context, choice snapshot.Choice) (s
 	// Accept moves the offsets past the deleted records, and allows what compaction has removed so far.
 	accept := &snapshot.Change{ID: t.Config.NewID(), To: maps.Clone(t.Offsets.Marks)}
 	below := snapshot.PartitionOffsets{}
-	var passed []translate.Done
+	var passed []translate.RangeResult
 	for _, s := range t.Config.Sources() {
 		p := s.ID().Partition
 		o, err := s.Offsets()
@@ -176,7 +176,7 @@ func (u *upserter) resolveMissed(ctx context.Context, choice snapshot.Choice) (s
 		}
 		below[p] = o.HighWatermark
 		if m, ok := accept.To[p]; ok && m.End < o.LogStart {
-			passed = append(passed, translate.Done{Partition: s.ID(), From: m.End, Lost: int64(o.LogStart - m.End)})
+			passed = append(passed, translate.RangeResult{Partition: s.ID(), From: m.End, Lost: int64(o.LogStart - m.End)})
 			accept.To[p] = snapshot.Mark{Start: m.Start, End: o.LogStart, Epoch: -1}
 		}
 	}

@@ -143,7 +143,7 @@ func (u *upserter) write(ctx context.Context, request translate.Request) (result
 // begin returns a new round, and makes the request note its keys there.
 func (u *upserter) begin(request *translate.Request) *upsert.Round {
 	round := u.keys.Begin(len(u.cfg.Sources()), snapshot.TruncatedAt(u.tables.Main.Meta))
-	request.Mode = mode.Upserting{Mode: request.Mode, Upsert: u.cfg.Topic.Upsert, Note: round.Note}
+	request.Mode = mode.UpsertFilter{Mode: request.Mode, Upsert: u.cfg.Topic.Upsert, Note: round.Note}
 	request.RangeRecordsMax = int64(max(roundRecordsMax>>u.shorter/len(request.Ranges), 1))
 	// A record that is a dead letter already has the same effect as a new one.
 	request.Decided = func(partition int32, rec *record.Record) error {

@@ -164,7 +164,7 @@ func TestTableStopsAfterMissedRecords(t *testing.T) {
 		"retention":  func(p *icebergtest.Partition) { p.Trim(3) },
 		"compaction": func(p *icebergtest.Partition) { p.Remove(0); p.Remove(2) },
 	} {
-		for choice, rows := range map[snapshot.Choice][]int{snapshot.Accept: {0, 3}, snapshot.Retranslate: {3}} {
+		for choice, rows := range map[snapshot.Resolution][]int{snapshot.Accept: {0, 3}, snapshot.Retranslate: {3}} {
 			t.Run(name+"/"+string(choice), func(t *testing.T) {
 				w := newKeyed(t, 1, 2)
 				w.put(0, "a", "AA", "b", "AA")
@@ -306,7 +306,7 @@ func TestReplacedRowsComeBackAfterARestore(t *testing.T) {
 		},
 		"past time": func(w *keyed) {
 			w.restore(8)
-			w.forks[0] = history.Fork{End: 8, Base: 1, Pasts: []history.Past{{Source: 1, At: w.clock.Add(-35 * time.Minute), Restored: time.Now()}}}
+			w.forks[0] = history.Fork{End: 8, Base: 1, Pasts: []history.PointInTime{{Source: 1, At: w.clock.Add(-35 * time.Minute), Restored: time.Now()}}}
 		},
 		"aborted tombstone": func(w *keyed) {
 			w.restore(8)
@@ -366,7 +366,7 @@ func TestTableWithoutCheckpointKeepsItsOldRows(t *testing.T) {
 			w.update(icetable.NewRemoveSnapshotRefUpdate(k))
 		}
 		if w.restore(8); past {
-			w.forks[0] = history.Fork{End: 8, Base: 1, Pasts: []history.Past{{Source: 1, At: w.clock, Restored: time.Now()}}}
+			w.forks[0] = history.Fork{End: 8, Base: 1, Pasts: []history.PointInTime{{Source: 1, At: w.clock, Restored: time.Now()}}}
 		}
 		c := w.committer()
 		if !past {
@@ -385,7 +385,7 @@ func TestTagWithoutItsLogIsReported(t *testing.T) {
 		for _, compacts := range []bool{false, true} {
 			w := withTags(t, 2)
 			if w.restore(8); past {
-				w.forks[0] = history.Fork{End: 8, Base: 1, Pasts: []history.Past{{Source: 1, At: w.clock, Restored: time.Now()}}}
+				w.forks[0] = history.Fork{End: 8, Base: 1, Pasts: []history.PointInTime{{Source: 1, At: w.clock, Restored: time.Now()}}}
 			}
 			if compacts {
 				w.parts[0].Remove(7)

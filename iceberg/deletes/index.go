@@ -22,16 +22,16 @@ const filesMax = 10_000
 //
 // The zero value is that of a table without deletes. An Index is for one caller at a time.
 type Index struct {
-	byManifest map[string][]listed
+	byManifest map[string][]indexEntry
 	// one has the delete files that are for a single data file, by its path. Most engines write such
 	// files.
-	one  map[string][]listed
-	many []listed
+	one  map[string][]indexEntry
+	many []indexEntry
 }
 
-// listed is a delete file. It may apply to the data files up to sequence number seq, whose path is
-// between first and last, all inclusive. An empty last is no upper bound.
-type listed struct {
+// indexEntry is a delete file. It may apply to the data files up to sequence number seq, whose path
+// is between first and last, all inclusive. An empty last is no upper bound.
+type indexEntry struct {
 	seq, rows   int64
 	first, last string
 	opaque      bool
@@ -54,7 +54,7 @@ func (x *Index) Empty() bool { return len(x.one) == 0 && len(x.many) == 0 }
 // Estimate returns what may be deleted of a data file by the delete files from sequence number seq
 // on. For all deletes, seq is the data file's own number.
 func (x *Index) Estimate(path string, seq int64) (e Estimate) {
-	for _, files := range [][]listed{x.one[path], x.many} {
+	for _, files := range [][]indexEntry{x.one[path], x.many} {
 		for i := range files {
 			if f := &files[i]; seq <= f.seq && path >= f.first && (f.last == "" || path <= f.last) {
 				e = Estimate{Files: e.Files + 1, Newest: max(e.Newest, f.seq), Rows: e.Rows + f.rows, Opaque: e.Opaque || f.opaque}
@@ -66,7 +66,7 @@ func (x *Index) Estimate(path string, seq int64) (e Estimate) {
 
 // Load makes x the index of the snapshot with these manifests. After an error x is as it was.
 func (x *Index) Load(ctx context.Context, fs tablefs.FS, meta icetable.Metadata, manifests []ice.ManifestFile) error {
-	next, room := Index{byManifest: map[string][]listed{}, one: map[string][]listed{}}, filesMax
+	next, room := Index{byManifest: map[string][]indexEntry{}, one: map[string][]indexEntry{}}, filesMax
 	for _, m := range manifests {
 		if m.ManifestContent() == ice.ManifestContentData {
 			continue
@@ -80,7 +80,7 @@ func (x *Index) Load(ctx context.Context, fs tablefs.FS, meta icetable.Metadata,
 		}
 		// A manifest that does not fit is not kept, so that it is read when there is room again.
 		if len(files) > room {
-			next.many = append(next.many, listed{seq: m.SequenceNum(), opaque: true})
+			next.many = append(next.many, indexEntry{seq: m.SequenceNum(), opaque: true})
 			continue
 		}
 		next.byManifest[m.FilePath()], room = files, room-len(files)
@@ -97,17 +97,17 @@ func (x *Index) Load(ctx context.Context, fs tablefs.FS, meta icetable.Metadata,
 }
 
 // readManifest returns the live delete files of a manifest, but at most one more than room.
-func readManifest(ctx context.Context, fs tablefs.FS, meta icetable.Metadata, m ice.ManifestFile, room int) (files []listed, _ error) {
+func readManifest(ctx context.Context, fs tablefs.FS, meta icetable.Metadata, m ice.ManifestFile, room int) (files []indexEntry, _ error) {
 	// The counts in the manifest list save reading a manifest that cannot fit.
 	if int64(m.AddedDataFiles())+int64(m.ExistingDataFiles()) > int64(room) {
-		return make([]listed, room+1), nil
+		return make([]indexEntry, room+1), nil
 	}
 	for e, err := range manifestfile.Entries(fs.IO(ctx), meta, m) {
 		if err != nil {
 			return nil, fmt.Errorf("read manifest %s: %w", m.FilePath(), err)
 		}
 		// Equality deletes name values and no file, so their range stays open.
-		one := listed{seq: e.SequenceNum(), opaque: true}
+		one := indexEntry{seq: e.SequenceNum(), opaque: true}
 		if f := e.DataFile(); f.ContentType() == ice.EntryContentPosDeletes {
 			one.rows, one.opaque = min(max(f.Count(), 0), tablefile.RowsMax), false
 			// A writer may shorten the bounds, but they still enclose every path in the file.

@@ -47,7 +47,7 @@ type Fork struct {
 	// Base is the newest incarnation that both logs continue, or that one of them belongs to.
 	Base uint64
 	// Pasts has the restores to a past time that lead from Base to this log, the oldest first.
-	Pasts []Past
+	Pasts []PointInTime
 }
 
 // CheckDiverged stores found in the table, and stops the table if it has diverged, now or earlier.
@@ -336,7 +336,7 @@ func (r *Reconciler) removeDiverged(ctx context.Context, d snapshot.PartitionOff
 		}
 		if err != nil && !snapshot.Passing(ctx, err) {
 			return fmt.Errorf("%w: cannot remove the rows of table %s in %s: %w; rename or drop that table, and the topic gets a new one from its log",
-				snapshot.ErrNoChoice, t.Ident, d.Describe(), err)
+				snapshot.ErrNoResolution, t.Ident, d.Describe(), err)
 		}
 		if err != nil {
 			return fmt.Errorf("remove the rows of lost records from table %s: %w", t.Ident, err)

@@ -22,7 +22,7 @@ func (r *Reconciler) Outdated(ctx context.Context, t *snapshot.Table) (bool, err
 }
 
 // forgetOrigin says that a mounted or restored topic does not need the tables of its origin.
-func (h *inheritance) forgetOrigin(ctx context.Context) error {
+func (h *tableInheritor) forgetOrigin(ctx context.Context) error {
 	if h.cfg.Origin == nil || h.done {
 		return nil
 	}

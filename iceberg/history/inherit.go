@@ -38,8 +38,8 @@ var ErrCopying = errors.New("the table is getting the history of a restored topi
 // abortedFinder is Reconciler.findAborted.
 type abortedFinder func(context.Context, *scan.Table, map[int32]snapshot.Mark, map[int32]Fork) (snapshot.RowSpans, error)
 
-// inheritance takes the steps for one topic.
-type inheritance struct {
+// tableInheritor takes the steps for one topic.
+type tableInheritor struct {
 	cfg         *Config
 	tables      *snapshot.Tables
 	findAborted abortedFinder
@@ -56,7 +56,7 @@ type inheritance struct {
 }
 
 // run takes the next steps. It returns ErrCopying if more follow.
-func (h *inheritance) run(ctx context.Context) (err error) {
+func (h *tableInheritor) run(ctx context.Context) (err error) {
 	if h.done {
 		return nil
 	}
@@ -86,16 +86,17 @@ func (h *inheritance) run(ctx context.Context) (err error) {
 }
 
 // stop returns the error with which a copy waits for a repair, or for an operator's Accept.
-func (h *inheritance) stop(k tableKind, into *snapshot.Table, cause error) error {
+func (h *tableInheritor) stop(k tableKind, into *snapshot.Table, cause error) error {
 	h.stopped = &k
 	return into.Stopped(fmt.Sprintf("cannot copy the history of the restored topic: %v. The broker tries again. "+
 		"The choice %s continues without the rows that cannot be copied; the old table keeps them", cause, snapshot.Accept), snapshot.Accept)
 }
 
 // own returns the topic as the origin of its own tables.
-func (h *inheritance) own() *Origin {
+func (h *tableInheritor) own() *Origin {
 	cfg := h.tables.Config
-	return &Origin{Catalog: cfg.Catalog, Ident: cfg.Ident, Topic: cfg.Owner.Topic, Past: Past{Source: cfg.Owner.Incarnation}, Newest: cfg.Owner.Incarnation,
+	return &Origin{Catalog: cfg.Catalog, Ident: cfg.Ident, Topic: cfg.Owner.Topic, Past: PointInTime{Source: cfg.Owner.Incarnation},
+		Newest: cfg.Owner.Incarnation,
 		Forks: func(ctx context.Context, incarnation uint64) (map[int32]Fork, error) {
 			forks, known, err := h.cfg.Forks(ctx, incarnation)
 			if err == nil && !known {
@@ -106,7 +107,7 @@ func (h *inheritance) own() *Origin {
 }
 
 // findOwn returns the topic's table of a kind, or nil.
-func (h *inheritance) findOwn(ctx context.Context, k tableKind) (*snapshot.Table, error) {
+func (h *tableInheritor) findOwn(ctx context.Context, k tableKind) (*snapshot.Table, error) {
 	cfg, own := h.tables.Config, h.own()
 	names := k.names(cfg.Ident, own.Topic)
 	t, err := own.find(ctx, cfg, k, names)
@@ -127,7 +128,7 @@ func (h *inheritance) findOwn(ctx context.Context, k tableKind) (*snapshot.Table
 
 // completeRename completes a rename between any two of the names, if a crash has cut one off. The
 // table has no name in that state, so a search would miss it.
-func (h *inheritance) completeRename(ctx context.Context, from, to []catalog.Ident) (completed bool, _ error) {
+func (h *tableInheritor) completeRename(ctx context.Context, from, to []catalog.Ident) (completed bool, _ error) {
 	for _, a := range from {
 		for _, b := range to {
 			// No table has this UUID, so the call starts no rename.
@@ -140,7 +141,7 @@ func (h *inheritance) completeRename(ctx context.Context, from, to []catalog.Ide
 }
 
 // freeName renames the table of another topic that has this topic's name.
-func (h *inheritance) freeName(ctx context.Context) error {
+func (h *tableInheritor) freeName(ctx context.Context) error {
 	t := h.tables.Config.Table(h.tables.Config.Ident)
 	var taken *snapshot.NameTakenError
 	if err := t.Load(ctx); errors.As(err, &taken) {
@@ -153,7 +154,7 @@ func (h *inheritance) freeName(ctx context.Context) error {
 
 // reclaim gives the topic's tables their names back. A later topic had them, and a restore to a
 // past time has brought this one back.
-func (h *inheritance) reclaim(ctx context.Context) error {
+func (h *tableInheritor) reclaim(ctx context.Context) error {
 	cfg := h.tables.Config
 	if cfg.Owner.Incarnation <= 1 {
 		return nil
@@ -190,7 +191,7 @@ func (h *inheritance) reclaim(ctx context.Context) error {
 // tables, and "A to B" for the other renames. An error that is no Outage is a fault of these
 // tables.
 func Match(ctx context.Context, cfg *snapshot.Config, past *Config, restored map[record.TopicID]bool) (replaced, renames []string, _ error) {
-	h := inheritance{cfg: past, tables: snapshot.NewTables(cfg)}
+	h := tableInheritor{cfg: past, tables: snapshot.NewTables(cfg)}
 	var faults []error
 	for _, k := range []tableKind{rowsTable, deadTable} {
 		more, err := reclaim(ctx, cfg.Catalog, cfg.Ident, k, cfg.Owner.Topic, func(owner record.TopicID) bool { return restored[owner] })
@@ -211,7 +212,7 @@ func Match(ctx context.Context, cfg *snapshot.Config, past *Config, restored map
 }
 
 // outdatedOrAborted is outdated for a restore. It first tries to make the table fit in place.
-func (h *inheritance) outdatedOrAborted(ctx context.Context, t *snapshot.Table) (bool, error) {
+func (h *tableInheritor) outdatedOrAborted(ctx context.Context, t *snapshot.Table) (bool, error) {
 	if replace, err := h.outdated(ctx, t); replace || err != nil {
 		return replace, err
 	}
@@ -221,7 +222,7 @@ func (h *inheritance) outdatedOrAborted(ctx context.Context, t *snapshot.Table) 
 // setAside takes the first two steps for one table. into is the table that gets the history, nil if
 // none is due. old is the topic's own table if this call has renamed it. outdated decides whether
 // that table is replaced.
-func (h *inheritance) setAside(ctx context.Context, k tableKind, origin *Origin,
+func (h *tableInheritor) setAside(ctx context.Context, k tableKind, origin *Origin,
 	outdated func(context.Context, *snapshot.Table) (bool, error),
 ) (into, old *snapshot.Table, err error) {
 	cfg := h.tables.Config
@@ -256,7 +257,7 @@ func (h *inheritance) setAside(ctx context.Context, k tableKind, origin *Origin,
 
 // passesMissingLetters reports whether the topic's table has passed dead letters that a later
 // incarnation has removed, and that no snapshot has any more.
-func (h *inheritance) passesMissingLetters(ctx context.Context, rows *snapshot.Table) (bool, error) {
+func (h *tableInheritor) passesMissingLetters(ctx context.Context, rows *snapshot.Table) (bool, error) {
 	if !rows.Restored() || h.cfg.Forks == nil {
 		return false, nil
 	}
@@ -278,7 +279,7 @@ func (h *inheritance) passesMissingLetters(ctx context.Context, rows *snapshot.T
 
 // inherit takes all steps for both tables. origin is nil if the topic was not mounted or restored
 // alone.
-func (h *inheritance) inherit(ctx context.Context, origin *Origin) error {
+func (h *tableInheritor) inherit(ctx context.Context, origin *Origin) error {
 	filled := map[tableKind]*snapshot.Table{}
 	for _, k := range []tableKind{rowsTable, deadTable} {
 		into, _, err := h.setAside(ctx, k, origin, h.outdated)
@@ -307,7 +308,7 @@ func (h *inheritance) inherit(ctx context.Context, origin *Origin) error {
 
 // begin creates the empty table into, like the topic's old table or like that of its origin. If
 // there is neither, into stays unloaded.
-func (h *inheritance) begin(ctx context.Context, k tableKind, into, like *snapshot.Table, origin *Origin) (err error) {
+func (h *tableInheritor) begin(ctx context.Context, k tableKind, into, like *snapshot.Table, origin *Origin) (err error) {
 	if origin != nil {
 		like, err = origin.table(ctx, into.Config, k)
 		if fault := origin.fault(); like == nil && err == nil && fault != nil && !slices.Contains(h.accepted, k) {
@@ -327,7 +328,7 @@ func (h *inheritance) begin(ctx context.Context, k tableKind, into, like *snapsh
 }
 
 // fill copies the next files into the table, and commits all of them after the last one.
-func (h *inheritance) fill(ctx context.Context, k tableKind, into *snapshot.Table, origin *Origin) (err error) {
+func (h *tableInheritor) fill(ctx context.Context, k tableKind, into *snapshot.Table, origin *Origin) (err error) {
 	skipFaults := slices.Contains(h.accepted, k)
 	if h.copy == nil || h.copy.table != into.Meta.TableUUID() {
 		h.copy = newHistoryCopy(into)
@@ -364,7 +365,7 @@ func (h *inheritance) fill(ctx context.Context, k tableKind, into *snapshot.Tabl
 
 // ownPast returns the origin of a table that replaces the topic's own. It trusts nothing that a
 // user can write into the new table.
-func (h *inheritance) ownPast(ctx context.Context, k tableKind) (*Origin, error) {
+func (h *tableInheritor) ownPast(ctx context.Context, k tableKind) (*Origin, error) {
 	own := h.own()
 	for n := own.Newest; n > 1; n-- {
 		if _, err := h.completeRename(ctx, k.names(own.Ident, own.Topic), k.beforeNames(own.Ident, own.Topic, n)); err != nil {
@@ -375,7 +376,7 @@ func (h *inheritance) ownPast(ctx context.Context, k tableKind) (*Origin, error)
 }
 
 // publish gives the filled table its name.
-func (h *inheritance) publish(ctx context.Context, k tableKind, t *snapshot.Table) error {
+func (h *tableInheritor) publish(ctx context.Context, k tableKind, t *snapshot.Table) error {
 	names := []catalog.Ident{t.Config.Ident}
 	var err error
 	if k == rowsTable {
@@ -391,7 +392,7 @@ func (h *inheritance) publish(ctx context.Context, k tableKind, t *snapshot.Tabl
 }
 
 // rename gives a table the first of the names that is free.
-func (h *inheritance) rename(ctx context.Context, t *snapshot.Table, names []catalog.Ident) (err error) {
+func (h *tableInheritor) rename(ctx context.Context, t *snapshot.Table, names []catalog.Ident) (err error) {
 	for _, to := range names {
 		if err = t.Config.Catalog.RenameTable(ctx, t.Ident, to, t.Meta.TableUUID()); err == nil {
 			t.Config.Log.Info("renamed a table of a restored topic", "table", t.Ident.String(), "to", to.String())

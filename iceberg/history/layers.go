@@ -103,7 +103,7 @@ type undoPlan struct {
 
 // undoAll is undoAt for several restores in a row. The first one that goes back before a change
 // decides: it has replaced the table, so the later ones concern its copy.
-func undoAll(ctx context.Context, t *snapshot.Table, pasts []Past) (first undoPlan, _ error) {
+func undoAll(ctx context.Context, t *snapshot.Table, pasts []PointInTime) (first undoPlan, _ error) {
 	for i, past := range pasts {
 		u, err := undoAt(ctx, t, past)
 		if i == 0 {
@@ -118,7 +118,7 @@ func undoAll(ctx context.Context, t *snapshot.Table, pasts []Past) (first undoPl
 
 // undoAt finds the changes that a restore takes back, as far as the table has their snapshots.
 // The times of our own snapshots do not matter: their later rows are left out by offset.
-func undoAt(ctx context.Context, t *snapshot.Table, past Past) (undoPlan, error) {
+func undoAt(ctx context.Context, t *snapshot.Table, past PointInTime) (undoPlan, error) {
 	none := undoPlan{foreign: t.Offsets.Owner.Incarnation > past.Source}
 	if past.At.IsZero() {
 		return none, nil
@@ -156,7 +156,7 @@ func undoAt(ctx context.Context, t *snapshot.Table, past Past) (undoPlan, error)
 // undoWalk is a walk back through a table to a past time.
 type undoWalk struct {
 	t    *snapshot.Table
-	past Past
+	past PointInTime
 	// kept is the snapshot before the first removal of rows by a later incarnation, if there is one.
 	kept    keptSnapshot
 	changes changeLog
@@ -367,10 +367,10 @@ func (h *layerStack) add(l *layer) {
 
 // undo returns what the new log takes back in the origin's table t, the forks of that table, and
 // the first of the restores.
-func (o *Origin) undo(ctx context.Context, t *snapshot.Table) (_ undoPlan, _ map[int32]Fork, first Past, _ error) {
+func (o *Origin) undo(ctx context.Context, t *snapshot.Table) (_ undoPlan, _ map[int32]Fork, first PointInTime, _ error) {
 	forks, err := o.Forks(ctx, t.Offsets.Owner.Incarnation)
 	if err != nil {
-		return undoPlan{}, nil, Past{}, err
+		return undoPlan{}, nil, PointInTime{}, err
 	}
 	_, pasts := descent(forks)
 	pasts = append(slices.Clone(pasts), o.Past)

@@ -17,8 +17,8 @@ import (
 // Which table has the history of a restored log. layers.go says how much of it, and inherit.go has
 // the steps.
 
-// Past describes a restore to a past time. The zero value stands for none.
-type Past struct {
+// PointInTime describes a restore to a past time. The zero value stands for none.
+type PointInTime struct {
 	// Source is the incarnation that ran at the time At, which the operator chose.
 	Source uint64
 	At     time.Time
@@ -33,7 +33,7 @@ type Origin struct {
 	Ident   catalog.Ident
 	Topic   record.TopicID
 	// Past.At is zero if the log was taken at its end.
-	Past Past
+	Past PointInTime
 	// Newest is the newest incarnation of its cluster.
 	Newest uint64
 	// Forks returns how much of the new topic's logs is the same as the origin's in an incarnation.
@@ -159,7 +159,7 @@ func (o *Origin) table(ctx context.Context, cfg *snapshot.Config, k tableKind) (
 }
 
 // descent returns Base and Pasts of a topic's forks. A partition that was added later has neither.
-func descent(forks map[int32]Fork) (base uint64, pasts []Past) {
+func descent(forks map[int32]Fork) (base uint64, pasts []PointInTime) {
 	for _, p := range slices.Sorted(maps.Keys(forks)) {
 		if f := forks[p]; f.Base != 0 {
 			return f.Base, f.Pasts
@@ -169,7 +169,7 @@ func descent(forks map[int32]Fork) (base uint64, pasts []Past) {
 }
 
 // outdated reports whether a restore requires a new table in place of the topic's table t.
-func (h *inheritance) outdated(ctx context.Context, t *snapshot.Table) (bool, error) {
+func (h *tableInheritor) outdated(ctx context.Context, t *snapshot.Table) (bool, error) {
 	forks, known, err := h.cfg.forksOf(ctx, t)
 	if err != nil || !known {
 		return false, err

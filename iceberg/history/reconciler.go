@@ -34,7 +34,7 @@ type Reconciler struct {
 	tables *snapshot.Tables
 	// translator finds aborted records in the log.
 	translator  *translate.Translator
-	inheritance inheritance
+	inheritance tableInheritor
 	// forked has the tables whose offsets were compared with the forks of a restore.
 	forked map[*snapshot.Table]bool
 	// compared has, by partition, the leader epoch in which the log was found to fit the tables.
@@ -46,7 +46,7 @@ type Reconciler struct {
 // New returns a reconciler that has compared nothing.
 func New(cfg *Config, tables *snapshot.Tables, translator *translate.Translator) *Reconciler {
 	r := &Reconciler{cfg: cfg, tables: tables, translator: translator, forked: map[*snapshot.Table]bool{}, compared: map[int32]record.LeaderEpoch{}}
-	r.inheritance = inheritance{cfg: cfg, tables: tables, findAborted: r.findAborted}
+	r.inheritance = tableInheritor{cfg: cfg, tables: tables, findAborted: r.findAborted}
 	return r
 }
 

@@ -23,7 +23,7 @@ func (r *Reconciler) AcceptCopy() bool {
 // Resolve applies an operator's choice to the loaded tables: it commits offsets that match main,
 // or removes the rows of lost records. If the tables have neither fault, it first calls other,
 // which reports whether they had stopped for a reason of the caller.
-func (r *Reconciler) Resolve(ctx context.Context, choice snapshot.Choice, other func(context.Context, snapshot.Choice) (bool, error)) error {
+func (r *Reconciler) Resolve(ctx context.Context, choice snapshot.Resolution, other func(context.Context, snapshot.Resolution) (bool, error)) error {
 	reported, err := r.tables.Main.Divergence()
 	if err != nil {
 		return err
@@ -82,7 +82,7 @@ func (r *Reconciler) findDivergence(ctx context.Context) (snapshot.PartitionOffs
 }
 
 // resolve commits the offsets that choice means for one table. c is a change without files.
-func resolve(ctx context.Context, t *snapshot.Table, choice snapshot.Choice, c *snapshot.Change) error {
+func resolve(ctx context.Context, t *snapshot.Table, choice snapshot.Resolution, c *snapshot.Change) error {
 	// Only the other one of the two tables was changed. The rows of this one are complete: do not
 	// write them again.
 	if t.CheckAncestry() == nil && choice == snapshot.Retranslate {

@@ -206,7 +206,7 @@ func rollBackTo(ctx context.Context, t *snapshot.Table, to checkpoint, more []ic
 		if manifests, err = to.snapshot.Manifests(t.Config.FS.IO(ctx)); err != nil {
 			return err
 		}
-		then.Meta, summary.Properties[snapshot.SummaryUpserts] = withHead{t.Meta, to.snapshot}, "0"
+		then.Meta, summary.Properties[snapshot.SummaryUpserts] = headOverride{t.Meta, to.snapshot}, "0"
 	}
 	next.Stamp(summary)
 	properties := ice.Properties{snapshot.PropertyOffsets: next.String(), snapshot.PropertyTruncated: truncatedIn(t, to.snapshot)}
@@ -223,13 +223,13 @@ func rollBackTo(ctx context.Context, t *snapshot.Table, to checkpoint, more []ic
 	return t.Commit(ctx, slices.Concat(more, t.Advance(s), snapshot.SetProperties(properties))...)
 }
 
-// withHead is a table's metadata with another snapshot as main's head.
-type withHead struct {
+// headOverride is a table's metadata with another snapshot as main's head.
+type headOverride struct {
 	icetable.Metadata
 	head *icetable.Snapshot
 }
 
-func (w withHead) CurrentSnapshot() *icetable.Snapshot { return w.head }
+func (w headOverride) CurrentSnapshot() *icetable.Snapshot { return w.head }
 
 // goBack changes the only layer of a restored topic's table, if that has one row per key. The layer
 // must not leave rows out: the rows that these have replaced are not in it. So it takes an earlier

@@ -98,9 +98,9 @@ func (ByKey) Changes() func(context.Context, *record.Record) (Change, error) {
 	}
 }
 
-// Upserting is a Mode whose Rows add a row only for the records that have one by Upsert. For the
+// UpsertFilter is a Mode whose Rows add a row only for the records that have one by Upsert. For the
 // other valid records, Append reports success and adds nothing.
-type Upserting struct {
+type UpsertFilter struct {
 	Mode
 	Upsert Upsert
 	// Note, if not nil, gets each record that Append has decided, with the effect Refuse if its value
@@ -109,10 +109,10 @@ type Upserting struct {
 }
 
 // FitsAll implements Mode.
-func (Upserting) FitsAll() bool { return false }
+func (UpsertFilter) FitsAll() bool { return false }
 
 // Rows implements Mode.
-func (m Upserting) Rows(to *columns.Builder, table Table) Rows {
+func (m UpsertFilter) Rows(to *columns.Builder, table Table) Rows {
 	table.RowField = m.Upsert.RowField()
 	return &upsertRows{Rows: m.Mode.Rows(to, table), changeOf: m.Upsert.Changes(), note: m.Note}
 }

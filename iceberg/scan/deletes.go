@@ -14,8 +14,8 @@ import (
 	"tidewater/internal/tablefile"
 )
 
-// deleted holds the positions and values that the delete files of one data file remove.
-type deleted struct {
+// deleteFilter holds the positions and values that the delete files of one data file remove.
+type deleteFilter struct {
 	positions *dv.RoaringPositionBitmap
 	values    []*deletedValues
 }
@@ -27,8 +27,8 @@ type deletedValues struct {
 }
 
 // deletes reads the delete files of a part.
-func (r *partReader) deletes(ctx context.Context, p *Part) (*deleted, error) {
-	d := &deleted{positions: dv.NewRoaringPositionBitmap()}
+func (r *partReader) deletes(ctx context.Context, p *Part) (*deleteFilter, error) {
+	d := &deleteFilter{positions: dv.NewRoaringPositionBitmap()}
 	for _, f := range p.deletes {
 		var err error
 		switch {
@@ -50,7 +50,7 @@ func (r *partReader) deletes(ctx context.Context, p *Part) (*deleted, error) {
 }
 
 // readPositions adds the rows of a position delete file that name the part.
-func (r *partReader) readPositions(ctx context.Context, f *entry, p *Part, d *deleted) error {
+func (r *partReader) readPositions(ctx context.Context, f *entry, p *Part, d *deleteFilter) error {
 	return r.eachPosition(ctx, f.FilePath(), f.FileFormat(), func(path string, position int64) error {
 		if path == p.FilePath() && position >= 0 && position < tablefile.RowsMax {
 			d.positions.Set(uint64(position))
@@ -60,7 +60,7 @@ func (r *partReader) readPositions(ctx context.Context, f *entry, p *Part, d *de
 }
 
 // readValues adds the rows of an equality delete file.
-func (r *partReader) readValues(ctx context.Context, f *entry, d *deleted) error {
+func (r *partReader) readValues(ctx context.Context, f *entry, d *deleteFilter) error {
 	ids := slices.Compact(slices.Sorted(slices.Values(f.EqualityFieldIDs())))
 	fields, err := r.t.keyFields(ids)
 	if err != nil {
@@ -78,7 +78,7 @@ func (r *partReader) readValues(ctx context.Context, f *entry, d *deleted) error
 
 // in returns which rows of a batch are deleted. The batch has the given fields, and starts at the
 // given row position in its file.
-func (d *deleted) in(b arrow.RecordBatch, fields []ice.NestedField, position int64) []bool {
+func (d *deleteFilter) in(b arrow.RecordBatch, fields []ice.NestedField, position int64) []bool {
 	gone := make([]bool, b.NumRows())
 	for i := range gone {
 		gone[i] = d.positions.Contains(uint64(position) + uint64(i))

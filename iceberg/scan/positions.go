@@ -103,8 +103,8 @@ func (d *Deletes) ids() map[DeleteID]bool {
 	return ids
 }
 
-// Leaving says what it means for the delete files if some data files leave a table.
-type Leaving struct {
+// RemovalEffect says what it means for the delete files if some data files leave a table.
+type RemovalEffect struct {
 	// Deletes has those of the data files to which a delete file may apply, by path.
 	Deletes map[string]*Deletes
 	// Unneeded are the delete files that apply to no data file that stays.
@@ -115,15 +115,15 @@ type Leaving struct {
 
 // Leaving reads all manifests of the current snapshot for the data files with these paths. It
 // keeps only the entries of delete files in memory, and starts no goroutine.
-func (t *Table) Leaving(ctx context.Context, paths map[string]bool) (Leaving, error) {
-	l := Leaving{Deletes: map[string]*Deletes{}, Unneeded: map[DeleteID]bool{}, Manifests: map[string]bool{}}
+func (t *Table) Leaving(ctx context.Context, paths map[string]bool) (RemovalEffect, error) {
+	l := RemovalEffect{Deletes: map[string]*Deletes{}, Unneeded: map[DeleteID]bool{}, Manifests: map[string]bool{}}
 	if err := refusePanic(func() error { return t.leaving(ctx, paths, l) }); err != nil {
-		return Leaving{}, fmt.Errorf("list the delete files of %s: %w", t.Ident, err)
+		return RemovalEffect{}, fmt.Errorf("list the delete files of %s: %w", t.Ident, err)
 	}
 	return l, nil
 }
 
-func (t *Table) leaving(ctx context.Context, paths map[string]bool, l Leaving) error {
+func (t *Table) leaving(ctx context.Context, paths map[string]bool, l RemovalEffect) error {
 	io := t.fs.IO(ctx) // one limit for all entries that are kept
 	manifests, err := t.manifests(io)
 	var deletes []*entry
@@ -186,7 +186,7 @@ type Positions struct {
 // value, fails only the data files to which it may apply. So do rows beyond tablefile.RowsMax in
 // all files together, which bounds the bitmaps to a bit for each of these.
 func (t *Table) Positions(ctx context.Context, all []*Deletes, allow func(location string) error) map[string]*Positions {
-	out, users, room := map[string]*Positions{}, map[string][]deleteUser{}, int64(tablefile.RowsMax)
+	out, users, room := map[string]*Positions{}, map[string][]deleteTarget{}, int64(tablefile.RowsMax)
 	for _, d := range all {
 		p := &Positions{Bitmap: dv.NewRoaringPositionBitmap()}
 		if out[d.Path] = p; d.Rows < 0 || d.Rows > room {
@@ -195,12 +195,12 @@ func (t *Table) Positions(ctx context.Context, all []*Deletes, allow func(locati
 		}
 		room -= d.Rows
 		for _, f := range d.files {
-			users[f.FilePath()] = append(users[f.FilePath()], deleteUser{f, d, p})
+			users[f.FilePath()] = append(users[f.FilePath()], deleteTarget{f, d, p})
 		}
 	}
 	for _, location := range slices.Sorted(maps.Keys(users)) {
 		// An earlier file may have failed all of them.
-		if !slices.ContainsFunc(users[location], func(u deleteUser) bool { return u.into.Err == nil }) {
+		if !slices.ContainsFunc(users[location], func(u deleteTarget) bool { return u.into.Err == nil }) {
 			continue
 		}
 		err := allow(location)
@@ -216,23 +216,23 @@ func (t *Table) Positions(ctx context.Context, all []*Deletes, allow func(locati
 	return out
 }
 
-// deleteUser is a delete file, and a data file to which it may apply.
-type deleteUser struct {
+// deleteTarget is a delete file, and a data file to which it may apply.
+type deleteTarget struct {
 	file *entry
 	data *Deletes
 	into *Positions
 }
 
-func (u deleteUser) set(position int64) {
+func (u deleteTarget) set(position int64) {
 	if position >= 0 && position < u.data.Rows {
 		u.into.Bitmap.Set(uint64(position))
 	}
 }
 
 // readFor reads one delete file for all its users.
-func (t *Table) readFor(ctx context.Context, users []deleteUser) error {
+func (t *Table) readFor(ctx context.Context, users []deleteTarget) error {
 	first := users[0].file
-	byPath := map[string]deleteUser{}
+	byPath := map[string]deleteTarget{}
 	for _, u := range users {
 		if u.file.ContentType() != ice.EntryContentPosDeletes || u.file.FileFormat() != first.FileFormat() {
 			return fmt.Errorf("%w: it does not delete rows by their position", tablefile.ErrRefused)
@@ -252,7 +252,7 @@ func (t *Table) readFor(ctx context.Context, users []deleteUser) error {
 
 // readVectors reads deletion vectors of one Puffin file. dv.ReadDVs would read adjacent ones in one
 // piece, and tablefile passes on only single vectors, which it has checked.
-func (t *Table) readVectors(ctx context.Context, users []deleteUser) (err error) {
+func (t *Table) readVectors(ctx context.Context, users []deleteTarget) (err error) {
 	rows := tablefile.NewRows(ctx, tablefile.Plan{BatchRows: 1})
 	defer func() { err = cmp.Or(rows.Close(), err) }()
 	body, err := t.fs.RowsIO(ctx, rows, nil).Open(users[0].file.FilePath())

@@ -43,16 +43,18 @@ func At(fs tablefs.FS, ident catalog.Ident, meta icetable.Metadata) *Table {
 	return &Table{Ident: ident, Metadata: meta, fs: fs}
 }
 
-// earlier is a table's metadata with another snapshot as the current one.
-type earlier struct {
+// snapshotOverride is a table's metadata with another snapshot as the current one.
+type snapshotOverride struct {
 	icetable.Metadata
 	snapshot *icetable.Snapshot
 }
 
-func (e earlier) CurrentSnapshot() *icetable.Snapshot { return e.snapshot }
+func (e snapshotOverride) CurrentSnapshot() *icetable.Snapshot { return e.snapshot }
 
 // AsOf returns the rows that the table had in a snapshot, with the columns that it has now.
-func (t *Table) AsOf(s *icetable.Snapshot) *Table { return At(t.fs, t.Ident, earlier{t.Metadata, s}) }
+func (t *Table) AsOf(s *icetable.Snapshot) *Table {
+	return At(t.fs, t.Ident, snapshotOverride{t.Metadata, s})
+}
 
 // FS returns the bucket that has the table's files.
 func (t *Table) FS() tablefs.FS { return t.fs }

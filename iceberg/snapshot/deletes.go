@@ -35,7 +35,7 @@ type deleteChange struct {
 // mark deletes rows without writing their data files again. It writes the delete files, and returns
 // the manifests with them. The marks must be of the snapshot that has these manifests.
 func (x *deleteChange) mark(ctx context.Context, fs tablefs.FS, manifests []ice.ManifestFile, marks []FileDeletes) (_ []ice.ManifestFile, err error) {
-	old := scan.Leaving{Unneeded: map[scan.DeleteID]bool{}, Manifests: map[string]bool{}}
+	old := scan.RemovalEffect{Unneeded: map[scan.DeleteID]bool{}, Manifests: map[string]bool{}}
 	emptied, listing := map[string]bool{}, map[string]bool{}
 	var rows []deletes.Rows
 	for _, m := range marks {
@@ -161,7 +161,7 @@ func (x *deleteChange) summarize(s *icetable.Summary) {
 
 // list returns the manifests with the added delete files, and with the unneeded ones as deleted.
 // Each DELETE statement has its own manifest, so those that change are put together.
-func (x *deleteChange) list(ctx context.Context, fs tablefs.FS, manifests []ice.ManifestFile, l scan.Leaving) (out []ice.ManifestFile, _ error) {
+func (x *deleteChange) list(ctx context.Context, fs tablefs.FS, manifests []ice.ManifestFile, l scan.RemovalEffect) (out []ice.ManifestFile, _ error) {
 	entries, io := AddedEntries(x.snapshot, x.added), fs.IO(ctx) // one limit for all entries that are kept
 	for _, m := range manifests {
 		if !l.Manifests[m.FilePath()] {
@@ -213,7 +213,7 @@ func ReadPositions(ctx context.Context, from *scan.Table, files []*scan.Deletes)
 // manifests with these files and without those that old names as unneeded, and counts both in
 // summary.
 func (t *Table) ReplaceDeletes(ctx context.Context, fs tablefs.FS, id int64, summary *icetable.Summary,
-	manifests []ice.ManifestFile, rows []deletes.Rows, old scan.Leaving,
+	manifests []ice.ManifestFile, rows []deletes.Rows, old scan.RemovalEffect,
 ) (_ []ice.ManifestFile, err error) {
 	x, w := deleteChange{t: t, snapshot: id}, deletes.Writer{FS: t.Config.FS, Table: t.Meta, Name: t.Config.NewName}
 	if x.added, err = w.Write(ctx, rows); err != nil {

@@ -17,23 +17,23 @@ import (
 // the next round starts from theirs. It is no fault: retry.
 var ErrMoved = errors.New("another committer moved the table's offsets")
 
-// ErrNoChoice reports that the table waits for no choice, or not for this one.
-var ErrNoChoice = errors.New("no such choice is to be made")
+// ErrNoResolution reports that the table waits for no choice, or not for this one.
+var ErrNoResolution = errors.New("no such choice is to be made")
 
-// Choice is what a person decides about a stopped table.
-type Choice string
+// Resolution is what a person decides about a stopped table.
+type Resolution string
 
 // The choices of a stopped table.
 const (
 	// Retranslate takes the table's rows as the truth: the offsets go back to
 	// those of main's snapshot, and the log is translated from there.
-	Retranslate Choice = "re-translate"
+	Retranslate Resolution = "re-translate"
 	// Accept takes the offsets as the truth: rows that somebody took out of
 	// the table stay out. If the log has lost records, it takes the log as the
 	// truth: the rows from there on are removed.
-	Accept Choice = "accept"
+	Accept Resolution = "accept"
 	// Rebuild leaves a table in an external catalog as it is. The topic gets a new one from its log.
-	Rebuild Choice = "rebuild"
+	Rebuild Resolution = "rebuild"
 )
 
 // StoppedError reports that the table does not fit its log, and only a person can say what
@@ -42,7 +42,7 @@ const (
 type StoppedError struct {
 	Table   catalog.Ident // the topic's, or that of its dead letters
 	Reason  string
-	Choices []Choice
+	Choices []Resolution
 	// Resolve is the table to name with a choice, which is made for both.
 	Resolve catalog.Ident
 }

@@ -47,13 +47,13 @@ const (
 // HasUpserts reports whether the table has one row per key.
 func HasUpserts(meta icetable.Metadata) bool { return meta.Properties()[PropertyUpsert] != "" }
 
-// PropertyTruncated has the last truncate that the table has applied, as upsert.Truncated writes
-// it. Our snapshots have it in their summaries, too, for when the table goes back.
+// PropertyTruncated has the last truncate that the table has applied, as upsert.TruncatePoint
+// writes it. Our snapshots have it in their summaries, too, for when the table goes back.
 const PropertyTruncated = "tidewater.truncated-at"
 
 // TruncatedAt returns the content of PropertyTruncated.
-func TruncatedAt(meta icetable.Metadata) upsert.Truncated {
-	return upsert.ParseTruncated(meta.Properties()[PropertyTruncated])
+func TruncatedAt(meta icetable.Metadata) upsert.TruncatePoint {
+	return upsert.ParseTruncatePoint(meta.Properties()[PropertyTruncated])
 }
 
 // PropertySettings says from which offsets on the rows of a table were made with the same mode and

@@ -93,7 +93,7 @@ func (t *Table) Set(meta icetable.Metadata) error {
 }
 
 // Stopped returns a *StoppedError for the table.
-func (t *Table) Stopped(reason string, choices ...Choice) error {
+func (t *Table) Stopped(reason string, choices ...Resolution) error {
 	return &StoppedError{Table: t.Ident, Reason: reason, Choices: choices, Resolve: t.Config.Ident}
 }
 
@@ -143,18 +143,18 @@ func (t *Table) AncestryOf(first *icetable.Snapshot) iter.Seq[*icetable.Snapshot
 	}
 }
 
-// withIndex is metadata whose snapshots are shared, and must not be changed.
-type withIndex struct {
+// indexedMetadata is metadata whose snapshots are shared, and must not be changed.
+type indexedMetadata struct {
 	icetable.Metadata
 	all  []icetable.Snapshot
 	byID map[int64]*icetable.Snapshot
 	refs map[string]icetable.SnapshotRef
 }
 
-func (w *withIndex) Snapshots() []icetable.Snapshot           { return w.all }
-func (w *withIndex) SnapshotByID(id int64) *icetable.Snapshot { return w.byID[id] }
+func (w *indexedMetadata) Snapshots() []icetable.Snapshot           { return w.all }
+func (w *indexedMetadata) SnapshotByID(id int64) *icetable.Snapshot { return w.byID[id] }
 
-func (w *withIndex) SnapshotByName(name string) *icetable.Snapshot {
+func (w *indexedMetadata) SnapshotByName(name string) *icetable.Snapshot {
 	if ref, ok := w.refs[name]; ok {
 		return w.byID[ref.SnapshotID]
 	}
@@ -164,11 +164,11 @@ func (w *withIndex) SnapshotByName(name string) *icetable.Snapshot {
 // Indexed returns a copy of a table for long walks. Without it, each lookup searches all snapshots
 // and copies one, whose size a user decides.
 func (t *Table) Indexed() *Table {
-	if _, done := t.Meta.(*withIndex); done {
+	if _, done := t.Meta.(*indexedMetadata); done {
 		return t
 	}
 	view, all := *t, t.Meta.Snapshots()
-	view.Meta = &withIndex{Metadata: t.Meta, all: all, byID: snapshotsByID(all), refs: maps.Collect(t.Meta.Refs())}
+	view.Meta = &indexedMetadata{Metadata: t.Meta, all: all, byID: snapshotsByID(all), refs: maps.Collect(t.Meta.Refs())}
 	return &view
 }
 

@@ -23,7 +23,7 @@ type column struct {
 	// defaulted is set if files without the column stand for another value than NULL.
 	defaulted bool
 	// choices are the arguments of coalesce. Such a column is computed, and has no id and no path.
-	choices []choice
+	choices []coalesceArg
 }
 
 // field returns the column for a field of c. The zero column stands for the table.
@@ -352,7 +352,7 @@ func (p *plan) bindPredicate(t *predicate, not bool) (condition, error) {
 	}
 	c := p.columns[i]
 	// The remaining forms are comparisons: one, any of several (IN), or both of two (BETWEEN).
-	literals, accepts := []*literal{t.Operand}, []ranks{operators[t.Operator]}
+	literals, accepts := []*literal{t.Operand}, []orderingSet{operators[t.Operator]}
 	switch {
 	case t.Is:
 		return &nullTest{i, not}, nil
@@ -365,9 +365,9 @@ func (p *plan) bindPredicate(t *predicate, not bool) (condition, error) {
 	case t.Like != nil:
 		return &like{i, not, []byte(unquote(t.Like.Text))}, nil
 	case t.In != nil:
-		literals, accepts = t.In, slices.Repeat([]ranks{equal}, len(t.In))
+		literals, accepts = t.In, slices.Repeat([]orderingSet{equal}, len(t.In))
 	case t.Between != nil:
-		literals, accepts = t.Between, []ranks{greater | equal, less | equal}
+		literals, accepts = t.Between, []orderingSet{greater | equal, less | equal}
 	}
 	j := &junction{all: (t.In == nil) != not}
 	for n, l := range literals {

@@ -12,8 +12,8 @@ import (
 
 const coalesce = "coalesce"
 
-// choice is an argument of coalesce.
-type choice struct {
+// coalesceArg is an argument of coalesce.
+type coalesceArg struct {
 	column int   // in plan.columns; -1 for a literal
 	fixed  value // the literal
 }
@@ -22,7 +22,7 @@ func (c *column) computed() bool { return c.choices != nil }
 
 // bindCoalesce returns the index of the column for a call.
 func (p *plan) bindCoalesce(t *term) (int, error) {
-	c, names, typed := column{choices: make([]choice, len(t.Arguments))}, make([]string, len(t.Arguments)), false
+	c, names, typed := column{choices: make([]coalesceArg, len(t.Arguments))}, make([]string, len(t.Arguments)), false
 	for i, a := range t.Arguments {
 		if a.Term == nil {
 			continue
@@ -57,7 +57,7 @@ func (p *plan) bindCoalesce(t *term) (int, error) {
 			} else if o.above {
 				return 0, l.errorf("This number does not fit the type %s of the columns. Leave out digits after the point.", c.kind)
 			}
-			c.choices[i], names[i] = choice{-1, o.value}, cmp.Or(l.Number, l.Text, l.Truth)
+			c.choices[i], names[i] = coalesceArg{-1, o.value}, cmp.Or(l.Number, l.Text, l.Truth)
 		}
 	}
 	c.name = coalesce + "(" + strings.Join(names, ", ") + ")"

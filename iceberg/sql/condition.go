@@ -30,17 +30,17 @@ type statistics struct {
 	noNulls, allNulls bool
 }
 
-// ranks is a set of the results of a comparison.
-type ranks uint8
+// orderingSet is a set of the results of a comparison.
+type orderingSet uint8
 
 const (
-	less ranks = 1 << iota
+	less orderingSet = 1 << iota
 	equal
 	greater
 	anyRank = less | equal | greater
 )
 
-var operators = map[string]ranks{
+var operators = map[string]orderingSet{
 	"<": less, "<=": less | equal, "=": equal, "==": equal, ">=": equal | greater, ">": greater, "<>": less | greater, "!=": less | greater,
 }
 
@@ -73,7 +73,7 @@ func (j *junction) possible(stats []statistics) bool {
 
 type comparison struct {
 	column  int
-	accepts ranks
+	accepts orderingSet
 	operand operand
 }
 

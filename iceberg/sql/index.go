@@ -33,15 +33,15 @@ const (
 	blockOffsets   = 4096
 )
 
-// Index tells which offsets of a topic cannot meet a Test. It reads the topic's table when Skip
-// needs it. It has one caller at a time.
+// Index tells which offsets of a topic cannot meet a SearchPredicate. It reads the topic's table
+// when Skip needs it. It has one caller at a time.
 type Index struct {
 	source *source
 	limits Limits
 	marks  map[int32]snapshot.Mark
 	// columns begins with partition and offset.
 	plan
-	unread []*part
+	unread []*scanUnit
 	blocks map[blockKey]*block // nil until the files are listed
 	// footerBytes is the memory of the files that were opened.
 	footerBytes int
@@ -49,8 +49,8 @@ type Index struct {
 	Err error
 }
 
-// part is a data file, or a row group once the file is open.
-type part struct {
+// scanUnit is a data file, or a row group once the file is open.
+type scanUnit struct {
 	partitions, offsets Range
 
 	path       string
@@ -73,7 +73,7 @@ type block struct{ read, possible [blockOffsets / 64]uint64 }
 
 // NewIndex returns nil if the table cannot rule out records for this test, or if its rows may be of
 // other records than those that owner's log has at their offsets. Of limits, it uses the bytes.
-func NewIndex(t *scan.Table, owner snapshot.Owner, test Test, limits Limits) *Index {
+func NewIndex(t *scan.Table, owner snapshot.Owner, test SearchPredicate, limits Limits) *Index {
 	properties := t.Metadata.Properties()
 	offsets, err := snapshot.ParseOffsets(properties[snapshot.PropertyOffsets])
 	if err != nil || offsets.Owner != owner || properties[snapshot.PropertyDiverged] != "" {
@@ -129,7 +129,7 @@ func (x *Index) readAround(ctx context.Context, partition int32, offset int64) (
 			x.blocks, found = map[blockKey]*block{}, true
 			return x.list(ctx)
 		}
-		i := slices.IndexFunc(x.unread, func(p *part) bool { return p.partitions.has(int64(partition)) && p.offsets.has(offset) })
+		i := slices.IndexFunc(x.unread, func(p *scanUnit) bool { return p.partitions.has(int64(partition)) && p.offsets.has(offset) })
 		if found = i >= 0; !found {
 			return nil
 		}
@@ -149,7 +149,7 @@ func (x *Index) list(ctx context.Context) error {
 	}
 	return x.source.each(ctx, 0, func(_ ice.ManifestFile, e ice.ManifestEntry) (bool, error) {
 		if f := e.DataFile(); x.source.wrote(f) {
-			p := newPart(fileStatistics(f, x.columns[:2]))
+			p := newScanUnit(fileStatistics(f, x.columns[:2]))
 			p.path, p.size, p.rows = f.FilePath(), f.FileSizeBytes(), f.Count()
 			for i, c := range x.columns {
 				if c.isFloat() && withoutNaN(f, c.id) {
@@ -162,12 +162,12 @@ func (x *Index) list(ctx context.Context) error {
 	})
 }
 
-func newPart(stats []statistics) *part {
-	return &part{partitions: stats[0].extent(), offsets: stats[1].extent()}
+func newScanUnit(stats []statistics) *scanUnit {
+	return &scanUnit{partitions: stats[0].extent(), offsets: stats[1].extent()}
 }
 
 // open reads the footer of a file, and puts its row groups first among the unread parts.
-func (x *Index) open(ctx context.Context, p *part) error {
+func (x *Index) open(ctx context.Context, p *scanUnit) error {
 	// The manifest's bounds go by field id. They are not used, because an engine may have renamed
 	// columns: only the name in the file says from which field the values came.
 	f, err := x.source.openFile(ctx, p.path, p.size, p.rows, x.columns, make([]statistics, len(x.columns)))
@@ -185,13 +185,13 @@ func (x *Index) open(ctx context.Context, p *part) error {
 			f.leaves[i] = -1
 		}
 	}
-	groups := make([]*part, len(f.meta.RowGroups))
+	groups := make([]*scanUnit, len(f.meta.RowGroups))
 	for g := range groups {
 		stats, err := f.statistics(g)
 		if err != nil {
 			return err
 		}
-		groups[g] = newPart(stats)
+		groups[g] = newScanUnit(stats)
 		groups[g].file, groups[g].group, groups[g].possible = f, g, x.where.possible(stats)
 	}
 	x.unread = slices.Insert(x.unread, 0, groups...)
@@ -202,7 +202,7 @@ var errIndexFull = errors.New("the index has reached its limit of memory")
 
 // read notes the rows of a row group. If its statistics rule out all rows, it reads only their
 // partitions and offsets.
-func (x *Index) read(ctx context.Context, p *part) error {
+func (x *Index) read(ctx context.Context, p *scanUnit) error {
 	r := &row{values: make([]value, 2, len(x.columns))}
 	if p.possible {
 		r.values = r.values[:len(x.columns)]

@@ -16,10 +16,10 @@ import (
 // A search tests the decoded record, and the table has a row. The two can differ in small ways. So
 // the condition for the row is the weaker one: where in doubt, it lets the record be read.
 
-// Test is a condition that every record which a search finds must meet. It is All of several tests,
-// Any of several, or a comparison. The zero Test is met by every record.
-type Test struct {
-	All, Any []Test
+// SearchPredicate is a condition that every record which a search finds must meet. It is All of
+// several tests, Any of several, or a comparison. The zero SearchPredicate is met by every record.
+type SearchPredicate struct {
+	All, Any []SearchPredicate
 	// Path begins with "key", "partition", "offset", "timestamp" (milliseconds), or with "value" and
 	// continues with the names of fields.
 	Path []string
@@ -38,7 +38,7 @@ func (x *Index) find(names []string) (int, bool) {
 }
 
 // bindTest returns a condition that holds for the row of every record that meets the test.
-func (x *Index) bindTest(t Test) condition {
+func (x *Index) bindTest(t SearchPredicate) condition {
 	if t.Path != nil {
 		return x.bindComparison(t)
 	}
@@ -62,7 +62,7 @@ var (
 	timeOfDay = regexp.MustCompile(`^\d\d:\d\d`)
 )
 
-func (x *Index) bindComparison(t Test) condition {
+func (x *Index) bindComparison(t SearchPredicate) condition {
 	names, ofValue := t.Path[1:], t.Path[0] == "value"
 	if !ofValue && len(names) == 0 {
 		names = []string{recordColumns[t.Path[0]]}
@@ -80,7 +80,7 @@ func (x *Index) bindComparison(t Test) condition {
 		either.parts = append(either.parts, &junction{all: true, parts: parts})
 		return either
 	}
-	compared := func(accepts ranks, v value) condition { return &comparison{i, accepts, operand{value: v}} }
+	compared := func(accepts orderingSet, v value) condition { return &comparison{i, accepts, operand{value: v}} }
 	text, isText := t.Operand.(string)
 	truth, isTruth := t.Operand.(bool)
 	number, isNumber := t.Operand.(float64)
@@ -88,7 +88,7 @@ func (x *Index) bindComparison(t Test) condition {
 	case isTruth && c.kind == columns.Bool:
 		return add(compared(equal, boolValue(truth)))
 	case isText && t.Path[0] == "key":
-		add(&encoded{i})
+		add(&encodedKeyTest{i})
 		return add(compared(equal, bytesValue([]byte(text))))
 	case isText && c.kind == columns.String && !timeOfDay.MatchString(text): // times are stored in UTC
 		// A field without a type of its own can be stored as JSON, with quotes.
@@ -144,13 +144,13 @@ func (x *Index) holdsField(names []string) bool {
 	return true
 }
 
-// encoded is true for keys that a search may decode to another text than their bytes: JSON strings,
-// keys with a schema, and bytes that it shows as hex.
-type encoded struct{ column int }
+// encodedKeyTest is true for keys that a search may decode to another text than their bytes: JSON
+// strings, keys with a schema, and bytes that it shows as hex.
+type encodedKeyTest struct{ column int }
 
-func (*encoded) possible([]statistics) bool { return true }
+func (*encodedKeyTest) possible([]statistics) bool { return true }
 
-func (e *encoded) holds(r *row) bool {
+func (e *encodedKeyTest) holds(r *row) bool {
 	const plainBytesMax = 1 << 20 // a search sees only the start of a huge key
 	key := r.values[e.column].bytes
 	return len(key) > plainBytesMax || bytes.ContainsFunc(key, func(c rune) bool { return c < ' ' || c > '~' || c == '"' })

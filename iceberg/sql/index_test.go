@@ -12,13 +12,13 @@ import (
 	"tidewater/iceberg/snapshot"
 )
 
-func is(path, operator string, operand any) Test {
-	return Test{Path: strings.Split(path, "."), Operator: operator, Operand: operand}
+func is(path, operator string, operand any) SearchPredicate {
+	return SearchPredicate{Path: strings.Split(path, "."), Operator: operator, Operand: operand}
 }
 
 // wantSkipped checks both directions. want has a "-" for each offset that is ruled out, and an "r"
 // for each that must be read.
-func (w *world) wantSkipped(test Test, partition int32, want string) {
+func (w *world) wantSkipped(test SearchPredicate, partition int32, want string) {
 	w.t.Helper()
 	for _, backward := range []bool{false, true} {
 		x, got := NewIndex(w.table(), owner, test, roomy), []byte(strings.Repeat("r", len(want)))
@@ -58,10 +58,11 @@ func TestIndexRulesOutOnlyOffsetsWhoseRowsFail(t *testing.T) {
 	w.wantSkipped(is("value.ok", "=", true), 0, "rrrrrr-rr")
 	w.wantSkipped(is("timestamp", ">", 1000.0), 0, "--r-rr--r")
 	w.wantSkipped(is("timestamp", ">=", 1000.0), 0, "rrrrrrrrr")
-	w.wantSkipped(Test{All: []Test{{}, is("value.n", ">", 1.0), is("value.x", "<", 2.5)}}, 0, "-rrrrr--r")
-	w.wantSkipped(Test{Any: []Test{is("value.n", "=", 1.0), is("offset", "=", 7.0)}}, 0, "r-rrrr-rr")
-	for _, undecided := range []Test{
-		{}, {Any: []Test{{}, is("value.n", "=", 1.0)}}, is("value.N", "=", 1.0), is("value.none", "=", 1.0), is("value.s", "=", 5.0), is("value.at", "=", "a"),
+	w.wantSkipped(SearchPredicate{All: []SearchPredicate{{}, is("value.n", ">", 1.0), is("value.x", "<", 2.5)}}, 0, "-rrrrr--r")
+	w.wantSkipped(SearchPredicate{Any: []SearchPredicate{is("value.n", "=", 1.0), is("offset", "=", 7.0)}}, 0, "r-rrrr-rr")
+	for _, undecided := range []SearchPredicate{
+		{}, {Any: []SearchPredicate{{}, is("value.n", "=", 1.0)}}, is("value.N", "=", 1.0), is("value.none", "=", 1.0), is("value.s", "=", 5.0),
+		is("value.at", "=", "a"),
 		is("value.n", "=", float64(1<<53)), is("value.s", "=", "12:30:00Z"), is("value.kafka_offset", "=", 1.0), is("value", "=", 1.0), is("key.id", "=", 1.0),
 	} {
 		if NewIndex(w.table(), owner, undecided, roomy) != nil {

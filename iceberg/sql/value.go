@@ -107,7 +107,7 @@ type operand struct {
 }
 
 // rank returns less, equal or greater for a value that is not NULL.
-func (o *operand) rank(v *value) ranks {
+func (o *operand) rank(v *value) orderingSet {
 	switch c := compare(v, &o.value); {
 	case c > 0:
 		return greater

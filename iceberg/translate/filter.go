@@ -22,7 +22,7 @@ var ErrOtherLayout = errors.New("the data file was not written by a translator")
 func FilterFile(ctx context.Context, cfg Config, request MergeRequest, keep func(partition int32, offset int64) bool) (ice.DataFile, error) {
 	cfg.withDefaults()
 	cfg.FileBytes = math.MaxInt // write a single file; the source file limits its size
-	shapes, from := newShapes(request.Schemas), mergeSource{MergeFile: request.Files[0]}
+	shapes, from := newSchemaResolver(request.Schemas), mergeSource{MergeFile: request.Files[0]}
 	var err error
 	if from.open, err = cfg.FS.Parquet(ctx, from.Path); err != nil {
 		return nil, err

@@ -125,7 +125,7 @@ type Merged struct {
 func MergeFiles(ctx context.Context, cfg Config, request MergeRequest) (Merged, error) {
 	cfg.withDefaults()
 	out := Merged{Schemas: map[string]int{}}
-	shapes := newShapes(request.Schemas)
+	shapes := newSchemaResolver(request.Schemas)
 	byShape := map[int][]mergeSource{}
 	most := NoSchema
 	// Find the schema of each file from its footer. most is the schema with the most files so far.
@@ -164,7 +164,7 @@ type schemaMatcher struct {
 	nodes   map[int]*pqschema.GroupNode
 }
 
-func newShapes(schemas []*ice.Schema) *schemaMatcher {
+func newSchemaResolver(schemas []*ice.Schema) *schemaMatcher {
 	s := &schemaMatcher{schemas: map[int]*ice.Schema{}, nodes: map[int]*pqschema.GroupNode{}}
 	for i := range schemas {
 		sc := schemas[len(schemas)-1-i]

@@ -91,8 +91,8 @@ type Request struct {
 	Decided func(partition int32, rec *record.Record) error
 }
 
-// Done is the outcome for one Range.
-type Done struct {
+// RangeResult is the outcome for one Range.
+type RangeResult struct {
 	Partition record.PartitionID
 	// From (inclusive) and To (exclusive) bound the translated offsets. To is less than Range.To if
 	// the range ended early.
@@ -115,7 +115,7 @@ type Done struct {
 // Result holds a round's files and the progress of each partition.
 type Result struct {
 	Files, DeadFiles []ice.DataFile
-	Done             []Done
+	Done             []RangeResult
 	// Wanted are types for which the table lacks columns: ranges end before the first value
 	// of such a type.
 	Wanted []*columns.Type

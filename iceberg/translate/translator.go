@@ -28,8 +28,8 @@ type round struct {
 	large   bool // the round holds Config.Large, until it ends
 	table   *writer
 	dead    *writer
-	rows    mode.Rows // of table
-	done    Done      // this field and those below describe the current range
+	rows    mode.Rows   // of table
+	done    RangeResult // this field and those below describe the current range
 	markers markerFinder
 	ended   bool // the range ends before its To
 	lacks   bool // it ends before a value for which the table lacks columns
@@ -88,7 +88,7 @@ func (t *Translator) Translate(ctx context.Context, request Request) (Result, er
 
 func (r *round) translateRange(ctx context.Context, a *Range) error {
 	id := a.Source.ID()
-	r.done, r.markers, r.ended, r.lacks = Done{Partition: id, From: a.From, To: a.From, Epoch: -1}, markerFinder{}, false, false
+	r.done, r.markers, r.ended, r.lacks = RangeResult{Partition: id, From: a.From, To: a.From, Epoch: -1}, markerFinder{}, false, false
 	o, err := a.Source.Offsets()
 	if err != nil {
 		return fmt.Errorf("translate partition %s: %w", id, err)

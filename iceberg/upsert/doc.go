@@ -15,8 +15,8 @@
 // sources.go).
 //
 // The table is the only truth. The key index and the locators are caches, which the tables of a
-// broker share (Shared). Without an index a round reads the keys of all rows, and builds the index
-// on the way if there is room. So a full disk makes rounds slow, and never wrong.
+// broker share (IndexStore). Without an index a round reads the keys of all rows, and builds the
+// index on the way if there is room. So a full disk makes rounds slow, and never wrong.
 //
 // Invariants:
 //   - An index has the key of every live row. It may also have keys without a row.

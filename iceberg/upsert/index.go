@@ -18,7 +18,7 @@ import (
 // batchKeys bounds the keys of one write, so that it fits into a memtable.
 const batchKeys = 16 << 10
 
-var errNoRoom = errors.New("the key indexes have no room on the disk")
+var errBudgetExceeded = errors.New("the key indexes have no room on the disk")
 
 // keyHash is the first 128 bits of a salted SHA-256 of a key. Producers do not know the salt, so
 // they cannot choose keys that collide.
@@ -57,7 +57,7 @@ type indexEntry struct {
 
 // index maps the keys of one table to their last records.
 type index struct {
-	shared *Shared
+	shared *IndexStore
 	db     *pebble.DB // it is no longer shared.db after Free
 	id     uint64
 	keys   int64 // that it has reserved; it changes under shared.budget.mu
@@ -78,12 +78,12 @@ func (x *index) use(fn func() error) error {
 	x.shared.mu.RLock()
 	defer x.shared.mu.RUnlock()
 	if x.shared.db != x.db {
-		return errNoRoom
+		return errBudgetExceeded
 	}
 	// An eviction may have deleted keys while fn read them, so check afterwards.
 	err := fn()
 	if x.evicted.Load() {
-		return errNoRoom
+		return errBudgetExceeded
 	}
 	return err
 }
@@ -138,11 +138,11 @@ func (x *index) put(entries []indexEntry, added int64) error {
 	return x.use(func() error {
 		// Other users of the disk may free or take space while an index grows.
 		if !x.shared.cfg.Room(int64(len(entries)) * KeyBytes) {
-			return errNoRoom
+			return errBudgetExceeded
 		}
 		evicted, ok := x.shared.budget.reserve(x, added)
 		if !ok {
-			return errNoRoom
+			return errBudgetExceeded
 		}
 		if evicted != nil {
 			if err := evicted.deleteKeys(); err != nil {

@@ -20,7 +20,7 @@ type Round struct {
 	events []event
 	// oldKeys has mode.Change.OldKey of the records that have one.
 	oldKeys    map[RowID]keyHash
-	truncated  Truncated
+	truncated  TruncatePoint
 	partitions int
 }
 
@@ -34,11 +34,11 @@ type event struct {
 
 // Begin starts a round of a topic with so many partitions. truncated is what the table has kept
 // of its last Plan.Truncated.
-func (t *Table) Begin(partitions int, truncated Truncated) *Round {
+func (t *Table) Begin(partitions int, truncated TruncatePoint) *Round {
 	return &Round{t: t, oldKeys: map[RowID]keyHash{}, partitions: partitions, truncated: truncated}
 }
 
-// Note adds a record. It is mode.Upserting.Note. The error wraps ErrNoPosition.
+// Note adds a record. It is mode.UpsertFilter.Note. The error wraps ErrNoPosition.
 func (r *Round) Note(partition int32, rec *record.Record, c mode.Change) error {
 	e := event{position: c.Position, effect: c.Effect, carries: c.Carries}
 	e.indexEntry = indexEntry{row: RowID{partition, int64(rec.Offset)}, millis: -1, gone: c.Row == nil}
@@ -74,7 +74,7 @@ type Plan struct {
 	// a delete which has not been read yet (sources.go).
 	Early int64
 	// Truncated includes the truncates of earlier rounds. truncates says that this one adds to them.
-	Truncated Truncated
+	Truncated TruncatePoint
 	truncates bool
 	carries   []*partialRow
 	removed   []deletedRow // the next Table.removed

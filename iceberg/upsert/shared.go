@@ -38,8 +38,8 @@ type Config struct {
 	Failed func(text string)
 }
 
-// Shared has the key indexes and the cached locators of a broker's tables.
-type Shared struct {
+// IndexStore has the key indexes and the cached locators of a broker's tables.
+type IndexStore struct {
 	cfg    Config
 	cache  lruCache
 	budget keyBudget
@@ -52,7 +52,7 @@ type Shared struct {
 }
 
 // Open removes what an earlier process has left in the folder. The caller closes the result.
-func Open(cfg Config) (*Shared, error) {
+func Open(cfg Config) (*IndexStore, error) {
 	cfg.MemoryBytes = cmp.Or(cfg.MemoryBytes, 128<<20)
 	if cfg.FS == nil {
 		cfg.FS = vfs.Default
@@ -60,7 +60,7 @@ func Open(cfg Config) (*Shared, error) {
 	if cfg.Room == nil {
 		cfg.Room = func(int64) bool { return true }
 	}
-	s := &Shared{cfg: cfg}
+	s := &IndexStore{cfg: cfg}
 	s.cache.init(cfg.MemoryBytes / 2)
 	if cfg.Dir == "" {
 		return s, nil
@@ -73,11 +73,11 @@ func Open(cfg Config) (*Shared, error) {
 }
 
 // Bytes returns the part of Config.DiskBytes that is in use.
-func (s *Shared) Bytes() int64 { return s.budget.used() * KeyBytes }
+func (s *IndexStore) Bytes() int64 { return s.budget.used() * KeyBytes }
 
 // Free deletes all key indexes, because the log needs their disk space. Tables build them again
 // when Config.Room allows it.
-func (s *Shared) Free() error {
+func (s *IndexStore) Free() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.db == nil {
@@ -90,17 +90,17 @@ func (s *Shared) Free() error {
 }
 
 // Close is Free for good. Tables that still run continue without an index.
-func (s *Shared) Close() error {
+func (s *IndexStore) Close() error {
 	s.mu.Lock()
 	s.closed = true
 	s.mu.Unlock()
 	return s.Free()
 }
 
-// newIndex returns an empty index, or errNoRoom if so many keys would not fit.
-func (s *Shared) newIndex(keys int64) (*index, error) {
+// newIndex returns an empty index, or errBudgetExceeded if so many keys would not fit.
+func (s *IndexStore) newIndex(keys int64) (*index, error) {
 	if !s.budget.fits(keys) || !s.cfg.Room(0) {
-		return nil, errNoRoom
+		return nil, errBudgetExceeded
 	}
 	s.mu.RLock()
 	db := s.db
@@ -114,11 +114,11 @@ func (s *Shared) newIndex(keys int64) (*index, error) {
 	return &index{shared: s, db: db, id: s.lastID.Add(1)}, nil
 }
 
-func (s *Shared) open() (*pebble.DB, error) {
+func (s *IndexStore) open() (*pebble.DB, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
-		return nil, errNoRoom
+		return nil, errBudgetExceeded
 	}
 	if s.db != nil {
 		return s.db, nil

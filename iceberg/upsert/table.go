@@ -28,7 +28,7 @@ const (
 
 // Table is the state of one table between its rounds.
 type Table struct {
-	shared *Shared
+	shared *IndexStore
 	keyOf  func([]byte) []byte
 	step   func(ctx context.Context, bytes int) error
 	// salted begins with the salt. The key follows.
@@ -45,7 +45,7 @@ const saltBytes = 16
 
 // NewTable returns a table without an index. salt is random. step is translate.Config.Step. The
 // caller calls Forget at the end.
-func (s *Shared) NewTable(u mode.Upsert, salt [2]uint64, step func(context.Context, int) error) *Table {
+func (s *IndexStore) NewTable(u mode.Upsert, salt [2]uint64, step func(context.Context, int) error) *Table {
 	return &Table{shared: s, keyOf: u.Keys(), step: step, salted: binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, salt[0]), salt[1])}
 }
 

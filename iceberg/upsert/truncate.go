@@ -32,8 +32,8 @@ var ErrNoPosition = errors.New("it truncates the table, but has no source.lsn to
 
 var errHeaders = errors.New("column kafka_headers or kafka_timestamp is missing or has the wrong type")
 
-// Truncated says which changes the truncates of a topic have ended. The zero value is none.
-type Truncated struct {
+// TruncatePoint says which changes the truncates of a topic have ended. The zero value is none.
+type TruncatePoint struct {
 	// Position is the highest one of a truncate, and Millis the timestamp of its record.
 	Position, Millis int64
 	// Offset is that of the last truncate without a position.
@@ -46,7 +46,7 @@ const dueSuffix = " due"
 
 // String returns what a table keeps between rounds, which lacks Offset. It is empty if there
 // is no position.
-func (t Truncated) String() string {
+func (t TruncatePoint) String() string {
 	if t.Position == 0 {
 		return ""
 	}
@@ -57,15 +57,15 @@ func (t Truncated) String() string {
 	return text
 }
 
-// ParseTruncated reverses String. A number that the text lacks is 0.
-func ParseTruncated(text string) (t Truncated) {
+// ParseTruncatePoint reverses String. A number that the text lacks is 0.
+func ParseTruncatePoint(text string) (t TruncatePoint) {
 	_, _ = fmt.Sscan(text, &t.Position, &t.Millis)
 	t.Due = strings.HasSuffix(text, dueSuffix)
 	return t
 }
 
 // Add adds a record that truncates.
-func (t *Truncated) Add(offset, position, millis int64) {
+func (t *TruncatePoint) Add(offset, position, millis int64) {
 	if position > t.Position {
 		t.Position, t.Millis = position, millis
 	} else if position == 0 {
@@ -76,7 +76,7 @@ func (t *Truncated) Add(offset, position, millis int64) {
 // Ends reports whether a change is from before a truncate. The rows of an incremental snapshot have
 // no position, so their timestamps decide. A record that only removes a row and has no position,
 // such as a tombstone, always counts.
-func (t Truncated) Ends(id RowID, position, millis int64, hasRow bool) bool {
+func (t TruncatePoint) Ends(id RowID, position, millis int64, hasRow bool) bool {
 	// The topic had one partition at a truncate without a position. All others were added later.
 	if id.Partition == 0 && id.Offset < t.Offset {
 		return true

@@ -16,7 +16,7 @@ func must(t testing.TB, err error) {
 	}
 }
 
-func open(t testing.TB, cfg Config) *Shared {
+func open(t testing.TB, cfg Config) *IndexStore {
 	cfg.Dir, cfg.FS = "keys", vfs.NewMem()
 	s, err := Open(cfg)
 	must(t, err)
@@ -93,14 +93,14 @@ func TestIndexesStayWithinTheBudget(t *testing.T) {
 	second, err := s.newIndex(60)
 	must(t, err)
 	must(t, first.put(all, 60))
-	if err := second.put(all, 60); !errors.Is(err, errNoRoom) {
+	if err := second.put(all, 60); !errors.Is(err, errBudgetExceeded) {
 		t.Errorf("120 keys fit into the room for 100: %v", err)
 	}
 	if second.drop(); s.Bytes() != 60*KeyBytes {
 		t.Errorf("%d bytes are in use", s.Bytes())
 	}
 	room = false
-	if _, err := s.newIndex(1); !errors.Is(err, errNoRoom) || !errors.Is(first.put(all, 0), errNoRoom) {
+	if _, err := s.newIndex(1); !errors.Is(err, errBudgetExceeded) || !errors.Is(first.put(all, 0), errBudgetExceeded) {
 		t.Errorf("a full disk takes more keys: %v", err)
 	}
 	// An index from before Free must not read the new database, in which its keys are missing.
@@ -108,7 +108,7 @@ func TestIndexesStayWithinTheBudget(t *testing.T) {
 	room = true
 	_, err = s.newIndex(100)
 	must(t, err)
-	if _, err := first.find(keys); !errors.Is(err, errNoRoom) {
+	if _, err := first.find(keys); !errors.Is(err, errBudgetExceeded) {
 		t.Errorf("a freed index answers: %v", err)
 	}
 	if first.drop(); s.Bytes() != 0 {
@@ -128,7 +128,7 @@ func TestLargestIndexGivesWay(t *testing.T) {
 	}
 	medium, large := build(30), build(70)
 	small := build(10)
-	if _, err := large.find(keys); !errors.Is(err, errNoRoom) || !errors.Is(large.put(all[:1], 1), errNoRoom) {
+	if _, err := large.find(keys); !errors.Is(err, errBudgetExceeded) || !errors.Is(large.put(all[:1], 1), errBudgetExceeded) {
 		t.Errorf("an evicted index answers: %v", err)
 	}
 	for x, want := range map[*index][]indexEntry{medium: all[:30], small: all[:10]} {
@@ -139,7 +139,7 @@ func TestLargestIndexGivesWay(t *testing.T) {
 	if large.drop(); s.Bytes() != 40*KeyBytes {
 		t.Errorf("%d bytes are in use", s.Bytes())
 	}
-	if _, err := s.newIndex(70); !errors.Is(err, errNoRoom) {
+	if _, err := s.newIndex(70); !errors.Is(err, errBudgetExceeded) {
 		t.Errorf("the large index takes the room back: %v", err)
 	}
 }
@@ -154,7 +154,7 @@ func TestEvictionFailsTheReadThatIsUnderWay(t *testing.T) {
 	must(t, large.put(all, 100))
 	small, err := s.newIndex(1)
 	must(t, err)
-	if err := large.use(func() error { return small.put(all[:1], 1) }); !errors.Is(err, errNoRoom) {
+	if err := large.use(func() error { return small.put(all[:1], 1) }); !errors.Is(err, errBudgetExceeded) {
 		t.Errorf("the read returns %v", err)
 	}
 }

@@ -100,7 +100,7 @@ type database struct {
 	// ends, if not nil, are how far the bucket holds the partitions.
 	ends   []record.Offset
 	topic  commit.Topic
-	keys   *upsert.Shared
+	keys   *upsert.IndexStore
 	rows   map[int64]sourceRow
 	events []sourceEvent
 	sent   int64

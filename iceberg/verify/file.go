@@ -17,10 +17,10 @@ import (
 // the file, or to compute count, min and max without reading it.
 type dataFile struct {
 	scan.File
-	place   place
-	tuple   map[int]any // by partition field id
-	rows    int64
-	columns map[int]*column // by field id
+	tableKind tableKind
+	tuple     map[int]any // by partition field id
+	rows      int64
+	columns   map[int]*column // by field id
 	// exact is set if each row is read exactly once, so that the counts must match.
 	exact bool
 }
@@ -62,7 +62,7 @@ func (v *verifier) listed(ctx context.Context) (bool, error) {
 			return false, err
 		}
 		for i := range files {
-			f := &dataFile{File: files[i], place: place(where), exact: !deletes, tuple: files[i].Partition(), columns: map[int]*column{}}
+			f := &dataFile{File: files[i], tableKind: tableKind(where), exact: !deletes, tuple: files[i].Partition(), columns: map[int]*column{}}
 			if other := v.files[f.FilePath()]; other != nil {
 				other.exact = false // its rows are read, and found, twice
 				continue
@@ -94,7 +94,7 @@ func (v *verifier) listed(ctx context.Context) (bool, error) {
 
 // ofFile records a difference that concerns a whole file.
 func (v *verifier) ofFile(k Kind, f *dataFile, detail string) {
-	v.differ(k, -1, -1, fmt.Sprintf("file %s of the %s %s", f.FilePath(), f.place, detail))
+	v.differ(k, -1, -1, fmt.Sprintf("file %s of the %s %s", f.FilePath(), f.tableKind, detail))
 }
 
 // inRanges checks that the partition bounds in the manifest list cover the file's partition values.
@@ -119,7 +119,7 @@ func (v *verifier) fileRows(location string, b *batch) error {
 	f := v.files[location]
 	f.rows += b.NumRows()
 	leaves := map[int]leaf{}
-	for _, field := range v.places()[b.place].Metadata.CurrentSchema().Fields() {
+	for _, field := range v.places()[b.tableKind].Metadata.CurrentSchema().Fields() {
 		if at := b.Schema().FieldIndices(field.Name); len(at) == 1 {
 			addLeaves(leaves, field, field.Name, []arrow.Array{b.Column(at[0])})
 		}
@@ -155,7 +155,7 @@ func (v *verifier) inPartition(f *dataFile, b *batch, field ice.PartitionField, 
 		}
 		if got != want && !(isNaN(got) && isNaN(want)) {
 			v.differ(Misplaced, b.partitions.Value(i), b.offsets.Value(i),
-				fmt.Sprintf("%s is %v, but the row is in file %s of the %s, whose partition value is %v", field.Name, got, f.FilePath(), f.place, want))
+				fmt.Sprintf("%s is %v, but the row is in file %s of the %s, whose partition value is %v", field.Name, got, f.FilePath(), f.tableKind, want))
 			return nil
 		}
 	}
@@ -176,7 +176,7 @@ func (v *verifier) inBounds(f *dataFile, b *batch, id int, l *leaf) {
 			c.reported = true
 			v.differ(Hidden, b.partitions.Value(i), b.offsets.Value(i),
 				fmt.Sprintf("the manifest entry for file %s of the %s excludes this row's value in column %s, so queries may miss the row",
-					f.FilePath(), f.place, l.name))
+					f.FilePath(), f.tableKind, l.name))
 		}
 	}
 }

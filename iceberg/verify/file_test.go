@@ -216,7 +216,7 @@ func TestOtherBytesOfTheSameValueAreNoDifference(t *testing.T) {
 		}
 		return string(v)
 	}
-	rows, err := newRower(&Config{Table: w.open(), Mode: w.mode})
+	rows, err := newRowHasher(&Config{Table: w.open(), Mode: w.mode})
 	if err != nil {
 		t.Fatal(err)
 	}

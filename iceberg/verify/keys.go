@@ -47,7 +47,7 @@ type keyCheck struct {
 	v     *verifier
 	keyOf func([]byte) []byte
 	// truncated has the truncates that are known so far.
-	truncated upsert.Truncated
+	truncated upsert.TruncatePoint
 	// last has the records that no later one replaces. The rows in unchecked are not compared.
 	last, unchecked offsetSet
 	second          *xxhash.Digest
@@ -85,8 +85,8 @@ func (k *keyCheck) noteTombstone(h sum, last keyState) {
 	}
 }
 
-// share is the keys whose hashes are equal to rest modulo of.
-type share struct{ rest, of uint64 }
+// keyShard is the keys whose hashes are equal to rest modulo of.
+type keyShard struct{ rest, of uint64 }
 
 func (k *keyCheck) hash(key []byte) sum {
 	key = k.keyOf(key)
@@ -100,7 +100,7 @@ func (k *keyCheck) hash(key []byte) sum {
 func checkKeys(ctx context.Context, v *verifier) (*keyCheck, error) {
 	k := &keyCheck{v: v, keyOf: v.cfg.Upsert.Keys(), last: offsetSet{}, unchecked: offsetSet{}, second: xxhash.New()}
 	k.truncated = snapshot.TruncatedAt(v.cfg.Table.Metadata)
-	for todo := []share{{0, 1}}; len(todo) > 0; todo = todo[1:] {
+	for todo := []keyShard{{0, 1}}; len(todo) > 0; todo = todo[1:] {
 		s, keys, known := todo[0], map[sum]keyState{}, k.truncated
 		k.tombstones = map[sum]tombstone{}
 		err := k.readLog(ctx, s, keys)
@@ -114,7 +114,7 @@ func checkKeys(ctx context.Context, v *verifier) (*keyCheck, error) {
 		}
 		if errors.Is(err, errManyKeys) {
 			for i := range uint64(4) {
-				todo = append(todo, share{s.rest + i*s.of, 4 * s.of})
+				todo = append(todo, keyShard{s.rest + i*s.of, 4 * s.of})
 			}
 			continue
 		} else if err != nil {
@@ -129,7 +129,7 @@ func checkKeys(ctx context.Context, v *verifier) (*keyCheck, error) {
 	return k, nil
 }
 
-func (k *keyCheck) readLog(ctx context.Context, s share, keys map[sum]keyState) error {
+func (k *keyCheck) readLog(ctx context.Context, s keyShard, keys map[sum]keyState) error {
 	changeOf := k.v.cfg.Upsert.Changes()
 	for _, p := range k.v.order {
 		partition := p.Partition.Partition
@@ -172,7 +172,7 @@ func (k *keyCheck) limit(keys map[sum]keyState) error {
 	return nil
 }
 
-func (k *keyCheck) readTable(ctx context.Context, s share, keys map[sum]keyState) error {
+func (k *keyCheck) readTable(ctx context.Context, s keyShard, keys map[sum]keyState) error {
 	names := []string{columns.ColumnPartition, columns.ColumnOffset, columns.ColumnKey, columns.ColumnTimestamp}
 	return k.v.cfg.Table.Batches(ctx, nil, names, func(_ string, b arrow.RecordBatch) error {
 		row := -1
@@ -234,7 +234,7 @@ func (k *keyCheck) row(state keyState, partition int32, offset int64) keyState {
 
 // compacted returns those of the keys that have a record above the table's offsets. Compaction may
 // have removed their earlier records since the snapshot.
-func (k *keyCheck) compacted(ctx context.Context, p *part, keys map[sum]bool) (map[sum]bool, error) {
+func (k *keyCheck) compacted(ctx context.Context, p *partitionCheck, keys map[sum]bool) (map[sum]bool, error) {
 	o, err := p.source.Offsets()
 	if err != nil {
 		return nil, fmt.Errorf("read offsets of partition %s: %w", p.source.ID(), err)
@@ -250,10 +250,10 @@ func (k *keyCheck) compacted(ctx context.Context, p *part, keys map[sum]bool) (m
 }
 
 // excuse removes the rows without a record that compaction explains, and counts them as unchecked.
-func (k *keyCheck) excuse(ctx context.Context, p *part, rows map[int64]*rowsOf) error {
+func (k *keyCheck) excuse(ctx context.Context, p *partitionCheck, rows map[int64]*offsetRows) error {
 	keys := map[sum]bool{}
 	for _, at := range rows {
-		if at.first[0].place == inTable {
+		if at.first[0].tableKind == inTable {
 			keys[at.first[0].key] = true
 		}
 	}
@@ -266,7 +266,7 @@ func (k *keyCheck) excuse(ctx context.Context, p *part, rows map[int64]*rowsOf) 
 	}
 	// A dead letter stays when a later record replaces its own.
 	for offset, at := range rows {
-		if at.count == 1 && (at.first[0].place == inDead || later[at.first[0].key]) {
+		if at.count == 1 && (at.first[0].tableKind == inDead || later[at.first[0].key]) {
 			delete(rows, offset)
 			p.Unchecked++
 		}
@@ -276,7 +276,7 @@ func (k *keyCheck) excuse(ctx context.Context, p *part, rows map[int64]*rowsOf) 
 
 // judge is rower.judge for any table. A record that has no row although it is valid is replaced.
 // A record whose row is not compared is unchecked.
-func (v *verifier) judge(ctx context.Context, partition int32, rec *record.Record) (place, string, error) {
+func (v *verifier) judge(ctx context.Context, partition int32, rec *record.Record) (tableKind, string, error) {
 	where, reason, err := v.rows.judge(ctx, partition, rec)
 	if where == inTable && v.keys != nil && (v.rows.table.Rows() == 0 || !v.keys.last.has(partition, int64(rec.Offset))) {
 		if where = replaced; v.skips(inTable, partition, int64(rec.Offset)) {
@@ -287,6 +287,6 @@ func (v *verifier) judge(ctx context.Context, partition int32, rec *record.Recor
 }
 
 // skips reports whether a row of the table is not compared.
-func (v *verifier) skips(where place, partition int32, offset int64) bool {
+func (v *verifier) skips(where tableKind, partition int32, offset int64) bool {
 	return v.keys != nil && where == inTable && v.keys.unchecked.has(partition, offset)
 }

@@ -19,12 +19,12 @@ const otherColumnsMax = 16
 type otherColumns struct {
 	cfg *Config
 	// rowers are by the names of the columns that they lack. One is nil if the settings need those.
-	rowers map[string]*rower
+	rowers map[string]*rowHasher
 }
 
 // agrees reports whether a row is that of its record in a table without the columns that the row
 // leaves null. usual has just judged the record.
-func (o *otherColumns) agrees(ctx context.Context, usual *rower, partition int32, rec *record.Record, got row) (bool, error) {
+func (o *otherColumns) agrees(ctx context.Context, usual *rowHasher, partition int32, rec *record.Record, got row) (bool, error) {
 	var unused []string
 	usual.columns(inTable, func(name string, _ []byte) {
 		if _, used := got.columns[name]; !used {
@@ -48,15 +48,15 @@ func (o *otherColumns) agrees(ctx context.Context, usual *rower, partition int32
 	return same && count == len(got.columns), nil
 }
 
-func (o *otherColumns) without(names []string) *rower {
+func (o *otherColumns) without(names []string) *rowHasher {
 	key := fmt.Sprintf("%q", names)
 	r, known := o.rowers[key]
 	if !known {
 		if len(o.rowers) >= otherColumnsMax || o.rowers == nil {
-			o.rowers = map[string]*rower{}
+			o.rowers = map[string]*rowHasher{}
 		}
 		fields := slices.DeleteFunc(o.cfg.Table.Metadata.CurrentSchema().Fields(), func(f ice.NestedField) bool { return slices.Contains(names, f.Name) })
-		r, _ = newRowerFor(o.cfg, ice.NewSchema(0, fields...))
+		r, _ = newRowHasherFor(o.cfg, ice.NewSchema(0, fields...))
 		o.rowers[key] = r
 	}
 	return r

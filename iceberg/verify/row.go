@@ -16,20 +16,20 @@ import (
 	"tidewater/internal/record"
 )
 
-// place says which table holds a record. It is part of the record's hash.
-type place byte
+// tableKind says which table holds a record. It is part of the record's hash.
+type tableKind byte
 
 const (
-	inTable place = 1
-	inDead  place = 2
-	dropped place = 3
+	inTable tableKind = 1
+	inDead  tableKind = 2
+	dropped tableKind = 3
 	// replaced is for a valid record that has no row in a table with one row per key.
-	replaced place = 4
+	replaced tableKind = 4
 	// unchecked is for a record whose row is not compared.
-	unchecked place = 5
+	unchecked tableKind = 5
 )
 
-func (p place) String() string {
+func (p tableKind) String() string {
 	return [...]string{"", "table", "dead-letter table", "nowhere", "nowhere", "table"}[p]
 }
 
@@ -38,14 +38,14 @@ type sum [2]uint64
 
 func (s *sum) add(t sum) { s[0] += t[0]; s[1] += t[1] }
 
-// rower turns records and rows into hashes of their columns. Columns that are
+// rowHasher turns records and rows into hashes of their columns. Columns that are
 // null are left out, so that a column added later does not change old rows.
-type rower struct {
+type rowHasher struct {
 	rows    mode.Rows // of table
 	invalid translate.Action
 	table   *columns.Builder
 	dead    *columns.Builder // nil without dead letters
-	walk    map[place]*columns.Canonical
+	walk    map[tableKind]*columns.Canonical
 	row     []byte
 	scratch []byte
 	second  *xxhash.Digest
@@ -56,13 +56,13 @@ type rower struct {
 	content  []byte
 }
 
-func newRower(cfg *Config) (*rower, error) {
-	return newRowerFor(cfg, cfg.Table.Metadata.CurrentSchema())
+func newRowHasher(cfg *Config) (*rowHasher, error) {
+	return newRowHasherFor(cfg, cfg.Table.Metadata.CurrentSchema())
 }
 
-// newRowerFor returns a rower for a table that has the schema sc.
-func newRowerFor(cfg *Config, sc *ice.Schema) (*rower, error) {
-	r := &rower{invalid: cfg.Invalid, walk: map[place]*columns.Canonical{}, second: xxhash.New()}
+// newRowHasherFor returns a rower for a table that has the schema sc.
+func newRowHasherFor(cfg *Config, sc *ice.Schema) (*rowHasher, error) {
+	r := &rowHasher{invalid: cfg.Invalid, walk: map[tableKind]*columns.Canonical{}, second: xxhash.New()}
 	r.inferred = cfg.Mode.Columns().Overflow
 	r.values.emptyIsNull = r.inferred
 	var err error
@@ -86,7 +86,7 @@ func newRowerFor(cfg *Config, sc *ice.Schema) (*rower, error) {
 	return r, nil
 }
 
-func (r *rower) canonical(b *columns.Builder) *columns.Canonical {
+func (r *rowHasher) canonical(b *columns.Builder) *columns.Canonical {
 	c := columns.NewCanonical(b)
 	c.EqualFloats, c.EmptyIsNull = true, r.inferred
 	return c
@@ -94,7 +94,7 @@ func (r *rower) canonical(b *columns.Builder) *columns.Canonical {
 
 // judge returns where the record belongs under the current schema. If that is not the table, it
 // also returns the reason.
-func (r *rower) judge(ctx context.Context, partition int32, rec *record.Record) (place, string, error) {
+func (r *rowHasher) judge(ctx context.Context, partition int32, rec *record.Record) (tableKind, string, error) {
 	r.table.Reset() // so that the record is the builder's one row, if it fits
 	reason, ok, err := r.rows.Append(ctx, partition, rec)
 	switch {
@@ -110,7 +110,7 @@ func (r *rower) judge(ctx context.Context, partition int32, rec *record.Record) 
 	return inDead, reason, nil
 }
 
-func (r *rower) asDead(partition int32, rec *record.Record) {
+func (r *rowHasher) asDead(partition int32, rec *record.Record) {
 	r.dead.Reset()
 	if r.dead.TakesDeadLetters() != nil {
 		r.dead.AppendKeyValue(partition, rec) // the reason column was dropped; it is not compared anyway
@@ -120,7 +120,7 @@ func (r *rower) asDead(partition int32, rec *record.Record) {
 }
 
 // columns calls fn for each non-null column of the row that judge or asDead built for p.
-func (r *rower) columns(p place, fn func(name string, v []byte)) {
+func (r *rowHasher) columns(p tableKind, fn func(name string, v []byte)) {
 	w := r.walk[p]
 	w.Restart()
 	r.scratch = w.Row(r.scratch, func(name string, v []byte) {
@@ -131,19 +131,19 @@ func (r *rower) columns(p place, fn func(name string, v []byte)) {
 }
 
 // logSum returns the hash of the row that judge built for p.
-func (r *rower) logSum(p place) sum {
+func (r *rowHasher) logSum(p tableKind) sum {
 	r.row = append(r.row[:0], byte(p))
 	r.columns(p, r.column)
 	return r.sum()
 }
 
-func (r *rower) column(name string, v []byte) {
+func (r *rowHasher) column(name string, v []byte) {
 	r.row = binary.AppendUvarint(r.row, uint64(len(name)))
 	r.row = append(r.row, name...)
 	r.row = append(r.row, v...)
 }
 
-func (r *rower) sum() sum {
+func (r *rowHasher) sum() sum {
 	r.second.ResetWithSeed(0x7469646577617465)
 	_, _ = r.second.Write(r.row)
 	return sum{xxhash.Sum64(r.row), r.second.Sum64()}
@@ -152,16 +152,16 @@ func (r *rower) sum() sum {
 // batch is an Arrow batch with its partition and offset columns.
 type batch struct {
 	arrow.RecordBatch
-	place      place
+	tableKind  tableKind
 	partitions *array.Int32
 	offsets    *array.Int64
 }
 
 // columnsOf calls fn for each non-null column of row i of a batch.
-func (r *rower) columnsOf(b *batch, i int, fn func(name string, v []byte)) error {
+func (r *rowHasher) columnsOf(b *batch, i int, fn func(name string, v []byte)) error {
 	for c := range int(b.NumCols()) {
 		name := b.ColumnName(c)
-		if b.place == inDead && name == columns.ColumnReason || b.Column(c).IsNull(i) {
+		if b.tableKind == inDead && name == columns.ColumnReason || b.Column(c).IsNull(i) {
 			continue
 		}
 		var err error
@@ -175,7 +175,7 @@ func (r *rower) columnsOf(b *batch, i int, fn func(name string, v []byte)) error
 
 // unlessNull calls fn for a canonical value that is not null. For ColumnOverflow, it passes on only
 // the content of the text.
-func (r *rower) unlessNull(name string, v []byte, fn func(name string, v []byte)) {
+func (r *rowHasher) unlessNull(name string, v []byte, fn func(name string, v []byte)) {
 	if v[0] == 0 {
 		return
 	}
@@ -189,8 +189,8 @@ func (r *rower) unlessNull(name string, v []byte, fn func(name string, v []byte)
 	fn(name, v)
 }
 
-func (r *rower) tableSum(b *batch, i int) (sum, error) {
-	r.row = append(r.row[:0], byte(b.place))
+func (r *rowHasher) tableSum(b *batch, i int) (sum, error) {
+	r.row = append(r.row[:0], byte(b.tableKind))
 	err := r.columnsOf(b, i, r.column)
 	return r.sum(), err
 }

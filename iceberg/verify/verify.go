@@ -43,7 +43,7 @@ type Config struct {
 	// Mode builds the rows that the table must have.
 	Mode    mode.Mode
 	Invalid translate.Action
-	// Upsert is nil unless the table has one row per key. Mode is then a mode.Upserting.
+	// Upsert is nil unless the table has one row per key. Mode is then a mode.UpsertFilter.
 	Upsert mode.Upsert
 	// KeysMax bounds the keys in memory. More keys take several passes. Default 4 million.
 	KeysMax int
@@ -95,25 +95,27 @@ type window struct {
 
 func (w *window) agrees() bool { return w.log == w.table && w.logCount == w.tableCount }
 
-// part is a partition under comparison.
-type part struct {
+// partitionCheck is a partition under comparison.
+type partitionCheck struct {
 	Partition
 	source  translate.Source
 	start   int64 // of the table's range; rows in [start, From) are unchecked
 	windows []window
 }
 
-func (p *part) window(offset int64) *window { return &p.windows[(offset-p.From)/WindowOffsets] }
+func (p *partitionCheck) window(offset int64) *window {
+	return &p.windows[(offset-p.From)/WindowOffsets]
+}
 
 type verifier struct {
 	cfg    *Config
-	rows   *rower
+	rows   *rowHasher
 	others otherColumns
 	// earlier is commit.EarlierSettings.
 	earlier func(partition int32, offset record.Offset) bool
 	keys    *keyCheck // nil unless the table has one row per key
-	parts   map[int32]*part
-	order   []*part
+	parts   map[int32]*partitionCheck
+	order   []*partitionCheck
 	report  *Report
 	read    [2]int64 // records, rows
 	files   map[string]*dataFile
@@ -123,7 +125,7 @@ type verifier struct {
 
 func newVerifier(cfg Config) *verifier {
 	cfg.KeysMax = cmp.Or(cfg.KeysMax, keysMaxDefault)
-	return &verifier{cfg: &cfg, others: otherColumns{cfg: &cfg}, parts: map[int32]*part{}, files: map[string]*dataFile{},
+	return &verifier{cfg: &cfg, others: otherColumns{cfg: &cfg}, parts: map[int32]*partitionCheck{}, files: map[string]*dataFile{},
 		earlier: commit.EarlierSettings(cfg.Table.Metadata, cfg.Mode),
 		named:   map[Kind]int{}, report: &Report{Table: cfg.Table.Ident.String(), otherUnchecked: cfg.Upsert != nil}}
 }
@@ -160,7 +162,7 @@ func (v *verifier) end(partition int32) int64 {
 }
 
 func (v *verifier) run(ctx context.Context) (err error) {
-	if v.rows, err = newRower(v.cfg); err != nil {
+	if v.rows, err = newRowHasher(v.cfg); err != nil {
 		return err
 	}
 	if whole, err := v.listed(ctx); err != nil || !whole {
@@ -211,14 +213,14 @@ func (v *verifier) ranges() error {
 		}
 		m, ok := offsets.Marks[id.Partition]
 		if !ok {
-			v.parts[id.Partition] = &part{} // the partition may still have dead letters
+			v.parts[id.Partition] = &partitionCheck{} // the partition may still have dead letters
 			continue
 		}
 		o, err := s.Offsets()
 		if err != nil {
 			return fmt.Errorf("read offsets of partition %s: %w", id, err)
 		}
-		p := &part{source: s, start: int64(m.Start)}
+		p := &partitionCheck{source: s, start: int64(m.Start)}
 		p.Partition = Partition{Partition: id.Partition, From: int64(max(m.Start, min(o.LogStart, m.End))), To: int64(m.End)}
 		p.windows = make([]window, (p.To-p.From+WindowOffsets-1)/WindowOffsets)
 		v.parts[id.Partition] = p
@@ -228,7 +230,7 @@ func (v *verifier) ranges() error {
 }
 
 // log sums one partition's records.
-func (v *verifier) log(ctx context.Context, p *part) error {
+func (v *verifier) log(ctx context.Context, p *partitionCheck) error {
 	_, err := translate.Records(ctx, p.source, record.Offset(p.From), record.Offset(p.To), func(rec *record.Record) error {
 		p.Records++
 		if v.read[logSide]++; v.read[logSide]%WindowOffsets == 1 {
@@ -276,7 +278,7 @@ func (v *verifier) tables(ctx context.Context, filter ice.BooleanExpression, fn 
 		}
 		names := writable(t.Metadata.CurrentSchema())
 		err := t.Batches(ctx, filter, names, func(file string, rb arrow.RecordBatch) error {
-			b := &batch{RecordBatch: rb, place: place(where)}
+			b := &batch{RecordBatch: rb, tableKind: tableKind(where)}
 			for c := range int(rb.NumCols()) {
 				switch rb.ColumnName(c) {
 				case columns.ColumnPartition:

@@ -31,13 +31,13 @@ func (v *verifier) sumRow(b *batch, i int) error {
 	p, ok := v.parts[partition]
 	if !ok || offset < p.start || offset >= p.To {
 		// The dead-letter table is ahead of the table after a crash between their commits.
-		if ok && b.place == inDead && offset >= p.To {
+		if ok && b.tableKind == inDead && offset >= p.To {
 			return nil
 		}
-		v.differ(Extra, partition, offset, fmt.Sprintf("a row of the %s outside the offsets that the table has committed", b.place))
+		v.differ(Extra, partition, offset, fmt.Sprintf("a row of the %s outside the offsets that the table has committed", b.tableKind))
 		return nil
 	}
-	if offset < p.From || v.skips(b.place, partition, offset) {
+	if offset < p.From || v.skips(b.tableKind, partition, offset) {
 		p.Unchecked++
 		return nil
 	}
@@ -48,7 +48,7 @@ func (v *verifier) sumRow(b *batch, i int) error {
 	w := p.window(offset)
 	w.table.add(s)
 	w.tableCount++
-	if b.place == inTable {
+	if b.tableKind == inTable {
 		p.Rows++
 	} else {
 		p.Dead++
@@ -103,37 +103,37 @@ func differing(windows []window) (n int) {
 
 // row is a table row, as a hash for each column.
 type row struct {
-	place   place
-	file    *dataFile
-	columns map[string]uint64
-	key     sum // only in a table with one row per key
+	tableKind tableKind
+	file      *dataFile
+	columns   map[string]uint64
+	key       sum // only in a table with one row per key
 }
 
-// rowsOf holds the rows at one offset. The first two are enough to report a duplicate.
-type rowsOf struct {
+// offsetRows holds the rows at one offset. The first two are enough to report a duplicate.
+type offsetRows struct {
 	first [2]row
 	count int
 }
 
 // examineRange compares the offsets [from, to) of one partition one by one.
-func (v *verifier) examineRange(ctx context.Context, p *part, from, to int64) error {
-	rows := map[int64]*rowsOf{}
+func (v *verifier) examineRange(ctx context.Context, p *partitionCheck, from, to int64) error {
+	rows := map[int64]*offsetRows{}
 	partition := p.Partition.Partition
 	err := v.tables(ctx, scan.Between(partition, from, to), func(file string, b *batch) error {
 		for i := range int(b.NumRows()) {
 			offset := b.offsets.Value(i)
-			if v.skips(b.place, partition, offset) {
+			if v.skips(b.tableKind, partition, offset) {
 				continue
 			}
 			at := rows[offset]
 			if at == nil {
-				at = &rowsOf{}
+				at = &offsetRows{}
 				rows[offset] = at
 			}
 			if at.count++; at.count > len(at.first) {
 				continue
 			}
-			r := row{place: b.place, file: v.files[file], columns: map[string]uint64{}}
+			r := row{tableKind: b.tableKind, file: v.files[file], columns: map[string]uint64{}}
 			if v.keys != nil {
 				r.key = v.keys.hash(keyOf(b, i))
 			}
@@ -150,7 +150,7 @@ func (v *verifier) examineRange(ctx context.Context, p *part, from, to int64) er
 	_, err = translate.Records(ctx, p.source, record.Offset(from), record.Offset(to), func(rec *record.Record) error {
 		at := rows[int64(rec.Offset)]
 		if at == nil {
-			at = &rowsOf{}
+			at = &offsetRows{}
 		}
 		err := v.record(ctx, partition, rec, at)
 		delete(rows, int64(rec.Offset))
@@ -168,13 +168,13 @@ func (v *verifier) examineRange(ctx context.Context, p *part, from, to int64) er
 	}
 	slices.Sort(extra)
 	for _, offset := range extra {
-		v.differ(Extra, partition, offset, fmt.Sprintf("a row of the %s without a record in the log", rows[offset].first[0].place))
+		v.differ(Extra, partition, offset, fmt.Sprintf("a row of the %s without a record in the log", rows[offset].first[0].tableKind))
 	}
 	return nil
 }
 
 // record compares one record with its rows.
-func (v *verifier) record(ctx context.Context, partition int32, rec *record.Record, rows *rowsOf) error {
+func (v *verifier) record(ctx context.Context, partition int32, rec *record.Record, rows *offsetRows) error {
 	where, reason, err := v.judge(ctx, partition, rec)
 	if err != nil {
 		return err
@@ -186,7 +186,7 @@ func (v *verifier) record(ctx context.Context, partition int32, rec *record.Reco
 	switch {
 	case rows.count == 0 && (where == dropped || superseded):
 		return nil
-	case rows.count == 1 && superseded && rows.first[0].place == inTable:
+	case rows.count == 1 && superseded && rows.first[0].tableKind == inTable:
 		v.differ(Extra, partition, offset, "a row that a later record of its key has replaced or deleted")
 		return nil
 	case rows.count == 0:
@@ -197,19 +197,20 @@ func (v *verifier) record(ctx context.Context, partition int32, rec *record.Reco
 		v.differ(Missing, partition, offset, detail+"; an engine may have deleted the row")
 		return nil
 	case rows.count > 1:
-		v.differ(Doubled, partition, offset, fmt.Sprintf("%d rows, first in the %s, then in the %s", rows.count, rows.first[0].place, rows.first[1].place))
+		v.differ(Doubled, partition, offset, fmt.Sprintf("%d rows, first in the %s, then in the %s", rows.count, rows.first[0].tableKind,
+			rows.first[1].tableKind))
 		return nil
 	}
 	got := rows.first[0]
-	if got.place == inDead && where != inDead {
+	if got.tableKind == inDead && where != inDead {
 		v.rows.asDead(partition, rec) // an earlier schema rejected the record
 	}
-	if got.place == inTable && where == inTable && v.rows.inferred {
+	if got.tableKind == inTable && where == inTable && v.rows.inferred {
 		if same, err := v.others.agrees(ctx, v.rows, partition, rec, got); same || err != nil {
 			return err
 		}
 	}
-	if got.place == inDead || where == inTable { // else an earlier schema accepted it, and there are no values to compare
+	if got.tableKind == inDead || where == inTable { // else an earlier schema accepted it, and there are no values to compare
 		v.compare(partition, offset, got)
 	}
 	return nil
@@ -221,7 +222,7 @@ func (v *verifier) compare(partition int32, offset int64, got row) {
 	bad, changed := "", ""
 	early := v.beforeSettings(got)
 	late := early || v.mayLack(got)
-	v.rows.columns(got.place, func(name string, c []byte) {
+	v.rows.columns(got.tableKind, func(name string, c []byte) {
 		h, ok := got.columns[name]
 		delete(got.columns, name)
 		// A row has no fields of its key if the topic did not ask for them at the time.
@@ -235,12 +236,12 @@ func (v *verifier) compare(partition int32, offset int64, got row) {
 		}
 	})
 	for name := range got.columns {
-		if !early && !v.isFormer(got.place, name) && (bad == "" || name < bad) {
+		if !early && !v.isFormer(got.tableKind, name) && (bad == "" || name < bad) {
 			bad = name // null in the log
 		}
 	}
 	// The log does not say which fields the earlier settings have ignored, or put in other columns.
-	if bad != "" && got.place == inTable && v.rows.inferred && v.earlier(partition, record.Offset(offset)) {
+	if bad != "" && got.tableKind == inTable && v.rows.inferred && v.earlier(partition, record.Offset(offset)) {
 		if bad = changed; bad == "" {
 			v.parts[partition].Rows--
 			v.parts[partition].Unchecked++
@@ -248,7 +249,7 @@ func (v *verifier) compare(partition int32, offset int64, got row) {
 		}
 	}
 	if bad != "" {
-		v.differ(Altered, partition, offset, fmt.Sprintf("column %s of the %s", bad, got.place))
+		v.differ(Altered, partition, offset, fmt.Sprintf("column %s of the %s", bad, got.tableKind))
 	}
 }
 
@@ -264,14 +265,14 @@ func (v *verifier) hasParts(name string) bool {
 // written in mode key_value.
 func (v *verifier) mayLack(r row) bool {
 	_, old := r.columns[columns.ColumnValue]
-	return r.place == inTable && (!v.cfg.Mode.ColumnsFromValues() || old)
+	return r.tableKind == inTable && (!v.cfg.Mode.ColumnsFromValues() || old)
 }
 
 // beforeSettings reports whether a row in mode auto is older than a column that the topic's
 // settings require. The row was then written in another mode, or with other fixed types, so a field
 // may be missing or in another column.
 func (v *verifier) beforeSettings(r row) bool {
-	if r.place != inTable || !v.rows.inferred {
+	if r.tableKind != inTable || !v.rows.inferred {
 		return false
 	}
 	first := v.cfg.Table.Metadata.Schemas()[0]
@@ -309,7 +310,7 @@ func (v *verifier) hasLateParts(r row, name string) bool {
 
 // isFormer reports whether a table column is not part of the topic's current schema. Its values
 // come from an earlier schema or from an engine.
-func (v *verifier) isFormer(p place, name string) bool {
+func (v *verifier) isFormer(p tableKind, name string) bool {
 	switch name {
 	case columns.ColumnPartition, columns.ColumnOffset, columns.ColumnTimestamp, columns.ColumnKey, columns.ColumnHeaders:
 		return false

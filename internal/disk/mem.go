@@ -89,7 +89,7 @@ func (m *Mem) CrashClone(rng *rand.Rand) *Mem {
 
 // crashed builds the disk after a power cut; the caller holds mu.
 func (m *Mem) crashed(rng *rand.Rand) *Mem {
-	odds := newOdds(rng)
+	odds := newCrashOdds(rng)
 	names := make(tree, len(m.durable))
 	for name, file := range m.durable {
 		names[name] = file
@@ -124,19 +124,19 @@ func (t tree) sorted() []string {
 	return names
 }
 
-// odds decide how much a crash keeps of the data that was not synced: all, nothing, or some. All
-// and nothing are frequent, because they find most bugs.
-type odds struct {
+// crashOdds decide how much a crash keeps of the data that was not synced: all, nothing, or some.
+// All and nothing are frequent, because they find most bugs.
+type crashOdds struct {
 	rng *rand.Rand
 	per float64
 }
 
-func newOdds(rng *rand.Rand) odds {
+func newCrashOdds(rng *rand.Rand) crashOdds {
 	per := [...]float64{0, 1, 0.1, 0.5, 0.9}[rng.IntN(5)]
-	return odds{rng: rng, per: per}
+	return crashOdds{rng: rng, per: per}
 }
 
-func (o odds) survives() bool { return o.rng.Float64() < o.per }
+func (o crashOdds) survives() bool { return o.rng.Float64() < o.per }
 
 // Rot flips a bit of durable data in one of the files for which may returns true, as rng decides.
 // It returns the file's name, "" if none of them has data.

@@ -149,7 +149,7 @@ func (c content) clone() content {
 
 // crashed returns the file after a power cut: the durable content, and those sectors of later
 // writes that survive according to odds.
-func (f *memFile) crashed(o odds) *memFile {
+func (f *memFile) crashed(o crashOdds) *memFile {
 	after := f.durable.clone()
 	for _, w := range f.writes {
 		if w.op != OpWrite {

@@ -30,7 +30,7 @@ const (
 // as there are any.
 type releaser struct {
 	mu      sync.Mutex
-	waiting []removed
+	waiting []unlinkedFile
 	running bool
 	files   atomic.Int64 // that are held
 	bytes   atomic.Int64 // of them, not given back yet
@@ -41,8 +41,8 @@ type releaser struct {
 	lost    atomic.Pointer[error]
 }
 
-// removed is a file whose name is gone from dir, or is gone with it.
-type removed struct {
+// unlinkedFile is a file whose name is gone from dir, or is gone with it.
+type unlinkedFile struct {
 	file  *os.File
 	dir   string
 	size  int64
@@ -62,7 +62,7 @@ func (d *OS) Remove(name string) error {
 // RemoveAll implements FS. The file system has the space of large files soon, not at once.
 func (d *OS) RemoveAll(name string) error {
 	full := d.path(name)
-	var held []removed
+	var held []unlinkedFile
 	// Remove files that cannot be checked, too. If that fails, RemoveAll returns the error.
 	_ = filepath.WalkDir(full, func(at string, e fs.DirEntry, err error) error {
 		if err == nil && e.Type().IsRegular() {
@@ -85,7 +85,7 @@ func (d *OS) RemoveAll(name string) error {
 // holdLarge opens a file that is about to be removed, and adds it to held, so that its space stays
 // until it is released. It does not if the file is small or cannot be opened, or if space or file
 // descriptors are short.
-func (d *OS) holdLarge(held []removed, name, dir string) []removed {
+func (d *OS) holdLarge(held []unlinkedFile, name, dir string) []unlinkedFile {
 	info, err := os.Lstat(name)
 	if err != nil || !info.Mode().IsRegular() || usedBytes(info) < releaseBytes || d.short() {
 		return held
@@ -100,12 +100,12 @@ func (d *OS) holdLarge(held []removed, name, dir string) []removed {
 		return held
 	}
 	d.releaser.bytes.Add(usedBytes(info))
-	return append(held, removed{file: f, dir: dir, size: info.Size(), bytes: usedBytes(info), since: time.Now()})
+	return append(held, unlinkedFile{file: f, dir: dir, size: info.Size(), bytes: usedBytes(info), since: time.Now()})
 }
 
 // letGo closes a held file. The rest of its space is freed at once, or when the last reader closes
 // it.
-func (d *OS) letGo(f removed) {
+func (d *OS) letGo(f unlinkedFile) {
 	_ = f.file.Close() // nothing was written through it
 	d.releaser.bytes.Add(-f.bytes)
 	d.releaser.files.Add(-1)
@@ -116,7 +116,7 @@ func (d *OS) short() bool {
 	return err != nil || free < releaseHurry
 }
 
-func (d *OS) release(files []removed) {
+func (d *OS) release(files []unlinkedFile) {
 	if len(files) == 0 {
 		return
 	}
@@ -131,12 +131,12 @@ func (d *OS) release(files []removed) {
 }
 
 // next takes the file that has waited longest; false ends the goroutine.
-func (r *releaser) next() (removed, bool) {
+func (r *releaser) next() (unlinkedFile, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if len(r.waiting) == 0 {
 		r.waiting, r.running = nil, false
-		return removed{}, false
+		return unlinkedFile{}, false
 	}
 	f := r.waiting[0]
 	r.waiting = r.waiting[1:]
@@ -155,7 +155,7 @@ func (d *OS) releaseWaiting() {
 			return
 		}
 		if errors.Is(d.shrink(&f, pause), errRead) && time.Since(f.since) < releaseReaders {
-			d.release([]removed{f})
+			d.release([]unlinkedFile{f})
 			time.Sleep(releaseRetry)
 			continue
 		}
@@ -169,7 +169,7 @@ var errRead = errors.New("removed file is still in use")
 // shrink cuts a file down, calling pause with the time that each step took. It
 // leaves the file alone for as long as anybody could see it shorter than it was:
 // under another name, through an open file, or after a power cut that brings the name back.
-func (d *OS) shrink(f *removed, pause func(step time.Duration)) error {
+func (d *OS) shrink(f *unlinkedFile, pause func(step time.Duration)) error {
 	if err := soleOwner(f.file); err != nil {
 		return err
 	}

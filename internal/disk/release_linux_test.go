@@ -22,12 +22,12 @@ func largeFile(t *testing.T, d *OS, name string) {
 
 // unlinked removes a file's name while it is held for its release, as Remove does where there is
 // room.
-func unlinked(t *testing.T, d *OS, name string) *removed {
+func unlinked(t *testing.T, d *OS, name string) *unlinkedFile {
 	t.Helper()
 	f, err := os.OpenFile(d.path(name), os.O_RDWR, 0)
 	must(t, err)
 	must(t, os.Remove(d.path(name)))
-	return &removed{file: f, dir: d.root, size: releaseBytes, bytes: releaseBytes}
+	return &unlinkedFile{file: f, dir: d.root, size: releaseBytes, bytes: releaseBytes}
 }
 
 // The space of a large file is freed in small steps with pauses. Freeing half a gigabyte at once

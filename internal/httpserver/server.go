@@ -38,7 +38,7 @@ type Config struct {
 	Addr    string
 	TLS     *tls.Config // nil serves without TLS
 	// Handshakes are the turns of TLS handshakes, which other listeners may share. Nil makes some.
-	Handshakes *handshake.Turns
+	Handshakes *handshake.Limiter
 	Handler    http.Handler
 	Log        *slog.Logger
 	Lines      *loglimit.Lines // of Log
@@ -59,7 +59,7 @@ func Open(cfg Config) (*Server, error) {
 		return nil, fmt.Errorf("listen for %s: %w (choose another with --%s)", cfg.Name, err, cfg.Setting)
 	}
 	if cfg.Handshakes == nil {
-		cfg.Handshakes = handshake.NewTurns()
+		cfg.Handshakes = handshake.NewLimiter()
 	}
 	s := &Server{cfg: cfg, listen: l, limit: connlimit.New(connlimit.Config{
 		Max: connectionsMax, Strangers: connectionsMax / strangersShare, Trusted: connectionsMax / administratorsShare,

@@ -74,7 +74,7 @@ func OpenCloud(cfg Config, connect Driver) (*Cloud, error) {
 	cfg.Endpoint = cfg.cloudEndpoint()
 	cfg = cfg.withDefaults()
 	client, err := connect(cfg, &http.Client{
-		Transport: dated{newTransport()},
+		Transport: dateTransport{newTransport()},
 		// The stores never redirect, and a token must not follow to another host.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	})
@@ -88,11 +88,11 @@ func OpenCloud(cfg Config, connect Driver) (*Cloud, error) {
 	return s, nil
 }
 
-// dated hands the Date header of a reply to the request that has dateKey in its context.
-type dated struct{ http.RoundTripper }
+// dateTransport hands the Date header of a reply to the request that has dateKey in its context.
+type dateTransport struct{ http.RoundTripper }
 
 // RoundTrip implements http.RoundTripper.
-func (d dated) RoundTrip(r *http.Request) (*http.Response, error) {
+func (d dateTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	resp, err := d.RoundTripper.RoundTrip(r)
 	if at, ok := r.Context().Value(dateKey{}).(*string); ok && err == nil {
 		*at = resp.Header.Get("Date")

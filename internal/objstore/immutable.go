@@ -52,15 +52,15 @@ func (g *DeleteGate) Delete(ctx context.Context, keys ...string) error {
 func (g *DeleteGate) Refused() int64 { return g.refused.Load() }
 
 // Around returns another client of the gate's bucket, with its deletes behind the gate.
-func (g *DeleteGate) Around(s Store) Store { return gated{s, g} }
+func (g *DeleteGate) Around(s Store) Store { return gatedStore{s, g} }
 
-type gated struct {
+type gatedStore struct {
 	Store
 	gate *DeleteGate
 }
 
 // Delete implements Store.
-func (g gated) Delete(ctx context.Context, keys ...string) error {
+func (g gatedStore) Delete(ctx context.Context, keys ...string) error {
 	return g.gate.delete(ctx, g.Store, keys)
 }
 

@@ -71,7 +71,7 @@ func openS3(cfg Config, transport *http.Transport) (*S3, error) {
 	creds := credentialsOf(cfg)
 	core, err := minio.NewCore(u.Host, &minio.Options{
 		Creds: creds, Secure: u.Scheme == "https", Region: cfg.Region,
-		BucketLookup: lookup, Transport: answers{keepHost(transport, cfg, *u, creds)}, MaxRetries: 1,
+		BucketLookup: lookup, Transport: validatingTransport{keepHost(transport, cfg, *u, creds)}, MaxRetries: 1,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("open bucket %s: %w", cfg, err)

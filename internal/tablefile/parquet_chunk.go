@@ -29,8 +29,8 @@ var (
 	errPage    = errors.New("a page is malformed")
 )
 
-// columnUse is the memory that the library needs for one column.
-type columnUse struct {
+// columnMemory is the memory that the library needs for one column.
+type columnMemory struct {
 	held int64 // the current chunk, its dictionary and its largest page
 	// last has the sizes of the newest rows, as a ring. A batch may begin at any row, and span row
 	// groups. sum is their sum, and batch its maximum in the current chunk.
@@ -42,7 +42,7 @@ type columnUse struct {
 // chunkMeter decodes a column chunk, and keeps no value.
 type chunkMeter struct {
 	view   *parquetView
-	use    *columnUse
+	use    *columnMemory
 	column *pqschema.Column
 	levels *nesting
 	// pageBytes is the memory for the largest page so far, and encoding is that of the current one.
@@ -54,7 +54,7 @@ type chunkMeter struct {
 // measure checks a chunk. It replaces the column's last chunk in memory.
 func (v *parquetView) measure(c chunkRange, stored []byte) error {
 	if v.columns[c.column] == nil {
-		v.columns[c.column] = &columnUse{last: make([]int64, v.rows.plan.BatchRows)}
+		v.columns[c.column] = &columnMemory{last: make([]int64, v.rows.plan.BatchRows)}
 	}
 	m := &chunkMeter{view: v, use: v.columns[c.column], column: v.meta.Schema.Column(c.column)}
 	m.levels = newNesting(m.column, v.seed)
@@ -68,7 +68,7 @@ func (v *parquetView) measure(c chunkRange, stored []byte) error {
 	props.MaxCompressedPageSize = v.rows.plan.limit(props.GetMaxCompressedPageSize())
 	// A buffer spares a second copy of a large chunk. It must hold the header of a page.
 	props.BufferedStreamEnabled, props.BufferSize = c.size > 8<<20, 8<<20
-	r, err := file.NewParquetReader(io.NewSectionReader(piece{c.at, stored}, 0, v.body.Size()), file.WithMetadata(v.meta), file.WithReadProps(props))
+	r, err := file.NewParquetReader(io.NewSectionReader(bufferedRange{c.at, stored}, 0, v.body.Size()), file.WithMetadata(v.meta), file.WithReadProps(props))
 	if err != nil {
 		return err
 	}

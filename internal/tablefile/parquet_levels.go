@@ -30,8 +30,8 @@ type structLevels struct {
 	sum      maphash.Hash
 }
 
-// structIn names a struct in a row group.
-type structIn struct {
+// structKey names a struct in a row group.
+type structKey struct {
 	group int
 	node  pqschema.Node
 }
@@ -74,9 +74,9 @@ func (n *nesting) add(def, rep int16) bool {
 }
 
 // compare checks the chunk against the other columns of its row group, and adds it to seen.
-func (n *nesting) compare(group int, seen map[structIn]uint64) error {
+func (n *nesting) compare(group int, seen map[structKey]uint64) error {
 	for _, s := range n.structs {
-		key := structIn{group, s.node}
+		key := structKey{group, s.node}
 		if sum, ok := seen[key]; ok && sum != s.sum.Sum64() {
 			return errLevels
 		}

@@ -28,14 +28,14 @@ type parquetView struct {
 	role   Role
 	body   *io.SectionReader
 	meta   *metadata.FileMetaData
-	tail   piece
+	tail   bufferedRange
 	chunks []chunkRange // sorted; they do not overlap
 	// partial is the chunk of which the library has last read a part, to look at its dictionary.
-	partial atomic.Pointer[piece]
+	partial atomic.Pointer[bufferedRange]
 
 	// Rows.mu guards the rest.
-	columns map[int]*columnUse
-	structs map[structIn]uint64 // hashes of levels, with seed
+	columns map[int]*columnMemory
+	structs map[structKey]uint64 // hashes of levels, with seed
 	seed    maphash.Seed
 	// held and batch are the sums over columns. room is how much may still be decoded.
 	held, batch, room int64
@@ -52,7 +52,7 @@ func openParquetView(rows *Rows, role Role, body *io.SectionReader) (*parquetVie
 		return nil, err
 	}
 	footerAt := body.Size() - 8 - int64(len(footer))
-	v := &parquetView{rows: rows, role: role, body: body, columns: map[int]*columnUse{}, structs: map[structIn]uint64{}, seed: maphash.MakeSeed(),
+	v := &parquetView{rows: rows, role: role, body: body, columns: map[int]*columnMemory{}, structs: map[structKey]uint64{}, seed: maphash.MakeSeed(),
 		room: min(decodedBase+decodedRatio*body.Size(), decodedBytesMax)}
 	return v, rows.check(func() error {
 		if limit := rows.plan.limit(heldBytesMax); int64(len(footer))*footerGrowth > limit {
@@ -166,7 +166,7 @@ func (v *parquetView) read(p []byte, at int64) error {
 	}
 	c, whole := v.chunks[i], v.partial.Load()
 	if whole == nil || whole.at != c.at {
-		whole = &piece{at: c.at, bytes: make([]byte, c.size)}
+		whole = &bufferedRange{at: c.at, bytes: make([]byte, c.size)}
 		if err := v.load(c, whole.bytes); err != nil {
 			return err
 		}

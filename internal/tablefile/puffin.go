@@ -25,7 +25,7 @@ const (
 type puffinView struct {
 	rows    *Rows
 	body    *io.SectionReader
-	tail    piece
+	tail    bufferedRange
 	vectors [][2]int64 // offset and length
 }
 
@@ -39,7 +39,7 @@ func openPuffinView(rows *Rows, body *io.SectionReader) (*puffinView, error) {
 	if length > min(puffinFooterMax, body.Size()-16) || binary.LittleEndian.Uint32(end[4:]) != 0 {
 		return nil, refused(fmt.Errorf("its footer is compressed, or has more than %d MiB", puffinFooterMax>>20))
 	}
-	v := &puffinView{rows: rows, body: body, tail: piece{at: max(body.Size()-max(length+16, puffinTailBytes), 0)}}
+	v := &puffinView{rows: rows, body: body, tail: bufferedRange{at: max(body.Size()-max(length+16, puffinTailBytes), 0)}}
 	if v.tail.bytes, err = readAt(body, v.tail.at, body.Size()-v.tail.at); err != nil {
 		return nil, err
 	}
@@ -67,11 +67,11 @@ func openPuffinView(rows *Rows, body *io.SectionReader) (*puffinView, error) {
 }
 
 // puffinEnds is a Puffin file without its blobs.
-type puffinEnds struct{ tail piece }
+type puffinEnds struct{ tail bufferedRange }
 
 // ReadAt implements io.ReaderAt.
 func (e puffinEnds) ReadAt(p []byte, at int64) (int, error) {
-	if !(piece{bytes: []byte(puffinMagic)}).copyTo(p, at) && !e.tail.copyTo(p, at) {
+	if !(bufferedRange{bytes: []byte(puffinMagic)}).copyTo(p, at) && !e.tail.copyTo(p, at) {
 		return 0, refused(errOutside)
 	}
 	return len(p), nil

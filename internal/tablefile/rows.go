@@ -220,14 +220,14 @@ func fill(body io.ReaderAt, p []byte, at int64) error {
 	return nil
 }
 
-// piece is a range of a file that is in memory.
-type piece struct {
+// bufferedRange is a range of a file that is in memory.
+type bufferedRange struct {
 	at    int64
 	bytes []byte
 }
 
 // copyTo fills p, if the piece has all of that range.
-func (c piece) copyTo(p []byte, at int64) bool {
+func (c bufferedRange) copyTo(p []byte, at int64) bool {
 	if at < c.at || at-c.at > int64(len(c.bytes)-len(p)) {
 		return false
 	}
@@ -236,7 +236,7 @@ func (c piece) copyTo(p []byte, at int64) bool {
 }
 
 // ReadAt implements io.ReaderAt. The rest of the file is zeros.
-func (c piece) ReadAt(p []byte, at int64) (int, error) {
+func (c bufferedRange) ReadAt(p []byte, at int64) (int, error) {
 	clear(p)
 	if at >= c.at && at-c.at < int64(len(c.bytes)) {
 		copy(p, c.bytes[at-c.at:])

@@ -10,14 +10,14 @@ import (
 	"tidewater/broker/loopback"
 )
 
-// Fetch reads at places, once, from all their leaders. The leaders share opts.Bytes. The wait ends
-// when one of them has records, and the partitions of the others then have no result.
-func (c *Client) Fetch(ctx context.Context, places []*Place, opts loopback.FetchOptions) map[*Place]loopback.FetchResult {
+// Fetch reads at positions, once, from all their leaders. The leaders share opts.Bytes. The wait
+// ends when one of them has records, and the partitions of the others then have no result.
+func (c *Client) Fetch(ctx context.Context, positions []*PartitionPosition, opts loopback.FetchOptions) map[*PartitionPosition]loopback.FetchResult {
 	asking, enough := context.WithCancel(ctx)
 	defer enough()
 	var mu sync.Mutex
-	results := make(map[*Place]loopback.FetchResult, len(places))
-	eachLeader(places, (*Place).leader, func(node int32, own []*Place, leaders int) {
+	results := make(map[*PartitionPosition]loopback.FetchResult, len(positions))
+	eachLeader(positions, (*PartitionPosition).leader, func(node int32, own []*PartitionPosition, leaders int) {
 		share := opts
 		share.Bytes = max(opts.Bytes/leaders, 1)
 		fetched := c.Loopback.Fetch(asking, node, share, offsetsOf(own)...)

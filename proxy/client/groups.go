@@ -29,7 +29,7 @@ const rebalanceTimeout = time.Minute
 // Heartbeat joins a group or stays in it, and updates m.Epoch. It always sends all fields, so the
 // response always has the assignment.
 func (c *Client) Heartbeat(ctx context.Context, m *loopback.GroupMember, topics []string, pattern string,
-	owned []*Place,
+	owned []*PartitionPosition,
 ) (*kmsg.ConsumerGroupHeartbeatResponse, error) {
 	req := &kmsg.ConsumerGroupHeartbeatRequest{
 		Version: 1, Group: m.Group, MemberID: m.ID, MemberEpoch: m.Epoch, RebalanceTimeoutMillis: int32(rebalanceTimeout.Milliseconds()),
@@ -63,7 +63,7 @@ func (c *Client) heartbeat(ctx context.Context, req *kmsg.ConsumerGroupHeartbeat
 
 // Offset is what a group has committed in a partition.
 type Offset struct {
-	Place
+	PartitionPosition
 	Metadata string
 }
 
@@ -78,12 +78,12 @@ func (c *Client) Commit(ctx context.Context, m *loopback.GroupMember, offsets []
 }
 
 // Committed returns the offsets of a group in those of the partitions that have one.
-func (c *Client) Committed(ctx context.Context, group string, places []*Place) (found []Offset, _ error) {
+func (c *Client) Committed(ctx context.Context, group string, positions []*PartitionPosition) (found []Offset, _ error) {
 	err := c.atCoordinator(ctx, group, func(node int32) error {
-		committed, err := c.Loopback.FetchOffsets(ctx, node, group, false, offsetsOf(places))
+		committed, err := c.Loopback.FetchOffsets(ctx, node, group, false, offsetsOf(positions))
 		for i, got := range committed {
 			if got.Offset >= 0 {
-				found = append(found, Offset{Place{places[i].Topic, got.Partition, got.Position}, got.Metadata})
+				found = append(found, Offset{PartitionPosition{positions[i].Topic, got.Partition, got.Position}, got.Metadata})
 			}
 		}
 		return err

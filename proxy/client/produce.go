@@ -58,7 +58,7 @@ func (r *Record) Bytes() int {
 
 // queue has the records for one partition that have no result yet, in order.
 type queue struct {
-	Place
+	PartitionPosition
 	records    []*Record
 	batchBytes int
 	sent       int   // how many records the batch in flight has
@@ -120,7 +120,7 @@ func (c *Client) partition(t *Topic, records []Record) (queues []*queue) {
 		}
 		q := index[r.Partition]
 		if q == nil {
-			q = &queue{Place: Place{Topic: t, Partition: r.Partition}, batchBytes: batchBytes}
+			q = &queue{PartitionPosition: PartitionPosition{Topic: t, Partition: r.Partition}, batchBytes: batchBytes}
 			index[r.Partition], queues = q, append(queues, q)
 		}
 		q.records = append(q.records, r)

@@ -102,40 +102,40 @@ func (c *Client) lookUp(ctx context.Context, about string, asked kmsg.MetadataRe
 	return t, err
 }
 
-// Place is a position in a partition.
-type Place struct {
+// PartitionPosition is a position in a partition.
+type PartitionPosition struct {
 	Topic     *Topic
 	Partition int32
 	loopback.Position
 }
 
 // ID names the partition.
-func (p *Place) ID() record.PartitionID {
+func (p *PartitionPosition) ID() record.PartitionID {
 	return record.PartitionID{Topic: p.Topic.ID, Partition: p.Partition}
 }
 
-func (p *Place) String() string {
+func (p *PartitionPosition) String() string {
 	return fmt.Sprintf("topic %s, partition %d", p.Topic.Name, p.Partition)
 }
 
-func (p *Place) leader() int32 { return p.Topic.leader(p.Partition) }
+func (p *PartitionPosition) leader() int32 { return p.Topic.leader(p.Partition) }
 
-func (p *Place) partitionOffset() loopback.PartitionOffset {
+func (p *PartitionPosition) partitionOffset() loopback.PartitionOffset {
 	return loopback.PartitionOffset{Topic: p.Topic.TopicRef, Partition: p.Partition, Position: p.Position}
 }
 
-func offsetsOf(places []*Place) []loopback.PartitionOffset {
-	offsets := make([]loopback.PartitionOffset, len(places))
-	for i, p := range places {
+func offsetsOf(positions []*PartitionPosition) []loopback.PartitionOffset {
+	offsets := make([]loopback.PartitionOffset, len(positions))
+	for i, p := range positions {
 		offsets[i] = p.partitionOffset()
 	}
 	return offsets
 }
 
-// RefreshAll is Refresh for the topics of places. It returns the first error.
-func (c *Client) RefreshAll(ctx context.Context, places []*Place) (first error) {
+// RefreshAll is Refresh for the topics of positions. It returns the first error.
+func (c *Client) RefreshAll(ctx context.Context, positions []*PartitionPosition) (first error) {
 	done := map[*Topic]bool{}
-	for _, p := range places {
+	for _, p := range positions {
 		if !done[p.Topic] {
 			done[p.Topic] = true
 			if err := c.Refresh(ctx, p.Topic); first == nil {
@@ -146,21 +146,21 @@ func (c *Client) RefreshAll(ctx context.Context, places []*Place) (first error) 
 	return first
 }
 
-// Edge is one end of a log, as the timestamp of ListOffsets.
-type Edge int64
+// OffsetSpec is one end of a log, as the timestamp of ListOffsets.
+type OffsetSpec int64
 
 // The edges.
 const (
-	End       Edge = -1
-	Beginning Edge = -2
+	End       OffsetSpec = -1
+	Beginning OffsetSpec = -2
 )
 
-// Seek moves places to an edge of their logs. With committed, the end is the last stable offset.
-// After an error, some places may have moved. No partition may be there twice.
-func (c *Client) Seek(ctx context.Context, places []*Place, edge Edge, committed bool) error {
+// Seek moves positions to an edge of their logs. With committed, the end is the last stable offset.
+// After an error, some positions may have moved. No partition may be there twice.
+func (c *Client) Seek(ctx context.Context, positions []*PartitionPosition, edge OffsetSpec, committed bool) error {
 	return retry.Do(ctx, func() error {
-		failures := make(chan error, len(places))
-		eachLeader(places, (*Place).leader, func(node int32, own []*Place, _ int) {
+		failures := make(chan error, len(positions))
+		eachLeader(positions, (*PartitionPosition).leader, func(node int32, own []*PartitionPosition, _ int) {
 			for i, found := range c.Loopback.ListOffsets(ctx, node, int64(edge), committed, offsetsOf(own)) {
 				if found.Err != nil {
 					failures <- leaderError(found.Err)
@@ -172,7 +172,7 @@ func (c *Client) Seek(ctx context.Context, places []*Place, edge Edge, committed
 		close(failures)
 		err := <-failures
 		if transient(err) {
-			if stale := c.RefreshAll(ctx, places); stale != nil {
+			if stale := c.RefreshAll(ctx, positions); stale != nil {
 				return stale
 			}
 		}

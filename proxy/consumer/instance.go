@@ -55,26 +55,26 @@ type instance struct {
 
 // partition has the position of the next fetch, and the others of the package comment.
 type partition struct {
-	client.Place
+	client.PartitionPosition
 	confirmed, committed loopback.Position
 	// lost says that the log does not have the offset, so auto.offset.reset applies.
 	lost bool
 }
 
 func newPartition(t *client.Topic, number int32) *partition {
-	return &partition{Place: client.Place{Topic: t, Partition: number, Position: loopback.NoPosition},
+	return &partition{PartitionPosition: client.PartitionPosition{Topic: t, Partition: number, Position: loopback.NoPosition},
 		confirmed: loopback.NoPosition, committed: loopback.NoPosition}
 }
 
 // seek sets a position that needs no confirmation.
 func (p *partition) seek(to loopback.Position) { p.Position, p.confirmed, p.lost = to, to, false }
 
-func placesOf(partitions []*partition) []*client.Place {
-	places := make([]*client.Place, len(partitions))
+func positionsOf(partitions []*partition) []*client.PartitionPosition {
+	positions := make([]*client.PartitionPosition, len(partitions))
 	for i, p := range partitions {
-		places[i] = &p.Place
+		positions[i] = &p.PartitionPosition
 	}
-	return places
+	return positions
 }
 
 func (in *instance) subscribed() bool { return len(in.topics) > 0 || in.pattern != "" }
@@ -116,7 +116,7 @@ func (in *instance) heartbeat(ctx context.Context) error {
 		if joining {
 			_ = in.setPartitions(nil) // that needs no memory
 		}
-		resp, err := in.kafka.Heartbeat(ctx, &in.member, in.topics, in.pattern, placesOf(in.partitions))
+		resp, err := in.kafka.Heartbeat(ctx, &in.member, in.topics, in.pattern, positionsOf(in.partitions))
 		if err != nil && !joining && fault.Of(err).Code == fault.IllegalState {
 			in.member.Epoch = 0
 			return in.setPartitions(nil)
@@ -212,7 +212,7 @@ func (in *instance) commitConfirmed(ctx context.Context, partitions []*partition
 	var offsets []client.Offset
 	for _, p := range partitions {
 		if p.confirmed != p.committed && p.confirmed.Offset >= 0 {
-			offsets = append(offsets, client.Offset{Place: client.Place{Topic: p.Topic, Partition: p.Partition, Position: p.confirmed}})
+			offsets = append(offsets, client.Offset{PartitionPosition: client.PartitionPosition{Topic: p.Topic, Partition: p.Partition, Position: p.confirmed}})
 		}
 	}
 	if len(offsets) == 0 {
@@ -239,14 +239,14 @@ func (in *instance) withEpoch(ctx context.Context, commit func() error) error {
 // locate finds the positions that are missing: the group's offsets, or else by auto.offset.reset.
 func (in *instance) locate(ctx context.Context) error {
 	unknown := map[record.PartitionID]*partition{}
-	var places []*client.Place
+	var positions []*client.PartitionPosition
 	for _, p := range in.partitions {
 		if p.Offset < 0 && !p.lost {
-			unknown[p.ID()], places = p, append(places, &p.Place)
+			unknown[p.ID()], positions = p, append(positions, &p.PartitionPosition)
 		}
 	}
-	if len(places) > 0 {
-		found, err := in.kafka.Committed(ctx, in.member.Group, places)
+	if len(positions) > 0 {
+		found, err := in.kafka.Committed(ctx, in.member.Group, positions)
 		if err != nil {
 			return err
 		}
@@ -262,21 +262,21 @@ func (in *instance) locate(ctx context.Context) error {
 	case in.reset != 0:
 		return in.seekEdge(ctx, missing, in.reset)
 	case in.member.Group == "":
-		return fault.New(fault.BadRequest, "%s: offset %d is out of range", &missing[0].Place, missing[0].Offset)
+		return fault.New(fault.BadRequest, "%s: offset %d is out of range", &missing[0].PartitionPosition, missing[0].Offset)
 	}
-	return fault.New(fault.IllegalState, "%s has no valid offset, and auto.offset.reset is none; seek to one", &missing[0].Place)
+	return fault.New(fault.IllegalState, "%s has no valid offset, and auto.offset.reset is none; seek to one", &missing[0].PartitionPosition)
 }
 
 // seekEdge moves partitions to an edge of their logs. After an error, some of them have moved.
-func (in *instance) seekEdge(ctx context.Context, partitions []*partition, edge client.Edge) error {
-	places := make([]*client.Place, len(partitions))
+func (in *instance) seekEdge(ctx context.Context, partitions []*partition, edge client.OffsetSpec) error {
+	positions := make([]*client.PartitionPosition, len(partitions))
 	for i, p := range partitions {
-		places[i] = &client.Place{Topic: p.Topic, Partition: p.Partition, Position: loopback.NoPosition}
+		positions[i] = &client.PartitionPosition{Topic: p.Topic, Partition: p.Partition, Position: loopback.NoPosition}
 	}
-	err := in.kafka.Seek(ctx, places, edge, in.committed)
+	err := in.kafka.Seek(ctx, positions, edge, in.committed)
 	for i, p := range partitions {
-		if places[i].Offset >= 0 {
-			p.seek(places[i].Position)
+		if positions[i].Offset >= 0 {
+			p.seek(positions[i].Position)
 		}
 	}
 	return err

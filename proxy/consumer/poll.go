@@ -21,26 +21,26 @@ import (
 	"tidewater/schema/serde"
 )
 
-// room is how much memory one attempt of a poll may use.
-type room int
+// memoryClass is how much memory one attempt of a poll may use.
+type memoryClass int
 
-// An attempt that waits has smallRoom. largeRoom is for one record or batch that needs it.
+// An attempt that waits has smallMemory. largeMemory is for one record or batch that needs it.
 const (
-	smallRoom room = iota
-	normalRoom
-	largeRoom
+	smallMemory memoryClass = iota
+	normalMemory
+	largeMemory
 )
 
 // bytes limits the JSON of a response, and a batch as it is stored and when it is decompressed.
-func (r room) bytes() int {
-	return [...]int{limits.FreeBytes / 2, 2 << 20, 16 << 20}[min(max(r, smallRoom), largeRoom)]
+func (r memoryClass) bytes() int {
+	return [...]int{limits.FreeBytes / 2, 2 << 20, 16 << 20}[min(max(r, smallMemory), largeMemory)]
 }
 
 // fetchBytes is what an attempt requests from all leaders together.
-func (r room) fetchBytes() int { return min(r.bytes(), normalRoom.bytes()) / 2 }
+func (r memoryClass) fetchBytes() int { return min(r.bytes(), normalMemory.bytes()) / 2 }
 
 // memory is what an attempt reserves.
-func (r room) memory() int64 { return 2 * int64(r.bytes()) }
+func (r memoryClass) memory() int64 { return 2 * int64(r.bytes()) }
 
 // groupTimeout limits the requests before a fetch. A poll must not outlast its timeout by much
 // while a coordinator or a leader is away.
@@ -75,7 +75,7 @@ func (in *instance) prepare(ctx context.Context) (err error) {
 	ctx, stop := context.WithTimeout(ctx, groupTimeout)
 	defer stop()
 	if in.stale {
-		err = in.kafka.RefreshAll(ctx, placesOf(in.partitions))
+		err = in.kafka.RefreshAll(ctx, positionsOf(in.partitions))
 		in.stale = err != nil
 	}
 	for _, err := range []error{err, in.locate(ctx)} {
@@ -88,7 +88,7 @@ func (in *instance) prepare(ctx context.Context) (err error) {
 }
 
 // read fetches once, and moves the positions behind the records that it returns.
-func (in *instance) read(ctx context.Context, want Want) (Answer, error) {
+func (in *instance) read(ctx context.Context, want PollOptions) (Answer, error) {
 	if err := in.prepare(ctx); err != nil {
 		return Answer{}, err
 	}
@@ -98,13 +98,13 @@ func (in *instance) read(ctx context.Context, want Want) (Answer, error) {
 			order = append(order, p)
 		}
 	}
-	fetched := in.kafka.Fetch(ctx, placesOf(order), loopback.FetchOptions{
+	fetched := in.kafka.Fetch(ctx, positionsOf(order), loopback.FetchOptions{
 		Committed: in.committed, Bytes: min(want.Room.fetchBytes(), want.Bytes), BatchBytes: want.Room.bytes(), Wait: want.Wait,
 	})
 	pg := &page{in: in, want: want, Answer: Answer{Format: in.format}}
 	var err error
 	for i := 0; i < len(order) && err == nil; i++ {
-		err = pg.addPartition(ctx, order[i], fetched[&order[i].Place])
+		err = pg.addPartition(ctx, order[i], fetched[&order[i].PartitionPosition])
 	}
 	switch {
 	case pg.Records > 0:
@@ -123,7 +123,7 @@ func (in *instance) read(ctx context.Context, want Want) (Answer, error) {
 type page struct {
 	Answer
 	in     *instance
-	want   Want
+	want   PollOptions
 	bytes  int // of keys and values
 	reader record.Reader
 }
@@ -189,7 +189,7 @@ func (pg *page) addBatches(ctx context.Context, p *partition, got *kmsg.FetchRes
 func (pg *page) explain(p *partition, err error) error {
 	var e *fault.Error
 	switch {
-	case errors.Is(err, format.ErrTooLarge) && pg.want.Room >= largeRoom, errors.Is(err, record.ErrCorrupt), errors.Is(err, record.ErrCodec):
+	case errors.Is(err, format.ErrTooLarge) && pg.want.Room >= largeMemory, errors.Is(err, record.ErrCorrupt), errors.Is(err, record.ErrCodec):
 		return unreadable(p, err)
 	case errors.As(err, &e) && (e.Code == fault.BadData || e.Code == fault.BadSchema):
 		return unreadable(p, err)
@@ -199,7 +199,7 @@ func (pg *page) explain(p *partition, err error) error {
 
 func unreadable(p *partition, err error) error {
 	return fault.New(fault.BadData, "%s: the record at offset %d cannot be returned in this format: %.500v; continue at the next offset, or use another format",
-		&p.Place, p.Offset, err)
+		&p.PartitionPosition, p.Offset, err)
 }
 
 func (pg *page) addBatch(ctx context.Context, p *partition, b record.Batch) error {
@@ -218,7 +218,7 @@ func (pg *page) addBatch(ctx context.Context, p *partition, b record.Batch) erro
 			continue
 		}
 		size := len(r.Key) + len(r.Value)
-		if pg.Records > 0 && (pg.Records >= pg.want.Count || pg.bytes+size > pg.want.Bytes || len(pg.Body) > normalRoom.bytes()) {
+		if pg.Records > 0 && (pg.Records >= pg.want.Count || pg.bytes+size > pg.want.Bytes || len(pg.Body) > normalMemory.bytes()) {
 			return errFull
 		}
 		p.Offset = int64(r.Offset) // for the error

@@ -29,7 +29,7 @@ const (
 // options are fixed when an instance is created.
 type options struct {
 	format     format.Format
-	reset      client.Edge // 0 for none
+	reset      client.OffsetSpec // 0 for none
 	autoCommit bool
 	committed  bool // read_committed
 	timeout    time.Duration
@@ -67,7 +67,7 @@ func parseOptions(body []byte) (o options, err error) {
 		return n
 	}
 	o.format = format.Embedded()[choose("format", "binary", "json", "avro", "jsonschema", "protobuf")]
-	o.reset = []client.Edge{client.End, client.Beginning, 0, client.End, client.Beginning}[choose("auto.offset.reset",
+	o.reset = []client.OffsetSpec{client.End, client.Beginning, 0, client.End, client.Beginning}[choose("auto.offset.reset",
 		"latest", "earliest", "none", "largest", "smallest")]
 	o.autoCommit = choose("auto.commit.enable", "true", "false") == 0
 	o.committed = choose("isolation.level", "read_uncommitted", "read_committed") == 1
@@ -160,8 +160,8 @@ func (in *instance) subscription() any {
 	return map[string]any{"topics": slices.Compact(names)}
 }
 
-// named is a partition in a body, with an offset in some of them.
-type named struct {
+// partitionJSON is a partition in a body, with an offset in some of them.
+type partitionJSON struct {
 	Topic     string  `json:"topic"`
 	Partition *int32  `json:"partition"`
 	Offset    *int64  `json:"offset,omitempty"`
@@ -169,8 +169,8 @@ type named struct {
 }
 
 // listOf returns the partitions in a body. With offsets, each needs one.
-func listOf(body []byte, offsets bool) ([]named, error) {
-	var r struct{ Partitions, Offsets []named }
+func listOf(body []byte, offsets bool) ([]partitionJSON, error) {
+	var r struct{ Partitions, Offsets []partitionJSON }
 	if err := format.Decode(body, &r); err != nil {
 		return nil, err
 	}
@@ -194,7 +194,7 @@ func listOf(body []byte, offsets bool) ([]named, error) {
 
 // lookUp returns the partitions of a list, each once, with the offset and metadata of its last
 // entry.
-func (in *instance) lookUp(ctx context.Context, list []named) (found []client.Offset, err error) {
+func (in *instance) lookUp(ctx context.Context, list []partitionJSON) (found []client.Offset, err error) {
 	topics, index := map[string]*client.Topic{}, map[record.PartitionID]int{}
 	for _, n := range list {
 		if topics[n.Topic] == nil && len(topics) == topicsMax {
@@ -205,7 +205,7 @@ func (in *instance) lookUp(ctx context.Context, list []named) (found []client.Of
 				return nil, err
 			}
 		}
-		o := client.Offset{Place: client.Place{Topic: topics[n.Topic], Partition: *n.Partition, Position: loopback.NoPosition},
+		o := client.Offset{PartitionPosition: client.PartitionPosition{Topic: topics[n.Topic], Partition: *n.Partition, Position: loopback.NoPosition},
 			Metadata: loopback.Text(n.Metadata)}
 		if err := o.Topic.Check(o.Partition); err != nil {
 			return nil, err
@@ -266,9 +266,9 @@ func (in *instance) assign(ctx context.Context, body []byte) error {
 }
 
 func (in *instance) assignment() any {
-	list := []named{}
+	list := []partitionJSON{}
 	for _, p := range in.partitions {
-		list = append(list, named{Topic: p.Topic.Name, Partition: &p.Partition})
+		list = append(list, partitionJSON{Topic: p.Topic.Name, Partition: &p.Partition})
 	}
 	return map[string]any{"partitions": list}
 }
@@ -304,21 +304,21 @@ func (in *instance) commit(ctx context.Context, c *Call) error {
 
 // offsets returns what the group has committed.
 func (in *instance) offsets(ctx context.Context, body []byte) (any, error) {
-	places := placesOf(in.partitions)
+	positions := positionsOf(in.partitions)
 	if len(body) > 0 {
 		asked, err := in.named(ctx, body, false)
 		if err != nil {
 			return nil, err
 		}
-		places = nil
+		positions = nil
 		for i := range asked {
-			places = append(places, &asked[i].Place)
+			positions = append(positions, &asked[i].PartitionPosition)
 		}
 	}
-	found, err := in.kafka.Committed(ctx, in.member.Group, places)
-	list := []named{}
+	found, err := in.kafka.Committed(ctx, in.member.Group, positions)
+	list := []partitionJSON{}
 	for _, o := range found {
-		list = append(list, named{o.Topic.Name, &o.Partition, &o.Offset, &o.Metadata})
+		list = append(list, partitionJSON{o.Topic.Name, &o.Partition, &o.Offset, &o.Metadata})
 	}
 	return map[string]any{"offsets": list}, err
 }
@@ -332,7 +332,7 @@ func (in *instance) move(ctx context.Context, c *Call) error {
 	own, partitions := in.byID(), make([]*partition, len(asked))
 	for i, o := range asked {
 		if partitions[i] = own[o.ID()]; partitions[i] == nil {
-			return fault.New(fault.IllegalState, "%s is not assigned to this instance", &o.Place)
+			return fault.New(fault.IllegalState, "%s is not assigned to this instance", &o.PartitionPosition)
 		}
 	}
 	if c.Verb == Seek {

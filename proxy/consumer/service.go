@@ -116,20 +116,20 @@ type Call struct {
 	Name
 	Verb Verb `json:"verb"`
 	// Cursor is the last one that the client has received; empty if it sends none.
-	Cursor string `json:"cursor,omitempty"`
-	Want   Want   `json:"want,omitzero"`
-	Body   []byte `json:"-"`
+	Cursor string      `json:"cursor,omitempty"`
+	Want   PollOptions `json:"want,omitzero"`
+	Body   []byte      `json:"-"`
 }
 
-// Want is what a poll may return.
-type Want struct {
+// PollOptions is what a poll may return.
+type PollOptions struct {
 	// Formats are those that the client accepts; nil for any.
 	Formats []format.Format `json:"formats,omitempty"`
 	// Bytes limits keys and values together, and Count the records. The first record passes anyway.
 	Bytes int `json:"bytes"`
 	Count int `json:"count"`
 	// Room and Wait are set for each attempt.
-	Room room          `json:"room"`
+	Room memoryClass   `json:"room"`
 	Wait time.Duration `json:"wait_ns,omitempty"`
 }
 
@@ -276,19 +276,21 @@ func (s *Service) Poll(ctx context.Context, c Call, timeout time.Duration) (Answ
 	return s.await(ctx, &c.Who, &c.Want, timeout, func() (Answer, error) { return s.Do(ctx, &c) })
 }
 
-// Read returns the records at a place, like Poll but without an instance. It moves the place behind
-// them.
-func (s *Service) Read(ctx context.Context, kafka *client.Client, at *client.Place, committed bool, want Want, timeout time.Duration) (Answer, error) {
-	p := &partition{Place: *at, confirmed: at.Position}
+// Read returns the records at a position, like Poll but without an instance. It moves the position
+// behind them.
+func (s *Service) Read(ctx context.Context, kafka *client.Client, at *client.PartitionPosition, committed bool, want PollOptions,
+	timeout time.Duration,
+) (Answer, error) {
+	p := &partition{PartitionPosition: *at, confirmed: at.Position}
 	in := &instance{s: s, kafka: kafka, options: options{format: want.Formats[0], committed: committed}, partitions: []*partition{p}}
-	defer func() { *at = p.Place }()
+	defer func() { *at = p.PartitionPosition }()
 	return s.await(ctx, &kafka.Who, &want, timeout, func() (Answer, error) { return in.read(ctx, want) })
 }
 
 // await makes attempts until one has records. Each attempt reserves its memory first. One that
 // waits gets so little room that it needs none, so idle clients keep no memory from others.
-func (s *Service) await(ctx context.Context, who *auth.Client, want *Want, timeout time.Duration, attempt func() (Answer, error)) (Answer, error) {
-	want.Room, want.Wait = normalRoom, 0
+func (s *Service) await(ctx context.Context, who *auth.Client, want *PollOptions, timeout time.Duration, attempt func() (Answer, error)) (Answer, error) {
+	want.Room, want.Wait = normalMemory, 0
 	for began := time.Now(); ; {
 		memory, err := s.cfg.Memory.Reserve(ctx, who, want.Room.memory())
 		if err != nil {
@@ -312,7 +314,7 @@ func (s *Service) await(ctx context.Context, who *auth.Client, want *Want, timeo
 			want.Room, want.Wait = want.Room+1, 0
 			continue
 		}
-		if a.Throttled || want.Room == smallRoom && !a.Moved {
+		if a.Throttled || want.Room == smallMemory && !a.Moved {
 			_ = loop.Sleep(ctx, min(time.Until(next), time.Until(end))) // ctx is checked below
 		}
 		if !time.Now().Before(end) || ctx.Err() != nil || s.done.Err() != nil {
@@ -322,11 +324,11 @@ func (s *Service) await(ctx context.Context, who *auth.Client, want *Want, timeo
 		switch {
 		case a.Throttled:
 			// An attempt with too little room would use up the quota again, and return nothing.
-			want.Room, want.Wait = max(want.Room, normalRoom), 0
+			want.Room, want.Wait = max(want.Room, normalMemory), 0
 		case a.Moved:
-			want.Room, want.Wait = normalRoom, 0
+			want.Room, want.Wait = normalMemory, 0
 		default:
-			want.Room, want.Wait = smallRoom, min(time.Until(end), waitMax)
+			want.Room, want.Wait = smallMemory, min(time.Until(end), waitMax)
 		}
 	}
 }

@@ -100,7 +100,7 @@ func TestLostCallIsNotRepeated(t *testing.T) {
 // than an attempt has that waits.
 func TestPollOverItsQuotaGetsLargeRecords(t *testing.T) {
 	w := newWorld(t)
-	want, throttled, attempts := new(Want), true, 0
+	want, throttled, attempts := new(PollOptions), true, 0
 	a, err := w.services[1].await(t.Context(), &w.name.Who, want, time.Minute, func() (Answer, error) {
 		if attempts++; attempts > 4 {
 			return Answer{}, errors.New("the poll makes no progress")
@@ -108,7 +108,7 @@ func TestPollOverItsQuotaGetsLargeRecords(t *testing.T) {
 		if throttled = !throttled; !throttled {
 			return Answer{Throttled: true}, nil
 		}
-		if want.Room == smallRoom {
+		if want.Room == smallMemory {
 			return Answer{Larger: true}, nil
 		}
 		return Answer{Records: 1}, nil

@@ -66,7 +66,7 @@ func (f *followedLog) Lag(id record.PartitionID) time.Duration { return f.source
 
 // restored tells the leaders that incarnation 3 has 12 records in common with incarnation 2.
 func (f *followedLog) restored(l *Leaders) {
-	l.epochs.lineage.Store(&lineage{incarnation: 3, previous: 2, shared: map[uint32]map[record.PartitionID]restore.Shared{2: {f.id: {End: 12}}}})
+	l.epochs.lineage.Store(&lineage{incarnation: 3, previous: 2, shared: map[uint32]map[record.PartitionID]restore.CommonPrefix{2: {f.id: {End: 12}}}})
 }
 
 func (f *followedLog) log(l *Leaders) *Log {

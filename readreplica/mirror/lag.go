@@ -60,16 +60,16 @@ func (m *Mirror) eachLag(fn func(topic string, partition int32, lag time.Duratio
 	}
 }
 
-// behind are the partitions of a read replica that are behind their source.
-type behind struct {
+// lagSummary are the partitions of a read replica that are behind their source.
+type lagSummary struct {
 	partitions int
 	topic      string // of the one with the longest lag
 	partition  int32
 	lag        time.Duration
 }
 
-func (m *Mirror) behind() behind {
-	var b behind
+func (m *Mirror) behind() lagSummary {
+	var b lagSummary
 	m.eachLag(func(topic string, partition int32, lag time.Duration) {
 		if lag < behindAfter {
 			return
@@ -84,7 +84,7 @@ func (m *Mirror) behind() behind {
 
 // problem says what is wrong while partitions are behind; err is that of the last look at the
 // bucket.
-func (b behind) problem(err error) []problem.Problem {
+func (b lagSummary) problem(err error) []problem.Problem {
 	if b.partitions == 0 {
 		return nil
 	}
@@ -116,7 +116,7 @@ type lagWatch struct {
 }
 
 // step is called after each look at the bucket, with the look's error.
-func (w *lagWatch) step(log *slog.Logger, now time.Time, b behind, err error) {
+func (w *lagWatch) step(log *slog.Logger, now time.Time, b lagSummary, err error) {
 	w.err.Store(&err)
 	switch {
 	case b.partitions == 0:

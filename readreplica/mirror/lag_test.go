@@ -16,7 +16,7 @@ func TestReplicaThatIsBehindSaysSo(t *testing.T) {
 	log := slog.New(slog.NewTextHandler(&out, nil))
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	var w lagWatch
-	lines := func(seconds int, b behind, err error) string {
+	lines := func(seconds int, b lagSummary, err error) string {
 		out.Reset()
 		for range seconds {
 			now = now.Add(time.Second)
@@ -24,8 +24,8 @@ func TestReplicaThatIsBehindSaysSo(t *testing.T) {
 		}
 		return out.String()
 	}
-	late := behind{partitions: 3, topic: "orders", partition: 7, lag: 90 * time.Second}
-	if s := lines(60, behind{}, nil); s != "" {
+	late := lagSummary{partitions: 3, topic: "orders", partition: 7, lag: 90 * time.Second}
+	if s := lines(60, lagSummary{}, nil); s != "" {
 		t.Errorf("a replica that is not behind says %s", s)
 	}
 	s := lines(60, late, errors.New("disk is full"))
@@ -35,13 +35,13 @@ func TestReplicaThatIsBehindSaysSo(t *testing.T) {
 	if p := late.problem(errors.New("disk is full")); len(p) != 1 || !strings.Contains(p[0].Cause, "3 partitions, in orders-7 by 1m30s: disk is full") {
 		t.Errorf("the cluster's status says %+v", p)
 	}
-	if p := (behind{}).problem(nil); len(p) > 0 {
+	if p := (lagSummary{}).problem(nil); len(p) > 0 {
 		t.Errorf("the cluster's status says %+v of a replica that is not behind", p)
 	}
 	if s := lines(1200, late, nil); strings.Count(s, "\n") != 2 {
 		t.Errorf("in 20 minutes more it says %s", s)
 	}
-	if s := lines(60, behind{}, nil); strings.Count(s, "\n") != 1 || !strings.Contains(s, "caught up") {
+	if s := lines(60, lagSummary{}, nil); strings.Count(s, "\n") != 1 || !strings.Contains(s, "caught up") {
 		t.Errorf("a replica that caught up says %s", s)
 	}
 }

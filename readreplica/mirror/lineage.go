@@ -26,7 +26,7 @@ const lineageMax = 16
 type lineage struct {
 	incarnation uint32
 	// shared lacks the incarnations that are incomplete, or whose forks are not in the bucket.
-	shared map[uint32]map[record.PartitionID]restore.Shared
+	shared map[uint32]map[record.PartitionID]restore.CommonPrefix
 	// previous is the newest incarnation in shared, 0 if there is none.
 	previous uint32
 }
@@ -34,7 +34,7 @@ type lineage struct {
 // readLineage is readreplica.Config.Switching. So the lineage is known before a client sees a new
 // log.
 func (m *Mirror) readLineage(ctx context.Context, l manifest.Layout) error {
-	next := &lineage{incarnation: l.Incarnation, shared: map[uint32]map[record.PartitionID]restore.Shared{}}
+	next := &lineage{incarnation: l.Incarnation, shared: map[uint32]map[record.PartitionID]restore.CommonPrefix{}}
 	for older := max(l.Incarnation, lineageMax+1) - lineageMax; older < l.Incarnation; older++ {
 		shared, err := restore.SharedLogs(ctx, m.cfg.Source.Store, l, older)
 		if err != nil {

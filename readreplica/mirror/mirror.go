@@ -31,7 +31,7 @@ type Config struct {
 	// Source says where the source's records are, and which memory and disk may have them. Open sets
 	// Topics, Switching, Requests and Now.
 	Source readreplica.Config
-	Topics Choice
+	Topics TopicFilter
 	// GroupsBytesMax limits the memory for the offsets of the source's groups.
 	GroupsBytesMax int64
 	// Session returns the session of a broker that is up. That may be this broker.

@@ -33,7 +33,7 @@ func (s *Settings) Validate() error {
 	var f setting.Faults
 	_, err := s.SourceID()
 	f.When(err != nil, "replica-of: %q: want a cluster id of 22 characters, as 'tidewater replica' lists them", s.ReplicaOf)
-	f.Of("replica-topics", Choice(s.ReplicaTopics).Validate())
+	f.Of("replica-topics", TopicFilter(s.ReplicaTopics).Validate())
 	f.When(len(s.ReplicaTopics) > 0 && !s.Replica, "replica-topics: only a read replica follows topics: remove this setting, or run 'tidewater replica'")
 	return f.Err()
 }

@@ -25,14 +25,14 @@ import (
 // ago, and a leader that is further behind lets the consumer wait (Log.Read).
 
 const (
-	// sightEvery is the shortest time between two sights that wait for rangeMargin.
-	sightEvery = time.Second
+	// sourceProgressEvery is the shortest time between two sights that wait for rangeMargin.
+	sourceProgressEvery = time.Second
 	// offsetsReadBytes is the size of one read of the source's __consumer_offsets.
 	offsetsReadBytes = 1 << 20
 )
 
-// sight is how far this broker had read the source at one time. It does not change.
-type sight struct {
+// sourceProgress is how far this broker had read the source at one time. It does not change.
+type sourceProgress struct {
 	at          time.Time
 	incarnation uint32
 	offsets     readreplica.Topic                    // zero if the source has no groups
@@ -42,7 +42,7 @@ type sight struct {
 
 // offsetsLog is one partition of the source's __consumer_offsets.
 type offsetsLog struct {
-	table   *group.Foreign
+	table   *group.ForeignOffsets
 	next    record.Offset
 	skipped bool // the log start has passed next, and table may have deleted offsets
 	loaded  bool // guarded by sourceGroups.mu
@@ -54,23 +54,23 @@ type sourceGroups struct {
 	view   func() *cluster.View // of this cluster
 	theirs func() *cluster.View // of the source
 	keeps  func(topic string) bool
-	room   group.ForeignRoom
+	room   group.ForeignBudget
 
-	mu     sync.Mutex // guards what follows
-	sights []*sight   // the first one is in use, the others are too new
-	read   *sight     // the one that logs follow; nil before the first
+	mu     sync.Mutex        // guards what follows
+	sights []*sourceProgress // the first one is in use, the others are too new
+	read   *sourceProgress   // the one that logs follow; nil before the first
 	logs   []*offsetsLog
 	err    error // of the last step
 }
 
 // see adds a sight, which is used after the time wait. The first one of an incarnation is used at
 // once.
-func (s *sourceGroups) see(next *sight, wait time.Duration) {
+func (s *sourceGroups) see(next *sourceProgress, wait time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if n := len(s.sights); n == 0 || wait == 0 || s.sights[0].incarnation != next.incarnation {
-		s.sights = []*sight{next}
-	} else if next.at.Sub(s.sights[n-1].at) >= sightEvery {
+		s.sights = []*sourceProgress{next}
+	} else if next.at.Sub(s.sights[n-1].at) >= sourceProgressEvery {
 		s.sights = append(s.sights, next)
 	}
 	for len(s.sights) > 1 && next.at.Sub(s.sights[1].at) >= wait {
@@ -93,7 +93,7 @@ func (s *sourceGroups) step(ctx context.Context) error {
 		s.logs = nil
 		s.room.Refused.Store(0)
 		for range to.offsets.Partitions {
-			table := group.NewForeign(&s.room, s.keeps)
+			table := group.NewForeignOffsets(&s.room, s.keeps)
 			table.LostFrom = s.lostFrom
 			s.logs = append(s.logs, &offsetsLog{table: table})
 		}
@@ -185,7 +185,7 @@ func (l *offsetsLog) follow(ctx context.Context, log logReader, ends logio.Offse
 }
 
 // of returns the offsets of a group in the topics that this cluster follows.
-func (s *sourceGroups) of(name string) group.Inheritance {
+func (s *sourceGroups) of(name string) group.InheritedOffsets {
 	s.mu.Lock()
 	read, log := s.read, (*offsetsLog)(nil)
 	if len(s.logs) > 0 {
@@ -194,10 +194,10 @@ func (s *sourceGroups) of(name string) group.Inheritance {
 	waits := read == nil || log != nil && !log.loaded
 	s.mu.Unlock()
 	if waits || log == nil {
-		return group.Inheritance{Incomplete: waits}
+		return group.InheritedOffsets{Incomplete: waits}
 	}
 	offsets, complete := log.table.Of(name)
-	out, v := group.Inheritance{Incomplete: !complete}, s.view()
+	out, v := group.InheritedOffsets{Incomplete: !complete}, s.view()
 	for _, o := range offsets {
 		t := v.TopicByName(o.Topic)
 		if t == nil || !t.Followed() || int(o.Partition) >= len(t.Partitions) {
@@ -234,13 +234,13 @@ func (s *sourceGroups) problems() (list []problem.Problem) {
 	return list
 }
 
-// sightOf returns how far the source is read, nil while its topics are not known. failed says that
-// the last read of the bucket had an error.
-func sightOf(source *readreplica.Cluster, failed bool) *sight {
+// sourceProgressOf returns how far the source is read, nil while its topics are not known. failed
+// says that the last read of the bucket had an error.
+func sourceProgressOf(source *readreplica.Cluster, failed bool) *sourceProgress {
 	if failed && len(source.Topics()) == 0 {
 		return nil
 	}
-	next := &sight{at: time.Now(), incarnation: source.Incarnation(), logs: map[record.PartitionID]logio.Offsets{}, behind: map[int32]bool{}}
+	next := &sourceProgress{at: time.Now(), incarnation: source.Incarnation(), logs: map[record.PartitionID]logio.Offsets{}, behind: map[int32]bool{}}
 	for _, t := range source.Topics() {
 		if t.Name == cluster.ConsumerOffsetsTopic {
 			next.offsets = t
@@ -265,7 +265,7 @@ func (m *Mirror) look(failed bool) {
 	if len(m.cfg.Controller.View().Brokers()) <= 1 {
 		wait = 0
 	}
-	if next := sightOf(m.source, failed); next != nil {
+	if next := sourceProgressOf(m.source, failed); next != nil {
 		m.groups.see(next, wait)
 	}
 }
@@ -274,4 +274,4 @@ func (m *Mirror) look(failed bool) {
 func (m *Mirror) FollowGroups(ctx context.Context) error { return m.groups.step(ctx) }
 
 // Inherited implements group.Config.Inherited.
-func (m *Mirror) Inherited(name string) group.Inheritance { return m.groups.of(name) }
+func (m *Mirror) Inherited(name string) group.InheritedOffsets { return m.groups.of(name) }

@@ -41,7 +41,7 @@ func (l *commitLog) Read(_ context.Context, r logio.ReadRequest) (logio.ReadResu
 // that the reader drops the offsets whose tombstones it has missed, and reads no further than told.
 func TestSourceOffsetsFollowTheLogStart(t *testing.T) {
 	var log commitLog
-	l := offsetsLog{table: group.NewForeign(&group.ForeignRoom{BytesMax: 1 << 20}, Choice{}.Has)}
+	l := offsetsLog{table: group.NewForeignOffsets(&group.ForeignBudget{BytesMax: 1 << 20}, TopicFilter{}.Has)}
 	want := func(start, end record.Offset, want string) {
 		t.Helper()
 		err, got := l.follow(t.Context(), &log, logio.Offsets{LogStart: start, HighWatermark: end}), ""
@@ -66,13 +66,13 @@ func TestSourceOffsetsFollowTheLogStart(t *testing.T) {
 func TestSightsWaitForTheOtherBrokers(t *testing.T) {
 	var s sourceGroups
 	start := time.Now()
-	for now := time.Duration(0); now < time.Minute; now += sightEvery / 4 {
-		s.see(&sight{at: start.Add(now)}, rangeMargin)
-		if age := now - s.sights[0].at.Sub(start); age < min(now, rangeMargin) || age > rangeMargin+sightEvery || len(s.sights) > 8 {
+	for now := time.Duration(0); now < time.Minute; now += sourceProgressEvery / 4 {
+		s.see(&sourceProgress{at: start.Add(now)}, rangeMargin)
+		if age := now - s.sights[0].at.Sub(start); age < min(now, rangeMargin) || age > rangeMargin+sourceProgressEvery || len(s.sights) > 8 {
 			t.Fatalf("after %s, the sight in use is %s old, and one of %d", now, age, len(s.sights))
 		}
 	}
-	if s.see(&sight{at: start.Add(time.Minute), incarnation: 2}, rangeMargin); s.sights[0].incarnation != 2 {
+	if s.see(&sourceProgress{at: start.Add(time.Minute), incarnation: 2}, rangeMargin); s.sights[0].incarnation != 2 {
 		t.Error("the offsets of an old incarnation are in use")
 	}
 }
@@ -101,7 +101,7 @@ func TestUnreadLogIsNotInASight(t *testing.T) {
 		if down = want == 0; !down {
 			c.Clock = c.Clock.Add(time.Minute)
 		}
-		if got := sightOf(source, source.RunOnce(t.Context()) != nil); len(got.logs) != want {
+		if got := sourceProgressOf(source, source.RunOnce(t.Context()) != nil); len(got.logs) != want {
 			t.Errorf("read %d: the sight has %v", i, got.logs)
 		}
 	}
@@ -127,9 +127,9 @@ func TestGroupsWaitForTheTailObjects(t *testing.T) {
 		Topics: func([]byte) ([]readreplica.Topic, error) {
 			return []readreplica.Topic{{Name: c.Topic, ID: c.ID, Partitions: 1}}, nil
 		}})
-	s := sourceGroups{source: source, keeps: Choice{}.Has, view: func() *cluster.View { return nil }, room: group.ForeignRoom{BytesMax: 1 << 20}}
+	s := sourceGroups{source: source, keeps: TopicFilter{}.Has, view: func() *cluster.View { return nil }, room: group.ForeignBudget{BytesMax: 1 << 20}}
 	for _, waits := range []bool{true, false} {
-		s.see(sightOf(source, source.RunOnce(t.Context()) != nil), 0)
+		s.see(sourceProgressOf(source, source.RunOnce(t.Context()) != nil), 0)
 		if err := s.step(t.Context()); err != nil {
 			t.Fatal(err)
 		}

@@ -25,12 +25,12 @@ const (
 	compareEvery = time.Second
 )
 
-// Choice names the topics that a read replica follows, as names or patterns of path.Match. An empty
-// choice is the whole source.
-type Choice []string
+// TopicFilter names the topics that a read replica follows, as names or patterns of path.Match. An
+// empty choice is the whole source.
+type TopicFilter []string
 
 // Validate returns an error for the first invalid pattern.
-func (c Choice) Validate() error {
+func (c TopicFilter) Validate() error {
 	for _, pattern := range c {
 		if _, err := path.Match(pattern, ""); err != nil || pattern == "" {
 			return fmt.Errorf("%q: want a topic's name, or a pattern such as orders-*", pattern)
@@ -40,7 +40,7 @@ func (c Choice) Validate() error {
 }
 
 // Has reports whether a topic is chosen.
-func (c Choice) Has(topic string) bool {
+func (c TopicFilter) Has(topic string) bool {
 	return len(c) == 0 || topic == schemasTopic || slices.ContainsFunc(c, func(pattern string) bool {
 		matches, _ := path.Match(pattern, topic) // Validate has checked the pattern
 		return matches
@@ -48,7 +48,7 @@ func (c Choice) Has(topic string) bool {
 }
 
 // of returns the chosen topics whose records are in the bucket. v is the source's metadata.
-func (c Choice) of(v *cluster.View) (out []readreplica.Topic) {
+func (c TopicFilter) of(v *cluster.View) (out []readreplica.Topic) {
 	for _, t := range bucket.Topics(v) {
 		if !cluster.InternalTopic(t.Name) && c.Has(t.Name) {
 			out = append(out, readreplica.Topic{Name: t.Name, ID: t.ID, Partitions: t.Partitions})

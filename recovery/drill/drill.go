@@ -83,7 +83,7 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 		d.report.fail(check.Finding{Problem: Incomplete,
 			Detail: fmt.Sprintf("the drill tried %d writes to the bucket, which were refused; please report this as a bug", usage.Writes)})
 	}
-	d.report.Used = Used{ReadBytes: usage.Bytes, Requests: usage.Requests, MemoryBytes: w.memoryBytes, DiskBytes: w.diskBytes}
+	d.report.Used = ResourceUsage{ReadBytes: usage.Bytes, Requests: usage.Requests, MemoryBytes: w.memoryBytes, DiskBytes: w.diskBytes}
 	d.report.Finished = time.Now().UTC()
 	d.report.Passed = d.report.FailureCount == 0
 	return d.report, nil

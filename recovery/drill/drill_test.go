@@ -21,7 +21,7 @@ func lossyReport() *Report {
 	r.Cluster, r.Recovery = "yTvQvU9UQjawQpEr7MIlKQ", &Recovery{Seconds: 1.5}
 	r.addRestore(&offline.RestoreReport{
 		NewestTail: now.Add(-7 * time.Second), Empty: []string{"audit"}, NewPasswords: []string{"<script>"},
-		LeftOut: []offline.LeftOut{{Topic: "orders", Partition: 1, End: 10, Behind: 20}},
+		LeftOut: []offline.OmittedRange{{Topic: "orders", Partition: 1, End: 10, Behind: 20}},
 		Cut:     []offline.CutTransaction{{Topic: "orders", Partition: 3, ProducerID: 1005, First: 4, Missing: 9}},
 		Late:    []offline.LateBroker{{Node: 2, Wrote: now.Add(-time.Hour)}},
 	}, time.Second)

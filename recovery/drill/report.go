@@ -36,15 +36,15 @@ type Report struct {
 	// Incarnation is that of the live cluster.
 	Incarnation uint32 `json:"incarnation"`
 	// Recovery is nil if the restored cluster did not come to serve.
-	Recovery *Recovery `json:"recovery"`
-	Loss     Loss      `json:"loss"`
-	Verified Verified  `json:"verified"`
-	Topics   []*Topic  `json:"topics"`
+	Recovery *Recovery   `json:"recovery"`
+	Loss     Loss        `json:"loss"`
+	Verified VerifyStats `json:"verified"`
+	Topics   []*Topic    `json:"topics"`
 	// Failures are the first failuresMax of FailureCount.
 	Failures     []check.Finding `json:"failures"`
 	FailureCount int             `json:"failure_count"`
 	Limits       Limits          `json:"limits"`
-	Used         Used            `json:"used"`
+	Used         ResourceUsage   `json:"used"`
 }
 
 // Recovery is how long the cluster took to come back.
@@ -78,8 +78,8 @@ type Loss struct {
 	Notes []string `json:"notes"`
 }
 
-// Verified is what the drill has read.
-type Verified struct {
+// VerifyStats is what the drill has read.
+type VerifyStats struct {
 	// Samples is the number of places read in each partition, 0 if all records were read.
 	Samples      int   `json:"samples"`
 	Records      int64 `json:"records"`
@@ -105,8 +105,8 @@ type Topic struct {
 	Newest time.Time `json:"newest_record,omitzero"`
 }
 
-// Used is what the drill needed. Memory and disk are the highest measurements.
-type Used struct {
+// ResourceUsage is what the drill needed. Memory and disk are the highest measurements.
+type ResourceUsage struct {
 	MemoryBytes int64 `json:"memory_bytes"`
 	DiskBytes   int64 `json:"disk_bytes"`
 	ReadBytes   int64 `json:"read_bytes"`

@@ -10,7 +10,7 @@
 //	spread.go     lets the other brokers join the promoted one, and gives them replicas
 //	replay/       produces the records that a failback has saved
 //
-// Promotion.Run and Gathering.Step are loops of the server. The other methods of Promotion may be
-// called at the same time. Nothing here survives a crash: the next start reads offline.Promotion
-// from the data directory.
+// Promotion.Run and ClusterExpansion.Step are loops of the server. The other methods of Promotion
+// may be called at the same time. Nothing here survives a crash: the next start reads
+// offline.Promotion from the data directory.
 package failover

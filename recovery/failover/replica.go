@@ -22,7 +22,7 @@ type Replica struct {
 	DataDir string
 	// Cluster is the id of the replica's own cluster, and Topics are those that it follows.
 	Cluster string
-	Topics  mirror.Choice
+	Topics  mirror.TopicFilter
 	Member  *membership.Member
 	Roles   *Roles // nil in a cluster of one
 	Groups  *Groups

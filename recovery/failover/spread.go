@@ -26,9 +26,10 @@ const (
 	replicasDefault = 3
 )
 
-// Gathering lets the other brokers of a promoted read replica join the promoted one, and gives them
-// replicas. It ends after SpreadFor at the latest. After a crash, the next start continues.
-type Gathering struct {
+// ClusterExpansion lets the other brokers of a promoted read replica join the promoted one, and
+// gives them replicas. It ends after SpreadFor at the latest. After a crash, the next start
+// continues.
+type ClusterExpansion struct {
 	Promotion *offline.Promotion // as it is in DataDir
 	DataDir   string
 	Member    *membership.Member
@@ -42,7 +43,7 @@ type Gathering struct {
 }
 
 // Step begins the moves that are possible, and reports whether it need not be called again.
-func (g *Gathering) Step(ctx context.Context) (ended bool, _ error) {
+func (g *ClusterExpansion) Step(ctx context.Context) (ended bool, _ error) {
 	p, controller := g.Promotion, g.Member.Controller
 	if !g.published {
 		join := offline.Join{Replica: p.Replica, Addr: g.Member.Addr(), Report: p.Report}

@@ -40,7 +40,7 @@ type Origin struct {
 	// Promotion is the promote that made the broker's cluster, nil for none. Joins is set, too, if
 	// that promote ran on another broker of the read replica.
 	Promotion *offline.Promotion
-	Joins     *membership.Promoted
+	Joins     *membership.PromotedCluster
 	// JoinOnly is why the broker must not found a cluster, nil if it may.
 	JoinOnly error
 	// CheckFounding, if not nil, may refuse a new cluster at the moment of its founding.
@@ -108,7 +108,7 @@ func (s Start) switchDirectory() (o Origin, err error) {
 		var join *offline.Join
 		if join, err = offline.SwitchToJoin(s.DataDir); join != nil {
 			o.Promotion = &offline.Promotion{Report: join.Report}
-			o.Joins = &membership.Promoted{Cluster: join.Report.Restore.ClusterID, Addr: join.Addr}
+			o.Joins = &membership.PromotedCluster{Cluster: join.Report.Restore.ClusterID, Addr: join.Addr}
 		}
 	}
 	switch {

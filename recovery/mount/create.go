@@ -71,7 +71,7 @@ var errReserved = fmt.Errorf("the topics of groups, transactions and schemas bel
 // startObject is the object at manifest.Dir.Start.
 type startObject struct {
 	Version int `json:"version"`
-	// State is the JSON of a partition.Restored, and CRC its checksum.
+	// State is the JSON of a partition.RestoredState, and CRC its checksum.
 	State json.RawMessage `json:"state"`
 	CRC   uint32          `json:"crc"`
 }
@@ -138,14 +138,14 @@ type StartReader struct {
 
 // StartsIn returns replicas.Config.Mounted for a broker that runs until ctx ends. b is nil if it
 // has no bucket.
-func StartsIn(ctx context.Context, b *bucket.Bucket) func(topic string, id record.PartitionID) (*partition.Restored, error) {
+func StartsIn(ctx context.Context, b *bucket.Bucket) func(topic string, id record.PartitionID) (*partition.RestoredState, error) {
 	if b == nil {
-		return func(string, record.PartitionID) (*partition.Restored, error) {
+		return func(string, record.PartitionID) (*partition.RestoredState, error) {
 			return nil, errors.New("its records are in the bucket: set --bucket")
 		}
 	}
 	starts := &StartReader{Store: b.Store(), Layout: b.Layout()}
-	return func(topic string, id record.PartitionID) (*partition.Restored, error) {
+	return func(topic string, id record.PartitionID) (*partition.RestoredState, error) {
 		return starts.Read(ctx, topic, id)
 	}
 }
@@ -155,7 +155,7 @@ func StartsIn(ctx context.Context, b *bucket.Bucket) func(topic string, id recor
 const startTimeout, startPause = 5 * time.Second, 5 * time.Second
 
 // Read returns the start of a partition.
-func (s *StartReader) Read(ctx context.Context, topic string, id record.PartitionID) (*partition.Restored, error) {
+func (s *StartReader) Read(ctx context.Context, topic string, id record.PartitionID) (*partition.RestoredState, error) {
 	if time.Since(time.Unix(0, s.failed.Load())) < startPause {
 		return nil, fmt.Errorf("read the start of a mounted partition: %w", objstore.ErrUnavailable)
 	}
@@ -169,7 +169,7 @@ func (s *StartReader) Read(ctx context.Context, topic string, id record.Partitio
 		}
 		return nil, fmt.Errorf("read the start of a mounted partition: %w", err)
 	}
-	var first partition.Restored
+	var first partition.RestoredState
 	if manifest.CRC(object.State) != object.CRC || json.Unmarshal(object.State, &first) != nil {
 		return nil, fmt.Errorf("read %s: %w", key, manifest.ErrCorrupt)
 	}

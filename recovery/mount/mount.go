@@ -18,8 +18,8 @@ import (
 	"tidewater/tiering/restore"
 )
 
-// Offer is an unmounted topic, as the object at manifest.Layout.Offer describes it.
-type Offer struct {
+// TopicOffer is an unmounted topic, as the object at manifest.Layout.Offer describes it.
+type TopicOffer struct {
 	Version     int               `json:"version"`
 	Cluster     string            `json:"cluster"`
 	Incarnation uint32            `json:"incarnation"`
@@ -35,7 +35,7 @@ type Offer struct {
 }
 
 // summary returns the offer without its large parts.
-func (o Offer) summary() Offer {
+func (o TopicOffer) summary() TopicOffer {
 	o.Configs, o.Groups, o.Schemas = nil, nil, nil
 	return o
 }
@@ -86,12 +86,12 @@ func (j *job) folders(ctx context.Context) (open []string, err error) {
 }
 
 // list returns the topics that can be mounted.
-func (j *job) list(ctx context.Context) ([]Offer, error) {
+func (j *job) list(ctx context.Context) ([]TopicOffer, error) {
 	folders, err := j.folders(ctx)
 	if err != nil {
 		return nil, err
 	}
-	offers := make([]Offer, len(folders))
+	offers := make([]TopicOffer, len(folders))
 	for i, folder := range folders {
 		if err := getJSON(ctx, j.cfg.Store, folder+offerName, &offers[i]); err != nil {
 			return nil, err
@@ -103,13 +103,13 @@ func (j *job) list(ctx context.Context) ([]Offer, error) {
 
 // named returns the folders whose topic has the name or the id of the request. It reads the offer
 // of the last one into o.
-func (j *job) named(ctx context.Context, folders []string, o *Offer) (found []string, _ error) {
+func (j *job) named(ctx context.Context, folders []string, o *TopicOffer) (found []string, _ error) {
 	for _, f := range folders {
 		byID := strings.HasSuffix(f, "~"+j.Topic+"/")
 		if !byID && !strings.Contains(f, "/"+manifest.FolderTopic(j.Topic)+"~") {
 			continue
 		}
-		var offer Offer
+		var offer TopicOffer
 		if err := getJSON(ctx, j.cfg.Store, f+offerName, &offer); err != nil {
 			return nil, err
 		}
@@ -127,7 +127,7 @@ func (j *job) find(ctx context.Context) (from *sourceTopic, folder string, err e
 	if err != nil {
 		return nil, "", err
 	}
-	var o Offer
+	var o TopicOffer
 	folders, err = j.named(ctx, folders, &o)
 	if err != nil {
 		return nil, "", err

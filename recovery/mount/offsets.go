@@ -157,7 +157,7 @@ func some[T any](items []T) string {
 
 // pastOffsets returns the offsets that the groups had in a restored topic. last is the result of
 // moment, and logs are those of the new topic.
-func (j *job) pastOffsets(ctx context.Context, at *restore.Moment, v *cluster.View, last *manifest.Point, logs []Log) (group.TopicOffsets, error) {
+func (j *job) pastOffsets(ctx context.Context, at *restore.PointInTime, v *cluster.View, last *manifest.Point, logs []Log) (group.TopicOffsets, error) {
 	if j.cfg.Groups == nil {
 		return nil, nil
 	}
@@ -165,7 +165,7 @@ func (j *job) pastOffsets(ctx context.Context, at *restore.Moment, v *cluster.Vi
 	found, err := j.readOffsets(ctx, at, v, last)
 	if errors.Is(err, errShortened) {
 		// The last restore point that has the topic still names the records from before its deletion.
-		found, err = j.readOffsets(ctx, &restore.Moment{Source: at.Source, Metadata: at.Metadata, Point: last}, v, nil)
+		found, err = j.readOffsets(ctx, &restore.PointInTime{Source: at.Source, Metadata: at.Metadata, Point: last}, v, nil)
 	}
 	if err != nil {
 		return nil, err
@@ -188,7 +188,7 @@ var errShortened = errors.New("the log of offsets was shortened since the deleti
 
 // readOffsets replays __consumer_offsets up to a moment. The deletion of a topic also deletes its
 // offsets. So for a deleted topic, no deletion counts after last, its last restore point.
-func (j *job) readOffsets(ctx context.Context, at *restore.Moment, v *cluster.View, last *manifest.Point) (group.TopicOffsets, error) {
+func (j *job) readOffsets(ctx context.Context, at *restore.PointInTime, v *cluster.View, last *manifest.Point) (group.TopicOffsets, error) {
 	t := v.TopicByName(cluster.ConsumerOffsetsTopic)
 	if t == nil {
 		return nil, nil
@@ -206,7 +206,7 @@ func (j *job) readOffsets(ctx context.Context, at *restore.Moment, v *cluster.Vi
 	if err != nil {
 		return nil, err
 	}
-	found, room := group.TopicOffsets{}, &group.ForeignRoom{BytesMax: offsetsBytesMax}
+	found, room := group.TopicOffsets{}, &group.ForeignBudget{BytesMax: offsetsBytesMax}
 	for _, p := range restored.Plan.Partitions[:len(t.Partitions)] {
 		keepFrom := record.Offset(math.MaxInt64)
 		if last != nil {
@@ -217,7 +217,7 @@ func (j *job) readOffsets(ctx context.Context, at *restore.Moment, v *cluster.Vi
 		if len(p.Missing) > 0 {
 			j.note("some groups may lack their offsets, or have older ones: the bucket no longer has all of %s-%d", t.Name, p.Dir.ID.Partition)
 		}
-		table := group.NewForeign(room, func(topic string) bool { return topic == j.Topic })
+		table := group.NewForeignOffsets(room, func(topic string) bool { return topic == j.Topic })
 		table.LostFrom = func(topic string, partition int32, epoch record.LeaderEpoch) (record.Offset, bool) {
 			if p := v.PartitionOf(record.PartitionID{Topic: v.TopicByName(topic).ID, Partition: partition}); p != nil {
 				return p.LostFrom(epoch)

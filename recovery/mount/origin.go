@@ -30,7 +30,7 @@ func (j *job) saveOrigin(ctx context.Context, o *manifest.Origin, from *sourceTo
 
 // saveRestoredOrigin is saveOrigin for a restore. The fork of its rehearsal says where the logs
 // end, and which transactions it has aborted.
-func (j *job) saveRestoredOrigin(ctx context.Context, from *sourceTopic, at *restore.Moment, spec cluster.TopicSpec) error {
+func (j *job) saveRestoredOrigin(ctx context.Context, from *sourceTopic, at *restore.PointInTime, spec cluster.TopicSpec) error {
 	shared, err := restore.SharedLogs(ctx, from.store, from.layout, at.Source.Incarnation)
 	if err != nil {
 		return err

@@ -111,9 +111,9 @@ func checkRecords(logs []Log) error {
 
 // moment returns the state of the cluster from which the topic is restored. last is the last
 // restore point of a deleted topic, if there is one.
-func (j *job) moment(ctx context.Context) (at *restore.Moment, last *manifest.Point, err error) {
+func (j *job) moment(ctx context.Context) (at *restore.PointInTime, last *manifest.Point, err error) {
 	if !j.At.IsZero() {
-		at, err = restore.FindMoment(ctx, j.cfg.Store, j.cfg.Layout, j.At)
+		at, err = restore.FindPointInTime(ctx, j.cfg.Store, j.cfg.Layout, j.At)
 		return at, nil, err
 	}
 	at, err = restore.FindLastWith(ctx, j.cfg.Store, j.cfg.Layout, func(blob []byte) (bool, error) {
@@ -132,7 +132,7 @@ func (j *job) moment(ctx context.Context) (at *restore.Moment, last *manifest.Po
 
 // rehearse restores the topic, with the state of transactions, into the overlay from.store. The
 // logs there end at the wanted time, and have no open transaction.
-func (j *job) rehearse(ctx context.Context, from *sourceTopic, at *restore.Moment, v *cluster.View,
+func (j *job) rehearse(ctx context.Context, from *sourceTopic, at *restore.PointInTime, v *cluster.View,
 	last map[record.PartitionID]manifest.Span,
 ) (r Result, err error) {
 	found, err := j.rehearseLogs(ctx, from.store, at, v, restore.Topic{Name: from.name, ID: from.id, Partitions: from.partitions})
@@ -159,7 +159,9 @@ func (j *job) rehearse(ctx context.Context, from *sourceTopic, at *restore.Momen
 }
 
 // rehearseLogs restores one topic, and the state of transactions, into an overlay of the bucket.
-func (j *job) rehearseLogs(ctx context.Context, overlay objstore.Store, at *restore.Moment, v *cluster.View, topic restore.Topic) (*restored.Cluster, error) {
+func (j *job) rehearseLogs(ctx context.Context, overlay objstore.Store, at *restore.PointInTime, v *cluster.View,
+	topic restore.Topic,
+) (*restored.Cluster, error) {
 	topics := []restore.Topic{topic}
 	if t := v.TopicByName(cluster.TransactionStateTopic); t != nil {
 		topics = append(topics, restore.Topic{Name: t.Name, ID: t.ID, Partitions: int32(len(t.Partitions))})

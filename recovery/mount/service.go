@@ -120,8 +120,8 @@ type Result struct {
 	Topic string `json:"topic,omitempty"`
 	Logs  []Log  `json:"logs,omitempty"`
 	// At is the time of the restore point.
-	At     time.Time `json:"at,omitzero"`
-	Offers []Offer   `json:"offers,omitempty"`
+	At     time.Time    `json:"at,omitzero"`
+	Offers []TopicOffer `json:"offers,omitempty"`
 	// Notes say which offsets and schemas have moved with the topic, and which have not.
 	Notes []string `json:"notes,omitempty"`
 }

@@ -44,7 +44,7 @@ func (j *job) unmount(ctx context.Context) (Result, error) {
 	if err != nil {
 		return Result{}, fmt.Errorf("the topic has left this cluster and its records are safe, but it cannot be mounted yet; run the command again: %w", err)
 	}
-	return Result{Topic: t.Name, Offers: []Offer{offer.summary()}}, nil
+	return Result{Topic: t.Name, Offers: []TopicOffer{offer.summary()}}, nil
 }
 
 var errNoTopic = fmt.Errorf("%w (see 'tidewater topic list', and 'tidewater topic mount' for unmounted topics)", cluster.ErrUnknownTopic)
@@ -288,9 +288,9 @@ func (j *job) withRetention(t *cluster.Topic) map[string]string {
 }
 
 // offer lets other clusters mount a released topic.
-func (j *job) offer(ctx context.Context, t *cluster.Topic) (Offer, error) {
+func (j *job) offer(ctx context.Context, t *cluster.Topic) (TopicOffer, error) {
 	store, l := j.cfg.Store, j.cfg.Layout
-	o := Offer{Version: formatVersion, Cluster: manifest.ClusterName(l.ClusterID), Incarnation: l.Incarnation, Topic: t.Name, TopicID: t.ID.String(),
+	o := TopicOffer{Version: formatVersion, Cluster: manifest.ClusterName(l.ClusterID), Incarnation: l.Incarnation, Topic: t.Name, TopicID: t.ID.String(),
 		Partitions: int32(len(t.Partitions)), Replicas: t.ReplicationFactor(), Configs: j.withRetention(t)}
 	// Until the metadata in the bucket lack the topic, a restore of this cluster would bring it back.
 	err := j.awaitSaved(ctx, func(v *cluster.View) bool { return v.Mount(t.ID).Released != nil || j.cfg.Fault.OfferUnsaved })

@@ -193,7 +193,7 @@ func (s *saver) save(ctx context.Context, topic string, r stoppedReplica, files 
 	id := r.group.ID
 	folder := datadir.PartitionFolder(topic, id)
 	who := segment.Identity{ClusterID: s.id.ClusterID, Incarnation: s.id.Incarnation, Partition: id}
-	log, err := partition.OpenStopped(r.fs, folder, who, r.group, r.shared)
+	log, err := partition.OpenOfflineLog(r.fs, folder, who, r.group, r.shared)
 	if err != nil {
 		return err
 	}
@@ -241,7 +241,7 @@ type transactionEnd struct {
 }
 
 // transactionEnds returns the markers of a log from an offset on, by producer id.
-func transactionEnds(log *partition.Stopped, from record.Offset) (map[int64][]transactionEnd, error) {
+func transactionEnds(log *partition.OfflineLog, from record.Offset) (map[int64][]transactionEnd, error) {
 	ends := map[int64][]transactionEnd{}
 	return ends, log.Scan(from, func(b record.Batch) error {
 		if !b.Control() || b.ProducerID() < 0 {

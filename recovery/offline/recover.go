@@ -70,7 +70,7 @@ type Recovery struct {
 	Report RecoverReport
 	cfg    RecoverConfig
 	plan   RecoveryPlan
-	locked *datadir.Locked
+	locked *datadir.LockedDirs
 }
 
 // Close releases the data directories.

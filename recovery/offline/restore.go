@@ -52,7 +52,7 @@ type RestoreReport struct {
 	// NewPasswords are users whose passwords are not in the bucket, or cannot be decrypted.
 	NewPasswords []string
 	// LeftOut are partitions that end at a gap in the bucket.
-	LeftOut []LeftOut
+	LeftOut []OmittedRange
 	// NotUploaded are records that the old cluster had acked, and that the bucket lacks.
 	NotUploaded []MissingRecords `json:",omitempty"`
 	// Damaged are topics that are set aside.
@@ -103,9 +103,9 @@ type LateBroker struct {
 	Partitions []string
 }
 
-// LeftOut says that the bucket has records of a partition from behind End up to Behind, and
+// OmittedRange says that the bucket has records of a partition from behind End up to Behind, and
 // not those that begin at End.
-type LeftOut struct {
+type OmittedRange struct {
 	Topic       string
 	Partition   int32
 	End, Behind record.Offset
@@ -419,7 +419,7 @@ func (r *restorer) report(c *restored.Cluster) (*RestoreReport, error) {
 	for _, p := range found.Partitions {
 		out.addLog(&p)
 		if p.Behind > 0 {
-			out.LeftOut = append(out.LeftOut, LeftOut{p.Dir.Topic, p.Dir.ID.Partition, p.End, p.Behind})
+			out.LeftOut = append(out.LeftOut, OmittedRange{p.Dir.Topic, p.Dir.ID.Partition, p.End, p.Behind})
 		}
 		if from := max(p.Fork, p.Behind); p.Acked > from {
 			out.NotUploaded = append(out.NotUploaded, MissingRecords{p.Dir.Topic, p.Dir.ID.Partition, manifest.Span{Start: from, End: p.Acked}})

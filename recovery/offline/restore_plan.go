@@ -24,11 +24,11 @@ const RestoreFile = "restore.json"
 // it from the start after the restore until every partition has begun. Methods that say so accept a
 // nil plan, which is that of a directory without a restore under way.
 type RestorePlan struct {
-	Version        int                 `json:"version"`
-	Metadata       []byte              `json:"metadata"` // cluster.View, with its secrets decrypted
-	NextProducerID int64               `json:"next_producer_id"`
-	Partitions     []RestoredPartition `json:"partitions"`
-	Floors         cluster.Floors      `json:"floors,omitzero"`
+	Version        int                       `json:"version"`
+	Metadata       []byte                    `json:"metadata"` // cluster.View, with its secrets decrypted
+	NextProducerID int64                     `json:"next_producer_id"`
+	Partitions     []RestoredPartition       `json:"partitions"`
+	Floors         cluster.IncarnationFloors `json:"floors,omitzero"`
 	// CopyBack are the topics that the broker restores by itself, as they were at the time At.
 	CopyBack []string  `json:"copy_back,omitempty"`
 	At       time.Time `json:"at,omitzero"`
@@ -37,7 +37,7 @@ type RestorePlan struct {
 	KeptOpen bool `json:"kept_open,omitempty"`
 
 	dir  string
-	byID map[record.PartitionID]*partition.Restored
+	byID map[record.PartitionID]*partition.RestoredState
 	// removed is set by Remove. Ends is called from other goroutines.
 	removed atomic.Bool
 }
@@ -45,7 +45,7 @@ type RestorePlan struct {
 // RestoredPartition is one partition of a RestorePlan.
 type RestoredPartition struct {
 	ID       record.PartitionID
-	Restored partition.Restored
+	Restored partition.RestoredState
 }
 
 const restoreVersion = 1
@@ -62,7 +62,7 @@ func (p *RestorePlan) Save(dir string) error {
 
 // LoadRestorePlan reads the plan of a restored data directory; nil if there is none.
 func LoadRestorePlan(dir string) (*RestorePlan, error) {
-	plan := &RestorePlan{dir: dir, byID: map[record.PartitionID]*partition.Restored{}}
+	plan := &RestorePlan{dir: dir, byID: map[record.PartitionID]*partition.RestoredState{}}
 	if found, err := readPlan(filepath.Join(dir, RestoreFile), restoreVersion, plan); !found {
 		return nil, err
 	}
@@ -85,7 +85,7 @@ func DropRestorePlan(dir string) error {
 
 // Partition returns what a partition begins with, nil for one that was not restored. The plan may
 // be nil.
-func (p *RestorePlan) Partition(id record.PartitionID) *partition.Restored {
+func (p *RestorePlan) Partition(id record.PartitionID) *partition.RestoredState {
 	if p == nil {
 		return nil
 	}

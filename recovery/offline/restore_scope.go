@@ -81,7 +81,7 @@ func (r *restorer) scope(ctx context.Context, newest manifest.Layout, c *restore
 	}
 	then := now
 	if !s.At.IsZero() {
-		if c.At, err = restore.FindMoment(ctx, r.store, newest, s.At); err != nil {
+		if c.At, err = restore.FindPointInTime(ctx, r.store, newest, s.At); err != nil {
 			return err
 		}
 		then, r.at = c.At.Metadata, time.UnixMilli(c.At.Point.Created)

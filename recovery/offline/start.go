@@ -46,8 +46,8 @@ func LoadPlans(dir string, known bool, log *slog.Logger) (_ *Plans, err error) {
 }
 
 // Past returns what the plans say about the broker's place in its cluster.
-func (p *Plans) Past() membership.Past {
-	past := membership.Past{Restoring: p.Restore != nil}
+func (p *Plans) Past() membership.OfflineDecision {
+	past := membership.OfflineDecision{Restoring: p.Restore != nil}
 	if p.recovery != nil {
 		past.Recovered = p.recovery.Membership
 	}

@@ -13,12 +13,12 @@ import (
 
 // Adopt makes the log in from the beginning of a new partition, and returns what its replicas begin
 // with. The log must have no open transaction. After an error Adopt can be called again.
-func Adopt(ctx context.Context, store objstore.Store, from manifest.Dir, to restore.Adoption, now func() time.Time) (*partition.Restored, error) {
+func Adopt(ctx context.Context, store objstore.Store, from manifest.Dir, to restore.Adoption, now func() time.Time) (*partition.RestoredState, error) {
 	cache, err := remote.OpenCache(remote.CacheConfig{})
 	if err != nil {
 		return nil, err
 	}
-	log, err := restore.OpenStored(ctx, store, from)
+	log, err := restore.OpenStoredLog(ctx, store, from)
 	if err != nil {
 		return nil, err
 	}
@@ -35,7 +35,7 @@ func Adopt(ctx context.Context, store objstore.Store, from manifest.Dir, to rest
 	if err := log.Adopt(ctx, to); err != nil {
 		return nil, err
 	}
-	start := &partition.Restored{Next: log.End, LogStart: log.LogStart, Archived: log.End, Epochs: log.Epochs,
+	start := &partition.RestoredState{Next: log.End, LogStart: log.LogStart, Archived: log.End, Epochs: log.Epochs,
 		Producers: to.Producers, FloorTerm: uint64(log.FloorTerm)}
 	if log.End > 0 { // see Run
 		start.Manifest = 1

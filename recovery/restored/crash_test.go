@@ -58,7 +58,7 @@ func tornCluster(t *testing.T) *archivetest.Cluster {
 }
 
 // replayBytes brings a snapshot of log n forward over batches that end at end.
-func replayBytes(t *testing.T, c *archivetest.Cluster, n int, snapshot, batches []byte, end record.Offset) *partition.Replayed {
+func replayBytes(t *testing.T, c *archivetest.Cluster, n int, snapshot, batches []byte, end record.Offset) *partition.ReplayResult {
 	who := segment.Identity{ClusterID: c.Layout.ClusterID, Partition: c.Dir(n).ID}
 	found, err := partition.ReplaySnapshot(t.Context(), who, snapshot, end, c.Clock.UnixMilli(), func(_ context.Context, see func(record.Batch) error) error {
 		for b, err := range record.Batches(batches) {

@@ -46,12 +46,12 @@ func (r *restorer) extend(ctx context.Context, plan *restore.Plan) error {
 		_, cut := past.Ends()
 		newest := map[*restore.Partition]map[int64]int64{}
 		for _, x := range cut {
-			if newest[of[x.Place]] == nil {
-				newest[of[x.Place]] = map[int64]int64{}
+			if newest[of[x.TopicPartition]] == nil {
+				newest[of[x.TopicPartition]] = map[int64]int64{}
 			}
-			newest[of[x.Place]][x.ProducerID] = past.NewestCommit(x.Place, x.ProducerID)
+			newest[of[x.TopicPartition]][x.ProducerID] = past.NewestCommit(x.TopicPartition, x.ProducerID)
 		}
-		moved, r.whole = false, map[part]bool{}
+		moved, r.whole = false, map[producerPartition]bool{}
 		for i := range plan.Partitions {
 			p := &plan.Partitions[i]
 			end, err := r.complete(ctx, p, newest[p])
@@ -80,7 +80,7 @@ func (r *restorer) date(ctx context.Context, p *restore.Partition) error {
 	r.replayed[p.Dir.ID] = found
 	open := map[int64]record.Offset{}
 	for _, x := range found.Producers {
-		if x.TxnStart >= 0 && p.Began[restore.Opening{ProducerID: x.ID, FirstOffset: x.TxnStart}] == 0 {
+		if x.TxnStart >= 0 && p.Began[restore.TransactionStart{ProducerID: x.ID, FirstOffset: x.TxnStart}] == 0 {
 			open[x.ID] = x.TxnStart
 		}
 	}
@@ -91,7 +91,7 @@ func (r *restorer) date(ctx context.Context, p *restore.Partition) error {
 		}
 		delete(open, b.ProducerID())
 		_, began, err := partition.Outcome(b)
-		p.Began[restore.Opening{ProducerID: b.ProducerID(), FirstOffset: first}] = began
+		p.Began[restore.TransactionStart{ProducerID: b.ProducerID(), FirstOffset: first}] = began
 		return err
 	})
 }
@@ -116,7 +116,7 @@ func (r *restorer) complete(ctx context.Context, p *restore.Partition, newest ma
 			end = max(end, wrote[producer])
 		}
 		if delete(wrote, producer); began >= last {
-			r.whole[part{txn.Place{Topic: p.Dir.Topic, Partition: p.Dir.ID.Partition}, producer}] = true
+			r.whole[producerPartition{txn.TopicPartition{Topic: p.Dir.Topic, Partition: p.Dir.ID.Partition}, producer}] = true
 			delete(newest, producer)
 		}
 		return err

@@ -33,7 +33,7 @@ type offsetsLog struct {
 // offsetCommit is one record of an offsetsLog.
 type offsetCommit struct {
 	key, value []byte // value is nil for a tombstone
-	read       txn.Place
+	read       txn.TopicPartition
 	offset     record.Offset
 	// transactional commits count if committed is set. txn and written are those of their marker.
 	transactional, committed bool
@@ -106,13 +106,15 @@ func decodeCommit(r *record.Record) *offsetCommit {
 		return nil
 	}
 	return &offsetCommit{key: slices.Clone(r.Key), value: slices.Clone(r.Value),
-		read: txn.Place{Topic: key.Topic, Partition: key.Partition}, offset: record.Offset(value.Offset)}
+		read: txn.TopicPartition{Topic: key.Topic, Partition: key.Partition}, offset: record.Offset(value.Offset)}
 }
 
 // abortDependents aborts the transactions that build on aborted or lost records. It reports whether
 // there are new ones.
-func (r *restorer) abortDependents(past *txn.Past, offsets []*offsetsLog, metadata Metadata, of map[txn.Place]*restore.Partition) (changed bool) {
-	limits := map[txn.Place]readLimit{}
+func (r *restorer) abortDependents(past *txn.RestoreResolver, offsets []*offsetsLog, metadata Metadata,
+	of map[txn.TopicPartition]*restore.Partition,
+) (changed bool) {
+	limits := map[txn.TopicPartition]readLimit{}
 	for _, o := range offsets {
 		for _, list := range o.keys {
 			at := list[0].read
@@ -157,7 +159,7 @@ func (l readLimit) passedBy(c *offsetCommit) bool {
 }
 
 // readLimit returns the limit of a log. p is nil for a partition that is not restored.
-func (r *restorer) readLimit(past *txn.Past, metadata Metadata, p *restore.Partition) readLimit {
+func (r *restorer) readLimit(past *txn.RestoreResolver, metadata Metadata, p *restore.Partition) readLimit {
 	limit := readLimit{aborted: 1<<63 - 1, lost: 1<<63 - 1}
 	if p == nil || metadata.NotCopied != nil && metadata.NotCopied(p.Dir.Topic) {
 		return limit
@@ -185,7 +187,7 @@ func (r *restorer) readLimit(past *txn.Past, metadata Metadata, p *restore.Parti
 //
 // An abort marker is not always enough. To keep its log short, the coordinator writes current
 // offsets again as plain records. copied is the aborted commit whose copy would count otherwise.
-func state(list []*offsetCommit, past *txn.Past) (counts, copied *offsetCommit) {
+func state(list []*offsetCommit, past *txn.RestoreResolver) (counts, copied *offsetCommit) {
 	aborted := map[string]*offsetCommit{} // by value, which has the time of the commit
 	for _, c := range list {
 		switch {
@@ -203,7 +205,7 @@ func state(list []*offsetCommit, past *txn.Past) (counts, copied *offsetCommit) 
 
 // keepFinal keeps the transactions whose offsets were copied, if the offsets before them may have
 // been removed.
-func (o *offsetsLog) keepFinal(past *txn.Past) {
+func (o *offsetsLog) keepFinal(past *txn.RestoreResolver) {
 	for _, list := range o.keys {
 		if counts, copied := state(list, past); copied != nil && counts == nil && o.p.LogStart > 0 {
 			past.Keep(copied.txn)
@@ -212,7 +214,7 @@ func (o *offsetsLog) keepFinal(past *txn.Past) {
 }
 
 // undo returns the batches that replace the copies of aborted offsets.
-func (o *offsetsLog) undo(past *txn.Past, nowMs int64) (batches [][]byte, _ error) {
+func (o *offsetsLog) undo(past *txn.RestoreResolver, nowMs int64) (batches [][]byte, _ error) {
 	for _, list := range o.keys {
 		counts, copied := state(list, past)
 		if copied == nil {

@@ -16,7 +16,7 @@ import (
 
 // offsetsOf returns a log with commits of one key. Each is a producer, 0 for a plain commit, and an
 // offset. A producer has one transaction, which is committed.
-func offsetsOf(t *testing.T, commits [][2]int64) (*offsetsLog, *txn.Past) {
+func offsetsOf(t *testing.T, commits [][2]int64) (*offsetsLog, *txn.RestoreResolver) {
 	var batches []record.Batch
 	var markers []logio.Marker
 	key := kmsg.OffsetCommitKey{Version: 1, Group: "g", Topic: "in"}
@@ -45,7 +45,7 @@ func offsetsOf(t *testing.T, commits [][2]int64) (*offsetsLog, *txn.Past) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	return o, txn.NewPast(map[txn.Place]txn.Log{{}: {Markers: markers}}, 10)
+	return o, txn.NewRestoreResolver(map[txn.TopicPartition]txn.Log{{}: {Markers: markers}}, 10)
 }
 
 // When the transaction of producer 1 is aborted, the group gets the offset from before it back.

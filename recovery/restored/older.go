@@ -21,12 +21,14 @@ import (
 //	| segment | segment | segment | replayed |
 //	          ◂─ scan ─◂─ scan ─◂─
 //	          ^ here no producer that is sought had come that far: stop
-func (r *restorer) older(ctx context.Context, p *restore.Partition, sought []txn.Sought, see func([]logio.Marker)) error {
+func (r *restorer) older(ctx context.Context, p *restore.Partition, sought []txn.MarkerSearch, see func([]logio.Marker)) error {
 	producers, err := partition.SnapshotProducers(p.Snapshot)
 	if err != nil {
 		return err
 	}
-	wanted := func() bool { return slices.ContainsFunc(sought, func(s txn.Sought) bool { return s.In(producers) }) }
+	wanted := func() bool {
+		return slices.ContainsFunc(sought, func(s txn.MarkerSearch) bool { return s.In(producers) })
+	}
 	if !wanted() {
 		return nil
 	}

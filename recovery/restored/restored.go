@@ -73,15 +73,15 @@ type Fault struct {
 type Cluster struct {
 	Plan *restore.Plan
 	// Partitions is what each one begins with.
-	Partitions map[record.PartitionID]*partition.Restored
+	Partitions map[record.PartitionID]*partition.RestoredState
 	// Forgotten is up to when committed transactions may lack records that Plan.Lost does not name, in
-	// ms since the Unix epoch; 0 for none (txn.Past.Forgotten).
+	// ms since the Unix epoch; 0 for none (txn.RestoreResolver.Forgotten).
 	Forgotten int64
 }
 
 // Run restores from the bucket.
 func Run(ctx context.Context, cfg Config) (*Cluster, error) {
-	r := &restorer{Config: cfg, replayed: map[record.PartitionID]*partition.Replayed{}}
+	r := &restorer{Config: cfg, replayed: map[record.PartitionID]*partition.ReplayResult{}}
 	r.Restore.Markers, r.Restore.Extend, r.Restore.ForgetLosses = r.markers, r.extend, cfg.Fault.Forgotten
 	plan, err := restore.Run(ctx, r.Restore)
 	if err != nil {
@@ -90,14 +90,14 @@ func Run(ctx context.Context, cfg Config) (*Cluster, error) {
 	if err := r.replayAll(ctx, plan); err != nil {
 		return nil, err
 	}
-	out := &Cluster{Plan: plan, Partitions: map[record.PartitionID]*partition.Restored{}, Forgotten: r.forgotten}
+	out := &Cluster{Plan: plan, Partitions: map[record.PartitionID]*partition.RestoredState{}, Forgotten: r.forgotten}
 	for i := range plan.Partitions {
 		p := &plan.Partitions[i]
 		number := p.Manifest
 		if p.End == 0 {
-			number = 0 // nothing is archived; with a manifest, it would count as forgotten (archive.Marks)
+			number = 0 // nothing is archived; with a manifest, it would count as forgotten (archive.SourceState)
 		}
-		out.Partitions[p.Dir.ID] = &partition.Restored{
+		out.Partitions[p.Dir.ID] = &partition.RestoredState{
 			Next: p.End, LogStart: p.LogStart, Archived: p.End, Manifest: number, Epochs: p.Epochs,
 			Producers: r.replayed[p.Dir.ID].Snapshot, FloorTerm: uint64(max(p.FloorTerm, 0)),
 		}
@@ -107,18 +107,18 @@ func Run(ctx context.Context, cfg Config) (*Cluster, error) {
 
 type restorer struct {
 	Config
-	replayed map[record.PartitionID]*partition.Replayed
+	replayed map[record.PartitionID]*partition.ReplayResult
 	// forgotten is Cluster.Forgotten.
 	forgotten int64
 	// whole are the parts of committed transactions that extend has found complete.
-	whole map[part]bool
+	whole map[producerPartition]bool
 	// endings are the markers that were read, by offset.
-	endings map[record.PartitionID]map[record.Offset]*ending
+	endings map[record.PartitionID]map[record.Offset]*markerSpan
 }
 
-// part is what a producer wrote to a partition.
-type part struct {
-	txn.Place
+// producerPartition is what a producer wrote to a partition.
+type producerPartition struct {
+	txn.TopicPartition
 	producer int64
 }
 
@@ -127,12 +127,12 @@ func (r *restorer) log(p *restore.Partition) *remote.Partition {
 }
 
 // replay finds a partition's producer state.
-func (r *restorer) replay(ctx context.Context, p *restore.Partition) (*partition.Replayed, error) {
+func (r *restorer) replay(ctx context.Context, p *restore.Partition) (*partition.ReplayResult, error) {
 	return r.replayTo(ctx, p, p.Snapshot, p.SnapshotAt, p.End)
 }
 
 // replayTo brings a snapshot forward over a part of the log.
-func (r *restorer) replayTo(ctx context.Context, p *restore.Partition, snapshot []byte, from, to record.Offset) (*partition.Replayed, error) {
+func (r *restorer) replayTo(ctx context.Context, p *restore.Partition, snapshot []byte, from, to record.Offset) (*partition.ReplayResult, error) {
 	who := segment.Identity{ClusterID: p.Dir.Layout.ClusterID, Incarnation: uint64(p.Dir.Layout.Incarnation), Partition: p.Dir.ID}
 	found, err := partition.ReplaySnapshot(ctx, who, snapshot, to, r.Restore.Now().UnixMilli(), func(ctx context.Context, fn func(record.Batch) error) error {
 		return r.log(p).Scan(ctx, from, to, fn)
@@ -205,20 +205,20 @@ func (r *restorer) markers(ctx context.Context, plan *restore.Plan) (map[record.
 // state is not known yet.
 func (r *restorer) logs(ctx context.Context, plan *restore.Plan,
 	metadata Metadata,
-) (logs map[txn.Place]txn.Log, of map[txn.Place]*restore.Partition, err error) {
+) (logs map[txn.TopicPartition]txn.Log, of map[txn.TopicPartition]*restore.Partition, err error) {
 	if err := r.replayAll(ctx, plan); err != nil {
 		return nil, nil, err
 	}
-	logs, of = map[txn.Place]txn.Log{}, map[txn.Place]*restore.Partition{}
-	r.endings = map[record.PartitionID]map[record.Offset]*ending{}
+	logs, of = map[txn.TopicPartition]txn.Log{}, map[txn.TopicPartition]*restore.Partition{}
+	r.endings = map[record.PartitionID]map[record.Offset]*markerSpan{}
 	for i := range plan.Partitions {
 		p := &plan.Partitions[i]
 		found := r.replayed[p.Dir.ID]
 		for i := range found.Producers {
 			x := &found.Producers[i]
-			x.Began = p.Began[restore.Opening{ProducerID: x.ID, FirstOffset: x.TxnStart}]
+			x.Began = p.Began[restore.TransactionStart{ProducerID: x.ID, FirstOffset: x.TxnStart}]
 		}
-		at := txn.Place{Topic: p.Dir.Topic, Partition: p.Dir.ID.Partition}
+		at := txn.TopicPartition{Topic: p.Dir.Topic, Partition: p.Dir.ID.Partition}
 		of[at] = p
 		logs[at] = txn.Log{End: p.End, Producers: found.Producers, Markers: found.Markers,
 			Until: p.Until, Gap: p.LacksProducers(), Created: metadata.created(at.Topic)}
@@ -228,7 +228,7 @@ func (r *restorer) logs(ctx context.Context, plan *restore.Plan,
 }
 
 // past collects all that the logs say about the outcomes of transactions.
-func (r *restorer) past(ctx context.Context, plan *restore.Plan, logs map[txn.Place]txn.Log, metadata Metadata) (*txn.Past, error) {
+func (r *restorer) past(ctx context.Context, plan *restore.Plan, logs map[txn.TopicPartition]txn.Log, metadata Metadata) (*txn.RestoreResolver, error) {
 	past, err := r.decisions(ctx, plan, logs, metadata)
 	if err != nil {
 		return nil, err
@@ -238,10 +238,10 @@ func (r *restorer) past(ctx context.Context, plan *restore.Plan, logs map[txn.Pl
 }
 
 // decisions is past without the markers in older parts of the logs.
-func (r *restorer) decisions(ctx context.Context, plan *restore.Plan, logs map[txn.Place]txn.Log, metadata Metadata) (*txn.Past, error) {
+func (r *restorer) decisions(ctx context.Context, plan *restore.Plan, logs map[txn.TopicPartition]txn.Log, metadata Metadata) (*txn.RestoreResolver, error) {
 	// A cluster that never ran has no tail.
-	past := txn.NewPast(logs, cmp.Or(plan.NewestTail, plan.Metadata.Created))
-	past.Metadata(plan.Metadata.Created, func(at txn.Place) bool { return metadata.Has(at.Topic, at.Partition) })
+	past := txn.NewRestoreResolver(logs, cmp.Or(plan.NewestTail, plan.Metadata.Created))
+	past.Metadata(plan.Metadata.Created, func(at txn.TopicPartition) bool { return metadata.Has(at.Topic, at.Partition) })
 	past.JudgedEnd = plan.JudgedProducerEnd
 	past.Whole = plan.WholeBefore
 	// The controller saves changed metadata before each cut.
@@ -261,16 +261,16 @@ func (r *restorer) decisions(ctx context.Context, plan *restore.Plan, logs map[t
 
 // search reads older parts of logs, as far as they may have the markers that are sought. skip is a
 // planted fault.
-func (r *restorer) search(ctx context.Context, plan *restore.Plan, past *txn.Past, all []txn.Sought, skip bool) error {
-	sought := map[txn.Place][]txn.Sought{}
+func (r *restorer) search(ctx context.Context, plan *restore.Plan, past *txn.RestoreResolver, all []txn.MarkerSearch, skip bool) error {
+	sought := map[txn.TopicPartition][]txn.MarkerSearch{}
 	for _, s := range all {
 		if !skip {
-			sought[s.Place] = append(sought[s.Place], s)
+			sought[s.TopicPartition] = append(sought[s.TopicPartition], s)
 		}
 	}
 	for i := range plan.Partitions {
 		p := &plan.Partitions[i]
-		if list := sought[txn.Place{Topic: p.Dir.Topic, Partition: p.Dir.ID.Partition}]; len(list) > 0 {
+		if list := sought[txn.TopicPartition{Topic: p.Dir.Topic, Partition: p.Dir.ID.Partition}]; len(list) > 0 {
 			if err := r.unlessLost(r.older(ctx, p, list, past.See)); err != nil {
 				return fmt.Errorf("look for the ends of transactions in %s-%d: %w", p.Dir.Topic, p.Dir.ID.Partition, err)
 			}
@@ -281,19 +281,19 @@ func (r *restorer) search(ctx context.Context, plan *restore.Plan, past *txn.Pas
 
 // saveFork stores where the restored logs end, before they get the markers in ends, and which
 // records readers of committed data no longer get.
-func (r *restorer) saveFork(ctx context.Context, plan *restore.Plan, metadata Metadata, logs map[txn.Place]txn.Log,
+func (r *restorer) saveFork(ctx context.Context, plan *restore.Plan, metadata Metadata, logs map[txn.TopicPartition]txn.Log,
 	ends []txn.End, aborted []restore.Aborted,
 ) error {
 	if r.Fault.ForkLost {
 		return nil
 	}
-	committed := map[part]bool{}
+	committed := map[producerPartition]bool{}
 	for _, x := range ends {
-		committed[part{x.Place, x.Marker.ProducerID}] = x.Marker.Commit
+		committed[producerPartition{x.TopicPartition, x.Marker.ProducerID}] = x.Marker.Commit
 	}
-	undone := map[txn.Place][]restore.Aborted{}
+	undone := map[txn.TopicPartition][]restore.Aborted{}
 	for _, x := range aborted {
-		at := txn.Place{Topic: x.Topic, Partition: x.Partition}
+		at := txn.TopicPartition{Topic: x.Topic, Partition: x.Partition}
 		undone[at] = append(undone[at], x)
 	}
 	f := &restore.Fork{Source: plan.Source.Incarnation, KeptOpen: r.KeepOpen, Whole: plan.HasAll()}
@@ -303,12 +303,12 @@ func (r *restorer) saveFork(ctx context.Context, plan *restore.Plan, metadata Me
 	room := abortedSpansMax
 	for i := range plan.Partitions {
 		d := plan.Partitions[i].Dir
-		at := txn.Place{Topic: d.Topic, Partition: d.ID.Partition}
+		at := txn.TopicPartition{Topic: d.Topic, Partition: d.ID.Partition}
 		p := restore.ForkPartition{TopicID: d.ID.Topic.String(), Partition: d.ID.Partition, Start: plan.Partitions[i].LogStart,
 			End: plan.Partitions[i].End, Open: map[int64]record.Offset{}}
 		p.Acked, p.Copies = plan.Partitions[i].Acked, plan.Partitions[i].Copies
 		for _, x := range logs[at].Producers {
-			if x.TxnStart >= 0 && !committed[part{at, x.ID}] {
+			if x.TxnStart >= 0 && !committed[producerPartition{at, x.ID}] {
 				p.Open[x.ID] = x.TxnStart
 			}
 		}
@@ -330,7 +330,7 @@ func (r *restorer) saveFork(ctx context.Context, plan *restore.Plan, metadata Me
 }
 
 // readDecisions reads the restored state of transactions.
-func (r *restorer) readDecisions(ctx context.Context, plan *restore.Plan, past *txn.Past) error {
+func (r *restorer) readDecisions(ctx context.Context, plan *restore.Plan, past *txn.RestoreResolver) error {
 	for i := range plan.Partitions {
 		if p := &plan.Partitions[i]; manifest.ClassOf(p.Dir.Topic) == manifest.ClassTransactions {
 			if err := r.log(p).Scan(ctx, p.LogStart, p.End, past.Take); err != nil {
@@ -343,14 +343,16 @@ func (r *restorer) readDecisions(ctx context.Context, plan *restore.Plan, past *
 
 // lacking returns the markers that logs lack, as batches, and the parts of committed transactions
 // that may lack records.
-func (r *restorer) lacking(ends []txn.End, cut []txn.Cut, of map[txn.Place]*restore.Partition) (map[record.PartitionID][][]byte, []manifest.LostPart, error) {
+func (r *restorer) lacking(ends []txn.End, cut []txn.TruncatedWrite,
+	of map[txn.TopicPartition]*restore.Partition,
+) (map[record.PartitionID][][]byte, []manifest.LostPart, error) {
 	markers := map[record.PartitionID][][]byte{}
 	for _, x := range ends {
 		b, err := partition.EncodeMarker(x.Marker, r.Restore.Now().UnixMilli())
 		if err != nil {
 			return nil, nil, err
 		}
-		id := of[x.Place].Dir.ID
+		id := of[x.TopicPartition].Dir.ID
 		markers[id] = append(markers[id], b)
 		delete(r.replayed, id) // its state is another one then
 	}
@@ -359,7 +361,7 @@ func (r *restorer) lacking(ends []txn.End, cut []txn.Cut, of map[txn.Place]*rest
 	}
 	var lost []manifest.LostPart
 	for _, x := range cut {
-		if r.whole[part{x.Place, x.ProducerID}] {
+		if r.whole[producerPartition{x.TopicPartition, x.ProducerID}] {
 			continue
 		}
 		lost = append(lost, manifest.LostPart{Topic: x.Topic, Partition: x.Partition, ProducerID: x.ProducerID, First: x.First, Missing: x.Missing})

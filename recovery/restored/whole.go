@@ -23,20 +23,20 @@ import (
 //
 // The set only grows, and each round that goes on adds a transaction. That bounds the rounds.
 
-// ending is a marker in a log.
-type ending struct {
+// markerSpan is a marker in a log.
+type markerSpan struct {
 	logio.Marker
 	partition.Span
 }
 
-func (e *ending) txn() txn.Txn { return txn.Txn{ProducerID: e.ProducerID, Began: e.Began} }
+func (e *markerSpan) txn() txn.Txn { return txn.Txn{ProducerID: e.ProducerID, Began: e.Began} }
 
 // note remembers the markers in a part of a log. The parts come newest first, and end is where this
 // one ends.
-func (r *restorer) note(p *restore.Partition, found *partition.Replayed, end record.Offset) {
+func (r *restorer) note(p *restore.Partition, found *partition.ReplayResult, end record.Offset) {
 	all := r.endings[p.Dir.ID]
 	if all == nil {
-		all = map[record.Offset]*ending{}
+		all = map[record.Offset]*markerSpan{}
 		r.endings[p.Dir.ID] = all
 	}
 	// A later part that began without producer state has missed the first records of these.
@@ -44,7 +44,7 @@ func (r *restorer) note(p *restore.Partition, found *partition.Replayed, end rec
 		if x.TxnStart < 0 {
 			continue
 		}
-		var next *ending
+		var next *markerSpan
 		for at, e := range all { // a minimum, so the order does not matter
 			if e.ProducerID == x.ID && at >= end && (next == nil || at < next.Last) {
 				next = e
@@ -56,19 +56,19 @@ func (r *restorer) note(p *restore.Partition, found *partition.Replayed, end rec
 	}
 	for i, s := range found.Spans {
 		if all[s.Last] == nil {
-			all[s.Last] = &ending{found.Markers[i], s}
+			all[s.Last] = &markerSpan{found.Markers[i], s}
 		}
 	}
 }
 
 // judge decides which committed transactions the restore aborts. It returns the records that take
 // back their consumer offsets.
-func (r *restorer) judge(ctx context.Context, plan *restore.Plan, past *txn.Past, metadata Metadata,
-	of map[txn.Place]*restore.Partition,
+func (r *restorer) judge(ctx context.Context, plan *restore.Plan, past *txn.RestoreResolver, metadata Metadata,
+	of map[txn.TopicPartition]*restore.Partition,
 ) (map[record.PartitionID][][]byte, error) {
 	// The newer records of a topic that is not copied are lost by the user's choice.
-	complete := func(at txn.Place, producer int64) bool {
-		return r.whole[part{at, producer}] || metadata.NotCopied != nil && metadata.NotCopied(at.Topic)
+	complete := func(at txn.TopicPartition, producer int64) bool {
+		return r.whole[producerPartition{at, producer}] || metadata.NotCopied != nil && metadata.NotCopied(at.Topic)
 	}
 	offsets, err := r.readOffsets(ctx, plan)
 	if err != nil {
@@ -100,7 +100,7 @@ func (r *restorer) judge(ctx context.Context, plan *restore.Plan, past *txn.Past
 
 // keepFinal keeps the commits that cannot be undone, because the values that they replaced are
 // gone. That needs a log which was far behind the others.
-func (r *restorer) keepFinal(plan *restore.Plan, past *txn.Past) {
+func (r *restorer) keepFinal(plan *restore.Plan, past *txn.RestoreResolver) {
 	for i := range plan.Partitions {
 		p := &plan.Partitions[i]
 		undone := map[txn.Txn]bool{}
@@ -122,7 +122,7 @@ func (r *restorer) keepFinal(plan *restore.Plan, past *txn.Past) {
 }
 
 // aborted returns the commit markers of a log that the restore replaces, by offset.
-func (r *restorer) aborted(p *restore.Partition, past *txn.Past) (list []*ending) {
+func (r *restorer) aborted(p *restore.Partition, past *txn.RestoreResolver) (list []*markerSpan) {
 	all := r.endings[p.Dir.ID]
 	for _, at := range slices.Sorted(maps.Keys(all)) {
 		if e := all[at]; e.Commit && past.Aborts(e.txn()) {
@@ -134,16 +134,16 @@ func (r *restorer) aborted(p *restore.Partition, past *txn.Past) (list []*ending
 
 // abort replaces the commit markers of aborted transactions. It returns where their records are,
 // also for those that get their marker from ends.
-func (r *restorer) abort(ctx context.Context, plan *restore.Plan, past *txn.Past, logs map[txn.Place]txn.Log,
+func (r *restorer) abort(ctx context.Context, plan *restore.Plan, past *txn.RestoreResolver, logs map[txn.TopicPartition]txn.Log,
 	ends []txn.End,
 ) (report []restore.Aborted, _ error) {
-	open := map[txn.Place][]*ending{}
+	open := map[txn.TopicPartition][]*markerSpan{}
 	for _, x := range ends {
-		if e := (&ending{Marker: x.Marker}); past.Aborts(e.txn()) {
-			l := logs[x.Place]
+		if e := (&markerSpan{Marker: x.Marker}); past.Aborts(e.txn()) {
+			l := logs[x.TopicPartition]
 			at := slices.IndexFunc(l.Producers, func(s logio.ProducerState) bool { return s.ID == e.ProducerID })
 			e.Span = partition.Span{First: l.Producers[at].TxnStart, Last: l.End}
-			open[x.Place] = append(open[x.Place], e)
+			open[x.TopicPartition] = append(open[x.TopicPartition], e)
 		}
 	}
 	with := map[record.PartitionID]map[record.Offset]record.Batch{}
@@ -170,7 +170,7 @@ func (r *restorer) abort(ctx context.Context, plan *restore.Plan, past *txn.Past
 }
 
 // summarize returns one entry for each producer with records in the aborted transactions of a log.
-func summarize(p *restore.Partition, list []*ending) (out []restore.Aborted) {
+func summarize(p *restore.Partition, list []*markerSpan) (out []restore.Aborted) {
 	index := map[int64]int{}
 	for _, e := range list {
 		first := max(e.First, p.LogStart)
@@ -188,6 +188,6 @@ func summarize(p *restore.Partition, list []*ending) (out []restore.Aborted) {
 	return out
 }
 
-func placeOf(p *restore.Partition) txn.Place {
-	return txn.Place{Topic: p.Dir.Topic, Partition: p.Dir.ID.Partition}
+func placeOf(p *restore.Partition) txn.TopicPartition {
+	return txn.TopicPartition{Topic: p.Dir.Topic, Partition: p.Dir.ID.Partition}
 }

@@ -70,19 +70,19 @@ const (
 // 4752 3.3). Kafka has no such layer either. TLS protects the connection.
 const noLayer = "\x01\x00\x00\x00"
 
-// side is the sender of a signed message.
-type side struct {
+// senderRole is the sender of a signed message.
+type senderRole struct {
 	flags byte
 	usage uint32
 }
 
 var (
-	fromClient = side{0, keyusage.GSSAPI_INITIATOR_SEAL}
-	fromBroker = side{1, keyusage.GSSAPI_ACCEPTOR_SEAL}
+	fromClient = senderRole{0, keyusage.GSSAPI_INITIATOR_SEAL}
+	fromBroker = senderRole{1, keyusage.GSSAPI_ACCEPTOR_SEAL}
 )
 
 // wrap signs a message (RFC 4121 4.2.6.2).
-func (s side) wrap(key types.EncryptionKey, sequence uint32, message []byte) ([]byte, error) {
+func (s senderRole) wrap(key types.EncryptionKey, sequence uint32, message []byte) ([]byte, error) {
 	t := gssapi.WrapToken{Flags: s.flags, SndSeqNum: uint64(sequence), Payload: message}
 	if err := t.SetCheckSum(key, s.usage); err != nil {
 		return nil, err
@@ -92,7 +92,7 @@ func (s side) wrap(key types.EncryptionKey, sequence uint32, message []byte) ([]
 }
 
 // unwrap checks a signed message, and returns its content.
-func (s side) unwrap(key types.EncryptionKey, token []byte) ([]byte, error) {
+func (s senderRole) unwrap(key types.EncryptionKey, token []byte) ([]byte, error) {
 	var t gssapi.WrapToken
 	if err := t.Unmarshal(token, s == fromBroker); err != nil {
 		return nil, err

@@ -21,7 +21,7 @@ type plan struct {
 	tools  string // clients and built suites, kept from run to run
 	out    string // a log for each suite and broker
 	suites []suite
-	kinds  []contender
+	kinds  []clusterKind
 	kept   bool     // results that are in out already are not made again
 	brief  bool     // Apache Kafka runs only what has failed on Tidewater
 	tests  []string // arguments for the suites: which of their tests
@@ -122,7 +122,7 @@ const endedBadly = "the suite ended:"
 
 // passedOn reports whether a suite has run to its end with known failures at most, on at least one
 // of the brokers and on all that it fits.
-func (r *plan) passedOn(s suite, kinds []contender) (passed bool) {
+func (r *plan) passedOn(s suite, kinds []clusterKind) (passed bool) {
 	for _, kind := range kinds {
 		if kind.nodes < s.nodesMin {
 			continue
@@ -148,7 +148,7 @@ func onlyKnownFailures(log string, known []string) bool {
 	return !strings.Contains(log, endedBadly) || failed && strings.Contains(log, endedBadly+" exit status 1\n")
 }
 
-func (r *plan) log(s suite, kind contender) string {
+func (r *plan) log(s suite, kind clusterKind) string {
 	return filepath.Join(r.out, s.name+"-"+kind.name+".log")
 }
 
@@ -156,8 +156,8 @@ func (r *plan) log(s suite, kind contender) string {
 const suiteMax = 30 * time.Minute
 
 // one starts a broker, runs a suite on it, and ends it.
-func (r *plan) one(ctx context.Context, s suite, kind contender, command []string) (_ results, err error) {
-	w, err := newWorld(r, s, kind)
+func (r *plan) one(ctx context.Context, s suite, kind clusterKind, command []string) (_ results, err error) {
+	w, err := newTestbed(r, s, kind)
 	if err != nil {
 		return nil, err
 	}
@@ -166,7 +166,7 @@ func (r *plan) one(ctx context.Context, s suite, kind contender, command []strin
 		return nil, err
 	}
 	if s.second {
-		if w.second, err = newWorld(r, s, contender{name: kind.name, nodes: 1}); err != nil {
+		if w.second, err = newTestbed(r, s, clusterKind{name: kind.name, nodes: 1}); err != nil {
 			return nil, err
 		}
 		if err := kind.start(ctx, w.second); err != nil {
@@ -192,12 +192,12 @@ func (r *plan) one(ctx context.Context, s suite, kind contender, command []strin
 	return readResults(log.Name())
 }
 
-type named interface{ label() string }
+type labeler interface{ label() string }
 
-func (s suite) label() string     { return s.name }
-func (c contender) label() string { return c.name }
+func (s suite) label() string       { return s.name }
+func (c clusterKind) label() string { return c.name }
 
-func names[T named](all []T) []string {
+func names[T labeler](all []T) []string {
 	var out []string
 	for _, one := range all {
 		out = append(out, one.label())
@@ -206,7 +206,7 @@ func names[T named](all []T) []string {
 }
 
 // choose takes those of a list that are asked for.
-func choose[T named](all []T, only string) ([]T, error) {
+func choose[T labeler](all []T, only string) ([]T, error) {
 	if only == "" {
 		return all, nil
 	}

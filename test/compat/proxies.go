@@ -14,7 +14,7 @@ import (
 
 // proxies makes Toxiproxy listen on the brokers' advertised addresses. The suite expects more
 // brokers than are running, so the extra proxies lead to the first brokers again.
-func proxies(ctx context.Context, address string, w *world) error {
+func proxies(ctx context.Context, address string, w *testbed) error {
 	for i := range saramaNodes {
 		one := map[string]any{"name": fmt.Sprintf("kafka%d", i+1), "listen": run.Loopback(saramaPort + i),
 			"upstream": w.brokers[i%len(w.brokers)], "enabled": true}

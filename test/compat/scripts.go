@@ -32,7 +32,7 @@ func scripts(dir string) error {
 }
 
 // scriptEnvironment tells a script of the brokers, and where jars are.
-func scriptEnvironment(_ context.Context, w *world) ([]string, error) {
+func scriptEnvironment(_ context.Context, w *testbed) ([]string, error) {
 	env := []string{"BROKERS=" + w.list(), "REPLICAS=" + strconv.Itoa(w.nodes), "SPARK_JARS=" + filepath.Join(w.tools, "spark")}
 	if w.second != nil {
 		env = append(env, "SECOND_BROKERS="+w.second.list())

@@ -32,7 +32,7 @@ type suite struct {
 	// prepare gets the suite into dir, or finds it there, and returns its command.
 	prepare func(ctx context.Context, dir string) ([]string, error)
 	// environment says where the brokers are; it may start what stands between.
-	environment func(ctx context.Context, w *world) ([]string, error)
+	environment func(ctx context.Context, w *testbed) ([]string, error)
 }
 
 // setting is the same of both: a flag of Tidewater's, a line of server.properties.
@@ -100,7 +100,7 @@ func buildFranz(ctx context.Context, dir string) ([]string, error) {
 		command(ctx, "", "go", "test", "-c", "-o", binary, "github.com/twmb/franz-go/pkg/kgo")
 }
 
-func franzEnvironment(_ context.Context, w *world) ([]string, error) {
+func franzEnvironment(_ context.Context, w *testbed) ([]string, error) {
 	return []string{"KGO_SEEDS=" + w.list(), "KGO_TEST_RF=" + strconv.Itoa(w.nodes), "KGO_TEST_RECORDS=20000", "KGO_LOG_LEVEL=none"}, nil
 }
 
@@ -147,7 +147,7 @@ func buildSarama(ctx context.Context, dir string) ([]string, error) {
 	return args, nil
 }
 
-func saramaEnvironment(ctx context.Context, w *world) ([]string, error) {
+func saramaEnvironment(ctx context.Context, w *testbed) ([]string, error) {
 	at, err := run.FreePorts(1)
 	if err != nil {
 		return nil, err

@@ -63,7 +63,7 @@ func (r *row) failed() []string {
 }
 
 type table struct {
-	kinds []contender
+	kinds []clusterKind
 	rows  []row
 }
 
@@ -86,7 +86,7 @@ func (t *table) print(w io.Writer) {
 // differences names each test that the reference passes and another broker that
 // ran the suite does not, and counts them.
 func (t *table) differences(w io.Writer) int {
-	ref := slices.IndexFunc(t.kinds, func(k contender) bool { return k.name == reference })
+	ref := slices.IndexFunc(t.kinds, func(k clusterKind) bool { return k.name == reference })
 	if ref < 0 {
 		return 0
 	}

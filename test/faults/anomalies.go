@@ -40,19 +40,19 @@ const (
 var anomalies = []anomaly{lost, duplicate, inconsistent, nonMonotonic, skipped, reordered, unexpected, writeCycle, abortedRead, torn, circular, hanging,
 	revived, commitLost, miscounted, highWater, fatal, tableDiffers, staleLoad, unmended, crashed, stuck}
 
-// found is one occurrence of an anomaly.
-type found struct {
+// anomalyEvent is one occurrence of an anomaly.
+type anomalyEvent struct {
 	At   time.Time `json:"at"`
 	Kind anomaly   `json:"kind"`
 	What string    `json:"what"`
 }
 
-func (f found) String() string {
+func (f anomalyEvent) String() string {
 	return fmt.Sprintf("%s %s: %s", f.At.Format("15:04:05.000"), f.Kind, f.What)
 }
 
-// foundMax limits how many anomalies are stored with a description. All are counted.
-const foundMax = 200
+// anomalyEventsMax limits how many anomalies are stored with a description. All are counted.
+const anomalyEventsMax = 200
 
 // tally counts the records and anomalies of a whole run. It is safe for concurrent use.
 type tally struct {
@@ -62,7 +62,7 @@ type tally struct {
 
 	mu     sync.Mutex
 	counts map[anomaly]int
-	kept   []found
+	kept   []anomalyEvent
 }
 
 func newTally(now func() time.Time) *tally {
@@ -74,13 +74,13 @@ func (t *tally) report(kind anomaly, format string, args ...any) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.counts[kind]++
-	if len(t.kept) < foundMax {
-		t.kept = append(t.kept, found{At: t.now(), Kind: kind, What: fmt.Sprintf(format, args...)})
+	if len(t.kept) < anomalyEventsMax {
+		t.kept = append(t.kept, anomalyEvent{At: t.now(), Kind: kind, What: fmt.Sprintf(format, args...)})
 	}
 }
 
 // anomalies returns the count of each kind and the stored descriptions, oldest first.
-func (t *tally) anomalies() (map[anomaly]int, []found) {
+func (t *tally) anomalies() (map[anomaly]int, []anomalyEvent) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.counts, t.kept

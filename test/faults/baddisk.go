@@ -28,8 +28,8 @@ const (
 	failedBytes = 64 << 10
 )
 
-// flip is a bit that the nemesis flipped in a file.
-type flip struct {
+// bitFlip is a bit that the nemesis flipped in a file.
+type bitFlip struct {
 	path string
 	at   int64
 	is   byte // the value of the byte after the flip
@@ -40,39 +40,39 @@ type flip struct {
 // flipIn flips a random bit in the bytes [from, to) of a file; to may be beyond its end. It skips
 // zero bytes, because most of them are padding that the broker never reads. It returns false if the
 // file does not exist or if it finds only zeros.
-func flipIn(path string, from, to int64, random *rand.Rand) (flip, bool, error) {
+func flipIn(path string, from, to int64, random *rand.Rand) (bitFlip, bool, error) {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if errors.Is(err, fs.ErrNotExist) {
-		return flip{}, false, nil
+		return bitFlip{}, false, nil
 	}
 	if err != nil {
-		return flip{}, false, fmt.Errorf("rot: %w", err)
+		return bitFlip{}, false, fmt.Errorf("rot: %w", err)
 	}
 	defer f.Close()
 	info, err := f.Stat()
 	if err != nil || info.Size() <= from {
-		return flip{}, false, err
+		return bitFlip{}, false, err
 	}
 	b := make([]byte, 1)
 	for range 64 {
 		at := from + random.Int64N(min(to, info.Size())-from)
 		if _, err := f.ReadAt(b, at); err != nil {
-			return flip{}, false, fmt.Errorf("rot: %w", err)
+			return bitFlip{}, false, fmt.Errorf("rot: %w", err)
 		}
 		if b[0] == 0 {
 			continue
 		}
 		b[0] ^= 1 << random.IntN(8)
 		if _, err := f.WriteAt(b, at); err != nil {
-			return flip{}, false, fmt.Errorf("rot: %w", err)
+			return bitFlip{}, false, fmt.Errorf("rot: %w", err)
 		}
-		return flip{path: path, at: at, is: b[0]}, true, f.Sync()
+		return bitFlip{path: path, at: at, is: b[0]}, true, f.Sync()
 	}
-	return flip{}, false, nil
+	return bitFlip{}, false, nil
 }
 
 // there reports whether a segment still has the flipped bit, or refers to it.
-func (x flip) there() (bool, error) {
+func (x bitFlip) there() (bool, error) {
 	f, err := os.Open(cmp.Or(x.segment, x.path))
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
@@ -137,7 +137,7 @@ func (n *nemesis) rotMended(ctx context.Context) error {
 	}
 	left := n.flips
 	for end := time.Now().Add(mendMax); len(left) > 0; time.Sleep(100 * time.Millisecond) {
-		var still []flip
+		var still []bitFlip
 		for _, x := range left {
 			there, err := x.there()
 			if err != nil {

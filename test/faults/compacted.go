@@ -20,8 +20,8 @@ const (
 	// registerRate is in records per second and producer. At this rate a segment fills within half a
 	// minute, unless segment.ms rolls it first.
 	registerRate = 50
-	// passPause is the time between two passes over the topic.
-	passPause = 3 * time.Second
+	// topicScanPause is the time between two passes over the topic.
+	topicScanPause = 3 * time.Second
 )
 
 // compactSoon is a topic configuration that compacts as early as possible and removes tombstones
@@ -65,7 +65,7 @@ func (w *compacted) start(s *stages) {
 			}
 			select {
 			case <-s.reading.Done():
-			case <-time.After(passPause):
+			case <-time.After(topicScanPause):
 			}
 		}
 		return nil
@@ -109,7 +109,7 @@ func nameOf(r *kgo.Record) key {
 
 // read makes one pass over the whole topic. It first writes a record to each partition, and reads
 // until it reaches those records.
-func (w *compacted) read(ctx context.Context) (*pass, error) {
+func (w *compacted) read(ctx context.Context) (*topicScan, error) {
 	p := w.register.pass()
 	ends, err := w.mark(ctx)
 	if err != nil {

@@ -21,12 +21,12 @@ type ledger struct {
 	topic string
 
 	mu         sync.Mutex
-	partitions []book
+	partitions []partitionLedger
 	lastAck    []time.Time // by partition
 }
 
-// book is the ledger of one partition.
-type book struct {
+// partitionLedger is the ledger of one partition.
+type partitionLedger struct {
 	at      []key           // by offset: the first record that a client saw there
 	acked   map[int64]bool  // offsets that were acked to a producer
 	sent    map[int]uint64  // by producer: the last sequence number sent
@@ -36,9 +36,9 @@ type book struct {
 }
 
 func newLedger(t *tally, topic string, partitions int) *ledger {
-	l := &ledger{tally: t, topic: topic, partitions: make([]book, partitions), lastAck: make([]time.Time, partitions)}
+	l := &ledger{tally: t, topic: topic, partitions: make([]partitionLedger, partitions), lastAck: make([]time.Time, partitions)}
 	for p := range l.partitions {
-		l.partitions[p] = book{acked: map[int64]bool{}, sent: map[int]uint64{}, members: map[int64]uint8{}}
+		l.partitions[p] = partitionLedger{acked: map[int64]bool{}, sent: map[int]uint64{}, members: map[int64]uint8{}}
 		l.lastAck[p] = t.now()
 	}
 	return l
@@ -224,7 +224,7 @@ func (l *ledger) audit(partition int, log []key) {
 	}
 }
 
-func (b *book) how(offset int) string {
+func (b *partitionLedger) how(offset int) string {
 	if b.acked[int64(offset)] {
 		return "acked"
 	}

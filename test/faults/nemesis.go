@@ -60,12 +60,12 @@ type nemesis struct {
 	leader  func(ctx context.Context) (node int, err error)
 	events  []event
 	shared  *sharedFiles
-	skewed  *clock // the skewed clock, nil for none
-	failing int    // the broker whose disk is failing, 0 for none
-	full    int    // the broker whose disk is full now, 0 for none
-	rotten  int    // the broker that the last bit rot fault hit
-	flips   []flip // the bits that this fault flipped
-	flipped int    // the number of bits flipped in the whole run
+	skewed  *clock    // the skewed clock, nil for none
+	failing int       // the broker whose disk is failing, 0 for none
+	full    int       // the broker whose disk is full now, 0 for none
+	rotten  int       // the broker that the last bit rot fault hit
+	flips   []bitFlip // the bits that this fault flipped
+	flipped int       // the number of bits flipped in the whole run
 }
 
 // event describes one injected fault for the report.

@@ -9,10 +9,10 @@ import (
 
 // Dimensions of the chart, in pixels.
 const (
-	pictureWidth = 1200
-	marginLeft   = 130
-	rateHeight   = 140
-	laneHeight   = 16
+	pageWidth  = 1200
+	marginLeft = 130
+	rateHeight = 140
+	laneHeight = 16
 )
 
 // lane is the chart row of one kind of fault, drawn below the ack rate.
@@ -31,8 +31,8 @@ type bar struct {
 	Says     string
 }
 
-// picture is the data for the page's template.
-type picture struct {
+// pageData is the data for the page's template.
+type pageData struct {
 	*result
 	Length        string
 	Total         int
@@ -54,7 +54,7 @@ type row struct {
 // html returns the report as a self-contained page. Its chart shows the acks per second, the
 // periods without acks, and the faults.
 func (r *result) html(g *gaps) ([]byte, error) {
-	p := picture{result: r, Length: r.Took.Round(time.Second).String(), Total: r.anomalies(), Width: pictureWidth, Left: marginLeft, Base: rateHeight}
+	p := pageData{result: r, Length: r.Took.Round(time.Second).String(), Total: r.anomalies(), Width: pageWidth, Left: marginLeft, Base: rateHeight}
 	p.drawRate(r.Rate)
 	for _, x := range r.Gaps {
 		p.Gaps = append(p.Gaps, p.bar(x.End.Add(-x.Length), x.End, fmt.Sprintf("%s without an ack on a partition", orUnder(x.Length))))
@@ -74,16 +74,16 @@ func (r *result) html(g *gaps) ([]byte, error) {
 	return b.Bytes(), nil
 }
 
-func (p *picture) x(at time.Time) float64 {
-	return marginLeft + (pictureWidth-marginLeft)*min(1, max(0, at.Sub(p.Begin).Seconds()/p.Took.Seconds()))
+func (p *pageData) x(at time.Time) float64 {
+	return marginLeft + (pageWidth-marginLeft)*min(1, max(0, at.Sub(p.Begin).Seconds()/p.Took.Seconds()))
 }
 
-func (p *picture) bar(from, to time.Time, says string) bar {
+func (p *pageData) bar(from, to time.Time, says string) bar {
 	x := p.x(from)
 	return bar{X: x, Width: max(1, p.x(to)-x), Says: says}
 }
 
-func (p *picture) drawRate(rate []int) {
+func (p *pageData) drawRate(rate []int) {
 	for _, n := range rate {
 		p.RateMax = max(p.RateMax, n)
 	}
@@ -95,7 +95,7 @@ func (p *picture) drawRate(rate []int) {
 	p.Rate = template.HTML(points.String())
 }
 
-func (p *picture) drawLanes(g *gaps) {
+func (p *pageData) drawLanes(g *gaps) {
 	at, longest := map[string]int{}, map[string]time.Duration{}
 	for _, e := range p.Events {
 		i, ok := at[e.Fault]

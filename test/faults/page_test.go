@@ -18,7 +18,7 @@ func TestPage(t *testing.T) {
 	g.add(2 * time.Second)
 	r := &result{
 		Nodes: 3, Seed: 7, Begin: begin, Took: 10 * time.Second, Gaps: g.all, Rate: g.rate, Counts: map[anomaly]int{lost: 1},
-		Found:  []found{{At: begin, Kind: lost, What: "<offset> 7"}},
+		Found:  []anomalyEvent{{At: begin, Kind: lost, What: "<offset> 7"}},
 		Events: []event{{Fault: "kill", What: "kill -9 of broker <1>", Begin: begin.Add(time.Second), Heal: begin.Add(12 * time.Second)}},
 		Cannot: map[string]string{"clock": "not here"}, Told: map[string]int{"NOT_LEADER": 4},
 		Repairs: repairs{Flipped: 5, Found: 4, Mended: 3, Left: 1},

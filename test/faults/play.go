@@ -66,8 +66,8 @@ func play(ctx context.Context, o options, c *cluster, list []fault) (*result, er
 	q := &queue{clients: all, cluster: c, rate: o.rate, length: o.time, ledger: newLedger(all.tally, queueTopic, queuePartitions), gaps: g}
 	a := &appends{clients: all, cluster: c, lists: newLists(all.tally, listsTopic, listsPartitions), copiers: copiers{clients: all}}
 	k := newCompacted(all, registerTopic, nil, "")
-	workloads := []workload{q, a, k, newSharing(all), &outside{clients: all, cluster: c, length: o.time}}
-	workloads = append(workloads, newLarge(all)...)
+	workloads := []workload{q, a, k, newShareWorkload(all), &maintenanceWorkload{clients: all, cluster: c, length: o.time}}
+	workloads = append(workloads, newLargeBatchWorkload(all)...)
 	if o.tables > ownTables {
 		workloads = append(workloads, newManyTables(all, c, o.tables-ownTables),
 			newCompacted(all, "upserts2", c, "2"), newCompacted(all, "upserts3", c, "3"))

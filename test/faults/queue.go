@@ -109,9 +109,9 @@ func (w *queue) ends(ctx context.Context) error {
 	return nil
 }
 
-// held is a group member's state of its assigned partitions. It has a mutex because the Kafka
-// client runs callbacks on its own goroutines.
-type held struct {
+// assignmentState is a group member's state of its assigned partitions. It has a mutex because the
+// Kafka client runs callbacks on its own goroutines.
+type assignmentState struct {
 	mu       sync.Mutex
 	floor    map[int32]int64 // the highest acked commit at the time of the assignment
 	sessions map[int32]*session
@@ -119,7 +119,7 @@ type held struct {
 
 // work joins the group, and polls and commits until ctx ends.
 func (w *queue) work(ctx context.Context, member string) error {
-	h := &held{floor: map[int32]int64{}, sessions: map[int32]*session{}}
+	h := &assignmentState{floor: map[int32]int64{}, sessions: map[int32]*session{}}
 	c, err := w.client(kgo.ConsumerGroup(groupName), kgo.ConsumeTopics(queueTopic), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.SessionTimeout(6*time.Second), kgo.HeartbeatInterval(500*time.Millisecond),
 		kgo.RebalanceTimeout(10*time.Second), kgo.FetchMaxWait(500*time.Millisecond),
@@ -142,7 +142,7 @@ func (w *queue) work(ctx context.Context, member string) error {
 	return nil
 }
 
-func (w *queue) given(h *held, given map[string][]int32) {
+func (w *queue) given(h *assignmentState, given map[string][]int32) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, p := range given[queueTopic] {
@@ -151,7 +151,7 @@ func (w *queue) given(h *held, given map[string][]int32) {
 	}
 }
 
-func (w *queue) workedOn(h *held, member string, r *kgo.Record) {
+func (w *queue) workedOn(h *assignmentState, member string, r *kgo.Record) {
 	h.mu.Lock()
 	s := h.sessions[r.Partition]
 	if s == nil {

@@ -40,8 +40,8 @@ func (r *register) written() (n uint64) {
 	return n
 }
 
-// pass is one read of the whole topic, up to where the topic ended when the pass began.
-type pass struct {
+// topicScan is one read of the whole topic, up to where the topic ended when the pass began.
+type topicScan struct {
 	*register
 	before []uint64 // by Kafka key: register.newest when the pass began
 	got    []key    // by Kafka key: the newest record received
@@ -49,10 +49,10 @@ type pass struct {
 	count  int
 }
 
-func (r *register) pass() *pass {
+func (r *register) pass() *topicScan {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	p := &pass{register: r, before: slices.Clone(r.newest), got: make([]key, len(r.newest)), last: make([]int64, len(r.partitions))}
+	p := &topicScan{register: r, before: slices.Clone(r.newest), got: make([]key, len(r.newest)), last: make([]int64, len(r.partitions))}
 	for i := range p.last {
 		p.last[i] = -1
 	}
@@ -60,7 +60,7 @@ func (r *register) pass() *pass {
 }
 
 // poll checks and stores a record that the pass received.
-func (p *pass) poll(partition int, offset int64, k key) {
+func (p *topicScan) poll(partition int, offset int64, k key) {
 	r := p.register
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -89,7 +89,7 @@ func (p *pass) poll(partition int, offset int64, k key) {
 // A slow pass may read a value and then miss its tombstone, because compaction removed both in the
 // meantime. The next pass must not return that value again: compaction removes a tombstone only
 // after the values that it deletes.
-func (p *pass) end() {
+func (p *topicScan) end() {
 	r := p.register
 	r.mu.Lock()
 	defer r.mu.Unlock()

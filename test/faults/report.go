@@ -67,7 +67,7 @@ type result struct {
 	Acked  int64           `json:"acked"`
 	Polled int64           `json:"polled"`
 	Counts map[anomaly]int `json:"anomalies"`
-	Found  []found         `json:"found"`
+	Found  []anomalyEvent  `json:"found"`
 	Events []event         `json:"events"`
 	// Cannot holds the reason for each fault that the machine could not inject.
 	Cannot map[string]string `json:"left_out"`

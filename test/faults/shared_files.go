@@ -100,18 +100,18 @@ func (s *sharedFiles) finish(t *tally, length time.Duration) string {
 
 // flipReferred flips a bit in a batch to which a segment refers. It returns false if the batch that
 // it picks is in no released file. The layout of a reference is in docs/formats/segment.md.
-func flipReferred(dataDir, segment string, random *rand.Rand) (flip, bool, error) {
+func flipReferred(dataDir, segment string, random *rand.Rand) (bitFlip, bool, error) {
 	const magic, referenceBytes = "\xd4WRF", 85
 	b, err := os.ReadFile(segment)
 	if errors.Is(err, fs.ErrNotExist) {
-		return flip{}, false, nil
+		return bitFlip{}, false, nil
 	}
 	if err != nil {
-		return flip{}, false, fmt.Errorf("rot: %w", err)
+		return bitFlip{}, false, fmt.Errorf("rot: %w", err)
 	}
 	at := bytes.Index(b, []byte(magic))
 	if at < 0 || at+referenceBytes > len(b) {
-		return flip{}, false, nil
+		return bitFlip{}, false, nil
 	}
 	// If a value has the magic by chance, no file has its number.
 	use, position := binary.BigEndian.Uint64(b[at+8:]), int64(binary.BigEndian.Uint64(b[at+16:]))

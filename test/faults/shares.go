@@ -23,11 +23,11 @@ type shares struct {
 	topic string
 
 	mu         sync.Mutex
-	partitions []map[int64]*shared // by offset
+	partitions []map[int64]*deliveryHistory // by offset
 }
 
-// shared is the delivery history of one record.
-type shared struct {
+// deliveryHistory is the delivery history of one record.
+type deliveryHistory struct {
 	key   key
 	times int   // number of deliveries
 	count int16 // the highest delivery count seen
@@ -39,9 +39,9 @@ type shared struct {
 }
 
 func newShares(t *tally, topic string, partitions int) *shares {
-	s := &shares{tally: t, topic: topic, partitions: make([]map[int64]*shared, partitions)}
+	s := &shares{tally: t, topic: topic, partitions: make([]map[int64]*deliveryHistory, partitions)}
 	for p := range s.partitions {
-		s.partitions[p] = map[int64]*shared{}
+		s.partitions[p] = map[int64]*deliveryHistory{}
 	}
 	return s
 }
@@ -57,7 +57,7 @@ func (s *shares) given(member string, partition int, offset int64, k key, count 
 	s.polled.Add(1)
 	r := s.partitions[partition][offset]
 	if r == nil {
-		r = &shared{key: k}
+		r = &deliveryHistory{key: k}
 		s.partitions[partition][offset] = r
 	}
 	if r.key != k {

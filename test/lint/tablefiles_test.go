@@ -21,7 +21,7 @@ var unlimitedDecoders = []string{
 // through tablefs.Folder, which checks whose they are. The catalog deletes its own objects itself.
 func TestTableFilesAreDeletedByTheirOwner(t *testing.T) {
 	allowed := []string{"catalog/tablefs/folder.go:Folder.Delete",
-		"catalog/server/series.go:series.counts", "catalog/server/series.go:series.clean",
+		"catalog/server/series.go:versionSeries.counts", "catalog/server/series.go:versionSeries.clean",
 		"catalog/server/purge.go:Server.Purge", "catalog/server/purge.go:Server.unmarkPurge"}
 	walk(t, func(path string, f *ast.File, fset *token.FileSet) {
 		if !strings.HasPrefix(path, "iceberg/") && !strings.HasPrefix(path, "catalog/") && !strings.HasPrefix(path, "broker/tables/") {

@@ -102,7 +102,7 @@ func (w *world) pendingWork() string {
 		return fmt.Sprintf("%s %d/%d is not done, with %d batches left", p.id, p.who.producer, p.who.epoch, len(p.left))
 	}
 	for _, p := range w.producers {
-		if p.idempotent && slices.ContainsFunc(p.queue, func(s *sent) bool { return !s.answered }) {
+		if p.idempotent && slices.ContainsFunc(p.queue, func(s *queuedBatch) bool { return !s.answered }) {
 			return fmt.Sprintf("producer %d has %d batches unanswered", p.pid, len(p.queue))
 		}
 	}
@@ -174,7 +174,7 @@ func (w *world) partitionPending(processes []*process, t *model) string {
 // "" if there is none.
 func (c *cluster) replicaDifference(processes []*process) string {
 	for _, id := range c.groupIDs() {
-		var first partition.Agreed
+		var first partition.StateDigest
 		for i, proc := range processes {
 			a := proc.partition(id).Agreed()
 			if i == 0 {
@@ -220,7 +220,7 @@ func (w *world) audit(ctx context.Context, table bool) {
 }
 
 // auditFollowers reads each follower's log to its end and compares it with the model.
-func (w *world) auditFollowers(ctx context.Context, leader *hosted) {
+func (w *world) auditFollowers(ctx context.Context, leader *hostedReplica) {
 	for _, proc := range w.active.processes() {
 		p := proc.parts[leader.model.slot]
 		if p == leader {
@@ -243,7 +243,7 @@ func (w *world) auditFollowers(ctx context.Context, leader *hosted) {
 
 // auditLog reads a partition from start to end. The log must have no gap, contain every acked
 // batch, and contain each batch of an idempotent producer once and in order.
-func (w *world) auditLog(ctx context.Context, proc *process, p *hosted) {
+func (w *world) auditLog(ctx context.Context, proc *process, p *hostedReplica) {
 	o, err := p.Offsets()
 	if err != nil {
 		w.violate(rest, "%d: %v", p.model.slot, err)
@@ -341,7 +341,7 @@ func (w *world) auditCommitted(ctx context.Context, t *model) {
 
 // auditBucket reads a partition from the bucket alone, with an empty cache, and compares it with
 // the model. It also checks that the bucket lacks no object of the partition.
-func (w *world) auditBucket(ctx context.Context, proc *process, p *hosted) {
+func (w *world) auditBucket(ctx context.Context, proc *process, p *hostedReplica) {
 	cache, err := remote.OpenCache(remote.CacheConfig{})
 	if err != nil {
 		w.violate(sane, "open cache: %v", err)

@@ -152,8 +152,8 @@ type userBucket struct {
 	follower *move.Store // nil in a history without moves
 }
 
-// pinned is one bucket, for users that write its URI into objects.
-type pinned struct {
+// pinnedBucket is one bucket, for users that write its URI into objects.
+type pinnedBucket struct {
 	objstore.Store
 	uri string
 	// left reports that the clusters have moved away, so that the store fails for good.
@@ -163,16 +163,16 @@ type pinned struct {
 func never() bool { return false }
 
 // pin returns the bucket in use.
-func (b userBucket) pin() pinned {
+func (b userBucket) pin() pinnedBucket {
 	if b.follower == nil {
-		return pinned{b.Store, bucketURI, never}
+		return pinnedBucket{b.Store, bucketURI, never}
 	}
 	at, left := b.follower.Pin()
-	return pinned{at.Store, at.URL, left}
+	return pinnedBucket{at.Store, at.URL, left}
 }
 
 // locate is pin for a command, which first has to find the bucket that decides.
-func (b userBucket) locate(ctx context.Context) (_ pinned, err error) {
+func (b userBucket) locate(ctx context.Context) (_ pinnedBucket, err error) {
 	if b.follower != nil {
 		_, err = b.follower.Locate(ctx)
 	}
@@ -180,10 +180,10 @@ func (b userBucket) locate(ctx context.Context) (_ pinned, err error) {
 }
 
 // direct returns the bucket without faults and checks.
-func (g *backingStore) direct() pinned { return pinned{g.Mem, g.uri, never} }
+func (g *backingStore) direct() pinnedBucket { return pinnedBucket{g.Mem, g.uri, never} }
 
 // files returns the table files in the bucket.
-func (p pinned) files() tablefs.FS { return tablefs.FS{Store: p.Store, Root: p.uri} }
+func (p pinnedBucket) files() tablefs.FS { return tablefs.FS{Store: p.Store, Root: p.uri} }
 
 // bucketFor returns one user's view of the bucket, with latency and outages.
 func (w *world) bucketFor(u bucketUser) userBucket {

@@ -25,21 +25,21 @@ type producer struct {
 	cluster    *cluster // the cluster to write to; nil means the active one
 	at         *node    // the broker that the producer believes to be the leader
 	arrived    time.Time
-	queue      []*sent
+	queue      []*queuedBatch
 }
 
-// sent is a batch in a producer's queue.
-type sent struct {
+// queuedBatch is a batch in a producer's queue.
+type queuedBatch struct {
 	batch    record.Batch
 	answered bool
-	base     record.Offset // acked base offset, or -1
-	at       int           // model.cuts at the first send or the last ack
-	after    record.Offset // the partition's acked end before the first send
-	try      *try          // the request in flight; nil if the batch must be (re)sent
+	base     record.Offset   // acked base offset, or -1
+	at       int             // model.cuts at the first send or the last ack
+	after    record.Offset   // the partition's acked end before the first send
+	try      *produceAttempt // the request in flight; nil if the batch must be (re)sent
 }
 
-// try is one produce request for a batch.
-type try struct {
+// produceAttempt is one produce request for a batch.
+type produceAttempt struct {
 	process  *process
 	deadline time.Time
 	replied  bool // the response is in transit
@@ -98,7 +98,7 @@ func (p *producer) turn() {
 	}
 	switch {
 	case again && !p.idempotent:
-		p.queue = slices.DeleteFunc(p.queue, func(s *sent) bool { return s.try == nil })
+		p.queue = slices.DeleteFunc(p.queue, func(s *queuedBatch) bool { return s.try == nil })
 	case again && waiting == 0:
 		// Retry only when nothing is in flight, so that the batches arrive in sequence order.
 		for _, s := range slices.Clone(p.queue) {
@@ -108,7 +108,7 @@ func (p *producer) turn() {
 			}
 		}
 	case !again && len(p.queue) < p.window() && !p.w.closing:
-		s := &sent{batch: p.make(), base: -1, after: p.part.ackedEnd, at: p.part.cuts(p.w)}
+		s := &queuedBatch{batch: p.make(), base: -1, after: p.part.ackedEnd, at: p.part.cuts(p.w)}
 		p.queue = append(p.queue, s)
 		p.send(s)
 	}
@@ -200,12 +200,12 @@ func (c *cluster) bootstrap(part int32) *node {
 
 // send sends a batch to the presumed leader, if it runs. The requests of one producer arrive in
 // order.
-func (p *producer) send(s *sent) {
+func (p *producer) send(s *queuedBatch) {
 	proc := p.broker()
 	if proc == nil {
 		return
 	}
-	t := &try{process: proc, deadline: p.w.now.Add(requestTimeout)}
+	t := &produceAttempt{process: proc, deadline: p.w.now.Add(requestTimeout)}
 	s.try = t
 	if p.w.rng.IntN(50) == 0 {
 		p.breakOff(p.w.now.Add(p.w.millis(1, 200)))
@@ -228,7 +228,7 @@ func (p *producer) breakOff(at time.Time) {
 }
 
 // arrive handles a produce request on the broker.
-func (p *producer) arrive(s *sent, t *try, proc *process) {
+func (p *producer) arrive(s *queuedBatch, t *produceAttempt, proc *process) {
 	proc.parts[p.part.slot].Append(logio.AppendRequest{Batch: slices.Clone(s.batch), Acks: p.acks, Done: func(r logio.AppendResult) {
 		if r.Err == nil && proc.tier.passed && p.part.topic.tiered {
 			p.w.violate(fencing, "a broker that knows it is fenced acknowledged offset %d of %d", r.BaseOffset, p.part.slot)
@@ -246,7 +246,7 @@ func (p *producer) arrive(s *sent, t *try, proc *process) {
 }
 
 // answer handles the response to one produce request.
-func (p *producer) answer(s *sent, t *try, r logio.AppendResult) {
+func (p *producer) answer(s *queuedBatch, t *produceAttempt, r logio.AppendResult) {
 	w := p.w
 	t.replied = false
 	switch {
@@ -290,7 +290,7 @@ func retriable(err error) bool {
 }
 
 // acknowledged checks an ack and records it in the model.
-func (p *producer) acknowledged(s *sent, t *try, base record.Offset) {
+func (p *producer) acknowledged(s *queuedBatch, t *produceAttempt, base record.Offset) {
 	w := p.w
 	s.answered = true
 	p.begun = p.begun || s.batch.ProducerID() == p.pid
@@ -322,7 +322,7 @@ func (p *producer) acknowledged(s *sent, t *try, base record.Offset) {
 // outOfOrder handles OUT_OF_ORDER_SEQUENCE_NUMBER. The error is legitimate if an earlier batch
 // still has to be resent. It is also legitimate if a restore or write caching lost an acked batch;
 // the producer then starts over with a new producer id.
-func (p *producer) outOfOrder(s *sent, t *try, err error) {
+func (p *producer) outOfOrder(s *queuedBatch, t *produceAttempt, err error) {
 	for _, q := range p.queue {
 		if q == s {
 			break

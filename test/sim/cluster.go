@@ -14,9 +14,9 @@ import (
 type cluster struct {
 	w        *world
 	layout   manifest.Layout
-	restored map[record.PartitionID]*partition.Restored // nil unless made by a restore
-	parts    []*model                                   // world.parts when the cluster began
-	nodes    []*node                                    // index is the broker id minus 1
+	restored map[record.PartitionID]*partition.RestoredState // nil unless made by a restore
+	parts    []*model                                        // world.parts when the cluster began
+	nodes    []*node                                         // index is the broker id minus 1
 	net      network
 	ledgers  map[record.PartitionID]*ledger
 	assigned map[record.PartitionID]assignment
@@ -39,7 +39,7 @@ type cluster struct {
 	leftPast bool
 }
 
-func (w *world) newCluster(l manifest.Layout, restored map[record.PartitionID]*partition.Restored) *cluster {
+func (w *world) newCluster(l manifest.Layout, restored map[record.PartitionID]*partition.RestoredState) *cluster {
 	c := &cluster{w: w, layout: l, parts: w.parts, restored: restored, ledgers: map[record.PartitionID]*ledger{}}
 	c.net.c = c
 	for i := range w.shape.Brokers {
@@ -130,9 +130,9 @@ func (c *cluster) anyProcess() *process {
 
 // leader returns the ready leader with the highest term for the partition in a slot, or nil if
 // there is none.
-func (c *cluster) leader(part int32) *hosted { return leaderOf(c.processes(), part) }
+func (c *cluster) leader(part int32) *hostedReplica { return leaderOf(c.processes(), part) }
 
-func leaderOf(processes []*process, part int32) (best *hosted) {
+func leaderOf(processes []*process, part int32) (best *hostedReplica) {
 	for _, proc := range processes {
 		p := proc.parts[part]
 		if lead := p.Leadership(); lead.Ready && (best == nil || lead.Term > best.Leadership().Term) {

@@ -46,7 +46,7 @@ func (c *bucketCompactor) turn(ctx context.Context) error {
 	return nil
 }
 
-func (c *bucketCompactor) open(h archive.Hosted) {
+func (c *bucketCompactor) open(h archive.HostedPartition) {
 	proc := c.proc
 	limits := proc.newCompaction()
 	limits.Settled = func(_ context.Context, p *partition.Partition) record.Offset {

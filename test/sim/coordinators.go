@@ -18,10 +18,10 @@ import (
 	"tidewater/internal/record"
 )
 
-// coordinating drives one coordinator of a process. The coordinator keeps its state in one
+// coordinatorDriver drives one coordinator of a process. The coordinator keeps its state in one
 // partition of an internal topic.
-type coordinating struct {
-	coordinates
+type coordinatorDriver struct {
+	steppedCoordinator
 	process *process
 	slot    int32              // slot of that partition
 	led     record.LeaderEpoch // epoch passed to Lead; 0 while not leading
@@ -29,8 +29,8 @@ type coordinating struct {
 	stepped int                // number of the latest scheduled step; older ones are skipped
 }
 
-// coordinates is what the transaction coordinator and the group coordinator have in common.
-type coordinates interface {
+// steppedCoordinator is what the transaction coordinator and the group coordinator have in common.
+type steppedCoordinator interface {
 	Lead(partition int32, epoch record.LeaderEpoch, log coordinator.Log)
 	Resign(partition int32)
 	Woken() <-chan struct{}
@@ -55,8 +55,8 @@ func (proc *process) openCoordinators() (err error) {
 	}
 	proc.txns, err = txn.Open(txn.Config{
 		Partitions: one,
-		OffsetsPlace: func(string) (txn.Place, bool) {
-			return txn.Place{Topic: offsetsName}, w.shape.groups()
+		OffsetsPlace: func(string) (txn.TopicPartition, bool) {
+			return txn.TopicPartition{Topic: offsetsName}, w.shape.groups()
 		},
 		ProducerID: func(context.Context) (int64, error) { return w.newProducerID(), nil },
 		Past:       proc.past(w.decisions()),
@@ -65,7 +65,7 @@ func (proc *process) openCoordinators() (err error) {
 	if err != nil {
 		return err
 	}
-	proc.coordinators = append(proc.coordinators, &coordinating{coordinates: proc.txns, process: proc, slot: w.decisions().slot})
+	proc.coordinators = append(proc.coordinators, &coordinatorDriver{steppedCoordinator: proc.txns, process: proc, slot: w.decisions().slot})
 	return proc.openGroups()
 }
 
@@ -105,7 +105,7 @@ func (proc *process) lead() {
 	}
 }
 
-func (c *coordinating) lead() {
+func (c *coordinatorDriver) lead() {
 	proc := c.process
 	p := proc.parts[c.slot]
 	switch now := p.Leadership(); {
@@ -123,7 +123,7 @@ func (c *coordinating) lead() {
 }
 
 // stepWithin schedules a step of the coordinator after d, unless an earlier one is scheduled.
-func (c *coordinating) stepWithin(d time.Duration) {
+func (c *coordinatorDriver) stepWithin(d time.Duration) {
 	proc, w := c.process, c.process.w
 	at := w.now.Add(d)
 	if c.stepAt.After(w.now) && !at.Before(c.stepAt) {
@@ -161,10 +161,10 @@ func (proc *process) ask(req kmsg.Request, done func(kmsg.Response)) {
 
 // mark implements txn.Config.Mark with the broker's marker code (broker/coordinatorhost). Some
 // markers are delayed, so that they arrive after newer ones of the same sender.
-func (proc *process) mark(m logio.Marker, places []txn.Place, done func(left []txn.Place)) {
+func (proc *process) mark(m logio.Marker, places []txn.TopicPartition, done func(left []txn.TopicPartition)) {
 	w := proc.w
 	leaders := map[int32]*process{}
-	router := coordinatorhost.Router{Fault: w.cfg.Markers, Lead: func(p txn.Place) (int32, record.LeaderEpoch, bool) {
+	router := coordinatorhost.Router{Fault: w.cfg.Markers, Lead: func(p txn.TopicPartition) (int32, record.LeaderEpoch, bool) {
 		to := leaderOf(proc.reach(), w.place(p).slot)
 		if to == nil {
 			return controller.NoLeader, 0, true
@@ -190,7 +190,7 @@ func (proc *process) mark(m logio.Marker, places []txn.Place, done func(left []t
 	for i := range to {
 		leader := leaders[to[i].Leader]
 		proc.send(leader, w.late(), func(answer func(func())) {
-			marking := coordinatorhost.NewMarking(to[i].Request(m))
+			marking := coordinatorhost.NewMarkerRequest(to[i].Request(m))
 			marking.Start(leader.endHere, func() {
 				answer(func() {
 					answers[i] = marking.Response()
@@ -207,7 +207,7 @@ func (proc *process) mark(m logio.Marker, places []txn.Place, done func(left []t
 
 // endHere writes a marker to a partition of this process.
 func (proc *process) endHere(topic string, partition int32, m logio.Marker, done func(error)) {
-	proc.parts[proc.w.place(txn.Place{Topic: topic, Partition: partition}).slot].endTransaction(m, done)
+	proc.parts[proc.w.place(txn.TopicPartition{Topic: topic, Partition: partition}).slot].endTransaction(m, done)
 }
 
 // late returns the delay of a request between brokers. One in 20 is very late, until the epilogue.
@@ -237,7 +237,7 @@ func (proc *process) send(to *process, after time.Duration, do func(answer func(
 }
 
 // place returns the model of a partition that is named by topic and number, or nil.
-func (w *world) place(p txn.Place) *model {
+func (w *world) place(p txn.TopicPartition) *model {
 	for _, t := range w.parts {
 		if t.topic.name == p.Topic && t.id.Partition == p.Partition {
 			return t
@@ -249,7 +249,7 @@ func (w *world) place(p txn.Place) *model {
 // verify uses the broker's code to decide whether a transactional batch or offset commit may be
 // appended to this partition (KIP-890). It retries the coordinator until it has a decision or the
 // deadline passes.
-func (p *hosted) verify(c *kafka.TransactionCheck, until time.Time, done func(guard logio.Guard, err error)) {
+func (p *hostedReplica) verify(c *kafka.TransactionCheck, until time.Time, done func(guard logio.Guard, err error)) {
 	proc, w := p.process, p.process.w
 	one := &c.Partitions[0]
 	req := c.Request()
@@ -294,7 +294,7 @@ func (p *hosted) verify(c *kafka.TransactionCheck, until time.Time, done func(gu
 }
 
 // check builds the input for verify. The sequence is -1 for an offset commit.
-func (p *hosted) check(id string, producer int64, epoch int16, sequence int32, add bool) *kafka.TransactionCheck {
+func (p *hostedReplica) check(id string, producer int64, epoch int16, sequence int32, add bool) *kafka.TransactionCheck {
 	return &kafka.TransactionCheck{TransactionalID: id, Producer: producer, Epoch: epoch, Add: add, Partitions: []kafka.CheckedPartition{{
 		Log: p, Topic: p.model.topic.name, Partition: p.model.id.Partition, Sequence: sequence,
 	}}}

@@ -29,8 +29,8 @@ const (
 	copiesMax    = 200
 )
 
-// copied is the input offset that a transaction commits.
-type copied struct {
+// inputOffset is the input offset that a transaction commits.
+type inputOffset struct {
 	from int32 // slot of the input partition
 	next record.Offset
 }
@@ -124,7 +124,7 @@ func (p *writer) take(from *model, at record.Offset) {
 		records, next = records[:copiesMax], records[copiesMax].offset
 	}
 	p.idle, p.transaction = false, w.transactions.begin(p)
-	offset := draft{slot: w.offsets().slot, copied: &copied{from.slot, next}}
+	offset := pendingWrite{slot: w.offsets().slot, copied: &inputOffset{from.slot, next}}
 	if len(records) > 0 {
 		p.left = append(p.left, p.copyOf(from, records))
 	}
@@ -134,7 +134,7 @@ func (p *writer) take(from *model, at record.Offset) {
 
 // copyOf builds the batch of copies. The key of each copy holds the offset and checksum of its
 // original.
-func (p *writer) copyOf(from *model, records []loggedRecord) draft {
+func (p *writer) copyOf(from *model, records []loggedRecord) pendingWrite {
 	w, to := p.w, p.w.copies(from)
 	b := record.Builder{Transactional: true, Producer: &record.Producer{ID: p.who.producer, Epoch: p.who.epoch, Sequence: p.next[to.slot]}}
 	for _, r := range records {
@@ -146,7 +146,7 @@ func (p *writer) copyOf(from *model, records []loggedRecord) draft {
 	}
 	p.next[to.slot] += batch.RecordCount()
 	w.transactions.write(p.transaction, to, batch)
-	return draft{slot: to.slot, batch: batch}
+	return pendingWrite{slot: to.slot, batch: batch}
 }
 
 func copyKey(r loggedRecord) []byte { return fmt.Appendf(nil, "%d %08x", r.offset, r.sum) }
@@ -157,7 +157,7 @@ func (w *world) copies(of *model) *model {
 }
 
 // commitOffset commits the copier's input offset as part of its transaction.
-func (p *writer) commitOffset(d *draft) {
+func (p *writer) commitOffset(d *pendingWrite) {
 	req := kmsg.NewPtrTxnOffsetCommitRequest()
 	if req.Version = 4; p.raises {
 		req.Version = 5

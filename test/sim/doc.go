@@ -102,7 +102,7 @@
 //   - A drill (drill.go, in tests of its own) writes nothing, and restores all that was confirmed.
 //   - The journal stays bounded, and no replica fails unless its disk does.
 //   - When the faults end, the cluster settles: the members match their assignment, the replicas
-//     are equal (partition.Agreed), and the bucket and the table have every record. The same must
+//     are equal (partition.StateDigest), and the bucket and the table have every record. The same must
 //     hold after a power cut, and again after a restore.
 //
 // These checks prove that the appends to a partition are linearizable. A general checker has to

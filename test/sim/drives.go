@@ -23,7 +23,7 @@ type drive struct {
 	node     *node
 	id       datadir.DiskID
 	disk     *disk.Mem
-	promised map[record.PartitionID]promise
+	promised map[record.PartitionID]durableState
 	written  map[record.PartitionID][][]uint64     // voter sets appended since the last flush
 	ends     map[record.PartitionID][]record.Index // log ends appended since the last flush
 	// writeBytesMax is the size of the entry data in the largest write to the journal, with padding.
@@ -33,7 +33,7 @@ type drive struct {
 
 func (n *node) newDrive(i int) *drive {
 	return &drive{
-		node: n, id: datadir.DiskID{byte(i + 1)}, disk: disk.NewMem(diskBytes), promised: map[record.PartitionID]promise{},
+		node: n, id: datadir.DiskID{byte(i + 1)}, disk: disk.NewMem(diskBytes), promised: map[record.PartitionID]durableState{},
 		written: map[record.PartitionID][][]uint64{}, ends: map[record.PartitionID][]record.Index{},
 	}
 }

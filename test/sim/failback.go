@@ -74,7 +74,7 @@ func (s *savedBatches) read(n *node, d *drive) (err error) {
 		}
 		folder := fmt.Sprintf("partitions/%s-%d", t.topic.name, id.Partition)
 		who := segment.Identity{ClusterID: w.ids.cluster, Incarnation: incarnation, Partition: id}
-		log, err := partition.OpenStopped(d.disk, folder, who, &groups[i], store)
+		log, err := partition.OpenOfflineLog(d.disk, folder, who, &groups[i], store)
 		if err != nil {
 			return fmt.Errorf("open %s: %w", folder, err)
 		}

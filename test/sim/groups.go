@@ -22,7 +22,7 @@ func (proc *process) openGroups() (err error) {
 		Partitions: one, Topics: w, Random: w, Past: proc.past(w.offsets()), Now: proc.node.clock, Log: w.log, LogRecords: logRecords, Fault: w.cfg.Groups,
 	})
 	if err == nil {
-		proc.coordinators = append(proc.coordinators, &coordinating{coordinates: proc.groups, process: proc, slot: w.offsets().slot})
+		proc.coordinators = append(proc.coordinators, &coordinatorDriver{steppedCoordinator: proc.groups, process: proc, slot: w.offsets().slot})
 	}
 	return err
 }
@@ -32,7 +32,7 @@ func (w *world) offsets() *model { return w.model(record.PartitionID{Topic: w.id
 
 // endTransaction appends a marker. Markers for __consumer_offsets go through the group coordinator,
 // which must apply or drop the pending offsets.
-func (p *hosted) endTransaction(m logio.Marker, done func(error)) {
+func (p *hostedReplica) endTransaction(m logio.Marker, done func(error)) {
 	if p.model.topic.name == offsetsName {
 		p.process.groups.EndTransaction(0, m, done)
 		return
@@ -52,7 +52,7 @@ func (c *cluster) groupsLowered() bool {
 	}
 	at.process.stepSoon()
 	return at.process.groups.LowerOffsets(func(topic string, partition int32) (record.Offset, bool) {
-		if t := c.w.place(txn.Place{Topic: topic, Partition: partition}); t == nil {
+		if t := c.w.place(txn.TopicPartition{Topic: topic, Partition: partition}); t == nil {
 			return 0, false
 		} else if begun := c.restored[t.id]; begun != nil {
 			return begun.Next, true

@@ -20,8 +20,8 @@ type journalRecorder struct {
 	largeBytes int64
 }
 
-// promise is the newest durable state of one group.
-type promise struct {
+// durableState is the newest durable state of one group.
+type durableState struct {
 	hard   raftpb.HardState
 	voters []uint64
 	index  record.Index // last entry or mark

@@ -144,7 +144,7 @@ func (t *model) confirm(proc *process, end record.Offset) {
 
 // watch checks a replica's offsets after each step of its Raft group. The offsets that leaders
 // serve must never decrease, not even across restarts and leader changes.
-func (t *model) watch(proc *process, p *hosted) {
+func (t *model) watch(proc *process, p *hostedReplica) {
 	w := proc.w
 	if proc.node.c != w.active {
 		return

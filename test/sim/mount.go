@@ -323,7 +323,7 @@ var errNoStart = errors.New("a mounted partition waits for the bucket")
 
 // mountedStart reads what a founding replica of a mounted partition begins with. No time passes,
 // because a process runs no events while it starts.
-func mountedStart(proc *process, t *model) (*partition.Restored, error) {
+func mountedStart(proc *process, t *model) (*partition.RestoredState, error) {
 	store := proc.w.backingStore.faulty(bucketUser{node: proc.node, pass: func(time.Duration) {}})
 	first, err := (&mount.StartReader{Store: store, Layout: proc.node.c.layout}).Read(context.Background(), t.topic.name, t.id)
 	if errors.Is(err, objstore.ErrUnavailable) {

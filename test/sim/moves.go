@@ -22,15 +22,15 @@ import (
 // mover moves the replicas of one process, one at a time.
 type mover struct {
 	process *process
-	now     *moving              // the move in progress, or nil
+	now     *activeMove          // the move in progress, or nil
 	again   []record.PartitionID // replicas whose interrupted moves must be repeated
 }
 
-// moving is a replica move in progress. It implements dirmove.Broker.
-type moving struct {
+// activeMove is a replica move in progress. It implements dirmove.Broker.
+type activeMove struct {
 	*dirmove.Move
 	process *process
-	log     *hosted
+	log     *hostedReplica
 	from    *dir
 	to      int
 	ctx     context.Context // ends when the move is canceled
@@ -48,7 +48,7 @@ func (ds *dirs) movable() []dirmove.Dir {
 }
 
 // recover cleans up after moves that a crash interrupted, and queues those that must be repeated.
-func (r *mover) recover(moves []dirmove.Interrupted) error {
+func (r *mover) recover(moves []dirmove.InterruptedMove) error {
 	dirs := r.process.dirs.movable()
 	for i := range dirs {
 		if err := dirs[i].Sweep(); err != nil {
@@ -106,9 +106,9 @@ func (r *mover) turn() error {
 
 // next returns a new move, or nil. Interrupted moves come first; otherwise it sometimes picks a
 // random replica.
-func (r *mover) next() *moving {
+func (r *mover) next() *activeMove {
 	proc, w := r.process, r.process.w
-	var p *hosted
+	var p *hostedReplica
 	switch {
 	case len(r.again) > 0:
 		p = proc.parts[w.model(r.again[0]).slot]
@@ -122,7 +122,7 @@ func (r *mover) next() *moving {
 		return nil
 	}
 	from, dirs := proc.dirs.at[p.ID()], proc.dirs.movable()
-	m := &moving{process: proc, log: p, from: proc.dirs.all[from], to: 1 - from}
+	m := &activeMove{process: proc, log: p, from: proc.dirs.all[from], to: 1 - from}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	m.Move = dirmove.New(dirmove.Config{
 		Partition: p.Partition, Folder: proc.folder(p.ID()), From: dirs[from], To: dirs[m.to], Broker: m,
@@ -156,13 +156,13 @@ func (r *mover) left() string {
 }
 
 // Runs implements dirmove.Broker.
-func (m *moving) Runs() bool { return true }
+func (m *activeMove) Runs() bool { return true }
 
 // transferWait is how long a move waits for a leadership transfer.
 const transferWait = time.Second
 
 // TransferLeadership implements dirmove.Broker.
-func (m *moving) TransferLeadership() {
+func (m *activeMove) TransferLeadership() {
 	proc, p := m.process, m.log
 	if proc.node.c.alone() || !p.Leadership().Leading {
 		return
@@ -180,19 +180,19 @@ func (m *moving) TransferLeadership() {
 }
 
 // Unregister implements dirmove.Broker. Clients have to wait until the partition is open again.
-func (m *moving) Unregister() bool {
+func (m *activeMove) Unregister() bool {
 	m.log.ready = false
 	return true
 }
 
 // Register implements dirmove.Broker.
-func (m *moving) Register() {}
+func (m *activeMove) Register() {}
 
 // Halted implements dirmove.Broker.
-func (m *moving) Halted() { m.process.tier.set.Remove(m.log.ID()) }
+func (m *activeMove) Halted() { m.process.tier.set.Remove(m.log.ID()) }
 
 // Reopen implements dirmove.Broker.
-func (m *moving) Reopen(moved bool) {
+func (m *activeMove) Reopen(moved bool) {
 	proc, id := m.process, m.log.ID()
 	if moved {
 		proc.dirs.at[id] = m.to
@@ -216,9 +216,9 @@ func (m *moving) Reopen(moved bool) {
 type blocking struct{ d *dir }
 
 // Halt implements dirmove.Groups.
-func (b blocking) Halt(id record.PartitionID) (halted *multiraft.Halted, err error) {
+func (b blocking) Halt(id record.PartitionID) (halted *multiraft.HaltedReplica, err error) {
 	err = b.wait(func(done func(error)) {
-		b.d.raft.Halt(id, func(h *multiraft.Halted, err error) {
+		b.d.raft.Halt(id, func(h *multiraft.HaltedReplica, err error) {
 			halted = h
 			done(err)
 		})
@@ -227,7 +227,7 @@ func (b blocking) Halt(id record.PartitionID) (halted *multiraft.Halted, err err
 }
 
 // Adopt implements dirmove.Groups.
-func (b blocking) Adopt(h *multiraft.Halted) error {
+func (b blocking) Adopt(h *multiraft.HaltedReplica) error {
 	return b.wait(func(done func(error)) { b.d.raft.Adopt(h, done) })
 }
 

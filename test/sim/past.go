@@ -39,7 +39,7 @@ func (w *world) restorePast(ctx context.Context) {
 		w.violate(held, "copy the bucket: %v", err)
 		return
 	}
-	at, err := restore.FindMoment(ctx, store, w.active.layout, w.now.Add(-w.millis(0, int(pastWindow.Milliseconds()))))
+	at, err := restore.FindPointInTime(ctx, store, w.active.layout, w.now.Add(-w.millis(0, int(pastWindow.Milliseconds()))))
 	if err != nil {
 		return // the cluster had no point yet
 	}
@@ -68,14 +68,14 @@ func (w *world) copyBucket(ctx context.Context) (objstore.Store, error) {
 // checkPast checks that each transaction with a visible batch was committed by its writer, and that
 // all its batches are visible which the bucket has.
 func (w *world) checkPast(ctx context.Context, store objstore.Store, cache *remote.Cache, plan *restore.Plan) error {
-	shown, logs := map[place]bool{}, map[int32]*restore.Partition{}
+	shown, logs := map[batchKey]bool{}, map[int32]*restore.Partition{}
 	for i := range plan.Partitions {
 		p := &plan.Partitions[i]
-		slot, open := w.model(p.Dir.ID).slot, map[int64][]place{}
+		slot, open := w.model(p.Dir.ID).slot, map[int64][]batchKey{}
 		logs[slot] = p
 		err := remote.New(remote.Config{Store: store, Dir: p.Dir, Cache: cache}).Scan(ctx, p.LogStart, p.End, func(b record.Batch) error {
 			if !b.Control() {
-				open[b.ProducerID()] = append(open[b.ProducerID()], place{slot, batchIDOf(b)})
+				open[b.ProducerID()] = append(open[b.ProducerID()], batchKey{slot, batchIDOf(b)})
 				return nil
 			}
 			commit, _, err := partition.Outcome(b)
@@ -90,7 +90,7 @@ func (w *world) checkPast(ctx context.Context, store objstore.Store, cache *remo
 		}
 	}
 	for _, x := range w.transactions.all {
-		if !slices.ContainsFunc(x.wrote, func(at place) bool { return shown[at] }) {
+		if !slices.ContainsFunc(x.wrote, func(at batchKey) bool { return shown[at] }) {
 			continue
 		}
 		if x.asked == 0 || x.aborted > 0 {

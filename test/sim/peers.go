@@ -71,10 +71,10 @@ func (s copies) Segments(ctx context.Context, node int32, id record.PartitionID,
 		return io.NopCloser(&b), nil
 	}
 	part := b.Bytes()[:w.rng.IntN(b.Len()+1)]
-	return io.NopCloser(io.MultiReader(bytes.NewReader(part), broken{})), nil
+	return io.NopCloser(io.MultiReader(bytes.NewReader(part), failingReader{})), nil
 }
 
-// broken is a reader that fails like a broken connection.
-type broken struct{}
+// failingReader is a reader that fails like a broken connection.
+type failingReader struct{}
 
-func (broken) Read([]byte) (int, error) { return 0, errBroken }
+func (failingReader) Read([]byte) (int, error) { return 0, errBroken }

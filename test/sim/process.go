@@ -39,7 +39,7 @@ type process struct {
 	bucket userBucket
 	budget *partition.Budget
 	files  *segment.Cache
-	parts  []*hosted // the partitions that have a model, by slot
+	parts  []*hostedReplica // the partitions that have a model, by slot
 	// controller is the Raft group that stands for the controller. idle holds the groups that no
 	// client writes to, including controller.
 	controller *partition.Partition
@@ -55,7 +55,7 @@ type process struct {
 
 	txns         *txn.Coordinator   // nil without transactions
 	groups       *group.Coordinator // nil without a copier or share group
-	coordinators []*coordinating
+	coordinators []*coordinatorDriver
 	shares       *share.Shares // nil without a share group
 
 	stepping bool // a step is scheduled
@@ -63,8 +63,8 @@ type process struct {
 	yields   bool // the running actor waits for a background task
 }
 
-// hosted is one process's replica of a partition that has a model.
-type hosted struct {
+// hostedReplica is one process's replica of a partition that has a model.
+type hostedReplica struct {
 	*partition.Partition
 	process *process
 	model   *model
@@ -135,10 +135,10 @@ func (w *world) roundTrip() time.Duration {
 }
 
 func (proc *process) openCache() (err error) {
-	proc.tier.ends = bucket.NewEnds(proc.w.cfg.Bucket)
+	proc.tier.ends = bucket.NewEndOffsets(proc.w.cfg.Bucket)
 	proc.tier.cache, err = remote.OpenCache(remote.CacheConfig{
 		FS: proc.dirs.all[0].disk, Dir: "cache", BytesMax: 64 << 10, FreeBytesMin: 1, MemoryBytesMax: 64 << 10, Alone: true, Now: proc.w.clock,
-		Wake: func(work remote.Work) {
+		Wake: func(work remote.TaskKind) {
 			proc.w.add(proc.w.millis(1, 100), event{process: proc, run: func() {
 				proc.tier.cache.Do(context.Background(), work)
 				proc.tier.cache.Sweep()
@@ -154,7 +154,7 @@ func (proc *process) openPartitions() error {
 	for _, id := range proc.node.c.groupIDs() {
 		p, err := proc.openPartition(id, func(p *partition.Partition) {
 			if t := proc.w.model(id); t != nil {
-				proc.parts = append(proc.parts, &hosted{Partition: p, process: proc, model: t})
+				proc.parts = append(proc.parts, &hostedReplica{Partition: p, process: proc, model: t})
 			} else {
 				proc.idle = append(proc.idle, p)
 			}

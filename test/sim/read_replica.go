@@ -18,12 +18,13 @@ type replica struct {
 	w           *world
 	source      *readreplica.Cluster
 	incarnation uint32
-	parts       []followed
+	parts       []followedPartition
 	caught      bool // it has everything that was confirmed to be in the bucket
 }
 
-// followed tracks the offsets that the read replica served for one partition, in one incarnation.
-type followed struct {
+// followedPartition tracks the offsets that the read replica served for one partition, in one
+// incarnation.
+type followedPartition struct {
 	model        *model
 	hw, logStart record.Offset
 	// due is the confirmed bucket end at the time since. If the bucket is healthy, the read replica
@@ -99,7 +100,7 @@ func (r *replica) turn(ctx context.Context) {
 		r.incarnation, r.parts = now, nil
 		for _, t := range w.parts {
 			if t.id.Topic == w.ids.topic || t.topic.compacted && t.topic.tiered {
-				r.parts = append(r.parts, followed{model: t, since: w.now})
+				r.parts = append(r.parts, followedPartition{model: t, since: w.now})
 			}
 		}
 	}
@@ -116,7 +117,7 @@ func (r *replica) turn(ctx context.Context) {
 
 // look checks the offsets of one partition: they never decrease, never exceed what is committed,
 // and catch up with the bucket in time.
-func (r *replica) look(f *followed) {
+func (r *replica) look(f *followedPartition) {
 	w, t := r.w, f.model
 	p := r.source.Partition(t.id)
 	if p == nil {
@@ -147,7 +148,7 @@ func (r *replica) look(f *followed) {
 }
 
 // read fetches from a random offset of the read replica, and checks the result against the model.
-func (r *replica) read(ctx context.Context, f *followed) {
+func (r *replica) read(ctx context.Context, f *followedPartition) {
 	w := r.w
 	p := r.source.Partition(f.model.id)
 	if p == nil || f.hw <= f.logStart {

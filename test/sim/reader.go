@@ -75,7 +75,7 @@ func (r *reader) turn(ctx context.Context) {
 
 // note fetches, and checks that no offset or epoch is lower than in this client's previous
 // response.
-func (r *reader) note(ctx context.Context, proc *process, p *hosted, req logio.ReadRequest, seen *logio.Offsets) {
+func (r *reader) note(ctx context.Context, proc *process, p *hostedReplica, req logio.ReadRequest, seen *logio.Offsets) {
 	w := r.w
 	shown, _, err := w.read(ctx, proc, p, req)
 	if err != nil {
@@ -97,7 +97,7 @@ func (r *reader) note(ctx context.Context, proc *process, p *hosted, req logio.R
 
 // read fetches once and checks the response against the model. It returns the partition's offsets
 // and the next offset to fetch.
-func (w *world) read(ctx context.Context, proc *process, p *hosted, r logio.ReadRequest) (logio.Offsets, record.Offset, error) {
+func (w *world) read(ctx context.Context, proc *process, p *hostedReplica, r logio.ReadRequest) (logio.Offsets, record.Offset, error) {
 	began := w.now
 	res, err := p.Read(ctx, r)
 	if err != nil {
@@ -139,7 +139,7 @@ func (w *world) read(ctx context.Context, proc *process, p *hosted, r logio.Read
 
 // excused reports whether a failed read is legitimate: for example, the disk is corrupt, the broker
 // is starting or stopping, or the read needed the bucket during an outage.
-func (w *world) excused(proc *process, p *hosted, at record.Offset, began time.Time, err error) bool {
+func (w *world) excused(proc *process, p *hostedReplica, at record.Offset, began time.Time, err error) bool {
 	switch {
 	case proc.node.rotten && errors.Is(err, logio.ErrStorage):
 		w.stats.RotSeen++

@@ -16,9 +16,9 @@ import (
 type referenceLog struct {
 	batches []loggedBatch
 	next    record.Offset
-	at      map[batchID]int    // index in batches
-	open    map[int64][]int    // batches of the open transaction, by producer id
-	newest  map[string]*newest // newest visible record, by key
+	at      map[batchID]int          // index in batches
+	open    map[int64][]int          // batches of the open transaction, by producer id
+	newest  map[string]*latestRecord // newest visible record, by key
 	reader  record.Reader
 	// known is the offset at which the real log's producer state begins. The log does not detect a
 	// retry of a batch below it as a duplicate.
@@ -72,14 +72,14 @@ type loggedRecord struct {
 	deletes bool   // it is a tombstone
 }
 
-// newest is the last visible record of a key.
-type newest struct {
+// latestRecord is the last visible record of a key.
+type latestRecord struct {
 	offset  record.Offset
 	deletes bool
 }
 
 func newReferenceLog() *referenceLog {
-	return &referenceLog{at: map[batchID]int{}, open: map[int64][]int{}, newest: map[string]*newest{}}
+	return &referenceLog{at: map[batchID]int{}, open: map[int64][]int{}, newest: map[string]*latestRecord{}}
 }
 
 // tell appends a newly committed batch. It checks that the batch leaves no gap and is no duplicate.
@@ -173,9 +173,9 @@ func (s *referenceLog) settle(i int, f visibility) {
 	}
 	for _, r := range one.records {
 		if of := s.newest[r.key]; of == nil {
-			s.newest[r.key] = &newest{r.offset, r.deletes}
+			s.newest[r.key] = &latestRecord{r.offset, r.deletes}
 		} else if of.offset < r.offset {
-			*of = newest{r.offset, r.deletes}
+			*of = latestRecord{r.offset, r.deletes}
 		}
 	}
 }

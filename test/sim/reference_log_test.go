@@ -83,7 +83,7 @@ func TestRestoreForgetsBatchesBelowGaps(t *testing.T) {
 			}
 			log.referenceLog.tell(w, log, batch(0))
 			log.logStart = c.logStart
-			p.queue = []*sent{{batch: batch(0), answered: c.answered}}
+			p.queue = []*queuedBatch{{batch: batch(0), answered: c.answered}}
 			log.cut(w, c.gapEnd, c.logStart, gapEnd, nil)
 			if w.failed() || log.lostPIDs[p.pid] != c.lost {
 				t.Fatalf("sequence error allowed: %t, want %t; %v", log.lostPIDs[p.pid], c.lost, w.violations)

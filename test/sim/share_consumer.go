@@ -49,7 +49,7 @@ func (m *shareConsumer) turn() {
 		return
 	}
 	asked := w.transactions.tick()
-	var got []given
+	var got []acquiredRecord
 	m.call(slot, func(proc *process) (err error) {
 		got, err = proc.give(m.member, m, slot, asked)
 		return err
@@ -95,7 +95,7 @@ func (m *shareConsumer) call(slot int32, do func(proc *process) error, then func
 
 // work simulates the processing of records, and then acknowledges them. Sometimes the member
 // crashes instead, or takes longer than the acquisition lock lasts.
-func (m *shareConsumer) work(proc *process, slot int32, got []given) {
+func (m *shareConsumer) work(proc *process, slot int32, got []acquiredRecord) {
 	w := m.w
 	d := w.millis(0, 200)
 	switch n := w.rng.IntN(40); {
@@ -126,7 +126,7 @@ func (m *shareConsumer) work(proc *process, slot int32, got []given) {
 // judge chooses the acknowledgement for each record. Most records are accepted, and a few are
 // released or rejected at random. One offset in 41 is always released, so that it reaches the
 // delivery limit.
-func (m *shareConsumer) judge(got []given) (acks []share.Acknowledgement) {
+func (m *shareConsumer) judge(got []acquiredRecord) (acks []share.Acknowledgement) {
 	for _, g := range got {
 		what := share.Accept
 		switch n := m.w.rng.IntN(20); {

@@ -24,7 +24,7 @@ func (ds *dirs) sweep(ctx context.Context) error {
 	var errs []error
 	for _, d := range ds.all {
 		now := w.start.Add(sweepSpeed * w.now.Sub(w.start))
-		errs = append(errs, d.sweeper.Sweep(ctx, now, func(id record.PartitionID) (sharedfiles.Needed, error) {
+		errs = append(errs, d.sweeper.Sweep(ctx, now, func(id record.PartitionID) (sharedfiles.ReferencedRanges, error) {
 			needed, err := segment.Referable(d.disk, proc.folder(id))
 			if errors.Is(err, fs.ErrNotExist) {
 				return nil, nil

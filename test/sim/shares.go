@@ -92,15 +92,15 @@ func (k keeper) ask(do func(to *process, done func(code int16))) error {
 	return nil
 }
 
-// given is a record that a member has acquired, with its delivery count.
-type given struct {
+// acquiredRecord is a record that a member has acquired, with its delivery count.
+type acquiredRecord struct {
 	slot   int32
 	offset record.Offset
 	count  int16
 }
 
-// shared is the delivery history of one record.
-type shared struct {
+// deliveryHistory is the delivery history of one record.
+type deliveryHistory struct {
 	settled bool  // a member decided to accept or reject it
 	through int   // when that was confirmed, by transactions.clock; 0 means never
 	count   int16 // highest delivery count so far
@@ -108,11 +108,11 @@ type shared struct {
 
 // sharedAt returns the delivery history of a record. The map key holds the offset in place of a
 // producer id.
-func (w *world) sharedAt(slot int32, o record.Offset) *shared {
-	at := place{slot, batchID{producer: int64(o)}}
+func (w *world) sharedAt(slot int32, o record.Offset) *deliveryHistory {
+	at := batchKey{slot, batchID{producer: int64(o)}}
 	s := w.shared[at]
 	if s == nil {
-		s = &shared{}
+		s = &deliveryHistory{}
 		w.shared[at] = s
 	}
 	return s
@@ -120,7 +120,7 @@ func (w *world) sharedAt(slot int32, o record.Offset) *shared {
 
 // give acquires records for a member, like a ShareFetch, and checks each delivery. asked is the
 // time of the request, by transactions.clock.
-func (proc *process) give(m share.Member, conn any, slot int32, asked int) (got []given, err error) {
+func (proc *process) give(m share.Member, conn any, slot int32, asked int) (got []acquiredRecord, err error) {
 	w, ctx, p := proc.w, context.Background(), proc.parts[slot]
 	if _, err := proc.shares.Enter(m, share.Opening, share.Owner{Conn: conn, Client: m.ID}, []record.PartitionID{p.ID()}, nil); err != nil {
 		return nil, err
@@ -129,7 +129,7 @@ func (proc *process) give(m share.Member, conn any, slot int32, asked int) (got 
 	if err != nil {
 		return nil, err
 	}
-	all, batches, err := of.Fetch(ctx, share.Want{
+	all, batches, err := of.Fetch(ctx, share.AcquireRequest{
 		Member: m.ID, Records: 1 + w.rng.IntN(60), Exact: w.rng.IntN(2) == 0, BatchSize: 10, BytesMax: 1 + w.rng.IntN(32<<10), MinOne: true,
 	})
 	if err != nil || proc.node.c != w.active {
@@ -139,7 +139,7 @@ func (proc *process) give(m share.Member, conn any, slot int32, asked int) (got 
 	for _, g := range all {
 		for o := g.First; o <= g.Last; o++ {
 			w.checkGiven(p.model, o, g.Count, asked, records[o])
-			got = append(got, given{slot, o, g.Count})
+			got = append(got, acquiredRecord{slot, o, g.Count})
 		}
 	}
 	return got, nil

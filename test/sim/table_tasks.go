@@ -18,12 +18,12 @@ type tableTasks struct {
 	last  map[int32]commit.Output // by broker
 }
 
-func spreadOf(proc *process) commit.Spread {
+func spreadOf(proc *process) commit.Distribution {
 	if !proc.w.shape.TableTasks {
-		return commit.Spread{}
+		return commit.Distribution{}
 	}
 	t := tableTasks{proc, map[int32]commit.Output{}}
-	return commit.Spread{Node: proc.node.id, Bytes: 1, Cores: 2,
+	return commit.Distribution{Node: proc.node.id, Bytes: 1, Cores: 2,
 		Leader: func(id record.PartitionID) int32 { return proc.partition(id).Leadership().Leader },
 		Run: func(ctx context.Context, assigned []*commit.Assignment) {
 			for _, a := range assigned {

@@ -28,11 +28,11 @@ type tier struct {
 	cache     *remote.Cache
 	passed    bool // the process knows that a newer incarnation owns the bucket
 	set       archive.Set
-	ends      *bucket.Ends
+	ends      *bucket.EndOffsets
 	handover  *bucket.Handover // nil without Shape.PromoteEvery
 	keeper    *archive.Housekeeper
 	committer *commit.Committer
-	tableIn   pinned           // the bucket of committer
+	tableIn   pinnedBucket     // the bucket of committer
 	errs      map[string]error // result of each actor's last turn
 }
 
@@ -99,9 +99,9 @@ func mergeSegments(ctx context.Context, proc *process) error {
 }
 
 // archive registers a partition for segment uploads.
-func (proc *process) archive(p *hosted) {
+func (proc *process) archive(p *hostedReplica) {
 	s := bucket.Source{Partition: p.Partition}
-	proc.tier.set.Add(archive.Hosted{Source: s, Archive: archive.NewPartition(archive.Config{
+	proc.tier.set.Add(archive.HostedPartition{Source: s, Archive: archive.NewPartition(archive.Config{
 		Store: proc.bucket, Dir: proc.dir(p.ID()), Source: s, Name: proc.node.series.String(), Grace: 3 * time.Second, KeepManifests: 6,
 		EntriesMax: 8, Now: proc.node.clock, Faults: proc.w.cfg.Archive,
 	})})
@@ -168,7 +168,7 @@ func tableIdent() catalog.Ident {
 }
 
 // newCatalog opens Tidewater's built-in catalog on a store.
-func (w *world) newCatalog(store pinned, l manifest.Layout) (*server.Server, error) {
+func (w *world) newCatalog(store pinnedBucket, l manifest.Layout) (*server.Server, error) {
 	if w.shape.External {
 		l.Incarnation = 1 // all clusters share its pointers, so it fences none
 	}
@@ -195,7 +195,7 @@ func openTable(proc *process) (err error) {
 	return err
 }
 
-func (proc *process) newCommitter(store pinned, sources func() []translate.Source) (*commit.Committer, error) {
+func (proc *process) newCommitter(store pinnedBucket, sources func() []translate.Source) (*commit.Committer, error) {
 	w := proc.w
 	catalog, err := w.newCatalog(store, proc.node.c.layout)
 	if err != nil {

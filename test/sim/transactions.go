@@ -18,13 +18,13 @@ import (
 type transactions struct {
 	clock int // logical clock that orders client events
 	all   []*transaction
-	by    map[place]*transaction
+	by    map[batchKey]*transaction
 	// cut holds the producers and partitions for which a restore reported possibly missing records.
-	cut map[part]bool
+	cut map[producerPartition]bool
 }
 
-// part identifies the records of one producer in one partition.
-type part struct {
+// producerPartition identifies the records of one producer in one partition.
+type producerPartition struct {
 	slot     int32
 	producer int64
 }
@@ -32,14 +32,14 @@ type part struct {
 // report records the losses that a restore reported for committed transactions.
 func (d *transactions) report(w *world, lost []manifest.LostPart) {
 	for _, x := range lost {
-		if t := w.place(txn.Place{Topic: x.Topic, Partition: x.Partition}); t != nil {
-			d.cut[part{t.slot, x.ProducerID}] = true
+		if t := w.place(txn.TopicPartition{Topic: x.Topic, Partition: x.Partition}); t != nil {
+			d.cut[producerPartition{t.slot, x.ProducerID}] = true
 		}
 	}
 }
 
-// place identifies a batch in a partition.
-type place struct {
+// batchKey identifies a batch in a partition.
+type batchKey struct {
 	slot int32
 	name batchID
 }
@@ -49,7 +49,7 @@ type place struct {
 type transaction struct {
 	producer *writer
 	number   int
-	wrote    []place
+	wrote    []batchKey
 	began    int
 	asked    int // the writer first requested the commit
 	acked    int // the commit was acked
@@ -82,14 +82,14 @@ func (d *transactions) begin(p *writer) *transaction {
 
 // write records a batch that is about to be sent.
 func (d *transactions) write(x *transaction, t *model, b record.Batch) {
-	at := place{t.slot, batchIDOf(b)}
+	at := batchKey{t.slot, batchIDOf(b)}
 	x.wrote = append(x.wrote, at)
 	d.by[at] = x
 }
 
 // read records that a read_committed consumer received a batch.
 func (d *transactions) read(w *world, t *model, one *loggedBatch) {
-	x := d.by[place{t.slot, one.name}]
+	x := d.by[batchKey{t.slot, one.name}]
 	if x == nil || x.read > 0 {
 		return
 	}
@@ -108,7 +108,7 @@ func (d *transactions) markAtRisk(w *world) {
 	}
 	for _, x := range d.all {
 		x.atRisk = x.atRisk || !w.rested
-		x.wrote = slices.DeleteFunc(x.wrote, func(at place) bool { return !w.parts[at.slot].topic.tiered })
+		x.wrote = slices.DeleteFunc(x.wrote, func(at batchKey) bool { return !w.parts[at.slot].topic.tiered })
 	}
 }
 
@@ -123,7 +123,7 @@ func (d *transactions) markAtRisk(w *world) {
 // A restored log lacks the marker of a committed batch only if clients deleted everything up to the
 // marker. So no consumer can read a part of such a transaction: it appears to be lost as a whole.
 func (d *transactions) restored(w *world) {
-	decisions := w.place(txn.Place{Topic: transactionsName})
+	decisions := w.place(txn.TopicPartition{Topic: transactionsName})
 	for _, x := range d.all {
 		if x.decided > decisions.referenceLog.next {
 			x.decided = 0
@@ -166,14 +166,14 @@ func (d *transactions) whole(w *world, x *transaction) {
 	// No transaction is open after the cluster has settled, so undecided counts the missing
 	// batches.
 	var counts [dropped + 1]int
-	var secret []place // missing batches that no restore reported
+	var secret []batchKey // missing batches that no restore reported
 	for _, at := range x.wrote {
 		s := w.parts[at.slot].referenceLog
 		if i, ok := s.at[at.name]; ok {
 			counts[s.batches[i].visibility]++
 		} else {
 			counts[undecided]++
-			if !d.cut[part{at.slot, at.name.producer}] {
+			if !d.cut[producerPartition{at.slot, at.name.producer}] {
 				secret = append(secret, at)
 			}
 		}
@@ -209,7 +209,7 @@ func (d *transactions) order(w *world, t *model) {
 	youngest := &transaction{}
 	for i := range t.referenceLog.batches {
 		one := &t.referenceLog.batches[i]
-		x := d.by[place{t.slot, one.name}]
+		x := d.by[batchKey{t.slot, one.name}]
 		switch {
 		case x == nil || one.visibility != visible:
 		case x.began >= youngest.began:

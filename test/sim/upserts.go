@@ -44,7 +44,7 @@ func (w *world) upsertRecord(t *model, value []byte) (key, _ []byte) {
 
 // openKeys returns the key indexes for a committer, or nil. One in four committers has none, as on
 // a full disk.
-func (w *world) openKeys() (*upsert.Shared, error) {
+func (w *world) openKeys() (*upsert.IndexStore, error) {
 	if w.shape.Upserts == 0 || w.rng.IntN(4) == 0 {
 		return nil, nil
 	}
@@ -72,13 +72,13 @@ func resolveStop(ctx context.Context, proc *process, err error) error {
 	if !ok || w.shape.Upserts == 0 || proc.node.c.zombie {
 		return err
 	}
-	var choice snapshot.Choice
+	var choice snapshot.Resolution
 	switch {
 	// A client has deleted records that the table had not read.
 	case w.shape.DeleteEvery > 0 && slices.Contains(stopped.Choices, snapshot.Retranslate):
 		choice = snapshot.Retranslate
 	// A restore has aborted transactions that the table has applied.
-	case w.shape.Transactions > 0 && w.restores > 0 && slices.Equal(stopped.Choices, []snapshot.Choice{snapshot.Accept}):
+	case w.shape.Transactions > 0 && w.restores > 0 && slices.Equal(stopped.Choices, []snapshot.Resolution{snapshot.Accept}):
 		choice = snapshot.Accept
 	default:
 		return err

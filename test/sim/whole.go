@@ -61,7 +61,7 @@ func (d *transactions) checkAtomic(w *world) {
 			t := w.parts[at.slot]
 			i, ok := t.referenceLog.at[at.name]
 			if !ok || t.referenceLog.batches[i].visibility == dropped {
-				gone, named, byClock = gone+1, named && d.cut[part{at.slot, at.name.producer}], byClock && t.forgot
+				gone, named, byClock = gone+1, named && d.cut[producerPartition{at.slot, at.name.producer}], byClock && t.forgot
 			} else if one := &t.referenceLog.batches[i]; one.visibility == visible && one.next > t.logStart {
 				shown++
 			}
@@ -88,14 +88,14 @@ func (d *transactions) checkAtomic(w *world) {
 // restore cannot abort a transaction that compaction has used, nor the earlier ones of its writer.
 func (d *transactions) compacts(p *writer) bool {
 	return slices.ContainsFunc(d.all, func(x *transaction) bool {
-		return x.producer == p && slices.ContainsFunc(x.wrote, func(at place) bool { return p.w.parts[at.slot].topic.compacted })
+		return x.producer == p && slices.ContainsFunc(x.wrote, func(at batchKey) bool { return p.w.parts[at.slot].topic.compacted })
 	})
 }
 
 // proves reports whether a restored log has a record of a transaction, and the marker that its
 // coordinator wrote.
 func (d *transactions) proves(w *world, x *transaction) bool {
-	return slices.ContainsFunc(x.wrote, func(at place) bool {
+	return slices.ContainsFunc(x.wrote, func(at batchKey) bool {
 		t := w.parts[at.slot]
 		i, ok := t.referenceLog.at[at.name]
 		return ok && t.referenceLog.batches[i].base >= t.logStart && t.referenceLog.endOf(i) < t.forked

@@ -66,7 +66,7 @@ type Config struct {
 	// KeepPartial sets restored.Config.KeepPartial. UntruncatedTable is a planted fault: committers
 	// leave the rows of aborted transactions in the table.
 	KeepPartial, UntruncatedTable bool
-	// FailbackCommitted sets partition.Stopped.CommittedOnly.
+	// FailbackCommitted sets partition.OfflineLog.CommittedOnly.
 	FailbackCommitted bool
 	// DrillWithoutOverlay is a planted fault: a drill restores into the bucket.
 	DrillWithoutOverlay bool
@@ -224,12 +224,12 @@ type world struct {
 	producers      []*producer
 	writers        []*writer
 	transactions   transactions
-	shared         map[place]*shared // by slot and offset
-	shareConsumers int               // number ever created
-	replica        *replica          // the read replica, or nil
+	shared         map[batchKey]*deliveryHistory // by slot and offset
+	shareConsumers int                           // number ever created
+	replica        *replica                      // the read replica, or nil
 
-	tasks []*task          // all that were started
-	keys  []*upsert.Shared // all that were opened
+	tasks []*task              // all that were started
+	keys  []*upsert.IndexStore // all that were opened
 
 	depth            int  // calls of during on the stack
 	turns            int  // actor turns on the stack
@@ -285,7 +285,7 @@ func (w *world) play(ctx context.Context) {
 	defer w.stopTasks()
 	defer func() {
 		if r := recover(); r != nil {
-			if _, ok := r.(over); !ok {
+			if _, ok := r.(abortSignal); !ok {
 				panic(r)
 			}
 		}
@@ -307,7 +307,7 @@ func newWorld(cfg Config) *world {
 	w := &world{
 		cfg: cfg, rng: rand.New(rand.NewPCG(cfg.Seed, 0x7469646577617465)), trace: newTrace(cfg.Line),
 		start: time.UnixMilli(startMs).UTC(), log: slog.New(slog.DiscardHandler), nextPID: 1000, alien: map[uint64]bool{},
-		transactions: transactions{by: map[place]*transaction{}, cut: map[part]bool{}}, shared: map[place]*shared{},
+		transactions: transactions{by: map[batchKey]*transaction{}, cut: map[producerPartition]bool{}}, shared: map[batchKey]*deliveryHistory{},
 	}
 	w.now = w.start
 	w.shape = draw(w.rng)
@@ -434,9 +434,9 @@ func (w *world) failed() bool { return len(w.violations) > 0 }
 // crash is the panic value of a simulated process crash.
 type crash struct{ process *process }
 
-// over is the panic value that ends a history after an unexpected panic. It unwinds the whole
-// stack, because the code that panicked may never release its locks.
-type over struct{}
+// abortSignal is the panic value that ends a history after an unexpected panic. It unwinds the
+// whole stack, because the code that panicked may never release its locks.
+type abortSignal struct{}
 
 // guard calls run on behalf of proc, or of the world if proc is nil. turn says whether run counts
 // as an actor turn. guard recovers from a simulated crash and schedules the restart. Any other
@@ -457,11 +457,11 @@ func (w *world) guard(proc *process, turn bool, run func()) {
 		if c, ok := r.(crash); ok && c.process != nil {
 			proc, r = c.process, nil
 		}
-		if _, ends := r.(over); r != nil && !ends {
+		if _, ends := r.(abortSignal); r != nil && !ends {
 			w.violate(sane, "panic: %v\n%s", r, debug.Stack())
 		}
 		if r != nil {
-			panic(over{})
+			panic(abortSignal{})
 		}
 		if proc != nil && proc.dead && proc.node.process == proc {
 			proc.node.died(proc)

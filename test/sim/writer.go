@@ -28,7 +28,7 @@ type writer struct {
 	replaced int
 
 	transaction *transaction
-	left        []draft
+	left        []pendingWrite
 	added       map[int32]bool // slots that the coordinator may have in the transaction
 	idle        bool           // between transactions
 	// copier selects the workload of copier.go instead of random records.
@@ -36,18 +36,18 @@ type writer struct {
 	gone   bool
 }
 
-// draft is a pending write of a transaction: a batch, or a copier's offset commit.
-type draft struct {
+// pendingWrite is a pending write of a transaction: a batch, or a copier's offset commit.
+type pendingWrite struct {
 	slot   int32
 	batch  record.Batch
-	copied *copied   // nil for a batch
-	until  time.Time // deadline, after which the writer aborts
+	copied *inputOffset // nil for a batch
+	until  time.Time    // deadline, after which the writer aborts
 }
 
 const (
 	txnTimeout = 2500 * time.Millisecond
-	// draftWait is how long a writer retries one draft.
-	draftWait = 4 * time.Second
+	// pendingWriteWait is how long a writer retries one draft.
+	pendingWriteWait = 4 * time.Second
 )
 
 func (w *world) newWriter(id string) *writer {
@@ -170,7 +170,7 @@ func (p *writer) begin() {
 		b := w.makeBatch(w.parts[slot], record.Builder{Transactional: true, Producer: &who}, false)
 		p.next[slot] += b.RecordCount()
 		w.transactions.write(p.transaction, w.parts[slot], b)
-		p.left = append(p.left, draft{slot: slot, batch: b})
+		p.left = append(p.left, pendingWrite{slot: slot, batch: b})
 	}
 	p.write()
 }
@@ -189,7 +189,7 @@ func (p *writer) write() {
 	}
 	d := &p.left[0]
 	if d.until.IsZero() {
-		d.until = w.now.Add(draftWait)
+		d.until = w.now.Add(pendingWriteWait)
 	}
 	switch {
 	case w.now.After(d.until):
@@ -228,7 +228,7 @@ func (p *writer) add(slot int32) {
 
 // send sends a batch to the partition's presumed leader, which verifies the transaction before it
 // appends.
-func (p *writer) send(d *draft) {
+func (p *writer) send(d *pendingWrite) {
 	w := p.w
 	answered := false
 	answer := func(err error) {
@@ -271,7 +271,7 @@ func (p *writer) send(d *draft) {
 
 // acked checks an ack and records it in the model. sent is the time of the request, by
 // transactions.clock.
-func (p *writer) acked(d *draft, proc *process, sent int, base record.Offset) {
+func (p *writer) acked(d *pendingWrite, proc *process, sent int, base record.Offset) {
 	w, t := p.w, p.w.parts[d.slot]
 	if proc.node.c != w.active || proc.node.c.zombie {
 		return
@@ -325,7 +325,7 @@ func (p *writer) end(commit bool) {
 			w.stats.Commits++
 			p.transaction.acked = w.transactions.tick()
 			if !p.transaction.atRisk {
-				p.transaction.decided = w.place(txn.Place{Topic: transactionsName}).referenceLog.next
+				p.transaction.decided = w.place(txn.TopicPartition{Topic: transactionsName}).referenceLog.next
 			}
 		case code == 0:
 			w.stats.Aborts++

@@ -49,7 +49,7 @@ func TestTailRefusesGapsAndUncommittedBatches(t *testing.T) {
 			p := w.partition(w.log)
 			w.run(p)
 			source := &faultySource{w.log, func(from record.Offset, batches [][]byte) [][]byte { return change(w.log, from, batches) }}
-			tails := w.tails(1, archive.Faults{}, archive.Hosted{Source: source, Archive: p})
+			tails := w.tails(1, archive.Faults{}, archive.HostedPartition{Source: source, Archive: p})
 			if err := tails.RunOnce(t.Context()); err == nil {
 				t.Error("the tail writer accepted the batches")
 			}
@@ -130,7 +130,7 @@ type openSource struct {
 	stable record.Offset
 }
 
-func (s *openSource) Marks() archive.Marks {
+func (s *openSource) Marks() archive.SourceState {
 	m := s.Log.Marks()
 	m.LastStable = s.stable
 	return m

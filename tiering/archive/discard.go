@@ -9,7 +9,7 @@ import (
 
 // Discard deletes the objects of a partition whose tiering was switched off (KIP-950). It uploads
 // nothing, and takes the place of RunOnce. It begins when the log has recorded that it no longer
-// reads from the bucket (Marks.Forgotten):
+// reads from the bucket (SourceState.Forgotten):
 //
 //	retire     write a manifest without entries    a restore can still revive the segments
 //	collect    delete them a grace period later
@@ -38,7 +38,7 @@ func (p *Partition) Discard(ctx context.Context) error {
 }
 
 // forgetDeleted writes a manifest that no longer lists the deleted objects as retired.
-func (p *Partition) forgetDeleted(ctx context.Context, marks Marks) error {
+func (p *Partition) forgetDeleted(ctx context.Context, marks SourceState) error {
 	now, err := p.cfg.Store.Now(ctx)
 	if err != nil {
 		return err

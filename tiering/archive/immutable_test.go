@@ -76,7 +76,7 @@ func TestReadersSkipTheTailsThatAnImmutableBucketKeeps(t *testing.T) {
 		}
 		p := w.partition(w.log)
 		w.run(p)
-		tails := w.tails(1, archive.Faults{}, archive.Hosted{Source: w.log, Archive: p})
+		tails := w.tails(1, archive.Faults{}, archive.HostedPartition{Source: w.log, Archive: p})
 		for n := range 6050 {
 			if n%100 == 0 {
 				w.log.Roll()
@@ -105,7 +105,7 @@ func TestHousekeeperInAnImmutableBucket(t *testing.T) {
 	f, _ := w.refuseDeletes()
 	p := w.partition(w.log)
 	w.run(p)
-	dead := w.tails(1, archive.Faults{}, archive.Hosted{Source: w.log, Archive: p})
+	dead := w.tails(1, archive.Faults{}, archive.HostedPartition{Source: w.log, Archive: p})
 	for range 250 {
 		w.fill(w.log, 1)
 		w.must(dead.RunOnce(t.Context()))

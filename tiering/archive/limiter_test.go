@@ -37,7 +37,7 @@ func (l *limited) boot() {
 	s, err := manifest.ClaimSeries(l.t.Context(), l.mem, l.dir.Layout, 1, uint32(l.lives), "test")
 	l.must(err)
 	l.tail = archive.NewTails(archive.TailsConfig{Store: l.store, Layout: l.dir.Layout, Series: s, PartitionBytesMax: 8 << 10, Limiter: limiter, Now: l.now,
-		Partitions: func() []archive.Hosted { return []archive.Hosted{{Source: l.log, Archive: l.p}} }})
+		Partitions: func() []archive.HostedPartition { return []archive.HostedPartition{{Source: l.log, Archive: l.p}} }})
 }
 
 // seconds lets time pass. In each second the log seals if it was asked to, both uploads run, and
@@ -176,7 +176,7 @@ func TestUploadsShareTheLimit(t *testing.T) {
 		log := archivetest.New(5)
 		l.fill(log, 1000)
 		log.Roll()
-		set.Add(archive.Hosted{Source: log, Archive: l.partition(log, func(c *archive.Config) { c.Dir.ID.Partition, c.Limiter = n, limiter })})
+		set.Add(archive.HostedPartition{Source: log, Archive: l.partition(log, func(c *archive.Config) { c.Dir.ID.Partition, c.Limiter = n, limiter })})
 	}
 	for range 5 * seconds {
 		l.clock = l.clock.Add(time.Second / 5)

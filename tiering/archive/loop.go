@@ -41,13 +41,13 @@ func (r *RootWatch) RunOnce(ctx context.Context) error {
 // that RunOnce and RunWith belong to one caller.
 type Set struct {
 	mu   sync.Mutex
-	list []Hosted // sorted by partition id
+	list []HostedPartition // sorted by partition id
 	// first begins the next RunWith: the first partition that the Limiter let upload nothing.
 	first record.PartitionID
 }
 
 // Add puts a partition in; one with the same id is replaced.
-func (s *Set) Add(p Hosted) {
+func (s *Set) Add(p HostedPartition) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	i, found := slices.BinarySearchFunc(s.list, p.Archive.Dir().ID, compareHosted)
@@ -69,11 +69,13 @@ func (s *Set) Remove(id record.PartitionID) {
 	}
 }
 
-func compareHosted(p Hosted, id record.PartitionID) int { return p.Archive.Dir().ID.Compare(id) }
+func compareHosted(p HostedPartition, id record.PartitionID) int {
+	return p.Archive.Dir().ID.Compare(id)
+}
 
 // List returns the partitions sorted by id; nobody changes the slice. It serves
 // as TailsConfig.Partitions.
-func (s *Set) List() []Hosted {
+func (s *Set) List() []HostedPartition {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.list
@@ -108,7 +110,7 @@ func (s *Set) RunOnce(ctx context.Context) error {
 func (s *Set) RunWith(ctx context.Context, workers int) error {
 	list := s.List()
 	begin, _ := slices.BinarySearchFunc(list, s.first, compareHosted)
-	at := func(i int) Hosted { return list[(begin+i)%len(list)] }
+	at := func(i int) HostedPartition { return list[(begin+i)%len(list)] }
 	work := make(chan int)
 	var mu sync.Mutex
 	var faults []error
@@ -142,7 +144,7 @@ func (s *Set) RunWith(ctx context.Context, workers int) error {
 
 // runPartition runs a partition until it has nothing more to do now. starved reports that it has
 // something to upload, and the Limiter allowed none of it.
-func runPartition(ctx context.Context, p Hosted) (starved bool, err error) {
+func runPartition(ctx context.Context, p HostedPartition) (starved bool, err error) {
 	uploaded := 0
 	for ctx.Err() == nil {
 		res, err := p.Archive.RunOnce(ctx)

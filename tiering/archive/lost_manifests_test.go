@@ -67,18 +67,18 @@ func TestCutDoesNotGoBackAfterARestart(t *testing.T) {
 // left out for ever because of its id.
 func TestEveryPartitionHasItsTurnInTheTail(t *testing.T) {
 	w := newWorld(t)
-	var parts []archive.Hosted
+	var parts []archive.HostedPartition
 	var logs []*archivetest.Log
 	for n := range int32(12) {
 		log := archivetest.New(5)
 		p := w.partition(log, func(c *archive.Config) { c.Dir.ID.Partition = n })
 		w.run(p)
-		parts, logs = append(parts, archive.Hosted{Source: log, Archive: p}), append(logs, log)
+		parts, logs = append(parts, archive.HostedPartition{Source: log, Archive: p}), append(logs, log)
 	}
 	s, err := manifest.ClaimSeries(t.Context(), w.mem, w.dir.Layout, 1, 1, "turns")
 	w.must(err)
 	tails := archive.NewTails(archive.TailsConfig{
-		Store: w.store, Layout: w.dir.Layout, Series: s, Partitions: func() []archive.Hosted { return parts },
+		Store: w.store, Layout: w.dir.Layout, Series: s, Partitions: func() []archive.HostedPartition { return parts },
 		ObjectBytesMax: 16 << 10, PartitionBytesMax: 8 << 10, Now: w.now,
 	})
 	for range 12 {
@@ -122,11 +122,11 @@ func TestUntieredPartitionDoesNotKeepTails(t *testing.T) {
 	w := newWorld(t)
 	a := w.partition(w.log)
 	w.run(a)
-	led := []archive.Hosted{{Source: w.log, Archive: a}}
+	led := []archive.HostedPartition{{Source: w.log, Archive: a}}
 	s, err := manifest.ClaimSeries(t.Context(), w.mem, w.dir.Layout, 1, 1, "test")
 	w.must(err)
 	tails := archive.NewTails(archive.TailsConfig{
-		Store: w.mem, Layout: w.dir.Layout, Series: s, Now: w.now, Partitions: func() []archive.Hosted { return led },
+		Store: w.mem, Layout: w.dir.Layout, Series: s, Now: w.now, Partitions: func() []archive.HostedPartition { return led },
 		Untiered: func(record.PartitionID) bool { return led == nil },
 	})
 	w.fill(w.log, 3)
@@ -230,13 +230,13 @@ func TestForgottenArchiveIsMadeAnew(t *testing.T) {
 		w.log.Roll()
 		w.run(w.partition(w.log, small))
 	}
-	var led []archive.Hosted
+	var led []archive.HostedPartition
 	s, err := manifest.ClaimSeries(t.Context(), w.mem, w.dir.Layout, 1, 1, "writer")
 	w.must(err)
 	tails := archive.NewTails(archive.TailsConfig{Store: w.store, Layout: w.dir.Layout, Series: s,
-		Now: w.now, Partitions: func() []archive.Hosted { return led }})
+		Now: w.now, Partitions: func() []archive.HostedPartition { return led }})
 	tail := func(log *archivetest.Log, p *archive.Partition) {
-		led = []archive.Hosted{{Source: log, Archive: p}}
+		led = []archive.HostedPartition{{Source: log, Archive: p}}
 		w.run(p)
 		w.must(tails.RunOnce(t.Context()))
 	}
@@ -349,12 +349,12 @@ func TestTieringOffAndOnLeavesNoGap(t *testing.T) {
 	w := newWorld(t)
 	p := w.partition(w.log)
 	w.run(p)
-	led := []archive.Hosted{{Source: w.log, Archive: p}}
+	led := []archive.HostedPartition{{Source: w.log, Archive: p}}
 	s, err := manifest.ClaimSeries(t.Context(), w.mem, w.dir.Layout, 1, 1, "switched")
 	w.must(err)
 	tails := archive.NewTails(archive.TailsConfig{
 		Store: w.store, Layout: w.dir.Layout, Series: s, Now: w.now,
-		Partitions: func() []archive.Hosted { return led }, Untiered: func(record.PartitionID) bool { return led == nil },
+		Partitions: func() []archive.HostedPartition { return led }, Untiered: func(record.PartitionID) bool { return led == nil },
 	})
 	step := func() {
 		w.clock = w.clock.Add(20 * time.Second)

@@ -255,7 +255,7 @@ func (p *Partition) skip(e *manifest.Entry, err error) error {
 
 // commitMerge writes a manifest with the merge that PrepareMerge has stored, if there is one. It
 // tries once: after an error the objects are orphans, unless the manifest was written.
-func (p *Partition) commitMerge(ctx context.Context, marks Marks) error {
+func (p *Partition) commitMerge(ctx context.Context, marks SourceState) error {
 	p.mu.Lock()
 	m := p.merged
 	p.mu.Unlock()

@@ -242,7 +242,7 @@ func (p *Partition) RunOnce(ctx context.Context) (Result, error) {
 
 // run does the steps above. First it completes what an earlier run left: a manifest write whose
 // reply was lost, or a manifest whose end the log has not recorded.
-func (p *Partition) run(ctx context.Context, marks Marks) (Result, error) {
+func (p *Partition) run(ctx context.Context, marks SourceState) (Result, error) {
 	if err := p.lead(ctx, marks); err != nil {
 		return Result{}, err
 	}
@@ -273,7 +273,7 @@ func (p *Partition) run(ctx context.Context, marks Marks) (Result, error) {
 
 // lead opens the manifests for the term that this broker leads, or completes the last write of the
 // same term.
-func (p *Partition) lead(ctx context.Context, marks Marks) error {
+func (p *Partition) lead(ctx context.Context, marks SourceState) error {
 	if p.w != nil && p.epoch == marks.Epoch {
 		// The reply to the last manifest write may have been lost. Find out whether it counts before
 		// deciding anything. After a conflict the writer has loaded the newest manifest, and the run
@@ -312,7 +312,7 @@ func (p *Partition) lead(ctx context.Context, marks Marks) error {
 //
 // Marks.Forgotten stays true until the log records a new archived end. If this leader fails before
 // that, the next one does the same.
-func (p *Partition) beginAnew(ctx context.Context, w *manifest.Writer, marks Marks) error {
+func (p *Partition) beginAnew(ctx context.Context, w *manifest.Writer, marks SourceState) error {
 	next := w.Current().Clone()
 	// There are no entries to retire.
 	if next.First() == next.End {
@@ -349,7 +349,7 @@ func (p *Partition) fenced(err error) error {
 
 // announce completes a manifest whose end the log has not recorded: the writer crashed, lost its
 // leadership, or had an error between the two.
-func (p *Partition) announce(ctx context.Context, marks Marks) error {
+func (p *Partition) announce(ctx context.Context, marks SourceState) error {
 	m := p.w.Current()
 	if m.Number == 0 || m.End <= marks.Archived {
 		return nil
@@ -371,7 +371,7 @@ func (p *Partition) announce(ctx context.Context, marks Marks) error {
 // announceChecked reads the current manifest back, checks that the objects which it adds exist in
 // full length, and only then commits its end in the partition's log. That entry lets every replica
 // delete its local segments, so this is the last moment to find that the bucket does not have them.
-func (p *Partition) announceChecked(ctx context.Context, marks Marks) error {
+func (p *Partition) announceChecked(ctx context.Context, marks SourceState) error {
 	from := max(marks.Archived, marks.LogStart)
 	if err := p.w.ReadBack(ctx); err != nil {
 		return p.fenced(err)
@@ -392,7 +392,7 @@ func (p *Partition) announceChecked(ctx context.Context, marks Marks) error {
 
 // advance uploads sealed segments and writes one manifest for them. The manifest gets the new log
 // start even if nothing could be uploaded: otherwise a restore would bring deleted records back.
-func (p *Partition) advance(ctx context.Context, marks Marks) (Result, error) {
+func (p *Partition) advance(ctx context.Context, marks SourceState) (Result, error) {
 	// Most runs find nothing, and a broker has thousands of partitions. They need no copy.
 	if m := p.w.Current(); m.End >= marks.Archived && !p.shrinks(m, marks.LogStart) && len(p.cfg.Source.Sealed(m.End)) == 0 {
 		return Result{}, nil
@@ -440,7 +440,7 @@ func (p *Partition) advance(ctx context.Context, marks Marks) (Result, error) {
 
 // commit writes next as the current manifest. If it has new entries, it also announces their end to
 // the log.
-func (p *Partition) commit(ctx context.Context, next *manifest.Manifest, marks Marks, grown bool, now int64) error {
+func (p *Partition) commit(ctx context.Context, next *manifest.Manifest, marks SourceState, grown bool, now int64) error {
 	// Another incarnation of the cluster, such as a restored one, has its own manifests, so the
 	// writer's fence does not detect it. The cluster's root does.
 	if err := manifest.CheckRoot(ctx, p.cfg.Store, p.cfg.Dir.Layout); err != nil {

@@ -63,7 +63,7 @@ func (r *random) boot(n int) {
 		c.ObjectBytesMax, c.EntriesMax, c.KeepManifests, c.Grace = 2<<10, 6, 3, time.Minute
 		c.HeldBytesMax = 512 // it ends some objects, and ObjectBytesMax the others
 	})
-	r.tails[n] = r.world.tails(int32(n), archive.Faults{}, archive.Hosted{Source: r.reps[n], Archive: r.parts[n]})
+	r.tails[n] = r.world.tails(int32(n), archive.Faults{}, archive.HostedPartition{Source: r.reps[n], Archive: r.parts[n]})
 	r.calm = calm
 }
 

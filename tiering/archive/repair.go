@@ -42,7 +42,7 @@ func (p *Partition) takeRepairAll() bool {
 // needed.
 //
 // Entries that were moved to pages are not checked: they are too old to be on the disk.
-func (p *Partition) repairObjects(ctx context.Context, marks Marks, from record.Offset) error {
+func (p *Partition) repairObjects(ctx context.Context, marks SourceState, from record.Offset) error {
 	next := p.w.Current().Clone()
 	from = max(from, marks.LogStart)
 	stored, now := 0, int64(0)
@@ -100,14 +100,14 @@ func (p *Partition) repairObjects(ctx context.Context, marks Marks, from record.
 
 // temporary reports whether an error says nothing about the records, so that the next run may find
 // them. Any other error counts as a log without the records.
-func (p *Partition) temporary(ctx context.Context, marks Marks, err error) bool {
+func (p *Partition) temporary(ctx context.Context, marks SourceState, err error) bool {
 	deleted := p.cfg.Source.Marks().LogStart > marks.LogStart // records were deleted while this run read them
 	return deleted || ctx.Err() != nil || errors.Is(err, logio.ErrClosed) || errors.Is(err, objstore.ErrUnavailable)
 }
 
 // storeAgain stores the records of a lost object again, from the log start on. This may take
 // several objects.
-func (p *Partition) storeAgain(ctx context.Context, marks Marks, e *manifest.Entry) ([]manifest.Entry, error) {
+func (p *Partition) storeAgain(ctx context.Context, marks SourceState, e *manifest.Entry) ([]manifest.Entry, error) {
 	// The same offsets must have the same bytes. If they differ, the log is not the one that was
 	// archived, and must not replace it.
 	if e.Base >= marks.LogStart {

@@ -113,7 +113,7 @@ func (r *Rewrite) Committed() bool { return r.committed.Load() }
 
 // commitRewrite writes a manifest with the submitted Rewrite, if there is one. It tries once, like
 // commitMerge.
-func (p *Partition) commitRewrite(ctx context.Context, marks Marks) error {
+func (p *Partition) commitRewrite(ctx context.Context, marks SourceState) error {
 	p.mu.Lock()
 	r := p.rewrite
 	p.mu.Unlock()

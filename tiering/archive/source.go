@@ -20,8 +20,8 @@ type Segment struct {
 	Extents []logio.Extent
 }
 
-// Marks is what an archive must know of a partition before each step.
-type Marks struct {
+// SourceState is what an archive must know of a partition before each step.
+type SourceState struct {
 	logio.Offsets
 	// Leading: this broker leads the partition, the empty entry of its term is
 	// committed, and so Offsets.HighWatermark is true. Offsets.Epoch is then
@@ -39,7 +39,7 @@ type Marks struct {
 // it. All methods are safe for concurrent use.
 type Source interface {
 	// Marks never blocks.
-	Marks() Marks
+	Marks() SourceState
 	// Sealed lists the sealed local segments whose Next is above from, in order.
 	Sealed(from record.Offset) []Segment
 	// BytesFrom returns about how many bytes of batches the log has from an offset on. It reads

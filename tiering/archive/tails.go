@@ -36,8 +36,8 @@ import (
 // One series of numbered objects belongs to one start of one broker. So each object has one writer,
 // and readers can rely on its bytes.
 
-// Hosted is a partition that this broker hosts and may lead.
-type Hosted struct {
+// HostedPartition is a partition that this broker hosts and may lead.
+type HostedPartition struct {
 	Source  Source
 	Archive *Partition
 }
@@ -49,7 +49,7 @@ type TailsConfig struct {
 	// Series is that of this start of this broker, claimed with manifest.ClaimSeries.
 	Series manifest.Series
 	// Partitions returns the tiered partitions that this broker hosts, sorted by id.
-	Partitions func() []Hosted
+	Partitions func() []HostedPartition
 	// Untiered reports that no broker archives a partition: its topic was deleted, or tiering was
 	// switched off. Nil: all partitions are archived.
 	Untiered func(record.PartitionID) bool
@@ -94,7 +94,7 @@ type Tails struct {
 	sent    map[record.PartitionID]sentMarks
 	trim    *seriesTrim
 	trimmed time.Time
-	busy    map[record.PartitionID]busySeal
+	busy    map[record.PartitionID]sealState
 
 	busyCount atomic.Int64
 
@@ -143,7 +143,7 @@ func NewTails(cfg TailsConfig) *Tails {
 	}
 	return &Tails{
 		cfg: cfg, sent: map[record.PartitionID]sentMarks{}, ends: map[record.PartitionID]record.Offset{},
-		starts: map[record.PartitionID]record.Offset{}, busy: map[record.PartitionID]busySeal{},
+		starts: map[record.PartitionID]record.Offset{}, busy: map[record.PartitionID]sealState{},
 		trim: newSeriesTrim(cfg.Store, cfg.Layout, cfg.Series, cfg.Grace), trimmed: cfg.Now(),
 	}
 }
@@ -255,9 +255,9 @@ func (t *Tails) run(ctx context.Context, awaited func(record.TopicID) bool, last
 
 // turn returns the partitions in the order of their ids, rotated so that t.first comes first. If
 // more records arrive than one object holds, every partition gets its turn.
-func (t *Tails) turn() []Hosted {
+func (t *Tails) turn() []HostedPartition {
 	list := t.cfg.Partitions()
-	i := slices.IndexFunc(list, func(p Hosted) bool { return p.Archive.Dir().ID.Compare(t.first) >= 0 })
+	i := slices.IndexFunc(list, func(p HostedPartition) bool { return p.Archive.Dir().ID.Compare(t.first) >= 0 })
 	if i <= 0 {
 		return list
 	}
@@ -455,12 +455,12 @@ func (t *Tails) archivedEnd(id record.PartitionID) (record.Offset, bool) {
 	return end, untiered
 }
 
-func (t *Tails) hosted(id record.PartitionID) (Hosted, bool) {
+func (t *Tails) hosted(id record.PartitionID) (HostedPartition, bool) {
 	list := t.cfg.Partitions()
 	if i, ok := slices.BinarySearchFunc(list, id, compareHosted); ok {
 		return list[i], true
 	}
-	return Hosted{}, false
+	return HostedPartition{}, false
 }
 
 // forget drops the state of a partition that no broker archives. Its tail objects are about to be

@@ -23,8 +23,8 @@ import (
 // go into tail objects, because segments can be limited, or can fail for one partition.
 const segmentWaitMax = 2 * time.Second
 
-// busySeal is the last seal of a busy partition.
-type busySeal struct {
+// sealState is the last seal of a busy partition.
+type sealState struct {
 	at    time.Time
 	epoch record.LeaderEpoch
 	// archived and committed are the end of the manifest and the high watermark at that time.
@@ -34,7 +34,7 @@ type busySeal struct {
 
 // followed reports whether a manifest with this end has followed the seal. It may end below
 // committed: the log seals only what its own disk has.
-func (b busySeal) followed(end record.Offset) bool { return end > b.archived || end >= b.committed }
+func (b sealState) followed(end record.Offset) bool { return end > b.archived || end >= b.committed }
 
 // since returns the time that has passed. If the clock was set back, the size of that step counts,
 // so that uploads do not wait for the clock to catch up.
@@ -45,7 +45,7 @@ func (t *Tails) Busy() int { return int(t.busyCount.Load()) }
 
 // leaveToSegment reports whether the records of a partition stay out of the next object. end is
 // that of its manifest, and next the first offset that the bucket lacks.
-func (t *Tails) leaveToSegment(p Hosted, marks Marks, end, next record.Offset) bool {
+func (t *Tails) leaveToSegment(p HostedPartition, marks SourceState, end, next record.Offset) bool {
 	id := p.Archive.Dir().ID
 	if b, ok := t.busy[id]; ok && b.epoch == marks.Epoch {
 		b.late = b.late || !b.followed(end) && t.since(b.at) >= segmentWaitMax
@@ -61,9 +61,9 @@ func (t *Tails) leaveToSegment(p Hosted, marks Marks, end, next record.Offset) b
 	return true
 }
 
-func (t *Tails) seal(p Hosted, marks Marks, end record.Offset) {
+func (t *Tails) seal(p HostedPartition, marks SourceState, end record.Offset) {
 	p.Source.Seal()
-	t.busy[p.Archive.Dir().ID] = busySeal{at: t.cfg.Now(), epoch: marks.Epoch, archived: end, committed: marks.HighWatermark}
+	t.busy[p.Archive.Dir().ID] = sealState{at: t.cfg.Now(), epoch: marks.Epoch, archived: end, committed: marks.HighWatermark}
 }
 
 // sealBusy seals the busy partitions that are due, and forgets those that are no longer busy. pause

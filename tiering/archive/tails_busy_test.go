@@ -25,7 +25,7 @@ const (
 type busyWorld struct {
 	*world
 	logs    []*archivetest.Log
-	parts   []archive.Hosted
+	parts   []archive.HostedPartition
 	tails   *archive.Tails
 	stalled bool // segments are not uploaded
 	limits  archive.Limits
@@ -43,12 +43,12 @@ func newBusyWorld(t *testing.T, partitions, objectBytes int) *busyWorld {
 		log := archivetest.New(5)
 		p := w.partition(log, func(c *archive.Config) { c.Dir.ID.Topic[1], c.ObjectBytesMax, c.Limiter = byte(n), 1<<20, limiter })
 		w.run(p)
-		w.logs, w.parts = append(w.logs, log), append(w.parts, archive.Hosted{Source: log, Archive: p})
+		w.logs, w.parts = append(w.logs, log), append(w.parts, archive.HostedPartition{Source: log, Archive: p})
 	}
 	s, err := manifest.ClaimSeries(t.Context(), w.mem, w.dir.Layout, 1, 1, "test")
 	w.must(err)
 	w.tails = archive.NewTails(archive.TailsConfig{
-		Store: w.store, Layout: w.dir.Layout, Series: s, Partitions: func() []archive.Hosted { return w.parts },
+		Store: w.store, Layout: w.dir.Layout, Series: s, Partitions: func() []archive.HostedPartition { return w.parts },
 		PartitionBytesMax: 64 << 10, ObjectBytesMax: objectBytes, TrimEvery: time.Hour, Now: w.now,
 	})
 	w.must(w.tails.RunAfter(t.Context(), time.Second))

@@ -20,11 +20,11 @@ func TestTailOfANewTermStartsAtTheManifestEnd(t *testing.T) {
 	w := newWorld(t)
 	p := w.partition(w.log)
 	w.run(p)
-	led := []archive.Hosted{{Source: w.log, Archive: p}}
+	led := []archive.HostedPartition{{Source: w.log, Archive: p}}
 	s, err := manifest.ClaimSeries(t.Context(), w.mem, w.dir.Layout, 1, 1, "twice")
 	w.must(err)
 	tails := archive.NewTails(archive.TailsConfig{Store: w.mem, Layout: w.dir.Layout, Series: s,
-		Now: w.now, Partitions: func() []archive.Hosted { return led }})
+		Now: w.now, Partitions: func() []archive.HostedPartition { return led }})
 	w.fill(w.log, 20)
 	w.must(tails.RunOnce(t.Context())) // [0, 60)
 
@@ -46,7 +46,7 @@ func TestTailOfANewTermStartsAtTheManifestEnd(t *testing.T) {
 	compacted.Lead(8, true)
 	p = w.partition(compacted)
 	w.run(p)
-	led = []archive.Hosted{{Source: compacted, Archive: p}}
+	led = []archive.HostedPartition{{Source: compacted, Archive: p}}
 	w.must(tails.RunOnce(t.Context()))
 	if run, end := w.tailRun(30); end != 90 || !bytes.Equal(run, compacted.Bytes(30, 90)) {
 		t.Errorf("the manifest ends at 30 and the log at 90, but the tail objects reach only %d", end)
@@ -62,7 +62,7 @@ func TestCoveredTailObjectsAreKeptForAMinute(t *testing.T) {
 	w := newWorld(t)
 	p := w.partition(w.log)
 	w.run(p)
-	tails := w.tails(1, archive.Faults{}, archive.Hosted{Source: w.log, Archive: p})
+	tails := w.tails(1, archive.Faults{}, archive.HostedPartition{Source: w.log, Archive: p})
 	w.fill(w.log, 3)
 	w.must(tails.RunOnce(t.Context()))
 	w.log.Roll()
@@ -93,7 +93,7 @@ func TestNewestTailObjectIsNeverRetired(t *testing.T) {
 	w := newWorld(t)
 	p := w.partition(w.log)
 	w.run(p)
-	tails := w.tails(1, archive.Faults{}, archive.Hosted{Source: w.log, Archive: p})
+	tails := w.tails(1, archive.Faults{}, archive.HostedPartition{Source: w.log, Archive: p})
 	w.fill(w.log, 3)
 	w.must(tails.RunOnce(t.Context()))
 	w.log.Roll()

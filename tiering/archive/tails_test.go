@@ -19,7 +19,7 @@ import (
 )
 
 // tails is a new life of a broker's tail writer over partitions.
-func (w *world) tails(node int32, faults archive.Faults, parts ...archive.Hosted) *archive.Tails {
+func (w *world) tails(node int32, faults archive.Faults, parts ...archive.HostedPartition) *archive.Tails {
 	w.t.Helper()
 	s := manifest.Series{Node: node, Boot: 1}
 	if !faults.ReuseTailSeries {
@@ -28,7 +28,7 @@ func (w *world) tails(node int32, faults archive.Faults, parts ...archive.Hosted
 		w.must(err)
 	}
 	return archive.NewTails(archive.TailsConfig{
-		Store: w.store, Layout: w.dir.Layout, Series: s, Partitions: func() []archive.Hosted { return parts },
+		Store: w.store, Layout: w.dir.Layout, Series: s, Partitions: func() []archive.HostedPartition { return parts },
 		PartitionBytesMax: 64 << 10, Now: w.now, Faults: faults,
 	})
 }
@@ -84,7 +84,7 @@ func TestTailHoldsWhatSegmentsDoNot(t *testing.T) {
 	w := newWorld(t)
 	p := w.partition(w.log)
 	w.run(p)
-	tails := w.tails(1, archive.Faults{}, archive.Hosted{Source: w.log, Archive: p})
+	tails := w.tails(1, archive.Faults{}, archive.HostedPartition{Source: w.log, Archive: p})
 	for range 5 {
 		w.fill(w.log, 7)
 		w.must(tails.RunOnce(t.Context()))
@@ -122,7 +122,7 @@ func TestFirstRecordIsUploadedAtOnce(t *testing.T) {
 	w := newWorld(t)
 	p := w.partition(w.log)
 	w.run(p)
-	tails := w.tails(1, archive.Faults{}, archive.Hosted{Source: w.log, Archive: p})
+	tails := w.tails(1, archive.Faults{}, archive.HostedPartition{Source: w.log, Archive: p})
 	w.must(tails.RunOnce(t.Context()))
 	w.clock = w.clock.Add(5 * time.Second)
 	var ends []record.Offset
@@ -146,7 +146,7 @@ func TestNewLeaderStartsItsTailAtTheManifestsEnd(t *testing.T) {
 	w.fill(w.log, 30)
 	w.log.Roll()
 	w.run(a)
-	tailsA := w.tails(1, archive.Faults{}, archive.Hosted{Source: w.log, Archive: a})
+	tailsA := w.tails(1, archive.Faults{}, archive.HostedPartition{Source: w.log, Archive: a})
 	w.fill(w.log, 10)
 	w.must(tailsA.RunOnce(t.Context()))
 	w.fill(w.log, 10) // acked, never in A's tail
@@ -155,7 +155,7 @@ func TestNewLeaderStartsItsTailAtTheManifestsEnd(t *testing.T) {
 	fresh.Lead(6, true)
 	w.log.Lead(5, false)
 	b := w.partition(fresh)
-	tailsB := w.tails(2, archive.Faults{}, archive.Hosted{Source: fresh, Archive: b})
+	tailsB := w.tails(2, archive.Faults{}, archive.HostedPartition{Source: fresh, Archive: b})
 	w.must(tailsB.RunOnce(t.Context()))
 	for _, tl := range w.readAll() {
 		if tl.Series.Node == 2 && len(tl.Extents) > 0 {
@@ -188,7 +188,7 @@ func TestTailNumberIsRetriedWithTheSameBytes(t *testing.T) {
 			}
 			return objstore.Effect{Err: objstore.ErrUnavailable}
 		}}
-		tails := w.tails(1, archive.Faults{}, archive.Hosted{Source: w.log, Archive: p})
+		tails := w.tails(1, archive.Faults{}, archive.HostedPartition{Source: w.log, Archive: p})
 		w.fill(w.log, 4)
 		fail = true
 		for range 3 {
@@ -226,7 +226,7 @@ func TestTailSurvivesACrashAtEveryCall(t *testing.T) {
 				panic("crash")
 			}
 		}}
-		tails := w.tails(1, archive.Faults{}, archive.Hosted{Source: w.log, Archive: p})
+		tails := w.tails(1, archive.Faults{}, archive.HostedPartition{Source: w.log, Archive: p})
 		dies(func() {
 			for range 6 {
 				w.fill(w.log, 3)
@@ -236,7 +236,7 @@ func TestTailSurvivesACrashAtEveryCall(t *testing.T) {
 		w.store = w.mem
 		p = w.partition(w.log)
 		w.run(p)
-		tails = w.tails(1, archive.Faults{}, archive.Hosted{Source: w.log, Archive: p})
+		tails = w.tails(1, archive.Faults{}, archive.HostedPartition{Source: w.log, Archive: p})
 		w.fill(w.log, 3)
 		w.must(tails.RunOnce(t.Context()))
 		end := w.log.Marks().HighWatermark
@@ -255,7 +255,7 @@ func TestPlantedFaultReuseTailSeriesIsVisible(t *testing.T) {
 		w.must(w.mem.Put(t.Context(), w.dir.Layout.SeriesKey(manifest.Series{Node: 1, Boot: 1}), nil))
 		p := w.partition(w.log)
 		w.run(p)
-		tails := w.tails(1, faults, archive.Hosted{Source: w.log, Archive: p})
+		tails := w.tails(1, faults, archive.HostedPartition{Source: w.log, Archive: p})
 		for range 5 {
 			w.fill(w.log, 3)
 			w.must(tails.RunOnce(t.Context()))
@@ -265,7 +265,7 @@ func TestPlantedFaultReuseTailSeriesIsVisible(t *testing.T) {
 		w.fill(w.log, 3)
 		p = w.partition(w.log)
 		w.run(p)
-		w.must(w.tails(1, faults, archive.Hosted{Source: w.log, Archive: p}).RunOnce(t.Context()))
+		w.must(w.tails(1, faults, archive.HostedPartition{Source: w.log, Archive: p}).RunOnce(t.Context()))
 		if run, _ := w.tailRun(0); bytes.Equal(run, w.log.Bytes(0, 54)) == planted {
 			t.Fatalf("planted %v: the tail's run is %d bytes", planted, len(run))
 		}
@@ -280,7 +280,7 @@ func TestRotIsNotUploadedAsTail(t *testing.T) {
 	q := w.partition(good, func(c *archive.Config) { c.Dir.ID.Partition = 3 })
 	w.run(p)
 	w.run(q)
-	tails := w.tails(1, archive.Faults{}, archive.Hosted{Source: w.log, Archive: p}, archive.Hosted{Source: good, Archive: q})
+	tails := w.tails(1, archive.Faults{}, archive.HostedPartition{Source: w.log, Archive: p}, archive.HostedPartition{Source: good, Archive: q})
 	w.fill(w.log, 5)
 	w.fill(good, 5)
 	w.log.Rot(7)
@@ -297,7 +297,7 @@ func TestMuchWaitingAsksForASeal(t *testing.T) {
 	w := newWorld(t)
 	p := w.partition(w.log)
 	w.run(p)
-	tails := w.tails(1, archive.Faults{}, archive.Hosted{Source: w.log, Archive: p})
+	tails := w.tails(1, archive.Faults{}, archive.HostedPartition{Source: w.log, Archive: p})
 	w.fill(w.log, 600)
 	w.must(tails.RunOnce(t.Context()))
 	if !w.log.SealWanted() || tails.BucketEnd(w.dir.ID) >= 1800 {
@@ -311,7 +311,7 @@ func TestCoveredTailsAreRetiredByList(t *testing.T) {
 	w := newWorld(t)
 	p := w.partition(w.log)
 	w.run(p)
-	tails := w.tails(1, archive.Faults{}, archive.Hosted{Source: w.log, Archive: p})
+	tails := w.tails(1, archive.Faults{}, archive.HostedPartition{Source: w.log, Archive: p})
 	for range 6 {
 		w.fill(w.log, 3)
 		w.must(tails.RunOnce(t.Context()))
@@ -397,7 +397,7 @@ func TestDeadSeriesAreRetired(t *testing.T) {
 	w := newWorld(t)
 	a := w.partition(w.log)
 	w.run(a)
-	dead := w.tails(1, archive.Faults{}, archive.Hosted{Source: w.log, Archive: a})
+	dead := w.tails(1, archive.Faults{}, archive.HostedPartition{Source: w.log, Archive: a})
 	for range 4 {
 		w.fill(w.log, 3)
 		w.must(dead.RunOnce(t.Context()))
@@ -447,7 +447,7 @@ func TestDamagedTailOfADeadSeries(t *testing.T) {
 	w := newWorld(t)
 	a := w.partition(w.log)
 	w.run(a)
-	dead := w.tails(1, archive.Faults{}, archive.Hosted{Source: w.log, Archive: a})
+	dead := w.tails(1, archive.Faults{}, archive.HostedPartition{Source: w.log, Archive: a})
 	for range 5 {
 		w.fill(w.log, 3)
 		w.must(dead.RunOnce(t.Context()))
@@ -485,7 +485,7 @@ func TestSeriesTakenForDeadGoesOn(t *testing.T) {
 	w := newWorld(t)
 	p := w.partition(w.log)
 	w.run(p)
-	tails := w.tails(1, archive.Faults{}, archive.Hosted{Source: w.log, Archive: p})
+	tails := w.tails(1, archive.Faults{}, archive.HostedPartition{Source: w.log, Archive: p})
 	put := func() {
 		w.fill(w.log, 3)
 		w.must(tails.RunOnce(t.Context()))
@@ -527,7 +527,7 @@ func TestEveryTailObjectNamesOpenTransactions(t *testing.T) {
 	w.dir.ID.Partition++
 	q := w.partition(other)
 	w.run(q)
-	tails := w.tails(1, archive.Faults{}, archive.Hosted{Source: w.log, Archive: p}, archive.Hosted{Source: other, Archive: q})
+	tails := w.tails(1, archive.Faults{}, archive.HostedPartition{Source: w.log, Archive: p}, archive.HostedPartition{Source: other, Archive: q})
 	w.fill(w.log, 3)
 	w.log.Open = []logio.OpenTransaction{{ProducerID: 7, FirstOffset: 1, Began: 99}, {ProducerID: 8, FirstOffset: 1 << 40, Began: 100}}
 	w.must(tails.RunOnce(t.Context()))

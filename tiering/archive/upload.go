@@ -54,7 +54,7 @@ func checkStored(ctx context.Context, store objstore.Store, e *manifest.Entry) e
 //
 // Below the log start nothing is missed. Any other gap between the entries and the local disk means
 // that manifests were lost: the disk drops segments only after a manifest named them.
-func (p *Partition) upload(ctx context.Context, marks Marks, next *manifest.Manifest, res *Result) ([]upload, error) {
+func (p *Partition) upload(ctx context.Context, marks SourceState, next *manifest.Manifest, res *Result) ([]upload, error) {
 	var stored []upload
 	for _, s := range p.cfg.Source.Sealed(next.End) {
 		// least is the first offset of this segment that the bucket lacks, from the first one that can
@@ -121,7 +121,7 @@ func (p *Partition) upload(ctx context.Context, marks Marks, next *manifest.Mani
 }
 
 // uploadEnd returns the exclusive end of what the topic wants uploaded of a segment now.
-func (p *Partition) uploadEnd(marks Marks, s Segment) record.Offset {
+func (p *Partition) uploadEnd(marks SourceState, s Segment) record.Offset {
 	switch {
 	case marks.CopyDisabled:
 		p.mu.Lock()

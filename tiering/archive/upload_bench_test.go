@@ -146,9 +146,9 @@ func newDiskSource(tb testing.TB, segmentBytes int64, batchBytes int) *diskSourc
 	return s
 }
 
-func (s *diskSource) Marks() archive.Marks {
+func (s *diskSource) Marks() archive.SourceState {
 	end := s.sealed.Next
-	return archive.Marks{Leading: true, Offsets: logio.Offsets{LastStable: end, HighWatermark: end, LogEnd: end, Epoch: 1}}
+	return archive.SourceState{Leading: true, Offsets: logio.Offsets{LastStable: end, HighWatermark: end, LogEnd: end, Epoch: 1}}
 }
 
 func (s *diskSource) Sealed(record.Offset) []archive.Segment { return []archive.Segment{s.sealed} }

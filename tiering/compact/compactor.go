@@ -88,8 +88,8 @@ const (
 
 // Compactor compacts one partition. It has one caller.
 type Compactor struct {
-	cfg  Config
-	pass *pass // nil between passes
+	cfg        Config
+	cleanerRun *cleanerRun // nil between passes
 	// joined is the state in which the last search for small segments found none.
 	joined struct {
 		epoch   record.LeaderEpoch
@@ -107,7 +107,7 @@ func New(cfg Config) *Compactor {
 
 // Abandon ends the current pass and frees its keys. The segments that it has replaced stay
 // replaced.
-func (c *Compactor) Abandon() { c.pass = nil }
+func (c *Compactor) Abandon() { c.cleanerRun = nil }
 
 // Step does a bounded part of the work that is due, if this broker leads the partition. An error
 // ends the current pass.
@@ -117,24 +117,24 @@ func (c *Compactor) Step(ctx context.Context) (Status, error) {
 		return Waiting, nil
 	}
 	var err error
-	switch p := c.pass; {
+	switch p := c.cleanerRun; {
 	case m == nil:
-		c.pass = nil
+		c.cleanerRun = nil
 	case p == nil:
-		c.pass, err = c.plan(ctx, m, epoch)
+		c.cleanerRun, err = c.plan(ctx, m, epoch)
 	default:
 		var more bool
 		if more, err = p.step(ctx, m, epoch); !more && err == nil {
-			c.pass = nil
+			c.cleanerRun = nil
 			return Working, nil // the end of one pass can make the next one due
 		}
 	}
 	if err != nil {
-		c.pass = nil
+		c.cleanerRun = nil
 		d := c.cfg.Archive.Dir()
 		return Idle, fmt.Errorf("compact %s-%d in the bucket: %w", d.Topic, d.ID.Partition, explain(err))
 	}
-	if c.pass == nil {
+	if c.cleanerRun == nil {
 		return Idle, nil
 	}
 	return Working, nil

@@ -19,8 +19,8 @@ import (
 // pass removes nothing until it has read the marker of every transaction whose keys it has
 // gathered. If one of them was aborted, it gathers the keys again.
 
-// proof compares the leader's list of aborted transactions with the markers in the log.
-type proof struct {
+// abortVerifier compares the leader's list of aborted transactions with the markers in the log.
+type abortVerifier struct {
 	from, next record.Offset      // the batches of [from, next) were read
 	aborted    []logio.AbortedTxn // the leader's list
 	found      []logio.AbortedTxn // those that it lacks, in whole or in part
@@ -34,7 +34,7 @@ type proof struct {
 }
 
 // take reads the next batch. gathered says that its keys count as committed.
-func (f *proof) take(b record.Batch, gathered bool) error {
+func (f *abortVerifier) take(b record.Batch, gathered bool) error {
 	f.next = b.NextOffset()
 	first, open := f.open[b.ProducerID()]
 	switch {
@@ -60,7 +60,7 @@ func (f *proof) take(b record.Batch, gathered bool) error {
 	return nil
 }
 
-func (f *proof) commits(marker record.Batch) (bool, error) {
+func (f *abortVerifier) commits(marker record.Batch) (bool, error) {
 	for one := range f.reader.Records(marker) {
 		if len(one.Key) >= 4 { // version and type; type 1 commits
 			return binary.BigEndian.Uint16(one.Key[2:]) == 1, nil
@@ -70,7 +70,7 @@ func (f *proof) commits(marker record.Batch) (bool, error) {
 }
 
 // findMarkers reads the next segment after the gathered keys, for the markers that are missing.
-func (p *pass) findMarkers(ctx context.Context, m *manifest.Manifest) error {
+func (p *cleanerRun) findMarkers(ctx context.Context, m *manifest.Manifest) error {
 	f := &p.proof
 	list, err := p.entriesFrom(ctx, m, f.next)
 	if err != nil {
@@ -100,7 +100,7 @@ func (p *pass) findMarkers(ctx context.Context, m *manifest.Manifest) error {
 }
 
 // gatherAgain drops the keys, of which some are of aborted transactions.
-func (p *pass) gatherAgain() {
+func (p *cleanerRun) gatherAgain() {
 	f := &p.proof
 	ends := map[record.Offset]bool{}
 	for _, a := range f.found {

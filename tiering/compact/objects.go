@@ -21,7 +21,7 @@ const (
 
 // entriesFrom returns the entry with an offset and its successors in the same page, or in the
 // manifest itself. It skips those below the log start, where the entries may have gaps.
-func (p *pass) entriesFrom(ctx context.Context, m *manifest.Manifest, at record.Offset) ([]manifest.Entry, error) {
+func (p *cleanerRun) entriesFrom(ctx context.Context, m *manifest.Manifest, at record.Offset) ([]manifest.Entry, error) {
 	at = max(at, m.LogStart, p.cleaner.LogStart)
 	list := m.Entries
 	if i := slices.IndexFunc(m.Pages, func(g manifest.Page) bool { return g.Last >= at }); i >= 0 {
@@ -50,7 +50,7 @@ func readIndex(ctx context.Context, store objstore.Store, e *manifest.Entry) (*m
 
 // scan calls fn for each batch of a segment, and returns the segment's index. It checks every block
 // before fn gets a batch of it: a damaged key could remove the only value of another one.
-func (p *pass) scan(ctx context.Context, e *manifest.Entry, fn func(record.Batch) error) (*manifest.Index, error) {
+func (p *cleanerRun) scan(ctx context.Context, e *manifest.Entry, fn func(record.Batch) error) (*manifest.Index, error) {
 	x, err := readIndex(ctx, p.cfg.Store, e)
 	if err != nil {
 		return nil, err

@@ -35,7 +35,7 @@ func (w *world) valuesAt(at time.Time) ([]string, error) { return w.valuesIn(w.M
 func (w *world) valuesIn(store objstore.Store, at time.Time) (values []string, err error) {
 	ctx, cfg := w.t.Context(), w.restoreConfig(at.String())
 	cfg.Store = store
-	cfg.At, err = restore.FindMoment(ctx, w.Mem, w.Layout, at)
+	cfg.At, err = restore.FindPointInTime(ctx, w.Mem, w.Layout, at)
 	w.must(err)
 	plan, err := restore.Run(ctx, cfg)
 	if err != nil {

@@ -13,14 +13,14 @@ import (
 )
 
 // plan returns the next pass, or nil if none is due.
-func (c *Compactor) plan(ctx context.Context, m *manifest.Manifest, epoch record.LeaderEpoch) (*pass, error) {
+func (c *Compactor) plan(ctx context.Context, m *manifest.Manifest, epoch record.LeaderEpoch) (*cleanerRun, error) {
 	// A pass that runs out of room begins again later, so do not begin one that will soon.
 	if c.cfg.Archive.RewriteRoom() < 0.5 {
 		return nil, nil
 	}
 	log := c.cfg.Log()
 	log.Rules.JoinedBytesMax = min(log.Rules.JoinedBytesMax, c.cfg.ObjectBytesMax)
-	p := &pass{cfg: &c.cfg, epoch: epoch, number: m.Number, before: m.Compaction, after: m.Compaction, rules: log.Rules}
+	p := &cleanerRun{cfg: &c.cfg, epoch: epoch, number: m.Number, before: m.Compaction, after: m.Compaction, rules: log.Rules}
 	p.cleaner.LogStart, p.cleaner.Keys = log.LogStart, cleaner.NewKeys(c.cfg.KeysBytesMax, c.cfg.Salt())
 	// The waits come first. They cost one manifest, and a busy topic must not delay them.
 	if err := p.beginWaits(ctx); err != nil || p.after != p.before {
@@ -44,14 +44,14 @@ func (c *Compactor) plan(ctx context.Context, m *manifest.Manifest, epoch record
 		return nil, nil
 	}
 	p.cleaner.Aborted(log.Aborted)
-	p.proof = proof{from: p.gathered, aborted: log.Aborted, open: map[int64]record.Offset{}, hole: -1}
+	p.proof = abortVerifier{from: p.gathered, aborted: log.Aborted, open: map[int64]record.Offset{}, hole: -1}
 	return p, nil
 }
 
 // beginWaits starts the time of the tombstones and markers that are compacted, unless earlier ones
 // still wait. It never runs in the pass that has compacted them: the time must not begin before the
 // manifest of that pass is known to be in the bucket.
-func (p *pass) beginWaits(ctx context.Context) error {
+func (p *cleanerRun) beginWaits(ctx context.Context) error {
 	s := &p.after
 	tombstones, markers := s.Tombstones.End, s.Markers.End
 	if !s.Tombstones.Waiting() && tombstones < s.CleanTo {
@@ -79,7 +79,7 @@ func (p *pass) beginWaits(ctx context.Context) error {
 }
 
 // planExpiry makes the pass remove the tombstones and markers whose time is over.
-func (p *pass) planExpiry(ctx context.Context) error {
+func (p *cleanerRun) planExpiry(ctx context.Context) error {
 	retention, lag := p.rules.DeleteRetention, p.cfg.ReadersLag
 	p.at = math.MaxInt64
 	for _, kind := range []struct {
@@ -106,7 +106,7 @@ func (p *pass) planExpiry(ctx context.Context) error {
 }
 
 // planKeys makes the pass gather the keys below end that are new, if that is worth it.
-func (p *pass) planKeys(ctx context.Context, m *manifest.Manifest, end record.Offset) error {
+func (p *cleanerRun) planKeys(ctx context.Context, m *manifest.Manifest, end record.Offset) error {
 	plan, due, err := p.due(ctx, m, end)
 	if err != nil || !due {
 		return err
@@ -131,7 +131,7 @@ func (p *pass) planKeys(ctx context.Context, m *manifest.Manifest, end record.Of
 
 // due applies the topic's rules to the segments below end. A page counts as one segment, so that
 // the plan need not read it.
-func (p *pass) due(ctx context.Context, m *manifest.Manifest, end record.Offset) (cleaner.Plan, bool, error) {
+func (p *cleanerRun) due(ctx context.Context, m *manifest.Manifest, end record.Offset) (cleaner.Plan, bool, error) {
 	if end <= max(p.before.CleanTo, p.cleaner.LogStart) {
 		return cleaner.Plan{}, false, nil
 	}
@@ -154,7 +154,7 @@ func (p *pass) due(ctx context.Context, m *manifest.Manifest, end record.Offset)
 }
 
 // segments describes entries for a plan. An entry has only its greatest timestamp.
-func (p *pass) segments(list []manifest.Entry) []cleaner.Segment {
+func (p *cleanerRun) segments(list []manifest.Entry) []cleaner.Segment {
 	out := make([]cleaner.Segment, len(list))
 	for i, e := range list {
 		out[i] = cleaner.Segment{
@@ -173,7 +173,7 @@ func (p *pass) segments(list []manifest.Entry) []cleaner.Segment {
 //
 // The answer comes from the newest producer state in an index. A restore begins with the same
 // state, so it does not need the batches that compaction removes below it.
-func (p *pass) decided(ctx context.Context, m *manifest.Manifest) (record.Offset, error) {
+func (p *cleanerRun) decided(ctx context.Context, m *manifest.Manifest) (record.Offset, error) {
 	for i := len(m.Entries) - 1; i >= max(0, len(m.Entries)-runSegmentsMax); i-- {
 		e := &m.Entries[i]
 		x, err := readIndex(ctx, p.cfg.Store, e)
@@ -193,7 +193,7 @@ func (p *pass) decided(ctx context.Context, m *manifest.Manifest) (record.Offset
 }
 
 // planJoin makes the pass join the first segments that compaction has left small, if there are any.
-func (p *pass) planJoin(ctx context.Context, m *manifest.Manifest) error {
+func (p *cleanerRun) planJoin(ctx context.Context, m *manifest.Manifest) error {
 	for at := p.cleaner.LogStart; at < p.before.CleanTo; {
 		list, err := p.entriesFrom(ctx, m, at)
 		if err != nil || len(list) == 0 {

@@ -9,21 +9,21 @@ import (
 	"tidewater/tiering/manifest"
 )
 
-// Work is a kind of background work.
-type Work int
+// TaskKind is a kind of background work.
+type TaskKind int
 
 const (
 	// Ahead reads ahead for one reader.
-	Ahead Work = iota
+	Ahead TaskKind = iota
 	// Fill writes the chunks of one request to the disk.
 	Fill
-	// WorkCount is the number of kinds.
-	WorkCount
+	// TaskKindCount is the number of kinds.
+	TaskKindCount
 )
 
 // Do does one piece of work. It returns false if there was none. It reports no errors: a reader
 // that needs the bytes reads from the bucket itself, and gets the error there.
-func (c *Cache) Do(ctx context.Context, w Work) bool {
+func (c *Cache) Do(ctx context.Context, w TaskKind) bool {
 	if w == Fill {
 		return c.fillOne()
 	}
@@ -60,8 +60,8 @@ func (c *Cache) Do(ctx context.Context, w Work) bool {
 	return true
 }
 
-// stretch is a range of chunks [c, end) of an entry.
-type stretch struct {
+// chunkRange is a range of chunks [c, end) of an entry.
+type chunkRange struct {
 	e      *manifest.Entry
 	x      *index
 	c, end int
@@ -69,10 +69,10 @@ type stretch struct {
 }
 
 // next returns the offset after the stretch.
-func (r *stretch) next() record.Offset { return chunkEnd(r.e, r.x, r.end-1) }
+func (r *chunkRange) next() record.Offset { return chunkEnd(r.e, r.x, r.end-1) }
 
 // keys and cuts describe the stretch in the form of a span.
-func (r *stretch) keys() (keys []string, cuts []int64) {
+func (r *chunkRange) keys() (keys []string, cuts []int64) {
 	from, to := r.x.span(r.c)
 	for i := r.c; i < r.end; i++ {
 		var lo int64
@@ -84,7 +84,7 @@ func (r *stretch) keys() (keys []string, cuts []int64) {
 
 // choose returns what to read ahead: about bytesMax from an offset on, nil if there is nothing. It
 // may read an index and a manifest page from the bucket.
-func (p *Partition) choose(ctx context.Context, from record.Offset, bytesMax int64) (*stretch, error) {
+func (p *Partition) choose(ctx context.Context, from record.Offset, bytesMax int64) (*chunkRange, error) {
 	list := p.Manifest()
 	c := p.cfg.Cache
 	for list != nil && from < list.End {
@@ -96,7 +96,7 @@ func (p *Partition) choose(ctx context.Context, from record.Offset, bytesMax int
 		if err != nil {
 			return nil, err
 		}
-		r := &stretch{e: &e, x: x, c: x.chunkOf(max(from, e.Base))}
+		r := &chunkRange{e: &e, x: x, c: x.chunkOf(max(from, e.Base))}
 		// Skip chunks that are in memory or already being fetched.
 		for r.c < len(x.chunks) && c.memory.has(chunkKey(&e, x, r.c)) {
 			r.c++
@@ -125,7 +125,7 @@ func (p *Partition) choose(ctx context.Context, from record.Offset, bytesMax int
 
 // start reserves memory for a chosen stretch. It returns nil if the reservation fails, or if the
 // reader has moved or is gone.
-func (m *memory) start(s *stream, from record.Offset, r *stretch, cancel context.CancelFunc) *span {
+func (m *memory) start(s *stream, from record.Offset, r *chunkRange, cancel context.CancelFunc) *span {
 	keys, cuts := r.keys()
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -152,7 +152,7 @@ func (m *memory) start(s *stream, from record.Offset, r *stretch, cancel context
 }
 
 // bring fetches a span ahead of its reader, which may be a scan.
-func (p *Partition) bring(ctx context.Context, one *span, r *stretch, scan bool) {
+func (p *Partition) bring(ctx context.Context, one *span, r *chunkRange, scan bool) {
 	c := p.cfg.Cache
 	if r.onDisk {
 		if body, ok := c.get(one.keys[0], r.x, r.c); ok {
@@ -184,37 +184,37 @@ func (m *memory) failed(one *span) {
 		s.read, s.frontier = 0, 0
 	}
 	m.mu.Unlock()
-	m.finish(one, loaded{})
+	m.finish(one, loadedBytes{})
 }
 
 // fetchChunks fetches a stretch from the bucket, and checks it.
-func (p *Partition) fetchChunks(ctx context.Context, r *stretch) (loaded, error) {
+func (p *Partition) fetchChunks(ctx context.Context, r *chunkRange) (loadedBytes, error) {
 	from, _ := r.x.span(r.c)
 	_, to := r.x.span(r.end - 1)
 	cache := p.cfg.Cache
 	// Cap the weight: a request larger than the whole limit could never acquire the semaphore.
 	weight := min(to-from, cache.cfg.FetchBytesMax)
 	if err := cache.fetches.Acquire(ctx, weight); err != nil {
-		return loaded{}, fmt.Errorf("wait to read %s: %w: %w", r.e.Key, objstore.ErrUnavailable, err)
+		return loadedBytes{}, fmt.Errorf("wait to read %s: %w: %w", r.e.Key, objstore.ErrUnavailable, err)
 	}
 	defer cache.fetches.Release(weight)
 	// Take the buffer only now, so that the limit covers it: any number of reads may be waiting.
 	body := cache.memory.buffers.take(to - from)
 	if err := p.fetchInto(ctx, r, body); err != nil {
 		cache.memory.buffers.put(body)
-		return loaded{}, err
+		return loadedBytes{}, err
 	}
 	// The disk cache writes whole blocks. Keep the bytes of the buffer's last use out of its file.
 	clear(wholeBlocks(body)[len(body):])
-	return loaded{body, body}, nil
+	return loadedBytes{body, body}, nil
 }
 
 // fetchInto fills body with the bytes of a stretch, and checks them.
-func (p *Partition) fetchInto(ctx context.Context, r *stretch, body []byte) error {
+func (p *Partition) fetchInto(ctx context.Context, r *chunkRange, body []byte) error {
 	from, _ := r.x.span(r.c)
 	lo, _ := r.x.blockRange(r.c)
 	_, hi := r.x.blockRange(r.end - 1)
-	check := arrival{x: r.x, lo: lo, hi: hi, next: lo, body: body}
+	check := blockVerifier{x: r.x, lo: lo, hi: hi, next: lo, body: body}
 	n, err := objstore.GetInto(ctx, p.cfg.Store, r.e.Key, r.e.Position+from, body, check.arrived)
 	if err != nil {
 		return err

@@ -32,7 +32,7 @@ type beside struct {
 	fault *disk.Fault
 	cache *remote.Cache
 	p     *remote.Partition
-	asked [remote.WorkCount]atomic.Int64
+	asked [remote.TaskKindCount]atomic.Int64
 
 	mu   sync.Mutex
 	gets []int64 // lengths of GETs of segments
@@ -58,7 +58,7 @@ func newBeside(t *testing.T, cfg remote.CacheConfig) *beside {
 	b := &beside{T: t, c: c, end: 60000, log: c.Logs[0].Bytes(0, 60000), now: c.Clock, fs: disk.NewMem(1 << 30)}
 	b.fault = disk.NewFault(b.fs)
 	cfg.FS, cfg.Dir, cfg.FreeBytesMin, cfg.Now = b.fault, "cache", 1, func() time.Time { return b.now }
-	cfg.Wake = func(w remote.Work) { b.asked[w].Add(1) }
+	cfg.Wake = func(w remote.TaskKind) { b.asked[w].Add(1) }
 	var err error
 	b.cache, err = remote.OpenCache(cfg)
 	must(t, err)
@@ -103,7 +103,7 @@ func (b *beside) asks(get func(context.Context, []byte) ([]byte, error)) []int64
 	return gets
 }
 
-func (b *beside) do(w remote.Work) {
+func (b *beside) do(w remote.TaskKind) {
 	for b.cache.Do(b.Context(), w) {
 	}
 }
@@ -344,7 +344,7 @@ func TestReadAheadInTrouble(t *testing.T) {
 	for i := range 5 {
 		workers.Go(func() {
 			for work.Err() == nil {
-				if !b.cache.Do(work, remote.Work(i%2)) {
+				if !b.cache.Do(work, remote.TaskKind(i%2)) {
 					b.cache.Sweep()
 				}
 			}

@@ -34,7 +34,7 @@ type CacheConfig struct {
 	// Wake is called when there is background work, for which the owner then calls Do. It is called
 	// with a lock held, so it must not block or call the cache. nil: reads do all work themselves
 	// before they answer.
-	Wake func(Work)
+	Wake func(TaskKind)
 	// Alone means that all callers share one goroutine, and one may call during a request of another.
 	// Then no call waits for another one; each sends its own request to the bucket.
 	Alone bool
@@ -65,7 +65,7 @@ type Cache struct {
 	mu    sync.Mutex
 	used  int64 // bytes on disk, including files that are being written or removed
 	next  uint64
-	byKey map[string]filed
+	byKey map[string]fileSlot
 	order *list.List // of *cacheFile, most recently used first
 }
 
@@ -81,8 +81,8 @@ type cacheFile struct {
 	place *list.Element
 }
 
-// filed is the place of a chunk in a file.
-type filed struct {
+// fileSlot is the place of a chunk in a file.
+type fileSlot struct {
 	file *cacheFile
 	i    int
 }
@@ -110,7 +110,7 @@ func OpenCache(cfg CacheConfig) (*Cache, error) {
 	c := &Cache{
 		cfg: cfg, fetches: semaphore.NewWeighted(cfg.FetchBytesMax),
 		indexes: indexes, pages: pages, skipped: skipped, memory: newMemory(cfg),
-		byKey: map[string]filed{}, order: list.New(),
+		byKey: map[string]fileSlot{}, order: list.New(),
 	}
 	if cfg.BytesMax <= 0 {
 		return c, nil
@@ -146,21 +146,21 @@ func (c *Cache) has(key string) bool {
 
 // get returns the checked bytes of chunk i of an index; false if the disk does not have them. It
 // removes a damaged file.
-func (c *Cache) get(key string, x *index, i int) (loaded, bool) {
+func (c *Cache) get(key string, x *index, i int) (loadedBytes, bool) {
 	body, ok := c.getPart(key, 0, math.MaxInt64)
 	if ok && x.check(i, body.bytes) != nil {
 		c.memory.buffers.put(body.buffer)
 		c.drop(key)
-		return loaded{}, false
+		return loadedBytes{}, false
 	}
 	return body, ok
 }
 
 // getPart returns at most length bytes of a chunk, from a position in it on, unchecked.
-func (c *Cache) getPart(key string, position, length int64) (loaded, bool) {
+func (c *Cache) getPart(key string, position, length int64) (loadedBytes, bool) {
 	at := c.pin(key)
 	if at.file == nil {
-		return loaded{}, false
+		return loadedBytes{}, false
 	}
 	lo := at.file.cuts[at.i] + position
 	p, err := c.read(at.file, lo, lo+min(length, at.file.cuts[at.i+1]-lo))
@@ -168,17 +168,17 @@ func (c *Cache) getPart(key string, position, length int64) (loaded, bool) {
 	c.unpin(at.file)
 	if err != nil {
 		c.drop(key)
-		return loaded{}, false
+		return loadedBytes{}, false
 	}
 	return p, true
 }
 
-func (c *Cache) pin(key string) filed {
+func (c *Cache) pin(key string) fileSlot {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	at, ok := c.byKey[key]
 	if !ok || !at.file.ready {
-		return filed{}
+		return fileSlot{}
 	}
 	c.order.MoveToFront(at.file.place)
 	at.file.users++
@@ -192,18 +192,18 @@ func (c *Cache) unpin(f *cacheFile) {
 }
 
 // read returns the bytes [lo, hi) of a file.
-func (c *Cache) read(f *cacheFile, lo, hi int64) (loaded, error) {
+func (c *Cache) read(f *cacheFile, lo, hi int64) (loadedBytes, error) {
 	file, err := c.cfg.FS.Open(f.name)
 	if err != nil {
-		return loaded{}, err
+		return loadedBytes{}, err
 	}
 	defer file.Close()
 	from := lo / disk.BlockBytes * disk.BlockBytes
 	p := c.memory.buffers.take(padded(hi - from))
 	if n, err := file.ReadAt(p, from); err != nil && !(errors.Is(err, io.EOF) && int64(n) >= hi-from) {
-		return loaded{}, err
+		return loadedBytes{}, err
 	}
-	return loaded{p[lo-from : hi-from : hi-from], p}, nil
+	return loadedBytes{p[lo-from : hi-from : hi-from], p}, nil
 }
 
 // drop removes the file of a chunk that is damaged or cannot be read.
@@ -298,7 +298,7 @@ func (c *Cache) admit(keys []string, cuts []int64) *cacheFile {
 			c.next++
 			f := &cacheFile{keys: keys, cuts: cuts, name: c.cfg.Dir + "/" + strconv.FormatUint(c.next, 10), disk: need}
 			for i, k := range keys {
-				c.byKey[k] = filed{f, i}
+				c.byKey[k] = fileSlot{f, i}
 			}
 			f.place = c.order.PushFront(f)
 			c.used += need

@@ -99,9 +99,9 @@ func (x *index) checkBlocks(lo, hi int, p []byte) error {
 	return nil
 }
 
-// arrival checks the blocks [lo, hi) while their bytes arrive. Later, the bytes would have left the
-// processor's cache, and the check would take longer.
-type arrival struct {
+// blockVerifier checks the blocks [lo, hi) while their bytes arrive. Later, the bytes would have
+// left the processor's cache, and the check would take longer.
+type blockVerifier struct {
 	x      *index
 	lo, hi int
 	body   []byte
@@ -110,7 +110,7 @@ type arrival struct {
 }
 
 // arrived checks the blocks that are complete in the first n bytes. 0 begins again.
-func (a *arrival) arrived(n int) {
+func (a *blockVerifier) arrived(n int) {
 	if n == 0 {
 		a.next, a.err = a.lo, nil
 	}
@@ -124,7 +124,7 @@ func (a *arrival) arrived(n int) {
 }
 
 // finish checks the remaining blocks, after the last of n bytes has arrived.
-func (a *arrival) finish(n int) error {
+func (a *blockVerifier) finish(n int) error {
 	if n != len(a.body) {
 		return fmt.Errorf("%w: %d bytes, want %d", manifest.ErrCorrupt, n, len(a.body))
 	}

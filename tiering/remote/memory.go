@@ -39,11 +39,11 @@ type span struct {
 // part returns the bytes of a chunk.
 func (s *span) part(i int) []byte { return s.body[s.cuts[i]:s.cuts[i+1]:s.cuts[i+1]] }
 
-// loaded is bytes from the bucket or the disk, and the buffer that contains them.
-type loaded struct{ bytes, buffer []byte }
+// loadedBytes is bytes from the bucket or the disk, and the buffer that contains them.
+type loadedBytes struct{ bytes, buffer []byte }
 
-// place is the place of a chunk in a span.
-type place struct {
+// spanSlot is the place of a chunk in a span.
+type spanSlot struct {
 	span *span
 	i    int
 }
@@ -55,13 +55,13 @@ type memory struct {
 	bytesMax int64
 	alone    bool
 	now      func() time.Time
-	wake     func(Work)
+	wake     func(TaskKind)
 	buffers  buffers
 
 	mu      sync.Mutex
 	bytes   int64 // of all spans, those being fetched included
 	unread  int64 // of these, the bytes that were read ahead and not yet read
-	byKey   map[string]place
+	byKey   map[string]spanSlot
 	order   *list.List // of *span with a body, most recently used first
 	ahead   *list.List // of *stream for which chunks were read ahead
 	hungry  []*stream  // readers for which more has to be read ahead
@@ -76,23 +76,23 @@ const unreadShare, fillShare = 3, 1
 func newMemory(cfg CacheConfig) *memory {
 	return &memory{
 		bytesMax: max(cfg.MemoryBytesMax, 0), alone: cfg.Alone, now: cfg.Now, wake: cfg.Wake,
-		byKey: map[string]place{}, order: list.New(), ahead: list.New(),
+		byKey: map[string]spanSlot{}, order: list.New(), ahead: list.New(),
 		buffers: buffers{bytesMax: cfg.MemoryBytesMax * spareShare / 4},
 	}
 }
 
 // find returns the place of a chunk, and makes the caller a user of its span. The span is nil if
 // memory does not have the chunk. If the span is still being fetched, the caller must call wait.
-func (m *memory) find(key string) (at place, coming bool) {
+func (m *memory) find(key string) (at spanSlot, coming bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	at, ok := m.byKey[key]
 	if !ok {
-		return place{}, false
+		return spanSlot{}, false
 	}
 	// With a single goroutine, waiting for another caller's fetch would deadlock.
 	if at.span.body == nil && m.alone {
-		return place{}, false
+		return spanSlot{}, false
 	}
 	at.span.users++
 	if at.span.body == nil {
@@ -105,7 +105,7 @@ func (m *memory) find(key string) (at place, coming bool) {
 }
 
 // wait waits for a span that another caller fetches, and reports whether the fetch succeeded.
-func (m *memory) wait(ctx context.Context, at place) (bool, error) {
+func (m *memory) wait(ctx context.Context, at spanSlot) (bool, error) {
 	err := at.span.done.Acquire(ctx, 1)
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -123,7 +123,7 @@ func (m *memory) wait(ctx context.Context, at place) (bool, error) {
 
 // keep ends the fetch of a span from begin, and returns it. If begin has returned nil, keep returns
 // a span that is not in memory, and whose only user is the caller.
-func (m *memory) keep(s *span, body loaded) *span {
+func (m *memory) keep(s *span, body loadedBytes) *span {
 	if s == nil {
 		return &span{buffer: body.buffer, users: 1}
 	}
@@ -181,7 +181,7 @@ func (m *memory) beginFor(r *stream, keys []string, cuts []int64) *span {
 		m.unread += s.bytes
 	}
 	for i, k := range keys {
-		m.byKey[k] = place{s, i}
+		m.byKey[k] = spanSlot{s, i}
 	}
 	return s
 }
@@ -200,7 +200,7 @@ func (m *memory) room(bytes int64) bool {
 }
 
 // finish ends the fetch of a span, which takes over the buffer of body. body is nil if it failed.
-func (m *memory) finish(s *span, body loaded) {
+func (m *memory) finish(s *span, body loadedBytes) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	s.cancel = nil
@@ -216,7 +216,7 @@ func (m *memory) finish(s *span, body loaded) {
 // continue.
 func (m *memory) drop(s *span) {
 	for i, k := range s.keys {
-		if m.byKey[k] == (place{s, i}) {
+		if m.byKey[k] == (spanSlot{s, i}) {
 			delete(m.byKey, k)
 		}
 	}

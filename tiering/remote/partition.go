@@ -341,7 +341,7 @@ func (p *Partition) chunk(ctx context.Context, e *manifest.Entry, x *index, c, c
 			if err != nil {
 				return chunk{}, err
 			}
-			at = place{}
+			at = spanSlot{}
 		}
 	}
 	if at.span != nil {
@@ -352,7 +352,7 @@ func (p *Partition) chunk(ctx context.Context, e *manifest.Entry, x *index, c, c
 		s := cache.memory.begin([]string{key}, []int64{0, int64(len(body.bytes))})
 		return chunk{body.bytes, logio.FromCache, cache.memory.keep(s, body)}, nil
 	}
-	r := &stretch{e: e, x: x, c: c, end: c + 1}
+	r := &chunkRange{e: e, x: x, c: c, end: c + 1}
 	// Fetch further chunks only if the disk cache can hold twice the request. In a smaller cache they
 	// could be evicted before they are read.
 	for r.end-c < count && r.end < len(x.chunks) && cache.holds(2*int64(count)*p.cfg.ChunkBytes) {
@@ -366,7 +366,7 @@ func (p *Partition) chunk(ctx context.Context, e *manifest.Entry, x *index, c, c
 
 // demand fetches chunks for which a read waits, and returns the first one. They are written to the
 // disk cache in the background, or at once if too much waits for the disk.
-func (p *Partition) demand(ctx context.Context, r *stretch) (chunk, error) {
+func (p *Partition) demand(ctx context.Context, r *chunkRange) (chunk, error) {
 	cache := p.cfg.Cache
 	keys, cuts := r.keys()
 	// Register the span before the fetch, so that other readers of these chunks wait for it. If begin

@@ -12,17 +12,17 @@ import (
 	"tidewater/tiering/manifest"
 )
 
-// Stored is a log that no broker writes, and that its newest manifest names completely. A partition
-// of a new topic can begin with it.
-type Stored struct {
+// StoredLog is a log that no broker writes, and that its newest manifest names completely. A
+// partition of a new topic can begin with it.
+type StoredLog struct {
 	Partition
 	store objstore.Store
 	m     *manifest.Manifest
 }
 
-// OpenStored reads the newest manifest of a log, and finds its newest producer state. The error is
-// objstore.ErrNotFound if there is no manifest.
-func OpenStored(ctx context.Context, store objstore.Store, dir manifest.Dir) (*Stored, error) {
+// OpenStoredLog reads the newest manifest of a log, and finds its newest producer state. The error
+// is objstore.ErrNotFound if there is no manifest.
+func OpenStoredLog(ctx context.Context, store objstore.Store, dir manifest.Dir) (*StoredLog, error) {
 	reader := manifest.NewReader(store, dir)
 	if err := reader.Load(ctx); err != nil {
 		return nil, err
@@ -33,7 +33,7 @@ func OpenStored(ctx context.Context, store objstore.Store, dir manifest.Dir) (*S
 		return nil, err
 	}
 	m := reader.Current()
-	s := &Stored{store: store, m: m, Partition: Partition{Dir: dir, LogStart: m.LogStart, End: m.End,
+	s := &StoredLog{store: store, m: m, Partition: Partition{Dir: dir, LogStart: m.LogStart, End: m.End,
 		Manifest: m.Number, Epochs: m.Epochs, FloorTerm: floor(m, nil)}}
 	r := &recovery{cfg: Config{Store: store}}
 	return s, r.snapshot(ctx, &s.Partition, m)
@@ -54,7 +54,7 @@ type Adoption struct {
 
 // Adopt writes the first manifest of a new partition, which names the records of s at the same
 // offsets. It does nothing if that partition has a manifest.
-func (s *Stored) Adopt(ctx context.Context, a Adoption) error {
+func (s *StoredLog) Adopt(ctx context.Context, a Adoption) error {
 	w, err := manifest.OpenWriter(ctx, manifest.WriterConfig{Store: a.Store, Dir: a.Dir, Epoch: s.FloorTerm, Name: a.Writer})
 	if err != nil || w.Current().Number > 0 {
 		return err

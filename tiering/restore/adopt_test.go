@@ -20,7 +20,7 @@ func TestOpenStoredFindsManifestsThatAListLacks(t *testing.T) {
 		}
 	}
 	store.Rule = func(objstore.Call) objstore.Effect { return objstore.Effect{StaleBy: 2} }
-	s, err := restore.OpenStored(t.Context(), store, dir)
+	s, err := restore.OpenStoredLog(t.Context(), store, dir)
 	if err != nil {
 		t.Fatal(err)
 	}

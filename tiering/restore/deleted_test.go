@@ -104,7 +104,7 @@ func TestExpiredTimeIsRefusedAfterABucketMove(t *testing.T) {
 	root, err := c.Mem.Get(t.Context(), l.Root(l.Incarnation), 0, -1)
 	must(t, err)
 	must(t, c.Mem.Put(t.Context(), l.Root(l.Incarnation), root))
-	if m, err := restore.FindMoment(t.Context(), c.Mem, l, at); err == nil {
+	if m, err := restore.FindPointInTime(t.Context(), c.Mem, l, at); err == nil {
 		t.Errorf("the time belongs to incarnation %d", m.Source.Incarnation)
 	}
 }
@@ -118,7 +118,7 @@ func TestTimeInAnIncarnationWithoutPointsIsRefused(t *testing.T) {
 	l := run(t, c, "second").Layout
 	_, err := manifest.ClaimSeries(t.Context(), c.Mem, l, 1, 1, "broker")
 	must(t, err)
-	if m, err := restore.FindMoment(t.Context(), c.Mem, l, c.Clock.Add(time.Minute)); err == nil {
+	if m, err := restore.FindPointInTime(t.Context(), c.Mem, l, c.Clock.Add(time.Minute)); err == nil {
 		t.Errorf("the time belongs to incarnation %d", m.Source.Incarnation)
 	}
 }
@@ -207,7 +207,7 @@ func TestPartialRestoreFinishesTheDeletionOfDiscardedObjects(t *testing.T) {
 				must(t, manifest.PutNew(t.Context(), c.Mem, c.Layout.Metadata(m.Number), m.AppendTo(nil)))
 				return m
 			}
-			past := &restore.Moment{Source: c.Layout, Metadata: save("off")}
+			past := &restore.PointInTime{Source: c.Layout, Metadata: save("off")}
 			switch name {
 			case "chosen":
 				cfg.Edit = func(blob []byte) ([]byte, error) { return blob, nil }

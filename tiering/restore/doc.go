@@ -28,11 +28,12 @@
 // Of two restores with Config.Replaces, the loser never fences the winner (exclusive.go).
 // Every group starts above FloorTerm, the counters above all that was seen.
 //
-// A restore to a past time goes by a restore point instead (moment.go, past.go, rewind.go). A new
-// topic can begin with a stored log (adopt.go).
+// A restore to a past time goes by a restore point instead (point_in_time.go, past.go, rewind.go).
+// A new topic can begin with a stored log (adopt.go).
 //
 // A topic with missing or damaged objects does not hide the faults of others (damage.go). The
-// restored cluster later deletes what its predecessors have left (earlier.go, lineage.go).
+// restored cluster later deletes what its predecessors have left (incarnation_cleaner.go,
+// lineage.go).
 //
 // A promote is a restore after a handover, which stops the writes of a running source
 // (handover.go). A failback reads where the restored logs left the old ones (fork.go).

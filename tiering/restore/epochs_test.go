@@ -54,12 +54,13 @@ func tailsOf(t *testing.T, c *archivetest.Cluster, source archive.Source, partit
 	t.Helper()
 	series, err := manifest.ClaimSeries(t.Context(), c.Mem, c.Layout, 2, 1, "another")
 	must(t, err)
-	led := archive.Hosted{Source: source, Archive: archive.NewPartition(archive.Config{Store: c.Mem, Dir: c.Dir(0), Source: source, Name: series.String()})}
+	led := archive.HostedPartition{Source: source, Archive: archive.NewPartition(archive.Config{Store: c.Mem, Dir: c.Dir(0), Source: source,
+		Name: series.String()})}
 	_, err = led.Archive.RunOnce(t.Context())
 	must(t, err)
 	return archive.NewTails(archive.TailsConfig{
 		Store: c.Mem, Layout: c.Layout, Series: series, Now: c.Now, PartitionBytesMax: partitionBytesMax,
-		Partitions: func() []archive.Hosted { return []archive.Hosted{led} },
+		Partitions: func() []archive.HostedPartition { return []archive.HostedPartition{led} },
 	})
 }
 

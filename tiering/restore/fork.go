@@ -88,8 +88,8 @@ func FindFork(ctx context.Context, store objstore.Store, old manifest.Layout) (*
 	}
 }
 
-// Shared is the part of a log that two incarnations have in common.
-type Shared struct {
+// CommonPrefix is the part of a log that two incarnations have in common.
+type CommonPrefix struct {
 	// End is the first offset at which they may have different records.
 	End record.Offset
 	// Uncommitted has the first offsets of transactions that the restores in between did not commit,
@@ -119,8 +119,8 @@ type PastFork struct {
 //
 //	1 ──┬── 2 (older)
 //	    └────── 3 ── 4 (l)      the forks of 4, 3 and 2 count
-func SharedLogs(ctx context.Context, store objstore.Store, l manifest.Layout, older uint32) (map[record.PartitionID]Shared, error) {
-	var shared map[record.PartitionID]Shared
+func SharedLogs(ctx context.Context, store objstore.Store, l manifest.Layout, older uint32) (map[record.PartitionID]CommonPrefix, error) {
+	var shared map[record.PartitionID]CommonPrefix
 	for ours, theirs := l.Incarnation, older; ours != theirs; {
 		var f Fork
 		at := max(ours, theirs)
@@ -145,8 +145,8 @@ func SharedLogs(ctx context.Context, store objstore.Store, l manifest.Layout, ol
 
 // narrow returns what remains of shared after the fork; nil stands for all logs. ours says that the
 // fork leads to the newer of the two incarnations. The result is nil if the fork is damaged.
-func (f *Fork) narrow(shared map[record.PartitionID]Shared, ours bool) map[record.PartitionID]Shared {
-	rest := map[record.PartitionID]Shared{}
+func (f *Fork) narrow(shared map[record.PartitionID]CommonPrefix, ours bool) map[record.PartitionID]CommonPrefix {
+	rest := map[record.PartitionID]CommonPrefix{}
 	for _, p := range f.Partitions {
 		topic, err := record.ParseTopicID(p.TopicID)
 		if err != nil {

@@ -32,7 +32,7 @@ func TestSharedLogsFollowAllForks(t *testing.T) {
 		t.Fatal(err)
 	}
 	pasts := []PastFork{{1, 30, 31}, {3, 50, 51}}
-	type logs = map[record.PartitionID]Shared
+	type logs = map[record.PartitionID]CommonPrefix
 	first, second := record.PartitionID{Topic: topic}, record.PartitionID{Topic: topic, Partition: 1}
 	for _, test := range []struct {
 		newer, older uint32

@@ -31,7 +31,7 @@ func restoreAt(t *testing.T, c *archivetest.Cluster, store objstore.Store, at ti
 	cfg := config(c, fmt.Sprint(rand.Uint64()))
 	newest, err := restore.Find(t.Context(), c.Mem, "", c.Layout.ClusterID, cfg.Topics)
 	must(t, err)
-	if cfg.At, err = restore.FindMoment(t.Context(), c.Mem, newest, at); err != nil {
+	if cfg.At, err = restore.FindPointInTime(t.Context(), c.Mem, newest, at); err != nil {
 		return restore.Partition{}, err
 	}
 	cfg.Store = store

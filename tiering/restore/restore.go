@@ -71,7 +71,7 @@ type Config struct {
 	// committed transactions that may lack records.
 	Markers func(ctx context.Context, plan *Plan) (markers map[record.PartitionID][][]byte, lost []manifest.LostPart, err error)
 	// At, if not nil, is the past state to restore instead of the newest one.
-	At *Moment
+	At *PointInTime
 	// Edit, if not nil, changes the metadata blob before anything goes by it, for example to leave out
 	// topics.
 	Edit func(blob []byte) ([]byte, error)
@@ -145,8 +145,8 @@ type Plan struct {
 	Late []manifest.LateBroker
 }
 
-// Opening names a transaction by its producer and where it begins in a log.
-type Opening struct {
+// TransactionStart names a transaction by its producer and where it begins in a log.
+type TransactionStart struct {
 	ProducerID  int64
 	FirstOffset record.Offset
 }
@@ -169,7 +169,7 @@ type Partition struct {
 	SnapshotAt record.Offset
 	// Began is when transactions began that may be open at End, by their coordinators' clocks,
 	// in ms since the Unix epoch.
-	Began map[Opening]int64
+	Began map[TransactionStart]int64
 	// Fork is End before the restore has appended markers.
 	Fork record.Offset
 	// Behind is the end of what tail objects have behind End and a gap, and what is therefore
@@ -185,7 +185,7 @@ type Partition struct {
 	// Until is up to when the bucket is known to have all records of the log, by a broker's clock, in
 	// ms since the Unix epoch; 0 if that is not known.
 	Until     int64
-	Compacted Compacted
+	Compacted CompactionHorizon
 
 	// The rest is set by a restore to a past time only. Missing are the offsets that the log had then
 	// and that the bucket no longer has. Later is how many offsets the bucket has after that time.

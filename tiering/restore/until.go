@@ -37,24 +37,24 @@ func (plan *Plan) date(t *tails, extents [][]extent) {
 	}
 }
 
-// Compacted says which records compaction in the bucket may have used: those that are below the
-// offset End and were written before the time At, in ms since the Unix epoch. Both are 0 for a log
-// that was not compacted.
-type Compacted struct {
+// CompactionHorizon says which records compaction in the bucket may have used: those that are below
+// the offset End and were written before the time At, in ms since the Unix epoch. Both are 0 for a
+// log that was not compacted.
+type CompactionHorizon struct {
 	End record.Offset
 	At  int64
 }
 
 // compacted returns what compaction may have used of a log.
-func compacted(m *manifest.Manifest) (c Compacted) {
+func compacted(m *manifest.Manifest) (c CompactionHorizon) {
 	for _, e := range m.Entries {
 		if at, ok := manifest.CompactedAt(e.Key); ok {
-			c = Compacted{m.End, max(c.At, at.UnixMilli())}
+			c = CompactionHorizon{m.End, max(c.At, at.UnixMilli())}
 		}
 	}
 	// The compacted segments are in pages, or were merged since. So their time is not known.
 	if c.End == 0 && m.Compaction.CleanTo > 0 {
-		c = Compacted{m.Compaction.CleanTo, m.Created}
+		c = CompactionHorizon{m.Compaction.CleanTo, m.Created}
 	}
 	return c
 }

@@ -66,9 +66,9 @@ type Response struct {
 	// Denied says that the error is the lack of a right.
 	Denied bool `json:"denied,omitempty"`
 	// Transforms has all that the caller may see for List, and else the one that the call names.
-	Transforms []Transform `json:"transforms,omitempty"`
-	Lines      []Line      `json:"lines,omitempty"`
-	Tried      []Tried     `json:"tried,omitempty"`
+	Transforms []Transform   `json:"transforms,omitempty"`
+	Lines      []Line        `json:"lines,omitempty"`
+	Tried      []TrialResult `json:"tried,omitempty"`
 	// Note tells the caller about a part of the call that had no effect.
 	Note string `json:"note,omitempty"`
 	// Created are the topics that a Deploy has created.
@@ -142,8 +142,8 @@ type Line struct {
 	Text   string    `json:"text"`
 }
 
-// Tried is what code has made of a record in a test.
-type Tried struct {
+// TrialResult is what code has made of a record in a test.
+type TrialResult struct {
 	Input   Record   `json:"input"`
 	Outputs []Record `json:"outputs,omitempty"`
 	Omitted int      `json:"omitted,omitempty"` // further outputs, which did not fit into the answer

@@ -65,12 +65,12 @@ func Main() {
 type child struct {
 	settings
 	from   *bufio.Reader
-	shared *shared
+	shared *sharedMemory
 	slice  slice
 	record input
 
 	stdout, stderr      *logStream
-	logPace, noticePace pace
+	logPace, noticePace rateLimiter
 
 	answers      map[string]answer // by request
 	answerBytes  int
@@ -93,7 +93,7 @@ type input struct {
 	payload           []byte
 	outputsWeight     int
 	slept             time.Duration
-	complaint         complaint
+	panicParser       panicParser
 }
 
 // answer is the registry's answer, or its refusal.
@@ -119,7 +119,7 @@ func (c *child) setUp() {
 	must(json.Unmarshal(c.expect(kindSettings), &c.settings))
 	l := &c.Limits
 	memory := os.NewFile(3, "shared memory")
-	shared, err := mapShared(memory, l.RecordBytes)
+	shared, err := mapSharedMemory(memory, l.RecordBytes)
 	must(errors.Join(err, memory.Close()))
 	c.shared = shared
 	// The parent enforces the exact limit. This one stops what is too fast for the parent.

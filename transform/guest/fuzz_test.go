@@ -12,7 +12,7 @@ import (
 // outputs that the caller can use.
 func FuzzSharedMemory(f *testing.F) {
 	const recordBytes, topics = 4096, 2
-	s := sharedOf(make([]byte, sharedBytes(recordBytes)), recordBytes)
+	s := sharedMemoryOf(make([]byte, sharedBytes(recordBytes)), recordBytes)
 	in := recordsOf("a", "b", "c")
 	honest := &child{shared: s, record: input{active: true}, settings: settings{Limits: limits{RecordBytes: recordBytes}}}
 	for i, r := range awkward[:3] {

@@ -23,7 +23,7 @@ type Guest struct {
 	worked  bool          // the code has finished a record since it started
 	unpaid  time.Duration // see payForCrashes
 
-	logPace, registryPace pace
+	logPace, registryPace rateLimiter
 }
 
 // Start compiles the code, and runs it until it waits for input. ctx bounds only the start. The

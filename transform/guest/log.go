@@ -37,7 +37,7 @@ func (s *logStream) flush() {
 	}
 	c := s.child
 	if s.kind == kindStderr {
-		c.record.complaint.add(string(s.line))
+		c.record.panicParser.add(string(s.line))
 	}
 	if c.logPace.allow(lineCost, logBurst) {
 		c.send(s.kind, s.line)
@@ -52,18 +52,18 @@ func (c *child) flushLog() {
 	c.stderr.flush()
 }
 
-// complaint finds in a module's standard error why it ended. The ABI has no call for that: both
+// panicParser finds in a module's standard error why it ended. The ABI has no call for that: both
 // SDKs panic when the callback returns an error.
 //
 //	Go     panic: transforming record failed: ERROR
 //	Rust   thread 'main' panicked at FILE:
 //	       transforming record failed: ERROR
-type complaint struct {
+type panicParser struct {
 	text     string
 	panicked bool // text is from a panic; otherwise it is the last line
 }
 
-func (c *complaint) add(line string) {
+func (c *panicParser) add(line string) {
 	switch {
 	case !c.panicked:
 		c.text = line
@@ -74,7 +74,7 @@ func (c *complaint) add(line string) {
 }
 
 // returned returns the error of the callback, if that was the cause.
-func (c *complaint) returned() (text string, ok bool) {
+func (c *panicParser) returned() (text string, ok bool) {
 	_, text, ok = strings.Cut(c.text, "transforming record failed: ")
 	if at := strings.LastIndex(text, "', "); at >= 0 && strings.Contains(c.text, " panicked at '") {
 		text = text[:at] // before version 1.73, Rust puts the file last

@@ -127,22 +127,22 @@ func plainLine(text []byte) string {
 	return strings.ToValidUTF8(line[:min(len(line), lineBytesMax)], "")
 }
 
-// pace limits a rate. Each event has a cost in time, and the events may run ahead of the clock by
-// a burst.
-type pace struct{ paidUntil time.Time }
+// rateLimiter limits a rate. Each event has a cost in time, and the events may run ahead of the
+// clock by a burst.
+type rateLimiter struct{ paidUntil time.Time }
 
 // delay returns how long the next event has to wait.
-func (p *pace) delay(now time.Time, burst time.Duration) time.Duration {
+func (p *rateLimiter) delay(now time.Time, burst time.Duration) time.Duration {
 	if p.paidUntil.Before(now) {
 		p.paidUntil = now
 	}
 	return p.paidUntil.Sub(now) - burst
 }
 
-func (p *pace) pay(cost time.Duration) { p.paidUntil = p.paidUntil.Add(cost) }
+func (p *rateLimiter) pay(cost time.Duration) { p.paidUntil = p.paidUntil.Add(cost) }
 
 // allow pays for an event, unless it would have to wait.
-func (p *pace) allow(cost, burst time.Duration) bool {
+func (p *rateLimiter) allow(cost, burst time.Duration) bool {
 	if p.delay(time.Now(), burst) > 0 {
 		return false
 	}

@@ -27,7 +27,7 @@ type process struct {
 	ended    <-chan struct{}
 	to, from *os.File
 	messages *bufio.Reader
-	shared   *shared
+	shared   *sharedMemory
 
 	throttle  func(context.Context, time.Duration) error // see Host.Throttle
 	watch     watch
@@ -51,7 +51,7 @@ func spawn(l *limits, throttle func(context.Context, time.Duration) error) (_ *p
 	if memory, err = confine.SharedFile(sharedBytes(l.RecordBytes)); err != nil {
 		return nil, err
 	}
-	if p.shared, err = mapShared(memory, l.RecordBytes); err != nil {
+	if p.shared, err = mapSharedMemory(memory, l.RecordBytes); err != nil {
 		return nil, err
 	}
 	if stdin, p.to, err = os.Pipe(); err != nil {

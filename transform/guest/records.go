@@ -40,8 +40,8 @@ var le = binary.LittleEndian
 // errProtocol means that the child has a bug, or that the code has escaped from its engine.
 var errProtocol = errors.New("the transform's process sent a message that is not valid")
 
-// shared is the memory that parent and child both map.
-type shared struct {
+// sharedMemory is the memory that parent and child both map.
+type sharedMemory struct {
 	all, inputs, outputs []byte
 	progress, stop       *atomic.Uint64
 }
@@ -50,30 +50,30 @@ func sharedBytes(recordBytes int) int64 {
 	return controlBytes + 2*int64(recordBytes) + sliceOutputBytes
 }
 
-func mapShared(f *os.File, recordBytes int) (*shared, error) {
+func mapSharedMemory(f *os.File, recordBytes int) (*sharedMemory, error) {
 	all, err := syscall.Mmap(int(f.Fd()), 0, int(sharedBytes(recordBytes)), syscall.PROT_READ|syscall.PROT_WRITE, syscall.MAP_SHARED)
 	if err != nil {
 		return nil, os.NewSyscallError("mmap", err)
 	}
-	return sharedOf(all, recordBytes), nil
+	return sharedMemoryOf(all, recordBytes), nil
 }
 
-func sharedOf(all []byte, recordBytes int) *shared {
+func sharedMemoryOf(all []byte, recordBytes int) *sharedMemory {
 	split := controlBytes + recordBytes
-	return &shared{
+	return &sharedMemory{
 		all: all, inputs: all[controlBytes:split:split], outputs: all[split:],
 		progress: (*atomic.Uint64)(unsafe.Pointer(&all[0])), stop: (*atomic.Uint64)(unsafe.Pointer(&all[8])),
 	}
 }
 
-func (s *shared) finished() (records, outputBytes int) {
+func (s *sharedMemory) finished() (records, outputBytes int) {
 	word := s.progress.Load()
 	return int(word >> 32), int(uint32(word))
 }
 
 // putInputs writes the first records of in, and returns how many. It returns 0 if the first one is
 // too large.
-func (s *shared) putInputs(in []Record) int {
+func (s *sharedMemory) putInputs(in []Record) int {
 	b, weight := s.inputs[:0], 0
 	for i := range in {
 		r := &in[i]
@@ -95,7 +95,7 @@ func (s *shared) putInputs(in []Record) int {
 
 // takeOutputs appends the outputs of the records that the child has finished, and returns their
 // number.
-func (s *shared) takeOutputs(in []Record, topics int, out []Output) (_ []Output, done int, err error) {
+func (s *sharedMemory) takeOutputs(in []Record, topics int, out []Output) (_ []Output, done int, err error) {
 	done, size := s.finished()
 	if done > len(in) || size > len(s.outputs) {
 		return out, 0, errProtocol

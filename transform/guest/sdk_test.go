@@ -84,7 +84,7 @@ func TestErrorOfRustSDKIsTheReason(t *testing.T) {
 	wantEqual(t, fmt.Sprint(done, " ", err), `1 the code returned an error: "the key says fail"`)
 
 	// Newer versions of Rust than the one that built the module write this.
-	var c complaint
+	var c panicParser
 	for _, line := range []string{"a log line", "thread 'main' (1) panicked at src/lib.rs:5:9:", "transforming record failed: Bad('x', 1)", "note: run with"} {
 		c.add(line)
 	}

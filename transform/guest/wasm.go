@@ -106,7 +106,7 @@ func (m *module) explain(err error) *fault {
 	if f, ok := errors.AsType[*fault](err); ok {
 		return f
 	}
-	complaint := &m.record.complaint
+	complaint := &m.record.panicParser
 	if text, ok := complaint.returned(); ok {
 		return thrownf("the code returned an error: %s", text)
 	}

@@ -15,17 +15,17 @@ import (
 	"tidewater/transform/guest"
 )
 
-// ErrNotFound is the error of an Ask that the registry has answered with 404.
+// ErrNotFound is the error of a RequestFunc that the registry has answered with 404.
 var ErrNotFound = errors.New("not in the schema registry")
 
-// Ask sends a request with in as its JSON body, unless that is nil, and decodes the answer into
-// out. It wraps guest.ErrUnavailable if a later attempt may succeed.
-type Ask func(ctx context.Context, method, path string, in, out any) error
+// RequestFunc sends a request with in as its JSON body, unless that is nil, and decodes the answer
+// into out. It wraps guest.ErrUnavailable if a later attempt may succeed.
+type RequestFunc func(ctx context.Context, method, path string, in, out any) error
 
 // Registry implements guest.Registry. It has one caller at a time.
 type Registry struct {
 	// Read sends requests that change nothing.
-	Read Ask
+	Read RequestFunc
 	// Register adds a schema to a subject. If it is nil, nothing is written: a new schema gets an
 	// id that only this Registry knows.
 	Register func(ctx context.Context, subject, path string, in any) error

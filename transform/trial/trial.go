@@ -21,7 +21,7 @@ type Trial struct {
 
 // Start starts the code in a child process. read reaches the schema registry. throttle is
 // guest.Host.Throttle, and may be nil. The caller must call Close.
-func Start(ctx context.Context, p *guest.Program, read schemas.Ask, throttle func(context.Context, time.Duration) error) (_ *Trial, err error) {
+func Start(ctx context.Context, p *guest.Program, read schemas.RequestFunc, throttle func(context.Context, time.Duration) error) (_ *Trial, err error) {
 	t := &Trial{outputs: p.Outputs}
 	log := func(_ bool, line string) { t.printed = append(t.printed, line) } // the guest limits the lines
 	t.guest, err = guest.Start(ctx, p, guest.Host{Registry: &schemas.Registry{Read: read}, Log: log, Throttle: throttle})
@@ -29,10 +29,10 @@ func Start(ctx context.Context, p *guest.Program, read schemas.Ask, throttle fun
 }
 
 // Run runs the code on a record. The error is never the code's fault.
-func (t *Trial) Run(ctx context.Context, r api.Record) (api.Tried, error) {
+func (t *Trial) Run(ctx context.Context, r api.Record) (api.TrialResult, error) {
 	in := guest.Record{Key: r.Key, Value: r.Value, Headers: r.Headers, Offset: r.Offset, Timestamp: r.TimestampMs}
 	outputs, _, err := t.guest.Run(ctx, r.Partition, []guest.Record{in}, nil)
-	tried := api.Tried{Input: r, Printed: t.printed}
+	tried := api.TrialResult{Input: r, Printed: t.printed}
 	t.printed = nil
 	if failure := (*guest.Failure)(nil); errors.As(err, &failure) {
 		tried.Failure, err = failure.Reason, nil

@@ -100,7 +100,7 @@ func (cfg *Config) wait(ctx context.Context, d time.Duration) error {
 
 func (c *Checker) check(ctx context.Context, cfg Config) error {
 	began, before, logged := cfg.Now(), c.requests.Load(), 0
-	cfg.Audit.Store = spaced{Store: objstore.NewReadOnly(cfg.Audit.Store, 0), turn: func(ctx context.Context) error {
+	cfg.Audit.Store = pacedStore{Store: objstore.NewReadOnly(cfg.Audit.Store, 0), turn: func(ctx context.Context) error {
 		err := cfg.wait(ctx, time.Hour/time.Duration(cfg.RequestsPerHour))
 		if err == nil {
 			c.requests.Add(1)
@@ -164,14 +164,14 @@ func (c *Checker) Metrics() metrics.Collector {
 	}
 }
 
-// spaced is a store whose reads wait for their turn.
-type spaced struct {
+// pacedStore is a store whose reads wait for their turn.
+type pacedStore struct {
 	objstore.Store
 	turn func(context.Context) error
 }
 
 // Get implements objstore.Store.
-func (s spaced) Get(ctx context.Context, key string, offset, length int64) ([]byte, error) {
+func (s pacedStore) Get(ctx context.Context, key string, offset, length int64) ([]byte, error) {
 	if err := s.turn(ctx); err != nil {
 		return nil, err
 	}
@@ -179,7 +179,7 @@ func (s spaced) Get(ctx context.Context, key string, offset, length int64) ([]by
 }
 
 // Head implements objstore.Store.
-func (s spaced) Head(ctx context.Context, key string) (objstore.Info, error) {
+func (s pacedStore) Head(ctx context.Context, key string) (objstore.Info, error) {
 	if err := s.turn(ctx); err != nil {
 		return objstore.Info{}, err
 	}
@@ -187,7 +187,7 @@ func (s spaced) Head(ctx context.Context, key string) (objstore.Info, error) {
 }
 
 // List implements objstore.Store.
-func (s spaced) List(ctx context.Context, prefix, after string, max int) (objstore.Page, error) {
+func (s pacedStore) List(ctx context.Context, prefix, after string, max int) (objstore.Page, error) {
 	if err := s.turn(ctx); err != nil {
 		return objstore.Page{}, err
 	}
@@ -195,7 +195,7 @@ func (s spaced) List(ctx context.Context, prefix, after string, max int) (objsto
 }
 
 // Now implements objstore.Store.
-func (s spaced) Now(ctx context.Context) (time.Time, error) {
+func (s pacedStore) Now(ctx context.Context) (time.Time, error) {
 	if err := s.turn(ctx); err != nil {
 		return time.Time{}, err
 	}

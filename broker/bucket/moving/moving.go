@@ -23,8 +23,8 @@ import (
 	"tidewater/tiering/move"
 )
 
-// openedMax bounds the clients that are kept.
-const openedMax = 32
+// bucketClientsMax bounds the clients that are kept.
+const bucketClientsMax = 32
 
 // Config is what a process knows of buckets.
 type Config struct {
@@ -44,11 +44,11 @@ type Buckets struct {
 	follow move.Config
 
 	mu     sync.Mutex
-	opened map[string]Opened // by URL
+	opened map[string]BucketClient // by URL
 }
 
-// Opened is a bucket with its client.
-type Opened struct {
+// BucketClient is a bucket with its client.
+type BucketClient struct {
 	Access
 	Where objstore.Config // without keys
 	Store objstore.Store
@@ -56,7 +56,7 @@ type Opened struct {
 
 // Open returns the buckets of a process. It makes no request.
 func Open(cfg Config) (*Buckets, error) {
-	b := &Buckets{cfg: cfg, opened: map[string]Opened{}}
+	b := &Buckets{cfg: cfg, opened: map[string]BucketClient{}}
 	home, err := b.open(cfg.Home.Bucket)
 	if err != nil {
 		return nil, fmt.Errorf("bucket: %w", err)
@@ -73,17 +73,17 @@ func Open(cfg Config) (*Buckets, error) {
 }
 
 // bucket has the URL in one spelling, which people can read: the endpoint is not escaped.
-func (o Opened) bucket() move.Bucket {
+func (o BucketClient) bucket() move.Bucket {
 	return move.Bucket{URL: strings.NewReplacer("%3A", ":", "%2F", "/").Replace(o.Where.String()), Store: o.Store}
 }
 
 // open returns the client of a bucket. It makes a new one if the bucket's keys have changed.
-func (b *Buckets) open(url string) (o Opened, err error) {
+func (b *Buckets) open(url string) (o BucketClient, err error) {
 	if o.Where, err = objstore.Parse(url); err != nil {
-		return Opened{}, err
+		return BucketClient{}, err
 	}
 	if o.Access, err = b.cfg.find(o.Where); err != nil {
-		return Opened{}, err
+		return BucketClient{}, err
 	}
 	if known := b.known(url); known.Store != nil && known.Access == o.Access {
 		return known, nil
@@ -91,21 +91,21 @@ func (b *Buckets) open(url string) (o Opened, err error) {
 	withKeys := o.Where
 	withKeys.AccessKey, withKeys.SecretKey = o.AccessKey, o.SecretKey
 	if o.Store, err = objstore.Open(withKeys); err != nil {
-		return Opened{}, err
+		return BucketClient{}, err
 	}
 	if b.cfg.Wrap != nil {
 		o.Store = b.cfg.Wrap(o.Store)
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if _, again := b.opened[url]; !again && len(b.opened) >= openedMax {
-		return Opened{}, fmt.Errorf("moves have named more than %d buckets: restart this process with the newest one as its bucket", openedMax)
+	if _, again := b.opened[url]; !again && len(b.opened) >= bucketClientsMax {
+		return BucketClient{}, fmt.Errorf("moves have named more than %d buckets: restart this process with the newest one as its bucket", bucketClientsMax)
 	}
 	b.opened[url], b.opened[o.bucket().URL] = o, o
 	return o, nil
 }
 
-func (b *Buckets) known(url string) Opened {
+func (b *Buckets) known(url string) BucketClient {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.opened[url]
@@ -115,7 +115,7 @@ func (b *Buckets) known(url string) Opened {
 func (b *Buckets) Configured() objstore.Store { return b.follow.Home.Store }
 
 // Pinned returns the bucket in use, with the store and the function of move.Store.Pin.
-func (b *Buckets) Pinned() (o Opened, left func() bool) {
+func (b *Buckets) Pinned() (o BucketClient, left func() bool) {
 	pinned, left := b.Pin()
 	o = b.known(pinned.URL)
 	o.Store = pinned.Store

@@ -148,7 +148,7 @@ func (c *core) bury(g *group, now time.Time, done func(code int16)) {
 const tombstonesMax = 1000
 
 // tombstone deletes offsets. It calls done when all are deleted, or with the first error.
-func (c *core) tombstone(g *group, now time.Time, places []place, done func(now time.Time, code int16)) {
+func (c *core) tombstone(g *group, now time.Time, places []topicPartition, done func(now time.Time, code int16)) {
 	if len(places) == 0 {
 		done(now, 0)
 		return
@@ -182,7 +182,7 @@ func (c *core) forgetTopics(now time.Time, names map[string]bool) {
 	}
 	for _, id := range slices.Sorted(maps.Keys(c.groups)) {
 		g := c.groups[id]
-		gone := slices.DeleteFunc(g.places(), func(p place) bool { return !names[p.topic] })
+		gone := slices.DeleteFunc(g.places(), func(p topicPartition) bool { return !names[p.topic] })
 		c.tombstone(g, now, gone, func(time.Time, int16) {}) // the rest expires later
 	}
 }
@@ -210,7 +210,7 @@ func (c *core) expireOffsets(now time.Time) {
 	}
 }
 
-func (c *core) expired(g *group, now time.Time) []place {
+func (c *core) expired(g *group, now time.Time) []topicPartition {
 	reads, known := map[string]bool(nil), true
 	if g.state != empty {
 		if reads, known = g.protocol.subscribed(); !known {
@@ -221,7 +221,7 @@ func (c *core) expired(g *group, now time.Time) []place {
 	if c.cfg.OffsetsRetentionMin != nil {
 		retention = max(retention, c.cfg.OffsetsRetentionMin())
 	}
-	return slices.DeleteFunc(g.places(), func(p place) bool {
+	return slices.DeleteFunc(g.places(), func(p topicPartition) bool {
 		o, committed := g.offsets[p]
 		if !committed || reads[p.topic] {
 			return true

@@ -15,7 +15,7 @@ const (
 )
 
 // assignor returns a target for each member, in their order.
-type assignor func(members []subject, parts layout) [][]ref
+type assignor func(members []memberSpec, parts layout) [][]ref
 
 func assignorOf(name string) (assignor, bool) {
 	switch name {
@@ -27,8 +27,8 @@ func assignorOf(name string) (assignor, bool) {
 	return nil, false
 }
 
-// subject is a member as the input of an assignor.
-type subject struct {
+// memberSpec is a member as the input of an assignor.
+type memberSpec struct {
 	id       string
 	instance *string
 	rack     string           // empty if it is not known
@@ -36,7 +36,7 @@ type subject struct {
 	had      []ref            // its last target, sorted
 }
 
-func (m *subject) reads(topic record.TopicID) bool {
+func (m *memberSpec) reads(topic record.TopicID) bool {
 	_, ok := slices.BinarySearchFunc(m.topics, topic, compareTopics)
 	return ok
 }
@@ -54,10 +54,10 @@ func (l layout) exists(r ref) bool { return r.partition < l.partitions[r.topic] 
 func (s *consumerGroup) retarget() {
 	topics := s.c.cfg.Topics
 	members := sortedByID(s.members)
-	subjects := make([]subject, len(members))
+	subjects := make([]memberSpec, len(members))
 	parts := layout{partitions: map[record.TopicID]int32{}}
 	for i, m := range members {
-		subjects[i] = subject{id: m.id, instance: m.instance, had: m.target}
+		subjects[i] = memberSpec{id: m.id, instance: m.instance, had: m.target}
 		if m.rack != nil {
 			subjects[i].rack = *m.rack
 		}
@@ -75,7 +75,7 @@ func (s *consumerGroup) retarget() {
 	for i, target := range assign(subjects, parts) {
 		if m := members[i]; !slices.Equal(m.target, target) || m.epoch == 0 {
 			m.target = target
-			s.g.room.set(&m.charge, m.client.Host, m.bytes())
+			s.g.memoryBudget.set(&m.charge, m.client.Host, m.bytes())
 			s.g.touch(targetKey, m.id)
 		}
 	}
@@ -103,7 +103,7 @@ func (s *consumers) preferred() string {
 
 // assignRange gives each member a range of each of its topics. So a member gets the partitions with
 // the same numbers of several topics.
-func assignRange(members []subject, parts layout) [][]ref {
+func assignRange(members []memberSpec, parts layout) [][]ref {
 	order := make([]int, len(members))
 	readers := map[record.TopicID]int32{}
 	for i := range members {
@@ -130,7 +130,7 @@ func assignRange(members []subject, parts layout) [][]ref {
 
 // compareStatic puts static members first, so that a restart, which changes
 // their ids, does not move ranges.
-func compareStatic(a, b *subject) int {
+func compareStatic(a, b *memberSpec) int {
 	switch {
 	case a.instance != nil && b.instance != nil:
 		return cmp.Compare(*a.instance, *b.instance)

@@ -10,12 +10,12 @@ import (
 // assignUniform gives all members the same number of partitions, as far as their subscriptions
 // allow, and moves as few partitions as possible. It prefers to give a partition to a member in the
 // rack of one of its replicas.
-func assignUniform(members []subject, parts layout) [][]ref {
+func assignUniform(members []memberSpec, parts layout) [][]ref {
 	u := &uniform{members: members, parts: parts, out: make([][]ref, len(members))}
 	if len(members) == 0 {
 		return u.out
 	}
-	same := !slices.ContainsFunc(members, func(m subject) bool { return !slices.Equal(m.topics, members[0].topics) })
+	same := !slices.ContainsFunc(members, func(m memberSpec) bool { return !slices.Equal(m.topics, members[0].topics) })
 	taken := u.keep()
 	for _, t := range slices.SortedFunc(maps.Keys(parts.partitions), compareTopics) {
 		for p := range parts.partitions[t] {
@@ -36,7 +36,7 @@ func assignUniform(members []subject, parts layout) [][]ref {
 }
 
 type uniform struct {
-	members []subject
+	members []memberSpec
 	parts   layout
 	out     [][]ref
 	free    []ref

@@ -73,10 +73,10 @@ func (s *consumers) readsTopic(name string) bool {
 // mayAssign reports whether there is memory for new targets with this number of partitions. If not,
 // it logs that. Targets that are not larger than the last ones are always possible.
 func (g *group) mayAssign(now time.Time, log *slog.Logger, cl Client, partitions int) bool {
-	if g.room.fits(cl.Host, assignedBytes*int64(partitions-g.protocol.assigned())) {
+	if g.memoryBudget.fits(cl.Host, assignedBytes*int64(partitions-g.protocol.assigned())) {
 		return true
 	}
-	if g.room.warn(now) {
+	if g.memoryBudget.warn(now) {
 		log.Warn("new partitions of a group are not assigned yet: "+
 			"the members of all groups take more than their share of memory; stop members that are not needed, or raise 'memory'",
 			"group", g.id, "partitions", partitions)

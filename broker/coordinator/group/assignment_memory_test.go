@@ -39,7 +39,7 @@ func TestMemoryOfAssignedPartitionsIsBounded(t *testing.T) {
 			w := newWorld(t)
 			w.properties["streams.initial.rebalance.delay.ms"] = "0"
 			w.topic("t", partitions)
-			w.c.room = newRoom(limit)
+			w.c.memoryBudget = newMemoryBudget(limit)
 			w.c.Resign(0)
 			w.c.Lead(0, w.log.Epoch, w.log)
 			w.settle()
@@ -135,7 +135,7 @@ func TestMemoryOfClassicMembersPartitionsIsBounded(t *testing.T) {
 		w := newWorld(t)
 		w.topic("t", partitions)
 		w.topic("small", 1)
-		w.c.room = newRoom(limit)
+		w.c.memoryBudget = newMemoryBudget(limit)
 		w.c.Resign(0)
 		w.c.Lead(0, w.log.Epoch, w.log)
 		w.settle()
@@ -207,8 +207,8 @@ func TestMemoryOfClassicMembersPartitionsIsBounded(t *testing.T) {
 				t.Fatalf("the member gets code %d", code)
 			}
 		}
-		if refused == 0 || refused == groups || w.c.room.Used() > limit {
-			t.Errorf("%d of %d are refused, members take %d bytes", refused, groups, w.c.room.Used())
+		if refused == 0 || refused == groups || w.c.memoryBudget.Used() > limit {
+			t.Errorf("%d of %d are refused, members take %d bytes", refused, groups, w.c.memoryBudget.Used())
 		}
 	})
 }

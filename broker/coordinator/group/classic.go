@@ -15,11 +15,11 @@ type classic struct {
 	protocolName string // of the generation, such as "range"
 	leader       string // member id
 	members      []*member
-	byID         map[string]*member   // the same
-	knows        map[string]int       // how many of them support each protocol
-	missing      int                  // the index in members at which allJoined stopped
-	pending      map[string]*expected // by the id that they got (KIP-394)
-	room         *room                // for the memory of members
+	byID         map[string]*member        // the same
+	knows        map[string]int            // how many of them support each protocol
+	missing      int                       // the index in members at which allJoined stopped
+	pending      map[string]*pendingMember // by the id that they got (KIP-394)
+	memoryBudget *memoryBudget             // for the memory of members
 
 	// rebalanceAt is when a rebalance continues without the members that are missing. In the first
 	// rebalance of an empty group, it is when the group is checked again.
@@ -29,12 +29,14 @@ type classic struct {
 	syncAt time.Time
 }
 
-func newClassic(r *room) *classic { return &classic{room: r, pending: map[string]*expected{}} }
+func newClassic(r *memoryBudget) *classic {
+	return &classic{memoryBudget: r, pending: map[string]*pendingMember{}}
+}
 
-// expected is a new member that has got an id, and has not joined with it yet.
-type expected struct {
+// pendingMember is a new member that has got an id, and has not joined with it yet.
+type pendingMember struct {
 	lapse  time.Time // of the id
-	charge charge
+	charge memoryCharge
 }
 
 // initialDelay lets the members of a new group arrive before its first
@@ -60,7 +62,7 @@ type member struct {
 	// joining: it was never in a generation.
 	joining  bool
 	deadline time.Time // of its session
-	charge   charge
+	charge   memoryCharge
 }
 
 type waitingJoin struct {
@@ -98,16 +100,16 @@ func (m *member) matches(protocols []kmsg.JoinGroupRequestProtocol) bool {
 
 // expectID records the id that a new member got. The member can join with it until it expires.
 func (s *classic) expectID(id, host string, lapse time.Time) {
-	e := &expected{lapse: lapse}
+	e := &pendingMember{lapse: lapse}
 	s.pending[id] = e
-	s.room.set(&e.charge, host, memberBytes+size(id))
+	s.memoryBudget.set(&e.charge, host, memberBytes+size(id))
 }
 
 // forgetID removes an id that was used or has expired.
 func (s *classic) forgetID(id string) {
 	if e := s.pending[id]; e != nil {
 		delete(s.pending, id)
-		s.room.free(&e.charge)
+		s.memoryBudget.free(&e.charge)
 	}
 }
 
@@ -137,9 +139,9 @@ func (s *classic) add(m *member) {
 // tally adds a member's memory and protocols to the counts, or subtracts them.
 func (s *classic) tally(m *member, by int) {
 	if by > 0 {
-		s.room.set(&m.charge, m.client.Host, m.bytes())
+		s.memoryBudget.set(&m.charge, m.client.Host, m.bytes())
 	} else {
-		s.room.free(&m.charge)
+		s.memoryBudget.free(&m.charge)
 	}
 	names := make([]string, len(m.protocols))
 	for i := range names {

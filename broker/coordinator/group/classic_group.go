@@ -123,7 +123,7 @@ func (s *classicGroup) renewable(idle bool) bool {
 
 func (s *classicGroup) assigned() int { return 0 }
 
-func (s *classicGroup) charges(fn func(*charge)) {
+func (s *classicGroup) charges(fn func(*memoryCharge)) {
 	for _, e := range s.pending { // the order does not matter
 		fn(&e.charge)
 	}

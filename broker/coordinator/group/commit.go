@@ -50,17 +50,17 @@ func (c *core) commit(now time.Time, cl Client, req *kmsg.OffsetCommitRequest, t
 func (g *group) writeOffsets(c *core, now time.Time, host string, offsets []commitOffset, then func(code int16)) {
 	records := make([]kv, len(offsets))
 	for i, o := range offsets {
-		records[i] = offsetRecord(g.id, o.place, o.offset)
-		g.committing[o.place]++
+		records[i] = offsetRecord(g.id, o.topicPartition, o.offset)
+		g.committing[o.topicPartition]++
 	}
 	var w *write
 	w = c.write(g, now, records, func(_ time.Time, code int16) {
 		g.storage.set(&g.stored, host, g.stored.bytes)
 		for i, o := range offsets {
 			o.offset.at = w.base + record.Offset(i)
-			g.committed(o.place)
+			g.committed(o.topicPartition)
 			if code == 0 {
-				g.keep(o.place, o.offset)
+				g.keep(o.topicPartition, o.offset)
 			}
 		}
 		if code != 0 {
@@ -110,8 +110,8 @@ func (c *core) canCommit(now time.Time, req *kmsg.OffsetCommitRequest, transacti
 }
 
 type commitOffset struct {
-	place  place
-	offset offset
+	topicPartition topicPartition
+	offset         offset
 }
 
 // checkCommit prepares the answer, and returns the offsets that can be committed.
@@ -152,11 +152,11 @@ func (c *core) checkCommit(now time.Time, cl Client, req *kmsg.OffsetCommitReque
 				pcode = kerr.UnknownTopicOrPartition.Code
 			case len(o.metadata) > c.cfg.MetadataBytesMax:
 				pcode = kerr.OffsetMetadataTooLarge.Code
-			case !c.mayKeep(cl, req.Group, place{name, p.Partition}, o):
+			case !c.mayKeep(cl, req.Group, topicPartition{name, p.Partition}, o):
 				pcode = kerr.GroupMaxSizeReached.Code
 				c.warnFull(now)
 			default:
-				at := place{name, p.Partition}
+				at := topicPartition{name, p.Partition}
 				good = append(good, commitOffset{at, c.cfg.accept(at, o)})
 			}
 			out.Partitions = append(out.Partitions, kmsg.OffsetCommitResponseTopicPartition{Partition: p.Partition, ErrorCode: pcode})

@@ -20,18 +20,18 @@ type consumer struct {
 	rebalance time.Duration
 	assignor  string // empty: any
 	// classic is set if the member uses the classic protocol.
-	classic *classicSide
+	classic *classicMetadata
 
 	// epoch is the epoch that the member must send in its next heartbeat. It may also send previous,
 	// the one before, because it may not have got the last answer.
 	epoch, previous int32
 	state           memberState
-	held            []holding // partitions that it may read, sorted
-	revoking        []holding // partitions that it has to give up, sorted
-	target          []ref     // partitions that it will have, sorted
+	held            []ownedPartition // partitions that it may read, sorted
+	revoking        []ownedPartition // partitions that it has to give up, sorted
+	target          []ref            // partitions that it will have, sorted
 
 	deadlines
-	charge charge
+	charge memoryCharge
 }
 
 // memberState is the progress of a member towards its target, with the numbers of Kafka's records.

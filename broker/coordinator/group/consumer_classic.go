@@ -8,14 +8,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// classicSide is the classic protocol's data of a member of a consumer group. Members use the
+// classicMetadata is the classic protocol's data of a member of a consumer group. Members use the
 // classic protocol while a group's clients are upgraded.
-type classicSide struct {
+type classicMetadata struct {
 	session   time.Duration
 	protocols []kmsg.JoinGroupRequestProtocol
 }
 
-func (s *classicSide) equal(o *classicSide) bool {
+func (s *classicMetadata) equal(o *classicMetadata) bool {
 	if s == nil || o == nil {
 		return s == o
 	}
@@ -24,7 +24,7 @@ func (s *classicSide) equal(o *classicSide) bool {
 	})
 }
 
-func (s *classicSide) appendTo(b []byte) []byte {
+func (s *classicMetadata) appendTo(b []byte) []byte {
 	b = kbin.AppendInt32(b, int32(s.session.Milliseconds()))
 	b = kbin.AppendCompactArrayLen(b, len(s.protocols))
 	for _, p := range s.protocols {
@@ -33,8 +33,8 @@ func (s *classicSide) appendTo(b []byte) []byte {
 	return append(b, 0)
 }
 
-func (d *consumerReader) classicSide() *classicSide {
-	s := &classicSide{session: time.Duration(d.Int32()) * time.Millisecond}
+func (d *consumerReader) classicSide() *classicMetadata {
+	s := &classicMetadata{session: time.Duration(d.Int32()) * time.Millisecond}
 	for n := d.CompactArrayLen(); n > 0 && d.Ok(); n-- {
 		s.protocols = append(s.protocols, kmsg.JoinGroupRequestProtocol{Name: d.CompactString(), Metadata: d.CompactBytes()})
 		d.tags(nil)

@@ -44,7 +44,7 @@ func (s *consumerGroup) join(now time.Time, cl Client, w *waitingJoin) bool {
 	next := *m
 	next.client, next.assignor, next.regex, next.rack = cl.name(), "", "", said.Rack
 	next.topics = slices.Compact(slices.Sorted(slices.Values(said.Topics)))
-	next.classic = &classicSide{session: time.Duration(req.SessionTimeoutMillis) * time.Millisecond, protocols: req.Protocols}
+	next.classic = &classicMetadata{session: time.Duration(req.SessionTimeoutMillis) * time.Millisecond, protocols: req.Protocols}
 	if next.rebalance = time.Duration(req.RebalanceTimeoutMillis) * time.Millisecond; req.Version < 1 || next.rebalance <= 0 {
 		next.rebalance = next.classic.session
 	}

@@ -91,7 +91,7 @@ func tellRecord(group string, r *consumerRecord) string {
 	kind := map[int]string{epochKey: "epoch", partitionsKey: "partitions", memberKey: "member", targetEpochKey: "target epoch",
 		targetKey: "target", currentKey: "current", patternKey: "pattern"}[r.kind]
 	s := strings.TrimSpace(fmt.Sprintf("%s %s %s", kind, group, r.name))
-	refs := func(held []holding) (out string) {
+	refs := func(held []ownedPartition) (out string) {
 		for _, h := range held {
 			out += fmt.Sprintf(" %s-%d@%d", nameOf(h.topic), h.partition, h.since)
 		}

@@ -16,10 +16,10 @@ func TestConsumerRecordsAreKafkas(t *testing.T) {
 	at := func(topic string, p int32) ref { return ref{fakeID(topic), p} }
 	m := &consumer{id: "m", instance: &instance, client: Client{ID: "c", Host: "/h"}, topics: []string{"t", "u"}, regex: "x.*",
 		rebalance: time.Minute, assignor: "range", epoch: 5, previous: 4, state: memberUnrevoked,
-		held: []holding{{at("t", 0), 2}, {at("t", 1), 5}}, revoking: []holding{{at("u", 3), 4}},
+		held: []ownedPartition{{at("t", 0), 2}, {at("t", 1), 5}}, revoking: []ownedPartition{{at("u", 3), 4}},
 		target: []ref{at("t", 0), at("t", 1), at("u", 3)}}
 	n := &consumer{id: "n", rack: &rack, client: Client{ID: "c", Host: "/h"}, rebalance: time.Minute,
-		classic: &classicSide{session: 10 * time.Second, protocols: []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: []byte{1, 2}}}}}
+		classic: &classicMetadata{session: 10 * time.Second, protocols: []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: []byte{1, 2}}}}}
 	g := newGroup(&core{}, "g", "", time.UnixMilli(0))
 	g.protocol = &consumerGroup{g: g, consumers: newConsumers()}
 	g.consumers().add(m)

@@ -142,7 +142,7 @@ func (s *consumerGroup) value(k recordKey) []byte {
 	return nil
 }
 
-func (s *consumerGroup) charges(fn func(*charge)) {
+func (s *consumerGroup) charges(fn func(*memoryCharge)) {
 	for _, m := range s.members { // each by itself
 		fn(&m.charge)
 	}

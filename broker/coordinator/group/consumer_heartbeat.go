@@ -167,7 +167,7 @@ func (s *consumerGroup) attend(now time.Time, cl Client, req *kmsg.ConsumerGroup
 	full := req.MemberEpoch == joining || told && req.RebalanceTimeoutMillis != -1 && (req.SubscribedTopicNames != nil || req.SubscribedTopicRegex != nil)
 	r.MemberID, r.MemberEpoch = &m.id, m.epoch
 	r.HeartbeatIntervalMillis = int32(s.c.cfg.consumerHeartbeat(s.g.id).Milliseconds())
-	if full || !slices.EqualFunc(before, m.held, func(a, b holding) bool { return a.ref == b.ref }) {
+	if full || !slices.EqualFunc(before, m.held, func(a, b ownedPartition) bool { return a.ref == b.ref }) {
 		r.Assignment = assignmentOf(m)
 	}
 	return nil
@@ -175,7 +175,7 @@ func (s *consumerGroup) attend(now time.Time, cl Client, req *kmsg.ConsumerGroup
 
 func assignmentOf(m *consumer) *kmsg.ConsumerGroupHeartbeatResponseAssignment {
 	a := &kmsg.ConsumerGroupHeartbeatResponseAssignment{Topics: []kmsg.ConsumerGroupHeartbeatResponseAssignmentTopic{}}
-	byTopic(m.held, refOfHolding, func(topic record.TopicID, some []holding) {
+	byTopic(m.held, refOfHolding, func(topic record.TopicID, some []ownedPartition) {
 		t := kmsg.ConsumerGroupHeartbeatResponseAssignmentTopic{TopicID: topic}
 		for _, h := range some {
 			t.Partitions = append(t.Partitions, h.partition)
@@ -326,7 +326,7 @@ func (s *consumerGroup) change(m, next *consumer) (resubscribed bool) {
 	if resubscribed {
 		s.subscribe(m, +1)
 	}
-	s.g.room.set(&m.charge, m.client.Host, m.bytes())
+	s.g.memoryBudget.set(&m.charge, m.client.Host, m.bytes())
 	s.g.touch(memberKey, m.id)
 	return resubscribed
 }

@@ -23,7 +23,7 @@ func (l loadedConsumers) put(r *consumerRecord) {
 // heartbeat, and a whole rebalance timeout if they have to give up partitions.
 func (c *core) restoreConsumers(g *group, now time.Time, l loadedConsumers) {
 	s := newConsumers()
-	s.room = g.room
+	s.memoryBudget = g.memoryBudget
 	is := &consumerGroup{c, g, s}
 	g.speak(is, consumerProtocolType)
 	if r := l[recordKey{kind: epochKey}]; r != nil {
@@ -70,7 +70,7 @@ func (c *core) restoreConsumers(g *group, now time.Time, l loadedConsumers) {
 // record with which the old owner gave it up did not get into the log, but that of the new owner
 // did.
 func (s *consumers) settleOwners(m *consumer) {
-	yields := func(h holding) bool {
+	yields := func(h ownedPartition) bool {
 		o := s.owners[h.ref]
 		if o == nil {
 			return false
@@ -82,8 +82,8 @@ func (s *consumers) settleOwners(m *consumer) {
 		if other.since >= h.since {
 			return true
 		}
-		lose := func(held []holding) []holding {
-			return slices.DeleteFunc(held, func(x holding) bool { return x.ref == h.ref })
+		lose := func(held []ownedPartition) []ownedPartition {
+			return slices.DeleteFunc(held, func(x ownedPartition) bool { return x.ref == h.ref })
 		}
 		o.held, o.revoking = lose(o.held), lose(o.revoking)
 		return false

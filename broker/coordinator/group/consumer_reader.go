@@ -82,11 +82,11 @@ func (d *consumerReader) member() *consumer {
 }
 
 // topics reads partitions by topic, with the epochs in which the member got them, if there are any.
-func (d *consumerReader) topics() (out []holding) {
+func (d *consumerReader) topics() (out []ownedPartition) {
 	for n := d.CompactArrayLen(); n > 0 && d.Ok(); n-- {
 		topic, first := d.Uuid(), len(out)
 		for p := d.CompactArrayLen(); p > 0 && d.Ok(); p-- {
-			out = append(out, holding{ref: ref{topic, d.Int32()}})
+			out = append(out, ownedPartition{ref: ref{topic, d.Int32()}})
 		}
 		d.tags(func(tag uint32, v *consumerReader) {
 			if tag != 0 || int(v.CompactArrayLen()) != len(out)-first {
@@ -97,6 +97,6 @@ func (d *consumerReader) topics() (out []holding) {
 			}
 		})
 	}
-	slices.SortFunc(out, func(a, b holding) int { return a.ref.compare(b.ref) })
-	return slices.CompactFunc(out, func(a, b holding) bool { return a.ref == b.ref })
+	slices.SortFunc(out, func(a, b ownedPartition) int { return a.ref.compare(b.ref) })
+	return slices.CompactFunc(out, func(a, b ownedPartition) bool { return a.ref == b.ref })
 }

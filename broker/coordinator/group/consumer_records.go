@@ -150,12 +150,12 @@ func appendCurrent(b []byte, m *consumer) []byte {
 	b = kbin.AppendInt32(b, m.epoch)
 	b = kbin.AppendInt32(b, m.previous)
 	b = kbin.AppendInt8(b, int8(m.state))
-	b = appendTopics(b, m.held, refOfHolding, holding.appendSince)
-	b = appendTopics(b, m.revoking, refOfHolding, holding.appendSince)
+	b = appendTopics(b, m.held, refOfHolding, ownedPartition.appendSince)
+	b = appendTopics(b, m.revoking, refOfHolding, ownedPartition.appendSince)
 	return append(b, 0)
 }
 
-func (h holding) appendSince(b []byte) []byte { return kbin.AppendInt32(b, h.since) }
+func (h ownedPartition) appendSince(b []byte) []byte { return kbin.AppendInt32(b, h.since) }
 
 // appendTopics writes sorted partitions by topic. With since, each topic has a tag with the epochs
 // in which the member got its partitions.

@@ -24,12 +24,12 @@ type consumers struct {
 	targetEpoch int32     // the epoch of the targets
 	restUntil   time.Time // no new targets before this time
 
-	room      *room // for the memory of members
-	members   map[string]*consumer
-	instances map[string]*consumer // static ones
-	owners    map[ref]*consumer    // including partitions that still have to be given up
-	reads     map[string]int       // how many members name a topic
-	patterns  map[string]*pattern  // regular expressions that members name
+	memoryBudget *memoryBudget // for the memory of members
+	members      map[string]*consumer
+	instances    map[string]*consumer // static ones
+	owners       map[ref]*consumer    // including partitions that still have to be given up
+	reads        map[string]int       // how many members name a topic
+	patterns     map[string]*pattern  // regular expressions that members name
 
 	// hash is that of the topics that are read. seen and seenAt say from which version of the cluster's
 	// topics it was computed, and when.
@@ -66,13 +66,13 @@ func (s *consumers) add(m *consumer) {
 	}
 	s.subscribe(m, +1)
 	s.own(m)
-	s.room.set(&m.charge, m.client.Host, m.bytes())
+	s.memoryBudget.set(&m.charge, m.client.Host, m.bytes())
 }
 
 func (s *consumers) remove(m *consumer) {
 	s.disown(m)
 	s.subscribe(m, -1)
-	s.room.free(&m.charge)
+	s.memoryBudget.free(&m.charge)
 	delete(s.members, m.id)
 	if m.instance != nil && s.instances[*m.instance] == m {
 		delete(s.instances, *m.instance)
@@ -109,7 +109,7 @@ func (s *consumers) own(m *consumer) {
 }
 
 func (s *consumers) disown(m *consumer) {
-	for _, held := range [][]holding{m.held, m.revoking} {
+	for _, held := range [][]ownedPartition{m.held, m.revoking} {
 		for _, h := range held {
 			if s.owners[h.ref] == m {
 				delete(s.owners, h.ref)
@@ -129,8 +129,8 @@ func (s *consumers) reconcile(m *consumer, owned []ref, told bool) (changed bool
 	if m.settled(s.targetEpoch) {
 		return false
 	}
-	keeps := func(held []holding) bool {
-		return !told || slices.ContainsFunc(held, func(h holding) bool { return includes(owned, h.ref) })
+	keeps := func(held []ownedPartition) bool {
+		return !told || slices.ContainsFunc(held, func(h ownedPartition) bool { return includes(owned, h.ref) })
 	}
 	epoch := m.epoch
 	if m.state == memberUnrevoked {
@@ -154,9 +154,9 @@ func (s *consumers) reconcile(m *consumer, owned []ref, told bool) (changed bool
 	m.state, m.held, m.revoking = next.state, next.kept, next.lost
 	if next.state != memberUnrevoked {
 		for _, r := range next.gained {
-			m.held = append(m.held, holding{r, epoch})
+			m.held = append(m.held, ownedPartition{r, epoch})
 		}
-		slices.SortFunc(m.held, func(a, b holding) int { return a.ref.compare(b.ref) })
+		slices.SortFunc(m.held, func(a, b ownedPartition) int { return a.ref.compare(b.ref) })
 	}
 	s.own(m)
 	return true
@@ -165,8 +165,8 @@ func (s *consumers) reconcile(m *consumer, owned []ref, told bool) (changed bool
 // step is the difference between a member's present and its next assignment.
 type step struct {
 	state  memberState // if there is nothing to give up
-	kept   []holding
-	lost   []holding
+	kept   []ownedPartition
+	lost   []ownedPartition
 	gained []ref
 }
 

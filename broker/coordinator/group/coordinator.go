@@ -34,9 +34,9 @@ type Topics interface {
 // methods are safe for concurrent use, except that Step has one caller at a time: Run or the
 // simulation.
 type Coordinator struct {
-	cfg           Config
-	room, storage *room
-	*coordinator.Shell[*core]
+	cfg                   Config
+	memoryBudget, storage *memoryBudget
+	*coordinator.Runtime[*core]
 }
 
 // Open returns a Coordinator that leads nothing yet.
@@ -45,13 +45,13 @@ func Open(cfg Config) (*Coordinator, error) {
 		return nil, err
 	}
 	cfg.fill()
-	c := &Coordinator{cfg: cfg, room: newRoom(cfg.MembersBytesMax), storage: newRoom(cfg.OffsetsBytesMax)}
-	c.Shell = coordinator.New(coordinator.Config[*core]{
+	c := &Coordinator{cfg: cfg, memoryBudget: newMemoryBudget(cfg.MembersBytesMax), storage: newMemoryBudget(cfg.OffsetsBytesMax)}
+	c.Runtime = coordinator.New(coordinator.Config[*core]{
 		What: "groups", Partitions: cfg.Partitions, StepEvery: cfg.ExpireEvery, LoadBytes: cfg.LoadBytes,
 		LogRecords: cfg.LogRecords, Now: cfg.Now, Log: cfg.Log,
 		New: func(partition int32, _ record.LeaderEpoch) *core {
 			k := newCore(&c.cfg, cfg.Now())
-			k.room, k.storage, k.open.storage = c.room, c.storage, c.storage
+			k.memoryBudget, k.storage, k.open.storage = c.memoryBudget, c.storage, c.storage
 			if cfg.Past != nil && partition >= 0 {
 				k.load.past = cfg.Past(partition)
 			}

@@ -85,7 +85,7 @@ func TestLoad(t *testing.T) {
 		log.Add(batch)
 	}
 	commit := func(producer int64, partition int32) {
-		o := offsetRecord("g", place{"t", partition}, offset{offset: 9, expires: -1})
+		o := offsetRecord("g", topicPartition{"t", partition}, offset{offset: 9, expires: -1})
 		add(producer, false, o.key, o.value)
 	}
 	commit(-1, 0)
@@ -99,7 +99,7 @@ func TestLoad(t *testing.T) {
 	w.settle()
 	for p, want := range []int64{9, 9, -1, -1} {
 		w.c.With("g", func(k *core) {
-			if got := k.fetchOne(k.groups["g"], place{"t", int32(p)}, 0).Offset; got != want {
+			if got := k.fetchOne(k.groups["g"], topicPartition{"t", int32(p)}, 0).Offset; got != want {
 				t.Errorf("partition %d: offset %d, want %d", p, got, want)
 			}
 		})

@@ -21,10 +21,10 @@ import (
 //	request ▸ join, sync, beat, commit … ─┬─ answer
 //	alarm   ▸ due: sessions, deadlines  ──┴─ write: records in the log ▸ committed ▸ then: change, answer
 type core struct {
-	cfg     *Config
-	room    *room // for members
-	storage *room // for committed offsets
-	loading bool
+	cfg          *Config
+	memoryBudget *memoryBudget // for members
+	storage      *memoryBudget // for committed offsets
+	loading      bool
 	// refuses is the code that answers every request, of a core without groups (Coordinator.refuse).
 	refuses int16
 	// dropped: this broker no longer leads the partition. Results of writes then only lead to answers.
@@ -104,7 +104,7 @@ func (c *core) queue(w *write) {
 }
 
 // append passes a write to the log. It runs outside of the core, without its lock.
-func (w *write) append(log coordinator.Log, epoch record.LeaderEpoch, end coordinator.End) {
+func (w *write) append(log coordinator.Log, epoch record.LeaderEpoch, end coordinator.CompletionFunc) {
 	done := func(err error) { end(func(now time.Time) { w.then(now, writeCode(err)) }) }
 	if w.txn != nil && w.txn.end != nil {
 		// A transaction marker. Refuse it if its sender knew another leader epoch than the one in which

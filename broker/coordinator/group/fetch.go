@@ -47,7 +47,7 @@ func (c *core) fetchGroup(version int16, ask kmsg.OffsetFetchRequestGroup, topic
 	for i, t := range ask.Topics {
 		topic := kmsg.OffsetFetchResponseGroupTopic{Topic: t.Topic, TopicID: t.TopicID}
 		for _, p := range t.Partitions {
-			topic.Partitions = append(topic.Partitions, c.fetchOne(g, place{topics[i].name, p}, topics[i].code))
+			topic.Partitions = append(topic.Partitions, c.fetchOne(g, topicPartition{topics[i].name, p}, topics[i].code))
 		}
 		out.Topics = append(out.Topics, topic)
 	}
@@ -55,7 +55,7 @@ func (c *core) fetchGroup(version int16, ask kmsg.OffsetFetchRequestGroup, topic
 }
 
 // fetchOne answers one partition. Offset -1 means that none is committed.
-func (c *core) fetchOne(g *group, p place, code int16) kmsg.OffsetFetchResponseGroupTopicPartition {
+func (c *core) fetchOne(g *group, p topicPartition, code int16) kmsg.OffsetFetchResponseGroupTopicPartition {
 	if g == nil || code != 0 {
 		return noOffset(p.partition, code)
 	}
@@ -157,7 +157,7 @@ func (c *core) deleteOffsets(now time.Time, req *kmsg.OffsetDeleteRequest, denie
 		c.answer(reply, r)
 		return
 	}
-	var gone []place
+	var gone []topicPartition
 	for _, t := range req.Topics {
 		topic := kmsg.OffsetDeleteResponseTopic{Topic: t.Topic}
 		for _, p := range t.Partitions {
@@ -168,7 +168,7 @@ func (c *core) deleteOffsets(now time.Time, req *kmsg.OffsetDeleteRequest, denie
 			case reads[t.Topic]:
 				part.ErrorCode = kerr.GroupSubscribedToTopic.Code
 			default:
-				gone = append(gone, place{t.Topic, p.Partition})
+				gone = append(gone, topicPartition{t.Topic, p.Partition})
 			}
 			topic.Partitions = append(topic.Partitions, part)
 		}

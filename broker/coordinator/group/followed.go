@@ -34,7 +34,7 @@ type FollowedLog struct {
 }
 
 // followed returns the log of a partition if a read replica follows it.
-func (c *Config) followed(at place) (FollowedLog, bool) {
+func (c *Config) followed(at topicPartition) (FollowedLog, bool) {
 	if c.Followed == nil {
 		return FollowedLog{}, false
 	}
@@ -42,7 +42,7 @@ func (c *Config) followed(at place) (FollowedLog, bool) {
 }
 
 // accept returns an offset that a client commits as it is stored.
-func (c *Config) accept(at place, o offset) offset {
+func (c *Config) accept(at topicPartition, o offset) offset {
 	log, _ := c.followed(at)
 	o.origin = log.Origin
 	return c.withinLog(at, o)
@@ -50,7 +50,7 @@ func (c *Config) accept(at place, o offset) offset {
 
 // current returns a stored offset as it applies to the log now. ok is false if it belongs to an
 // earlier topic of the same name.
-func (c *Config) current(at place, o offset) (_ offset, ok bool) {
+func (c *Config) current(at topicPartition, o offset) (_ offset, ok bool) {
 	log, followed := c.followed(at)
 	switch {
 	case !followed:

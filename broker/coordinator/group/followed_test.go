@@ -59,12 +59,12 @@ func TestOriginOfAnOffsetIsStored(t *testing.T) {
 		{offset: 7, epoch: 2, expires: 99, origin: Origin{fakeID("t"), 3}}: true,
 		{offset: 7, epoch: 2, expires: -1, committed: 40}:                  false,
 	} {
-		r := offsetRecord("g", place{"t", 0}, o)
+		r := offsetRecord("g", topicPartition{"t", 0}, o)
 		d, err := decodeOffset(r.key, r.value)
 		if err != nil || *d.offset != o {
 			t.Fatalf("%+v is read as %+v: %v", o, d.offset, err)
 		}
-		if _, ok := c.current(d.place, o); ok != counts {
+		if _, ok := c.current(d.topicPartition, o); ok != counts {
 			t.Errorf("%+v counts: %v", o, ok)
 		}
 	}

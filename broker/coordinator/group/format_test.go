@@ -34,7 +34,7 @@ func TestRecordsAreKafkas(t *testing.T) {
 	g.add(m)
 	gone := newGroup(&core{}, "g", "", time.UnixMilli(0)).classic()
 	gone.g.protocolType, gone.generation = "consumer", 6
-	p := place{"t", 3}
+	p := topicPartition{"t", 3}
 	now := time.UnixMilli(0x0102)
 	for name, c := range map[string]struct {
 		got        kv
@@ -69,7 +69,7 @@ func TestRecordsAreKafkas(t *testing.T) {
 // Values of newer versions are refused, not guessed; keys of other kinds of
 // groups are left alone; version 4 is read.
 func TestOtherVersions(t *testing.T) {
-	key := offsetKey("g", place{"t", 0})
+	key := offsetKey("g", topicPartition{"t", 0})
 	for _, k := range [][]byte{key, groupKey("g")} {
 		if _, _, err := decodeRecord(k, []byte{0, 5, 0, 0, 0, 0}); !errors.Is(err, errRecord) {
 			t.Errorf("value version 5: %v", err)
@@ -90,7 +90,7 @@ func TestOtherVersions(t *testing.T) {
 }
 
 func FuzzDecodeRecord(f *testing.F) {
-	o := offsetRecord("g", place{"t", 1}, offset{offset: 7, epoch: 1, metadata: "m", committed: 5, expires: -1})
+	o := offsetRecord("g", topicPartition{"t", 1}, offset{offset: 7, epoch: 1, metadata: "m", committed: 5, expires: -1})
 	f.Add(o.key, o.value)
 	g := newGroup(&core{}, "g", "", time.UnixMilli(0))
 	g.classic().add(&member{id: "m"})
@@ -100,7 +100,7 @@ func FuzzDecodeRecord(f *testing.F) {
 	c := newGroup(&core{}, "g", "", time.UnixMilli(0))
 	s := &consumerGroup{g: c, consumers: newConsumers()}
 	c.protocol = s
-	s.add(&consumer{id: "m", regex: "t", state: memberUnrevoked, held: []holding{{ref{fakeID("t"), 0}, 1}}, target: []ref{{fakeID("t"), 0}}})
+	s.add(&consumer{id: "m", regex: "t", state: memberUnrevoked, held: []ownedPartition{{ref{fakeID("t"), 0}, 1}}, target: []ref{{fakeID("t"), 0}}})
 	s.touchMember("m")
 	c.touch(epochKey, "")
 	c.touch(patternKey, "t")

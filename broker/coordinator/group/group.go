@@ -24,38 +24,38 @@ const (
 type group struct {
 	id           string
 	state        state
-	since        time.Time // when state was entered
-	protocolType string    // empty for a group that only commits
-	protocol     protocol  // what the members speak
-	room         *room     // for the memory of members
-	storage      *room     // for committed offsets
-	stored       charge    // of offsets
-	itself       charge    // of the group without its members, which stays for a while after they left
+	since        time.Time     // when state was entered
+	protocolType string        // empty for a group that only commits
+	protocol     protocol      // what the members speak
+	memoryBudget *memoryBudget // for the memory of members
+	storage      *memoryBudget // for committed offsets
+	stored       memoryCharge  // of offsets
+	itself       memoryCharge  // of the group without its members, which stays for a while after they left
 
 	// touched are records that are to be written (persist), persisting the last
 	// write of them that is on its way.
 	touched    map[recordKey]bool
-	persisting *pending
+	persisting *pendingWrite
 
-	offsets map[place]offset
+	offsets map[topicPartition]offset
 	// committing counts the records of a place that are on their way; writes counts
 	// all of the group, own those that are no offsets.
-	committing  map[place]int
+	committing  map[topicPartition]int
 	writes, own int
 	// renewed is the renewal in which all but the offsets was written last.
 	renewed int
 	// unstable counts the offsets by place that open transactions have committed,
 	// or are about to.
-	unstable map[place]int
+	unstable map[topicPartition]int
 
 	coordinator.Alarm
 }
 
 func newGroup(c *core, id, host string, now time.Time) *group {
-	g := &group{id: id, state: empty, since: now, room: c.room, storage: c.storage,
-		offsets: map[place]offset{}, committing: map[place]int{}, unstable: map[place]int{}}
-	g.protocol = &classicGroup{c, g, newClassic(c.room)}
-	g.room.set(&g.itself, host, groupBytes+size(id))
+	g := &group{id: id, state: empty, since: now, memoryBudget: c.memoryBudget, storage: c.storage,
+		offsets: map[topicPartition]offset{}, committing: map[topicPartition]int{}, unstable: map[topicPartition]int{}}
+	g.protocol = &classicGroup{c, g, newClassic(c.memoryBudget)}
+	g.memoryBudget.set(&g.itself, host, groupBytes+size(id))
 	return g
 }
 
@@ -78,7 +78,7 @@ func (c *core) groupOf(id, host string, now time.Time) *group {
 func (g *group) enter(s state, now time.Time) { g.state, g.since = s, now }
 
 // places lists where the group has offsets, or will have: sorted.
-func (g *group) places() []place {
+func (g *group) places() []topicPartition {
 	all := slices.Collect(maps.Keys(g.offsets))
 	for p := range g.committing {
 		if _, have := g.offsets[p]; !have {
@@ -90,12 +90,12 @@ func (g *group) places() []place {
 			all = append(all, p)
 		}
 	}
-	slices.SortFunc(all, place.compare)
+	slices.SortFunc(all, topicPartition.compare)
 	return all
 }
 
 // committed: a record of a place is through, or failed.
-func (g *group) committed(p place) {
+func (g *group) committed(p topicPartition) {
 	if g.committing[p]--; g.committing[p] == 0 {
 		delete(g.committing, p)
 	}

@@ -300,13 +300,13 @@ func tellAssignment(b []byte) string {
 	return s
 }
 
-func parsePlace(s string) place {
+func parsePlace(s string) topicPartition {
 	i := strings.LastIndexByte(s, '-')
 	n, err := strconv.Atoi(s[i+1:])
 	if err != nil {
 		panic(err)
 	}
-	return place{s[:i], int32(n)}
+	return topicPartition{s[:i], int32(n)}
 }
 
 // records tells what is in the log, one line per record.
@@ -340,9 +340,9 @@ func (w *world) records(t *testing.T) {
 				}
 				w.say("%s", s)
 			case d.offset == nil:
-				w.say("%d offset %s %s-%d removed", r.Record().Offset, d.group, d.place.topic, d.place.partition)
+				w.say("%d offset %s %s-%d removed", r.Record().Offset, d.group, d.topicPartition.topic, d.topicPartition.partition)
 			default:
-				w.say("%d offset %s %s-%d = %d", r.Record().Offset, d.group, d.place.topic, d.place.partition, d.offset.offset)
+				w.say("%d offset %s %s-%d = %d", r.Record().Offset, d.group, d.topicPartition.topic, d.topicPartition.partition, d.offset.offset)
 			}
 		}
 	}

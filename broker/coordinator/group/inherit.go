@@ -31,8 +31,8 @@ type Commit struct {
 	TopicID record.TopicID
 }
 
-// Inheritance are the offsets that a group has on the source of a read replica.
-type Inheritance struct {
+// InheritedOffsets are the offsets that a group has on the source of a read replica.
+type InheritedOffsets struct {
 	// Offsets are sorted by topic and partition.
 	Offsets []Commit
 	// Incomplete says that the group may have more. A client that needs one of them has to try again:
@@ -57,8 +57,8 @@ func (c *Config) inherit(version int16, all bool, topics []topicName, a *kmsg.Of
 			if p.Offset >= 0 || p.ErrorCode != 0 {
 				continue
 			}
-			n, found := slices.BinarySearchFunc(from.Offsets, place{topics[i].name, p.Partition}, func(o Commit, p place) int {
-				return place{o.Topic, o.Partition}.compare(p)
+			n, found := slices.BinarySearchFunc(from.Offsets, topicPartition{topics[i].name, p.Partition}, func(o Commit, p topicPartition) int {
+				return topicPartition{o.Topic, o.Partition}.compare(p)
 			})
 			if found {
 				p.Offset, p.Metadata = from.Offsets[n].Offset, &from.Offsets[n].Metadata
@@ -75,16 +75,16 @@ func (c *Config) inherit(version int16, all bool, topics []topicName, a *kmsg.Of
 func (c *Config) withInherited(version int16, own []kmsg.OffsetFetchResponseGroupTopic,
 	inherited []Commit,
 ) (out []kmsg.OffsetFetchResponseGroupTopic, names []topicName) {
-	all := map[place]kmsg.OffsetFetchResponseGroupTopicPartition{}
+	all := map[topicPartition]kmsg.OffsetFetchResponseGroupTopicPartition{}
 	for _, o := range inherited {
-		all[place{o.Topic, o.Partition}] = noOffset(o.Partition, 0)
+		all[topicPartition{o.Topic, o.Partition}] = noOffset(o.Partition, 0)
 	}
 	for _, t := range own {
 		for _, p := range t.Partitions {
-			all[place{t.Topic, p.Partition}] = p
+			all[topicPartition{t.Topic, p.Partition}] = p
 		}
 	}
-	for _, p := range slices.SortedFunc(maps.Keys(all), place.compare) {
+	for _, p := range slices.SortedFunc(maps.Keys(all), topicPartition.compare) {
 		if n := len(out); n == 0 || out[n-1].Topic != p.topic {
 			t, known := kmsg.OffsetFetchResponseGroupTopic{Topic: p.topic}, true
 			if version >= topicIDVersion {
@@ -109,7 +109,7 @@ func (c *Coordinator) Commits(id string) (list []Commit, err error) {
 		if err = kerr.ErrorForCode(k.blocked(id)); err != nil || g == nil {
 			return
 		}
-		for _, p := range slices.SortedFunc(maps.Keys(g.offsets), place.compare) {
+		for _, p := range slices.SortedFunc(maps.Keys(g.offsets), topicPartition.compare) {
 			if o, ok := k.cfg.current(p, g.offsets[p]); ok {
 				list = append(list, Commit{Topic: p.topic, Partition: p.partition, Offset: o.offset, Metadata: o.metadata, TimeMs: o.committed,
 					Epoch: o.epoch, TopicID: o.origin.Topic})
@@ -159,7 +159,7 @@ func (c *core) adopt(now time.Time, id string, offsets []Commit, done func(all b
 	all, active := true, g.state != empty
 	var adopted []commitOffset
 	for _, o := range offsets {
-		p := place{o.Topic, o.Partition}
+		p := topicPartition{o.Topic, o.Partition}
 		here, has := g.offsets[p]
 		// The promote may have lost records that the replica served, like any restore.
 		theirs := c.cfg.withinLog(p, offset{offset: o.Offset, epoch: cmp.Or(o.Epoch, -1), metadata: o.Metadata, committed: now.UnixMilli(), expires: -1})

@@ -10,11 +10,11 @@ import (
 	"tidewater/internal/record"
 )
 
-// Shows that a Foreign counts only committed transactions and chosen topics, stays within its
-// memory, and names the groups that lack offsets because of that.
+// Shows that a ForeignOffsets counts only committed transactions and chosen topics, stays within
+// its memory, and names the groups that lack offsets because of that.
 func TestForeignOffsets(t *testing.T) {
-	room := &ForeignRoom{BytesMax: 8 << 10}
-	f := NewForeign(room, func(topic string) bool { return topic == "t" })
+	room := &ForeignBudget{BytesMax: 8 << 10}
+	f := NewForeignOffsets(room, func(topic string) bool { return topic == "t" })
 	next := record.Offset(0)
 	add := func(producer int64, control bool, r kv) {
 		b := record.Builder{Transactional: producer >= 0, Control: control, Producer: &record.Producer{ID: producer}}
@@ -24,25 +24,25 @@ func TestForeignOffsets(t *testing.T) {
 			t.Fatal("the batch is not taken:", err)
 		}
 	}
-	commit := func(producer int64, group string, p place, at int64) {
+	commit := func(producer int64, group string, p topicPartition, at int64) {
 		add(producer, false, offsetRecord(group, p, offset{offset: at, expires: -1}))
 	}
 	for p := range int32(5) {
-		commit(-1, "g", place{"t", p}, 1)
+		commit(-1, "g", topicPartition{"t", p}, 1)
 	}
-	commit(-1, "g", place{"other", 0}, 1)
-	add(-1, false, kv{key: offsetKey("g", place{"t", 0})})
-	commit(1, "g", place{"t", 1}, 2)
-	commit(1, "g", place{"t", 4}, 2)
-	commit(-1, "g", place{"t", 4}, 3)
-	commit(2, "g", place{"t", 2}, 2)
-	commit(3, "g", place{"t", 3}, 2)
+	commit(-1, "g", topicPartition{"other", 0}, 1)
+	add(-1, false, kv{key: offsetKey("g", topicPartition{"t", 0})})
+	commit(1, "g", topicPartition{"t", 1}, 2)
+	commit(1, "g", topicPartition{"t", 4}, 2)
+	commit(-1, "g", topicPartition{"t", 4}, 3)
+	commit(2, "g", topicPartition{"t", 2}, 2)
+	commit(3, "g", topicPartition{"t", 3}, 2)
 	add(1, true, kv{key: []byte{0, 0, 0, 1}}) // 1 commits
 	add(2, true, kv{key: []byte{0, 0, 0, 0}}) // 2 aborts, 3 stays open
 	for i := range 100 {
-		commit(-1, fmt.Sprint("late", i), place{"t", 0}, 1)
+		commit(-1, fmt.Sprint("late", i), topicPartition{"t", 0}, 1)
 	}
-	commit(-1, "g", place{"t", 1}, 4) // needs no more memory
+	commit(-1, "g", topicPartition{"t", 1}, 4) // needs no more memory
 	if got, complete := f.Of("g"); listed(got) != "t-1@4 t-2@1 t-3@1 t-4@3 " || !complete {
 		t.Errorf("the offsets are %v, complete: %v", got, complete)
 	}
@@ -59,8 +59,8 @@ func TestForeignOffsets(t *testing.T) {
 func TestOffsetFetchInherits(t *testing.T) {
 	w := newWorld(t)
 	w.topic("t", 3)
-	from := Inheritance{Offsets: []Commit{{Topic: "t", Offset: 10}, {Topic: "t", Partition: 1, Offset: 11}}}
-	w.c.cfg.Inherited = func(string) Inheritance { return from }
+	from := InheritedOffsets{Offsets: []Commit{{Topic: "t", Offset: 10}, {Topic: "t", Partition: 1, Offset: 11}}}
+	w.c.cfg.Inherited = func(string) InheritedOffsets { return from }
 	if _, err := w.c.Adopt(t.Context(), "g", []Commit{{Topic: "t", Partition: 1, Offset: 5}}); err != nil {
 		t.Fatal(err)
 	}
@@ -114,15 +114,16 @@ func TestAdoptKeepsTheNewerCommit(t *testing.T) {
 	}
 }
 
-// A recovery from a lost majority leaves the commits in the log as they are. Shows that a Foreign
-// lowers those from before the loss, so that a group does not skip the records that replace them.
+// A recovery from a lost majority leaves the commits in the log as they are. Shows that a
+// ForeignOffsets lowers those from before the loss, so that a group does not skip the records that
+// replace them.
 func TestForeignLowersOffsetsFromBeforeALoss(t *testing.T) {
-	f := NewForeign(&ForeignRoom{BytesMax: 8 << 10}, func(string) bool { return true })
+	f := NewForeignOffsets(&ForeignBudget{BytesMax: 8 << 10}, func(string) bool { return true })
 	f.LostFrom = func(_ string, _ int32, epoch record.LeaderEpoch) (record.Offset, bool) { return 10, epoch == 1 }
 	var b record.Builder
 	for p, o := range []offset{{offset: 15, epoch: 1}, {offset: 7, epoch: 1}, {offset: 15, epoch: 2}} {
 		o.expires = -1
-		r := offsetRecord("g", place{"t", int32(p)}, o)
+		r := offsetRecord("g", topicPartition{"t", int32(p)}, o)
 		b.Add(0, r.key, r.value)
 	}
 	if batch, err := b.Build(0); err != nil || f.Take(new(record.Reader), batch) != nil {

@@ -48,7 +48,7 @@ func (c *core) join(now time.Time, cl Client, req *kmsg.JoinGroupRequest, reply 
 		return
 	}
 	trimJoin(req)
-	if !c.room.fits(cl.Host, memberBytes+protocolBytes(req.Protocols)-c.chargeOf(req.Group, req.MemberID)) {
+	if !c.memoryBudget.fits(cl.Host, memberBytes+protocolBytes(req.Protocols)-c.chargeOf(req.Group, req.MemberID)) {
 		c.refuseJoin(w, req.MemberID, kerr.GroupMaxSizeReached.Code)
 		return
 	}

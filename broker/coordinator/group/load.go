@@ -16,14 +16,14 @@ import (
 
 // loader reads the records of a partition, the oldest first. The newest record of a key counts.
 type loader struct {
-	offsets map[string]map[place]offset
+	offsets map[string]map[topicPartition]offset
 	meta    map[string]*kmsg.GroupMetadataValue
 	// consumers are the records of groups of the consumer protocol.
 	consumers map[string]loadedConsumers
 	streams   map[string]loadedStreams
 	shares    map[string]loadedShares
 	// open are the offsets of transactions without a marker, by producer.
-	open map[int64][]decoded
+	open map[int64][]decodedRecord
 	past record.Offset // records below it are from before a restore
 }
 
@@ -34,7 +34,7 @@ func (l *loader) Forget() { *l = loader{past: l.past} }
 func (l *loader) Take(r *record.Reader, b record.Batch) error {
 	if l.offsets == nil {
 		l.consumers, l.streams, l.shares = map[string]loadedConsumers{}, map[string]loadedStreams{}, map[string]loadedShares{}
-		l.offsets, l.meta, l.open = map[string]map[place]offset{}, map[string]*kmsg.GroupMetadataValue{}, map[int64][]decoded{}
+		l.offsets, l.meta, l.open = map[string]map[topicPartition]offset{}, map[string]*kmsg.GroupMetadataValue{}, map[int64][]decodedRecord{}
 	}
 	if err := r.Reset(b, 0); err != nil {
 		return err
@@ -68,14 +68,14 @@ func (l *loader) Take(r *record.Reader, b record.Batch) error {
 
 // appendOpen adds a record of an open transaction. Of offsets for the same partition, the newest is
 // enough (openOffsets.add).
-func appendOpen(list []decoded, d decoded) []decoded {
+func appendOpen(list []decodedRecord, d decodedRecord) []decodedRecord {
 	if list = append(list, d); !mayRepeat(len(list)) {
 		return list
 	}
-	var newest []decoded
-	seen := map[groupPlace]bool{}
+	var newest []decodedRecord
+	seen := map[groupPartition]bool{}
 	for _, d := range slices.Backward(list) { // the log has them in order
-		at := groupPlace{d.group, d.place}
+		at := groupPartition{d.group, d.topicPartition}
 		if d.offset == nil || !seen[at] {
 			newest = append(newest, d)
 		}
@@ -90,7 +90,7 @@ func (l *loader) marker(producer int64, key []byte) {
 	const commit = 1 // a control record's key is version and type, 16 bits each
 	if len(key) >= 4 && binary.BigEndian.Uint16(key[2:]) == commit {
 		for _, d := range l.open[producer] {
-			if d.offset != nil && l.offsets[d.group][d.place].newer(*d.offset) {
+			if d.offset != nil && l.offsets[d.group][d.topicPartition].newer(*d.offset) {
 				continue
 			}
 			l.put(d)
@@ -99,7 +99,7 @@ func (l *loader) marker(producer int64, key []byte) {
 	delete(l.open, producer)
 }
 
-func (l *loader) put(d decoded) {
+func (l *loader) put(d decodedRecord) {
 	switch {
 	case d.consumer != nil:
 		if l.consumers[d.group] == nil {
@@ -121,15 +121,15 @@ func (l *loader) put(d decoded) {
 	case d.isMeta:
 		l.meta[d.group] = d.meta
 	case d.offset == nil:
-		delete(l.offsets[d.group], d.place)
+		delete(l.offsets[d.group], d.topicPartition)
 		for producer, ds := range l.open { // each by itself: the order shows nowhere
-			l.open[producer] = slices.DeleteFunc(ds, func(o decoded) bool { return o.group == d.group && o.place == d.place })
+			l.open[producer] = slices.DeleteFunc(ds, func(o decodedRecord) bool { return o.group == d.group && o.topicPartition == d.topicPartition })
 		}
 	default:
 		if l.offsets[d.group] == nil {
-			l.offsets[d.group] = map[place]offset{}
+			l.offsets[d.group] = map[topicPartition]offset{}
 		}
-		l.offsets[d.group][d.place] = *d.offset
+		l.offsets[d.group][d.topicPartition] = *d.offset
 	}
 }
 
@@ -225,9 +225,9 @@ func (c *core) Resign() {
 	// memory, since nothing would release it.
 	for _, g := range c.groups {
 		g.release()
-		g.room, g.storage = nil, nil
+		g.memoryBudget, g.storage = nil, nil
 	}
-	c.room, c.storage = nil, nil
+	c.memoryBudget, c.storage = nil, nil
 	for _, id := range slices.Sorted(maps.Keys(c.groups)) {
 		if s := c.groups[id].classic(); s != nil {
 			s.refuseAll(kerr.NotCoordinator.Code)

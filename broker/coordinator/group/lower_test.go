@@ -10,7 +10,7 @@ import (
 // recovered log. The group is given that end, and no leader epoch from before the loss.
 func TestStoredOffsetAboveALossIsLowered(t *testing.T) {
 	w := newWorld(t)
-	at := place{"t", 0}
+	at := topicPartition{"t", 0}
 	w.c.With("g", func(k *core) {
 		g := k.groupOf("g", "", w.now)
 		k.cfg.LostFrom = func(_ string, _ int32, epoch record.LeaderEpoch) (record.Offset, bool) {

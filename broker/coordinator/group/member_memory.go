@@ -12,7 +12,7 @@ import (
 	"tidewater/internal/limit/fair"
 )
 
-// room bounds what the members of all groups on this broker keep in its memory: their ids,
+// memoryBudget bounds what the members of all groups on this broker keep in its memory: their ids,
 // subscriptions, assignments and the ids that were given to new members. A request's own memory is
 // counted until its answer only, and a member stays for as long as its session, which a client may
 // set to half an hour.
@@ -23,16 +23,16 @@ import (
 //
 // The groups of several partitions share it, each with a lock of their own. A nil room has no
 // limit.
-type room struct {
-	*fair.Stored
+type memoryBudget struct {
+	*fair.StorageLimit
 
 	mu sync.Mutex
 	// warned is when the last warning was logged that there is none left.
 	warned time.Time
 }
 
-// charge is what one member takes of the room.
-type charge struct {
+// memoryCharge is what one member takes of the room.
+type memoryCharge struct {
 	host  string
 	bytes int64
 }
@@ -45,10 +45,14 @@ const (
 	shareStateBytes = 300
 )
 
-func newRoom(limit int64) *room { return &room{Stored: fair.NewStored(limit)} }
+func newMemoryBudget(limit int64) *memoryBudget {
+	return &memoryBudget{StorageLimit: fair.NewStorageLimit(limit)}
+}
 
 // fits reports whether a client may get that many bytes more.
-func (r *room) fits(host string, more int64) bool { return r == nil || r.Fits(clientAt(host), more) }
+func (r *memoryBudget) fits(host string, more int64) bool {
+	return r == nil || r.Fits(clientAt(host), more)
+}
 
 // clientAt returns the client at an address in Kafka's form, such as "/10.0.0.1". Those without an
 // address are one client.
@@ -58,7 +62,7 @@ func clientAt(host string) fair.Client {
 }
 
 // warn reports whether to log that there is no room: once a minute.
-func (r *room) warn(now time.Time) bool {
+func (r *memoryBudget) warn(now time.Time) bool {
 	if r == nil {
 		return false
 	}
@@ -72,23 +76,23 @@ func (r *room) warn(now time.Time) bool {
 }
 
 // set changes what a member takes. Zero bytes give all of it back.
-func (r *room) set(c *charge, host string, bytes int64) {
+func (r *memoryBudget) set(c *memoryCharge, host string, bytes int64) {
 	if r == nil || c.host == host && c.bytes == bytes {
 		return
 	}
 	r.Add(clientAt(c.host), -c.bytes)
 	r.Add(clientAt(host), bytes)
-	*c = charge{host, bytes}
+	*c = memoryCharge{host, bytes}
 }
 
 // free gives back what a member takes.
-func (r *room) free(c *charge) { r.set(c, "", 0) }
+func (r *memoryBudget) free(c *memoryCharge) { r.set(c, "", 0) }
 
 // offsetBytes is about what a committed offset takes.
-func offsetBytes(p place, o offset) int64 { return 200 + size(p.topic, o.metadata) }
+func offsetBytes(p topicPartition, o offset) int64 { return 200 + size(p.topic, o.metadata) }
 
 // keep stores a committed offset.
-func (g *group) keep(p place, o offset) {
+func (g *group) keep(p topicPartition, o offset) {
 	bytes := g.stored.bytes + offsetBytes(p, o)
 	if have, known := g.offsets[p]; known {
 		bytes -= offsetBytes(p, have)
@@ -98,7 +102,7 @@ func (g *group) keep(p place, o offset) {
 }
 
 // discard removes a committed offset.
-func (g *group) discard(p place) {
+func (g *group) discard(p topicPartition) {
 	if have, known := g.offsets[p]; known {
 		delete(g.offsets, p)
 		g.storage.set(&g.stored, g.stored.host, g.stored.bytes-offsetBytes(p, have))
@@ -106,21 +110,21 @@ func (g *group) discard(p place) {
 }
 
 // grow changes what the group itself takes.
-func (g *group) grow(bytes int64) { g.room.set(&g.itself, g.itself.host, g.itself.bytes+bytes) }
+func (g *group) grow(bytes int64) { g.memoryBudget.set(&g.itself, g.itself.host, g.itself.bytes+bytes) }
 
 // release gives back all that a group takes, which is removed here.
 func (g *group) release() {
-	g.charges(g.room.free)
-	g.room.free(&g.itself)
+	g.charges(g.memoryBudget.free)
+	g.memoryBudget.free(&g.itself)
 	g.storage.free(&g.stored)
 }
 
 // mayKeep reports whether there is room for an offset. One that replaces an offset of the same size
 // always has it, so that consumers go on.
-func (c *core) mayKeep(cl Client, groupID string, p place, o offset) bool {
+func (c *core) mayKeep(cl Client, groupID string, p topicPartition, o offset) bool {
 	more := offsetBytes(p, o)
 	g := c.groups[groupID]
-	if g == nil && !c.room.fits(cl.Host, groupBytes) {
+	if g == nil && !c.memoryBudget.fits(cl.Host, groupBytes) {
 		return false
 	}
 	if g != nil {
@@ -133,7 +137,7 @@ func (c *core) mayKeep(cl Client, groupID string, p place, o offset) bool {
 }
 
 // charges calls fn for each member of the group, and for its unused ids.
-func (g *group) charges(fn func(*charge)) {
+func (g *group) charges(fn func(*memoryCharge)) {
 	g.protocol.charges(fn)
 }
 
@@ -150,13 +154,13 @@ func (c *core) chargeOf(groupID, memberID string) int64 {
 
 // hasRoom refuses a member that says more of itself than there is room for.
 func (c *core) hasRoom(cl Client, groupID, memberID string, said int64) *refusal {
-	if c.room.fits(cl.Host, memberBytes+said-c.chargeOf(groupID, memberID)) {
+	if c.memoryBudget.fits(cl.Host, memberBytes+said-c.chargeOf(groupID, memberID)) {
 		return nil
 	}
-	return errNoRoom
+	return errBudgetExceeded
 }
 
-var errNoRoom = refuse(kerr.GroupMaxSizeReached, "The members of all groups take more than their share of the broker's memory. "+
+var errBudgetExceeded = refuse(kerr.GroupMaxSizeReached, "The members of all groups take more than their share of the broker's memory. "+
 	"Subscribe to fewer topics, or stop members that are not needed.")
 
 func size(texts ...string) (n int64) {
@@ -204,7 +208,7 @@ func (m *consumer) bytes() int64 {
 	return n + assignedBytes*int64(len(m.target))
 }
 
-func (m *sharer) bytes() int64 {
+func (m *shareMember) bytes() int64 {
 	return memberBytes + size(m.id, m.client.ID, m.client.Host) + sizeOf(m.rack) + size(m.topics...) + assignedBytes*int64(len(m.target))
 }
 

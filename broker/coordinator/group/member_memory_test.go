@@ -16,8 +16,8 @@ import (
 func (w *world) checkRoom() {
 	w.t.Helper()
 	all, offsets := int64(0), int64(0)
-	add := func(what, id, host string, counted charge, bytes int64) {
-		if want := (charge{host, bytes}); counted != want {
+	add := func(what, id, host string, counted memoryCharge, bytes int64) {
+		if want := (memoryCharge{host, bytes}); counted != want {
 			w.t.Fatalf("%s %s counts as %+v, want %+v", what, id, counted, want)
 		}
 		all += bytes
@@ -25,7 +25,7 @@ func (w *world) checkRoom() {
 	w.c.Each(func(k *core) {
 		for _, list := range k.open.byProducer {
 			for _, o := range list {
-				offsets += offsetBytes(o.place, o.offset)
+				offsets += offsetBytes(o.topicPartition, o.offset)
 			}
 		}
 		for _, g := range k.groups {
@@ -72,7 +72,7 @@ func (w *world) checkRoom() {
 	if used := w.c.storage.Used(); used != offsets {
 		w.t.Fatalf("%d bytes of offsets are counted, want %d", used, offsets)
 	}
-	if used := w.c.room.Used(); used != all {
+	if used := w.c.memoryBudget.Used(); used != all {
 		w.t.Fatalf("%d bytes are counted, members have %d", used, all)
 	}
 }
@@ -116,7 +116,7 @@ func TestMemoryOfWhatClientsLeaveIsBounded(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)
 			w.c.cfg.InitialDelay = -1
-			w.c.room = newRoom(limit)
+			w.c.memoryBudget = newMemoryBudget(limit)
 			w.c.Resign(0)
 			w.c.Lead(0, w.log.Epoch, w.log)
 			w.settle()
@@ -138,7 +138,7 @@ func TestMemoryOfWhatClientsLeaveIsBounded(t *testing.T) {
 			for _, k := range cores {
 				k.newGroup("late", "/10.0.0.1", w.now)
 			}
-			if used := w.c.room.Used(); used != 0 {
+			if used := w.c.memoryBudget.Used(); used != 0 {
 				t.Errorf("%d bytes count after the coordinator has moved", used)
 			}
 		})
@@ -168,7 +168,7 @@ func TestGroupsWithNothingLeftAreRemoved(t *testing.T) {
 	}
 	w.c.Each(func(k *core) { k.expireOffsets(w.now) })
 	w.settle()
-	if used := w.c.room.Used() + w.c.storage.Used(); count() != 0 || used != 0 {
+	if used := w.c.memoryBudget.Used() + w.c.storage.Used(); count() != 0 || used != 0 {
 		t.Errorf("%d groups and %d bytes are left", count(), used)
 	}
 }
@@ -180,7 +180,7 @@ func TestMemoryOfMembersIsBounded(t *testing.T) {
 	w := newWorld(t)
 	w.c.cfg.SessionMax = time.Hour
 	const limit = 64 << 20
-	w.c.room = newRoom(limit)
+	w.c.memoryBudget = newMemoryBudget(limit)
 	w.c.Resign(0)
 	w.c.Lead(0, w.log.Epoch, w.log)
 	w.settle()
@@ -194,13 +194,13 @@ func TestMemoryOfMembersIsBounded(t *testing.T) {
 		return code
 	}
 	for _, host := range []string{"/10.0.0.1", "/10.0.0.3", "/2001:db8::1", "/2001:db8::2", "/2001:db8::3", "/2001:db8::4", "/2001:db8::5"} {
-		before, joined := w.c.room.Used(), 0
+		before, joined := w.c.memoryBudget.Used(), 0
 		for bytes := 8 << 20; bytes > 1000; bytes /= 2 { // as much as there is, in large parts and then in small ones
 			for join(host, fmt.Sprint("g", host, bytes, joined), bytes) == 0 {
 				joined++
 			}
 		}
-		if took := w.c.room.Used() - before; took > (limit-before)*15/16 {
+		if took := w.c.memoryBudget.Used() - before; took > (limit-before)*15/16 {
 			t.Errorf("%s takes %d bytes of %d that were free", host, took, limit-before)
 		}
 	}
@@ -220,7 +220,7 @@ func TestMemoryOfMembersIsBounded(t *testing.T) {
 		w.checkRoom()
 		return code, why
 	}
-	if free := w.c.room.Max() - w.c.room.Used(); free > subscriptionBytesMax {
+	if free := w.c.memoryBudget.Max() - w.c.memoryBudget.Used(); free > subscriptionBytesMax {
 		t.Fatalf("%d bytes are free", free)
 	}
 	if code, why := beat("/10.0.0.3"); code != kerr.GroupMaxSizeReached.Code || !strings.Contains(why, "share of the broker's memory") {
@@ -232,13 +232,13 @@ func TestMemoryOfMembersIsBounded(t *testing.T) {
 		t.Errorf("a heartbeat gets %d %s", code, why)
 	}
 	w.advance(2 * time.Hour)
-	if w.checkRoom(); w.c.room.Used() != 0 {
-		t.Errorf("after the sessions, %d bytes are counted", w.c.room.Used())
+	if w.checkRoom(); w.c.memoryBudget.Used() != 0 {
+		t.Errorf("after the sessions, %d bytes are counted", w.c.memoryBudget.Used())
 	}
 	join("/10.0.0.2", "other", 1000)
 	w.c.Resign(0)
-	if w.c.room.Used() != 0 {
-		t.Errorf("after another broker took over, %d bytes are counted", w.c.room.Used())
+	if w.c.memoryBudget.Used() != 0 {
+		t.Errorf("after another broker took over, %d bytes are counted", w.c.memoryBudget.Used())
 	}
 }
 
@@ -248,7 +248,7 @@ func TestMemoryOfMembersIsBounded(t *testing.T) {
 func TestMemoryOfOffsetsIsBounded(t *testing.T) {
 	w := newWorld(t)
 	const limit, each = 100_000, 4200
-	w.c.storage = newRoom(limit)
+	w.c.storage = newMemoryBudget(limit)
 	w.c.Resign(0)
 	w.c.Lead(0, w.log.Epoch, w.log)
 	w.settle()
@@ -315,7 +315,7 @@ func TestRepeatedOffsetsOfATransactionAreKeptOnce(t *testing.T) {
 	w.checkRoom()
 	w.c.Each(func(k *core) {
 		for p, want := range map[int32]int64{0: times - 2, 1: times - 1} {
-			if got := k.groups["g"].offsets[place{"t", p}].offset; got != want {
+			if got := k.groups["g"].offsets[topicPartition{"t", p}].offset; got != want {
 				t.Errorf("partition %d has offset %d, want %d", p, got, want)
 			}
 		}

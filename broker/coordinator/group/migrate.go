@@ -30,7 +30,7 @@ func (c *core) upgrade(g *group, now time.Time, cl Client) *refusal {
 	// Members continue with the generation as their epoch, so that their heartbeats and commits stay
 	// valid. Convert all of them before anything changes, since one may be unreadable.
 	s := newConsumers()
-	s.room = g.room
+	s.memoryBudget = g.memoryBudget
 	s.epoch, s.targetEpoch = old.generation, old.generation
 	modern, more, owned := make([]*consumer, 0, len(old.members)), int64(0), map[ref]bool{}
 	for _, m := range old.members {
@@ -42,8 +42,8 @@ func (c *core) upgrade(g *group, now time.Time, cl Client) *refusal {
 		modern, more = append(modern, n), more+n.bytes()-m.charge.bytes
 	}
 	// Partitions take many times the bytes that the classic protocol has for them.
-	if !c.room.fits(cl.Host, more) {
-		return errNoRoom
+	if !c.memoryBudget.fits(cl.Host, more) {
+		return errBudgetExceeded
 	}
 	for _, n := range modern {
 		s.add(n)
@@ -81,7 +81,7 @@ func (c *core) modernize(owned map[ref]bool, m *member, old *classicGroup) (*con
 	}
 	n := &consumer{id: m.id, instance: m.instance, rack: said.Rack, client: m.client, rebalance: m.rebalance,
 		topics:  slices.Compact(slices.Sorted(slices.Values(said.Topics))),
-		classic: &classicSide{session: m.session, protocols: m.protocols}, epoch: old.generation, previous: old.generation}
+		classic: &classicMetadata{session: m.session, protocols: m.protocols}, epoch: old.generation, previous: old.generation}
 	if len(m.assignment) == 0 {
 		return n, nil
 	}
@@ -98,7 +98,7 @@ func (c *core) modernize(owned map[ref]bool, m *member, old *classicGroup) (*con
 		// first one.
 		if !owned[r] {
 			owned[r] = true
-			n.held, n.target = append(n.held, holding{r, old.generation}), append(n.target, r)
+			n.held, n.target = append(n.held, ownedPartition{r, old.generation}), append(n.target, r)
 		}
 	}
 	return n, nil
@@ -113,7 +113,7 @@ func (s *consumerGroup) downgrade(now time.Time) {
 		s.g.touch(k.kind, k.name)
 	}
 	members := sortedByID(s.members)
-	is := &classicGroup{s.c, s.g, newClassic(s.g.room)}
+	is := &classicGroup{s.c, s.g, newClassic(s.g.memoryBudget)}
 	s.g.speak(is, "")
 	s.g.enter(empty, now)
 	if len(members) > 0 {

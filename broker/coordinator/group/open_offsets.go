@@ -12,21 +12,21 @@ import (
 // Each makes its partition unstable (group.unsettle), and counts as memory of the client that
 // committed it.
 type openOffsets struct {
-	storage    *room // nil counts no memory
+	storage    *memoryBudget // nil counts no memory
 	byProducer map[int64][]openOffset
 }
 
 type openOffset struct {
-	g      *group
-	place  place
-	offset offset
-	host   string // of the client that committed it, empty if it was loaded
+	g              *group
+	topicPartition topicPartition
+	offset         offset
+	host           string // of the client that committed it, empty if it was loaded
 }
 
 // count adds an open offset to what its client has stored, or removes it if sign is -1.
-func (o openOffset) count(storage *room, sign int64) {
+func (o openOffset) count(storage *memoryBudget, sign int64) {
 	if storage != nil {
-		storage.Add(clientAt(o.host), sign*offsetBytes(o.place, o.offset))
+		storage.Add(clientAt(o.host), sign*offsetBytes(o.topicPartition, o.offset))
 	}
 }
 
@@ -40,9 +40,9 @@ func (t *openOffsets) add(producer int64, o openOffset) {
 	if mayRepeat(len(list)) {
 		// A producer may commit the same partition any number of times before its transaction ends. Only
 		// the newest offset has a use.
-		newest := map[groupPlace]openOffset{}
+		newest := map[groupPartition]openOffset{}
 		for _, o := range list {
-			at := groupPlace{o.g.id, o.place}
+			at := groupPartition{o.g.id, o.topicPartition}
 			if have, known := newest[at]; !known {
 				newest[at] = o
 			} else if have.offset.newer(o.offset) {
@@ -57,10 +57,10 @@ func (t *openOffsets) add(producer int64, o openOffset) {
 	t.byProducer[producer] = list
 }
 
-// groupPlace is a partition for which a group commits offsets.
-type groupPlace struct {
-	group string
-	place place
+// groupPartition is a partition for which a group commits offsets.
+type groupPartition struct {
+	group          string
+	topicPartition topicPartition
 }
 
 // mayRepeat says when to look for repeated partitions in a list of open offsets that grows:
@@ -69,7 +69,7 @@ func mayRepeat(length int) bool { return length >= 1024 && length&(length-1) == 
 
 // drop makes the partition of an offset stable again, unless it has other open offsets.
 func (t *openOffsets) drop(o openOffset) {
-	o.g.unsettle(o.place, -1)
+	o.g.unsettle(o.topicPartition, -1)
 	o.count(t.storage, -1)
 }
 
@@ -82,10 +82,10 @@ func (t *openOffsets) end(producer int64) []openOffset {
 }
 
 // forget drops the offsets of a group for a partition.
-func (t *openOffsets) forget(g *group, p place) {
+func (t *openOffsets) forget(g *group, p topicPartition) {
 	for producer, list := range t.byProducer { // the order does not matter
 		t.byProducer[producer] = slices.DeleteFunc(list, func(o openOffset) bool {
-			gone := o.g == g && o.place == p
+			gone := o.g == g && o.topicPartition == p
 			if gone {
 				t.drop(o)
 			}

@@ -20,20 +20,20 @@ func (a ref) compare(b ref) int {
 	return int(a.partition) - int(b.partition)
 }
 
-// holding is a partition that a member has, and the member epoch in which it
+// ownedPartition is a partition that a member has, and the member epoch in which it
 // got it: commits of that epoch and later ones are the owner's.
-type holding struct {
+type ownedPartition struct {
 	ref
 	since int32
 }
 
-func (h holding) compareRef(r ref) int { return h.ref.compare(r) }
+func (h ownedPartition) compareRef(r ref) int { return h.ref.compare(r) }
 
 // find returns a member's holding of a partition. Holdings are sorted.
-func find(held []holding, r ref) (holding, bool) {
-	i, ok := slices.BinarySearchFunc(held, r, holding.compareRef)
+func find(held []ownedPartition, r ref) (ownedPartition, bool) {
+	i, ok := slices.BinarySearchFunc(held, r, ownedPartition.compareRef)
 	if !ok {
-		return holding{}, false
+		return ownedPartition{}, false
 	}
 	return held[i], true
 }
@@ -55,5 +55,5 @@ func byTopic[T any](all []T, of func(T) ref, each func(topic record.TopicID, som
 	}
 }
 
-func refOf(r ref) ref            { return r }
-func refOfHolding(h holding) ref { return h.ref }
+func refOf(r ref) ref                   { return r }
+func refOfHolding(h ownedPartition) ref { return h.ref }

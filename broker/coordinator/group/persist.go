@@ -20,8 +20,9 @@ const persistBytes = 256 << 10
 // persistAgain is the pause before failed records are written again.
 const persistAgain = time.Second
 
-// pending is a write of a group's records that is on its way, with the callbacks that wait for it.
-type pending struct {
+// pendingWrite is a write of a group's records that is on its way, with the callbacks that wait for
+// it.
+type pendingWrite struct {
 	after []func(now time.Time, code int16)
 }
 
@@ -43,7 +44,7 @@ func (c *core) persist(g *group, now time.Time, then func(now time.Time, code in
 	// committed too, or have failed. So the group remembers only its newest write.
 	touched := g.touched
 	g.touched = nil
-	p := &pending{after: []func(time.Time, int16){then}}
+	p := &pendingWrite{after: []func(time.Time, int16){then}}
 	g.persisting = p
 	failed := int16(0)
 	for len(records) > 0 {
@@ -63,7 +64,7 @@ func (c *core) persist(g *group, now time.Time, then func(now time.Time, code in
 	}
 }
 
-func (c *core) persisted(g *group, p *pending, touched map[recordKey]bool, now time.Time, code int16) {
+func (c *core) persisted(g *group, p *pendingWrite, touched map[recordKey]bool, now time.Time, code int16) {
 	if g.persisting == p {
 		g.persisting = nil
 	}

@@ -52,7 +52,7 @@ type protocol interface {
 	// charges calls fn for each member's use of memory. charge returns that of one member, or 0,
 	// without the partitions that the coordinator assigned to it. assigned is how many partitions or
 	// tasks it assigned to all members.
-	charges(fn func(*charge))
+	charges(fn func(*memoryCharge))
 	charge(member string) int64
 	assigned() int
 }
@@ -65,7 +65,7 @@ func (g *group) shares() *shareGroup       { s, _ := g.protocol.(*shareGroup); r
 
 // speak gives the group another protocol. The members that it had in the last one no longer count.
 func (g *group) speak(p protocol, protocolType string) {
-	g.protocol.charges(g.room.free)
+	g.protocol.charges(g.memoryBudget.free)
 	g.protocol, g.protocolType = p, protocolType
 }
 

@@ -31,7 +31,7 @@ func TestManyProtocols(t *testing.T) {
 	}
 	s := newConsumers()
 	for _, m := range []*member{a, b} {
-		s.add(&consumer{id: m.id, classic: &classicSide{protocols: m.protocols}})
+		s.add(&consumer{id: m.id, classic: &classicMetadata{protocols: m.protocols}})
 	}
 	if !s.share("c", a.protocols) || s.share("c", a.protocols[:10]) || !s.share("b", a.protocols[:10]) {
 		t.Error("in a group of the consumer protocol others are let in")

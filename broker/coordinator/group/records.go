@@ -31,8 +31,8 @@ var errRecord = errors.New("record of __consumer_offsets is not readable")
 // kv is one record to write; a nil value is a tombstone.
 type kv struct{ key, value []byte }
 
-// place is a partition of a topic.
-type place struct {
+// topicPartition is a partition of a topic.
+type topicPartition struct {
 	topic     string
 	partition int32
 }
@@ -58,12 +58,12 @@ type offset struct {
 // isOffset tells keys of offset commits from others.
 func isOffset(key []byte) bool { return binary.BigEndian.Uint16(key) <= offsetKeyVersion }
 
-func offsetKey(group string, p place) []byte {
+func offsetKey(group string, p topicPartition) []byte {
 	k := kmsg.OffsetCommitKey{Version: offsetKeyVersion, Group: group, Topic: p.topic, Partition: p.partition}
 	return k.AppendTo(nil)
 }
 
-func offsetRecord(group string, p place, o offset) kv {
+func offsetRecord(group string, p topicPartition, o offset) kv {
 	v := kmsg.OffsetCommitValue{Version: offsetValueVersion, Offset: o.offset, LeaderEpoch: o.epoch,
 		Metadata: o.metadata, CommitTimestamp: o.committed}
 	if o.origin != (Origin{}) {
@@ -100,14 +100,14 @@ func notNil(b []byte) []byte {
 	return b
 }
 
-// decoded is what a record says. Exactly one of offset, meta, consumer, streams and
+// decodedRecord is what a record says. Exactly one of offset, meta, consumer, streams and
 // share is set, none for a tombstone of the former two.
-type decoded struct {
-	group  string
-	isMeta bool
-	place  place
-	offset *offset
-	meta   *kmsg.GroupMetadataValue
+type decodedRecord struct {
+	group          string
+	isMeta         bool
+	topicPartition topicPartition
+	offset         *offset
+	meta           *kmsg.GroupMetadataValue
 	// consumer is a record of a group of the consumer protocol.
 	consumer *consumerRecord
 	streams  *streamsRecord // the same of a streams group
@@ -116,7 +116,7 @@ type decoded struct {
 
 // decodeRecord reads a record; known is false for keys of versions that this
 // build does not know, which are left alone.
-func decodeRecord(key, value []byte) (d decoded, known bool, err error) {
+func decodeRecord(key, value []byte) (d decodedRecord, known bool, err error) {
 	if len(key) < 2 {
 		return d, false, fmt.Errorf("%w: key of %d bytes", errRecord, len(key))
 	}
@@ -140,12 +140,12 @@ func decodeRecord(key, value []byte) (d decoded, known bool, err error) {
 	return d, false, nil
 }
 
-func decodeOffset(key, value []byte) (d decoded, err error) {
+func decodeOffset(key, value []byte) (d decodedRecord, err error) {
 	var k kmsg.OffsetCommitKey
 	if err := k.ReadFrom(key); err != nil {
 		return d, fmt.Errorf("%w: offset key: %w", errRecord, err)
 	}
-	d.group, d.place = k.Group, place{k.Topic, k.Partition}
+	d.group, d.topicPartition = k.Group, topicPartition{k.Topic, k.Partition}
 	if value == nil {
 		return d, nil
 	}
@@ -167,7 +167,7 @@ func decodeOffset(key, value []byte) (d decoded, err error) {
 	return d, nil
 }
 
-func decodeGroup(key, value []byte) (d decoded, err error) {
+func decodeGroup(key, value []byte) (d decodedRecord, err error) {
 	var k kmsg.GroupMetadataKey
 	if err := k.ReadFrom(key); err != nil {
 		return d, fmt.Errorf("%w: group key: %w", errRecord, err)

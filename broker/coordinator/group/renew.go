@@ -64,7 +64,7 @@ func (c *core) renewOffsets(g *group, now time.Time, before record.Offset, room 
 			some = append(some, commitOffset{p, o})
 		}
 	}
-	slices.SortFunc(some, func(a, b commitOffset) int { return a.place.compare(b.place) })
+	slices.SortFunc(some, func(a, b commitOffset) int { return a.topicPartition.compare(b.topicPartition) })
 	some = some[:min(len(some), *room, tombstonesMax)]
 	*room -= len(some)
 	if len(some) == 0 {
@@ -72,16 +72,16 @@ func (c *core) renewOffsets(g *group, now time.Time, before record.Offset, room 
 	}
 	records := make([]kv, len(some))
 	for i, o := range some {
-		records[i] = offsetRecord(g.id, o.place, o.offset)
-		g.committing[o.place]++
+		records[i] = offsetRecord(g.id, o.topicPartition, o.offset)
+		g.committing[o.topicPartition]++
 	}
 	var w *write
 	w = c.write(g, now, records, func(_ time.Time, code int16) {
 		for i, o := range some {
-			g.committed(o.place)
-			if have, ok := g.offsets[o.place]; ok && code == 0 && have.at == o.offset.at {
+			g.committed(o.topicPartition)
+			if have, ok := g.offsets[o.topicPartition]; ok && code == 0 && have.at == o.offset.at {
 				have.at = w.base + record.Offset(i)
-				g.offsets[o.place] = have
+				g.offsets[o.topicPartition] = have
 			}
 		}
 	})
@@ -117,7 +117,7 @@ func (g *group) touchAll() {
 	g.protocol.touchMembers()
 }
 
-func (p place) compare(q place) int {
+func (p topicPartition) compare(q topicPartition) int {
 	if c := strings.Compare(p.topic, q.topic); c != 0 {
 		return c
 	}

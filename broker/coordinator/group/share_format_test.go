@@ -16,7 +16,7 @@ func goldenShares() *group {
 	rack := "r"
 	has := []ref{{fakeID("t"), 0}, {fakeID("t"), 2}}
 	g.shares().epoch, g.shares().targetEpoch, g.shares().hash = 3, 2, 7
-	g.shares().members["m"] = &sharer{id: "m", rack: &rack, client: Client{ID: "c", Host: "/h"},
+	g.shares().members["m"] = &shareMember{id: "m", rack: &rack, client: Client{ID: "c", Host: "/h"},
 		topics: []string{"t"}, epoch: 2, previous: 1, has: has, target: has}
 	g.shares().kept[has[0]] = &share.State{Snapshot: 1, Epoch: 2, LeaderEpoch: 3, Start: 4, Created: 5, Written: 6,
 		Batches: []share.Batch{{First: 7, Last: 8, Delivery: share.Done, Count: 1}}}

@@ -19,7 +19,7 @@ func (s *shareGroup) kind() string { return "share" }
 
 // due removes members whose session ended.
 func (s *shareGroup) due(now time.Time) {
-	var gone []*sharer
+	var gone []*shareMember
 	for _, m := range sortedByID(s.members) {
 		if !m.session.After(now) {
 			gone = append(gone, m)
@@ -74,7 +74,7 @@ func (s *shareGroup) renewable(bool) bool { return len(s.past) == 0 }
 // clear implements protocol: it removes the state of all partitions.
 func (s *shareGroup) clear() bool { return s.forget(func(ref) bool { return true }) }
 
-func (s *shareGroup) charges(fn func(*charge)) {
+func (s *shareGroup) charges(fn func(*memoryCharge)) {
 	for _, m := range s.members {
 		fn(&m.charge)
 	}

@@ -102,7 +102,7 @@ func (s *shareGroup) attend(now time.Time, cl Client, req *kmsg.ShareGroupHeartb
 	}
 	fresh := m == nil
 	if fresh {
-		m = &sharer{id: req.MemberID}
+		m = &shareMember{id: req.MemberID}
 		s.members[m.id] = m
 		s.touchMember(m.id)
 	}
@@ -132,7 +132,7 @@ func (s *shareGroup) attend(now time.Time, cl Client, req *kmsg.ShareGroupHeartb
 	return nil
 }
 
-func shareAssignment(m *sharer) *kmsg.ShareGroupHeartbeatResponseAssignment {
+func shareAssignment(m *shareMember) *kmsg.ShareGroupHeartbeatResponseAssignment {
 	a := &kmsg.ShareGroupHeartbeatResponseAssignment{}
 	byTopic(m.has, refOf, func(topic record.TopicID, some []ref) {
 		t := kmsg.ShareGroupHeartbeatResponseAssignmentTopicPartition{TopicID: topic}
@@ -146,7 +146,7 @@ func shareAssignment(m *sharer) *kmsg.ShareGroupHeartbeatResponseAssignment {
 
 // hear stores what a heartbeat says about its member. It reports whether the member's topics have
 // changed.
-func (s *shareGroup) hear(m *sharer, cl Client, req *kmsg.ShareGroupHeartbeatRequest) (resubscribed bool) {
+func (s *shareGroup) hear(m *shareMember, cl Client, req *kmsg.ShareGroupHeartbeatRequest) (resubscribed bool) {
 	rack, topics := m.rack, m.topics
 	if req.RackID != nil {
 		rack = req.RackID
@@ -157,7 +157,7 @@ func (s *shareGroup) hear(m *sharer, cl Client, req *kmsg.ShareGroupHeartbeatReq
 	resubscribed = !slices.Equal(topics, m.topics)
 	if resubscribed || !equal(rack, m.rack) || m.client.ID != cl.ID || m.client.Host != cl.Host {
 		m.rack, m.topics, m.client = rack, topics, cl.name()
-		s.g.room.set(&m.charge, m.client.Host, m.bytes())
+		s.g.memoryBudget.set(&m.charge, m.client.Host, m.bytes())
 		s.g.touch(shareMemberKey, m.id)
 	}
 	return resubscribed
@@ -188,13 +188,13 @@ func (s *shareGroup) depart(now time.Time, req *kmsg.ShareGroupHeartbeatRequest,
 }
 
 // fence removes members. The others get their partitions with the next heartbeat of one of them.
-func (s *shareGroup) fence(now time.Time, gone ...*sharer) {
+func (s *shareGroup) fence(now time.Time, gone ...*shareMember) {
 	if len(gone) == 0 {
 		return
 	}
 	for _, m := range gone {
 		delete(s.members, m.id)
-		s.g.room.free(&m.charge)
+		s.g.memoryBudget.free(&m.charge)
 		s.touchMember(m.id)
 	}
 	s.epoch++

@@ -20,8 +20,8 @@ func (c *core) alterShareOffsets(now time.Time, cl Client, req *kmsg.AlterShareG
 	}
 	var s *shareGroup
 	no := c.shareBlocked(req.GroupID)
-	if no == nil && !c.room.fits(cl.Host, more) {
-		no = errNoRoom
+	if no == nil && !c.memoryBudget.fits(cl.Host, more) {
+		no = errBudgetExceeded
 	}
 	if no == nil {
 		s, no = c.idleShares(now, cl, req.GroupID, true)

@@ -86,7 +86,7 @@ type shareRecord struct {
 	gone   bool
 	epoch  int32
 	hash   uint64
-	member *sharer
+	member *shareMember
 	kept   *share.State
 	past   bool // from before a restore
 }
@@ -131,11 +131,11 @@ func (d *consumerReader) share(r *shareRecord) {
 	case shareTargetEpochKey:
 		r.epoch = d.Int32()
 	case shareMemberKey:
-		r.member = &sharer{rack: d.CompactNullableString(), client: Client{ID: d.CompactString(), Host: d.CompactString()}, topics: d.strings()}
+		r.member = &shareMember{rack: d.CompactNullableString(), client: Client{ID: d.CompactString(), Host: d.CompactString()}, topics: d.strings()}
 	case shareTargetKey:
-		r.member = &sharer{target: d.refs()}
+		r.member = &shareMember{target: d.refs()}
 	case shareCurrentKey:
-		r.member = &sharer{epoch: d.Int32(), previous: d.Int32()}
+		r.member = &shareMember{epoch: d.Int32(), previous: d.Int32()}
 		d.Int8() // there is only one state
 		r.member.has = d.refs()
 	}
@@ -161,9 +161,9 @@ func (l loadedShares) put(r *shareRecord) {
 }
 
 // member returns what a record of this kind has about a member.
-func (l loadedShares) member(kind int, id string) sharer {
+func (l loadedShares) member(kind int, id string) shareMember {
 	if r := l[recordKey{kind, id}]; r != nil {
 		return *r.member
 	}
-	return sharer{}
+	return shareMember{}
 }

@@ -51,7 +51,7 @@ func (c *core) takeShare(now time.Time, k share.Key, epoch record.LeaderEpoch, d
 	// The state may be above the end of the log, or this broker of a read replica has yet to learn
 	// what the leader knows of the source. The caller tries again.
 	name, _ := c.cfg.topicName(k.Topic)
-	if log, followed := c.cfg.followed(place{name, k.Partition}); s.past[r] || followed && log.Epoch < epoch {
+	if log, followed := c.cfg.followed(topicPartition{name, k.Partition}); s.past[r] || followed && log.Epoch < epoch {
 		c.tell(func() { done(nil, kerr.CoordinatorLoadInProgress.Code) })
 		return
 	}

@@ -18,7 +18,7 @@ const shareProtocolType = "share"
 type shares struct {
 	epoch       int32 // increases when members, subscriptions or topics change
 	targetEpoch int32 // the epoch of the targets
-	members     map[string]*sharer
+	members     map[string]*shareMember
 	kept        map[ref]*share.State
 	past        map[ref]bool // partitions whose state is from before a restore (lower)
 
@@ -28,8 +28,8 @@ type shares struct {
 	seen uint64
 }
 
-// sharer is a member of a share group.
-type sharer struct {
+// shareMember is a member of a share group.
+type shareMember struct {
 	id     string
 	rack   *string
 	client Client
@@ -39,11 +39,11 @@ type sharer struct {
 	epoch, previous int32
 	has, target     []ref // sorted
 	session         time.Time
-	charge          charge
+	charge          memoryCharge
 }
 
 func newShares() *shares {
-	return &shares{members: map[string]*sharer{}, kept: map[ref]*share.State{}, past: map[ref]bool{}}
+	return &shares{members: map[string]*shareMember{}, kept: map[ref]*share.State{}, past: map[ref]bool{}}
 }
 
 func (s *shares) state() state {
@@ -97,7 +97,7 @@ func (s *shareGroup) retarget() {
 		slices.SortFunc(targets[i], ref.compare)
 		if !slices.Equal(m.target, targets[i]) || m.epoch == 0 {
 			m.target = targets[i]
-			s.g.room.set(&m.charge, m.client.Host, m.bytes())
+			s.g.memoryBudget.set(&m.charge, m.client.Host, m.bytes())
 			s.g.touch(shareTargetKey, m.id)
 		}
 	}

@@ -16,7 +16,7 @@ func (s *streamsGroup) retarget(p *plan) {
 	for i, m := range members {
 		if !m.target.equal(targets[i]) {
 			m.target = targets[i]
-			s.g.room.set(&m.charge, m.client.Host, m.bytes())
+			s.g.memoryBudget.set(&m.charge, m.client.Host, m.bytes())
 			s.g.touch(streamsTargetKey, m.id)
 		}
 	}
@@ -43,11 +43,11 @@ func (t *thread) give(role int, one task) {
 	t.in.has[one] = true
 }
 
-// sharing assigns tasks. It is sticky, like Kafka's only assignor for streams groups: a task stays
-// with its member, else it moves to a member that has a copy of its state, and else to the member
-// with the fewest tasks. Copies are on other processes than the task. There are no warm-up tasks,
-// because the coordinator does not know the progress of their copies.
-type sharing struct {
+// taskAssignor assigns tasks. It is sticky, like Kafka's only assignor for streams groups: a task
+// stays with its member, else it moves to a member that has a copy of its state, and else to the
+// member with the fewest tasks. Copies are on other processes than the task. There are no warm-up
+// tasks, because the coordinator does not know the progress of their copies.
+type taskAssignor struct {
 	threads []*thread
 	had     map[task][]*thread // the members that had a task before, the active one first
 	given   int                // number of tasks that were assigned, or will be in this call
@@ -55,7 +55,7 @@ type sharing struct {
 
 // assignTasks returns a target for each member, in their order.
 func assignTasks(members []*streamsMember, p *plan, t *topology, standbys int) []tasks {
-	s := &sharing{had: map[task][]*thread{}}
+	s := &taskAssignor{had: map[task][]*thread{}}
 	processes := map[string]*process{}
 	for _, m := range members {
 		if processes[m.process] == nil {
@@ -94,7 +94,7 @@ func assignTasks(members []*streamsMember, p *plan, t *topology, standbys int) [
 }
 
 // share assigns each of the tasks to one more thread.
-func (s *sharing) share(role int, all []task) {
+func (s *taskAssignor) share(role int, all []task) {
 	s.given += len(all)
 	each, more := s.given/len(s.threads), s.given%len(s.threads) // this many threads get one more than the others
 	for _, one := range s.threads {
@@ -128,7 +128,7 @@ func (s *sharing) share(role int, all []task) {
 
 // idlest returns the thread with the fewest tasks, from a process that does not have this task; nil
 // if all have it. If there are several, it prefers the process with the fewest tasks.
-func (s *sharing) idlest(t task) (best *thread) {
+func (s *taskAssignor) idlest(t task) (best *thread) {
 	for _, one := range s.threads {
 		if one.in.has[t] {
 			continue

@@ -14,7 +14,7 @@ func TestStreamsRecordsAreKafkas(t *testing.T) {
 	rack := "r"
 	at := func(subtopology string, p, since int32) task { return task{subtopology, p, since} }
 	m := &streamsMember{id: "m", rack: &rack, client: Client{ID: "c", Host: "/h"}, rebalance: time.Minute, topology: 3, process: "p",
-		endpoint: &endpoint{"e", 65535}, tags: []pair{{"k", "v"}}, epoch: 5, previous: 4, state: memberUnrevoked,
+		endpoint: &endpoint{"e", 65535}, tags: []keyValue{{"k", "v"}}, epoch: 5, previous: 4, state: memberUnrevoked,
 		has:      tasks{{at("0", 0, 2), at("0", 1, 5)}, {at("1", 0, 0)}},
 		revoking: tasks{{at("1", 3, 4)}, nil, {at("0", 7, 0)}},
 		target:   tasks{{at("0", 0, 0), at("0", 1, 0), at("1", 2, 0)}, {at("1", 0, 0)}}}

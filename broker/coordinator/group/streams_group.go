@@ -55,7 +55,7 @@ func (s *streamsGroup) live() int                { return 3 * len(s.members) }
 func (s *streamsGroup) renewable(idle bool) bool { return idle }
 func (s *streamsGroup) clear() bool              { return false }
 
-func (s *streamsGroup) charges(fn func(*charge)) {
+func (s *streamsGroup) charges(fn func(*memoryCharge)) {
 	for _, m := range s.members {
 		fn(&m.charge)
 	}

@@ -152,8 +152,8 @@ func (c *core) attendStreams(g *group, now time.Time, cl Client, req *kmsg.Strea
 	if len(s.members) == 0 {
 		more += assignedBytes * int64(p.count(t, 0))
 	}
-	if !c.room.fits(cl.Host, more) {
-		return nil, errNoRoom
+	if !c.memoryBudget.fits(cl.Host, more) {
+		return nil, errBudgetExceeded
 	}
 
 	group := c.toStreams(g, now, cl, req.Group, s) // from here on, s is the state of this group
@@ -287,7 +287,7 @@ func (s *streamsGroup) toClassic(now time.Time) {
 	for _, k := range s.g.protocol.ownKeys() {
 		s.g.touch(k.kind, k.name)
 	}
-	s.g.speak(&classicGroup{s.c, s.g, newClassic(s.g.room)}, "")
+	s.g.speak(&classicGroup{s.c, s.g, newClassic(s.g.memoryBudget)}, "")
 	s.c.persist(s.g, now, func(time.Time, int16) {}) // if the write fails, it is repeated
 }
 
@@ -313,9 +313,9 @@ func (s *streamsGroup) hear(now time.Time, m *streamsMember, cl Client, req *kms
 	if req.ClientTags != nil {
 		next.tags = nil
 		for _, t := range req.ClientTags {
-			next.tags = append(next.tags, pair{t.Key, t.Value})
+			next.tags = append(next.tags, keyValue{t.Key, t.Value})
 		}
-		slices.SortFunc(next.tags, func(a, b pair) int { return strings.Compare(a.key, b.key) })
+		slices.SortFunc(next.tags, func(a, b keyValue) int { return strings.Compare(a.key, b.key) })
 	}
 	_, known := s.members[m.id]
 	if known && next.says(m) {
@@ -329,7 +329,7 @@ func (s *streamsGroup) hear(now time.Time, m *streamsMember, cl Client, req *kms
 		s.members[m.id] = m
 		s.touchMember(m.id)
 	}
-	s.g.room.set(&m.charge, m.client.Host, m.bytes())
+	s.g.memoryBudget.set(&m.charge, m.client.Host, m.bytes())
 	s.g.touch(streamsMemberKey, m.id)
 	return true
 }
@@ -384,7 +384,7 @@ func (s *streamsGroup) fence(now time.Time, gone ...*streamsMember) {
 	}
 	for _, m := range gone {
 		delete(s.members, m.id)
-		s.g.room.free(&m.charge)
+		s.g.memoryBudget.free(&m.charge)
 		s.touchMember(m.id)
 		s.endpoints += int32(flag(m.endpoint != nil))
 	}

@@ -57,7 +57,7 @@ func (c *core) restoreStreams(id string, now time.Time, classic bool, l loadedSt
 			m.epoch, m.previous, m.state, m.has, m.revoking = t.member.epoch, t.member.previous, t.member.state, t.member.has, t.member.revoking
 		}
 		s.members[m.id] = m
-		g.room.set(&m.charge, m.client.Host, m.bytes())
+		g.memoryBudget.set(&m.charge, m.client.Host, m.bytes())
 	}
 	s.settleOwners()
 	for _, m := range s.members {

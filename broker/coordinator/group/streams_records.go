@@ -72,7 +72,7 @@ func appendStreamsEpoch(b []byte, s *streams) []byte {
 	} else {
 		b = kbin.AppendInt32(append(b, 2, 0, 4), s.validated)
 	}
-	settings := appendList(nil, []pair{{standbysSetting, strconv.Itoa(s.standbys)}}, appendPair)
+	settings := appendList(nil, []keyValue{{standbysSetting, strconv.Itoa(s.standbys)}}, appendPair)
 	return append(kbin.AppendUvarint(append(b, 1), uint32(len(settings))), settings...)
 }
 
@@ -84,7 +84,7 @@ func appendList[T any](b []byte, list []T, one func([]byte, T) []byte) []byte {
 	return b
 }
 
-func appendPair(b []byte, p pair) []byte {
+func appendPair(b []byte, p keyValue) []byte {
 	return append(kbin.AppendCompactString(kbin.AppendCompactString(b, p.key), p.value), 0)
 }
 
@@ -143,7 +143,7 @@ func appendSubtopology(b []byte, s subtopology) []byte {
 
 func appendTopicInfo(b []byte, t kmsg.TopicInfo) []byte {
 	b = kbin.AppendInt16(kbin.AppendInt32(kbin.AppendCompactString(b, t.Topic), t.NumPartitions), t.ReplicationFactor)
-	b = appendList(b, t.Configs, func(b []byte, c kmsg.TopicInfoConfig) []byte { return appendPair(b, pair{c.Key, c.Value}) })
+	b = appendList(b, t.Configs, func(b []byte, c kmsg.TopicInfoConfig) []byte { return appendPair(b, keyValue{c.Key, c.Value}) })
 	return append(b, 0)
 }
 
@@ -220,8 +220,8 @@ func readList[T any](d *consumerReader, one func(*consumerReader) T) (out []T) {
 	return out
 }
 
-func (d *consumerReader) pair() pair {
-	p := pair{d.CompactString(), d.CompactString()}
+func (d *consumerReader) pair() keyValue {
+	p := keyValue{d.CompactString(), d.CompactString()}
 	d.tags(nil)
 	return p
 }

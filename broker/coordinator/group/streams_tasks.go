@@ -127,7 +127,7 @@ type streamsMember struct {
 	topology  int32 // the epoch of the topology that it has
 	process   string
 	endpoint  *endpoint
-	tags      []pair // sorted
+	tags      []keyValue // sorted
 
 	// As in consumer: the epoch that it must send next, and the one that it may still send.
 	epoch, previous int32
@@ -137,7 +137,7 @@ type streamsMember struct {
 	target          tasks
 
 	deadlines
-	charge charge
+	charge memoryCharge
 }
 
 // endpoint is the address at which a member's process answers interactive queries.
@@ -146,8 +146,8 @@ type endpoint struct {
 	port uint16
 }
 
-// pair is a setting or a tag.
-type pair struct{ key, value string }
+// keyValue is a setting or a tag.
+type keyValue struct{ key, value string }
 
 func (m *streamsMember) settled(epoch int32) bool { return m.state == memberStable && m.epoch == epoch }
 

@@ -135,7 +135,7 @@ func (s *classicGroup) assign(now time.Time, given []kmsg.SyncGroupRequestGroupA
 		s.g.enter(stable, now)
 		for _, m := range s.members {
 			m.assignment = assignments[m.id]
-			s.g.room.set(&m.charge, m.client.Host, m.bytes())
+			s.g.memoryBudget.set(&m.charge, m.client.Host, m.bytes())
 			if w := m.sync; w != nil {
 				m.sync = nil
 				s.alive(m, now)

@@ -45,7 +45,7 @@ func (c *Coordinator) OffsetsIn(partition int32, topic string) (TopicOffsets, er
 
 // AddTo adds the offsets of all groups in a topic to found. complete is false if some did not fit
 // into the memory.
-func (f *Foreign) AddTo(found TopicOffsets, topic string) (complete bool) {
+func (f *ForeignOffsets) AddTo(found TopicOffsets, topic string) (complete bool) {
 	f.mu.Lock()
 	groups := slices.Sorted(maps.Keys(f.groups))
 	f.mu.Unlock()

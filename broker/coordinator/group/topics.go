@@ -66,7 +66,7 @@ func (c *Config) refs(topics []kmsg.ConsumerMemberMetadataOwnedPartition) (out [
 // The answer has no leader epoch from before the loss. Some clients (Sarama is one) commit the
 // epoch that they fetched when they started, however far they have read since; with an old one all
 // their commits would be lowered.
-func (c *Config) withinLog(at place, o offset) offset {
+func (c *Config) withinLog(at topicPartition, o offset) offset {
 	if end, lost := c.LostFrom(at.topic, at.partition, record.LeaderEpoch(o.epoch)); lost {
 		o.offset, o.epoch = min(o.offset, int64(end)), -1
 	}

@@ -47,7 +47,7 @@ func (t *txnWrite) builder() (b record.Builder, guard logio.Guard) {
 func (o offset) newer(than offset) bool { return o.at > than.at }
 
 // unsettle changes the number of open transactional offsets for a partition.
-func (g *group) unsettle(p place, by int) {
+func (g *group) unsettle(p topicPartition, by int) {
 	if g.unstable[p] += by; g.unstable[p] <= 0 {
 		delete(g.unstable, p)
 	}
@@ -85,22 +85,22 @@ func (c *core) commitOpen(now time.Time, cl Client, req *kmsg.TxnOffsetCommitReq
 	g := c.groupOf(req.Group, cl.Host, now)
 	records := make([]kv, len(offsets))
 	for i, o := range offsets {
-		records[i] = offsetRecord(g.id, o.place, o.offset)
+		records[i] = offsetRecord(g.id, o.topicPartition, o.offset)
 		// Unstable from now on, not from the commit of the record: the marker may follow right behind the
 		// record, before this core learns of either.
-		g.unsettle(o.place, 1)
+		g.unsettle(o.topicPartition, 1)
 	}
 	var w *write
 	w = c.write(g, now, records, func(_ time.Time, code int16) {
 		g.storage.set(&g.stored, cl.Host, g.stored.bytes) // as in commit
 		for i, o := range offsets {
 			if code != 0 {
-				g.unsettle(o.place, -1)
+				g.unsettle(o.topicPartition, -1)
 				continue
 			}
 			// settleOffsets reduces the count when the marker comes.
 			o.offset.at = w.base + record.Offset(i)
-			c.open.add(req.ProducerID, openOffset{g, o.place, o.offset, cl.Host})
+			c.open.add(req.ProducerID, openOffset{g, o.topicPartition, o.offset, cl.Host})
 		}
 		if setCodes(checked, commitCode(code)); code != 0 {
 			c.dropUnused(g)
@@ -194,23 +194,23 @@ func (c *core) settleOffsets(producer int64, commit bool) {
 		commit = commit || c.cfg.Fault.CountAborted
 		// A plain commit may have come after the transactional one. As in a load, the newer record counts,
 		// not the later marker.
-		if have, ok := o.g.offsets[o.place]; commit && (!ok || !have.newer(o.offset)) {
-			o.g.keep(o.place, o.offset)
+		if have, ok := o.g.offsets[o.topicPartition]; commit && (!ok || !have.newer(o.offset)) {
+			o.g.keep(o.topicPartition, o.offset)
 		}
 		c.dropUnused(o.g)
 	}
 }
 
 // restoreOpen restores the open transactions from a loaded log.
-func (c *core) restoreOpen(now time.Time, open map[int64][]decoded) {
+func (c *core) restoreOpen(now time.Time, open map[int64][]decodedRecord) {
 	for _, producer := range slices.Sorted(maps.Keys(open)) {
 		for _, d := range open[producer] {
 			if d.offset == nil {
 				continue
 			}
 			g := c.groupOf(d.group, "", now)
-			g.unsettle(d.place, 1)
-			c.open.add(producer, openOffset{g, d.place, *d.offset, ""})
+			g.unsettle(d.topicPartition, 1)
+			c.open.add(producer, openOffset{g, d.topicPartition, *d.offset, ""})
 		}
 	}
 }
@@ -256,7 +256,7 @@ func (c *core) markUnstable(req *kmsg.OffsetFetchRequest, a *kmsg.OffsetFetchRes
 		}
 		for j := range t.Partitions {
 			p := &t.Partitions[j]
-			if p.ErrorCode == 0 && g.unstable[place{name, p.Partition}] > 0 {
+			if p.ErrorCode == 0 && g.unstable[topicPartition{name, p.Partition}] > 0 {
 				p.Offset, p.LeaderEpoch, p.Metadata, p.ErrorCode = -1, -1, kmsg.StringPtr(""), kerr.UnstableOffsetCommit.Code
 			}
 		}

@@ -53,8 +53,8 @@ func check(acks []Acknowledgement, renew bool) error {
 	return nil
 }
 
-// said is an acknowledgement of the records from first to before next.
-type said struct {
+// ackRange is an acknowledgement of the records from first to before next.
+type ackRange struct {
 	first, next record.Offset
 	what        int8
 }
@@ -66,10 +66,10 @@ const runsMax = 100_000
 var errRuns = fmt.Errorf("%w: too many separate ranges of records, at most %d are allowed", ErrRequest, runsMax)
 
 // pieces divides acknowledgements into ranges of records with the same type.
-func pieces(acks []Acknowledgement) (out []said, err error) {
+func pieces(acks []Acknowledgement) (out []ackRange, err error) {
 	for _, a := range acks {
 		if len(a.Types) == 1 {
-			out = append(out, said{a.First, a.Last + 1, a.Types[0]})
+			out = append(out, ackRange{a.First, a.Last + 1, a.Types[0]})
 			continue
 		}
 		for i, what := range a.Types {
@@ -80,7 +80,7 @@ func pieces(acks []Acknowledgement) (out []said, err error) {
 			if n := len(out); i > 0 && out[n-1].what == what {
 				out[n-1].next = at + 1
 			} else {
-				out = append(out, said{at, at + 1, what})
+				out = append(out, ackRange{at, at + 1, what})
 			}
 		}
 	}

@@ -7,8 +7,8 @@ import (
 	"tidewater/internal/record"
 )
 
-// Want is a member's request for records.
-type Want struct {
+// AcquireRequest is a member's request for records.
+type AcquireRequest struct {
 	Member string
 	// Records is the largest number of records. Without Exact, the answer may go on to the end of the
 	// record batch that has the last one.
@@ -20,8 +20,9 @@ type Want struct {
 	MinOne    bool // return the first record batch whatever its size is
 }
 
-// Given is a range of records that a member has acquired. All have the same number of deliveries.
-type Given struct {
+// AcquiredRange is a range of records that a member has acquired. All have the same number of
+// deliveries.
+type AcquiredRange struct {
 	First, Last record.Offset // both inclusive
 	Count       int16
 }
@@ -38,7 +39,7 @@ type limits struct {
 // acquire gives a member the available records in the batches that were read from an offset on.
 // There is nothing to deliver in gaps between batches, in control batches and in aborted
 // transactions.
-func (w *window) acquire(now time.Time, l limits, want Want, from record.Offset, read logio.ReadResult) []Given {
+func (w *window) acquire(now time.Time, l limits, want AcquireRequest, from record.Offset, read logio.ReadResult) []AcquiredRange {
 	a := acquisition{window: w, want: want, limits: l, until: now.Add(l.lock), room: l.inFlight - w.inFlight()}
 	at := from
 	for b, err := range record.Batches(read.Batches...) {
@@ -71,11 +72,11 @@ func aborted(all []logio.AbortedTxn, b record.Batch) bool {
 
 type acquisition struct {
 	*window
-	want Want
+	want AcquireRequest
 	limits
 	until time.Time
 	room  int // for records that are not in the window yet
-	given []Given
+	given []AcquiredRange
 	taken int
 	alone bool // nothing else may be in this answer
 }
@@ -155,7 +156,7 @@ func (a *acquisition) give(first, next record.Offset, count int16) {
 			return
 		}
 	}
-	a.given = append(a.given, Given{first, next - 1, count + 1})
+	a.given = append(a.given, AcquiredRange{first, next - 1, count + 1})
 }
 
 // release makes records available again, or archives those that were delivered too often.

@@ -15,7 +15,7 @@
 //     accepted, rejected or delivered too often, or if the log has nothing to deliver at its
 //     offset.
 //   - In a group with a dead-letter topic, a record that has failed is done only after its dead
-//     letter is written (letters.go). Until then it counts as in flight.
+//     letter is written (dead_letters.go). Until then it counts as in flight.
 //   - An acknowledgement is answered after it is committed. The coordinator refuses the State of a
 //     leader that was replaced, so that leader answers with errors.
 //   - The offset where a group begins is committed before its first record is delivered.

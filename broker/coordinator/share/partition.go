@@ -63,7 +63,7 @@ func (p *Partition) live() error {
 
 // Fetch returns available records for a member, with their batches. It does not wait for records;
 // see Listen.
-func (p *Partition) Fetch(ctx context.Context, want Want) (given []Given, batches []byte, err error) {
+func (p *Partition) Fetch(ctx context.Context, want AcquireRequest) (given []AcquiredRange, batches []byte, err error) {
 	g := p.s.group(p.key.Group)
 	o, err := p.log.Offsets()
 	if err != nil {
@@ -126,7 +126,7 @@ func (p *Partition) end() {
 }
 
 // pick copies the batches that have records for the member.
-func pick(given []Given, read logio.ReadResult) (out []byte) {
+func pick(given []AcquiredRange, read logio.ReadResult) (out []byte) {
 	for b, err := range record.Batches(read.Batches...) {
 		if err != nil {
 			break // a log returns whole batches

@@ -29,7 +29,7 @@ func (s *Shares) dispensable(newcomer Member, client string, adds int) (Member, 
 		weigh, more = func(e *session) int { return len(e.parts) }, adds
 	}
 	of := map[string]int{} // by client
-	var idle, oldest choice
+	var idle, oldest evictionCandidate
 	for m, e := range s.sessions { // compared with the best so far; no two are equal
 		of[e.owner.Client] += weigh(e)
 		if m != newcomer && now.Sub(e.heard) > e.keep {
@@ -54,13 +54,13 @@ func (s *Shares) dispensable(newcomer Member, client string, adds int) (Member, 
 	return oldest.m, true
 }
 
-// choice selects the session whose member was silent for the longest time.
-type choice struct {
+// evictionCandidate selects the session whose member was silent for the longest time.
+type evictionCandidate struct {
 	m Member
 	e *session
 }
 
-func (c *choice) take(m Member, e *session) {
+func (c *evictionCandidate) take(m Member, e *session) {
 	if c.e == nil || e.heard.Before(c.e.heard) || e.heard.Equal(c.e.heard) && strings.Compare(m.Group+"\x00"+m.ID, c.m.Group+"\x00"+c.m.ID) < 0 {
 		c.m, c.e = m, e
 	}

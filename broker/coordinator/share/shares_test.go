@@ -121,9 +121,9 @@ func openShare(t *testing.T, s *Shares, m *memory) *Partition {
 	return p
 }
 
-func fetchAs(t *testing.T, p *Partition, member string, records int) []Given {
+func fetchAs(t *testing.T, p *Partition, member string, records int) []AcquiredRange {
 	t.Helper()
-	given, batches, err := p.Fetch(t.Context(), Want{Member: member, Records: records, Exact: true, BatchSize: 100, BytesMax: 1 << 20, MinOne: true})
+	given, batches, err := p.Fetch(t.Context(), AcquireRequest{Member: member, Records: records, Exact: true, BatchSize: 100, BytesMax: 1 << 20, MinOne: true})
 	if err != nil || (len(batches) > 0) != (len(given) > 0) {
 		t.Fatalf("%v, %d bytes of batches for %v", err, len(batches), given)
 	}
@@ -146,7 +146,7 @@ func TestRetentionPassesARead(t *testing.T) {
 	if len(wake) == 0 {
 		t.Error("the member is not told to look again")
 	}
-	if got := fetchAs(t, p, "a", 10); len(got) != 1 || got[0] != (Given{5, 9, 1}) {
+	if got := fetchAs(t, p, "a", 10); len(got) != 1 || got[0] != (AcquiredRange{5, 9, 1}) {
 		t.Errorf("given %v of what is left", got)
 	}
 }
@@ -157,7 +157,7 @@ func TestAnotherLeaderGoesOn(t *testing.T) {
 	m, leader := newMemory(Reset{Earliest: true})
 	m.append(t, 10)
 	first := openShare(t, leader(), m)
-	if got := fetchAs(t, first, "a", 6); len(got) != 1 || got[0] != (Given{0, 5, 1}) {
+	if got := fetchAs(t, first, "a", 6); len(got) != 1 || got[0] != (AcquiredRange{0, 5, 1}) {
 		t.Fatalf("given %v", got)
 	}
 	if err := first.Acknowledge(t.Context(), "a", []Acknowledgement{{0, 1, []int8{Accept}}, {3, 3, []int8{Accept}}, {4, 4, []int8{Release}}},
@@ -166,7 +166,7 @@ func TestAnotherLeaderGoesOn(t *testing.T) {
 	}
 	m.offsets.Epoch = 2
 	second := openShare(t, leader(), m)
-	want := []Given{{2, 2, 1}, {4, 4, 2}, {5, 9, 1}}
+	want := []AcquiredRange{{2, 2, 1}, {4, 4, 2}, {5, 9, 1}}
 	if got := fetchAs(t, second, "b", 100); len(got) != 3 || got[0] != want[0] || got[1] != want[1] || got[2] != want[2] {
 		t.Errorf("given %v, want %v", got, want)
 	}
@@ -182,7 +182,7 @@ func TestBeginningIsKept(t *testing.T) {
 	m.append(t, 5)
 	openShare(t, leader(), m)
 	m.append(t, 5)
-	if got := fetchAs(t, openShare(t, leader(), m), "a", 100); len(got) != 1 || got[0] != (Given{5, 9, 1}) {
+	if got := fetchAs(t, openShare(t, leader(), m), "a", 100); len(got) != 1 || got[0] != (AcquiredRange{5, 9, 1}) {
 		t.Errorf("given %v", got)
 	}
 }
@@ -242,7 +242,7 @@ func TestLocksEnd(t *testing.T) {
 		if waited := time.Since(began); waited != 10*time.Second {
 			t.Errorf("the lock ended after %v more", waited)
 		}
-		if got := fetchAs(t, p, "b", 5); len(got) != 1 || got[0] != (Given{0, 0, 2}) {
+		if got := fetchAs(t, p, "b", 5); len(got) != 1 || got[0] != (AcquiredRange{0, 0, 2}) {
 			t.Errorf("b is given %v", got)
 		}
 		if err := p.Acknowledge(t.Context(), "a", []Acknowledgement{{0, 0, []int8{Accept}}}, false); !errors.Is(err, ErrRecordState) {
@@ -358,7 +358,7 @@ func TestSessions(t *testing.T) {
 		t.Errorf("b is given %v", got)
 	}
 	s.LeaveAll(a)
-	if got := fetchAs(t, openShare(t, s, m), "b", 5); len(got) != 1 || got[0] != (Given{0, 4, 1}) {
+	if got := fetchAs(t, openShare(t, s, m), "b", 5); len(got) != 1 || got[0] != (AcquiredRange{0, 4, 1}) {
 		t.Errorf("b is given %v", got)
 	}
 	enter(a, 2, ErrNoSession, 0)

@@ -117,7 +117,7 @@ func acquireSome(t *testing.T, rnd *rand.Rand, w *window, told *truth, l limits,
 		read.Batches = append(read.Batches, batch(t, next, n))
 		next += record.Offset(n)
 	}
-	want := Want{Member: member, Records: 1 + rnd.IntN(10), Exact: rnd.IntN(2) == 0, BatchSize: 1 + rnd.IntN(5)}
+	want := AcquireRequest{Member: member, Records: 1 + rnd.IntN(10), Exact: rnd.IntN(2) == 0, BatchSize: 1 + rnd.IntN(5)}
 	given := w.acquire(now, l, want, from, read)
 	for o := told.end; o < w.end; o++ {
 		told.states[o] = recordState{}
@@ -251,8 +251,9 @@ func TestNothingToDeliver(t *testing.T) {
 	read := logio.ReadResult{Batches: [][]byte{batch(t, 2, 2), txn(4, 1), txn(5, 2), record.NewHole(6, 8, 1), batch(t, 8, 1)},
 		Aborted: []logio.AbortedTxn{{ProducerID: 1, FirstOffset: 4, LastOffset: 7}}}
 	var w window
-	given := w.acquire(time.UnixMilli(0), limits{lock: time.Second, deliveries: 5, inFlight: 100}, Want{Member: "m", Records: 100, BatchSize: 1}, 0, read)
-	want := []Given{{2, 3, 1}, {5, 5, 1}, {8, 8, 1}}
+	given := w.acquire(time.UnixMilli(0), limits{lock: time.Second, deliveries: 5, inFlight: 100},
+		AcquireRequest{Member: "m", Records: 100, BatchSize: 1}, 0, read)
+	want := []AcquiredRange{{2, 3, 1}, {5, 5, 1}, {8, 8, 1}}
 	if len(given) != len(want) || given[0] != want[0] || given[1] != want[1] || given[2] != want[2] {
 		t.Errorf("given %+v, want %+v", given, want)
 	}
@@ -268,7 +269,7 @@ func TestSuspectsAreIsolated(t *testing.T) {
 	read := logio.ReadResult{Batches: [][]byte{batch(t, 0, 8)}}
 	var w window
 	for n, want := range []int{8, 8, 8, 4, 1} {
-		given := w.acquire(time.UnixMilli(0), l, Want{Member: "m", Records: 8, BatchSize: 100}, 0, read)
+		given := w.acquire(time.UnixMilli(0), l, AcquireRequest{Member: "m", Records: 8, BatchSize: 100}, 0, read)
 		if len(given) != 1 || given[0].Last != record.Offset(want-1) || int(given[0].Count) != n+1 {
 			t.Fatalf("delivery %d gives %+v, want %d records", n+1, given, want)
 		}

@@ -31,10 +31,10 @@ func (c *Coordinator) addPartitions(now time.Time, req *kmsg.AddPartitionsToTxnR
 	r := req.ResponseKind().(*kmsg.AddPartitionsToTxnResponse)
 	if req.Version < addBatchMin {
 		// All partitions are added, or none: the answer has the same code for each.
-		var places []Place
+		var places []TopicPartition
 		for _, t := range req.Topics {
 			for _, p := range t.Partitions {
-				places = append(places, Place{t.Topic, p})
+				places = append(places, TopicPartition{t.Topic, p})
 			}
 		}
 		c.With(req.TransactionalID, func(k *core) {
@@ -69,10 +69,10 @@ func (c *Coordinator) addPartitions(now time.Time, req *kmsg.AddPartitionsToTxnR
 // addOne verifies or adds the partitions of one transaction. done also gets the start time of the
 // transaction.
 func (c *Coordinator) addOne(now time.Time, a *kmsg.AddPartitionsToTxnRequestTransaction, done func([]kmsg.AddPartitionsToTxnResponseTransactionTopic, int64)) {
-	var places []Place
+	var places []TopicPartition
 	for _, t := range a.Topics {
 		for _, p := range t.Partitions {
-			places = append(places, Place{t.Topic, p})
+			places = append(places, TopicPartition{t.Topic, p})
 		}
 	}
 	if !a.VerifyOnly {
@@ -104,7 +104,7 @@ func (c *Coordinator) addOne(now time.Time, a *kmsg.AddPartitionsToTxnRequestTra
 }
 
 // addAnswer groups codes by topic. The places of one topic must follow each other.
-func addAnswer(places []Place, code func(i int) int16) []kmsg.AddPartitionsToTxnResponseTopic {
+func addAnswer(places []TopicPartition, code func(i int) int16) []kmsg.AddPartitionsToTxnResponseTopic {
 	var out []kmsg.AddPartitionsToTxnResponseTopic
 	for i, p := range places {
 		if n := len(out); n == 0 || out[n-1].Topic != p.Topic {
@@ -117,7 +117,7 @@ func addAnswer(places []Place, code func(i int) int16) []kmsg.AddPartitionsToTxn
 }
 
 // addBatchAnswer is addAnswer for the versions that brokers send.
-func addBatchAnswer(places []Place, code func(i int) int16) []kmsg.AddPartitionsToTxnResponseTransactionTopic {
+func addBatchAnswer(places []TopicPartition, code func(i int) int16) []kmsg.AddPartitionsToTxnResponseTransactionTopic {
 	var out []kmsg.AddPartitionsToTxnResponseTransactionTopic
 	for _, t := range addAnswer(places, code) {
 		topic := kmsg.AddPartitionsToTxnResponseTransactionTopic{Topic: t.Topic}
@@ -142,7 +142,7 @@ func (c *Coordinator) addOffsets(now time.Time, req *kmsg.AddOffsetsToTxnRequest
 	// The producer writes its consumer group's offsets as records of this partition (TxnOffsetCommit).
 	// So the partition gets a marker like any other, and the offsets count only if that is a commit.
 	c.With(req.TransactionalID, func(k *core) {
-		k.add(now, req.TransactionalID, req.ProducerID, req.ProducerEpoch, transactionsV0, []Place{place}, func(code int16, _ int64) {
+		k.add(now, req.TransactionalID, req.ProducerID, req.ProducerEpoch, transactionsV0, []TopicPartition{place}, func(code int16, _ int64) {
 			r.ErrorCode = olderCode(code, req.Version < addFencedMin)
 			done(r)
 		})

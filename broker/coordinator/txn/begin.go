@@ -77,7 +77,7 @@ func (c *core) initProducer(now time.Time, from fair.Client, req *kmsg.InitProdu
 	}
 	if t == nil {
 		// An epoch below 0 marks an id without a record. change removes the id if its first record fails.
-		t = &transaction{id: id, from: from, facts: facts{producer: -1, epoch: -1, previous: -1, next: -1, started: -1}, asked: nobody}
+		t = &transaction{id: id, from: from, stateRecord: stateRecord{producer: -1, epoch: -1, previous: -1, next: -1, started: -1}, asked: nobody}
 		c.insert(t)
 	}
 	c.attribute(t, from)
@@ -126,8 +126,8 @@ func (c *core) initProducer(now time.Time, from fair.Client, req *kmsg.InitProdu
 // sender that names its identity (KIP-360) must be the current producer, or repeat the request that
 // made it the current one. While a transaction is open, only the code counts: the caller aborts the
 // transaction first.
-func (t *transaction) nextProducer(req *kmsg.InitProducerIDRequest, fresh int64) (facts, int16) {
-	next := t.facts
+func (t *transaction) nextProducer(req *kmsg.InitProducerIDRequest, fresh int64) (stateRecord, int16) {
+	next := t.stateRecord
 	next.state, next.places, next.started = empty, nil, -1
 	who := identity{req.ProducerID, req.ProducerEpoch}
 	other := namesProducer(req) && t.epoch >= 0 && who != t.identity()
@@ -169,7 +169,7 @@ func namesProducer(req *kmsg.InitProducerIDRequest) bool {
 // It answers after the record with the partitions is committed. Only then may their leaders append
 // batches: the coordinator sends markers to the recorded partitions only, so a batch elsewhere
 // would stay open forever.
-func (c *core) add(now time.Time, id string, producer int64, epoch int16, version int16, places []Place, done func(code int16, began int64)) {
+func (c *core) add(now time.Time, id string, producer int64, epoch int16, version int16, places []TopicPartition, done func(code int16, began int64)) {
 	t := c.txns[id]
 	code := c.blocked(id)
 	if code == 0 {
@@ -186,7 +186,7 @@ func (c *core) add(now time.Time, id string, producer int64, epoch int16, versio
 		c.answer(func() { done(code, 0) })
 		return
 	}
-	next := t.facts
+	next := t.stateRecord
 	all, grown := next.with(places)
 	if t.state == ongoing && !grown {
 		// The committed record has all of them already.
@@ -211,7 +211,7 @@ func (c *core) add(now time.Time, id string, producer int64, epoch int16, versio
 // start time of the transaction. The partition's leader asks before it appends the first batch of a
 // client that adds its partitions itself. A client that forgot to, or a late batch of an ended
 // transaction, is refused.
-func (c *core) verify(id string, producer int64, epoch int16, places []Place) (codes []int16, began int64) {
+func (c *core) verify(id string, producer int64, epoch int16, places []TopicPartition) (codes []int16, began int64) {
 	t := c.txns[id]
 	code := c.blocked(id)
 	if code == 0 {

@@ -31,7 +31,7 @@ type commit struct {
 	began    int64 // facts.started
 	decided  int64 // in ms since the Unix epoch
 	aborted  int64 // facts.aborted
-	places   []Place
+	places   []TopicPartition
 }
 
 const (
@@ -49,7 +49,7 @@ const (
 type commitLists struct{ bytes, max int64 }
 
 // follow calls f.follow. before, the id's record before, is not used any more.
-func (l *commitLists) follow(f, before *facts) {
+func (l *commitLists) follow(f, before *stateRecord) {
 	l.drop(before)
 	f.follow(before)
 	if l.bytes += f.commitsSize(); l.bytes > l.max {
@@ -59,7 +59,7 @@ func (l *commitLists) follow(f, before *facts) {
 }
 
 // drop subtracts the list of a record that is not used any more, if there is one.
-func (l *commitLists) drop(f *facts) {
+func (l *commitLists) drop(f *stateRecord) {
 	if f != nil {
 		l.bytes -= f.commitsSize()
 	}
@@ -67,7 +67,7 @@ func (l *commitLists) drop(f *facts) {
 
 // follow completes facts that were decoded from a record: it adds what the id's record before says.
 // before is nil for the first one.
-func (f *facts) follow(before *facts) {
+func (f *stateRecord) follow(before *stateRecord) {
 	switch {
 	case f.commits != nil: // the record has the list
 	case before != nil:
@@ -82,7 +82,7 @@ func (f *facts) follow(before *facts) {
 
 // noteAbort sets f.aborted. If the end of a transaction raises the epoch, none is aborted in the
 // new one.
-func (f *facts) noteAbort(before *facts) {
+func (f *stateRecord) noteAbort(before *stateRecord) {
 	switch {
 	case f.identity() != before.identity():
 		f.aborted = 0
@@ -94,7 +94,7 @@ func (f *facts) noteAbort(before *facts) {
 }
 
 // remember adds the transaction that these facts commit, if any.
-func (f *facts) remember() {
+func (f *stateRecord) remember() {
 	if f.state != prepareCommit || len(f.places) == 0 {
 		return
 	}
@@ -122,7 +122,7 @@ func (f *facts) remember() {
 }
 
 // forgetCommits removes the list to free its memory.
-func (f *facts) forgetCommits() {
+func (f *stateRecord) forgetCommits() {
 	for i := range f.commits {
 		f.forgotten = max(f.forgotten, f.commits[i].decided)
 	}
@@ -130,15 +130,15 @@ func (f *facts) forgetCommits() {
 }
 
 // without returns the partitions that others lacks. Both lists are sorted and stay as they are.
-func without(places, others []Place) []Place {
-	has := func(p Place) bool {
+func without(places, others []TopicPartition) []TopicPartition {
+	has := func(p TopicPartition) bool {
 		_, found := slices.BinarySearchFunc(others, p, comparePlaces)
 		return found
 	}
 	if !slices.ContainsFunc(places, has) {
 		return places
 	}
-	var left []Place
+	var left []TopicPartition
 	for _, p := range places {
 		if !has(p) {
 			left = append(left, p)
@@ -148,7 +148,7 @@ func without(places, others []Place) []Place {
 }
 
 // commitsSize is about the memory of the list.
-func (f *facts) commitsSize() (n int64) {
+func (f *stateRecord) commitsSize() (n int64) {
 	for i := range f.commits {
 		n += commitBytes + commitPlaceBytes*int64(len(f.commits[i].places))
 	}
@@ -160,7 +160,7 @@ func (f *facts) commitsSize() (n int64) {
 //	forgotten, aborted { producer, epoch, began, decided, aborted, length of the partitions, partitions (encodePlaces) }
 //
 // All numbers are uvarints. The newest commit comes first.
-func (f *facts) encodeCommits() []byte {
+func (f *stateRecord) encodeCommits() []byte {
 	var list []byte
 	forgotten := f.forgotten
 	for i, full := len(f.commits)-1, false; i >= 0 && !full; i-- {
@@ -180,7 +180,7 @@ func (f *facts) encodeCommits() []byte {
 
 // decodeCommits decodes what encodeCommits has encoded. A list that cannot be decoded counts as
 // forgotten: the coordinator does not need it.
-func (f *facts) decodeCommits(value []byte) {
+func (f *stateRecord) decodeCommits(value []byte) {
 	r := wire.NewReader(value)
 	f.forgotten, f.aborted, f.commits = int64(r.Uvarint()), int64(r.Uvarint()), []commit{}
 	for places := 0; r.Len() > 0 && r.Err() == nil; {

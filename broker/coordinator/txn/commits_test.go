@@ -25,9 +25,9 @@ func (w *world) commit(id string, producer int64, in ...kmsg.AddPartitionsToTxnR
 
 // restore returns what a restore reports if orders-0 has all transactions of a producer, and
 // orders-1 none.
-func (w *world) restore(producer int64) (cut []Cut) {
-	whole, empty := Place{"orders", 0}, Place{"orders", 1}
-	p := NewPast(map[Place]Log{
+func (w *world) restore(producer int64) (cut []TruncatedWrite) {
+	whole, empty := TopicPartition{"orders", 0}, TopicPartition{"orders", 1}
+	p := NewRestoreResolver(map[TopicPartition]Log{
 		whole: {End: 50, Producers: []logio.ProducerState{{ID: producer, TxnStart: -1, Ended: w.began}}},
 		empty: {End: 7},
 	}, w.now.UnixMilli())
@@ -69,7 +69,7 @@ func TestPartitionsOfRemovedDecisionsAreReported(t *testing.T) {
 		if w.log.Start <= first {
 			t.Fatalf("the log still begins at %d, and the decision is before %d", w.log.Start, first)
 		}
-		if cut := w.restore(w.ids); !slices.Equal(cut, []Cut{{Place{"orders", 1}, w.ids, 7, 7}}) {
+		if cut := w.restore(w.ids); !slices.Equal(cut, []TruncatedWrite{{TopicPartition{"orders", 1}, w.ids, 7, 7}}) {
 			t.Errorf("the restore reports %+v", cut)
 		}
 	}
@@ -78,18 +78,18 @@ func TestPartitionsOfRemovedDecisionsAreReported(t *testing.T) {
 // Shows that the list of commits stays small whatever a producer does, comes back from its record,
 // and says up to when it lacks commits.
 func TestCommitsAreBounded(t *testing.T) {
-	f := facts{state: prepareCommit, producer: 7, forgotten: 5}
+	f := stateRecord{state: prepareCommit, producer: 7, forgotten: 5}
 	for n := range int64(400) {
 		f.started, f.updated, f.places = 1000+n, 2000+n, nil
 		for p := range int32(100) {
-			f.places = append(f.places, Place{fmt.Sprintf("a topic with a long name %03d", n), p * 2})
+			f.places = append(f.places, TopicPartition{fmt.Sprintf("a topic with a long name %03d", n), p * 2})
 		}
 		f.remember()
 	}
 	if n := len(f.commits); n != commitPlacesMax/100 || f.forgotten != 2000+400-int64(n)-1 {
 		t.Errorf("%d commits are left, others were forgotten up to %d", n, f.forgotten)
 	}
-	var again facts
+	var again stateRecord
 	list := f.encodeCommits()
 	again.decodeCommits(list)
 	if len(list) > commitsBytesMax*11/10 || fmt.Sprint(again.commits) != fmt.Sprint(f.commits) || again.forgotten != f.forgotten {
@@ -107,13 +107,13 @@ func TestCommitsAreBounded(t *testing.T) {
 	}
 	for n := range int32(2 * commitsMax) { // each transaction writes to another partition
 		f.updated++
-		f.places = []Place{{"a", n}}
+		f.places = []TopicPartition{{"a", n}}
 		f.remember()
 	}
 	if n := len(f.commits); n != commitsMax || f.forgotten != f.updated-commitsMax {
 		t.Errorf("%d commits of one partition each are left, others were forgotten up to %d, want %d", n, f.forgotten, f.updated-commitsMax)
 	}
-	f.started, f.updated, f.places = 9000, f.updated+reportedMs+1, []Place{{"b", 0}}
+	f.started, f.updated, f.places = 9000, f.updated+reportedMs+1, []TopicPartition{{"b", 0}}
 	if f.remember(); len(f.commits) != 1 {
 		t.Errorf("%d commits are left after an hour", len(f.commits)-1)
 	}
@@ -124,19 +124,19 @@ func TestCommitsAreBounded(t *testing.T) {
 func TestRemovedRecordsWithoutCommitsAreForgotten(t *testing.T) {
 	for _, c := range []struct {
 		name string
-		facts
+		stateRecord
 		forgotten int64
 	}{
-		{"a new id", facts{state: empty, previous: -1, updated: 9}, 0},
-		{"its record was written again", facts{state: completeCommit, previous: -1, updated: 9}, 9},
-		{"another epoch", facts{state: empty, epoch: 1, previous: -1, updated: 9}, 9},
-		{"another producer", facts{state: empty, previous: 6, updated: 9}, 9},
+		{"a new id", stateRecord{state: empty, previous: -1, updated: 9}, 0},
+		{"its record was written again", stateRecord{state: completeCommit, previous: -1, updated: 9}, 9},
+		{"another epoch", stateRecord{state: empty, epoch: 1, previous: -1, updated: 9}, 9},
+		{"another producer", stateRecord{state: empty, previous: 6, updated: 9}, 9},
 	} {
 		l := loader{lists: commitLists{max: 1 << 20}}
-		if err := l.put(encodeKey("t"), encodeValue(&c.facts), false); err != nil {
+		if err := l.put(encodeKey("t"), encodeValue(&c.stateRecord), false); err != nil {
 			t.Fatal(err)
 		}
-		next := c.facts
+		next := c.stateRecord
 		next.updated = 10
 		if err := l.put(encodeKey("t"), encodeValue(&next), false); err != nil {
 			t.Fatal(err)
@@ -144,13 +144,13 @@ func TestRemovedRecordsWithoutCommitsAreForgotten(t *testing.T) {
 		if f := l.byID["t"]; f.forgotten != c.forgotten {
 			t.Errorf("%s: forgotten up to %d, want %d", c.name, f.forgotten, c.forgotten)
 		}
-		p := NewPast(nil, 9)
+		p := NewRestoreResolver(nil, 9)
 		var one record.Builder
-		one.Add(0, encodeKey("t"), encodeValue(&c.facts))
+		one.Add(0, encodeKey("t"), encodeValue(&c.stateRecord))
 		if b, err := one.Build(0); err != nil || p.Take(b) != nil || p.Forgotten() != c.forgotten {
 			t.Errorf("%s: a restore reports %d as forgotten, want %d (%v)", c.name, p.Forgotten(), c.forgotten, err)
 		}
-		next.forgotten, next.commits = 3, []commit{{identity: identity{7, 1}, began: 1, decided: 2, places: []Place{{"a", 1}}}}
+		next.forgotten, next.commits = 3, []commit{{identity: identity{7, 1}, began: 1, decided: 2, places: []TopicPartition{{"a", 1}}}}
 		if err := l.put(encodeKey("t"), encodeWhole(&next), false); err != nil {
 			t.Fatal(err)
 		}
@@ -184,7 +184,7 @@ func TestLoadedCommitsLeaveRoomForIDs(t *testing.T) {
 		t.Errorf("a new id gets %q", got)
 	}
 	w.c.With("t", func(c *core) {
-		if f := &c.txns["t"].facts; len(f.commits) != 0 || f.forgotten != decided {
+		if f := &c.txns["t"].stateRecord; len(f.commits) != 0 || f.forgotten != decided {
 			t.Errorf("%d commits are left, others were forgotten up to %d, want %d", len(f.commits), f.forgotten, decided)
 		}
 	})
@@ -193,14 +193,14 @@ func TestLoadedCommitsLeaveRoomForIDs(t *testing.T) {
 // Shows that many ids with many partitions each do not fill memory while a log is read, and that
 // what is left out is known.
 func TestListsOfManyIDsAreBoundedWhileALogIsRead(t *testing.T) {
-	lists, ids := commitLists{max: 100_000}, map[string]*facts{}
-	var places []Place
+	lists, ids := commitLists{max: 100_000}, map[string]*stateRecord{}
+	var places []TopicPartition
 	for p := range int32(100) {
-		places = append(places, Place{"t", p})
+		places = append(places, TopicPartition{"t", p})
 	}
 	for n := range int64(1000) {
 		id := fmt.Sprint(n % 500)
-		f := &facts{state: prepareCommit, producer: n % 500, started: 1000 + n, updated: 2000 + n, places: places}
+		f := &stateRecord{state: prepareCommit, producer: n % 500, started: 1000 + n, updated: 2000 + n, places: places}
 		lists.follow(f, ids[id])
 		ids[id] = f
 	}

@@ -22,12 +22,12 @@ type Config struct {
 	Partitions func() int32
 	// OffsetsPlace is where a group's offsets are committed; false while there is
 	// no such topic.
-	OffsetsPlace func(group string) (Place, bool)
+	OffsetsPlace func(group string) (TopicPartition, bool)
 	// ProducerID returns a producer id that was never used. It may block.
 	ProducerID func(ctx context.Context) (int64, error)
 	// Mark writes markers to the logs of partitions. It does not block. It calls done once, on any
 	// goroutine, with the partitions that have no committed marker yet.
-	Mark func(m logio.Marker, places []Place, done func(left []Place))
+	Mark func(m logio.Marker, places []TopicPartition, done func(left []TopicPartition))
 
 	// Past returns the offset at which the restored records of a partition of __transaction_state end
 	// (past.go). Nil means 0 for all partitions.

@@ -20,7 +20,7 @@ import (
 // the simulation.
 type Coordinator struct {
 	cfg Config
-	*coordinator.Shell[*core]
+	*coordinator.Runtime[*core]
 }
 
 // stepEvery is how long Run sleeps at most.
@@ -33,8 +33,8 @@ func Open(cfg Config) (*Coordinator, error) {
 	}
 	cfg.fill()
 	c := &Coordinator{cfg: cfg}
-	ids := fair.NewStored(cfg.IDsBytesMax)
-	c.Shell = coordinator.New(coordinator.Config[*core]{
+	ids := fair.NewStorageLimit(cfg.IDsBytesMax)
+	c.Runtime = coordinator.New(coordinator.Config[*core]{
 		What: "transactions", Partitions: cfg.Partitions, StepEvery: stepEvery, LoadBytes: cfg.LoadBytes,
 		LogRecords: cfg.LogRecords, Now: cfg.Now, Log: cfg.Log,
 		New: func(partition int32, epoch record.LeaderEpoch) *core {

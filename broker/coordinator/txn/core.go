@@ -30,7 +30,7 @@ type core struct {
 	loading, dropped bool
 
 	txns    map[string]*transaction
-	ids     *fair.Stored // the memory of the ids of all cores
+	ids     *fair.StorageLimit // the memory of the ids of all cores
 	warned  time.Time
 	alarms  coordinator.Alarms[*transaction]
 	effects []coordinator.Effect
@@ -38,7 +38,7 @@ type core struct {
 	writes  coordinator.Writes
 }
 
-func newCore(cfg *Config, ids *fair.Stored, epoch int32) *core {
+func newCore(cfg *Config, ids *fair.StorageLimit, epoch int32) *core {
 	return &core{cfg: cfg, ids: ids, epoch: epoch, loading: true, txns: map[string]*transaction{},
 		// A broker may load all 50 partitions at a time.
 		load: loader{lists: commitLists{max: cfg.IDsBytesMax / 32}}}
@@ -55,7 +55,7 @@ const (
 func (t *transaction) size() int64 { return idBytes + int64(len(t.id)) + t.listsSize() }
 
 // listsSize is about the memory of the partitions and of the commits.
-func (f *facts) listsSize() int64 { return f.commitsSize() + placesSize(len(f.places)) }
+func (f *stateRecord) listsSize() int64 { return f.commitsSize() + placesSize(len(f.places)) }
 
 func placesSize(n int) int64 { return commitPlaceBytes * int64(max(n-placesFree, 0)) }
 
@@ -92,9 +92,9 @@ func (c *core) fitsCommits(t *transaction, more int64) bool {
 }
 
 // apply changes the facts of an id.
-func (c *core) apply(t *transaction, next facts) {
+func (c *core) apply(t *transaction, next stateRecord) {
 	more := next.listsSize() - t.listsSize()
-	t.facts = next
+	t.stateRecord = next
 	if more != 0 && !c.dropped && c.txns[t.id] == t {
 		c.ids.Add(t.from, more)
 	}
@@ -129,9 +129,9 @@ func (c *core) answer(fn func()) { c.effects = append(c.effects, coordinator.Eff
 
 // change writes the next facts of an id, and applies them when their record is committed. It then
 // calls done with the code for the client.
-func (c *core) change(t *transaction, now time.Time, next facts, done func(now time.Time, code int16)) {
+func (c *core) change(t *transaction, now time.Time, next stateRecord, done func(now time.Time, code int16)) {
 	next.updated = now.UnixMilli()
-	next.noteAbort(&t.facts)
+	next.noteAbort(&t.stateRecord)
 	next.remember()
 	// A client that has used up its memory can go on. Only a restore misses the list.
 	if !c.fitsCommits(t, next.commitsSize()-t.commitsSize()) {
@@ -183,7 +183,7 @@ func (c *core) write(t *transaction, now time.Time, value []byte, then func(now 
 		then(now, code)
 		c.rearm(t)
 	}
-	c.effects = append(c.effects, coordinator.Effect{Write: func(log coordinator.Log, epoch record.LeaderEpoch, end coordinator.End) {
+	c.effects = append(c.effects, coordinator.Effect{Write: func(log coordinator.Log, epoch record.LeaderEpoch, end coordinator.CompletionFunc) {
 		var b record.Builder
 		b.Add(now.UnixMilli(), encodeKey(t.id), value)
 		coordinator.Append(log, epoch, &b, logio.Guard{}, func(_ record.Offset, err error) {
@@ -217,8 +217,8 @@ func (c *core) mark(t *transaction, now time.Time) {
 	t.marking = true
 	m := logio.Marker{ProducerID: t.producer, ProducerEpoch: t.epoch, Commit: t.state == prepareCommit,
 		CoordinatorEpoch: c.epoch, Raised: t.version >= 2, Began: t.started,
-		Places: encodePlaces(t.places, reachBytesMax)}
-	done := func(now time.Time, left []Place) {
+		Places: encodePlaces(t.places, partitionSetBytesMax)}
+	done := func(now time.Time, left []TopicPartition) {
 		// Partitions without a leader, for example, are left. They are tried again at markAt.
 		t.left, t.marking, t.markAt = left, false, now.Add(c.cfg.MarkersRetry)
 		if len(left) == 0 {
@@ -227,15 +227,15 @@ func (c *core) mark(t *transaction, now time.Time) {
 		c.rearm(t)
 	}
 	places := t.left
-	c.effects = append(c.effects, coordinator.Effect{Begin: func(end coordinator.End) {
-		c.cfg.Mark(m, places, func(left []Place) { end(func(now time.Time) { done(now, left) }) })
+	c.effects = append(c.effects, coordinator.Effect{Begin: func(end coordinator.CompletionFunc) {
+		c.cfg.Mark(m, places, func(left []TopicPartition) { end(func(now time.Time) { done(now, left) }) })
 	}})
 }
 
 // complete writes that every partition has its marker. If the write fails, the id's alarm calls
 // mark after a pause, and mark calls complete again.
 func (c *core) complete(t *transaction, now time.Time) {
-	next := t.facts
+	next := t.stateRecord
 	next.state, next.places = t.state.complete(), nil
 	if t.next >= 0 { // the end used up the epochs of the id (decided)
 		next.previous, next.producer, next.epoch, next.next = t.producer, t.next, 0, -1
@@ -246,7 +246,7 @@ func (c *core) complete(t *transaction, now time.Time) {
 // abort ends a transaction without a request of its producer: it took too long, or another producer
 // takes over the id (replaced). The raised epoch fences the old producer's batches.
 func (c *core) abort(t *transaction, now time.Time, replaced bool, done func(now time.Time, code int16)) {
-	next := t.facts
+	next := t.stateRecord
 	next.state = prepareAbort
 	// The markers carry the new epoch, so that the logs refuse further batches of the old producer.
 	if next.epoch < math.MaxInt16 {

@@ -122,8 +122,8 @@ func (t *transaction) endAgain(commit, raises, repeated bool) (code int16, throu
 
 // decided returns the facts with the outcome, and with the producer's new epoch if the end raises
 // it. fresh is an unused producer id in case the epochs of this one are used up, else -1.
-func (t *transaction) decided(commit, raises bool, fresh int64) (facts, int16) {
-	next := t.facts
+func (t *transaction) decided(commit, raises bool, fresh int64) (stateRecord, int16) {
+	next := t.stateRecord
 	next.state = prepareAbort
 	if commit {
 		next.state = prepareCommit

@@ -9,7 +9,7 @@ import (
 	"tidewater/internal/record"
 )
 
-// Past decides how a restore ends the transactions that are open in restored logs.
+// RestoreResolver decides how a restore ends the transactions that are open in restored logs.
 //
 // The bucket has each partition up to another moment. So one log may have the marker of a
 // transaction, while another log ends in the middle of it. A transaction must end the same way in
@@ -22,11 +22,11 @@ import (
 //	orders-0             ──────batches───────────────────────┴─ has its marker
 //	orders-1             ──────batches──┤ ends here: gets a commit marker, missing records are reported
 //
-// That is the outcome unless the caller aborts what may lack records (whole.go). It feeds a Past in
-// this order:
+// That is the outcome unless the caller aborts what may lack records (whole.go). It feeds a
+// RestoreResolver in this order:
 //
 //	NewPast: all logs ▸ Take: the state of transactions ▸ Sought, See: older markers ▸ Ends
-type Past struct {
+type RestoreResolver struct {
 	// ListedUntil is up to when the cluster's metadata are known to have all topics, in ms since the
 	// Unix epoch.
 	ListedUntil int64
@@ -37,7 +37,7 @@ type Past struct {
 	// all records, so these transactions and the earlier ones of their producers need no proof.
 	Whole map[int64]logio.TxnPosition
 
-	logs   map[Place]Log
+	logs   map[TopicPartition]Log
 	newest int64 // time of the last write to the bucket
 	// since is the time of the oldest decision whose missing records are reported, in ms since the Unix
 	// epoch. If a log lacks an older transaction, it has most likely forgotten the producer.
@@ -45,20 +45,20 @@ type Past struct {
 	open  map[int64]bool // producers with an open transaction
 	// decisions are the transactions in the restored __transaction_state, and markers those of the
 	// logs, both by producer. known caches history, which merges them.
-	decisions map[int64][]deal
-	markers   map[int64][]logio.Marker
-	known     map[int64][]deal
-	positions map[Txn]int // in the lists of known
-	verdicts  verdicts
+	decisions      map[int64][]restoredTransaction
+	markers        map[int64][]logio.Marker
+	known          map[int64][]restoredTransaction
+	positions      map[Txn]int // in the lists of known
+	abortDecisions abortDecisions
 	// ids has the newest record of each transactional id, and commits the lists of all ids by producer.
 	// commits is nil until it is needed.
-	ids     map[string]*facts
+	ids     map[string]*stateRecord
 	lists   commitLists
 	commits map[int64][]commit
 	read    record.Reader
 	// unlisted reports whether a place is missing in the cluster's metadata, which were saved at
 	// metadataAt.
-	unlisted   func(Place) bool
+	unlisted   func(TopicPartition) bool
 	metadataAt int64
 }
 
@@ -79,24 +79,24 @@ type Log struct {
 
 // End is the marker that a log lacks.
 type End struct {
-	Place
+	TopicPartition
 	Marker logio.Marker
 }
 
-// Cut is the part of a committed transaction in a partition whose log ends before the transaction's
-// marker. Records that the transaction wrote from Missing on, if any, are lost.
-type Cut struct {
-	Place
+// TruncatedWrite is the part of a committed transaction in a partition whose log ends before the
+// transaction's marker. Records that the transaction wrote from Missing on, if any, are lost.
+type TruncatedWrite struct {
+	TopicPartition
 	ProducerID int64
 	// First is the first of its records that are there, equal to Missing for none.
 	First, Missing record.Offset
 }
 
-// Sought names a producer in a log whose older markers are needed: they may say how a transaction
-// ended, or in which partitions it wrote. The caller reads the log backwards until In reports
-// false.
-type Sought struct {
-	Place
+// MarkerSearch names a producer in a log whose older markers are needed: they may say how a
+// transaction ended, or in which partitions it wrote. The caller reads the log backwards until In
+// reports false.
+type MarkerSearch struct {
+	TopicPartition
 	ProducerID int64
 	epoch      int16
 	began      int64
@@ -107,7 +107,7 @@ type Sought struct {
 
 // In reports whether a log may have such a marker before an offset, given the state of all
 // producers there.
-func (s *Sought) In(producers []logio.ProducerState) bool {
+func (s *MarkerSearch) In(producers []logio.ProducerState) bool {
 	x := producerIn(producers, s.ProducerID)
 	if s.later {
 		return x != nil && (x.Ended == 0 || x.Ended >= s.since) && (x.Epoch > s.epoch || x.Epoch == s.epoch && x.Ended >= s.began)
@@ -132,12 +132,12 @@ const oldMs = 60_000
 // forgottenMs is after how long logs forget an idle producer (producer.id.expiration.ms).
 const forgottenMs = 24 * 3_600_000
 
-// NewPast returns a Past for all restored logs. newest is the time of the last write to the bucket,
-// in ms since the Unix epoch.
-func NewPast(logs map[Place]Log, newest int64) *Past {
-	p := &Past{logs: logs, since: newest - reportedMs, markers: map[int64][]logio.Marker{}, open: map[int64]bool{},
-		decisions: map[int64][]deal{}, ids: map[string]*facts{}, lists: commitLists{max: listsBytesMax}}
-	p.newest, p.verdicts = newest, newVerdicts()
+// NewRestoreResolver returns a RestoreResolver for all restored logs. newest is the time of the
+// last write to the bucket, in ms since the Unix epoch.
+func NewRestoreResolver(logs map[TopicPartition]Log, newest int64) *RestoreResolver {
+	p := &RestoreResolver{logs: logs, since: newest - reportedMs, markers: map[int64][]logio.Marker{}, open: map[int64]bool{},
+		decisions: map[int64][]restoredTransaction{}, ids: map[string]*stateRecord{}, lists: commitLists{max: listsBytesMax}}
+	p.newest, p.abortDecisions = newest, newAbortDecisions()
 	for _, at := range slices.SortedFunc(maps.Keys(logs), comparePlaces) {
 		l := logs[at]
 		p.See(l.Markers)
@@ -152,13 +152,13 @@ func NewPast(logs map[Place]Log, newest int64) *Past {
 
 // Metadata says what the restored cluster's metadata know, and when they were saved, in ms since
 // the Unix epoch. A transaction that ended later may have written to a topic that they lack.
-func (p *Past) Metadata(savedAt int64, has func(Place) bool) {
-	p.metadataAt, p.ListedUntil, p.unlisted = savedAt, savedAt, func(at Place) bool { return !has(at) }
+func (p *RestoreResolver) Metadata(savedAt int64, has func(TopicPartition) bool) {
+	p.metadataAt, p.ListedUntil, p.unlisted = savedAt, savedAt, func(at TopicPartition) bool { return !has(at) }
 }
 
-// Sought lists the producers whose markers the caller must look for in older parts of logs. NewPast
-// got those of the newest parts only.
-func (p *Past) Sought() (list []Sought) {
+// Sought lists the producers whose markers the caller must look for in older parts of logs.
+// NewRestoreResolver got those of the newest parts only.
+func (p *RestoreResolver) Sought() (list []MarkerSearch) {
 	for _, at := range slices.SortedFunc(maps.Keys(p.logs), comparePlaces) {
 		for i := range p.logs[at].Producers {
 			x := &p.logs[at].Producers[i]
@@ -175,7 +175,7 @@ func (p *Past) Sought() (list []Sought) {
 			// search would read the whole log, so it needs an open transaction, too.
 			earlier := x.Ended == 0 && x.CoordinatorEpoch >= 0 && x.Epoch > epoch && (known || x.TxnStart >= 0)
 			if x.Ended > to && x.Ended >= p.since || earlier {
-				list = append(list, Sought{Place: at, ProducerID: x.ID, epoch: epoch, began: max(to+1, p.since)})
+				list = append(list, MarkerSearch{TopicPartition: at, ProducerID: x.ID, epoch: epoch, began: max(to+1, p.since)})
 			}
 		}
 	}
@@ -184,8 +184,8 @@ func (p *Past) Sought() (list []Sought) {
 
 // elsewhere returns the logs that may have the marker of a transaction that is open in the log at.
 // It returns none if the outcome is known already.
-func (p *Past) elsewhere(at Place, x *logio.ProducerState) (list []Sought) {
-	s := Sought{ProducerID: x.ID, epoch: x.Epoch}
+func (p *RestoreResolver) elsewhere(at TopicPartition, x *logio.ProducerState) (list []MarkerSearch) {
+	s := MarkerSearch{ProducerID: x.ID, epoch: x.Epoch}
 	switch d := p.openIn(at, x); {
 	case d != nil && d.outcome != undecided:
 		return nil
@@ -197,8 +197,8 @@ func (p *Past) elsewhere(at Place, x *logio.ProducerState) (list []Sought) {
 		_, to := p.decidedTo(x.ID)
 		s.began = max(x.Ended, to) + 1
 	}
-	for _, s.Place = range slices.SortedFunc(maps.Keys(p.logs), comparePlaces) {
-		if s.Place != at && s.In(p.logs[s.Place].Producers) {
+	for _, s.TopicPartition = range slices.SortedFunc(maps.Keys(p.logs), comparePlaces) {
+		if s.TopicPartition != at && s.In(p.logs[s.TopicPartition].Producers) {
 			list = append(list, s)
 		}
 	}
@@ -207,7 +207,7 @@ func (p *Past) elsewhere(at Place, x *logio.ProducerState) (list []Sought) {
 
 // Ends returns the markers that logs lack, and the parts of committed transactions that may have
 // lost records.
-func (p *Past) Ends() (lacking []End, cut []Cut) {
+func (p *RestoreResolver) Ends() (lacking []End, cut []TruncatedWrite) {
 	for _, at := range slices.SortedFunc(maps.Keys(p.logs), comparePlaces) {
 		l := p.logs[at]
 		for i := range l.Producers {
@@ -221,11 +221,11 @@ func (p *Past) Ends() (lacking []End, cut []Cut) {
 			if d != nil {
 				m.Began, m.Commit = d.began, d.outcome == committed && !p.Aborts(Txn{x.ID, d.began})
 				if d.wrote.complete {
-					m.Places = encodePlaces(d.wrote.places, reachBytesMax)
+					m.Places = encodePlaces(d.wrote.places, partitionSetBytesMax)
 				}
 			}
 			if lacking = append(lacking, End{at, m}); m.Commit && !p.whole(x.ID, d) {
-				cut = append(cut, Cut{at, x.ID, x.TxnStart, l.End})
+				cut = append(cut, TruncatedWrite{at, x.ID, x.TxnStart, l.End})
 			}
 		}
 	}
@@ -235,7 +235,7 @@ func (p *Past) Ends() (lacking []End, cut []Cut) {
 // Forgotten returns up to when transactions may have committed that Ends does not report, because
 // the coordinator no longer knew where they wrote (facts.forgotten), in ms since the Unix epoch. 0
 // is never in the time that Ends reports.
-func (p *Past) Forgotten() (last int64) {
+func (p *RestoreResolver) Forgotten() (last int64) {
 	for _, f := range p.ids {
 		if f.forgotten >= p.since {
 			last = max(last, f.forgotten)
@@ -249,21 +249,21 @@ func (p *Past) Forgotten() (last int64) {
 // A log knows the open transaction by producer and epoch only, and several transactions of one
 // producer may share an epoch. The time at which it began tells them apart, if the bucket has it.
 // Otherwise the open transaction is the oldest one that has not ended in this log.
-func (p *Past) openIn(at Place, x *logio.ProducerState) (found *deal) {
-	var carriedOut *deal
+func (p *RestoreResolver) openIn(at TopicPartition, x *logio.ProducerState) (found *restoredTransaction) {
+	var carriedOut *restoredTransaction
 	list := p.history(x.ID)
 	if x.Began > 0 {
 		// The start time is known: match it exactly.
-		if i := slices.IndexFunc(list, func(d deal) bool { return d.epoch == x.Epoch && d.began == x.Began }); i >= 0 {
+		if i := slices.IndexFunc(list, func(d restoredTransaction) bool { return d.epoch == x.Epoch && d.began == x.Began }); i >= 0 {
 			return &list[i]
 		}
 		// A marker may have the epoch of its transaction's records, or the one after it. A log whose
 		// records before the marker were deleted cannot say which. The marker belongs to this transaction
 		// if the start times agree.
-		if i := slices.IndexFunc(list, func(d deal) bool { return d.mayRaise && d.epoch == x.Epoch+1 && d.began == x.Began }); i >= 0 {
+		if i := slices.IndexFunc(list, func(d restoredTransaction) bool { return d.mayRaise && d.epoch == x.Epoch+1 && d.began == x.Began }); i >= 0 {
 			return &list[i]
 		}
-		return &deal{epoch: x.Epoch, began: x.Began} // undecided, so it is aborted
+		return &restoredTransaction{epoch: x.Epoch, began: x.Began} // undecided, so it is aborted
 	}
 	for i := range list {
 		d := &list[i]
@@ -295,24 +295,24 @@ func (p *Past) openIn(at Place, x *logio.ProducerState) (found *deal) {
 }
 
 // endedIn reports whether a log has the transaction's marker.
-func endedIn(x *logio.ProducerState, d *deal) bool {
+func endedIn(x *logio.ProducerState, d *restoredTransaction) bool {
 	// No log has anything of a later transaction before this one has all its markers.
 	return x.Epoch > d.epoch || x.Epoch == d.epoch && x.Ended >= d.began && d.began > 0
 }
 
 // absent adds the partitions that have no record of a committed transaction, although it wrote
 // there. One entry stands for all transactions of the producer from there on.
-func (p *Past) absent(cut []Cut) []Cut {
+func (p *RestoreResolver) absent(cut []TruncatedWrite) []TruncatedWrite {
 	type part struct {
-		Place
+		TopicPartition
 		producer int64
 	}
 	seen := map[part]bool{}
 	for _, c := range cut {
-		seen[part{c.Place, c.ProducerID}] = true
+		seen[part{c.TopicPartition, c.ProducerID}] = true
 	}
 	for _, producer := range p.producers() {
-		if p.verdicts.ended[producer] {
+		if p.abortDecisions.ended[producer] {
 			continue // an earlier restore has reported or aborted them
 		}
 		for _, d := range p.history(producer) {
@@ -330,7 +330,7 @@ func (p *Past) absent(cut []Cut) []Cut {
 				x := producerIn(l.Producers, producer)
 				if ok && !seen[part{at, producer}] && (x == nil || !endedIn(x, &d)) {
 					seen[part{at, producer}] = true
-					cut = append(cut, Cut{at, producer, l.End, l.End})
+					cut = append(cut, TruncatedWrite{at, producer, l.End, l.End})
 				}
 			}
 		}
@@ -339,7 +339,7 @@ func (p *Past) absent(cut []Cut) []Cut {
 }
 
 // producers returns all producers of which a transaction is known, sorted.
-func (p *Past) producers() []int64 {
+func (p *RestoreResolver) producers() []int64 {
 	producers := map[int64]bool{}
 	for id := range p.decisions {
 		producers[id] = true

@@ -50,8 +50,8 @@ func (w *world) lead() {
 	var err error
 	w.c, err = Open(Config{
 		Partitions: func() int32 { return 1 },
-		OffsetsPlace: func(group string) (Place, bool) {
-			return Place{"__consumer_offsets", int32(len(group))}, group != "none"
+		OffsetsPlace: func(group string) (TopicPartition, bool) {
+			return TopicPartition{"__consumer_offsets", int32(len(group))}, group != "none"
 		},
 		ProducerID: func(context.Context) (int64, error) { w.ids++; return w.ids, nil },
 		Mark:       w.mark, LogRecords: w.records, IDsBytesMax: w.idsBytes,
@@ -65,7 +65,7 @@ func (w *world) lead() {
 	w.settle()
 }
 
-func (w *world) mark(m logio.Marker, places []Place, done func([]Place)) {
+func (w *world) mark(m logio.Marker, places []TopicPartition, done func([]TopicPartition)) {
 	outcome := "abort"
 	if m.Commit {
 		outcome = "commit"
@@ -90,7 +90,7 @@ func (w *world) answerMarkers(deaf bool) {
 	w.settle()
 }
 
-func names(places []Place) string {
+func names(places []TopicPartition) string {
 	var out []string
 	for _, p := range places {
 		out = append(out, fmt.Sprintf("%s/%d", p.Topic, p.Partition))

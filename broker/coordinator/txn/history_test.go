@@ -190,8 +190,8 @@ func TestTransactionsBeginInOrder(t *testing.T) {
 // Shows that records are Kafka's, byte by byte: the schema of TransactionLogValue
 // with its tagged fields, and that of version 0, which older clusters wrote.
 func TestRecordFormat(t *testing.T) {
-	f := facts{state: prepareCommit, producer: 7, epoch: 3, timeout: time.Minute, updated: 0x1122, started: 0x1121, version: 2, previous: -1, next: -1,
-		places: []Place{{"a", 0}, {"a", 2}, {"b", 1}}}
+	f := stateRecord{state: prepareCommit, producer: 7, epoch: 3, timeout: time.Minute, updated: 0x1122, started: 0x1121, version: 2, previous: -1, next: -1,
+		places: []TopicPartition{{"a", 0}, {"a", 2}, {"b", 1}}}
 	const (
 		key   = "0000" + "0002" + "7431"
 		value = "0001" + "0000000000000007" + "0003" + "0000ea60" + "02" +
@@ -208,7 +208,7 @@ func TestRecordFormat(t *testing.T) {
 		t.Errorf("value is\n%s, want\n%s", got, value)
 	}
 	// The first record of a renewal also has the commits.
-	f.commits, f.forgotten = []commit{{identity: identity{7, 2}, began: 5, decided: 6, aborted: 3, places: []Place{{"a", 2}}}}, 4
+	f.commits, f.forgotten = []commit{{identity: identity{7, 2}, began: 5, decided: 6, aborted: 3, places: []TopicPartition{{"a", 2}}}}, 4
 	f.aborted = 4
 	const whole = "02" + "02" + "02" + "0002" + "944e" + "0e" + "04" + "04" + "07" + "02" + "05" + "06" + "03" + "06" + "01" + "01" + "61" + "01" + "02" + "00"
 	if got := hex.EncodeToString(encodeWhole(&f)); got != strings.TrimSuffix(value, "01"+"02"+"02"+"0002")+whole {
@@ -228,8 +228,8 @@ func TestRecordFormat(t *testing.T) {
 // Shows that no record makes the reader panic, and that what it takes is written
 // and read again as the same.
 func FuzzRecord(f *testing.F) {
-	f.Add(encodeKey("t"), encodeValue(&facts{places: []Place{{"a", 1}}, previous: -1, next: 5}))
-	f.Add(encodeKey("t"), encodeWhole(&facts{commits: []commit{{began: 1, decided: 2, places: []Place{{"a", 1}}}}, previous: -1, next: -1}))
+	f.Add(encodeKey("t"), encodeValue(&stateRecord{places: []TopicPartition{{"a", 1}}, previous: -1, next: 5}))
+	f.Add(encodeKey("t"), encodeWhole(&stateRecord{commits: []commit{{began: 1, decided: 2, places: []TopicPartition{{"a", 1}}}}, previous: -1, next: -1}))
 	f.Add([]byte{0, 1}, []byte(nil))
 	f.Fuzz(func(t *testing.T, key, value []byte) {
 		id, got, known, err := decodeRecord(key, value)

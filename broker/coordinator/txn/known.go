@@ -15,14 +15,14 @@ import (
 //	lists of commits in them         ids ──▸ commits ──┼▸ history: one list by producer, oldest first
 //	markers in the logs              See ──▸ markers ──┘
 
-// deal is one transaction, as the restored __transaction_state and the markers in restored logs
-// describe it.
-type deal struct {
+// restoredTransaction is one transaction, as the restored __transaction_state and the markers in
+// restored logs describe it.
+type restoredTransaction struct {
 	outcome outcome
 	epoch   int16 // of its batches
 	began   int64 // ms since the Unix epoch, tells a producer's transactions apart; 0: not known
 	updated int64 // time of the newest record or marker about it, in ms since the Unix epoch
-	wrote   reach
+	wrote   partitionSet
 	// partly: the record with its partitions was removed. wrote may lack some, or all.
 	partly bool
 	// aborted is when the newest transaction began that was aborted in the same epoch before this one,
@@ -51,7 +51,7 @@ func outcomeOf(commit bool) outcome {
 }
 
 // Take decodes a batch of __transaction_state. Batches come in the order of the log.
-func (p *Past) Take(b record.Batch) error {
+func (p *RestoreResolver) Take(b record.Batch) error {
 	if b.Control() {
 		return nil
 	}
@@ -64,7 +64,7 @@ func (p *Past) Take(b record.Batch) error {
 		if err != nil {
 			return err
 		}
-		p.verdicts.note(f, p.ids[id])
+		p.abortDecisions.note(f, p.ids[id])
 		if f == nil {
 			// The id was not used for a week, or it is from before an earlier restore.
 			p.lists.drop(p.ids[id])
@@ -80,7 +80,7 @@ func (p *Past) Take(b record.Batch) error {
 
 // put adds one record. The bucket has committed records only. So a producer may have received the
 // answer to its EndTxn if the bucket has the decision, even without any marker.
-func (p *Past) put(f *facts) {
+func (p *RestoreResolver) put(f *stateRecord) {
 	p.known = nil
 	// Only producers with an open transaction, and recent transactions, which may lack records, matter.
 	if !p.open[f.producer] && f.updated < p.since {
@@ -89,7 +89,7 @@ func (p *Past) put(f *facts) {
 	list := p.decisions[f.producer]
 	same := len(list) > 0 && list[len(list)-1].began == f.started
 	// Until it is decided, a transaction may get more partitions.
-	d := deal{epoch: f.epoch, began: f.started, updated: f.updated, wrote: reach{places: f.places, complete: f.state != ongoing}}
+	d := restoredTransaction{epoch: f.epoch, began: f.started, updated: f.updated, wrote: partitionSet{places: f.places, complete: f.state != ongoing}}
 	switch {
 	case f.state == ongoing:
 	case f.state.prepared() && len(f.places) > 0:
@@ -97,7 +97,7 @@ func (p *Past) put(f *facts) {
 	case (f.state == completeCommit || f.state == completeAbort) && !same && f.started > 0:
 		// The record with the partitions was removed when the log was shortened (coordinator.Compactor).
 		// Markers and lists of commits may still name them.
-		d.outcome, d.partly, d.wrote = outcomeOf(f.state == completeCommit), true, reach{}
+		d.outcome, d.partly, d.wrote = outcomeOf(f.state == completeCommit), true, partitionSet{}
 	default: // no transaction, one that wrote nothing, or one whose outcome is known from the record before
 		return
 	}
@@ -115,7 +115,7 @@ func (p *Past) put(f *facts) {
 // decidedTo returns how far the restored __transaction_state goes for a producer: it has, or once
 // had, the outcome of every transaction that began up to this time. epoch is that of the newest
 // transaction, -1 for none.
-func (p *Past) decidedTo(producer int64) (epoch int16, began int64) {
+func (p *RestoreResolver) decidedTo(producer int64) (epoch int16, began int64) {
 	list := p.decisions[producer]
 	if len(list) == 0 {
 		// The records of a producer are removed when its id has got another one.
@@ -132,7 +132,7 @@ func (p *Past) decidedTo(producer int64) (epoch int16, began int64) {
 }
 
 // committed returns the commits of a producer that its transactional id remembers, oldest first.
-func (p *Past) committed(producer int64) []commit {
+func (p *RestoreResolver) committed(producer int64) []commit {
 	if p.commits == nil {
 		p.commits = map[int64][]commit{}
 		for _, f := range p.ids { // a producer belongs to one id, so their order does not matter
@@ -145,7 +145,7 @@ func (p *Past) committed(producer int64) []commit {
 }
 
 // See adds markers of a log.
-func (p *Past) See(markers []logio.Marker) {
+func (p *RestoreResolver) See(markers []logio.Marker) {
 	p.known = nil
 	for _, m := range markers {
 		p.markers[m.ProducerID] = append(p.markers[m.ProducerID], m)
@@ -153,15 +153,15 @@ func (p *Past) See(markers []logio.Marker) {
 }
 
 // history returns all known transactions of a producer, oldest first.
-func (p *Past) history(producer int64) []deal {
+func (p *RestoreResolver) history(producer int64) []restoredTransaction {
 	if list, ok := p.known[producer]; ok {
 		return list
 	}
 	list := slices.Clone(p.decisions[producer])
 	for _, c := range p.committed(producer) {
-		at := slices.IndexFunc(list, func(d deal) bool { return d.epoch == c.epoch && d.began == c.began })
+		at := slices.IndexFunc(list, func(d restoredTransaction) bool { return d.epoch == c.epoch && d.began == c.began })
 		if at < 0 {
-			at, list = len(list), append(list, deal{outcome: committed, epoch: c.epoch, began: c.began, updated: c.decided, partly: true})
+			at, list = len(list), append(list, restoredTransaction{outcome: committed, epoch: c.epoch, began: c.began, updated: c.decided, partly: true})
 		}
 		if list[at].partly {
 			list[at].wrote.places, list[at].aborted = c.places, c.aborted
@@ -176,7 +176,7 @@ func (p *Past) history(producer int64) []deal {
 		m := &p.markers[producer][i]
 		at, ok := index[m.Began]
 		if _, undated := index[0]; m.Began == 0 || undated {
-			at = slices.IndexFunc(list, func(d deal) bool { return ends(m, &d) })
+			at = slices.IndexFunc(list, func(d restoredTransaction) bool { return ends(m, &d) })
 			ok = at >= 0
 		}
 		if ok {
@@ -190,16 +190,18 @@ func (p *Past) history(producer int64) []deal {
 			}
 			continue
 		}
-		d := deal{outcome: outcomeOf(m.Commit), epoch: m.ProducerEpoch, began: m.Began, updated: m.Written,
+		d := restoredTransaction{outcome: outcomeOf(m.Commit), epoch: m.ProducerEpoch, began: m.Began, updated: m.Written,
 			wrote: decodePlaces(m.Places), mayRaise: m.MayRaise, marked: m.Places != ""}
 		if m.Raised {
 			d.epoch-- // the batches have the epoch before the marker's
 		}
 		index[m.Began], list = len(list), append(list, d)
 	}
-	slices.SortStableFunc(list, func(a, b deal) int { return cmp.Or(cmp.Compare(a.epoch, b.epoch), cmp.Compare(a.began, b.began)) })
+	slices.SortStableFunc(list, func(a, b restoredTransaction) int {
+		return cmp.Or(cmp.Compare(a.epoch, b.epoch), cmp.Compare(a.began, b.began))
+	})
 	if p.known == nil {
-		p.known, p.positions = map[int64][]deal{}, map[Txn]int{}
+		p.known, p.positions = map[int64][]restoredTransaction{}, map[Txn]int{}
 	}
 	for i, d := range slices.Backward(list) {
 		if d.began > 0 {
@@ -212,7 +214,7 @@ func (p *Past) history(producer int64) []deal {
 
 // ends reports whether a marker ended a transaction. Without start times only the epoch can tell,
 // and only if the marker raised it: otherwise many transactions share one epoch.
-func ends(m *logio.Marker, d *deal) bool {
+func ends(m *logio.Marker, d *restoredTransaction) bool {
 	if m.Began > 0 && d.began > 0 {
 		return m.Began == d.began
 	}

@@ -17,7 +17,7 @@ func TestListOfManyProducers(t *testing.T) {
 	w := newWorld(t)
 	w.c.Each(func(k *core) {
 		for i := range int64(many) {
-			k.txns[fmt.Sprint(i)] = &transaction{id: fmt.Sprint(i), facts: facts{producer: i, state: ongoing}}
+			k.txns[fmt.Sprint(i)] = &transaction{id: fmt.Sprint(i), stateRecord: stateRecord{producer: i, state: ongoing}}
 		}
 	})
 	req := kmsg.NewPtrListTransactionsRequest()

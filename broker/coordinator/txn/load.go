@@ -12,7 +12,7 @@ import (
 
 // loader reads the records of a partition, oldest first. The newest record of an id counts.
 type loader struct {
-	byID  map[string]*facts
+	byID  map[string]*stateRecord
 	past  record.Offset   // records below it are from before a restore
 	ofOld map[string]bool // whether the newest record of an id is from before a restore
 	lists commitLists
@@ -51,7 +51,7 @@ func (l *loader) put(key, value []byte, old bool) error {
 		delete(l.byID, id)
 	default:
 		if l.byID == nil {
-			l.byID, l.ofOld = map[string]*facts{}, map[string]bool{}
+			l.byID, l.ofOld = map[string]*stateRecord{}, map[string]bool{}
 		}
 		l.lists.follow(f, l.byID[id])
 		l.byID[id], l.ofOld[id] = f, old
@@ -68,7 +68,7 @@ func (c *core) Loaded(now time.Time) {
 	ids := slices.Sorted(maps.Keys(read))
 	// The ids must fit, so they come first. Their lists of commits get what is left.
 	for _, id := range ids {
-		t := &transaction{id: id, facts: *read[id], asked: nobody}
+		t := &transaction{id: id, stateRecord: *read[id], asked: nobody}
 		t.commits = nil
 		c.insert(t)
 	}

@@ -7,7 +7,7 @@ package txn
 //
 // So the coordinator removes every id whose newest record is from before the restore, and refuses
 // its producers until then. The next producer gets a new producer id. The restore itself has ended
-// the id's open transaction (Past).
+// the id's open transaction (RestoreResolver).
 //
 //	__transaction_state   ──restored records──┤ Config.Past ├── tombstones, new ids ──▸
 //
@@ -34,7 +34,7 @@ func (c *Coordinator) Past() (left bool) {
 
 // NewestCommit returns when the newest transaction of a producer began that is known as committed
 // and may have written to a partition, in ms since the Unix epoch; 0 if that is not known.
-func (p *Past) NewestCommit(at Place, producer int64) (began int64) {
+func (p *RestoreResolver) NewestCommit(at TopicPartition, producer int64) (began int64) {
 	for _, d := range p.history(producer) {
 		if d.outcome == committed && d.wrote.may(at) {
 			began = max(began, d.began)

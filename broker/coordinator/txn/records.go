@@ -27,16 +27,16 @@ func encodeKey(id string) []byte {
 const commitsTag = 10_004
 
 // encodeValue returns the value of a record that follows others of its id.
-func encodeValue(f *facts) []byte { return valueOf(f).AppendTo(nil) }
+func encodeValue(f *stateRecord) []byte { return valueOf(f).AppendTo(nil) }
 
 // encodeWhole returns the value of a record that makes all older ones of its id unnecessary.
-func encodeWhole(f *facts) []byte {
+func encodeWhole(f *stateRecord) []byte {
 	v := valueOf(f)
 	v.UnknownTags.Set(commitsTag, f.encodeCommits())
 	return v.AppendTo(nil)
 }
 
-func valueOf(f *facts) *kmsg.TxnMetadataValue {
+func valueOf(f *stateRecord) *kmsg.TxnMetadataValue {
 	v := kmsg.NewTxnMetadataValue()
 	v.Version, v.State = valueVersion, kmsg.TransactionState(f.state)
 	v.ProducerID, v.ProducerEpoch, v.TimeoutMillis = f.producer, f.epoch, int32(f.timeout.Milliseconds())
@@ -54,7 +54,7 @@ func valueOf(f *facts) *kmsg.TxnMetadataValue {
 
 // decodeRecord decodes a record. f is nil for a tombstone. known is false for a key of another
 // version, which callers ignore.
-func decodeRecord(key, value []byte) (id string, f *facts, known bool, err error) {
+func decodeRecord(key, value []byte) (id string, f *stateRecord, known bool, err error) {
 	if len(key) < 2 {
 		return "", nil, false, fmt.Errorf("%w: key of %d bytes", errRecord, len(key))
 	}
@@ -75,7 +75,7 @@ func decodeRecord(key, value []byte) (id string, f *facts, known bool, err error
 	return k.TransactionalID, f, true, nil
 }
 
-func decodeValue(value []byte) (*facts, error) {
+func decodeValue(value []byte) (*stateRecord, error) {
 	if len(value) < 2 {
 		return nil, fmt.Errorf("value of %d bytes", len(value))
 	}
@@ -89,12 +89,12 @@ func decodeValue(value []byte) (*facts, error) {
 	if v.State < 0 || state(v.State) >= epochFence {
 		return nil, fmt.Errorf("value has state %d", v.State)
 	}
-	f := &facts{state: state(v.State), producer: v.ProducerID, epoch: v.ProducerEpoch,
+	f := &stateRecord{state: state(v.State), producer: v.ProducerID, epoch: v.ProducerEpoch,
 		timeout: time.Duration(v.TimeoutMillis) * time.Millisecond, updated: v.LastUpdateTimestamp, started: v.StartTimestamp,
 		version: v.ClientTransactionVersion, previous: v.PreviousProducerID, next: v.NextProducerID}
 	for _, t := range v.Topics {
 		for _, p := range t.Partitions {
-			f.places = append(f.places, Place{t.Topic, p})
+			f.places = append(f.places, TopicPartition{t.Topic, p})
 		}
 	}
 	slices.SortFunc(f.places, comparePlaces)

@@ -41,14 +41,14 @@ func (c *core) Renew(now time.Time, _ record.Offset) (left bool) {
 		used := t.past || t.writing || t.state == ongoing || t.state.prepared() || now.Sub(time.UnixMilli(t.updated)) < renewAfter
 		if !used && room > 0 && !now.Before(t.pause) {
 			room--
-			c.write(t, now, c.encodeWhole(&t.facts), func(time.Time, int16) {})
+			c.write(t, now, c.encodeWhole(&t.stateRecord), func(time.Time, int16) {})
 		}
 	}
 	return left
 }
 
 // encodeWhole returns the value of a record that replaces all older ones of its id.
-func (c *core) encodeWhole(f *facts) []byte {
+func (c *core) encodeWhole(f *stateRecord) []byte {
 	if c.cfg.Fault.ForgetCommits {
 		return encodeValue(f)
 	}

@@ -89,7 +89,7 @@ func (w *world) state() string {
 	var out strings.Builder
 	w.c.With("a", func(k *core) {
 		for _, id := range slices.Sorted(maps.Keys(k.txns)) {
-			fmt.Fprintf(&out, "%s %+v\n", id, k.txns[id].facts)
+			fmt.Fprintf(&out, "%s %+v\n", id, k.txns[id].stateRecord)
 		}
 	})
 	return out.String()

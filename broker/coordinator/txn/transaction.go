@@ -10,14 +10,14 @@ import (
 	"tidewater/internal/limit/fair"
 )
 
-// Place is a partition of a topic. Transactions know topics by name, as Kafka's
+// TopicPartition is a partition of a topic. Transactions know topics by name, as Kafka's
 // records do.
-type Place struct {
+type TopicPartition struct {
 	Topic     string
 	Partition int32
 }
 
-func comparePlaces(a, b Place) int {
+func comparePlaces(a, b TopicPartition) int {
 	return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
 }
 
@@ -45,14 +45,14 @@ func (s state) prepared() bool { return s == prepareCommit || s == prepareAbort 
 // complete is the state after all markers of a prepared one.
 func (s state) complete() state { return s + 2 }
 
-// facts are the contents of a transactional id's record.
-type facts struct {
+// stateRecord are the contents of a transactional id's record.
+type stateRecord struct {
 	state    state
 	producer int64
 	epoch    int16
 	timeout  time.Duration
 	// places are sorted; they are shared by all copies and never changed.
-	places           []Place
+	places           []TopicPartition
 	updated, started int64 // ms since the Unix epoch; started is -1 before the first transaction of an epoch
 	// version is that of the client's transactions: 2 if every end raises the
 	// epoch (KIP-890), else 0.
@@ -73,7 +73,7 @@ type transaction struct {
 	id string
 	// from is the client that created the id, unknown if it was loaded from the log.
 	from fair.Client
-	facts
+	stateRecord
 	// asked is the identity that the current producer named when it got its new one. If it repeats that
 	// request because the answer was lost, asked recognises it. It is nobody if the producer named no
 	// identity.
@@ -86,7 +86,7 @@ type transaction struct {
 	past bool
 	// left are the partitions without a marker in a prepared transaction. marking: markers for them are
 	// on their way, else they are sent at markAt.
-	left    []Place
+	left    []TopicPartition
 	marking bool
 	markAt  time.Time
 	// pause: after a failed write, the id's alarm does nothing before this time.
@@ -103,21 +103,21 @@ type identity struct {
 
 var nobody = identity{-1, -1}
 
-func (f *facts) identity() identity { return identity{f.producer, f.epoch} }
+func (f *stateRecord) identity() identity { return identity{f.producer, f.epoch} }
 
 // exhausted reports whether no producer may get a higher epoch. As in Kafka, the very last epoch is
 // reserved for fencing.
 func exhausted(epoch int16) bool { return epoch >= math.MaxInt16-1 }
 
 // has reports whether a partition is in the transaction.
-func (f *facts) has(p Place) bool {
+func (f *stateRecord) has(p TopicPartition) bool {
 	_, found := slices.BinarySearchFunc(f.places, p, comparePlaces)
 	return found
 }
 
 // with returns the partitions of the transaction together with more, and whether any of them is
 // new.
-func (f *facts) with(more []Place) (all []Place, grown bool) {
+func (f *stateRecord) with(more []TopicPartition) (all []TopicPartition, grown bool) {
 	for _, p := range more {
 		grown = grown || !f.has(p)
 	}

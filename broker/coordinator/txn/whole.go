@@ -34,30 +34,30 @@ const MarginMs = 2000
 // timeoutMs is the default of transaction.max.timeout.ms.
 const timeoutMs = 15 * 60_000
 
-// verdicts say which committed transactions a restore aborts. The keys are producer ids.
-type verdicts struct {
+// abortDecisions say which committed transactions a restore aborts. The keys are producer ids.
+type abortDecisions struct {
 	// first is when the oldest aborted transaction began, and kept the newest one that cannot be
 	// aborted. All after both are aborted.
 	first, kept map[int64]int64
 	// behind are the logs that lack transactions of which __transaction_state has no records left.
-	behind map[int64][]Place
+	behind map[int64][]TopicPartition
 	// heirs are the next producer ids of the same transactional ids. ended are producers whose ids
 	// were removed: an earlier restore has decided their transactions, or they expired.
 	heirs map[int64]int64
 	ended map[int64]bool
 	// oldest has the first record of each producer with a list of commits. The list stands for the
 	// records that were removed before it.
-	oldest map[int64]*facts
+	oldest map[int64]*stateRecord
 }
 
-func newVerdicts() verdicts {
-	return verdicts{first: map[int64]int64{}, kept: map[int64]int64{}, behind: map[int64][]Place{},
-		heirs: map[int64]int64{}, ended: map[int64]bool{}, oldest: map[int64]*facts{}}
+func newAbortDecisions() abortDecisions {
+	return abortDecisions{first: map[int64]int64{}, kept: map[int64]int64{}, behind: map[int64][]TopicPartition{},
+		heirs: map[int64]int64{}, ended: map[int64]bool{}, oldest: map[int64]*stateRecord{}}
 }
 
 // note takes a record of an id, as it was decoded. f is nil for a tombstone, before for the first
 // record.
-func (v *verdicts) note(f, before *facts) {
+func (v *abortDecisions) note(f, before *stateRecord) {
 	switch {
 	case before == nil:
 	case f == nil:
@@ -66,32 +66,32 @@ func (v *verdicts) note(f, before *facts) {
 		v.heirs[before.producer] = f.producer
 	}
 	if f != nil && f.commits != nil && v.oldest[f.producer] == nil {
-		v.oldest[f.producer] = &facts{commits: f.commits, forgotten: f.forgotten}
+		v.oldest[f.producer] = &stateRecord{commits: f.commits, forgotten: f.forgotten}
 	}
 }
 
 // LookBack includes the transactions since a time, in ms since the Unix epoch, if that is more than
 // an hour before the loss. Call it before Take.
-func (p *Past) LookBack(to int64) {
+func (p *RestoreResolver) LookBack(to int64) {
 	p.since = min(p.since, max(to-SkewMs, p.newest-forgottenMs+reportedMs))
 }
 
 // AbortUnproven aborts the committed transactions that may lack records. complete reports whether a
 // log is known to have all committed records of a producer, even without their marker.
 // AbortUnproven reports whether that changed anything.
-func (p *Past) AbortUnproven(complete func(Place, int64) bool) (changed bool) {
+func (p *RestoreResolver) AbortUnproven(complete func(TopicPartition, int64) bool) (changed bool) {
 	for _, producer := range p.producers() {
-		if p.verdicts.ended[producer] || producer < p.JudgedEnd {
+		if p.abortDecisions.ended[producer] || producer < p.JudgedEnd {
 			continue
 		}
-		known := func(at Place) bool { return complete(at, producer) }
+		known := func(at TopicPartition) bool { return complete(at, producer) }
 		changed = p.findBehind(producer, known) || changed
 		if began := p.firstUnproven(producer, known); began > 0 {
 			changed = p.Abort(Txn{producer, began}) || changed
 		}
 	}
-	for _, producer := range slices.Sorted(maps.Keys(p.verdicts.first)) {
-		if heir, ok := p.verdicts.heirs[producer]; ok && len(p.history(heir)) > 0 && len(p.aborted(producer)) > 0 {
+	for _, producer := range slices.Sorted(maps.Keys(p.abortDecisions.first)) {
+		if heir, ok := p.abortDecisions.heirs[producer]; ok && len(p.history(heir)) > 0 && len(p.aborted(producer)) > 0 {
 			changed = p.Abort(Txn{heir, p.history(heir)[0].began}) || changed
 		}
 	}
@@ -100,7 +100,7 @@ func (p *Past) AbortUnproven(complete func(Place, int64) bool) (changed bool) {
 
 // firstUnproven returns when the oldest committed transaction of a producer began that may lack
 // records, 0 if there is none.
-func (p *Past) firstUnproven(producer int64, complete func(Place) bool) int64 {
+func (p *RestoreResolver) firstUnproven(producer int64, complete func(TopicPartition) bool) int64 {
 	open := map[int64]bool{} // by began
 	if p.open[producer] {
 		for at, l := range p.logs { // the order does not matter
@@ -117,11 +117,11 @@ func (p *Past) firstUnproven(producer int64, complete func(Place) bool) int64 {
 		if d.outcome != committed || d.began <= 0 || p.whole(producer, &d) {
 			continue
 		}
-		lacks := func(at Place) bool { return !complete(at) && d.wrote.may(at) && p.lacks(at, producer, &d) }
+		lacks := func(at TopicPartition) bool { return !complete(at) && d.wrote.may(at) && p.lacks(at, producer, &d) }
 		// A marker has room for a part of a very long list only. Without the decision, nothing names
 		// the other partitions.
 		unnamed := !d.wrote.complete && d.marked && d.began > decided && d.updated+SkewMs >= p.decisionsUntil()
-		if open[d.began] || unnamed || slices.ContainsFunc(d.wrote.places, lacks) || slices.ContainsFunc(p.verdicts.behind[producer], lacks) {
+		if open[d.began] || unnamed || slices.ContainsFunc(d.wrote.places, lacks) || slices.ContainsFunc(p.abortDecisions.behind[producer], lacks) {
 			return d.began
 		}
 	}
@@ -129,7 +129,7 @@ func (p *Past) firstUnproven(producer int64, complete func(Place) bool) int64 {
 }
 
 // lacks reports whether a log may lack records of a committed transaction that wrote there.
-func (p *Past) lacks(at Place, producer int64, d *deal) bool {
+func (p *RestoreResolver) lacks(at TopicPartition, producer int64, d *restoredTransaction) bool {
 	if d.updated < p.since || p.whole(producer, d) {
 		return false
 	}
@@ -155,7 +155,7 @@ func (p *Past) lacks(at Place, producer int64, d *deal) bool {
 
 // NewestCommits returns the newest committed transaction of each producer. It leaves out producers
 // whose commits are too old for a restore to abort them.
-func (p *Past) NewestCommits() map[int64]logio.TxnPosition {
+func (p *RestoreResolver) NewestCommits() map[int64]logio.TxnPosition {
 	newest := map[int64]logio.TxnPosition{}
 	for _, producer := range p.producers() {
 		for _, d := range p.history(producer) {
@@ -168,7 +168,7 @@ func (p *Past) NewestCommits() map[int64]logio.TxnPosition {
 }
 
 // whole reports whether a transaction was decided before a promote that had all records.
-func (p *Past) whole(producer int64, d *deal) bool {
+func (p *RestoreResolver) whole(producer int64, d *restoredTransaction) bool {
 	last, ok := p.Whole[producer]
 	// A marker alone may give an epoch that is one too high (deal.mayRaise), so the start time
 	// identifies the last transaction itself.
@@ -176,7 +176,7 @@ func (p *Past) whole(producer int64, d *deal) bool {
 }
 
 // decisionsUntil returns up to when the bucket has all of __transaction_state.
-func (p *Past) decisionsUntil() int64 {
+func (p *RestoreResolver) decisionsUntil() int64 {
 	until := p.newest
 	for at, l := range p.logs { // a minimum, so the order does not matter
 		if at.Topic == "__transaction_state" {
@@ -188,21 +188,21 @@ func (p *Past) decisionsUntil() int64 {
 
 // findBehind finds the logs that end before the oldest decision that __transaction_state still has
 // of a producer. Only older markers can say which transaction such a log lacks first.
-func (p *Past) findBehind(producer int64, complete func(Place) bool) (changed bool) {
-	add := func(d *deal) {
+func (p *RestoreResolver) findBehind(producer int64, complete func(TopicPartition) bool) (changed bool) {
+	add := func(d *restoredTransaction) {
 		for _, at := range d.wrote.places {
-			if !slices.Contains(p.verdicts.behind[producer], at) && !complete(at) && p.lacks(at, producer, d) {
-				p.verdicts.behind[producer], changed = append(p.verdicts.behind[producer], at), true
+			if !slices.Contains(p.abortDecisions.behind[producer], at) && !complete(at) && p.lacks(at, producer, d) {
+				p.abortDecisions.behind[producer], changed = append(p.abortDecisions.behind[producer], at), true
 			}
 		}
 	}
-	oldest := p.verdicts.oldest[producer]
+	oldest := p.abortDecisions.oldest[producer]
 	if oldest == nil {
 		return false
 	}
 	for _, c := range oldest.commits {
 		if c.producer == producer {
-			add(&deal{epoch: c.epoch, began: c.began, updated: c.decided, wrote: reach{places: c.places}})
+			add(&restoredTransaction{epoch: c.epoch, began: c.began, updated: c.decided, wrote: partitionSet{places: c.places}})
 		}
 	}
 	// The list is not complete, so any log that lacks a transaction may lack older ones.
@@ -217,48 +217,48 @@ func (p *Past) findBehind(producer int64, complete func(Place) bool) (changed bo
 }
 
 // Abort aborts a transaction and all later ones of its producer. It reports whether that is new.
-func (p *Past) Abort(t Txn) bool {
+func (p *RestoreResolver) Abort(t Txn) bool {
 	at := p.position(t)
 	if at < 0 || t.ProducerID < p.JudgedEnd || p.whole(t.ProducerID, &p.history(t.ProducerID)[at]) {
 		return false
 	}
-	if first, ok := p.verdicts.first[t.ProducerID]; ok && p.position(Txn{t.ProducerID, first}) <= at {
+	if first, ok := p.abortDecisions.first[t.ProducerID]; ok && p.position(Txn{t.ProducerID, first}) <= at {
 		return false
 	}
-	p.verdicts.first[t.ProducerID] = t.Began
+	p.abortDecisions.first[t.ProducerID] = t.Began
 	return true
 }
 
 // Keep says that the commit of a transaction cannot be undone. The earlier transactions of its
 // producer then stay committed, too. Ends reports those that may lack records.
-func (p *Past) Keep(t Txn) {
-	if kept, ok := p.verdicts.kept[t.ProducerID]; !ok || p.position(Txn{t.ProducerID, kept}) < p.position(t) {
-		p.verdicts.kept[t.ProducerID] = t.Began
+func (p *RestoreResolver) Keep(t Txn) {
+	if kept, ok := p.abortDecisions.kept[t.ProducerID]; !ok || p.position(Txn{t.ProducerID, kept}) < p.position(t) {
+		p.abortDecisions.kept[t.ProducerID] = t.Began
 	}
 }
 
 // Aborts reports whether the restore aborts a transaction that was committed.
-func (p *Past) Aborts(t Txn) bool {
-	first, ok := p.verdicts.first[t.ProducerID]
+func (p *RestoreResolver) Aborts(t Txn) bool {
+	first, ok := p.abortDecisions.first[t.ProducerID]
 	if !ok {
 		return false
 	}
 	at := p.position(t)
-	if kept, ok := p.verdicts.kept[t.ProducerID]; at < 0 || ok && at <= p.position(Txn{t.ProducerID, kept}) {
+	if kept, ok := p.abortDecisions.kept[t.ProducerID]; at < 0 || ok && at <= p.position(Txn{t.ProducerID, kept}) {
 		return false
 	}
 	return at >= p.position(Txn{t.ProducerID, first}) && p.history(t.ProducerID)[at].outcome == committed
 }
 
 // aborted returns the committed transactions of a producer that the restore aborts.
-func (p *Past) aborted(producer int64) []deal {
-	return slices.DeleteFunc(slices.Clone(p.history(producer)), func(d deal) bool { return !p.Aborts(Txn{producer, d.began}) })
+func (p *RestoreResolver) aborted(producer int64) []restoredTransaction {
+	return slices.DeleteFunc(slices.Clone(p.history(producer)), func(d restoredTransaction) bool { return !p.Aborts(Txn{producer, d.began}) })
 }
 
 // AbortedWithMarker returns the transactions that the restore aborts and that a log has a marker
 // of, or once had.
-func (p *Past) AbortedWithMarker(at Place) (list []Txn) {
-	for _, producer := range slices.Sorted(maps.Keys(p.verdicts.first)) {
+func (p *RestoreResolver) AbortedWithMarker(at TopicPartition) (list []Txn) {
+	for _, producer := range slices.Sorted(maps.Keys(p.abortDecisions.first)) {
 		x := producerIn(p.logs[at].Producers, producer)
 		if x == nil {
 			continue
@@ -274,13 +274,13 @@ func (p *Past) AbortedWithMarker(at Place) (list []Txn) {
 
 // SoughtToAbort lists the producers of which the caller must find more markers: all that end
 // aborted transactions, and all since a log that is far behind ends.
-func (p *Past) SoughtToAbort() (list []Sought) {
-	var wanted []Sought
-	for _, producer := range slices.Sorted(maps.Keys(p.verdicts.first)) {
-		d := &p.history(producer)[p.position(Txn{producer, p.verdicts.first[producer]})]
-		wanted = append(wanted, Sought{ProducerID: producer, epoch: d.epoch, began: d.began, later: true})
-		for _, at := range p.verdicts.behind[producer] {
-			s := Sought{ProducerID: producer, epoch: -1, later: true, since: max(p.since, p.logs[at].Until-SkewMs) - timeoutMs}
+func (p *RestoreResolver) SoughtToAbort() (list []MarkerSearch) {
+	var wanted []MarkerSearch
+	for _, producer := range slices.Sorted(maps.Keys(p.abortDecisions.first)) {
+		d := &p.history(producer)[p.position(Txn{producer, p.abortDecisions.first[producer]})]
+		wanted = append(wanted, MarkerSearch{ProducerID: producer, epoch: d.epoch, began: d.began, later: true})
+		for _, at := range p.abortDecisions.behind[producer] {
+			s := MarkerSearch{ProducerID: producer, epoch: -1, later: true, since: max(p.since, p.logs[at].Until-SkewMs) - timeoutMs}
 			if x := producerIn(p.logs[at].Producers, producer); x != nil {
 				s.epoch, s.began = x.Epoch, x.Ended+1
 			}
@@ -289,7 +289,7 @@ func (p *Past) SoughtToAbort() (list []Sought) {
 	}
 	for _, at := range slices.SortedFunc(maps.Keys(p.logs), comparePlaces) {
 		for _, s := range wanted {
-			if s.Place = at; s.In(p.logs[at].Producers) {
+			if s.TopicPartition = at; s.In(p.logs[at].Producers) {
 				list = append(list, s)
 			}
 		}
@@ -298,7 +298,7 @@ func (p *Past) SoughtToAbort() (list []Sought) {
 }
 
 // position returns the index of a transaction in the history of its producer, -1 if it is unknown.
-func (p *Past) position(t Txn) int {
+func (p *RestoreResolver) position(t Txn) int {
 	p.history(t.ProducerID)
 	if at, ok := p.positions[t]; ok {
 		return at

@@ -10,7 +10,7 @@ import (
 // A restore aborts a producer's transactions from the first one on that a log may lack. Log a has
 // the commit markers of three, which began at 1, 2 and 3 s. The first two also wrote to log b.
 func TestUnprovenCommitsAreAborted(t *testing.T) {
-	a, b := Place{"t", 0}, Place{"t", 1}
+	a, b := TopicPartition{"t", 0}, TopicPartition{"t", 1}
 	state := func(ended int64) []logio.ProducerState {
 		return []logio.ProducerState{{ID: 7, Epoch: 2, TxnStart: -1, Ended: ended}}
 	}
@@ -47,17 +47,17 @@ func TestUnprovenCommitsAreAborted(t *testing.T) {
 		{name: "no list is complete", b: Log{Producers: state(2000)}, listMax: 1, want: []int64{1000, 2000, 3000}},
 	} {
 		var markers []logio.Marker
-		for i, places := range [][]Place{{a, b}, {a, b}, {a}} {
-			began, room := int64(1000*(i+1)), reachBytesMax
+		for i, places := range [][]TopicPartition{{a, b}, {a, b}, {a}} {
+			began, room := int64(1000*(i+1)), partitionSetBytesMax
 			if c.listMax > 0 {
 				room = c.listMax
 			}
 			markers = append(markers, logio.Marker{ProducerID: 7, ProducerEpoch: 2, Commit: true, Began: began,
 				Written: began + 1, Places: encodePlaces(places, room)})
 		}
-		p := NewPast(map[Place]Log{a: {Producers: state(3000), Markers: markers}, b: c.b}, 4000)
+		p := NewRestoreResolver(map[TopicPartition]Log{a: {Producers: state(3000), Markers: markers}, b: c.b}, 4000)
 		p.JudgedEnd, p.Whole = c.judged, map[int64]logio.TxnPosition{7: c.whole}
-		p.AbortUnproven(func(Place, int64) bool { return c.complete })
+		p.AbortUnproven(func(TopicPartition, int64) bool { return c.complete })
 		if c.keep > 0 {
 			p.Keep(Txn{7, c.keep})
 		}

@@ -21,7 +21,7 @@ type load struct {
 	next  []uint64
 	at    int
 	entry [1]raftpb.Entry
-	mark  Mark
+	mark  CheckpointMark
 	write Write
 }
 
@@ -42,7 +42,7 @@ func (l *load) flush(n int) error {
 		l.entry[0] = raftpb.Entry{Index: l.next[g], Term: 1, Data: l.data}
 		l.write = Write{Group: record.PartitionID{Topic: record.TopicID{1}, Partition: int32(g)}, Entries: l.entry[:]}
 		if i := l.next[g]; i > 1 {
-			l.mark = Mark{Index: record.Index(i - 1), Term: 1}
+			l.mark = CheckpointMark{Index: record.Index(i - 1), Term: 1}
 			l.write.Mark = &l.mark
 		}
 		if err := l.j.Append(l.write); err != nil {

@@ -46,8 +46,8 @@ type Config struct {
 	// and a half times the limit Append refuses entries with ErrFull. 0 is LiveBytesMaxDefault.
 	LiveBytesMax int64
 
-	// Shared keeps the shared files (sharing.go). It must be new, and for the same FS and Dir. With nil
-	// the journal begins no shared file.
+	// Shared keeps the shared files (shared_file_writer.go). It must be new, and for the same FS and
+	// Dir. With nil the journal begins no shared file.
 	Shared *shared.Store
 	// LargeBytes is the size from which the data of an entry can stay in a shared file. 0 is
 	// LargeBytesDefault.

@@ -176,7 +176,7 @@ func (h *history) relieve(groups int) error {
 		last := g.Entries[len(g.Entries)-1]
 		hard := g.HardState
 		hard.Commit = last.Index
-		if err := h.append(Write{Group: g.ID, HardState: &hard, Mark: &Mark{Index: record.Index(last.Index), Term: last.Term}}); err != nil {
+		if err := h.append(Write{Group: g.ID, HardState: &hard, Mark: &CheckpointMark{Index: record.Index(last.Index), Term: last.Term}}); err != nil {
 			return fmt.Errorf("a mark was refused: %w", err)
 		}
 	}

@@ -14,7 +14,7 @@
 //
 // Entries that stay uncommitted for long are written again to the active file (Relocate).
 // A file with many large entries is not reused: segments refer to these entries, and package shared
-// keeps the file (sharing.go).
+// keeps the file (shared_file_writer.go).
 //
 // # Invariants
 //

@@ -108,7 +108,7 @@ func TestFullDiskIsACleanErrorAndRecovers(t *testing.T) {
 				mem.SetCapacity(4 << 20)
 			} else {
 				last := truth[testID(0)].Entries[len(truth[testID(0)].Entries)-1]
-				w := Write{Group: testID(0), Mark: &Mark{Index: record.Index(last.Index), Term: last.Term}}
+				w := Write{Group: testID(0), Mark: &CheckpointMark{Index: record.Index(last.Index), Term: last.Term}}
 				must(t, errors.Join(j.Append(w), j.Flush()))
 				truth.apply(w)
 			}
@@ -145,7 +145,7 @@ func TestLiveBytesAreCapped(t *testing.T) {
 		t.Fatalf("at most one was asked for: %v", ids)
 	}
 	last := truth[testID(0)].Entries[len(truth[testID(0)].Entries)-1]
-	must(t, j.Append(Write{Group: testID(0), Mark: &Mark{Index: record.Index(last.Index), Term: 1}}))
+	must(t, j.Append(Write{Group: testID(0), Mark: &CheckpointMark{Index: record.Index(last.Index), Term: 1}}))
 	if ids := j.Pinning(10); len(ids) != 1 || ids[0] != testID(3) {
 		t.Fatalf("pinning: %v", ids)
 	}
@@ -170,20 +170,20 @@ func TestMistakesAreRefused(t *testing.T) {
 	w := Write{Group: id, Entries: []raftpb.Entry{entry(1, 1, 9), entry(2, 1, 9), entry(3, 2, 9)}, HardState: &raftpb.HardState{Term: 2, Commit: 2}}
 	must(t, j.Append(w))
 	truth.apply(w)
-	w = Write{Group: id, Mark: &Mark{Index: 1, Term: 1}}
+	w = Write{Group: id, Mark: &CheckpointMark{Index: 1, Term: 1}}
 	must(t, j.Append(w))
 	truth.apply(w)
 	for name, w := range map[string]Write{
 		"a gap":                        {Group: id, Entries: []raftpb.Entry{entry(5, 2, 1)}},
 		"a gap inside":                 {Group: id, Entries: []raftpb.Entry{entry(4, 2, 1), entry(6, 2, 1)}},
 		"below the mark":               {Group: id, Entries: []raftpb.Entry{entry(1, 2, 1)}},
-		"mark goes back":               {Group: id, Mark: &Mark{Index: 0}},
-		"mark of a committed other":    {Group: id, Mark: &Mark{Index: 2, Term: 9}},
-		"mark too large":               {Group: id, Mark: &Mark{Index: 2, Term: 1, Data: make([]byte, MarkBytesMax+1)}},
+		"mark goes back":               {Group: id, Mark: &CheckpointMark{Index: 0}},
+		"mark of a committed other":    {Group: id, Mark: &CheckpointMark{Index: 2, Term: 9}},
+		"mark too large":               {Group: id, Mark: &CheckpointMark{Index: 2, Term: 1, Data: make([]byte, MarkBytesMax+1)}},
 		"entry too large":              {Group: id, Entries: []raftpb.Entry{entry(4, 2, int(cfg.FileBytes))}},
 		"removal with parts":           {Group: id, Remove: true, HardState: &raftpb.HardState{}},
 		"first entry without a mark":   {Group: testID(1), Entries: []raftpb.Entry{entry(7, 2, 1)}},
-		"entry not above its own mark": {Group: id, Mark: &Mark{Index: 9, Term: 3}, Entries: []raftpb.Entry{entry(9, 3, 1)}},
+		"entry not above its own mark": {Group: id, Mark: &CheckpointMark{Index: 9, Term: 3}, Entries: []raftpb.Entry{entry(9, 3, 1)}},
 	} {
 		if err := j.Append(w); err == nil || errors.Is(err, ErrDead) || errors.Is(err, ErrFull) {
 			t.Errorf("%s: %v", name, err)
@@ -226,7 +226,7 @@ func TestLargeWrites(t *testing.T) {
 	j, _ := mustOpen(t, cfg)
 	truth := model{}
 	w := Write{Group: testID(0), HardState: &raftpb.HardState{Term: 1, Vote: 1, Commit: 5},
-		ConfState: &raftpb.ConfState{Voters: []uint64{1}}, Mark: &Mark{Index: 2, Term: 1, Data: make([]byte, MarkBytesMax)}}
+		ConfState: &raftpb.ConfState{Voters: []uint64{1}}, Mark: &CheckpointMark{Index: 2, Term: 1, Data: make([]byte, MarkBytesMax)}}
 	for i := uint64(3); i < 20; i++ {
 		w.Entries = append(w.Entries, entry(i, 1, 700_000))
 	}

@@ -30,7 +30,7 @@ func sampleFrames() []frame {
 	id := record.PartitionID{Topic: record.TopicID{1, 2, 3}, Partition: 4}
 	return []frame{
 		{kind: kindWrite, position: 4096, durable: 4096, group: id,
-			mark:    &Mark{Index: 6, Term: 2, Data: []byte("mark")},
+			mark:    &CheckpointMark{Index: 6, Term: 2, Data: []byte("mark")},
 			reset:   true,
 			conf:    &raftpb.ConfState{Voters: []uint64{1, 2}, Learners: []uint64{3}, VotersOutgoing: []uint64{1}, LearnersNext: []uint64{4}, AutoLeave: true},
 			hard:    &raftpb.HardState{Term: 3, Vote: 2, Commit: 7},

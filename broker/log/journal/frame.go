@@ -54,7 +54,7 @@ type frame struct {
 	needed   uint64 // kindNote
 	zeros    int64  // kindFill
 
-	mark    *Mark
+	mark    *CheckpointMark
 	reset   bool
 	conf    *raftpb.ConfState
 	hard    *raftpb.HardState
@@ -270,7 +270,7 @@ func (f *frame) decodePayload(sections byte, b []byte) error {
 
 func (f *frame) decodeSections(sections byte, r *reader) {
 	if sections&sectionMark != 0 {
-		f.mark = &Mark{Index: record.Index(r.u64()), Term: r.u64()}
+		f.mark = &CheckpointMark{Index: record.Index(r.u64()), Term: r.u64()}
 		f.mark.Data = r.Take(int(r.u32()))
 	}
 	f.reset = sections&sectionReset != 0

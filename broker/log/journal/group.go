@@ -15,7 +15,7 @@ type group struct {
 	id   record.PartitionID
 	hard raftpb.HardState
 	conf raftpb.ConfState
-	mark Mark
+	mark CheckpointMark
 
 	// The numbers of the uses that contain the newest of each; 0 for none.
 	hardUse, confUse, markUse uint64
@@ -52,7 +52,7 @@ func (g *group) term(index uint64) (uint64, bool) {
 // resets reports whether a mark replaces the whole log, as after the installation of a snapshot.
 // That is the case if the mark is after the end of the log, or if the log has another entry at its
 // index.
-func (g *group) resets(m Mark) bool {
+func (g *group) resets(m CheckpointMark) bool {
 	if m.Index <= g.mark.Index {
 		return false
 	}
@@ -67,7 +67,7 @@ type pinner interface {
 
 // setMark sets the newest mark, whose record is in the given use. It drops the entries up to the
 // mark, or all entries for a reset.
-func (g *group) setMark(m Mark, reset bool, use uint64, pins pinner) {
+func (g *group) setMark(m CheckpointMark, reset bool, use uint64, pins pinner) {
 	g.mark.Index, g.mark.Term = m.Index, m.Term
 	g.mark.Data = append(g.mark.Data[:0], m.Data...)
 	g.markUse = use

@@ -37,7 +37,7 @@ type header struct {
 	start       int64  // journal position of the file's byte 0
 	prevEnd     int64  // journal position where the records of use-1 end
 	needed      uint64 // the oldest use that replay needs
-	shared      bool   // segments may refer to its large entries (sharing.go)
+	shared      bool   // segments may refer to its large entries (shared_file_writer.go)
 }
 
 // put encodes the header into a block.

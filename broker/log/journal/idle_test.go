@@ -29,7 +29,7 @@ func idleGroups(t *testing.T, n, rounds int, fault Fault) (truth model, cfg Conf
 		put(Write{Group: testID(i),
 			HardState: &raftpb.HardState{Term: 7, Vote: uint64(i%3 + 1), Commit: uint64(i)},
 			ConfState: &raftpb.ConfState{Voters: []uint64{1, 2, uint64(i + 3)}},
-			Mark:      &Mark{Index: record.Index(i), Term: 6, Data: []byte{byte(i)}}})
+			Mark:      &CheckpointMark{Index: record.Index(i), Term: 6, Data: []byte{byte(i)}}})
 	}
 	must(t, j.Flush())
 	busy := testID(n)
@@ -39,7 +39,7 @@ func idleGroups(t *testing.T, n, rounds int, fault Fault) (truth model, cfg Conf
 			Entries: []raftpb.Entry{{Index: i, Term: 1, Data: make([]byte, 8000)}}})
 		must(t, j.Flush())
 		if i%20 == 0 {
-			put(Write{Group: busy, Mark: &Mark{Index: record.Index(i), Term: 1}})
+			put(Write{Group: busy, Mark: &CheckpointMark{Index: record.Index(i), Term: 1}})
 		}
 		_, err := j.Prepare()
 		must(t, err)
@@ -103,7 +103,7 @@ func TestCloseLeavesLittleToReplay(t *testing.T) {
 		truth.apply(w)
 	}
 	for id, g := range truth {
-		w := Write{Group: id, Mark: &Mark{Index: record.Index(len(g.Entries)), Term: 1, Data: []byte("all")}}
+		w := Write{Group: id, Mark: &CheckpointMark{Index: record.Index(len(g.Entries)), Term: 1, Data: []byte("all")}}
 		must(t, j.Append(w))
 		truth.apply(w)
 	}

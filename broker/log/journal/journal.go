@@ -24,9 +24,9 @@ type Journal struct {
 	live []*file
 	// free are the files that may be overwritten, oldest first.
 	free    []*file
-	filling *filling
+	filling *preallocation
 	names   uint64 // the highest number in a file name
-	sharing sharing
+	sharing sharedFileWriter
 
 	buf      buffer
 	head     []byte // for encoding: a record without the data of its entries

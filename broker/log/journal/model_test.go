@@ -53,7 +53,7 @@ func (m model) apply(w Write) {
 	m[w.Group] = g
 }
 
-func (m model) mark(g *Group, mark Mark) {
+func (m model) mark(g *Group, mark CheckpointMark) {
 	keep := false
 	for _, e := range g.Entries {
 		keep = keep || e.Index == uint64(mark.Index) && e.Term == mark.Term
@@ -148,13 +148,13 @@ func (d *driver) write(groups int) Write {
 	}
 	switch d.rng.IntN(12) {
 	case 0: // a snapshot after the end of the log
-		w.Mark = &Mark{Index: record.Index(last + uint64(1+d.rng.IntN(5))), Term: hard.Term, Data: d.data(d.rng.IntN(50))}
+		w.Mark = &CheckpointMark{Index: record.Index(last + uint64(1+d.rng.IntN(5))), Term: hard.Term, Data: d.data(d.rng.IntN(50))}
 		last = uint64(w.Mark.Index)
 		hard.Commit = last
 	case 1, 2, 3: // entries were written to segments
 		if hard.Commit >= first {
 			index := first + d.rng.Uint64N(hard.Commit-first+1)
-			w.Mark = &Mark{Index: record.Index(index), Term: g.Entries[index-first].Term, Data: d.data(d.rng.IntN(300))}
+			w.Mark = &CheckpointMark{Index: record.Index(index), Term: g.Entries[index-first].Term, Data: d.data(d.rng.IntN(300))}
 		}
 	}
 	if d.rng.IntN(4) > 0 {

@@ -27,7 +27,7 @@ func Open(cfg Config) (j *Journal, groups []Group, err error) {
 		return nil, nil, err
 	}
 	j = &Journal{cfg: cfg, groups: map[record.PartitionID]*group{}, block: disk.Alloc(disk.BlockBytes)}
-	j.sharing = sharing{j: j, store: cfg.Shared}
+	j.sharing = sharedFileWriter{j: j, store: cfg.Shared}
 	defer func() {
 		if err != nil {
 			j.closeFiles()

@@ -312,8 +312,8 @@ func (j *Journal) putHeader(f *file, h header) error {
 	return nil
 }
 
-// filling is a new file that is being filled with zeros.
-type filling struct {
+// preallocation is a new file that is being filled with zeros.
+type preallocation struct {
 	file
 	done int64
 }
@@ -380,7 +380,7 @@ func (j *Journal) beginFilling(size int64) error {
 	if err != nil {
 		return err
 	}
-	j.filling = &filling{file: file{f: f, name: name, header: header{size: size}}}
+	j.filling = &preallocation{file: file{f: f, name: name, header: header{size: size}}}
 	return nil
 }
 

@@ -307,7 +307,7 @@ func (r *replay) result() ([]Group, error) {
 			ID:        g.id,
 			HardState: hard,
 			ConfState: cloneConf(&g.conf),
-			Mark:      Mark{Index: g.mark.Index, Term: g.mark.Term, Data: append([]byte(nil), g.mark.Data...)},
+			Mark:      CheckpointMark{Index: g.mark.Index, Term: g.mark.Term, Data: append([]byte(nil), g.mark.Data...)},
 			Entries:   entries,
 		})
 	}

@@ -27,7 +27,7 @@ func TestPrepareEndsWithLargeStates(t *testing.T) {
 	for round := range 40 {
 		for g := range 60 {
 			put(Write{Group: testID(g), HardState: &raftpb.HardState{Term: 1, Vote: 1, Commit: uint64(round + 1)},
-				Mark: &Mark{Index: record.Index(round + 1), Term: 1, Data: make([]byte, 6000)}})
+				Mark: &CheckpointMark{Index: record.Index(round + 1), Term: 1, Data: make([]byte, 6000)}})
 		}
 		for steps, more := 0, true; more; steps++ {
 			if steps > 1000 {

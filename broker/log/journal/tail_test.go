@@ -148,7 +148,7 @@ func TestDamageInAFreeFileIsNoCorruption(t *testing.T) {
 	j, truth := flushed(t, cfg, 30)
 	oldest := j.live[0].name
 	last := truth[testID(0)].Entries[29]
-	w := Write{Group: testID(0), Mark: &Mark{Index: 30, Term: last.Term}}
+	w := Write{Group: testID(0), Mark: &CheckpointMark{Index: 30, Term: last.Term}}
 	must(t, errors.Join(j.Append(w), j.Flush()))
 	truth.apply(w)
 	for j.recycled == 0 {
@@ -260,7 +260,7 @@ func TestRecordsOfAFormerUseAreNotReplayed(t *testing.T) {
 	}
 	for j.recycled < 6 || j.room() < 8*disk.BlockBytes || j.buf.off < 4*disk.BlockBytes {
 		put()
-		w := Write{Group: testID(0), Mark: &Mark{Index: record.Index(next - 1), Term: 1}}
+		w := Write{Group: testID(0), Mark: &CheckpointMark{Index: record.Index(next - 1), Term: 1}}
 		must(t, errors.Join(j.Append(w), j.Flush()))
 		truth.apply(w)
 		_, err := j.Prepare()

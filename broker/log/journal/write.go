@@ -8,10 +8,10 @@ import (
 	"tidewater/internal/record"
 )
 
-// Mark is the end of the part of a group's log that the journal does not need any more. Every entry
-// up to and including Index is in synced segments, or was part of an installed snapshot. Data
-// belongs to the state machine; it has at most MarkBytesMax bytes.
-type Mark struct {
+// CheckpointMark is the end of the part of a group's log that the journal does not need any more.
+// Every entry up to and including Index is in synced segments, or was part of an installed
+// snapshot. Data belongs to the state machine; it has at most MarkBytesMax bytes.
+type CheckpointMark struct {
 	Index record.Index
 	Term  uint64
 	Data  []byte
@@ -29,7 +29,7 @@ type Write struct {
 	// Mark never decreases. If it is after the end of the log, or if its term differs from that of an
 	// uncommitted entry there, a snapshot was installed: the mark drops the whole log before Entries
 	// are added.
-	Mark *Mark
+	Mark *CheckpointMark
 	// Remove deletes the group. The other parts must be empty.
 	Remove bool
 	// Sum extends a CRC-32C by the data of a normal entry, as crc32.Update does. A caller who already
@@ -43,7 +43,7 @@ type Group struct {
 	ID        record.PartitionID
 	HardState raftpb.HardState // Commit is at least Mark.Index
 	ConfState raftpb.ConfState
-	Mark      Mark
+	Mark      CheckpointMark
 	Entries   []raftpb.Entry // all with an index above Mark.Index, without gap
 }
 

@@ -72,7 +72,7 @@ func writeUntilDead(cfg Config) {
 		for range 12 {
 			w := Write{Group: testID(0), Entries: []raftpb.Entry{entry(i, 1, 5000)}, HardState: &raftpb.HardState{Term: i, Commit: i - 1}}
 			if i > 8 {
-				w.Mark = &Mark{Index: record.Index(i - 4), Term: 1}
+				w.Mark = &CheckpointMark{Index: record.Index(i - 4), Term: 1}
 			}
 			if j.Append(w) != nil || j.Flush() != nil {
 				return

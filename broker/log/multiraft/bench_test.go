@@ -13,7 +13,7 @@ import (
 
 // counter is a machine that releases its entries when they are committed, and signals its producer.
 type counter struct {
-	Basic
+	BaseStateMachine
 	log   record.Index
 	term  uint64
 	ready chan struct{}
@@ -96,7 +96,7 @@ func (c *counter) produce(data []byte, left *atomic.Int64, finished chan<- struc
 		if c.count++; c.count%8 == 0 {
 			at := g.Committed()
 			term, _ := g.log.Term(uint64(at))
-			g.Release(journal.Mark{Index: at, Term: term})
+			g.Release(journal.CheckpointMark{Index: at, Term: term})
 		}
 		if _, err := g.Propose(data); err != nil {
 			panic(err)

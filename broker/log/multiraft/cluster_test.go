@@ -345,7 +345,7 @@ func (c *cluster) release(m *clusterMember) {
 		at := group.Committed()
 		if i := at - record.Index(c.rng.IntN(3)); i <= at && i > m.tape[g].base && i > m.mark[g] {
 			m.mark[g] = i
-			group.Release(journal.Mark{Index: i, Term: m.tape[g].at(i).Term, Data: []byte{byte(i)}})
+			group.Release(journal.CheckpointMark{Index: i, Term: m.tape[g].at(i).Term, Data: []byte{byte(i)}})
 			if c.rng.IntN(2) == 0 {
 				group.drop(true) // as if memory were short
 			}

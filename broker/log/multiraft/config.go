@@ -278,9 +278,9 @@ type GroupConfig struct {
 	FloorTerm uint64
 	// Mark is where the log of a restored group begins, nil for a new group. It is used only if the
 	// journal does not know the group.
-	Mark *journal.Mark
+	Mark *journal.CheckpointMark
 
-	halted *Halted // set by the host if the replica was halted in this process
+	halted *HaltedReplica // set by the host if the replica was halted in this process
 }
 
 // Origin is how a replica starts that the journal does not know. If the journal knows it, the

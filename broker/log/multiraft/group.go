@@ -40,7 +40,7 @@ type Group struct {
 	// log.markIndex on.
 	mark record.Index
 	// marked is the same mark with its data.
-	marked journal.Mark
+	marked journal.CheckpointMark
 	// conf is the ConfState at applied.
 	conf      raftpb.ConfState
 	confDirty bool   // the journal has not got conf yet
@@ -86,12 +86,12 @@ type Group struct {
 	askedReplicated bool
 
 	// halting is the callback of a halt that waits for a flush; nil if there is none.
-	halting func(*Halted, error)
+	halting func(*HaltedReplica, error)
 
-	sent     []sent           // snapshots without an acknowledgement
-	stuck    uncommittedRange // see relocate.go
+	sent     []inflightSnapshot // snapshots without an acknowledgement
+	stuck    uncommittedRange   // see relocate.go
 	install  *install
-	restored *journal.Mark // the mark of a snapshot that Raft accepted, until it is written
+	restored *journal.CheckpointMark // the mark of a snapshot that Raft accepted, until it is written
 }
 
 // ID returns the id of the group.
@@ -198,7 +198,7 @@ func (g *Group) admit(n int) error {
 // committed. The journal can drop them once the mark is written. Memory drops them now, except
 // those that a follower that is a little behind needs next. A mark that is not above the last one
 // is ignored.
-func (g *Group) Release(m journal.Mark) {
+func (g *Group) Release(m journal.CheckpointMark) {
 	if g.stopped != nil || m.Index <= g.mark {
 		return
 	}

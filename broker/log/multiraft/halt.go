@@ -27,9 +27,9 @@ import (
 // the two copies runs at a time. The caller must guarantee that: it starts a halted replica in one
 // place only, and makes this decision durable before.
 
-// Halted is a replica that was halted. Everything that it promised to others is in the old journal,
-// and must be in the new one before it starts there.
-type Halted struct {
+// HaltedReplica is a replica that was halted. Everything that it promised to others is in the old
+// journal, and must be in the new one before it starts there.
+type HaltedReplica struct {
 	journal.Group
 	// leader is the replica that this one followed in its term, or 0. After the move, this replica
 	// still refuses to elect another one while that leader is alive: readers there depend on it
@@ -39,9 +39,9 @@ type Halted struct {
 	quiesced bool
 }
 
-// promise is a caller that waits until writes are durable. It has nothing to do with the promises
-// in lease.go.
-type promise struct{ keep func(error) }
+// flushWaiter is a caller that waits until writes are durable. It has nothing to do with the
+// promises in lease.go.
+type flushWaiter struct{ keep func(error) }
 
 // promise queues writes for the journal and calls keep once, on the shard's loop: with nil when
 // they are durable. After a crash, either all of them or only the first ones are there.
@@ -50,7 +50,7 @@ func (s *shard) promise(id record.PartitionID, writes []journal.Write, keep func
 		keep(s.dead)
 		return
 	}
-	p := &promise{keep}
+	p := &flushWaiter{keep}
 	s.promises = append(s.promises, p)
 	b := s.current()
 	b.Writes = append(b.Writes, writes...)
@@ -59,8 +59,8 @@ func (s *shard) promise(id record.PartitionID, writes []journal.Write, keep func
 	b.after = append(b.after, afterFlush{group: &Group{id: id, shard: s, stopped: ErrStopped}, writes: len(b.Writes), promise: p})
 }
 
-func (s *shard) kept(p *promise) {
-	s.promises = slices.DeleteFunc(s.promises, func(o *promise) bool { return o == p })
+func (s *shard) kept(p *flushWaiter) {
+	s.promises = slices.DeleteFunc(s.promises, func(o *flushWaiter) bool { return o == p })
 	p.keep(nil)
 }
 
@@ -77,7 +77,7 @@ func (s *shard) breakPromises(err error) {
 // halt stops a replica and calls keep when all its writes are durable. While entries are on their
 // way to the disk, the replica keeps running but accepts nothing new. If the journal is full, these
 // entries wait until marks free space, and only a running replica can write its mark.
-func (s *shard) halt(id record.PartitionID, keep func(*Halted, error)) {
+func (s *shard) halt(id record.PartitionID, keep func(*HaltedReplica, error)) {
 	g := s.groups[id]
 	if g != nil {
 		g.handle()
@@ -105,7 +105,7 @@ func (s *shard) halt(id record.PartitionID, keep func(*Halted, error)) {
 	}
 	// Nothing is in flight: what is in memory is also durable. Take a copy of the state, as a restart
 	// would find it.
-	h := &Halted{quiesced: g.quiescence.quiesced}
+	h := &HaltedReplica{quiesced: g.quiescence.quiesced}
 	if !g.lead.Leading {
 		h.leader = g.soft.Lead
 	}
@@ -151,7 +151,7 @@ func (s *shard) haltOn() {
 }
 
 // adopt writes a halted replica to this journal. It replaces whatever the journal had of the group.
-func (s *shard) adopt(h *Halted, keep func(error)) {
+func (s *shard) adopt(h *HaltedReplica, keep func(error)) {
 	switch {
 	case s.groups[h.ID] != nil:
 		keep(fmt.Errorf("adopt group %s: it runs here", h.ID))
@@ -180,7 +180,7 @@ func (s *shard) forgetFor(id record.PartitionID, keep func(error)) {
 }
 
 // goOn restores what a halted replica knew about its leader.
-func (g *Group) goOn(h *Halted) {
+func (g *Group) goOn(h *HaltedReplica) {
 	if h == nil || h.leader == 0 || h.leader == g.replica || !g.shard.notDown(g.brokerOf(h.leader)) {
 		return
 	}
@@ -199,10 +199,10 @@ func (g *Group) goOn(h *Halted) {
 // Errors after which nothing has changed: ErrTransfer for the leader of a group with several
 // members, ErrBusy while the replica installs a snapshot, ErrFull while its entries wait for space
 // in the journal.
-func (h *Host) Halt(id record.PartitionID) (*Halted, error) {
-	var halted *Halted
+func (h *Host) Halt(id record.PartitionID) (*HaltedReplica, error) {
+	var halted *HaltedReplica
 	done, err := h.ask(id, func(s *shard, done func(error)) {
-		s.halt(id, func(it *Halted, err error) {
+		s.halt(id, func(it *HaltedReplica, err error) {
 			halted = it
 			done(err)
 		})
@@ -225,7 +225,7 @@ func (h *Host) Halt(id record.PartitionID) (*Halted, error) {
 // Adopt writes a replica that another host has halted to this host's journal, in place of whatever
 // the journal had of its group. It returns when that is durable; then Start can start the replica
 // here. With ErrFull the journal has no space, and afterwards it has nothing of the group.
-func (h *Host) Adopt(halted *Halted) error {
+func (h *Host) Adopt(halted *HaltedReplica) error {
 	done, err := h.ask(halted.ID, func(s *shard, done func(error)) { s.adopt(halted, done) })
 	if err != nil {
 		return err
@@ -268,7 +268,7 @@ func (h *Host) Forget(id record.PartitionID) error {
 	return h.wait(id, func(s *shard, done func(error)) { s.forgetFor(id, done) })
 }
 
-func (h *Host) know(halted *Halted) {
+func (h *Host) know(halted *HaltedReplica) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.known[halted.ID] = &halted.Group
@@ -294,8 +294,8 @@ func (h *Host) ask(id record.PartitionID, fn func(s *shard, done func(error))) (
 }
 
 // Halt is like Host.Halt. done is called by a later Step.
-func (n *Node) Halt(id record.PartitionID, done func(*Halted, error)) {
-	n.shard(id).halt(id, func(h *Halted, err error) {
+func (n *Node) Halt(id record.PartitionID, done func(*HaltedReplica, error)) {
+	n.shard(id).halt(id, func(h *HaltedReplica, err error) {
 		if err == nil {
 			n.know(h)
 		}
@@ -304,7 +304,7 @@ func (n *Node) Halt(id record.PartitionID, done func(*Halted, error)) {
 }
 
 // Adopt is like Host.Adopt. done is called by a later Step.
-func (n *Node) Adopt(h *Halted, done func(error)) {
+func (n *Node) Adopt(h *HaltedReplica, done func(error)) {
 	n.shard(h.ID).adopt(h, func(err error) {
 		if err == nil {
 			n.know(h)
@@ -320,4 +320,4 @@ func (n *Node) Forget(id record.PartitionID, done func(error)) {
 	n.shard(id).forgetFor(id, done)
 }
 
-func (n *Node) know(h *Halted) { n.known[h.ID], n.halted[h.ID] = &h.Group, h }
+func (n *Node) know(h *HaltedReplica) { n.known[h.ID], n.halted[h.ID] = &h.Group, h }

@@ -113,7 +113,7 @@ func (m *clusterMember) move(g int) {
 	from := v.lies[g]
 	nodes := [2]*Node{m.node, v.node}
 	v.arriving[g] = true
-	nodes[from].Halt(groupID(g), func(h *Halted, err error) {
+	nodes[from].Halt(groupID(g), func(h *HaltedReplica, err error) {
 		switch {
 		case errors.Is(err, ErrTransfer) || errors.Is(err, ErrBusy) || errors.Is(err, ErrStopped):
 			delete(v.arriving, g)
@@ -191,7 +191,7 @@ func TestHaltedReplicaIsWhatItsJournalHolds(t *testing.T) {
 			if i == 10 && g.Committed() > 0 {
 				at := g.Committed()
 				term, _ := g.log.Term(uint64(at))
-				g.Release(journal.Mark{Index: at, Term: term, Data: []byte("mark")})
+				g.Release(journal.CheckpointMark{Index: at, Term: term, Data: []byte("mark")})
 			}
 		})
 		if err != nil {
@@ -421,7 +421,7 @@ func TestMovedReplicaProtectsItsLeader(t *testing.T) {
 			}
 			leader, id := c.leaderOf(0), groupID(0)
 			f, other := c.members[leader.id%3], c.members[(leader.id+1)%3]
-			f.node.Halt(id, func(_ *Halted, err error) {
+			f.node.Halt(id, func(_ *HaltedReplica, err error) {
 				if err != nil {
 					t.Error(err)
 				}

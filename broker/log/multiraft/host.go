@@ -14,7 +14,7 @@ import (
 // the clock. Its methods are safe for concurrent use. Tasks and state machines may call only Do.
 type Host struct {
 	cfg    Config
-	state  shared
+	state  journalState
 	stats  counters
 	loops  []*shardLoop
 	writer journalWriter
@@ -32,7 +32,7 @@ type Host struct {
 	// known are the groups that the journal has and that do not run. halted are those of them that ran
 	// in this process before.
 	known  map[record.PartitionID]*journal.Group
-	halted map[record.PartitionID]*Halted
+	halted map[record.PartitionID]*HaltedReplica
 	live   map[record.PartitionID]*lease // running groups; nil while one is being started
 }
 
@@ -57,7 +57,7 @@ func Open(cfg Config) (*Host, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	h := &Host{cfg: cfg, known: byID(cfg.Recovered), halted: map[record.PartitionID]*Halted{},
+	h := &Host{cfg: cfg, known: byID(cfg.Recovered), halted: map[record.PartitionID]*HaltedReplica{},
 		live: map[record.PartitionID]*lease{}, closing: make(chan struct{}), opened: time.Now()}
 	h.clock.Store(h.now())
 	h.state.now = h.now

@@ -353,7 +353,7 @@ func TestHostReleasesWithFullJournal(t *testing.T) {
 		if err := h.Do(groupID(1), func(g *Group) {
 			at = g.Committed()
 			term, _ := g.log.Term(uint64(at))
-			g.Release(journal.Mark{Index: at, Term: term})
+			g.Release(journal.CheckpointMark{Index: at, Term: term})
 			close(released)
 		}); err != nil {
 			t.Fatal(err)

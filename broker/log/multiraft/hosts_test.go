@@ -70,7 +70,7 @@ func (h *hosts) lose(tb testing.TB, node int32) {
 
 // leads is a machine that shows whether its replica is Ready, and its last committed index.
 type leads struct {
-	Basic
+	BaseStateMachine
 	node      int32
 	ready     chan int32
 	committed atomic.Uint64
@@ -207,7 +207,7 @@ func produceThree(h *hosts, of [4]*leads, at int32, id record.PartitionID, data 
 			_ = h.get(node).Do(id, func(g *Group) {
 				at := g.Committed()
 				term, _ := g.log.Term(uint64(at))
-				g.Release(journal.Mark{Index: at, Term: term})
+				g.Release(journal.CheckpointMark{Index: at, Term: term})
 			})
 		}
 		for index := record.Index(0); index == 0; {

@@ -33,7 +33,7 @@ type inbox struct {
 	// wake contains one token when there is something to process.
 	wake chan struct{}
 	now  func() int64 // pace's clock
-	pace pace
+	pace loopLag
 
 	mu           sync.Mutex // guards what follows
 	items        []item

@@ -60,7 +60,7 @@ func TestRestartWithFullJournalComesOut(t *testing.T) {
 		for g, m := range tapes {
 			_ = n.Do(groupID(g+1), func(gr *Group) {
 				if at := gr.Committed(); at > m.base {
-					gr.Release(journal.Mark{Index: at, Term: m.at(at).Term})
+					gr.Release(journal.CheckpointMark{Index: at, Term: m.at(at).Term})
 				}
 			})
 			rest(n)
@@ -87,7 +87,7 @@ func TestMarkWithConfStateWaitsInFullJournal(t *testing.T) {
 			break
 		}
 	}
-	mark := &journal.Mark{Index: 1, Term: 5, Data: []byte("restored")}
+	mark := &journal.CheckpointMark{Index: 1, Term: 5, Data: []byte("restored")}
 	if err := n.Start(GroupConfig{ID: groupID(2), Replica: 1, StateMachine: &tape{base: 1}, FloorTerm: 5, Mark: mark}); err != nil {
 		t.Fatal(err)
 	}
@@ -146,7 +146,7 @@ func TestMarkTakesConfStateAlongInFullJournal(t *testing.T) {
 	var want string
 	_ = n.Do(groupID(2), func(g *Group) {
 		want = fmt.Sprint(g.ConfState().Learners)
-		g.Release(journal.Mark{Index: g.Committed(), Term: m.at(g.Committed()).Term})
+		g.Release(journal.CheckpointMark{Index: g.Committed(), Term: m.at(g.Committed()).Term})
 	})
 	rest(n)
 	fs.Crash(rand.New(rand.NewPCG(1, 5)))

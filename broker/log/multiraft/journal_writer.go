@@ -16,7 +16,7 @@ import (
 // passes them (priority.go).
 type journalWriter struct {
 	cfg      *Config
-	state    *shared
+	state    *journalState
 	stats    *counters
 	waiting  []*shardWrites // not completely appended yet, in order
 	dead     error

@@ -99,7 +99,7 @@ func (g *Group) relyOnBrokers() {
 
 // leaseRenewal is the state from which a leader renews its lease.
 type leaseRenewal struct {
-	answers []answered // at most one for each member
+	answers []heartbeatAck // at most one for each member
 	// ceding is the number of ticks during which another replica may take over after a transfer.
 	ceding int
 	ceded  int64 // when ceding ended last
@@ -124,8 +124,8 @@ type termConfirmation struct {
 	round  uint64 // counts the doubts, so that an answer to an earlier one is ignored
 }
 
-// answered is the newest heartbeat that a member has answered.
-type answered struct {
+// heartbeatAck is the newest heartbeat that a member has answered.
+type heartbeatAck struct {
 	member uint64
 	sent   int64
 	lease  int64 // how long a lease this heartbeat requested, in ns
@@ -133,7 +133,7 @@ type answered struct {
 
 // answerOf returns the position of a member in the answers, or -1.
 func (r *leaseRenewal) answerOf(member uint64) int {
-	return slices.IndexFunc(r.answers, func(a answered) bool { return a.member == member })
+	return slices.IndexFunc(r.answers, func(a heartbeatAck) bool { return a.member == member })
 }
 
 // stampBytes is the size of each number in the context of a heartbeat:
@@ -230,7 +230,7 @@ func (g *Group) hearAnswer(m *raftpb.Message) {
 	i := g.renewal.answerOf(m.From)
 	if i < 0 {
 		i = len(g.renewal.answers)
-		g.renewal.answers = append(g.renewal.answers, answered{member: m.From})
+		g.renewal.answers = append(g.renewal.answers, heartbeatAck{member: m.From})
 	}
 	if sent >= g.renewal.answers[i].sent {
 		g.renewal.answers[i].sent, g.renewal.answers[i].lease = sent, lease
@@ -248,26 +248,26 @@ func (g *Group) renewLease() {
 	// Once a majority answered a heartbeat that was sent after the group woke, the brokers' answers are
 	// not needed. Set the lease first and clear the brokers afterwards, so that readers always find at
 	// least one of the two limits.
-	g.lease.until.Store(g.majorityAt(answered.until))
+	g.lease.until.Store(g.majorityAt(heartbeatAck.until))
 	if g.answeredSince() >= g.quiescence.woke {
 		g.lease.quiesced.Store(nil)
 	}
 }
 
-func (a answered) since() int64 { return a.sent }
+func (a heartbeatAck) since() int64 { return a.sent }
 
 // until returns when the member's promise ends at the earliest. The promise began later than the
 // heartbeat.
-func (a answered) until() int64 { return a.sent + a.lease }
+func (a heartbeatAck) until() int64 { return a.sent + a.lease }
 
 // answeredSince returns the latest time t such that a majority answered a heartbeat that was sent
 // at t or later. In a joint configuration both sets of voters must have a majority. If this replica
 // is the only voter, the result is forever.
-func (g *Group) answeredSince() int64 { return g.majorityAt(answered.since) }
+func (g *Group) answeredSince() int64 { return g.majorityAt(heartbeatAck.since) }
 
 // majorityAt returns the latest time that is not after at for a majority of the voters, in a joint
 // configuration of both sets of voters. It is 0 if no majority has answered.
-func (g *Group) majorityAt(at func(answered) int64) int64 {
+func (g *Group) majorityAt(at func(heartbeatAck) int64) int64 {
 	t := g.majorityOf(g.conf.Voters, at)
 	if len(g.conf.VotersOutgoing) > 0 {
 		t = min(t, g.majorityOf(g.conf.VotersOutgoing, at))
@@ -276,7 +276,7 @@ func (g *Group) majorityAt(at func(answered) int64) int64 {
 }
 
 // majorityOf is majorityAt for one set of voters.
-func (g *Group) majorityOf(voters []uint64, at func(answered) int64) int64 {
+func (g *Group) majorityOf(voters []uint64, at func(heartbeatAck) int64) int64 {
 	var room [8]int64
 	times := room[:0]
 	for _, id := range voters {

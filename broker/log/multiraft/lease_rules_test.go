@@ -15,7 +15,7 @@ import (
 // shows *now.
 func leaderAt(now *int64) *Group {
 	cfg := &Config{Node: 1, TickEvery: TickEveryDefault}
-	g := &Group{replica: 1, lease: &lease{}, shard: &shard{cfg: cfg, state: &shared{now: func() int64 { return *now }}}}
+	g := &Group{replica: 1, lease: &lease{}, shard: &shard{cfg: cfg, state: &journalState{now: func() int64 { return *now }}}}
 	g.conf.Voters = []uint64{1, 2, 3}
 	g.hard.Term, g.lead = 5, Leadership{Term: 5, Leading: true}
 	return g

@@ -58,22 +58,23 @@ type StateMachine interface {
 	Abandon()
 }
 
-// Basic has the methods of a StateMachine that waits for Commit and creates no snapshots. Machines
-// embed it and replace what they need. A replica that needs a snapshot waits forever.
-type Basic struct{}
+// BaseStateMachine has the methods of a StateMachine that waits for Commit and creates no
+// snapshots. Machines embed it and replace what they need. A replica that needs a snapshot waits
+// forever.
+type BaseStateMachine struct{}
 
 // Replicated and CommittedByOthers do nothing: Commit follows.
-func (Basic) Replicated(record.Index)        {}
-func (Basic) CommittedByOthers(record.Index) {}
+func (BaseStateMachine) Replicated(record.Index)        {}
+func (BaseStateMachine) CommittedByOthers(record.Index) {}
 
 // Snapshot implements StateMachine: there is never one.
-func (Basic) Snapshot(record.Index) (Snapshot, error) { return Snapshot{}, ErrNotYet }
+func (BaseStateMachine) Snapshot(record.Index) (Snapshot, error) { return Snapshot{}, ErrNotYet }
 
 // Install implements StateMachine: it refuses every snapshot. So the other methods are not called.
-func (Basic) Install(_ Snapshot, done func(error)) { done(ErrNotYet) }
-func (Basic) Restore(Snapshot) []byte              { return nil }
-func (Basic) Restored()                            {}
-func (Basic) Abandon()                             {}
+func (BaseStateMachine) Install(_ Snapshot, done func(error)) { done(ErrNotYet) }
+func (BaseStateMachine) Restore(Snapshot) []byte              { return nil }
+func (BaseStateMachine) Restored()                            {}
+func (BaseStateMachine) Abandon()                             {}
 
 // Entry is one Raft entry. Data is nil for Raft's own entries (the empty entry of a term, changes
 // of members). It belongs to the log and must not be changed.

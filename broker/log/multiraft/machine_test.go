@@ -13,7 +13,7 @@ import (
 
 // tape is a state machine that keeps its log and checks the order of the calls.
 type tape struct {
-	Basic
+	BaseStateMachine
 	base              record.Index // the index before the first entry
 	log               []Entry
 	committed         record.Index

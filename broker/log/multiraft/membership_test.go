@@ -216,7 +216,7 @@ func TestJoiningReplicaMeetsAWholeLog(t *testing.T) {
 	}
 	_ = c.members[0].node.Do(groupID(0), func(g *Group) {
 		at := g.Committed()
-		g.Release(journal.Mark{Index: at, Term: leader.at(at).Term})
+		g.Release(journal.CheckpointMark{Index: at, Term: leader.at(at).Term})
 	})
 	for range 20 {
 		c.settle()

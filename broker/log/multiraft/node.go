@@ -14,12 +14,12 @@ import (
 // it.
 type Node struct {
 	cfg    Config
-	state  shared
+	state  journalState
 	stats  counters
 	shards []*shard
 	writer journalWriter
 	known  map[record.PartitionID]*journal.Group
-	halted map[record.PartitionID]*Halted // those of known that ran here before or were adopted
+	halted map[record.PartitionID]*HaltedReplica // those of known that ran here before or were adopted
 	tasks  []nodeTask
 	posts  []func()
 	ticks  int
@@ -40,7 +40,7 @@ func NewNode(cfg Config) (*Node, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	n := &Node{cfg: cfg, known: byID(cfg.Recovered), halted: map[record.PartitionID]*Halted{}}
+	n := &Node{cfg: cfg, known: byID(cfg.Recovered), halted: map[record.PartitionID]*HaltedReplica{}}
 	n.clock = int64(n.cfg.TickEvery)
 	n.state.now = func() int64 { return n.clock }
 	n.state.post = func(_ *shard, fn func()) { n.posts = append(n.posts, fn) }

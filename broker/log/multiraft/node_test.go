@@ -105,7 +105,7 @@ func TestReleaseLetsGo(t *testing.T) {
 		}
 	}
 	rest(n)
-	mark := journal.Mark{Index: 5, Term: m.at(5).Term, Data: []byte("at five")}
+	mark := journal.CheckpointMark{Index: 5, Term: m.at(5).Term, Data: []byte("at five")}
 	_ = n.Do(groupID(1), func(g *Group) {
 		if got := g.Entries(2, 6, 1<<20); len(got) != 4 || got[0].Index != 2 || string(got[0].Data) != "entry 0" {
 			t.Errorf("entries 2 to 5: %v", got)
@@ -141,7 +141,7 @@ func TestRestoredGroupBeginsAboveFloor(t *testing.T) {
 	fs := disk.NewMem(0)
 	n := newNode(t, fs, nil)
 	m := &tape{base: 900, committed: 900}
-	gc := GroupConfig{ID: groupID(3), Replica: 4, StateMachine: m, FloorTerm: 77, Mark: &journal.Mark{Index: 900, Term: 70, Data: []byte("x")}}
+	gc := GroupConfig{ID: groupID(3), Replica: 4, StateMachine: m, FloorTerm: 77, Mark: &journal.CheckpointMark{Index: 900, Term: 70, Data: []byte("x")}}
 	if err := n.Start(gc); err != nil {
 		t.Fatal(err)
 	}
@@ -305,7 +305,7 @@ func TestMarkMakesRoomInFullJournal(t *testing.T) {
 		t.Fatalf("journal was never full: %v", err)
 	}
 	_ = n.Do(groupID(1), func(g *Group) {
-		g.Release(journal.Mark{Index: g.Committed(), Term: m.at(g.Committed()).Term})
+		g.Release(journal.CheckpointMark{Index: g.Committed(), Term: m.at(g.Committed()).Term})
 	})
 	rest(n)
 	if m.committed != m.last() || n.Stats().Full {
@@ -471,7 +471,7 @@ func TestUnstartedGroupsAreNamed(t *testing.T) {
 // segments, although the memory that all disks share has room. Uncommitted entries do not count.
 func TestSlowDiskLeavesMemoryToOthers(t *testing.T) {
 	cfg := &Config{Shards: 1, Memory: NewMemory(1000), UnwrittenBytesMax: 100}
-	slow, other := newShard(cfg, &shared{}, &counters{}), newShard(cfg, &shared{}, &counters{})
+	slow, other := newShard(cfg, &journalState{}, &counters{}), newShard(cfg, &journalState{}, &counters{})
 	slow.memory = memoryUse{held: 200, unreleased: 200, uncommitted: 150}
 	if slow.tellMemory(); slow.crowded() {
 		t.Error("50 committed bytes are too many")

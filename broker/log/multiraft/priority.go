@@ -39,8 +39,8 @@ import (
 //   - If later entries of the group replace refused ones, the refused ones are dropped, together
 //     with the responses that would acknowledge them.
 
-// behind is a group with a refused write, and the states that wait in or behind that write.
-type behind struct {
+// writeBacklog is a group with a refused write, and the states that wait in or behind that write.
+type writeBacklog struct {
 	newest journal.Write    // the newest of each state, without entries
 	writes []*journal.Write // the waiting writes that these states come from
 	// removed: the removal of the group was refused, too. Later writes belong to a new replica of the
@@ -52,10 +52,10 @@ type behind struct {
 // returns how many writes it appended. The caller flushes.
 func (c *journalWriter) writePriority() (int, error) {
 	appended := 0
-	blocked := map[record.PartitionID]*behind{}
+	blocked := map[record.PartitionID]*writeBacklog{}
 	// The groups of blocked, oldest first. The order of writes in the journal must not depend on the
 	// order of a map.
-	var order []*behind
+	var order []*writeBacklog
 	for i, b := range c.waiting {
 		for k := b.next; k < len(b.Writes); k++ {
 			w := &b.Writes[k]
@@ -76,7 +76,7 @@ func (c *journalWriter) writePriority() (int, error) {
 			// behind it. Its states are collected and appended below.
 			if !passed {
 				if g == nil {
-					g = &behind{newest: journal.Write{Group: w.Group}}
+					g = &writeBacklog{newest: journal.Write{Group: w.Group}}
 					blocked[w.Group] = g
 					order = append(order, g)
 				}
@@ -103,7 +103,7 @@ func (c *journalWriter) writePriority() (int, error) {
 
 // passStates appends the newest states of groups whose entries wait. It returns how many writes it
 // appended.
-func (c *journalWriter) passStates(groups []*behind) (int, error) {
+func (c *journalWriter) passStates(groups []*writeBacklog) (int, error) {
 	appended := 0
 	for _, g := range groups {
 		if empty(&g.newest) {
@@ -139,7 +139,7 @@ func (c *journalWriter) pass(w journal.Write) (bool, error) {
 }
 
 // add collects the states of a waiting write. A newer state replaces an older one.
-func (g *behind) add(w *journal.Write) {
+func (g *writeBacklog) add(w *journal.Write) {
 	if g.removed = g.removed || w.Remove; g.removed {
 		return
 	}

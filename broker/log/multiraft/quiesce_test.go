@@ -305,7 +305,7 @@ func (m *clusterMember) releaseTo(g int, at record.Index) {
 	_ = m.node.Do(groupID(g), func(group *Group) {
 		if at > m.mark[g] && at > m.tape[g].base {
 			m.mark[g] = at
-			group.Release(journal.Mark{Index: at, Term: m.tape[g].at(at).Term})
+			group.Release(journal.CheckpointMark{Index: at, Term: m.tape[g].at(at).Term})
 		}
 	})
 	rest(m.node)

@@ -25,8 +25,8 @@ import (
 // involved: the entries are the same, and they are durable all the time. The journal accepts them
 // only if they are exactly what it holds of the group.
 
-// relocated are the entries of a group that are to be written again.
-type relocated struct {
+// relocatedEntries are the entries of a group that are to be written again.
+type relocatedEntries struct {
 	group   record.PartitionID
 	entries []raftpb.Entry
 }
@@ -49,7 +49,7 @@ type uncommittedRange struct {
 
 // takePinning returns the groups that the journal's loop found since the last call, and requests a
 // new search.
-func (s *shared) takePinning() []record.PartitionID {
+func (s *journalState) takePinning() []record.PartitionID {
 	ids := s.pinning.Swap(nil)
 	s.askPinning.Store(true)
 	if ids == nil {
@@ -60,7 +60,7 @@ func (s *shared) takePinning() []record.PartitionID {
 
 // relocatable reports whether the uncommitted entries of the named groups may be written again.
 // uncommitted is the size of all uncommitted entries in bytes.
-func (s *shared) relocatable(groups int, uncommitted int64) bool {
+func (s *journalState) relocatable(groups int, uncommitted int64) bool {
 	return groups > 0 && uncommitted <= s.live.Load()/relocateShare
 }
 
@@ -91,17 +91,19 @@ func (s *shard) relocate(ids []record.PartitionID) {
 		g.stuck.times = 0
 		// The mark equals the commit index, so these are all entries that the journal holds of the group.
 		b := s.current()
-		b.relocations = append(b.relocations, relocated{id, g.log.entries[g.applied-g.log.markIndex:]})
+		b.relocations = append(b.relocations, relocatedEntries{id, g.log.entries[g.applied-g.log.markIndex:]})
 	}
 }
 
 // unstartedEntries returns the entries of the named groups that the journal had when it was opened,
 // and that have not started since. The files of such a replica cannot be opened, so even its
 // committed entries cannot go to segments. A halted group is left out: it runs again in a moment.
-func unstartedEntries(ids []record.PartitionID, known map[record.PartitionID]*journal.Group, halted map[record.PartitionID]*Halted) (all []relocated) {
+func unstartedEntries(ids []record.PartitionID, known map[record.PartitionID]*journal.Group,
+	halted map[record.PartitionID]*HaltedReplica,
+) (all []relocatedEntries) {
 	for _, id := range ids {
 		if g := known[id]; g != nil && halted[id] == nil && len(g.Entries) > 0 {
-			all = append(all, relocated{id, slices.Clone(g.Entries)})
+			all = append(all, relocatedEntries{id, slices.Clone(g.Entries)})
 		}
 	}
 	return all
@@ -109,7 +111,7 @@ func unstartedEntries(ids []record.PartitionID, known map[record.PartitionID]*jo
 
 // relocateUnstarted queues the result of unstartedEntries. Any shard can do that. If a group starts
 // or is removed in the meantime, the journal refuses entries that it no longer holds.
-func (s *shard) relocateUnstarted(all []relocated) {
+func (s *shard) relocateUnstarted(all []relocatedEntries) {
 	if len(all) > 0 {
 		b := s.current()
 		b.relocations = append(b.relocations, all...)

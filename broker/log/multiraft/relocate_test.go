@@ -43,7 +43,7 @@ func stuck(t *testing.T, n *Node, group int, entries ...string) *tape {
 	}
 	n.Receive([]Message{{Group: groupID(group), Node: 2, Message: app}})
 	rest(n)
-	_ = n.Do(groupID(group), func(g *Group) { g.Release(journal.Mark{Index: 1, Term: 1}) })
+	_ = n.Do(groupID(group), func(g *Group) { g.Release(journal.CheckpointMark{Index: 1, Term: 1}) })
 	rest(n)
 	if m.committed != 1 || int(m.last()) != len(entries)+1 {
 		t.Fatalf("group %d: committed %d of %d", group, m.committed, m.last())
@@ -69,7 +69,7 @@ func TestUndecidedEntriesDoNotFillTheJournal(t *testing.T) {
 		rest(n)
 		_ = n.Pinning()
 		_ = n.Do(groupID(1), func(g *Group) {
-			g.Release(journal.Mark{Index: g.Committed(), Term: m.at(g.Committed()).Term})
+			g.Release(journal.CheckpointMark{Index: g.Committed(), Term: m.at(g.Committed()).Term})
 		})
 		rest(n)
 		for n.writer.prepare() { // as a Host's loop does when nothing waits
@@ -125,7 +125,7 @@ func TestCarriedEntriesAreDecided(t *testing.T) {
 			rest(n)
 			_ = n.Pinning()
 			_ = n.Do(groupID(1), func(g *Group) {
-				g.Release(journal.Mark{Index: g.Committed(), Term: m.at(g.Committed()).Term})
+				g.Release(journal.CheckpointMark{Index: g.Committed(), Term: m.at(g.Committed()).Term})
 			})
 			rest(n)
 		}
@@ -177,7 +177,7 @@ func TestUnstartedGroupDoesNotFillTheJournal(t *testing.T) {
 		rest(n)
 		_ = n.Pinning()
 		_ = n.Do(groupID(1), func(g *Group) {
-			g.Release(journal.Mark{Index: g.Committed(), Term: m.at(g.Committed()).Term})
+			g.Release(journal.CheckpointMark{Index: g.Committed(), Term: m.at(g.Committed()).Term})
 		})
 		rest(n)
 		for n.writer.prepare() {

@@ -20,7 +20,7 @@ import (
 //   - flushed once the batch is durable, in the order of the batches.
 type shard struct {
 	cfg   *Config
-	state *shared
+	state *journalState
 	stats *counters
 
 	groups map[record.PartitionID]*Group
@@ -41,15 +41,15 @@ type shard struct {
 	waking       []*Group // quiesced groups to be woken, some at each tick
 	wakesPerTick int
 
-	promises []*promise // callers that wait until a group's writes are durable
-	halting  []*Group   // will be stopped once their writes are durable
+	promises []*flushWaiter // callers that wait until a group's writes are durable
+	halting  []*Group       // will be stopped once their writes are durable
 
 	installs                []*Group // waiting to install a snapshot
 	installing, installsMax int      // number of running installs, and its limit
 }
 
-// shared is what all shards of one journal and the journalWriter share.
-type shared struct {
+// journalState is what all shards of one journal and the journalWriter share.
+type journalState struct {
 	full atomic.Bool // the journal refuses entries
 	// pinning is the answer for Host.Pinning. askPinning requests a new one.
 	pinning    atomic.Pointer[[]record.PartitionID]
@@ -74,7 +74,7 @@ type shardWrites struct {
 
 	// relocations are copies of entries that the journal may write again. Nothing depends on them
 	// (relocate.go).
-	relocations []relocated
+	relocations []relocatedEntries
 
 	shard  *shard
 	after  []afterFlush
@@ -91,11 +91,11 @@ type afterFlush struct {
 	write     bool   // it follows a write of the group, which then is not in flight any more
 	conf      uint64 // the Index of the ConfState in this write, plus 1; 0 if there is none
 	restored  bool   // it follows the write of a snapshot's mark
-	promise   *promise
+	promise   *flushWaiter
 }
 
 // newShard returns one of cfg.Shards shards. cfg must be valid.
-func newShard(cfg *Config, state *shared, stats *counters) *shard {
+func newShard(cfg *Config, state *journalState, stats *counters) *shard {
 	return &shard{
 		cfg: cfg, state: state, stats: stats,
 		groups:      map[record.PartitionID]*Group{},

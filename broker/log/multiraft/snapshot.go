@@ -27,8 +27,8 @@ import (
 // A leader without an answer sends a newer MsgSnap every snapshotTicks. A follower that is still
 // copying ignores it. So a lost message costs only time.
 
-// sent is a snapshot that a follower has not acknowledged yet.
-type sent struct {
+// inflightSnapshot is a snapshot that a follower has not acknowledged yet.
+type inflightSnapshot struct {
 	to    uint64
 	ticks int
 }
@@ -74,7 +74,7 @@ func (g *Group) noteSent(to uint64) {
 			return
 		}
 	}
-	g.sent = append(g.sent, sent{to: to})
+	g.sent = append(g.sent, inflightSnapshot{to: to})
 }
 
 // tickSent gives up snapshots without an acknowledgement, so that Raft sends a new one.
@@ -219,7 +219,7 @@ func (g *Group) restoreTo(s *raftpb.Snapshot) {
 	g.unsettled, g.heldBack = nil, nil
 	data := g.machine.Restore(Snapshot{Index: record.Index(at.Index), Term: at.Term, ConfState: at.ConfState, Data: s.Data, Node: -1})
 	// save writes this mark to the journal.
-	g.restored = &journal.Mark{Index: record.Index(at.Index), Term: at.Term, Data: data}
+	g.restored = &journal.CheckpointMark{Index: record.Index(at.Index), Term: at.Term, Data: data}
 	g.marked = *g.restored
 	g.shard.clock(g)
 }

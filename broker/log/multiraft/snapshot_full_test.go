@@ -17,7 +17,7 @@ import (
 func TestSnapshotReplacesEntriesThatFindNoRoom(t *testing.T) {
 	fs := disk.NewMem(0)
 	j, _ := openJournal(t, fs)
-	c := journalWriter{cfg: &Config{Journal: j}, state: &shared{now: func() int64 { return 0 }}, stats: &counters{}}
+	c := journalWriter{cfg: &Config{Journal: j}, state: &journalState{now: func() int64 { return 0 }}, stats: &counters{}}
 	entries := func(from, to uint64, size int) []raftpb.Entry {
 		var out []raftpb.Entry
 		for i := from; i <= to; i++ {
@@ -45,7 +45,7 @@ func TestSnapshotReplacesEntriesThatFindNoRoom(t *testing.T) {
 		hard, conf := state(last + 100)
 		commit(&shardWrites{Writes: []journal.Write{
 			{Group: groupID(0), Entries: entries(last+1, last+3, 100<<10)},
-			{Group: groupID(0), HardState: hard, ConfState: conf, Mark: &journal.Mark{Index: record.Index(last + 100), Term: 1}},
+			{Group: groupID(0), HardState: hard, ConfState: conf, Mark: &journal.CheckpointMark{Index: record.Index(last + 100), Term: 1}},
 		}, resets: []int{1}})
 		last += 100
 	}

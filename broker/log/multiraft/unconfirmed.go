@@ -21,8 +21,8 @@ import (
 // the shortest time between a leader's last heartbeat and the election of another leader.
 const stalledTicks = electionTicks - heartbeatTicks - 1
 
-// pace shows readers on other goroutines how far a shard's loop is behind.
-type pace struct {
+// loopLag shows readers on other goroutines how far a shard's loop is behind.
+type loopLag struct {
 	// since is the arrival time of the oldest item in the inbox, pass that of the oldest item that the
 	// loop is processing. Both are times of Host.now, 0 if there is none.
 	since, pass atomic.Int64
@@ -33,7 +33,7 @@ type pace struct {
 // begin records that the loop starts to process the inbox: all of it, or only what needs no space
 // in the journal. The order of the writes matters. begin sets pass before it clears since, and
 // stalled reads since before pass. So stalled always finds the time in at least one of them.
-func (p *pace) begin(now int64, all bool) {
+func (p *loopLag) begin(now int64, all bool) {
 	since := p.since.Load()
 	if since == 0 {
 		since = now
@@ -44,7 +44,7 @@ func (p *pace) begin(now int64, all bool) {
 	}
 }
 
-func (p *pace) stalled(now, limit int64) bool {
+func (p *loopLag) stalled(now, limit int64) bool {
 	since := p.since.Load()
 	pass := p.pass.Load()
 	return p.owes.Load() || since != 0 && now-since > limit || pass != 0 && now-pass > limit

@@ -19,7 +19,7 @@ type shown struct {
 }
 
 // quiet is a machine that does nothing.
-type quiet struct{ Basic }
+type quiet struct{ BaseStateMachine }
 
 func (quiet) Append(Entry) error    { return nil }
 func (quiet) Truncate(record.Index) {}

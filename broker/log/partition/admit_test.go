@@ -235,8 +235,8 @@ func TestLargeBodiesTakeTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := NewBudget(1<<30, 1)
 		var others fair.Share
-		b.opening.large.Join(&others, fair.Client{User: "another"})
-		if !others.TryTake(largeOpeningsMax) {
+		b.decompressionLimiter.large.Join(&others, fair.Client{User: "another"})
+		if !others.TryTake(largeDecompressionsMax) {
 			t.Fatal("no places")
 		}
 		done := make(chan error, 1)

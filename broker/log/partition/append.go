@@ -181,11 +181,11 @@ func (p *Partition) checkAppend(g Group, r *logio.AppendRequest) (dup *recentBat
 	//   - checkLate, if it is a marker that arrives again and would end a later transaction.
 	found, err := p.live.producers.check(r.Batch)
 	if r.Refusal != nil && found == nil {
-		p.firsts.expectInstead(&p.live.producers, r.Batch)
+		p.firstSequences.expectInstead(&p.live.producers, r.Batch)
 		return nil, r.Refusal
 	}
 	if err == nil && found == nil {
-		err = errors.Join(p.firsts.check(&p.live.producers, r.Batch), p.checkGuard(r, term), p.checkLate(r, term))
+		err = errors.Join(p.firstSequences.check(&p.live.producers, r.Batch), p.checkGuard(r, term), p.checkLate(r, term))
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", p.Name(), err)
@@ -297,7 +297,7 @@ func (p *Partition) refusedBatch(b record.Batch, err error) logio.AppendResult {
 	res := p.refused(err)
 	if retried(res.Err) && !b.Control() {
 		p.mu.Lock()
-		p.firsts.expect(&p.live.producers, b.ProducerID(), b.ProducerEpoch(), b.BaseSequence())
+		p.firstSequences.expect(&p.live.producers, b.ProducerID(), b.ProducerEpoch(), b.BaseSequence())
 		p.mu.Unlock()
 	}
 	return res

@@ -38,8 +38,8 @@ const (
 	confirmMax = time.Second
 )
 
-// queued is an append that waits for room.
-type queued struct {
+// queuedAppend is an append that waits for room.
+type queuedAppend struct {
 	logio.AppendRequest
 	since time.Time
 }
@@ -47,7 +47,7 @@ type queued struct {
 // clientQueue has the appends of one client that wait for room, oldest first.
 type clientQueue struct {
 	client  fair.Client // see clientOf
-	appends []queued
+	appends []queuedAppend
 	// passable: the oldest append waits only because the client has its share.
 	passable bool
 }
@@ -129,7 +129,7 @@ func (p *Partition) appendInTurn(g Group, r logio.AppendRequest) {
 		q = &clientQueue{client: client, passable: errors.Is(later, errShare)}
 		p.queues = append(p.queues, q)
 	}
-	q.appends = append(q.appends, queued{r, p.cfg.Now()})
+	q.appends = append(q.appends, queuedAppend{r, p.cfg.Now()})
 	p.mu.Unlock()
 	if first {
 		// The first append that waits starts the timer. serveQueues keeps it going until none waits.

@@ -19,33 +19,33 @@ import (
 // concurrent use.
 type Budget struct {
 	pendingMax, cacheMax int64
-	opening              opening
+	decompressionLimiter decompressionLimiter
 	endings              atomic.Int64 // ended transactions that partitions remember (openings)
 	waiting              *fair.Limit  // bytes of appends in the queues of all partitions
 	shared               *fair.Limit  // shares pendingMax out
 	writers              map[fair.Client]*writer
 
 	mu      sync.Mutex
-	queues  map[queueOf]*fair.Share // what the clients hold of waiting
+	queues  map[queueKey]*fair.Share // what the clients hold of waiting
 	pending int64
 	cached  int64
-	order   []cached // oldest first
-	gone    int      // how many at the front of order are forgotten
+	order   []cachedBatches // oldest first
+	gone    int             // how many at the front of order are forgotten
 }
 
 // adminShare of pendingMax is for administrators.
 const adminShare = 16
 
-// cached are batches in memory that one WriteSegments has written.
-type cached struct {
+// cachedBatches are batches in memory that one WriteSegments has written.
+type cachedBatches struct {
 	owner *Partition
 	next  record.Offset // exclusive end
 	bytes int64
 }
 
-// queueOf is what one client has in the queue of one partition. It is the connection of fair.Limit:
-// a client that waits for one partition can still wait for another.
-type queueOf struct {
+// queueKey is what one client has in the queue of one partition. It is the connection of
+// fair.Limit: a client that waits for one partition can still wait for another.
+type queueKey struct {
 	owner  *Partition
 	client fair.Client
 }
@@ -53,8 +53,8 @@ type queueOf struct {
 // NewBudget returns a budget with limits for pending and cached bytes.
 func NewBudget(pendingMax, cacheMax int64) *Budget {
 	return &Budget{
-		pendingMax: pendingMax, cacheMax: cacheMax, opening: newOpening(),
-		waiting: fair.New(fair.Config{Max: max(pendingMax/4, 1)}), queues: map[queueOf]*fair.Share{},
+		pendingMax: pendingMax, cacheMax: cacheMax, decompressionLimiter: newDecompressionLimiter(),
+		waiting: fair.New(fair.Config{Max: max(pendingMax/4, 1)}), queues: map[queueKey]*fair.Share{},
 		shared: fair.New(fair.Config{Max: pendingMax, Reserve: pendingMax / adminShare}), writers: map[fair.Client]*writer{},
 	}
 }
@@ -66,10 +66,10 @@ func (b *Budget) Use() (pending, cached int64) {
 	return b.pending, b.cached
 }
 
-// unwritten are the pending batches of a partition, from the oldest to the newest: how many bytes
-// in a row are of the same client. Those that another broker's leader sent are of the zero client.
-// Budget.mu guards it.
-type unwritten struct {
+// unwrittenBatches are the pending batches of a partition, from the oldest to the newest: how many
+// bytes in a row are of the same client. Those that another broker's leader sent are of the zero
+// client. Budget.mu guards it.
+type unwrittenBatches struct {
 	runs []run
 	// admitted is the client that room admitted last. The next batch is its own if next is true.
 	admitted *writer
@@ -205,7 +205,7 @@ func (b *Budget) remove(owner *Partition, n int64) {
 func (b *Budget) wait(owner *Partition, r *logio.AppendRequest) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	q := queueOf{owner, r.Client}
+	q := queueKey{owner, r.Client}
 	share := b.queues[q]
 	if share == nil {
 		share = new(fair.Share)
@@ -227,7 +227,7 @@ func (b *Budget) waited(owner *Partition, r *logio.AppendRequest) {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	q := queueOf{owner, r.Client}
+	q := queueKey{owner, r.Client}
 	share := b.queues[q]
 	share.Add(-int64(len(r.Batch)))
 	if share.Used() == 0 {
@@ -242,7 +242,7 @@ func (b *Budget) written(owner *Partition, next record.Offset, bytes int64) {
 	b.mu.Lock()
 	b.remove(owner, bytes)
 	b.cached += bytes
-	b.order = append(b.order, cached{owner, next, bytes})
+	b.order = append(b.order, cachedBatches{owner, next, bytes})
 	room := min(b.cacheMax, max(b.pendingMax, b.cacheMax)-b.pending)
 	n := b.gone
 	for ; n < len(b.order) && b.cached > room; n++ {
@@ -272,7 +272,7 @@ func (b *Budget) trimmed(owner *Partition, next record.Offset) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.close(0)
-	b.order = slices.DeleteFunc(b.order, func(c cached) bool {
+	b.order = slices.DeleteFunc(b.order, func(c cachedBatches) bool {
 		below := c.owner == owner && c.next <= next
 		if below {
 			b.cached -= c.bytes
@@ -289,7 +289,7 @@ func (b *Budget) drop(owner *Partition, pending int64) {
 	b.unref(owner.unwritten.admitted)
 	owner.unwritten.admitted, owner.unwritten.next = nil, false
 	b.close(0)
-	b.order = slices.DeleteFunc(b.order, func(c cached) bool {
+	b.order = slices.DeleteFunc(b.order, func(c cachedBatches) bool {
 		if c.owner == owner {
 			b.cached -= c.bytes
 		}

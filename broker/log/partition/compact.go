@@ -260,12 +260,12 @@ func (r *compaction) doubt(ctx context.Context, infos []segment.Info, end record
 		if in.Cleaned.To <= end {
 			continue
 		}
-		if err := r.use(ctx, func() error { return r.p.segments.SetCleaned(in, segment.Cleaned{}) }); err != nil {
+		if err := r.use(ctx, func() error { return r.p.segments.SetCleaned(in, segment.CompactionProgress{}) }); err != nil {
 			return err
 		}
 		for i := range infos {
 			if infos[i].First == in.First {
-				infos[i].Cleaned = segment.Cleaned{}
+				infos[i].Cleaned = segment.CompactionProgress{}
 			}
 		}
 	}
@@ -290,7 +290,7 @@ func (r *compaction) gather(ctx context.Context, infos []segment.Info, plan clea
 		if in.Next <= at || in.Base >= plan.To {
 			continue
 		}
-		err := r.pieces(ctx, in, func(one *segment.Piece) error {
+		err := r.pieces(ctx, in, func(one *segment.CompactedRange) error {
 			for _, raw := range one.Batches {
 				b := record.Batch(raw)
 				if b.NextOffset() <= at {
@@ -315,13 +315,13 @@ func (r *compaction) gather(ctx context.Context, infos []segment.Info, plan clea
 
 // pieces reads a segment at the speed that Pace allows. Retention does not remove the segment in
 // the meantime.
-func (r *compaction) pieces(ctx context.Context, in segment.Info, fn func(*segment.Piece) error) error {
+func (r *compaction) pieces(ctx context.Context, in segment.Info, fn func(*segment.CompactedRange) error) error {
 	held := r.p.hold()
 	defer r.p.letGo(held)
 	if in.Next <= held.next {
 		return nil // retention has removed the segment before hold
 	}
-	return r.p.segments.Pieces(in, func(one *segment.Piece) error {
+	return r.p.segments.Pieces(in, func(one *segment.CompactedRange) error {
 		n := int64(0)
 		for _, b := range one.Batches {
 			n += int64(len(b))
@@ -360,7 +360,7 @@ func (r *compaction) segment(ctx context.Context, in segment.Info, end record.Of
 	}
 	// changes has counted some of the tombstones, Clean counts all that stay.
 	r.cleaner.Tombstones = 0
-	used, err := r.rewrite(ctx, []segment.Info{in}, r.cleaner.Clean, func() segment.Cleaned { return r.cleaned(&in, end) })
+	used, err := r.rewrite(ctx, []segment.Info{in}, r.cleaner.Clean, func() segment.CompactionProgress { return r.cleaned(&in, end) })
 	if err != nil || !used {
 		return err
 	}
@@ -375,8 +375,8 @@ func (r *compaction) segment(ctx context.Context, in segment.Info, end record.Of
 // cleaned returns how far compaction has come with a segment, after it was read to its end. AtMs is
 // when all of the segment was compacted for the first time: the time for its tombstones runs from
 // then on.
-func (r *compaction) cleaned(in *segment.Info, end record.Offset) segment.Cleaned {
-	c := segment.Cleaned{To: max(in.Cleaned.To, min(in.Next, end)), AtMs: in.Cleaned.AtMs, Tombstones: r.cleaner.Tombstones}
+func (r *compaction) cleaned(in *segment.Info, end record.Offset) segment.CompactionProgress {
+	c := segment.CompactionProgress{To: max(in.Cleaned.To, min(in.Next, end)), AtMs: in.Cleaned.AtMs, Tombstones: r.cleaner.Tombstones}
 	if c.AtMs == 0 && c.To == in.Next {
 		c.AtMs = r.p.nowMs()
 	}
@@ -387,7 +387,7 @@ func (r *compaction) cleaned(in *segment.Info, end record.Offset) segment.Cleane
 // tombstones.
 func (r *compaction) changes(ctx context.Context, in segment.Info) (bool, error) {
 	r.cleaner.Tombstones = 0
-	err := r.pieces(ctx, in, func(one *segment.Piece) error {
+	err := r.pieces(ctx, in, func(one *segment.CompactedRange) error {
 		for _, b := range one.Batches {
 			if goes, err := r.cleaner.Changes(b); err != nil {
 				return err
@@ -410,10 +410,10 @@ var errChanges = errors.New("something goes")
 // function stays returns what is left of each batch, nil for nothing. used is false if the topic is
 // not compacted any more.
 func (r *compaction) rewrite(ctx context.Context, run []segment.Info, stays func(record.Batch) (record.Batch, error),
-	cleaned func() segment.Cleaned,
+	cleaned func() segment.CompactionProgress,
 ) (used bool, err error) {
-	made, err := r.p.segments.Rewrite(run, func(add func(*segment.Piece) error) (segment.Cleaned, error) {
-		var left remains
+	made, err := r.p.segments.Rewrite(run, func(add func(*segment.CompactedRange) error) (segment.CompactionProgress, error) {
+		var left compactionBuffer
 		// What is left of small batches is collected until it is worth a write.
 		flush := func() error {
 			r.Written.Add(left.bytes)
@@ -427,7 +427,7 @@ func (r *compaction) rewrite(ctx context.Context, run []segment.Info, stays func
 		}
 		before, err := r.Written.Load(), error(nil)
 		for i := 0; i < len(run) && err == nil; i++ {
-			err = r.pieces(ctx, run[i], func(one *segment.Piece) error {
+			err = r.pieces(ctx, run[i], func(one *segment.CompactedRange) error {
 				for _, b := range one.Batches {
 					after, err := stays(b)
 					if err != nil {

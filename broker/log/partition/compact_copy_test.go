@@ -308,7 +308,8 @@ func TestClip(t *testing.T) {
 		t.Fatal(err)
 	}
 	kept.SetEpoch(2)
-	one := &segment.Piece{First: 5, Last: 30, LastTerm: 4, Base: 10, Next: 40, Batches: [][]byte{record.NewHole(10, 20, 2), kept, record.NewHole(21, 40, 3)}}
+	one := &segment.CompactedRange{First: 5, Last: 30, LastTerm: 4, Base: 10, Next: 40,
+		Batches: [][]byte{record.NewHole(10, 20, 2), kept, record.NewHole(21, 40, 3)}}
 	got, err := clip(one, segment.Position{Index: 8, Term: 2, Next: 15}, segment.Position{Index: 20, Next: 30})
 	if err != nil || got.First != 9 || got.Last != 20 || got.LastTerm != 3 || got.Base != 15 || got.Next != 30 || len(got.Batches) != 3 ||
 		record.Batch(got.Batches[0]).BaseOffset() != 15 || record.Batch(got.Batches[2]).NextOffset() != 30 {
@@ -318,7 +319,7 @@ func TestClip(t *testing.T) {
 		t.Errorf("a piece that is elsewhere: %v", err)
 	}
 	two := makeBatch(t, record.Builder{}, 1, 4, 4)
-	one = &segment.Piece{First: 1, Last: 2, LastTerm: 1, Next: 4, Batches: [][]byte{two}}
+	one = &segment.CompactedRange{First: 1, Last: 2, LastTerm: 1, Next: 4, Batches: [][]byte{two}}
 	if _, err := clip(one, segment.Position{Index: 1, Term: 1, Next: 2}, segment.Position{Index: 9, Next: 9}); !errors.Is(err, ErrCorrupt) {
 		t.Errorf("a batch was cut: %v", err)
 	}

@@ -34,9 +34,9 @@ func (k *keyed) seal(n int) {
 }
 
 // pieces returns what a sealed segment holds.
-func (k *keyed) pieces(in segment.Info) (out []*segment.Piece) {
+func (k *keyed) pieces(in segment.Info) (out []*segment.CompactedRange) {
 	k.t.Helper()
-	err := k.p.segments.Pieces(in, func(one *segment.Piece) error {
+	err := k.p.segments.Pieces(in, func(one *segment.CompactedRange) error {
 		c := *one
 		c.Batches = nil
 		for _, b := range one.Batches {
@@ -71,7 +71,7 @@ func TestMendedSegmentMeetsAllKeys(t *testing.T) {
 	k.compactAll()
 	k.check("compacted")
 	now := k.p.segmentInfos()[0]
-	mended, err := k.p.segments.Rewrite([]segment.Info{now}, func(add func(*segment.Piece) error) (c segment.Cleaned, err error) {
+	mended, err := k.p.segments.Rewrite([]segment.Info{now}, func(add func(*segment.CompactedRange) error) (c segment.CompactionProgress, err error) {
 		for _, one := range old {
 			err = errors.Join(err, add(one))
 		}
@@ -106,7 +106,7 @@ func TestAbortedRecordsDoNotComeBack(t *testing.T) {
 			k.put(record.Builder{Producer: &record.Producer{ID: 100 + id}}, 0)
 		}
 		k.write(true)
-		var old []*segment.Piece
+		var old []*segment.CompactedRange
 		for _, in := range k.p.segmentInfos() {
 			old = append(old, k.pieces(in)...)
 		}
@@ -125,7 +125,7 @@ func TestAbortedRecordsDoNotComeBack(t *testing.T) {
 		k.world.open()
 		k.check("without snapshots")
 		for _, in := range k.p.segmentInfos() {
-			mended, err := k.p.segments.Rewrite([]segment.Info{in}, func(add func(*segment.Piece) error) (c segment.Cleaned, err error) {
+			mended, err := k.p.segments.Rewrite([]segment.Info{in}, func(add func(*segment.CompactedRange) error) (c segment.CompactionProgress, err error) {
 				for _, one := range old {
 					if one.First >= in.First && one.Last <= in.Last { // it may be made of several
 						err = errors.Join(err, add(one))

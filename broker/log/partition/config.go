@@ -47,9 +47,9 @@ type Config struct {
 	SideBySide func(n int, do func(i int))
 	// Mark is the group's mark from the journal (multiraft.Host.Recovered); nil if the journal does not
 	// have the group.
-	Mark *journal.Mark
+	Mark *journal.CheckpointMark
 	// Restored is the state of a partition that is restored from a bucket. It is used if Mark is nil.
-	Restored *Restored
+	Restored *RestoredState
 	// Remote reads what only the bucket has; nil for a topic without tiering. SetRemote changes it.
 	Remote   Remote
 	Settings topicconfig.Settings
@@ -124,9 +124,9 @@ type Fault struct {
 	Compact cleaner.Fault
 }
 
-// Restored is the state of a partition that continues at Next, and whose earlier records are in a
-// bucket only.
-type Restored struct {
+// RestoredState is the state of a partition that continues at Next, and whose earlier records are
+// in a bucket only.
+type RestoredState struct {
 	Next     record.Offset // the first offset that this log will write
 	LogStart record.Offset
 	Archived record.Offset // end of what the manifest covers; equal to Next or below
@@ -223,5 +223,5 @@ type Group interface {
 	// leads, or with the reason why not.
 	ReadIndex(done func(record.Index, error))
 	// Release tells the group that all entries up to the mark are in synced segments.
-	Release(m journal.Mark)
+	Release(m journal.CheckpointMark)
 }

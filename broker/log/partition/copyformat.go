@@ -82,7 +82,7 @@ type copyFrame struct {
 	base  record.Offset
 
 	entries []segment.Entry
-	piece   segment.Piece
+	piece   segment.CompactedRange
 
 	next     record.Offset // end of a sealed segment
 	snapshot []byte
@@ -183,7 +183,7 @@ func decodeFrame(kind frameKind, body []byte) (copyFrame, error) {
 		}
 		invalid = n == 0 || first == 0
 	case framePiece:
-		c.piece = segment.Piece{First: record.Index(f.Uint64()), Last: record.Index(f.Uint64()), LastTerm: f.Uint64(),
+		c.piece = segment.CompactedRange{First: record.Index(f.Uint64()), Last: record.Index(f.Uint64()), LastTerm: f.Uint64(),
 			Base: record.Offset(f.Int64()), Next: record.Offset(f.Int64())}
 		for b, err := range record.Batches(f.Rest()) {
 			if err != nil {

@@ -22,7 +22,7 @@ type search struct {
 	segments *segment.Log
 	remote   Remote // nil without tiering
 	// gather reads batches from wherever they are.
-	gather func(context.Context, *gathering) error
+	gather func(context.Context, *readState) error
 	// inMemory returns the batches in [from, end) that the tail has.
 	inMemory func(from, end record.Offset) [][]byte
 	// writtenEnd returns the offset below which all records are in segments.
@@ -127,7 +127,7 @@ func (s *search) findFrom(ctx context.Context, from, end record.Offset, wanted f
 		if err := ctx.Err(); err != nil {
 			return none, err
 		}
-		g := gathering{at: at, limit: end, left: findBytesMax, minOne: true}
+		g := readState{at: at, limit: end, left: findBytesMax, minOne: true}
 		if err := s.gather(ctx, &g); err != nil {
 			return none, err
 		}

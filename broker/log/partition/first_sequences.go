@@ -9,17 +9,17 @@ import (
 	"tidewater/internal/record"
 )
 
-// firsts has the first batch of each producer that the log does not know. The batch is noted when
-// Guard is called for it or when it is refused, and stays until a batch of the producer is in the
-// log.
+// firstSequences has the first batch of each producer that the log does not know. The batch is
+// noted when Guard is called for it or when it is refused, and stays until a batch of the producer
+// is in the log.
 //
 // The log cannot say which sequence such a producer must begin with, so it accepts any. But a
 // producer sends several batches without waiting for answers. If the first is refused with a
 // retriable error and the second is accepted, the first is out of order whenever it is sent again.
 // So the batches after a known first one are refused until that one is in the log.
-type firsts map[int64]first
+type firstSequences map[int64]firstSequence
 
-type first struct {
+type firstSequence struct {
 	epoch    int16
 	sequence int32
 	// refused is set once a policy has refused a batch of the producer. Java then begins a new epoch,
@@ -27,13 +27,13 @@ type first struct {
 	refused bool
 }
 
-// firstsMax limits the producers in firsts, since some never send again. At the limit all are
-// forgotten.
-const firstsMax = 10_000
+// firstSequencesMax limits the producers in firsts, since some never send again. At the limit all
+// are forgotten.
+const firstSequencesMax = 10_000
 
 // expect notes a batch of a producer that the log does not know, unless an earlier one is
 // noted.
-func (fs *firsts) expect(known *producers, id int64, epoch int16, sequence int32) {
+func (fs *firstSequences) expect(known *producers, id int64, epoch int16, sequence int32) {
 	if id < 0 || sequence < 0 || known.byID[id] != nil {
 		return
 	}
@@ -41,18 +41,18 @@ func (fs *firsts) expect(known *producers, id int64, epoch int16, sequence int32
 	if ok && (f.epoch > epoch || f.epoch == epoch && f.sequence <= sequence) {
 		return
 	}
-	if *fs == nil || len(*fs) >= firstsMax {
-		*fs = firsts{}
+	if *fs == nil || len(*fs) >= firstSequencesMax {
+		*fs = firstSequences{}
 	}
 	if f.refused && epoch > f.epoch {
 		sequence = 0
 	}
-	(*fs)[id] = first{epoch: epoch, sequence: sequence, refused: f.refused}
+	(*fs)[id] = firstSequence{epoch: epoch, sequence: sequence, refused: f.refused}
 }
 
 // expectInstead notes a batch that a policy has refused. Its producer uses its sequence numbers
 // again, or begins a new epoch. The batches that it has in flight must not become its first ones.
-func (fs *firsts) expectInstead(known *producers, b record.Batch) {
+func (fs *firstSequences) expectInstead(known *producers, b record.Batch) {
 	fs.expect(known, b.ProducerID(), b.ProducerEpoch(), b.BaseSequence())
 	if f, ok := (*fs)[b.ProducerID()]; ok {
 		f.refused = true
@@ -61,7 +61,7 @@ func (fs *firsts) expectInstead(known *producers, b record.Batch) {
 }
 
 // check refuses a batch if its producer must begin with an earlier one.
-func (fs firsts) check(known *producers, b record.Batch) error {
+func (fs firstSequences) check(known *producers, b record.Batch) error {
 	id := b.ProducerID()
 	f, ok := fs[id]
 	switch {
@@ -81,8 +81,8 @@ func (fs firsts) check(known *producers, b record.Batch) error {
 
 // forget removes the producers that the log knows. Call it before the log forgets producers
 // that were idle for long: these may continue with any sequence.
-func (fs firsts) forget(known *producers) {
-	maps.DeleteFunc(fs, func(id int64, _ first) bool { return known.byID[id] != nil })
+func (fs firstSequences) forget(known *producers) {
+	maps.DeleteFunc(fs, func(id int64, _ firstSequence) bool { return known.byID[id] != nil })
 }
 
 // retried reports whether a producer sends a batch again after the error err.

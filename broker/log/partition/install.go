@@ -39,8 +39,8 @@ type SegmentSource interface {
 	Segments(ctx context.Context, node int32, id record.PartitionID, request []byte) (io.ReadCloser, error)
 }
 
-// copied is a RaftSnapshot whose segments are on this disk.
-type copied struct {
+// copiedSnapshot is a RaftSnapshot whose segments are on this disk.
+type copiedSnapshot struct {
 	state state
 	// log has the copied segments if they begin above a gap. If they continue the replica's own log, it
 	// is nil.
@@ -117,7 +117,7 @@ func (p *Partition) install(ctx context.Context, s multiraft.Snapshot) error {
 
 // prepare makes c the copy that Restore or Abandon gets; nil is none. It returns an error if the
 // replica was closed or stopped, so that the copy ends.
-func (p *Partition) prepare(c *copied) error {
+func (p *Partition) prepare(c *copiedSnapshot) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	switch {
@@ -131,10 +131,10 @@ func (p *Partition) prepare(c *copied) error {
 }
 
 // copySegments copies the entries up to the end of state to, as far as they are not on this disk.
-func (p *Partition) copySegments(ctx context.Context, node int32, to state) (*copied, error) {
+func (p *Partition) copySegments(ctx context.Context, node int32, to state) (*copiedSnapshot, error) {
 	end, _, _ := p.segments.End()
 	p.mu.Lock()
-	c := &copied{state: to, start: p.localStart}
+	c := &copiedSnapshot{state: to, start: p.localStart}
 	p.mu.Unlock()
 	if end >= to.index {
 		return c, nil // an earlier copy brought them, or a crash came before their mark
@@ -167,7 +167,7 @@ func (p *Partition) copySegments(ctx context.Context, node int32, to state) (*co
 }
 
 // openAbove opens a second log in the directory for a copy that begins above a gap.
-func (p *Partition) openAbove(c *copied, begin *copyFrame) error {
+func (p *Partition) openAbove(c *copiedSnapshot, begin *copyFrame) error {
 	c.start = begin.base
 	if begin.first > c.state.index {
 		c.start = c.state.next // nothing is copied: all of it is in the bucket, or deleted
@@ -243,7 +243,7 @@ func appendCopied(log *segment.Log, entries []segment.Entry) error {
 // appendPiece appends a part of the log that the sender has compacted. It may reach over both ends
 // of what is missing, so it is cut. The sender has checked its leader epochs, which may be newer
 // than those known here.
-func appendPiece(log *segment.Log, one *segment.Piece, to segment.Position) error {
+func appendPiece(log *segment.Log, one *segment.CompactedRange, to segment.Position) error {
 	var at segment.Position
 	at.Index, at.Term, at.Next = log.End()
 	one, err := clip(one, at, to)
@@ -278,7 +278,7 @@ func (p *Partition) sealCopied(log *segment.Log, f *copyFrame) error {
 }
 
 // finishCopy checks that the copy ends where the RaftSnapshot does, and makes all of it durable.
-func (p *Partition) finishCopy(c *copied, snapshot []byte) error {
+func (p *Partition) finishCopy(c *copiedSnapshot, snapshot []byte) error {
 	log := p.segments
 	if c.log != nil {
 		log = c.log

@@ -41,7 +41,7 @@ func (r *compaction) join(ctx context.Context, first, last record.Index) error {
 	if len(run) == 0 || run[0].First != first || run[0].Next <= held.next {
 		return nil // retention has deleted some of them
 	}
-	cleaned := segment.Cleaned{To: run[len(run)-1].Next}
+	cleaned := segment.CompactionProgress{To: run[len(run)-1].Next}
 	for _, in := range run {
 		cleaned.AtMs = max(cleaned.AtMs, in.Cleaned.AtMs)
 		cleaned.Tombstones += in.Cleaned.Tombstones
@@ -51,7 +51,7 @@ func (r *compaction) join(ctx context.Context, first, last record.Index) error {
 			return nil, nil // adjacent holes become one
 		}
 		return b, nil
-	}, func() segment.Cleaned { return cleaned })
+	}, func() segment.CompactionProgress { return cleaned })
 	if used && err == nil {
 		r.Joined.Add(int64(len(run)))
 	}

@@ -210,7 +210,7 @@ func (c *DirCopy) blocks(ctx context.Context, from, to disk.File, at, end int64)
 
 // Finish copies the remaining files, durably. The partition must have been closed by CloseForMove.
 // Finish then checks that the copy is what a replica with this mark needs.
-func (c *DirCopy) Finish(ctx context.Context, mark journal.Mark) error {
+func (c *DirCopy) Finish(ctx context.Context, mark journal.CheckpointMark) error {
 	p := c.p
 	if err := c.Advance(ctx); err != nil {
 		return err
@@ -257,7 +257,7 @@ func (c *DirCopy) has(name string) bool {
 }
 
 // check opens the copied segments as a start would.
-func (c *DirCopy) check(mark journal.Mark) error {
+func (c *DirCopy) check(mark journal.CheckpointMark) error {
 	at := position{}
 	if mark.Index > 0 {
 		var err error

@@ -31,8 +31,8 @@ func (s *search) findNewest(ctx context.Context) (logio.FoundOffset, error) {
 	return local, nil
 }
 
-// stretch is a part of the log; none of its records has a timestamp above top.
-type stretch struct {
+// searchRange is a part of the log; none of its records has a timestamp above top.
+type searchRange struct {
 	base, next record.Offset
 	top        int64
 }
@@ -42,13 +42,13 @@ type stretch struct {
 func (s *search) newestLocal(ctx context.Context, from, end record.Offset) (logio.FoundOffset, error) {
 	held := s.inMemory(from, end) // memory first: what is removed from it afterwards is in segments
 	best := newestOf(held, from, end)
-	var parts []stretch
+	var parts []searchRange
 	for _, in := range s.segments.Segments() {
 		if in.MaxTimestamp >= 0 && in.Next > from && in.Base < end {
-			parts = append(parts, stretch{in.Base, in.Next, in.MaxTimestamp})
+			parts = append(parts, searchRange{in.Base, in.Next, in.MaxTimestamp})
 		}
 	}
-	slices.SortStableFunc(parts, func(a, b stretch) int { return cmp.Compare(b.top, a.top) })
+	slices.SortStableFunc(parts, func(a, b searchRange) int { return cmp.Compare(b.top, a.top) })
 	for _, part := range parts {
 		if part.top < best.Timestamp {
 			break
@@ -64,7 +64,7 @@ func (s *search) newestLocal(ctx context.Context, from, end record.Offset) (logi
 
 // newestIn searches one segment. The index leads to the record. If that record is outside [from,
 // end), all of the segment is read.
-func (s *search) newestIn(ctx context.Context, part stretch, from, end record.Offset) (logio.FoundOffset, error) {
+func (s *search) newestIn(ctx context.Context, part searchRange, from, end record.Offset) (logio.FoundOffset, error) {
 	at, _, ok, err := s.segments.Find(ctx, part.top)
 	lo, hi := max(part.base, from), min(part.next, end)
 	if err != nil {
@@ -78,7 +78,7 @@ func (s *search) newestIn(ctx context.Context, part stretch, from, end record.Of
 		if err := ctx.Err(); err != nil {
 			return best, err
 		}
-		g := gathering{at: next, limit: end, left: findBytesMax, minOne: true}
+		g := readState{at: next, limit: end, left: findBytesMax, minOne: true}
 		if hi == lo+1 {
 			g.left = 0 // the one batch
 		}

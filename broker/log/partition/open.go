@@ -96,7 +96,7 @@ func (p *Partition) activeSince() int64 {
 
 // startState returns the mark that the group starts with and its content. The producers are nil if
 // the mark does not have them.
-func (p *Partition) startState() (journal.Mark, position, *producers, error) {
+func (p *Partition) startState() (journal.CheckpointMark, position, *producers, error) {
 	if m := p.cfg.Mark; m != nil {
 		if m.Index == 0 {
 			return *m, position{}, nil, nil
@@ -106,12 +106,12 @@ func (p *Partition) startState() (journal.Mark, position, *producers, error) {
 	}
 	r := p.cfg.Restored
 	if r == nil {
-		return journal.Mark{}, position{}, nil, nil
+		return journal.CheckpointMark{}, position{}, nil, nil
 	}
 	// The log of a restored partition continues at r.Next. Index 1 stands for everything before that;
 	// it was never an entry here.
 	at := position{next: r.Next, logStart: r.LogStart, archived: r.Archived, manifest: r.Manifest, epochs: r.Epochs}
-	p.first = journal.Mark{Index: 1, Term: max(r.FloorTerm, 1), Data: at.encode()}
+	p.first = journal.CheckpointMark{Index: 1, Term: max(r.FloorTerm, 1), Data: at.encode()}
 	if _, _, err := decodeMark(p.first.Data); err != nil {
 		return p.first, at, nil, fmt.Errorf("restored state: %w", err)
 	}
@@ -138,7 +138,7 @@ func (p *Partition) recoverProducers(next record.Offset) (producers, error) {
 	if err != nil || from == next {
 		return s, err
 	}
-	r := rebuilding{producers: s, segments: p.segments, infos: p.segments.Segments(), from: from,
+	r := producerRebuilder{producers: s, segments: p.segments, infos: p.segments.Segments(), from: from,
 		next: next, nowMs: p.nowMs(), ended: map[int64]record.Offset{}}
 	if err := p.segments.Scan(from, r.take); err != nil && !errors.Is(err, errRebuilt) {
 		return r.producers, fmt.Errorf("rebuild producers from offset %d: %w", from, err)

@@ -9,30 +9,30 @@ import (
 	"tidewater/internal/record"
 )
 
-// openings has the start times of transactions that are open, or were until recently. The log does
-// not have the start time before the marker; the leader learns it from the coordinator (guards).
-// The archive stores it in the bucket. After a restore it shows which of a producer's transactions
-// lacks its marker.
-type openings struct {
+// transactionStarts has the start times of transactions that are open, or were until recently. The
+// log does not have the start time before the marker; the leader learns it from the coordinator
+// (guards). The archive stores it in the bucket. After a restore it shows which of a producer's
+// transactions lacks its marker.
+type transactionStarts struct {
 	open map[int64]logio.OpenTransaction // by producer id
 	// ended have a marker that the bucket may lack.
-	ended []endedOpening
+	ended []endedTransaction
 }
 
-type endedOpening struct {
+type endedTransaction struct {
 	logio.OpenTransaction
 	marker record.Offset
 }
 
-// endedOpeningsMax limits the transactions that wait for the bucket. If the oldest are missing, a
-// restore may have to infer which transaction is open.
-const endedOpeningsMax = 10_000
+// endedTransactionsMax limits the transactions that wait for the bucket. If the oldest are missing,
+// a restore may have to infer which transaction is open.
+const endedTransactionsMax = 10_000
 
-// endedOpeningsAllMax is the same limit for all partitions of a broker, some 10 MB. At this limit,
-// each partition keeps only its newest ones.
-const endedOpeningsAllMax = 200_000
+// endedTransactionsAllMax is the same limit for all partitions of a broker, some 10 MB. At this
+// limit, each partition keeps only its newest ones.
+const endedTransactionsAllMax = 200_000
 
-func (o *openings) begin(t logio.OpenTransaction) {
+func (o *transactionStarts) begin(t logio.OpenTransaction) {
 	if o.open == nil {
 		o.open = map[int64]logio.OpenTransaction{}
 	}
@@ -41,34 +41,34 @@ func (o *openings) begin(t logio.OpenTransaction) {
 
 // end notes the marker of a producer's transaction. all counts the ended transactions of the whole
 // broker.
-func (o *openings) end(producer int64, marker record.Offset, all *atomic.Int64) {
+func (o *transactionStarts) end(producer int64, marker record.Offset, all *atomic.Int64) {
 	t, ok := o.open[producer]
 	if !ok {
 		return
 	}
 	delete(o.open, producer)
-	if n := len(o.ended); n == endedOpeningsMax || all.Load() >= endedOpeningsAllMax {
+	if n := len(o.ended); n == endedTransactionsMax || all.Load() >= endedTransactionsAllMax {
 		if n == 0 {
 			return // other partitions use all of it
 		}
 		o.ended = slices.Delete(o.ended, 0, (n+1)/2)
 		all.Add(-int64(n+1) / 2)
 	}
-	o.ended = append(o.ended, endedOpening{t, marker})
+	o.ended = append(o.ended, endedTransaction{t, marker})
 	all.Add(1)
 }
 
 // clear forgets everything.
-func (o *openings) clear(all *atomic.Int64) {
+func (o *transactionStarts) clear(all *atomic.Int64) {
 	all.Add(-int64(len(o.ended)))
-	*o = openings{}
+	*o = transactionStarts{}
 }
 
 // at returns the transactions that are open for a reader of the log up to next, by first offset. It
 // forgets those that ended before next.
-func (o *openings) at(next record.Offset, all *atomic.Int64) (list []logio.OpenTransaction) {
+func (o *transactionStarts) at(next record.Offset, all *atomic.Int64) (list []logio.OpenTransaction) {
 	before := len(o.ended)
-	o.ended = slices.DeleteFunc(o.ended, func(t endedOpening) bool { return t.marker < next })
+	o.ended = slices.DeleteFunc(o.ended, func(t endedTransaction) bool { return t.marker < next })
 	all.Add(int64(len(o.ended) - before))
 	for _, t := range o.ended {
 		if t.FirstOffset < next {
@@ -90,7 +90,7 @@ func (p *Partition) noteOpening(b record.Batch, term uint64) {
 		return
 	}
 	if b.Control() {
-		p.openings.end(b.ProducerID(), b.BaseOffset(), &p.cfg.Budget.endings)
+		p.transactionStarts.end(b.ProducerID(), b.BaseOffset(), &p.cfg.Budget.endings)
 		return
 	}
 	list := p.live.producers.txns.undecided
@@ -98,7 +98,7 @@ func (p *Partition) noteOpening(b record.Batch, term uint64) {
 		return // the transaction was already open
 	}
 	if g, ok := p.guards[b.ProducerID()]; ok && g.term == term && g.began != 0 {
-		p.openings.begin(logio.OpenTransaction{ProducerID: b.ProducerID(), FirstOffset: b.BaseOffset(), Began: g.began})
+		p.transactionStarts.begin(logio.OpenTransaction{ProducerID: b.ProducerID(), FirstOffset: b.BaseOffset(), Began: g.began})
 	}
 }
 
@@ -107,5 +107,5 @@ func (p *Partition) noteOpening(b record.Batch, term uint64) {
 func (p *Partition) OpenedBefore(next record.Offset) []logio.OpenTransaction {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.openings.at(next, &p.cfg.Budget.endings)
+	return p.transactionStarts.at(next, &p.cfg.Budget.endings)
 }

@@ -44,7 +44,7 @@ func TestLeaderKnowsWhenTransactionsBegan(t *testing.T) {
 // partition closes.
 func TestEndedTransactionsHaveALimitForTheBroker(t *testing.T) {
 	var all atomic.Int64
-	partitions := make([]openings, 30)
+	partitions := make([]transactionStarts, 30)
 	sum := func() (n int) {
 		for i := range partitions {
 			n += len(partitions[i].ended)
@@ -52,17 +52,17 @@ func TestEndedTransactionsHaveALimitForTheBroker(t *testing.T) {
 		return n
 	}
 	for i := range partitions {
-		for at := range record.Offset(endedOpeningsMax) {
+		for at := range record.Offset(endedTransactionsMax) {
 			partitions[i].begin(logio.OpenTransaction{ProducerID: 7, FirstOffset: 2 * at})
 			partitions[i].end(7, 2*at+1, &all)
 		}
 	}
-	if n := sum(); n > endedOpeningsAllMax || int64(n) != all.Load() {
-		t.Errorf("the partitions remember %d ended transactions, the broker counts %d, at most %d are allowed", n, all.Load(), endedOpeningsAllMax)
+	if n := sum(); n > endedTransactionsAllMax || int64(n) != all.Load() {
+		t.Errorf("the partitions remember %d ended transactions, the broker counts %d, at most %d are allowed", n, all.Load(), endedTransactionsAllMax)
 	}
 	for i := range partitions {
 		if i%2 == 0 {
-			partitions[i].at(4*endedOpeningsMax, &all)
+			partitions[i].at(4*endedTransactionsMax, &all)
 		} else {
 			partitions[i].clear(&all)
 		}

@@ -18,7 +18,7 @@ import (
 type Partition struct {
 	cfg      Config
 	segments *segment.Log
-	first    journal.Mark // StartMark; Index 0 if there is none
+	first    journal.CheckpointMark // StartMark; Index 0 if there is none
 
 	mu       sync.Mutex // guards what follows
 	settings topicconfig.Settings
@@ -43,15 +43,15 @@ type Partition struct {
 	highWatermark      record.Offset
 	// localStart is the first offset on this disk. Without segments it is the first offset of the next
 	// one.
-	localStart record.Offset
-	waiters    waiters  // callers to answer when an entry has reached a stage
-	queues     queues   // appends that wait for room
-	watchers   watchers // callers of Notify
-	firsts     firsts
-	guards     guards
-	openings   openings
-	guardLast  uint64    // id of the newest guard
-	unwritten  unwritten // of Budget
+	localStart        record.Offset
+	waiters           waiters  // callers to answer when an entry has reached a stage
+	queues            queues   // appends that wait for room
+	watchers          watchers // callers of Notify
+	firstSequences    firstSequences
+	guards            guards
+	transactionStarts transactionStarts
+	guardLast         uint64           // id of the newest guard
+	unwritten         unwrittenBatches // of Budget
 
 	// working: a step (WriteSegments, Retain, Install and others) is using the segments, from begin to
 	// end. If the partition is closed or removed in the meantime, end closes or deletes the files.
@@ -62,7 +62,7 @@ type Partition struct {
 	afterWork func(context.Context)
 	// prepared is a finished copy until Raft uses it (Restore) or not (Abandon). The segments are in
 	// use until then.
-	prepared *copied
+	prepared *copiedSnapshot
 	// stale are segments that do not count any more: those that a copy above a gap has replaced, or the
 	// copy if it was not used. They are deleted once the mark of the copy is durable; staleHeld means
 	// that it is not yet.
@@ -78,7 +78,7 @@ type Partition struct {
 	// told has the damaged segments that were logged, by first entry.
 	told map[record.Index]bool
 	// scrubbed is where Scrub continues. Only Scrub uses it, without mu.
-	scrubbed scrubbed
+	scrubbed scrubCursor
 	// writeWanted: another replica needs a RaftSnapshot, and the segments do not reach far enough for
 	// it.
 	writeWanted bool
@@ -88,7 +88,7 @@ type Partition struct {
 	urgentEnd record.Offset
 	// expired is how far retention has moved the log start since this replica was opened.
 	expired  record.Offset
-	arrivals arrivals // only trim uses it
+	arrivals arrivalTimes // only trim uses it
 	// activeSinceMs is when the first chunk of the active segment was written.
 	activeSinceMs int64
 	// released is the Index of the last mark that the group got.
@@ -130,7 +130,7 @@ func (p *Partition) ID() record.PartitionID { return p.cfg.ID }
 
 // StartMark returns the mark that a restored partition's group must start with. It is nil for a new
 // partition, and if the journal has the group.
-func (p *Partition) StartMark() *journal.Mark {
+func (p *Partition) StartMark() *journal.CheckpointMark {
 	if p.first.Index == 0 {
 		return nil
 	}
@@ -318,7 +318,7 @@ func (p *Partition) shut(remove bool) error {
 	again := p.closed && !remove
 	pending := p.tail.pendingBytes
 	p.closed, p.tail = true, tail{}
-	p.openings.clear(&p.cfg.Budget.endings)
+	p.transactionStarts.clear(&p.cfg.Budget.endings)
 	idle := !p.working
 	p.mu.Unlock()
 	if again {

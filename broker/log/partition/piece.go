@@ -11,8 +11,8 @@ import (
 // at to at the latest. Each replica compacts for itself, so its pieces begin and end at other
 // entries than those here. But batches that have records are never cut: their ends are ends of
 // entries on all replicas. Only holes can be cut.
-func clip(one *segment.Piece, after, to segment.Position) (*segment.Piece, error) {
-	out := &segment.Piece{First: one.First, Last: one.Last, LastTerm: one.LastTerm, Base: one.Base, Next: one.Next}
+func clip(one *segment.CompactedRange, after, to segment.Position) (*segment.CompactedRange, error) {
+	out := &segment.CompactedRange{First: one.First, Last: one.Last, LastTerm: one.LastTerm, Base: one.Base, Next: one.Next}
 	if one.First <= after.Index {
 		out.First, out.Base = after.Index+1, after.Next
 	}
@@ -48,10 +48,10 @@ func clip(one *segment.Piece, after, to segment.Position) (*segment.Piece, error
 	return out, nil
 }
 
-// remains collects what compaction leaves of entries, in pieces that are large enough for a write.
-// The zero value is empty.
-type remains struct {
-	piece segment.Piece
+// compactionBuffer collects what compaction leaves of entries, in pieces that are large enough for
+// a write. The zero value is empty.
+type compactionBuffer struct {
+	piece segment.CompactedRange
 	bytes int64
 	hole  struct {
 		base, next record.Offset // equal if there is no hole
@@ -62,7 +62,7 @@ type remains struct {
 // add adds what is left of batch b, nil for nothing. Removed batches that follow each other become
 // one hole, if they have the same leader epoch: clients compare their position with the ends of
 // epochs.
-func (r *remains) add(b, left record.Batch) {
+func (r *compactionBuffer) add(b, left record.Batch) {
 	h := &r.hole
 	if left == nil && h.base < h.next && h.epoch == b.Epoch() && b.NextOffset()-h.base <= record.HoleOffsetsMax {
 		h.next = b.NextOffset()
@@ -77,20 +77,20 @@ func (r *remains) add(b, left record.Batch) {
 }
 
 // fill adds the current hole to the piece.
-func (r *remains) fill() {
+func (r *compactionBuffer) fill() {
 	if h := &r.hole; h.base < h.next {
 		r.put(record.NewHole(h.base, h.next, h.epoch))
 		h.base = h.next
 	}
 }
 
-func (r *remains) put(b []byte) {
+func (r *compactionBuffer) put(b []byte) {
 	r.piece.Batches = append(r.piece.Batches, b)
 	r.bytes += int64(len(b))
 }
 
 // end must be called when all batches of the piece one were added.
-func (r *remains) end(one *segment.Piece) {
+func (r *compactionBuffer) end(one *segment.CompactedRange) {
 	if r.piece.First == 0 {
 		r.piece.First, r.piece.Base = one.First, one.Base
 	}
@@ -98,12 +98,12 @@ func (r *remains) end(one *segment.Piece) {
 }
 
 // take returns what was collected, nil if there is nothing, and begins a new piece.
-func (r *remains) take() *segment.Piece {
+func (r *compactionBuffer) take() *segment.CompactedRange {
 	if r.piece.First == 0 {
 		return nil
 	}
 	r.fill()
 	one := r.piece
-	*r = remains{}
+	*r = compactionBuffer{}
 	return &one
 }

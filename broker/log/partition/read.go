@@ -23,7 +23,7 @@ func (p *Partition) Read(ctx context.Context, r logio.ReadRequest) (logio.ReadRe
 	if err != nil {
 		return res, err
 	}
-	g := gathering{at: r.Offset, limit: res.Offsets.End(r.Isolation), left: r.BytesMax, minOne: r.MinOne}
+	g := readState{at: r.Offset, limit: res.Offsets.End(r.Isolation), left: r.BytesMax, minOne: r.MinOne}
 	if err := p.gather(ctx, &g); err != nil {
 		return res, err
 	}
@@ -41,7 +41,7 @@ func (p *Partition) Read(ctx context.Context, r logio.ReadRequest) (logio.ReadRe
 	}
 	res.Batches, res.Bytes = g.batches, g.bytes
 	if g.lease != nil || g.releaseRemote != nil {
-		res.Release = g.borrowed.release
+		res.Release = g.readLease.release
 	}
 	return res, nil
 }
@@ -88,8 +88,8 @@ func (p *Partition) checkRead(r *logio.ReadRequest, o *logio.Offsets) error {
 	return nil
 }
 
-// gathering is the state of one read: what it has and what it still needs.
-type gathering struct {
+// readState is the state of one read: what it has and what it still needs.
+type readState struct {
 	at, limit record.Offset
 	left      int
 	minOne    bool
@@ -97,16 +97,16 @@ type gathering struct {
 	bytes     [logio.SourceCount]int64
 	full      bool // the next batch did not fit
 	ahead     *logio.ReadAhead
-	borrowed
+	readLease
 }
 
-// borrowed is the memory of a read's batches that other reads use after it.
-type borrowed struct {
+// readLease is the memory of a read's batches that other reads use after it.
+type readLease struct {
 	lease         *segment.Lease // of batches from the disk; nil if there are none
 	releaseRemote func()         // of batches from the bucket; may be nil
 }
 
-func (b borrowed) release() {
+func (b readLease) release() {
 	if b.lease != nil {
 		b.lease.Release()
 	}
@@ -117,7 +117,7 @@ func (b borrowed) release() {
 
 // take adds batches from src as far as they fit. The offsets of a log have no gaps, since
 // compaction leaves holes in their place. So if a source skips an offset, it has lost the batch.
-func (g *gathering) take(batches [][]byte, src logio.Source) error {
+func (g *readState) take(batches [][]byte, src logio.Source) error {
 	for _, b := range batches {
 		h := record.Batch(b)
 		if h.BaseOffset() > g.at {
@@ -137,12 +137,12 @@ func (g *gathering) take(batches [][]byte, src logio.Source) error {
 }
 
 // one reports whether the source must return at least one batch, whatever its size.
-func (g *gathering) one() bool { return g.minOne && len(g.batches) == 0 }
+func (g *readState) one() bool { return g.minOne && len(g.batches) == 0 }
 
 // gather reads what g needs from memory, this disk and the bucket, depending on which of them has
 // the next offset. It ends when one of them returns nothing. It asks the bucket only once: a reader
 // that needs more sends another request.
-func (p *Partition) gather(ctx context.Context, g *gathering) error {
+func (p *Partition) gather(ctx context.Context, g *readState) error {
 	for g.at < g.limit && !g.full && (g.left > 0 || g.one()) {
 		p.mu.Lock()
 		//	offset:   log start ... localStart ......... tail ............ end
@@ -184,7 +184,7 @@ func (p *Partition) gather(ctx context.Context, g *gathering) error {
 }
 
 // gatherLocal reads from the segments on this disk. Memory has the log from tail on.
-func (p *Partition) gatherLocal(g *gathering, tail record.Offset) error {
+func (p *Partition) gatherLocal(g *readState, tail record.Offset) error {
 	if g.lease == nil {
 		g.lease = &segment.Lease{Ahead: g.ahead}
 	}
@@ -258,7 +258,7 @@ func (p *Partition) trimmedPast(o record.Offset) bool {
 }
 
 // gatherRemote reads from the bucket what this disk does not have.
-func (p *Partition) gatherRemote(ctx context.Context, g *gathering) error {
+func (p *Partition) gatherRemote(ctx context.Context, g *readState) error {
 	remote := p.bucket()
 	if remote == nil {
 		return fmt.Errorf("%w: offset %d is not on this disk, and the topic has no bucket", logio.ErrOffsetOutOfRange, g.at)
@@ -306,7 +306,7 @@ func (p *Partition) Borrow(ctx context.Context, from, limit record.Offset, bytes
 	if from < o.LogStart || from > o.HighWatermark {
 		return nil, nil, fmt.Errorf("%w: %s: offset %d, committed is [%d, %d)", logio.ErrOffsetOutOfRange, p.Name(), from, o.LogStart, o.HighWatermark)
 	}
-	g := gathering{at: from, limit: min(limit, o.HighWatermark), left: bytesMax, minOne: true, ahead: ahead}
+	g := readState{at: from, limit: min(limit, o.HighWatermark), left: bytesMax, minOne: true, ahead: ahead}
 	err = p.gather(ctx, &g)
 	return g.batches, g.release, err
 }

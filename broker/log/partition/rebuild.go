@@ -11,9 +11,9 @@ import (
 // errRebuilt ends the scan when all batches below the end were applied.
 var errRebuilt = errors.New("producers are rebuilt")
 
-// rebuilding brings the producers of a snapshot forward to a later offset, by the batches in
+// producerRebuilder brings the producers of a snapshot forward to a later offset, by the batches in
 // between. Compaction may have removed some of these batches.
-type rebuilding struct {
+type producerRebuilder struct {
 	producers
 	segments   *segment.Log
 	infos      []segment.Info // beginning with the segment of the newest batch
@@ -26,7 +26,7 @@ type rebuilding struct {
 }
 
 // take applies one batch. It gets only the headers, in order.
-func (r *rebuilding) take(b record.Batch) error {
+func (r *producerRebuilder) take(b record.Batch) error {
 	if b.BaseOffset() >= r.next {
 		return errRebuilt
 	}
@@ -48,7 +48,7 @@ func (r *rebuilding) take(b record.Batch) error {
 }
 
 // leave settles the transactions of the compacted segments that end at or before an offset.
-func (r *rebuilding) leave(at record.Offset) {
+func (r *producerRebuilder) leave(at record.Offset) {
 	for ; len(r.infos) > 0 && r.infos[0].Next <= at; r.infos = r.infos[1:] {
 		if r.infos[0].Sparse && r.infos[0].Next > r.from {
 			r.txns.settle()
@@ -61,7 +61,7 @@ func (r *rebuilding) leave(at record.Offset) {
 // then be known as aborted. The first offset of the transaction is not known. It is assumed to
 // begin after the producer's previous batch: compaction has removed everything of this producer in
 // between.
-func (r *rebuilding) reopen(marker record.Batch) {
+func (r *producerRebuilder) reopen(marker record.Batch) {
 	if id := marker.ProducerID(); r.sparse && !r.txns.isOpen(id) && aborts(marker) {
 		r.txns.begin(id, max(r.from, r.ended[id]))
 	}

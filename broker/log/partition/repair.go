@@ -29,7 +29,7 @@ type Corruption struct {
 
 // repairedSegment is a segment that was rewritten and waits to replace the damaged one.
 type repairedSegment struct {
-	rebuilt *segment.Rebuilt
+	rebuilt *segment.Replacement
 	held    *pin
 }
 
@@ -88,7 +88,7 @@ func (p *Partition) repair(ctx context.Context, in segment.Info) error {
 	// Retention must not remove the segment before its new copy is in place: a crash would leave the
 	// copy alone.
 	held := p.hold()
-	r, err := p.segments.Rebuild(in, func(s segment.Stretch, to *segment.Refill) error { return p.refill(ctx, &s, to) })
+	r, err := p.segments.Rebuild(in, func(s segment.MissingRange, to *segment.Refill) error { return p.refill(ctx, &s, to) })
 	if r == nil {
 		p.letGo(held)
 		if err != nil && p.give(in) {
@@ -160,8 +160,8 @@ func (p *Partition) give(in segment.Info) bool {
 // refill adds the entries of a damaged stretch from other replicas or, if they have none, from the
 // bucket. The bucket may have only the first part of the stretch, which the replicas have deleted.
 // The rest then comes from the replicas.
-func (p *Partition) refill(ctx context.Context, s *segment.Stretch, to *segment.Refill) error {
-	r := refilling{p: p, stretch: s, to: to, next: s.First}
+func (p *Partition) refill(ctx context.Context, s *segment.MissingRange, to *segment.Refill) error {
+	r := rangeRepair{p: p, stretch: s, to: to, next: s.First}
 	// Replicas first: they have entries of all kinds, the bucket has only record batches.
 	errs := r.fromReplicas(ctx)
 	if r.next == s.First {
@@ -180,16 +180,16 @@ func (p *Partition) refill(ctx context.Context, s *segment.Stretch, to *segment.
 	return errors.Join(errs...)
 }
 
-// refilling is a damaged stretch of a segment that is being copied from elsewhere.
-type refilling struct {
+// rangeRepair is a damaged stretch of a segment that is being copied from elsewhere.
+type rangeRepair struct {
 	p       *Partition
-	stretch *segment.Stretch
+	stretch *segment.MissingRange
 	to      *segment.Refill
 	next    record.Index // first entry that is still missing
 }
 
 // add checks entries and adds them to the new segment.
-func (r *refilling) add(entries []segment.Entry) error {
+func (r *rangeRepair) add(entries []segment.Entry) error {
 	if err := r.p.checkCopied(batchesIn(entries)); err != nil {
 		return err
 	}
@@ -202,7 +202,7 @@ func (r *refilling) add(entries []segment.Entry) error {
 
 // addPiece checks what another replica's compaction has left, and adds the part that lies in the
 // stretch.
-func (r *refilling) addPiece(piece *segment.Piece) error {
+func (r *rangeRepair) addPiece(piece *segment.CompactedRange) error {
 	piece, err := clip(piece, r.to.End(), segment.Position{Index: r.stretch.Last, Next: r.stretch.Next})
 	if err != nil {
 		return err
@@ -241,7 +241,7 @@ func checkBatches(batches [][]byte) error {
 }
 
 // fromReplicas adds what other replicas have. Each continues where the one before it stopped.
-func (r *refilling) fromReplicas(ctx context.Context) (errs []error) {
+func (r *rangeRepair) fromReplicas(ctx context.Context) (errs []error) {
 	if r.p.cfg.Source == nil || r.p.cfg.Replicas == nil {
 		return nil
 	}
@@ -257,7 +257,7 @@ func (r *refilling) fromReplicas(ctx context.Context) (errs []error) {
 }
 
 // fromReplica adds entries that a replica on another broker has.
-func (r *refilling) fromReplica(ctx context.Context, node int32) error {
+func (r *rangeRepair) fromReplica(ctx context.Context, node int32) error {
 	from := r.next
 	stream, err := r.p.cfg.Source.Segments(ctx, node, r.p.cfg.ID, copyRequest{from: from, to: r.stretch.Last}.encode())
 	if err != nil {
@@ -298,7 +298,7 @@ func (r *refilling) fromReplica(ctx context.Context, node int32) error {
 // fromBucket adds the part of the stretch that the bucket has. The bucket stores batches without
 // their Index. So this is possible only if the positions of the other entries (commands, empty
 // entries) are known (Stretch.Others).
-func (r *refilling) fromBucket(ctx context.Context) error {
+func (r *rangeRepair) fromBucket(ctx context.Context) error {
 	s := r.stretch
 	r.p.mu.Lock()
 	remote, archived := r.p.remote, r.p.marks.archived
@@ -308,7 +308,7 @@ func (r *refilling) fromBucket(ctx context.Context) error {
 	if s.Base < s.Next && (remote == nil || end <= s.Base) {
 		return notAll
 	}
-	m := merging{next: s.First, others: s.Others}
+	m := entryMerger{next: s.First, others: s.Others}
 	// Entries before the first batch.
 	m.addOthers()
 	for next := s.Base; next < end; {
@@ -355,22 +355,22 @@ func (r *refilling) fromBucket(ctx context.Context) error {
 	return fmt.Errorf("entries between the batches of [%d, %d) are not known", s.Base, s.Next)
 }
 
-// merging gives batches from the bucket their Index again, by placing them around the other
+// entryMerger gives batches from the bucket their Index again, by placing them around the other
 // entries, whose Index is known.
-type merging struct {
+type entryMerger struct {
 	next    record.Index // of the next entry
 	others  []segment.Entry
 	entries []segment.Entry
 }
 
-func (m *merging) addBatch(b record.Batch) {
+func (m *entryMerger) addBatch(b record.Batch) {
 	m.entries = append(m.entries, segment.Entry{Index: m.next, Term: uint64(uint32(b.Epoch())), Data: b})
 	m.next++
 	m.addOthers()
 }
 
 // addOthers adds the other entries that follow at this position.
-func (m *merging) addOthers() {
+func (m *entryMerger) addOthers() {
 	for len(m.others) > 0 && m.others[0].Index == m.next {
 		m.entries, m.others = append(m.entries, m.others[0]), m.others[1:]
 		m.next++

@@ -9,8 +9,9 @@ import (
 	"tidewater/internal/record"
 )
 
-// Replayed is the producer state at the end of a log, and the markers that were found on the way.
-type Replayed struct {
+// ReplayResult is the producer state at the end of a log, and the markers that were found on the
+// way.
+type ReplayResult struct {
 	Snapshot  []byte
 	Producers []logio.ProducerState
 	Markers   []logio.Marker
@@ -38,9 +39,9 @@ func SnapshotProducers(snapshot []byte) ([]logio.ProducerState, error) {
 // a partition with it. nowMs counts as the time when the producers were last active.
 func ReplaySnapshot(ctx context.Context, id segment.Identity, snapshot []byte, next record.Offset, nowMs int64,
 	scan func(context.Context, func(record.Batch) error) error,
-) (*Replayed, error) {
+) (*ReplayResult, error) {
 	var s producers
-	var out Replayed
+	var out ReplayResult
 	if len(snapshot) > 0 {
 		var err error
 		if _, _, s, err = decodeSnapshot(snapshot); err != nil {

@@ -21,7 +21,7 @@ type fakeGroup struct {
 	lead    multiraft.Leadership
 	last    record.Index
 	machine multiraft.StateMachine
-	mark    journal.Mark
+	mark    journal.CheckpointMark
 	err     error          // what Propose and ReadIndex answer
 	busy    error          // what Do answers
 	late    bool           // its loop stands still
@@ -40,7 +40,7 @@ func (g *fakeGroup) DoWithin(id record.PartitionID, _ time.Duration, task func(G
 }
 func (g *fakeGroup) Unconfirmed(record.PartitionID) bool { return g.late }
 func (g *fakeGroup) Leadership() multiraft.Leadership    { return g.lead }
-func (g *fakeGroup) Release(m journal.Mark)              { g.mark = m }
+func (g *fakeGroup) Release(m journal.CheckpointMark)    { g.mark = m }
 func (g *fakeGroup) AskReplicated(index record.Index)    { g.asks = append(g.asks, index) }
 func (g *fakeGroup) asked(index record.Index) bool       { return slices.Contains(g.asks, index) }
 func (g *fakeGroup) ReadIndex(done func(record.Index, error)) {

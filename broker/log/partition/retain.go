@@ -24,7 +24,7 @@ func (p *Partition) Retain(ctx context.Context) error {
 	s, lead, local := p.settings, p.lead.Ready && p.stopped == nil, p.localStart
 	forgotten := p.marks.archived == 0 && p.marks.manifest > 0
 	before := p.nowMs() - p.cfg.ProducerExpiration.Milliseconds()
-	p.firsts.forget(&p.live.producers)
+	p.firstSequences.forget(&p.live.producers)
 	p.live.producers.expire(before)
 	p.stable.producers.expire(before)
 	p.mu.Unlock()
@@ -178,14 +178,14 @@ func (p *Partition) localTarget(infos []segment.Info, total int64, target record
 	return target
 }
 
-// sized is a list of segments with the sum of their bytes.
-type sized struct {
+// segmentList is a list of segments with the sum of their bytes.
+type segmentList struct {
 	infos []segment.Info
 	bytes int64
 }
 
-func sizes(infos []segment.Info) sized {
-	s := sized{infos: infos}
+func sizes(infos []segment.Info) segmentList {
+	s := segmentList{infos: infos}
 	for _, in := range infos {
 		s.bytes += in.PayloadBytes
 	}
@@ -193,7 +193,7 @@ func sizes(infos []segment.Info) sized {
 }
 
 // above returns the bytes of segments that end above o.
-func (s *sized) above(o record.Offset) int64 {
+func (s *segmentList) above(o record.Offset) int64 {
 	var n int64
 	for _, in := range s.infos {
 		if in.Next > o {

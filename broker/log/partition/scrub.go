@@ -8,9 +8,9 @@ import (
 	"tidewater/internal/record"
 )
 
-// scrubbed is where Scrub stopped: at position pos of the segment that begins with entry first. The
-// zero value is the beginning.
-type scrubbed struct {
+// scrubCursor is where Scrub stopped: at position pos of the segment that begins with entry first.
+// The zero value is the beginning.
+type scrubCursor struct {
 	first record.Index
 	name  string // of its file; pos means nothing in another generation
 	pos   int64
@@ -30,7 +30,7 @@ func (p *Partition) Scrub(ctx context.Context, bytesMax int64) (read int64, end 
 			continue
 		}
 		if in.Name != at.name { // the segment was deleted, merged, compacted or repaired
-			*at = scrubbed{first: in.First, name: in.Name}
+			*at = scrubCursor{first: in.First, name: in.Name}
 		}
 		if err := ctx.Err(); err != nil {
 			return read, false, err
@@ -41,7 +41,7 @@ func (p *Partition) Scrub(ctx context.Context, bytesMax int64) (read int64, end 
 		}
 		if next == 0 {
 			read += max(withShared(in, in.Bytes-at.pos), 1)
-			*at = scrubbed{first: in.Last + 1}
+			*at = scrubCursor{first: in.Last + 1}
 			i++
 			continue
 		}
@@ -50,7 +50,7 @@ func (p *Partition) Scrub(ctx context.Context, bytesMax int64) (read int64, end 
 	}
 	p.cfg.Corruption.Checked.Add(read)
 	if n := len(infos); n == 0 || infos[n-1].Last < at.first {
-		*at = scrubbed{}
+		*at = scrubCursor{}
 		return read, true, nil
 	}
 	return read, false, nil

@@ -114,7 +114,7 @@ func (m *stateMachine) Truncate(last record.Index) {
 	p.tail.cutBack(last)
 	gone := before - p.tail.pendingBytes
 	p.rebuild()
-	p.openings.clear(&p.cfg.Budget.endings) // only a leader learns when transactions began, and this replica does not lead
+	p.transactionStarts.clear(&p.cfg.Budget.endings) // only a leader learns when transactions began, and this replica does not lead
 	lost := p.waiters.above(last)
 	p.mu.Unlock()
 	p.cfg.Budget.truncate(p, gone)

@@ -131,9 +131,9 @@ func (b *bucket) Holds(_ context.Context, from, to record.Offset) (record.Offset
 }
 
 // restored is what a restore would find in the bucket.
-func (b *bucket) restored(logStart record.Offset, term uint64) *Restored {
+func (b *bucket) restored(logStart record.Offset, term uint64) *RestoredState {
 	last := b.segments[len(b.segments)-1]
-	return &Restored{
+	return &RestoredState{
 		Next: last.Next, LogStart: logStart, Archived: last.Next, Manifest: uint64(len(b.segments)),
 		Epochs: last.history.Epochs, Producers: last.history.ProducersAtEnd, FloorTerm: term,
 	}

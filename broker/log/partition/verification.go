@@ -44,7 +44,7 @@ func (p *Partition) Guard(producer int64, epoch int16, sequence int32) (id uint6
 	defer p.mu.Unlock()
 	// If this batch is refused later on, the producer's next ones must not be accepted before it
 	// (firsts).
-	p.firsts.expect(&p.live.producers, producer, epoch, sequence)
+	p.firstSequences.expect(&p.live.producers, producer, epoch, sequence)
 	if err := p.readable(false); err != nil {
 		return 0, false, err
 	}

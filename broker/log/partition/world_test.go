@@ -28,7 +28,7 @@ type world struct {
 	now       time.Time
 	settings  topicconfig.Settings
 	remote    Remote
-	restored  *Restored
+	restored  *RestoredState
 	budget    *Budget
 	pending   int64
 	fault     Fault

@@ -118,7 +118,7 @@ type handle struct {
 
 type cachedIndex struct {
 	key     cacheKey
-	points  []point
+	points  []indexEntry
 	fileSum uint32 // of the segment's header block
 }
 
@@ -247,7 +247,7 @@ func closeAll(hs []*handle) {
 
 // index returns the cached points of a sealed segment and the checksum of its header block; nil if
 // they are not cached.
-func (c logCache) index(name string) ([]point, uint32) {
+func (c logCache) index(name string) ([]indexEntry, uint32) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	el := c.indexes[c.key(name)]
@@ -261,12 +261,12 @@ func (c logCache) index(name string) ([]point, uint32) {
 
 // putIndex caches points, and evicts the oldest indexes above the limit. A single index above the
 // limit stays until the next one comes.
-func (c logCache) putIndex(name string, points []point, fileSum uint32) {
+func (c logCache) putIndex(name string, points []indexEntry, fileSum uint32) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.dropIndex(c.key(name))
 	c.indexes[c.key(name)] = c.indexOrder.PushFront(&cachedIndex{c.key(name), points, fileSum})
-	c.indexBytes += int64(len(points)) * pointBytes
+	c.indexBytes += int64(len(points)) * indexEntryBytes
 	for c.indexBytes > c.indexBytesMax && c.indexOrder.Len() > 1 {
 		c.dropIndex(c.indexOrder.Back().Value.(*cachedIndex).key)
 	}
@@ -279,5 +279,5 @@ func (c *Cache) dropIndex(key cacheKey) {
 	}
 	c.indexOrder.Remove(el)
 	delete(c.indexes, key)
-	c.indexBytes -= int64(len(el.Value.(*cachedIndex).points)) * pointBytes
+	c.indexBytes -= int64(len(el.Value.(*cachedIndex).points)) * indexEntryBytes
 }

@@ -46,7 +46,7 @@ type chunk struct {
 	// The header does not have the rest. lastEpoch is that of the last batch, and places are those of
 	// the entries in shared files.
 	lastEpoch record.LeaderEpoch
-	places    []shared.Place
+	places    []shared.Location
 }
 
 // payload, payloadEnd and end return file positions: the start of the batches, the end of the

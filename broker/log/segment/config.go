@@ -117,7 +117,7 @@ var (
 	// ErrGap: an Append does not continue the log. This is a programming error.
 	ErrGap = errors.New("append does not continue the log")
 	// ErrSparse: compaction has removed entries there, so they cannot be returned one by one. The
-	// caller has to read the Piece.
+	// caller has to read the CompactedRange.
 	ErrSparse = errors.New("entries were compacted")
 )
 
@@ -150,15 +150,15 @@ type Info struct {
 	// Sparse: compaction has left only some of the batches. Then the whole segment was below the last
 	// stable offset.
 	Sparse  bool
-	Cleaned Cleaned
+	Cleaned CompactionProgress
 }
 
 // DiskBytes returns the space that the segment takes, in its own file and in shared ones.
 func (in Info) DiskBytes() int64 { return in.Bytes + in.SharedBytes }
 
-// Cleaned is the progress of compaction in a sealed segment. Only the index has it. If the index is
-// lost, the segment is compacted again.
-type Cleaned struct {
+// CompactionProgress is the progress of compaction in a sealed segment. Only the index has it. If
+// the index is lost, the segment is compacted again.
+type CompactionProgress struct {
 	// To is the offset up to which, from the start of the log, no key occurs twice; 0 if the segment
 	// was never compacted.
 	To record.Offset

@@ -45,7 +45,7 @@ func (l *Log) Suspect(offset record.Offset, err error) {
 }
 
 // noteDamage returns err. If err is corruption, it also records p as damaged.
-func (l *Log) noteDamage(p *part, err error) error {
+func (l *Log) noteDamage(p *logFile, err error) error {
 	// The file of a removed segment stays readable while it is open, but its batches in shared files
 	// do not. For the reader, that is the same as if it had not found the file.
 	if errors.Is(err, errReferred) {
@@ -72,7 +72,7 @@ func (l *Log) noteDamage(p *part, err error) error {
 }
 
 // lists reports whether the file of p belongs to the log. The caller holds mu.
-func (l *Log) lists(p *part) bool {
+func (l *Log) lists(p *logFile) bool {
 	if l.active != nil && l.active.info.Name == p.info.Name {
 		return true
 	}
@@ -100,7 +100,7 @@ func (l *Log) Check(in Info, pos, bytesMax int64) (next int64, err error) {
 	return next, err
 }
 
-func (l *Log) check(p *part, pos, bytesMax int64) (int64, error) {
+func (l *Log) check(p *logFile, pos, bytesMax int64) (int64, error) {
 	h, err := l.cache.open(l.cfg.FS, l.Path(p.info))
 	if err != nil {
 		return 0, l.gone(p, err)
@@ -111,7 +111,7 @@ func (l *Log) check(p *part, pos, bytesMax int64) (int64, error) {
 		return 0, err
 	}
 	// The first offset of the chunk at pos is not known. -1 makes the walker accept any.
-	w := l.walk(h, p, point{pos: max(pos, headerBytes), offset: -1}, windowBytesMax)
+	w := l.walk(h, p, indexEntry{pos: max(pos, headerBytes), offset: -1}, windowBytesMax)
 	lease := Lease{cache: l.cache.Cache}
 	defer lease.Release()
 	w.reuse, w.lease = true, &lease
@@ -139,7 +139,7 @@ func (l *Log) check(p *part, pos, bytesMax int64) (int64, error) {
 // check checks a chunk's batches, also those in shared files.
 func (w *walker) check(c *chunk) error {
 	if c.references {
-		_, err := w.batches(c, func(header record.Batch, at shared.Place) (record.Batch, error) {
+		_, err := w.batches(c, func(header record.Batch, at shared.Location) (record.Batch, error) {
 			return w.fetch(header, at, w.fetchBuffer)
 		})
 		return err
@@ -151,8 +151,8 @@ func (w *walker) check(c *chunk) error {
 	return err
 }
 
-// Stretch is a range of entries that the file of a segment does not have.
-type Stretch struct {
+// MissingRange is a range of entries that the file of a segment does not have.
+type MissingRange struct {
 	First, Last record.Index  // inclusive
 	Base, Next  record.Offset // of the batches among them; Next is exclusive
 	// Known: only the batches are lost, and Others are the other entries.
@@ -164,16 +164,16 @@ type Stretch struct {
 	sum uint32 // of the batches, if Known
 }
 
-// Rebuilt is the new version of a segment, or of several adjacent ones. Use replaces them.
-type Rebuilt struct {
+// Replacement is the new version of a segment, or of several adjacent ones. Use replaces them.
+type Replacement struct {
 	old  []Info
-	part *part
+	part *logFile
 }
 
 // Rebuild writes a new version of a sealed segment next to the old one, in a file of the next
 // generation. It copies the undamaged parts, and calls fill, in order, for each missing range. The
 // segment must not be removed meanwhile. If nothing is wrong with the segment, Rebuild returns nil.
-func (l *Log) Rebuild(in Info, fill func(s Stretch, to *Refill) error) (*Rebuilt, error) {
+func (l *Log) Rebuild(in Info, fill func(s MissingRange, to *Refill) error) (*Replacement, error) {
 	out, err := l.beside(in)
 	if err != nil {
 		return nil, err
@@ -185,7 +185,7 @@ func (l *Log) Rebuild(in Info, fill func(s Stretch, to *Refill) error) (*Rebuilt
 		err = out.Roll()
 	}
 	if err == nil && s.bad > 0 {
-		return &Rebuilt{old: []Info{in}, part: out.sealed[0]}, nil
+		return &Replacement{old: []Info{in}, part: out.sealed[0]}, nil
 	}
 	// The rebuild failed, or the old file has no damage. In both cases the old file stays.
 	err = errors.Join(err, out.Close(), l.removeNext(in))
@@ -214,7 +214,7 @@ func (l *Log) sound(run ...Info) {
 
 // Use replaces the old segments by the rebuilt one, for readers in one step, and removes the old
 // files. Only the appender may call it.
-func (l *Log) Use(r *Rebuilt) error {
+func (l *Log) Use(r *Replacement) error {
 	there := l.replace(r.old, r.part)
 	l.sound(r.old...)
 	if !there {
@@ -241,7 +241,7 @@ func (l *Log) Use(r *Rebuilt) error {
 type salvage struct {
 	in   Info
 	out  *Log
-	fill func(Stretch, *Refill) error
+	fill func(MissingRange, *Refill) error
 	bad  int // number of damaged ranges and header blocks
 
 	walker
@@ -273,7 +273,7 @@ func (s *salvage) run(l *Log) error {
 	}
 	// chunks detects a gap only at the next valid chunk, so it misses a gap at the end of the file.
 	if end := s.out.end; end.Index < s.in.Last {
-		if err := s.missing(Stretch{First: end.Index + 1, Last: s.in.Last, Base: end.Next, Next: s.in.Next}); err != nil {
+		if err := s.missing(MissingRange{First: end.Index + 1, Last: s.in.Last, Base: end.Next, Next: s.in.Next}); err != nil {
 			return err
 		}
 	}
@@ -299,7 +299,7 @@ func (s *salvage) chunks() error {
 		}
 		// The entries between the end of the copy and this chunk were in the skipped blocks.
 		if end := s.out.end; c.first > end.Index+1 {
-			if err := s.missing(Stretch{First: end.Index + 1, Last: c.first - 1, Base: end.Next, Next: c.base}); err != nil {
+			if err := s.missing(MissingRange{First: end.Index + 1, Last: c.first - 1, Base: end.Next, Next: c.base}); err != nil {
 				return err
 			}
 		}
@@ -307,7 +307,7 @@ func (s *salvage) chunks() error {
 		if errors.Is(err, ErrCorrupt) {
 			// The header is valid and only the batches are damaged. The header still provides the other
 			// entries, and the checksum that the replacement must match.
-			err = s.missing(Stretch{First: c.first, Last: c.last, Base: c.base, Next: c.next, Known: true,
+			err = s.missing(MissingRange{First: c.first, Last: c.last, Base: c.base, Next: c.next, Known: true,
 				Others: c.others, Sparse: c.sparse, sum: c.batchSum})
 		}
 		if err != nil {
@@ -391,7 +391,7 @@ func (r *Refill) Add(entries []Entry) error {
 
 // AddPiece adds a piece that compaction has left on another replica. Replicas compact
 // independently, so it may differ from what was here.
-func (r *Refill) AddPiece(p *Piece) error {
+func (r *Refill) AddPiece(p *CompactedRange) error {
 	r.pieces = true
 	if p.Last == r.in.Last {
 		p.LastTerm = r.in.LastTerm
@@ -400,7 +400,7 @@ func (r *Refill) AddPiece(p *Piece) error {
 }
 
 // missing calls fill for a missing range, and checks the entries that fill adds.
-func (s *salvage) missing(m Stretch) error {
+func (s *salvage) missing(m MissingRange) error {
 	s.bad++
 	r := Refill{in: s.in, out: s.out}
 	if err := s.fill(m, &r); err != nil {

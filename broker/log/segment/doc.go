@@ -26,7 +26,7 @@
 //   - Every read checks what it reads, and Damaged reports the damage that was found. A damaged
 //     segment is rebuilt in a file of the next generation (Rebuild, Use), which replaces the old
 //     one as soon as its index exists. Compaction does the same (Rewrite, Use). A compacted segment
-//     consists of pieces, which cover all entries and offsets without a gap (piece.go).
+//     consists of pieces, which cover all entries and offsets without a gap (compacted_range.go).
 //   - An index file is a cache. It is written when a segment is sealed, and built again from the
 //     segment if it is missing or damaged.
 //

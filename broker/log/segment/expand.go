@@ -72,7 +72,7 @@ func (x *Expansion) chunk(w *walker) error {
 		return err
 	}
 	c := w.chunk
-	batches, err := w.batches(&c, func(header record.Batch, at shared.Place) (record.Batch, error) {
+	batches, err := w.batches(&c, func(header record.Batch, at shared.Location) (record.Batch, error) {
 		b, err := w.fetch(header, at, disk.Alloc)
 		if errors.Is(err, errReferred) {
 			// Zeros do not match the CRC in the header.

@@ -21,7 +21,7 @@ const (
 )
 
 // addExtent adds the batches of a chunk. It needs Log.mu if readers can see p.
-func (p *part) addExtent(c *chunk) {
+func (p *logFile) addExtent(c *chunk) {
 	// Holes of compaction may be cut when they are read.
 	if c.batches == 0 || c.sparse {
 		return

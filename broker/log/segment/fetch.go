@@ -16,12 +16,12 @@ import (
 const spanGapBytes = 4 * disk.BlockBytes
 
 // fetch reads the batch that a reference stands for, into memory from alloc, and checks it.
-func (w *walker) fetch(header record.Batch, at shared.Place, alloc func(int) []byte) (record.Batch, error) {
+func (w *walker) fetch(header record.Batch, at shared.Location, alloc func(int) []byte) (record.Batch, error) {
 	b, err := w.readShared(at, header.Size(), alloc)
 	return b, w.checkFetched(header, at, b, err)
 }
 
-func (w *walker) readShared(at shared.Place, n int64, alloc func(int) []byte) ([]byte, error) {
+func (w *walker) readShared(at shared.Location, n int64, alloc func(int) []byte) ([]byte, error) {
 	if w.shared == nil {
 		return nil, fmt.Errorf("%s refers to shared files, and was opened without them", w.name)
 	}
@@ -29,7 +29,7 @@ func (w *walker) readShared(at shared.Place, n int64, alloc func(int) []byte) ([
 }
 
 // checkFetched checks the result of reading a batch in a shared file.
-func (w *walker) checkFetched(header record.Batch, at shared.Place, b []byte, err error) error {
+func (w *walker) checkFetched(header record.Batch, at shared.Location, b []byte, err error) error {
 	switch {
 	case errors.Is(err, shared.ErrMissing):
 	case err != nil:
@@ -54,23 +54,23 @@ func (w *walker) fetchBuffer(n int) []byte {
 	return w.fetched[:n]
 }
 
-// referred is a batch of a Read that is still only its header.
-type referred struct {
+// batchRef is a batch of a Read that is still only its header.
+type batchRef struct {
 	slot int // in collector.batches
-	at   shared.Place
+	at   shared.Location
 	err  error
 }
 
 // span is a part of a shared file with one or more batches.
 type span struct {
-	at      shared.Place
+	at      shared.Location
 	bytes   int64
-	batches []referred
+	batches []batchRef
 }
 
 // refer notes that the newest batch of the result is only a header so far.
-func (r *collector) refer(at shared.Place) {
-	one := referred{slot: len(r.batches) - 1, at: at}
+func (r *collector) refer(at shared.Location) {
+	one := batchRef{slot: len(r.batches) - 1, at: at}
 	size := record.Batch(r.batches[one.slot]).Size()
 	if n := len(r.spans); n > 0 {
 		s := &r.spans[n-1]
@@ -80,7 +80,7 @@ func (r *collector) refer(at shared.Place) {
 			return
 		}
 	}
-	r.spans = append(r.spans, span{at: at, bytes: size, batches: []referred{one}})
+	r.spans = append(r.spans, span{at: at, bytes: size, batches: []batchRef{one}})
 }
 
 // fetch replaces the headers in the result by their batches. It reads the spans side by side: one

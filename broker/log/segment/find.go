@@ -41,7 +41,7 @@ func (l *Log) Find(ctx context.Context, ts int64) (record.Offset, int64, bool, e
 	}
 }
 
-func (l *Log) findIn(ctx context.Context, p *part, ts int64) (record.Offset, int64, bool, error) {
+func (l *Log) findIn(ctx context.Context, p *logFile, ts int64) (record.Offset, int64, bool, error) {
 	points, h, err := l.begin(p)
 	if err != nil {
 		return 0, 0, false, err
@@ -151,7 +151,7 @@ func (g *gatherer) add(e Entry) bool {
 	return true
 }
 
-func (l *Log) gather(p *part, g *gatherer) error {
+func (l *Log) gather(p *logFile, g *gatherer) error {
 	points, h, err := l.begin(p)
 	if err != nil {
 		return err

@@ -199,8 +199,8 @@ func FuzzIndex(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if x.points < len(b)/pointBytes && len(b) >= headerBytes+x.points*pointBytes {
-			x.sum = crc32.Checksum(b[headerBytes:headerBytes+x.points*pointBytes], castagnoli)
+		if x.points < len(b)/indexEntryBytes && len(b) >= headerBytes+x.points*indexEntryBytes {
+			x.sum = crc32.Checksum(b[headerBytes:headerBytes+x.points*indexEntryBytes], castagnoli)
 		}
 		points, err := decodePoints(b[headerBytes:], x)
 		if err != nil {

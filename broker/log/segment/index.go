@@ -10,11 +10,11 @@ import (
 	"tidewater/internal/record"
 )
 
-// pointBytes is the size of a point in an index file.
-const pointBytes = 40
+// indexEntryBytes is the size of a point in an index file.
+const indexEntryBytes = 40
 
-// point is an entry of the sparse index: a position in the segment at which a read can begin.
-type point struct {
+// indexEntry is an entry of the sparse index: a position in the segment at which a read can begin.
+type indexEntry struct {
 	pos int64 // of a chunk header (end is 0) or of a batch inside a chunk
 	// end is where the batches of the chunk around pos end.
 	end    int64
@@ -25,13 +25,13 @@ type point struct {
 }
 
 // startAt returns the last point at or before offset.
-func startAt(points []point, offset record.Offset) point {
+func startAt(points []indexEntry, offset record.Offset) indexEntry {
 	i := sort.Search(len(points), func(i int) bool { return points[i].offset > offset })
 	return points[max(i-1, 0)]
 }
 
 // startAtIndex returns the last chunk header at or before index.
-func startAtIndex(points []point, index record.Index) point {
+func startAtIndex(points []indexEntry, index record.Index) indexEntry {
 	i := sort.Search(len(points), func(i int) bool { return points[i].index > index })
 	// A point inside a chunk (end != 0) cannot be used. The loop stops at the first point at the
 	// latest, which is always a chunk header.
@@ -41,16 +41,16 @@ func startAtIndex(points []point, index record.Index) point {
 }
 
 // startAtTime returns the last point before which all timestamps are below ts.
-func startAtTime(points []point, ts int64) point {
+func startAtTime(points []indexEntry, ts int64) indexEntry {
 	i := sort.Search(len(points), func(i int) bool { return points[i].maxBefore >= ts })
 	return points[max(i-1, 0)]
 }
 
 // encodeIndex writes an index file into b, which has indexFileBytes(len(points)) zeros. These are
 // whole blocks.
-func encodeIndex(b []byte, h fileHeader, in Info, points []point, extents []logio.Extent) {
+func encodeIndex(b []byte, h fileHeader, in Info, points []indexEntry, extents []logio.Extent) {
 	for i, p := range points {
-		at := b[headerBytes+i*pointBytes:]
+		at := b[headerBytes+i*indexEntryBytes:]
 		binary.BigEndian.PutUint64(at, uint64(p.pos))
 		binary.BigEndian.PutUint64(at[8:], uint64(p.end))
 		binary.BigEndian.PutUint64(at[16:], uint64(p.offset))
@@ -67,7 +67,7 @@ func encodeIndex(b []byte, h fileHeader, in Info, points []point, extents []logi
 	binary.BigEndian.PutUint64(f[40:], uint64(in.MaxTimestamp))
 	binary.BigEndian.PutUint64(f[48:], uint64(in.MinTimestamp))
 	binary.BigEndian.PutUint32(f[56:], uint32(len(points)))
-	binary.BigEndian.PutUint32(f[60:], crc32.Checksum(b[headerBytes:headerBytes+len(points)*pointBytes], castagnoli))
+	binary.BigEndian.PutUint32(f[60:], crc32.Checksum(b[headerBytes:headerBytes+len(points)*indexEntryBytes], castagnoli))
 	binary.BigEndian.PutUint64(f[64:], uint64(in.Cleaned.To))
 	binary.BigEndian.PutUint64(f[72:], uint64(in.Cleaned.AtMs))
 	binary.BigEndian.PutUint64(f[80:], uint64(in.Cleaned.Tombstones))
@@ -79,7 +79,7 @@ func encodeIndex(b []byte, h fileHeader, in Info, points []point, extents []logi
 	sealHeader(b)
 }
 
-func indexFileBytes(points int) int64 { return headerBytes + alignUp(int64(points)*pointBytes) }
+func indexFileBytes(points int) int64 { return headerBytes + alignUp(int64(points)*indexEntryBytes) }
 
 // indexHead is the first block of an index file.
 type indexHead struct {
@@ -107,7 +107,7 @@ func decodeIndexHead(b []byte) (indexHead, error) {
 		PayloadBytes: int64(binary.BigEndian.Uint64(f[32:])),
 		MaxTimestamp: int64(binary.BigEndian.Uint64(f[40:])),
 		MinTimestamp: int64(binary.BigEndian.Uint64(f[48:])),
-		Cleaned: Cleaned{
+		Cleaned: CompactionProgress{
 			To:         record.Offset(binary.BigEndian.Uint64(f[64:])),
 			AtMs:       int64(binary.BigEndian.Uint64(f[72:])),
 			Tombstones: int64(binary.BigEndian.Uint64(f[80:])),
@@ -125,18 +125,18 @@ func decodeIndexHead(b []byte) (indexHead, error) {
 }
 
 // decodePoints reads the points that follow the first block.
-func decodePoints(b []byte, x indexHead) ([]point, error) {
-	n := x.points * pointBytes
+func decodePoints(b []byte, x indexHead) ([]indexEntry, error) {
+	n := x.points * indexEntryBytes
 	if len(b) < n {
 		return nil, fmt.Errorf("%w: position %d: read %d bytes, expected %d points", ErrCorrupt, headerBytes, len(b), x.points)
 	}
 	if got := crc32.Checksum(b[:n], castagnoli); got != x.sum {
 		return nil, fmt.Errorf("%w: position %d: points' CRC-32C is %08x, expected %08x", ErrCorrupt, headerBytes, got, x.sum)
 	}
-	points := make([]point, x.points)
+	points := make([]indexEntry, x.points)
 	for i := range points {
-		at := b[i*pointBytes:]
-		points[i] = point{
+		at := b[i*indexEntryBytes:]
+		points[i] = indexEntry{
 			pos:       int64(binary.BigEndian.Uint64(at)),
 			end:       int64(binary.BigEndian.Uint64(at[8:])),
 			offset:    record.Offset(binary.BigEndian.Uint64(at[16:])),

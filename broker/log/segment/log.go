@@ -47,8 +47,8 @@ type Log struct {
 	whole bool
 
 	mu     sync.Mutex // guards what follows
-	sealed []*part
-	active *part // nil when there is none
+	sealed []*logFile
+	active *logFile // nil when there is none
 	end    Position
 	// anchored: the end is known, so an Append must continue it.
 	anchored bool
@@ -57,12 +57,12 @@ type Log struct {
 	damaged map[record.Index]error
 }
 
-// part is a segment file. Only info, points and lastPoint change, and only while it is not sealed.
-// Readers copy them under Log.mu.
-type part struct {
+// logFile is a segment file. Only info, points and lastPoint change, and only while it is not
+// sealed. Readers copy them under Log.mu.
+type logFile struct {
 	info    Info
-	fileSum uint32  // checksum of the header block; 0 until it was read, for a sealed one
-	points  []point // of the active segment only; grows at the end
+	fileSum uint32       // checksum of the header block; 0 until it was read, for a sealed one
+	points  []indexEntry // of the active segment only; grows at the end
 	// extents may be read only once the segment is sealed.
 	extents []logio.Extent
 	// maxSoFar is the largest timestamp in the file, for the next point.
@@ -164,7 +164,7 @@ func (l *Log) put(c chunk, entries []Entry) error {
 	// A new segment gets its header block (lead bytes) in the same write as its first chunk.
 	p, lead := l.active, int64(0)
 	if p == nil {
-		p = &part{info: Info{Name: segmentName(c.base, c.first, l.generation), Base: c.base, Next: c.base,
+		p = &logFile{info: Info{Name: segmentName(c.base, c.first, l.generation), Base: c.base, Next: c.base,
 			First: c.first, MaxTimestamp: -1, MinTimestamp: -1}, maxSoFar: -1}
 		lead = headerBytes
 	}
@@ -264,7 +264,7 @@ func (c *chunk) count(b record.Batch) {
 }
 
 // fill writes the chunk to buf, whose header is zero. It returns the new index points of p.
-func (c *chunk) fill(buf []byte, entries []Entry, p *part) []point {
+func (c *chunk) fill(buf []byte, entries []Entry, p *logFile) []indexEntry {
 	// Collect only the new points. They may use the spare capacity of p.points, because readers do not
 	// look past the length that they copied. publish extends p.points after the write.
 	x := indexer{points: p.points[len(p.points):], last: -1, max: p.maxSoFar}
@@ -301,7 +301,7 @@ func (c *chunk) fill(buf []byte, entries []Entry, p *part) []point {
 }
 
 // write writes buf at pos of the file, and keeps the file open until Sync.
-func (l *Log) write(p *part, buf []byte, pos int64) error {
+func (l *Log) write(p *logFile, buf []byte, pos int64) error {
 	name := l.Path(p.info)
 	if l.dirty == nil {
 		var err error
@@ -355,7 +355,7 @@ func (l *Log) abandon(name string) {
 }
 
 // publish makes a written chunk visible to readers.
-func (l *Log) publish(p *part, c *chunk, points []point) {
+func (l *Log) publish(p *logFile, c *chunk, points []indexEntry) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.active == nil {
@@ -369,7 +369,7 @@ func (l *Log) publish(p *part, c *chunk, points []point) {
 }
 
 // add adds chunk c, the newest, to the segment's description.
-func (p *part) add(c *chunk) {
+func (p *logFile) add(c *chunk) {
 	in := &p.info
 	in.Next, in.Last, in.LastTerm = c.next, c.last, c.lastTerm
 	in.Bytes = c.end()

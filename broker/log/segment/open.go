@@ -161,7 +161,7 @@ func (l *Log) removeOrphans(segments, names []string) error {
 }
 
 // follow adds p to the end of the log, after a check that it continues the log.
-func (l *Log) follow(p *part, first bool) error {
+func (l *Log) follow(p *logFile, first bool) error {
 	in := &p.info
 	if !first && (in.First != l.end.Index+1 || in.Base != l.end.Next) {
 		return fmt.Errorf("%w: %s: begins at entry %d, offset %d, expected entry %d, offset %d",
@@ -180,13 +180,13 @@ func (l *Log) follow(p *part, first bool) error {
 
 // openPart reads what is needed from one segment. It returns nil without an error if the file had
 // nothing valid and was removed.
-func (l *Log) openPart(name string, indexed, last bool) (*part, error) {
+func (l *Log) openPart(name string, indexed, last bool) (*logFile, error) {
 	// An index is written only after its segment was synced. So a valid index shows that the segment is
 	// sealed and complete, and the segment does not have to be read.
 	if indexed {
 		x, err := l.openIndex(name)
 		if err == nil {
-			return &part{info: x.info, extents: x.extents}, nil
+			return &logFile{info: x.info, extents: x.extents}, nil
 		}
 		if !errors.Is(err, ErrCorrupt) {
 			return nil, err
@@ -243,7 +243,7 @@ func (l *Log) readIndex(segment string) (indexHead, error) {
 }
 
 // loadPoints reads the index file of a sealed segment.
-func (l *Log) loadPoints(p *part) ([]point, error) {
+func (l *Log) loadPoints(p *logFile) ([]indexEntry, error) {
 	name := l.IndexPath(p.info)
 	f, err := l.cfg.FS.Open(name)
 	if err != nil {
@@ -305,8 +305,8 @@ func (l *Log) checkHeader(b []byte, in Info) (uint32, error) {
 }
 
 // scanPoints builds a sealed segment's index from the segment.
-func (l *Log) scanPoints(h *handle, p *part) ([]point, error) {
-	w := l.walk(h, p, point{pos: headerBytes, offset: p.info.Base}, windowBytesMax)
+func (l *Log) scanPoints(h *handle, p *logFile) ([]indexEntry, error) {
+	w := l.walk(h, p, indexEntry{pos: headerBytes, offset: p.info.Base}, windowBytesMax)
 	w.reuse = true
 	x := indexer{last: -1, max: -1}
 	for w.pos < w.size {

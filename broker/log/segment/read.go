@@ -13,7 +13,7 @@ import (
 
 // view is what a reader needs from the log, copied at one moment.
 type view struct {
-	parts []part
+	parts []logFile
 	end   record.Offset
 }
 
@@ -93,7 +93,7 @@ type collector struct {
 	done    bool
 }
 
-func (l *Log) readPart(p *part, r *collector) error {
+func (l *Log) readPart(p *logFile, r *collector) error {
 	points, h, err := l.begin(p)
 	if err != nil {
 		return err
@@ -124,7 +124,7 @@ func (l *Log) readPart(p *part, r *collector) error {
 }
 
 // inFile estimates how many bytes of the segment's own file stand for n bytes of batches.
-func (p *part) inFile(n int64) int64 {
+func (p *logFile) inFile(n int64) int64 {
 	if p.info.SharedBytes == 0 {
 		return n
 	}
@@ -135,7 +135,7 @@ func (p *part) inFile(n int64) int64 {
 // take reads batches from w until r has enough. It returns io.EOF if the file ends before. It
 // checks every batch before it uses the header, also batches that it skips between the index point
 // and the offset.
-func (r *collector) take(w *walker, p *part) error {
+func (r *collector) take(w *walker, p *logFile) error {
 	for {
 		if err := w.more(); err != nil {
 			return err
@@ -172,7 +172,7 @@ func (r *collector) take(w *walker, p *part) error {
 		}
 		r.batches = append(r.batches, b)
 		if w.refers() {
-			r.refer(w.place)
+			r.refer(w.location)
 		}
 		r.left -= b.Size()
 		w.skip(b)
@@ -186,7 +186,7 @@ func (r *collector) take(w *walker, p *part) error {
 
 // begin returns a segment's index and its open file, which the caller releases. If retention has
 // removed the segment, the offset is out of range.
-func (l *Log) begin(p *part) ([]point, *handle, error) {
+func (l *Log) begin(p *logFile) ([]indexEntry, *handle, error) {
 	points, err := l.points(p)
 	if err != nil {
 		return nil, nil, l.gone(p, err)
@@ -200,7 +200,7 @@ func (l *Log) begin(p *part) ([]point, *handle, error) {
 
 // gone translates the error for a missing file of p: the log is corrupt, the segment was replaced,
 // or retention removed it. It returns other errors unchanged.
-func (l *Log) gone(p *part, err error) error {
+func (l *Log) gone(p *logFile, err error) error {
 	if !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -219,7 +219,7 @@ func (l *Log) gone(p *part, err error) error {
 }
 
 // points returns the sparse index of p, from memory, its file, or the segment.
-func (l *Log) points(p *part) ([]point, error) {
+func (l *Log) points(p *logFile) ([]indexEntry, error) {
 	if !p.info.Sealed {
 		return p.points, nil
 	}
@@ -274,7 +274,7 @@ func (l *Log) Scan(from record.Offset, fn func(header record.Batch) error) error
 // read costs.
 const scanWindowBytes = 128 << 10
 
-func (l *Log) scanPart(p *part, from record.Offset, fn func(record.Batch) error) error {
+func (l *Log) scanPart(p *logFile, from record.Offset, fn func(record.Batch) error) error {
 	points, h, err := l.begin(p)
 	if err != nil {
 		return err

@@ -13,7 +13,7 @@ import (
 // false), it discards a torn end. That is everything after the last valid chunk, unless a later
 // header says that it was durable. With whole, a torn end is corruption. recover returns nil
 // without an error if nothing in the file was valid and the file was removed.
-func (l *Log) recover(name string, whole bool) (*part, error) {
+func (l *Log) recover(name string, whole bool) (*logFile, error) {
 	full := path.Join(l.cfg.Dir, name)
 	h, err := l.cache.open(l.cfg.FS, full)
 	if err != nil {
@@ -28,7 +28,7 @@ func (l *Log) recover(name string, whole bool) (*part, error) {
 	if !ok {
 		return nil, fmt.Errorf("%w: %s: not the name of a segment", ErrCorrupt, full)
 	}
-	p := &part{info: Info{Name: name, Base: base, Next: base, First: first, MaxTimestamp: -1, MinTimestamp: -1}, maxSoFar: -1}
+	p := &logFile{info: Info{Name: name, Base: base, Next: base, First: first, MaxTimestamp: -1, MinTimestamp: -1}, maxSoFar: -1}
 	// One read gets the header block and the first chunks, since most logs are small.
 	s := &scan{walker: walker{file: h.file, name: full, size: alignDown(size), ahead: scanWindowBytes, reuse: true, pos: headerBytes, next: base},
 		part: p, mark: l.cfg.Durable}
@@ -105,7 +105,7 @@ func (l *Log) drop(full string) error {
 // scan reads an unsealed segment.
 type scan struct {
 	walker
-	part    *part
+	part    *logFile
 	durable int64 // durable bytes according to the headers so far
 	mark    record.Index
 	marked  int64   // where the last chunk ends that the mark covers
@@ -247,7 +247,7 @@ func (s *scan) settle() (torn, err error) {
 func (s *scan) cut(c *chunk) {
 	old := s.part
 	in := old.info
-	*old = part{info: Info{Name: in.Name, Base: in.Base, Next: in.Base, First: in.First, MaxTimestamp: -1, MinTimestamp: -1},
+	*old = logFile{info: Info{Name: in.Name, Base: in.Base, Next: in.Base, First: in.First, MaxTimestamp: -1, MinTimestamp: -1},
 		fileSum: old.fileSum, maxSoFar: -1}
 	again := &scan{walker: walker{file: s.file, name: s.name, size: c.pos, fileSum: s.fileSum,
 		ahead: headerBytes, reuse: true, pos: headerBytes, next: in.Base}, part: old}

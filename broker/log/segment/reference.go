@@ -37,7 +37,7 @@ const (
 var errReferred = fmt.Errorf("%w: a batch that it refers to is damaged", ErrCorrupt)
 
 // putReference writes the reference to a batch into b, which has at least referenceBytes.
-func putReference(b []byte, batch record.Batch, at shared.Place) {
+func putReference(b []byte, batch record.Batch, at shared.Location) {
 	copy(b, referenceMagic)
 	binary.BigEndian.PutUint64(b[8:], at.Use)
 	binary.BigEndian.PutUint64(b[16:], uint64(at.Position))
@@ -47,19 +47,19 @@ func putReference(b []byte, batch record.Batch, at shared.Place) {
 
 // decodeReference returns the batch's header, a view of b, and its place. ok is false if b does not
 // begin with a valid reference.
-func decodeReference(b []byte) (header record.Batch, at shared.Place, ok bool) {
+func decodeReference(b []byte) (header record.Batch, at shared.Location, ok bool) {
 	if len(b) < referenceBytes || string(b[:4]) != referenceMagic ||
 		crc32.Checksum(b[8:referenceBytes], castagnoli) != binary.BigEndian.Uint32(b[4:]) {
 		return nil, at, false
 	}
 	header = b[referenceFixedBytes:referenceBytes:referenceBytes]
-	at = shared.Place{Use: binary.BigEndian.Uint64(b[8:]), Position: int64(binary.BigEndian.Uint64(b[16:]))}
+	at = shared.Location{Use: binary.BigEndian.Uint64(b[8:]), Position: int64(binary.BigEndian.Uint64(b[16:]))}
 	return header, at, at.Use > 0 && at.Position > 0 && header.Size() >= record.HeaderBytes && header.Size() <= ChunkBytesMax
 }
 
 // refer gives the chunk a reference for each batch that has a place in a shared file. places are in
 // the order of entries, or nil.
-func (c *chunk) refer(entries []Entry, places []shared.Place) {
+func (c *chunk) refer(entries []Entry, places []shared.Location) {
 	c.places = places
 	for i := range places {
 		if c.refers(i, entries[i].Data) {
@@ -74,16 +74,16 @@ func (c *chunk) refer(entries []Entry, places []shared.Place) {
 
 // refers reports whether entry i, with this data, gets a reference.
 func (c *chunk) refers(i int, data []byte) bool {
-	return c.places != nil && c.places[i] != shared.Place{} && isBatch(data) && len(data) > referenceBytes
+	return c.places != nil && c.places[i] != shared.Location{} && isBatch(data) && len(data) > referenceBytes
 }
 
 // Referable returns the entries to which the segments in dir may refer, now or after a crash. It
-// is a shared.Needs for one partition, and may be called while a Log uses the directory. The error
-// is fs.ErrNotExist if the directory is durably gone.
+// is a shared.ReferencesFunc for one partition, and may be called while a Log uses the directory.
+// The error is fs.ErrNotExist if the directory is durably gone.
 //
 // The names of the files are enough: a segment of generation 0 may refer to the entries from its
 // first one up to the first one of the next segment.
-func Referable(fsys disk.FS, dir string) (shared.Needed, error) {
+func Referable(fsys disk.FS, dir string) (shared.ReferencedRanges, error) {
 	names, err := fsys.List(dir)
 	// Sync after listing. A segment that the list lacks then cannot come back after a crash.
 	if err == nil {
@@ -109,7 +109,7 @@ func Referable(fsys disk.FS, dir string) (shared.Needed, error) {
 	}
 	slices.Sort(firsts)
 	firsts = slices.Compact(firsts)
-	var needed shared.Needed
+	var needed shared.ReferencedRanges
 	for i, first := range firsts {
 		last := record.Index(math.MaxUint64)
 		if i+1 < len(firsts) {

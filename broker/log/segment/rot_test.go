@@ -165,7 +165,7 @@ func mend(t *testing.T, l *Log, s *story) (n int) {
 			}
 			d.Info.Sealed = true
 		}
-		r, err := l.Rebuild(d.Info, func(m Stretch, to *Refill) error {
+		r, err := l.Rebuild(d.Info, func(m MissingRange, to *Refill) error {
 			for at := m.First; at <= m.Last; at++ {
 				if err := to.Add(s.all[at-1 : at]); err != nil {
 					return err

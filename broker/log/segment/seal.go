@@ -11,14 +11,14 @@ import (
 
 // indexer creates the points from chunks and batches, in the order of the file.
 type indexer struct {
-	points []point
+	points []indexEntry
 	last   int64 // position of the last point, -1 before the first
 	max    int64 // largest timestamp so far
 	// referred is the size of the batches in shared files since the last point.
 	referred int64
 }
 
-func (x *indexer) add(p point) {
+func (x *indexer) add(p indexEntry) {
 	if x.last >= 0 && p.pos-x.last+x.referred < indexEveryBytes {
 		return
 	}
@@ -27,12 +27,12 @@ func (x *indexer) add(p point) {
 }
 
 func (x *indexer) chunk(c *chunk) {
-	x.add(point{pos: c.pos, offset: c.base, index: c.first, maxBefore: x.max})
+	x.add(indexEntry{pos: c.pos, offset: c.base, index: c.first, maxBefore: x.max})
 }
 
 // batch adds a batch, or the reference to one.
 func (x *indexer) batch(c *chunk, pos int64, b record.Batch, reference bool) {
-	x.add(point{pos: pos, end: c.payloadEnd(), offset: b.BaseOffset(), index: c.first, maxBefore: x.max})
+	x.add(indexEntry{pos: pos, end: c.payloadEnd(), offset: b.BaseOffset(), index: c.first, maxBefore: x.max})
 	x.max = max(x.max, b.MaxTimestamp())
 	// The distance to the next point includes the batches in shared files: a search by time reads them.
 	if reference {
@@ -68,7 +68,7 @@ func (l *Log) Roll() error {
 
 // writeIndex writes and syncs the index file of p, and replaces a broken one. If it fails, the
 // segment has not changed, and the caller can try again.
-func (l *Log) writeIndex(p *part) error {
+func (l *Log) writeIndex(p *logFile) error {
 	name := l.IndexPath(p.info)
 	if err := l.cfg.FS.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("remove index %s: %w", name, err)

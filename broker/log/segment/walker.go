@@ -33,8 +33,8 @@ type walker struct {
 	buf     []byte
 	bufPos  int64
 	fetched []byte // with reuse: the buffer for batches in shared files
-	// place is where the batch from the last peek is, if the file has a reference to it.
-	place shared.Place
+	// location is where the batch from the last peek is, if the file has a reference to it.
+	location shared.Location
 
 	pos   int64 // of the next batch or chunk header
 	end   int64 // of the current chunk's batches; 0: pos is at a chunk header
@@ -46,7 +46,7 @@ type walker struct {
 }
 
 // walk returns a walker at the point. The caller releases the handle afterwards.
-func (l *Log) walk(h *handle, p *part, at point, ahead int64) *walker {
+func (l *Log) walk(h *handle, p *logFile, at indexEntry, ahead int64) *walker {
 	return &walker{file: h.file, name: h.name, size: p.info.Bytes, fileSum: p.fileSum, ahead: ahead, shared: l.cfg.Shared,
 		pos: at.pos, end: at.end, next: at.offset}
 }
@@ -179,12 +179,12 @@ func (w *walker) peek() (record.Batch, error) {
 		return nil, err
 	}
 	h := record.Batch(b)
-	if w.place = (shared.Place{}); !isBatch(b) && w.pos+referenceBytes <= w.end {
+	if w.location = (shared.Location{}); !isBatch(b) && w.pos+referenceBytes <= w.end {
 		if b, err = w.view(w.pos, referenceBytes); err != nil {
 			return nil, err
 		}
 		var ok bool
-		if h, w.place, ok = decodeReference(b); !ok {
+		if h, w.location, ok = decodeReference(b); !ok {
 			return nil, fmt.Errorf("%w: %s: position %d: read %x, expected a batch or a reference", ErrCorrupt, w.name, w.pos, b[:24])
 		}
 	}
@@ -201,7 +201,7 @@ func (w *walker) peek() (record.Batch, error) {
 }
 
 // refers reports whether the last peek has found a reference.
-func (w *walker) refers() bool { return w.place != shared.Place{} }
+func (w *walker) refers() bool { return w.location != shared.Location{} }
 
 // stored returns how many bytes of the file stand for the batch with the header h from peek.
 func (w *walker) stored(h record.Batch) int64 {
@@ -215,7 +215,7 @@ func (w *walker) stored(h record.Batch) int64 {
 // disk may have changed since the batch was written.
 func (w *walker) whole(h record.Batch) (record.Batch, error) {
 	if w.refers() {
-		return w.fetch(h, w.place, w.fetchBuffer)
+		return w.fetch(h, w.location, w.fetchBuffer)
 	}
 	b, err := w.view(w.pos, h.Size())
 	if err != nil {

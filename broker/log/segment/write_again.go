@@ -28,7 +28,7 @@ func (l *Log) writeAgain() error {
 		pos = headerBytes
 	}
 	// Stop at unsureEnd: this process wrote the chunks after it, so a sync is enough for them.
-	w := l.walk(l.dirty, p, point{pos: pos, offset: -1}, scanWindowBytes)
+	w := l.walk(l.dirty, p, indexEntry{pos: pos, offset: -1}, scanWindowBytes)
 	w.size, w.reuse = end, true
 	for w.pos < end {
 		if err := w.header(); err != nil {
@@ -73,7 +73,7 @@ func (l *Log) writeChunkAgain(w *walker, pos, end int64) error {
 // errOtherBytes: two reads of the same bytes had different results.
 var errOtherBytes = errors.New("the disk gives other bytes than at the start")
 
-func (l *Log) writeHeaderAgain(p *part) error {
+func (l *Log) writeHeaderAgain(p *logFile) error {
 	b := disk.Alloc(headerBytes)
 	if n, err := l.dirty.file.ReadAt(b, 0); n < len(b) {
 		return fmt.Errorf("%w: segment %s: read %d bytes at 0: %w", errOtherBytes, l.dirty.name, n, errors.Join(ErrCorrupt, err))

@@ -23,7 +23,9 @@ func TestRepairedSegmentGetsNoReference(t *testing.T) {
 	w.disk.Add(disk.Rule{FlipBit: 1, When: func(c disk.Call) bool {
 		return c.Op == disk.OpRead && strings.HasPrefix(c.Name, folder(0)) && c.Offset == 0
 	}})
-	rebuilt, err := l.Rebuild(infos[len(infos)-1], func(s segment.Stretch, to *segment.Refill) error { return to.Add(w.entries[0][s.First-1 : s.Last]) })
+	rebuilt, err := l.Rebuild(infos[len(infos)-1], func(s segment.MissingRange, to *segment.Refill) error {
+		return to.Add(w.entries[0][s.First-1 : s.Last])
+	})
 	w.disk.Clear()
 	w.must(err)
 	w.must(l.Use(rebuilt))

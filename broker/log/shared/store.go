@@ -24,8 +24,8 @@ const fileSuffix = ".shared"
 // reference was removed during the read, or the disk has lost data.
 var ErrMissing = errors.New("shared file is missing or too short")
 
-// Place is where the data of an entry is.
-type Place struct {
+// Location is where the data of an entry is.
+type Location struct {
 	Use      uint64 // of the journal file; a journal never gives a number to two uses
 	Position int64  // of the first byte, in the file
 }
@@ -51,7 +51,7 @@ func KeyOf(index record.Index, term uint64, data []byte) Key {
 type Entry struct {
 	Group record.PartitionID
 	Key
-	Place
+	Location
 }
 
 // Store has the shared files of one journal. It is safe for concurrent use.
@@ -203,11 +203,11 @@ func (s *Store) withdraw(use uint64) bool {
 
 // Borrow returns the places of n consecutive entries of a group, or nil if it has none. key returns
 // the key of entry i, and first is the index of entry 0. An entry that is in no shared file has the
-// zero Place.
+// zero Location.
 //
 // The places stay valid until Return. By then, a file that refers to them must exist in the group's
 // folder.
-func (s *Store) Borrow(id record.PartitionID, first record.Index, n int, key func(i int) Key) (places []Place) {
+func (s *Store) Borrow(id record.PartitionID, first record.Index, n int, key func(i int) Key) (places []Location) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	own := s.entries[id]
@@ -221,20 +221,20 @@ func (s *Store) Borrow(id record.PartitionID, first record.Index, n int, key fun
 			continue // a later write has replaced this entry by a small one, or in an ordinary file
 		}
 		if places == nil {
-			places = make([]Place, n)
+			places = make([]Location, n)
 		}
-		places[i] = e.Place
+		places[i] = e.Location
 		s.files[e.Use].borrowed++
 	}
 	return places
 }
 
 // Return ends a Borrow.
-func (s *Store) Return(places []Place) {
+func (s *Store) Return(places []Location) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, p := range places {
-		if p != (Place{}) {
+		if p != (Location{}) {
 			s.files[p.Use].borrowed--
 		}
 	}
@@ -243,7 +243,7 @@ func (s *Store) Return(places []Place) {
 // Read returns the n bytes at a place, as a view of a buffer from alloc. alloc gets a multiple of a
 // block, and returns aligned memory. The caller must check the bytes: if its reference was removed
 // meanwhile, they may be zeros or belong to another entry.
-func (s *Store) Read(at Place, n int64, alloc func(int) []byte) ([]byte, error) {
+func (s *Store) Read(at Location, n int64, alloc func(int) []byte) ([]byte, error) {
 	name := s.name(at.Use)
 	f, err := s.fs.Open(s.path(name))
 	if errors.Is(err, fs.ErrNotExist) && name != releasedName(at.Use) {
@@ -271,7 +271,7 @@ func (s *Store) Read(at Place, n int64, alloc func(int) []byte) ([]byte, error) 
 }
 
 // Describe returns the file and position of a place, for messages.
-func (s *Store) Describe(at Place) string {
+func (s *Store) Describe(at Location) string {
 	return fmt.Sprintf("%s at byte %d", s.path(s.name(at.Use)), at.Position)
 }
 

@@ -38,9 +38,9 @@ const (
 // asks again.
 var ErrUndecided = errors.New("the group's segments are not known")
 
-// Needs returns the entries of a group to which a segment on the disk may refer, now or after a
-// crash.
-type Needs func(id record.PartitionID) (Needed, error)
+// ReferencesFunc returns the entries of a group to which a segment on the disk may refer, now or
+// after a crash.
+type ReferencesFunc func(id record.PartitionID) (ReferencedRanges, error)
 
 // Urgency says how long a sweep may put off work.
 type Urgency int
@@ -70,7 +70,7 @@ type Sweeper struct {
 	files    map[uint64]*file
 	groups   map[record.PartitionID]runs
 	// needed is the result of the last check of each of groups.
-	needed map[record.PartitionID]Needed
+	needed map[record.PartitionID]ReferencedRanges
 	// later are the groups to check once in laterEvery. changed wait for a check, and recent have had
 	// one for a change in this period.
 	later, changed, recent   map[record.PartitionID]bool
@@ -100,7 +100,7 @@ type file struct {
 
 // NewSweeper returns the sweeper of a store whose journal is open. A store must have at most one.
 func NewSweeper(store *Store, log *slog.Logger) *Sweeper {
-	return &Sweeper{store: store, log: log, files: map[uint64]*file{}, groups: map[record.PartitionID]runs{}, needed: map[record.PartitionID]Needed{},
+	return &Sweeper{store: store, log: log, files: map[uint64]*file{}, groups: map[record.PartitionID]runs{}, needed: map[record.PartitionID]ReferencedRanges{},
 		later: map[record.PartitionID]bool{}, changed: map[record.PartitionID]bool{}, recent: map[record.PartitionID]bool{}}
 }
 
@@ -113,7 +113,7 @@ func (s *Sweeper) Bytes() (needed, unneeded int64) {
 // Sweep reads newly released files, finds the entries that are not needed any more, and frees some
 // of the space that has waited for FreeAfter. The caller repeats it several times a second. What
 // fails is tried again in a later sweep.
-func (s *Sweeper) Sweep(ctx context.Context, now time.Time, needs Needs, u Urgency) error {
+func (s *Sweeper) Sweep(ctx context.Context, now time.Time, needs ReferencesFunc, u Urgency) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	// The order matters. A file is loaded when its references are final, so the segments that needs
@@ -268,9 +268,9 @@ func (s *Sweeper) dueGroups(now time.Time, u Urgency) []record.PartitionID {
 }
 
 // check finds the entries that their groups do not need any more.
-func (s *Sweeper) check(ctx context.Context, now time.Time, needs Needs, u Urgency) (failed error) {
+func (s *Sweeper) check(ctx context.Context, now time.Time, needs ReferencesFunc, u Urgency) (failed error) {
 	// Step 1: ask each group, and collect the files in which it may have unneeded entries.
-	checked, uses := map[record.PartitionID]Needed{}, map[uint64]bool{}
+	checked, uses := map[record.PartitionID]ReferencedRanges{}, map[uint64]bool{}
 	for _, id := range s.dueGroups(now, u) {
 		needed, err := needs(id)
 		if err != nil {
@@ -315,7 +315,7 @@ func (s *Sweeper) check(ctx context.Context, now time.Time, needs Needs, u Urgen
 }
 
 // dropRows drops the rows of a file that the checked groups do not need, with the gaps around them.
-func (s *Sweeper) dropRows(f *file, c *contents, checked map[record.PartitionID]Needed, now time.Time) {
+func (s *Sweeper) dropRows(f *file, c *contents, checked map[record.PartitionID]ReferencedRanges, now time.Time) {
 	for i, r := range c.rows {
 		n := rangeOfRow(i)
 		needed, ok := checked[r.Group]

@@ -89,7 +89,7 @@ func TestUndecidedGroupsKeepEverything(t *testing.T) {
 	w.fill(20)
 	for _, err := range []error{shared.ErrUndecided, errDisk} {
 		w.now = w.now.Add(time.Hour)
-		got := w.sweeper.Sweep(t.Context(), w.now, func(record.PartitionID) (shared.Needed, error) { return nil, err }, shared.Hurried)
+		got := w.sweeper.Sweep(t.Context(), w.now, func(record.PartitionID) (shared.ReferencedRanges, error) { return nil, err }, shared.Hurried)
 		if (got != nil) != (err == errDisk) {
 			t.Errorf("with %q, the sweep returns %v", err, got)
 		}
@@ -186,7 +186,9 @@ func TestRotInSharedFiles(t *testing.T) {
 				if what := w.unreadable(); !strings.Contains(what, ".shared at byte") {
 					t.Errorf("seed %d: a reader gets %q, want the name of the shared file", seed, what)
 				}
-				rebuilt, err := l.Rebuild(d.Info, func(s segment.Stretch, to *segment.Refill) error { return to.Add(w.entries[p][s.First-1 : s.Last]) })
+				rebuilt, err := l.Rebuild(d.Info, func(s segment.MissingRange, to *segment.Refill) error {
+					return to.Add(w.entries[p][s.First-1 : s.Last])
+				})
 				w.must(err)
 				w.must(l.Use(rebuilt))
 				repairs++
@@ -280,7 +282,7 @@ func TestFrequentChangesAreCheckedTogether(t *testing.T) {
 	checks := 0
 	sweep := func(u shared.Urgency) {
 		w.now = w.now.Add(time.Second)
-		w.must(w.sweeper.Sweep(t.Context(), w.now, func(id record.PartitionID) (shared.Needed, error) {
+		w.must(w.sweeper.Sweep(t.Context(), w.now, func(id record.PartitionID) (shared.ReferencedRanges, error) {
 			checks++
 			return w.needs(id)
 		}, u))
@@ -311,12 +313,12 @@ func TestGrowingPartitionsAreNotAskedAgain(t *testing.T) {
 }
 
 // placeOfNewest returns the place of the newest entry of partition 0, and false if it has none.
-func (w *world) placeOfNewest() (shared.Place, bool) {
+func (w *world) placeOfNewest() (shared.Location, bool) {
 	e := w.entries[0][len(w.entries[0])-1]
 	places := w.store.Borrow(idOf(0), e.Index, 1, func(int) shared.Key { return shared.KeyOf(e.Index, e.Term, e.Data) })
 	defer w.store.Return(places)
 	if places == nil {
-		return shared.Place{}, false
+		return shared.Location{}, false
 	}
 	return places[0], true
 }

@@ -144,7 +144,7 @@ func (w *world) writeSegments(p int) error {
 	if err := w.logs[p].Sync(); err != nil || w.flushed[p] == 0 {
 		return err
 	}
-	return w.journal.Append(journal.Write{Group: idOf(p), Mark: &journal.Mark{Index: record.Index(w.flushed[p]), Term: 1}})
+	return w.journal.Append(journal.Write{Group: idOf(p), Mark: &journal.CheckpointMark{Index: record.Index(w.flushed[p]), Term: 1}})
 }
 
 // retain removes the sealed segments of a partition but for the newest keep. As in a broker, a
@@ -165,7 +165,7 @@ func (w *world) retain(p, keep int) error {
 	return w.logs[p].RemoveBefore(w.start[p])
 }
 
-func (w *world) needs(id record.PartitionID) (shared.Needed, error) {
+func (w *world) needs(id record.PartitionID) (shared.ReferencedRanges, error) {
 	needed, err := segment.Referable(w.disk, folder(int(id.Partition)))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil

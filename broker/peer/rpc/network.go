@@ -53,15 +53,15 @@ func accepts(addr string) bool {
 	return err == nil && c.Close() == nil
 }
 
-// Advised is a network whose TLS errors say what is wrong with the configuration and how to correct
-// it.
-type Advised struct {
+// TLSHintNetwork is a network whose TLS errors say what is wrong with the configuration and how to
+// correct it.
+type TLSHintNetwork struct {
 	*peer.Network
 	CA string // the file with the CAs that this broker trusts
 }
 
 // Ask implements cluster.Peers.
-func (a Advised) Ask(ctx context.Context, addr string, m peer.Method, request []byte) ([]byte, error) {
+func (a TLSHintNetwork) Ask(ctx context.Context, addr string, m peer.Method, request []byte) ([]byte, error) {
 	answer, err := a.Network.Ask(ctx, addr, m, request)
 	var unknown x509.UnknownAuthorityError
 	var alert *net.OpError

@@ -33,7 +33,7 @@ type Identity struct {
 	Disk DiskID `json:"disk_id"`
 	// Disks are all data directories of the broker, the first of them first; nil
 	// where there is one.
-	Disks []diskPlace `json:"disks,omitempty"`
+	Disks []diskLocation `json:"disks,omitempty"`
 	// Boot is how often this directory was opened. It counts up before the
 	// bucket is touched, so that no tail series of an earlier life is claimed
 	// again, even after the bucket has forgotten it.
@@ -53,8 +53,8 @@ type Identity struct {
 	Controller *membership `json:"controller,omitempty"`
 }
 
-// diskPlace is one of several data directories.
-type diskPlace struct {
+// diskLocation is one of several data directories.
+type diskLocation struct {
 	ID  DiskID `json:"disk_id"`
 	Dir string `json:"dir"` // where it was last
 	// Session is of the start at which its journal was opened last, 0 before.
@@ -62,7 +62,7 @@ type diskPlace struct {
 }
 
 // same reports whether both are the same disk.
-func (d diskPlace) same(o diskPlace) bool { return d.ID == o.ID }
+func (d diskLocation) same(o diskLocation) bool { return d.ID == o.ID }
 
 // membership is cluster.Membership without what the identity says already.
 type membership struct {

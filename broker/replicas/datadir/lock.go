@@ -13,9 +13,9 @@ import (
 	"tidewater/internal/disk"
 )
 
-// Locked are the data directories of a broker that this process has locked
+// LockedDirs are the data directories of a broker that this process has locked
 // and found to be the broker's, all of them, each once.
-type Locked struct {
+type LockedDirs struct {
 	Dirs []*Dir // the first of the configuration first
 	// Identity is that of the first directory, a new one if it had none.
 	Identity Identity
@@ -42,7 +42,7 @@ type Dir struct {
 
 // Lock locks the data directories and checks that they belong together. Until all
 // are found to be right it writes nothing but the first one's lock file.
-func Lock(cfg Config) (*Locked, error) {
+func Lock(cfg Config) (*LockedDirs, error) {
 	l, err := LockUnchecked(cfg)
 	if err != nil {
 		return nil, err
@@ -56,11 +56,11 @@ func Lock(cfg Config) (*Locked, error) {
 }
 
 // LockUnchecked is Lock without CheckJournal. No replica may start in the directories.
-func LockUnchecked(cfg Config) (_ *Locked, err error) {
+func LockUnchecked(cfg Config) (_ *LockedDirs, err error) {
 	if err := CheckLevels(cfg.All()...); err != nil {
 		return nil, err
 	}
-	l := &Locked{}
+	l := &LockedDirs{}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, l.Unlock())
@@ -87,7 +87,7 @@ func LockUnchecked(cfg Config) (_ *Locked, err error) {
 }
 
 // lockFirst locks the first directory and reads its identity, or makes a new one.
-func (l *Locked) lockFirst(cfg Config) (err error) {
+func (l *LockedDirs) lockFirst(cfg Config) (err error) {
 	if err := l.lock(cfg.First); err != nil {
 		return err
 	}
@@ -109,7 +109,7 @@ func (l *Locked) lockFirst(cfg Config) (err error) {
 	return nil
 }
 
-func (l *Locked) lock(path string) error {
+func (l *LockedDirs) lock(path string) error {
 	unlock, err := disk.Lock(path)
 	if err == nil {
 		l.Dirs = append(l.Dirs, &Dir{Path: path, Unlock: unlock})
@@ -118,7 +118,7 @@ func (l *Locked) lock(path string) error {
 }
 
 // Unlock releases all directories.
-func (l *Locked) Unlock() error {
+func (l *LockedDirs) Unlock() error {
 	var errs []error
 	for _, d := range l.Dirs {
 		errs = append(errs, d.Unlock())
@@ -191,7 +191,7 @@ func findDir(path string) (f foundDir, err error) {
 // relist rebuilds the identity's list of data directories from the first directory and
 // the further ones that were found. All that were on the list must be among them.
 func (i *Identity) relist(first string, found []foundDir) error {
-	list := []diskPlace{{ID: i.Disk, Dir: first}}
+	list := []diskLocation{{ID: i.Disk, Dir: first}}
 	for n := range found {
 		place, err := i.place(&found[n])
 		if err != nil {
@@ -226,17 +226,17 @@ const missingAdvice = "If it is lost, empty all data directories of this broker:
 
 // place returns the entry of a further directory for the list: the one that it has, or a new
 // one with a new disk id. The error says why the directory cannot be this broker's.
-func (i *Identity) place(f *foundDir) (diskPlace, error) {
+func (i *Identity) place(f *foundDir) (diskLocation, error) {
 	at := -1
 	if f.hasIdentity {
-		at = slices.IndexFunc(i.Disks, diskPlace{ID: f.identity.Disk}.same)
+		at = slices.IndexFunc(i.Disks, diskLocation{ID: f.identity.Disk}.same)
 	}
 	if at < 0 {
 		if err := i.checkNew(f); err != nil {
-			return diskPlace{}, err
+			return diskLocation{}, err
 		}
 		f.added, f.identity = true, NewIdentity(i.NodeID)
-		return diskPlace{ID: f.identity.Disk, Dir: f.path}, nil
+		return diskLocation{ID: f.identity.Disk, Dir: f.path}, nil
 	}
 	place := i.Disks[at]
 	place.Dir = f.path
@@ -273,7 +273,7 @@ func (i *Identity) checkNew(f *foundDir) error {
 
 // Begin counts a start of the broker and saves the list of its directories. New ones get
 // their identity before that: every directory on a saved list has one.
-func (l *Locked) Begin(now time.Time) error {
+func (l *LockedDirs) Begin(now time.Time) error {
 	id := &l.Identity
 	first := l.Dirs[0].Path
 	if !l.found && len(l.Dirs) > 1 {

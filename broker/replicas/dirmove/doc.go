@@ -3,9 +3,9 @@
 //
 // Each data directory has its own journal. During a move, both journals have the replica for a
 // while, and only one of them counts. A small file in the target directory, the arrival
-// (arrival.go), says which: the new one if the arrival is complete, else the old one. So a crash at
-// any time leaves exactly one replica. If the arrival was not complete, the next start of the
-// broker also begins the move again.
+// (intent_file.go), says which: the new one if the arrival is complete, else the old one. So a
+// crash at any time leaves exactly one replica. If the arrival was not complete, the next start of
+// the broker also begins the move again.
 //
 //	stage      step                                                  after a crash, the broker opens the replica
 //	preparing  write the arrival                                     in the old directory

@@ -47,8 +47,8 @@ type Dir struct {
 // Groups runs the Raft groups of one data directory. Each call returns when its result is durable.
 // See multiraft.Host.
 type Groups interface {
-	Halt(record.PartitionID) (*multiraft.Halted, error)
-	Adopt(*multiraft.Halted) error
+	Halt(record.PartitionID) (*multiraft.HaltedReplica, error)
+	Adopt(*multiraft.HaltedReplica) error
 	Forget(record.PartitionID) error
 }
 
@@ -98,7 +98,7 @@ type Fault struct {
 // Move is one move of one replica. Step has one caller at a time; Copied may be called at any time.
 type Move struct {
 	cfg     Config
-	arrival Arrival
+	arrival IntentFile
 	copy    *partition.DirCopy
 	stage   stage
 	rounds  int           // of copying
@@ -118,7 +118,7 @@ const (
 
 // New returns a move that has not begun.
 func New(cfg Config) *Move {
-	return &Move{cfg: cfg, arrival: NewArrival(cfg.Partition.ID(), cfg.Folder, cfg.From.ID), copy: cfg.Partition.CopyTo(cfg.To.Disk), again: haltAgain}
+	return &Move{cfg: cfg, arrival: NewIntentFile(cfg.Partition.ID(), cfg.Folder, cfg.From.ID), copy: cfg.Partition.CopyTo(cfg.To.Disk), again: haltAgain}
 }
 
 // Copied returns how many bytes of segments were copied, and up to which offset.
@@ -251,7 +251,7 @@ func (m *Move) tryHalt(ctx context.Context) (halted bool, pause time.Duration, e
 // switchDir moves the rest of a halted replica to the other directory. If it returns nil, the
 // replica is there. After ErrUndecided its place is unknown. After all other errors it is where it
 // was.
-func (m *Move) switchDir(ctx context.Context, halted *multiraft.Halted) error {
+func (m *Move) switchDir(ctx context.Context, halted *multiraft.HaltedReplica) error {
 	// Close the partition: its files do not change any more.
 	if err := m.cfg.Partition.CloseForMove(); err != nil {
 		return err
@@ -278,7 +278,7 @@ func (m *Move) switchDir(ctx context.Context, halted *multiraft.Halted) error {
 }
 
 // decide replaces the arrival by one that says "complete".
-func (m *Move) decide(halted *multiraft.Halted) error {
+func (m *Move) decide(halted *multiraft.HaltedReplica) error {
 	complete, source := m.arrival, sourceStateOf(&halted.Group)
 	complete.Source = &source
 	// Write the new arrival under another name first. If that fails, nothing has changed.

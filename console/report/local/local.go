@@ -146,9 +146,9 @@ func (b *Broker) Awaited(ctx context.Context, topic string, number int32) []int3
 }
 
 // Readings implements report.Config.Readings.
-func (b *Broker) Readings() (all []report.Reading) {
+func (b *Broker) Readings() (all []report.GroupProgress) {
 	for _, lag := range b.Coordinators.PartitionLags() {
-		all = append(all, report.Reading(lag))
+		all = append(all, report.GroupProgress(lag))
 	}
 	return all
 }
@@ -162,14 +162,14 @@ func (b *Broker) Throttled() (all []report.Consumer) {
 }
 
 // Elsewhere implements report.Config.Elsewhere.
-func (b *Broker) Elsewhere(topic string) map[string]report.Elsewhere {
-	all := map[string]report.Elsewhere{}
+func (b *Broker) Elsewhere(topic string) map[string]report.ExternalTable {
+	all := map[string]report.ExternalTable{}
 	if b.Tables == nil {
 		return all
 	}
 	for name, e := range b.Tables.ExternalStates() {
 		if topic == "" || name == topic {
-			all[name] = report.Elsewhere(e)
+			all[name] = report.ExternalTable(e)
 		}
 	}
 	return all

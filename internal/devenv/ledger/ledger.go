@@ -117,11 +117,11 @@ type Audit struct {
 	Acked, Lost int
 	// FirstLost is the earliest ack of a lost record; zero if none is lost.
 	FirstLost time.Time
-	Torn      []Torn
+	Torn      []TornTransaction
 }
 
-// Torn is a transaction of which readers get some records, but not all.
-type Torn struct {
+// TornTransaction is a transaction of which readers get some records, but not all.
+type TornTransaction struct {
 	ProducerID int64
 	Lacking    []int32 // the partitions that lack its record
 }
@@ -181,7 +181,7 @@ func (l *Ledger) Compare(records []*kgo.Record, upTo time.Time) (a Audit, _ erro
 }
 
 // lacks returns what is missing of the transaction that begins with record first.
-func (l *Ledger) lacks(first int, found []*kgo.Record) (t Torn) {
+func (l *Ledger) lacks(first int, found []*kgo.Record) (t TornTransaction) {
 	for n := first; n < first+l.partitions; n++ {
 		if found[n] == nil {
 			t.Lacking = append(t.Lacking, l.entries[n].partition)

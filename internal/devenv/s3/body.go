@@ -30,17 +30,17 @@ type sum struct {
 	code string // what is answered when it does not match
 }
 
-// verified reads a request's body and compares every checksum the client gave
+// checksumReader reads a request's body and compares every checksum the client gave
 // when it ends. A mismatch is an error instead of io.EOF.
-type verified struct {
+type checksumReader struct {
 	r       io.Reader
 	sums    map[string]*sum
 	trailer http.Header // filled by r when it ends; nil without one
 }
 
 // newBody returns the bytes a request carries, decoded and to be verified.
-func newBody(r *http.Request) (*verified, error) {
-	v := &verified{r: r.Body, sums: map[string]*sum{}}
+func newBody(r *http.Request) (*checksumReader, error) {
+	v := &checksumReader{r: r.Body, sums: map[string]*sum{}}
 	payload := r.Header.Get("X-Amz-Content-Sha256")
 	switch {
 	case strings.HasPrefix(payload, "STREAMING-"):
@@ -66,7 +66,7 @@ func newBody(r *http.Request) (*verified, error) {
 }
 
 // expect adds a checksum by its header's name; unknown kinds are let pass.
-func (v *verified) expect(name, value string) {
+func (v *checksumReader) expect(name, value string) {
 	var h hash.Hash
 	switch name {
 	case "content-md5":
@@ -101,7 +101,7 @@ func decodeSum(value string) []byte {
 	return b
 }
 
-func (v *verified) Read(p []byte) (int, error) {
+func (v *checksumReader) Read(p []byte) (int, error) {
 	n, err := v.r.Read(p)
 	for _, s := range v.sums {
 		s.hash.Write(p[:n])

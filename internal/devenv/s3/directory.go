@@ -183,22 +183,22 @@ func (c conditions) hold(etag string, exists bool) error {
 	return nil
 }
 
-// published is what a writer gets back for the object that it stored.
-type published struct {
+// putResult is what a writer gets back for the object that it stored.
+type putResult struct {
 	etag     string
 	modified time.Time
 }
 
 // publishAs publishes a staged file under its key, if the conditions hold at that instant. It takes
 // ownership of the staged file, which is either published or removed.
-func (d *directory) publishAs(staged *os.File, file string, c conditions) (published, error) {
+func (d *directory) publishAs(staged *os.File, file string, c conditions) (putResult, error) {
 	defer staged.Close()
 	info, err := d.rename(staged, file, c)
 	if err != nil {
 		_ = os.Remove(staged.Name())
-		return published{}, err
+		return putResult{}, err
 	}
-	done := published{etagOf(staged, info), info.ModTime().UTC()}
+	done := putResult{etagOf(staged, info), info.ModTime().UTC()}
 	if d.noSync {
 		return done, nil
 	}

@@ -205,7 +205,7 @@ func (d *directory) list(bucket string, l *listing) error {
 }
 
 // listObjects answers a list of either version.
-func (f *front) listObjects(w http.ResponseWriter, r *http.Request, bucket string) error {
+func (f *apiHandler) listObjects(w http.ResponseWriter, r *http.Request, bucket string) error {
 	q := r.URL.Query()
 	limit := listKeysMax
 	if asked := q.Get("max-keys"); asked != "" {

@@ -117,7 +117,7 @@ func Open(cfg Config) (*Store, error) {
 		return nil, fmt.Errorf("listen on %s for the development store: %w", cfg.Addr, err)
 	}
 	s := &Store{cfg: cfg, addr: l.Addr().String(), lock: lock, served: make(chan error, 1),
-		http: &http.Server{Handler: webguard.Sites(cfg.Hosts, "--http-hosts", nil, &front{cfg: cfg, dir: objects}), MaxHeaderBytes: headerBytesMax,
+		http: &http.Server{Handler: webguard.Sites(cfg.Hosts, "--http-hosts", nil, &apiHandler{cfg: cfg, dir: objects}), MaxHeaderBytes: headerBytesMax,
 			ReadHeaderTimeout: headerTimeout, IdleTimeout: idleTimeout}}
 	go func() { s.served <- s.http.Serve(l) }()
 	return s, nil

@@ -21,7 +21,7 @@ const (
 )
 
 // upload returns the directory of the upload the request names.
-func (f *front) upload(r *http.Request) (string, error) {
+func (f *apiHandler) upload(r *http.Request) (string, error) {
 	id := r.URL.Query().Get("uploadId")
 	if !strings.HasPrefix(id, uploadsOf(r)) || strings.ContainsAny(id, "/\x00") {
 		return "", noSuchUpload()
@@ -44,7 +44,7 @@ func partFile(upload string, number int) string {
 }
 
 // beginUpload makes a directory for the parts.
-func (f *front) beginUpload(w http.ResponseWriter, r *http.Request, bucket, key string) error {
+func (f *apiHandler) beginUpload(w http.ResponseWriter, r *http.Request, bucket, key string) error {
 	if _, err := f.dir.object(bucket, key); err != nil {
 		return err
 	}
@@ -62,7 +62,7 @@ func (f *front) beginUpload(w http.ResponseWriter, r *http.Request, bucket, key 
 }
 
 // putPart keeps one part; a part of the same number is replaced.
-func (f *front) putPart(w http.ResponseWriter, r *http.Request) error {
+func (f *apiHandler) putPart(w http.ResponseWriter, r *http.Request) error {
 	dir, err := f.upload(r)
 	if err != nil {
 		return err
@@ -103,7 +103,7 @@ type partXML struct {
 }
 
 // completeUpload joins the named parts into the object.
-func (f *front) completeUpload(w http.ResponseWriter, r *http.Request, bucket, key string) error {
+func (f *apiHandler) completeUpload(w http.ResponseWriter, r *http.Request, bucket, key string) error {
 	file, err := f.dir.object(bucket, key)
 	if err != nil {
 		return err
@@ -163,7 +163,7 @@ func (f *front) completeUpload(w http.ResponseWriter, r *http.Request, bucket, k
 }
 
 // abortUpload forgets an upload and its parts.
-func (f *front) abortUpload(w http.ResponseWriter, r *http.Request) error {
+func (f *apiHandler) abortUpload(w http.ResponseWriter, r *http.Request) error {
 	dir, err := f.upload(r)
 	if err != nil {
 		return err
@@ -177,7 +177,7 @@ func (f *front) abortUpload(w http.ResponseWriter, r *http.Request) error {
 
 // listUploads returns an empty list. The store does not keep the keys of uploads, and deletes
 // unfinished uploads at its next start.
-func (f *front) listUploads(w http.ResponseWriter, r *http.Request, bucket string) error {
+func (f *apiHandler) listUploads(w http.ResponseWriter, r *http.Request, bucket string) error {
 	writeXML(w, r, http.StatusOK, struct {
 		XMLName     xml.Name `xml:"http://s3.amazonaws.com/doc/2006-03-01/ ListMultipartUploadsResult"`
 		Bucket      string
@@ -187,7 +187,7 @@ func (f *front) listUploads(w http.ResponseWriter, r *http.Request, bucket strin
 }
 
 // listParts returns the parts an upload has so far.
-func (f *front) listParts(w http.ResponseWriter, r *http.Request, bucket, key string) error {
+func (f *apiHandler) listParts(w http.ResponseWriter, r *http.Request, bucket, key string) error {
 	dir, err := f.upload(r)
 	if err != nil {
 		return err

@@ -46,7 +46,7 @@ type Limit struct {
 
 	mu        sync.Mutex
 	used      int64
-	parties   map[party]*account
+	parties   map[accountKey]*account
 	addresses int // those that hold something
 	waiting   queue
 	turn      int64 // the tag of the newest waiter that was served
@@ -59,8 +59,8 @@ type Client struct {
 	Admin   bool
 }
 
-// party is an address or a user.
-type party struct {
+// accountKey is an address or a user.
+type accountKey struct {
 	address netip.Prefix // see clientnet: an IPv6 client can use any address of its network
 	user    string
 }
@@ -84,7 +84,7 @@ type Share struct {
 
 // New returns a limit.
 func New(cfg Config) *Limit {
-	return &Limit{cfg: cfg, parties: map[party]*account{}}
+	return &Limit{cfg: cfg, parties: map[accountKey]*account{}}
 }
 
 // Used returns what all clients hold.
@@ -278,21 +278,21 @@ func one(yes bool) int {
 }
 
 func (s *Share) open() {
-	s.address = s.limit.account(party{address: clientnet.Of(s.client.Address)})
+	s.address = s.limit.account(accountKey{address: clientnet.Of(s.client.Address)})
 	s.user = nil
 	if s.client.User != "" {
-		s.user = s.limit.account(party{user: s.client.User})
+		s.user = s.limit.account(accountKey{user: s.client.User})
 	}
 }
 
 func (s *Share) close() {
-	s.limit.leave(party{address: clientnet.Of(s.client.Address)})
+	s.limit.leave(accountKey{address: clientnet.Of(s.client.Address)})
 	if s.user != nil {
-		s.limit.leave(party{user: s.client.User})
+		s.limit.leave(accountKey{user: s.client.User})
 	}
 }
 
-func (l *Limit) account(p party) *account {
+func (l *Limit) account(p accountKey) *account {
 	a := l.parties[p]
 	if a == nil {
 		a = &account{}
@@ -302,7 +302,7 @@ func (l *Limit) account(p party) *account {
 	return a
 }
 
-func (l *Limit) leave(p party) {
+func (l *Limit) leave(p accountKey) {
 	a := l.parties[p]
 	if a.shares--; a.shares == 0 {
 		delete(l.parties, p)

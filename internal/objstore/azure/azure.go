@@ -111,7 +111,7 @@ func (c client) Head(ctx context.Context, key string) (objstore.Info, error) {
 func (c client) List(ctx context.Context, prefix, from, token string, max int) (objects []objstore.Info, next string, _ error) {
 	page, err := c.container.NewListBlobsFlatPager(&container.ListBlobsFlatOptions{
 		Prefix: optional(prefix), Marker: optional(token), MaxResults: new(int32(max)),
-	}).NextPage(context.WithValue(ctx, startFrom{}, from))
+	}).NextPage(context.WithValue(ctx, startFromPolicy{}, from))
 	if err != nil {
 		return nil, "", classify(err)
 	}
@@ -136,13 +136,13 @@ func (c client) List(ctx context.Context, prefix, from, token string, max int) (
 	return objects, next, nil
 }
 
-// startFrom adds the parameter of that name to the request that has it in its context. The library
-// has an option for it, but version 1.8.0 drops the option in flat lists.
-type startFrom struct{}
+// startFromPolicy adds the parameter of that name to the request that has it in its context. The
+// library has an option for it, but version 1.8.0 drops the option in flat lists.
+type startFromPolicy struct{}
 
 // Do implements policy.Policy. It runs before the request is signed.
-func (startFrom) Do(r *policy.Request) (*http.Response, error) {
-	if from, _ := r.Raw().Context().Value(startFrom{}).(string); from != "" {
+func (startFromPolicy) Do(r *policy.Request) (*http.Response, error) {
+	if from, _ := r.Raw().Context().Value(startFromPolicy{}).(string); from != "" {
 		r.Raw().URL.RawQuery += "&startFrom=" + strings.ReplaceAll(url.QueryEscape(from), "+", "%20")
 	}
 	return r.Next()

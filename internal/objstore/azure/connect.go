@@ -19,11 +19,11 @@ import (
 
 func connect(cfg objstore.Config, web *http.Client) (objstore.Client, error) {
 	c, err := logIn(cfg, &container.ClientOptions{ClientOptions: azcore.ClientOptions{
-		Transport: answers{web},
+		Transport: validatingTransport{web},
 		Retry:     policy.RetryOptions{MaxRetries: -1}, // objstore retries
 		Telemetry: policy.TelemetryOptions{ApplicationID: objstore.UserAgent},
 
-		PerCallPolicies: []policy.Policy{startFrom{}},
+		PerCallPolicies: []policy.Policy{startFromPolicy{}},
 	}})
 	return client{c}, err
 }
@@ -52,14 +52,15 @@ func logIn(cfg objstore.Config, options *container.ClientOptions) (*container.Cl
 	if err != nil {
 		return nil, fmt.Errorf("find an identity; check the AZURE_… variables: %w", err)
 	}
-	return container.NewClient(address, explained{identity}, options)
+	return container.NewClient(address, hintingCredential{identity}, options)
 }
 
-// explained says what to do if there is no token. The library renews tokens before they expire.
-type explained struct{ azcore.TokenCredential }
+// hintingCredential says what to do if there is no token. The library renews tokens before they
+// expire.
+type hintingCredential struct{ azcore.TokenCredential }
 
 // GetToken implements azcore.TokenCredential.
-func (e explained) GetToken(ctx context.Context, options policy.TokenRequestOptions) (azcore.AccessToken, error) {
+func (e hintingCredential) GetToken(ctx context.Context, options policy.TokenRequestOptions) (azcore.AccessToken, error) {
 	token, err := e.TokenCredential.GetToken(ctx, options)
 	if err != nil {
 		// Not wrapped: a status of the token service says nothing about an object.
@@ -68,12 +69,12 @@ func (e explained) GetToken(ctx context.Context, options policy.TokenRequestOpti
 	return token, err
 }
 
-// answers passes on only the replies of Azure itself. A proxy's empty 200 would read as an empty
-// object, or as a successful write.
-type answers struct{ web *http.Client }
+// validatingTransport passes on only the replies of Azure itself. A proxy's empty 200 would read as
+// an empty object, or as a successful write.
+type validatingTransport struct{ web *http.Client }
 
 // Do implements policy.Transporter.
-func (a answers) Do(r *http.Request) (*http.Response, error) {
+func (a validatingTransport) Do(r *http.Request) (*http.Response, error) {
 	resp, err := a.web.Do(r)
 	if err == nil && resp.Header.Get("X-Ms-Request-Id") == "" {
 		resp.Body.Close()

@@ -31,12 +31,12 @@ func openFolderTokens(cfg objstore.Config, web *http.Client) (objstore.FolderTok
 	if err != nil {
 		return nil, fmt.Errorf("find an identity; check the AZURE_… variables: %w", err)
 	}
-	return folderTokens(cfg, web, explained{identity})
+	return folderTokens(cfg, web, hintingCredential{identity})
 }
 
 func folderTokens(cfg objstore.Config, web *http.Client, identity azcore.TokenCredential) (objstore.FolderTokens, error) {
 	account, err := service.NewClient(cfg.Endpoint, identity, &service.ClientOptions{ClientOptions: azcore.ClientOptions{
-		Transport: answers{web},
+		Transport: validatingTransport{web},
 		Retry:     policy.RetryOptions{MaxRetries: -1}, // engines retry
 		Telemetry: policy.TelemetryOptions{ApplicationID: objstore.UserAgent},
 	}})

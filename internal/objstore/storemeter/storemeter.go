@@ -91,7 +91,7 @@ func (m *Meter) begin(ctx context.Context, op operation, key string) (context.Co
 func (c call) end(ctx context.Context, bytes int64, err error) {
 	counts := &c.meter.of[c.op]
 	took := time.Since(c.began)
-	if work := tracing.WorkOf(ctx); work != nil {
+	if work := tracing.IterationOf(ctx); work != nil {
 		work.Add(c.step(bytes, err))
 	}
 	switch {

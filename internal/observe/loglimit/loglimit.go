@@ -7,7 +7,7 @@
 // hide what another does. Handler has limits for all other lines. Repeated decides which results of
 // a step that is retried for ever are worth a line.
 //
-// It is a leaf. Its methods are safe for concurrent use, those of Repeated excepted, and start
+// It is a leaf. Its methods are safe for concurrent use, those of RepeatFilter excepted, and start
 // nothing. Nothing survives the process.
 package loglimit
 

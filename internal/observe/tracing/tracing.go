@@ -5,7 +5,7 @@
 // leave no span when they found none, and no span is open while a log or a lock is in use.
 // Package otlp has the SDK and the exporter; only the command imports it.
 //
-// There are no goroutines. A mutex guards the steps of each Work.
+// There are no goroutines. A mutex guards the steps of each Iteration.
 package tracing
 
 import (
@@ -20,7 +20,8 @@ import (
 )
 
 const (
-	// stepsMax bounds the child spans of one Work. The exporter's queue has 2,048 spans by default.
+	// stepsMax bounds the child spans of one Iteration. The exporter's queue has 2,048 spans by
+	// default.
 	stepsMax = 256
 	// textBytesMax bounds a text in a span, since clients choose some of them.
 	textBytesMax = 512
@@ -59,8 +60,8 @@ func finish(span trace.Span, ended time.Time, attributes []attribute.KeyValue, e
 	span.End(trace.WithTimestamp(ended))
 }
 
-// Work is one turn of a background loop. It collects the steps that are made with its context.
-type Work struct {
+// Iteration is one turn of a background loop. It collects the steps that are made with its context.
+type Iteration struct {
 	tracer trace.Tracer
 	name   string
 	began  time.Time
@@ -80,25 +81,26 @@ type Step struct {
 	Err          error
 }
 
-type workKey struct{}
+type iterationKey struct{}
 
-// Begin starts a Work, and returns the context for its steps. If t is nil, so is the Work.
-func (t *Tracer) Begin(ctx context.Context, name string) (context.Context, *Work) {
+// Begin starts an Iteration, and returns the context for its steps. If t is nil, so is the
+// Iteration.
+func (t *Tracer) Begin(ctx context.Context, name string) (context.Context, *Iteration) {
 	if t == nil {
 		return ctx, nil
 	}
-	w := &Work{tracer: t.tracer, name: name, began: time.Now()}
-	return context.WithValue(ctx, workKey{}, w), w
+	w := &Iteration{tracer: t.tracer, name: name, began: time.Now()}
+	return context.WithValue(ctx, iterationKey{}, w), w
 }
 
-// WorkOf returns the Work to which a context belongs, or nil.
-func WorkOf(ctx context.Context) *Work {
-	w, _ := ctx.Value(workKey{}).(*Work)
+// IterationOf returns the Iteration to which a context belongs, or nil.
+func IterationOf(ctx context.Context) *Iteration {
+	w, _ := ctx.Value(iterationKey{}).(*Iteration)
 	return w
 }
 
 // Add adds a step that has ended.
-func (w *Work) Add(s Step) {
+func (w *Iteration) Add(s Step) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.wrote = w.wrote || s.Write
@@ -109,8 +111,8 @@ func (w *Work) Add(s Step) {
 	w.steps = append(w.steps, s)
 }
 
-// End records the Work with its steps, if it has stored an object or failed. w may be nil.
-func (w *Work) End(err error, attributes ...attribute.KeyValue) {
+// End records the Iteration with its steps, if it has stored an object or failed. w may be nil.
+func (w *Iteration) End(err error, attributes ...attribute.KeyValue) {
 	if w == nil {
 		return
 	}

@@ -22,7 +22,7 @@ func TestOffAllocatesNothing(t *testing.T) {
 	var off *Tracer
 	if n := testing.AllocsPerRun(100, func() {
 		ctx, work := off.Begin(t.Context(), "upload")
-		if WorkOf(ctx) != nil {
+		if IterationOf(ctx) != nil {
 			t.Error("there is a Work")
 		}
 		work.End(nil)
@@ -32,11 +32,11 @@ func TestOffAllocatesNothing(t *testing.T) {
 }
 
 // Shows that a loop that only looked for work leaves no span, that a failure does, and that the
-// steps of a Work are bounded.
+// steps of an Iteration are bounded.
 func TestOnlyWorkThatWroteOrFailedIsRecorded(t *testing.T) {
 	tracer, spans := recorded()
 	ctx, idle := tracer.Begin(t.Context(), "idle")
-	WorkOf(ctx).Add(Step{Name: "get"})
+	IterationOf(ctx).Add(Step{Name: "get"})
 	idle.End(nil)
 	_, failed := tracer.Begin(t.Context(), "failed")
 	failed.End(errors.New("no \xff"))

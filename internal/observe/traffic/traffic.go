@@ -66,16 +66,16 @@ func (ts *Topics) Of(id record.TopicID) *Topic {
 	return t.(*Topic)
 }
 
-// listed is a topic at one moment.
-type listed struct {
+// rankedTopic is a topic at one moment.
+type rankedTopic struct {
 	*Topic
 	name string // "" if it was deleted
 	rank int64  // its score
 }
 
-func (ts *Topics) list(names Names) (all []listed) {
+func (ts *Topics) list(names Names) (all []rankedTopic) {
 	ts.byID.Range(func(_, t any) bool {
-		all = append(all, listed{Topic: t.(*Topic)})
+		all = append(all, rankedTopic{Topic: t.(*Topic)})
 		return true
 	})
 	// Read the names last. Older names could lack a new topic, which would then seem deleted.
@@ -100,12 +100,12 @@ func (ts *Topics) Update(names Names) {
 }
 
 // busiest returns at most shownMax existing topics, and how many more there are.
-func (ts *Topics) busiest(names Names) (shown []listed, leftOut int) {
-	all := slices.DeleteFunc(ts.list(names), func(t listed) bool { return t.name == "" })
+func (ts *Topics) busiest(names Names) (shown []rankedTopic, leftOut int) {
+	all := slices.DeleteFunc(ts.list(names), func(t rankedTopic) bool { return t.name == "" })
 	if len(all) <= shownMax {
 		return all, 0
 	}
-	slices.SortFunc(all, func(a, b listed) int { return cmp.Or(cmp.Compare(b.rank, a.rank), cmp.Compare(a.name, b.name)) })
+	slices.SortFunc(all, func(a, b rankedTopic) int { return cmp.Or(cmp.Compare(b.rank, a.rank), cmp.Compare(a.name, b.name)) })
 	return all[:shownMax], len(all) - shownMax
 }
 

@@ -24,7 +24,7 @@ func (c catalog) create(n int) (id record.TopicID) {
 
 func shows(ts *Topics, c catalog, name string) bool {
 	shown, _ := ts.busiest(c.names)
-	return slices.ContainsFunc(shown, func(t listed) bool { return t.name == name })
+	return slices.ContainsFunc(shown, func(t rankedTopic) bool { return t.name == name })
 }
 
 func TestCountingDoesNotAllocate(t *testing.T) {

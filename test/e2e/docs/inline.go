@@ -183,7 +183,7 @@ func (p *plan) addInline(scenario string, src *sources) error {
 			problems = append(problems, fmt.Errorf("%s:%d: `%s`: %w", p.page.Path, s.Line, s.Text, err))
 			continue
 		}
-		p.left = append(p.left, leftOut{s.Line, s.Text, mark})
+		p.left = append(p.left, skippedCommand{s.Line, s.Text, mark})
 	}
 	return errors.Join(problems...)
 }

@@ -27,7 +27,7 @@ type plan struct {
 	// programs counts the blocks of other languages that the scenario runs.
 	programs int
 	// left lists the commands and programs that this test does not run.
-	left []leftOut
+	left []skippedCommand
 
 	needs           []string
 	ignored         []string // shown lines with one of these texts may be missing
@@ -44,7 +44,7 @@ type step struct {
 	varies, retry bool
 }
 
-type leftOut struct {
+type skippedCommand struct {
 	line int
 	text string
 	mark docpage.Mark
@@ -109,7 +109,7 @@ func newPlan(page docpage.Page, scenario string, src *sources) (*plan, error) {
 	p := &plan{page: page, suites: map[string]string{}}
 	blocks := page.Blocks
 	if m := runBy.FindStringSubmatch(scenario); m != nil {
-		p.left, blocks = []leftOut{{1, "all blocks", docpage.Mark{Target: m[1]}}}, nil
+		p.left, blocks = []skippedCommand{{1, "all blocks", docpage.Mark{Target: m[1]}}}, nil
 	}
 	used, err := usedBlocks(page, scenario)
 	problems := []error{err}
@@ -122,7 +122,7 @@ func newPlan(page docpage.Page, scenario string, src *sources) (*plan, error) {
 			p.programs++
 		case isProgram && b.Mark != docpage.Mark{}:
 			first, _, _ := strings.Cut(b.Text, "\n")
-			p.left = append(p.left, leftOut{b.Line, first, b.Mark})
+			p.left = append(p.left, skippedCommand{b.Line, first, b.Mark})
 		case isProgram:
 			problem = "no test runs this program: use it in the page's scenario, or mark it"
 		case !slices.Contains(dataLanguages, b.Language):
@@ -147,7 +147,7 @@ func (p *plan) addCommands(commands []docpage.Command, gate string) {
 			c.Mark = docpage.Mark{Target: m[1]}
 		}
 		if c.Mark != (docpage.Mark{}) {
-			p.left = append(p.left, leftOut{c.Line, c.Text, c.Mark})
+			p.left = append(p.left, skippedCommand{c.Line, c.Text, c.Mark})
 		} else {
 			p.steps = append(p.steps, &step{Command: c})
 		}

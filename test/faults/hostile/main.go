@@ -71,7 +71,7 @@ func attackAndWatch(ctx context.Context, o options) error {
 	if err != nil {
 		return fmt.Errorf("%w; the logs are in %s", err, dir)
 	}
-	witness, err := newWitness(ctx, target)
+	witness, err := newCanaryClient(ctx, target)
 	if err != nil {
 		return fmt.Errorf("%w; the logs are in %s", err, dir)
 	}

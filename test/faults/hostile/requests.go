@@ -27,7 +27,7 @@ func (a *attack) request(r *rand.Rand) kmsg.Request {
 		return kmsg.NewPtrMetadataRequest()
 	}
 	req.SetVersion(api.MinVersion + int16(r.IntN(int(api.MaxVersion-api.MinVersion)+1)))
-	f := &filler{Rand: r, left: 1 << (10 + r.IntN(10))}
+	f := &fieldFuzzer{Rand: r, left: 1 << (10 + r.IntN(10))}
 	f.fill(reflect.ValueOf(req).Elem(), "")
 	return req
 }
@@ -41,14 +41,14 @@ func indexOf(apis []kmsg.ApiVersionsResponseApiKey, key kmsg.Key) int {
 	return 0
 }
 
-// filler sets the fields of a message to random values. Most values are plausible, so that the
+// fieldFuzzer sets the fields of a message to random values. Most values are plausible, so that the
 // request passes validation and causes work.
-type filler struct {
+type fieldFuzzer struct {
 	*rand.Rand
 	left int // remaining size budget; a list element or 16 bytes of text cost 1
 }
 
-func (f *filler) fill(v reflect.Value, name string) {
+func (f *fieldFuzzer) fill(v reflect.Value, name string) {
 	switch v.Kind() {
 	case reflect.Struct:
 		if _, ok := v.Addr().Interface().(*kmsg.Tags); ok {
@@ -82,7 +82,7 @@ func (f *filler) fill(v reflect.Value, name string) {
 
 // fillSlice fills a list. One list in six uses the whole remaining budget, and repeats its first 50
 // elements.
-func (f *filler) fillSlice(v reflect.Value, name string) {
+func (f *fieldFuzzer) fillSlice(v reflect.Value, name string) {
 	if v.Type().Elem().Kind() == reflect.Uint8 {
 		if name == "Records" {
 			v.SetBytes(f.batch())
@@ -114,7 +114,7 @@ func (f *filler) fillSlice(v reflect.Value, name string) {
 	}
 }
 
-func (f *filler) number(bits int) int64 {
+func (f *fieldFuzzer) number(bits int) int64 {
 	switch f.IntN(8) {
 	case 0:
 		return math.MaxInt64 >> (64 - bits)
@@ -128,11 +128,11 @@ func (f *filler) number(bits int) int64 {
 	return int64(f.IntN(5))
 }
 
-var names = []string{theirs + "plain", theirs + "compacted", theirs + "zstd", tableTopic, witnessTopic,
+var names = []string{theirs + "plain", theirs + "compacted", theirs + "zstd", tableTopic, canaryTopic,
 	"_schemas", theirs + "group", theirs + "group2", attacker, admin,
 	"consumer", "range", "PLAIN", "retention.ms", "earliest", "*", ""}
 
-func (f *filler) text(name string) string {
+func (f *fieldFuzzer) text(name string) string {
 	switch {
 	case strings.HasPrefix(name, "Topic") && f.IntN(3) > 0:
 		return names[f.IntN(4)]
@@ -144,7 +144,7 @@ func (f *filler) text(name string) string {
 
 // batch returns a record batch with a valid checksum. Its record count may be wrong, and its
 // compressed records may expand to 10,000 times their size.
-func (f *filler) batch() []byte {
+func (f *fieldFuzzer) batch() []byte {
 	value := f.value()
 	record := []byte{0, 0, 0, 1} // attributes, timestamp delta, offset delta, no key
 	record = binary.AppendVarint(record, int64(len(value)))
@@ -167,7 +167,7 @@ func (f *filler) batch() []byte {
 }
 
 // value returns a record value that starts with a schema id, so that the table writer decodes it.
-func (f *filler) value() []byte {
+func (f *fieldFuzzer) value() []byte {
 	return append([]byte{0, 0, 0, 0, byte(f.IntN(40))}, randomBytes(f.Rand, f.IntN(300))...)
 }
 

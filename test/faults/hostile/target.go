@@ -34,9 +34,9 @@ func password(user string) string { return strings.Repeat(user, 16) }
 // Topics of the target. The attacker may read and write the topics with the prefix theirs, and may
 // register schemas.
 const (
-	witnessTopic = "orders"
-	theirs       = "m."
-	tableTopic   = theirs + "table"
+	canaryTopic = "orders"
+	theirs      = "m."
+	tableTopic  = theirs + "table"
 )
 
 // addresses are where the target listens. The attacker reads them from a file in the target's
@@ -119,7 +119,7 @@ func (t *target) prepare(ctx context.Context) error {
 	adm := kadm.NewClient(client)
 	value := func(s string) *string { return &s }
 	table := map[string]*string{"remote.storage.enable": value("true"), "tidewater.iceberg.mode": value("auto")}
-	for topic, configs := range map[string]map[string]*string{witnessTopic: nil, theirs + "plain": nil,
+	for topic, configs := range map[string]map[string]*string{canaryTopic: nil, theirs + "plain": nil,
 		theirs + "compacted": {"cleanup.policy": value("compact")},
 		theirs + "zstd":      {"compression.type": value("zstd")}, tableTopic: table} {
 		if _, err := adm.CreateTopic(ctx, 4, 1, configs, topic); err != nil {
@@ -139,7 +139,7 @@ func (t *target) prepare(ctx context.Context) error {
 		// The prefix "topics.sales" lets the attacker choose the namespace that has the victim's folder.
 		allow(attacker, kadm.ACLPatternPrefixed, kadm.OpAll).Topics(writerPrefix, "topics."+victimTopic),
 		allow(attacker, kadm.ACLPatternLiteral, kadm.OpRead, kadm.OpWrite).Topics(victimTopic),
-		allow(bystand, kadm.ACLPatternLiteral, kadm.OpRead, kadm.OpWrite).Topics(witnessTopic),
+		allow(bystand, kadm.ACLPatternLiteral, kadm.OpRead, kadm.OpWrite).Topics(canaryTopic),
 	} {
 		results, err := adm.CreateACLs(ctx, acls)
 		for _, r := range results {

@@ -79,7 +79,7 @@ func (c *Cluster) Boot(store objstore.Store) {
 	c.must(err)
 	c.Set = archive.Set{}
 	for n, l := range c.Logs {
-		c.Set.Add(archive.Hosted{Source: l, Archive: archive.NewPartition(archive.Config{
+		c.Set.Add(archive.HostedPartition{Source: l, Archive: archive.NewPartition(archive.Config{
 			Store: store, Dir: c.Dir(n), Source: l, Name: s.String(), ObjectBytesMax: c.ObjectBytesMax,
 			EntriesMax: c.EntriesMax, KeepManifests: 4, Grace: time.Minute, Now: c.Now,
 			Window: c.Window, Expired: func() record.Offset { return c.Expired },

@@ -175,10 +175,10 @@ func (l *Log) BytesFrom(from record.Offset) (bytes int64) {
 }
 
 // Marks implements archive.Source.
-func (l *Log) Marks() archive.Marks {
+func (l *Log) Marks() archive.SourceState {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return archive.Marks{Leading: l.leading, CopyDisabled: l.CopyDisabled, Compacted: l.Compacted,
+	return archive.SourceState{Leading: l.leading, CopyDisabled: l.CopyDisabled, Compacted: l.Compacted,
 		Forgotten: l.forgotten && l.archived == 0, Offsets: logio.Offsets{
 			LogStart: l.logStart, LocalLogStart: max(l.local, l.logStart), Archived: l.archived,
 			LastStable: l.end, HighWatermark: l.end, LogEnd: l.end, Epoch: l.epoch,

@@ -71,7 +71,7 @@ func Certificate(t testing.TB) tls.Certificate {
 
 // TakeTurns connects many clients at once, and checks that the server at addr works on no more than
 // turns.Max handshakes at a time, and completes all of them. gate guards its key.
-func TakeTurns(t *testing.T, addr string, client *tls.Config, turns *handshake.Turns, gate *Gate) {
+func TakeTurns(t *testing.T, addr string, client *tls.Config, turns *handshake.Limiter, gate *Gate) {
 	t.Helper()
 	clients := turns.Max() + 10
 	var all sync.WaitGroup
