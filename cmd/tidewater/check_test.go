@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"tidewater/broker/replicas/datadir"
 )
 
 // The check accepts good settings without creating the data directory, and names each fault of bad
@@ -22,7 +24,7 @@ func TestCheckSaysWhatToChange(t *testing.T) {
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		t.Fatalf("the check has created the data directory: %v", err)
 	}
-	if err := os.WriteFile(filepath.Join(dir, "identity.json"), []byte(`{"version": 2, "node_id": 7}`), 0o600); err != nil {
+	if err := datadir.NewIdentity(7).Save(dir); err != nil {
 		t.Fatal(err)
 	}
 	taken, err := net.Listen("tcp", "127.0.0.1:0")

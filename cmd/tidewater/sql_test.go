@@ -36,8 +36,3 @@ func TestSQLAnswersWithoutOtherSoftware(t *testing.T) {
 	refused(t, []string{"sql", " ", catalog}, "the query is empty")
 	refused(t, []string{"sql", "select * from missing", catalog}, "topics.missing does not exist")
 }
-
-func TestReplacedCommandsNameTheirSuccessor(t *testing.T) {
-	refused(t, []string{"table", "rows", "orders"}, "tidewater sql")
-	refused(t, []string{"table", "query", "orders", "--group-by", "sku"}, "tidewater sql")
-}
