@@ -19,6 +19,7 @@ import (
 	"tidewater/bench/peer"
 	"tidewater/internal/devenv/launch"
 	"tidewater/internal/devenv/run"
+	"tidewater/internal/loop"
 )
 
 // The names of the contenders. Durable Kafka syncs each append before it acks, as Tidewater does.
@@ -212,7 +213,7 @@ func (r *runningCluster) withTopic(ctx context.Context, partitions int32, work f
 		err = work(topic)
 	}
 	_, gone := admin.DeleteTopic(ctx, topic)
-	return errors.Join(err, gone, pause(ctx, settleFor), r.settle(ctx))
+	return errors.Join(err, gone, loop.Sleep(ctx, settleFor), r.settle(ctx))
 }
 
 const (
@@ -234,7 +235,7 @@ func (r *runningCluster) settle(ctx context.Context) error {
 			return true, err
 		}
 		last = free
-		return false, pause(ctx, settleStep)
+		return false, loop.Sleep(ctx, settleStep)
 	})
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"tidewater/bench/generator"
 	"tidewater/bench/history"
+	"tidewater/internal/loop"
 	"tidewater/internal/record"
 )
 
@@ -107,7 +108,7 @@ func (c *coldReadCase) measure(ctx context.Context) (r *result, p99Ms, servedPer
 	var load generator.Result
 	var producer errgroup.Group
 	producer.Go(func() (err error) { load, _, err = runGenerator(ctx, spec, false); return err })
-	_ = pause(ctx, crowdWarm) // the generator reports if ctx ends
+	_ = loop.Sleep(ctx, crowdWarm) // the generator reports if ctx ends
 	bytes, relayed, m := c.bytes.Load(), w.relay.bytes.Load(), startMeter(p)
 	err = producer.Wait()
 	u, bytes, relayed := m.stop(), c.bytes.Load()-bytes, w.relay.bytes.Load()-relayed
@@ -164,7 +165,7 @@ func (c *coldReadCase) read(ctx context.Context, i int, begin time.Time) error {
 	lasts := func(bytes int) time.Duration { return time.Duration(bytes) * time.Second / crowdRate }
 	// The first requests are spread evenly, so the later ones are, too.
 	due := begin.Add(max(crowdWarm, lasts(int(c.fetchBytes))) * time.Duration(i) / time.Duration(n))
-	for r.at < t.End() && ctx.Err() == nil && pause(ctx, time.Until(due)) == nil {
+	for r.at < t.End() && ctx.Err() == nil && loop.Sleep(ctx, time.Until(due)) == nil {
 		got, err := r.fetch(c.fetchBytes)
 		if err != nil {
 			return err

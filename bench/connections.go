@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/internal/devenv/run"
+	"tidewater/internal/loop"
 )
 
 const (
@@ -97,7 +98,7 @@ func (w *testbed) served(ctx context.Context, p *run.Process, name string, askin
 	for i, c := range asking {
 		running.Go(func() {
 			rest := askEvery * time.Duration(i) / time.Duration(len(asking))
-			for pause(ended, rest) == nil {
+			for loop.Sleep(ended, rest) == nil {
 				if _, err := c.ask(fetchOnce()); err != nil {
 					failed.Add(1)
 					return
@@ -107,7 +108,7 @@ func (w *testbed) served(ctx context.Context, p *run.Process, name string, askin
 			}
 		})
 	}
-	if err := pause(ctx, 2*askEvery); err != nil { // until every connection sends requests
+	if err := loop.Sleep(ctx, 2*askEvery); err != nil { // until every connection sends requests
 		return 0, err
 	}
 	asked.Store(0)
@@ -119,7 +120,7 @@ func (w *testbed) served(ctx context.Context, p *run.Process, name string, askin
 			return 0, fmt.Errorf("new client: %w", err)
 		}
 		took = append(took, float64(time.Since(at).Microseconds())/1000)
-		if err := pause(ctx, betweenThem); err != nil {
+		if err := loop.Sleep(ctx, betweenThem); err != nil {
 			return 0, err
 		}
 	}

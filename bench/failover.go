@@ -10,6 +10,7 @@ import (
 
 	"tidewater/internal/devenv/launch"
 	"tidewater/internal/devenv/run"
+	"tidewater/internal/loop"
 )
 
 const (
@@ -88,7 +89,7 @@ func (d *drill) loadOn(ctx context.Context, s *failoverSite) (stop func(), err e
 	if stop, err = d.l.load(ctx, []string{s.kafka}, 0); err != nil {
 		return nil, err
 	}
-	if err := errors.Join(pause(ctx, failoverLoad), d.l.err()); err != nil {
+	if err := errors.Join(loop.Sleep(ctx, failoverLoad), d.l.err()); err != nil {
 		stop()
 		return nil, err
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"tidewater/internal/devenv/run"
+	"tidewater/internal/loop"
 )
 
 const (
@@ -154,7 +155,7 @@ func stableGroups(ctx context.Context, k *kgo.Client) int {
 func (c *memberPool) rest(ctx context.Context, p *run.Process) error {
 	c.beats.Store(0)
 	m := startMeter(p)
-	if err := pause(ctx, idleFor); err != nil {
+	if err := loop.Sleep(ctx, idleFor); err != nil {
 		return errors.Join(err, c.failed())
 	}
 	u := m.stop()
@@ -204,7 +205,7 @@ func (c *memberPool) attend(ctx context.Context, a *trackedMember) error {
 			}
 		}
 		a.settled.Store(a.place() > 0 && a.count() > 0)
-		if err := pause(ctx, rest); err != nil {
+		if err := loop.Sleep(ctx, rest); err != nil {
 			return nil // ctx has ended
 		}
 	}

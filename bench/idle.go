@@ -3,6 +3,8 @@ package main
 import (
 	"context"
 	"time"
+
+	"tidewater/internal/loop"
 )
 
 // idleFor is how long the broker idles before its memory is read. Its CPU use is then measured over
@@ -21,7 +23,7 @@ func idle(ctx context.Context, b *bench) (err error) {
 	if err != nil {
 		return err
 	}
-	if err := pause(ctx, idleFor); err != nil {
+	if err := loop.Sleep(ctx, idleFor); err != nil {
 		return err
 	}
 	mem, err := memory(p.PID())
@@ -29,7 +31,7 @@ func idle(ctx context.Context, b *bench) (err error) {
 		return err
 	}
 	m := startMeter(p)
-	if err := pause(ctx, idleFor); err != nil {
+	if err := loop.Sleep(ctx, idleFor); err != nil {
 		return err
 	}
 	u := m.stop()

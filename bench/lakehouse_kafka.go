@@ -19,6 +19,7 @@ import (
 	"tidewater/bench/peer"
 	"tidewater/internal/devenv/run"
 	"tidewater/internal/devenv/s3"
+	"tidewater/internal/loop"
 )
 
 const (
@@ -147,7 +148,7 @@ func (r *lakeRun) startConnect(ctx context.Context) error {
 				started++
 			}
 		}
-		return started == tasks, pause(ctx, 250*time.Millisecond)
+		return started == tasks, loop.Sleep(ctx, 250*time.Millisecond)
 	})
 }
 

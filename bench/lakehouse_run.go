@@ -16,6 +16,7 @@ import (
 	"tidewater/bench/generator"
 	"tidewater/internal/devenv/run"
 	"tidewater/internal/devenv/s3"
+	"tidewater/internal/loop"
 )
 
 const (
@@ -204,7 +205,7 @@ func (r *lakeRun) awaitLocalSegments(ctx context.Context) error {
 		if pending, ok := m["tidewater_log_pending_bytes"]; err != nil || ok && pending == 0 {
 			return true, err
 		}
-		return false, pause(ctx, scrapeEvery)
+		return false, loop.Sleep(ctx, scrapeEvery)
 	})
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"tidewater/internal/devenv/ledger"
 	"tidewater/internal/devenv/run"
+	"tidewater/internal/loop"
 )
 
 const (
@@ -99,7 +100,7 @@ func (l *ledgerProducer) fail(ctx context.Context, err error) {
 }
 
 func (l *ledgerProducer) producePlain(ctx context.Context, k *kgo.Client, started *atomic.Bool) {
-	for pause(ctx, ledgerEvery) == nil {
+	for loop.Sleep(ctx, ledgerEvery) == nil {
 		for _, r := range l.Add(ledgerBurst) {
 			k.Produce(ctx, r, func(r *kgo.Record, err error) {
 				if err != nil {
@@ -114,7 +115,7 @@ func (l *ledgerProducer) producePlain(ctx context.Context, k *kgo.Client, starte
 }
 
 func (l *ledgerProducer) produceTransactions(ctx context.Context, k *kgo.Client, started *atomic.Bool) {
-	for n := 1; pause(ctx, ledgerEvery) == nil; n++ {
+	for n := 1; loop.Sleep(ctx, ledgerEvery) == nil; n++ {
 		abort := n%ledgerAbortEvery == 0
 		records := l.AddTransaction(abort)
 		err := k.BeginTransaction()

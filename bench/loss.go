@@ -13,6 +13,7 @@ import (
 	"tidewater/internal/devenv/launch"
 	"tidewater/internal/devenv/ledger"
 	"tidewater/internal/devenv/run"
+	"tidewater/internal/loop"
 )
 
 const (
@@ -85,7 +86,7 @@ func loseCluster(ctx context.Context, b *bench, loadFor time.Duration) (out loss
 		return out, err
 	}
 	defer stop()
-	if err := errors.Join(pause(ctx, loadFor), l.err()); err != nil {
+	if err := errors.Join(loop.Sleep(ctx, loadFor), l.err()); err != nil {
 		return out, err
 	}
 	// Signal all brokers before waiting for any, so that none can take over from another.

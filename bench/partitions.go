@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"tidewater/internal/devenv/run"
+	"tidewater/internal/loop"
 )
 
 const (
@@ -104,11 +105,11 @@ func (w *testbed) allLed(ctx context.Context, k *kgo.Client) error {
 
 // restIdle measures CPU and memory of a broker that has nothing to do.
 func (w *testbed) restIdle(ctx context.Context, p *run.Process, name string) error {
-	if err := pause(ctx, manyIdleWait); err != nil {
+	if err := loop.Sleep(ctx, manyIdleWait); err != nil {
 		return err
 	}
 	m := startMeter(p)
-	if err := pause(ctx, manyIdleWait); err != nil {
+	if err := loop.Sleep(ctx, manyIdleWait); err != nil {
 		return err
 	}
 	u := m.stop()
@@ -170,7 +171,7 @@ func (w *testbed) loadMany(ctx context.Context, p *run.Process) error {
 				acked.add(err, manyRate)
 			})
 		}
-		if err := pause(ctx, max(0, time.Second-time.Since(round))); err != nil {
+		if err := loop.Sleep(ctx, max(0, time.Second-time.Since(round))); err != nil {
 			return err
 		}
 	}

@@ -121,12 +121,3 @@ func (w *testbed) bucketURL() string { return launch.BucketURL(w.endpoint, "") }
 func (w *testbed) client(opts ...kgo.Opt) (*kgo.Client, error) {
 	return kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(w.ports.kafka), kgo.ClientID("bench")}, opts...)...)
 }
-
-func pause(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(d):
-		return nil
-	}
-}

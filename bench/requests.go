@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"tidewater/bench/generator"
+	"tidewater/internal/loop"
 )
 
 const month = 30 * 24 * time.Hour
@@ -66,13 +67,13 @@ func busyRequests(ctx context.Context, b *bench) error {
 // storeUse measures the requests after the warm-up, in which the table and the first manifests are
 // created.
 func (c *busyCluster) storeUse(ctx context.Context) (storeUsage, error) {
-	if err := pause(ctx, busyWarmUp); err != nil {
+	if err := loop.Sleep(ctx, busyWarmUp); err != nil {
 		return storeUsage{}, err
 	}
 	began := time.Now()
 	before, err := metrics(ctx, c.ports.admin)
 	if err == nil {
-		err = pause(ctx, c.b.runFor())
+		err = loop.Sleep(ctx, c.b.runFor())
 	}
 	if err != nil {
 		return storeUsage{}, err

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"tidewater/internal/devenv/run"
+	"tidewater/internal/loop"
 )
 
 const (
@@ -96,7 +97,7 @@ func (t *quietTopics) leaveTails(ctx context.Context, n int) (objects int, err e
 		objects, err = w.tailObjects()
 		return objects >= n, errors.Join(failed, err)
 	})
-	return objects, errors.Join(err, pause(ctx, uploadWithin))
+	return objects, errors.Join(err, loop.Sleep(ctx, uploadWithin))
 }
 
 // awaitAcked waits until the partitions of each topic end after all its acked records.

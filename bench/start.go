@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"tidewater/internal/devenv/run"
+	"tidewater/internal/loop"
 )
 
 const (
@@ -98,7 +99,7 @@ func (w *testbed) firstAck(ctx context.Context) (*run.Process, float64, error) {
 		if time.Since(at) > readyTimeout {
 			return nil, 0, fmt.Errorf("no broker after %s", readyTimeout)
 		}
-		if err := pause(ctx, dialEvery); err != nil {
+		if err := loop.Sleep(ctx, dialEvery); err != nil {
 			return nil, 0, err
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"tidewater/bench/generator"
+	"tidewater/internal/loop"
 )
 
 const (
@@ -127,7 +128,7 @@ func busyTable(ctx context.Context, b *bench) error {
 
 func (c *busyCluster) slowestLoad(ctx context.Context) (slowestMs float64, _ error) {
 	for end := time.Now().Add(c.b.runFor()); time.Now().Before(end); {
-		if err := pause(ctx, busyLoadEvery); err != nil {
+		if err := loop.Sleep(ctx, busyLoadEvery); err != nil {
 			return 0, err
 		}
 		acked, err := records(ctx, c.k, busyTopic)

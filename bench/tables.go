@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"tidewater/internal/devenv/run"
+	"tidewater/internal/loop"
 )
 
 const (
@@ -230,7 +231,7 @@ func (t *quietTopics) produce(ctx context.Context, span time.Duration) (acksMs [
 	begin := time.Now()
 	for tick := range int(span / step) {
 		due := begin.Add(time.Duration(tick) * step)
-		if err := pause(ctx, time.Until(due)); err != nil {
+		if err := loop.Sleep(ctx, time.Until(due)); err != nil {
 			return nil, err
 		}
 		for i := tick % quietTicks; i < len(topics); i += quietTicks {

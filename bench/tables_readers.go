@@ -13,6 +13,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"golang.org/x/sync/errgroup"
+
+	"tidewater/internal/loop"
 )
 
 const (
@@ -107,7 +109,7 @@ func (t *quietTopics) query(ctx context.Context, span time.Duration) ([]float64,
 	for i := range loadsMs {
 		readers.Go(func() error {
 			for due := time.Duration(i) * time.Second / queriedTables; due < span; due += time.Second {
-				if err := pause(ctx, due-time.Since(began)); err != nil {
+				if err := loop.Sleep(ctx, due-time.Since(began)); err != nil {
 					return err
 				}
 				ms, err := t.w.timeLoad(ctx, t.names[i], t.acked[i].Load())

@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"tidewater/internal/devenv/run"
+	"tidewater/internal/loop"
 	"tidewater/transform/api"
 	"tidewater/transform/project"
 )
@@ -204,7 +205,7 @@ func (w *transformTestbed) readFromStart(ctx context.Context, name string, recor
 		case t.Counts.Written == int64(records):
 			return nil
 		}
-		if err := pause(ctx, 100*time.Millisecond); err != nil {
+		if err := loop.Sleep(ctx, 100*time.Millisecond); err != nil {
 			return err
 		}
 	}

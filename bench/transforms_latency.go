@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"golang.org/x/sync/errgroup"
 
+	"tidewater/internal/loop"
 	"tidewater/transform/api"
 )
 
@@ -36,7 +37,7 @@ func (w *transformTestbed) paced(ctx context.Context, topic string, records int)
 	sent, acked = make([]time.Time, records), make([]time.Time, records)
 	var mu sync.Mutex
 	var failed error
-	for began, n := time.Now(), 0; n < records && pause(ctx, time.Millisecond) == nil; {
+	for began, n := time.Now(), 0; n < records && loop.Sleep(ctx, time.Millisecond) == nil; {
 		for ; n < min(records, int(time.Since(began).Seconds()*transformRate)); n++ {
 			i := n
 			sent[i] = time.Now()
@@ -159,7 +160,7 @@ func (w *transformTestbed) nextTo(ctx context.Context, what string, names []stri
 			return err
 		}
 		// Each process that starts has some time at full speed, as that of any transform has.
-		if err := pause(ctx, time.Duration(len(names))*startsAllowance); err != nil {
+		if err := loop.Sleep(ctx, time.Duration(len(names))*startsAllowance); err != nil {
 			return err
 		}
 		sent, acked, err := w.paced(ctx, "other", (w.b.seconds/6+2)*transformRate)

@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"tidewater/demo/flights"
+	"tidewater/internal/loop"
 )
 
 const (
@@ -169,7 +170,7 @@ func (w *testbed) waitTable(ctx context.Context, topic string, want int64) error
 		if have > want || time.Now().After(deadline) {
 			return fmt.Errorf("table has %d of %d records", have, want)
 		}
-		if err := pause(ctx, tableEvery); err != nil {
+		if err := loop.Sleep(ctx, tableEvery); err != nil {
 			return err
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"tidewater/bench/generator"
+	"tidewater/internal/loop"
 )
 
 // behindEvery is the pause between two looks at how many records the bucket lacks.
@@ -85,14 +86,14 @@ func uploadsRow(ctx context.Context, b *bench, partitions int32, rate float64) (
 // secondsBehind returns, for many moments after the warm-up, how many seconds of records the broker
 // has not confirmed in the bucket.
 func (c *busyCluster) secondsBehind(ctx context.Context) (behind []float64, _ error) {
-	if err := pause(ctx, busyWarmUp); err != nil {
+	if err := loop.Sleep(ctx, busyWarmUp); err != nil {
 		return nil, err
 	}
 	var produced []float64
 	began := time.Now()
 	for time.Since(began) < c.b.runFor() {
 		m, err := metrics(ctx, c.ports.admin)
-		if err = errors.Join(err, pause(ctx, behindEvery)); err != nil {
+		if err = errors.Join(err, loop.Sleep(ctx, behindEvery)); err != nil {
 			return nil, err
 		}
 		behind, produced = append(behind, m["tidewater_bucket_lag_records"]), append(produced, m["tidewater_produce_records_total"])

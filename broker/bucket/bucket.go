@@ -17,6 +17,7 @@ import (
 	"tidewater/internal/disk"
 	"tidewater/internal/limit/pace"
 	"tidewater/internal/limit/scheduler"
+	"tidewater/internal/loop"
 	"tidewater/internal/objstore"
 	"tidewater/internal/observe/tracing"
 	"tidewater/internal/record"
@@ -231,10 +232,8 @@ func (b *Bucket) awaitManifests(ctx context.Context, partitions []*archive.Parti
 	// pass the loop pauses for long, and the wait would hold up the other partitions.
 	tried := b.passes.Load() + 2
 	for b.Tails() != nil && slices.ContainsFunc(partitions, unread) && b.passes.Load() < tried && !b.passFailed.Load() {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(archiveEvery / 10):
+		if err := loop.Sleep(ctx, archiveEvery/10); err != nil {
+			return err
 		}
 	}
 	return nil

@@ -8,6 +8,7 @@ import (
 
 	"tidewater/broker/log/partition"
 	"tidewater/internal/limit/pace"
+	"tidewater/internal/loop"
 	"tidewater/internal/observe/metrics"
 	"tidewater/internal/record"
 	"tidewater/tiering/archive"
@@ -116,12 +117,10 @@ func (c *compactedPartition) run(ctx context.Context) error {
 			continue
 		}
 		const pause = archiveEvery / 4
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(pause):
-			waited += pause
+		if err := loop.Sleep(ctx, pause); err != nil {
+			return err
 		}
+		waited += pause
 	}
 	return nil
 }

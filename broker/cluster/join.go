@@ -13,6 +13,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"tidewater/internal/loop"
 )
 
 // JoinConfig configures a Joiner.
@@ -103,9 +105,7 @@ func (j *Joiner) Join(ctx context.Context) (Membership, error) {
 			j.cfg.Log.Log(ctx, level, "waiting for a cluster", "reason", why)
 			last = why
 		}
-		select {
-		case <-time.After(j.cfg.Every):
-		case <-ctx.Done():
+		if loop.Sleep(ctx, j.cfg.Every) != nil {
 			return Membership{}, fmt.Errorf("join a cluster: %w", err)
 		}
 	}

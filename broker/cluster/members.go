@@ -5,9 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"time"
 
 	"tidewater/internal/featurelevel"
+	"tidewater/internal/loop"
 )
 
 // Bootstrap gives a new cluster its identity. To repeat it with the same identity is no error. With
@@ -37,10 +37,7 @@ func (c *Controller) RegisterBroker(ctx context.Context, r Registration) (*Broke
 		if fenced := c.askPlace(ctx, r); fenced != nil {
 			return nil, fenced
 		}
-		select {
-		case <-time.After(retryEvery):
-		case <-ctx.Done():
-		}
+		_ = loop.Sleep(ctx, retryEvery)
 	}
 }
 

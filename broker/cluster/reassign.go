@@ -5,8 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
+	"tidewater/internal/loop"
 	"tidewater/internal/record"
 )
 
@@ -47,9 +47,7 @@ func (c *Controller) AlterReassignments(ctx context.Context, rs []Reassignment) 
 		if open = again; ctx.Err() != nil {
 			return errs, nil // errs says why they wait
 		}
-		select {
-		case <-time.After(retryEvery):
-		case <-ctx.Done():
+		if loop.Sleep(ctx, retryEvery) != nil {
 			return errs, nil
 		}
 	}

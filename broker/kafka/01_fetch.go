@@ -12,6 +12,7 @@ import (
 
 	"tidewater/broker/cluster"
 	"tidewater/internal/logio"
+	"tidewater/internal/loop"
 	"tidewater/internal/record"
 	"tidewater/security/auth"
 	"tidewater/security/quota"
@@ -441,10 +442,7 @@ func (p *fetchedPartition) listen(iso logio.Isolation, wake chan struct{}) {
 	p.dirty = dirty
 	p.cancel = p.log.Notify(iso, p.offsets.End(iso), func() {
 		dirty.Store(true)
-		select {
-		case wake <- struct{}{}:
-		default:
-		}
+		loop.Wake(wake)
 	})
 }
 

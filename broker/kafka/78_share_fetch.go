@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/broker/coordinator/share"
+	"tidewater/internal/loop"
 	"tidewater/internal/record"
 	"tidewater/security/auth"
 	"tidewater/security/quota"
@@ -43,7 +44,7 @@ func (s *Server) shareFetch(ctx context.Context, r *request, m *kmsg.ShareFetchR
 	}
 	if resp.ErrorCode, resp.ErrorMessage = s.message(r, err); err != nil {
 		if errors.Is(err, share.ErrSessions) { // who cannot have a session comes again at once
-			pauseShare(ctx, shareWait(&s.cfg, m))
+			_ = loop.Sleep(ctx, shareWait(&s.cfg, m))
 		}
 		return resp
 	}
@@ -121,13 +122,6 @@ func shareWait(c *Config, m *kmsg.ShareFetchRequest) time.Duration {
 	return min(time.Duration(max(m.MaxWaitMillis, 0))*time.Millisecond, c.FetchWaitMax)
 }
 
-func pauseShare(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-}
-
 // shareFetch reads a session's partitions for one answer.
 type shareFetch struct {
 	answer *shareAnswer
@@ -193,7 +187,7 @@ func (f *shareFetch) run(ctx context.Context) {
 			break
 		}
 		if woken > 0 {
-			pauseShare(ctx, shareAgain)
+			_ = loop.Sleep(ctx, shareAgain)
 		}
 	}
 	r.quotaUsage.take(quota.ConsumerBytes, float64(f.size))

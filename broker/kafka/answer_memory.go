@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"tidewater/internal/loop"
 )
 
 // An answer is built completely and stays in memory until its client has read it. This memory has
@@ -117,10 +119,7 @@ func (cs *connections) closeStalled(now time.Time) {
 		// Requests behind the Fetch, which the broker has read already, hold memory as well as its records.
 		if wake := c.waiting.Load(); wake != nil && (c.inFlight.Load() > 1 || c.memory.fetched.Used() > 0) {
 			c.hurried.Store(true)
-			select {
-			case *wake <- struct{}{}:
-			default:
-			}
+			loop.Wake(*wake)
 		}
 		if why := c.stalled(now); why != "" && c.memory.keepOthers(cs.memory) {
 			cs.counters.stalledClosed.Add(1)

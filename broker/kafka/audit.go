@@ -12,6 +12,7 @@ import (
 	"tidewater/broker/auditlog"
 	"tidewater/broker/cluster"
 	"tidewater/internal/logio"
+	"tidewater/internal/loop"
 	"tidewater/internal/record"
 )
 
@@ -42,7 +43,8 @@ func (c *conn) handleAudited(x *exchange, live, patience context.Context) kmsg.R
 	if refusal != nil {
 		c.s.lines.Warn(c.ip, "refused a change to protect the audit log", "user", r.who.Principal, "api", x.api.name, "error", refusal)
 		if !hasThrottlingError(r) {
-			pause(patience, min(refusal.RetryAfter, changePatience)) // or the client would be back at once
+			// Delay the answer to the failed login. It is the last answer of the connection.
+			_ = loop.Sleep(patience, min(refusal.RetryAfter, changePatience)) // or the client would be back at once
 			return nil
 		}
 		r.throttled, done = refuse(kerr.ThrottlingQuotaExceeded, refusal.Error()), func() {}

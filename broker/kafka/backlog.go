@@ -3,6 +3,8 @@ package kafka
 import (
 	"context"
 	"sync/atomic"
+
+	"tidewater/internal/loop"
 )
 
 // backlogBytesMax is how many bytes of a connection's batches may wait for room in their logs
@@ -30,10 +32,7 @@ func newBacklog() *backlog {
 // add is logio.AppendRequest.Waits.
 func (b *backlog) add(bytes int) {
 	if b.bytes.Add(int64(bytes)) < backlogBytesMax && bytes < 0 {
-		select {
-		case b.shrunk <- struct{}{}:
-		default: // the reader has yet to look
-		}
+		loop.Wake(b.shrunk)
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/broker/auditlog"
+	"tidewater/internal/loop"
 	"tidewater/security/auth"
 )
 
@@ -165,7 +166,8 @@ func (x *exchange) finish(c *conn, live, patience context.Context) answer {
 		c.out = append(c.out, x.token...)
 	case x.made != nil:
 		if x.last {
-			pause(live, x.hold)
+			// Delay the answer to the failed login. It is the last answer of the connection.
+			_ = loop.Sleep(live, x.hold)
 		}
 		if x.unanswered {
 			return answer{cut: true}

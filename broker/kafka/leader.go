@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"tidewater/broker/cluster"
+	"tidewater/internal/loop"
 	"tidewater/internal/record"
 )
 
@@ -75,12 +76,7 @@ func newLeaderHints(ctx context.Context, r *request, wait time.Duration) *leader
 func (h *leaderHints) sleep() bool {
 	h.quotaUsage.stop()
 	defer h.quotaUsage.start()
-	select {
-	case <-time.After(hintEvery):
-		return true
-	case <-h.ctx.Done():
-		return false
-	}
+	return loop.Sleep(h.ctx, hintEvery) == nil
 }
 
 // awaitLeader waits, within bounds, while this broker's replica knows no leader, or while

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"tidewater/internal/loop"
 	"tidewater/security/auth"
 )
 
@@ -116,21 +117,14 @@ func (c *conn) receiveToken(ctx context.Context) (*exchange, error) {
 	}
 	answer, err := c.step(token)
 	if err != nil {
-		pause(ctx, c.login.hold)
+		// Delay the answer to the failed login. It is the last answer of the connection.
+		_ = loop.Sleep(ctx, c.login.hold)
 		return nil, err // v0 has no error answer, so the connection ends
 	}
 	if c.login.exchange == nil && c.login.mechanism == auth.GSSAPI {
 		return &exchange{token: []byte{}}, nil // as in Kafka, its last message gets no answer, not even an empty one
 	}
 	return &exchange{token: append(binary.BigEndian.AppendUint32(nil, uint32(len(answer))), answer...)}, nil
-}
-
-// pause delays the answer to a failed login. It is the last answer of the connection.
-func pause(ctx context.Context, hold time.Duration) {
-	select {
-	case <-time.After(hold):
-	case <-ctx.Done():
-	}
 }
 
 // deniedAnswer sets the error of a failed login. It does not reveal whether the user exists.

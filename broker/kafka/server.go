@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"tidewater/internal/limit/fair"
+	"tidewater/internal/loop"
 	"tidewater/internal/observe/loglimit"
 	"tidewater/security/quota"
 )
@@ -119,9 +120,7 @@ func (s *Server) acceptLoop(l boundListener) {
 		}
 		pause = min(max(2*pause, 5*time.Millisecond), time.Second)
 		s.log.Warn("failed to accept a client connection", "error", err, "pause", pause)
-		select {
-		case <-time.After(pause):
-		case <-s.draining.Done():
+		if loop.Sleep(s.draining, pause) != nil {
 			return
 		}
 	}

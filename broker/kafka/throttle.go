@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"tidewater/internal/loop"
 	"tidewater/security/quota"
 )
 
@@ -218,9 +219,6 @@ func (s *Server) tooSoon(c *conn) time.Duration {
 // may have another one. This slows down clients that reconnect at once (KIP-612).
 func (c *conn) turnAway(wait time.Duration) {
 	defer c.s.conns.exit(c)
-	select {
-	case <-time.After(wait):
-	case <-c.s.draining.Done():
-	}
+	_ = loop.Sleep(c.s.draining, wait)
 	c.cut()
 }

@@ -61,10 +61,7 @@ func (m *Member) Register(ctx context.Context, listens []net.Addr) error {
 			return fmt.Errorf("register broker: %w", err)
 		}
 		m.cfg.Log.Warn("the controller does not accept this broker's registration yet; retrying", "error", err)
-		select {
-		case <-time.After(againAfter):
-		case <-ctx.Done():
-		}
+		_ = loop.Sleep(ctx, againAfter)
 	}
 }
 

@@ -7,6 +7,8 @@ import (
 	"io"
 	"net"
 	"time"
+
+	"tidewater/internal/loop"
 )
 
 // acceptLoop accepts connections until Close. If that fails, for example because there are too many
@@ -25,9 +27,7 @@ func (n *Network) acceptLoop() {
 		}
 		pause = min(max(2*pause, 5*time.Millisecond), time.Second)
 		n.cfg.Log.Warn("failed to accept a connection from a broker", "error", err, "pause", pause)
-		select {
-		case <-time.After(pause):
-		case <-n.ctx.Done():
+		if loop.Sleep(n.ctx, pause) != nil {
 			return
 		}
 	}

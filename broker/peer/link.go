@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"tidewater/internal/loop"
 )
 
 const (
@@ -107,10 +109,7 @@ func (l *link) kick() {
 		l.cancel()
 	}
 	l.mu.Unlock()
-	select {
-	case l.kicked <- struct{}{}:
-	default:
-	}
+	loop.Wake(l.kicked)
 }
 
 // reset ends the connection, or the attempt to connect.

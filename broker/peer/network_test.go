@@ -19,6 +19,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"tidewater/broker/log/multiraft"
+	"tidewater/internal/loop"
 	"tidewater/internal/record"
 	"tidewater/internal/testwait"
 )
@@ -49,14 +50,14 @@ func (i *inboxOf) receive(ms []multiraft.Message) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.messages = append(i.messages, ms...)
-	i.signal()
+	loop.Wake(i.wake)
 }
 
 func (i *inboxOf) watch(node int32, boot uint64, up bool) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.events = append(i.events, fmt.Sprintf("%d/%d %v", node, boot, up))
-	i.signal()
+	loop.Wake(i.wake)
 }
 
 // until waits for a state of the inbox.

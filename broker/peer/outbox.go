@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"tidewater/broker/log/multiraft"
+	"tidewater/internal/loop"
 )
 
 // outbox is the queue of a connection, limited in bytes and Raft messages. It also has space for
@@ -33,13 +34,6 @@ func newOutbox(bytesMax, messagesMax int) *outbox {
 	return &outbox{bytesMax: bytesMax, messagesMax: messagesMax, wake: make(chan struct{}, 1), next: &batch{}, spare: &batch{}}
 }
 
-func (o *outbox) signal() {
-	select {
-	case o.wake <- struct{}{}:
-	default:
-	}
-}
-
 // message queues a Raft message. It returns false if there is no space. The caller calls flush
 // after its last message.
 func (o *outbox) message(m *multiraft.Message) bool {
@@ -62,7 +56,7 @@ func (o *outbox) flush() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if !o.next.empty() {
-		o.signal()
+		loop.Wake(o.wake)
 	}
 }
 
@@ -97,7 +91,7 @@ func (o *outbox) offer(force bool, encode func([]byte) []byte) (<-chan struct{},
 	bytes := o.next.bytes
 	o.next.frame(encode)
 	o.bytes += o.next.bytes - bytes
-	o.signal()
+	loop.Wake(o.wake)
 	return nil, nil
 }
 
@@ -105,14 +99,14 @@ func (o *outbox) ping(p beat) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.pings = beats{true, p}
-	o.signal()
+	loop.Wake(o.wake)
 }
 
 func (o *outbox) pong(p beat) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.pongs = beats{true, p}
-	o.signal()
+	loop.Wake(o.wake)
 }
 
 // beats appends the waiting heartbeats.
@@ -170,6 +164,6 @@ func (o *outbox) close() int {
 	o.closed, o.bytes, o.messages = true, 0, 0
 	o.next, o.spare = &batch{}, nil
 	o.makeRoom()
-	o.signal()
+	loop.Wake(o.wake)
 	return dropped
 }

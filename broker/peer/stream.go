@@ -6,6 +6,8 @@ import (
 	"io"
 	"sync"
 	"time"
+
+	"tidewater/internal/loop"
 )
 
 // streamPieceBytes is the largest piece of a stream. Other frames on the link wait for one piece at
@@ -138,7 +140,7 @@ func (s *streamReader) stop(err error) {
 	if unbind != nil {
 		unbind()
 	}
-	s.signal()
+	loop.Wake(s.wake)
 	s.once.Do(s.c.asked.leave)
 }
 
@@ -149,14 +151,7 @@ func (s *streamReader) end(err error) {
 		s.err = err
 	}
 	s.mu.Unlock()
-	s.signal()
-}
-
-func (s *streamReader) signal() {
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
+	loop.Wake(s.wake)
 }
 
 func (s *streamReader) push(data []byte) error {
@@ -171,7 +166,7 @@ func (s *streamReader) push(data []byte) error {
 		s.pieces = append(s.pieces, data)
 		s.held += len(data)
 	}
-	s.signal()
+	loop.Wake(s.wake)
 	return nil
 }
 
@@ -282,8 +277,5 @@ func (s *streamWriter) grant(n uint32) {
 	s.mu.Lock()
 	s.credit = int(min(int64(s.credit)+int64(n), 1<<31-1))
 	s.mu.Unlock()
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
+	loop.Wake(s.wake)
 }

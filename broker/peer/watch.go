@@ -5,6 +5,8 @@ import (
 	"maps"
 	"slices"
 	"sync"
+
+	"tidewater/internal/loop"
 )
 
 // event is a peer that went up or down, or a new watcher.
@@ -29,10 +31,7 @@ func (w *watch) push(e event) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.events = append(w.events, e)
-	select {
-	case w.wake <- struct{}{}:
-	default:
-	}
+	loop.Wake(w.wake)
 }
 
 func (w *watch) add(fn func(node int32, boot uint64, up bool)) { w.push(event{fn: fn}) }

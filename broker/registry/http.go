@@ -16,6 +16,7 @@ import (
 	"tidewater/broker/peer"
 	"tidewater/internal/clientnet"
 	"tidewater/internal/httpserver"
+	"tidewater/internal/loop"
 	"tidewater/schema"
 	"tidewater/security/auth"
 )
@@ -106,10 +107,8 @@ func (s *server) forward(ctx context.Context, w http.ResponseWriter, r *http.Req
 		if !askAgain(r.Method, a, err) {
 			return a, err
 		}
-		select {
-		case <-ctx.Done():
+		if loop.Sleep(ctx, pause) != nil {
 			return a, err
-		case <-time.After(pause):
 		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"tidewater/broker/cluster"
 	"tidewater/broker/log/multiraft"
 	"tidewater/broker/peer/rpc"
+	"tidewater/internal/loop"
 	"tidewater/internal/record"
 )
 
@@ -70,10 +71,8 @@ func (ps *Set) CatchUp(ctx context.Context) error {
 			return nil
 		}
 		open = append(behind, unknown...)
-		select {
-		case <-ctx.Done():
+		if loop.Sleep(ctx, behindEvery) != nil {
 			return nil
-		case <-time.After(behindEvery):
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"tidewater/internal/guard"
 	"tidewater/internal/limit/rate"
 	"tidewater/internal/limit/scheduler"
+	"tidewater/internal/loop"
 )
 
 const (
@@ -85,12 +86,5 @@ func (p *rateLimiter) wait(ctx context.Context, bytes int64) error {
 			return ctx.Err() // many small ones together are worth a timer
 		}
 	}
-	t := time.NewTimer(pause)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-t.C:
-		return nil
-	}
+	return loop.Sleep(ctx, pause)
 }

@@ -125,10 +125,8 @@ func (s evictableSegment) free(ctx context.Context) (int64, error) {
 		if n > 0 || err != nil || try == busyTries {
 			return n, err
 		}
-		select {
-		case <-ctx.Done():
-			return 0, ctx.Err()
-		case <-time.After(busyPause):
+		if err := loop.Sleep(ctx, busyPause); err != nil {
+			return 0, err
 		}
 	}
 }

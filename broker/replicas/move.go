@@ -263,21 +263,11 @@ func (m *Moves) progress(mv *move) logio.FutureReplica {
 	return f
 }
 
-// pause waits for d. It returns an error if the context ends first.
-func pause(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(d):
-		return nil
-	}
-}
-
 // move makes one move. The context ctx ends when the move is canceled, and broker when the broker
 // shuts down; the next start continues the move in the latter case.
 func (m *Moves) move(broker, ctx context.Context, mv *move) error {
 	for m.parts.haltedMove(mv.id) != nil { // Sync has not finished the last move of this replica
-		if err := pause(broker, movePoll); err != nil {
+		if err := loop.Sleep(broker, movePoll); err != nil {
 			return err
 		}
 	}
@@ -306,7 +296,7 @@ func (m *Moves) move(broker, ctx context.Context, mv *move) error {
 		again, done, err := steps.Step(ctx)
 		if !done {
 			// If the move is canceled, or the broker shuts down, the next step ends it.
-			_ = pause(ctx, again)
+			_ = loop.Sleep(ctx, again)
 			continue
 		}
 		if broker.Err() != nil || errors.Is(err, dirmove.ErrUndecided) {

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"tidewater/catalog"
+	"tidewater/internal/loop"
 )
 
 const (
@@ -155,10 +156,8 @@ func (c *Client) repeat(ctx context.Context, r request) error {
 	var err error
 	for try := range readTries {
 		if try > 0 {
-			select {
-			case <-ctx.Done():
+			if loop.Sleep(ctx, max(readPause, RetryAfter(err))) != nil {
 				return err
-			case <-time.After(max(readPause, RetryAfter(err))):
 			}
 		}
 		err = c.do(ctx, r)

@@ -20,6 +20,7 @@ import (
 	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
 
+	"tidewater/internal/loop"
 	"tidewater/security/authority"
 	"tidewater/server"
 )
@@ -212,10 +213,8 @@ func (d *devNodes) keep(ctx context.Context, id int32, config string) error {
 			return fmt.Errorf("node %d: %w", id, err)
 		}
 		d.say(d.out, "node %d ended (%v); it is started again in %s", id, err, pause)
-		select {
-		case <-ctx.Done():
+		if loop.Sleep(ctx, pause) != nil {
 			return nil
-		case <-time.After(pause):
 		}
 		pause = min(2*pause, nodeAgainMax)
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"tidewater/broker/admin"
+	"tidewater/internal/loop"
 	"tidewater/recovery/failover"
 	"tidewater/recovery/offline"
 )
@@ -104,10 +105,8 @@ func awaitPromotion(c *cobra.Command, a *adminClient) (*offline.PromoteReport, e
 				fmt.Fprintln(c.ErrOrStderr(), step)
 			}
 		}
-		select {
-		case <-c.Context().Done():
+		if loop.Sleep(c.Context(), promotionEvery) != nil {
 			return nil, errors.New("interrupted; the replica goes on with the promote: run this command again to see its end")
-		case <-time.After(promotionEvery):
 		}
 	}
 }

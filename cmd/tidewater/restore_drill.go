@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"tidewater/broker/replicas/datadir"
+	"tidewater/internal/loop"
 	"tidewater/internal/setting"
 	"tidewater/recovery/drill"
 	"tidewater/recovery/offline"
@@ -115,10 +116,8 @@ func (d *drillFlags) run(c *cobra.Command, cfg server.Config, opts offline.Resto
 			fmt.Fprintln(c.ErrOrStderr(), "tidewater:", err)
 		}
 		debug.FreeOSMemory()
-		select {
-		case <-c.Context().Done():
+		if loop.Sleep(c.Context(), time.Until(next)) != nil {
 			return nil
-		case <-time.After(time.Until(next)):
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"tidewater/iceberg/maintain"
+	"tidewater/internal/loop"
 )
 
 // progressEvery is how often 'table optimize' asks how far the broker is.
@@ -71,10 +72,8 @@ func runJob(c *cobra.Command, a *adminClient, name string, job maintain.Job) (ta
 			shown = r.Files
 			fmt.Fprintf(c.ErrOrStderr(), "%s merged so far\n", filesAndBytes(r))
 		}
-		select {
-		case <-c.Context().Done():
-			return table, r, fmt.Errorf("stopped waiting; the broker continues to optimize table %s: %w", table, c.Context().Err())
-		case <-time.After(progressEvery):
+		if err := loop.Sleep(c.Context(), progressEvery); err != nil {
+			return table, r, fmt.Errorf("stopped waiting; the broker continues to optimize table %s: %w", table, err)
 		}
 		err = a.get(c.Context(), "/v1/tables/"+url.PathEscape(table)+"/job", &r)
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"tidewater/internal/loop"
 	"tidewater/recovery/mount"
 	"tidewater/recovery/offline"
 )
@@ -168,10 +169,8 @@ func runTopicJob(c *cobra.Command, a *adminClient, r mount.Request) (job mount.J
 		return job, err
 	}
 	for told := time.Now(); !job.Done; {
-		select {
-		case <-c.Context().Done():
-			return job, fmt.Errorf("the broker goes on with the job: %w", c.Context().Err())
-		case <-time.After(jobLookEvery):
+		if err := loop.Sleep(c.Context(), jobLookEvery); err != nil {
+			return job, fmt.Errorf("the broker goes on with the job: %w", err)
 		}
 		if err := a.get(c.Context(), "/v1/topic-jobs/"+job.ID, &job); err != nil {
 			return job, err

@@ -9,6 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"tidewater/internal/loop"
 )
 
 // Log is a topic as Read needs it.
@@ -154,10 +156,8 @@ func (t *Topic) Fetch(ctx context.Context, partition int32, offset int64, bytesM
 		if err == nil || attempt == attemptsMax || errors.As(err, &refused) && !refused.Retriable {
 			return got, err
 		}
-		select {
-		case <-ctx.Done():
-			return FetchResult{}, ctx.Err()
-		case <-time.After(retryPause):
+		if err := loop.Sleep(ctx, retryPause); err != nil {
+			return FetchResult{}, err
 		}
 		if err := t.refresh(ctx); err != nil {
 			return FetchResult{}, err

@@ -20,6 +20,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/internal/logio"
+	"tidewater/internal/loop"
 	"tidewater/internal/record"
 )
 
@@ -143,10 +144,8 @@ func (p *Partition) atLeader(ctx context.Context, ask func(leader *kgo.Broker) e
 		if err == nil || !gone(err) || time.Now().After(end) || p.ReturnStorageErrors && errors.Is(err, kerr.KafkaStorageError) {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if loop.Sleep(ctx, leaderPause) != nil {
 			return err
-		case <-time.After(leaderPause):
 		}
 		// While the partition has no leader, Open fails, and the retry goes to the last known leader.
 		if t, unknown := Open(ctx, p.client, p.topic); unknown == nil && t.ID == p.id && int(p.number) < len(t.Partitions) {

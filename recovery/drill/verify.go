@@ -13,6 +13,7 @@ import (
 
 	"tidewater/internal/fetch"
 	"tidewater/internal/logio"
+	"tidewater/internal/loop"
 	"tidewater/internal/record"
 	"tidewater/tiering/archive"
 	"tidewater/tiering/check"
@@ -52,10 +53,8 @@ func retry(ctx context.Context, request func() error) error {
 		if !kerr.IsRetriable(err) || time.Now().After(end) {
 			return err
 		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(retryPause):
+		if err := loop.Sleep(ctx, retryPause); err != nil {
+			return err
 		}
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"tidewater/broker/cluster"
 	"tidewater/broker/coordinator/group"
 	"tidewater/broker/peer/rpc"
+	"tidewater/internal/loop"
 	"tidewater/internal/record"
 	"tidewater/recovery/offline"
 )
@@ -74,10 +75,8 @@ func (g *Groups) await(ctx context.Context, partition int32) partitionOffsets {
 		if err == nil {
 			return found
 		}
-		select {
-		case <-ctx.Done():
+		if loop.Sleep(ctx, groupsAgain) != nil {
 			return partitionOffsets{Lost: []string{fmt.Sprintf("all groups in %s-%d (%v)", cluster.ConsumerOffsetsTopic, partition, err)}}
-		case <-time.After(groupsAgain):
 		}
 	}
 }
@@ -180,10 +179,8 @@ func adopt(ctx context.Context, groups *group.Coordinator, g offline.GroupOffset
 		if all, err = groups.Adopt(ctx, g.Group, commits); !kerr.IsRetriable(err) {
 			return all, err
 		}
-		select {
-		case <-ctx.Done():
+		if loop.Sleep(ctx, groupsAgain) != nil {
 			return false, err
-		case <-time.After(groupsAgain):
 		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"tidewater/broker/bucket"
 	"tidewater/broker/membership"
 	"tidewater/broker/replicas/datadir"
+	"tidewater/internal/loop"
 	"tidewater/internal/objstore"
 	"tidewater/readreplica/mirror"
 	"tidewater/recovery/offline"
@@ -204,10 +205,8 @@ func (s Start) awaitJoin(ctx context.Context, store objstore.Store, replica stri
 				return join
 			}
 		}
-		select {
-		case <-ctx.Done():
+		if loop.Sleep(ctx, awaitJoinEvery) != nil {
 			return nil
-		case <-time.After(awaitJoinEvery):
 		}
 	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"tidewater/broker/cluster"
 	"tidewater/broker/replicas/datadir"
+	"tidewater/internal/loop"
 	"tidewater/internal/objstore"
 	"tidewater/tiering/manifest"
 	"tidewater/tiering/restore"
@@ -340,10 +341,8 @@ func (p *promoter) await(ctx context.Context, stop restore.Step) (missing []stri
 		if next, err := p.steps.Newest(ctx, stop); err != nil || next.Number > stop.Number {
 			return missing, err
 		}
-		select {
-		case <-ctx.Done():
-			return nil, ctx.Err()
-		case <-time.After(answersEvery):
+		if err := loop.Sleep(ctx, answersEvery); err != nil {
+			return nil, err
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"tidewater/broker/coordinatorhost"
 	"tidewater/broker/membership"
 	"tidewater/broker/replicas"
+	"tidewater/internal/loop"
 	"tidewater/internal/record"
 )
 
@@ -77,10 +78,7 @@ func (p *Plans) CommitRecovery(ctx context.Context, m *membership.Member) error 
 			return fmt.Errorf("recover from a lost majority: %w", err)
 		}
 		p.log.Warn("the controller does not accept the recovery yet; retrying", "error", err)
-		select {
-		case <-time.After(recoverAgain):
-		case <-ctx.Done():
-		}
+		_ = loop.Sleep(ctx, recoverAgain)
 	}
 	if err := m.Save(m.Place); err != nil {
 		return err

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"tidewater/internal/devenv/run"
+	"tidewater/internal/loop"
 )
 
 // proxies makes Toxiproxy listen on the brokers' advertised addresses. The suite expects more
@@ -47,10 +48,8 @@ func post(ctx context.Context, url string, body any) error {
 			}
 			return nil
 		}
-		select {
-		case <-ctx.Done():
+		if loop.Sleep(ctx, 100*time.Millisecond) != nil {
 			return err
-		case <-time.After(100 * time.Millisecond):
 		}
 	}
 }

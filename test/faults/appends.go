@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"tidewater/internal/loop"
 )
 
 const (
@@ -191,10 +193,7 @@ func (w *appends) replace(ctx context.Context, c *kgo.Client, t *transaction, ra
 }
 
 func wait(ctx context.Context, random *rand.Rand) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(time.Duration(random.Int64N(int64(transactionPause)))):
-	}
+	_ = loop.Sleep(ctx, time.Duration(random.Int64N(int64(transactionPause))))
 }
 
 // finish waits until no transaction is open and the copiers are done. Then it audits the lists and

@@ -8,6 +8,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"tidewater/internal/loop"
 )
 
 // settled waits until the last stable offset of every partition has reached its high watermark, and
@@ -33,10 +35,8 @@ func (c *clients) settled(ctx context.Context, topic string, partitions int) ([]
 		if err = errors.Join(err, stableErr, all.Error(), stable.Error()); err == nil && open == "" {
 			return ends, nil
 		}
-		select {
-		case <-ctx.Done():
+		if loop.Sleep(ctx, 200*time.Millisecond) != nil {
 			return nil, errors.Join(fmt.Errorf("%s:%s", topic, open), err, ctx.Err())
-		case <-time.After(200 * time.Millisecond):
 		}
 	}
 }

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"tidewater/internal/loop"
 )
 
 const (
@@ -63,10 +65,7 @@ func (w *compacted) start(s *stages) {
 			if _, err := w.read(s.reading); err != nil && s.reading.Err() == nil {
 				w.told(err)
 			}
-			select {
-			case <-s.reading.Done():
-			case <-time.After(topicScanPause):
-			}
+			_ = loop.Sleep(s.reading, topicScanPause)
 		}
 		return nil
 	})

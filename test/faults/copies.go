@@ -9,6 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"golang.org/x/sync/errgroup"
+
+	"tidewater/internal/loop"
 )
 
 const (
@@ -104,10 +106,8 @@ func (w *copiers) done(ctx context.Context, logs [][]entry) error {
 		if err == nil && left == 0 {
 			return nil
 		}
-		select {
-		case <-ctx.Done():
+		if loop.Sleep(ctx, 200*time.Millisecond) != nil {
 			return fmt.Errorf("%d partitions are not copied to their end: %w", left, errors.Join(err, ctx.Err()))
-		case <-time.After(200 * time.Millisecond):
 		}
 	}
 }

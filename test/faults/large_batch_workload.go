@@ -11,6 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"tidewater/internal/loop"
 )
 
 const (
@@ -91,10 +93,8 @@ func (w *largeBatchWorkload) trail(ctx context.Context) error {
 	defer k.Close()
 	var ends [][]int64 // of each round that was not read yet
 	for {
-		select {
-		case <-ctx.Done():
+		if loop.Sleep(ctx, trimEvery) != nil {
 			return nil
-		case <-time.After(trimEvery):
 		}
 		if ends = append(ends, w.ledger.seen()); len(ends) <= trimRounds {
 			continue

@@ -13,6 +13,8 @@ import (
 
 	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
+
+	"tidewater/internal/loop"
 )
 
 const (
@@ -157,10 +159,7 @@ func (w *maintenanceWorkload) finish(ctx context.Context) string {
 
 // pause waits for a random time below limit, and reports whether ctx is still live.
 func (r *rewriter) pause(ctx context.Context, limit time.Duration) bool {
-	select {
-	case <-ctx.Done():
-	case <-time.After(time.Duration(r.random.Int64N(int64(limit)))):
-	}
+	_ = loop.Sleep(ctx, time.Duration(r.random.Int64N(int64(limit))))
 	return ctx.Err() == nil
 }
 

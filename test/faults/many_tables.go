@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"tidewater/internal/loop"
 )
 
 const (
@@ -98,10 +100,8 @@ func (w *manyTables) produce(s *stages, t *loadedTable, number int) error {
 func (w *manyTables) keepLoading(ctx context.Context, reader int, tables []*loadedTable, pause time.Duration) error {
 	random := rand.New(rand.NewPCG(w.seed, uint64(reader)))
 	for {
-		select {
-		case <-ctx.Done():
+		if loop.Sleep(ctx, pause) != nil {
 			return nil
-		case <-time.After(pause):
 		}
 		t, broker := tables[random.IntN(len(tables))], 1+random.IntN(len(w.cluster.brokers))
 		acked := t.acks.Load()

@@ -11,6 +11,8 @@ import (
 	"slices"
 	"syscall"
 	"time"
+
+	"tidewater/internal/loop"
 )
 
 // fault is one kind of failure that the nemesis can inject.
@@ -81,10 +83,7 @@ type event struct {
 // seconds, followed by two to five seconds without a fault. run calls said after each fault.
 func (n *nemesis) run(ctx context.Context, list []fault, said func(event)) error {
 	pause := func(low, high time.Duration) {
-		select {
-		case <-ctx.Done():
-		case <-time.After(low + time.Duration(n.random.Int64N(int64(high-low)))):
-		}
+		_ = loop.Sleep(ctx, low+time.Duration(n.random.Int64N(int64(high-low))))
 	}
 	after := context.WithoutCancel(ctx) // the last fault must be healed even after ctx ends
 	pause(2*time.Second, 3*time.Second)

@@ -11,6 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"tidewater/internal/loop"
 )
 
 const (
@@ -101,10 +103,7 @@ func (w *queue) ends(ctx context.Context) error {
 				w.ledger.ended(int(o.Partition), asked[o.Partition], o.Offset)
 			}
 		})
-		select {
-		case <-ctx.Done():
-		case <-time.After(100 * time.Millisecond):
-		}
+		_ = loop.Sleep(ctx, 100*time.Millisecond)
 	}
 	return nil
 }

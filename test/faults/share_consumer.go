@@ -11,6 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"tidewater/internal/loop"
 )
 
 const (
@@ -63,19 +65,12 @@ func (m *shareConsumer) live(ctx context.Context) (err error) {
 		if err := m.turn(ctx); err != nil {
 			if !errors.Is(err, errDies) && ctx.Err() == nil {
 				m.told(err)
-				pause(ctx, 100*time.Millisecond)
+				_ = loop.Sleep(ctx, 100*time.Millisecond)
 			}
 			return nil
 		}
 	}
 	return nil
-}
-
-func pause(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
 }
 
 // turn fetches and acknowledges records once at each broker that leads an assigned partition.
@@ -95,7 +90,7 @@ func (m *shareConsumer) turn(ctx context.Context) error {
 	}
 	if len(led) == 0 {
 		m.beat = time.Time{}
-		pause(ctx, shareWait)
+		_ = loop.Sleep(ctx, shareWait)
 	}
 	for broker, partitions := range led {
 		got, err := m.fetch(limit, broker, partitions)
@@ -111,7 +106,7 @@ func (m *shareConsumer) turn(ctx context.Context) error {
 		case what < 4:
 			return errDies
 		case what == 4:
-			pause(ctx, heldLong)
+			_ = loop.Sleep(ctx, heldLong)
 			limit, stop = context.WithTimeout(ctx, 5*time.Second)
 			defer stop()
 		}

@@ -12,6 +12,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"golang.org/x/sync/errgroup"
+
+	"tidewater/internal/loop"
 )
 
 const (
@@ -138,10 +140,8 @@ func (w *shareWorkload) through(ctx context.Context, logs [][]key) error {
 		if err = errors.Join(err, all.Error()); err == nil && left == "" {
 			return nil
 		}
-		select {
-		case <-ctx.Done():
+		if loop.Sleep(ctx, 200*time.Millisecond) != nil {
 			return errors.Join(errors.New(left), err, ctx.Err())
-		case <-time.After(200 * time.Millisecond):
 		}
 	}
 }

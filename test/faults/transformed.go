@@ -9,6 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"tidewater/internal/loop"
 	"tidewater/transform/api"
 )
 
@@ -61,10 +62,8 @@ func (w *appends) createTransform(ctx context.Context, replicas int16) error {
 func (w *appends) changeTransform(ctx context.Context) error {
 	verbs := []api.Verb{api.Deploy, api.Resume, api.Pause, api.Resume, api.Resume}
 	for i := 0; ; i++ {
-		select {
-		case <-ctx.Done():
+		if loop.Sleep(ctx, transformChangeEvery) != nil {
 			return nil
-		case <-time.After(transformChangeEvery):
 		}
 		t, err := w.callTransform(ctx, api.Describe, "")
 		if err == nil && t.State == api.Stopped {

@@ -7,6 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"tidewater/internal/loop"
 )
 
 const (
@@ -91,10 +93,5 @@ func (g *Guest) paceRegistry(ctx context.Context, kind byte) error {
 	if g.registryPace.pay(cost); delay <= 0 {
 		return nil
 	}
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(delay):
-		return nil
-	}
+	return loop.Sleep(ctx, delay)
 }

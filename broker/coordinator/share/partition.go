@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tidewater/internal/logio"
+	"tidewater/internal/loop"
 	"tidewater/internal/record"
 )
 
@@ -147,10 +148,7 @@ func pick(given []AcquiredRange, read logio.ReadResult) (out []byte) {
 // wake wakes the waiting members. The caller holds mu.
 func (p *Partition) wake() {
 	for c := range p.wakes { // a set
-		select {
-		case c <- struct{}{}:
-		default:
-		}
+		loop.Wake(c)
 	}
 }
 
@@ -172,10 +170,7 @@ func (p *Partition) Listen(wake chan<- struct{}) (cancel func()) {
 	forget := func() {}
 	if !full {
 		forget = p.log.Notify(g.Isolation, end, func() {
-			select {
-			case wake <- struct{}{}:
-			default:
-			}
+			loop.Wake(wake)
 		})
 	}
 	return func() {

@@ -6,6 +6,8 @@ import (
 	"net"
 	"net/http"
 	"time"
+
+	"tidewater/internal/loop"
 )
 
 const (
@@ -26,10 +28,8 @@ func Wait(ctx context.Context, limit time.Duration, what string, ok func() (bool
 		if time.Now().After(deadline) {
 			return fmt.Errorf("waited %s for %s", limit, what)
 		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(pollInterval):
+		if err := loop.Sleep(ctx, pollInterval); err != nil {
+			return err
 		}
 	}
 }

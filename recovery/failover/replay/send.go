@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/internal/logio"
+	"tidewater/internal/loop"
 	"tidewater/internal/record"
 	"tidewater/recovery/offline"
 )
@@ -115,10 +116,8 @@ func (r *Replay) deliver(ctx context.Context, sent *sentBatch) error {
 		if err == nil || isRejected(err) || errors.As(err, &code) && !code.Retriable {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if loop.Sleep(ctx, sendAgain) != nil {
 			return err
-		case <-time.After(sendAgain):
 		}
 	}
 }

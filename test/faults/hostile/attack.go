@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"tidewater/internal/loop"
 )
 
 // attack is the state of the attacker process, which runs all kinds of attack concurrently.
@@ -216,7 +218,7 @@ func (a *attack) kafka(ctx context.Context, r *rand.Rand) {
 		}
 		a.sent.Add(1)
 	}
-	pause(ctx, time.Duration(r.IntN(2000))*time.Millisecond)
+	_ = loop.Sleep(ctx, time.Duration(r.IntN(2000))*time.Millisecond)
 }
 
 // crowd holds many connections open on six of the broker's ports. Most are silent, and some send
@@ -236,15 +238,8 @@ func (a *attack) crowd(ctx context.Context, r *rand.Rand) {
 			}
 		}
 	}
-	pause(ctx, 3*time.Second)
+	_ = loop.Sleep(ctx, 3*time.Second)
 	for _, nc := range held {
 		nc.Close()
-	}
-}
-
-func pause(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"tidewater/broker/peer"
+	"tidewater/internal/loop"
 )
 
 // between calls random methods on the port between brokers, with a broker's certificate. That
@@ -20,13 +21,13 @@ import (
 func (a *attack) between(ctx context.Context, r *rand.Rand, dir string) {
 	secure, err := brokerTLS(filepath.Join(dir, certificateDir))
 	if err != nil {
-		pause(ctx, time.Second)
+		_ = loop.Sleep(ctx, time.Second)
 		return
 	}
 	n, err := peer.Open(peer.Config{Node: 99, Boot: r.Uint64(), Addr: "127.0.0.1:0",
 		Log: slog.New(slog.DiscardHandler), TLS: func() *peer.TLS { return secure }})
 	if err != nil {
-		pause(ctx, time.Second)
+		_ = loop.Sleep(ctx, time.Second)
 		return
 	}
 	defer n.Close()

@@ -15,6 +15,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"tidewater/internal/loop"
 )
 
 const (
@@ -134,10 +136,7 @@ func (w *canaryClient) watch(ctx context.Context, o options) (faults []error) {
 		} else if used > o.memoryMax {
 			faults = append(faults, fmt.Errorf("the broker uses %d MiB, more than the limit of %d", used, o.memoryMax))
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(50 * time.Millisecond):
-		}
+		_ = loop.Sleep(ctx, 50*time.Millisecond)
 	}
 	if slow := w.slow(); len(faults) == 0 && float64(slow) > (1-soonShare)*float64(len(w.took)) {
 		faults = append(faults, fmt.Errorf("%d of %d requests of other clients took longer than %s", slow, len(w.took), answerSoon))

@@ -10,6 +10,8 @@ import (
 	"net/http"
 	"strings"
 	"time"
+
+	"tidewater/internal/loop"
 )
 
 const (
@@ -58,7 +60,7 @@ func (a *attack) hold(ctx context.Context, r *rand.Rand, address string) {
 		_ = req.Write(nc) // the broker may have closed it
 	}
 	a.held.Add(int64(len(held)))
-	pause(ctx, 5*time.Second)
+	_ = loop.Sleep(ctx, 5*time.Second)
 	for _, nc := range held {
 		nc.Close()
 	}
@@ -69,7 +71,7 @@ func (a *attack) hold(ctx context.Context, r *rand.Rand, address string) {
 func (a *attack) loadLarge(ctx context.Context, r *rand.Rand) {
 	nc, err := machine(r).DialContext(ctx, "tcp", a.Catalog)
 	if err != nil {
-		pause(ctx, 100*time.Millisecond)
+		_ = loop.Sleep(ctx, 100*time.Millisecond)
 		return
 	}
 	defer nc.Close()
@@ -90,7 +92,7 @@ func (a *attack) loadLarge(ctx context.Context, r *rand.Rand) {
 		a.loaded.Add(1)
 	}
 	if r.IntN(2) == 0 {
-		pause(ctx, time.Duration(r.IntN(10))*time.Second)
+		_ = loop.Sleep(ctx, time.Duration(r.IntN(10))*time.Second)
 	}
 	_, _ = io.Copy(io.Discard, resp.Body) // the broker may have closed the connection
 }

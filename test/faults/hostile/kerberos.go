@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"tidewater/internal/loop"
 	"tidewater/security/kerberos/kerberostest"
 )
 
@@ -24,7 +25,7 @@ var brokerKey = kerberostest.NewKey("kafka/127.0.0.1"+realm, 1)
 func (a *attack) kerberos(ctx context.Context, r *rand.Rand) {
 	c, err := dial(a.Kafka)
 	if err != nil {
-		pause(ctx, 100*time.Millisecond)
+		_ = loop.Sleep(ctx, 100*time.Millisecond)
 		return
 	}
 	defer c.Close()

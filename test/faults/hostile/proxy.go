@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"tidewater/internal/loop"
 )
 
 // proxyTopic is the attacker's topic for the HTTP proxy.
@@ -40,7 +42,7 @@ func (a *attack) proxy(ctx context.Context, method, path, format, body string, o
 	}
 	resp, err := client.Do(req)
 	if err != nil {
-		pause(ctx, 10*time.Millisecond)
+		_ = loop.Sleep(ctx, 10*time.Millisecond)
 		return
 	}
 	defer resp.Body.Close()
@@ -176,9 +178,9 @@ func (a *attack) stall(ctx context.Context, r *rand.Rand, n int, request func() 
 		_ = nc.SetWriteDeadline(time.Now().Add(50 * time.Millisecond))
 		_, _ = fmt.Fprintf(nc, "%s HTTP/1.1\r\nHost: localhost\r\nAuthorization: Basic %s\r\n%s", line, login, rest) // the broker may have closed it
 	}
-	pause(ctx, 3*time.Second)
+	_ = loop.Sleep(ctx, 3*time.Second)
 	for _, nc := range held {
 		nc.Close()
 	}
-	pause(ctx, 3*time.Second) // the stalled requests have held up the attacker's other ones
+	_ = loop.Sleep(ctx, 3*time.Second) // the stalled requests have held up the attacker's other ones
 }

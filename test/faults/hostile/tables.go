@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"tidewater/internal/devenv/launch"
+	"tidewater/internal/loop"
 	"tidewater/internal/objstore"
 )
 
@@ -119,7 +120,7 @@ func (a *addresses) fill(ctx context.Context, client *kgo.Client, user, topic, t
 		if err == nil && m.Sequence > before.Sequence {
 			return m, nil
 		}
-		if pause(ctx, 200*time.Millisecond); ctx.Err() != nil {
+		if _ = loop.Sleep(ctx, 200*time.Millisecond); ctx.Err() != nil {
 			return nil, errors.Join(fmt.Errorf("a record of %s is not in its table after %s", topic, tableWait), err)
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"tidewater/internal/loop"
 	"tidewater/internal/objstore"
 )
 
@@ -71,7 +72,7 @@ func (w *writer) once(ctx context.Context, r *rand.Rand, topic string, one table
 	}
 	configs["tidewater.iceberg.namespace"] = &namespace
 	if _, err := adm.CreateTopic(ctx, 1, 1, configs, topic); err != nil {
-		pause(ctx, 200*time.Millisecond)
+		_ = loop.Sleep(ctx, 200*time.Millisecond)
 		return
 	}
 	table := tablePath(namespace, topic)
@@ -80,7 +81,7 @@ func (w *writer) once(ctx context.Context, r *rand.Rand, topic string, one table
 		w.written.Add(1)
 	}
 	w.kafka.Produce(ctx, &kgo.Record{Topic: topic, Value: []byte("next")}, nil)
-	pause(ctx, 2*time.Second)
+	_ = loop.Sleep(ctx, 2*time.Second)
 	// A change of the topic must not wait for its committer. Half of the topics stay.
 	_, _ = adm.AlterTopicConfigs(ctx, []kadm.AlterConfig{{Name: "retention.ms", Value: new("86400000")}}, topic) // the witness judges
 	if r.IntN(2) == 0 {
