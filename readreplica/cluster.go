@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
@@ -29,9 +28,6 @@ type Config struct {
 	// Topics reads the tiered topics out of the metadata blob.
 	Topics func(blob []byte) ([]Topic, error)
 	Cache  *remote.Cache
-	// Changed, if not nil, is called from RunOnce after the topics changed or
-	// the partitions were reopened.
-	Changed func([]Topic)
 	// Switching, if not nil, is called from RunOnce before the first partition of an incarnation is
 	// opened. After an error the old one is still followed, and the next sweep tries again.
 	Switching func(context.Context, manifest.Layout) error
@@ -41,9 +37,6 @@ type Config struct {
 	Spool     *Spool
 	// SweepEvery is the interval of checks for a new incarnation, metadata and series. 0 is 5 s.
 	SweepEvery time.Duration
-	// ManifestEvery is how often each partition's manifest is polled even if no tail object has
-	// announced a new one. 0 is five minutes.
-	ManifestEvery time.Duration
 	// Requests is how many manifests or tail objects are read concurrently. 0 is one, and then no
 	// goroutine is started.
 	Requests int
@@ -51,9 +44,11 @@ type Config struct {
 }
 
 const (
-	defaultMemory        = 256 << 20
-	defaultSweepEvery    = 5 * time.Second
-	defaultManifestEvery = 5 * time.Minute
+	defaultMemory     = 256 << 20
+	defaultSweepEvery = 5 * time.Second
+	// manifestEvery is how often each partition's manifest is polled even if no tail object has
+	// announced a new one.
+	manifestEvery = 5 * time.Minute
 	// manifestsTime limits the time that readManifests spends on manifests that are not urgent. They
 	// can wait for the next call, because their records are already available from the tails.
 	manifestsTime = 250 * time.Millisecond
@@ -92,9 +87,6 @@ func Open(cfg Config) *Cluster {
 	}
 	if cfg.SweepEvery == 0 {
 		cfg.SweepEvery = defaultSweepEvery
-	}
-	if cfg.ManifestEvery == 0 {
-		cfg.ManifestEvery = defaultManifestEvery
 	}
 	cfg.Requests = max(cfg.Requests, 1)
 	return &Cluster{cfg: cfg, parts: map[record.PartitionID]*followedPartition{}, read: cfg.Now()}
@@ -252,7 +244,6 @@ func (c *Cluster) reset(topics []Topic) {
 	c.mu.Lock()
 	old := c.parts
 	oldIDs := c.ids
-	same := slices.Equal(topics, c.topics)
 	c.topics, c.parts, c.ids = topics, map[record.PartitionID]*followedPartition{}, nil
 	for _, t := range topics {
 		for n := range t.Partitions {
@@ -279,9 +270,6 @@ func (c *Cluster) reset(topics []Topic) {
 				s.passed[id] = 0
 			}
 		}
-	}
-	if c.cfg.Changed != nil && !same {
-		c.cfg.Changed(topics)
 	}
 }
 
@@ -364,7 +352,7 @@ func (c *Cluster) due(parts []*followedPartition, now time.Time) (list []int, ur
 	for n := range parts {
 		i := (c.turn + n) % len(parts)
 		switch f := parts[i]; {
-		case f != heaviest && !f.due(now, c.cfg.ManifestEvery, c.cfg.SweepEvery):
+		case f != heaviest && !f.due(now, manifestEvery, c.cfg.SweepEvery):
 		case f == heaviest || f.looked.IsZero():
 			list = append(list, i)
 		default:

@@ -132,9 +132,7 @@ func (r *Registry) catchUp(ctx context.Context) error {
 			if err != nil {
 				return err
 			}
-			if err := r.batch(&of, b); err != nil {
-				return err
-			}
+			r.batch(&of, b)
 		}
 	}
 	return nil
@@ -155,9 +153,9 @@ func (r *logReplay) pass(at record.Offset, why error) {
 	}
 }
 
-func (r *Registry) batch(of *logReplay, b record.Batch) error {
+func (r *Registry) batch(of *logReplay, b record.Batch) {
 	if b.NextOffset() <= r.next {
-		return nil
+		return
 	}
 	if !b.Control() && b.RecordCount() > 0 {
 		for one := range of.Records(b) {
@@ -178,7 +176,6 @@ func (r *Registry) batch(of *logReplay, b record.Batch) error {
 		}
 	}
 	r.next = b.NextOffset()
-	return nil
 }
 
 // incarnationHeader is a header of records that were written since a restore. It has the

@@ -16,6 +16,14 @@ import (
 	"tidewater/internal/topicconfig"
 )
 
+const (
+	// checkpointEvery is how often Run syncs the store.
+	checkpointEvery = time.Second
+	// plannedMovesMax limits all current moves, and balanceMovesMax those that only balance the load.
+	plannedMovesMax = 32
+	balanceMovesMax = 4
+)
+
 // Raft is the controller's group on this broker: multiraft, or a simulated one.
 type Raft interface {
 	// Do runs task on the loop that calls the controller's machine. If it returns an error, the task
@@ -99,8 +107,6 @@ type Config struct {
 	// DelegationLifetime is how long a delegation token can be renewed; with 0 there are no tokens.
 	// DelegationExpiry is how long each renewal lasts.
 	DelegationLifetime, DelegationExpiry time.Duration
-	// CheckpointEvery (1 s) is how often Run syncs the store.
-	CheckpointEvery time.Duration
 
 	// DutyEvery (250 ms) is how often the controller's leader runs its duties (lead.go).
 	DutyEvery time.Duration
@@ -111,10 +117,8 @@ type Config struct {
 	RepairAfter, VoterAfter time.Duration
 	// EvenAfter (1 min) is how long the load must be uneven before partitions move to balance it.
 	EvenAfter time.Duration
-	// PlanEvery (5 s) is how often moves are planned. MovesMax (32) limits all current moves,
-	// BalanceMax (4) those that only balance the load; -1 is none.
-	PlanEvery            time.Duration
-	MovesMax, BalanceMax int
+	// PlanEvery (5 s) is how often moves are planned.
+	PlanEvery time.Duration
 	// Sizes returns the sizes of the partitions that this broker leads. With nil, the bytes on disks
 	// are not balanced.
 	Sizes func() map[record.PartitionID]int64
@@ -149,7 +153,7 @@ func (c *Config) Validate() error {
 	if c.Membership.Replica != 0 {
 		errs = append(errs, c.Membership.validate())
 	}
-	if c.DefaultPartitions < 0 || c.DefaultReplicationFactor < 0 || c.PartitionsMax < 0 || c.CheckpointEvery < 0 {
+	if c.DefaultPartitions < 0 || c.DefaultReplicationFactor < 0 || c.PartitionsMax < 0 {
 		errs = append(errs, errors.New("cluster: a default or bound is negative"))
 	}
 	return errors.Join(errs...)
@@ -165,21 +169,12 @@ func (c *Config) fill() {
 	if c.PartitionsMax == 0 {
 		c.PartitionsMax = 100_000
 	}
-	if c.CheckpointEvery == 0 {
-		c.CheckpointEvery = time.Second
-	}
 	setDuration(&c.DutyEvery, 250*time.Millisecond)
 	setDuration(&c.OfflineAfter, 5*time.Second)
 	setDuration(&c.RepairAfter, 15*time.Minute)
 	setDuration(&c.VoterAfter, time.Minute)
 	setDuration(&c.EvenAfter, time.Minute)
 	setDuration(&c.PlanEvery, 5*time.Second)
-	if c.MovesMax == 0 {
-		c.MovesMax = 32
-	}
-	if c.BalanceMax == 0 {
-		c.BalanceMax = 4
-	}
 	if c.Now == nil {
 		c.Now = time.Now
 	}

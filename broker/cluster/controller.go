@@ -216,7 +216,7 @@ func (c *Controller) change(ctx context.Context, validateOnly bool, plan func(pl
 	return nil, fmt.Errorf("%w, %d times", ErrConflict, conflictsMax)
 }
 
-// Run syncs the store every CheckpointEvery, and runs the leader's duties while this broker leads
+// Run syncs the store every checkpointEvery, and runs the leader's duties while this broker leads
 // the controller, until ctx ends. Call it once. ErrFenced: the cluster has removed this broker.
 //
 // If there are other brokers, Run also returns an error when this broker's replica has stopped,
@@ -244,7 +244,7 @@ func (c *Controller) Run(ctx context.Context) (err error) {
 }
 
 func (c *Controller) checkpoints(ctx context.Context) error {
-	t := time.NewTicker(c.cfg.CheckpointEvery)
+	t := time.NewTicker(checkpointEvery)
 	defer t.Stop()
 	var stopped <-chan struct{}
 	if c.cfg.Peers != nil {

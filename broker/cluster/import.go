@@ -18,11 +18,8 @@ type ImportOptions struct {
 	ProducerIDFloor int64
 	// Log returns where a partition's restored log ends, and the highest leader epoch in the bucket;
 	// nil is 0 for both. A partition that was not in the bucket begins empty.
-	Log func(record.PartitionID) (end record.Offset, epoch record.LeaderEpoch)
-	// ReplicationFactor limits that of the topics, which also cannot exceed the number of brokers; 0 is
-	// no limit.
-	ReplicationFactor int
-	Floors            IncarnationFloors
+	Log    func(record.PartitionID) (end record.Offset, epoch record.LeaderEpoch)
+	Floors IncarnationFloors
 	// Inherited are cluster-wide properties in addition to those of the snapshot; see Inherited.
 	Inherited map[string]string
 }
@@ -129,9 +126,6 @@ func planRest(from *View) []*Restore {
 // reassigned assigns the partitions of a topic to the present brokers.
 func reassigned(now *View, t *Topic, o ImportOptions) (*Topic, error) {
 	replicas := min(t.ReplicationFactor(), len(now.brokers))
-	if o.ReplicationFactor > 0 {
-		replicas = min(replicas, o.ReplicationFactor)
-	}
 	nodes, err := Place(now, t.ID, 0, len(t.Partitions), replicas)
 	if err != nil {
 		return nil, fmt.Errorf("place topic %s: %w", t.Name, err)

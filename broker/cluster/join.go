@@ -17,6 +17,9 @@ import (
 	"tidewater/internal/loop"
 )
 
+// joinEvery is the pause between two rounds of a Joiner.
+const joinEvery = 500 * time.Millisecond
+
 // JoinConfig configures a Joiner.
 type JoinConfig struct {
 	// Registration describes the broker: ID, Disk, RPCAddr, Rack, Session and feature levels. Its
@@ -37,10 +40,8 @@ type JoinConfig struct {
 	// CheckFounding, if not nil, runs before this broker becomes one of the first voters of a cluster.
 	// Its error ends Join.
 	CheckFounding func(ctx context.Context, cluster [16]byte) error
-	// Every (500 ms) is the pause between two rounds.
-	Every  time.Duration
-	Random io.Reader    // crypto/rand
-	Log    *slog.Logger // slog.Default
+	Random        io.Reader    // crypto/rand
+	Log           *slog.Logger // slog.Default
 }
 
 // Joiner finds a broker's cluster through its seeds, or founds it. It also answers other brokers
@@ -56,9 +57,6 @@ type Joiner struct {
 // NewJoiner returns a Joiner. m is the membership that the broker already has, nil for none.
 // Register Hello for MethodHello for as long as the broker runs.
 func NewJoiner(cfg JoinConfig, m *Membership) *Joiner {
-	if cfg.Every == 0 {
-		cfg.Every = 500 * time.Millisecond
-	}
 	if cfg.Random == nil {
 		cfg.Random = rand.Reader
 	}
@@ -105,7 +103,7 @@ func (j *Joiner) Join(ctx context.Context) (Membership, error) {
 			j.cfg.Log.Log(ctx, level, "waiting for a cluster", "reason", why)
 			last = why
 		}
-		if loop.Sleep(ctx, j.cfg.Every) != nil {
+		if loop.Sleep(ctx, joinEvery) != nil {
 			return Membership{}, fmt.Errorf("join a cluster: %w", err)
 		}
 	}

@@ -199,7 +199,7 @@ func (d *leaderTasks) balance(ctx context.Context, now time.Time) error {
 	}
 	d.plannedAt = now
 	d.weigh(ctx, now)
-	b := balancer{v: c.View(), now: now, repairAfter: c.cfg.RepairAfter, movesMax: c.cfg.MovesMax, balanceMax: c.cfg.BalanceMax, bytes: d.bytes}
+	b := balancer{v: c.View(), now: now, repairAfter: c.cfg.RepairAfter, movesMax: plannedMovesMax, balanceMax: balanceMovesMax, bytes: d.bytes}
 	ops, canWait := b.plan()
 	// Repairs begin at once. Moves that only even out the load begin after it has been uneven for a
 	// while. Moves that are under way count as uneven, or the wait would start again after each round.

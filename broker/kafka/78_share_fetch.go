@@ -191,7 +191,6 @@ func (f *shareFetch) run(ctx context.Context) {
 		}
 	}
 	r.quotaUsage.take(quota.ConsumerBytes, float64(f.size))
-	s.counters.fetchBytes.Add(int64(f.size))
 	r.from.fetch.answered.reset()
 }
 

@@ -17,7 +17,7 @@ type counters struct {
 	errors   [apiKeysMax]atomic.Int64
 
 	bytesIn, bytesOut              atomic.Int64
-	produceBytes, fetchBytes       atomic.Int64
+	produceBytes                   atomic.Int64
 	produceRecords, fetchRecords   atomic.Int64
 	fetchSources, fetchReads       [logio.SourceCount]atomic.Int64
 	connections, accepted          atomic.Int64
@@ -39,10 +39,10 @@ type Stats struct {
 	Requests, Errors map[int16]int64
 	// BytesIn and BytesOut include the length fields of the frames.
 	BytesIn, BytesOut int64
-	// ProduceBytes counts the record bytes that were passed to the logs, FetchBytes those that were
-	// sent to clients. FetchSources divides the latter by where they were read.
-	ProduceBytes, FetchBytes int64
-	FetchSources             [logio.SourceCount]int64
+	// ProduceBytes counts the record bytes that were passed to the logs. FetchSources counts those
+	// that were sent to clients, by where they were read.
+	ProduceBytes int64
+	FetchSources [logio.SourceCount]int64
 	// FetchReads counts the partitions with records in answers, by the slowest source of the records.
 	FetchReads [logio.SourceCount]int64
 	// ProduceRecords counts the records that the logs accepted, FetchRecords those that were sent.
@@ -72,7 +72,7 @@ func (s *Server) Stats() Stats {
 	out := Stats{
 		Requests: map[int16]int64{}, Errors: map[int16]int64{},
 		BytesIn: c.bytesIn.Load(), BytesOut: c.bytesOut.Load(),
-		ProduceBytes: c.produceBytes.Load(), FetchBytes: c.fetchBytes.Load(),
+		ProduceBytes:   c.produceBytes.Load(),
 		ProduceRecords: c.produceRecords.Load(), FetchRecords: c.fetchRecords.Load(),
 		Connections: c.connections.Load(), Accepted: c.accepted.Load(), Refused: c.refused.Load(),
 		Malformed: c.malformed.Load(), IdleClosed: c.idleClosed.Load(), Denied: c.denied.Load(),

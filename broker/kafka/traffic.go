@@ -59,7 +59,6 @@ func (a *answeredTopics) reset() {
 
 // count adds a finished answer to the counters.
 func (f *fetch) count(s *Server) {
-	s.counters.fetchBytes.Add(int64(f.size))
 	for i := range f.parts {
 		p := &f.parts[i]
 		if p.code != 0 && p.topic != (record.TopicID{}) {

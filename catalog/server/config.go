@@ -18,6 +18,9 @@ import (
 	"tidewater/internal/objstore"
 )
 
+// warehouseName is the name of this catalog for clients. They may also omit it, or use its URI.
+const warehouseName = "tidewater"
+
 const (
 	// attemptsMax limits how often a commit is tried again after another one came first.
 	attemptsMax = 5
@@ -45,9 +48,6 @@ type Config struct {
 	// Prefix is the warehouse: the folder below Root with pointers and tables. Empty means
 	// "warehouse".
 	Prefix string
-	// Warehouse is the name of this catalog for clients. They may also omit it, or use its URI. Empty
-	// means "tidewater".
-	Warehouse string
 	// ClusterID and Incarnation are in every object that the server writes. It never replaces a
 	// pointer of a higher incarnation.
 	ClusterID   string
@@ -117,9 +117,6 @@ func (c Config) withDefaults() Config {
 	c.Prefix = strings.Trim(c.Prefix, "/")
 	if c.Prefix == "" {
 		c.Prefix = "warehouse"
-	}
-	if c.Warehouse == "" {
-		c.Warehouse = "tidewater"
 	}
 	if c.FreshenWait == 0 {
 		c.FreshenWait = defaultFreshenWait

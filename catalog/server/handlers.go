@@ -46,8 +46,8 @@ func (i identJSON) ident() catalog.Ident {
 func (s *Server) getConfig(r *http.Request) (int, any, error) {
 	asked := r.URL.Query().Get("warehouse")
 	own := s.cfg.uri(s.cfg.Prefix)
-	if asked != "" && asked != s.cfg.Warehouse && strings.TrimSuffix(asked, "/") != own {
-		return 0, nil, fmt.Errorf("%w: %q; this catalog has %q (%s)", errNoWarehouse, asked, s.cfg.Warehouse, own)
+	if asked != "" && asked != warehouseName && strings.TrimSuffix(asked, "/") != own {
+		return 0, nil, fmt.Errorf("%w: %q; this catalog has %q (%s)", errNoWarehouse, asked, warehouseName, own)
 	}
 	defaults := map[string]string{}
 	maps.Copy(defaults, s.cfg.ClientConfig)

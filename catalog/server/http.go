@@ -93,7 +93,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	r.Body = http.MaxBytesReader(w, r.Body, bodyBytesMax)
 	// Iceberg's Java client writes a space as "+", as in a form, and a plus as "%2B".
 	path := strings.ReplaceAll(r.URL.EscapedPath(), "+", "%20")
-	if rest, ok := strings.CutPrefix(path, "/v1/"+s.cfg.Warehouse+"/"); ok {
+	if rest, ok := strings.CutPrefix(path, "/v1/"+warehouseName+"/"); ok {
 		path = "/v1/" + rest
 	}
 	if plain, err := url.PathUnescape(path); err == nil {

@@ -21,7 +21,6 @@ type Status struct {
 	// Offsets end where the table diverges from the log or may have aborted rows, so that retention
 	// keeps the records from there.
 	Offsets snapshot.Offsets
-	Pending bool
 	// LeftOut says why the last round did not include a partition. It is nil if it included all.
 	LeftOut error
 	// Commits counts the commits that moved the table's offsets since the committer was created.
@@ -47,7 +46,7 @@ type Status struct {
 
 // Status returns the state after the last round.
 func (c *Committer) Status() Status {
-	s := Status{Table: c.tables.Main.Ident, Offsets: c.history.SafeOffsets(), Pending: c.pending != nil, DeadLetters: c.letters, Dropped: c.dropped,
+	s := Status{Table: c.tables.Main.Ident, Offsets: c.history.SafeOffsets(), DeadLetters: c.letters, Dropped: c.dropped,
 		Commits: c.commits, LeftOut: c.absences.leftOut, Notice: c.evolver.notice,
 		KeysMovedAt: c.upserter.counts.keysMovedAt, Uncarried: c.upserter.counts.uncarried, Skipped: c.upserter.counts.skipped}
 	s.Merges, s.Expired, s.Deleted = c.maintainer.Counts()

@@ -12,6 +12,9 @@ import (
 	"tidewater/tiering/manifest"
 )
 
+// segmentsPerRunMax bounds how many objects one manifest adds, and so how long one RunOnce takes.
+const segmentsPerRunMax = 4
+
 // One run of the archive of a partition. Each step makes the next one safe, so a crash at any point
 // loses nothing:
 //
@@ -50,9 +53,6 @@ type Config struct {
 	// HeldBytesMax bounds an object for which Segment.Extents has no extent, because such an object
 	// is held in memory. One batch may be added. 0 is 2 MiB.
 	HeldBytesMax int64
-	// SegmentsPerRunMax bounds how many objects one manifest adds, and so how long one RunOnce takes. 0
-	// is 4.
-	SegmentsPerRunMax int
 	// EntriesMax is how many entries a manifest may have before the older half moves to a page. 0 is
 	// 512.
 	EntriesMax int
@@ -77,7 +77,6 @@ type Config struct {
 const (
 	defaultObjectBytes = 64 << 20
 	defaultHeldBytes   = 2 << 20
-	defaultSegments    = 4
 	defaultEntries     = 512
 	defaultGrace       = 10 * time.Minute
 	readBytes          = 1 << 20
@@ -143,9 +142,6 @@ func NewPartition(cfg Config) *Partition {
 	}
 	if cfg.HeldBytesMax == 0 {
 		cfg.HeldBytesMax = defaultHeldBytes
-	}
-	if cfg.SegmentsPerRunMax == 0 {
-		cfg.SegmentsPerRunMax = defaultSegments
 	}
 	if cfg.EntriesMax == 0 {
 		cfg.EntriesMax = defaultEntries

@@ -47,7 +47,7 @@ func (p *Partition) repairObjects(ctx context.Context, marks SourceState, from r
 	from = max(from, marks.LogStart)
 	stored, now := 0, int64(0)
 	var lost []error
-	for i := 0; i < len(next.Entries) && stored < p.cfg.SegmentsPerRunMax; i++ {
+	for i := 0; i < len(next.Entries) && stored < segmentsPerRunMax; i++ {
 		e := next.Entries[i]
 		if e.Next() <= from {
 			continue
@@ -88,7 +88,7 @@ func (p *Partition) repairObjects(ctx context.Context, marks SourceState, from r
 	}
 	if stored > 0 {
 		// The loop stopped at its limit, so there may be more lost objects.
-		if stored >= p.cfg.SegmentsPerRunMax {
+		if stored >= segmentsPerRunMax {
 			p.RepairObjects()
 		}
 		if err := p.commit(ctx, next, marks, false, now); err != nil {

@@ -42,7 +42,7 @@ func checkStored(ctx context.Context, store objstore.Store, e *manifest.Entry) e
 }
 
 // upload stores what is sealed above next.End and appends it to next. Batches that were wholly
-// deleted before their upload are left out. It stops at SegmentsPerRunMax objects and sets
+// deleted before their upload are left out. It stops at segmentsPerRunMax objects and sets
 // res.More. It also stops where the topic or the Limiter holds the upload back.
 //
 // What is already in the bucket, the local disk and the log start decide what is uploaded:
@@ -78,7 +78,7 @@ func (p *Partition) upload(ctx context.Context, marks SourceState, next *manifes
 		limit := p.uploadEnd(marks, s)
 		for from < limit {
 			// A failure makes orphans of all objects of its run. So a suspect segment gets a run for each.
-			if len(stored) == p.cfg.SegmentsPerRunMax || len(stored) > 0 && from < p.suspectEnd {
+			if len(stored) == segmentsPerRunMax || len(stored) > 0 && from < p.suspectEnd {
 				res.More = true
 				return stored, nil
 			}

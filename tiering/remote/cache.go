@@ -25,8 +25,6 @@ type CacheConfig struct {
 	BytesMax int64
 	// FetchBytesMax limits what all reads together fetch from the bucket at the same time. 0 is 64 MiB.
 	FetchBytesMax int64
-	// IndexesMax limits the indexes in memory. 0 is 512.
-	IndexesMax int
 	// MemoryBytesMax limits the chunks in memory. These are the last ones that were read, because an
 	// answer ends within a chunk and the next read begins there, and those that are read ahead, counted
 	// from their request on. 0 is 64 MiB, negative is none.
@@ -46,7 +44,7 @@ type CacheConfig struct {
 
 const (
 	defaultFetchBytes = 64 << 20
-	defaultIndexes    = 512
+	indexesMax        = 512 // in memory
 	pagesMax          = 64
 	defaultMemory     = 64 << 20
 	defaultFreeBytes  = 256 << 20
@@ -92,18 +90,15 @@ func OpenCache(cfg CacheConfig) (*Cache, error) {
 	if cfg.FetchBytesMax == 0 {
 		cfg.FetchBytesMax = defaultFetchBytes
 	}
-	if cfg.IndexesMax == 0 {
-		cfg.IndexesMax = defaultIndexes
-	}
 	if cfg.MemoryBytesMax == 0 {
 		cfg.MemoryBytesMax = defaultMemory
 	}
 	if cfg.FreeBytesMin == 0 {
 		cfg.FreeBytesMin = defaultFreeBytes
 	}
-	indexes, err := lru.New[string, *index](cfg.IndexesMax)
+	indexes, err := lru.New[string, *index](indexesMax)
 	if err != nil {
-		return nil, fmt.Errorf("cache of %d indexes: %w", cfg.IndexesMax, err)
+		return nil, fmt.Errorf("cache of %d indexes: %w", indexesMax, err)
 	}
 	pages, _ := lru.New[string, *page](pagesMax) // fails only for a size below 1
 	skipped, _ := lru.New[string, struct{}](int(min(max(cfg.BytesMax/defaultChunkBytes, skippedMin), skippedMax)))

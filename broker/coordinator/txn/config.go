@@ -10,11 +10,6 @@ import (
 	"tidewater/internal/record"
 )
 
-// PartitionsDefault is transaction.state.log.num.partitions here, for the reason
-// of group.PartitionsDefault. It cannot be changed once there are transactional
-// ids, since it decides where their records are.
-const PartitionsDefault = 8
-
 // Config is what a Coordinator needs. Zero fields take Kafka's defaults.
 type Config struct {
 	// Partitions is the number of partitions of __transaction_state, 0 while the

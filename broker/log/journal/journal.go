@@ -368,9 +368,6 @@ func (j *Journal) Pinning(limit int) []record.PartitionID {
 // over restarts.
 func (j *Journal) End() int64 { return j.durable }
 
-// Direct reports whether the journal is written by direct I/O.
-func (j *Journal) Direct() bool { return j.cfg.FS.Direct() }
-
 // Close flushes what was appended, frees files that no entry needs so that the next Open reads
 // little, and closes the files.
 func (j *Journal) Close() error {

@@ -101,15 +101,6 @@ func (n *Node) Start(gc GroupConfig) error {
 	return nil
 }
 
-// StartAll starts replicas immediately. The errors are in the order of gcs.
-func (n *Node) StartAll(gcs []GroupConfig) []error {
-	errs := make([]error, len(gcs))
-	for i := range gcs {
-		errs[i] = n.Start(gcs[i])
-	}
-	return errs
-}
-
 // Remove stops a replica and deletes its group from the journal.
 func (n *Node) Remove(id record.PartitionID) error {
 	delete(n.known, id)
