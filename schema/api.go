@@ -3,6 +3,7 @@ package schema
 import (
 	"encoding/json"
 	"errors"
+	"maps"
 	"math"
 	"net/http"
 	"slices"
@@ -174,11 +175,7 @@ func (r *Registry) Writes(req *http.Request) bool {
 }
 
 func (r *Registry) types() (names []language.Name) {
-	for name := range r.languages {
-		names = append(names, name)
-	}
-	slices.Sort(names)
-	return names
+	return slices.Sorted(maps.Keys(r.languages))
 }
 
 // ChangeOptions are the parameters of a query that decide what a change does.

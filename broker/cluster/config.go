@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -169,12 +170,12 @@ func (c *Config) fill() {
 	if c.PartitionsMax == 0 {
 		c.PartitionsMax = 100_000
 	}
-	setDuration(&c.DutyEvery, 250*time.Millisecond)
-	setDuration(&c.OfflineAfter, 5*time.Second)
-	setDuration(&c.RepairAfter, 15*time.Minute)
-	setDuration(&c.VoterAfter, time.Minute)
-	setDuration(&c.EvenAfter, time.Minute)
-	setDuration(&c.PlanEvery, 5*time.Second)
+	c.DutyEvery = cmp.Or(c.DutyEvery, 250*time.Millisecond)
+	c.OfflineAfter = cmp.Or(c.OfflineAfter, 5*time.Second)
+	c.RepairAfter = cmp.Or(c.RepairAfter, 15*time.Minute)
+	c.VoterAfter = cmp.Or(c.VoterAfter, time.Minute)
+	c.EvenAfter = cmp.Or(c.EvenAfter, time.Minute)
+	c.PlanEvery = cmp.Or(c.PlanEvery, 5*time.Second)
 	if c.Now == nil {
 		c.Now = time.Now
 	}
@@ -183,11 +184,5 @@ func (c *Config) fill() {
 	}
 	if c.Log == nil {
 		c.Log = slog.Default()
-	}
-}
-
-func setDuration(d *time.Duration, v time.Duration) {
-	if *d == 0 {
-		*d = v
 	}
 }

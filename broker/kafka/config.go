@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -206,8 +207,8 @@ func (c Config) withDefaults() Config {
 		c.Listeners = []Listener{{Name: "kafka", Addr: "127.0.0.1:9092"}}
 	}
 	for _, t := range []*cluster.TopicSpec{&c.OffsetsTopic, &c.TransactionsTopic} {
-		setDefault(&t.Partitions, group.PartitionsDefault)
-		setDefault(&t.ReplicationFactor, -1)
+		t.Partitions = cmp.Or(t.Partitions, group.PartitionsDefault)
+		t.ReplicationFactor = cmp.Or(t.ReplicationFactor, -1)
 		if t.Configs == nil {
 			t.Configs = map[string]string{"cleanup.policy": "compact"}
 		}
@@ -224,27 +225,20 @@ func (c Config) withDefaults() Config {
 	if c.Handshakes == nil {
 		c.Handshakes = handshake.NewLimiter()
 	}
-	setDefault(&c.RequestBytesMax, defaultRequestBytesMax)
-	setDefault(&c.MessageBytesMax, defaultMessageBytesMax)
-	setDefault(&c.MemoryBytesMax, defaultMemoryBytesMax)
-	setDefault(&c.ConnectionsMax, defaultConnectionsMax)
-	setDefault(&c.ConnectionsPerIPMax, c.ConnectionsMax)
-	setDefault(&c.PipelineMax, defaultPipelineMax)
-	setDefault(&c.IdleTimeout, defaultIdleTimeout)
-	setDefault(&c.HalfTimeout, defaultHalfTimeout)
-	setDefault(&c.WriteTimeout, defaultWriteTimeout)
-	setDefault(&c.FetchBytesMax, defaultFetchBytesMax)
-	setDefault(&c.FetchMemoryBytesMax, defaultFetchMemoryBytesMax)
-	setDefault(&c.AnswerMemoryBytesMax, defaultAnswerMemoryBytesMax)
-	setDefault(&c.FetchWaitMax, defaultFetchWaitMax)
-	setDefault(&c.FetchSessionsMax, defaultFetchSessionsMax)
-	setDefault(&c.FetchSessionPartitionsMax, defaultFetchSessionPartitionsMax)
+	c.RequestBytesMax = cmp.Or(c.RequestBytesMax, defaultRequestBytesMax)
+	c.MessageBytesMax = cmp.Or(c.MessageBytesMax, defaultMessageBytesMax)
+	c.MemoryBytesMax = cmp.Or(c.MemoryBytesMax, defaultMemoryBytesMax)
+	c.ConnectionsMax = cmp.Or(c.ConnectionsMax, defaultConnectionsMax)
+	c.ConnectionsPerIPMax = cmp.Or(c.ConnectionsPerIPMax, c.ConnectionsMax)
+	c.PipelineMax = cmp.Or(c.PipelineMax, defaultPipelineMax)
+	c.IdleTimeout = cmp.Or(c.IdleTimeout, defaultIdleTimeout)
+	c.HalfTimeout = cmp.Or(c.HalfTimeout, defaultHalfTimeout)
+	c.WriteTimeout = cmp.Or(c.WriteTimeout, defaultWriteTimeout)
+	c.FetchBytesMax = cmp.Or(c.FetchBytesMax, defaultFetchBytesMax)
+	c.FetchMemoryBytesMax = cmp.Or(c.FetchMemoryBytesMax, defaultFetchMemoryBytesMax)
+	c.AnswerMemoryBytesMax = cmp.Or(c.AnswerMemoryBytesMax, defaultAnswerMemoryBytesMax)
+	c.FetchWaitMax = cmp.Or(c.FetchWaitMax, defaultFetchWaitMax)
+	c.FetchSessionsMax = cmp.Or(c.FetchSessionsMax, defaultFetchSessionsMax)
+	c.FetchSessionPartitionsMax = cmp.Or(c.FetchSessionPartitionsMax, defaultFetchSessionPartitionsMax)
 	return c
-}
-
-func setDefault[T comparable](v *T, d T) {
-	var zero T
-	if *v == zero {
-		*v = d
-	}
 }

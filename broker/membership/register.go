@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"strconv"
 	"time"
@@ -86,9 +87,7 @@ func (m *Member) Report(ctx context.Context) error {
 			return nil
 		case <-m.leads.Wake:
 		}
-		for id, l := range m.leads.Take() {
-			leads[id] = l
-		}
+		maps.Copy(leads, m.leads.Take())
 		if r := m.Registered.Load(); r != nil && m.Controller.View().Lacks(r) {
 			if _, err := m.Controller.RegisterBroker(ctx, *r); err != nil && ctx.Err() == nil {
 				m.cfg.Log.Warn("registration with the controller is incomplete; retrying", "error", err)

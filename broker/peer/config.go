@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"cmp"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -97,22 +98,22 @@ type Config struct {
 
 // Validate sets the defaults, and returns all errors.
 func (c *Config) Validate() error {
-	setDefault(&c.HeartbeatEvery, HeartbeatEveryDefault)
-	setDefault(&c.DownAfter, DownAfterDefault)
-	setDefault(&c.ControlBytesMax, ControlBytesMaxDefault)
-	setDefault(&c.ControlMessagesMax, ControlMessagesMaxDefault)
-	setDefault(&c.AppendBytesMax, AppendBytesMaxDefault)
-	setDefault(&c.AppendMessagesMax, AppendMessagesMaxDefault)
-	setDefault(&c.RequestBytesMax, RequestBytesMaxDefault)
-	setDefault(&c.FrameBytesMax, FrameBytesMaxDefault)
-	setDefault(&c.CallsMax, CallsMaxDefault)
-	setDefault(&c.StreamWindow, StreamWindowDefault)
-	setDefault(&c.ConnectionsMax, ConnectionsMaxDefault)
-	setDefault(&c.UnknownMax, UnknownMaxDefault)
-	setDefault(&c.linkBeatEvery, linkBeatEveryDefault)
-	setDefault(&c.linkStallMax, linkStallMaxDefault)
-	setDefault(&c.streamStallMax, StreamStallMaxDefault)
-	setDefault(&c.helloTimeout, helloTimeoutDefault)
+	c.HeartbeatEvery = cmp.Or(c.HeartbeatEvery, HeartbeatEveryDefault)
+	c.DownAfter = cmp.Or(c.DownAfter, DownAfterDefault)
+	c.ControlBytesMax = cmp.Or(c.ControlBytesMax, ControlBytesMaxDefault)
+	c.ControlMessagesMax = cmp.Or(c.ControlMessagesMax, ControlMessagesMaxDefault)
+	c.AppendBytesMax = cmp.Or(c.AppendBytesMax, AppendBytesMaxDefault)
+	c.AppendMessagesMax = cmp.Or(c.AppendMessagesMax, AppendMessagesMaxDefault)
+	c.RequestBytesMax = cmp.Or(c.RequestBytesMax, RequestBytesMaxDefault)
+	c.FrameBytesMax = cmp.Or(c.FrameBytesMax, FrameBytesMaxDefault)
+	c.CallsMax = cmp.Or(c.CallsMax, CallsMaxDefault)
+	c.StreamWindow = cmp.Or(c.StreamWindow, StreamWindowDefault)
+	c.ConnectionsMax = cmp.Or(c.ConnectionsMax, ConnectionsMaxDefault)
+	c.UnknownMax = cmp.Or(c.UnknownMax, UnknownMaxDefault)
+	c.linkBeatEvery = cmp.Or(c.linkBeatEvery, linkBeatEveryDefault)
+	c.linkStallMax = cmp.Or(c.linkStallMax, linkStallMaxDefault)
+	c.streamStallMax = cmp.Or(c.streamStallMax, StreamStallMaxDefault)
+	c.helloTimeout = cmp.Or(c.helloTimeout, helloTimeoutDefault)
 	if c.Log == nil {
 		c.Log = slog.Default()
 	}
@@ -160,12 +161,6 @@ func (c *Config) Validate() error {
 		return fmt.Errorf("peer configuration: %w", errors.Join(faults...))
 	}
 	return nil
-}
-
-func setDefault[T int | time.Duration](v *T, d T) {
-	if *v == 0 {
-		*v = d
-	}
 }
 
 // down returns how long a peer may be silent.

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"net/url"
@@ -126,12 +127,10 @@ func (c *Client) URI() string { return c.cfg.URI }
 // change it.
 func (c *Client) Properties() map[string]string { return c.config }
 
-func merged(maps ...map[string]string) map[string]string {
+func merged(layers ...map[string]string) map[string]string {
 	out := map[string]string{}
-	for _, m := range maps {
-		for k, v := range m {
-			out[k] = v
-		}
+	for _, m := range layers {
+		maps.Copy(out, m)
 	}
 	return out
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 
 	ice "github.com/apache/iceberg-go"
@@ -162,11 +163,7 @@ func (v *verifier) examineRange(ctx context.Context, p *partitionCheck, from, to
 	if err != nil {
 		return err
 	}
-	var extra []int64
-	for offset := range rows {
-		extra = append(extra, offset)
-	}
-	slices.Sort(extra)
+	extra := slices.Sorted(maps.Keys(rows))
 	for _, offset := range extra {
 		v.differ(Extra, partition, offset, fmt.Sprintf("a row of the %s without a record in the log", rows[offset].first[0].tableKind))
 	}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"math"
 	"math/rand/v2"
 	"path"
@@ -91,9 +92,7 @@ func (m *Mem) CrashClone(rng *rand.Rand) *Mem {
 func (m *Mem) crashed(rng *rand.Rand) *Mem {
 	odds := newCrashOdds(rng)
 	names := make(tree, len(m.durable))
-	for name, file := range m.durable {
-		names[name] = file
-	}
+	maps.Copy(names, m.durable)
 	for _, op := range m.names {
 		if odds.survives() {
 			op.apply(names)
@@ -116,12 +115,7 @@ func (m *Mem) crashed(rng *rand.Rand) *Mem {
 }
 
 func (t tree) sorted() []string {
-	names := make([]string, 0, len(t))
-	for name := range t {
-		names = append(names, name)
-	}
-	slices.Sort(names)
-	return names
+	return slices.Sorted(maps.Keys(t))
 }
 
 // crashOdds decide how much a crash keeps of the data that was not synced: all, nothing, or some.

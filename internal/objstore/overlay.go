@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -72,10 +73,7 @@ func OpenOverlay(base Store, dir string) (*Overlay, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open overlay of a bucket: %w", err)
 	}
-	for key := range o.objects {
-		o.keys = append(o.keys, key)
-	}
-	slices.Sort(o.keys)
+	o.keys = slices.Sorted(maps.Keys(o.objects))
 	return o, nil
 }
 

@@ -1,6 +1,7 @@
 package topicconfig
 
 import (
+	"maps"
 	"math"
 	"strconv"
 	"strings"
@@ -51,11 +52,7 @@ func (s Synonym) scaled(value string) (string, bool) {
 // names, for Parse.
 func Merge(defaults, own map[string]string) map[string]string {
 	out := make(map[string]string, len(defaults)+len(own))
-	for k, v := range defaults {
-		out[k] = v
-	}
-	for k, v := range own {
-		out[k] = v
-	}
+	maps.Copy(out, defaults)
+	maps.Copy(out, own)
 	return out
 }

@@ -1,6 +1,7 @@
 package drill
 
 import (
+	"cmp"
 	_ "embed" // for the page
 	"encoding/json"
 	"fmt"
@@ -41,7 +42,7 @@ func (r *Report) sections() []section {
 	if !r.Passed {
 		s := section{Title: fmt.Sprintf("Failures (%d)", r.FailureCount), Head: []string{"Problem", "Partition", "Object", "Detail"}}
 		for _, f := range r.Failures {
-			s.Rows = append(s.Rows, []string{string(f.Problem), orDash(f.Partition), orDash(f.Key), strings.Join(strings.Fields(f.Detail), " ")})
+			s.Rows = append(s.Rows, []string{string(f.Problem), cmp.Or(f.Partition, "-"), cmp.Or(f.Key, "-"), strings.Join(strings.Fields(f.Detail), " ")})
 		}
 		all = append(all, s)
 	}
@@ -118,13 +119,6 @@ func limit(n int64, text string) string {
 
 func list(items []string, separator string) string {
 	return limit(int64(len(items)), strings.Join(items, separator))
-}
-
-func orDash(text string) string {
-	if text == "" {
-		return "-"
-	}
-	return text
 }
 
 // WriteText writes the report for a terminal.

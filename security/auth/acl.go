@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 )
 
@@ -159,12 +160,7 @@ func (o Operation) fits(r ResourceType) bool {
 	if o == All {
 		return true
 	}
-	for _, known := range operations(r) {
-		if o == known {
-			return true
-		}
-	}
-	return false
+	return slices.Contains(operations(r), o)
 }
 
 // Filter selects ACLs. Its types, operation and permission may be those for filters. A nil name,

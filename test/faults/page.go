@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"fmt"
 	"html/template"
+	"maps"
+	"slices"
 	"time"
 )
 
@@ -64,7 +66,7 @@ func (r *result) html(g *gaps) ([]byte, error) {
 	for _, a := range anomalies {
 		p.Rows = append(p.Rows, row{string(a), r.Counts[a]})
 	}
-	for _, text := range sorted(r.Told) {
+	for _, text := range slices.Sorted(maps.Keys(r.Told)) {
 		p.Clients = append(p.Clients, row{text, r.Told[text]})
 	}
 	var b bytes.Buffer

@@ -3,6 +3,7 @@ package main
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -126,10 +127,10 @@ func (r *result) page(g *gaps) string {
 		times[e.Fault]++
 		longest[e.Fault] = max(longest[e.Fault], g.longest(e.Begin, e.Heal.Add(gapAfter)))
 	}
-	for _, name := range sorted(times) {
+	for _, name := range slices.Sorted(maps.Keys(times)) {
 		line("| %s | %d | %s |", name, times[name], orUnder(longest[name]))
 	}
-	for _, name := range sorted(r.Cannot) {
+	for _, name := range slices.Sorted(maps.Keys(r.Cannot)) {
 		line("| %s | left out | %s |", name, r.Cannot[name])
 	}
 	if len(r.Found) > 0 {
@@ -143,7 +144,7 @@ func (r *result) page(g *gaps) string {
 		line("- %s for %s: %s %s", e.Begin.Format("15:04:05.000"), e.Heal.Sub(e.Begin).Round(100*time.Millisecond), e.What, e.Error)
 	}
 	line("\n## Client errors\n")
-	for _, text := range sorted(r.Told) {
+	for _, text := range slices.Sorted(maps.Keys(r.Told)) {
 		line("- %s: %d", text, r.Told[text])
 	}
 	return b.String()
@@ -154,13 +155,4 @@ func orUnder(d time.Duration) string {
 		return "under " + gapMin.String()
 	}
 	return d.Round(10 * time.Millisecond).String()
-}
-
-func sorted[V any](m map[string]V) []string {
-	var out []string
-	for k := range m {
-		out = append(out, k)
-	}
-	slices.Sort(out)
-	return out
 }

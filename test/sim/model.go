@@ -2,6 +2,7 @@ package sim
 
 import (
 	"context"
+	"maps"
 	"slices"
 
 	"tidewater/internal/record"
@@ -126,12 +127,7 @@ func (t *model) shown(w *world, rule Rule, from string, b record.Batch) {
 
 // bases returns the base offsets of the known batches, in order.
 func (t *model) bases() []record.Offset {
-	out := make([]record.Offset, 0, len(t.knownBatches))
-	for o := range t.knownBatches {
-		out = append(out, o)
-	}
-	slices.Sort(out)
-	return out
+	return slices.Sorted(maps.Keys(t.knownBatches))
 }
 
 // confirm records a broker's report that the bucket holds the partition up to end. It ignores

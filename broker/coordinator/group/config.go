@@ -1,6 +1,7 @@
 package group
 
 import (
+	"cmp"
 	"crypto/rand"
 	"errors"
 	"io"
@@ -89,28 +90,22 @@ func (c *Config) Validate() error {
 	return errors.Join(errs...)
 }
 
-func orDefault[T int | int64 | time.Duration](v *T, def T) {
-	if *v == 0 {
-		*v = def
-	}
-}
-
 func (c *Config) fill() {
-	orDefault(&c.SessionMin, 6*time.Second)
-	orDefault(&c.SessionMax, 30*time.Minute)
-	orDefault(&c.InitialDelay, 3*time.Second)
-	orDefault(&c.MembersMax, 10_000)
-	orDefault(&c.ConsumersMax, 10_000)
-	orDefault(&c.OffsetsRetention, 7*24*time.Hour)
-	orDefault(&c.ExpireEvery, 10*time.Minute)
-	orDefault(&c.ShareMembersMax, 200)
-	orDefault(&c.StreamsMembersMax, 10_000)
-	orDefault(&c.MetadataBytesMax, 4096)
-	orDefault(&c.LoadBytes, 1<<20)
-	orDefault(&c.LogRecords, 20_000)
-	orDefault(&c.NewMemberJoinWithin, 5*time.Minute)
-	orDefault(&c.MembersBytesMax, 256<<20)
-	orDefault(&c.OffsetsBytesMax, 512<<20)
+	c.SessionMin = cmp.Or(c.SessionMin, 6*time.Second)
+	c.SessionMax = cmp.Or(c.SessionMax, 30*time.Minute)
+	c.InitialDelay = cmp.Or(c.InitialDelay, 3*time.Second)
+	c.MembersMax = cmp.Or(c.MembersMax, 10_000)
+	c.ConsumersMax = cmp.Or(c.ConsumersMax, 10_000)
+	c.OffsetsRetention = cmp.Or(c.OffsetsRetention, 7*24*time.Hour)
+	c.ExpireEvery = cmp.Or(c.ExpireEvery, 10*time.Minute)
+	c.ShareMembersMax = cmp.Or(c.ShareMembersMax, 200)
+	c.StreamsMembersMax = cmp.Or(c.StreamsMembersMax, 10_000)
+	c.MetadataBytesMax = cmp.Or(c.MetadataBytesMax, 4096)
+	c.LoadBytes = cmp.Or(c.LoadBytes, 1<<20)
+	c.LogRecords = cmp.Or(c.LogRecords, 20_000)
+	c.NewMemberJoinWithin = cmp.Or(c.NewMemberJoinWithin, 5*time.Minute)
+	c.MembersBytesMax = cmp.Or(c.MembersBytesMax, 256<<20)
+	c.OffsetsBytesMax = cmp.Or(c.OffsetsBytesMax, 512<<20)
 	if c.Properties == nil {
 		c.Properties = func(string) kafkaconfig.Group { return kafkaconfig.Group{} }
 	}

@@ -93,9 +93,9 @@ type Shares struct {
 
 // New returns Shares without share-partitions.
 func New(cfg Config) *Shares {
-	orDefault(&cfg.SessionsMax, 2000)
-	orDefault(&cfg.PartsMax, 200_000)
-	orDefault(&cfg.KeepWithin, 5*time.Second)
+	cfg.SessionsMax = cmp.Or(cfg.SessionsMax, 2000)
+	cfg.PartsMax = cmp.Or(cfg.PartsMax, 200_000)
+	cfg.KeepWithin = cmp.Or(cfg.KeepWithin, 5*time.Second)
 	if cfg.Now == nil {
 		cfg.Now = time.Now
 	}
@@ -105,17 +105,11 @@ func New(cfg Config) *Shares {
 	return &Shares{cfg: cfg, letters: make(chan struct{}, 1), byKey: map[Key]*Partition{}, sessions: map[Member]*session{}, groups: map[string]int{}}
 }
 
-func orDefault[T int | int16 | time.Duration](v *T, def T) {
-	if *v == 0 {
-		*v = def
-	}
-}
-
 // group returns the present settings of a group.
 func (s *Shares) group(id string) Group {
 	g := s.cfg.Group(id)
-	orDefault(&g.InFlight, 2000)
-	orDefault(&g.Deliveries, 5)
+	g.InFlight = cmp.Or(g.InFlight, 2000)
+	g.Deliveries = cmp.Or(g.Deliveries, 5)
 	return g
 }
 

@@ -1,6 +1,7 @@
 package txn
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -65,19 +66,13 @@ func (c *Config) Validate() error {
 	return errors.Join(errs...)
 }
 
-func orDefault[T int | int64 | time.Duration](v *T, def T) {
-	if *v == 0 {
-		*v = def
-	}
-}
-
 func (c *Config) fill() {
-	orDefault(&c.TimeoutMax, 15*time.Minute)
-	orDefault(&c.Expiration, 7*24*time.Hour)
-	orDefault(&c.MarkersRetry, 100*time.Millisecond)
-	orDefault(&c.LoadBytes, 1<<20)
-	orDefault(&c.LogRecords, 20_000)
-	orDefault(&c.IDsBytesMax, 64<<20)
+	c.TimeoutMax = cmp.Or(c.TimeoutMax, 15*time.Minute)
+	c.Expiration = cmp.Or(c.Expiration, 7*24*time.Hour)
+	c.MarkersRetry = cmp.Or(c.MarkersRetry, 100*time.Millisecond)
+	c.LoadBytes = cmp.Or(c.LoadBytes, 1<<20)
+	c.LogRecords = cmp.Or(c.LogRecords, 20_000)
+	c.IDsBytesMax = cmp.Or(c.IDsBytesMax, 64<<20)
 	if c.Now == nil {
 		c.Now = time.Now
 	}

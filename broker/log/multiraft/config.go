@@ -1,6 +1,7 @@
 package multiraft
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -143,14 +144,14 @@ type Fault struct {
 
 // Validate sets defaults and returns all errors at once.
 func (c *Config) Validate() error {
-	setDefault(&c.Shards, 1)
-	setDefault(&c.TickEvery, TickEveryDefault)
-	setDefault(&c.QueueMax, QueueMaxDefault)
-	setDefault(&c.QueueWait, QueueWaitDefault)
-	setDefault(&c.GroupBytesMax, GroupBytesMaxDefault)
-	setDefault(&c.EntryBytesMax, EntryBytesMaxDefault)
-	setDefault(&c.PinnedBytesMax, PinnedBytesMaxDefault)
-	setDefault(&c.InstallsMax, InstallsMaxDefault)
+	c.Shards = cmp.Or(c.Shards, 1)
+	c.TickEvery = cmp.Or(c.TickEvery, TickEveryDefault)
+	c.QueueMax = cmp.Or(c.QueueMax, QueueMaxDefault)
+	c.QueueWait = cmp.Or(c.QueueWait, QueueWaitDefault)
+	c.GroupBytesMax = cmp.Or(c.GroupBytesMax, GroupBytesMaxDefault)
+	c.EntryBytesMax = cmp.Or(c.EntryBytesMax, EntryBytesMaxDefault)
+	c.PinnedBytesMax = cmp.Or(c.PinnedBytesMax, PinnedBytesMaxDefault)
+	c.InstallsMax = cmp.Or(c.InstallsMax, InstallsMaxDefault)
 	if c.Memory == nil {
 		c.Memory = NewMemory(MemoryDefault)
 	}
@@ -174,12 +175,6 @@ func (c *Config) Validate() error {
 		return fmt.Errorf("multiraft configuration: %w", errors.Join(faults...))
 	}
 	return nil
-}
-
-func setDefault[T int | int64 | time.Duration](v *T, d T) {
-	if *v == 0 {
-		*v = d
-	}
 }
 
 // Journal is the part of journal.Journal that this package needs. It has one caller at a time.

@@ -117,11 +117,10 @@ func (t *target) prepare(ctx context.Context) error {
 	}
 	defer client.Close()
 	adm := kadm.NewClient(client)
-	value := func(s string) *string { return &s }
-	table := map[string]*string{"remote.storage.enable": value("true"), "tidewater.iceberg.mode": value("auto")}
+	table := map[string]*string{"remote.storage.enable": new("true"), "tidewater.iceberg.mode": new("auto")}
 	for topic, configs := range map[string]map[string]*string{canaryTopic: nil, theirs + "plain": nil,
-		theirs + "compacted": {"cleanup.policy": value("compact")},
-		theirs + "zstd":      {"compression.type": value("zstd")}, tableTopic: table} {
+		theirs + "compacted": {"cleanup.policy": new("compact")},
+		theirs + "zstd":      {"compression.type": new("zstd")}, tableTopic: table} {
 		if _, err := adm.CreateTopic(ctx, 4, 1, configs, topic); err != nil {
 			return fmt.Errorf("create topic %s: %w", topic, err)
 		}
