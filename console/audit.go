@@ -13,6 +13,7 @@ import (
 	"tidewater/broker/cluster"
 	"tidewater/console/browse"
 	"tidewater/console/connect"
+	"tidewater/internal/phrase"
 	"tidewater/security/auth"
 )
 
@@ -117,7 +118,7 @@ func (list *auditList) read(v *pageRequest, query url.Values) error {
 			continue
 		}
 		list.Rows = append(list.Rows, auditRow{Event: e, Tag: tag{string(e.Outcome), outcomeTones[e.Outcome]}, When: e.Time.Format(time.DateTime),
-			Text: shorten(e.Summary(), auditSummaryMax), URL: messageURL(cluster.AuditLogTopic, r.Partition, int64(r.Offset))})
+			Text: phrase.Shorten(e.Summary(), auditSummaryMax), URL: messageURL(cluster.AuditLogTopic, r.Partition, int64(r.Offset))})
 	}
 	if err := found.Failed[0]; err != nil {
 		list.Missing = "Events may be missing. " + explain(err).text

@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"tidewater/console/connect"
+	"tidewater/internal/phrase"
 	"tidewater/security/auth"
 )
 
@@ -112,7 +113,7 @@ func connectHealth(all []connect.Status, err error) verdict {
 		return verdict{Tone: "ok", Headline: "The cluster answers, and has no connectors."}
 	case len(failed) > 0:
 		return verdict{Tone: "bad", Headline: fmt.Sprintf("%d of %s failed.", len(failed), total),
-			Detail: fmt.Sprintf("Connect does not restart what has failed. The page of %s shows the error.", shorten(failed[0], 120))}
+			Detail: fmt.Sprintf("Connect does not restart what has failed. The page of %s shows the error.", phrase.Shorten(failed[0], 120))}
 	case idle > 0:
 		return verdict{Tone: "warn", Headline: fmt.Sprintf("Paused, stopped or starting: %d of %s.", idle, total), Detail: "Nothing has failed. " + running}
 	}
@@ -135,7 +136,7 @@ func connectorsPage(v *pageRequest, c *connect.Client) error {
 	var rows []connectorRow
 	for _, s := range shown {
 		// No real name is that long, and the link to a longer one could make the page huge.
-		name := shorten(s.Name, 1000)
+		name := phrase.Shorten(s.Name, 1000)
 		rows = append(rows, connectorRow{name, connectorURL(c, "connector", name), s.Type, s.Connector.Worker, stateOfInstance(s.Connector.State),
 			len(s.Tasks), s.Count(connect.Running), s.Count(connect.Failed)})
 	}
@@ -160,5 +161,5 @@ func trueFirst(a, b bool) int {
 
 func stateOfInstance(s connect.State) tag {
 	tone := map[connect.State]string{connect.Running: "ok", connect.Failed: "bad"}[s]
-	return tag{strings.ToLower(shorten(cmp.Or(string(s), "unknown"), 20)), cmp.Or(tone, "warn")}
+	return tag{strings.ToLower(phrase.Shorten(cmp.Or(string(s), "unknown"), 20)), cmp.Or(tone, "warn")}
 }

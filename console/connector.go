@@ -11,6 +11,7 @@ import (
 
 	"tidewater/broker/auditlog"
 	"tidewater/console/connect"
+	"tidewater/internal/phrase"
 	"tidewater/security/auth"
 )
 
@@ -55,7 +56,7 @@ func connectorPage(v *pageRequest, c *connect.Client) error { return showConnect
 // showConnector shows a connector, and why a change failed unless failure is nil.
 func showConnector(v *pageRequest, c *connect.Client, failure error) error {
 	name := v.r.URL.Query().Get("name")
-	p := page{Title: shorten(name, 120), Section: "/connect", Parent: &link{Text: c.Name(), URL: connectURL(c)}, Live: true}
+	p := page{Title: phrase.Shorten(name, 120), Section: "/connect", Parent: &link{Text: c.Name(), URL: connectURL(c)}, Live: true}
 	view := &connectorView{URL: connectorURL(c, "connector", name)}
 	p.Data = view
 	status, err := c.Status(v.ctx, name)
@@ -73,7 +74,7 @@ func showConnector(v *pageRequest, c *connect.Client, failure error) error {
 	}
 	view.Health = connectorHealth(status)
 	if status.Type != "" {
-		p.Tags = []tag{{Text: shorten(status.Type, 20)}}
+		p.Tags = []tag{{Text: phrase.Shorten(status.Type, 20)}}
 	}
 	slices.SortStableFunc(status.Tasks, func(a, b connect.Instance) int {
 		return cmp.Or(trueFirst(a.State == connect.Failed, b.State == connect.Failed), cmp.Compare(a.ID, b.ID))
@@ -121,7 +122,7 @@ func connectorHealth(s connect.Status) verdict {
 		return verdict{Tone: "warn", Headline: "The connector is starting.", Detail: "If that takes more than a few minutes, look at the logs of the workers."}
 	}
 	return verdict{Tone: "ok", Headline: "The connector runs.", Detail: fmt.Sprintf("It has %s, and is on the worker %s.",
-		tasks, shorten(s.Connector.Worker, 120))}
+		tasks, phrase.Shorten(s.Connector.Worker, 120))}
 }
 
 // connectorButtons returns the actions that make sense in a connector's state.
@@ -165,11 +166,11 @@ func (view *connectorView) addTopics(v *pageRequest, c *connect.Client, name, ki
 func (view *connectorView) addConfig(config *connect.Config) {
 	masked := config.Masked()
 	for _, name := range slices.Sorted(maps.Keys(masked)) {
-		view.Properties = append(view.Properties, connectorProperty{name, shorten(masked[name], 2000), masked[name] == connect.Hidden})
+		view.Properties = append(view.Properties, connectorProperty{name, phrase.Shorten(masked[name], 2000), masked[name] == connect.Hidden})
 	}
 	if len(config.Undeclared) > 0 {
 		view.Missing = append(view.Missing, fmt.Sprintf("The worker did not say which properties of %s are passwords, so all their values are hidden. "+
-			"Check that the plugin is installed, and that the worker has Kafka 3.2 or later.", shorten(strings.Join(config.Undeclared, ", "), 300)))
+			"Check that the plugin is installed, and that the worker has Kafka 3.2 or later.", phrase.Shorten(strings.Join(config.Undeclared, ", "), 300)))
 	}
 }
 
@@ -178,7 +179,7 @@ func (view *connectorView) addFailures(s connect.Status, config *connect.Config)
 	entries, scrub := map[string]int{}, config.Scrubber()
 	add := func(of, trace string) {
 		if i, seen := entries[trace]; seen {
-			view.Failures[i].Of = shorten(view.Failures[i].Of+", "+of, 120)
+			view.Failures[i].Of = phrase.Shorten(view.Failures[i].Of+", "+of, 120)
 		} else if trace != "" && len(entries) < tracesMax {
 			entries[trace] = len(view.Failures)
 			trace = scrub(trace)
@@ -198,7 +199,7 @@ func rootCause(trace string) string {
 		trace = trace[i+len(marker):]
 	}
 	line, _, _ := strings.Cut(trace, "\n")
-	return shorten(line, 500)
+	return phrase.Shorten(line, 500)
 }
 
 var connectorActions = map[string]connect.Action{
@@ -211,7 +212,7 @@ func controlConnector(v *pageRequest, c *connect.Client) error {
 	name, form := v.r.URL.Query().Get("name"), v.r.PostForm
 	verb := form.Get("action")
 	action, known := connectorActions[verb]
-	attributes := []any{"connect", c.Name(), "connector", shorten(name, 200)}
+	attributes := []any{"connect", c.Name(), "connector", phrase.Shorten(name, 200)}
 	details := auditlog.Details{"action": verb}
 	switch task, err := formNumber(form, "task", 32); {
 	case err == nil && task >= 0:

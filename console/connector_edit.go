@@ -13,6 +13,7 @@ import (
 
 	"tidewater/broker/auditlog"
 	"tidewater/console/connect"
+	"tidewater/internal/phrase"
 )
 
 const (
@@ -82,7 +83,7 @@ func showPlugins(v *pageRequest, c *connect.Client, p page) error {
 	shown, pages := paginate(v, plugins)
 	var rows []pluginRow
 	for _, plugin := range shown {
-		query := url.Values{"class": {shorten(plugin.Class, 1000)}, "type": {shorten(plugin.Type, 20)}}
+		query := url.Values{"class": {phrase.Shorten(plugin.Class, 1000)}, "type": {phrase.Shorten(plugin.Type, 20)}}
 		rows = append(rows, pluginRow{plugin, simpleName(plugin.Class), connectURL(c) + "/create?" + query.Encode()})
 	}
 	p.Data = map[string]any{"Rows": rows, "Pager": pages}
@@ -96,7 +97,7 @@ func simpleName(class string) string { return class[strings.LastIndexByte(class,
 func editConnectorPage(v *pageRequest, c *connect.Client) error {
 	name := v.r.URL.Query().Get("name")
 	form := &connectorForm{Name: name, URL: connectorURL(c, "connector", name), Text: v.r.PostForm.Get("config"), Version: v.r.PostForm.Get("version")}
-	p := page{Title: "Edit " + shorten(name, 120), Section: "/connect", Parent: &link{Text: shorten(name, 120), URL: form.URL}, Data: form}
+	p := page{Title: "Edit " + phrase.Shorten(name, 120), Section: "/connect", Parent: &link{Text: phrase.Shorten(name, 120), URL: form.URL}, Data: form}
 	stored, err := c.Config(v.ctx, name)
 	switch {
 	case err != nil && v.r.Method == http.MethodPost:
@@ -140,9 +141,10 @@ func (form *connectorForm) submit(v *pageRequest, c *connect.Client, stored *con
 	}
 	// A plugin may use the secrets as soon as it validates, whatever the result. So the log line comes
 	// first. It has the names of properties, and no values.
-	attributes := []any{"connect", c.Name(), "connector", shorten(name, 200), "properties", listProperties(edit.Changed), "kept", listProperties(edit.Kept)}
+	attributes := []any{"connect", c.Name(), "connector",
+		phrase.Shorten(name, 200), "properties", listProperties(edit.Changed), "kept", listProperties(edit.Kept)}
 	v.changed("validate connector", attributes...)
-	details := auditlog.Details{"class": shorten(typed[connect.ClassProperty], 200), "properties": listProperties(edit.Changed)}
+	details := auditlog.Details{"class": phrase.Shorten(typed[connect.ClassProperty], 200), "properties": listProperties(edit.Changed)}
 	if len(edit.Kept) > 0 {
 		details["kept"] = listProperties(edit.Kept)
 	}
@@ -181,7 +183,7 @@ func (form *connectorForm) submit(v *pageRequest, c *connect.Client, stored *con
 func listProperties(names []string) string {
 	short := make([]string, len(names))
 	for i, name := range names {
-		short[i] = shorten(name, 100)
+		short[i] = phrase.Shorten(name, 100)
 	}
 	return strings.Join(short, ",")
 }
@@ -193,7 +195,7 @@ func (form *connectorForm) explain(v *pageRequest, c *connect.Client, class stri
 	form.Class, form.Definitions = simpleName(class), all[:min(len(all), definitionsMax)]
 	for i := range form.Definitions {
 		d := &form.Definitions[i]
-		d.Name, d.Type, d.Documentation = shorten(d.Name, 200), strings.ToLower(shorten(d.Type, 20)), shorten(d.Documentation, 2000)
+		d.Name, d.Type, d.Documentation = phrase.Shorten(d.Name, 200), strings.ToLower(phrase.Shorten(d.Type, 20)), phrase.Shorten(d.Documentation, 2000)
 	}
 }
 
@@ -235,7 +237,7 @@ func parseProperties(text string) (map[string]string, error) {
 			_ = json.Unmarshal(raw, &value) // the whole text is valid JSON
 		case '{', '[', 'n':
 			return nil, refuse(http.StatusBadRequest, "The value of %q must be a string, a number or a boolean. Write a list as one string with commas.",
-				shorten(name, 100))
+				phrase.Shorten(name, 100))
 		}
 		properties[name] = value
 	}

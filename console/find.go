@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"tidewater/internal/phrase"
 	"tidewater/security/auth"
 )
 
@@ -43,5 +44,5 @@ func findPage(v *pageRequest) error {
 	}
 	slices.SortStableFunc(matches, func(a, b match) int { return strings.Compare(a.Name, b.Name) })
 	shown, pages := paginate(v, matches)
-	return v.render("find", page{Title: "Find", Data: map[string]any{"Text": shorten(text, 100), "Rows": shown, "Pager": pages}})
+	return v.render("find", page{Title: "Find", Data: map[string]any{"Text": phrase.Shorten(text, 100), "Rows": shown, "Pager": pages}})
 }

@@ -13,14 +13,15 @@ import (
 	"github.com/dustin/go-humanize"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"tidewater/internal/phrase"
 	"tidewater/security/auth"
 )
 
 // functions are those of the templates. The ones for numbers take any integer or float.
 var functions = template.FuncMap{
 	"static":   staticURL,
-	"segment":  url.PathEscape,                                         // a name as one part of a path
-	"short":    func(text string) string { return shorten(text, 120) }, // for names that clients choose
+	"segment":  url.PathEscape,                                                // a name as one part of a path
+	"short":    func(text string) string { return phrase.Shorten(text, 120) }, // for names that clients choose
 	"nodes":    listNodes,
 	"join":     strings.Join,
 	"bytes":    func(n any) string { return formatBytes(int64(number(n))) },

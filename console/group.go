@@ -17,6 +17,7 @@ import (
 	"tidewater/broker/cluster"
 	"tidewater/console/report"
 	"tidewater/internal/kafkaconfig"
+	"tidewater/internal/phrase"
 	"tidewater/security/auth"
 )
 
@@ -39,7 +40,7 @@ func (m member) Partitions() string {
 	for _, t := range m.Assigned.Sorted() {
 		parts = append(parts, t.Topic+" "+listNodes(t.Partitions))
 	}
-	return shorten(strings.Join(parts, "; "), 300)
+	return phrase.Shorten(strings.Join(parts, "; "), 300)
 }
 
 // Members write their assignments themselves, and decoding can multiply their size. So these limit
@@ -184,7 +185,7 @@ func groupPage(v *pageRequest) error {
 		committed, err = kadm.NewClient(client).FetchOffsets(ctx, id)
 	}
 	if err = cmp.Or(describeErr, err); err == nil && g == nil && len(committed) == 0 {
-		return refuse(http.StatusNotFound, "There is no group %q. The page Groups lists all of them.", shorten(id, 100))
+		return refuse(http.StatusNotFound, "There is no group %q. The page Groups lists all of them.", phrase.Shorten(id, 100))
 	}
 	topics := rs.Topics()
 	rows := v.groupOffsets(g, committed, topics)
@@ -206,7 +207,7 @@ func groupPage(v *pageRequest) error {
 	for _, row := range rows {
 		row.Why = lagInputsOf(g, row, len(rows), rs, topics[row.Topic]).reason()
 	}
-	p := page{Title: shorten(id, 200), Section: "/groups", Parent: &link{Text: "Groups", URL: "/groups"}}
+	p := page{Title: phrase.Shorten(id, 200), Section: "/groups", Parent: &link{Text: "Groups", URL: "/groups"}}
 	health := groupVerdict(g, rows, total, rs.Latest(report.LagOf(id)), err)
 	var problems []finding
 	if g != nil && g.Type == "share" {
@@ -259,7 +260,7 @@ func lagCharts(v *pageRequest, id string, rows []*offsetRow, span report.Span) [
 	for i, row := range rows {
 		series := report.PartitionLagOf(id, row.Topic, row.Partition)
 		request.Series, lines = append(request.Series, series), append(lines,
-			lineOf(fmt.Sprintf("%s %d", shorten(row.Topic, 30), row.Partition), partitionColours[i], series))
+			lineOf(fmt.Sprintf("%s %d", phrase.Shorten(row.Topic, 30), row.Partition), partitionColours[i], series))
 	}
 	rs := v.cluster.Reports.Ask(v.ctx, request)
 	charts := []chart{newChart(rs, "Lag", "records that wait", "records", lineOf("Lag", "accent", report.LagOf(id)))}

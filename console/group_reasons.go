@@ -8,6 +8,7 @@ import (
 
 	"tidewater/broker/kafka"
 	"tidewater/console/report"
+	"tidewater/internal/phrase"
 )
 
 const (
@@ -69,7 +70,7 @@ func (f lagInputs) reason() reason {
 	advances := f.reading.Read > 0 && f.reading.Still < lateAfter
 	reader := "its consumer"
 	if row.member != nil {
-		reader = "the member " + shorten(row.Reader, 60)
+		reader = "the member " + phrase.Shorten(row.Reader, 60)
 	}
 	// The order matters: each case also makes the group look stuck or slow, so those two come last.
 	switch {
@@ -173,7 +174,7 @@ func lateGroups(rows []*groupRow) (all []finding) {
 	for _, g := range rows {
 		if g.Lag.Behind.Tone == "warn" && len(all) < findingsOfKindMax {
 			all = append(all, finding{tag{"group", "warn"},
-				fmt.Sprintf("The group %s is %s in %s.", shorten(g.ID, 100), g.Lag.Behind.Text, partitionName(g.Lag.next.Topic, g.Lag.next.Partition)),
+				fmt.Sprintf("The group %s is %s in %s.", phrase.Shorten(g.ID, 100), g.Lag.Behind.Text, partitionName(g.Lag.next.Topic, g.Lag.next.Partition)),
 				"It has a lag of " + plural(g.Lag.Records, "record") + ". Its page says why.", g.URL})
 		}
 	}

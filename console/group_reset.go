@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"tidewater/console/report"
+	"tidewater/internal/phrase"
 	"tidewater/security/auth"
 )
 
@@ -65,7 +66,7 @@ func resetPage(v *pageRequest) error {
 		data["Members"] = len(g.Members)
 	}
 	return v.render("reset", page{Title: "Reset offsets", Section: "/groups",
-		Parent: &link{Text: shorten(id, 100), URL: groupURL(id)}, Data: data}.withError(err))
+		Parent: &link{Text: phrase.Shorten(id, 100), URL: groupURL(id)}, Data: data}.withError(err))
 }
 
 // planReset returns the partitions that a form selects, each with its target. These are all
@@ -170,7 +171,8 @@ func resetOffsets(v *pageRequest) error {
 			return err
 		}
 		if v.cluster.View().TopicByName(topic) == nil {
-			return refuse(http.StatusNotFound, "There is no topic %s, so nothing was changed. Go back, and preview the reset again.", shorten(topic, 250))
+			return refuse(http.StatusNotFound, "There is no topic %s, so nothing was changed. Go back, and preview the reset again.",
+				phrase.Shorten(topic, 250))
 		}
 	}
 	adm, err := v.admin()
@@ -185,7 +187,7 @@ func resetOffsets(v *pageRequest) error {
 		}
 	})
 	if done > 0 {
-		v.changed("reset offsets", "group", shorten(id, 200), "partitions", done)
+		v.changed("reset offsets", "group", phrase.Shorten(id, 200), "partitions", done)
 	}
 	switch {
 	case err == nil:

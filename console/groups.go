@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/console/report"
+	"tidewater/internal/phrase"
 	"tidewater/security/auth"
 )
 
@@ -178,7 +179,7 @@ func showGroups(v *pageRequest, p page, topic string) error {
 	h := verdict{Tone: "ok", Headline: "No group here is more than a minute behind.", Detail: plural(int64(list.Total), "group") + ", the highest lag first."}
 	if i := slices.IndexFunc(list.Rows, func(g *groupRow) bool { return g.Lag.Behind.Tone == "warn" }); i >= 0 {
 		g := list.Rows[i]
-		h.Tone, h.Headline, h.Next = "warn", fmt.Sprintf("%s is %s.", shorten(g.ID, 100), g.Lag.Behind.Text), &link{Text: "See why", URL: g.URL}
+		h.Tone, h.Headline, h.Next = "warn", fmt.Sprintf("%s is %s.", phrase.Shorten(g.ID, 100), g.Lag.Behind.Text), &link{Text: "See why", URL: g.URL}
 	} else if slices.ContainsFunc(list.Rows, func(g *groupRow) bool { return g.Lag.Partial || g.Type != "share" && g.Lag.Behind.Tone == "" }) {
 		h.Tone, h.Headline = "warn", "For some groups it is unknown how far they are behind."
 	}

@@ -274,11 +274,3 @@ func (v *pageRequest) timeLags(lags []*lag) {
 		}
 	}
 }
-
-// shorten cuts a text that a client has chosen to about n bytes.
-func shorten(text string, n int) string {
-	if len(text) <= n {
-		return text
-	}
-	return strings.ToValidUTF8(text[:n], "") + "…"
-}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
+	"tidewater/internal/phrase"
 	"tidewater/security/auth"
 )
 
@@ -60,7 +61,7 @@ func describeProducers(v *pageRequest, topic string, partition int32, data map[s
 		return err
 	}
 	if t := v.cluster.View().TopicByName(topic); t == nil || int(partition) >= len(t.Partitions) {
-		return refuse(http.StatusNotFound, "There is no partition %d of a topic %q. The page Topics lists all of them.", partition, shorten(topic, 250))
+		return refuse(http.StatusNotFound, "There is no partition %d of a topic %q. The page Topics lists all of them.", partition, phrase.Shorten(topic, 250))
 	}
 	adm, err := v.admin()
 	if err != nil {
@@ -91,7 +92,7 @@ func describeProducers(v *pageRequest, topic string, partition int32, data map[s
 		}
 		if first := rows[0]; first.Open() {
 			h.Headline = fmt.Sprintf("The producer %s has a transaction open at offset %s.",
-				cmp.Or(shorten(first.TxnID, 100), fmt.Sprint(first.ProducerID)), formatCount(first.CurrentTxnStartOffset))
+				cmp.Or(phrase.Shorten(first.TxnID, 100), fmt.Sprint(first.ProducerID)), formatCount(first.CurrentTxnStartOffset))
 			h.Detail = "Consumers with read_committed read " + partitionName(topic, partition) + " only up to there, until it commits or aborts."
 			if first.LastTimestamp >= 0 && time.Since(time.UnixMilli(first.LastTimestamp)) > lateAfter {
 				h.Tone, h.Detail = "warn", h.Detail+" It last wrote "+first.Wrote()+". Restart it with the same transactional id, or wait for the timeout."

@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"strings"
 
+	"tidewater/internal/phrase"
 	"tidewater/schema"
 	"tidewater/security/auth"
 )
@@ -53,7 +54,7 @@ func schemaCheckPage(v *pageRequest) error {
 	}
 	level := strings.ToLower(config.CompatibilityLevel)
 	data := map[string]any{"Action": schemaCheckURL(subject), "Newest": newest.schemaVersion, "Text": strings.Join(newest.lines(), "\n")}
-	p := page{Title: "Check a schema", Section: "/schemas", Parent: &link{Text: shorten(subject, 100), URL: subjectURL(subject)},
+	p := page{Title: "Check a schema", Section: "/schemas", Parent: &link{Text: phrase.Shorten(subject, 100), URL: subjectURL(subject)},
 		Tags: []tag{{newest.Language(), "accent"}, {Text: "compatibility: " + level}}, Data: data}
 	if v.r.Method != http.MethodPost {
 		return v.render("schema_check", p)
@@ -96,7 +97,7 @@ func incompatibilities(v *pageRequest, subject, language, text string, reference
 	var reasons []string
 	for _, message := range checked.Messages {
 		if !strings.HasPrefix(message, "{compatibility:") { // the page has the level
-			reasons = append(reasons, shorten(plainReason(message), 2000))
+			reasons = append(reasons, phrase.Shorten(plainReason(message), 2000))
 		}
 	}
 	return reasons, err

@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 
+	"tidewater/internal/phrase"
 	"tidewater/schema"
 )
 
@@ -111,7 +112,7 @@ func schemaPage(v *pageRequest) error {
 		at = slices.IndexFunc(versions, func(n int) bool { return strconv.Itoa(n) == text })
 	}
 	if at < 0 {
-		return refuse(http.StatusNotFound, "The subject %q has no such version. The page Schemas leads to its newest.", shorten(subject, 100))
+		return refuse(http.StatusNotFound, "The subject %q has no such version. The page Schemas leads to its newest.", phrase.Shorten(subject, 100))
 	}
 	var shown, before schemaVersion
 	if err := v.readSchemas(fmt.Sprintf("%s/%d", path, versions[at]), &shown); err != nil {
@@ -128,7 +129,7 @@ func schemaPage(v *pageRequest) error {
 	if err := v.readSchemas("/config/"+url.PathEscape(subject)+"?defaultToGlobal=true", &config); err != nil {
 		return err
 	}
-	p := page{Title: shorten(subject, 200), Section: "/schemas", Parent: &link{Text: "Schemas", URL: "/schemas"},
+	p := page{Title: phrase.Shorten(subject, 200), Section: "/schemas", Parent: &link{Text: "Schemas", URL: "/schemas"},
 		Tags: []tag{{shown.Language(), "accent"}, {Text: "compatibility: " + strings.ToLower(config.CompatibilityLevel)}}}
 	p.Actions = []link{{Text: "Check a schema", URL: schemaCheckURL(subject)}}
 	const neighbours = 4 // versions on each side that get a tab

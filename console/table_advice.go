@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"tidewater/iceberg/columns"
+	"tidewater/internal/phrase"
 	"tidewater/internal/topicconfig"
 )
 
@@ -26,7 +27,7 @@ func valueAdvice(s topicconfig.Iceberg) string {
 		}
 		var names []string
 		for _, f := range t.Fields[:min(len(t.Fields), fieldsAdvised)] {
-			name := shorten(f.Name, 60)
+			name := phrase.Shorten(f.Name, 60)
 			if f.Required {
 				name += " (required)"
 			}

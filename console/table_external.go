@@ -12,6 +12,7 @@ import (
 	"tidewater/console/report"
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/snapshot"
+	"tidewater/internal/phrase"
 	"tidewater/internal/topicconfig"
 )
 
@@ -94,6 +95,6 @@ func (v *pageRequest) loadTable(t *cluster.Topic) (rows, dead *scan.Table, err e
 func (v *pageRequest) renderUnloaded(p page, row *tableRow, cause error) error {
 	p.Status, p.Live = http.StatusBadGateway, true
 	p.Data = map[string]any{"Elsewhere": row.Elsewhere, "Unloaded": verdict{Tone: "warn", Headline: row.freshness(),
-		Detail: fmt.Sprintf("Records that wait: %s. The console cannot load the table: %s.", row.waiting(), shorten(cause.Error(), 1000))}}
+		Detail: fmt.Sprintf("Records that wait: %s. The console cannot load the table: %s.", row.waiting(), phrase.Shorten(cause.Error(), 1000))}}
 	return v.render("table", p)
 }

@@ -11,6 +11,7 @@ import (
 
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/sql"
+	"tidewater/internal/phrase"
 )
 
 // A preview runs in the broker, so it reads little: the list of files, and some rows of one file.
@@ -52,7 +53,7 @@ func previewOf(ctx context.Context, t *scan.Table) *preview {
 	}
 	for _, cell := range slices.Concat(p.Rows...) {
 		if cell != nil {
-			*cell = shorten(*cell, previewCellBytes)
+			*cell = phrase.Shorten(*cell, previewCellBytes)
 		}
 	}
 	return p

@@ -18,6 +18,7 @@ import (
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/sql"
 	"tidewater/internal/limit/fair"
+	"tidewater/internal/phrase"
 	"tidewater/internal/topicconfig"
 	"tidewater/security/auth"
 )
@@ -311,7 +312,7 @@ func totalOfTable(t *scan.Table, key string) int64 {
 func columnsOf(t *scan.Table) (columns []column) {
 	versions, fields := t.Metadata.Schemas(), t.Metadata.CurrentSchema().Fields()
 	for _, f := range fields[:min(len(fields), columnsMax)] {
-		c := column{Name: f.Name, Type: shorten(f.Type.String(), 200)}
+		c := column{Name: f.Name, Type: phrase.Shorten(f.Type.String(), 200)}
 		if strings.HasPrefix(f.Name, "kafka_") {
 			c.Type, c.Note = f.Type.Type(), "from the record"
 		}
@@ -322,7 +323,7 @@ func columnsOf(t *scan.Table) (columns []column) {
 			case old.Name != f.Name:
 				c.Note = fmt.Sprintf("was %s until version %d", old.Name, i+1)
 			case !old.Type.Equals(f.Type):
-				c.Note = fmt.Sprintf("was %s until version %d", shorten(old.Type.String(), 60), i+1)
+				c.Note = fmt.Sprintf("was %s until version %d", phrase.Shorten(old.Type.String(), 60), i+1)
 			}
 		}
 		columns = append(columns, c)

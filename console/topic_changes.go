@@ -18,6 +18,7 @@ import (
 
 	"tidewater/broker/cluster"
 	"tidewater/internal/loop"
+	"tidewater/internal/phrase"
 	"tidewater/internal/topicconfig"
 )
 
@@ -39,7 +40,7 @@ func formNumber(form url.Values, field string, bits int) (int64, error) {
 	}
 	n, err := strconv.ParseInt(strings.ReplaceAll(text, ",", ""), 10, bits)
 	if err != nil || n < 0 {
-		return 0, refuse(http.StatusBadRequest, "%q is not valid for the field %q. Enter a whole number, 0 or more.", shorten(text, 40), field)
+		return 0, refuse(http.StatusBadRequest, "%q is not valid for the field %q. Enter a whole number, 0 or more.", phrase.Shorten(text, 40), field)
 	}
 	return n, nil
 }
@@ -79,7 +80,8 @@ func createTopic(v *pageRequest, name string, form url.Values) error {
 		if ok {
 			properties[strings.TrimSpace(key)] = new(strings.TrimSpace(value))
 		} else if strings.TrimSpace(line) != "" {
-			return refuse(http.StatusBadRequest, "The property %q has no value. Write one NAME=VALUE on each line.", shorten(strings.TrimSpace(line), 80))
+			return refuse(http.StatusBadRequest, "The property %q has no value. Write one NAME=VALUE on each line.",
+				phrase.Shorten(strings.TrimSpace(line), 80))
 		}
 	}
 	created, err := adm.CreateTopic(v.ctx, int32(partitions), int16(replicas), properties, name)
@@ -200,7 +202,7 @@ func setProperty(v *pageRequest, adm *kadm.Client, t *cluster.Topic) (string, er
 	if err != nil {
 		return "", err
 	}
-	v.changed("change topic property", "topic", t.Name, "property", shorten(change.Name, 100))
+	v.changed("change topic property", "topic", t.Name, "property", phrase.Shorten(change.Name, 100))
 	return topicURL(t.Name, "settings") + "?done=saved", nil
 }
 

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"tidewater/internal/phrase"
 	"tidewater/transform/api"
 )
 
@@ -139,9 +140,9 @@ func (f *transformForm) request(v *pageRequest) (r api.Request, err error) {
 func showRecord(place string, r api.Record) shownRecord {
 	text := func(b []byte) string {
 		if !utf8.Valid(b) {
-			return shorten(fmt.Sprintf("0x%x", b[:min(len(b), testedTextMax)]), testedTextMax)
+			return phrase.Shorten(fmt.Sprintf("0x%x", b[:min(len(b), testedTextMax)]), testedTextMax)
 		}
-		return shorten(string(b), testedTextMax)
+		return phrase.Shorten(string(b), testedTextMax)
 	}
 	shown := shownRecord{Place: place, Key: text(r.Key), Value: cmp.Or(text(r.Value), "(empty)")}
 	if r.Value == nil {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tidewater/catalog"
+	"tidewater/internal/phrase"
 	"tidewater/security/auth"
 )
 
@@ -73,14 +74,14 @@ func viewPage(v *pageRequest) error {
 	version, fields := m.CurrentVersion(), m.CurrentSchema().Fields()
 	var texts []viewSQL
 	for _, r := range version.Representations[:min(len(version.Representations), dialectsShown)] {
-		texts = append(texts, viewSQL{shorten(r.Dialect, 60), shorten(r.Sql, sqlShownMax)})
+		texts = append(texts, viewSQL{phrase.Shorten(r.Dialect, 60), phrase.Shorten(r.Sql, sqlShownMax)})
 	}
 	var columns []column
 	for _, f := range fields[:min(len(fields), columnsMax)] {
-		columns = append(columns, column{Name: shorten(f.Name, 200), Type: shorten(f.Type.String(), 200)})
+		columns = append(columns, column{Name: phrase.Shorten(f.Name, 200), Type: phrase.Shorten(f.Type.String(), 200)})
 	}
 	return v.render("view", page{Title: ident.String(), Section: "/tables", Parent: &link{Text: "Views", URL: "/tables/views"}, Data: map[string]any{
 		"Version": version.VersionID, "At": time.UnixMilli(version.TimestampMS), "SQL": texts, "Columns": columns,
-		"Namespace": shorten(strings.Join(version.DefaultNamespace, "."), 200),
+		"Namespace": phrase.Shorten(strings.Join(version.DefaultNamespace, "."), 200),
 	}})
 }

@@ -12,6 +12,7 @@ import (
 	"tidewater/broker/peer/rpc"
 	"tidewater/internal/observe/metrics"
 	"tidewater/internal/observe/problem"
+	"tidewater/internal/phrase"
 )
 
 // Problem is a problem.Problem of one of the cluster's brokers.
@@ -141,7 +142,7 @@ func (ps *Problems) all(ctx context.Context) []Problem {
 	for r := range rpc.Problems.AskAll(ctx, ps.Network, ps.Others(), rpc.None{}) {
 		if r.Err != nil {
 			all = append(all, Problem{Broker: r.Node, Kind: ProblemUnanswered,
-				Cause:  shortened(fmt.Sprintf("broker %d does not report its problems: %v", r.Node, r.Err)),
+				Cause:  phrase.Shorten(fmt.Sprintf("broker %d does not report its problems: %v", r.Node, r.Err), problemTextMax),
 				Remedy: fmt.Sprintf("ask it with 'tidewater cluster status --admin', and see the log of broker %d", r.Node)})
 		}
 		for _, p := range r.Answer {
@@ -192,16 +193,9 @@ func (ps *Problems) bounded(kind ProblemKind, found []problem.Problem) []Problem
 	}
 	all := make([]Problem, len(found))
 	for i, p := range found {
-		all[i] = Problem{Broker: ps.Node, Kind: kind, Cause: shortened(p.Cause), Remedy: shortened(p.Remedy)}
+		all[i] = Problem{Broker: ps.Node, Kind: kind, Cause: phrase.Shorten(p.Cause, problemTextMax), Remedy: phrase.Shorten(p.Remedy, problemTextMax)}
 	}
 	return all
-}
-
-func shortened(text string) string {
-	if len(text) <= problemTextMax {
-		return text
-	}
-	return strings.ToValidUTF8(text[:problemTextMax], "") + "…" // a character may be cut in two
 }
 
 // Metrics count this broker's problems, 0 for a kind without any: one rule of an alert covers all.

@@ -13,6 +13,8 @@ import (
 	"time"
 	"unicode"
 	"unicode/utf8"
+
+	"tidewater/internal/phrase"
 )
 
 // version is that of the events that this build writes.
@@ -209,9 +211,7 @@ func pairs(object map[string]any) string {
 // cut returns a printable copy of a text that has at most bytesMax bytes, and a mark if it was
 // longer.
 func cut(text string, bytesMax int) string {
-	if len(text) > bytesMax {
-		text = strings.ToValidUTF8(text[:bytesMax], "") + "…"
-	}
+	text = phrase.Shorten(text, bytesMax)
 	return strings.Clone(printable(text))
 }
 

@@ -8,6 +8,8 @@ import (
 	"net"
 	"path"
 	"strings"
+
+	"tidewater/internal/phrase"
 )
 
 // shownNamesMax limits the names of a certificate, and the expected ones, in an error: the log and
@@ -61,11 +63,7 @@ func checkNames(cert *x509.Certificate, names []string) error {
 }
 
 func shown(names []string) string {
-	text := strings.Join(names, ", ")
-	if len(text) > shownNamesMax {
-		text = strings.ToValidUTF8(text[:shownNamesMax], "") + "…"
-	}
-	return text
+	return phrase.Shorten(strings.Join(names, ", "), shownNamesMax)
 }
 
 // brokerNames returns the valid names in brokers' certificates: the configured ones, or else the

@@ -12,9 +12,10 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
+
+	"tidewater/internal/phrase"
 )
 
 const (
@@ -94,7 +95,7 @@ func (c *Client) do(ctx context.Context, r request, answer any) error {
 	}
 	// A worker, or a proxy in front of it, may quote the request.
 	login := base64.StdEncoding.EncodeToString([]byte(k.User + ":" + k.Password))
-	failure.Message = cut(newScrubber(append([]string{k.Password, login}, r.secrets...)).scrub(failure.Message), messageBytesMax)
+	failure.Message = phrase.Shorten(newScrubber(append([]string{k.Password, login}, r.secrets...)).scrub(failure.Message), messageBytesMax)
 	return failure
 }
 
@@ -194,12 +195,4 @@ func refusal(status int, body []byte) *Error {
 		return &Error{Message: fmt.Sprintf("The worker answered with the HTTP status %d. Check its log, and the URL in connect-clusters.", status)}
 	}
 	return &Error{Status: status, Message: "Kafka Connect answered: " + answer.Message}
-}
-
-// cut shortens a text to about n bytes.
-func cut(text string, n int) string {
-	if len(text) <= n {
-		return text
-	}
-	return strings.ToValidUTF8(text[:n], "") + "…"
 }

@@ -8,6 +8,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"tidewater/internal/phrase"
 )
 
 // problemsMax limits the problems that a validation returns.
@@ -41,7 +43,7 @@ type Edit struct {
 // or if another change could send the secret elsewhere or reveal it.
 func (c *Config) Edit(name string, typed map[string]string) (*Edit, error) {
 	refuse := func(format string, args ...any) (*Edit, error) {
-		return nil, &Error{http.StatusBadRequest, cut(fmt.Sprintf(format, args...), messageBytesMax)}
+		return nil, &Error{http.StatusBadRequest, phrase.Shorten(fmt.Sprintf(format, args...), messageBytesMax)}
 	}
 	if err := checkSize(typed); err != nil {
 		return nil, err
@@ -125,7 +127,7 @@ func (c *Client) Validate(ctx context.Context, e *Edit) ([]Problem, error) {
 	s := newScrubber(e.secrets)
 	for _, property := range answer.Configs {
 		for _, message := range property.Value.Errors[:min(len(property.Value.Errors), problemsMax-len(problems))] {
-			problems = append(problems, Problem{property.Value.Name, cut(s.scrub(message), messageBytesMax)})
+			problems = append(problems, Problem{property.Value.Name, phrase.Shorten(s.scrub(message), messageBytesMax)})
 		}
 	}
 	return problems, nil

@@ -11,6 +11,7 @@ import (
 
 	"tidewater/iceberg/columns"
 	"tidewater/internal/guard"
+	"tidewater/internal/phrase"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
 	"tidewater/schema/language"
@@ -91,7 +92,7 @@ type eventSchema struct {
 }
 
 func refuse(format string, args ...any) (Change, error) {
-	return Change{Effect: Refuse, Reason: shorten(fmt.Sprintf(format, args...))}, nil
+	return Change{Effect: Refuse, Reason: phrase.Shorten(fmt.Sprintf(format, args...), reasonBytesMax)}, nil
 }
 
 func (r *eventReader) change(ctx context.Context, rec *record.Record) (Change, error) {

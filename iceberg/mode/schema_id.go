@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 
 	ice "github.com/apache/iceberg-go"
 
 	"tidewater/iceberg/columns"
 	"tidewater/internal/guard"
+	"tidewater/internal/phrase"
 	"tidewater/internal/record"
 	"tidewater/schema/avro"
 	"tidewater/schema/language"
@@ -152,7 +152,7 @@ func (r *schemaIDRows) appendNamed(ctx context.Context, partition int32, rec *re
 		}
 	}
 	if reason != "" {
-		reason = fmt.Sprintf("schema %s: %s", name, shorten(reason))
+		reason = fmt.Sprintf("schema %s: %s", name, phrase.Shorten(reason, reasonBytesMax))
 	}
 	return reason, ok, err
 }
@@ -168,7 +168,7 @@ func (r *schemaIDRows) appendEnvelope(ctx context.Context, partition int32, rec 
 		return fmt.Sprintf("its schema has %d bytes, the limit is %d", len(schema), serde.SchemaBytesMax), false, nil
 	}
 	if reason, ok, err = r.add(ctx, partition, rec, r.envelope(schema), nil, payload); reason != "" {
-		reason = "payload: " + shorten(reason)
+		reason = "payload: " + phrase.Shorten(reason, reasonBytesMax)
 	}
 	return reason, ok, err
 }
@@ -204,13 +204,6 @@ func (r *schemaIDRows) lookAtEnvelope(schema []byte) {
 // reasonBytesMax bounds a reason, which each dead letter has: a schema may have names of a
 // megabyte.
 const reasonBytesMax = 2000
-
-func shorten(reason string) string {
-	if len(reason) <= reasonBytesMax {
-		return reason
-	}
-	return strings.ToValidUTF8(reason[:reasonBytesMax], "") + "…"
-}
 
 // ask gets a schema from the registry, and keeps it for the round.
 func (r *schemaIDRows) ask(ctx context.Context, name serde.Ref) (*roundSchema, error) {

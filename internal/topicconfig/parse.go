@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"tidewater/internal/phrase"
 	"tidewater/internal/spelling"
 )
 
@@ -21,7 +22,7 @@ type Fault struct {
 func (f Fault) Error() string {
 	s := f.Name
 	if f.Value != "" {
-		s += "=" + shorten(f.Value)
+		s += "=" + phrase.Shorten(f.Value, valueShownMax)
 	}
 	s += ": " + f.Reason
 	if f.Allowed != "" {
@@ -32,13 +33,6 @@ func (f Fault) Error() string {
 
 // valueShownMax bounds how much of a bad value an error message repeats.
 const valueShownMax = 80
-
-func shorten(v string) string {
-	if len(v) <= valueShownMax {
-		return v
-	}
-	return v[:valueShownMax] + "…"
-}
 
 // Parse turns properties into Settings. Every fault is reported, sorted by
 // name; with faults the Settings hold the defaults of the faulty properties

@@ -3,6 +3,8 @@ package serde
 import (
 	"fmt"
 	"strings"
+
+	"tidewater/internal/phrase"
 )
 
 // NestingMax limits how deep a value may be nested where this package recurses.
@@ -40,10 +42,7 @@ func (r *Reader) Reason() string {
 		}
 		s.WriteString(r.path[i][:min(len(r.path[i]), pathBytesMax+1)])
 	}
-	path := s.String()
-	if len(path) > pathBytesMax {
-		path = strings.ToValidUTF8(path[:pathBytesMax], "") + "…"
-	}
+	path := phrase.Shorten(s.String(), pathBytesMax)
 	return "field " + path + ": " + r.problem
 }
 
