@@ -5,20 +5,19 @@ import (
 	"context"
 	"crypto/sha256"
 	"crypto/tls"
-	"crypto/x509"
 	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"net/url"
-	"os"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	sigv4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
 
 	"tidewater/internal/objstore"
+	"tidewater/security/certfile"
 )
 
 // awsKeysFor is how long AWS credentials are used before they are read again. Those of a role are
@@ -32,14 +31,11 @@ func (e *Entry) transport() (*http.Transport, error) {
 	if e.CA == "" {
 		return t, nil
 	}
-	text, err := os.ReadFile(e.CA)
+	trusted, err := certfile.ReadPool(e.CA)
 	if err != nil {
 		return nil, fmt.Errorf("ca: %w", err)
 	}
-	t.TLSClientConfig = &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: x509.NewCertPool()}
-	if !t.TLSClientConfig.RootCAs.AppendCertsFromPEM(text) {
-		return nil, fmt.Errorf("ca: %s contains no PEM certificate", e.CA)
-	}
+	t.TLSClientConfig = &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: trusted}
 	return t, nil
 }
 

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -16,6 +15,8 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"tidewater/security/certfile"
 )
 
 const (
@@ -102,13 +103,9 @@ func (a *adminClient) trust(c *cobra.Command) error {
 	if err != nil || path == "" {
 		return err
 	}
-	text, err := os.ReadFile(path)
+	trusted, err := certfile.ReadPool(path)
 	if err != nil {
 		return fmt.Errorf("--admin-ca: %w", err)
-	}
-	trusted := x509.NewCertPool()
-	if !trusted.AppendCertsFromPEM(text) {
-		return fmt.Errorf("--admin-ca: %s contains no PEM certificate", path)
 	}
 	a.http.Transport = &http.Transport{TLSClientConfig: &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: trusted}}
 	return nil

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"os"
@@ -13,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
+	"tidewater/security/certfile"
 	"tidewater/security/kerberos"
 )
 
@@ -113,14 +113,11 @@ func clientTLS(c *cobra.Command) (*tls.Config, error) {
 	}
 	secure := &tls.Config{MinVersion: tls.VersionTLS12}
 	if ca != "" {
-		text, err := os.ReadFile(ca)
+		trusted, err := certfile.ReadPool(ca)
 		if err != nil {
 			return nil, usageError{fmt.Errorf("--tls-ca: %w", err)}
 		}
-		secure.RootCAs = x509.NewCertPool()
-		if !secure.RootCAs.AppendCertsFromPEM(text) {
-			return nil, usageError{fmt.Errorf("--tls-ca: %s contains no PEM certificate", ca)}
-		}
+		secure.RootCAs = trusted
 	}
 	if cert != "" {
 		pair, err := tls.LoadX509KeyPair(cert, key)

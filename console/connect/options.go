@@ -3,7 +3,6 @@ package connect
 import (
 	"bytes"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -14,6 +13,8 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"tidewater/security/certfile"
 )
 
 // clustersMax limits the clusters, because one page asks all of them at once.
@@ -100,13 +101,11 @@ func (c *Client) keys() (keys, error) {
 func (k keys) tls() (*tls.Config, error) {
 	cfg := &tls.Config{MinVersion: tls.VersionTLS12}
 	if k.CA != "" {
-		text, err := os.ReadFile(k.CA)
+		trusted, err := certfile.ReadPool(k.CA)
 		if err != nil {
 			return nil, fmt.Errorf("connect-keys-file: ca of %s: %w", k.Cluster, err)
 		}
-		if cfg.RootCAs = x509.NewCertPool(); !cfg.RootCAs.AppendCertsFromPEM(text) {
-			return nil, fmt.Errorf("connect-keys-file: ca of %s: %s contains no PEM certificate", k.Cluster, k.CA)
-		}
+		cfg.RootCAs = trusted
 	}
 	if k.Cert != "" || k.Key != "" {
 		if strings.Contains(k.Cert+k.Key, "-----") { // the next error would quote the key

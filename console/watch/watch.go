@@ -4,14 +4,12 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"net/url"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -19,6 +17,7 @@ import (
 	"time"
 
 	"tidewater/internal/loop"
+	"tidewater/security/certfile"
 )
 
 const (
@@ -82,13 +81,11 @@ func New(cfg Config) (*Watcher, error) {
 	}
 	secure := &tls.Config{MinVersion: tls.VersionTLS12}
 	if cfg.CA != "" {
-		text, err := os.ReadFile(cfg.CA)
+		trusted, err := certfile.ReadPool(cfg.CA)
 		if err != nil {
 			return nil, fmt.Errorf("console-watch-ca: %w", err)
 		}
-		if secure.RootCAs = x509.NewCertPool(); !secure.RootCAs.AppendCertsFromPEM(text) {
-			return nil, fmt.Errorf("console-watch-ca: %s contains no PEM certificate", cfg.CA)
-		}
+		secure.RootCAs = trusted
 	}
 	w.client = &http.Client{
 		Timeout: pollTimeout,

@@ -137,7 +137,7 @@ func makeDirs(dir string) error {
 	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	return syncDir(parent)
+	return SyncDir(parent)
 }
 
 // List implements FS.
@@ -155,15 +155,16 @@ func (d *OS) List(dir string) ([]string, error) {
 
 // SyncDir implements FS.
 func (d *OS) SyncDir(dir string) error {
-	return d.syncHeard(func() error { return syncDir(d.path(dir)) })
+	return d.syncHeard(func() error { return SyncDir(d.path(dir)) })
 }
 
-func syncDir(dir string) error {
-	f, err := os.Open(dir)
+// SyncDir makes the names in a directory durable.
+func SyncDir(dir string) error {
+	d, err := os.Open(dir)
 	if err != nil {
 		return err
 	}
-	return errors.Join(f.Sync(), f.Close())
+	return errors.Join(d.Sync(), d.Close())
 }
 
 // Free implements FS. The space of removed files counts: when room gets short it is given back at
@@ -260,3 +261,18 @@ func (f *osFile) Size() (int64, error) {
 
 // Close implements File.
 func (f *osFile) Close() error { return f.f.Close() }
+
+// DirBytes returns the size of the files under a directory. Files that vanish meanwhile do not
+// count.
+func DirBytes(dir string) (n int64) {
+	_ = filepath.WalkDir(dir, func(_ string, e fs.DirEntry, err error) error {
+		if err != nil || e.IsDir() {
+			return nil
+		}
+		if info, err := e.Info(); err == nil {
+			n += info.Size()
+		}
+		return nil
+	})
+	return n
+}

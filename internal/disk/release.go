@@ -198,7 +198,7 @@ func (d *OS) syncRemoval(dir string) error {
 	r := &d.releaser
 	r.syncing.Lock()
 	defer r.syncing.Unlock()
-	return r.told(syncDir(dir))
+	return r.told(SyncDir(dir))
 }
 
 // syncHeard syncs directories for a caller, and returns errors that other syncs got.

@@ -63,7 +63,7 @@ func (w *watcher) stop() error {
 }
 
 func (w *watcher) measure() {
-	w.memoryBytes, w.diskBytes = max(w.memoryBytes, memoryBytes()), max(w.diskBytes, dirBytes(w.dir))
+	w.memoryBytes, w.diskBytes = max(w.memoryBytes, memoryBytes()), max(w.diskBytes, disk.DirBytes(w.dir))
 	switch l := w.limits; {
 	case w.passed != nil:
 	case w.store.Usage().Limited:
@@ -84,20 +84,6 @@ func memoryBytes() int64 {
 	s := []metrics.Sample{{Name: "/memory/classes/total:bytes"}, {Name: "/memory/classes/heap/released:bytes"}}
 	metrics.Read(s)
 	return int64(s[0].Value.Uint64() - s[1].Value.Uint64())
-}
-
-// dirBytes returns the size of the files in a directory. Files that vanish meanwhile do not count.
-func dirBytes(dir string) (n int64) {
-	_ = filepath.WalkDir(dir, func(_ string, e fs.DirEntry, err error) error {
-		if err != nil || e.IsDir() {
-			return nil
-		}
-		if info, err := e.Info(); err == nil {
-			n += info.Size()
-		}
-		return nil
-	})
-	return n
 }
 
 const (

@@ -179,7 +179,7 @@ func asideSteps(dirs []string, folder string) (steps []func() error) {
 	for _, dir := range dirs {
 		old := filepath.Join(dir, folder, "old")
 		steps = append(steps, func() error {
-			return errors.Join(os.MkdirAll(old, 0o700), datadir.SyncDir(filepath.Dir(old)), datadir.SyncDir(dir))
+			return errors.Join(os.MkdirAll(old, 0o700), disk.SyncDir(filepath.Dir(old)), disk.SyncDir(dir))
 		})
 		for _, name := range names {
 			if exists(filepath.Join(dir, name)) {

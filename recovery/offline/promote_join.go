@@ -117,7 +117,7 @@ func SwitchToJoin(dir string) (*Join, error) {
 func joinSteps(dir string) (steps []func() error) {
 	for _, name := range []string{PromoteDir, datadir.ControllerDir, datadir.PartitionsDir, datadir.ArrivalsDir, datadir.JournalEndFile,
 		datadir.JournalDir, datadir.SpoolDir, datadir.IdentityFile} {
-		steps = append(steps, func() error { return errors.Join(os.RemoveAll(filepath.Join(dir, name)), datadir.SyncDir(dir)) })
+		steps = append(steps, func() error { return errors.Join(os.RemoveAll(filepath.Join(dir, name)), disk.SyncDir(dir)) })
 	}
 	return steps
 }

@@ -111,7 +111,7 @@ func switchSteps(dir string) (steps []func() error) {
 	if exists(filepath.Join(staged, datadir.IdentityFile)) {
 		for _, name := range []string{datadir.ControllerDir, datadir.PartitionsDir, datadir.ArrivalsDir,
 			datadir.JournalEndFile, datadir.JournalDir, datadir.SpoolDir} {
-			steps = append(steps, func() error { return errors.Join(os.RemoveAll(filepath.Join(dir, name)), datadir.SyncDir(dir)) })
+			steps = append(steps, func() error { return errors.Join(os.RemoveAll(filepath.Join(dir, name)), disk.SyncDir(dir)) })
 		}
 	}
 	for _, name := range []string{RestoreFile, datadir.IdentityFile, PromoteFile} {
@@ -136,7 +136,7 @@ func move(name, from, to string) error {
 	if err := os.Rename(filepath.Join(from, name), filepath.Join(to, name)); err != nil {
 		return err
 	}
-	return errors.Join(datadir.SyncDir(to), datadir.SyncDir(from))
+	return errors.Join(disk.SyncDir(to), disk.SyncDir(from))
 }
 
 // exists reports whether a path exists. One that cannot be read does: its use fails with the

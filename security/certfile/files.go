@@ -108,14 +108,11 @@ func (f *Files) read() (*tls.Config, error) {
 	if f.CA == "" {
 		return out, nil
 	}
-	text, err := os.ReadFile(f.CA)
+	trusted, err := ReadPool(f.CA)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", f.Options, err)
 	}
-	out.ClientCAs, out.ClientAuth = x509.NewCertPool(), tls.RequireAndVerifyClientCert
-	if !out.ClientCAs.AppendCertsFromPEM(text) {
-		return nil, fmt.Errorf("%s: %s contains no PEM certificate", f.Options, f.CA)
-	}
+	out.ClientCAs, out.ClientAuth = trusted, tls.RequireAndVerifyClientCert
 	return out, nil
 }
 
@@ -160,4 +157,17 @@ func earlier(a, b time.Time) time.Time {
 		return a
 	}
 	return b
+}
+
+// ReadPool reads the certificates of authorities from a PEM file, which must have at least one.
+func ReadPool(path string) (*x509.CertPool, error) {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	pool := x509.NewCertPool()
+	if !pool.AppendCertsFromPEM(text) {
+		return nil, fmt.Errorf("%s contains no PEM certificate", path)
+	}
+	return pool, nil
 }

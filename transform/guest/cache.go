@@ -11,6 +11,8 @@ import (
 	"path/filepath"
 	"slices"
 	"time"
+
+	"tidewater/internal/disk"
 )
 
 const (
@@ -42,23 +44,10 @@ func trimCache(dir string, bytesMax int64) {
 	slices.SortFunc(entries, func(a, b fs.FileInfo) int { return b.ModTime().Compare(a.ModTime()) })
 	for _, e := range entries {
 		entry := filepath.Join(dir, e.Name())
-		if size := max(folderBytes(entry), entryBytesMin); size <= bytesMax {
+		if size := max(disk.DirBytes(entry), entryBytesMin); size <= bytesMax {
 			bytesMax -= size
 		} else {
 			_ = os.RemoveAll(entry)
 		}
 	}
-}
-
-func folderBytes(dir string) (sum int64) {
-	_ = filepath.WalkDir(dir, func(_ string, e fs.DirEntry, err error) error {
-		if err != nil {
-			return nil
-		}
-		if info, err := e.Info(); err == nil && !e.IsDir() {
-			sum += info.Size()
-		}
-		return nil
-	})
-	return sum
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"tidewater/broker/cluster"
+	"tidewater/internal/disk"
 	"tidewater/internal/featurelevel"
 )
 
@@ -218,19 +219,10 @@ func WriteFile(path string, text []byte) error {
 		err = os.Rename(f.Name(), path)
 	}
 	if err == nil {
-		err = SyncDir(filepath.Dir(path))
+		err = disk.SyncDir(filepath.Dir(path))
 	}
 	if err != nil {
 		return errors.Join(fmt.Errorf("write %s: %w", path, err), os.Remove(f.Name()))
 	}
 	return nil
-}
-
-// SyncDir makes the names in a directory durable.
-func SyncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
 }

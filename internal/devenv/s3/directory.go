@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"tidewater/internal/disk"
 )
 
 const (
@@ -237,15 +239,11 @@ func (d *directory) rename(staged *os.File, file string, c conditions) (fs.FileI
 }
 
 func syncDirectory(dir string) error {
-	d, err := os.Open(dir)
+	err := disk.SyncDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil // a delete came right after
 	}
-	if err != nil {
-		return err
-	}
-	defer d.Close()
-	return d.Sync()
+	return err
 }
 
 // remove deletes an object and the directories it leaves empty; a missing one
