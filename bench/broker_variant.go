@@ -100,7 +100,7 @@ func startTidewater(ctx context.Context, v *kafkaComparison, w *testbed, nodes i
 	r.pids[1] = p.PID()
 	r.drained = func(ctx context.Context) error { _, err := w.waitSegments(ctx); return err }
 	r.allocated = func(ctx context.Context) (float64, error) {
-		m, err := metrics(ctx, w.ports.admin)
+		m, err := launch.Metrics(ctx, w.ports.admin)
 		return m["go_memstats_mallocs_total"], err
 	}
 	return r, nil

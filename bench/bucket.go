@@ -29,15 +29,15 @@ const bucketRunMax = 30 * time.Minute
 // A figure fails if it gets wrong data. If it misses an aim for speed, its result says so.
 func bucketCommand(ctx context.Context, args []string) error {
 	b := &bench{seconds: 60, figures: []figure{
-		{[]string{"cold-rate"}, coldRate},
-		{[]string{"cold-crowd"}, coldCrowd},
+		{[]string{"cold-rate"}, onTestbed(coldRate)},
+		{[]string{"cold-crowd"}, onTestbed(coldCrowd)},
 		{[]string{"loss"}, loss},
-		{[]string{"failover"}, failover},
+		{[]string{"failover"}, onTestbed(failover)},
 		{[]string{"restore-wide"}, restoreWide},
 		{[]string{"restore-long"}, restoreLong},
-		{[]string{"restore-tails"}, restoreTails},
+		{[]string{"restore-tails"}, onTestbed(restoreTails)},
 		{[]string{"restore-quiet"}, restoreQuiet},
-		{[]string{"lag"}, lag},
+		{[]string{"lag"}, onTestbed(lag)},
 		{[]string{"endless"}, endless},
 		{[]string{"endless-limited"}, endlessLimited},
 	}}
@@ -148,7 +148,7 @@ func (w *testbed) createForHistory(ctx context.Context, t *history.Topic) error 
 		return err
 	}
 	defer k.Close()
-	if err := createTopic(ctx, k, t.Name, int32(t.Partitions), "retention.ms", "-1", "remote.storage.enable", "true"); err != nil {
+	if err := launch.CreateTopic(ctx, k, t.Name, int32(t.Partitions), "retention.ms", "-1", "remote.storage.enable", "true"); err != nil {
 		return err
 	}
 	meta, err := kadm.NewClient(k).Metadata(ctx, t.Name)

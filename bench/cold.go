@@ -27,12 +27,7 @@ const (
 )
 
 // coldAndRestore runs the figures cold and restore on one data set that exists only in the bucket.
-func coldAndRestore(ctx context.Context, b *bench) (err error) {
-	w, err := b.newWorld()
-	if err != nil {
-		return err
-	}
-	defer w.close(&err)
+func coldAndRestore(ctx context.Context, w *testbed) error {
 	store, p, k, err := w.tiered(ctx)
 	if err != nil {
 		return err
@@ -41,12 +36,12 @@ func coldAndRestore(ctx context.Context, b *bench) (err error) {
 	if err := w.fillBucket(ctx, k); err != nil {
 		return err
 	}
-	if b.wants("cold") {
+	if w.b.wants("cold") {
 		if err := w.coldCases(ctx, p, store); err != nil {
 			return err
 		}
 	}
-	if b.wants("restore") {
+	if w.b.wants("restore") {
 		return w.restore(ctx, p)
 	}
 	return nil
@@ -54,7 +49,7 @@ func coldAndRestore(ctx context.Context, b *bench) (err error) {
 
 // fillBucket produces the data set, and waits until it is in the bucket and deleted from the disk.
 func (w *testbed) fillBucket(ctx context.Context, k *kgo.Client) error {
-	if err := createTopic(ctx, k, coldTopic, 1, "retention.ms", "-1", "remote.storage.enable", "true",
+	if err := launch.CreateTopic(ctx, k, coldTopic, 1, "retention.ms", "-1", "remote.storage.enable", "true",
 		"segment.bytes", "134217728", "segment.ms", coldSegmentMs); err != nil {
 		return err
 	}
@@ -68,7 +63,7 @@ func (w *testbed) fillBucket(ctx context.Context, k *kgo.Client) error {
 		return err
 	}
 	say("cold: %.0f MB produced in %.1f s, in the bucket %.1f s later", l.mb(), l.took.Seconds(), time.Since(at).Seconds())
-	if err := alterTopic(ctx, k, coldTopic, "local.retention.ms", "1"); err != nil {
+	if err := launch.AlterTopic(ctx, k, coldTopic, "local.retention.ms", "1"); err != nil {
 		return err
 	}
 	return waitTrimmed(ctx, k, coldTopic, tierTimeout)

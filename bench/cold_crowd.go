@@ -12,6 +12,7 @@ import (
 
 	"tidewater/bench/generator"
 	"tidewater/bench/history"
+	"tidewater/internal/devenv/launch"
 	"tidewater/internal/loop"
 	"tidewater/internal/record"
 )
@@ -33,16 +34,11 @@ const (
 
 // coldCrowd runs the figure cold-crowd: the latency of a producer with and without 1,000 slow
 // readers. Each reader has its own part of the history, so none finds another's data in the cache.
-func coldCrowd(ctx context.Context, b *bench) (err error) {
-	w, err := b.newWorld()
-	if err != nil {
-		return err
-	}
-	defer w.close(&err)
+func coldCrowd(ctx context.Context, w *testbed) error {
 	if _, err := w.slowStore(ctx); err != nil {
 		return err
 	}
-	t := b.coldHistory("sixteen", 16, 2)
+	t := w.b.coldHistory("sixteen", 16, 2)
 	if err := w.writeHistory(ctx, t); err != nil {
 		return err
 	}
@@ -64,7 +60,7 @@ func coldCrowd(ctx context.Context, b *bench) (err error) {
 			r.add("p99", "times that without readers", p99/aloneMs).add("readers got", "% of their rate", servedPercent)
 			r.aim(p99 < crowdSlowdownAim*aloneMs && servedPercent >= crowdServedAim, "under %d times, with %d %% of the rate", crowdSlowdownAim, crowdServedAim)
 		}
-		if err := b.results.add(r); err != nil {
+		if err := w.b.results.add(r); err != nil {
 			return err
 		}
 	}
@@ -149,7 +145,7 @@ func (c *coldReadCase) prepare(ctx context.Context) (generator.Spec, error) {
 	if err := c.w.awaitLeaders(ctx, c.topic); err != nil {
 		return s, err
 	}
-	return s, createTopic(ctx, k, s.Topic, 8, "remote.storage.enable", "true")
+	return s, launch.CreateTopic(ctx, k, s.Topic, 8, "remote.storage.enable", "true")
 }
 
 // read runs reader i until ctx ends. A reader that is late fetches without a pause.

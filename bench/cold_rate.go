@@ -24,17 +24,12 @@ func (b *bench) coldHistory(name string, partitions, segments int) *history.Topi
 
 // coldRate runs the figure cold-rate: one consumer and sixteen, each on its own partition, next to
 // as many plain loops of GETs. It runs with and without limits on the store.
-func coldRate(ctx context.Context, b *bench) (err error) {
-	w, err := b.newWorld()
-	if err != nil {
-		return err
-	}
-	defer w.close(&err)
+func coldRate(ctx context.Context, w *testbed) error {
 	store, err := w.slowStore(ctx)
 	if err != nil {
 		return err
 	}
-	one, sixteen := b.coldHistory("one", 1, 16), b.coldHistory("sixteen", 16, 2)
+	one, sixteen := w.b.coldHistory("one", 1, 16), w.b.coldHistory("sixteen", 16, 2)
 	if err := w.writeHistory(ctx, one, sixteen); err != nil {
 		return err
 	}

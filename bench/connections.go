@@ -11,6 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"tidewater/internal/devenv/launch"
 	"tidewater/internal/devenv/run"
 	"tidewater/internal/loop"
 )
@@ -27,12 +28,7 @@ const (
 
 // connections runs the figure connections. It measures what 10,000 connections cost, first idle and
 // then with one request per second each, and how they affect a new client's latency.
-func connections(ctx context.Context, b *bench) (err error) {
-	w, err := b.newWorld()
-	if err != nil {
-		return err
-	}
-	defer w.close(&err)
+func connections(ctx context.Context, w *testbed) error {
 	p, err := w.plain(ctx)
 	if err != nil {
 		return err
@@ -42,7 +38,7 @@ func connections(ctx context.Context, b *bench) (err error) {
 		return err
 	}
 	defer k.Close()
-	if err := createTopic(ctx, k, loadTopic, 1); err != nil {
+	if err := launch.CreateTopic(ctx, k, loadTopic, 1); err != nil {
 		return err
 	}
 	before, err := w.served(ctx, p, "no others", nil, 0)

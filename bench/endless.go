@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"tidewater/internal/devenv/launch"
 	"tidewater/internal/kafkaconfig"
 )
 
@@ -57,7 +58,7 @@ func endlessCase(ctx context.Context, b *bench, uploadBytes int64) (err error) {
 		return err
 	}
 	defer k.Close()
-	if err := createTopic(ctx, k, endlessTopic, endlessPartitions, "retention.ms", "-1", "remote.storage.enable", "true"); err != nil {
+	if err := launch.CreateTopic(ctx, k, endlessTopic, endlessPartitions, "retention.ms", "-1", "remote.storage.enable", "true"); err != nil {
 		return err
 	}
 	r := newResult("endless", "%d partitions on a disk of %d MiB", endlessPartitions, smallDiskBytes>>20)
@@ -149,7 +150,7 @@ func (w *testbed) reportEndless(ctx context.Context, k *kgo.Client, r *result, l
 	if err := readFirst(ctx, k, endlessTopic); err != nil {
 		return err
 	}
-	m, err := metrics(ctx, w.ports.admin)
+	m, err := launch.Metrics(ctx, w.ports.admin)
 	if err != nil {
 		return err
 	}

@@ -34,12 +34,7 @@ type drill struct {
 
 // failover runs the figure failover: the writes move from site a to b and back, under load. The
 // figure fails if that loses an acked record. At the end, site a is killed before the promote.
-func failover(ctx context.Context, b *bench) (err error) {
-	w, err := b.newWorld()
-	if err != nil {
-		return err
-	}
-	defer w.close(&err)
+func failover(ctx context.Context, w *testbed) error {
 	if _, err := w.slowStore(ctx); err != nil {
 		return err
 	}
@@ -55,7 +50,7 @@ func failover(ctx context.Context, b *bench) (err error) {
 		return err
 	}
 	var promote, standby, failback []float64
-	for range b.scaled(failoverRounds) {
+	for range w.b.scaled(failoverRounds) {
 		there, toStandby, err := d.move(ctx, d.a, d.b)
 		if err != nil {
 			return err
@@ -73,7 +68,7 @@ func failover(ctx context.Context, b *bench) (err error) {
 	r := newResult("failover", "%d promotes under load, source reachable, %d acked records", len(promote), a.Acked)
 	r.addSpread("promote to first ack", "s", promote).addSpread("old source to read replica", "s", standby)
 	r.addSpread("whole failback to first ack", "s", failback).add("lost", "records", float64(a.Lost))
-	err = errors.Join(b.results.sample("failover", "promote", "s", promote), b.results.sample("failover", "failback", "s", failback), b.results.add(r))
+	err = errors.Join(w.b.results.sample("failover", "promote", "s", promote), w.b.results.sample("failover", "failback", "s", failback), w.b.results.add(r))
 	return errors.Join(err, d.takeOver(ctx))
 }
 

@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"tidewater/bench/generator"
+	"tidewater/internal/devenv/launch"
 	"tidewater/internal/devenv/run"
 )
 
@@ -40,7 +41,7 @@ func (w *testbed) readAll(ctx context.Context, topic string, p ...*run.Process) 
 	if r, err = generator.OpenReader(ctx, k, topic); err != nil {
 		return
 	}
-	if before, err = metrics(ctx, w.ports.admin); err != nil {
+	if before, err = launch.Metrics(ctx, w.ports.admin); err != nil {
 		return
 	}
 	m := startMeter(p...)
@@ -48,6 +49,6 @@ func (w *testbed) readAll(ctx context.Context, topic string, p ...*run.Process) 
 		return
 	}
 	u = m.stop()
-	after, err = metrics(ctx, w.ports.admin)
+	after, err = launch.Metrics(ctx, w.ports.admin)
 	return
 }

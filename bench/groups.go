@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"tidewater/internal/devenv/launch"
 	"tidewater/internal/devenv/run"
 	"tidewater/internal/loop"
 )
@@ -56,7 +57,7 @@ func groupsOf(ctx context.Context, b *bench, protocol string) (err error) {
 		return err
 	}
 	defer k.Close()
-	if err := createTopic(ctx, k, groupsTopic, groupMembers+1); err != nil {
+	if err := launch.CreateTopic(ctx, k, groupsTopic, groupMembers+1); err != nil {
 		return err
 	}
 	err = run.Wait(ctx, readyTimeout, "a coordinator", func() (bool, error) {

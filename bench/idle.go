@@ -13,12 +13,7 @@ const idleFor = 10 * time.Second
 
 // idle runs the figure idle. It measures `tidewater dev`, with the store in the same process, after
 // one record has created one topic.
-func idle(ctx context.Context, b *bench) (err error) {
-	w, err := b.newWorld()
-	if err != nil {
-		return err
-	}
-	defer w.close(&err)
+func idle(ctx context.Context, w *testbed) error {
 	p, _, err := w.firstAck(ctx)
 	if err != nil {
 		return err
@@ -41,5 +36,5 @@ func idle(ctx context.Context, b *bench) (err error) {
 	r.add("of it own", "MB", mem["RssAnon"]/1e6)
 	r.add("the most there was", "MB", mem["VmHWM"]/1e6)
 	r.add("CPU", "% of a core", 100*u.cpu[0]/u.took.Seconds())
-	return b.results.add(u.addOther(r))
+	return w.b.results.add(u.addOther(r))
 }

@@ -29,18 +29,13 @@ const (
 // lag runs the figure lag. It produces one record every 100 ms to the source cluster, and measures
 // when a consumer of a read replica receives it. The replica has only read-only access to the
 // bucket.
-func lag(ctx context.Context, b *bench) (err error) {
-	w, err := b.newWorld()
-	if err != nil {
-		return err
-	}
-	defer w.close(&err)
+func lag(ctx context.Context, w *testbed) error {
 	store, p, source, err := w.tiered(ctx, kgo.DefaultProduceTopic(lagTopic), kgo.ProducerLinger(0))
 	if err != nil {
 		return err
 	}
 	defer source.Close()
-	if err := createTopic(ctx, source, lagTopic, 1, "retention.ms", "-1", "remote.storage.enable", "true"); err != nil {
+	if err := launch.CreateTopic(ctx, source, lagTopic, 1, "retention.ms", "-1", "remote.storage.enable", "true"); err != nil {
 		return err
 	}
 	f := &lagTracker{acked: map[uint64]time.Time{}, seen: map[uint64]time.Time{}}
@@ -57,10 +52,10 @@ func lag(ctx context.Context, b *bench) (err error) {
 	}
 	f.replica = replica
 	m := startMeter(p, replica, store)
-	if err := f.run(ctx, source, follower, uint64(b.runFor()/lagEvery)); err != nil {
+	if err := f.run(ctx, source, follower, uint64(w.b.runFor()/lagEvery)); err != nil {
 		return err
 	}
-	return f.add(b, m.stop())
+	return f.add(w.b, m.stop())
 }
 
 // replica starts the read replica and a consumer on it.

@@ -17,6 +17,7 @@ import (
 
 	"tidewater/bench/generator"
 	"tidewater/bench/peer"
+	"tidewater/internal/devenv/launch"
 	"tidewater/internal/devenv/run"
 	"tidewater/internal/devenv/s3"
 	"tidewater/internal/loop"
@@ -70,10 +71,10 @@ func startKafkaWithSink(ctx context.Context, r *lakeRun) error {
 	if r.client, err = kgo.NewClient(kgo.SeedBrokers(r.brokers...)); err != nil {
 		return err
 	}
-	if err := createTopic(ctx, r.client, lakeTopic, latencyPartitions); err != nil {
+	if err := launch.CreateTopic(ctx, r.client, lakeTopic, latencyPartitions); err != nil {
 		return err
 	}
-	if err := createTopic(ctx, r.client, sinkControlTopic, 1); err != nil {
+	if err := launch.CreateTopic(ctx, r.client, sinkControlTopic, 1); err != nil {
 		return err
 	}
 	if err := r.startConnect(ctx); err != nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sr"
 
 	"tidewater/bench/generator"
+	"tidewater/internal/devenv/launch"
 	"tidewater/internal/devenv/run"
 	"tidewater/internal/devenv/s3"
 	"tidewater/internal/loop"
@@ -183,7 +184,7 @@ func startLakeBroker(ctx context.Context, r *lakeRun) error {
 			return err
 		}
 	}
-	return createTopic(ctx, r.client, lakeTopic, latencyPartitions, props...)
+	return launch.CreateTopic(ctx, r.client, lakeTopic, latencyPartitions, props...)
 }
 
 func registerAvro(ctx context.Context, url string) (int32, error) {
@@ -201,7 +202,7 @@ func registerAvro(ctx context.Context, url string) (int32, error) {
 // awaitLocalSegments waits until all records are in segment files.
 func (r *lakeRun) awaitLocalSegments(ctx context.Context) error {
 	return run.Wait(ctx, catchUpTimeout, "all bytes to be in segments", func() (bool, error) {
-		m, err := metrics(ctx, r.w.ports.admin)
+		m, err := launch.Metrics(ctx, r.w.ports.admin)
 		if pending, ok := m["tidewater_log_pending_bytes"]; err != nil || ok && pending == 0 {
 			return true, err
 		}
@@ -212,14 +213,14 @@ func (r *lakeRun) awaitLocalSegments(ctx context.Context) error {
 // uploadLastSegments seals the active segments and waits until the bucket has them. A broker that
 // keeps running uploads every byte in a segment, so a run must pay for that, too.
 func (r *lakeRun) uploadLastSegments(ctx context.Context) error {
-	if err := alterTopic(ctx, r.client, lakeTopic, "segment.ms", "1"); err != nil {
+	if err := launch.AlterTopic(ctx, r.client, lakeTopic, "segment.ms", "1"); err != nil {
 		return err
 	}
 	if err := waitTiered(ctx, r.client, lakeTopic, catchUpTimeout); err != nil {
 		return err
 	}
 	const week = "604800000" // the default
-	return alterTopic(ctx, r.client, lakeTopic, "segment.ms", week)
+	return launch.AlterTopic(ctx, r.client, lakeTopic, "segment.ms", week)
 }
 
 // load sends the row's records for the time that s specifies. It returns when the table and the

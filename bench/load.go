@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"tidewater/bench/generator"
+	"tidewater/internal/loop"
 )
 
 const recordBytes = generator.RecordBytes
@@ -78,19 +79,8 @@ func (w *testbed) produce(ctx context.Context, l load) (loadResult, error) {
 
 // everySecond calls f once per second until stop is called. stop waits for a running call of f.
 func everySecond(f func()) (stop func()) {
-	end, done := make(chan struct{}), make(chan struct{})
-	go func() {
-		defer close(done)
-		tick := time.NewTicker(time.Second)
-		defer tick.Stop()
-		for {
-			select {
-			case <-end:
-				return
-			case <-tick.C:
-				f()
-			}
-		}
-	}()
-	return func() { close(end); <-done }
+	ctx, cancel := context.WithCancel(context.Background())
+	done := make(chan error)
+	go func() { done <- loop.Every(ctx, time.Second, f) }()
+	return func() { cancel(); <-done }
 }

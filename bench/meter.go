@@ -1,11 +1,8 @@
 package main
 
 import (
-	"bufio"
 	"bytes"
-	"context"
 	"fmt"
-	"net/http"
 	"os"
 	"runtime"
 	"strconv"
@@ -135,31 +132,6 @@ func (u cpuUsage) addOther(r *result) *result {
 	return r.add("others on the machine used", fmt.Sprintf("of %d cores", runtime.NumCPU()), max(0, u.other/u.took.Seconds()))
 }
 
-// metrics reads a broker's /metrics. The keys of the map are metric names with their labels.
-func metrics(ctx context.Context, admin string) (map[string]float64, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+admin+"/metrics", nil)
-	if err != nil {
-		return nil, err
-	}
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		return nil, fmt.Errorf("read metrics: %w", err)
-	}
-	defer resp.Body.Close()
-	all := map[string]float64{}
-	s := bufio.NewScanner(resp.Body)
-	for s.Scan() {
-		i := strings.LastIndexByte(s.Text(), ' ')
-		if i < 0 || strings.HasPrefix(s.Text(), "#") {
-			continue
-		}
-		if v, err := strconv.ParseFloat(s.Text()[i+1:], 64); err == nil {
-			all[s.Text()[:i]] = v
-		}
-	}
-	return all, s.Err()
-}
-
 // fetchSources are the labels of tidewater_fetch_bytes_total.
 var fetchSources = []string{"memory", "disk", "cache", "bucket"}
 
@@ -181,18 +153,20 @@ func addSources(r *result, before, after map[string]float64) *result {
 }
 
 // writtenBytes returns how many bytes a process has written to the disk.
-func writtenBytes(pid int) int64 { return processIO(pid, "write_bytes") }
+func writtenBytes(pid int) int64 { return int64(readIO(pid)["write_bytes"]) }
 
-// processIO returns a counter of /proc/PID/io.
-func processIO(pid int, name string) int64 {
-	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/io", pid))
+// readIO returns the counters of /proc/PID/io.
+func readIO(pid int) map[string]float64 {
+	out := map[string]float64{}
+	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/io", pid)) // without permission, all values are 0
 	for line := range strings.Lines(string(text)) {
-		if rest, ok := strings.CutPrefix(line, name+": "); ok {
-			n, _ := strconv.ParseInt(strings.TrimSpace(rest), 10, 64)
-			return n
+		var name string
+		var v float64
+		if _, err := fmt.Sscanf(line, "%s %f", &name, &v); err == nil {
+			out[strings.TrimSuffix(name, ":")] = v
 		}
 	}
-	return 0
+	return out
 }
 
 // dirBytes returns the total size of the files in a directory, without subdirectories' contents.

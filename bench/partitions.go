@@ -27,12 +27,7 @@ const (
 
 // manyTopics runs the figure partitions on one broker without a bucket. For one topic of 10,000
 // partitions it measures creation, idle cost, restarts, and a load on all partitions.
-func manyTopics(ctx context.Context, b *bench) (err error) {
-	w, err := b.newWorld()
-	if err != nil {
-		return err
-	}
-	defer w.close(&err)
+func manyTopics(ctx context.Context, w *testbed) error {
 	p, err := w.plain(ctx)
 	if err != nil {
 		return err

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"tidewater/internal/devenv/launch"
 )
 
 const (
@@ -23,12 +25,7 @@ const (
 
 // policies measures what a policy costs the broker: the same records go to topics that differ only
 // in their policy. The CPU time is that of the whole broker, until the records are in segments.
-func policies(ctx context.Context, b *bench) (err error) {
-	w, err := b.newWorld()
-	if err != nil {
-		return err
-	}
-	defer w.close(&err)
+func policies(ctx context.Context, w *testbed) error {
 	keys := filepath.Join(w.dir, "policy-keys")
 	if err := os.WriteFile(keys, []byte(base64.StdEncoding.EncodeToString(make([]byte, 32))), 0o600); err != nil {
 		return err
@@ -50,11 +47,11 @@ func policies(ctx context.Context, b *bench) (err error) {
 		{"three masks: remove, replace and hash", "tidewater.policy.masks", `card: remove; user.name: replace "***"; user.email: hash`},
 	} {
 		topic := fmt.Sprint("orders-", i)
-		if err := createTopic(ctx, k, topic, 1, row.property, row.value); err != nil {
+		if err := launch.CreateTopic(ctx, k, topic, 1, row.property, row.value); err != nil {
 			return err
 		}
 		m := startMeter(broker)
-		acked, err := produceOrders(ctx, k, topic, values, time.Duration(b.seconds)*time.Second)
+		acked, err := produceOrders(ctx, k, topic, values, time.Duration(w.b.seconds)*time.Second)
 		if err == nil {
 			_, err = w.waitSegments(ctx)
 		}
@@ -64,7 +61,7 @@ func policies(ctx context.Context, b *bench) (err error) {
 		u := m.stop()
 		r := newResult("policies", "%s, %.0f JSON values of %d bytes", row.name, acked, orderBytes)
 		r.add("", "records per CPU-s", acked/u.cpu[0]).add("broker", "CPU-s", u.cpu[0])
-		if err := b.results.add(u.addOther(r)); err != nil {
+		if err := w.b.results.add(u.addOther(r)); err != nil {
 			return err
 		}
 		if row.name == "three rules" && acked/u.cpu[0] < rulesPerCPUSecond {

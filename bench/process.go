@@ -59,6 +59,18 @@ func (b *bench) newWorld() (*testbed, error) {
 	return w, nil
 }
 
+// onTestbed makes a figure of a measurement that needs one testbed.
+func onTestbed(measure func(context.Context, *testbed) error) func(context.Context, *bench) error {
+	return func(ctx context.Context, b *bench) (err error) {
+		w, err := b.newWorld()
+		if err != nil {
+			return err
+		}
+		defer w.close(&err)
+		return measure(ctx, w)
+	}
+}
+
 // close ends every process and removes the directory. After a failure it first prints the last
 // lines of the logs.
 func (w *testbed) close(failed *error) {

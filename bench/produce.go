@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"tidewater/internal/devenv/launch"
 	"tidewater/internal/devenv/run"
 )
 
@@ -32,19 +33,12 @@ func produceCase(ctx context.Context, b *bench, partitions, batch int32) (err er
 		return err
 	}
 	defer w.close(&err)
-	if _, err := w.store(ctx); err != nil {
-		return err
-	}
-	p, err := w.broker(ctx, "node")
-	if err != nil {
-		return err
-	}
-	k, err := w.client()
+	_, p, k, err := w.tiered(ctx)
 	if err != nil {
 		return err
 	}
 	defer k.Close()
-	if err := createTopic(ctx, k, loadTopic, partitions); err != nil {
+	if err := launch.CreateTopic(ctx, k, loadTopic, partitions); err != nil {
 		return err
 	}
 	name := fmt.Sprintf("%d partition%s, batches of %d KiB", partitions, plural(partitions), batch>>10)
@@ -80,7 +74,7 @@ func addProduce(ctx context.Context, w *testbed, p *run.Process, name string, l 
 	r.add("acked and read back as high watermarks", "records", float64(l.acked))
 	r.add("in", "s", l.took.Seconds())
 	u.addOther(r)
-	if m, err := metrics(ctx, w.ports.admin); err == nil {
+	if m, err := launch.Metrics(ctx, w.ports.admin); err == nil {
 		r.add("bytes a journal flush", "KiB", m["tidewater_journal_bytes_total"]/max(1, m["tidewater_journal_flushes_total"])/1024)
 	}
 	if mem, err := memory(p.PID()); err == nil {

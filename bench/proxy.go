@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"tidewater/internal/devenv/launch"
 	"tidewater/internal/devenv/run"
 )
 
@@ -22,12 +23,7 @@ const (
 
 // httpProxy measures what records over HTTP cost the broker. The CPU time is that of the whole
 // broker; for produce requests, until the records are in segments.
-func httpProxy(ctx context.Context, b *bench) (err error) {
-	w, err := b.newWorld()
-	if err != nil {
-		return err
-	}
-	defer w.close(&err)
+func httpProxy(ctx context.Context, w *testbed) error {
 	var addr string
 	if err := run.FreeAddrs(&addr); err != nil {
 		return err
@@ -41,18 +37,18 @@ func httpProxy(ctx context.Context, b *bench) (err error) {
 		return err
 	}
 	defer k.Close()
-	if err := createTopic(ctx, k, "orders", 1); err != nil {
+	if err := launch.CreateTopic(ctx, k, "orders", 1); err != nil {
 		return err
 	}
 	p := &proxyClient{"http://" + addr, &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: proxyClients}}}
 	report := func(what string, records float64, u cpuUsage) error {
 		r := newResult("proxy", "%s, %.0f JSON values of %d bytes", what, records, orderBytes)
 		r.add("", "records per CPU-s", records/u.cpu[0]).add("broker", "CPU-s", u.cpu[0])
-		return b.results.add(u.addOther(r))
+		return w.b.results.add(u.addOther(r))
 	}
 
 	m := startMeter(broker)
-	acked, err := p.produce(ctx, time.Duration(min(b.seconds, proxySeconds))*time.Second)
+	acked, err := p.produce(ctx, time.Duration(min(w.b.seconds, proxySeconds))*time.Second)
 	if err == nil {
 		_, err = w.waitSegments(ctx)
 	}

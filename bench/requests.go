@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"tidewater/bench/generator"
+	"tidewater/internal/devenv/launch"
 	"tidewater/internal/loop"
 )
 
@@ -45,7 +46,7 @@ func busyRequests(ctx context.Context, b *bench) error {
 		partitions int32
 	}{{5e6, 60}, {busyRate, busyPartitions}, {busyRate, 60}} {
 		err := withBusyCluster(ctx, b, 1, func(c *busyCluster) error {
-			if err := createTopic(ctx, c.k, busyTopic, row.partitions, tableProperties("key_value")...); err != nil {
+			if err := launch.CreateTopic(ctx, c.k, busyTopic, row.partitions, tableProperties("key_value")...); err != nil {
 				return err
 			}
 			var meter errgroup.Group
@@ -71,13 +72,13 @@ func (c *busyCluster) storeUse(ctx context.Context) (storeUsage, error) {
 		return storeUsage{}, err
 	}
 	began := time.Now()
-	before, err := metrics(ctx, c.ports.admin)
+	before, err := launch.Metrics(ctx, c.ports.admin)
 	if err == nil {
 		err = loop.Sleep(ctx, c.b.runFor())
 	}
 	if err != nil {
 		return storeUsage{}, err
 	}
-	after, err := metrics(ctx, c.ports.admin)
+	after, err := launch.Metrics(ctx, c.ports.admin)
 	return storeUsageOf(before, after, time.Since(began).Seconds()), err
 }

@@ -17,18 +17,13 @@ const liveTails = 900
 
 // restoreTails runs the figure restore-tails: the restore of a broker that has run for long. To get
 // there sooner, the broker uploads a tail object every 100 ms.
-func restoreTails(ctx context.Context, b *bench) (err error) {
-	w, err := b.newWorld()
-	if err != nil {
-		return err
-	}
-	defer w.close(&err)
+func restoreTails(ctx context.Context, w *testbed) error {
 	if _, err := w.slowStore(ctx); err != nil {
 		return err
 	}
 	w.limitStore(false)
 	l := newLedgerProducer()
-	objects, stored, err := w.leaveTails(ctx, l, b.scaled(liveTails))
+	objects, stored, err := w.leaveTails(ctx, l, w.b.scaled(liveTails))
 	if err != nil {
 		return err
 	}
@@ -58,7 +53,7 @@ func restoreTails(ctx context.Context, b *bench) (err error) {
 	if err != nil {
 		return err
 	}
-	return b.results.add(r.add("first fetch after", "s", took.Seconds()).aim(took <= firstFetchAim, "first fetch within %s", firstFetchAim))
+	return w.b.results.add(r.add("first fetch after", "s", took.Seconds()).aim(took <= firstFetchAim, "first fetch within %s", firstFetchAim))
 }
 
 // leaveTails runs a broker under load until it has written at least n tail objects, and kills it.

@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
 	"syscall"
 	"time"
 
@@ -135,19 +134,6 @@ func (s span) add(out *result, mb, generatorCPU float64) *result {
 	return out.add(withheldByHost, "cores", (withheld-s.withheld)/took)
 }
 
-func readIO(pid int) map[string]float64 {
-	out := map[string]float64{}
-	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/io", pid)) // without permission, all values are 0
-	for line := range strings.Lines(string(text)) {
-		var name string
-		var v float64
-		if _, err := fmt.Sscanf(line, "%s %f", &name, &v); err == nil {
-			out[strings.TrimSuffix(name, ":")] = v
-		}
-	}
-	return out
-}
-
 func (r *runningCluster) result(of row) *result {
 	out := newResult(of.name, "%s", of.title)
 	out.Broker = r.name
@@ -204,12 +190,10 @@ func (r *runningCluster) countRecords(ctx context.Context, topic string, want in
 		return err
 	}
 	defer k.Close()
-	ends, err := kadm.NewClient(k).ListEndOffsets(ctx, topic)
-	if err = errors.Join(err, ends.Error()); err != nil {
+	have, err := records(ctx, k, topic)
+	if err != nil {
 		return err
 	}
-	var have int64
-	ends.Each(func(o kadm.ListedOffset) { have += o.Offset })
 	if have != want {
 		return fmt.Errorf("%d records acked, high watermarks are %d in all", want, have)
 	}

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"tidewater/bench/generator"
+	"tidewater/internal/devenv/launch"
 	"tidewater/internal/loop"
 )
 
@@ -96,7 +97,7 @@ func busyTable(ctx context.Context, b *bench) error {
 		for _, kind := range []string{"plain", "tiered", row.mode} {
 			props := map[string][]string{"tiered": {"remote.storage.enable", "true"}, row.mode: tableProperties(row.mode)}[kind]
 			err := withBusyCluster(ctx, b, 1, func(c *busyCluster) error {
-				if err := createTopic(ctx, c.k, busyTopic, busyPartitions, props...); err != nil {
+				if err := launch.CreateTopic(ctx, c.k, busyTopic, busyPartitions, props...); err != nil {
 					return err
 				}
 				var reader errgroup.Group
@@ -155,7 +156,7 @@ func tableBacklog(ctx context.Context, b *bench) error {
 }
 
 func (c *busyCluster) backlog(ctx context.Context) error {
-	if err := createTopic(ctx, c.k, busyTopic, busyPartitions, "remote.storage.enable", "true", "segment.ms", "5000"); err != nil {
+	if err := launch.CreateTopic(ctx, c.k, busyTopic, busyPartitions, "remote.storage.enable", "true", "segment.ms", "5000"); err != nil {
 		return err
 	}
 	if _, err := c.send(ctx, generator.JSON, busyRate/2, backlogSeconds); err != nil {
@@ -173,7 +174,7 @@ func (c *busyCluster) backlog(ctx context.Context) error {
 		}
 		return failed
 	}
-	if err := errors.Join(addCPU(-1), alterTopic(ctx, c.k, busyTopic, tableProperties("json")...)); err != nil {
+	if err := errors.Join(addCPU(-1), launch.AlterTopic(ctx, c.k, busyTopic, tableProperties("json")...)); err != nil {
 		return err
 	}
 	if err := errors.Join(c.waitTable(ctx, busyTopic, want), addCPU(1)); err != nil {

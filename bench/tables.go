@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"golang.org/x/sync/errgroup"
 
+	"tidewater/internal/devenv/launch"
 	"tidewater/internal/devenv/run"
 	"tidewater/internal/loop"
 )
@@ -194,7 +195,7 @@ func createQuietTopics(ctx context.Context, k *kgo.Client, count int, withTables
 
 func (t *quietTopics) measure(ctx context.Context, span time.Duration) (q quietRun, _ error) {
 	w, node := t.w, t.node
-	before, err := metrics(ctx, w.ports.admin)
+	before, err := launch.Metrics(ctx, w.ports.admin)
 	if err != nil {
 		return q, err
 	}
@@ -203,7 +204,7 @@ func (t *quietTopics) measure(ctx context.Context, span time.Duration) (q quietR
 		return q, err
 	}
 	q.cpuUsage = m.stop()
-	after, errMetrics := metrics(ctx, w.ports.admin)
+	after, errMetrics := launch.Metrics(ctx, w.ports.admin)
 	mem, errMemory := memory(node.PID())
 	seconds := q.cpuUsage.took.Seconds()
 	q.cores, q.resident, q.totals = q.cpuUsage.cpu[0]/seconds, mem["VmRSS"], map[string]float64{}

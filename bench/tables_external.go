@@ -156,7 +156,7 @@ func (e *externalCatalogRun) measurePhase(ctx context.Context, phase string) err
 	r.add("ack p50", "ms", percentile(q.acksMs, 50)).add("p99", "ms", percentile(q.acksMs, 99))
 	r.add("broker", "cores", q.cores).add("resident", "MB", q.resident/1e6).add("", "commits/s", q.commits)
 	r.add("to the cluster's bucket", "requests/s", q.requests).add("to the catalog", "requests/s", float64(e.requests.Load())/q.cpuUsage.took.Seconds())
-	after, err := metrics(ctx, e.w.ports.admin)
+	after, err := launch.Metrics(ctx, e.w.ports.admin)
 	failing, lag := after["tidewater_tables_failing"], 0.0
 	for name, value := range after {
 		if strings.HasPrefix(name, "tidewater_table_publication_failing_seconds{") {

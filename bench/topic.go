@@ -9,42 +9,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"tidewater/internal/devenv/launch"
 	"tidewater/internal/devenv/run"
 	"tidewater/internal/fetch"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )
-
-// createTopic creates a topic. props alternates config names and values.
-func createTopic(ctx context.Context, k *kgo.Client, topic string, partitions int32, props ...string) error {
-	configs := map[string]*string{}
-	for i := 0; i < len(props); i += 2 {
-		configs[props[i]] = &props[i+1]
-	}
-	answer, err := kadm.NewClient(k).CreateTopic(ctx, partitions, 1, configs, topic)
-	if err = errors.Join(err, answer.Err); err != nil {
-		return fmt.Errorf("create topic %s: %s: %w", topic, answer.ErrMessage, err)
-	}
-	return nil
-}
-
-// alterTopic sets configs of a topic. props alternates names and values.
-func alterTopic(ctx context.Context, k *kgo.Client, topic string, props ...string) error {
-	var changes []kadm.AlterConfig
-	for i := 0; i < len(props); i += 2 {
-		changes = append(changes, kadm.AlterConfig{Op: kadm.SetConfig, Name: props[i], Value: &props[i+1]})
-	}
-	answers, err := kadm.NewClient(k).AlterTopicConfigs(ctx, changes, topic)
-	if err != nil {
-		return fmt.Errorf("alter topic %s: %w", topic, err)
-	}
-	for _, a := range answers {
-		if a.Err != nil {
-			return fmt.Errorf("alter topic %s: %s: %w", topic, a.ErrMessage, a.Err)
-		}
-	}
-	return nil
-}
 
 // records returns the sum of a topic's high watermarks.
 func records(ctx context.Context, k *kgo.Client, topic string) (int64, error) {
@@ -62,7 +32,7 @@ func records(ctx context.Context, k *kgo.Client, topic string) (int64, error) {
 func (w *testbed) waitSegments(ctx context.Context) (time.Duration, error) {
 	at := time.Now()
 	err := run.Wait(ctx, time.Minute, "all bytes to be in segments", func() (bool, error) {
-		m, err := metrics(ctx, w.ports.admin)
+		m, err := launch.Metrics(ctx, w.ports.admin)
 		if err != nil {
 			return false, err
 		}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"tidewater/internal/devenv/launch"
 	"tidewater/internal/devenv/run"
 	"tidewater/internal/loop"
 	"tidewater/transform/api"
@@ -103,7 +104,7 @@ func loginValue(n int) []byte {
 }
 
 func (w *transformTestbed) fill(ctx context.Context, topic string, records int) error {
-	if err := createTopic(ctx, w.k, topic, transformPartitions); err != nil {
+	if err := launch.CreateTopic(ctx, w.k, topic, transformPartitions); err != nil {
 		return err
 	}
 	for first := 0; first < records; first += 10_000 {
@@ -217,7 +218,7 @@ func (w *transformTestbed) clientCost(ctx context.Context, input string, records
 	ctx, cancel := context.WithTimeout(ctx, transformWait)
 	defer cancel()
 	name := "client-" + input
-	if err := createTopic(ctx, w.k, name, transformPartitions); err != nil {
+	if err := launch.CreateTopic(ctx, w.k, name, transformPartitions); err != nil {
 		return 0, err
 	}
 	s, err := kgo.NewGroupTransactSession(kgo.SeedBrokers(w.ports.kafka), kgo.TransactionalID(name), kgo.ConsumerGroup(name), kgo.ConsumeTopics(input),

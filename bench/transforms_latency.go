@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"golang.org/x/sync/errgroup"
 
+	"tidewater/internal/devenv/launch"
 	"tidewater/internal/loop"
 	"tidewater/transform/api"
 )
@@ -70,7 +71,7 @@ func between(from, to []time.Time) []float64 {
 func (w *transformTestbed) outputLatency(ctx context.Context, code []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, w.b.runFor()+transformWait)
 	defer cancel()
-	if err := errors.Join(createTopic(ctx, w.k, "paced", transformPartitions), w.deploy(ctx, "prompt", "paced", code)); err != nil {
+	if err := errors.Join(launch.CreateTopic(ctx, w.k, "paced", transformPartitions), w.deploy(ctx, "prompt", "paced", code)); err != nil {
 		return err
 	}
 	consumer, err := w.client(kgo.ConsumeTopics("prompt"), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
@@ -126,7 +127,7 @@ var runaways = []struct {
 // nextToRunaways measures the producer of another topic without and with transforms that run away
 // on each record. They have dead-letter topics, so they never stop.
 func (w *transformTestbed) nextToRunaways(ctx context.Context) error {
-	if err := createTopic(ctx, w.k, "other", transformPartitions); err != nil {
+	if err := launch.CreateTopic(ctx, w.k, "other", transformPartitions); err != nil {
 		return err
 	}
 	for _, code := range runaways {

@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"tidewater/demo/flights"
+	"tidewater/internal/devenv/launch"
 	"tidewater/internal/loop"
 )
 
@@ -88,7 +89,8 @@ func translateBacklog(ctx context.Context, b *bench, mode string) (count, bytes 
 		return 0, 0, cpuUsage{}, err
 	}
 	defer k.Close()
-	if err := createTopic(ctx, k, flightsTopic, flightsPartitions, "retention.ms", "-1", "remote.storage.enable", "true", "segment.ms", "2000"); err != nil {
+	if err := launch.CreateTopic(ctx, k, flightsTopic, flightsPartitions,
+		"retention.ms", "-1", "remote.storage.enable", "true", "segment.ms", "2000"); err != nil {
 		return 0, 0, cpuUsage{}, err
 	}
 	count, bytes, err = produceFlights(ctx, k)
@@ -103,7 +105,7 @@ func translateBacklog(ctx context.Context, b *bench, mode string) (count, bytes 
 	if mode == "json" {
 		props = append(props, "tidewater.iceberg.json.schema", flights.Schema)
 	}
-	if err := alterTopic(ctx, k, flightsTopic, props...); err != nil {
+	if err := launch.AlterTopic(ctx, k, flightsTopic, props...); err != nil {
 		return 0, 0, cpuUsage{}, err
 	}
 	if err := w.waitTable(ctx, flightsTopic, count); err != nil {

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"tidewater/bench/generator"
+	"tidewater/internal/devenv/launch"
 	"tidewater/internal/loop"
 )
 
@@ -47,14 +48,14 @@ func uploadsRow(ctx context.Context, b *bench, partitions int32, rate float64) (
 		return err
 	}
 	defer c.k.Close()
-	if err := createTopic(ctx, c.k, busyTopic, partitions, "remote.storage.enable", "true"); err != nil {
+	if err := launch.CreateTopic(ctx, c.k, busyTopic, partitions, "remote.storage.enable", "true"); err != nil {
 		return err
 	}
-	before, err := metrics(ctx, c.ports.admin)
+	before, err := launch.Metrics(ctx, c.ports.admin)
 	if err != nil {
 		return err
 	}
-	readBefore := processIO(p.PID(), "read_bytes")
+	readBefore := readIO(p.PID())["read_bytes"]
 	var meter errgroup.Group
 	var behind []float64
 	meter.Go(func() (err error) { behind, err = c.secondsBehind(ctx); return err })
@@ -63,13 +64,13 @@ func uploadsRow(ctx context.Context, b *bench, partitions int32, rate float64) (
 		return err
 	}
 	// The segments of slow partitions would be sealed only after a quarter of an hour.
-	if err := alterTopic(ctx, c.k, busyTopic, "segment.ms", "1000"); err != nil {
+	if err := launch.AlterTopic(ctx, c.k, busyTopic, "segment.ms", "1000"); err != nil {
 		return err
 	}
 	if err := waitTiered(ctx, c.k, busyTopic, tierTimeout); err != nil {
 		return err
 	}
-	after, err := metrics(ctx, c.ports.admin)
+	after, err := launch.Metrics(ctx, c.ports.admin)
 	if err != nil {
 		return err
 	}
@@ -78,7 +79,7 @@ func uploadsRow(ctx context.Context, b *bench, partitions int32, rate float64) (
 	sent := grown(`bucket_transferred_bytes_total{operation="put"}`) + grown(`bucket_transferred_bytes_total{operation="put_stream"}`)
 	r := newResult("uploads", "%d partitions with %g MB/s together", partitions, rate/1e6)
 	r.add("to the store", "bytes per byte", sent/produced)
-	r.add("from the disk", "bytes per byte", float64(processIO(p.PID(), "read_bytes")-readBefore)/produced)
+	r.add("from the disk", "bytes per byte", (readIO(p.PID())["read_bytes"]-readBefore)/produced)
 	r.add("requests", "per GB", used.requests/produced*1e9).add("which cost", "$ per TB", used.dollars/produced*1e12)
 	return b.results.add(r.addSpread("not confirmed in the bucket", "s", behind))
 }
@@ -92,7 +93,7 @@ func (c *busyCluster) secondsBehind(ctx context.Context) (behind []float64, _ er
 	var produced []float64
 	began := time.Now()
 	for time.Since(began) < c.b.runFor() {
-		m, err := metrics(ctx, c.ports.admin)
+		m, err := launch.Metrics(ctx, c.ports.admin)
 		if err = errors.Join(err, loop.Sleep(ctx, behindEvery)); err != nil {
 			return nil, err
 		}

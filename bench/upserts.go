@@ -13,6 +13,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"tidewater/internal/devenv/launch"
 	"tidewater/internal/devenv/run"
 )
 
@@ -60,7 +61,7 @@ func upsertVersion(ctx context.Context, b *bench, version int) (err error) {
 		return err
 	}
 	defer u.k.Close()
-	err = createTopic(ctx, u.k, upsertTopic, 3, append(tableProperties("auto"),
+	err = launch.CreateTopic(ctx, u.k, upsertTopic, 3, append(tableProperties("auto"),
 		"tidewater.iceberg.upsert", "key", "tidewater.iceberg.format.version", strconv.Itoa(version))...)
 	const step = 500_000
 	for first := 0; err == nil && first < u.keys; first += step {
@@ -112,7 +113,7 @@ func (u *upsertRun) million(ctx context.Context) error {
 
 // hour measures the changes of an hour.
 func (u *upsertRun) hour(ctx context.Context) error {
-	before, err := metrics(ctx, u.ports.admin)
+	before, err := launch.Metrics(ctx, u.ports.admin)
 	m, n, minutes := startMeter(u.broker), upsertsPerMinute, u.b.scaled(upsertMinutes)
 	for minute := 0; err == nil && minute < minutes; minute++ {
 		err = u.commit(ctx, n, u.anyKey)
@@ -121,7 +122,7 @@ func (u *upsertRun) hour(ctx context.Context) error {
 		return err
 	}
 	used := m.stop()
-	after, err := metrics(ctx, u.ports.admin)
+	after, err := launch.Metrics(ctx, u.ports.admin)
 	if err != nil {
 		return err
 	}

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"tidewater/internal/devenv/launch"
 	"tidewater/internal/devenv/run"
 	"tidewater/internal/fetch"
 )
@@ -23,13 +23,13 @@ func cold(ctx context.Context, d *demo) error {
 		return err
 	}
 	defer k.Close()
-	if err := alter(ctx, k, "local.retention.ms", "1"); err != nil {
+	if err := launch.AlterTopic(ctx, k, topic, "local.retention.ms", "1"); err != nil {
 		return err
 	}
 	if err := d.waitTrimmed(ctx, k); err != nil {
 		return err
 	}
-	before, err := metrics(ctx, d.ports.admin)
+	before, err := launch.Metrics(ctx, d.ports.admin)
 	if err != nil {
 		return err
 	}
@@ -39,7 +39,7 @@ func cold(ctx context.Context, d *demo) error {
 		return err
 	}
 	took := time.Since(at)
-	after, err := metrics(ctx, d.ports.admin)
+	after, err := launch.Metrics(ctx, d.ports.admin)
 	if err != nil {
 		return err
 	}
@@ -60,7 +60,7 @@ func cold(ctx context.Context, d *demo) error {
 		return fmt.Errorf("no byte came from the bucket: the hot tier was not trimmed")
 	}
 	say("direct I/O on the data directory: %s", yesNo(after["tidewater_disk_direct_io"] == 1))
-	return alter(ctx, k, "local.retention.ms", "86400000")
+	return launch.AlterTopic(ctx, k, topic, "local.retention.ms", "86400000")
 }
 
 func yesNo(b bool) string {
@@ -93,22 +93,4 @@ func (d *demo) waitTrimmed(ctx context.Context, k *kgo.Client) error {
 	})
 	b.end(trimmed)
 	return err
-}
-
-// alter sets properties of the topic, given as name, value, name, value.
-func alter(ctx context.Context, k *kgo.Client, pairs ...string) error {
-	var changes []kadm.AlterConfig
-	for i := 0; i < len(pairs); i += 2 {
-		changes = append(changes, kadm.AlterConfig{Op: kadm.SetConfig, Name: pairs[i], Value: &pairs[i+1]})
-	}
-	answers, err := kadm.NewClient(k).AlterTopicConfigs(ctx, changes, topic)
-	if err != nil {
-		return fmt.Errorf("alter topic %s: %w", topic, err)
-	}
-	for _, a := range answers {
-		if a.Err != nil {
-			return fmt.Errorf("alter topic %s: %s: %w", topic, a.ErrMessage, a.Err)
-		}
-	}
-	return nil
 }

@@ -2,15 +2,14 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sync/atomic"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"tidewater/demo/flights"
+	"tidewater/internal/devenv/launch"
 )
 
 const (
@@ -72,23 +71,10 @@ func produce(ctx context.Context, d *demo) error {
 }
 
 func createTopic(ctx context.Context, k *kgo.Client) error {
-	value := func(s string) *string { return &s }
-	answers, err := kadm.NewClient(k).CreateTopics(ctx, partitions, 1, map[string]*string{
-		"retention.ms":                  value("-1"),
-		"remote.storage.enable":         value("true"),
-		"segment.ms":                    value("2000"),
-		"tidewater.iceberg.mode":        value("json"),
-		"tidewater.iceberg.json.schema": &flights.Schema,
-	}, topic)
-	if err == nil {
-		var errs []error
-		for _, a := range answers {
-			errs = append(errs, a.Err)
-		}
-		err = errors.Join(errs...)
-	}
-	if err != nil {
-		return fmt.Errorf("create topic %s: %w", topic, err)
-	}
-	return nil
+	return launch.CreateTopic(ctx, k, topic, partitions,
+		"retention.ms", "-1",
+		"remote.storage.enable", "true",
+		"segment.ms", "2000",
+		"tidewater.iceberg.mode", "json",
+		"tidewater.iceberg.json.schema", flights.Schema)
 }

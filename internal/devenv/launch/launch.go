@@ -1,6 +1,6 @@
 // Package launch starts the development store and brokers as processes, for the demo, the
 // benchmarks and the test suites. It knows their command lines, and how to tell that they serve.
-// Package run knows processes in general.
+// It also sets up their topics and reads their metrics. Package run knows processes in general.
 //
 //	l := launch.New("bin/tidewater", dir, time.Minute)
 //	defer l.Stop(syscall.SIGTERM, time.Minute)
