@@ -25,18 +25,13 @@ func roleCommand() *cobra.Command {
 
 // onRoles makes a command of work with the cluster's roles.
 func onRoles(do func(c *cobra.Command, k *kgo.Client, all []auth.Role, args []string) error) func(*cobra.Command, []string) error {
-	return func(c *cobra.Command, args []string) error {
-		k, err := client(c)
-		if err != nil {
-			return err
-		}
-		defer k.Close()
+	return onClient(func(c *cobra.Command, k *kgo.Client, args []string) error {
 		all, err := roles.List(c.Context(), k)
 		if err != nil {
 			return err
 		}
 		return do(c, k, all, args)
-	}
+	})
 }
 
 // onRole is onRoles for the role that the first argument names. do gets the other arguments.

@@ -149,17 +149,12 @@ func topicDescribe() *cobra.Command {
 		ValidArgsFunction: completeTopics,
 		Short:             "Show a topic's partitions with their offsets and sizes, and its properties",
 		Args:              cobra.ExactArgs(1),
-		RunE: func(c *cobra.Command, args []string) error {
-			k, err := client(c)
-			if err != nil {
-				return err
-			}
-			defer k.Close()
+		RunE: onClient(func(c *cobra.Command, k *kgo.Client, args []string) error {
 			if err := describePartitions(c, k, args[0]); err != nil {
 				return err
 			}
 			return describeProperties(c, kadm.NewClient(k), args[0])
-		},
+		}),
 	}
 }
 

@@ -54,11 +54,8 @@ func (d *consumerReader) tags(each func(tag uint32, v *consumerReader)) {
 	}
 }
 
-func (d *consumerReader) strings() (out []string) {
-	for n := d.CompactArrayLen(); n > 0 && d.Ok(); n-- {
-		out = append(out, d.CompactString())
-	}
-	return out
+func (d *consumerReader) strings() []string {
+	return readList(d, (*consumerReader).CompactString)
 }
 
 func (d *consumerReader) member() *consumer {

@@ -115,11 +115,7 @@ func appendPattern(b []byte, p *pattern) []byte {
 }
 
 func appendStrings(b []byte, s []string) []byte {
-	b = kbin.AppendCompactArrayLen(b, len(s))
-	for _, v := range s {
-		b = kbin.AppendCompactString(b, v)
-	}
-	return b
+	return appendList(b, s, kbin.AppendCompactString)
 }
 
 func appendMember(b []byte, m *consumer) []byte {
