@@ -434,6 +434,9 @@ func (w *world) failed() bool { return len(w.violations) > 0 }
 // crash is the panic value of a simulated process crash.
 type crash struct{ process *process }
 
+// String keeps the pointer out of the trace, where code reports a panic as an error.
+func (crash) String() string { return "simulated crash" }
+
 // abortSignal is the panic value that ends a history after an unexpected panic. It unwinds the
 // whole stack, because the code that panicked may never release its locks.
 type abortSignal struct{}
