@@ -2,7 +2,6 @@ package coordinatorhost
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -85,13 +84,7 @@ func (c *Coordinators) askTopicOffsets(ctx context.Context, r offsetsRequest) (a
 	case leader == cluster.NoLeader || c.cfg.Network == nil:
 		err = errors.New("it has no leader")
 	default:
-		var body []byte
-		if body, err = json.Marshal(r); err == nil {
-			body, err = rpc.TopicOffsets.Ask(ctx, c.cfg.Network, leader, body)
-		}
-		if err == nil {
-			err = json.Unmarshal(body, &a)
-		}
+		a, err = rpc.AskJSON[offsetsAnswer](ctx, &rpc.TopicOffsets, c.cfg.Network, leader, r)
 	}
 	if err != nil {
 		return a, fmt.Errorf("ask the coordinator of %s-%d: %w", cluster.ConsumerOffsetsTopic, r.Partition, err)

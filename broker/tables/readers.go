@@ -2,7 +2,6 @@ package tables
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"time"
@@ -143,32 +142,18 @@ func (t *Tables) catchUpAt(ctx context.Context, writer int32, topic *cluster.Top
 		return s, err
 	}
 	defer end()
-	request, err := json.Marshal(catchUpRequest{topic.ID, d})
-	if err != nil {
-		return s, err
-	}
-	answer, err := rpc.CatchUp.Ask(ctx, t.cfg.Network, writer, request)
-	if err != nil {
+	if s, err = rpc.AskJSON[stallReason](ctx, &rpc.CatchUp, t.cfg.Network, writer, catchUpRequest{topic.ID, d}); err != nil {
 		return s, fmt.Errorf("broker %d, which writes the table: %w", writer, err)
 	}
-	err = json.Unmarshal(answer, &s)
-	return s, err
+	return s, nil
 }
 
 // answerCatchUp answers rpc.CatchUp. It asks no other writer, so a request cannot go in circles.
-func (t *Tables) answerCatchUp(ctx context.Context, _ int32, request []byte) ([]byte, error) {
-	var r catchUpRequest
-	if err := json.Unmarshal(request, &r); err != nil {
-		return nil, fmt.Errorf("%w: %w", rpc.ErrMessage, err)
-	}
+func (t *Tables) answerCatchUp(ctx context.Context, r catchUpRequest) (stallReason, error) {
 	if deadline, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithDeadline(ctx, deadline.Add(-answerTime))
 		defer cancel()
 	}
-	s, err := t.catchUpHere(ctx, r.Topic, r.Demand)
-	if err != nil {
-		return nil, err
-	}
-	return json.Marshal(s)
+	return t.catchUpHere(ctx, r.Topic, r.Demand)
 }

@@ -202,7 +202,7 @@ func Open(cfg Config) (*Tables, error) {
 
 // Handle registers the calls that other brokers make about tables.
 func (t *Tables) Handle(n *peer.Network) {
-	n.Handle(rpc.CatchUp.Answer(t.answerCatchUp))
+	n.Handle(rpc.CatchUp.Answer(rpc.JSON(t.answerCatchUp)))
 	n.Handle(rpc.TableTask.Answer(t.tasks.answer))
 	n.Handle(rpc.Resolve.Answer(t.answerResolve))
 	n.Handle(rpc.Maintain.Answer(t.answerMaintain))

@@ -85,15 +85,9 @@ func (s *taskRunner) run(ctx context.Context, a *commit.Assignment) (err error) 
 		return err
 	}
 	defer calls.Release(1)
-	request, err := json.Marshal(&a.Task)
-	if err != nil {
-		return err
-	}
-	answer, err := rpc.TableTask.Ask(ctx, s.t.cfg.Network, a.Node, request)
-	if err != nil {
-		return err
-	}
-	return json.Unmarshal(answer, &a.Output)
+	output, err := rpc.AskJSON[commit.Output](ctx, &rpc.TableTask, s.t.cfg.Network, a.Node, &a.Task)
+	a.Output = output
+	return err
 }
 
 // answer answers rpc.TableTask.

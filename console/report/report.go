@@ -13,7 +13,6 @@ package report
 import (
 	"context"
 	"encoding/json"
-	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -216,12 +215,8 @@ func (s *Service) Ask(ctx context.Context, r Request) *Reports {
 }
 
 // Answer answers rpc.Report.
-func (s *Service) Answer(ctx context.Context, _ int32, request []byte) ([]byte, error) {
-	var r Request
-	if err := json.Unmarshal(request, &r); err != nil {
-		return nil, fmt.Errorf("%w: %w", rpc.ErrMessage, err)
-	}
-	return json.Marshal(s.own(ctx, r))
+func (s *Service) Answer(ctx context.Context, r Request) (*Report, error) {
+	return s.own(ctx, r), nil
 }
 
 func (s *Service) own(ctx context.Context, r Request) *Report {

@@ -2,11 +2,9 @@ package failover
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 	"sync"
 	"time"
 
@@ -89,12 +87,10 @@ func (g *Groups) askLeader(ctx context.Context, partition int32) (found partitio
 	if leader == cluster.NoLeader || g.Network == nil {
 		return found, errors.New("it has no leader")
 	}
-	answer, err := rpc.GroupOffsets.Ask(ctx, g.Network, leader, strconv.AppendInt(nil, int64(partition), 10))
-	if err != nil {
+	if found, err = rpc.AskJSON[partitionOffsets](ctx, &rpc.GroupOffsets, g.Network, leader, partition); err != nil {
 		return found, fmt.Errorf("ask broker %d: %w", leader, err)
 	}
-	err = json.Unmarshal(answer, &found)
-	return found, err
+	return found, nil
 }
 
 // Answer answers rpc.GroupOffsets.

@@ -40,8 +40,8 @@ var (
 	// Watermarks asks for the high watermarks of partitions that a broker leads. The answer has the
 	// order of the request, and -1 for partitions that others lead.
 	Watermarks = Call[[]record.PartitionID, []record.Offset]{0x4d, partitions, watermarks}
-	// Resolve has the owner of a stopped table carry out an operator's choice: the names of Freshen,
-	// then the choice.
+	// Resolve has the owner of a stopped table carry out an operator's choice: the table's namespace
+	// and name, then the choice.
 	Resolve = Call[[]string, None]{0x4e, names, none}
 	// Schemas has the leader of the schema registry's topic answer a request: its method, URI, body,
 	// and the header that says whether the client takes newer fields.
@@ -50,11 +50,11 @@ var (
 	Problems = Call[None, []Problem]{0x50, none, problems}
 	// Reach asks whether a broker reaches the bucket; an error means no.
 	Reach = Call[None, None]{0x51, none, none}
-	// Maintain has the broker that writes a table do a maintenance job: the names of Freshen, then the
-	// job as JSON. The answer is its report as JSON.
+	// Maintain has the broker that writes a table do a maintenance job: the table's namespace and name,
+	// then the job as JSON. The answer is its report as JSON.
 	Maintain = Call[[]string, []byte]{0x52, names, raw}
-	// CatchUp replaces Freshen. Its answer says whether the table has stopped. Both messages are JSON
-	// (package broker/tables).
+	// CatchUp has the broker that writes a table bring it up to date. Its answer says whether the table
+	// has stopped. Both messages are JSON (package broker/tables).
 	CatchUp = Call[[]byte, []byte]{0x53, raw, raw}
 	// TableTask has a broker write data files for the owner of a busy table. Both messages are JSON
 	// (package iceberg/commit).

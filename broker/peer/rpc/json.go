@@ -21,3 +21,16 @@ func JSON[Request, Answer any](handle func(context.Context, Request) (Answer, er
 		return json.Marshal(answer)
 	}
 }
+
+// AskJSON is Call.Ask for a call whose request and answer are JSON.
+func AskJSON[Answer any](ctx context.Context, c *Call[[]byte, []byte], n Network, node int32, request any) (answer Answer, _ error) {
+	body, err := json.Marshal(request)
+	if err != nil {
+		return answer, err
+	}
+	if body, err = c.Ask(ctx, n, node, body); err != nil {
+		return answer, err
+	}
+	err = json.Unmarshal(body, &answer)
+	return answer, err
+}
