@@ -18,9 +18,16 @@ type Command interface {
 // Checksum and identity are those of the journal's record.
 const commandMagic = 0xC1
 
+// commandHeaderBytes is the size of the magic and the two versions after it.
+const commandHeaderBytes = 3
+
 // CommandBytesMax limits an encoded command. The largest are topics with a schema in their
-// properties, and parts of a restore.
+// properties.
 const CommandBytesMax = 1 << 20
+
+// recoveryBytesMax limits Recover and Restore instead. No client sends them, and they grow with the
+// cluster: a recovery has about 50 bytes for each partition.
+const recoveryBytesMax = 16 << 20
 
 // The kinds of commands. Those that change a single table are next to the table.
 // docs/formats/controller.md lists all. A number is never used again.
@@ -110,11 +117,23 @@ func EncodeCommand(b []byte, id RequestID, cmd Command) []byte {
 	return append(b, marshal(envelope{cmd.kind(), id, marshal(cmd)})...)
 }
 
+// checkCommandSize returns ErrInvalidRequest if an encoded command exceeds the limit of its kind.
+func checkCommandSize(data []byte) error {
+	limit := CommandBytesMax
+	var e envelope
+	if len(data) > limit && decoder.Unmarshal(data[commandHeaderBytes:], &e) == nil && (e.Kind == kindRecover || e.Kind == kindRestore) {
+		limit = recoveryBytesMax
+	}
+	if len(data) > limit {
+		return fmt.Errorf("%w: the command has %d bytes, at most %d are allowed", ErrInvalidRequest, len(data), limit)
+	}
+	return nil
+}
+
 // DecodeCommand decodes what EncodeCommand wrote. For a newer version or kind it returns an error
 // that names it. A replica that gets this error must stop, not skip the command.
 func DecodeCommand(b []byte) (RequestID, Command, error) {
-	const headerBytes = 3
-	if len(b) < headerBytes || b[0] != commandMagic {
+	if len(b) < commandHeaderBytes || b[0] != commandMagic {
 		return RequestID{}, nil, fmt.Errorf("%w: command begins with %.3x, not with %x and two versions", ErrFormat, b, commandMagic)
 	}
 	if version, reader := b[1], b[2]; version < 1 || reader > formatVersion {
@@ -122,7 +141,7 @@ func DecodeCommand(b []byte) (RequestID, Command, error) {
 			ErrFormat, version, reader, formatVersion)
 	}
 	var e envelope
-	if err := unmarshal(b[headerBytes:], &e); err != nil {
+	if err := unmarshal(b[commandHeaderBytes:], &e); err != nil {
 		return RequestID{}, nil, fmt.Errorf("decode command: %w", err)
 	}
 	cmd := newCommand(e.Kind)

@@ -172,8 +172,8 @@ func (c *Controller) plan() planner { return planner{cfg: &c.cfg, v: c.View()} }
 // submit proposes an encoded command. It calls done once, from the group's loop or before it
 // returns. done must not block.
 func (c *Controller) submit(data []byte, done func(result any, err error)) {
-	if len(data) > CommandBytesMax {
-		done(nil, fmt.Errorf("%w: the command has %d bytes, at most %d are allowed", ErrInvalidRequest, len(data), CommandBytesMax))
+	if err := checkCommandSize(data); err != nil {
+		done(nil, err)
 		return
 	}
 	if err := c.cfg.Raft.Do(func(p Proposer) { c.machine.propose(p, data, done) }); err != nil {

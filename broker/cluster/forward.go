@@ -242,7 +242,7 @@ func (c *Controller) handlePropose(ctx context.Context, _ int32, data []byte) ([
 		return encode(leaderAnswer{Status: answerNotLeader}), nil
 	case errors.Is(err, ErrUnknownOutcome):
 		return encode(leaderAnswer{Status: answerUnknown}), nil
-	case errors.Is(err, ErrInvalidRequest) && len(data) > CommandBytesMax:
+	case errors.Is(err, ErrInvalidRequest) && checkCommandSize(data) != nil:
 		return encode(leaderAnswer{Status: answerRefused, Reason: err.Error()}), nil
 	}
 	// The replica of the requesting broker gets the same result when it applies the command.

@@ -28,8 +28,7 @@ type ImportOptions struct {
 // lost cluster may have used more ids after its last snapshot.
 const producerIDGap = 1_000_000
 
-// restoreTopicsMax limits the topics and partitions in one Restore command, so that it stays far
-// below CommandBytesMax.
+// These limit one Restore command. A topic that is larger gets a command of its own.
 const (
 	restorePartitionsMax = 4_000
 	restoreBytesMax      = CommandBytesMax / 2
