@@ -182,6 +182,13 @@ func TestOldOfferIsRefusedUnclaimed(t *testing.T) {
 	lowerBucket(t, old)
 	before := w.objects(old.ClusterID())
 	n.jobFails(mount.Request{Action: mount.Mount, Topic: "t"}, featurelevel.ErrTooOld.Error())
+	// The old cluster stops neither the list of offers nor a broker with an empty directory.
+	if offers := n.mustJob(mount.Request{Action: mount.List}).Offers; len(offers) > 0 {
+		t.Errorf("the list has %v", offers)
+	}
+	if err := tryStart(t, w.config()); err != nil {
+		t.Errorf("start a new broker: %v", err)
+	}
 	if after := w.objects(old.ClusterID()); len(before) == 0 || len(after) != len(before) {
 		t.Errorf("the old cluster had the objects %v, and has %v", before, after)
 	}

@@ -125,7 +125,7 @@ func (cfg *Config) claim() Claim {
 		Probe: func(ctx context.Context, isNew bool) error {
 			if isNew {
 				// CheckNew has not seen a bucket that was unreachable then, or that the cluster got later.
-				if err := restore.CheckLevels(ctx, cfg.Store); err != nil {
+				if err := restore.CheckUsable(ctx, cfg.Store); err != nil {
 					return err
 				}
 				return objstore.Probe(ctx, cfg.Pinned(), writer())

@@ -29,7 +29,7 @@ func CheckNew(ctx context.Context, store objstore.Store) error {
 	if _, err := store.List(ctx, manifest.Layout{}.RootPrefix(), "", 1); err != nil && !unreachable(err) {
 		return fmt.Errorf("list the bucket: %w", err)
 	}
-	if err := restore.CheckLevels(ctx, store); err != nil && !unreachable(err) {
+	if err := restore.CheckUsable(ctx, store); err != nil && !unreachable(err) {
 		return err
 	}
 	return nil

@@ -59,7 +59,7 @@ func featuresRaise() *cobra.Command {
 Before this step, you can still return a broker to the previous build. Afterwards the cluster
 rejects brokers of that build. Raise the level when all brokers run the new build and you
 do not plan to go back.`,
-		Example: "  tidewater features raise\n  tidewater features raise 2",
+		Example: "  tidewater features raise\n  tidewater features raise 20",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: onCluster(func(c *cobra.Command, adm *kadm.Client, args []string) error {
 			level := int16(0)

@@ -18,6 +18,7 @@ import (
 
 	"tidewater/console/filter"
 	"tidewater/internal/disk"
+	"tidewater/internal/featurelevel"
 	"tidewater/internal/objstore"
 	"tidewater/internal/spelling"
 	"tidewater/transform/guest"
@@ -58,6 +59,12 @@ func explain(ctx context.Context, err error) error {
 	switch {
 	case ctx.Err() != nil && errors.Is(err, context.Canceled):
 		return errors.New("interrupted")
+	case errors.Is(err, featurelevel.ErrTooOld):
+		// The innermost message names the data and the remedy. The steps that led there do not help.
+		for inner := errors.Unwrap(err); inner != nil && inner != featurelevel.ErrTooOld; inner = errors.Unwrap(inner) {
+			err = inner
+		}
+		return err
 	case errors.Is(err, kerr.UnknownTopicOrPartition):
 		return fmt.Errorf("%w (see 'tidewater topic list')", err)
 	case errors.Is(err, kerr.OffsetOutOfRange):

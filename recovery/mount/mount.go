@@ -10,6 +10,7 @@ import (
 
 	"tidewater/broker/cluster"
 	"tidewater/broker/coordinator/group"
+	"tidewater/internal/featurelevel"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 	"tidewater/schema"
@@ -91,12 +92,15 @@ func (j *job) list(ctx context.Context) ([]TopicOffer, error) {
 	if err != nil {
 		return nil, err
 	}
-	offers := make([]TopicOffer, len(folders))
-	for i, folder := range folders {
-		if err := getJSON(ctx, j.cfg.Store, folder+offerName, &offers[i]); err != nil {
+	offers := make([]TopicOffer, 0, len(folders))
+	for _, folder := range folders {
+		var offer TopicOffer
+		if err := getJSON(ctx, j.cfg.Store, folder+offerName, &offer); errors.Is(err, featurelevel.ErrTooOld) {
+			continue // it cannot be mounted, and must not hide the others
+		} else if err != nil {
 			return nil, err
 		}
-		offers[i] = offers[i].summary()
+		offers = append(offers, offer.summary())
 	}
 	return offers, nil
 }

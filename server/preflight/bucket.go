@@ -46,7 +46,7 @@ func (b Bucket) Check(ctx context.Context) []Finding {
 	if err != nil {
 		return []Finding{bucketFailure("bucket read", err, "s3:ListBucket and s3:GetObject")}
 	}
-	if err := restore.CheckLevels(ctx, b.Store); errors.Is(err, featurelevel.ErrTooOld) {
+	if err := restore.CheckUsable(ctx, b.Store); errors.Is(err, featurelevel.ErrTooOld) {
 		return []Finding{{Check: "bucket read", Status: Failed, Detail: err.Error(), Remedy: "change the build or the bucket"}}
 	}
 	found := []Finding{passed("bucket read", "the credentials may list the bucket"), b.clock(ctx)}
