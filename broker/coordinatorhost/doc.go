@@ -15,7 +15,7 @@
 // A leader may change while a request is on its way. So every request can be repeated, and whoever
 // asks goes on until the right broker has answered, or a time limit ends.
 //
-// Markers.go starts no goroutines and reads no clock, so that the simulation runs it. The rest
+// markers.go starts no goroutines and reads no clock, so that the simulation runs it. The rest
 // starts one goroutine for each transaction that ends, and one for each broker it asks; Close waits
 // for them. All methods are safe for concurrent use. No lock is held during calls. Nothing here
 // survives a crash: the coordinators' logs do.

@@ -51,7 +51,7 @@ type FinalCommit interface {
 
 // ForCoordinators returns the settings of __consumer_offsets, __transaction_state and _schemas.
 // tiered stores them in the bucket, so that a restore brings them back. Nothing is removed by age:
-// the coordinators keep the first two short (coordinator.Short).
+// the coordinators keep the first two short (Partition.Shorten).
 func ForCoordinators(tiered bool) cluster.TopicSpec {
 	s := cluster.TopicSpec{Partitions: group.PartitionsDefault, ReplicationFactor: -1, Configs: map[string]string{
 		"cleanup.policy": "delete", "retention.ms": "-1", "compression.type": "producer",

@@ -93,7 +93,7 @@ func (s *Server) refuseIfExternal(r *http.Request, idents ...catalog.Ident) erro
 	return nil
 }
 
-// unlessExternal applies refuseChange to the table in a request's path.
+// unlessExternal applies refuseIfExternal to the table in a request's path.
 func (s *Server) unlessExternal(change answer) answer {
 	return func(r *http.Request) (int, any, error) {
 		if err := s.refuseIfExternal(r, identOf(r)); err != nil {

@@ -68,7 +68,7 @@ func (l *Loop) runUpkeep() {
 	}
 }
 
-// Resolve carries out a person's choice for a stopped table; ErrNoChoice if there is
+// Resolve carries out a person's choice for a stopped table; snapshot.ErrNoResolution if there is
 // none to make. It looks at the table first: without new records nobody has since it was
 // changed.
 func (l *Loop) Resolve(ctx context.Context, choice snapshot.Resolution) error {

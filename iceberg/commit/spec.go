@@ -116,7 +116,7 @@ func (s specText) bind(sc *ice.Schema) (*ice.PartitionSpec, error) {
 
 // partitionName makes the name of a partition field differ from all columns but its source: Java's
 // library does not open other tables. Columns that come later avoid the names of partition fields
-// (schema.Evolve).
+// (columns.Evolve).
 func partitionName(name string, source int, sc *ice.Schema) string {
 	for {
 		other, taken := sc.FindFieldByNameCaseInsensitive(name)

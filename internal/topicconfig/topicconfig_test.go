@@ -194,8 +194,8 @@ func TestJSONSchemaWithoutColumns(t *testing.T) {
 	}
 }
 
-// No topic gets a namespace that the catalog refuses. One that has such a namespace from an earlier
-// build can still be changed, also to another namespace.
+// No topic gets a namespace that the catalog refuses. One that has such a namespace from the
+// bucket can still be changed, also to another namespace.
 func TestNamespaceIsOneThatTheCatalogAccepts(t *testing.T) {
 	with := func(namespace string, mode Mode) Settings {
 		s, faults := Parse(map[string]string{"remote.storage.enable": "true", "tidewater.iceberg.mode": string(mode), "tidewater.iceberg.namespace": namespace})

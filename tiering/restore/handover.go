@@ -166,7 +166,7 @@ func Missing(answers []Answer, topics []Topic) []string {
 	// Brokers stop one by one, so one may have confirmed a change after the metadata was saved.
 	changed := slices.MaxFunc(answers, func(a, b Answer) int { return cmp.Compare(a.Changed, b.Changed) }).Changed
 	for _, a := range answers {
-		saved = saved || a.Metadata && (a.Saved >= changed || a.Saved == 0)
+		saved = saved || a.Metadata && a.Saved >= changed
 		for _, node := range a.Up {
 			silent[node] = true
 		}

@@ -86,7 +86,7 @@ func TestRunKeepsToItsSource(t *testing.T) {
 // that the promote waits until the metadata in the bucket has it.
 func TestMissingWaitsForTheChangesOfEveryBroker(t *testing.T) {
 	late := Answer{Node: 2, Changed: 12}
-	for saved, missing := range map[record.Index]int{11: 1, 12: 0, 0: 0} { // 0: a build without Saved
+	for saved, missing := range map[record.Index]int{11: 1, 12: 0} {
 		leader := Answer{Node: 1, Metadata: true, Changed: min(saved, 11), Saved: saved}
 		if got := Missing([]Answer{leader, late}, nil); len(got) != missing {
 			t.Errorf("saved up to %d: %q", saved, got)

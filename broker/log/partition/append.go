@@ -176,7 +176,7 @@ func (p *Partition) checkAppend(g Group, r *logio.AppendRequest) (dup *recentBat
 	// The checks of new batches and the memory budget do not apply to a duplicate, since it adds
 	// nothing to the log. A new batch is refused by
 	//
-	//   - checkFirst, if an earlier batch of its producer has to be appended first,
+	//   - firstSequences.check, if an earlier batch of its producer has to be appended first,
 	//   - checkGuard, if its transaction may have ended since it was verified,
 	//   - checkLate, if it is a marker that arrives again and would end a later transaction.
 	found, err := p.live.producers.check(r.Batch)

@@ -57,7 +57,7 @@ type Log struct {
 	damaged map[record.Index]error
 }
 
-// logFile is a segment file. Only info, points and lastPoint change, and only while it is not
+// logFile is a segment file. Only info and points change, and only while it is not
 // sealed. Readers copy them under Log.mu.
 type logFile struct {
 	info    Info
