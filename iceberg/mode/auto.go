@@ -84,7 +84,7 @@ func (r *autoRows) encoded(rec *record.Record) serde.Encoded {
 // Append implements Rows.
 func (r *autoRows) Append(ctx context.Context, partition int32, rec *record.Record) (reason string, ok bool, err error) {
 	if value := r.encoded(rec); value.HasSchema() {
-		return r.named.appendNamed(ctx, partition, rec, value)
+		return r.named.appendNamed(ctx, partition, rec, value, r.header)
 	}
 	if schema, payload, ok := r.envelopes.Split(rec.Value); ok {
 		return r.named.appendEnvelope(ctx, partition, rec, schema, payload)

@@ -122,15 +122,17 @@ func (r *schemaIDRows) Append(ctx context.Context, partition int32, rec *record.
 		r.rows.AppendTombstone(partition, rec)
 		return "", true, nil
 	}
-	return r.appendNamed(ctx, partition, rec, serde.Value(rec))
+	return r.appendNamed(ctx, partition, rec, serde.Value(rec), serde.ValueHeader)
 }
 
-// appendNamed adds a row of a value whose schema is in the registry.
-func (r *schemaIDRows) appendNamed(ctx context.Context, partition int32, rec *record.Record, value serde.Encoded) (reason string, ok bool, err error) {
+// appendNamed adds a row of a value whose schema is in the registry. header is the name of
+// value.Header.
+func (r *schemaIDRows) appendNamed(ctx context.Context, partition int32, rec *record.Record,
+	value serde.Encoded, header string) (reason string, ok bool, err error) {
 	name, named := value.Ref()
 	switch {
 	case !named && value.Header != nil:
-		return "the header " + serde.ValueHeader + " does not name a schema", false, nil
+		return "the header " + header + " does not name a schema", false, nil
 	case !named:
 		return "the value does not begin with the id of its schema (a zero byte and four more): " +
 			"it was not written by a serializer of a schema registry", false, nil

@@ -50,3 +50,13 @@ func TestSchemasHeldAreBounded(t *testing.T) {
 		t.Errorf("asked %d times for %d schemas", asked, ids)
 	}
 }
+
+func TestReasonNamesTheBrokenHeader(t *testing.T) {
+	for _, header := range []string{serde.KeyHeader, serde.ValueHeader} {
+		r := autoRows{header: header, named: &schemaIDRows{}}
+		rec := record.Record{Value: []byte("x"), Headers: []record.Header{{Key: header, Value: []byte("x")}}}
+		if reason, _, _ := r.Append(t.Context(), 0, &rec); reason != "the header "+header+" does not name a schema" {
+			t.Errorf("%s: %s", header, reason)
+		}
+	}
+}
