@@ -170,6 +170,43 @@ func TestRegistryOutageIsRetriable(t *testing.T) {
 	w.want(ids, valued(known), "")
 }
 
+// Consumers differ in which header they read, so all must be equal.
+func TestSchemaHeadersMustAgree(t *testing.T) {
+	w := newWorld(t)
+	own, foreign := []byte(w.register(language.JSON, "{}", "t-key", "t-value")), []byte(w.register(language.JSON, "{}"))
+	for name, property := range map[string]string{serde.KeyHeader: topicconfig.PolicyKeySchema, serde.ValueHeader: topicconfig.PolicyValueSchema} {
+		with := func(first, last []byte) record.Record {
+			return record.Record{Key: []byte("{}"), Value: []byte("{}"), Headers: []record.Header{{Key: name, Value: first}, {Key: name, Value: last}}}
+		}
+		p := w.policy(property, "true")
+		w.want(p, with(own, own), "")
+		for _, r := range []record.Record{with(foreign, own), with(nil, own), with(own, nil)} {
+			w.want(p, r, "headers that differ")
+		}
+	}
+}
+
+// An id gets another schema, in which the fields have changed places.
+func TestMaskFollowsAReusedID(t *testing.T) {
+	const text = `{"type":"record","name":"r","fields":[{"name":%q,"type":"string"},{"name":%q,"type":"string"}]}`
+	w := newWorld(t)
+	id, cache, p := w.register(language.Avro, fmt.Sprintf(text, "note", "card")), w.checker.cfg.Schemas, w.masks(`card: replace "*"`)
+	if _, err := cache.Load(t.Context(), w.answer, serde.Ref{ID: 1}); err != nil {
+		t.Fatal(err)
+	}
+	w.schemas[0].Text = fmt.Sprintf(text, "card", "note")
+	if got := w.stored(p, id+avroOf(secret, "x")); strings.Contains(got, secret) {
+		t.Error("the mask trusts the answer that another feature got")
+	}
+	w.schemas[0].Text = fmt.Sprintf(text, "note", "card")
+	for _, w.down = range []bool{false, true} {
+		cache.Expire()
+		if got := w.stored(p, id+avroOf("x", secret)); strings.Contains(got, secret) {
+			t.Errorf("the mask uses the old schema; outage: %v", w.down)
+		}
+	}
+}
+
 func TestLargeBatchesAreRefused(t *testing.T) {
 	w := newWorld(t)
 	bomb := batchOf(t, record.Zstd, valued(strings.Repeat(" ", bodyBytesMax)+"{}"))

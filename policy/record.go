@@ -87,7 +87,7 @@ func (w *batchProcessor) record(r *record.Record) {
 
 func (w *batchProcessor) key(r *record.Record) {
 	p := w.policy
-	key, err := w.schemas.identify(w.ctx, serde.Key(r))
+	key, err := w.schemas.identify(w.ctx, serde.Key(r), r.Headers, serde.KeyHeader)
 	if err == nil {
 		err = w.checkSubject(key, p.cfg.Key.Strategy, "-key")
 	}
@@ -107,7 +107,7 @@ const errHeader = violationError("has its schema in a header, which counts only 
 func (w *batchProcessor) value(r *record.Record) error {
 	p, d := w.policy, &w.decoder
 	whole := serde.Value(r)
-	value, err := w.schemas.identify(w.ctx, whole)
+	value, err := w.schemas.identify(w.ctx, whole, r.Headers, serde.ValueHeader)
 	subject := error(errHeader)
 	if p.cfg.Value.On {
 		if subject = err; err == nil {

@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"tidewater/internal/logio"
+	"tidewater/internal/record"
 	"tidewater/schema/serde"
 )
 
@@ -28,6 +30,7 @@ const (
 const (
 	errNoID      = violationError("does not name a schema")
 	errNoMessage = violationError("does not name a message of its schema")
+	errAmbiguous = violationError("has schema headers that differ")
 	errUnknown   = violationError("names a schema that the registry does not have")
 )
 
@@ -69,7 +72,10 @@ type schemaResolver struct {
 
 // get answers a question. asks counts the requests of the caller's batch.
 func (s *schemaResolver) get(ctx context.Context, q registryQuery, asks *int) registryAnswer {
-	key, subject := serde.CacheKey{Ref: q.name}, q.subject.String()
+	// Policies share compiled schemas with other features, but trust only the answers to their own
+	// requests. An id may have changed its schema since another feature asked, and a mask with the old
+	// schema would store the secret.
+	key, subject := serde.CacheKey{Ref: q.name, Query: "policy"}, q.subject.String()
 	if subject != "" {
 		key.Query = "/subjects?subject=" + url.QueryEscape(subject)
 	}
@@ -109,7 +115,11 @@ func (s *schemaResolver) ask(ctx context.Context, key serde.CacheKey, subject st
 	if subject == "" {
 		found, err := s.cache.Load(ctx, s.registry, key.Ref)
 		if errors.Is(err, serde.ErrNoSchema) {
+			s.cache.Remove(key)
 			return registryAnswer{err: errUnknown}, true
+		}
+		if err == nil {
+			s.cache.Put(key, serde.CacheEntry{Schema: found}, serde.FreshFor)
 		}
 		return registryAnswer{schema: found}, err == nil
 	}
@@ -157,10 +167,19 @@ func (b *batchSchemas) registered(ctx context.Context, name serde.Ref, subject s
 	return b.get(ctx, registryQuery{name, subject}).err
 }
 
-// identify finds the schema and the payload of a key or value.
-func (b *batchSchemas) identify(ctx context.Context, whole serde.Encoded) (e typedPayload, err error) {
+// identify finds the schema and the payload of a key or value. headers are those of its record, and
+// headerName is serde.KeyHeader or serde.ValueHeader.
+func (b *batchSchemas) identify(ctx context.Context, whole serde.Encoded, headers []record.Header, headerName string) (e typedPayload, err error) {
 	if !whole.HasSchema() {
 		return typedPayload{data: whole.Data}, nil
+	}
+	// Some deserializers read the first header and others the last, so no check of either would hold.
+	if whole.Header != nil {
+		for _, h := range headers {
+			if h.Key == headerName && !bytes.Equal(h.Value, whole.Header) {
+				return e, errAmbiguous
+			}
+		}
 	}
 	var named bool
 	if e.name, named = whole.Ref(); !named {

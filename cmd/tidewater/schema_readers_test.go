@@ -174,7 +174,8 @@ func TestAllReadersAgreeOnTheCorpus(t *testing.T) {
 			read["mode value_schema_id_prefix"] = slices.Contains(typed, strconv.Itoa(offset))
 		}
 		for reader, got := range read {
-			if got != e.valid {
+			// A policy also refuses headers that differ.
+			if want := e.valid && (reader != "the policy" || len(e.headers) < 2); got != want {
 				t.Errorf("%s, %s, as a key %v: %s reads it: %v", e.format, e.name, asKey, reader, got)
 			}
 		}

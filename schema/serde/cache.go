@@ -47,8 +47,9 @@ type CacheEntry struct {
 	// ID and Version answer a question about the version of a subject.
 	ID, Version int32
 
-	bytes int
-	until time.Time
+	bytes      int
+	until      time.Time
+	generation uint64 // of the cache, when the entry was stored
 }
 
 // Cache holds compiled schemas and other answers of one registry, and evicts the least recently
@@ -57,9 +58,10 @@ type Cache struct {
 	now            func() time.Time
 	schemaBytesMax int
 
-	mu      sync.Mutex
-	entries *simplelru.LRU[CacheKey, CacheEntry]
-	bytes   int
+	mu         sync.Mutex
+	entries    *simplelru.LRU[CacheKey, CacheEntry]
+	bytes      int
+	generation uint64 // counts the calls of Expire
 }
 
 // NewCache returns an empty cache. Schemas with more than schemaBytesMax bytes do not compile.
@@ -74,8 +76,9 @@ func NewCache(now func() time.Time, schemaBytesMax int) *Cache {
 func (c *Cache) Get(key CacheKey) (e CacheEntry, found, fresh bool) {
 	c.mu.Lock()
 	e, found = c.entries.Get(key)
+	current := found && e.generation == c.generation
 	c.mu.Unlock()
-	return e, found, found && c.now().Before(e.until)
+	return e, found, current && c.now().Before(e.until)
 }
 
 // Put stores an answer, which is then fresh for the given time.
@@ -83,6 +86,7 @@ func (c *Cache) Put(key CacheKey, e CacheEntry, freshFor time.Duration) {
 	e.until, e.bytes = c.now().Add(freshFor), entryBytes+len(key.Query)+e.Schema.Bytes()
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	e.generation = c.generation
 	c.entries.Remove(key) // Add would not subtract the bytes of an entry that it replaces
 	c.entries.Add(key, e)
 	for c.bytes += e.bytes; c.bytes > largestSchemasMax*c.schemaBytesMax; {
@@ -95,6 +99,13 @@ func (c *Cache) Remove(key CacheKey) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.entries.Remove(key)
+}
+
+// Expire ends the freshness of all answers. They stay in the cache for an outage of the registry.
+func (c *Cache) Expire() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.generation++
 }
 
 // Lookup returns a fresh schema from the cache, or else calls Load.
