@@ -18,6 +18,23 @@ import (
 // schemas there under the same names. Export selects them in the old registry, and Carry adds them
 // to the new one. Only brokers call the two: they are no part of the HTTP API.
 
+// Inventory has the ids and GUIDs of all schemas of a registry, in any order.
+type Inventory struct {
+	IDs   []int       `json:"ids"`
+	GUIDs []uuid.UUID `json:"guids"`
+}
+
+// Inventory lists all that a record can name, including softly deleted schemas.
+func (r *Registry) Inventory(ctx context.Context) (all Inventory, err error) {
+	err = r.look(ctx, func(s *state) error {
+		for id, one := range s.byID {
+			all.IDs, all.GUIDs = append(all.IDs, id), append(all.GUIDs, uuid.UUID(one.guid))
+		}
+		return nil
+	})
+	return all, err
+}
+
 // ExportRequest says which schemas a topic uses.
 type ExportRequest struct {
 	Topic string `json:"topic"`

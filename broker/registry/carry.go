@@ -11,7 +11,18 @@ import (
 
 // The methods of the requests that only brokers make. No HTTP client can send a method with a
 // space.
-const exportMethod, carryMethod = "export schemas", "carry schemas"
+const (
+	inventoryMethod = "list schemas"
+	exportMethod    = "export schemas"
+	carryMethod     = "carry schemas"
+	expireMethod    = "expire schemas"
+)
+
+// Inventory calls schema.Registry.Inventory on the leader.
+func (r *Registry) Inventory(ctx context.Context) (out schema.Inventory, err error) {
+	err = r.call(ctx, inventoryMethod, nil, &out)
+	return out, err
+}
 
 // Export calls schema.Registry.Export on the leader.
 func (r *Registry) Export(ctx context.Context, sel schema.ExportRequest) (out []schema.CarriedVersion, err error) {
@@ -22,6 +33,9 @@ func (r *Registry) Export(ctx context.Context, sel schema.ExportRequest) (out []
 // Carry calls schema.Registry.Carry on the leader.
 func (r *Registry) Carry(ctx context.Context, c schema.CarryRequest) (out schema.CarryResult, err error) {
 	err = r.call(ctx, carryMethod, c, &out)
+	if !c.DryRun {
+		r.expireCaches(ctx) // it may have added the id of a schema that was deleted permanently
+	}
 	return out, err
 }
 

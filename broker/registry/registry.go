@@ -127,6 +127,11 @@ func (r *Registry) ask(ctx context.Context, request []string) (schema.Answer, er
 // answer answers a request on this broker.
 func (r *Registry) answer(ctx context.Context, request []string) (schema.Answer, error) {
 	switch request[0] {
+	case expireMethod:
+		r.Cache.Expire()
+		return schema.Answer{Status: http.StatusOK}, nil
+	case inventoryMethod:
+		return schema.Tell(r.here.Inventory(ctx)), nil
 	case exportMethod:
 		return answerCall(ctx, request[2], r.here.Export), nil
 	case carryMethod:
@@ -140,7 +145,37 @@ func (r *Registry) answer(ctx context.Context, request []string) (schema.Answer,
 	if err != nil {
 		return schema.Answer{}, &schema.Error{Code: http.StatusBadRequest, Text: err.Error()}
 	}
-	return r.here.Do(q), nil
+	a := r.here.Do(q)
+	// A permanent deletion frees ids. An import, which begins with a change of the mode, can give them
+	// to other schemas.
+	freesIDs := q.Method == http.MethodDelete && schema.ChangeOptionsOf(q).Permanent
+	setsMode := q.Method == http.MethodPut && strings.HasPrefix(q.URL.Path, "/mode")
+	if a.Status == http.StatusOK && (freesIDs || setsMode) {
+		r.expireCaches(ctx)
+	}
+	return a, nil
+}
+
+// expireWithin limits how long a change of the registry waits for the caches of other brokers.
+const expireWithin = time.Second
+
+// expireCaches makes all brokers ask the registry before they use a cached answer again. A broker
+// that misses the call uses its answers for the rest of serde.FreshFor.
+func (r *Registry) expireCaches(ctx context.Context) {
+	r.Cache.Expire()
+	ctx, stop := context.WithTimeout(context.WithoutCancel(ctx), expireWithin)
+	defer stop()
+	var others []int32
+	for _, b := range r.cfg.View().Brokers() {
+		if b.ID != r.cfg.Node && r.cfg.Network != nil {
+			others = append(others, b.ID)
+		}
+	}
+	for reply := range rpc.Schemas.AskAll(ctx, r.cfg.Network, others, []string{expireMethod, "/", "", ""}) {
+		if reply.Err != nil {
+			r.cfg.Log.Warn("failed to expire the schema cache of a broker", "broker", reply.Node, "error", reply.Err)
+		}
+	}
 }
 
 // Answer answers rpc.Schemas.

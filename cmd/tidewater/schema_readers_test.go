@@ -41,7 +41,7 @@ func newSchemaSite(t *testing.T, bucket string) schemaSite {
 	return s
 }
 
-func (s schemaSite) url(port string) string { return "http://" + s.list(port+"-addr", nil) }
+func (s schemaSite) url(port string) string { return "http://" + s.list(port+"-addr", []int{0}) }
 
 // request sends a POST with a body, or else a GET, and returns the body of the answer.
 func (s schemaSite) request(port, path, body string) string {
@@ -224,4 +224,70 @@ func TestMountFindsTheSchemasOfTheCorpus(t *testing.T) {
 			must(t, "", "schema", "delete", "T", "--for-good", "--registry", empty.url("registry"))
 		}
 	}
+}
+
+// An unmount whose schemas are too large fails while it can still be canceled.
+func TestLargeSchemasStrandNoTopic(t *testing.T) {
+	t.Parallel()
+	s := newSchemaSite(t, t.TempDir())
+	must(t, "", "topic", "create", "t", "-p1", "--tiered", s.kafka())
+	const docBytes = 900_000
+	for i := range schema.AnswerBytesMax/docBytes + 1 {
+		s.register("t-value", language.Avro, fmt.Sprintf(`{"type":"record","name":"T","doc":"%d%s","fields":[]}`, i, strings.Repeat("x", docBytes)))
+	}
+	refused(t, []string{"topic", "unmount", "t", s.admin()}, "permanently delete versions")
+	must(t, "", "topic", "unmount", "t", "--cancel", s.admin())
+}
+
+// A mount says so if the new name would change a GUID, and its remedy works.
+func TestMountExplainsARenamedReference(t *testing.T) {
+	t.Parallel()
+	bucket := t.TempDir()
+	source, target := newSchemaSite(t, bucket), newSchemaSite(t, bucket)
+	register := func(s schemaSite) string {
+		s.register("r-key", language.Avro, transferAvro)
+		var got struct{ GUID uuid.UUID }
+		answer := s.request("registry", "/subjects/r-value/versions",
+			fmt.Sprintf(`{"schema":%q,"references":[{"name":"T","subject":"r-key","version":1}]}`, `["null","T"]`))
+		if err := json.Unmarshal([]byte(answer), &got); err != nil {
+			t.Fatal(err)
+		}
+		return "\x01" + string(got.GUID[:])
+	}
+	must(t, "", "topic", "create", "r", "-p2", "--tiered", source.kafka())
+	if err := source.send("r", corpusEntry{data: register(source) + "\x00"}, false); err != nil {
+		t.Fatal(err)
+	}
+	must(t, "", "topic", "unmount", "r", source.admin())
+	mount := []string{"topic", "mount", "r", "--as=r2", target.admin()}
+	refused(t, mount, "--as renames a subject")
+	register(target)
+	must(t, "", mount...)
+}
+
+// After a permanent deletion, no broker goes on with the schema in its cache.
+func TestPermanentDeletionReachesAllCaches(t *testing.T) {
+	t.Parallel()
+	s := schemaSite{brokers: newBrokers(t, 3, 3)}
+	s.keys[0]["registry-addr"] = s.host + ".1:8081"
+	s.start(0, 1, 2)
+	producer, err := kgo.NewClient(kgo.SeedBrokers(strings.Split(s.list("kafka-addr", nil), ",")...),
+		kgo.DisableIdempotentWrite(), kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer producer.Close()
+	id, _ := s.register("T", language.Avro, transferAvro)
+	must(t, "", "topic", "create", "t", "-p3", s.kafka(), "-c", topicconfig.PolicyPayload+"=true")
+	sendToAll := func(accepted bool) {
+		for n := range int32(3) {
+			r := &kgo.Record{Topic: "t", Partition: n, Value: []byte(id + "\x06Ann\x06Bob")}
+			if err := producer.ProduceSync(t.Context(), r).FirstErr(); (err == nil) != accepted {
+				t.Errorf("partition %d: got %v, want it accepted: %v", n, err, accepted)
+			}
+		}
+	}
+	sendToAll(true)
+	must(t, "", "schema", "delete", "T", "--for-good", "--registry", s.url("registry"))
+	sendToAll(false)
 }

@@ -36,6 +36,7 @@ type sourceTopic struct {
 	// groups are the offsets of its groups. Only an offer has schemas.
 	groups  group.TopicOffsets
 	schemas []schema.CarriedVersion
+	sampled bool // see TopicOffer.Sampled
 }
 
 func dirOf(l manifest.Layout, topic string, id record.TopicID, number int32) manifest.Dir {

@@ -33,6 +33,8 @@ type TopicOffer struct {
 	Groups group.TopicOffsets `json:"groups,omitempty"`
 	// Schemas are those of the topic.
 	Schemas []schema.CarriedVersion `json:"schemas,omitempty"`
+	// Sampled means that the unmount has not searched all records for schemas.
+	Sampled bool `json:"sampled,omitempty"`
 }
 
 // summary returns the offer without its large parts.
@@ -150,7 +152,7 @@ func (j *job) find(ctx context.Context) (from *sourceTopic, folder string, err e
 		return nil, "", fmt.Errorf("read %s: %w: it describes another topic", folders[0]+offerName, manifest.ErrCorrupt)
 	}
 	return &sourceTopic{store: j.cfg.Store, layout: l, name: o.Topic, id: id, partitions: o.Partitions, replicas: o.Replicas, configs: o.Configs,
-		groups: o.Groups, schemas: o.Schemas}, folders[0], nil
+		groups: o.Groups, schemas: o.Schemas, sampled: o.Sampled}, folders[0], nil
 }
 
 // valid returns an error if a restore of the old cluster has brought the topic back, or still may.

@@ -2,7 +2,6 @@ package mount
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -40,61 +39,6 @@ type Groups struct {
 
 // offsetsBytesMax limits the memory for the offsets of a restored topic.
 const offsetsBytesMax = 64 << 20
-
-// savedGroups is the object at manifest.Layout.Unmounting.
-type savedGroups struct {
-	Version int                `json:"version"`
-	Groups  group.TopicOffsets `json:"groups"`
-}
-
-// saveOffsets stores the offsets of a closed topic, so that they outlast a crash after its release.
-func (j *job) saveOffsets(ctx context.Context, t *cluster.Topic) error {
-	if j.cfg.Groups == nil {
-		return nil
-	}
-	saved := savedGroups{Version: formatVersion}
-	if err := j.await(ctx, func() (err error) {
-		saved.Groups, err = j.cfg.Groups.Read(ctx, t.Name)
-		return err
-	}); err != nil {
-		return fmt.Errorf("read the offsets of its groups: %w", err)
-	}
-	body, err := json.Marshal(saved)
-	if err != nil {
-		return err
-	}
-	// If another job has released the topic, the coordinators may have deleted the offsets already.
-	if v, err := j.cfg.Controller.Fresh(ctx); err != nil || v.Topic(t.ID) == nil {
-		return err
-	}
-	return j.cfg.Store.Put(ctx, j.cfg.Layout.Unmounting(t.Name, t.ID), body)
-}
-
-// savedOffsets returns what saveOffsets has stored.
-func (j *job) savedOffsets(ctx context.Context, t *cluster.Topic) (group.TopicOffsets, error) {
-	var saved savedGroups
-	err := getJSON(ctx, j.cfg.Store, j.cfg.Layout.Unmounting(t.Name, t.ID), &saved)
-	if errors.Is(err, objstore.ErrNotFound) {
-		// None were saved, or another job has finished the offer, which has them in the same form.
-		err = getJSON(ctx, j.cfg.Store, j.cfg.Layout.Offer(t.Name, t.ID), &saved)
-	}
-	if errors.Is(err, objstore.ErrNotFound) {
-		return nil, nil
-	}
-	return saved.Groups, err
-}
-
-// dropSavedOffsets deletes what saveOffsets has stored. A failure leaves only a small object.
-func (j *job) dropSavedOffsets(ctx context.Context, t *cluster.Topic) {
-	if j.cfg.Groups == nil {
-		return
-	}
-	ctx, stop := context.WithTimeout(ctx, askTimeout)
-	defer stop()
-	if err := j.cfg.Store.Delete(ctx, j.cfg.Layout.Unmounting(t.Name, t.ID)); err != nil && !errors.Is(err, objstore.ErrDeleteRefused) {
-		j.cfg.Log.Warn("failed to delete the saved offsets of an unmount", "topic", t.Name, "error", err)
-	}
-}
 
 // awaitGroups waits until all coordinators answer, if there are offsets for them. Consumers may be
 // waiting for the topic, so the coordinators get ready before it exists.

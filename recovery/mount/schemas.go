@@ -4,11 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"net/http"
-	"slices"
-
-	"github.com/google/uuid"
 
 	"tidewater/broker/cluster"
 	"tidewater/internal/logio"
@@ -25,105 +21,148 @@ import (
 
 // Schemas reaches the cluster's schema registry. schema.Registry describes the functions.
 type Schemas struct {
-	Export func(context.Context, schema.ExportRequest) ([]schema.CarriedVersion, error)
-	Carry  func(context.Context, schema.CarryRequest) (schema.CarryResult, error)
+	Inventory func(context.Context) (schema.Inventory, error)
+	Export    func(context.Context, schema.ExportRequest) ([]schema.CarriedVersion, error)
+	Carry     func(context.Context, schema.CarryRequest) (schema.CarryResult, error)
 }
 
 const (
-	// An unmount looks for ids in up to samplesMax reads of sampleBytes, but at least in samplesMin of
-	// each partition. In a larger topic the reads are spread evenly, and every version of the subjects
-	// that they find counts as used.
+	// An unmount reads all records of a topic, until it has read searchBytesMax.
+	searchBytesMax = 512 << 20
+	// It then spreads samplesMax reads of sampleBytes over the rest, but at least samplesMin over each
+	// partition.
 	samplesMax, samplesMin, sampleBytes = 512, 4, 1 << 20
-	// idsMax bounds the ids of a topic, and its GUIDs. Binary values without a schema can look like
-	// any of them.
-	idsMax = 10_000
 )
 
-// schemasOf returns the schemas of a topic whose records are all in the bucket.
-func (j *job) schemasOf(ctx context.Context, t *cluster.Topic) (found []schema.CarriedVersion, _ error) {
+const sampledWarning = "warning: the unmount has not read all records. If only unread records use a subject, " +
+	"its schemas do not move with the topic, and the mount does not check their ids for conflicts"
+
+// schemasOf returns the schemas of a topic whose records are all in the bucket. sampled means that
+// it has not read all records.
+func (j *job) schemasOf(ctx context.Context, t *cluster.Topic) (found []schema.CarriedVersion, sampled bool, _ error) {
 	if j.cfg.Schemas == nil || j.cfg.Controller.View().TopicByName(schema.Topic) == nil {
-		return nil, nil
+		return nil, false, nil
 	}
-	sel, refs := schema.ExportRequest{Topic: t.Name}, schemaRefs{ids: map[int]bool{}, guids: map[uuid.UUID]bool{}}
+	var all schema.Inventory
+	if err := j.askRegistry(ctx, func() (err error) {
+		all, err = j.cfg.Schemas.Inventory(ctx)
+		return err
+	}); err != nil {
+		return nil, false, fmt.Errorf("list the schemas of the registry: %w", err)
+	}
+	search := newSchemaSearch(t.Name, all)
 	for n := range int32(len(t.Partitions)) {
 		j.step("looking for schema ids in partition %d of %d", n+1, len(t.Partitions))
-		whole, err := j.findIDs(ctx, dirOf(j.cfg.Layout, t.Name, t.ID, n), max(samplesMax/len(t.Partitions), samplesMin), refs)
-		// The topic has left the cluster by now. Damage must not keep the rest of it from being offered.
-		if err != nil && !restore.IsDamage(err) {
-			return nil, fmt.Errorf("look for schema ids in partition %d: %w", n, err)
+		log, err := openLog(j.cfg.Store, dirOf(j.cfg.Layout, t.Name, t.ID, n))
+		if err == nil {
+			_, err = log.Refresh(ctx)
 		}
-		sel.Sampled = sel.Sampled || !whole || max(len(refs.ids), len(refs.guids)) >= idsMax
+		if err == nil {
+			err = search.readLog(ctx, log.Read, log.Start(), log.End(), max(samplesMax/len(t.Partitions), samplesMin))
+		}
+		if restore.IsDamage(err) {
+			search.found.Sampled = true // damage must not keep the rest of the topic from moving
+		} else if err != nil {
+			return nil, false, fmt.Errorf("look for schema ids in partition %d: %w", n, err)
+		}
 	}
-	sel.IDs, sel.GUIDs = slices.Sorted(maps.Keys(refs.ids)), slices.Collect(maps.Keys(refs.guids))
-	err := j.askRegistry(ctx, func() error {
-		versions, err := j.cfg.Schemas.Export(ctx, sel)
-		found = append(found, versions...)
+	err := j.askRegistry(ctx, func() (err error) {
+		found, err = j.cfg.Schemas.Export(ctx, search.found)
 		return err
 	})
-	if err != nil {
-		return nil, fmt.Errorf("read its schemas: %w", err)
+	var refusal *schema.Error
+	if errors.As(err, &refusal) && refusal.Code == http.StatusUnprocessableEntity {
+		return nil, false, fmt.Errorf("the subjects of its schemas have more than %d MiB: permanently delete versions that no record uses",
+			schema.AnswerBytesMax>>20)
+	} else if err != nil {
+		return nil, false, fmt.Errorf("read its schemas: %w", err)
 	}
-	return found, nil
+	return found, search.found.Sampled, nil
 }
 
-// findIDs adds the schema ids and GUIDs in a log to refs. whole is false if the reads were not
-// enough for all records.
-func (j *job) findIDs(ctx context.Context, dir manifest.Dir, reads int, refs schemaRefs) (whole bool, _ error) {
-	log, err := openLog(j.cfg.Store, dir)
-	if err != nil {
-		return false, err
+// schemaSearch collects the ids and GUIDs that the records of a topic name.
+type schemaSearch struct {
+	// unseen has those of the registry that no record has named yet. Only these count, because binary
+	// data can look like any number of others.
+	unseen map[serde.Ref]bool
+	found  schema.ExportRequest
+	// bytesLeft is how much the search may read before it begins to skip records.
+	bytesLeft int
+}
+
+func newSchemaSearch(topic string, all schema.Inventory) *schemaSearch {
+	s := &schemaSearch{unseen: map[serde.Ref]bool{}, found: schema.ExportRequest{Topic: topic}, bytesLeft: searchBytesMax}
+	for _, id := range all.IDs {
+		s.unseen[serde.Ref{ID: int32(id)}] = true
 	}
-	if _, err := log.Refresh(ctx); err != nil {
-		return false, err
+	for _, guid := range all.GUIDs {
+		s.unseen[serde.Ref{GUID: guid, ByGUID: true}] = true
 	}
+	return s
+}
+
+// readLog searches a log from next to end. Once bytesLeft is used up, it reads at most samples more
+// times.
+func (s *schemaSearch) readLog(ctx context.Context, read func(context.Context, logio.ReadRequest) (logio.ReadResult, error),
+	next, end record.Offset, samples int) error {
 	var reader record.Reader
-	start, end := log.Start(), log.End()
-	next, whole := start, true
-	for i := 0; i < reads && next < end; i++ {
-		// Skip ahead if the reads so far have covered less than their share of the offsets.
-		if share := start + (end-start)/record.Offset(reads)*record.Offset(i); share > next {
-			next, whole = share, false
-		}
-		res, err := log.Read(ctx, logio.ReadRequest{Offset: next, BytesMax: sampleBytes, MinOne: true, CurrentEpoch: -1})
+	for next < end {
+		from := next
+		res, err := read(ctx, logio.ReadRequest{Offset: from, BytesMax: sampleBytes, MinOne: true, CurrentEpoch: -1})
 		if err != nil {
-			return false, err
+			return err
 		}
 		for b, err := range record.Batches(res.Batches...) {
 			if err != nil {
-				return false, fmt.Errorf("%w: %w", manifest.ErrCorrupt, err)
+				return fmt.Errorf("%w: %w", manifest.ErrCorrupt, err)
 			}
+			s.bytesLeft -= len(b)
 			if next = b.NextOffset(); b.Control() {
 				continue
 			}
 			for r := range reader.Records(b) {
-				refs.add(serde.Key(r))
-				refs.add(serde.Value(r))
+				s.addRecord(r)
 			}
+			s.found.Sampled = s.found.Sampled || reader.Err() != nil
+		}
+		if next <= from {
+			return nil // compaction has removed the remaining batches
+		}
+		if s.bytesLeft < 0 {
+			// This read was a sample. Skip what is left of its share of the remaining offsets. The share of
+			// the last sample reaches the end.
+			if shareEnd := from + (end-from)/record.Offset(samples); shareEnd > next {
+				next, s.found.Sampled = shareEnd, true
+			}
+			samples--
 		}
 	}
-	return whole && next >= end, nil
+	return nil
 }
 
-// schemaRefs collects the ids and GUIDs that the records of a topic name.
-type schemaRefs struct {
-	ids   map[int]bool
-	guids map[uuid.UUID]bool
+// addRecord adds every schema that a consumer may use for a record. Some consumers read the first
+// header, some the last, and older ones only the prefix.
+func (s *schemaSearch) addRecord(r *record.Record) {
+	s.add(r.Key)
+	s.add(r.Value)
+	for _, h := range r.Headers {
+		if h.Key == serde.KeyHeader && r.Key != nil || h.Key == serde.ValueHeader && r.Value != nil {
+			s.add(h.Value)
+		}
+	}
 }
 
-// add adds the schema of a key or value. If it has a header and also begins like a prefix, both
-// count, because older consumers read only the prefix.
-func (s schemaRefs) add(e serde.Encoded) {
-	if !e.HasSchema() {
+// add adds the id or GUID at the start of b, if the registry has it.
+func (s *schemaSearch) add(b []byte) {
+	ref, _, named := serde.CutRef(b)
+	if !named || !s.unseen[ref] {
 		return
 	}
-	switch ref, named := e.Ref(); {
-	case named && ref.ByGUID && len(s.guids) < idsMax:
-		s.guids[ref.GUID] = true
-	case named && !ref.ByGUID && len(s.ids) < idsMax:
-		s.ids[int(ref.ID)] = true
-	}
-	if e.Header != nil {
-		s.add(serde.Encoded{Data: e.Data})
+	delete(s.unseen, ref)
+	if ref.ByGUID {
+		s.found.GUIDs = append(s.found.GUIDs, ref.GUID)
+	} else {
+		s.found.IDs = append(s.found.IDs, int(ref.ID))
 	}
 }
 
@@ -149,6 +188,9 @@ const overrideHelp = "add --ignore-schema-conflicts to mount it all the same; co
 // carrySchemas adds the schemas of an offer to the registry. With dryRun it only checks that it
 // can.
 func (j *job) carrySchemas(ctx context.Context, from *sourceTopic, spec cluster.TopicSpec, dryRun bool) error {
+	if from.sampled && !dryRun {
+		j.note(sampledWarning)
+	}
 	if j.cfg.Schemas == nil || len(from.schemas) == 0 {
 		return nil
 	}
@@ -165,6 +207,15 @@ func (j *job) carrySchemas(ctx context.Context, from *sourceTopic, spec cluster.
 			some(done.Conflicts), overrideHelp)
 	}
 	if len(done.GUIDConflicts) > 0 && !j.IgnoreSchemaConflicts {
+		// The new name is the cause if the old name has no such conflict.
+		if spec.Name != from.name {
+			unrenamed, err := j.cfg.Schemas.Carry(ctx, schema.CarryRequest{Versions: from.schemas, From: from.name, To: from.name, DryRun: true})
+			if err == nil && len(unrenamed.GUIDConflicts) == 0 {
+				return fmt.Errorf("its records use GUIDs that would change, because --as renames a subject that their schemas refer to: %s. "+
+					"Mount it without --as, or first register these schemas and their references here under the old subjects and versions",
+					some(done.GUIDConflicts))
+			}
+		}
 		return fmt.Errorf("its records use GUIDs of schemas whose ids or references are taken in this cluster: %s. "+
 			"Register these schemas here, mount it in another cluster, or %s", some(done.GUIDConflicts), overrideHelp)
 	}

@@ -44,6 +44,9 @@ func (j *job) unmount(ctx context.Context) (Result, error) {
 	if err != nil {
 		return Result{}, fmt.Errorf("the topic has left this cluster and its records are safe, but it cannot be mounted yet; run the command again: %w", err)
 	}
+	if offer.Sampled {
+		j.note(sampledWarning)
+	}
 	return Result{Topic: t.Name, Offers: []TopicOffer{offer.summary()}}, nil
 }
 
@@ -71,8 +74,13 @@ func (j *job) release(ctx context.Context, t *cluster.Topic) error {
 	if err == nil {
 		err = j.drain(ctx, v, t)
 	}
+	// The registry can refuse the export, so that comes while the unmount can still be canceled.
+	saved := unmountState{Version: formatVersion}
+	if err == nil {
+		saved.Schemas, saved.Sampled, err = j.schemasOf(ctx, t)
+	}
 	release := func() error {
-		if err := j.saveOffsets(ctx, t); err != nil { // the release deletes them
+		if err := j.saveState(ctx, v, t, saved); err != nil { // the release deletes the offsets
 			return err
 		}
 		return j.cfg.Controller.ReleaseTopic(ctx, v, t.ID)
@@ -108,7 +116,7 @@ func (j *job) cancel(ctx context.Context) error {
 	if err := j.cfg.Controller.SetTopicClosed(ctx, t.ID, false); err != nil {
 		return err
 	}
-	j.dropSavedOffsets(ctx, t)
+	j.dropSavedState(ctx, t)
 	return nil
 }
 
@@ -298,10 +306,9 @@ func (j *job) offer(ctx context.Context, t *cluster.Topic) (TopicOffer, error) {
 		err = restore.CloseLog(ctx, store, dirOf(l, t.Name, t.ID, n), "unmount"+j.id)
 	}
 	if err == nil {
-		o.Groups, err = j.savedOffsets(ctx, t)
-	}
-	if err == nil {
-		o.Schemas, err = j.schemasOf(ctx, t)
+		var saved unmountState
+		saved, err = j.savedState(ctx, t)
+		o.Groups, o.Schemas, o.Sampled = saved.Groups, saved.Schemas, saved.Sampled
 	}
 	if err == nil {
 		err = manifest.CheckRoot(ctx, store, l)
@@ -320,6 +327,6 @@ func (j *job) offer(ctx context.Context, t *cluster.Topic) (TopicOffer, error) {
 	if err := j.cfg.Controller.ForgetMount(ctx, t.ID); err != nil {
 		return o, err
 	}
-	j.dropSavedOffsets(ctx, t) // only now: until then the offer may be written again
+	j.dropSavedState(ctx, t) // only now: until then the offer may be written again
 	return o, nil
 }

@@ -20,7 +20,7 @@ func (l Layout) Offer(topic string, id record.TopicID) string {
 	return l.UnmountedPrefix() + TopicFolder(topic, id) + "/offer"
 }
 
-// Unmounting returns the key of the offsets that a topic's groups have, while it is being
+// Unmounting returns the key of a topic's group offsets and schemas, while it is being
 // unmounted.
 func (l Layout) Unmounting(topic string, id record.TopicID) string {
 	return l.Prefix() + "unmounting/" + TopicFolder(topic, id)
