@@ -1,6 +1,7 @@
 package archive
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"time"
 
 	"tidewater/internal/objstore"
+	"tidewater/internal/record"
 	"tidewater/tiering/manifest"
 )
 
@@ -29,7 +31,8 @@ type history struct {
 const expireObjectsMax = 200
 
 // writePoint stores the newest cut as a restore point, if it differs from the last point.
-func (k *Housekeeper) writePoint(ctx context.Context) error {
+// previous has the ends of the cut before this run.
+func (k *Housekeeper) writePoint(ctx context.Context, previous []manifest.CutEnd) error {
 	if k.cfg.Window == 0 {
 		return nil
 	}
@@ -45,8 +48,12 @@ func (k *Housekeeper) writePoint(ctx context.Context) error {
 		}
 		k.history.last = last
 	}
+	deleted, err := k.deletedSinceMetadata(previous)
+	if err != nil {
+		return err
+	}
 	before := k.history.last.Spans()
-	for _, e := range k.cut.Ends {
+	for _, e := range slices.Concat(k.cut.Ends, deleted) {
 		// A broker that has just started has not heard of every log start yet.
 		start := max(k.cfg.Start(e.Partition), before[e.Partition].Start)
 		p.Logs = append(p.Logs, manifest.PointLog{Partition: e.Partition, Span: manifest.Span{Start: start, End: max(start, e.End)}})
@@ -67,6 +74,25 @@ func (k *Housekeeper) writePoint(ctx context.Context) error {
 		k.history.last = p
 	}
 	return nil
+}
+
+// deletedSinceMetadata returns the previous ends of the partitions that the newest cut lacks,
+// although its metadata may still have their topic. Without these ends, a restore would take such a
+// topic for an empty one.
+func (k *Housekeeper) deletedSinceMetadata(previous []manifest.CutEnd) ([]manifest.CutEnd, error) {
+	inCut := make(map[record.PartitionID]bool, len(k.cut.Ends))
+	for _, e := range k.cut.Ends {
+		inCut[e.Partition] = true
+	}
+	deleted := slices.DeleteFunc(slices.Clone(previous), func(e manifest.CutEnd) bool { return inCut[e.Partition] })
+	if len(deleted) == 0 {
+		return nil, nil
+	}
+	// If the state has not changed since the metadata, the metadata have the deletion already.
+	if state, err := k.cfg.State(); err != nil || bytes.Equal(state.Blob, k.meta.Blob) {
+		return nil, err
+	}
+	return deleted, nil
 }
 
 // metadataMargin is how much longer than the window the copies of metadata stay. A copy is stored a

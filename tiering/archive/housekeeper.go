@@ -127,10 +127,11 @@ func (k *Housekeeper) RunOnce(ctx context.Context) error {
 	if err := k.writeMetadata(ctx); err != nil {
 		return err
 	}
+	previous := k.cut.Ends
 	if err := k.writeCut(ctx); err != nil {
 		return err
 	}
-	if err := k.writePoint(ctx); err != nil {
+	if err := k.writePoint(ctx, previous); err != nil {
 		return err
 	}
 	if now := k.cfg.Now(); now.Sub(k.cleanedUp) >= k.cfg.CleanupEvery {
@@ -286,8 +287,8 @@ func (k *Housekeeper) dropOld(ctx context.Context, n uint64, key func(uint64) st
 	return objstore.DeleteIfAllowed(ctx, k.cfg.Store, key(n-numberedKeep))
 }
 
-// cleanUp deletes the tail objects of dead series, the objects of deleted topics, and metadata with
-// readable secrets. An error in one does not stop the others.
+// cleanUp deletes the tail objects of dead series, and the objects of deleted topics. An error in
+// one does not stop the others.
 func (k *Housekeeper) cleanUp(ctx context.Context) error {
 	var faults []error
 	live := k.cfg.Live()
