@@ -39,13 +39,6 @@ type inboxOf struct {
 
 func newInboxOf() *inboxOf { return &inboxOf{wake: make(chan struct{}, 1)} }
 
-func (i *inboxOf) signal() {
-	select {
-	case i.wake <- struct{}{}:
-	default:
-	}
-}
-
 func (i *inboxOf) receive(ms []multiraft.Message) {
 	i.mu.Lock()
 	defer i.mu.Unlock()

@@ -40,7 +40,7 @@ def run(age):
     broker.start().create("Web-Clicks", publish="aws", target_lag_ms=LAG * 1000)
     writer, glue = load.Writer(broker, ["Web-Clicks"], 1), GlueCatalog("glue", client=client, **ENGINE)
 
-    until("moto refuses a wrong signature", lambda: broker.status().index("StatusCode: 403"), 60)
+    until("moto refuses a wrong signature", lambda: broker.status().index("status 403"), 60)
     write_json("glue-keys.yaml", {"access-key": key, "secret-key": secret})
 
     def current():
