@@ -5,14 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"strings"
 
 	core "k8s.io/api/core/v1"
 	conditions "k8s.io/apimachinery/pkg/api/meta"
 	meta "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/log"
-
-	"tidewater/internal/phrase"
 )
 
 // messageBytesMax is just below what an event may have.
@@ -44,7 +43,7 @@ func setCondition[S any](ctx context.Context, o *operator, r *Resource[S], kind 
 	why := &conditionReason{reason: "Failed", normal: err == nil}
 	if err != nil {
 		errors.As(err, &why)
-		c.Status, c.Reason, c.Message = meta.ConditionFalse, why.reason, phrase.Shorten(err.Error(), messageBytesMax)
+		c.Status, c.Reason, c.Message = meta.ConditionFalse, why.reason, shorten(err.Error())
 	}
 	if old := conditions.FindStatusCondition(r.Status.Conditions, kind); old == nil || old.Reason != c.Reason || old.Message != c.Message {
 		o.event(ctx, r, why.normal, c.Reason, c.Message)
@@ -58,7 +57,7 @@ func (o *operator) event(ctx context.Context, r client.Object, normal bool, reas
 		kind = core.EventTypeNormal
 	}
 	log.FromContext(ctx).Info("event", "resource", r.GetName(), "reason", reason, "message", message)
-	o.events.Eventf(r, nil, kind, reason, "Reconcile", "%s", phrase.Shorten(message, messageBytesMax))
+	o.events.Eventf(r, nil, kind, reason, "Reconcile", "%s", shorten(message))
 }
 
 // saveStatus writes the status of r if it differs from that of before.
@@ -67,4 +66,11 @@ func saveStatus[S any](ctx context.Context, o *operator, before, r *Resource[S])
 		return nil
 	}
 	return client.IgnoreNotFound(o.Status().Patch(ctx, r, client.MergeFrom(before)))
+}
+
+func shorten(text string) string {
+	if len(text) <= messageBytesMax {
+		return text
+	}
+	return strings.ToValidUTF8(text[:messageBytesMax], "") + "…"
 }
