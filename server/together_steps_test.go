@@ -22,6 +22,7 @@ import (
 	"tidewater/recovery/offline"
 	"tidewater/tiering/manifest"
 	"tidewater/tiering/move"
+	"tidewater/tiering/restore"
 )
 
 // togetherActions are the steps of TestFeaturesTogether. Each returns false, and does nothing, if
@@ -307,8 +308,22 @@ func (r *together) compact() bool {
 		r.say("compact %s", name)
 		r.source.setProps(name, map[string]string{"cleanup.policy": oneOf(r, "compact", "compact, delete")})
 		t.compacted = true
+		r.inPast(t.id, func(m *moment, name string) { m.topics[name].compactedLater = true })
 	}
 	return t != nil
+}
+
+// refusedForCompaction reports whether a restore was refused because of a compacted one among the
+// topics of its time. The model cannot predict that: it depends on when compaction has run.
+func (r *together) refusedForCompaction(err error, topics map[string]*topicModel) bool {
+	for name, t := range topics { // the error names one
+		refusal := fmt.Sprintf("topic %s cannot go back to that time: %v", name, restore.ErrCompacted)
+		if (t.compacted || t.compactedLater) && err != nil && strings.Contains(err.Error(), refusal) {
+			r.say("that is refused, because %s was compacted", name)
+			return true
+		}
+	}
+	return false
 }
 
 // disturb takes one of the operators' steps that keep all tiered records.
@@ -326,7 +341,7 @@ func (r *together) kill() bool {
 func (r *together) restore() bool {
 	r.say("restore")
 	r.source.flush()
-	r.replaceSource(time.Time{})
+	r.must(r.replaceSource(time.Time{}))
 	return true
 }
 
@@ -336,25 +351,36 @@ func (r *together) restoreAt() bool {
 	}
 	i := r.rng.IntN(len(r.past))
 	r.say("restore to moment %d of %d", i, len(r.past))
+	present := r.model
 	r.model = r.past[i].clone()
 	for _, t := range r.topics {
 		r.rebuild(t)
 	}
-	r.replaceSource(r.past[i].at)
+	err := r.replaceSource(r.past[i].at)
+	if r.refusedForCompaction(err, r.past[i].topics) {
+		// A refused restore fences nothing, so the old cluster goes on.
+		r.source.close()
+		r.model, r.source = present, openNode(r.t, r.source.cfg)
+		return true
+	}
+	r.must(err)
 	return true
 }
 
 // replaceSource restores the cluster on a new directory. The old one may still run meanwhile.
-func (r *together) replaceSource(at time.Time) {
+func (r *together) replaceSource(at time.Time) error {
 	if oneOf(r, true, false) {
 		r.source.close()
 	}
 	cfg := r.config(r.t.TempDir())
 	report, err := Restore(r.t.Context(), cfg, takeOverAt(offline.Scope{At: at, Confirmed: true}), nil)
-	r.must(err)
+	if err != nil {
+		return err
+	}
 	r.source.close()
 	r.source = openNode(r.t, cfg)
 	r.succeeded(report)
+	return nil
 }
 
 // succeeded checks what a restore or promote says that it has lost, and removes that from the
@@ -417,7 +443,11 @@ func (r *together) restoreTopic() bool {
 	}
 	name, as := oneOf(r, names...), r.newName()
 	r.say("restore topic %s of %s as %s", name, m.at.Format(time.StampMilli), as)
-	result := r.source.mustJob(mount.Request{Action: mount.Restore, Topic: name, As: as, At: m.at})
+	result, err := runJob(r.t, r.source.mounts, mount.Request{Action: mount.Restore, Topic: name, As: as, At: m.at})
+	if r.refusedForCompaction(err, m.topics) {
+		return true
+	}
+	r.must(err)
 	if len(result.Logs[0].Missing) > 0 {
 		r.t.Fatalf("the copy lacks records: %+v", result)
 	}

@@ -128,6 +128,8 @@ type topicModel struct {
 	start  int
 	// compacted says that the log may lack a record whose key occurs again.
 	compacted bool
+	// compactedLater, in a past moment, says that compaction was switched on since.
+	compactedLater bool
 	// offset is that of the group sourceGroup, -1 for none.
 	offset int
 	// namespace is that of the table, empty for none. The table has a row for each offset in rows.
