@@ -81,7 +81,7 @@ func (c *client) produce(ctx context.Context, transactionalID *string, b outBatc
 		if len(got.ErrorRecords) > 0 {
 			reason = cmp.Or(got.ErrorRecords[0].ErrorMessage, reason)
 		}
-		return 0, &refusal{b.topic.Name, cmp.Or(loopback.Text(reason), kerr.ErrorForCode(got.ErrorCode).Error())}
+		return 0, &refusal{b.topic.Name, cmp.Or(loopback.Text(reason), kerr.ErrorForCode(got.ErrorCode).Error()), errors.Is(got.Err, kerr.InvalidTimestamp)}
 	}
 	if got.Err != nil {
 		return 0, fmt.Errorf("write: %w", got.Err)

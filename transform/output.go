@@ -20,8 +20,9 @@ const (
 
 // refusal is the error of output that its topic will never accept.
 type refusal struct {
-	topic  string
-	reason string // may quote a record
+	topic     string
+	reason    string // may quote a record
+	timestamp bool   // the cause is the timestamp of a record
 }
 
 func (r *refusal) Error() string { return "topic " + r.topic + " refuses a record" }
@@ -82,7 +83,7 @@ func build(b *record.Builder, outputs []guest.Output, topic int, name string, by
 			batch, err = batch.Recompress(record.Gzip)
 		}
 		if errors.Is(err, record.ErrCorrupt) || err == nil && len(batch) > bytesMax {
-			err = &refusal{name, fmt.Sprintf("the record is larger than the %d bytes of max.message.bytes, even when compressed", bytesMax)}
+			err = &refusal{topic: name, reason: fmt.Sprintf("the record is larger than the %d bytes of max.message.bytes, even when compressed", bytesMax)}
 		}
 		built, b.Producer.Sequence = append(built, batch), b.Producer.Sequence+int32(n)
 		return err

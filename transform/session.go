@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -121,7 +122,22 @@ func (s *session) commit(ctx context.Context, outputs []guest.Output, at positio
 
 func (s *session) produce(ctx context.Context, b outBatch) error {
 	_, err := s.client.produce(ctx, new(transactionalID(s.t, s.partition)), b)
+	if refused, ok := errors.AsType[*refusal](err); ok && refused.timestamp && s.allowsInputTimestamps(b.topic) {
+		// Output has the timestamp of its input, which the input's leader has accepted. So a clock is
+		// wrong, and not the record. This error is no refusal: the task aborts, and tries again.
+		return fmt.Errorf("topic %s does not accept the input's timestamp yet: check the clocks of the brokers, "+
+			"or raise its message.timestamp.after.max.ms", b.topic.Name)
+	}
 	return err
+}
+
+// allowsInputTimestamps reports whether an output allows every timestamp that the input allows. An
+// output that limits the age of records does not, because a record ages while it waits.
+func (s *session) allowsInputTimestamps(output *cluster.Topic) bool {
+	controller := s.client.s.cfg.Controller
+	input, limits := controller.View().Topic(s.t.Input.ID), controller.Settings(output)
+	anyAge := limits.TimestampBeforeMax == math.MaxInt64
+	return input != nil && anyAge && limits.TimestampAfterMax >= controller.Settings(input).TimestampAfterMax
 }
 
 func (s *session) commitPosition(ctx context.Context, at position) error {

@@ -202,8 +202,8 @@ func (k *task) commit(ctx context.Context, in *input, from, to int, outputs []gu
 }
 
 // deadLetter returns the dead letter of an input record: the record as it was, with more headers.
-// Its topic follows the outputs in cluster.Transform.Written. The error is a *stop if the transform
-// has no dead-letter topic.
+// Its topic follows the outputs in cluster.Transform.Written. The error is a *fatalError if the
+// transform has no dead-letter topic.
 func (k *task) deadLetter(in *input, i int, what, detail string) (guest.Output, error) {
 	t := k.r.t
 	if t.DeadLetter.Name == "" {
