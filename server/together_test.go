@@ -53,6 +53,9 @@ func TestFeaturesTogether(t *testing.T) {
 	for seed := first; seed <= last; seed++ {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			w := newMoveWorld(t)
+			if seed%2 == 0 {
+				w.way.all(far)
+			}
 			turns <- struct{}{}
 			t.Cleanup(func() { <-turns })
 			newTogether(w, seed).run(*togetherSteps)

@@ -11,6 +11,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"tidewater/internal/devenv/s3"
 )
 
 // mishap is what the way to the bucket does to a request.
@@ -27,6 +29,7 @@ const (
 	blind           // passes; a conditional write succeeds whatever the condition says
 	expired         // the store says that the credentials have expired
 	stale           // a list lacks its last key
+	far             // passes with the delays and errors of the far store
 	slowness = 300 * time.Millisecond
 )
 
@@ -62,6 +65,9 @@ func newWay(t *testing.T, endpoint string) *way {
 		switch what {
 		case cut:
 			panic(http.ErrAbortHandler)
+		case far:
+			s3.Far(proxy).ServeHTTP(rw, r)
+			return
 		case busy:
 			http.Error(rw, "", http.StatusServiceUnavailable)
 			return

@@ -32,6 +32,7 @@ func s3Command() *cobra.Command {
 	c.Flags().StringVar(&cfg.Dir, "data-dir", "tidewater-bucket", "directory that holds the bucket")
 	c.Flags().StringVar(&cfg.Addr, "addr", "127.0.0.1:9000", "listen address, host:port")
 	c.Flags().StringSliceVar(&cfg.Hosts, "http-hosts", nil, "additional host names by which clients reach the store on loopback addresses; a list")
+	c.Flags().BoolVar(&cfg.Far, "far", false, "answer like a store in a cloud: after 25 to 60 ms, at 90 MB/s per request, with rare errors and pauses")
 	return c
 }
 

@@ -69,7 +69,7 @@ func (c *cluster) prepare(ctx context.Context) {
 func newCluster(net *network, binary, dir string, nodes int) *cluster {
 	c := &cluster{net: net, binary: binary, dir: dir}
 	c.store = &process{name: "store", host: storeHost, log: filepath.Join(dir, "store.log"),
-		args: append([]string{binary}, launch.StoreArgs(filepath.Join(dir, bucketFolder), at(storeHost, storePort))...)}
+		args: append([]string{binary}, launch.StoreArgs(filepath.Join(dir, bucketFolder), at(storeHost, storePort), "--far")...)}
 	var seeds []string
 	for id := 1; id <= nodes; id++ {
 		seeds = append(seeds, at(brokerHost(id), rpcPort))

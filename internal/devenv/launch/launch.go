@@ -53,7 +53,9 @@ func BucketFlagsAs(url, accessKey string) []string {
 }
 
 // StoreArgs returns the arguments that run the development store.
-func StoreArgs(dir, addr string) []string { return []string{"s3", "--data-dir", dir, "--addr", addr} }
+func StoreArgs(dir, addr string, flags ...string) []string {
+	return append([]string{"s3", "--data-dir", dir, "--addr", addr}, flags...)
+}
 
 // Broker is the command line of a broker.
 type Broker struct {
@@ -130,8 +132,8 @@ func (l *Launcher) StartBroker(ctx context.Context, name string, b Broker) (*run
 }
 
 // StartStore starts the development store with its files in dir, and waits until it listens.
-func (l *Launcher) StartStore(ctx context.Context, dir, addr string) (*run.Process, error) {
-	p, err := l.Start("store", exec.Command(l.Binary, StoreArgs(dir, addr)...))
+func (l *Launcher) StartStore(ctx context.Context, dir, addr string, flags ...string) (*run.Process, error) {
+	p, err := l.Start("store", exec.Command(l.Binary, StoreArgs(dir, addr, flags...)...))
 	if err != nil {
 		return nil, err
 	}

@@ -47,6 +47,8 @@ type Config struct {
 	// NoSync leaves out the fsync of each object: for tests, where only the
 	// process dies and never the machine.
 	NoSync bool
+	// Far adds the delays and errors of a store in a cloud: see the function Far.
+	Far bool
 }
 
 func (c Config) withDefaults() Config {
@@ -116,8 +118,12 @@ func Open(cfg Config) (*Store, error) {
 		_ = lock.Close()
 		return nil, fmt.Errorf("listen on %s for the development store: %w", cfg.Addr, err)
 	}
+	var api http.Handler = &apiHandler{cfg: cfg, dir: objects}
+	if cfg.Far {
+		api = Far(api)
+	}
 	s := &Store{cfg: cfg, addr: l.Addr().String(), lock: lock, served: make(chan error, 1),
-		http: &http.Server{Handler: webguard.Sites(cfg.Hosts, "--http-hosts", nil, &apiHandler{cfg: cfg, dir: objects}), MaxHeaderBytes: headerBytesMax,
+		http: &http.Server{Handler: webguard.Sites(cfg.Hosts, "--http-hosts", nil, api), MaxHeaderBytes: headerBytesMax,
 			ReadHeaderTimeout: headerTimeout, IdleTimeout: idleTimeout}}
 	go func() { s.served <- s.http.Serve(l) }()
 	return s, nil

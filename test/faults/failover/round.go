@@ -55,7 +55,7 @@ func (d *drill) open(ctx context.Context, topicFlags ...string) error {
 	if err := run.FreeAddrs(&d.store); err != nil {
 		return err
 	}
-	_, err := d.programs.StartStore(ctx, filepath.Join(d.programs.Dir, "bucket"), d.store)
+	_, err := d.programs.StartStore(ctx, filepath.Join(d.programs.Dir, "bucket"), d.store, "--far")
 	if err == nil {
 		d.writable, err = newSite(d.programs.Dir, "a")
 	}
