@@ -12,6 +12,9 @@ bench-lakehouse: build ## what tiering and tables cost, next to Kafka with its I
 bench-bucket: build ## cold reads, loss, promote and large restores next to their bounds (QUICK=1, ONLY=loss,failover)
 	$(GO) run ./bench bucket -binary bin/tidewater $(if $(QUICK),-quick) $(if $(ONLY),-only $(ONLY))
 
+bench-shapes: build ## loss, history, tables and cost on the far store, for 1 to 3,000 partitions (ONLY=500x5,long)
+	$(GO) run ./bench shapes -binary bin/tidewater $(if $(ONLY),-only $(ONLY))
+
 bench-build: ## the CPU time of a first build (BEFORE=commit prints the ratio to that one)
 	GO="$(GO)" ./bench/first-build $(BEFORE)
 
@@ -23,4 +26,4 @@ bench-hot-tier: build ## produce next to Apache Kafka, as medians of three runs;
 	$(if $(BEFORE),$(TURNS)-loss -before $(BEFORE) -- bucket $(if $(QUICK),-quick) -only loss)
 	$(if $(BEFORE),$(TURNS)-lag -before $(BEFORE) -- $(if $(QUICK),-quick) -only lag)
 
-.PHONY: bench-alone bench-build bench-hot-tier bench-kafka bench-lakehouse bench-bucket
+.PHONY: bench-alone bench-build bench-hot-tier bench-kafka bench-lakehouse bench-bucket bench-shapes

@@ -84,8 +84,8 @@ func (r *result) addSpread(name, unit string, numbers []float64) *result {
 	return r.add(name+", mean", unit, mean(numbers)).add(name+", max", unit, slices.Max(numbers))
 }
 
-// slowStore starts a store with its files in memory, and a slowRelay in front of it.
-func (w *testbed) slowStore(ctx context.Context) (*run.Process, error) {
+// farStore starts a store with its files in memory, and a farRelay in front of it.
+func (w *testbed) farStore(ctx context.Context) (*run.Process, error) {
 	dir, err := os.MkdirTemp(w.b.memoryDir, "tidewater-bench-")
 	if err != nil {
 		return nil, err
@@ -95,14 +95,14 @@ func (w *testbed) slowStore(ctx context.Context) (*run.Process, error) {
 	if err != nil {
 		return nil, err
 	}
-	if w.relay, err = startSlowRelay(w.ports.s3); err != nil {
+	if w.relay, err = startFarRelay(w.ports.s3); err != nil {
 		return nil, err
 	}
 	w.limitStore(true)
 	return p, nil
 }
 
-// limitStore decides whether processes and clients that start from now on use the slowRelay. It
+// limitStore decides whether processes and clients that start from now on use the farRelay. It
 // returns a description of the store.
 func (w *testbed) limitStore(limit bool) string {
 	if !limit {
@@ -110,7 +110,7 @@ func (w *testbed) limitStore(limit bool) string {
 		return "store without limits"
 	}
 	w.endpoint = w.relay.addr()
-	return fmt.Sprintf("store with %d MB/s and %s", int(slowBytesPerSecond/1e6), slowDelay)
+	return "far store"
 }
 
 // writeHistory leaves a bucket whose cluster is gone, with topics of the given names and shapes. A

@@ -35,7 +35,7 @@ const (
 // coldCrowd runs the figure cold-crowd: the latency of a producer with and without 1,000 slow
 // readers. Each reader has its own part of the history, so none finds another's data in the cache.
 func coldCrowd(ctx context.Context, w *testbed) error {
-	if _, err := w.slowStore(ctx); err != nil {
+	if _, err := w.farStore(ctx); err != nil {
 		return err
 	}
 	t := w.b.coldHistory("sixteen", 16, 2)

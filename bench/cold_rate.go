@@ -25,7 +25,7 @@ func (b *bench) coldHistory(name string, partitions, segments int) *history.Topi
 // coldRate runs the figure cold-rate: one consumer and sixteen, each on its own partition, next to
 // as many plain loops of GETs. It runs with and without limits on the store.
 func coldRate(ctx context.Context, w *testbed) error {
-	store, err := w.slowStore(ctx)
+	store, err := w.farStore(ctx)
 	if err != nil {
 		return err
 	}

@@ -35,7 +35,7 @@ type drill struct {
 // failover runs the figure failover: the writes move from site a to b and back, under load. The
 // figure fails if that loses an acked record. At the end, site a is killed before the promote.
 func failover(ctx context.Context, w *testbed) error {
-	if _, err := w.slowStore(ctx); err != nil {
+	if _, err := w.farStore(ctx); err != nil {
 		return err
 	}
 	d := &drill{w: w, l: newLedgerProducer(), a: &failoverSite{name: "a", kafka: w.ports.kafka, admin: w.ports.admin},

@@ -30,7 +30,15 @@ const (
 // when a consumer of a read replica receives it. The replica has only read-only access to the
 // bucket.
 func lag(ctx context.Context, w *testbed) error {
-	store, p, source, err := w.tiered(ctx, kgo.DefaultProduceTopic(lagTopic), kgo.ProducerLinger(0))
+	store, err := w.farStore(ctx)
+	if err != nil {
+		return err
+	}
+	p, err := w.broker(ctx, "node")
+	if err != nil {
+		return err
+	}
+	source, err := w.client(kgo.DefaultProduceTopic(lagTopic), kgo.ProducerLinger(0))
 	if err != nil {
 		return err
 	}
@@ -58,10 +66,15 @@ func lag(ctx context.Context, w *testbed) error {
 	return f.add(w.b, m.stop())
 }
 
+// startReplica starts a read replica with read-only access to the bucket.
+func (w *testbed) startReplica(ctx context.Context) (*run.Process, error) {
+	return w.processes.StartBroker(ctx, "replica", launch.Broker{Command: "replica", DataDir: filepath.Join(w.dir, "replica"),
+		Kafka: w.ports.replicaKafka, Admin: w.ports.replicaAdmin, Flags: launch.BucketFlagsAs(w.bucketURL(), launch.ReadOnlyKey)})
+}
+
 // replica starts the read replica and a consumer on it.
 func (w *testbed) replica(ctx context.Context) (*run.Process, *kgo.Client, error) {
-	p, err := w.processes.StartBroker(ctx, "replica", launch.Broker{Command: "replica", DataDir: filepath.Join(w.dir, "replica"),
-		Kafka: w.ports.replicaKafka, Admin: w.ports.replicaAdmin, Flags: launch.BucketFlagsAs(w.bucketURL(), launch.ReadOnlyKey)})
+	p, err := w.startReplica(ctx)
 	if err != nil {
 		return nil, nil, err
 	}

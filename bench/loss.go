@@ -70,7 +70,7 @@ func loseCluster(ctx context.Context, b *bench, loadFor time.Duration) (out loss
 		return out, err
 	}
 	defer w.close(&err)
-	if _, err := w.slowStore(ctx); err != nil {
+	if _, err := w.farStore(ctx); err != nil {
 		return out, err
 	}
 	processes, brokers, err := w.startCluster(ctx, lossBrokers)
@@ -132,8 +132,8 @@ func namedIn(report []byte, t ledger.TornTransaction) bool {
 	})
 }
 
-// startCluster starts brokers with default settings, and returns them with their Kafka addresses.
-func (w *testbed) startCluster(ctx context.Context, n int) ([]*run.Process, []string, error) {
+// startCluster starts brokers with further flags, and returns them with their Kafka addresses.
+func (w *testbed) startCluster(ctx context.Context, n int, flags ...string) ([]*run.Process, []string, error) {
 	kafka, err1 := countUp(w.ports.kafka, n)
 	admin, err2 := countUp(w.ports.admin, n)
 	rpc, err3 := countUp(w.ports.rpc, n)
@@ -144,7 +144,7 @@ func (w *testbed) startCluster(ctx context.Context, n int) ([]*run.Process, []st
 	for i := range n {
 		name := fmt.Sprintf("node-%d", i+1)
 		p, err := w.processes.Spawn(name, launch.Broker{Command: "broker", ID: i + 1, DataDir: filepath.Join(w.dir, name),
-			Kafka: kafka[i], Admin: admin[i], RPC: rpc[i], Seeds: rpc, Flags: launch.BucketFlags(w.bucketURL())})
+			Kafka: kafka[i], Admin: admin[i], RPC: rpc[i], Seeds: rpc, Flags: launch.BucketFlags(w.bucketURL())}.With(flags...))
 		if err != nil {
 			return nil, nil, err
 		}

@@ -44,6 +44,7 @@
 // The command go run ./bench kafka compares Tidewater with Apache Kafka in one run on one machine,
 // first with one broker and then with three. See kafka.go. The command go run ./bench bucket
 // measures cold reads, restores and promotes against their bounds. See bucket.go. The command
+// go run ./bench shapes does that for many numbers of partitions and rates. The command
 // go run ./bench turns repeats any of these, also with an earlier binary, and reports medians.
 package main
 
@@ -79,6 +80,8 @@ func main() {
 		err = lakehouseCommand(ctx, os.Args[2:])
 	case "bucket":
 		err = bucketCommand(ctx, os.Args[2:])
+	case "shapes":
+		err = shapesCommand(ctx, os.Args[2:])
 	case "turns":
 		err = turnsCommand(ctx, os.Args[2:])
 	case generateCommand:

@@ -32,7 +32,7 @@ type testbed struct {
 	// bucketDir has the files of the store. endpoint is the address at which brokers reach the store,
 	// and relay, if not nil, listens there.
 	bucketDir, endpoint string
-	relay               *slowRelay
+	relay               *farRelay
 }
 
 type ports struct{ s3, kafka, admin, catalog, rpc, replicaKafka, replicaAdmin string }

@@ -39,7 +39,7 @@ func restoreLarge(ctx context.Context, b *bench, name string, partitions, segmen
 		return err
 	}
 	defer w.close(&err)
-	if _, err := w.slowStore(ctx); err != nil {
+	if _, err := w.farStore(ctx); err != nil {
 		return err
 	}
 	t := &history.Topic{Name: "past", Shape: history.Shape{Partitions: partitions, Segments: segments, Batches: 1, Records: 1, ValueBytes: 100}}

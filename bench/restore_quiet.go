@@ -30,7 +30,7 @@ func restoreQuiet(ctx context.Context, b *bench) (err error) {
 	}
 	w := t.w
 	defer w.close(&err)
-	if _, err := w.slowStore(ctx); err != nil {
+	if _, err := w.farStore(ctx); err != nil {
 		return err
 	}
 	w.limitStore(false)

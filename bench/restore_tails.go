@@ -18,7 +18,7 @@ const liveTails = 900
 // restoreTails runs the figure restore-tails: the restore of a broker that has run for long. To get
 // there sooner, the broker uploads a tail object every 100 ms.
 func restoreTails(ctx context.Context, w *testbed) error {
-	if _, err := w.slowStore(ctx); err != nil {
+	if _, err := w.farStore(ctx); err != nil {
 		return err
 	}
 	w.limitStore(false)

@@ -36,7 +36,7 @@ func uploadsRow(ctx context.Context, b *bench, partitions int32, rate float64) (
 		return err
 	}
 	defer c.close(&err)
-	if _, err := c.slowStore(ctx); err != nil {
+	if _, err := c.farStore(ctx); err != nil {
 		return err
 	}
 	// Without the scrub, only uploads read from the disk.
