@@ -74,14 +74,14 @@ func OpenCloud(cfg Config, connect Driver) (*Cloud, error) {
 	cfg.Endpoint = cfg.cloudEndpoint()
 	cfg = cfg.withDefaults()
 	client, err := connect(cfg, &http.Client{
-		Transport: dateTransport{newTransport()},
+		Transport: dateTransport{&hedgingTransport{RoundTripper: newTransport()}},
 		// The stores never redirect, and a token must not follow to another host.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	})
 	if err != nil {
 		return nil, fmt.Errorf("open bucket %s: %w", cfg.Root(), err)
 	}
-	s := &Cloud{retrier: retrier{cfg}, client: client}
+	s := &Cloud{retrier: retrier{cfg: cfg}, client: client}
 	if cfg.Prefix != "" {
 		s.prefix = cfg.Prefix + "/"
 	}
@@ -130,7 +130,7 @@ func (s *Cloud) Put(ctx context.Context, key string, body []byte) error {
 // PutIfAbsent implements Store. Lost replies are handled as in S3.PutIfAbsent.
 func (s *Cloud) PutIfAbsent(ctx context.Context, key string, body []byte) error {
 	put := func(ctx context.Context) error { return s.client.Put(ctx, s.prefix+key, bodyOf(body), true) }
-	return s.create(ctx, key, len(body), put, func(ctx context.Context) (bool, error) {
+	return s.create(ctx, key, len(body), s.writes.hedgedPut(len(body), put), func(ctx context.Context) (bool, error) {
 		there, err := s.getOnce(ctx, key, 0, -1)
 		return bytes.Equal(there, body), err
 	})
@@ -153,7 +153,8 @@ func (s *Cloud) PutStreamIfAbsent(ctx context.Context, key string, body Stream) 
 		}
 		return err
 	}
-	return s.create(ctx, key, int(body.Size), put, func(ctx context.Context) (bool, error) {
+	once := func(ctx context.Context) (bool, error) { return false, put(ctx) }
+	return s.create(ctx, key, int(body.Size), once, func(ctx context.Context) (bool, error) {
 		return body.Matches(ctx, func(offset, length int64) ([]byte, error) { return s.getOnce(ctx, key, offset, length) })
 	})
 }

@@ -24,7 +24,8 @@ import (
 // cheapest by far); what is stored is checked by the checksums inside our own
 // formats when it is read. Every write also has its CRC-32C in the request.
 //
-// Every request is tried up to Config.Attempts times here and nowhere else.
+// Every request is tried up to Config.Attempts times here and nowhere else. An attempt that is
+// late may be hedged (hedge.go).
 type S3 struct {
 	retrier
 	core   *minio.Core
@@ -71,7 +72,7 @@ func openS3(cfg Config, transport *http.Transport) (*S3, error) {
 	creds := credentialsOf(cfg)
 	core, err := minio.NewCore(u.Host, &minio.Options{
 		Creds: creds, Secure: u.Scheme == "https", Region: cfg.Region,
-		BucketLookup: lookup, Transport: validatingTransport{keepHost(transport, cfg, *u, creds)}, MaxRetries: 1,
+		BucketLookup: lookup, Transport: validatingTransport{keepHost(&hedgingTransport{RoundTripper: transport}, cfg, *u, creds)}, MaxRetries: 1,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("open bucket %s: %w", cfg, err)
@@ -79,7 +80,7 @@ func openS3(cfg Config, transport *http.Transport) (*S3, error) {
 	core.SetAppInfo(UserAgent, "1")
 	// The library prefers the dual-stack hosts of AWS. With this, awsHost rarely has to sign twice.
 	core.SetS3EnableDualstack(strings.Contains(u.Host, ".dualstack."))
-	s := &S3{retrier: retrier{cfg}, core: core, sse: sse, client: &http.Client{Transport: transport}}
+	s := &S3{retrier: retrier{cfg: cfg}, core: core, sse: sse, client: &http.Client{Transport: transport}}
 	if cfg.Prefix != "" {
 		s.prefix = cfg.Prefix + "/"
 	}
@@ -125,18 +126,22 @@ func (s *S3) Put(ctx context.Context, key string, body []byte) error {
 // counts as ours.
 func (s *S3) PutIfAbsent(ctx context.Context, key string, body []byte) error {
 	put := func(ctx context.Context) error { return s.putOnce(ctx, key, body, true) }
-	return s.create(ctx, key, len(body), put, func(ctx context.Context) (bool, error) {
+	return s.create(ctx, key, len(body), s.writes.hedgedPut(len(body), put), func(ctx context.Context) (bool, error) {
 		there, err := s.getOnce(ctx, key, 0, -1)
 		return bytes.Equal(there, body), err
 	})
 }
 
+// conditionalPut is one attempt to create an object. twice reports that it sent two requests, so
+// that an existing object may be its own.
+type conditionalPut func(context.Context) (twice bool, _ error)
+
 // create retries the conditional write put. same reports whether the object under the key has the
 // bytes that put writes.
-func (s *retrier) create(ctx context.Context, key string, size int, put func(context.Context) error, same func(context.Context) (bool, error)) error {
+func (s *retrier) create(ctx context.Context, key string, size int, put conditionalPut, same func(context.Context) (bool, error)) error {
 	return s.retry(ctx, "put", key, size, func(ctx context.Context, again bool) error {
-		err := put(ctx)
-		if !again || err == nil {
+		twice, err := put(ctx)
+		if !again && !twice || err == nil {
 			return err
 		}
 		if errors.Is(err, ErrExists) {

@@ -21,7 +21,10 @@ const (
 )
 
 // retrier repeats the requests of S3 and Cloud.
-type retrier struct{ cfg Config }
+type retrier struct {
+	cfg    Config
+	writes hedger
+}
 
 // retry calls once until it returns anything but ErrUnavailable, the attempts
 // are used up, or ctx ends. again tells once that an earlier attempt may have

@@ -11,8 +11,8 @@ import (
 // nothing to clean up. The request has the stream's checksum, which lets the store reject bytes
 // that were damaged on the way. Lost replies are handled as in PutIfAbsent.
 func (s *S3) PutStreamIfAbsent(ctx context.Context, key string, body Stream) error {
-	put := func(ctx context.Context) error {
-		return s.checked(true, body.CRC, func(opts minio.PutObjectOptions) (bool, error) { return s.streamOnce(ctx, key, body, opts) })
+	put := func(ctx context.Context) (bool, error) {
+		return false, s.checked(true, body.CRC, func(opts minio.PutObjectOptions) (bool, error) { return s.streamOnce(ctx, key, body, opts) })
 	}
 	return s.create(ctx, key, int(body.Size), put, func(ctx context.Context) (bool, error) {
 		return body.Matches(ctx, func(offset, length int64) ([]byte, error) { return s.getOnce(ctx, key, offset, length) })
