@@ -227,7 +227,7 @@ func (t *Tails) run(ctx context.Context, awaited func(record.TopicID) bool, last
 	tail, faults := t.collect(ctx, awaited, heartbeat || last)
 	if len(tail.Extents) > 0 || heartbeat {
 		t.number++
-		tail.Number = t.number
+		tail.Number, tail.Confirmed = t.number, t.number-1
 		// Keep the object until the store confirms it. Until then nothing in it counts as sent (see put).
 		t.pending, t.extents = tail.AppendTo(nil), tail.Extents
 		if cap(tail.Data) <= 2*t.cfg.ObjectBytesMax { // one huge batch must not keep its memory

@@ -229,7 +229,7 @@ func (v *inventory) classifyTail(ctx context.Context, key, rest string) (Kind, e
 		return Other, nil
 	}
 	if folder := v.layout.TailPrefix(series); folder != v.folder {
-		first, err := firstLiveTail(ctx, v.Store, v.layout, series)
+		first, err := manifest.FirstLiveTail(ctx, v.Store, v.layout, series)
 		if err != nil && !errors.Is(err, manifest.ErrCorrupt) {
 			return Tails, err
 		}

@@ -62,7 +62,7 @@ func (c *checker) checkTails(ctx context.Context) error {
 		next := uint64(1)
 		if c.SkipRetiredTails {
 			// With a damaged tail manifest, all objects are read.
-			if next, err = firstLiveTail(ctx, c.Store, c.layout, s); err != nil && !errors.Is(err, manifest.ErrCorrupt) {
+			if next, err = manifest.FirstLiveTail(ctx, c.Store, c.layout, s); err != nil && !errors.Is(err, manifest.ErrCorrupt) {
 				return err
 			}
 			next = max(next, 1)
@@ -118,7 +118,7 @@ func (c *checker) checkTail(ctx context.Context, key string) error {
 // list had object to.
 func (c *checker) checkHole(ctx context.Context, s manifest.Series, from, to uint64) error {
 	// An object is retired before it is deleted, so the tail manifest is read after the list.
-	first, err := firstLiveTail(ctx, c.Store, c.layout, s)
+	first, err := manifest.FirstLiveTail(ctx, c.Store, c.layout, s)
 	if errors.Is(err, manifest.ErrCorrupt) {
 		return c.report(ctx, Finding{Problem: Damaged, Key: c.layout.TailManifestPrefix(s), Detail: err.Error()})
 	}
@@ -135,30 +135,4 @@ func (c *checker) checkHole(ctx context.Context, s manifest.Series, from, to uin
 	}
 	return c.report(ctx, Finding{Problem: Missing, Key: c.layout.Tail(s, from),
 		Detail: fmt.Sprintf("tail objects %d to %d of series %s are not retired, but the bucket lacks them", from, to-1, s)})
-}
-
-// tailManifestRaces limits how often the newest tail manifest may be deleted before it is read.
-const tailManifestRaces = 4
-
-// firstLiveTail returns the number below which the tail objects of a series are retired.
-func firstLiveTail(ctx context.Context, store objstore.Store, l manifest.Layout, s manifest.Series) (uint64, error) {
-	for range tailManifestRaces {
-		n, err := manifest.Newest(ctx, store, l.TailManifestPrefix(s), 0)
-		if err != nil || n == 0 {
-			return 1, err
-		}
-		body, err := store.Get(ctx, l.TailManifest(s, n), 0, -1)
-		if errors.Is(err, objstore.ErrNotFound) {
-			continue
-		}
-		if err != nil {
-			return 0, err
-		}
-		m, err := manifest.DecodeTailManifest(body)
-		if err != nil {
-			return 0, fmt.Errorf("read %s: %w", l.TailManifest(s, n), err)
-		}
-		return m.First, nil
-	}
-	return 0, fmt.Errorf("tail manifests of series %s vanish while they are read: %w", s, objstore.ErrUnavailable)
 }

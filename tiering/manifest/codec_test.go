@@ -61,7 +61,7 @@ func formats() []format {
 	})
 	segment := append(header, batch...)
 	tail := &manifest.Tail{
-		Header: h, Series: manifest.Series{Node: 1, Boot: 3}, Number: 44, Created: 1_700_000_001_000, Data: batch,
+		Header: h, Series: manifest.Series{Node: 1, Boot: 3}, Number: 44, Confirmed: 41, Created: 1_700_000_001_000, Data: batch,
 		Extents: []manifest.Extent{{
 			Topic: d.Topic, Partition: d.ID, Epoch: 5, Base: 100, Next: 102, HighWatermark: 102, LastStable: 101, LogStart: 3, Manifest: 12,
 			Archived: 20, MaxTimestamp: 1_700_000_000_500, Open: []logio.OpenTransaction{{ProducerID: 42, FirstOffset: 101, Began: 1_700_000_000_400}},

@@ -53,6 +53,14 @@ func Newest(ctx context.Context, store objstore.Store, prefix string, after uint
 // Numbers returns the numbers under a prefix that are at least from, in ascending order.
 func Numbers(ctx context.Context, store objstore.Store, prefix string, from uint64) ([]uint64, error) {
 	var out []uint64
+	if err := eachNumbered(ctx, store, prefix, from, func(n uint64, _ objstore.Info) { out = append(out, n) }); err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// eachNumbered visits the objects whose numbers Numbers returns.
+func eachNumbered(ctx context.Context, store objstore.Store, prefix string, from uint64, visit func(uint64, objstore.Info)) error {
 	key := ""
 	if from > 0 {
 		key = prefix + number(from-1)
@@ -60,16 +68,16 @@ func Numbers(ctx context.Context, store objstore.Store, prefix string, from uint
 	for {
 		page, err := store.List(ctx, prefix, key, 0)
 		if err != nil {
-			return nil, fmt.Errorf("list %s: %w", prefix, err)
+			return fmt.Errorf("list %s: %w", prefix, err)
 		}
 		for _, o := range page.Objects {
 			if n, ok := parseNumber(o.Key); ok && o.Key == prefix+number(n) {
-				out = append(out, n)
+				visit(n, o)
 			}
 			key = o.Key
 		}
 		if !page.More || len(page.Objects) == 0 {
-			return out, nil
+			return nil
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package manifest
 
 import (
+	"encoding/binary"
 	"fmt"
 
 	"tidewater/internal/logio"
@@ -39,9 +40,24 @@ type Tail struct {
 	Series  Series
 	Number  uint64
 	Created int64 // milliseconds since the Unix epoch by the writer's clock
-	Extents []Extent
-	Data    []byte
+	// Confirmed is the number up to which, inclusive, the store had confirmed all objects of the
+	// series when this one was built. It is below Number, and never falls along a series.
+	Confirmed uint64
+	Extents   []Extent
+	// Data is nil if only the head was read.
+	Data []byte
+
+	// Decoding sets the remaining fields. AppendTo ignores them, and computes its own.
+
+	// MaxProducerID is the highest producer id of all batches, -1 for none.
+	MaxProducerID int64
+	// HeadBytes is the size of all that precedes the data, and DataBytes the size of the data.
+	HeadBytes, DataBytes int64
 }
+
+// TailWindow bounds the uploads of a series that are in flight. The writer starts object n only if
+// the store has confirmed all objects up to n-TailWindow.
+const TailWindow = 32
 
 // openBytes is the encoded size of an open transaction in an extent.
 const openBytes = 24
@@ -53,16 +69,33 @@ const extentBytesMin = 2 + 16 + 4 + 4 + 8*5 + 8 + 8 + 8 + 4 + 8 + 8 + 4
 func (t *Tail) AppendTo(b []byte) []byte {
 	start := len(b)
 	e := &encoder{b: appendHeader(b, magicTail, t.Header)}
+	lengthAt := len(e.b)
+	e.u32(0) // the length of the head, which is known at its end
 	e.u32(uint32(t.Series.Node))
 	e.u32(t.Series.Boot)
 	e.u64(t.Number)
 	e.i64(t.Created)
+	e.u64(t.Confirmed)
+	e.i64(maxProducerID(t.Data))
 	e.u32(uint32(len(t.Extents)))
 	for i := range t.Extents {
 		e.extent(&t.Extents[i])
 	}
 	e.u64(uint64(len(t.Data)))
+	binary.BigEndian.PutUint32(e.b[lengthAt:], uint32(len(e.b)+4-start))
 	return append(sealFrom(e.b, start), t.Data...)
+}
+
+// maxProducerID returns the highest producer id of the batches in data, -1 for none.
+func maxProducerID(data []byte) int64 {
+	id := int64(-1)
+	for b, err := range record.Batches(data) {
+		if err != nil {
+			break
+		}
+		id = max(id, b.ProducerID())
+	}
+	return id
 }
 
 func (e *encoder) extent(x *Extent) {
@@ -106,63 +139,98 @@ func (d *decoder) extent() Extent {
 // DecodeTail decodes the output of Tail.AppendTo. Data aliases p. It does not verify the data:
 // Batches does that for each extent.
 func DecodeTail(p []byte) (*Tail, error) {
+	t, err := DecodeTailHead(p)
+	if err != nil {
+		return nil, err
+	}
+	if t.Data = p[t.HeadBytes:]; int64(len(t.Data)) != t.DataBytes {
+		return nil, fmt.Errorf("decode tail object: %w: %d bytes of data, object says %d", ErrCorrupt, len(t.Data), t.DataBytes)
+	}
+	return t, nil
+}
+
+// tailHeadBytes returns the length of the head of the tail object that begins with p. No checksum
+// has verified that length yet.
+func tailHeadBytes(p []byte) (int64, error) {
 	d := &decoder{wire.NewReader(p)}
-	t := &Tail{}
-	var err error
-	if t.Header, err = readHeader(d, magicTail); err != nil {
-		return nil, fmt.Errorf("decode tail object: %w", err)
+	if _, err := readHeader(d, magicTail); err != nil {
+		return 0, fmt.Errorf("decode tail object: %w", err)
 	}
-	t.Series.Node, t.Series.Boot = int32(d.Uint32()), d.Uint32()
-	t.Number = d.Uint64()
-	t.Created = d.Int64()
-	for range d.Count32(extentBytesMin) {
-		t.Extents = append(t.Extents, d.extent())
+	return int64(d.Uint32()), nil
+}
+
+// DecodeTailHead decodes all of a tail object except for its data. p begins with the whole head.
+// The result does not alias p.
+func DecodeTailHead(p []byte) (*Tail, error) {
+	size, err := tailHeadBytes(p)
+	if err != nil {
+		return nil, err
 	}
-	length := d.Uint64()
-	head := p[:len(p)-d.Len()]
-	sum := d.Uint32()
-	if d.Err() != nil {
+	if size > int64(len(p)) {
 		return nil, fmt.Errorf("decode tail object: %w: cut short", ErrCorrupt)
 	}
-	if got := CRC(head); got != sum {
-		return nil, fmt.Errorf("decode tail object: %w: CRC-32C of the extents is %08x, object says %08x", ErrCorrupt, got, sum)
+	t := &Tail{}
+	d, err := unseal(p[:size])
+	if err == nil {
+		t.Header, err = readHeader(d, magicTail)
 	}
-	if uint64(d.Len()) != length {
-		return nil, fmt.Errorf("decode tail object: %w: %d bytes of data, object says %d", ErrCorrupt, d.Len(), length)
+	if err != nil {
+		return nil, fmt.Errorf("decode tail object: %w", err)
 	}
-	t.Data = d.Rest()
-	for _, x := range t.Extents {
-		if x.Position < 0 || x.Length < 0 || x.Position > int64(length)-x.Length || x.Next < x.Base || (x.Length == 0) != (x.Next == x.Base) {
+	t.HeadBytes = int64(d.Uint32())
+	t.Series.Node, t.Series.Boot = int32(d.Uint32()), d.Uint32()
+	t.Number, t.Created, t.Confirmed, t.MaxProducerID = d.Uint64(), d.Int64(), d.Uint64(), d.Int64()
+	t.Extents = make([]Extent, d.Count32(extentBytesMin))
+	for i := range t.Extents {
+		t.Extents[i] = d.extent()
+	}
+	t.DataBytes = d.Int64()
+	if err := d.end("head"); err != nil {
+		return nil, fmt.Errorf("decode tail object: %w", err)
+	}
+	if t.DataBytes < 0 || t.Confirmed >= t.Number {
+		return nil, fmt.Errorf("decode tail object: %w: number %d, confirmed up to %d, %d bytes of data", ErrCorrupt, t.Number, t.Confirmed, t.DataBytes)
+	}
+	for i := range t.Extents {
+		x := &t.Extents[i]
+		if x.Position < 0 || x.Length < 0 || x.Position > t.DataBytes-x.Length || x.Next < x.Base || (x.Length == 0) != (x.Next == x.Base) {
 			return nil, fmt.Errorf("decode tail object: %w: extent %s %d to %d", ErrCorrupt, x.Partition, x.Base, x.Next)
 		}
 	}
 	return t, nil
 }
 
-// Batches returns the batches of an extent. It verifies the extent's checksum, each batch's
-// checksum, and that the offsets are contiguous.
+// Batches returns the verified batches of an extent. See Extent.Batches.
 func (t *Tail) Batches(x *Extent) ([][]byte, error) {
-	p := t.Data[x.Position : x.Position+x.Length]
+	list, err := x.Batches(t.Data[x.Position : x.Position+x.Length])
+	if err != nil {
+		return nil, fmt.Errorf("tail %s/%d: %w", t.Series, t.Number, err)
+	}
+	return list, nil
+}
+
+// Batches splits p, the data of the extent. It verifies the extent's checksum, each batch's
+// checksum, and that the offsets are contiguous.
+func (x *Extent) Batches(p []byte) ([][]byte, error) {
 	if got := CRC(p); got != x.CRC {
-		return nil, fmt.Errorf("tail %s/%d: extent of %s at offset %d: %w: CRC-32C is %08x, object says %08x",
-			t.Series, t.Number, x.Partition, x.Base, ErrCorrupt, got, x.CRC)
+		return nil, fmt.Errorf("extent of %s at offset %d: %w: CRC-32C is %08x, object says %08x", x.Partition, x.Base, ErrCorrupt, got, x.CRC)
 	}
 	list, err := SplitBatches(p)
 	if err != nil {
-		return nil, fmt.Errorf("tail %s/%d: extent of %s: %w", t.Series, t.Number, x.Partition, err)
+		return nil, fmt.Errorf("extent of %s: %w", x.Partition, err)
 	}
 	next := x.Base
 	for _, b := range list {
 		if err := record.Batch(b).Check(); err != nil {
-			return nil, fmt.Errorf("tail %s/%d: extent of %s: %w", t.Series, t.Number, x.Partition, err)
+			return nil, fmt.Errorf("extent of %s: %w", x.Partition, err)
 		}
 		if o := record.Batch(b).BaseOffset(); o != next {
-			return nil, fmt.Errorf("tail %s/%d: extent of %s: %w: batch at offset %d, want %d", t.Series, t.Number, x.Partition, ErrCorrupt, o, next)
+			return nil, fmt.Errorf("extent of %s: %w: batch at offset %d, want %d", x.Partition, ErrCorrupt, o, next)
 		}
 		next = record.Batch(b).NextOffset()
 	}
 	if next != x.Next {
-		return nil, fmt.Errorf("tail %s/%d: extent of %s: %w: batches end at %d, extent says %d", t.Series, t.Number, x.Partition, ErrCorrupt, next, x.Next)
+		return nil, fmt.Errorf("extent of %s: %w: batches end at %d, extent says %d", x.Partition, ErrCorrupt, next, x.Next)
 	}
 	return list, nil
 }

@@ -3,6 +3,7 @@ package manifest
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"tidewater/internal/objstore"
 )
@@ -27,4 +28,31 @@ func TailsFrom(ctx context.Context, store objstore.Store, l Layout, s Series) (u
 		return m.RetiredFrom, nil
 	}
 	return 0, nil
+}
+
+// tailManifestRaces limits how often the newest tail manifest may be deleted before it is read.
+const tailManifestRaces = 4
+
+// FirstLiveTail returns the number below which the tail objects of a series are retired. The error
+// is ErrCorrupt if the newest tail manifest is damaged.
+func FirstLiveTail(ctx context.Context, store objstore.Store, l Layout, s Series) (uint64, error) {
+	for range tailManifestRaces {
+		n, err := Newest(ctx, store, l.TailManifestPrefix(s), 0)
+		if err != nil || n == 0 {
+			return 1, err
+		}
+		body, err := store.Get(ctx, l.TailManifest(s, n), 0, -1)
+		if errors.Is(err, objstore.ErrNotFound) {
+			continue
+		}
+		if err != nil {
+			return 0, err
+		}
+		m, err := DecodeTailManifest(body)
+		if err != nil {
+			return 0, fmt.Errorf("read %s: %w", l.TailManifest(s, n), err)
+		}
+		return m.First, nil
+	}
+	return 0, fmt.Errorf("tail manifests of series %s vanish while they are read: %w", s, objstore.ErrUnavailable)
 }
