@@ -382,6 +382,9 @@ func (p *Partition) give(ctx context.Context, r logio.ReadRequest) (logio.ReadRe
 		res.Offsets = o
 		return res, err
 	}
+	if r.Bucket == logio.SkipBucket {
+		return logio.ReadResult{Offsets: o, Cold: true}, nil
+	}
 	res, err = p.src.Read(ctx, r)
 	if bucketEnd := p.src.End(); bucketEnd <= r.Offset && (err == nil || errors.Is(err, logio.ErrOffsetOutOfRange)) {
 		// The source archives the log again from its start, and will soon reach this offset.

@@ -14,7 +14,7 @@ import (
 
 const (
 	// aheadWorkers bounds the requests to the bucket that read ahead.
-	aheadWorkers = 4
+	aheadWorkers = 32
 	// fillWorkers write chunks to the cache on disk.
 	fillWorkers = 1
 	// memoryShare is the part of Config.Memory for chunks in memory, and the part for those that are

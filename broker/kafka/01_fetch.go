@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/broker/cluster"
+	"tidewater/broker/kafka/coldread"
 	"tidewater/internal/logio"
 	"tidewater/internal/loop"
 	"tidewater/internal/record"
@@ -29,6 +30,8 @@ import (
 //   - Max bytes limit the answer and each partition. The first batch of an answer is complete,
 //     whatever its size is. If the memory for answers is short, answers get smaller. If it is used
 //     up, they wait (answer_memory.go).
+//   - Records in the bucket are read concurrently, and the answer has those that are ready
+//     (fetch_cold.go). With such records, it waits for min bytes only while further reads run.
 //   - Batches are sent as the log stores them, with vectored writes.
 //   - The rights of the client are checked when the request comes, and again after a wait during
 //     which ACLs have changed.
@@ -82,11 +85,13 @@ type fetch struct {
 	tooLarge    bool   // a batch has passed batchLimit, so no other one may pass the limits
 	failed      bool
 	patience    time.Duration // what is left of unavailableWait
-	wake        chan struct{} // has a token if some partition is dirty
+	wake        chan struct{} // has a token if some partition is dirty, or a cold read has ended
 	head        []byte        // the encoded answer without records
 	cuts        []int         // the offsets in head where the records of each shown partition belong
 	endpoints   []byte        // the tags of the answer; nil for none
 	answered    answeredTopics
+	cold        coldFetch
+	reader      *coldread.Reader // outlasts the Fetch; nil until a partition is cold
 }
 
 // fetchedPartition is one partition of a Fetch, with its result.
@@ -109,6 +114,7 @@ type fetchedPartition struct {
 	// preferred is the replica to read from instead, -1 for none.
 	preferred int32
 	shown     bool // in the answer
+	cold      bool // only the bucket has the records
 
 	dirty  *atomic.Bool // the log has changed since it was read
 	cancel func()       // cancels the notification
@@ -129,6 +135,10 @@ func (f *fetch) merge(w partitionRequest) {
 	}
 	f.listed[w.fetchKey] = len(f.parts)
 	f.add(w, nil)
+}
+
+func (p *fetchedPartition) id() record.PartitionID {
+	return record.PartitionID{Topic: p.topic, Partition: p.want.partition}
 }
 
 func (p *fetchedPartition) diverging() bool { return p.end.Epoch >= 0 }
@@ -179,6 +189,13 @@ func (c *conn) runFetch(ctx context.Context, r *request, m *kmsg.FetchRequest) (
 		c.s.readFetch(ctx, r, f, &f.parts[i])
 	}
 	enough := min(int(m.MinBytes), f.wanted, f.granted)
+	if f.cold.firstBytes > 0 {
+		c.awaitRelayedCold(ctx, r)
+	}
+	if f.starved() {
+		wait, enough = max(wait, starvedWait), 1
+	}
+	c.startCold(enough)
 	if wait > 0 && !f.done(enough) {
 		c.holdFetch(f.size)
 		c.waitFetch(ctx, r, wait, enough)
@@ -186,6 +203,7 @@ func (c *conn) runFetch(ctx context.Context, r *request, m *kmsg.FetchRequest) (
 			c.s.forbidFetch(r, f, m.Version)
 		}
 	}
+	c.endCold()
 	c.s.nameLeaders(ctx, r, f)
 	c.s.sessions.end(f)
 	if f.session != nil {
@@ -198,8 +216,8 @@ func (c *conn) runFetch(ctx context.Context, r *request, m *kmsg.FetchRequest) (
 	return c.s.sessions.create(m, f, who, time.Now()), nil
 }
 
-// within returns how many of n bytes the partitions can fill. Reads from the bucket take a while,
-// and memory that is reserved for nothing keeps others waiting.
+// within returns how many of n bytes the partitions can fill. Memory that is reserved for nothing
+// keeps others waiting.
 func (f *fetch) within(n int) int {
 	sum := 0
 	for i := range f.parts {
@@ -236,7 +254,10 @@ func (f *fetch) nothing() (session int32) {
 }
 
 // done reports whether the answer need not wait.
-func (f *fetch) done(enough int) bool { return f.size >= enough || f.failed || len(f.parts) == 0 }
+func (f *fetch) done(enough int) bool {
+	// When no cold read runs any more, the client has to fetch again to get further.
+	return f.size >= enough || f.failed || len(f.parts) == 0 || f.size > 0 && f.cold.any && !f.cold.pending
+}
 
 // openFetch finds the log of a partition.
 func (s *Server) openFetch(r *request, f *fetch, p *fetchedPartition, version int16) {
@@ -287,12 +308,21 @@ func (s *Server) readFetch(ctx context.Context, r *request, f *fetch, p *fetched
 	}
 	others := f.size - p.size
 	want := logio.ReadRequest{
-		Offset: p.want.offset, Isolation: f.isolation, CurrentEpoch: p.want.currentEpoch, Follower: f.rack != "",
+		Offset: p.want.offset, Isolation: f.isolation, CurrentEpoch: p.want.currentEpoch, Follower: f.rack != "", Bucket: logio.SkipBucket,
 		BytesMax: max(min(p.want.bytesMax, f.wanted-others, f.granted-others), 0), MinOne: others == 0 && !f.tooLarge,
 	}
 	res, err := p.log.Read(ctx, want)
 	for f.askAgain(ctx, r, err) {
 		res, err = p.log.Read(ctx, want)
+	}
+	if p.offsets, p.cold = res.Offsets, false; err == nil && !res.Followed {
+		if p.preferred = s.leaders.preferred(f.rack, p.id(), &p.meta); p.preferred >= 0 {
+			f.failed = true // the records exist, but not on this replica
+			return
+		}
+	}
+	if err == nil && res.Cold {
+		res, err = r.from.readCold(ctx, p, want)
 	}
 	if err == nil && f.batchLimit > 0 && res.Size() > f.batchLimit {
 		if f.tooLarge = true; res.Release != nil {
@@ -309,12 +339,6 @@ func (s *Server) readFetch(ctx context.Context, r *request, f *fetch, p *fetched
 		return
 	}
 	p.offsets = res.Offsets
-	if !res.Followed {
-		if p.preferred = s.leaders.preferred(f.rack, record.PartitionID{Topic: p.topic, Partition: p.want.partition}, &p.meta); p.preferred >= 0 {
-			f.failed = true // the records exist, but not on this replica
-			return
-		}
-	}
 	p.batches, p.aborted, p.sources, p.release = res.Batches, res.Aborted, res.Bytes, res.Release
 	p.size = res.Size()
 	f.size = others + p.size
@@ -387,16 +411,14 @@ func (s *Server) checkDiverging(ctx context.Context, r *request, f *fetch, p *fe
 // partitions again that have changed.
 func (c *conn) waitFetch(ctx context.Context, r *request, wait time.Duration, enough int) {
 	f := &c.fetch
-	if f.wake == nil {
-		f.wake = make(chan struct{}, 1)
-	}
+	wake := f.wakeChannel()
 	defer func() {
 		for i := range f.parts {
 			f.parts[i].forget()
 		}
 	}()
 	for i := range f.parts {
-		f.parts[i].listen(f.isolation, f.wake)
+		f.parts[i].listen(f.isolation, wake)
 	}
 	timer := time.NewTimer(wait)
 	defer timer.Stop()
@@ -407,7 +429,7 @@ func (c *conn) waitFetch(ctx context.Context, r *request, wait time.Duration, en
 	for !f.done(enough) {
 		r.quotaUsage.stop()
 		select {
-		case <-f.wake:
+		case <-wake:
 		case <-timer.C:
 			return
 		case <-ctx.Done():
@@ -419,22 +441,31 @@ func (c *conn) waitFetch(ctx context.Context, r *request, wait time.Duration, en
 		r.quotaUsage.start()
 		for i := range f.parts {
 			p := &f.parts[i]
-			if p.log == nil || !p.dirty.Swap(false) {
+			if !p.changed() {
 				continue
 			}
 			c.s.readFetch(ctx, r, f, p)
-			if !f.done(enough) {
-				p.listen(f.isolation, f.wake)
+			if f.size < enough && !f.failed {
+				p.listen(f.isolation, wake)
 			}
 		}
+		c.startCold(enough)
 		c.holdFetch(f.size)
 	}
+}
+
+// changed reports whether another read of the partition may return more.
+func (p *fetchedPartition) changed() bool {
+	if p.cold {
+		return p.size == 0
+	}
+	return p.log != nil && p.dirty.Swap(false)
 }
 
 // listen asks the log to wake the writer when it has more than was read. wake may get a late token
 // from a log that is no longer watched. Then the writer checks the dirty flags once for nothing.
 func (p *fetchedPartition) listen(iso logio.Isolation, wake chan struct{}) {
-	if p.log == nil {
+	if p.log == nil || p.cold {
 		return
 	}
 	p.forget()
@@ -467,7 +498,7 @@ func (c *conn) clearFetch() {
 	if cap(f.parts) > fetchKeptPartitions {
 		f.parts, f.head, f.cuts, f.listed = nil, nil, nil, nil
 	}
-	f.session, f.wantSession, f.failed, f.size, f.endpoints = nil, false, false, 0, nil
+	f.session, f.wantSession, f.failed, f.size, f.endpoints, f.cold = nil, false, false, 0, nil, coldFetch{}
 }
 
 // fetchKeptPartitions limits the memory that a connection keeps between two Fetches.

@@ -4,12 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/broker/coordinator/share"
+	"tidewater/broker/kafka/coldread"
+	"tidewater/internal/logio"
 	"tidewater/internal/loop"
 	"tidewater/internal/record"
 	"tidewater/security/auth"
@@ -25,6 +28,7 @@ import (
 //     are not waited for: the records' locks would run meanwhile.
 //   - An answer holds whole record batches; which of their records are the member's
 //     stands beside them. They are copied, unlike those of Fetch: an answer has few.
+//   - Records in the bucket are read concurrently, as for Fetch (fetch_cold.go).
 //   - A session ends with its connection, and its records go to others then.
 //   - Aborted transactions and markers are never given: clients do not look for them.
 //
@@ -149,7 +153,11 @@ const (
 func (f *shareFetch) run(ctx context.Context) {
 	s, r := f.answer.s, f.answer.r
 	wanted := r.quotaUsage.atOnce(quota.ConsumerBytes, min(int(f.m.MaxBytes), s.cfg.FetchBytesMax, len(f.parts)*shareReadBytesMax))
-	timer := time.NewTimer(shareWait(&s.cfg, f.m))
+	wait, conn := shareWait(&s.cfg, f.m), &r.from.fetch
+	if conn.reader != nil && conn.reader.Starved() {
+		wait = max(wait, starvedWait)
+	}
+	timer := time.NewTimer(wait)
 	defer timer.Stop()
 	for woken := 0; ; woken++ {
 		room := r.from.reserveAnswer(ctx, max(wanted, grantBytesMin), grantBytesMin)
@@ -159,14 +167,15 @@ func (f *shareFetch) run(ctx context.Context) {
 		f.max = min(wanted, room)
 		open := f.round(ctx)
 		r.from.setAnswerMemory(f.size) // until the answer is written
-		if f.records > 0 || f.answer.failed || len(open) == 0 && !f.answer.later {
+		reading := conn.reader != nil && conn.reader.Start(s.cutting, coldWindowMin)
+		if f.records > 0 || f.answer.failed || len(open) == 0 && !f.answer.later && !reading {
 			break
 		}
 		var again <-chan time.Time
 		if f.answer.later {
 			f.answer.later, again = false, time.After(shareMoves)
 		}
-		wake := make(chan struct{}, 1)
+		wake := conn.wakeChannel()
 		cancels := make([]func(), len(open))
 		for i, p := range open {
 			cancels[i] = p.Listen(wake)
@@ -191,23 +200,64 @@ func (f *shareFetch) run(ctx context.Context) {
 		}
 	}
 	r.quotaUsage.take(quota.ConsumerBytes, float64(f.size))
-	r.from.fetch.answered.reset()
+	conn.answered.reset()
+	if conn.reader != nil {
+		conn.reader.EndFetch()
+	}
 }
 
-// round reads each partition once, and returns those that may have more later.
+// inOrder returns the partitions in the order in which a round reads them. The first one has its
+// turn. Those whose cold reads have ended follow: an answer is full after a few partitions, and
+// their results would expire before their turn.
+func (f *shareFetch) inOrder() []record.PartitionID {
+	reader := f.answer.r.from.fetch.reader
+	if reader == nil || len(f.parts) == 0 {
+		return f.parts
+	}
+	var ready, others []record.PartitionID
+	for _, id := range f.parts[1:] {
+		if reader.Ready(id) {
+			ready = append(ready, id)
+		} else {
+			others = append(others, id)
+		}
+	}
+	return slices.Concat(f.parts[:1], ready, others)
+}
+
+// acquire acquires records of one partition. cold reports that they are not yet read from the
+// bucket.
+func (f *shareFetch) acquire(ctx context.Context, id record.PartitionID, p *share.Partition,
+) (given []share.AcquiredRange, batches []byte, cold bool, err error) {
+	c := f.answer.r.from
+	given, batches, err = p.Fetch(ctx, share.AcquireRequest{
+		Member: f.member.ID, Records: int(f.m.MaxRecords) - f.records, Exact: f.m.ShareAcquireMode == 1, BatchSize: int(f.m.BatchSize),
+		BytesMax: min(f.max-f.size, shareReadBytesMax), MinOne: f.size == 0,
+		ReadCold: func(log share.Log, want logio.ReadRequest, o logio.Offsets) (logio.ReadResult, error) {
+			res, err := c.coldReader().Read(coldread.Request{ReadRequest: want, ID: id, Log: log, Offsets: o, PartitionBytes: shareReadBytesMax})
+			cold = res.Cold
+			return res, err
+		},
+	})
+	if len(given) > 0 && c.fetch.reader != nil {
+		// Nothing is read ahead: another member may get the next records.
+		c.fetch.reader.Served(id, given[len(given)-1].Last+1, false)
+	}
+	return given, batches, cold, err
+}
+
+// round reads each partition once, and returns those whose logs may have more later.
 func (f *shareFetch) round(ctx context.Context) (open []*share.Partition) {
-	for _, id := range f.parts {
+	for _, id := range f.inOrder() {
 		if f.records >= int(f.m.MaxRecords) || f.size >= f.max {
 			return open
 		}
 		p, err := f.answer.open(ctx, f.member.Group, id)
 		var given []share.AcquiredRange
 		var batches []byte
+		cold := false
 		if err == nil {
-			given, batches, err = p.Fetch(ctx, share.AcquireRequest{
-				Member: f.member.ID, Records: int(f.m.MaxRecords) - f.records, Exact: f.m.ShareAcquireMode == 1, BatchSize: int(f.m.BatchSize),
-				BytesMax: min(f.max-f.size, shareReadBytesMax), MinOne: f.size == 0,
-			})
+			given, batches, cold, err = f.acquire(ctx, id, p)
 		}
 		switch {
 		case errors.Is(err, share.ErrLost), errors.Is(err, share.ErrNotKept), errors.Is(err, share.ErrNoGroup), ctx.Err() != nil:
@@ -226,7 +276,7 @@ func (f *shareFetch) round(ctx context.Context) (open []*share.Partition) {
 			}
 			f.answer.r.from.fetch.answered.add(f.answer.s, id.Topic, len(batches), f.records-before)
 		}
-		if err == nil {
+		if err == nil && !cold {
 			open = append(open, p)
 		}
 	}

@@ -143,7 +143,7 @@ type Config struct {
 	FetchBytesMax int
 	FetchWaitMax  time.Duration
 	// FetchMemoryBytesMax limits the bytes of the batches in all Fetch answers that are being written.
-	// Near the limit, answers get smaller.
+	// Near the limit, answers get smaller. Reads from the bucket may take half as much in addition.
 	FetchMemoryBytesMax int64
 	// AnswerMemoryBytesMax is the same for all other answers. At the limit no answer is started that
 	// may be large, and clients that do not read are closed.

@@ -140,6 +140,7 @@ func (c *conn) leave() {
 // side or the server drains. Requests that wait are then answered with what there is.
 func (c *conn) serve() {
 	defer c.s.conns.exit(c)
+	defer c.closeColdReader()
 	if c.s.cfg.Shares != nil {
 		defer c.s.cfg.Shares.LeaveAll(c)
 	}

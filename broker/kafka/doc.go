@@ -36,7 +36,8 @@
 // (Config.PipelineMax), and stops reading when it is full, or while too many of its batches wait
 // for room in their logs (backlog.go). A Fetch that waits for records sleeps in its writer until
 // Partition.Notify wakes it. Logs report the results of appends on their own loops through
-// AppendRequest.Done, which takes the lock of the call for a moment.
+// AppendRequest.Done, which takes the lock of the call for a moment. Reads from the bucket have
+// goroutines of their own, which end with their connection (fetch_cold.go).
 //
 // No lock (connections.mu, fair.Limit's, fetchSessions.mu, conn.mu, produceCall.mu, that of
 // quota.Ledger) is held while another one is taken, or during a wait. The one exception:

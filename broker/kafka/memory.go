@@ -23,6 +23,7 @@ type limits struct {
 	decoded  *fair.Limit // bytes of requests that name many things
 	decoding *fair.Limit // large requests that are decoded at the same time: their structs take many times the memory of their bytes
 	fetched  *fair.Limit // bytes of Fetch answers
+	cold     *fair.Limit // bytes that are read from the bucket for later answers; apart from fetched, so that new records never wait for them
 	answers  *fair.Limit // bytes of all other answers
 	changes  *fair.Limit // requests that the controller carries out at the same time
 }
@@ -55,6 +56,7 @@ func newLimits(cfg *Config, pressed func()) limits {
 		decoded:  bytes(cfg.MemoryBytesMax/2, 0),
 		decoding: fair.New(fair.Config{Max: 1}),
 		fetched:  bytes(cfg.FetchMemoryBytesMax, 0),
+		cold:     bytes(cfg.FetchMemoryBytesMax/2, 0),
 		answers:  bytes(cfg.AnswerMemoryBytesMax, 0),
 		changes:  fair.New(fair.Config{Max: changesMax, Reserve: changesMax / reserveShare}),
 	}
@@ -62,11 +64,11 @@ func newLimits(cfg *Config, pressed func()) limits {
 
 // connShares are the parts of the limits that one connection uses.
 type connShares struct {
-	large, small, logins, decoded, decoding, fetched, answers, changes fair.Share
+	large, small, logins, decoded, decoding, fetched, cold, answers, changes fair.Share
 }
 
 // all returns each limit with the part that h uses.
-func (h *connShares) all(l *limits) [8]struct {
+func (h *connShares) all(l *limits) [9]struct {
 	limit *fair.Limit
 	share *fair.Share
 } {
@@ -75,7 +77,7 @@ func (h *connShares) all(l *limits) [8]struct {
 		share *fair.Share
 	}{
 		{l.large, &h.large}, {l.small, &h.small}, {l.logins, &h.logins}, {l.decoded, &h.decoded},
-		{l.decoding, &h.decoding}, {l.fetched, &h.fetched}, {l.answers, &h.answers}, {l.changes, &h.changes},
+		{l.decoding, &h.decoding}, {l.fetched, &h.fetched}, {l.cold, &h.cold}, {l.answers, &h.answers}, {l.changes, &h.changes},
 	}
 }
 

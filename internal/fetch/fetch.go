@@ -167,6 +167,22 @@ func gone(err error) bool {
 // Read fetches whole batches from the one that holds r.Offset on; none at the
 // end of what the isolation shows. CurrentEpoch is not sent.
 func (p *Partition) Read(ctx context.Context, r logio.ReadRequest) (logio.ReadResult, error) {
+	for end := time.Now().Add(coldMax); ; {
+		// A broker answers without records while it still reads them from the bucket.
+		res, err := p.readOnce(ctx, r)
+		if err != nil || len(res.Batches) > 0 || r.Offset >= res.Offsets.End(r.Isolation) {
+			return res, err
+		}
+		if time.Now().After(end) {
+			return res, p.wrap("fetch", fmt.Errorf("the broker has returned no records at offset %d for %s", r.Offset, coldMax))
+		}
+	}
+}
+
+// coldMax is how long a broker may take to read from its bucket. It reports a failure earlier.
+const coldMax = 2 * time.Minute
+
+func (p *Partition) readOnce(ctx context.Context, r logio.ReadRequest) (logio.ReadResult, error) {
 	req := kmsg.NewPtrFetchRequest()
 	req.MaxWaitMillis, req.MinBytes, req.MaxBytes = waitMs, 1, int32(r.BytesMax)
 	req.IsolationLevel = int8(r.Isolation)

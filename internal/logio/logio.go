@@ -219,7 +219,22 @@ type ReadRequest struct {
 	// Follower: a replica that does not lead may answer too, up to what it
 	// knows to be committed.
 	Follower bool
+	// Bucket says how to read records that only the bucket has.
+	Bucket BucketMode
 }
+
+// BucketMode is a way to read records that only the bucket has.
+type BucketMode uint8
+
+const (
+	// WaitForBucket reads them like all others.
+	WaitForBucket BucketMode = iota
+	// SkipBucket does not read them, and sets ReadResult.Cold.
+	SkipBucket
+	// WholeChunks returns all that the read has loaded, so that no byte has to be loaded twice. The
+	// result can exceed BytesMax by a chunk. It ends with the first chunk that was not cached.
+	WholeChunks
+)
 
 // Source is where bytes of a read came from; for metrics and the demo.
 type Source uint8
@@ -245,7 +260,9 @@ type ReadResult struct {
 	Aborted []AbortedTxn // for ReadCommitted
 	// Followed: a replica that does not lead gave this answer.
 	Followed bool
-	Bytes    [SourceCount]int64
+	// Cold: the request is valid and has SkipBucket, and only the bucket has its first batch.
+	Cold  bool
+	Bytes [SourceCount]int64
 	// Release, if not nil, may be called once when Batches is no longer in use. Other reads then
 	// reuse the memory.
 	Release func()

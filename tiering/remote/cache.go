@@ -44,7 +44,6 @@ type CacheConfig struct {
 
 const (
 	defaultFetchBytes = 64 << 20
-	indexesMax        = 512 // in memory
 	pagesMax          = 64
 	defaultMemory     = 64 << 20
 	defaultFreeBytes  = 256 << 20
@@ -55,7 +54,7 @@ const (
 type Cache struct {
 	cfg     CacheConfig
 	fetches *semaphore.Weighted
-	indexes *lru.Cache[string, *index]
+	indexes *indexCache
 	pages   *lru.Cache[string, *page]
 	skipped *lru.Cache[string, struct{}] // keys of chunks that a scan did not write to the disk
 	memory  *memory
@@ -96,15 +95,11 @@ func OpenCache(cfg CacheConfig) (*Cache, error) {
 	if cfg.FreeBytesMin == 0 {
 		cfg.FreeBytesMin = defaultFreeBytes
 	}
-	indexes, err := lru.New[string, *index](indexesMax)
-	if err != nil {
-		return nil, fmt.Errorf("cache of %d indexes: %w", indexesMax, err)
-	}
 	pages, _ := lru.New[string, *page](pagesMax) // fails only for a size below 1
 	skipped, _ := lru.New[string, struct{}](int(min(max(cfg.BytesMax/defaultChunkBytes, skippedMin), skippedMax)))
 	c := &Cache{
 		cfg: cfg, fetches: semaphore.NewWeighted(cfg.FetchBytesMax),
-		indexes: indexes, pages: pages, skipped: skipped, memory: newMemory(cfg),
+		indexes: newIndexCache(), pages: pages, skipped: skipped, memory: newMemory(cfg),
 		byKey: map[string]fileSlot{}, order: list.New(),
 	}
 	if cfg.BytesMax <= 0 {

@@ -17,7 +17,7 @@
 // takes single blocks.
 //
 // If a reader continues where its last read stopped, the cache reads ahead for it, in overlapping
-// requests: up to twice the bytes that the reader has read so far, and at most 16 chunks. A reader
+// requests: up to twice the bytes that the reader has read so far, and at most 40 chunks. A reader
 // that jumps to another offset counts as a new one. Chunks that were read ahead are dropped, and
 // their requests cancelled, if the reader does not return within ten seconds or eight other readers
 // came since.

@@ -36,7 +36,7 @@ func groupBlocks(blocks []manifest.Block, length, chunkBytes int64) *index {
 	x := &index{blocks: blocks, length: length}
 	start := int64(0)
 	for i, b := range blocks {
-		if i == 0 || b.Position-start >= chunkBytes {
+		if i == 0 || x.position(i+1)-start > chunkBytes {
 			x.chunks = append(x.chunks, i)
 			start = b.Position
 		}
@@ -137,7 +137,7 @@ func (p *Partition) indexOf(ctx context.Context, e *manifest.Entry) (*index, err
 	if e.Index == "" {
 		return newIndex([]manifest.Block{{Base: e.Base, MaxTimestamp: e.MaxTimestamp, CRC: e.CRC}}, e.Length, p.cfg.ChunkBytes), nil
 	}
-	if x, ok := p.cfg.Cache.indexes.Get(e.Index); ok {
+	if x, ok := p.cfg.Cache.indexes.get(e.Index); ok {
 		return x, nil
 	}
 	full, err := manifest.ReadIndex(ctx, p.cfg.Store, e)
@@ -145,7 +145,7 @@ func (p *Partition) indexOf(ctx context.Context, e *manifest.Entry) (*index, err
 		return nil, err
 	}
 	x := newIndex(full.Blocks, full.Length, p.cfg.ChunkBytes)
-	p.cfg.Cache.indexes.Add(e.Index, x)
+	p.cfg.Cache.indexes.add(e.Index, x)
 	return x, nil
 }
 
@@ -157,6 +157,12 @@ func (p *Partition) entryAt(ctx context.Context, m *manifest.Manifest, o record.
 	i := sort.Search(len(m.Pages), func(i int) bool { return m.Pages[i].Last >= o })
 	list := m.Entries
 	if i < len(m.Pages) {
+		p.mu.Lock()
+		e, key := p.paged, p.pagedIn
+		p.mu.Unlock()
+		if e != nil && key == m.Pages[i].Key && e.Base <= o && o <= e.Last {
+			return *e, true, nil
+		}
 		var err error
 		if list, err = p.page(ctx, m.Pages[i]); err != nil {
 			return manifest.Entry{}, false, err
@@ -165,6 +171,12 @@ func (p *Partition) entryAt(ctx context.Context, m *manifest.Manifest, o record.
 	j := sort.Search(len(list), func(j int) bool { return list[j].Last >= o })
 	if j == len(list) {
 		return manifest.Entry{}, false, nil
+	}
+	if i < len(m.Pages) {
+		e := list[j] // a copy, which does not keep the page in memory
+		p.mu.Lock()
+		p.paged, p.pagedIn = &e, m.Pages[i].Key
+		p.mu.Unlock()
 	}
 	return list[j], true, nil
 }

@@ -19,10 +19,11 @@ type Config struct {
 	Dir   manifest.Dir
 	// Cache is shared by all partitions of the broker.
 	Cache *Cache
-	// ChunkBytes is about the smallest size of a request. 0 is 1 MiB.
+	// ChunkBytes limits a chunk of several blocks. 0 is 1 MiB, which consumers accept from a
+	// partition by default.
 	ChunkBytes int64
 	// AheadMax is how many chunks one request may have, for a reader that continues for long. Up to
-	// twice as many are read ahead for it. 0 is 8.
+	// twice as many are read ahead for it. 0 is 20.
 	AheadMax int
 	// Compacted marks the topic as compacted even if its manifest does not show that yet. Reads of such
 	// a log use no manifest that was last confirmed more than ManifestAgeMax ago (0 is 5 s). Now
@@ -34,7 +35,7 @@ type Config struct {
 
 const (
 	defaultChunkBytes = 1 << 20
-	defaultAhead      = 8
+	defaultAhead      = 20
 )
 
 // Partition reads a partition from the bucket, as its manifests describe it.
@@ -45,6 +46,10 @@ type Partition struct {
 	cur *manifest.Manifest // nil before the first look; a manifest never changes
 	// polled is the start time of the last poll that confirmed cur as the newest manifest.
 	polled time.Time
+	// paged is the entry that was last found in a page, and pagedIn the key of that page. The cache
+	// cannot keep a page for each of many partitions.
+	paged   *manifest.Entry
+	pagedIn string
 
 	// streams are the last readers, the one that was quiet for longest first. The mutex of the cache's
 	// memory guards it.
@@ -244,7 +249,8 @@ func (p *Partition) read(ctx context.Context, m *manifest.Manifest, first record
 		if err != nil {
 			return res, fmt.Errorf("read %s: %w", e.Key, err)
 		}
-		if full {
+		// A reader of whole chunks does not wait twice, and begins no chunk that will hardly fit.
+		if full || r.Bucket == logio.WholeChunks && size > 0 && (got.from == logio.FromBucket || size+len(got.bytes) > r.BytesMax) {
 			break
 		}
 	}
@@ -310,7 +316,7 @@ func take(res *logio.ReadResult, chunk []byte, from logio.Source, at *record.Off
 			continue
 		}
 		// With MinOne, the first batch is returned even if it exceeds BytesMax.
-		if *size+len(b) > r.BytesMax && !(r.MinOne && *size == 0) {
+		if *size+len(b) > r.BytesMax && !(r.MinOne && *size == 0) && r.Bucket != logio.WholeChunks {
 			return true, nil
 		}
 		res.Batches = append(res.Batches, b)

@@ -35,14 +35,20 @@ const (
 	streamsMax = 8
 	// After streamIdleMax without a read, a reader counts as gone.
 	streamIdleMax = 10 * time.Second
-	// aheadParts is the number of requests for the window of a reader. They overlap.
+	// aheadParts is the least number of requests for the window of a reader. They overlap.
 	aheadParts = 4
+	// partChunksMax limits one of these requests. A cloud store sends under 100 MB/s for each, and the
+	// reader waits for its last byte.
+	partChunksMax = 3
 )
 
 // window returns how many bytes are read ahead for a reader: twice as many as it has read, but no
-// more than two requests of the largest size. For a reader of less than half a chunk it is 0.
+// more than twice Config.AheadMax chunks, or an equal part of the memory. For a reader of less than
+// half a chunk it is 0.
 func (s *stream) window() int64 {
-	most := 2 * int64(s.p.cfg.AheadMax) * s.p.cfg.ChunkBytes
+	m := s.p.cfg.Cache.memory
+	equal := m.bytesMax * unreadShare / 4 / int64(max(m.ahead.Len(), 1))
+	most := min(2*int64(s.p.cfg.AheadMax)*s.p.cfg.ChunkBytes, max(equal, s.p.cfg.ChunkBytes))
 	if w := 2 * s.read; w >= s.p.cfg.ChunkBytes {
 		return min(w, most)
 	}
@@ -50,7 +56,9 @@ func (s *stream) window() int64 {
 }
 
 // part returns how many bytes one read-ahead request fetches.
-func (s *stream) part() int64 { return max(s.window()/aheadParts, s.p.cfg.ChunkBytes) }
+func (s *stream) part() int64 {
+	return min(max(s.window()/aheadParts, s.p.cfg.ChunkBytes), partChunksMax*s.p.cfg.ChunkBytes)
+}
 
 // seen returns the reader that stopped at o, or a new one. The caller owns the stream until it
 // calls stopped.
@@ -63,6 +71,10 @@ func (p *Partition) seen(o record.Offset) *stream {
 			// Take the stream off the list, so that a concurrent read of the same offset gets its own.
 			p.streams = slices.Delete(p.streams, i, i+1)
 			s.runs++
+			// A consumer of many partitions returns to each one rarely. Sweep would drop what is read ahead.
+			if m.wake != nil && m.now().Sub(s.touched) >= streamIdleMax {
+				s.runs = 0
+			}
 			return s
 		}
 	}
@@ -88,6 +100,10 @@ func (p *Partition) stopped(s *stream, o, end record.Offset, bytes int, trouble 
 	for len(s.spans) > 0 && s.spans[0].next <= o {
 		m.disown(s.spans[0].span)
 		s.spans = s.spans[1:]
+	}
+	if len(s.spans) == 0 && s.place != nil {
+		m.ahead.Remove(s.place)
+		s.place = nil
 	}
 	if len(p.streams) == streamsMax {
 		m.giveUp(p.streams[0])

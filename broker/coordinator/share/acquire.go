@@ -18,6 +18,9 @@ type AcquireRequest struct {
 	BatchSize int
 	BytesMax  int
 	MinOne    bool // return the first record batch whatever its size is
+	// ReadCold, if not nil, returns what is ready of records that only the bucket has. It gets the
+	// request and the offsets with which the log has answered. Without it, Fetch waits for the bucket.
+	ReadCold func(Log, logio.ReadRequest, logio.Offsets) (logio.ReadResult, error)
 }
 
 // AcquiredRange is a range of records that a member has acquired. All have the same number of

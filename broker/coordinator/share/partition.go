@@ -75,7 +75,14 @@ func (p *Partition) Fetch(ctx context.Context, want AcquireRequest) (given []Acq
 		return nil, nil, nil
 	}
 	defer p.end()
-	read, err := p.log.Read(ctx, logio.ReadRequest{Offset: from, Isolation: g.Isolation, BytesMax: want.BytesMax, MinOne: want.MinOne, CurrentEpoch: p.epoch})
+	request := logio.ReadRequest{Offset: from, Isolation: g.Isolation, BytesMax: want.BytesMax, MinOne: want.MinOne, CurrentEpoch: p.epoch}
+	if want.ReadCold != nil {
+		request.Bucket = logio.SkipBucket
+	}
+	read, err := p.log.Read(ctx, request)
+	if err == nil && read.Cold {
+		read, err = want.ReadCold(p.log, request, read.Offsets)
+	}
 	if errors.Is(err, logio.ErrOffsetOutOfRange) { // retention has deleted the offset; the next Fetch begins after it
 		return nil, nil, nil
 	}

@@ -23,10 +23,12 @@ func (p *Partition) Read(ctx context.Context, r logio.ReadRequest) (logio.ReadRe
 	if err != nil {
 		return res, err
 	}
-	g := readState{at: r.Offset, limit: res.Offsets.End(r.Isolation), left: r.BytesMax, minOne: r.MinOne}
+	g := readState{at: r.Offset, limit: res.Offsets.End(r.Isolation), left: r.BytesMax, minOne: r.MinOne, mode: r.Bucket}
 	if err := p.gather(ctx, &g); err != nil {
 		return res, err
 	}
+	// gather does nothing for a request without room, so the offsets decide as well.
+	res.Cold = r.Bucket == logio.SkipBucket && len(g.batches) == 0 && (g.skipped || r.Offset < min(res.Offsets.LocalLogStart, g.limit))
 	if r.Isolation == logio.ReadCommitted && len(g.batches) > 0 {
 		p.mu.Lock()
 		res.Aborted = p.live.producers.txns.abortedIn(r.Offset, g.at)
@@ -96,6 +98,8 @@ type readState struct {
 	batches   [][]byte
 	bytes     [logio.SourceCount]int64
 	full      bool // the next batch did not fit
+	mode      logio.BucketMode
+	skipped   bool // the next batch is in the bucket, and mode is SkipBucket
 	ahead     *logio.ReadAhead
 	readLease
 }
@@ -263,11 +267,17 @@ func (p *Partition) gatherRemote(ctx context.Context, g *readState) error {
 	if remote == nil {
 		return fmt.Errorf("%w: offset %d is not on this disk, and the topic has no bucket", logio.ErrOffsetOutOfRange, g.at)
 	}
-	res, err := remote.Read(ctx, logio.ReadRequest{Offset: g.at, BytesMax: g.left, MinOne: g.one(), CurrentEpoch: -1})
+	if g.skipped = g.mode == logio.SkipBucket; g.skipped {
+		return nil
+	}
+	res, err := remote.Read(ctx, logio.ReadRequest{Offset: g.at, BytesMax: g.left, MinOne: g.one(), CurrentEpoch: -1, Bucket: g.mode})
 	if err != nil {
 		return err
 	}
 	g.releaseRemote = res.Release
+	if g.mode == logio.WholeChunks {
+		g.left = max(g.left, res.Size())
+	}
 	had := len(g.batches)
 	if err := g.take(res.Batches, logio.FromBucket); err != nil {
 		return err

@@ -1,0 +1,158 @@
+package coldread
+
+import (
+	"context"
+	"sort"
+	"sync/atomic"
+	"time"
+
+	"tidewater/internal/logio"
+	"tidewater/internal/loop"
+	"tidewater/internal/record"
+)
+
+const (
+	// idleMax is how long a result waits for its client, and pressedIdleMax how long while other
+	// clients wait for the memory.
+	idleMax        = 30 * time.Second
+	pressedIdleMax = 500 * time.Millisecond
+)
+
+// read is one read of a partition, and then its result.
+type read struct {
+	request  Request
+	bytesMax int
+	cancel   context.CancelFunc
+	reserved int64 // of Reader.memory; it belongs to the read's goroutine until done
+
+	done   bool
+	result logio.ReadResult
+	err    error
+	used   time.Time // when the read ended, or a part was served
+	// users counts the Reader and the answers that refer to the batches.
+	users atomic.Int32
+}
+
+// run reads, and then watches the result until it is dropped.
+func (r *Reader) run(ctx context.Context, one *read, need int64) {
+	if one.reserved == 0 {
+		one.reserved, _ = r.memory.Take(ctx, need, need)
+	}
+	res, err := logio.ReadResult{}, ctx.Err()
+	if q := &one.request; err == nil {
+		res, err = q.Log.Read(ctx, logio.ReadRequest{Offset: q.Offset, Isolation: q.Isolation, Follower: q.Follower, CurrentEpoch: -1,
+			BytesMax: one.bytesMax, MinOne: true, Bucket: logio.WholeChunks})
+	}
+	if err != nil {
+		res.Batches = nil
+	}
+	r.finish(one, res, err)
+	loop.Wake(r.wake)
+	for loop.Sleep(ctx, pressedIdleMax) == nil {
+		r.expire(one)
+	}
+}
+
+// finish stores the result of a read, and corrects its reservation.
+func (r *Reader) finish(one *read, res logio.ReadResult, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	one.done, one.result, one.err, one.used = true, res, err, time.Now()
+	one.users.Store(1)
+	if r.reads[one.request.ID] != one {
+		r.free(one)
+		return
+	}
+	size := res.Size()
+	extra := int64(max(size, ReadBytes)) - one.reserved
+	r.largest -= r.largest / 8
+	if extra > 0 {
+		// A batch can have any size. Later reads reserve as much. Of those that have started already, only
+		// one may pass the limit, like the first batch of an answer.
+		r.largest = size
+		if r.memory.TryTake(extra) {
+			one.reserved += extra
+			return
+		}
+		for _, other := range r.reads {
+			if other != one && other.done && other.reserved > ReadBytes {
+				r.drop(one)
+				return
+			}
+		}
+	}
+	r.memory.Add(extra)
+	one.reserved += extra
+}
+
+// expire drops a result for which the client has not come in time.
+func (r *Reader) expire(one *read) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	idle := time.Since(one.used)
+	if r.reads[one.request.ID] == one && (idle >= idleMax || idle >= pressedIdleMax && r.memory.Blocks()) {
+		r.drop(one)
+		r.starved = true
+	}
+}
+
+// release ends one use of the batches.
+func (one *read) release() {
+	if one.users.Add(-1) == 0 && one.result.Release != nil {
+		one.result.Release()
+	}
+}
+
+// end returns the offset after the result, 0 if that has no batches.
+func (one *read) end() record.Offset {
+	if n := len(one.result.Batches); n > 0 {
+		return record.Batch(one.result.Batches[n-1]).NextOffset()
+	}
+	return 0
+}
+
+// answers reports whether the read has, or will have, the first batch for q.
+func (one *read) answers(q *Request) bool {
+	began := &one.request
+	// In another leader epoch, the log may have other records at the same offsets.
+	if began.Log != q.Log || began.Offsets.Epoch != q.Offsets.Epoch || began.Isolation != q.Isolation {
+		return false
+	}
+	return q.Offset == began.Offset || began.Offset < q.Offset && q.Offset < one.end()
+}
+
+// slice returns the part of the result that q selects.
+func (one *read) slice(q *Request) logio.ReadResult {
+	res := logio.ReadResult{Offsets: q.Offsets}
+	all := one.result.Batches
+	all = all[sort.Search(len(all), func(i int) bool { return record.Batch(all[i]).NextOffset() > q.Offset }):]
+	size, next := 0, q.Offset
+	for i, b := range all {
+		end := record.Batch(b).NextOffset()
+		if end > q.Offsets.End(q.Isolation) || size+len(b) > q.BytesMax && !(q.MinOne && i == 0) {
+			break
+		}
+		res.Batches, size, next = all[:i+1:i+1], size+len(b), end
+	}
+	if size == 0 {
+		return res
+	}
+	// A consumer skips a producer's records until it sees the abort marker. So a transaction whose
+	// marker was in an earlier part must not be listed: it would hide committed records.
+	for _, t := range one.result.Aborted {
+		if t.LastOffset >= q.Offset && t.FirstOffset < next {
+			res.Aborted = append(res.Aborted, t)
+		}
+	}
+	// The metrics count the part for the source of most of the result.
+	most := 0
+	for source, n := range one.result.Bytes {
+		if n > one.result.Bytes[most] {
+			most = source
+		}
+	}
+	res.Bytes[most] = int64(size)
+	one.users.Add(1)
+	res.Release = one.release
+	return res
+}
