@@ -256,7 +256,7 @@ func (f *fetch) nothing() (session int32) {
 // done reports whether the answer need not wait.
 func (f *fetch) done(enough int) bool {
 	// When no cold read runs any more, the client has to fetch again to get further.
-	return f.size >= enough || f.failed || len(f.parts) == 0 || f.size > 0 && f.cold.any && !f.cold.pending
+	return f.size >= enough || f.failed || len(f.parts) == 0 || f.cold.any && !f.cold.pending
 }
 
 // openFetch finds the log of a partition.
@@ -459,7 +459,7 @@ func (p *fetchedPartition) changed() bool {
 	if p.cold {
 		return p.size == 0
 	}
-	return p.log != nil && p.dirty.Swap(false)
+	return p.log != nil && (p.dirty == nil || p.dirty.Swap(false))
 }
 
 // listen asks the log to wake the writer when it has more than was read. wake may get a late token

@@ -21,6 +21,7 @@ import (
 //     the version does not know is UNSUPPORTED_VERSION.
 //   - A search by time can read much: it needs a place (searches), and ends when
 //     the client closes the connection or v10's timeout is over.
+//   - Partitions that begin in the bucket are searched several at a time (helpers.go).
 //   - A partition that is listed more than once is INVALID_REQUEST each time.
 //   - A leader that does not know its high watermark yet answers
 //     OFFSET_NOT_AVAILABLE, to older clients LEADER_NOT_AVAILABLE.
@@ -38,28 +39,54 @@ func (s *Server) listOffsets(ctx context.Context, r *request, m *kmsg.ListOffset
 			listed[topicPartition{t.Topic, p.Partition}]++
 		}
 	}
+	var cold []offsetSearch
 	for _, t := range m.Topics {
 		rt := kmsg.NewListOffsetsResponseTopic()
-		rt.Topic = t.Topic
-		for _, p := range t.Partitions {
-			rp := kmsg.NewListOffsetsResponseTopicPartition()
-			rp.Partition = p.Partition
-			rp.Offset, rp.Timestamp, rp.LeaderEpoch = -1, -1, -1
-			found, err := logio.FoundOffset{}, errListedTwice
+		rt.Topic, rt.Partitions = t.Topic, make([]kmsg.ListOffsetsResponseTopicPartition, len(t.Partitions))
+		for i, p := range t.Partitions {
+			rt.Partitions[i].Partition = p.Partition
+			q := offsetSearch{timestamp: p.Timestamp, isolation: isolation(m.IsolationLevel), answer: &rt.Partitions[i], err: errListedTwice}
 			if listed[topicPartition{t.Topic, p.Partition}] == 1 {
-				found, err = s.listOffset(ctx, r, m, t.Topic, p)
+				q.log, q.err = s.logToSearch(r, t.Topic, p)
 			}
-			if rp.ErrorCode, _ = s.code(r, err); rp.ErrorCode == kerr.OffsetNotAvailable.Code && m.Version < 5 {
-				rp.ErrorCode = kerr.LeaderNotAvailable.Code
+			if q.err == nil && q.byTime() && beginsInBucket(q.log) {
+				cold = append(cold, q)
+				continue
 			}
-			if err == nil {
-				rp.Offset, rp.Timestamp, rp.LeaderEpoch = int64(found.Offset), found.Timestamp, int32(found.Epoch)
+			if q.err == nil {
+				s.search(ctx, r, &q)
 			}
-			rt.Partitions = append(rt.Partitions, rp)
+			s.answerSearch(r, &q)
 		}
 		resp.Topics = append(resp.Topics, rt)
 	}
+	s.withHelpers(r, len(cold), func(i int, helper bool) {
+		if helper {
+			cold[i].run(ctx)
+		} else {
+			s.search(ctx, r, &cold[i])
+		}
+	})
+	for i := range cold {
+		s.answerSearch(r, &cold[i])
+	}
 	return resp
+}
+
+// offsetSearch is one partition of a ListOffsets, with its result.
+type offsetSearch struct {
+	log       Partition
+	timestamp int64
+	isolation logio.Isolation
+	answer    *kmsg.ListOffsetsResponseTopicPartition
+
+	found logio.FoundOffset
+	err   error
+}
+
+// byTime reports whether the search has to read records.
+func (q *offsetSearch) byTime() bool {
+	return q.timestamp >= 0 || q.timestamp == logio.TimeMaxTimestamp
 }
 
 // searchesMax is how many searches by time run at once. Some only wait for the bucket; each can
@@ -76,28 +103,28 @@ var errListedTwice = refuse(kerr.InvalidRequest, "the partition is in the reques
 // timeEarliestPending is "first offset not yet in the bucket" (KIP-1023).
 const timeEarliestPending = -6
 
-func (s *Server) listOffset(ctx context.Context, r *request, m *kmsg.ListOffsetsRequest, topic string,
-	p kmsg.ListOffsetsRequestTopicPartition,
-) (logio.FoundOffset, error) {
-	none := logio.FoundOffset{Offset: -1, Timestamp: -1, Epoch: -1}
+// logToSearch checks a partition of the request, and returns its log.
+func (s *Server) logToSearch(r *request, topic string, p kmsg.ListOffsetsRequestTopicPartition) (Partition, error) {
 	if since, ok := map[int64]int16{
 		logio.TimeLatest: 1, logio.TimeEarliest: 1, logio.TimeMaxTimestamp: 7,
 		logio.TimeEarliestLocal: 8, logio.TimeLatestTiered: 9, timeEarliestPending: 11,
-	}[p.Timestamp]; p.Timestamp < 0 && (!ok || m.Version < since) {
-		return none, refuse(kerr.UnsupportedVersion, "unknown special timestamp")
+	}[p.Timestamp]; p.Timestamp < 0 && (!ok || r.version < since) {
+		return nil, refuse(kerr.UnsupportedVersion, "unknown special timestamp")
 	}
 	log, err := s.findFor(r, auth.Describe, topic, p.Partition)
 	if err != nil {
-		return none, err
+		return nil, err
 	}
 	offsets, err := log.Offsets()
 	if err != nil {
-		return none, err
+		return nil, err
 	}
-	if err := checkEpoch(offsets.Epoch, p.CurrentLeaderEpoch); err != nil {
-		return none, err
-	}
-	if p.Timestamp >= 0 || p.Timestamp == logio.TimeMaxTimestamp {
+	return log, checkEpoch(offsets.Epoch, p.CurrentLeaderEpoch)
+}
+
+// search runs q on the request's own goroutine. A search by time first waits for a place.
+func (s *Server) search(ctx context.Context, r *request, q *offsetSearch) {
+	if q.byTime() {
 		var place fair.Share
 		s.searches.Join(&place, r.from.counted.Load().client)
 		defer place.Leave()
@@ -105,16 +132,34 @@ func (s *Server) listOffset(ctx context.Context, r *request, m *kmsg.ListOffsets
 		got, _ := place.Take(ctx, 1, 1)
 		r.quotaUsage.start()
 		if got == 0 {
-			return none, ctx.Err()
+			q.err = ctx.Err()
+			return
 		}
 	}
-	if p.Timestamp != timeEarliestPending {
-		return log.Find(ctx, p.Timestamp, isolation(m.IsolationLevel))
+	q.run(ctx)
+}
+
+func (q *offsetSearch) run(ctx context.Context) {
+	if q.timestamp != timeEarliestPending {
+		q.found, q.err = q.log.Find(ctx, q.timestamp, q.isolation)
+		return
 	}
+	offsets, err := q.log.Offsets()
+	q.found, q.err = logio.FoundOffset{Offset: -1, Timestamp: -1, Epoch: -1}, err
 	if offsets.Archived > 0 {
-		none.Offset, none.Epoch = max(offsets.Archived, offsets.LogStart), offsets.Epoch
+		q.found.Offset, q.found.Epoch = max(offsets.Archived, offsets.LogStart), offsets.Epoch
 	}
-	return none, nil
+}
+
+func (s *Server) answerSearch(r *request, q *offsetSearch) {
+	a := q.answer
+	a.Offset, a.Timestamp, a.LeaderEpoch = -1, -1, -1
+	if a.ErrorCode, _ = s.code(r, q.err); a.ErrorCode == kerr.OffsetNotAvailable.Code && r.version < 5 {
+		a.ErrorCode = kerr.LeaderNotAvailable.Code
+	}
+	if q.err == nil {
+		a.Offset, a.Timestamp, a.LeaderEpoch = int64(q.found.Offset), q.found.Timestamp, int32(q.found.Epoch)
+	}
 }
 
 // checkEpoch compares the leader epoch a client believes in, -1 for unknown,

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -149,6 +150,27 @@ const (
 	shareMoves = 100 * time.Millisecond
 )
 
+// openCold opens the share-partitions that have records in the bucket only, several at a time: a
+// new group may search each for its start time. After an error, round opens the rest.
+func (f *shareFetch) openCold(ctx context.Context) {
+	var keys []share.Key
+	var logs []Partition
+	for _, id := range f.parts {
+		if log, err := f.answer.log(id); err == nil && beginsInBucket(log) {
+			keys, logs = append(keys, share.Key{Group: f.member.Group, PartitionID: id}), append(logs, log)
+		}
+	}
+	var failed atomic.Bool
+	f.answer.s.withHelpers(f.answer.r, len(keys), func(i int, _ bool) {
+		if failed.Load() || ctx.Err() != nil {
+			return
+		}
+		if _, err := f.answer.s.cfg.Shares.Open(ctx, keys[i], logs[i]); err != nil {
+			failed.Store(true)
+		}
+	})
+}
+
 // run reads until there is something, time is up, or ctx ends.
 func (f *shareFetch) run(ctx context.Context) {
 	s, r := f.answer.s, f.answer.r
@@ -165,6 +187,9 @@ func (f *shareFetch) run(ctx context.Context) {
 			break
 		}
 		f.max = min(wanted, room)
+		if woken == 0 && f.m.ShareSessionEpoch == share.Opening {
+			f.openCold(ctx)
+		}
 		open := f.round(ctx)
 		r.from.setAnswerMemory(f.size) // until the answer is written
 		reading := conn.reader != nil && conn.reader.Start(s.cutting, coldWindowMin)
@@ -207,22 +232,22 @@ func (f *shareFetch) run(ctx context.Context) {
 }
 
 // inOrder returns the partitions in the order in which a round reads them. The first one has its
-// turn. Those whose cold reads have ended follow: an answer is full after a few partitions, and
+// turn. Those that have cold reads follow: an answer is full after a few partitions, and
 // their results would expire before their turn.
 func (f *shareFetch) inOrder() []record.PartitionID {
 	reader := f.answer.r.from.fetch.reader
 	if reader == nil || len(f.parts) == 0 {
 		return f.parts
 	}
-	var ready, others []record.PartitionID
+	var cold, others []record.PartitionID
 	for _, id := range f.parts[1:] {
-		if reader.Ready(id) {
-			ready = append(ready, id)
+		if reader.Has(id) {
+			cold = append(cold, id)
 		} else {
 			others = append(others, id)
 		}
 	}
-	return slices.Concat(f.parts[:1], ready, others)
+	return slices.Concat(f.parts[:1], cold, others)
 }
 
 // acquire acquires records of one partition. cold reports that they are not yet read from the

@@ -26,10 +26,11 @@ type fakeLog struct {
 	holding     bool
 	full        bool // while holding, appends say that they wait for room
 	reads       int
-	unavailable int                       // so many reads fail at first
-	bytesMax    int                       // max.message.bytes, 0 for none
-	copies      bool                      // what is read is a copy, as from a disk
-	searching   func(ctx context.Context) // called by Find, nil for nothing
+	unavailable int                             // so many reads fail at first
+	bytesMax    int                             // max.message.bytes, 0 for none
+	copies      bool                            // what is read is a copy, as from a disk
+	searching   func(ctx context.Context)       // called by Find, nil for nothing
+	bucket      func(ctx context.Context) error // called by a read below offsets.LocalLogStart
 }
 
 type sequence struct {
@@ -123,7 +124,7 @@ func (l *fakeLog) Offsets() (logio.Offsets, error) {
 	return l.offsets, l.readErr
 }
 
-func (l *fakeLog) Read(_ context.Context, r logio.ReadRequest) (logio.ReadResult, error) {
+func (l *fakeLog) Read(ctx context.Context, r logio.ReadRequest) (logio.ReadResult, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.reads++
@@ -141,6 +142,17 @@ func (l *fakeLog) Read(_ context.Context, r logio.ReadRequest) (logio.ReadResult
 		return logio.ReadResult{}, fmt.Errorf("%w: %d", logio.ErrOffsetOutOfRange, r.Offset)
 	}
 	res := logio.ReadResult{Offsets: l.offsets}
+	if bucket := l.bucket; bucket != nil && r.Offset < l.offsets.LocalLogStart {
+		if res.Cold = r.Bucket == logio.SkipBucket; res.Cold {
+			return res, nil
+		}
+		l.mu.Unlock()
+		err := bucket(ctx)
+		l.mu.Lock()
+		if err != nil {
+			return res, err
+		}
+	}
 	size := 0
 	for _, b := range l.batches {
 		if b.LastOffset() < r.Offset {

@@ -61,7 +61,7 @@ func (c *conn) readCold(ctx context.Context, p *fetchedPartition, want logio.Rea
 	if first && c.via == relayed {
 		want.Bucket = logio.WaitForBucket
 		res, err := p.log.Read(ctx, want)
-		f.cold.firstBytes = res.Size()
+		f.cold.firstBytes = min(res.Size(), p.want.bytesMax)
 		return res, err
 	}
 	return reader.Read(coldread.Request{ReadRequest: want, ID: p.id(), Log: p.log, Offsets: p.offsets, PartitionBytes: p.want.bytesMax})

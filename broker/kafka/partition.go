@@ -39,3 +39,9 @@ type Reader interface {
 	// EpochEnd answers OffsetForLeaderEpoch.
 	EpochEnd(epoch record.LeaderEpoch) (logio.EpochEnd, error)
 }
+
+// beginsInBucket reports whether only the bucket has the oldest records of a log.
+func beginsInBucket(log Reader) bool {
+	o, err := log.Offsets()
+	return err == nil && o.LogStart < o.LocalLogStart
+}

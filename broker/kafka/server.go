@@ -34,6 +34,7 @@ type Server struct {
 
 	// searches limits how many requests search logs by time at once.
 	searches *fair.Limit
+	helpers  *fair.Limit // see withHelpers
 
 	draining context.Context // ended by Close: no new request is read
 	drain    context.CancelFunc
@@ -70,6 +71,7 @@ func newServer(cfg Config) *Server {
 		cfg: cfg, log: cfg.Log,
 		leaders:     newLeaders(&cfg),
 		searches:    fair.New(fair.Config{Max: searchesMax}),
+		helpers:     fair.New(fair.Config{Max: helpersMax}),
 		sessions:    newFetchSessions(cfg.FetchSessionsMax, cfg.FetchSessionPartitionsMax),
 		producerIDs: newProducerIDs(),
 		lines:       cfg.Lines,

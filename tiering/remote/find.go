@@ -57,7 +57,8 @@ func (p *Partition) findIn(ctx context.Context, e *manifest.Entry, start record.
 	if err != nil {
 		return none(), err
 	}
-	done := -1 // the last chunk that was searched
+	x = x.small // the record is usually in the first block that may have it
+	done := -1  // the last chunk that was searched
 	for i, b := range x.blocks {
 		c := x.chunkOfBlock(i)
 		if b.MaxTimestamp < ts || c <= done {

@@ -111,6 +111,7 @@ func (s *maxTimestampSearch) entry(ctx context.Context, e *manifest.Entry) error
 	if err != nil {
 		return err
 	}
+	x = x.small
 	for c := range x.chunks {
 		lo, hi := x.blockRange(c)
 		one := searchCandidate{base: x.blocks[lo].Base, next: chunkEnd(e, x, c), top: -1,

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"tidewater/internal/disk"
+	"tidewater/internal/logio"
 	"tidewater/internal/record"
 	"tidewater/tiering/remote"
 )
@@ -100,4 +101,21 @@ func TestSlowReadersReadBlocksFromTheDiskCache(t *testing.T) {
 		must(t, errors.Join(err, f.Close()))
 	}
 	readAll()
+}
+
+// Without any cache, a reader of whole chunks downloads each byte once, in one request per read.
+func TestWholeChunksAreDownloadedOnce(t *testing.T) {
+	for _, bytesMax := range []int{1, 3 * besideChunk, 4 * besideChunk, 20 * besideChunk} {
+		b := newBeside(t, remote.CacheConfig{MemoryBytesMax: -1})
+		b.largeChunks()
+		for at := record.Offset(0); at < b.end; {
+			res, err := b.p.Read(t.Context(), logio.ReadRequest{Offset: at, BytesMax: bytesMax, MinOne: true, Bucket: logio.WholeChunks})
+			must(t, err)
+			if gets := b.asks(nil); len(gets) != 1 || gets[0] != int64(res.Size()) || gets[0] > 4*besideChunk {
+				t.Fatalf("a read of %d bytes returned %d, and requested %d", bytesMax, res.Size(), gets)
+			}
+			at, err = b.release(at, res)
+			must(t, err)
+		}
+	}
 }

@@ -78,30 +78,30 @@ func (r *Reader) Read(q Request) (logio.ReadResult, error) {
 		r.active, r.pending = true, true
 	case len(one.result.Batches) == 0:
 		// The read has failed, or a read replica still looks for the end of a transaction.
-		r.starved = false
 		r.drop(one)
 		return logio.ReadResult{Offsets: q.Offsets}, one.err
 	default:
-		r.active, r.starved = true, false
+		r.active = true
 		return one.slice(&q), nil
 	}
 	return logio.ReadResult{Offsets: q.Offsets, Cold: true}, nil
 }
 
-// Ready reports whether the read of a partition has ended.
-func (r *Reader) Ready(id record.PartitionID) bool {
+// Has reports whether a partition has a read or a result.
+func (r *Reader) Has(id record.PartitionID) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	one := r.reads[id]
-	return one != nil && one.done
+	return r.reads[id] != nil
 }
 
-// Starved reports that a result was dropped before the client came back for it. The next Fetch must
+// Starved reports, once, that a read was dropped before the client came back for it. The Fetch must
 // then wait for its read. Otherwise a client that asks rarely and never waits would get nothing.
 func (r *Reader) Starved() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.starved
+	starved := r.starved
+	r.starved = false
+	return starved
 }
 
 // Served records that the client gets the records of a partition below next. With readAhead, the
@@ -138,9 +138,10 @@ func (r *Reader) Start(ctx context.Context, window int) (pending bool) {
 	if len(queued) == 0 || r.active && r.full(window) {
 		return pending
 	}
-	if r.full(window) {
+	if r.full(window) && len(r.reads) > 0 {
 		// The client has paused or given up all partitions that have reads.
 		r.dropAll()
+		r.starved = true
 	}
 	each := min(max(window/(len(queued)+len(r.reads)), ReadBytes), readBytesMax)
 	for _, q := range inTurn(queued, r.last) {

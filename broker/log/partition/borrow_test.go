@@ -60,6 +60,12 @@ func TestBatchesFromTheBucketAreReleasedByTheCaller(t *testing.T) {
 	b.archive(t, w.p)
 	w.write(true)
 	w.retain()
+	for _, room := range []int{0, 1 << 20} {
+		res, err := w.p.Read(t.Context(), logio.ReadRequest{BytesMax: room, CurrentEpoch: -1, Bucket: logio.SkipBucket})
+		if err != nil || !res.Cold || b.lent > 0 {
+			t.Fatalf("a read that skips the bucket has asked it %d times, and returned %+v, %v", b.lent, res, err)
+		}
+	}
 	res, err := w.p.Read(t.Context(), logio.ReadRequest{BytesMax: 1 << 20, CurrentEpoch: -1})
 	if err != nil {
 		t.Fatal(err)
