@@ -40,6 +40,7 @@ type memoryPartition struct {
 type memoryLog struct {
 	parts          []*memoryPartition
 	fetches, bytes int
+	together       int // fetches that shared the request of another
 	beforeFetch    func()
 }
 
@@ -96,6 +97,15 @@ func (l *memoryLog) Fetch(_ context.Context, id int32, offset int64, bytesMax in
 	}
 	l.fetches, l.bytes = l.fetches+1, l.bytes+len(f.Batches)
 	return f, nil
+}
+
+func (l *memoryLog) FetchMany(ctx context.Context, positions []Position) (results []FetchResult) {
+	for _, p := range positions {
+		got, _ := l.Fetch(ctx, p.Partition, p.Offset, p.BytesMax, true)
+		results = append(results, got)
+	}
+	l.together += len(positions) - 1
+	return results
 }
 
 // add appends a batch with a record for each timestamp. keep, if set, compacts it.
@@ -366,5 +376,18 @@ func TestHugeBatches(t *testing.T) {
 	page := read(t, l, Query{Offset: new(int64(50_000)), Limit: 10, Budget: testwait.Max})
 	if offsets(page) != "0:50000 0:50003" || !page.Full || !strings.Contains(page.Records[0].Unreadable, "50000 to 50002") {
 		t.Errorf("got %s, full %v, %q", offsets(page), page.Full, page.Records[0].Unreadable)
+	}
+}
+
+func TestPageOfManyPartitionsTakesFewRequests(t *testing.T) {
+	for _, backward := range []bool{false, true} {
+		l := newLog(500)
+		for id := range l.Partitions() {
+			l.add(id, record.Builder{}, Plain, []byte("v"), nil, int64(id), int64(1000+id))
+		}
+		page, err := Read(t.Context(), l, Query{Partition: AllPartitions, Backward: backward, Limit: 50, Budget: time.Hour})
+		if requests := l.fetches - l.together; err != nil || len(page.Records) != 50 || requests != 8 || l.fetches != 500 {
+			t.Errorf("backward %t: %d records from %d fetches in %d requests: %v", backward, len(page.Records), l.fetches, requests, err)
+		}
 	}
 }

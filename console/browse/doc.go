@@ -12,8 +12,8 @@
 //   - Records of one partition are in the order of their offsets. Partitions are merged by time,
 //     exactly unless a Read ends early.
 //   - Every Read advances, or reports why it cannot.
-//   - A Read holds one window, one decompressed batch and one page, however many partitions there
-//     are.
+//   - A Read holds one window, one decompressed batch, one page and 16 MiB of prefetched batches,
+//     however many partitions there are.
 //
 // Offsets are not records: compaction and transactions leave gaps. Markers are never returned.
 //

@@ -1,6 +1,7 @@
 package browse
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -22,6 +23,16 @@ type Log interface {
 	Offsets(ctx context.Context, partitions []int32, timestamp int64, committed bool) []OffsetResult
 	// Fetch returns at least one whole batch, beginning with the one that has offset.
 	Fetch(ctx context.Context, partition int32, offset int64, bytesMax int32, committed bool) (FetchResult, error)
+	// FetchMany fetches committed batches of several partitions, once. The results have the order of
+	// the positions. A partition that fails, or whose first batch is too large, has no batches.
+	FetchMany(ctx context.Context, positions []Position) []FetchResult
+}
+
+// Position is what Log.FetchMany reads of one partition.
+type Position struct {
+	Partition int32
+	Offset    int64
+	BytesMax  int32
 }
 
 // The special timestamps of Log.Offsets.
@@ -169,24 +180,57 @@ func (t *Topic) fetchOnce(ctx context.Context, partition int32, offset int64, by
 	if t.leaders[partition] < 0 {
 		return FetchResult{}, kerr.LeaderNotAvailable
 	}
-	one := kmsg.NewFetchRequestTopicPartition()
-	one.Partition, one.FetchOffset, one.PartitionMaxBytes = partition, offset, bytesMax
-	req := kmsg.NewPtrFetchRequest()
-	req.MinBytes, req.MaxBytes, req.MaxWaitMillis, req.IsolationLevel = 1, bytesMax, 250, isolation(committed)
-	req.Topics = []kmsg.FetchRequestTopic{{Topic: t.name, TopicID: t.id, Partitions: []kmsg.FetchRequestTopicPartition{one}}}
-	resp, err := req.RequestWith(ctx, t.client.Broker(int(t.leaders[partition])))
-	if err == nil {
-		err = kerr.ErrorForCode(resp.ErrorCode)
-	}
+	answers, err := t.fetchFrom(ctx, t.leaders[partition], committed, Position{partition, offset, bytesMax})
 	if err != nil {
 		return FetchResult{}, err
 	}
-	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
-		return FetchResult{}, errEmpty
-	}
-	p := resp.Topics[0].Partitions[0]
+	p := answers[0]
 	if err = kerr.ErrorForCode(p.ErrorCode); err == nil && len(p.RecordBatches) == 0 {
 		err = errEmpty
 	}
 	return FetchResult{p.RecordBatches, p.AbortedTransactions}, err
+}
+
+// FetchMany implements Log, with one request for each leader.
+func (t *Topic) FetchMany(ctx context.Context, positions []Position) []FetchResult {
+	byLeader, index := map[int32][]Position{}, map[int32]int{}
+	for i, p := range positions {
+		if leader := t.leaders[p.Partition]; leader >= 0 {
+			byLeader[leader], index[p.Partition] = append(byLeader[leader], p), i
+		}
+	}
+	results := make([]FetchResult, len(positions))
+	for leader, own := range byLeader { // the order does not matter
+		answers, _ := t.fetchFrom(ctx, leader, true, own...) // Fetch retries and reports
+		for _, p := range answers {
+			if i, ok := index[p.Partition]; ok && p.ErrorCode == 0 {
+				// Without a copy, one result would keep the whole response in memory.
+				results[i] = FetchResult{bytes.Clone(p.RecordBatches), p.AbortedTransactions}
+			}
+		}
+	}
+	return results
+}
+
+// fetchFrom sends one Fetch, and returns an answer for each position.
+func (t *Topic) fetchFrom(ctx context.Context, leader int32, committed bool, positions ...Position) ([]kmsg.FetchResponseTopicPartition, error) {
+	req := kmsg.NewPtrFetchRequest()
+	req.MinBytes, req.MaxBytes, req.MaxWaitMillis, req.IsolationLevel = 1, 0, 250, isolation(committed)
+	req.Topics = []kmsg.FetchRequestTopic{{Topic: t.name, TopicID: t.id}}
+	for _, p := range positions {
+		one := kmsg.NewFetchRequestTopicPartition()
+		one.Partition, one.FetchOffset, one.PartitionMaxBytes = p.Partition, p.Offset, p.BytesMax
+		req.Topics[0].Partitions, req.MaxBytes = append(req.Topics[0].Partitions, one), req.MaxBytes+p.BytesMax
+	}
+	resp, err := req.RequestWith(ctx, t.client.Broker(int(leader)))
+	if err == nil {
+		err = kerr.ErrorForCode(resp.ErrorCode)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != len(positions) {
+		return nil, errEmpty
+	}
+	return resp.Topics[0].Partitions, nil
 }

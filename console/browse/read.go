@@ -238,12 +238,15 @@ func (r *pageReader) cursor() Cursor {
 // next returns the partition whose next record could come first, or nil if none can enter the page.
 func (r *pageReader) next() (best *partition) {
 	for _, p := range r.order {
-		if !p.closed && p.lo < p.hi && r.fits(p.rank) && (best == nil || p.rank < best.rank) {
+		if r.open(p) && (best == nil || p.rank < best.rank) {
 			best = p
 		}
 	}
 	return best
 }
+
+// open reports whether a further record of p could enter the page.
+func (r *pageReader) open(p *partition) bool { return !p.closed && p.lo < p.hi && r.fits(p.rank) }
 
 func (r *pageReader) fits(rank int64) bool {
 	return !r.page.Full || rank < r.page.Records[len(r.page.Records)-1].rank
@@ -288,6 +291,7 @@ func (r *pageReader) step(ctx context.Context, p *partition) (err error) {
 	if r.skip(p); p.lo >= p.hi {
 		return nil
 	}
+	r.prefetch(ctx, p)
 	var window []batch
 	var from int64
 	if r.Backward {

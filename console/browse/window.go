@@ -40,6 +40,7 @@ type partition struct {
 	dense      int64 // the end of the last window that did not fit
 	fetchBytes int32
 	skipped    []offsetRange // by Query.Skip, one for each step
+	ahead      *prefetched   // nil for none
 }
 
 // offsetRange has the offsets from lo to hi, hi exclusive.
@@ -54,9 +55,15 @@ type batch struct {
 func (p *partition) fetch(ctx context.Context, log Log, offset int64) ([]batch, error) {
 	// Only a read_committed fetch lists the aborted transactions, but it ends at the stable offset.
 	committed := offset < p.stable
-	got, err := log.Fetch(ctx, p.id, offset, p.fetchBytes, committed)
-	if err != nil {
-		return nil, err
+	var got FetchResult
+	if p.ahead != nil && p.ahead.offset == offset {
+		got = p.ahead.FetchResult
+	}
+	p.ahead = nil
+	if _, _, err := record.Next(got.Batches); err != nil { // no whole batch was prefetched
+		if got, err = log.Fetch(ctx, p.id, offset, p.fetchBytes, committed); err != nil {
+			return nil, err
+		}
 	}
 	p.fetchBytes = min(4*p.fetchBytes, fetchBytesMax)
 	var batches []batch
@@ -83,15 +90,25 @@ func (p *partition) fetch(ctx context.Context, log Log, offset int64) ([]batch, 
 	return batches, nil
 }
 
+// windowStart returns the offset of the first fetch for the next window.
+func (p *partition) windowStart(backward bool) int64 {
+	if !backward {
+		return p.lo
+	}
+	from := max(p.lo, p.hi-p.span)
+	if p.dense > 0 && p.hi > p.dense {
+		from = max(from, p.dense+(p.hi-p.dense)/2) // bisect, and do not overshoot a gap again
+	}
+	return from
+}
+
 // windowBefore returns the batches that have all records of [from, p.hi), newest first.
 //
 // Kafka reads only forward, and offsets say nothing about bytes: a million of them can be a gap or
 // a terabyte. So the span grows while windows are small, and shrinks when one does not fit.
 func (p *partition) windowBefore(ctx context.Context, log Log) (window []batch, from int64, err error) {
 	for {
-		if from = max(p.lo, p.hi-p.span); p.dense > 0 && p.hi > p.dense {
-			from = max(from, p.dense+(p.hi-p.dense)/2) // bisect, and do not overshoot a gap again
-		}
+		from = p.windowStart(true)
 		next, bytes := from, 0
 		for window = nil; next < p.hi && bytes < windowBytesMax; {
 			batches, err := p.fetch(ctx, log, next)
