@@ -31,6 +31,7 @@ func bucketCommand(ctx context.Context, args []string) error {
 	b := &bench{seconds: 60, figures: []figure{
 		{[]string{"cold-rate"}, onTestbed(coldRate)},
 		{[]string{"cold-crowd"}, onTestbed(coldCrowd)},
+		{[]string{"cold-java"}, onTestbed(coldJava)},
 		{[]string{"loss"}, loss},
 		{[]string{"failover"}, onTestbed(failover)},
 		{[]string{"restore-wide"}, restoreWide},

@@ -47,8 +47,18 @@ func (w *testbed) openColdReader(topic string, partition int32, at record.Offset
 
 func (r *coldReader) close() { _ = r.conn.Close() }
 
-// fetch reads the next batches, and returns their size. An empty answer is an error.
+// fetch reads the next batches, and returns their size. It asks again while the broker still reads
+// them from the bucket.
 func (r *coldReader) fetch(bytesMax int32) (int, error) {
+	for end := time.Now().Add(coldFetchMax); time.Now().Before(end); {
+		if n, err := r.fetchOnce(bytesMax); n > 0 || err != nil {
+			return n, err
+		}
+	}
+	return 0, fmt.Errorf("fetch %s-%d at offset %d: no records", r.topic, r.partition, r.at)
+}
+
+func (r *coldReader) fetchOnce(bytesMax int32) (int, error) {
 	p := kmsg.NewFetchRequestTopicPartition()
 	p.Partition, p.FetchOffset, p.PartitionMaxBytes = r.partition, int64(r.at), bytesMax
 	req := kmsg.NewPtrFetchRequest()
@@ -67,7 +77,7 @@ func (r *coldReader) fetch(bytesMax int32) (int, error) {
 	}
 	batches := resp.Topics[0].Partitions[0].RecordBatches
 	if len(batches) == 0 {
-		return 0, fmt.Errorf("fetch %s-%d at offset %d: no records", r.topic, r.partition, r.at)
+		return 0, nil
 	}
 	r.at, err = history.Check(batches, r.partition, r.at)
 	return len(batches), err
