@@ -16,6 +16,7 @@ import (
 	"tidewater/broker/peer/rpc"
 	"tidewater/internal/disk"
 	"tidewater/internal/limit/pace"
+	"tidewater/internal/limit/parallel"
 	"tidewater/internal/limit/scheduler"
 	"tidewater/internal/loop"
 	"tidewater/internal/objstore"
@@ -199,7 +200,7 @@ func (b *Bucket) newArchive(a tieredPartition) *archive.Partition {
 	return archive.NewPartition(archive.Config{
 		Store: b.segments, Dir: b.dir(a.topic, a.p.ID()), Source: Source{a.p}, Name: fmt.Sprintf("%s.a%d", b.Live()[0], b.archivesMade), Limiter: &b.limiter,
 		Grace: b.cfg.DeleteGrace, Window: b.cfg.window(), Least: b.cfg.clusterPeriods, Expired: func() record.Offset { return a.p.Expired() },
-		HeldBytesMax: max(heldBytesMin, b.cfg.Memory/heldShare),
+		HeldBytesMax: max(heldBytesMin, b.cfg.Memory/heldShare), Now: b.cfg.Now, Deletes: parallel.AtMost(retiredRequests),
 	})
 }
 

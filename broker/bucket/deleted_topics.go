@@ -72,3 +72,15 @@ func (b *Bucket) saveDeleted(ctx context.Context) error {
 	b.deleted.drop(len(topics))
 	return nil
 }
+
+// reapRequests is how many objects of a deleted topic are deleted at a time. That is about 1,000 a
+// second, and S3 allows 3,500 writes and deletes for one prefix.
+const reapRequests = 32
+
+// reap deletes the objects of the deleted topics whose grace period is over.
+func (b *Bucket) reap(ctx context.Context) error {
+	if !b.Connected() || b.Fenced() {
+		return nil
+	}
+	return b.housekeeper.Reap(ctx, parallel.AtMost(reapRequests))
+}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tidewater/broker/log/partition"
+	"tidewater/internal/limit/parallel"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 	"tidewater/tiering/archive"
@@ -31,6 +32,9 @@ func (b *Bucket) Discard(topic string, p *partition.Partition) {
 	b.notTiered[p.ID()] = &untieredPartition{tieredPartition: tieredPartition{topic, p}}
 }
 
+// discardsAtOnce is how many partitions delete their objects at a time.
+const discardsAtOnce = 16
+
 // discard deletes the objects of partitions that are no longer tiered, if it is time for that. Only
 // the archive loop calls it, so it never runs next to the uploads of the same partition.
 func (b *Bucket) discard(ctx context.Context) error {
@@ -41,7 +45,7 @@ func (b *Bucket) discard(ctx context.Context) error {
 	b.mu.Lock()
 	parts := maps.Clone(b.notTiered)
 	b.mu.Unlock()
-	var faults []error
+	var due []*untieredPartition
 	for _, id := range slices.SortedFunc(maps.Keys(parts), record.PartitionID.Compare) {
 		u := parts[id]
 		if u.discarder == nil && (Source{u.p}).Marks().Forgotten {
@@ -49,15 +53,24 @@ func (b *Bucket) discard(ctx context.Context) error {
 			u.discarder = b.newArchive(u.tieredPartition)
 			b.mu.Unlock()
 		}
-		if u.discarder == nil {
-			continue
+		if u.discarder != nil {
+			due = append(due, u)
 		}
+	}
+	faults := make([]error, len(due))
+	outage := parallel.AtMost(discardsAtOnce)(ctx, len(due), func(ctx context.Context, i int) error {
+		u := due[i]
 		if err := u.discarder.Discard(ctx); err != nil {
-			// The bucket's trouble is that of all partitions, so do not ask for each of them.
-			if faults = append(faults, fmt.Errorf("delete the objects of %s-%d: %w", u.topic, id.Partition, err)); errors.Is(err, objstore.ErrUnavailable) {
-				break
-			}
+			faults[i] = fmt.Errorf("delete the objects of %s-%d: %w", u.topic, u.p.ID().Partition, err)
 		}
+		// The bucket's trouble is that of all partitions, so do not ask for each of them.
+		if errors.Is(faults[i], objstore.ErrUnavailable) {
+			return faults[i]
+		}
+		return nil
+	})
+	if outage != nil {
+		return outage
 	}
 	return errors.Join(faults...)
 }

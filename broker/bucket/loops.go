@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"tidewater/internal/limit/parallel"
 	"tidewater/internal/limit/scheduler"
 	"tidewater/internal/loop"
 	"tidewater/internal/observe/metrics"
@@ -28,6 +29,10 @@ const (
 	// cleanupEvery is the pause between two looks for dead tail series and deleted topics; shorter if
 	// the grace period is.
 	cleanupEvery = 30 * time.Second
+
+	// openRequests is how many partitions of a new leader read their manifests at a time, and
+	// retiredRequests how many objects one partition deletes at a time.
+	openRequests, retiredRequests = 64, 8
 )
 
 // CleanupEvery is the pause between two cleanups of what is deleted after a grace period.
@@ -141,6 +146,8 @@ func (b *Bucket) Loops() []func(context.Context) error {
 		}).Run,
 		b.loop("housekeeper", keepEvery, b.keepHouse).Run,
 		b.loop("handover", handoverEvery, func(ctx context.Context) error { return b.handover.Step(ctx, b.savedAsLeader) }).Run,
+		b.loop("open", archiveEvery/2, func(ctx context.Context) error { return b.archives.OpenNew(ctx, parallel.AtMost(openRequests)) }).Run,
+		b.loop("reaper", CleanupEvery(b.cfg.DeleteGrace), b.watch("deleting the objects of deleted topics has failed", b.reap)).Run,
 		b.loop("deleted topics", keepEvery, b.saveDeleted).Run,
 		b.loop("earlier incarnations", CleanupEvery(b.cfg.DeleteGrace), func(ctx context.Context) error {
 			if !b.Connected() || b.Fenced() {
@@ -205,7 +212,7 @@ func (b *Bucket) savedAsLeader(ctx context.Context) bool {
 // ctx must have a deadline.
 func (b *Bucket) Flush(ctx context.Context) error {
 	err := errors.Join(b.UploadTail(ctx, 0), b.keepHouse(ctx))
-	// A tail object leaves out a partition until the archive loop has read its manifest. That happens
+	// A tail object leaves out a partition until its manifest was read. That happens
 	// soon after the partition was created, or this broker became its leader.
 	unread := func(p archive.HostedPartition) bool {
 		_, _, known := p.Archive.Manifest()

@@ -2,6 +2,8 @@ package bucket
 
 import (
 	"context"
+	"slices"
+	"sync"
 	"time"
 
 	"tidewater/internal/limit/scheduler"
@@ -12,17 +14,27 @@ import (
 // scrubEvery is how often each partition's objects are compared with its manifest.
 const scrubEvery = 6 * time.Hour
 
+// scrubsAtOnce is how many partitions one job scrubs. The list of each takes up to 20 MB.
+const scrubsAtOnce = 4
+
 // scrubber compares the objects in the bucket with the manifests.
 type scrubber struct {
 	cfg      *Config
 	archives *archive.Set
 }
 
-// run scrubs all partitions now and then, with one job for each.
+// run scrubs all partitions now and then, a few in each job.
 func (s scrubber) run(ctx context.Context) error {
 	return loop.Every(ctx, scrubEvery, func() {
-		for _, led := range s.archives.List() {
-			if s.cfg.Scheduler.Do(ctx, scheduler.Scrub, "", func() { s.scrub(ctx, led) }) != nil {
+		for some := range slices.Chunk(s.archives.List(), scrubsAtOnce) {
+			job := func() {
+				var all sync.WaitGroup
+				for _, led := range some {
+					all.Go(func() { s.scrub(ctx, led) })
+				}
+				all.Wait()
+			}
+			if s.cfg.Scheduler.Do(ctx, scheduler.Scrub, "", job) != nil {
 				return
 			}
 		}

@@ -3,6 +3,8 @@ package replicas
 import (
 	"context"
 	"errors"
+	"slices"
+	"sync"
 	"time"
 
 	"tidewater/internal/guard"
@@ -19,7 +21,7 @@ type Job struct {
 // Jobs returns the loops that maintain the replicas. The caller runs each on its own goroutine,
 // after the first Sync.
 //
-// Each job visits the partitions one after the other, so none needs a goroutine or a timer per
+// Each job visits the partitions in turn, so none needs a goroutine or a timer per
 // partition. A job that waits for the bucket or for other brokers has its own loop, so that no
 // write waits with it.
 func (ps *Set) Jobs() []Job {
@@ -49,6 +51,9 @@ const (
 	retainEvery = time.Second
 	// retainRound is how many partitions one step visits.
 	retainRound = 1000
+	// retainWorkers share these partitions. A tiered one reads its manifest after a change of leaders
+	// and after each upload. That also prepares its first cold read.
+	retainWorkers = 32
 	// retainTimeout limits how long one step waits for the bucket. The rest of the step then does
 	// without it.
 	retainTimeout = 5 * time.Second
@@ -65,9 +70,15 @@ func (ps *Set) retain(ctx context.Context) error {
 			next = 0
 		}
 		end := min(next+retainRound, len(all))
-		for _, h := range all[next:end] {
-			ps.stepped(ctx, h, "retention", &h.retaining, h.Retain(round))
+		var workers sync.WaitGroup
+		for some := range slices.Chunk(all[next:end], (end-next)/retainWorkers+1) {
+			workers.Go(func() {
+				for _, h := range some {
+					ps.stepped(ctx, h, "retention", &h.retaining, h.Retain(round))
+				}
+			})
 		}
+		workers.Wait()
 		next = end
 	})
 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"tidewater/internal/limit/parallel"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 	"tidewater/tiering/manifest"
@@ -78,7 +79,7 @@ const (
 )
 
 // Housekeeper writes cluster metadata and cuts, and deletes what dead brokers and deleted topics
-// left, while this broker leads the controller. One caller at a time.
+// left, while this broker leads the controller. Each method has one caller at a time.
 type Housekeeper struct {
 	cfg       HousekeeperConfig
 	epoch     record.LeaderEpoch
@@ -287,8 +288,8 @@ func (k *Housekeeper) dropOld(ctx context.Context, n uint64, key func(uint64) st
 	return objstore.DeleteIfAllowed(ctx, k.cfg.Store, key(n-numberedKeep))
 }
 
-// cleanUp deletes the tail objects of dead series, and the objects of deleted topics. An error in
-// one does not stop the others.
+// cleanUp deletes the tail objects of dead series, and old restore points. An error in one
+// does not stop the others.
 func (k *Housekeeper) cleanUp(ctx context.Context) error {
 	var faults []error
 	live := k.cfg.Live()
@@ -302,14 +303,23 @@ func (k *Housekeeper) cleanUp(ctx context.Context) error {
 			faults = append(faults, fmt.Errorf("retire series %s: %w", s, err))
 		}
 	}
-	if now := k.cfg.Now(); now.Sub(k.reapRefused) >= objstore.RefusedPause {
-		if _, err := k.reaper.Run(ctx, k.cfg.periods().Grace); errors.Is(err, objstore.ErrDeleteRefused) {
-			k.reapRefused = now
-		} else if err != nil {
-			faults = append(faults, err)
-		}
-	}
 	return errors.Join(append(faults, k.expireHistory(ctx))...)
+}
+
+// Reap deletes the objects of deleted topics, if this broker leads the controller. That can take
+// minutes, for which metadata and cuts must not wait. So Reap may run at the same time as RunOnce.
+func (k *Housekeeper) Reap(ctx context.Context, atOnce parallel.Func) error {
+	now := k.cfg.Now()
+	if _, leading := k.cfg.Leading(); !leading || now.Sub(k.reapRefused) < objstore.RefusedPause {
+		return nil
+	}
+	k.reaper.AtOnce = atOnce
+	_, err := k.reaper.Run(ctx, k.cfg.periods().Grace)
+	if errors.Is(err, objstore.ErrDeleteRefused) {
+		k.reapRefused = now
+		return nil
+	}
+	return err
 }
 
 // over reports whether no broker will write to a series that is not known to be live.

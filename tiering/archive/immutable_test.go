@@ -120,6 +120,7 @@ func TestHousekeeperInAnImmutableBucket(t *testing.T) {
 			w.fill(w.log, 1) // for a new cut
 			w.clock = w.clock.Add(time.Minute)
 			w.must(k.RunOnce(t.Context()))
+			w.must(k.Reap(t.Context(), nil))
 		}
 	}
 	minutes(25 * 60)

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"tidewater/internal/limit/parallel"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 	"tidewater/tiering/manifest"
@@ -70,8 +71,10 @@ type Config struct {
 	// Limiter is shared by all partitions of the broker; nil limits nothing.
 	Limiter *Limiter
 	// Now limits how often retired objects are looked for, nothing else. Nil: on every run.
-	Now    func() time.Time
-	Faults Faults
+	Now func() time.Time
+	// Deletes makes the requests that delete retired objects. Nil: one after the other.
+	Deletes parallel.Func
+	Faults  Faults
 }
 
 const (
@@ -81,9 +84,6 @@ const (
 	defaultGrace       = 10 * time.Minute
 	readBytes          = 1 << 20
 	ripeKeysMax        = 256 // deletions per run
-	// ripeEvery is the pause between checks for objects to delete. Each check costs a request for the
-	// store's clock.
-	ripeEvery = 30 * time.Second
 )
 
 // ErrManifestsLost: the log has recorded that the bucket holds more than the newest manifest names,
@@ -95,13 +95,18 @@ var ErrManifestsLost = errors.New("the bucket lost manifests")
 // time. mu guards only what the getters and RepairObjects share with it, and is never held during a
 // call to the store or the Source.
 type Partition struct {
-	cfg     Config
-	w       *manifest.Writer
-	epoch   record.LeaderEpoch
-	lives   int      // writers opened so far; part of their names
-	whole   bool     // in this term, the manifests named all that the log has recorded as archived
-	deleted []string // keys deleted from the bucket that the manifest still lists as retired
-	looked  time.Time
+	cfg Config
+	// running is held by RunOnce and by Set.OpenNew, which never waits for it. OpenNew tries only the
+	// terms from openFrom on.
+	running  sync.Mutex
+	openFrom record.LeaderEpoch
+
+	w        *manifest.Writer
+	epoch    record.LeaderEpoch
+	lives    int      // writers opened so far; part of their names
+	whole    bool     // in this term, the manifests named all that the log has recorded as archived
+	deleted  []string // keys deleted from the bucket that the manifest still lists as retired
+	ripening ripening
 	// suspectEnd is the end of the last segment in which an upload has found a fault.
 	suspectEnd record.Offset
 	// mergeFrom is the offset below which nothing is merged any more. It belongs to PrepareMerge.
@@ -214,6 +219,8 @@ func (p *Partition) publish() {
 // manifest.ErrFenced means that another broker leads the partition, or that another incarnation of
 // the cluster owns the bucket.
 func (p *Partition) RunOnce(ctx context.Context) (Result, error) {
+	p.running.Lock()
+	defer p.running.Unlock()
 	marks := p.cfg.Source.Marks()
 	if !marks.Leading {
 		p.w, p.deleted = nil, nil

@@ -132,11 +132,17 @@ func orphansAmong(ctx context.Context, store objstore.Store, dir manifest.Dir, l
 	}
 	unnamed, pagesRead := map[string]bool{}, map[string]bool{}
 	for _, o := range listed {
-		unnamed[o.Key] = !strings.Contains(o.Key, "/manifest/") && now.Sub(o.LastModified) >= grace
+		if !strings.Contains(o.Key, "/manifest/") && now.Sub(o.LastModified) >= grace {
+			unnamed[o.Key] = true
+		}
 	}
-	for _, n := range numbers[max(len(numbers)-wantedManifestsMax, 0):] {
+	for _, n := range slices.Backward(numbers[max(len(numbers)-wantedManifestsMax, 0):]) {
 		if err := dropNamed(ctx, store, dir.Manifest(n), n < numbers[len(numbers)-1], unnamed, pagesRead); err != nil {
 			return nil, err
+		}
+		// The newest manifest usually names all objects. Older ones could not change the result then.
+		if len(unnamed) == 0 {
+			break
 		}
 	}
 	for _, o := range listed {

@@ -2,9 +2,12 @@ package archive
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
+	"time"
 
+	"tidewater/internal/limit/parallel"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 	"tidewater/tiering/manifest"
@@ -68,7 +71,7 @@ func (p *Partition) putPage(ctx context.Context, entries []manifest.Entry) (stri
 // majority confirms that this broker leads the partition.
 func (p *Partition) collect(ctx context.Context) error {
 	m := p.w.Current()
-	if len(m.Retired) > len(p.deleted) && p.due() {
+	if len(m.Retired) > len(p.deleted) && p.due(m) {
 		if err := p.deleteRipe(ctx, m); err != nil {
 			return p.fenced(err)
 		}
@@ -79,17 +82,41 @@ func (p *Partition) collect(ctx context.Context) error {
 	return nil
 }
 
-// due paces the looks for ripe objects.
-func (p *Partition) due() bool {
+const (
+	// ripeEvery is the pause between two looks for objects to delete, unless the grace period is
+	// shorter.
+	ripeEvery = 30 * time.Second
+	// clockAgeMax is for how long this machine's clock may stand in for that of the store.
+	clockAgeMax = time.Hour
+)
+
+// ripening is what a partition remembers of its looks for objects to delete.
+type ripening struct {
+	looked time.Time
+	// clock is what the store's clock showed at the local time asked.
+	clock, asked time.Time
+}
+
+// due reports whether an object has probably passed its grace period. Objects wait for a day by
+// default, and asking the store for its time costs a request for each partition. The estimate only
+// saves that request: deleteRipe goes by the store's clock.
+func (p *Partition) due(m *manifest.Manifest) bool {
 	if p.cfg.Now == nil {
 		return true
 	}
-	now := p.cfg.Now()
-	if now.Sub(p.looked) < ripeEvery {
+	now, r := p.cfg.Now(), &p.ripening
+	if now.Sub(r.looked).Abs() < min(ripeEvery, p.cfg.Grace) {
 		return false
 	}
-	p.looked = now
-	return true
+	r.looked = now
+	age := now.Sub(r.asked)
+	return age < 0 || age > clockAgeMax || len(p.ripe(m, r.clock.Add(age))) > 0
+}
+
+// ripe returns the next objects to delete, at a time of the store's clock.
+func (p *Partition) ripe(m *manifest.Manifest, clock time.Time) []string {
+	ripe := m.Ripe(clock.UnixMilli(), p.cfg.periods().Grace.Milliseconds(), len(p.deleted)+ripeKeysMax)
+	return slices.DeleteFunc(ripe, func(k string) bool { return slices.Contains(p.deleted, k) })
 }
 
 func (p *Partition) deleteRipe(ctx context.Context, m *manifest.Manifest) error {
@@ -97,8 +124,10 @@ func (p *Partition) deleteRipe(ctx context.Context, m *manifest.Manifest) error 
 	if err != nil {
 		return err
 	}
-	ripe := m.Ripe(clock.UnixMilli(), p.cfg.periods().Grace.Milliseconds(), len(p.deleted)+ripeKeysMax)
-	ripe = slices.DeleteFunc(ripe, func(k string) bool { return slices.Contains(p.deleted, k) })
+	if p.cfg.Now != nil {
+		p.ripening.clock, p.ripening.asked = clock, p.cfg.Now()
+	}
+	ripe := p.ripe(m, clock)
 	if len(ripe) == 0 {
 		return nil
 	}
@@ -112,9 +141,24 @@ func (p *Partition) deleteRipe(ctx context.Context, m *manifest.Manifest) error 
 		return err
 	}
 	// Objects that the bucket keeps leave the manifest, too. They become orphans.
-	if err := objstore.DeleteIfAllowed(ctx, p.cfg.Store, ripe...); err != nil {
+	if err := deleteUnordered(ctx, p.cfg.Store, p.cfg.Deletes, ripe); err != nil && !errors.Is(err, objstore.ErrDeleteRefused) {
 		return fmt.Errorf("delete retired objects of %s: %w", p.cfg.Dir.ID, err)
 	}
 	p.deleted = append(p.deleted, ripe...)
+	if len(ripe) == ripeKeysMax {
+		p.ripening.looked = time.Time{} // the next run goes on
+	}
 	return nil
+}
+
+// deleteUnordered deletes objects whose order does not matter.
+func deleteUnordered(ctx context.Context, store objstore.Store, atOnce parallel.Func, keys []string) error {
+	if atOnce == nil || len(keys) == 0 {
+		return store.Delete(ctx, keys...)
+	}
+	// The first one goes alone, so that an immutable bucket has to refuse only one request.
+	if err := store.Delete(ctx, keys[0]); err != nil {
+		return err
+	}
+	return atOnce(ctx, len(keys)-1, func(ctx context.Context, i int) error { return store.Delete(ctx, keys[i+1]) })
 }

@@ -4,9 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path"
+	"slices"
 	"strings"
 	"time"
 
+	"tidewater/internal/limit/parallel"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 	"tidewater/tiering/manifest"
@@ -30,6 +33,8 @@ func MarkDeleted(ctx context.Context, store objstore.Store, l manifest.Layout, t
 type Reaper struct {
 	Store  objstore.Store
 	Layout manifest.Layout
+	// AtOnce makes the requests for the objects of one topic. Nil: one after the other.
+	AtOnce parallel.Func
 
 	// clean are the earlier incarnations without marks. They get no new ones.
 	clean map[uint32]bool
@@ -108,7 +113,7 @@ func (r *Reaper) reap(ctx context.Context, marked manifest.Layout, folder string
 			return false, err
 		}
 		for n := uint32(1); n <= last; n++ {
-			if err := reapTopic(ctx, r.Store, r.Layout.At(n).Prefix()+folder+"/"); err != nil {
+			if err := r.reapTopic(ctx, r.Layout.At(n).Prefix()+folder+"/"); err != nil {
 				return false, err
 			}
 		}
@@ -166,45 +171,54 @@ func (r *Reaper) beganEmpty(ctx context.Context, l manifest.Layout, after uint32
 	return 0, nil
 }
 
-// reapTopic deletes what the topic's manifests name in older incarnations,
-// then everything under its own prefix, manifests and their pages last so that a
-// crash in between can go on from them.
-func reapTopic(ctx context.Context, store objstore.Store, prefix string) error {
-	var manifests []string
-	for after := ""; ; {
-		page, err := store.List(ctx, prefix, after, 0)
+// reapTopic deletes the objects under a topic's prefix, and those that its manifests name
+// elsewhere. Manifests and their pages go last, so that a run after a crash can go on from them.
+func (r *Reaper) reapTopic(ctx context.Context, prefix string) error {
+	var folders [][]string // keys of manifests and pages, by folder
+	for after, more := "", true; more; {
+		page, err := r.Store.List(ctx, prefix, after, 0)
 		if err != nil {
 			return err
 		}
 		var data []string
 		for _, o := range page.Objects {
 			after = o.Key
-			if strings.Contains(o.Key[len(prefix):], "/manifest/") || strings.HasSuffix(o.Key, ".page") {
-				manifests = append(manifests, o.Key)
-			} else {
+			switch last := len(folders) - 1; {
+			case !strings.Contains(o.Key[len(prefix):], "/manifest/") && !strings.HasSuffix(o.Key, ".page"):
 				data = append(data, o.Key)
+			case last >= 0 && path.Dir(folders[last][0]) == path.Dir(o.Key):
+				folders[last] = append(folders[last], o.Key)
+			default:
+				folders = append(folders, []string{o.Key})
 			}
 		}
 		if after == "" {
 			return nil // most incarnations never had the topic
 		}
-		if err := store.Delete(ctx, data...); err != nil {
+		if err := deleteUnordered(ctx, r.Store, r.AtOnce, data); err != nil {
 			return err
 		}
-		if !page.More {
-			break
-		}
+		more = page.More
 	}
-	for _, key := range manifests {
-		if err := reapNamed(ctx, store, key); err != nil {
-			return err
+	err := r.AtOnce.Run(ctx, len(folders), func(ctx context.Context, i int) error {
+		handled := map[string]bool{}
+		for _, key := range folders[i] {
+			if err := reapNamed(ctx, r.Store, prefix, key, handled); err != nil {
+				return err
+			}
 		}
+		return nil
+	})
+	if err != nil {
+		return err
 	}
-	return store.Delete(ctx, manifests...)
+	// The manifests of a partition go in ascending order, on which the fence of their writer relies.
+	return r.AtOnce.Run(ctx, len(folders), func(ctx context.Context, i int) error { return r.Store.Delete(ctx, folders[i]...) })
 }
 
-// reapNamed deletes every key that one manifest names.
-func reapNamed(ctx context.Context, store objstore.Store, key string) error {
+// reapNamed deletes the keys outside of prefix that one manifest names. The manifests of a
+// partition name nearly the same keys, so it skips those in handled, and adds its own.
+func reapNamed(ctx context.Context, store objstore.Store, prefix, key string, handled map[string]bool) error {
 	body, err := store.Get(ctx, key, 0, -1)
 	if errors.Is(err, objstore.ErrNotFound) {
 		return nil
@@ -218,11 +232,22 @@ func reapNamed(ctx context.Context, store objstore.Store, key string) error {
 	}
 	keys := named(m.Entries, m.Retired)
 	for _, p := range m.Pages {
+		if handled[p.Key] {
+			continue
+		}
 		entries, err := manifest.ReadPage(ctx, store, p)
 		if err != nil && !errors.Is(err, objstore.ErrNotFound) && !errors.Is(err, manifest.ErrCorrupt) {
 			return err
 		}
 		keys = append(append(keys, named(entries, nil)...), p.Key)
+	}
+	keys = slices.DeleteFunc(keys, func(k string) bool {
+		skip := handled[k] || strings.HasPrefix(k, prefix)
+		handled[k] = true
+		return skip
+	})
+	if len(keys) == 0 {
+		return nil
 	}
 	return store.Delete(ctx, keys...)
 }

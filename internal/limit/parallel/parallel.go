@@ -29,3 +29,16 @@ func AtMost(limit int) Func {
 		return g.Wait()
 	}
 }
+
+// Run calls f. A nil Func makes the calls in order, in the caller's goroutine.
+func (f Func) Run(ctx context.Context, n int, do func(ctx context.Context, i int) error) error {
+	if f != nil {
+		return f(ctx, n, do)
+	}
+	for i := range n {
+		if err := do(ctx, i); err != nil {
+			return err
+		}
+	}
+	return nil
+}
