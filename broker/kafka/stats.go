@@ -77,7 +77,7 @@ func (s *Server) Stats() Stats {
 		Connections: c.connections.Load(), Accepted: c.accepted.Load(), Refused: c.refused.Load(),
 		Malformed: c.malformed.Load(), IdleClosed: c.idleClosed.Load(), Denied: c.denied.Load(),
 		RequestBytes: s.limits.large.Used() + s.limits.small.Used() + s.limits.logins.Used(), MemoryWaits: c.memoryWaits.Load(),
-		AnswerBytes: s.limits.fetched.Used() + s.limits.answers.Used(), StalledClosed: c.stalledClosed.Load(),
+		AnswerBytes: s.limits.fetched.Used() + s.limits.cold.Used() + s.limits.answers.Used(), StalledClosed: c.stalledClosed.Load(),
 	}
 	for i := range c.fetchSources {
 		out.FetchSources[i], out.FetchReads[i] = c.fetchSources[i].Load(), c.fetchReads[i].Load()

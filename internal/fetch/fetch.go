@@ -167,22 +167,6 @@ func gone(err error) bool {
 // Read fetches whole batches from the one that holds r.Offset on; none at the
 // end of what the isolation shows. CurrentEpoch is not sent.
 func (p *Partition) Read(ctx context.Context, r logio.ReadRequest) (logio.ReadResult, error) {
-	for end := time.Now().Add(coldMax); ; {
-		// A broker answers without records while it still reads them from the bucket.
-		res, err := p.readOnce(ctx, r)
-		if err != nil || len(res.Batches) > 0 || r.Offset >= res.Offsets.End(r.Isolation) {
-			return res, err
-		}
-		if time.Now().After(end) {
-			return res, p.wrap("fetch", fmt.Errorf("the broker has returned no records at offset %d for %s", r.Offset, coldMax))
-		}
-	}
-}
-
-// coldMax is how long a broker may take to read from its bucket. It reports a failure earlier.
-const coldMax = 2 * time.Minute
-
-func (p *Partition) readOnce(ctx context.Context, r logio.ReadRequest) (logio.ReadResult, error) {
 	req := kmsg.NewPtrFetchRequest()
 	req.MaxWaitMillis, req.MinBytes, req.MaxBytes = waitMs, 1, int32(r.BytesMax)
 	req.IsolationLevel = int8(r.Isolation)
@@ -193,22 +177,17 @@ func (p *Partition) readOnce(ctx context.Context, r logio.ReadRequest) (logio.Re
 	t.Partitions = append(t.Partitions, q)
 	req.Topics = append(req.Topics, t)
 	var found *kmsg.FetchResponseTopicPartition
-	err := p.atLeader(ctx, func(leader *kgo.Broker) error {
-		resp, err := leader.RetriableRequest(ctx, req)
-		if err != nil {
-			return err
+	err := p.atLeader(ctx, func(leader *kgo.Broker) (err error) {
+		// A broker answers without records while it still reads them from the bucket.
+		for end := time.Now().Add(coldMax); time.Now().Before(end); {
+			if found, err = fetchOnce(ctx, leader, req); err != nil || found == nil || len(found.RecordBatches) > 0 {
+				return err
+			}
+			if q.FetchOffset >= found.HighWatermark || r.Isolation == logio.ReadCommitted && q.FetchOffset >= found.LastStableOffset {
+				return nil
+			}
 		}
-		answer := resp.(*kmsg.FetchResponse)
-		switch {
-		case answer.ErrorCode != 0:
-			return kerr.ErrorForCode(answer.ErrorCode)
-		case len(answer.Topics) == 0:
-			return nil
-		case len(answer.Topics) != 1 || len(answer.Topics[0].Partitions) != 1:
-			return io.ErrUnexpectedEOF
-		}
-		found = &answer.Topics[0].Partitions[0]
-		return kerr.ErrorForCode(found.ErrorCode)
+		return fmt.Errorf("the broker has returned no records at offset %d for %s", r.Offset, coldMax)
 	})
 	if errors.Is(err, kerr.OffsetOutOfRange) {
 		err = fmt.Errorf("%w: %w", logio.ErrOffsetOutOfRange, err)
@@ -220,6 +199,28 @@ func (p *Partition) readOnce(ctx context.Context, r logio.ReadRequest) (logio.Re
 		return logio.ReadResult{}, nil
 	}
 	return p.result(found)
+}
+
+// coldMax is how long a broker may take to read from its bucket. It reports a failure earlier.
+const coldMax = 2 * time.Minute
+
+// fetchOnce returns the answer for the request's only partition, nil if there is none.
+func fetchOnce(ctx context.Context, leader *kgo.Broker, req *kmsg.FetchRequest) (*kmsg.FetchResponseTopicPartition, error) {
+	resp, err := leader.RetriableRequest(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	answer := resp.(*kmsg.FetchResponse)
+	switch {
+	case answer.ErrorCode != 0:
+		return nil, kerr.ErrorForCode(answer.ErrorCode)
+	case len(answer.Topics) == 0:
+		return nil, nil
+	case len(answer.Topics) != 1 || len(answer.Topics[0].Partitions) != 1:
+		return nil, io.ErrUnexpectedEOF
+	}
+	found := &answer.Topics[0].Partitions[0]
+	return found, kerr.ErrorForCode(found.ErrorCode)
 }
 
 func (p *Partition) result(found *kmsg.FetchResponseTopicPartition) (logio.ReadResult, error) {

@@ -34,6 +34,7 @@
 // at a time, and getters that other goroutines may call meanwhile. No mutex is held during a call
 // to another package. The broker repeats such a step.
 // Set.RunWith starts workers and waits for them.
+// Set.OpenNew takes turns with RunOnce by Partition.running, the one mutex that is held for long.
 // Partition.PrepareMerge and the steps of a Rewrite may run next to RunOnce.
 // While RunOnce waits for an upload, the store may call Source.Borrow from another goroutine.
 //
