@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"tidewater/internal/objstore"
@@ -51,7 +53,7 @@ const (
 	manifestEvery = 5 * time.Minute
 	// manifestsTime limits the time that readManifests spends on manifests that are not urgent. They
 	// can wait for the next call, because their records are already available from the tails.
-	manifestsTime = 250 * time.Millisecond
+	manifestsTime = 100 * time.Millisecond
 )
 
 // Cluster follows one foreign cluster.
@@ -149,16 +151,14 @@ func (c *Cluster) RunOnce(ctx context.Context) error {
 		c.swept = now
 	}
 	// Read the manifests of new partitions first: their tails begin where their manifests end.
-	if err := c.readManifests(ctx, now); err != nil {
+	if err := c.readManifests(ctx, now, 0); err != nil {
 		faults = append(faults, err)
 	}
-	for _, s := range c.series {
-		if err := c.readTails(ctx, s, now); err != nil {
-			faults = append(faults, err)
-		}
+	if err := c.readTails(ctx, now); err != nil {
+		faults = append(faults, err)
 	}
 	// The tails may have announced newer manifests, or revealed a gap.
-	if err := c.readManifests(ctx, now); err != nil {
+	if err := c.readManifests(ctx, now, manifestsTime); err != nil {
 		faults = append(faults, err)
 	}
 	// Any series may have data of any partition, so the slowest series determines the lag.
@@ -276,6 +276,7 @@ func (c *Cluster) reset(topics []Topic) {
 // goBack rewinds each series to the first object that may have data of a partition.
 func (c *Cluster) goBack(id record.PartitionID) {
 	for _, s := range c.series {
+		s.Select(c.wants) // the objects that were read ahead lack its batches
 		if n, ok := s.passed[id]; ok {
 			s.Back(n)
 			s.ended = time.Time{}
@@ -310,37 +311,38 @@ func (c *Cluster) memory() int64 {
 
 // readManifests polls the manifests that are due: those that a tail has announced, those of new
 // partitions and of the heaviest one, and periodically all others. A manifest that cannot be read
-// does not block the others, and manifestsTime keeps many manifests from delaying the tails.
-func (c *Cluster) readManifests(ctx context.Context, now time.Time) error {
-	var faults []error
+// does not block the others. After patience has passed, only urgent polls begin, so that many
+// manifests do not delay the tails.
+func (c *Cluster) readManifests(ctx context.Context, now time.Time, patience time.Duration) error {
 	began, parts := c.cfg.Now(), c.follows()
 	list, urgent := c.due(parts, now)
-	for n := 0; n < len(list); n += c.cfg.Requests {
-		if n >= urgent && c.cfg.Now().Sub(began) >= manifestsTime {
-			// The next call starts with this partition, so that none starves.
-			c.turn = list[n]
-			break
+	errs, polled := make([]error, len(list)), make([]bool, len(list))
+	var away atomic.Int64 // polls in a row that did not reach the bucket
+	c.each(len(list), func(n int) {
+		// After that many failures the bucket is probably down. If not, the next run polls the others.
+		if away.Load() >= int64(c.cfg.Requests) || n >= urgent && max(c.cfg.Now().Sub(began), 0) >= patience {
+			return
 		}
-		group := list[n:min(n+c.cfg.Requests, len(list))]
-		away := 0
-		for i, err := range refresh(ctx, parts, group) {
-			f := parts[group[i]]
-			f.tried = now
-			if err != nil {
-				faults = append(faults, err)
-				if errors.Is(err, objstore.ErrUnavailable) {
-					away++
-				}
-				continue
+		polled[n] = true
+		if _, errs[n] = parts[list[n]].src.Refresh(ctx); errors.Is(errs[n], objstore.ErrUnavailable) {
+			away.Add(1)
+		} else {
+			away.Store(0)
+		}
+	})
+	// The next call starts with the first partition that had to wait, so that none starves.
+	if n := slices.Index(polled[urgent:], false); n >= 0 {
+		c.turn = list[urgent+n]
+	}
+	for n, i := range list {
+		if f := parts[i]; polled[n] {
+			if f.tried = now; errs[n] == nil {
+				f.looked = now
+				f.covered(f.src.Manifest())
 			}
-			f.looked = now
-			f.covered(f.src.Manifest())
-		}
-		if away == len(group) {
-			break // the bucket is probably down; if not, the next run polls the others
 		}
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
 // due returns the indexes of the partitions whose manifests must be polled, and how many of them
@@ -362,16 +364,20 @@ func (c *Cluster) due(parts []*followedPartition, now time.Time) (list []int, ur
 	return append(list, others...), len(list)
 }
 
-// refresh polls the manifests of a group of parts concurrently, and returns an error for each.
-func refresh(ctx context.Context, parts []*followedPartition, group []int) []error {
-	errs := make([]error, len(group))
-	var others sync.WaitGroup
-	for n, i := range group[1:] {
-		others.Go(func() { _, errs[n+1] = parts[i].src.Refresh(ctx) })
+// each calls do for the numbers from 0 to n, exclusive, up to Config.Requests at a time.
+func (c *Cluster) each(n int, do func(i int)) {
+	var taken atomic.Int64
+	work := func() {
+		for i := int(taken.Add(1)); i <= n; i = int(taken.Add(1)) {
+			do(i - 1)
+		}
 	}
-	_, errs[0] = parts[group[0]].src.Refresh(ctx)
+	var others sync.WaitGroup
+	for range min(n, c.cfg.Requests) - 1 {
+		others.Go(work)
+	}
+	work()
 	others.Wait()
-	return errs
 }
 
 // due reports whether it is time to look for a newer manifest.

@@ -17,12 +17,15 @@
 //   - A tail object that was deleted before it was read, or is damaged, may have announced a
 //     manifest. After such a gap all manifests are read again, and a partition counts as lagging
 //     until its manifest was read.
+//   - Tail objects are applied in the order of their numbers. The replica waits at one that is in
+//     flight or that a crash has left out, as a restore ends there (manifest.ListTails).
 //   - Tail bytes in memory are bounded. The excess moves to files in the spool until manifests
 //     cover it (spool.go). If the disk is full too, the replica stops reading tails until manifests
 //     have caught up, and its lag grows.
 //
 // Goroutines: package server calls Cluster.RunOnce a few times a second, from one goroutine.
-// RunOnce polls manifests concurrently and waits for all requests. The methods of Partition are
+// RunOnce reads manifests, series and the objects of a series concurrently, and waits for all
+// requests. It applies their results in its own goroutine. The methods of Partition are
 // safe for concurrent use. Partition.mu is never held during a request to the bucket or a callback.
 // Nothing survives a crash: all state is read from the bucket again.
 package readreplica

@@ -296,6 +296,12 @@ func (p *Partition) Opened() bool {
 	return p.opened
 }
 
+func (p *Partition) archivedEnd() record.Offset {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.archived
+}
+
 func (p *Partition) known() uint64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()

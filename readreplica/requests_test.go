@@ -131,7 +131,7 @@ func TestManifestsAreReadSideBySide(t *testing.T) {
 	eight.Add(8)
 	var asked atomic.Int64
 	cfg := following(t, c, &objstore.Fault{Store: c.Mem, Rule: func(call objstore.Call) objstore.Effect {
-		if call.Op != objstore.OpList || !strings.Contains(call.Key, "/manifest") {
+		if call.Op != objstore.OpList || !strings.Contains(call.Key, "/manifest") || strings.HasPrefix(call.Key, c.Layout.TailsPrefix()) {
 			return objstore.Effect{}
 		}
 		if asked.Add(1) <= 8 {

@@ -53,8 +53,11 @@ func (s *series) caughtUp(now time.Time) {
 const (
 	// tailWaitsMax bounds how often one run waits for the bucket to read objects of one series.
 	tailWaitsMax = 32
-	// aheadBytesMax limits the objects of one series that are read ahead after a start.
-	aheadBytesMax = 8 << 20
+	// aheadBytesMax limits the objects of all series that are read ahead, and so does half of
+	// Config.MemoryMax. Each series may read one object in any case.
+	aheadBytesMax = 128 << 20
+	// pollAgainAfter is when a run returns to a series at its end, while another one keeps it busy.
+	pollAgainAfter = 250 * time.Millisecond
 )
 
 // Polling intervals of a series; each request is billed. Every run polls a series for newsLast
@@ -92,14 +95,25 @@ func (c *Cluster) listSeries(ctx context.Context) error {
 		} else {
 			now := c.cfg.Now()
 			r := remote.NewTailReader(c.cfg.Store, c.layout, name, c.cfg.Now)
-			if c.cfg.Requests > 1 {
-				r.ReadAhead(parallel.AtMost(c.cfg.Requests), aheadBytesMax)
-			}
+			r.Select(c.wants)
 			all = append(all, &series{TailReader: r, passed: map[record.PartitionID]uint64{}, alive: now, news: now, read: now})
 		}
 	}
 	c.series, c.listed = all, true
+	// A new series usually begins after a gap. Find that out now, so that the manifests are read once.
+	c.each(len(all), func(i int) { _ = all[i].Start(ctx) }) // Next tries again, and reports the error
+	for _, s := range all {
+		if s.Gap() {
+			c.doubt(s.read)
+		}
+	}
 	return nil
+}
+
+// wants reports whether the replica needs the batches of an extent.
+func (c *Cluster) wants(x *manifest.Extent) bool {
+	f := c.follow(x.Partition)
+	return f != nil && x.Next > f.archivedEnd()
 }
 
 // CaughtUp reports whether the last RunOnce has read all tail objects, and the partition has all
@@ -115,50 +129,89 @@ func (c *Cluster) CaughtUp(id record.PartitionID) bool {
 	return since.IsZero() || c.cfg.Now().Sub(since) >= deadAfter
 }
 
-// readTails applies what is new in one series.
-func (c *Cluster) readTails(ctx context.Context, s *series, now time.Time) error {
-	if !s.due(now) {
-		s.caughtUp(now) // the pause is too short to count as lag
+// readTails applies what is new in all series. In each round the series wait for the bucket at the
+// same time, and then their objects are applied one after the other.
+func (c *Cluster) readTails(ctx context.Context, now time.Time) error {
+	var active []*series
+	for _, s := range c.series {
+		if s.due(now) {
+			s.ended, active = time.Time{}, append(active, s)
+		} else {
+			s.caughtUp(now) // the pause is too short to count as lag
+		}
+	}
+	var faults []error
+	// If the spool cannot free enough memory, reading stops until a manifest does (see heaviest).
+	hasRoom := func() bool {
+		faults = append(faults, c.makeRoom())
+		return c.memory() <= c.cfg.MemoryMax
+	}
+	polled := c.cfg.Now()
+	for round := 0; round < tailWaitsMax && len(active) > 0 && hasRoom(); round++ {
+		// The backlog of one series must not delay the new records of the others.
+		if at := c.cfg.Now(); at.Sub(polled) >= pollAgainAfter {
+			polled = at
+			for _, s := range c.series {
+				if !s.ended.IsZero() && s.due(at) {
+					s.ended, active = time.Time{}, append(active, s)
+				}
+			}
+		}
+		tails, errs := c.nextOfAll(ctx, active)
+		var unfinished []*series
+		for i, s := range active {
+			t, err := tails[i], errs[i]
+			faults = append(faults, c.applyNext(s, t, err, now))
+			for t != nil && s.Ready() && hasRoom() {
+				t, err = s.Next(ctx)
+				faults = append(faults, c.applyNext(s, t, err, now))
+			}
+			if t != nil {
+				unfinished = append(unfinished, s)
+			}
+		}
+		active = unfinished
+	}
+	return errors.Join(faults...)
+}
+
+// nextOfAll returns the result of Next for each series. They share the memory for reading ahead.
+func (c *Cluster) nextOfAll(ctx context.Context, list []*series) ([]*manifest.Tail, []error) {
+	tails, errs := make([]*manifest.Tail, len(list)), make([]error, len(list))
+	c.each(len(list), func(i int) {
+		if c.cfg.Requests > 1 {
+			list[i].ReadAhead(parallel.AtMost(max(c.cfg.Requests/len(list), 1)), min(aheadBytesMax, c.cfg.MemoryMax/2)/int64(len(list)))
+		}
+		tails[i], errs[i] = list[i].Next(ctx)
+	})
+	return tails, errs
+}
+
+// applyNext applies a result of s.Next.
+func (c *Cluster) applyNext(s *series, t *manifest.Tail, err error, now time.Time) error {
+	// Check before the error: Next may have skipped objects even if it returns none.
+	if s.Gap() {
+		c.doubt(s.read)
+	}
+	if errors.Is(err, manifest.ErrCorrupt) {
+		s.alive, s.damaged = now, true
+	}
+	if err != nil {
+		return err
+	}
+	if t == nil {
+		s.ended = now
+		s.caughtUp(now)
 		return nil
 	}
-	s.ended = time.Time{}
+	s.alive, s.damaged, s.read = now, false, time.UnixMilli(t.Created)
+	if len(t.Extents) > 0 {
+		s.news = now
+	}
 	var faults []error
-	for waits := 0; waits < tailWaitsMax; {
-		if !s.Ready() {
-			waits++
-		}
-		if err := c.makeRoom(); err != nil {
+	for i := range t.Extents {
+		if err := c.readExtent(s, t, i); err != nil {
 			faults = append(faults, err)
-		}
-		// The spool could not free enough memory. Stop reading until a manifest does (see heaviest).
-		if c.memory() > c.cfg.MemoryMax {
-			break
-		}
-		t, err := s.Next(ctx)
-		// Check before the error: Next may have skipped objects even if it returns none.
-		if s.Gap() {
-			c.doubt(s.read)
-		}
-		if errors.Is(err, manifest.ErrCorrupt) {
-			s.alive, s.damaged = now, true
-		}
-		if err != nil {
-			faults = append(faults, err)
-			break
-		}
-		if t == nil {
-			s.ended = now
-			s.caughtUp(now)
-			break
-		}
-		s.alive, s.damaged, s.read = now, false, time.UnixMilli(t.Created)
-		if len(t.Extents) > 0 {
-			s.news = now
-		}
-		for i := range t.Extents {
-			if err := c.readExtent(s, t, &t.Extents[i]); err != nil {
-				faults = append(faults, err)
-			}
 		}
 	}
 	return errors.Join(faults...)
@@ -166,7 +219,8 @@ func (c *Cluster) readTails(ctx context.Context, s *series, now time.Time) error
 
 // readExtent applies one partition's extent of a tail object. If the batches are damaged, the
 // extent's offsets are still applied, and the partition lags until a manifest covers them.
-func (c *Cluster) readExtent(s *series, t *manifest.Tail, x *manifest.Extent) error {
+func (c *Cluster) readExtent(s *series, t *manifest.Tail, i int) (err error) {
+	x := &t.Extents[i]
 	f := c.follow(x.Partition)
 	if f == nil {
 		if _, ok := s.passed[x.Partition]; !ok {
@@ -174,9 +228,11 @@ func (c *Cluster) readExtent(s *series, t *manifest.Tail, x *manifest.Extent) er
 		}
 		return nil
 	}
-	batches, err := t.Batches(x)
-	if err != nil {
-		err = fmt.Errorf("tail of %s-%d: %w", x.Topic, x.Partition.Partition, err)
+	var batches [][]byte
+	if data := s.Data(i); data != nil {
+		if batches, err = x.Batches(data); err != nil {
+			err = fmt.Errorf("tail of %s-%d: tail %s/%d: %w", x.Topic, x.Partition.Partition, t.Series, t.Number, err)
+		}
 	}
 	f.wanted = max(f.wanted, x.Manifest)
 	f.apply(x, batches, time.UnixMilli(t.Created))

@@ -26,6 +26,8 @@ import (
 const (
 	// chunkBytes is about how much of a partition is read from the spool at once.
 	chunkBytes = 256 << 10
+	// spoolFileBytes is about the largest file. New records wait while one is written.
+	spoolFileBytes = 64 << 20
 	// spoolWriteBytes is the size of a write.
 	spoolWriteBytes = 1 << 20
 	// spoolFreeBytesMin is the space that the spool leaves free on the disk.
@@ -209,7 +211,7 @@ func dropAll(chunks []chunk) {
 }
 
 // makeRoom moves batches from memory to the spool when there are too many, oldest first and from
-// the partitions that have most, until a quarter of the memory is free.
+// the partitions that have most, until spoolFileBytes or a quarter of the memory is free.
 func (c *Cluster) makeRoom() error {
 	held := c.memory()
 	if c.cfg.Spool == nil || held <= c.cfg.MemoryMax {
@@ -219,7 +221,7 @@ func (c *Cluster) makeRoom() error {
 	slices.SortStableFunc(parts, func(a, b *followedPartition) int { return cmp.Compare(b.memory(), a.memory()) })
 	var runs [][]cachedBatch
 	var sizes []int64
-	excess, total := held-c.cfg.MemoryMax/4*3, int64(0)
+	excess, total := held-c.cfg.MemoryMax+min(c.cfg.MemoryMax/4, spoolFileBytes), int64(0)
 	for _, f := range parts {
 		if total >= excess {
 			break

@@ -10,6 +10,7 @@ import (
 	"tidewater/broker/peer"
 	"tidewater/broker/peer/rpc"
 	"tidewater/broker/replicas/datadir"
+	"tidewater/internal/limit/parallel"
 	"tidewater/internal/loop"
 	"tidewater/internal/record"
 	"tidewater/recovery/mount"
@@ -37,6 +38,7 @@ func (b *Broker) openMounts(context.Context) error {
 	}
 	b.mounts = mount.New(mount.Config{
 		Node: b.cfg.NodeID, Store: b.bucket.Store(), Layout: b.bucket.Layout(), Controller: b.controller,
+		AtOnce:  parallel.AtMost(mount.PartitionsAtOnce),
 		Network: b.member.Calls(), Dir: filepath.Join(b.cfg.DataDir, datadir.CopyingDir), Log: b.log, GuardRelease: b.tables.Final.Unmount,
 		Groups:  &mount.Groups{Read: b.coordinators.ReadTopicOffsets, Add: b.coordinators.AddTopicOffsets, CreateTopic: createOffsetsTopic},
 		Schemas: &mount.Schemas{Inventory: b.schemas.Inventory, Export: b.schemas.Export, Carry: b.schemas.Carry},

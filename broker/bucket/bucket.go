@@ -68,6 +68,8 @@ type Config struct {
 	CacheDir                 string
 	CacheBytes, FreeBytesMin int64
 	Memory                   int64
+	// ScratchDir is the path of a directory for temporary files, which each start empties.
+	ScratchDir string
 
 	// Controller returns the cluster's controller. It is called once Run, or a call of another broker,
 	// has begun.

@@ -52,7 +52,7 @@ func (d *deletedTopics) drop(n int) {
 	d.topics, d.times = slices.Delete(d.topics, 0, n), slices.Delete(d.times, 0, n)
 }
 
-// saveRequests is how many tail objects saveDeleted requests at a time.
+// saveRequests is how many tail objects or partitions a broker saves as segments at a time.
 const saveRequests = 16
 
 // saveDeleted saves the newest records of all topics that wait, in one pass over the tail objects.
@@ -66,7 +66,9 @@ func (b *Bucket) saveDeleted(ctx context.Context) error {
 	}
 	ctx, stop := context.WithTimeout(ctx, grace/4)
 	defer stop()
-	if err := restore.SaveDeleted(ctx, b.cfg.Store, b.cfg.Layout, topics, b.cfg.Now, parallel.AtMost(saveRequests)); err != nil {
+	cfg := restore.Config{Store: b.cfg.Store, AtOnce: parallel.AtMost(saveRequests), Work: restore.NewWorkspace(b.cfg.ScratchDir)}
+	defer cfg.Work.Close()
+	if err := restore.SaveDeleted(ctx, cfg, b.cfg.Layout, topics); err != nil {
 		return err
 	}
 	b.deleted.drop(len(topics))

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"tidewater/internal/limit/parallel"
 	"tidewater/internal/objstore"
 	"tidewater/internal/observe/problem"
 	"tidewater/tiering/archive"
@@ -39,7 +40,8 @@ const (
 )
 
 func newPredecessorMonitor(cfg *Config) *predecessorMonitor {
-	return &predecessorMonitor{cfg: cfg, cleaner: restore.IncarnationCleaner{Store: cfg.Store, Layout: cfg.Layout, Topics: ReadTopics, Now: cfg.Now}}
+	return &predecessorMonitor{cfg: cfg, cleaner: restore.IncarnationCleaner{Store: cfg.Store, Layout: cfg.Layout, Topics: ReadTopics,
+		AtOnce: parallel.AtMost(saveRequests), ScratchDir: cfg.ScratchDir}}
 }
 
 // step does what is due. The bucket is connected.

@@ -177,6 +177,9 @@ func (d *OS) Free() (int64, error) {
 	return free + d.releaser.bytes.Load(), nil
 }
 
+// FreeBytes returns how many bytes can still be written to the file system of a directory.
+func FreeBytes(dir string) (int64, error) { return freeBytes(dir) }
+
 // Total implements FS.
 func (d *OS) Total() (int64, error) { return totalBytes(d.root) }
 

@@ -21,7 +21,7 @@ import (
 
 // requests is how many manifests are read at the same time: a source may have thousands of
 // partitions, and none is shown before its manifest was looked for.
-const requests = 16
+const requests = 48
 
 // Config is what a read replica needs of its broker.
 type Config struct {

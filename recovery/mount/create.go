@@ -82,28 +82,33 @@ type startObject struct {
 const formatVersion = featurelevel.Min
 
 // prepare stores the first manifest and the start of each new partition. copied is that of
-// restore.Adoption.
+// restore.Adoption, and must be safe for concurrent use.
 func (j *job) prepare(ctx context.Context, from *sourceTopic, spec cluster.TopicSpec, copied func(int64)) (logs []Log, err error) {
-	for n := range from.partitions {
+	work := restore.NewWorkspace(j.cfg.Dir)
+	defer work.Close()
+	logs = make([]Log, from.partitions)
+	var begun atomic.Int32
+	return logs, j.cfg.AtOnce.Run(ctx, len(logs), func(ctx context.Context, i int) error {
+		n := int32(i)
 		if copied == nil {
-			j.step("preparing partition %d of %d", n+1, from.partitions)
+			j.step("preparing partition %d of %d", begun.Add(1), from.partitions)
 		}
-		to := restore.Adoption{Store: j.cfg.Store, Dir: dirOf(j.cfg.Layout, spec.Name, spec.ID, n), Writer: "mount" + j.id, Copied: copied}
+		to := restore.Adoption{Store: j.cfg.Store, Dir: dirOf(j.cfg.Layout, spec.Name, spec.ID, n), Writer: "mount" + j.id, Copied: copied, Work: work}
 		first, err := restored.Adopt(ctx, from.store, dirOf(from.layout, from.name, from.id, n), to, j.cfg.Now)
 		if err != nil {
-			return nil, fmt.Errorf("partition %d: %w", n, err)
+			return fmt.Errorf("partition %d: %w", n, err)
 		}
 		state, err := json.Marshal(first)
 		if err != nil {
-			return nil, err
+			return err
 		}
 		// The start of an earlier attempt stays. It is for the same log.
 		if _, err := createJSON(ctx, j.cfg.Store, to.Dir.Start(), startObject{formatVersion, state, manifest.CRC(state)}); err != nil {
-			return nil, fmt.Errorf("partition %d: %w", n, err)
+			return fmt.Errorf("partition %d: %w", n, err)
 		}
-		logs = append(logs, Log{Start: first.LogStart, End: first.Next})
-	}
-	return logs, nil
+		logs[n] = Log{Start: first.LogStart, End: first.Next}
+		return nil
+	})
 }
 
 // leaderWait bounds how long a job waits for the leaders of its new topic.

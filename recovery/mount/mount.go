@@ -94,17 +94,19 @@ func (j *job) list(ctx context.Context) ([]TopicOffer, error) {
 	if err != nil {
 		return nil, err
 	}
-	offers := make([]TopicOffer, 0, len(folders))
-	for _, folder := range folders {
+	offers := make([]TopicOffer, len(folders))
+	if err := j.cfg.AtOnce.Run(ctx, len(folders), func(ctx context.Context, i int) error {
 		var offer TopicOffer
-		if err := getJSON(ctx, j.cfg.Store, folder+offerName, &offer); errors.Is(err, featurelevel.ErrTooOld) {
-			continue // it cannot be mounted, and must not hide the others
-		} else if err != nil {
-			return nil, err
+		err := getJSON(ctx, j.cfg.Store, folders[i]+offerName, &offer)
+		if errors.Is(err, featurelevel.ErrTooOld) {
+			return nil // it cannot be mounted, and must not hide the others
 		}
-		offers = append(offers, offer.summary())
+		offers[i] = offer.summary()
+		return err
+	}); err != nil {
+		return nil, err
 	}
-	return offers, nil
+	return slices.DeleteFunc(offers, func(o TopicOffer) bool { return o.Topic == "" }), nil
 }
 
 // named returns the folders whose topic has the name or the id of the request. It reads the offer

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"tidewater/broker/cluster"
@@ -70,10 +71,9 @@ func (j *job) restore(ctx context.Context) (Result, error) {
 		// The records matter more, and may leave the bucket soon.
 		j.note("the groups have no offsets in the new topic, set them with 'tidewater group seek': %v", err)
 	}
-	var bytes int64
+	var bytes atomic.Int64
 	_, err = j.prepare(ctx, from, spec, func(n int64) {
-		bytes += n
-		j.step("copied %d MiB", bytes>>20)
+		j.step("copied %d MiB", bytes.Add(n)>>20)
 	})
 	if err == nil {
 		err = j.saveRestoredOrigin(ctx, from, at, spec)
@@ -172,8 +172,9 @@ func (j *job) rehearseLogs(ctx context.Context, overlay objstore.Store, at *rest
 	}
 	created := func(topic string) int64 { return v.TopicByName(topic).CreatedMs } // v has all of topics
 	return restored.Run(ctx, restored.Config{
-		Cache: cache,
+		Cache: cache, ScratchDir: j.cfg.Dir,
 		Restore: restore.Config{Store: overlay, Tenant: j.cfg.Layout.Tenant, ClusterID: j.cfg.Layout.ClusterID, Writer: j.id, At: at, Now: j.cfg.Now,
+			AtOnce: j.cfg.AtOnce, Progress: func(step string, done, all int) { j.step("%s: %d of %d", step, done, all) },
 			Topics: func([]byte) ([]restore.Topic, error) { return topics, nil }},
 		Metadata: func([]byte) (restored.Metadata, error) {
 			return restored.Metadata{Has: func(string, int32) bool { return true }, Created: created,

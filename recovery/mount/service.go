@@ -15,12 +15,17 @@ import (
 	"tidewater/broker/cluster"
 	"tidewater/broker/log/partition"
 	"tidewater/broker/peer/rpc"
+	"tidewater/internal/limit/parallel"
 	"tidewater/internal/loop"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
 	"tidewater/tiering/manifest"
 )
+
+// PartitionsAtOnce is the limit for Config.AtOnce in a broker. A partition needs about ten requests
+// in a row, and the uploads need connections, too.
+const PartitionsAtOnce = 32
 
 // Config is what this package needs of its broker.
 type Config struct {
@@ -39,6 +44,8 @@ type Config struct {
 	GuardRelease func(ctx context.Context, topic *cluster.Topic, release func() error) error
 	// Dir is a directory for the files of restores. Run deletes it.
 	Dir string
+	// AtOnce works on several partitions at a time. If it is nil, a job starts no goroutine.
+	AtOnce parallel.Func
 	// Now and Sleep are the clock of the jobs; nil means the real one. Sleep fails when its context
 	// ends.
 	Now   func() time.Time

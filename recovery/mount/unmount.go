@@ -171,14 +171,17 @@ func (j *job) drain(ctx context.Context, v *cluster.View, t *cluster.Topic) erro
 			closed = true
 			logs, err = j.ask(ctx, t, q)
 		}
-		for n := int32(0); err == nil && int(n) < len(t.Partitions); n++ {
+		if err != nil {
+			return err
+		}
+		return j.cfg.AtOnce.Run(ctx, len(t.Partitions), func(ctx context.Context, i int) error {
+			n := int32(i)
 			log, ok := logs[n]
 			if !ok {
 				return fmt.Errorf("partition %d has no leader", n)
 			}
-			err = j.stored(ctx, dirOf(j.cfg.Layout, t.Name, t.ID, n), log)
-		}
-		return err
+			return j.stored(ctx, dirOf(j.cfg.Layout, t.Name, t.ID, n), log)
+		})
 	})
 }
 
@@ -302,8 +305,10 @@ func (j *job) offer(ctx context.Context, t *cluster.Topic) (TopicOffer, error) {
 		Partitions: int32(len(t.Partitions)), Replicas: t.ReplicationFactor(), Configs: j.withRetention(t)}
 	// Until the metadata in the bucket lack the topic, a restore of this cluster would bring it back.
 	err := j.awaitSaved(ctx, func(v *cluster.View) bool { return v.Mount(t.ID).Released != nil || j.cfg.Fault.OfferUnsaved })
-	for n := int32(0); err == nil && n < o.Partitions; n++ {
-		err = restore.CloseLog(ctx, store, dirOf(l, t.Name, t.ID, n), "unmount"+j.id)
+	if err == nil {
+		err = j.cfg.AtOnce.Run(ctx, len(t.Partitions), func(ctx context.Context, n int) error {
+			return restore.CloseLog(ctx, store, dirOf(l, t.Name, t.ID, int32(n)), "unmount"+j.id)
+		})
 	}
 	if err == nil {
 		var saved unmountState

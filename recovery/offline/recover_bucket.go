@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"tidewater/broker/cluster"
 	"tidewater/broker/log/journal"
@@ -49,7 +48,9 @@ func (c *BucketCheck) End(ctx context.Context, t *cluster.Topic, g *journal.Grou
 	}
 	if c.tails == nil {
 		var err error
-		if c.tails, err = restore.TailEnds(ctx, store, l, time.Now, parallel.AtMost(requestsAtOnce)); err != nil {
+		cfg := restore.Config{Store: store, AtOnce: parallel.AtMost(requestsAtOnce), Work: restore.NewWorkspace("")}
+		defer cfg.Work.Close()
+		if c.tails, err = restore.TailEnds(ctx, cfg, l); err != nil {
 			return 0, err
 		}
 	}

@@ -307,16 +307,21 @@ func (r *restorer) find(ctx context.Context) (*restored.Cluster, error) {
 		return nil, err
 	}
 	last := time.Now()
-	c.Progress = func(done, all int) {
-		bar := progress.Report(ctx, progress.Step{What: "restoring partitions", Done: int64(done), Total: int64(all)})
+	c.Progress = func(step string, done, all int) {
+		bar := progress.Report(ctx, progress.Step{What: step, Done: int64(done), Total: int64(all)})
 		if !bar && time.Since(last) >= progressEvery {
 			last = time.Now()
-			slog.Info("restoring partitions", "done", done, "all", all)
+			slog.Info("restore in progress", "step", step, "done", done, "all", all)
 		}
+	}
+	// An interrupted restore may have left a large scratch file.
+	scratch := filepath.Join(r.cfg.Dirs.First, datadir.CopyingDir)
+	if err := os.RemoveAll(scratch); err != nil {
+		return nil, fmt.Errorf("empty the data directory: %w", err)
 	}
 	// Each attempt takes an incarnation, and finds all topics that are damaged for one of its steps.
 	for attempt := 1; ; attempt++ {
-		found, err := restored.Run(ctx, restored.Config{Restore: r.withoutDamaged(c), Cache: cache,
+		found, err := restored.Run(ctx, restored.Config{Restore: r.withoutDamaged(c), Cache: cache, ScratchDir: scratch,
 			KeepOpen:    r.cfg.keepOpen && len(r.damaged) == 0,
 			KeepPartial: r.cfg.KeepPartial, Metadata: r.metadata})
 		if attempt == attemptsMax || !r.setAsideDamaged(err) {

@@ -41,7 +41,7 @@ func (r *restorer) listAborted(ctx context.Context, p *restore.Partition, firsts
 			runs[producer], from = &abortedRun{}, min(from, first)
 		}
 	}
-	err := r.log(p).Scan(ctx, from, p.End, func(b record.Batch) error {
+	err := r.scan(ctx, p, from, p.End, func(b record.Batch) error {
 		run := runs[b.ProducerID()]
 		if run == nil || !b.Transactional() || b.NextOffset() <= firsts[b.ProducerID()] {
 			return nil

@@ -22,7 +22,7 @@ func Adopt(ctx context.Context, store objstore.Store, from manifest.Dir, to rest
 	if err != nil {
 		return nil, err
 	}
-	r := &restorer{Config: Config{Cache: cache, Restore: restore.Config{Store: store, Now: now}}}
+	r := &restorer{Config: Config{Cache: cache, Restore: restore.Config{Store: store, Now: now, Work: to.Work}}}
 	found, err := r.replay(ctx, &log.Partition)
 	if err != nil {
 		return nil, err

@@ -187,3 +187,42 @@ func must(t *testing.T, err error) {
 		t.Fatal(err)
 	}
 }
+
+// A transaction has one record in each of two logs, and ends with a second one and its markers. A
+// crash leaves a gap among the objects of that end. Readers get all four records or none.
+func TestGapOfACrashTearsNoTransaction(t *testing.T) {
+	for arrived := range 3 { // logs whose end lies before the gap
+		c := archivetest.NewCluster(t, 3)
+		began := c.Clock.UnixMilli()
+		write := func(n int, sequence int32) {
+			b := record.Builder{Transactional: true, Producer: &record.Producer{ID: 7, Sequence: sequence}}
+			b.Add(began, nil, []byte("t"))
+			batch, err := b.Build(0)
+			must(t, err)
+			c.Logs[n].AppendBatch(batch)
+		}
+		var steps []func()
+		for n, l := range c.Logs[:2] {
+			write(n, 0)
+			l.Open = []logio.OpenTransaction{{ProducerID: 7, Began: began}}
+			steps = append(steps, func() {
+				write(n, 1)
+				marker, err := partition.EncodeMarker(logio.Marker{ProducerID: 7, Commit: true, Began: began}, began)
+				must(t, err)
+				l.AppendBatch(marker)
+				l.Open = nil
+			})
+		}
+		c.Step()
+		for _, step := range steps[:arrived] {
+			step()
+			c.Step()
+		}
+		other := func() { c.FillBytes(2, 1) }
+		c.RoundWithGap(append(steps[arrived:], other, other)...)
+		found, want := restoreFrom(t, c, c.Mem, "a"), []string{"", "", "t t"}[arrived]
+		if a, b := committedValues(t, c, found, 0), committedValues(t, c, found, 1); a != want || b != want {
+			t.Errorf("%d logs are whole: readers get %q and %q, want %q", arrived, a, b, want)
+		}
+	}
+}

@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 
-	"tidewater/broker/coordinator/txn"
 	"tidewater/broker/log/partition"
 	"tidewater/internal/record"
 	"tidewater/tiering/restore"
@@ -30,10 +30,8 @@ func (r *restorer) extend(ctx context.Context, plan *restore.Plan) error {
 		return err
 	}
 	for moved := !r.Fault.Unextended; moved; {
-		for i := range plan.Partitions {
-			if err := r.date(ctx, &plan.Partitions[i]); err != nil {
-				return err
-			}
+		if err := r.dateAll(ctx, plan); err != nil {
+			return err
 		}
 		logs, of, err := r.logs(ctx, plan, metadata)
 		if err != nil {
@@ -51,33 +49,62 @@ func (r *restorer) extend(ctx context.Context, plan *restore.Plan) error {
 			}
 			newest[of[x.TopicPartition]][x.ProducerID] = past.NewestCommit(x.TopicPartition, x.ProducerID)
 		}
-		moved, r.whole = false, map[producerPartition]bool{}
-		for i := range plan.Partitions {
-			p := &plan.Partitions[i]
-			end, err := r.complete(ctx, p, newest[p])
-			if err == nil && end > p.End {
-				delete(r.replayed, p.Dir.ID)
-				moved, err = true, p.EndAt(ctx, r.Restore.Store, end)
-			}
-			if err != nil {
-				return err
-			}
+		if moved, err = r.completeAll(ctx, plan, newest); err != nil {
+			return err
 		}
 	}
 	return nil
 }
 
-// date replays a log, unless that was done for its present end. It then finds out when its open
-// transactions began, which their later markers say.
-func (r *restorer) date(ctx context.Context, p *restore.Partition) error {
-	if r.replayed[p.Dir.ID] != nil {
-		return nil
-	}
-	found, err := r.replay(ctx, p)
-	if err != nil {
+// completeAll moves the end of each log to where complete finds it, and reports whether any has
+// moved.
+func (r *restorer) completeAll(ctx context.Context, plan *restore.Plan, newest map[*restore.Partition]map[int64]int64) (moved bool, err error) {
+	var mu sync.Mutex // guards moved and the maps of r
+	r.whole = map[producerPartition]bool{}
+	err = r.Restore.Each(ctx, len(plan.Partitions), func(ctx context.Context, i int) error {
+		p := &plan.Partitions[i]
+		end, whole, err := r.complete(ctx, p, newest[p])
+		grows := err == nil && end > p.End
+		if grows {
+			err = p.EndAt(ctx, r.Restore.Store, end)
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		for _, producer := range whole {
+			r.whole[producerPartition{placeOf(p), producer}] = true
+		}
+		if grows {
+			moved = true
+			delete(r.replayed, p.Dir.ID)
+		}
+		return err
+	})
+	return moved, err
+}
+
+// dateAll replays and dates each log, unless that was done for its present end.
+func (r *restorer) dateAll(ctx context.Context, plan *restore.Plan) error {
+	found := make([]*partition.ReplayResult, len(plan.Partitions))
+	if err := r.Restore.Each(ctx, len(found), func(ctx context.Context, i int) (err error) {
+		p := &plan.Partitions[i]
+		if found[i] = r.replayed[p.Dir.ID]; found[i] != nil {
+			return nil
+		}
+		if found[i], err = r.replay(ctx, p); err != nil {
+			return err
+		}
+		return r.date(ctx, p, found[i])
+	}); err != nil {
 		return err
 	}
-	r.replayed[p.Dir.ID] = found
+	for i := range found {
+		r.replayed[plan.Partitions[i].Dir.ID] = found[i]
+	}
+	return nil
+}
+
+// date finds out when the open transactions of a replayed log began, which their later markers say.
+func (r *restorer) date(ctx context.Context, p *restore.Partition, found *partition.ReplayResult) error {
 	open := map[int64]record.Offset{}
 	for _, x := range found.Producers {
 		if x.TxnStart >= 0 && p.Began[restore.TransactionStart{ProducerID: x.ID, FirstOffset: x.TxnStart}] == 0 {
@@ -97,9 +124,10 @@ func (r *restorer) date(ctx context.Context, p *restore.Partition) error {
 }
 
 // complete returns the end at which a log has all records of the transactions that count as
-// committed. newest has, by producer, when the last of them began.
-func (r *restorer) complete(ctx context.Context, p *restore.Partition, newest map[int64]int64) (record.Offset, error) {
-	end := p.End
+// committed. newest has, by producer, when the last of them began. whole are the producers for
+// which the log proves that.
+func (r *restorer) complete(ctx context.Context, p *restore.Partition, newest map[int64]int64) (end record.Offset, whole []int64, _ error) {
+	end = p.End
 	wrote := map[int64]record.Offset{} // where the records of each producer's transaction end so far
 	err := r.later(ctx, p, func() bool { return len(newest) == 0 }, func(b record.Batch) error {
 		producer := b.ProducerID()
@@ -116,12 +144,12 @@ func (r *restorer) complete(ctx context.Context, p *restore.Partition, newest ma
 			end = max(end, wrote[producer])
 		}
 		if delete(wrote, producer); began >= last {
-			r.whole[producerPartition{txn.TopicPartition{Topic: p.Dir.Topic, Partition: p.Dir.ID.Partition}, producer}] = true
+			whole = append(whole, producer)
 			delete(newest, producer)
 		}
 		return err
 	})
-	return end, err
+	return end, whole, err
 }
 
 var errEnough = errors.New("enough was read")
@@ -131,7 +159,7 @@ func (r *restorer) later(ctx context.Context, p *restore.Partition, done func() 
 	if done() {
 		return nil
 	}
-	err := r.log(p).Scan(ctx, p.End, p.Readable(), func(b record.Batch) error {
+	err := r.scan(ctx, p, p.End, p.Readable(), func(b record.Batch) error {
 		if err := see(b); err != nil || !done() {
 			return err
 		}

@@ -51,7 +51,7 @@ func (r *restorer) readOffsets(ctx context.Context, plan *restore.Plan) (logs []
 	}
 	return logs, r.Restore.Each(ctx, len(logs), func(ctx context.Context, i int) error {
 		o := logs[i]
-		err := o.read(func(see func(record.Batch) error) error { return r.log(o.p).Scan(ctx, o.p.LogStart, o.p.End, see) })
+		err := o.read(func(see func(record.Batch) error) error { return r.scan(ctx, o.p, o.p.LogStart, o.p.End, see) })
 		if err != nil {
 			return fmt.Errorf("read %s-%d: %w", o.p.Dir.Topic, o.p.Dir.ID.Partition, err)
 		}

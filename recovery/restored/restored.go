@@ -3,11 +3,14 @@ package restored
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 
 	"tidewater/broker/coordinator/txn"
 	"tidewater/broker/log/partition"
 	"tidewater/broker/log/segment"
+	"tidewater/internal/logio"
 	"tidewater/internal/record"
 	"tidewater/tiering/manifest"
 	"tidewater/tiering/remote"
@@ -16,9 +19,11 @@ import (
 
 // Config of a restore.
 type Config struct {
-	// Restore is what the bucket's part is told; Markers is set here.
+	// Restore is what the bucket's part is told; Markers, Extend and Work are set here.
 	Restore restore.Config
 	Cache   *remote.Cache
+	// ScratchDir is the directory of the restore.Workspace.
+	ScratchDir string
 	// Metadata decodes the cluster's metadata.
 	Metadata func(blob []byte) (Metadata, error)
 	// KeepOpen writes no markers. It is for a source that has stopped with all its logs complete in the
@@ -83,6 +88,8 @@ type Cluster struct {
 func Run(ctx context.Context, cfg Config) (*Cluster, error) {
 	r := &restorer{Config: cfg, replayed: map[record.PartitionID]*partition.ReplayResult{}}
 	r.Restore.Markers, r.Restore.Extend, r.Restore.ForgetLosses = r.markers, r.extend, cfg.Fault.Forgotten
+	r.Restore.Work = restore.NewWorkspace(cfg.ScratchDir)
+	defer r.Restore.Work.Close()
 	plan, err := restore.Run(ctx, r.Restore)
 	if err != nil {
 		return nil, err
@@ -122,8 +129,9 @@ type producerPartition struct {
 	producer int64
 }
 
-func (r *restorer) log(p *restore.Partition) *remote.Partition {
-	return remote.New(remote.Config{Store: r.Restore.Store, Dir: p.Dir, Cache: r.Cache})
+// scan calls fn for the batches of a restored log, as remote.Partition.Scan does.
+func (r *restorer) scan(ctx context.Context, p *restore.Partition, from, to record.Offset, fn func(record.Batch) error) error {
+	return r.Restore.Work.Scan(ctx, p.Dir.ID, remote.New(remote.Config{Store: r.Restore.Store, Dir: p.Dir, Cache: r.Cache}), from, to, fn)
 }
 
 // replay finds a partition's producer state.
@@ -135,7 +143,7 @@ func (r *restorer) replay(ctx context.Context, p *restore.Partition) (*partition
 func (r *restorer) replayTo(ctx context.Context, p *restore.Partition, snapshot []byte, from, to record.Offset) (*partition.ReplayResult, error) {
 	who := segment.Identity{ClusterID: p.Dir.Layout.ClusterID, Incarnation: uint64(p.Dir.Layout.Incarnation), Partition: p.Dir.ID}
 	found, err := partition.ReplaySnapshot(ctx, who, snapshot, to, r.Restore.Now().UnixMilli(), func(ctx context.Context, fn func(record.Batch) error) error {
-		return r.log(p).Scan(ctx, from, to, fn)
+		return r.scan(ctx, p, from, to, fn)
 	})
 	if err != nil {
 		return nil, fmt.Errorf("restore %s-%d: %w", p.Dir.Topic, p.Dir.ID.Partition, err)
@@ -268,15 +276,22 @@ func (r *restorer) search(ctx context.Context, plan *restore.Plan, past *txn.Res
 			sought[s.TopicPartition] = append(sought[s.TopicPartition], s)
 		}
 	}
-	for i := range plan.Partitions {
+	// Each call changes only its own log's entry of r.endings, which exists already. The resolver gets
+	// the markers afterwards, in the order of the logs.
+	found := make([][][]logio.Marker, len(plan.Partitions))
+	err := r.Restore.Each(ctx, len(found), func(ctx context.Context, i int) error {
 		p := &plan.Partitions[i]
-		if list := sought[txn.TopicPartition{Topic: p.Dir.Topic, Partition: p.Dir.ID.Partition}]; len(list) > 0 {
-			if err := r.unlessLost(r.older(ctx, p, list, past.See)); err != nil {
+		if list := sought[placeOf(p)]; len(list) > 0 {
+			if err := r.unlessLost(r.older(ctx, p, list, func(m []logio.Marker) { found[i] = append(found[i], m) })); err != nil {
 				return fmt.Errorf("look for the ends of transactions in %s-%d: %w", p.Dir.Topic, p.Dir.ID.Partition, err)
 			}
 		}
+		return nil
+	})
+	for _, markers := range slices.Concat(found...) {
+		past.See(markers)
 	}
-	return nil
+	return err
 }
 
 // saveFork stores where the restored logs end, before they get the markers in ends, and which
@@ -329,13 +344,45 @@ func (r *restorer) saveFork(ctx context.Context, plan *restore.Plan, metadata Me
 	return f.Save(ctx, r.Restore.Store, plan.Layout)
 }
 
+// decisionsAheadBytes bounds what readDecisions holds of all logs together.
+const decisionsAheadBytes = 32 << 20
+
 // readDecisions reads the restored state of transactions.
 func (r *restorer) readDecisions(ctx context.Context, plan *restore.Plan, past *txn.RestoreResolver) error {
+	var logs []*restore.Partition
 	for i := range plan.Partitions {
 		if p := &plan.Partitions[i]; manifest.ClassOf(p.Dir.Topic) == manifest.ClassTransactions {
-			if err := r.log(p).Scan(ctx, p.LogStart, p.End, past.Take); err != nil {
+			logs = append(logs, p)
+		}
+	}
+	// The resolver takes one log after the other. Most are short, so read the start of all at once.
+	starts := make([][]record.Batch, len(logs))
+	if err := r.Restore.Each(ctx, len(logs), func(ctx context.Context, i int) error {
+		room := decisionsAheadBytes / len(logs)
+		err := r.scan(ctx, logs[i], logs[i].LogStart, logs[i].End, func(b record.Batch) error {
+			if room -= len(b); room < 0 {
+				return errEnough
+			}
+			starts[i] = append(starts[i], slices.Clone(b))
+			return nil
+		})
+		if errors.Is(err, errEnough) {
+			return nil
+		}
+		return err
+	}); err != nil {
+		return err
+	}
+	for i, p := range logs {
+		next := p.LogStart
+		for _, b := range starts[i] {
+			if err := past.Take(b); err != nil {
 				return err
 			}
+			next = b.NextOffset()
+		}
+		if err := r.scan(ctx, p, next, p.End, past.Take); err != nil {
+			return err
 		}
 	}
 	return nil

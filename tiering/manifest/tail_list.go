@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"tidewater/internal/objstore"
 )
@@ -144,4 +145,30 @@ func confirmedBy(ctx context.Context, store objstore.Store, l Layout, s Series, 
 		}
 	}
 	return confirmed, nil
+}
+
+// FindUnlisted asks for the objects from End on by their numbers, and adds those that exist. It is
+// for a caller that does not look again: a late list lacks the newest objects.
+func (list *TailList) FindUnlisted(ctx context.Context, store objstore.Store, l Layout, s Series) error {
+	var began time.Time
+	for {
+		o, err := store.Head(ctx, l.Tail(s, list.End))
+		if errors.Is(err, objstore.ErrNotFound) {
+			return nil
+		}
+		if err != nil {
+			return fmt.Errorf("find tail %s/%d: %w", s, list.End, err)
+		}
+		list.Objects, list.End = append(list.Objects, TailObject{list.End, o.Size}), list.End+1
+		list.advance(0)
+		if began.IsZero() {
+			if began, err = store.Now(ctx); err != nil {
+				return err
+			}
+		}
+		// The writer still runs, and may be faster than this loop. The store's clock counts whole seconds.
+		if o.LastModified.After(began.Add(time.Second)) {
+			return nil
+		}
+	}
 }

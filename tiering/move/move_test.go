@@ -432,3 +432,15 @@ func TestProgressNeverPassesItsTotal(t *testing.T) {
 	_, err := Run(t.Context(), cfg, o)
 	w.must(err)
 }
+
+// A tail object arrives after a pass has copied a higher number. The move copies it, too, and keeps
+// the gap of a crash as it is.
+func TestLateTailObjectIsMoved(t *testing.T) {
+	w := newWorld(t)
+	w.put("a", "tail/1-1/2", "second")
+	w.put("a", "tail/1-1/4", "beyond a gap")
+	want := w.contents(w.buckets["a"])
+	want["tail/1-1/1"] = "late"
+	w.must(w.move("a", "b", once(writing("b", Prefix+"tail/1-1/4"), func() { w.put("a", "tail/1-1/1", "late") })))
+	w.wantAt("a", "b", want)
+}

@@ -391,13 +391,9 @@ func TestTailReaderLooksAgainAtOnce(t *testing.T) {
 	}
 	s := manifest.Series{Node: 1, Boot: 1}
 	r := remote.NewTailReader(c.Mem, c.Layout, s, c.Now)
+	must(t, r.Start(t.Context()))
 	for n := uint64(1); n < 4; n++ {
-		key, err := r.Listed(t.Context())
-		must(t, err)
-		if key != c.Layout.Tail(s, n) {
-			t.Fatalf("the oldest object is %q, want number %d", key, n)
-		}
-		must(t, c.Mem.Delete(t.Context(), key))
+		must(t, c.Mem.Delete(t.Context(), c.Layout.Tail(s, n)))
 	}
 	next, err := r.Next(t.Context())
 	must(t, err)
@@ -458,9 +454,8 @@ func TestTailReaderReportsTheErrorOfTheOldestObject(t *testing.T) {
 		}
 		return e
 	}}, c.Layout, s, c.Now)
-	key, err := r.Listed(t.Context())
-	must(t, err)
-	must(t, c.Mem.Delete(t.Context(), key))
+	must(t, r.Start(t.Context()))
+	must(t, c.Mem.Delete(t.Context(), c.Layout.Tail(s, 1)))
 	if _, err := r.Next(t.Context()); !errors.Is(err, objstore.ErrUnavailable) {
 		t.Errorf("Next returns %v", err)
 	}

@@ -3,14 +3,14 @@ package remote
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"tidewater/internal/objstore"
 	"tidewater/tiering/manifest"
 )
 
-// TailReader follows the tail objects of a series. It has one caller at a time.
+// TailReader follows the tail objects of a series. It returns them in order, and waits where
+// manifest.ListTails ends the series. It has one caller at a time.
 type TailReader struct {
 	store  objstore.Store
 	layout manifest.Layout
@@ -21,13 +21,20 @@ type TailReader struct {
 	gap    bool // see Gap
 	now    func() time.Time
 
-	listedLast uint64 // the highest number that a list has shown
-	ahead      tailsAhead
+	// listed are the objects from the next one on that count by the last list.
+	listed []manifest.TailObject
+	// beyond is the first object that this list has shown beyond the end of the series, 0 for none.
+	beyond uint64
+	// silences counts the periods of quietMax since the last object.
+	silences int
+	data     [][]byte // see Data
+	ahead    tailsAhead
 }
 
 // NewTailReader returns a reader that begins at the oldest object that is not due for deletion.
 func NewTailReader(store objstore.Store, l manifest.Layout, s manifest.Series, now func() time.Time) *TailReader {
-	return &TailReader{store: store, layout: l, series: s, now: now}
+	return &TailReader{store: store, layout: l, series: s, now: now,
+		ahead: tailsAhead{objects: map[uint64]fetchedTail{}, want: func(*manifest.Extent) bool { return true }}}
 }
 
 // Series returns the series that it follows.
@@ -36,7 +43,8 @@ func (r *TailReader) Series() manifest.Series { return r.series }
 // Back rewinds the reader: Next returns object n again, or the oldest one after it that still
 // exists.
 func (r *TailReader) Back(n uint64) {
-	r.next, r.bad = min(r.next, n), 0
+	r.next, r.bad, r.listed, r.beyond = min(r.next, n), 0, nil, 0
+	clear(r.ahead.objects)
 	r.quiet = time.Time{} // it may have been deleted: a 404 does not mean that it is still to come
 }
 
@@ -53,17 +61,14 @@ func (r *TailReader) Gap() bool {
 const quietMax = 15 * time.Second
 
 // Next returns the next object, nil if there is none yet. Usually it makes one request. Only if a
-// series was silent for long, it checks whether the last object still exists, and if not, lists the
-// series.
+// series was silent for long, it checks whether the next object was deleted or lost.
 //
 // For a corrupt object, Next returns an error once. A later call skips the object if one after it
 // can be read. Otherwise the store may return such errors for everything.
 func (r *TailReader) Next(ctx context.Context) (*manifest.Tail, error) {
-	if r.next == 0 {
-		// The first call has to list the series to find its start.
-		if found, err := r.seek(ctx); err != nil || !found {
-			return nil, err
-		}
+	r.data = nil
+	if err := r.Start(ctx); err != nil {
+		return nil, err
 	}
 	t, err := r.read(ctx, r.next)
 	if errors.Is(err, objstore.ErrNotFound) {
@@ -85,7 +90,10 @@ func (r *TailReader) Next(ctx context.Context) (*manifest.Tail, error) {
 	}
 	// A higher number than expected means that behind has skipped corrupt objects.
 	r.gap = r.gap || t.Number > r.next
-	r.next, r.bad = t.Number+1, 0
+	r.next, r.bad, r.silences = t.Number+1, 0, 0
+	for len(r.listed) > 0 && r.listed[0].Number < r.next {
+		r.listed = r.listed[1:]
+	}
 	r.quiet = r.now()
 	return t, nil
 }
@@ -107,72 +115,59 @@ func (r *TailReader) behind(ctx context.Context, err error) (t *manifest.Tail, _
 	return t, err
 }
 
-func (r *TailReader) read(ctx context.Context, n uint64) (*manifest.Tail, error) {
-	key := r.layout.Tail(r.series, n)
-	body, err := r.get(ctx, n)
-	if err != nil {
-		return nil, fmt.Errorf("read tail %s/%d: %w", r.series, n, err)
+// Start lists the series to find its oldest object, unless the reader knows its position. Next does
+// that, too. A caller that starts first knows of a Gap before it reads manifests.
+func (r *TailReader) Start(ctx context.Context) (err error) {
+	if r.next == 0 {
+		_, err = r.seek(ctx)
 	}
-	t, err := manifest.DecodeTail(body)
-	if err != nil {
-		return nil, fmt.Errorf("read %s: %w", key, err)
-	}
-	if t.Series != r.series || t.Number != n || t.Header.Incarnation != r.layout.Incarnation {
-		return nil, fmt.Errorf("read %s: %w: it says %s/%d of incarnation %d", key, manifest.ErrCorrupt, t.Series, t.Number, t.Header.Incarnation)
-	}
-	return t, nil
+	return err
 }
 
-// Listed lists the series to find the next existing object, because the one that Next requests may
-// have been deleted. It returns the object's key, empty if there is none. Next then continues with
-// that object.
-func (r *TailReader) Listed(ctx context.Context) (key string, err error) {
-	found, err := r.seek(ctx)
-	if err != nil || !found {
-		return "", err
-	}
-	return r.layout.Tail(r.series, r.next), nil
-}
-
-// seek moves to the lowest number in the list, from the next one on. It returns false if there is
-// none.
-func (r *TailReader) seek(ctx context.Context) (found bool, err error) {
-	// A bucket that refuses deletes has all objects since the series began. Skip the retired ones.
-	from := r.next
-	if from == 0 {
-		if from, err = manifest.TailsFrom(ctx, r.store, r.layout, r.series); err != nil {
-			return false, err
-		}
-	}
-	numbers, err := manifest.Numbers(ctx, r.store, r.layout.TailPrefix(r.series), from)
+// seek moves to the first object that counts, from the next number on. If there is none, it moves
+// to the end of the series, and returns false.
+func (r *TailReader) seek(ctx context.Context) (found bool, _ error) {
+	list, err := manifest.ListTails(ctx, r.store, r.layout, r.series, r.next)
 	if err != nil {
 		return false, err
 	}
-	r.quiet = r.now()
-	for _, n := range numbers {
-		if n >= r.next {
-			r.listedLast = numbers[len(numbers)-1]
-			// Numbers begin at 1, so a new reader (next is 0) that finds object 1 has missed nothing.
-			r.gap = r.gap || n > max(r.next, 1)
-			r.next = n
-			r.quiet = time.Time{} // the oldest one is deleted next, maybe before it is read
-			return true, nil
-		}
+	next := list.End
+	if len(list.Objects) > 0 {
+		next = list.Objects[0].Number
 	}
-	return false, nil
+	// Numbers begin at 1, so a new reader (next is 0) that finds object 1 has missed nothing.
+	r.gap = r.gap || next > max(r.next, 1)
+	r.next, r.listed, r.beyond, r.quiet = next, list.Objects, 0, r.now()
+	if len(list.Beyond) > 0 && len(list.Objects) == 0 {
+		r.beyond = list.Beyond[0].Number
+	}
+	return len(list.Objects) > 0, nil
 }
 
-// silent is called if the next number does not exist. It reports whether a later one does.
+// silencesPerList is how many periods of quietMax lie between two lists of a series that has
+// probably ended: ten minutes.
+const silencesPerList = 40
+
+// silent is called if the next number does not exist. It reports whether a later one counts.
 func (r *TailReader) silent(ctx context.Context) (found bool, err error) {
+	if len(r.listed) > 0 {
+		return r.seek(ctx) // the series is known to continue
+	}
 	if r.now().Sub(r.quiet) < quietMax {
 		return false, nil
 	}
-	r.quiet = r.now()
-	// Objects are deleted oldest first. If the previous object still exists, the next one is not
-	// written yet, and no listing is needed.
-	if r.next > 1 {
-		_, err := r.store.Head(ctx, r.layout.Tail(r.series, r.next-1))
-		if err == nil || !errors.Is(err, objstore.ErrNotFound) {
+	// After a failed check, the next call checks again. It must not report the end of the series.
+	defer func() {
+		if err == nil {
+			r.quiet, r.silences = r.now(), r.silences+1
+		}
+	}()
+	// Objects are deleted oldest first. While a neighbor of the next one exists, the next one is most
+	// likely not written yet, or the gap of a crash. Only a list shows that the bucket has lost it. A
+	// list costs as much as a dozen reads, so after the first two it is rare.
+	neighbor := max(r.next-1, r.beyond)
+	if neighbor > 0 && r.silences >= 2 && r.silences%silencesPerList != 0 {
+		if _, err := r.store.Head(ctx, r.layout.Tail(r.series, neighbor)); !errors.Is(err, objstore.ErrNotFound) {
 			return false, err
 		}
 	}

@@ -5,10 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
-	"tidewater/internal/limit/parallel"
 	"tidewater/internal/objstore"
+	"tidewater/internal/record"
 	"tidewater/tiering/manifest"
 )
 
@@ -50,6 +49,8 @@ type Adoption struct {
 	// Copied, if not nil, has the segments copied, and is called with the size of each. Otherwise the
 	// new partition takes over the objects, and no other one may delete them any more.
 	Copied func(bytes int64)
+	// Work bounds the memory of all adoptions that share it.
+	Work *Workspace
 }
 
 // Adopt writes the first manifest of a new partition, which names the records of s at the same
@@ -72,7 +73,7 @@ func (s *StoredLog) Adopt(ctx context.Context, a Adoption) error {
 		m.Pages, m.Retired = nil, nil
 		m.Entries = slices.DeleteFunc(m.Entries, func(e manifest.Entry) bool { return e.Next() <= m.LogStart })
 		for i, e := range m.Entries {
-			if m.Entries[i], err = copySegment(ctx, s.store, &e, e.Next(), a.Store, a.Dir, w.NextName()); err != nil {
+			if m.Entries[i], err = a.Work.copySegment(ctx, s.store, &e, e.Next(), a.Store, a.Dir, w.NextName()); err != nil {
 				return err
 			}
 			a.Copied(e.Length)
@@ -117,21 +118,31 @@ func CloseLog(ctx context.Context, store objstore.Store, dir manifest.Dir, write
 
 // SaveDeleted stores the newest records of deleted topics as segments in their folders. Tail
 // objects keep these records for about a minute only, and the topics can be restored for a grace
-// period. atOnce may be nil.
-func SaveDeleted(ctx context.Context, store objstore.Store, l manifest.Layout, topics []Topic, now func() time.Time, atOnce parallel.Func) error {
-	tails, err := readTails(ctx, store, l, now, atOnce, topics)
-	if err != nil {
+// period. Of cfg it uses Store, AtOnce and Work.
+func SaveDeleted(ctx context.Context, cfg Config, l manifest.Layout, topics []Topic) error {
+	cfg.EndAtDamage = true
+	tails := newTails(cfg, l, topics)
+	if err := tails.read(ctx); err != nil {
 		return err
 	}
-	if err := manifest.CheckRoot(ctx, store, l); err != nil {
+	if err := manifest.CheckRoot(ctx, cfg.Store, l); err != nil {
 		return err
 	}
-	for _, id := range tails.left() {
-		name := topics[slices.IndexFunc(topics, func(t Topic) bool { return t.ID == id.Topic })].Name
-		r := &recovery{cfg: Config{Store: store, EndAtDamage: true}, plan: &Plan{Layout: l}, dir: manifest.Dir{Layout: l, Topic: name, ID: id}}
-		if _, err := r.run(ctx, tails.take(id)); err != nil {
-			return fmt.Errorf("save the newest records of deleted partition %s-%d: %w", name, id.Partition, err)
+	ids := tails.left()
+	return cfg.Each(ctx, len(ids), func(ctx context.Context, i int) error {
+		name := tails.topic(ids[i])
+		if _, err := tails.save(ctx, ids[i]); err != nil {
+			return fmt.Errorf("save the newest records of deleted partition %s-%d: %w", name, ids[i].Partition, err)
 		}
+		return nil
+	})
+}
+
+// save takes a partition, and stores its tail batches as segments of their own incarnation.
+func (t *tails) save(ctx context.Context, id record.PartitionID) (_ Partition, err error) {
+	r := &recovery{cfg: t.cfg, plan: &Plan{Layout: t.layout}, dir: manifest.Dir{Layout: t.layout, Topic: t.topic(id), ID: id}}
+	if r.tail, err = t.take(id); err != nil {
+		return Partition{}, err
 	}
-	return nil
+	return r.run(ctx)
 }

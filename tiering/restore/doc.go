@@ -38,6 +38,6 @@
 // A promote is a restore after a handover, which stops the writes of a running source
 // (handover.go). A failback reads where the restored logs left the old ones (fork.go).
 //
-// The package starts no goroutine; steps 3 to 5 use those of Config.AtOnce. Tail data is held in
-// memory while the plan is made; a source cluster bounds it per broker.
+// The package starts no goroutine; steps 3 to 5 use those of Config.AtOnce. A Workspace bounds
+// the memory: tail objects pass through its scratch file (tails.go).
 package restore

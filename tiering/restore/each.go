@@ -8,27 +8,19 @@ import (
 // Each calls do for the numbers from 0 to n, exclusive, with Config.AtOnce if that is set. It
 // returns the first error, after all calls have ended.
 func (cfg *Config) Each(ctx context.Context, n int, do func(ctx context.Context, i int) error) error {
-	if cfg.AtOnce != nil {
-		return cfg.AtOnce(ctx, n, do)
-	}
-	for i := range n {
-		if err := do(ctx, i); err != nil {
-			return err
-		}
-	}
-	return nil
+	return cfg.AtOnce.Run(ctx, n, do)
 }
 
-// counter returns a function that counts one of all partitions as done and calls Config.Progress.
+// Counter returns a function that counts one item of a step as done and calls Config.Progress.
 // That function is safe for concurrent use.
-func (cfg *Config) counter(all int) func() {
+func (cfg *Config) Counter(step string, all int) func() {
 	var mu sync.Mutex
 	done := 0
 	return func() {
 		mu.Lock()
 		defer mu.Unlock()
 		if done++; cfg.Progress != nil {
-			cfg.Progress(done, all)
+			cfg.Progress(step, done, all)
 		}
 	}
 }

@@ -1,12 +1,14 @@
 package restore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"time"
 
+	"tidewater/internal/limit/parallel"
 	"tidewater/internal/objstore"
 	"tidewater/tiering/manifest"
 )
@@ -30,7 +32,9 @@ type IncarnationCleaner struct {
 	Layout manifest.Layout // of the running incarnation
 	// Topics is Config.Topics.
 	Topics func(blob []byte) ([]Topic, error)
-	Now    func() time.Time
+	// AtOnce is Config.AtOnce, and ScratchDir the directory of a Workspace.
+	AtOnce     parallel.Func
+	ScratchDir string
 
 	// lineage is nil until it was read. It does not change while this incarnation runs.
 	lineage *lineage
@@ -128,36 +132,40 @@ func (e *IncarnationCleaner) saveTails(ctx context.Context, old manifest.Layout,
 	if err != nil {
 		return err
 	}
-	tails, err := readTails(ctx, e.Store, old, e.Now, nil, nil)
-	if err != nil {
+	cfg := Config{Store: e.Store, AtOnce: e.AtOnce, Work: NewWorkspace(e.ScratchDir), EndAtDamage: expired}
+	defer cfg.Work.Close()
+	tails := newTails(cfg, old, nil)
+	if err := tails.read(ctx); err != nil {
 		return err
 	}
 	if err := manifest.CheckRoot(ctx, e.Store, e.Layout); err != nil {
 		return err
 	}
-	var unsaved error // why the tail objects have to stay
-	for _, id := range tails.left() {
-		extents := tails.take(id)
-		t := Topic{Name: extents[0].Topic, ID: id.Topic}
+	ids := tails.left()
+	// Damage and gaps are why the tail objects have to stay.
+	damage, gaps := make([]error, len(ids)), make([]error, len(ids))
+	err = cfg.Each(ctx, len(ids), func(ctx context.Context, i int) error {
+		id := ids[i]
+		t := Topic{Name: tails.topic(id), ID: id.Topic}
 		// The objects of a topic are deleted a grace period after its mark. So this check comes right
 		// before the write, which then does not leave segments behind.
 		gone, err := e.gone(ctx, old, t, slices.ContainsFunc(topics, func(had Topic) bool { return had.ID == t.ID }))
 		var p Partition
 		if err == nil && !gone {
-			r := &recovery{cfg: Config{Store: e.Store, EndAtDamage: expired}, plan: &Plan{Layout: old}, dir: manifest.Dir{Layout: old, Topic: t.Name, ID: id}}
-			p, err = r.run(ctx, extents)
+			p, err = tails.save(ctx, id)
 		}
 		switch {
 		case err != nil:
-			unsaved = fmt.Errorf("save the newest records of %s-%d: %w", t.Name, id.Partition, err)
+			damage[i] = fmt.Errorf("save the newest records of %s-%d: %w", t.Name, id.Partition, err)
 			if !IsDamage(err) { // the store fails, and would for the other partitions
-				return unsaved
+				return damage[i]
 			}
-		case p.Behind > 0 && !expired && unsaved == nil:
-			unsaved = errGap
+		case p.Behind > 0 && !expired:
+			gaps[i] = errGap
 		}
-	}
-	return unsaved
+		return nil
+	})
+	return cmp.Or(err, cmp.Or(damage...), cmp.Or(gaps...))
 }
 
 // gone reports whether a topic of the incarnation old was unmounted, or was deleted by the last

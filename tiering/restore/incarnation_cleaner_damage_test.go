@@ -61,7 +61,7 @@ func TestDamagedPartitionDoesNotStopTheSavingOfOthers(t *testing.T) {
 	c.Fill(1, 3)
 	c.Step()
 	store := &damagedOnce{Store: c.Mem}
-	e := restore.IncarnationCleaner{Store: store, Layout: run(t, c, "second").Layout, Topics: config(c, "").Topics, Now: c.Now}
+	e := restore.IncarnationCleaner{Store: store, Layout: run(t, c, "second").Layout, Topics: config(c, "").Topics}
 	c.Clock = c.Clock.Add(time.Minute)
 	if err := e.RunOnce(t.Context(), time.Minute, time.Hour); !errors.Is(err, objstore.ErrNotFound) {
 		t.Fatalf("the first round: %v", err)

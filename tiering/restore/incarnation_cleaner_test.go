@@ -50,7 +50,7 @@ func replaced(c *archivetest.Cluster, past time.Time) manifest.Layout {
 // the restore window an hour.
 func cleanAfter(c *archivetest.Cluster, store objstore.Store, l manifest.Layout, d time.Duration) error {
 	c.Clock = c.Clock.Add(d)
-	e := restore.IncarnationCleaner{Store: store, Layout: l, Topics: config(c, "").Topics, Now: c.Now}
+	e := restore.IncarnationCleaner{Store: store, Layout: l, Topics: config(c, "").Topics}
 	return e.RunOnce(c.T.Context(), time.Minute, time.Hour)
 }
 

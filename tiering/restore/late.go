@@ -30,14 +30,13 @@ func (t *tails) late() (list []manifest.LateBroker) {
 	return list
 }
 
-// addLate adds a partition to the late broker that led it last. extents are all that tail objects
-// have of the partition, highest epoch first.
-func (plan *Plan) addLate(p *Partition, extents []extent) {
-	if len(extents) == 0 || extents[0].Epoch+termGap < p.FloorTerm {
+// addLate adds a partition to the late broker that led it last.
+func (plan *Plan) addLate(p *Partition, trace tailTrace) {
+	if !trace.found || trace.epoch+termGap < p.FloorTerm {
 		return // a later leader has uploaded segments
 	}
 	for i := range plan.Late {
-		if b := &plan.Late[i]; b.Node == extents[0].node {
+		if b := &plan.Late[i]; b.Node == trace.node {
 			b.Partitions = append(b.Partitions, manifest.LatePartition{Topic: p.Dir.Topic, Partition: p.Dir.ID.Partition})
 		}
 	}

@@ -117,7 +117,7 @@ func (plan *Plan) findUnlisted(ctx context.Context, cfg Config, t *tails) error 
 	}
 	plan.UnlistedNames = map[record.TopicID]string{}
 	for _, id := range left {
-		name := t.byID[id][0].Topic
+		name := t.topic(id)
 		// Ask the bucket once for each topic whether it was deleted or unmounted.
 		if _, asked := plan.UnlistedNames[id.Topic]; !asked {
 			for _, key := range []string{plan.Source.DeletedPrefix() + manifest.TopicFolder(name, id.Topic), plan.Source.Offer(name, id.Topic)} {

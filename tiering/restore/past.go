@@ -34,13 +34,12 @@ type pastLog struct {
 	m       *manifest.Manifest // has no pages
 	current []manifest.Entry   // of the source's newest manifest
 	retired []manifest.Entry   // segments that it lists as retired; only keys and offsets are known
-	extents []extent
-	sizes   map[string]int64 // of the objects in the folders that were listed
+	sizes   map[string]int64   // of the objects in the folders that were listed
 	listed  map[string]bool
 }
 
 // past is run for a restore to a past time. want are the offsets that the log had then.
-func (r *recovery) past(ctx context.Context, extents []extent, want manifest.Span) (Partition, error) {
+func (r *recovery) past(ctx context.Context, want manifest.Span) (Partition, error) {
 	reader := manifest.NewReader(r.cfg.Store, r.dir)
 	now := &manifest.Manifest{MaxProducerID: -1}
 	if err := reader.Load(ctx); err == nil {
@@ -52,7 +51,10 @@ func (r *recovery) past(ctx context.Context, extents []extent, want manifest.Spa
 	if r.later.deleting[manifest.TopicFolder(r.dir.Topic, r.dir.ID.Topic)] {
 		now = &manifest.Manifest{Epoch: now.Epoch, MaxProducerID: now.MaxProducerID}
 	}
-	l := &pastLog{recovery: r, extents: withoutLost(extents, now), sizes: map[string]int64{}, listed: map[string]bool{}}
+	if err := r.tail.dropLost(ctx, now); err != nil {
+		return Partition{}, err
+	}
+	l := &pastLog{recovery: r, sizes: map[string]int64{}, listed: map[string]bool{}}
 	l.m = &manifest.Manifest{Topic: r.dir.Topic, Partition: r.dir.ID, LogStart: want.Start, End: want.Start,
 		MaxProducerID: now.MaxProducerID, Epochs: slices.Clone(now.Epochs), Retired: slices.Clone(now.Retired)}
 	if err := l.find(ctx, now, want); err != nil {
@@ -60,7 +62,7 @@ func (r *recovery) past(ctx context.Context, extents []extent, want manifest.Spa
 	}
 	to := r.dir
 	to.Layout = r.plan.Layout
-	p := Partition{Dir: to, FloorTerm: floor(now, l.extents), Began: began(l.extents),
+	p := Partition{Dir: to, FloorTerm: floor(now, l.tail.extents), Began: began(l.tail.extents),
 		Compacted: compacted(now), whole: l.m, shortened: now.LogStart > want.Start}
 	w, err := r.writer(ctx, &p, l.m)
 	if err != nil {
@@ -70,8 +72,8 @@ func (r *recovery) past(ctx context.Context, extents []extent, want manifest.Spa
 		return p, err
 	}
 	r.maxProducer = l.m.MaxProducerID
-	p.LogStart, p.newest, l.m.StableTo = l.m.LogStart, l.m.End, stableTo(now, l.extents, l.m.End)
-	for _, x := range l.extents {
+	p.LogStart, p.newest, l.m.StableTo = l.m.LogStart, l.m.End, stableTo(now, l.tail.extents, l.m.End)
+	for _, x := range l.tail.extents {
 		p.newest = max(p.newest, x.Next)
 	}
 	p.newest = max(p.newest, now.End)
@@ -170,7 +172,10 @@ func (l *pastLog) join(ctx context.Context, p *Partition, w *manifest.Writer, wa
 		}
 		// There is a gap. A log has none, so it keeps either the records before the gap or those after
 		// it.
-		next := min(l.nextAfter(m.End), want.End)
+		next, err := l.nextAfter(ctx, m.End, want.End)
+		if err != nil {
+			return err
+		}
 		if next == want.End && m.End > m.LogStart {
 			p.Missing = append(p.Missing, manifest.Span{Start: m.End, End: want.End})
 			return nil
@@ -180,20 +185,25 @@ func (l *pastLog) join(ctx context.Context, p *Partition, w *manifest.Writer, wa
 	}
 }
 
-// nextAfter returns the lowest offset above o at which a segment or tail extent begins.
-func (l *pastLog) nextAfter(o record.Offset) record.Offset {
-	next := record.Offset(1<<63 - 1)
+// nextAfter returns the lowest offset above o at which a segment or an intact tail extent begins.
+// The result is at most limit.
+func (l *pastLog) nextAfter(ctx context.Context, o, limit record.Offset) (record.Offset, error) {
+	next := limit
 	for _, e := range slices.Concat(l.current, l.retired) {
 		if e.Base > o {
 			next = min(next, e.Base)
 		}
 	}
-	for i := range l.extents {
-		if x := &l.extents[i]; x.Base > o && x.holds(x.Base) {
-			next = min(next, x.Base)
+	for i := range l.tail.extents {
+		if x := &l.tail.extents[i]; o < x.Base && x.Base < next {
+			if s, err := l.tail.pick(ctx, x, func(record.Batch) bool { return true }); err != nil {
+				return 0, err
+			} else if s.Length > 0 {
+				next = x.Base
+			}
 		}
 	}
-	return next
+	return next, nil
 }
 
 // appendSegment appends the segment that continues the manifest, and reports whether there is one.
@@ -255,14 +265,15 @@ func (l *pastLog) revive(ctx context.Context, e *manifest.Entry) error {
 // appendTail stores the tail batches that continue the manifest, up to the next segment, and
 // reports whether there are any.
 func (l *pastLog) appendTail(ctx context.Context, p *Partition, w *manifest.Writer) (added bool, err error) {
-	batches, _ := run(l.extents, l.resume(l.m, l.extents))
+	limit := noLimit
 	for _, list := range [][]manifest.Entry{l.current, l.retired} {
 		if len(list) > 0 {
-			batches = slices.DeleteFunc(batches, func(b []byte) bool { return record.Batch(b).BaseOffset() >= list[0].Base })
+			limit = min(limit, list[0].Base)
 		}
 	}
-	for added = len(batches) > 0; len(batches) > 0 && err == nil; {
-		batches, err = l.store(ctx, p, l.m, w, batches)
+	pieces, _, err := l.tail.after(ctx, l.m, limit)
+	if err != nil {
+		return false, err
 	}
-	return added, err
+	return len(pieces) > 0, l.copyTail(ctx, p, l.m, w, pieces)
 }

@@ -190,7 +190,9 @@ func TestWindowKeepsExpiredRecordsButNotDeletedOnes(t *testing.T) {
 // The records of a deleted topic that were in tail objects only outlive these objects.
 func TestDeletedTopicKeepsItsNewestRecords(t *testing.T) {
 	c := grown(t)
-	must(t, restore.SaveDeleted(t.Context(), c.Mem, c.Layout, []restore.Topic{{Name: c.Topic, ID: c.ID}}, c.Now, nil))
+	work := restore.NewWorkspace(t.TempDir())
+	defer work.Close()
+	must(t, restore.SaveDeleted(t.Context(), restore.Config{Store: c.Mem, Work: work}, c.Layout, []restore.Topic{{Name: c.Topic, ID: c.ID}}))
 	page, err := c.Mem.List(t.Context(), c.Layout.TailsPrefix(), "", 0)
 	must(t, err)
 	for _, o := range page.Objects {

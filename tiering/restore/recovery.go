@@ -27,13 +27,13 @@ type recovery struct {
 	plan        *Plan
 	dir         manifest.Dir // in the source
 	maxProducer int64
+	tail        *tailLog // nil once the log is restored
 	// later is set in a restore to a past time only.
 	later *successors
 }
 
-// run makes the partition's part of the plan from its newest manifest and its tail extents, which
-// are sorted by epoch, highest first.
-func (r *recovery) run(ctx context.Context, extents []extent) (Partition, error) {
+// run makes the partition's part of the plan from its newest manifest and its tail extents.
+func (r *recovery) run(ctx context.Context) (Partition, error) {
 	reader := manifest.NewReader(r.cfg.Store, r.dir)
 	err := reader.Load(ctx)
 	if err != nil && !errors.Is(err, objstore.ErrNotFound) {
@@ -45,16 +45,22 @@ func (r *recovery) run(ctx context.Context, extents []extent) (Partition, error)
 	if err == nil {
 		m = reader.Current().Clone()
 	}
-	extents = withoutLost(extents, m)
+	if err := r.tail.dropLost(ctx, m); err != nil {
+		return Partition{}, err
+	}
+	extents := r.tail.extents
 	// Read from the source, write to the new incarnation.
 	to := r.dir
 	to.Layout = r.plan.Layout
-	p := Partition{Dir: to, FloorTerm: floor(m, extents), Began: began(extents), Compacted: compacted(m)}
+	p := Partition{Dir: to, FloorTerm: floor(m, extents), Began: began(extents), Compacted: compacted(m), Acked: r.tail.acked(m)}
 	// Records may have been deleted after the last manifest was written.
 	for _, x := range extents {
 		m.LogStart = max(m.LogStart, x.LogStart)
 	}
-	batches, end := run(extents, r.resume(m, extents))
+	pieces, end, err := r.tail.after(ctx, m, noLimit)
+	if err != nil {
+		return p, err
+	}
 	// A damaged extent matters only if the log ends where it would have continued. Elsewhere segments
 	// or other tail objects have its records. Ending the log here loses records, so an operator has to
 	// decide.
@@ -63,22 +69,18 @@ func (r *recovery) run(ctx context.Context, extents []extent) (Partition, error)
 			return p, fmt.Errorf("%w; %w: this log then ends at offset %d, others have all", x.damage, errTailDamage, end)
 		}
 		p.Behind = max(p.Behind, x.Next)
-		// An older leader may have had records that a recovery from a lost majority gave up.
-		if x.Epoch == extents[0].Epoch {
-			p.Acked = max(p.Acked, x.HighWatermark)
-		}
 	}
 	archived := len(m.Entries)
 	m.StableTo = stableTo(m, extents, end)
-	if err := r.write(ctx, &p, m, batches); err != nil {
+	if err := r.write(ctx, &p, m, func(w *manifest.Writer) error { return r.copyTail(ctx, &p, m, w, pieces) }); err != nil {
 		return p, err
 	}
 	for _, e := range m.Entries[archived:] {
 		p.Copies = append(p.Copies, e.Key, e.Index)
 	}
-	for _, b := range batches {
-		p.TailBytes += int64(len(b))
-		p.TailRecords += int64(record.Batch(b).LastOffsetDelta()) + 1
+	for _, x := range pieces {
+		p.TailBytes += x.Length
+		p.TailRecords += int64(x.Next - x.Base)
 	}
 	r.maxProducer = m.MaxProducerID
 	p.LogStart, p.End, p.Manifest, p.Epochs = m.LogStart, m.End, m.Number, m.Epochs
@@ -120,37 +122,6 @@ func stableTo(m *manifest.Manifest, extents []extent, end record.Offset) record.
 	return min(stable, end)
 }
 
-// resume returns the offset at which the tail continues. That is the manifest's end, unless records
-// were deleted before they were uploaded: then the log start may be above that end, with a gap in
-// between. Or the archive has just begun again and has no segment yet: then its end may be inside a
-// batch, of which clients deleted the front.
-func (r *recovery) resume(m *manifest.Manifest, extents []extent) record.Offset {
-	begin := m.End
-	if m.First() == m.End {
-		for _, x := range extents {
-			if x.holds(m.End) {
-				n := slices.IndexFunc(x.batches, func(raw []byte) bool { return record.Batch(raw).NextOffset() > m.End })
-				begin = record.Batch(x.batches[n]).BaseOffset()
-				break
-			}
-		}
-	}
-	if m.LogStart <= m.End {
-		return begin
-	}
-	// There is no gap. Keep the deleted records, too: the state of producers is rebuilt from them.
-	if _, end := run(extents, begin); end > m.LogStart {
-		return begin
-	}
-	// The log start may be inside a batch, and the extent begins with a whole one.
-	for _, x := range extents {
-		if x.holds(m.LogStart) {
-			return max(m.End, x.Base)
-		}
-	}
-	return m.LogStart
-}
-
 // end appends transaction markers to a log of the new incarnation. Their epoch is FloorTerm: it is
 // higher than that of every record, and lower than that of every new leader.
 func (r *recovery) end(ctx context.Context, p *Partition, markers [][]byte) error {
@@ -167,25 +138,24 @@ func (r *recovery) end(ctx context.Context, p *Partition, markers [][]byte) erro
 		b.SetEpoch(p.FloorTerm)
 		next = b.NextOffset()
 	}
-	if err := r.write(ctx, p, m, markers); err != nil {
+	object := slices.Concat(make([]byte, headerBytes(p.Dir)), slices.Concat(markers...))
+	if err := r.write(ctx, p, m, func(w *manifest.Writer) error { return r.store(ctx, p, m, w, object) }); err != nil {
 		return err
 	}
 	p.End, p.Manifest, p.Epochs = m.End, m.Number, m.Epochs
 	return nil
 }
 
-// write stores batches as segments of the new incarnation, and then the partition's next manifest
-// there. m is the manifest so far, in either incarnation.
-func (r *recovery) write(ctx context.Context, p *Partition, m *manifest.Manifest, batches [][]byte) error {
+// write lets add store segments in the new incarnation, and then writes the partition's next
+// manifest there. m is the manifest so far, in either incarnation.
+func (r *recovery) write(ctx context.Context, p *Partition, m *manifest.Manifest, add func(*manifest.Writer) error) error {
 	name := fmt.Sprintf("%s%d-%d", manifest.RestoreWriter, r.plan.Layout.Incarnation, m.End)
 	w, err := manifest.OpenWriter(ctx, manifest.WriterConfig{Store: r.cfg.Store, Dir: p.Dir, Epoch: p.FloorTerm, Name: name})
 	if err != nil {
 		return err
 	}
-	for len(batches) > 0 {
-		if batches, err = r.store(ctx, p, m, w, batches); err != nil {
-			return err
-		}
+	if err := add(w); err != nil {
+		return err
 	}
 	// All records were deleted. The log continues, empty, at its start.
 	if m.LogStart > m.End {
@@ -203,33 +173,36 @@ func (r *recovery) write(ctx context.Context, p *Partition, m *manifest.Manifest
 	return w.Write(ctx, m, now.UnixMilli())
 }
 
-// segmentBytesMax bounds one object made from tail batches.
-const segmentBytesMax = 32 << 20
+// headerBytes returns the size of the header of each segment in a folder.
+func headerBytes(dir manifest.Dir) int64 {
+	_, header := dir.Announce(logio.Extent{}, "")
+	return int64(len(header))
+}
 
-// store stores as many batches as fit into one segment, appends its entry to m, and returns the
-// rest.
-func (r *recovery) store(ctx context.Context, p *Partition, m *manifest.Manifest, w *manifest.Writer, batches [][]byte) (rest [][]byte, err error) {
-	first, last := record.Batch(batches[0]), record.Batch(batches[len(batches)-1])
-	b := manifest.SegmentBuilder{Dir: p.Dir, Base: first.BaseOffset(), Limit: last.NextOffset()}
-	n := 0
-	// The first batch always fits, even if it is larger than the limit.
-	for n < len(batches) && (n == 0 || b.Len() < segmentBytesMax) {
-		if err := b.Add(batches[n]); err != nil {
-			return nil, err
+// store stores one segment, and appends its entry to m. object has room for the header, followed by
+// at least one batch.
+func (r *recovery) store(ctx context.Context, p *Partition, m *manifest.Manifest, w *manifest.Writer, object []byte) error {
+	body := object[headerBytes(p.Dir):]
+	builder := manifest.SegmentBuilder{Dir: p.Dir, Base: record.Batch(body).BaseOffset(), Limit: noLimit}
+	for b, err := range record.Batches(body) {
+		if err == nil {
+			err = builder.Add(b)
 		}
-		m.Epochs = extendEpochs(m.Epochs, record.Batch(batches[n]))
-		n++
+		if err != nil {
+			return err
+		}
+		m.Epochs = extendEpochs(m.Epochs, b)
 	}
-	header, index, entry := b.Finish(w.NextName(), manifest.Index{Epochs: m.Epochs})
-	object := slices.Concat(append([][]byte{header}, batches[:n]...)...)
+	header, index, entry := builder.Finish(w.NextName(), manifest.Index{Epochs: m.Epochs})
+	copy(object, header)
 	// Both objects are stored before the manifest that names them.
 	if err := manifest.PutNew(ctx, r.cfg.Store, entry.Key, object); err != nil {
-		return nil, err
+		return err
 	}
 	if err := manifest.PutNew(ctx, r.cfg.Store, entry.Index, index); err != nil {
-		return nil, err
+		return err
 	}
-	return batches[n:], m.Append(entry)
+	return m.Append(entry)
 }
 
 // extendEpochs adds the epoch of b, if that is newer than the history h.
@@ -256,7 +229,8 @@ func (r *recovery) snapshot(ctx context.Context, p *Partition, m *manifest.Manif
 			return nil
 		}
 		next = e.Base
-		if e.Index == "" {
+		// The copies of tail batches have no state.
+		if e.Index == "" || slices.Contains(p.Copies, e.Index) {
 			continue
 		}
 		x, err := manifest.ReadIndex(ctx, r.cfg.Store, e)

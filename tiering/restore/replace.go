@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 
 	"tidewater/internal/logio"
 	"tidewater/internal/objstore"
@@ -70,21 +69,16 @@ func (plan *Plan) readAborted(ctx context.Context, cfg Config) (before abortedLi
 	return before, err
 }
 
-// smallCopyBytes is the size up to which several segments are copied at a time. A copy holds its
-// segment in memory.
-const smallCopyBytes = 4 << 20
-
 // Replace replaces batches of restored logs. with has the new batches of each partition by their
 // offsets; each has as many offsets as the old one. Only Config.Markers may call it.
 func (plan *Plan) Replace(ctx context.Context, cfg Config, with map[record.PartitionID]map[record.Offset]record.Batch) error {
-	var large sync.Mutex
 	return cfg.Each(ctx, len(plan.Partitions), func(ctx context.Context, i int) error {
 		p := &plan.Partitions[i]
 		if len(with[p.Dir.ID]) == 0 {
 			return nil
 		}
 		r := &recovery{cfg: cfg, plan: plan}
-		if err := r.replace(ctx, p, with[p.Dir.ID], &large); err != nil {
+		if err := r.replace(ctx, p, with[p.Dir.ID]); err != nil {
 			return fmt.Errorf("abort transactions in %s-%d: %w", p.Dir.Topic, p.Dir.ID.Partition, err)
 		}
 		return nil
@@ -93,11 +87,12 @@ func (plan *Plan) Replace(ctx context.Context, cfg Config, with map[record.Parti
 
 // replace writes the next manifest of a log, in which copies replace all segments from the first
 // changed one on.
-func (r *recovery) replace(ctx context.Context, p *Partition, with map[record.Offset]record.Batch, large *sync.Mutex) error {
+func (r *recovery) replace(ctx context.Context, p *Partition, with map[record.Offset]record.Batch) error {
 	from := p.End
 	for at := range with { // a minimum, so the order does not matter
 		from = min(from, at)
 	}
+	r.cfg.Work.limitCopy(p.Dir.ID, from)
 	reader := manifest.NewReader(r.cfg.Store, p.Dir)
 	if err := reader.Load(ctx); err != nil {
 		return err
@@ -120,13 +115,7 @@ func (r *recovery) replace(ctx context.Context, p *Partition, with map[record.Of
 		if e.Next() <= from {
 			continue
 		}
-		if e.Length > smallCopyBytes {
-			large.Lock()
-		}
-		m.Entries[i], err = copyReplacing(ctx, r.cfg.Store, &e, with, e.Base <= from, p.Dir, w.NextName())
-		if e.Length > smallCopyBytes {
-			large.Unlock()
-		}
+		m.Entries[i], err = r.cfg.Work.copyReplacing(ctx, r.cfg.Store, &e, with, e.Base <= from, p.Dir, w.NextName())
 		if err != nil {
 			return err
 		}
@@ -153,9 +142,14 @@ func (r *recovery) replace(ctx context.Context, p *Partition, with map[record.Of
 // copyReplacing stores a copy of a segment in dir, in which the batches of with replace those at
 // the same offsets. first says that no batch before the segment changes, so that the producer state
 // at its base stays true.
-func copyReplacing(ctx context.Context, store objstore.Store, e *manifest.Entry, with map[record.Offset]record.Batch,
+func (w *Workspace) copyReplacing(ctx context.Context, store objstore.Store, e *manifest.Entry, with map[record.Offset]record.Batch,
 	first bool, dir manifest.Dir, writer string,
 ) (manifest.Entry, error) {
+	release, err := w.reserve(ctx, 2*e.Length) // the segment and its copy
+	if err != nil {
+		return *e, err
+	}
+	defer release()
 	body, x, err := readSegment(ctx, store, e)
 	if err != nil {
 		return *e, err

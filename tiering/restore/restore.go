@@ -85,9 +85,12 @@ type Config struct {
 	// ForgetLosses is a fault that the simulation's checkers must catch: the losses of a restore that
 	// died are not reported.
 	ForgetLosses bool
-	// Progress, if not nil, is told after each partition.
-	Progress func(done, all int)
-	Now      func() time.Time
+	// Progress, if not nil, is called after each tail object or partition of a step, one call at a
+	// time.
+	Progress func(step string, done, all int)
+	// Work is used for this restore only. If it is nil, Run uses the system's temporary directory.
+	Work *Workspace
+	Now  func() time.Time
 	// AtOnce may be nil. Partitions and tail objects are then read one after the other, and the
 	// latencies of their requests add up.
 	AtOnce parallel.Func
@@ -204,6 +207,10 @@ func Run(ctx context.Context, cfg Config) (*Plan, error) {
 	if cfg.Reason == 0 {
 		cfg.Reason = manifest.ReasonRestore
 	}
+	if cfg.Work == nil {
+		cfg.Work = NewWorkspace("")
+		defer cfg.Work.Close()
+	}
 	source, err := Find(ctx, cfg.Store, cfg.Tenant, cfg.ClusterID, cfg.Topics)
 	if err != nil {
 		return nil, err
@@ -255,8 +262,8 @@ func (plan *Plan) logs(ctx context.Context, cfg Config) (*Plan, error) {
 	if cfg.partial() {
 		only = append([]Topic{}, topics...)
 	}
-	tails, err := readTails(ctx, cfg.Store, plan.Source, cfg.Now, cfg.AtOnce, only)
-	if err != nil {
+	tails := newTails(cfg, plan.Source, only)
+	if err := tails.read(ctx); err != nil {
 		return nil, err
 	}
 	plan.NewestTail, plan.Late = tails.newest, tails.late()
@@ -451,37 +458,42 @@ func (plan *Plan) partitions(ctx context.Context, cfg Config, topics []Topic, ta
 		}
 	}
 	var all []*recovery
-	var extents [][]extent
 	for _, t := range topics {
 		for n := range t.Partitions {
 			r := &recovery{cfg: cfg, plan: plan, later: later,
 				dir: manifest.Dir{Layout: plan.Source, Topic: t.Name, ID: record.PartitionID{Topic: t.ID, Partition: n}}}
-			all, extents = append(all, r), append(extents, tails.take(r.dir.ID))
+			all = append(all, r)
 		}
 	}
 	// Each call writes only the objects of its partition, and only its own element of the plan.
 	plan.Partitions = make([]Partition, len(all))
-	count := cfg.counter(len(all))
+	traces := make([]tailTrace, len(all))
+	count := cfg.Counter("restoring partitions", len(all))
 	if err := cfg.EachLog(ctx, len(all), func(i int) string { return all[i].dir.Topic }, func(ctx context.Context, i int) (err error) {
 		r := all[i]
+		if r.tail, err = tails.take(r.dir.ID); err != nil {
+			return err
+		}
+		defer func() { r.tail = nil }() // the extents of all partitions do not fit into memory
 		if past != nil {
-			plan.Partitions[i], err = r.past(ctx, extents[i], past[r.dir.ID])
+			plan.Partitions[i], err = r.past(ctx, past[r.dir.ID])
 		} else {
-			plan.Partitions[i], err = r.run(ctx, extents[i])
+			plan.Partitions[i], err = r.run(ctx)
 		}
 		if err != nil {
 			return fmt.Errorf("restore %s-%d: %w", r.dir.Topic, r.dir.ID.Partition, err)
 		}
+		traces[i] = r.tail.trace(&plan.Partitions[i])
 		count()
 		return nil
 	}); err != nil {
 		return err
 	}
 	for i, r := range all {
-		plan.addLate(&plan.Partitions[i], extents[i])
+		plan.addLate(&plan.Partitions[i], traces[i])
 		plan.NextProducerID = max(plan.NextProducerID, r.maxProducer+1)
 	}
-	plan.date(tails, extents)
+	plan.date(tails, traces)
 	return plan.findUnlisted(ctx, cfg, tails)
 }
 

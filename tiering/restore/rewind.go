@@ -71,19 +71,20 @@ func (plan *Plan) rewind(ctx context.Context, cfg Config) error {
 			return fmt.Errorf("complete committed transactions: %w", err)
 		}
 	}
-	for i := range plan.Partitions {
+	return cfg.Each(ctx, len(plan.Partitions), func(ctx context.Context, i int) error {
 		p := &plan.Partitions[i]
 		r := &recovery{cfg: cfg, plan: plan}
 		if err := r.truncate(ctx, p); err != nil {
 			return fmt.Errorf("end %s-%d at offset %d: %w", p.Dir.Topic, p.Dir.ID.Partition, p.End, err)
 		}
-	}
-	return nil
+		return nil
+	})
 }
 
 // truncate writes a manifest that ends at p.End. It neither names nor retires the objects with
 // later records, so they stay in the bucket.
 func (r *recovery) truncate(ctx context.Context, p *Partition) error {
+	r.cfg.Work.limitCopy(p.Dir.ID, p.End)
 	m := p.whole
 	p.whole, p.Fork, p.Later = nil, p.End, int64(p.newest-p.End)
 	m.Entries = slices.DeleteFunc(m.Entries, func(e manifest.Entry) bool { return e.Base >= p.End || p.End == p.LogStart })
@@ -98,7 +99,7 @@ func (r *recovery) truncate(ctx context.Context, p *Partition) error {
 	if n := len(m.Entries) - 1; n < 0 {
 		p.Snapshot, p.SnapshotAt = nil, p.End
 	} else if m.Entries[n].Next() > p.End || p.shortened {
-		if m.Entries[n], err = copySegment(ctx, r.cfg.Store, &m.Entries[n], p.End, r.cfg.Store, p.Dir, w.NextName()); err != nil {
+		if m.Entries[n], err = r.cfg.Work.copySegment(ctx, r.cfg.Store, &m.Entries[n], p.End, r.cfg.Store, p.Dir, w.NextName()); err != nil {
 			return err
 		}
 	}
@@ -147,9 +148,14 @@ func writePaged(ctx context.Context, store objstore.Store, dir manifest.Dir, w *
 
 // copySegment checks a segment and stores its batches below end as a segment in dir. The copy's
 // index has the state of the producers at its base only. It holds the segment in memory.
-func copySegment(ctx context.Context, from objstore.Store, e *manifest.Entry, end record.Offset,
+func (w *Workspace) copySegment(ctx context.Context, from objstore.Store, e *manifest.Entry, end record.Offset,
 	to objstore.Store, dir manifest.Dir, writer string,
 ) (manifest.Entry, error) {
+	release, err := w.reserve(ctx, 2*e.Length) // the segment and its copy
+	if err != nil {
+		return *e, err
+	}
+	defer release()
 	body, x, err := readSegment(ctx, from, e)
 	if err != nil {
 		return *e, err

@@ -2,158 +2,197 @@ package restore
 
 import (
 	"cmp"
-	"context"
-	"errors"
-	"fmt"
-	"math"
 	"slices"
-	"time"
+	"sync"
+	"sync/atomic"
 
-	"tidewater/internal/limit/parallel"
-	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 	"tidewater/tiering/manifest"
-	"tidewater/tiering/remote"
 )
 
-// tails holds the extents of all tail objects of an incarnation, by partition.
+// Tail objects are sorted by time, and a restore needs their batches by partition. There may be
+// gigabytes of them, so they pass through the scratch space of a Workspace:
+//
+//	tail objects ─┬─ heads ─► extents, in blocks by partition ─► tailLog of one partition
+//	newest first  └─ batches that no segment covers ───────────► segments (tail_copy.go)
+//
+// Each head says how far segments covered a partition at its time. The newest objects are read
+// first, so the covered batches of older ones are not downloaded. That is only a forecast. The
+// manifest decides, and a tailLog reads from the bucket what the scratch space lacks.
+
+// pendingBytesMax bounds the encoded extents in memory.
+const pendingBytesMax = 8 << 20
+
+// tails has the extents of all tail objects of an incarnation, by partition.
 type tails struct {
-	layout      manifest.Layout
-	byID        map[record.PartitionID][]extent // looked up by key; left sorts
-	newest      int64
-	maxProducer int64
-	ran         bool // a broker of the incarnation reached the bucket
-	// wrote is when each broker made its newest object, by its clock, in ms since the Unix epoch.
-	wrote map[int32]int64
+	cfg    Config
+	layout manifest.Layout
 	// only are the topics whose extents are kept, nil for all.
 	only map[record.TopicID]bool
+	// headsOnly says that the caller needs few batches, so none is downloaded in advance.
+	headsOnly bool
+	ran       bool // a broker of the incarnation reached the bucket
+	objects   []tailObject
+	// headBytes is the size of the head that was read last.
+	headBytes atomic.Int64
+
+	// mu guards the rest. After read has returned, only byID changes.
+	mu           sync.Mutex
+	byID         map[record.PartitionID]*partitionExtents // looked up by key; left sorts
+	pendingBytes int
+	newest       int64
+	maxProducer  int64
+	// wrote is when each broker made its newest object, by its clock, in ms since the Unix epoch.
+	wrote map[int32]int64
 }
 
-// extent is one partition's part of one tail object.
-type extent struct {
-	manifest.Extent
-	batches [][]byte
-	damage  error // if not nil, there are no batches
-	node    int32 // the broker that wrote it
-	created int64 // when, by its clock, in ms since the Unix epoch
+// partitionExtents are the encoded extents of one partition, in any order.
+type partitionExtents struct {
+	topic   string
+	count   int
+	blocks  []block
+	pending []byte // not in a block yet
+	hasData bool
+	// archived is the end of the newest manifest that an extent names, and manifest is its number.
+	archived record.Offset
+	manifest uint64
+	// beyond is from the objects beyond the end of a series.
+	beyond leaderMark
 }
 
-// holds reports whether the extent has the batch that contains offset o.
-func (x *extent) holds(o record.Offset) bool {
-	return x.Length > 0 && x.damage == nil && x.Base <= o && o < x.Next
+// leaderMark is a high watermark, with the epoch of the leader that reported it.
+type leaderMark struct {
+	epoch         record.LeaderEpoch
+	highWatermark record.Offset
 }
 
-// looksMax is how often a tail object may be listed but not found, before that is an error.
-const looksMax = 4
+// raise replaces m if other is newer.
+func (m *leaderMark) raise(other leaderMark) {
+	if other.epoch > m.epoch || other.epoch == m.epoch && other.highWatermark > m.highWatermark {
+		*m = other
+	}
+}
 
-// aheadBytesMax limits the tail objects that are read ahead at a time.
-const aheadBytesMax = 64 << 20
-
-// readTails reads all tail objects that still exist. It keeps the extents of some topics, or of all
-// if only is nil. atOnce may be nil.
-func readTails(ctx context.Context, store objstore.Store, l manifest.Layout, now func() time.Time, atOnce parallel.Func, only []Topic) (*tails, error) {
-	t := &tails{layout: l, byID: map[record.PartitionID][]extent{}, maxProducer: -1, wrote: map[int32]int64{}}
+// newTails returns an empty set, which keeps the extents of some topics, or of all if only is nil.
+func newTails(cfg Config, l manifest.Layout, only []Topic) *tails {
+	t := &tails{cfg: cfg, layout: l, byID: map[record.PartitionID]*partitionExtents{}, maxProducer: -1, wrote: map[int32]int64{}}
 	if only != nil {
 		t.only = map[record.TopicID]bool{}
 	}
 	for _, topic := range only {
 		t.only[topic.ID] = true
 	}
-	series, err := manifest.ListSeries(ctx, store, l)
-	if err != nil {
-		return nil, err
-	}
-	t.ran = len(series) > 0
-	for _, s := range series {
-		r := remote.NewTailReader(store, l, s, now)
-		r.ReadAhead(atOnce, aheadBytesMax)
-		err := t.read(ctx, r)
-		if errors.Is(err, manifest.ErrCorrupt) {
-			return nil, fmt.Errorf("restore: %w; %s", err, withoutTail)
-		}
-		if err != nil {
-			return nil, fmt.Errorf("restore: %w", err)
-		}
-	}
-	return t, nil
+	return t
 }
 
-// read reads the objects of one series.
-func (t *tails) read(ctx context.Context, r *remote.TailReader) error {
-	missed, looks := "", 0
-	for {
-		tail, err := r.Next(ctx)
-		if err != nil {
-			return err
+// partition returns the entry for an extent, or nil if its topic is not kept. The caller holds mu.
+func (t *tails) partition(x *manifest.Extent) *partitionExtents {
+	p := t.byID[x.Partition]
+	if p == nil && (t.only == nil || t.only[x.Partition.Topic]) {
+		p = &partitionExtents{topic: x.Topic}
+		t.byID[x.Partition] = p
+	}
+	return p
+}
+
+// wanted notes the manifests that a head names. It returns the extents whose batches go to the
+// scratch space.
+func (t *tails) wanted(head *manifest.Tail) map[*manifest.Extent]bool {
+	wanted := make(map[*manifest.Extent]bool, len(head.Extents))
+	room := !t.headsOnly && t.cfg.Work.takesBatches()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for i := range head.Extents {
+		x := &head.Extents[i]
+		if p := t.partition(x); p != nil {
+			if x.Manifest > p.manifest {
+				p.manifest, p.archived = x.Manifest, x.Archived
+			}
+			// The batches of a small object have arrived with its head.
+			wanted[x] = room && (x.Next > p.archived || head.Data != nil)
 		}
-		if tail != nil {
-			t.add(tail)
+	}
+	return wanted
+}
+
+// add stores the extents of an object. scratch has the position of each one's batches, or -1.
+func (t *tails) add(object uint32, head *manifest.Tail, scratch []int64) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.newest, t.maxProducer = max(t.newest, head.Created), max(t.maxProducer, head.MaxProducerID)
+	t.wrote[head.Series.Node] = max(t.wrote[head.Series.Node], head.Created)
+	for i := range head.Extents {
+		x := &head.Extents[i]
+		p := t.partition(x)
+		if p == nil {
 			continue
 		}
-		// There is no object with the next number. Either the series ends here, or its broker, which may
-		// still run, deleted the object because segments cover it. A list tells which.
-		key, err := r.Listed(ctx)
-		if err != nil || key == "" {
-			return err
+		kept := extent{
+			piece: piece{Base: x.Base, Next: x.Next, Length: x.Length, crc: x.CRC, object: object, position: head.HeadBytes + x.Position, scratch: scratch[i]},
+			Epoch: x.Epoch, HighWatermark: x.HighWatermark, LastStable: x.LastStable, LogStart: x.LogStart, Open: x.Open,
 		}
-		// The list names an object. It may be deleted before Next reads it, and then the list names a later
-		// one. If it names the same one again and again, the store contradicts itself: do not end the log
-		// there.
-		if key != missed {
-			missed, looks = key, 0
+		before := len(p.pending)
+		p.pending, p.count, p.hasData = kept.appendTo(p.pending), p.count+1, p.hasData || x.Length > 0
+		t.pendingBytes += len(p.pending) - before
+	}
+	if t.pendingBytes < pendingBytesMax {
+		return nil
+	}
+	// The lock stays held on purpose: other objects must not add extents while the memory is full.
+	for _, p := range t.byID { // the order does not matter
+		if len(p.pending) > 0 {
+			b, err := t.cfg.Work.writeBlock(p.pending)
+			if err != nil {
+				return err
+			}
+			p.blocks, p.pending = append(p.blocks, b), nil
 		}
-		if looks++; looks == looksMax {
-			return fmt.Errorf("the bucket lists %s and does not find it: %w", key, objstore.ErrUnavailable)
+	}
+	t.pendingBytes = 0
+	return nil
+}
+
+// addBeyond notes what an object beyond the end of its series says about the loss. Its time must
+// not count: that would claim that the logs are complete up to then.
+func (t *tails) addBeyond(head *manifest.Tail) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.maxProducer = max(t.maxProducer, head.MaxProducerID)
+	for i := range head.Extents {
+		x := &head.Extents[i]
+		if p := t.partition(x); p != nil {
+			p.beyond.raise(leaderMark{x.Epoch, x.HighWatermark})
 		}
 	}
 }
 
-// withoutTail tells the operator what to do about a tail object that cannot be read at all.
-const withoutTail = "if it stays so, delete the object to restore without it: each log that needs it then ends before it"
-
-// add stores the extents of an object. Damage is no error here: most records are in segments, too,
-// so it matters only if a log needs the damaged extent.
-func (t *tails) add(tail *manifest.Tail) {
-	t.newest = max(t.newest, tail.Created)
-	t.wrote[tail.Series.Node] = max(t.wrote[tail.Series.Node], tail.Created)
-	for i := range tail.Extents {
-		x := &tail.Extents[i]
-		batches, damage := tail.Batches(x)
-		if damage != nil {
-			damage = fmt.Errorf("read %s: %w", t.layout.Tail(tail.Series, tail.Number), damage)
-		}
-		for _, b := range batches {
-			t.maxProducer = max(t.maxProducer, record.Batch(b).ProducerID())
-		}
-		if t.only != nil {
-			if !t.only[x.Partition.Topic] {
-				continue
-			}
-			// Copies let go of the object, of which most belongs to other topics.
-			for n := range batches {
-				batches[n] = slices.Clone(batches[n])
-			}
-		}
-		t.byID[x.Partition] = append(t.byID[x.Partition], extent{*x, batches, damage, tail.Series.Node, tail.Created})
-	}
-}
-
-// take removes and returns a partition's extents, sorted by epoch, highest first, and then by
-// offset.
-func (t *tails) take(id record.PartitionID) []extent {
-	list := t.byID[id]
+// take removes and returns a partition's extents.
+func (t *tails) take(id record.PartitionID) (*tailLog, error) {
+	t.mu.Lock()
+	p := cmp.Or(t.byID[id], &partitionExtents{})
 	delete(t.byID, id)
-	slices.SortStableFunc(list, func(a, b extent) int {
-		return cmp.Or(cmp.Compare(b.Epoch, a.Epoch), cmp.Compare(a.Base, b.Base))
+	t.mu.Unlock()
+	list := decodeAll(make([]extent, 0, p.count), p.pending, decodeExtent)
+	for _, b := range p.blocks {
+		encoded, err := t.cfg.Work.readBlock(b)
+		if err != nil {
+			return nil, err
+		}
+		list = decodeAll(list, encoded, decodeExtent)
+	}
+	slices.SortFunc(list, func(a, b extent) int {
+		return cmp.Or(cmp.Compare(b.Epoch, a.Epoch), cmp.Compare(a.Base, b.Base), cmp.Compare(a.object, b.object))
 	})
-	return list
+	return &tailLog{tails: t, id: id, extents: list, beyond: p.beyond}, nil
 }
 
 // left returns the partitions that have data and were not taken, sorted.
 func (t *tails) left() []record.PartitionID {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	var ids []record.PartitionID
-	for id, list := range t.byID {
-		if slices.ContainsFunc(list, func(x extent) bool { return x.Length > 0 }) {
+	for id, p := range t.byID {
+		if p.hasData {
 			ids = append(ids, id)
 		}
 	}
@@ -161,135 +200,9 @@ func (t *tails) left() []record.PartitionID {
 	return ids
 }
 
-// TailEnd is where the tail objects of a partition end.
-type TailEnd struct {
-	Next  record.Offset      // exclusive
-	Epoch record.LeaderEpoch // of its last batch
-}
-
-// TailEnds returns where the tail objects of an incarnation end, for each partition of which they
-// have records. Records that a later leader's log does not have do not count.
-func TailEnds(
-	ctx context.Context, store objstore.Store, l manifest.Layout, now func() time.Time, atOnce parallel.Func,
-) (map[record.PartitionID]TailEnd, error) {
-	t, err := readTails(ctx, store, l, now, atOnce, nil)
-	if err != nil {
-		return nil, err
-	}
-	ends := map[record.PartitionID]TailEnd{}
-	for _, id := range t.left() {
-		for _, x := range withoutLost(t.take(id), &manifest.Manifest{}) {
-			if n := len(x.batches); n > 0 && x.Next > ends[id].Next {
-				ends[id] = TailEnd{Next: x.Next, Epoch: record.Batch(x.batches[n-1]).Epoch()}
-			}
-		}
-	}
-	return ends, nil
-}
-
-// withoutLost removes from extents what a later leader's log does not have. list is sorted by
-// epoch, highest first.
-//
-// Tail objects hold committed records only, and an elected leader has all committed records. So the
-// high watermarks in its extents, even the first one, are above everything that earlier leaders
-// stored. This is not so after 'tidewater partition unsafe-recover':
-//
-//	epoch 5      0 ├──────────────────────────┤ 30   lost with its disks
-//	epoch 65541  0 ├────────┼─────┤ 18               a replica that had 12 records continues
-//
-// The records from 12 to 30 were given up. They are found by two limits: the lowest high watermark
-// in the extents of any later epoch, and the end of the manifest if that has records of a later
-// epoch.
-func withoutLost(list []extent, m *manifest.Manifest) []extent {
-	// newest is the epoch of the last record in the manifest.
-	newest := record.LeaderEpoch(-1)
-	for _, h := range m.Epochs {
-		newest = max(newest, h.Epoch)
-	}
-	// lowest is among all extents so far, limit among those of higher epochs than x.
-	lowest, limit := record.Offset(math.MaxInt64), record.Offset(math.MaxInt64)
-	for i := range list {
-		x := &list[i]
-		if i > 0 && x.Epoch < list[i-1].Epoch {
-			// x is the first extent of a lower epoch: the limit now includes the epoch before.
-			limit = lowest
-		}
-		lowest = min(lowest, x.HighWatermark)
-		// Epochs never decrease along a log, so all records that follow the manifest have at least its
-		// newest epoch.
-		if x.Epoch < newest {
-			x.cut(min(limit, m.End))
-		} else {
-			x.cut(limit)
-		}
-	}
-	return list
-}
-
-// cut removes the batches that end above limit, and corrects the end of the extent.
-func (x *extent) cut(limit record.Offset) {
-	if x.Next <= limit {
-		return
-	}
-	n := len(x.batches)
-	for n > 0 && record.Batch(x.batches[n-1]).NextOffset() > limit {
-		n--
-	}
-	x.batches = x.batches[:n]
-	switch {
-	case n > 0:
-		x.Next = record.Batch(x.batches[n-1]).NextOffset()
-	// The batches of a damaged extent are not known. Some may be below limit, so it stays until run
-	// needs them.
-	case x.damage != nil:
-		x.Next = max(x.Base, limit)
-	default:
-		x.Next = x.Base
-	}
-	if x.Next == x.Base {
-		x.Length = 0
-	}
-}
-
-// run returns the contiguous batches from an offset on, and where they end. Each step uses the
-// first extent, highest epoch first, that has a batch which begins where the log ends.
-func run(list []extent, from record.Offset) (batches [][]byte, end record.Offset) {
-	end = from
-	epoch := record.LeaderEpoch(-1)
-	for {
-		// A quiet partition has thousands of extents. Do not search those again that the log has passed.
-		for len(list) > 0 && list[0].Next <= end {
-			list = list[1:]
-		}
-		next := follow(list, end, epoch)
-		if len(next) == 0 {
-			return batches, end
-		}
-		for _, raw := range next {
-			batches = append(batches, raw)
-			end, epoch = record.Batch(raw).NextOffset(), record.Batch(raw).Epoch()
-		}
-	}
-}
-
-// follow returns the batches of one extent that can follow a log which ends at end, with a batch of
-// that epoch.
-//
-// Epochs never decrease along a log. An extent that would make them decrease is from a leader whose
-// records were given up.
-func follow(list []extent, end record.Offset, epoch record.LeaderEpoch) [][]byte {
-	for i := range list {
-		if !list[i].holds(end) {
-			continue
-		}
-		// The extent may begin before the end of the log, because extents of different leaders overlap.
-		n := slices.IndexFunc(list[i].batches, func(raw []byte) bool { return record.Batch(raw).BaseOffset() >= end })
-		if n < 0 {
-			continue // end is inside the last batch
-		}
-		if b := record.Batch(list[i].batches[n]); b.BaseOffset() == end && b.Epoch() >= epoch {
-			return list[i].batches[n:]
-		}
-	}
-	return nil
+// topic returns the topic of a partition that is left.
+func (t *tails) topic(id record.PartitionID) string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.byID[id].topic
 }

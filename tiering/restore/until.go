@@ -8,8 +8,36 @@ import (
 	"tidewater/tiering/manifest"
 )
 
-// date sets Partition.Until of all logs. extents are those of plan.Partitions, in the same order.
-func (plan *Plan) date(t *tails, extents [][]extent) {
+// tailTrace is what a restore keeps of a partition's extents after it has restored the log.
+type tailTrace struct {
+	found bool // there was an extent
+	// node and epoch are those of the newest leader.
+	node  int32
+	epoch record.LeaderEpoch
+	// until is when the newest extent was made whose acked records the log has. lacks reports that
+	// another extent names records that the bucket lacks.
+	until int64
+	lacks bool
+}
+
+func (l *tailLog) trace(p *Partition) (t tailTrace) {
+	for i := range l.extents {
+		x := &l.extents[i]
+		o := &l.tails.objects[x.object]
+		if i == 0 {
+			t.found, t.node, t.epoch = true, o.series.Node, x.Epoch
+		}
+		if x.HighWatermark <= max(p.End, p.newest) {
+			t.until = max(t.until, o.created)
+		} else {
+			t.lacks = true
+		}
+	}
+	return t
+}
+
+// date sets Partition.Until of all logs. traces are those of plan.Partitions, in the same order.
+func (plan *Plan) date(t *tails, traces []tailTrace) {
 	// An idle partition has no new extents. It had no new records as long as all brokers uploaded.
 	all := int64(0)
 	if len(t.wrote) > 0 {
@@ -23,15 +51,8 @@ func (plan *Plan) date(t *tails, extents [][]extent) {
 	}
 	for i := range plan.Partitions {
 		p := &plan.Partitions[i]
-		idle := len(extents[i]) > 0 || reached[p.Dir.ID]
-		for n := range extents[i] {
-			if x := &extents[i][n]; x.HighWatermark <= max(p.End, p.newest) {
-				p.Until = max(p.Until, x.created)
-			} else {
-				idle = false // its leader had records that the bucket lacks
-			}
-		}
-		if idle {
+		p.Until = traces[i].until
+		if (traces[i].found || reached[p.Dir.ID]) && !traces[i].lacks {
 			p.Until = max(p.Until, all)
 		}
 	}

@@ -32,7 +32,7 @@ const (
 	SpoolDir = "spool"
 	// RehearsalDir has what a rehearsed restore would have written to the bucket.
 	RehearsalDir = "rehearsal"
-	// CopyingDir has the files of restores of single topics while they run.
+	// CopyingDir has the temporary files of restores, also those of single topics.
 	CopyingDir = "copying"
 	// TransformsDir has the compiled code of transforms. It is a cache.
 	TransformsDir = "transforms"
