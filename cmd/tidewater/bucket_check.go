@@ -7,6 +7,7 @@ import (
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
+	"tidewater/internal/limit/parallel"
 	"tidewater/server"
 	"tidewater/tiering/archive"
 	"tidewater/tiering/check"
@@ -30,7 +31,8 @@ If an object is missing or damaged, the exit code is 3. Orphans do not change th
 		"delete the orphans that no manifest, replica or restore can need; does not bring back missing or damaged objects")
 	onBucket(c, func(cfg server.Config, cluster check.Config) (err error) {
 		// Findings are printed as they come: there may be millions.
-		opts := check.CheckOptions{ReadAll: *readAll, OrphanGrace: archive.OrphanGrace, Found: func(f check.Finding) error { return printFinding(c, f) }}
+		opts := check.CheckOptions{ReadAll: *readAll, OrphanGrace: archive.OrphanGrace, AtOnce: parallel.AtMost(check.PartitionsAtOnce),
+			Found: func(f check.Finding) error { return printFinding(c, f) }}
 		if *repair {
 			if opts.DeleteFrom, err = server.OpenStore(cfg); err != nil {
 				return err

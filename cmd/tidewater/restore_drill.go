@@ -45,7 +45,7 @@ type drillFlags struct {
 func addDrillFlags(c *cobra.Command) *drillFlags {
 	d := &drillFlags{set: pflag.NewFlagSet("drill", pflag.ContinueOnError)}
 	limits := &d.options.Limits
-	*limits = drill.Limits{CPUs: 1, MemoryBytes: 1 << 30, DiskBytes: 4 << 30, ReadBytes: 16 << 30}
+	*limits = drill.Limits{CPUs: 1, MemoryBytes: 1 << 30, DiskBytes: 32 << 30, ReadBytes: 64 << 30}
 	c.Flags().BoolVar(&d.on, "drill", false,
 		"rehearse a restore in a throw-away directory, verify it through the Kafka API, and report data loss and recovery time")
 	f := d.set

@@ -18,5 +18,5 @@
 //     manifest, its mark of deletion or the restored broker's log start says so.
 //   - The directory is deleted at the end. The next drill deletes that of a killed one.
 //
-// Run has one goroutine of its own, which watches memory and disk, and waits for it.
+// Run starts one goroutine that watches memory and disk, and a few that read. It waits for all.
 package drill

@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"tidewater/internal/limit/parallel"
 	"tidewater/internal/objstore"
 	"tidewater/internal/observe/progress"
 	"tidewater/recovery/offline"
@@ -95,6 +97,8 @@ type drill struct {
 	store  *objstore.ReadOnly
 	dir    string          // the data directory
 	source manifest.Layout // the live cluster's incarnation
+	// mu guards the report and its topics while several verifiers run.
+	mu     sync.Mutex
 	report *Report
 }
 
@@ -115,7 +119,7 @@ func (d *drill) run(ctx context.Context) (err error) {
 	}
 	// A sample reads few objects, so check that all others exist. After a failed restore, this names
 	// the object at fault.
-	summary, err := check.Check(ctx, d.Audit, check.CheckOptions{Found: func(f check.Finding) error {
+	summary, err := check.Check(ctx, d.Audit, check.CheckOptions{AtOnce: parallel.AtMost(check.PartitionsAtOnce), Found: func(f check.Finding) error {
 		d.report.fail(f)
 		return nil
 	}})
@@ -159,13 +163,7 @@ func (d *drill) restoreAndRead(ctx context.Context, age time.Duration) (err erro
 		return err
 	}
 	d.report.Recovery = &Recovery{Seconds: seconds(time.Since(began)), RestoreSeconds: seconds(restoreTook)}
-	for i, l := range logs {
-		progress.Report(ctx, progress.Step{What: "reading partitions", Done: int64(i), Total: int64(len(logs))})
-		if err := v.verify(ctx, l); err != nil {
-			return fmt.Errorf("verify %s: %w", check.PartitionName(l.dir), err)
-		}
-	}
-	return nil
+	return d.verifyAll(ctx, b.Client, logs)
 }
 
 // plannedLogs returns the partitions of the restore's plan, topic by topic.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -12,8 +13,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"tidewater/internal/fetch"
+	"tidewater/internal/limit/parallel"
 	"tidewater/internal/logio"
 	"tidewater/internal/loop"
+	"tidewater/internal/observe/progress"
 	"tidewater/internal/record"
 	"tidewater/tiering/archive"
 	"tidewater/tiering/check"
@@ -29,6 +32,8 @@ const (
 	retryPause = 20 * time.Millisecond
 	// readTries is how often a fetch may fail at one offset although its objects are sound.
 	readTries = 5
+	// verifiers is how many partitions are read at a time.
+	verifiers = 4
 )
 
 // log is one restored partition.
@@ -44,6 +49,7 @@ type verifier struct {
 	*drill
 	client *kgo.Client
 	reader record.Reader
+	topic  *fetch.Topic // the last one that it has opened
 }
 
 // retry repeats a request while the broker answers that it is not ready.
@@ -59,29 +65,35 @@ func retry(ctx context.Context, request func() error) error {
 	}
 }
 
+// connect lets the requests for a log use this verifier's client.
+func (v *verifier) connect(ctx context.Context, l *log) (err error) {
+	if v.topic == nil || v.topic.Name != l.dir.Topic {
+		if v.topic, err = fetch.Open(ctx, v.client, l.dir.Topic); err != nil {
+			return err
+		}
+	}
+	if int(l.dir.ID.Partition) >= len(v.topic.Partitions) {
+		return fmt.Errorf("the topic has only %d partitions", len(v.topic.Partitions))
+	}
+	l.kafka = v.topic.Partitions[l.dir.ID.Partition]
+	return nil
+}
+
 // waitForLogs waits until every partition answers, and compares its offsets with the plan. logs are
 // sorted by topic.
 func (v *verifier) waitForLogs(ctx context.Context, logs []*log) error {
-	var topic *fetch.Topic
 	for _, l := range logs {
 		var o logio.Offsets
 		err := retry(ctx, func() (err error) {
-			if topic == nil || topic.Name != l.dir.Topic {
-				if topic, err = fetch.Open(ctx, v.client, l.dir.Topic); err != nil {
-					return err
-				}
+			if err := v.connect(ctx, l); err != nil {
+				return err
 			}
-			if int(l.dir.ID.Partition) >= len(topic.Partitions) {
-				return fmt.Errorf("the topic has only %d partitions", len(topic.Partitions))
-			}
-			l.kafka = topic.Partitions[l.dir.ID.Partition]
 			o, err = l.kafka.Offsets(ctx)
 			return err
 		})
 		if err != nil {
 			return fmt.Errorf("wait for %s: %w", check.PartitionName(l.dir), err)
 		}
-		l.kafka.ReturnStorageErrors = true
 		// Coordinators append to their logs when they start, so a log may be longer than planned.
 		if o.HighWatermark < l.end {
 			v.unreadable(l, fmt.Sprintf("the log ends at offset %d, the restore found records up to %d", o.HighWatermark, l.end))
@@ -122,6 +134,32 @@ func (v *verifier) readGroups(ctx context.Context) error {
 		return fmt.Errorf("read the offsets of groups: %w", err)
 	}
 	return nil
+}
+
+// verifyAll verifies several logs at a time. Each verifier has a client of its own, because a
+// connection answers one fetch after the other.
+func (d *drill) verifyAll(ctx context.Context, options []kgo.Opt, logs []*log) error {
+	var taken atomic.Int64
+	return parallel.AtMost(verifiers)(ctx, verifiers, func(ctx context.Context, _ int) error {
+		client, err := kgo.NewClient(options...)
+		if err != nil {
+			return err
+		}
+		defer client.Close()
+		v := &verifier{drill: d, client: client}
+		for i := taken.Add(1) - 1; i < int64(len(logs)); i = taken.Add(1) - 1 {
+			progress.Report(ctx, progress.Step{What: "reading partitions", Done: i, Total: int64(len(logs))})
+			l := logs[i]
+			if err = retry(ctx, func() error { return v.connect(ctx, l) }); err == nil {
+				l.kafka.ReturnStorageErrors = true
+				err = v.verify(ctx, l)
+			}
+			if err != nil {
+				return fmt.Errorf("verify %s: %w", check.PartitionName(l.dir), err)
+			}
+		}
+		return nil
+	})
 }
 
 // verify reads all of a log, or a sample: the oldest records, the newest batch, and a random place
@@ -194,7 +232,7 @@ func (v *verifier) explain(ctx context.Context, l *log, at record.Offset, failed
 			return at, err
 		}
 		if defect != nil {
-			v.report.fail(check.FindingOf(l.dir, defect))
+			v.fail(check.FindingOf(l.dir, defect))
 			return max(defect.Next, at), nil
 		}
 		// The live cluster may have merged the objects that the restore found, and deleted them. The
@@ -206,6 +244,8 @@ func (v *verifier) explain(ctx context.Context, l *log, at record.Offset, failed
 		start = max(live, merged)
 	}
 	next := max(min(start, l.end), at)
+	v.mu.Lock()
+	defer v.mu.Unlock()
 	l.topic.Expired += int64(next - at)
 	return next, nil
 }
@@ -231,7 +271,9 @@ func (v *verifier) verifyBatches(l *log, at record.Offset, batches [][]byte) rec
 		if err := v.reader.Err(); err != nil {
 			v.unreadable(l, err.Error())
 		} else {
+			v.mu.Lock()
 			v.report.count(l.topic, records, b)
+			v.mu.Unlock()
 		}
 		at = b.NextOffset()
 	}
@@ -239,5 +281,11 @@ func (v *verifier) verifyBatches(l *log, at record.Offset, batches [][]byte) rec
 }
 
 func (v *verifier) unreadable(l *log, detail string) {
-	v.report.fail(check.Finding{Problem: Unreadable, Partition: check.PartitionName(l.dir), Detail: detail})
+	v.fail(check.Finding{Problem: Unreadable, Partition: check.PartitionName(l.dir), Detail: detail})
+}
+
+func (v *verifier) fail(f check.Finding) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.report.fail(f)
 }

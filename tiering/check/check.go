@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"tidewater/internal/limit/parallel"
 	"tidewater/internal/objstore"
 	"tidewater/internal/observe/progress"
 	"tidewater/internal/record"
@@ -64,6 +65,8 @@ type CheckOptions struct {
 	// DeleteFrom is the bucket with the right to delete. If it is set, Check deletes the orphans that
 	// archive.CheckReport.DeleteOrphan accepts, in partitions without other findings.
 	DeleteFrom objstore.Store
+	// AtOnce reads several tail objects or partitions at a time. It may be nil.
+	AtOnce parallel.Func
 	// Found is called for each finding. An error ends the check.
 	Found func(Finding) error
 }
@@ -135,19 +138,8 @@ func (c *checker) run(ctx context.Context) (err error) {
 	if err := c.checkTails(ctx); err != nil {
 		return err
 	}
-	step := progress.Step{What: "checking partitions"}
-	for _, t := range topics.Tiered {
-		step.Total += int64(t.Partitions)
-	}
-	for _, t := range topics.Tiered {
-		for n := range t.Partitions {
-			progress.Report(ctx, step)
-			step.Done++
-			dir := manifest.Dir{Layout: c.layout, Topic: t.Name, ID: record.PartitionID{Topic: t.ID, Partition: n}}
-			if err := c.checkPartition(ctx, dir, promised[dir.ID]); err != nil {
-				return fmt.Errorf("check %s: %w", PartitionName(dir), err)
-			}
-		}
+	if err := c.checkPartitions(ctx, topics, promised); err != nil {
+		return err
 	}
 	if c.OrphanGrace == 0 {
 		return nil
@@ -174,13 +166,62 @@ func (c *checker) promised(ctx context.Context) (map[record.PartitionID]record.O
 	return ends, nil
 }
 
-// checkPartition checks the objects of a partition, and that they reach the end that the cut
-// promised. That finds lost manifests and tail objects, which no other object names.
-func (c *checker) checkPartition(ctx context.Context, dir manifest.Dir, promised record.Offset) error {
-	rep, err := archive.Check(ctx, c.Store, dir, archive.CheckConfig{ReadAll: c.ReadAll, OrphanGrace: c.OrphanGrace})
-	if err != nil {
-		return err
+// PartitionsAtOnce bounds the partitions that CheckOptions.AtOnce gets at a time.
+const PartitionsAtOnce = 16
+
+// inGroups calls read for the numbers from 0 to n, exclusive, up to size at a time. It passes the
+// results to use in order, in the caller's goroutine.
+func inGroups[T any](ctx context.Context, atOnce parallel.Func, n, size int,
+	read func(context.Context, int) (T, error), use func(int, T, error) error,
+) error {
+	if atOnce == nil {
+		size = 1
 	}
+	for first := 0; first < n; first += size {
+		results, errs := make([]T, min(size, n-first)), make([]error, size)
+		if err := atOnce.Run(ctx, len(results), func(ctx context.Context, i int) error {
+			results[i], errs[i] = read(ctx, first+i)
+			return nil
+		}); err != nil {
+			return err
+		}
+		for i := range results {
+			if err := use(first+i, results[i], errs[i]); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// checkPartitions checks the objects of all partitions.
+func (c *checker) checkPartitions(ctx context.Context, topics Topics, promised map[record.PartitionID]record.Offset) error {
+	var dirs []manifest.Dir
+	for _, t := range topics.Tiered {
+		for n := range t.Partitions {
+			dirs = append(dirs, manifest.Dir{Layout: c.layout, Topic: t.Name, ID: record.PartitionID{Topic: t.ID, Partition: n}})
+		}
+	}
+	step := progress.Step{What: "checking partitions", Total: int64(len(dirs))}
+	progress.Report(ctx, step)
+	return inGroups(ctx, c.AtOnce, len(dirs), PartitionsAtOnce, func(ctx context.Context, i int) (archive.CheckReport, error) {
+		return archive.Check(ctx, c.Store, dirs[i], archive.CheckConfig{ReadAll: c.ReadAll, OrphanGrace: c.OrphanGrace})
+	}, func(i int, rep archive.CheckReport, err error) error {
+		if err == nil {
+			err = c.reportPartition(ctx, dirs[i], rep, promised[dirs[i].ID])
+		}
+		if err != nil {
+			return fmt.Errorf("check %s: %w", PartitionName(dirs[i]), err)
+		}
+		step.Done++
+		progress.Report(ctx, step)
+		return nil
+	})
+}
+
+// reportPartition reports the findings in a partition, and checks that its objects reach the end
+// that the cut promised. That finds lost manifests and tail objects, which no other object names.
+func (c *checker) reportPartition(ctx context.Context, dir manifest.Dir, rep archive.CheckReport, promised record.Offset) (err error) {
 	c.summary.Partitions++
 	c.summary.Objects += int64(rep.Objects)
 	for i := range rep.Defects {

@@ -14,7 +14,7 @@
 //     tail object is deleted. So a promised offset is found in one of the two, or it is lost.
 //   - Check reports a defect only after it has read again that the object is still needed.
 //   - Inventory holds one page of the list, one manifest and a row per topic. Check holds a
-//     bounded number of keys, one tail object, and a few offsets per partition.
+//     bounded number of keys, a few tail objects, and a few offsets per partition.
 //
-// There are no goroutines, and no state survives a call.
+// There are no goroutines but those of CheckOptions.AtOnce, and no state survives a call.
 package check

@@ -55,45 +55,49 @@ func (c *checker) checkTails(ctx context.Context) error {
 		return err
 	}
 	for _, s := range series {
-		numbers, err := manifest.Numbers(ctx, c.Store, c.layout.TailPrefix(s), 0)
-		if err != nil {
+		if err := c.checkSeries(ctx, s); err != nil {
 			return err
-		}
-		next := uint64(1)
-		if c.SkipRetiredTails {
-			// With a damaged tail manifest, all objects are read.
-			if next, err = manifest.FirstLiveTail(ctx, c.Store, c.layout, s); err != nil && !errors.Is(err, manifest.ErrCorrupt) {
-				return err
-			}
-			next = max(next, 1)
-		}
-		for _, n := range numbers {
-			if n < next {
-				continue
-			}
-			if n > next {
-				if err := c.checkHole(ctx, s, next, n); err != nil {
-					return err
-				}
-			}
-			if err := c.checkTail(ctx, c.layout.Tail(s, n)); err != nil {
-				return err
-			}
-			next = n + 1
 		}
 	}
 	return nil
 }
 
-// checkTail verifies one tail object and notes which offsets it holds.
-func (c *checker) checkTail(ctx context.Context, key string) error {
-	body, err := c.Store.Get(ctx, key, 0, -1)
-	if errors.Is(err, objstore.ErrNotFound) {
-		return nil // deleted since the list: a manifest covers it
+// tailsAtOnce bounds the tail objects in memory.
+const tailsAtOnce = 8
+
+// checkSeries checks the objects of a series up to its end. Those beyond it do not count for a
+// restore, so they must not hide a loss here.
+func (c *checker) checkSeries(ctx context.Context, s manifest.Series) (err error) {
+	from := uint64(1)
+	if c.SkipRetiredTails {
+		// With a damaged tail manifest, all objects are read.
+		if from, err = manifest.FirstLiveTail(ctx, c.Store, c.layout, s); err != nil && !errors.Is(err, manifest.ErrCorrupt) {
+			return err
+		}
 	}
+	list, err := manifest.ListTails(ctx, c.Store, c.layout, s, max(from, 1))
 	if err != nil {
 		return err
 	}
+	if err := c.reportLost(ctx, s, &list); err != nil {
+		return err
+	}
+	key := func(i int) string { return c.layout.Tail(s, list.Objects[i].Number) }
+	return inGroups(ctx, c.AtOnce, len(list.Objects), tailsAtOnce,
+		func(ctx context.Context, i int) ([]byte, error) { return c.Store.Get(ctx, key(i), 0, -1) },
+		func(i int, body []byte, err error) error {
+			if errors.Is(err, objstore.ErrNotFound) {
+				return nil // deleted since the list: a manifest covers it
+			}
+			if err != nil {
+				return err
+			}
+			return c.checkTail(ctx, key(i), body)
+		})
+}
+
+// checkTail verifies one tail object and notes which offsets it holds.
+func (c *checker) checkTail(ctx context.Context, key string, body []byte) error {
 	c.summary.Objects++
 	tail, damage := manifest.DecodeTail(body)
 	if errors.Is(damage, manifest.ErrVersion) {
@@ -114,25 +118,24 @@ func (c *checker) checkTail(ctx context.Context, key string) error {
 	return c.report(ctx, Finding{Problem: Damaged, Key: key, Detail: damage.Error()})
 }
 
-// checkHole reports the tail objects [from, to) that a list lacked, unless they are retired. The
-// list had object to.
-func (c *checker) checkHole(ctx context.Context, s manifest.Series, from, to uint64) error {
-	// An object is retired before it is deleted, so the tail manifest is read after the list.
-	first, err := manifest.FirstLiveTail(ctx, c.Store, c.layout, s)
-	if errors.Is(err, manifest.ErrCorrupt) {
-		return c.report(ctx, Finding{Problem: Damaged, Key: c.layout.TailManifestPrefix(s), Detail: err.Error()})
+// reportLost reports the tail objects that the bucket has lost of a series.
+func (c *checker) reportLost(ctx context.Context, s manifest.Series, list *manifest.TailList) error {
+	if list.ManifestDamage != nil {
+		return c.report(ctx, Finding{Problem: Damaged, Key: c.layout.TailManifestPrefix(s), Detail: list.ManifestDamage.Error()})
 	}
-	if from = max(from, first); err != nil || from >= to {
-		return err
+	all := slices.Concat(list.Objects, list.Beyond)
+	for _, lost := range list.Lost {
+		// The whole series may have been deleted meanwhile. Objects are deleted in ascending order, and
+		// tail manifests only after all of them. So the objects are lost if the next one still exists.
+		next := all[slices.IndexFunc(all, func(o manifest.TailObject) bool { return o.Number >= lost.End })]
+		there, err := c.exists(ctx, c.layout.Tail(s, next.Number))
+		if err == nil && there {
+			err = c.report(ctx, Finding{Problem: Missing, Key: c.layout.Tail(s, lost.First),
+				Detail: fmt.Sprintf("tail objects %d to %d of series %s are not retired, but the bucket lacks them", lost.First, lost.End-1, s)})
+		}
+		if err != nil {
+			return err
+		}
 	}
-	// The list may be old. Objects are deleted in ascending order, and tail manifests only after all of
-	// them. So from is lost if it is absent while to still exists.
-	if there, err := c.exists(ctx, c.layout.Tail(s, from)); err != nil || there {
-		return err
-	}
-	if there, err := c.exists(ctx, c.layout.Tail(s, to)); err != nil || !there {
-		return err
-	}
-	return c.report(ctx, Finding{Problem: Missing, Key: c.layout.Tail(s, from),
-		Detail: fmt.Sprintf("tail objects %d to %d of series %s are not retired, but the bucket lacks them", from, to-1, s)})
+	return nil
 }

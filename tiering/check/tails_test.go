@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"tidewater/internal/limit/parallel"
 	"tidewater/internal/objstore"
 	"tidewater/tiering/archive/archivetest"
 	"tidewater/tiering/check"
@@ -41,5 +42,21 @@ func TestCheckSkipsRetiredTails(t *testing.T) {
 	c.remove(c.tail(1))
 	if _, s := run(); s.Missing == 0 {
 		t.Error("a lost tail object is not found")
+	}
+}
+
+// The gap of a crash is no finding. It is one as soon as a later object proves the confirmation.
+func TestGapIsDamageOnlyIfItWasConfirmed(t *testing.T) {
+	c := &cluster{Cluster: archivetest.NewCluster(t, 2)}
+	c.write(false)
+	c.RoundWithGap(func() { c.Fill(0, 1) }, func() { c.Fill(1, 1) })
+	for want := range int64(2) {
+		s, err := check.Check(t.Context(), c.config(func(objstore.Call) {}),
+			check.CheckOptions{AtOnce: parallel.AtMost(4), Found: func(check.Finding) error { return nil }})
+		if c.must(err); s.Missing != want || s.Damaged != 0 {
+			t.Errorf("the result is %+v, want %d missing", s, want)
+		}
+		c.Fill(1, 1)
+		c.must(c.Tails.RunOnce(t.Context()))
 	}
 }
