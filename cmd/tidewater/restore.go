@@ -97,6 +97,7 @@ func restoreCommand() *cobra.Command {
 	cfg.Flags(c.Flags())
 	c.Flags().StringVar(&file, "config", "", "configuration file; "+configFile+" if there is one")
 	addRestoreFlags(c, &opts)
+	c.Flags().Bool(partitionsFlag, false, "list each partition with its offsets and its lost records, instead of the losses by topic")
 	drill, readScope = addDrillFlags(c), addScopeFlags(c, &opts.Scope)
 	hideFlags(c, "audit-log", "kafka-addr", "kafka-advertised", "admin-addr", "admin-token-file", "admin-cert", "admin-key", "console-allow-remote",
 		"registry-addr", "registry-if-free", "proxy-addr", "proxy-if-free", "proxy-consumers-max", "proxy-consumer-idle",
@@ -153,6 +154,12 @@ func printRestore(c *cobra.Command, report *offline.RestoreReport, took time.Dur
 		report.TailRecords, last, took.Milliseconds()); err != nil {
 		return err
 	}
+	if listsPartitions(c) {
+		for _, l := range report.Logs {
+			fmt.Fprintf(c.ErrOrStderr(), "%s-%d: %s restored, from offset %d; the next offset is %d\n",
+				l.Topic, l.Partition, count(int64(l.End-l.Start), "record"), l.Start, l.End)
+		}
+	}
 	printRestoreNotes(c, report)
 	return r.flush()
 }
@@ -176,11 +183,7 @@ func printRestoreNotes(c *cobra.Command, report *offline.RestoreReport) {
 		fmt.Fprintf(c.ErrOrStderr(), "%s-%d: the log ends at offset %d, because the bucket lacks the next records; "+
 			"later records, up to offset %d, are not restored\n", x.Topic, x.Partition, x.End, x.Behind)
 	}
-	for _, x := range report.NotUploaded {
-		fmt.Fprintf(c.ErrOrStderr(),
-			"%s-%d: %s acked but not uploaded, from offset %d to %d; if the old disks still exist, 'tidewater replica failback' saves them\n",
-			x.Topic, x.Partition, count(int64(x.End-x.Start), "record"), x.Start, x.End-1)
-	}
+	printNotUploaded(c, report.NotUploaded)
 	for _, x := range report.Damaged {
 		fmt.Fprintf(c.ErrOrStderr(), "topic %s is damaged and is set aside; its objects stay, and 'tidewater cluster status' says how to bring it back: %s\n",
 			x.Topic, x.Reason)
@@ -216,6 +219,40 @@ func printRestoreNotes(c *cobra.Command, report *offline.RestoreReport) {
 			part = fmt.Sprintf("the bucket has this partition only up to offset %d, where its records start", x.Missing)
 		}
 		fmt.Fprintf(c.ErrOrStderr(), "%s-%d: a committed transaction of producer %d may lack records: %s\n", x.Topic, x.Partition, x.ProducerID, part)
+	}
+}
+
+// partitionsFlag makes a restore print a line for each partition.
+const partitionsFlag = "list-partitions"
+
+func listsPartitions(c *cobra.Command) bool {
+	on, _ := c.Flags().GetBool(partitionsFlag)
+	return on
+}
+
+// lossLinesMax is up to how many partitions of a topic get a line each without partitionsFlag.
+const lossLinesMax = 3
+
+// printNotUploaded names the records that the old cluster had acked and not uploaded. After the
+// loss of a busy broker, most partitions have some. list is sorted by topic.
+func printNotUploaded(c *cobra.Command, list []offline.MissingRecords) {
+	const remedy = "if the old disks still exist, 'tidewater replica failback' saves them"
+	for len(list) > 0 {
+		n, records := 0, int64(0)
+		for ; n < len(list) && list[n].Topic == list[0].Topic; n++ {
+			records += int64(list[n].End - list[n].Start)
+		}
+		// A command without the flag has no other way to show the offsets.
+		if n > lossLinesMax && c.Flags().Lookup(partitionsFlag) != nil && !listsPartitions(c) {
+			fmt.Fprintf(c.ErrOrStderr(), "%s: %s acked but not uploaded, in %d partitions (--%s names them); %s\n",
+				list[0].Topic, count(records, "record"), n, partitionsFlag, remedy)
+		} else {
+			for _, x := range list[:n] {
+				fmt.Fprintf(c.ErrOrStderr(), "%s-%d: %s acked but not uploaded, from offset %d to %d; %s\n",
+					x.Topic, x.Partition, count(int64(x.End-x.Start), "record"), x.Start, x.End-1, remedy)
+			}
+		}
+		list = list[n:]
 	}
 }
 
