@@ -45,6 +45,7 @@ func (c *shapeCell) run(ctx context.Context) error {
 	if _, err := c.farStore(ctx); err != nil {
 		return err
 	}
+	c.processes.ReadyMax = shapeWaitMax
 	c.loss = newLossMeter(c.bucketDir, c.partitions)
 	observe := c.loss.stored
 	c.relay.stored.Store(&observe)
@@ -116,8 +117,7 @@ func (c *shapeCell) kill() {
 
 // stream runs the load next to a read replica, and returns when it killed the brokers.
 func (c *shapeCell) stream(ctx context.Context) (killed time.Time, err error) {
-	// A replica needs the cluster's first metadata, which follow the start within a second.
-	if err := loop.Sleep(ctx, time.Second); err != nil {
+	if err := run.Wait(ctx, shapeWaitMax, "the metadata that a replica needs", func() (bool, error) { return c.loss.hasMetadata.Load(), nil }); err != nil {
 		return killed, err
 	}
 	replica, err := c.startReplica(ctx)

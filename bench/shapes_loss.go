@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"tidewater/internal/record"
@@ -21,6 +22,8 @@ import (
 // asks no broker. A cell checks it against a real restore at its end.
 type lossMeter struct {
 	bucketDir string
+	// hasMetadata is true once the bucket has metadata of the cluster.
+	hasMetadata atomic.Bool
 
 	mu sync.Mutex
 	// acks has, by partition, the acks of records that the bucket lacks, oldest first.
@@ -58,6 +61,9 @@ func (m *lossMeter) acked(partition int32, offset int64) {
 
 // stored reads a new object from the store's directory if it is a tail object or a manifest.
 func (m *lossMeter) stored(key string) {
+	if strings.Contains(key, "/meta/") {
+		m.hasMetadata.Store(true)
+	}
 	isTail, isManifest := strings.Contains(key, "/tail/"), strings.Contains(key, "/manifest/")
 	if _, err := strconv.ParseUint(path.Base(key), 10, 64); err != nil || isTail == isManifest {
 		return

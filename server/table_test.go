@@ -273,7 +273,7 @@ func TestReaderGetsMoreThanATailObject(t *testing.T) {
 	n := openNode(t, w.config())
 	configs := withTable()
 	configs["tidewater.iceberg.target.lag.ms"] = "3600000" // only readers have the table written
-	until(t, "the bucket is in use", func() error { return n.bucket.UploadTail(t.Context(), 0) })
+	until(t, "the bucket is in use", func() error { return n.bucket.UploadTail(t.Context()) })
 	n.topic("t", 1, configs)
 	until(t, "the table is written here", n.measures(`tidewater_table_dead_letters_total{topic="t"} 0`))
 	const records = 24
@@ -294,7 +294,7 @@ func TestReaderOfANewTopicGetsItsFirstRecord(t *testing.T) {
 	n := openNode(t, newWorld(t).config())
 	configs := withTable()
 	configs["tidewater.iceberg.target.lag.ms"] = "3600000" // only readers have the table written
-	until(t, "the bucket is in use", func() error { return n.bucket.UploadTail(t.Context(), 0) })
+	until(t, "the bucket is in use", func() error { return n.bucket.UploadTail(t.Context()) })
 	for _, topic := range []string{"a", "b", "c"} {
 		n.topic(topic, 1, configs)
 		until(t, "the table is written here", n.measures(`tidewater_table_dead_letters_total{topic="`+topic+`"} 0`))

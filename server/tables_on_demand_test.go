@@ -97,7 +97,7 @@ func TestLoadAtAnyBrokerHasAllRecords(t *testing.T) {
 		until(t, "uploads are paused", func() error {
 			return unless(n.controller.View().BrokerConfigs(cluster.ClusterDefault)[kafkaconfig.UploadPaused] != "", "not yet")
 		})
-		until(t, "the last upload has ended", func() error { return n.bucket.UploadTail(t.Context(), 0) })
+		until(t, "the last upload has ended", func() error { return n.bucket.UploadTail(t.Context()) })
 	}
 	produce()
 	for _, n := range ns.all {

@@ -3,6 +3,7 @@ package server
 import (
 	"errors"
 	"fmt"
+	"net/http"
 	"strings"
 	"testing"
 
@@ -38,7 +39,7 @@ func (n *node) mustKeep(topic string, from, end record.Offset) {
 	if err := n.bucket.UploadTopic(t.Context(), h.ID().Topic); err != nil && !errors.Is(err, rpc.ErrUploadsHeld) {
 		t.Fatal(err)
 	}
-	if err := n.bucket.UploadTail(t.Context(), 0); err != nil {
+	if err := n.bucket.UploadTail(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	until(t, "what the bucket has is freed", func() error {
@@ -80,7 +81,7 @@ func TestPausedUploadsFreeNothingAndResume(t *testing.T) {
 	}
 	until(t, "the pause is shown", paused(true))
 	// A tail object that was begun before the pause is completed. This waits for it.
-	if err := n.bucket.UploadTail(t.Context(), 0); err != nil {
+	if err := n.bucket.UploadTail(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	free.Store(shortPercent)
@@ -203,4 +204,27 @@ func TestRestoreOfDisabledCopyKeepsItsLogStart(t *testing.T) {
 	if o, _ := restored.part("t").Marks(); o.LogStart != 15 {
 		t.Errorf("the restored offsets are %+v", o)
 	}
+}
+
+// Shows that the status says what a restore would lose while uploads hang without an error.
+func TestStatusSaysWhatARestoreWouldLose(t *testing.T) {
+	w := newWorld(t)
+	n := openNode(t, w.config())
+	n.topic("t", 1, map[string]string{"remote.storage.enable": "true"})
+	w.way.set(func(r *http.Request) mishap {
+		if r.Method == http.MethodPut && strings.Contains(r.URL.Path, "/tail/") {
+			return hung
+		}
+		return pass
+	})
+	n.fill("t", 0, 0, 7)
+	until(t, "the loss is reported", func() error {
+		ps := n.problemsOfKind(admin.ProblemBucket)
+		return unless(len(ps) == 1 && strings.Contains(ps[0].Cause, "(records: up to 7, partitions: 1)") && ps[0].Remedy != "", fmt.Sprint(ps))
+	})
+	w.way.all(pass)
+	until(t, "the problem has ended", func() error {
+		ps := n.problemsOfKind(admin.ProblemBucket)
+		return unless(len(ps) == 0, fmt.Sprint(ps))
+	})
 }

@@ -33,6 +33,9 @@ import (
 // a time, so together they have at most a quarter of Config.Memory, or 32 MiB.
 const heldShare, heldBytesMin = 64, 2 << 20
 
+// Tail objects in flight have an eighth of Config.Memory, but at least room for two.
+const flightShare, flightBytesMin = 8, 16 << 20
+
 // Config is what this package needs of its broker.
 type Config struct {
 	// URL is the bucket as the operator wrote it, for messages.
@@ -58,7 +61,8 @@ type Config struct {
 
 	// Properties are those that the broker started with, under Kafka's names.
 	Properties map[string]string
-	// TailEvery is the pause between two tail objects. DeleteGrace is how long retired objects stay.
+	// TailEvery is the time between two rounds of tail objects. DeleteGrace is how long retired objects
+	// stay.
 	TailEvery, DeleteGrace time.Duration
 	// RestoreWindow is how far back a restore can go, if that is longer than DeleteGrace.
 	RestoreWindow time.Duration
@@ -127,10 +131,9 @@ type Bucket struct {
 	// discardedAt is when the archive loop last called discard.
 	discardedAt time.Time
 	// steps is set before any of them runs. One cause fails several steps; the first names it best.
-	steps []*step
-	// turn holds a token while a tail object is written.
-	turn chan struct{}
-	// keeping holds a token while housekeeper runs.
+	steps    []*step
+	uploader *tailUploader
+	// keeping holds a token while housekeeper saves.
 	keeping     chan struct{}
 	housekeeper *archive.Housekeeper
 
@@ -150,13 +153,13 @@ type tieredPartition struct {
 // window returns the restore window.
 func (c *Config) window() time.Duration { return max(c.RestoreWindow, c.DeleteGrace) }
 
-// pacing delays the uploads of segments only a little, because the records of a busy partition
-// reach the bucket in segments and not in tail objects.
+// pacing delays the uploads of segments only a little, because a backlog
+// reaches the bucket in segments and not in tail objects.
 var pacing = pace.LaneConfig{Speedup: 4, Allowed: 64 << 20, Budget: 300 * time.Millisecond}
 
 // Open opens the cache. It asks the bucket nothing.
 func Open(cfg Config) (*Bucket, error) {
-	b := &Bucket{cfg: cfg, claim: cfg.claim(), turn: make(chan struct{}, 1), parts: map[record.PartitionID]tieredPartition{},
+	b := &Bucket{cfg: cfg, claim: cfg.claim(), uploader: newTailUploader(cfg.TailEvery, cfg.Tracer), parts: map[record.PartitionID]tieredPartition{},
 		EndOffsets: NewEndOffsets(Fault{})}
 	b.notTiered, b.predecessorMonitor = map[record.PartitionID]*untieredPartition{}, newPredecessorMonitor(&b.cfg)
 	b.segments = objstore.Paced{Store: cfg.Store, Step: cfg.Pacer.Lane(pacing).Step}
@@ -242,29 +245,12 @@ func (b *Bucket) awaitManifests(ctx context.Context, partitions []*archive.Parti
 	return nil
 }
 
-// UploadTail uploads one tail object with the newest records, unless the last one is younger than
-// pause.
-func (b *Bucket) UploadTail(ctx context.Context, pause time.Duration) error {
-	return b.withTails(ctx, func(tails *archive.Tails, ctx context.Context) error { return tails.RunAfter(ctx, pause) })
+// UploadTail uploads the newest records of all partitions now, and waits for the store's answer.
+func (b *Bucket) UploadTail(ctx context.Context) error {
+	return b.uploader.flush(ctx, b.Tails(), forCluster, never)
 }
 
-// withTails runs an upload of a tail object when no other one runs.
-func (b *Bucket) withTails(ctx context.Context, upload func(*archive.Tails, context.Context) error) error {
-	tails := b.Tails()
-	if tails == nil {
-		return errNotConnected
-	}
-	select {
-	case b.turn <- struct{}{}:
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	defer func() { <-b.turn }()
-	ctx, work := b.cfg.Tracer.Begin(ctx, "upload tail")
-	err := upload(tails, ctx)
-	work.End(err)
-	return err
-}
+func never() bool { return false }
 
 // sinceWritten returns how long ago this broker's newest tail object was stored.
 func (b *Bucket) sinceWritten() time.Duration {

@@ -45,7 +45,7 @@ type HandoverConfig struct {
 	// answer heartbeats.
 	Replicas func() []Tiered
 	Up       func() []int32
-	// UploadTail uploads a tail object. Ends says how far the bucket holds the logs.
+	// UploadTail uploads the newest records. Ends says how far the bucket holds the logs.
 	UploadTail func(context.Context) error
 	Ends       *EndOffsets
 	// Applied returns the Index of the controller's view.
@@ -99,7 +99,7 @@ func newHandover(b *Bucket) *Handover {
 	return NewHandover(HandoverConfig{
 		Steps: restore.Handover{Store: b.cfg.Store, Layout: b.cfg.Layout}, Node: b.cfg.Node, Stop: b.cfg.Stop, SaveStop: b.cfg.SaveStop,
 		Writer: b.claim.Writer, Fenced: b.Fenced, Ends: b.EndOffsets, Workers: confirmWorkers, Now: b.cfg.Now, Log: b.cfg.Log,
-		UploadTail: func(ctx context.Context) error { return b.UploadTail(ctx, 0) },
+		UploadTail: b.UploadTail,
 		Applied:    func() record.Index { return b.cfg.Controller().View().Applied() },
 		Up: func() []int32 {
 			return slices.DeleteFunc(b.cfg.Others(), func(node int32) bool { _, up := b.cfg.Network.Up(node); return !up })

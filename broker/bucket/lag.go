@@ -1,6 +1,7 @@
 package bucket
 
 import (
+	"slices"
 	"sync"
 	"time"
 
@@ -15,17 +16,38 @@ const lagEvery = time.Second
 // lag is how far the bucket is behind the tiered logs that are led here: what a restore would lack
 // if all brokers were lost now.
 type lag struct {
-	// waits are the partitions that the bucket lacks something of. Owned by step's caller.
-	waits map[record.PartitionID]lagWait
+	// waits has what the bucket lacks of each partition, oldest first. Owned by step's caller.
+	waits map[record.PartitionID][]lagWait
 
 	mu    sync.Mutex // guards since
 	since time.Time  // the oldest of waits, zero while there is none
 }
 
-// lagWait: what is below end was committed at since, and the bucket lacks some of it.
+// lagWait is the records from the end of the previous one up to end. The oldest of them was
+// committed at since.
 type lagWait struct {
 	end   record.Offset
 	since time.Time
+}
+
+// lagWaitsMax bounds the waits of one partition.
+const lagWaitsMax = 16
+
+// appendWait adds the newest wait. If there are too many, it joins the two neighbors that are
+// closest in time. They keep the older time, so the lag is never reported too low.
+func appendWait(waits []lagWait, w lagWait) []lagWait {
+	if waits = append(waits, w); len(waits) <= lagWaitsMax {
+		return waits
+	}
+	span := func(i int) time.Duration { return waits[i+2].since.Sub(waits[i].since) }
+	closest := 0
+	for i := range len(waits) - 2 {
+		if span(i) < span(closest) {
+			closest = i
+		}
+	}
+	waits[closest].end = waits[closest+1].end
+	return slices.Delete(waits, closest+1, closest+2)
 }
 
 // ledLog is a tiered log that this broker leads: its end, and how far the bucket holds it.
@@ -51,26 +73,35 @@ func (b *Bucket) ledHere() (logs []ledLog) {
 
 // step compares the logs with the bucket once.
 func (l *lag) step(now time.Time, logs []ledLog) {
-	waits := map[record.PartitionID]lagWait{}
+	waits := map[record.PartitionID][]lagWait{}
 	var since time.Time
 	for _, log := range logs { // a minimum: the order does not matter
 		if log.there >= log.committed {
 			continue
 		}
-		w, waited := l.waits[log.id]
-		if !waited || log.there >= w.end {
-			// The bucket has all that was missing at the last look, so what is missing now is newer.
-			w = lagWait{log.committed, now}
+		w := slices.DeleteFunc(l.waits[log.id], func(w lagWait) bool { return w.end <= log.there })
+		if len(w) == 0 || w[len(w)-1].end < log.committed {
+			w = appendWait(w, lagWait{log.committed, now})
 		}
 		waits[log.id] = w
-		if since.IsZero() || w.since.Before(since) {
-			since = w.since
+		if since.IsZero() || w[0].since.Before(since) {
+			since = w[0].since
 		}
 	}
 	l.waits = waits
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.since = since
+}
+
+// age returns for how long the oldest record has been missing, 0 if there is none.
+func (l *lag) age(now time.Time) time.Duration {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.since.IsZero() {
+		return 0
+	}
+	return now.Sub(l.since)
 }
 
 // missing returns how many records of the logs the bucket lacks.
@@ -89,12 +120,7 @@ func (l *lag) metrics(led func() []ledLog) metrics.Collector {
 			return float64(missing(led()))
 		}),
 		metrics.Gauge("bucket_lag_seconds", "Time for which the oldest of these records has been missing from the bucket; 0 if there is none.", func() float64 {
-			l.mu.Lock()
-			defer l.mu.Unlock()
-			if l.since.IsZero() {
-				return 0
-			}
-			return time.Since(l.since).Seconds()
+			return l.age(time.Now()).Seconds()
 		}),
 	}
 }

@@ -27,14 +27,27 @@ func TestLagIsAsOldAsTheOldestMissingRecord(t *testing.T) {
 		}
 	}
 	// An upload that ends within what was missing makes the rest no younger; one that has all of it
-	// does.
+	// leaves the records of the next second.
 	l.step(at, []ledLog{{id, 40, 30}})
 	l.step(at.Add(time.Second), []ledLog{{id, 50, 35}})
 	if !l.since.Equal(at) {
 		t.Errorf("since %v, want %v", l.since, at)
 	}
 	l.step(at.Add(2*time.Second), []ledLog{{id, 50, 40}})
-	if want := at.Add(2 * time.Second); !l.since.Equal(want) {
+	if want := at.Add(time.Second); !l.since.Equal(want) {
 		t.Errorf("since %v, want %v", l.since, want)
+	}
+}
+
+// While uploads work off an outage, the lag is never below the age of the oldest missing record.
+func TestLagFallsOnlyAsFastAsUploadsCatchUp(t *testing.T) {
+	id, l := record.PartitionID{}, &lag{}
+	// Second n commits record n. From second 300 on, each second uploads ten records.
+	for n := int64(0); n < 333; n++ {
+		stored := max(n-300, 0) * 10
+		l.step(time.Unix(n+1, 0), []ledLog{{id, record.Offset(n + 1), record.Offset(stored)}})
+		if got, want := int64(l.age(time.Unix(n+1, 0)).Seconds()), n-stored; got < want || got > want+40 || len(l.waits[id]) > lagWaitsMax {
+			t.Fatalf("second %d: the lag is %d s in %d waits, want %d s", n, got, len(l.waits[id]), want)
+		}
 	}
 }

@@ -18,8 +18,8 @@ func (b *Bucket) limits() archive.Limits {
 	return archive.Limits{Paused: paused, BytesPerSecond: rate}
 }
 
-// archiveWorkers returns how many partitions upload at a time. Each busy partition needs ten
-// requests in a row each second. A low rate limit allows fewer workers, because objects that begin
+// archiveWorkers returns how many partitions upload at a time. Each segment needs ten
+// requests in a row. A low rate limit allows fewer workers, because objects that begin
 // together pass the limit together.
 func archiveWorkers(l archive.Limits) int {
 	const workersMin, workersMax, bytesPerSecondEach = 4, 16, 16 << 20

@@ -19,9 +19,6 @@ import (
 )
 
 const (
-	// tailLookEvery is the pause between two looks for new records to upload, once the last tail
-	// object is old enough. Read replicas look less often while there is none.
-	tailLookEvery = 250 * time.Millisecond
 	// archiveEvery is the pause between two looks for sealed segments, unless UploadSealed ends it.
 	archiveEvery = 200 * time.Millisecond
 	rootEvery    = time.Second
@@ -92,12 +89,6 @@ func (b *Bucket) Metrics() metrics.Collector {
 		metrics.Gauge("cache_bytes", "Bytes of bucket data in the disk cache.", func() float64 { return float64(b.cache.Used()) }),
 		metrics.Counter("bucket_merged_segments_total", "Segments that this broker has made of small ones in the bucket.",
 			func() float64 { return float64(b.merges.Load()) }),
-		metrics.Gauge("bucket_busy_partitions", "Partitions led by this broker whose records go to the bucket in segments only.", func() float64 {
-			if tails := b.Tails(); tails != nil {
-				return float64(tails.Busy())
-			}
-			return 0
-		}),
 		metrics.Gauge("bucket_fenced", "1 if this cluster is fenced because a newer incarnation owns the bucket.", func() float64 {
 			if b.Fenced() {
 				return 1
@@ -127,8 +118,9 @@ func (b *Bucket) Loops() []func(context.Context) error {
 			if !b.Connected() {
 				return b.Connect(ctx)
 			}
-			return b.UploadTail(ctx, b.cfg.TailEvery)
+			return b.uploader.failure(b.Tails())
 		})).Run,
+		func(ctx context.Context) error { return b.uploader.run(ctx, b.Tails) },
 	}
 	segments := b.loop("archive", archiveEvery, b.watch("uploading segments to the bucket has failed", func(ctx context.Context) error {
 		ctx, work := b.cfg.Tracer.Begin(ctx, "upload segments")
@@ -144,7 +136,9 @@ func (b *Bucket) Loops() []func(context.Context) error {
 			late := b.cfg.Scheduler.Do(ctx, scheduler.Compact, "", func() { err = b.mergeSegments(ctx) })
 			return cmp.Or(late, err)
 		}).Run,
+		b.loop("trim", keepEvery, b.watch("deleting old tail objects from the bucket has failed", b.trimTails)).Run,
 		b.loop("housekeeper", keepEvery, b.keepHouse).Run,
+		b.loop("cleanup", keepEvery, b.housekeeper.CleanUp).Run,
 		b.loop("handover", handoverEvery, func(ctx context.Context) error { return b.handover.Step(ctx, b.savedAsLeader) }).Run,
 		b.loop("open", archiveEvery/2, func(ctx context.Context) error { return b.archives.OpenNew(ctx, parallel.AtMost(openRequests)) }).Run,
 		b.loop("reaper", CleanupEvery(b.cfg.DeleteGrace), b.watch("deleting the objects of deleted topics has failed", b.reap)).Run,
@@ -176,6 +170,15 @@ func (b *Bucket) loop(name string, every time.Duration, step func(context.Contex
 	}}
 }
 
+// trimTails deletes tail objects that segments cover. It has its own loop, so no upload waits for
+// it.
+func (b *Bucket) trimTails(ctx context.Context) error {
+	if tails := b.Tails(); tails != nil {
+		return tails.Trim(ctx)
+	}
+	return nil
+}
+
 // UploadSealed implements replicas.Bucket.
 func (b *Bucket) UploadSealed() { loop.Wake(b.sealed) }
 
@@ -191,7 +194,7 @@ func (b *Bucket) keepHouse(ctx context.Context) error {
 	leading := b.cfg.Controller().Leadership().Leading
 	return b.metadata.step(leading, func() error {
 		if b.Connected() {
-			return b.housekeeper.RunOnce(ctx)
+			return b.housekeeper.Save(ctx)
 		}
 		if leading {
 			return errNotConnected
@@ -211,19 +214,21 @@ func (b *Bucket) savedAsLeader(ctx context.Context) bool {
 // the partitions that this broker leads and, if it leads the controller, the cluster's metadata.
 // ctx must have a deadline.
 func (b *Bucket) Flush(ctx context.Context) error {
-	err := errors.Join(b.UploadTail(ctx, 0), b.keepHouse(ctx))
+	err := errors.Join(b.UploadTail(ctx), b.keepHouse(ctx))
 	// A tail object leaves out a partition until its manifest was read. That happens
 	// soon after the partition was created, or this broker became its leader.
-	unread := func(p archive.HostedPartition) bool {
-		_, _, known := p.Archive.Manifest()
-		return p.Source.Marks().Leading && !known
-	}
-	for slices.ContainsFunc(b.archives.List(), unread) {
+	for slices.ContainsFunc(b.archives.List(), awaitsManifest) {
 		if late := loop.Sleep(ctx, archiveEvery/10); late != nil {
 			return errors.Join(err, fmt.Errorf("wait for the manifests of new partitions: %w", late))
 		}
 	}
-	return errors.Join(err, b.withTails(ctx, (*archive.Tails).RunLast))
+	return errors.Join(err, b.uploader.flush(ctx, b.Tails(), forExit, never))
+}
+
+// awaitsManifest reports whether this broker leads a partition, and has not read its manifest yet.
+func awaitsManifest(p archive.HostedPartition) bool {
+	_, _, known := p.Archive.Manifest()
+	return p.Source.Marks().Leading && !known
 }
 
 func (b *Bucket) housekeeperConfig() archive.HousekeeperConfig {

@@ -2,15 +2,21 @@ package bucket
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"tidewater/internal/observe/problem"
+	"tidewater/tiering/archive"
 	"tidewater/tiering/restore"
 )
 
 // awayAfter is how long work on the bucket must fail before that is a problem:
 // single requests fail now and then, and are tried again.
 const awayAfter = 20 * time.Second
+
+// behindAfter is how far the bucket may be behind before that is a problem, with one round of tail
+// objects a second. A longer interval adds to it.
+const behindAfter = 10 * time.Second
 
 // Problems reports that a newer incarnation owns the bucket, or that data do not reach it. A
 // fenced cluster reports nothing else, because no other remedy would help.
@@ -19,10 +25,49 @@ func (b *Bucket) Problems(now time.Time) []problem.Problem {
 		return b.failures(now)
 	}
 	found := append(b.failures(now), b.pausedProblems()...)
+	if loss := b.restoreLoss(now); loss != "" && len(found) > 0 {
+		found[0].Cause += "; " + loss
+	} else if loss != "" {
+		why, remedy := b.whyBehind(now)
+		found = append(found, problem.Problem{Cause: loss + ", because " + why, Remedy: remedy})
+	}
 	if lost := b.predecessorMonitor.lost.Load(); lost != nil {
 		found = append(found, *lost)
 	}
 	return found
+}
+
+// restoreLoss says what a restore would lose now, if the bucket is too far behind.
+func (b *Bucket) restoreLoss(now time.Time) string {
+	age := b.lag.age(now)
+	if age <= behindAfter+max(b.cfg.TailEvery-time.Second, 0) {
+		return ""
+	}
+	behind := slices.DeleteFunc(b.ledHere(), func(l ledLog) bool { return l.there >= l.committed })
+	if len(behind) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("a restore would now lose the acks of the last %s (records: up to %d, partitions: %d)",
+		age.Round(time.Second), missing(behind), len(behind))
+}
+
+// whyBehind returns the cause of a lag that no other problem explains, and its remedy.
+func (b *Bucket) whyBehind(now time.Time) (why, remedy string) {
+	const checkStore = "check the store, the network to it, and tidewater_bucket_request_seconds; the brokers still have these records"
+	if what, _, err := b.failing(now, 0); err != nil {
+		return fmt.Sprintf("%s: %v", what, err), checkStore
+	}
+	round, _ := b.uploader.lastRound()
+	switch {
+	case b.limiter.Throttling():
+		return fmt.Sprintf("uploads are limited to %d bytes per second", b.limits().BytesPerSecond),
+			"raise remote.log.manager.copy.max.bytes.per.second to at least twice the rate of producers, or remove it"
+	case slices.ContainsFunc(b.archives.List(), awaitsManifest):
+		return "this broker still reads the manifests of partitions that it has begun to lead", "wait; if this lasts, " + checkStore
+	case round.Holdup == archive.Backlog:
+		return "segments are working off a backlog", "wait; if the lag does not fall, " + checkStore
+	}
+	return "the store has not accepted the uploads yet", checkStore
 }
 
 // failures returns the gravest problem that no operator has chosen, if there is one.

@@ -32,7 +32,7 @@ type Settings struct {
 	BucketCheckRequestsPerHour int
 	// CacheBytes limits the disk cache for data from the bucket.
 	CacheBytes int64
-	// TailEvery is the time between two tail objects, at least 100 ms.
+	// TailEvery is the time between two rounds of tail objects, at least 100 ms.
 	TailEvery time.Duration
 	// DeleteGrace is how long unreferenced objects stay in the bucket, by the store's clock.
 	DeleteGrace time.Duration

@@ -2,17 +2,11 @@ package bucket
 
 import (
 	"context"
-	"time"
 
 	"tidewater/broker/peer/rpc"
-	"tidewater/internal/loop"
 	"tidewater/internal/record"
 	"tidewater/tiering/archive"
 )
-
-// demandEvery is the least age of the last tail object before a reader causes another one. The
-// readers of all tables that arrive in this time share it.
-const demandEvery = 200 * time.Millisecond
 
 // UploadTopic brings everything to the bucket that is committed now in the partitions of a topic
 // that are led here. It returns rpc.ErrUploadsHeld if the bucket lacks records that an operator
@@ -36,20 +30,12 @@ func (b *Bucket) UploadTopic(ctx context.Context, topic record.TopicID) error {
 		}
 		return n
 	}
-	// A tail object has a bounded size, which all partitions share, so it may take several.
-	for pause, before := demandEvery, missing(); before > 0; pause = 0 {
+	// A round takes only a part of a backlog, so it may take several.
+	for before := missing(); before > 0; {
 		if held {
 			return rpc.ErrUploadsHeld
 		}
-		err := b.withTails(ctx, func(tails *archive.Tails, ctx context.Context) error {
-			if missing() == 0 {
-				return nil // another caller's object has the records
-			}
-			if err := loop.Sleep(ctx, pause-max(b.sinceWritten(), 0)); err != nil {
-				return err
-			}
-			return tails.RunFor(ctx, topic)
-		})
+		err := b.uploader.flush(ctx, b.Tails(), forReader, func() bool { return missing() == 0 })
 		// An error may be that of another topic's partition, and the object has the others.
 		left := missing()
 		if left >= before {

@@ -67,7 +67,7 @@ func (ps *Set) runSegmentWriter(ctx context.Context, d *Dir) error {
 		began := time.Now()
 		err := ps.writeSegments(ctx, due, atATime)
 		atATime = writersAfter(atATime, time.Since(began))
-		// Busy partitions are sealed together. If the first seal began a pass of the archive, the
+		// Partitions are often sealed together. If the first seal began a pass of the archive, the
 		// others would have to wait for the end of that pass.
 		if d.sealed.Swap(false) && ps.cfg.Bucket != nil {
 			ps.cfg.Bucket.UploadSealed()

@@ -80,8 +80,8 @@ groups:
   - name: Tidewater bucket
     rules:
       - alert: TidewaterBucketLag
-        expr: max by (job) (tidewater_bucket_lag_seconds) > 60
-        for: 5m
+        expr: max by (job) (max_over_time(tidewater_bucket_lag_seconds[2m])) > 10
+        for: 3m
         labels: {severity: critical}
         annotations:
           summary: "The bucket has lacked records for {{ $value | humanizeDuration }}."

@@ -209,16 +209,16 @@ tests:
   - name: TidewaterBucketLag fires
     interval: 1m
     input_series:
-      - {series: 'tidewater_bucket_lag_seconds{job="tidewater",instance="a"}', values: '90+0x10'}
+      - {series: 'tidewater_bucket_lag_seconds{job="tidewater",instance="a"}', values: '15 1 15 1 15 1 15 1 15 1 15'}
       - {series: 'tidewater_bucket_lag_seconds{job="tidewater",instance="b"}', values: '2+0x10'}
     alert_rule_test:
-      - {alertname: TidewaterBucketLag, eval_time: 4m}
+      - {alertname: TidewaterBucketLag, eval_time: 2m}
       - alertname: TidewaterBucketLag
         eval_time: 10m
         exp_alerts:
           - exp_labels: {job: tidewater, severity: critical}
             exp_annotations:
-              summary: "The bucket has lacked records for 1m 30s."
+              summary: "The bucket has lacked records for 15s."
               runbook: docs/operations/alerts.md#tidewaterbucketlag
 
   - name: TidewaterMetadataUnsaved is silent

@@ -12,7 +12,7 @@ const sameAsLocal = -1
 // copyProperties say when the segments of a tiered topic are uploaded (KIP-950, KIP-1241).
 func copyProperties() []Definition {
 	const early = " Tail objects still bring new records to the bucket within about a second. " +
-		"The delay ends early if they cannot keep up, after 1,000 of them, or if a disk runs short of space."
+		"The delay ends early if they cannot keep up, after 1,000 of them or 64 MiB of the partition, or if a disk runs short of space."
 	return []Definition{
 		boolean(func(s *Settings, b bool) { s.CopyDisabled = b }).named("remote.log.copy.disable", "false", Medium,
 			"Whether a tiered topic stops uploading. What the bucket has stays readable. "+

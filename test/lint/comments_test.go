@@ -44,6 +44,7 @@ var explained = []string{
 	"tiering/archive/housekeeper.go",
 	"tiering/archive/partition.go",
 	"tiering/archive/tails.go",
+	"tiering/archive/tails_builder.go",
 	"tiering/archive/upload.go",
 }
 

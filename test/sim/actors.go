@@ -38,23 +38,7 @@ func (proc *process) openActors() {
 	if proc.w.shape.SegmentMerges {
 		proc.every("merge segments", 500*time.Millisecond, func() error { return mergeSegments(ctx, proc) })
 	}
-	tailLook, tailPause := 700*time.Millisecond, time.Duration(0)
-	if proc.w.shape.BusyTails {
-		tailLook, tailPause = tailLook/4, tailLook
-	}
-	proc.every("tail", tailLook, func() error {
-		if proc.tier.ends.Tails() == nil {
-			return proc.connect(ctx)
-		}
-		err := proc.tier.ends.Tails().RunAfter(ctx, tailPause)
-		proc.w.stats.BusyTails += min(proc.tier.ends.Tails().Busy(), 1)
-		for _, p := range proc.parts {
-			if p.Leadership().Ready {
-				proc.bucketEnd(p.ID())
-			}
-		}
-		return err
-	})
+	proc.every("tail", 700*time.Millisecond, func() error { return proc.uploadTails(ctx) })
 	proc.every("keeper", time.Second, func() error {
 		if proc.tier.keeper == nil {
 			return errUnreached

@@ -246,7 +246,13 @@ func (w *world) held(ctx context.Context, l manifest.Layout, id record.Partition
 	var extents []manifest.Extent
 	for _, s := range series {
 		numbers, _ := manifest.Numbers(ctx, store, l.TailPrefix(s), 1)
+		next, _ := manifest.FirstLiveTail(ctx, store, l, s)
 		for _, n := range numbers {
+			// This store loses nothing, so a series ends at the first live number that is missing.
+			if n > next {
+				break
+			}
+			next = max(next, n+1)
 			body, err := store.Get(ctx, l.Tail(s, n), 0, -1)
 			if err != nil {
 				continue

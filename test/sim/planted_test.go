@@ -139,11 +139,12 @@ func TestReportedEndPastBucketIsCaught(t *testing.T) {
 	caught(t, 20, Config{Shape: s, Bucket: bucket.Fault{ReportCommitted: true}}, func(c *Config) { c.Bucket = bucket.Fault{} }, past, held)
 }
 
-// The fault makes a broker report the records of a busy partition as stored before their segment
-// is. The table then gets ahead of the bucket. Without that check, a restore lacks these records.
-func TestReportedSealIsCaught(t *testing.T) {
-	s := shape(func(s *Shape) { s.BusyTails, s.TailBytesMax, s.RestoreEvery = true, 2<<10, 3*time.Second })
-	cfg := Config{Shape: s, Archive: archive.Faults{ReportSealed: true}}
+// The fault makes a broker report the records of a tail object as stored while an earlier object is
+// missing. The table then gets ahead of the bucket. Without that check, a restore lacks these
+// records.
+func TestTailConfirmedOutOfOrderIsCaught(t *testing.T) {
+	s := shape(func(s *Shape) { s.ConcurrentTails, s.TailBytesMax, s.RestoreEvery = true, 2<<10, 3*time.Second })
+	cfg := Config{Shape: s, Archive: archive.Faults{ConfirmOutOfOrder: true}}
 	clean := func(c *Config) { c.Archive = archive.Faults{} }
 	t.Run("in the bucket", func(t *testing.T) { caught(t, 20, cfg, clean, past, held) })
 	t.Run("after the restore", func(t *testing.T) {

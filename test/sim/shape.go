@@ -34,9 +34,8 @@ type Shape struct {
 	TableTasks bool
 	// SegmentMerges has leaders merge small segments in the bucket.
 	SegmentMerges bool
-	// BusyTails has brokers leave the records of busy partitions to their segments. Without it, each
-	// tail object is one that a caller waits for.
-	BusyTails bool
+	// ConcurrentTails has the uploads of tail objects end in any order.
+	ConcurrentTails bool
 	// TieredRegister makes the compacted topic a tiered one, which leaders compact in the bucket.
 	TieredRegister bool
 	// JoinDelay is how much later than partition 0 the other replicas of a wiped broker join their
@@ -52,7 +51,7 @@ type Shape struct {
 	SlowFlushes      bool  // journal flushes are often delayed
 	WriteCaching     bool  // producers get acks from memory (write.caching)
 	ValueBytesMax    int
-	TailBytesMax     int // limit for one partition in one tail object
+	TailBytesMax     int // limit for the batches in one tail object
 
 	ProduceEvery time.Duration // mean interval between the batches of one producer
 

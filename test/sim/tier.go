@@ -77,9 +77,45 @@ func (proc *process) connect(ctx context.Context) error {
 	}
 	t.ends.Connect(series, archive.NewTails(archive.TailsConfig{
 		Store: proc.bucket, Layout: proc.node.c.layout, Series: series, Partitions: t.set.List, Now: proc.node.clock, Faults: w.cfg.Archive,
-		PartitionBytesMax: w.shape.TailBytesMax, Grace: 3 * time.Second, TrimEvery: 2 * time.Second, HeartbeatEvery: heartbeatEvery,
+		ObjectBytesMax: w.shape.TailBytesMax, Grace: 3 * time.Second, TrimEvery: 2 * time.Second, HeartbeatEvery: heartbeatEvery,
 	}))
 	return nil
+}
+
+// uploadTails is one turn of the loops that write and trim tail objects.
+func (proc *process) uploadTails(ctx context.Context) error {
+	w, tails := proc.w, proc.tier.ends.Tails()
+	if tails == nil {
+		return proc.connect(ctx)
+	}
+	if !w.shape.ConcurrentTails {
+		err := tails.RunOnce(ctx)
+		proc.checkBucketEnds()
+		return err
+	}
+	// Each upload is an event of its own. So objects overtake each other, also those of the next
+	// round, and a crash leaves a gap in their numbers.
+	round, unread := tails.Round(ctx, false, func(u *archive.TailUpload) {
+		delay := []time.Duration{10, 30, 100, 800}[w.rng.IntN(4)] * time.Millisecond
+		w.add(w.jitter(delay), event{process: proc, run: func() {
+			before := tails.Written()
+			if tails.Send(ctx, u) == nil && tails.Written().Equal(before) {
+				w.stats.OvertakingTails++
+			}
+			proc.checkBucketEnds()
+		}})
+	})
+	_, _, failed := tails.Progress(round.Last)
+	return errors.Join(unread, failed, tails.Trim(ctx))
+}
+
+// checkBucketEnds compares what this broker reports as stored with what the bucket holds.
+func (proc *process) checkBucketEnds() {
+	for _, p := range proc.parts {
+		if p.Leadership().Ready {
+			proc.bucketEnd(p.ID())
+		}
+	}
 }
 
 // mergeSegments prepares merges in the bucket. Its limits are far wider than a broker's, so that

@@ -13,6 +13,10 @@ func copying(s *Shape) {
 	s.RestoreEvery = 3 * time.Second
 }
 
+// gapped spreads each round of tail objects over many small ones, which arrive in any order. So a
+// restore finds parts of a round, and gaps in the numbers.
+func gapped(s *Shape) { s.ConcurrentTails, s.TailBytesMax = true, 1<<10 }
+
 // After a restore, consumers get each transaction whole or not at all, the table matches its log,
 // and a copier has copied each record once.
 func TestRestoreTearsNoTransaction(t *testing.T) {
@@ -24,7 +28,7 @@ func TestRestoreTearsNoTransaction(t *testing.T) {
 		seeds = max(10, *seedsFlag/10)
 	}
 	for seed := *fromFlag + 1; seed <= *fromFlag+seeds; seed++ {
-		for name, shape := range map[string]func(*Shape){"plain": func(*Shape) {}, "deleting": deleting, "copying": copying} {
+		for name, shape := range map[string]func(*Shape){"plain": func(*Shape) {}, "deleting": deleting, "copying": copying, "gapped": gapped} {
 			if report(t, play(t, Config{Seed: seed, Shape: losing(shape)})); t.Failed() {
 				t.Fatalf("in the shape %s", name)
 			}
@@ -44,6 +48,7 @@ func TestPlantedTears(t *testing.T) {
 		rules []Rule
 	}{
 		{"commits without proof are kept", Config{Shape: plain, Restore: restored.Fault{Torn: true}}, []Rule{torn}},
+		{"commits before a gap in the tail are kept", Config{Shape: losing(gapped), Restore: restored.Fault{Torn: true}}, []Rule{torn}},
 		{"commit markers in older segments stay", Config{Shape: plain, Restore: restored.Fault{NewestAborts: true}}, []Rule{torn}},
 		{"aborted transactions are not reported", Config{Shape: plain, Restore: restored.Fault{Unreported: true}}, []Rule{lost}},
 		{"the table keeps aborted rows", Config{Shape: plain, UntruncatedTable: true}, []Rule{rows}},

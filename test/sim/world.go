@@ -98,8 +98,8 @@ type Stats struct {
 	UpsertChecks int
 	// SegmentMerges counts the merged segments that were stored in the bucket.
 	SegmentMerges int
-	// BusyTails counts the turns of tail loops in which a partition was busy.
-	BusyTails int
+	// OvertakingTails counts the tail objects that were stored before an earlier one.
+	OvertakingTails int
 	// CompactedInBucket counts the segments in the bucket that compaction has replaced.
 	CompactedInBucket int
 	// The copier and the share group.
@@ -340,7 +340,7 @@ func newWorld(cfg Config) *world {
 		w.shape.LargeBytes = int64(w.shape.ValueBytesMax)
 	}
 	if cfg.Seed%19 >= 11 {
-		w.shape.BusyTails, w.shape.TailBytesMax = true, 2*w.shape.ValueBytesMax+512
+		w.shape.ConcurrentTails, w.shape.TailBytesMax = true, 2*w.shape.ValueBytesMax+512
 	}
 	if cfg.Shape != nil {
 		w.shape = *cfg.Shape

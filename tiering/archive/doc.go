@@ -6,7 +6,7 @@
 // formats and the fence are in tiering/manifest.
 //
 //	Source --sealed segment, checked--> segment + index --> manifest N+1 --read back--> Source.SetArchived
-//	Source --newest committed batches--> tail object of this broker, one a second
+//	Source --newest committed batches--> tail objects of this broker, a round each second
 //	cluster state, offsets --> metadata, cut
 //
 // Invariants:
@@ -22,17 +22,18 @@
 //     The same holds for compacted segments (rewrite.go).
 //   - A topic can delay or disable its uploads, and a Limiter can slow or pause those of a broker.
 //     That only keeps the archived end from moving, so no local segment is deleted because of it.
-//   - The batches of a busy partition go into one segment a second, and into no tail object,
-//     unless a caller waits for them or the segment is late (tails_busy.go).
+//   - Tail objects are uploaded concurrently, and confirmed in order. Their bytes in flight are
+//     bounded. A large backlog goes as segments (tails_round.go).
 //   - A tail series belongs to one run of one broker. If the upload of a number is tried again, it
 //     has the same bytes.
 //   - An object is deleted only if a list in the bucket has named it for a grace period, by the
 //     store's clock, and after the fence was checked.
-//   - A crash at any call leaves orphans, never holes. Scrub finds them.
+//   - A crash at any call leaves orphans, which Scrub finds, or a gap at which a tail series ends.
 //
 // Goroutines: Partition, Tails and Housekeeper have none. Each has a method RunOnce for one caller
 // at a time, and getters that other goroutines may call meanwhile. No mutex is held during a call
 // to another package. The broker repeats such a step.
+// A broker runs the parts of Tails.RunOnce, and those of Housekeeper.RunOnce, in separate loops.
 // Set.RunWith starts workers and waits for them.
 // Set.OpenNew takes turns with RunOnce by Partition.running, the one mutex that is held for long.
 // Partition.PrepareMerge and the steps of a Rewrite may run next to RunOnce.

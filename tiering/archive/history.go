@@ -23,11 +23,11 @@ import (
 // history is the part of a Housekeeper that writes restore points.
 type history struct {
 	last    *manifest.Point // nil until it was read in this term
-	refused time.Time       // when the bucket refused to delete old points
+	refused time.Time       // when the bucket refused to delete old points; it belongs to CleanUp
 }
 
-// expireObjectsMax bounds the deletes of points in one cleanup, which delays the next cut. It is
-// several times what a cluster writes between two cleanups.
+// expireObjectsMax bounds the deletes of points in one cleanup. It is several times
+// what a cluster writes between two cleanups.
 const expireObjectsMax = 200
 
 // writePoint stores the newest cut as a restore point, if it differs from the last point.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"tidewater/internal/limit/parallel"
@@ -74,26 +75,36 @@ const (
 	// numberedKeep is how many cuts and metadata objects are kept.
 	numberedKeep = 16
 	// deadTailsMax bounds how many tail objects of a dead series are known at a time, and
-	// tailsPerLoadMax how many one cleanup reads, which delays the next cut.
-	deadTailsMax, tailsPerLoadMax = liveTailsMax, 64
+	// tailsPerLoadMax how many one cleanup reads.
+	deadTailsMax, tailsPerLoadMax = liveTailsMax, 256
 )
 
 // Housekeeper writes cluster metadata and cuts, and deletes what dead brokers and deleted topics
-// left, while this broker leads the controller. Each method has one caller at a time.
+// left, while this broker leads the controller. Save, CleanUp and Reap have one caller each.
+// They may run next to each other, so that no delete delays the next metadata or cut.
 type Housekeeper struct {
-	cfg       HousekeeperConfig
-	epoch     record.LeaderEpoch
-	loaded    bool
-	meta      manifest.Metadata // newest known; Number 0 if there is none
-	cut       manifest.Cut
+	cfg HousekeeperConfig
+	// saved has the series in the newest metadata. It is nil unless the last Save has stored them.
+	saved atomic.Pointer[[]manifest.Series]
+
+	// These fields belong to Save.
+	epoch   record.LeaderEpoch
+	loaded  bool
+	meta    manifest.Metadata // newest known; Number 0 if there is none
+	cut     manifest.Cut
+	series  []manifest.Series // as last listed
+	listed  time.Time
+	history history
+
+	// These fields belong to CleanUp.
 	cleanedUp time.Time
-	series    []manifest.Series // as last listed
-	listed    time.Time
+	claimed   []manifest.Series               // saved, as this cleanup found it
 	dead      map[manifest.Series]*seriesTrim // looked up by key only
-	// reapRefused is when the bucket refused to delete the objects of a deleted topic.
+
+	// These fields belong to Reap. reapRefused is when the bucket refused to delete the objects of a
+	// deleted topic.
 	reapRefused time.Time
 	reaper      Reaper
-	history     history
 }
 
 // NewHousekeeper returns a Housekeeper that has read nothing.
@@ -110,9 +121,18 @@ func NewHousekeeper(cfg HousekeeperConfig) *Housekeeper {
 	return &Housekeeper{cfg: cfg, dead: map[manifest.Series]*seriesTrim{}, reaper: Reaper{Store: cfg.Store, Layout: cfg.Layout}}
 }
 
-// RunOnce writes metadata and a cut if they changed, and cleans up every CleanupEvery. Call it once
-// a second.
+// RunOnce is Save and then CleanUp, for a caller with one goroutine.
 func (k *Housekeeper) RunOnce(ctx context.Context) error {
+	if err := k.Save(ctx); err != nil {
+		return err
+	}
+	return k.CleanUp(ctx)
+}
+
+// Save writes metadata, a cut and a restore point if they changed. Call it once a second.
+func (k *Housekeeper) Save(ctx context.Context) error {
+	var saved *[]manifest.Series
+	defer func() { k.saved.Store(saved) }()
 	epoch, leading := k.cfg.Leading()
 	// Another leader may write the next numbers, so read them again after winning a term.
 	if !leading {
@@ -135,10 +155,7 @@ func (k *Housekeeper) RunOnce(ctx context.Context) error {
 	if err := k.writePoint(ctx, previous); err != nil {
 		return err
 	}
-	if now := k.cfg.Now(); now.Sub(k.cleanedUp) >= k.cfg.CleanupEvery {
-		k.cleanedUp = now
-		return k.cleanUp(ctx)
-	}
+	saved = new(k.meta.Series)
 	return nil
 }
 
@@ -288,12 +305,18 @@ func (k *Housekeeper) dropOld(ctx context.Context, n uint64, key func(uint64) st
 	return objstore.DeleteIfAllowed(ctx, k.cfg.Store, key(n-numberedKeep))
 }
 
-// cleanUp deletes the tail objects of dead series, and old restore points. An error in one
-// does not stop the others.
-func (k *Housekeeper) cleanUp(ctx context.Context) error {
+// CleanUp deletes the tail objects of dead series and old restore points, every
+// CleanupEvery. An error in one does not stop the others. Call it once a second.
+func (k *Housekeeper) CleanUp(ctx context.Context) error {
+	// Only a leader whose metadata are in the bucket may delete.
+	saved := k.saved.Load()
+	if saved == nil || k.cfg.Now().Sub(k.cleanedUp) < k.cfg.CleanupEvery {
+		return nil
+	}
+	k.claimed, k.cleanedUp = *saved, k.cfg.Now()
 	var faults []error
 	live := k.cfg.Live()
-	for _, s := range k.meta.Series {
+	for _, s := range k.claimed {
 		// The broker lives, or may only be unreachable. Only its own trim deletes its tail objects then.
 		if slices.Contains(live, s) || !k.over(s) {
 			delete(k.dead, s)
@@ -307,10 +330,11 @@ func (k *Housekeeper) cleanUp(ctx context.Context) error {
 }
 
 // Reap deletes the objects of deleted topics, if this broker leads the controller. That can take
-// minutes, for which metadata and cuts must not wait. So Reap may run at the same time as RunOnce.
+// minutes, for which metadata and cuts must not wait. So Reap may run at the same time as Save.
 func (k *Housekeeper) Reap(ctx context.Context, atOnce parallel.Func) error {
 	now := k.cfg.Now()
-	if _, leading := k.cfg.Leading(); !leading || now.Sub(k.reapRefused) < objstore.RefusedPause {
+	// Until this leader has saved its metadata, the newest ones in the bucket may still name the topic.
+	if _, leading := k.cfg.Leading(); !leading || k.saved.Load() == nil || now.Sub(k.reapRefused) < objstore.RefusedPause {
 		return nil
 	}
 	k.reaper.AtOnce = atOnce
@@ -330,7 +354,7 @@ func (k *Housekeeper) over(s manifest.Series) bool {
 // later reports whether the series' node has claimed a later one. A node claims a series when it
 // starts, so the process that wrote the earlier one has ended.
 func (k *Housekeeper) later(s manifest.Series) bool {
-	return slices.ContainsFunc(k.meta.Series, func(o manifest.Series) bool { return o.Node == s.Node && o.Boot > s.Boot })
+	return slices.ContainsFunc(k.claimed, func(o manifest.Series) bool { return o.Node == s.Node && o.Boot > s.Boot })
 }
 
 // damagedEvery is how often a tail object that cannot be decoded is read and reported again.
@@ -401,6 +425,12 @@ func (k *Housekeeper) loadDead(ctx context.Context, t *seriesTrim) (more bool, _
 // each node is kept forever, so that no later process can use the same series again.
 func (k *Housekeeper) forgetSeries(ctx context.Context, t *seriesTrim) error {
 	s := t.cur.Series
+	// Without Gone, the writer may only be unreachable, and may still close its gap.
+	if k.cfg.Gone != nil || k.later(s) {
+		if err := t.deleteBeyond(ctx); err != nil {
+			return err
+		}
+	}
 	// Keep the node's highest claim.
 	if !k.later(s) {
 		return nil
@@ -441,7 +471,7 @@ func (k *Housekeeper) forgetSeries(ctx context.Context, t *seriesTrim) error {
 	return nil
 }
 
-// forgetObjectsMax bounds the deletes for one series in one cleanup, which delays the next cut.
+// forgetObjectsMax bounds the deletes for one series in one cleanup.
 const forgetObjectsMax = 200
 
 // seriesAgeMin is how old a claim must be before it can be deleted.

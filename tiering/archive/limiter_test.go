@@ -36,7 +36,7 @@ func (l *limited) boot() {
 	l.p = l.partition(l.log, func(c *archive.Config) { c.Limiter = limiter })
 	s, err := manifest.ClaimSeries(l.t.Context(), l.mem, l.dir.Layout, 1, uint32(l.lives), "test")
 	l.must(err)
-	l.tail = archive.NewTails(archive.TailsConfig{Store: l.store, Layout: l.dir.Layout, Series: s, PartitionBytesMax: 8 << 10, Limiter: limiter, Now: l.now,
+	l.tail = archive.NewTails(archive.TailsConfig{Store: l.store, Layout: l.dir.Layout, Series: s, ObjectBytesMax: 8 << 10, Limiter: limiter, Now: l.now,
 		Partitions: func() []archive.HostedPartition { return []archive.HostedPartition{{Source: l.log, Archive: l.p}} }})
 }
 

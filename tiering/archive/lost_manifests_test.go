@@ -79,7 +79,7 @@ func TestEveryPartitionHasItsTurnInTheTail(t *testing.T) {
 	w.must(err)
 	tails := archive.NewTails(archive.TailsConfig{
 		Store: w.store, Layout: w.dir.Layout, Series: s, Partitions: func() []archive.HostedPartition { return parts },
-		ObjectBytesMax: 16 << 10, PartitionBytesMax: 8 << 10, Now: w.now,
+		ObjectBytesMax: 16 << 10, Now: w.now,
 	})
 	for range 12 {
 		for _, log := range logs {

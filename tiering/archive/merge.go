@@ -24,8 +24,8 @@ import (
 // use the old objects during the grace period, and load the newest manifest if they are gone.
 
 const (
-	// Segments of smallBytes and more are left alone: busy partitions upload such segments, and should
-	// not pay for a second upload.
+	// Segments of smallBytes and more are left alone: they are large enough for cold reads, and a
+	// merge would upload them again.
 	smallBytes = 2 << 20
 	// mergedBytesMax bounds a merged object, and so the memory of a merge. mergedSegmentsMax bounds its
 	// requests.

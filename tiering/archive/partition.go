@@ -37,8 +37,8 @@ type Faults struct {
 	ReuseTailSeries bool
 	// OverwriteManifest overwrites a manifest that another leader wrote.
 	OverwriteManifest bool
-	// ReportSealed reports the records of a busy partition as stored when their seal was requested.
-	ReportSealed bool
+	// ConfirmOutOfOrder reports the records of a tail object as stored while an earlier one is missing.
+	ConfirmOutOfOrder bool
 }
 
 // Config of a Partition.
@@ -116,7 +116,6 @@ type Partition struct {
 	number    uint64        // newest manifest known here
 	end       record.Offset // its end
 	bytes     int64         // of the batches that it names
-	size      int           // of the manifest itself
 	open      bool          // number and end are valid for the term that this broker leads
 	settled   bool          // see Settled
 	repairAll bool          // see RepairObjects
@@ -179,13 +178,6 @@ func (p *Partition) Bytes() int64 {
 	return p.bytes
 }
 
-// manifestBytes returns the size of the newest manifest object that is known here.
-func (p *Partition) manifestBytes() int {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.size
-}
-
 // Settled reports whether the manifests in the bucket name every object that they should. While a
 // manifest may be on its way, or if manifests were lost, an object that none names may still be
 // needed, however old it is. A new leader has to complete a run first.
@@ -210,7 +202,7 @@ func (p *Partition) publish() {
 		if m.Number != p.number || m.End != p.end {
 			p.bytes = m.Bytes()
 		}
-		p.number, p.end, p.size = m.Number, m.End, p.w.WrittenBytes()
+		p.number, p.end = m.Number, m.End
 	}
 }
 

@@ -29,7 +29,7 @@ func (w *world) tails(node int32, faults archive.Faults, parts ...archive.Hosted
 	}
 	return archive.NewTails(archive.TailsConfig{
 		Store: w.store, Layout: w.dir.Layout, Series: s, Partitions: func() []archive.HostedPartition { return parts },
-		PartitionBytesMax: 64 << 10, Now: w.now, Faults: faults,
+		ObjectBytesMax: 64 << 10, Now: w.now, Faults: faults,
 	})
 }
 
@@ -113,27 +113,6 @@ func TestTailHoldsWhatSegmentsDoNot(t *testing.T) {
 	last := all[len(all)-1]
 	if len(last.Extents) != 1 || last.Extents[0].Manifest != 1 || last.Extents[0].Archived != 105 || last.Extents[0].Length != 0 {
 		t.Fatalf("the manifest is not announced: %+v", last.Extents)
-	}
-}
-
-// The first record after a quiet time does not wait for the next full second; those that
-// come after it do, so that there is one object a second.
-func TestFirstRecordIsUploadedAtOnce(t *testing.T) {
-	w := newWorld(t)
-	p := w.partition(w.log)
-	w.run(p)
-	tails := w.tails(1, archive.Faults{}, archive.HostedPartition{Source: w.log, Archive: p})
-	w.must(tails.RunOnce(t.Context()))
-	w.clock = w.clock.Add(5 * time.Second)
-	var ends []record.Offset
-	for range 9 {
-		w.fill(w.log, 1)
-		w.must(tails.RunAfter(t.Context(), time.Second))
-		ends = append(ends, tails.BucketEnd(w.dir.ID))
-		w.clock = w.clock.Add(250 * time.Millisecond)
-	}
-	if want := []record.Offset{3, 3, 3, 3, 15, 15, 15, 15, 27}; !slices.Equal(ends, want) {
-		t.Fatalf("the bucket's ends are %v, want %v", ends, want)
 	}
 }
 
@@ -289,19 +268,6 @@ func TestRotIsNotUploadedAsTail(t *testing.T) {
 	}
 	if tails.BucketEnd(w.dir.ID) != 0 || tails.BucketEnd(q.Dir().ID) != 15 {
 		t.Fatalf("bucket ends: %d and %d", tails.BucketEnd(w.dir.ID), tails.BucketEnd(q.Dir().ID))
-	}
-}
-
-// More waiting than an object may hold of one partition asks for a seal.
-func TestMuchWaitingAsksForASeal(t *testing.T) {
-	w := newWorld(t)
-	p := w.partition(w.log)
-	w.run(p)
-	tails := w.tails(1, archive.Faults{}, archive.HostedPartition{Source: w.log, Archive: p})
-	w.fill(w.log, 600)
-	w.must(tails.RunOnce(t.Context()))
-	if !w.log.SealWanted() || tails.BucketEnd(w.dir.ID) >= 1800 {
-		t.Fatalf("seal wanted: %v, bucket end %d", w.log.SealWanted(), tails.BucketEnd(w.dir.ID))
 	}
 }
 

@@ -25,10 +25,14 @@ type seriesTrim struct {
 	cur    manifest.TailManifest // Number 0: none written yet
 	// live are the objects from cur.First on whose extents are known.
 	live []liveTail
+	// beyond are the objects after the gap that a crash has left in a dead series.
+	beyond []manifest.TailObject
 	// uncovered has the partitions with batches in live objects that no known manifest covers.
 	uncovered map[record.PartitionID]*uncoveredTail
 	// pending was sent and its outcome is not known: it is sent again as it is.
 	pending *manifest.TailManifest
+	// expired is true from the end of cur's grace period until its retired objects are deleted.
+	expired bool
 	// oldest is the oldest tail manifest that may still exist.
 	oldest uint64
 	// damaged is when an object was found that cannot be decoded; zero: none was. It and
@@ -141,7 +145,8 @@ func (t *seriesTrim) runOnce(ctx context.Context, archived func(record.Partition
 		if now-t.cur.RetiredSince < t.grace.Milliseconds() {
 			return nil
 		}
-		if err := t.deleteRetired(ctx); err != nil {
+		t.expired = true
+		if err := t.deleteExpired(ctx); err != nil || t.expired {
 			return err
 		}
 	}
@@ -224,21 +229,42 @@ func (t *seriesTrim) archivedEnd(ctx context.Context, archived func(record.Parti
 	return max(r.Current().End, r.Current().LogStart), nil
 }
 
-// deleteRetired deletes the numbers that the newest tail manifest lists, and
-// the tail manifests before it. Readers skip the objects that an immutable bucket keeps
-// (manifest.TailsFrom).
-func (t *seriesTrim) deleteRetired(ctx context.Context) error {
-	for n := t.cur.RetiredFrom; n < t.cur.First; n++ {
-		if err := objstore.DeleteIfAllowed(ctx, t.store, t.layout.Tail(t.cur.Series, n)); err != nil {
-			return fmt.Errorf("delete tail %s/%d: %w", t.cur.Series, n, err)
+// tailDeletesMax bounds the deletes of one step. A store in a cloud needs about ten seconds for
+// them.
+const tailDeletesMax = 256
+
+// deleteExpired deletes some of the objects whose grace period has ended, in ascending order. With
+// the last ones, it deletes the older tail manifests. Readers skip the objects that an immutable
+// bucket keeps (manifest.TailsFrom).
+func (t *seriesTrim) deleteExpired(ctx context.Context) error {
+	if !t.expired {
+		return nil
+	}
+	// The list also finds an object that a delayed request has created again after its deletion.
+	series := t.cur.Series
+	page, err := t.store.List(ctx, t.layout.TailPrefix(series), "", tailDeletesMax)
+	if err != nil {
+		return fmt.Errorf("list tail objects of %s: %w", series, err)
+	}
+	var keys []string
+	for _, o := range page.Objects {
+		if o.Key < t.layout.Tail(series, t.cur.First) { // tail manifests sort after all numbers
+			keys = append(keys, o.Key)
 		}
+	}
+	switch err := t.store.Delete(ctx, keys...); {
+	case errors.Is(err, objstore.ErrDeleteRefused):
+	case err != nil:
+		return fmt.Errorf("delete tail objects of %s: %w", series, err)
+	case page.More && len(keys) == len(page.Objects):
+		return nil
 	}
 	for ; t.oldest < t.cur.Number; t.oldest++ {
 		if err := objstore.DeleteIfAllowed(ctx, t.store, t.layout.TailManifest(t.cur.Series, t.oldest)); err != nil {
 			return fmt.Errorf("delete tail manifest %s/%d: %w", t.cur.Series, t.oldest, err)
 		}
 	}
-	t.cur.RetiredFrom = t.cur.First
+	t.cur.RetiredFrom, t.expired = t.cur.First, false
 	return nil
 }
 
@@ -259,36 +285,48 @@ func (t *seriesTrim) follow(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	t.cur, t.oldest, t.pending = *m, numbers[0], nil
+	t.cur, t.oldest, t.pending, t.expired = *m, numbers[0], nil, false
 	t.dropRetired()
 	return nil
 }
 
-// loadTails reads the next objects of a series that another process wrote. more reports that
-// another call would read further ones.
+// loadTails reads the heads of the next objects of a series that another process wrote. more
+// reports that another call would read further ones. It stops where the series ends: if a tail
+// manifest retired that gap, the objects beyond it would count again.
 func (t *seriesTrim) loadTails(ctx context.Context) (more bool, _ error) {
 	from := t.cur.First
 	if n := len(t.live); n > 0 {
 		from = t.live[n-1].number + 1
 	}
-	numbers, err := manifest.Numbers(ctx, t.store, t.layout.TailPrefix(t.cur.Series), from)
+	list, err := manifest.ListTails(ctx, t.store, t.layout, t.cur.Series, from)
 	if err != nil {
 		return false, err
 	}
-	numbers = numbers[:min(len(numbers), max(0, deadTailsMax-len(t.live)))]
-	for _, n := range numbers[:min(len(numbers), tailsPerLoadMax)] {
-		body, err := t.store.Get(ctx, t.layout.Tail(t.cur.Series, n), 0, -1)
+	t.beyond = list.Beyond
+	objects := list.Objects[:min(len(list.Objects), max(0, deadTailsMax-len(t.live)))]
+	var headBytes int64
+	for _, o := range objects[:min(len(objects), tailsPerLoadMax)] {
+		tail, err := manifest.ReadTailHead(ctx, t.store, t.layout, t.cur.Series, o.Number, headBytes)
 		if errors.Is(err, objstore.ErrNotFound) {
 			continue
 		}
 		if err != nil {
 			return false, err
 		}
-		tail, err := manifest.DecodeTail(body)
-		if err != nil {
-			return false, fmt.Errorf("read %s: %w", t.layout.Tail(t.cur.Series, n), err)
-		}
-		t.add(n, len(body), tail.Extents)
+		t.add(o.Number, int(o.Bytes), tail.Extents)
+		headBytes = tail.HeadBytes
 	}
-	return len(numbers) > tailsPerLoadMax, nil
+	return len(objects) > tailsPerLoadMax, nil
+}
+
+// deleteBeyond deletes the objects after the end of a series whose writer has ended. No reader
+// uses them, but they would keep deleted records in the bucket.
+func (t *seriesTrim) deleteBeyond(ctx context.Context) error {
+	for _, o := range t.beyond {
+		if err := t.store.Delete(ctx, t.layout.Tail(t.cur.Series, o.Number)); err != nil {
+			return err
+		}
+	}
+	t.beyond = nil
+	return nil
 }

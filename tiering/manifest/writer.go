@@ -53,7 +53,6 @@ type Writer struct {
 	// read them.
 	pending     *Manifest
 	pendingBody []byte
-	written     int    // size of the last manifest that this writer stored
 	lowest      uint64 // lowest manifest that may still exist
 	// collectFrom is the number before which Collect does nothing, after the bucket refused a delete.
 	collectFrom uint64
@@ -77,9 +76,6 @@ func (w *Writer) Current() *Manifest { return w.cur }
 
 // Pending reports whether the outcome of the last write is still unknown.
 func (w *Writer) Pending() bool { return w.pending != nil }
-
-// WrittenBytes returns the size of the last manifest that this writer stored, 0 before the first.
-func (w *Writer) WrittenBytes() int { return w.written }
 
 // NextName returns a unique writer name for an object's key.
 func (w *Writer) NextName() string {
@@ -155,7 +151,6 @@ func (w *Writer) Settle(ctx context.Context) error {
 	if err := w.counts(ctx, n); err != nil {
 		return err
 	}
-	w.written = len(w.pendingBody)
 	w.cur, w.pending, w.pendingBody = w.pending, nil, nil
 	return nil
 }

@@ -50,7 +50,7 @@ func TestRestoredTermIsAboveTheEpochsOfTails(t *testing.T) {
 
 // tailsOf returns the tail writer of another broker, which leads partition 0 and has the log
 // source.
-func tailsOf(t *testing.T, c *archivetest.Cluster, source archive.Source, partitionBytesMax int) *archive.Tails {
+func tailsOf(t *testing.T, c *archivetest.Cluster, source archive.Source, objectBytesMax int) *archive.Tails {
 	t.Helper()
 	series, err := manifest.ClaimSeries(t.Context(), c.Mem, c.Layout, 2, 1, "another")
 	must(t, err)
@@ -59,7 +59,7 @@ func tailsOf(t *testing.T, c *archivetest.Cluster, source archive.Source, partit
 	_, err = led.Archive.RunOnce(t.Context())
 	must(t, err)
 	return archive.NewTails(archive.TailsConfig{
-		Store: c.Mem, Layout: c.Layout, Series: series, Now: c.Now, PartitionBytesMax: partitionBytesMax,
+		Store: c.Mem, Layout: c.Layout, Series: series, Now: c.Now, ObjectBytesMax: objectBytesMax,
 		Partitions: func() []archive.HostedPartition { return []archive.HostedPartition{led} },
 	})
 }
@@ -79,7 +79,11 @@ func TestRecordsOfAnOlderEpochDoNotFollowANewerOne(t *testing.T) {
 	for range 30 {
 		left.Append(3, 1)
 	}
-	must(t, tailsOf(t, c, left, len(left.Bytes(0, 30))).RunOnce(t.Context()))
+	tails := tailsOf(t, c, left, len(left.Bytes(0, 30)))
+	var uploads []*archive.TailUpload
+	_, err := tails.Round(t.Context(), false, func(u *archive.TailUpload) { uploads = append(uploads, u) })
+	must(t, err)
+	must(t, tails.Send(t.Context(), uploads[0]))
 	p := run(t, c, "newest").Partitions[0]
 	if got := read(t, c, p); p.End != 30 || !bytes.Equal(got, left.Bytes(0, 30)) {
 		t.Errorf("the restored log ends at %d, want 30, or it has records of the old leader", p.End)
