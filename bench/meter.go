@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"os"
+	"path/filepath"
 	"runtime"
 	"strconv"
 	"strings"
@@ -169,11 +170,13 @@ func readIO(pid int) map[string]float64 {
 	return out
 }
 
-// dirBytes returns the total size of the files in a directory, without subdirectories' contents.
+// dirBytes returns the total size of the files below a directory. It skips those that vanish.
 func dirBytes(dir string) (sum int64) {
 	list, _ := os.ReadDir(dir)
 	for _, e := range list {
-		if in, err := e.Info(); err == nil {
+		if e.IsDir() {
+			sum += dirBytes(filepath.Join(dir, e.Name()))
+		} else if in, err := e.Info(); err == nil {
 			sum += in.Size()
 		}
 	}

@@ -140,7 +140,7 @@ func (c *shapeCell) stream(ctx context.Context) (killed time.Time, err error) {
 		return killed, err
 	}
 	if err = loop.Sleep(ctx, shapeWarmUp); err == nil && c.outage > 0 {
-		err = c.interrupt(ctx)
+		err = c.interrupt(ctx, load, &lags)
 	}
 	if err == nil {
 		err = c.measure(ctx, load, &lags, replica)
@@ -150,8 +150,9 @@ func (c *shapeCell) stream(ctx context.Context) (killed time.Time, err error) {
 	return killed, errors.Join(err, load.stop())
 }
 
-// interrupt takes the bucket away, and measures how long the uploads need to catch up afterwards.
-func (c *shapeCell) interrupt(ctx context.Context) error {
+// interrupt takes the bucket away, and measures how long the uploads and the replica's consumer
+// need to catch up afterwards.
+func (c *shapeCell) interrupt(ctx context.Context, load *shapeLoad, lags *durations) error {
 	c.relay.down.Store(true)
 	if err := loop.Sleep(ctx, c.outage); err != nil {
 		return err
@@ -164,6 +165,15 @@ func (c *shapeCell) interrupt(ctx context.Context) error {
 	})
 	took := time.Since(back).Seconds()
 	c.result.add("caught up after", "s", took).aim(took <= catchUpAim, "catch-up")
+	if err != nil {
+		return err
+	}
+	var consumed int64
+	err = run.Wait(ctx, shapeWaitMax, "the replica to catch up", func() (bool, error) {
+		consumed += int64(len(lags.drain()))
+		return float64(load.acked.Load()-consumed)*shapeValueBytes <= c.mbps*1e6, nil
+	})
+	c.result.add("replica caught up after", "s", time.Since(back).Seconds())
 	return err
 }
 
