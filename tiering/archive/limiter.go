@@ -14,8 +14,8 @@ type Limits struct {
 }
 
 // tailAllowance is the bytes per second that tail objects may carry outside the limit, so that no
-// limit stops them. Beyond that they count, and may take half of the limit. The other half is for
-// segments, since only these free the disk.
+// limit stops them. Beyond that they count, and never get more in all than is left for segments.
+// Otherwise tail objects could keep up while segments do not, and the disk would fill.
 const tailAllowance = defaultTailBytes
 
 // Limiter applies Limits to all partitions of a broker. It is safe for concurrent use, and a nil
@@ -29,7 +29,7 @@ type Limiter struct {
 	Now    func() time.Time
 
 	mu sync.Mutex
-	// The debts are what was uploaded beyond a rate until at: the limit, the tail objects' half of it,
+	// The debts are what was uploaded beyond a rate until at: the limit, the tail objects' part of it,
 	// and tailAllowance. They are in bytes, so that a new limit takes effect at once.
 	debt, tailDebt, allowanceDebt float64
 	at                            time.Time
@@ -64,7 +64,8 @@ func (l *Limiter) admitted() (segment, tail bool) {
 	if rate := float64(limits.BytesPerSecond); rate == 0 {
 		l.debt, l.tailDebt, l.allowanceDebt = 0, 0, 0
 	} else {
-		l.debt, l.tailDebt, l.allowanceDebt = pay(l.debt, rate), pay(l.tailDebt, rate/2), pay(l.allowanceDebt, tailAllowance)
+		tailRate := max(rate-tailAllowance, 0) / 2
+		l.debt, l.tailDebt, l.allowanceDebt = pay(l.debt, rate), pay(l.tailDebt, tailRate), pay(l.allowanceDebt, tailAllowance)
 	}
 	l.at = now
 	if segment, tail = l.debt <= 0, l.allowanceDebt <= 0 || l.tailDebt <= 0; !segment || !tail {

@@ -6,10 +6,10 @@ import (
 	"time"
 )
 
-// Tail objects get their allowance and half of the limit. Segments get the rest of the limit.
+// Tail objects and segments share the limit and the allowance. Segments get at least half.
 func TestLimitIsSharedByTailsAndSegments(t *testing.T) {
 	const seconds, mib = 1000, 1 << 20
-	for _, c := range []struct{ offered, tails, segments float64 }{{5, 5, 40}, {20, 20, 28}, {100, 28, 20}} {
+	for _, c := range []struct{ offered, tails, segments float64 }{{5, 5, 40}, {20, 20, 28}, {27, 24, 24}, {100, 24, 24}} {
 		now := time.Unix(0, 0)
 		l := &Limiter{Limits: func() Limits { return Limits{BytesPerSecond: 40 * mib} }, Now: func() time.Time { return now }}
 		var tails, segments float64
