@@ -347,21 +347,24 @@ func (c *Cluster) readManifests(ctx context.Context, now time.Time, patience tim
 
 // due returns the indexes of the partitions whose manifests must be polled, and how many of them
 // are urgent. The urgent ones come first: they have no confirmed manifest or hold too much memory.
-// The others follow in round-robin order.
+// Next are those whose readers wait for an announced manifest. Within each kind the order is
+// round-robin.
 func (c *Cluster) due(parts []*followedPartition, now time.Time) (list []int, urgent int) {
 	heaviest := c.heaviest(now)
-	var others []int
+	var awaited, others []int
 	for n := range parts {
 		i := (c.turn + n) % len(parts)
 		switch f := parts[i]; {
 		case f != heaviest && !f.due(now, manifestEvery, c.cfg.SweepEvery):
 		case f == heaviest || f.looked.IsZero():
 			list = append(list, i)
+		case f.wanted > f.known() && !f.lacksSince().IsZero():
+			awaited = append(awaited, i)
 		default:
 			others = append(others, i)
 		}
 	}
-	return append(list, others...), len(list)
+	return slices.Concat(list, awaited, others), len(list)
 }
 
 // each calls do for the numbers from 0 to n, exclusive, up to Config.Requests at a time.

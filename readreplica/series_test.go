@@ -97,3 +97,20 @@ func TestReplicaOfFewTopicsReadsRanges(t *testing.T) {
 		t.Error("the replica has other records")
 	}
 }
+
+// All manifests are due for their periodic poll, and a run has time for only a few. The one that
+// has new records, which no tail object has, comes first.
+func TestAwaitedManifestIsReadFirst(t *testing.T) {
+	c := archivetest.NewCluster(t, 50)
+	c.Step()
+	r := follow(t, c, &objstore.Fault{Store: c.Mem, Before: func(objstore.Call) { c.Clock = c.Clock.Add(25 * time.Millisecond) }})
+	must(t, r.RunOnce(t.Context()))
+	c.Clock = c.Clock.Add(6 * time.Minute)
+	c.Fill(49, 1)
+	c.Logs[49].Roll()
+	c.Step()
+	must(t, r.RunOnce(t.Context()))
+	if o, err := r.Partition(c.Dir(49).ID).Offsets(); err != nil || o.HighWatermark != 3 {
+		t.Errorf("the partition shows %+v, %v", o, err)
+	}
+}
