@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"sync"
+	"sync/atomic"
 
 	"tidewater/broker/cluster"
 	"tidewater/internal/logio"
@@ -51,9 +53,10 @@ func (j *job) schemasOf(ctx context.Context, t *cluster.Topic) (found []schema.C
 		return nil, false, fmt.Errorf("list the schemas of the registry: %w", err)
 	}
 	search := newSchemaSearch(t.Name, all)
-	for n := range int32(len(t.Partitions)) {
-		j.step("looking for schema ids in partition %d of %d", n+1, len(t.Partitions))
-		log, err := openLog(j.cfg.Store, dirOf(j.cfg.Layout, t.Name, t.ID, n))
+	var begun atomic.Int32
+	if err := j.cfg.AtOnce.Run(ctx, len(t.Partitions), func(ctx context.Context, n int) error {
+		j.step("looking for schema ids in partition %d of %d", begun.Add(1), len(t.Partitions))
+		log, err := openLog(j.cfg.Store, dirOf(j.cfg.Layout, t.Name, t.ID, int32(n)))
 		if err == nil {
 			_, err = log.Refresh(ctx)
 		}
@@ -61,10 +64,13 @@ func (j *job) schemasOf(ctx context.Context, t *cluster.Topic) (found []schema.C
 			err = search.readLog(ctx, log.Read, log.Start(), log.End(), max(samplesMax/len(t.Partitions), samplesMin))
 		}
 		if restore.IsDamage(err) {
-			search.found.Sampled = true // damage must not keep the rest of the topic from moving
+			search.noteSkip() // damage must not keep the rest of the topic from moving
 		} else if err != nil {
-			return nil, false, fmt.Errorf("look for schema ids in partition %d: %w", n, err)
+			return fmt.Errorf("look for schema ids in partition %d: %w", n, err)
 		}
+		return nil
+	}); err != nil {
+		return nil, false, err
 	}
 	err := j.askRegistry(ctx, func() (err error) {
 		found, err = j.cfg.Schemas.Export(ctx, search.found)
@@ -82,6 +88,9 @@ func (j *job) schemasOf(ctx context.Context, t *cluster.Topic) (found []schema.C
 
 // schemaSearch collects the ids and GUIDs that the records of a topic name.
 type schemaSearch struct {
+	// mu guards the rest. Several logs wait for the bucket at a time, but only one is decompressed.
+	mu     sync.Mutex
+	reader record.Reader
 	// unseen has those of the registry that no record has named yet. Only these count, because binary
 	// data can look like any number of others.
 	unseen map[serde.Ref]bool
@@ -105,39 +114,57 @@ func newSchemaSearch(topic string, all schema.Inventory) *schemaSearch {
 // times.
 func (s *schemaSearch) readLog(ctx context.Context, read func(context.Context, logio.ReadRequest) (logio.ReadResult, error),
 	next, end record.Offset, samples int) error {
-	var reader record.Reader
 	for next < end {
 		from := next
 		res, err := read(ctx, logio.ReadRequest{Offset: from, BytesMax: sampleBytes, MinOne: true, CurrentEpoch: -1})
 		if err != nil {
 			return err
 		}
-		for b, err := range record.Batches(res.Batches...) {
-			if err != nil {
-				return fmt.Errorf("%w: %w", manifest.ErrCorrupt, err)
-			}
-			s.bytesLeft -= len(b)
-			if next = b.NextOffset(); b.Control() {
-				continue
-			}
-			for r := range reader.Records(b) {
-				s.addRecord(r)
-			}
-			s.found.Sampled = s.found.Sampled || reader.Err() != nil
+		var sample bool
+		if next, sample, err = s.addBatches(res.Batches); err != nil {
+			return err
 		}
 		if next <= from {
 			return nil // compaction has removed the remaining batches
 		}
-		if s.bytesLeft < 0 {
+		if sample {
 			// This read was a sample. Skip what is left of its share of the remaining offsets. The share of
 			// the last sample reaches the end.
 			if shareEnd := from + (end-from)/record.Offset(samples); shareEnd > next {
-				next, s.found.Sampled = shareEnd, true
+				next = shareEnd
+				s.noteSkip()
 			}
 			samples--
 		}
 	}
 	return nil
+}
+
+// addBatches searches batches. It returns their end, 0 for none, and whether bytesLeft is used up.
+func (s *schemaSearch) addBatches(batches [][]byte) (next record.Offset, usedUp bool, _ error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for b, err := range record.Batches(batches...) {
+		if err != nil {
+			return 0, false, fmt.Errorf("%w: %w", manifest.ErrCorrupt, err)
+		}
+		s.bytesLeft -= len(b)
+		if next = b.NextOffset(); b.Control() {
+			continue
+		}
+		for r := range s.reader.Records(b) {
+			s.addRecord(r)
+		}
+		s.found.Sampled = s.found.Sampled || s.reader.Err() != nil
+	}
+	return next, s.bytesLeft < 0, nil
+}
+
+// noteSkip records that the search has not read all records.
+func (s *schemaSearch) noteSkip() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.found.Sampled = true
 }
 
 // addRecord adds every schema that a consumer may use for a record. Some consumers read the first
