@@ -1,8 +1,8 @@
 // Package tablefs presents the bucket to iceberg-go as files that are named by location
 // ("s3://bucket/path") and read by range. The packages under iceberg use it to access objstore.
-// Folder deletes files.
+// Folder deletes files. Batch writes several files at a time, and ReadAhead reads several.
 //
-// The package has no background loops, locks or shared state. The caller that opens a file owns it.
+// The package has no background loops or shared state. The caller that opens a file owns it.
 package tablefs
 
 import (
@@ -17,6 +17,7 @@ import (
 
 	iceio "github.com/apache/iceberg-go/io"
 
+	"tidewater/internal/limit/parallel"
 	"tidewater/internal/objstore"
 	"tidewater/internal/tablefile"
 )
@@ -29,6 +30,9 @@ const wholeBytesMax = 4 << 20
 // manifests and data files of small commits.
 const firstReadBytes = 64 << 10
 
+// RequestsMax is how many requests one operation on a table or on the catalog makes at a time.
+const RequestsMax = 32
+
 // FS is a bucket and the location prefix of its keys.
 type FS struct {
 	Store objstore.Store
@@ -38,6 +42,8 @@ type FS struct {
 	// Warehouse is the folder of all tables, as a key without a slash at the end. Nothing outside it
 	// is deleted. Empty is the whole bucket.
 	Warehouse string
+	// Concurrent makes the requests that do not depend on each other. Nil makes one at a time.
+	Concurrent parallel.Func
 }
 
 // Key converts a location to an object key. A location in another bucket is an error, because
@@ -59,17 +65,28 @@ func (f FS) Read(ctx context.Context, location string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	if body, ok := BatchOf(ctx).find(f, key); ok {
+		return bytes.Clone(body), nil
+	}
 	return f.Store.Get(ctx, key, 0, -1)
 }
 
-// Write creates the object at location. Names are unique, so an object that
-// exists already with the same bytes is an earlier attempt of the same write.
+// Write creates the object at location, or leaves that to the Batch of ctx.
 func (f FS) Write(ctx context.Context, location string, body []byte) error {
 	key, err := f.Key(location)
 	if err != nil {
 		return err
 	}
-	err = f.Store.PutIfAbsent(ctx, key, body)
+	if b := BatchOf(ctx); b.accepts(int64(len(body))) {
+		return b.add(ctx, f, key, body)
+	}
+	return f.put(ctx, key, body)
+}
+
+// put creates an object. Names are unique, so an object that exists already with the same bytes is
+// an earlier attempt of the same write.
+func (f FS) put(ctx context.Context, key string, body []byte) error {
+	err := f.Store.PutIfAbsent(ctx, key, body)
 	if !errors.Is(err, objstore.ErrExists) {
 		return err
 	}
@@ -88,6 +105,13 @@ func (f FS) WriteStream(ctx context.Context, location string, body objstore.Stre
 	key, err := f.Key(location)
 	if err != nil {
 		return err
+	}
+	if b := BatchOf(ctx); b.accepts(body.Size) {
+		whole, err := body.ReadAll(ctx)
+		if err != nil {
+			return err
+		}
+		return b.add(ctx, f, key, whole)
 	}
 	err = f.Store.PutStreamIfAbsent(ctx, key, body)
 	if !errors.Is(err, objstore.ErrExists) {
@@ -187,6 +211,9 @@ func (b bucketIO) object(name string, whole bool) (*file, []byte, error) {
 	key, err := b.fs.Key(name)
 	if err != nil {
 		return nil, nil, err
+	}
+	if body, ok := BatchOf(b.ctx).find(b.fs, key); ok {
+		return wholeFile(objstore.Info{Key: key}, body), body, nil
 	}
 	// Most objects are small. One request reads such an object, and shows that nothing follows.
 	start, err := b.fs.Store.Get(b.ctx, key, 0, firstReadBytes)
