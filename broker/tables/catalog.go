@@ -83,7 +83,7 @@ func (t *Tables) keepForRestore(ident catalog.Ident, before, after icetable.Meta
 func catalogConfig(bucket *objstore.Config, store objstore.Store, l manifest.Layout) server.Config {
 	return server.Config{
 		Store: store, Root: bucket.Root(), Prefix: l.Warehouse(), ClusterID: manifest.ClusterName(l.ClusterID), Incarnation: uint64(l.Incarnation),
-		Now: time.Now, UUID: uuid.New,
+		Now: time.Now, UUID: uuid.New, Concurrent: requests,
 	}
 }
 

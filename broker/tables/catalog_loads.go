@@ -14,20 +14,20 @@ import (
 
 // freshenLoad implements server.Config.Freshen. It finds the topic of the table that a client
 // loads.
-func (t *Tables) freshenLoad(ctx context.Context, on server.Load) error {
+func (t *Tables) freshenLoad(ctx context.Context, on server.Load) (offsets string, _ error) {
 	if err := t.confirmOwner(ctx, on); err != nil {
 		t.loads.failed.Add(1)
-		return err
+		return "", err
 	}
 	v := t.cfg.View()
 	topic := v.TopicByName(t.topicNamed(on.Ident()))
 	if topic == nil {
-		return nil
+		return "", nil
 	}
 	if on.Metadata != nil {
 		id, ofTopic := snapshot.OwnerOf(on.Metadata)
 		if !ofTopic {
-			return nil
+			return "", nil
 		}
 		// Two topics may stand for one name (a.b and a_b), and the owner keeps it. The table of a deleted
 		// topic gives way to that of a new one.
@@ -36,12 +36,12 @@ func (t *Tables) freshenLoad(ctx context.Context, on server.Load) error {
 		}
 	}
 	if t.cfg.Settings(topic).Iceberg.Catalog != "" {
-		return nil // the topic has left this table
+		return "", nil // the topic has left this table
 	}
 	if on.Newest {
 		return t.freshen(ctx, topic, commit.Demand{User: on.User})
 	}
-	return t.Freshen(ctx, topic, on.User)
+	return t.freshen(ctx, topic, commit.Demand{User: on.User, AgeMax: t.cfg.Settings(topic).Iceberg.LoadLag})
 }
 
 // confirmOwner updates this broker's view if that says that the topic of a table no longer writes

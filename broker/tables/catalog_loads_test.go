@@ -42,7 +42,7 @@ func TestLoadWithAnOldViewFails(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 			defer cancel()
 			load := server.Load{Target: server.Target{Namespace: []string{"topics"}, Table: "t", Metadata: meta}}
-			if err := tables.freshenLoad(ctx, load); !errors.Is(err, test.want) {
+			if _, err := tables.freshenLoad(ctx, load); !errors.Is(err, test.want) {
 				t.Errorf("%s: got %v, want %v", name, err, test.want)
 			}
 		})

@@ -71,14 +71,12 @@ func (t *Tables) Drop(ctx context.Context, d *cluster.Deletion) error {
 	}
 	ident := Ident(d.Name, d.Namespace)
 	for _, name := range append(snapshot.Names(ident, d.Topic), history.CopyNames(ident, d.Topic)...) {
-		table, err := t.Catalog().LoadTable(ctx, name)
-		if catalog.Unusable(err) {
-			continue
-		}
+		// The order matters: a later topic may move the table from its first name to a further one.
+		table, err := loadOwned(ctx, t.Catalog(), name, d.Topic)
 		if err != nil {
 			return err
 		}
-		if owner, ok := snapshot.OwnerOf(table.Metadata); !ok || owner != d.Topic {
+		if table == nil {
 			continue
 		}
 		t.external.unlist(ctx, d.Topic, ident, table.Metadata)

@@ -138,7 +138,7 @@ func (x *externalCatalogs) load(ctx context.Context, on server.Load) (*catalog.T
 		return nil, err
 	}
 	// Commit first and load afterwards, so that the client gets each record that was acked before.
-	if err := t.freshen(ctx, topic, commit.Demand{User: on.User}); err != nil {
+	if _, err := t.freshen(ctx, topic, commit.Demand{User: on.User}); err != nil {
 		return nil, fmt.Errorf("%w: the table did not get its topic's newest records: %s", catalog.ErrUnavailable, err.Error())
 	}
 	v, err := x.loadTable(ctx, topic)

@@ -4,11 +4,13 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"sync"
 
 	"tidewater/broker/cluster"
 	"tidewater/catalog"
 	"tidewater/catalog/server"
 	"tidewater/iceberg/snapshot"
+	"tidewater/internal/guard"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 	"tidewater/tiering/manifest"
@@ -24,25 +26,38 @@ func Folders(ctx context.Context, bucket *objstore.Config, store objstore.Store,
 		return nil, fmt.Errorf("open catalog: %w", err)
 	}
 	folders := map[string]record.TopicID{}
-	for _, t := range topics {
+	var mu sync.Mutex // guards folders
+	return folders, requests(ctx, len(topics), func(ctx context.Context, i int) error {
+		t := topics[i]
 		s := t.OwnSettings() // a topic with faults may still have a table
 		if !s.Iceberg.On() {
-			continue
+			return nil
 		}
 		for _, name := range snapshot.Names(Ident(t.Name, s.Iceberg.Namespace), t.ID) {
-			table, err := tables.LoadTable(ctx, name)
-			if catalog.Unusable(err) {
-				continue
-			}
+			table, err := loadOwned(ctx, tables, name, t.ID)
 			if err != nil {
-				return nil, fmt.Errorf("load table %s: %w", name, err)
+				return err
 			}
-			// The name may belong to the table of another topic.
-			if owner, ok := snapshot.OwnerOf(table.Metadata); ok && owner == t.ID {
+			if table != nil {
 				folder := strings.TrimPrefix(table.Metadata.Location(), bucket.Root()+"/")
-				folders[strings.TrimSuffix(folder, "/")+"/"] = owner
+				mu.Lock()
+				folders[strings.TrimSuffix(folder, "/")+"/"] = t.ID
+				mu.Unlock()
 			}
 		}
+		return nil
+	})
+}
+
+// loadOwned returns the table of a name, or nil unless it can be read and belongs to the topic.
+func loadOwned(ctx context.Context, tables catalog.Catalog, name catalog.Ident, topic record.TopicID) (table *catalog.Table, err error) {
+	// Users write the metadata, and a panic in a goroutine of requests would end the process.
+	err = guard.Call(func() (err error) { table, err = tables.LoadTable(ctx, name); return err })
+	if catalog.Unusable(err) {
+		return nil, nil
 	}
-	return folders, nil
+	if err != nil || !ownedBy(table.Metadata, topic) {
+		return nil, err
+	}
+	return table, nil
 }

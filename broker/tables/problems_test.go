@@ -29,9 +29,9 @@ type hangingCatalog struct {
 	until chan struct{}
 }
 
-func (h hangingCatalog) EnsureNamespace(context.Context, catalog.Namespace, map[string]string) error {
+func (h hangingCatalog) LoadTable(context.Context, catalog.Ident) (*catalog.Table, error) {
 	<-h.until
-	return catalog.ErrUnavailable
+	return nil, catalog.ErrUnavailable
 }
 
 // A round that does not end is a problem, and holds up neither a stop nor the broker's shutdown.

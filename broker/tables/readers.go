@@ -51,6 +51,17 @@ const (
 	stallAllowed stallKind = "allowed"
 )
 
+// catchUpResult is the state in which a reader finds a table.
+type catchUpResult struct {
+	stallReason
+	// offsets is the table's property with all records. Only the broker that writes the table sets it.
+	offsets string
+}
+
+func stalled(kind stallKind, cause string) catchUpResult {
+	return catchUpResult{stallReason: stallReason{kind, cause}}
+}
+
 // catchUpRequest is the message of rpc.CatchUp, whose answer is a stall.
 type catchUpRequest struct {
 	Topic [16]byte `json:"topic"`
@@ -60,10 +71,12 @@ type catchUpRequest struct {
 // Freshen brings a topic's table and its dead letters up to date for a user who is about to read
 // them. It returns an error if a working table has not caught up when ctx ends. It checks no ACL.
 func (t *Tables) Freshen(ctx context.Context, topic *cluster.Topic, user string) error {
-	return t.freshen(ctx, topic, commit.Demand{User: user, AgeMax: t.cfg.Settings(topic).Iceberg.LoadLag})
+	_, err := t.freshen(ctx, topic, commit.Demand{User: user, AgeMax: t.cfg.Settings(topic).Iceberg.LoadLag})
+	return err
 }
 
-func (t *Tables) freshen(ctx context.Context, topic *cluster.Topic, d commit.Demand) error {
+// freshen is Freshen for any demand. It returns catchUpResult.offsets.
+func (t *Tables) freshen(ctx context.Context, topic *cluster.Topic, d commit.Demand) (offsets string, _ error) {
 	allowed := t.cfg.Settings(topic).Iceberg.AllowIncomplete
 	if allowed {
 		var cancel context.CancelFunc
@@ -74,26 +87,26 @@ func (t *Tables) freshen(ctx context.Context, topic *cluster.Topic, d commit.Dem
 	switch {
 	case err == nil:
 	case allowed:
-		s = stallReason{Kind: stallAllowed}
+		s.stallReason = stallReason{Kind: stallAllowed}
 	default:
 		t.loads.failed.Add(1)
-		return fmt.Errorf("%w. If this lasts, see 'tidewater cluster status'", err)
+		return "", fmt.Errorf("%w. If this lasts, see 'tidewater cluster status'", err)
 	}
-	t.loads.note(time.Now(), topic, s)
-	return nil
+	t.loads.note(time.Now(), topic, s.stallReason)
+	return s.offsets, nil
 }
 
 // catchUp has a topic's table committed, by whichever broker writes it. It retries until ctx ends.
-func (t *Tables) catchUp(ctx context.Context, id record.TopicID, d commit.Demand) (stallReason, error) {
+func (t *Tables) catchUp(ctx context.Context, id record.TopicID, d commit.Demand) (catchUpResult, error) {
 	var cause error
 	for {
 		topic := t.cfg.View().Topic(id)
 		if topic == nil || !t.cfg.Settings(topic).Iceberg.On() {
-			return stallReason{}, nil
+			return catchUpResult{}, nil
 		}
 		s, err := t.catchUpHere(ctx, id, d)
 		if writer := t.leader(topic, 0); errors.Is(err, errNoWriter) && writer >= 0 && writer != t.cfg.Node {
-			s, err = t.catchUpAt(ctx, writer, topic, d)
+			s.stallReason, err = t.catchUpAt(ctx, writer, topic, d)
 		}
 		if err == nil {
 			return s, nil
@@ -102,35 +115,37 @@ func (t *Tables) catchUp(ctx context.Context, id record.TopicID, d commit.Demand
 			cause = err
 		}
 		if loop.Sleep(ctx, writerPause) != nil {
-			return stallReason{}, cause
+			return catchUpResult{}, cause
 		}
 	}
 }
 
 var errNoWriter = errors.New("no broker writes the table at this moment, because partition 0 has no leader or has just got one")
 
-func (t *Tables) catchUpHere(ctx context.Context, id record.TopicID, d commit.Demand) (stallReason, error) {
+func (t *Tables) catchUpHere(ctx context.Context, id record.TopicID, d commit.Demand) (catchUpResult, error) {
 	t.mu.Lock()
 	running, fault := t.topics[id], t.unstarted[id].Cause
 	t.mu.Unlock()
 	switch {
 	case t.cfg.Fenced():
-		return stallReason{stallStopped, errFenced.Error()}, nil
+		return stalled(stallStopped, errFenced.Error()), nil
 	case running == nil && fault != "":
-		return stallReason{stallStopped, fault}, nil
+		return stalled(stallStopped, fault), nil
 	case running == nil:
-		return stallReason{}, errNoWriter
+		return catchUpResult{}, errNoWriter
 	}
 	switch err := running.loop.Freshen(ctx, d); {
 	case errors.Is(err, commit.ErrStopped):
-		return stallReason{stallStopped, err.Error()}, nil
+		return stalled(stallStopped, err.Error()), nil
 	case errors.Is(err, commit.ErrFailing):
-		return stallReason{stallFailing, err.Error()}, nil
+		return stalled(stallFailing, err.Error()), nil
 	case errors.Is(err, commit.ErrHeld):
-		return stallReason{stallHeld, err.Error()}, nil
-	default:
-		return stallReason{}, err
+		return stalled(stallHeld, err.Error()), nil
+	case err != nil:
+		return catchUpResult{}, err
 	}
+	status, _ := running.loop.Status() // the offsets hold, whatever the last round's error was
+	return catchUpResult{offsets: status.Offsets.String()}, nil
 }
 
 func (t *Tables) catchUpAt(ctx context.Context, writer int32, topic *cluster.Topic, d commit.Demand) (s stallReason, err error) {
@@ -155,5 +170,6 @@ func (t *Tables) answerCatchUp(ctx context.Context, r catchUpRequest) (stallReas
 		ctx, cancel = context.WithDeadline(ctx, deadline.Add(-answerTime))
 		defer cancel()
 	}
-	return t.catchUpHere(ctx, r.Topic, r.Demand)
+	result, err := t.catchUpHere(ctx, r.Topic, r.Demand)
+	return result.stallReason, err
 }

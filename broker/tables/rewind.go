@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"time"
 
@@ -56,21 +57,13 @@ func (r *Rewind) each(ctx context.Context, fn func(*snapshot.Config, *history.Co
 	if err != nil {
 		return nil, fmt.Errorf("open catalog: %w", err)
 	}
-	forks := newForkCache(func(ctx context.Context, incarnation uint64) (Forks, error) {
-		return ReadForks(ctx, r.Store, r.Layout, incarnation)
-	})
+	forks := r.forks()
 	for _, t := range r.Topics {
-		ident, _, err := Of(t.Name, t.Configs, nil)
-		if err != nil {
-			continue // it has no table
+		cfg, past := r.configs(t, tables, forks)
+		if cfg == nil {
+			continue
 		}
-		cfg := &snapshot.Config{Catalog: tables, FS: tablefs.FS{Store: r.Store, Root: r.Bucket.Root()}, Ident: ident,
-			Owner: snapshot.Owner{Topic: t.ID, Incarnation: uint64(r.Layout.Incarnation)}, Now: time.Now, Random: rand.Uint64,
-			Log: slog.New(slog.DiscardHandler), RestoreWindow: func() time.Duration { return r.RestoreWindow }}
-		past := &history.Config{RemovalTime: removals.start,
-			Forks: func(ctx context.Context, incarnation uint64) (map[int32]history.Fork, bool, error) {
-				return forks.of(ctx, t.ID, incarnation)
-			}}
+		past.RemovalTime = removals.start
 		metadata.smallOnly = metadata.read.Load() >= cmp.Or(r.largeMetadataBytes, largeMetadataBytesMax)
 		// The files of users can make Iceberg's library panic.
 		err = guard.Call(func() error { return fn(cfg, past) })
@@ -81,10 +74,64 @@ func (r *Rewind) each(ctx context.Context, fn func(*snapshot.Config, *history.Co
 			return nil, fmt.Errorf("tables of topic %s: %w", t.Name, err)
 		}
 		if err != nil {
-			faults = append(faults, fmt.Sprintf("%s: %s", ident, strings.ReplaceAll(err.Error(), "\n", "; ")))
+			faults = append(faults, fmt.Sprintf("%s: %s", cfg.Ident, strings.ReplaceAll(err.Error(), "\n", "; ")))
 		}
 	}
 	return faults, nil
+}
+
+func (r *Rewind) forks() *forkCache {
+	return new(newForkCache(func(ctx context.Context, incarnation uint64) (Forks, error) {
+		return ReadForks(ctx, r.Store, r.Layout, incarnation)
+	}))
+}
+
+// configs returns what package history needs for a topic, or nil if the topic has no table.
+func (r *Rewind) configs(t *cluster.Topic, tables *server.Server, forks *forkCache) (*snapshot.Config, *history.Config) {
+	ident, _, err := Of(t.Name, t.Configs, nil)
+	if err != nil {
+		return nil, nil
+	}
+	cfg := &snapshot.Config{Catalog: tables, FS: tablefs.FS{Store: r.Store, Root: r.Bucket.Root(), Concurrent: requests}, Ident: ident,
+		Owner: snapshot.Owner{Topic: t.ID, Incarnation: uint64(r.Layout.Incarnation)}, Now: time.Now, Random: rand.Uint64,
+		Log: slog.New(slog.DiscardHandler), RestoreWindow: func() time.Duration { return r.RestoreWindow }}
+	return cfg, &history.Config{Forks: func(ctx context.Context, incarnation uint64) (map[int32]history.Fork, bool, error) {
+		return forks.of(ctx, t.ID, incarnation)
+	}}
+}
+
+// unmatched returns the topics whose tables may need a change.
+//
+// Most tables need none, but it takes dozens of requests to see that. Changes share limits on time
+// and memory, and names, so they run one at a time. Therefore history.Match first runs for many
+// topics at a time, on a store that allows only small reads of the catalog. A topic is left out if
+// that run succeeds without asking for more.
+func (r *Rewind) unmatched(ctx context.Context, restored map[record.TopicID]bool) ([]*cluster.Topic, error) {
+	left, forks := slices.Clone(r.Topics), r.forks()
+	err := requests(ctx, len(left), func(ctx context.Context, i int) error {
+		pointers, files := objstore.NewReadOnly(r.Store, 0), objstore.NewReadOnly(r.Store, 1)
+		tables, err := server.New(catalogConfig(r.Bucket, lightStore{pointers}, r.Layout))
+		if err != nil {
+			return fmt.Errorf("open catalog: %w", err)
+		}
+		removes := false
+		if cfg, past := r.configs(left[i], tables, forks); cfg != nil {
+			cfg.FS.Store = files
+			past.RemovalTime = func(ctx context.Context) (context.Context, context.CancelFunc) {
+				removes = true
+				return context.WithTimeout(ctx, 0)
+			}
+			err = guard.Call(func() error { _, _, err := history.Match(ctx, cfg, past, restored); return err })
+		}
+		if errors.Is(err, objstore.ErrUnavailable) {
+			return fmt.Errorf("tables of topic %s: %w", left[i].Name, err)
+		}
+		if err == nil && !removes && pointers.Usage().Writes == 0 && files.Usage() == (objstore.Usage{}) {
+			left[i] = nil
+		}
+		return nil
+	})
+	return slices.DeleteFunc(left, func(t *cluster.Topic) bool { return t == nil }), err
 }
 
 // Match removes the rows of aborted transactions from the tables. It renames those that the
@@ -99,7 +146,11 @@ func (r *Rewind) Match(ctx context.Context) (renamed, moved, faults []string, er
 	for _, t := range r.Topics {
 		restored[t.ID] = true
 	}
-	faults, err = r.each(ctx, func(cfg *snapshot.Config, past *history.Config) error {
+	rest := *r
+	if rest.Topics, err = r.unmatched(ctx, restored); err != nil {
+		return nil, nil, nil, err
+	}
+	faults, err = rest.each(ctx, func(cfg *snapshot.Config, past *history.Config) error {
 		names, renames, err := history.Match(ctx, cfg, past, restored)
 		renamed, moved = append(renamed, names...), append(moved, renames...)
 		return err

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tidewater/internal/objstore"
+	"tidewater/internal/tablefile"
 )
 
 // Users decide how large a table is, and the whole cluster waits for a restore. These limits bound
@@ -64,5 +65,21 @@ func (s *metadataStore) Get(ctx context.Context, key string, offset, length int6
 		return nil, errLargeMetadata
 	}
 	s.read.Add(int64(len(body)))
+	return body, err
+}
+
+// lightWeightMax limits the weight (tablefile.Size) of the metadata of which a restore decodes many
+// at a time. A small file can weigh much more than its text.
+const lightWeightMax = 2 * smallMetadataBytes
+
+// lightStore is the store of a catalog that refuses heavier metadata.
+type lightStore struct{ objstore.Store }
+
+// Get implements objstore.Store.
+func (s lightStore) Get(ctx context.Context, key string, offset, length int64) ([]byte, error) {
+	body, err := (&metadataStore{Store: s.Store, smallOnly: true}).Get(ctx, key, offset, length)
+	if err == nil && tablefile.Measure(body).Weight > lightWeightMax {
+		return nil, errLargeMetadata
+	}
 	return body, err
 }

@@ -133,3 +133,27 @@ func TestRewindDeletesNoMetadataFile(t *testing.T) {
 		t.Errorf("the restore has the faults %q: %v", faults, err)
 	}
 }
+
+// A restore looks at many tables at a time, and changes nothing meanwhile. Only a table that needs
+// a change is left for the steps that run one at a time.
+func TestRestoreFindsTheTablesThatNeedAChange(t *testing.T) {
+	store := &objstore.Fault{Store: objstore.NewMem(time.Now)}
+	r, tables := rewindOf(t, store, "a", "renamed", "b")
+	name := Ident("renamed", "topics")
+	if err := tables.RenameTable(t.Context(), name, snapshot.AsideNames(name, r.Topics[1].ID)[0], [16]byte{}); err != nil {
+		t.Fatal(err)
+	}
+	restored := map[record.TopicID]bool{{1}: true, {2}: true, {3}: true}
+	store.Before = func(c objstore.Call) {
+		if c.Write() {
+			t.Errorf("the search has changed %s", c.Key)
+		}
+	}
+	if left, err := r.unmatched(t.Context(), restored); err != nil || len(left) != 1 || left[0].Name != "renamed" {
+		t.Fatalf("%d topics are left: %v", len(left), err)
+	}
+	store.Before = nil
+	if _, moved, faults, err := r.Match(t.Context()); err != nil || len(moved) != 1 || len(faults) > 0 {
+		t.Errorf("moved %v, faults %v: %v", moved, faults, err)
+	}
+}

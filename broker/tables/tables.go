@@ -324,6 +324,7 @@ func (t *Tables) newCommitter(of *tableWriter, want commit.Topic) (*commit.Commi
 			return nil, err
 		}
 		cfg.Catalog, cfg.FS = session, session.Files()
+		cfg.FS.Concurrent = requests
 		cfg.External, cfg.RestoreWindow, cfg.Maintain.OtherFolders = true, nil, nil
 	}
 	limited := limitCatalog(cfg.Catalog, t.metadata, id.String())

@@ -7,6 +7,7 @@ import (
 
 	"tidewater/catalog/server"
 	"tidewater/catalog/tablefs"
+	"tidewater/internal/limit/parallel"
 	"tidewater/internal/objstore"
 )
 
@@ -25,6 +26,9 @@ type Warehouse struct {
 	Left  func() bool
 }
 
+// requests makes the independent requests of one operation at the same time.
+var requests = parallel.AtMost(tablefs.RequestsMax)
+
 // openedWarehouse is a Warehouse with its catalog.
 type openedWarehouse struct {
 	Warehouse
@@ -35,7 +39,7 @@ type openedWarehouse struct {
 
 func (t *Tables) openWarehouse() (*openedWarehouse, error) {
 	p := &openedWarehouse{Warehouse: t.cfg.Warehouse()}
-	p.files = tablefs.FS{Store: p.Store, Root: p.Bucket.Root(), Warehouse: strings.Trim(t.cfg.Layout.Warehouse(), "/")}
+	p.files = tablefs.FS{Store: p.Store, Root: p.Bucket.Root(), Warehouse: strings.Trim(t.cfg.Layout.Warehouse(), "/"), Concurrent: requests}
 	var err error
 	if p.catalog, err = t.openCatalog(p); err != nil {
 		return nil, fmt.Errorf("open catalog: %w", err)

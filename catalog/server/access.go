@@ -134,6 +134,11 @@ func (s *Server) allowed(r *http.Request, ident catalog.Ident, rights ...Right) 
 	if err != nil {
 		return nil, err
 	}
+	return withRights(r, ident, e, rights...)
+}
+
+// withRights is allowed for the newest entry of a name.
+func withRights(r *http.Request, ident catalog.Ident, e *entry, rights ...Right) (*entry, error) {
 	// Check rights before existence. Without rights, a client gets the same error for every name.
 	for _, right := range rights {
 		if denied := mayOnTable(r, right, ident, e); denied != nil {

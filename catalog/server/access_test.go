@@ -128,11 +128,11 @@ func TestRightsHoldForTheTableThatIsReturned(t *testing.T) {
 		c.Access = guard{secret: "x", allowed: func(_ server.Right, on server.Target) bool {
 			return on.Metadata == nil || on.Metadata.TableUUID() != hidden.TableUUID()
 		}}
-		c.Freshen = func(ctx context.Context, _ server.Load) error {
+		c.Freshen = func(ctx context.Context, _ server.Load) (string, error) {
 			if err := s.DropTable(ctx, ident, false); err != nil {
 				t.Error(err)
 			}
-			return s.RenameTable(ctx, secret, ident, hidden.TableUUID())
+			return "", s.RenameTable(ctx, secret, ident, hidden.TableUUID())
 		}
 	})
 	if err := s.EnsureNamespace(t.Context(), ident.Namespace, nil); err != nil {
@@ -217,7 +217,7 @@ func TestErrorOfTheStoreNamesNoTable(t *testing.T) {
 func TestLoadWithoutCache(t *testing.T) {
 	var newest bool
 	s := open(t, mem(), func(c *server.Config) {
-		c.Freshen = func(_ context.Context, l server.Load) error { newest = l.Newest; return nil }
+		c.Freshen = func(_ context.Context, l server.Load) (string, error) { newest = l.Newest; return "", nil }
 	})
 	for header, want := range map[string]bool{"no-cache": true, "max-age=0, No-Cache": true, "no-store": false} {
 		if ask(t, s, "GET", "/v1/namespaces/n/tables/t", "", "Cache-Control", header); newest != want {

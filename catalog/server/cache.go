@@ -50,6 +50,16 @@ func (c *cache) get(dir string) (*entry, pointer) {
 	return e, pointer{e.record, e.writtenAt}
 }
 
+// pointer returns the last known pointer of a table, or the zero value.
+func (c *cache) pointer(dir string) record {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if e := c.entries[dir]; e != nil {
+		return e.record
+	}
+	return c.pointers[dir].record
+}
+
 // keep stores an entry, unless a newer one is there.
 func (c *cache) keep(dir string, e *entry) {
 	now := c.now()

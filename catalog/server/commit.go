@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -26,6 +27,8 @@ type tableChange struct {
 	// Accepted returns an error if the change must not make after of the table before, which is nil
 	// for a new one. It is nil for callers in this process.
 	Accepted func(before, after table.Metadata) error
+	// Uploads must succeed before the pointer is written.
+	Uploads []catalog.AssertUploaded
 }
 
 // creates reports whether the change is the first commit of a table that was prepared with
@@ -49,7 +52,15 @@ func (c *tableChange) check(before, after table.Metadata) error {
 func (s *Server) CommitTable(ctx context.Context, ident catalog.Ident, requirements []table.Requirement,
 	updates []table.Update,
 ) (table.Metadata, string, error) {
-	e, before, err := s.commit(ctx, tableChange{Ident: ident, Requirements: requirements, Updates: updates})
+	c := tableChange{Ident: ident, Updates: updates}
+	for _, r := range requirements {
+		if upload, ok := r.(catalog.AssertUploaded); ok {
+			c.Uploads = append(c.Uploads, upload)
+		} else {
+			c.Requirements = append(c.Requirements, r)
+		}
+	}
+	e, before, err := s.commit(ctx, c)
 	if err != nil {
 		return nil, "", fmt.Errorf("commit table %s: %w", ident, err)
 	}
@@ -73,7 +84,7 @@ func (s *Server) commit(ctx context.Context, c tableChange) (now *entry, before 
 		if next == nil {
 			return old, nil, nil // nothing changed
 		}
-		e, err := s.stage(ctx, old, next, c.routine())
+		e, err := s.stage(ctx, c, old, next)
 		if unread && errors.Is(err, catalog.ErrInvalid) {
 			continue // the newest metadata may be smaller
 		}
@@ -86,13 +97,42 @@ func (s *Server) commit(ctx context.Context, c tableChange) (now *entry, before 
 		if !errors.Is(last, catalog.ErrConflict) {
 			return nil, nil, last
 		}
-		// If another commit has the number, no pointer will ever name this metadata file. A file that
-		// cannot be deleted only takes space.
-		if key, err := s.cfg.key(e.record.Metadata); err == nil && errors.Is(last, errTaken) && c.routine() && !s.cfg.KeepOldMetadata {
-			_, _ = s.locationPolicy.files().Folder(next.Location()).Delete(ctx, key)
+		if errors.Is(last, errTaken) && c.routine() {
+			s.unstage(ctx, e) // another commit has the number
 		}
 	}
 	return nil, nil, last
+}
+
+// stage writes the metadata file of a change, and prepares the pointer after old. It uploads the
+// other files of the change at the same time: no reader finds any of them before the pointer.
+func (s *Server) stage(ctx context.Context, c tableChange, old *entry, next table.Metadata) (*entry, error) {
+	e, err := s.encodeNext(old, next, c.routine())
+	if err != nil {
+		return nil, err
+	}
+	// One failure does not cancel the other requests, so that it is known whether the file exists.
+	faults := make([]error, len(c.Uploads)+1)
+	err = s.cfg.Concurrent.Run(ctx, len(faults), func(ctx context.Context, i int) error {
+		if i == 0 {
+			faults[i] = s.writeMetadata(ctx, e.record.Metadata, e.raw)
+		} else {
+			faults[i] = c.Uploads[i-1]()
+		}
+		return nil
+	})
+	if err = cmp.Or(err, cmp.Or(faults...)); err != nil && faults[0] == nil {
+		s.unstage(ctx, e)
+	}
+	return e, err
+}
+
+// unstage deletes a metadata file that no pointer will ever name. A file that cannot be deleted
+// only takes space.
+func (s *Server) unstage(ctx context.Context, e *entry) {
+	if key, err := s.cfg.key(e.record.Metadata); err == nil && !s.cfg.KeepOldMetadata {
+		_, _ = s.locationPolicy.files().Folder(e.metadata.Location()).Delete(ctx, key)
+	}
 }
 
 // prepareUnread is prepare on the cached metadata, without asking the store for a newer pointer. It
@@ -347,7 +387,7 @@ func (s *Server) commitAll(ctx context.Context, changes []tableChange) error {
 		if next == nil {
 			continue
 		}
-		e, err := s.stage(ctx, old, next, false)
+		e, err := s.stage(ctx, tableChange{}, old, next)
 		if err != nil {
 			return fmt.Errorf("commit table %s: %w", c.Ident, err)
 		}

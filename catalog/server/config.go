@@ -15,6 +15,7 @@ import (
 
 	"tidewater/catalog"
 	"tidewater/catalog/vend"
+	"tidewater/internal/limit/parallel"
 	"tidewater/internal/objstore"
 )
 
@@ -43,6 +44,8 @@ const (
 // Config configures a Server.
 type Config struct {
 	Store objstore.Store
+	// Concurrent makes the requests that do not depend on each other. Nil makes one at a time.
+	Concurrent parallel.Func
 	// Root is the URI of the store's root: s3://bucket, s3://bucket/prefix or file:///path.
 	Root string
 	// Prefix is the warehouse: the folder below Root with pointers and tables. Empty means
@@ -83,8 +86,9 @@ type Config struct {
 
 	// Freshen brings a table up to date. It is called when a client loads the table over HTTP, with a
 	// context that ends after FreshenWait (10 s if 0). It returns at once if nothing is pending. Its
-	// error fails the load with status 503. It may be nil.
-	Freshen     func(ctx context.Context, load Load) error
+	// error fails the load with status 503. offsets is a value of catalog.PropertyOffsets with which
+	// the table is up to date, or "" if none is known. Freshen may be nil.
+	Freshen     func(ctx context.Context, load Load) (offsets string, err error)
 	FreshenWait time.Duration
 	// External returns the table that a topic has in an external catalog in place of the one that a
 	// client names, or nil. It may be nil.

@@ -29,9 +29,9 @@
 // (views.go).
 //
 // The newest metadata of a bounded number of tables is kept in memory. A load uses it only after
-// the store said that no newer pointer exists. A committer's commit builds on it without asking, if
-// this server wrote it recently: the write of the next pointer then shows whether it was the
-// newest.
+// the store said that no newer pointer exists, or if this server wrote the pointer during the load.
+// A committer's commit builds on it without asking, if this server wrote it recently: the write of
+// the next pointer then shows whether it was the newest.
 //
 // Users write tables, so the server limits what it decodes (body.go, internal/tablefile), where a
 // table may be (location.go) and who may say whose it is (owner.go). A table that cannot be read

@@ -151,20 +151,20 @@ func TestLoadFreshensWithinABoundedWait(t *testing.T) {
 	var s *server.Server
 	s = open(t, mem(), func(c *server.Config) {
 		c.FreshenWait = time.Millisecond
-		c.Freshen = func(ctx context.Context, on server.Load) error {
+		c.Freshen = func(ctx context.Context, on server.Load) (string, error) {
 			i := on.Ident()
 			if calls.Add(1) > 1 {
 				<-ctx.Done()
-				return ctx.Err()
+				return "", ctx.Err()
 			}
 			ctx = context.WithoutCancel(ctx) // in time, however slow the machine is
 			loaded, err := s.LoadTable(ctx, i)
 			if err != nil {
-				return err
+				return "", err
 			}
 			requirements, updates := catalogtest.Set(loaded.Metadata, "k", "fresh")
 			_, _, err = s.CommitTable(ctx, i, requirements, updates)
-			return err
+			return "", err
 		}
 	})
 	if err := s.EnsureNamespace(t.Context(), ident.Namespace, nil); err != nil {

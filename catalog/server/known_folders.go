@@ -18,9 +18,6 @@ func knownFoldersFor(tables int) time.Duration {
 	return time.Duration(min(max(tables/100, 1), 10)) * time.Minute
 }
 
-// folderReadsMax is how many pointers a reading asks for at a time. Commits wait for the first one.
-const folderReadsMax = 32
-
 // knownFolder is the folder of a table's files by its pointer of some number. A dropped table has
 // "".
 type knownFolder struct {
@@ -117,7 +114,7 @@ func (s *Server) refreshFolders(ctx context.Context) error {
 	// The reading is for all clients, and has many goroutines. A request's memory is for one of each.
 	ctx = context.WithValue(ctx, reservationKey{}, (*reservation)(nil))
 	return s.known.refresh(ctx, s.cfg.Now, func(last folderMap) (folderMap, error) {
-		all, err := s.living(ctx, last, folderReadsMax)
+		all, err := s.living(ctx, last)
 		if all == nil {
 			return nil, err
 		}

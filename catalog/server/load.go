@@ -75,10 +75,12 @@ func (s *Server) getTable(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), s.cfg.FreshenWait+readWait)
 	defer cancel()
 	r = r.WithContext(ctx)
-	e, err := s.allowed(r, ident, right)
-	// A new topic may have records, and no table yet.
-	if right == Read && s.cfg.Freshen != nil && (err == nil || errors.Is(err, catalog.ErrNoTable)) {
-		e, err = s.freshened(r, ident, e)
+	var e *entry
+	var err error
+	if right == Read && s.cfg.Freshen != nil {
+		e, err = s.freshened(r, ident)
+	} else {
+		e, err = s.allowed(r, ident, right)
 	}
 	if err != nil {
 		s.fail(w, r, fmt.Errorf("load table %s: %w", ident, err))
@@ -110,19 +112,67 @@ func (s *Server) getTable(w http.ResponseWriter, r *http.Request) {
 	s.writeJSON(w, r, http.StatusOK, answer)
 }
 
-// freshened has acked records brought into the table, and returns its newest metadata. e is the
-// table as it was, or nil if there was none.
-func (s *Server) freshened(r *http.Request, ident catalog.Ident, e *entry) (*entry, error) {
+// freshened has acked records brought into a table, and returns its newest metadata.
+func (s *Server) freshened(r *http.Request, ident catalog.Ident) (*entry, error) {
+	// The first reading only says which topic to ask, so the cache can answer it. The reading after the
+	// commit shows whether the cache was right. The cache decides no refusal.
+	if cached, _ := s.cache.get(s.tableSeries(ident).dir); cached != nil && cached.metadata != nil && mayOnTable(r, Read, ident, cached) == nil {
+		if err := reservationOf(r.Context()).load(s.tableSeries(ident).dir, cached.bytes); err != nil {
+			return nil, err
+		}
+		known, late := s.freshen(r, ident, cached)
+		e, err := s.newest(r, ident, known)
+		if err == nil && e.record.Table == cached.record.Table && ownerOf(e.metadata) == ownerOf(cached.metadata) {
+			return e, late
+		}
+		if err != nil && !errors.Is(err, catalog.ErrNoTable) {
+			return nil, err
+		}
+	}
+	// A new topic may have records, and no table yet.
+	e, err := s.allowed(r, ident, Read)
+	if err != nil && !errors.Is(err, catalog.ErrNoTable) {
+		return nil, err
+	}
+	known, err := s.freshen(r, ident, e)
+	if err != nil {
+		return nil, err
+	}
+	return s.newest(r, ident, known)
+}
+
+// freshen calls Config.Freshen for the table as it was, which is nil if there was none. It returns
+// the table that the client should get, or nil if only the store can say that.
+func (s *Server) freshen(r *http.Request, ident catalog.Ident, was *entry) (*entry, error) {
 	bounded, cancel := context.WithTimeout(r.Context(), s.cfg.FreshenWait)
 	defer cancel()
-	user, _ := r.Context().Value(clientKey{}).(Client).User() // allowed has found the client
-	if err := s.cfg.Freshen(bounded, Load{targetOf(ident, e), user, wantsNewest(r.Header)}); err != nil {
+	user, _ := r.Context().Value(clientKey{}).(Client).User() // the check of rights has found the client
+	began := s.cfg.Now()
+	offsets, err := s.cfg.Freshen(bounded, Load{targetOf(ident, was), user, wantsNewest(r.Header)})
+	if err != nil {
 		// The cause is only text, because its kind must not decide the status.
 		return nil, fmt.Errorf("%w: the table did not get its topic's newest records within %s; try again: %s",
 			catalog.ErrUnavailable, s.cfg.FreshenWait, err.Error())
 	}
-	// Another table may have got the name meanwhile, so check the right again.
-	return s.allowed(r, ident, Read)
+	// A pointer that this server has written during the load follows every commit that was answered
+	// before the load. With these offsets it also has the records, whichever broker has committed them.
+	e, _ := s.cache.get(s.tableSeries(ident).dir)
+	if offsets == "" || e == nil || e.metadata == nil || !e.writtenAt.After(began) || e.metadata.Properties()[catalog.PropertyOffsets] != offsets {
+		return nil, nil
+	}
+	return e, nil
+}
+
+// newest returns the table after freshen, which has returned known. Another table may have got the
+// name meanwhile, so it checks the right again.
+func (s *Server) newest(r *http.Request, ident catalog.Ident, known *entry) (*entry, error) {
+	if known == nil {
+		return s.allowed(r, ident, Read)
+	}
+	if err := reservationOf(r.Context()).load(s.tableSeries(ident).dir, known.bytes); err != nil {
+		return nil, err
+	}
+	return withRights(r, ident, known, Read)
 }
 
 // wantsNewest reports whether a request has the directive no-cache (RFC 9111, section 5.2.1.4).

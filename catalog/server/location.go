@@ -40,7 +40,7 @@ func (p locationPolicy) namespaceFolder(n catalog.Namespace) string {
 }
 
 func (p locationPolicy) files() tablefs.FS {
-	return tablefs.FS{Store: p.cfg.Store, Root: p.cfg.Root, Warehouse: p.cfg.Prefix}
+	return tablefs.FS{Store: p.cfg.Store, Root: p.cfg.Root, Warehouse: p.cfg.Prefix, Concurrent: p.cfg.Concurrent}
 }
 
 // requested returns the location that a client names, or "" if that is on the client's own disk.

@@ -6,17 +6,11 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"sort"
 	"strings"
 	"sync"
 
-	"golang.org/x/sync/errgroup"
-
 	"tidewater/catalog"
 )
-
-// namesAskedMax is how many names a list looks up in parallel.
-const namesAskedMax = 32
 
 // newRecord sets the fields that every object has.
 func (s *Server) newRecord(format string, number uint64) record {
@@ -148,7 +142,11 @@ func (s *Server) dropNamespace(ctx context.Context, n catalog.Namespace) error {
 	if err := s.fenced(old); err != nil {
 		return err
 	}
-	tables, children, err := s.names(ctx, n)
+	tables, err := s.names(ctx, n, tableSuffix)
+	if err != nil {
+		return err
+	}
+	children, err := s.names(ctx, n, namespaceSuffix)
 	if err != nil {
 		return err
 	}
@@ -163,51 +161,42 @@ func (s *Server) dropNamespace(ctx context.Context, n catalog.Namespace) error {
 	return nil
 }
 
-// names returns the tables and views directly in a namespace with their pointers, and the
-// namespaces, sorted.
-func (s *Server) names(ctx context.Context, n catalog.Namespace) (tables map[string]record, namespaces []string, err error) {
-	tables = map[string]record{}
+// names returns the newest records of what is directly in a namespace, by name: of the tables and
+// views with tableSuffix, and of the namespaces with namespaceSuffix.
+func (s *Server) names(ctx context.Context, n catalog.Namespace, suffix string) (map[string]record, error) {
 	dir := s.namespaceDir(n)
-	folders, err := s.folders(ctx, dir)
+	listed, err := s.folders(ctx, dir)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	// Each name takes three requests to the store. One after the other, hundreds would take longer
-	// than engines wait.
-	var mu sync.Mutex // guards tables and namespaces
-	asking, ctx := errgroup.WithContext(ctx)
-	asking.SetLimit(namesAskedMax)
-	for folder, listed := range folders {
-		name, isTable := strings.CutSuffix(folder+"/", tableSuffix)
-		name, isNamespace := strings.CutSuffix(name, namespaceSuffix)
-		level, ok := unescape(name)
-		if !ok || !isTable && !isNamespace {
-			continue
+	folders := slices.DeleteFunc(slices.Sorted(maps.Keys(listed)), func(folder string) bool { return !strings.HasSuffix(folder+"/", suffix) })
+	found := map[string]record{}
+	var mu sync.Mutex // guards found
+	return found, s.cfg.Concurrent.Run(ctx, len(folders), func(ctx context.Context, i int) (err error) {
+		folder := folders[i]
+		name, ok := unescape(strings.TrimSuffix(folder+"/", suffix))
+		var r record
+		switch {
+		case !ok:
+		case suffix == tableSuffix:
+			r, err = s.listedPointer(ctx, dir+folder+"/", listed[folder])
+		default:
+			r, err = versionSeries{store: s.cfg.Store, dir: dir + folder + "/", format: namespaceFormat}.latestFrom(ctx, listed[folder], record{})
 		}
-		format := namespaceFormat
-		if isTable {
-			format = tableFormat
+		if err != nil || r.Number == 0 || r.Dropped {
+			return err
 		}
-		asking.Go(func() error {
-			r, err := versionSeries{store: s.cfg.Store, dir: dir + folder + "/", format: format}.latestFrom(ctx, listed)
-			if err != nil || r.Number == 0 || r.Dropped {
-				return err
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			if isTable {
-				tables[level] = r
-			} else {
-				namespaces = append(namespaces, level)
-			}
-			return nil
-		})
-	}
-	if err := asking.Wait(); err != nil {
-		return nil, nil, err
-	}
-	sort.Strings(namespaces)
-	return tables, namespaces, nil
+		r.Properties = nil // those of each namespace can have a megabyte
+		mu.Lock()
+		defer mu.Unlock()
+		found[name] = r
+		return nil
+	})
+}
+
+// listedPointer is versionSeries.latestFrom for the pointers of a table or view.
+func (s *Server) listedPointer(ctx context.Context, dir string, listed uint64) (record, error) {
+	return versionSeries{store: s.cfg.Store, dir: dir, format: tableFormat}.latestFrom(ctx, listed, s.cache.pointer(dir))
 }
 
 // folders returns the folders directly in dir that have the records of a table (NAME.table) or of a
@@ -233,6 +222,10 @@ func (s *Server) folders(ctx context.Context, dir string) (map[string]uint64, er
 		}
 		if _, cut := found[folder]; cut {
 			found[folder] = 0 // the next page may begin after this series
+		} else if strings.HasPrefix(after, dir+folder+"/") {
+			// The page ends among the contents of a namespace, so skip the rest of them. No escaped name
+			// begins with this byte or a higher one.
+			after = max(after, dir+folder+"/~")
 		}
 	}
 }
@@ -247,7 +240,7 @@ func (s *Server) list(ctx context.Context, n catalog.Namespace, k kind, shown fu
 	if _, err := s.namespace(ctx, n); err != nil {
 		return nil, err
 	}
-	tables, _, err := s.names(ctx, n)
+	tables, err := s.names(ctx, n, tableSuffix)
 	if err != nil {
 		return nil, err
 	}
@@ -267,12 +260,12 @@ func (s *Server) listNamespaces(ctx context.Context, parent catalog.Namespace) (
 			return nil, err
 		}
 	}
-	_, names, err := s.names(ctx, parent)
+	names, err := s.names(ctx, parent, namespaceSuffix)
 	if err != nil {
 		return nil, err
 	}
 	out := make([]catalog.Namespace, len(names))
-	for i, name := range names {
+	for i, name := range slices.Sorted(maps.Keys(names)) {
 		out[i] = append(slices.Clone(parent), name)
 	}
 	return out, nil

@@ -4,13 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/apache/iceberg-go"
 	"github.com/apache/iceberg-go/table"
-	"golang.org/x/sync/errgroup"
 
 	"tidewater/catalog/tablefs"
 	"tidewater/internal/objstore"
@@ -64,7 +65,7 @@ func (s *Server) Purge(ctx context.Context, grace time.Duration) (int, error) {
 		return 0, err
 	}
 	faults := []error{err}
-	all, err := s.living(ctx, nil, 1)
+	all, err := s.living(ctx, nil)
 	if err != nil {
 		return 0, err
 	}
@@ -130,13 +131,15 @@ func (s *Server) eachPurge(ctx context.Context, fn func(written time.Time, r rec
 		if err != nil {
 			return errors.Join(append(faults, storeError("list", prefix, err))...)
 		}
-		for _, o := range page.Objects {
-			after = o.Key
-			r, err := s.purgeRecord(ctx, o.Key)
-			if err != nil {
-				faults = append(faults, err)
-			} else if r.Number != 0 {
-				fn(o.LastModified, r)
+		records, unread := make([]record, len(page.Objects)), make([]error, len(page.Objects))
+		err = s.cfg.Concurrent.Run(ctx, len(records), func(ctx context.Context, i int) error {
+			records[i], unread[i] = s.purgeRecord(ctx, page.Objects[i].Key)
+			return nil
+		})
+		faults = append(faults, err, errors.Join(unread...))
+		for i, o := range page.Objects {
+			if after = o.Key; records[i].Number != 0 {
+				fn(o.LastModified, records[i])
 			}
 		}
 		if !page.More {
@@ -186,52 +189,44 @@ type liveTables struct {
 	folders folderMap
 }
 
-// living reads the pointers of all tables, up to atOnce at a time. It skips those that are
-// unchanged since the reading last, and then has only their folders. last may be nil. With an
-// error, it may return a part.
-func (s *Server) living(ctx context.Context, last folderMap, atOnce int) (*liveTables, error) {
+// living reads the pointers of all tables. It skips those that are unchanged since the reading
+// last, and then has only their folders. last may be nil. With an error, it may return a part.
+func (s *Server) living(ctx context.Context, last folderMap) (*liveTables, error) {
 	newest, err := s.tableDirs(ctx)
 	if err != nil {
 		return nil, err
 	}
 	all := &liveTables{tables: map[tableIdentity]bool{}, folders: folderMap{}}
-	var mu sync.Mutex // guards all
-	reads, ctx := errgroup.WithContext(ctx)
-	reads.SetLimit(atOnce)
-	for dir, listed := range newest {
-		if known := last[dir]; known.number != 0 && known.number == listed {
-			mu.Lock()
+	var changed []string
+	for _, dir := range slices.Sorted(maps.Keys(newest)) {
+		if known := last[dir]; known.number != 0 && known.number == newest[dir] {
 			all.folders[dir] = known
-			mu.Unlock()
-			continue
-		}
-		read := func() error {
-			r, err := versionSeries{store: s.cfg.Store, dir: dir, format: tableFormat}.latestFrom(ctx, listed)
-			if err != nil || r.Number == 0 || r.corrupt != nil {
-				return err
-			}
-			known, alive := knownFolder{number: r.Number, view: r.holds(aView)}, !r.Dropped
-			if r.Dropped {
-				if alive, err = s.moving(ctx, r); alive {
-					known.number = 0 // the rename can end without another pointer here
-				}
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			if alive {
-				known.folder = s.locationPolicy.folderOf(r)
-				all.tables[tableIdentity{r.Table, known.folder}] = true
-			}
-			all.folders[dir] = known
-			return err
-		}
-		if atOnce > 1 {
-			reads.Go(read)
-		} else if err := read(); err != nil {
-			return nil, err
+		} else {
+			changed = append(changed, dir)
 		}
 	}
-	return all, reads.Wait()
+	var mu sync.Mutex // guards all
+	return all, s.cfg.Concurrent.Run(ctx, len(changed), func(ctx context.Context, i int) error {
+		dir := changed[i]
+		r, err := s.listedPointer(ctx, dir, newest[dir])
+		if err != nil || r.Number == 0 || r.corrupt != nil {
+			return err
+		}
+		known, alive := knownFolder{number: r.Number, view: r.holds(aView)}, !r.Dropped
+		if r.Dropped {
+			if alive, err = s.moving(ctx, r); alive {
+				known.number = 0 // the rename can end without another pointer here
+			}
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		if alive {
+			known.folder = s.locationPolicy.folderOf(r)
+			all.tables[tableIdentity{r.Table, known.folder}] = true
+		}
+		all.folders[dir] = known
+		return err
+	})
 }
 
 // purge deletes the files of one table.
@@ -294,30 +289,21 @@ func (s *Server) purge(ctx context.Context, r record, all *liveTables) error {
 // lists and statistics.
 func (p *purge) snapshots(ctx context.Context, m table.Metadata) error {
 	var lists, manifests []string
-	seen, pathBytes := map[string]bool{}, 0
-	for _, snapshot := range m.Snapshots() {
-		if snapshot.ManifestList == "" {
-			continue
-		}
-		lists = append(lists, snapshot.ManifestList)
-		files, err := snapshot.Manifests(p.s.locationPolicy.files().IO(ctx))
-		if p.passes(snapshot.ManifestList, err) {
+	snapshots := slices.DeleteFunc(slices.Clone(m.Snapshots()), func(s table.Snapshot) bool { return s.ManifestList == "" })
+	for _, s := range snapshots {
+		lists = append(lists, s.ManifestList)
+	}
+	// A table can name any number of manifests. Those beyond the limit stay, with their files.
+	for manifest, err := range p.s.locationPolicy.files().Manifests(ctx, snapshots, purgePathBytesMax) {
+		if p.passes(manifest.List, err) {
 			continue
 		}
 		if err != nil {
-			return fmt.Errorf("read manifest list %s: %w", snapshot.ManifestList, err)
+			return err
 		}
-		for _, f := range files {
-			// A table can name any number of manifests. Those beyond the limit stay, with their files.
-			if seen[f.FilePath()] || pathBytes > purgePathBytesMax {
-				continue
-			}
-			pathBytes += len(f.FilePath())
-			seen[f.FilePath()] = true
-			manifests = append(manifests, f.FilePath())
-			if err := p.dataFiles(ctx, f); err != nil {
-				return err
-			}
+		manifests = append(manifests, manifest.File.FilePath())
+		if err := p.dataFiles(ctx, manifest.FS, manifest.File); err != nil {
+			return err
 		}
 	}
 	for f := range m.Statistics() {
@@ -339,8 +325,8 @@ func (p *purge) snapshots(ctx context.Context, m table.Metadata) error {
 	return p.flush(ctx)
 }
 
-func (p *purge) dataFiles(ctx context.Context, f iceberg.ManifestFile) error {
-	for e, err := range f.Entries(p.s.locationPolicy.files().IO(ctx), false) {
+func (p *purge) dataFiles(ctx context.Context, fs tablefs.FS, f iceberg.ManifestFile) error {
+	for e, err := range f.Entries(fs.IO(ctx), false) {
 		if p.passes(f.FilePath(), err) {
 			return nil
 		}

@@ -13,6 +13,8 @@ import (
 	"tidewater/catalog"
 	"tidewater/catalog/catalogtest"
 	"tidewater/catalog/server"
+	"tidewater/catalog/tablefs"
+	"tidewater/internal/limit/parallel"
 	"tidewater/internal/objstore"
 )
 
@@ -112,16 +114,18 @@ func TestCutOffRenameIsCompletedBeforeItsNameIsReused(t *testing.T) {
 func TestManyTablesAreListedInTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		slow := false
-		s, _ := setup(t, &objstore.Fault{Store: mem(), Rule: func(objstore.Call) objstore.Effect {
+		store := &objstore.Fault{Store: mem(), Rule: func(objstore.Call) objstore.Effect {
 			return objstore.Effect{Delay: func(context.Context) {
 				if slow {
 					time.Sleep(50 * time.Millisecond)
 				}
 			}}
-		}})
+		}}
+		s, _ := setup(t, store)
 		for n := range 499 {
 			catalogtest.Create(t, s, catalog.Ident{Namespace: ident.Namespace, Name: fmt.Sprint("t", n)})
 		}
+		s = open(t, store, func(c *server.Config) { c.Concurrent = parallel.AtMost(tablefs.RequestsMax) })
 		slow = true
 		began := time.Now()
 		found, err := s.ListTables(t.Context(), ident.Namespace)

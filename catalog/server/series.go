@@ -89,15 +89,9 @@ func (s versionSeries) latest(ctx context.Context, known record) (record, error)
 		}
 		newest = r
 	}
-	for { // a list may be late, and the known one old: go on by exact names
-		next, found, err := s.get(ctx, newest.Number+1)
-		if err != nil {
-			return record{}, err
-		}
-		if !found {
-			break
-		}
-		newest = next
+	newest, err := s.follow(ctx, newest)
+	if err != nil {
+		return record{}, err
 	}
 	// If the known one is gone, the series was cleaned past it, and what stands
 	// next to it may be the work of a writer that slept.
@@ -113,15 +107,30 @@ func (s versionSeries) latest(ctx context.Context, known record) (record, error)
 	return newest, nil
 }
 
+// follow returns the last of the objects from r on. It asks by exact names, because a list may be
+// late, and a cached record old.
+func (s versionSeries) follow(ctx context.Context, r record) (record, error) {
+	for {
+		next, found, err := s.get(ctx, r.Number+1)
+		if err != nil || !found {
+			return r, err
+		}
+		r = next
+	}
+}
+
 // latestFrom is latest for a caller that has just listed the series, and saves another list. listed
-// is the highest number there, or 0.
-func (s versionSeries) latestFrom(ctx context.Context, listed uint64) (known record, err error) {
-	if listed != 0 {
+// is the highest number there, or 0. Objects never change, so known saves a read if it is that one.
+func (s versionSeries) latestFrom(ctx context.Context, listed uint64, known record) (_ record, err error) {
+	if listed != 0 && known.Number != listed {
 		if known, _, err = s.get(ctx, listed); err != nil {
 			return record{}, err
 		}
 	}
-	return s.latest(ctx, known)
+	if listed == 0 || known.Number == 0 {
+		return s.latest(ctx, known)
+	}
+	return s.follow(ctx, known)
 }
 
 // has reports whether the record of a number is there.

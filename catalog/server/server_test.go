@@ -9,12 +9,14 @@ import (
 	"tidewater/catalog/catalogtest"
 	"tidewater/catalog/rest"
 	"tidewater/catalog/server"
+	"tidewater/internal/limit/parallel"
 	"tidewater/internal/objstore"
 )
 
 func open(t *testing.T, store objstore.Store, change func(*server.Config)) *server.Server {
 	t.Helper()
 	cfg := server.Config{Store: store, Root: "s3://tidewater", ClusterID: "test", Incarnation: 1}
+	cfg.Concurrent = parallel.Func(nil).Run // reads ahead, in the goroutine that recovers from a planted crash
 	if change != nil {
 		change(&cfg)
 	}

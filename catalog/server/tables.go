@@ -162,23 +162,27 @@ func encodeMetadata(old *entry, m table.Metadata, routine bool) (e *entry, err e
 	return e, nil
 }
 
-// writeMetadata writes a metadata file under a name of its own, and returns its URI.
-func (s *Server) writeMetadata(ctx context.Context, location string, raw []byte, number uint64) (string, error) {
-	uri := fmt.Sprintf("%s/metadata/%05d-%s.metadata.json", strings.TrimSuffix(location, "/"), number-1, s.cfg.UUID())
+// metadataURI returns a new name for the metadata file of the pointer with this number.
+func (s *Server) metadataURI(location string, number uint64) string {
+	return fmt.Sprintf("%s/metadata/%05d-%s.metadata.json", strings.TrimSuffix(location, "/"), number-1, s.cfg.UUID())
+}
+
+// writeMetadata writes a metadata file under a name from metadataURI.
+func (s *Server) writeMetadata(ctx context.Context, uri string, raw []byte) error {
 	key, err := s.cfg.key(uri)
 	if err != nil {
-		return "", err
+		return err
 	}
 	// The name is unique, so an object found there is this one, whose reply was lost.
 	if err := s.cfg.Store.PutIfAbsent(ctx, key, raw); err != nil && !errors.Is(err, objstore.ErrExists) {
-		return "", storeError("write metadata", key, err)
+		return storeError("write metadata", key, err)
 	}
-	return uri, nil
+	return nil
 }
 
-// stage writes the metadata file and prepares the pointer after old. For routine, see
-// encodeMetadata.
-func (s *Server) stage(ctx context.Context, old *entry, m table.Metadata, routine bool) (*entry, error) {
+// encodeNext returns the metadata file and the pointer after old, and writes neither. For routine,
+// see encodeMetadata.
+func (s *Server) encodeNext(old *entry, m table.Metadata, routine bool) (*entry, error) {
 	if err := s.fenced(old.record); err != nil {
 		return nil, err
 	}
@@ -186,10 +190,7 @@ func (s *Server) stage(ctx context.Context, old *entry, m table.Metadata, routin
 	if err != nil {
 		return nil, err
 	}
-	uri, err := s.writeMetadata(ctx, e.metadata.Location(), e.raw, old.record.Number+1)
-	if err != nil {
-		return nil, err
-	}
+	uri := s.metadataURI(e.metadata.Location(), old.record.Number+1)
 	r := s.newRecord(tableFormat, old.record.Number+1)
 	r.Metadata, r.Table, r.Topic = uri, m.TableUUID().String(), s.topicAfter(old, m)
 	r.MetadataIn = inLocation
@@ -255,7 +256,7 @@ func (s *Server) create(ctx context.Context, request catalog.CreateRequest, stag
 	if staged {
 		return &entry{metadata: m}, nil
 	}
-	e, err := s.stage(ctx, &entry{record: old}, m, false)
+	e, err := s.stage(ctx, tableChange{}, &entry{record: old}, m)
 	if err == nil {
 		err = s.point(ctx, ident, e)
 	}

@@ -32,12 +32,13 @@ func (s *Server) TakeOver(ctx context.Context, names ...catalog.Ident) error {
 	}
 	dirs = slices.AppendSeq(dirs, maps.Keys(made))
 	slices.Sort(dirs)
-	for _, dir := range slices.Compact(dirs) {
-		if err := s.takeOver(ctx, versionSeries{store: s.cfg.Store, dir: dir, format: tableFormat}); err != nil {
-			return fmt.Errorf("take over %s: %w", dir, err)
+	dirs = slices.Compact(dirs)
+	return s.cfg.Concurrent.Run(ctx, len(dirs), func(ctx context.Context, i int) error {
+		if err := s.takeOver(ctx, versionSeries{store: s.cfg.Store, dir: dirs[i], format: tableFormat}); err != nil {
+			return fmt.Errorf("take over %s: %w", dirs[i], err)
 		}
-	}
-	return nil
+		return nil
+	})
 }
 
 // tableDirs returns the folders of the series of all names that tables have or had. Each has the

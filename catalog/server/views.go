@@ -160,8 +160,8 @@ func (s *Server) writeView(ctx context.Context, ident catalog.Ident, old record,
 	if err != nil {
 		return nil, fmt.Errorf("%w: the view's metadata would not be readable: %w", catalog.ErrInvalid, err)
 	}
-	uri, err := s.writeMetadata(ctx, m.Location(), raw, old.Number+1)
-	if err != nil {
+	uri := s.metadataURI(m.Location(), old.Number+1)
+	if err := s.writeMetadata(ctx, uri, raw); err != nil {
 		return nil, err
 	}
 	e := &viewEntry{metadata: m, raw: raw}

@@ -9,6 +9,7 @@ import (
 	ice "github.com/apache/iceberg-go"
 
 	"tidewater/catalog"
+	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/history"
 	"tidewater/iceberg/maintain"
@@ -26,6 +27,9 @@ import (
 //	commit      dead letters to their own table          the next round reads them back (resolve.go)
 //	commit      data files and offsets to the table,     nothing: the next round continues there
 //	            in one snapshot
+//
+// Small files wait in a tablefs.Batch. The first commit uploads them together with its manifests
+// and its metadata file, and then writes the catalog's pointer.
 //
 // A commit whose reply was lost stays pending with its files, and is completed before anything new
 // is translated.
@@ -61,6 +65,11 @@ type Committer struct {
 	// A Loop sets it for one round.
 	uploaded map[int32]record.Offset
 
+	// hurried reports whether a reader waits for the round; nil if none ever does. postponed counts the
+	// rounds since the last expiry of snapshots.
+	hurried   func() bool
+	postponed int
+
 	letters, dropped int64 // records that got no row in the table since New
 	commits          int64 // rounds that were committed since New
 
@@ -69,7 +78,8 @@ type Committer struct {
 // pendingRound is a round whose files are written, and whose commits are not all known to be in
 // their tables.
 type pendingRound struct {
-	dead *snapshot.Change // nil if there are no dead letters to commit
+	files *tablefs.Batch   // has those that the bucket may still lack
+	dead  *snapshot.Change // nil if there are no dead letters to commit
 	// letters and dropped count the records that get no row in the table.
 	letters, dropped int64
 	main             *snapshot.Change
@@ -184,9 +194,6 @@ func (c *Committer) round(ctx context.Context) (Round, error) {
 
 // prepare creates the tables or adapts their schemas, and checks them against the log.
 func (c *Committer) prepare(ctx context.Context) error {
-	if err := c.cfg.Catalog.EnsureNamespace(ctx, c.cfg.Ident.Namespace, nil); err != nil {
-		return fmt.Errorf("ensure namespace %s: %w", c.cfg.Ident.Namespace, err)
-	}
 	spec, err := parseSpec(c.cfg.Topic.PartitionSpec)
 	if err != nil {
 		return c.tables.Main.Stopped(err.Error())
@@ -196,6 +203,10 @@ func (c *Committer) prepare(ctx context.Context) error {
 		return err
 	}
 	if c.cfg.External {
+		// The choice of a name lists the namespace.
+		if err := c.cfg.EnsureNamespace(ctx); err != nil {
+			return err
+		}
 		if err := c.external.choose(ctx); err != nil {
 			return err
 		}
@@ -288,6 +299,11 @@ func (c *Committer) create(ctx context.Context, t *snapshot.Table, sc *ice.Schem
 	if err := c.cfg.MayWrite(ctx, t.Ident); err != nil {
 		return fmt.Errorf("create table %s: %w", t.Ident, err)
 	}
+	if !c.cfg.External { // else prepare has done it
+		if err := c.cfg.EnsureNamespace(ctx); err != nil {
+			return err
+		}
+	}
 	var properties ice.Properties
 	if t == c.tables.Main {
 		properties = c.cfg.Topic.tableProperties()
@@ -349,6 +365,7 @@ func (c *Committer) translate(ctx context.Context) (behind bool, err error) {
 		}
 		request.Dead = new(c.tables.Dead.Target())
 	}
+	ctx = c.newBatch().Context(ctx)
 	result, keys, again, err := c.upserter.write(ctx, request)
 	_, invalid := errors.AsType[*translate.InvalidRecordError](err)
 	// This is the first dead letter. The next round creates its table, and translates the ranges
@@ -391,6 +408,16 @@ func (c *Committer) translate(ctx context.Context) (behind bool, err error) {
 	return behind && moved || len(c.evolver.wanted) > 0 || again, nil
 }
 
+// newBatch returns the batch for the files of one round or merge.
+func (c *Committer) newBatch() *tablefs.Batch {
+	files := c.cfg.FS.NewBatch()
+	// With one row per key, each commit reads what the commits before it have written.
+	if keys := c.upserter.keys; keys != nil {
+		files.Uploaded = keys.Remember
+	}
+	return files
+}
+
 // checkLost refuses a round that passes deleted records while the bucket does not have the new log
 // start.
 //
@@ -417,7 +444,8 @@ func (c *Committer) plan(ctx context.Context) (ranges []translate.Range, asked [
 	found := snapshot.PartitionOffsets{}
 	c.bucketLacks = false
 	c.absences.beginPlan()
-	for _, s := range c.cfg.Sources() {
+	sources := c.cfg.Sources()
+	for i, s := range c.history.Warming(sources) {
 		id := s.ID()
 		// The table may have only records that a restore brings back, so it must not pass the bucket. The
 		// bucket's end is read first; records that arrive in between wait for the next round.
@@ -446,7 +474,7 @@ func (c *Committer) plan(ctx context.Context) (ranges []translate.Range, asked [
 			continue
 		}
 		// After a crash the dead-letter table may have letters from this range already (Decided).
-		r := translate.Range{Source: s, From: from, To: to}
+		r := translate.Range{Source: sources[i], From: from, To: to}
 		// The markers of all stable transactions are below the high watermark of the same moment.
 		if r.Marked = c.uploaded[id.Partition]; end >= o.HighWatermark {
 			r.Marked = o.LastStable
@@ -465,7 +493,7 @@ func (c *Committer) plan(ctx context.Context) (ranges []translate.Range, asked [
 
 // changes returns the commits of a round.
 func (c *Committer) changes(ctx context.Context, result translate.Result, keys *upsert.Round) (*pendingRound, error) {
-	p := &pendingRound{done: result.Done}
+	p := &pendingRound{files: tablefs.BatchOf(ctx), done: result.Done}
 	p.main = c.change(c.tables.Main, result.Files, result.Done)
 	var lost, dropped int64
 	for _, d := range result.Done {
@@ -543,16 +571,13 @@ func (c *Committer) finish(ctx context.Context) (Round, error) {
 	c.commits++
 	c.letters += p.letters
 	c.dropped += p.dropped
-	if err := c.maintainer.Expire(ctx); err != nil {
-		return Round{Moved: true, Done: p.done}, err
-	}
-	return Round{Moved: true, Done: p.done}, nil
+	return Round{Moved: true, Done: p.done}, c.expireAfterRound(ctx)
 }
 
 // apply commits one change. After most errors the round stays pending, since the commit may be in
 // the table.
 func (c *Committer) apply(ctx context.Context, t *snapshot.Table, change *snapshot.Change) error {
-	err := t.Apply(ctx, change)
+	err := t.Apply(c.pending.files.Context(ctx), change)
 	var stopped *snapshot.StoppedError
 	var taken *snapshot.NameTakenError
 	if errors.Is(err, snapshot.ErrMoved) || errors.As(err, &stopped) || errors.As(err, &taken) {

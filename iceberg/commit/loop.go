@@ -47,7 +47,7 @@ type LoopConfig struct {
 	// (tidewater.iceberg.target.lag.ms).
 	TargetLag time.Duration
 	// GatherBytes of waiting records cause a round, whatever their age. They make a good file, and
-	// bound the work that a reader waits for. Default 32 MiB.
+	// bound the work that a reader waits for. Default 32 MiB. A table with readers gathers less.
 	GatherBytes int64
 	// Goal returns the offsets of the topic's partitions at their leaders. With an error it returns
 	// those that have answered.
@@ -112,6 +112,8 @@ func NewLoop(ctx context.Context, c *Committer, cfg LoopConfig) *Loop {
 		schedule: roundSchedule{lag: cfg.TargetLag, phase: c.cfg.Random(), due: now},
 		upkeep:   newMaintenanceTimer(now, cfg.UpkeepSpread, c.cfg.Random())}
 	c.dispatcher.wait, c.dispatcher.mergeWait = l.serial.Yield, l.merges.Yield
+	// A table in a crowd drops its metadata right after its round, so no later job could use them.
+	c.hurried = func() bool { return l.ReadersWait() && cfg.Loaded.tables.Load() < loadedTablesMax }
 	if c.cfg.External {
 		c.cfg.Catalog = yieldingCatalog{c.cfg.Catalog, l.serial.Yield}
 	}
@@ -186,7 +188,7 @@ func (l *Loop) round(ctx context.Context) (round Round, err error) {
 	brief := errors.Is(err, logio.ErrNotAvailable) && began.Sub(l.failingSince) < replicaDelayMax
 	l.demand.ended = l.demand.begun
 	l.schedule.roundEnded(began, l.c.cfg.Now(), round, err)
-	l.gathered.roundEnded(began, round, l.cfg.GatherBytes)
+	l.gathered.roundEnded(began, round, l.gatherBytes(began))
 	l.mu.Unlock()
 	if err != nil && !brief && ctx.Err() == nil {
 		l.logFailure(err, l.logged)

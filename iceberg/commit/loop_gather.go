@@ -22,7 +22,19 @@ const (
 	// transaction is open.
 	misjudgedPause = 5 * time.Second
 	sampleTimeout  = 2 * time.Second
+	// For readersExpected after a load, a table gathers only one part in readersFraction of
+	// GatherBytes. The next reader then waits for less work, at the price of more commits.
+	readersExpected = time.Minute
+	readersFraction = 4
 )
+
+// gatherBytes returns how many waiting bytes cause a round. It needs mu.
+func (l *Loop) gatherBytes(now time.Time) int64 {
+	if now.Sub(l.demand.askedAt) < readersExpected {
+		return l.cfg.GatherBytes / readersFraction
+	}
+	return l.cfg.GatherBytes
+}
 
 // backlogEstimate estimates the size of the records that the bucket has, and the table lacks.
 type backlogEstimate struct {
@@ -98,7 +110,7 @@ func (l *Loop) checkBacklog(now time.Time) {
 		// The first records show at once whether they fit, and give the table its columns.
 		l.schedule.due, g.first = now, records
 	case l.status.Offsets.Seq == 0:
-	case g.bytes+int64(records)*g.recordBytes >= l.cfg.GatherBytes:
+	case g.bytes+int64(records)*g.recordBytes >= l.gatherBytes(now):
 		l.schedule.due, g.enough = now, true
 	case records >= sampleRecords:
 		g.queued = true

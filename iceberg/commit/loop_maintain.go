@@ -68,6 +68,20 @@ func (l *Loop) runUpkeep() {
 	}
 }
 
+// expirePostponed removes the snapshots that rounds have left because readers waited. It follows
+// each round, when the readers have their answers.
+func (l *Loop) expirePostponed() {
+	c := l.c
+	if c.postponed == 0 || !c.ready || c.pending != nil || c.unloaded != "" || l.queued.Load() > 0 {
+		return
+	}
+	if err := l.guarded(func() error { return c.expire(l.ctx) }); err != nil {
+		c.ready = false // the next round loads the tables, tries again, and reports the error
+		return
+	}
+	l.publish()
+}
+
 // Resolve carries out a person's choice for a stopped table; snapshot.ErrNoResolution if there is
 // none to make. It looks at the table first: without new records nobody has since it was
 // changed.

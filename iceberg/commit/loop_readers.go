@@ -58,6 +58,8 @@ type Demand struct {
 type readerState struct {
 	begun, ended int64     // rounds
 	next         time.Time // no round for a reader before
+	// askedAt is when the last reader came that accepts no age of the table.
+	askedAt time.Time
 	// completeAt is the last time at which the log had no stable record that the table lacks now.
 	completeAt time.Time
 	// uploaded is the next round's Committer.uploaded.
@@ -85,6 +87,9 @@ func (l *Loop) Freshen(ctx context.Context, d Demand) error {
 	began := l.c.cfg.Now()
 	l.mu.Lock()
 	r, age := freshenCall{Loop: l, Demand: d, after: l.demand.begun, afterUpload: math.MaxInt64}, began.Sub(l.demand.completeAt)
+	if d.AgeMax <= 0 && !d.Final {
+		l.demand.askedAt = began
+	}
 	l.mu.Unlock()
 	if d.AgeMax > 0 && age < d.AgeMax {
 		return nil

@@ -117,6 +117,7 @@ func (l *Loop) runRound() {
 	if due && !l.skipRound() {
 		_, _ = l.round(l.ctx) // the schedule has the result
 	}
+	l.expirePostponed()
 	if l.keepsUp() {
 		l.planMerge(l.ctx)
 	}

@@ -51,6 +51,29 @@ func (c *Committer) Maintain(ctx context.Context, job maintain.Job) (maintain.Re
 	return report, err
 }
 
+// postponedMax is how many rounds in a row may leave the expiry of snapshots to a later job.
+// Readers come before that job, and those of a busy table may never pause.
+const postponedMax = 10
+
+// expireAfterRound removes old snapshots, unless a reader would wait for that.
+func (c *Committer) expireAfterRound(ctx context.Context) error {
+	if c.hurried != nil && c.hurried() && c.postponed < postponedMax {
+		c.postponed++
+		return nil
+	}
+	return c.expire(ctx)
+}
+
+// expire removes old snapshots. After a failure the next round does it, and reports the error.
+func (c *Committer) expire(ctx context.Context) error {
+	c.postponed = postponedMax
+	err := c.maintainer.Expire(ctx)
+	if err == nil {
+		c.postponed = 0
+	}
+	return err
+}
+
 // PlanMerge returns the next merge, or nil if none is due or the tables are not ready for one.
 func (c *Committer) PlanMerge(ctx context.Context) (*maintain.Merge, error) {
 	if !c.ready || c.pending != nil || c.unloaded != "" {
@@ -73,12 +96,12 @@ func (c *Committer) CommitMerge(ctx context.Context, m *maintain.Merge) error {
 	if !c.ready || c.pending != nil || !slices.Contains(c.tables.All(), m.Table()) {
 		return fmt.Errorf("replace small files of table %s: a round has failed meanwhile", m.Table().Ident)
 	}
-	if err := c.maintainer.CommitMerge(ctx, m); err != nil {
+	if err := c.maintainer.CommitMerge(c.newBatch().Context(ctx), m); err != nil {
 		c.ready = false // as after a round that failed
 		return err
 	}
 	// Merges add snapshots, too, and an idle topic has no rounds that would remove them.
-	return c.maintainer.Expire(ctx)
+	return c.expire(ctx)
 }
 
 // unpaced merges as fast as possible.

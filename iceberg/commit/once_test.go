@@ -97,7 +97,7 @@ func TestRowsOfOthersDoNotMoveATableForward(t *testing.T) {
 	if _, err := c.translate(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if err := c.tables.Main.Attempt(t.Context(), &snapshot.Change{ID: 1, Files: c.pending.main.Files}); err != nil {
+	if err := c.tables.Main.Attempt(c.pending.files.Context(t.Context()), &snapshot.Change{ID: 1, Files: c.pending.main.Files}); err != nil {
 		t.Fatal(err)
 	}
 	offsets := c.Offsets()

@@ -87,9 +87,18 @@ func (w Worker) Run(ctx context.Context, task *Task) (Output, error) {
 		return Output{}, fmt.Errorf("the task is for another incarnation or other properties of topic %s than this broker has", w.Owner.Topic)
 	}
 	w.Translate.Name = func() string { return snapshot.RandomName(w.Random) }
+	run, files := w.translate, w.Translate.FS.NewBatch()
 	if task.Merge != nil {
-		return w.merge(ctx, task)
+		run = w.merge
 	}
+	out, err := run(files.Context(ctx), task)
+	if err != nil {
+		return Output{}, err
+	}
+	return out, files.Flush(ctx)
+}
+
+func (w Worker) translate(ctx context.Context, task *Task) (Output, error) {
 	request := translate.Request{Table: task.Table, Dead: task.Dead, Mode: w.Topic.Mode, Invalid: w.Topic.Invalid, RangeBytesMax: task.RangeBytesMax}
 	for _, r := range task.Ranges {
 		request.Ranges = append(request.Ranges, translate.Range{Source: w.Source(r.Partition), From: r.From, To: r.To, Marked: r.Marked})

@@ -23,6 +23,7 @@ import (
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
+	"tidewater/internal/limit/parallel"
 	"tidewater/internal/logio"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
@@ -49,13 +50,15 @@ type world struct {
 	topic    Topic
 	live     map[record.TopicID]bool // topics that exist; nil: whoever asks does, and no other
 	forks    map[int32]history.Fork  // of the last restore; nil: the bucket does not have them
-	merges   int                     // drain merges groups of so many files; 0: none
+	requests parallel.Func
+	merges   int // drain merges groups of so many files; 0: none
 }
 
 func newWorld(t *testing.T, partitions int, json bool) *world {
 	w := &world{t: t, clock: time.Unix(1_700_000_000, 0), owner: snapshot.Owner{Topic: record.TopicID{1}, Incarnation: 1}}
 	w.mem = objstore.NewMem(func() time.Time { return w.clock })
 	w.store = &objstore.Fault{Store: w.mem}
+	w.requests = parallel.Func(nil).Run // reads ahead, in one goroutine
 	w.catalog = icebergtest.NewCatalog("s3://lake/tables")
 	for p := range partitions {
 		w.parts = append(w.parts, icebergtest.NewPartition(w.owner.Topic, int32(p)))
@@ -71,7 +74,9 @@ func newWorld(t *testing.T, partitions int, json bool) *world {
 	return w
 }
 
-func (w *world) fs() tablefs.FS { return tablefs.FS{Store: w.store, Root: "s3://lake"} }
+func (w *world) fs() tablefs.FS {
+	return tablefs.FS{Store: w.store, Root: "s3://lake", Concurrent: w.requests}
+}
 
 func ident() catalog.Ident {
 	return catalog.Ident{Namespace: catalog.Namespace{"topics"}, Name: "flights"}
@@ -82,7 +87,7 @@ func (w *world) tables() catalog.Catalog {
 	if !w.real {
 		return w.catalog
 	}
-	s, err := server.New(server.Config{Store: w.store, Root: "s3://lake", ClusterID: "c", Now: func() time.Time { return w.clock },
+	s, err := server.New(server.Config{Store: w.store, Root: "s3://lake", ClusterID: "c", Concurrent: w.requests, Now: func() time.Time { return w.clock },
 		Amend: func(id catalog.Ident, before, after icetable.Metadata) []icetable.Update {
 			return history.KeepBeforeChange(id, ident(), before, after, w.owner.Incarnation, time.Now())
 		},

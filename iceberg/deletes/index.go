@@ -67,6 +67,11 @@ func (x *Index) Estimate(path string, seq int64) (e Estimate) {
 // Load makes x the index of the snapshot with these manifests. After an error x is as it was.
 func (x *Index) Load(ctx context.Context, fs tablefs.FS, meta icetable.Metadata, manifests []ice.ManifestFile) error {
 	next, room := Index{byManifest: map[string][]indexEntry{}, one: map[string][]indexEntry{}}, filesMax
+	ahead := fs.ReadAhead()
+	ahead.ExpectManifests(manifests, func(m ice.ManifestFile) bool {
+		_, known := x.byManifest[m.FilePath()]
+		return !known && m.ManifestContent() != ice.ManifestContentData
+	})
 	for _, m := range manifests {
 		if m.ManifestContent() == ice.ManifestContentData {
 			continue
@@ -74,7 +79,7 @@ func (x *Index) Load(ctx context.Context, fs tablefs.FS, meta icetable.Metadata,
 		files, known := x.byManifest[m.FilePath()]
 		if !known {
 			var err error
-			if files, err = readManifest(ctx, fs, meta, m, room); err != nil {
+			if files, err = readManifest(ctx, ahead.FS, meta, m, room); err != nil {
 				return err
 			}
 		}

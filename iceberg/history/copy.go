@@ -52,6 +52,9 @@ func shapeUpdates(like icetable.Metadata) (updates []icetable.Update) {
 // createLike creates an empty table with the columns, partitions, order and properties of another.
 // It does so by a commit, because Catalog.CreateTable assigns new field ids.
 func createLike(ctx context.Context, t *snapshot.Table, like icetable.Metadata) error {
+	if err := t.Config.EnsureNamespace(ctx); err != nil {
+		return err
+	}
 	properties := ice.Properties{snapshot.PropertyOffsets: snapshot.Offsets{Owner: t.Config.Owner}.String()}
 	for key, value := range like.Properties() {
 		// A path would send the files of engines to the old table's folder.

@@ -169,7 +169,7 @@ func (r *Reconciler) compareWithoutForks(ctx context.Context, t *snapshot.Table,
 
 // compareAllElected calls CompareElected for the partitions that are not in skip.
 func (r *Reconciler) compareAllElected(ctx context.Context, skip, found snapshot.PartitionOffsets) error {
-	for _, s := range r.tables.Config.Sources() {
+	for _, s := range r.Warming(r.tables.Config.Sources()) {
 		if _, ok := skip[s.ID().Partition]; ok {
 			continue
 		}
@@ -221,6 +221,18 @@ func (r *Reconciler) CompareElected(ctx context.Context, s translate.Source, o l
 		r.compared[p] = o.Epoch
 	}
 	return nil
+}
+
+// Warming returns the sources for a loop that calls CompareElected with each: see
+// translate.Warming.
+func (r *Reconciler) Warming(sources []translate.Source) []translate.Source {
+	return translate.Warming(r.tables.Config.FS.Concurrent, sources, func(i int, o logio.Offsets) record.Offset {
+		m := r.tables.Main.Offsets.Marks[sources[i].ID().Partition]
+		if m.Epoch == o.Epoch || m.End == o.HighWatermark {
+			return -1
+		}
+		return m.End - 1
+	})
 }
 
 // endsBefore reports whether a log ends before a mark for certain. Its offsets o may be those of a

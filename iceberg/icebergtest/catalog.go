@@ -93,6 +93,14 @@ func (c *Catalog) CreateTable(_ context.Context, r catalog.CreateRequest) (t *ca
 func (c *Catalog) CommitTable(_ context.Context, ident catalog.Ident, requirements []icetable.Requirement,
 	updates []icetable.Update,
 ) (meta icetable.Metadata, location string, err error) {
+	// An upload that fails is no conflict.
+	for _, r := range requirements {
+		if upload, ok := r.(catalog.AssertUploaded); ok {
+			if err := upload(); err != nil {
+				return nil, "", err
+			}
+		}
+	}
 	err = c.around("commit", func() error {
 		t, ok := c.tables[ident.String()]
 		if !ok {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"path"
 	"regexp"
 	"slices"
@@ -185,27 +186,18 @@ func eachFile(ctx context.Context, t *snapshot.Table, fn func(location string) (
 			return nil
 		}
 	}
-	seen := map[string]bool{}
-	for _, s := range fullestFirst(t.Meta.Snapshots()) {
-		manifests, err := s.Manifests(t.Config.FS.IO(ctx))
+	for m, err := range t.Config.FS.Manifests(ctx, fullestFirst(t.Meta.Snapshots()), math.MaxInt) { // MetadataFiles has limited them
 		if err != nil {
-			return fmt.Errorf("read manifest list %s: %w", s.ManifestList, err)
+			return err
 		}
-		for _, m := range manifests {
-			// Snapshots share most manifests: read each one once.
-			if seen[m.FilePath()] {
-				continue
+		// This leaves out the files that the snapshot deleted. Older snapshots that still have them list
+		// them, too.
+		for e, err := range manifestfile.Entries(m.FS.IO(ctx), t.Meta, m.File) {
+			if err != nil {
+				return fmt.Errorf("read manifest %s: %w", m.File.FilePath(), err)
 			}
-			seen[m.FilePath()] = true
-			// This leaves out the files that the snapshot deleted. Older snapshots that still have them list
-			// them, too.
-			for e, err := range manifestfile.Entries(t.Config.FS.IO(ctx), t.Meta, m) {
-				if err != nil {
-					return fmt.Errorf("read manifest %s: %w", m.FilePath(), err)
-				}
-				if !fn(e.DataFile().FilePath()) {
-					return nil
-				}
+			if !fn(e.DataFile().FilePath()) {
+				return nil
 			}
 		}
 	}

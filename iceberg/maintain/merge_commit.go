@@ -11,6 +11,7 @@ import (
 	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
 
+	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/snapshot"
 )
 
@@ -67,9 +68,9 @@ func (t *mergePlanner) replacement(ctx context.Context, m *Merge, attempt int) (
 	if parent == nil {
 		return nil, ErrStale
 	}
-	have, err := parent.Manifests(t.Config.FS.IO(ctx))
+	have, err := t.Manifests(ctx, parent)
 	if err != nil {
-		return nil, fmt.Errorf("read manifest list %s: %w", parent.ManifestList, err)
+		return nil, err
 	}
 	if err := t.deleted.index.Load(ctx, t.Config.FS, t.Meta, have); err != nil {
 		return nil, err
@@ -111,9 +112,14 @@ func (m *Merge) swapFiles(ctx context.Context, have []ice.ManifestFile) (kept []
 		sources[f.path] = f
 	}
 	entries = snapshot.AddedEntries(m.snapshot, m.results())
-	found, io := 0, t.Config.FS.IO(ctx) // one limit for all entries that are kept
+	files := t.Config.FS.ReadAhead()
+	files.ExpectManifests(have, func(mf ice.ManifestFile) bool {
+		listed, known := t.listed[listingOf(mf, m.large)]
+		return t.mergeable(mf) && (!known || containsAny(listed, sources))
+	})
+	found, io := 0, files.IO(ctx) // one limit for all entries that are kept
 	for _, mf := range have {
-		if has, err := m.listsAny(ctx, mf, sources); err != nil {
+		if has, err := m.listsAny(ctx, files.FS, mf, sources); err != nil {
 			return nil, nil, err
 		} else if !has {
 			kept = append(kept, mf)
@@ -141,12 +147,16 @@ func (m *Merge) swapFiles(ctx context.Context, have []ice.ManifestFile) (kept []
 }
 
 // listsAny reports whether a manifest lists any of the files.
-func (m *Merge) listsAny(ctx context.Context, manifest ice.ManifestFile, files map[string]candidate) (bool, error) {
+func (m *Merge) listsAny(ctx context.Context, fs tablefs.FS, manifest ice.ManifestFile, files map[string]candidate) (bool, error) {
 	if !m.table.mergeable(manifest) {
 		return false, nil
 	}
-	listed, err := m.table.filesOf(ctx, manifest, listingOf(manifest, m.large))
-	return slices.ContainsFunc(listed, func(f candidate) bool { _, ok := files[f.path]; return ok }), err
+	listed, err := m.table.filesOf(ctx, fs, manifest, listingOf(manifest, m.large))
+	return containsAny(listed, files), err
+}
+
+func containsAny(listed []candidate, files map[string]candidate) bool {
+	return slices.ContainsFunc(listed, func(f candidate) bool { _, ok := files[f.path]; return ok })
 }
 
 // summary returns the summary of the snapshot. The table's offsets do not change, so it names those

@@ -11,6 +11,7 @@ import (
 	ice "github.com/apache/iceberg-go"
 	"github.com/apache/iceberg-go/table/dv"
 
+	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/deletes"
 	"tidewater/iceberg/manifestfile"
 	"tidewater/iceberg/scan"
@@ -234,12 +235,17 @@ func (t *mergePlanner) candidates(ctx context.Context) ([][]candidate, error) {
 	lists, large := map[string][]candidate{}, !t.deleted.index.Empty()
 	var seen fileCounts
 	current := map[manifestKey][]candidate{} // what to keep in t.listed
+	files := t.Config.FS.ReadAhead()
+	files.ExpectManifests(manifests, func(m ice.ManifestFile) bool {
+		_, known := t.listed[listingOf(m, large)]
+		return !known && t.mergeable(m)
+	})
 	for _, m := range manifests {
 		if !t.mergeable(m) || seen.small >= smallFilesMax {
 			continue
 		}
 		key := listingOf(m, large && seen.large < smallFilesMax)
-		if current[key], err = t.filesOf(ctx, m, key); err != nil {
+		if current[key], err = t.filesOf(ctx, files.FS, m, key); err != nil {
 			return nil, err
 		}
 		for _, f := range current[key] {
@@ -286,12 +292,12 @@ func listingOf(m ice.ManifestFile, large bool) manifestKey {
 
 // filesOf returns the live files of a manifest that a merge can take. A manifest never changes, so
 // it is read once.
-func (t *mergePlanner) filesOf(ctx context.Context, m ice.ManifestFile, what manifestKey) ([]candidate, error) {
+func (t *mergePlanner) filesOf(ctx context.Context, fs tablefs.FS, m ice.ManifestFile, what manifestKey) ([]candidate, error) {
 	if known, ok := t.listed[what]; ok {
 		return known, nil
 	}
 	var files []candidate
-	for e, err := range manifestfile.Entries(t.Config.FS.IO(ctx), t.Meta, m) {
+	for e, err := range manifestfile.Entries(fs.IO(ctx), t.Meta, m) {
 		if err != nil {
 			return nil, fmt.Errorf("read manifest %s: %w", m.FilePath(), err)
 		}

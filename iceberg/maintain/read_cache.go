@@ -3,6 +3,7 @@ package maintain
 import (
 	"bytes"
 	"context"
+	"sync"
 
 	"tidewater/internal/objstore"
 )
@@ -11,11 +12,13 @@ import (
 // is enough for the files of a few thousand DELETE statements.
 const readCacheBytesMax, readCacheCost = 32 << 20, 128
 
-// readCache is a store that remembers what it has read, for one caller at a time. Manifests and
-// delete files never change. A merge reads them while rounds go on, so each attempt to commit has
-// to request only the new ones. Otherwise an engine that deletes often would always come first.
+// readCache is a store that remembers what it has read. It is safe for concurrent use.
+// Manifests and delete files never change. A merge reads them while rounds go on, so each attempt
+// to commit has to request only the new ones. Otherwise an engine that deletes often would always
+// come first.
 type readCache struct {
 	objstore.Store
+	mu      sync.Mutex // guards what follows
 	answers map[readRange][]byte
 	bytes   int
 }
@@ -28,10 +31,15 @@ type readRange struct {
 // Get implements objstore.Store. The caller must not change the result.
 func (r *readCache) Get(ctx context.Context, key string, offset, length int64) ([]byte, error) {
 	what := readRange{key, offset, length}
-	if body, ok := r.answers[what]; ok {
+	r.mu.Lock()
+	body, ok := r.answers[what]
+	r.mu.Unlock()
+	if ok {
 		return body, nil
 	}
 	body, err := r.Store.Get(ctx, key, offset, length)
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	if size := len(body) + len(key) + readCacheCost; err == nil && r.bytes+size <= readCacheBytesMax {
 		if r.answers == nil {
 			r.answers = map[readRange][]byte{}

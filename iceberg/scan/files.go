@@ -28,11 +28,13 @@ func (t *Table) Files(ctx context.Context) (files []File, deletes bool, err erro
 	if s == nil {
 		return nil, false, nil
 	}
-	io := t.fs.IO(ctx) // one limit for all entries that are kept
+	ahead := t.fs.ReadAhead()
+	io := ahead.IO(ctx) // one limit for all entries that are kept
 	manifests, err := s.Manifests(io)
 	if err != nil {
 		return nil, false, fmt.Errorf("read manifest list %s: %w", s.ManifestList, err)
 	}
+	ahead.ExpectManifests(manifests, nil)
 	for _, m := range manifests {
 		spec := t.Metadata.PartitionSpecByID(int(m.PartitionSpecID()))
 		if spec == nil {

@@ -116,8 +116,10 @@ func (t *Table) Parts(ctx context.Context) (parts []*Part, _ error) {
 
 // entries returns the live files of the current snapshot.
 func (t *Table) entries(ctx context.Context) (data, deletes []*entry, _ error) {
-	io := t.fs.IO(ctx) // one limit for all entries that are kept
+	ahead := t.fs.ReadAhead()
+	io := ahead.IO(ctx) // one limit for all entries that are kept
 	manifests, err := t.manifests(io)
+	ahead.ExpectManifests(manifests, nil)
 	for i := 0; err == nil && i < len(manifests); i++ {
 		err = t.eachEntry(ctx, io, manifests[i], func(e *entry) error {
 			if e.ContentType() == ice.EntryContentData {

@@ -59,6 +59,13 @@ func (t *Table) AsOf(s *icetable.Snapshot) *Table {
 // FS returns the bucket that has the table's files.
 func (t *Table) FS() tablefs.FS { return t.fs }
 
+// Expecting returns the table for a loop over n files: see tablefs.ReadAhead.Expect.
+func (t *Table) Expecting(n int, location func(i int) string) *Table {
+	ahead := t.fs.ReadAhead()
+	ahead.Expect(n, location)
+	return At(ahead.FS, t.Ident, t.Metadata)
+}
+
 // projection returns the columns that must be read to return the wanted ones. iceberg-go 0.7.0
 // finds a filter's columns by their position in the whole schema. So with a filter, all columns up
 // to the last needed one are read, in schema order.
@@ -154,6 +161,7 @@ func (t *Table) Batches(ctx context.Context, filter ice.BooleanExpression, colum
 	}
 	// Planning is concurrent, so sort the files to get a deterministic order.
 	slices.SortFunc(tasks, func(a, b icetable.FileScanTask) int { return cmp.Compare(a.File.FilePath(), b.File.FilePath()) })
+	r.t = t.Expecting(len(tasks), func(i int) string { return tasks[i].File.FilePath() })
 	for _, task := range tasks {
 		if err := r.file(ctx, task, func(b arrow.RecordBatch) error { return fn(task.File.FilePath(), b) }); err != nil {
 			return err

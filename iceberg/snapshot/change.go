@@ -195,6 +195,12 @@ var engineProperties = ice.Properties{
 // snapshot writes the change's manifest, if that does not exist yet, and a manifest list, and
 // returns the snapshot.
 func (t *Table) snapshot(ctx context.Context, c *Change, next Offsets) (*icetable.Snapshot, error) {
+	// Without this, each attempt during an outage would add its files to those that wait.
+	if c.attempt > 0 {
+		if err := tablefs.BatchOf(ctx).Flush(ctx); err != nil {
+			return nil, err
+		}
+	}
 	// The list also names the manifests of the parent, which may differ in each attempt. So each
 	// attempt has its own.
 	c.attempt++

@@ -48,6 +48,14 @@ type Config struct {
 // Table returns a table of the topic that is not loaded.
 func (c *Config) Table(ident catalog.Ident) *Table { return &Table{Config: c, Ident: ident} }
 
+// EnsureNamespace creates the namespace of the topic's tables, unless it exists.
+func (c *Config) EnsureNamespace(ctx context.Context) error {
+	if err := c.Catalog.EnsureNamespace(ctx, c.Ident.Namespace, nil); err != nil {
+		return fmt.Errorf("ensure namespace %s: %w", c.Ident.Namespace, err)
+	}
+	return nil
+}
+
 // NewID returns an id for a new snapshot.
 func (c *Config) NewID() int64 { return int64(c.Random() >> 1) }
 

@@ -16,6 +16,7 @@
 //     the property, or the table stops (StoppedError) until an operator chooses.
 //   - Every commit asserts the table's uuid, main's snapshot and the schema id, and every move of
 //     offsets makes a snapshot. So of two writers that start from the same offsets, one wins.
+//   - No commit happens before the bucket has its files, which may wait in a tablefs.Batch (Send).
 //   - The offsets say which topic owns a table. Its name does not.
 //   - No row is copied from a file outside the table's folder (OwnKey).
 //

@@ -9,6 +9,8 @@ import (
 
 	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
+
+	"tidewater/catalog/tablefs"
 )
 
 // rememberedBytesMax is the size up to which the data files of a manifest stay in memory. The
@@ -49,22 +51,32 @@ func (o *manifestCache) wroteList(location string, manifests []ice.ManifestFile)
 
 // Manifests returns the manifests of a snapshot, in a slice that the caller may change.
 func (t *Table) Manifests(ctx context.Context, s *icetable.Snapshot) ([]ice.ManifestFile, error) {
+	return t.manifestsIn(ctx, t.Config.FS, s)
+}
+
+func (t *Table) manifestsIn(ctx context.Context, fs tablefs.FS, s *icetable.Snapshot) ([]ice.ManifestFile, error) {
 	if t.own.manifests != nil && t.own.list == s.ManifestList {
 		return slices.Clone(t.own.manifests), nil
 	}
-	manifests, err := s.Manifests(t.Config.FS.IO(ctx))
+	manifests, err := s.Manifests(fs.IO(ctx))
 	if err != nil {
 		return nil, fmt.Errorf("read manifest list %s: %w", s.ManifestList, err)
 	}
 	return manifests, nil
 }
 
+// has reports whether the files of m need no read. After an upgrade of the table, only reading
+// gives them their row ids.
+func (o *manifestCache) has(m ice.ManifestFile) bool {
+	return m.FirstRowID() == nil && o.added[m.FilePath()] != nil
+}
+
 // takeEntries returns the entries with which a later manifest keeps the files of m, or nil if m has
 // to be read. It forgets m: a user's list may name m many times, and only reading has a limit.
 func (o *manifestCache) takeEntries(m ice.ManifestFile) (entries []ice.ManifestEntry) {
 	defer delete(o.added, m.FilePath())
-	if m.FirstRowID() != nil {
-		return nil // the table was upgraded, and only reading gives the files their row ids
+	if !o.has(m) {
+		return nil
 	}
 	for _, f := range o.added[m.FilePath()] {
 		// A file that a manifest adds inherits the snapshot and both sequence numbers from the list.
@@ -102,12 +114,19 @@ func (t *Table) MetadataFiles(ctx context.Context, ids []int64) (map[string]bool
 		}
 	}
 	lists, bytes := map[string]bool{}, 0
-	for _, s := range t.Meta.Snapshots() {
+	all, files := t.Meta.Snapshots(), t.Config.FS.ReadAhead()
+	files.Expect(len(all), func(i int) string {
+		if _, known := t.lists[all[i].ManifestList]; known || !wanted(all[i].SnapshotID) {
+			return ""
+		}
+		return all[i].ManifestList
+	})
+	for _, s := range all {
 		if lists[s.ManifestList] = true; !wanted(s.SnapshotID) || s.ManifestList == "" {
 			continue
 		}
 		out[s.ManifestList] = true
-		manifests, err := t.manifestPaths(ctx, &s)
+		manifests, err := t.manifestPaths(ctx, files.FS, &s)
 		if err != nil {
 			return nil, err
 		}
@@ -129,11 +148,11 @@ func (t *Table) MetadataFiles(ctx context.Context, ids []int64) (map[string]bool
 
 // manifestPaths returns the manifests of a snapshot. A manifest list never changes, so it is read
 // once and kept as long as its snapshot exists.
-func (t *Table) manifestPaths(ctx context.Context, s *icetable.Snapshot) ([]unique.Handle[string], error) {
+func (t *Table) manifestPaths(ctx context.Context, fs tablefs.FS, s *icetable.Snapshot) ([]unique.Handle[string], error) {
 	if known, ok := t.lists[s.ManifestList]; ok {
 		return known, nil
 	}
-	manifests, err := t.Manifests(ctx, s)
+	manifests, err := t.manifestsIn(ctx, fs, s)
 	if err != nil {
 		return nil, err
 	}

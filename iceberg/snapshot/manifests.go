@@ -109,7 +109,9 @@ func (t *Table) merged(ctx context.Context, c *Change, have []ice.ManifestFile) 
 	}
 	var entries []ice.ManifestEntry
 	var rest []ice.ManifestFile
-	io := t.Config.FS.IO(ctx) // one limit for all entries that are kept
+	files := t.Config.FS.ReadAhead()
+	files.ExpectManifests(have, func(m ice.ManifestFile) bool { return tier(m) == full && !t.own.has(m) })
+	io := files.IO(ctx) // one limit for all entries that are kept
 	for _, m := range have {
 		if tier(m) != full {
 			rest = append(rest, m)

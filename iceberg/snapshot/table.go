@@ -13,6 +13,7 @@ import (
 	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/catalog"
+	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/translate"
@@ -204,8 +205,18 @@ func (t *Table) Commit(ctx context.Context, updates ...icetable.Update) error {
 	return t.Send(ctx, t.Requirements(), updates)
 }
 
-// Send sends one commit to the catalog, and makes the answer the table's state.
+// Send sends one commit to the catalog, and makes the answer the table's state. The commit
+// happens only after the bucket has all files of the tablefs.Batch of ctx.
 func (t *Table) Send(ctx context.Context, requirements []icetable.Requirement, updates []icetable.Update) error {
+	switch files := tablefs.BatchOf(ctx); {
+	case files == nil:
+	case t.Config.External:
+		if err := files.Flush(ctx); err != nil {
+			return fmt.Errorf("commit table %s: %w", t.Ident, err)
+		}
+	default:
+		requirements = append(slices.Clip(requirements), catalog.AssertUploaded(func() error { return files.Flush(ctx) }))
+	}
 	meta, _, err := t.Config.Catalog.CommitTable(ctx, t.Ident, requirements, updates)
 	if err != nil {
 		return fmt.Errorf("commit table %s: %w", t.Ident, err)

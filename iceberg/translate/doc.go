@@ -15,8 +15,9 @@
 //
 // Invariants: a range is translated without gaps from its first offset to the end that the Result
 // reports. No file contains control records or records of aborted transactions. A batch with a
-// wrong checksum stops the round. A file is completely uploaded before Translate returns it. Files
-// written before an error or a crash are orphans: their names are never reused.
+// wrong checksum stops the round. A file is completely uploaded, or in the tablefs.Batch of the
+// context, before Translate returns it. Files written before an error or a crash are orphans: their
+// names are never reused.
 //
 // MergeFiles copies the rows of several data files into one, for tables that have many small ones.
 // It leaves out deleted rows, and keeps the ids that rows have from format version 3 on.

@@ -128,9 +128,11 @@ func MergeFiles(ctx context.Context, cfg Config, request MergeRequest) (Merged, 
 	shapes := newSchemaResolver(request.Schemas)
 	byShape := map[int][]mergeSource{}
 	most := NoSchema
+	files := cfg.FS.ReadAhead()
+	files.Expect(len(request.Files), func(i int) string { return request.Files[i].Path })
 	// Find the schema of each file from its footer. most is the schema with the most files so far.
 	for _, f := range request.Files {
-		r, err := cfg.FS.Parquet(ctx, f.Path)
+		r, err := files.Parquet(ctx, f.Path)
 		if err != nil {
 			return out, &UnreadableError{f.Path, err}
 		}

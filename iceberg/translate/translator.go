@@ -62,8 +62,8 @@ func (t *Translator) Translate(ctx context.Context, request Request) (Result, er
 	}
 	// All ranges share the writers, so one file can hold rows of several Kafka partitions.
 	var out Result
-	for i := range request.Ranges {
-		if err := r.translateRange(ctx, &request.Ranges[i]); err != nil {
+	for _, one := range warmingRanges(t.cfg.FS.Concurrent, request.Ranges) {
+		if err := r.translateRange(ctx, &one); err != nil {
 			return Result{}, err
 		}
 		out.Done = append(out.Done, r.done)

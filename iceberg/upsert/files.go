@@ -16,6 +16,16 @@ func (t *Table) Files(fs tablefs.FS) tablefs.FS {
 	return fs
 }
 
+// Remember adds a small file that was just uploaded to that memory. The body must not change.
+func (t *Table) Remember(location string, body []byte) {
+	if len(body) <= rememberedBytesMax {
+		t.shared.cache.put(location, body, len(body))
+	}
+}
+
+// rememberedBytesMax keeps the data files of busy tables from displacing everything else.
+const rememberedBytesMax = 64 << 10
+
 // objectBytesMax bounds an object in memory.
 const objectBytesMax = 1 << 20
 

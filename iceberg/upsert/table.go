@@ -140,6 +140,7 @@ func (t *Table) scan(ctx context.Context, s Snapshot, keys []keyHash) (found []i
 		}
 		read = read[:0]
 	}
+	s.Rows = s.Rows.Expecting(len(parts), func(i int) string { return parts[i].FilePath() })
 	for _, part := range parts {
 		err := t.eachKey(ctx, s, part, func(e indexEntry) {
 			if read = append(read, e); len(read) == buildKeys {

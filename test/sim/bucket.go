@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tidewater/catalog/tablefs"
+	"tidewater/internal/limit/parallel"
 	"tidewater/internal/objstore"
 	"tidewater/tiering/manifest"
 	"tidewater/tiering/move"
@@ -183,7 +184,10 @@ func (b userBucket) locate(ctx context.Context) (_ pinnedBucket, err error) {
 func (g *backingStore) direct() pinnedBucket { return pinnedBucket{g.Mem, g.uri, never} }
 
 // files returns the table files in the bucket.
-func (p pinnedBucket) files() tablefs.FS { return tablefs.FS{Store: p.Store, Root: p.uri} }
+func (p pinnedBucket) files() tablefs.FS {
+	// A Func that is not nil makes loops read ahead. This one starts no goroutine.
+	return tablefs.FS{Store: p.Store, Root: p.uri, Concurrent: parallel.Func(nil).Run}
+}
 
 // bucketFor returns one user's view of the bucket, with latency and outages.
 func (w *world) bucketFor(u bucketUser) userBucket {
