@@ -6,6 +6,7 @@ import (
 
 	"tidewater/catalog"
 	"tidewater/catalog/tablefs"
+	"tidewater/internal/limit/parallel"
 	"tidewater/internal/objstore"
 	"tidewater/internal/objstore/azure"
 	"tidewater/internal/objstore/gcs"
@@ -29,7 +30,7 @@ func cloudFiles(t *catalog.Table, location *url.URL) (tablefs.FS, error) {
 	if err != nil {
 		return tablefs.FS{}, fmt.Errorf("open the bucket of table %s: %w", t.Ident, err)
 	}
-	return tablefs.FS{Store: store, Root: bucket.Root()}, nil
+	return tablefs.FS{Store: store, Root: bucket.Root(), Concurrent: parallel.AtMost(tablefs.RequestsMax)}, nil
 }
 
 // dropDevKeys removes the default keys of dev if the bucket is in a cloud, where they mean nothing.

@@ -20,6 +20,7 @@ import (
 	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/snapshot"
+	"tidewater/internal/limit/parallel"
 	"tidewater/internal/objstore"
 )
 
@@ -197,7 +198,7 @@ func tableFiles(t *catalog.Table) (tablefs.FS, error) {
 	if err != nil {
 		return tablefs.FS{}, fmt.Errorf("open the bucket of table %s: %w", t.Ident, err)
 	}
-	return tablefs.FS{Store: store, Root: "s3://" + u.Host}, nil
+	return tablefs.FS{Store: store, Root: "s3://" + u.Host, Concurrent: parallel.AtMost(tablefs.RequestsMax)}, nil
 }
 
 // s3Config returns the settings for S3 among the properties that a catalog passes.

@@ -98,6 +98,7 @@ func verifyTopic(c *cobra.Command, topic string) error {
 	if err != nil {
 		return deniedFiles(loaded, err)
 	}
+	cfg.Warm = log.Warm
 	report, err := verify.Run(ctx, cfg)
 	if err != nil {
 		return deniedFiles(loaded, fmt.Errorf("verify %s: %w", topic, err))

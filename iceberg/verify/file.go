@@ -61,6 +61,7 @@ func (v *verifier) listed(ctx context.Context) (bool, error) {
 		if err != nil {
 			return false, err
 		}
+		t = t.Expecting(len(files), func(i int) string { return files[i].FilePath() })
 		for i := range files {
 			f := &dataFile{File: files[i], tableKind: tableKind(where), exact: !deletes, tuple: files[i].Partition(), columns: map[int]*column{}}
 			if other := v.files[f.FilePath()]; other != nil {

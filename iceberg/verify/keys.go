@@ -131,7 +131,8 @@ func checkKeys(ctx context.Context, v *verifier) (*keyCheck, error) {
 
 func (k *keyCheck) readLog(ctx context.Context, s keyShard, keys map[sum]keyState) error {
 	changeOf := k.v.cfg.Upsert.Changes()
-	for _, p := range k.v.order {
+	for i, p := range k.v.order {
+		k.v.warm(ctx, i)
 		partition := p.Partition.Partition
 		_, err := translate.Records(ctx, p.source, record.Offset(p.From), record.Offset(p.To), func(rec *record.Record) error {
 			c, err := changeOf(ctx, rec)

@@ -40,6 +40,9 @@ type Config struct {
 	Dead  *scan.Table // nil when the topic has no dead-letter table
 	// Sources are the topic's partitions.
 	Sources []translate.Source
+	// Warm, if set, gets the offsets at which the next partitions will be read, if only the bucket has
+	// them. It lets the brokers load these at the same time.
+	Warm func(ctx context.Context, offsets map[int32]record.Offset)
 	// Mode builds the rows that the table must have.
 	Mode    mode.Mode
 	Invalid translate.Action
@@ -100,6 +103,7 @@ type partitionCheck struct {
 	Partition
 	source  translate.Source
 	start   int64 // of the table's range; rows in [start, From) are unchecked
+	cold    bool  // only the bucket has the record at From
 	windows []window
 }
 
@@ -176,7 +180,8 @@ func (v *verifier) run(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	for _, p := range v.order {
+	for i, p := range v.order {
+		v.warm(ctx, i)
 		if err := v.log(ctx, p); err != nil {
 			return err
 		}
@@ -222,11 +227,29 @@ func (v *verifier) ranges() error {
 		}
 		p := &partitionCheck{source: s, start: int64(m.Start)}
 		p.Partition = Partition{Partition: id.Partition, From: int64(max(m.Start, min(o.LogStart, m.End))), To: int64(m.End)}
+		p.cold = p.From < min(p.To, int64(o.LocalLogStart))
 		p.windows = make([]window, (p.To-p.From+WindowOffsets-1)/WindowOffsets)
 		v.parts[id.Partition] = p
 		v.order = append(v.order, p)
 	}
 	return nil
+}
+
+// warm precedes the read of the partition at position i. It calls Config.Warm once for each
+// tablefs.RequestsMax partitions.
+func (v *verifier) warm(ctx context.Context, i int) {
+	if v.cfg.Warm == nil || i%tablefs.RequestsMax != 0 {
+		return
+	}
+	offsets := map[int32]record.Offset{}
+	for _, p := range v.order[i:min(i+tablefs.RequestsMax, len(v.order))] {
+		if p.cold {
+			offsets[p.Partition.Partition] = record.Offset(p.From)
+		}
+	}
+	if len(offsets) > 1 {
+		v.cfg.Warm(ctx, offsets)
+	}
 }
 
 // log sums one partition's records.
