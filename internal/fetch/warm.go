@@ -11,7 +11,8 @@ import (
 )
 
 // Warm asks for warmBytes of each partition, and lets each broker wait for warmWaitMs.
-const warmBytes, warmWaitMs = 64 << 10, 1000
+// A broker reads fewer partitions at a time for a client that asks for less.
+const warmBytes, warmWaitMs = 1 << 20, 1000
 
 // Warm makes the leaders load several partitions from their bucket at the same time, from these
 // offsets on. Later reads then find the records in the leaders' caches, and report any error.
