@@ -184,15 +184,14 @@ func (c *conn) runFetch(ctx context.Context, r *request, m *kmsg.FetchRequest) (
 	if !c.grantFetch(ctx) {
 		return f.nothing(), nil
 	}
-	for i := range f.parts {
-		c.s.openFetch(r, f, &f.parts[i], m.Version)
-		c.s.readFetch(ctx, r, f, &f.parts[i])
-	}
+	c.readAll(ctx, r, m.Version)
 	enough := min(int(m.MinBytes), f.wanted, f.granted)
 	if f.cold.firstBytes > 0 {
 		c.awaitRelayedCold(ctx, r)
 	}
-	if f.starved() {
+	if f.cold.starved && f.size > 0 {
+		wait, enough = starvedWait, 1
+	} else if f.cold.starved {
 		wait, enough = max(wait, starvedWait), 1
 	}
 	c.startCold(enough)
@@ -255,6 +254,9 @@ func (f *fetch) nothing() (session int32) {
 
 // done reports whether the answer need not wait.
 func (f *fetch) done(enough int) bool {
+	if f.cold.starved && f.cold.pending && !f.failed {
+		return false
+	}
 	// When no cold read runs any more, the client has to fetch again to get further.
 	return f.size >= enough || f.failed || len(f.parts) == 0 || f.cold.any && !f.cold.pending
 }

@@ -137,6 +137,8 @@ type shareFetch struct {
 	records int // that are acquired
 	size    int // bytes of their batches
 	max     int
+	// starved is coldread.Reader.Starved.
+	starved bool
 }
 
 const (
@@ -176,7 +178,7 @@ func (f *shareFetch) run(ctx context.Context) {
 	s, r := f.answer.s, f.answer.r
 	wanted := r.quotaUsage.atOnce(quota.ConsumerBytes, min(int(f.m.MaxBytes), s.cfg.FetchBytesMax, len(f.parts)*shareReadBytesMax))
 	wait, conn := shareWait(&s.cfg, f.m), &r.from.fetch
-	if conn.reader != nil && conn.reader.Starved() {
+	if f.starved = conn.reader != nil && conn.reader.Starved(); f.starved {
 		wait = max(wait, starvedWait)
 	}
 	timer := time.NewTimer(wait)
@@ -292,6 +294,9 @@ func (f *shareFetch) round(ctx context.Context) (open []*share.Partition) {
 			return open
 		case err != nil:
 			f.answer.fail(id, fmt.Errorf("share records: %w", err))
+		case cold && f.starved && f.records+len(given) == 0:
+			// It is this partition's turn, and local records of later ones would end the wait for it.
+			return open
 		case len(given) > 0:
 			f.answer.give(id, given, batches)
 			f.size += len(batches)

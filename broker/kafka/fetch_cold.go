@@ -25,6 +25,9 @@ const starvedWait = 500 * time.Millisecond
 type coldFetch struct {
 	any     bool // the Fetch has a cold partition
 	pending bool // one of them has a read that will wake the Fetch
+	// starved: the last results were dropped unread, and this Fetch has no cold records yet. It then
+	// waits for some, also if it has local ones. Otherwise a slow client would only ever get those.
+	starved bool
 	// firstBytes is what a relayed Fetch has got from its first cold partition.
 	firstBytes int
 }
@@ -64,22 +67,37 @@ func (c *conn) readCold(ctx context.Context, p *fetchedPartition, want logio.Rea
 		f.cold.firstBytes = min(res.Size(), p.want.bytesMax)
 		return res, err
 	}
-	return reader.Read(coldread.Request{ReadRequest: want, ID: p.id(), Log: p.log, Offsets: p.offsets, PartitionBytes: p.want.bytesMax})
+	res, err := reader.Read(coldread.Request{ReadRequest: want, ID: p.id(), Log: p.log, Offsets: p.offsets, PartitionBytes: p.want.bytesMax})
+	f.cold.starved = f.cold.starved && len(res.Batches) == 0
+	return res, err
 }
 
 // startCold follows each pass over the partitions. It starts the reads for about two answers.
 func (c *conn) startCold(enough int) {
 	f := &c.fetch
 	// If the answer is complete, endCold starts them, together with the reads ahead.
-	if f.cold.any && c.via != relayed && f.size < enough {
+	if f.cold.any && c.via != relayed && (f.size < enough || f.cold.starved) {
 		f.cold.pending = f.reader.Start(c.s.cutting, f.coldWindow())
 	}
 }
 
 func (f *fetch) coldWindow() int { return max(2*f.wanted, coldWindowMin) }
 
-// starved reports whether the Fetch must wait for its first records, whatever it has asked for.
-func (f *fetch) starved() bool { return f.cold.any && f.size == 0 && f.reader.Starved() }
+// readAll opens and reads each partition once. A starved Fetch keeps half of its room for the cold
+// records that it is about to wait for.
+func (c *conn) readAll(ctx context.Context, r *request, version int16) {
+	f, kept := &c.fetch, 0
+	if f.cold.starved = f.reader != nil && f.reader.Starved(); f.cold.starved {
+		kept = f.wanted - min(f.wanted, f.granted)/2
+	}
+	f.wanted -= kept
+	for i := range f.parts {
+		c.s.openFetch(r, f, &f.parts[i], version)
+		c.s.readFetch(ctx, r, f, &f.parts[i])
+	}
+	f.wanted += kept
+	f.cold.starved = f.cold.starved && f.cold.any
+}
 
 // awaitRelayedCold reads the further cold partitions of a relayed Fetch, all at once.
 func (c *conn) awaitRelayedCold(ctx context.Context, r *request) {

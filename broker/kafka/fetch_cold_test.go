@@ -2,12 +2,15 @@ package kafka
 
 import (
 	"context"
+	"net/netip"
 	"sync/atomic"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"tidewater/broker/kafka/coldread"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 	"tidewater/security/auth"
@@ -263,4 +266,26 @@ func TestShareFetchReadsColdPartitionsConcurrently(t *testing.T) {
 	if reads := c.reads.Load(); reads != 100 {
 		t.Errorf("%d reads for 100 partitions", reads)
 	}
+}
+
+// A client comes back only after its result was dropped, and another partition always has records.
+func TestColdPartitionDoesNotStarveNextToLocalRecords(t *testing.T) {
+	c := openColdTopic(t, 2)
+	c.cluster.log("t", 0).with(func(l *fakeLog) { l.offsets.LocalLogStart = 0 })
+	f := fetcher{rawConn: c.dial(t)}
+	f.fetch(c.request(0))
+	c.awaitReads(t, 1)
+	close(c.answers)
+	// Other clients use most of the memory, each less than this one, so results wait only briefly.
+	limit := c.limits.cold
+	for n := 0; limit.Used() < limit.Max()/16*13; n++ {
+		var other fair.Share
+		limit.Join(&other, fair.Client{Address: netip.AddrFrom4([4]byte{10, 0, byte(n >> 8), byte(n)})})
+		other.Add(coldread.ReadBytes / 2)
+		defer other.Add(-coldread.ReadBytes / 2)
+	}
+	others := limit.Used() - coldread.ReadBytes
+	until(t, "the cold partition is served", func() bool {
+		return limit.Used() <= others && len(f.fetch(c.request(0)).Topics[0].Partitions[1].RecordBatches) > 0
+	})
 }

@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// idleMax is how long a result waits for its client, and pressedIdleMax how long while other
-	// clients wait for the memory.
+	// idleMax is how long a result waits for its client, and pressedIdleMax how long while the
+	// memory is short.
 	idleMax        = 30 * time.Second
 	pressedIdleMax = 500 * time.Millisecond
 )
@@ -90,7 +90,7 @@ func (r *Reader) expire(one *read) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	idle := time.Since(one.used)
-	if r.reads[one.request.ID] == one && (idle >= idleMax || idle >= pressedIdleMax && r.memory.Blocks()) {
+	if r.reads[one.request.ID] == one && (idle >= idleMax || idle >= pressedIdleMax && (r.memory.Blocks() || r.mustYield())) {
 		r.drop(one)
 		r.starved = true
 	}

@@ -113,9 +113,7 @@ func (r *Reader) Served(id record.PartitionID, next record.Offset, readAhead boo
 	if one == nil || !one.done {
 		return
 	}
-	// The last quarter of the memory is for reads that a Fetch waits for.
-	limit := r.memory.Limit()
-	scarce := limit.Used() > limit.Max()/4*3
+	scarce := r.mustYield()
 	if one.used = time.Now(); next < one.end() && !scarce {
 		return
 	}
@@ -124,6 +122,13 @@ func (r *Reader) Served(id record.PartitionID, next record.Offset, readAhead boo
 		q.Offset = next
 		r.queued = append(r.queued, q)
 	}
+}
+
+// mustYield reports whether the connection should keep no result for later. The last quarter of the
+// memory is for reads that a Fetch waits for, and the clients that hold most make room for them.
+func (r *Reader) mustYield() bool {
+	limit := r.memory.Limit()
+	return limit.Used() > limit.Max()/4*3 && r.memory.Excessive()
 }
 
 // Start begins the reads that Read and Served have queued, until the connection has reserved about
