@@ -310,7 +310,7 @@ func (k *Housekeeper) dropOld(ctx context.Context, n uint64, key func(uint64) st
 func (k *Housekeeper) CleanUp(ctx context.Context) error {
 	// Only a leader whose metadata are in the bucket may delete.
 	saved := k.saved.Load()
-	if saved == nil || k.cfg.Now().Sub(k.cleanedUp) < k.cfg.CleanupEvery {
+	if _, leading := k.cfg.Leading(); !leading || saved == nil || k.cfg.Now().Sub(k.cleanedUp) < k.cfg.CleanupEvery {
 		return nil
 	}
 	k.claimed, k.cleanedUp = *saved, k.cfg.Now()

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"slices"
 	"testing"
+	"time"
 
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
@@ -231,5 +232,26 @@ func TestSeriesWithAGapIsDeleted(t *testing.T) {
 	}
 	if left := w.numbers(); len(left) > 0 {
 		t.Errorf("objects %v stay", left)
+	}
+}
+
+// The controller saves the newest records of a deleted topic from the tail objects. These stay the
+// longer, the more it has to read.
+func TestTailsOfADeletedTopicStayUntilTheyCanBeSaved(t *testing.T) {
+	w := newRoundWorld(t, 1)
+	w.series.Boot++
+	w.Tails = archive.NewTails(archive.TailsConfig{Store: w.Mem, Layout: w.Layout, Series: w.series, Partitions: w.Set.List, Now: w.Now,
+		TrimEvery: time.Second, HeartbeatEvery: time.Second, Grace: time.Second, Untiered: func(record.PartitionID) bool { return true }})
+	for w.Logs[0].BytesFrom(0) < 32<<20 {
+		w.Logs[0].Append(10_000, 0)
+	}
+	w.Step()
+	w.Set.Remove(w.Dir(0).ID)
+	seconds := 0
+	for ; slices.Contains(w.numbers(), 1) && seconds < 20; seconds++ {
+		w.Step()
+	}
+	if seconds < 6 || seconds > 7 {
+		t.Errorf("32 MiB stayed for %d s", seconds)
 	}
 }

@@ -29,6 +29,8 @@ type seriesTrim struct {
 	beyond []manifest.TailObject
 	// uncovered has the partitions with batches in live objects that no known manifest covers.
 	uncovered map[record.PartitionID]*uncoveredTail
+	// abandoned is the last object with batches of a deleted topic that no segment has.
+	abandoned uint64
 	// pending was sent and its outcome is not known: it is sent again as it is.
 	pending *manifest.TailManifest
 	// expired is true from the end of cur's grace period until its retired objects are deleted.
@@ -113,6 +115,9 @@ func (t *seriesTrim) dropWhile(u *uncoveredTail, done func(tailEnd) bool) {
 
 // cover notes that segments have the records of a partition below end.
 func (t *seriesTrim) cover(u *uncoveredTail, end record.Offset) {
+	if end == forGood {
+		t.abandoned = max(t.abandoned, u.ends[len(u.ends)-1].number)
+	}
 	t.dropWhile(u, func(e tailEnd) bool { return e.end <= end })
 }
 
@@ -159,6 +164,11 @@ func (t *seriesTrim) runOnce(ctx context.Context, archived func(record.Partition
 	next.First = t.live[n-1].number + 1
 	next.End = max(end, next.First)
 	next.RetiredSince, next.Closed = now, dead
+	// A broker is saving the records of a deleted topic from these objects (restore.SaveDeleted). The
+	// grace period begins when it has had the time to read them.
+	if t.cur.First <= t.abandoned {
+		next.RetiredSince += int64(t.meanBytes()) * int64(len(t.live)) * 1000 / saveBytesPerSecond
+	}
 	t.pending = &next
 	return t.settle(ctx)
 }
@@ -202,6 +212,9 @@ func (t *seriesTrim) covered(ctx context.Context, archived func(record.Partition
 	}
 	return n, nil
 }
+
+// saveBytesPerSecond is a low estimate of how fast a broker reads one series, next to others.
+const saveBytesPerSecond = 8 << 20
 
 // forGood is the end of a partition that will never be read again.
 const forGood = record.Offset(1<<63 - 1)
