@@ -1,8 +1,14 @@
 package server
 
 import (
+	"context"
+	"crypto/rand"
 	"testing"
 	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"tidewater/internal/kafkaconfig"
 )
 
 // A restore after an orderly stop has the records that were acked since the last tail object, and
@@ -29,4 +35,26 @@ func TestShutdownUploadsTheNewestRecords(t *testing.T) {
 	n.mustHold("t", 0, 10)
 	n.epochOf("new", 0)
 	n.mustHold("new", 0, 1)
+}
+
+// The upload before a stop does not report success while the rate limit holds records back.
+func TestFlushOutlastsTheRateLimit(t *testing.T) {
+	cfg := newWorld(t).config()
+	cfg.TailEvery, cfg.KafkaProperties = time.Hour, map[string]string{kafkaconfig.UploadRate: "1"}
+	n := openNode(t, cfg)
+	n.topic("t", 1, tieredOnly)
+	const records = 45
+	for range records {
+		value := make([]byte, 900_000)
+		rand.Read(value)
+		if err := n.client.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Value: value}).FirstErr(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	ctx, stop := context.WithTimeout(t.Context(), patience)
+	defer stop()
+	until(t, "a flush succeeds", func() error { return n.bucket.Flush(ctx) })
+	if left := n.values("bucket_lag_records")[""]; left != 0 {
+		t.Errorf("the bucket lacks %v records", left)
+	}
 }

@@ -71,6 +71,19 @@ func (b *Bucket) ledHere() (logs []ledLog) {
 	return logs
 }
 
+// stillMissing returns how many records of an earlier result of ledHere the bucket lacks now.
+func (b *Bucket) stillMissing(earlier []ledLog) record.Offset {
+	committed := map[record.PartitionID]record.Offset{}
+	for _, log := range earlier {
+		committed[log.id] = log.committed
+	}
+	logs := b.ledHere()
+	for i := range logs {
+		logs[i].committed = committed[logs[i].id]
+	}
+	return missing(logs)
+}
+
 // step compares the logs with the bucket once.
 func (l *lag) step(now time.Time, logs []ledLog) {
 	waits := map[record.PartitionID][]lagWait{}

@@ -214,6 +214,7 @@ func (b *Bucket) savedAsLeader(ctx context.Context) bool {
 // the partitions that this broker leads and, if it leads the controller, the cluster's metadata.
 // ctx must have a deadline.
 func (b *Bucket) Flush(ctx context.Context) error {
+	wanted := b.ledHere()
 	err := errors.Join(b.UploadTail(ctx), b.keepHouse(ctx))
 	// A tail object leaves out a partition until its manifest was read. That happens
 	// soon after the partition was created, or this broker became its leader.
@@ -222,7 +223,17 @@ func (b *Bucket) Flush(ctx context.Context) error {
 			return errors.Join(err, fmt.Errorf("wait for the manifests of new partitions: %w", late))
 		}
 	}
-	return errors.Join(err, b.uploader.flush(ctx, b.Tails(), forExit, never))
+	// A round leaves out a backlog, and what exceeds the rate limit.
+	for {
+		failed := b.uploader.flush(ctx, b.Tails(), forExit, never)
+		left := b.stillMissing(wanted)
+		if failed != nil || left == 0 || b.limits().Paused {
+			return errors.Join(err, failed)
+		}
+		if late := loop.Sleep(ctx, tailLookEvery); late != nil {
+			return errors.Join(err, fmt.Errorf("the bucket still lacks %d acked records: %w", left, late))
+		}
+	}
 }
 
 // awaitsManifest reports whether this broker leads a partition, and has not read its manifest yet.
