@@ -1,6 +1,7 @@
 package archive
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -27,6 +28,8 @@ type tailBuilder struct {
 	data []byte
 	// first is the partition that begins the next object: the first one that found no room in the last.
 	first record.PartitionID
+	// behind is true from a round that has left records behind until the next object with batches.
+	behind bool
 }
 
 // sentMarks is the state of a partition in the last object that has an extent for it.
@@ -92,6 +95,27 @@ func (b *tailBuilder) rotated() []HostedPartition {
 	return slices.Concat(list[i:], list[:i])
 }
 
+// smallFirst moves the partitions with the fewest waiting bytes to the front, as many as fill half
+// an object. So a quiet topic, or the offsets of groups, do not wait for the backlog of others.
+func (b *tailBuilder) smallFirst(list []HostedPartition) []HostedPartition {
+	waiting := map[*Partition]int64{}
+	var small []HostedPartition
+	for _, p := range list {
+		if s, ok := b.sent[p.Archive.Dir().ID]; ok && s.next < p.Source.Marks().HighWatermark {
+			small, waiting[p.Archive] = append(small, p), p.Source.BytesFrom(s.next)
+		}
+	}
+	slices.SortStableFunc(small, func(p, q HostedPartition) int { return cmp.Compare(waiting[p.Archive], waiting[q.Archive]) })
+	chosen, room := map[*Partition]bool{}, int64(b.cfg.ObjectBytesMax/2)
+	for _, p := range small {
+		if room -= waiting[p.Archive]; room >= 0 {
+			chosen[p.Archive] = true
+		}
+	}
+	rest := slices.DeleteFunc(slices.Clone(list), func(p HostedPartition) bool { return chosen[p.Archive] })
+	return append(small[:len(chosen)], rest...)
+}
+
 // collect gathers the next object: an extent for each partition with new batches or new marks. It
 // takes no batches of skipped partitions, and none at all if marksOnly is set. With repeat, it has
 // the extents that only repeat something even if nothing is new. The caller must encode an object
@@ -100,8 +124,11 @@ func (b *tailBuilder) collect(ctx context.Context, skipped map[record.PartitionI
 	tail := &manifest.Tail{Header: b.cfg.Layout.Header(), Series: b.cfg.Series, Created: b.cfg.Now().UnixMilli(), Data: b.data}
 	var faults []error
 	var open []manifest.Extent // extents that only repeat which transactions are open, or how far the log is
-	full := false
-	for _, p := range b.rotated() {
+	list, full := b.rotated(), false
+	if b.behind && !marksOnly {
+		list, b.behind = b.smallFirst(list), false
+	}
+	for _, p := range list {
 		id, marks := p.Archive.Dir().ID, p.Source.Marks()
 		x, ok := b.nextExtent(p, marks)
 		if !ok {

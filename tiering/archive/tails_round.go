@@ -62,7 +62,7 @@ func (t *Tails) Round(ctx context.Context, final bool, start func(*TailUpload)) 
 			holdup = WindowFull
 		}
 		if holdup != NoHoldup {
-			leftBehind = holdup
+			leftBehind, b.behind = holdup, true
 			break
 		}
 		// The age of a heartbeat shows that the broker is alive, also if its clock was set back.
@@ -75,6 +75,7 @@ func (t *Tails) Round(ctx context.Context, final bool, start func(*TailUpload)) 
 			start(t.enqueue(b.encode(tail, confirmed)))
 		}
 		if len(tail.Data) < t.cfg.ObjectBytesMax {
+			b.behind = !admitted
 			break // nothing was left for lack of room
 		}
 		// The first object is open to all partitions. So a partition whose segments are stuck still

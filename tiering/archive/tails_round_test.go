@@ -255,3 +255,16 @@ func TestTailsOfADeletedTopicStayUntilTheyCanBeSaved(t *testing.T) {
 		t.Errorf("32 MiB stayed for %d s", seconds)
 	}
 }
+
+// A partition with a few new records does not wait for its turn among many that are far behind.
+func TestSmallPartitionPassesThoseThatAreBehind(t *testing.T) {
+	const quiet = 29
+	w := newRoundWorld(t, quiet+1)
+	for n := range quiet {
+		w.Fill(n, objectBatches-1)
+	}
+	w.send(w.round(archive.WindowFull)...)
+	w.Fill(quiet, 1)
+	w.send(w.round(archive.WindowFull)[0])
+	w.wantComplete(quiet)
+}
