@@ -158,6 +158,9 @@ func (c *Cluster) readTails(ctx context.Context, now time.Time) error {
 			}
 		}
 		tails, errs := c.nextOfAll(ctx, active)
+		if c.outlived(ctx, active, tails, now) {
+			break
+		}
 		var unfinished []*series
 		for i, s := range active {
 			t, err := tails[i], errs[i]
@@ -173,6 +176,33 @@ func (c *Cluster) readTails(ctx context.Context, now time.Time) error {
 		active = unfinished
 	}
 	return errors.Join(faults...)
+}
+
+// lateAfter is the silence of a series after which its next records may be those of a dead cluster.
+const lateAfter = 3 * time.Second
+
+// outlived reports whether a silent series has new records although the cluster was restored or
+// promoted. A delayed request can close the gap of a crash, at which the successor has ended its
+// logs. The objects are then put back, and the next run switches to the successor.
+func (c *Cluster) outlived(ctx context.Context, list []*series, tails []*manifest.Tail, now time.Time) bool {
+	late := false
+	for i, t := range tails {
+		late = late || t != nil && t.DataBytes > 0 && now.Sub(list[i].alive) >= lateAfter
+	}
+	// If the store does not answer, the next sweep finds a successor, and the logs go back then.
+	if !late || !errors.Is(manifest.CheckRoot(ctx, c.cfg.Store, c.layout), manifest.ErrFenced) {
+		return false
+	}
+	if newest, err := newestComplete(ctx, c.cfg.Store, c.cfg.Layout, c.layout.Incarnation); err != nil || newest == c.layout.Incarnation {
+		return false
+	}
+	for i, t := range tails {
+		if t != nil {
+			list[i].Back(t.Number)
+		}
+	}
+	c.swept = time.Time{}
+	return true
 }
 
 // nextOfAll returns the result of Next for each series. They share the memory for reading ahead.

@@ -10,6 +10,7 @@ import (
 	"tidewater/internal/record"
 	"tidewater/readreplica"
 	"tidewater/tiering/archive/archivetest"
+	"tidewater/tiering/restore"
 )
 
 // afterSeconds lets a replica follow for some time, and returns the ends of the first two logs.
@@ -112,5 +113,30 @@ func TestAwaitedManifestIsReadFirst(t *testing.T) {
 	must(t, r.RunOnce(t.Context()))
 	if o, err := r.Partition(c.Dir(49).ID).Offsets(); err != nil || o.HighWatermark != 3 {
 		t.Errorf("the partition shows %+v, %v", o, err)
+	}
+}
+
+// The missing object arrives after a restore has ended the logs at its gap, and before the replica
+// has noticed that restore. The replica never shows the records that were given up.
+func TestGapThatClosesAfterARestoreStaysTheEnd(t *testing.T) {
+	c := archivetest.NewCluster(t, 2)
+	c.Step()
+	cfg := following(t, c, c.Mem)
+	cfg.SweepEvery = time.Hour
+	r := readreplica.Open(cfg)
+	arrive := c.RoundWithGap(func() { c.Fill(0, 1) }, func() { c.Fill(1, 1) })
+	afterSeconds(t, c, r, 5)
+	_, err := restore.Run(t.Context(), restore.Config{Store: c.Mem, Writer: "w", Now: c.Now, Topics: func([]byte) ([]restore.Topic, error) {
+		return []restore.Topic{{Name: c.Topic, ID: c.ID, Partitions: 2}}, nil
+	}})
+	must(t, err)
+	arrive()
+	for range 3 {
+		if ends := afterSeconds(t, c, r, 1); ends != [2]record.Offset{} {
+			t.Fatalf("the logs end at %v", ends)
+		}
+	}
+	if r.Incarnation() != 2 {
+		t.Error("the replica does not follow the restored cluster")
 	}
 }
