@@ -65,6 +65,7 @@ func (r *Reader) finish(one *read, res logio.ReadResult, err error) {
 	}
 	size := res.Size()
 	extra := int64(max(size, ReadBytes)) - one.reserved
+	expected := size <= r.largest
 	r.largest -= r.largest / 8
 	if extra > 0 {
 		// A batch can have any size. Later reads reserve as much. Of those that have started already, only
@@ -72,6 +73,12 @@ func (r *Reader) finish(one *read, res logio.ReadResult, err error) {
 		r.largest = size
 		if r.memory.TryTake(extra) {
 			one.reserved += extra
+			return
+		}
+		// Many connections could each pass it once. When memory is short, the read starts again, and
+		// waits for its real size.
+		if limit := r.memory.Limit(); !expected && limit.Used() > limit.Max()/4*3 {
+			r.drop(one)
 			return
 		}
 		for _, other := range r.reads {
