@@ -28,12 +28,13 @@ var otherAlerts = []string{"TidewaterBrokerDown", "TidewaterBucketRequestsFailin
 func documentedAlerts(t *testing.T) []alert {
 	t.Helper()
 	form := regexp.MustCompile(`^(max|sum) by \([a-z, ]+\) \(tidewater_([a-z_]+)\) (>|!=) ([0-9]+)$`)
+	overTime := regexp.MustCompile(`max_over_time\((\w+)\[\w+\]\)`) // of one sample, it is that sample
 	var out []alert
 	for _, rule := range alertRules(t, "alerts.yml") {
 		if slices.Contains(otherAlerts, rule.Alert) {
 			continue
 		}
-		m := form.FindStringSubmatch(rule.Expr)
+		m := form.FindStringSubmatch(overTime.ReplaceAllString(rule.Expr, "$1"))
 		if m == nil {
 			t.Fatalf("rule %q is not understood", rule.Expr)
 		}

@@ -16,11 +16,13 @@ const lagEvery = time.Second
 // lag is how far the bucket is behind the tiered logs that are led here: what a restore would lack
 // if all brokers were lost now.
 type lag struct {
-	// waits has what the bucket lacks of each partition, oldest first. Owned by step's caller.
+	// waits has what the bucket lacks of each led partition, oldest first. Owned by step's caller.
 	waits map[record.PartitionID][]lagWait
 
-	mu    sync.Mutex // guards since
+	mu    sync.Mutex // guards what follows
 	since time.Time  // the oldest of waits, zero while there is none
+	// inherited: some of waits are from before this broker began to lead their partitions.
+	inherited bool
 }
 
 // lagWait is the records from the end of the previous one up to end. The oldest of them was
@@ -28,6 +30,9 @@ type lag struct {
 type lagWait struct {
 	end   record.Offset
 	since time.Time
+	// inherited: the records were there when this broker began to lead, so they may be older. The
+	// tail objects of an earlier leader may also have them.
+	inherited bool
 }
 
 // lagWaitsMax bounds the waits of one partition.
@@ -88,15 +93,18 @@ func (b *Bucket) stillMissing(earlier []ledLog) record.Offset {
 func (l *lag) step(now time.Time, logs []ledLog) {
 	waits := map[record.PartitionID][]lagWait{}
 	var since time.Time
+	inherited := false
 	for _, log := range logs { // a minimum: the order does not matter
 		if log.there >= log.committed {
+			waits[log.id] = nil
 			continue
 		}
-		w := slices.DeleteFunc(l.waits[log.id], func(w lagWait) bool { return w.end <= log.there })
+		w, ledBefore := l.waits[log.id]
+		w = slices.DeleteFunc(w, func(w lagWait) bool { return w.end <= log.there })
 		if len(w) == 0 || w[len(w)-1].end < log.committed {
-			w = appendWait(w, lagWait{log.committed, now})
+			w = appendWait(w, lagWait{log.committed, now, !ledBefore})
 		}
-		waits[log.id] = w
+		waits[log.id], inherited = w, inherited || w[0].inherited
 		if since.IsZero() || w[0].since.Before(since) {
 			since = w[0].since
 		}
@@ -104,7 +112,7 @@ func (l *lag) step(now time.Time, logs []ledLog) {
 	l.waits = waits
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.since = since
+	l.since, l.inherited = since, inherited
 }
 
 // age returns for how long the oldest record has been missing, 0 if there is none.
@@ -115,6 +123,13 @@ func (l *lag) age(now time.Time) time.Duration {
 		return 0
 	}
 	return now.Sub(l.since)
+}
+
+// estimated reports whether age may be wrong, because it counts from a change of leaders.
+func (l *lag) estimated() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.inherited
 }
 
 // missing returns how many records of the logs the bucket lacks.

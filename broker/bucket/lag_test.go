@@ -51,3 +51,16 @@ func TestLagFallsOnlyAsFastAsUploadsCatchUp(t *testing.T) {
 		}
 	}
 }
+
+// A new leader knows neither the age of the records that it finds, nor who has uploaded them.
+func TestLagOfANewLeaderIsAnEstimate(t *testing.T) {
+	l := &lag{}
+	for i, c := range []struct {
+		committed, there record.Offset
+		want             bool
+	}{{10, 0, true}, {20, 5, true}, {30, 10, false}, {30, 30, false}, {40, 30, false}} {
+		if l.step(time.Unix(int64(i), 0), []ledLog{{committed: c.committed, there: c.there}}); l.estimated() != c.want {
+			t.Errorf("%+v: got %v", c, l.estimated())
+		}
+	}
+}

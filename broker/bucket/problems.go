@@ -25,11 +25,16 @@ func (b *Bucket) Problems(now time.Time) []problem.Problem {
 		return b.failures(now)
 	}
 	found := append(b.failures(now), b.pausedProblems()...)
-	if loss := b.restoreLoss(now); loss != "" && len(found) > 0 {
+	loss := b.restoreLoss(now)
+	if loss != "" && len(found) > 0 {
 		found[0].Cause += "; " + loss
 	} else if loss != "" {
 		why, remedy := b.whyBehind(now)
 		found = append(found, problem.Problem{Cause: loss + ", because " + why, Remedy: remedy})
+	}
+	if loss != "" && b.lag.estimated() {
+		found[0].Cause += "; this broker has only begun to lead some of these partitions, " +
+			"so older acks may be missing, too, or an earlier leader may have uploaded these"
 	}
 	if lost := b.predecessorMonitor.lost.Load(); lost != nil {
 		found = append(found, *lost)
@@ -67,7 +72,7 @@ func (b *Bucket) whyBehind(now time.Time) (why, remedy string) {
 	case round.Holdup == archive.Backlog:
 		return "segments are working off a backlog", "wait; if the lag does not fall, " + checkStore
 	}
-	return "the store has not accepted the uploads yet", checkStore
+	return "the store is slow or does not answer", checkStore
 }
 
 // failures returns the gravest problem that no operator has chosen, if there is one.
