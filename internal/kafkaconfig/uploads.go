@@ -20,7 +20,7 @@ func Uploads() Table { return uploads() }
 var uploads = sync.OnceValue(func() Table {
 	return table(
 		number(topicconfig.Long, 1, math.MaxInt64).named(UploadRate, "9223372036854775807",
-			"How many bytes of segments a broker uploads per second, on average. Tail objects with the newest records do not count."),
+			"How many bytes of records a broker uploads per second, on average. The first 8 MiB/s of tail objects do not count."),
 		boolean().named(UploadPaused, "false", "Whether the broker uploads no records. They stay on its disks, "+
 			"and restores, read replicas and tables lack them until uploads resume."),
 	)
