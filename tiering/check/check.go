@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"tidewater/internal/limit/parallel"
@@ -204,7 +205,16 @@ func (c *checker) checkPartitions(ctx context.Context, topics Topics, promised m
 	}
 	step := progress.Step{What: "checking partitions", Total: int64(len(dirs))}
 	progress.Report(ctx, step)
+	// A partition counts when it was read, so that a slow one does not hide the progress of its group.
+	var counting sync.Mutex
+	count := func() {
+		counting.Lock()
+		defer counting.Unlock()
+		step.Done++
+		progress.Report(ctx, step)
+	}
 	return inGroups(ctx, c.AtOnce, len(dirs), PartitionsAtOnce, func(ctx context.Context, i int) (archive.CheckReport, error) {
+		defer count()
 		return archive.Check(ctx, c.Store, dirs[i], archive.CheckConfig{ReadAll: c.ReadAll, OrphanGrace: c.OrphanGrace})
 	}, func(i int, rep archive.CheckReport, err error) error {
 		if err == nil {
@@ -213,8 +223,6 @@ func (c *checker) checkPartitions(ctx context.Context, topics Topics, promised m
 		if err != nil {
 			return fmt.Errorf("check %s: %w", PartitionName(dirs[i]), err)
 		}
-		step.Done++
-		progress.Report(ctx, step)
 		return nil
 	})
 }
