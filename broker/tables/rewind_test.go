@@ -3,6 +3,7 @@ package tables
 import (
 	"errors"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -17,12 +18,14 @@ import (
 func TestRewindNamesTheTableThatIsDenied(t *testing.T) {
 	for _, mode := range []string{"key_value", "value_schema_id_prefix"} {
 		for _, cause := range []error{objstore.ErrDenied, objstore.ErrUnavailable} {
-			continued := false
+			var continued atomic.Bool
 			store := &objstore.Fault{Store: objstore.NewMem(time.Now), Rule: func(call objstore.Call) (e objstore.Effect) {
 				if strings.Contains(call.Key, "locked") {
 					e.Err = cause
 				}
-				continued = continued || strings.Contains(call.Key, "next")
+				if strings.Contains(call.Key, "next") {
+					continued.Store(true)
+				}
 				return e
 			}}
 			props := map[string]string{"tidewater.iceberg.mode": mode, "remote.storage.enable": "true"}
@@ -33,8 +36,8 @@ func TestRewindNamesTheTableThatIsDenied(t *testing.T) {
 				if !errors.Is(err, cause) {
 					t.Errorf("%s: an outage returns %v", mode, err)
 				}
-			} else if err != nil || !continued || len(faults) != 1 || !strings.HasPrefix(faults[0], "topics.locked: ") {
-				t.Errorf("%s: the faults are %q, and the next table was read: %t; %v", mode, faults, continued, err)
+			} else if err != nil || !continued.Load() || len(faults) != 1 || !strings.HasPrefix(faults[0], "topics.locked: ") {
+				t.Errorf("%s: the faults are %q, and the next table was read: %t; %v", mode, faults, continued.Load(), err)
 			}
 		}
 	}
