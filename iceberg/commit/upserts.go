@@ -174,7 +174,8 @@ func ownParts(ctx context.Context, from *scan.Table) ([]*scan.Part, error) {
 type upsertDeletes struct {
 	u    *upserter
 	plan *upsert.Plan
-	head int64 // of main at the plan
+	// base is the state of the table at the plan.
+	base tableVersion
 	// own has the rows of the round's own files that later records of the round replace.
 	own []snapshot.FileDeletes
 	// first has the rows that the first attempt has found in the table (Faults.KeepPositions).
@@ -192,7 +193,7 @@ func (u *upserter) plan(ctx context.Context, t *snapshot.Table, round *upsert.Ro
 	for p, m := range c.To {
 		ends[p] = m.End
 	}
-	x := &upsertDeletes{u: u, head: snapshot.Head(t.Meta)}
+	x := &upsertDeletes{u: u, base: u.indexed}
 	now := upsert.Snapshot{
 		Rows:  from,
 		Parts: func(ctx context.Context) ([]*scan.Part, error) { return ownParts(ctx, from) },
@@ -302,8 +303,9 @@ func (x *upsertDeletes) marks(ctx context.Context, from *scan.Table) (marks []sn
 // deletes returns the rows that one attempt deletes. It is the Deletes of the round's change.
 func (x *upsertDeletes) deletes(ctx context.Context) ([]snapshot.FileDeletes, tablefs.FS, error) {
 	t := x.u.tables.Main
-	// The plan does not know the keys of rows that came after it.
-	if history.GotRows(t, x.head) {
+	// The plan does not know the keys of rows that came after it. An engine may have added them, or
+	// another committer in a round for other partitions.
+	if !x.base.sameOffsets(t) || history.GotRows(t, x.base.head) {
 		return nil, tablefs.FS{}, fmt.Errorf("commit table %s: %w, or another writer has added rows", t.Ident, snapshot.ErrMoved)
 	}
 	from := x.u.rows(t)

@@ -98,6 +98,31 @@ func TestKeyIndexSavesReadingTheTable(t *testing.T) {
 	}
 }
 
+// Two committers overlap after a change of leaders, and their rounds have different partitions. The
+// later one must learn the keys that the other has added.
+func TestKeysOfAnOverlappingRoundAreReplaced(t *testing.T) {
+	forEachVersion(t, 2, func(w *keyed) {
+		c := w.committer()
+		w.put(0, "a", "AA")
+		w.put(1, "x", "AA")
+		w.drain(c)
+
+		// The other committer adds key b. The first one sees only the new record of partition 1.
+		w.put(0, "b", "AA")
+		w.drain(w.committer())
+		w.put(1, "y", "AA")
+		w.bucket = map[int32]record.Offset{0: 1, 1: 2}
+		if _, err := c.RunOnce(w.t.Context()); !errors.Is(err, snapshot.ErrMoved) {
+			w.t.Errorf("the outdated round returns %v", err)
+		}
+
+		w.bucket = nil
+		w.put(0, "b", "UA")
+		w.drain(c)
+		w.equalsModel()
+	})
+}
+
 // An engine deletes a row, a new owner builds its index without that key, and the delete is rolled
 // back. The key's next record still replaces the row.
 func TestRowThatComesBackIsReplaced(t *testing.T) {
