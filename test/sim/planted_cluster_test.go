@@ -42,7 +42,7 @@ func TestPlantedClusterFaults(t *testing.T) {
 		{"ack from own memory alone", Config{
 			Shape: three(func(s *Shape) {
 				cut(s)
-				s.WriteCaching, s.SlowFlushes, s.PauseEvery = true, true, 2*time.Second
+				s.WriteCaching, s.SlowFlushes, s.PauseEvery = true, true, time.Second
 			}),
 			Raft: multiraft.Fault{ReplicatedAlone: true},
 		}, []Rule{acked}},

@@ -81,7 +81,7 @@ func TestHardStateNotRewrittenIsCaught(t *testing.T) {
 // that at once. Without that check, readers miss records after a crash between the two steps.
 func TestTrimBeforeManifestIsCaught(t *testing.T) {
 	s := shape(func(s *Shape) {
-		s.LocalBytes, s.CrashIn, s.CrashShare, s.ProduceEvery = 0, "archive", 3, 40*time.Millisecond
+		s.LocalBytes, s.CrashIn, s.CrashShare, s.ProduceEvery = 0, "archive", 2, 40*time.Millisecond
 	})
 	cfg := Config{Shape: s, Archive: archive.Faults{TrimBeforeChecked: true}}
 	clean := func(c *Config) { c.Archive = archive.Faults{} }
