@@ -279,3 +279,36 @@ func TestOlderCopyIsRefused(t *testing.T) {
 		t.Errorf("Open returned %v, want ErrOlder", err)
 	}
 }
+
+// One write makes a file that is larger than LiveBytesMax. When its entries are released, the
+// journal must leave that file, although the file still has room.
+func TestOneLargeFileDoesNotKeepTheJournalFull(t *testing.T) {
+	mem := disk.NewMem(0)
+	cfg := small(mem)
+	cfg.LiveBytesMax = 2 * cfg.FileBytes
+	j, truth := flushed(t, cfg, 1)
+	large := Write{Group: testID(0)}
+	for i := range uint64(8) {
+		large.Entries = append(large.Entries, entry(2+i, 1, int(cfg.FileBytes/2)))
+	}
+	write := func(w Write) {
+		must(t, errors.Join(j.Append(w), j.Flush()))
+		truth.apply(w)
+	}
+	write(large)
+	write(Write{Group: testID(0), Mark: &CheckpointMark{Index: 9, Term: 1}})
+
+	// Small writes use the large file again. Each is released at once.
+	for i := uint64(10); i < 500; i++ {
+		if full, err := j.Full(); full || err != nil {
+			t.Fatalf("before entry %d, the journal is full with %d files and no entries: %v", i, len(j.live), err)
+		}
+		write(Write{Group: testID(0), Entries: []raftpb.Entry{entry(i, 1, 100)}})
+		write(Write{Group: testID(0), Mark: &CheckpointMark{Index: record.Index(i), Term: 1}})
+	}
+	kill(mem)
+	_, groups := mustOpen(t, cfg)
+	if difference := truth.equal(groups); difference != "" {
+		t.Error(difference)
+	}
+}

@@ -141,6 +141,13 @@ func (j *Journal) admit(w *Write, g *group) error {
 // LiveBytesMax. If so, the caller should accept no more entries with data. Append still takes those
 // that were accepted before, up to one and a half times LiveBytesMax.
 func (j *Journal) Full() (bool, error) {
+	// A file that was made for one large record can reach the limit alone. Only closed files are freed,
+	// and no further entry would come to close it. So continue in another file.
+	if j.dead == nil && len(j.live) == 1 && j.LiveBytes() >= j.cfg.LiveBytesMax {
+		if err := j.leaveActive(); err != nil && !errors.Is(err, ErrFull) {
+			return true, err
+		}
+	}
 	for j.dead == nil && j.LiveBytes() >= j.cfg.LiveBytesMax && j.emptiable() {
 		if err := j.recycle(); errors.Is(err, ErrFull) {
 			break

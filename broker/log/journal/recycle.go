@@ -97,6 +97,16 @@ func (j *Journal) reserve(size int64, c class) error {
 	}
 }
 
+// leaveActive continues in another file, although the active one has room.
+func (j *Journal) leaveActive() error {
+	if j.spares(0) == 0 {
+		if err := j.create(j.nextFileBytes()); err != nil {
+			return err
+		}
+	}
+	return j.advance(0)
+}
+
 // spares returns how many free files can hold a record of size bytes.
 func (j *Journal) spares(size int64) int {
 	n := 0
