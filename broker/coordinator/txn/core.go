@@ -1,7 +1,9 @@
 package txn
 
 import (
+	"maps"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -32,6 +34,7 @@ type core struct {
 	txns    map[string]*transaction
 	ids     *fair.StorageLimit // the memory of the ids of all cores
 	warned  time.Time
+	clockMs int64 // the wall clock at the last Step
 	alarms  coordinator.Alarms[*transaction]
 	effects []coordinator.Effect
 	load    loader
@@ -196,6 +199,7 @@ func (c *core) write(t *transaction, now time.Time, value []byte, then func(now 
 // markers.
 func (c *core) entered(t *transaction, now time.Time) {
 	if t.state.prepared() {
+		t.rewound = 0
 		// After a load it is not known which partitions have their marker, so all get one. A repeated
 		// marker does no harm.
 		t.left, t.marking, t.markAt = t.places, false, now
@@ -286,6 +290,7 @@ func (c *core) Step(now time.Time) {
 	if c.loading || c.dropped {
 		return
 	}
+	c.followClock(now)
 	for t, ok := c.alarms.Take(now); ok; t, ok = c.alarms.Take(now) {
 		if c.txns[t.id] != t {
 			continue // the id was removed
@@ -294,6 +299,25 @@ func (c *core) Step(now time.Time) {
 		if at := t.due(c.cfg.Expiration); !at.IsZero() && !at.After(now) {
 			c.due(t, now)
 		}
+		c.rearm(t)
+	}
+}
+
+// followClock moves the alarms of open transactions when the wall clock was set back. They would
+// otherwise hold up read_committed consumers until the clock has caught up.
+func (c *core) followClock(now time.Time) {
+	back := time.Duration(c.clockMs-now.UnixMilli()) * time.Millisecond
+	c.clockMs = now.UnixMilli()
+	if back <= 0 {
+		return
+	}
+	for _, id := range slices.Sorted(maps.Keys(c.txns)) {
+		t := c.txns[id]
+		// A transaction that began after the clock was set has the right deadline, and must not end early.
+		if ahead := time.UnixMilli(t.started).Sub(now) - t.rewound; t.state == ongoing && ahead > 0 {
+			t.rewound += min(back, ahead)
+		}
+		t.markAt, t.pause = now, time.Time{}
 		c.rearm(t)
 	}
 }

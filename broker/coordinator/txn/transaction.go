@@ -91,6 +91,8 @@ type transaction struct {
 	markAt  time.Time
 	// pause: after a failed write, the id's alarm does nothing before this time.
 	pause time.Time
+	// rewound is how far the clock was set back while the present transaction was open.
+	rewound time.Duration
 
 	coordinator.Alarm
 }
@@ -141,7 +143,7 @@ func (t *transaction) due(expiration time.Duration) time.Time {
 		at = time.UnixMilli(1) // at once
 	case t.state == ongoing:
 		// The timeout counts from the start, also through a change of coordinators.
-		at = time.UnixMilli(t.started).Add(t.timeout)
+		at = time.UnixMilli(t.started).Add(t.timeout - t.rewound)
 	default:
 		at = time.UnixMilli(t.updated).Add(expiration)
 	}
