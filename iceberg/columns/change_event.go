@@ -149,6 +149,10 @@ func (c *Compiled) Field(name string) (*Compiled, error) {
 
 // ConnectField returns the schema of a field, from the schema of one of Connect's envelopes.
 func ConnectField(schema []byte, name string) ([]byte, error) {
+	// The parser builds a tree, which can take a hundred times the size of the text.
+	if len(schema) > textBytesMax {
+		return nil, fmt.Errorf("its schema has %d bytes, the limit is %d", len(schema), textBytesMax)
+	}
 	root, err := fastjson.ParseBytes(schema)
 	if err != nil {
 		return nil, err

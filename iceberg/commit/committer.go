@@ -223,6 +223,12 @@ func (c *Committer) prepare(ctx context.Context) error {
 	return c.replay.finish(ctx)
 }
 
+// deadLetters reports whether records that do not fit are kept in a table of their own. A mode that
+// fits all values needs that table only after a record over mode.RecordBytesMax.
+func (c *Committer) deadLetters() bool {
+	return c.cfg.Topic.Invalid == translate.DeadLetter && (c.hasLetters || !c.cfg.Topic.Rows().FitsAll())
+}
+
 // prepareDead loads or creates the table of dead letters. It loads an existing one even if the
 // topic no longer makes dead letters: after a crash that table may be ahead of the topic's table
 // (decided).
@@ -237,7 +243,7 @@ func (c *Committer) prepareDead(ctx context.Context) error {
 		return nil
 	// The topic needs the table, and has none. If an earlier topic's dead letters have its name, they
 	// are renamed first.
-	case c.cfg.Topic.deadLetters() && none:
+	case c.deadLetters() && none:
 		free, errRoom := c.tables.FreeDeadName(ctx)
 		if errRoom != nil {
 			return errRoom
@@ -246,14 +252,14 @@ func (c *Committer) prepareDead(ctx context.Context) error {
 			letters.Ident = snapshot.DeadIdent(c.tables.Main.Ident)
 		}
 		err = c.create(ctx, letters, columns.DeadLetterSchema(), nil)
-	case !c.cfg.Topic.deadLetters() && (none || errors.As(err, &stopped)):
+	case !c.deadLetters() && (none || errors.As(err, &stopped)):
 		return nil // no table of dead letters, or an unusable one: the topic makes none now, so that stops nothing
 	}
 	if err != nil {
 		return err
 	}
 	c.tables.Dead = letters
-	if !c.cfg.Topic.deadLetters() {
+	if !c.deadLetters() {
 		return nil
 	}
 	if err := letters.CheckAncestry(); err != nil {
@@ -359,7 +365,7 @@ func (c *Committer) translate(ctx context.Context) (behind bool, err error) {
 		// The range of one busy partition must not keep the others waiting.
 		RangeBytesMax: max(c.cfg.RoundBytes/int64(len(ranges)), 1),
 	}
-	if c.cfg.Topic.deadLetters() && c.tables.Dead != nil {
+	if c.deadLetters() && c.tables.Dead != nil {
 		if err := c.tables.Dead.ChooseSpec(ctx); err != nil {
 			return false, err
 		}

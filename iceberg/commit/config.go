@@ -40,9 +40,6 @@ type Topic struct {
 	Settings string
 }
 
-// deadLetters reports whether records that do not fit are kept in a table of their own.
-func (t Topic) deadLetters() bool { return !t.Rows().FitsAll() && t.Invalid == translate.DeadLetter }
-
 // Rows returns the mode that makes the rows which records add.
 func (t Topic) Rows() mode.Mode {
 	if t.Upsert == nil {

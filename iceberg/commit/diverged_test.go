@@ -43,7 +43,7 @@ func (w *world) wantMatch() {
 	fresh.parts, fresh.topic = w.parts, w.topic
 	fresh.drain(fresh.committer())
 	w.equal("the table", w.texts(), fresh.texts())
-	if w.topic.deadLetters() {
+	if !w.topic.Rows().FitsAll() && w.topic.Invalid == translate.DeadLetter {
 		w.equal("the dead letters", w.rows(w.deadIdent()), fresh.rows(w.deadIdent()))
 	}
 }

@@ -50,7 +50,7 @@ func firstColumns(ctx context.Context, cfg *Config, t *snapshot.Table, sc *ice.S
 	if err != nil {
 		return nil, nil, err
 	}
-	rows := cfg.Topic.Rows().Rows(builder, mode.Table{Schema: sc})
+	rows := mode.NewRows(cfg.Topic.Rows(), builder, mode.Table{Schema: sc})
 	bound, why := spec.bind(sc)
 	seen, left := 0, firstBytesMax
 	look := func(rec *record.Record) error {

@@ -58,7 +58,7 @@ func (c *Committer) Resolve(ctx context.Context, choice snapshot.Resolution) err
 	case err == nil:
 		c.tables.Dead = dead
 	case errors.Is(err, catalog.ErrNoTable): // it is made with the next round
-	case errors.As(err, &stopped) && !c.cfg.Topic.deadLetters(): // as in prepareDead
+	case errors.As(err, &stopped) && !c.deadLetters(): // as in prepareDead
 	default:
 		return err
 	}

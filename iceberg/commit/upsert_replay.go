@@ -48,7 +48,7 @@ func (l *deadLetterIndex) digest(key []byte) [sha256.Size]byte { return sha256.S
 // replayable returns the letters in parts that may get a row in the topic's table t.
 func replayable(ctx context.Context, upserts mode.Upsert, t *snapshot.Table, letters *scan.Table, parts []*scan.Part) (map[upsert.RowID]bool, error) {
 	l := &deadLetterIndex{t: t, keyOf: upserts.Keys(), byKey: map[[sha256.Size]byte]deadLetterEntry{}}
-	l.changeOf, l.truncated = upserts.Changes(), snapshot.TruncatedAt(t.Meta)
+	l.changeOf, l.truncated = mode.NewChanges(upserts), snapshot.TruncatedAt(t.Meta)
 	var keyless []deadLetterEntry
 	for _, part := range parts {
 		err := letters.PartRecords(ctx, part, func(partition int32, rec *record.Record) error {

@@ -48,8 +48,7 @@ func (Auto) ColumnsFromValues() bool { return true }
 // FitsAll implements Mode.
 func (Auto) FitsAll() bool { return false }
 
-// Rows implements Mode.
-func (m Auto) Rows(to *columns.Builder, table Table) Rows {
+func (m Auto) bind(to *columns.Builder, table Table) Rows {
 	values := m.newRows(to, table, serde.ValueHeader)
 	if !m.Keys {
 		return values

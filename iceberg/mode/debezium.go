@@ -40,6 +40,8 @@ const (
 	PositionHeader = "__debezium.source.lsn"
 	// oldKeyHeader is on the event that inserts a row with a changed primary key.
 	oldKeyHeader = "__debezium.oldkey"
+	// oldKeyBytesMax limits that header where it is parsed into a tree. Databases allow shorter keys.
+	oldKeyBytesMax = 64 << 10
 )
 
 // Name implements Upsert.
@@ -63,8 +65,7 @@ func (Debezium) Keys() func([]byte) []byte {
 	}
 }
 
-// Changes implements Upsert.
-func (d Debezium) Changes() func(context.Context, *record.Record) (Change, error) {
+func (d Debezium) changes() func(context.Context, *record.Record) (Change, error) {
 	return (&eventReader{Debezium: d, keyOf: d.Keys(), named: map[serde.Ref]eventSchema{}}).change
 }
 
@@ -229,6 +230,9 @@ func (r *eventReader) oldKey(rec *record.Record) []byte {
 	}
 	// The key is in Avro. Its usual fields are whole numbers and strings, which are never null. For
 	// any other the result is no key of the table, and the row has no values to carry.
+	if len(old) > oldKeyBytesMax {
+		return nil
+	}
 	fields, err := fastjson.ParseBytes(old)
 	if err != nil {
 		return nil

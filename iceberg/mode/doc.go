@@ -3,13 +3,15 @@
 // the only place that chooses one.
 //
 //	topic's settings --New--> Mode --Columns--> iceberg/commit: creates the table, adapts its schema
-//	                            '----Rows-----> iceberg/translate: record ▸ row, or a dead letter
+//	                            '---NewRows---> iceberg/translate: record ▸ row, or a dead letter
 //	                                            iceberg/verify: the row that the table must have
 //
 //	auto                    each value decides how it is read        auto.go, keys.go
 //	key_value               the value is one column of bytes         key_value.go
 //	json                    the settings have a JSON Schema          json.go
 //	value_schema_id_prefix  each value names its schema              schema_id.go
+//
+// No mode sees a record that is over a fixed limit (limit.go).
 //
 // # How to add a mode
 //

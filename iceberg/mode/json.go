@@ -39,8 +39,7 @@ func (JSON) ColumnsFromValues() bool { return false }
 // FitsAll implements Mode.
 func (JSON) FitsAll() bool { return false }
 
-// Rows implements Mode.
-func (m JSON) Rows(to *columns.Builder, table Table) Rows {
+func (m JSON) bind(to *columns.Builder, table Table) Rows {
 	return jsonRows{to: to, value: m.Value, table: table}
 }
 

@@ -19,8 +19,7 @@ func (KeyValue) ColumnsFromValues() bool { return false }
 // FitsAll implements Mode.
 func (KeyValue) FitsAll() bool { return true }
 
-// Rows implements Mode.
-func (KeyValue) Rows(to *columns.Builder, _ Table) Rows { return keyValueRows{to: to} }
+func (KeyValue) bind(to *columns.Builder, _ Table) Rows { return keyValueRows{to: to} }
 
 type keyValueRows struct {
 	fixedColumns

@@ -21,10 +21,10 @@ type Mode interface {
 	Columns() *columns.Type
 	// ColumnsFromValues reports whether values can require further columns (Rows.Wanted).
 	ColumnsFromValues() bool
-	// FitsAll reports whether every value has a row. Such a topic makes no dead letters.
+	// FitsAll reports whether every record within RecordBytesMax gets a row.
 	FitsAll() bool
-	// Rows returns what adds records to the builder to, which was made for that table and for Columns.
-	Rows(to *columns.Builder, table Table) Rows
+	// bind is NewRows without the limit.
+	bind(to *columns.Builder, table Table) Rows
 }
 
 // Rows adds records to the rows of one table.

@@ -57,8 +57,7 @@ func (SchemaID) ColumnsFromValues() bool { return true }
 // FitsAll implements Mode.
 func (SchemaID) FitsAll() bool { return false }
 
-// Rows implements Mode.
-func (m SchemaID) Rows(to *columns.Builder, table Table) Rows {
+func (m SchemaID) bind(to *columns.Builder, table Table) Rows {
 	return newSchemaIDRows(m.Schemas, to, table)
 }
 

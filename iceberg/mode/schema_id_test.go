@@ -32,7 +32,7 @@ func TestSchemasHeldAreBounded(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := m.Rows(rows, Table{Schema: sc}).(*schemaIDRows)
+	r := m.bind(rows, Table{Schema: sc}).(*schemaIDRows)
 	r.partsMax = 40
 	const ids = 12
 	for range 2 {

@@ -13,15 +13,14 @@ import (
 type Upsert interface {
 	// Name returns the value of the topic property.
 	Name() string
-	// RowField returns Table.RowField for the rows of Changes.
+	// RowField returns Table.RowField for the rows of NewChanges.
 	RowField() string
 	// Keys returns a function for one caller. Its results for two keys, which are not nil, are equal
 	// exactly if these name the same row. They depend on nothing else, because the keys of rows are
 	// read again years later.
 	Keys() func(key []byte) []byte
-	// Changes returns a function that says what a record does, for one caller and one round. Its
-	// result is valid until the next call. Its error is the schema registry's.
-	Changes() func(context.Context, *record.Record) (Change, error)
+	// changes is NewChanges without the limit.
+	changes() func(context.Context, *record.Record) (Change, error)
 }
 
 // NewUpsert returns the Upsert of a topic, or nil if each record adds a row.
@@ -85,8 +84,7 @@ func (ByKey) RowField() string { return "" }
 // Keys implements Upsert. They are compared as compaction compares them.
 func (ByKey) Keys() func([]byte) []byte { return func(key []byte) []byte { return key } }
 
-// Changes implements Upsert.
-func (ByKey) Changes() func(context.Context, *record.Record) (Change, error) {
+func (ByKey) changes() func(context.Context, *record.Record) (Change, error) {
 	return func(_ context.Context, rec *record.Record) (Change, error) {
 		switch {
 		case rec.Key == nil:
@@ -111,10 +109,9 @@ type UpsertFilter struct {
 // FitsAll implements Mode.
 func (UpsertFilter) FitsAll() bool { return false }
 
-// Rows implements Mode.
-func (m UpsertFilter) Rows(to *columns.Builder, table Table) Rows {
+func (m UpsertFilter) bind(to *columns.Builder, table Table) Rows {
 	table.RowField = m.Upsert.RowField()
-	return &upsertRows{Rows: m.Mode.Rows(to, table), changeOf: m.Upsert.Changes(), note: m.Note}
+	return &upsertRows{Rows: m.Mode.bind(to, table), changeOf: NewChanges(m.Upsert), note: m.Note}
 }
 
 type upsertRows struct {

@@ -24,9 +24,16 @@ func (t *Translator) Retry(ctx context.Context, request Request, each func(add A
 	if err != nil {
 		return Result{}, fmt.Errorf("write table %s: %w", request.Table.Location, err)
 	}
-	rows := request.Mode.Rows(w.rows, mode.Table{Schema: request.Table.Schema, Partitions: request.Table.Partitions, Settled: request.Table.Settled})
+	rows := mode.NewRows(request.Mode, w.rows, mode.Table{Schema: request.Table.Schema, Partitions: request.Table.Partitions, Settled: request.Table.Settled})
 	left := request.RangeBytesMax
 	err = each(func(partition int32, rec *record.Record) (bool, error) {
+		// Decoding can take twenty times the size of a record, and many replays may run at once.
+		if mode.Weight(rec) > lookBytes {
+			if err := t.cfg.Large.Acquire(ctx, 1); err != nil {
+				return false, err
+			}
+			defer t.cfg.Large.Release(1)
+		}
 		_, ok, err := rows.Append(ctx, partition, rec)
 		if errors.Is(err, mode.ErrColumns) {
 			return false, nil
@@ -35,7 +42,7 @@ func (t *Translator) Retry(ctx context.Context, request Request, each func(add A
 			return false, err
 		}
 		// A row costs its caller memory, however small it is.
-		left -= int64(max(len(rec.Key)+len(rec.Value), 64))
+		left -= int64(max(mode.Weight(rec), 64))
 		if err = w.endRecord(ctx, rec); errors.Is(err, errFull) || err == nil && left <= 0 {
 			err = ErrEnough
 		}

@@ -358,7 +358,7 @@ func TestLargeBatchLeavesNothingInMemory(t *testing.T) {
 	const large = 32 << 20
 	log := icebergtest.NewPartition(record.TopicID{1}, 0)
 	log.Codec = record.Zstd
-	log.Append(icebergtest.Rec{Value: make([]byte, large)})
+	log.Append(slices.Repeat([]icebergtest.Rec{{Value: make([]byte, large/4)}}, 4)...)
 	tr, _ := translator(Config{})
 	use := func() int64 {
 		var m runtime.MemStats

@@ -49,7 +49,7 @@ func (t *Translator) Translate(ctx context.Context, request Request) (Result, er
 	}
 	r.table.rows.Reuse()
 	defer r.table.rows.Recycle()
-	r.rows = request.Mode.Rows(r.table.rows, mode.Table{
+	r.rows = mode.NewRows(request.Mode, r.table.rows, mode.Table{
 		Schema: request.Table.Schema, Partitions: request.Table.Partitions, Settled: request.Table.Settled, OneRound: true,
 	})
 	if request.Dead != nil {
@@ -332,7 +332,7 @@ func (r *round) invalid(rec *record.Record, reason string) error {
 	case r.request.Invalid == Fail || r.dead == nil:
 		return &InvalidRecordError{Partition: r.done.Partition, Offset: rec.Offset, Reason: reason}
 	}
-	r.dead.rows.AppendDeadLetter(r.done.Partition.Partition, rec, reason)
+	r.dead.rows.AppendDeadLetter(r.done.Partition.Partition, mode.DeadLetter(rec), reason)
 	r.done.Dead++
 	return nil
 }

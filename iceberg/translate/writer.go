@@ -12,6 +12,7 @@ import (
 
 	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/columns"
+	"tidewater/iceberg/mode"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 )
@@ -64,7 +65,7 @@ var errFull = errors.New("the round has enough table partitions")
 // the round has reached its limit of table partitions.
 func (w *writer) endRecord(ctx context.Context, rec *record.Record) error {
 	w.records++
-	w.bytes += len(rec.Key) + len(rec.Value) + w.rows.TakeNulls()
+	w.bytes += mode.Weight(rec) + w.rows.TakeNulls()
 	if w.records < lookEvery && w.bytes < lookBytes {
 		return nil
 	}

@@ -130,7 +130,7 @@ func checkKeys(ctx context.Context, v *verifier) (*keyCheck, error) {
 }
 
 func (k *keyCheck) readLog(ctx context.Context, s keyShard, keys map[sum]keyState) error {
-	changeOf := k.v.cfg.Upsert.Changes()
+	changeOf := mode.NewChanges(k.v.cfg.Upsert)
 	for i, p := range k.v.order {
 		k.v.warm(ctx, i)
 		partition := p.Partition.Partition

@@ -72,7 +72,7 @@ func newRowHasherFor(cfg *Config, sc *ice.Schema) (*rowHasher, error) {
 	r.table.Partition(cfg.Table.Metadata.PartitionSpec())
 	r.walk[inTable] = r.canonical(r.table)
 	// A field that has no column must be in ColumnOverflow.
-	r.rows = cfg.Mode.Rows(r.table, mode.Table{Schema: sc, Settled: r.inferred})
+	r.rows = mode.NewRows(cfg.Mode, r.table, mode.Table{Schema: sc, Settled: r.inferred})
 	// A record that should be a dead letter is also missing if there is no table for it.
 	if letters := columns.DeadLetterSchema(); cfg.Dead != nil || cfg.Invalid == translate.DeadLetter {
 		if cfg.Dead != nil {
@@ -112,6 +112,7 @@ func (r *rowHasher) judge(ctx context.Context, partition int32, rec *record.Reco
 
 func (r *rowHasher) asDead(partition int32, rec *record.Record) {
 	r.dead.Reset()
+	rec = mode.DeadLetter(rec)
 	if r.dead.TakesDeadLetters() != nil {
 		r.dead.AppendKeyValue(partition, rec) // the reason column was dropped; it is not compared anyway
 		return

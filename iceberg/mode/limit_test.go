@@ -1,0 +1,66 @@
+package mode
+
+import (
+	"runtime"
+	"strings"
+	"testing"
+
+	"tidewater/iceberg/columns"
+	"tidewater/internal/record"
+	"tidewater/internal/topicconfig"
+)
+
+func allocated(work func()) uint64 {
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	work()
+	runtime.ReadMemStats(&after)
+	return after.TotalAlloc - before.TotalAlloc
+}
+
+// No mode decodes a record over the limit, whichever part is large, or gives its dead letter a row.
+func TestRecordOverTheLimitIsNotDecoded(t *testing.T) {
+	large, small := []byte("{"+strings.Repeat(`"a":1,`, RecordBytesMax/6)+`"a":1}`), []byte("{}")
+	records := []*record.Record{{Key: small, Value: large}, {Key: large, Value: small}, {Key: small, Value: small, Headers: []record.Header{{Value: large}}}}
+	for _, name := range topicconfig.TableModes() {
+		plain, err := New(&topicconfig.Iceberg{Mode: name, KeyFields: true, JSONSchema: `{"type": "object", "properties": {"b": {"type": "integer"}}}`}, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, m := range []Mode{plain, UpsertFilter{Mode: plain, Upsert: ByKey{}}, UpsertFilter{Mode: plain, Upsert: Debezium{}}} {
+			sc := columns.TableSchema(m.Columns())
+			to, err := columns.NewBuilder(sc, m.Columns())
+			if err != nil {
+				t.Fatal(err)
+			}
+			rows := NewRows(m, to, Table{Schema: sc})
+			for i, rec := range records {
+				if reason, ok, err := rows.Append(t.Context(), 0, rec); ok || err != nil || !strings.Contains(reason, "limit for tables") {
+					t.Errorf("%s, %T, record %d: %q, %v", name, m, i, reason, err)
+				}
+				if look := rows.Lookahead(); look != nil {
+					look(rec)
+				}
+				letter := DeadLetter(rec)
+				if _, ok, _ := rows.Append(t.Context(), 0, letter); ok || Weight(letter) > 100 || len(rows.Wanted()) > 0 {
+					t.Errorf("%s, %T, record %d: it brings columns, or its letter is large or fits", name, m, i)
+				}
+			}
+		}
+	}
+}
+
+// Two parts of an event are parsed into a tree, which takes a hundred times their size.
+func TestLargePartsOfAnEventAreNotParsed(t *testing.T) {
+	numbers := strings.Repeat("1,", 1<<20) + "1"
+	r := &eventReader{Debezium: Debezium{Envelopes: true}, keyOf: Debezium{}.Keys()}
+	event := []byte(`{"schema":{"type":"struct","fields":[` + numbers + `]},"payload":{"op":"c","after":{"id":3}}}`)
+	moved := &record.Record{Key: []byte{0, 0, 0, 0, 1, 2}, Headers: []record.Header{{Key: oldKeyHeader, Value: []byte("[" + numbers + "]")}}}
+	if n := allocated(func() {
+		if c, err := r.change(t.Context(), &record.Record{Value: event}); c.Effect != Refuse || err != nil || r.oldKey(moved) != nil {
+			t.Errorf("got %+v, %v", c, err)
+		}
+	}); n > 4*uint64(len(event)) {
+		t.Errorf("%d bytes were allocated for an event of %d", n, len(event))
+	}
+}
