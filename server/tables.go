@@ -58,6 +58,7 @@ func (b *Broker) openTables(context.Context) error {
 	}
 	cfg.Running, cfg.DeleteGrace, cfg.Pacer, cfg.Tracer = b.done, b.cfg.DeleteGrace, &b.pacer, b.cfg.Tracer
 	cfg.Network, cfg.Fresh, cfg.Fenced, cfg.Scheduler = b.member.Calls(), b.controller.Fresh, b.bucket.Fenced, b.jobs
+	cfg.Observer, cfg.WakeFollower = b.observer(), func() { b.topicFollower.Wake() }
 	cfg.Forks = func(ctx context.Context, incarnation uint64) (tables.Forks, error) {
 		return tables.ReadForks(ctx, b.bucket.Store(), b.bucket.Layout(), incarnation)
 	}

@@ -16,6 +16,8 @@ import (
 
 	"tidewater/broker/admin"
 	"tidewater/broker/cluster"
+	"tidewater/broker/tables"
+	"tidewater/iceberg/maintain"
 	"tidewater/internal/kafkaconfig"
 	"tidewater/internal/topicconfig"
 	"tidewater/recovery/mount"
@@ -302,5 +304,37 @@ func TestShortTimeoutOfAForcedDeletionLosesNoRows(t *testing.T) {
 	// On a very slow machine the commit may need more than its least time.
 	until(t, "the table has its rows when the topic is deleted", func() error {
 		return n.tables.Final.Delete(over, n.controller.View().TopicByName("t"), func() error { return n.has("t", 10) })
+	})
+}
+
+// While partition 0 has no leader, another broker writes the table, and the third one finds it.
+func TestTableHasAWriterWithoutPartitionZero(t *testing.T) {
+	ns := openNodes(t, threeOf(t, newWorld(t).configIn))
+	ns.whole()
+	configs := map[string]*string{topicconfig.AllowIncomplete: new("true")}
+	for name, value := range onDemand() {
+		configs[name] = &value
+	}
+	if _, err := ns.all[0].admin.CreateTopic(t.Context(), 3, 1, configs, "t"); err != nil {
+		t.Fatal(err)
+	}
+	client := ns.client(kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	produce := func(partitions ...int32) {
+		for _, p := range partitions {
+			if err := client.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Partition: p, Value: []byte("x")}).FirstErr(); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	produce(0, 1, 2)
+	until(t, "the table has the first records", func() error { ns.all[0].load("t"); return ns.all[0].has("t", 3) })
+	partitions := ns.all[0].controller.View().TopicByName("t").Partitions
+	third := ns.all[partitions[2].Replicas[0].Node-1]
+	ns.all[partitions[0].Replicas[0].Node-1].close()
+	produce(1, 2)
+	until(t, "the table has the later records", func() error { third.load("t"); return third.has("t", 5) })
+	until(t, "a request reaches the writer", func() error {
+		_, err := third.tables.Maintain(t.Context(), tables.Ident("t", "topics"), maintain.Job{Kind: maintain.JobExpire})
+		return err
 	})
 }

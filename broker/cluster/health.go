@@ -55,6 +55,17 @@ func (v *View) Health(o Observer) []PartitionHealth {
 	return out
 }
 
+// FirstLed returns the first partition of a topic that has a leader by Health, and that leader. It
+// returns -1 and NoLeader if there is none.
+func (v *View) FirstLed(t *Topic, o Observer) (partition, leader int32) {
+	for n := range int32(len(t.Partitions)) {
+		if h := v.healthOf(t, n, o); !h.Leaderless() {
+			return n, h.Leader
+		}
+	}
+	return -1, NoLeader
+}
+
 func (v *View) healthOf(t *Topic, number int32, o Observer) PartitionHealth {
 	p := &t.Partitions[number]
 	h := PartitionHealth{Topic: t.Name, Partition: number, Leader: p.Leader, Epoch: p.LeaderEpoch,

@@ -13,6 +13,7 @@
 //   - The broker that leads a topic's first partition writes its table. After a change of leaders
 //     two brokers may try for a moment. Each commit names the snapshot that it follows, so one of
 //     them fails and reads the table again.
+//   - While that partition has no leader, the leader of another one stands in (stand_ins.go).
 //   - The leaders of a busy topic's partitions write its data files (tasks.go). Only the broker
 //     that writes the table commits them.
 //   - A leader keeps the records that the table lacks (Pin), also while it does not know how far

@@ -46,7 +46,8 @@ type Fault struct {
 	TrustLateReplica bool
 }
 
-// Writes reports whether this broker writes a topic's table: it leads the topic's first partition.
+// Writes reports whether this broker is the regular writer of a topic's table: it leads the topic's
+// first partition.
 func (l *Logs) Writes(topic record.TopicID) bool {
 	r, ok := l.Replica(record.PartitionID{Topic: topic})
 	return ok && r.Leadership().Ready

@@ -88,7 +88,7 @@ func (t *Tables) otherWriter(ident catalog.Ident) (int32, error) {
 		return 0, fmt.Errorf("%w: no topic has the table %s (see 'tidewater table list'; for dead letters, name the topic's table)",
 			cluster.ErrUnknownTopic, ident)
 	}
-	writer := t.leader(topic, 0)
+	writer := t.writer(topic)
 	if writer == cluster.NoLeader || writer == t.cfg.Node {
 		return 0, fmt.Errorf("%w: no broker writes table %s at this moment; try again", cluster.ErrNotReady, ident)
 	}

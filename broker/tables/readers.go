@@ -105,7 +105,7 @@ func (t *Tables) catchUp(ctx context.Context, id record.TopicID, d commit.Demand
 			return catchUpResult{}, nil
 		}
 		s, err := t.catchUpHere(ctx, id, d)
-		if writer := t.leader(topic, 0); errors.Is(err, errNoWriter) && writer >= 0 && writer != t.cfg.Node {
+		if writer := t.writer(topic); errors.Is(err, errNoWriter) && writer >= 0 && writer != t.cfg.Node {
 			s.stallReason, err = t.catchUpAt(ctx, writer, topic, d)
 		}
 		if err == nil {
@@ -120,7 +120,7 @@ func (t *Tables) catchUp(ctx context.Context, id record.TopicID, d commit.Demand
 	}
 }
 
-var errNoWriter = errors.New("no broker writes the table at this moment, because partition 0 has no leader or has just got one")
+var errNoWriter = errors.New("no broker writes the table at this moment, because its partitions have no leaders, or these have just changed")
 
 func (t *Tables) catchUpHere(ctx context.Context, id record.TopicID, d commit.Demand) (catchUpResult, error) {
 	t.mu.Lock()

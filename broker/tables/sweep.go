@@ -18,6 +18,7 @@ func (t *Tables) Run(ctx context.Context) error {
 	loops.Go(func() error { return loop.Every(ctx, watchEvery, t.watch) })
 	if t.cfg.Network != nil {
 		loops.Go(func() error { return t.leaders.run(ctx) })
+		loops.Go(func() error { return loop.Every(ctx, standInCheckEvery, t.checkStandIns) })
 	}
 	for loop.Sleep(ctx, t.sweep(time.Now())) == nil {
 	}

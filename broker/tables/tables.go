@@ -93,6 +93,9 @@ type Config struct {
 	View     func() *cluster.View
 	Fresh    func(context.Context) (*cluster.View, error)
 	Settings func(*cluster.Topic) topicconfig.Settings
+	// Observer says which partitions have a leader. WakeFollower has Follow called soon.
+	Observer     cluster.Observer
+	WakeFollower func()
 	// Schemas is the cluster's schema registry.
 	Schemas mode.Schemas
 
@@ -135,6 +138,7 @@ type Tables struct {
 	logs     Logs
 	large    *semaphore.Weighted // translate.Config.Large of all tables
 	lane     *pace.Lane          // of the rounds and merges of all tables
+	standIns standIns
 	names    tableNames
 	forks    forkCache
 	// metadata is for the metadata of all tables that are written here.
@@ -217,7 +221,7 @@ func (t *Tables) Follow(_ context.Context, v *cluster.View) {
 	unstarted := map[record.TopicID]tableProblem{}
 	for _, topic := range v.Topics() {
 		s := t.cfg.Settings(topic)
-		if !s.Iceberg.On() || s.ReadReplica != "" || !t.logs.Writes(topic.ID) {
+		if !s.Iceberg.On() || s.ReadReplica != "" || !t.writes(topic.ID) {
 			t.stop(topic.ID)
 			continue
 		}
