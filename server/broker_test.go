@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"tidewater/console/filter"
+	"tidewater/iceberg/worker"
 	"tidewater/internal/devenv/run"
 	"tidewater/internal/disk"
 	"tidewater/transform/guest"
@@ -21,9 +22,11 @@ import (
 func TestMain(m *testing.M) {
 	filter.Main()
 	guest.Main()
+	worker.Main()
 	if config := os.Getenv(childEnv); config != "" {
 		os.Exit(runChild(config))
 	}
+	sharedWorkers.Expect() // under the race detector, a start takes longer than some requests may
 	goflag.Parse()
 	if err := goflag.Set("test.parallel", "12"); err != nil {
 		panic(err)

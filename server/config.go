@@ -21,6 +21,7 @@ import (
 	"tidewater/broker/tables"
 	"tidewater/broker/topics"
 	"tidewater/console"
+	"tidewater/iceberg/worker"
 	"tidewater/internal/disk"
 	"tidewater/internal/kafkaconfig"
 	"tidewater/internal/objstore"
@@ -112,6 +113,8 @@ type Config struct {
 	removalTime time.Duration
 	// publishPause is tables.Config.PublishPause.
 	publishPause time.Duration
+	// tableWorkers replaces the broker's own workers, so that the brokers of a test share processes.
+	tableWorkers *worker.Pool
 	// downAfter replaces peer.DownAfterDefault in tests on slow machines.
 	downAfter int
 	// leaderlessFor replaces the constant of this name in tests on slow machines.

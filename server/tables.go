@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 	"tidewater/broker/tables"
 	"tidewater/broker/tables/catalogauth"
 	"tidewater/console"
+	"tidewater/iceberg/worker"
 	"tidewater/internal/observe/metrics"
 	"tidewater/internal/record"
 	"tidewater/schema/serde"
@@ -25,8 +27,12 @@ const catalogTokens = "iceberg catalog: login tokens"
 // tablesComponent writes the Iceberg tables of topics. The loop of topicsComponent starts their
 // committers.
 func (b *Broker) tablesComponent() Component {
+	own := worker.NewPool(worker.Config{})
+	workers := cmp.Or(b.cfg.tableWorkers, own)
 	return Component{
-		Name: "tables", Absent: b.cfg.Bucket == "", Open: b.openTables, Close: func() { b.tables.Close() },
+		Name: "tables", Absent: b.cfg.Bucket == "",
+		Open:  func(context.Context) error { return b.openTables(workers) },
+		Close: func() { b.tables.Close(); own.Close() },
 		Calls: func(n *peer.Network) { b.tables.Handle(n) },
 		Loops: func() []Loop {
 			return []Loop{
@@ -34,7 +40,7 @@ func (b *Broker) tablesComponent() Component {
 				{"tables", b.tables.Run},
 			}
 		},
-		Metrics:  func() metrics.Collector { return b.tables.Metrics() },
+		Metrics:  func() metrics.Collector { return append(b.tables.Metrics(), workers.Metrics()...) },
 		Problems: func() []admin.Source { return b.unlessFenced(admin.ProblemTable, b.tables.Problems) },
 		Kafka: func(cfg *kafka.Config) {
 			cfg.GuardTrim = b.tables.Final.Trim
@@ -51,14 +57,14 @@ func (b *Broker) tablesComponent() Component {
 }
 
 // openTables opens the catalog in the bucket, and serves it with the security of kafka-addr.
-func (b *Broker) openTables(context.Context) error {
+func (b *Broker) openTables(workers *worker.Pool) error {
 	cfg, door, err := b.catalogConfig(b.bucket.Layout(), b.controller.View)
 	if err != nil {
 		return err
 	}
 	cfg.Running, cfg.DeleteGrace, cfg.Pacer, cfg.Tracer = b.done, b.cfg.DeleteGrace, &b.pacer, b.cfg.Tracer
 	cfg.Network, cfg.Fresh, cfg.Fenced, cfg.Scheduler = b.member.Calls(), b.controller.Fresh, b.bucket.Fenced, b.jobs
-	cfg.Observer, cfg.WakeFollower = b.observer(), func() { b.topicFollower.Wake() }
+	cfg.Workers, cfg.Observer, cfg.WakeFollower = workers, b.observer(), func() { b.topicFollower.Wake() }
 	cfg.Forks = func(ctx context.Context, incarnation uint64) (tables.Forks, error) {
 		return tables.ReadForks(ctx, b.bucket.Store(), b.bucket.Layout(), incarnation)
 	}

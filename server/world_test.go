@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,6 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"tidewater/iceberg/worker"
 	"tidewater/internal/devenv/s3"
 	"tidewater/internal/disk"
 	"tidewater/internal/fetch"
@@ -114,8 +116,12 @@ func openNode(t *testing.T, cfg Config) *node {
 	return n
 }
 
+// sharedWorkers saves the start of two processes for each broker with a table.
+var sharedWorkers = worker.NewPool(worker.Config{IdleFor: time.Hour})
+
 // open starts the broker; it may be called from any goroutine.
 func (n *node) open(cfg Config) {
+	cfg.tableWorkers = cmp.Or(cfg.tableWorkers, sharedWorkers)
 	if n.Broker, n.failed = Open(n.t.Context(), cfg, slogOf(n.logged)); n.failed == nil {
 		n.cfg.KafkaAddr = n.KafkaAddr() // the same when it is started again
 	}

@@ -16,6 +16,8 @@
 //   - While that partition has no leader, the leader of another one stands in (stand_ins.go).
 //   - The leaders of a busy topic's partitions write its data files (tasks.go). Only the broker
 //     that writes the table commits them.
+//   - Worker processes translate records and merge files (iceberg/worker). The broker plans and
+//     commits.
 //   - A leader keeps the records that the table lacks (Pin), also while it does not know how far
 //     the table is.
 //   - A reader gets all records that were stable when it came, or an error (readers.go).

@@ -10,6 +10,7 @@ import (
 	"tidewater/catalog"
 	"tidewater/catalog/external"
 	"tidewater/iceberg/snapshot"
+	"tidewater/iceberg/worker"
 	"tidewater/internal/observe/problem"
 	"tidewater/internal/tablefile"
 	"tidewater/internal/topicconfig"
@@ -115,7 +116,12 @@ func failure(ident catalog.Ident, err error) problem.Problem {
 	p := problem.Problem{Cause: fmt.Sprintf("writing table %s has failed: %v", ident, err),
 		Remedy: "fix the cause; the broker retries automatically. Until then, retention keeps the records that the table lacks"}
 	var stopped *snapshot.StoppedError
+	var crash *worker.CrashError
 	switch {
+	case errors.As(err, &crash):
+		p.Cause = fmt.Sprintf("table %s is stopped: %v", ident, err)
+		p.Remedy = "give the broker's machine or container more memory; the broker tries again after a minute. If that does not help, " +
+			"report the fault, and pass the batch with tidewater.iceberg.mode=key_value or 'tidewater topic trim'. " + keepsRecords
 	case errors.As(err, &stopped) && len(stopped.Choices) > 0:
 		p.Cause, p.Remedy = stopped.Cause(), stopped.Remedy()
 	case errors.Is(err, catalog.ErrUnreadable):

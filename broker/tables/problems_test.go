@@ -14,6 +14,7 @@ import (
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
+	"tidewater/iceberg/worker"
 	"tidewater/internal/limit/scheduler"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
@@ -70,4 +71,12 @@ func TestRoundThatDoesNotEndHoldsUpNothing(t *testing.T) {
 		close(hang)
 		<-ended
 	})
+}
+
+// The problem of a table whose worker keeps crashing has the offset, and a way past it.
+func TestRepeatedCrashIsAProblemWithItsOffset(t *testing.T) {
+	p := failure(Ident("orders", "topics"), &worker.CrashError{Batch: &translate.Position{Partition: 2, Offset: 71}})
+	if !strings.Contains(p.Cause, "topics.orders is stopped") || !strings.Contains(p.Cause, "partition 2 from offset 71") || !strings.Contains(p.Remedy, "trim") {
+		t.Errorf("got %+v", p)
+	}
 }

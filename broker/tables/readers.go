@@ -134,6 +134,7 @@ func (t *Tables) catchUpHere(ctx context.Context, id record.TopicID, d commit.De
 	case running == nil:
 		return catchUpResult{}, errNoWriter
 	}
+	t.cfg.Workers.Expect() // it starts while the newest records are uploaded
 	switch err := running.loop.Freshen(ctx, d); {
 	case errors.Is(err, commit.ErrStopped):
 		return stalled(stallStopped, err.Error()), nil

@@ -27,10 +27,15 @@ func (t *Tables) Run(ctx context.Context) error {
 
 // sweep lets each table queue the work that is due, and returns the pause until the next sweep.
 func (t *Tables) sweep(now time.Time) time.Duration {
-	pause := sweepPauseMax
+	pause, waiting := sweepPauseMax, false
 	for _, one := range t.all() {
 		pause = min(pause, one.loop.Tick(now).Sub(now))
 		t.external.publishIfDue(one, now)
+		waiting = waiting || one.loop.RecordsWait()
+	}
+	// A load would translate these records, and must not also wait for a process to start.
+	if waiting {
+		t.cfg.Workers.Expect()
 	}
 	return max(pause, sweepPauseMin)
 }

@@ -29,6 +29,7 @@ import (
 	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
 	"tidewater/iceberg/upsert"
+	"tidewater/iceberg/worker"
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/limit/pace"
 	"tidewater/internal/limit/scheduler"
@@ -46,8 +47,8 @@ const (
 	endWait = 10 * time.Second
 )
 
-// pacing spreads a round over two thirds of the time until the next one. All tables share it.
-// A byte counts three times: when it is read, encoded and uploaded.
+// pacing is for the work that stays in the broker: finding the rows of keys, replays and rewrites.
+// All tables share it.
 var pacing = pace.LaneConfig{Speedup: 1.5, Allowed: 128 << 20, Budget: time.Second}
 
 // Config is what tables need of their broker. The functions must be safe for concurrent use.
@@ -59,7 +60,9 @@ type Config struct {
 	// DeleteGrace is how long the tables of a deleted topic stay, with
 	// tidewater.iceberg.delete=true.
 	DeleteGrace time.Duration
-	// Scheduler runs all work of tables. Pacer makes rounds and merges yield to requests.
+	// Scheduler runs all work of tables. Workers translate and merge, and Pacer makes the rest yield to
+	// requests.
+	Workers   *worker.Pool
 	Scheduler *scheduler.Scheduler
 	Pacer     *pace.Pacer
 	Keys      KeyIndexConfig
@@ -137,7 +140,7 @@ type Tables struct {
 	opened   atomic.Pointer[openedWarehouse]
 	logs     Logs
 	large    *semaphore.Weighted // translate.Config.Large of all tables
-	lane     *pace.Lane          // of the rounds and merges of all tables
+	lane     *pace.Lane          // see pacing
 	standIns standIns
 	names    tableNames
 	forks    forkCache
@@ -257,7 +260,7 @@ func (t *Tables) get(id record.TopicID) *tableWriter {
 
 // start runs a topic's committer, or gives a running one the topic's new properties.
 func (t *Tables) start(topic *cluster.Topic, s *topicconfig.Settings) error {
-	want, err := rowsOf(s, t.cfg.Schemas)
+	want, err := t.inWorkers(topic.ID, s, false)
 	if err != nil {
 		return err
 	}

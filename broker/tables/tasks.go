@@ -116,7 +116,7 @@ func (s *taskRunner) runHere(ctx context.Context, task *commit.Task) (out commit
 	late := s.t.cfg.Scheduler.Do(ctx, class, record.TopicID(task.Topic).String(), func() {
 		// What clients stored in a topic must not end the broker.
 		err = guard.Call(func() error {
-			w, err := s.worker(task)
+			w, err := s.runnerFor(task)
 			if err == nil {
 				out, err = w.Run(ctx, task)
 			}
@@ -129,24 +129,22 @@ func (s *taskRunner) runHere(ctx context.Context, task *commit.Task) (out commit
 	return out, err
 }
 
-func (s *taskRunner) worker(task *commit.Task) (commit.Worker, error) {
+func (s *taskRunner) runnerFor(task *commit.Task) (commit.TaskRunner, error) {
 	t := s.t
 	topic := t.cfg.View().Topic(task.Topic)
 	if topic == nil {
-		return commit.Worker{}, cluster.ErrUnknownTopic
+		return commit.TaskRunner{}, cluster.ErrUnknownTopic
 	}
-	want, err := rowsOf(new(t.cfg.Settings(topic)), t.cfg.Schemas)
-	w := commit.Worker{
+	want, err := t.inWorkers(topic.ID, new(t.cfg.Settings(topic)), task.Urgent)
+	w := commit.TaskRunner{
 		Owner: snapshot.Owner{Topic: topic.ID, Incarnation: uint64(t.cfg.Layout.Incarnation)}, Topic: want, Random: rand.Uint64,
-		Translate: translate.Config{FS: t.warehouse().files, Log: t.cfg.Log, Large: t.large}, Pace: commit.HalfSpeed(time.Now),
+		Translate: translate.Config{FS: t.warehouse().files, Log: t.cfg.Log},
 		Source: func(n int32) translate.Source {
 			return t.logs.Source(record.PartitionID{Topic: topic.ID, Partition: n})
 		},
 	}
 	if own := t.get(topic.ID); own != nil {
-		w.Translate.Step, w.Translate.FS = own.step, own.files
-	} else if !task.Urgent {
-		w.Translate.Step = t.lane.Step
+		w.Translate.FS = own.files
 	}
 	return w, err
 }

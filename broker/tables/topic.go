@@ -9,6 +9,8 @@ import (
 	"tidewater/iceberg/commit"
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/translate"
+	"tidewater/iceberg/worker"
+	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
 )
 
@@ -62,4 +64,15 @@ func rowsOf(s *topicconfig.Settings, registry mode.Schemas) (commit.Topic, error
 	out.FormatVersion = s.Iceberg.FormatVersion
 	out.KeepFiles = !s.Iceberg.Compaction
 	return out, nil
+}
+
+// inWorkers is rowsOf for a table whose records this broker's workers decode. urgent says that a
+// reader waits at another broker.
+func (t *Tables) inWorkers(id record.TopicID, s *topicconfig.Settings, urgent bool) (commit.Topic, error) {
+	topic, err := rowsOf(s, t.cfg.Schemas)
+	topic.Executor = &worker.Table{Pool: t.cfg.Workers, Topic: id, Settings: s.Iceberg, Schemas: t.cfg.Schemas, Urgent: func() bool {
+		own := t.get(id)
+		return urgent || own != nil && own.loop.ReadersWait()
+	}}
+	return topic, err
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"tidewater/console/filter"
+	"tidewater/iceberg/worker"
 	"tidewater/internal/disk"
 	"tidewater/internal/featurelevel"
 	"tidewater/internal/objstore"
@@ -42,6 +43,7 @@ func (e usageError) Unwrap() error { return e.error }
 func main() {
 	filter.Main()
 	guest.Main()
+	worker.Main()
 	registerClouds()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	root := rootCommand()

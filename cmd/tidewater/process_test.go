@@ -18,6 +18,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"tidewater/broker/admin"
+	"tidewater/iceberg/worker"
 	"tidewater/internal/devenv/run"
 	"tidewater/internal/testwait"
 )
@@ -26,6 +27,7 @@ import (
 const asCommand = "TIDEWATER_TEST_COMMAND"
 
 func TestMain(m *testing.M) {
+	worker.Main() // it gets none of the environment
 	if os.Getenv(asCommand) != "" {
 		main() // its own children are commands, too
 		os.Exit(0)

@@ -115,7 +115,7 @@ func New(cfg Config) (*Committer, error) {
 	c.tables = snapshot.NewTables(&c.cfg.Config)
 	c.history = history.New(&c.cfg.History, c.tables, translator)
 	c.maintainer = maintain.New(&c.cfg.Maintain, c.tables)
-	c.dispatcher = taskDispatcher{cfg: &c.cfg, local: translator, wait: waitInPlace, mergeWait: waitInPlace}
+	c.dispatcher = taskDispatcher{cfg: &c.cfg, local: tc, wait: waitInPlace, mergeWait: waitInPlace}
 	c.evolver = schemaEvolver{translator: translator}
 	c.replay = letterReplay{cfg: &c.cfg, tables: c.tables, translator: translator, evolver: &c.evolver}
 	c.upserter = upserter{cfg: &c.cfg, tables: c.tables, dispatcher: &c.dispatcher}

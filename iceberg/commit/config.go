@@ -38,6 +38,8 @@ type Topic struct {
 	KeepFiles bool
 	// Settings is a text that differs if Mode or Invalid do. Brokers compare it before a Task.
 	Settings string
+	// Executor must have the same Mode and Upsert. Nil works in the caller's goroutine.
+	Executor Executor
 }
 
 // Rows returns the mode that makes the rows which records add.

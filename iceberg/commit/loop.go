@@ -12,6 +12,7 @@ import (
 	"tidewater/catalog"
 	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
+	"tidewater/iceberg/worker"
 	"tidewater/internal/guard"
 	"tidewater/internal/limit/scheduler"
 	"tidewater/internal/logio"
@@ -138,7 +139,9 @@ func (l *Loop) Close() {
 func needsOperator(err error) bool {
 	var stopped *snapshot.StoppedError
 	var invalid *translate.InvalidRecordError
-	return errors.As(err, &stopped) || errors.As(err, &invalid) || errors.Is(err, tablefile.ErrRefused) || errors.Is(err, catalog.ErrUnreadable)
+	var crash *worker.CrashError
+	return errors.As(err, &stopped) || errors.As(err, &invalid) || errors.As(err, &crash) ||
+		errors.Is(err, tablefile.ErrRefused) || errors.Is(err, catalog.ErrUnreadable)
 }
 
 // guarded returns a panic of fn as an error: what clients store in a topic must not end the broker.

@@ -38,9 +38,10 @@ func (l *Loop) gatherBytes(now time.Time) int64 {
 
 // backlogEstimate estimates the size of the records that the bucket has, and the table lacks.
 type backlogEstimate struct {
-	lookAt time.Time
-	queued bool // a sample
-	enough bool // the estimate has made a round due
+	lookAt  time.Time
+	queued  bool // a sample
+	enough  bool // the estimate has made a round due
+	waiting bool // the last check has found records, and no round has ended since
 	// first is how many records have caused a round while the table had none.
 	first record.Offset
 	// bytes is the estimate for the records up to counted. A partition without an entry is counted up
@@ -56,7 +57,7 @@ func (g *backlogEstimate) roundEnded(now time.Time, round Round, gatherBytes int
 	if g.enough && bytes < gatherBytes/4 {
 		g.lookAt = now.Add(misjudgedPause)
 	}
-	if g.enough = false; round.Moved {
+	if g.enough, g.waiting = false, false; round.Moved {
 		g.bytes, g.counted, g.recordBytes = 0, nil, each
 	}
 }
@@ -105,6 +106,7 @@ func (l *Loop) checkBacklog(now time.Time) {
 	records := l.growth().records
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	g.waiting = records > 0 || g.counted != nil
 	switch {
 	case records > g.first && l.status.Offsets.Seq == 0:
 		// The first records show at once whether they fit, and give the table its columns.
@@ -116,6 +118,13 @@ func (l *Loop) checkBacklog(now time.Time) {
 		g.queued = true
 		l.serial.Submit(scheduler.Commit, "", l.runSample)
 	}
+}
+
+// RecordsWait reports whether a load would have to translate records, as far as Tick has seen.
+func (l *Loop) RecordsWait() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.gathered.waiting
 }
 
 // runSample is the job that adds the newest records to the estimate.

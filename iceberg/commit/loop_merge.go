@@ -8,7 +8,6 @@ import (
 	"tidewater/iceberg/maintain"
 	"tidewater/internal/guard"
 	"tidewater/internal/limit/scheduler"
-	"tidewater/internal/loop"
 )
 
 // Small files are merged next to the rounds, so that fresh rows do not wait:
@@ -17,18 +16,13 @@ import (
 //	                      │                             ▲
 //	merges                └──► write the merged file ───┘
 
-const (
-	// mergeRetry is the pause after a merge that failed. An optimization does not pause.
-	mergeRetry = time.Minute
-	// mergePauseMax bounds a pause of a merge. Pauses are as long as the work before them, so a merge
-	// takes half a CPU.
-	mergePauseMax = 5 * time.Second
-)
+// mergeRetry is the pause after a merge that failed. An optimization does not pause.
+const mergeRetry = time.Minute
 
 // runMerge is the job that writes the files of a merge. It leaves their commit to another job.
 func (l *Loop) runMerge(m *maintain.Merge) {
 	// What clients stored in a topic must not end the broker.
-	err := guard.Call(func() error { return m.Write(l.ctx, HalfSpeed(l.c.cfg.Now)) })
+	err := guard.Call(func() error { return m.Write(l.ctx) })
 	l.serial.Submit(scheduler.Commit, "", func() {
 		l.replace(l.ctx, m, err)
 		l.publish()
@@ -37,16 +31,6 @@ func (l *Loop) runMerge(m *maintain.Merge) {
 		}
 		l.limitLoaded()
 	})
-}
-
-// HalfSpeed returns a translate.MergeRequest.Pace that pauses for as long as the work before took.
-func HalfSpeed(now func() time.Time) func(context.Context) error {
-	began := now()
-	return func(ctx context.Context) error {
-		err := loop.Sleep(ctx, min(now().Sub(began), mergePauseMax))
-		began = now()
-		return err
-	}
 }
 
 // planMerge queues the next merge, if there is one and none is being written.

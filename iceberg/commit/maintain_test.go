@@ -12,6 +12,7 @@ import (
 
 	"tidewater/iceberg/maintain"
 	"tidewater/iceberg/snapshot"
+	"tidewater/iceberg/translate"
 	"tidewater/internal/objstore"
 	"tidewater/internal/testwait"
 )
@@ -234,7 +235,7 @@ func TestOldMergeIsNotCommitted(t *testing.T) {
 	if err != nil || m == nil {
 		t.Fatalf("no merge was planned: %v", err)
 	}
-	if err := m.Write(t.Context(), unpaced); err != nil {
+	if err := m.Write(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	w.clock = w.clock.Add(maintain.OrphanAgeMin + time.Minute)
@@ -260,8 +261,11 @@ func TestSlowMergeCommitsWhatItHas(t *testing.T) {
 	if err != nil || m == nil {
 		t.Fatalf("no merge was planned: %v", err)
 	}
-	slow := func(context.Context) error { w.clock = w.clock.Add(maintain.MergeAgeMax / 2); return nil }
-	if err := errors.Join(m.Write(t.Context(), slow), c.CommitMerge(t.Context(), m)); err != nil || len(w.files()) != 5 {
+	m.MergeFiles = func(ctx context.Context, cfg translate.Config, request translate.MergeRequest) (translate.Merged, error) {
+		w.clock = w.clock.Add(maintain.MergeAgeMax / 2)
+		return translate.MergeFiles(ctx, cfg, request)
+	}
+	if err := errors.Join(m.Write(t.Context()), c.CommitMerge(t.Context(), m)); err != nil || len(w.files()) != 5 {
 		t.Errorf("the table has %d files, want 5, since one table partition was merged: %v", len(w.files()), err)
 	}
 	w.equal("table", w.rows(ident()), want(0, upTo(6)...))

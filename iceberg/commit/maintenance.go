@@ -81,6 +81,7 @@ func (c *Committer) PlanMerge(ctx context.Context) (*maintain.Merge, error) {
 	}
 	m, err := c.maintainer.PlanMerge(ctx, c.cfg.Topic.KeepFiles)
 	if m != nil {
+		m.MergeFiles = c.cfg.Topic.executor().Merge
 		c.dispatcher.assignMerge(m)
 	}
 	return m, err
@@ -104,9 +105,6 @@ func (c *Committer) CommitMerge(ctx context.Context, m *maintain.Merge) error {
 	return c.expire(ctx)
 }
 
-// unpaced merges as fast as possible.
-func unpaced(ctx context.Context) error { return ctx.Err() }
-
 // MergeSmallFiles merges until there are no more files to merge, and returns how many files it
 // replaced.
 func (c *Committer) MergeSmallFiles(ctx context.Context) (replaced int, err error) {
@@ -115,7 +113,7 @@ func (c *Committer) MergeSmallFiles(ctx context.Context) (replaced int, err erro
 		if err != nil || m == nil {
 			return replaced, err
 		}
-		if err := m.Write(ctx, unpaced); err != nil {
+		if err := m.Write(ctx); err != nil {
 			m.Failed(err)
 			return replaced, err
 		}

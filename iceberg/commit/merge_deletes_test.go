@@ -126,7 +126,7 @@ func (w *world) written(c *Committer) *maintain.Merge {
 	if err != nil || m == nil {
 		w.t.Fatalf("no merge was planned: %v", err)
 	}
-	if err := m.Write(w.t.Context(), unpaced); err != nil {
+	if err := m.Write(w.t.Context()); err != nil {
 		w.t.Fatal(err)
 	}
 	return m
@@ -368,7 +368,7 @@ func TestStoreFaultsWhileDeletesAreMerged(t *testing.T) {
 				}
 				return objstore.Effect{LostReply: calls == from}
 			}
-			if m.Write(t.Context(), unpaced) == nil {
+			if m.Write(t.Context()) == nil {
 				_ = c.CommitMerge(t.Context(), m) // the table shows what became of it
 			}
 			w.store.Rule, failed = nil, calls >= from

@@ -258,7 +258,7 @@ func TestFilesAreMergedOnce(t *testing.T) {
 	if err != nil || m == nil {
 		t.Fatalf("no merge was planned: %v", err)
 	}
-	if err := m.Write(t.Context(), unpaced); err != nil {
+	if err := m.Write(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if n := w.merge(c); n != 4 {

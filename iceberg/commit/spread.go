@@ -66,7 +66,7 @@ type Assignment struct {
 // taskDispatcher decides where the rounds and merges of a committer run.
 type taskDispatcher struct {
 	cfg   *Config
-	local *translate.Translator
+	local translate.Config // for the work on this broker
 	// wait runs a function with which a round waits for other jobs, and mergeWait one for a merge.
 	wait, mergeWait func(func())
 	// recordBytes is the average size of a record in the last round; 0 keeps the next one here.
@@ -107,7 +107,7 @@ func (s *taskDispatcher) translate(ctx context.Context, request translate.Reques
 		}
 	}
 	if len(rest.Ranges) > 0 {
-		own, err := s.local.Translate(ctx, rest)
+		own, err := s.cfg.Topic.executor().Translate(ctx, s.local, rest, nil)
 		if err != nil {
 			return translate.Result{}, false, err
 		}

@@ -25,7 +25,7 @@ func travel[T any](t *testing.T, message *T) (got T) {
 func (w *world) spreading(c *Committer, after func(*Assignment)) *Committer {
 	c.cfg.Spread = Distribution{Bytes: 1, Leader: func(id record.PartitionID) int32 { return id.Partition + 1 },
 		Run: func(ctx context.Context, assigned []*Assignment) {
-			worker := Worker{Owner: w.owner, Topic: w.topic, Translate: translate.Config{FS: w.fs()}, Random: c.cfg.Random, Pace: unpaced,
+			worker := TaskRunner{Owner: w.owner, Topic: w.topic, Translate: translate.Config{FS: w.fs()}, Random: c.cfg.Random,
 				Source: func(n int32) translate.Source { return w.parts[n] }}
 			for _, a := range assigned {
 				out, err := worker.Run(ctx, new(travel(w.t, &a.Task)))

@@ -25,7 +25,7 @@ type Task struct {
 	Incarnation uint64   `json:"incarnation"`
 	// Settings is Topic.Settings of the table's owner.
 	Settings string `json:"settings"`
-	// Urgent means that a reader waits, so the work should not pause.
+	// Urgent means that a reader waits, so the work gets a higher priority.
 	Urgent bool `json:"urgent,omitempty"`
 
 	Table         translate.Target  `json:"table"`
@@ -67,8 +67,8 @@ type Output struct {
 	Schemas map[string]int `json:"schemas,omitempty"`
 }
 
-// Worker runs the tasks of one table on any broker. It keeps no state, and never uses the catalog.
-type Worker struct {
+// TaskRunner runs the tasks of one table on any broker. It keeps no state, and uses no catalog.
+type TaskRunner struct {
 	// Owner and Topic are what this broker knows of the topic.
 	Owner snapshot.Owner
 	Topic Topic
@@ -77,12 +77,10 @@ type Worker struct {
 	// Translate needs no Name.
 	Translate translate.Config
 	Random    func() uint64
-	// Pace is translate.MergeRequest.Pace.
-	Pace func(context.Context) error
 }
 
 // Run writes the files of a task. After an error, those that it has written are orphans.
-func (w Worker) Run(ctx context.Context, task *Task) (Output, error) {
+func (w TaskRunner) Run(ctx context.Context, task *Task) (Output, error) {
 	if (snapshot.Owner{Topic: task.Topic, Incarnation: task.Incarnation}) != w.Owner || task.Settings != w.Topic.Settings {
 		return Output{}, fmt.Errorf("the task is for another incarnation or other properties of topic %s than this broker has", w.Owner.Topic)
 	}
@@ -98,12 +96,12 @@ func (w Worker) Run(ctx context.Context, task *Task) (Output, error) {
 	return out, files.Flush(ctx)
 }
 
-func (w Worker) translate(ctx context.Context, task *Task) (Output, error) {
+func (w TaskRunner) translate(ctx context.Context, task *Task) (Output, error) {
 	request := translate.Request{Table: task.Table, Dead: task.Dead, Mode: w.Topic.Mode, Invalid: w.Topic.Invalid, RangeBytesMax: task.RangeBytesMax}
 	for _, r := range task.Ranges {
 		request.Ranges = append(request.Ranges, translate.Range{Source: w.Source(r.Partition), From: r.From, To: r.To, Marked: r.Marked})
 	}
-	result, err := translate.New(w.Translate).Translate(ctx, request)
+	result, err := w.Topic.executor().Translate(ctx, w.Translate, request, nil)
 	if err != nil {
 		return Output{}, err
 	}
@@ -114,13 +112,13 @@ func (w Worker) translate(ctx context.Context, task *Task) (Output, error) {
 	return out, err
 }
 
-func (w Worker) merge(ctx context.Context, task *Task) (Output, error) {
+func (w TaskRunner) merge(ctx context.Context, task *Task) (Output, error) {
 	first, err := decodeFiles(&task.Table, task.Merge.First)
 	if err != nil {
 		return Output{}, err
 	}
-	merged, err := translate.MergeFiles(ctx, w.Translate, translate.MergeRequest{Schemas: task.Merge.Schemas, Spec: task.Table.Spec,
-		Partition: first[0].Partition(), Location: task.Table.Location, Files: task.Merge.Files, Final: task.Merge.Final, Pace: w.Pace})
+	merged, err := w.Topic.executor().Merge(ctx, w.Translate, translate.MergeRequest{Schemas: task.Merge.Schemas, Spec: task.Table.Spec,
+		Partition: first[0].Partition(), Location: task.Table.Location, Files: task.Merge.Files, Final: task.Merge.Final})
 	out := Output{Task: task.ID, Sources: merged.Sources, Schemas: merged.Schemas}
 	if err == nil && merged.File != nil {
 		out.Files, err = encodeFiles(&task.Table, merged.File)

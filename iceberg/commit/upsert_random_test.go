@@ -311,7 +311,7 @@ func (r *upsertRun) mergeStep() error {
 			err = r.c.CommitMerge(ctx, m)
 		}
 	} else if r.merge, err = r.c.PlanMerge(ctx); r.merge != nil {
-		err = r.merge.Write(ctx, unpaced)
+		err = r.merge.Write(ctx)
 	}
 	if errors.Is(err, maintain.ErrStale) {
 		return nil // another writer has replaced its files

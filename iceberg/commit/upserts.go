@@ -15,7 +15,6 @@ import (
 	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/history"
-	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
@@ -132,7 +131,7 @@ func (u *upserter) write(ctx context.Context, request translate.Request) (result
 	if u.keys != nil {
 		round = u.begin(&request)
 	}
-	result, err = u.dispatcher.local.Translate(ctx, request)
+	result, err = u.cfg.Topic.executor().Translate(ctx, u.dispatcher.local, request, round)
 	if errors.Is(err, upsert.ErrNoPosition) {
 		err = u.tables.Main.Stopped(err.Error() +
 			": let the connector skip truncates, and delete the records up to this one; or use a topic with one partition")
@@ -143,12 +142,8 @@ func (u *upserter) write(ctx context.Context, request translate.Request) (result
 // begin returns a new round, and makes the request note its keys there.
 func (u *upserter) begin(request *translate.Request) *upsert.Round {
 	round := u.keys.Begin(len(u.cfg.Sources()), snapshot.TruncatedAt(u.tables.Main.Meta))
-	request.Mode = mode.UpsertFilter{Mode: request.Mode, Upsert: u.cfg.Topic.Upsert, Note: round.Note}
+	round.Attach(request, u.cfg.Topic.Upsert)
 	request.RangeRecordsMax = int64(max(roundRecordsMax>>u.shorter/len(request.Ranges), 1))
-	// A record that is a dead letter already has the same effect as a new one.
-	request.Decided = func(partition int32, rec *record.Record) error {
-		return round.Note(partition, rec, mode.Change{Effect: mode.Refuse})
-	}
 	return round
 }
 
@@ -244,7 +239,7 @@ func (u *upserter) carry(ctx context.Context, now upsert.Snapshot, plan *upsert.
 	if plan.Carries() {
 		files, lost, err := u.keys.Carry(ctx, now, plan, c.Files, roundRecordsMax>>u.shorter > 1,
 			func(fill func(*columns.Builder, func() error) error) ([]ice.DataFile, error) {
-				return u.dispatcher.local.WriteAnyRows(ctx, u.tables.Main.Target(), fill)
+				return translate.New(u.dispatcher.local).WriteAnyRows(ctx, u.tables.Main.Target(), fill)
 			})
 		for errors.Is(err, upsert.ErrCarriesTooMuch) && roundRecordsMax>>u.shorter > max(plan.Keys()/4, 1) {
 			u.shorter++

@@ -77,6 +77,9 @@ type Merges struct {
 // Merge is a planned merge of small files. Call Write, and then either Failed, or Written and
 // Maintainer.CommitMerge.
 type Merge struct {
+	// MergeFiles does the work of translate.MergeFiles on this broker. The caller sets it before Write.
+	MergeFiles func(context.Context, translate.Config, translate.MergeRequest) (translate.Merged, error)
+
 	table    *mergePlanner
 	uuid     uuid.UUID
 	snapshot int64 // the id of the snapshot that replaces the files
@@ -131,7 +134,7 @@ func (m *Merge) Bytes() (n int64) {
 // Replaces returns the number of files whose rows Write has merged.
 func (m *Merge) Replaces() int { return len(m.sources()) }
 
-// RemoteMerge merges one group of files outside this process, and reports whether it has succeeded.
+// RemoteMerge merges one group of files on another broker, and reports whether it has succeeded.
 type RemoteMerge func(context.Context) (_ translate.Merged, ok bool)
 
 // Delegate calls assign for each group whose request can travel: it has no deletes and no row ids.
@@ -145,9 +148,8 @@ func (m *Merge) Delegate(assign func(translate.MergeRequest) RemoteMerge) {
 }
 
 // Write writes the merged files. It may run at the same time as the table's commits, because it
-// uses only the plan's copies and the bucket. pace is
-// called after each row group and may wait.
-func (m *Merge) Write(ctx context.Context, pace func(context.Context) error) error {
+// uses only the plan's copies and the bucket.
+func (m *Merge) Write(ctx context.Context) error {
 	m.began = m.now()
 	if err := m.readDeletes(ctx); err != nil {
 		return fmt.Errorf("merge small files of table %s: %w", m.from.Ident, err)
@@ -163,9 +165,8 @@ func (m *Merge) Write(ctx context.Context, pace func(context.Context) error) err
 				continue
 			}
 		}
-		g.request.Pace = pace
 		var err error
-		if g.merged, err = translate.MergeFiles(ctx, g.config, g.request); err != nil {
+		if g.merged, err = m.MergeFiles(ctx, g.config, g.request); err != nil {
 			return fmt.Errorf("merge small files of table %s: %w", m.from.Ident, err)
 		}
 	}

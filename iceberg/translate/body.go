@@ -14,7 +14,7 @@ import (
 
 // fileBuffer holds a file in pieces, from its encoding to the end of its upload. The pieces are
 // never joined: Go cannot interrupt one large copy, so a garbage collection that starts meanwhile
-// would stop the whole broker until the copy ends.
+// would stop the whole process until the copy ends.
 type fileBuffer struct {
 	pieces [][]byte
 	size   int

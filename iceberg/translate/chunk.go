@@ -54,10 +54,8 @@ func (w *chunkWriter) release() {
 }
 
 // write writes column c as the next chunk of a row group. It returns a column that contains each
-// distinct value of c at least once, and is valid until the next call. It calls step after each
-// page.
+// distinct value of c at least once, and is valid until the next call.
 func (w *chunkWriter) write(to *fileBuffer, chunk *metadata.ColumnChunkMetaDataBuilder, c *columns.Column, group, column int,
-	step func(bytes int) error,
 ) (different *columns.Column, err error) {
 	path := chunk.Descr().Path()
 	different = c
@@ -88,9 +86,6 @@ func (w *chunkWriter) write(to *fileBuffer, chunk *metadata.ColumnChunkMetaDataB
 		// Each iteration writes the page that fill has already encoded. A column without entries still gets
 		// one page.
 		if err := w.writePage(pager, next.entry-at.entry, inDictionary); err != nil {
-			return nil, err
-		}
-		if err := step(len(w.page)); err != nil {
 			return nil, err
 		}
 		if next.entry == entries(c) {

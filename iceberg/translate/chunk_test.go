@@ -276,7 +276,7 @@ func TestFilesHoldWhatArrowWouldWrite(t *testing.T) {
 			want.add(i, leaf, leaf)
 		}
 		groups = append(groups, group)
-		if err := f.write(rows, func(int) error { return nil }); err != nil {
+		if err := f.write(rows); err != nil {
 			t.Fatal(err)
 		}
 	}

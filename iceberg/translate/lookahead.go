@@ -24,12 +24,8 @@ func (r *round) lookahead(ctx context.Context, a *Range) error {
 	err := SomeRecords(ctx, a.Source, r.done.To, a.To, func(rec *record.Record) error {
 		look(rec)
 		// A record counts at least as much as the work for a row of many columns.
-		size := max(len(rec.Value), 128)
-		if left -= size; left < 0 {
+		if left -= max(len(rec.Value), 128); left < 0 {
 			return errLookedEnough
-		}
-		if left/lookBytes != (left+size)/lookBytes {
-			return r.cfg.Step(ctx, lookBytes)
 		}
 		return nil
 	})

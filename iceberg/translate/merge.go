@@ -101,9 +101,6 @@ type MergeRequest struct {
 	// Final says that the merged file is expected to be too large for further merges. It then gets
 	// larger row groups, which a further merge may refuse.
 	Final bool
-	// Pace is called after each row group. It may wait, so that merging takes only a share of a CPU.
-	// Its error ends the merge.
-	Pace func(context.Context) error
 }
 
 // NoSchema is the schema id of files that cannot be merged.
@@ -242,7 +239,7 @@ func merge(ctx context.Context, cfg Config, request *MergeRequest, sc *ice.Schem
 			return err
 		}
 		rows.Reset()
-		return request.Pace(ctx)
+		return ctx.Err()
 	}
 	var want int64
 	for _, f := range files {

@@ -150,10 +150,19 @@ type Config struct {
 	// share it. Twenty kilobytes can expand to 200 MB, and their rows and files need several times
 	// that. If nil, the translator uses its own semaphore.
 	Large *semaphore.Weighted
-	// Step is called after each small step of work with the bytes that it processed: a batch, a page,
-	// a part of an upload. It may wait, so that requests come first. Its error ends the round. It must
-	// be safe for concurrent use. Nil never waits.
+	// Proceed is called before each batch of a round, with the size of the rows and files that the
+	// round has in memory. If it returns false, the round ends early. Nil always proceeds.
+	Proceed func(next Position, heldBytes int) bool
+	// Step paces the work that stays in a broker, such as rewrites. It is called with the bytes of each
+	// read or row group, and may wait. Its error ends the work. It must be safe for concurrent use. Nil
+	// never waits.
 	Step func(ctx context.Context, bytes int) error
+}
+
+// Position is an offset in one of a topic's partitions.
+type Position struct {
+	Partition int32
+	Offset    record.Offset
 }
 
 func (c *Config) withDefaults() {

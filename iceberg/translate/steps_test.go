@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"tidewater/internal/objstore"
-	"tidewater/internal/record"
 )
 
 // discarding is a store that reads streams in small parts and keeps nothing.
@@ -18,24 +17,6 @@ func (discarding) PutStreamIfAbsent(ctx context.Context, _ string, body objstore
 	defer r.Close()
 	_, err := io.Copy(io.Discard, r)
 	return err
-}
-
-// A round reads, encodes and uploads in small steps, so that its caller can pause it.
-func TestRoundWorksInSmallSteps(t *testing.T) {
-	const records = 20_000
-	log, size := flights(records, record.None, noise)
-	var total, largest int
-	tr, _ := translator(Config{RowGroupBytes: 2 << 20, Step: func(_ context.Context, bytes int) error {
-		total, largest = total+bytes, max(largest, bytes)
-		return nil
-	}})
-	tr.cfg.FS.Store = discarding{}
-	if got, err := tr.Translate(t.Context(), keyValue(Range{Source: log, To: records})); err != nil || got.Rows() != records {
-		t.Fatal(got.Rows(), err)
-	}
-	if int64(total) < 3*size || largest > 2*pageBytes {
-		t.Errorf("steps of %d bytes in all and at most %d; want three times the %d bytes of the records, in pages or less", total, largest, size)
-	}
 }
 
 // An error of any step ends the round, and the next round is not affected by the memory that the

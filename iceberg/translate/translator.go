@@ -26,6 +26,7 @@ type round struct {
 	request Request
 	reader  record.Reader
 	large   bool // the round holds Config.Large, until it ends
+	cut     bool // Config.Proceed has ended the round
 	table   *writer
 	dead    *writer
 	rows    mode.Rows   // of table
@@ -62,7 +63,7 @@ func (t *Translator) Translate(ctx context.Context, request Request) (Result, er
 	}
 	// All ranges share the writers, so one file can hold rows of several Kafka partitions.
 	var out Result
-	for _, one := range warmingRanges(t.cfg.FS.Concurrent, request.Ranges) {
+	for _, one := range WarmingRanges(t.cfg.FS.Concurrent, request.Ranges) {
 		if err := r.translateRange(ctx, &one); err != nil {
 			return Result{}, err
 		}
@@ -140,7 +141,7 @@ func (r *round) counted() bool {
 // full reports whether the range has reached one of its limits, or the round its limit of table
 // partitions. The history of a low-volume topic can have a table partition for every hour.
 func (r *round) full() bool {
-	return r.table.parts != nil && r.table.parts.full() || r.counted() ||
+	return r.cut || r.table.parts != nil && r.table.parts.full() || r.counted() ||
 		r.request.RangeBytesMax > 0 && r.done.ValueBytes >= r.request.RangeBytesMax
 }
 
@@ -165,16 +166,15 @@ func (r *round) batches(ctx context.Context, a *Range, got logio.ReadResult) err
 				return err
 			}
 		}
+		next := Position{r.done.Partition.Partition, max(b.BaseOffset(), r.done.To)}
+		if r.cut = r.cfg.Proceed != nil && !r.cfg.Proceed(next, r.table.heldBytes()+r.dead.heldBytes()); r.cut {
+			return nil
+		}
 		if b.RecordCount() <= b.LastOffsetDelta() {
 			r.done.CompactedEnd = b.NextOffset()
 		}
-		before := r.done.ValueBytes
 		end, err := r.batch(ctx, a, b, got.Aborted)
 		if err != nil {
-			return err
-		}
-		// A compressed batch is more work than its size says.
-		if err := r.cfg.Step(ctx, max(len(b), int(r.done.ValueBytes-before))); err != nil {
 			return err
 		}
 		if end > r.done.To {

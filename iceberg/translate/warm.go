@@ -83,8 +83,8 @@ func (s *warmingSource) Read(ctx context.Context, r logio.ReadRequest) (logio.Re
 	return s.Source.Read(ctx, r)
 }
 
-// warmingRanges returns ranges whose sources are Warming.
-func warmingRanges(requests parallel.Func, ranges []Range) []Range {
+// WarmingRanges returns ranges whose sources are Warming.
+func WarmingRanges(requests parallel.Func, ranges []Range) []Range {
 	sources, out := make([]Source, len(ranges)), make([]Range, len(ranges))
 	for i, r := range ranges {
 		sources[i], out[i] = r.Source, r

@@ -10,10 +10,8 @@ import (
 	pqschema "github.com/apache/arrow-go/v18/parquet/schema"
 	ice "github.com/apache/iceberg-go"
 
-	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/mode"
-	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 )
 
@@ -93,6 +91,20 @@ func (w *writer) endBatch(ctx context.Context) error {
 	return w.flush(ctx)
 }
 
+// heldBytes returns the size of the rows and files in memory. A nil writer has none.
+func (w *writer) heldBytes() int {
+	if w == nil {
+		return 0
+	}
+	n := w.rows.Bytes()
+	for _, f := range w.open {
+		if f != nil {
+			n += f.body.size
+		}
+	}
+	return n
+}
+
 func (w *writer) flush(ctx context.Context) error {
 	if w.rows.Rows() == 0 {
 		return nil
@@ -137,8 +149,11 @@ func (w *writer) group(ctx context.Context, g int, tuple map[int]any, rows *colu
 		name := w.target.Location + "/data/" + w.cfg.Name() + ".parquet"
 		w.open[g] = newDataFile(name, w.parquet, tuple, len(rows.Leaves()))
 	}
-	if err := w.open[g].write(rows, func(bytes int) error { return w.cfg.Step(ctx, bytes) }); err != nil {
+	if err := w.open[g].write(rows); err != nil {
 		return fmt.Errorf("encode data file %s: %w", w.open[g].name, err)
+	}
+	if err := w.cfg.Step(ctx, rows.Bytes()); err != nil {
+		return err
 	}
 	if w.open[g].body.size >= w.cfg.FileBytes {
 		return w.finish(ctx, g)
@@ -154,8 +169,7 @@ func (w *writer) finish(ctx context.Context, g int) error {
 	if err != nil {
 		return fmt.Errorf("encode data file %s: %w", f.name, err)
 	}
-	paced := tablefs.FS{Store: objstore.Paced{Store: w.cfg.FS.Store, Step: w.cfg.Step}, Root: w.cfg.FS.Root}
-	if err := paced.WriteStream(ctx, f.name, f.body.stream()); err != nil {
+	if err := w.cfg.FS.WriteStream(ctx, f.name, f.body.stream()); err != nil {
 		return fmt.Errorf("upload data file: %w", err)
 	}
 	w.files = append(w.files, df)
@@ -197,8 +211,8 @@ func newDataFile(name string, parquet *pqschema.Schema, tuple map[int]any, leave
 	return f
 }
 
-// write adds one row group. It calls step after each page.
-func (f *dataFile) write(rows *columns.Builder, step func(bytes int) error) error {
+// write adds one row group.
+func (f *dataFile) write(rows *columns.Builder) error {
 	// The manifest lists where each row group starts, so that engines can split the file.
 	f.splits = append(f.splits, f.body.Tell())
 	number, group := len(f.splits)-1, f.parquet.AppendRowGroup()
@@ -206,7 +220,7 @@ func (f *dataFile) write(rows *columns.Builder, step func(bytes int) error) erro
 	defer chunks.release()
 	for i, c := range rows.Leaves() {
 		chunk := group.NextColumnChunk()
-		different, err := chunks.write(&f.body, chunk, c, number, i, step)
+		different, err := chunks.write(&f.body, chunk, c, number, i)
 		if err != nil {
 			return fmt.Errorf("column %v: %w", c.Path, err)
 		}

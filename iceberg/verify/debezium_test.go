@@ -288,6 +288,9 @@ func TestTableFollowsDebezium(t *testing.T) {
 		encoding, lags := slices.Sorted(maps.Keys(encodings))[seed%3], seed%6 >= 3
 		t.Run(fmt.Sprintf("%s/lags %t", encoding, lags), func(t *testing.T) {
 			d := newDatabase(t, seed, encoding, 3)
+			if seed%2 == 0 {
+				d.useWorkers()
+			}
 			c := d.committer()
 			for step := range 24 {
 				for range 1 + d.rng.IntN(25) {
@@ -446,6 +449,7 @@ func TestEventsWithoutAKey(t *testing.T) {
 func TestTruncateWithoutAPosition(t *testing.T) {
 	for partitions := 1; partitions <= 2; partitions++ {
 		d := newDatabase(t, 0, "plain JSON", partitions)
+		d.useWorkers()
 		c, row := d.committer(), sourceRow{ID: 1, Doc: "a", Numbers: []int64{1}}
 		d.send(sourceEvent{op: "c", id: 2, after: &row})
 		d.drain(c)

@@ -1,5 +1,5 @@
 // Package confine runs untrusted code in a child process of the same binary. The console's filters
-// and the transforms use it.
+// and the transforms use it. The workers of tables use its limits on memory and priority.
 //
 // The parent makes the child with Command. The child calls Self before it reads the code, and can
 // call Seal before it runs the code. Only Linux has all limits; other systems lower the priority.
@@ -36,6 +36,11 @@ func Command(ctx context.Context, flag string) (*exec.Cmd, error) {
 // terminal's Ctrl-C does not reach it. The channel is closed when the child has ended, and
 // child.ProcessState is set.
 func StartTied(child *exec.Cmd) (ended <-chan struct{}, err error) {
+	return StartTiedAt(child, niceness)
+}
+
+// StartTiedAt is StartTied with another niceness, from 0 to 19.
+func StartTiedAt(child *exec.Cmd, niceness int) (ended <-chan struct{}, err error) {
 	child.SysProcAttr = tied()
 	started, waited := make(chan error), make(chan struct{})
 	go func() {

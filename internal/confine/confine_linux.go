@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"syscall"
 	"time"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
@@ -17,18 +18,40 @@ func tied() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 }
 
-// Self lowers the priority of this process, and lets it reserve at most moreBytes of memory in
-// addition to what it has. Go reserves its heap in steps of 64 MiB.
+// Self lowers the priority of this process, and calls LimitMemory.
 func Self(moreBytes int64) error {
-	// If the machine or the container runs out of memory, the kernel kills this process first. Both
-	// this and the priority are precautions that a sandbox may refuse.
-	_ = os.WriteFile("/proc/self/oom_score_adj", []byte("1000"), 0)
-	threads, _ := os.ReadDir("/proc/self/task")
-	for _, t := range threads { // each has its own priority, which new threads inherit
-		if id, err := strconv.Atoi(t.Name()); err == nil {
-			_ = syscall.Setpriority(syscall.PRIO_PROCESS, id, niceness)
+	eachThread(func(id int) { _ = syscall.Setpriority(syscall.PRIO_PROCESS, id, niceness) }) // a sandbox may refuse
+	return LimitMemory(moreBytes)
+}
+
+// RunWhenIdle gives this process only the CPU time that others leave: any other thread that wakes
+// up takes its core at once. This cannot be undone. A sandbox may refuse it, which is no error.
+func RunWhenIdle() {
+	eachThread(func(id int) {
+		var priority int32 // struct sched_param
+		_, _, _ = unix.Syscall(unix.SYS_SCHED_SETSCHEDULER, uintptr(id), unix.SCHED_IDLE, uintptr(unsafe.Pointer(&priority)))
+	})
+}
+
+// eachThread is for priorities. Each thread has its own, which new threads inherit. The second pass
+// finds a thread that has started during the first.
+func eachThread(set func(id int)) {
+	for range 2 {
+		threads, _ := os.ReadDir("/proc/self/task")
+		for _, t := range threads {
+			if id, err := strconv.Atoi(t.Name()); err == nil {
+				set(id)
+			}
 		}
 	}
+}
+
+// LimitMemory lets this process reserve at most moreBytes of memory in addition to what it has. Go
+// reserves its heap in steps of 64 MiB.
+func LimitMemory(moreBytes int64) error {
+	// If the machine or the container runs out of memory, the kernel kills this process first. That is
+	// a precaution that a sandbox may refuse.
+	_ = os.WriteFile("/proc/self/oom_score_adj", []byte("1000"), 0)
 	// The limit is on address space. Go reserves over a gigabyte of that at its start, so the limit
 	// is relative. RLIMIT_DATA does not count an allocation that replaces such a reservation.
 	statm, err := os.ReadFile("/proc/self/statm")

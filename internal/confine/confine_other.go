@@ -20,6 +20,12 @@ func Self(int64) error {
 	return nil
 }
 
+// RunWhenIdle only lowers the priority.
+func RunWhenIdle() { _ = syscall.Setpriority(syscall.PRIO_PROCESS, 0, niceness) }
+
+// LimitMemory is not available on this system.
+func LimitMemory(int64) error { return nil }
+
 // CPUTime is not available on this system.
 func CPUTime(int) (used time.Duration, ok bool) { return 0, false }
 

@@ -134,6 +134,12 @@ func (c *Cache) Load(ctx context.Context, registry Registry, ref Ref) (*Schema, 
 	if err := json.Unmarshal(a.Body, &sources); err != nil {
 		return nil, fmt.Errorf("read the answer of the schema registry: %w", err)
 	}
+	return c.Update(ref, sources), nil
+}
+
+// Update stores the texts that the registry has for a schema, and returns that schema.
+func (c *Cache) Update(ref Ref, sources schema.Sources) *Schema {
+	key := CacheKey{Ref: ref}
 	// Keep the compiled form if the texts are the same. They can differ, because an import or a mount
 	// can use the id of a schema that was deleted permanently.
 	e, found, _ := c.Get(key)
@@ -141,5 +147,5 @@ func (c *Cache) Load(ctx context.Context, registry Registry, ref Ref) (*Schema, 
 		e.Schema = NewSchema(sources, c.schemaBytesMax)
 	}
 	c.Put(key, e, FreshFor)
-	return e.Schema, nil
+	return e.Schema
 }

@@ -35,7 +35,7 @@ func (m *merger) turn(ctx context.Context) (committed bool, err error) {
 	if err != nil || merge == nil {
 		return false, err
 	}
-	if err := merge.Write(ctx, func(context.Context) error { return nil }); err != nil {
+	if err := merge.Write(ctx); err != nil {
 		return false, err
 	}
 	m.written = merge

@@ -46,8 +46,8 @@ func (t tableTasks) run(ctx context.Context, a *commit.Assignment) {
 			continue
 		}
 		topic := leader.node.c.topic().id
-		worker := commit.Worker{Owner: snapshot.Owner{Topic: topic, Incarnation: uint64(leader.node.c.layout.Incarnation)}, Topic: w.shape.table(),
-			Translate: translate.Config{FS: leader.tier.tableIn.files(), Log: w.log}, Random: w.rng.Uint64, Pace: context.Context.Err,
+		worker := commit.TaskRunner{Owner: snapshot.Owner{Topic: topic, Incarnation: uint64(leader.node.c.layout.Incarnation)}, Topic: w.shape.table(),
+			Translate: translate.Config{FS: leader.tier.tableIn.files(), Log: w.log}, Random: w.rng.Uint64,
 			Source: func(n int32) translate.Source {
 				return leader.logs().Source(record.PartitionID{Topic: topic, Partition: n})
 			}}

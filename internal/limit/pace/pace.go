@@ -1,5 +1,5 @@
-// Package pace makes background work yield to produce and fetch. Uploads and table commits come in
-// bursts: a sealed segment, or the records of some seconds. At full speed a burst fills the cores,
+// Package pace makes background work yield to produce and fetch. Uploads and rewrites come in
+// bursts: a sealed segment, or the files of a table. At full speed a burst fills the cores,
 // and requests wait. With pauses between small steps, the same work fits into the idle time before
 // the next burst:
 //
@@ -136,9 +136,9 @@ func percentile(counts []uint64, percent float64) (bucket int, ok bool) {
 func (p *Pacer) Metrics() metrics.Collector {
 	return metrics.Collector{
 		metrics.Gauge("background_speed_limit_ratio",
-			"Speed limit of uploads and table commits, as a multiple of the lowest one: 1 while latency is raised, 0 for no limit.",
+			"Speed limit of uploads and other work inside the broker, as a multiple of the lowest one: 1 while latency is raised, 0 for no limit.",
 			func() float64 { return float64(p.ease.Load()) }),
-		metrics.Counter("background_paused_seconds_total", "Time for which uploads and table commits paused in favor of produce and fetch.",
+		metrics.Counter("background_paused_seconds_total", "Time for which uploads and other work inside the broker paused in favor of produce and fetch.",
 			func() float64 { return time.Duration(p.paused.Load()).Seconds() }),
 	}
 }

@@ -12,7 +12,7 @@
 // Most jobs compute for some milliseconds, and wait for the bucket for much longer. So workers
 // alone are no useful limit: enough of them for a distant bucket would fill all processors when the
 // bucket is near. A job therefore counts against Config.Processors during its first Slice. A job
-// that computes for longer must pace itself (package pace).
+// that computes for longer must pace itself (package pace), or do that in another process.
 //
 // A worker is a goroutine that ends with its job, so an idle Scheduler has none. All methods are
 // safe for concurrent use.

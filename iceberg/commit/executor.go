@@ -1,0 +1,45 @@
+package commit
+
+import (
+	"context"
+
+	"tidewater/iceberg/columns"
+	"tidewater/iceberg/translate"
+	"tidewater/iceberg/upsert"
+)
+
+// Executor decodes the records of a topic and merges its files. A broker uses a *worker.Table.
+type Executor interface {
+	// Translate is translate.Translator.Translate. keys is the round that is attached to the request,
+	// or nil.
+	Translate(ctx context.Context, cfg translate.Config, request translate.Request, keys *upsert.Round) (translate.Result, error)
+	// Sample is translate.Sample. wanted may get the same types several times.
+	Sample(ctx context.Context, cfg translate.Config, request translate.Request, wanted func([]*columns.Type) bool) (bool, error)
+	// Merge is translate.MergeFiles.
+	Merge(ctx context.Context, cfg translate.Config, request translate.MergeRequest) (translate.Merged, error)
+}
+
+func (t Topic) executor() Executor {
+	if t.Executor == nil {
+		return inProcess{}
+	}
+	return t.Executor
+}
+
+// inProcess works in the caller's goroutine, as the simulation requires.
+type inProcess struct{}
+
+// Translate implements Executor.
+func (inProcess) Translate(ctx context.Context, cfg translate.Config, request translate.Request, _ *upsert.Round) (translate.Result, error) {
+	return translate.New(cfg).Translate(ctx, request)
+}
+
+// Sample implements Executor.
+func (inProcess) Sample(ctx context.Context, _ translate.Config, request translate.Request, wanted func([]*columns.Type) bool) (bool, error) {
+	return translate.Sample(ctx, request, wanted)
+}
+
+// Merge implements Executor.
+func (inProcess) Merge(ctx context.Context, cfg translate.Config, request translate.MergeRequest) (translate.Merged, error) {
+	return translate.MergeFiles(ctx, cfg, request)
+}

@@ -1,0 +1,82 @@
+package upsert
+
+import (
+	"encoding/binary"
+	"slices"
+
+	"tidewater/iceberg/mode"
+	"tidewater/iceberg/translate"
+	"tidewater/internal/record"
+	"tidewater/internal/wire"
+)
+
+// A worker process translates the records of a round, and returns only the hashes of their keys:
+//
+//	broker   Seed ─┐                                   ┌─► AddNotes ─► Plan
+//	worker         └─► Begin ─► Attach ─► … ─► Notes ──┘
+
+// Attach makes a request note its records in r.
+func (r *Round) Attach(request *translate.Request, u mode.Upsert) {
+	request.Mode = mode.UpsertFilter{Mode: request.Mode, Upsert: u, Note: r.Note}
+	// A record that is a dead letter already has the same effect as a new one.
+	request.Decided = func(partition int32, rec *record.Record) error {
+		return r.Note(partition, rec, mode.Change{Effect: mode.Refuse})
+	}
+}
+
+// RoundSeed is what another process needs to note records for a Round.
+type RoundSeed struct {
+	Salt       []byte
+	Partitions int
+}
+
+// Seed returns the seed of r.
+func (r *Round) Seed() RoundSeed {
+	return RoundSeed{slices.Clone(r.t.salted[:saltBytes]), r.partitions}
+}
+
+// Begin returns a round that can note records, but cannot plan.
+func (s RoundSeed) Begin(u mode.Upsert) *Round {
+	return (&Table{keyOf: u.Keys(), salted: s.Salt}).Begin(s.Partitions, TruncatePoint{})
+}
+
+// noteBytesMin is the least size of a record in Notes.
+const noteBytesMin = 24
+
+// Notes returns the records that r has noted, for AddNotes of the same build.
+func (r *Round) Notes() []byte {
+	appendHash := func(b []byte, h keyHash) []byte {
+		return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(b, h[0]), h[1])
+	}
+	b := binary.AppendUvarint(make([]byte, 0, 2*noteBytesMin*len(r.events)), uint64(len(r.events)))
+	for _, e := range r.events {
+		b = appendHash(b, e.key)
+		for _, n := range [...]int64{int64(e.row.Partition), e.row.Offset, e.millis, e.position} {
+			b = binary.AppendVarint(b, n)
+		}
+		b = wire.AppendBool(wire.AppendBool(append(b, byte(e.effect)), e.gone), e.carries)
+		old, moved := r.oldKeys[e.row]
+		if b = wire.AppendBool(b, moved); moved {
+			b = appendHash(b, old)
+		}
+	}
+	return b
+}
+
+// AddNotes adds the Notes of a round that began with the Seed of r.
+func (r *Round) AddNotes(notes []byte) error {
+	in := wire.NewReader(notes)
+	n := in.Count(noteBytesMin)
+	r.events = slices.Grow(r.events, n)
+	for range n {
+		var e event
+		e.key = keyHash{in.Uint64(), in.Uint64()}
+		e.row, e.millis, e.position = RowID{int32(in.Varint()), in.Varint()}, in.Varint(), in.Varint()
+		e.effect, e.gone, e.carries = mode.Effect(in.Uint8()), in.Uint8() != 0, in.Uint8() != 0
+		if in.Uint8() != 0 {
+			r.oldKeys[e.row] = keyHash{in.Uint64(), in.Uint64()}
+		}
+		r.events = append(r.events, e)
+	}
+	return in.End()
+}

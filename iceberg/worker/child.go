@@ -1,0 +1,177 @@
+package worker
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"net"
+	"os"
+	"runtime/debug"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	ice "github.com/apache/iceberg-go"
+	"github.com/apache/iceberg-go/table/dv"
+	"golang.org/x/sync/semaphore"
+
+	"tidewater/catalog/tablefs"
+	"tidewater/iceberg/mode"
+	"tidewater/iceberg/snapshot"
+	"tidewater/iceberg/translate"
+	"tidewater/iceberg/upsert"
+	"tidewater/internal/confine"
+	"tidewater/internal/guard"
+	"tidewater/schema/serde"
+)
+
+// Flag is a worker's only argument.
+const Flag = "--run-table-worker"
+
+// A worker's environment has the name of its lane, and its limit in bytes.
+const laneEnv, memoryEnv = "TIDEWATER_WORKER", "TIDEWATER_WORKER_MEMORY"
+
+// The garbage collector keeps the heap below 1/heapShare of the limit while it can. When the rows
+// and files of all rounds have 1/roundsShare of it, those with more than roundBytesMin end early.
+const heapShare, roundsShare, roundBytesMin = 2, 4, 1 << 20
+
+// child is the state that the tasks of a worker share.
+type child struct {
+	memoryBytes int64
+	held        atomic.Int64 // by all rounds
+	large       *semaphore.Weighted
+	schemas     *serde.Cache
+}
+
+// Main runs tasks and exits, if this process is a worker. Otherwise it returns. A program that uses
+// a Pool calls it first in main, and a test in TestMain.
+func Main() {
+	if len(os.Args) != 2 || os.Args[1] != Flag {
+		return
+	}
+	fmt.Fprintln(os.Stderr, runChild())
+	os.Exit(1)
+}
+
+// runChild returns when the broker has ended.
+func runChild() (err error) {
+	c := &child{large: semaphore.NewWeighted(1), schemas: serde.NewCache(time.Now, serde.SchemaBytesMax)}
+	if c.memoryBytes, err = strconv.ParseInt(os.Getenv(memoryEnv), 10, 64); err != nil {
+		return fmt.Errorf("only a broker can start a table worker: %w", err)
+	}
+	if err := confine.LimitMemory(c.memoryBytes); err != nil {
+		return fmt.Errorf("limit the worker's memory: %w", err)
+	}
+	debug.SetMemoryLimit(c.memoryBytes / heapShare)
+	if os.Getenv(laneEnv) == backgroundName {
+		confine.RunWhenIdle()
+	}
+	control, err := socketOf(os.NewFile(controlFD, "control"))
+	for err == nil {
+		var socket *net.UnixConn
+		if socket, err = receiveSocket(control); err == nil {
+			go c.serve(socket) // the broker's scheduler bounds the tasks
+		}
+	}
+	return fmt.Errorf("wait for a task: %w", err)
+}
+
+// serve runs one task. If the broker closes the socket, the task fails at its next call.
+func (c *child) serve(socket *net.UnixConn) {
+	defer socket.Close()
+	t := &childTask{child: c, conn: newConn(socket), done: call{Kind: callDone, Result: &result{}}}
+	err := guard.Call(t.run)
+	c.held.Add(-t.held)
+	if err != nil {
+		t.done.Result = &result{Failure: failureOf(err)}
+	}
+	t.done.Bytes = int64(len(t.notes))
+	t.conn.send(&t.done, t.notes)
+}
+
+// childTask is a task inside a worker.
+type childTask struct {
+	task
+	child *child
+	conn  *conn
+	held  int64 // its part of child.held
+	// done and notes are its last call.
+	done  call
+	notes []byte
+}
+
+func (t *childTask) run() error {
+	if err := t.conn.decoder.Decode(&t.task); err != nil {
+		return fmt.Errorf("decode the task of a table worker: %w", err)
+	}
+	ctx, out := context.Background(), t.done.Result
+	cfg := translate.Config{FS: tablefs.FS{Store: &brokerStore{t: t}, Root: t.Root}, Log: slog.New(brokerLog{slog.DiscardHandler, t}),
+		Name: func() string { return snapshot.RandomName(rand.Uint64) }, Large: t.child.large, Proceed: t.proceed}
+	if t.Kind == taskMerge {
+		return t.merge(ctx, cfg)
+	}
+	request, err := t.request()
+	if err != nil {
+		return err
+	}
+	var keys *upsert.Round
+	switch u := mode.NewUpsert(&t.Settings, t.schema); {
+	case t.Keys != nil:
+		keys = t.Keys.Begin(u)
+		keys.Attach(&request, u)
+	case u != nil:
+		request.Mode = mode.UpsertFilter{Mode: request.Mode, Upsert: u}
+	}
+	if t.Kind == taskSample {
+		out.HasRecords, err = translate.Sample(ctx, request, t.wanted)
+		return err
+	}
+	got, err := translate.New(cfg).Translate(ctx, request)
+	out.Files, out.DeadFiles, out.Done, t.done.Wanted = entriesOf(got.Files...), entriesOf(got.DeadFiles...), got.Done, got.Wanted
+	if err == nil && keys != nil {
+		t.notes = keys.Notes()
+	}
+	return err
+}
+
+func (t *childTask) request() (translate.Request, error) {
+	m, err := mode.New(&t.Settings, t.schema)
+	request := translate.Request{Table: t.Table.value, Dead: t.Dead.value, Mode: m, Invalid: t.Invalid, EndAtInvalid: t.EndAtInvalid,
+		RangeBytesMax: t.RangeBytesMax, RangeRecordsMax: t.RangeRecordsMax}
+	for i, r := range t.Ranges {
+		request.Ranges = append(request.Ranges, translate.Range{Source: brokerSource{t, i}, From: r.From, To: r.To, Marked: r.Marked, Decided: r.Decided})
+	}
+	return request, err
+}
+
+func (t *childTask) merge(ctx context.Context, cfg translate.Config) (err error) {
+	// The partition is only in the file's entry, which the broker completes.
+	request := translate.MergeRequest{Schemas: t.Schemas.value, Spec: *ice.UnpartitionedSpec, Location: t.Table.value.Location, Final: t.Final}
+	for _, f := range t.Files {
+		file := translate.MergeFile{Path: f.Path, Bytes: f.Bytes, Rows: f.Rows, Lineage: f.Lineage}
+		if len(f.Deleted) > 0 {
+			if file.Deleted, err = dv.DeserializeRoaringPositionBitmap(f.Deleted); err != nil {
+				return fmt.Errorf("decode the deleted rows of %s: %w", f.Path, err)
+			}
+		}
+		request.Files = append(request.Files, file)
+	}
+	merged, err := translate.MergeFiles(ctx, cfg, request)
+	out := t.done.Result
+	if out.Sources, out.Schemas = merged.Sources, merged.Schemas; merged.File != nil {
+		out.Files = entriesOf(merged.File)
+	}
+	return err
+}
+
+// proceed is translate.Config.Proceed. A round ends early instead of waiting for memory, because
+// the round that has the memory may itself wait for a store that hangs.
+func (t *childTask) proceed(next translate.Position, heldBytes int) bool {
+	if t.Isolated {
+		_, _ = t.ask(call{Kind: callBatch, Batch: next}) // the next read fails, too
+	}
+	all := t.child.held.Add(int64(heldBytes) - t.held)
+	t.held = int64(heldBytes)
+	return all <= t.child.memoryBytes/roundsShare || heldBytes <= roundBytesMin
+}

@@ -1,0 +1,27 @@
+// Package worker translates records and merges data files in child processes of the same binary.
+// That work then has a heap of its own with a limit, and a lower priority than produce and fetch.
+//
+//	broker (Table)                               worker (Main)
+//	settings, schema, ranges or files ─────────► runs package translate
+//	log, bucket, schema registry      ◄─ calls ─ reads batches, files and schemas; writes files
+//	plans and commits                 ◄───────── the entries of the files, and how far it came
+//
+// Each task has a socket of its own, on which the worker makes one call at a time (protocol.go).
+// The broker makes all requests, with the caller's context. So a worker needs no credentials, and
+// fences, bucket moves, tablefs.Batch and reading ahead work as they do inside the broker.
+//
+// A Pool has up to three processes. Each starts with its first task, and ends when it is idle:
+//
+//	background   gets only the CPU time that no other process wants
+//	prompt       for tasks that a reader waits for, and those that starve (starvation.go)
+//	isolated     runs one task at a time, to find the cause of repeated crashes (crashes.go)
+//
+// Invariants:
+//   - A worker only writes data files with new names. An attempt that fails leaves at most orphans.
+//   - A crash decides nothing about a record: the task runs again, or fails with a *CrashError.
+//   - Only a task that has crashed while it was alone gets that error.
+//
+// A task runs in its caller's goroutine, and has one more while it is in the background process.
+// Each process has a goroutine that waits for its end. A worker ends with its broker, and keeps
+// nothing that has to survive. docs/decisions/0058 has the reasons.
+package worker

@@ -1,0 +1,131 @@
+package worker
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+
+	"tidewater/internal/confine"
+	"tidewater/internal/observe/metrics"
+)
+
+// Config configures a Pool. The zero value has the defaults.
+type Config struct {
+	// MemoryBytes limits the address space that one worker adds after its start. The default is
+	// 1.5 GiB: a batch can decompress to 200 MiB, and its buffer grows in steps.
+	MemoryBytes int64
+	// IdleFor is how long a worker stays without a task. A start takes about 0.15 s of CPU time.
+	// Default 1 minute.
+	IdleFor time.Duration
+}
+
+const backgroundName = "background"
+
+var (
+	errDied   = errors.New("the table worker has died")
+	errClosed = errors.New("the table workers are closed, because the broker stops")
+)
+
+// Pool has the workers of a broker. It is safe for concurrent use.
+type Pool struct {
+	background, prompt, isolated lane
+	// alone is held by the task in the isolated lane.
+	alone    *semaphore.Weighted
+	suspects suspects
+	// starvedAt is when the background worker last starved.
+	starvedAt       atomic.Pointer[time.Time]
+	starved, deaths atomic.Int64
+}
+
+// NewPool returns a Pool without processes.
+func NewPool(cfg Config) *Pool {
+	cfg.MemoryBytes, cfg.IdleFor = cmp.Or(cfg.MemoryBytes, 1536<<20), cmp.Or(cfg.IdleFor, time.Minute)
+	return &Pool{background: lane{name: backgroundName, cfg: cfg}, prompt: lane{name: "prompt", cfg: cfg}, isolated: lane{name: "isolated", cfg: cfg},
+		alone: semaphore.NewWeighted(1)}
+}
+
+func (p *Pool) lanes() []*lane { return []*lane{&p.background, &p.prompt, &p.isolated} }
+
+// Expect announces that a reader may soon wait for a task. It starts the worker for such tasks, or
+// keeps it for another Config.IdleFor.
+func (p *Pool) Expect() {
+	if w, err := p.prompt.acquire(); err == nil { // the task reports the error
+		p.prompt.release(w)
+	}
+}
+
+// Close kills the workers, and fails their tasks. It does not wait: on a busy machine, a process
+// with the lowest priority can take many seconds to exit.
+func (p *Pool) Close() {
+	for _, l := range p.lanes() {
+		l.close()
+	}
+}
+
+// attempt runs a job once. The error is errStarved, wraps errDied, or is final.
+func (p *Pool) attempt(ctx context.Context, l *lane, j *job) (*host, error) {
+	w, err := l.acquire()
+	if err != nil {
+		return nil, err
+	}
+	defer l.release(w)
+	socket, err := w.connect()
+	if err != nil {
+		return nil, fmt.Errorf("connect to a table worker: %w", err)
+	}
+	defer socket.Close()
+	h := &host{job: j, conn: newConn(socket)}
+
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	// A closed socket ends the waits here, and the task in the worker.
+	defer context.AfterFunc(ctx, func() { _ = socket.Close() })()
+	if l == &p.background {
+		watcher.Go(func() { cancel(p.watchStarvation(ctx, w, h)) })
+	}
+	switch h.serve(ctx); {
+	case h.conn.err == nil && h.done.Result.Failure == nil:
+		return h, nil
+	case context.Cause(ctx) == errStarved:
+		return nil, errStarved
+	case ctx.Err() != nil:
+		return nil, ctx.Err()
+	case h.conn.err == nil:
+		return nil, h.done.Result.Failure.asError(h.failed)
+	}
+	// A worker that lives ends each task with callDone.
+	first := l.retire(w)
+	err = fmt.Errorf("%w (%s)", errDied, w.whyEnded(ctx))
+	if first {
+		p.deaths.Add(1)
+		j.log.Warn("table worker died; repeating its tasks", "worker", l.name, "err", err, "socket", h.conn.err)
+	}
+	return h, err
+}
+
+// Metrics returns this package's metrics.
+func (p *Pool) Metrics() metrics.Collector {
+	return metrics.Collector{
+		metrics.Gauges("table_worker_memory_bytes", "Resident memory of each running process that translates and merges for tables, without the binary.",
+			[]string{"worker"}, func() (out []metrics.Sample) {
+				for _, l := range p.lanes() {
+					if w := l.running(); w != nil {
+						out = append(out, metrics.Of(float64(confine.PrivateBytes(w.pid())), l.name))
+					}
+				}
+				return out
+			}),
+		metrics.Counter("table_worker_deaths_total", "Table workers that crashed or were killed during a task. The broker repeats their tasks.",
+			func() float64 { return float64(p.deaths.Load()) }),
+		metrics.Counter("table_worker_starved_tasks_total", "Tasks of tables that started again at a higher priority, because the machine had no idle time.",
+			func() float64 { return float64(p.starved.Load()) }),
+	}
+}

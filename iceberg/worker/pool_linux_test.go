@@ -1,0 +1,132 @@
+package worker
+
+import (
+	"errors"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"tidewater/iceberg/icebergtest"
+	"tidewater/iceberg/translate"
+	"tidewater/internal/record"
+	"tidewater/internal/testrace"
+	"tidewater/internal/topicconfig"
+)
+
+func newPool(t *testing.T, cfg Config) *Pool {
+	p := NewPool(cfg)
+	t.Cleanup(p.Close)
+	return p
+}
+
+// A worker is killed during an upload. Its caller notices nothing, and no partial file exists.
+func TestKilledWorkerCostsOneAttempt(t *testing.T) {
+	p := newPool(t, Config{})
+	w := newWorld(t, p, topicconfig.ModeKeyValue)
+	w.log.AppendValues("a", "b")
+	w.cfg.FS.Store = retryingStore{w.cfg.FS.Store, func() error {
+		if victim := p.prompt.running(); p.deaths.Load() == 0 {
+			_ = victim.cmd.Process.Kill()
+			<-victim.ended
+		}
+		return nil
+	}}
+	w.wantRows(2)
+	if files := must(w.cfg.FS.Store.List(t.Context(), "", "", 10)).Objects; len(files) != 1 || p.deaths.Load() != 1 {
+		t.Errorf("after %d deaths, the bucket has %v", p.deaths.Load(), files)
+	}
+}
+
+// A batch needs more memory than a worker has. Its table gets the records before it, and then an
+// error with the offset. A task of another table that was in the same worker succeeds.
+func TestRepeatedCrashStopsOnlyItsTable(t *testing.T) {
+	testrace.SkipSlow(t)
+	p := newPool(t, Config{MemoryBytes: 100 << 20})
+	w, other := newWorld(t, p, topicconfig.ModeKeyValue), newWorld(t, p, topicconfig.ModeKeyValue)
+	w.log.Codec = record.Zstd
+	w.log.AppendValues("a", "b")
+	w.log.Append(icebergtest.Rec{Value: make([]byte, 190<<20)})
+	w.log.AppendValues("c")
+	other.log.AppendValues("x")
+	other.beforeRead = func() error {
+		if p.deaths.Load() == 0 {
+			w.request.Ranges[0].From = w.wantRows(2).Done[0].To
+		}
+		return nil
+	}
+	other.wantRows(1)
+
+	bystander := p.prompt.running()
+	for range 2 { // the second call starts no worker
+		_, err := w.translate()
+		if crash, ok := errors.AsType[*CrashError](err); !ok || !strings.Contains(crash.Error(), "partition 3 from offset 2") || p.deaths.Load() != 3*triesMax {
+			t.Fatalf("after %d deaths: %v", p.deaths.Load(), err)
+		}
+	}
+	if bystander.hasEnded() {
+		t.Error("the table has ended the shared worker again")
+	}
+	// An operator deletes the batch, and the pause ends.
+	w.log.Trim(3)
+	for key, s := range p.suspects.all {
+		p.suspects.all[key] = suspect{s.since.Add(-crashPause), s.err}
+	}
+	w.wantRows(1)
+}
+
+// A task gets done although the background worker gets no CPU time, and the next one avoids that
+// worker.
+func TestStarvedTaskMovesToThePromptWorker(t *testing.T) {
+	p := newPool(t, Config{})
+	w := newWorld(t, p, topicconfig.ModeKeyValue)
+	w.log.AppendValues("a")
+	w.Urgent = func() bool { return false }
+	if err := must(p.background.acquire()).cmd.Process.Signal(syscall.SIGSTOP); err != nil {
+		t.Fatal(err)
+	}
+	w.wantRows(1)
+	p.starvedAt.Store(new(p.starvedAt.Load().Add(time.Hour))) // however slow this test is
+	if w.wantRows(1); p.starved.Load() != 1 {
+		t.Errorf("%d tasks have starved", p.starved.Load())
+	}
+}
+
+// A worker ends when it is idle but not during a task, when its broker has gone, and with Close.
+func TestWorkersEnd(t *testing.T) {
+	testrace.SkipSlow(t)
+	p := newPool(t, Config{IdleFor: time.Nanosecond})
+	w := newWorld(t, p, topicconfig.ModeKeyValue)
+	var used *process
+	w.beforeRead = func() error { used = p.prompt.running(); return nil }
+	w.wantRows(0)
+	<-used.ended
+
+	used = must(p.prompt.acquire())
+	_ = used.control.Close()
+	<-used.ended
+
+	used = must(p.prompt.acquire())
+	p.Close()
+	<-used.ended
+	if _, err := w.translate(); !errors.Is(err, errClosed) || p.deaths.Load() > 0 {
+		t.Errorf("after %d deaths: %v", p.deaths.Load(), err)
+	}
+}
+
+// When other rounds fill a worker, a round ends early, but not before it has made progress.
+func TestRoundEndsEarlyInAFullWorker(t *testing.T) {
+	w := newWorld(t, nil, topicconfig.ModeKeyValue)
+	for range 3 {
+		w.log.AppendValues(slices.Repeat([]string{strings.Repeat("a", roundBytesMin/3)}, 2)...)
+	}
+	for others, want := range map[int64]record.Offset{0: 6, 1 << 30: 4} {
+		task := &childTask{child: &child{memoryBytes: 1 << 30}}
+		task.child.held.Store(others)
+		w.cfg.Proceed = task.proceed
+		if got := must(translate.New(w.cfg).Translate(t.Context(), w.request)); got.Done[0].To != want || got.Rows() != int64(want) {
+			t.Errorf("next to %d bytes: %+v", others, got.Done)
+		}
+	}
+}
