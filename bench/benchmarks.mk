@@ -9,6 +9,10 @@ bench-kafka: build ## Tidewater beside Apache Kafka in one run, with ratios (QUI
 bench-lakehouse: build ## what tiering and tables cost, next to Kafka with its Iceberg sink (QUICK=1, ONLY=plain-10,json-10)
 	$(GO) run ./bench lakehouse -binary bin/tidewater $(if $(QUICK),-quick) $(if $(ONLY),-only $(ONLY))
 
+bench-table-latency: build ## the p99 at 50 MB/s with a table, as a multiple of that without one (QUICK=1)
+	$(GO) run ./bench lakehouse -binary bin/tidewater $(if $(QUICK),-quick) -idle-store -seconds 20 \
+		-only tiered-50-memory,key_value-50-memory,tiered-json-50-memory,auto-50-memory -out bench/results/$(shell date -u +%F)-table-latency
+
 bench-bucket: build ## cold reads, loss, promote and large restores next to their bounds (QUICK=1, ONLY=loss,failover)
 	$(GO) run ./bench bucket -binary bin/tidewater $(if $(QUICK),-quick) $(if $(ONLY),-only $(ONLY))
 
@@ -26,4 +30,4 @@ bench-hot-tier: build ## produce next to Apache Kafka, as medians of three runs;
 	$(if $(BEFORE),$(TURNS)-loss -before $(BEFORE) -- bucket $(if $(QUICK),-quick) -only loss)
 	$(if $(BEFORE),$(TURNS)-lag -before $(BEFORE) -- $(if $(QUICK),-quick) -only lag)
 
-.PHONY: bench-alone bench-build bench-hot-tier bench-kafka bench-lakehouse bench-bucket bench-shapes
+.PHONY: bench-alone bench-build bench-hot-tier bench-kafka bench-lakehouse bench-bucket bench-shapes bench-table-latency

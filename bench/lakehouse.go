@@ -30,6 +30,7 @@ type lakehouse struct {
 	repeats    int // runs of a repeated row
 	segmentMiB int
 	limit      time.Duration
+	idleStore  bool
 }
 
 // The places for the store's files.
@@ -55,8 +56,10 @@ func lakeJobs() []lakeJob {
 	return []lakeJob{
 		{name: "plain", values: generator.Random, repeated: true, start: startLakeBroker},
 		{name: "key_value", values: generator.Random, tiered: true, mode: "key_value", repeated: true, plain: "plain", start: startLakeBroker},
-		{name: "tiered", values: generator.Random, tiered: true, plain: "plain", start: startLakeBroker},
+		{name: "tiered", values: generator.Random, tiered: true, repeated: true, plain: "plain", start: startLakeBroker},
 		{name: "plain-json", values: generator.JSON, start: startLakeBroker},
+		{name: "tiered-json", values: generator.JSON, tiered: true, repeated: true, plain: "plain-json", start: startLakeBroker},
+		{name: "auto", values: generator.JSON, tiered: true, mode: "auto", repeated: true, plain: "plain-json", start: startLakeBroker},
 		{name: "json", values: generator.JSON, tiered: true, mode: "json", plain: "plain-json", start: startLakeBroker},
 		{name: "avro", values: generator.Avro, tiered: true, mode: "value_schema_id_prefix", plain: "plain-json", start: startLakeBroker},
 		{name: kafkaJobPrefix + "key_value", values: generator.Random, mode: "key_value", start: startKafkaWithSink},
@@ -107,8 +110,9 @@ func lakehouseCommand(ctx context.Context, args []string) error {
 	f.StringVar(&l.binary, "binary", "bin/tidewater", "the tidewater binary")
 	f.StringVar(&only, "only", "", "rows to run, as comma-separated prefixes of their names; empty runs all")
 	f.IntVar(&l.seconds, "seconds", 45, "length of a run")
-	f.IntVar(&l.repeats, "runs", 5, "runs of each plain and key_value row")
+	f.IntVar(&l.repeats, "runs", 5, "runs of each plain, tiered, key_value and auto row")
 	f.BoolVar(&l.quick, "quick", false, "one run of 6 s for each row, for development")
+	f.BoolVar(&l.idleStore, "idle-store", false, "give the store the lowest priority, because a real one is on other machines (needs chrt)")
 	f.IntVar(&l.segmentMiB, "segment-mib", 32, "segment.bytes of Tidewater's topics, in MiB")
 	f.DurationVar(&l.limit, "limit", 90*time.Minute, "maximum duration; rows that have not finished by then fail")
 	f.StringVar(&l.out, "out", filepath.Join("bench", "results", time.Now().UTC().Format("2006-01-02")+"-lakehouse"), "directory for the results")

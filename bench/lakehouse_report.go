@@ -23,7 +23,7 @@ const (
 
 // The aims of the main job.
 const (
-	// p99FactorMax limits the p99 of a table's topic, relative to a plain topic.
+	// p99FactorMax limits the p99 of a table's topic, relative to a topic without a table.
 	p99FactorMax = 1.5
 	// tieringCPUMax is the CPU-s per GB that tiering may add, keyValueCPUMax what a key_value table
 	// may add to that.
@@ -113,7 +113,9 @@ func (p lakeReport) ratioCells(row, other string, figures ...string) []string {
 	return cells
 }
 
-func (p lakeReport) tables() string { return p.figures() + p.againstPlain() + p.againstKafka() }
+func (p lakeReport) tables() string {
+	return p.figures() + p.againstPlain() + p.againstTiered() + p.againstKafka()
+}
 
 func (p lakeReport) figures() string {
 	var lines [][]string
@@ -153,6 +155,19 @@ func (p lakeReport) againstPlain() string {
 		lines = append(lines, append(cells, strings.Join(aims, "; ")))
 	}
 	return markdownTable("Relative to a plain topic", lines, "row", "relative to", "p50", "p99", "p99.9", "CPU per record", peakMemory, "aims")
+}
+
+// againstTiered shows what a table alone adds.
+func (p lakeReport) againstTiered() string {
+	var lines [][]string
+	for _, r := range p.rows {
+		tiered := r.nameFor(strings.Replace(r.job.plain, "plain", "tiered", 1))
+		if cells := p.ratioCells(r.name(), tiered, "p50", "p99", "p99.9", cpuPerMillion, peakMemory); cells != nil && r.job.mode != "" {
+			factor, _ := p.ratio(r.name(), tiered, "p99")
+			lines = append(lines, append(cells, verdict("p99 ratio", factor, p99FactorMax)))
+		}
+	}
+	return markdownTable("Relative to a tiered topic", lines, "row", "relative to", "p50", "p99", "p99.9", "CPU per record", peakMemory, "aim")
 }
 
 func (p lakeReport) againstKafka() string {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -123,6 +124,11 @@ func (r *lakeRun) startStore(ctx context.Context) (err error) {
 	}
 	if r.store, err = r.w.store(ctx); err != nil {
 		return err
+	}
+	if r.l.idleStore {
+		if out, err := exec.CommandContext(ctx, "chrt", "--idle", "--all-tasks", "--pid", "0", strconv.Itoa(r.store.PID())).CombinedOutput(); err != nil {
+			return fmt.Errorf("lower the priority of the store: %w: %s", err, out)
+		}
 	}
 	if r.relay, err = startRelay(r.w.ports.s3); err != nil {
 		return err

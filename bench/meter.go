@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -17,26 +16,34 @@ import (
 // ticksPerSecond is the unit of CPU times in /proc (USER_HZ, 100 on Linux).
 const ticksPerSecond = 100
 
-// readCPU returns the user and system CPU seconds that a process has used.
-func readCPU(pid int) (float64, error) {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	if err != nil {
-		return 0, err
-	}
-	_, rest, _ := bytes.Cut(text, []byte(") ")) // skip the command name, which may contain spaces
-	f := strings.Fields(string(rest))
-	if len(f) < 13 {
-		return 0, fmt.Errorf("read /proc/%d/stat: %d fields after the name", pid, len(f))
-	}
-	if f[0] == "Z" {
+// The indexes in run.Stat of the CPU times of a process, then of its children that have ended.
+const ownTimesAt, childTimesAt, timesEnd = 11, 13, 15
+
+// statSeconds adds up the CPU times of a process before an index of run.Stat.
+func statSeconds(pid, end int) (seconds float64, _ error) {
+	f := run.Stat(pid)
+	if len(f) < end || f[0] == "Z" {
 		return 0, fmt.Errorf("process %d has ended", pid)
 	}
-	user, err1 := strconv.ParseFloat(f[11], 64)
-	system, err2 := strconv.ParseFloat(f[12], 64)
-	if err1 != nil || err2 != nil {
-		return 0, fmt.Errorf("read /proc/%d/stat: %q %q", pid, f[11], f[12])
+	for _, field := range f[ownTimesAt:end] {
+		ticks, err := strconv.ParseFloat(field, 64)
+		if err != nil {
+			return 0, fmt.Errorf("read /proc/%d/stat: %w", pid, err)
+		}
+		seconds += ticks / ticksPerSecond
 	}
-	return (user + system) / ticksPerSecond, nil
+	return seconds, nil
+}
+
+// readCPU returns the user and system CPU seconds of a process and its children, such as the
+// workers of tables. Children that have ended count, too.
+func readCPU(pid int) (float64, error) {
+	seconds, err := statSeconds(pid, timesEnd)
+	for _, child := range run.Children(pid) {
+		more, _ := readCPU(child) // it may have just ended
+		seconds += more
+	}
+	return seconds, err
 }
 
 // readMachineCPU returns the CPU seconds that all processes have used, and the steal time: the
@@ -62,7 +69,8 @@ func readMachineCPU() (used, withheld float64) {
 }
 
 // memory returns a process's memory counters in bytes, including VmRSS (resident), VmHWM (peak
-// resident), RssAnon (anonymous) and RssFile (file-backed, such as the binary).
+// resident), RssAnon (anonymous) and RssFile (file-backed, such as the binary). The first three
+// include the children that run, without the binary that they share. VmHWM is a sum of peaks.
 func memory(pid int) (map[string]float64, error) {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
@@ -75,6 +83,12 @@ func memory(pid int) (map[string]float64, error) {
 			v, _ := strconv.ParseFloat(f[1], 64)
 			out[strings.TrimSuffix(f[0], ":")] = v * 1024
 		}
+	}
+	for _, child := range run.Children(pid) {
+		m, _ := memory(child) // it may have just ended
+		out["RssAnon"] += m["RssAnon"]
+		out["VmRSS"] += m["VmRSS"] - m["RssFile"]
+		out["VmHWM"] += m["VmHWM"] - m["RssFile"]
 	}
 	return out, nil
 }
@@ -111,7 +125,7 @@ func (m *meter) read() ([]float64, float64) {
 	for i, p := range m.procs {
 		out[i], _ = readCPU(p.PID()) // if the process died, the benchmark fails elsewhere
 	}
-	own, _ := readCPU(os.Getpid())
+	own, _ := statSeconds(os.Getpid(), childTimesAt)
 	return out, own
 }
 

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,9 @@ import (
 	"syscall"
 	"time"
 
+	"tidewater/iceberg/worker"
+	"tidewater/internal/confine"
+	"tidewater/internal/devenv/run"
 	"tidewater/internal/loop"
 )
 
@@ -31,6 +35,7 @@ func faults() []fault {
 		{"kill", 1, (*nemesis).kill, (*nemesis).startAll},
 		{"kill leader", 3, (*nemesis).killLeader, (*nemesis).startAll},
 		{"kill all", 1, (*nemesis).killAll, (*nemesis).startAll},
+		{"kill workers", 1, (*nemesis).killWorkers, (*nemesis).startAll},
 		{"restart", 1, (*nemesis).restart, (*nemesis).startAll},
 		{"pause", 1, (*nemesis).pause, (*nemesis).resumeAll},
 		{"isolate", 3, (*nemesis).isolate, (*nemesis).healNetwork},
@@ -137,6 +142,27 @@ func (n *nemesis) killAll(context.Context) (string, error) {
 		b.kill()
 	}
 	return "kill -9 of all brokers", nil
+}
+
+// killWorkers kills table workers while they compute, for five seconds. It kills at most three of
+// each broker: a task that dies four times stops its table for a minute, as it should.
+func (n *nemesis) killWorkers(context.Context) (string, error) {
+	const killsMax, computing = 3, 200 * time.Microsecond
+	kills, used := make([]int, len(n.cluster.brokers)), map[int]time.Duration{}
+	for end := time.Now().Add(5 * time.Second); time.Now().Before(end); time.Sleep(2 * time.Millisecond) {
+		for i, b := range n.cluster.brokers {
+			for _, pid := range run.Children(b.pid()) {
+				command, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid)) // empty once it has ended
+				before, known := used[pid]
+				used[pid], _ = confine.CPUTime(pid)
+				if bytes.Contains(command, []byte(worker.Flag)) && known && used[pid]-before > computing && kills[i] < killsMax {
+					_ = syscall.Kill(pid, syscall.SIGKILL) // it may have just ended
+					kills[i]++
+				}
+			}
+		}
+	}
+	return fmt.Sprintf("kill -9 of table workers, by broker: %v", kills), nil
 }
 
 // restart does a rolling restart, as an operator does for an upgrade. It stops each broker cleanly
