@@ -27,7 +27,7 @@ const catalogTokens = "iceberg catalog: login tokens"
 // tablesComponent writes the Iceberg tables of topics. The loop of topicsComponent starts their
 // committers.
 func (b *Broker) tablesComponent() Component {
-	own := worker.NewPool(worker.Config{})
+	own := worker.NewPool(worker.Config{MemoryBytes: max(b.cfg.Memory/2, worker.MemoryBytesMin)})
 	workers := cmp.Or(b.cfg.tableWorkers, own)
 	return Component{
 		Name: "tables", Absent: b.cfg.Bucket == "",

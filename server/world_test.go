@@ -117,7 +117,7 @@ func openNode(t *testing.T, cfg Config) *node {
 }
 
 // sharedWorkers saves the start of two processes for each broker with a table.
-var sharedWorkers = worker.NewPool(worker.Config{IdleFor: time.Hour})
+var sharedWorkers = worker.NewPool(worker.Config{MemoryBytes: 2 << 30, IdleFor: time.Hour})
 
 // open starts the broker; it may be called from any goroutine.
 func (n *node) open(cfg Config) {

@@ -120,7 +120,7 @@ func failure(ident catalog.Ident, err error) problem.Problem {
 	switch {
 	case errors.As(err, &crash):
 		p.Cause = fmt.Sprintf("table %s is stopped: %v", ident, err)
-		p.Remedy = "give the broker's machine or container more memory; the broker tries again after a minute. If that does not help, " +
+		p.Remedy = "the broker tries again each minute. If the worker lacks memory, raise --memory. If that does not help, " +
 			"report the fault, and pass the batch with tidewater.iceberg.mode=key_value or 'tidewater topic trim'. " + keepsRecords
 	case errors.As(err, &stopped) && len(stopped.Choices) > 0:
 		p.Cause, p.Remedy = stopped.Cause(), stopped.Remedy()

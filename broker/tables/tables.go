@@ -320,7 +320,7 @@ func (t *Tables) newCommitter(of *tableWriter, want commit.Topic) (*commit.Commi
 			Origin:        func(ctx context.Context) (*history.Origin, error) { return originReader{p, t.cfg.Layout}.of(ctx, id) },
 			LeaderOffsets: t.logs.LeaderOffsets,
 		},
-		Maintain: maintain.Config{OtherFolders: p.catalog.OtherFolders},
+		Maintain: maintain.Config{OtherFolders: p.catalog.OtherFolders, MergeBytes: min(maintain.MergeBytesDefault, t.cfg.Workers.MergeBytesMax())},
 		Topic:    want, Spread: t.tasks.spread(of),
 		HasUpsert: func(ctx context.Context, name string) error { return hasUpsert(ctx, &t.cfg, id, name) },
 		Keys:      t.keys, BucketEnd: t.cfg.Ends.Bucket, BucketStart: t.cfg.Ends.BucketStart,

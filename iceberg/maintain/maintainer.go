@@ -10,6 +10,9 @@ import (
 	"tidewater/iceberg/snapshot"
 )
 
+// MergeBytesDefault is the default of Config.MergeBytes.
+const MergeBytesDefault = 128 << 20
+
 // Config has the limits of maintenance.
 type Config struct {
 	// SnapshotsMin snapshots of main are kept whatever their age (default 20),
@@ -44,7 +47,7 @@ type Maintainer struct {
 func New(cfg *Config, tables *snapshot.Tables) *Maintainer {
 	cfg.SnapshotsMin, cfg.SnapshotsMax = cmp.Or(cfg.SnapshotsMin, 20), cmp.Or(cfg.SnapshotsMax, 100)
 	cfg.SnapshotAge = cmp.Or(cfg.SnapshotAge, 24*time.Hour)
-	cfg.MergeFiles, cfg.MergeBytes = cmp.Or(cfg.MergeFiles, 32), cmp.Or(cfg.MergeBytes, 128<<20)
+	cfg.MergeFiles, cfg.MergeBytes = cmp.Or(cfg.MergeFiles, 32), cmp.Or(cfg.MergeBytes, MergeBytesDefault)
 	return &Maintainer{cfg: cfg, tables: tables, planners: map[*snapshot.Table]*mergePlanner{}}
 }
 

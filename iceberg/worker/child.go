@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"os"
+	"runtime"
 	"runtime/debug"
 	"strconv"
 	"sync/atomic"
@@ -29,17 +30,25 @@ import (
 // Flag is a worker's only argument.
 const Flag = "--run-table-worker"
 
-// A worker's environment has the name of its lane, and its limit in bytes.
+// A worker's environment has the name of its lane, and Config.MemoryBytes.
 const laneEnv, memoryEnv = "TIDEWATER_WORKER", "TIDEWATER_WORKER_MEMORY"
 
-// The garbage collector keeps the heap below 1/heapShare of the limit while it can. When the rows
-// and files of all rounds have 1/roundsShare of it, those with more than roundBytesMin end early.
-const heapShare, roundsShare, roundBytesMin = 2, 4, 1 << 20
+const (
+	// A worker returns its free memory to the system when it has had no task for shrinkAfter.
+	shrinkAfter = 5 * time.Second
+	// roomStepBytes rounds the room, because each change of Go's memory limit stops all goroutines.
+	roomStepBytes = 8 << 20
+	// gcPercent is high, because little survives a task, and each collection empties pools of buffers.
+	gcPercent = 300
+)
 
 // child is the state that the tasks of a worker share.
 type child struct {
 	memoryBytes int64
-	held        atomic.Int64 // by all rounds
+	roomBytes   atomic.Int64
+	held        atomic.Int64 // the rows and files of all tasks
+	tasks       atomic.Int64
+	shrink      *time.Timer
 	large       *semaphore.Weighted
 	schemas     *serde.Cache
 }
@@ -60,10 +69,17 @@ func runChild() (err error) {
 	if c.memoryBytes, err = strconv.ParseInt(os.Getenv(memoryEnv), 10, 64); err != nil {
 		return fmt.Errorf("only a broker can start a table worker: %w", err)
 	}
-	if err := confine.LimitMemory(c.memoryBytes); err != nil {
+	if err := confine.LimitMemory(addressSpaceFactor * c.memoryBytes); err != nil {
 		return fmt.Errorf("limit the worker's memory: %w", err)
 	}
-	debug.SetMemoryLimit(c.memoryBytes / heapShare)
+	debug.SetGCPercent(gcPercent)
+	c.shrink = time.AfterFunc(shrinkAfter, func() {
+		if c.tasks.Load() == 0 {
+			runtime.GC() // a sync.Pool keeps its content for one collection
+			debug.FreeOSMemory()
+		}
+	})
+	confine.SetNiceness(niceness)
 	if os.Getenv(laneEnv) == backgroundName {
 		confine.RunWhenIdle()
 	}
@@ -77,9 +93,18 @@ func runChild() (err error) {
 	return fmt.Errorf("wait for a task: %w", err)
 }
 
+func (c *child) setRoom(bytes int64) {
+	if bytes -= bytes % roomStepBytes; c.roomBytes.Swap(bytes) != bytes {
+		debug.SetMemoryLimit(heapBytes(bytes))
+	}
+}
+
 // serve runs one task. If the broker closes the socket, the task fails at its next call.
 func (c *child) serve(socket *net.UnixConn) {
 	defer socket.Close()
+	c.tasks.Add(1)
+	defer c.shrink.Reset(shrinkAfter)
+	defer c.tasks.Add(-1)
 	t := &childTask{child: c, conn: newConn(socket), done: call{Kind: callDone, Result: &result{}}}
 	err := guard.Call(t.run)
 	c.held.Add(-t.held)
@@ -107,7 +132,8 @@ func (t *childTask) run() error {
 	}
 	ctx, out := context.Background(), t.done.Result
 	cfg := translate.Config{FS: tablefs.FS{Store: &brokerStore{t: t}, Root: t.Root}, Log: slog.New(brokerLog{slog.DiscardHandler, t}),
-		Name: func() string { return snapshot.RandomName(rand.Uint64) }, Large: t.child.large, Proceed: t.proceed}
+		Name: func() string { return snapshot.RandomName(rand.Uint64) }, Large: t.child.large, Proceed: t.proceed,
+		RowGroupBytes: rowGroupBytes(t.child.memoryBytes)}
 	if t.Kind == taskMerge {
 		return t.merge(ctx, cfg)
 	}
@@ -156,6 +182,7 @@ func (t *childTask) merge(ctx context.Context, cfg translate.Config) (err error)
 			}
 		}
 		request.Files = append(request.Files, file)
+		t.hold(min(t.held+f.Bytes, t.child.memoryBytes/mergeShare)) // rounds leave room for the new file
 	}
 	merged, err := translate.MergeFiles(ctx, cfg, request)
 	out := t.done.Result
@@ -171,7 +198,11 @@ func (t *childTask) proceed(next translate.Position, heldBytes int) bool {
 	if t.Isolated {
 		_, _ = t.ask(call{Kind: callBatch, Batch: next}) // the next read fails, too
 	}
-	all := t.child.held.Add(int64(heldBytes) - t.held)
-	t.held = int64(heldBytes)
-	return all <= t.child.memoryBytes/roundsShare || heldBytes <= roundBytesMin
+	return t.hold(int64(heldBytes)) <= heldBytesMax(t.child.roomBytes.Load()) || heldBytes <= roundBytesMin
+}
+
+// hold sets the size of the task's rows and files, and returns the sum for all tasks.
+func (t *childTask) hold(bytes int64) (all int64) {
+	all, t.held = t.child.held.Add(bytes-t.held), bytes
+	return all
 }

@@ -23,7 +23,10 @@ func (t *childTask) ask(c call) (reply, error) {
 }
 
 func (t *childTask) await() (r reply, _ error) {
-	switch t.conn.receive(&r); {
+	if t.conn.receive(&r); t.conn.err == nil {
+		t.child.setRoom(r.RoomBytes)
+	}
+	switch {
 	case r.NoSchema:
 		return r, &relayedError{r.Err, []error{serde.ErrNoSchema}}
 	case r.Err != "":

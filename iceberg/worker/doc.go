@@ -12,11 +12,12 @@
 //
 // A Pool has up to three processes. Each starts with its first task, and ends when it is idle:
 //
-//	background   gets only the CPU time that no other process wants
-//	prompt       for tasks that a reader waits for, and those that starve (starvation.go)
+//	background   gets only the CPU time that no other process wants (starvation.go)
+//	prompt       for small tasks, those that a reader waits for, and those that starve
 //	isolated     runs one task at a time, to find the cause of repeated crashes (crashes.go)
 //
 // Invariants:
+//   - All workers share one limit on their memory (memory.go).
 //   - A worker only writes data files with new names. An attempt that fails leaves at most orphans.
 //   - A crash decides nothing about a record: the task runs again, or fails with a *CrashError.
 //   - Only a task that has crashed while it was alone gets that error.

@@ -19,6 +19,7 @@ import (
 type job struct {
 	task
 	table  *Table
+	bytes  int64 // an estimate of its input
 	fs     tablefs.FS
 	log    *slog.Logger
 	ranges []translate.Range
@@ -28,8 +29,9 @@ type job struct {
 // host is the broker's end of one attempt at a job.
 type host struct {
 	*job
-	conn  *conn
-	files tablefs.ReadAhead
+	worker *process
+	conn   *conn
+	files  tablefs.ReadAhead
 	// failed is the error of the last call that has failed.
 	failed error
 	// batch and file are what the worker has begun last.
@@ -57,9 +59,14 @@ func (h *host) serve(ctx context.Context) {
 		}
 		if err := h.answer(ctx, &c); err != nil {
 			h.failed = err
-			h.conn.send(&reply{Err: err.Error(), NoSchema: errors.Is(err, serde.ErrNoSchema)})
+			h.reply(reply{Err: err.Error(), NoSchema: errors.Is(err, serde.ErrNoSchema)})
 		}
 	}
+}
+
+func (h *host) reply(r reply, body ...[]byte) {
+	r.RoomBytes = h.worker.roomBytes.Load()
+	h.conn.send(&r, body...)
 }
 
 // answer sends the reply to a call, unless it returns an error.
@@ -88,7 +95,7 @@ func (h *host) answer(ctx context.Context, c *call) (err error) {
 		h.log.LogAttrs(ctx, c.Level, c.Log[0], attrs...)
 	}
 	if err == nil {
-		h.conn.send(&r)
+		h.reply(r)
 	}
 	return err
 }
@@ -102,7 +109,7 @@ func (h *host) readLog(ctx context.Context, c *call) error {
 	if err != nil {
 		return err
 	}
-	h.conn.send(&reply{Offsets: got.Offsets, Aborted: got.Aborted, Bytes: int64(got.Size())}, got.Batches...)
+	h.reply(reply{Offsets: got.Offsets, Aborted: got.Aborted, Bytes: int64(got.Size())}, got.Batches...)
 	if got.Release != nil {
 		got.Release()
 	}
@@ -141,7 +148,7 @@ func (h *host) readFile(ctx context.Context, c *call) (err error) {
 		body = (*buffer)[:n]
 	}
 	if err == nil {
-		h.conn.send(&reply{Bytes: max(info.Size, int64(len(body)))}, body)
+		h.reply(reply{Bytes: max(info.Size, int64(len(body)))}, body)
 	}
 	return err
 }
@@ -150,7 +157,7 @@ func (h *host) readFile(ctx context.Context, c *call) (err error) {
 // worker that dies meanwhile leaves no partial object.
 func (h *host) writeFile(ctx context.Context, c *call) error {
 	return h.fs.WriteStream(ctx, h.fs.Location(c.Key), objstore.Stream{Size: c.Bytes, CRC: c.CRC, Open: func(context.Context) io.ReadCloser {
-		h.conn.send(&reply{SendFile: true})
+		h.reply(reply{SendFile: true})
 		return &fileReader{h.conn, c.Bytes}
 	}})
 }

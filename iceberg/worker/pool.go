@@ -17,15 +17,15 @@ import (
 
 // Config configures a Pool. The zero value has the defaults.
 type Config struct {
-	// MemoryBytes limits the address space that one worker adds after its start. The default is
-	// 1.5 GiB: a batch can decompress to 200 MiB, and its buffer grows in steps.
+	// MemoryBytes limits the resident memory of all workers together, without the binary that they
+	// share with the broker. The default is MemoryBytesMin. Below 1 GiB, row groups and files shrink.
 	MemoryBytes int64
 	// IdleFor is how long a worker stays without a task. A start takes about 0.15 s of CPU time.
 	// Default 1 minute.
 	IdleFor time.Duration
 }
 
-const backgroundName = "background"
+const backgroundName, promptName, isolatedName = "background", "prompt", "isolated"
 
 var (
 	errDied   = errors.New("the table worker has died")
@@ -38,6 +38,7 @@ type Pool struct {
 	// alone is held by the task in the isolated lane.
 	alone    *semaphore.Weighted
 	suspects suspects
+	memory   memoryWatch
 	// starvedAt is when the background worker last starved.
 	starvedAt       atomic.Pointer[time.Time]
 	starved, deaths atomic.Int64
@@ -45,9 +46,21 @@ type Pool struct {
 
 // NewPool returns a Pool without processes.
 func NewPool(cfg Config) *Pool {
-	cfg.MemoryBytes, cfg.IdleFor = cmp.Or(cfg.MemoryBytes, 1536<<20), cmp.Or(cfg.IdleFor, time.Minute)
-	return &Pool{background: lane{name: backgroundName, cfg: cfg}, prompt: lane{name: "prompt", cfg: cfg}, isolated: lane{name: "isolated", cfg: cfg},
+	cfg.MemoryBytes, cfg.IdleFor = cmp.Or(cfg.MemoryBytes, MemoryBytesMin), cmp.Or(cfg.IdleFor, time.Minute)
+	p := &Pool{background: lane{name: backgroundName, cfg: cfg}, prompt: lane{name: promptName, cfg: cfg}, isolated: lane{name: isolatedName, cfg: cfg},
 		alone: semaphore.NewWeighted(1)}
+	p.memory.bytesMax, p.memory.lanes = cfg.MemoryBytes, p.lanes()
+	return p
+}
+
+// ResidentBytes returns how much of Config.MemoryBytes the workers use. Only Linux reports that.
+func (p *Pool) ResidentBytes() (sum int64) {
+	for _, l := range p.lanes() {
+		if w := l.running(); w != nil {
+			sum += confine.PrivateBytes(w.pid())
+		}
+	}
+	return sum
 }
 
 func (p *Pool) lanes() []*lane { return []*lane{&p.background, &p.prompt, &p.isolated} }
@@ -75,12 +88,13 @@ func (p *Pool) attempt(ctx context.Context, l *lane, j *job) (*host, error) {
 		return nil, err
 	}
 	defer l.release(w)
+	defer p.memory.begin()()
 	socket, err := w.connect()
 	if err != nil {
 		return nil, fmt.Errorf("connect to a table worker: %w", err)
 	}
 	defer socket.Close()
-	h := &host{job: j, conn: newConn(socket)}
+	h := &host{job: j, worker: w, conn: newConn(socket)}
 
 	var watcher sync.WaitGroup
 	defer watcher.Wait()
@@ -114,15 +128,8 @@ func (p *Pool) attempt(ctx context.Context, l *lane, j *job) (*host, error) {
 // Metrics returns this package's metrics.
 func (p *Pool) Metrics() metrics.Collector {
 	return metrics.Collector{
-		metrics.Gauges("table_worker_memory_bytes", "Resident memory of each running process that translates and merges for tables, without the binary.",
-			[]string{"worker"}, func() (out []metrics.Sample) {
-				for _, l := range p.lanes() {
-					if w := l.running(); w != nil {
-						out = append(out, metrics.Of(float64(confine.PrivateBytes(w.pid())), l.name))
-					}
-				}
-				return out
-			}),
+		metrics.Gauge("table_worker_memory_bytes", "Resident memory of the processes that translate and merge for tables, without the binary.",
+			func() float64 { return float64(p.ResidentBytes()) }),
 		metrics.Counter("table_worker_deaths_total", "Table workers that crashed or were killed during a task. The broker repeats their tasks.",
 			func() float64 { return float64(p.deaths.Load()) }),
 		metrics.Counter("table_worker_starved_tasks_total", "Tasks of tables that started again at a higher priority, because the machine had no idle time.",

@@ -43,7 +43,7 @@ func TestKilledWorkerCostsOneAttempt(t *testing.T) {
 // error with the offset. A task of another table that was in the same worker succeeds.
 func TestRepeatedCrashStopsOnlyItsTable(t *testing.T) {
 	testrace.SkipSlow(t)
-	p := newPool(t, Config{MemoryBytes: 100 << 20})
+	p := newPool(t, Config{MemoryBytes: 80 << 20})
 	w, other := newWorld(t, p, topicconfig.ModeKeyValue), newWorld(t, p, topicconfig.ModeKeyValue)
 	w.log.Codec = record.Zstd
 	w.log.AppendValues("a", "b")
@@ -58,16 +58,13 @@ func TestRepeatedCrashStopsOnlyItsTable(t *testing.T) {
 	}
 	other.wantRows(1)
 
-	bystander := p.prompt.running()
 	for range 2 { // the second call starts no worker
 		_, err := w.translate()
 		if crash, ok := errors.AsType[*CrashError](err); !ok || !strings.Contains(crash.Error(), "partition 3 from offset 2") || p.deaths.Load() != 3*triesMax {
 			t.Fatalf("after %d deaths: %v", p.deaths.Load(), err)
 		}
 	}
-	if bystander.hasEnded() {
-		t.Error("the table has ended the shared worker again")
-	}
+	other.wantRows(1)
 	// An operator deletes the batch, and the pause ends.
 	w.log.Trim(3)
 	for key, s := range p.suspects.all {
@@ -122,11 +119,53 @@ func TestRoundEndsEarlyInAFullWorker(t *testing.T) {
 		w.log.AppendValues(slices.Repeat([]string{strings.Repeat("a", roundBytesMin/3)}, 2)...)
 	}
 	for others, want := range map[int64]record.Offset{0: 6, 1 << 30: 4} {
-		task := &childTask{child: &child{memoryBytes: 1 << 30}}
+		task := &childTask{child: &child{}}
+		task.child.roomBytes.Store(1 << 30)
 		task.child.held.Store(others)
 		w.cfg.Proceed = task.proceed
 		if got := must(translate.New(w.cfg).Translate(t.Context(), w.request)); got.Done[0].To != want || got.Rows() != int64(want) {
 			t.Errorf("next to %d bytes: %+v", others, got.Done)
+		}
+	}
+}
+
+// A small task starts no background worker, even if no reader waits.
+func TestSmallTaskRunsInThePromptWorker(t *testing.T) {
+	w := newWorld(t, shared, topicconfig.ModeKeyValue)
+	w.log.AppendValues("a")
+	w.Urgent, w.request.Ranges[0].To = func() bool { return false }, 1
+	if w.wantRows(1); shared.background.running() != nil {
+		t.Error("the background worker runs")
+	}
+}
+
+// The broker kills a worker that is over the limit, and reports why.
+func TestWorkerOverTheLimitIsKilled(t *testing.T) {
+	p := newPool(t, Config{})
+	newWorld(t, p, topicconfig.ModeKeyValue).wantRows(0)
+	w, strict := p.prompt.running(), memoryWatch{bytesMax: 1 << 20, lanes: p.lanes()}
+	defer strict.begin()()
+	if <-w.ended; !strings.Contains(w.whyEnded(t.Context()), "memory limit") {
+		t.Error(w.whyEnded(t.Context()))
+	}
+}
+
+// Idle workers end first, then the larger shared one, and the isolated one only if it is too large
+// by itself.
+func TestIsolatedWorkerIsKilledLast(t *testing.T) {
+	p := NewPool(Config{})
+	for _, c := range []struct {
+		promptIdle bool
+		excess     int64
+		want       string
+	}{{false, 0, ""}, {false, 20, "b"}, {true, 10, "p"}, {false, 30, "bp"}, {true, 31, "pbi"}} {
+		got := ""
+		all := []usage{{lane: &p.isolated, bytes: 90}, {lane: &p.prompt, idle: c.promptIdle, bytes: 10}, {lane: &p.background, bytes: 20}}
+		for _, u := range victims(all, c.excess) {
+			got += u.lane.name[:1]
+		}
+		if got != c.want {
+			t.Errorf("%+v: got %q", c, got)
 		}
 	}
 }

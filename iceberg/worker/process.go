@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -50,6 +51,10 @@ type process struct {
 	ended   <-chan struct{}
 	output  firstBytes // may be read after ended
 	meter   cpuMeter
+	// roomBytes is the memory that the other workers leave. evicted is set if the broker kills this
+	// one to free memory.
+	roomBytes atomic.Int64
+	evicted   atomic.Bool
 	// The lane's lock guards these.
 	tasks   int
 	idle    *time.Timer
@@ -98,6 +103,19 @@ func (l *lane) running() *process {
 	return l.current
 }
 
+func (l *lane) isIdle(w *process) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return w.tasks == 0
+}
+
+// end kills a worker, unless it has been replaced.
+func (l *lane) end(w *process) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.kill(w)
+}
+
 // retire ends a worker that has failed a task. It returns true once for each unexpected death.
 func (l *lane) retire(w *process) (first bool) {
 	l.mu.Lock()
@@ -120,7 +138,8 @@ func (l *lane) kill(w *process) {
 	if w == l.current {
 		l.current = nil
 		w.idle.Stop()
-		_, _ = w.cmd.Process.Kill(), w.control.Close() // the process may have ended
+		confine.Kill(w.cmd.Process)
+		_ = w.control.Close()
 	}
 }
 
@@ -135,9 +154,15 @@ func (l *lane) start() (*process, error) {
 	}
 	defer theirs.Close()
 	w := &process{cmd: cmd, control: control}
+	w.roomBytes.Store(l.cfg.MemoryBytes / 2) // until it is measured
 	cmd.Env = append(cmd.Env, fmt.Sprint("GOMAXPROCS=", min(runtime.GOMAXPROCS(0), coresMax)), laneEnv+"="+l.name, fmt.Sprint(memoryEnv, "=", l.cfg.MemoryBytes))
 	cmd.ExtraFiles, cmd.Stderr = []*os.File{theirs}, &w.output
-	if w.ended, err = confine.StartTiedAt(cmd, niceness); err != nil {
+	// A reader may wait for the start of the prompt worker, so that one lowers its own priority later.
+	startNiceness := niceness
+	if l.name == promptName {
+		startNiceness = 0
+	}
+	if w.ended, err = confine.StartTiedAt(cmd, startNiceness); err != nil {
 		return nil, errors.Join(err, control.Close())
 	}
 	return w, nil
@@ -156,6 +181,9 @@ func (w *process) hasEnded() bool {
 
 // whyEnded describes the end of a worker that was retired.
 func (w *process) whyEnded(ctx context.Context) string {
+	if w.evicted.Load() {
+		return "the workers have reached their memory limit"
+	}
 	select {
 	case <-w.ended:
 		// Go's runtime names the cause in its first line, such as a lack of memory.

@@ -110,6 +110,8 @@ type reply struct {
 	Enough   bool   // for callWanted
 	// SendFile asks for the bytes of callPut, once for each attempt to upload. Another reply follows.
 	SendFile bool
+	// RoomBytes is the memory that the other workers leave to this one.
+	RoomBytes int64
 }
 
 // result is what a task has returned.

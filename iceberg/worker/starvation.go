@@ -15,6 +15,10 @@ import (
 // the prompt worker.
 
 const (
+	// A task of up to smallBytesMax computes for some milliseconds. That is not worth a second process
+	// or the risk of starving, so it runs in the prompt worker.
+	smallBytesMax = 2 << 20
+
 	starvationCheckEvery = 25 * time.Millisecond
 	// A worker starves if it runs for less than 1/starvedShare of starvedAfter, while the broker waits
 	// for it. A task for which a reader waits has stricter limits.
@@ -34,7 +38,7 @@ func (p *Pool) busy() bool {
 
 // runShared runs a job in a worker that also has other tasks.
 func (p *Pool) runShared(ctx context.Context, j *job) (*host, error) {
-	if !j.urgent() && !p.busy() {
+	if j.bytes > smallBytesMax && !j.urgent() && !p.busy() {
 		if h, err := p.attempt(ctx, &p.background, j); err != errStarved {
 			return h, err
 		}

@@ -2,9 +2,11 @@ package worker
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 
 	ice "github.com/apache/iceberg-go"
 
@@ -27,7 +29,14 @@ type Table struct {
 	Schemas  mode.Schemas
 	// Urgent reports whether a reader waits for the table's rounds. Any goroutine may call it.
 	Urgent func() bool
+
+	// recordBytes is the average size of a record in the last round, or 0.
+	recordBytes atomic.Int64
 }
+
+// recordBytesAssumed is the size of a record before a table's first round. Each record is as much
+// work as rowBytes more.
+const recordBytesAssumed, rowBytes = 1 << 10, 64
 
 func (t *Table) newJob(kind taskKind, cfg translate.Config, request translate.Request) *job {
 	j := &job{table: t, fs: cfg.FS, log: cfg.Log, ranges: request.Ranges}
@@ -47,6 +56,9 @@ func (j *job) urgent() bool { return j.Kind != taskMerge && j.table.Urgent() }
 func (t *Table) Translate(ctx context.Context, cfg translate.Config, request translate.Request, keys *upsert.Round) (out translate.Result, _ error) {
 	request.Ranges = translate.WarmingRanges(cfg.FS.Concurrent, request.Ranges)
 	j := t.newJob(taskTranslate, cfg, request)
+	for _, r := range request.Ranges {
+		j.bytes += min(int64(r.To-r.From), smallBytesMax) * cmp.Or(t.recordBytes.Load(), recordBytesAssumed)
+	}
 	if keys != nil {
 		j.Keys = new(keys.Seed())
 	}
@@ -55,6 +67,7 @@ func (t *Table) Translate(ctx context.Context, cfg translate.Config, request tra
 		return out, err
 	}
 	got := h.done.Result
+	t.noteSizes(got.Done)
 	out.Done, out.Wanted = got.Done, h.done.Wanted
 	if out.Files, err = filesOf(&request.Table, got.Files); err == nil {
 		out.DeadFiles, err = filesOf(request.Dead, got.DeadFiles)
@@ -63,6 +76,16 @@ func (t *Table) Translate(ctx context.Context, cfg translate.Config, request tra
 		err = keys.AddNotes(h.notes)
 	}
 	return out, err
+}
+
+func (t *Table) noteSizes(done []translate.RangeResult) {
+	var size, records int64
+	for _, d := range done {
+		size, records = size+d.ValueBytes, records+int64(d.To-d.From)
+	}
+	if records > 0 {
+		t.recordBytes.Store(size/records + rowBytes)
+	}
 }
 
 // Sample is translate.Sample. After a crash, wanted gets the same types again.
@@ -84,6 +107,7 @@ func (t *Table) Merge(ctx context.Context, cfg translate.Config, request transla
 				return out, fmt.Errorf("encode the deleted rows of %s: %w", f.Path, err)
 			}
 		}
+		j.bytes += f.Bytes
 		j.Files = append(j.Files, taskFile{f.Path, f.Bytes, f.Rows, deleted.Bytes(), f.Lineage})
 	}
 	h, err := t.Pool.run(ctx, j)

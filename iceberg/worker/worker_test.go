@@ -39,7 +39,7 @@ func TestMain(m *testing.M) {
 }
 
 // shared is for the tests that leave their worker alone.
-var shared = NewPool(Config{})
+var shared = NewPool(Config{MemoryBytes: 1 << 30})
 
 // world is a topic with one partition, and a bucket.
 type world struct {
@@ -188,8 +188,6 @@ func TestWorkerMergesLikeItsBroker(t *testing.T) {
 	request.Files[1].Deleted.Set(0)
 	var trips icebergtest.RoundTrips
 	w.cfg.FS.Store, w.cfg.FS.Concurrent = &objstore.Fault{Store: w.cfg.FS.Store, Before: trips.Request}, trips.Concurrent
-	// A task that starves would repeat its requests.
-	shared.starvedAt.Store(new(time.Now().Add(time.Hour)))
 	var got, want translate.Merged
 	gotTrips := trips.Of(func() { got = must(w.Merge(t.Context(), w.cfg, request)) })
 	wantTrips := trips.Of(func() { want = must(translate.MergeFiles(t.Context(), w.cfg, request)) })

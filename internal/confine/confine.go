@@ -39,7 +39,8 @@ func StartTied(child *exec.Cmd) (ended <-chan struct{}, err error) {
 	return StartTiedAt(child, niceness)
 }
 
-// StartTiedAt is StartTied with another niceness, from 0 to 19.
+// StartTiedAt is StartTied with another niceness, up to 19. With 0 the child has the priority of
+// this process.
 func StartTiedAt(child *exec.Cmd, niceness int) (ended <-chan struct{}, err error) {
 	child.SysProcAttr = tied()
 	started, waited := make(chan error), make(chan struct{})
@@ -50,7 +51,7 @@ func StartTiedAt(child *exec.Cmd, niceness int) (ended <-chan struct{}, err erro
 		runtime.LockOSThread()
 		defer runtime.UnlockOSThread()
 		err := child.Start()
-		if err == nil {
+		if err == nil && niceness > 0 {
 			// Initializing the binary's packages takes a while, and hostile code can force many starts.
 			_ = syscall.Setpriority(syscall.PRIO_PGRP, child.Process.Pid, niceness)
 		}

@@ -20,8 +20,21 @@ func tied() *syscall.SysProcAttr {
 
 // Self lowers the priority of this process, and calls LimitMemory.
 func Self(moreBytes int64) error {
-	eachThread(func(id int) { _ = syscall.Setpriority(syscall.PRIO_PROCESS, id, niceness) }) // a sandbox may refuse
+	SetNiceness(niceness)
 	return LimitMemory(moreBytes)
+}
+
+// SetNiceness lowers the priority of this process. A sandbox may refuse it, which is no error.
+func SetNiceness(niceness int) {
+	eachThread(func(id int) { _ = syscall.Setpriority(syscall.PRIO_PROCESS, id, niceness) })
+}
+
+// Kill kills a child, which may have ended. Since Linux 5.15 it also frees the child's memory: on a
+// busy machine, a child with the lowest priority would need many seconds for that.
+func Kill(child *os.Process) {
+	if child.Kill() == nil {
+		_ = child.WithHandle(func(pidfd uintptr) { _, _, _ = unix.Syscall(unix.SYS_PROCESS_MRELEASE, pidfd, 0, 0) })
+	}
 }
 
 // RunWhenIdle gives this process only the CPU time that others leave: any other thread that wakes

@@ -16,12 +16,18 @@ func tied() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }
 // Self only lowers the priority. The child must watch its own heap, and can be late by one
 // allocation.
 func Self(int64) error {
-	_ = syscall.Setpriority(syscall.PRIO_PROCESS, 0, niceness)
+	SetNiceness(niceness)
 	return nil
 }
 
+// SetNiceness lowers the priority of this process.
+func SetNiceness(niceness int) { _ = syscall.Setpriority(syscall.PRIO_PROCESS, 0, niceness) }
+
+// Kill kills a child, which may have ended.
+func Kill(child *os.Process) { _ = child.Kill() }
+
 // RunWhenIdle only lowers the priority.
-func RunWhenIdle() { _ = syscall.Setpriority(syscall.PRIO_PROCESS, 0, niceness) }
+func RunWhenIdle() { SetNiceness(niceness) }
 
 // LimitMemory is not available on this system.
 func LimitMemory(int64) error { return nil }
