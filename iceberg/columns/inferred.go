@@ -34,6 +34,9 @@ const (
 	inferredDepthMax = 16
 	// inferredNameMax limits the bytes of a field's name.
 	inferredNameMax = 128
+	// restMax limits the members of one value that have no column. Each takes ten times the memory of
+	// its shortest text. No value of up to 2 MiB has as many.
+	restMax = 500_000
 )
 
 // Inferred adds JSON objects without a schema to a Builder, and finds the columns that they need.
@@ -379,6 +382,9 @@ func (in *Inferred) without(o *inferredStruct, name []byte, from int) bool {
 		if in.scratch = p.appendContent(in.scratch[:0]); len(in.scratch) == 0 {
 			return true
 		}
+	}
+	if len(in.rest) == restMax {
+		return p.Fail("has more than 500,000 members without a column; send smaller values")
 	}
 	in.rest = append(in.rest, s)
 	return true

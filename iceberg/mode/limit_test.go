@@ -64,3 +64,20 @@ func TestLargePartsOfAnEventAreNotParsed(t *testing.T) {
 		t.Errorf("%d bytes were allocated for an event of %d", n, len(event))
 	}
 }
+
+// A value within the limit does not fit if the list of its members would fill a worker.
+func TestValueWithTooManyNewMembersDoesNotFit(t *testing.T) {
+	m, err := New(&topicconfig.Iceberg{Mode: topicconfig.ModeAuto}, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	sc := columns.TableSchema(m.Columns())
+	to, err := columns.NewBuilder(sc, m.Columns())
+	if err != nil {
+		t.Fatal(err)
+	}
+	rec := &record.Record{Value: []byte("{" + strings.Repeat(`"a":1,`, 500_000) + `"a":1}`)}
+	if reason, _, err := NewRows(m, to, Table{Schema: sc}).Append(t.Context(), 0, rec); err != nil || !strings.Contains(reason, "members") {
+		t.Errorf("got %q, %v", reason, err)
+	}
+}
