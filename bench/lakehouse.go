@@ -31,6 +31,9 @@ type lakehouse struct {
 	segmentMiB int
 	limit      time.Duration
 	idleStore  bool
+	// warmSecondsMax is the longest warm-up load of a Tidewater broker. A new broker fills journal
+	// files with zeros, and reuses them later.
+	warmSecondsMax int
 }
 
 // The places for the store's files.
@@ -110,6 +113,7 @@ func lakehouseCommand(ctx context.Context, args []string) error {
 	f.StringVar(&l.binary, "binary", "bin/tidewater", "the tidewater binary")
 	f.StringVar(&only, "only", "", "rows to run, as comma-separated prefixes of their names; empty runs all")
 	f.IntVar(&l.seconds, "seconds", 45, "length of a run")
+	f.IntVar(&l.warmSecondsMax, "warm-seconds", 10, "length of Tidewater's warm-up, but at most -seconds")
 	f.IntVar(&l.repeats, "runs", 5, "runs of each plain, tiered, key_value and auto row")
 	f.BoolVar(&l.quick, "quick", false, "one run of 6 s for each row, for development")
 	f.BoolVar(&l.idleStore, "idle-store", false, "give the store the lowest priority, because a real one is on other machines (needs chrt)")
@@ -125,8 +129,8 @@ func lakehouseCommand(ctx context.Context, args []string) error {
 	if l.quick {
 		l.seconds, l.repeats = 6, 1
 	}
-	if min(l.seconds, l.repeats, l.segmentMiB) < 1 {
-		return errors.New("-seconds, -runs and -segment-mib: want 1 or more")
+	if min(l.seconds, l.warmSecondsMax, l.repeats, l.segmentMiB) < 1 {
+		return errors.New("-seconds, -warm-seconds, -runs and -segment-mib: want 1 or more")
 	}
 	chosen, err := chooseLakeRows(only)
 	if err != nil {

@@ -25,9 +25,6 @@ const (
 	lakeTopic = "events"
 	// lakeLingerMs and lakeBatchBytes are those of the rows latency-R-5 of `bench kafka`.
 	lakeLingerMs, lakeBatchBytes = 5, 128 << 10
-	// lakeWarmSeconds is the longest warm-up load of a Tidewater broker. A new broker fills journal
-	// files with zeros, and reuses them later.
-	lakeWarmSeconds = 10
 	// connectSeconds of load precede the latencies of a run, while the clients connect. All other
 	// figures include them.
 	connectSeconds = 1
@@ -57,7 +54,7 @@ type lakeRun struct {
 	measured    []*run.Process // their CPU time, memory and disk writes count
 	warmSeconds int
 	schemaID    int32
-	// drain waits for the work that the broker has left when the table is complete. May be nil.
+	// drain waits for the work that the broker has left, apart from the table. May be nil.
 	drain func(context.Context) error
 }
 
@@ -142,7 +139,7 @@ func (r *lakeRun) linkStoreToMemory() error {
 	if err != nil {
 		return fmt.Errorf("check free space of %s: %w", r.l.memoryDir, err)
 	}
-	if need := int64(r.row.mbps) * 1e6 * int64(r.l.seconds+lakeWarmSeconds) * storeCopiesMax; free < need {
+	if need := int64(r.row.mbps) * 1e6 * int64(r.l.seconds+r.l.warmSecondsMax) * storeCopiesMax; free < need {
 		return fmt.Errorf("%s has %d MB free, but the store can need %d MB; use fewer -seconds", r.l.memoryDir, free/1e6, need/1e6)
 	}
 	dir, err := os.MkdirTemp(r.l.memoryDir, "tidewater-bench-")
@@ -169,7 +166,7 @@ func startLakeBroker(ctx context.Context, r *lakeRun) error {
 		return err
 	}
 	r.broker, r.brokers, r.measured = tidewater, []string{r.w.ports.kafka}, []*run.Process{p}
-	r.warmSeconds, r.drain = min(lakeWarmSeconds, r.l.seconds), r.awaitLocalSegments
+	r.warmSeconds, r.drain = min(r.l.warmSecondsMax, r.l.seconds), r.awaitLocalSegments
 	if r.client, err = r.w.client(); err != nil {
 		return err
 	}
@@ -239,13 +236,11 @@ func (r *lakeRun) load(ctx context.Context, what string, s generator.Spec) (g ge
 		return g, cpu, err
 	}
 	r.acked += g.Records
-	if r.table != nil {
-		if err := r.table.await(ctx, r.acked, catchUpTimeout); err != nil {
-			return g, cpu, err
-		}
-	}
 	if r.drain != nil {
 		err = r.drain(ctx)
+	}
+	if err == nil && r.table != nil {
+		err = r.table.await(ctx, r.acked, catchUpTimeout)
 	}
 	return g, cpu, err
 }
