@@ -101,3 +101,24 @@ func TestZstdFrames(t *testing.T) {
 		t.Errorf("%d bytes allocated for a bound of 1 MiB", used)
 	}
 }
+
+// A large body of unknown size gets a buffer that fits, and its bound holds to the byte.
+func TestLargeStreamGetsABufferThatFits(t *testing.T) {
+	src := bytes.Repeat([]byte("tide"), PromptBytes)
+	for _, c := range []Codec{Gzip, LZ4} {
+		z, err := Compress(nil, src, c)
+		if err != nil {
+			t.Fatal(err)
+		}
+		got, err := Decompress([]byte("x"), z, c, len(src))
+		if err != nil || got[0] != 'x' || !bytes.Equal(got[1:], src) || cap(got) > len(src)+1<<20 {
+			t.Errorf("%s: %d bytes in a buffer of %d, %v", c, len(got), cap(got), err)
+		}
+		if got, err := Decompress(nil, z, c, len(src)-1); !errors.Is(err, ErrLarge) || cap(got) >= len(src) {
+			t.Errorf("%s over its bound: a buffer of %d bytes, %v", c, cap(got), err)
+		}
+		if _, err := Decompress(nil, z[:len(z)*3/5], c, 0); !errors.Is(err, ErrCorrupt) {
+			t.Errorf("a part of %s: %v", c, err)
+		}
+	}
+}

@@ -114,14 +114,34 @@ func Decompress(dst, src []byte, c Codec, bytesMax int) ([]byte, error) {
 	case Zstd:
 		return unzstd(dst, src, bytesMax)
 	case Gzip, LZ4:
-		s, err := newStream(src, c)
-		if err != nil {
-			return dst, err
-		}
-		defer s.Close()
-		return readBounded(slices.Grow(dst, min(4*len(src), bytesMax)), s, c, bytesMax)
+		return unstream(dst, src, c, bytesMax)
 	}
 	return dst, fmt.Errorf("%w: %d", ErrCodec, int8(c))
+}
+
+// unstream is Decompress for the codecs that declare no size.
+func unstream(dst, src []byte, c Codec, bytesMax int) ([]byte, error) {
+	s, err := newStream(src, c)
+	if err != nil {
+		return dst, err
+	}
+	defer s.Close()
+	dst = slices.Grow(dst, min(4*len(src), bytesMax))
+	first := min(max(PromptBytes, cap(dst)-len(dst)), bytesMax)
+	if dst, err = readBounded(dst, s, c, first); first == bytesMax || !errors.Is(err, ErrLarge) {
+		return dst, err
+	}
+	// A buffer that doubles would take up to four times the size of this large body. So count the
+	// rest, and begin again with a buffer that fits. readBounded has read one byte beyond its bound.
+	rest, err := io.Copy(io.Discard, io.LimitReader(s, int64(bytesMax-first)))
+	size := first + 1 + int(rest)
+	switch {
+	case size > bytesMax:
+		return dst, tooLarge(c, bytesMax)
+	case err != nil:
+		return dst, fmt.Errorf("%w: %s: %v", ErrCorrupt, c, err)
+	}
+	return unstream(append(make([]byte, 0, len(dst)+size+1), dst...), src, c, size)
 }
 
 // readBounded appends what r has to dst.
