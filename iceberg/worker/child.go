@@ -108,6 +108,11 @@ func (c *child) serve(socket *net.UnixConn) {
 	t := &childTask{child: c, conn: newConn(socket), done: call{Kind: callDone, Result: &result{}}}
 	err := guard.Call(t.run)
 	c.held.Add(-t.held)
+	// Only a large batch takes a worker beyond its heap. The next task often has the same batch, and
+	// Go would allocate the second buffer before it collects the first.
+	if room := c.roomBytes.Load(); confine.PrivateBytes(os.Getpid())/confine.MemoryFactor > heapBytes(room) {
+		debug.FreeOSMemory()
+	}
 	if err != nil {
 		t.done.Result = &result{Failure: failureOf(err)}
 	}
