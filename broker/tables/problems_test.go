@@ -76,7 +76,8 @@ func TestRoundThatDoesNotEndHoldsUpNothing(t *testing.T) {
 // The problem of a table whose worker keeps crashing has the offset, and a way past it.
 func TestRepeatedCrashIsAProblemWithItsOffset(t *testing.T) {
 	p := failure(Ident("orders", "topics"), &worker.CrashError{Batch: &translate.Position{Partition: 2, Offset: 71}})
-	if !strings.Contains(p.Cause, "topics.orders is stopped") || !strings.Contains(p.Cause, "partition 2 from offset 71") || !strings.Contains(p.Remedy, "trim") {
+	if !strings.Contains(p.Cause, "topics.orders is stopped") || !strings.Contains(p.Cause, "partition 2 from offset 71") ||
+		!strings.Contains(p.Remedy, "trim") {
 		t.Errorf("got %+v", p)
 	}
 }

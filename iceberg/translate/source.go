@@ -150,6 +150,8 @@ type Config struct {
 	// share it. Twenty kilobytes can expand to 200 MB, and their rows and files need several times
 	// that. If nil, the translator uses its own semaphore.
 	Large *semaphore.Weighted
+	// BeforeLarge is called when a round has acquired Large. It may be nil.
+	BeforeLarge func()
 	// Proceed is called before each batch of a round, with the size of the rows and files that the
 	// round has in memory. If it returns false, the round ends early. Nil always proceeds.
 	Proceed func(next Position, heldBytes int) bool

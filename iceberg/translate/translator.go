@@ -255,7 +255,9 @@ func (r *round) unpack(ctx context.Context, b record.Batch) error {
 		if err := r.cfg.Large.Acquire(ctx, 1); err != nil {
 			return fmt.Errorf("wait for a turn to unpack a large batch: %w", err)
 		}
-		r.large = true
+		if r.large = true; r.cfg.BeforeLarge != nil {
+			r.cfg.BeforeLarge()
+		}
 	}
 	_ = r.reader.Reset(b, 0) // each checks the reader's error
 	return nil

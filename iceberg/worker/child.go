@@ -72,11 +72,11 @@ func runChild() (err error) {
 	if err := confine.LimitMemory(addressSpaceFactor * c.memoryBytes); err != nil {
 		return fmt.Errorf("limit the worker's memory: %w", err)
 	}
+	registerValues()
 	debug.SetGCPercent(gcPercent)
 	c.shrink = time.AfterFunc(shrinkAfter, func() {
 		if c.tasks.Load() == 0 {
-			runtime.GC() // a sync.Pool keeps its content for one collection
-			debug.FreeOSMemory()
+			freeMemory()
 		}
 	})
 	confine.SetNiceness(niceness)
@@ -91,6 +91,11 @@ func runChild() (err error) {
 		}
 	}
 	return fmt.Errorf("wait for a task: %w", err)
+}
+
+func freeMemory() {
+	runtime.GC() // a sync.Pool keeps its content for one collection
+	debug.FreeOSMemory()
 }
 
 func (c *child) setRoom(bytes int64) {
@@ -108,11 +113,6 @@ func (c *child) serve(socket *net.UnixConn) {
 	t := &childTask{child: c, conn: newConn(socket), done: call{Kind: callDone, Result: &result{}}}
 	err := guard.Call(t.run)
 	c.held.Add(-t.held)
-	// Only a large batch takes a worker beyond its heap. The next task often has the same batch, and
-	// Go would allocate the second buffer before it collects the first.
-	if room := c.roomBytes.Load(); confine.PrivateBytes(os.Getpid())/confine.MemoryFactor > heapBytes(room) {
-		debug.FreeOSMemory()
-	}
 	if err != nil {
 		t.done.Result = &result{Failure: failureOf(err)}
 	}
@@ -139,6 +139,8 @@ func (t *childTask) run() error {
 	cfg := translate.Config{FS: tablefs.FS{Store: &brokerStore{t: t}, Root: t.Root}, Log: slog.New(brokerLog{slog.DiscardHandler, t}),
 		Name: func() string { return snapshot.RandomName(rand.Uint64) }, Large: t.child.large, Proceed: t.proceed,
 		RowGroupBytes: rowGroupBytes(t.child.memoryBytes)}
+	// A large batch can need nearly all memory, and Go would allocate that before it collects garbage.
+	cfg.BeforeLarge = freeMemory
 	if t.Kind == taskMerge {
 		return t.merge(ctx, cfg)
 	}

@@ -46,6 +46,7 @@ type Pool struct {
 
 // NewPool returns a Pool without processes.
 func NewPool(cfg Config) *Pool {
+	registerValues()
 	cfg.MemoryBytes, cfg.IdleFor = cmp.Or(cfg.MemoryBytes, MemoryBytesMin), cmp.Or(cfg.IdleFor, time.Minute)
 	p := &Pool{background: lane{name: backgroundName, cfg: cfg}, prompt: lane{name: promptName, cfg: cfg}, isolated: lane{name: isolatedName, cfg: cfg},
 		alone: semaphore.NewWeighted(1)}

@@ -155,7 +155,8 @@ func (l *lane) start() (*process, error) {
 	defer theirs.Close()
 	w := &process{cmd: cmd, control: control}
 	w.roomBytes.Store(l.cfg.MemoryBytes / 2) // until it is measured
-	cmd.Env = append(cmd.Env, fmt.Sprint("GOMAXPROCS=", min(runtime.GOMAXPROCS(0), coresMax)), laneEnv+"="+l.name, fmt.Sprint(memoryEnv, "=", l.cfg.MemoryBytes))
+	cmd.Env = append(cmd.Env, fmt.Sprint("GOMAXPROCS=", min(runtime.GOMAXPROCS(0), coresMax)),
+		laneEnv+"="+l.name, fmt.Sprint(memoryEnv, "=", l.cfg.MemoryBytes))
 	cmd.ExtraFiles, cmd.Stderr = []*os.File{theirs}, &w.output
 	// A reader may wait for the start of the prompt worker, so that one lowers its own priority later.
 	startNiceness := niceness

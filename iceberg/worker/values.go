@@ -53,7 +53,8 @@ type decimalValue struct {
 	Scale int
 }
 
-func init() {
+// registerValues lets gob carry partition values. Both processes call it before their first task.
+func registerValues() {
 	for _, value := range []any{ice.Date(0), ice.Time(0), ice.Timestamp(0), uuid.UUID{}, decimalValue{}} {
 		gob.Register(value)
 	}

@@ -54,7 +54,8 @@ type world struct {
 }
 
 func newWorld(t *testing.T, pool *Pool, name topicconfig.Mode) *world {
-	w := &world{t: t, Table: &Table{Pool: pool, Topic: record.TopicID(uuid.New()), Urgent: func() bool { return true }}, beforeRead: func() error { return nil }}
+	w := &world{t: t, Table: &Table{Pool: pool, Topic: record.TopicID(uuid.New()), Urgent: func() bool { return true }},
+		beforeRead: func() error { return nil }}
 	w.Settings = topicconfig.Iceberg{Mode: name, Registry: true, JSONSchema: `{"type": "object", "properties": {"a": {"type": "string"}}}`}
 	w.Schemas = func(_ context.Context, ref serde.Ref) (*serde.Schema, error) {
 		switch ref.ID {

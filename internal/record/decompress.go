@@ -127,7 +127,7 @@ func unstream(dst, src []byte, c Codec, bytesMax int) ([]byte, error) {
 	}
 	defer s.Close()
 	dst = slices.Grow(dst, min(4*len(src), bytesMax))
-	first := min(max(PromptBytes, cap(dst)-len(dst)), bytesMax)
+	first := min(max(PromptBytes, cap(dst)-len(dst)-1), bytesMax)
 	if dst, err = readBounded(dst, s, c, first); first == bytesMax || !errors.Is(err, ErrLarge) {
 		return dst, err
 	}

@@ -149,9 +149,15 @@ func (n *nemesis) killAll(context.Context) (string, error) {
 func (n *nemesis) killWorkers(context.Context) (string, error) {
 	const killsMax, computing = 3, 200 * time.Microsecond
 	kills, used := make([]int, len(n.cluster.brokers)), map[int]time.Duration{}
+	children, listedAt := make([][]int, len(kills)), time.Time{}
 	for end := time.Now().Add(5 * time.Second); time.Now().Before(end); time.Sleep(2 * time.Millisecond) {
-		for i, b := range n.cluster.brokers {
-			for _, pid := range run.Children(b.pid()) {
+		if time.Since(listedAt) > 250*time.Millisecond { // a list reads the state of every process
+			for i, b := range n.cluster.brokers {
+				children[i], listedAt = run.Children(b.pid()), time.Now()
+			}
+		}
+		for i := range children {
+			for _, pid := range children[i] {
 				command, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid)) // empty once it has ended
 				before, known := used[pid]
 				used[pid], _ = confine.CPUTime(pid)

@@ -36,7 +36,7 @@ func Names() []string {
 		"broker.deadletters", "broker.kafka", "broker.log.journal", "broker.log.multiraft", "broker.log.partition",
 		"broker.log.shared", "broker.membership", "broker.peer", "broker.policies", "broker.registry",
 		"broker.replicas", "broker.tables", "broker.topics", "catalog.server",
-		"console", "iceberg.commit", "iceberg.history", "iceberg.snapshot", "iceberg.translate",
+		"console", "iceberg.commit", "iceberg.history", "iceberg.snapshot", "iceberg.translate", "iceberg.worker",
 		"internal.disk", "internal.httpserver", "readreplica.mirror",
 		"recovery.failover", "recovery.mount", "recovery.offline", "schema", "security.certfile", "security.kerberos",
 		"server", "tiering.move", "transform",
