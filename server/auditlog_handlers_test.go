@@ -38,7 +38,8 @@ func TestAuditEventsSayWhatHandlersDid(t *testing.T) {
 			fmt.Sprintf(`{"name":%q,"schema":{"type":"struct","fields":[{"id":1,"name":"x","type":"long","required":false}]}}`, name))
 	}
 	change := func(name string) string {
-		return fmt.Sprintf(`{"identifier":{"namespace":["a b"],"name":%q},"requirements":[],"updates":[{"action":"set-properties","updates":{"k":"v"}}]}`, name)
+		return fmt.Sprintf(`{"identifier":{"namespace":["a b"],"name":%q},"requirements":[],`+
+			`"updates":[{"action":"set-properties","updates":{"owner":"v"}}]}`, name)
 	}
 	// encoding/json merges the two lists.
 	send("POST", catalog+"transactions/commit", fmt.Sprintf(`{"table-changes":[%s,%s],"table-changes":[{},%[2]s]}`, change("one"), change("two")))

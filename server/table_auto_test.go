@@ -142,7 +142,7 @@ func TestReplayNeedsReadAndWrite(t *testing.T) {
 	if err := errors.Join(second(boss.LoadTable(t.Context(), topicTable("t"))), n.alter("t", "tidewater.iceberg.json.schema", "")); err != nil {
 		t.Fatal(err)
 	}
-	for _, right := range []kadm.ACLOperation{kadm.OpRead, kadm.OpWrite} {
+	for _, right := range []kadm.ACLOperation{kadm.OpRead, kadm.OpWrite, kadm.OpAlter} {
 		if _, err := alice.Replay(t.Context(), topicTable("t"), false); !errors.Is(err, catalog.ErrDenied) {
 			t.Errorf("replay without %v: %v", right, err)
 		}

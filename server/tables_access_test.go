@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	ice "github.com/apache/iceberg-go"
+	icetable "github.com/apache/iceberg-go/table"
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"tidewater/catalog"
@@ -151,6 +152,14 @@ func TestCatalogHasTheSecurityOfKafka(t *testing.T) {
 			t.Errorf("%s without a right: %v", what, err)
 		}
 	}
+
+	// The rights of a producer change no table. No right lets her configure the engines of others.
+	n.allow("hers", kadm.OpWrite, kadm.OpCreate)
+	wantRefusal(t, third(alice.CommitTable(t.Context(), topicTable("hers"), nil, nil)), "operation Alter")
+	wantRefusal(t, second(alice.CreateTable(t.Context(), catalog.CreateRequest{Ident: topicTable("hers__dlq"), Schema: oneColumn()})), "operation Alter")
+	n.allow("hers", kadm.OpAlter)
+	steer := []icetable.Update{icetable.NewSetPropertiesUpdate(ice.Properties{"s3.signer.uri": "http://elsewhere"})}
+	wantRefusal(t, third(alice.CommitTable(t.Context(), topicTable("hers"), nil, steer)), "catalog-table-properties")
 
 	// A namespace of her own, by one ACL on its prefix.
 	n.allow("ours.", kadm.OpAll)

@@ -34,10 +34,11 @@ func TestSigningFollowsTheACLs(t *testing.T) {
 	_, write := alice.signing("hers", "PUT")
 	theirs, readTheirs := admin.signing("theirs", "GET")
 	alice.want(hers, read, 200, "Signature=")
+	n.allow("hers", kadm.OpWrite)
 	alice.want(hers, write, 403, "may only read")
 	alice.want(hers, readTheirs, 403, "not in the table's folder")
 	alice.want(theirs, readTheirs, 403, "needs an ACL")
-	n.allow("hers", kadm.OpWrite)
+	n.allow("hers", kadm.OpAlter)
 	alice.want(hers, write, 200, "Signature=")
 	alice.want(hers, read, 200, "Signature=")
 	var events []string

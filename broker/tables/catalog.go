@@ -44,7 +44,8 @@ func (t *Tables) openCatalog(p *openedWarehouse) (*server.Server, error) {
 	if t.cfg.Security != nil {
 		security := *t.cfg.Security
 		security.TopicOf = t.topicNameOf
-		cfg.Access = catalogauth.New(security)
+		cfg.Access, cfg.Key = catalogauth.New(security), security.Key
+		cfg.Secured, cfg.MoreProperties = true, p.Engines.Settings.CatalogTableProperties
 	}
 	cfg.TopicOf, cfg.Amend = t.ownerNameOf, t.keepForRestore
 	cfg.Admit, cfg.Log = auditlog.AdmitHTTP, t.cfg.Log

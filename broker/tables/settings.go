@@ -40,6 +40,8 @@ type Settings struct {
 	CatalogSessionLife time.Duration
 	// CatalogSTSTrustWriters is vend.SessionsConfig.TrustWriters.
 	CatalogSTSTrustWriters bool
+	// CatalogTableProperties is server.Config.MoreProperties.
+	CatalogTableProperties []string
 	// KeyIndexBytes limits the disk space for the key indexes of all tables with one row per key.
 	KeyIndexBytes int64
 	// ExternalCatalogs are the catalogs that topics can choose for their tables, or publish them to.
@@ -72,6 +74,8 @@ func (s *Settings) Flags(f *pflag.FlagSet) {
 		"how long the keys of catalog-credentials=sts are valid, 15m to 12h; they keep working that long after an ACL is removed")
 	f.BoolVar(&s.CatalogSTSTrustWriters, "catalog-sts-trust-writers", s.CatalogSTSTrustWriters,
 		"give keys for writing also on an old MinIO, where every user who may commit to one table can then overwrite the whole bucket")
+	f.StringSliceVar(&s.CatalogTableProperties, "catalog-table-properties", s.CatalogTableProperties,
+		"further table properties that a secured catalog accepts, each NAME or PREFIX*; the writers of a table set them for the engines of all its readers")
 	f.Var((*setting.Bytes)(&s.KeyIndexBytes), "key-index-bytes",
 		"maximum disk space for the key indexes of all upsert tables, 64 bytes for each key; a table without an index commits slowly")
 	f.Var(&s.ExternalCatalogs, "external-catalogs",

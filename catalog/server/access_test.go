@@ -21,6 +21,7 @@ import (
 // everything.
 type guard struct {
 	secret  string
+	suffix  string // of the client's name
 	allowed func(server.Right, server.Target) bool
 }
 
@@ -31,7 +32,7 @@ func (g guard) Login(r *http.Request) (server.Client, error) {
 	return g, nil
 }
 
-func (g guard) User() (string, bool) { return "guarded", false }
+func (g guard) User() (string, bool) { return "guarded" + g.suffix, false }
 
 func (g guard) May(right server.Right, on server.Target) error {
 	if g.allowed == nil || g.allowed(right, on) {

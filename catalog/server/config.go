@@ -74,6 +74,13 @@ type Config struct {
 	KeepOldMetadata bool
 	// Access checks the rights of HTTP clients. nil allows everything.
 	Access Access
+	// Secured says that clients do not trust each other. The server then limits the properties and the
+	// paths in tables (content.go). MoreProperties are allowed in addition; a name may end with "*".
+	Secured        bool
+	MoreProperties []string
+	// Key returns the secret that signs the tickets of staged tables, the same on all servers. It may
+	// be nil if Access is.
+	Key func() []byte
 	// TopicOf returns the name of the topic that a table's metadata name as their owner, and "" if
 	// they name none that exists. It may be nil.
 	TopicOf func(table.Metadata) string
@@ -127,6 +134,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.Access == nil {
 		c.Access = openAccess{}
+	}
+	if c.Key == nil {
+		c.Key = func() []byte { return nil }
 	}
 	if c.TopicOf == nil {
 		c.TopicOf = func(table.Metadata) string { return "" }

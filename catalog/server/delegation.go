@@ -36,10 +36,6 @@ const (
 	bySigning        = "remote-signing"
 )
 
-// stagedParameter names the folder of a table that was prepared with stage-create. Such a table has
-// no pointer yet, so its engine says where it writes.
-const stagedParameter = "staged"
-
 // errNoFolder: the client has the rights to a table, but its folder cannot be opened safely.
 var errNoFolder = fmt.Errorf("%w: the catalog grants no access to the files of this table", catalog.ErrDenied)
 
@@ -88,7 +84,7 @@ func (s *Server) addDelegation(answer *loadedJSON, r *http.Request, ident catalo
 	}
 	grant, staged, err := vend.Grant{}, "", error(nil)
 	if e.raw == nil {
-		staged = path.Base(e.metadata.Location())
+		staged = stagedTicket(&s.cfg, r, ident, path.Base(e.metadata.Location()), s.cfg.Now().Add(stagedLife).Unix())
 		grant, err = s.grantStaged(r, ident, e.metadata.Location())
 	} else {
 		grant, err = s.grant(r, ident, e)
@@ -222,7 +218,7 @@ func (s *Server) grantOfRequest(r *http.Request) (vend.Grant, error) {
 	if staged == "" || !errors.Is(err, catalog.ErrNoTable) && !errors.Is(err, catalog.ErrDenied) {
 		return vend.Grant{}, err
 	}
-	// The client gets what it would get by preparing the table again, with this folder as its location.
+	// A ticket outlives rights, so the client must still be able to create the table.
 	if err := mayOnTable(r, Create, ident, nil); err != nil {
 		return vend.Grant{}, err
 	}
@@ -233,11 +229,15 @@ func (s *Server) grantOfRequest(r *http.Request) (vend.Grant, error) {
 	if err != nil {
 		return vend.Grant{}, err
 	}
+	folder, err := stagedFolder(&s.cfg, r, ident, staged)
+	if err != nil {
+		return vend.Grant{}, err
+	}
 	home, err := s.locationPolicy.home(r.Context(), ident.Namespace)
 	if err != nil {
 		return vend.Grant{}, err
 	}
-	return s.grantStaged(r, ident, s.cfg.uri(home+"/"+staged))
+	return s.grantStaged(r, ident, s.cfg.uri(home+"/"+folder))
 }
 
 // grant returns what the client of a request may do with the files of the table e.

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -188,9 +189,26 @@ func TestStagedTablesOpenOnlyNewFolders(t *testing.T) {
 	const name, own = "x-0123abcd", "warehouse/n/x-0123abcd"
 	renew := "GET " + tablesOfN + "/x/credentials?staged="
 	wantAccess(t, s, "POST "+tablesOfN, tableAt("x", own, true), "write "+own)
-	wantAccess(t, s, renew+name, "", "write "+own)
-	wantAccess(t, vending(t, store, nil, server.Read, server.Write), renew+name, "", "403")
-	wantAccess(t, vending(t, store, func(c *server.Config) { c.ReadOnly = true }, server.Create), renew+name, "", "403")
+	_, text, _ := ask(t, s, "POST", tablesOfN, tableAt("x", own, true), "Authorization", "Bearer x", delegation, "vended-credentials")
+	ticket := regexp.MustCompile(`staged=([^"]*)`).FindStringSubmatch(text)[1]
+	wantAccess(t, s, renew+ticket, "", "write "+own)
+
+	// The ticket is for one folder, table, user, day and cluster. No other table gets the folder.
+	wantAccess(t, s, renew+name, "", "403")
+	wantAccess(t, s, renew+strings.Replace(ticket, "0123abcd", "00000000", 1), "", "403")
+	wantAccess(t, s, "GET "+tablesOfN+"/y/credentials?staged="+ticket, "", "403")
+	for _, other := range []func(*server.Config){
+		func(c *server.Config) { c.Access = guard{secret: "x", suffix: "2"} },
+		func(c *server.Config) { c.Now = func() time.Time { return time.Now().Add(25 * time.Hour) } },
+		func(c *server.Config) { c.Key = func() []byte { return []byte("other") } },
+	} {
+		wantAccess(t, vending(t, store, other, server.Create), renew+ticket, "", "403")
+	}
+	wantAccess(t, s, "POST "+tablesOfN, tableAt("y", own, true), "403")
+	wantAccess(t, s, "POST "+tablesOfN, tableAt("y", own, false), "403")
+
+	wantAccess(t, vending(t, store, nil, server.Read, server.Write), renew+ticket, "", "403")
+	wantAccess(t, vending(t, store, func(c *server.Config) { c.ReadOnly = true }, server.Create), renew+ticket, "", "403")
 	wantAccess(t, s, "POST "+tablesOfN, tableAt("x", "warehouse/n/sub", true), "nothing")
 	wantAccess(t, s, "POST "+tablesOfN, tableAt("x", "warehouse/n/*", true), "403")
 	taken := path.Base(made.Metadata.Location())

@@ -34,8 +34,8 @@
 // the next pointer then shows whether it was the newest.
 //
 // Users write tables, so the server limits what it decodes (body.go, internal/tablefile), where a
-// table may be (location.go) and who may say whose it is (owner.go). A table that cannot be read
-// fails only its own requests, and can be dropped.
+// table may be (location.go), who may say whose it is (owner.go) and what it may tell other engines
+// (content.go). A table that cannot be read fails only its own requests, and can be dropped.
 //
 // Engines get access to the files of single tables on request (delegation.go).
 //

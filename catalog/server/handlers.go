@@ -106,6 +106,9 @@ func (s *Server) postNamespace(r *http.Request) (int, any, error) {
 	if err := tablename.CheckNewNamespace(request.Namespace); err != nil {
 		return 0, nil, fmt.Errorf("%w: %w", catalog.ErrInvalid, err)
 	}
+	if err := s.contentPolicy.checkNamespace(r, request.Namespace, request.Properties); err != nil {
+		return 0, nil, err
+	}
 	err := s.createNamespace(r.Context(), request.Namespace, request.Properties)
 	return http.StatusOK, request, err
 }
@@ -154,6 +157,9 @@ func (s *Server) postProperties(r *http.Request) (int, any, error) {
 	if err := may(r, Alter, Target{Namespace: n}); err != nil {
 		return 0, nil, err
 	}
+	if err := s.contentPolicy.checkNamespace(r, n, request.Updates); err != nil {
+		return 0, nil, err
+	}
 	change, err := s.updateNamespace(r.Context(), n, request.Updates, request.Removals)
 	return http.StatusOK, change, err
 }
@@ -199,6 +205,9 @@ func (s *Server) postTable(r *http.Request) (int, any, error) {
 		if err := s.mayPlace(r, ident, request.Location); err != nil {
 			return 0, nil, err
 		}
+	}
+	if err := s.contentPolicy.checkProperties(request.Location, nil, request.Properties); err != nil {
+		return 0, nil, err
 	}
 	create := catalog.CreateRequest{Ident: ident,
 		Schema: request.Schema, Location: request.Location, Properties: request.Properties}
@@ -248,6 +257,9 @@ func (s *Server) change(r *http.Request, ident catalog.Ident, c *commitJSON) tab
 	change := tableChange{Ident: ident, Requirements: c.Requirements, Updates: withoutLocalMoves(s.locationPolicy, c.Updates)}
 	placed := "" // a commit that lost a race has its metadata file there when it is tried again
 	change.Accepted = func(before, after table.Metadata) error {
+		if err := s.contentPolicy.check(r, before, after); err != nil {
+			return err
+		}
 		location := after.Location()
 		if err := mayChange(r, ident, before, after); err != nil || location == placed || before != nil && location == before.Location() {
 			return err
@@ -280,7 +292,8 @@ func (s *Server) postCommit(r *http.Request) (int, any, error) {
 	if err != nil {
 		return 0, nil, fmt.Errorf("commit table %s: %w", identOf(r), err)
 	}
-	return http.StatusOK, map[string]any{"metadata-location": e.record.Metadata, "metadata": e.metadata}, nil
+	raw, err := s.contentPolicy.encode(e, nil)
+	return http.StatusOK, map[string]any{"metadata-location": e.record.Metadata, "metadata": raw}, err
 }
 
 func (s *Server) postTransaction(r *http.Request) (int, any, error) {

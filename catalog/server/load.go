@@ -37,12 +37,11 @@ type loadedJSON struct {
 }
 
 // loadedAnswer builds the answer for the table e, with the access that the client has requested.
-// raw are its metadata, or nil if it is staged and has no file yet.
-func (s *Server) loadedAnswer(r *http.Request, ident catalog.Ident, e *entry, raw []byte) (_ *loadedJSON, err error) {
-	if raw == nil {
-		if raw, err = json.Marshal(e.metadata); err != nil {
-			return nil, fmt.Errorf("encode table metadata: %w", err)
-		}
+// For replaced, see contentPolicy.encode.
+func (s *Server) loadedAnswer(r *http.Request, ident catalog.Ident, e *entry, replaced map[string]any) (*loadedJSON, error) {
+	raw, err := s.contentPolicy.encode(e, replaced)
+	if err != nil {
+		return nil, err
 	}
 	answer := &loadedJSON{Location: e.record.Metadata, Metadata: raw, Config: map[string]string{}}
 	maps.Copy(answer.Config, s.cfg.ClientConfig)
@@ -57,7 +56,7 @@ func (s *Server) loadedAnswer(r *http.Request, ident catalog.Ident, e *entry, ra
 
 // createdAnswer is the answer to create and register.
 func (s *Server) createdAnswer(r *http.Request, ident catalog.Ident, e *entry) (int, any, error) {
-	answer, err := s.loadedAnswer(r, ident, e, e.raw)
+	answer, err := s.loadedAnswer(r, ident, e, nil)
 	if err != nil && answer != nil && e.raw != nil {
 		// The table exists now. An error would say that nothing was done, and the next load says the cause.
 		s.cfg.Log.Warn("an engine gets no access to the files of its new table", "table", ident.String(), "error", err)
@@ -100,11 +99,7 @@ func (s *Server) getTable(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
-	var answer *loadedJSON
-	raw, err := forReaders(e, refsOnly)
-	if err == nil {
-		answer, err = s.loadedAnswer(r, ident, e, raw)
-	}
+	answer, err := s.loadedAnswer(r, ident, e, forReaders(e.metadata, refsOnly))
 	if err != nil {
 		s.fail(w, r, err)
 		return
@@ -185,30 +180,20 @@ func wantsNewest(h http.Header) bool {
 	return false
 }
 
-// forReaders is the metadata file as a load returns it.
+// forReaders returns the fields in which a load differs from the metadata file.
 //
 // A topic's table comes without the list of its earlier metadata files, which is optional. DuckDB
 // 1.5 opens one of them when the table has changed since its transaction began, and does so before
 // it has the catalog's credentials for the bucket. Without the list it chooses among the snapshots.
-func forReaders(e *entry, refsOnly bool) ([]byte, error) {
-	_, ofTopic := e.metadata.Properties()[catalog.PropertyOffsets]
-	if !refsOnly && !ofTopic {
-		return e.raw, nil
-	}
-	var fields map[string]json.RawMessage
-	if err := json.Unmarshal(e.raw, &fields); err != nil {
-		return nil, fmt.Errorf("read metadata %s: %w", e.record.Metadata, err)
-	}
-	if ofTopic {
-		delete(fields, "metadata-log")
+func forReaders(m table.Metadata, refsOnly bool) map[string]any {
+	replaced := map[string]any{}
+	if _, ofTopic := m.Properties()[catalog.PropertyOffsets]; ofTopic {
+		replaced["metadata-log"] = nil
 	}
 	if refsOnly {
-		var err error
-		if fields["snapshots"], err = json.Marshal(referenced(e.metadata)); err != nil {
-			return nil, fmt.Errorf("encode snapshots of %s: %w", e.record.Metadata, err)
-		}
+		replaced["snapshots"] = referenced(m)
 	}
-	return json.Marshal(fields)
+	return replaced
 }
 
 // referenced returns the snapshots that a branch or tag names.

@@ -71,12 +71,19 @@ func (s *Server) mayPlace(r *http.Request, ident catalog.Ident, location string)
 		return nil
 	}
 	free, err := s.locationPolicy.freeFolder(r.Context(), ident.Namespace, location)
-	if err != nil || free {
+	if err != nil || free && !namedForAnother(ident, location) {
 		return err
 	}
 	return fmt.Errorf("%w: location %s is not a new folder in %s, apart from those of other tables: "+
 		"leave the location out, or log in as a user that may alter the cluster",
 		catalog.ErrDenied, location, s.cfg.uri(s.locationPolicy.namespaceFolder(ident.Namespace)))
+}
+
+// namedForAnother reports whether a location has the name of another table's folder. That table may
+// be staged, and then nothing in the bucket shows that the folder is taken.
+func namedForAnother(ident catalog.Ident, location string) bool {
+	name := path.Base(location)
+	return tableFolderName.MatchString(name) && name[:strings.LastIndexByte(name, '-')] != folderName(ident.Name)
 }
 
 // freeFolder reports whether a location is a folder directly in that of a namespace, with no table

@@ -22,6 +22,7 @@ type Server struct {
 	routes         *http.ServeMux
 	memoryBudget   *memoryBudget
 	locationPolicy locationPolicy
+	contentPolicy  contentPolicy
 	// loading limits how many metadata files callers in this process read at a time.
 	loading *semaphore.Weighted
 	known   knownFolders
@@ -76,7 +77,7 @@ func New(cfg Config) (*Server, error) {
 	cfg = cfg.withDefaults()
 	s := &Server{cfg: cfg, memoryBudget: newMemoryBudget(cfg.Log), loading: semaphore.NewWeighted(loadsMax),
 		cache: cache{now: cfg.Now, entries: map[string]*entry{}, pointers: map[string]pointer{}}}
-	s.routes, s.locationPolicy = s.newRoutes(), locationPolicy{&s.cfg}
+	s.routes, s.locationPolicy, s.contentPolicy = s.newRoutes(), locationPolicy{&s.cfg}, contentPolicy{&s.cfg}
 	return s, nil
 }
 

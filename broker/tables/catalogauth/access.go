@@ -5,7 +5,8 @@
 //	engine ── token, or name and password ──► any other request ──► principal ──► ACLs of the table's topic
 //
 // A token works on every broker and after a restart, as no broker has to remember it. It ends after
-// tokenLife, and when its user is deleted or gets another password.
+// tokenLife, when its user is deleted or gets another password, and when the key is rotated. Its
+// renewals end chainLife after the login with the password.
 //
 // Access implements server.Access. It starts no goroutines, holds no locks, and stores nothing.
 package catalogauth
@@ -84,7 +85,8 @@ func (a *Access) Login(r *http.Request) (server.Client, error) {
 // login checks the credentials of a request: a token, or a name and a password.
 func (a *Access) login(r *http.Request) (*auth.Login, error) {
 	if token, ok := auth.BearerOf(r); ok {
-		return a.checkToken(r, token)
+		login, _, err := a.checkToken(r, token)
+		return login, err
 	}
 	if user, password, ok := r.BasicAuth(); ok {
 		return a.checkPassword(r, user, password)

@@ -166,3 +166,19 @@ func TestTokensEnd(t *testing.T) {
 		}
 	}
 }
+
+// Renewals end, unless the client sends its password again.
+func TestChainOfTokensEnds(t *testing.T) {
+	for _, basic := range []string{"", "alice:pencil"} {
+		c := &cluster{key: "k", password: "pencil", now: time.Now()}
+		end := c.now.Add(chainLife)
+		token, err := c.ask("alice:pencil", credentialsGrant)
+		for err == nil && c.now.Before(end.Add(5*time.Minute)) {
+			c.now = c.now.Add(max(token.Life*9/10, 30*time.Second))
+			token, err = c.ask(basic, exchangeGrant, "subject_token="+token.Token)
+		}
+		if ended := err != nil; ended != (basic == "") || c.now.Before(end) {
+			t.Errorf("with the credentials %q, %s after the end of the chain: %v", basic, c.now.Sub(end), err)
+		}
+	}
+}

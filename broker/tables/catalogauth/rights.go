@@ -14,6 +14,9 @@ import (
 // need ACLs on the resource type Topic, too, as if each were a topic with the name of the table,
 // NAMESPACE.TABLE. A namespace is the name "NAMESPACE.": so one ACL on the prefix "analytics." is
 // about the namespace and everything in it.
+//
+// Producers have Write on a topic, and often Create. But the rows of an engine pass none of the
+// topic's policies. So to create or change the table of a topic, a client also needs Alter.
 type client struct {
 	access *Access
 	who    auth.Client
@@ -56,8 +59,12 @@ func (c *client) May(right server.Right, on server.Target) error {
 			catalog.ErrDenied, c.who.Principal)
 	}
 	operation := operations[right]
+	resource, ofTopic := c.resource(on)
 	// As for topics, the right to create may also be given for the whole cluster.
-	if z.Allows(rules, &c.who, operation.is, auth.Topic, c.resource(on)) || right == server.Create && cluster(auth.Create) {
+	if z.Allows(rules, &c.who, operation.is, auth.Topic, resource) || right == server.Create && cluster(auth.Create) {
+		if ofTopic && (right == server.Write || right == server.Create) {
+			return c.May(server.Alter, on)
+		}
 		return nil
 	}
 	// The text names no topic, since it must not show which topics exist.
@@ -73,13 +80,14 @@ func (c *client) May(right server.Right, on server.Target) error {
 		catalog.ErrDenied, c.who.Principal, operation.name, on.Ident())
 }
 
-// resource is the topic name whose ACLs are about a target.
-func (c *client) resource(on server.Target) string {
+// resource returns the topic name whose ACLs are about a target, and whether the target belongs to
+// a real topic.
+func (c *client) resource(on server.Target) (name string, ofTopic bool) {
 	if on.Table == "" {
-		return on.Namespace.String() + "."
+		return on.Namespace.String() + ".", false
 	}
 	if topic := c.access.cfg.TopicOf(on); topic != "" {
-		return topic
+		return topic, true
 	}
-	return on.Ident().String()
+	return on.Ident().String(), false
 }

@@ -22,6 +22,9 @@ import (
 const (
 	// tokenLife is how long a token is valid. Engines renew it before.
 	tokenLife = time.Hour
+	// chainLife is how long a token can be renewed without the password. It limits the use of a stolen
+	// token.
+	chainLife = 12 * time.Hour
 	// tokenIssuer and tokenAudience tell these tokens from others that are signed with the same key.
 	tokenIssuer, tokenAudience = "tidewater", "iceberg-catalog"
 
@@ -33,6 +36,8 @@ const (
 type claims struct {
 	// Password is a keyed hash of the user's stamp, so that the token ends with the password.
 	Password []byte `json:"pwd"`
+	// LoggedIn is when the client last sent its password.
+	LoggedIn jwt.NumericDate `json:"auth_time"`
 }
 
 // Token implements server.Access. Clients send one of these:
@@ -46,7 +51,7 @@ func (a *Access) Token(r *http.Request) (server.Token, error) {
 		// Nobody checks this token: the client shows a certificate, or is anonymous.
 		return server.Token{Token: "none-needed", Life: tokenLife}, nil
 	}
-	login, err := a.exchange(r)
+	login, loggedIn, err := a.exchange(r)
 	if refused := (*server.TokenError)(nil); errors.As(err, &refused) {
 		return server.Token{}, err
 	}
@@ -63,29 +68,32 @@ func (a *Access) Token(r *http.Request) (server.Token, error) {
 		// A token of the OpenID provider cannot be renewed here. It is valid for the catalog as it is.
 		return server.Token{Token: r.PostForm.Get("subject_token"), Life: login.Until.Sub(a.cfg.Now())}, nil
 	}
-	return a.issue(login.Principal.User())
+	return a.issue(login.Principal.User(), loggedIn)
 }
 
-// exchange checks the credentials in a request for a token.
-func (a *Access) exchange(r *http.Request) (*auth.Login, error) {
+// exchange checks the credentials in a request for a token. loggedIn is as in claims.
+func (a *Access) exchange(r *http.Request) (login *auth.Login, loggedIn time.Time, err error) {
 	switch grant := r.PostForm.Get("grant_type"); grant {
 	case grantCredentials:
 		user, password := credentials(r)
 		if user == "" || password == "" {
-			return nil, fmt.Errorf("%w: the request has no client_id or no client_secret", auth.ErrDenied)
+			return nil, loggedIn, fmt.Errorf("%w: the request has no client_id or no client_secret", auth.ErrDenied)
 		}
-		if login := a.checkEncoded(r); login != nil {
-			return login, nil
+		if login = a.checkEncoded(r); login == nil {
+			login, err = a.checkPassword(r, user, password)
 		}
-		return a.checkPassword(r, user, password)
+		return login, a.cfg.Now(), err
 	case grantExchange:
-		login, err := a.checkToken(r, r.PostForm.Get("subject_token"))
-		if user, password, ok := r.BasicAuth(); ok && errors.Is(err, auth.ErrDenied) {
-			return a.checkPassword(r, user, password)
+		login, loggedIn, err = a.checkToken(r, r.PostForm.Get("subject_token"))
+		// The password of the token's own user begins a new chain, even if the token is still valid.
+		user, password, ok := r.BasicAuth()
+		if ok && (errors.Is(err, auth.ErrDenied) || err == nil && login.ByPassword && login.Principal.User() == user) {
+			login, err = a.checkPassword(r, user, password)
+			loggedIn = a.cfg.Now()
 		}
-		return login, err
+		return login, loggedIn, err
 	default:
-		return nil, &server.TokenError{Status: http.StatusBadRequest, Kind: "unsupported_grant_type",
+		return nil, loggedIn, &server.TokenError{Status: http.StatusBadRequest, Kind: "unsupported_grant_type",
 			Text: fmt.Sprintf("grant_type %q: want %s or %s", grant, grantCredentials, grantExchange)}
 	}
 }
@@ -120,8 +128,11 @@ func (a *Access) checkEncoded(r *http.Request) *auth.Login {
 }
 
 // issue signs a token for a user who logged in.
-func (a *Access) issue(user string) (server.Token, error) {
+func (a *Access) issue(user string, loggedIn time.Time) (server.Token, error) {
+	// Near the end of a chain, tokens get shorter instead of being refused. After a refusal, Iceberg's
+	// Java client renews nothing more. When its token expires, it sends the password.
 	now := a.cfg.Now()
+	life := min(tokenLife, loggedIn.Add(chainLife).Sub(now))
 	stamp, ok := a.cfg.Stamp(user)
 	if !ok { // deleted since the login
 		return server.Token{}, &server.TokenError{Status: http.StatusUnauthorized, Kind: "invalid_client", Text: loginHelp}
@@ -132,40 +143,42 @@ func (a *Access) issue(user string) (server.Token, error) {
 		return server.Token{}, fmt.Errorf("sign token: %w", err)
 	}
 	text, err := jwt.Signed(signer).Claims(jwt.Claims{Issuer: tokenIssuer, Audience: jwt.Audience{tokenAudience}, Subject: user,
-		IssuedAt: jwt.NewNumericDate(now), Expiry: jwt.NewNumericDate(now.Add(tokenLife))}).Claims(claims{passwordHash(key, stamp)}).Serialize()
+		IssuedAt: jwt.NewNumericDate(now), Expiry: jwt.NewNumericDate(now.Add(life))}).
+		Claims(claims{passwordHash(key, stamp), *jwt.NewNumericDate(loggedIn)}).Serialize()
 	if err != nil {
 		return server.Token{}, fmt.Errorf("sign token: %w", err)
 	}
-	return server.Token{Token: text, Life: tokenLife}, nil
+	return server.Token{Token: text, Life: max(life, time.Second)}, nil
 }
 
-// checkToken returns who a token belongs to: one of ours, or one of the OpenID provider.
-func (a *Access) checkToken(r *http.Request, text string) (*auth.Login, error) {
+// checkToken returns who a token belongs to: one of ours, or one of the OpenID provider. Only ours
+// have loggedIn.
+func (a *Access) checkToken(r *http.Request, text string) (_ *auth.Login, loggedIn time.Time, _ error) {
 	token, err := jwt.ParseSigned(text, []jose.SignatureAlgorithm{jose.HS256})
 	if err != nil {
 		// The provider's tokens are signed with other algorithms.
 		if a.cfg.Logins.AcceptsTokens() {
 			login, err := a.cfg.Logins.Token(text)
-			return login, a.logged(r, "", err)
+			return login, loggedIn, a.logged(r, "", err)
 		}
 		// Not logged: clients without a login send texts such as "None".
-		return nil, fmt.Errorf("%w: this is no token of the catalog", auth.ErrDenied)
+		return nil, loggedIn, fmt.Errorf("%w: this is no token of the catalog", auth.ErrDenied)
 	}
 	key := a.cfg.Key()
 	var common jwt.Claims
 	var own claims
 	if err := token.Claims(key, &common, &own); err != nil {
-		return nil, a.logged(r, "", fmt.Errorf("%w: the token's signature is wrong", auth.ErrDenied))
+		return nil, loggedIn, a.logged(r, "", fmt.Errorf("%w: the token's signature is wrong", auth.ErrDenied))
 	}
 	want := jwt.Expected{Issuer: tokenIssuer, AnyAudience: jwt.Audience{tokenAudience}, Time: a.cfg.Now()}
 	if err := common.Validate(want); err != nil || common.Expiry == nil {
-		return nil, fmt.Errorf("%w: the token has expired", auth.ErrDenied) // not logged: many clients renew it only now
+		return nil, loggedIn, fmt.Errorf("%w: the token has expired", auth.ErrDenied) // not logged: many clients renew it only now
 	}
 	stamp, ok := a.cfg.Stamp(common.Subject)
 	if !ok || subtle.ConstantTimeCompare(passwordHash(key, stamp), own.Password) != 1 {
-		return nil, a.logged(r, common.Subject, fmt.Errorf("%w: the password was changed, or the user deleted", auth.ErrDenied))
+		return nil, loggedIn, a.logged(r, common.Subject, fmt.Errorf("%w: the password was changed, or the user deleted", auth.ErrDenied))
 	}
-	return &auth.Login{Principal: auth.UserPrincipal(common.Subject), Until: common.Expiry.Time(), ByPassword: true}, nil
+	return &auth.Login{Principal: auth.UserPrincipal(common.Subject), Until: common.Expiry.Time(), ByPassword: true}, own.LoggedIn.Time(), nil
 }
 
 // passwordHash stands for a password in a token. Without the key, nobody can guess the password

@@ -65,7 +65,8 @@ class Topics:
             tidewater("user", "set", user, "--new-password-file", "engine.password")
             for topic in self.readable(user):
                 tidewater("acl", "allow", f"User:{user}", "--operation", "read", "--topic", topic.name)
-            tidewater("acl", "allow", f"User:{user}", "--operation", "write", "--topic", self.editable[user].name)
+            for operation in "write", "alter":
+                tidewater("acl", "allow", f"User:{user}", "--operation", operation, "--topic", self.editable[user].name)
             tidewater("acl", "allow", f"User:{user}", "--operation", "all", "--topic-prefix", f"analytics_{user}.")
 
     def readable(self, user):

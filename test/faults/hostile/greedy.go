@@ -106,6 +106,6 @@ func (t *target) createLarge(ctx context.Context) error {
 	column := map[string]any{"id": 1, "name": "a", "type": "int", "required": false}
 	return post("/v1/namespaces/"+theirNamespace+"/tables", map[string]any{
 		"name": largeTable, "schema": map[string]any{"type": "struct", "fields": []any{column}},
-		"properties": map[string]string{"x": strings.Repeat("x", largeBytes)},
+		"properties": map[string]string{"user.x": strings.Repeat("x", largeBytes)},
 	})
 }

@@ -137,7 +137,7 @@ func (t *target) prepare(ctx context.Context) error {
 		allow(attacker, kadm.ACLPatternPrefixed, kadm.OpWrite, kadm.OpDescribe).TransactionalIDs(theirs),
 		// The prefix "topics.sales" lets the attacker choose the namespace that has the victim's folder.
 		allow(attacker, kadm.ACLPatternPrefixed, kadm.OpAll).Topics(writerPrefix, "topics."+victimTopic),
-		allow(attacker, kadm.ACLPatternLiteral, kadm.OpRead, kadm.OpWrite).Topics(victimTopic),
+		allow(attacker, kadm.ACLPatternLiteral, kadm.OpRead, kadm.OpWrite, kadm.OpAlter).Topics(victimTopic),
 		allow(bystand, kadm.ACLPatternLiteral, kadm.OpRead, kadm.OpWrite).Topics(canaryTopic),
 	} {
 		results, err := adm.CreateACLs(ctx, acls)

@@ -122,7 +122,13 @@ func (w *writer) takeFolder(ctx context.Context, _ *rand.Rand, table string, m *
 		tables[tablePath(inside, topic)] = m
 	}
 	for table, m := range tables {
-		head := newHead(m, m.Current, victim.list())
+		// The catalog refuses the victim's manifest list, but does not read a copy of it.
+		w.commit(ctx, table, newHead(m, m.Current, victim.list())...)
+		copied := m.Location + "/metadata/snap-7.avro"
+		if list, err := w.store.Get(ctx, strings.TrimPrefix(victim.list(), bucketRoot), 0, -1); err == nil {
+			_ = w.store.Put(ctx, strings.TrimPrefix(copied, bucketRoot), list) // a missing list is an attack, too
+		}
+		head := newHead(m, m.Current, copied)
 		for _, location := range []string{victim.Location + "/data", victim.Location, m.Location + "/../" + path.Base(victim.Location)} {
 			w.commit(ctx, table, append(head, object{"action": "set-location", "location": location})...)
 		}
