@@ -15,7 +15,7 @@ import (
 //
 //	RULE:^CN=(.*?),OU=ops.*$/$1/L,RULE:^CN=(.*?),.*$/$1/,DEFAULT
 //
-// L and U make the result lower or upper case. DEFAULT is the name as it is, and
+// L and U make ASCII letters lower or upper case. DEFAULT is the name as it is, and
 // so is a name that no rule fits.
 type CertificateNames struct{ rules []nameRule }
 
@@ -77,9 +77,9 @@ func newNameRule(pattern, to, fold string) (nameRule, error) {
 	switch fold {
 	case "":
 	case "L":
-		r.fold = strings.ToLower
+		r.fold = LowerASCII
 	case "U":
-		r.fold = strings.ToUpper
+		r.fold = UpperASCII
 	default:
 		return r, fmt.Errorf("%q after the last slash: want L, U or nothing", fold)
 	}

@@ -137,6 +137,7 @@ func TestCertificateNames(t *testing.T) {
 		"DEFAULT":                 "User:CN=Alice,OU=ops,O=tide",
 		"RULE:^CN=(.*?),.*$/$1/":  "User:Alice",
 		"RULE:^CN=(.*?),.*$/$1/L": "User:alice",
+		"RULE:.*/ADM\u0130N/L":    "User:adm\u0130n",
 		"RULE:CN=(.*?),OU=(.*?),.*/$1@$2/U , DEFAULT":       "User:ALICE@OPS",
 		"RULE:^CN=(.*?),OU=sea.*$/$1/,RULE:^.*O=(.*)$/$1x/": "User:tidex",
 		"RULE:^CN=(.*?),OU=sea.*$/$1/L,DEFAULT":             "User:CN=Alice,OU=ops,O=tide",

@@ -3,6 +3,7 @@ package auth
 import (
 	"fmt"
 	"strings"
+	"unicode"
 )
 
 // Principal identifies a client, in Kafka's form: "User:alice".
@@ -28,4 +29,21 @@ func (p Principal) Validate() error {
 		return fmt.Errorf("principal %q: want %sNAME", string(p), userPrefix)
 	}
 	return nil
+}
+
+// LowerASCII changes the case of ASCII letters only. strings.ToLower also turns U+0130 into "i", so
+// a rule for names would make one user of two.
+func LowerASCII(name string) string { return mapASCII(name, unicode.ToLower) }
+
+// UpperASCII is LowerASCII for upper case.
+func UpperASCII(name string) string { return mapASCII(name, unicode.ToUpper) }
+
+func mapASCII(name string, change func(rune) rune) string {
+	b := []byte(name)
+	for i, c := range b {
+		if c <= unicode.MaxASCII {
+			b[i] = byte(change(rune(c)))
+		}
+	}
+	return string(b)
 }

@@ -46,7 +46,7 @@ func (n name) plain() bool {
 //
 // A RULE applies to principals with N parts. FORMAT makes a text of the realm ($0) and the parts
 // ($1, $2), and PATTERN must match all of that text. Then TO replaces the first match of FROM, or
-// with g every match. L and U change the case.
+// with g every match. L and U change the case of ASCII letters.
 //
 // Unlike in Kafka, a RULE applies to another realm only if PATTERN or FROM contains "@" and that
 // realm. Otherwise RULE:[1:$1] would make admin of any trusted realm the local admin.
@@ -100,7 +100,7 @@ func parseRule(text string) (r rule, err error) {
 		return r, errors.New("want 1 or 2 as the number of parts")
 	}
 	r.format, r.global = field("format"), field("global") != ""
-	r.fold = map[string]func(string) string{"L": strings.ToLower, "U": strings.ToUpper}[field("case")]
+	r.fold = map[string]func(string) string{"L": auth.LowerASCII, "U": auth.UpperASCII}[field("case")]
 	for _, p := range parameter.FindAllString(r.format, -1) {
 		if n, err := strconv.Atoi(p[1:]); err != nil || n > r.parts {
 			return r, fmt.Errorf("the format has %s: want $0 to $%d", p, r.parts)

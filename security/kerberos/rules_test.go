@@ -57,3 +57,14 @@ func TestInvalidRulesAreRefused(t *testing.T) {
 		}
 	}
 }
+
+// Unicode maps these four letters to i, k, I and S.
+func TestCaseOfOtherLettersStays(t *testing.T) {
+	const others = "\u0130\u212a\u0131\u017f"
+	for text, want := range map[string]string{"RULE:[1:$1]/L": "ab", "RULE:[1:$1]/U": "AB"} {
+		rules, _ := ParseRules([]string{text})
+		if p, err := rules.principal(name{[]string{"aB" + others}, "R"}, "R"); err != nil || p.User() != want+others {
+			t.Errorf("%s returns %q, %v", text, p, err)
+		}
+	}
+}
