@@ -2,6 +2,8 @@ package proxy
 
 import (
 	"cmp"
+	"encoding/json"
+	"fmt"
 	"maps"
 	"net/http"
 	"net/url"
@@ -14,6 +16,7 @@ import (
 	"tidewater/broker/loopback"
 	"tidewater/proxy/client"
 	"tidewater/proxy/fault"
+	"tidewater/proxy/format"
 )
 
 // changeTimeoutMs is how long the controller may take for a change.
@@ -107,13 +110,33 @@ func (c *cluster) describeExisting(t *client.Topic) object {
 	return c.describeTopic(t.Name, t.Internal, len(t.Partitions), len(t.Partitions[0].Replicas))
 }
 
+// A topic in a list has listedTopicBytes of fixed text, and repeats its name and the host at most
+// listedRepeats times.
+const listedTopicBytes, listedRepeats = 768, 6
+
+// listTopics encodes one topic at a time, because its objects are far larger than their text.
 func (c *cluster) listTopics() (any, error) {
 	all, err := c.userTopics()
-	var data []object
+	size := listedTopicBytes
 	for _, t := range all {
-		data = append(data, c.describeExisting(t))
+		size += listedTopicBytes + listedRepeats*(len(t.Name)+len(c.r.Host))
 	}
-	return list("KafkaTopicList", c.link("/topics"), data), err
+	if err == nil && size > listingBytes {
+		err = c.reserve(int64(size), len(all)*itemBytes)
+	}
+	if err != nil {
+		return nil, err
+	}
+	text := append(make([]byte, 0, size), `{"data":[`...)
+	for i, t := range all {
+		if i > 0 {
+			text = append(text, ',')
+		}
+		one, _ := json.Marshal(c.describeExisting(t)) // it has only texts and numbers
+		text = append(text, one...)
+	}
+	self, _ := json.Marshal(c.link("/topics"))
+	return format.JSON(fmt.Appendf(text, `],"kind":"KafkaTopicList","metadata":{"next":null,"self":%s}}`, self)), nil
 }
 
 func (c *cluster) getTopic() (any, error) {

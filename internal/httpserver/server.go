@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"regexp"
 	"time"
 
 	"tidewater/internal/clientnet"
@@ -65,7 +66,7 @@ func Open(cfg Config) (*Server, error) {
 		Max: connectionsMax, Strangers: connectionsMax / strangersShare, Trusted: connectionsMax / administratorsShare,
 	})}
 	s.server = &http.Server{
-		Handler:           cfg.Handler,
+		Handler:           checkHost(cfg.Handler),
 		ReadHeaderTimeout: headerTimeout,
 		IdleTimeout:       idleTimeout,
 		MaxHeaderBytes:    headerBytes,
@@ -76,6 +77,24 @@ func Open(cfg Config) (*Server, error) {
 		ErrorLog:  slog.NewLogLogger(cfg.Log.Handler(), slog.LevelDebug),
 	}
 	return s, nil
+}
+
+// hostSyntax matches a host name or an IP address, with an optional port.
+var hostSyntax = regexp.MustCompile(`^([\w.-]*|\[[\w:.%-]+\])(:\d*)?$`)
+
+// hostBytesMax is the longest name in DNS, with a port.
+const hostBytesMax = 254 + len(":65535")
+
+// checkHost refuses a Host header that names no host. Handlers repeat that header in links.
+func checkHost(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if len(r.Host) > hostBytesMax || !hostSyntax.MatchString(r.Host) {
+			w.Header().Set("Connection", "close") // or net/http waits for the body
+			http.Error(w, "the Host header is invalid: send a host name or an IP address, with an optional port", http.StatusBadRequest)
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
 }
 
 // Name returns Config.Name.

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
@@ -118,6 +119,19 @@ func TestHandshakesTakeTurns(t *testing.T) {
 			if !asks(nc, "") {
 				t.Fatal("a request with TLS gets no answer")
 			}
+		}
+	}
+}
+
+func TestHostMustNameAHost(t *testing.T) {
+	w := serve(t, 8, nil)
+	for host, valid := range map[string]bool{
+		"": true, "my_broker-1.example.:8082": true, "[fe80::1%25eth0]:1": true, "10.0.0.1": true,
+		"&.localhost": false, "a:b": false, strings.Repeat("a", 300): false, "a:" + strings.Repeat("1", 300): false,
+	} {
+		answer := httptest.NewRecorder()
+		if w.server.Handler.ServeHTTP(answer, &http.Request{Host: host}); (answer.Code == http.StatusNoContent) != valid {
+			t.Errorf("%q gets status %d", host, answer.Code)
 		}
 	}
 }
