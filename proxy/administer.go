@@ -176,6 +176,9 @@ func (c *cluster) createTopic() (any, error) {
 		asked.ReplicaAssignment = append(asked.ReplicaAssignment, kmsg.CreateTopicsRequestTopicReplicaAssignment{Partition: a.Partition, Replicas: a.Brokers})
 	}
 	for _, p := range r.Configs {
+		if p.Operation != "" && p.Operation != "SET" {
+			return nil, fault.New(fault.Invalid, "property %.100q: a new topic takes only the operation SET", p.Name)
+		}
 		asked.Configs = append(asked.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: p.Name, Value: p.Value})
 	}
 	got, err := c.kafka.Loopback.CreateTopic(c.ctx, asked, changeTimeoutMs*time.Millisecond, r.ValidateOnly)
@@ -259,7 +262,9 @@ func (c *cluster) getConfig() (any, error) {
 }
 
 func (c *cluster) setConfig() (any, error) {
-	var p property
+	var p struct {
+		Value *string `json:"value"`
+	}
 	if err := c.decode(&p); err != nil {
 		return nil, err
 	}

@@ -41,14 +41,14 @@ func (x *exchange) call(verb consumer.Verb, instance string) (*consumer.Call, er
 
 func (x *exchange) createConsumer() (any, error) {
 	body, err := x.body(bodyBytesMax)
-	var names struct{ Name, ID string } // id is the older name of the field
+	var name string
 	if err == nil {
-		err = format.Decode(body, &names)
+		name, err = consumer.NameIn(body)
 	}
 	if err != nil {
 		return nil, err
 	}
-	c, err := x.call(consumer.Create, cmp.Or(names.Name, names.ID, "rest-consumer-"+uuid.NewString()))
+	c, err := x.call(consumer.Create, cmp.Or(name, "rest-consumer-"+uuid.NewString()))
 	if err != nil {
 		return nil, err
 	}
@@ -68,7 +68,7 @@ func (x *exchange) createConsumer() (any, error) {
 func calling(verb consumer.Verb) func(*exchange) (any, error) {
 	return func(x *exchange) (any, error) {
 		c, err := x.call(verb, x.r.PathValue("instance"))
-		if err == nil {
+		if err == nil && x.r.Method != http.MethodDelete { // see checkUnused
 			c.Body, err = x.body(bodyBytesMax)
 		}
 		if err != nil {

@@ -121,6 +121,9 @@ func (x *exchange) serve(all []route) {
 		err = fault.New(fault.Unavailable, "the broker is shutting down; send the request to another one")
 	}
 	if err == nil {
+		err = x.checkUnused(chosen)
+	}
+	if err == nil {
 		value, err = chosen.do(x)
 	}
 	if err != nil {

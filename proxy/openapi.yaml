@@ -159,6 +159,7 @@ paths:
           application/vnd.kafka.v2+json:
             schema:
               type: object
+              additionalProperties: false
               properties:
                 name: {type: [string, "null"], maxLength: 255, description: The default is a random name}
                 format: {enum: [binary, json, avro, jsonschema, protobuf], default: binary}
@@ -267,9 +268,9 @@ paths:
       operationId: commit
       summary: Commit offsets
       description: >-
-        An offset names the last record that the client has processed, so the group gets that offset plus 1. Without offsets,
+        An offset names the last record that the client has processed, so the group gets that offset plus 1. Without a list,
         the request commits all records that the instance has returned. If the client uses cursors, it commits only those that a
-        cursor has confirmed.
+        cursor has confirmed. An empty list commits nothing. The list can also have the name partitions.
       parameters: [*cursor]
       requestBody:
         content:
@@ -488,7 +489,8 @@ components:
       items:
         type: object
         description: The name of a header is key or name. Responses use key.
-        anyOf: [{required: [key]}, {required: [name]}]
+        additionalProperties: false
+        oneOf: [{required: [key]}, {required: [name]}]
         properties: {key: {type: string}, name: {type: string}, value: {$ref: "#/components/schemas/Base64"}}
     ProduceJSON:
       type: object

@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
 	"slices"
@@ -85,6 +86,7 @@ func formatOf(mediaType string) format.Format {
 
 func (r *produceRequest) read(body format.JSON) error {
 	if body.IsObject() {
+		var seen format.Names
 		for name, v := range body.Fields() {
 			switch string(name) {
 			case "records":
@@ -97,11 +99,30 @@ func (r *produceRequest) read(body format.JSON) error {
 				r.value.text = v
 			case "value_schema_id":
 				r.value.id = v
+			default:
+				return fault.New(fault.Invalid, `the field %.100q is unknown: want "records", and the schemas of keys and values`, name)
+			}
+			if err := seen.Add(name); err != nil {
+				return err
 			}
 		}
 	}
 	if !r.records.IsArray() {
 		return fault.New(fault.Invalid, `want an object with the array "records"`)
+	}
+	return cmp.Or(r.key.check(r.format), r.value.check(r.format))
+}
+
+// check refuses a schema that the records would not get.
+func (s *payloadSchema) check(f format.Format) error {
+	if string(s.text) == `""` { // some clients send every field
+		s.text = nil
+	}
+	switch hasText, hasID := !s.text.IsNull(), !s.id.IsNull(); {
+	case (hasText || hasID) && !f.HasSchema():
+		return fault.New(fault.Invalid, "the format %s has no schema: remove that of the %s, or send the Content-Type of its format", f, s.name)
+	case hasText && hasID:
+		return fault.New(fault.Invalid, "want either %s_schema or %[1]s_schema_id", s.name)
 	}
 	return nil
 }
@@ -124,6 +145,9 @@ func (x *exchange) encodeAll(r *produceRequest, at *client.PartitionPosition) (r
 			return nil, within(fmt.Sprintf("records[%d]", len(records)), err)
 		}
 		if at.Partition != client.AnyPartition {
+			if one.Partition != client.AnyPartition && one.Partition != at.Partition {
+				return nil, fault.New(fault.Invalid, "records[%d]: its partition is not that of the path; name only one", len(records))
+			}
 			one.Partition = at.Partition
 		}
 		if records, bytes = append(records, one), bytes+one.Bytes(); len(records) > recordsMax || bytes > encodedBytesMax {
@@ -140,6 +164,7 @@ func (x *exchange) encode(r *produceRequest, t *client.Topic, item format.JSON, 
 	if !item.IsObject() {
 		return fault.New(fault.Invalid, "want an object")
 	}
+	var seen format.Names
 	for name, v := range item.Fields() {
 		switch string(name) {
 		case "key":
@@ -154,7 +179,7 @@ func (x *exchange) encode(r *produceRequest, t *client.Topic, item format.JSON, 
 			// A misspelled "value" would otherwise become a tombstone.
 			err = fault.New(fault.Invalid, "a record has only key, value, partition and headers")
 		}
-		if err != nil {
+		if err = cmp.Or(err, seen.Add(name)); err != nil {
 			return within(fmt.Sprintf("%.100s", name), err)
 		}
 	}
@@ -216,11 +241,13 @@ func readHeaders(v format.JSON, count *int) (headers []record.Header, err error)
 		}
 		var name, value format.JSON
 		for field, v := range item.Fields() {
-			switch string(field) {
-			case "key", "name":
+			switch {
+			case name == nil && (string(field) == "key" || string(field) == "name"):
 				name = v
-			case "value":
+			case value == nil && string(field) == "value":
 				value = v
+			default:
+				return nil, wrong()
 			}
 		}
 		text, ok := name.Text()

@@ -3,11 +3,16 @@ package proxy
 import (
 	_ "embed"
 	"encoding/json"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
 	"sync"
 
 	"go.yaml.in/yaml/v3"
 
 	"tidewater/proxy/consumer"
+	"tidewater/proxy/fault"
 	"tidewater/proxy/format"
 )
 
@@ -65,6 +70,40 @@ func routes() []route {
 		{"DELETE", topic + "/configs/{name}", "resetConfig", inCluster((*cluster).resetConfig)},
 		{"POST", topic + "/records", "produceStream", inCluster((*cluster).produceStream)},
 	}
+}
+
+// parameters are those of each operation's query. A commit always waits, which also serves a client
+// that sends async.
+var parameters = map[string][]string{
+	"readPartition": {"offset", "isolation.level", "timeout", "max_bytes", "count"},
+	"poll":          {"timeout", "max_bytes", "count"},
+	"commit":        {"async"},
+}
+
+// checkUnused refuses a parameter or a body that the route would ignore. Routes that only describe
+// the cluster accept them.
+func (x *exchange) checkUnused(r route) error {
+	reads := r.method == http.MethodGet && strings.HasSuffix(r.path, "/records")
+	if r.path == "" || r.method == http.MethodGet && !reads && !strings.HasSuffix(r.path, "/offsets") {
+		return nil
+	}
+	query, err := url.ParseQuery(x.r.URL.RawQuery)
+	if err != nil {
+		return fault.New(fault.Malformed, "the query is invalid: %.200v", err)
+	}
+	for name, values := range query {
+		if len(values) > 1 || !slices.Contains(parameters[r.operation], name) {
+			return fault.New(fault.Malformed, "the parameter %.100q is unknown or repeated; /openapi.json lists those of this request", name)
+		}
+	}
+	if !reads && r.method != http.MethodDelete {
+		return nil
+	}
+	// Some clients send an empty object with each request. A poll reserves its own memory.
+	err = x.decode(&struct{}{})
+	x.memory.Release()
+	x.memory = nil
+	return err
 }
 
 // listing reserves memory for an answer whose size depends on the cluster.

@@ -248,6 +248,7 @@ func (c *cluster) readRecord(t *client.Topic, text []byte, r *client.Record, d *
 	if err != nil {
 		return err
 	}
+	var seen format.Names
 	for name, v := range object.Fields() {
 		switch string(name) {
 		case "key":
@@ -265,7 +266,7 @@ func (c *cluster) readRecord(t *client.Topic, text []byte, r *client.Record, d *
 		default:
 			err = fault.New(fault.Invalid, "a record has only key, value, partition_id, headers and timestamp")
 		}
-		if err != nil {
+		if err = cmp.Or(err, seen.Add(name)); err != nil {
 			return within(string(name[:min(len(name), 100)]), err)
 		}
 	}
@@ -293,8 +294,12 @@ func (c *cluster) readData(t *client.Topic, side string, v format.JSON) ([]byte,
 		data           format.JSON
 		kind, strategy string
 		choice         format.SchemaSelector
+		seen           format.Names
 	)
 	for name, field := range v.Fields() {
+		if err := seen.Add(name); err != nil {
+			return nil, nil, err
+		}
 		if string(name) == "data" {
 			data = field
 			continue

@@ -1,6 +1,7 @@
 package consumer
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"math"
@@ -28,6 +29,7 @@ const (
 
 // options are fixed when an instance is created.
 type options struct {
+	name       string // empty if the client has chosen none
 	format     format.Format
 	reset      client.OffsetSpec // 0 for none
 	autoCommit bool
@@ -35,22 +37,53 @@ type options struct {
 	timeout    time.Duration
 }
 
-// parseOptions reads the body that creates an instance. Clients send numbers and booleans with and
-// without quotes.
-func parseOptions(body []byte) (o options, err error) {
+// optionNames are the fields of the body that creates an instance. id is the older word for name.
+var optionNames = []string{
+	"name", "id", "format", "auto.offset.reset", "auto.commit.enable", "isolation.level", "consumer.request.timeout.ms", "fetch.min.bytes",
+}
+
+// NameIn checks the body that creates an instance, and returns the name in it, or "".
+func NameIn(body format.JSON) (string, error) {
+	o, err := parseOptions(body)
+	return o.name, err
+}
+
+// givenOptions returns the options as texts. Clients send numbers and booleans with and without
+// quotes.
+func givenOptions(body format.JSON) (map[string]string, error) {
 	given := map[string]string{}
-	if j := format.JSON(body); j.IsObject() {
-		for name, v := range j.Fields() {
-			if text, ok := v.Text(); ok {
-				given[string(name)] = strings.ToLower(string(text))
-			} else if !v.IsNull() {
-				given[string(name)] = string(v)
-			}
+	if !body.IsObject() {
+		return given, format.Decode(body, &struct{}{})
+	}
+	var seen format.Names
+	for name, v := range body.Fields() {
+		if !slices.Contains(optionNames, string(name)) {
+			return nil, fault.New(fault.BadOption, "the option %.100q is unknown: want only %s", name, strings.Join(optionNames, ", "))
+		}
+		if err := seen.Add(name); err != nil {
+			return nil, err
+		}
+		if text, ok := v.Text(); ok {
+			given[string(name)] = string(text)
+		} else if v.IsObject() || v.IsArray() {
+			return nil, fault.New(fault.BadOption, "%s: want a string", name)
+		} else if !v.IsNull() {
+			given[string(name)] = string(v)
 		}
 	}
+	return given, nil
+}
+
+// parseOptions reads the body that creates an instance.
+func parseOptions(body []byte) (o options, _ error) {
+	given, err := givenOptions(body)
+	if err != nil {
+		return o, err
+	}
+	o.name = cmp.Or(given["name"], given["id"])
 	choose := func(name string, words ...string) int {
 		word, ok := given[name]
-		if ok && !slices.Contains(words, word) {
+		if word = strings.ToLower(word); ok && !slices.Contains(words, word) {
 			err = fault.New(fault.BadOption, "%s: %.100q: want one of %s", name, word, strings.Join(words, ", "))
 		}
 		return max(slices.Index(words, word), 0)
@@ -168,18 +201,20 @@ type partitionJSON struct {
 	Metadata  *string `json:"metadata,omitempty"`
 }
 
-// listOf returns the partitions in a body. With offsets, each needs one.
+// listOf returns the partitions in a body, nil if it has no list. With offsets, each needs one, and
+// without, none may have one. Confluent's proxy calls a list with offsets "offsets", and Redpanda's
+// calls it "partitions".
 func listOf(body []byte, offsets bool) ([]partitionJSON, error) {
 	var r struct{ Partitions, Offsets []partitionJSON }
 	if err := format.Decode(body, &r); err != nil {
 		return nil, err
 	}
 	list, field := r.Partitions, "partitions"
-	if offsets {
+	if r.Offsets != nil {
+		if list != nil || !offsets {
+			return nil, wantList(offsets)
+		}
 		list, field = r.Offsets, "offsets"
-	}
-	if list == nil {
-		return nil, fault.New(fault.Invalid, "want %s", field)
 	}
 	for i, n := range list {
 		if n.Topic == "" || n.Partition == nil {
@@ -188,8 +223,18 @@ func listOf(body []byte, offsets bool) ([]partitionJSON, error) {
 		if offsets && (n.Offset == nil || *n.Offset < 0 || *n.Offset == math.MaxInt64) {
 			return nil, fault.New(fault.Invalid, "%s[%d]: want an offset of 0 or more", field, i)
 		}
+		if !offsets && n.Offset != nil {
+			return nil, fault.New(fault.Invalid, "%s[%d]: this request takes no offset; set it with a request to /positions", field, i)
+		}
 	}
 	return list, nil
+}
+
+func wantList(offsets bool) error {
+	if offsets {
+		return fault.New(fault.Invalid, "want offsets, and no other list")
+	}
+	return fault.New(fault.Invalid, "want partitions, and no other list")
 }
 
 // lookUp returns the partitions of a list, each once, with the offset and metadata of its last
@@ -226,6 +271,9 @@ func (in *instance) named(ctx context.Context, body []byte, offsets bool) ([]cli
 	list, err := listOf(body, offsets)
 	if err != nil {
 		return nil, err
+	}
+	if list == nil {
+		return nil, wantList(offsets)
 	}
 	return in.lookUp(ctx, list)
 }
@@ -273,20 +321,20 @@ func (in *instance) assignment() any {
 	return map[string]any{"partitions": list}
 }
 
-// commit commits the offsets in the body, or else the confirmed positions.
+// commit commits the offsets in the body. Without a list, it commits the confirmed positions.
 func (in *instance) commit(ctx context.Context, c *Call) error {
-	var r struct{ Offsets []json.RawMessage }
-	if err := format.Decode(c.Body, &r); err != nil {
+	list, err := listOf(c.Body, true)
+	if err != nil {
 		return err
 	}
-	if len(r.Offsets) == 0 || c.Cursor != "" {
+	if list == nil || c.Cursor != "" {
 		in.confirm(c.Cursor)
 	}
-	if len(r.Offsets) == 0 {
+	if list == nil {
 		return in.withEpoch(ctx, func() error { return in.commitConfirmed(ctx, in.partitions) })
 	}
-	offsets, err := in.named(ctx, c.Body, true)
-	if err != nil {
+	offsets, err := in.lookUp(ctx, list)
+	if err != nil || len(offsets) == 0 {
 		return err
 	}
 	own := in.byID()

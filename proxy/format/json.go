@@ -2,9 +2,12 @@ package format
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"iter"
+	"slices"
+	"strings"
 
 	"tidewater/proxy/fault"
 	"tidewater/schema/serde"
@@ -153,7 +156,8 @@ func (j JSON) checkSize() error {
 	return nil
 }
 
-// Decode reads a body that is valid JSON into a struct. An empty body sets no field.
+// Decode reads a body that is valid JSON into a struct. An empty body sets no field. It refuses
+// unknown and repeated fields: without them, the request could mean something else.
 func Decode(body JSON, into any) error {
 	if len(body) == 0 {
 		return nil
@@ -164,11 +168,49 @@ func Decode(body JSON, into any) error {
 	if err := body.checkSize(); err != nil {
 		return fault.New(fault.TooLarge, "the body is too large: %v", err)
 	}
+	decoder := json.NewDecoder(bytes.NewReader(body))
+	decoder.DisallowUnknownFields()
 	var wrong *json.UnmarshalTypeError
-	if err := json.Unmarshal(body, into); errors.As(err, &wrong) {
+	if err := decoder.Decode(into); errors.As(err, &wrong) {
 		return fault.New(fault.Invalid, "%s cannot be a JSON %.100s", wrong.Field, wrong.Value)
 	} else if err != nil {
-		return fault.New(fault.Invalid, "%v", err)
+		return fault.New(fault.Invalid, "%.200s; /openapi.json lists the fields of this request", strings.TrimPrefix(err.Error(), "json: "))
 	}
+	return body.checkUnique()
+}
+
+// checkUnique refuses repeated fields at any depth. The value must fit a struct, which limits its
+// depth and its names.
+func (j JSON) checkUnique() error {
+	if j.IsArray() {
+		for item := range j.Items() {
+			if err := item.checkUnique(); err != nil {
+				return err
+			}
+		}
+	} else if j.IsObject() {
+		var seen Names
+		for name, v := range j.Fields() {
+			if err := cmp.Or(seen.Add(name), v.checkUnique()); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// Names finds the repeated fields of one object of a request. The zero value is empty.
+type Names struct {
+	seen  [10][]byte // no such object has more fields
+	count int
+}
+
+// Add returns an error if the object has had this name. It ignores case, as encoding/json does.
+func (n *Names) Add(name []byte) error {
+	if n.count == len(n.seen) || slices.ContainsFunc(n.seen[:n.count], func(old []byte) bool { return bytes.EqualFold(old, name) }) {
+		return fault.New(fault.Invalid, "the field %.100q is repeated; send each field once", name)
+	}
+	n.seen[n.count] = name
+	n.count++
 	return nil
 }
