@@ -22,6 +22,8 @@ const (
 	callTimeout = 90 * time.Second
 	// callPatience is how long a call waits for a leader, a coordinator or the audit log.
 	callPatience = 10 * time.Second
+	// valuesMax limits the outputs, variables and offsets of a call together.
+	valuesMax = 50_000
 )
 
 func denied(format string, args ...any) error {
@@ -41,12 +43,9 @@ func (s *Service) Answer(ctx context.Context, who *auth.Client, actor auditlog.A
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	var c caller
-	decoder := json.NewDecoder(bytes.NewReader(request))
-	decoder.DisallowUnknownFields()
-	err := decoder.Decode(&c.req)
+	err := decodeCall(request, &c.req)
 	switch {
 	case err != nil:
-		err = fmt.Errorf("the broker does not understand the call (%.200v): use the tidewater command of the brokers' version", err)
 	case !s.open.Load():
 		err = errors.New("the broker is starting: try again")
 	default:
@@ -66,6 +65,20 @@ func (s *Service) Answer(ctx context.Context, who *auth.Client, actor auditlog.A
 	}
 	answer, _ := json.Marshal(c.resp) // it has no value that fails
 	return answer
+}
+
+// decodeCall counts the values of a call before it decodes them: every client with a login gets
+// this far. The Kafka API has charged them to the client's memory.
+func decodeCall(request []byte, into *api.Request) error {
+	if n := bytes.Count(request, []byte(",")); n > valuesMax {
+		return fmt.Errorf("the call has %d values, and %d are the limit: name fewer variables or offsets", n, valuesMax)
+	}
+	decoder := json.NewDecoder(bytes.NewReader(request))
+	decoder.DisallowUnknownFields()
+	if err := decoder.Decode(into); err != nil {
+		return fmt.Errorf("the broker does not understand the call (%.200v): use the tidewater command of the brokers' version", err)
+	}
+	return nil
 }
 
 // nameBytesMax limits the name of a transform.

@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"bytes"
 	"context"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -24,4 +25,10 @@ func envelope(ctx context.Context, r *request, m *kmsg.EnvelopeRequest) kmsg.Res
 		resp.ErrorCode, r.failed = kerr.InvalidRequest.Code, true
 	}
 	return resp
+}
+
+// envelopeMemory returns about the memory of a decoded call. Its texts are copied twice, and each
+// of its values follows a comma.
+func envelopeMemory(body []byte) int {
+	return 3*len(body) + 4*namedBytes*bytes.Count(body, []byte(","))
 }

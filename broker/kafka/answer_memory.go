@@ -46,6 +46,8 @@ func (s *Server) answerEstimate(x *exchange) int {
 		n = len(m.Resources) * answerResourceBytes
 	case *kmsg.FindCoordinatorRequest:
 		n = len(m.CoordinatorKeys) * answerNameBytes
+	case *kmsg.EnvelopeRequest:
+		n = answerBytes
 	default:
 		n = x.decoded.bytes / namedBytes * answerNamedBytes
 		if x.api.grows {

@@ -121,6 +121,9 @@ func (c *conn) decode(ctx context.Context, h header, body []byte) (msg kmsg.Requ
 	if err != nil {
 		return nil, held, err
 	}
+	if h.key == int16(kmsg.Envelope) { // to its schema, the call is plain bytes
+		named = min(envelopeMemory(body)/namedBytes, namedMax)
+	}
 	if named > namedFew && h.key != int16(kmsg.Fetch) { // which pays twenty bytes for each, and waits long
 		if held, err = c.holdDecoded(ctx, named*namedBytes); err != nil {
 			return nil, held, err
