@@ -71,6 +71,13 @@ func (x transforms) tryDeploy(script, from string, d api.Deployment) (err error)
 	return err
 }
 
+// tryTest tests a script on the topic "in".
+func (x transforms) tryTest(script string) error {
+	code, _ := api.Pack([]byte(script))
+	d := &api.Deployment{Code: code, Input: "in", Outputs: []string{"out"}}
+	return second(api.Call(x.t.Context(), x.k, api.Request{Verb: api.Test, Count: 1, Deployment: d}))
+}
+
 func (x transforms) deploy(script, from string, d api.Deployment) {
 	x.t.Helper()
 	if err := x.tryDeploy(script, from, d); err != nil {
@@ -367,7 +374,11 @@ func TestTransformHasTheRightsOfItsUser(t *testing.T) {
 	allow("ada", kmsg.ACLResourceTypeTransactionalId, "*", kmsg.ACLOperationAll)
 	allow("ada", kmsg.ACLResourceTypeTopic, "in", kmsg.ACLOperationRead)
 	wantRefusal(t, ada.tryDeploy(upperScript, "", api.Deployment{}), "tidewater acl allow User:ada --transform x")
+	wantRefusal(t, ada.tryTest(upperScript), "may not run code")
 	allow("ada", kmsg.ACLResourceTypeUser, "Transform:x", kmsg.ACLOperationAll)
+	wantRefusal(t, ada.tryTest(`throw "SECRET"`), "SECRET")
+	wantRefusal(t, bob.tryTest(upperScript), "may not run code")
+	awaitEvents(t, n.client, "User:ada kafka transform.test transform denied", "User:ada kafka transform.test transform success")
 	wantRefusal(t, ada.tryDeploy(upperScript, "", api.Deployment{}), "right to write topic out")
 	allow("ada", kmsg.ACLResourceTypeTopic, "out", kmsg.ACLOperationWrite)
 	wantRefusal(t, ada.tryDeploy(upperScript, "", api.Deployment{User: "admin"}), "only an administrator")

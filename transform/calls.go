@@ -105,7 +105,7 @@ func (c *caller) do(ctx context.Context, actor auditlog.Actor) error {
 	case api.Logs:
 		return c.logs(ctx)
 	case api.Test:
-		return c.test(ctx)
+		return c.test(ctx, actor)
 	case api.Deploy:
 		return c.change(ctx, actor, c.deploy)
 	case api.Pause:

@@ -68,7 +68,14 @@ func (s *Service) Problems() []admin.Source {
 	return []admin.Source{{Kind: admin.ProblemTransform, Find: s.problems}}
 }
 
+// noteUnsealed implements guest.Host.Unsealed.
+func (s *Service) noteUnsealed(cause string) { s.unsealed.Store(&cause) }
+
 func (s *Service) problems(now time.Time) (all []problem.Problem) {
+	if cause := s.unsealed.Load(); cause != nil {
+		all = append(all, problem.Problem{Cause: "the code of transforms runs without a seccomp filter: " + *cause,
+			Remedy: "restart the broker where it may install seccomp filters, or turn transforms off with transform-memory=0"})
+	}
 	for _, t := range s.reported() {
 		if stopped(t) {
 			all = append(all, problem.Problem{Cause: fmt.Sprintf("transform %s has stopped: %s", t.Name, t.Cause),

@@ -207,7 +207,7 @@ func (r *runner) startGuest(ctx context.Context) error {
 	}
 	if program.Code, err = r.client.loadCode(ctx, r.t); err == nil {
 		registry := &schemas.Registry{Read: r.client.readSchemas, Register: r.client.registerSchema}
-		r.guest, err = guest.Start(ctx, program, guest.Host{Registry: registry, Log: r.history.print, Throttle: r.throttle})
+		r.guest, err = guest.Start(ctx, program, guest.Host{Registry: registry, Log: r.history.print, Throttle: r.throttle, Unsealed: r.s.noteUnsealed})
 	}
 	if err != nil {
 		release()

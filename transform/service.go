@@ -59,12 +59,14 @@ type Service struct {
 	throttle throttle
 	// largeBatches has a token for each large batch that is decompressed.
 	largeBatches chan struct{}
-	// deploys and tests limit the calls that run code. More users may test, so those cannot delay a
+	// deploys and tests limit the calls that run code. A test takes longer, and must not delay a
 	// deploy.
 	deploys, tests *fair.Limit
 
 	open atomic.Bool // the fields above are set
 	wake chan struct{}
+	// unsealed is why a child has got no seccomp filter, or nil.
+	unsealed atomic.Pointer[string]
 
 	mu        sync.Mutex
 	runners   map[string]*runner // by the name of the transform

@@ -19,7 +19,7 @@ func (s *Settings) SetDefaults() { *s = Settings{TransformMemory: 2 << 30} }
 // Flags implements setting.Feature.
 func (s *Settings) Flags(f *pflag.FlagSet) {
 	f.Var((*setting.Bytes)(&s.TransformMemory), "transform-memory",
-		"most memory for the processes that run transforms, in addition to memory; transforms that do not fit take turns")
+		"most memory for the processes that run transforms, in addition to memory; transforms that do not fit take turns; 0 turns transforms off")
 }
 
 // Validate implements setting.Feature.

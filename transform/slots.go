@@ -56,6 +56,9 @@ func newSlots(bytesMax int64) *slots {
 // acquire waits until a process of the given size fits. The caller calls release after it has
 // ended.
 func (s *slots) acquire(ctx context.Context, who waiter, bytes int64) (release func(), _ error) {
+	if s.bytesMax == 0 {
+		return nil, stopf("transforms are turned off, because transform-memory is 0: raise that setting on all brokers")
+	}
 	if bytes > s.bytesMax {
 		return nil, stopf("its process needs %d MiB, and transform-memory allows %d MiB on a broker: "+
 			"deploy the transform with less --memory, or raise that setting", bytes>>20, s.bytesMax>>20)

@@ -4,12 +4,14 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
 	"time"
 
+	"tidewater/broker/auditlog"
 	"tidewater/broker/cluster"
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/record"
@@ -56,7 +58,7 @@ func (c *caller) withCode(ctx context.Context, turns *fair.Limit, as *client, pr
 		return fmt.Errorf("all processes for transforms are busy; try again, or raise transform-memory: %w", err)
 	}
 	defer release()
-	started, err := trial.Start(ctx, program, as.readSchemas, c.throttle())
+	started, err := trial.Start(ctx, program, as.readSchemas, guest.Host{Throttle: c.throttle(), Unsealed: c.s.noteUnsealed})
 	if err != nil {
 		return &fatalError{"the code does not start", printable(err.Error(), detailBytesMax)}
 	}
@@ -84,8 +86,34 @@ func (c *caller) throttle() func(context.Context, time.Duration) error {
 	}
 }
 
-// test runs code on the newest records of a topic.
-func (c *caller) test(ctx context.Context) error {
+// test checks the caller's right to run code, runs a test, and records it.
+func (c *caller) test(ctx context.Context, actor auditlog.Actor) (err error) {
+	z := c.s.cfg.Authorizer
+	done, refusal := c.s.cfg.Audit.Admit(ctx, auditlog.Change{Actor: actor, Operator: z.Administers(&c.who), Patience: callPatience})
+	if refusal != nil {
+		return refusal
+	}
+	defer done()
+	var program guest.Program
+	if z.MayRunCode(&c.who) {
+		err = c.runTest(ctx, &program)
+	} else {
+		err = denied("%s may not run code on a broker: test on a file, with --records. "+
+			"Or an administrator allows it with 'tidewater acl allow %[1]s --transform NAME'", c.who.Principal)
+	}
+	event := auditlog.Event{Actor: actor, Action: "transform.test", Resource: auditlog.Resource{Type: "transform"}}
+	if program.Code != nil {
+		event.Details = auditlog.Details{"input": program.Input, "sha256": hex.EncodeToString([]byte(digest(program.Code)))}
+		if err != nil {
+			err = partialError{err} // the code may have run, so the event must not be counted away like a refusal
+		}
+	}
+	c.s.record(event, err)
+	return err
+}
+
+// runTest runs code on the newest records of a topic. It sets program to what it runs.
+func (c *caller) runTest(ctx context.Context, program *guest.Program) error {
 	ctx, cancel := context.WithTimeout(ctx, testTimeout)
 	defer cancel()
 	d := c.req.Deployment
@@ -102,7 +130,7 @@ func (c *caller) test(ctx context.Context) error {
 	if topic == nil {
 		return fmt.Errorf("%w: %s (see 'tidewater topic list')", cluster.ErrUnknownTopic, d.Input)
 	}
-	program := &guest.Program{Input: d.Input, Outputs: d.Outputs, Env: d.Env, MemoryBytes: d.MemoryBytes, CacheDir: c.s.cfg.CacheDir}
+	*program = guest.Program{Input: d.Input, Outputs: d.Outputs, Env: d.Env, MemoryBytes: d.MemoryBytes, CacheDir: c.s.cfg.CacheDir}
 	err := c.withCode(ctx, c.s.tests, c.client, program, d.Code, func(t *trial.Trial) error {
 		records, err := c.newest(ctx, topic)
 		for room := testBytesMax; err == nil && len(records) > 0 && room > 0; records = records[1:] {

@@ -87,7 +87,7 @@ func tryOnFile(c *cobra.Command, p *guest.Program, file string) (all []api.Trial
 	if err != nil {
 		return nil, err
 	}
-	t, err := trial.Start(c.Context(), p, askRegistry(registry), nil)
+	t, err := trial.Start(c.Context(), p, askRegistry(registry), guest.Host{})
 	if err != nil {
 		return nil, fmt.Errorf("the code does not start: %w", unreached(err))
 	}

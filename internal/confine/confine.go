@@ -7,6 +7,7 @@ package confine
 
 import (
 	"context"
+	"errors"
 	"os/exec"
 	"runtime"
 	"syscall"
@@ -61,6 +62,9 @@ func StartTiedAt(child *exec.Cmd, niceness int) (ended <-chan struct{}, err erro
 	}()
 	return waited, <-started
 }
+
+// ErrNoSeal is the error of Seal in a build that has no seccomp filters.
+var ErrNoSeal = errors.New("this build has no seccomp filters")
 
 // OutOfMemory reports whether a child with this exit code was refused memory, or filled its stack.
 func OutOfMemory(exitCode int) bool { return exitCode == exitRuntime || exitCode == exitShadow }

@@ -18,7 +18,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	children := map[string]func(){"--sealed": sealedChild, "--middle": middleChild, "--spin": spinningChild}
+	children := map[string]func(){"--sealed": sealedChild, "--middle": middleChild, "--spin": spinningChild, "--folder": folderChild}
 	if child := children[os.Args[len(os.Args)-1]]; child != nil {
 		child()
 		os.Exit(0)
@@ -72,6 +72,32 @@ func TestSealedChildReachesNothingOutside(t *testing.T) {
 		t.Skip(string(out))
 	}
 	if want := strings.Join(child.Env, " "); err != nil || string(out) != want || strings.Contains(want, "SECRET") {
+		t.Errorf("%v: %s", err, out)
+	}
+}
+
+func folderChild() {
+	write := func(name string) bool {
+		_, err := syscall.Open(name, syscall.O_WRONLY|syscall.O_CREAT, 0o600)
+		return err == nil
+	}
+	fmt.Print(errors.Join(os.Mkdir("own", 0o700), os.WriteFile("log", []byte("x"), 0o600), SealExcept("own")), " ")
+	_, read := os.ReadFile("/proc/self/environ")
+	_, socket := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM, 0)
+	_, truncate := syscall.Open("log", syscall.O_ACCMODE|syscall.O_TRUNC, 0)
+	fmt.Print(write("own/a"), write("other"), truncate == nil, read == nil, socket == nil, Seal(), write("own/b"))
+}
+
+func TestChildKeepsOnlyItsFolder(t *testing.T) {
+	if !CanSealExcept() {
+		t.Skip("needs Landlock")
+	}
+	child, err := Command(t.Context(), "--folder")
+	if err != nil {
+		t.Fatal(err)
+	}
+	child.Dir = t.TempDir()
+	if out, err := child.CombinedOutput(); err != nil || string(out) != "<nil> true false false false false <nil> false" {
 		t.Errorf("%v: %s", err, out)
 	}
 }

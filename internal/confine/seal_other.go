@@ -2,7 +2,11 @@
 
 package confine
 
-import "errors"
-
 // Seal is not available on this system, or with the race detector.
-func Seal() error { return errors.ErrUnsupported }
+func Seal() error { return ErrNoSeal }
+
+// SealExcept is not available either.
+func SealExcept(string) error { return ErrNoSeal }
+
+// CanSealExcept returns false.
+func CanSealExcept() bool { return false }

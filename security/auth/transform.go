@@ -1,6 +1,9 @@
 package auth
 
-import "strings"
+import (
+	"slices"
+	"strings"
+)
 
 // TransformPrefix begins the names of the groups and transactional ids that belong to transforms.
 const TransformPrefix = "__transform."
@@ -19,4 +22,16 @@ func OfTransform(kind ResourceType, name string) bool {
 // every client may.
 func (z *Authorizer) MayDeploy(c *Client, transform string) bool {
 	return z == nil || z.Administers(c) || z.Allows(z.Rules(), c, All, User, TransformResource(transform))
+}
+
+// MayRunCode reports whether there is any transform that a client may deploy.
+func (z *Authorizer) MayRunCode(c *Client) bool {
+	if z.MayDeploy(c, "\x00") { // no transform has this name, so the right is to all of them
+		return true
+	}
+	who := subject{client: c, rules: z.Rules()}
+	return slices.ContainsFunc(who.rules.all, func(a ACL) bool {
+		name, ok := strings.CutPrefix(a.Name, TransformResource(""))
+		return ok && a.Resource == User && who.matches(&a) && z.MayDeploy(c, name)
+	})
 }

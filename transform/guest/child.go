@@ -10,6 +10,7 @@ import (
 	"maps"
 	"math"
 	"os"
+	"path/filepath"
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
@@ -38,6 +39,7 @@ func Main() {
 	c := &child{from: bufio.NewReader(os.Stdin), answers: map[string]answer{}}
 	c.stdout, c.stderr = &logStream{child: c, kind: kindStdout}, &logStream{child: c, kind: kindStderr}
 	c.setUp()
+	sealed := c.seal()
 	compile := compileScript
 	code := c.expect(kindCode)
 	if LanguageOf(code) == Wasm {
@@ -51,7 +53,9 @@ func Main() {
 	if len(code) > 1<<20 {
 		debug.FreeOSMemory() // the compiler's
 	}
-	_ = confine.Seal() // a second wall, which not every system has
+	if sealed && c.CacheDir != "" {
+		must(confine.Seal()) // only the compiler needs the cache
+	}
 	c.send(kindDone, nil)
 	for {
 		c.expect(kindStart)
@@ -135,6 +139,26 @@ func (c *child) setUp() {
 	for i, topic := range c.Outputs {
 		c.Env["REDPANDA_OUTPUT_TOPIC_"+strconv.Itoa(i)] = topic
 	}
+}
+
+// seal takes away the child's system calls before it has the code, and reports the result to the
+// parent. If the system cannot limit the child to the folder of its cache, the child has no cache.
+func (c *child) seal() (sealed bool) {
+	var err error
+	if c.CacheDir != "" {
+		c.CacheDir, _ = filepath.Abs(c.CacheDir) // empty after an error
+	}
+	if c.CacheDir == "" || confine.SealExcept(c.CacheDir) != nil {
+		if err = confine.Seal(); err == nil {
+			c.CacheDir = ""
+		}
+	}
+	var cause []byte
+	if err != nil && !errors.Is(err, confine.ErrNoSeal) {
+		cause = []byte(firstLine(err))
+	}
+	c.send(kindSealed, cause)
+	return err == nil
 }
 
 // watchHeap ends the process if a garbage collection leaves more than bytesMax. It needs no timer.

@@ -2,7 +2,7 @@
 // WebAssembly module for Redpanda's ABI, on wazero, or a script, on goja.
 //
 //	broker                                   child (Main)
-//	Start ── settings, code ───── pipe ────▸ limits itself, compiles, drops its system calls
+//	Start ── settings, code ───── pipe ────▸ limits itself, drops its system calls, compiles
 //	      ── start ───────────────────────▸  runs the code until it waits for input
 //	Run   ── records ────── shared memory ─▸ passes them to the code, one by one
 //	      ◂─ outputs, progress ───────────   after each record

@@ -89,6 +89,15 @@ func (g *Guest) compile(ctx context.Context) (err error) {
 	if err := writeMessage(g.child, kindSettings, body); err != nil {
 		return err
 	}
+	// The child gets the code only after it has confined itself. So the code cannot forge this answer.
+	switch kind, cause, err := readMessage(g.child.messages, lineBytesMax); {
+	case err != nil:
+		return err
+	case kind != kindSealed:
+		return errProtocol
+	case len(cause) > 0 && g.host.Unsealed != nil:
+		g.host.Unsealed(plainLine(cause))
+	}
 	return g.exchange(ctx, kindCode, p.Code)
 }
 

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"tidewater/internal/confine"
 	"tidewater/internal/testwait"
 )
 
@@ -305,6 +306,9 @@ func TestDamagedCacheIsNotTheCodesFault(t *testing.T) {
 		}
 		wantEqual(t, g.values("a"), []string{"a"})
 		files, _ := filepath.Glob(filepath.Join(p.CacheDir, "*", "*", "*"))
+		if round == 0 && len(files) == 0 && !confine.CanSealExcept() {
+			t.Skip("a sealed child has no cache on this system")
+		}
 		if len(files) != 1-round%2 { // the second start removes the damaged entry
 			t.Fatalf("start %d: the cache has %q", round, files)
 		}

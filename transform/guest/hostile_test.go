@@ -1,6 +1,7 @@
 package guest
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -235,6 +236,20 @@ func TestChildIsConfined(t *testing.T) {
 		return n
 	}
 	wantEqual(t, filters(pid), filters(os.Getpid())+1)
+	// A child has its filter before it gets the code, also if it has a cache.
+	l := limitsOf(programOf(nil))
+	early, err := spawn(&l, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer early.close()
+	early.begin(t.Context(), stepCompile, 0)
+	body, _ := json.Marshal(settings{Limits: l, CacheDir: t.TempDir()})
+	err = writeMessage(early, kindSettings, body)
+	if kind, cause, errRead := readMessage(early.messages, lineBytesMax); kind != kindSealed || len(cause) > 0 {
+		t.Fatalf("the child answers %d, %q: %v, %v", kind, cause, err, errRead)
+	}
+	wantEqual(t, filters(early.cmd.Process.Pid), filters(os.Getpid())+1)
 	// The system call returns 20 minus the niceness.
 	if priority, err := syscall.Getpriority(syscall.PRIO_PROCESS, pid); priority > 10 || err != nil {
 		t.Errorf("the niceness is %d, %v", 20-priority, err)

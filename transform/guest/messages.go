@@ -13,7 +13,7 @@ import (
 )
 
 // From the parent. The child ends its work on kindCode, kindStart and kindSlice with kindDone or
-// a failure.
+// a failure. It answers kindSettings with kindSealed.
 const (
 	kindSettings = iota + 1 // settings, as JSON
 	kindCode                // compile this
@@ -34,6 +34,7 @@ const (
 	kindGetSchema    // the id
 	kindGetSubject   // subject and version
 	kindCreate       // subject and schema
+	kindSealed       // why the child has no seccomp filter, or nothing
 )
 
 const (

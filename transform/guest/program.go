@@ -172,6 +172,8 @@ type Host struct {
 	//   - Before the next record after crashes and broken limits, with the time that they took. An
 	//     error that the code throws or returns does not count.
 	Throttle func(ctx context.Context, used time.Duration) error
+	// Unsealed gets the reason if Linux refuses a child its seccomp filter. The code still runs.
+	Unsealed func(cause string)
 }
 
 // Header is a header of a record. The Key of an output's header is never nil.

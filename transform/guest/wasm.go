@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"time"
@@ -40,7 +41,10 @@ func compileModule(c *child, code []byte) (run func() error, err error) {
 			return m.run, nil
 		}
 		// The entry may be damaged, or the disk full. Neither is the code's fault.
-		_ = os.RemoveAll(c.CacheDir)
+		entries, _ := os.ReadDir(c.CacheDir) // the child may not remove the folder itself
+		for _, e := range entries {
+			_ = os.RemoveAll(filepath.Join(c.CacheDir, e.Name()))
+		}
 	}
 	if err = catch(func() error { return m.compile(code, "") }); err != nil {
 		return nil, faultf("the module is not valid WebAssembly: %s; %s", firstLine(err), buildAdvice)

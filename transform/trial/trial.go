@@ -5,7 +5,6 @@ package trial
 import (
 	"context"
 	"errors"
-	"time"
 
 	"tidewater/transform/api"
 	"tidewater/transform/guest"
@@ -19,12 +18,13 @@ type Trial struct {
 	printed []string // since the last record
 }
 
-// Start starts the code in a child process. read reaches the schema registry. throttle is
-// guest.Host.Throttle, and may be nil. The caller must call Close.
-func Start(ctx context.Context, p *guest.Program, read schemas.RequestFunc, throttle func(context.Context, time.Duration) error) (_ *Trial, err error) {
+// Start starts the code in a child process. read reaches the schema registry. Start sets the
+// registry and the log of host. The caller must call Close.
+func Start(ctx context.Context, p *guest.Program, read schemas.RequestFunc, host guest.Host) (_ *Trial, err error) {
 	t := &Trial{outputs: p.Outputs}
-	log := func(_ bool, line string) { t.printed = append(t.printed, line) } // the guest limits the lines
-	t.guest, err = guest.Start(ctx, p, guest.Host{Registry: &schemas.Registry{Read: read}, Log: log, Throttle: throttle})
+	host.Registry = &schemas.Registry{Read: read}
+	host.Log = func(_ bool, line string) { t.printed = append(t.printed, line) } // the guest limits the lines
+	t.guest, err = guest.Start(ctx, p, host)
 	return t, err
 }
 
