@@ -11,14 +11,69 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"tidewater/broker/cluster"
+	"tidewater/broker/tables"
 	"tidewater/broker/topics"
+	"tidewater/internal/loop"
 	"tidewater/internal/record"
 	"tidewater/transform/api"
 )
 
 // Each deploy appends one record to cluster.TransformCodeTopic. Its key is the transform's name,
-// and its value the packed code. The topic keeps all records, because a restore to a past time
-// needs the code of that time.
+// and its value the packed code. A restore to a past time needs the code of that time, so the
+// topic has no retention, and ExpireCode shortens it.
+
+// expireEvery is the pause between two calls of ExpireCode. It is far longer than a deploy.
+const expireEvery = time.Hour
+
+// codeExpiry is what ExpireCode has seen. After a restart, code only stays longer.
+type codeExpiry struct {
+	end record.Offset // of the topic, at the last call
+	// No transform has used an offset below unused from since on.
+	unused record.Offset
+	since  time.Time
+}
+
+// RunExpiry calls ExpireCode until ctx ends.
+func (s *Service) RunExpiry(ctx context.Context) error {
+	return loop.Every(ctx, expireEvery, func() {
+		if err := s.ExpireCode(ctx, time.Now()); err != nil {
+			s.cfg.Log.Warn("failed to delete unused code of transforms; retrying", "error", err)
+		}
+	})
+}
+
+// ExpireCode deletes the code below the oldest that a transform has used within the restore window.
+// It does nothing unless this broker leads the topic. It has one caller at a time.
+func (s *Service) ExpireCode(ctx context.Context, now time.Time) error {
+	topic := s.cfg.Controller.View().TopicByName(cluster.TransformCodeTopic)
+	if topic == nil || !topic.Internal || s.cfg.Leader(topic, 0) != s.cfg.Node {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	log, err := s.cfg.Partition(record.PartitionID{Topic: topic.ID})
+	if err != nil {
+		return err
+	}
+	offsets, errOffsets := log.Offsets()
+	v, err := s.cfg.Controller.Fresh(ctx)
+	if err := errors.Join(err, errOffsets); err != nil || v.Restoring() {
+		return err
+	}
+	// A deploy stores its code before the controller names it. So only the records from before the
+	// last call can count as unused.
+	e, unused := &s.expiry, s.expiry.end
+	for _, t := range v.Transforms() {
+		unused = min(unused, t.CodeOffset)
+	}
+	switch e.end = offsets.HighWatermark; {
+	case e.unused <= offsets.LogStart || unused < e.unused:
+		e.unused, e.since = unused, now
+	case now.Sub(e.since) > tables.RestoreWindow(v)+expireEvery: // the bucket gets metadata a little late
+		_, err = log.Trim(ctx, e.unused)
+	}
+	return err
+}
 
 // storeCode stores packed code, and returns its offset.
 func (c *client) storeCode(ctx context.Context, name string, packed []byte) (at record.Offset, _ error) {

@@ -37,6 +37,10 @@ func (c *caller) deploy(ctx context.Context, old *cluster.Transform) (*cluster.T
 	if old != nil && c.req.From != "" && old.Input == t.Input && !c.lostTopic(old) {
 		c.req.From, c.resp.Note = "", "--from is ignored, because the transform has a position: move it with 'tidewater transform resume --from'"
 	}
+	if len(t.Env) > 0 && c.s.cfg.Tiered && !c.s.cfg.MetadataKey {
+		c.resp.Note = strings.TrimSpace(c.resp.Note + "\nthe brokers have no metadata-key-file, so the bucket does not get the variables: " +
+			"set it, or deploy the transform again after a restore or a promote")
+	}
 	if c.req.From != "" {
 		if _, err := c.choosePositions(ctx, &t, c.req.From, false); err != nil {
 			return nil, err
@@ -78,7 +82,7 @@ func (c *caller) define(old *cluster.Transform, d *api.Deployment) (t cluster.Tr
 		t.State, t.Cause, t.Detail = cluster.TransformRunning, "", ""
 	}
 	t.Name, t.Version, t.DeployedMs = c.req.Name, t.Version+1, time.Now().UnixMilli()
-	t.Env, t.MemoryBytes = d.Env, cmp.Or(d.MemoryBytes, guest.MemoryBytesDefault)
+	t.Env, t.EnvLost, t.MemoryBytes = d.Env, false, cmp.Or(d.MemoryBytes, guest.MemoryBytesDefault)
 	if t.User, err = c.user(d.User); err != nil {
 		return t, err
 	}

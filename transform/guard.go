@@ -53,6 +53,9 @@ func (s *Service) lacks(v *cluster.View, t *cluster.Transform) *fatalError {
 	if _, exists := s.cfg.Password(t.User.Principal.User()); t.User.ByPassword && !exists {
 		return stopf("its user %s was deleted: deploy the transform again, as another user", t.User.Principal)
 	}
+	if t.EnvLost {
+		return &fatalError{cause: cluster.CauseEnvLost}
+	}
 	if t.OwnDeploy && !s.cfg.Authorizer.MayDeploy(&t.User, t.Name) {
 		return stopf("its user %s has lost the right to deploy it: allow that and resume it, or deploy it as another user", t.User.Principal)
 	}

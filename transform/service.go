@@ -38,8 +38,8 @@ type Config struct {
 	Leader func(t *cluster.Topic, partition int32) int32
 	// Ends returns the high watermarks of partitions with any leader; -1 is not known.
 	Ends func(context.Context, []record.PartitionID) []record.Offset
-	// Tiered says that the cluster has a bucket.
-	Tiered bool
+	// Tiered says that the cluster has a bucket, and MetadataKey that the bucket gets secrets, too.
+	Tiered, MetadataKey bool
 
 	// Authorizer is nil without ACLs. Password reports whether a user has one.
 	Authorizer *auth.Authorizer
@@ -67,6 +67,7 @@ type Service struct {
 	wake chan struct{}
 	// unsealed is why a child has got no seccomp filter, or nil.
 	unsealed atomic.Pointer[string]
+	expiry   codeExpiry // only ExpireCode uses it
 
 	mu        sync.Mutex
 	runners   map[string]*runner // by the name of the transform

@@ -101,7 +101,8 @@ func (g *Authenticator) Authorizer() *auth.Authorizer {
 	}
 	z := &auth.Authorizer{
 		Rules:      func() *auth.Rules { return g.Source.Rules(g.Controller.View().Rules()) },
-		SuperUsers: map[auth.Principal]bool{}, AllowWithoutACL: g.Settings.AllowWithoutACL, ClosedTopic: cluster.AuditLogTopic,
+		SuperUsers: map[auth.Principal]bool{}, AllowWithoutACL: g.Settings.AllowWithoutACL,
+		ClosedTopic: cluster.AuditLogTopic, SecretTopic: cluster.TransformCodeTopic,
 	}
 	for _, p := range g.Settings.SuperUsers {
 		z.SuperUsers[auth.Principal(p)] = true

@@ -13,7 +13,8 @@ import (
 // The secrets of the metadata snapshot in the bucket. Others than brokers read the bucket, and
 // could guess passwords offline if they had what the controller keeps of them. So the snapshot has
 // each user with name and mechanism, and in the place of the stored key either nothing or the whole
-// credential, encrypted with a key of the operator's.
+// credential, encrypted with a key of the operator's. The same holds for a transform's variables,
+// and for the detail of its failure, which may quote a record.
 
 // ExportOptions say how a snapshot for the bucket treats secrets.
 type ExportOptions struct {
@@ -32,8 +33,8 @@ var loginValue = singletonTable{
 	decode:    func(v *View, b []byte) (err error) { v.loginRequired, err = decode[bool](b); return err },
 }
 
-// Export returns the metadata as one blob for the bucket. It has no delegation tokens, and users'
-// credentials and the cluster's secret only encrypted. Equal views and options give equal bytes.
+// Export returns the metadata as one blob for the bucket. It has no delegation tokens, and all
+// other secrets only encrypted. Equal views and options give equal bytes.
 func (v *View) Export(o ExportOptions) []byte {
 	public := *v
 	for _, t := range tables {
@@ -51,6 +52,10 @@ func (v *View) Export(o ExportOptions) []byte {
 	}
 	if v.secret != nil && o.Keys != nil {
 		public.secret = o.Keys.Seal(v.sealedAs(secretValue.letter, ""), v.secret)
+	}
+	public.transforms = make(map[string]*Transform, len(v.transforms))
+	for name, t := range v.transforms {
+		public.transforms[name] = v.sealTransform(o.Keys, *t)
 	}
 	public.loginRequired = o.LoginRequired
 	return public.EncodeWithSecrets()
@@ -85,6 +90,12 @@ func (v *View) Unseal(keys *keyring.Ring) (opened *View, locked []string, err er
 			failed = append(failed, err)
 		}
 	}
+	out.transforms = make(map[string]*Transform, len(v.transforms))
+	for _, t := range v.Transforms() {
+		if out.transforms[t.Name], err = v.unsealTransform(keys, *t); err != nil {
+			failed = append(failed, err)
+		}
+	}
 	slices.Sort(locked)
 	if len(failed) > 0 {
 		err = failed[0] // the others have the same cause, nearly always
@@ -107,6 +118,41 @@ func (v *View) unsealCredential(keys *keyring.Ring, at string) (*UserCredential,
 		return nil, fmt.Errorf("%w: %w", keyring.ErrDamaged, err)
 	}
 	return u, nil
+}
+
+// CauseEnvLost is the cause of a transform with EnvLost.
+const CauseEnvLost = "a restore or a promote could not bring back the values of its variables, which needs metadata-key-file: " +
+	"deploy the transform again, with --env"
+
+// sealTransform returns a transform as the bucket has it. keys may be nil.
+func (v *View) sealTransform(keys *keyring.Ring, t Transform) *Transform {
+	if keys != nil && (len(t.Env) > 0 || t.Detail != "") {
+		t.Sealed = keys.Seal(v.sealedAs(transformTable.letter, t.Name), marshal(&Transform{Env: t.Env, EnvLost: t.EnvLost, Detail: t.Detail}))
+	}
+	t.Env, t.EnvLost, t.Detail = maps.Clone(t.Env), len(t.Env) > 0, ""
+	for name := range t.Env {
+		t.Env[name] = ""
+	}
+	return &t
+}
+
+// unsealTransform reverses sealTransform. It returns a transform also with an error. Without its
+// variables, the code could write wrong output, so such a transform is stopped.
+func (v *View) unsealTransform(keys *keyring.Ring, t Transform) (_ *Transform, err error) {
+	if t.Sealed != nil {
+		var text []byte
+		var secrets Transform
+		if text, err = keys.Open(v.sealedAs(transformTable.letter, t.Name), t.Sealed); err == nil {
+			err = unmarshal(text, &secrets)
+		}
+		if t.Sealed = nil; err == nil {
+			t.Env, t.EnvLost, t.Detail = secrets.Env, secrets.EnvLost, secrets.Detail
+		}
+	}
+	if t.EnvLost && t.State == TransformRunning {
+		t.State, t.Cause = TransformStopped, CauseEnvLost
+	}
+	return &t, err
 }
 
 // RequiresLogin reports whether the cluster of a snapshot serves clients only after a login.

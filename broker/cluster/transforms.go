@@ -90,6 +90,11 @@ type Transform struct {
 	State  TransformState `cbor:"18,keyasint,omitempty"`
 	Cause  string         `cbor:"19,keyasint,omitempty"`
 	Detail string         `cbor:"20,keyasint,omitempty"`
+
+	// Sealed is only in snapshots for the bucket. It has Env and Detail, encrypted (sealed.go).
+	Sealed []byte `cbor:"21,keyasint,omitempty"`
+	// EnvLost says that Env has only its names. The transform must not run before the next deploy.
+	EnvLost bool `cbor:"22,keyasint,omitempty"`
 }
 
 // TopicRef is a topic with the id that it had at a deploy.

@@ -201,7 +201,7 @@ func (a *Admin) ReplaceTopicConfigs(ctx context.Context, id record.TopicID, prop
 	return a.awaitPolicy(ctx, id, slices.ContainsFunc(slices.Collect(maps.Keys(props)), topicconfig.IsPolicy))
 }
 
-var errCodeProtected = fmt.Errorf("%w: the properties of %s cannot change, because transforms need all its records",
+var errCodeProtected = fmt.Errorf("%w: the properties of %s cannot change, because transforms need its records",
 	cluster.ErrPolicy, cluster.TransformCodeTopic)
 
 func (a *Admin) isInternal(id record.TopicID, name string) bool {

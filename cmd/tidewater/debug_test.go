@@ -4,6 +4,7 @@ import (
 	"archive/zip"
 	"bytes"
 	"compress/gzip"
+	"errors"
 	"io"
 	"io/fs"
 	"maps"
@@ -45,6 +46,7 @@ func TestBundleHasNoSecrets(t *testing.T) {
 		}
 	}
 	bs.all[0].says(t, secrets[4])
+	failWithSecret(t, bs)
 	file := filepath.Join(bs.dir, "bundle.zip")
 	args := []string{"debug", "bundle", bs.admin(), "--token-file", keys["admin-token-file"].(string), "--file", file, "--cpu-profile", "1s"}
 	must(t, "", args...)
@@ -72,4 +74,22 @@ func TestBundleHasNoSecrets(t *testing.T) {
 	if len(want) > 0 {
 		t.Errorf("the bundle lacks %v", want)
 	}
+}
+
+// failWithSecret stops a transform with a secret in a variable and in the detail of its failure.
+func failWithSecret(t *testing.T, bs *brokers) {
+	script := filepath.Join(bs.dir, "transform.js")
+	if err := os.WriteFile(script, []byte("function transform(r) { throw env.KEY }"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	must(t, "", "topic", "create", "in", "-p", "1", bs.kafka())
+	must(t, "", "transform", "deploy", "x", "--file", script, "--input", "in", "--output", "out", "--allow-untiered",
+		"--env", "KEY=PLANTED-variable", bs.kafka())
+	must(t, "a\n", "produce", "in", bs.kafka())
+	until(t, "the transform stops", func() error {
+		if out := must(t, "", "transform", "list", bs.kafka()); !strings.Contains(out, "stopped") {
+			return errors.New(out)
+		}
+		return nil
+	})
 }

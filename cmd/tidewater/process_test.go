@@ -21,6 +21,7 @@ import (
 	"tidewater/iceberg/worker"
 	"tidewater/internal/devenv/run"
 	"tidewater/internal/testwait"
+	"tidewater/transform/guest"
 )
 
 // asCommand has this test binary be the command instead of the tests.
@@ -28,6 +29,7 @@ const asCommand = "TIDEWATER_TEST_COMMAND"
 
 func TestMain(m *testing.M) {
 	worker.Main() // it gets none of the environment
+	guest.Main()  // likewise
 	if os.Getenv(asCommand) != "" {
 		main() // its own children are commands, too
 		os.Exit(0)

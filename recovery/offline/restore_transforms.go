@@ -21,7 +21,7 @@ import (
 const tornPartsMax = 4
 
 // holdTransforms stops such transforms in the restored metadata. It returns the metadata, and the
-// causes by transform.
+// cause for each transform that the restore has stopped.
 func holdTransforms(metadata []byte, found *restored.Cluster) ([]byte, map[string]string, error) {
 	v, err := cluster.DecodeView(metadata)
 	if err != nil {
@@ -34,10 +34,15 @@ func holdTransforms(metadata []byte, found *restored.Cluster) ([]byte, map[strin
 				"with --from to read input again", cause, t.Name)
 		}
 	}
-	if len(causes) == 0 {
-		return metadata, nil, nil
+	if len(causes) > 0 {
+		metadata = v.WithHeldTransforms(causes).EncodeWithSecrets()
 	}
-	return v.WithHeldTransforms(causes).EncodeWithSecrets(), causes, nil
+	for _, t := range v.Transforms() {
+		if t.EnvLost && causes[t.Name] == "" { // it is not held, because a deploy may start it
+			causes[t.Name] = cluster.CauseEnvLost
+		}
+	}
+	return metadata, causes, nil
 }
 
 // doubt returns why a transform's output may not match its position, or "".

@@ -125,6 +125,9 @@ type Authorizer struct {
 	AllowWithoutACL bool
 	// ClosedTopic is a topic that AllowWithoutACL does not open: the audit log.
 	ClosedTopic string
+	// SecretTopic is a topic that only administrators read, whatever its ACLs allow: the code of
+	// transforms.
+	SecretTopic string
 }
 
 // Allows decides by rules, which are given so that a caller can keep the answer
@@ -132,6 +135,9 @@ type Authorizer struct {
 func (z *Authorizer) Allows(rules *Rules, c *Client, o Operation, kind ResourceType, name string) bool {
 	if z.SuperUsers[c.Principal] {
 		return true
+	}
+	if o == Read && kind == Topic && name != "" && name == z.SecretTopic && !z.Administers(c) {
+		return false
 	}
 	who := subject{client: c, rules: rules}
 	known, allowed, denied := false, false, false
