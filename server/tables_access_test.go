@@ -185,6 +185,15 @@ func TestCatalogHasTheSecurityOfKafka(t *testing.T) {
 		t.Errorf("a table of another topic is readable under a name of her own: %v", err)
 	}
 
+	// A new secret ends all tokens. A client with a password gets another one.
+	if err := n.controller.RotateSecret(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	wantRefusal(t, second(token.LoadTable(t.Context(), topicTable("hers"))), "signature is wrong")
+	if token, err = rest.Open(t.Context(), rest.Config{URI: "https://" + n.CatalogAddr(), Token: n.token("alice", "pencil"), HTTP: n.http()}); err != nil {
+		t.Fatal(err)
+	}
+
 	// A token stays valid when the broker restarts, but not when its user gets another password.
 	cfg := n.cfg
 	cfg.CatalogAddr = n.CatalogAddr()

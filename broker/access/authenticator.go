@@ -74,7 +74,8 @@ func (g *Authenticator) Doors() ([]SecuredListener, error) {
 
 // Users returns those who can log in with a password.
 func (g *Authenticator) Users() *Users {
-	saltKey := func() []byte { return g.Controller.DeriveKey("SCRAM: salts") } // for users without a stored salt
+	// For users without a stored salt. If these salts changed, a stranger would see which users exist.
+	saltKey := func() []byte { return g.Controller.DeriveLastingKey("SCRAM: salts") }
 	return &Users{File: g.Settings.SASLUsersFile, View: g.Controller.View, Source: g.Source, SaltKey: saltKey, Log: g.Lines}
 }
 

@@ -74,6 +74,11 @@ func (cfg *Config) handleCluster(mux *http.ServeMux) {
 	handle("DELETE /v1/brokers/{id}", onBroker(func(ctx context.Context, c *Cluster, node int32, _ *http.Request) (any, error) {
 		return struct{}{}, c.Controller.UnregisterBroker(ctx, node)
 	}))
+	handle("DELETE /v1/secret", func(c *Cluster, r *http.Request) (any, error) {
+		ctx, stop := context.WithTimeout(r.Context(), changeTimeout)
+		defer stop()
+		return struct{}{}, c.Controller.RotateSecret(ctx)
+	})
 	handle("PUT /v1/topics/{name}/replicas", (*Cluster).setReplicas)
 	handle("PUT /v1/tables/{name}/choice", (*Cluster).resolveTable)
 	handle("PUT /v1/tables/{name}/job", (*Cluster).maintainTable)

@@ -67,6 +67,7 @@ func samples() map[string]Command {
 			Partitions: []Partition{{Leader: NoLeader, LeaderEpoch: 1004}, {Leader: NoLeader, LeaderEpoch: 1005,
 				Cuts: []LogCut{{Epoch: 1001, End: 50}, {Epoch: 1005, End: 100}}}}}}},
 		"create-secret":  &CreateSecret{bytes.Repeat([]byte{0xab}, clusterSecretBytes)},
+		"rotate-secret":  &RotateSecret{bytes.Repeat([]byte{0xcd}, clusterSecretBytes)},
 		"restore-secret": &Restore{Secret: bytes.Repeat([]byte{0xab}, clusterSecretBytes)},
 		"mount-topic": &MountTopic{CreateTopic: CreateTopic{ID: id, Name: "t", CreatedMs: 4,
 			Assignment: [][]int32{{1, 2}}, Configs: map[string]string{"a": "b"}}},

@@ -61,4 +61,11 @@ func TestClusterGetsOneSecret(t *testing.T) {
 	if !bytes.Equal(shared, c.DeriveKey("a")) {
 		t.Error("a second secret replaces the first")
 	}
+	lasting := c.DeriveLastingKey("b")
+	for range 2 {
+		old := c.DeriveKey("a")
+		if err := c.RotateSecret(t.Context()); err != nil || bytes.Equal(old, c.DeriveKey("a")) || !bytes.Equal(lasting, c.DeriveLastingKey("b")) {
+			t.Errorf("a rotation must change all keys but the lasting ones: %v", err)
+		}
+	}
 }

@@ -47,6 +47,8 @@ func revokes(cmd Command) bool {
 		return len(c.Add) == 0 && len(c.Remove) > 0 && !slices.ContainsFunc(c.Remove, func(a auth.ACL) bool { return a.Permission != auth.Allow })
 	case *SetDelegation:
 		return c.Token.ExpiresMs < c.WasMs
+	case *RotateSecret:
+		return true
 	}
 	return false
 }

@@ -21,8 +21,30 @@ func clusterCommand() *cobra.Command {
 		Short: "Show cluster health, change its properties, put brokers into maintenance, decommission brokers",
 	}
 	addAdmin(c)
-	c.AddCommand(clusterStatus(), clusterCheck(), clusterBrokers(), clusterMaintenance(), clusterDecommission(), clusterProperties())
+	c.AddCommand(clusterStatus(), clusterCheck(), clusterBrokers(), clusterMaintenance(), clusterDecommission(), clusterProperties(), clusterRotateSecret())
 	return c
+}
+
+func clusterRotateSecret() *cobra.Command {
+	return &cobra.Command{
+		Use:   "rotate-secret",
+		Short: "Replace the secret that signs the catalog's tokens",
+		Long: `Replace the secret that signs the tokens of the Iceberg catalog. All these tokens end at once,
+and engines must log in again. A CREATE TABLE AS that is in progress may fail.
+Passwords, delegation tokens and Kafka connections are not affected.`,
+		Example: "  tidewater cluster rotate-secret",
+		Args:    cobra.NoArgs,
+		RunE: onAdmin(func(c *cobra.Command, a *adminClient, _ []string) error {
+			if err := a.do(c.Context(), http.MethodDelete, "/v1/secret", nil, nil); err != nil {
+				return fmt.Errorf("rotate the cluster's secret: %w", err)
+			}
+			if done, err := printJSON(c, map[string]bool{"rotated": true}); done {
+				return err
+			}
+			fmt.Fprintln(c.OutOrStdout(), "the cluster has a new secret; all tokens of the catalog have ended")
+			return nil
+		}),
+	}
 }
 
 func clusterStatus() *cobra.Command {
