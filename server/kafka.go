@@ -20,7 +20,9 @@ import (
 
 // kafkaComponent serves Kafka clients, and those of the schema registry with the same security.
 func (b *Broker) kafkaComponent() Component {
-	return Component{Name: "kafka", Open: b.openKafka, Metrics: func() metrics.Collector { return admin.KafkaMetrics(b.kafka.Stats) }}
+	revoke := func(ctx context.Context) error { return b.authenticator.Users().Watch(ctx, b.kafka.CloseRevoked) }
+	return Component{Name: "kafka", Open: b.openKafka, Metrics: func() metrics.Collector { return admin.KafkaMetrics(b.kafka.Stats) },
+		Loops: func() []Loop { return []Loop{{"revoked logins", revoke}} }}
 }
 
 // kerberosComponent checks the tickets of Kafka clients, and watches the keytab. gate is valid once

@@ -2,13 +2,17 @@ package access
 
 import (
 	"bytes"
+	"context"
+	"errors"
 	"fmt"
 	"net/netip"
 	"os"
 	"strings"
 	"sync"
+	"time"
 
 	"tidewater/broker/cluster"
+	"tidewater/internal/loop"
 	"tidewater/internal/observe/loglimit"
 	"tidewater/security/auth"
 )
@@ -28,6 +32,8 @@ type Users struct {
 
 	mu   sync.Mutex
 	made map[string]fileCredential // by user and mechanism
+
+	lastRead map[string]string // the users of the file; only Revoked uses it
 }
 
 // fileCredential is what was made of a password of the file.
@@ -97,6 +103,11 @@ func (u *Users) Stamp(user string) ([]byte, bool) {
 	if password, ok := u.inFile(user); ok {
 		return []byte("file " + password), true
 	}
+	return u.storedStamp(user)
+}
+
+// storedStamp is Stamp without the file.
+func (u *Users) storedStamp(user string) ([]byte, bool) {
 	stamp, found := []byte("cluster "), false
 	for _, m := range []auth.Mechanism{auth.ScramSHA256, auth.ScramSHA512} {
 		c, ok := u.View().Credential(user, m)
@@ -108,6 +119,33 @@ func (u *Users) Stamp(user string) ([]byte, bool) {
 		}
 	}
 	return stamp, found
+}
+
+// Watch calls closeRevoked with the result of Revoked each second, until ctx ends. It polls because
+// no view announces a change of the file.
+func (u *Users) Watch(ctx context.Context, closeRevoked func(func(*auth.Login) bool)) error {
+	return loop.Every(ctx, time.Second, func() { closeRevoked(u.Revoked()) })
+}
+
+// Revoked returns a function that reports whether the user or the delegation token of a login is
+// gone. That function has the users of the file at this moment. Revoked has one caller at a time.
+func (u *Users) Revoked() func(*auth.Login) bool {
+	// A typing error in the file, or a lack of file descriptors, deletes no user.
+	if read, err := ReadUsers(u.File); err == nil || errors.Is(err, os.ErrNotExist) {
+		u.lastRead = read
+	}
+	inFile := u.lastRead
+	gone := func(p auth.Principal) bool {
+		_, stored := u.storedStamp(p.User())
+		return !stored && inFile[p.User()] == ""
+	}
+	return func(l *auth.Login) bool {
+		if !l.ByToken {
+			return l.ByPassword && gone(l.Principal)
+		}
+		t := u.View().Delegation(l.TokenID)
+		return t == nil || t.ByPassword && gone(t.Requester)
+	}
 }
 
 // ofFile makes a credential of a password, and keeps it.

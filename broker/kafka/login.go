@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -25,9 +27,10 @@ const (
 	loginBytesMax = 512 << 10
 )
 
-// login is the state of a client's login. Only the reader uses it.
+// login is the state of a client's login. Only the reader uses it, except for current.
 type login struct {
-	exchange  auth.Exchange // nil: no exchange is under way
+	current   atomic.Pointer[auth.Login] // the last that succeeded
+	exchange  auth.Exchange              // nil: no exchange is under way
 	mechanism auth.Mechanism
 	// bare: the handshake was v0. After it, tokens come without a request header.
 	bare bool
@@ -79,6 +82,7 @@ func (c *conn) step(said []byte) (answer []byte, err error) {
 	if login == nil {
 		return answer, nil
 	}
+	c.login.current.Store(login)
 	c.login.exchange, c.login.bare, c.login.end = nil, false, login.Until
 	if most := c.via.Logins.SessionMax; most > 0 {
 		if end := time.Now().Add(most); c.login.end.IsZero() || end.Before(c.login.end) {
@@ -89,6 +93,19 @@ func (c *conn) step(said []byte) (answer []byte, err error) {
 		c.login.done, c.who = true, new(login.Client(c.who.Host))
 	}
 	return answer, nil
+}
+
+// CloseRevoked closes each connection for whose login revoked returns true.
+func (s *Server) CloseRevoked(revoked func(*auth.Login) bool) {
+	s.conns.mu.Lock()
+	all := slices.Collect(maps.Keys(s.conns.all))
+	s.conns.mu.Unlock()
+	for _, c := range all {
+		if login := c.login.current.Load(); login != nil && revoked(login) {
+			s.lines.Warn(c.ip, "closed a connection whose user or delegation token was deleted", "user", login.Principal)
+			c.socket().Close() // without the end message of TLS, which could block
+		}
+	}
 }
 
 // loginFailed logs and counts a failed login.

@@ -72,7 +72,7 @@ func userSet() *cobra.Command {
 func userDelete() *cobra.Command {
 	return &cobra.Command{
 		Use:   "delete NAME",
-		Short: "Delete a user; its open connections stay until their session ends",
+		Short: "Delete a user; its connections and tokens end",
 		Args:  cobra.ExactArgs(1),
 		RunE: onCluster(func(c *cobra.Command, adm *kadm.Client, args []string) error {
 			users, err := adm.DescribeUserSCRAMs(c.Context(), args[0])

@@ -23,6 +23,9 @@ type Delegation struct {
 	IssuedMs  int64 `cbor:"6,keyasint,omitempty"`
 	ExpiresMs int64 `cbor:"7,keyasint,omitempty"`
 	EndsMs    int64 `cbor:"8,keyasint,omitempty"`
+	// ByPassword says that Requester had a password. The token is valid only while that user exists,
+	// which the controller does not know for the users of a file.
+	ByPassword bool `cbor:"9,keyasint,omitempty"`
 
 	credentials *[2]tokenCredential
 }

@@ -30,7 +30,7 @@ func TestDelegationTokens(t *testing.T) {
 		as   client.Auth
 		want *Login
 	}{
-		{good, &Login{Principal: "User:owner", Until: time.UnixMilli(1000), ByToken: true}},
+		{good, &Login{Principal: "User:owner", Until: time.UnixMilli(1000), ByToken: true, TokenID: "alice"}},
 		{client.Auth{User: "alice", Pass: "pencil", IsToken: true}, nil},
 		{client.Auth{User: "bob", Pass: password, IsToken: true}, nil},
 		{client.Auth{User: "alice", Pass: password}, nil},

@@ -17,8 +17,9 @@ type Login struct {
 	Principal Principal
 	// Until is when the login expires; zero is never.
 	Until time.Time
-	// ByToken: the client used a delegation token.
+	// ByToken: the client used a delegation token, the one with TokenID.
 	ByToken bool
+	TokenID string
 	// ByPassword: the client is a user of Logins.Credential. The login is valid as long as the user
 	// exists.
 	ByPassword bool
@@ -138,9 +139,9 @@ func (l *Logins) Knows(user string) bool {
 // delegated returns the credential of a delegation token, and the login of the token's owner.
 func (l *Logins) delegated(id string, m Mechanism) (Credential, *Login) {
 	if l.Delegation != nil {
-		if t := l.Delegation(id); t != nil {
+		if t := l.Delegation(id); t != nil && (!t.ByPassword || l.Knows(t.Requester.User())) {
 			if c, err := t.credential(m); err == nil {
-				return c, &Login{Principal: t.Owner, Until: time.UnixMilli(t.ExpiresMs), ByToken: true}
+				return c, &Login{Principal: t.Owner, Until: time.UnixMilli(t.ExpiresMs), ByToken: true, TokenID: t.ID}
 			}
 		}
 	}
