@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"tidewater/broker/auditlog"
 	"tidewater/broker/loopback"
 	"tidewater/broker/registry"
 	"tidewater/internal/httpserver/webguard"
@@ -71,7 +72,7 @@ func (p *Proxy) Handler(door ListenerConfig) http.Handler {
 			x.serve(all)
 		})
 	}
-	return webguard.Sites(door.Hosts, "http-hosts", door.Lines, mux)
+	return webguard.Sites(door.Hosts, "http-hosts", door.Lines, p.audit.Logins(auditlog.Proxy, mux))
 }
 
 // exchange is one request and its answer.

@@ -55,6 +55,7 @@ type Proxy struct {
 	schemas   *format.Schemas
 	memory    *limits.Memory
 	consumers *consumer.Service
+	audit     *auditlog.Log
 	// closing ends with Close, and closed closeGrace later.
 	closing, closed context.Context
 	close, abort    context.CancelFunc
@@ -80,7 +81,7 @@ func (p *Proxy) Open(cfg Config) {
 		Node: cfg.Node, Network: cfg.Network, Others: cfg.Others, Brokers: p.brokers, Schemas: p.schemas, Memory: p.memory,
 		StateBytes: cfg.Memory / instancesShare, PerUser: cfg.ProxyConsumersMax, Idle: cfg.ProxyConsumerIdle,
 	})
-	p.answered = map[outcome]int64{}
+	p.audit, p.answered = cfg.Audit, map[outcome]int64{}
 	p.closing, p.close = context.WithCancel(context.Background())
 	p.closed, p.abort = context.WithCancel(context.Background())
 }

@@ -30,7 +30,7 @@ func (b *Broker) openAuditLog(context.Context) error {
 		return nil
 	}
 	b.audit = auditlog.New(auditlog.Config{
-		Node: b.cfg.NodeID, BytesPerDay: b.cfg.AuditLogBytesPerDay, Now: time.Now, Write: b.role.writeAudit,
+		Node: b.cfg.NodeID, BytesPerDay: b.cfg.AuditLogBytesPerDay, Now: time.Now, Write: b.role.writeAudit, Access: b.cfg.AuditLogAccess,
 		Copy: b.role.readOnly, // a promote replaces the topics of a read replica by those of its source
 		Fallback: func(event string) {
 			line := slog.NewRecord(time.Now(), slog.LevelInfo, "audit event", 0)

@@ -13,6 +13,7 @@
 //   - Before a client gets the answer to a change, the change's own event is committed in the topic
 //     or written to the broker's log. Only refusals are counted instead (limits.go).
 //   - Access to the files of a table has one event an hour for each user and table (access.go).
+//   - Logins and refused reads have events only on request, and within limits (requests.go).
 //   - A client that makes too many changes waits or is refused before its change (budget.go). That
 //     depends only on its own events. An operator is never refused.
 //   - An event has only fields that this package picks by name. No request is copied as a whole, so

@@ -34,16 +34,17 @@ func (l *Log) Handler(via Interface, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		Skip(r)
 		if r.Method == http.MethodGet || r.Method == http.MethodHead || r.Method == http.MethodOptions {
-			next.ServeHTTP(w, r)
+			l.serveRead(via, next, w, r)
 			return
 		}
 		x := &exchange{ResponseWriter: w, log: l, via: via}
 		if x.route, x.request = table.find(r); x.route != nil && x.route.action == "" {
-			next.ServeHTTP(w, r)
+			l.serveRead(via, next, w, r)
 			return
 		}
 		r = r.WithContext(httpserver.OnLogin(context.WithValue(r.Context(), exchangeKey{}, x), func(user string, administrator bool) {
 			x.principal, x.administrator = user, administrator
+			l.LoggedIn(x.actor())
 		}))
 		r = r.WithContext(httpserver.OnDecoded(r.Context(), x.noteDecoded))
 		// A handler that panics may have made its change.

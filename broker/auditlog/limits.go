@@ -21,6 +21,8 @@ const (
 	// clientsMax is how many clients have such a limit in a window. Strangers and users each have that
 	// many, so strangers cannot hide the refusals of users.
 	clientsMax = 20
+	// loginClientsMax is clientsMax for logins. All users log in at once when a broker starts.
+	loginClientsMax = 500
 	// actionsMax is how many actions the count of a client's refusals names.
 	actionsMax = 8
 )
@@ -42,7 +44,7 @@ func clientOf(a Actor) client {
 }
 
 // limits decides which refusals of one window are written. The zero value is an empty window.
-type limits struct{ strangers, users refusals }
+type limits struct{ strangers, users, requests, logins refusals }
 
 // refusals counts by client. others has the clients that found no room.
 type refusals struct {
@@ -54,20 +56,25 @@ type refusals struct {
 type tally struct {
 	written, suppressed int
 	actor               Actor          // of the last suppressed event
-	denied              bool           // some suppressed event was Denied
+	outcome             Outcome        // Denied if some suppressed event was, Success for logins, else empty
 	actions             map[string]int // of suppressed events, at most actionsMax
 }
 
 // admit reports whether a refusal is written. If not, it counts the refusal.
 func (l *limits) admit(e *Event) bool {
-	who, pool := clientOf(e.Actor), &l.users
-	if e.Principal == anonymous {
+	who, pool, most := clientOf(e.Actor), &l.users, clientsMax
+	switch {
+	case e.Principal == anonymous:
 		pool = &l.strangers
+	case e.Action == actionRefuse:
+		pool = &l.requests
+	case e.Outcome == Success:
+		pool, most = &l.logins, loginClientsMax
 	}
 	if pool.clients == nil {
 		pool.clients = map[client]*tally{}
 	}
-	if pool.clients[who] == nil && len(pool.clients) < clientsMax {
+	if pool.clients[who] == nil && len(pool.clients) < most {
 		pool.clients[who] = &tally{}
 	}
 	if t := pool.clients[who]; t != nil {
@@ -86,7 +93,9 @@ func (t *tally) admit(e *Event, most int) bool {
 		t.actions = map[string]int{}
 	}
 	t.suppressed++
-	t.actor, t.denied = e.Actor, t.denied || e.Outcome == Denied
+	if t.actor = e.Actor; e.Outcome == Denied || e.Outcome == Success {
+		t.outcome = e.Outcome
+	}
 	if t.actions[e.Action] > 0 || len(t.actions) < actionsMax {
 		t.actions[e.Action]++
 	}
@@ -101,12 +110,12 @@ func (l *limits) counts() (events []Event) {
 		}
 		details["actions"] = t.actions
 		e := Event{Actor: t.actor, Action: actionSuppressed, Resource: Resource{Type: "cluster"}, Details: details, Outcome: Failed, Count: t.suppressed}
-		if t.denied {
-			e.Outcome = Denied
+		if t.outcome != "" {
+			e.Outcome = t.outcome
 		}
 		events = append(events, e)
 	}
-	for _, pool := range []*refusals{&l.users, &l.strangers} {
+	for _, pool := range []*refusals{&l.users, &l.strangers, &l.requests, &l.logins} {
 		for _, t := range pool.clients {
 			add(t, Details{})
 		}

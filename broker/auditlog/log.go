@@ -46,6 +46,8 @@ type Config struct {
 	Fallback func(event string)
 	// Copy writes every event to Fallback, too. It is for a topic that may be discarded.
 	Copy bool
+	// Access also records logins, and refused requests that are no changes (requests.go).
+	Access bool
 	// BytesPerDay is the rate at which each client's budget for events refills. 0 means
 	// BytesPerDayDefault.
 	BytesPerDay int64
@@ -106,7 +108,7 @@ func (l *Log) RecordAll(events iter.Seq[Event]) {
 		who := clientOf(e.Actor) // as in Admit, with the whole name
 		e.cutTexts()
 		if e.refused() {
-			l.recordRefusal(e)
+			l.recordLimited(e)
 			continue
 		}
 		for part := range e.split() {
@@ -119,22 +121,23 @@ func (l *Log) RecordAll(events iter.Seq[Event]) {
 	l.await(last)
 }
 
-// recordRefusal queues a refusal, or counts it if it is over the limits.
-func (l *Log) recordRefusal(e Event) {
+// recordLimited queues a refusal or a login. If that is over the limits, it only counts it.
+func (l *Log) recordLimited(e Event) (queued bool) {
 	l.mu.Lock()
 	admitted := l.limits.admit(&e)
 	l.mu.Unlock()
 	if !admitted {
 		l.suppressed.Add(1)
-		return
+		return false
 	}
 	e.cutDetails()
 	l.enqueue(l.newEntry(e, client{}))
+	return true
 }
 
 // LoginFailed records a failed login. user is the name that the client has claimed, if any.
 func (l *Log) LoginFailed(via Interface, user string, from netip.Addr, reason error) {
-	l.Record(Event{Actor: Actor{Principal: anonymous, Address: from, Interface: via}, Action: "user.login",
+	l.Record(Event{Actor: Actor{Principal: anonymous, Address: from, Interface: via}, Action: actionLogin,
 		Resource: Resource{"user", user}, Outcome: Denied, Error: reason.Error()})
 }
 
@@ -365,7 +368,7 @@ func (l *Log) Metrics() metrics.Collector {
 			read(&l.logged)),
 		metrics.Counter("audit_events_dropped_total",
 			"Audit events that found no room in the queue while the topic was late. Only the broker's log has them.", read(&l.overflowed)),
-		metrics.Counter("audit_events_suppressed_total", "Refusals over the limits, which the audit log only counts.", read(&l.suppressed)),
+		metrics.Counter("audit_events_suppressed_total", "Refusals and logins over the limits, which the audit log only counts.", read(&l.suppressed)),
 		metrics.Counter("audit_changes_delayed_total", "Requests that waited because their client had spent its budget for audit events.", read(&l.delayed)),
 		metrics.Counter("audit_changes_refused_total",
 			"Requests that were refused because their client had spent its budget for audit events, or filled its part of the queue.", read(&l.refused)),

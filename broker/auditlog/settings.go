@@ -23,6 +23,8 @@ type Settings struct {
 	// AuditLogBytesPerDay is how many bytes of audit events one principal may cause on this broker in a
 	// day before its changes are slowed down.
 	AuditLogBytesPerDay int64
+	// AuditLogAccess is Config.Access.
+	AuditLogAccess bool
 }
 
 // SetDefaults implements setting.Feature.
@@ -34,6 +36,8 @@ func (s *Settings) SetDefaults() {
 func (s *Settings) Flags(f *pflag.FlagSet) {
 	f.StringVar(&s.AuditLog, "audit-log", s.AuditLog,
 		"record who changes what in the topic __audit_log: on, off, or auto for on if Kafka clients log in or need ACLs")
+	f.BoolVar(&s.AuditLogAccess, "audit-log-access", s.AuditLogAccess,
+		"also record successful logins, and refused reads and writes, in the audit log; both at a limited rate")
 	f.Var((*setting.Bytes)(&s.AuditLogBytesPerDay), "audit-log-bytes-per-day",
 		"bytes of audit events that one principal may cause on this broker in a day, a quarter of them at once; further changes are slowed down")
 }

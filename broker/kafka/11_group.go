@@ -41,7 +41,10 @@ func (r *request) groupClient() group.Client {
 	return group.Client{ID: r.clientID, Host: r.clientHost,
 		May: func(o auth.Operation, kind auth.ResourceType, name string) bool {
 			allowed := r.may(o, kind, name)
-			r.failed = r.failed || !allowed
+			if !allowed && !r.failed {
+				r.failed = true
+				r.recordRefusal(r.need(o, kind, name))
+			}
 			return allowed
 		},
 		Sees:       func(kind auth.ResourceType, name string) bool { return r.may(auth.Describe, kind, name) },

@@ -22,7 +22,10 @@ func (s *Server) describeTransactions(ctx context.Context, r *request, m *kmsg.D
 		}
 		return !allowed
 	})
-	r.failed = r.failed || len(denied) > 0
+	if len(denied) > 0 {
+		r.failed = true
+		r.recordRefusal(r.need(auth.Describe, auth.TransactionalID, denied[0]))
+	}
 	resp := m.ResponseKind().(*kmsg.DescribeTransactionsResponse)
 	refuse := func(ids []string, code int16) {
 		for _, id := range ids {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -35,6 +36,7 @@ const (
 func (c *conn) handleAudited(x *exchange, live, patience context.Context) kmsg.Response {
 	log, r := c.s.cfg.Audit, &x.request
 	change := changeOf(r, changePatience)
+	r.audited = true
 	change.Named = x.decoded.bytes / namedBytes
 
 	// The request holds its memory while it waits, but no turn at the controller.
@@ -171,6 +173,22 @@ func (s *Server) recordProduced(r *request, call *produceCall) {
 		}
 		s.cfg.Audit.RecordAll(auditlog.Produced(actorOf(r), p.topic, p.partition, int64(p.base), p.count, p.replayed, code))
 	}
+}
+
+// recordRefusal records the first right that a request lacks.
+func (r *request) recordRefusal(err error) {
+	if r.from == nil || !r.from.s.cfg.Audit.RecordsAccess() || r.audited {
+		return
+	}
+	if own, ok := errors.AsType[*refusal](err); ok && strings.HasSuffix(own.kerr.Message, "_AUTHORIZATION_FAILED") {
+		r.audited = true
+		r.from.s.cfg.Audit.Refused(actorOf(r), apiName(r.key), own.reason)
+	}
+}
+
+// recordLogin records that the client has logged in, with SASL or with a certificate.
+func (c *conn) recordLogin() {
+	c.s.cfg.Audit.LoggedIn(auditlog.Actor{Principal: string(c.who.Principal), Address: c.ip, Interface: auditlog.Kafka})
 }
 
 func actorOf(r *request) auditlog.Actor {

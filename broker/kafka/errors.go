@@ -105,6 +105,7 @@ func (s *Server) code(r *request, err error) (int16, string) {
 	r.failed = true
 	var own *refusal
 	if errors.As(err, &own) {
+		r.recordRefusal(own)
 		return own.kerr.Code, own.reason
 	}
 	if e := logCode(err); e != nil {

@@ -51,6 +51,7 @@ type request struct {
 	access     *access
 	msg        kmsg.Request // decoded; nil for Produce
 	failed     bool         // an error code was answered
+	audited    bool         // the audit log has the request, or will get it
 	quotaUsage *quotaUsage
 	throttled  error // if not nil, mutate refuses each change with this error
 }

@@ -110,6 +110,7 @@ func (c *conn) shake(ctx context.Context) error {
 	certs := secure.ConnectionState().PeerCertificates
 	if len(certs) > 0 && c.via.CertificateName != nil {
 		c.who = &auth.Client{Principal: c.via.CertificateName(certs[0]), Host: c.who.Host}
+		c.recordLogin()
 	}
 	return nil
 }

@@ -92,6 +92,7 @@ func (c *conn) step(said []byte) (answer []byte, err error) {
 	if !c.login.done || c.who.ByToken != login.ByToken || c.who.ByPassword != login.ByPassword || !slices.Equal(c.who.Groups, login.Groups) {
 		c.login.done, c.who = true, new(login.Client(c.who.Host))
 	}
+	c.recordLogin()
 	return answer, nil
 }
 
