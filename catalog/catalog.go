@@ -12,6 +12,10 @@ import (
 // topic's partitions (docs/formats/table.md).
 const PropertyOffsets = "tidewater.offsets"
 
+// ConfigRoot, in the configuration of a cluster's catalog, is the URI below which all its own
+// tables are.
+const ConfigRoot = "tidewater.root"
+
 // ConfigExternal is set in the configuration of a cluster's catalog if topics may have tables in
 // external catalogs.
 const ConfigExternal = "tidewater.external"

@@ -49,7 +49,7 @@ func (s *Server) getConfig(r *http.Request) (int, any, error) {
 	if asked != "" && asked != warehouseName && strings.TrimSuffix(asked, "/") != own {
 		return 0, nil, fmt.Errorf("%w: %q; this catalog has %q (%s)", errNoWarehouse, asked, warehouseName, own)
 	}
-	defaults := map[string]string{}
+	defaults := map[string]string{catalog.ConfigRoot: s.cfg.Root}
 	maps.Copy(defaults, s.cfg.ClientConfig)
 	if defaults[catalog.ConfigExternal] == "" && s.cfg.ExternalTables != nil && len(s.cfg.ExternalTables()) > 0 {
 		defaults[catalog.ConfigExternal] = "true"

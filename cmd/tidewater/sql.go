@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -63,6 +64,8 @@ its shell. Standard error says which engine answered. The query - is read from s
 	addCatalog(c)
 	addLogin(c)
 	c.Flags().StringVar(&engine, "engine", engineAuto, "builtin, duckdb, or auto: the built-in engine if it can answer, and otherwise DuckDB")
+	c.Flags().Bool("external-access", false,
+		"let DuckDB use local files, other addresses and further extensions; the writers of the queried tables can then make it open these, too")
 	return c
 }
 
@@ -192,12 +195,14 @@ func askDuckDB(c *cobra.Command, program, text string) error {
 	if err != nil {
 		return err
 	}
+	// Errors can quote a record, too.
+	stdout, stderr := &plainLines{to: c.OutOrStdout()}, &plainLines{to: c.ErrOrStderr()}
 	if out := newEncoder(c.OutOrStdout(), format); out != nil {
-		err = s.JSON(c.Context(), text, func(row []byte) error { return out.Encode(json.RawMessage(row)) }, c.ErrOrStderr())
+		err = s.JSON(c.Context(), text, func(row []byte) error { return out.Encode(json.RawMessage(row)) }, stderr)
 	} else {
-		err = s.Table(c.Context(), text, c.OutOrStdout(), c.ErrOrStderr())
+		err = s.Table(c.Context(), text, stdout, stderr)
 	}
-	if err == nil {
+	if err = cmp.Or(err, stdout.flush(), stderr.flush()); err == nil {
 		fmt.Fprintln(c.ErrOrStderr(), "answered by DuckDB")
 	}
 	return err
@@ -226,6 +231,9 @@ func duckDBSession(c *cobra.Command, program string) (*duckdb.Session, error) {
 	}
 	s := &duckdb.Session{Program: program, Catalog: client.URI(), Warehouse: cfg.Warehouse, Token: cfg.Token, Credential: cfg.Credential,
 		CAFile: flagOr(c, "tls-ca", tlsCAEnv)}
+	if open, _ := c.Flags().GetBool("external-access"); !open {
+		s.Reachable = tablePrefixes(client)
+	}
 	switch _, err := client.ListTables(c.Context(), catalog.Namespace{topicsNamespace}); {
 	case err == nil:
 		s.Namespace = topicsNamespace
@@ -239,6 +247,18 @@ func duckDBSession(c *cobra.Command, program string) (*duckdb.Session, error) {
 		s.S3, err = duckDBBucket(client)
 	}
 	return s, err
+}
+
+// tablePrefixes returns the prefixes of the files of all tables.
+func tablePrefixes(client *rest.Client) (prefixes []string) {
+	root := client.Properties()[catalog.ConfigRoot]
+	if root != "" {
+		prefixes = append(prefixes, root+"/")
+	}
+	if root == "" || hasExternalTables(client) {
+		prefixes = append(prefixes, "s3://", "s3a://", "gs://") // another catalog chooses the bucket
+	}
+	return prefixes
 }
 
 // addExternalTables lets DuckDB read the tables in external catalogs, with the keys of the process.

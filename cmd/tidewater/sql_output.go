@@ -2,7 +2,9 @@ package main
 
 import (
 	"bufio"
+	"bytes"
 	"encoding/json"
+	"io"
 	"strconv"
 	"strings"
 	"unicode"
@@ -102,4 +104,32 @@ func oneLine(text string) string {
 		}
 	}
 	return line.String()
+}
+
+// plainLines passes each line through oneLine, so that no record controls the terminal.
+type plainLines struct {
+	to      io.Writer
+	partial []byte // the start of the next line
+}
+
+// Write implements io.Writer.
+func (p *plainLines) Write(b []byte) (int, error) {
+	for piece := range bytes.Lines(b) {
+		if p.partial = append(p.partial, piece...); piece[len(piece)-1] != '\n' {
+			break
+		}
+		if err := p.flush(); err != nil {
+			return 0, err
+		}
+	}
+	return len(b), nil
+}
+
+// flush writes the line that has begun, if any.
+func (p *plainLines) flush() (err error) {
+	if len(p.partial) > 0 {
+		_, err = io.WriteString(p.to, oneLine(strings.TrimSuffix(string(p.partial), "\n"))+"\n")
+		p.partial = p.partial[:0]
+	}
+	return err
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 )
 
@@ -35,4 +36,15 @@ func TestSQLAnswersWithoutOtherSoftware(t *testing.T) {
 	refused(t, []string{"sql", "select m from shop.orders", "--engine=builtin", catalog}, "There is no column m", "\n         ^\n")
 	refused(t, []string{"sql", " ", catalog}, "the query is empty")
 	refused(t, []string{"sql", "select * from missing", catalog}, "topics.missing does not exist")
+}
+
+func TestOutputOfDuckDBControlsNoTerminal(t *testing.T) {
+	var out strings.Builder
+	lines := &plainLines{to: &out}
+	for _, b := range []byte("é\x1b]0;\a\n\n\u009b") {
+		_, _ = lines.Write([]byte{b})
+	}
+	if err := lines.flush(); err != nil || out.String() != `é\x1b]0;\a`+"\n\n"+`\u009b`+"\n" {
+		t.Errorf("got %q, %v", &out, err)
+	}
 }

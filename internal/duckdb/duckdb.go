@@ -70,6 +70,9 @@ type Session struct {
 	Header string
 	// Keys are for the tables for which a catalog with Vended has none. They may be nil.
 	Keys *objstore.Config
+	// Reachable are the prefixes of all URIs that DuckDB may open, in addition to the catalog. Nil
+	// allows all files and addresses. The writer of a table can name any of them in its manifests.
+	Reachable []string
 }
 
 // setup returns the statements that attach the catalog. They print nothing.
@@ -105,7 +108,24 @@ func (s *Session) setup() string {
 	if s.Namespace != "" {
 		lines = append(lines, fmt.Sprintf(`USE %s."%s";`, CatalogName, strings.ReplaceAll(s.Namespace, `"`, `""`)))
 	}
-	return strings.Join(append(lines, ".output\n"), "\n")
+	return strings.Join(append(append(lines, s.confinement()...), ".output\n"), "\n")
+}
+
+// confinement returns the statements that limit DuckDB to Reachable, for good.
+func (s *Session) confinement() []string {
+	if s.Reachable == nil {
+		return nil
+	}
+	// Afterwards, DuckDB can neither read the user's persistent secrets nor load an extension.
+	lines, allowed := []string{"SELECT count(*) FROM duckdb_secrets();"}, []string{quote(s.Catalog + "/")}
+	for _, prefix := range s.Reachable {
+		if allowed = append(allowed, quote(prefix)); strings.HasPrefix(prefix, "abfss://") {
+			lines = append(lines, "INSTALL azure; LOAD azure;")
+		}
+	}
+	return append(lines,
+		"SET s3_url_compatibility_mode = true;", // or the text after a "?" in a path could name another endpoint
+		"SET allowed_directories = ["+strings.Join(allowed, ", ")+"];", "SET enable_external_access = false;")
 }
 
 func s3Options(c *objstore.Config) string {
