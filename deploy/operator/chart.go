@@ -189,7 +189,7 @@ func (r *release) expects(o *unstructured.Unstructured) bool {
 		return name == r.adminSecret && o.Object["type"] == nil
 	case "ConfigMap":
 		return regexp.MustCompile("^" + regexp.QuoteMeta(r.name) + "-[0-9a-f]{10}$").MatchString(name)
-	case "ServiceAccount", "PodDisruptionBudget":
+	case "ServiceAccount", "PodDisruptionBudget", "NetworkPolicy":
 		return name == r.name
 	case "Service", "Certificate", "Issuer":
 		return strings.HasPrefix(name, r.name)

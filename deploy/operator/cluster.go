@@ -205,7 +205,7 @@ func (p *reconciler) getOwn(ctx context.Context, kind, name string, into client.
 	case meta.GetControllerOf(into) == nil && labels[managedByLabel] == operatorName && labels[instanceLabel] == p.cluster.Name:
 		// To give an object an owner, the operator would need the right to delete it.
 		return blocked("Orphans", "an earlier Cluster of this name has left the %s %s. Delete all such objects at once; pods and volumes stay: "+
-			"kubectl delete statefulsets,services,configmaps,serviceaccounts,poddisruptionbudgets,jobs --cascade=orphan -l %s=%s,%s=%s "+
+			"kubectl delete statefulsets,services,configmaps,serviceaccounts,poddisruptionbudgets,networkpolicies,jobs --cascade=orphan -l %s=%s,%s=%s "+
 			"(with cert-manager, also certificates and issuers)", kind, name, managedByLabel, operatorName, instanceLabel, p.cluster.Name)
 	}
 	return blocked("NameInUse", "the %s %s does not belong to this Cluster: give the Cluster another name", kind, name)

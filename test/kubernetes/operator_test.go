@@ -281,7 +281,7 @@ func TestOperatorResizesACluster(t *testing.T) {
 	c.step("a new Cluster says how to replace the orphans of its name, and keeps their pods")
 	c.kubectl("delete", "clusters/main", "--cascade=orphan")
 	c.putMain(4, "v1.0.0", "", "volumes: {whenDecommissioned: Delete}")
-	const remedy = "delete statefulsets,services,configmaps,serviceaccounts,poddisruptionbudgets,jobs --cascade=orphan " +
+	const remedy = "delete statefulsets,services,configmaps,serviceaccounts,poddisruptionbudgets,networkpolicies,jobs --cascade=orphan " +
 		"-l app.kubernetes.io/managed-by=tidewater-operator,app.kubernetes.io/instance=main"
 	c.await("clusters/main", "Orphans", remedy)
 	c.kubectl(strings.Fields(remedy)...)

@@ -15,6 +15,7 @@ import (
 	apps "k8s.io/api/apps/v1"
 	batch "k8s.io/api/batch/v1"
 	core "k8s.io/api/core/v1"
+	network "k8s.io/api/networking/v1"
 	policy "k8s.io/api/policy/v1"
 	meta "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
@@ -45,7 +46,7 @@ const image = "image: {repository: registry.example/tidewater}\n"
 func decode(text []byte) (chart, error) {
 	scheme := runtime.NewScheme()
 	if err := errors.Join(core.AddToScheme(scheme), apps.AddToScheme(scheme), batch.AddToScheme(scheme), policy.AddToScheme(scheme),
-		certs.AddToScheme(scheme)); err != nil {
+		network.AddToScheme(scheme), certs.AddToScheme(scheme)); err != nil {
 		return nil, err
 	}
 	strict := serializer.NewCodecFactory(scheme, serializer.EnableStrict).UniversalDeserializer()
@@ -92,6 +93,7 @@ auth: {existingSecret: admin, metadataKeySecret: keys}
 external: {domain: kafka.example, port: 443, annotations: {lb: internal}, sourceRanges: [192.0.2.0/24]}
 keyFiles: {policy-key-file: {secret: keys}, sasl-kerberos-keytab: {secret: kerberos, key: brokers.keytab}}
 zones: {whenUnsatisfiable: ScheduleAnyway}
+networkPolicy: {clients: [{ipBlock: {cidr: 10.0.0.0/8}}]}
 oneBrokerPerNode: false
 nodeSelector: {disk: ssd}
 tolerations: [{key: brokers, operator: Exists}]
@@ -103,7 +105,7 @@ func TestObjectsAreValidAndFitTogether(t *testing.T) {
 	for name, c := range map[string]struct {
 		values  string
 		objects int
-	}{"defaults": {"", 12}, "open": {"tls: {enabled: false}\nauth: {enabled: false}", 8}, "every value": {everyValue, 13}} {
+	}{"defaults": {"", 13}, "open": {"tls: {enabled: false}\nauth: {enabled: false}", 9}, "every value": {everyValue, 14}} {
 		t.Run(name, func(t *testing.T) {
 			all := render(t, c.values)
 			if len(all) != c.objects {
@@ -216,5 +218,23 @@ settings: {http-hosts: "console.example, other.example", super-users: "User:ops"
 	settings := all["ConfigMap/"+volumes[0].ConfigMap.Name].(*core.ConfigMap).Data["tidewater.yaml"]
 	if !strings.Contains(settings, "- console.example\n- other.example\n") || !strings.Contains(settings, "- User:admin\n- User:ops") {
 		t.Errorf("settings:\n%s", settings)
+	}
+}
+
+// The policy has each port of the brokers once, and opens that between brokers only to them.
+func TestNetworkPolicyHasEveryPort(t *testing.T) {
+	all := render(t, everyValue)
+	pod, peers := all.brokers().Spec.Template, map[int32][][]network.NetworkPolicyPeer{}
+	for _, rule := range all["NetworkPolicy/tidewater"].(*network.NetworkPolicy).Spec.Ingress {
+		for _, p := range rule.Ports {
+			peers[p.Port.IntVal] = append(peers[p.Port.IntVal], rule.From)
+		}
+	}
+	for _, p := range pod.Spec.Containers[0].Ports {
+		switch rules := peers[p.ContainerPort]; {
+		case len(rules) != 1 || (len(rules[0]) == 0) != (p.Name == "external"),
+			p.Name == "rpc" && (len(rules[0]) != 1 || !labels.Equals(rules[0][0].PodSelector.MatchLabels, all.brokers().Spec.Selector.MatchLabels)):
+			t.Errorf("port %s is open to %v", p.Name, rules)
+		}
 	}
 }

@@ -67,6 +67,12 @@ proxy:
   # The HTTP proxy at port 8082, with the same TLS and logins as Kafka clients.
   enabled: true
 
+networkPolicy:
+  # Only brokers reach the port between brokers. Turn it off if you have policies of your own: this one adds to what they allow.
+  enabled: true
+  # Who reaches the other ports, as the peers of a NetworkPolicy. Everyone if empty.
+  clients: []
+
 zones:
   # DoNotSchedule spreads the brokers evenly over the zones, and needs nodes with a zone. ScheduleAnyway only prefers that.
   whenUnsatisfiable: DoNotSchedule
@@ -80,7 +86,7 @@ storage:
   # The cluster's default if empty. Use block volumes on SSDs, with volumeBindingMode WaitForFirstConsumer.
   className: ""
 
-# Keep the memory limit at least 256Mi above settings.memory.
+# Keep the memory limit at least 256Mi above the sum of settings.memory and settings.transform-memory.
 resources:
   requests: {cpu: "1", memory: 3Gi}
   limits: {memory: 3Gi}
@@ -88,5 +94,7 @@ resources:
 # Further keys of tidewater.yaml (docs/reference/settings.md).
 settings:
   memory: 2GiB
+  # For the processes of transforms. 0 turns transforms off.
+  transform-memory: 768MiB
   # Brokers with empty volumes found no new cluster in a bucket that has one. Set false to let several clusters share a prefix.
   require-unused-bucket: true

@@ -13,6 +13,7 @@ rules:
   - {apiGroups: [tidewater.dev], resources: [clusters/status, topics/status, users/status, schemas/status], verbs: [patch]}
   - {apiGroups: [apps], resources: [statefulsets], verbs: [get, create, patch]}
   - {apiGroups: [policy], resources: [poddisruptionbudgets], verbs: [get, create, patch]}
+  - {apiGroups: [networking.k8s.io], resources: [networkpolicies], verbs: [get, create, patch]}
   - {apiGroups: [cert-manager.io], resources: [certificates, issuers], verbs: [get, create, patch]}
   - {apiGroups: [batch], resources: [jobs], verbs: [get, create, patch, delete]}
   - {apiGroups: [""], resources: [serviceaccounts], verbs: [get, create, patch]}
