@@ -2,6 +2,7 @@ package server_test
 
 import (
 	"fmt"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -72,5 +73,18 @@ func TestPathsOfAUserStayInTheFolder(t *testing.T) {
 			expect(t, s, 403, "POST "+tablesOfN+"/t", updates(fmt.Sprintf(update, uri)))
 		}
 		expect(t, s, 200, "POST "+tablesOfN+"/t", updates(fmt.Sprintf(update, folder+"/metadata/x")))
+	}
+}
+
+// A request that names thousands of levels costs no more than some copies of its path.
+func TestDeepNamespaceIsCheap(t *testing.T) {
+	s, deep := open(t, mem(), secured), "/v1/namespaces/n"+strings.Repeat("%1Fn", 15_000)
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	wantIn(t, expect(t, s, 400, "POST "+deep+"/properties", `{"updates":{"location":"x"}}`), "levels")
+	ask(t, s, "POST", deep+"/tables", tableAt("x", "warehouse/n/x-0123abcd", false), "Authorization", "Bearer x")
+	ask(t, s, "GET", deep+"/tables/t", "", "Authorization", "Bearer x")
+	if runtime.ReadMemStats(&after); after.TotalAlloc-before.TotalAlloc > 64<<20 {
+		t.Errorf("three requests have allocated %d MiB", (after.TotalAlloc-before.TotalAlloc)>>20)
 	}
 }

@@ -15,6 +15,7 @@ import (
 
 	"tidewater/catalog"
 	"tidewater/catalog/tablefs"
+	"tidewater/internal/tablename"
 )
 
 // Where the tables of clients may be.
@@ -30,13 +31,15 @@ type locationPolicy struct{ cfg *Config }
 
 // namespaceFolder is the key of a namespace's folder in the warehouse (see home).
 func (p locationPolicy) namespaceFolder(n catalog.Namespace) string {
-	dir := p.cfg.Prefix
-	for _, level := range n {
-		if dir += "/" + folderName(level); dir+"/" == p.cfg.Prefix+"/"+catalogDir {
-			dir += "_" // the catalog's own objects are there
+	folders := []string{p.cfg.Prefix}
+	for i, level := range n {
+		name := folderName(level)
+		if i == 0 && name+"/" == catalogDir {
+			name += "_" // the catalog's own objects are there
 		}
+		folders = append(folders, name)
 	}
-	return dir
+	return strings.Join(folders, "/")
 }
 
 func (p locationPolicy) files() tablefs.FS {
@@ -126,6 +129,9 @@ func (p locationPolicy) freeFolder(ctx context.Context, n catalog.Namespace, loc
 // if there is no such table now: an engine may have access to the folder of one that is staged, or
 // was purged.
 func (p locationPolicy) home(ctx context.Context, n catalog.Namespace) (string, error) {
+	if len(n) > tablename.LevelsMax { // each level can cost a request to the bucket
+		return "", fmt.Errorf("%w: %w", catalog.ErrInvalid, tablename.CheckNamespace(n))
+	}
 	for depth := 2; depth <= len(n); depth++ {
 		folder := p.namespaceFolder(n[:depth]) + "/"
 		taken, err := p.files().HasTable(ctx, folder)

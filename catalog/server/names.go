@@ -68,11 +68,11 @@ func (s *Server) root() string { return s.cfg.Prefix + "/" + catalogDir }
 
 // namespaceDir is where the names inside a namespace are filed.
 func (s *Server) namespaceDir(n catalog.Namespace) string {
-	dir := s.root()
-	for _, level := range n {
-		dir += escape(level) + "/"
+	dir := []byte(s.root())
+	for _, level := range n { // a request can name thousands
+		dir = append(append(dir, escape(level)...), '/')
 	}
-	return dir
+	return string(dir)
 }
 
 func (s *Server) namespaceSeries(n catalog.Namespace) versionSeries {
