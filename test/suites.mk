@@ -51,6 +51,10 @@ moves: build ## real brokers move their bucket, and unmount and mount a topic, u
 	$(GO) build -o bin/failover ./test/faults/failover
 	bin/failover -binary bin/tidewater -moves -rounds $(or $(ROUNDS),4) -seed $(or $(SEED),1)
 
+hostile-sweep: build ## each Kafka API and each HTTP route gets input that amplifies; no request may allocate much (ONLY=catalog)
+	$(GO) build -o bin/hostile ./test/faults/hostile
+	bin/hostile -binary bin/tidewater -sweep -only '$(ONLY)'
+
 monitoring: build ## the alert rules with promtool, and every query of the dashboard on a real Prometheus
 	./test/e2e/monitoring
 
@@ -114,4 +118,4 @@ docker-test: build ## the image and docker-compose.yml: up, restarts, a kill, lo
 	./test/e2e/docker
 
 .PHONY: harness hostile planted e2e test-all sim-restores race-packages race-brokers together failover moves monitoring console-test
-.PHONY: docs-test oidc-test connect-test proxy-test migrate-test debezium stores catalogs rck engines products compat compat-clients compat-c compat-java helm-test kubernetes package-test docker-test
+.PHONY: hostile-sweep docs-test oidc-test connect-test proxy-test migrate-test debezium stores catalogs rck engines products compat compat-clients compat-c compat-java helm-test kubernetes package-test docker-test

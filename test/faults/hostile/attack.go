@@ -26,6 +26,8 @@ type attack struct {
 	addresses
 	seed uint64
 	apis []kmsg.ApiVersionsResponseApiKey
+	// surfaces has the routes of each of the ports, by its name.
+	surfaces map[string]*surface
 
 	// sent and answered count Kafka requests, requests counts HTTP requests, and calls counts calls
 	// to the port between brokers.
@@ -44,13 +46,18 @@ type attack struct {
 }
 
 func runAttacker(ctx context.Context, dir string, o options) error {
-	a := &attack{seed: o.seed}
+	a := &attack{seed: o.seed, surfaces: map[string]*surface{}}
 	text, err := os.ReadFile(filepath.Join(dir, addressFile))
 	if err == nil {
 		err = json.Unmarshal(text, &a.addresses)
 	}
 	if err == nil {
 		a.apis, err = a.versions()
+	}
+	for _, p := range a.ports() {
+		if err == nil {
+			a.surfaces[p.name], err = readSurface(".", p.packages...)
+		}
 	}
 	if err != nil {
 		return err
@@ -162,7 +169,7 @@ func (c *conn) login(user, password string) error {
 }
 
 // versions returns the versions of each API that the broker supports.
-func (a *attack) versions() ([]kmsg.ApiVersionsResponseApiKey, error) {
+func (a *addresses) versions() ([]kmsg.ApiVersionsResponseApiKey, error) {
 	c, err := dial(a.Kafka)
 	if err != nil {
 		return nil, err

@@ -13,89 +13,31 @@ import (
 	"time"
 )
 
-// The endpoints of each HTTP server. Names in braces are replaced by random ones.
-const (
-	registryAPI = `GET /subjects
-GET /contexts
-GET /schemas
-GET /schemas/types
-GET /schemas/guids/{guid}
-GET /schemas/ids/{id}
-GET /schemas/ids/{id}/schema
-GET /schemas/ids/{id}/subjects
-GET /schemas/ids/{id}/versions
-GET /subjects/{subject}/metadata
-GET /subjects/{subject}/versions
-GET /subjects/{subject}/versions/{version}
-GET /subjects/{subject}/versions/{version}/referencedby
-POST /subjects/{subject}
-POST /subjects/{subject}/versions
-POST /compatibility/subjects/{subject}/versions
-POST /compatibility/subjects/{subject}/versions/{version}
-DELETE /subjects/{subject}
-DELETE /subjects/{subject}/versions/{version}
-GET /config
-GET /config/{subject}
-PUT /config
-PUT /config/{subject}
-DELETE /config/{subject}
-GET /mode/{subject}
-PUT /mode
-PUT /mode/{subject}`
-	catalogAPI = `GET /v1/config
-POST /v1/oauth/tokens
-GET /v1/namespaces
-POST /v1/namespaces
-GET /v1/namespaces/{namespace}
-DELETE /v1/namespaces/{namespace}
-POST /v1/namespaces/{namespace}/properties
-POST /v1/namespaces/{namespace}/register
-GET /v1/namespaces/{namespace}/tables
-POST /v1/namespaces/{namespace}/tables
-GET /v1/namespaces/topics/tables/{table}
-POST /v1/namespaces/topics/tables/{table}
-POST /v1/namespaces/topics/tables/{table}/metrics
-DELETE /v1/namespaces/topics/tables/{table}
-GET /v1/namespaces/{namespace}/views
-POST /v1/tables/rename
-POST /v1/transactions/commit`
-	adminAPI = `GET /
-GET /health/live
-GET /health/ready
-GET /metrics
-GET /v1/cluster
-GET /v1/partitions
-GET /v1/bucket/requests
-DELETE /v1/brokers/{id}
-PUT /v1/tables/{name}/choice
-PUT /v1/topics/{name}/replicas
-GET /debug/pprof/
-GET /{name}`
-)
-
+// braces matches a wildcard in a route.
 var braces = regexp.MustCompile(`{[a-z]+}`)
 
 var client = &http.Client{Timeout: 5 * time.Second}
 
 // http sends one request to one of the HTTP servers.
 func (a *attack) http(ctx context.Context, r *rand.Rand) {
-	server, api := a.Registry, registryAPI
-	switch r.IntN(4) {
-	case 0:
-		server, api = a.Catalog, catalogAPI
-	case 1:
-		server, api = a.Admin, adminAPI
+	ports := a.ports()
+	p := ports[r.IntN(len(ports))]
+	if r.IntN(3) == 0 { // most bodies are schemas
+		p = port{name: "registry", address: a.Registry}
 	}
-	all := strings.Split(api, "\n")
-	method, path, _ := strings.Cut(all[r.IntN(len(all))], " ")
-	path = braces.ReplaceAllStringFunc(path, func(string) string {
+	all := a.surfaces[p.name].routes
+	method, path, _ := strings.Cut(strings.TrimSuffix(all[r.IntN(len(all))], "{$}"), " ")
+	path = braces.ReplaceAllStringFunc(path, func(wildcard string) string {
+		if pathValues[wildcard] != "" && r.IntN(2) == 0 {
+			return pathValues[wildcard]
+		}
 		return url.PathEscape([]string{tableTopic + "-value", tableTopic, "1", "m", strings.Repeat("x", r.IntN(5000)), "%00", ".."}[r.IntN(7)])
 	})
 	var body io.Reader
 	if method == "POST" || method == "PUT" {
 		body = strings.NewReader(hostileJSON(r))
 	}
-	req, err := http.NewRequestWithContext(ctx, method, "http://"+server+path, body)
+	req, err := http.NewRequestWithContext(ctx, method, "http://"+p.address+path, body)
 	if err != nil {
 		return
 	}

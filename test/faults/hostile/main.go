@@ -9,6 +9,10 @@
 // creates consumers without end, sends records that grow, and stalls requests (proxy.go).
 // It floods the Kerberos login with valid, forged and replayed tickets (kerberos.go).
 //
+// No list here names the entrances. The broker announces its Kafka APIs, and its source code has
+// the HTTP routes (routes.go). With -sweep, each entrance gets input that amplifies, and no request
+// may allocate more than a limit (entrances.go, sweep.go).
+//
 //	hostile ─┬─ tidewater s3, tidewater broker     the target, with logins and ACLs
 //	         ├─ nice -n 19 hostile -attack …       the attacker
 //	         └─ witness                            another client, which keeps producing and requesting metadata
@@ -36,6 +40,8 @@ type options struct {
 	time      time.Duration
 	seed      uint64
 	memoryMax int64 // MiB of the broker's resident memory
+	sweep     bool
+	only      string
 }
 
 func main() {
@@ -44,6 +50,8 @@ func main() {
 	flag.DurationVar(&o.time, "time", time.Minute, "how long to attack")
 	flag.Uint64Var(&o.seed, "seed", 1, "seed of the random requests")
 	flag.Int64Var(&o.memoryMax, "memory", 2048, "MiB of memory that the broker may use")
+	flag.BoolVar(&o.sweep, "sweep", false, "instead of the attack, measure what single requests allocate at each entrance")
+	flag.StringVar(&o.only, "only", "", "sweep only the entrances with this text in their names")
 	attack := flag.String("attack", "", "internal: run as the attacker of the target in this directory")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -68,6 +76,11 @@ func attackAndWatch(ctx context.Context, o options) error {
 	}
 	target, err := startTarget(ctx, o.binary, dir)
 	defer target.stop()
+	if err == nil && o.sweep {
+		if err = target.sweep(ctx, o.only); err == nil {
+			return errors.Join(target.stop(), os.RemoveAll(dir))
+		}
+	}
 	if err != nil {
 		return fmt.Errorf("%w; the logs are in %s", err, dir)
 	}
