@@ -40,6 +40,9 @@ const (
 	roomStepBytes = 8 << 20
 	// gcPercent is high, because little survives a task, and each collection empties pools of buffers.
 	gcPercent = 300
+	// roundTimeMax ends a round early on a busy machine. A table without a commit for a minute counts
+	// as stalled, and would not slow its producers.
+	roundTimeMax = 15 * time.Second
 )
 
 // child is the state that the tasks of a worker share.
@@ -110,7 +113,7 @@ func (c *child) serve(socket *net.UnixConn) {
 	c.tasks.Add(1)
 	defer c.shrink.Reset(shrinkAfter)
 	defer c.tasks.Add(-1)
-	t := &childTask{child: c, conn: newConn(socket), done: call{Kind: callDone, Result: &result{}}}
+	t := &childTask{child: c, conn: newConn(socket), began: time.Now(), done: call{Kind: callDone, Result: &result{}}}
 	err := guard.Call(t.run)
 	c.held.Add(-t.held)
 	if err != nil {
@@ -125,6 +128,7 @@ type childTask struct {
 	task
 	child *child
 	conn  *conn
+	began time.Time
 	held  int64 // its part of child.held
 	// done and notes are its last call.
 	done  call
@@ -205,7 +209,8 @@ func (t *childTask) proceed(next translate.Position, heldBytes int) bool {
 	if t.Isolated {
 		_, _ = t.ask(call{Kind: callBatch, Batch: next}) // the next read fails, too
 	}
-	return t.hold(int64(heldBytes)) <= heldBytesMax(t.child.roomBytes.Load()) || heldBytes <= roundBytesMin
+	fits := t.hold(int64(heldBytes)) <= heldBytesMax(t.child.roomBytes.Load())
+	return fits && time.Since(t.began) < roundTimeMax || heldBytes <= roundBytesMin
 }
 
 // hold sets the size of the task's rows and files, and returns the sum for all tasks.

@@ -112,19 +112,23 @@ func TestWorkersEnd(t *testing.T) {
 	}
 }
 
-// When other rounds fill a worker, a round ends early, but not before it has made progress.
-func TestRoundEndsEarlyInAFullWorker(t *testing.T) {
+// A round ends early if it is slow or others fill its worker, but not before it has made progress.
+func TestRoundEndsEarlyInAFullOrSlowWorker(t *testing.T) {
 	w := newWorld(t, nil, topicconfig.ModeKeyValue)
 	for range 3 {
 		w.log.AppendValues(slices.Repeat([]string{strings.Repeat("a", roundBytesMin/3)}, 2)...)
 	}
-	for others, want := range map[int64]record.Offset{0: 6, 1 << 30: 4} {
-		task := &childTask{child: &child{}}
+	for _, c := range []struct {
+		others int64
+		age    time.Duration
+		want   record.Offset
+	}{{0, -time.Hour, 6}, {1 << 30, -time.Hour, 4}, {0, roundTimeMax, 4}} {
+		task := &childTask{child: &child{}, began: time.Now().Add(-c.age)}
 		task.child.roomBytes.Store(1 << 30)
-		task.child.held.Store(others)
+		task.child.held.Store(c.others)
 		w.cfg.Proceed = task.proceed
-		if got := must(translate.New(w.cfg).Translate(t.Context(), w.request)); got.Done[0].To != want || got.Rows() != int64(want) {
-			t.Errorf("next to %d bytes: %+v", others, got.Done)
+		if got := must(translate.New(w.cfg).Translate(t.Context(), w.request)); got.Done[0].To != c.want || got.Rows() != int64(c.want) {
+			t.Errorf("%+v: %+v", c, got.Done)
 		}
 	}
 }

@@ -21,11 +21,12 @@ const (
 
 	starvationCheckEvery = 25 * time.Millisecond
 	// A worker starves if it runs for less than 1/starvedShare of starvedAfter, while the broker waits
-	// for it. A task for which a reader waits has stricter limits.
-	starvedAfter, starvedShare             = time.Second, 5
+	// for it. That is longer than a burst of uploads, because a task that moves loses its work. A task
+	// for which a reader waits has stricter limits.
+	starvedAfter, starvedShare             = 3 * time.Second, 5
 	urgentStarvedAfter, urgentStarvedShare = 100 * time.Millisecond, 2
 	// busyFor is how long tasks then avoid the background worker.
-	busyFor = 15 * time.Second
+	busyFor = 30 * time.Second
 )
 
 var errStarved = errors.New("the task gets too little CPU time")
