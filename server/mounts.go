@@ -40,7 +40,8 @@ func (b *Broker) openMounts(context.Context) error {
 		Node: b.cfg.NodeID, Store: b.bucket.Store(), Layout: b.bucket.Layout(), Controller: b.controller,
 		AtOnce:  parallel.AtMost(mount.PartitionsAtOnce),
 		Network: b.member.Calls(), Dir: filepath.Join(b.cfg.DataDir, datadir.CopyingDir), Log: b.log, GuardRelease: b.tables.Final.Unmount,
-		Groups:  &mount.Groups{Read: b.coordinators.ReadTopicOffsets, Add: b.coordinators.AddTopicOffsets, CreateTopic: createOffsetsTopic},
+		Groups: &mount.Groups{Read: b.coordinators.ReadTopicOffsets, Add: b.coordinators.AddTopicOffsets, CreateTopic: createOffsetsTopic,
+			SetTransform: b.controller.SetTransform},
 		Schemas: &mount.Schemas{Inventory: b.schemas.Inventory, Export: b.schemas.Export, Carry: b.schemas.Carry},
 		Replica: func(id record.PartitionID) *partition.Partition {
 			if h, err := b.partitions.Get(id); err == nil {

@@ -34,7 +34,7 @@ func (c *caller) deploy(ctx context.Context, old *cluster.Transform) (*cluster.T
 		return nil, err
 	}
 	// A script that deploys with --from earliest must not write all output again each time it runs.
-	if old != nil && c.req.From != "" && old.Input == t.Input && !c.lostTopic(old) {
+	if old != nil && c.req.From != "" && old.Input == t.Input {
 		c.req.From, c.resp.Note = "", "--from is ignored, because the transform has a position: move it with 'tidewater transform resume --from'"
 	}
 	if len(t.Env) > 0 && c.s.cfg.Tiered && !c.s.cfg.MetadataKey {
@@ -64,12 +64,6 @@ func (c *caller) deploy(ctx context.Context, old *cluster.Transform) (*cluster.T
 	}
 	// After the fence, the old code cannot write the output of input that arrives later.
 	return stored, c.fenceAll(ctx, stored)
-}
-
-// lostTopic reports whether a topic that a transform writes is gone.
-func (c *caller) lostTopic(t *cluster.Transform) bool {
-	v := c.s.cfg.Controller.View()
-	return slices.ContainsFunc(t.Written(), func(out cluster.TopicRef) bool { return v.Topic(out.ID) == nil })
 }
 
 // define returns the transform of a deployment, without its code. Topics that do not exist have no

@@ -60,7 +60,7 @@ func (s *Service) lacks(v *cluster.View, t *cluster.Transform) *fatalError {
 		return stopf("its user %s has lost the right to deploy it: allow that and resume it, or deploy it as another user", t.User.Principal)
 	}
 	if v.Topic(t.Input.ID) == nil {
-		return stopf("its input %s was deleted, replaced or unmounted: deploy the transform again, with --from", t.Input.Name)
+		return stopf("its input %s was deleted, replaced or unmounted: restore or mount that topic, or deploy the transform again, with --from", t.Input.Name)
 	}
 	if !s.allows(&t.User, auth.Read, t.Input.Name) {
 		return stopf("its user %s lacks the right to read topic %s: allow that, and resume the transform", t.User.Principal, t.Input.Name)
@@ -68,7 +68,7 @@ func (s *Service) lacks(v *cluster.View, t *cluster.Transform) *fatalError {
 	for _, out := range t.Written() {
 		if v.Topic(out.ID) == nil {
 			return stopf("its topic %s was deleted, replaced or unmounted: deploy the transform again. "+
-				"With --from earliest it writes all output again, also to its other topics", out.Name)
+				"It keeps its position; 'tidewater transform resume --from earliest' then writes all output again, to all its topics", out.Name)
 		}
 		if !s.allows(&t.User, auth.Write, out.Name) {
 			return stopf("its user %s lacks the right to write topic %s: allow that, and resume the transform", t.User.Principal, out.Name)

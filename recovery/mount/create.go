@@ -18,6 +18,7 @@ import (
 	"tidewater/internal/featurelevel"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
+	"tidewater/internal/topicconfig"
 	"tidewater/recovery/restored"
 	"tidewater/schema"
 	"tidewater/tiering/manifest"
@@ -62,6 +63,17 @@ func (j *job) plan(ctx context.Context, from *sourceTopic, id record.TopicID) (c
 			"do not set remote.storage.enable or tidewater.readreplica")
 	}
 	return spec, j.cfg.Controller.MountTopic(ctx, spec, true)
+}
+
+// noteNewHashes warns if the new name of a topic changes its hashes, whose default scope it is.
+func (j *job) noteNewHashes(from *sourceTopic, spec cluster.TopicSpec) {
+	byName := func(m topicconfig.Mask) bool {
+		return m.Action == topicconfig.MaskHash && (m.With == "" || m.With == `""`)
+	}
+	if topic := (cluster.Topic{Configs: spec.Configs}); spec.Name != from.name && slices.ContainsFunc(topic.Policy().Masks, byName) {
+		j.note(`new hashes will differ from the stored ones, because they depend on the topic's name: `+
+			`before producers use %s, replace hash by hash "topic:%s" in %s`, spec.Name, from.name, topicconfig.PolicyMasks)
+	}
 }
 
 // reserved reports whether a topic holds the state of brokers.
@@ -116,12 +128,12 @@ const leaderWait = 10 * time.Second
 
 // create creates the topic with the offsets of its groups, and waits for a bounded time until
 // clients can use it. Call awaitGroups first.
-func (j *job) create(ctx context.Context, spec cluster.TopicSpec, offsets group.TopicOffsets) error {
+func (j *job) create(ctx context.Context, from *sourceTopic, spec cluster.TopicSpec, offsets group.TopicOffsets) error {
 	j.step("creating topic %s", spec.Name)
 	if err := j.cfg.Controller.MountTopic(ctx, spec, false); err != nil {
 		return err
 	}
-	if err := j.addOffsets(ctx, spec.Name, offsets); err != nil {
+	if err := j.addOffsets(ctx, from, cluster.TopicRef{ID: spec.ID, Name: spec.Name}, offsets); err != nil {
 		return err
 	}
 	ctx, stop := context.WithTimeout(ctx, leaderWait)

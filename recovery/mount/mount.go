@@ -199,7 +199,7 @@ func (j *job) mount(ctx context.Context) (Result, error) {
 	// Without a receipt, an earlier attempt may still have created the topic.
 	gone := false
 	if v.Topic(id) != nil {
-		err = j.addOffsets(ctx, c.Topic, from.groups)
+		err = j.addOffsets(ctx, from, v.Topic(id).Ref(), from.groups)
 	} else if gone, err = j.wasCreated(ctx, v, c.Topic, id); err == nil && !gone {
 		result.Logs, err = j.adopt(ctx, from, id)
 	}
@@ -225,6 +225,7 @@ func (j *job) adopt(ctx context.Context, from *sourceTopic, id record.TopicID) (
 	if err != nil {
 		return nil, err
 	}
+	j.noteNewHashes(from, spec)
 	// The schemas come before the topic, whose table begins to read its records at once.
 	if err := j.carrySchemas(ctx, from, spec, false); err != nil {
 		return nil, err
@@ -243,7 +244,7 @@ func (j *job) adopt(ctx context.Context, from *sourceTopic, id record.TopicID) (
 	if err := j.awaitGroups(ctx, spec.Name, from.groups); err != nil {
 		return nil, err
 	}
-	return logs, j.create(ctx, spec, from.groups)
+	return logs, j.create(ctx, from, spec, from.groups)
 }
 
 // claim reserves an offer for this cluster, and returns the id of the new topic. The claim fixes

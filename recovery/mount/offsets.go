@@ -35,6 +35,8 @@ type Groups struct {
 	Read        func(ctx context.Context, topic string) (group.TopicOffsets, error)
 	// Add commits offsets where their groups have none. It returns the groups that keep others.
 	Add func(ctx context.Context, topic string, offsets group.TopicOffsets) (kept []string, err error)
+	// SetTransform stores a transform whose group has got its position back.
+	SetTransform func(context.Context, cluster.Transform) (*cluster.Transform, error)
 }
 
 // offsetsBytesMax limits the memory for the offsets of a restored topic.
@@ -56,7 +58,17 @@ func (j *job) awaitGroups(ctx context.Context, topic string, offsets group.Topic
 }
 
 // addOffsets commits the offsets of a topic that exists.
-func (j *job) addOffsets(ctx context.Context, topic string, offsets group.TopicOffsets) error {
+func (j *job) addOffsets(ctx context.Context, from *sourceTopic, topic cluster.TopicRef, offsets group.TopicOffsets) error {
+	if j.cfg.Groups == nil {
+		return nil
+	}
+	// Consumers may be waiting for the topic, so their groups come first.
+	err := j.addConsumerOffsets(ctx, topic.Name, offsets)
+	j.returnInput(ctx, from, topic, offsets)
+	return err
+}
+
+func (j *job) addConsumerOffsets(ctx context.Context, topic string, offsets group.TopicOffsets) error {
 	// The position of a transform is for its own input. A copy would never expire.
 	offsets = maps.Clone(offsets)
 	for id := range offsets {
@@ -64,7 +76,7 @@ func (j *job) addOffsets(ctx context.Context, topic string, offsets group.TopicO
 			delete(offsets, id)
 		}
 	}
-	if len(offsets) == 0 || j.cfg.Groups == nil {
+	if len(offsets) == 0 {
 		return nil
 	}
 	groups := slices.Sorted(maps.Keys(offsets))

@@ -50,6 +50,7 @@ func (j *job) restore(ctx context.Context) (Result, error) {
 	if now := j.cfg.Controller.View().TopicByName(t.Name); now != nil && !now.PolicyHoldsIn(spec.Configs) {
 		j.note("the new topic lacks the present policy of %s: set it with -c, or before producers use the new topic", t.Name)
 	}
+	j.noteNewHashes(from, spec)
 	dir := filepath.Join(j.cfg.Dir, j.id)
 	defer os.RemoveAll(dir)
 	if from.store, err = objstore.NewOverlay(j.cfg.Store, dir); err != nil {
@@ -87,7 +88,7 @@ func (j *job) restore(ctx context.Context) (Result, error) {
 		// No topic has this id, so the copies go the way of a deleted topic's objects.
 		return result, errors.Join(err, archive.MarkDeleted(ctx, j.cfg.Store, j.cfg.Layout, spec.Name, id))
 	}
-	return result, j.create(ctx, spec, offsets)
+	return result, j.create(ctx, from, spec, offsets)
 }
 
 // checkRecords returns an error if the bucket has lost all records of a topic. An empty topic would
@@ -116,18 +117,33 @@ func (j *job) moment(ctx context.Context) (at *restore.PointInTime, last *manife
 		at, err = restore.FindPointInTime(ctx, j.cfg.Store, j.cfg.Layout, j.At)
 		return at, nil, err
 	}
+	// The point is read first, so it is not newer than the newest metadata that is read below.
+	newest, err := manifest.PointAt(ctx, j.cfg.Store, j.cfg.Layout, j.cfg.Now().UnixMilli())
+	if err != nil && !errors.Is(err, objstore.ErrNotFound) && !errors.Is(err, manifest.ErrCorrupt) {
+		return nil, nil, err
+	}
+	var topic *cluster.Topic
 	at, err = restore.FindLastWith(ctx, j.cfg.Store, j.cfg.Layout, func(blob []byte) (bool, error) {
 		v, err := cluster.DecodeView(blob)
-		return err == nil && v.TopicByName(j.Topic) != nil, err
+		if err == nil {
+			topic = v.TopicByName(j.Topic)
+		}
+		return topic != nil, err
 	})
 	if err == nil && at == nil {
 		err = errors.New("the bucket knows no such topic within the restore window; " +
 			"if the cluster was restored since it had the topic, add --at with a time before that")
 	}
-	if err == nil && at.Point != nil {
-		last, at.Point = at.Point, nil
+	if err != nil {
+		return nil, nil, err
 	}
-	return at, last, err
+	last, at.Point = at.Point, nil
+	// Right after a deletion, the bucket's metadata still has the topic, while the log of offsets may
+	// already have deleted its offsets. The newest point is then the topic's last one.
+	if last == nil && newest != nil && newest.Metadata <= at.Metadata.Number && j.cfg.Controller.View().Topic(topic.ID) == nil {
+		last = newest
+	}
+	return at, last, nil
 }
 
 // rehearse restores the topic, with the state of transactions, into the overlay from.store. The
