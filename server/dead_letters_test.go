@@ -40,7 +40,12 @@ func setWorkers(ctx context.Context, k *kgo.Client, pairs ...string) error {
 // rejectJobs produces values to the topic "jobs", and lets a member of "workers" reject them.
 func rejectJobs(t *testing.T, n *node, login []kgo.Opt, values ...string) {
 	t.Helper()
-	sendTo(t, n.client, "jobs", 0, values...)
+	for _, value := range values {
+		headers := []kgo.RecordHeader{{Key: "trace", Value: []byte("7")}, {Key: "tidewater.dlq.omitted", Value: []byte("forged")}}
+		if err := n.client.ProduceSync(t.Context(), &kgo.Record{Topic: "jobs", Value: []byte(value), Headers: headers}).FirstErr(); err != nil {
+			t.Fatal(err)
+		}
+	}
 	k, _ := openClient(t, n.KafkaAddr(), append(login, kgo.ConsumeTopics("jobs"), kgo.ShareGroup("workers"), kgo.FetchMaxWait(100*time.Millisecond))...)
 	defer k.Close()
 	ctx, stop := context.WithTimeout(t.Context(), patience)
@@ -70,7 +75,8 @@ func untilLetters(t *testing.T, n *node, login []kgo.Opt, topic string, want ...
 			for _, h := range r.Headers {
 				headers[h.Key] = string(h.Value)
 			}
-			if headers["__dlq.errors.topic"] != "jobs" || headers["__dlq.errors.message"] != "Offset rejected by client." {
+			if headers["__dlq.errors.topic"] != "jobs" || headers["__dlq.errors.message"] != "Offset rejected by client." ||
+				(headers["trace"] == "7") != (r.Value != nil) {
 				t.Fatalf("a letter has the headers %v", headers)
 			}
 			got[headers["__dlq.errors.offset"]] = "=" + string(r.Value) + "!" + headers["tidewater.dlq.omitted"]
@@ -199,6 +205,9 @@ func TestDeadLettersWaitForTheirTopic(t *testing.T) {
 	n.setProperty(kafkaconfig.DeadLetterCreate, "true")
 	rejectJobs(t, n, nil, "c")
 	untilLetters(t, n, nil, "dlq.jobs", "0=a", "1=b", "2=c")
+	if !n.settingsOf("dlq.jobs").Tiered {
+		t.Error("the topic that the group has created is not tiered")
+	}
 
 	n.setProps("dlq.jobs", map[string]string{topicconfig.TakesDeadLetters: "false"})
 	rejectJobs(t, n, nil, "d")

@@ -123,8 +123,12 @@ func (d *delivery) prepare(ctx context.Context, v *cluster.View, props kafkaconf
 }
 
 func (d *delivery) create(ctx context.Context, name string) error {
-	_, err := d.client().CreateTopic(ctx, kmsg.CreateTopicsRequestTopic{Topic: name, NumPartitions: -1, ReplicationFactor: -1,
-		Configs: []kmsg.CreateTopicsRequestTopicConfig{{Name: topicconfig.TakesDeadLetters, Value: new("true")}}}, stepTimeout, false)
+	topic := kmsg.CreateTopicsRequestTopic{Topic: name, NumPartitions: -1, ReplicationFactor: -1,
+		Configs: []kmsg.CreateTopicsRequestTopicConfig{{Name: topicconfig.TakesDeadLetters, Value: new("true")}}}
+	if d.w.cfg.Tiered { // a restored group does not write its letters again
+		topic.Configs = append(topic.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: "remote.storage.enable", Value: new("true")})
+	}
+	_, err := d.client().CreateTopic(ctx, topic, stepTimeout, false)
 	// Another partition of the group may have created it first.
 	v := d.w.cfg.Controller.View()
 	if d.topic = v.TopicByName(name); d.topic == nil {
@@ -133,12 +137,12 @@ func (d *delivery) create(ctx context.Context, name string) error {
 	return kafka.CheckDeadLetterTopic(v, name)
 }
 
-// sendSingly sends the letters of a refused batch one by one. If the topic refuses a letter's key
-// or value, the letter goes without them, so that one record does not stop its group.
+// sendSingly sends the letters of a refused batch one by one. If the topic refuses a letter's
+// content, the letter goes without it, so that one record does not stop its group.
 func (d *delivery) sendSingly(ctx context.Context, letters []letter) error {
 	for i := range letters {
 		err := d.send(ctx, letters[i:i+1])
-		if loopback.BatchRefused(err) && (letters[i].key != nil || letters[i].value != nil) {
+		if loopback.BatchRefused(err) && (letters[i].key != nil || letters[i].value != nil || letters[i].headers != nil) {
 			letters[i].omit(err.Error())
 			err = d.send(ctx, letters[i:i+1])
 		}

@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"tidewater/broker/coordinator/share"
@@ -19,11 +21,43 @@ const bodyBytesMax = 16 << 20
 type letter struct {
 	share.DeadLetter
 	key, value []byte
-	// omitted is why the letter lacks the key and value that its group wants.
+	headers    []record.Header
+	// omitted is why the letter lacks the content that its group wants.
 	omitted string
 }
 
-func (l *letter) omit(why string) { l.key, l.value, l.omitted = nil, nil, why }
+func (l *letter) omit(why string) { l.key, l.value, l.headers, l.omitted = nil, nil, nil, why }
+
+const (
+	// omittedHeader has letter.omitted.
+	omittedHeader = "tidewater.dlq.omitted"
+	// headersMax limits the headers of a copied record. headerBytes is the memory of an empty one.
+	headersMax, headerBytes = 10_000, 40
+)
+
+// copyFrom adds the content of a record. Its headers belong to it: they may name its schema.
+func (l *letter) copyFrom(r *record.Record) {
+	if len(r.Headers) > headersMax {
+		l.omit("the record has too many headers")
+		return
+	}
+	l.key, l.value = bytes.Clone(r.Key), bytes.Clone(r.Value)
+	for _, h := range r.Headers {
+		// A producer must not be able to forge what the broker says about the letter.
+		if !strings.HasPrefix(h.Key, "__dlq.errors.") && h.Key != omittedHeader {
+			l.headers = append(l.headers, record.Header{Key: strings.Clone(h.Key), Value: bytes.Clone(h.Value)})
+		}
+	}
+}
+
+// contentBytes returns the memory of a record's copy.
+func contentBytes(r *record.Record) int {
+	n := len(r.Key) + len(r.Value)
+	for _, h := range r.Headers {
+		n += headerBytes + len(h.Key) + len(h.Value)
+	}
+	return n
+}
 
 func lettersFor(waiting []share.DeadLetter) []letter {
 	letters := make([]letter, len(waiting))
@@ -33,8 +67,8 @@ func lettersFor(waiting []share.DeadLetter) []letter {
 	return letters
 }
 
-// build returns the batch of some letters. Their headers and texts are Kafka's, except for the last
-// one.
+// build returns the batch of some letters. The headers that it adds are Kafka's, except for the
+// last one.
 func (d *delivery) build(letters []letter) (record.Batch, error) {
 	var b record.Builder
 	key, now := d.source.Key(), time.Now().UnixMilli()
@@ -52,14 +86,14 @@ func (d *delivery) build(letters []letter) (record.Batch, error) {
 			{Key: "__dlq.errors.message", Value: []byte(cause)},
 		}
 		if l.omitted != "" {
-			headers = append(headers, record.Header{Key: "tidewater.dlq.omitted", Value: []byte(l.omitted)})
+			headers = append(headers, record.Header{Key: omittedHeader, Value: []byte(l.omitted)})
 		}
-		b.Add(now, l.key, l.value, headers...)
+		b.Add(now, l.key, l.value, slices.Concat(l.headers, headers)...)
 	}
 	return b.Build(0)
 }
 
-// copyRecords adds keys and values to letters, with one read of the log. It returns the letters
+// copyRecords adds the content to letters, with one read of the log. It returns the letters
 // that it has reached, which are at least one.
 func copyRecords(ctx context.Context, log share.Log, letters []letter) ([]letter, error) {
 	const gone = "the record is no longer in the source topic"
@@ -103,10 +137,10 @@ func copyRecords(ctx context.Context, log share.Log, letters []letter) ([]letter
 			if omitUpTo(min(one.Offset, b.NextOffset()), gone); n == len(letters) || letters[n].Offset != one.Offset {
 				continue
 			}
-			if copied += len(one.Key) + len(one.Value); copied > batchBytesMax && n > 0 {
+			if copied += contentBytes(one); copied > batchBytesMax && n > 0 {
 				return letters[:n], nil
 			}
-			letters[n].key, letters[n].value = bytes.Clone(one.Key), bytes.Clone(one.Value)
+			letters[n].copyFrom(one)
 			n++
 		}
 		if err != nil || r.Err() != nil {

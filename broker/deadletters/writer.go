@@ -27,6 +27,8 @@ type Config struct {
 	Shares     *share.Shares
 	Controller *cluster.Controller
 	Kafka      *loopback.Caller
+	// Tiered says that the cluster has a bucket. A topic that the Writer creates is then tiered.
+	Tiered bool
 	// Leader returns the broker that leads a partition, or cluster.NoLeader.
 	Leader func(t *cluster.Topic, partition int32) int32
 	// Authorizer is nil without ACLs. Password reports whether a user has one.
