@@ -312,3 +312,20 @@ func TestOneLargeFileDoesNotKeepTheJournalFull(t *testing.T) {
 		t.Error(difference)
 	}
 }
+
+// On a full disk, essential entries of any size leave the space that marks and votes need.
+func TestEssentialEntriesLeaveSpaceForMarks(t *testing.T) {
+	for eighths := range int64(8) {
+		mem := disk.NewMem(400 << 10)
+		cfg := small(mem)
+		j, _ := mustOpen(t, cfg)
+		fill(t, j, model{})
+		size, passed := int(j.entryBytesMax()/8*eighths)+100, uint64(0)
+		for j.Append(Write{Group: testID(1), Essential: true, Entries: []raftpb.Entry{entry(passed+1, 1, size)}}) == nil {
+			passed++
+		}
+		if eighths == 0 && passed == 0 || j.room() < j.kept(classEssential) {
+			t.Errorf("%d entries of %d bytes have left %d bytes", passed, size, j.room())
+		}
+	}
+}

@@ -61,6 +61,8 @@ type frame struct {
 	entries []raftpb.Entry
 	shared  bool
 	sum     func(sum uint32, data []byte) uint32 // Write.Sum, for encoding
+
+	essential bool // Write.Essential; it is not stored
 }
 
 // size returns the size of the record in bytes.

@@ -210,7 +210,7 @@ func (j *Journal) append(w *Write, g *group) error {
 	// Mark and ConfState go into the first record, the hard state into the last one.
 	for len(rest) > 0 {
 		n := split(rest[:j.sharing.split(rest)])
-		f := frame{kind: kindWrite, group: w.Group, mark: w.Mark, conf: w.ConfState, entries: rest[:n], sum: w.Sum}
+		f := frame{kind: kindWrite, group: w.Group, mark: w.Mark, conf: w.ConfState, entries: rest[:n], sum: w.Sum, essential: w.Essential}
 		if rest = rest[n:]; len(rest) == 0 {
 			f.hard = w.HardState
 		}

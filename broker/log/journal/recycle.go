@@ -36,9 +36,10 @@ const (
 type class int
 
 const (
-	classMove  class = iota // states that move out of a file, and the note that frees it
-	classMark               // marks and removals
-	classState              // hard states, ConfStates, raft's own entries
+	classMove      class = iota // states that move out of a file, and the note that frees it
+	classMark                   // marks and removals
+	classState                  // hard states, ConfStates, raft's own entries
+	classEssential              // entries that can lead to a removal, such as the deletion of a topic
 	classEntries
 )
 
@@ -48,6 +49,9 @@ const (
 func (f *frame) class() class {
 	switch {
 	case len(f.entries) > 0 && !dataless(f.entries):
+		if f.essential {
+			return classEssential
+		}
 		return classEntries
 	case f.mark == nil && f.kind == kindWrite:
 		return classState
@@ -56,23 +60,18 @@ func (f *frame) class() class {
 }
 
 // kept returns how many bytes of the active file a write must leave for lower classes: nothing
-// while there is a free file, else one eighth of the file for each lower class. Entries leave as
-// much as states do; in addition, reserve does not give them the last free file.
+// while there is a free file, else one eighth of the file for each lower class. In addition,
+// mayAdvance does not give the last free file to classEntries.
 func (j *Journal) kept(c class) int64 {
 	if len(j.free) > 0 {
 		return 0
 	}
-	return j.active().size / 8 * int64(min(c, classState))
+	return j.active().size / 8 * int64(c)
 }
 
 // reserve makes space for a record of size bytes in the active file, and continues in another file
-// if necessary. If it returns ErrFull, the journal can go on as before. Entries never use the last
-// free file.
+// if necessary. If it returns ErrFull, the journal can go on as before.
 func (j *Journal) reserve(size int64, c class) error {
-	spares := 1
-	if c == classEntries {
-		spares = spareGoal
-	}
 	// Each round succeeds, adds one free file or releases a shared one. A round can also use space,
 	// because it may move states into the active file. So check again from the start.
 	for {
@@ -88,13 +87,22 @@ func (j *Journal) reserve(size int64, c class) error {
 				return err
 			}
 		}
-		if j.spares(size) >= spares {
+		if j.mayAdvance(size, c) {
 			return j.advance(size)
 		}
 		if err := j.replenish(size); err != nil {
 			return err
 		}
 	}
+}
+
+// mayAdvance reports whether a record of size bytes may begin a free file. Client data never begins
+// the last one. Essential entries do if they leave half of it, because marks must still fit.
+func (j *Journal) mayAdvance(size int64, c class) bool {
+	if c < classEssential {
+		return j.spares(size) > 0
+	}
+	return j.spares(size) >= spareGoal || c == classEssential && j.spares(2*size) > 0
 }
 
 // leaveActive continues in another file, although the active one has room.

@@ -32,6 +32,8 @@ type Write struct {
 	Mark *CheckpointMark
 	// Remove deletes the group. The other parts must be empty.
 	Remove bool
+	// Essential lets the entries use space that other entries must leave (class).
+	Essential bool
 	// Sum extends a CRC-32C by the data of a normal entry, as crc32.Update does. A caller who already
 	// knows a checksum of the data can avoid reading it again. nil reads the data. The result goes into
 	// the record. So if the data is not what the caller assumed, the next start finds a bad checksum.

@@ -268,6 +268,9 @@ type GroupConfig struct {
 	// Prompt: clients wait for the state machines of followers. So followers are told of every commit
 	// at once, even while the group is busy (delayed_commits.go).
 	Prompt bool
+	// Essential: the group's entries pass those that wait for space in a full journal (priority.go).
+	// They must be few. The controller needs that, because it deletes topics.
+	Essential bool
 	// FloorTerm: the terms of a group that the journal does not know begin above this one. A restore
 	// sets it to the highest leader epoch in the bucket.
 	FloorTerm uint64

@@ -28,6 +28,8 @@ type Group struct {
 	log     storage
 	stopped error
 
+	essential bool // GroupConfig.Essential
+
 	lead Leadership
 	soft etcdraft.SoftState // Raft's newest; Raft reports it only when it changes
 	// hard is Raft's newest hard state. savedTerm and savedVote are the newest that the journal got.
@@ -179,7 +181,7 @@ func (g *Group) admit(n int) error {
 		return fmt.Errorf("propose to group %s: no data", g.id)
 	case n > s.cfg.EntryBytesMax:
 		return fmt.Errorf("%w: %d bytes, at most %d", ErrTooLarge, n, s.cfg.EntryBytesMax)
-	case s.full():
+	case s.full() && !g.essential:
 		return fmt.Errorf("%w: journal takes no entries", ErrFull)
 	}
 	size := int64(n)
@@ -275,7 +277,7 @@ func (g *Group) callLead() {
 // contains exactly the changes of members up to applied. After a restart, Raft applies the later
 // ones again.
 func (g *Group) write() journal.Write {
-	w := journal.Write{Group: g.id, HardState: &raftpb.HardState{Term: g.hard.Term, Vote: g.hard.Vote, Commit: g.applied}, Sum: g.sum}
+	w := journal.Write{Group: g.id, HardState: &raftpb.HardState{Term: g.hard.Term, Vote: g.hard.Vote, Commit: g.applied}, Sum: g.sum, Essential: g.essential}
 	if g.confDirty {
 		conf := g.conf
 		w.ConfState = &conf

@@ -281,6 +281,43 @@ func TestFullJournalRecovers(t *testing.T) {
 	other.check(t)
 }
 
+// An essential group commits while entries of clients wait for space. If it uses up its own share,
+// a removal still passes.
+func TestEssentialGroupPassesFullJournal(t *testing.T) {
+	fs := disk.NewMem(1 << 20)
+	n := newNode(t, fs, nil)
+	client, essential := startOne(t, n, 1), &tape{}
+	if err := n.Start(GroupConfig{ID: groupID(2), Replica: 1, StateMachine: essential, Essential: true}); err != nil {
+		t.Fatal(err)
+	}
+	rest(n)
+	for !n.Stats().Full {
+		if _, err := propose(t, n, 1, strings.Repeat("x", 1000)); err != nil {
+			t.Fatal(err)
+		}
+		rest(n)
+	}
+	passed := 0
+	for ; essential.committed == essential.last(); passed++ {
+		if _, err := propose(t, n, 2, "delete a topic"); err != nil {
+			t.Fatal(err)
+		}
+		_, _ = propose(t, n, 1, "a client takes what it can")
+		rest(n)
+	}
+	if passed < 4 || client.committed == client.last() {
+		t.Fatalf("%d essential entries passed, and the client has committed %d of %d", passed, client.committed, client.last())
+	}
+	essential.check(t)
+	if err := n.Remove(groupID(1)); err != nil {
+		t.Fatal(err)
+	}
+	rest(n)
+	if got := newNode(t, fs, nil).Unstarted(); len(got) != 1 || got[0] != groupID(2) {
+		t.Errorf("after the removal, the journal has %v", got)
+	}
+}
+
 // At LiveBytesMax a mark passes the writes that wait, and frees the space that they need.
 func TestMarkMakesRoomInFullJournal(t *testing.T) {
 	fs := disk.NewMem(0)

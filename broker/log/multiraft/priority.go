@@ -27,7 +27,8 @@ import (
 //
 // The rules:
 //
-//   - Writes of groups without refused entries are appended as usual.
+//   - Writes of groups without refused entries are appended as usual, unless they have client data.
+//     The entries of an essential group do not count as client data.
 //   - Of the other groups, the newest hard state, ConfState and mark are appended in one write,
 //     because the commit index and the members must match after a crash. That is safe without the
 //     entries. The commit index covers only entries that were flushed before. Nobody was told that
@@ -66,7 +67,7 @@ func (c *journalWriter) writePriority() (int, error) {
 			// if none of its group waits before it, and if it has no client data. The journal reserves some
 			// space for such writes.
 			g, passed := blocked[w.Group], false
-			if w.Remove || g == nil && datalessPrefix(w.Entries) == len(w.Entries) {
+			if w.Remove || g == nil && (w.Essential || datalessPrefix(w.Entries) == len(w.Entries)) {
 				var err error
 				if passed, err = c.pass(*w); err != nil {
 					return appended, err

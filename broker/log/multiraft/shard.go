@@ -159,7 +159,8 @@ func (s *shard) receive(m Message) {
 		if len(g.conf.Voters) == 0 && m.Index == 0 {
 			return
 		}
-		if len(m.Entries) > 0 && s.crowded() {
+		// An essential group keeps at most as much as a leader may have uncommitted.
+		if len(m.Entries) > 0 && s.crowded() && (!g.essential || g.uncommitted > s.cfg.GroupBytesMax) {
 			m.Entries = g.small(m.Entries)
 		}
 	case raftpb.MsgPreVote, raftpb.MsgVote:
