@@ -30,6 +30,9 @@ type Claim struct {
 	Writer func() string
 }
 
+// errWrongBucket reports that a bucket is not the one that the cluster has used.
+var errWrongBucket = errors.New("wrong bucket")
+
 // Take takes the bucket into use for this start of the broker, and returns its tail series. The
 // steps have this order because each of them relies on those before it. A crash after any of them
 // only has the next start begin again:
@@ -47,8 +50,8 @@ func (c *Claim) Take(ctx context.Context) (series manifest.Series, err error) {
 		return series, fmt.Errorf("list the bucket: %w", err)
 	}
 	if newest == 0 && c.InUse {
-		return series, fmt.Errorf("bucket %s has no data of cluster %s, which has used a bucket before: check --bucket",
-			c.URL, manifest.ClusterName(c.Layout.ClusterID))
+		return series, fmt.Errorf("%w: %s has no data of cluster %s, which has used a bucket before: check --bucket",
+			errWrongBucket, c.URL, manifest.ClusterName(c.Layout.ClusterID))
 	}
 	if isNew := newest == 0; isNew || newest == c.Layout.Incarnation {
 		if err := c.Probe(ctx, isNew); err != nil {

@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
+	"tidewater/internal/featurelevel"
 	"tidewater/internal/objstore"
 	"tidewater/tiering/manifest"
 	"tidewater/tiering/restore"
@@ -68,14 +70,31 @@ func CheckUnused(ctx context.Context, store objstore.Store, own [16]byte) error 
 func (b *Bucket) ConnectAtStart(ctx context.Context) error {
 	ctx, stop := context.WithTimeout(ctx, StartTimeout)
 	defer stop()
-	switch err := b.Connect(ctx); {
+	err := b.Connect(ctx)
+	switch {
+	case err == nil || forbidsStart(err):
+		return err
 	case unreachable(err):
 		b.cfg.Log.Warn("cannot reach the bucket; tiered topics wait for it", "bucket", b.cfg.URL, "error", err)
-	case errors.Is(err, objstore.ErrDenied) && (b.cfg.InUse || b.Connected()):
-		// Its credentials were right once and have ended: what is on the disks is served.
+		return nil
+	case !b.cfg.InUse || errors.Is(err, context.Canceled):
+		return err // with a new bucket, the settings are probably wrong
+	case errors.Is(err, objstore.ErrDenied):
 		b.cfg.Log.Error("the bucket denies access to this broker; tiered topics wait for it", "bucket", b.cfg.URL, "error", err)
 	default:
+		b.cfg.Log.Error("cannot use the bucket; tiered topics wait for it", "bucket", b.cfg.URL, "error", err)
+	}
+	// The bucket has worked before, so the broker serves its disks. If only writes fail, the bucket
+	// still shows a promote, which must stop this broker before its first ack.
+	if err := b.handover.Read(ctx); forbidsStart(err) {
 		return err
 	}
 	return nil
+}
+
+// forbidsStart reports whether the bucket has shown that this broker must not use it: a fence
+// applies or would not hold, or this build cannot read its format.
+func forbidsStart(err error) bool {
+	final := []error{manifest.ErrFenced, errWrongBucket, objstore.ErrUnfit, manifest.ErrVersion, featurelevel.ErrTooOld}
+	return slices.ContainsFunc(final, func(kind error) bool { return errors.Is(err, kind) })
 }

@@ -109,10 +109,10 @@ func probeRace(ctx context.Context, s Store, key string) error {
 // probeReads checks that the winner's bytes stayed and removes them.
 func probeReads(ctx context.Context, s Store, key string, want []byte) error {
 	switch err := s.PutIfAbsent(ctx, key, []byte("late")); {
-	case errors.Is(err, ErrUnavailable):
-		return fmt.Errorf("probe a late conditional write: %w", err) // says nothing about the store's promises
+	case err == nil:
+		return fmt.Errorf("%w: a conditional write over existing %s succeeds, want %v", ErrUnfit, key, ErrExists)
 	case !errors.Is(err, ErrExists):
-		return fmt.Errorf("%w: a conditional write over existing %s answers %v, want %v", ErrUnfit, key, err, ErrExists)
+		return fmt.Errorf("probe a late conditional write: %w", err) // an outage or a quota says nothing about the store's promises
 	}
 	got, err := s.Get(ctx, key, 0, -1)
 	if errors.Is(err, ErrNotFound) {
