@@ -88,7 +88,7 @@ func (b *Broker) openBucket(ctx context.Context) error {
 	cfg := bucket.Config{
 		URL: b.cfg.Bucket, Node: b.cfg.NodeID, Boot: b.identity.Boot, Pinned: b.pinnedStore,
 		Layout: manifest.Layout{ClusterID: b.identity.ClusterID, Incarnation: uint32(b.identity.Incarnation)},
-		InUse:  b.identity.InBucket, SaveInUse: b.saveInBucket,
+		InUse:  b.identity.InBucket, SaveInUse: b.saveInBucket, RevokeChecks: func() error { return replicas.RevokeChecks(b.dirs) },
 		Properties: b.cfg.KafkaProperties, TailEvery: b.cfg.TailEvery, DeleteGrace: b.cfg.DeleteGrace, RestoreWindow: b.cfg.RestoreWindow,
 		ScratchDir: filepath.Join(b.cfg.DataDir, datadir.CopyingDir),
 		Disk:       disk, CacheDir: datadir.CacheDir, CacheBytes: b.cfg.CacheBytes, FreeBytesMin: max(cacheFreeBytesMin, replicas.TightBytes(total)),
@@ -97,7 +97,8 @@ func (b *Broker) openBucket(ctx context.Context) error {
 			v := b.controller.View()
 			return archive.ClusterState{Blob: exporter.Export(v), NextProducerID: v.NextProducerID()}, nil
 		},
-		Memory: b.cfg.Memory, Pacer: &b.pacer, Scheduler: b.jobs, Tracer: b.cfg.Tracer, Now: time.Now, Random: rand.Uint64, Log: b.log,
+		DiskForecast: func(frees bool) string { return b.partitions.Forecast(frees) },
+		Memory:       b.cfg.Memory, Pacer: &b.pacer, Scheduler: b.jobs, Tracer: b.cfg.Tracer, Now: time.Now, Random: rand.Uint64, Log: b.log,
 	}
 	if cfg.Stop, cfg.SaveStop, err = failover.SavedStop(b.cfg.DataDir, b.identity); err != nil {
 		return err
@@ -182,7 +183,8 @@ func (b *Broker) tieringComponent() Component {
 			n.Handle(rpc.Hurry.Answer(b.partitions.AnswerHurry))
 		},
 		Loops: func() []Loop {
-			all := []Loop{{"freeing", b.partitions.FreeSpace}, {"pacer", b.pacer.Run}, {"early sealing", b.partitions.SealEarly}}
+			all := []Loop{{"freeing", b.partitions.FreeSpace}, {"pacer", b.pacer.Run}, {"early sealing", b.partitions.SealEarly},
+				{"segment checks", b.partitions.CheckSegments}, {"freeing in outages", b.partitions.FreeInOutages}}
 			for _, run := range b.bucket.Loops() {
 				all = append(all, Loop{"bucket", run})
 			}

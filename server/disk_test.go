@@ -19,6 +19,12 @@ import (
 // which have their blocks already, are still written. tries counts what was
 // refused.
 func fill(d *disk.Fault, tries *atomic.Int64) {
+	refuseWrites(d, tries)
+	d.Add(disk.Rule{When: func(c disk.Call) bool { return c.Op == disk.OpFree }})
+}
+
+// refuseWrites is fill for a disk that still reports free space, as it does at a user's quota.
+func refuseWrites(d *disk.Fault, tries *atomic.Int64) {
 	d.Add(disk.Rule{Err: disk.ErrFull, When: func(c disk.Call) bool {
 		journal := strings.HasPrefix(c.Name, datadir.JournalDir)
 		refused := c.Op == disk.OpCreate || c.Op == disk.OpMkdirAll || c.Op == disk.OpWrite && !journal
@@ -27,7 +33,6 @@ func fill(d *disk.Fault, tries *atomic.Int64) {
 		}
 		return refused
 	}})
-	d.Add(disk.Rule{When: func(c disk.Call) bool { return c.Op == disk.OpFree }})
 }
 
 // Shows that a disk without room for segments refuses produce with a retriable
@@ -45,7 +50,7 @@ func TestFullDiskRefusesProduceAndRecovers(t *testing.T) {
 	n.topic("t", 1, map[string]string{"segment.bytes": fmt.Sprint(1 << 20), "segment.ms": "100"})
 	n.fill("t", 0, 0, 10)
 	var tries atomic.Int64
-	fill(d, &tries)
+	refuseWrites(d, &tries)
 	stored := 10
 	until(t, "a full disk refuses produce", func() error {
 		p := n.produce("t", 0, batchOf(t, nil, []byte(value(0, stored))))

@@ -58,7 +58,7 @@ func (b *Broker) openPartitions(context.Context) error {
 		Dirs: b.dataDirs, Controller: b.controller, Memory: b.cfg.Memory,
 		ScrubBytesPerSecond: b.cfg.ScrubBytesPerSecond, CompactionBytesPerSecond: b.cfg.CompactionBytesPerSecond,
 		Pin: b.pin, Restored: b.plans.Restore.Partition, Look: b.wakeController, Started: b.began, LeaderlessFor: b.cfg.leaderlessFor, Done: b.done, Log: b.log,
-		Mounted: mount.StartsIn(b.done, b.bucket), Scheduler: b.jobs, Fault: b.cfg.replicasFault,
+		Mounted: mount.StartsIn(b.done, b.bucket), Scheduler: b.jobs, Fault: b.cfg.replicasFault, SchemasTopic: schema.Topic,
 	}
 	if !b.member.Alone() {
 		cfg.Network, cfg.Source = b.member.Network, b.member

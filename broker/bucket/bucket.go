@@ -74,6 +74,10 @@ type Config struct {
 	Memory                   int64
 	// ScratchDir is the path of a directory for temporary files, which each start empties.
 	ScratchDir string
+	// RevokeChecks deletes the saved checks of uploaded segments, when the bucket forbids a start.
+	RevokeChecks func() error
+	// DiskForecast says how long the disks last without uploads (replicas.Set.Forecast).
+	DiskForecast func(frees bool) string
 
 	// Controller returns the cluster's controller. It is called once Run, or a call of another broker,
 	// has begun.
@@ -122,6 +126,7 @@ type Bucket struct {
 	passFailed         atomic.Bool
 	passed             atomic.Bool  // a newer incarnation owns the bucket
 	merges             atomic.Int64 // merged segments that were stored
+	rootSilence        silence
 	compaction         compaction
 	handover           *Handover
 	lag                lag

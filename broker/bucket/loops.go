@@ -109,7 +109,7 @@ func (b *Bucket) Loops() []func(context.Context) error {
 	}}
 	loops := []func(context.Context) error{
 		b.loop("root", rootEvery, b.watch("the bucket has been unreachable", func(ctx context.Context) error {
-			if err := root.RunOnce(ctx); !errors.Is(err, manifest.ErrFenced) {
+			if err := b.rootSilence.measure(b.cfg.Now(), func() error { return root.RunOnce(ctx) }); !errors.Is(err, manifest.ErrFenced) {
 				return err
 			}
 			return nil

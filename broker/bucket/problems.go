@@ -1,10 +1,12 @@
 package bucket
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"time"
 
+	"tidewater/internal/objstore"
 	"tidewater/internal/observe/problem"
 	"tidewater/tiering/archive"
 	"tidewater/tiering/restore"
@@ -35,6 +37,10 @@ func (b *Bucket) Problems(now time.Time) []problem.Problem {
 	if loss != "" && b.lag.estimated() {
 		found[0].Cause += "; this broker has only begun to lead some of these partitions, " +
 			"so older acks may be missing, too, or an earlier leader may have uploaded these"
+	}
+	if len(found) > 0 && !b.Stopped() {
+		_, _, err := b.failing(now, 0)
+		found[0].Cause += "; " + b.cfg.DiskForecast(!errors.Is(err, objstore.ErrDenied))
 	}
 	if lost := b.predecessorMonitor.lost.Load(); lost != nil {
 		found = append(found, *lost)

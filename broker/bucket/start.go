@@ -68,6 +68,15 @@ func CheckUnused(ctx context.Context, store objstore.Store, own [16]byte) error 
 // ConnectAtStart tries Connect once. It fails only if the broker must not start. Otherwise a loop
 // goes on trying.
 func (b *Bucket) ConnectAtStart(ctx context.Context) error {
+	err := b.connectOrPostpone(ctx)
+	if forbidsStart(err) {
+		// The next start may not reach the bucket. It would then miss the fence, and free segments.
+		return errors.Join(err, b.cfg.RevokeChecks())
+	}
+	return err
+}
+
+func (b *Bucket) connectOrPostpone(ctx context.Context) error {
 	ctx, stop := context.WithTimeout(ctx, StartTimeout)
 	defer stop()
 	err := b.Connect(ctx)

@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -159,12 +160,29 @@ func (c *Controller) askSpaces(ctx context.Context, before spaceReports) spaceRe
 	return heard
 }
 
-// spacesFor asks all brokers once, for an election that a user requested.
+// spacesFor asks all brokers once, without regard to earlier answers.
 func (c *Controller) spacesFor(ctx context.Context) spaceReports {
 	if c.cfg.Space == nil || c.cfg.Peers == nil {
 		return nil
 	}
 	return c.askSpaces(ctx, nil)
+}
+
+// FullDisks says which replicas are on full disks.
+type FullDisks struct{ reports spaceReports }
+
+// Has reports whether a broker's replica of a partition is on a full disk.
+func (f *FullDisks) Has(node int32, id record.PartitionID) bool { return f.reports.full(node, id) }
+
+// FullDisks asks all brokers for their disk space. It returns nil if none reports a full disk.
+func (c *Controller) FullDisks(ctx context.Context) *FullDisks {
+	reports := c.spacesFor(ctx)
+	for _, s := range reports {
+		if s.Most == SpaceFull || slices.Contains(slices.Collect(maps.Values(s.Others)), SpaceFull) {
+			return &FullDisks{reports}
+		}
+	}
+	return nil
 }
 
 // spaceOf returns the disk space of one broker, which may be this one.

@@ -52,13 +52,14 @@ type Compactor struct {
 	before record.Offset // the planned start of the log; 0: no renewal is under way
 	kept   record.Offset // the end of the records that were written again; 0: some are missing
 	due    time.Time
+	looked bool // begin has run before
 }
 
 // Due returns when Step has work again.
 func (p *Compactor) Due() time.Time { return p.due }
 
 // Step does the work that is due. epoch is the leader epoch in which the state was loaded. A log
-// with at most the given number of records is never shortened. Step uses the state only with mu
+// with at most the given number of records counts as short. Step uses the state only with mu
 // held, and the log only without it. If the log refuses a step, the next call repeats it.
 func (p *Compactor) Step(now time.Time, log CompactedLog, epoch record.LeaderEpoch, records int, mu sync.Locker, state RenewableState) {
 	if now.Before(p.due) {
@@ -92,10 +93,16 @@ func (p *Compactor) Step(now time.Time, log CompactedLog, epoch record.LeaderEpo
 }
 
 // begin starts a renewal if most records of the log are superseded.
+//
+// It also starts one if only the bucket has the start of the log, as after a restore. Otherwise
+// each load would need the bucket. That renewal waits for the second look, so that it does not
+// compete with the clients that return after the restore.
 func (p *Compactor) begin(now time.Time, o logio.Offsets, records int, mu sync.Locker, state RenewableState) bool {
 	mu.Lock()
 	defer mu.Unlock()
-	if int(o.HighWatermark-o.LogStart) <= max(records, dead*state.Live()) {
+	needsBucket := p.looked && o.LocalLogStart > o.LogStart
+	p.looked = true
+	if !needsBucket && int(o.HighWatermark-o.LogStart) <= max(records, dead*state.Live()) {
 		p.due = now.Add(lookEvery)
 		return false
 	}

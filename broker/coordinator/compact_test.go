@@ -16,6 +16,7 @@ import (
 // of them.
 type renewing struct {
 	start, end record.Offset
+	local      record.Offset // the first offset on the disk
 	epoch      record.LeaderEpoch
 	fails      error
 	left       int // renewals until all is written again
@@ -23,7 +24,7 @@ type renewing struct {
 }
 
 func (r *renewing) Offsets() (logio.Offsets, error) {
-	return logio.Offsets{LogStart: r.start, HighWatermark: r.end, Epoch: r.epoch}, r.fails
+	return logio.Offsets{LogStart: r.start, LocalLogStart: r.local, HighWatermark: r.end, Epoch: r.epoch}, r.fails
 }
 
 func (r *renewing) Shorten(before, kept record.Offset) (done bool, err error) {
@@ -76,5 +77,17 @@ func TestLogIsShortenedLast(t *testing.T) {
 	want := []string{"renew below 100", "renew below 100", "shorten to 100, kept below 125", "shorten to 100, kept below 125"}
 	if got := steps(6); !slices.Equal(got, want) {
 		t.Errorf("it goes on with %q, want %q", got, want)
+	}
+}
+
+// A short log that begins in the bucket is renewed once, so that the disk has all of it.
+func TestRestoredLogMovesToTheDisk(t *testing.T) {
+	r := &renewing{end: 20, local: 20, left: 1}
+	var p Compactor
+	for i := range time.Duration(10) {
+		p.Step(time.UnixMilli(0).Add(i*lookEvery), r, 0, 40, &sync.Mutex{}, r)
+	}
+	if r.start != 20 {
+		t.Errorf("the log begins at %d after %q", r.start, r.told)
 	}
 }

@@ -35,6 +35,11 @@ type Dir struct {
 	pending, later   replicaSet
 	sealed           atomic.Bool // a replica has sealed a segment in this round of the segments loop
 	space            diskSpace
+	full             atomic.Bool // Full at the last look, for appends
+	segments         segmentDisk // set by Dirs.Start
+	checks           segmentChecks
+	growth           diskGrowth
+	reserving        loglimit.RepeatFilter // of watchSpace
 	producerThrottle producerThrottle
 	freeing          loglimit.RepeatFilter // of FreeSpace
 	// freedLogged is when FreeSpace last logged that it removed segments, freeFailed when it last

@@ -10,6 +10,7 @@ import (
 
 	"tidewater/broker/cluster"
 	"tidewater/broker/log/journal"
+	"tidewater/internal/disk"
 	"tidewater/internal/loop"
 	"tidewater/internal/observe/problem"
 	"tidewater/internal/record"
@@ -21,10 +22,11 @@ import (
 //	───────────   ─────────────────────────────────────────────────────────────────
 //	below 15 %    chunks of the bucket's cache, then segments that the bucket has, are removed (free_space.go);
 //	              if few of them are left, open segments are sealed and uploaded (seal_early.go)
-//	below 12 %    the key indexes of tables are deleted (broker/tables/keys.go)
+//	below 12 %    the key indexes of tables are deleted (broker/tables/keys.go); if the bucket does not answer,
+//	              segments that it had at a recent check are removed (outage.go)
 //	below 10 %    the broker reports the disk as nearly full, and slows producers (slow_producers.go)
 //	below 2 %     the disk counts as full, as it does when a write found no space:
-//	              other brokers lead its partitions (broker/cluster/space.go)
+//	              other brokers lead its partitions (broker/cluster/space.go), and it takes no records (full_disk.go)
 //
 // On large disks the bounds are lower, since what matters is how long the space lasts.
 const (
@@ -143,7 +145,14 @@ func (ds *Dirs) watchSpace(ctx context.Context) error {
 	return loop.Every(ctx, spaceEvery, func() {
 		braking := false
 		for _, d := range ds.all {
-			d.look(time.Now())
+			// The look comes first, so that segments do not take what the reserve releases.
+			now := time.Now()
+			d.look(now)
+			if err := disk.AdjustReserve(d.Path); d.reserving.Worth(err, now) && err != nil {
+				ds.cfg.Log.Warn("failed to adjust the reserve of disk space; retrying", "dir", d.Path, "error", err)
+			}
+			free, _ := d.space.read()
+			d.growth.add(now, d.Freed()-free)
 			limit := producerLimit(d.space.read())
 			d.producerThrottle.limit.Store(limit)
 			braking = braking || limit > 0
@@ -171,6 +180,7 @@ func (d *Dir) look(now time.Time) {
 		free = min(free+unneeded, total)
 	}
 	d.space.look(now, free, total, d.Host.Stats().Full)
+	d.full.Store(d.space.state(now) == cluster.SpaceFull)
 }
 
 // Space returns on which disks the replicas of this broker have space, for the controller.
@@ -196,10 +206,13 @@ func (ds *Dirs) Problems(now time.Time) (out []problem.Problem) {
 				Remedy: "check the disk, and that its file system can punch holes; or move its replicas to another disk"})
 		}
 		if what := d.space.problem(now); what != "" {
+			if lasts, fills := d.lasts(0); fills && !d.Full() {
+				what += "; at the present rate it is full in " + roughly(lasts)
+			}
 			out = append(out, problem.Problem{Cause: fmt.Sprintf("the disk of data directory %s %s", d.Path, what),
 				Remedy: "enlarge the disk or remove other files from it; or let uploads catch up, if tidewater_topic_upload_waiting_bytes is high; " +
-					"or lower retention.ms or retention.bytes of large topics ('tidewater topic alter'); " +
-					"or add a broker, which takes over some of the partitions"})
+					"or lower local.retention.bytes of tiered topics ('tidewater topic alter'), which leaves their records in the bucket; " +
+					"or add a broker, which takes over some of the partitions; or give up records: delete a topic, or lower its retention.ms"})
 		}
 	}
 	return out

@@ -28,6 +28,8 @@
 //     it before its files are deleted, and a new replica of the partition has a new id.
 //   - A new replica founds its Raft group only if the controller's newest view says so.
 //   - A replica that cannot be opened stops only itself, and nothing of it is deleted.
+//   - A lack of space removes a segment only after the bucket has shown its objects: just before,
+//     or, in an outage, at a recent check.
 //
 // What survives a crash is in the journals, the partitions' folders and the arrival files
 // (docs/formats/data-directory.md). Everything else here is derived from them and from the view.

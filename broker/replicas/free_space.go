@@ -45,10 +45,7 @@ func (ps *Set) freeIn(ctx context.Context, d *Dir) {
 	// Count what the last round has left in shared files. The loop of the sweeps logs their errors.
 	_ = sharedFiles{ps, d}.sweep(ctx, shared.Exact)
 	d.look(time.Now()) // the last look may be from before the last round
-	need := d.space.lacks()
-	if d == ps.dirs.all[0] && need > 0 { // the cache is in the first directory
-		need -= ps.cfg.Bucket.FreeCache(need)
-	}
+	need := ps.freeCache(d, d.space.lacks())
 	if need <= 0 {
 		return
 	}
@@ -69,6 +66,14 @@ func (ps *Set) freeIn(ctx context.Context, d *Dir) {
 	}
 }
 
+// freeCache frees up to need bytes of the bucket's cache, and returns how many are still needed.
+func (ps *Set) freeCache(d *Dir, need int64) int64 {
+	if d == ps.dirs.all[0] && need > 0 { // the cache is in the first directory
+		need -= ps.cfg.Bucket.FreeCache(need)
+	}
+	return need
+}
+
 // evictableSegment is a segment that can be removed from the disk, since the bucket has it.
 type evictableSegment struct {
 	of *Replica
@@ -81,7 +86,13 @@ type evictableSegment struct {
 // belong to, until need bytes are free. Segments that a table has yet to read go last: the table
 // then reads them from the bucket, which is slower.
 func (ps *Set) FreeSegments(ctx context.Context, d *Dir, need int64) (freed int64, err error) {
-	return freeOldest(ctx, ps.sparesIn(d), need, func(s evictableSegment) (int64, error) { return s.free(ctx) })
+	return freeOldest(ctx, ps.sparesIn(d), need, func(s evictableSegment) (int64, error) {
+		n, err := s.free(ctx)
+		if err != nil && !unanswered(err) {
+			d.checks.revoke(s.of.ID())
+		}
+		return n, err
+	})
 }
 
 // NextToFree returns the replica whose segment FreeSegments tries first, nil if there is none.

@@ -40,7 +40,7 @@ func (ps *Set) Jobs() []Job {
 		Job{"bucket compaction", ps.runBucketCompaction},
 	)
 	if ps.cfg.Network != nil {
-		jobs = append(jobs, Job{"followers", ps.watchFollowers})
+		jobs = append(jobs, Job{"followers", ps.watchFollowers}, Job{"full disks", ps.watchFullDisks})
 	}
 	return jobs
 }

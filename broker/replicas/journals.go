@@ -17,6 +17,7 @@ import (
 	"tidewater/broker/log/shared"
 	"tidewater/broker/replicas/datadir"
 	"tidewater/broker/replicas/dirmove"
+	"tidewater/internal/disk"
 )
 
 // DirsConfig is what the Raft groups of a broker need from the rest of it.
@@ -147,6 +148,8 @@ func (ds *Dirs) Journals() []OpenJournal {
 func (ds *Dirs) Start() error {
 	ds.memory = multiraft.NewMemory(ds.cfg.Memory / memoryShares * entriesShare)
 	for i, d := range ds.all {
+		// After a torn write, the journal may have taken the space that datadir.Lock has released.
+		_ = disk.ReleaseReserve(d.Path) // if the space is needed, the next write reports the full disk
 		// From now on this broker makes promises with this journal. If the journal is replaced by
 		// an older copy, the next start must notice it.
 		if err := datadir.SaveJournalEnd(d.Path, d.journal.End()); err != nil {
@@ -155,6 +158,10 @@ func (ds *Dirs) Start() error {
 		if err := ds.openHost(d, ds.recovered[i]); err != nil {
 			return err
 		}
+		// A full disk must be known before the first segment is written.
+		d.segments.FS, d.segments.full = d.Disk, &d.full
+		d.look(time.Now())
+		d.checks.load(d.Path, ds.cfg.Incarnation)
 	}
 	ds.recovered = nil
 	// Deleting journal entries needs the loops.

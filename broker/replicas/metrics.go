@@ -43,11 +43,11 @@ func (ps *Set) Metrics() metrics.Collector {
 		metrics.Gauge("partitions_hosted", "Partitions that have a replica on this broker.", func() float64 { return float64(len(ps.All())) }),
 		metrics.Gauge("partitions_led", "Partitions that this broker leads.", sum(ps, func(r *Replica) int { return int(metrics.Flag(r.Leadership().Ready)) })),
 	)
-	return slices.Concat(c, ps.dirs.metrics(), ps.queueMetrics())
+	return slices.Concat(c, ps.dirs.metrics(ps.checkedBytes), ps.queueMetrics())
 }
 
 // metrics returns the metrics that exist for each data directory.
-func (ds *Dirs) metrics() metrics.Collector {
+func (ds *Dirs) metrics(checkedBytes func(*Dir) int64) metrics.Collector {
 	each := func(read func(*Dir) float64) func() []metrics.Sample {
 		return func() []metrics.Sample {
 			out := make([]metrics.Sample, len(ds.all))
@@ -66,6 +66,8 @@ func (ds *Dirs) metrics() metrics.Collector {
 			dir, each(func(d *Dir) float64 { return metrics.Flag(d.Full()) })),
 		metrics.Counters("data_dir_freed_bytes_total", "Bytes of segments that were removed from a data directory because its disk ran short "+
 			"of space and the bucket has them.", dir[0], each(func(d *Dir) float64 { return float64(d.Freed()) })),
+		metrics.Gauges("data_dir_checked_bytes", "Bytes of segments that a data directory can free in an outage, "+
+			"because the bucket had them at a recent check.", dir, each(func(d *Dir) float64 { return float64(checkedBytes(d)) })),
 		metrics.Gauges("data_dir_shared_bytes", "Bytes of large batches that a data directory keeps in shared files, where they were first written.",
 			dir, each(func(d *Dir) float64 { needed, _ := d.sweeper.Bytes(); return float64(needed) })),
 		metrics.Gauges("data_dir_shared_unneeded_bytes", "Bytes in a data directory's shared files that no segment needs, and that wait to be freed.",

@@ -35,6 +35,7 @@ type Replica struct {
 	followers                      inSyncFollowers
 	archived                       bool // its segments are uploaded to the bucket
 	compacted                      bool // its reader of the bucket expects compaction
+	checking                       checkFailures
 	compactingBucket               loglimit.RepeatFilter
 	writing, retaining             loglimit.RepeatFilter // of the loops that write segments and apply retention
 	mending, scrubbing, compacting loglimit.RepeatFilter // of the loops that repair and compact
@@ -63,6 +64,8 @@ type Config struct {
 	// Pin returns the offset from which a table still needs a partition's records, false if none
 	// does.
 	Pin func(record.PartitionID) (record.Offset, bool)
+	// SchemasTopic is the topic of the schema registry, which stays on the disk.
+	SchemasTopic string
 	// Restored returns what a partition begins with after a restore, nil for all others.
 	Restored func(record.PartitionID) *partition.RestoredState
 	// Mounted reads from the bucket what a partition of a mounted topic begins with.
@@ -94,6 +97,8 @@ type Controller interface {
 	Settings(*cluster.Topic) topicconfig.Settings
 	// Quorum returns the members of the controller's group.
 	Quorum(context.Context) (cluster.Quorum, error)
+	// FullDisks returns the full disks of all brokers, nil if there are none.
+	FullDisks(context.Context) *cluster.FullDisks
 }
 
 // Bucket is this broker's side of the bucket as replicas use it.
@@ -113,6 +118,8 @@ type Bucket interface {
 	Fenced() bool
 	// Stopped reports whether a promote has stopped the writes of this cluster.
 	Stopped() bool
+	// Away reports whether the bucket as a whole has stopped answering.
+	Away(now time.Time) bool
 	// FreeCache deletes cached chunks of bucket objects and returns how many bytes that has freed.
 	FreeCache(bytes int64) int64
 }
@@ -137,6 +144,7 @@ type Set struct {
 	catchUp    catchUp
 	Aside      *OfflineSet
 	Unrepaired RepairFailures
+	fullDisks  atomic.Pointer[cluster.FullDisks]
 
 	// Leads has the changes of leadership that the broker has not handled yet.
 	Leads Leaderships

@@ -281,7 +281,8 @@ func (ps *Set) openFiles(r *missingReplica) (*openedReplica, error) {
 	who.Partition = id
 	cfg := partition.Config{
 		ID: id, Topic: t.Name, Identity: who, Host: partition.OnHost(d.Host),
-		FS: d.Disk, Dir: folder, Shared: d.shared,
+		FS: &d.segments, Dir: folder, Shared: d.shared,
+		BrokerState: ps.brokerState(t.Name), CheckSpace: func() error { return ps.checkSpace(d, id) },
 		Cache: ps.files, SideBySide: sideBySide, Settings: r.settings, Budget: ps.Budget, Corruption: &ps.Corruption, Now: time.Now, Log: ps.cfg.Log,
 		// h.Partition is set below. Nothing calls Wake before the group has started.
 		Wake:     func() { d.pending.add(h) },
@@ -379,6 +380,11 @@ func (ps *Set) InSync(id record.PartitionID) (up, replicas int) {
 	return up, replicas
 }
 
+// brokerState reports whether brokers load their own state from a topic.
+func (ps *Set) brokerState(topic string) bool {
+	return topic == ps.cfg.SchemasTopic || cluster.InternalTopic(topic) && topic != cluster.AuditLogTopic
+}
+
 // archive starts or stops the upload of a partition to the bucket when its topic's settings
 // change.
 func (ps *Set) archive(h *Replica, s topicconfig.Settings) {
@@ -396,6 +402,7 @@ func (ps *Set) archive(h *Replica, s topicconfig.Settings) {
 	if s.Tiered {
 		ps.cfg.Bucket.Archive(h.Topic, h.Partition)
 	} else {
+		h.on.checks.revoke(h.ID())
 		ps.cfg.Bucket.Discard(h.Topic, h.Partition)
 	}
 }
@@ -414,6 +421,7 @@ func (ps *Set) remove(gone ...*Replica) error {
 	forgets.SetLimit(endWorkers)
 	for i, h := range gone {
 		ps.put(h.ID(), nil)
+		h.on.checks.revoke(h.ID())
 		if ps.cfg.Bucket != nil {
 			ps.cfg.Bucket.Drop(h.ID())
 		}

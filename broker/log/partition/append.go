@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"tidewater/broker/log/multiraft"
+	"tidewater/internal/disk"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )
@@ -153,6 +154,11 @@ func (p *Partition) checkAppend(g Group, r *logio.AppendRequest) (dup *recentBat
 	if err := p.checkLeader(g); err != nil {
 		return nil, err
 	}
+	if p.cfg.CheckSpace != nil && !r.Internal {
+		if err := p.cfg.CheckSpace(); err != nil {
+			return nil, fmt.Errorf("%w: %s: %w", logio.ErrStorage, p.Name(), err)
+		}
+	}
 	size := entryBytes + int64(len(r.Batch))
 	term := g.Leadership().Term
 	p.mu.Lock()
@@ -162,8 +168,9 @@ func (p *Partition) checkAppend(g Group, r *logio.AppendRequest) (dup *recentBat
 		// A coordinator made its decision from the log as it was in term r.Epoch. Other leaders may have
 		// appended since.
 		return nil, fmt.Errorf("%w: %s: the writer knows the log of term %d, this is %d", logio.ErrNotLeader, p.Name(), r.Epoch, term)
-	case p.storage != nil:
+	case p.storage != nil && !(r.Internal && errors.Is(p.storage, disk.ErrFull)):
 		// The last write to the segments failed. More entries would only fill memory and the journal.
+		// On a full disk, offsets and markers may do that: they are small, and the journal has its space.
 		return nil, fmt.Errorf("%w: %s: %w", logio.ErrStorage, p.Name(), p.storage)
 	case p.tail.pendingBytes+size > p.cfg.PendingBytesMax && p.tail.pendingBytes > 0:
 		// The segments are behind. If nothing is pending, a batch of any size may pass: otherwise one that

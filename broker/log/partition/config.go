@@ -53,6 +53,9 @@ type Config struct {
 	// Remote reads what only the bucket has; nil for a topic without tiering. SetRemote changes it.
 	Remote   Remote
 	Settings topicconfig.Settings
+	// BrokerState marks a log from which brokers load their own state, such as the offsets of groups.
+	// Its segments stay on this disk although the bucket has them, so that a load needs no bucket.
+	BrokerState bool
 	// Budget is shared by all partitions of the broker.
 	Budget *Budget
 	// PendingBytesMax limits this partition's bytes that are in no segment yet (0:
@@ -76,6 +79,9 @@ type Config struct {
 	// Closed returns an error if the topic accepts no records, because it is being unmounted or is
 	// gone. Then only the markers of transactions are appended. nil: never.
 	Closed func() error
+	// CheckSpace returns an error if the disks have no space for the records of clients. What the
+	// broker itself writes is still appended. nil: they always have.
+	CheckSpace func() error
 	// InSync returns how many replicas there are and how many of them are up, this one included, as far
 	// as this broker knows. acks=all is refused if fewer than min.insync.replicas are up. nil: all are
 	// up.

@@ -36,7 +36,7 @@ func (p *Partition) spareEnd() record.Offset {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if !p.settings.Tiered || p.remote == nil {
+	if !p.settings.Tiered || p.remote == nil || p.cfg.BrokerState {
 		return 0
 	}
 	// Archived is committed only after the manifest that names the segments was read back. What is not
@@ -58,20 +58,42 @@ func (p *Partition) FreeBefore(ctx context.Context, before record.Offset) (freed
 	if len(infos) == 0 || infos[0].Next > before {
 		return 0, nil
 	}
+	held, lacks := p.CheckBucket(ctx, infos[0].Base, before)
+	if held > infos[0].Base {
+		freed, err = p.FreeChecked(held)
+	}
+	return freed, errors.Join(lacks, err)
+}
+
+// CheckBucket asks the bucket for each object with records of [from, to), which Spares must have
+// covered. It skips records that are deleted or not on this disk. It returns the exclusive end up
+// to which the bucket has them, and an error unless that is to.
+func (p *Partition) CheckBucket(ctx context.Context, from, to record.Offset) (record.Offset, error) {
 	p.mu.Lock()
-	from := max(infos[0].Base, p.marks.logStart)
+	from = max(from, p.localStart, p.marks.logStart)
 	p.mu.Unlock()
-	held := before
-	if from < before {
-		if held, err = p.bucket().Holds(ctx, from, before); err != nil {
-			return 0, fmt.Errorf("%w: ask the bucket for segments of %s: %w", logio.ErrStorage, p.Name(), err)
-		}
+	if from >= to {
+		return to, nil
 	}
+	held, err := p.bucket().Holds(ctx, from, to)
+	switch {
+	case err != nil:
+		return from, fmt.Errorf("%w: ask the bucket for segments of %s: %w", logio.ErrStorage, p.Name(), err)
+	case held < to:
+		return held, fmt.Errorf("%w: the bucket lacks records of %s from offset %d on, which its manifest names; the local segments are kept",
+			logio.ErrStorage, p.Name(), held)
+	}
+	return to, nil
+}
+
+// FreeChecked is FreeBefore for an offset that CheckBucket has returned. It does not ask the
+// bucket. It frees nothing while another step uses the segments.
+func (p *Partition) FreeChecked(before record.Offset) (freed int64, err error) {
 	if !p.begin() {
-		return 0, nil // another step uses the segments
+		return 0, nil
 	}
-	// Another replica may have begun to copy while the bucket was asked.
-	target := min(held, p.spareEnd())
+	// Since the check, another replica may have begun to copy, or the cluster may have been fenced.
+	infos, target := p.segmentInfos(), min(before, p.spareEnd())
 	for _, in := range infos {
 		if in.Sealed && in.Next <= target {
 			freed += in.DiskBytes()
@@ -80,9 +102,5 @@ func (p *Partition) FreeBefore(ctx context.Context, before record.Offset) (freed
 	if err = errors.Join(p.removeBefore(infos, target), p.end()); err != nil {
 		return 0, fmt.Errorf("free disk space of %s: %w", p.Name(), err)
 	}
-	if held < before {
-		err = fmt.Errorf("%w: the bucket lacks records of %s from offset %d on, which its manifest names; the local segments are kept",
-			logio.ErrStorage, p.Name(), held)
-	}
-	return freed, err
+	return freed, nil
 }

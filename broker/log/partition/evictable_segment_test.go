@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"math/rand/v2"
 	"testing"
 
 	"tidewater/internal/logio"
@@ -89,5 +90,35 @@ func TestPinnedSegmentsAreNotFreed(t *testing.T) {
 	w.p.Configure(w.settings)
 	if n := len(w.p.Spares()); n != 0 {
 		t.Errorf("%d segments of a topic without tiering are spare", n)
+	}
+}
+
+// A log with the state of brokers stays on the disk, whatever local retention and free space say.
+// A new replica gets all of it, too.
+func TestBrokerStateStaysOnTheDisk(t *testing.T) {
+	w, _ := spareWorld(t)
+	w.p.cfg.BrokerState, w.settings.LocalRetentionBytes = true, 0
+	w.p.Configure(w.settings)
+	w.retain()
+	if from, err := w.free(); from != 0 || err != nil || w.p.Usage().SpareBytes != 0 {
+		t.Errorf("the disk has the log from %d on, %v, %+v", from, err, w.p.Usage())
+	}
+	if skipped := w.p.keepLocal(w.p.segments.Segments(), true); skipped != 0 {
+		t.Errorf("a new replica would lack %d segments", skipped)
+	}
+}
+
+// What a coordinator has dropped counts as expired, so the bucket keeps it for the restore window.
+// That also holds for a leader that has not dropped it itself.
+func TestShortenedRecordsAreExpired(t *testing.T) {
+	w, _ := spareWorld(t)
+	if _, err := w.p.Shorten(4, 8); err != nil {
+		t.Fatal(err)
+	}
+	w.write(false)
+	w.crash(rand.New(rand.NewPCG(1, 1)))
+	w.open()
+	if w.p.cfg.BrokerState = true; w.p.Expired() != 4 {
+		t.Errorf("records have expired below %d, want 4", w.p.Expired())
 	}
 }

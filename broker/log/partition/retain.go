@@ -62,6 +62,9 @@ func (p *Partition) proposeLogStart(ctx context.Context, s *topicconfig.Settings
 func (p *Partition) Expired() record.Offset {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if p.cfg.BrokerState {
+		return p.marks.logStart // only Shorten moves it, maybe under an earlier leader
+	}
 	return p.expired
 }
 
@@ -226,7 +229,7 @@ func (p *Partition) trim(s *topicconfig.Settings) error {
 	}
 	p.mu.Unlock()
 	target := o.LogStart
-	if s.Tiered && p.bucket() != nil {
+	if s.Tiered && p.bucket() != nil && !p.cfg.BrokerState {
 		olderThan := int64(-1)
 		if s.LocalRetention >= 0 {
 			olderThan = p.nowMs() - s.LocalRetention.Milliseconds()

@@ -164,7 +164,7 @@ func (p *Partition) serveSeal(in segment.Info, w io.Writer) error {
 // keepLocal returns the first segment that a new replica needs on its disk. For a tiered topic
 // these are the segments that local retention keeps or that the bucket does not have.
 func (p *Partition) keepLocal(infos []segment.Info, tiered bool) int {
-	if !tiered || p.bucket() == nil {
+	if !tiered || p.bucket() == nil || p.cfg.BrokerState {
 		return 0
 	}
 	p.mu.Lock()

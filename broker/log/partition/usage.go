@@ -41,7 +41,7 @@ func (p *Partition) Usage() Usage {
 		if in.Next > stored {
 			share := float64(in.Next-max(in.Base, stored)) / float64(in.Next-in.Base)
 			u.WaitingBytes += int64(share * float64(in.PayloadBytes))
-		} else if in.Sealed {
+		} else if in.Sealed && !p.cfg.BrokerState {
 			u.SpareBytes += in.DiskBytes()
 		}
 	}

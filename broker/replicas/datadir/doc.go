@@ -24,6 +24,8 @@ const (
 	// ArrivalsDir has a small file for each replica that moves into this directory from another one
 	// of the broker.
 	ArrivalsDir = "arriving"
+	// CheckedFile says which local segments the bucket had at the last check.
+	CheckedFile = "checked.json"
 	// CacheDir has chunks of objects in the bucket. Each start empties it.
 	CacheDir = "cache"
 	// KeysDir has the key indexes of tables. Each start empties it.

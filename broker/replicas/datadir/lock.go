@@ -41,7 +41,8 @@ type Dir struct {
 }
 
 // Lock locks the data directories and checks that they belong together. Until all
-// are found to be right it writes nothing but the first one's lock file.
+// are found to be right it writes nothing but the first one's lock file. On a full disk it
+// releases reserved space.
 func Lock(cfg Config) (*LockedDirs, error) {
 	l, err := LockUnchecked(cfg)
 	if err != nil {
@@ -51,6 +52,8 @@ func Lock(cfg Config) (*LockedDirs, error) {
 		if err := CheckJournal(d.Path); err != nil {
 			return nil, errors.Join(err, l.Unlock())
 		}
+		// If this fails and the space is needed, the next write reports the full disk.
+		_ = disk.ReleaseReserve(d.Path)
 	}
 	return l, nil
 }
@@ -180,7 +183,7 @@ func findDir(path string) (f foundDir, err error) {
 		switch name {
 		case JournalDir, JournalEndFile, PartitionsDir:
 			f.used = true
-		case disk.LockFile, IdentityFile, "lost+found", ".direct-probe":
+		case disk.LockFile, disk.ReserveFile, CheckedFile, IdentityFile, "lost+found", ".direct-probe":
 		default:
 			f.other = e.Name()
 		}
