@@ -113,7 +113,7 @@ func (c *Config) restoreConfig(store objstore.Store, id [16]byte, log *slog.Logg
 			return t.Rewind(s, plan.Layout, plan.Blob)
 		},
 		CacheBytes: c.CacheBytes, Authorization: c.Authorization, Discarded: bucket.ReadDiscarded,
-		Deleted: bucket.ReadDeleted, Defaults: c.fileDefaults(),
+		Deleted: bucket.ReadDeleted, Defaults: c.fileDefaults(), HashKeys: c.HashKeyIDs,
 	}
 }
 

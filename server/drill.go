@@ -36,7 +36,7 @@ const drillMemory = 128 << 20
 // live broker, so they begin with the defaults: none of its directories and addresses is used.
 func (c *Config) forDrill(store objstore.Store, dir string) Config {
 	d := Default()
-	d.DataDir, d.MetadataKeyFile = dir, c.MetadataKeyFile
+	d.DataDir, d.MetadataKeyFile, d.PolicyKeyFile = dir, c.MetadataKeyFile, c.PolicyKeyFile
 	d.store, d.storeFollows = func(objstore.Store) objstore.Store { return store }, true
 	d.Bucket, d.BucketAccessKey, d.BucketSecretKey, d.ReplicaOf = c.Bucket, c.BucketAccessKey, c.BucketSecretKey, c.ReplicaOf
 	d.KafkaProperties, d.Build = c.KafkaProperties, c.Build // they have the default retention

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"maps"
 	"os"
@@ -26,6 +27,7 @@ import (
 	"tidewater/internal/observe/loglevel"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
+	"tidewater/recovery/drill"
 	"tidewater/recovery/failover/replay"
 	"tidewater/recovery/mount"
 	"tidewater/recovery/offline"
@@ -316,7 +318,8 @@ func TestOnlyAdministratorsWeakenPolicies(t *testing.T) {
 	}
 }
 
-// A restored cluster has the policy. It refuses records until it has the key of its source.
+// Promote, restore and drill check the key for hashes first. A cluster that is restored without it
+// refuses records until it has the key.
 func TestRestoredClusterNeedsTheKeyForHashes(t *testing.T) {
 	w := newSecretWorld(t)
 	cfg := w.world.config()
@@ -330,10 +333,31 @@ func TestRestoredClusterNeedsTheKeyForHashes(t *testing.T) {
 		t.Fatal(err)
 	}
 	n.flush()
+	replica := openNode(t, w.replicaConfig())
+	wantRefusal(t, replica.tryPromote(patient()), "t (key ", "policy-key-file")
+	replica.close()
+	if notes := n.mustJob(mount.Request{Action: mount.Restore, Topic: "t", As: "u", DryRun: true}).Notes; !strings.Contains(fmt.Sprint(notes), `"topic:t"`) {
+		t.Errorf("another name changes the hashes, and the notes are %q", notes)
+	}
 	n.close()
 
 	keys := w.keys(secondKey)
-	n, _ = w.restoreWith(func(c *Config) { c.PolicyKeyFile = keys })
+	next := w.world.config()
+	next.PolicyKeyFile = keys
+	for _, scope := range []offline.Scope{{}, {Topics: []string{"t"}, Confirmed: true}} {
+		_, err := Restore(t.Context(), next, takeOverAt(scope), nil)
+		wantRefusal(t, err, "t (key ", "policy-key-file", "--without-hash-keys")
+	}
+	for _, c := range []Config{cfg, next} {
+		report, err := Drill(t.Context(), c, drill.Options{Dir: t.TempDir(), Samples: 2}, slogOf(io.Discard))
+		if err != nil || report.Passed != (c.PolicyKeyFile == cfg.PolicyKeyFile) {
+			t.Errorf("drill: %+v, %v", report, err)
+		}
+	}
+	if report, err := Restore(t.Context(), next, offline.RestoreOptions{TakeOver: true, WithoutHashKeys: true}, nil); err != nil || report.Incarnation != 2 {
+		t.Fatalf("%+v, %v", report, err)
+	}
+	n = openNode(t, next)
 	if err := send(); !errors.Is(err, kerr.PolicyViolation) {
 		t.Errorf("with another key: %v", err)
 	}

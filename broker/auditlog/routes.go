@@ -46,7 +46,7 @@ var adminRoutes = []route{
 	{"PUT /v1/tables/{name}/job", "table.maintain", "{name}", "kind dry_run older_than_ns keep now"},
 	{"POST /v1/topic-jobs", "topic.begin-job", "{topic}", "action as replicas at dry_run ignore_schema_conflicts <id"},
 	{"DELETE /v1/secret", "cluster.rotate-secret", "", ""},
-	{"PUT /v1/promotion", "cluster.promote", "", "take_over without_topics without_passwords"},
+	{"PUT /v1/promotion", "cluster.promote", "", "take_over without_topics without_passwords without_hash_keys"},
 	{"DELETE /v1/promotion", "cluster.cancel-promotion", "", "<canceled"},
 }
 

@@ -192,7 +192,7 @@ func (p *Policies) Problems() (found []problem.Problem) {
 				Cause:  fmt.Sprintf("topic %s refuses all records, because its policy is invalid: %v", one.name, *err),
 				Remedy: "correct the property with 'tidewater topic alter'",
 			})
-		} else if one.parsed.Hashes() && (len(ids) == 0 || key != "" && !slices.Contains(ids, key)) {
+		} else if one.parsed.LacksKey(ids) {
 			found = append(found, problem.Problem{
 				Cause:  fmt.Sprintf("topic %s refuses all records on this broker, because the key %s for its hashes is missing", one.name, key),
 				Remedy: "give this broker the policy-key-file with which the topic's masks were set",

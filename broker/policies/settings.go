@@ -43,6 +43,12 @@ func (s *Settings) loadKeys() (*keyring.Ring, error) {
 	return keyring.Read(s.PolicyKeyFile)
 }
 
+// HashKeyIDs returns the ids of the keys in PolicyKeyFile.
+func (s *Settings) HashKeyIDs() ([]string, error) {
+	keys, err := s.loadKeys()
+	return keys.IDs(), err
+}
+
 // CheckPolicy implements cluster.Config.CheckPolicy.
 func (s *Settings) CheckPolicy(p topicconfig.Policy) (hashKey string, _ []topicconfig.Fault) {
 	var fault topicconfig.Fault

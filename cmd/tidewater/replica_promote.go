@@ -76,6 +76,8 @@ cluster has been stopped or fenced since.`,
 		"go on although these topics are not tiered, not copied or damaged, comma-separated; * stands for any characters")
 	c.Flags().BoolVar(&o.WithoutPasswords, "without-passwords", false,
 		"go on if the replica cannot read the users' passwords from the bucket; these users need new ones")
+	c.Flags().BoolVar(&o.WithoutHashKeys, "without-hash-keys", false,
+		"go on if policy-key-file lacks the key of a topic's hashes; that topic refuses records until it has a key")
 	return c
 }
 

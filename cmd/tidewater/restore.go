@@ -102,7 +102,7 @@ func restoreCommand() *cobra.Command {
 	hideFlags(c, "audit-log", "kafka-addr", "kafka-advertised", "admin-addr", "admin-token-file", "admin-cert", "admin-key", "console-allow-remote",
 		"registry-addr", "registry-if-free", "proxy-addr", "proxy-if-free", "proxy-consumers-max", "proxy-consumer-idle",
 		"http-hosts", "catalog-addr", "catalog-access-key",
-		"catalog-secret-key", "catalog-share-bucket-key", "catalog-s3-endpoint", "policy-key-file",
+		"catalog-secret-key", "catalog-share-bucket-key", "catalog-s3-endpoint",
 		"catalog-credentials", "catalog-role-arn", "catalog-sts-endpoint", "catalog-session-life", "catalog-sts-trust-writers",
 		"auto-create-topics", "default-partitions", "group-initial-delay", "memory", "tail-every", "delete-grace", "restore-window", "replica")
 	hideFlags(c, "connect-clusters", "connect-keys-file", "console-replicas", "console-drill-metrics", "console-watch-ca")
@@ -120,6 +120,8 @@ func addRestoreFlags(c *cobra.Command, opts *offline.RestoreOptions) {
 		"fail unless the cluster is at this incarnation, so that a script that runs twice does not fence the restored cluster; 0 accepts any")
 	c.Flags().BoolVar(&opts.WithoutPasswords, "without-passwords", false,
 		"restore even if metadata-key-file lacks the key of the users' passwords; these users need new ones")
+	c.Flags().BoolVar(&opts.WithoutHashKeys, "without-hash-keys", false,
+		"go on if policy-key-file lacks the key of a topic's hashes; that topic refuses records until it has a key")
 	c.Flags().BoolVar(&opts.Rehearse, "rehearse", false, "practise a restore: write nothing to the bucket; a broker on the directory only serves reads")
 }
 

@@ -93,6 +93,7 @@ func (d *drillFlags) validate(c *cobra.Command, cfg *server.Config, opts offline
 // run runs one drill, or with --every one after the other until the process is told to end.
 func (d *drillFlags) run(c *cobra.Command, cfg server.Config, opts offline.RestoreOptions) error {
 	d.options.EndAtDamage, d.options.KeepPartial, d.options.WithoutPasswords = opts.EndAtDamage, opts.KeepPartial, opts.WithoutPasswords
+	d.options.WithoutHashKeys = opts.WithoutHashKeys
 	cfg.Build, d.options.All = buildName(), d.verify == "all"
 	if d.options.Dir == "" {
 		d.options.Dir = os.TempDir()

@@ -107,6 +107,7 @@ type Restore struct {
 	Incarnation      int64  `json:"incarnation"`
 	TakeOver         bool   `json:"takeOver,omitempty"`
 	WithoutPasswords bool   `json:"withoutPasswords,omitempty"`
+	WithoutHashKeys  bool   `json:"withoutHashKeys,omitempty"`
 	EndAtDamage      bool   `json:"endAtDamage,omitempty"`
 }
 

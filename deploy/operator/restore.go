@@ -179,7 +179,8 @@ func (p *reconciler) restoreJob() *batch.Job {
 	c.Lifecycle, c.StartupProbe, c.ReadinessProbe, c.LivenessProbe = nil, nil, nil, nil
 	c.TerminationMessagePolicy = core.TerminationMessageFallbackToLogsOnError
 	c.Command = []string{"/tidewater", "restore", "--replica-of=" + r.ClusterID, fmt.Sprint("--incarnation=", r.Incarnation),
-		fmt.Sprint("--take-over=", r.TakeOver), fmt.Sprint("--without-passwords=", r.WithoutPasswords), fmt.Sprint("--end-at-damage=", r.EndAtDamage)}
+		fmt.Sprint("--take-over=", r.TakeOver), fmt.Sprint("--without-passwords=", r.WithoutPasswords), fmt.Sprint("--end-at-damage=", r.EndAtDamage),
+		fmt.Sprint("--without-hash-keys=", r.WithoutHashKeys)}
 	for name, value := range map[string]string{"POD_NAME": p.release.pod(0), "TIDEWATER_NODE_ID": "0"} {
 		c.Env[slices.IndexFunc(c.Env, func(v core.EnvVar) bool { return v.Name == name })] = core.EnvVar{Name: name, Value: value}
 	}

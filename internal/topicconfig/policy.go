@@ -372,3 +372,8 @@ func KeepPolicy(own, props map[string]string) map[string]string {
 	}
 	return out
 }
+
+// LacksKey reports whether the policy hashes with a key that is not among those with these ids.
+func (p Policy) LacksKey(ids []string) bool {
+	return p.Hashes() && (len(ids) == 0 || p.HashKey != "" && !slices.Contains(ids, p.HashKey))
+}

@@ -27,13 +27,14 @@ type Options struct {
 	All     bool
 	Samples int
 	Limits  Limits
-	// EndAtDamage, KeepPartial and WithoutPasswords are those of offline.RestoreOptions.
-	EndAtDamage, KeepPartial, WithoutPasswords bool
+	// These are the options of the same names in offline.RestoreOptions.
+	EndAtDamage, KeepPartial, WithoutPasswords, WithoutHashKeys bool
 }
 
 // Rehearsal returns the options of the drill's restore.
 func (o *Options) Rehearsal() offline.RestoreOptions {
-	return offline.RestoreOptions{Rehearse: true, EndAtDamage: o.EndAtDamage, KeepPartial: o.KeepPartial, WithoutPasswords: o.WithoutPasswords}
+	return offline.RestoreOptions{Rehearse: true, EndAtDamage: o.EndAtDamage, KeepPartial: o.KeepPartial,
+		WithoutPasswords: o.WithoutPasswords, WithoutHashKeys: o.WithoutHashKeys}
 }
 
 // Config is what a drill needs.

@@ -45,6 +45,8 @@ type PromoteOptions struct {
 	TakeOver bool `json:"take_over"`
 	// WithoutPasswords goes on although users lose their passwords.
 	WithoutPasswords bool `json:"without_passwords"`
+	// WithoutHashKeys goes on although topics will refuse records for lack of a key.
+	WithoutHashKeys bool `json:"without_hash_keys,omitempty"`
 	// WithoutTopics are the topics that may lose records: those that are not tiered, not copied, or
 	// damaged. A * stands for any characters.
 	WithoutTopics []string `json:"without_topics,omitempty"`
@@ -105,7 +107,7 @@ func Promote(ctx context.Context, cfg RestoreConfig, o PromoteOptions, progress 
 	if o.Wait <= 0 || o.Wait > PromoteWaitMax {
 		return nil, fmt.Errorf("--wait %s: want more than 0 and at most %s", o.Wait, PromoteWaitMax)
 	}
-	cfg.WithoutPasswords, cfg.Rehearse = o.WithoutPasswords, false
+	cfg.WithoutPasswords, cfg.WithoutHashKeys, cfg.Rehearse = o.WithoutPasswords, o.WithoutHashKeys, false
 	p := promoter{cfg: cfg, options: o, writer: fmt.Sprintf("%016x", rand.Uint64())}
 	progress("checking the bucket")
 	if err := p.prepare(ctx); err != nil {
@@ -209,6 +211,9 @@ func (p *promoter) topics(ctx context.Context) ([]restore.Topic, error) {
 	if len(r.locked) > 0 && !p.options.WithoutPasswords {
 		return nil, fmt.Errorf("the bucket does not have the passwords of these users: %s; set metadata-key-file on the source and on this replica, "+
 			"or add --without-passwords and give them new passwords afterwards", topicNames(r.locked))
+	}
+	if err := r.checkHashKeys(m.Blob); err != nil {
+		return nil, err
 	}
 	untiered, err := r.untieredTopics(m.Blob)
 	if err != nil {

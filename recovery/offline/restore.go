@@ -135,6 +135,8 @@ type RestoreOptions struct {
 	Replaces uint32
 	// WithoutPasswords goes on if the keys cannot decrypt the users' passwords.
 	WithoutPasswords bool
+	// WithoutHashKeys goes on if topics will refuse records: the key for their hashes is missing.
+	WithoutHashKeys bool
 	// Rehearse writes nothing to the bucket. What a restore would write there goes to
 	// datadir.RehearsalDir, and a broker on the directory only serves reads.
 	Rehearse bool
@@ -150,6 +152,8 @@ type RestoreConfig struct {
 	ClusterID [16]byte
 	// Keys decrypt the users' passwords; nil if there are none. It may be called more than once.
 	Keys func() *keyring.Ring
+	// HashKeys returns the ids of the keys with which the broker can hash.
+	HashKeys func() ([]string, error)
 	// Topics reads from cluster metadata which topics have their records in the bucket.
 	Topics func(metadata []byte) ([]restore.Topic, error)
 	// Discarded and Deleted are those of restore.Config.
@@ -251,7 +255,7 @@ func onlyRestored(dir string) error {
 		}
 		name, _, _ := strings.Cut(e.Name(), ".new-") // a file that datadir.WriteFile was writing
 		if !slices.Contains([]string{disk.LockFile, datadir.CacheDir, datadir.KeysDir, datadir.CopyingDir, datadir.RehearsalDir,
-			datadir.TransformsDir, RestoreFile, datadir.IdentityFile, "lost+found"}, name) {
+			disk.ReserveFile, datadir.CheckedFile, datadir.TransformsDir, RestoreFile, datadir.IdentityFile, "lost+found"}, name) {
 			return fmt.Errorf("data directory %s is not empty (it contains %s): a restore needs an empty directory", dir, e.Name())
 		}
 	}

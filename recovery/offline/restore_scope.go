@@ -94,6 +94,9 @@ func (r *restorer) scope(ctx context.Context, newest manifest.Layout, c *restore
 	if _, err := r.openSecrets(blob); err != nil {
 		return err
 	}
+	if err := r.checkHashKeys(blob); err != nil {
+		return err
+	}
 	if r.empty, err = r.untieredTopics(blob); err != nil {
 		return err
 	}

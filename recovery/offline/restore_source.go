@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"strings"
+	"sync"
 	"time"
 
 	"tidewater/broker/cluster"
@@ -46,6 +47,12 @@ func (r *restorer) source(ctx context.Context) (manifest.Layout, error) {
 	// Before anything is fenced: a missing key is a mistake that the operator can correct.
 	if _, err := r.openSecrets(m.Blob); err != nil {
 		return l, err
+	}
+	// A partial restore checks the topics of its scope. A promote has checked before its last step.
+	if !r.cfg.Scope.Partial() && r.cfg.promoted == 0 {
+		if err := r.checkHashKeys(m.Blob); err != nil {
+			return l, err
+		}
 	}
 	if r.cfg.Rehearse {
 		return l, nil // it neither fences anybody nor depends on a fence
@@ -119,6 +126,37 @@ func (r *restorer) openSecrets(blob []byte) ([]byte, error) {
 	}
 	r.locked = locked
 	return opened.EncodeWithSecrets(), nil
+}
+
+// checkHashKeys fails if topics of the metadata would refuse all records for lack of a key.
+func (r *restorer) checkHashKeys(blob []byte) error {
+	if r.cfg.WithoutHashKeys {
+		return nil
+	}
+	v, err := cluster.DecodeView(blob)
+	if err != nil {
+		return fmt.Errorf("read cluster metadata: %w", err)
+	}
+	keys := sync.OnceValues(r.cfg.HashKeys)
+	var refusing []string
+	for _, t := range v.Topics() {
+		p := t.Policy()
+		if !p.Hashes() {
+			continue
+		}
+		ids, err := keys()
+		if err != nil {
+			return fmt.Errorf("policy-key-file: %w", err)
+		}
+		if p.LacksKey(ids) {
+			refusing = append(refusing, fmt.Sprintf("%s (key %s)", t.Name, p.HashKey))
+		}
+	}
+	if len(refusing) == 0 {
+		return nil
+	}
+	return fmt.Errorf("these topics would refuse all records, because the key for their hashes is missing: %s; set policy-key-file as on the source; "+
+		"if the key is lost, add --without-hash-keys and give the topics a new one afterwards", topicNames(refusing))
 }
 
 func (r *restorer) stillWrites(l manifest.Layout, age time.Duration) error {

@@ -61,6 +61,7 @@ items:
                         incarnation: {type: integer, minimum: 1, maximum: 4294967295, description: The restore is refused if the bucket has another one.}
                         takeOver: {type: boolean, description: Do not wait until the old cluster has written nothing for a minute.}
                         withoutPasswords: {type: boolean, description: Restore even if the key of the users' passwords is lost.}
+                        withoutHashKeys: {type: boolean, description: Restore even if the key of a topic's hashes is lost.}
                         endAtDamage: {type: boolean, description: "End a log before records that are damaged in the bucket, instead of failing."}
                     volumes:
                       type: object
