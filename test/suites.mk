@@ -3,10 +3,11 @@
 
 # In the gate.
 
-harness: build ## real brokers under faults, needs root (NODES=3 TIME=5m SEED=1 TABLES=4)
+harness: build ## real brokers under faults, needs root (NODES=3 TIME=5m SEED=1 TABLES=4; AT_LIMIT=1 keeps the disks at their limit)
 	@why=$$(test/faults/needs) || { echo "harness: $$why"; exit 1; }
 	$(GO) build -o bin/harness ./test/faults
-	PATH="$$PATH:/usr/sbin:/sbin" bin/harness -binary bin/tidewater -nodes $(or $(NODES),3) -time $(or $(TIME),5m) -seed $(or $(SEED),1) -tables $(or $(TABLES),4)
+	PATH="$$PATH:/usr/sbin:/sbin" bin/harness -binary bin/tidewater -nodes $(or $(NODES),3) -time $(or $(TIME),5m) -seed $(or $(SEED),1) -tables $(or $(TABLES),4) \
+		$(if $(AT_LIMIT),-at-limit)
 
 hostile: build ## an ordinary user attacks a secured broker; other clients must not notice (TIME=1m SEED=1)
 	$(GO) build -o bin/hostile ./test/faults/hostile

@@ -41,15 +41,20 @@ type largeBatchWorkload struct {
 }
 
 // newLargeBatchWorkload returns two such workloads. The tiered topic leaves the disk earlier, which
-// makes holes in the files that the other one still needs.
-func newLargeBatchWorkload(all *clients) []workload {
+// makes holes in the files that the other one still needs. On disks at their limit, only a lack of
+// space removes it, so that an outage finds segments to free.
+func newLargeBatchWorkload(all *clients, atLimit bool) []workload {
+	tiered := map[string]string{"remote.storage.enable": "true"}
+	if !atLimit {
+		tiered["local.retention.bytes"] = fmt.Sprint(2 << 20)
+	}
 	of := func(topic string, rate int, props map[string]string) workload {
 		props["retention.ms"], props["segment.bytes"] = "-1", fmt.Sprint(2<<20)
 		return &largeBatchWorkload{all, newLedger(all.tally, topic, largePartitions), rate, props, make([][]key, largePartitions)}
 	}
 	return []workload{
 		of("large", burstRate, map[string]string{}),
-		of("large-tiered", quietRate, map[string]string{"remote.storage.enable": "true", "local.retention.bytes": fmt.Sprint(2 << 20)}),
+		of("large-tiered", quietRate, tiered),
 	}
 }
 

@@ -18,14 +18,15 @@ import (
 const printedMax = 20
 
 type options struct {
-	binary string
-	nodes  int
-	time   time.Duration
-	seed   uint64
-	rate   int
-	tables int
-	faults string
-	out    string
+	binary  string
+	nodes   int
+	time    time.Duration
+	seed    uint64
+	rate    int
+	tables  int
+	faults  string
+	out     string
+	atLimit bool
 }
 
 func main() {
@@ -38,6 +39,7 @@ func main() {
 	flag.IntVar(&o.tables, "tables", 4, "number of tables: those of queue and lists, a busy one, and quiet ones")
 	flag.StringVar(&o.faults, "faults", "", "comma-separated faults to inject; empty selects all that fit the cluster")
 	flag.StringVar(&o.out, "out", "", "directory for report, history and logs; a new temporary one if empty")
+	flag.BoolVar(&o.atLimit, "at-limit", false, "keep all disks at the limit where brokers free segments, and add the outages that meet a lack of space")
 	flag.Parse()
 	code, err := start(o)
 	if err != nil {
@@ -129,6 +131,7 @@ func choose(o options, cannot map[string]string) ([]fault, error) {
 		why, not := cannot[f.name]
 		switch {
 		case o.nodes < f.nodes || o.faults != "" && !slices.Contains(strings.Split(o.faults, ","), f.name):
+		case o.faults == "" && !o.atLimit && (f.name == faultOutageAtLimit || f.name == faultOutageFull):
 		case not:
 			fmt.Printf("left out: %s: %s\n", f.name, why)
 		default:

@@ -45,6 +45,8 @@ func faults() []fault {
 		{"ring", 5, (*nemesis).ring, (*nemesis).healNetwork},
 		{"store away", 1, (*nemesis).storeAway, (*nemesis).healNetwork},
 		{"disk full", 1, (*nemesis).diskFull, (*nemesis).diskFree},
+		{faultOutageAtLimit, 1, (*nemesis).outageAtLimit, (*nemesis).endOutage},
+		{faultOutageFull, 1, (*nemesis).outageOnFullDisks, (*nemesis).endOutage},
 		{faultDiskFails, 3, (*nemesis).diskFails, (*nemesis).diskReplaced},
 		{"bit rot", 3, (*nemesis).rot, (*nemesis).rotMended},
 		{faultSlowDisk, 1, (*nemesis).diskSlow, (*nemesis).diskFast},
@@ -65,6 +67,8 @@ type nemesis struct {
 	tally   *tally
 	random  *rand.Rand
 	leader  func(ctx context.Context) (node int, err error)
+	hotPath func(ctx context.Context, during func() error) error // clients.checkHotPath
+	atLimit bool                                                 // holdAtLimit runs before each fault
 	events  []event
 	shared  *sharedFiles
 	skewed  *clock    // the skewed clock, nil for none
@@ -96,6 +100,11 @@ func (n *nemesis) run(ctx context.Context, list []fault, said func(event)) error
 	for ctx.Err() == nil {
 		if len(order) == 0 {
 			order = n.random.Perm(len(list)) // every fault runs once before any repeats
+		}
+		if n.atLimit {
+			if err := n.holdAtLimit(); err != nil {
+				return err
+			}
 		}
 		f := list[order[0]]
 		order = order[1:]
@@ -304,22 +313,26 @@ func (n *nemesis) diskFull(ctx context.Context) (string, error) {
 	if len(n.cluster.brokers) > 1 { // a single broker cannot hand over leadership
 		n.full = id
 	}
-	point := n.cluster.mountPoint(id)
-	f, err := os.Create(filepath.Join(point, filler))
+	taken, err := n.fillDisk(id, filler, math.MaxInt64)
+	return fmt.Sprintf("disk of broker %d, leader of partition 0, full (%d MiB taken)", id, taken>>20), err
+}
+
+// fillDisk takes up to bytesMax of a broker's disk, with a file of that name.
+func (n *nemesis) fillDisk(id int, name string, bytesMax int64) (taken int64, _ error) {
+	f, err := os.Create(filepath.Join(n.cluster.mountPoint(id), name))
 	if err != nil {
-		return "", fmt.Errorf("fill disk: %w", err)
+		return 0, fmt.Errorf("fill disk: %w", err)
 	}
 	defer f.Close()
 	// Allocate ever smaller extents until no block is free.
-	at := int64(0)
 	for size := int64(1 << 30); size >= 4096; {
-		if err := syscall.Fallocate(int(f.Fd()), 0, at, size); err != nil {
+		if size > bytesMax-taken || syscall.Fallocate(int(f.Fd()), 0, taken, size) != nil {
 			size /= 2
 			continue
 		}
-		at += size
+		taken += size
 	}
-	return fmt.Sprintf("disk of broker %d, leader of partition 0, full (%d MiB taken)", id, at>>20), nil
+	return taken, nil
 }
 
 // leaveWithin is how long a broker with a full disk may remain leader. It allows for a busy

@@ -67,7 +67,7 @@ func play(ctx context.Context, o options, c *cluster, list []fault) (*result, er
 	a := &appends{clients: all, cluster: c, lists: newLists(all.tally, listsTopic, listsPartitions), copiers: copiers{clients: all}}
 	k := newCompacted(all, registerTopic, nil, "")
 	workloads := []workload{q, a, k, newShareWorkload(all), &maintenanceWorkload{clients: all, cluster: c, length: o.time}}
-	workloads = append(workloads, newLargeBatchWorkload(all)...)
+	workloads = append(workloads, newLargeBatchWorkload(all, o.atLimit)...)
 	if o.tables > ownTables {
 		workloads = append(workloads, newManyTables(all, c, o.tables-ownTables),
 			newCompacted(all, "upserts2", c, "2"), newCompacted(all, "upserts3", c, "3"))
@@ -83,7 +83,7 @@ func play(ctx context.Context, o options, c *cluster, list []fault) (*result, er
 		w.start(s)
 	}
 	n := &nemesis{cluster: c, tally: all.tally, shared: newSharedFiles(), random: rand.New(rand.NewPCG(o.seed, 0)),
-		leader: func(ctx context.Context) (int, error) { return all.leader(ctx, queueTopic) }}
+		atLimit: o.atLimit, hotPath: all.checkHotPath, leader: func(ctx context.Context) (int, error) { return all.leader(ctx, queueTopic) }}
 	all.disturb(ctx, o.time, n, list, g)
 	if err := errors.Join(s.end(), ctx.Err()); err != nil {
 		return nil, err
