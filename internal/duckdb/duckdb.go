@@ -125,6 +125,7 @@ func (s *Session) confinement() []string {
 	}
 	return append(lines,
 		"SET s3_url_compatibility_mode = true;", // or the text after a "?" in a path could name another endpoint
+		"SET allowed_paths = ['data'];",         // CREATE TABLE AS makes this local folder, and leaves it empty
 		"SET allowed_directories = ["+strings.Join(allowed, ", ")+"];", "SET enable_external_access = false;")
 }
 
