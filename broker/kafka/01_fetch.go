@@ -32,7 +32,8 @@ import (
 //     up, they wait (answer_memory.go).
 //   - Records in the bucket are read concurrently, and the answer has those that are ready
 //     (fetch_cold.go). With such records, it waits for min bytes only while further reads run.
-//   - Batches are sent as the log stores them, with vectored writes.
+//   - Batches are sent as the log stores them, with vectored writes. Those without records are
+//     omitted (fetch_gaps.go).
 //   - The rights of the client are checked when the request comes, and again after a wait during
 //     which ACLs have changed.
 //   - The number of sessions (fetch_session.go) is limited. A client without one sends all
@@ -83,6 +84,7 @@ type fetch struct {
 	size        int    // bytes of the records that were read
 	batchLimit  int    // see BatchLimitTag; 0 for none
 	tooLarge    bool   // a batch has passed batchLimit, so no other one may pass the limits
+	stored      bool   // see logio.StoredBatchesTag
 	failed      bool
 	patience    time.Duration // what is left of unavailableWait
 	wake        chan struct{} // has a token if some partition is dirty, or a cold read has ended
@@ -177,6 +179,7 @@ func (c *conn) runFetch(ctx context.Context, r *request, m *kmsg.FetchRequest) (
 		return f.nothing(), nil
 	}
 	f.isolation, f.rack, f.batchLimit, f.tooLarge = isolation(m.IsolationLevel), m.Rack, r.batchLimit(m), false
+	f.stored = wantsStoredBatches(m)
 	wait := min(time.Duration(m.MaxWaitMillis)*time.Millisecond, c.s.cfg.FetchWaitMax)
 	f.patience = min(wait, unavailableWait)
 	f.wanted = min(int(max(m.MaxBytes, 0)), c.s.cfg.FetchBytesMax)
@@ -313,9 +316,10 @@ func (s *Server) readFetch(ctx context.Context, r *request, f *fetch, p *fetched
 		Offset: p.want.offset, Isolation: f.isolation, CurrentEpoch: p.want.currentEpoch, Follower: f.rack != "", Bucket: logio.SkipBucket,
 		BytesMax: max(min(p.want.bytesMax, f.wanted-others, f.granted-others), 0), MinOne: others == 0 && !f.tooLarge,
 	}
-	res, err := p.log.Read(ctx, want)
+	log := consumerLog{p.log, f.stored}
+	res, err := log.Read(ctx, want)
 	for f.askAgain(ctx, r, err) {
-		res, err = p.log.Read(ctx, want)
+		res, err = log.Read(ctx, want)
 	}
 	if p.offsets, p.cold = res.Offsets, false; err == nil && !res.Followed {
 		if p.preferred = s.leaders.preferred(f.rack, p.id(), &p.meta); p.preferred >= 0 {

@@ -59,15 +59,15 @@ func (c *conn) closeColdReader() {
 // offsets.
 func (c *conn) readCold(ctx context.Context, p *fetchedPartition, want logio.ReadRequest) (logio.ReadResult, error) {
 	f, reader := &c.fetch, c.coldReader()
-	first := !f.cold.any
+	log, first := consumerLog{p.log, f.stored}, !f.cold.any
 	f.cold.any, p.cold = true, true
 	if first && c.via == relayed {
 		want.Bucket = logio.WaitForBucket
-		res, err := p.log.Read(ctx, want)
+		res, err := log.Read(ctx, want)
 		f.cold.firstBytes = min(res.Size(), p.want.bytesMax)
 		return res, err
 	}
-	res, err := reader.Read(coldread.Request{ReadRequest: want, ID: p.id(), Log: p.log, Offsets: p.offsets, PartitionBytes: p.want.bytesMax})
+	res, err := reader.Read(coldread.Request{ReadRequest: want, ID: p.id(), Log: log, Offsets: p.offsets, PartitionBytes: p.want.bytesMax})
 	f.cold.starved = f.cold.starved && len(res.Batches) == 0
 	return res, err
 }

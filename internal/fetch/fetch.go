@@ -170,6 +170,7 @@ func (p *Partition) Read(ctx context.Context, r logio.ReadRequest) (logio.ReadRe
 	req := kmsg.NewPtrFetchRequest()
 	req.MaxWaitMillis, req.MinBytes, req.MaxBytes = waitMs, 1, int32(r.BytesMax)
 	req.IsolationLevel = int8(r.Isolation)
+	req.UnknownTags.Set(logio.StoredBatchesTag, nil)
 	t := kmsg.NewFetchRequestTopic()
 	t.Topic, t.TopicID = p.topic, p.id
 	q := kmsg.NewFetchRequestTopicPartition()

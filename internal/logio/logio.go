@@ -130,6 +130,10 @@ const ReplayTag = 10_010
 // PlacesTag is the tagged field for Marker.Places.
 const PlacesTag = 10_003
 
+// StoredBatchesTag is a tagged field of a Fetch, without a value. The answer then also has the
+// batches that compaction has emptied, so its offsets have no gap. Other consumers do not get them.
+const StoredBatchesTag = 10_022
+
 // Marker ends a transaction of a producer in one partition.
 type Marker struct {
 	ProducerID       int64
