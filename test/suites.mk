@@ -101,7 +101,7 @@ compat-clients: build ## the tests of Go, Python and JavaScript clients on three
 	$(COMPAT_BRIEF) franz-go,sarama,kafka-python,aiokafka,confluent-python,kafkajs
 
 compat-c: build ## the same for librdkafka and its JavaScript client, which are compiled first
-	$(COMPAT_BRIEF) confluent-javascript,librdkafka
+	$(COMPAT_BRIEF) confluent-javascript,histories,librdkafka
 
 compat-java: build ## the same for Kafka's tools, Kafka Connect, MirrorMaker 2 and Spark
 	$(COMPAT_BRIEF) kafka-tools,connect,mirrormaker,spark

@@ -165,6 +165,11 @@ func (r *plan) one(ctx context.Context, s suite, kind clusterKind, command []str
 	if err := kind.start(ctx, w); err != nil {
 		return nil, err
 	}
+	if s.replica && w.bucket != "" {
+		if err := w.startReplica(ctx); err != nil {
+			return nil, err
+		}
+	}
 	if s.second {
 		if w.second, err = newTestbed(r, s, clusterKind{name: kind.name, nodes: 1}); err != nil {
 			return nil, err

@@ -34,6 +34,9 @@ func scripts(dir string) error {
 // scriptEnvironment tells a script of the brokers, and where jars are.
 func scriptEnvironment(_ context.Context, w *testbed) ([]string, error) {
 	env := []string{"BROKERS=" + w.list(), "REPLICAS=" + strconv.Itoa(w.nodes), "SPARK_JARS=" + filepath.Join(w.tools, "spark")}
+	if w.replica != "" {
+		env = append(env, "REPLICA_BROKERS="+w.replica)
+	}
 	if w.second != nil {
 		env = append(env, "SECOND_BROKERS="+w.second.list())
 	}

@@ -20,6 +20,8 @@ type suite struct {
 	advertised int
 	// second: there is another cluster, of one broker.
 	second bool
+	// replica: Tidewater has a read replica.
+	replica bool
 	// unbalanced turns Tidewater's balancer off. Kafka never moves a replica by itself, and some tests
 	// do not retry after a change of leader.
 	unbalanced bool
@@ -65,6 +67,7 @@ func suites() []suite {
 		{name: "confluent-python", prepare: python("confluent.py"), environment: scriptEnvironment},
 		{name: "kafkajs", prepare: javaScript("kafkajs.js"), environment: scriptEnvironment},
 		{name: "confluent-javascript", prepare: buildConfluent, environment: scriptEnvironment},
+		{name: "histories", replica: true, prepare: buildHistories, environment: scriptEnvironment},
 		{name: "librdkafka", unbalanced: true, only: librdkafkaTests, settings: librdkafkaSettings, prepare: buildLibrdkafka, environment: scriptEnvironment},
 		{name: "kafka-tools", prepare: kafkaTools("kafka_tools.py"), environment: scriptEnvironment},
 		{name: "connect", prepare: kafkaConnect("connect.py"), environment: scriptEnvironment},

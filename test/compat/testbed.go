@@ -29,6 +29,8 @@ type testbed struct {
 	// brokers is where they listen, advertised what they tell clients.
 	brokers, advertised []string
 	second              *testbed // another cluster, if the suite wants one
+	bucket              string   // its URL; Apache Kafka has none
+	replica             string   // the address of a read replica, if the suite wants one
 	processes           *launch.Launcher
 }
 
@@ -86,6 +88,7 @@ func startTidewater(ctx context.Context, w *testbed) error {
 	if err != nil {
 		return err
 	}
+	w.bucket = launch.BucketURL(run.Loopback(others), "")
 	b := launch.Broker{Command: "dev", DataDir: filepath.Join(w.dir, "data"),
 		Kafka: w.brokers[0], Admin: run.Loopback(others + 1), Catalog: run.Loopback(others + 1 + w.nodes),
 		Flags: []string{"--nodes", strconv.Itoa(w.nodes), "--kafka-advertised", w.advertised[0], "--s3-addr", run.Loopback(others)}}
