@@ -133,13 +133,13 @@ type Console struct {
 	sessions   *sessions
 	visits     *fair.Limit
 	tableReads *fair.Limit
-	queries    *concurrencyLimiter
+	queries    *fair.Capped
 	exchanges  *fair.Limit
 	messages   messageLimiters
 	// formToken is the form token of visitors without a session.
 	formToken string
 
-	schemaCalls *concurrencyLimiter
+	schemaCalls *fair.Capped
 }
 
 // New returns a console. Until Attach, its pages say that the broker is starting.
@@ -147,10 +147,10 @@ func New(cfg Config) *Console {
 	c := &Console{cfg: cfg, path: pathOf(cfg.URL), mux: http.NewServeMux(), sessions: newSessions(time.Now),
 		visits: fair.New(fair.Config{Max: visitsMax}), formToken: rand.Text()}
 	c.tableReads = fair.New(fair.Config{Max: tableReadsMax})
-	c.queries = newConcurrencyLimiter(queriesMax, queriesPerPersonMax)
+	c.queries = fair.NewTurns(queriesMax, queriesPerPersonMax)
 	c.exchanges = fair.New(fair.Config{Max: exchangesMax})
 	c.messages = newMessageLimiters()
-	c.schemaCalls = newConcurrencyLimiter(schemaCallsMax, schemaCallsPerPersonMax)
+	c.schemaCalls = fair.NewTurns(schemaCallsMax, schemaCallsPerPersonMax)
 	c.routes()
 	return c
 }

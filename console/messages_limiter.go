@@ -3,8 +3,9 @@ package console
 import (
 	"context"
 	"net/http"
-	"sync"
 	"time"
+
+	"tidewater/internal/limit/fair"
 )
 
 const (
@@ -21,68 +22,20 @@ const (
 	messageTurnTimeout = 10 * time.Second
 )
 
-// concurrencyLimiter limits how many requests do something at once, in total and for each person.
-// Those that wait are served in order, and a person has no more places in that queue than turns.
-type concurrencyLimiter struct {
-	all       chan struct{}
-	perPerson int
-
-	mu     sync.Mutex
-	people map[string]*userSlots // those who have a turn or wait for one
-}
-
-type userSlots struct {
-	places   chan struct{}
-	requests int
-}
-
-func newConcurrencyLimiter(total, perPerson int) *concurrencyLimiter {
-	return &concurrencyLimiter{all: make(chan struct{}, total), perPerson: perPerson, people: map[string]*userSlots{}}
-}
-
-// do runs fn when it is the person's turn. It returns false if ctx ends first.
-func (t *concurrencyLimiter) do(ctx context.Context, person string, fn func()) bool {
-	t.mu.Lock()
-	p := t.people[person]
-	if p == nil {
-		p = &userSlots{places: make(chan struct{}, t.perPerson)}
-		t.people[person] = p
-	}
-	p.requests++
-	t.mu.Unlock()
-	defer func() {
-		t.mu.Lock()
-		defer t.mu.Unlock()
-		if p.requests--; p.requests == 0 {
-			delete(t.people, person)
-		}
-	}()
-	for _, places := range []chan struct{}{p.places, t.all} {
-		select {
-		case places <- struct{}{}:
-			defer func() { <-places }()
-		case <-ctx.Done():
-			return false
-		}
-	}
-	fn()
-	return true
-}
-
 // messageLimiters are the limits of the pages that read records.
-type messageLimiters struct{ reads, searches, downloads *concurrencyLimiter }
+type messageLimiters struct{ reads, searches, downloads *fair.Capped }
 
 func newMessageLimiters() messageLimiters {
-	return messageLimiters{newConcurrencyLimiter(readsMax, readsPerPersonMax), newConcurrencyLimiter(searchesMax, searchesPerPersonMax),
-		newConcurrencyLimiter(downloadsMax, downloadsPerPersonMax)}
+	return messageLimiters{fair.NewTurns(readsMax, readsPerPersonMax), fair.NewTurns(searchesMax, searchesPerPersonMax),
+		fair.NewTurns(downloadsMax, downloadsPerPersonMax)}
 }
 
 // person returns the name under which the visitor takes turns.
-func (v *pageRequest) person() string {
+func (v *pageRequest) person() fair.Client {
 	if v.session == nil || v.session.user == "" {
-		return string(v.who.Principal) + " at " + v.from.String() // people without names differ only by address
+		return fair.Client{User: string(v.who.Principal) + " at " + v.from.String()} // people without names differ only by address
 	}
-	return string(v.who.Principal)
+	return fair.Client{User: string(v.who.Principal)}
 }
 
 var errNoTurn = refuse(http.StatusTooManyRequests, "Too many searches and downloads are running on this broker. "+
@@ -94,7 +47,7 @@ func withDownloadTurn(v *pageRequest, fn func() error) error {
 	ctx, stop := context.WithTimeout(v.ctx, messageTurnTimeout)
 	defer stop()
 	err := errNoTurn
-	v.console.messages.downloads.do(ctx, v.person(), func() { err = fn() })
+	v.console.messages.downloads.Do(ctx, v.person(), func() { err = fn() })
 	return err
 }
 
@@ -103,9 +56,9 @@ func (v *pageRequest) withReadTurn(search bool, fn func() error) error {
 	ctx, stop := context.WithTimeout(v.ctx, messageTurnTimeout)
 	defer stop()
 	person, err := v.person(), errNoTurn
-	read := func() { v.console.messages.reads.do(ctx, person, func() { err = fn() }) }
+	read := func() { v.console.messages.reads.Do(ctx, person, func() { err = fn() }) }
 	if search {
-		v.console.messages.searches.do(ctx, person, read)
+		v.console.messages.searches.Do(ctx, person, read)
 	} else {
 		read()
 	}

@@ -27,7 +27,7 @@ func askRegistry(v *pageRequest, request func() (schema.Answer, error)) (answer 
 	if err := v.need(auth.Read, auth.Topic, schema.Topic); err != nil {
 		return answer, err
 	}
-	if !v.console.schemaCalls.do(v.ctx, v.person(), func() { answer, err = request() }) {
+	if !v.console.schemaCalls.Do(v.ctx, v.person(), func() { answer, err = request() }) {
 		return answer, v.ctx.Err()
 	}
 	return answer, err

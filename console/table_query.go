@@ -104,7 +104,7 @@ func tableQueryPage(v *pageRequest) error {
 	defer stop()
 	err = refuse(http.StatusTooManyRequests, "This broker runs %d queries at once, and %d for each person. "+
 		"Wait for your other query, or reload this page in a moment.", queriesMax, queriesPerPersonMax)
-	v.console.queries.do(wait, v.person(), func() { err = a.fill(v, t) })
+	v.console.queries.Do(wait, v.person(), func() { err = a.fill(v, t) })
 	var refused *sql.Error
 	switch {
 	case errors.As(err, &refused):

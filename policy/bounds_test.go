@@ -125,7 +125,7 @@ func TestJSONSchemaHasBoundedWork(t *testing.T) {
 // A user can create many topics with large rules. Only some of them stay compiled, and all apply.
 func TestCompiledRulesShareALimit(t *testing.T) {
 	w := newWorld(t)
-	w.checker.programs.bytesMax = 1 << 20
+	w.checker.programs = newPrograms(1 << 20)
 	live := func() int64 {
 		var m runtime.MemStats
 		runtime.GC()

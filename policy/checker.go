@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"runtime"
 	"sync"
 	"time"
@@ -66,23 +67,16 @@ type Checker struct {
 	programs *programCache
 	memory   *fair.Limit
 	works    sync.Pool
-
-	mu    sync.Mutex
-	turns map[fair.Client]*clientSemaphore // of the clients that work or wait
-}
-
-// clientSemaphore limits how many batches of one client are in work. No turns are shared between
-// clients: one record can take seconds, and the Go scheduler shares the processors in the meantime.
-type clientSemaphore struct {
-	taken chan struct{}
-	users int
+	// turns limits how many batches of one client are in work. All clients together have no limit: one
+	// record can take seconds, and the Go scheduler shares the processors in the meantime.
+	turns *fair.Capped
 }
 
 // NewChecker returns a Checker.
 func NewChecker(cfg Config) *Checker {
 	return &Checker{
 		cfg: cfg, schemas: &schemaResolver{registry: cfg.Registry, cache: cfg.Schemas, now: cfg.Now},
-		programs: newPrograms(), turns: map[fair.Client]*clientSemaphore{},
+		programs: newPrograms(programsBytesMax), turns: fair.NewTurns(math.MaxInt32, int64(max(runtime.GOMAXPROCS(0)/2, 1))),
 		// Usual batches fit into Own, and never wait for memory.
 		memory: fair.New(fair.Config{Max: cfg.MemoryBytes, Own: memoryFactor * 4 * bodyBytesLeast}),
 		works:  sync.Pool{New: func() any { return new(batchProcessor) }},
@@ -130,14 +124,12 @@ func (c *Checker) Apply(ctx context.Context, p *Policy, r Request) (out record.B
 
 // inTurn waits for the client's turn and for memory, and applies the policy.
 func (c *Checker) inTurn(ctx context.Context, p *Policy, r Request, masker *masker) (record.Batch, error) {
-	mine, leave := c.turnsOf(r.Client)
-	defer leave()
-	select {
-	case mine.taken <- struct{}{}:
-		defer func() { <-mine.taken }()
-	case <-ctx.Done():
+	// The instances of an application have one user, and each needs turns of its own.
+	turn := c.turns.Reserve(ctx, fair.Client{User: r.Client.User + " at " + r.Client.Address.String()}, 1)
+	if turn == nil {
 		return nil, fmt.Errorf("%w: %w", logio.ErrNotChecked, ctx.Err())
 	}
+	defer turn.Release()
 	var memory fair.Share
 	c.memory.Join(&memory, r.Client)
 	defer memory.Leave()
@@ -165,24 +157,6 @@ func (c *Checker) inTurn(ctx context.Context, p *Policy, r Request, masker *mask
 		c.works.Put(w)
 	}
 	return out, err
-}
-
-// turnsOf returns the turns of a client, which the caller uses until it calls leave.
-func (c *Checker) turnsOf(client fair.Client) (t *clientSemaphore, leave func()) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if t = c.turns[client]; t == nil {
-		t = &clientSemaphore{taken: make(chan struct{}, max(runtime.GOMAXPROCS(0)/2, 1))}
-		c.turns[client] = t
-	}
-	t.users++
-	return t, func() {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		if t.users--; t.users == 0 {
-			delete(c.turns, client)
-		}
-	}
 }
 
 // open reserves memory for a batch, and decompresses it.

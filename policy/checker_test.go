@@ -223,8 +223,8 @@ func TestLargeBatchesAreRefused(t *testing.T) {
 	if _, err := w.apply(grows, batchOf(t, record.None, zeros(15_000), zeros(15_000))); !errors.Is(err, logio.ErrTooLarge) {
 		t.Errorf("got %v", err)
 	}
-	if used := w.checker.memory.Used(); used != 0 || len(w.checker.turns) != 0 {
-		t.Errorf("%d bytes and %d clients are left", used, len(w.checker.turns))
+	if used := w.checker.memory.Used(); used != 0 || w.checker.turns.Used() != 0 {
+		t.Errorf("%d bytes and %d turns are left", used, w.checker.turns.Used())
 	}
 }
 

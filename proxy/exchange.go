@@ -18,6 +18,7 @@ import (
 	"tidewater/broker/loopback"
 	"tidewater/broker/registry"
 	"tidewater/internal/httpserver/webguard"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/observe/loglimit"
 	"tidewater/proxy/client"
 	"tidewater/proxy/fault"
@@ -87,8 +88,8 @@ type exchange struct {
 	kafka *client.Client
 
 	status int
-	media  string              // of the answer
-	memory *limits.Reservation // until the answer is written
+	media  string            // of the answer
+	memory *fair.Reservation // until the answer is written
 }
 
 // streamedResponse is the result of a handler that has written its answer itself.
@@ -225,7 +226,7 @@ func (x *exchange) reserve(bytes int64, inUse int) error {
 // request has had its effect.
 func (x *exchange) hold(bytes int) {
 	if x.memory == nil && bytes > limits.FreeBytes {
-		x.memory = x.Proxy.memory.Open(&x.kafka.Who)
+		x.memory = x.Proxy.memory.Open(limits.ClientOf(&x.kafka.Who))
 	}
 	x.memory.Resize(bytes)
 }

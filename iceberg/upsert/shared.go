@@ -4,14 +4,14 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"math"
 	"sync"
 	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/hashicorp/golang-lru/v2/simplelru"
+
+	"tidewater/internal/limit/bytecache"
 )
 
 const (
@@ -160,45 +160,28 @@ func (pebbleLogger) Fatalf(format string, args ...any) {
 	panic("key index: " + fmt.Sprintf(format, args...))
 }
 
-// itemBytes is what a cacheEntry takes without its key and value.
+// itemBytes is what an entry takes without its key and value.
 const itemBytes = 192
 
 // lruCache keeps values that never change, and forgets the least recently used ones.
 type lruCache struct {
-	mu              sync.Mutex
-	items           *simplelru.LRU[string, cacheEntry]
-	bytes, bytesMax int64
-}
-
-type cacheEntry struct {
-	value any
-	bytes int64
+	items    *bytecache.Cache[string, any]
+	bytesMax int64
 }
 
 func (m *lruCache) init(bytesMax int64) {
-	m.bytesMax = bytesMax
-	// It fails only for a size below 1.
-	m.items, _ = simplelru.NewLRU(math.MaxInt, func(_ string, gone cacheEntry) { m.bytes -= gone.bytes })
+	*m = lruCache{bytecache.New[string, any](bytesMax), bytesMax}
 }
 
 // get returns nil if the key is not there.
 func (m *lruCache) get(key string) any {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	found, _ := m.items.Get(key)
-	return found.value
+	value, _ := m.items.Get(key)
+	return value
 }
 
 // put keeps a value, unless it would displace more than half of the others.
 func (m *lruCache) put(key string, value any, bytes int) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	size := int64(bytes + len(key) + itemBytes)
-	if size > m.bytesMax/2 || m.items.Contains(key) {
-		return
-	}
-	m.items.Add(key, cacheEntry{value, size})
-	for m.bytes += size; m.bytes > m.bytesMax; {
-		m.items.RemoveOldest()
+	if bytes += len(key) + itemBytes; int64(bytes) <= m.bytesMax/2 {
+		m.items.Put(key, value, bytes)
 	}
 }

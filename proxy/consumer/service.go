@@ -141,7 +141,7 @@ type Answer struct {
 	Records int           `json:"records,omitempty"`
 	Cursor  string        `json:"cursor,omitempty"`
 	// Memory is reserved for Body until the caller releases it.
-	Memory *limits.Reservation `json:"-"`
+	Memory *fair.Reservation `json:"-"`
 
 	// After an attempt without records, Larger says that the next record needs more room, Moved that
 	// another attempt may find some at once, and Throttled that the client is over its quota. Timeout

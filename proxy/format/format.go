@@ -22,6 +22,7 @@ import (
 
 	"tidewater/internal/guard"
 	"tidewater/proxy/fault"
+	"tidewater/proxy/limits"
 	"tidewater/schema/serde"
 	"tidewater/security/auth"
 )
@@ -87,7 +88,7 @@ func (e *Encoder) Encode(ctx context.Context, j JSON) ([]byte, error) {
 		}
 		return nil, fault.New(fault.BadData, "want a string")
 	}
-	done, err := e.schemas.work.Turn(ctx, e.who)
+	done, err := limits.Turn(ctx, e.schemas.work, e.who)
 	if err != nil {
 		return nil, err
 	}
@@ -178,7 +179,7 @@ func (s *Schemas) AppendJSON(ctx context.Context, who *auth.Client, dst []byte, 
 	if has := formatOf[found.Language]; has != f {
 		return nil, fault.New(fault.BadData, "its schema has the format %s", has)
 	}
-	done, err := s.work.Turn(ctx, who)
+	done, err := limits.Turn(ctx, s.work, who)
 	if err != nil {
 		return nil, err
 	}

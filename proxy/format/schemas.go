@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"tidewater/broker/auditlog"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/loop"
 	"tidewater/proxy/fault"
 	"tidewater/proxy/limits"
@@ -41,7 +42,7 @@ type Schemas struct {
 	cache      *serde.Cache
 	authorizer *auth.Authorizer
 	audit      *auditlog.Log
-	asks, work *limits.Pool
+	asks, work *fair.Capped
 }
 
 // NewSchemas returns the schemas of a registry. authorizer and audit may be nil.
@@ -51,7 +52,7 @@ func NewSchemas(registry Registry, cache *serde.Cache, authorizer *auth.Authoriz
 	own := int64(max(runtime.GOMAXPROCS(0)/2, 1))
 	return &Schemas{
 		registry: registry, cache: cache, authorizer: authorizer, audit: audit,
-		asks: limits.NewPool(asksMax, asksMax/2), work: limits.NewPool(busyClientsMax*own, own),
+		asks: fair.NewTurns(asksMax, asksMax/2), work: fair.NewTurns(busyClientsMax*own, own),
 	}
 }
 
@@ -207,7 +208,7 @@ func (s *Schemas) register(ctx context.Context, who *auth.Client, subject, path 
 
 // send sends a request to the registry until it has an answer. Any status but 200 is an error.
 func (s *Schemas) send(ctx context.Context, who *auth.Client, method, path string, body []byte) (schema.Answer, error) {
-	done, err := s.asks.Turn(ctx, who)
+	done, err := limits.Turn(ctx, s.asks, who)
 	if err != nil {
 		return schema.Answer{}, err
 	}
@@ -260,7 +261,7 @@ func (s *Schemas) lookUp(ctx context.Context, who *auth.Client, ref serde.Ref) (
 // compile returns the type of the values that the proxy writes with a schema. The first call for a
 // schema can take long, so it waits for the client's turn.
 func (s *Schemas) compile(ctx context.Context, who *auth.Client, of *serde.Schema) (serde.Type, error) {
-	done, err := s.work.Turn(ctx, who)
+	done, err := limits.Turn(ctx, s.work, who)
 	if err != nil {
 		return serde.Type{}, err
 	}

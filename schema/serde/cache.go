@@ -5,14 +5,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"math"
 	"net/http"
 	"slices"
-	"sync"
+	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/golang-lru/v2/simplelru"
-
+	"tidewater/internal/limit/bytecache"
 	"tidewater/schema"
 )
 
@@ -47,7 +45,6 @@ type CacheEntry struct {
 	// ID and Version answer a question about the version of a subject.
 	ID, Version int32
 
-	bytes      int
 	until      time.Time
 	generation uint64 // of the cache, when the entry was stored
 }
@@ -58,54 +55,37 @@ type Cache struct {
 	now            func() time.Time
 	schemaBytesMax int
 
-	mu         sync.Mutex
-	entries    *simplelru.LRU[CacheKey, CacheEntry]
-	bytes      int
-	generation uint64 // counts the calls of Expire
+	entries    *bytecache.Cache[CacheKey, CacheEntry]
+	generation atomic.Uint64 // counts the calls of Expire
 }
 
 // NewCache returns an empty cache. Schemas with more than schemaBytesMax bytes do not compile.
 func NewCache(now func() time.Time, schemaBytesMax int) *Cache {
-	c := &Cache{now: now, schemaBytesMax: schemaBytesMax}
-	c.entries, _ = simplelru.NewLRU(math.MaxInt32, func(_ CacheKey, e CacheEntry) { c.bytes -= e.bytes }) // the size is valid
-	return c
+	return &Cache{now: now, schemaBytesMax: schemaBytesMax, entries: bytecache.New[CacheKey, CacheEntry](largestSchemasMax * int64(schemaBytesMax))}
 }
 
 // Get returns a cached answer. One that is found but not fresh can bridge an outage of the
 // registry.
 func (c *Cache) Get(key CacheKey) (e CacheEntry, found, fresh bool) {
-	c.mu.Lock()
 	e, found = c.entries.Get(key)
-	current := found && e.generation == c.generation
-	c.mu.Unlock()
+	current := found && e.generation == c.generation.Load()
 	return e, found, current && c.now().Before(e.until)
 }
 
 // Put stores an answer, which is then fresh for the given time.
 func (c *Cache) Put(key CacheKey, e CacheEntry, freshFor time.Duration) {
-	e.until, e.bytes = c.now().Add(freshFor), entryBytes+len(key.Query)+e.Schema.Bytes()
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	e.generation = c.generation
-	c.entries.Remove(key) // Add would not subtract the bytes of an entry that it replaces
-	c.entries.Add(key, e)
-	for c.bytes += e.bytes; c.bytes > largestSchemasMax*c.schemaBytesMax; {
-		c.entries.RemoveOldest()
-	}
+	e.until, e.generation = c.now().Add(freshFor), c.generation.Load()
+	c.entries.Put(key, e, entryBytes+len(key.Query)+e.Schema.Bytes())
 }
 
 // Remove drops an answer that the registry has withdrawn.
 func (c *Cache) Remove(key CacheKey) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
 	c.entries.Remove(key)
 }
 
 // Expire ends the freshness of all answers. They stay in the cache for an outage of the registry.
 func (c *Cache) Expire() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.generation++
+	c.generation.Add(1)
 }
 
 // Lookup returns a fresh schema from the cache, or else calls Load.

@@ -57,8 +57,8 @@ func TestCacheIsBounded(t *testing.T) {
 		s := NewSchema(schema.Sources{Text: strings.Repeat(" ", bytesMax-entryBytes)}, bytesMax)
 		c.Put(CacheKey{Ref: Ref{ID: i / 2}}, CacheEntry{Schema: s}, FreshFor)
 	}
-	if c.entries.Len() != largestSchemasMax || c.bytes != largestSchemasMax*bytesMax {
-		t.Errorf("it holds %d entries with %d bytes", c.entries.Len(), c.bytes)
+	if c.entries.Bytes() != largestSchemasMax*bytesMax {
+		t.Errorf("it holds %d bytes", c.entries.Bytes())
 	}
 	large := NewSchema(schema.Sources{Text: `"int"`, References: []language.Source{{Text: strings.Repeat(" ", bytesMax)}}}, bytesMax)
 	if _, err := large.Avro(); large.TooLarge == nil || !errors.Is(err, large.TooLarge) || large.Bytes() != 0 {

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"tidewater/internal/disk"
+	"tidewater/internal/limit/bytecache"
 )
 
 // CacheConfig configures the chunk cache of a broker.
@@ -54,7 +55,7 @@ const (
 type Cache struct {
 	cfg     CacheConfig
 	fetches *semaphore.Weighted
-	indexes *indexCache
+	indexes *bytecache.Cache[string, *index]
 	pages   *lru.Cache[string, *page]
 	skipped *lru.Cache[string, struct{}] // keys of chunks that a scan did not write to the disk
 	memory  *memory
@@ -99,7 +100,7 @@ func OpenCache(cfg CacheConfig) (*Cache, error) {
 	skipped, _ := lru.New[string, struct{}](int(min(max(cfg.BytesMax/defaultChunkBytes, skippedMin), skippedMax)))
 	c := &Cache{
 		cfg: cfg, fetches: semaphore.NewWeighted(cfg.FetchBytesMax),
-		indexes: newIndexCache(), pages: pages, skipped: skipped, memory: newMemory(cfg),
+		indexes: bytecache.New[string, *index](indexBytesMax), pages: pages, skipped: skipped, memory: newMemory(cfg),
 		byKey: map[string]fileSlot{}, order: list.New(),
 	}
 	if cfg.BytesMax <= 0 {

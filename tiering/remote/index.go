@@ -137,7 +137,7 @@ func (p *Partition) indexOf(ctx context.Context, e *manifest.Entry) (*index, err
 	if e.Index == "" {
 		return newIndex([]manifest.Block{{Base: e.Base, MaxTimestamp: e.MaxTimestamp, CRC: e.CRC}}, e.Length, p.cfg.ChunkBytes), nil
 	}
-	if x, ok := p.cfg.Cache.indexes.get(e.Index); ok {
+	if x, ok := p.cfg.Cache.indexes.Get(e.Index); ok {
 		return x, nil
 	}
 	full, err := manifest.ReadIndex(ctx, p.cfg.Store, e)
@@ -145,7 +145,7 @@ func (p *Partition) indexOf(ctx context.Context, e *manifest.Entry) (*index, err
 		return nil, err
 	}
 	x := newIndex(full.Blocks, full.Length, p.cfg.ChunkBytes)
-	p.cfg.Cache.indexes.add(e.Index, x)
+	p.cfg.Cache.indexes.Put(e.Index, x, x.memory())
 	return x, nil
 }
 
@@ -225,3 +225,10 @@ func storageError(err error) error {
 	}
 	return fmt.Errorf("%w: %w", logio.ErrStorage, err)
 }
+
+// indexBytesMax limits the indexes in memory. They describe about 50 GiB of segments. The limit is
+// in bytes, because a consumer of thousands of partitions needs many small indexes.
+const indexBytesMax = 32 << 20
+
+// memory returns about how many bytes the index takes, with its key.
+func (x *index) memory() int { return 512 + 40*len(x.blocks) }

@@ -65,6 +65,14 @@ type accountKey struct {
 	user    string
 }
 
+// key returns the user, or the address if the user is unknown.
+func (c Client) key() accountKey {
+	if c.User == "" {
+		return accountKey{address: clientnet.Of(c.Address)}
+	}
+	return accountKey{user: c.User}
+}
+
 // account is what one party holds.
 type account struct {
 	used    int64

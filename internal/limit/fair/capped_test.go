@@ -1,4 +1,4 @@
-package console
+package fair
 
 import (
 	"context"
@@ -9,10 +9,10 @@ import (
 // One person cannot take all turns, and cannot fill the queue for them either.
 func TestTurnsAreSharedAmongPeople(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		limit, finish, running := newConcurrencyLimiter(2, 1), make(chan struct{}), make(chan string, 10)
+		limit, finish, running := NewTurns(2, 1), make(chan struct{}), make(chan string, 10)
 		ctx, cancel := context.WithCancel(t.Context())
 		for _, person := range []string{"a", "a", "a", "b", "c"} {
-			go limit.do(ctx, person, func() {
+			go limit.Do(ctx, Client{User: person}, func() {
 				running <- person
 				<-finish
 			})
@@ -34,8 +34,8 @@ func TestTurnsAreSharedAmongPeople(t *testing.T) {
 		cancel()
 		synctest.Wait()
 		close(finish)
-		if got := started(); got != "" || len(limit.people)+len(limit.all) > 0 {
-			t.Errorf("after the cancel %q ran, and %d people and %d turns are left", got, len(limit.people), len(limit.all))
+		if got := started(); got != "" || len(limit.clients) > 0 || limit.Used() > 0 {
+			t.Errorf("after the cancel %q ran, and %d people and %d turns are left", got, len(limit.clients), limit.Used())
 		}
 	})
 }
