@@ -11,6 +11,7 @@ import (
 
 	"tidewater/internal/guard"
 	"tidewater/internal/limit/fair"
+	"tidewater/internal/limit/memory"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 	"tidewater/schema/serde"
@@ -53,9 +54,9 @@ type Config struct {
 	Registry serde.Registry
 	// Schemas caches the answers of Registry.
 	Schemas *serde.Cache
-	// MemoryBytes limits the estimated memory of all batches in work.
-	MemoryBytes int64
-	Now         func() time.Time
+	// Memory has the pool for the estimated memory of all batches in work.
+	Memory *memory.Budget
+	Now    func() time.Time
 	// Panicked gets the stack of a panic. The panic's value may quote a record, and is dropped.
 	Panicked func(stack []byte)
 }
@@ -78,7 +79,7 @@ func NewChecker(cfg Config) *Checker {
 		cfg: cfg, schemas: &schemaResolver{registry: cfg.Registry, cache: cfg.Schemas, now: cfg.Now},
 		programs: newPrograms(programsBytesMax), turns: fair.NewTurns(math.MaxInt32, int64(max(runtime.GOMAXPROCS(0)/2, 1))),
 		// Usual batches fit into Own, and never wait for memory.
-		memory: fair.New(fair.Config{Max: cfg.MemoryBytes, Own: memoryFactor * 4 * bodyBytesLeast}),
+		memory: cfg.Memory.Limit(memory.Policies, fair.Config{Own: memoryFactor * 4 * bodyBytesLeast}),
 		works:  sync.Pool{New: func() any { return new(batchProcessor) }},
 	}
 }

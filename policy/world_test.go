@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"tidewater/internal/limit/memory"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
 	"tidewater/schema"
@@ -47,7 +48,7 @@ type world struct {
 func newWorld(t testing.TB) *world {
 	w := &world{t: t, now: time.Unix(1, 0), request: Request{Keys: ring(t, firstKey)}}
 	now := func() time.Time { return w.now }
-	w.checker = NewChecker(Config{Registry: w.answer, MemoryBytes: 32 << 20, Now: now, Schemas: serde.NewCache(now, serde.SchemaBytesMax),
+	w.checker = NewChecker(Config{Registry: w.answer, Memory: memory.New(memory.TotalMin, nil), Now: now, Schemas: serde.NewCache(now, serde.SchemaBytesMax),
 		Panicked: func(stack []byte) { t.Errorf("panic: %s", stack) }})
 	return w
 }

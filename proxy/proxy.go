@@ -14,6 +14,8 @@ import (
 	"tidewater/broker/loopback"
 	"tidewater/broker/peer"
 	"tidewater/broker/peer/rpc"
+	"tidewater/internal/limit/fair"
+	"tidewater/internal/limit/memory"
 	"tidewater/internal/loop"
 	"tidewater/internal/observe/metrics"
 	"tidewater/proxy/client"
@@ -23,9 +25,6 @@ import (
 	"tidewater/schema/serde"
 	"tidewater/security/auth"
 )
-
-// The parts of the broker's memory budget for requests with their answers, and for instances.
-const requestsShare, instancesShare = 4, 16
 
 // closeGrace is how long requests go on after Close. Once the Kafka API is closed they would only
 // try again, and delay the stop of the broker.
@@ -44,8 +43,8 @@ type Config struct {
 	// Authorizer and Audit may be nil.
 	Authorizer *auth.Authorizer
 	Audit      *auditlog.Log
-	// Memory is the broker's whole budget in bytes.
-	Memory int64
+	// Memory has the broker's pools of memory.
+	Memory *memory.Budget
 }
 
 // Proxy is the proxy of one broker. A broker without proxy-addr has one, too: it can own consumer
@@ -76,10 +75,12 @@ func (p *Proxy) Open(cfg Config) {
 	p.brokers = client.New(cfg.Node, func(ctx context.Context, who auth.Client, node int32, req kmsg.Request) (kmsg.Response, error) {
 		return relay.Send(ctx, who, kafka.ProxyClientID, node, req)
 	})
-	p.schemas, p.memory = format.NewSchemas(cfg.Registry, cfg.Schemas, cfg.Authorizer, cfg.Audit), limits.NewMemory(cfg.Memory/requestsShare)
+	state := fair.New(fair.Config{Max: cfg.Memory.Size(memory.ProxyConsumers)})
+	cfg.Memory.Track(memory.ProxyConsumers, state.Used)
+	p.schemas, p.memory = format.NewSchemas(cfg.Registry, cfg.Schemas, cfg.Authorizer, cfg.Audit), limits.NewMemory(cfg.Memory)
 	p.consumers = consumer.New(consumer.Config{
 		Node: cfg.Node, Network: cfg.Network, Others: cfg.Others, Brokers: p.brokers, Schemas: p.schemas, Memory: p.memory,
-		StateBytes: cfg.Memory / instancesShare, PerUser: cfg.ProxyConsumersMax, Idle: cfg.ProxyConsumerIdle,
+		State: state, PerUser: cfg.ProxyConsumersMax, Idle: cfg.ProxyConsumerIdle,
 	})
 	p.audit, p.answered = cfg.Audit, map[outcome]int64{}
 	p.closing, p.close = context.WithCancel(context.Background())

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"tidewater/internal/limit/memory"
 	"tidewater/security/auth"
 )
 
@@ -44,7 +45,7 @@ func TestDocumentHasEveryRoute(t *testing.T) {
 // A container gets the requests of a web page on an address that is not loopback.
 func TestOpenProxyChecksTheHostOnEveryAddress(t *testing.T) {
 	var p Proxy
-	p.Open(Config{Memory: 64 << 20})
+	p.Open(Config{Memory: memory.New(memory.TotalMin, nil)})
 	defer p.Close()
 	for url, want := range map[string]int{
 		"http://evil.example/": http.StatusForbidden, "http://balancer.example/": http.StatusOK, "https://any.example/": http.StatusOK,
@@ -60,7 +61,7 @@ func TestOpenProxyChecksTheHostOnEveryAddress(t *testing.T) {
 // Over plain HTTP, the request for an image on another site has neither Origin nor Sec-Fetch-Site.
 func TestImageCannotPoll(t *testing.T) {
 	var p Proxy
-	p.Open(Config{Memory: 64 << 20, Others: func() []int32 { return nil }})
+	p.Open(Config{Memory: memory.New(memory.TotalMin, nil), Others: func() []int32 { return nil }})
 	defer p.Close()
 	for cursor, want := range map[string]int{"": http.StatusForbidden, "start": http.StatusNotFound} {
 		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "http://10.0.0.1/consumers/g/instances/c/records", nil)
@@ -75,7 +76,7 @@ func TestImageCannotPoll(t *testing.T) {
 // Thousands of empty records fit into a small body, and need far more memory than the body.
 func TestSmallBodyWithManyRecordsWaitsForMemory(t *testing.T) {
 	var p Proxy
-	p.Open(Config{Memory: 64 << 20})
+	p.Open(Config{Memory: memory.New(memory.TotalMin, nil)})
 	defer p.Close()
 	all, err := p.memory.Reserve(t.Context(), &auth.Client{Principal: auth.Anonymous, Host: "192.0.2.1"}, 64<<20)
 	if err != nil {
@@ -97,7 +98,7 @@ func TestSmallBodyWithManyRecordsWaitsForMemory(t *testing.T) {
 // A broker that stops begins no request, so its client can repeat it without duplicates.
 func TestClosedProxyRefusesRequests(t *testing.T) {
 	var p Proxy
-	p.Open(Config{Memory: 64 << 20})
+	p.Open(Config{Memory: memory.New(memory.TotalMin, nil)})
 	p.Close()
 	w := httptest.NewRecorder()
 	if p.Handler(ListenerConfig{}).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "http://localhost/", nil)); w.Code != http.StatusServiceUnavailable {

@@ -31,6 +31,7 @@ import (
 	"tidewater/console"
 	"tidewater/internal/httpserver"
 	"tidewater/internal/limit/handshake"
+	"tidewater/internal/limit/memory"
 	"tidewater/internal/limit/pace"
 	"tidewater/internal/limit/scheduler"
 	"tidewater/internal/objstore"
@@ -76,6 +77,7 @@ type Broker struct {
 	took         *admin.Durations
 	meter        *storemeter.Meter // of the calls to the bucket
 	traffic      traffic.Topics
+	memory       *memory.Budget
 	pacer        pace.Pacer
 	jobs         *scheduler.Scheduler
 	checker      checker.Checker
@@ -166,6 +168,7 @@ func newBroker(cfg Config, origin failover.Origin, log *slog.Logger) (*Broker, e
 		certificates: watched, registry: prometheus.NewRegistry(), took: admin.NewDurations(), meter: storemeter.New(), change: make(chan struct{}, 1),
 	}
 	b.lines, b.jobs, b.transforms = loglimit.New(b.log, time.Now), scheduler.ForBroker(), transform.NewService()
+	b.memory = memory.New(cfg.MemoryBytes(), cfg.poolSizes)
 	b.attempts = auth.NewAttempts(b.lines, time.Now)
 	b.keys = &access.Keys{File: cfg.MetadataKeyFile, Log: b.log}
 	done, cancel := context.WithCancelCause(context.Background())

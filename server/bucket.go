@@ -98,7 +98,7 @@ func (b *Broker) openBucket(ctx context.Context) error {
 			return archive.ClusterState{Blob: exporter.Export(v), NextProducerID: v.NextProducerID()}, nil
 		},
 		DiskForecast: func(frees bool) string { return b.partitions.Forecast(frees) },
-		Memory:       b.cfg.Memory, Pacer: &b.pacer, Scheduler: b.jobs, Tracer: b.cfg.Tracer, Now: time.Now, Random: rand.Uint64, Log: b.log,
+		Memory:       b.memory, Pacer: &b.pacer, Scheduler: b.jobs, Tracer: b.cfg.Tracer, Now: time.Now, Random: rand.Uint64, Log: b.log,
 	}
 	if cfg.Stop, cfg.SaveStop, err = failover.SavedStop(b.cfg.DataDir, b.identity); err != nil {
 		return err

@@ -24,6 +24,7 @@ import (
 	"tidewater/iceberg/worker"
 	"tidewater/internal/disk"
 	"tidewater/internal/kafkaconfig"
+	"tidewater/internal/limit/memory"
 	"tidewater/internal/objstore"
 	"tidewater/internal/observe/bundle"
 	"tidewater/internal/observe/tracing"
@@ -63,8 +64,11 @@ type Config struct {
 	// spread over racks, and consumers read nearby.
 	NodeID int32
 	Rack   string
-	// Memory is the budget in bytes for requests, recent records and table writing.
-	Memory int64
+	// Memory is the limit in bytes for the broker and its child processes. 0 follows the machine or
+	// the container. OwnsProcess says that nothing else runs in the process, so that the broker can
+	// measure and limit all of its memory.
+	Memory      int64
+	OwnsProcess bool
 	// GroupInitialDelay is how long a new group waits for more members.
 	// group.initial.rebalance.delay.ms in KafkaProperties takes precedence.
 	GroupInitialDelay time.Duration
@@ -115,6 +119,8 @@ type Config struct {
 	publishPause time.Duration
 	// tableWorkers replaces the broker's own workers, so that the brokers of a test share processes.
 	tableWorkers *worker.Pool
+	// poolSizes replaces the sizes of some pools of memory.
+	poolSizes memory.Sizes
 	// downAfter replaces peer.DownAfterDefault in tests on slow machines.
 	downAfter int
 	// leaderlessFor replaces the constant of this name in tests on slow machines.
@@ -138,7 +144,7 @@ func (c *Config) features() (all []setting.Feature) {
 
 // Default returns the default settings.
 func Default() Config {
-	c := Config{DataDir: "data", NodeID: 1, Memory: 512 << 20, GroupInitialDelay: 3 * time.Second} // the delay is Kafka's
+	c := Config{DataDir: "data", NodeID: 1, GroupInitialDelay: 3 * time.Second} // the delay is Kafka's
 	for _, feature := range c.features() {
 		feature.SetDefaults()
 	}
@@ -157,7 +163,8 @@ func (c *Config) Flags(f *pflag.FlagSet) {
 		"how long a new consumer group waits for more members before the first rebalance")
 	f.StringToStringVar(&c.KafkaProperties, "kafka-properties", c.KafkaProperties,
 		"Kafka broker properties for groups, offsets and topic defaults, by their Kafka names, such as group.max.size=200,log.retention.hours=24")
-	f.Var((*setting.Bytes)(&c.Memory), "memory", "memory budget for requests, recent records and table writing, such as 512MiB")
+	f.Var((*setting.Bytes)(&c.Memory), "memory",
+		"most memory for the broker and its child processes, such as 4GiB; 0 takes 7/8 of a container, or a quarter of the machine")
 	f.StringSliceVar(&c.HTTPHosts, "http-hosts", c.HTTPHosts, "additional host names by which HTTP clients reach this broker on loopback addresses, "+
 		"and its console on any address, such as the name that a proxy forwards; a list")
 	for _, feature := range c.features() {
@@ -165,16 +172,13 @@ func (c *Config) Flags(f *pflag.FlagSet) {
 	}
 }
 
-// memoryMin is the smallest valid Memory.
-const memoryMin = 64 << 20
-
 // Validate returns all errors at once, each with its key.
 func (c *Config) Validate() error {
 	var f setting.Faults
 	f.When(c.DataDir == "", "data-dir: want a directory")
 	f.When(slices.Contains(c.MoreDataDirs, ""), "more-data-dirs: a directory name is empty")
 	f.When(c.NodeID < 0, "node-id: %d: want 0 or more", c.NodeID)
-	f.When(c.Memory < memoryMin, "memory: %d bytes: want at least %d", c.Memory, memoryMin)
+	f.When(c.Memory != 0 && c.Memory < memory.TotalMin, "memory: %d bytes: want at least %d", c.Memory, memory.TotalMin)
 	for _, err := range kafkaconfig.CheckBroker(c.KafkaProperties) {
 		f.Of("kafka-properties", err)
 	}

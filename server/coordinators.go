@@ -38,7 +38,7 @@ func (b *Broker) coordinatorsComponent() Component {
 
 func (b *Broker) openCoordinators(context.Context) (err error) {
 	b.coordinators, err = coordinatorhost.Open(coordinatorhost.Config{
-		Node: b.cfg.NodeID, Running: b.done, Log: b.log, Properties: b.cfg.KafkaProperties, Memory: b.cfg.Memory,
+		Node: b.cfg.NodeID, Running: b.done, Log: b.log, Properties: b.cfg.KafkaProperties, Memory: b.memory,
 		GroupDelay: kafkaconfig.Broker(b.cfg.KafkaProperties).GroupDelay(b.cfg.GroupInitialDelay),
 		View:       b.controller.View, Fresh: b.controller.Fresh, ProducerID: kafka.ProducerIDs(b.controller), Source: b.role.sourceGroups,
 		Network: b.member.Calls(),

@@ -43,7 +43,7 @@ func (b *Broker) journalsComponent() Component {
 func (b *Broker) openJournals(context.Context) error {
 	cfg := replicas.DirsConfig{
 		Node: b.cfg.NodeID, ClusterID: b.identity.ClusterID, Incarnation: b.identity.Incarnation,
-		Memory: b.cfg.Memory, JournalFileBytes: b.cfg.journalFileBytes, Log: b.log,
+		Memory: b.memory, JournalFileBytes: b.cfg.journalFileBytes, Log: b.log,
 		Flushed: func(dir string, took time.Duration) {
 			b.took.Flushes.WithLabelValues(dir).Observe(took.Seconds())
 			b.pacer.Flushed(took)

@@ -30,7 +30,7 @@ func Drill(ctx context.Context, live Config, opts drill.Options, log *slog.Logge
 }
 
 // drillMemory is the memory budget of a drill's broker, which has one client.
-const drillMemory = 128 << 20
+const drillMemory = 256 << 20
 
 // forDrill returns the settings of a drill's restore and broker. c may be the configuration of a
 // live broker, so they begin with the defaults: none of its directories and addresses is used.

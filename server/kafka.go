@@ -90,7 +90,7 @@ func (b *Broker) kafkaConfig() kafka.Config {
 
 		Groups: b.coordinators.Groups, Shares: b.coordinators.Shares, Ends: b.coordinators.HighWatermarks,
 
-		MemoryBytesMax: b.cfg.Memory / 4, FetchMemoryBytesMax: b.cfg.Memory / 2, AnswerMemoryBytesMax: b.cfg.Memory / 8,
+		Memory:     b.memory,
 		Handshakes: b.handshakes, ConnectionsMax: kafkaconfig.Broker(b.cfg.KafkaProperties).ConnectionsMax(),
 		ConnectionsPerIPMax: int(kafkaconfig.Broker(b.cfg.KafkaProperties).Int("max.connections.per.ip")),
 

@@ -55,7 +55,7 @@ func (b *Broker) followersComponent() Component {
 func (b *Broker) openPartitions(context.Context) error {
 	cfg := replicas.Config{
 		Node: b.cfg.NodeID, Identity: segment.Identity{ClusterID: b.identity.ClusterID, Incarnation: b.identity.Incarnation},
-		Dirs: b.dataDirs, Controller: b.controller, Memory: b.cfg.Memory,
+		Dirs: b.dataDirs, Controller: b.controller, Memory: b.memory,
 		ScrubBytesPerSecond: b.cfg.ScrubBytesPerSecond, CompactionBytesPerSecond: b.cfg.CompactionBytesPerSecond,
 		Pin: b.pin, Restored: b.plans.Restore.Partition, Look: b.wakeController, Started: b.began, LeaderlessFor: b.cfg.leaderlessFor, Done: b.done, Log: b.log,
 		Mounted: mount.StartsIn(b.done, b.bucket), Scheduler: b.jobs, Fault: b.cfg.replicasFault, SchemasTopic: schema.Topic,

@@ -14,7 +14,7 @@ func (b *Broker) proxyComponent() Component {
 		Open: func(context.Context) error {
 			b.proxy.Open(proxy.Config{Settings: b.cfg.ProxySettings, Node: b.cfg.NodeID, Kafka: b.kafka, Network: b.member.Calls(),
 				Others: b.member.Others, Registry: b.schemas.Do, Schemas: b.schemas.Cache,
-				Authorizer: b.authenticator.Authorizer(), Audit: b.audit, Memory: b.cfg.Memory})
+				Authorizer: b.authenticator.Authorizer(), Audit: b.audit, Memory: b.memory})
 			handler := b.proxy.Handler(proxy.ListenerConfig{Security: b.httpSecurity, Hosts: b.cfg.httpHosts(), Lines: b.lines})
 			return b.serveClients("proxy", b.cfg.ProxyAddr, b.cfg.ProxyIfFree, handler)
 		},

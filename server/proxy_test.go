@@ -297,7 +297,7 @@ func TestProxyConsumersShareAGroup(t *testing.T) {
 func TestProxyReportsABatchThatIsTooLarge(t *testing.T) {
 	t.Parallel()
 	cfg := withProxy(testConfig(t.TempDir()))
-	cfg.Memory = Default().Memory // for the log to take such a batch
+	cfg.Memory = 1 << 30 // for the log to take such a batch
 	n := openNode(t, cfg)
 	n.topic("t", 1, map[string]string{"max.message.bytes": "30000000"})
 	k, _ := openClient(t, n.KafkaAddr(), kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerBatchMaxBytes(30<<20))

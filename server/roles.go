@@ -22,8 +22,8 @@ import (
 func (b *Broker) listComponents() (back, front []Component) {
 	// Each of these needs those before it. Close has their order of closing, which is not the reverse.
 	foundation := []Component{
-		b.auditLogComponent(), b.adminComponent(), b.networkComponent(), b.membershipComponent(), b.bucketComponent(), b.journalsComponent(),
-		b.controllerComponent(),
+		b.memoryComponent(), b.auditLogComponent(), b.adminComponent(), b.networkComponent(), b.membershipComponent(), b.bucketComponent(),
+		b.journalsComponent(), b.controllerComponent(),
 		kerberosComponent(&b.cfg, func() *access.Authenticator { return b.authenticator }),
 	}
 	// The components after metricsComponent can have no metrics.

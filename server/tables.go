@@ -15,6 +15,7 @@ import (
 	"tidewater/broker/tables/catalogauth"
 	"tidewater/console"
 	"tidewater/iceberg/worker"
+	"tidewater/internal/limit/memory"
 	"tidewater/internal/observe/metrics"
 	"tidewater/internal/record"
 	"tidewater/schema/serde"
@@ -27,8 +28,9 @@ const catalogTokens = "iceberg catalog: login tokens"
 // tablesComponent writes the Iceberg tables of topics. The loop of topicsComponent starts their
 // committers.
 func (b *Broker) tablesComponent() Component {
-	own := worker.NewPool(worker.Config{MemoryBytes: max(b.cfg.Memory/2, worker.MemoryBytesMin)})
+	own := worker.NewPool(worker.Config{MemoryBytes: b.memory.Size(memory.TableWorkers)})
 	workers := cmp.Or(b.cfg.tableWorkers, own)
+	b.memory.Track(memory.TableWorkers, workers.ResidentBytes)
 	return Component{
 		Name: "tables", Absent: b.cfg.Bucket == "",
 		Open:  func(context.Context) error { return b.openTables(workers) },
@@ -68,7 +70,7 @@ func (b *Broker) openTables(workers *worker.Pool) error {
 	cfg.Forks = func(ctx context.Context, incarnation uint64) (tables.Forks, error) {
 		return tables.ReadForks(ctx, b.bucket.Store(), b.bucket.Layout(), incarnation)
 	}
-	cfg.Keys = tables.KeyIndexConfig{Disk: b.dirs[0].Disk, Dir: b.cfg.DataDir, Bytes: b.cfg.KeyIndexBytes, Memory: b.cfg.Memory}
+	cfg.Keys = tables.KeyIndexConfig{Disk: b.dirs[0].Disk, Dir: b.cfg.DataDir, Bytes: b.cfg.KeyIndexBytes}
 	cfg.External, cfg.PublishPause = b.cfg.ExternalCatalogs, b.cfg.publishPause
 	cfg.Schemas = func(ctx context.Context, ref serde.Ref) (*serde.Schema, error) { return b.schemas.Load(ctx, ref) }
 	cfg.Replica = func(id record.PartitionID) (tables.Replica, bool) {
@@ -98,7 +100,7 @@ func (b *Broker) catalogConfig(layout manifest.Layout, view func() *cluster.View
 	door := doors[0]
 	cfg := tables.Config{
 		Node: b.cfg.NodeID, Log: b.log, Layout: layout, Warehouse: b.warehouse, AwaitMove: b.buckets.Await, View: view, Settings: b.controller.Settings,
-		Audit: b.audit,
+		Audit: b.audit, Memory: b.memory,
 	}
 	if door.Logins != nil || door.CertificateName != nil || b.cfg.Authorization {
 		cfg.Security = &catalogauth.Config{

@@ -23,6 +23,7 @@ import (
 	"tidewater/internal/devenv/s3"
 	"tidewater/internal/disk"
 	"tidewater/internal/fetch"
+	"tidewater/internal/limit/memory"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 	"tidewater/internal/testwait"
@@ -83,7 +84,7 @@ func testConfig(dir string) Config {
 	c.DataDir = dir
 	c.KafkaAddr, c.AdminAddr, c.CatalogAddr = ownAddr(), "127.0.0.1:0", ""
 	c.GroupInitialDelay = 0
-	c.Memory = memoryMin
+	c.Memory = memory.TotalMin
 	c.TailEvery = 100 * time.Millisecond
 	c.removalTime = 5 * time.Minute
 	c.disk = func(below disk.FS) disk.FS { return emptyDisk{below} }

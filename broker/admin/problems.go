@@ -48,6 +48,8 @@ const (
 	ProblemTransform ProblemKind = "transform"
 	// ProblemDeadLetters is a share group whose dead letters cannot be written.
 	ProblemDeadLetters ProblemKind = "dead-letters"
+	// ProblemMemory is about a broker that has been short of memory for a while.
+	ProblemMemory ProblemKind = "memory"
 	// ProblemUnanswered is about a broker that is up and does not report its problems.
 	ProblemUnanswered ProblemKind = "unanswered"
 
@@ -58,7 +60,7 @@ const (
 // sourceKinds are the kinds that sources report, in the order in which a status lists them.
 var sourceKinds = []ProblemKind{
 	ProblemDisk, ProblemBucket, ProblemTable, ProblemReplica, ProblemCertificate, ProblemSecurity, ProblemRestore, ProblemAuditLog,
-	ProblemTransform, ProblemPolicy, ProblemDeadLetters,
+	ProblemTransform, ProblemPolicy, ProblemDeadLetters, ProblemMemory,
 }
 
 // OpenPort is an address that other machines can use without a login. An operator may want that, on

@@ -15,6 +15,7 @@ import (
 	"tidewater/broker/log/partition"
 	"tidewater/broker/peer/rpc"
 	"tidewater/internal/disk"
+	"tidewater/internal/limit/memory"
 	"tidewater/internal/limit/pace"
 	"tidewater/internal/limit/parallel"
 	"tidewater/internal/limit/scheduler"
@@ -29,12 +30,9 @@ import (
 	"tidewater/tiering/restore"
 )
 
-// An upload of batches that the log has no extents for holds its object in memory. Up to 16 run at
-// a time, so together they have at most a quarter of Config.Memory, or 32 MiB.
-const heldShare, heldBytesMin = 64, 2 << 20
-
-// Tail objects in flight have an eighth of Config.Memory, but at least room for two.
-const flightShare, flightBytesMin = 8, 16 << 20
+// An upload of batches that the log has no extents for holds its object in memory. Up to heldMax
+// run at a time, and share memory.SegmentUploads.
+const heldMax = 16
 
 // Config is what this package needs of its broker.
 type Config struct {
@@ -67,11 +65,12 @@ type Config struct {
 	// RestoreWindow is how far back a restore can go, if that is longer than DeleteGrace.
 	RestoreWindow time.Duration
 	// Disk has the cache of bucket objects in CacheDir, with up to CacheBytes. FreeBytesMin of the
-	// disk are left alone. Memory is the broker's budget, of which the cache takes a share.
+	// disk are left alone.
 	Disk                     disk.FS
 	CacheDir                 string
 	CacheBytes, FreeBytesMin int64
-	Memory                   int64
+	// Memory has the broker's pools of memory.
+	Memory *memory.Budget
 	// ScratchDir is the path of a directory for temporary files, which each start empties.
 	ScratchDir string
 	// RevokeChecks deletes the saved checks of uploaded segments, when the bucket forbids a start.
@@ -210,7 +209,7 @@ func (b *Bucket) newArchive(a tieredPartition) *archive.Partition {
 	return archive.NewPartition(archive.Config{
 		Store: b.segments, Dir: b.dir(a.topic, a.p.ID()), Source: Source{a.p}, Name: fmt.Sprintf("%s.a%d", b.Live()[0], b.archivesMade), Limiter: &b.limiter,
 		Grace: b.cfg.DeleteGrace, Window: b.cfg.window(), Least: b.cfg.clusterPeriods, Expired: func() record.Offset { return a.p.Expired() },
-		HeldBytesMax: max(heldBytesMin, b.cfg.Memory/heldShare), Now: b.cfg.Now, Deletes: parallel.AtMost(retiredRequests),
+		HeldBytesMax: b.cfg.Memory.Size(memory.SegmentUploads) / heldMax, Now: b.cfg.Now, Deletes: parallel.AtMost(retiredRequests),
 	})
 }
 

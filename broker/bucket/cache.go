@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tidewater/broker/log/partition"
+	"tidewater/internal/limit/memory"
 	"tidewater/internal/loop"
 	"tidewater/internal/record"
 	"tidewater/tiering/remote"
@@ -17,9 +18,6 @@ const (
 	aheadWorkers = 32
 	// fillWorkers write chunks to the cache on disk.
 	fillWorkers = 1
-	// memoryShare is the part of Config.Memory for chunks in memory, and the part for those that are
-	// being fetched.
-	memoryShare = 8
 	// sweepEvery is how often readers that went away are looked for.
 	sweepEvery = 5 * time.Second
 )
@@ -29,12 +27,13 @@ func (b *Bucket) openCache() (err error) {
 	b.tokens = [remote.TaskKindCount]chan struct{}{remote.Ahead: make(chan struct{}, aheadWorkers), remote.Fill: make(chan struct{}, fillWorkers)}
 	b.cache, err = remote.OpenCache(remote.CacheConfig{
 		FS: b.cfg.Disk, Dir: b.cfg.CacheDir, BytesMax: b.cfg.CacheBytes, FreeBytesMin: b.cfg.FreeBytesMin,
-		FetchBytesMax: b.cfg.Memory / memoryShare, MemoryBytesMax: b.cfg.Memory / memoryShare,
+		FetchBytesMax: b.cfg.Memory.Size(memory.BucketReads), MemoryBytesMax: b.cfg.Memory.Size(memory.BucketChunks),
 		Now: b.cfg.Now, Wake: func(w remote.TaskKind) { loop.Wake(b.tokens[w]) },
 	})
 	if err != nil {
 		return fmt.Errorf("open chunk cache: %w", err)
 	}
+	b.cfg.Memory.Track(memory.BucketChunks, b.cache.MemoryBytes)
 	return nil
 }
 

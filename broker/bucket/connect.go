@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"tidewater/internal/limit/memory"
 	"tidewater/internal/loop"
 	"tidewater/internal/objstore"
 	"tidewater/tiering/archive"
@@ -114,7 +115,7 @@ func (b *Bucket) Connect(ctx context.Context) error {
 	defer b.mu.Unlock()
 	b.EndOffsets.Connect(series, archive.NewTails(archive.TailsConfig{
 		Store: b.cfg.Store, Layout: b.cfg.Layout, Series: series, Partitions: b.archives.List, Untiered: b.untiered, Limiter: &b.limiter, Now: b.cfg.Now,
-		FlightBytesMax: int(max(b.cfg.Memory/flightShare, flightBytesMin)),
+		FlightBytesMax: int(b.cfg.Memory.Size(memory.TailUploads)),
 	}))
 	loop.Wake(b.uploader.wake)
 	for _, a := range b.parts { // a set: the order does not matter

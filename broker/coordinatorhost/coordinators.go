@@ -15,6 +15,7 @@ import (
 	"tidewater/broker/coordinator/txn"
 	"tidewater/broker/log/multiraft"
 	"tidewater/broker/peer/rpc"
+	"tidewater/internal/limit/memory"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )
@@ -32,8 +33,8 @@ type Config struct {
 
 	// Properties are the broker's settings under Kafka's names.
 	Properties map[string]string
-	// Memory is the broker's memory, of which the coordinators use shares, in bytes.
-	Memory int64
+	// Memory has the broker's pools of memory.
+	Memory *memory.Budget
 	// GroupDelay is how long the first rebalance of a new group waits for more members. 0 is none.
 	GroupDelay time.Duration
 
@@ -95,6 +96,9 @@ func Open(cfg Config) (*Coordinators, error) {
 	if c.Transactions, err = txn.Open(c.transactionConfig()); err != nil {
 		return nil, fmt.Errorf("open transaction coordinator: %w", err)
 	}
+	cfg.Memory.Track(memory.GroupMembers, c.Groups.MembersBytes)
+	cfg.Memory.Track(memory.GroupOffsets, c.Groups.OffsetsBytes)
+	cfg.Memory.Track(memory.Transactions, c.Transactions.IDsBytes)
 	c.Shares = share.New(c.shareConfig())
 	return c, nil
 }

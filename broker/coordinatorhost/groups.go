@@ -11,6 +11,7 @@ import (
 	"tidewater/broker/coordinator/group"
 	"tidewater/broker/peer/rpc"
 	"tidewater/internal/kafkaconfig"
+	"tidewater/internal/limit/memory"
 	"tidewater/internal/record"
 )
 
@@ -29,7 +30,8 @@ func (c *Coordinators) groupConfig() group.Config {
 		InitialDelay: c.cfg.GroupDelay, MembersMax: int(own.Int("group.max.size")), ConsumersMax: int(own.Int("group.consumer.max.size")),
 		ShareMembersMax: int(own.Int("group.share.max.size")), StreamsMembersMax: int(own.Int("group.streams.max.size")),
 		OffsetsRetention: time.Duration(own.Int("offsets.retention.minutes")) * time.Minute, ExpireEvery: own.Millis("offsets.retention.check.interval.ms"),
-		MetadataBytesMax: int(own.Int("offset.metadata.max.bytes")), MembersBytesMax: c.cfg.Memory / 4, OffsetsBytesMax: c.cfg.Memory / 2,
+		MetadataBytesMax: int(own.Int("offset.metadata.max.bytes")),
+		MembersBytesMax:  c.cfg.Memory.Size(memory.GroupMembers), OffsetsBytesMax: c.cfg.Memory.Size(memory.GroupOffsets),
 	}
 	if s := c.cfg.Source; s != nil {
 		// The groups read the source's logs, so the losses of the source count.

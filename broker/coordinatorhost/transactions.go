@@ -12,6 +12,7 @@ import (
 	"tidewater/broker/kafka"
 	"tidewater/broker/peer/rpc"
 	"tidewater/internal/limit/fair"
+	"tidewater/internal/limit/memory"
 	"tidewater/internal/record"
 )
 
@@ -25,7 +26,8 @@ func (c *Coordinators) transactionConfig() txn.Config {
 			}
 			return txn.TopicPartition{Topic: cluster.ConsumerOffsetsTopic, Partition: record.KeyedPartition(id, n)}, true
 		},
-		ProducerID: c.cfg.ProducerID, Past: c.cfg.Past(cluster.TransactionStateTopic), Mark: c.mark, IDsBytesMax: c.cfg.Memory / 8, Log: c.cfg.Log,
+		ProducerID: c.cfg.ProducerID, Past: c.cfg.Past(cluster.TransactionStateTopic), Mark: c.mark,
+		IDsBytesMax: c.cfg.Memory.Size(memory.Transactions), Log: c.cfg.Log,
 	}
 }
 

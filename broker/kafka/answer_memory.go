@@ -11,7 +11,7 @@ import (
 )
 
 // An answer is built completely and stays in memory until its client has read it. This memory has
-// limits (Config.AnswerMemoryBytesMax, FetchMemoryBytesMax). At a limit:
+// limits (memory.Answers, memory.FetchAnswers). At a limit:
 //
 //   - No new answer is built until there is memory. No answer is sent in part.
 //   - Fetches that wait for more bytes (fetch.min.bytes) are answered with what there is.

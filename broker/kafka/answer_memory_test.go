@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"tidewater/internal/limit/memory"
 	"tidewater/internal/record"
 )
 
@@ -75,7 +76,7 @@ func TestUnreadAnswersCostBoundedMemory(t *testing.T) {
 		"records":  {records, fetchOf(11, "t", record.TopicID{}, 0)},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := open(t, func(c *Config) { c.AnswerMemoryBytesMax, c.FetchMemoryBytesMax = bound, bound })
+			w := open(t, func(c *Config) { c.Memory = pools(memory.Sizes{memory.Answers: bound, memory.FetchAnswers: bound}) })
 			k.prepare(w)
 			grown := heapGrown()
 			for range clients {
@@ -115,7 +116,9 @@ func TestUnreadAnswersCostBoundedMemory(t *testing.T) {
 // nobody from fetching.
 func TestFetchesThatWaitLeaveMemory(t *testing.T) {
 	const bound, clients = 16 << 20, 24
-	w := open(t, func(c *Config) { c.FetchMemoryBytesMax, c.FetchWaitMax = bound, 2*patience })
+	w := open(t, func(c *Config) {
+		c.Memory, c.FetchWaitMax = pools(memory.Sizes{memory.FetchAnswers: bound}), 2*patience
+	})
 	b := record.Builder{}
 	b.Add(1, nil, make([]byte, 900<<10))
 	batch, err := b.Build(0)
@@ -143,7 +146,7 @@ func TestFetchesThatWaitLeaveMemory(t *testing.T) {
 // Shows that a few clients whose reads take long, and who would take very much of what
 // there is in all but little of a partition, keep nobody from fetching.
 func TestSlowReadsLeaveMemory(t *testing.T) {
-	w := open(t, func(c *Config) { c.FetchMemoryBytesMax = 16 << 20 })
+	w := open(t, func(c *Config) { c.Memory = pools(memory.Sizes{memory.FetchAnswers: 16 << 20}) })
 	w.topic(t, "slow", 1)
 	w.topic(t, "t", 1)
 	w.cluster.log("t", 0).with(func(l *fakeLog) { l.append(batchOf(t, 1, record.None)) })
@@ -165,7 +168,7 @@ func TestSlowReadsLeaveMemory(t *testing.T) {
 
 // Shows the same of members of share groups, who take of the memory for all other answers.
 func TestSlowShareReadsLeaveMemory(t *testing.T) {
-	w := open(t, func(c *Config) { c.AnswerMemoryBytesMax = 16 << 20 })
+	w := open(t, func(c *Config) { c.Memory = pools(memory.Sizes{memory.Answers: 16 << 20}) })
 	slow := w.topic(t, "slow", 1)
 	locked, end, ended := make(chan struct{}), make(chan struct{}), make(chan struct{})
 	go w.cluster.log("slow", 0).with(func(*fakeLog) { close(locked); <-end; close(ended) })
@@ -182,4 +185,12 @@ func TestSlowShareReadsLeaveMemory(t *testing.T) {
 	if _, err := w.client(t, kgo.RequestTimeoutOverhead(patience)).Request(within(t), kmsg.NewPtrDescribeClientQuotasRequest()); err != nil {
 		t.Fatalf("a client that asks for something else waits for them: %v", err)
 	}
+}
+
+// pools returns a budget in which some pools have the given sizes.
+func pools(sizes memory.Sizes) *memory.Budget { return memory.New(memory.CoveredMin, sizes) }
+
+// requestPools returns a budget with so many bytes for large requests, and less for the others.
+func requestPools(bytes int64) *memory.Budget {
+	return pools(memory.Sizes{memory.Requests: bytes, memory.SmallRequests: bytes / 2, memory.DecodedRequests: bytes / 2, memory.Logins: bytes / 16})
 }

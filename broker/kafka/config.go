@@ -14,6 +14,7 @@ import (
 	"tidewater/broker/coordinator/group"
 	"tidewater/broker/coordinator/share"
 	"tidewater/internal/limit/handshake"
+	"tidewater/internal/limit/memory"
 	"tidewater/internal/logio"
 	"tidewater/internal/observe/loglevel"
 	"tidewater/internal/observe/loglimit"
@@ -30,7 +31,6 @@ const (
 	// Requests other than Produce are decoded into structs of several times their size. The largest
 	// regular ones (assignments of large groups) have a few MiB.
 	defaultMessageBytesMax = 8 << 20
-	defaultMemoryBytesMax  = 256 << 20
 	defaultConnectionsMax  = 10_000
 	// How many requests of a connection are read ahead. Idempotent producers have five in flight.
 	defaultPipelineMax  = 16
@@ -39,12 +39,7 @@ const (
 	defaultWriteTimeout = 60 * time.Second
 	// FetchBytesMax is Kafka's fetch.max.bytes on the broker: 55 MiB.
 	defaultFetchBytesMax = 55 << 20
-	// Answers to slow clients keep their batches in memory.
-	defaultFetchMemoryBytesMax = 256 << 20
-	defaultFetchWaitMax        = 5 * time.Minute
-	// All other answers that are being built or written. Metadata of 10,000 partitions takes about 1
-	// MiB.
-	defaultAnswerMemoryBytesMax = 64 << 20
+	defaultFetchWaitMax  = 5 * time.Minute
 	// Kafka's max.incremental.fetch.session.cache.slots.
 	defaultFetchSessionsMax = 1000
 	// Each partition of a session takes about 150 bytes, so this is 30 MB.
@@ -121,9 +116,8 @@ type Config struct {
 	// RequestBytesMax limits the length of a Produce request (socket.request.max.bytes),
 	// MessageBytesMax that of any other request.
 	RequestBytesMax, MessageBytesMax int
-	// MemoryBytesMax limits the bytes of all requests in memory. Above it no connection starts to read
-	// another request. Clients that use most of it have to wait earlier.
-	MemoryBytesMax int64
+	// Memory has the broker's pools of memory.
+	Memory *memory.Budget
 	// Handshakes limits how many TLS handshakes run at the same time. Other servers may share it. nil:
 	// the server makes its own.
 	Handshakes *handshake.Limiter
@@ -142,12 +136,6 @@ type Config struct {
 	// limits how long a client can ask to wait.
 	FetchBytesMax int
 	FetchWaitMax  time.Duration
-	// FetchMemoryBytesMax limits the bytes of the batches in all Fetch answers that are being written.
-	// Near the limit, answers get smaller. Reads from the bucket may take half as much in addition.
-	FetchMemoryBytesMax int64
-	// AnswerMemoryBytesMax is the same for all other answers. At the limit no answer is started that
-	// may be large, and clients that do not read are closed.
-	AnswerMemoryBytesMax int64
 	// FetchSessionsMax and FetchSessionPartitionsMax limit the memory of incremental fetches. Clients
 	// beyond them fetch without a session.
 	FetchSessionsMax, FetchSessionPartitionsMax int
@@ -187,11 +175,10 @@ func (c *Config) Validate() error {
 	fault(c.RequestBytesMax < 0 || c.RequestBytesMax > 1<<30, "kafka config: RequestBytesMax %d is outside 0..1 GiB", c.RequestBytesMax)
 	fault(c.MessageBytesMax < 0 || c.MessageBytesMax > 1<<28, "kafka config: MessageBytesMax %d is outside 0..256 MiB", c.MessageBytesMax)
 	for name, n := range map[string]int64{
-		"MemoryBytesMax": c.MemoryBytesMax, "ConnectionsMax": int64(c.ConnectionsMax),
+		"ConnectionsMax":      int64(c.ConnectionsMax),
 		"ConnectionsPerIPMax": int64(c.ConnectionsPerIPMax), "PipelineMax": int64(c.PipelineMax),
 		"IdleTimeout": int64(c.IdleTimeout), "HalfTimeout": int64(c.HalfTimeout), "WriteTimeout": int64(c.WriteTimeout),
 		"FetchBytesMax": int64(c.FetchBytesMax), "FetchWaitMax": int64(c.FetchWaitMax),
-		"FetchMemoryBytesMax": c.FetchMemoryBytesMax, "AnswerMemoryBytesMax": c.AnswerMemoryBytesMax,
 		"FetchSessionsMax": int64(c.FetchSessionsMax), "FetchSessionPartitionsMax": int64(c.FetchSessionPartitionsMax),
 	} {
 		fault(n < 0, "kafka config: %s %d is negative", name, n)
@@ -227,7 +214,6 @@ func (c Config) withDefaults() Config {
 	}
 	c.RequestBytesMax = cmp.Or(c.RequestBytesMax, defaultRequestBytesMax)
 	c.MessageBytesMax = cmp.Or(c.MessageBytesMax, defaultMessageBytesMax)
-	c.MemoryBytesMax = cmp.Or(c.MemoryBytesMax, defaultMemoryBytesMax)
 	c.ConnectionsMax = cmp.Or(c.ConnectionsMax, defaultConnectionsMax)
 	c.ConnectionsPerIPMax = cmp.Or(c.ConnectionsPerIPMax, c.ConnectionsMax)
 	c.PipelineMax = cmp.Or(c.PipelineMax, defaultPipelineMax)
@@ -235,8 +221,6 @@ func (c Config) withDefaults() Config {
 	c.HalfTimeout = cmp.Or(c.HalfTimeout, defaultHalfTimeout)
 	c.WriteTimeout = cmp.Or(c.WriteTimeout, defaultWriteTimeout)
 	c.FetchBytesMax = cmp.Or(c.FetchBytesMax, defaultFetchBytesMax)
-	c.FetchMemoryBytesMax = cmp.Or(c.FetchMemoryBytesMax, defaultFetchMemoryBytesMax)
-	c.AnswerMemoryBytesMax = cmp.Or(c.AnswerMemoryBytesMax, defaultAnswerMemoryBytesMax)
 	c.FetchWaitMax = cmp.Or(c.FetchWaitMax, defaultFetchWaitMax)
 	c.FetchSessionsMax = cmp.Or(c.FetchSessionsMax, defaultFetchSessionsMax)
 	c.FetchSessionPartitionsMax = cmp.Or(c.FetchSessionPartitionsMax, defaultFetchSessionPartitionsMax)

@@ -51,7 +51,7 @@ func TestQueuedRequestsKeepNobodyOut(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := guardedWith(t, nil, func(c *Config) {
-				c.MemoryBytesMax, c.FetchWaitMax = 1<<20, time.Hour
+				c.Memory, c.FetchWaitMax = requestPools(1<<20), time.Hour
 				c.HalfTimeout, c.WriteTimeout, c.IdleTimeout = time.Hour, time.Hour, time.Hour
 			})
 			w.topic(t, "t", 1)

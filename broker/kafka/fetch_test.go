@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/internal/limit/fair"
+	"tidewater/internal/limit/memory"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 	"tidewater/security/auth"
@@ -139,7 +140,7 @@ func TestRevokedRightEndsAWaitingFetch(t *testing.T) {
 // Shows that the bytes of the answer, of a partition and of the broker bound it,
 // and that one batch always comes.
 func TestFetchBytesAreBounded(t *testing.T) {
-	w := open(t, func(c *Config) { c.FetchBytesMax = 3000; c.FetchMemoryBytesMax = 3000 })
+	w := open(t, func(c *Config) { c.FetchBytesMax = 3000; c.Memory = pools(memory.Sizes{memory.FetchAnswers: 3000}) })
 	w.topic(t, "t", 3)
 	b := record.Builder{}
 	b.Add(1, nil, make([]byte, 900))

@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"tidewater/internal/limit/fair"
+	"tidewater/internal/limit/memory"
 	"tidewater/security/auth"
 )
 
@@ -46,18 +47,18 @@ const (
 var errOverload = errors.New("requests take too much memory together, and this client's take the most")
 
 func newLimits(cfg *Config, pressed func()) limits {
-	bytes := func(most, own int64) *fair.Limit {
-		return fair.New(fair.Config{Max: max(most, 1), Reserve: most / reserveShare, Own: own, Pressed: pressed})
+	bytes := func(pool memory.Pool, own int64) *fair.Limit {
+		return cfg.Memory.Limit(pool, fair.Config{Reserve: cfg.Memory.Size(pool) / reserveShare, Own: own, Pressed: pressed})
 	}
 	return limits{
-		large:    bytes(cfg.MemoryBytesMax, 0),
-		small:    bytes(cfg.MemoryBytesMax/2, ownBytes),
-		logins:   bytes(cfg.MemoryBytesMax/16, ownBytes),
-		decoded:  bytes(cfg.MemoryBytesMax/2, 0),
+		large:    bytes(memory.Requests, 0),
+		small:    bytes(memory.SmallRequests, ownBytes),
+		logins:   bytes(memory.Logins, ownBytes),
+		decoded:  bytes(memory.DecodedRequests, 0),
 		decoding: fair.New(fair.Config{Max: 1}),
-		fetched:  bytes(cfg.FetchMemoryBytesMax, 0),
-		cold:     bytes(cfg.FetchMemoryBytesMax/2, 0),
-		answers:  bytes(cfg.AnswerMemoryBytesMax, 0),
+		fetched:  bytes(memory.FetchAnswers, 0),
+		cold:     bytes(memory.ColdReads, 0),
+		answers:  bytes(memory.Answers, 0),
 		changes:  fair.New(fair.Config{Max: changesMax, Reserve: changesMax / reserveShare}),
 	}
 }
@@ -169,7 +170,8 @@ func (ch *memoryCharge) release() {
 // crowded reports whether the current request must not be read further.
 func (c *conn) crowded() bool {
 	of := c.reading.of
-	most := overloadFactor * of.Limit().Max()
+	// Requests exceed their limit only as far as the broker has free memory.
+	most := min(overloadFactor*of.Limit().Max(), max(of.Limit().SoftMax(), of.Limit().Max()))
 	return of.Limit().Used()-int64(c.reading.bytes) >= most && of.Over(most)
 }
 

@@ -303,7 +303,7 @@ func TestClientThatDoesNotRead(t *testing.T) {
 // Shows that near the bound of request memory connections wait, and go on when
 // there is room.
 func TestRequestMemoryIsBounded(t *testing.T) {
-	w := open(t, func(c *Config) { c.MemoryBytesMax = 4000 })
+	w := open(t, func(c *Config) { c.Memory = requestPools(4000) })
 	w.topic(t, "t", 1)
 	log := w.cluster.log("t", 0)
 	log.setHolding()
@@ -335,7 +335,7 @@ func TestRequestMemoryIsBounded(t *testing.T) {
 // while the request waits for its turn, and that another one is decoded after it.
 func TestDecodedNamesAreCounted(t *testing.T) {
 	const names = 100_000
-	w := open(t, func(c *Config) { c.MemoryBytesMax, c.FetchWaitMax = names*namedBytes, time.Hour })
+	w := open(t, func(c *Config) { c.Memory, c.FetchWaitMax = requestPools(names*namedBytes), time.Hour })
 	w.topic(t, "t", 1)
 	wait := fetchOf(11, "t", record.TopicID{}, 0)
 	wait.MaxWaitMillis = math.MaxInt32
@@ -357,7 +357,7 @@ func TestDecodedNamesAreCounted(t *testing.T) {
 // are left are answered.
 func TestHalfRequestsTakeBoundedMemory(t *testing.T) {
 	const room, many = 256 << 10, 12
-	w := open(t, func(c *Config) { c.MemoryBytesMax, c.HalfTimeout = room, time.Hour })
+	w := open(t, func(c *Config) { c.Memory, c.HalfTimeout = requestPools(room), time.Hour })
 	w.topic(t, "t", 1)
 	b := record.Builder{}
 	b.Add(1, nil, make([]byte, 2*room))

@@ -16,6 +16,7 @@ import (
 	"tidewater/broker/cluster"
 	"tidewater/broker/peer/rpc"
 	"tidewater/broker/replicas"
+	"tidewater/internal/limit/memory"
 	"tidewater/internal/logio"
 	"tidewater/internal/observe/loglimit"
 	"tidewater/internal/observe/metrics"
@@ -40,10 +41,10 @@ type Config struct {
 	Replicas   *replicas.Set
 	// Network reaches the other brokers; nil in a cluster of one.
 	Network rpc.Network
-	// MemoryBytes is policy.Config.MemoryBytes.
-	MemoryBytes int64
-	Log         *slog.Logger
-	Lines       *loglimit.Lines
+	// Memory has the broker's pools of memory.
+	Memory *memory.Budget
+	Log    *slog.Logger
+	Lines  *loglimit.Lines
 }
 
 // Policies applies the policies of all topics. It is safe for concurrent use.
@@ -76,7 +77,7 @@ type topicPolicy struct {
 // New returns the policies of a broker.
 func New(cfg Config) *Policies {
 	p := &Policies{cfg: cfg, topics: map[record.TopicID]*topicPolicy{}}
-	p.checker = policy.NewChecker(policy.Config{Registry: cfg.Registry, Schemas: cfg.Schemas, MemoryBytes: cfg.MemoryBytes, Now: time.Now,
+	p.checker = policy.NewChecker(policy.Config{Registry: cfg.Registry, Schemas: cfg.Schemas, Memory: cfg.Memory, Now: time.Now,
 		Panicked: func(stack []byte) {
 			cfg.Lines.Error(netip.Addr{}, "policy panicked; please report it", "stack", string(stack))
 		}})

@@ -31,7 +31,7 @@ func TestDeletionsAreNotRepeated(t *testing.T) {
 // A client that sends and reads slowly, in as many requests as it can, leaves memory for others.
 func TestMemoryIsShared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		shared := newMemory()
+		shared := newMemory(nil)
 		for {
 			ctx, stop := context.WithTimeout(t.Context(), timeout)
 			defer stop()
@@ -51,9 +51,9 @@ func TestMemoryIsShared(t *testing.T) {
 
 // Who guesses passwords does so in as few requests at a time as others may have.
 func TestGuessesTakeMemory(t *testing.T) {
-	s := &server{&Registry{memory: newMemory()}, Security{Logins: &auth.Logins{}}}
+	s := &server{&Registry{memory: newMemory(nil)}, Security{Logins: &auth.Logins{}}}
 	r := httptest.NewRequest(http.MethodGet, "/subjects", nil)
-	free, err := s.memory.reserve(t.Context(), r.RemoteAddr, memoryMax)
+	free, err := s.memory.reserve(t.Context(), r.RemoteAddr, s.memory.all.Max())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,6 +12,7 @@ import (
 
 	"tidewater/broker/cluster"
 	"tidewater/broker/peer/rpc"
+	"tidewater/internal/limit/memory"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 	"tidewater/schema"
@@ -34,6 +35,8 @@ type Config struct {
 	CreateTopic func(context.Context) error
 	// Leader returns the broker that leads partition 0 of a topic, or cluster.NoLeader.
 	Leader func(*cluster.Topic) int32
+	// Memory has the broker's pools of memory.
+	Memory *memory.Budget
 	// Network reaches the other brokers; nil in a cluster of one.
 	Network rpc.Network
 	Log     *slog.Logger
@@ -46,12 +49,12 @@ type Registry struct {
 
 	cfg    Config
 	here   *schema.Registry // answers if this broker leads the topic
-	memory *memory
+	memory *requestMemory
 }
 
 // New returns the registry of a broker.
 func New(cfg Config) *Registry {
-	r := &Registry{Cache: serde.NewCache(time.Now, serde.SchemaBytesMax), cfg: cfg, memory: newMemory()}
+	r := &Registry{Cache: serde.NewCache(time.Now, serde.SchemaBytesMax), cfg: cfg, memory: newMemory(cfg.Memory)}
 	r.here = schema.New(schema.Config{Incarnation: cfg.Incarnation, Log: r.log, Create: r.create, Now: time.Now, Logger: cfg.Log})
 	return r
 }

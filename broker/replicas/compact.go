@@ -7,6 +7,7 @@ import (
 
 	"tidewater/broker/log/partition"
 	"tidewater/internal/guard"
+	"tidewater/internal/limit/memory"
 	"tidewater/internal/limit/rate"
 	"tidewater/internal/limit/scheduler"
 	"tidewater/internal/loop"
@@ -16,9 +17,9 @@ const (
 	// compactEvery is how often compacted topics are visited, which costs little if nothing is
 	// due. Kafka's log.cleaner.backoff.ms is three times as long.
 	compactEvery = 5 * time.Second
-	// The keys of a pass may use one part in keysShare of Config.Memory. Of 512 MiB these are 32
-	// MiB, for nearly 800,000 keys.
-	keysShare = 16
+	// Two passes share memory.CompactionKeys: one on disk, and one in the bucket. 32 MiB hold nearly
+	// 800,000 keys.
+	passesMax = 2
 	// inUsePause is how long a pass waits for a step that uses the segments.
 	inUsePause = 5 * time.Millisecond
 )
@@ -32,7 +33,7 @@ func (ps *Set) runCompaction(ctx context.Context) error {
 	}
 	p := rateLimiter{bytesPerSecond: cfg.CompactionBytesPerSecond}
 	limits := &ps.Compaction
-	limits.KeysBytesMax, limits.Pace, limits.Settled = cfg.Memory/keysShare, p.wait, ps.settledEverywhere
+	limits.KeysBytesMax, limits.Pace, limits.Settled = cfg.Memory.Size(memory.CompactionKeys)/passesMax, p.wait, ps.settledEverywhere
 	limits.Salt = keysSalt
 	return cfg.Scheduler.Every(ctx, scheduler.Compact, compactEvery, func() {
 		for _, h := range ps.All() {
@@ -57,7 +58,7 @@ func (ps *Set) runBucketCompaction(ctx context.Context) error {
 		return nil
 	}
 	p := rateLimiter{bytesPerSecond: cfg.CompactionBytesPerSecond}
-	limits := &partition.Compaction{KeysBytesMax: cfg.Memory / keysShare, Pace: p.wait, Settled: ps.trimmedEverywhere, Salt: keysSalt}
+	limits := &partition.Compaction{KeysBytesMax: cfg.Memory.Size(memory.CompactionKeys) / passesMax, Pace: p.wait, Settled: ps.trimmedEverywhere, Salt: keysSalt}
 	return cfg.Scheduler.Every(ctx, scheduler.Compact, compactEvery, func() {
 		for _, h := range ps.All() {
 			err := guard.Call(func() error { return cfg.Bucket.Compact(ctx, h.Partition, limits) })

@@ -17,6 +17,7 @@ import (
 	"tidewater/broker/log/segment"
 	"tidewater/internal/disk"
 	"tidewater/internal/limit/fair"
+	"tidewater/internal/limit/memory"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 	"tidewater/internal/testwait"
@@ -65,15 +66,16 @@ func TestGreedyClientLeavesRoomForUncommittedRecords(t *testing.T) {
 }
 
 func greedyClientLeavesRoom(t *testing.T) {
-	const memory, slow, healthy, size = 64 << 20, 300, 8, 128 << 10
+	const slow, healthy, size = 300, 8, 128 << 10
 	network := &slowNetwork{slow: slow, hosts: map[int32]*multiraft.Host{}}
 	quiet := slog.New(slog.DiscardHandler)
-	budget := newBudget(memory)
+	pools := memory.New(memory.TotalMin, nil)
+	budget := newBudget(pools)
 	var parts []*partition.Partition
 	var dirs *Dirs // of the first broker
 	for node := int32(1); node <= 3; node++ {
 		d := &Dir{Path: t.TempDir(), Disk: disk.NewMem(0)}
-		ds, err := OpenDirs(DirsConfig{Node: node, Memory: memory, Transport: network, Flushed: func(string, time.Duration) {}, Log: quiet}, []*Dir{d})
+		ds, err := OpenDirs(DirsConfig{Node: node, Memory: pools, Transport: network, Flushed: func(string, time.Duration) {}, Log: quiet}, []*Dir{d})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -18,6 +18,7 @@ import (
 	"tidewater/broker/replicas/datadir"
 	"tidewater/broker/replicas/dirmove"
 	"tidewater/internal/disk"
+	"tidewater/internal/limit/memory"
 )
 
 // DirsConfig is what the Raft groups of a broker need from the rest of it.
@@ -25,9 +26,8 @@ type DirsConfig struct {
 	Node        int32
 	ClusterID   [16]byte
 	Incarnation uint64
-	// Memory is the broker's budget. Half of it is for the Raft entries of all directories that are
-	// in no segment yet.
-	Memory int64
+	// Memory has the broker's pools of memory.
+	Memory *memory.Budget
 	// JournalFileBytes is journal.Config.FileBytes. Only tests set it.
 	JournalFileBytes int64
 	// Flushed is called after each flush of a journal.
@@ -146,7 +146,8 @@ func (ds *Dirs) Journals() []OpenJournal {
 // Start starts the loops that run the groups. The groups themselves start later, each when its
 // replica is opened.
 func (ds *Dirs) Start() error {
-	ds.memory = multiraft.NewMemory(ds.cfg.Memory / memoryShares * entriesShare)
+	ds.memory = multiraft.NewMemory(ds.cfg.Memory.Size(memory.RaftEntries))
+	ds.cfg.Memory.Track(memory.RaftEntries, ds.memory.Used)
 	for i, d := range ds.all {
 		// After a torn write, the journal may have taken the space that datadir.Lock has released.
 		_ = disk.ReleaseReserve(d.Path) // if the space is needed, the next write reports the full disk

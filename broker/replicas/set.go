@@ -14,6 +14,7 @@ import (
 	"tidewater/broker/log/partition"
 	"tidewater/broker/log/segment"
 	"tidewater/broker/peer/rpc"
+	"tidewater/internal/limit/memory"
 	"tidewater/internal/limit/scheduler"
 	"tidewater/internal/logio"
 	"tidewater/internal/observe/loglimit"
@@ -53,9 +54,8 @@ type Config struct {
 	Source  partition.SegmentSource
 	// Bucket is nil for a broker without a bucket of its own.
 	Bucket Bucket
-	// Memory is the broker's budget. Parts of it are for batches that are in no segment yet, for
-	// cached batches, and for the keys of log compaction.
-	Memory int64
+	// Memory has the broker's pools of memory.
+	Memory *memory.Budget
 	// ScrubBytesPerSecond and CompactionBytesPerSecond limit what these jobs read. 0 turns them
 	// off.
 	ScrubBytesPerSecond, CompactionBytesPerSecond int64
@@ -197,21 +197,24 @@ func New(cfg Config) *Set {
 	return ps
 }
 
-// newBudget returns the memory of batches for a broker with so much memory.
-func newBudget(memory int64) *partition.Budget {
-	return partition.NewBudget(pendingMax(memory), memory/4)
+// newBudget returns the memory of batches.
+func newBudget(pools *memory.Budget) *partition.Budget {
+	b := partition.NewBudget(pendingMax(pools), pools.Size(memory.RecentBatches))
+	pools.Track(memory.UnwrittenBatches, func() int64 { pending, _ := b.Use(); return pending })
+	pools.Track(memory.RecentBatches, func() int64 { _, cached := b.Use(); return cached })
+	return b
 }
 
 // pendingMax returns how many bytes of batches may be in no segment yet, uncommitted ones included.
 //
 // Budget shares these bytes fairly among clients. The layers below have two limits that are not
 // shared fairly, so this limit has to be reached first:
-//   - the memory for Raft entries (entriesShare)
+//   - the memory for Raft entries (memory.RaftEntries)
 //   - the size of the journal. Uncommitted entries keep old journal files in use. Writing the
 //     entries again frees these files, but that is done only while all uncommitted entries are at
 //     most a quarter of the journal (multiraft/relocate.go).
-func pendingMax(memory int64) int64 {
-	return min(memory/memoryShares*pendingShare, journal.LiveBytesMaxDefault/4)
+func pendingMax(pools *memory.Budget) int64 {
+	return min(pools.Size(memory.UnwrittenBatches), journal.LiveBytesMaxDefault/4)
 }
 
 // view returns the newest state of the cluster that this broker knows.

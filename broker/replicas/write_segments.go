@@ -32,11 +32,9 @@ const (
 	// If a round takes longer than roundLong, the next one writes more partitions at the same
 	// time. After a much shorter one it writes fewer.
 	roundLong = 200 * time.Millisecond
-	// Config.Memory has memoryShares parts. When batches that wait for a segment fill pendingShare
-	// of them, produce requests are refused. From spillShare on, even partitions with less than a
-	// chunk are written. entriesShare is for all Raft entries that wait for a segment: also those
-	// of the broker itself and of other leaders.
-	memoryShares, pendingShare, spillShare, entriesShare = 8, 3, 2, 4
+	// When the batches that wait for a segment fill spillThirds of their limit, even partitions with
+	// less than a chunk are written.
+	spillThirds = 2
 )
 
 // runSegmentWriter copies committed batches from the Raft log to the segments of one directory. The
@@ -196,14 +194,14 @@ func largest(small []writeCandidate, bytes int64) (more, rest []writeCandidate) 
 // Uncommitted bytes cannot be written. The more there are, the earlier the others must be.
 func spillBytes(pending, uncommitted, pendingMax int64, journalFull bool) int64 {
 	writable := max(pending-uncommitted, 0)
-	from := max(pendingMax-uncommitted, 0) / pendingShare * spillShare
+	from := max(pendingMax-uncommitted, 0) / 3 * spillThirds
 	switch {
 	case journalFull:
 		return writable
 	case writable <= from:
 		return 0
 	}
-	return writable - from + from/memoryShares // a little more, so that the next round need not do it again
+	return writable - from + from/8 // a little more, so that the next round need not do it again
 }
 
 // writeSegments writes partitions to their segments, atATime of them at the same time: the slow

@@ -41,18 +41,18 @@ func TestPartitionsThatFillAlikeAreWrittenOneAfterAnother(t *testing.T) {
 // segments, and one slow partition the journal. Nobody would write them for
 // chunkAge, and produce would be refused that long.
 func TestLittleIsWrittenBeforeProduceIsRefused(t *testing.T) {
-	const memory = 512 << 20
-	const from = memory / memoryShares * spillShare
+	const limit = 192 << 20
+	const from = 128 << 20
 	for _, c := range []struct {
 		pending, uncommitted int64
 		full                 bool
 		want                 int64
 	}{
-		{0, 0, false, 0}, {from, 0, false, 0}, {from + 8, 0, false, 8 + from/memoryShares}, {0, 0, true, 0}, {9, 0, true, 9},
+		{0, 0, false, 0}, {from, 0, false, 0}, {from + 8, 0, false, 8 + from/8}, {0, 0, true, 0}, {9, 0, true, 9},
 		// Half of the room is uncommitted: the rest is written from half as much on.
-		{from/2 + from*3/4, from * 3 / 4, false, 0}, {from/2 + from*3/4 + 8, from * 3 / 4, false, 8 + from/2/memoryShares}, {9, 5, true, 4},
+		{from/2 + from*3/4, from * 3 / 4, false, 0}, {from/2 + from*3/4 + 8, from * 3 / 4, false, 8 + from/2/8}, {9, 5, true, 4},
 	} {
-		if got := spillBytes(c.pending, c.uncommitted, pendingMax(memory), c.full); got != c.want {
+		if got := spillBytes(c.pending, c.uncommitted, limit, c.full); got != c.want {
 			t.Errorf("%+v: %d bytes are to be written", c, got)
 		}
 	}

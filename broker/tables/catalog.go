@@ -40,7 +40,7 @@ type EngineAccess struct {
 // openCatalog opens the catalog with the security of the cluster.
 func (t *Tables) openCatalog(p *openedWarehouse) (*server.Server, error) {
 	cfg := catalogConfig(&p.Bucket, p.Store, t.cfg.Layout)
-	cfg.ClientConfig, cfg.Moved = t.clientConfig(&p.Warehouse), p.Moved
+	cfg.ClientConfig, cfg.Moved, cfg.Memory = t.clientConfig(&p.Warehouse), p.Moved, t.cfg.Memory
 	if t.cfg.Security != nil {
 		security := *t.cfg.Security
 		security.TopicOf = t.topicNameOf

@@ -10,21 +10,18 @@ import (
 	"tidewater/broker/replicas/datadir"
 	"tidewater/iceberg/upsert"
 	"tidewater/internal/disk"
+	"tidewater/internal/limit/memory"
 	"tidewater/internal/observe/problem"
 	"tidewater/internal/record"
 )
-
-// keysMemoryShare: the key indexes and their caches take one part in so many of the broker's memory
-// budget.
-const keysMemoryShare = 4
 
 // KeyIndexConfig is the room for the key indexes of tables with one row per key.
 type KeyIndexConfig struct {
 	// Dir is the data directory that gets them, and Disk its file system.
 	Dir  string
 	Disk disk.FS
-	// Bytes is Settings.KeyIndexBytes, and Memory the broker's whole budget.
-	Bytes, Memory int64
+	// Bytes is Settings.KeyIndexBytes.
+	Bytes int64
 }
 
 // hasRoom reports whether a disk can give the key indexes more bytes. Segments that the bucket has
@@ -37,7 +34,7 @@ func hasRoom(d disk.FS, bytes int64) bool {
 
 func openKeys(cfg *Config) (*upsert.IndexStore, error) {
 	k := cfg.Keys
-	return upsert.Open(upsert.Config{Dir: filepath.Join(k.Dir, datadir.KeysDir), DiskBytes: k.Bytes, MemoryBytes: k.Memory / keysMemoryShare,
+	return upsert.Open(upsert.Config{Dir: filepath.Join(k.Dir, datadir.KeysDir), DiskBytes: k.Bytes, MemoryBytes: cfg.Memory.Size(memory.KeyIndexes),
 		Room:   func(bytes int64) bool { return hasRoom(k.Disk, bytes) },
 		Failed: func(text string) { cfg.Log.Warn("key index of tables failed", "error", text) }})
 }

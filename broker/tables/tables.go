@@ -31,6 +31,7 @@ import (
 	"tidewater/iceberg/upsert"
 	"tidewater/iceberg/worker"
 	"tidewater/internal/limit/fair"
+	"tidewater/internal/limit/memory"
 	"tidewater/internal/limit/pace"
 	"tidewater/internal/limit/scheduler"
 	"tidewater/internal/observe/tracing"
@@ -57,6 +58,8 @@ type Config struct {
 	// Running ends when the broker stops.
 	Running context.Context
 	Log     *slog.Logger
+	// Memory has the broker's pools of memory.
+	Memory *memory.Budget
 	// DeleteGrace is how long the tables of a deleted topic stay, with
 	// tidewater.iceberg.delete=true.
 	DeleteGrace time.Duration

@@ -15,6 +15,7 @@ import (
 
 	"tidewater/catalog"
 	"tidewater/catalog/vend"
+	"tidewater/internal/limit/memory"
 	"tidewater/internal/limit/parallel"
 	"tidewater/internal/objstore"
 )
@@ -46,6 +47,8 @@ type Config struct {
 	Store objstore.Store
 	// Concurrent makes the requests that do not depend on each other. Nil makes one at a time.
 	Concurrent parallel.Func
+	// Memory has the pool for the bodies of requests, and for the metadata files that they load.
+	Memory *memory.Budget
 	// Root is the URI of the store's root: s3://bucket, s3://bucket/prefix or file:///path.
 	Root string
 	// Prefix is the warehouse: the folder below Root with pointers and tables. Empty means

@@ -13,14 +13,12 @@ import (
 	"tidewater/catalog"
 	"tidewater/internal/clientnet"
 	"tidewater/internal/limit/fair"
+	"tidewater/internal/limit/memory"
 )
 
 const (
-	// budgetBytesMax is how many bytes of request bodies and of metadata files the requests of all
-	// clients have in memory at a time. What is decoded and answered takes several times as much.
-	budgetBytesMax = 4 * bodyBytesMax
-	// budgetReserve is the part of the room for administrators.
-	budgetReserve = budgetBytesMax / 16
+	// One part in reserveShare of the room is for administrators.
+	reserveShare = 16
 	// budgetStep is how much a request takes at a time. Each gets the first step in any case: enough
 	// for a login, for most commits and for the metadata of small tables.
 	budgetStep = 64 << 10
@@ -51,9 +49,9 @@ type memoryBudget struct {
 	parts map[*reservation]struct{}
 }
 
-func newMemoryBudget(log *slog.Logger) *memoryBudget {
+func newMemoryBudget(pools *memory.Budget, log *slog.Logger) *memoryBudget {
 	m := &memoryBudget{log: log, beyond: fair.New(fair.Config{Max: 1}), parts: map[*reservation]struct{}{}}
-	m.steps = fair.New(fair.Config{Max: budgetBytesMax, Reserve: budgetReserve, Own: budgetStep, Pressed: m.cutSlow})
+	m.steps = pools.Limit(memory.Catalog, fair.Config{Reserve: pools.Size(memory.Catalog) / reserveShare, Own: budgetStep, Pressed: m.cutSlow})
 	return m
 }
 

@@ -75,7 +75,7 @@ func New(cfg Config) (*Server, error) {
 		return nil, err
 	}
 	cfg = cfg.withDefaults()
-	s := &Server{cfg: cfg, memoryBudget: newMemoryBudget(cfg.Log), loading: semaphore.NewWeighted(loadsMax),
+	s := &Server{cfg: cfg, memoryBudget: newMemoryBudget(cfg.Memory, cfg.Log), loading: semaphore.NewWeighted(loadsMax),
 		cache: cache{now: cfg.Now, entries: map[string]*entry{}, pointers: map[string]pointer{}}}
 	s.routes, s.locationPolicy, s.contentPolicy = s.newRoutes(), locationPolicy{&s.cfg}, contentPolicy{&s.cfg}
 	return s, nil

@@ -28,7 +28,7 @@ The exit code is 3 if a check fails. Warnings do not change it.`,
 			if err := fillConfig(c, file); err != nil {
 				return err
 			}
-			found := preflight.Run(c.Context(), cfg, cfg.Memory+memoryBase)
+			found := preflight.Run(c.Context(), cfg, cfg.MemoryBytes())
 			if err := c.Context().Err(); err != nil {
 				return err
 			}

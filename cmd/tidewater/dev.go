@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"runtime/debug"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -19,6 +20,8 @@ import (
 
 const (
 	devSecret = "tidewater" // of both development keys; the store listens on loopback
+	// devMemory is small, because the machine has other work. It has room for a few transforms.
+	devMemory = 2 << 30
 	// devRegistry is the address at which serializers look for a schema registry. Other programs use
 	// this port, too. If it is in use, and no flag asks for a registry, dev starts without one.
 	devRegistry    = "127.0.0.1:8081"
@@ -31,7 +34,7 @@ const (
 func devCommand() *cobra.Command {
 	cfg := server.Default()
 	cfg.DataDir = "tidewater-data"
-	cfg.AutoCreateTopics = true
+	cfg.AutoCreateTopics, cfg.Memory = true, devMemory
 	cfg.RegistryAddr, cfg.ProxyAddr = devRegistry, devProxy
 	cfg.BucketAccessKey, cfg.BucketSecretKey = devSecret, devSecret
 	cfg.Build = buildName()
@@ -117,7 +120,7 @@ func serve(c *cobra.Command, cfg server.Config, banner func(io.Writer, *server.B
 	if err := cfg.Validate(); err != nil {
 		return usageError{err}
 	}
-	cfg.Bundle = bundleSource(cfg)
+	cfg.Bundle, cfg.OwnsProcess = bundleSource(cfg), true
 	log := slog.New(slog.NewTextHandler(io.MultiWriter(cfg.Bundle.Log, os.Stderr), nil))
 	if err := coarseTimers(); err != nil {
 		log.Info("failed to set timer slack; the process may use more CPU time", "error", err)
@@ -132,7 +135,7 @@ func serve(c *cobra.Command, cfg server.Config, banner func(io.Writer, *server.B
 	banner(c.OutOrStdout(), b)
 	stopNotifying := notifyWhenReady(log, b.Readiness)
 	defer stopNotifying()
-	settle(cfg.Memory)
+	debug.FreeOSMemory() // the garbage of the libraries' initialization
 	spareProcessor()
 	select {
 	case <-b.Promotion.Restored():

@@ -135,7 +135,7 @@ func spawn(ctx context.Context) (*Filter, error) {
 	if err != nil {
 		return nil, errors.Join(err, in.Close())
 	}
-	return &Filter{ctx: ctx, child: child, in: gob.NewEncoder(in), out: bufio.NewReader(out)}, child.Start()
+	return &Filter{ctx: ctx, child: child, in: gob.NewEncoder(in), out: bufio.NewReader(out)}, confine.Start(child)
 }
 
 // Match returns the verdicts for records, in their order. If the time until passes, it returns

@@ -51,7 +51,7 @@ func StartTiedAt(child *exec.Cmd, niceness int) (ended <-chan struct{}, err erro
 		// that a goroutine leaves locked, so no other goroutine may get this one.
 		runtime.LockOSThread()
 		defer runtime.UnlockOSThread()
-		err := child.Start()
+		err := Start(child)
 		if err == nil && niceness > 0 {
 			// Initializing the binary's packages takes a while, and hostile code can force many starts.
 			_ = syscall.Setpriority(syscall.PRIO_PGRP, child.Process.Pid, niceness)

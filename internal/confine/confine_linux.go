@@ -100,15 +100,16 @@ func CPUTime(pid int) (used time.Duration, ok bool) {
 	return time.Duration(t.Nano()), err == nil
 }
 
-// PrivateBytes returns the resident memory of a child, without files and shared memory. It returns
-// 0 if the system does not report it.
-func PrivateBytes(pid int) int64 {
+// ResidentBytes returns the resident memory of a process. shared is that of files and of shared
+// memory. Both are 0 if the system does not report them.
+func ResidentBytes(pid int) (private, shared int64) {
 	statm, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/statm")
-	var size, resident, shared int64
+	var size, resident int64
 	if _, err := fmt.Sscan(string(statm), &size, &resident, &shared); err != nil {
-		return 0
+		return 0, 0
 	}
-	return (resident - shared) * int64(os.Getpagesize())
+	page := int64(os.Getpagesize())
+	return (resident - shared) * page, shared * page
 }
 
 // SharedFile returns a file without a name, for memory that parent and child both map.

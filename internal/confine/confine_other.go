@@ -35,8 +35,8 @@ func LimitMemory(int64) error { return nil }
 // CPUTime is not available on this system.
 func CPUTime(int) (used time.Duration, ok bool) { return 0, false }
 
-// PrivateBytes is not available on this system.
-func PrivateBytes(int) int64 { return 0 }
+// ResidentBytes is not available on this system.
+func ResidentBytes(int) (private, shared int64) { return 0, 0 }
 
 // SharedFile returns a file without a name, for memory that parent and child both map.
 func SharedFile(size int64) (*os.File, error) {

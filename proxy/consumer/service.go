@@ -42,11 +42,11 @@ type Config struct {
 	Others  func() []int32
 	Brokers *client.Brokers
 	Schemas *format.Schemas
-	// Memory is for the records of polls. StateBytes limits the instances of this broker, with their
+	// Memory is for the records of polls. State limits the bytes of all instances here, with their
 	// subscriptions and positions, and PerUser their number for one principal.
-	Memory     *limits.Memory
-	StateBytes int64
-	PerUser    int
+	Memory  *limits.Memory
+	State   *fair.Limit
+	PerUser int
 	// Idle is the time without a request after which an instance ends.
 	Idle time.Duration
 }
@@ -69,7 +69,7 @@ type Service struct {
 // New returns the service of a broker. The caller calls Close.
 func New(cfg Config) *Service {
 	s := &Service{
-		cfg: cfg, forwards: limits.Lanes{Calls: forwardedMax, Waits: waitingMax}, state: fair.New(fair.Config{Max: cfg.StateBytes}),
+		cfg: cfg, forwards: limits.Lanes{Calls: forwardedMax, Waits: waitingMax}, state: cfg.State,
 		instances: map[string]*instance{}, perUser: map[auth.Principal]int{},
 	}
 	s.done, s.stop = context.WithCancel(context.Background())

@@ -11,6 +11,8 @@ import (
 
 	"tidewater/broker/peer"
 	"tidewater/broker/peer/rpc"
+	"tidewater/internal/limit/fair"
+	"tidewater/internal/limit/memory"
 	"tidewater/proxy/client"
 	"tidewater/proxy/fault"
 	"tidewater/proxy/limits"
@@ -36,7 +38,8 @@ func newWorld(t *testing.T) *world {
 	}
 	for node := int32(1); node <= 3; node++ {
 		w.services[node] = New(Config{
-			Node: node, Network: w, Brokers: client.New(node, answer), Memory: limits.NewMemory(1 << 30), StateBytes: 1 << 20, PerUser: 10, Idle: time.Hour,
+			Node: node, Network: w, Brokers: client.New(node, answer), Memory: limits.NewMemory(memory.New(8<<30, nil)),
+			State: fair.New(fair.Config{Max: 1 << 20}), PerUser: 10, Idle: time.Hour,
 			Others: func() []int32 {
 				return slices.DeleteFunc([]int32{1, 2, 3}, func(other int32) bool { return other == node })
 			},

@@ -13,6 +13,7 @@ import (
 	"sync"
 
 	"tidewater/internal/limit/fair"
+	"tidewater/internal/limit/memory"
 	"tidewater/proxy/fault"
 	"tidewater/security/auth"
 )
@@ -51,8 +52,11 @@ type Memory struct {
 	perClient int64
 }
 
-// NewMemory returns a limit of so many bytes.
-func NewMemory(bytes int64) *Memory { return &Memory{fair.NewTurns(bytes, bytes/4), bytes / 4} }
+// NewMemory returns the limit for the proxy's pool.
+func NewMemory(pools *memory.Budget) *Memory {
+	perClient := pools.Size(memory.Proxy) / 4
+	return &Memory{pools.Limit(memory.Proxy, fair.Config{}).PerClient(perClient), perClient}
+}
 
 // Reserve waits for memory. The caller calls Release. The result is nil for up to FreeBytes.
 func (m *Memory) Reserve(ctx context.Context, who *auth.Client, bytes int64) (*fair.Reservation, error) {

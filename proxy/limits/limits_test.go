@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"tidewater/internal/limit/fair"
+	"tidewater/internal/limit/memory"
 	"tidewater/security/auth"
 )
 
@@ -12,7 +13,7 @@ import (
 // another one needs no wait.
 func TestOneClientLeavesMemoryForOthers(t *testing.T) {
 	const total = 128 << 20
-	m, other := NewMemory(total), &auth.Client{Principal: "User:alice", Host: "10.0.0.1"}
+	m, other := NewMemory(memory.New(0, memory.Sizes{memory.Proxy: total})), &auth.Client{Principal: "User:alice", Host: "10.0.0.1"}
 	now, stop := context.WithCancel(t.Context())
 	stop()
 	var held []*fair.Reservation

@@ -3,10 +3,10 @@ package preflight
 import (
 	"fmt"
 	"io/fs"
-	"path"
-	"strconv"
 	"strings"
 	"syscall"
+
+	"tidewater/internal/limit/memory"
 )
 
 // openFilesMin leaves room for thousands of connections and segments.
@@ -39,25 +39,16 @@ const clockRemedy = "run a time service, such as chrony or systemd-timesyncd; re
 // Memory checks that the machine and this process's control groups allow needed bytes. root is the
 // root of the file system.
 func Memory(root fs.FS, needed int64) Finding {
-	var limit int64
-	if _, err := fmt.Sscanf(readText(root, "proc/meminfo"), "MemTotal: %d kB", &limit); err != nil {
+	limit := memory.ReadMachine(root).Limit
+	if limit == 0 {
 		return Finding{Check: "memory", Status: Skipped, Detail: "the system does not report its size"}
 	}
-	limit <<= 10
-	// Each group above this process's limits it, too. Lines are ID:CONTROLLERS:PATH.
-	for line := range strings.Lines(readText(root, "proc/self/cgroup")) {
-		_, rest, _ := strings.Cut(strings.TrimSpace(line), ":")
-		controllers, group, _ := strings.Cut(rest, ":")
-		file, ok := map[string]string{"": "memory.max", "memory": "memory.limit_in_bytes"}[controllers]
-		for group = path.Join("/", group); ok; group = path.Dir(group) {
-			if n, err := strconv.ParseInt(readText(root, path.Join("sys/fs/cgroup", controllers, group, file)), 10, 64); err == nil {
-				limit = min(limit, n)
-			}
-			ok = group != "/"
-		}
+	found := passed("memory", "the broker and its child processes take up to %s, and the system allows %s", size(needed), size(limit))
+	if needed > limit {
+		return found.or(true, Failed, "lower the setting memory, or raise the limit of the machine or container; otherwise the kernel kills the broker under load")
 	}
-	return passed("memory", "the broker needs up to %s, and may use %s", size(needed), size(limit)).
-		or(needed > limit, Failed, "lower the setting memory, or raise the limit of the machine or container; otherwise the kernel kills the broker under load")
+	return found.or(needed < memory.CoveredMin, Warning,
+		fmt.Sprintf("give the broker %s or more; with less, tables, transforms and large requests can exceed the setting memory", size(memory.CoveredMin)))
 }
 
 // readText returns the content of a file without surrounding space, or "" if it cannot be read.

@@ -89,6 +89,7 @@ func TestMemoryIsTheLowestLimit(t *testing.T) {
 				files["proc/meminfo"] = "MemTotal: 99999999 kB"
 			}
 			want(t, []Finding{Memory(machine(files), 1<<30)}, "memory", OK)
+			want(t, []Finding{Memory(machine(files), 1<<30-1)}, "memory", Warning)
 			want(t, []Finding{Memory(machine(files), 1<<30+1)}, "memory", Failed)
 		})
 	}

@@ -79,7 +79,7 @@ func newCluster(net *network, binary, dir string, nodes int) *cluster {
 		b := launch.Broker{Command: "broker", ID: id, DataDir: c.dataDir(id), Kafka: at(h, kafkaPort), Admin: at(h, adminPort), Catalog: at(h, catalogPort),
 			Flags: launch.BucketFlags(launch.BucketURL(at(storeHost, storePort), ""))}
 		b = b.With("--catalog-access-key", launch.AccessKey, "--catalog-secret-key", launch.SecretKey,
-			"--group-initial-delay", "200ms", "--memory", fmt.Sprint(256<<20), "--admin-token-file", c.tokenFile())
+			"--group-initial-delay", "200ms", "--memory", "512MiB", "--admin-token-file", c.tokenFile())
 		// After bit rot, the scrub must read up to 500 MB well within mendMax.
 		b = b.With("--scrub-bytes-per-second", "48MiB")
 		if nodes > 1 {

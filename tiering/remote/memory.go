@@ -69,6 +69,13 @@ type memory struct {
 	filling int64      // bytes of them
 }
 
+// MemoryBytes returns the bytes of the chunks in memory, with those that are being fetched.
+func (c *Cache) MemoryBytes() int64 {
+	c.memory.mu.Lock()
+	defer c.memory.mu.Unlock()
+	return c.memory.bytes
+}
+
 // unreadShare and fillShare are quarters of the memory. They limit what is read ahead, and what
 // waits for the disk. The rest is for chunks that are read now.
 const unreadShare, fillShare = 3, 1

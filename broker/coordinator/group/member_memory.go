@@ -233,3 +233,9 @@ func (c *core) warnFull(now time.Time) {
 		"delete groups that are not needed, or raise 'memory'",
 		"bytes_max", c.cfg.OffsetsBytesMax)
 }
+
+// MembersBytes returns what counts against Config.MembersBytesMax.
+func (c *Coordinator) MembersBytes() int64 { return c.memoryBudget.Used() }
+
+// OffsetsBytes returns what counts against Config.OffsetsBytesMax.
+func (c *Coordinator) OffsetsBytes() int64 { return c.storage.Used() }

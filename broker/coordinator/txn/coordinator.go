@@ -20,8 +20,12 @@ import (
 // the simulation.
 type Coordinator struct {
 	cfg Config
+	ids *fair.StorageLimit
 	*coordinator.Runtime[*core]
 }
+
+// IDsBytes returns what counts against Config.IDsBytesMax.
+func (c *Coordinator) IDsBytes() int64 { return c.ids.Used() }
 
 // stepEvery is how long Run sleeps at most.
 const stepEvery = 10 * time.Minute
@@ -32,8 +36,8 @@ func Open(cfg Config) (*Coordinator, error) {
 		return nil, err
 	}
 	cfg.fill()
-	c := &Coordinator{cfg: cfg}
 	ids := fair.NewStorageLimit(cfg.IDsBytesMax)
+	c := &Coordinator{cfg: cfg, ids: ids}
 	c.Runtime = coordinator.New(coordinator.Config[*core]{
 		What: "transactions", Partitions: cfg.Partitions, StepEvery: stepEvery, LoadBytes: cfg.LoadBytes,
 		LogRecords: cfg.LogRecords, Now: cfg.Now, Log: cfg.Log,

@@ -17,6 +17,9 @@ type Memory struct {
 // NewMemory returns a limit in bytes, above 0.
 func NewMemory(limit int64) *Memory { return &Memory{max: limit} }
 
+// Used returns the bytes of all entries in memory.
+func (m *Memory) Used() int64 { return m.unreleased.Load() + m.kept.Load() }
+
 // MemoryDefault is the limit of a Host or a Node without Config.Memory.
 const MemoryDefault = 512 << 20
 

@@ -77,6 +77,9 @@ func (b Broker) Args() []string { return append([]string{b.Command}, b.Settings(
 // Settings returns the broker's flags, which commands such as `replica failback` take too.
 func (b Broker) Settings() []string {
 	flags := []string{"--data-dir", b.DataDir, "--kafka-addr", b.Kafka, "--admin-addr", b.Admin, "--catalog-addr", b.Catalog}
+	if !slices.Contains(b.Flags, "--memory") {
+		flags = append(flags, "--memory", "1GiB") // results must not depend on the size of the machine
+	}
 	if b.ID != 0 {
 		flags = append(flags, "--node-id", strconv.Itoa(b.ID))
 	}

@@ -1,8 +1,10 @@
 package fair
 
 import (
+	"cmp"
 	"container/heap"
 	"context"
+	"math"
 	"net/netip"
 	"sync"
 	"time"
@@ -18,6 +20,8 @@ const (
 	moreFactor  = 7
 	firstFactor = 31
 	newFactor   = 127
+	// A client that holds less than one part in modestShare of the limit may pass the soft limit.
+	modestShare = 32
 	// passedMax is how many of those that may not get more yet are passed over when something is
 	// released. The others look for themselves, at the latest after lookMax.
 	passedMax = 64
@@ -46,6 +50,7 @@ type Limit struct {
 
 	mu        sync.Mutex
 	used      int64
+	softMax   int64
 	parties   map[accountKey]*account
 	addresses int // those that hold something
 	waiting   queue
@@ -92,7 +97,7 @@ type Share struct {
 
 // New returns a limit.
 func New(cfg Config) *Limit {
-	return &Limit{cfg: cfg, parties: map[accountKey]*account{}}
+	return &Limit{cfg: cfg, softMax: math.MaxInt64, parties: map[accountKey]*account{}}
 }
 
 // Used returns what all clients hold.
@@ -104,6 +109,22 @@ func (l *Limit) Used() int64 {
 
 // Max returns Config.Max.
 func (l *Limit) Max() int64 { return l.cfg.Max }
+
+// SetSoftMax sets a second limit, which can change. While all clients together hold that much, only
+// administrators and clients that hold little get more.
+func (l *Limit) SetSoftMax(n int64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.softMax = n
+	l.serve()
+}
+
+// SoftMax returns what SetSoftMax has set, or math.MaxInt64.
+func (l *Limit) SoftMax() int64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.softMax
+}
 
 // Waiting returns how many clients wait.
 func (l *Limit) Waiting() int {
@@ -242,6 +263,9 @@ func (l *Limit) grant(s *Share, want, least int64) int64 {
 	}
 	free := l.cfg.Max - l.used
 	if !s.client.Admin {
+		if l.used >= l.softMax && cmp.Or(s.user, s.address).used > l.cfg.Max/modestShare {
+			return 0
+		}
 		free -= l.cfg.Reserve
 		factor := int64(moreFactor)
 		if s.used == 0 {
@@ -258,7 +282,7 @@ func (l *Limit) grant(s *Share, want, least int64) int64 {
 	if free <= 0 {
 		return 0
 	}
-	n := min(want, max(free/2, least))
+	n := min(want, max(min(free, l.softMax-l.used)/2, least))
 	s.add(n)
 	return n
 }

@@ -62,7 +62,7 @@ func (d *drill) settings(s site, b *broker, command string) launch.Broker {
 	for _, o := range s {
 		all.Seeds = append(all.Seeds, o.rpc)
 	}
-	return all.With("--group-initial-delay", "200ms", "--memory", "128MiB")
+	return all.With("--group-initial-delay", "200ms", "--memory", "256MiB")
 }
 
 func (d *drill) bucket() []string { return launch.BucketFlags(d.bucketURL(d.prefix)) }

@@ -1,0 +1,99 @@
+package memory
+
+import (
+	"maps"
+	"sync"
+
+	"tidewater/internal/limit/fair"
+	"tidewater/internal/observe/metrics"
+)
+
+// Budget has the pools of one broker. It is safe for concurrent use. A nil Budget has the sizes for
+// CoveredMin and records nothing; it is for code that runs outside a broker.
+type Budget struct {
+	total int64
+	sizes Sizes
+
+	mu      sync.Mutex
+	used    map[Pool]func() int64
+	elastic map[Pool]*fair.Limit
+}
+
+// Sizes are the sizes of pools, in bytes.
+type Sizes map[Pool]int64
+
+// New divides total bytes. Tests can set the sizes of some pools in fixed, which is otherwise nil.
+func New(total int64, fixed Sizes) *Budget {
+	b := &Budget{total: total, sizes: Sizes{}, used: map[Pool]func() int64{}, elastic: map[Pool]*fair.Limit{}}
+	for pool, r := range rules {
+		b.sizes[pool] = r.size(total)
+	}
+	maps.Copy(b.sizes, fixed)
+	return b
+}
+
+// Size returns the limit of a pool in bytes. The user of the pool enforces it.
+func (b *Budget) Size(pool Pool) int64 {
+	if b == nil {
+		return rules[pool].size(CoveredMin)
+	}
+	return b.sizes[pool]
+}
+
+// Track names the function that returns the bytes in a pool, for its metric.
+func (b *Budget) Track(pool Pool, used func() int64) {
+	if b != nil {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		b.used[pool] = used
+	}
+}
+
+// Limit returns the limit of a pool that clients share, and for which they can wait. It sets
+// cfg.Max. The Governor lowers the limit while memory is short. A second call for a pool replaces
+// the first limit.
+func (b *Budget) Limit(pool Pool, cfg fair.Config) *fair.Limit {
+	cfg.Max = b.Size(pool)
+	l := fair.New(cfg)
+	if b != nil {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		b.used[pool], b.elastic[pool] = l.Used, l
+	}
+	return l
+}
+
+func (b *Budget) elasticLimits() map[Pool]*fair.Limit {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return maps.Clone(b.elastic)
+}
+
+// usage returns the bytes in each tracked pool.
+func (b *Budget) usage() Sizes {
+	b.mu.Lock()
+	readers := maps.Clone(b.used)
+	b.mu.Unlock()
+	all := Sizes{}
+	for pool, used := range readers {
+		all[pool] = used()
+	}
+	return all
+}
+
+// Metrics returns the figure, and the limit and the use of each pool.
+func (b *Budget) Metrics() metrics.Collector {
+	return metrics.Collector{
+		metrics.Gauge("memory_limit_bytes", "The setting memory, which covers the broker and its child processes.", func() float64 { return float64(b.total) }),
+		metrics.Gauge("memory_used_bytes", "Resident memory of the broker and its child processes.", func() float64 { return float64(measure().resident) }),
+		metrics.Gauges("memory_pool_limit_bytes", "Size of each pool of memory.", []string{"pool"}, b.sizes.samples),
+		metrics.Gauges("memory_pool_used_bytes", "Use of each pool of memory.", []string{"pool"}, func() []metrics.Sample { return b.usage().samples() }),
+	}
+}
+
+func (s Sizes) samples() (all []metrics.Sample) {
+	for pool, bytes := range s {
+		all = append(all, metrics.Of(float64(bytes), string(pool)))
+	}
+	return all
+}

@@ -1,0 +1,153 @@
+package memory
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"os"
+	"runtime/debug"
+	"runtime/metrics"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"tidewater/internal/confine"
+	"tidewater/internal/loop"
+	"tidewater/internal/observe/problem"
+)
+
+const (
+	// One part in slackShare of the figure stays unused. It takes up what children and large
+	// allocations add between two measurements.
+	slackShare = 6
+	// One part in garbageShare of the runtime's limit is for garbage. With less, the collector would
+	// run all the time.
+	garbageShare = 3
+	// runtimeBytesMin is the lowest limit of the runtime.
+	runtimeBytesMin = 320 * mib
+	// Each pool keeps one part in floorShare of its size, however short memory is.
+	floorShare = 8
+
+	// The pause between two measurements is busyPause from half of the figure on.
+	calmPause, busyPause = 500 * time.Millisecond, 20 * time.Millisecond
+	// collectEvery is the shortest time between two forced collections.
+	collectEvery = time.Second
+	// problemAfter is how long memory has to be short until the status reports it.
+	problemAfter = time.Minute
+)
+
+// sample is one measurement of the process, in bytes.
+type sample struct {
+	resident int64  // of the broker and its children
+	outside  int64  // the part of resident that the runtime does not manage: code and children
+	mapped   int64  // what the runtime has from the system
+	live     int64  // the part of mapped that was no garbage at the last collection
+	cycle    uint64 // counts the collections
+}
+
+func measure() sample {
+	read := []metrics.Sample{
+		{Name: "/memory/classes/total:bytes"}, {Name: "/memory/classes/heap/released:bytes"}, {Name: "/memory/classes/heap/free:bytes"},
+		{Name: "/memory/classes/heap/objects:bytes"}, {Name: "/gc/heap/live:bytes"}, {Name: "/gc/cycles/total:gc-cycles"},
+	}
+	metrics.Read(read)
+	value := func(i int) int64 { return int64(read[i].Value.Uint64()) }
+	mapped, free, garbage := value(0)-value(1), value(2), value(3)-value(4)
+	private, shared := confine.ResidentBytes(os.Getpid())
+	outside := shared + confine.ChildrenBytes("")
+	return sample{resident: cmp.Or(private, mapped) + outside, outside: outside, mapped: mapped, live: mapped - free - garbage, cycle: uint64(value(5))}
+}
+
+// Governor keeps a process and its children within a Budget. It sets the memory limit of Go's
+// runtime, so only a broker that has the process to itself runs one.
+type Governor struct {
+	budget     *Budget
+	shortSince atomic.Pointer[time.Time] // nil while memory is free
+
+	// Only Run uses these: the last collection that it has seen, and the memory of the pools then.
+	cycle       uint64
+	cycleAt     time.Time
+	heldAtCycle int64
+}
+
+// NewGovernor returns a Governor that does nothing until Run.
+func NewGovernor(b *Budget) *Governor { return &Governor{budget: b} }
+
+// Run measures and adjusts until ctx ends.
+func (g *Governor) Run(ctx context.Context) error {
+	var applied int64
+	for {
+		s := measure()
+		limit, collect := g.step(time.Now(), s)
+		// A new limit stops all goroutines for a moment, so small changes are left out.
+		if max(limit-applied, applied-limit) > limit/32 {
+			debug.SetMemoryLimit(limit)
+			applied = limit
+		}
+		if collect {
+			debug.FreeOSMemory()
+		}
+		pause := calmPause
+		if s.resident > max(g.budget.total, CoveredMin)/2 {
+			pause = busyPause
+		}
+		if err := loop.Sleep(ctx, pause); err != nil {
+			return err
+		}
+	}
+}
+
+// step sets the soft limits of the pools. It returns the limit for the runtime, and whether to
+// collect garbage now.
+func (g *Governor) step(now time.Time, s sample) (limit int64, collect bool) {
+	total, pools := g.budget.total, g.budget.elasticLimits()
+	limit = max(total-total/slackShare-s.outside, runtimeBytesMin)
+
+	// Only a collection measures the live data. What the pools have granted since then counts as live.
+	var held int64
+	for pool, l := range pools {
+		held += l.Used() * max(rules[pool].cost, 1)
+	}
+	if s.cycle != g.cycle {
+		g.cycle, g.cycleAt, g.heldAtCycle = s.cycle, now, held
+	}
+	free := limit - limit/garbageShare - s.live - max(held-g.heldAtCycle, 0)
+
+	// Each pool may take half of what is free until the next step. If free is negative, it must shrink.
+	for pool, l := range pools {
+		l.SetSoftMax(max(l.Used()+free/2/max(rules[pool].cost, 1), l.Max()/floorShare))
+	}
+	if free < 0 {
+		g.shortSince.CompareAndSwap(nil, &now)
+	} else {
+		g.shortSince.Store(nil)
+	}
+
+	// A limit below the live data frees nothing, and the collector would take half of all processors.
+	limit = max(limit, s.live+s.live/8)
+	// The runtime collects only when it allocates. Without a collection, clients would wait for memory
+	// that is free again, and a child that has grown would not get the pages of the garbage.
+	stale := free < 0 || s.mapped > limit+limit/16
+	return limit, stale && now.Sub(g.cycleAt) >= collectEvery
+}
+
+// Problems reports that memory has been short for a while.
+func (g *Governor) Problems(now time.Time) []problem.Problem {
+	since := g.shortSince.Load()
+	if since == nil || now.Sub(*since) < problemAfter {
+		return nil
+	}
+	used := g.budget.usage()
+	pools := slices.SortedFunc(maps.Keys(used), func(a, b Pool) int { return cmp.Compare(used[b], used[a]) })
+	var largest []string
+	for _, pool := range pools[:min(len(pools), 3)] {
+		largest = append(largest, fmt.Sprintf("%s %d MiB", pool, used[pool]/mib))
+	}
+	return []problem.Problem{{
+		Cause: fmt.Sprintf("memory has been short for %s, so the clients that use most of it wait. The broker and its children use %d of %d MiB; "+
+			"the largest pools are %s", now.Sub(*since).Round(time.Second), measure().resident/mib, g.budget.total/mib, strings.Join(largest, ", ")),
+		Remedy: "raise the setting memory, or add brokers",
+	}}
+}

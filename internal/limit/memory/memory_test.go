@@ -1,0 +1,86 @@
+package memory
+
+import (
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"tidewater/internal/limit/fair"
+)
+
+func TestDefaultFollowsMachineOrContainer(t *testing.T) {
+	for m, want := range map[Machine]int64{
+		{}: 1024, {64 << 30, 64 << 30}: 16384, {2 << 30, 2 << 30}: 1024, {1 << 30, 1 << 30}: 896, {64 << 30, 4 << 30}: 3584, {64 << 30, mib}: 64,
+	} {
+		if got := m.Default(); got != want*mib {
+			t.Errorf("%+v: %d MiB, want %d", m, got/mib, want)
+		}
+	}
+}
+
+func TestFairLimitOfTheLogIsReachedFirst(t *testing.T) {
+	for total := int64(TotalMin); total < 1<<40; total += total / 3 {
+		if b := New(total, nil); b.Size(UnwrittenBatches) > b.Size(RaftEntries)*4/5 {
+			t.Errorf("of %d bytes: %v", total, b.sizes)
+		}
+	}
+}
+
+func TestEachPoolIsDocumented(t *testing.T) {
+	page, err := os.ReadFile("../../../docs/operations/memory.md")
+	for pool := range rules {
+		if !strings.Contains(string(page), "`"+string(pool)+"`") {
+			t.Errorf("the page lacks %s (%v)", pool, err)
+		}
+	}
+}
+
+func join(l *fair.Limit, user string) *fair.Share {
+	s := new(fair.Share)
+	l.Join(s, fair.Client{User: user})
+	return s
+}
+
+// One user fills all pools that clients share, while children have 300 MiB. No collection happens.
+func TestGreedyClientWaitsAndOthersGoOn(t *testing.T) {
+	b := New(1<<30, nil)
+	g, now, s := NewGovernor(b), time.Now(), sample{outside: 300 * mib, live: 100 * mib, cycle: 1}
+	var greedy []*fair.Share
+	for _, pool := range []Pool{Requests, FetchAnswers, ColdReads, Answers, Policies, Proxy, Registry} {
+		greedy = append(greedy, join(b.Limit(pool, fair.Config{}), "mallory"))
+	}
+	var held, limit int64
+	for range 300 {
+		limit, _ = g.step(now, s)
+		for _, share := range greedy {
+			if share.TryTake(mib) {
+				held += mib
+			}
+		}
+	}
+	if s.live+held > limit || held < 200*mib || limit+s.outside > 1<<30 {
+		t.Errorf("the client holds %d MiB, and the runtime may have %d", held/mib, limit/mib)
+	}
+	for _, share := range greedy {
+		if !join(share.Limit(), "alice").TryTake(mib) {
+			t.Error("another user gets nothing")
+		}
+	}
+
+	g.step(now, s)
+	now = now.Add(problemAfter)
+	if _, collect := g.step(now, s); !collect || len(g.Problems(now)) != 1 {
+		t.Errorf("after a minute: collect is %t, and the problems are %v", collect, g.Problems(now))
+	}
+	s.outside = 0 // the children have ended
+	if _, collect := g.step(now, s); collect || len(g.Problems(now)) != 0 || !greedy[1].TryTake(mib) {
+		t.Error("memory is still short")
+	}
+}
+
+func TestLimitOfTheRuntimeStaysAboveLiveData(t *testing.T) {
+	if limit, _ := NewGovernor(New(1<<30, nil)).step(time.Now(), sample{live: 2 << 30}); limit <= 2<<30 {
+		t.Errorf("the limit is %d", limit)
+	}
+}

@@ -1,0 +1,107 @@
+package memory
+
+// Pool is one use of a broker's memory. Its value is the label in the metrics.
+type Pool string
+
+// The pools. docs/operations/memory.md says what each holds.
+const (
+	Requests        Pool = "requests"
+	SmallRequests   Pool = "small_requests"
+	Logins          Pool = "logins"
+	DecodedRequests Pool = "decoded_requests"
+	FetchAnswers    Pool = "fetch_answers"
+	ColdReads       Pool = "cold_reads"
+	Answers         Pool = "answers"
+	Policies        Pool = "policies"
+	Proxy           Pool = "proxy"
+	Catalog         Pool = "catalog"
+	Registry        Pool = "registry"
+
+	GroupMembers   Pool = "group_members"
+	GroupOffsets   Pool = "group_offsets"
+	Transactions   Pool = "transactions"
+	ProxyConsumers Pool = "proxy_consumers"
+
+	UnwrittenBatches Pool = "unwritten_batches"
+	RaftEntries      Pool = "raft_entries"
+	RecentBatches    Pool = "recent_batches"
+	CompactionKeys   Pool = "compaction_keys"
+
+	BucketReads    Pool = "bucket_reads"
+	BucketChunks   Pool = "bucket_chunks"
+	TailUploads    Pool = "tail_uploads"
+	SegmentUploads Pool = "segment_uploads"
+	KeyIndexes     Pool = "key_indexes"
+	ReplicaTails   Pool = "replica_tails"
+	ReplicaOffsets Pool = "replica_offsets"
+
+	TableWorkers Pool = "table_workers"
+	Transforms   Pool = "transforms"
+)
+
+const (
+	mib = 1 << 20
+
+	// CoveredMin is the smallest figure that covers all features. The code, one worker and one
+	// transform do not get smaller, so a broker with less can exceed its figure.
+	CoveredMin = 1 << 30
+	// TotalMin is the smallest valid figure.
+	TotalMin = 64 * mib
+)
+
+// rule gives the size of a pool: a fraction of the figure, within bounds in bytes. most is 0 for no
+// bound.
+type rule struct {
+	fraction    float64
+	least, most int64
+	// cost is how many bytes of memory a byte of the pool takes, if that is more than one.
+	cost int64
+}
+
+var rules = map[Pool]rule{
+	// Clients fill these pools while their requests run.
+	Requests:        {fraction: 1. / 8, least: 16 * mib},
+	SmallRequests:   {fraction: 1. / 16, least: 8 * mib},
+	Logins:          {fraction: 1. / 128, least: mib},
+	DecodedRequests: {fraction: 1. / 16, least: 8 * mib},
+	FetchAnswers:    {fraction: 1. / 4, least: 32 * mib},
+	ColdReads:       {fraction: 1. / 8, least: 16 * mib},
+	Answers:         {fraction: 1. / 16, least: 8 * mib},
+	Policies:        {fraction: 1. / 4, least: 32 * mib},
+	Proxy:           {fraction: 1. / 8, least: 16 * mib},
+	Catalog:         {least: 64 * mib, cost: 8}, // four of the largest requests; it counts JSON, which is then decoded
+	Registry:        {least: 128 * mib},         // four of the largest answers
+
+	// Clients leave these behind. Waiting would not free them, so they must fit together.
+	GroupMembers:   {fraction: 1. / 16, least: 16 * mib},
+	GroupOffsets:   {fraction: 1. / 8, least: 32 * mib},
+	Transactions:   {fraction: 1. / 32, least: 8 * mib},
+	ProxyConsumers: {fraction: 1. / 32, least: 4 * mib},
+
+	// The first three count the same bytes. Only UnwrittenBatches is shared fairly, so it must be full
+	// before RaftEntries and the journal are (replicas.pendingMax).
+	UnwrittenBatches: {fraction: 3. / 16, least: 24 * mib, most: 512 * mib},
+	RaftEntries:      {fraction: 1. / 4, least: 32 * mib},
+	RecentBatches:    {fraction: 1. / 8, least: 16 * mib},
+	CompactionKeys:   {fraction: 1. / 16, least: 8 * mib},
+
+	BucketReads:    {fraction: 1. / 16, least: 8 * mib},
+	BucketChunks:   {fraction: 1. / 16, least: 8 * mib},
+	TailUploads:    {fraction: 1. / 16, least: 16 * mib}, // at least two objects
+	SegmentUploads: {fraction: 1. / 8, least: 32 * mib},
+	KeyIndexes:     {fraction: 1. / 8, least: 16 * mib},
+	ReplicaTails:   {fraction: 1. / 8, least: 16 * mib},
+	ReplicaOffsets: {fraction: 1. / 16, least: 8 * mib},
+
+	// Child processes. The broker's heap gets what they do not use.
+	TableWorkers: {fraction: 1. / 4, least: CoveredMin / 4},
+	Transforms:   {fraction: 1. / 3, least: CoveredMin / 3},
+}
+
+func (r rule) size(total int64) int64 {
+	size := max(int64(r.fraction*float64(total)), r.least)
+	if r.most > 0 {
+		return min(size, r.most)
+	}
+	return size
+}
