@@ -41,6 +41,10 @@ race-packages: ## under the race detector: the short tests of packages that the 
 race-brokers: ## under the race detector: all short tests of whole brokers, not only those of the gate
 	@CGO_ENABLED=1 ./test/race all-brokers $(RACE_TEST)
 
+memory: build ## all features run next to the attack of hostile, and the broker with its children stays within --memory (TIME=10m MIB=1024)
+	$(GO) build -o bin/hostile ./test/faults/hostile
+	bin/hostile -binary bin/tidewater -features -time $(or $(TIME),10m) -memory $(or $(MIB),1024) -seed $(or $(SEED),1)
+
 together: ## random steps of all features on a source and a replica, against a model (SEED=7, or SEEDS=50; STEPS=14)
 	$(GO) test -count=1 -vet=off -timeout 24h -v ./server -run TestFeaturesTogether -together $(or $(SEED),1-$(or $(SEEDS),50)) -together-steps $(or $(STEPS),14)
 

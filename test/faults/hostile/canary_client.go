@@ -29,10 +29,9 @@ const (
 
 // canaryClient is a well-behaved client. It measures whether the attack affects other clients.
 type canaryClient struct {
-	target  *target
-	client  *kgo.Client
-	took    []time.Duration // latency of each request
-	highest int64           // the broker's peak resident memory in MiB
+	target *target
+	client *kgo.Client
+	took   []time.Duration // latency of each request
 }
 
 func newCanaryClient(ctx context.Context, t *target) (*canaryClient, error) {
@@ -123,18 +122,11 @@ func (w *canaryClient) askProxy(ctx context.Context) error {
 // has no login, so the broker can tell it from the attacker's connections only by its address.
 var prober = &http.Client{Transport: &http.Transport{DialContext: (&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 200)}}).DialContext}}
 
-// watch calls ask and checks the broker's memory until ctx ends or a check fails. It returns the
-// failures.
-func (w *canaryClient) watch(ctx context.Context, o options) (faults []error) {
+// watch calls ask until ctx ends or a check fails. It returns the failures.
+func (w *canaryClient) watch(ctx context.Context) (faults []error) {
 	for ctx.Err() == nil && len(faults) == 0 {
 		if err := w.ask(ctx); err != nil && ctx.Err() == nil {
 			faults = append(faults, fmt.Errorf("a client that has nothing to do with the attack got no answer: %w", err))
-		}
-		used, err := w.target.memory()
-		if w.highest = max(w.highest, used); err != nil {
-			faults = append(faults, err)
-		} else if used > o.memoryMax {
-			faults = append(faults, fmt.Errorf("the broker uses %d MiB, more than the limit of %d", used, o.memoryMax))
 		}
 		_ = loop.Sleep(ctx, 50*time.Millisecond)
 	}
@@ -164,5 +156,5 @@ func (w *canaryClient) report() {
 	at := func(share float64) time.Duration {
 		return w.took[int(share*float64(len(w.took)-1))].Round(100 * time.Microsecond)
 	}
-	fmt.Printf("other clients: %d requests, p50 %s, p99 %s, longest %s; the broker used %d MiB at most\n", len(w.took), at(0.5), at(0.99), at(1), w.highest)
+	fmt.Printf("other clients: %d requests, p50 %s, p99 %s, longest %s\n", len(w.took), at(0.5), at(0.99), at(1))
 }

@@ -39,9 +39,10 @@ type options struct {
 	binary    string
 	time      time.Duration
 	seed      uint64
-	memoryMax int64 // MiB of the broker's resident memory
 	sweep     bool
 	only      string
+	memoryMiB int64
+	features  bool
 }
 
 func main() {
@@ -49,9 +50,10 @@ func main() {
 	flag.StringVar(&o.binary, "binary", "bin/tidewater", "the tidewater binary")
 	flag.DurationVar(&o.time, "time", time.Minute, "how long to attack")
 	flag.Uint64Var(&o.seed, "seed", 1, "seed of the random requests")
-	flag.Int64Var(&o.memoryMax, "memory", 2048, "MiB of memory that the broker may use")
 	flag.BoolVar(&o.sweep, "sweep", false, "instead of the attack, measure what single requests allocate at each entrance")
 	flag.StringVar(&o.only, "only", "", "sweep only the entrances with this text in their names")
+	flag.Int64Var(&o.memoryMiB, "memory", 1024, "the broker's --memory in MiB, which it must not exceed with its children")
+	flag.BoolVar(&o.features, "features", false, "another user loads tables, transforms, policies, groups and the bucket meanwhile")
 	attack := flag.String("attack", "", "internal: run as the attacker of the target in this directory")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -74,7 +76,7 @@ func attackAndWatch(ctx context.Context, o options) error {
 	if err != nil {
 		return err
 	}
-	target, err := startTarget(ctx, o.binary, dir)
+	target, err := startTarget(ctx, o, dir)
 	defer target.stop()
 	if err == nil && o.sweep {
 		if err = target.sweep(ctx, o.only); err == nil {
@@ -89,6 +91,13 @@ func attackAndWatch(ctx context.Context, o options) error {
 		return fmt.Errorf("%w; the logs are in %s", err, dir)
 	}
 	defer witness.close()
+	load := &featureLoad{target: target}
+	defer load.close()
+	if o.features {
+		if err := load.prepare(ctx); err != nil {
+			return fmt.Errorf("%w; the logs are in %s", err, dir)
+		}
+	}
 
 	self, err := os.Executable()
 	if err != nil {
@@ -104,7 +113,13 @@ func attackAndWatch(ctx context.Context, o options) error {
 	watching, done := context.WithCancel(ctx)
 	ended := make(chan error, 1)
 	go func() { ended <- attacker.Wait(); done() }()
-	faults := witness.watch(watching, o)
+	checks := make(chan error, 2)
+	go func() { checks <- target.watchMemory(watching) }()
+	go func() { checks <- load.run(watching) }()
+	faults := witness.watch(watching)
+	if err := errors.Join(<-checks, <-checks); err != nil {
+		faults = append(faults, err)
+	}
 	if err := <-ended; err != nil && ctx.Err() == nil {
 		faults = append(faults, fmt.Errorf("the attacker failed: %w", err))
 	}

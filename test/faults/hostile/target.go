@@ -8,7 +8,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -24,9 +23,10 @@ import (
 
 // The users of the target. A user's password is the name repeated 16 times.
 const (
-	admin    = "admin"
-	bystand  = "alice"
-	attacker = "mallory"
+	admin     = "admin"
+	bystand   = "alice"
+	attacker  = "mallory"
+	developer = "bob"
 )
 
 func password(user string) string { return strings.Repeat(user, 16) }
@@ -47,6 +47,7 @@ type addresses struct{ S3, Kafka, KafkaTLS, Admin, RPC, Registry, Proxy, Catalog
 type target struct {
 	addresses
 	dir       string
+	memoryMiB int64
 	processes *launch.Launcher
 	broker    *run.Process
 	// The uuid and the data files of the table of victimTopic, before the attack.
@@ -63,8 +64,8 @@ const (
 	certificateDir = "certificates"
 )
 
-func startTarget(ctx context.Context, binary, dir string) (*target, error) {
-	t := &target{dir: dir, processes: launch.New(binary, dir, startTimeout)}
+func startTarget(ctx context.Context, o options, dir string) (*target, error) {
+	t := &target{dir: dir, memoryMiB: o.memoryMiB, processes: launch.New(o.binary, dir, startTimeout)}
 	if err := run.FreeAddrs(&t.S3, &t.Kafka, &t.KafkaTLS, &t.Admin, &t.RPC, &t.Registry, &t.Proxy, &t.Catalog); err != nil {
 		return t, err
 	}
@@ -77,7 +78,7 @@ func (t *target) writeFiles() error {
 		return err
 	}
 	var users strings.Builder
-	for _, user := range []string{admin, bystand, attacker} {
+	for _, user := range []string{admin, bystand, attacker, developer} {
 		fmt.Fprintf(&users, "%s:%s\n", user, password(user))
 	}
 	return errors.Join(os.WriteFile(filepath.Join(t.dir, addressFile), text, 0o600), os.WriteFile(filepath.Join(t.dir, "users"), []byte(users.String()), 0o600),
@@ -98,7 +99,7 @@ func (t *target) start(ctx context.Context) error {
 		RPC: t.RPC, Seeds: []string{t.RPC}, Flags: launch.BucketFlags(launch.BucketURL(t.S3, ""))}
 	t.broker, err = t.processes.StartBroker(ctx, "broker", b.With(
 		"--kafka-security", "SASL_PLAINTEXT", "--sasl-mechanisms", "PLAIN,SCRAM-SHA-256,GSSAPI", "--sasl-users-file", filepath.Join(t.dir, "users"),
-		"--sasl-kerberos-keytab", filepath.Join(t.dir, "keytab"),
+		"--sasl-kerberos-keytab", filepath.Join(t.dir, "keytab"), "--memory", fmt.Sprint(t.memoryMiB<<20),
 		"--kafka-listeners", "secure=SASL_SSL://"+t.KafkaTLS, "--kafka-cert", cert, "--kafka-key", key,
 		"--authorization", "--super-users", "User:"+admin, "--admin-token-file", filepath.Join(t.dir, "admin-token"), "--registry-addr", t.Registry,
 		"--rpc-cert", cert, "--rpc-key", key, "--rpc-ca", filepath.Join(certificates, "ca.pem"),
@@ -138,6 +139,7 @@ func (t *target) prepare(ctx context.Context) error {
 		// The prefix "topics.sales" lets the attacker choose the namespace that has the victim's folder.
 		allow(attacker, kadm.ACLPatternPrefixed, kadm.OpAll).Topics(writerPrefix, "topics."+victimTopic),
 		allow(attacker, kadm.ACLPatternLiteral, kadm.OpRead, kadm.OpWrite, kadm.OpAlter).Topics(victimTopic),
+		allow(developer, kadm.ACLPatternPrefixed, kadm.OpAll).Topics(featurePrefix).Groups(featurePrefix).TransactionalIDs(featurePrefix),
 		allow(bystand, kadm.ACLPatternLiteral, kadm.OpRead, kadm.OpWrite).Topics(canaryTopic),
 	} {
 		results, err := adm.CreateACLs(ctx, acls)
@@ -157,17 +159,6 @@ func (t *target) prepare(ctx context.Context) error {
 // client returns a client that logs in as user and otherwise has the default settings.
 func (a *addresses) client(user string, opts ...kgo.Opt) (*kgo.Client, error) {
 	return kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(a.Kafka), kgo.SASL(plain.Auth{User: user, Pass: password(user)}.AsMechanism())}, opts...)...)
-}
-
-// memory returns the broker's resident memory in MiB.
-func (t *target) memory() (int64, error) {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", t.broker.PID()))
-	if err != nil {
-		return 0, errors.New("the broker has ended")
-	}
-	_, rest, _ := strings.Cut(string(text), "VmRSS:")
-	kib, err := strconv.ParseInt(strings.Fields(rest + " 0")[0], 10, 64)
-	return kib >> 10, err
 }
 
 // stop kills all processes. Their data is not needed, so they need no clean shutdown.
