@@ -13,6 +13,7 @@ import (
 
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
+	"tidewater/internal/testalloc"
 	"tidewater/internal/topicconfig"
 	"tidewater/schema/language"
 	"tidewater/schema/serde"
@@ -255,7 +256,7 @@ func FuzzBatch(f *testing.F) {
 	seed := batchOf(f, record.None, valued(`{"card":1}`), record.Record{Value: []byte(id + avroOrder(0)), Headers: []record.Header{{Key: "h"}}})
 	f.Add([]byte(seed[record.HeaderBytes:]))
 	p := w.policy(topicconfig.PolicyMasks, avroMasks, topicconfig.PolicyTrialRules, "r: value.users[0] != headers || key == value.card")
-	f.Fuzz(func(t *testing.T, body []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, body []byte) {
 		w.t = t
 		in, _ := seed.WithBody(body, record.None)
 		out, err := w.apply(p, in)
@@ -266,7 +267,7 @@ func FuzzBatch(f *testing.F) {
 		if n := len(slices.Collect(r.Records(out))); out.Check() != nil || r.Err() != nil || n != 2 {
 			t.Fatalf("%d records: %v", n, r.Err())
 		}
-	})
+	}))
 }
 
 // How many values of 300 bytes does one core check or mask in a second?

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 
 	"tidewater/internal/record"
+	"tidewater/internal/testalloc"
 	"tidewater/internal/topicconfig"
 	"tidewater/schema/language"
 	"tidewater/schema/protobuf"
@@ -291,7 +292,7 @@ func FuzzJSON(f *testing.F) {
 		_ = d.Decode(&v)
 		return v
 	}
-	f.Fuzz(func(t *testing.T, in string) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, in string) {
 		var d decoder
 		err := d.decode(t.Context(), typedPayload{data: []byte(in)}, &masker{masks: p.masks})
 		if valid := json.Valid([]byte(in)) && utf8.ValidString(in); (err == nil) != valid && err != errDepth && err != errNodes {
@@ -300,7 +301,7 @@ func FuzzJSON(f *testing.F) {
 		if err == nil && (!json.Valid(d.out) || !reflect.DeepEqual(read(d.out), mask(read([]byte(in)), ""))) {
 			t.Fatalf("became %s", d.out)
 		}
-	})
+	}))
 }
 
 // A value that passes can be read by the library, and has none of the masked fields.
@@ -314,7 +315,7 @@ func FuzzAvro(f *testing.F) {
 	id, p := w.register(language.Avro, avroSchema), w.masks(avroMasks)
 	masked := w.policy(topicconfig.PolicyRules, `r: value.pan == null && value.home.at == 0.0 && value.state == "NEW" && `+
 		`value.users.all(u, u.age == 18 && (u.email == null || u.email.matches("^[0-9a-f]{48}$")))`)
-	f.Fuzz(func(t *testing.T, in string) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, in string) {
 		w.t = t
 		out, err := w.store(p, valued(id+in))
 		if err != nil || len(in) > 1000 {
@@ -328,7 +329,7 @@ func FuzzAvro(f *testing.F) {
 		if _, err := w.store(masked, valued(out)); err != nil && !strings.Contains(err.Error(), errRepeated.Error()) {
 			t.Fatalf("%q: %v", out, err)
 		}
-	})
+	}))
 }
 
 func FuzzProtobuf(f *testing.F) {
@@ -339,10 +340,10 @@ func FuzzProtobuf(f *testing.F) {
 	id, p := w.register(language.Protobuf, protobufSchema)+secondMessage, w.masks(protobufMasks)
 	masked := w.policy(topicconfig.PolicyRules, `r: value.card == "" && !("pin" in value.tags) && value.at.all(x, x == 0.5) && `+
 		`value.users.all(u, u.age in [0, 18] && u.e_mail.matches("^([0-9a-f]{48})?$"))`)
-	f.Fuzz(func(t *testing.T, in string) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, in string) {
 		w.t = t
 		if out, err := w.store(p, valued(id+in)); err == nil && len(in) < 1000 {
 			w.want(masked, valued(out), "")
 		}
-	})
+	}))
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/internal/record"
+	"tidewater/internal/testalloc"
 )
 
 // logOf builds the batches of a log.
@@ -115,7 +116,7 @@ func TestDamagedBatchIsAnInputOfItsOwn(t *testing.T) {
 func FuzzInput(f *testing.F) {
 	seed := (&logOf{t: f}).add(record.Builder{}, one, one, one)
 	f.Add([]byte(seed[record.HeaderBytes:]))
-	f.Fuzz(func(t *testing.T, body []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, body []byte) {
 		batch, err := seed.WithBody(body, record.None)
 		if err != nil {
 			return
@@ -125,5 +126,5 @@ func FuzzInput(f *testing.F) {
 		if all := slices.Concat(inputs...); !slices.IsSorted(all) || len(slices.Compact(slices.Clone(all))) != len(all) {
 			t.Errorf("the offsets are %v", inputs)
 		}
-	})
+	}))
 }

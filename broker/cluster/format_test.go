@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"tidewater/internal/record"
+	"tidewater/internal/testalloc"
 	"tidewater/security/auth"
 	"tidewater/security/quota"
 )
@@ -219,7 +220,7 @@ func FuzzDecodeCommand(f *testing.F) {
 		f.Add(EncodeCommand(nil, RequestID{}, cmd))
 		f.Add(EncodeCommand(nil, RequestID{Node: 1, Session: 2, Seq: 3}, cmd))
 	}
-	f.Fuzz(func(t *testing.T, b []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, b []byte) {
 		id, cmd, err := DecodeCommand(b)
 		if err != nil {
 			if !errors.Is(err, ErrFormat) {
@@ -232,14 +233,14 @@ func FuzzDecodeCommand(f *testing.F) {
 			t.Fatalf("decoded and encoded, %v:\n%x\n%x", err, b, again)
 		}
 		_, _ = stateOf(emptyView()).Apply(1, 1, id, cmd) // must not panic, whatever it says
-	})
+	}))
 }
 
 func FuzzDecodeView(f *testing.F) {
 	f.Add(sampleView().EncodeWithSecrets())
 	e := emptyView()
 	f.Add(e.EncodeWithSecrets())
-	f.Fuzz(func(t *testing.T, b []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, b []byte) {
 		v, err := DecodeView(b)
 		if err != nil {
 			if !errors.Is(err, ErrFormat) {
@@ -251,7 +252,7 @@ func FuzzDecodeView(f *testing.F) {
 		if twice, err := DecodeView(again); err != nil || !bytes.Equal(twice.EncodeWithSecrets(), again) {
 			t.Fatalf("decoded and encoded differ: %v", err)
 		}
-	})
+	}))
 }
 
 func FuzzLoadEntity(f *testing.F) {
@@ -259,10 +260,10 @@ func FuzzLoadEntity(f *testing.F) {
 	for _, k := range v.keys() {
 		f.Add(k, v.stored(k))
 	}
-	f.Fuzz(func(t *testing.T, key string, value []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, key string, value []byte) {
 		v := emptyView()
 		if v.load(key, value) == nil && !bytes.Equal(v.stored(key), value) {
 			t.Fatalf("key %q: decoded and encoded differ", key)
 		}
-	})
+	}))
 }

@@ -6,6 +6,8 @@ import (
 	"encoding/hex"
 	"testing"
 	"time"
+
+	"tidewater/internal/testalloc"
 )
 
 // Every broker tells the same of the controller's group, as its leader sees it:
@@ -62,7 +64,7 @@ func TestQuorumBytes(t *testing.T) {
 
 func FuzzDecodeQuorum(f *testing.F) {
 	f.Add(encode(sampleQuorum()))
-	f.Fuzz(func(t *testing.T, b []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, b []byte) {
 		q, err := decode[Quorum](b)
 		if err != nil {
 			return
@@ -71,5 +73,5 @@ func FuzzDecodeQuorum(f *testing.F) {
 		if err != nil || !bytes.Equal(encode(&again), encode(&q)) {
 			t.Errorf("%+v, then %+v, %v", q, again, err)
 		}
-	})
+	}))
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tidewater/internal/record"
+	"tidewater/internal/testalloc"
 )
 
 func (n *node) diskSpace() DiskSpace {
@@ -132,7 +133,7 @@ func TestDiskSpaceBytes(t *testing.T) {
 
 func FuzzDecodeDiskSpace(f *testing.F) {
 	f.Add(encode(DiskSpace{Most: SpaceFull, Others: map[record.PartitionID]Space{{Partition: 1}: SpaceEnough}}))
-	f.Fuzz(func(t *testing.T, b []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, b []byte) {
 		s, err := decode[DiskSpace](b)
 		if err != nil {
 			return
@@ -141,5 +142,5 @@ func FuzzDecodeDiskSpace(f *testing.F) {
 		if err != nil || !bytes.Equal(encode(again), encode(s)) {
 			t.Errorf("%+v, then %+v, %v", s, again, err)
 		}
-	})
+	}))
 }

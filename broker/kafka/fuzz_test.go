@@ -13,6 +13,7 @@ import (
 
 	"tidewater/broker/cluster"
 	"tidewater/internal/record"
+	"tidewater/internal/testalloc"
 )
 
 // decodedBytesMax is what a request may allocate before its handler runs: a
@@ -40,7 +41,7 @@ func FuzzRequest(f *testing.F) {
 		f.Add(frameOf(1, fetchOf(v+4, "t", record.TopicID{0, 0, 0, 0, 0, 0, 0, 1}, 0))[4:])
 	}
 	f.Add(binary.AppendUvarint([]byte{0, 3, 0, 12, 0, 0, 0, 1, 0xff, 0xff, 0, 0, 0, 0}, 1<<32-1))
-	f.Fuzz(func(t *testing.T, frame []byte) { handleFrame(t, w, frame) })
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, frame []byte) { handleFrame(t, w, frame) }))
 }
 
 func handleFrame(t *testing.T, w *world, frame []byte) {

@@ -15,6 +15,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"tidewater/broker/log/multiraft"
+	"tidewater/internal/testalloc"
 )
 
 var updateGolden = flag.Bool("update-golden", false, "write golden bytes again")
@@ -178,7 +179,7 @@ func TestLongerHello(t *testing.T) {
 func FuzzHello(f *testing.F) {
 	h := sampleHello()
 	f.Add(h.appendTo(nil))
-	f.Fuzz(func(t *testing.T, b []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, b []byte) {
 		h, err := decodeHello(b)
 		if err != nil {
 			return
@@ -187,7 +188,7 @@ func FuzzHello(f *testing.F) {
 		if err != nil || again != h {
 			t.Errorf("%+v came back as %+v, %v", h, again, err)
 		}
-	})
+	}))
 }
 
 // FuzzMetas: what decodes encodes to something that decodes to the same, and
@@ -200,7 +201,7 @@ func FuzzMetas(f *testing.F) {
 		all = append(all, b...)
 	}
 	f.Add(all)
-	f.Fuzz(func(t *testing.T, b []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, b []byte) {
 		const dataMax = 1 << 20
 		var got metas
 		if err := decodeMetas(b, &got, dataMax); err != nil {
@@ -226,7 +227,7 @@ func FuzzMetas(f *testing.F) {
 		if len(again.messages) != len(got.messages) || len(got.messages) > 0 && !reflect.DeepEqual(again.messages, got.messages) {
 			t.Errorf("%+v came back as %+v", got.messages, again.messages)
 		}
-	})
+	}))
 }
 
 // FuzzFrames: whatever comes, the reader ends without a panic and without
@@ -235,11 +236,11 @@ func FuzzFrames(f *testing.F) {
 	for _, b := range samples() {
 		f.Add(b)
 	}
-	f.Fuzz(func(t *testing.T, b []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, b []byte) {
 		if _, err := feed(t, b, 1<<20); err == nil {
 			t.Error("the reader ended without a reason")
 		}
-	})
+	}))
 }
 
 // FuzzParts covers the small decoders: what decodes encodes to the same.
@@ -247,7 +248,7 @@ func FuzzParts(f *testing.F) {
 	for _, b := range samples() {
 		f.Add(b[min(len(b), frameHeader):])
 	}
-	f.Fuzz(func(t *testing.T, b []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, b []byte) {
 		same := func(name string, out []byte) {
 			if !bytes.HasPrefix(b, out[frameHeader:]) {
 				t.Errorf("%s: %x became %x", name, b, out[frameHeader:])
@@ -267,5 +268,5 @@ func FuzzParts(f *testing.F) {
 				same("part", p.appendTo(nil, k))
 			}
 		}
-	})
+	}))
 }

@@ -11,6 +11,7 @@ import (
 
 	"tidewater/catalog"
 	"tidewater/internal/objstore"
+	"tidewater/internal/testalloc"
 )
 
 var rewrite = flag.Bool("rewrite", false, "rewrite the golden files")
@@ -120,7 +121,7 @@ func FuzzDecodeRecord(f *testing.F) {
 	}
 	f.Add(body)
 	f.Add([]byte("{}\ncrc32c 00000000\n"))
-	f.Fuzz(func(t *testing.T, b []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, b []byte) {
 		r, err := decodeRecord(b, tableFormat)
 		if err != nil {
 			return
@@ -132,14 +133,14 @@ func FuzzDecodeRecord(f *testing.F) {
 		if second, err := decodeRecord(again, tableFormat); err != nil || second.Number != r.Number || second.Metadata != r.Metadata {
 			t.Fatalf("%v became %v, %v", r, second, err)
 		}
-	})
+	}))
 }
 
 // Names survive their escaping, and no two share a folder.
 func FuzzEscape(f *testing.F) {
 	f.Add("a.b")
 	f.Add("a/ü %2F")
-	f.Fuzz(func(t *testing.T, name string) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, name string) {
 		e := escape(name)
 		if strings.ContainsAny(e, "./") {
 			t.Fatalf("%q holds a separator", e)
@@ -147,5 +148,5 @@ func FuzzEscape(f *testing.F) {
 		if back, ok := unescape(e); !ok || back != name {
 			t.Fatalf("%q became %q", name, back)
 		}
-	})
+	}))
 }

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"tidewater/internal/loop"
+	"tidewater/internal/testalloc"
 )
 
 const (
@@ -202,9 +203,9 @@ func TestDrillResultOutlastsItsFile(t *testing.T) {
 
 func FuzzParseDrill(f *testing.F) {
 	f.Add([]byte(drillText("a", ours, "0", "9") + `tidewater_drill_recovery_seconds{bucket="a"} 1e15`))
-	f.Fuzz(func(t *testing.T, text []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, text []byte) {
 		if r, err := parseDrill(text, ours); err == nil && (r.Failures < 0 || r.Recovery != nil && *r.Recovery < 0 || r.Cluster != ours && r.Cluster != "") {
 			t.Errorf("%+v", r)
 		}
-	})
+	}))
 }

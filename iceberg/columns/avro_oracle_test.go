@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/avro"
 
 	"tidewater/internal/record"
+	"tidewater/internal/testalloc"
 )
 
 // avroCanonical works out the canonical bytes of a value as the library decodes it.
@@ -76,7 +77,7 @@ func FuzzBuilderAgainstAvroLibrary(f *testing.F) {
 	} {
 		f.Add(encode(f, library, v))
 	}
-	f.Fuzz(func(t *testing.T, value []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, value []byte) {
 		b.Reset()
 		reason, ok := b.AppendValue(0, &record.Record{}, p, value)
 		if !ok && (b.Rows() != 0 || b.Bytes() != 0) {
@@ -102,5 +103,5 @@ func FuzzBuilderAgainstAvroLibrary(f *testing.F) {
 				t.Fatalf("%x: field %s is %x, the library says %x", value, a.Type.Fields[i].Name, got, want)
 			}
 		}
-	})
+	}))
 }

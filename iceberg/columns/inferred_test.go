@@ -5,13 +5,14 @@ import (
 	"testing"
 
 	"tidewater/internal/record"
+	"tidewater/internal/testalloc"
 )
 
 // Two values go to one table. Each gets all its columns in one step, and only JSON gets a row.
 func FuzzInferred(f *testing.F) {
 	f.Add(`{"a": 1, "b": [{"c": null}, {"c": 1.5}], "d": [1, "x"]}`, `{"a": {"b": []}, "b": [[1]], "A": "\ud83d"}`)
 	f.Add(`{"a": 1e400, "kafka_overflow": {"": true}}`, `{"a": 1, "a": 2} x`)
-	f.Fuzz(func(t *testing.T, first, second string) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, first, second string) {
 		fixed := &Type{Kind: Struct, Overflow: true}
 		sc := TableSchema(fixed)
 		for _, value := range []string{first, second, first} {
@@ -34,5 +35,5 @@ func FuzzInferred(f *testing.F) {
 				}
 			}
 		}
-	})
+	}))
 }

@@ -26,6 +26,7 @@ import (
 	_ "google.golang.org/protobuf/types/known/timestamppb"
 
 	"tidewater/internal/record"
+	"tidewater/internal/testalloc"
 	"tidewater/internal/testrace"
 	"tidewater/schema/serde"
 )
@@ -191,7 +192,7 @@ func FuzzBuilderAgainstProtobufLibrary(f *testing.F) {
 	// A message in two parts, numbers that are not packed, and a group that nobody knows.
 	f.Add(slices.Concat(encodeMessage(f, m, `{"p": {"names": ["x"]}}`), encodeMessage(f, m, `{"p": {"x": 5, "names": ["y"]}}`),
 		[]byte{0xa0, 1, 3, 0xf3, 1, 8, 1, 0xf4, 1}))
-	f.Fuzz(func(t *testing.T, value []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, value []byte) {
 		b.Reset()
 		reason, ok := b.AppendValue(0, &record.Record{}, p, value)
 		if !ok && (b.Rows() != 0 || b.Bytes() != 0) {
@@ -214,7 +215,7 @@ func FuzzBuilderAgainstProtobufLibrary(f *testing.F) {
 				t.Fatalf("%x: field %s is %x, the library says %x", value, c.Type.Fields[i].Name, got, want)
 			}
 		}
-	})
+	}))
 }
 
 // protobufField works out the canonical bytes of a field as the library has it.

@@ -8,6 +8,7 @@ import (
 	ice "github.com/apache/iceberg-go"
 
 	"tidewater/internal/record"
+	"tidewater/internal/testalloc"
 )
 
 const everything = `{"$schema": "http://json-schema.org/draft-07/schema#", "title": "all", "type": "object",
@@ -237,7 +238,7 @@ func FuzzBuilderAgainstEncodingJSON(f *testing.F) {
 	}
 	v := compile(f, everything)
 	b := builder(f, v)
-	f.Fuzz(func(t *testing.T, text []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, text []byte) {
 		b.Reset()
 		reason, ok := b.AppendJSON(0, &record.Record{Value: text})
 		if text == nil {
@@ -262,5 +263,5 @@ func FuzzBuilderAgainstEncodingJSON(f *testing.F) {
 				t.Fatalf("%q: field %s is %x, encoding/json says %x", text, v.Fields[i].Name, got, want[i])
 			}
 		}
-	})
+	}))
 }

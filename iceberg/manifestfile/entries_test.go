@@ -16,6 +16,7 @@ import (
 	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/internal/tablefile"
+	"tidewater/internal/testalloc"
 )
 
 // oneFile opens its bytes under any name, with the checks of a table's files.
@@ -133,9 +134,9 @@ func FuzzEntries(f *testing.F) {
 	for _, status := range []byte{0, 2, 4, 6} {
 		f.Add(append([]byte{status}, records[0][1:]...), uint8(1))
 	}
-	f.Fuzz(func(t *testing.T, block []byte, count uint8) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, block []byte, count uint8) {
 		sameEntries(t, tablefile.PlainAvro(header, int(count), block), tableWith{m: m}, listedAt(m, 3000))
-	})
+	}))
 }
 
 // Another writer may put the fields in another order. The bytes are then valid under our schema,

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"tidewater/internal/record"
+	"tidewater/internal/testalloc"
 )
 
 func sample() Offsets {
@@ -41,7 +42,7 @@ func FuzzParseOffsets(f *testing.F) {
 	f.Add(sample().String())
 	f.Add("v1 0 AAAAAAAAAAAAAAAAAAAAAA@0")
 	f.Add("v1 1 AAAAAAAAAAAAAAAAAAAAAA@1 0:0-1@-1 0:1-2@3")
-	f.Fuzz(func(t *testing.T, s string) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, s string) {
 		o, err := ParseOffsets(s)
 		if err != nil {
 			return
@@ -50,5 +51,5 @@ func FuzzParseOffsets(f *testing.F) {
 		if err != nil || again.String() != o.String() {
 			t.Fatalf("%q reads as %q, that as %q: %v", s, o, again, err)
 		}
-	})
+	}))
 }

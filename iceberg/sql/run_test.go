@@ -14,6 +14,7 @@ import (
 
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/scan"
+	"tidewater/internal/testalloc"
 )
 
 // test/e2e/query.py compares many more queries, on all types, with DuckDB.
@@ -132,7 +133,7 @@ func FuzzParse(f *testing.F) {
 		f.Fatal(err)
 	}
 	sc := columns.TableSchema(value)
-	f.Fuzz(func(t *testing.T, sql string) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, sql string) {
 		q, err := Parse(sql)
 		if err == nil {
 			q.AtSnapshot(1)
@@ -141,7 +142,7 @@ func FuzzParse(f *testing.F) {
 		if e := (*Error)(nil); err != nil && (!errors.As(err, &e) || e.From < -1 || e.From > e.To || e.To > len(sql)) {
 			t.Fatalf("got %#v", err)
 		}
-	})
+	}))
 }
 
 // fill writes three files of 300 rows, with several row groups each and a wide column s.

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/twmb/avro"
+
+	"tidewater/internal/testalloc"
 )
 
 // allocated returns how many bytes fn allocates.
@@ -117,7 +119,7 @@ func FuzzParse(f *testing.F) {
 	} {
 		f.Add(text)
 	}
-	f.Fuzz(func(t *testing.T, text string) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, text string) {
 		// The library's own defaults would make it refuse more, and allocate without a limit.
 		if len(text) > 10_000 || strings.Contains(text, "default") || strings.Contains(text, `\`) {
 			return
@@ -134,5 +136,5 @@ func FuzzParse(f *testing.F) {
 		if err == nil && string(read.Canonical()) != string(plain.Canonical()) {
 			t.Errorf("%s\n is %s\nwant %s", text, read.Canonical(), plain.Canonical())
 		}
-	})
+	}))
 }

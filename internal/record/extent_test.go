@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"math"
 	"testing"
+
+	"tidewater/internal/testalloc"
 )
 
 // BenchmarkExtent: what does it cost to check the records of an uncompressed batch of 128 KiB, for
@@ -47,7 +49,7 @@ func BenchmarkExtent(b *testing.B) {
 // accepts is valid for every later reader.
 func FuzzExtent(f *testing.F) {
 	addBatches(f)
-	f.Fuzz(func(t *testing.T, data []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, data []byte) {
 		b, _, err := Next(data)
 		if err != nil {
 			return
@@ -55,7 +57,7 @@ func FuzzExtent(f *testing.F) {
 		b = bytes.Clone(b)
 		Batch(b).SetCRC() // so that mutations get past it
 		compareReaders(t, b)
-	})
+	}))
 }
 
 // Every byte of a batch takes every value.

@@ -3,6 +3,8 @@ package record
 import (
 	"bytes"
 	"testing"
+
+	"tidewater/internal/testalloc"
 )
 
 func addBatches(f *testing.F) {
@@ -17,7 +19,7 @@ func addBatches(f *testing.F) {
 // Check does not panic.
 func FuzzNext(f *testing.F) {
 	addBatches(f)
-	f.Fuzz(func(t *testing.T, data []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, data []byte) {
 		b, rest, err := Next(data)
 		if err != nil {
 			if len(rest) != len(data) {
@@ -34,14 +36,14 @@ func FuzzNext(f *testing.F) {
 		if b.Check() == nil && b.NextOffset()-b.BaseOffset() != Offset(b.LastOffsetDelta())+1 {
 			t.Fatal("offsets do not add up")
 		}
-	})
+	}))
 }
 
 // Reader never returns more records than the header counts, nor a record outside
 // its offsets, and what it reads without error a Builder can write again.
 func FuzzReader(f *testing.F) {
 	addBatches(f)
-	f.Fuzz(func(t *testing.T, data []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, data []byte) {
 		b, _, err := Next(data)
 		if err != nil {
 			return
@@ -76,7 +78,7 @@ func FuzzReader(f *testing.F) {
 				t.Fatalf("built again, it lacks records: %v", r.Err())
 			}
 		}
-	})
+	}))
 }
 
 // Decompress stays within its bound and never panics.
@@ -85,11 +87,11 @@ func FuzzDecompress(f *testing.F) {
 		f.Add(int8(c), []byte(build(f, c)[HeaderBytes:]))
 		f.Add(int8(c), []byte(franzBatch(f, c)[HeaderBytes:]))
 	}
-	f.Fuzz(func(t *testing.T, codec int8, src []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, codec int8, src []byte) {
 		const bound = 64 << 10
 		out, err := Decompress(nil, src, Codec(codec), bound)
 		if err == nil && Codec(codec) != None && len(out) > bound {
 			t.Fatalf("%d bytes over a bound of %d", len(out), bound)
 		}
-	})
+	}))
 }

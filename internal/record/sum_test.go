@@ -5,6 +5,8 @@ import (
 	"hash/crc32"
 	"math/rand/v2"
 	"testing"
+
+	"tidewater/internal/testalloc"
 )
 
 // sumBatch makes a batch of exactly size bytes whose records are noise, and
@@ -84,7 +86,7 @@ func TestSumAfterOfAChangedBatchIsAnother(t *testing.T) {
 func FuzzSumAfter(f *testing.F) {
 	f.Add(uint32(0), make([]byte, sumFrom))
 	f.Add(uint32(3), make([]byte, HeaderBytes))
-	f.Fuzz(func(t *testing.T, sum uint32, p []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, sum uint32, p []byte) {
 		if len(p) < HeaderBytes {
 			return
 		}
@@ -93,7 +95,7 @@ func FuzzSumAfter(f *testing.F) {
 		if got, want := b.SumAfter(sum), crc32.Update(sum, castagnoli, b); got != want {
 			t.Fatalf("%d bytes: got %08x, want %08x", len(b), got, want)
 		}
-	})
+	}))
 }
 
 // BenchmarkSumAfter compares computing a batch's checksum from its header with one pass over its

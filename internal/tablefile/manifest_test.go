@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	ice "github.com/apache/iceberg-go"
+
+	"tidewater/internal/testalloc"
 )
 
 // avroFile returns a file with one block of so many records.
@@ -199,11 +201,11 @@ func FuzzEdit(f *testing.F) {
 	_, body := manifest(f, 1)
 	f.Add(body)
 	f.Add(body[:len(body)-20])
-	f.Fuzz(func(t *testing.T, file []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, file []byte) {
 		if once, err := Edit(file, Edits{}); err == nil {
 			if _, err := Edit(once, Edits{}); err != nil {
 				t.Fatal(err)
 			}
 		}
-	})
+	}))
 }

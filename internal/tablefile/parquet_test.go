@@ -11,6 +11,8 @@ import (
 	"github.com/apache/arrow-go/v18/parquet/compress"
 	"github.com/apache/arrow-go/v18/parquet/file"
 	pqschema "github.com/apache/arrow-go/v18/parquet/schema"
+
+	"tidewater/internal/testalloc"
 )
 
 func openBytes(body []byte) (*Parquet, error) {
@@ -110,9 +112,9 @@ func TestPagesThatExpandAreRefused(t *testing.T) {
 // Shows that no data file makes the checks panic.
 func FuzzParquet(f *testing.F) {
 	f.Add(oneList(f, "value", 3))
-	f.Fuzz(func(_ *testing.T, body []byte) {
+	f.Fuzz(testalloc.Bounded(func(_ *testing.T, body []byte) {
 		if p, err := openBytes(body); err == nil && p.Meta.NumRowGroups() > 0 {
 			_ = readFirstValues(p)
 		}
-	})
+	}))
 }

@@ -20,6 +20,8 @@ import (
 	pqschema "github.com/apache/arrow-go/v18/parquet/schema"
 	"github.com/apache/iceberg-go/puffin"
 	"github.com/apache/iceberg-go/table/dv"
+
+	"tidewater/internal/testalloc"
 )
 
 // textChunk is a column chunk of texts. Without levels each value is a row.
@@ -270,9 +272,9 @@ func TestDeletionVectorsThatExpandAreRefused(t *testing.T) {
 func FuzzRows(f *testing.F) {
 	f.Add(oneList(f, "value", 3))
 	f.Add(pairs(f, 3, 3))
-	f.Fuzz(func(t *testing.T, body []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, body []byte) {
 		rows := NewRows(t.Context(), Plan{BatchRows: 2})
 		defer rows.Close()
 		_, _ = readRows(t, rows, Data, body)
-	})
+	}))
 }

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/datadriven"
+
+	"tidewater/internal/testalloc"
 )
 
 // The table of properties, the settings they make and what is refused with
@@ -139,7 +141,7 @@ func must(ok bool) []Fault {
 func FuzzParsePartitionSpec(f *testing.F) {
 	f.Add("(hour(kafka_timestamp), bucket(16, kafka_key))")
 	f.Add("a, truncate(3,b.c)")
-	f.Fuzz(func(t *testing.T, spec string) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, spec string) {
 		terms, err := ParsePartitionSpec(spec)
 		if err != nil {
 			return
@@ -152,14 +154,14 @@ func FuzzParsePartitionSpec(f *testing.F) {
 		if err != nil || fmt.Sprint(again) != fmt.Sprint(terms) {
 			t.Fatalf("%q gives %v, and that %v, %v", spec, terms, again, err)
 		}
-	})
+	}))
 }
 
 func FuzzParse(f *testing.F) {
 	for _, d := range Definitions() {
 		f.Add(d.Name, d.Default)
 	}
-	f.Fuzz(func(t *testing.T, name, value string) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, name, value string) {
 		s, faults := Parse(map[string]string{name: value})
 		for _, fault := range faults {
 			if len(fault.Error()) > 1000+len(name) {
@@ -169,7 +171,7 @@ func FuzzParse(f *testing.F) {
 		if len(faults) == 0 && s.SegmentBytes < 1 {
 			t.Fatal("settings without a segment size")
 		}
-	})
+	}))
 }
 
 // A JSON Schema of which no table can be made is refused when the topic gets it, not when the table

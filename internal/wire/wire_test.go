@@ -6,6 +6,7 @@ import (
 	"math"
 	"testing"
 
+	"tidewater/internal/testalloc"
 	"tidewater/internal/wire"
 )
 
@@ -112,7 +113,7 @@ func TestAppendToTakenBytes(t *testing.T) {
 func FuzzReader(f *testing.F) {
 	f.Add([]byte{0, 1, 2, 3, 4, 5, 6, 7, 7, 0, 0, 8}, sample())
 	f.Add([]byte{6, 7, 8}, []byte{0x80, 0, 0xff, 0xff, 0xff, 0xff, 0x0f})
-	f.Fuzz(func(t *testing.T, order, in []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, order, in []byte) {
 		r := wire.NewReader(in)
 		var out []byte
 		for _, form := range order {
@@ -153,5 +154,5 @@ func FuzzReader(f *testing.F) {
 				t.Fatalf("form %d: read %x, appended %x", form%9, read, again)
 			}
 		}
-	})
+	}))
 }

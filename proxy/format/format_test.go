@@ -15,6 +15,7 @@ import (
 
 	library "github.com/twmb/avro"
 
+	"tidewater/internal/testalloc"
 	"tidewater/proxy/fault"
 	"tidewater/schema"
 	"tidewater/schema/avro"
@@ -54,7 +55,7 @@ func FuzzJSONAgreesWithTheLibrary(f *testing.F) {
 		strings.Repeat("[", 10_001) + strings.Repeat("]", 10_001)} {
 		f.Add([]byte(seed))
 	}
-	f.Fuzz(func(t *testing.T, text []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, text []byte) {
 		if err := serde.CheckJSON(text); (err == nil) != (json.Valid(text) && utf8.Valid(text)) {
 			t.Fatalf("got %v", err)
 		}
@@ -75,7 +76,7 @@ func FuzzJSONAgreesWithTheLibrary(f *testing.F) {
 		if json.Unmarshal(serde.AppendQuoted(nil, string(text)), &back) != nil || back != string(text) {
 			t.Errorf("as a string it becomes %q", back)
 		}
-	})
+	}))
 }
 
 func avroType(t testing.TB, text string) *avro.Type {
@@ -140,7 +141,7 @@ func FuzzAvro(f *testing.F) {
 	seed, _ := toAvro(root, []byte(allValues))
 	f.Add(seed)
 	f.Add([]byte(allValues))
-	f.Fuzz(func(t *testing.T, data []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, data []byte) {
 		if encoded, err := toAvro(root, data); err == nil {
 			data = encoded
 		}
@@ -152,7 +153,7 @@ func FuzzAvro(f *testing.F) {
 		if again, _ := fromAvro(root, encoded, 1<<17); err != nil || !bytes.Equal(again, text) {
 			t.Errorf("%s becomes %s, %v", text, again, err)
 		}
-	})
+	}))
 }
 
 func TestAvroWorkIsLimited(t *testing.T) {

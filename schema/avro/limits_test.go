@@ -7,6 +7,7 @@ import (
 
 	"github.com/twmb/avro"
 
+	"tidewater/internal/testalloc"
 	"tidewater/schema/language"
 )
 
@@ -107,7 +108,7 @@ func FuzzLimits(f *testing.F) {
 	} {
 		f.Add(pair[0], pair[1])
 	}
-	f.Fuzz(func(t *testing.T, one, other string) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, one, other string) {
 		if len(one)+len(other) > 10_000 {
 			return
 		}
@@ -130,5 +131,5 @@ func FuzzLimits(f *testing.F) {
 		if got, want := b.CanRead(a), avro.CheckCompatibility(libraryA, libraryB); (got == nil) != (want == nil) {
 			t.Errorf("%s reads %s: %v, the library says %v", other, one, got, want)
 		}
-	})
+	}))
 }

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"unicode/utf8"
 
+	"tidewater/internal/testalloc"
 	"tidewater/schema"
 	"tidewater/schema/language"
 	"tidewater/schema/serde"
@@ -185,7 +186,7 @@ func FuzzDecode(f *testing.F) {
 	for _, e := range examples {
 		f.Add([]byte(e.in))
 	}
-	f.Fuzz(func(t *testing.T, b []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, b []byte) {
 		d := New(lookup)
 		for _, as := range Choices() {
 			if as != Text && as != Hex {
@@ -206,7 +207,7 @@ func FuzzDecode(f *testing.F) {
 				t.Fatalf("as %s: spans %q of %q", as, spans, v.Text)
 			}
 		}
-	})
+	}))
 }
 
 // A search sees the value, and not its spelling.

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"tidewater/internal/testalloc"
 )
 
 // list writes a JSON object or array of n members.
@@ -119,7 +121,7 @@ func FuzzParse(f *testing.F) {
 	f.Add(`{"$ref": ""}`)
 	f.Add(`{"$schema": "https://json-schema.org/draft/2020-12/schema", "$id": "a", "$dynamicAnchor": "b", "$defs": ` +
 		`{"c": {"$id": "d", "$dynamicRef": "#b"}}, "unevaluatedItems": {"$ref": "d"}}`)
-	f.Fuzz(func(t *testing.T, text string) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, text string) {
 		s, err := Parse(text, nil)
 		if err != nil {
 			return
@@ -132,5 +134,5 @@ func FuzzParse(f *testing.F) {
 		if len(got) > 0 && got[0].Kind != "COMPARISON_TOO_LARGE" && !strings.Contains(got[0].Text, "refers to itself in an endless loop") {
 			t.Errorf("%q cannot read its own data: %v", text, got)
 		}
-	})
+	}))
 }

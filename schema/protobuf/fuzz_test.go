@@ -3,6 +3,7 @@ package protobuf
 import (
 	"testing"
 
+	"tidewater/internal/testalloc"
 	"tidewater/schema/language"
 )
 
@@ -12,7 +13,7 @@ func FuzzParse(f *testing.F) {
 	for _, text := range seeds {
 		f.Add(text)
 	}
-	f.Fuzz(func(t *testing.T, text string) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, text string) {
 		s, err := Parse(text, nil)
 		if err != nil {
 			return
@@ -36,7 +37,7 @@ func FuzzParse(f *testing.F) {
 				t.Errorf("cannot read itself: %v", reasons)
 			}
 		}
-	})
+	}))
 }
 
 var seeds = []string{

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"tidewater/internal/observe/loglimit"
+	"tidewater/internal/testalloc"
 )
 
 // logins knows alice with her password.
@@ -112,7 +113,7 @@ func FuzzStep(f *testing.F) {
 	f.Add(byte(0), []byte("\x00alice\x00wrong"), []byte(""))
 	f.Add(byte(1), []byte("n,,n=alice,r=abc"), []byte("c=biws,r=abc,p=AAAA"))
 	f.Add(byte(2), []byte("y,a=alice,n=alice,r=abc,x=y"), []byte("c=biws,r=abc,x=y,p="))
-	f.Fuzz(func(t *testing.T, which byte, one, two []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, which byte, one, two []byte) {
 		e, err := l.Begin(l.Mechanisms[int(which)%3], netip.Addr{})
 		if err != nil {
 			t.Fatal(err)
@@ -122,7 +123,7 @@ func FuzzStep(f *testing.F) {
 				t.Fatalf("%q then %q let %s in", one, two, login.Principal)
 			}
 		}
-	})
+	}))
 }
 
 // Shows how a certificate's name becomes a principal, by Kafka's rules.

@@ -21,6 +21,7 @@ import (
 	"github.com/jcmturner/gokrb5/v8/messages"
 	"github.com/jcmturner/gokrb5/v8/types"
 
+	"tidewater/internal/testalloc"
 	"tidewater/security/auth"
 	"tidewater/security/kerberos/kerberostest"
 )
@@ -433,7 +434,7 @@ func FuzzExchange(f *testing.F) {
 	f.Add(false, shortened(true, 1), []byte{})
 	f.Add(false, shortened(false, 1), []byte{})
 	request := valid.Request()
-	f.Fuzz(func(t *testing.T, sealed bool, first, last []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, sealed bool, first, last []byte) {
 		if sealed {
 			r, l := request, *valid
 			var err error
@@ -450,5 +451,5 @@ func FuzzExchange(f *testing.F) {
 				t.Errorf("%+v, %v", done, err)
 			}
 		}
-	})
+	}))
 }

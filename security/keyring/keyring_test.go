@@ -6,6 +6,8 @@ import (
 	"errors"
 	"strings"
 	"testing"
+
+	"tidewater/internal/testalloc"
 )
 
 const (
@@ -86,9 +88,9 @@ func FuzzOpen(f *testing.F) {
 	r := mustParse(f, first, second)
 	f.Add([]byte(nil))
 	f.Add(r.Seal("", []byte("secret")))
-	f.Fuzz(func(t *testing.T, b []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, b []byte) {
 		if secret, err := r.Open("", b); err == nil && !bytes.Equal(r.Seal("", secret), b) && !bytes.Equal(mustParse(t, second).Seal("", secret), b) {
 			t.Errorf("opens %x, which Seal never returns", b)
 		}
-	})
+	}))
 }

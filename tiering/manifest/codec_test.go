@@ -12,6 +12,7 @@ import (
 
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
+	"tidewater/internal/testalloc"
 	"tidewater/tiering/manifest"
 )
 
@@ -182,7 +183,7 @@ func FuzzDecode(f *testing.F) {
 	for i, x := range list {
 		f.Add(uint8(i), x.sample)
 	}
-	f.Fuzz(func(t *testing.T, kind uint8, p []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, kind uint8, p []byte) {
 		x := list[int(kind)%len(list)]
 		// Also try the input with a valid checksum, to reach the code after the checksum test.
 		for _, in := range [][]byte{p, resum(p)} {
@@ -195,7 +196,7 @@ func FuzzDecode(f *testing.F) {
 				t.Fatalf("%s: what it decodes does not survive: %v", x.name, err)
 			}
 		}
-	})
+	}))
 }
 
 func resum(p []byte) []byte {

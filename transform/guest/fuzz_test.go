@@ -6,6 +6,8 @@ import (
 	"testing"
 	"unicode"
 	"unicode/utf8"
+
+	"tidewater/internal/testalloc"
 )
 
 // FuzzSharedMemory shows that the parent survives any bytes in the shared memory, and returns only
@@ -27,7 +29,7 @@ func FuzzSharedMemory(f *testing.F) {
 	f.Add(uint32(1), uint32(12), []byte("\x00\x00\x00\x00\x02\x03\x00\x00\x00\x01\x01\x00")) // to an unknown topic
 	f.Add(uint32(1), uint32(14), []byte("\x00\x00\x00\x00\x00\x05\x00\x00\x00\x01\x01\x02\x01\x01"))
 	f.Add(uint32(1), uint32(12*20000), bytes.Repeat([]byte("\x00\x00\x00\x00\x00\x03\x00\x00\x00\x01\x01\x00"), 20000))
-	f.Fuzz(func(t *testing.T, records, size uint32, outputs []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, records, size uint32, outputs []byte) {
 		defer clear(s.outputs[:copy(s.outputs, outputs)])
 		s.progress.Store(uint64(records)<<32 | uint64(size))
 		out, done, err := s.takeOutputs(in, topics, nil)
@@ -40,7 +42,7 @@ func FuzzSharedMemory(f *testing.F) {
 				t.Fatalf("output %d of %d records: %+v", i, done, o)
 			}
 		}
-	})
+	}))
 }
 
 // FuzzMessages shows the same for the bytes on the pipe.
@@ -52,7 +54,7 @@ func FuzzMessages(f *testing.F) {
 	_ = writeMessage(&seed, kindCreate, appendSchema(appendString(nil, "s"), &testSchema))
 	f.Add(seed.Bytes())
 	f.Add([]byte{kindStdout, 0xff, 0xff, 0xff, 0xff})
-	f.Fuzz(func(t *testing.T, sent []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, sent []byte) {
 		for pipe := bytes.NewReader(sent); ; {
 			kind, body, err := readMessage(pipe, 1<<16)
 			if err != nil {
@@ -66,5 +68,5 @@ func FuzzMessages(f *testing.F) {
 				t.Fatalf("the call is %+v", c)
 			}
 		}
-	})
+	}))
 }

@@ -16,6 +16,7 @@ import (
 	"tidewater/broker/coordinator/logtest"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
+	"tidewater/internal/testalloc"
 )
 
 // Offsets can be committed and fetched by topic id, and only for partitions
@@ -160,7 +161,7 @@ func FuzzSteps(f *testing.F) {
 	f.Add([]byte{0, 10, 0, 40, 8, 1, 2, 3, 4, 5, 6, 7, 0, 0, 9, 9, 9, 3, 11})
 	f.Add([]byte{16, 16, 33, 9, 9, 2, 18, 4, 5, 9, 9, 6, 12, 13, 14, 15, 8, 8, 8, 1})
 	f.Add([]byte{10, 74, 10, 11, 131, 74, 22, 82, 11, 10, 200, 70, 71, 22, 75, 10, 2, 3, 0, 10, 11, 8, 202, 82, 94, 8, 22})
-	f.Fuzz(func(t *testing.T, steps []byte) { newWorld(t).anySteps(t, steps) })
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, steps []byte) { newWorld(t).anySteps(t, steps) }))
 }
 
 // anySteps does what each byte stands for, and checks a reload.

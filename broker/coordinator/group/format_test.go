@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/internal/record"
+	"tidewater/internal/testalloc"
 )
 
 func unhex(t *testing.T, s string) []byte {
@@ -110,7 +111,7 @@ func FuzzDecodeRecord(f *testing.F) {
 	for _, r := range goldenShares().records() {
 		f.Add(r.key, r.value)
 	}
-	f.Fuzz(func(t *testing.T, key, value []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, key, value []byte) {
 		d, known, err := decodeRecord(key, value)
 		if err != nil && !errors.Is(err, errRecord) {
 			t.Fatalf("error is not errRecord: %v", err)
@@ -137,5 +138,5 @@ func FuzzDecodeRecord(f *testing.F) {
 		if d.offset != nil && c.groups[d.group] != nil && len(c.groups[d.group].classic().members) > 0 {
 			t.Fatal("an offset made a member")
 		}
-	})
+	}))
 }

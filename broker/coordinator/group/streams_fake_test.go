@@ -9,6 +9,8 @@ import (
 
 	"github.com/cockroachdb/datadriven"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"tidewater/internal/testalloc"
 )
 
 // testTopology returns topologies by name. "count" reads t, hands records on by
@@ -192,7 +194,7 @@ func (r *runner) tasks() (out tasks) {
 func FuzzStreams(f *testing.F) {
 	f.Add([]byte{1, 65, 129, 193, 1, 65, 129, 193, 3, 67, 131, 195, 2, 66, 130, 0, 65, 129, 193, 3, 67, 131, 195})
 	f.Add([]byte{1, 4, 65, 4, 1, 129, 5, 4, 1, 65, 1, 65, 129, 129, 6, 1, 65, 2, 66, 130, 7, 1, 65, 1, 65})
-	f.Fuzz(func(t *testing.T, steps []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, steps []byte) {
 		w := newWorld(t)
 		w.topic("t", 3)
 		w.topic("app-by-repartition", 3)
@@ -227,7 +229,7 @@ func FuzzStreams(f *testing.F) {
 			}
 			w.settle()
 		}
-	})
+	}))
 }
 
 func (w *world) describeAll() string {

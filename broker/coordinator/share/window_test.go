@@ -8,6 +8,7 @@ import (
 
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
+	"tidewater/internal/testalloc"
 )
 
 // truth is a window as a child would keep it: the state of each offset by itself.
@@ -303,7 +304,7 @@ func TestWindowIsTrimmed(t *testing.T) {
 func FuzzDecodeState(f *testing.F) {
 	s := State{Snapshot: 1, Epoch: 2, LeaderEpoch: 3, Start: 4, Created: 5, Written: 6, Batches: []Batch{{4, 8, Done, 1}, {10, 10, Available, 2}}}
 	f.Add(s.AppendTo(nil))
-	f.Fuzz(func(t *testing.T, p []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, p []byte) {
 		s, err := DecodeState(p)
 		if err != nil {
 			return
@@ -313,7 +314,7 @@ func FuzzDecodeState(f *testing.F) {
 		if again, err := DecodeState(s.AppendTo(nil)); err != nil || again.Start != s.Start || len(again.Batches) != len(s.Batches) {
 			t.Errorf("%+v is read back as %+v: %v", s, again, err)
 		}
-	})
+	}))
 }
 
 func TestStateIsLowered(t *testing.T) {

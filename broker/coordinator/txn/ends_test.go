@@ -7,6 +7,7 @@ import (
 
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
+	"tidewater/internal/testalloc"
 )
 
 // Shows how the transactions end that a restore finds open, by what the logs and the
@@ -338,14 +339,14 @@ func TestMarkerBehindDeletedRecordsEndsTransactions(t *testing.T) {
 
 func FuzzMarkerPlaces(f *testing.F) {
 	f.Add(encodePlaces([]TopicPartition{{"a", 0}, {"a", 1}, {"b", 64}}, partitionSetBytesMax))
-	f.Fuzz(func(t *testing.T, text string) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, text string) {
 		r := decodePlaces(text)
 		if len(text) < 1<<10 && len(r.places) < 100 && r.complete && slices.IsSortedFunc(r.places, comparePlaces) {
 			if again := decodePlaces(encodePlaces(r.places, partitionSetBytesMax)); !slices.Equal(again.places, r.places) {
 				t.Errorf("%q is %v, and then %v", text, r.places, again.places)
 			}
 		}
-	})
+	}))
 }
 
 // __transaction_state has only the last record of a committed transaction, and no log has its

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/internal/logio"
+	"tidewater/internal/testalloc"
 )
 
 // The histories in testdata/history are requests of producers and brokers, the
@@ -231,7 +232,7 @@ func FuzzRecord(f *testing.F) {
 	f.Add(encodeKey("t"), encodeValue(&stateRecord{places: []TopicPartition{{"a", 1}}, previous: -1, next: 5}))
 	f.Add(encodeKey("t"), encodeWhole(&stateRecord{commits: []commit{{began: 1, decided: 2, places: []TopicPartition{{"a", 1}}}}, previous: -1, next: -1}))
 	f.Add([]byte{0, 1}, []byte(nil))
-	f.Fuzz(func(t *testing.T, key, value []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, key, value []byte) {
 		id, got, known, err := decodeRecord(key, value)
 		if err != nil || !known || got == nil {
 			return
@@ -240,5 +241,5 @@ func FuzzRecord(f *testing.F) {
 		if err != nil || id2 != id || again.identity() != got.identity() || names(again.places) != names(got.places) || len(again.commits) > len(got.commits) {
 			t.Errorf("%+v is read again as %+v: %v", got, again, err)
 		}
-	})
+	}))
 }

@@ -14,6 +14,7 @@ import (
 
 	"tidewater/internal/disk"
 	"tidewater/internal/record"
+	"tidewater/internal/testalloc"
 )
 
 // resum corrects the checksum of a header.
@@ -134,7 +135,7 @@ func FuzzDecodeFrame(f *testing.F) {
 	}
 	f.Add([]byte{}, false)
 	f.Add(bytes.Repeat([]byte{0xff}, 80), true)
-	f.Fuzz(func(t *testing.T, b []byte, raw bool) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, b []byte, raw bool) {
 		position := int64(0)
 		if len(b) >= frameBytes && !raw {
 			le := binary.LittleEndian
@@ -150,7 +151,7 @@ func FuzzDecodeFrame(f *testing.F) {
 		if again := encode(&got, h.seed()); !bytes.Equal(again, b[:n]) {
 			t.Fatalf("decoded %+v\nfrom %x\nencodes to %x", got, b[:n], again)
 		}
-	})
+	}))
 }
 
 // The same rules hold for decodeHeader.
@@ -159,7 +160,7 @@ func FuzzDecodeHeader(f *testing.F) {
 	block := make([]byte, disk.BlockBytes)
 	h.put(block)
 	f.Add(block[:512])
-	f.Fuzz(func(t *testing.T, b []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, b []byte) {
 		whole := make([]byte, disk.BlockBytes)
 		copy(whole, b)
 		resum(whole)
@@ -172,5 +173,5 @@ func FuzzDecodeHeader(f *testing.F) {
 		if back, err := decodeHeader(again); err != nil || back != got {
 			t.Fatalf("decoded %+v, encoded and decoded %+v, %v", got, back, err)
 		}
-	})
+	}))
 }

@@ -14,6 +14,7 @@ import (
 	"tidewater/broker/log/journal"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
+	"tidewater/internal/testalloc"
 )
 
 var updateGolden = flag.Bool("update-golden", false, "write golden bytes again")
@@ -217,7 +218,7 @@ func FuzzSnapshot(f *testing.F) {
 	f.Add(encodeSnapshot(testIdentity(), 0, &producers{}))
 	s.byID[6].ended = 9
 	f.Add(encodeSnapshot(testIdentity(), 100, &s))
-	f.Fuzz(func(t *testing.T, data []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, data []byte) {
 		data = resum(data)
 		id, next, s, err := decodeSnapshot(data)
 		if err != nil {
@@ -227,7 +228,7 @@ func FuzzSnapshot(f *testing.F) {
 		if _, _, _, err := decodeSnapshot(again); err != nil || len(again) != len(data) {
 			t.Fatalf("%x came back as %x, %v", data, again, err)
 		}
-	})
+	}))
 }
 
 func FuzzMark(f *testing.F) {
@@ -237,7 +238,7 @@ func FuzzMark(f *testing.F) {
 	f.Add(both.encodeMark())
 	both.producers.byID[6].ended = 9
 	f.Add(both.encodeMark())
-	f.Fuzz(func(t *testing.T, data []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, data []byte) {
 		p, with, err := decodeMark(resum(data))
 		if err != nil {
 			return
@@ -249,13 +250,13 @@ func FuzzMark(f *testing.F) {
 		if back, _, err := decodeMark(again); err != nil || len(again) != len(data) || !reflect.DeepEqual(back, p) {
 			t.Fatalf("%+v came back as %+v, %v", p, back, err)
 		}
-	})
+	}))
 }
 
 func FuzzCommand(f *testing.F) {
 	f.Add(command{kind: setLogStart, logStart: 12345}.encode())
 	f.Add(command{kind: setArchived, archived: 12345, manifest: 67}.encode())
-	f.Fuzz(func(t *testing.T, data []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, data []byte) {
 		c, err := decodeCommand(data)
 		if err != nil {
 			return
@@ -263,15 +264,15 @@ func FuzzCommand(f *testing.F) {
 		if back, err := decodeCommand(c.encode()); err != nil || back != c {
 			t.Fatalf("%+v came back as %+v, %v", c, back, err)
 		}
-	})
+	}))
 }
 
 func FuzzMarker(f *testing.F) {
 	f.Add([]byte(markerBatch(f, 1, 2, true, 3)))
 	f.Add([]byte(markerBatch(f, 1, 2, false, 3)))
-	f.Fuzz(func(t *testing.T, data []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, data []byte) {
 		if b, _, err := record.Next(data); err == nil {
 			_, _ = parseMarker(b) // it does not panic
 		}
-	})
+	}))
 }

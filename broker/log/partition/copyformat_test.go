@@ -9,6 +9,7 @@ import (
 
 	"tidewater/broker/log/segment"
 	"tidewater/internal/record"
+	"tidewater/internal/testalloc"
 )
 
 func sampleState(t testing.TB) state {
@@ -136,7 +137,7 @@ func readAllFrames(stream []byte) error {
 func FuzzRaftSnapshot(f *testing.F) {
 	s := sampleState(f)
 	f.Add(encodeRaftSnapshot(testIdentity(), &s))
-	f.Fuzz(func(t *testing.T, data []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, data []byte) {
 		id, s, _, err := decodeRaftSnapshot(resum(data))
 		if err != nil {
 			return
@@ -144,27 +145,27 @@ func FuzzRaftSnapshot(f *testing.F) {
 		if _, _, _, err := decodeRaftSnapshot(encodeRaftSnapshot(id, &s)); err != nil {
 			t.Fatalf("%+v does not come back: %v", s, err)
 		}
-	})
+	}))
 }
 
 func FuzzCopyRequest(f *testing.F) {
 	f.Add(copyRequest{from: 5, to: 900}.encode())
-	f.Fuzz(func(t *testing.T, data []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, data []byte) {
 		r, err := decodeCopyRequest(resum(data))
 		if back, again := decodeCopyRequest(r.encode()); err == nil && (again != nil || back != r) {
 			t.Fatalf("%+v came back as %+v, %v", r, back, again)
 		}
-	})
+	}))
 }
 
 func FuzzCopyFile(f *testing.F) {
 	f.Add(copyFile{first: 70, last: 900}.encode())
-	f.Fuzz(func(t *testing.T, data []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, data []byte) {
 		c, err := decodeCopyFile(resum(data))
 		if back, again := decodeCopyFile(c.encode()); err == nil && (again != nil || back != c) {
 			t.Fatalf("%+v came back as %+v, %v", c, back, again)
 		}
-	})
+	}))
 }
 
 // A frame that is read is written as the same bytes, and nothing panics or
@@ -174,7 +175,7 @@ func FuzzCopyFrame(f *testing.F) {
 		b := frameBytes(f, []copyFrame{one})
 		f.Add(b[0], b[frameHeadBytes:])
 	}
-	f.Fuzz(func(t *testing.T, kind byte, body []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, kind byte, body []byte) {
 		c, err := decodeFrame(frameKind(kind), body)
 		if err != nil {
 			return
@@ -186,5 +187,5 @@ func FuzzCopyFrame(f *testing.F) {
 		if !bytes.Equal(b[frameHeadBytes:], body) {
 			t.Fatalf("%x came back as %x", body, b[frameHeadBytes:])
 		}
-	})
+	}))
 }

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"tidewater/internal/disk"
+	"tidewater/internal/testalloc"
 )
 
 var rewrite = flag.Bool("rewrite", false, "rewrite the golden files")
@@ -161,7 +162,7 @@ func FuzzChunk(f *testing.F) {
 	f.Add(segment[headerBytes:headerBytes+600], headerSum(segment))
 	f.Add(segment[2*headerBytes:2*headerBytes+300], headerSum(segment))
 	f.Add([]byte(chunkMagic), uint32(0))
-	f.Fuzz(func(t *testing.T, b []byte, sum uint32) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, b []byte, sum uint32) {
 		if n := chunkHeaderBytes(b); n > 0 && n <= int64(len(b)) {
 			// Let the fuzzer past the checksums.
 			b = bytes.Clone(b)
@@ -181,7 +182,7 @@ func FuzzChunk(f *testing.F) {
 		if !bytes.Equal(again, b[:c.headerBytes]) {
 			t.Fatalf("decoded %+v, encodes to other bytes", c)
 		}
-	})
+	}))
 }
 
 // Any bytes as an index file: never a panic, and what decodes encodes to the
@@ -190,7 +191,7 @@ func FuzzIndex(f *testing.F) {
 	_, index := goldenLog(f)
 	f.Add(index)
 	f.Add(index[:headerBytes])
-	f.Fuzz(func(t *testing.T, b []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, b []byte) {
 		if len(b) >= headerBytes {
 			b = bytes.Clone(b)
 			sealHeader(b)
@@ -216,7 +217,7 @@ func FuzzIndex(f *testing.F) {
 		if err != nil || len(back) != len(points) {
 			t.Fatalf("decoded %d points, again %d: %v", len(points), len(back), err)
 		}
-	})
+	}))
 }
 
 // Any bytes as a segment in the directory: Open and reads end with an answer,
@@ -227,7 +228,7 @@ func FuzzSegment(f *testing.F) {
 	f.Add(segment, uint16(headerBytes+20), byte(7))
 	f.Add(segment, uint16(headerBytes+700), byte(1))
 	f.Add(segment[:2*headerBytes], uint16(9), byte(1))
-	f.Fuzz(func(t *testing.T, b []byte, at uint16, x byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, b []byte, at uint16, x byte) {
 		b = bytes.Clone(b[:min(len(b), 1<<20)])
 		if int(at) < len(b) {
 			b[at] ^= x
@@ -250,5 +251,5 @@ func FuzzSegment(f *testing.F) {
 		}
 		_, _ = l.Entries(1, 100, 1<<20)
 		_, _, _, _ = l.Find(context.Background(), 5000)
-	})
+	}))
 }

@@ -7,6 +7,7 @@ import (
 
 	"tidewater/internal/disk"
 	"tidewater/internal/record"
+	"tidewater/internal/testalloc"
 )
 
 // goldenContents are those of use 9 with goldenRows.
@@ -49,7 +50,7 @@ func TestContentsKeepTheirFormat(t *testing.T) {
 func FuzzContents(f *testing.F) {
 	golden, _ := hex.DecodeString(goldenContents)
 	f.Add(golden)
-	f.Fuzz(func(t *testing.T, b []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, b []byte) {
 		c, err := decodeContents(b, 9, goldenBytes)
 		if err != nil {
 			return
@@ -59,5 +60,5 @@ func FuzzContents(f *testing.F) {
 				t.Fatalf("range %d of %+v ends before it begins", n, c)
 			}
 		}
-	})
+	}))
 }

@@ -10,6 +10,7 @@ import (
 
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
+	"tidewater/internal/testalloc"
 )
 
 const idHex = "01020300000000000000000000000000" + "0e"
@@ -82,7 +83,7 @@ func FuzzMessagesBetweenBrokers(f *testing.F) {
 	f.Add(replica.encode(Replica{Partition: testID, Number: 1}))
 	f.Add(schemaAnswer.encode(SchemaAnswer{Status: 404}))
 	f.Add(problems.encode([]Problem{{Kind: "disk"}}))
-	f.Fuzz(func(t *testing.T, b []byte) {
+	f.Fuzz(testalloc.Bounded(func(t *testing.T, b []byte) {
 		same(t, endsRequest, b)
 		same(t, endsAnswer, b)
 		same(t, names, b)
@@ -95,7 +96,7 @@ func FuzzMessagesBetweenBrokers(f *testing.F) {
 		same(t, offset, b)
 		same(t, schemaAnswer, b)
 		same(t, problems, b)
-	})
+	}))
 }
 
 // same decodes b, if it is such a message, and expects the message to survive another round.
