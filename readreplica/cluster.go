@@ -301,7 +301,8 @@ func (c *Cluster) follows() []*followedPartition {
 	return list
 }
 
-func (c *Cluster) memory() int64 {
+// MemoryBytes returns what counts against Config.MemoryMax.
+func (c *Cluster) MemoryBytes() int64 {
 	var n int64
 	for _, f := range c.follows() {
 		n += f.Partition.memory()
@@ -396,7 +397,7 @@ func (f *followedPartition) due(now time.Time, every, again time.Duration) bool 
 // partitions that were polled within SweepEvery, and returns nil if none is left or the limit
 // holds.
 func (c *Cluster) heaviest(now time.Time) *followedPartition {
-	if c.memory() <= c.cfg.MemoryMax {
+	if c.MemoryBytes() <= c.cfg.MemoryMax {
 		return nil
 	}
 	var heaviest *followedPartition

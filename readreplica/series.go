@@ -144,7 +144,7 @@ func (c *Cluster) readTails(ctx context.Context, now time.Time) error {
 	// If the spool cannot free enough memory, reading stops until a manifest does (see heaviest).
 	hasRoom := func() bool {
 		faults = append(faults, c.makeRoom())
-		return c.memory() <= c.cfg.MemoryMax
+		return c.MemoryBytes() <= c.cfg.MemoryMax
 	}
 	polled := c.cfg.Now()
 	for round := 0; round < tailWaitsMax && len(active) > 0 && hasRoom(); round++ {

@@ -213,7 +213,7 @@ func dropAll(chunks []chunk) {
 // makeRoom moves batches from memory to the spool when there are too many, oldest first and from
 // the partitions that have most, until spoolFileBytes or a quarter of the memory is free.
 func (c *Cluster) makeRoom() error {
-	held := c.memory()
+	held := c.MemoryBytes()
 	if c.cfg.Spool == nil || held <= c.cfg.MemoryMax {
 		return nil
 	}

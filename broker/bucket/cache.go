@@ -34,6 +34,7 @@ func (b *Bucket) openCache() (err error) {
 		return fmt.Errorf("open chunk cache: %w", err)
 	}
 	b.cfg.Memory.Track(memory.BucketChunks, b.cache.MemoryBytes)
+	b.cfg.Memory.Track(memory.BucketReads, b.cache.FetchBytes)
 	return nil
 }
 

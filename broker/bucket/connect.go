@@ -113,10 +113,12 @@ func (b *Bucket) Connect(ctx context.Context) error {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.EndOffsets.Connect(series, archive.NewTails(archive.TailsConfig{
+	tails := archive.NewTails(archive.TailsConfig{
 		Store: b.cfg.Store, Layout: b.cfg.Layout, Series: series, Partitions: b.archives.List, Untiered: b.untiered, Limiter: &b.limiter, Now: b.cfg.Now,
 		FlightBytesMax: int(b.cfg.Memory.Size(memory.TailUploads)),
-	}))
+	})
+	b.EndOffsets.Connect(series, tails)
+	b.cfg.Memory.Track(memory.TailUploads, tails.FlightBytes)
 	loop.Wake(b.uploader.wake)
 	for _, a := range b.parts { // a set: the order does not matter
 		b.upload(a)

@@ -34,9 +34,13 @@ func hasRoom(d disk.FS, bytes int64) bool {
 
 func openKeys(cfg *Config) (*upsert.IndexStore, error) {
 	k := cfg.Keys
-	return upsert.Open(upsert.Config{Dir: filepath.Join(k.Dir, datadir.KeysDir), DiskBytes: k.Bytes, MemoryBytes: cfg.Memory.Size(memory.KeyIndexes),
+	keys, err := upsert.Open(upsert.Config{Dir: filepath.Join(k.Dir, datadir.KeysDir), DiskBytes: k.Bytes, MemoryBytes: cfg.Memory.Size(memory.KeyIndexes),
 		Room:   func(bytes int64) bool { return hasRoom(k.Disk, bytes) },
 		Failed: func(text string) { cfg.Log.Warn("key index of tables failed", "error", text) }})
+	if err == nil {
+		cfg.Memory.Track(memory.KeyIndexes, keys.MemoryBytes)
+	}
+	return keys, err
 }
 
 // freeKeys deletes the key indexes if the log needs their space.

@@ -75,6 +75,20 @@ func Open(cfg Config) (*IndexStore, error) {
 // Bytes returns the part of Config.DiskBytes that is in use.
 func (s *IndexStore) Bytes() int64 { return s.budget.used() * KeyBytes }
 
+// MemoryBytes returns the part of Config.MemoryBytes that is in use.
+func (s *IndexStore) MemoryBytes() int64 {
+	bytes := s.cache.items.Bytes()
+	if !s.mu.TryRLock() { // the indexes are being opened or deleted
+		return bytes
+	}
+	defer s.mu.RUnlock()
+	if s.db != nil {
+		m := s.db.Metrics()
+		bytes += m.BlockCache.Size + int64(m.MemTable.Size)
+	}
+	return bytes
+}
+
 // Free deletes all key indexes, because the log needs their disk space. Tables build them again
 // when Config.Room allows it.
 func (s *IndexStore) Free() error {

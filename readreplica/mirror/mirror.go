@@ -12,6 +12,7 @@ import (
 	"tidewater/broker/access"
 	"tidewater/broker/bucket"
 	"tidewater/broker/cluster"
+	"tidewater/internal/limit/memory"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 	"tidewater/readreplica"
@@ -32,8 +33,8 @@ type Config struct {
 	// Topics, Switching, Requests and Now.
 	Source readreplica.Config
 	Topics TopicFilter
-	// GroupsBytesMax limits the memory for the offsets of the source's groups.
-	GroupsBytesMax int64
+	// Memory has the pools for the newest records, and for the offsets of the source's groups.
+	Memory *memory.Budget
 	// Session returns the session of a broker that is up. That may be this broker.
 	Session func(node int32) (uint64, bool)
 	// Users takes over the source's users and ACLs.
@@ -94,7 +95,9 @@ func Open(ctx context.Context, cfg Config) (*Mirror, error) {
 	source := cfg.Source
 	source.Topics, source.Switching, source.Requests, source.Now = m.topics, m.readLineage, requests, time.Now
 	m.source = readreplica.Open(source)
-	m.groups.source, m.groups.view, m.groups.keeps, m.groups.room.BytesMax = m.source, cfg.Controller.View, cfg.Topics.Has, cfg.GroupsBytesMax
+	m.groups.source, m.groups.view, m.groups.keeps, m.groups.room.BytesMax = m.source, cfg.Controller.View, cfg.Topics.Has, cfg.Memory.Size(memory.ReplicaOffsets)
+	cfg.Memory.Track(memory.ReplicaOffsets, m.groups.room.Used)
+	cfg.Memory.Track(memory.ReplicaTails, m.source.MemoryBytes)
 	m.groups.theirs = m.SourceView
 	m.Leaders = newLeaders(cfg.Node, cfg.Controller.View, m.source, time.Now)
 	m.Leaders.session = cfg.Session

@@ -118,6 +118,16 @@ func (t *Tails) window() (confirmed uint64, _ Holdup) {
 	return t.confirmed, NoHoldup
 }
 
+// FlightBytes returns what counts against TailsConfig.FlightBytesMax.
+func (t *Tails) FlightBytes() (bytes int64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, u := range t.pending {
+		bytes += int64(len(u.body))
+	}
+	return bytes
+}
+
 // enqueue makes a new object the last pending one.
 func (t *Tails) enqueue(u *TailUpload) *TailUpload {
 	t.mu.Lock()

@@ -198,6 +198,8 @@ func (p *Partition) fetchChunks(ctx context.Context, r *chunkRange) (loadedBytes
 		return loadedBytes{}, fmt.Errorf("wait to read %s: %w: %w", r.e.Key, objstore.ErrUnavailable, err)
 	}
 	defer cache.fetches.Release(weight)
+	cache.fetchBytes.Add(weight)
+	defer cache.fetchBytes.Add(-weight)
 	// Take the buffer only now, so that the limit covers it: any number of reads may be waiting.
 	body := cache.memory.buffers.take(to - from)
 	if err := p.fetchInto(ctx, r, body); err != nil {

@@ -9,6 +9,7 @@ import (
 	"math"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	lru "github.com/hashicorp/golang-lru/v2"
@@ -53,12 +54,13 @@ const (
 // Cache stores chunks of bucket objects on disk, and indexes and manifest pages in memory, for all
 // partitions of a broker.
 type Cache struct {
-	cfg     CacheConfig
-	fetches *semaphore.Weighted
-	indexes *bytecache.Cache[string, *index]
-	pages   *lru.Cache[string, *page]
-	skipped *lru.Cache[string, struct{}] // keys of chunks that a scan did not write to the disk
-	memory  *memory
+	cfg        CacheConfig
+	fetches    *semaphore.Weighted
+	fetchBytes atomic.Int64 // acquired of fetches
+	indexes    *bytecache.Cache[string, *index]
+	pages      *lru.Cache[string, *page]
+	skipped    *lru.Cache[string, struct{}] // keys of chunks that a scan did not write to the disk
+	memory     *memory
 
 	mu    sync.Mutex
 	used  int64 // bytes on disk, including files that are being written or removed
@@ -360,3 +362,6 @@ func (c *Cache) write(f *cacheFile, p []byte) error {
 	_, err = file.WriteAt(last, int64(whole))
 	return err
 }
+
+// FetchBytes returns what counts against CacheConfig.FetchBytesMax.
+func (c *Cache) FetchBytes() int64 { return c.fetchBytes.Load() }

@@ -30,6 +30,9 @@ type ForeignBudget struct {
 	Refused atomic.Int64
 }
 
+// Used returns what counts against BytesMax.
+func (b *ForeignBudget) Used() int64 { return b.used.Load() }
+
 // ForeignOffsets has the committed offsets in one partition of another cluster's
 // __consumer_offsets. It is safe for concurrent use.
 type ForeignOffsets struct {

@@ -39,7 +39,7 @@ var featureTopics = []featureTopic{
 	{"compacted", 4, 300, map[string]string{"cleanup.policy": "compact", "segment.bytes": "1048576"}},
 	{"policy", 4, 300, map[string]string{"tidewater.policy.masks": "card: remove", "tidewater.policy.rules": "positive: value.amount > 0"}},
 	{"transactions", 4, 100, nil},
-	{"input", 2, 100, nil},
+	{"input", 2, 100, map[string]string{tiered: "true"}},
 }
 
 // featureLoad is an ordinary user who uses the broker's features during the attack.
