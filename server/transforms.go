@@ -16,6 +16,7 @@ func (b *Broker) transformsComponent() Component {
 		Name: "transforms", Absent: !b.role.transforms, Calls: s.Handle, Metrics: s.Metrics, Problems: s.Problems,
 		Open: func(context.Context) error {
 			s.Open(transform.Config{
+				Memory:   b.memory,
 				Settings: b.cfg.TransformSettings, Node: b.cfg.NodeID, Controller: b.controller, Kafka: b.kafka, Schemas: b.schemas,
 				Network: b.member.Calls(), Others: b.member.Others, Partition: b.Partition, Leader: b.coordinators.LeaderOf,
 				Ends: b.coordinators.HighWatermarks, Tiered: b.role.tiered, Authorizer: b.authenticator.Authorizer(), Password: b.authenticator.Users().Stamp,

@@ -19,6 +19,7 @@ import (
 
 	"tidewater/broker/admin"
 	"tidewater/broker/cluster"
+	"tidewater/internal/limit/memory"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
 	"tidewater/transform/api"
@@ -441,15 +442,15 @@ func TestTransformHasTheRightsOfItsUser(t *testing.T) {
 		"User:ada transform subject.register-schema subject s success", "User:admin kafka transform.deploy transform x success")
 }
 
-// More transforms than fit into transform-memory take turns, and one that fails on everything stops
+// More transforms than fit into their pool take turns, and one that fails on everything stops
 // only itself.
 func TestTransformsTakeTurns(t *testing.T) {
 	t.Parallel()
 	cfg := testConfig(t.TempDir())
-	cfg.TransformMemory = 200 << 20 // one process
+	cfg.poolSizes = memory.Sizes{memory.Transforms: 200 << 20} // one process
 	n := openNode(t, cfg)
 	n.topic("in", 1, nil)
-	wantRefusal(t, transformsAt(t, n, "large").tryDeploy(upperScript, "", api.Deployment{MemoryBytes: 512 << 20}), "transform-memory allows 200 MiB")
+	wantRefusal(t, transformsAt(t, n, "large").tryDeploy(upperScript, "", api.Deployment{MemoryBytes: 512 << 20}), "transforms have 200 MiB")
 	recurses := transformsAt(t, n, "recurses")
 	recurses.deploy(`function transform(r) { return transform(r) }`, "", api.Deployment{})
 	names := []string{"x", "y", "z"}
@@ -637,7 +638,7 @@ func TestConsoleEditsTransforms(t *testing.T) {
 func TestRefusedTransformKeepsNoSlot(t *testing.T) {
 	t.Parallel()
 	cfg := testConfig(t.TempDir())
-	cfg.TransformMemory = 200 << 20 // one process
+	cfg.poolSizes = memory.Sizes{memory.Transforms: 200 << 20} // one process
 	n := openNode(t, cfg)
 	n.topic("in", 1, nil)
 	n.topic("out", 1, map[string]string{"cleanup.policy": "compact"})
@@ -662,7 +663,7 @@ func TestEndlessLoopGivesUpItsProcess(t *testing.T) {
 		if (r.value === "a") return r
 		console.log("looping"); for (;;); }`
 	cfg := testConfig(t.TempDir())
-	cfg.TransformMemory = 200 << 20 // one process
+	cfg.poolSizes = memory.Sizes{memory.Transforms: 200 << 20} // one process
 	n := openNode(t, cfg)
 	n.topic("in", 1, nil)
 	sendTo(t, n.client, "in", 0, "a", "loop")

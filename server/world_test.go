@@ -84,7 +84,7 @@ func testConfig(dir string) Config {
 	c.DataDir = dir
 	c.KafkaAddr, c.AdminAddr, c.CatalogAddr = ownAddr(), "127.0.0.1:0", ""
 	c.GroupInitialDelay = 0
-	c.Memory = memory.TotalMin
+	c.Memory, c.poolSizes = memory.TotalMin, memory.Sizes{memory.Transforms: 2 << 30}
 	c.TailEvery = 100 * time.Millisecond
 	c.removalTime = 5 * time.Minute
 	c.disk = func(below disk.FS) disk.FS { return emptyDisk{below} }

@@ -74,7 +74,7 @@ func (s *Service) noteUnsealed(cause string) { s.unsealed.Store(&cause) }
 func (s *Service) problems(now time.Time) (all []problem.Problem) {
 	if cause := s.unsealed.Load(); cause != nil {
 		all = append(all, problem.Problem{Cause: "the code of transforms runs without a seccomp filter: " + *cause,
-			Remedy: "restart the broker where it may install seccomp filters, or turn transforms off with transform-memory=0"})
+			Remedy: "restart the broker where it may install seccomp filters, or turn transforms off with transforms=false"})
 	}
 	for _, t := range s.reported() {
 		if stopped(t) {
@@ -89,7 +89,7 @@ func (s *Service) problems(now time.Time) (all []problem.Problem) {
 		}
 		found := problem.Problem{
 			Cause:  fmt.Sprintf("transform %s has been behind its input for %s, and has %d offsets left here", r.t.Name, p.behind.Round(time.Second), p.lag),
-			Remedy: "if the lag does not fall, make its code faster, or raise its user's quotas or transform-memory",
+			Remedy: "if the lag does not fall, make its code faster, or raise its user's quotas or the brokers' memory",
 		}
 		if len(p.retrying) > 0 {
 			found.Cause, found.Remedy = found.Cause+": "+p.retrying[0], "the transform goes on by itself when that error has ended"

@@ -16,6 +16,7 @@ import (
 	"tidewater/broker/peer/rpc"
 	"tidewater/broker/registry"
 	"tidewater/internal/limit/fair"
+	"tidewater/internal/limit/memory"
 	"tidewater/internal/loop"
 	"tidewater/internal/record"
 	"tidewater/security/auth"
@@ -24,6 +25,8 @@ import (
 // Config is what transforms need of their broker. The functions must be safe for concurrent use.
 type Config struct {
 	Settings
+	// Memory has the pool for the child processes.
+	Memory     *memory.Budget
 	Node       int32
 	Controller *cluster.Controller
 	Kafka      *kafka.Server
@@ -91,7 +94,12 @@ func NewService() *Service {
 
 // Open connects the service with its broker. Call it once, before Run.
 func (s *Service) Open(cfg Config) {
-	s.cfg, s.kafka, s.slots = cfg, loopback.NewCaller(cfg.Node, cfg.Kafka, cfg.Network), newSlots(cfg.TransformMemory)
+	var bytes int64
+	if cfg.Transforms {
+		bytes = cfg.Memory.Size(memory.Transforms)
+	}
+	s.cfg, s.kafka, s.slots = cfg, loopback.NewCaller(cfg.Node, cfg.Kafka, cfg.Network), newSlots(bytes)
+	cfg.Memory.Track(memory.Transforms, s.slots.reservedBytes)
 	s.largeBatches = make(chan struct{}, largeBatchesMax)
 	s.deploys, s.tests = fair.New(fair.Config{Max: deploysMax}), fair.New(fair.Config{Max: testsMax})
 	s.open.Store(true)

@@ -1,30 +1,20 @@
 package transform
 
-import (
-	"github.com/spf13/pflag"
+import "github.com/spf13/pflag"
 
-	"tidewater/internal/setting"
-)
-
-// Settings limit the transforms on a broker.
+// Settings are those of the transforms on a broker.
 type Settings struct {
-	// TransformMemory limits the memory of all child processes together, in bytes. It is not a part
-	// of the broker's own budget.
-	TransformMemory int64
+	// Transforms allows the broker to run their code.
+	Transforms bool
 }
 
 // SetDefaults implements setting.Feature.
-func (s *Settings) SetDefaults() { *s = Settings{TransformMemory: 2 << 30} }
+func (s *Settings) SetDefaults() { *s = Settings{Transforms: true} }
 
 // Flags implements setting.Feature.
 func (s *Settings) Flags(f *pflag.FlagSet) {
-	f.Var((*setting.Bytes)(&s.TransformMemory), "transform-memory",
-		"most memory for the processes that run transforms, in addition to memory; transforms that do not fit take turns; 0 turns transforms off")
+	f.BoolVar(&s.Transforms, "transforms", s.Transforms, "run the code of transforms; false refuses to deploy, test and run them")
 }
 
 // Validate implements setting.Feature.
-func (s *Settings) Validate() error {
-	var f setting.Faults
-	f.When(s.TransformMemory < 0, "transform-memory: %d bytes: want 0 or more", s.TransformMemory)
-	return f.Err()
-}
+func (s *Settings) Validate() error { return nil }

@@ -57,11 +57,11 @@ func newSlots(bytesMax int64) *slots {
 // ended.
 func (s *slots) acquire(ctx context.Context, who waiter, bytes int64) (release func(), _ error) {
 	if s.bytesMax == 0 {
-		return nil, stopf("transforms are turned off, because transform-memory is 0: raise that setting on all brokers")
+		return nil, stopf("transforms are turned off: set transforms to true on all brokers")
 	}
 	if bytes > s.bytesMax {
-		return nil, stopf("its process needs %d MiB, and transform-memory allows %d MiB on a broker: "+
-			"deploy the transform with less --memory, or raise that setting", bytes>>20, s.bytesMax>>20)
+		return nil, stopf("its process needs %d MiB, and all transforms have %d MiB on a broker: "+
+			"deploy the transform with less --memory, or raise the brokers' memory", bytes>>20, s.bytesMax>>20)
 	}
 	own := s.count(who, 1)
 	defer s.count(who, -1)
@@ -164,4 +164,10 @@ func (s *slots) used() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.processes
+}
+
+func (s *slots) reservedBytes() int64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.bytes
 }

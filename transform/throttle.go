@@ -18,7 +18,7 @@ const (
 )
 
 // errYielded ends slow code whose process another transform has waited for too long.
-var errYielded = errors.New("the code is slow, and other transforms needed its process: look for an endless loop, or raise transform-memory")
+var errYielded = errors.New("the code is slow, and other transforms needed its process: look for an endless loop, or raise the brokers' memory")
 
 // throttle limits all slow code of one user to about a tenth of a core (guest.Host.Throttle), in
 // equal shares. Many endless loops then cost as little as one, and do not delay other users.

@@ -55,7 +55,7 @@ func (c *caller) withCode(ctx context.Context, turns *fair.Limit, as *client, pr
 		return fmt.Errorf("start the transform: %w", err)
 	}
 	if err != nil {
-		return fmt.Errorf("all processes for transforms are busy; try again, or raise transform-memory: %w", err)
+		return fmt.Errorf("all processes for transforms are busy; try again, or raise the brokers' memory: %w", err)
 	}
 	defer release()
 	started, err := trial.Start(ctx, program, as.readSchemas, guest.Host{Throttle: c.throttle(), Unsealed: c.s.noteUnsealed})

@@ -129,8 +129,6 @@ func (p *Pool) attempt(ctx context.Context, l *lane, j *job) (*host, error) {
 // Metrics returns this package's metrics.
 func (p *Pool) Metrics() metrics.Collector {
 	return metrics.Collector{
-		metrics.Gauge("table_worker_memory_bytes", "Resident memory of the processes that translate and merge for tables, without the binary.",
-			func() float64 { return float64(p.ResidentBytes()) }),
 		metrics.Counter("table_worker_deaths_total", "Table workers that crashed or were killed during a task. The broker repeats their tasks.",
 			func() float64 { return float64(p.deaths.Load()) }),
 		metrics.Counter("table_worker_starved_tasks_total", "Tasks of tables that started again at a higher priority, because the machine had no idle time.",

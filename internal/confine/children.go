@@ -1,18 +1,18 @@
 package confine
 
 import (
-	"maps"
 	"os"
 	"os/exec"
+	"slices"
 	"sync"
 	"syscall"
 )
 
-// children has the children of this process, each with the flag that Command gave it.
-var children = struct {
+// children has the children of this process.
+var children struct {
 	sync.Mutex
-	flags map[*os.Process]string
-}{flags: map[*os.Process]string{}}
+	all []*os.Process
+}
 
 // Start starts a child from Command, and counts it in ChildrenBytes. The caller waits for it.
 func Start(child *exec.Cmd) error {
@@ -21,24 +21,20 @@ func Start(child *exec.Cmd) error {
 	}
 	children.Lock()
 	defer children.Unlock()
-	maps.DeleteFunc(children.flags, reaped)
-	children.flags[child.Process] = child.Args[1]
+	children.all = append(slices.DeleteFunc(children.all, reaped), child.Process)
 	return nil
 }
 
-func reaped(p *os.Process, _ string) bool { return p.Signal(syscall.Signal(0)) != nil }
+func reaped(p *os.Process) bool { return p.Signal(syscall.Signal(0)) != nil }
 
-// ChildrenBytes returns the sum of PrivateBytes for the children with a flag, or for all children
-// if flag is empty.
-func ChildrenBytes(flag string) (sum int64) {
+// ChildrenBytes returns the sum of PrivateBytes for all children.
+func ChildrenBytes() (sum int64) {
 	children.Lock()
-	maps.DeleteFunc(children.flags, reaped)
-	running := maps.Clone(children.flags)
+	children.all = slices.DeleteFunc(children.all, reaped)
+	running := slices.Clone(children.all)
 	children.Unlock()
-	for p, its := range running {
-		if flag == "" || flag == its {
-			sum += PrivateBytes(p.Pid)
-		}
+	for _, p := range running {
+		sum += PrivateBytes(p.Pid)
 	}
 	return sum
 }

@@ -86,15 +86,12 @@ storage:
   # The cluster's default if empty. Use block volumes on SSDs, with volumeBindingMode WaitForFirstConsumer.
   className: ""
 
-# Keep the memory limit at least 256Mi above the sum of settings.memory and settings.transform-memory.
+# A broker and its child processes take seven eighths of the memory limit (docs/operations/memory.md).
 resources:
   requests: {cpu: "1", memory: 3Gi}
   limits: {memory: 3Gi}
 
 # Further keys of tidewater.yaml (docs/reference/settings.md).
 settings:
-  memory: 2GiB
-  # For the processes of transforms. 0 turns transforms off.
-  transform-memory: 768MiB
   # Brokers with empty volumes found no new cluster in a bucket that has one. Set false to let several clusters share a prefix.
   require-unused-bucket: true

@@ -56,7 +56,7 @@ func measure() sample {
 	value := func(i int) int64 { return int64(read[i].Value.Uint64()) }
 	mapped, free, garbage := value(0)-value(1), value(2), value(3)-value(4)
 	private, shared := confine.ResidentBytes(os.Getpid())
-	outside := shared + confine.ChildrenBytes("")
+	outside := shared + confine.ChildrenBytes()
 	return sample{resident: cmp.Or(private, mapped) + outside, outside: outside, mapped: mapped, live: mapped - free - garbage, cycle: uint64(value(5))}
 }
 
