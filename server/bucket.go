@@ -21,6 +21,7 @@ import (
 	"tidewater/broker/replicas"
 	"tidewater/broker/replicas/datadir"
 	"tidewater/console"
+	"tidewater/console/report"
 	"tidewater/internal/loop"
 	"tidewater/internal/objstore"
 	"tidewater/internal/objstore/storemeter"
@@ -169,7 +170,7 @@ func (b *Broker) tieringComponent() Component {
 		Name: "tiering", Absent: b.cfg.Bucket == "",
 		Open: func(context.Context) (err error) {
 			if requests.View, requests.Others = b.controller.View, b.member.Others; !b.member.Alone() {
-				requests.Network = loopback.Limited(b.member.Network, consoleCallsMax)
+				requests.Network = loopback.Limited(b.member.Network, report.CallsMax)
 			}
 			requests.Prices, err = b.cfg.Prices()
 			return err

@@ -17,7 +17,6 @@ import (
 	"tidewater/broker/replicas/datadir"
 	"tidewater/internal/loop"
 	"tidewater/internal/observe/metrics"
-	"tidewater/internal/observe/problem"
 	"tidewater/internal/record"
 	"tidewater/recovery/failover"
 	"tidewater/recovery/offline"
@@ -95,17 +94,13 @@ func (b *Broker) membershipComponent() Component {
 
 // controllerComponent is this broker's replica of the controller's group.
 func (b *Broker) controllerComponent() Component {
-	unfinished := func() []problem.Problem {
-		if !b.controller.Leadership().Leading {
-			return nil // all brokers would report the same
-		}
-		return append(b.controller.View().SuccessionProblems(), b.controller.View().UnmountProblems()...)
-	}
 	return Component{
 		Name: "controller", Open: b.openController,
-		Loops:    func() []Loop { return []Loop{{"controller", b.followController}} },
-		Metrics:  func() metrics.Collector { return admin.ClusterMetrics(b.controller, b.observer()) },
-		Problems: func() []admin.Source { return []admin.Source{admin.Timeless(admin.ProblemRestore, unfinished)} },
+		Loops:   func() []Loop { return []Loop{{"controller", b.followController}} },
+		Metrics: func() metrics.Collector { return admin.ClusterMetrics(b.controller, b.observer()) },
+		Problems: func() []admin.Source {
+			return []admin.Source{admin.Timeless(admin.ProblemRestore, b.controller.Unfinished)}
+		},
 	}
 }
 

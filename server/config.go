@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -130,22 +129,10 @@ type Config struct {
 	replicasFault    replicas.Fault
 }
 
-// features returns the fields of c that are the settings of a feature.
-func (c *Config) features() (all []setting.Feature) {
-	for field, value := range reflect.ValueOf(c).Elem().Fields() {
-		if field.IsExported() {
-			if feature, ok := value.Addr().Interface().(setting.Feature); ok {
-				all = append(all, feature)
-			}
-		}
-	}
-	return all
-}
-
 // Default returns the default settings.
 func Default() Config {
 	c := Config{DataDir: "data", NodeID: 1, GroupInitialDelay: 3 * time.Second} // the delay is Kafka's
-	for _, feature := range c.features() {
+	for _, feature := range setting.FeaturesOf(&c) {
 		feature.SetDefaults()
 	}
 	return c
@@ -167,7 +154,7 @@ func (c *Config) Flags(f *pflag.FlagSet) {
 		"most memory for the broker and its child processes, such as 4GiB; 0 takes 7/8 of a container, or a quarter of the machine")
 	f.StringSliceVar(&c.HTTPHosts, "http-hosts", c.HTTPHosts, "additional host names by which HTTP clients reach this broker on loopback addresses, "+
 		"and its console on any address, such as the name that a proxy forwards; a list")
-	for _, feature := range c.features() {
+	for _, feature := range setting.FeaturesOf(c) {
 		feature.Flags(f)
 	}
 }
@@ -184,7 +171,7 @@ func (c *Config) Validate() error {
 	}
 	f.When(slices.ContainsFunc(c.HTTPHosts, func(host string) bool { return host == "" || strings.ContainsAny(host, ":/*") }),
 		"http-hosts: %q: want host names without scheme and port", c.HTTPHosts)
-	for _, feature := range c.features() {
+	for _, feature := range setting.FeaturesOf(c) {
 		f.Add(feature.Validate())
 	}
 	c.validateTogether(&f)

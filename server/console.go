@@ -12,12 +12,7 @@ import (
 	"tidewater/console/report/local"
 	"tidewater/console/watch"
 	"tidewater/internal/clientnet"
-	"tidewater/recovery/mount"
 )
-
-// consoleCallsMax limits the calls for reports and problems that the console has in progress to
-// each other broker.
-const consoleCallsMax = 8
 
 // newConsole returns the web console. It requires a login as soon as Kafka clients or the admin API
 // do.
@@ -50,7 +45,7 @@ func (b *Broker) consoleComponent() Component {
 		Open: func(context.Context) (err error) {
 			var limited rpc.Network
 			if !b.member.Alone() {
-				limited = loopback.Limited(b.member.Network, consoleCallsMax)
+				limited = loopback.Limited(b.member.Network, report.CallsMax)
 			}
 			if watcher, err = watch.New(b.cfg.ConsoleWatch); err != nil {
 				return err
@@ -84,27 +79,10 @@ func (b *Broker) newReports(network rpc.Network, watcher *watch.Watcher) *report
 	}
 	return report.New(report.Config{
 		Node: b.cfg.NodeID, Started: b.began, Network: network, Others: b.member.Others,
-		Dirs: b.partitions.Moves.Describe, Metrics: b.metrics(), Requests: b.took.Requests, Jobs: reportedJobs(b.mounts),
+		Dirs: b.partitions.Moves.Describe, Metrics: b.metrics(), Requests: b.took.Requests, Jobs: local.MountJobs(b.mounts),
 		Partitions: own.Partitions, Time: own.Time, Awaited: own.Awaited, Readings: own.Readings, Throttled: own.Throttled, Elsewhere: own.Elsewhere,
 		WatchedLag: func() (float64, bool) { return watcher.Lag(b.ClusterID()) },
 	})
-}
-
-// reportedJobs lists the jobs of s for the console, without those that change nothing. s may be
-// nil.
-func reportedJobs(s *mount.Service) func() []report.Job {
-	return func() (all []report.Job) {
-		if s == nil {
-			return nil
-		}
-		for _, j := range s.Jobs() {
-			if r := j.Request; r.Action != mount.List && !r.DryRun {
-				all = append(all, report.Job{Began: j.Began, Action: string(r.Action), Topic: r.Topic, As: r.As,
-					Step: j.State.Step, Done: j.State.Done, Error: j.State.Error})
-			}
-		}
-		return all
-	}
 }
 
 // attachConsole completes c with the components of the broker, and lets the console show it.

@@ -23,10 +23,7 @@ func (b *Broker) partitionsComponent() Component {
 		Name: "partitions", Open: b.openPartitions,
 		Calls: func(n *peer.Network) {
 			n.Handle(rpc.Read.Answer(tables.AnswerRead(b.partitions)))
-			n.Handle(rpc.InStep.Answer(b.partitions.InStep))
-			n.Handle(rpc.Settled.Answer(b.partitions.Settled))
-			n.Handle(rpc.Trimmed.Answer(b.partitions.AnswerTrimmed))
-			n.HandleStream(rpc.AnswerSegments(b.partitions.ServeSegments))
+			b.partitions.Handle(n)
 		},
 		Loops: func() (all []Loop) {
 			for _, job := range b.partitions.Jobs() {
@@ -112,12 +109,7 @@ func (b *Broker) hosted(id record.PartitionID) (kafka.Partition, error) {
 
 // hostedLeader returns the leader of such a log, and false for any other.
 func (b *Broker) hostedLeader(id record.PartitionID) (int32, record.LeaderEpoch, bool) {
-	h, err := b.partitions.Get(id)
-	if err != nil {
-		return 0, 0, false
-	}
-	l := h.Leadership()
-	return l.Leader, record.LeaderEpoch(l.Term), true
+	return b.partitions.HostedLeader(id)
 }
 
 // Partition implements kafka.Partitions. It returns a log of this cluster, or one that a read

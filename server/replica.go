@@ -15,7 +15,6 @@ import (
 	"tidewater/broker/replicas/datadir"
 	"tidewater/broker/tables"
 	"tidewater/console"
-	"tidewater/internal/limit/memory"
 	"tidewater/internal/observe/metrics"
 	"tidewater/internal/record"
 	"tidewater/readreplica"
@@ -75,7 +74,7 @@ func (b *Broker) openMirror(ctx context.Context) error {
 	b.replica, err = mirror.Open(ctx, mirror.Config{
 		Node: b.cfg.NodeID, Bucket: b.cfg.Bucket, Topics: b.cfg.ReplicaTopics, Users: b.role.sourceUsers, Controller: b.controller,
 		Stop: b.cancel, Log: b.log, Memory: b.memory,
-		Source: readreplica.Config{Store: b.bucket.Store(), Layout: layout, Cache: b.bucket.Cache(), MemoryMax: b.memory.Size(memory.ReplicaTails), Spool: spool},
+		Source: readreplica.Config{Store: b.bucket.Store(), Layout: layout, Cache: b.bucket.Cache(), Spool: spool},
 		Session: func(node int32) (uint64, bool) {
 			if node == b.cfg.NodeID || b.member.Alone() {
 				return b.identity.Session, node == b.cfg.NodeID

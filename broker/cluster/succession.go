@@ -150,3 +150,12 @@ func (v *View) SuccessionProblems() (found []problem.Problem) {
 	}
 	return found
 }
+
+// Unfinished reports what a restore, a promote or an unmount has left to do. Only the leader
+// reports it, because all brokers would report the same.
+func (c *Controller) Unfinished() []problem.Problem {
+	if !c.Leadership().Leading {
+		return nil
+	}
+	return append(c.View().SuccessionProblems(), c.View().UnmountProblems()...)
+}

@@ -72,7 +72,8 @@ func isEmptyBatch(b []byte) bool { return record.Batch(b).RecordCount() == 0 }
 // batch without one, so the marker cannot end a real transaction.
 func gapMarker(at record.Offset, epoch record.LeaderEpoch) (record.Batch, error) {
 	b := record.Builder{Control: true, Transactional: true}
-	// The key has version 0 and type 0, which is abort. The value has version 0 and coordinator epoch 0.
+	// The key has version 0 and type 0, which is abort. The value has version 0 and coordinator epoch
+	// 0.
 	b.Add(-1, make([]byte, 4), make([]byte, 6))
 	marker, err := b.Build(at)
 	if err == nil {

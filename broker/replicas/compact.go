@@ -58,7 +58,8 @@ func (ps *Set) runBucketCompaction(ctx context.Context) error {
 		return nil
 	}
 	p := rateLimiter{bytesPerSecond: cfg.CompactionBytesPerSecond}
-	limits := &partition.Compaction{KeysBytesMax: cfg.Memory.Size(memory.CompactionKeys) / passesMax, Pace: p.wait, Settled: ps.trimmedEverywhere, Salt: keysSalt}
+	limits := &partition.Compaction{KeysBytesMax: cfg.Memory.Size(memory.CompactionKeys) / passesMax, Pace: p.wait, Settled: ps.trimmedEverywhere,
+		Salt: keysSalt}
 	return cfg.Scheduler.Every(ctx, scheduler.Compact, compactEvery, func() {
 		for _, h := range ps.All() {
 			err := guard.Call(func() error { return cfg.Bucket.Compact(ctx, h.Partition, limits) })

@@ -13,6 +13,7 @@ import (
 	"tidewater/broker/log/journal"
 	"tidewater/broker/log/partition"
 	"tidewater/broker/log/segment"
+	"tidewater/broker/peer"
 	"tidewater/broker/peer/rpc"
 	"tidewater/internal/limit/memory"
 	"tidewater/internal/limit/scheduler"
@@ -230,6 +231,24 @@ func (ps *Set) up(node int32) bool {
 	}
 	_, ok := ps.cfg.Network.Up(node)
 	return ok
+}
+
+// Handle answers the calls of other brokers about the replicas.
+func (ps *Set) Handle(n *peer.Network) {
+	n.Handle(rpc.InStep.Answer(ps.InStep))
+	n.Handle(rpc.Settled.Answer(ps.Settled))
+	n.Handle(rpc.Trimmed.Answer(ps.AnswerTrimmed))
+	n.HandleStream(rpc.AnswerSegments(ps.ServeSegments))
+}
+
+// HostedLeader returns the leader that this broker's replica knows, and false if it has no replica.
+func (ps *Set) HostedLeader(id record.PartitionID) (int32, record.LeaderEpoch, bool) {
+	h, err := ps.Get(id)
+	if err != nil {
+		return 0, 0, false
+	}
+	l := h.Leadership()
+	return l.Leader, record.LeaderEpoch(l.Term), true
 }
 
 // Leader returns the leader of a partition and its epoch, as this broker's replica knows them.

@@ -276,3 +276,7 @@ func (s *Service) findAwaited(ctx context.Context, all []Partition) {
 		}
 	}
 }
+
+// CallsMax limits the calls for reports and problems that the console has in progress to
+// each other broker.
+const CallsMax = 8

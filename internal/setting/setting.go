@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"net/url"
+	"reflect"
 	"slices"
 
 	"github.com/spf13/pflag"
@@ -52,4 +53,16 @@ func (f *Faults) Err() error { return errors.Join(*f...) }
 func IsURL(text string, schemes ...string) bool {
 	u, err := url.Parse(text)
 	return err == nil && slices.Contains(schemes, u.Scheme) && u.Host != ""
+}
+
+// FeaturesOf returns the exported fields that are a Feature. config is a pointer to a struct.
+func FeaturesOf(config any) (all []Feature) {
+	for field, value := range reflect.ValueOf(config).Elem().Fields() {
+		if field.IsExported() {
+			if feature, ok := value.Addr().Interface().(Feature); ok {
+				all = append(all, feature)
+			}
+		}
+	}
+	return all
 }

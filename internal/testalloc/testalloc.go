@@ -1,6 +1,6 @@
-// Package testalloc makes a fuzzer fail if an input allocates far more memory than its size. Such an
-// input can stop a broker, although its decoder returns the right result. test/lint checks that each
-// fuzzer uses the package.
+// Package testalloc makes a fuzzer fail if an input allocates far more memory than its size. Such
+// an input can stop a broker, although its decoder returns the right result. test/lint checks that
+// each fuzzer uses the package.
 package testalloc
 
 import (

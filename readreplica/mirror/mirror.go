@@ -29,8 +29,8 @@ type Config struct {
 	Node int32
 	// Bucket is the URL of the source's bucket. The followed topics have it as a property.
 	Bucket string
-	// Source says where the source's records are, and which memory and disk may have them. Open sets
-	// Topics, Switching, Requests and Now.
+	// Source says where the source's records are, and which disk may have them. Open sets
+	// Topics, Switching, Requests, MemoryMax and Now.
 	Source readreplica.Config
 	Topics TopicFilter
 	// Memory has the pools for the newest records, and for the offsets of the source's groups.
@@ -94,8 +94,10 @@ func Open(ctx context.Context, cfg Config) (*Mirror, error) {
 	m := &Mirror{cfg: cfg}
 	source := cfg.Source
 	source.Topics, source.Switching, source.Requests, source.Now = m.topics, m.readLineage, requests, time.Now
+	source.MemoryMax = cfg.Memory.Size(memory.ReplicaTails)
 	m.source = readreplica.Open(source)
-	m.groups.source, m.groups.view, m.groups.keeps, m.groups.room.BytesMax = m.source, cfg.Controller.View, cfg.Topics.Has, cfg.Memory.Size(memory.ReplicaOffsets)
+	m.groups.source, m.groups.view, m.groups.keeps = m.source, cfg.Controller.View, cfg.Topics.Has
+	m.groups.room.BytesMax = cfg.Memory.Size(memory.ReplicaOffsets)
 	cfg.Memory.Track(memory.ReplicaOffsets, m.groups.room.Used)
 	cfg.Memory.Track(memory.ReplicaTails, m.source.MemoryBytes)
 	m.groups.theirs = m.SourceView

@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// A decoder can be right and still exhaust a broker's memory. So each fuzzer checks its allocations.
+// A decoder can be right and still exhaust a broker's memory. So each fuzzer checks its
+// allocations.
 func TestFuzzersBoundTheirAllocations(t *testing.T) {
 	const call = ".Fuzz" + "("
 	fuzzers := 0

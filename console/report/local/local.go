@@ -20,6 +20,7 @@ import (
 	"tidewater/console/report"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
+	"tidewater/recovery/mount"
 )
 
 // Broker has the parts of a running broker that a report describes.
@@ -173,4 +174,21 @@ func (b *Broker) Elsewhere(topic string) map[string]report.ExternalTable {
 		}
 	}
 	return all
+}
+
+// MountJobs lists the jobs of s for the console, without those that change nothing. s may be
+// nil.
+func MountJobs(s *mount.Service) func() []report.Job {
+	return func() (all []report.Job) {
+		if s == nil {
+			return nil
+		}
+		for _, j := range s.Jobs() {
+			if r := j.Request; r.Action != mount.List && !r.DryRun {
+				all = append(all, report.Job{Began: j.Began, Action: string(r.Action), Topic: r.Topic, As: r.As,
+					Step: j.State.Step, Done: j.State.Done, Error: j.State.Error})
+			}
+		}
+		return all
+	}
 }

@@ -78,7 +78,8 @@ func (c *Capped) Reserve(ctx context.Context, client Client, amount int64) *Rese
 	return r
 }
 
-// Do runs fn while the client holds one unit. It returns false if ctx ends before the client's turn.
+// Do runs fn while the client holds one unit. It returns false if ctx ends before the client's
+// turn.
 func (c *Capped) Do(ctx context.Context, client Client, fn func()) bool {
 	r := c.Reserve(ctx, client, 1)
 	if r == nil {

@@ -1,16 +1,16 @@
 // Package memory owns the memory of a broker. An operator gives one figure, which covers the broker
 // and its child processes. The table in pools.go divides it, and a Governor watches the total.
 //
-// The pools add up to more than the figure, because few are full at once. One common semaphore would
-// deadlock: a request to the proxy holds memory while it produces. So each pool has its own limit,
-// and the Governor measures what is really in use:
+// The pools add up to more than the figure, because few are full at once. One common semaphore
+// would deadlock: a request to the proxy holds memory while it produces. So each pool has its own
+// limit, and the Governor measures what is really in use:
 //
 //	|◂──────────────────────────── the figure ───────────────────────────▸|
 //	| live data         | free         | garbage | children | code | slack |
 //	|◂────────── limit of Go's runtime ─────────▸|
 //
-// The pools that clients fill grow only into the free part. When that is gone, the clients that hold
-// much wait, and the others go on (fair.Limit.SetSoftMax).
+// The pools that clients fill grow only into the free part. When that is gone, the clients that
+// hold much wait, and the others go on (fair.Limit.SetSoftMax).
 //
 // Budget.mu is a leaf. Governor.Run is the only loop. Nothing is stored.
 package memory
