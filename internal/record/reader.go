@@ -2,6 +2,7 @@ package record
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"iter"
 	"slices"
@@ -53,6 +54,24 @@ func (r *Reader) Reset(b Batch, bodyBytesMax int) error {
 	return nil
 }
 
+// borrow is Reset for a body of any size. A large one gets the process's one buffer for such
+// bodies. The caller must call done, and must neither wait nor read another batch before.
+func (r *Reader) borrow(b Batch) (done func()) {
+	if !errors.Is(r.Reset(b, PromptBytes), ErrLarge) {
+		return func() {}
+	}
+	body, release, err := b.whole()
+	if err != nil {
+		r.err = fmt.Errorf("batch at offset %d: %w", b.BaseOffset(), err)
+		return func() {}
+	}
+	r.body, r.left, r.err = body, b.RecordCount(), nil
+	return func() {
+		r.body, r.left, r.rec = nil, 0, Record{}
+		release()
+	}
+}
+
 // Release drops the references to the batch. The Reader keeps its own buffer.
 func (r *Reader) Release() { *r = Reader{buf: r.buf} }
 
@@ -61,9 +80,11 @@ func (r *Reader) Body() []byte { return r.body }
 
 // Records yields the records of a batch with a valid checksum. It stops at the first malformed
 // record, which Err reports. The producer wrote that record, and no consumer can read past it.
+// Large batches take turns, so the loop must neither wait nor read another batch.
 func (r *Reader) Records(b Batch) iter.Seq[*Record] {
 	return func(yield func(*Record) bool) {
-		if r.Reset(b, 0) != nil {
+		defer r.borrow(b)()
+		if r.err != nil {
 			return
 		}
 		for r.Next() && yield(r.Record()) {

@@ -11,10 +11,14 @@ import (
 // fields, so offsets have no gap and the producer's sequence is preserved. If all records are kept,
 // the result is b itself; if none is, only a header. r is a Reader that the caller can reuse.
 func (b Batch) Retain(r *Reader, keep func(*Record) bool) (Batch, error) {
-	if err := r.Reset(b, 0); err != nil {
-		return nil, err
+	defer r.borrow(b)()
+	if r.err != nil {
+		return nil, r.err
 	}
 	var body []byte
+	if b.Codec() != None {
+		body = r.body[:0] // the kept records move down, over those that were read already
+	}
 	count, newest := int32(0), int64(-1)
 	for {
 		rest := r.body
@@ -39,7 +43,7 @@ func (b Batch) Retain(r *Reader, keep func(*Record) bool) (Batch, error) {
 // with returns the batch with other records, fewer than it had; newest is their
 // greatest timestamp.
 func (b Batch) with(body []byte, count int32, newest int64) (Batch, error) {
-	out := make(Batch, HeaderBytes, HeaderBytes+len(body))
+	out := make(Batch, HeaderBytes, min(HeaderBytes+len(body), len(b)))
 	copy(out, b[:HeaderBytes])
 	if count == 0 {
 		// No codec reads an empty body.

@@ -3,6 +3,7 @@ package record
 import (
 	"bytes"
 	"fmt"
+	"runtime"
 	"slices"
 	"testing"
 )
@@ -67,5 +68,36 @@ func TestHoleHoldsOffsetsOnly(t *testing.T) {
 	var r Reader
 	if err := r.Reset(h, 0); err != nil || r.Next() || r.Err() != nil {
 		t.Errorf("a hole has no records: %v, %v", err, r.Err())
+	}
+}
+
+// A batch of a few kilobytes can hold 200 MiB. Compaction has them in memory once, and keeps none.
+func TestRetainCopiesNoLargeBody(t *testing.T) {
+	const records, size = 64, 1 << 20
+	b := Builder{Codec: Gzip}
+	for i := range records {
+		b.Add(0, nil, bytes.Repeat([]byte{byte(i)}, size))
+	}
+	batch, err := b.Build(0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var r Reader
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	got, err := batch.Retain(&r, func(one *Record) bool { return one.Offset > 0 })
+	runtime.ReadMemStats(&after)
+	if n := after.TotalAlloc - before.TotalAlloc; err != nil || n > 4*records*size {
+		t.Fatalf("it allocates %d MiB: %v", n>>20, err)
+	}
+	next := Offset(1)
+	for one := range r.Records(got) {
+		if one.Offset != next || bytes.Count(one.Value, []byte{byte(next)}) != size {
+			t.Fatalf("record %d has changed", next)
+		}
+		next++
+	}
+	if next != records || cap(r.buf) > 3*PromptBytes {
+		t.Errorf("the records end at %d, and the reader keeps %d MiB", next, cap(r.buf)>>20)
 	}
 }
