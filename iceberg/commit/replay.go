@@ -219,7 +219,7 @@ func (r *letterReplay) addRows(ctx context.Context, letters *scan.Table, parts [
 	var last map[upsert.RowID]bool // nil if each record adds a row
 	if r.cfg.Topic.Upsert != nil {
 		var err error
-		if last, err = replayable(ctx, r.cfg.Topic.Upsert, t, letters, parts); err != nil {
+		if last, err = r.replayable(ctx, t, letters, parts); err != nil {
 			return 0, false, fmt.Errorf("find the letters that are the last record of their key: %w", err)
 		}
 	}

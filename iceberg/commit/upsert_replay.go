@@ -46,7 +46,8 @@ type deadLetterEntry struct {
 func (l *deadLetterIndex) digest(key []byte) [sha256.Size]byte { return sha256.Sum256(l.keyOf(key)) }
 
 // replayable returns the letters in parts that may get a row in the topic's table t.
-func replayable(ctx context.Context, upserts mode.Upsert, t *snapshot.Table, letters *scan.Table, parts []*scan.Part) (map[upsert.RowID]bool, error) {
+func (r *letterReplay) replayable(ctx context.Context, t *snapshot.Table, letters *scan.Table, parts []*scan.Part) (map[upsert.RowID]bool, error) {
+	upserts := r.cfg.Topic.Upsert
 	l := &deadLetterIndex{t: t, keyOf: upserts.Keys(), byKey: map[[sha256.Size]byte]deadLetterEntry{}}
 	l.changeOf, l.truncated = mode.NewChanges(upserts), snapshot.TruncatedAt(t.Meta)
 	var keyless []deadLetterEntry
@@ -72,7 +73,7 @@ func replayable(ctx context.Context, upserts mode.Upsert, t *snapshot.Table, let
 	if len(keyless)+len(l.byKey) == 0 {
 		return map[upsert.RowID]bool{}, nil
 	}
-	if err := l.readLog(ctx); err != nil {
+	if err := l.readLog(ctx, r.translator); err != nil {
 		return nil, err
 	}
 	if err := l.readRows(ctx); err != nil {
@@ -86,7 +87,7 @@ func replayable(ctx context.Context, upserts mode.Upsert, t *snapshot.Table, let
 }
 
 // readLog removes the letters whose keys have other records that may be later.
-func (l *deadLetterIndex) readLog(ctx context.Context) error {
+func (l *deadLetterIndex) readLog(ctx context.Context, reader *translate.Translator) error {
 	for _, s := range l.t.Config.Sources() {
 		p := s.ID().Partition
 		o, err := s.Offsets()
@@ -94,7 +95,7 @@ func (l *deadLetterIndex) readLog(ctx context.Context) error {
 			return err
 		}
 		want := l.t.Offsets.Marks[p].End
-		end, err := translate.Records(ctx, s, o.LogStart, want, func(rec *record.Record) error {
+		end, err := reader.Records(ctx, s, o.LogStart, want, func(rec *record.Record) error {
 			if rec.Key == nil {
 				c, err := l.changeOf(ctx, rec)
 				if c.Effect == mode.Truncate {

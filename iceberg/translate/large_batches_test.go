@@ -79,3 +79,19 @@ func TestBatchIsWrittenInPieces(t *testing.T) {
 		t.Errorf("%d rows in %d row groups, want one for each %d", got.Rows(), groups, lookEvery)
 	}
 }
+
+// Other tables wait for the turn. So a round ends after a bounded size, even if it makes no rows.
+func TestRoundGivesUpTheTurnForLargeBatches(t *testing.T) {
+	log := icebergtest.NewPartition(record.TopicID{1}, 0)
+	log.Codec = record.Zstd
+	value := make([]byte, 32<<20)
+	for range 9 {
+		log.Append(icebergtest.Rec{Value: value})
+	}
+	tr, _ := translator(Config{})
+	request := keyValue(Range{Source: log, To: log.End()})
+	request.Invalid = Drop
+	if got, err := tr.Translate(t.Context(), request); err != nil || got.Done[0].To != 8 || got.Done[0].Dropped != 8 {
+		t.Errorf("%+v: %v", got.Done, err)
+	}
+}

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 
+	"golang.org/x/sync/semaphore"
+
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/mode"
 	"tidewater/internal/logio"
@@ -23,17 +25,18 @@ func New(cfg Config) *Translator {
 // round is the state of one Translate.
 type round struct {
 	*Translator
-	request Request
-	reader  record.Reader
-	large   bool // the round holds Config.Large, until it ends
-	cut     bool // Config.Proceed has ended the round
-	table   *writer
-	dead    *writer
-	rows    mode.Rows   // of table
-	done    RangeResult // this field and those below describe the current range
-	markers markerFinder
-	ended   bool // the range ends before its To
-	lacks   bool // it ends before a value for which the table lacks columns
+	request   Request
+	reader    record.Reader
+	large     bool // the round holds Config.Large, until it ends
+	turnBytes int  // decompressed since then
+	cut       bool // Config.Proceed has ended the round
+	table     *writer
+	dead      *writer
+	rows      mode.Rows   // of table
+	done      RangeResult // this field and those below describe the current range
+	markers   markerFinder
+	ended     bool // the range ends before its To
+	lacks     bool // it ends before a value for which the table lacks columns
 }
 
 // Translate writes the files of one round. After an error, none of them may be committed.
@@ -141,7 +144,7 @@ func (r *round) counted() bool {
 // full reports whether the range has reached one of its limits, or the round its limit of table
 // partitions. The history of a low-volume topic can have a table partition for every hour.
 func (r *round) full() bool {
-	return r.cut || r.table.parts != nil && r.table.parts.full() || r.counted() ||
+	return r.cut || r.turnBytes >= turnBytesMax || r.table.parts != nil && r.table.parts.full() || r.counted() ||
 		r.request.RangeBytesMax > 0 && r.done.ValueBytes >= r.request.RangeBytesMax
 }
 
@@ -244,6 +247,9 @@ func (r *round) batch(ctx context.Context, a *Range, b record.Batch, aborted []l
 // batches are smaller.
 const largeBytes = 8 << 20
 
+// turnBytesMax ends a round that holds Config.Large, because other tables may wait for it.
+const turnBytesMax = 256 << 20
+
 // unpack resets the reader to batch b. For a large batch, it first acquires Config.Large. The
 // reader reports decoding errors later, through Err.
 func (r *round) unpack(ctx context.Context, b record.Batch) error {
@@ -259,7 +265,11 @@ func (r *round) unpack(ctx context.Context, b record.Batch) error {
 			r.cfg.BeforeLarge()
 		}
 	}
-	_ = r.reader.Reset(b, 0) // each checks the reader's error
+	if r.reader.Reset(b, 0) == nil { // each checks the reader's error
+		r.turnBytes += len(r.reader.Body())
+	} else if errors.Is(r.reader.Err(), record.ErrLarge) {
+		r.turnBytes += record.DecompressedBytesMax
+	}
 	return nil
 }
 
@@ -343,18 +353,23 @@ func (r *round) invalid(rec *record.Record, reason string) error {
 // are the records that the table must hold. A record is valid only during the call. end is less
 // than to if the log ends earlier.
 func Records(ctx context.Context, s Source, from, to record.Offset, fn func(*record.Record) error) (end record.Offset, err error) {
-	return scanRecords(ctx, s, from, to, 0, fn)
+	return scanRecords(ctx, s, from, to, semaphore.NewWeighted(1), fn)
+}
+
+// Records is like the function Records, but each large batch waits for Config.Large.
+func (t *Translator) Records(ctx context.Context, s Source, from, to record.Offset, fn func(*record.Record) error) (end record.Offset, err error) {
+	return scanRecords(ctx, s, from, to, t.cfg.Large, fn)
 }
 
 // SomeRecords is like Records, but skips batches that decompress to more than largeBytes.
 func SomeRecords(ctx context.Context, s Source, from, to record.Offset, fn func(*record.Record) error) error {
-	_, err := scanRecords(ctx, s, from, to, largeBytes, fn)
+	_, err := scanRecords(ctx, s, from, to, nil, fn)
 	return err
 }
 
-// scanRecords implements Records. If bodyBytesMax is not 0, it skips batches that decompress to
-// more than that.
-func scanRecords(ctx context.Context, s Source, from, to record.Offset, bodyBytesMax int, fn func(*record.Record) error) (end record.Offset, err error) {
+// scanRecords implements Records. It holds large for each large batch, or skips these if it is nil.
+func scanRecords(ctx context.Context, s Source, from, to record.Offset, large *semaphore.Weighted,
+	fn func(*record.Record) error) (end record.Offset, err error) {
 	const readBytes = 1 << 20
 	var reader record.Reader
 	for at := from; at < to; {
@@ -367,7 +382,7 @@ func scanRecords(ctx context.Context, s Source, from, to record.Offset, bodyByte
 			if err != nil {
 				return at, fmt.Errorf("read partition %s at offset %d: %w", s.ID(), at, err)
 			}
-			if err := records(&reader, b, got.Aborted, at, to, bodyBytesMax, fn); err != nil {
+			if err := records(ctx, &reader, b, got.Aborted, at, to, large, fn); err != nil {
 				return at, err
 			}
 			at = max(at, b.NextOffset())
@@ -379,14 +394,23 @@ func scanRecords(ctx context.Context, s Source, from, to record.Offset, bodyByte
 	return to, nil
 }
 
-func records(reader *record.Reader, b record.Batch, aborted []logio.AbortedTxn, from, to record.Offset, bodyBytesMax int, fn func(*record.Record) error) error {
+func records(ctx context.Context, reader *record.Reader, b record.Batch, aborted []logio.AbortedTxn, from, to record.Offset, large *semaphore.Weighted,
+	fn func(*record.Record) error) error {
 	if b.NextOffset() <= from || b.BaseOffset() >= to || b.Control() || isAborted(b, aborted) {
 		return nil
 	}
 	if err := b.Check(); err != nil {
 		return err
 	}
-	_ = reader.Reset(b, bodyBytesMax) // each returns the reader's error, or skips the batch
+	// each returns the reader's error, or skips the batch.
+	if errors.Is(reader.Reset(b, largeBytes), record.ErrLarge) && large != nil {
+		if err := large.Acquire(ctx, 1); err != nil {
+			return err
+		}
+		defer large.Release(1)
+		reader = new(record.Reader) // its buffer ends with the turn
+		_ = reader.Reset(b, 0)
+	}
 	_, err := each(reader, from, to, fn)
 	return err
 }

@@ -78,6 +78,12 @@ type valueCarrier struct {
 func (t *Table) Carry(ctx context.Context, s Snapshot, p *Plan, files []ice.DataFile, limited bool,
 	write WriteFunc,
 ) (_ []ice.DataFile, lost int64, _ error) {
+	if !limited {
+		if err := t.shared.unlimitedCarry.Acquire(ctx, 1); err != nil {
+			return nil, 0, err
+		}
+		defer t.shared.unlimitedCarry.Release(1)
+	}
 	c := &valueCarrier{t: t, s: s, byRow: map[RowID]*partialRow{}, names: map[string]bool{}, limited: limited}
 	for _, one := range p.carries {
 		c.byRow[one.row] = one

@@ -10,6 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"golang.org/x/sync/semaphore"
 
 	"tidewater/internal/limit/bytecache"
 )
@@ -44,6 +45,8 @@ type IndexStore struct {
 	cache  lruCache
 	budget keyBudget
 	lastID atomic.Uint64
+	// unlimitedCarry lets one table at a time carry more than carriedBytesMax.
+	unlimitedCarry *semaphore.Weighted
 
 	// mu is held for reading while db is in use, and for writing while it is opened or closed.
 	mu     sync.RWMutex
@@ -60,7 +63,7 @@ func Open(cfg Config) (*IndexStore, error) {
 	if cfg.Room == nil {
 		cfg.Room = func(int64) bool { return true }
 	}
-	s := &IndexStore{cfg: cfg}
+	s := &IndexStore{cfg: cfg, unlimitedCarry: semaphore.NewWeighted(1)}
 	s.cache.init(cfg.MemoryBytes / 2)
 	if cfg.Dir == "" {
 		return s, nil

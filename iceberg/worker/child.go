@@ -126,10 +126,11 @@ func (c *child) serve(socket *net.UnixConn) {
 // childTask is a task inside a worker.
 type childTask struct {
 	task
-	child *child
-	conn  *conn
-	began time.Time
-	held  int64 // its part of child.held
+	child   *child
+	conn    *conn
+	began   time.Time
+	batches int   // the calls of proceed
+	held    int64 // its part of child.held
 	// done and notes are its last call.
 	done  call
 	notes []byte
@@ -210,7 +211,9 @@ func (t *childTask) proceed(next translate.Position, heldBytes int) bool {
 		_, _ = t.ask(call{Kind: callBatch, Batch: next}) // the next read fails, too
 	}
 	fits := t.hold(int64(heldBytes)) <= heldBytesMax(t.child.roomBytes.Load())
-	return fits && time.Since(t.began) < roundTimeMax || heldBytes <= roundBytesMin
+	// Dropped records take time and no memory, so the time counts after the first batch in any case.
+	t.batches++
+	return (fits || heldBytes <= roundBytesMin) && (t.batches == 1 || time.Since(t.began) < roundTimeMax)
 }
 
 // hold sets the size of the task's rows and files, and returns the sum for all tasks.

@@ -122,7 +122,7 @@ func TestRoundEndsEarlyInAFullOrSlowWorker(t *testing.T) {
 		others int64
 		age    time.Duration
 		want   record.Offset
-	}{{0, -time.Hour, 6}, {1 << 30, -time.Hour, 4}, {0, roundTimeMax, 4}} {
+	}{{0, -time.Hour, 6}, {1 << 30, -time.Hour, 4}, {0, roundTimeMax, 2}} {
 		task := &childTask{child: &child{}, began: time.Now().Add(-c.age)}
 		task.child.roomBytes.Store(1 << 30)
 		task.child.held.Store(c.others)

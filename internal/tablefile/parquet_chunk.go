@@ -276,6 +276,7 @@ func (m *chunkMeter) checkUse(fixed, texts int64) error {
 	if batch := v.batch + rows*v.rows.plan.RowFill; batch > v.rows.plan.limit(rowBytesMax) || batch > batchBytesMax && rows > 1 {
 		return ErrLargeBatch
 	}
+	v.rows.batch = max(v.rows.batch, v.batch)
 	kept := int64(0)
 	if v.role == EqualityDeletes {
 		kept = 2 * (fixed + texts)

@@ -33,6 +33,8 @@ const (
 	deletesBytesMax, positionCost, keyCost = 512 << 20, 32, 96
 	// A read is large from largeReadBytes on. A process has largeReadsMax of these at a time.
 	largeReadBytes, largeReadsMax = 64 << 20, 2
+	// A batch counts batchCopies times toward that: the library and the caller copy and encode it.
+	batchCopies = 8
 )
 
 var largeReads = semaphore.NewWeighted(largeReadsMax)
@@ -76,6 +78,7 @@ type Rows struct {
 
 	mu            sync.Mutex // held while a column chunk is checked, so that one is decoded at a time
 	held, deletes int64
+	batch         int64 // the decoded values of the largest batch
 	large, closed bool
 	err           error
 }
@@ -110,7 +113,7 @@ func (r *Rows) reserve(held, deletes int64) error {
 		return refused(fmt.Errorf("a row group needs more than %d MiB of memory", r.plan.limit(heldBytesMax)>>20))
 	case r.deletes > r.plan.limit(deletesBytesMax):
 		return refused(fmt.Errorf("the deletes for one data file need more than %d MiB of memory", r.plan.limit(deletesBytesMax)>>20))
-	case r.held+r.deletes > largeReadBytes && !r.large && !r.closed:
+	case r.held+r.deletes+batchCopies*r.batch > largeReadBytes && !r.large && !r.closed:
 		if err := largeReads.Acquire(r.ctx, 1); err != nil {
 			return err
 		}

@@ -278,3 +278,14 @@ func FuzzRows(f *testing.F) {
 		_, _ = readRows(t, rows, Data, body)
 	}))
 }
+
+// A small file can decode to large batches, and many tables can read such files at once.
+func TestLargeBatchesNeedATurn(t *testing.T) {
+	for size, want := range map[int]bool{1 << 10: false, 1 << 20: true} {
+		rows := NewRows(t.Context(), Plan{BatchRows: 32, FileRows: 16})
+		_, err := readRows(t, rows, Data, textFile(t, textField("a"), 1, []textChunk{repeated(size, 16)}))
+		if large := rows.large; rows.Close() != nil || err != nil || large != want {
+			t.Errorf("values of %d bytes: the turn is %t: %v", size, large, err)
+		}
+	}
+}
