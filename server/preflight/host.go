@@ -45,7 +45,8 @@ func Memory(root fs.FS, needed int64) Finding {
 	}
 	found := passed("memory", "the broker and its child processes take up to %s, and the system allows %s", size(needed), size(limit))
 	if needed > limit {
-		return found.or(true, Failed, "lower the setting memory, or raise the limit of the machine or container; otherwise the kernel kills the broker under load")
+		return found.or(true, Failed,
+			"lower the setting memory, or raise the limit of the machine or container; otherwise the kernel kills the broker under load")
 	}
 	return found.or(needed < memory.CoveredMin, Warning,
 		fmt.Sprintf("give the broker %s or more; with less, tables, transforms and large requests can exceed the setting memory", size(memory.CoveredMin)))
