@@ -66,7 +66,7 @@ func Open(cfg Config) (*Server, error) {
 		Max: connectionsMax, Strangers: connectionsMax / strangersShare, Trusted: connectionsMax / administratorsShare,
 	})}
 	s.server = &http.Server{
-		Handler:           checkHost(cfg.Handler),
+		Handler:           checkHeaders(cfg.Handler),
 		ReadHeaderTimeout: headerTimeout,
 		IdleTimeout:       idleTimeout,
 		MaxHeaderBytes:    headerBytes,
@@ -85,9 +85,23 @@ var hostSyntax = regexp.MustCompile(`^([\w.-]*|\[[\w:.%-]+\])(:\d*)?$`)
 // hostBytesMax is the longest name in DNS, with a port.
 const hostBytesMax = 254 + len(":65535")
 
-// checkHost refuses a Host header that names no host. Handlers repeat that header in links.
-func checkHost(next http.Handler) http.Handler {
+// headersMax is the default of Apache and Envoy. A parsed header takes up to 17 times its size, for
+// as long as its request runs.
+const headersMax = 100
+
+// checkHeaders refuses too many headers, and a Host header that names no host. Handlers repeat that
+// header in links.
+func checkHeaders(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		headers := 0
+		for _, values := range r.Header {
+			headers += len(values)
+		}
+		if headers > headersMax {
+			w.Header().Set("Connection", "close")
+			http.Error(w, fmt.Sprintf("the request has %d headers: send at most %d", headers, headersMax), http.StatusRequestHeaderFieldsTooLarge)
+			return
+		}
 		if len(r.Host) > hostBytesMax || !hostSyntax.MatchString(r.Host) {
 			w.Header().Set("Connection", "close") // or net/http waits for the body
 			http.Error(w, "the Host header is invalid: send a host name or an IP address, with an optional port", http.StatusBadRequest)

@@ -135,3 +135,13 @@ func TestHostMustNameAHost(t *testing.T) {
 		}
 	}
 }
+
+func TestTooManyHeadersAreRefused(t *testing.T) {
+	w := serve(t, 8, nil)
+	for count, want := range map[int]int{headersMax: http.StatusNoContent, headersMax + 1: http.StatusRequestHeaderFieldsTooLarge} {
+		answer := httptest.NewRecorder()
+		if w.server.Handler.ServeHTTP(answer, &http.Request{Header: http.Header{"A": make([]string, count)}}); answer.Code != want {
+			t.Errorf("%d headers get status %d", count, answer.Code)
+		}
+	}
+}
