@@ -76,6 +76,9 @@ func (p *Partition) CheckBucket(ctx context.Context, from, to record.Offset) (re
 		return to, nil
 	}
 	held, err := p.bucket().Holds(ctx, from, to)
+	if err == nil {
+		p.recordCheck(from, held, to)
+	}
 	switch {
 	case err != nil:
 		return from, fmt.Errorf("%w: ask the bucket for segments of %s: %w", logio.ErrStorage, p.Name(), err)
@@ -84,6 +87,18 @@ func (p *Partition) CheckBucket(ctx context.Context, from, to record.Offset) (re
 			logio.ErrStorage, p.Name(), held)
 	}
 	return to, nil
+}
+
+// recordCheck records that the bucket has [from, held) of [from, to), for local retention.
+func (p *Partition) recordCheck(from, held, to record.Offset) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if at := p.bucketLacks; at != nil && from <= max(*at, p.localStart, p.marks.logStart) && *at < held {
+		p.bucketLacks = nil // the object is back, or its records are deleted
+	}
+	if held < to && (p.bucketLacks == nil || held < *p.bucketLacks) {
+		p.bucketLacks = &held
+	}
 }
 
 // FreeChecked is FreeBefore for an offset that CheckBucket has returned. It does not ask the

@@ -122,3 +122,17 @@ func TestShortenedRecordsAreExpired(t *testing.T) {
 		t.Errorf("records have expired below %d, want 4", w.p.Expired())
 	}
 }
+
+// Local retention also keeps what a check has missed in the bucket, until a check finds it.
+func TestLocalRetentionKeepsWhatTheBucketLost(t *testing.T) {
+	w, b := spareWorld(t)
+	w.settings.LocalRetentionBytes = 0
+	w.p.Configure(w.settings)
+	for _, c := range []struct{ lost, want record.Offset }{{4, 4}, {0, 8}} {
+		b.lost = c.lost
+		held, _ := w.p.CheckBucket(t.Context(), 0, 8)
+		if w.retain(); held != c.want || w.offsets().LocalLogStart != c.want {
+			t.Errorf("the bucket ends at %d, and the disk begins at %d; want %d", held, w.offsets().LocalLogStart, c.want)
+		}
+	}
+}

@@ -41,6 +41,8 @@ type Partition struct {
 	// disk has, too; entries up to it may go to segments.
 	committed, durable record.Index
 	highWatermark      record.Offset
+	// bucketLacks is the lowest offset that a check has missed in the bucket; nil if there is none.
+	bucketLacks *record.Offset
 	// localStart is the first offset on this disk. Without segments it is the first offset of the next
 	// one.
 	localStart        record.Offset

@@ -222,7 +222,7 @@ func (p *Partition) trimLocal(s *topicconfig.Settings) error {
 func (p *Partition) trim(s *topicconfig.Settings) error {
 	infos := p.segmentInfos()
 	p.mu.Lock()
-	o := p.offsets()
+	o, lacks := p.offsets(), p.bucketLacks
 	stable := p.stable.next // later entries are not in segments yet
 	if at, ok := p.pinned(); ok {
 		stable = min(stable, at)
@@ -237,6 +237,9 @@ func (p *Partition) trim(s *topicconfig.Settings) error {
 		local := p.localTarget(p.arrivals.date(infos, p.nowMs()), sizes(infos).bytes, target, olderThan, s.LocalRetentionBytes)
 		if !p.cfg.Fault.TrimBeforeArchived {
 			local = min(local, o.Archived)
+		}
+		if lacks != nil {
+			local = min(local, *lacks) // this disk may have the last copy
 		}
 		target = max(target, local)
 		// An open segment may grow far beyond the target, and only a sealed one can go.
