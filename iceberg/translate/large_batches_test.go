@@ -95,3 +95,18 @@ func TestRoundGivesUpTheTurnForLargeBatches(t *testing.T) {
 		t.Errorf("%+v: %v", got.Done, err)
 	}
 }
+
+// A look for columns ends after a bounded size, also if it skips every batch.
+func TestSkippedBatchesEndALook(t *testing.T) {
+	log := icebergtest.NewPartition(record.TopicID{1}, 0)
+	log.Codec = record.Zstd
+	value := make([]byte, largeBytes)
+	for range 17 {
+		log.Append(icebergtest.Rec{Value: value})
+	}
+	log.AppendValues("too far")
+	seen := 0
+	if err := SomeRecords(t.Context(), log, 0, log.End(), func(*record.Record) error { seen++; return nil }); err != nil || seen > 0 {
+		t.Errorf("%d records: %v", seen, err)
+	}
+}

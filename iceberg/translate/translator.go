@@ -361,7 +361,11 @@ func (t *Translator) Records(ctx context.Context, s Source, from, to record.Offs
 	return scanRecords(ctx, s, from, to, t.cfg.Large, fn)
 }
 
-// SomeRecords is like Records, but skips batches that decompress to more than largeBytes.
+// someBytesMax bounds the work of SomeRecords. Its callers count only the values that they get.
+const someBytesMax = 16 * largeBytes
+
+// SomeRecords is like Records, but skips batches that decompress to more than largeBytes. It ends
+// early when it has decompressed someBytesMax.
 func SomeRecords(ctx context.Context, s Source, from, to record.Offset, fn func(*record.Record) error) error {
 	_, err := scanRecords(ctx, s, from, to, nil, fn)
 	return err
@@ -372,6 +376,7 @@ func scanRecords(ctx context.Context, s Source, from, to record.Offset, large *s
 	fn func(*record.Record) error) (end record.Offset, err error) {
 	const readBytes = 1 << 20
 	var reader record.Reader
+	unpacked := 0
 	for at := from; at < to; {
 		got, err := s.Read(ctx, logio.ReadRequest{Offset: at, Isolation: logio.ReadCommitted, BytesMax: readBytes, MinOne: true, CurrentEpoch: -1})
 		if err != nil {
@@ -382,10 +387,14 @@ func scanRecords(ctx context.Context, s Source, from, to record.Offset, large *s
 			if err != nil {
 				return at, fmt.Errorf("read partition %s at offset %d: %w", s.ID(), at, err)
 			}
-			if err := records(ctx, &reader, b, got.Aborted, at, to, large, fn); err != nil {
+			size, err := records(ctx, &reader, b, got.Aborted, at, to, large, fn)
+			if err != nil {
 				return at, err
 			}
 			at = max(at, b.NextOffset())
+			if unpacked += size; large == nil && unpacked >= someBytesMax {
+				return at, nil
+			}
 		}
 		if at == before {
 			return at, nil
@@ -394,23 +403,27 @@ func scanRecords(ctx context.Context, s Source, from, to record.Offset, large *s
 	return to, nil
 }
 
+// records calls fn for the records of a batch, and returns about how much it has decompressed.
 func records(ctx context.Context, reader *record.Reader, b record.Batch, aborted []logio.AbortedTxn, from, to record.Offset, large *semaphore.Weighted,
-	fn func(*record.Record) error) error {
+	fn func(*record.Record) error) (size int, _ error) {
 	if b.NextOffset() <= from || b.BaseOffset() >= to || b.Control() || isAborted(b, aborted) {
-		return nil
+		return 0, nil
 	}
 	if err := b.Check(); err != nil {
-		return err
+		return 0, err
 	}
 	// each returns the reader's error, or skips the batch.
 	if errors.Is(reader.Reset(b, largeBytes), record.ErrLarge) && large != nil {
 		if err := large.Acquire(ctx, 1); err != nil {
-			return err
+			return 0, err
 		}
 		defer large.Release(1)
 		reader = new(record.Reader) // its buffer ends with the turn
 		_ = reader.Reset(b, 0)
 	}
+	if size = len(reader.Body()); reader.Err() != nil {
+		size = largeBytes
+	}
 	_, err := each(reader, from, to, fn)
-	return err
+	return size, err
 }

@@ -293,11 +293,30 @@ func (c *valueCarrier) offer(u valueRequest, b arrow.RecordBatch, row int, delet
 			return err
 		}
 		*best = carriedValue{value, rank, s.ahead}
+		if err := u.checkSize(); err != nil {
+			return err
+		}
 		if err := c.count(int(value.Data().SizeInBytes())); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// checkSize bounds one row. Each event can add a large value to it, so the limit for a record does
+// not. A null in place of the value would be wrong, so the table waits for an operator.
+func (one *partialRow) checkSize() error {
+	var bytes uint64
+	for v := range maps.Values(one.values) {
+		if v.value != nil {
+			bytes += v.value.Data().SizeInBytes()
+		}
+	}
+	if bytes <= carriedBytesMax {
+		return nil
+	}
+	return fmt.Errorf("the event at offset %d of partition %d leaves more than %d MiB of its row unchanged, which is too large for a table: "+
+		"exclude the large columns in the connector, and take a snapshot into a new topic", one.row.Offset, one.row.Partition, carriedBytesMax>>20)
 }
 
 // count adds memory that the carrier holds.

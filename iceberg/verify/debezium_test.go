@@ -668,3 +668,19 @@ func TestKeyThatComesBackIsFound(t *testing.T) {
 		d.check()
 	}
 }
+
+// Each event is within the limit for a record, and adds a large value to the same row.
+func TestRowDoesNotGrowWithoutAnEnd(t *testing.T) {
+	testrace.SkipSlow(t)
+	d := newDatabase(t, 0, "plain JSON", 1)
+	c, large := d.committer(), strings.Repeat("x", 11<<20)
+	for i, e := range [][]any{
+		{"c", large, "", ""}, {"u", unavailable, large, ""}, {"u", unavailable, unavailable, large}, {"u", unavailable, unavailable, unavailable},
+	} {
+		d.drain(c)
+		d.parts[0].Append(icebergtest.Rec{Time: int64(i + 1), Key: []byte("1"), Value: fmt.Appendf(nil, `{"op":%q,"after":{"a":%q,"b":%q,"c":%q}}`, e...)})
+	}
+	if _, err := c.RunOnce(t.Context()); err == nil || !strings.Contains(err.Error(), "offset 3 of partition 0") {
+		t.Errorf("the round returns %v", err)
+	}
+}
