@@ -101,3 +101,19 @@ func TestRetainCopiesNoLargeBody(t *testing.T) {
 		t.Errorf("the records end at %d, and the reader keeps %d MiB", next, cap(r.buf)>>20)
 	}
 }
+
+// Retain moves records in place. That must never happen in the batch, which consumers may be
+// reading.
+func TestRetainLeavesItsBatchUnchanged(t *testing.T) {
+	var b Builder
+	b.Add(0, nil, []byte("a"))
+	b.Add(0, nil, []byte("b"))
+	batch, err := b.Build(0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	before := bytes.Clone(batch)
+	if _, err := batch.Retain(new(Reader), func(one *Record) bool { return one.Offset == 1 }); err != nil || !bytes.Equal(batch, before) {
+		t.Errorf("the batch has changed: %v", err)
+	}
+}
