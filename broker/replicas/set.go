@@ -253,12 +253,10 @@ func (ps *Set) HostedLeader(id record.PartitionID) (int32, record.LeaderEpoch, b
 
 // Leader returns the leader of a partition and its epoch, as this broker's replica knows them.
 func (ps *Set) Leader(id record.PartitionID) (int32, record.LeaderEpoch) {
-	h, err := ps.Get(id)
-	if err != nil {
-		return cluster.NoLeader, -1
+	if leader, epoch, ok := ps.HostedLeader(id); ok {
+		return leader, epoch
 	}
-	l := h.Leadership()
-	return l.Leader, record.LeaderEpoch(l.Term)
+	return cluster.NoLeader, -1
 }
 
 // Get returns the open replica of a partition.
