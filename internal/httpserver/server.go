@@ -13,6 +13,7 @@ import (
 
 	"tidewater/internal/clientnet"
 	"tidewater/internal/limit/connlimit"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/limit/handshake"
 	"tidewater/internal/observe/loglimit"
 )
@@ -47,10 +48,11 @@ type Config struct {
 
 // Server is an HTTP server that listens. Open makes it, Run serves, Close ends it.
 type Server struct {
-	cfg    Config
-	server *http.Server
-	listen net.Listener // without TLS
-	limit  *connlimit.Limit
+	cfg     Config
+	server  *http.Server
+	listen  net.Listener // without TLS
+	limit   *connlimit.Limit
+	headers *fair.Limit // the memory of request headers
 }
 
 // Open listens. The error for a port that is in use names the port and the setting to change.
@@ -65,13 +67,14 @@ func Open(cfg Config) (*Server, error) {
 	s := &Server{cfg: cfg, listen: l, limit: connlimit.New(connlimit.Config{
 		Max: connectionsMax, Strangers: connectionsMax / strangersShare, Trusted: connectionsMax / administratorsShare,
 	})}
+	s.headers = fair.New(fair.Config{Max: headerMemoryMax, Own: headerMemoryOwn})
 	s.server = &http.Server{
 		Handler:           checkHeaders(cfg.Handler),
 		ReadHeaderTimeout: headerTimeout,
 		IdleTimeout:       idleTimeout,
 		MaxHeaderBytes:    headerBytes,
 		ConnContext: func(ctx context.Context, nc net.Conn) context.Context {
-			return context.WithValue(ctx, connKey{}, connOf(nc))
+			return context.WithValue(ctx, connKey{}, meteredOf(nc).accepted)
 		},
 		ConnState: follow,
 		ErrorLog:  slog.NewLogLogger(cfg.Log.Handler(), slog.LevelDebug),
@@ -179,10 +182,15 @@ type loginKey struct{}
 // follow notes what a connection does. net/http calls it from the loop of the connection: for the
 // first time after the handshake when the header of a request has arrived, or at the end.
 func follow(nc net.Conn, state http.ConnState) {
-	if secure, ok := nc.(*tls.Conn); ok && state != http.StateNew {
-		secure.NetConn().(*handshake.Conn).End()
+	if secure, ok := nc.(secureConn); ok && state != http.StateNew {
+		secure.tls.NetConn().(*handshake.Conn).End()
 	}
-	connOf(nc).place.SetBusy(state == http.StateActive)
+	c := meteredOf(nc)
+	c.accepted.place.SetBusy(state == http.StateActive)
+	c.setInHeader(state == http.StateNew || state == http.StateIdle)
+	if state == http.StateClosed || state == http.StateHijacked {
+		c.memory.Leave()
+	}
 }
 
 // connKey is the key of a request's *conn in its context.
@@ -202,10 +210,14 @@ func (l *listener) Accept() (net.Conn, error) {
 	}
 	c := &conn{TCPConn: nc.(*net.TCPConn), server: l.server}
 	c.place = l.server.limit.Enter(nc, connlimit.Stranger)
-	if l.server.cfg.TLS != nil {
-		return tls.Server(l.server.cfg.Handshakes.Begin(c), l.server.cfg.TLS), nil
+	metered := &meteredConn{Conn: c, accepted: c}
+	l.server.headers.Join(&metered.memory, fair.Client{Address: clientnet.Addr(nc.RemoteAddr().String())})
+	if l.server.cfg.TLS == nil {
+		return metered, nil
 	}
-	return c, nil
+	secure := tls.Server(l.server.cfg.Handshakes.Begin(c), l.server.cfg.TLS)
+	metered.Conn = secure
+	return secureConn{metered, secure}, nil
 }
 
 // conn is an accepted connection, below TLS.
@@ -213,14 +225,6 @@ type conn struct {
 	*net.TCPConn
 	server *Server
 	place  *connlimit.Conn
-}
-
-// connOf returns the conn below a connection that net/http has.
-func connOf(nc net.Conn) *conn {
-	if secure, ok := nc.(*tls.Conn); ok {
-		nc = secure.NetConn().(*handshake.Conn).Conn
-	}
-	return nc.(*conn)
 }
 
 // Close implements net.Conn.

@@ -3,10 +3,13 @@ package httpserver
 import (
 	"bufio"
 	"crypto/tls"
+	"errors"
+	"io"
 	"log/slog"
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -143,5 +146,50 @@ func TestTooManyHeadersAreRefused(t *testing.T) {
 		if w.server.Handler.ServeHTTP(answer, &http.Request{Header: http.Header{"A": make([]string, count)}}); answer.Code != want {
 			t.Errorf("%d headers get status %d", count, answer.Code)
 		}
+	}
+}
+
+// Headers that never end fill the memory. The next large one is refused, and usual ones are served.
+func TestUnfinishedHeadersShareALimit(t *testing.T) {
+	w := serve(t, 100, nil)
+	var greedy []net.Conn
+	for range 2 * headerMemoryMax / (20_000 * headerLineBytes) {
+		greedy = append(greedy, w.dial())
+	}
+	closed := make(chan error, len(greedy))
+	for _, nc := range greedy {
+		_, _ = io.WriteString(nc, "GET / HTTP/1.1\r\n"+strings.Repeat("a:\n", 20_000))
+		go func() {
+			_, err := io.Copy(io.Discard, nc)
+			closed <- err
+		}()
+	}
+	for range len(greedy) / 2 {
+		if err := <-closed; errors.Is(err, os.ErrDeadlineExceeded) {
+			t.Fatal("the server keeps all unfinished headers")
+		}
+	}
+	usual := w.dial()
+	for range 3 {
+		if !asks(usual, strings.Repeat("u", 12_000)) {
+			t.Fatal("a header with a large token gets no answer")
+		}
+	}
+	for _, nc := range greedy {
+		nc.Close()
+	}
+	for end := time.Now().Add(testwait.Max); w.headers.Used() != 0; time.Sleep(time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatalf("headers still hold %d bytes", w.headers.Used())
+		}
+	}
+}
+
+func TestPlainRequestToTLSIsExplained(t *testing.T) {
+	w := serve(t, 8, &tls.Config{Certificates: []tls.Certificate{handshaketest.Certificate(t)}})
+	nc := w.dial()
+	_, _ = io.WriteString(nc, "GET / HTTP/1.1\r\n\r\n")
+	if answer, _ := io.ReadAll(nc); !strings.Contains(string(answer), "HTTPS server") {
+		t.Errorf("the answer is %q", answer)
 	}
 }
