@@ -6,13 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/netip"
 	"strconv"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/broker/cluster"
+	"tidewater/internal/pipe"
 	"tidewater/security/auth"
 )
 
@@ -73,7 +73,7 @@ var errRelayedClosed = errors.New("the broker is closing, or this client has too
 // Produce with acks=0. In responses, the host of each broker is its id.
 func (s *Server) AnswerRelayed(ctx context.Context, who *auth.Client, request []byte) ([]byte, error) {
 	from, _ := netip.ParseAddr(who.Host) // a client without an address counts under the zero value
-	near, far := net.Pipe()
+	near, far := pipe.New()
 	defer near.Close()
 	defer context.AfterFunc(ctx, func() { near.Close() })()
 	c := newConn(s, far, from)

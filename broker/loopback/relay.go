@@ -14,6 +14,7 @@ import (
 	"tidewater/broker/kafka"
 	"tidewater/broker/peer/rpc"
 	"tidewater/internal/limit/fair"
+	"tidewater/internal/pipe"
 	"tidewater/security/auth"
 )
 
@@ -102,7 +103,7 @@ func (d *dialer) dial(_ context.Context, _, addr string) (net.Conn, error) {
 	if err := d.ctx.Err(); err != nil {
 		return nil, err
 	}
-	near, far := net.Pipe()
+	near, far := pipe.New()
 	d.serving.Go(func() { d.serve(node, far) })
 	return near, nil
 }
