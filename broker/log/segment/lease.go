@@ -13,14 +13,17 @@ const readBufferBytes = 1<<20 + 2*indexEveryBytes
 
 // readBuffer is a size of buffers, for reads of from to bytes. spareMax unused ones are kept,
 // enough for an answer with 16 partitions.
-type readBuffer struct {
-	from, bytes, spareMax int
-	huge                  bool // in huge pages: a direct read pins one page instead of hundreds
+type readBuffer struct{ from, bytes, spareMax int }
+
+// A buffer has about twice the size of its read at most, because the pool of Fetch answers counts
+// only the batches. So none is in huge pages, which take 4 MiB of the heap for 1 MiB. Other sizes
+// get memory of their own.
+var readBuffers = [...]readBuffer{
+	{32 << 10, 64 << 10, 16}, {64 << 10, 128 << 10, 16}, {128 << 10, 256 << 10, 16}, {256 << 10, 512 << 10, 16}, {512 << 10, readBufferBytes, 16},
 }
 
-// Other sizes get memory of their own. The smaller buffers are mainly for a last batch that ends
-// after the first buffer.
-var readBuffers = [...]readBuffer{{32 << 10, 256 << 10, 16, false}, {256 << 10, readBufferBytes, 16, true}}
+// firstCarvedBytes is the size of the first buffer that carve takes.
+const firstCarvedBytes = 256 << 10
 
 // Lease holds the buffers with the batches of one or more reads. Release lets other reads use them
 // again. Without Release, the garbage collector frees them. A Lease has one caller at a time.
@@ -56,12 +59,8 @@ func (r *Lease) alloc(n int) []byte {
 		return disk.Alloc(n)
 	}
 	b := r.cache.spareRead(size)
-	switch of := readBuffers[size]; {
-	case b != nil:
-	case of.huge:
-		b = disk.AllocHuge(of.bytes)
-	default:
-		b = disk.Alloc(of.bytes)
+	if b == nil {
+		b = disk.Alloc(readBuffers[size].bytes)
 	}
 	r.bufs = append(r.bufs, b)
 	return b[:n]
@@ -72,7 +71,7 @@ func (r *Lease) alloc(n int) []byte {
 func (r *Lease) carve(n int) []byte {
 	if len(r.rest) < n {
 		// Begin with a small buffer: a fetch may need only one batch of each of many partitions.
-		size := readBuffers[0].bytes
+		size := firstCarvedBytes
 		if len(r.bufs) > 0 || n > size {
 			size = readBufferBytes
 		}

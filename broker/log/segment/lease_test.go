@@ -138,8 +138,17 @@ func TestCarvedBatchesShareALargeBuffer(t *testing.T) {
 		for _, b := range lease.bufs {
 			held += len(b)
 		}
-		if held > readBuffers[0].bytes+readBufferBytes {
+		if held > firstCarvedBytes+readBufferBytes {
 			t.Errorf("batches of %d KiB hold %d KiB", kib, held>>10)
+		}
+	}
+}
+
+func TestBufferIsLittleLargerThanItsRead(t *testing.T) {
+	for n := 32 << 10; n < 2<<20; n += n / 8 {
+		lease := Lease{cache: NewCache(1, 1)}
+		if size := cap(lease.alloc(n)); size > 2*n+n/4 {
+			t.Errorf("a read of %d KiB has a buffer of %d KiB", n>>10, size>>10)
 		}
 	}
 }
