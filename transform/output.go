@@ -80,9 +80,9 @@ func build(b *record.Builder, outputs []guest.Output, topic int, name string, by
 		// Its producer may have got the input past the same limit by compression. Every client
 		// reads gzip.
 		if err == nil && len(batch) > bytesMax {
-			batch, err = batch.Recompress(record.Gzip)
+			batch, err = batch.Recompress(record.Gzip, bytesMax)
 		}
-		if errors.Is(err, record.ErrCorrupt) || err == nil && len(batch) > bytesMax {
+		if errors.Is(err, record.ErrCorrupt) || errors.Is(err, record.ErrLarge) || err == nil && len(batch) > bytesMax {
 			err = &refusal{topic: name, reason: fmt.Sprintf("the record is larger than the %d bytes of max.message.bytes, even when compressed", bytesMax)}
 		}
 		built, b.Producer.Sequence = append(built, batch), b.Producer.Sequence+int32(n)

@@ -208,13 +208,27 @@ func TestRecompress(t *testing.T) {
 	for _, from := range codecs {
 		for _, to := range codecs {
 			b := build(t, from)
-			out, err := b.Recompress(to)
+			out, err := b.Recompress(to, 1<<20)
 			if err != nil || out.Check() != nil || out.Codec() != to {
 				t.Fatalf("%s to %s: codec %s, %v, %v", from, to, out.Codec(), err, out.Check())
 			}
 			if !reflect.DeepEqual(records(t, out), sample()) || out.ProducerID() != 7 || !out.Transactional() || out.BaseOffset() != 100 {
 				t.Errorf("%s to %s: something else changed", from, to)
 			}
+		}
+	}
+}
+
+func TestOversizedResultIsNotBuilt(t *testing.T) {
+	b := Builder{Codec: Zstd}
+	b.Add(1000, nil, make([]byte, 5*PromptBytes))
+	batch, err := b.Build(0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for to, want := range map[Codec]error{None: ErrLarge, Snappy: ErrLarge, LZ4: nil} {
+		if _, err := batch.Recompress(to, 1<<20); !errors.Is(err, want) {
+			t.Errorf("%s: %v, want %v", to, err, want)
 		}
 	}
 }
@@ -228,7 +242,7 @@ func TestRecompressedTakesItsSize(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, to := range []Codec{Snappy, LZ4, Zstd} {
-		if out, err := batch.Recompress(to); err != nil || cap(out) > len(out)+1<<10 {
+		if out, err := batch.Recompress(to, 1<<20); err != nil || cap(out) > len(out)+1<<10 {
 			t.Errorf("%s: %d bytes have the memory of %d, %v", to, len(out), cap(out), err)
 		}
 	}

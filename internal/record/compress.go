@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"sync"
 
 	"github.com/klauspost/compress/gzip"
@@ -54,7 +55,10 @@ func Compress(dst, src []byte, c Codec) ([]byte, error) {
 // Recompress returns the batch with its records compressed by c, everything else
 // as it was. It is done once, on the leader, before the append (topic property
 // compression.type). The result takes no more memory than it is long: it is kept for readers.
-func (b Batch) Recompress(c Codec) (Batch, error) {
+//
+// If the records have more than PromptBytes, and the result would exceed bytesMax, Recompress may
+// return ErrLarge instead of building it. The caller still checks the size of a result.
+func (b Batch) Recompress(c Codec, bytesMax int) (Batch, error) {
 	body := []byte(b[HeaderBytes:])
 	if b.Codec() != None {
 		var err error
@@ -69,7 +73,26 @@ func (b Batch) Recompress(c Codec) (Batch, error) {
 			return nil, err
 		}
 	}
+	if len(body) > PromptBytes && exceeds(body, c, bytesMax) {
+		return nil, fmt.Errorf("%w: as %s, the batch has more than %d bytes", ErrLarge, c, bytesMax)
+	}
 	return b.WithBody(body, c)
+}
+
+// exceeds reports whether the compressed body is far larger than bytesMax, and needs little memory
+// for that. It compresses pieces, and does not keep them. No match reaches into an earlier piece,
+// so the pieces get a wide margin.
+func exceeds(body []byte, c Codec, bytesMax int) bool {
+	var out []byte
+	size := 0
+	for piece := range slices.Chunk(body, PromptBytes) {
+		out, _ = Compress(out[:0], piece, c) // WithBody reports an unknown codec
+		if size += len(out); size-4*PromptBytes > bytesMax {
+			return true
+		}
+	}
+	// Snappy takes a buffer of its input's size. It shrinks nothing to less than a 22nd.
+	return c == Snappy && len(body)/22 > bytesMax
 }
 
 // WithBody returns the batch with the records in body, compressed by c. The result is like that of

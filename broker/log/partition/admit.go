@@ -142,7 +142,9 @@ func (a *admission) read(reader *record.Reader, body []byte, heads iter.Seq[*rec
 		return nil
 	}
 	out, err := a.recompress(body)
-	if err != nil {
+	if errors.Is(err, record.ErrLarge) {
+		return fmt.Errorf("%w: %v", logio.ErrTooLarge, err)
+	} else if err != nil {
 		return fmt.Errorf("recompress batch as %s: %w", a.settings.Compression, err)
 	}
 	a.batch = out
@@ -168,7 +170,7 @@ func (a *admission) readEach(heads iter.Seq[*record.Record]) {
 
 func (a *admission) recompress(body []byte) (record.Batch, error) {
 	if body == nil {
-		return a.batch.Recompress(a.settings.Compression)
+		return a.batch.Recompress(a.settings.Compression, a.settings.MaxMessageBytes)
 	}
 	return a.batch.WithBody(body, a.settings.Compression)
 }
