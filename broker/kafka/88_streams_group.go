@@ -109,7 +109,7 @@ func streamsSchemas() map[kmsg.Key]string {
 	return map[kmsg.Key]string{
 		kmsg.StreamsGroupHeartbeat: "s s i i s s i ( i { s [ s ] [ s ] { s i h { s s } } [ s ] { s i h { s s } } { [ h ] [ h ] [ h ] } } ) " +
 			"{ s [ p ] } { s [ p ] } { s [ p ] } s ( s h ) { s s } { s i q } { s i q } b",
-		kmsg.StreamsGroupDescribe:                  "[ s ] b 1+:b",
+		kmsg.StreamsGroupDescribe:                  "[ g ] b 1+:b",
 		kmsg.StreamsGroupTopologyDescriptionUpdate: "s s i { s { " + node + " } } { " + node + " t " + node + " t } t",
 	}
 }

@@ -26,6 +26,7 @@ type schemaField struct {
 //	b h i q u   1, 2, 4, 8, 16 bytes
 //	p           the number of a partition, 4 bytes
 //	s y         string, bytes; either may be null
+//	g           the name of a group or transaction to describe, a string
 //	t           the tags that end a struct which is never null
 //	[ … ]       array of plain values
 //	{ … }       array of structs, each with tags at its end in flexible versions
@@ -47,7 +48,7 @@ func schemaText() map[kmsg.Key]string {
 		kmsg.Heartbeat:               "s i s 3+:s",
 		kmsg.LeaveGroup:              "s 0-2:s 3+:{ s s 5+:s }",
 		kmsg.SyncGroup:               "s i s 3+:s 5+:s 5+:s { s y }",
-		kmsg.DescribeGroups:          "[ s ] 3+:b",
+		kmsg.DescribeGroups:          "[ g ] 3+:b",
 		kmsg.ListGroups:              "4+:[ s ] 5+:[ s ]",
 		kmsg.SASLHandshake:           "s",
 		kmsg.SASLAuthenticate:        "y",
@@ -62,7 +63,7 @@ func schemaText() map[kmsg.Key]string {
 		kmsg.WriteTxnMarkers:         "{ q h b { s [ p ] } i 2+:b }",
 		kmsg.TxnOffsetCommit:         "s s q h 3+:i 3+:s 3+:s { 0-5:s 6+:u { i q 2+:i s } }",
 		kmsg.DescribeProducers:       "{ s [ p ] }",
-		kmsg.DescribeTransactions:    "[ s ]",
+		kmsg.DescribeTransactions:    "[ g ]",
 		kmsg.ListTransactions:        "[ s ] [ q ] 1+:q 2+:s",
 		kmsg.OffsetForLeaderEpoch:    "3+:i { s { i i i } }",
 		kmsg.DescribeACLs:            "b s 1+:b s s b b",
@@ -78,7 +79,7 @@ func schemaText() map[kmsg.Key]string {
 		kmsg.OffsetDelete:            "s { s { i } }",
 		kmsg.DescribeCluster:         "b 1+:b 2+:b",
 		kmsg.ConsumerGroupHeartbeat:  "s s i s s i [ s ] 1+:s s { u [ p ] }",
-		kmsg.ConsumerGroupDescribe:   "[ s ] b",
+		kmsg.ConsumerGroupDescribe:   "[ g ] b",
 
 		kmsg.ElectLeaders:                 "1+:b { s [ p ] } i",
 		kmsg.AlterPartitionAssignments:    "i 1+:b { s { i [ i ] } }",
@@ -107,6 +108,10 @@ func schemaText() map[kmsg.Key]string {
 // structs and strings. The largest clusters have fewer. For each name, even of one byte, the answer
 // can have some hundred bytes.
 const namedMax = 1 << 18
+
+// describedWeight is for how many things a described group counts. Its answer takes about 1.4 kB,
+// even if it does not exist.
+const describedWeight = 4
 
 // tagsMax limits the tags of a request. Clients send a few. A tag of three bytes takes a hundred
 // times as much memory when it is decoded.
@@ -170,7 +175,7 @@ func (w *schemaWalk) field(f *schemaField) {
 		w.take(8)
 	case 'u':
 		w.take(16)
-	case 's':
+	case 's', 'g':
 		w.string(w.flexible)
 	case 'y':
 		w.bytes(w.flexible)
@@ -180,6 +185,8 @@ func (w *schemaWalk) field(f *schemaField) {
 		n := w.array(w.flexible, 1)
 		if kind := f.fields[0].kind; f.kind == '{' || kind == 's' || kind == 'p' {
 			w.named += n
+		} else if kind == 'g' {
+			w.named += n * describedWeight
 		}
 		if w.named > namedMax {
 			w.fail()

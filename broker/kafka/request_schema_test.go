@@ -145,7 +145,8 @@ func TestNamesOfARequestAreBounded(t *testing.T) {
 		find.Version, find.CoordinatorKeys = 4, make([]string, namedMax+btoi(more))
 		quotas := kmsg.NewPtrAlterClientQuotasRequest()
 		quotas.Version, quotas.Entries = 1, make([]kmsg.AlterClientQuotasRequestEntry, namedMax+btoi(more))
-		for _, req := range []kmsg.Request{find, quotas} {
+		groups := &kmsg.DescribeGroupsRequest{Groups: make([]string, namedMax/describedWeight+btoi(more))}
+		for _, req := range []kmsg.Request{find, quotas, groups} {
 			if _, _, err := entered(s, nil).decode(t.Context(), header{key: req.Key(), version: req.GetVersion()},
 				req.AppendTo(nil)); errors.Is(err, errMalformed) != more {
 				t.Errorf("%s, too many %v: %v", apiName(req.Key()), more, err)

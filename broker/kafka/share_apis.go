@@ -30,7 +30,7 @@ func allSchemas() map[kmsg.Key]string {
 func shareSchemas() map[kmsg.Key]string {
 	return map[kmsg.Key]string{
 		kmsg.ShareGroupHeartbeat:       "s s i s [ s ]",
-		kmsg.ShareGroupDescribe:        "[ s ] b",
+		kmsg.ShareGroupDescribe:        "[ g ] b",
 		kmsg.ShareFetch:                "s s i i i i i i 2+:b 2+:b { u { i { q q [ b ] } } } { u [ p ] }",
 		kmsg.ShareAcknowledge:          "s s i 2+:b { u { i { q q [ b ] } } }",
 		kmsg.DescribeShareGroupOffsets: "{ s { s [ p ] } }",
