@@ -203,6 +203,7 @@ func newBudget(pools *memory.Budget) *partition.Budget {
 	b := partition.NewBudget(pendingMax(pools), pools.Size(memory.RecentBatches))
 	pools.Track(memory.UnwrittenBatches, func() int64 { pending, _ := b.Use(); return pending })
 	pools.Track(memory.RecentBatches, func() int64 { _, cached := b.Use(); return cached })
+	pools.Shrinkable(memory.RecentBatches, b.ResizeCache)
 	return b
 }
 

@@ -18,19 +18,20 @@ import (
 // room from the cache, so that both together stay below the larger limit. Budget is safe for
 // concurrent use.
 type Budget struct {
-	pendingMax, cacheMax int64
+	pendingMax           int64
 	decompressionLimiter decompressionLimiter
 	endings              atomic.Int64 // ended transactions that partitions remember (openings)
 	waiting              *fair.Limit  // bytes of appends in the queues of all partitions
 	shared               *fair.Limit  // shares pendingMax out
 	writers              map[fair.Client]*writer
 
-	mu      sync.Mutex
-	queues  map[queueKey]*fair.Share // what the clients hold of waiting
-	pending int64
-	cached  int64
-	order   []cachedBatches // oldest first
-	gone    int             // how many at the front of order are forgotten
+	mu       sync.Mutex
+	queues   map[queueKey]*fair.Share // what the clients hold of waiting
+	pending  int64
+	cached   int64
+	cacheMax int64
+	order    []cachedBatches // oldest first
+	gone     int             // how many at the front of order are forgotten
 }
 
 // adminShare of pendingMax is for administrators.
@@ -243,6 +244,17 @@ func (b *Budget) written(owner *Partition, next record.Offset, bytes int64) {
 	b.remove(owner, bytes)
 	b.cached += bytes
 	b.order = append(b.order, cachedBatches{owner, next, bytes})
+	b.evictAndUnlock()
+}
+
+// ResizeCache sets the limit of the cached bytes, and evicts what exceeds it.
+func (b *Budget) ResizeCache(cacheMax int64) {
+	b.mu.Lock()
+	b.cacheMax = cacheMax
+	b.evictAndUnlock()
+}
+
+func (b *Budget) evictAndUnlock() {
 	room := min(b.cacheMax, max(b.pendingMax, b.cacheMax)-b.pending)
 	n := b.gone
 	for ; n < len(b.order) && b.cached > room; n++ {

@@ -17,6 +17,7 @@ type Budget struct {
 	mu      sync.Mutex
 	used    map[Pool]func() int64
 	elastic map[Pool]*fair.Limit
+	caches  map[Pool]func(bytes int64)
 }
 
 // Sizes are the sizes of pools, in bytes.
@@ -24,7 +25,7 @@ type Sizes map[Pool]int64
 
 // New divides total bytes. Tests can set the sizes of some pools in fixed, which is otherwise nil.
 func New(total int64, fixed Sizes) *Budget {
-	b := &Budget{total: total, sizes: Sizes{}, used: map[Pool]func() int64{}, elastic: map[Pool]*fair.Limit{}}
+	b := &Budget{total: total, sizes: Sizes{}, used: map[Pool]func() int64{}, elastic: map[Pool]*fair.Limit{}, caches: map[Pool]func(int64){}}
 	for pool, r := range rules {
 		b.sizes[pool] = r.size(total)
 	}
@@ -61,6 +62,26 @@ func (b *Budget) Limit(pool Pool, cfg fair.Config) *fair.Limit {
 		b.used[pool], b.elastic[pool] = l.Used, l
 	}
 	return l
+}
+
+// Shrinkable names the function that changes the size of a cache. The Governor shrinks caches while
+// memory is short, and lets them grow again afterwards.
+func (b *Budget) Shrinkable(pool Pool, resize func(bytes int64)) {
+	if b != nil {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		b.caches[pool] = resize
+	}
+}
+
+// resizeCaches gives each cache a fraction of its size.
+func (b *Budget) resizeCaches(fraction float64) {
+	b.mu.Lock()
+	caches := maps.Clone(b.caches)
+	b.mu.Unlock()
+	for pool, resize := range caches {
+		resize(int64(fraction * float64(b.sizes[pool])))
+	}
 }
 
 func (b *Budget) elasticLimits() map[Pool]*fair.Limit {

@@ -10,7 +10,8 @@
 //	|◂────────── limit of Go's runtime ─────────▸|
 //
 // The pools that clients fill grow only into the free part. When that is gone, the clients that
-// hold much wait, and the others go on (fair.Limit.SetSoftMax).
+// hold much wait, and the others go on (fair.Limit.SetSoftMax). The cache of the newest
+// records shrinks then.
 //
 // Budget.mu is a leaf. Governor.Run is the only loop. Nothing is stored.
 package memory

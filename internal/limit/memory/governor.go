@@ -29,6 +29,8 @@ const (
 	runtimeBytesMin = 320 * mib
 	// Each pool keeps one part in floorShare of its size, however short memory is.
 	floorShare = 8
+	// cacheGrowth is the fraction of its size that a shrunk cache gets back each collectEvery.
+	cacheGrowth = 1. / 32
 
 	// The pause between two measurements is busyPause from half of the figure on.
 	calmPause, busyPause = 500 * time.Millisecond, 20 * time.Millisecond
@@ -70,10 +72,13 @@ type Governor struct {
 	cycle       uint64
 	cycleAt     time.Time
 	heldAtCycle int64
+	// The caches have had this fraction of their sizes since resizedAt.
+	cacheFraction float64
+	resizedAt     time.Time
 }
 
 // NewGovernor returns a Governor that does nothing until Run.
-func NewGovernor(b *Budget) *Governor { return &Governor{budget: b} }
+func NewGovernor(b *Budget) *Governor { return &Governor{budget: b, cacheFraction: 1} }
 
 // Run measures and adjusts until ctx ends.
 func (g *Governor) Run(ctx context.Context) error {
@@ -119,6 +124,7 @@ func (g *Governor) step(now time.Time, s sample) (limit int64, collect bool) {
 	for pool, l := range pools {
 		l.SetSoftMax(max(l.Used()+free/2/max(rules[pool].cost, 1), l.Max()/floorShare))
 	}
+	g.fitCaches(now, free < 0)
 	if free < 0 {
 		g.shortSince.CompareAndSwap(nil, &now)
 	} else {
@@ -131,6 +137,19 @@ func (g *Governor) step(now time.Time, s sample) (limit int64, collect bool) {
 	// that is free again, and a child that has grown would not get the pages of the garbage.
 	stale := free < 0 || s.mapped > limit+limit/16
 	return limit, stale && now.Sub(g.cycleAt) >= collectEvery
+}
+
+// fitCaches halves the caches while memory is short, and otherwise lets them grow slowly. Only a
+// collection shows the effect, so it pauses after each change.
+func (g *Governor) fitCaches(now time.Time, short bool) {
+	fraction := min(g.cacheFraction+cacheGrowth, 1)
+	if short {
+		fraction = max(g.cacheFraction/2, 1./floorShare)
+	}
+	if fraction != g.cacheFraction && now.Sub(g.resizedAt) >= collectEvery {
+		g.cacheFraction, g.resizedAt = fraction, now
+		g.budget.resizeCaches(fraction)
+	}
 }
 
 // Problems reports that memory has been short for a while.

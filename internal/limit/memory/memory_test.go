@@ -47,15 +47,16 @@ func TestGreedyClientWaitsAndOthersGoOn(t *testing.T) {
 	b := New(1<<30, nil)
 	g, now, s := NewGovernor(b), time.Now(), sample{outside: 300 * mib, live: 100 * mib, cycle: 1}
 	var greedy []*fair.Share
-	for _, pool := range []Pool{Requests, FetchAnswers, ColdReads, Answers, Policies, Proxy, Registry} {
+	pools := []Pool{Requests, FetchAnswers, ColdReads, Answers, Policies, Proxy, Registry}
+	for _, pool := range pools {
 		greedy = append(greedy, join(b.Limit(pool, fair.Config{}), "mallory"))
 	}
 	var held, limit int64
 	for range 300 {
 		limit, _ = g.step(now, s)
-		for _, share := range greedy {
+		for i, share := range greedy {
 			if share.TryTake(mib) {
-				held += mib
+				held += mib * max(rules[pools[i]].cost, 1)
 			}
 		}
 	}
@@ -82,5 +83,21 @@ func TestGreedyClientWaitsAndOthersGoOn(t *testing.T) {
 func TestLimitOfTheRuntimeStaysAboveLiveData(t *testing.T) {
 	if limit, _ := NewGovernor(New(1<<30, nil)).step(time.Now(), sample{live: 2 << 30}); limit <= 2<<30 {
 		t.Errorf("the limit is %d", limit)
+	}
+}
+
+func TestCacheShrinksWhileMemoryIsShort(t *testing.T) {
+	b := New(1<<30, nil)
+	var size int64
+	b.Shrinkable(RecentBatches, func(bytes int64) { size = bytes })
+	g, now := NewGovernor(b), time.Now()
+	for _, phase := range []struct{ live, seconds, want int64 }{{800 * mib, 4, 16 * mib}, {100 * mib, 60, 128 * mib}} {
+		for range phase.seconds {
+			now = now.Add(time.Second)
+			g.step(now, sample{live: phase.live})
+		}
+		if size != phase.want {
+			t.Errorf("with %d MiB of live data, the cache has %d MiB", phase.live/mib, size/mib)
+		}
 	}
 }

@@ -64,7 +64,7 @@ var rules = map[Pool]rule{
 	SmallRequests:   {fraction: 1. / 16, least: 8 * mib},
 	Logins:          {fraction: 1. / 128, least: mib},
 	DecodedRequests: {fraction: 1. / 16, least: 8 * mib},
-	FetchAnswers:    {fraction: 1. / 4, least: 32 * mib},
+	FetchAnswers:    {fraction: 1. / 4, least: 32 * mib, cost: 2}, // read buffers have a few sizes
 	ColdReads:       {fraction: 1. / 8, least: 16 * mib},
 	Answers:         {fraction: 1. / 16, least: 8 * mib},
 	Policies:        {fraction: 1. / 4, least: 32 * mib},
