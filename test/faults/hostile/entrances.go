@@ -241,7 +241,7 @@ func (p port) send(ctx context.Context, r httpRequest) error {
 	browser := &http.Client{Timeout: inputWait}
 	if p.name != "console" {
 		req.SetBasicAuth(attacker, password(attacker))
-	} else if err := logInToConsole(browser, req); err != nil {
+	} else if err := logInToConsole(browser, req, attacker); err != nil {
 		return fmt.Errorf("log in to the console: %w", err)
 	}
 	if resp, err := browser.Do(req); err == nil {
@@ -254,7 +254,7 @@ func (p port) send(ctx context.Context, r httpRequest) error {
 var formToken = regexp.MustCompile(`name="token" value="(\w+)"`)
 
 // logInToConsole gives a browser a session, and a request the form token of that session.
-func logInToConsole(browser *http.Client, req *http.Request) error {
+func logInToConsole(browser *http.Client, req *http.Request, user string) error {
 	browser.Jar, _ = cookiejar.New(nil) // it never fails
 	tokenOf := func(resp *http.Response, err error) (string, error) {
 		if err != nil {
@@ -270,7 +270,7 @@ func logInToConsole(browser *http.Client, req *http.Request) error {
 	page := "http://" + req.URL.Host + "/login"
 	token, err := tokenOf(browser.Get(page))
 	if err == nil {
-		form := url.Values{"token": {token}, "user": {attacker}, "password": {password(attacker)}, "next": {"/access/account"}}
+		form := url.Values{"token": {token}, "user": {user}, "password": {password(user)}, "next": {"/access/account"}}
 		token, err = tokenOf(browser.PostForm(page, form))
 	}
 	req.Header.Set("X-Form-Token", token)

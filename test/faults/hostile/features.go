@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
+	"net/http"
 	"sync"
 	"time"
 
@@ -81,6 +83,7 @@ func (l *featureLoad) prepare(ctx context.Context) error {
 		return fmt.Errorf("deploy a transform: %w", err)
 	}
 	l.steps["read history again"] = l.readHistory
+	l.steps["browse the console"] = l.browse
 	return errors.Join(l.addConsumer("transform", d.Outputs[0]), l.addConsumer("share group", d.Input, kgo.ShareGroup(featurePrefix+"workers")))
 }
 
@@ -145,6 +148,31 @@ func (l *featureLoad) readHistory(ctx context.Context) error {
 	}
 	defer client.Close()
 	return errors.Join(client.PollFetches(ctx).Err(), client.PollFetches(ctx).Err(), loop.Sleep(ctx, 10*time.Second))
+}
+
+// browse logs in to the console, and loads pages that read records and tables. The filter runs in a
+// child process.
+func (l *featureLoad) browse(ctx context.Context) error {
+	browser := &http.Client{Timeout: featureStallMax}
+	for i, page := range []string{"/topics", "/groups", "/topics/f_table/table", "/topics/f_history/messages?from=oldest",
+		"/topics/f_table/messages?filter=value.amount%3E900"} {
+		req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+l.target.Admin+page, nil)
+		if err == nil && i == 0 {
+			err = logInToConsole(browser, req, developer)
+		}
+		if err != nil {
+			return err
+		}
+		resp, err := browser.Do(req)
+		if err != nil {
+			return err
+		}
+		_, err = io.Copy(io.Discard, resp.Body)
+		if resp.Body.Close(); err != nil || resp.StatusCode != http.StatusOK || resp.Request.URL.Path != req.URL.Path {
+			return errors.Join(fmt.Errorf("%s ends at %s with %s", page, resp.Request.URL.Path, resp.Status), err)
+		}
+	}
+	return loop.Sleep(ctx, 10*time.Second)
 }
 
 // run repeats each step once a second until ctx ends. It returns the steps that have stalled.
