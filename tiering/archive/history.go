@@ -56,6 +56,13 @@ func (k *Housekeeper) writePoint(ctx context.Context, previous []manifest.CutEnd
 	for _, e := range slices.Concat(k.cut.Ends, deleted) {
 		// A broker that has just started has not heard of every log start yet.
 		start := max(k.cfg.Start(e.Partition), before[e.Partition].Start)
+		// The log of groups may already have deleted the offsets of a deleted topic, so it also ends as in
+		// the previous cut. The log of transactions must not be ahead of it.
+		if len(deleted) > 0 && manifest.ClassOf(e.Topic) != manifest.ClassData {
+			if i := slices.IndexFunc(previous, func(old manifest.CutEnd) bool { return old.Partition == e.Partition }); i >= 0 {
+				start, e.End = before[e.Partition].Start, previous[i].End
+			}
+		}
 		p.Logs = append(p.Logs, manifest.PointLog{Partition: e.Partition, Span: manifest.Span{Start: start, End: max(start, e.End)}})
 	}
 	if p.Metadata == k.history.last.Metadata && slices.Equal(p.Logs, k.history.last.Logs) {
