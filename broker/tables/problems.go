@@ -20,7 +20,8 @@ import (
 // takes seconds.
 const busyMax = 10 * time.Minute
 
-// A table is late if work has been due for as long as its target lag, within these bounds.
+// A table is late if work has been due for as long as its target lag, within these bounds. A round
+// for a reader is late after lateMin.
 const lateMin, lateMax = 15 * time.Second, time.Minute
 
 // keepsRecords ends the remedy for a table that is not written.
@@ -52,7 +53,7 @@ func (t *Tables) lagging(now time.Time) (out []problem.Problem) {
 		case err != nil || topic == nil:
 		case status.LeftOut != nil:
 			partial = append(partial, one.name)
-		case behind <= max(lateMin, min(t.cfg.Settings(topic).Iceberg.TargetLag, lateMax)):
+		case behind <= max(lateMin, min(t.cfg.Settings(topic).Iceberg.TargetLag, lateMax)) && one.loop.ReaderDelay(now) <= lateMin:
 		case one.external != "":
 			lateElsewhere = append(lateElsewhere, one.name)
 		default:
@@ -66,7 +67,7 @@ func (t *Tables) lagging(now time.Time) (out []problem.Problem) {
 	if len(late) > 0 {
 		out = append(out, problem.Problem{Cause: "tables are behind, because the broker has too much work for them or the bucket is slow: " + someTopics(late),
 			Remedy: "check that the bucket answers. Wait, if a table is reading a long log for the first time. Otherwise raise or remove " +
-				"tidewater.iceberg.target.lag.ms (queries through the catalog get the newest records without it), or add cores or brokers"})
+				"tidewater.iceberg.target.lag.ms (queries through the catalog get the newest records without it), or add cores, memory or brokers"})
 	}
 	if len(partial) > 0 {
 		out = append(out, problem.Problem{Cause: "tables lack the records of partitions that cannot be read: " + someTopics(partial),

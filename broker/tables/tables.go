@@ -11,8 +11,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
 	"tidewater/broker/auditlog"
 	"tidewater/broker/cluster"
 	"tidewater/broker/peer"
@@ -34,6 +32,7 @@ import (
 	"tidewater/internal/limit/memory"
 	"tidewater/internal/limit/pace"
 	"tidewater/internal/limit/scheduler"
+	"tidewater/internal/limit/turns"
 	"tidewater/internal/observe/tracing"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
@@ -142,8 +141,8 @@ type Tables struct {
 	cfg      Config
 	opened   atomic.Pointer[openedWarehouse]
 	logs     Logs
-	large    *semaphore.Weighted // translate.Config.Large of all tables
-	lane     *pace.Lane          // see pacing
+	work     *turns.Pool // commit.LoopConfig.Memory
+	lane     *pace.Lane  // see pacing
 	standIns standIns
 	names    tableNames
 	forks    forkCache
@@ -189,11 +188,12 @@ type tableWriter struct {
 
 // Open opens the catalog in the bucket. Follow starts the committers.
 func Open(cfg Config) (*Tables, error) {
-	t := &Tables{cfg: cfg, large: semaphore.NewWeighted(1), writerCalls: fair.New(fair.Config{Max: callsMax}),
+	t := &Tables{cfg: cfg, work: turns.NewPool(cfg.Memory.Size(memory.TableWork)), writerCalls: fair.New(fair.Config{Max: callsMax}),
 		topics: map[record.TopicID]*tableWriter{}, metadata: newMetadataLimit(),
 		ending: map[chan struct{}]catalog.Ident{}}
 	t.backpressure.log, t.lane = cfg.Log, cfg.Pacer.Lane(pacing)
 	t.Final.t, t.leaders = t, leaderClient{t, fair.New(fair.Config{Max: callsMax})}
+	cfg.Memory.Track(memory.TableWork, t.work.Used)
 	t.tasks = newTasks(t)
 	t.forks = newForkCache(cfg.Forks)
 	t.logs = Logs{Replica: cfg.Replica, BucketEnd: cfg.Ends.OfLeader, Remote: t.remote}
@@ -289,7 +289,7 @@ func (t *Tables) start(topic *cluster.Topic, s *topicconfig.Settings) error {
 	}
 	t.mu.Lock()
 	started.loop = commit.NewLoop(t.cfg.Running, c, commit.LoopConfig{
-		Scheduler: t.cfg.Scheduler, Loaded: &t.loaded, TargetLag: s.Iceberg.TargetLag, Log: t.cfg.Log, Tracer: t.cfg.Tracer,
+		Scheduler: t.cfg.Scheduler, Memory: t.work, Loaded: &t.loaded, TargetLag: s.Iceberg.TargetLag, Log: t.cfg.Log, Tracer: t.cfg.Tracer,
 		UpkeepSpread: time.Duration(len(t.topics)) * upkeepPerTable,
 		Goal: func(ctx context.Context, user string) (commit.Goal, error) {
 			return t.leaders.goal(ctx, topic.ID, user)
@@ -309,7 +309,7 @@ func (t *Tables) newCommitter(of *tableWriter, want commit.Topic) (*commit.Commi
 		Config: snapshot.Config{
 			Catalog: p.catalog, FS: p.files, Ident: of.ident, Owner: t.external.owner(id),
 			Sources:   func() []translate.Source { return t.sources(id) },
-			Translate: translate.Config{Large: t.large, Step: of.step},
+			Translate: translate.Config{Step: of.step},
 			MayHave: func(ctx context.Context, name catalog.Ident, other record.TopicID) error {
 				return t.mayHave(ctx, id, name, other)
 			},

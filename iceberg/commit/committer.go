@@ -143,6 +143,11 @@ func (c *Committer) Offsets() snapshot.Offsets { return c.tables.Main.Offsets.Cl
 // RunOnce does one round. Retry after ErrMoved and after errors of the catalog or the store. A
 // *StoppedError and a *translate.InvalidRecordError need an operator.
 func (c *Committer) RunOnce(ctx context.Context) (Round, error) {
+	defer func() {
+		if c.pending == nil {
+			c.upserter.memory.Release()
+		}
+	}()
 	c.reload(ctx)
 	if err := c.refusal.check(ctx, c); err != nil {
 		return Round{}, err

@@ -15,6 +15,7 @@ import (
 	"tidewater/iceberg/worker"
 	"tidewater/internal/guard"
 	"tidewater/internal/limit/scheduler"
+	"tidewater/internal/limit/turns"
 	"tidewater/internal/logio"
 	"tidewater/internal/observe/tracing"
 	"tidewater/internal/tablefile"
@@ -42,6 +43,8 @@ var (
 // LoopConfig says when and where a Loop works.
 type LoopConfig struct {
 	Scheduler *scheduler.Scheduler
+	// Memory is for the work of all tables inside the broker. Nil sets no limit.
+	Memory *turns.Pool
 	// Loaded is shared by the tables of a broker. With nil, the table counts alone.
 	Loaded *LoadedTables
 	// TargetLag is how old a record may get before it is in the table, above 0
@@ -86,6 +89,7 @@ type Loop struct {
 	busy       atomic.Pointer[time.Time] // see BusySince
 	queued     atomic.Int32              // jobs of do that have not begun
 	readers    atomic.Int32              // calls of Freshen that have not returned
+	lastUser   atomic.Value              // a string; see user
 
 	mu     sync.Mutex // guards what follows
 	status Status
@@ -112,14 +116,31 @@ func NewLoop(ctx context.Context, c *Committer, cfg LoopConfig) *Loop {
 	l := &Loop{cfg: cfg, c: c, serial: cfg.Scheduler.Serial(), merges: cfg.Scheduler.Serial(), status: c.Status(),
 		schedule: roundSchedule{lag: cfg.TargetLag, phase: c.cfg.Random(), due: now},
 		upkeep:   newMaintenanceTimer(now, cfg.UpkeepSpread, c.cfg.Random())}
-	c.dispatcher.wait, c.dispatcher.mergeWait = l.serial.Yield, l.merges.Yield
+	c.dispatcher.wait, c.dispatcher.mergeWait = l.yield, l.merges.Yield
 	// A table in a crowd drops its metadata right after its round, so no later job could use them.
 	c.hurried = func() bool { return l.ReadersWait() && cfg.Loaded.tables.Load() < loadedTablesMax }
 	if c.cfg.External {
-		c.cfg.Catalog = yieldingCatalog{c.cfg.Catalog, l.serial.Yield}
+		c.cfg.Catalog = yieldingCatalog{c.cfg.Catalog, l.yield}
 	}
-	l.ctx, l.cancel = context.WithCancel(ctx)
+	l.ctx, l.cancel = context.WithCancel(cfg.Memory.WithJob(ctx, l.user))
 	return l
+}
+
+// user returns the user to which the table's work counts. A topic has no owner, so that is the last
+// user who has asked for such work. It is empty if none has.
+func (l *Loop) user() string {
+	name, _ := l.lastUser.Load().(string)
+	return name
+}
+
+// yield calls wait without a worker of the scheduler. A job that has the turn for memory keeps its
+// worker: jobs that wait for that turn might take all workers meanwhile.
+func (l *Loop) yield(wait func()) {
+	if turns.JobOf(l.ctx).HasTurn() {
+		wait()
+	} else {
+		l.serial.Yield(wait)
+	}
 }
 
 // Stop tells the jobs to end, and does not wait. A job ends at its next request to the bucket.
@@ -259,6 +280,8 @@ func (l *Loop) do(ctx context.Context, user string, task func(ctx context.Contex
 	limit := int32(waitersMax)
 	if user == operator {
 		limit *= 2 // readers must not lock operators out
+	} else {
+		l.lastUser.Store(user)
 	}
 	if l.queued.Add(1) > limit {
 		l.queued.Add(-1)
@@ -267,7 +290,11 @@ func (l *Loop) do(ctx context.Context, user string, task func(ctx context.Contex
 	done := make(chan error, 1)
 	l.serial.Submit(scheduler.Reader, user, func() {
 		l.queued.Add(-1)
-		done <- l.guarded(func() error { return task(l.ctx) })
+		err := l.guarded(func() error { return task(l.ctx) })
+		l.mu.Lock()
+		l.demand.waitingSince = time.Time{}
+		l.mu.Unlock()
+		done <- err
 		l.limitLoaded()
 	})
 	select {

@@ -116,7 +116,7 @@ func (l *Loop) checkBacklog(now time.Time) {
 		l.schedule.due, g.enough = now, true
 	case records >= sampleRecords:
 		g.queued = true
-		l.serial.Submit(scheduler.Commit, "", l.runSample)
+		l.serial.Submit(scheduler.Commit, l.user(), l.runSample)
 	}
 }
 

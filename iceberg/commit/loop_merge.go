@@ -22,8 +22,8 @@ const mergeRetry = time.Minute
 // runMerge is the job that writes the files of a merge. It leaves their commit to another job.
 func (l *Loop) runMerge(m *maintain.Merge) {
 	// What clients stored in a topic must not end the broker.
-	err := guard.Call(func() error { return m.Write(l.ctx) })
-	l.serial.Submit(scheduler.Commit, "", func() {
+	err := guard.Call(func() error { return m.Write(l.cfg.Memory.WithJob(l.ctx, l.user)) })
+	l.serial.Submit(scheduler.Commit, l.user(), func() {
 		l.replace(l.ctx, m, err)
 		l.publish()
 		if l.keepsUp() || l.c.maintainer.Optimizing() {
@@ -49,7 +49,7 @@ func (l *Loop) planMerge(ctx context.Context) {
 	}
 	if m != nil {
 		l.merging = true
-		l.merges.Submit(scheduler.Merge, "", func() { l.runMerge(m) })
+		l.merges.Submit(scheduler.Merge, l.user(), func() { l.runMerge(m) })
 	}
 }
 

@@ -60,6 +60,8 @@ type readerState struct {
 	next         time.Time // no round for a reader before
 	// askedAt is when the last reader came that accepts no age of the table.
 	askedAt time.Time
+	// waitingSince is when a reader has asked for a job, if no such job has ended since.
+	waitingSince time.Time
 	// completeAt is the last time at which the log had no stable record that the table lacks now.
 	completeAt time.Time
 	// uploaded is the next round's Committer.uploaded.
@@ -125,6 +127,14 @@ func (l *Loop) Freshen(ctx context.Context, d Demand) error {
 // ReadersWait reports whether a call of Freshen is waiting. Rounds should then run at full speed.
 func (l *Loop) ReadersWait() bool { return l.readers.Load() > 0 }
 
+// ReaderDelay returns for how long a round that a reader has asked for has not ended, or 0. The
+// reader may have given up.
+func (l *Loop) ReaderDelay(now time.Time) time.Duration {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return now.Sub(cmp.Or(l.demand.waitingSince, now))
+}
+
 // whyNot returns the error that ends the attempts after one has failed with err, or nil.
 func (r *freshenCall) whyNot(err error) error {
 	r.mu.Lock()
@@ -164,6 +174,9 @@ func (r *freshenCall) attempt(ctx context.Context) error {
 	if err := loop.Sleep(ctx, r.pause()); err != nil {
 		return err
 	}
+	r.mu.Lock()
+	r.demand.waitingSince = cmp.Or(r.demand.waitingSince, r.c.cfg.Now())
+	r.mu.Unlock()
 	err := r.do(ctx, r.User, r.runRound)
 	if r.served() {
 		return absent
@@ -248,7 +261,7 @@ func (r *freshenCall) runRound(ctx context.Context) error {
 	// A job in the background continues with a backlog, or plans a merge of the new files.
 	if !r.schedule.queued {
 		r.schedule.queued = true
-		r.serial.Submit(scheduler.Commit, "", r.Loop.runRound)
+		r.serial.Submit(scheduler.Commit, r.user(), r.Loop.runRound)
 	}
 	return err
 }

@@ -83,11 +83,11 @@ func (l *Loop) Tick(now time.Time) (next time.Time) {
 	defer l.mu.Unlock()
 	if u := &l.upkeep; !u.queued && !now.Before(u.due) {
 		u.queued = true
-		l.serial.Submit(scheduler.Upkeep, "", l.runUpkeep)
+		l.serial.Submit(scheduler.Upkeep, l.user(), l.runUpkeep)
 	}
 	if !l.unloadAt.IsZero() && now.After(l.unloadAt) {
 		l.unloadAt = time.Time{}
-		l.serial.Submit(scheduler.Commit, "", l.runUnload)
+		l.serial.Submit(scheduler.Commit, l.user(), l.runUnload)
 	}
 	l.queueRound(now)
 	return l.schedule.due
@@ -104,7 +104,7 @@ func (l *Loop) queueRound(now time.Time) {
 		if s.queued = true; s.behindSince.IsZero() {
 			s.behindSince = now
 		}
-		l.serial.Submit(scheduler.Commit, "", l.runRound)
+		l.serial.Submit(scheduler.Commit, l.user(), l.runRound)
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
 	"tidewater/iceberg/upsert"
+	"tidewater/internal/limit/turns"
 	"tidewater/internal/record"
 )
 
@@ -39,6 +40,9 @@ const propertyReplaying = "tidewater.replaying"
 // rows for about replayBytesMax bytes of records. The table's rounds and readers wait for it.
 const replayLettersMax, replayBytesMax = 1 << 20, 32 << 20
 
+// letterBytes is about what a step keeps of each letter: its offset in several sets, and its key.
+const letterBytes = 200
+
 // letterReplay is the state of JobReplay. It does not survive the committer, whose successor reads
 // all letters again.
 type letterReplay struct {
@@ -48,6 +52,7 @@ type letterReplay struct {
 	evolver    *schemaEvolver
 	// examined has the files of letters of which none fits, by path.
 	examined map[string]bool
+	memory   turns.Reservation // of the present step
 }
 
 // offsetLists has offsets by partition.
@@ -122,6 +127,7 @@ func (r *letterReplay) step(ctx context.Context, retry bool) (report maintain.Re
 	if err != nil || len(parts) == 0 {
 		return report, err
 	}
+	defer r.memory.Release()
 	moved, err := r.withRows(ctx, letters, parts)
 	if err != nil {
 		return report, err
@@ -179,6 +185,9 @@ func (r *letterReplay) withRows(ctx context.Context, letters *scan.Table, parts 
 			}
 			if r.passed(partition, record.Offset(offset)) {
 				all.add(partition, record.Offset(offset))
+			}
+			if n%1024 == 0 {
+				return r.memory.Grow(ctx, int64(n)*letterBytes)
 			}
 			return nil
 		})

@@ -73,7 +73,7 @@ func (r *letterReplay) replayable(ctx context.Context, t *snapshot.Table, letter
 	if len(keyless)+len(l.byKey) == 0 {
 		return map[upsert.RowID]bool{}, nil
 	}
-	if err := l.readLog(ctx, r.translator); err != nil {
+	if err := l.readLog(ctx); err != nil {
 		return nil, err
 	}
 	if err := l.readRows(ctx); err != nil {
@@ -87,7 +87,7 @@ func (r *letterReplay) replayable(ctx context.Context, t *snapshot.Table, letter
 }
 
 // readLog removes the letters whose keys have other records that may be later.
-func (l *deadLetterIndex) readLog(ctx context.Context, reader *translate.Translator) error {
+func (l *deadLetterIndex) readLog(ctx context.Context) error {
 	for _, s := range l.t.Config.Sources() {
 		p := s.ID().Partition
 		o, err := s.Offsets()
@@ -95,7 +95,7 @@ func (l *deadLetterIndex) readLog(ctx context.Context, reader *translate.Transla
 			return err
 		}
 		want := l.t.Offsets.Marks[p].End
-		end, err := reader.Records(ctx, s, o.LogStart, want, func(rec *record.Record) error {
+		end, err := translate.Records(ctx, s, o.LogStart, want, func(rec *record.Record) error {
 			if rec.Key == nil {
 				c, err := l.changeOf(ctx, rec)
 				if c.Effect == mode.Truncate {

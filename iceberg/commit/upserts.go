@@ -19,6 +19,7 @@ import (
 	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
 	"tidewater/iceberg/upsert"
+	"tidewater/internal/limit/turns"
 	"tidewater/internal/record"
 )
 
@@ -32,9 +33,9 @@ import (
 // One snapshot has the new rows, the deletes and the offsets. upsert_table.go has the reasons for
 // which such a table stops or is replaced, and history/upsert_rollback.go how it goes back.
 
-// roundRecordsMax bounds the records of a round, each of which takes about 150 bytes until the
-// commit.
-const roundRecordsMax = 1 << 20
+// roundRecordsMax bounds the records of a round, each of which takes about roundRecordBytes until
+// the commit.
+const roundRecordsMax, roundRecordBytes = 1 << 20, 200
 
 // upserter is the part of a committer that keeps one row per key.
 type upserter struct {
@@ -51,6 +52,8 @@ type upserter struct {
 	missedAt tableVersion
 	// shorter halves roundRecordsMax so many times, after rounds that have carried too much.
 	shorter int
+	// memory is for the records of the round that is being written, or is pending.
+	memory turns.Reservation
 	// waitingSince is when a round first failed with errEarlyInsert, since the last commit.
 	waitingSince time.Time
 }
@@ -98,6 +101,7 @@ func (u *upserter) close() {
 	if u.keys != nil {
 		u.keys.Forget()
 	}
+	u.memory.Release()
 	*u = upserter{cfg: u.cfg, tables: u.tables, dispatcher: u.dispatcher, counts: u.counts}
 }
 
@@ -129,7 +133,7 @@ func (u *upserter) write(ctx context.Context, request translate.Request) (result
 		return result, nil, again, err
 	}
 	if u.keys != nil {
-		round = u.begin(&request)
+		round = u.begin(ctx, &request)
 	}
 	result, err = u.cfg.Topic.executor().Translate(ctx, u.dispatcher.local, request, round)
 	if errors.Is(err, upsert.ErrNoPosition) {
@@ -140,10 +144,24 @@ func (u *upserter) write(ctx context.Context, request translate.Request) (result
 }
 
 // begin returns a new round, and makes the request note its keys there.
-func (u *upserter) begin(request *translate.Request) *upsert.Round {
+func (u *upserter) begin(ctx context.Context, request *translate.Request) *upsert.Round {
 	round := u.keys.Begin(len(u.cfg.Sources()), snapshot.TruncatedAt(u.tables.Main.Meta))
 	round.Attach(request, u.cfg.Topic.Upsert)
-	request.RangeRecordsMax = int64(max(roundRecordsMax>>u.shorter/len(request.Ranges), 1))
+	records, ranges := int64(roundRecordsMax>>u.shorter), int64(len(request.Ranges))
+	request.RangeRecordsMax = max(records/ranges, 1)
+	var wanted int64
+	for _, r := range request.Ranges {
+		wanted += min(int64(r.To-r.From), request.RangeRecordsMax)
+	}
+	// If memory is short, the round gets shorter. It must not take the turn, because it keeps its
+	// memory for as long as its commit fails.
+	if got := u.memory.UpTo(ctx, wanted*roundRecordBytes) / roundRecordBytes; got < wanted {
+		request.RangeRecordsMax = max(got/ranges, 1)
+	}
+	// One record of each partition can carry too much. The next round begins with another partition.
+	for i := max(records, 1); i < ranges; i++ {
+		request.Ranges[i].To = request.Ranges[i].From
+	}
 	return round
 }
 

@@ -29,6 +29,6 @@
 // buffers for columns, pages and files. A broker runs rounds and merges in other processes
 // (package worker). Memory is bounded by RowGroupBytes and FileBytes for the table, and as
 // much again for dead letters. A batch that unpacks to more than largeBytes takes several times
-// that, so only one round at a time works on such a batch (Config.Large). A merge holds about six
+// that, so batches and rewrites reserve their memory first (memory.go). A merge holds about six
 // times RowGroupBytes, and twice that if it drops deleted rows of a large file.
 package translate

@@ -11,6 +11,7 @@ import (
 	ice "github.com/apache/iceberg-go"
 
 	"tidewater/iceberg/columns"
+	"tidewater/internal/limit/turns"
 )
 
 // ErrOtherLayout reports a data file whose rows cannot be copied, such as one that an engine wrote.
@@ -23,7 +24,13 @@ func FilterFile(ctx context.Context, cfg Config, request MergeRequest, keep func
 	cfg.withDefaults()
 	cfg.FileBytes = math.MaxInt // write a single file; the source file limits its size
 	shapes, from := newSchemaResolver(request.Schemas), mergeSource{MergeFile: request.Files[0]}
-	var err error
+	// The size of a file does not show that of its rows, so assume two builders with full row groups.
+	var memory turns.Reservation
+	defer memory.Release()
+	err := memory.Grow(ctx, int64(2*valueCopies*cfg.RowGroupBytes)+min(max(from.Bytes, 0), math.MaxInt32))
+	if err != nil {
+		return nil, err
+	}
 	if from.open, err = cfg.FS.Parquet(ctx, from.Path); err != nil {
 		return nil, err
 	}

@@ -2,13 +2,16 @@ package translate
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	ice "github.com/apache/iceberg-go"
-	"golang.org/x/sync/semaphore"
 
 	"tidewater/iceberg/icebergtest"
+	"tidewater/internal/limit/turns"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )
@@ -32,37 +35,54 @@ func TestTablePartitionsAreToldApart(t *testing.T) {
 	}
 }
 
-// watched tells at each read whether the turn for large batches is free.
+// watched calls a function before each read, which may fail it.
 type watched struct {
 	Source
-	turn *semaphore.Weighted
-	free []bool
+	before func(at record.Offset) error
 }
 
-func (w *watched) Read(ctx context.Context, r logio.ReadRequest) (logio.ReadResult, error) {
-	free := w.turn.TryAcquire(1)
-	if free {
-		w.turn.Release(1)
+func (w watched) Read(ctx context.Context, r logio.ReadRequest) (logio.ReadResult, error) {
+	if err := w.before(r.Offset); err != nil {
+		return logio.ReadResult{}, err
 	}
-	w.free = append(w.free, free)
 	return w.Source.Read(ctx, r)
 }
 
-// A small batch that unpacks to very much has the turn for such batches, until the round's
-// files are written. Others need none.
-func TestLargeBatchesTakeTurns(t *testing.T) {
+// logOfSizes returns a log with a compressed batch of one record for each size.
+func logOfSizes(sizes ...int) *icebergtest.Partition {
 	log := icebergtest.NewPartition(record.TopicID{1}, 0)
 	log.Codec = record.Zstd
-	log.AppendValues("small")
-	log.Append(icebergtest.Rec{Value: make([]byte, largeBytes)})
-	log.AppendValues("small")
-	w := &watched{Source: log, turn: semaphore.NewWeighted(1)}
-	tr, _ := translator(Config{ReadBytes: 1, Large: w.turn})
-	if _, err := tr.Translate(t.Context(), keyValue(Range{Source: w, To: log.End()})); err != nil {
+	for _, size := range sizes {
+		log.Append(icebergtest.Rec{Value: make([]byte, size)})
+	}
+	return log
+}
+
+func noUser() string { return "" }
+
+// A round reserves memory by the decompressed size of its batches, until its files are written.
+func TestBatchesReserveTheirMemory(t *testing.T) {
+	log, pool := logOfSizes(5, 1<<20, largeBytes, 5), turns.NewPool(64<<20)
+	var used []int64
+	w := watched{log, func(record.Offset) error { used = append(used, pool.Used()); return nil }}
+	tr, _ := translator(Config{ReadBytes: 1})
+	if _, err := tr.Translate(pool.WithJob(t.Context(), noUser), keyValue(Range{Source: w, To: log.End()})); err != nil {
 		t.Fatal(err)
 	}
-	if want := []bool{true, true, false}; !slices.Equal(w.free, want) || !w.turn.TryAcquire(1) {
-		t.Errorf("the turn was free: %v, want %v, and at the end", w.free, want)
+	if want := []int64{0, 0, decodeGrowth << 20, valueCopies * record.DecompressedBytesMax}; !slices.Equal(used, want) || pool.Used() != 0 {
+		t.Errorf("reserved %v, want %v; %d at the end", used, want, pool.Used())
+	}
+}
+
+// A leader that refuses reads for a moment fails only a round that has done little.
+func TestLongRoundKeepsItsWorkIfTheLogIsNotAvailable(t *testing.T) {
+	for size, want := range map[int]error{5: logio.ErrNotAvailable, keptBytesMin: nil} {
+		w := watched{logOfSizes(size, 5), func(at record.Offset) error { return []error{nil, logio.ErrNotAvailable}[at] }}
+		tr, _ := translator(Config{ReadBytes: 1})
+		got, err := tr.Translate(t.Context(), keyValue(Range{Source: w, To: 2}))
+		if !errors.Is(err, want) || err == nil && (got.Done[0].To != 1 || got.Rows() != 1) {
+			t.Errorf("after %d bytes: %+v, %v", size, got.Done, err)
+		}
 	}
 }
 
@@ -80,20 +100,28 @@ func TestBatchIsWrittenInPieces(t *testing.T) {
 	}
 }
 
-// Other tables wait for the turn. So a round ends after a bounded size, even if it makes no rows.
-func TestRoundGivesUpTheTurnForLargeBatches(t *testing.T) {
+// A round ends if another table waits for its turn, even if it makes no rows.
+func TestRoundGivesUpItsTurn(t *testing.T) {
 	log := icebergtest.NewPartition(record.TopicID{1}, 0)
-	log.Codec = record.Zstd
-	value := make([]byte, 32<<20)
-	for range 9 {
-		log.Append(icebergtest.Rec{Value: value})
+	for range 4 {
+		log.Append(icebergtest.Rec{Value: make([]byte, 200<<10)})
 	}
-	tr, _ := translator(Config{})
-	request := keyValue(Range{Source: log, To: log.End()})
-	request.Invalid = Drop
-	if got, err := tr.Translate(t.Context(), request); err != nil || got.Done[0].To != 8 || got.Done[0].Dropped != 8 {
-		t.Errorf("%+v: %v", got.Done, err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		pool := turns.NewPool(0)
+		w := watched{log, func(at record.Offset) error {
+			if at == 2 {
+				go func() { _ = new(turns.Reservation).Grow(pool.WithJob(t.Context(), noUser), 1<<30) }()
+			}
+			time.Sleep(turnTimeMax)
+			return nil
+		}}
+		tr, _ := translator(Config{ReadBytes: 1})
+		request := jsonRequest(t, `{"type": "object", "properties": {"a": {"type": "string"}}}`, Range{Source: w, To: log.End()})
+		request.Invalid = Drop
+		if got, err := tr.Translate(pool.WithJob(t.Context(), noUser), request); err != nil || got.Done[0].To != 3 || got.Done[0].Dropped != 3 {
+			t.Errorf("%+v: %v", got.Done, err)
+		}
+	})
 }
 
 // A look for columns ends after a bounded size, also if it skips every batch.

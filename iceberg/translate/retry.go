@@ -24,15 +24,15 @@ func (t *Translator) Retry(ctx context.Context, request Request, each func(add A
 	if err != nil {
 		return Result{}, fmt.Errorf("write table %s: %w", request.Table.Location, err)
 	}
+	defer w.memory.Release()
 	rows := mode.NewRows(request.Mode, w.rows, mode.Table{Schema: request.Table.Schema, Partitions: request.Table.Partitions, Settled: request.Table.Settled})
 	left := request.RangeBytesMax
 	err = each(func(partition int32, rec *record.Record) (bool, error) {
-		// Decoding can take twenty times the size of a record, and many replays may run at once.
-		if mode.Weight(rec) > lookBytes {
-			if err := t.cfg.Large.Acquire(ctx, 1); err != nil {
+		// The writer's size changes little between two checks of its limits.
+		if decoded := decodeGrowth * mode.Weight(rec); decoded > lookBytes || w.records == 0 {
+			if err := w.reserve(ctx, decoded); err != nil {
 				return false, err
 			}
-			defer t.cfg.Large.Release(1)
 		}
 		_, ok, err := rows.Append(ctx, partition, rec)
 		if errors.Is(err, mode.ErrColumns) {

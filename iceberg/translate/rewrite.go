@@ -11,9 +11,16 @@ import (
 // WriteAnyRows is WriteRows for rows of any table partitions.
 func (t *Translator) WriteAnyRows(ctx context.Context, target Target, fill func(rows *columns.Builder, next func() error) error) ([]ice.DataFile, error) {
 	w, err := newWriter(&t.cfg, target, &columns.Type{Kind: columns.Struct})
-	if err == nil {
-		err = fill(w.rows, func() error { return w.endBatch(ctx) })
+	if err != nil {
+		return nil, err
 	}
+	defer w.memory.Release()
+	err = fill(w.rows, func() error {
+		if err := w.reserve(ctx, 0); err != nil {
+			return err
+		}
+		return w.endBatch(ctx)
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -32,10 +39,11 @@ func (t *Translator) WriteRows(ctx context.Context, target Target, partition map
 	if err != nil {
 		return nil, err
 	}
+	defer w.memory.Release()
 	w.target.Spec = spec
 	flush := func(atLeast int) error {
-		if w.rows.Rows() == 0 || w.rows.Bytes() < atLeast {
-			return nil
+		if err := w.reserve(ctx, 0); err != nil || w.rows.Rows() == 0 || w.rows.Bytes() < atLeast {
+			return err
 		}
 		defer w.rows.Reset()
 		return w.group(ctx, 0, partition, w.rows)

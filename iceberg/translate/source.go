@@ -6,7 +6,6 @@ import (
 	"log/slog"
 
 	ice "github.com/apache/iceberg-go"
-	"golang.org/x/sync/semaphore"
 
 	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/columns"
@@ -146,11 +145,7 @@ type Config struct {
 	// PartitionsMax is the approximate number of table partitions at which a round ends early. The
 	// limit is higher if non-time partition fields have many values. Default 64.
 	PartitionsMax int
-	// Large allows only one round at a time to decompress large batches, across all translators that
-	// share it. Twenty kilobytes can expand to 200 MB, and their rows and files need several times
-	// that. If nil, the translator uses its own semaphore.
-	Large *semaphore.Weighted
-	// BeforeLarge is called when a round has acquired Large. It may be nil.
+	// BeforeLarge is called before a round decompresses its first batch above 8 MiB. It may be nil.
 	BeforeLarge func()
 	// Proceed is called before each batch of a round, with the size of the rows and files that the
 	// round has in memory. If it returns false, the round ends early. Nil always proceeds.
@@ -179,9 +174,6 @@ func (c *Config) withDefaults() {
 	}
 	if c.PartitionsMax == 0 {
 		c.PartitionsMax = 64
-	}
-	if c.Large == nil {
-		c.Large = semaphore.NewWeighted(1)
 	}
 	if c.Step == nil {
 		c.Step = func(context.Context, int) error { return nil }

@@ -4,11 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-
-	"golang.org/x/sync/semaphore"
+	"time"
 
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/mode"
+	"tidewater/internal/limit/turns"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )
@@ -26,10 +26,10 @@ func New(cfg Config) *Translator {
 type round struct {
 	*Translator
 	request   Request
-	reader    record.Reader
-	large     bool // the round holds Config.Large, until it ends
-	turnBytes int  // decompressed since then
-	cut       bool // Config.Proceed has ended the round
+	reader    batchReader
+	job       *turns.Job
+	cut       bool  // Config.Proceed or the end of its turn has ended the round
+	doneBytes int64 // the keys and values of the ranges before the current one
 	table     *writer
 	dead      *writer
 	rows      mode.Rows   // of table
@@ -41,12 +41,8 @@ type round struct {
 
 // Translate writes the files of one round. After an error, none of them may be committed.
 func (t *Translator) Translate(ctx context.Context, request Request) (Result, error) {
-	r := &round{Translator: t, request: request}
-	defer func() {
-		if r.large {
-			t.cfg.Large.Release(1)
-		}
-	}()
+	r := &round{Translator: t, request: request, reader: batchReader{beforeLarge: t.cfg.BeforeLarge}, job: turns.JobOf(ctx)}
+	defer r.reader.release()
 	var err error
 	if r.table, err = newWriter(&t.cfg, request.Table, request.Mode.Columns()); err != nil {
 		return Result{}, fmt.Errorf("write table %s: %w", request.Table.Location, err)
@@ -70,7 +66,7 @@ func (t *Translator) Translate(ctx context.Context, request Request) (Result, er
 		if err := r.translateRange(ctx, &one); err != nil {
 			return Result{}, err
 		}
-		out.Done = append(out.Done, r.done)
+		out.Done, r.doneBytes = append(out.Done, r.done), r.doneBytes+r.done.ValueBytes
 	}
 	// Warn only if the non-time fields alone exceed the limit. Many time partitions are normal when a
 	// round translates old records.
@@ -95,7 +91,7 @@ func (r *round) translateRange(ctx context.Context, a *Range) error {
 	r.done, r.markers, r.ended, r.lacks = RangeResult{Partition: id, From: a.From, To: a.From, Epoch: -1}, markerFinder{}, false, false
 	o, err := a.Source.Offsets()
 	if err != nil {
-		return fmt.Errorf("translate partition %s: %w", id, err)
+		return r.unlessWorthKeeping(fmt.Errorf("translate partition %s: %w", id, err))
 	}
 	// Records below the log start cannot be read any more. Count them as lost and skip them.
 	if o.LogStart > a.From {
@@ -111,7 +107,7 @@ func (r *round) translateRange(ctx context.Context, a *Range) error {
 			Offset: r.done.To, Isolation: logio.ReadCommitted, BytesMax: r.cfg.ReadBytes, MinOne: true, CurrentEpoch: -1,
 		})
 		if err != nil {
-			return fmt.Errorf("translate partition %s: read at offset %d: %w", id, r.done.To, err)
+			return r.unlessWorthKeeping(fmt.Errorf("translate partition %s: read at offset %d: %w", id, r.done.To, err))
 		}
 		if len(got.Batches) == 0 {
 			return nil
@@ -126,6 +122,19 @@ func (r *round) translateRange(ctx context.Context, a *Range) error {
 		return r.lookahead(ctx, a)
 	}
 	return nil
+}
+
+// keptBytesMin is the work from which a further commit costs less than repeating the round.
+const keptBytesMin = 2 << 20
+
+// unlessWorthKeeping returns the error of a log, or nil if only the range should end. On a busy
+// machine, a leader often refuses reads for a moment. If that failed a long round, the next one
+// would be longer still, and the table might never commit.
+func (r *round) unlessWorthKeeping(err error) error {
+	if errors.Is(err, logio.ErrNotAvailable) && r.doneBytes+r.done.ValueBytes >= keptBytesMin {
+		return nil
+	}
+	return err
 }
 
 // release lets later reads use the memory of a read's batches.
@@ -144,7 +153,7 @@ func (r *round) counted() bool {
 // full reports whether the range has reached one of its limits, or the round its limit of table
 // partitions. The history of a low-volume topic can have a table partition for every hour.
 func (r *round) full() bool {
-	return r.cut || r.turnBytes >= turnBytesMax || r.table.parts != nil && r.table.parts.full() || r.counted() ||
+	return r.cut || r.table.parts != nil && r.table.parts.full() || r.counted() ||
 		r.request.RangeBytesMax > 0 && r.done.ValueBytes >= r.request.RangeBytesMax
 }
 
@@ -183,7 +192,7 @@ func (r *round) batches(ctx context.Context, a *Range, got logio.ReadResult) err
 		if end > r.done.To {
 			r.done.To, r.done.Epoch = end, b.Epoch()
 		}
-		if r.full() || r.ended {
+		if r.endsTurn(turnTimeMax) || r.full() || r.ended {
 			return nil
 		}
 	}
@@ -197,13 +206,13 @@ func (r *round) batch(ctx context.Context, a *Range, b record.Batch, aborted []l
 	if err := b.Check(); err != nil || b.Control() || isAborted(b, aborted) {
 		return end, err
 	}
-	if err := r.unpack(ctx, b); err != nil {
+	if err := r.reader.unpack(ctx, b); err != nil {
 		return end, err
 	}
 	// next is the offset after the last record that was processed. It advances before endRecord,
 	// because errFull ends the round after the current record, not before it.
 	next := max(b.BaseOffset(), r.done.To)
-	unreadable, err := each(&r.reader, r.done.To, a.To, func(rec *record.Record) error {
+	unreadable, err := r.reader.each(ctx, r.done.To, a.To, func(rec *record.Record) error {
 		if err := r.record(ctx, a, rec); err != nil {
 			return err
 		}
@@ -213,10 +222,14 @@ func (r *round) batch(ctx context.Context, a *Range, b record.Batch, aborted []l
 				return err
 			}
 		}
-		if err := r.table.endRecord(ctx, rec); err != nil || !r.counted() {
+		if err := r.table.endRecord(ctx, rec); err != nil {
 			return err
 		}
-		return errFull
+		// One batch can take many seconds. So check the turn whenever the writer has checked its limits.
+		if r.counted() || r.table.records == 0 && r.endsTurn(batchTurnMax) {
+			return errFull
+		}
+		return nil
 	})
 	// A missing column or a full round is not a failure: the range ends inside the batch, and a later
 	// round continues at next.
@@ -243,51 +256,10 @@ func (r *round) batch(ctx context.Context, a *Range, b record.Batch, aborted []l
 	return end, nil
 }
 
-// largeBytes is the decompressed size up to which a batch does not need Config.Large. Nearly all
-// batches are smaller.
-const largeBytes = 8 << 20
-
-// turnBytesMax ends a round that holds Config.Large, because other tables may wait for it.
-const turnBytesMax = 256 << 20
-
-// unpack resets the reader to batch b. For a large batch, it first acquires Config.Large. The
-// reader reports decoding errors later, through Err.
-func (r *round) unpack(ctx context.Context, b record.Batch) error {
-	if !r.large {
-		if r.reader.Reset(b, largeBytes) == nil {
-			return nil
-		}
-		// The batch is larger than largeBytes, or corrupt.
-		if err := r.cfg.Large.Acquire(ctx, 1); err != nil {
-			return fmt.Errorf("wait for a turn to unpack a large batch: %w", err)
-		}
-		if r.large = true; r.cfg.BeforeLarge != nil {
-			r.cfg.BeforeLarge()
-		}
-	}
-	if r.reader.Reset(b, 0) == nil { // each checks the reader's error
-		r.turnBytes += len(r.reader.Body())
-	} else if errors.Is(r.reader.Err(), record.ErrLarge) {
-		r.turnBytes += record.DecompressedBytesMax
-	}
-	return nil
-}
-
-// each calls fn for the records of a batch in [from, to). The caller has verified the checksum, so
-// a corrupt record came from the producer, and consumers cannot read it either. In that case
-// unreadable is the cause, and fn has received the records before it.
-func each(reader *record.Reader, from, to record.Offset, fn func(*record.Record) error) (unreadable, err error) {
-	for reader.Next() {
-		if rec := reader.Record(); rec.Offset >= from && rec.Offset < to {
-			if err := fn(rec); err != nil {
-				return nil, err
-			}
-		}
-	}
-	if err := reader.Err(); !errors.Is(err, record.ErrCorrupt) {
-		return nil, err
-	}
-	return reader.Err(), nil
+// endsTurn ends the round if other tables wait for its memory, and reports whether it has ended.
+func (r *round) endsTurn(limit time.Duration) bool {
+	r.cut = r.cut || r.job.Overdue(limit)
+	return r.cut
 }
 
 // unreadable skips the records in [from, to), which cannot be decoded, unless the action is Fail.
@@ -353,12 +325,7 @@ func (r *round) invalid(rec *record.Record, reason string) error {
 // are the records that the table must hold. A record is valid only during the call. end is less
 // than to if the log ends earlier.
 func Records(ctx context.Context, s Source, from, to record.Offset, fn func(*record.Record) error) (end record.Offset, err error) {
-	return scanRecords(ctx, s, from, to, semaphore.NewWeighted(1), fn)
-}
-
-// Records is like the function Records, but each large batch waits for Config.Large.
-func (t *Translator) Records(ctx context.Context, s Source, from, to record.Offset, fn func(*record.Record) error) (end record.Offset, err error) {
-	return scanRecords(ctx, s, from, to, t.cfg.Large, fn)
+	return scanRecords(ctx, s, from, to, &batchReader{}, fn)
 }
 
 // someBytesMax bounds the work of SomeRecords. Its callers count only the values that they get.
@@ -367,16 +334,15 @@ const someBytesMax = 16 * largeBytes
 // SomeRecords is like Records, but skips batches that decompress to more than largeBytes. It ends
 // early when it has decompressed someBytesMax.
 func SomeRecords(ctx context.Context, s Source, from, to record.Offset, fn func(*record.Record) error) error {
-	_, err := scanRecords(ctx, s, from, to, nil, fn)
+	_, err := scanRecords(ctx, s, from, to, &batchReader{skipLarge: true}, fn)
 	return err
 }
 
-// scanRecords implements Records. It holds large for each large batch, or skips these if it is nil.
-func scanRecords(ctx context.Context, s Source, from, to record.Offset, large *semaphore.Weighted,
-	fn func(*record.Record) error) (end record.Offset, err error) {
+// scanRecords implements Records and SomeRecords.
+func scanRecords(ctx context.Context, s Source, from, to record.Offset, reader *batchReader, fn func(*record.Record) error) (end record.Offset, err error) {
 	const readBytes = 1 << 20
-	var reader record.Reader
-	unpacked := 0
+	defer reader.release()
+	job, unpacked := turns.JobOf(ctx), 0
 	for at := from; at < to; {
 		got, err := s.Read(ctx, logio.ReadRequest{Offset: at, Isolation: logio.ReadCommitted, BytesMax: readBytes, MinOne: true, CurrentEpoch: -1})
 		if err != nil {
@@ -387,13 +353,19 @@ func scanRecords(ctx context.Context, s Source, from, to record.Offset, large *s
 			if err != nil {
 				return at, fmt.Errorf("read partition %s at offset %d: %w", s.ID(), at, err)
 			}
-			size, err := records(ctx, &reader, b, got.Aborted, at, to, large, fn)
+			size, err := records(ctx, reader, b, got.Aborted, at, to, fn)
 			if err != nil {
 				return at, err
 			}
 			at = max(at, b.NextOffset())
-			if unpacked += size; large == nil && unpacked >= someBytesMax {
+			if unpacked += size; reader.skipLarge && unpacked >= someBytesMax {
 				return at, nil
+			}
+			if job.Overdue(turnTimeMax) {
+				// The turn ends here, unless the caller needs it too. A log has no bound on its length.
+				if reader.release(); !reader.skipLarge && job.Overdue(scanTurnMax) {
+					return at, errLongTurn
+				}
 			}
 		}
 		if at == before {
@@ -404,7 +376,7 @@ func scanRecords(ctx context.Context, s Source, from, to record.Offset, large *s
 }
 
 // records calls fn for the records of a batch, and returns about how much it has decompressed.
-func records(ctx context.Context, reader *record.Reader, b record.Batch, aborted []logio.AbortedTxn, from, to record.Offset, large *semaphore.Weighted,
+func records(ctx context.Context, reader *batchReader, b record.Batch, aborted []logio.AbortedTxn, from, to record.Offset,
 	fn func(*record.Record) error) (size int, _ error) {
 	if b.NextOffset() <= from || b.BaseOffset() >= to || b.Control() || isAborted(b, aborted) {
 		return 0, nil
@@ -412,18 +384,13 @@ func records(ctx context.Context, reader *record.Reader, b record.Batch, aborted
 	if err := b.Check(); err != nil {
 		return 0, err
 	}
-	// each returns the reader's error, or skips the batch.
-	if errors.Is(reader.Reset(b, largeBytes), record.ErrLarge) && large != nil {
-		if err := large.Acquire(ctx, 1); err != nil {
-			return 0, err
-		}
-		defer large.Release(1)
-		reader = new(record.Reader) // its buffer ends with the turn
-		_ = reader.Reset(b, 0)
+	if err := reader.unpack(ctx, b); err != nil {
+		return 0, err
 	}
+	// each returns the reader's error, or skips the batch.
 	if size = len(reader.Body()); reader.Err() != nil {
 		size = largeBytes
 	}
-	_, err := each(reader, from, to, fn)
+	_, err := reader.each(ctx, from, to, fn)
 	return size, err
 }

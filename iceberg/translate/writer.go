@@ -12,6 +12,7 @@ import (
 
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/mode"
+	"tidewater/internal/limit/turns"
 	"tidewater/internal/record"
 )
 
@@ -28,6 +29,7 @@ type writer struct {
 	files   []ice.DataFile
 	// records and bytes count the input since the last call of endBatch.
 	records, bytes int
+	memory         turns.Reservation // see reserve
 }
 
 func newWriter(cfg *Config, target Target, value *columns.Type) (*writer, error) {

@@ -16,6 +16,7 @@ import (
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
+	"tidewater/internal/limit/turns"
 )
 
 // A row may have placeholders for values that its update has left alone (mode.IsPlaceholder). The
@@ -71,6 +72,7 @@ type valueCarrier struct {
 	names   map[string]bool
 	bytes   int
 	limited bool
+	memory  turns.Reservation
 }
 
 // Carry returns the files of a round without placeholders, and counts the values that no earlier
@@ -78,13 +80,8 @@ type valueCarrier struct {
 func (t *Table) Carry(ctx context.Context, s Snapshot, p *Plan, files []ice.DataFile, limited bool,
 	write WriteFunc,
 ) (_ []ice.DataFile, lost int64, _ error) {
-	if !limited {
-		if err := t.shared.unlimitedCarry.Acquire(ctx, 1); err != nil {
-			return nil, 0, err
-		}
-		defer t.shared.unlimitedCarry.Release(1)
-	}
 	c := &valueCarrier{t: t, s: s, byRow: map[RowID]*partialRow{}, names: map[string]bool{}, limited: limited}
+	defer c.memory.Release()
 	for _, one := range p.carries {
 		c.byRow[one.row] = one
 	}
@@ -180,7 +177,7 @@ func (c *valueCarrier) findPlaceholders(ctx context.Context, part *scan.Part) (f
 					}
 					// This rank is worse than that of every source, so the first value that is found wins over it.
 					one.values[name], c.names[name], found = &carriedValue{rank: 2 * len(one.from)}, true, true
-					if err := c.count(carriedCost); err != nil {
+					if err := c.count(ctx, carriedCost); err != nil {
 						return err
 					}
 				}
@@ -232,7 +229,7 @@ func (c *valueCarrier) readValues(ctx context.Context, parts []*scan.Part, inRou
 		err = c.eachBatch(ctx, part, names, func(b arrow.RecordBatch, ids []RowID) error {
 			for row, id := range ids {
 				for _, u := range requests[id] {
-					if err := c.offer(u, b, row, deleted.Contains(uint64(position)+uint64(row))); err != nil {
+					if err := c.offer(ctx, u, b, row, deleted.Contains(uint64(position)+uint64(row))); err != nil {
 						return err
 					}
 				}
@@ -260,7 +257,7 @@ func (one *partialRow) lacks(rank int) bool {
 }
 
 // offer gives a partial row those values of a row that are better than its own.
-func (c *valueCarrier) offer(u valueRequest, b arrow.RecordBatch, row int, deleted bool) error {
+func (c *valueCarrier) offer(ctx context.Context, u valueRequest, b arrow.RecordBatch, row int, deleted bool) error {
 	// An engine's UPDATE leaves a deleted row with the same id. The live one must win.
 	rank := 2 * u.index
 	if deleted {
@@ -296,7 +293,7 @@ func (c *valueCarrier) offer(u valueRequest, b arrow.RecordBatch, row int, delet
 		if err := u.checkSize(); err != nil {
 			return err
 		}
-		if err := c.count(int(value.Data().SizeInBytes())); err != nil {
+		if err := c.count(ctx, int(value.Data().SizeInBytes())); err != nil {
 			return err
 		}
 	}
@@ -320,11 +317,12 @@ func (one *partialRow) checkSize() error {
 }
 
 // count adds memory that the carrier holds.
-func (c *valueCarrier) count(bytes int) error {
+func (c *valueCarrier) count(ctx context.Context, bytes int) error {
 	if c.bytes += bytes; c.limited && c.bytes > carriedBytesMax {
 		return ErrCarriesTooMuch
 	}
-	return nil
+	// All values may belong to one batch, whose rows are built before the writer can reserve them.
+	return c.memory.Grow(ctx, 3*int64(c.bytes))
 }
 
 // copyRows adds the rows of a new file to a builder, with values in place of the placeholders.

@@ -8,6 +8,7 @@ import (
 	"sort"
 
 	"tidewater/iceberg/scan"
+	"tidewater/internal/limit/turns"
 )
 
 // A locator maps the row ids of one data file to their positions. Our files have the rows of a
@@ -98,6 +99,8 @@ func (t *Table) locate(ctx context.Context, from *scan.Table, part *scan.Part, i
 		return nil
 	}
 	var l locator
+	var memory turns.Reservation
+	defer memory.Release()
 	whole := true
 	err := from.PartPositions(ctx, part, func(position int64, partition int32, offset int64) error {
 		if l = l.add(position, RowID{partition, offset}); len(l) > blocksMax {
@@ -106,7 +109,8 @@ func (t *Table) locate(ctx context.Context, from *scan.Table, part *scan.Part, i
 			l, whole = l[:0], false
 		}
 		if position%stepRows == 0 {
-			return t.step(ctx, stepRows*rowBytes)
+			// The cache gets a copy.
+			return cmp.Or(memory.Grow(ctx, 2*blockBytes*int64(cap(l))), t.step(ctx, stepRows*rowBytes))
 		}
 		return nil
 	})

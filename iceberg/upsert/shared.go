@@ -10,7 +10,6 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"golang.org/x/sync/semaphore"
 
 	"tidewater/internal/limit/bytecache"
 )
@@ -45,8 +44,6 @@ type IndexStore struct {
 	cache  lruCache
 	budget keyBudget
 	lastID atomic.Uint64
-	// unlimitedCarry lets one table at a time carry more than carriedBytesMax.
-	unlimitedCarry *semaphore.Weighted
 
 	// mu is held for reading while db is in use, and for writing while it is opened or closed.
 	mu     sync.RWMutex
@@ -63,7 +60,7 @@ func Open(cfg Config) (*IndexStore, error) {
 	if cfg.Room == nil {
 		cfg.Room = func(int64) bool { return true }
 	}
-	s := &IndexStore{cfg: cfg, unlimitedCarry: semaphore.NewWeighted(1)}
+	s := &IndexStore{cfg: cfg}
 	s.cache.init(cfg.MemoryBytes / 2)
 	if cfg.Dir == "" {
 		return s, nil

@@ -15,13 +15,15 @@ import (
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
+	"tidewater/internal/limit/turns"
 )
 
 const (
 	// Long work calls Table.step after stepRows rows or keys, each of which counts as rowBytes.
 	stepRows, rowBytes = 16 << 10, 16
-	// buildKeys is how many keys of rows are sorted and stored together.
-	buildKeys = 256 << 10
+	// buildKeys is how many keys of rows are sorted and stored together, if memory is free. Each takes
+	// about entryBytes.
+	buildKeys, entryBytes = 256 << 10, 128
 	// An index is built again if it has got goneMin entries without a row, and these are most of it.
 	goneMin = 1 << 20
 )
@@ -123,6 +125,9 @@ func (t *Table) scan(ctx context.Context, s Snapshot, keys []keyHash) (found []i
 			building.drop()
 		}
 	}()
+	var memory turns.Reservation
+	defer memory.Release()
+	readMax := int(memory.UpTo(ctx, min(max(rows, stepRows), buildKeys)*entryBytes) / entryBytes)
 	var read []indexEntry
 	flush := func() {
 		sortByKey(read)
@@ -143,7 +148,7 @@ func (t *Table) scan(ctx context.Context, s Snapshot, keys []keyHash) (found []i
 	s.Rows = s.Rows.Expecting(len(parts), func(i int) string { return parts[i].FilePath() })
 	for _, part := range parts {
 		err := t.eachKey(ctx, s, part, func(e indexEntry) {
-			if read = append(read, e); len(read) == buildKeys {
+			if read = append(read, e); len(read) == readMax {
 				flush()
 			}
 		})

@@ -15,7 +15,6 @@ import (
 
 	ice "github.com/apache/iceberg-go"
 	"github.com/apache/iceberg-go/table/dv"
-	"golang.org/x/sync/semaphore"
 
 	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/mode"
@@ -24,6 +23,7 @@ import (
 	"tidewater/iceberg/upsert"
 	"tidewater/internal/confine"
 	"tidewater/internal/guard"
+	"tidewater/internal/limit/turns"
 	"tidewater/schema/serde"
 )
 
@@ -43,6 +43,8 @@ const (
 	// roundTimeMax ends a round early on a busy machine. A table without a commit for a minute counts
 	// as stalled, and would not slow its producers.
 	roundTimeMax = 15 * time.Second
+	// isolatedTimeMax is lower, because all tasks of a worker that has died may wait for the round.
+	isolatedTimeMax = 2 * time.Second
 )
 
 // child is the state that the tasks of a worker share.
@@ -52,7 +54,7 @@ type child struct {
 	held        atomic.Int64 // the rows and files of all tasks
 	tasks       atomic.Int64
 	shrink      *time.Timer
-	large       *semaphore.Weighted
+	decoding    *turns.Pool
 	schemas     *serde.Cache
 }
 
@@ -68,13 +70,14 @@ func Main() {
 
 // runChild returns when the broker has ended.
 func runChild() (err error) {
-	c := &child{large: semaphore.NewWeighted(1), schemas: serde.NewCache(time.Now, serde.SchemaBytesMax)}
+	c := &child{schemas: serde.NewCache(time.Now, serde.SchemaBytesMax)}
 	if c.memoryBytes, err = strconv.ParseInt(os.Getenv(memoryEnv), 10, 64); err != nil {
 		return fmt.Errorf("only a broker can start a table worker: %w", err)
 	}
 	if err := confine.LimitMemory(addressSpaceFactor * c.memoryBytes); err != nil {
 		return fmt.Errorf("limit the worker's memory: %w", err)
 	}
+	c.decoding = turns.NewPool(c.memoryBytes / batchesShare)
 	registerValues()
 	debug.SetGCPercent(gcPercent)
 	c.shrink = time.AfterFunc(shrinkAfter, func() {
@@ -140,9 +143,9 @@ func (t *childTask) run() error {
 	if err := t.conn.decoder.Decode(&t.task); err != nil {
 		return fmt.Errorf("decode the task of a table worker: %w", err)
 	}
-	ctx, out := context.Background(), t.done.Result
+	ctx, out := t.child.decoding.WithJob(context.Background(), func() string { return t.User }), t.done.Result
 	cfg := translate.Config{FS: tablefs.FS{Store: &brokerStore{t: t}, Root: t.Root}, Log: slog.New(brokerLog{slog.DiscardHandler, t}),
-		Name: func() string { return snapshot.RandomName(rand.Uint64) }, Large: t.child.large, Proceed: t.proceed,
+		Name: func() string { return snapshot.RandomName(rand.Uint64) }, Proceed: t.proceed,
 		RowGroupBytes: rowGroupBytes(t.child.memoryBytes)}
 	// A large batch can need nearly all memory, and Go would allocate that before it collects garbage.
 	cfg.BeforeLarge = freeMemory
@@ -207,13 +210,15 @@ func (t *childTask) merge(ctx context.Context, cfg translate.Config) (err error)
 // proceed is translate.Config.Proceed. A round ends early instead of waiting for memory, because
 // the round that has the memory may itself wait for a store that hangs.
 func (t *childTask) proceed(next translate.Position, heldBytes int) bool {
+	timeMax := roundTimeMax
 	if t.Isolated {
+		timeMax = isolatedTimeMax
 		_, _ = t.ask(call{Kind: callBatch, Batch: next}) // the next read fails, too
 	}
 	fits := t.hold(int64(heldBytes)) <= heldBytesMax(t.child.roomBytes.Load())
 	// Dropped records take time and no memory, so the time counts after the first batch in any case.
 	t.batches++
-	return (fits || heldBytes <= roundBytesMin) && (t.batches == 1 || time.Since(t.began) < roundTimeMax)
+	return (fits || heldBytes <= roundBytesMin) && (t.batches == 1 || time.Since(t.began) < timeMax)
 }
 
 // hold sets the size of the task's rows and files, and returns the sum for all tasks.

@@ -29,6 +29,8 @@ func (t *childTask) await() (r reply, _ error) {
 	switch {
 	case r.NoSchema:
 		return r, &relayedError{r.Err, []error{serde.ErrNoSchema}}
+	case r.NotAvailable:
+		return r, &relayedError{r.Err, []error{errOfCall, logio.ErrNotAvailable}}
 	case r.Err != "":
 		return r, &relayedError{r.Err, []error{errOfCall}}
 	}

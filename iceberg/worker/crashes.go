@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"tidewater/iceberg/translate"
+	"tidewater/internal/limit/turns"
 	"tidewater/internal/record"
 )
 
@@ -78,6 +79,7 @@ func (s *suspects) add(j *job, err error) {
 
 // run returns the attempt at a job that has succeeded.
 func (p *Pool) run(ctx context.Context, j *job) (*host, error) {
+	j.User = turns.JobOf(ctx).User()
 	earlier, suspected := p.suspects.find(j)
 	if earlier.err != nil && time.Since(earlier.since) < crashPause {
 		return nil, earlier.err
@@ -91,10 +93,11 @@ func (p *Pool) run(ctx context.Context, j *job) (*host, error) {
 }
 
 func (p *Pool) runIsolated(ctx context.Context, j *job) (h *host, err error) {
-	if err := p.alone.Acquire(ctx, 1); err != nil {
+	var turn turns.Reservation
+	defer turn.Release()
+	if err := turn.Grow(p.alone.WithJob(ctx, turns.JobOf(ctx).User), MemoryBytesMin); err != nil {
 		return nil, err
 	}
-	defer p.alone.Release(1)
 	j.Isolated = true
 	for range triesMax {
 		if h, err = p.attempt(ctx, &p.isolated, j); !errors.Is(err, errDied) {

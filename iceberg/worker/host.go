@@ -10,6 +10,7 @@ import (
 	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/translate"
+	"tidewater/internal/logio"
 	"tidewater/internal/objstore"
 	"tidewater/schema"
 	"tidewater/schema/serde"
@@ -59,7 +60,7 @@ func (h *host) serve(ctx context.Context) {
 		}
 		if err := h.answer(ctx, &c); err != nil {
 			h.failed = err
-			h.reply(reply{Err: err.Error(), NoSchema: errors.Is(err, serde.ErrNoSchema)})
+			h.reply(reply{Err: err.Error(), NoSchema: errors.Is(err, serde.ErrNoSchema), NotAvailable: errors.Is(err, logio.ErrNotAvailable)})
 		}
 	}
 }

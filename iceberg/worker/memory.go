@@ -30,6 +30,8 @@ const (
 	reserveShare                     = 16
 	// A merged file may take 1/mergeShare of the memory.
 	mergeShare = 4
+	// The batches that a worker decodes share 1/batchesShare of the memory. Larger ones take turns.
+	batchesShare = 4
 	// roundBytesMin is how much a round may always hold, so that each one makes progress.
 	roundBytesMin = 1 << 20
 )

@@ -9,9 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
 	"tidewater/internal/confine"
+	"tidewater/internal/limit/turns"
 	"tidewater/internal/observe/metrics"
 )
 
@@ -35,8 +34,8 @@ var (
 // Pool has the workers of a broker. It is safe for concurrent use.
 type Pool struct {
 	background, prompt, isolated lane
-	// alone is held by the task in the isolated lane.
-	alone    *semaphore.Weighted
+	// alone has no bytes to share. The task in the isolated lane has its turn.
+	alone    *turns.Pool
 	suspects suspects
 	memory   memoryWatch
 	// starvedAt is when the background worker last starved.
@@ -49,7 +48,7 @@ func NewPool(cfg Config) *Pool {
 	registerValues()
 	cfg.MemoryBytes, cfg.IdleFor = cmp.Or(cfg.MemoryBytes, MemoryBytesMin), cmp.Or(cfg.IdleFor, time.Minute)
 	p := &Pool{background: lane{name: backgroundName, cfg: cfg}, prompt: lane{name: promptName, cfg: cfg}, isolated: lane{name: isolatedName, cfg: cfg},
-		alone: semaphore.NewWeighted(1)}
+		alone: turns.NewPool(0)}
 	p.memory.bytesMax, p.memory.lanes = cfg.MemoryBytes, p.lanes()
 	return p
 }

@@ -37,6 +37,7 @@ type task struct {
 	Kind taskKind
 	// Isolated has the worker announce each batch with callBatch.
 	Isolated bool
+	User     string // turns.Job.User
 	Root     string // of the bucket
 	Table    asJSON[translate.Target]
 	Dead     asJSON[*translate.Target]
@@ -98,9 +99,10 @@ type call struct {
 }
 
 type reply struct {
-	// Err is the text of the call's error. NoSchema says that it is serde.ErrNoSchema.
-	Err      string
-	NoSchema bool
+	// Err is the text of the call's error. NoSchema says that it is serde.ErrNoSchema, and
+	// NotAvailable that it is logio.ErrNotAvailable.
+	Err                    string
+	NoSchema, NotAvailable bool
 	// Bytes is the size of the object for callHead, and else that of the bytes which follow.
 	Bytes    int64
 	Offsets  logio.Offsets

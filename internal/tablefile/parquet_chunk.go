@@ -11,6 +11,8 @@ import (
 	"github.com/apache/arrow-go/v18/parquet"
 	"github.com/apache/arrow-go/v18/parquet/file"
 	pqschema "github.com/apache/arrow-go/v18/parquet/schema"
+
+	"tidewater/internal/limit/turns"
 )
 
 const (
@@ -65,6 +67,15 @@ func (v *parquetView) measure(c chunkRange, stored []byte) error {
 
 	props := parquet.NewReaderProperties(memory.NewGoAllocator())
 	props.MaxUncompressedPageSize = v.rows.plan.limit(pageBytesMax)
+	if v.rows.inJob {
+		// A page is decompressed before its check. So reserve what the footer declares, and allow no more.
+		declared := v.meta.RowGroups[c.group].Columns[c.column].MetaData.TotalUncompressedSize
+		declared = min(declared, props.MaxUncompressedPageSize)
+		if err := v.rows.expect(declared); err != nil {
+			return err
+		}
+		props.MaxUncompressedPageSize = min(props.MaxUncompressedPageSize, max(declared, turns.SmallBytes))
+	}
 	props.MaxCompressedPageSize = v.rows.plan.limit(props.GetMaxCompressedPageSize())
 	// A buffer spares a second copy of a large chunk. It must hold the header of a page.
 	props.BufferedStreamEnabled, props.BufferSize = c.size > 8<<20, 8<<20
@@ -273,10 +284,10 @@ func (m *chunkMeter) checkUse(fixed, texts int64) error {
 		return errDecoded
 	}
 	rows := int64(v.rows.plan.BatchRows)
-	if batch := v.batch + rows*v.rows.plan.RowFill; batch > v.rows.plan.limit(rowBytesMax) || batch > batchBytesMax && rows > 1 {
+	if batch := v.batch + rows*v.rows.plan.RowFill; batch > v.rows.plan.limit(rowBytesMax) || batch > v.rows.batchMax && rows > 1 {
 		return ErrLargeBatch
 	}
-	v.rows.batch = max(v.rows.batch, v.batch)
+	v.rows.batch = max(v.rows.batch, v.batch, rows*v.rows.plan.RowFill/batchCopies)
 	kept := int64(0)
 	if v.role == EqualityDeletes {
 		kept = 2 * (fixed + texts)

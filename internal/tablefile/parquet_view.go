@@ -21,6 +21,10 @@ const decodedBase, decodedRatio, decodedBytesMax = 4 << 30, 1000, 256 << 30
 // footerGrowth is about how many times its size a decoded footer takes.
 const footerGrowth = 6
 
+// The library allocates a chunk before the view sees its read. So a file with a chunk above
+// unreservedChunkMax reserves that size when it is opened, even if the column is not wanted.
+const unreservedChunkMax = 4 << 20
+
 // parquetView passes on a cleaned footer of any writer's Parquet file, and checks each column chunk
 // when the library reads it. Columns that nobody reads cost nothing.
 type parquetView struct {
@@ -55,8 +59,11 @@ func openParquetView(rows *Rows, role Role, body *io.SectionReader) (*parquetVie
 	v := &parquetView{rows: rows, role: role, body: body, columns: map[int]*columnMemory{}, structs: map[structKey]uint64{}, seed: maphash.MakeSeed(),
 		room: min(decodedBase+decodedRatio*body.Size(), decodedBytesMax)}
 	return v, rows.check(func() error {
-		if limit := rows.plan.limit(heldBytesMax); int64(len(footer))*footerGrowth > limit {
+		if limit := rows.heldMax; int64(len(footer))*footerGrowth > limit {
 			return fmt.Errorf("its footer needs more than %d MiB of memory", limit>>20)
+		}
+		if err := rows.expect(int64(len(footer)) * footerGrowth); err != nil {
+			return err
 		}
 		if err := (&footerWalker{cursor: cursor{rest: footer}, anyWriter: true}).check(); err != nil {
 			return err
@@ -73,6 +80,9 @@ func openParquetView(rows *Rows, role Role, body *io.SectionReader) (*parquetVie
 		v.tail.at = max(body.Size()-int64(len(v.tail.bytes)), footerAt)
 		if err := v.listChunks(); err != nil {
 			return err
+		}
+		if role == PositionDeletes {
+			rows.positions += v.meta.NumRows
 		}
 		return rows.reserve(0, v.meta.NumRows*map[Role]int64{PositionDeletes: positionCost, EqualityDeletes: keyCost}[role])
 	})
@@ -113,7 +123,7 @@ func cleanFooter(ctx context.Context, footer []byte) ([]byte, error) {
 
 // listChunks finds the column chunks, and checks the sizes that the footer declares.
 func (v *parquetView) listChunks() error {
-	room, heldMax := v.room, v.rows.plan.limit(heldBytesMax)
+	room, heldMax := v.room, v.rows.heldMax
 	for i, group := range v.meta.RowGroups {
 		if len(group.Columns) != v.meta.Schema.NumColumns() {
 			return errFooter
@@ -128,7 +138,9 @@ func (v *parquetView) listChunks() error {
 			if room -= group.NumRows * levelCost; room < 0 {
 				return errDecoded
 			}
-			stored += size
+			if stored += size; size > unreservedChunkMax {
+				v.rows.loading = max(v.rows.loading, size)
+			}
 			v.chunks = append(v.chunks, chunkRange{at: cmp.Or(c.MetaData.GetDictionaryPageOffset(), c.MetaData.DataPageOffset),
 				size: size, group: i, column: j})
 		}

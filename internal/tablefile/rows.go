@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"tidewater/internal/guard"
+	"tidewater/internal/limit/turns"
 )
 
 // Iceberg's library reads the data files and delete files of any writer. It gets a view of each
@@ -31,10 +32,14 @@ const (
 	// deletesBytesMax limits the deletes that the library keeps for one data file. It needs
 	// positionCost for a position, and keyCost and twice the values for a row of an equality delete.
 	deletesBytesMax, positionCost, keyCost = 512 << 20, 32, 96
-	// A read is large from largeReadBytes on. A process has largeReadsMax of these at a time.
+	// A read is large from largeReadBytes on. A process has largeReadsMax of these at a time,
+	// without the reads of a turns.Job, which reserve their bytes.
 	largeReadBytes, largeReadsMax = 64 << 20, 2
 	// A batch counts batchCopies times toward that: the library and the caller copy and encode it.
 	batchCopies = 8
+	// In a job, row group and deletes together take at most jobPools times the size of its pool,
+	// and a batch of several rows jobBatchBytesMax.
+	jobPools, jobBatchBytesMax = 3, 16 << 20
 )
 
 var largeReads = semaphore.NewWeighted(largeReadsMax)
@@ -73,18 +78,29 @@ func (p *Plan) limit(bytes int64) int64 { return min(bytes, cmp.Or(p.BytesMax, b
 // Rows limits the memory for reading one data file together with its delete files. It is safe for
 // concurrent use.
 type Rows struct {
-	ctx  context.Context
-	plan Plan
+	ctx               context.Context
+	plan              Plan
+	inJob             bool
+	heldMax, batchMax int64 // the limits of this read
 
 	mu            sync.Mutex // held while a column chunk is checked, so that one is decoded at a time
 	held, deletes int64
 	batch         int64 // the decoded values of the largest batch
+	positions     int64 // the rows of position delete files
+	loading       int64 // the most that is allocated for a chunk or a footer before it is measured
+	memory        turns.Reservation
 	large, closed bool
 	err           error
 }
 
 // NewRows returns the limits for one read. The caller closes it.
-func NewRows(ctx context.Context, plan Plan) *Rows { return &Rows{ctx: ctx, plan: plan} }
+func NewRows(ctx context.Context, plan Plan) *Rows {
+	r := &Rows{ctx: ctx, plan: plan, heldMax: plan.limit(heldBytesMax), batchMax: batchBytesMax}
+	if job := turns.JobOf(ctx); job != nil {
+		r.inJob, r.heldMax, r.batchMax = true, min(r.heldMax, jobPools*job.PoolBytes()), jobBatchBytesMax
+	}
+	return r
+}
 
 // Err returns the first error of the files. The library may drop such an error, or change it into
 // text.
@@ -101,6 +117,7 @@ func (r *Rows) Close() error {
 	if r.large {
 		largeReads.Release(1)
 	}
+	r.memory.Release()
 	r.large, r.closed = false, true
 	return r.err
 }
@@ -108,18 +125,31 @@ func (r *Rows) Close() error {
 // reserve adds to the memory in use. The caller holds mu.
 func (r *Rows) reserve(held, deletes int64) error {
 	r.held, r.deletes = r.held+held, r.deletes+deletes
+	// A job keeps positions in a bitmap, with about a byte for each.
+	ofJob := r.held + r.deletes - (positionCost-1)*r.positions
 	switch {
 	case r.held > r.plan.limit(heldBytesMax):
 		return refused(fmt.Errorf("a row group needs more than %d MiB of memory", r.plan.limit(heldBytesMax)>>20))
 	case r.deletes > r.plan.limit(deletesBytesMax):
 		return refused(fmt.Errorf("the deletes for one data file need more than %d MiB of memory", r.plan.limit(deletesBytesMax)>>20))
-	case r.held+r.deletes+batchCopies*r.batch > largeReadBytes && !r.large && !r.closed:
+	case r.inJob && ofJob > r.heldMax:
+		return refused(fmt.Errorf("a row group and its deletes need more than %d MiB, a limit that grows with the broker's setting memory", r.heldMax>>20))
+	case r.closed:
+	case r.inJob:
+		return cmp.Or(r.memory.Grow(r.ctx, ofJob+r.loading+batchCopies*r.batch), r.ctx.Err())
+	case r.held+r.deletes+batchCopies*r.batch > largeReadBytes && !r.large:
 		if err := largeReads.Acquire(r.ctx, 1); err != nil {
 			return err
 		}
 		r.large = true
 	}
 	return r.ctx.Err()
+}
+
+// expect reserves bytes that are allocated before they can be measured. The caller holds mu.
+func (r *Rows) expect(bytes int64) error {
+	r.loading = max(r.loading, bytes)
+	return r.reserve(0, 0)
 }
 
 // check runs a check of bytes that are in memory. So any fault is one of the file.

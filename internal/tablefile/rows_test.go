@@ -21,6 +21,7 @@ import (
 	"github.com/apache/iceberg-go/puffin"
 	"github.com/apache/iceberg-go/table/dv"
 
+	"tidewater/internal/limit/turns"
 	"tidewater/internal/testalloc"
 )
 
@@ -287,5 +288,15 @@ func TestLargeBatchesNeedATurn(t *testing.T) {
 		if large := rows.large; rows.Close() != nil || err != nil || large != want {
 			t.Errorf("values of %d bytes: the turn is %t: %v", size, large, err)
 		}
+	}
+}
+
+// The read of a job reserves its batches until it is closed, also below the size of a large read.
+func TestReadOfAJobReservesItsMemory(t *testing.T) {
+	pool := turns.NewPool(64 << 20)
+	rows := NewRows(pool.WithJob(t.Context(), func() string { return "" }), Plan{BatchRows: 32, FileRows: 16})
+	_, err := readRows(t, rows, Data, textFile(t, textField("a"), 1, []textChunk{repeated(64<<10, 16)}))
+	if used := pool.Used(); rows.Close() != nil || err != nil || used < batchCopies<<20 || pool.Used() != 0 {
+		t.Errorf("reserved %d bytes, and %d at the end: %v", used, pool.Used(), err)
 	}
 }

@@ -32,6 +32,7 @@ const (
 	TailUploads    Pool = "tail_uploads"
 	SegmentUploads Pool = "segment_uploads"
 	KeyIndexes     Pool = "key_indexes"
+	TableWork      Pool = "table_work"
 	ReplicaTails   Pool = "replica_tails"
 	ReplicaOffsets Pool = "replica_offsets"
 
@@ -90,6 +91,7 @@ var rules = map[Pool]rule{
 	TailUploads:    {fraction: 1. / 16, least: 16 * mib}, // at least two objects
 	SegmentUploads: {fraction: 1. / 8, least: 32 * mib},
 	KeyIndexes:     {fraction: 1. / 8, least: 16 * mib},
+	TableWork:      {fraction: 1. / 8, least: CoveredMin / 8}, // it also limits the files that tables can read
 	ReplicaTails:   {fraction: 1. / 8, least: 16 * mib},
 	ReplicaOffsets: {fraction: 1. / 16, least: 8 * mib},
 

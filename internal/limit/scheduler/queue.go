@@ -1,19 +1,25 @@
 package scheduler
 
-import "container/list"
+import (
+	"container/list"
+	"time"
+)
 
 type job struct {
 	serial *Serial
+	user   string
 	run    func()
 }
 
-// queue has the jobs of one class. The zero value is empty.
+// queue has the jobs of one class.
 type queue struct {
 	turns            list.List // of *userJobs, none of them empty; the next user first
 	byUser           map[string]*userJobs
 	waiting, running int
-	// resuming has a channel for each job that waits for a worker after its Yield.
-	resuming []chan struct{}
+	workers          int            // without the spare ones
+	runningFor       map[string]int // by user; it has no zeros
+	// resuming has the jobs that wait for a worker after their Yield. Their run wakes them.
+	resuming []job
 	// passed counts the jobs that have started since one of this queue could.
 	passed int
 }
@@ -23,10 +29,34 @@ type userJobs struct {
 	jobs list.List // of job; the oldest first
 }
 
-func (q *queue) push(user string, j job) {
-	if q.byUser == nil {
-		q.byUser = map[string]*userJobs{}
+// hasWorker reports whether a job of a user can get a worker. quick says that its Serial has had no
+// slow job lately. Such jobs get only half of the spare workers, because they may turn out slow.
+func (q *queue) hasWorker(user string, quick bool) bool {
+	spare := q.workers / spareShare
+	switch {
+	case q.runningFor[user] == 0:
+		return q.running < q.workers+spare
+	case quick:
+		return q.running < q.workers+spare/2
 	}
+	return q.running < q.workers
+}
+
+// admits reports whether a job can get a worker.
+func (q *queue) admits(j job, now time.Time) bool {
+	return q.hasWorker(j.user, now.After(j.serial.slowUntil))
+}
+
+// count adds to the workers that a user has.
+func (q *queue) count(user string, workers int) {
+	q.running += workers
+	if q.runningFor[user] += workers; q.runningFor[user] == 0 {
+		delete(q.runningFor, user)
+	}
+}
+
+func (q *queue) push(j job) {
+	user := j.user
 	if q.byUser[user] == nil {
 		q.byUser[user] = &userJobs{name: user}
 		q.turns.PushBack(q.byUser[user])
@@ -37,20 +67,23 @@ func (q *queue) push(user string, j job) {
 
 // next returns the first job that may start and its user, or nil. It drops the jobs of closed
 // Serials on its way.
-func (q *queue) next() (user, first *list.Element) {
+func (q *queue) next(now time.Time) (user, first *list.Element) {
 	for {
-		if user, first = q.firstIdle(); first == nil || !first.Value.(job).serial.closed {
+		if user, first = q.firstIdle(now); first == nil || !first.Value.(job).serial.closed {
 			return user, first
 		}
 		q.remove(user, first)
 	}
 }
 
-// firstIdle returns the first job whose Serial runs no other job.
-func (q *queue) firstIdle() (user, first *list.Element) {
+// firstIdle returns the first job whose Serial runs no other job, and which can get a worker.
+func (q *queue) firstIdle(now time.Time) (user, first *list.Element) {
 	for user = q.turns.Front(); user != nil; user = user.Next() {
+		if !q.hasWorker(user.Value.(*userJobs).name, true) {
+			continue
+		}
 		for first = user.Value.(*userJobs).jobs.Front(); first != nil; first = first.Next() {
-			if first.Value.(job).serial.running == nil {
+			if j := first.Value.(job); j.serial.running == nil && q.admits(j, now) {
 				return user, first
 			}
 		}

@@ -8,6 +8,8 @@
 //     waits for another one holds no worker.
 //   - Each Class has workers of its own. The first Class starts first, but no Class starves.
 //   - Within a Class, users take turns, and each user's jobs start in the order of their arrival.
+//   - Slow jobs cannot take all workers of a large Class. It has spare ones for users who have no
+//     worker, and for Serials whose jobs have been quick. These jobs pass the others.
 //
 // Most jobs compute for some milliseconds, and wait for the bucket for much longer. So workers
 // alone are no useful limit: enough of them for a distant bucket would fill all processors when the
@@ -22,6 +24,7 @@ import (
 	"container/list"
 	"context"
 	"runtime"
+	"slices"
 	"sync"
 	"time"
 
@@ -64,6 +67,10 @@ const (
 	Slice = 20 * time.Millisecond
 	// passedMax is how many jobs of higher classes may start while a job of a lower one could.
 	passedMax = 8
+	// A class has one spare worker for each spareShare of its workersMax.
+	spareShare = 4
+	// After a job that has taken slowAfter, its Serial counts as slow for slowFor.
+	slowAfter, slowFor = 2 * time.Second, 5 * time.Minute
 )
 
 // Config configures a Scheduler.
@@ -83,7 +90,13 @@ type Scheduler struct {
 func ForBroker() *Scheduler { return New(Config{Processors: runtime.GOMAXPROCS(0) / 2}) }
 
 // New returns a Scheduler without jobs.
-func New(cfg Config) *Scheduler { return &Scheduler{free: max(cfg.Processors, 1)} }
+func New(cfg Config) *Scheduler {
+	s := &Scheduler{free: max(cfg.Processors, 1)}
+	for class, workers := range workersMax {
+		s.queues[class] = queue{workers: workers, byUser: map[string]*userJobs{}, runningFor: map[string]int{}}
+	}
+	return s
+}
 
 // Do runs one job for a user, who may be empty, and waits until it has ended. If ctx ends before
 // the job begins, the job never runs, and Do returns the error of ctx.
@@ -115,6 +128,8 @@ func (s *Scheduler) Every(ctx context.Context, class Class, pause time.Duration,
 type Serial struct {
 	scheduler *Scheduler
 	running   *queue // of the job that runs; nil if none does
+	user      string // of that job
+	slowUntil time.Time
 	closed    bool
 	worker    sync.WaitGroup
 }
@@ -128,7 +143,7 @@ func (r *Serial) Submit(class Class, user string, run func()) {
 	s := r.scheduler
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.queues[class].push(user, job{r, run})
+	s.queues[class].push(job{r, user, run})
 	s.dispatch()
 }
 
@@ -138,12 +153,12 @@ func (r *Serial) Yield(wait func()) {
 	s := r.scheduler
 	s.mu.Lock()
 	q := r.running
-	s.release(q)
+	s.release(q, r.user)
 	s.mu.Unlock()
 	defer func() {
 		resumed := make(chan struct{})
 		s.mu.Lock()
-		q.resuming = append(q.resuming, resumed)
+		q.resuming = append(q.resuming, job{r, r.user, func() { close(resumed) }})
 		s.dispatch()
 		s.mu.Unlock()
 		<-resumed
@@ -152,8 +167,8 @@ func (r *Serial) Yield(wait func()) {
 }
 
 // release frees a worker. The caller holds mu.
-func (s *Scheduler) release(q *queue) {
-	q.running--
+func (s *Scheduler) release(q *queue, user string) {
+	q.count(user, -1)
 	s.dispatch()
 }
 
@@ -167,22 +182,25 @@ func (r *Serial) Close() {
 
 // dispatch starts all jobs that may start. The caller holds mu.
 func (s *Scheduler) dispatch() {
+	now := time.Now()
 	// Jobs that have begun come first.
 	for class := range s.queues {
-		for q := &s.queues[class]; len(q.resuming) > 0 && q.running < workersMax[class]; q.resuming = q.resuming[1:] {
-			q.running++
-			close(q.resuming[0])
-		}
+		q := &s.queues[class]
+		q.resuming = slices.DeleteFunc(q.resuming, func(j job) bool {
+			if !q.admits(j, now) {
+				return false
+			}
+			q.count(j.user, 1)
+			j.run()
+			return true
+		})
 	}
 	for s.free > 0 {
 		var chosen *queue
 		var user, first *list.Element
 		for class := range s.queues {
 			q := &s.queues[class]
-			if q.running == workersMax[class] {
-				continue
-			}
-			u, j := q.next()
+			u, j := q.next(now)
 			if j == nil {
 				continue
 			}
@@ -201,8 +219,8 @@ func (s *Scheduler) dispatch() {
 // start runs a job of q on a new worker. The caller holds mu.
 func (s *Scheduler) start(q *queue, j job) {
 	s.free--
-	q.running++
-	j.serial.running = q
+	q.count(j.user, 1)
+	j.serial.running, j.serial.user = q, j.user
 	slice := time.AfterFunc(Slice, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -210,6 +228,7 @@ func (s *Scheduler) start(q *queue, j job) {
 		s.dispatch()
 	})
 	j.serial.worker.Go(func() {
+		began := time.Now()
 		j.run()
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -217,7 +236,10 @@ func (s *Scheduler) start(q *queue, j job) {
 			s.free++
 		}
 		j.serial.running = nil
-		s.release(q)
+		if now := time.Now(); now.Sub(began) >= slowAfter {
+			j.serial.slowUntil = now.Add(slowFor)
+		}
+		s.release(q, j.user)
 	})
 }
 

@@ -66,9 +66,10 @@ func TestSlowJobsOverlapUpToTheirWorkers(t *testing.T) {
 		}
 		after(0, 2)
 		after(Slice, 4)
-		after(time.Hour, workersMax[Commit])
+		most := workersMax[Commit] + workersMax[Commit]/spareShare/2
+		after(time.Hour, most)
 		s.Serial().Submit(Reader, "", hang)
-		after(0, workersMax[Commit]+1)
+		after(0, most+1)
 	})
 }
 
@@ -122,6 +123,33 @@ func TestDoEndsWithItsJobOrBeforeIt(t *testing.T) {
 		err := <-done
 		if synctest.Wait(); err != nil || !first.Load() || second.Load() {
 			t.Errorf("the first job has ended: %v, with %v; the second has run: %v", first.Load(), err, second.Load())
+		}
+	})
+}
+
+// Slow jobs of one user delay neither another user, nor a Serial of the same user that is quick.
+func TestSlowJobsLeaveSpareWorkers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, end := New(Config{}), make(chan struct{})
+		defer close(end)
+		ranAtOnce := func(user string) bool {
+			time.Sleep(time.Minute)
+			ctx, cancel := context.WithTimeout(t.Context(), Slice)
+			defer cancel()
+			return s.Do(ctx, Reader, user, func() {}) == nil
+		}
+		for range 100 {
+			slow := s.Serial()
+			slow.Submit(Commit, "eve", func() { time.Sleep(slowAfter); slow.Submit(Reader, "eve", func() { <-end }) })
+		}
+		if !ranAtOnce("eve") {
+			t.Error("a quick Serial waits for slow ones")
+		}
+		for range 100 {
+			s.Serial().Submit(Reader, "eve", func() { <-end })
+		}
+		if !ranAtOnce("bob") {
+			t.Error("one user has all workers")
 		}
 	})
 }

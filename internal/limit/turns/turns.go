@@ -1,0 +1,245 @@
+// Package turns bounds the memory of jobs that learn their needs only while they run, such as the
+// work on tables. A job reserves bytes before it allocates them. A Reservation is of one of three
+// kinds:
+//
+//	small    up to SmallBytes                       never waits; the number of jobs bounds the sum
+//	shared   leaves as much of the Pool free        so large ones leave room for smaller ones
+//	large    all others                             needs the Pool's one turn
+//
+// The job that has the turn gets all its reservations at once. So it ends, and no deadlock is
+// possible, although jobs wait while they hold memory. For the same reason that job must not wait
+// for another job of the Pool. The turn ends with the job's last large reservation.
+//
+// Users get the turn in rotation, however many jobs they have. Among the jobs of one user, small
+// requests pass large ones, but not forever.
+//
+// A context carries the Job. Without one, nothing is counted, nothing waits, and no clock is read.
+// The package starts no goroutines, and Pool.mu is a leaf.
+package turns
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+)
+
+// SmallBytes is the largest reservation that never waits.
+const SmallBytes = 2 << 20
+
+// Pool is the memory of some jobs. It is safe for concurrent use.
+type Pool struct {
+	size int64
+
+	mu            sync.Mutex // guards what follows, and the state of all jobs and reservations
+	shared, large int64      // the sums of these kinds
+	turn          *Job       // nil if large is 0
+	turnUser      string     // of the present turn, or else of the last one
+	turnSince     time.Time
+	waiting       []*request // in the order of the rotation
+	rank          int64      // the highest of the requests that have got the turn
+}
+
+// request is a reservation that waits to grow.
+type request struct {
+	*Reservation
+	user        string
+	wantedBytes int64
+	// rank is Pool.rank at the arrival, plus wantedBytes. Later requests begin higher, so none starves.
+	rank    int64
+	granted chan struct{}
+}
+
+// NewPool returns a Pool with so many bytes for shared reservations.
+func NewPool(bytes int64) *Pool { return &Pool{size: bytes} }
+
+// Used returns the bytes of all shared and large reservations. It can exceed the size of the Pool.
+func (p *Pool) Used() int64 {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.shared + p.large
+}
+
+// Job is work whose reservations share a turn. It is safe for concurrent use. A nil Job has no
+// limits.
+type Job struct {
+	pool *Pool
+	user func() string
+}
+
+type jobKey struct{}
+
+// WithJob returns a context with a new Job. user returns for which user the job works at present. A
+// nil Pool returns ctx.
+func (p *Pool) WithJob(ctx context.Context, user func() string) context.Context {
+	if p == nil {
+		return ctx
+	}
+	return context.WithValue(ctx, jobKey{}, &Job{p, user})
+}
+
+// JobOf returns the Job of ctx, or nil.
+func JobOf(ctx context.Context) *Job {
+	j, _ := ctx.Value(jobKey{}).(*Job)
+	return j
+}
+
+// User returns for which user the job works.
+func (j *Job) User() string {
+	if j == nil {
+		return ""
+	}
+	return j.user()
+}
+
+// PoolBytes returns the size of the job's Pool. j must not be nil.
+func (j *Job) PoolBytes() int64 { return j.pool.size }
+
+// HasTurn reports whether the job has a large reservation.
+func (j *Job) HasTurn() bool {
+	if j == nil {
+		return false
+	}
+	j.pool.mu.Lock()
+	defer j.pool.mu.Unlock()
+	return j.pool.turn == j
+}
+
+// Overdue reports whether the job has had the turn for limit, and another one waits.
+func (j *Job) Overdue(limit time.Duration) bool {
+	if j == nil {
+		return false
+	}
+	p := j.pool
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.turn == j && len(p.waiting) > 0 && time.Since(p.turnSince) >= limit
+}
+
+// Reservation is the memory for one purpose. The zero value is empty. It is not safe for concurrent
+// use, and belongs to one Job until Release.
+type Reservation struct {
+	job   *Job  // nil while it is small
+	bytes int64 // 0 while it is small
+	large bool
+}
+
+// Grow raises the reservation to bytes, if it has less. It may wait. Its error wraps that of ctx.
+func (r *Reservation) Grow(ctx context.Context, bytes int64) error {
+	if bytes <= max(r.bytes, SmallBytes) {
+		return nil
+	}
+	if r.job = JobOf(ctx); r.job == nil {
+		return nil
+	}
+	p, w := r.job.pool, &request{Reservation: r, user: r.job.User(), wantedBytes: bytes, granted: make(chan struct{})}
+	p.mu.Lock()
+	w.rank, p.waiting = p.rank+bytes, append(p.waiting, w)
+	p.dispatch()
+	p.mu.Unlock()
+	select {
+	case <-w.granted:
+		return nil
+	case <-ctx.Done():
+	}
+	// If the request was granted meanwhile, Release returns its bytes.
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.waiting = slices.DeleteFunc(p.waiting, func(other *request) bool { return other == w })
+	return fmt.Errorf("wait for %d MiB of memory: %w", bytes>>20, ctx.Err())
+}
+
+// UpTo replaces the reservation with as much of bytes as it gets without the turn, and returns that
+// size. It never waits. It is for work that can proceed in smaller steps.
+func (r *Reservation) UpTo(ctx context.Context, bytes int64) int64 {
+	r.Release()
+	j := JobOf(ctx)
+	if j == nil || bytes <= SmallBytes {
+		return bytes
+	}
+	p := j.pool
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if bytes = min(bytes, p.room(r)); bytes <= SmallBytes {
+		return SmallBytes
+	}
+	r.job = j
+	p.set(r, bytes, false)
+	return bytes
+}
+
+// Release empties the reservation.
+func (r *Reservation) Release() {
+	if r.job == nil {
+		return
+	}
+	p := r.job.pool
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.set(r, 0, false)
+	if r.job = nil; p.large == 0 {
+		p.turn = nil
+	}
+	p.dispatch()
+}
+
+// room returns the size that r may have as a shared reservation. It needs mu.
+func (p *Pool) room(r *Reservation) int64 {
+	if r.large {
+		return 0
+	}
+	return (p.size - p.shared + r.bytes) / 2
+}
+
+// set gives a reservation a size and a kind. It needs mu.
+func (p *Pool) set(r *Reservation, bytes int64, large bool) {
+	sum := func() *int64 {
+		if r.large {
+			return &p.large
+		}
+		return &p.shared
+	}
+	*sum() -= r.bytes
+	r.bytes, r.large = bytes, large
+	*sum() += r.bytes
+}
+
+// dispatch grants the requests that need not wait. It needs mu.
+func (p *Pool) dispatch() {
+	p.waiting = slices.DeleteFunc(p.waiting, p.grant)
+	if p.turn != nil || len(p.waiting) == 0 {
+		return
+	}
+	// The user who has had the turn goes to the end. The first user gets it, for its lowest rank.
+	var last, others []*request
+	for _, w := range p.waiting {
+		if w.user == p.turnUser {
+			last = append(last, w)
+		} else {
+			others = append(others, w)
+		}
+	}
+	p.waiting = slices.Concat(others, last)
+	next := p.waiting[0]
+	for _, w := range p.waiting {
+		if w.user == next.user && w.rank < next.rank {
+			next = w
+		}
+	}
+	// No request fits, so next becomes large, and its release ends the turn.
+	p.turn, p.turnUser, p.turnSince, p.rank = next.job, next.user, time.Now(), max(p.rank, next.rank)
+	p.grant(next)
+	p.waiting = slices.DeleteFunc(p.waiting, func(w *request) bool { return w == next || p.grant(w) })
+}
+
+// grant fulfills a request if it fits or its job has the turn, and reports that. It needs mu.
+func (p *Pool) grant(w *request) bool {
+	large := w.wantedBytes > p.room(w.Reservation)
+	if large && p.turn != w.job {
+		return false
+	}
+	p.set(w.Reservation, w.wantedBytes, large)
+	close(w.granted)
+	return true
+}
