@@ -78,6 +78,9 @@ connect-test: build ## the console's pages for Kafka Connect in Chromium, with a
 proxy-test: build ## the HTTP proxy with Confluent's serializers in five formats, and with schemathesis (EXAMPLES=50 SEED=1)
 	./test/e2e/proxy/run
 
+json-test: build ## tables in mode auto against DuckDB's read_json, for generated records and public files; needs npm (SEED=1 SEEDS=20 ONLY=webhooks)
+	./test/e2e/json/run
+
 migrate-test: build ## the guide "Move from Kafka" as it is written: MirrorMaker 2 from Apache Kafka to three brokers; needs Java
 	./test/e2e/migrate
 
@@ -123,4 +126,4 @@ docker-test: build ## the image and docker-compose.yml: up, restarts, a kill, lo
 	./test/e2e/docker
 
 .PHONY: harness hostile planted e2e test-all sim-restores race-packages race-brokers together failover moves monitoring console-test
-.PHONY: hostile-sweep docs-test oidc-test connect-test proxy-test migrate-test debezium stores catalogs rck engines products compat compat-clients compat-c compat-java helm-test kubernetes package-test docker-test
+.PHONY: hostile-sweep docs-test oidc-test connect-test proxy-test json-test migrate-test debezium stores catalogs rck engines products compat compat-clients compat-c compat-java helm-test kubernetes package-test docker-test

@@ -120,6 +120,22 @@ func bySchemaID(value *columns.Type, written *serde.Schema) Request {
 	return Request{Table: Target{Schema: columns.TableSchema(value)}, Mode: mode.SchemaID{Schemas: schemas}}
 }
 
+// inferredFrom returns a request in mode auto, for a table that has the columns of one value.
+func inferredFrom(b *testing.B, value []byte) Request {
+	fixed := &columns.Type{Kind: columns.Struct, Overflow: true}
+	sc := columns.TableSchema(fixed)
+	rows, err := columns.NewBuilder(sc, fixed)
+	if err != nil {
+		b.Fatal(err)
+	}
+	plain := rows.Infer(false)
+	plain.Look(&record.Record{Value: value})
+	if sc, _, err = columns.Evolve(sc, sc.HighestFieldID(), plain.Wanted(), nil); err != nil {
+		b.Fatal(err)
+	}
+	return Request{Table: Target{Schema: sc}, Mode: mode.Auto{Fixed: fixed}}
+}
+
 // noise is a value that does not compress.
 func noise(i int) []byte {
 	b := make([]byte, 1<<10)
@@ -165,6 +181,7 @@ func BenchmarkTranslate(b *testing.B) {
 		"noise":     {Table: Target{Schema: columns.TableSchema(columns.KeyValue())}, Mode: mode.KeyValue{}},
 		"key_value": {Table: Target{Schema: columns.TableSchema(columns.KeyValue())}, Mode: mode.KeyValue{}},
 		"json":      {Table: Target{Schema: columns.TableSchema(value)}, Mode: mode.JSON{Value: value}},
+		"auto":      inferredFrom(b, flight(0)),
 		"avro":      bySchemaID(written.Type, &serde.Schema{Language: "AVRO", Text: avroFlightSchema}),
 		"protobuf":  bySchemaID(message.Type, &serde.Schema{Language: "PROTOBUF", Text: protobufFlightSchema}),
 	} {
