@@ -133,7 +133,7 @@ func (n *node) topicSettings(topic string) topicconfig.Settings {
 func TestReplayNeedsReadAndWrite(t *testing.T) {
 	n := newSecuredTables(t, nil)
 	props := autoTable()
-	props["tidewater.iceberg.json.schema"] = `{"properties": {"n": {"type": "integer"}}}`
+	props["tidewater.iceberg.json.schema"] = `{"properties": {"n": {"type": "integer"}}, "required": ["n"]}`
 	n.topic("t", 1, props)
 	if err := n.client.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Value: []byte(`{"n": "one"}`)}).FirstErr(); err != nil {
 		t.Fatal(err)

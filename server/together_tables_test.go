@@ -104,7 +104,7 @@ func (r *together) expireSnapshots() bool {
 const autoNamespace = "a.b.c.d"
 
 // strictSchema makes dead letters of the values of produceLetter.
-const schemaProperty, strictSchema = "tidewater.iceberg.json.schema", `{"properties": {"late": {"type": "integer"}}}`
+const schemaProperty, strictSchema = "tidewater.iceberg.json.schema", `{"properties": {"late": {"properties": {"n": {"type": "integer"}}, "required": ["n"]}}}`
 
 // produceLetter produces a value that fits only after the fix in replay. It creates a topic in
 // mode auto if there is none.
@@ -128,7 +128,7 @@ func (r *together) produceLetter() bool {
 		_, has := table.Metadata.CurrentSchema().FindFieldByName("late")
 		return unless(has, "not yet")
 	})
-	offset, value := len(t.values), fmt.Sprintf(`{"late": %q}`, marker(t)+r.name(" letter "))
+	offset, value := len(t.values), fmt.Sprintf(`{"late": {"n": %q}}`, marker(t)+r.name(" letter "))
 	k, _ := openClient(r.t, r.source.KafkaAddr(), kgo.ProducerBatchCompression(kgo.NoCompression()))
 	defer k.Close()
 	letter := &kgo.Record{Topic: name, Key: []byte(keyOf(offset)), Value: []byte(value), Timestamp: time.Now().AddDate(0, 0, -30)}

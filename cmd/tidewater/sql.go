@@ -43,6 +43,7 @@ The built-in engine needs no other software. It takes one table, and this subset
 
   SELECT *, column, struct.field AS name, count(*), count(c), min(c), max(c), sum(c), avg(c),
     coalesce(c, d, 0)
+    json_extract_string(kafka_overflow, '$.a.b')
   FROM table
   WHERE c = 1 AND (c <> 'text' OR c IS NULL) AND c IN (1, 2) AND c LIKE 'A-%' AND c BETWEEN 1 AND 9
   GROUP BY c ORDER BY 2 DESC, c LIMIT 10

@@ -79,6 +79,8 @@ func scalarColumn(t *avro.Type, plain Kind, logical serde.Logical) *Type {
 	switch {
 	case t.Empty:
 		return nil
+	case logical.Kind == serde.Decimal && (t.Scale < 0 || t.Scale > serde.DecimalDigitsMax):
+		return &Type{Kind: String, Encoding: asDigits, Scale: t.Scale}
 	case logical.Kind == serde.Decimal:
 		// Kafka Connect writes a precision of 64 for decimals whose precision it does not know.
 		return &Type{Kind: Decimal, Precision: min(t.Precision, serde.DecimalDigitsMax), Scale: t.Scale}

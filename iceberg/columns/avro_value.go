@@ -3,8 +3,9 @@ package columns
 import (
 	"encoding/hex"
 	"fmt"
+	"strconv"
+	"unicode/utf8"
 
-	ice "github.com/apache/iceberg-go"
 	"github.com/google/uuid"
 
 	"tidewater/schema/serde"
@@ -70,20 +71,18 @@ func (w *avroWalk) number(s *planStep, rep int16) bool {
 	if s.wire == wireInt && v != int64(int32(v)) {
 		return w.Fail("%d is outside int", v)
 	}
-	if s.unit != serde.Micros {
-		micros, ok := s.unit.Micros(v)
-		if !ok {
-			return w.Fail("%d milliseconds are outside %s", v, s.to.kind)
-		}
-		v = micros
+	timeOfDay := s.column.Kind == Time || s.column.Format == TimeOfDay
+	if s.unit == serde.Micros && !timeOfDay {
+		return w.addNumber(s.to.leaf, rep, v)
 	}
-	if s.column.Kind == Time || s.column.Format == TimeOfDay {
-		if v < 0 || v >= microsPerDay {
-			return w.Fail("%d microseconds are no time of the day", v)
-		}
-		return w.addTime(s.to.leaf, rep, v)
+	micros, exact := nearestCount(v, s.unit, timeOfDay)
+	if !exact {
+		w.exact = strconv.AppendInt(w.exact, v, 10)
 	}
-	return w.addNumber(s.to.leaf, rep, v)
+	if timeOfDay {
+		return (exact || w.approximate("%d is no time of the day", v)) && w.addTime(s.to.leaf, rep, micros)
+	}
+	return (exact || w.approximate("%d milliseconds are outside %s", v, s.to.kind)) && w.addNumber(s.to.leaf, rep, micros)
 }
 
 func (w *avroWalk) float(s *planStep, rep int16) bool {
@@ -120,34 +119,47 @@ func (w *avroWalk) opaque(s *planStep, rep int16, b []byte) bool {
 		if s.wire != wireBytes {
 			copy(id[:], b)
 		} else if !parseUUID(&id, b) {
-			return w.Fail("%.40q is no UUID", b)
+			return w.keepText(b) && w.nullify(s.to, rep, "%.40q is no UUID", b)
 		}
 		leaf.addUUID(rep, id)
 		return true
 	}
-	switch leaf.Kind {
-	case String:
+	switch {
+	case s.column.Encoding == asDigits:
+		return w.addScaled(leaf, rep, b, int64(s.column.Scale))
+	case leaf.Kind == String:
 		return w.addText(leaf, rep, b)
-	case Timestamp:
-		micros, ok := parseDateTime(b)
+	case leaf.Kind == Timestamp:
+		return w.zonedTimestamp(s.to, rep, b)
+	case leaf.Kind == Decimal:
+		// The schema's precision counts, so that the row stays the same when the column becomes wider.
+		v, ok := nearestDecimal(b, s.column.Precision)
 		if !ok {
-			return w.Fail("%.40q is not a date-time (RFC 3339)", b)
+			w.exact, ok = w.AppendDecimal(w.exact, b, int64(s.column.Scale))
+			ok = ok && w.approximate("a number of %d bytes is outside %s", len(b), s.column)
 		}
-		return w.addNumber(leaf, rep, micros)
-	case Decimal:
-		v, ok := ParseDecimal(b)
-		if t := leaf.Type.(ice.DecimalType); !ok || !v.FitsInPrecision(int32(t.Precision())) {
-			return w.Fail("a number of %d bytes is outside %s", len(b), t)
-		}
-		if leaf.least != nil && v.Less(*leaf.least) {
-			text, _ := w.AppendDecimal(nil, b, int64(s.avro.Scale))
-			return w.Fail("%s is too small for the table's partition spec", text)
-		}
-		leaf.addDecimal(rep, v)
-		return true
+		return ok && w.addDecimal(leaf, rep, v)
 	}
 	leaf.addBytes(rep, b)
 	return true
+}
+
+// zonedTimestamp adds a timestamp that Debezium writes as text.
+func (w *avroWalk) zonedTimestamp(n *node, rep int16, text []byte) bool {
+	const problem = "%.40q is not a date-time (RFC 3339)"
+	if micros, form := parseMoment(text); form != 0 {
+		return w.addNumber(n.leaf, rep, micros)
+	}
+	if micros, ok := nearestMoment(text); ok {
+		return w.keepText(text) && w.approximate(problem, text) && w.addNumber(n.leaf, rep, micros)
+	}
+	return w.keepText(text) && w.nullify(n, rep, problem, text)
+}
+
+// keepText keeps a string for ColumnOverflow.
+func (w *avroWalk) keepText(text []byte) bool {
+	w.exact = serde.AppendQuoted(w.exact, string(text))
+	return utf8.Valid(text) || w.Fail("text is not UTF-8")
 }
 
 // addUUID adds a UUID to a column of type UUID or String.
@@ -177,11 +189,13 @@ func parseUUID(id *[16]byte, text []byte) bool {
 }
 
 func (w *avroWalk) record(s *planStep, rep int16) bool {
+	start := len(w.exact)
 	for i, part := range s.parts {
-		if !w.value(part, rep) {
+		if at := len(w.exact); !w.value(part, rep) || len(w.exact) > at && !w.labelMember(start, at, s.names[i]) {
 			return w.Under(s.names[i])
 		}
 	}
+	w.closeExact(start, s.wire)
 	for _, f := range s.absent {
 		w.null(f, rep, f.def-1)
 	}
@@ -204,6 +218,10 @@ func (w *avroWalk) union(s *planStep, rep int16) bool {
 				w.null(f, rep, f.def-1)
 			}
 		}
+		start := len(w.exact)
+		ok = w.value(chosen, rep) && (len(w.exact) == start || w.labelMember(start, start, s.names[n]))
+		w.closeExact(start, s.wire)
+		return ok
 	}
 	return w.value(chosen, rep)
 }
@@ -213,6 +231,7 @@ func (w *avroWalk) blocks(s *planStep, rep int16) bool {
 	if s.to != nil && s.wire == wireMap {
 		s.to.forget()
 	}
+	text := exactEntries{start: len(w.exact)}
 	for read := int64(0); ; {
 		n, _, ok := w.AvroBlock()
 		if !ok {
@@ -222,6 +241,7 @@ func (w *avroWalk) blocks(s *planStep, rep int16) bool {
 			if read == 0 && s.to != nil {
 				w.null(s.to, rep, s.to.def)
 			}
+			w.closeExact(text.start, s.wire)
 			return true
 		}
 		if s.wire == wireArray && s.avro.Element.Empty {
@@ -231,7 +251,7 @@ func (w *avroWalk) blocks(s *planStep, rep int16) bool {
 			return w.AvroTruncated()
 		}
 		for ; n > 0; n-- {
-			if !w.entry(s, rep) {
+			if !w.entry(s, rep, &text) {
 				return w.Under(fmt.Sprintf("[%d]", read))
 			}
 			if read++; s.to != nil {
@@ -242,15 +262,17 @@ func (w *avroWalk) blocks(s *planStep, rep int16) bool {
 }
 
 // entry reads an element of an array, or a key of a map and its value.
-func (w *avroWalk) entry(s *planStep, rep int16) bool {
+func (w *avroWalk) entry(s *planStep, rep int16, text *exactEntries) bool {
 	if w.absent > absentMax {
 		return w.Fail("more than %d fields are left out", absentMax)
 	}
+	var key []byte
 	if s.wire == wireMap {
-		key, ok := w.AvroBytes()
-		if !ok || s.to != nil && !w.addKey(s.to, rep, key) {
+		var ok bool
+		if key, ok = w.AvroBytes(); !ok || s.to != nil && !w.addKey(s.to, rep, key) {
 			return false
 		}
 	}
-	return w.value(s.parts[0], rep)
+	at := len(w.exact)
+	return w.value(s.parts[0], rep) && w.labelEntry(text, at, s.wire, key)
 }

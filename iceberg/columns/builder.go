@@ -23,9 +23,12 @@ type Builder struct {
 	partition, offset, timestamp, key *Column
 	headers                           *node
 	binary, reason                    *node // kafka_value, reason; nil where the table has none
-	overflow                          *node // if value has Overflow set
+	overflow                          *node // nil if the table has no usable ColumnOverflow
 	// ofKeys: values is ColumnKeyFields, and the builder fills it in another one's last row (Keys).
 	ofKeys bool
+	// needsOverflow and approximated are the results of TakeNeedsOverflow and TakeApproximated.
+	needsOverflow bool
+	approximated  []byte
 
 	json     jsonWalk
 	avro     avroWalk
@@ -105,10 +108,10 @@ func (b *Builder) bindMetadata() error {
 		h.elem.fields[0].kind != String || h.elem.fields[1].kind != Binary {
 		return fmt.Errorf("the table has no column %s list<struct<key: string, value: binary>>: it is not a table of a topic", ColumnHeaders)
 	}
-	if b.value.Overflow {
-		if b.overflow = b.field(ColumnOverflow); b.overflow == nil || b.overflow.kind != String || !b.overflow.optional {
-			return fmt.Errorf("the table has no optional column %s string", ColumnOverflow)
-		}
+	if n := b.field(ColumnOverflow); n != nil && n.kind == String && n.optional {
+		b.overflow, b.json.hasOverflow, b.avro.hasOverflow, b.protobuf.hasOverflow = n, true, true, true
+	} else if b.value.Overflow {
+		return fmt.Errorf("the table has no optional column %s string", ColumnOverflow)
 	}
 	if !b.value.Own {
 		return nil
@@ -181,6 +184,22 @@ func (b *Builder) TakeNulls() int {
 	n := b.json.absent + b.avro.absent + b.protobuf.absent
 	b.json.absent, b.avro.absent, b.protobuf.absent = 0, 0, 0
 	return n
+}
+
+// TakeNeedsOverflow reports whether the last value has no row because the table lacks
+// ColumnOverflow. It then returns false until the next such value.
+func (b *Builder) TakeNeedsOverflow() bool {
+	needs := b.needsOverflow
+	b.needsOverflow = false
+	return needs
+}
+
+// TakeApproximated returns the last row's ColumnOverflow if a column of that row has only the
+// nearest value, and otherwise nil. Call it after each value; the text is valid until the next one.
+func (b *Builder) TakeApproximated() []byte {
+	text := b.approximated
+	b.approximated = nil
+	return text
 }
 
 // Reset empties the builder and keeps its memory.
@@ -280,13 +299,21 @@ func (b *Builder) Undo() {
 func (b *Builder) end(w *walk, ok bool) (string, bool) {
 	b.rows++
 	switch {
+	case ok && len(w.exact) == 0:
+		return "", true
 	case ok:
+		b.overflow.leaf.rollback() // the walk has left it null
+		b.overflow.leaf.addBytes(0, w.exact)
+		if w.approximated {
+			b.approximated = w.exact
+		}
 		return "", true
 	case b.ofKeys:
 		b.clearKey()
 		w.null(b.values, 0, 0)
 	default:
 		b.Undo()
+		b.needsOverflow = w.misfit && !w.hasOverflow
 	}
 	return w.Reason(), false
 }

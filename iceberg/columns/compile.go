@@ -96,6 +96,9 @@ func (c *compiler) schema(v *fastjson.Value, place string, refs []string) (t *Ty
 		return anyValue(), true, nil
 	}
 	names, nullable := typeNames(parts)
+	if scale, ok := epochScales[string(parts.get("format").GetStringBytes())]; ok {
+		return &Type{Kind: Timestamp, Encoding: asEpoch, Scale: scale}, nullable, nil
+	}
 	switch {
 	case len(names) == 1:
 		t, err = c.typed(names[0], parts, place)
@@ -195,7 +198,7 @@ func (c *compiler) typed(name string, s schemaConjunction, place string) (*Type,
 		return &Type{Kind: Long}, nil
 	case "number":
 		if string(s.get("title").GetStringBytes()) == connectDecimal {
-			return decimalOf(s), nil
+			return decimalType(s.get("connect.parameters").GetStringBytes("scale")), nil
 		}
 		return &Type{Kind: Double}, nil
 	case "boolean":
@@ -214,13 +217,20 @@ func (c *compiler) typed(name string, s schemaConjunction, place string) (*Type,
 // not numbers, as that schema says, but the unscaled number in base64.
 const connectDecimal = "org.apache.kafka.connect.data.Decimal"
 
-func decimalOf(s schemaConjunction) *Type {
-	scale, err := strconv.Atoi(string(s.get("connect.parameters").GetStringBytes("scale")))
-	if err != nil || scale < 0 || scale > serde.DecimalDigitsMax {
+// decimalType returns the type for Connect's decimals, from the text of their scale.
+func decimalType(text []byte) *Type {
+	switch scale, err := strconv.Atoi(string(text)); {
+	case err != nil:
 		return anyValue()
+	case scale < 0 || scale > serde.DecimalDigitsMax:
+		return &Type{Kind: String, Encoding: asDigits, Scale: scale}
+	default:
+		return &Type{Kind: Decimal, Precision: serde.DecimalDigitsMax, Scale: scale}
 	}
-	return &Type{Kind: Decimal, Precision: serde.DecimalDigitsMax, Scale: scale}
 }
+
+// epochScales has Type.Scale for the formats that declare a count since the Unix epoch.
+var epochScales = map[string]int{"epoch-seconds": 6, "epoch-millis": 3, "epoch-micros": 0}
 
 func stringKind(s schemaConjunction) Kind {
 	switch string(s.get("format").GetStringBytes()) {

@@ -3,14 +3,13 @@ package columns
 import (
 	"errors"
 	"fmt"
-	"strconv"
 
 	"github.com/valyala/fastjson"
 
 	"tidewater/schema/serde"
 )
 
-// Encoding says how Kafka Connect writes a value, if JSON Schema has no such type.
+// Encoding says how JSON has a value for which it has no type. Most are those of Kafka Connect.
 type Encoding uint8
 
 // The encodings. Moments count from the Unix epoch, and times of the day from midnight.
@@ -25,6 +24,10 @@ const (
 	// asScaled is a struct of a scale and unscaled bytes. Its column has the number as text, because no
 	// decimal column holds every scale.
 	asScaled
+	// asDigits is a decimal whose Type.Scale no decimal column has. Its column has the number as text.
+	asDigits
+	// asEpoch is a declared timestamp that counts units of 10^Type.Scale microseconds.
+	asEpoch
 )
 
 // logicalKinds has the kind of column for each logical type.
@@ -87,11 +90,7 @@ func (c *connectCompiler) schema(v *fastjson.Value, depth int) (*Type, error) {
 		return &Type{Kind: logicalKinds[l.Kind], Encoding: encodingOf(l)}, nil
 	}
 	if name == connectDecimal && base == "bytes" {
-		scale, err := strconv.Atoi(string(v.GetStringBytes("parameters", "scale")))
-		if err == nil && scale >= 0 && scale <= serde.DecimalDigitsMax {
-			return &Type{Kind: Decimal, Precision: serde.DecimalDigitsMax, Scale: scale}, nil
-		}
-		return anyValue(), nil
+		return decimalType(v.GetStringBytes("parameters", "scale")), nil
 	}
 	if t, ok := connectPrimitives[base]; ok {
 		return &t, nil

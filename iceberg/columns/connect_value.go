@@ -2,6 +2,7 @@ package columns
 
 import (
 	"encoding/base64"
+	"math"
 	"strconv"
 
 	"tidewater/schema/serde"
@@ -25,17 +26,21 @@ func (p *jsonWalk) encoded(n *node, rep int16) bool {
 		}
 	case asScaled:
 		ok = p.scaled(n.leaf, rep)
+	case asDigits:
+		if c := p.Peek(); c == '-' || c-'0' <= 9 {
+			return p.verbatim(n.leaf, rep)
+		}
+		if unscaled, ok := p.base64(); ok && len(unscaled) > 0 {
+			return p.addScaled(n.leaf, rep, unscaled, int64(n.scale))
+		}
+	case asEpoch:
+		return p.epoch(n, rep)
 	default:
-		var v int64
-		if v, ok = p.integer(); ok {
-			return p.addCount(n, rep, v)
+		if c := p.Peek(); c == '-' || c-'0' <= 9 {
+			return p.count(n, rep)
 		}
 	}
-	if !ok {
-		p.At = at
-		return p.Fail("expected %s, found %s", n.kind, p.found())
-	}
-	return true
+	return ok || p.mismatch(n, rep, at)
 }
 
 // quoted reads the string at the cursor. It returns nil for any other value.
@@ -66,27 +71,35 @@ func (p *jsonWalk) integer() (int64, bool) {
 	return d.ExactLong()
 }
 
-// addCount adds a whole number, a date, a time or a moment.
-func (p *jsonWalk) addCount(n *node, rep int16, v int64) bool {
+// count reads a whole number, a date, a time or a moment.
+func (p *jsonWalk) count(n *node, rep int16) bool {
+	var d serde.Number
+	if !p.Number(&d) {
+		return false
+	}
+	count, whole := d.ExactLong()
+	if !whole {
+		rounded, _ := d.Scaled(0)
+		count = nearestLong(rounded)
+	}
+	unit, timeOfDay := serde.Micros, n.kind == Time || n.format == TimeOfDay
 	switch n.encoding {
 	case asNanos:
-		v, _ = serde.Nanos.Micros(v) // it cannot overflow
+		unit = serde.Nanos
 	case asMillis:
-		micros, ok := serde.Millis.Micros(v)
-		if !ok {
-			return p.Fail("%d milliseconds are outside %s", v, n.kind)
-		}
-		v = micros
+		unit = serde.Millis
+	}
+	v, exact := nearestCount(count, unit, timeOfDay)
+	if n.encoding == asInteger && v != int64(int32(v)) {
+		v, exact = min(max(v, math.MinInt32), math.MaxInt32), false
 	}
 	switch {
-	case n.encoding == asInteger && v != int64(int32(v)):
-		return p.Fail("%d is outside int", v)
-	case n.kind != Time && n.format != TimeOfDay:
-		return p.addNumber(n.leaf, rep, v)
-	case v < 0 || v >= microsPerDay:
-		return p.Fail("%d microseconds are no time of the day", v)
+	case !(whole && exact) && !p.keepExact(p.At-len(d.Text), "is outside "+n.kind.String()):
+		return false
+	case timeOfDay:
+		return p.addTime(n.leaf, rep, v)
 	}
-	return p.addTime(n.leaf, rep, v)
+	return p.addNumber(n.leaf, rep, v)
 }
 
 func (p *jsonWalk) connectFloat(n *node, rep int16) bool {
@@ -101,7 +114,7 @@ func (p *jsonWalk) connectFloat(n *node, rep int16) bool {
 		} else {
 			v, err = d.Float()
 		}
-		ok = err == nil
+		ok = err == nil || p.keepExact(p.At-len(d.Text), "is outside "+n.kind.String()) // v is infinite
 	}
 	switch {
 	case ok && n.kind == Float:

@@ -9,16 +9,18 @@
 //
 // A Builder holds one row group as typed leaf columns with Parquet's definition and repetition
 // levels. A compiled plan walks each value once and writes directly to the columns. It builds no
-// row or map in between, and allocates nothing per record. If a value turns out not to fit, the
-// whole row is removed again. The error names the field and the problem, and the record becomes a
-// dead letter.
+// row or map in between, and allocates nothing per record.
 //
-// docs/formats/table.md says which values fit. In short:
-//   - The types of the schema and its required fields are checked. Keywords that only restrict
-//     values (minimum, pattern, enum …) are not.
+// A field that does not fit its column costs only that field. The column gets the nearest value
+// (nearest.go) or null, and ColumnOverflow the exact one (overflow.go). If a value is invalid as a
+// whole, its row is removed again. The error names the field and the problem, and the record
+// becomes a dead letter.
+//
+// docs/formats/table.md says which values are valid. In short:
+//   - A required field must have a value of its type. Keywords that only restrict values (minimum,
+//     pattern, enum …) are not checked.
 //   - Unknown fields are ignored unless additionalProperties is false.
-//   - A value that has a field twice does not fit.
-//   - null is accepted for fields that are not required.
+//   - A value that has a field twice is invalid.
 //
 // All value columns of the table are optional, so a schema may add and remove required fields. A
 // null value (a tombstone) is a row whose value columns are null.

@@ -8,35 +8,25 @@ import (
 )
 
 // JSON without a schema. Each member of an object goes to the first of its field's columns that
-// holds its value exactly:
+// takes its value (jsonShape):
 //
-//	member ─► a column holds it? ─ yes ─► that column
+//	member ─► a column takes it? ─ yes ─► that column, and ColumnOverflow unless it is exact
 //	               │ no
 //	          only null, [] or {}? ─ yes ─► nothing is stored
 //	               │ no
-//	          may the table grow? ─ yes ─► no row yet: the table gets a column first (wanted.go)
+//	          is its struct open? ─ yes ─► no row yet: the table gets a column first (wanted.go)
 //	               │ no
 //	               └─► JSON text in ColumnOverflow (overflow.go)
 //
-// A table gets new columns only at the end, and a table that may not grow never may again. So a
+// A table gets new columns only at the end, and a struct that may not grow never may again. So a
 // value has the same row under each later schema, and verify can compute it from the newest one.
 
-// Limits of what values can add to a table.
+// Limits of the fields that can have a column. room.go limits their number.
 const (
-	// inferredMax limits the columns. Structs, lists and their parts count, too.
-	inferredMax = 1000
-	// keyColumnsMax limits those of them that keys can bring.
-	keyColumnsMax = 50
-	// nestedFieldsMax limits the fields of one struct, so that an object with ids as names leaves room
-	// for other columns.
-	nestedFieldsMax = 200
 	// inferredDepthMax limits the structs and lists around a column.
 	inferredDepthMax = 16
 	// inferredNameMax limits the bytes of a field's name.
 	inferredNameMax = 128
-	// restMax limits the members of one value that have no column. Each takes ten times the memory of
-	// its shortest text. No value of up to 2 MiB has as many.
-	restMax = 500_000
 )
 
 // Inferred adds JSON objects without a schema to a Builder, and finds the columns that they need.
@@ -44,15 +34,16 @@ type Inferred struct {
 	b    *Builder
 	p    *jsonWalk
 	root *inferredStruct
-	// overflow is the node of ColumnOverflow. It is nil for keys, whose text is in ColumnKey.
-	overflow *node
-	// rest are the members of the current value that have no column, in the order of its text.
-	rest []memberSpan
-	// room is how many more columns Wanted may return.
-	room    int
+	// room is what Wanted may add to the table.
+	room    columnRoom
 	settled bool
 	changes int
-	scratch []byte
+	// lacking is the offset of the last record for which Append has noted columns, or -1.
+	lacking record.Offset
+	// records counts the values that were checked for new columns, and notedNested the nested fields
+	// that they want.
+	records, notedNested int
+	name                 []byte // of the current member without a column
 }
 
 // inferredStruct is a struct of the table, with its columns by the names of their fields.
@@ -77,52 +68,33 @@ type inferredField struct {
 	seen  uint64 // as node.seen
 }
 
+// isTime reports whether the field's first column is one of times. The field then has no other.
+func (m *inferredField) isTime() bool { return len(m.columns) > 0 && m.columns[0].inner.isTime() }
+
 // candidateColumn is a column of a member.
 type candidateColumn struct {
 	*node
 	lists  int             // how many lists are around its elements; 0 if it is no list
-	inner  Kind            // of those elements, or its own
-	object *inferredStruct // if inner is Struct
-}
-
-// memberSpan is a member in the text of a value. It begins at from, its value at value, and to is
-// its end.
-type memberSpan struct {
-	in              *inferredStruct
-	name            string
-	from, value, to int
+	inner  Kind            // of those elements, or its own; 0 if plain JSON cannot fill them
+	object *inferredStruct // if inner is Struct, or a Map that no schema declares
 }
 
 // Infer binds JSON without a schema to the table's columns. The fields of the builder's own type
 // keep their types. That type must have Overflow set. If settled is true, the table gets no more
 // columns.
 func (b *Builder) Infer(settled bool) *Inferred {
-	in := &Inferred{b: b, p: &b.json, overflow: b.overflow, settled: settled}
-	limit := inferredMax
-	if b.ofKeys {
-		limit = keyColumnsMax
-	}
+	in := &Inferred{b: b, p: &b.json, settled: settled, lacking: -1}
 	if !settled {
-		in.room = max(limit-b.values.size(), 0)
+		in.room = b.room()
 	}
-	in.root = in.newObject(b.values, 0)
+	in.root = in.newObject(b.values, 0, 0)
 	return in
 }
 
-// size returns the number of nodes below n.
-func (n *node) size() (nodes int) {
-	if n.elem != nil {
-		nodes = 1 + n.elem.size()
-	}
-	for _, f := range n.fields {
-		nodes += 1 + f.size()
-	}
-	return nodes
-}
-
-func (in *Inferred) newObject(n *node, depth int) *inferredStruct {
+// newObject binds a struct whose fields are at that depth and level.
+func (in *Inferred) newObject(n *node, depth, level int) *inferredStruct {
 	o := &inferredStruct{node: n, byName: map[string]*inferredField{}, depth: depth}
-	o.open = in.room > 0 && depth <= inferredDepthMax && (depth == 0 || len(n.fields) < nestedFieldsMax)
+	o.open = depth <= inferredDepthMax && in.room.allows(level, len(n.fields))
 	for i, f := range n.fields {
 		if n.columns[i].ID == 0 {
 			continue // one of our own columns (valueColumns)
@@ -138,43 +110,55 @@ func (in *Inferred) newObject(n *node, depth int) *inferredStruct {
 		}
 		switch {
 		case !f.absent:
-			m.fixed, m.columns = true, []candidateColumn{in.newCandidate(f, depth)}
-		case !m.fixed:
+			m.fixed, m.columns = true, []candidateColumn{in.newCandidate(f, depth, level)}
+		case !m.fixed && !m.isTime():
 			f.field = name
-			m.columns = append(m.columns, in.newCandidate(f, depth))
+			m.columns = append(m.columns, in.newCandidate(f, depth, level))
 		}
 	}
 	return o
 }
 
-func (in *Inferred) newCandidate(f *node, depth int) candidateColumn {
+func (in *Inferred) newCandidate(f *node, depth, level int) candidateColumn {
 	c := candidateColumn{node: f}
 	for n := f; ; n = n.elem {
 		if n.absent {
-			n.nullable, n.required = n.optional, !n.optional
+			n.required = !n.optional
 		}
 		if n.kind == List {
 			c.lists++
 			continue
 		}
-		switch c.inner = n.kind; n.kind {
-		case Struct:
-			c.object = in.newObject(n, depth+c.lists+1)
-		case Map:
-			n.elem.close() // the parser reads a map, and would skip unknown fields
+		switch c.inner = n.kind; {
+		case n.kind == Struct:
+			c.object = in.newObject(n, depth+c.lists+1, level+1)
+		case !n.absent:
+			n.keepUnknown() // jsonWalk reads the structs in a map, and would skip unknown fields
+		case n.kind == Map && n.elem.takesPlainJSON():
+			c.object = &inferredStruct{node: n, depth: depth + c.lists + 1}
+			if n.elem.kind == String {
+				n.elem.format = AnyJSON
+			}
+		case !n.takesPlainJSON():
+			c.inner = 0
 		}
 		return c
 	}
 }
 
-// close makes unknown fields below n an error.
-func (n *node) close() {
-	n.closed = true
+// takesPlainJSON reports whether n is a leaf for values without a schema.
+func (n *node) takesPlainJSON() bool {
+	return (stringKinds | 1<<Bool | 1<<Long | 1<<Double).has(n.kind) || n.kind == Decimal && n.leaf.Type.Equals(primitive(wholeDecimal()))
+}
+
+// keepUnknown sends unknown fields below n to ColumnOverflow.
+func (n *node) keepUnknown() {
+	n.keepsUnknown = true
 	for _, f := range n.fields {
-		f.close()
+		f.keepUnknown()
 	}
 	if n.elem != nil {
-		n.elem.close()
+		n.elem.keepUnknown()
 	}
 }
 
@@ -204,18 +188,21 @@ func (in *Inferred) append(partition int32, r *record.Record, grow bool) (reason
 		return reason, ok, false
 	}
 	if grow && in.want() {
+		in.lacking = r.Offset
 		in.b.end(&p.walk, false)
 		return "", false, true
 	}
-	if in.overflow != nil {
-		in.writeOverflow()
-	}
-	reason, ok = in.b.end(&p.walk, true)
+	reason, ok = in.b.end(&p.walk, p.copyRest())
 	return reason, ok, false
 }
 
 // Look adds the columns that a value needs to those that Wanted returns. It adds no row.
 func (in *Inferred) Look(r *record.Record) {
+	// A lookahead begins with the record that has ended its range, which must count only once.
+	noted := r.Offset == in.lacking
+	if in.lacking = -1; noted {
+		return
+	}
 	if in.b.ofKeys {
 		// There is no row whose key it could fill, so it works behind the last one.
 		in.b.Mark()
@@ -238,7 +225,6 @@ func (in *Inferred) begin(partition int32, r *record.Record) bool {
 	}
 	in.b.begin(partition, r)
 	in.p.begin(r.Value)
-	in.rest = in.rest[:0]
 	return true
 }
 
@@ -254,19 +240,16 @@ func (in *Inferred) object(o *inferredStruct, rep int16) bool {
 	p := in.p
 	p.instance++
 	instance, next := p.instance, 0
-	if o == in.root && in.overflow != nil {
-		in.overflow.seen = instance // writeOverflow fills it
-	}
-	ok := p.Each(func(name []byte, from int) bool {
+	ok := p.Each(func(name []byte, _ int) bool {
 		// Most producers write the fields in the same order each time.
 		var m *inferredField
 		if next < len(o.members) && o.members[next].name == string(name) {
 			m = o.members[next]
 		} else if m = o.byName[string(name)]; m == nil {
-			return in.without(o, name, from)
+			return in.without(o, name)
 		}
 		if o.closed && !m.fixed {
-			return in.without(o, name, from)
+			return in.without(o, name)
 		}
 		if m.seen == instance {
 			return p.Fail("is given twice") || p.Under(m.name)
@@ -280,7 +263,7 @@ func (in *Inferred) object(o *inferredStruct, rep int16) bool {
 			return p.Under(m.name)
 		}
 		if column == nil {
-			return in.without(o, []byte(m.name), from)
+			return in.without(o, []byte(m.name))
 		}
 		column.seen = instance
 		return true
@@ -288,7 +271,7 @@ func (in *Inferred) object(o *inferredStruct, rep int16) bool {
 	return ok && p.missing(o.node, rep, instance)
 }
 
-// member reads the value at the cursor into the first column of m that holds it. If there is none,
+// member reads the value at the cursor into the first column of m that takes it. If there is none,
 // it returns nil and leaves the cursor where it was.
 func (in *Inferred) member(m *inferredField, rep int16) (column *node, ok bool) {
 	p := in.p
@@ -296,19 +279,23 @@ func (in *Inferred) member(m *inferredField, rep int16) (column *node, ok bool) 
 		c := &m.columns[0]
 		return c.node, in.value(c.node, c.object, rep)
 	}
-	if c := p.Peek(); c == '-' || c-'0' <= 9 {
+	// Most values are numbers and strings, and these are read only once.
+	switch c, first := p.Peek(), m.columns[0].node; {
+	case c == '-' || c-'0' <= 9:
 		return in.number(m, rep)
+	case c == '"' && stringKinds.has(first.kind):
+		return first, p.value(first, rep)
 	}
 	s, ok := p.shape()
 	for i := 0; ok && i < len(m.columns); i++ {
-		if c := &m.columns[i]; s.fits(c.lists, c.inner) || c.lists == 0 && p.isMoment(c.inner) {
+		if c := &m.columns[i]; s.fits(c.lists, c.inner) {
 			return c.node, in.value(c.node, c.object, rep)
 		}
 	}
 	return nil, ok
 }
 
-// number is member for a number, which it reads only once.
+// number is member for a number.
 func (in *Inferred) number(m *inferredField, rep int16) (column *node, ok bool) {
 	p, at := in.p, in.p.At
 	var d serde.Number
@@ -322,9 +309,10 @@ func (in *Inferred) number(m *inferredField, rep int16) (column *node, ok bool) 
 				return c.node, p.addNumber(c.leaf, rep, v)
 			}
 		case Double:
-			if v, ok := d.ExactDouble(); ok {
-				c.leaf.addDouble(rep, v)
-				return c.node, true
+			return c.node, p.double(c.node, rep, &d)
+		case Decimal:
+			if kindsOfNumber(&d).has(c.inner) {
+				return c.node, p.decimal(c.node, rep, &d)
 			}
 		}
 	}
@@ -332,15 +320,37 @@ func (in *Inferred) number(m *inferredField, rep int16) (column *node, ok bool) 
 	return nil, true
 }
 
-// value reads the value at the cursor into n. o is the struct that n is or has, or nil.
+// value reads the value at the cursor into n. o is the struct or map that n is or has, or nil.
 func (in *Inferred) value(n *node, o *inferredStruct, rep int16) bool {
 	switch c := in.p.Peek(); {
 	case o != nil && c == '{' && n.kind == Struct:
 		return in.object(o, rep)
+	case o != nil && c == '{' && n.kind == Map:
+		return in.mapping(o, rep)
 	case o != nil && c == '[' && n.kind == List:
 		return in.array(n, o, rep)
 	}
 	return in.p.value(n, rep)
+}
+
+// mapping reads the object at the cursor into a map. An entry that cannot bring a column stays out
+// of it, because its row must be the same before the table has the map.
+func (in *Inferred) mapping(o *inferredStruct, rep int16) bool {
+	p := in.p
+	return p.mapping(o.node, rep, func(name string) (skipped, ok bool) {
+		at := p.At
+		if p.skipEmpty() {
+			return true, true
+		}
+		if !p.Skip(0) {
+			return false, false
+		}
+		if p.At = at; !in.wantMember(&o.wanted, name, o.depth, false) {
+			return true, p.keep(overflowPart{at: at})
+		}
+		p.At = at
+		return false, true
+	})
 }
 
 // array reads the array at the cursor into n, a list that has the struct o.
@@ -362,30 +372,16 @@ func (in *Inferred) array(n *node, o *inferredStruct, rep int16) bool {
 	return ok
 }
 
-// without skips the value of a member that has no column, and adds the member to rest.
-func (in *Inferred) without(o *inferredStruct, name []byte, from int) bool {
+// without skips the value of a member that has no column, and keeps it for ColumnOverflow.
+func (in *Inferred) without(o *inferredStruct, name []byte) bool {
 	p := in.p
 	if o.closed {
 		return p.Fail("is not in the schema, and additionalProperties is false") || p.Under(string(name))
 	}
-	// A field that is always null is common, so that case allocates nothing.
-	if o.open && p.Peek() == 'n' && len(name) <= inferredNameMax {
-		return p.Literal("null")
+	in.name = append(in.name[:0], name...) // the next string that is read may overwrite name
+	if o.open && len(name) <= inferredNameMax && p.skipEmpty() {
+		return true
 	}
-	s := memberSpan{in: o, name: string(name), from: from, value: p.At}
-	if !p.Skip(0) {
-		return p.Under(s.name)
-	}
-	s.to = p.At
-	if o.open && len(s.name) <= inferredNameMax {
-		p.At = s.value
-		if in.scratch = p.appendContent(in.scratch[:0]); len(in.scratch) == 0 {
-			return true
-		}
-	}
-	if len(in.rest) == restMax {
-		return p.Fail("has more than 500,000 members without a column; send smaller values")
-	}
-	in.rest = append(in.rest, s)
-	return true
+	part := overflowPart{at: p.At, in: o, name: string(in.name)}
+	return (p.Skip(0) || p.Under(part.name)) && p.keep(part)
 }

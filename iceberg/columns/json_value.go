@@ -10,7 +10,13 @@ import (
 type jsonWalk struct {
 	walk
 	instance uint64
-	scratch  []byte
+	// rest are the parts of the current value that go to ColumnOverflow.
+	rest []overflowPart
+}
+
+func (p *jsonWalk) begin(text []byte) {
+	p.walk.begin(text)
+	p.rest = p.rest[:0]
 }
 
 // parse reads the whole text, an object, as one row with the fields of root.
@@ -19,7 +25,7 @@ func (p *jsonWalk) parse(root *node, text []byte) bool {
 	if p.Peek() != '{' {
 		return p.noObject()
 	}
-	return p.object(root, 0) && p.JSONEnd()
+	return p.object(root, 0) && p.JSONEnd() && p.copyRest()
 }
 
 // noObject fails for a text that does not begin with an object.
@@ -27,15 +33,14 @@ func (p *jsonWalk) noObject() bool {
 	if p.At < len(p.Data) && p.Skip(0) && p.JSONEnd() {
 		p.At = 0
 		p.Peek()
-		return p.Fail("expected an object, found %s", p.found())
+		return p.Fail("expected an object, found %s", excerpt(p.Data[p.At:]))
 	}
 	return p.NotJSON()
 }
 
-// found describes the value at the cursor, for the reason in a dead letter.
-func (p *jsonWalk) found() string {
+// excerpt returns the beginning of a text, for the reason in a dead letter.
+func excerpt(rest []byte) string {
 	const shownMax = 32
-	rest := p.Data[p.At:]
 	if len(rest) > shownMax {
 		rest = rest[:shownMax]
 		for len(rest) > 0 && !utf8.RuneStart(rest[len(rest)-1]) {
@@ -57,7 +62,7 @@ func (p *jsonWalk) element(n *node, rep int16) bool {
 func (p *jsonWalk) value(n *node, rep int16) bool {
 	switch c := p.Peek(); {
 	case c == 'n':
-		if !n.nullable {
+		if n.needsValue || !n.optional {
 			return p.Literal("null") && p.Fail("is null")
 		}
 		p.null(n, rep, n.def-1)
@@ -69,11 +74,11 @@ func (p *jsonWalk) value(n *node, rep int16) bool {
 	case c == '{' && n.kind == Struct:
 		return p.object(n, rep)
 	case c == '{' && n.kind == Map:
-		return p.mapping(n, rep)
+		return p.mapping(n, rep, nil)
 	case c == '[' && n.kind == List:
 		return p.array(n, rep)
-	case c == '"' && n.format == TimeOfDay:
-		return p.moment(n, rep)
+	case c == '"' && (n.format == TimeOfDay || n.kind == Time):
+		return p.timeOfDay(n, rep)
 	case c == '"' && n.kind == String:
 		leaf := n.leaf
 		var ok bool
@@ -82,7 +87,7 @@ func (p *jsonWalk) value(n *node, rep int16) bool {
 		}
 		leaf.endBytes(rep)
 		return true
-	case c == '"' && (n.kind == Timestamp || n.kind == Date || n.kind == Time):
+	case c == '"' && n.kind.isTime():
 		return p.moment(n, rep)
 	case (c == 't' || c == 'f') && n.kind == Bool:
 		n.leaf.addBool(rep, c == 't')
@@ -90,17 +95,12 @@ func (p *jsonWalk) value(n *node, rep int16) bool {
 			return p.Literal("true")
 		}
 		return p.Literal("false")
-	case n.kind == Decimal && (c == '"' || c == '-' || c >= '0' && c <= '9'):
-		return p.decimal(n, rep, c == '"')
-	case (c == '-' || c >= '0' && c <= '9') && (n.kind == Long || n.kind == Double):
+	case c == '"' && n.kind == Decimal && !n.absent:
+		return p.encodedDecimal(n, rep)
+	case (c == '-' || c >= '0' && c <= '9') && (n.kind == Long || n.kind == Double || n.kind == Decimal):
 		return p.number(n, rep)
 	}
-	at := p.At
-	if !p.Skip(0) {
-		return false
-	}
-	p.At = at
-	return p.Fail("expected %s, found %s", n.kind, p.found())
+	return p.mismatch(n, rep, p.At)
 }
 
 // verbatim stores the value at the cursor as text.
@@ -110,42 +110,6 @@ func (p *jsonWalk) verbatim(leaf *Column, rep int16) bool {
 		return false
 	}
 	leaf.addBytes(rep, p.Data[from:p.At])
-	return true
-}
-
-func (p *jsonWalk) moment(n *node, rep int16) bool {
-	at, ok := p.At, false
-	if p.scratch, ok = p.AppendText(p.scratch[:0]); !ok {
-		return false
-	}
-	bad := func(format string) bool {
-		p.Data, p.At = p.Data[:p.At], at // show only the string
-		return p.Fail("%s is not a %s", p.found(), format)
-	}
-	kind := n.kind
-	if n.format == TimeOfDay {
-		kind = Time
-	}
-	switch kind {
-	case Date:
-		days, ok := parseDate(p.scratch)
-		if !ok {
-			return bad("date (YYYY-MM-DD)")
-		}
-		n.leaf.addInt(rep, days)
-	case Time:
-		micros, ok := parseTime(p.scratch)
-		if !ok {
-			return bad("time (hh:mm:ss, with Z or an offset)")
-		}
-		return p.addTime(n.leaf, rep, micros)
-	default:
-		micros, ok := parseDateTime(p.scratch)
-		if !ok {
-			return bad("date-time (RFC 3339)")
-		}
-		n.leaf.addLong(rep, micros)
-	}
 	return true
 }
 
@@ -165,7 +129,7 @@ func (p *jsonWalk) object(n *node, rep int16) bool {
 			return false
 		}
 		if child == nil {
-			if !p.Skip(0) {
+			if p.Peek(); n.keepsUnknown && !p.keep(overflowPart{at: p.At}) || !p.Skip(0) {
 				return false
 			}
 		} else {
@@ -232,17 +196,23 @@ func (p *jsonWalk) member(n *node, next *int) (child *node, ok bool) {
 	return child, true
 }
 
-// mapping reads an object into map n.
-func (p *jsonWalk) mapping(n *node, rep int16) bool {
+// mapping reads an object into map n. skip, if not nil, may move past the value of an entry.
+func (p *jsonWalk) mapping(n *node, rep int16, skip func(name string) (skipped, ok bool)) bool {
 	n.forget()
 	key := n.key.leaf
 	ok := p.Each(func(text []byte, _ int) bool {
 		name := string(text)
+		if skip != nil {
+			if skipped, ok := skip(name); skipped || !ok {
+				return ok
+			}
+		}
 		if _, there := n.keys[name]; there {
 			return p.Fail("is given twice") || p.Under("["+name+"]")
 		}
 		n.keys[name] = struct{}{}
-		key.addBytes(rep, text)
+		key.Data = append(key.Data, name...)
+		key.endBytes(rep)
 		if !p.element(n.elem, rep) {
 			return p.Under("[" + name + "]")
 		}

@@ -1,8 +1,13 @@
 package columns
 
-import "time"
+import (
+	"bytes"
+	"time"
+)
 
 const microsPerDay = 24 * 60 * 60 * 1_000_000
+
+const dateBytes = len(time.DateOnly)
 
 // two reads two digits.
 func two(b []byte) int {
@@ -14,7 +19,7 @@ func two(b []byte) int {
 
 // parseDate reads YYYY-MM-DD as days since the Unix epoch.
 func parseDate(b []byte) (int32, bool) {
-	if len(b) != 10 || b[4] != '-' || b[7] != '-' {
+	if len(b) != dateBytes || b[4] != '-' || b[7] != '-' {
 		return 0, false
 	}
 	century, year, month, day := two(b), two(b[2:]), two(b[5:]), two(b[8:])
@@ -35,15 +40,28 @@ func parseTime(b []byte) (int64, bool) {
 	return (micros%microsPerDay + microsPerDay) % microsPerDay, ok
 }
 
-// parseDateTime reads a date, a clock and a zone as microseconds since the Unix epoch. It accepts
-// RFC 3339, and the shorter forms of ISO 8601 that Python, Java and PostgreSQL write.
-func parseDateTime(b []byte) (int64, bool) {
-	if len(b) < 11 || b[10] != 'T' && b[10] != 't' && b[10] != ' ' {
-		return 0, false
+// parseMoment reads a date, with or without a clock and a zone, as microseconds since the Unix
+// epoch. It accepts RFC 3339, and the variants that common languages and databases write. form is
+// Date, LocalTimestamp or Timestamp, and 0 for any other text.
+func parseMoment(b []byte) (micros int64, form Kind) {
+	days, ok := parseDate(b[:min(len(b), dateBytes)])
+	switch {
+	case !ok:
+		return 0, 0
+	case len(b) == dateBytes:
+		return int64(days) * microsPerDay, Date
+	case b[dateBytes] != 'T' && b[dateBytes] != 't' && b[dateBytes] != ' ':
+		return 0, 0
 	}
-	days, okDate := parseDate(b[:10])
-	micros, ok := clockInUTC(b[11:])
-	return int64(days)*microsPerDay + micros, ok && okDate
+	micros, rest, okClock := clock(b[dateBytes+1:])
+	offset, okZone := zone(rest)
+	if !okClock || !okZone {
+		return 0, 0
+	}
+	if form = Timestamp; len(rest) == 0 {
+		form = LocalTimestamp
+	}
+	return int64(days)*microsPerDay + micros - offset, form
 }
 
 // clockInUTC reads a clock and a zone. The result may be of the day before or after.
@@ -72,7 +90,7 @@ func clock(b []byte) (micros int64, rest []byte, ok bool) {
 		return 0, nil, false
 	}
 	micros, b = micros+int64(s)*1_000_000, b[3:]
-	if len(b) == 0 || b[0] != '.' {
+	if len(b) == 0 || b[0] != '.' && b[0] != ',' {
 		return micros, b, true
 	}
 	unit, n := int64(100_000), 1
@@ -83,8 +101,18 @@ func clock(b []byte) (micros int64, rest []byte, ok bool) {
 	return micros, b[n:], n > 1
 }
 
-// zone reads Z, ±hh:mm, ±hhmm or ±hh as microseconds east of UTC. No zone is UTC.
+// zone reads Z, UTC, ±hh:mm, ±hhmm or ±hh as microseconds east of UTC. No zone is UTC.
 func zone(b []byte) (int64, bool) {
+	if len(b) > 1 {
+		// Ruby and Go write a space before the offset. Java and Go write the zone's name after it.
+		b = bytes.TrimPrefix(b, []byte(" "))
+		if i := bytes.IndexAny(b, "[ "); i > 0 && isZoneName(b[i:]) {
+			b = b[:i]
+		}
+		if string(b) == "UTC" {
+			return 0, true
+		}
+	}
 	if len(b) <= 1 {
 		return 0, len(b) == 0 || b[0] == 'Z' || b[0] == 'z'
 	}
@@ -103,4 +131,15 @@ func zone(b []byte) (int64, bool) {
 		offset = -offset
 	}
 	return offset, true
+}
+
+// isZoneName reports whether a text has the form of "[Europe/Paris]" or of " CEST".
+func isZoneName(b []byte) bool {
+	last := b[len(b)-1]
+	if b[0] == '[' {
+		return last == ']' && !bytes.ContainsRune(b, ' ') && (bytes.ContainsRune(b, '/') || string(b) == "[UTC]" || string(b) == "[GMT]")
+	}
+	// A log's level, such as INFO, must not pass for a name.
+	isOther := func(r rune) bool { return r < 'A' || r > 'Z' }
+	return string(b) == " UTC" || last == 'T' && len(b) >= len(" CET") && len(b) <= len(" CEST") && !bytes.ContainsFunc(b[1:], isOther)
 }

@@ -29,9 +29,11 @@ type node struct {
 	field            string
 	format           Format
 	encoding         Encoding
+	scale            int  // as Type.Scale
 	single           bool // the values are floats, though the column may be wider
 	required, closed bool
-	nullable         bool
+	needsValue       bool // it is a required field that may not be null
+	keepsUnknown     bool // unknown fields go to ColumnOverflow
 	index            map[string]*node
 	// seen is the instance of the parent in which the field was last found.
 	seen uint64
@@ -109,7 +111,7 @@ func (n *node) forget() {
 // clone returns nodes for the same leaves, to bind them to another type.
 func (n *node) clone() *node {
 	c := *n
-	c.absent, c.required, c.closed, c.index = true, false, false, nil
+	c.absent, c.required, c.needsValue, c.closed, c.keepsUnknown, c.index = true, false, false, false, false, nil
 	c.fields = make([]*node, len(n.fields))
 	for i, f := range n.fields {
 		c.fields[i] = f.clone()
@@ -129,12 +131,11 @@ func (n *node) bind(want *Type, at string) error {
 	if wider := n.kind == Long && want.Kind == Int || n.kind == Double && want.Kind == Float; n.kind != want.Kind && !wider {
 		return fmt.Errorf("column %s is %s in the table and %s in the JSON Schema", at, n.kind, want.Kind)
 	}
-	n.absent, n.format, n.encoding, n.single = false, want.Format, want.Encoding, want.Kind == Float
+	n.absent, n.format, n.encoding, n.scale, n.single = false, want.Format, want.Encoding, want.Scale, want.Kind == Float
 	switch n.kind {
 	case Struct:
 		return n.bindFields(want, at)
 	case List, Map:
-		n.elem.nullable, n.elem.required = want.ElemNullable, true
 		if want.ElemNullable && !n.elem.optional {
 			return fmt.Errorf("elements of column %s are required in the table and may be null in the JSON Schema", at)
 		}
@@ -164,8 +165,8 @@ func (n *node) bindFields(want *Type, at string) error {
 			return fmt.Errorf("column %s is in the JSON Schema and not in the table", path)
 		}
 		child.field = f.Name
-		child.required, child.nullable = f.Required, f.Nullable || !f.Required
-		if !child.optional && (child.nullable || !f.Required) {
+		child.required, child.needsValue = f.Required, f.Required && !f.Nullable
+		if !child.optional && !child.needsValue {
 			return fmt.Errorf("column %s is required in the table and may be null in the JSON Schema", path)
 		}
 		if err := child.bind(f.Type, path); err != nil {

@@ -172,7 +172,7 @@ func (o *oracle) value(t *Type, v any) ([]byte, bool) {
 
 func (o *oracle) elem(t *Type, v any) ([]byte, bool) {
 	if v == nil {
-		return []byte{0}, t.ElemNullable
+		return []byte{0}, true
 	}
 	return o.value(t.Elem, v)
 }
@@ -211,8 +211,8 @@ func (o *oracle) scalar(k Kind, v any) ([]byte, bool) {
 
 func (o *oracle) moment(k Kind, v string) ([]byte, bool) {
 	out := []byte{1}
-	if strings.ContainsAny(v, ",") {
-		o.unsure = true // time.Parse takes a comma for a point
+	if strings.ContainsAny(v[min(len(v), 11):], " [U") {
+		o.unsure = true // the name of a zone; a table test covers it
 	}
 	switch k {
 	case Date:
@@ -234,6 +234,7 @@ func (o *oracle) moment(k Kind, v string) ([]byte, bool) {
 }
 
 // parseAnyForm reads a date-time with or without seconds, and with any form of a zone or none.
+// It also reads a date.
 func parseAnyForm(text string) (t time.Time, err error) {
 	for _, clock := range []string{"15:04:05", "15:04"} {
 		for _, zone := range []string{"Z07:00", "Z0700", "Z07", ""} {
@@ -242,7 +243,7 @@ func parseAnyForm(text string) (t time.Time, err error) {
 			}
 		}
 	}
-	return t, err
+	return time.Parse(time.DateOnly, text)
 }
 
 func floorMicros(t time.Time) int64 { return t.Unix()*1_000_000 + int64(t.Nanosecond()/1000) }

@@ -97,7 +97,6 @@ func TestReasons(t *testing.T) {
 		`{"i": 1, "t": "24:00:00"}`:              "is not a time",
 		`{"i": 1, "list": [1, "x"]}`:             `field list[1]: expected long, found "x"`,
 		`{"i": 1, "deep": [[{"x": 1}], [{"y": 2}]]}`:      "field deep[1][0].x: is required and missing",
-		`{"i": 1, "deep": [null]}`:                        "field deep[0]: is null",
 		`{"i": 1, "p": {"x": 1, "z": 2}}`:                 "field p.z: is not in the schema, and additionalProperties is false",
 		`{"i": 1, "m": {"k": 1}}`:                         "field m[k]: expected string, found 1",
 		`{"i": 1, "m": {"k": "a", "k": "b"}}`:             "field m[k]: is given twice",
@@ -147,8 +146,8 @@ func TestMoments(t *testing.T) {
 			t.Errorf("%q is a time", text)
 		}
 	}
-	if got, ok := parseDateTime([]byte("1969-12-31T23:59:59.9999999-00:30")); !ok || got != 1800e6-1 {
-		t.Errorf("before the epoch: %d %v", got, ok)
+	if got, form := parseMoment([]byte("1969-12-31T23:59:59.9999999-00:30")); form != Timestamp || got != 1800e6-1 {
+		t.Errorf("before the epoch: %d %v", got, form)
 	}
 	if got, ok := parseDate([]byte("1969-12-31")); !ok || got != -1 {
 		t.Errorf("the day before the epoch: %d %v", got, ok)

@@ -54,9 +54,9 @@ const (
 type Type struct {
 	Kind   Kind
 	Format Format
-	// Encoding is set only by CompileConnect.
+	// Encoding says how JSON has the value, if that is not the usual way for its Kind.
 	Encoding Encoding
-	// Precision and Scale of a Decimal, Size of a Fixed in bytes.
+	// Precision and Scale of a Decimal, Size of a Fixed in bytes. Some Encodings have a Scale, too.
 	Precision, Scale, Size int
 	// Fields of a Struct, in the order of the schema's properties.
 	Fields []Field
@@ -68,7 +68,7 @@ type Type struct {
 	OrNull bool
 	// Own: the fields are columns of ours, not of values, and have exactly these names.
 	Own bool
-	// Overflow: the table has ColumnOverflow, in addition to the fields.
+	// Overflow: the table must have ColumnOverflow, in addition to the fields.
 	Overflow bool
 	// OfKeys: the fields are those of keys, and their columns are in ColumnKeyFields.
 	OfKeys bool

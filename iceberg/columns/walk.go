@@ -4,6 +4,9 @@ import (
 	"math"
 	"unicode/utf8"
 
+	"github.com/apache/arrow-go/v18/arrow/decimal128"
+	ice "github.com/apache/iceberg-go"
+
 	"tidewater/schema/serde"
 )
 
@@ -20,11 +23,19 @@ type walk struct {
 	// symbolBytes are those of the value's enums in columns. A byte of the value can stand for a symbol
 	// of any length.
 	symbolBytes int
+
+	// hasOverflow means that the table has ColumnOverflow, and exact is the value's text for it.
+	hasOverflow bool
+	exact       []byte
+	// misfit means that a field does not fit its column, and approximated that such a column has the
+	// nearest value.
+	misfit, approximated bool
 }
 
 func (w *walk) begin(value []byte) {
 	w.Reset(value)
 	w.absent, w.symbolBytes = 0, 0
+	w.exact, w.misfit, w.approximated = w.exact[:0], false, false
 }
 
 // null makes every leaf below n null at definition level def.
@@ -49,6 +60,16 @@ func (w *walk) addNumber(leaf *Column, rep int16, v int64) bool {
 	} else {
 		leaf.addLong(rep, v)
 	}
+	return true
+}
+
+// addDecimal adds a decimal that has no more digits than its column.
+func (w *walk) addDecimal(leaf *Column, rep int16, v decimal128.Num) bool {
+	if leaf.least != nil && v.Less(*leaf.least) {
+		text, _ := w.AppendDecimal(nil, AppendDecimal(nil, v), int64(leaf.Type.(ice.DecimalType).Scale()))
+		return w.Fail("%s is too small for the table's partition spec", text)
+	}
+	leaf.addDecimal(rep, v)
 	return true
 }
 

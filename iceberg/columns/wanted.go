@@ -1,9 +1,16 @@
 package columns
 
-import (
-	"slices"
+import "slices"
 
-	ice "github.com/apache/iceberg-go"
+// Values note the columns that they lack, and how often. Wanted then decides their types, and
+// chooses those for which the table has room (room.go).
+
+// Limits of the notes of one Inferred. Fields beyond them get their columns in a later round.
+const (
+	// notedMax limits the fields at the top, and also all nested ones together.
+	notedMax = 10_000
+	// notedNestedMax limits the fields of one nested struct.
+	notedNestedMax = 1000
 )
 
 // wantedStruct has the fields that values want to add to a struct, in the order of their first
@@ -19,98 +26,100 @@ type wantedField struct {
 	name string
 	jsonShape
 	parts wantedStruct // of a Struct
+	// records counts the records that have the field, and last is the number of the last one.
+	records, last int
+	// retypes means that the column replaces one of whole numbers, and so needs no room.
+	retypes bool
 }
 
 // want notes the columns for the members of the current value that have none. It reports whether
 // the table can get any of them.
 func (in *Inferred) want() (lacks bool) {
-	for _, s := range in.rest {
-		if in.wantDouble(s) {
+	in.records++
+	for _, s := range in.p.rest {
+		if s.in == nil {
+			continue // it has a column
+		}
+		in.p.At = s.at
+		switch m := s.in.byName[s.name]; {
+		case m != nil && m.isTime():
+		case m != nil && in.wantDouble(&s.in.wanted, m):
 			lacks = true
-			continue
+		case s.in.open:
+			lacks = in.wantMember(&s.in.wanted, s.name, s.in.depth, true) || lacks
 		}
-		if !s.in.open {
-			continue
-		}
-		room := nestedFieldsMax - len(s.in.fields)
-		if s.in == in.root {
-			room = inferredMax
-		}
-		in.p.At = s.value
-		lacks = in.wantMember(&s.in.wanted, room, s.name, s.in.depth) || lacks
 	}
 	return lacks
 }
 
-// wantDouble notes a double column for a member whose numbers were whole so far. Such a column
-// replaces another one (Retyping), so it needs no room.
-func (in *Inferred) wantDouble(member memberSpan) bool {
-	m := member.in.byName[member.name]
-	if m == nil || in.settled {
+// wantDouble notes a double column for the value at the cursor, if the numbers of its field were
+// longs so far. Such a column replaces the other one (Retyping).
+func (in *Inferred) wantDouble(into *wantedStruct, m *inferredField) bool {
+	if in.settled {
 		return false
 	}
-	in.p.At = member.value
 	s, _ := in.p.shape() // the text was checked
 	isWhole := func(c candidateColumn) bool { return c.inner == Long && c.lists == s.lists }
-	if s.kinds != 1<<Double || !slices.ContainsFunc(m.columns, isWhole) {
+	if !s.kinds.has(Double) || !slices.ContainsFunc(m.columns, isWhole) {
 		return false
 	}
-	if member.in.wanted.find(member.name, s) == nil {
-		member.in.wanted.add(&wantedField{name: member.name, jsonShape: s})
+	if s.kinds = 1 << Double; into.find(m.name, s) == nil {
+		into.add(&wantedField{name: m.name, jsonShape: s, retypes: true})
 		in.changes++
 	}
 	return true
 }
 
-// Full reports whether plain JSON can bring no further columns to a table with this schema.
-func Full(sc *ice.Schema) bool {
-	b, err := NewBuilder(sc, &Type{Kind: Struct})
-	return err == nil && b.values.size() >= inferredMax
-}
-
-// wantMember reads the value at the cursor, and notes its column in a struct that has room for that
-// many new fields. It reports whether the value needs a column.
+// wantMember reads the value at the cursor, and reports whether it needs a column. If note is true,
+// it notes that column in a struct, as far as the limits allow.
 //
 // The answer does not depend on what other values have asked for. Their columns may never be added,
 // for example after a crash, and this value's row must be the same then.
-func (in *Inferred) wantMember(into *wantedStruct, room int, name string, depth int) (lacks bool) {
-	p := in.p
-	s, _ := p.shape() // the text was checked
+func (in *Inferred) wantMember(into *wantedStruct, name string, depth int, note bool) (lacks bool) {
+	p, atTop := in.p, depth == 0
+	s := p.fullShape()
 	if depth += s.lists; s.kinds == 0 || s.kinds == allKinds || depth > inferredDepthMax || len(name) > inferredNameMax {
 		p.Skip(0)
 		return false
 	}
+	if !note && !s.kinds.has(Struct) {
+		return p.Skip(0)
+	}
+	if in.b.ofKeys {
+		s.texts = textForms{} // a key keeps its text, because a timestamp drops zone and nanoseconds
+	}
 	f := into.find(name, s)
 	known := f != nil
 	if !known {
-		f = &wantedField{name: name, jsonShape: s}
+		f = &wantedField{name: name, jsonShape: jsonShape{lists: s.lists, kinds: allKinds}}
+		note = note && (atTop && len(into.fields) < notedMax || len(into.fields) < notedNestedMax && in.notedNested < notedMax)
 	}
-	// A field that does not fit any more is still read for the answer, but takes no room.
-	fits, before := known || len(into.fields) < room && in.room > 0, in.room
 	if s.kinds.has(Struct) {
-		lacks = in.wantObjects(&f.parts, depth+1)
+		lacks = in.wantObjects(&f.parts, depth+1, note)
 	} else {
 		lacks = p.Skip(0)
 	}
-	switch {
-	case known:
-		was := f.kind()
-		if f.kinds, f.fraction = f.kinds&s.kinds, f.fraction || s.fraction; f.kind() != was {
-			in.changes++
-		}
-	case !fits:
-		in.room = before
-	case lacks:
-		in.room -= 1 + s.lists
-		in.changes++
-		into.add(f)
+	if !lacks || !note {
+		return lacks
 	}
-	return lacks
+	was := f.kind()
+	if f.merge(s); f.last != in.records {
+		f.records, f.last = f.records+1, in.records
+	}
+	if !known {
+		if into.add(f); !atTop {
+			in.notedNested++
+		}
+	}
+	if (!known || f.kind() != was) && in.changes < inferredMax {
+		in.changes++
+	}
+	return true
 }
 
 // wantObjects calls wantMember for the members of the object at the cursor, or of the objects in
 // the array there.
-func (in *Inferred) wantObjects(into *wantedStruct, depth int) (lacks bool) {
+func (in *Inferred) wantObjects(into *wantedStruct, depth int, note bool) (lacks bool) {
 	p := in.p
 	open := p.Peek()
 	if open == 'n' {
@@ -119,9 +128,9 @@ func (in *Inferred) wantObjects(into *wantedStruct, depth int) (lacks bool) {
 	}
 	p.Each(func(name []byte, _ int) bool {
 		if open == '[' {
-			lacks = in.wantObjects(into, depth) || lacks
+			lacks = in.wantObjects(into, depth, note) || lacks
 		} else {
-			lacks = in.wantMember(into, nestedFieldsMax, string(name), depth) || lacks
+			lacks = in.wantMember(into, string(name), depth, note) || lacks
 		}
 		return true
 	})
@@ -144,63 +153,51 @@ func (w *wantedStruct) add(f *wantedField) {
 	w.fields, w.byName[f.name] = append(w.fields, f), append(w.byName[f.name], f)
 }
 
-// Wanted returns a Struct with the columns that the values so far need and the table lacks, or nil
-// if there are none. It also has the structs and lists of the table that lead to them.
-func (in *Inferred) Wanted() *Type {
-	t := in.root.wantedType()
-	if t != nil {
-		t.OfKeys = in.b.ofKeys
-	}
-	return t
-}
-
-// Changes returns a number that grows whenever the result of Wanted changes.
+// Changes returns a number that grows when values want another column or a wider one. It stops
+// growing when they want more than a table can have, because each call of Wanted is expensive.
 func (in *Inferred) Changes() int { return in.changes }
 
-func (o *inferredStruct) wantedType() *Type {
-	t := &Type{Kind: Struct}
-	for _, m := range o.members {
-		for _, c := range m.columns {
-			if c.object == nil {
-				continue
-			}
-			if inner := c.object.wantedType(); inner != nil {
-				t.Fields = append(t.Fields, Field{Name: m.name, Type: listOf(inner, c.lists), Inferred: !m.fixed})
-			}
+// innerType returns the type inside the lists of a new column, without the fields of a Struct.
+func (w *wantedStruct) innerType(f *wantedField) *Type {
+	if f.kind() == Struct {
+		if elem := f.parts.mapValues(); elem != nil {
+			return &Type{Kind: Map, Elem: elem, ElemNullable: true}
 		}
 	}
-	if t.Fields = append(t.Fields, o.wanted.typeFields()...); len(t.Fields) == 0 {
+	// Values of other types count against a time, as texts that are no times do.
+	s := f.jsonShape
+	for _, other := range w.byName[f.name] {
+		if other != f {
+			s.texts.others += other.records
+		}
+	}
+	return s.newType()
+}
+
+// mapValues returns the type for the values of a map, if the names of an object are data. That is
+// so if its values have one type, and its names are too many for a struct or all look like ids.
+// Otherwise it returns nil.
+func (w *wantedStruct) mapValues() *Type {
+	if len(w.fields) == 0 {
 		return nil
 	}
-	return t
-}
-
-func (w *wantedStruct) typeFields() (fields []Field) {
+	all := jsonShape{lists: w.fields[0].lists, kinds: allKinds}
 	for _, f := range w.fields {
-		t := &Type{Kind: f.kind(), Fields: f.parts.typeFields()}
-		fields = append(fields, Field{Name: f.name, Type: listOf(t, f.lists), Inferred: true})
-	}
-	return fields
-}
-
-// kind returns the kind of a new column for the innermost parts of values.
-func (s jsonShape) kind() Kind {
-	// A producer that writes 10.0 will write 10.5 later.
-	if s.fraction && s.kinds.has(Double) {
-		return Double
-	}
-	for _, k := range []Kind{Bool, Long, Double, String} {
-		if s.kinds.has(k) {
-			return k
+		if all.merge(f.jsonShape); all.kinds == 0 || f.lists != all.lists || len(w.fields) <= nestedFieldsMax && !looksLikeID(f.name) {
+			return nil
 		}
 	}
-	return Struct
+	if all.lists > 0 || all.kind() == Struct {
+		return anyValue()
+	}
+	// No retyping changes a map, so its numbers are doubles from the start, unless that rounds them.
+	all.fraction = all.fraction || !all.rounded
+	return all.newType()
 }
 
-// listOf returns t inside that many lists.
-func listOf(t *Type, lists int) *Type {
-	for range lists {
-		t = &Type{Kind: List, Elem: t, ElemNullable: true}
-	}
-	return t
+// looksLikeID reports whether a name is a number, a date, a timestamp or a UUID.
+func looksLikeID(name string) bool {
+	b := []byte(name)
+	_, form := parseMoment(b)
+	return form != 0 || parseUUID(new([16]byte), b) || len(b) > 0 && !slices.ContainsFunc(b, func(c byte) bool { return c-'0' > 9 })
 }

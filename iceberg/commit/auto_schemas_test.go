@@ -91,7 +91,7 @@ func TestWhatIsAnEnvelope(t *testing.T) {
 		`{`+schema+`,"payload":{"v":"x"}}`, `{`+schema+`,"payload":{"other":1}}`)
 	w.drain(w.committer())
 	w.wantColumns("v int")
-	w.equal("dead letters", w.rows(w.deadIdent()), want(0, 3, 4))
+	w.equal("dead letters", w.rows(w.deadIdent()), want(0, 4))
 	w.parts[0].AppendValues(`{"schema": "v1", "payload": 7}`, `{`+schema+`,"payload":8,"more":1}`)
 	w.drain(w.committer())
 	w.wantColumns("v int, schema string, payload long, schema__struct {type string, fields [{field string, type string}]}, more long")

@@ -95,14 +95,14 @@ func (w *world) commitEach(c *Committer, values ...string) {
 // The values decide the columns. The result is the same whether they come in one round or in many.
 func TestJSONBringsItsColumns(t *testing.T) {
 	for want, values := range map[string][]string{
-		"a long, b string, c boolean, d double":       {`{"a": 1, "b": "x"}`, `{"c": true, "d": 1.0}`},
-		"":                                            {`{"a": null, "b": [], "c": {}, "d": [null], "e": {"f": []}}`, `{}`, `{"mixed": [1, "a"]}`},
-		"b [long], c {d string}":                      {`{"b": [], "c": {}}`, `{"b": [1], "c": {"d": "x"}}`},
-		"a {b long, c [{d long, e string}]}":          {`{"a": {"b": 1}}`, `{"a": {"c": [{"d": 1}]}}`, `{"a": {"c": [{}, {"e": "x"}]}}`},
-		"a long, a__string string":                    {`{"a": 1}`, `{"a": "one"}`, `{"a": 2}`},
-		"price double, n long":                        {`{"price": 10, "n": 1}`, `{"price": 10.5}`, `{"price": 11}`},
-		"a {b [[double]]}":                            {`{"a": {"b": [[1], [], null]}}`, `{"a": {"b": [[2, 2.5]]}}`},
-		"a double, a__long long":                      {`{"a": 0.5}`, `{"a": 9007199254740993}`},
+		"a long, b string, c boolean, d double": {`{"a": 1, "b": "x"}`, `{"c": true, "d": 1.0}`},
+		"":                                      {`{"a": null, "b": [], "c": {}, "d": [null], "e": {"f": []}}`, `{}`, `{"mixed": [1, "a"]}`},
+		"b [long], c {d string}":                {`{"b": [], "c": {}}`, `{"b": [1], "c": {"d": "x"}}`},
+		"a {b long, c [{d long, e string}]}":    {`{"a": {"b": 1}}`, `{"a": {"c": [{"d": 1}]}}`, `{"a": {"c": [{}, {"e": "x"}]}}`},
+		"a long, a__string string":              {`{"a": 1}`, `{"a": "one"}`, `{"a": 2}`},
+		"price double, n long":                  {`{"price": 10, "n": 1}`, `{"price": 10.5}`, `{"price": 11}`},
+		"a {b [[double]]}":                      {`{"a": {"b": [[1], [], null]}}`, `{"a": {"b": [[2, 2.5]]}}`},
+		"a double":                              {`{"a": 0.5}`, `{"a": 9007199254740993}`},
 		"a_b__long long, __filename__boolean boolean": {`{"a\u0000b": 1, "__filename": true}`},
 		"kafka_offset__long long":                     {`{"kafka_offset": 1}`},
 	} {
@@ -119,7 +119,7 @@ func TestJSONBringsItsColumns(t *testing.T) {
 	}
 }
 
-// A partial schema fixes some types, and a value of another type there is a dead letter. The table
+// A partial schema fixes some types, and a value of another type there costs its field. The table
 // for dead letters appears with the first one, and a dead letter brings no column.
 func TestFixedTypesAndDeadLetters(t *testing.T) {
 	w := newWorld(t, 1, false).auto(`{"type": "object", "properties": {"at": {"type": "string", "format": "date-time"}}}`)
@@ -128,7 +128,7 @@ func TestFixedTypesAndDeadLetters(t *testing.T) {
 	if _, err := w.tables().LoadTable(t.Context(), w.deadIdent()); !errors.Is(err, catalog.ErrNoTable) {
 		t.Fatalf("before the first dead letter, loading its table returns %v", err)
 	}
-	w.parts[0].AppendValues(`{"n": 2}`, `{"new": 1, "at": 5}`, `[1]`, `text`, `{"n": 1, "n": 2}`, `{"cut": 1`, `{"n": 3}`)
+	w.parts[0].AppendValues(`{"n": 2, "at": 5}`, `{"new": 1, "at": 5, "at": 6}`, `[1]`, `text`, `{"n": 1, "n": 2}`, `{"cut": 1`, `{"n": 3}`)
 	w.drain(c)
 	w.commitEach(w.committer(), `7`)
 	w.wantColumns("at timestamptz, n long")
@@ -304,7 +304,7 @@ func TestRetypingInAFullTable(t *testing.T) {
 	w := newWorld(t, 1, false).auto("")
 	c := w.committer()
 	var members []string
-	for i := range 1001 {
+	for i := range 1201 {
 		members = append(members, fmt.Sprintf(`"f%d": 1`, i))
 	}
 	w.commitEach(c, "{"+strings.Join(members, ",")+"}")
@@ -324,9 +324,9 @@ func TestRetypingInAFullTable(t *testing.T) {
 func TestSpecMustFitAnInferredColumn(t *testing.T) {
 	w := newWorld(t, 1, false).auto("")
 	w.topic.PartitionSpec = "day(at)"
-	w.parts[0].AppendValues(`{"at": "2026-01-02T03:04:05Z"}`)
+	w.parts[0].AppendValues(`{"at": 1772700000000}`)
 	_, err := w.committer().RunOnce(t.Context())
-	if _, stopped := errors.AsType[*snapshot.StoppedError](err); !stopped || !strings.Contains(err.Error(), "fix the type") {
+	if _, stopped := errors.AsType[*snapshot.StoppedError](err); !stopped || !strings.Contains(err.Error(), "epoch-millis") {
 		t.Errorf("the round returns %v", err)
 	}
 }

@@ -107,7 +107,7 @@ func (e *schemaEvolver) addColumns(ctx context.Context, t *snapshot.Table, m mod
 	grown := len(e.wanted) > 0
 	e.wanted, e.retyped, e.retypedAt = nil, true, snapshot.Head(t.Meta)
 	if grown && m.Columns().Overflow && (columns.Full(t.Meta.CurrentSchema()) || mode.Settled(t.Meta.Schemas())) {
-		text := "new fields go to the column " + columns.ColumnOverflow + ", because the table has too many columns, or has changed them too often. " +
+		text := "some new fields go to the column " + columns.ColumnOverflow + ", because the table has too many columns, or has changed them too often. " +
 			"Check whether a producer uses ids as the names of fields"
 		if err := t.Commit(ctx, notify(t, text)); err != nil {
 			return err

@@ -13,7 +13,7 @@ import (
 	"tidewater/internal/record"
 )
 
-const strictFlight = `{"type": "object", "properties": {"flight": {"type": "integer"}}}`
+const strictFlight = `{"type": "object", "properties": {"flight": {"type": "integer"}}, "required": ["flight"], "additionalProperties": false}`
 
 // withLetters returns a topic with five dead letters in two partitions. Its settings have changed,
 // and all letters but that at offset 2 of partition 0 fit them.
@@ -23,7 +23,7 @@ func (w *world) addLetters() *world {
 	c := w.auto(strictFlight).committer()
 	w.parts[1].AppendValues(`{"flight": "x"}`)
 	w.commitEach(c, `{"flight": 1}`, `{"flight": "UA1", "gate": 7}`, `bad`)
-	w.parts[0].AppendValues(`{"flight": 1.5}`, `{"flight": 2}`, `{"flight": [true]}`)
+	w.parts[0].AppendValues(`{"flight": 1.5, "gate": 8}`, `{"flight": 2}`, `{"flight": [true]}`)
 	w.drain(c)
 	w.equal("dead letters", w.rows(w.deadIdent()), want(0, 1, 2, 3, 5), want(1, 0))
 	return w.auto("")

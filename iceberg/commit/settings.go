@@ -27,16 +27,18 @@ const plainAuto = "auto"
 
 // settingsWord returns the word for a mode in PropertySettings. It must not change between builds.
 func settingsWord(m mode.Mode) string {
+	// Only mode auto has ColumnOverflow from the start.
 	switch fixed := m.Columns(); {
-	case !fixed.Overflow:
-		// Only mode auto has that column. All other modes share one word.
-		return "other"
-	case len(fixed.Fields) == 0:
+	case len(fixed.Fields) == 0 && fixed.Overflow:
 		return plainAuto
+	case len(fixed.Fields) == 0 || fixed.Own:
+		return "other"
 	default:
 		// Fixed types can be long, and each commit writes the property again. So store their hash.
 		hash := sha256.New()
-		writeType(hash, fixed)
+		if writeType(hash, fixed); !fixed.Overflow {
+			fmt.Fprint(hash, "json")
+		}
 		return fmt.Sprintf("%x", hash.Sum(nil)[:8])
 	}
 }
@@ -45,6 +47,9 @@ func settingsWord(m mode.Mode) string {
 // type.
 func writeType(w io.Writer, t *columns.Type) {
 	fmt.Fprintf(w, "%s(", t)
+	if t.Encoding != 0 {
+		fmt.Fprintf(w, "scale %d", t.Scale)
+	}
 	for _, f := range t.Fields {
 		fmt.Fprintf(w, "%q", f.Name)
 		writeType(w, f.Type)
@@ -64,7 +69,7 @@ func storedSettings(meta icetable.Metadata) (word, offsets string) {
 
 // noteSettings adds PropertySettings to the change of a round, if the settings have changed.
 func noteSettings(t *snapshot.Table, current mode.Mode, c *snapshot.Change) {
-	// A table without this column was never in mode auto.
+	// A table without this column was never in mode auto, and all its fields did fit.
 	if _, has := t.Meta.CurrentSchema().FindFieldByName(columns.ColumnOverflow); !has {
 		return
 	}
@@ -80,8 +85,8 @@ func noteSettings(t *snapshot.Table, current mode.Mode, c *snapshot.Change) {
 	}
 }
 
-// EarlierSettings returns a function that reports whether a row of a table in mode auto may have
-// been made with other settings than those of m.
+// EarlierSettings returns a function that reports whether a row of a table may have been made
+// with other settings than those of m.
 func EarlierSettings(meta icetable.Metadata, m mode.Mode) func(partition int32, offset record.Offset) bool {
 	word, offsets := storedSettings(meta)
 	since, _ := snapshot.ParsePartitionOffsets(offsets) // with a malformed one, all rows are compared

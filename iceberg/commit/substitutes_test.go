@@ -29,12 +29,11 @@ func TestSubstitutesForUUIDAndFixed(t *testing.T) {
 	w.parts[0].Append(of(1, "\x48"+upper+rest), icebergtest.Rec{Value: []byte(envelope)}, of(1, "\x02x"+rest))
 	w.drain(w.committer())
 	w.wantColumns("text string, raw string, pairs [binary]")
-	for column, want := range map[string]string{"text": lower + "," + lower, "raw": lower + ",null", "pairs": `["YWI="],null`} {
+	for column, want := range map[string]string{"text": lower + "," + lower + ",null", "raw": lower + ",null," + lower, "pairs": `["YWI="],null,["YWI="]`} {
 		if got := w.column(ident(), column); got != want {
 			t.Errorf("column %s has %s, want %s", column, got, want)
 		}
 	}
-	w.equal("dead letters", w.rows(w.deadIdent()), want(0, 2))
 
 	table, err := w.catalog.LoadTable(t.Context(), ident())
 	if err != nil {

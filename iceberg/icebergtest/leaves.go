@@ -3,11 +3,13 @@ package icebergtest
 import (
 	"encoding/json"
 	"fmt"
+	"math"
 	"math/big"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/apache/arrow-go/v18/arrow"
 	"github.com/apache/arrow-go/v18/arrow/array"
@@ -61,21 +63,27 @@ func (rows RowLeaves) Add(sc *ice.Schema, batch arrow.RecordBatch) (err error) {
 	return err
 }
 
-func rowLeaves(sc *ice.Schema, batch arrow.RecordBatch, i int) (out []string, _ error) {
+func rowLeaves(sc *ice.Schema, batch arrow.RecordBatch, i int) (out []string, err error) {
 	const metadataColumns = 5
+	var rest []string
 	for c, f := range sc.Fields() {
 		switch values := batch.Column(c); {
 		case c < metadataColumns || values.IsNull(i):
 		case f.Name == "kafka_overflow":
-			rest, err := Leaves(values.ValueStr(i))
-			if err != nil {
+			if rest, err = Leaves(values.ValueStr(i)); err != nil {
 				return nil, err
 			}
-			out = append(out, rest...)
 		default:
 			out = arrowLeaves(out, fieldPath("", f), f.Type, values, i)
 		}
 	}
+	// Where both have a path, the column has only the nearest value.
+	exact := map[string]bool{}
+	pathOf := func(leaf string) string { return leaf[:strings.IndexByte(leaf, '=')] }
+	for _, leaf := range rest {
+		exact[pathOf(leaf)] = true
+	}
+	out = append(slices.DeleteFunc(out, func(leaf string) bool { return exact[pathOf(leaf)] }), rest...)
 	slices.Sort(out)
 	return out, nil
 }
@@ -100,6 +108,12 @@ func arrowLeaves(out []string, path string, t ice.Type, values arrow.Array, i in
 			out = arrowLeaves(out, fieldPath(path, f), f.Type, a.Field(c), i)
 		}
 		return out
+	case *array.Map:
+		from, to := a.ValueOffsets(i)
+		for e := int(from); e < int(to); e++ {
+			out = arrowLeaves(out, fmt.Sprintf("%s.%q", path, a.Keys().ValueStr(e)), t.(*ice.MapType).ValueType, a.Items(), e)
+		}
+		return out
 	case array.ListLike:
 		from, to := a.ValueOffsets(i)
 		for e := from; e < to; e++ {
@@ -108,7 +122,14 @@ func arrowLeaves(out []string, path string, t ice.Type, values arrow.Array, i in
 		return out
 	case *array.Int64:
 		return jsonLeaves(out, path, json.Number(a.ValueStr(i)))
+	case *array.Decimal128:
+		return jsonLeaves(out, path, json.Number(a.Value(i).BigInt().String()))
+	case *array.Timestamp:
+		return jsonLeaves(out, path, a.Value(i).ToTime(arrow.Microsecond).Format(time.RFC3339Nano))
 	case *array.Float64:
+		if math.IsInf(a.Value(i), 0) {
+			return append(out, path+"=infinite")
+		}
 		return jsonLeaves(out, path, json.Number(strconv.FormatFloat(a.Value(i), 'e', -1, 64)))
 	case *array.Boolean:
 		return jsonLeaves(out, path, a.Value(i))

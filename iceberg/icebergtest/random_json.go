@@ -10,7 +10,7 @@ import (
 // our own columns, with second columns, or with each other if case is ignored.
 var (
 	randomNames  = []string{"a", "b", "c", "A", "a__double", "a.b", "kafka_offset", "kafka_overflow", "", "element", "ü", "_file"}
-	randomLeaves = []string{"null", "true", "0", "7", "-3", "2.0", "1.5", "1e3", "0.1", `"x"`, `""`, `"q\"\u00e9"`, "[]", "{}"}
+	randomLeaves = []string{"null", "true", "0", "7", "-3", "2.0", "1.5", "1e3", "0.1", `"x"`, `""`, `"q\"\u00e9"`, "[]", "{}", `"2026-01-02T03:04:05Z"`}
 	// Each of these fits a long or a double, or neither, but not both.
 	randomRare = []string{"9007199254740993", "1e300", "0.12345678901234567890123", "123456789012345678901234567890", "1e999"}
 )

@@ -89,6 +89,7 @@ type eventReader struct {
 type eventSchema struct {
 	registered bool
 	avro       *columns.AvroEvent // nil for JSON
+	fields     []string           // of a record in Avro
 	refused    string             // why it is no schema of events
 }
 
@@ -108,10 +109,12 @@ func (r *eventReader) change(ctx context.Context, rec *record.Record) (Change, e
 	}
 	// Keys leaves out what looks like the id of a schema. Other binary keys would lose their start,
 	// and different ones would count as the same.
+	var key eventSchema
 	if name, _, named := serde.CutRef(rec.Key); named {
-		if s, err := r.schema(ctx, name); err != nil {
+		var err error
+		if key, err = r.schema(ctx, name); err != nil {
 			return Change{}, err
-		} else if !s.registered {
+		} else if !key.registered {
 			return refuse("the key begins like the id of a schema, but schema %s is not known: use a converter for JSON or Avro for keys", name)
 		}
 	}
@@ -121,7 +124,7 @@ func (r *eventReader) change(ctx context.Context, rec *record.Record) (Change, e
 	} else if reason != "" {
 		return refuse("the value is no event of Debezium: %s", reason)
 	}
-	c := Change{Effect: Put, Position: max(event.LSN, 0)}
+	c := Change{Effect: Put, Position: max(event.LSN, 0), keyFields: key.fields}
 	switch op := string(event.Op); {
 	case op == "t":
 		c.Effect = Truncate
@@ -199,6 +202,9 @@ func (r *eventReader) schema(ctx context.Context, name serde.Ref) (s eventSchema
 			compiled, err := columns.CompileAvro(root, false)
 			if err == nil {
 				parts += compiled.Parts + written.Bytes()/textBytesPerPart
+				for _, f := range compiled.Type.Fields {
+					s.fields = append(s.fields, f.Name)
+				}
 				s.avro, err = columns.NewAvroEvent(compiled)
 			}
 			return err

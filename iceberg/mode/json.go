@@ -40,7 +40,7 @@ func (JSON) ColumnsFromValues() bool { return false }
 func (JSON) FitsAll() bool { return false }
 
 func (m JSON) bind(to *columns.Builder, table Table) Rows {
-	return jsonRows{to: to, value: m.Value, table: table}
+	return &overflowRows{Rows: jsonRows{to: to, value: m.Value, table: table}, to: to, table: table}
 }
 
 type jsonRows struct {

@@ -19,7 +19,7 @@ type Mode interface {
 	// that every table has. The table is created with them, and gets those that it lacks when the
 	// settings change.
 	Columns() *columns.Type
-	// ColumnsFromValues reports whether values can require further columns (Rows.Wanted).
+	// ColumnsFromValues reports whether values can require columns for further fields (Rows.Wanted).
 	ColumnsFromValues() bool
 	// FitsAll reports whether every record within RecordBytesMax gets a row.
 	FitsAll() bool

@@ -58,7 +58,7 @@ func (SchemaID) ColumnsFromValues() bool { return true }
 func (SchemaID) FitsAll() bool { return false }
 
 func (m SchemaID) bind(to *columns.Builder, table Table) Rows {
-	return newSchemaIDRows(m.Schemas, to, table)
+	return &overflowRows{Rows: newSchemaIDRows(m.Schemas, to, table), to: to, table: table}
 }
 
 func newSchemaIDRows(schemas Schemas, to *columns.Builder, table Table) *schemaIDRows {

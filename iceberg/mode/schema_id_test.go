@@ -32,7 +32,7 @@ func TestSchemasHeldAreBounded(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := m.bind(rows, Table{Schema: sc}).(*schemaIDRows)
+	r := newSchemaIDRows(m.Schemas, rows, Table{Schema: sc})
 	r.partsMax = 40
 	const ids = 12
 	for range 2 {

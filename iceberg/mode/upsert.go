@@ -2,10 +2,12 @@ package mode
 
 import (
 	"context"
+	"fmt"
 
 	"tidewater/iceberg/columns"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
+	"tidewater/schema/serde"
 )
 
 // Upsert says how the records of a topic replace the rows of their keys (tidewater.iceberg.upsert).
@@ -70,6 +72,8 @@ type Change struct {
 	// (IsPlaceholder). OldKey is the key of that row if it was another one, as Upsert.Keys returns it.
 	Carries bool
 	OldKey  []byte
+	// keyFields has the names of the fields of a key in Avro, if they are known.
+	keyFields []string
 }
 
 // ByKey is tidewater.iceberg.upsert=key: the value is the key's row, and a tombstone removes it.
@@ -111,11 +115,12 @@ func (UpsertFilter) FitsAll() bool { return false }
 
 func (m UpsertFilter) bind(to *columns.Builder, table Table) Rows {
 	table.RowField = m.Upsert.RowField()
-	return &upsertRows{Rows: m.Mode.bind(to, table), changeOf: NewChanges(m.Upsert), note: m.Note}
+	return &upsertRows{Rows: m.Mode.bind(to, table), to: to, changeOf: NewChanges(m.Upsert), note: m.Note}
 }
 
 type upsertRows struct {
 	Rows
+	to       *columns.Builder
 	changeOf func(context.Context, *record.Record) (Change, error)
 	note     func(int32, *record.Record, Change) error
 	ctx      context.Context // of the last Append, which a lookahead follows
@@ -140,7 +145,15 @@ func (r *upsertRows) Append(ctx context.Context, partition int32, rec *record.Re
 	r.ctx = ctx
 	c, err := r.changeOf(ctx, rec)
 	if err == nil && c.Row != nil {
-		if reason, ok, err = r.Rows.Append(ctx, partition, c.Row); !ok {
+		reason, ok, err = r.Rows.Append(ctx, partition, c.Row)
+		if overflow := r.to.TakeApproximated(); ok && overflow != nil {
+			// Two rows must not seem to have the same key.
+			if name, found := keyFieldIn(overflow, rec.Key, c.keyFields); found {
+				r.to.Undo()
+				reason, ok = fmt.Sprintf("field %.255s: it is part of the key, and its column cannot hold it exactly; send it as text", name), false
+			}
+		}
+		if !ok {
 			c = Change{Effect: Refuse, Reason: reason}
 		}
 	}
@@ -148,4 +161,29 @@ func (r *upsertRows) Append(ctx context.Context, partition int32, rec *record.Re
 		err = r.note(partition, rec, c)
 	}
 	return c.Reason, c.Effect != Refuse && err == nil, err
+}
+
+// keyFieldIn returns a field of a key that is also a member of a row's overflow. The key has the
+// fields in avroFields, or else is read as JSON.
+func keyFieldIn(overflow, key []byte, avroFields []string) (name string, found bool) {
+	// Databases allow fewer columns in a key.
+	const keyFieldsMax = 100
+	fields := map[string]bool{}
+	for _, field := range avroFields[:min(len(avroFields), keyFieldsMax)] {
+		fields[field] = true
+	}
+	if r := (serde.Reader{Data: Debezium{}.Keys()(key)}); avroFields == nil && r.Peek() == '{' {
+		r.Each(func(field []byte, _ int) bool {
+			fields[string(field)] = true
+			return len(fields) < keyFieldsMax && r.Skip(0)
+		})
+	}
+	r := serde.Reader{Data: overflow}
+	r.Each(func(member []byte, _ int) bool {
+		if found = fields[string(member)]; found {
+			name = string(member)
+		}
+		return !found && r.Skip(0)
+	})
+	return name, found
 }

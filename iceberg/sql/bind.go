@@ -24,6 +24,8 @@ type column struct {
 	defaulted bool
 	// choices are the arguments of coalesce. Such a column is computed, and has no id and no path.
 	choices []coalesceArg
+	// steps are the path of a call of extract, which has one choice.
+	steps []jsonStep
 }
 
 // field returns the column for a field of c. The zero column stands for the table.
@@ -218,7 +220,7 @@ func (p *plan) bindTerm(t *term) (o output, err error) {
 	switch {
 	case t.Position != "":
 		return o, t.errorf("Select a column or an aggregate. This subset of SQL computes no other values.")
-	case !t.isCall() || t.calls(coalesce):
+	case !t.isCall() || t.calls(coalesce, extract):
 		o.column, err = p.bindValue(t)
 		return o, err
 	}
@@ -256,7 +258,7 @@ func (t *term) calls(functions ...string) bool {
 }
 
 func noFunction(t *term) error {
-	return t.Name.errorf("This subset of SQL has no function %s. It has count, min, max, sum, avg and coalesce.", t.Name)
+	return t.Name.errorf("This subset of SQL has no function %s. It has count, min, max, sum, avg, coalesce and %s.", t.Name, extract)
 }
 
 // bindValue binds a term that has a value in each row, and returns its index in columns.
@@ -266,6 +268,8 @@ func (p *plan) bindValue(t *term) (int, error) {
 		return 0, t.errorf("Name a column here.")
 	case t.calls(coalesce):
 		return p.bindCoalesce(t)
+	case t.calls(extract):
+		return p.bindExtract(t)
 	case t.calls(aggregates...):
 		return 0, t.errorf("This subset of SQL takes no aggregate here. Name a column.")
 	case t.isCall():
@@ -291,7 +295,7 @@ func (p *plan) lookUp(names []string) (c column, err error) {
 			i = slices.IndexFunc(parent.FieldList, func(f ice.NestedField) bool { return strings.EqualFold(f.Name, name) })
 		}
 		if i < 0 {
-			return c, refuse("There is no column %s. Choose from %s.", joinName(c.name, name), listFields(c.name, parent))
+			return c, refuse("There is no column %s. Choose from %s.%s", joinName(c.name, name), listFields(c.name, parent), p.overflowAdvice(names))
 		}
 		f := parent.FieldList[i]
 		t, c = f.Type, c.field(f)

@@ -79,9 +79,12 @@ func (t valueType) commonWith(o valueType) (valueType, bool) {
 }
 
 // compute sets the computed values of a row.
-func (p *plan) compute(values []value) {
+func (p *plan) compute(r *row) {
 	for _, i := range p.computed {
-		values[i] = p.firstValue(&p.columns[i], values)
+		if r.cancelled.Load() {
+			return // each call of extract may read megabytes
+		}
+		r.values[i] = p.firstValue(&p.columns[i], r.values)
 	}
 }
 
@@ -93,6 +96,8 @@ func (p *plan) firstValue(c *column, values []value) value {
 		v, from := &values[one.column], p.columns[one.column].valueType
 		switch {
 		case !v.set:
+		case c.steps != nil:
+			return extractValue(v.bytes, c.steps)
 		case !c.isFloat() || from.isFloat():
 			return *v
 		case from.kind == columns.Decimal:

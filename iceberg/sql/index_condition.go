@@ -108,6 +108,12 @@ func (x *Index) bindComparison(t SearchPredicate) condition {
 		}
 		return add(parts...)
 	case c.kind == columns.Int || c.kind == columns.Long:
+		// A row with an overflow may have only the nearest whole number.
+		if ofValue {
+			if overflow, ok := x.find([]string{columns.ColumnOverflow}); ok {
+				add(&nullTest{overflow, true})
+			}
+		}
 		o, _ := exactOperand(new(big.Rat).SetFloat64(number), 0) // it has at most 16 digits
 		return add(&comparison{i, accepts, o})
 	case t.Path[0] == "timestamp" && c.kind == columns.Timestamp:

@@ -44,7 +44,7 @@ func TestIndexRulesOutOnlyOffsetsWhoseRowsFail(t *testing.T) {
 	w := newWorld(t)
 	w.parts[1].AppendValues(`{"n": 1}`, `{"n": 7}`, `{"n": 1}`, `{"n": 1}`)
 	// 2 is a dead letter
-	w.parts[0].AppendValues(`{"n": 1, "x": 0.1, "s": "a"}`, `{"n": 2, "x": 2, "s": "b"}`, `{"n": 7, "s": 5}`, `{"ok": true, "s": "\"a\""}`)
+	w.parts[0].AppendValues(`{"n": 1, "x": 0.1, "s": "a"}`, `{"n": 2, "x": 2, "s": "b"}`, `{"n": 7, "n": 7}`, `{"ok": true, "s": "\"a\""}`)
 	w.parts[0].AppendTxn(1, icebergtest.Rec{Value: []byte(`{"n": 7}`)})
 	w.parts[0].EndTxn(1, false)
 	w.commit(`{"n": 7, "x": 7, "s": "c", "ok": false}`, `{"n": 3, "x": 3, "s": "c", "ok": true}`)
@@ -142,4 +142,11 @@ func TestIndexUsesStatisticsAndStopsAtItsLimits(t *testing.T) {
 	if n := NewIndex(w.table(), owner, is("value.n", "<", 0.0), roomy).Skip(ctx, 0, 0, false); n != 0 {
 		t.Errorf("%d offsets were skipped without time", n)
 	}
+}
+
+// A column of whole numbers may have only the nearest value, which rules nothing out.
+func TestIndexReadsRowsWithAnOverflow(t *testing.T) {
+	w := newWorld(t)
+	w.commit(`{"n": 1}`, `{"n": 1.4}`, `{"n": 1}`)
+	w.wantSkipped(is("value.n", ">", 1.2), 0, "-r-")
 }

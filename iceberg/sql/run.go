@@ -224,7 +224,7 @@ func (e *execution) readRowGroups(ctx context.Context, f *dataFile, gone *dv.Roa
 
 // addRow passes the current row on.
 func (e *execution) addRow() error {
-	e.compute(e.row.values)
+	e.compute(&e.row)
 	switch {
 	case !e.where.holds(&e.row):
 		return nil

@@ -303,3 +303,23 @@ func TestPagesOfTheListHaveEveryFileOnce(t *testing.T) {
 		}
 	}
 }
+
+// A query reaches the fields in kafka_overflow, and the error for an unknown column says how.
+func TestExtractReachesTheOverflow(t *testing.T) {
+	w := newWorld(t)
+	w.commit(`{"n": 1}`, `{"n": "\u006fne"}`, `{"n": [null, {"a b": 2}]}`)
+	for path, want := range map[string]string{
+		"$.n": `NULL one [null, {"a b": 2}]`, `$.n[1]."a b"`: "NULL NULL 2", "$.n[0]": "NULL NULL NULL", "$[0]": "NULL NULL NULL",
+	} {
+		w.want("SELECT json_extract_string(kafka_overflow, '"+path+"') FROM t ORDER BY kafka_offset", want)
+	}
+	w.want("SELECT kafka_offset FROM t WHERE json_extract_string(kafka_overflow, '$.n') = 'one'", "1")
+	for item, want := range map[string]string{
+		"at.zip": "(kafka_overflow, '$.at.zip')", "json_extract_string(s, '$.a')": "only the column",
+		"json_extract_string(kafka_overflow, '$.*')": "Write a path", "json_extract_string(*)": "a column and a path",
+	} {
+		if _, err := w.run("SELECT "+item+" FROM t", nil, roomy); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s gives %v, want %q", item, err, want)
+		}
+	}
+}

@@ -55,14 +55,18 @@ func (w *world) must(err error) {
 	}
 }
 
-// commit appends values to partition 0, and writes everything new into one file.
+// commit appends values to partition 0, and writes everything new into one file. The first value
+// that needs kafka_overflow begins a second file.
 func (w *world) commit(values ...string) {
 	w.t.Helper()
 	for _, v := range values {
 		w.parts[0].AppendValues(v)
 	}
-	_, err := w.committer().RunOnce(w.t.Context())
-	w.must(err)
+	for c, behind := w.committer(), true; behind; {
+		round, err := c.RunOnce(w.t.Context())
+		w.must(err)
+		behind = round.Behind
+	}
 }
 
 func (w *world) committer() *commit.Committer {

@@ -112,13 +112,14 @@ func TestJSONBeyondTheLimitsIsKept(t *testing.T) {
 		values     []string
 		columnsMax int
 	}{
-		"ids as names":        {many(1100, `{"user%d": %d}`), 1000},
-		"ids in an object":    {many(300, `{"by": {"user%d": %d}}`), 201},
-		"objects with ids":    {many(700, `{"user%d": {"n": [%d]}}`), 1003},
-		"one wide value":      {[]string{"{" + strings.Join(many(5000, `"f%d": %d`), ",") + "}"}, 1000},
-		"deep":                {[]string{strings.Repeat(`{"a": 1, "b": `, 40) + "2" + strings.Repeat("}", 40)}, 34},
-		"deep arrays":         {[]string{`{"a": ` + strings.Repeat("[", 40) + "2" + strings.Repeat("]", 40) + "}"}, 0},
-		"a name of 300 bytes": {[]string{`{"` + strings.Repeat("n", 300) + `": 1}`}, 0},
+		"ids as names":             {many(650, `{"user%d": 1, "shop%d": 2}`), 1200},
+		"ids in an object":         {many(300, `{"by": {"user%d": %d}}`), 3},
+		"many fields of two types": {many(150, `{"by": {"n%d": 1, "s%d": "x"}}`), 201},
+		"objects with ids":         {many(700, `{"user%d": {"n": [%d]}}`), 1203},
+		"one wide value":           {[]string{"{" + strings.Join(many(5000, `"f%d": %d`), ",") + "}"}, 1200},
+		"deep":                     {[]string{strings.Repeat(`{"a": 1, "b": `, 40) + "2" + strings.Repeat("}", 40)}, 34},
+		"deep arrays":              {[]string{`{"a": ` + strings.Repeat("[", 40) + "2" + strings.Repeat("]", 40) + "}"}, 0},
+		"a name of 300 bytes":      {[]string{`{"` + strings.Repeat("n", 300) + `": 1}`}, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			a := newAutoTable(t, "")
@@ -151,13 +152,13 @@ func TestChangedJSONIsFound(t *testing.T) {
 
 // A table keeps its columns and rows when its topic changes to mode auto, or its fixed types.
 func TestChangeToModeAutoAgrees(t *testing.T) {
-	const dated = `{"type": "object", "properties": {"at": {"type": "string", "format": "date-time"}}}`
+	const asText = `{"type": "object", "properties": {"at": {"type": "string"}}}`
 	const value = `{"at": "2026-01-02T03:04:05Z", "n": 1}`
 	for _, before := range []struct {
 		mode   topicconfig.Mode
 		schema string
-	}{{topicconfig.ModeKeyValue, ""}, {topicconfig.ModeJSON, dated}, {topicconfig.ModeAuto, ""}} {
-		for _, fixed := range []string{"", dated} {
+	}{{topicconfig.ModeKeyValue, ""}, {topicconfig.ModeJSON, asText}, {topicconfig.ModeAuto, ""}} {
+		for _, fixed := range []string{"", asText} {
 			a := &autoTable{world: newWorld(t, false), log: icebergtest.NewPartition(topicID, 0)}
 			a.setMode(before.mode, before.schema)
 			a.add(value)
@@ -177,7 +178,7 @@ func TestChangeToModeAutoAgrees(t *testing.T) {
 // Rows from earlier settings raise no alarm: those of a time in mode json, which ignores unknown
 // fields, and those with a nested type that is no longer fixed. Later rows are compared in full.
 func TestRowsOfEarlierSettingsAgree(t *testing.T) {
-	const nested = `{"type": "object", "properties": {"place": {"type": "object", "properties": {"at": {"type": "string", "format": "date-time"}}}}}`
+	const nested = `{"type": "object", "properties": {"place": {"type": "object", "properties": {"at": {"type": "string"}}}}}`
 	const value = `{"id": 1, "more": 2, "place": {"at": "2026-01-02T03:04:05Z"}}`
 	for name, between := range map[topicconfig.Mode]string{
 		topicconfig.ModeJSON: `{"type": "object", "properties": {"id": {"type": "integer"}}}`, topicconfig.ModeAuto: nested,
@@ -229,4 +230,32 @@ func TestLetterWithoutItsTableIsMissing(t *testing.T) {
 		t.Fatal(err)
 	}
 	first(t, a.verify(a.log), Missing, 1, "not in the dead-letter table")
+}
+
+// In mode json, verify compares the overflow of the rows that have the present schema.
+func TestOverflowInModeJSONIsCompared(t *testing.T) {
+	a := &autoTable{world: newWorld(t, false), log: icebergtest.NewPartition(topicID, 0)}
+	for _, typ := range []string{"string", "integer"} {
+		a.setMode(topicconfig.ModeJSON, `{"properties": {"m": {"type": "integer"}, "n": {"type": "`+typ+`"}}}`)
+		a.add(`{"m": 1}`, `{"m": 1.2, "n": "x"}`)
+		a.wantAll()
+	}
+	for _, c := range []struct {
+		offset int
+		value  string
+	}{{2, `{"m": 1.1}`}, {3, `{"m": 1}`}, {3, `{"m": 1.2, "n": "y"}`}} {
+		values, other := slices.Clone(a.values), icebergtest.NewPartition(topicID, 0)
+		values[c.offset] = c.value
+		other.AppendValues(values...)
+		first(t, a.verify(other), Altered, int64(c.offset), "column kafka_overflow")
+	}
+}
+
+// A row stays right when its field later gets a map, a time or a double.
+func TestLaterColumnsChangeNoRow(t *testing.T) {
+	a := newAutoTable(t, "")
+	a.add(`{"by": {"1": null, "2": [1, "a"], "3": {}}, "at": [], "n": 1}`)
+	a.add(`{"by": {"4": "x"}, "at": "2026-01-02T03:04:05Z", "n": 18446744073709551615}`)
+	a.add(`{"at": 5, "n": 0.5}`)
+	a.wantAll()
 }

@@ -366,7 +366,7 @@ func TestCommittedTableAgrees(t *testing.T) {
 	wider := strings.NewReplacer(`"id":`, `"new": {"type": "string"}, "id":`, `{"lat":`, `{"alt": {"type": "number"}, "lat":`).Replace(valueSchema)
 	w.mode = compiled(t, wider)
 	c.Configure(commit.Topic{Mode: w.mode})
-	p.AppendValues(`{"id": 1, "new": "after"}`, `{"id": 1, "new": 5}`)
+	p.AppendValues(`{"id": 1, "new": "after"}`, `{"id": 1, "new": "a", "new": "b"}`)
 	if _, err := c.RunOnce(context.Background()); err != nil {
 		t.Fatal(err)
 	}

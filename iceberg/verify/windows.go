@@ -219,11 +219,14 @@ func (v *verifier) compare(partition int32, offset int64, got row) {
 	bad, changed := "", ""
 	early := v.beforeSettings(got)
 	late := early || v.mayLack(got)
+	// Under an earlier schema, other fields did not fit their columns.
+	otherOverflow := early || (late || !v.rows.inferred) && v.earlier(partition, record.Offset(offset))
 	v.rows.columns(got.tableKind, func(name string, c []byte) {
 		h, ok := got.columns[name]
 		delete(got.columns, name)
 		// A row has no fields of its key if the topic did not ask for them at the time.
-		if !ok && (late && v.isLate(name) || name == columns.ColumnKeyFields) || early && name == columns.ColumnOverflow {
+		lacking := !ok && (late && v.isLate(name) || name == columns.ColumnKeyFields)
+		if name == columns.ColumnOverflow && otherOverflow || name != columns.ColumnOverflow && lacking {
 			return
 		}
 		if (!ok || h != xxhash.Sum64(c)) && !(late && v.hasLateParts(got, name)) {
@@ -233,7 +236,11 @@ func (v *verifier) compare(partition int32, offset int64, got row) {
 		}
 	})
 	for name := range got.columns {
-		if !early && !v.isFormer(got.tableKind, name) && (bad == "" || name < bad) {
+		former := early || v.isFormer(got.tableKind, name)
+		if name == columns.ColumnOverflow && got.tableKind == inTable {
+			former = otherOverflow
+		}
+		if !former && (bad == "" || name < bad) {
 			bad = name // null in the log
 		}
 	}

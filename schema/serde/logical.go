@@ -119,15 +119,15 @@ func AvroLogical(t *avro.Type, connect bool) Logical {
 		return Logical{}
 	}
 	l := avroLogicals[[2]string{t.Kind, t.Logical}]
-	if l.Kind == Decimal && (t.Precision <= 0 || t.Scale > DecimalDigitsMax) || l.Kind == UUID && t.Kind == "fixed" && t.Size != len(uuid.Nil) {
+	if l.Kind == Decimal && t.Precision <= 0 || l.Kind == UUID && t.Kind == "fixed" && t.Size != len(uuid.Nil) {
 		return Logical{}
 	}
 	return l
 }
 
 const (
-	// DecimalDigitsMax limits the digits of a Decimal, as in Iceberg. They fit into decimalBytesMax.
-	DecimalDigitsMax, decimalBytesMax = 38, 16
+	// DecimalDigitsMax limits the digits of a decimal column, as in Iceberg.
+	DecimalDigitsMax = 38
 	// unscaledBytesMax holds the 147,455 digits that a numeric of PostgreSQL can have.
 	unscaledBytesMax = 64 << 10
 	// plainScaleMax limits the zeros that a short value can put into its text.
@@ -153,7 +153,16 @@ func (r *Reader) AppendDecimal(dst, unscaled []byte, scale int64) ([]byte, bool)
 	if negative {
 		dst = append(dst, '-')
 	}
+	// Oracle's NUMBER has the scale 127 if it was declared without one. Its zeros mean nothing.
+	if scale > plainScaleMax {
+		zeros := min(int64(len(digits)-len(strings.TrimRight(digits, "0"))), scale)
+		digits, scale = digits[:int64(len(digits))-zeros], scale-zeros
+	}
 	switch {
+	case digits == "" || digits == "0" && scale < 0:
+		digits = "0"
+	case scale < 0 && scale >= -plainScaleMax:
+		digits += strings.Repeat("0", int(-scale))
 	case scale < 0 || scale > plainScaleMax:
 		digits += "E" + strconv.FormatInt(-scale, 10)
 	case scale > 0:

@@ -186,8 +186,8 @@ func (p *avroPrinter) decimal(t *avro.Type, l Logical) (ok bool) {
 	scale := int64(t.Scale)
 	if l.Kind == VariableDecimal {
 		unscaled, scale, ok = p.AvroVariableDecimal()
-	} else if unscaled, ok = p.AvroOpaque(t); len(unscaled) > decimalBytesMax && Unscaled(unscaled).BitLen() >= 8*decimalBytesMax {
-		return p.Fail("a number of %d bytes has more than %d digits", len(unscaled), DecimalDigitsMax)
+	} else {
+		unscaled, ok = p.AvroOpaque(t)
 	}
 	if ok {
 		p.out, ok = p.AppendDecimal(p.out, unscaled, scale)

@@ -165,21 +165,24 @@ func (d *Number) whole() (uint64, string) {
 	return m, ""
 }
 
-// Scaled returns the number without its point, which stands before that many digits. False when it
-// has more.
-func (d *Number) Scaled(scale int) (*big.Int, bool) {
-	if d.exponent > 2*DecimalDigitsMax || d.exponent < -2*DecimalDigitsMax || len(d.Text) > textShortMax {
-		return nil, false
+// Scaled returns the whole number that is nearest to the number times 10^scale, and whether they
+// are equal. For a huge number it returns one that is still larger than any decimal.
+func (d *Number) Scaled(scale int) (n *big.Int, exact bool) {
+	const huge = 1e100
+	r := new(big.Rat)
+	if exact = d.exponent <= textShortMax && d.exponent >= -textShortMax && len(d.Text) <= textShortMax; exact {
+		r.SetString(string(d.Text))
+	} else {
+		v, _ := d.Float() // exact arithmetic would take too long
+		r.SetFloat64(min(max(v, -huge), huge))
 	}
-	r, ok := new(big.Rat).SetString(string(d.Text))
-	if !ok {
-		return nil, false
+	n = new(big.Int).Exp(big.NewInt(10), big.NewInt(int64(scale)), nil)
+	n, rest := n.QuoRem(n.Mul(n, r.Num()), r.Denom(), new(big.Int))
+	// A half is rounded away from zero.
+	if rest.Lsh(rest, 1).CmpAbs(r.Denom()) >= 0 {
+		n.Add(n, big.NewInt(int64(r.Sign())))
 	}
-	r.Mul(r, new(big.Rat).SetInt(new(big.Int).Exp(big.NewInt(10), big.NewInt(int64(scale)), nil)))
-	if !r.IsInt() || r.Num().BitLen() > 127 {
-		return nil, false
-	}
-	return r.Num(), true
+	return n, exact && rest.Sign() == 0
 }
 
 // Plain reports whether the number is written without a point and an exponent.

@@ -13,6 +13,7 @@ export const password = "first secret";
 const orderSchema = JSON.stringify({
   type: "object",
   properties: { order: { type: "string" }, sku: { type: "string" }, qty: { type: "integer" }, total: { type: "number" }, country: { type: "string" } },
+  required: ["total"],
 });
 const avro = (...more) => JSON.stringify({
   type: "record", name: "Payment", namespace: "shop",
