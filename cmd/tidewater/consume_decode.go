@@ -85,8 +85,8 @@ func (d *recordDecoder) text(ctx context.Context, e serde.Encoded) (text []byte,
 			return nil, fmt.Errorf("schema %s: %w", ref, err)
 		}
 	}
-	if text, err = known.Schema.UnboundedJSON(e); err != nil {
-		return nil, fmt.Errorf("the value does not match schema %s: %w", ref, err)
+	if text, err = known.Schema.AppendJSON(nil, e, serde.Readable, serde.TextBytesMax); err != nil {
+		return nil, fmt.Errorf("the value cannot be read with schema %s: %w", ref, err)
 	}
 	return text, nil
 }

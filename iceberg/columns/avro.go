@@ -9,11 +9,11 @@ import (
 	"tidewater/schema/serde"
 )
 
-// CompileAvro compiles the type of an Avro schema. Default values of fields are ignored. With
-// connect, the logical types of Kafka Connect and Debezium become dates, times, timestamps, uuids
+// CompileAvro compiles the type of an Avro schema. Default values of fields are ignored. The
+// logical types of Kafka Connect and Debezium become dates, times, timestamps, uuids
 // and numbers. Errors name the place in the schema, and what to do.
-func CompileAvro(root *avro.Type, connect bool) (*Compiled, error) {
-	c := avroCompiler{connect: connect}
+func CompileAvro(root *avro.Type) (*Compiled, error) {
+	var c avroCompiler
 	l, err := c.layout(root, nil)
 	if err != nil {
 		return nil, err
@@ -32,9 +32,8 @@ func CompileAvro(root *avro.Type, connect bool) (*Compiled, error) {
 const partsMax = 4 * columnsMax
 
 type avroCompiler struct {
-	open    []*avro.Type // records that enclose the current type
-	parts   int
-	connect bool
+	open  []*avro.Type // records that enclose the current type
+	parts int
 }
 
 // avroScalars has the encoding of each scalar type, and its column if it has no logical type.
@@ -51,7 +50,7 @@ func (c *avroCompiler) layout(t *avro.Type, path []string) (*layout, error) {
 	if c.parts++; c.parts > partsMax {
 		return nil, refuseAt("Avro schema", path, fmt.Sprintf("more than %d types, each counted as often as it is used", partsMax), "split the topic")
 	}
-	logical := serde.AvroLogical(t, c.connect && len(path) > 0) // the root must stay a record
+	logical := serde.AvroLogical(t, len(path) > 0) // the root must stay a record
 	switch scalar, isScalar := avroScalars[t.Kind]; {
 	case t.Kind == "null":
 		return &layout{wire: wireNull}, nil
@@ -62,11 +61,7 @@ func (c *avroCompiler) layout(t *avro.Type, path []string) (*layout, error) {
 	case t.Kind == "union":
 		return c.union(t, path)
 	case len(path) > depthMax || slices.Contains(c.open, t):
-		l := &layout{wire: wireText, column: &Type{Kind: String}, avro: t, style: serde.Readable}
-		if c.connect {
-			l.style = serde.ReadableConnect
-		}
-		return l, nil
+		return &layout{wire: wireText, column: &Type{Kind: String}, avro: t}, nil
 	case t.Kind == "record":
 		return c.record(t, path)
 	}

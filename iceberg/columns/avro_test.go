@@ -48,7 +48,7 @@ func parseAndCompileAvro(text string, references []string) (*Compiled, error) {
 	if err != nil {
 		return nil, err
 	}
-	return CompileAvro(root, false)
+	return CompileAvro(root)
 }
 
 func compileAvro(t testing.TB, text string, references ...string) *Compiled {

@@ -101,11 +101,11 @@ func (w *avroWalk) float(s *planStep, rep int16) bool {
 // same type, or something that is nested too deep for a table.
 func (w *avroWalk) text(s *planStep, rep int16) (ok bool) {
 	if s.to == nil {
-		_, ok = w.AvroToJSON(nil, s.avro, s.style, serde.TextBytesMax)
+		_, ok = w.AvroToJSON(nil, s.avro, serde.Readable, serde.TextBytesMax)
 		return ok
 	}
 	leaf := s.to.leaf
-	if leaf.Data, ok = w.AvroToJSON(leaf.Data, s.avro, s.style, serde.TextBytesMax); ok {
+	if leaf.Data, ok = w.AvroToJSON(leaf.Data, s.avro, serde.Readable, serde.TextBytesMax); ok {
 		leaf.endBytes(rep)
 	}
 	return ok

@@ -192,7 +192,16 @@ func typeNames(s schemaConjunction) (names []string, nullable bool) {
 	return names, nullable
 }
 
+// connectBases has the types of Connect that a type of JSON Schema may stand for.
+var connectBases = map[string][]string{"integer": {"int32", "int64"}, "string": {"string"}, "object": {"struct"}}
+
 func (c *compiler) typed(name string, s schemaConjunction, place string) (*Type, error) {
+	// Connect's JsonSchemaConverter writes the name of a logical type as the title.
+	for _, base := range connectBases[name] {
+		if l := serde.ConnectLogical(base, string(s.get("title").GetStringBytes())); l.Kind != 0 {
+			return &Type{Kind: logicalKinds[l.Kind], Encoding: encodingOf(l)}, nil
+		}
+	}
 	switch name {
 	case "integer":
 		return &Type{Kind: Long}, nil

@@ -58,6 +58,15 @@ func nearestDecimal(unscaled []byte, precision int) (v decimal128.Num, exact boo
 	return decimalLimit(precision, unscaled[0] >= 0x80), false
 }
 
+// roundDecimal returns the unscaled decimal that is nearest to a number.
+func roundDecimal(d *serde.Number, precision, scale int) (v decimal128.Num, exact bool) {
+	unscaled, exact := d.Scaled(scale)
+	if limit := decimalLimit(precision, unscaled.Sign() < 0); unscaled.CmpAbs(limit.BigInt()) > 0 {
+		return limit, false
+	}
+	return decimal128.FromBigInt(unscaled), exact
+}
+
 // nearestMoment reads a legal date or timestamp that parseMoment refuses: an infinite one, one
 // whose year has a sign, a leap second, or the hour 24.
 func nearestMoment(b []byte) (micros int64, ok bool) {

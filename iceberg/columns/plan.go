@@ -64,10 +64,11 @@ const (
 	wireText   // stored as JSON text
 	wireScaled // a record of a scale and unscaled bytes (asScaled)
 
-	// wireMessage, wireMoment (a google.protobuf.Timestamp) and wireScalar (of layout.kind) are only in
-	// Protocol Buffers.
+	// wireMessage, wireMoment (a google.protobuf.Timestamp), wireLogical (of layout.logical) and
+	// wireScalar (of layout.kind) are only in Protocol Buffers.
 	wireMessage
 	wireMoment
+	wireLogical
 	wireScalar
 )
 
@@ -85,13 +86,13 @@ type layout struct {
 	names []string
 
 	// Only for Avro.
-	avro  *avro.Type
-	unit  serde.TimeUnit // of a time or timestamp
-	style serde.Style    // of a wireText
+	avro *avro.Type
+	unit serde.TimeUnit // of a time or timestamp
 
 	// Only for Protocol Buffers.
 	message protoreflect.MessageDescriptor // of a wireText
 	kind    protoreflect.Kind              // of a wireScalar, and of a wireMap's keys
+	logical serde.LogicalKind
 	enum    map[int32]string
 	numbers map[protowire.Number]int // of a message's fields, among parts
 }

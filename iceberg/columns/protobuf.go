@@ -6,12 +6,14 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"tidewater/schema/serde"
 )
 
 // CompileProtobuf makes columns of a message's fields. Errors name the place in the schema and
 // what to do.
 func CompileProtobuf(message protoreflect.MessageDescriptor) (*Compiled, error) {
-	c := protobufCompiler{enums: map[protoreflect.FullName]map[int32]string{}}
+	c := protobufCompiler{enums: map[protoreflect.FullName]map[int32]string{}, decimals: map[protoreflect.FullName]*Type{}}
 	l, err := c.message(message, nil)
 	if err != nil {
 		return nil, err
@@ -23,6 +25,8 @@ type protobufCompiler struct {
 	open  []protoreflect.FullName // messages that are being compiled
 	parts int
 	enums map[protoreflect.FullName]map[int32]string // symbols by number: thousands of fields may have the same large enum
+	// decimals has the column for each field that is a decimal.
+	decimals map[protoreflect.FullName]*Type
 }
 
 const protobufMessage = "message"
@@ -94,6 +98,9 @@ func (c *protobufCompiler) field(f protoreflect.FieldDescriptor, path []string) 
 // single compiles one value of a field.
 func (c *protobufCompiler) single(f protoreflect.FieldDescriptor, path []string) (*layout, error) {
 	if f.Message() != nil {
+		if kind := serde.ProtobufLogical(f.Message()); kind != 0 {
+			return c.logical(f, kind), nil
+		}
 		return c.message(f.Message(), path)
 	}
 	l := &layout{wire: wireScalar, kind: f.Kind(), column: scalarType(f.Kind())}

@@ -57,11 +57,13 @@ func (w *protobufWalk) message(s *planStep, rep int16, at int32) bool {
 			return false
 		}
 	}
+	start := len(w.exact)
 	for i, part := range s.parts {
-		if part.to != nil && !w.field(part, rep) {
+		if at := len(w.exact); part.to != nil && !w.field(part, rep) || len(w.exact) > at && !w.labelMember(start, at, s.names[i]) {
 			return w.Under(s.names[i])
 		}
 	}
+	w.closeExact(start, s.wire)
 	for _, f := range s.absent {
 		w.null(f, rep, f.def-1)
 	}
@@ -162,8 +164,11 @@ func (w *protobufWalk) single(s *planStep, rep int16, at int32) bool {
 	} else {
 		w.absent++
 	}
-	if s.wire == wireMoment {
+	switch s.wire {
+	case wireMoment:
 		return w.moment(s, rep, b)
+	case wireLogical:
+		return w.logical(s, rep, b)
 	}
 	if serde.WireType(s.kind) == protowire.BytesType {
 		if s.kind == protoreflect.StringKind {
@@ -238,24 +243,18 @@ func (w *protobufWalk) scalar(s *planStep, rep int16, v uint64) bool {
 // moment adds a google.protobuf.Timestamp: seconds (1) and nanoseconds (2).
 func (w *protobufWalk) moment(s *planStep, rep int16, b []byte) bool {
 	var seconds, nanos int64
-	for len(b) > 0 {
-		id, wire, n := protowire.ConsumeTag(b)
-		if n < 0 {
-			return w.Fail("the timestamp is broken")
-		}
-		size := protowire.ConsumeFieldValue(id, wire, b[n:])
-		if size < 0 {
-			return w.Fail("the timestamp is broken")
-		}
+	ok := eachField(b, func(id protowire.Number, wire protowire.Type, field []byte) {
 		if wire == protowire.VarintType {
-			switch v, _ := protowire.ConsumeVarint(b[n:]); id {
+			switch v, _ := protowire.ConsumeVarint(field); id {
 			case 1:
 				seconds = int64(v)
 			case 2:
 				nanos = int64(int32(v))
 			}
 		}
-		b = b[n+size:]
+	})
+	if !ok {
+		return w.Fail("the timestamp is broken")
 	}
 	const secondsMax = math.MaxInt64/1_000_000 - 1
 	if nanos < 0 || nanos >= 1_000_000_000 || seconds > secondsMax || seconds < -secondsMax {
@@ -270,7 +269,7 @@ func (w *protobufWalk) repeated(s *planStep, rep int16) bool {
 	if s.wire == wireMap {
 		s.to.forget()
 	}
-	read := 0
+	read, text := 0, exactEntries{start: len(w.exact)}
 	for at := s.first; at != none; {
 		one := w.noted[at]
 		elem := s.parts[0]
@@ -286,13 +285,14 @@ func (w *protobufWalk) repeated(s *planStep, rep int16) bool {
 				b, rep = b[n:], s.to.rep
 			}
 		} else {
-			if !w.entry(s, rep, one) {
+			if !w.entry(s, rep, one, &text) {
 				return w.Under("[" + strconv.Itoa(read) + "]")
 			}
 			read, rep = read+1, s.to.rep
 		}
 		at = one.next
 	}
+	w.closeExact(text.start, s.wire)
 	if read == 0 {
 		w.null(s.to, rep, s.to.def)
 	}
@@ -300,16 +300,18 @@ func (w *protobufWalk) repeated(s *planStep, rep int16) bool {
 }
 
 // entry adds an element that is not packed, or a key and its value.
-func (w *protobufWalk) entry(s *planStep, rep int16, one fieldOccurrence) bool {
+func (w *protobufWalk) entry(s *planStep, rep int16, one fieldOccurrence, text *exactEntries) bool {
 	if w.absent > absentMax {
 		return w.Fail("more than %d fields are left out", absentMax)
 	}
-	there := true
+	var key []byte
+	there, textAt := true, len(w.exact)
 	if s.wire == wireMap {
 		var ok bool
 		if one, there, ok = w.keyed(s, rep, one); !ok {
 			return false
 		}
+		key = s.to.key.leaf.Value(s.to.key.leaf.Values() - 1)
 	}
 	elem, at := s.parts[0], int32(none)
 	below := len(w.noted)
@@ -324,7 +326,7 @@ func (w *protobufWalk) entry(s *planStep, rep int16, one fieldOccurrence) bool {
 		ok = w.single(elem, rep, at)
 	}
 	w.noted = w.noted[:below]
-	return ok
+	return ok && w.labelEntry(text, textAt, s.wire, key)
 }
 
 // keyed adds the key (1) of a map's entry and finds its value (2).

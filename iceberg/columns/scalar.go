@@ -3,7 +3,6 @@ package columns
 import (
 	"math"
 
-	"github.com/apache/arrow-go/v18/arrow/decimal128"
 	ice "github.com/apache/iceberg-go"
 
 	"tidewater/schema/serde"
@@ -44,13 +43,7 @@ func (p *jsonWalk) double(n *node, rep int16, d *serde.Number) bool {
 // decimal adds the number before the cursor.
 func (p *jsonWalk) decimal(n *node, rep int16, d *serde.Number) bool {
 	t := n.leaf.Type.(ice.DecimalType)
-	unscaled, exact := d.Scaled(t.Scale())
-	v := decimalLimit(t.Precision(), unscaled.Sign() < 0)
-	if unscaled.CmpAbs(v.BigInt()) <= 0 {
-		v = decimal128.FromBigInt(unscaled)
-	} else {
-		exact = false
-	}
+	v, exact := roundDecimal(d, t.Precision(), t.Scale())
 	return (exact || p.keepExact(p.At-len(d.Text), "is outside "+t.String())) && p.addDecimal(n.leaf, rep, v)
 }
 

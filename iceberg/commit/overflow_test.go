@@ -1,6 +1,7 @@
 package commit
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"encoding/binary"
@@ -124,6 +125,7 @@ func TestExtremeValuesOfDatabases(t *testing.T) {
 		newWorld(t, 1, false).auto("").wantField(plainRecord(envelope), c.nearest, c.exact)
 		if !strings.Contains(c.avro, `"scale": -`) { // Avro has no negative scale
 			newWorld(t, 1, false).inMode(topicconfig.ModeAuto, language.Avro, schema).wantField(of(1, c.binary), c.nearest, c.exact)
+			wantShown(t, language.Avro, schema, c.binary, cmp.Or(c.exact, c.nearest))
 		}
 	}
 }

@@ -57,9 +57,7 @@ func (m Auto) bind(to *columns.Builder, table Table) Rows {
 }
 
 func (m Auto) newRows(to *columns.Builder, table Table, header string) *autoRows {
-	r := &autoRows{header: header, named: newSchemaIDRows(m.Schemas, to, table), plain: to.Infer(table.Settled), table: table}
-	r.named.connectTypes = true
-	return r
+	return &autoRows{header: header, named: newSchemaIDRows(m.Schemas, to, table), plain: to.Infer(table.Settled), table: table}
 }
 
 type autoRows struct {

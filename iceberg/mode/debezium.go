@@ -199,7 +199,7 @@ func (r *eventReader) schema(ctx context.Context, name serde.Ref) (s eventSchema
 			if err != nil {
 				return err
 			}
-			compiled, err := columns.CompileAvro(root, false)
+			compiled, err := columns.CompileAvro(root)
 			if err == nil {
 				parts += compiled.Parts + written.Bytes()/textBytesPerPart
 				for _, f := range compiled.Type.Fields {

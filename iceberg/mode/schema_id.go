@@ -68,14 +68,11 @@ func newSchemaIDRows(schemas Schemas, to *columns.Builder, table Table) *schemaI
 
 // schemaIDRows adds values that name their schema to the rows of a table.
 type schemaIDRows struct {
-	schemas Schemas
-	rows    *columns.Builder
-	table   Table
-	// connectTypes makes the logical types of Connect and Debezium count in Avro. It is off in mode
-	// value_schema_id_prefix, whose tables have their plain numbers.
-	connectTypes bool
-	known        map[serde.Ref]*roundSchema
-	envelopes    map[string]*roundSchema // by the text of Connect's schema
+	schemas   Schemas
+	rows      *columns.Builder
+	table     Table
+	known     map[serde.Ref]*roundSchema
+	envelopes map[string]*roundSchema // by the text of Connect's schema
 	// parts are those of known and envelopes, and partsMax is what they may be.
 	parts, partsMax int
 	// work is the sum of the parts of all schemas that were bound to the table.
@@ -298,11 +295,11 @@ func (r *schemaIDRows) compile(s *serde.Schema, message serde.MessageIndexes) (*
 		if err != nil {
 			return nil, err
 		}
-		compiled, err := columns.CompileAvro(root, r.connectTypes)
+		compiled, err := columns.CompileAvro(root)
 		if err != nil && r.rows.OfKeys() {
 			// Many keys are one string or number. A record with one field has the same bytes.
 			fields := []*avro.Field{{Name: "key", Type: root}}
-			return columns.CompileAvro(&avro.Type{Kind: "record", Fields: fields, NonEmptyFields: fields}, r.connectTypes)
+			return columns.CompileAvro(&avro.Type{Kind: "record", Fields: fields, NonEmptyFields: fields})
 		}
 		return compiled, err
 	}

@@ -23,7 +23,7 @@ func TestSchemasHeldAreBounded(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	written, err := columns.CompileAvro(root, false)
+	written, err := columns.CompileAvro(root)
 	if err != nil {
 		t.Fatal(err)
 	}

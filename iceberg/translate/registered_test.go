@@ -41,7 +41,7 @@ func compileAvro(text string) (*columns.Compiled, error) {
 	if err != nil {
 		return nil, err
 	}
-	return columns.CompileAvro(root, false)
+	return columns.CompileAvro(root)
 }
 
 // row is a schema of a record with these fields.

@@ -2,18 +2,12 @@ package serde
 
 import (
 	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"math"
 	"strconv"
 	"unicode/utf8"
 
-	"google.golang.org/protobuf/encoding/protojson"
-	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/dynamicpb"
-
-	"tidewater/schema/avro"
 	"tidewater/schema/language"
 )
 
@@ -25,12 +19,10 @@ const (
 	// union is null or {"type": value}, bytes are a string of the characters 0 to 255, and a logical
 	// type is the type below it. Fields of Protocol Buffers have their JSON names.
 	Standard Style = iota
-	// Readable is for people and their filters. In Avro, a union is the value itself, bytes are
-	// base64, times are in ISO 8601, and fields that take no bytes are left out. Fields of Protocol
-	// Buffers have the names of the schema.
+	// Readable is for people and their filters. It shows logical types as tables have them, also those
+	// of Kafka Connect and Debezium. In Avro, a union is the value itself, bytes are base64, and fields
+	// that take no bytes are left out. Fields of Protocol Buffers have the names of the schema.
 	Readable
-	// ReadableConnect is Readable with the logical types of Kafka Connect and Debezium.
-	ReadableConnect
 )
 
 // TextBytesMax is the highest limit for the JSON of one value. A byte of a payload can stand for a
@@ -63,49 +55,6 @@ func (s *Schema) AppendJSON(dst []byte, e Encoded, style Style, bytesMax int) ([
 	}
 	text, err := protobufJSON(t.Message, payload, style, bytesMax)
 	return append(dst, text...), err
-}
-
-// UnboundedJSON returns a key or value that names this schema as the libraries of Avro and Protocol
-// Buffers print it. They limit neither memory nor time, so a broker must not call it.
-func (s *Schema) UnboundedJSON(e Encoded) ([]byte, error) {
-	indexes, payload, err := e.Payload(s.Language)
-	switch {
-	case err != nil || s.Language == language.JSON:
-		return payload, err
-	case s.Language == language.Avro:
-		return s.unboundedAvro(payload)
-	}
-	t, err := s.Type(indexes)
-	if err != nil {
-		return nil, err
-	}
-	message := dynamicpb.NewMessage(t.Message)
-	if err := proto.Unmarshal(payload, message); err != nil {
-		return nil, err
-	}
-	text, err := protojson.Marshal(message)
-	if err != nil {
-		return nil, err
-	}
-	var out bytes.Buffer // protojson's white space is not stable
-	err = json.Compact(&out, text)
-	return out.Bytes(), err
-}
-
-func (s *Schema) unboundedAvro(payload []byte) ([]byte, error) {
-	decoder, err := s.decoder.get(s, avro.ParseCodec)
-	if err != nil {
-		return nil, err
-	}
-	var v any
-	rest, err := decoder.Decode(payload, &v)
-	if err == nil && len(rest) > 0 {
-		err = fmt.Errorf("%d unexpected bytes follow the value", len(rest))
-	}
-	if err != nil {
-		return nil, err
-	}
-	return decoder.EncodeJSON(v)
 }
 
 // AppendQuoted appends a JSON string. Bytes that are not UTF-8 become U+FFFD.

@@ -7,6 +7,8 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/google/uuid"
+
 	"tidewater/schema/avro"
 )
 
@@ -65,11 +67,13 @@ func (p *avroPrinter) value(t *avro.Type, depth int) bool {
 		return p.Fail("its text has more than %d bytes", p.bytesMax)
 	}
 	if p.style != Standard {
-		switch l := AvroLogical(t, p.style == ReadableConnect); l.Kind {
+		switch l := AvroLogical(t, true); l.Kind {
 		case Date, Time, Timestamp, LocalTimestamp:
 			return p.moment(t, l)
 		case Decimal, VariableDecimal:
 			return p.decimal(t, l)
+		case UUID:
+			return p.uuid(t)
 		}
 	}
 	switch t.Kind {
@@ -171,14 +175,38 @@ func (p *avroPrinter) scalar(t *avro.Type) bool {
 	return ok
 }
 
+// moment writes a date or time in ISO 8601, or its count if that is out of range.
 func (p *avroPrinter) moment(t *avro.Type, l Logical) bool {
+	const day = int64(24 * time.Hour / time.Microsecond)
 	count, ok := p.AvroInteger(t)
 	micros, fits := l.Unit.Micros(count)
-	if l.Kind == Date {
-		micros = count * (24 * time.Hour).Microseconds()
+	switch l.Kind {
+	case Date:
+		micros, fits = count*day, count*day/day == count
+	case Time:
+		fits = fits && micros >= 0 && micros < day
 	}
-	p.out = append(l.Kind.AppendTime(append(p.out, '"'), micros), '"')
-	return ok && (fits || p.Fail("%d milliseconds are outside timestamp", count))
+	if fits {
+		p.out = append(l.Kind.AppendTime(append(p.out, '"'), micros), '"')
+	} else {
+		p.out = strconv.AppendInt(p.out, count, 10)
+	}
+	return ok
+}
+
+// uuid writes a UUID in lower case, and any other string as it is.
+func (p *avroPrinter) uuid(t *avro.Type) bool {
+	if t.Kind == "fixed" {
+		b, ok := p.AvroOpaque(t)
+		return ok && p.write(`"`+uuid.UUID(b).String()+`"`)
+	}
+	b, ok := p.AvroString()
+	text := string(b)
+	if id, err := uuid.Parse(text); err == nil && len(text) == len(id.String()) {
+		text = id.String()
+	}
+	p.out = AppendQuoted(p.out, text)
+	return ok
 }
 
 func (p *avroPrinter) decimal(t *avro.Type, l Logical) (ok bool) {

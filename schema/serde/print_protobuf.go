@@ -34,7 +34,7 @@ const (
 //   - A part that Protobuf's JSON cannot express is written field by field, and takes no other part
 //     along: an Any of an unknown type, or a Timestamp out of range.
 func protobufJSON(m protoreflect.MessageDescriptor, value []byte, style Style, bytesMax int) ([]byte, error) {
-	w := &protobufWriter{file: m.ParentFile(), bytesMax: bytesMax, name: protoreflect.FieldDescriptor.TextName}
+	w := &protobufWriter{file: m.ParentFile(), style: style, bytesMax: bytesMax, name: protoreflect.FieldDescriptor.TextName}
 	if style == Standard {
 		w.name = protoreflect.FieldDescriptor.JSONName
 	}
@@ -63,6 +63,7 @@ func (w *protobufWriter) text(m protoreflect.MessageDescriptor, value []byte) ([
 type protobufWriter struct {
 	file     protoreflect.FileDescriptor
 	name     func(protoreflect.FieldDescriptor) string
+	style    Style
 	bytesMax int
 	size     jsonSize // of all that read has decoded
 	anyDepth int
@@ -179,7 +180,9 @@ func (w *protobufWriter) entries(f protoreflect.FieldDescriptor, m protoreflect.
 func (w *protobufWriter) value(f protoreflect.FieldDescriptor, v protoreflect.Value) {
 	switch x := v.Interface().(type) {
 	case protoreflect.Message:
-		w.message(x)
+		if w.style == Standard || !w.logical(x) {
+			w.message(x)
+		}
 	case protoreflect.EnumNumber:
 		if symbol := f.Enum().Values().ByNumber(x); f.Enum().FullName() == "google.protobuf.NullValue" {
 			w.scalar(nil)

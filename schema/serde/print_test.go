@@ -19,7 +19,7 @@ func TestValuesAreShown(t *testing.T) {
 		"\x00\x0a\x05x":        "",
 		"\x01":                 "",
 	} {
-		got, err := s.UnboundedJSON(Encoded{Data: append(AppendID(nil, 1), value...)})
+		got, err := s.AppendJSON(nil, Encoded{Data: append(AppendID(nil, 1), value...)}, Readable, TextBytesMax)
 		if string(got) != want || (err == nil) != (want != "") {
 			t.Errorf("%x is %s, %v; want %s", value, got, err, want)
 		}

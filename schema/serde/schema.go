@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"sync"
 
-	library "github.com/twmb/avro"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/dynamicpb"
@@ -28,7 +27,6 @@ type Schema struct {
 	TooLarge error
 
 	avro      compiledForm[*avro.Type]
-	decoder   compiledForm[*library.Schema]
 	validator compiledForm[*jsonschema.Validator]
 	file      compiledForm[protoreflect.FileDescriptor]
 	types     compiledForm[*dynamicpb.Types]
