@@ -18,7 +18,8 @@ func ordersTable(t *testing.T, orders int) *node {
 	n := openNode(t, newWorld(t).config())
 	properties := withTable()
 	properties["tidewater.iceberg.mode"] = "json"
-	properties["tidewater.iceberg.json.schema"] = `{"type": "object", "properties": {"n": {"type": "integer"}, "note": {"type": "string"}}, "required": ["note"]}`
+	properties["tidewater.iceberg.json.schema"] = `{"type": "object", "properties": {"n": {"type": "integer"}, "note": {"type": "string"}},
+		"required": ["note"]}`
 	n.topic("t", 2, properties)
 	for from := 0; from < orders; from += 200 { // so that there are many batches
 		var records []*kgo.Record
