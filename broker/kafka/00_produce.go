@@ -92,6 +92,7 @@ type producedPartition struct {
 	version      uint64        // of its properties
 	flow         *traffic.Flow // the topic's counters; nil if it was not found
 	bytes, count int32         // of the records that were passed to the log
+	sentBytes    int           // of the batch before the masks; 0 if none applied
 	guard        logio.Guard   // of a transactional batch
 	repeated     bool          // the request had it before
 	audited      bool          // it gets an audit event
@@ -190,6 +191,7 @@ func (s *Server) appendPart(call *produceCall, client fair.Client, backlog *back
 	p.bytes, p.count = bytes, records
 	log.Append(logio.AppendRequest{
 		Batch:         record.Batch(p.records),
+		SentBytes:     p.sentBytes,
 		Refusal:       p.refusal,
 		ConfigVersion: p.version,
 		Acks:          call.acks,

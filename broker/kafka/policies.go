@@ -40,6 +40,8 @@ func (p *producedPartition) applyPolicy(r *request, t *cluster.Topic) {
 		// Some clients, such as franz-go, drop the message of the answer.
 		s.lines.Warn(r.from.ip, "policy refused a batch", "user", r.who.Principal, "topic", t.Name, "error", p.refusal)
 		stored = slices.Clone(sent[:record.HeaderBytes])
+	} else if &stored[0] != &sent[0] {
+		p.sentBytes = len(sent)
 	}
 	// The batches of other partitions keep the request's buffer in memory.
 	if p.records = stored; &stored[0] != &sent[0] {

@@ -84,6 +84,8 @@ type AppendRequest struct {
 	// and stamps base offset and leader epoch in place; no other code may write to it.
 	Batch record.Batch
 	Acks  Acks
+	// SentBytes, unless 0, is the size of the batch before the topic's masks changed it.
+	SentBytes int
 	// Refusal, unless nil, is why the batch must not be appended, and Batch is only its header. The log
 	// answers with this error, unless it has the batch already: then the producer gets its offset.
 	Refusal error

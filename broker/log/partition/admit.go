@@ -1,6 +1,7 @@
 package partition
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"iter"
@@ -30,8 +31,9 @@ func admit(r logio.AppendRequest, s *topicconfig.Settings, budget *Budget, nowMs
 		}
 		b = a.batch
 	}
-	// max.message.bytes limits the batch as it is stored, so it is checked after the compression.
-	if len(b) > s.MaxMessageBytes && !r.Internal {
+	// max.message.bytes limits the batch as it is stored, so it is checked after the compression. A
+	// masked batch also passes if it was legal as sent: its producer cannot know what masks add.
+	if min(len(b), cmp.Or(r.SentBytes, len(b))) > s.MaxMessageBytes && !r.Internal {
 		return nil, fmt.Errorf("%w: batch of %d bytes, at most %d", logio.ErrTooLarge, len(b), s.MaxMessageBytes)
 	}
 	// Such a batch would never find room, and its client would try again for ever.
@@ -49,9 +51,9 @@ func admit(r logio.AppendRequest, s *topicconfig.Settings, budget *Budget, nowMs
 // admitHeader checks what can be checked without the records.
 func admitHeader(r logio.AppendRequest, s *topicconfig.Settings) error {
 	b := r.Batch
-	switch {
-	case len(b) > s.MaxMessageBytes && s.CompressionProducer && !r.Internal:
-		return fmt.Errorf("%w: batch of %d bytes, at most %d", logio.ErrTooLarge, len(b), s.MaxMessageBytes)
+	switch sent := cmp.Or(r.SentBytes, len(b)); {
+	case sent > s.MaxMessageBytes && s.CompressionProducer && !r.Internal:
+		return fmt.Errorf("%w: batch of %d bytes, at most %d", logio.ErrTooLarge, sent, s.MaxMessageBytes)
 	case b.Control() && !r.Internal:
 		return fmt.Errorf("%w: clients do not write control batches", logio.ErrInvalidRecord)
 	case b.RecordCount() < 1 || b.RecordCount()-1 != b.LastOffsetDelta():

@@ -252,3 +252,19 @@ func TestBatchThatCanNeverFitIsRefused(t *testing.T) {
 		}
 	}
 }
+
+// A producer cannot know how much masks add, so max.message.bytes applies to what it has sent.
+func TestMaskedBatchIsMeasuredAsSent(t *testing.T) {
+	for _, keepsCodec := range []bool{true, false} {
+		w := newWorld(t)
+		w.settings.MaxMessageBytes, w.settings.CompressionProducer = 500, keepsCodec
+		w.open()
+		for sent, want := range map[int]error{500: nil, 501: logio.ErrTooLarge, 0: logio.ErrTooLarge} {
+			var got *logio.AppendResult
+			w.p.Append(logio.AppendRequest{Batch: w.batch(1, 900, nil), SentBytes: sent, Acks: logio.AcksAll, Done: func(r logio.AppendResult) { got = &r }})
+			if w.step(); got == nil || !errors.Is(got.Err, want) {
+				t.Errorf("%d bytes were sent: %+v, want the error %v", sent, got, want)
+			}
+		}
+	}
+}
