@@ -1,26 +1,27 @@
 package policy
 
 import (
+	"bytes"
 	"encoding/binary"
 	"math"
 	"slices"
 
-	"github.com/google/uuid"
-
 	"tidewater/internal/topicconfig"
 	"tidewater/schema/avro"
+	"tidewater/schema/serde"
 )
 
 const errAvro = violationError("does not fit its Avro schema")
 
 // avro reads a value of type t, and masks it.
 func (d *decoder) avro(name string, t *avro.Type, p maskPosition, depth int) error {
-	from := d.At
+	from, at := d.At, len(d.nodes)
 	if p.removed() {
 		// Avro cannot leave out a field, so it gets an empty value.
 		if err := d.avro(name, t, maskPosition{}, depth); err != nil {
 			return err
 		}
+		d.masker.compareWithKey(p, d.nodes[at].text)
 		if d.cut(from, d.At); !d.avroEmpty(t, 0) {
 			d.refuse(p.hit)
 		}
@@ -32,8 +33,14 @@ func (d *decoder) avro(name string, t *avro.Type, p maskPosition, depth int) err
 		if !ok {
 			return errAvro
 		}
+		if b := t.Branches; len(p.cursors) > 0 && (len(b) > 2 || len(b) == 2 && b[0].Kind != "null" && b[1].Kind != "null") {
+			p = d.masker.enterBranch(p, b[i].BranchName())
+		}
 		return d.avro(name, t.Branches[i], p, depth)
 	case "array":
+		if p.hit != nil && d.atAvroPlaceholder(t.Element) {
+			p = maskPosition{}
+		}
 		return d.avroBlocks(name, listNode, t.Element, p, depth)
 	case "map", "record":
 		if p.hit != nil {
@@ -44,16 +51,47 @@ func (d *decoder) avro(name string, t *avro.Type, p maskPosition, depth int) err
 		}
 		return d.avroRecord(name, t, p, depth)
 	}
-	if err := d.avroScalar(name, t); err != nil || p.hit == nil || t.Kind == "null" {
+	if err := d.avroScalar(name, t); err != nil || t.Kind == "null" {
 		return err
 	}
-	if d.cut(from, d.At); !d.avroMasked(t, p.hit, d.nodes[len(d.nodes)-1].text) {
-		d.refuse(p.hit)
+	if text := d.nodes[at].text; p.hit != nil {
+		d.masker.compareWithKey(p, text)
+		if d.cut(from, d.At); !d.avroMasked(t, p, text) {
+			d.refuse(p.hit)
+		}
+	} else if t.Kind == "string" {
+		if masked, changed := d.maskEmbedded(text, p); changed {
+			d.cut(from, d.At)
+			d.appendAvroBytes(masked)
+		}
 	}
 	return nil
 }
 
+// atAvroPlaceholder reports whether the array at the cursor has the bytes of Debezium's placeholder
+// as integers, in one block.
+func (d *decoder) atAvroPlaceholder(element *avro.Type) bool {
+	isInteger := func(t *avro.Type) bool { return t.Kind == "int" || t.Kind == "long" }
+	branch := slices.IndexFunc(element.Branches, isInteger)
+	if branch < 0 && !isInteger(element) {
+		return false
+	}
+	want := binary.AppendVarint(make([]byte, 0, 4*len(serde.Placeholder)), int64(len(serde.Placeholder)))
+	for _, c := range serde.Placeholder {
+		if branch >= 0 {
+			want = binary.AppendVarint(want, int64(branch))
+		}
+		want = binary.AppendVarint(want, int64(c))
+	}
+	return bytes.HasPrefix(d.Data[d.At:], append(want, 0))
+}
+
 func (d *decoder) avroRecord(name string, t *avro.Type, p maskPosition, depth int) error {
+	if depth == 0 {
+		p = d.masker.top(p, func(name string) bool {
+			return slices.ContainsFunc(t.Fields, func(f *avro.Field) bool { return f.Name == name })
+		})
+	}
 	at, err := d.open(name, objectNode, depth)
 	for i := 0; i < len(t.Fields) && err == nil; i++ {
 		f := t.Fields[i]
@@ -61,6 +99,7 @@ func (d *decoder) avroRecord(name string, t *avro.Type, p maskPosition, depth in
 	}
 	if err == nil {
 		d.close(at)
+		d.nodes[at].isRecord = true
 	}
 	return err
 }
@@ -154,12 +193,13 @@ func (d *decoder) appendAvroBytes(text string) {
 
 // avroMasked appends the replacement or the hash of a scalar. It returns false if that does not fit
 // the type.
-func (d *decoder) avroMasked(t *avro.Type, m *mask, original string) bool {
+func (d *decoder) avroMasked(t *avro.Type, p maskPosition, original string) bool {
+	m, logical := p.hit, serde.AvroLogical(t, true)
 	switch t.Kind {
 	case "string", "bytes":
-		text, ok := d.masker.newText(m, original)
+		text, ok := d.masker.newText(p, original)
 		d.appendAvroBytes(text)
-		return ok && (t.Logical == "" || t.Logical == "uuid" && len(text) == len(nilUUID) && uuid.Validate(text) == nil)
+		return ok && (t.Logical == "" || logical.Kind != 0) && fitsText(logical, text)
 	case "enum":
 		i := slices.Index(t.Symbols, m.text)
 		d.out = binary.AppendVarint(d.out, int64(i))
@@ -167,7 +207,7 @@ func (d *decoder) avroMasked(t *avro.Type, m *mask, original string) bool {
 	case "int", "long":
 		n, ok := m.integer(64)
 		d.out = binary.AppendVarint(d.out, n)
-		return ok && (t.Kind == "long" || n == int64(int32(n)))
+		return ok && (t.Kind == "long" || n == int64(int32(n))) && fitsCount(logical, n)
 	case "float":
 		f, ok := m.float(32)
 		d.out = binary.LittleEndian.AppendUint32(d.out, math.Float32bits(float32(f)))
@@ -186,12 +226,10 @@ func (d *decoder) avroMasked(t *avro.Type, m *mask, original string) bool {
 	return false
 }
 
-const nilUUID = "00000000-0000-0000-0000-000000000000"
-
 // avroEmpty appends null if the type allows it, and otherwise its zero. It returns false if there
 // is none within the limits.
 func (d *decoder) avroEmpty(t *avro.Type, depth int) bool {
-	if d.steps++; d.steps > nodesMax || depth > depthMax || t.Size > bodyBytesMax-len(d.out) {
+	if d.steps++; d.steps > nodesMax || depth > depthMax || t.Size > len(d.in)+growthBytesMax-len(d.out) {
 		return false
 	}
 	zeros := 1 // of a number, a boolean, an index, a length or a count
@@ -201,12 +239,19 @@ func (d *decoder) avroEmpty(t *avro.Type, depth int) bool {
 		d.out = binary.AppendVarint(d.out, int64(i))
 		return len(t.Branches) > 0 && d.avroEmpty(t.Branches[i], depth+1)
 	case "record":
+		if serde.AvroLogical(t, true).Kind == serde.VariableDecimal {
+			d.out = append(d.out, 0) // the scale
+			d.appendAvroBytes(emptyTexts[serde.Decimal])
+			return true
+		}
 		return !slices.ContainsFunc(t.Fields, func(f *avro.Field) bool { return !d.avroEmpty(f.Type, depth+1) })
 	case "string", "bytes":
-		// An empty text is no value of a logical type.
-		text, known := map[string]string{"": "", "uuid": nilUUID, "decimal": "\x00"}[t.Logical]
-		d.appendAvroBytes(text)
-		return known
+		kind := serde.AvroLogical(t, true).Kind
+		if t.Logical == "decimal" { // also one with more digits than a column holds
+			kind = serde.Decimal
+		}
+		d.appendAvroBytes(emptyTexts[kind])
+		return t.Logical == "" || kind != 0
 	case "null":
 		zeros = 0
 	case "float":

@@ -113,25 +113,21 @@ func comparisons(step interpreter.InterpretableV2) (interpreter.InterpretableV2,
 	var compare func(left, right ref.Val) ref.Val
 	switch call.Function() {
 	case operators.Equals:
-		compare = types.Equal
+		compare = equal
 	case operators.NotEquals:
-		compare = func(left, right ref.Val) ref.Val { return types.Bool(types.Equal(left, right) != types.True) }
+		compare = notEqual
 	case operators.In:
-		compare = func(left, right ref.Val) ref.Val {
-			if container, ok := right.(traits.Container); ok {
-				return container.Contains(left)
-			}
-			return types.NoSuchOverloadErr()
-		}
+		compare = isIn
 	default:
 		return step, nil
 	}
-	if _, constant := call.Args()[1].(interpreter.InterpretableConst); constant {
-		return step, nil
+	_, constant := call.Args()[1].(interpreter.InterpretableConst)
+	looksUp, overload := call.Function() == operators.In, call.OverloadID()
+	if looksUp && constant {
+		overload = "" // cel-go would replace the call by a lookup in a set, which finds no enum
 	}
-	looksUp := call.Function() == operators.In
-	return interpreter.NewCall(call.ID(), call.Function(), call.OverloadID(), call.Args(), func(args ...ref.Val) ref.Val {
-		if _, isMap := args[1].(traits.Mapper); !(looksUp && isMap) && weigh(args[1], weightMax) < 0 {
+	return interpreter.NewCall(call.ID(), call.Function(), overload, call.Args(), func(args ...ref.Val) ref.Val {
+		if _, isMap := recordAsMap(args[1]).(traits.Mapper); !constant && !(looksUp && isMap) && weigh(args[1], weightMax) < 0 {
 			stopRule()
 		}
 		return compare(args[0], args[1])
@@ -140,7 +136,11 @@ func comparisons(step interpreter.InterpretableV2) (interpreter.InterpretableV2,
 
 // weigh returns left minus the weight of a value. It stops once that is negative.
 func weigh(v ref.Val, left int) int {
-	switch v := v.(type) {
+	switch v := recordAsMap(v).(type) {
+	case *celMessage:
+		if v.at != noNode {
+			return left - v.d.weight(v.at)
+		}
 	case *celList:
 		return left - v.d.weight(v.at)
 	case *celObject:

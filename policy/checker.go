@@ -19,8 +19,10 @@ import (
 )
 
 const (
-	// bodyBytesMax limits the decompressed records of a batch, before and after the masks.
+	// bodyBytesMax limits the decompressed records of a batch.
 	bodyBytesMax = record.PromptBytes
+	// growthBytesMax limits what masks add to them.
+	growthBytesMax = 8 << 20
 	// A compressed body is first expected to grow by ratioUsual, and to have at least bodyBytesLeast.
 	ratioUsual, bodyBytesLeast = 16, 64 << 10
 	// memoryFactor estimates the memory for a byte of the body: the body, a copy of one value, its
@@ -38,9 +40,10 @@ const (
 var ErrNoKey = errors.New("the key for hashes is missing")
 
 var (
-	errLarge = tooLarge(fmt.Sprintf("the topic's policy takes at most %d bytes of decompressed records; send smaller batches", bodyBytesMax))
-	errSlow  = tooLarge(fmt.Sprintf("the topic's policy needs more than %s for this batch; send smaller batches", workTimeMax))
-	errPanic = fmt.Errorf("%w: the topic's policy failed because of a fault in Tidewater; the broker's log has the stack", logio.ErrInvalidRecord)
+	errLarge  = tooLarge(fmt.Sprintf("the topic's policy takes at most %d bytes of decompressed records; send smaller batches", bodyBytesMax))
+	errGrowth = tooLarge(fmt.Sprintf("the topic's masks add more than %d bytes to this batch; send smaller batches", growthBytesMax))
+	errSlow   = tooLarge(fmt.Sprintf("the topic's policy needs more than %s for this batch; send smaller batches", workTimeMax))
+	errPanic  = fmt.Errorf("%w: the topic's policy failed because of a fault in Tidewater; the broker's log has the stack", logio.ErrInvalidRecord)
 )
 
 // tooLarge is a logio.ErrTooLarge with a text of its own.
@@ -114,7 +117,7 @@ func (c *Checker) Apply(ctx context.Context, p *Policy, r Request) (out record.B
 		c.cfg.Panicked(panicked.Stack)
 		err = errPanic
 	}
-	if errors.Is(err, errLarge) || errors.Is(err, errSlow) {
+	if errors.Is(err, logio.ErrTooLarge) {
 		p.limit.violations.Add(int64(r.Batch.RecordCount()))
 	}
 	if !p.cfg.Refuses() {
@@ -193,7 +196,7 @@ var errUnreadable = fmt.Errorf("%w: the records cannot be read", logio.ErrInvali
 // batch applies the policy to the records of the open batch.
 func (w *batchProcessor) batch(b record.Batch) (record.Batch, error) {
 	var refusal logio.BatchError
-	seen := int32(0)
+	seen, size := int32(0), len(w.reader.Body())
 	defer func() { w.policy.records.Add(int64(seen)) }()
 	for raw := w.reader.Body(); len(refusal.Records) < faultsMax && w.reader.Next(); raw = w.reader.Body() {
 		raw = raw[:len(raw)-len(w.reader.Body())]
@@ -214,8 +217,8 @@ func (w *batchProcessor) batch(b record.Batch) (record.Batch, error) {
 		default:
 			w.body = record.AppendWithValue(w.body, raw, w.masked)
 		}
-		if seen++; len(w.body) > bodyBytesMax {
-			return nil, errLarge
+		if seen++; len(w.body) > size+growthBytesMax {
+			return nil, errGrowth
 		}
 	}
 	switch {
@@ -228,5 +231,6 @@ func (w *batchProcessor) batch(b record.Batch) (record.Batch, error) {
 	case w.masker == nil:
 		return b, nil
 	}
+	w.masker.publish(w.policy, w.schemas.all.now)
 	return b.WithBody(w.body, b.Codec())
 }

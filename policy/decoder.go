@@ -3,6 +3,7 @@ package policy
 import (
 	"context"
 	"fmt"
+	"iter"
 
 	"cel.dev/cel-go/common/types/ref"
 
@@ -48,19 +49,67 @@ type node struct {
 	name, text string
 	number     uint64
 	end        int32 // the index after the node and all its parts
+	from, to   int32 // its bytes, in JSON
 	kind       nodeKind
-	shown      ref.Val // the node for CEL, once a rule has read it
+	isRecord   bool         // a schema lists its fields, so null stands for an absent one
+	connect    *connectType // nil outside the payload of an envelope
+	shown      ref.Val      // the node for CEL. Most get it when a rule first reads them
 }
 
-// decoder reads one key or value at a time. In one pass it makes the nodes, which have the
-// original, and the masked copy. JSON and Avro are copied with edits, so all bytes that no mask
-// matches stay as they are.
+func (n *node) hasParts() bool { return n.kind == objectNode || n.kind == listNode }
+
+// unescaped returns the text of a node, without JSON's quotes and escapes.
+func (n *node) unescaped() string {
+	if n.kind == escapedNode {
+		return unescape(n.text)
+	}
+	return n.text
+}
+
+// noNode is the index of a missing node. It has no parts.
+const noNode = -1
+
+// parts returns the indexes of the fields or items of a node.
+func (d *decoder) parts(at int32) iter.Seq[int32] {
+	return func(yield func(int32) bool) {
+		for i := at + 1; at != noNode && i < d.nodes[at].end && yield(i); {
+			i = d.nodes[i].end
+		}
+	}
+}
+
+// find returns the index of a node's first field with a name, or noNode.
+func (d *decoder) find(at int32, name string) int32 {
+	for i := range d.parts(at) {
+		if d.nodes[i].name == name {
+			return i
+		}
+	}
+	return noNode
+}
+
+// textOf returns the text of a node's field, or "".
+func (d *decoder) textOf(at int32, name string) string {
+	if i := d.find(at, name); i != noNode {
+		return d.nodes[i].unescaped()
+	}
+	return ""
+}
+
+// decoder reads one key or value at a time. It makes the nodes, which have the original, and the
+// masked copy. JSON and Avro are copied with edits, so all bytes that no mask matches stay as they
+// are.
 type decoder struct {
 	// Its Reason can quote the record, so it is never used.
 	serde.Reader
 	ctx   context.Context
 	in    string // a copy of Data, which the texts of nodes are parts of
 	nodes []node
+	// root is the index of the payload in Connect's envelope, and otherwise 0.
+	root    int32
+	connect connectSchemas
+	// embeddedBytes is 0, unless in is JSON within a string: see embeddedBytesMax.
+	embeddedBytes int
 	// repeated is set if an object has two fields with the same name.
 	repeated bool
 	isJSON   bool
@@ -79,7 +128,10 @@ type decoder struct {
 
 func (d *decoder) reset(ctx context.Context, in []byte, m *masker) {
 	clear(d.nodes)
-	*d = decoder{Reader: serde.Reader{Data: in}, ctx: ctx, in: string(in), nodes: d.nodes[:0], masker: m, out: d.out[:0]}
+	*d = decoder{Reader: serde.Reader{Data: in}, ctx: ctx, in: string(in), nodes: d.nodes[:0], masker: m, out: d.out[:0], connect: d.connect}
+	if m != nil {
+		m.matched = 0
+	}
 }
 
 // decode reads all of a key or value. With a masker, out then has the masked data, unless misfit is
@@ -95,7 +147,12 @@ func (d *decoder) decode(ctx context.Context, e typedPayload, m *masker) (err er
 		}
 	default:
 		d.isJSON = true
-		err = d.json()
+		if err = d.json(); err == nil && e.JSON == nil {
+			d.unwrapEnvelope()
+		}
+		if err == nil && m != nil {
+			d.maskDocument()
+		}
 	}
 	if err == nil && m != nil {
 		d.cut(len(d.in), len(d.in))
@@ -157,7 +214,7 @@ func (d *decoder) closeNamed(at int) {
 // place. Cuts come in the order of in, and do not overlap.
 func (d *decoder) cut(from, to int) {
 	d.out, d.copied = append(d.out, d.in[d.copied:from]...), to
-	if len(d.out) > bodyBytesMax {
+	if len(d.out) > len(d.in)+growthBytesMax {
 		d.out, d.misfit = d.out[:0], errGrown
 	}
 }
@@ -165,6 +222,6 @@ func (d *decoder) cut(from, to int) {
 // refuse notes that a mask does not fit a field.
 func (d *decoder) refuse(m *mask) {
 	if d.misfit == nil {
-		d.misfit = violationError(fmt.Sprintf("has a field %s of a type that %s does not fit", m.Name(), m.Action))
+		d.misfit = violationError(fmt.Sprintf("has a field %s of a type that %s does not fit; use remove, or replace with a value of that type", m.Name(), m.Action))
 	}
 }

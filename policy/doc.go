@@ -8,8 +8,11 @@
 //	record.go   one record: the order of the checks
 //	schemas.go  gets a record's schema, also during an outage of the registry
 //	decoder.go  the decoded value, and the masked copy; json.go, avro.go and protobuf.go fill them
-//	mask.go     which fields a mask matches; keyed hashes
-//	rules.go    CEL; values.go shows it a decoded value, and bounds.go limits its work
+//	connect.go  Kafka Connect's envelope and its types; json_mask.go masks JSON, also in strings
+//	paths.go    which fields a mask matches
+//	mask.go     the new values; keyed hashes
+//	matches.go  counts the matches of masks, and finds masked fields in keys
+//	rules.go    CEL; *values.go show it a value, equal.go compares, and bounds.go limits its work
 //	programs.go the cache of compiled rules
 //
 // # Invariants
@@ -19,6 +22,7 @@
 //   - With a mask, every byte of a value was decoded, and the batch is built again from its
 //     records. So nothing of the original survives in a part that a decoder skips, or in the
 //     padding of a compressed stream.
+//   - A masked value fits its schema, or is refused. Of several masks, the strictest applies.
 //   - No error has any part of a record. The reasons are constants, or come from the policy. The
 //     errors of libraries quote values, so they are never passed on.
 //   - Rules see the original value. A check that only counts refuses nothing.

@@ -3,8 +3,6 @@ package policy
 import (
 	"encoding/json"
 	"unicode/utf8"
-
-	"tidewater/internal/topicconfig"
 )
 
 const errJSON = violationError("is not JSON")
@@ -13,7 +11,7 @@ func (d *decoder) json() error {
 	if !utf8.ValidString(d.in) {
 		return errJSON
 	}
-	if err := d.jsonValue("", d.masker.root(), 0); err != nil {
+	if err := d.jsonValue("", 0); err != nil {
 		return err
 	}
 	if !d.JSONEnd() {
@@ -22,48 +20,31 @@ func (d *decoder) json() error {
 	return nil
 }
 
-// jsonValue reads a value, and replaces or hashes it if a mask says so.
-func (d *decoder) jsonValue(name string, p maskPosition, depth int) (err error) {
+func (d *decoder) jsonValue(name string, depth int) (err error) {
 	first := d.Peek()
 	from, at := d.At, len(d.nodes)
-	switch {
-	case first == '[':
-		return d.jsonList(name, p, depth)
-	case first == '{' && p.hit == nil:
-		return d.jsonObject(name, p, depth)
-	case first == '{':
-		err = d.jsonObject(name, maskPosition{}, depth)
+	switch first {
+	case '[':
+		err = d.jsonList(name, depth)
+	case '{':
+		err = d.jsonObject(name, depth)
 	default:
 		err = d.jsonScalar(name, first)
 	}
-	if err != nil || p.hit == nil || first == 'n' {
-		return err
+	if err == nil {
+		d.nodes[at].from, d.nodes[at].to = int32(from), int32(d.At)
 	}
-	d.cut(from, d.At)
-	switch n := &d.nodes[at]; {
-	case p.hit.Action == topicconfig.MaskReplace:
-		d.out = append(d.out, p.hit.With...)
-	case n.kind == objectNode:
-		d.refuse(p.hit)
-	default:
-		text := n.text
-		if n.kind == escapedNode {
-			text = unescape(text)
-		}
-		hashed, _ := d.masker.newText(p.hit, text)
-		d.out = append(append(append(d.out, '"'), hashed...), '"')
-	}
-	return nil
+	return err
 }
 
-func (d *decoder) jsonList(name string, p maskPosition, depth int) error {
+func (d *decoder) jsonList(name string, depth int) error {
 	at, err := d.open(name, listNode, depth)
 	if err != nil {
 		return err
 	}
 	d.At++
 	for more := d.Peek() != ']'; more; more = d.Accept(',') {
-		if err := d.jsonValue("", p, depth+1); err != nil {
+		if err := d.jsonValue("", depth+1); err != nil {
 			return err
 		}
 	}
@@ -74,33 +55,20 @@ func (d *decoder) jsonList(name string, p maskPosition, depth int) error {
 	return nil
 }
 
-func (d *decoder) jsonObject(name string, p maskPosition, depth int) error {
+func (d *decoder) jsonObject(name string, depth int) error {
 	at, err := d.open(name, objectNode, depth)
 	if err != nil {
 		return err
 	}
 	d.At++
-	// A field begins with the comma before it. The first field that is kept must have none.
-	for more, from, kept := d.Peek() != '}', d.At, false; more; more = d.Accept(',') {
+	for more := d.Peek() != '}'; more; more = d.Accept(',') {
 		field, err := d.jsonName()
+		if err == nil {
+			err = d.jsonValue(field, depth+1)
+		}
 		if err != nil {
 			return err
 		}
-		inner := d.masker.enter(p, field)
-		removed := inner.removed()
-		if removed {
-			inner = maskPosition{}
-		} else if !kept && d.in[from] == ',' {
-			d.cut(from, from+1)
-		}
-		if err := d.jsonValue(field, inner, depth+1); err != nil {
-			return err
-		}
-		if removed {
-			d.cut(from, d.At)
-		}
-		d.Peek()
-		from, kept = d.At, kept || !removed
 	}
 	if !d.Accept('}') {
 		return errJSON

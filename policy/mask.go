@@ -6,12 +6,15 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"hash"
-	"math/bits"
 	"slices"
 	"strconv"
 	"strings"
+	"time"
+
+	"github.com/google/uuid"
 
 	"tidewater/internal/topicconfig"
+	"tidewater/schema/serde"
 	"tidewater/security/keyring"
 )
 
@@ -71,12 +74,21 @@ const (
 // masker applies the masks of a policy to one batch.
 type masker struct {
 	masks   []mask
+	starts  []pathCursor
 	digests []hash.Hash // for each mask that hashes
 	proof   hash.Hash
 	// earlier has a proof for each key of the broker in a replay, and is empty otherwise.
 	earlier []hash.Hash
 	field   []byte
 	sums    [2][sha256.Size]byte
+
+	key []byte // of the current record, if it is searched for originals
+	// readsKey is set while the decoder reads a key, and keyInspected after the batch's first key.
+	readsKey, keyInspected bool
+	// matched are the masks that match in the current value, and inKey those that were found in a key.
+	matched, inKey maskSet
+	values         int64
+	matches        []int64 // for each mask
 }
 
 // newMasker returns nil for a policy without masks.
@@ -84,7 +96,7 @@ func newMasker(p *Policy, keys *keyring.Ring, replay bool) (*masker, error) {
 	if len(p.masks) == 0 {
 		return nil, nil
 	}
-	m := &masker{masks: p.masks}
+	m := &masker{masks: p.masks, starts: p.starts, matches: make([]int64, len(p.masks))}
 	if !p.cfg.Hashes() {
 		return m, nil
 	}
@@ -106,11 +118,17 @@ func newMasker(p *Policy, keys *keyring.Ring, replay bool) (*masker, error) {
 	return m, nil
 }
 
-// newText returns what a mask that replaces or hashes makes of a text. It returns false if the mask
-// replaces with another type.
-func (m *masker) newText(with *mask, text string) (string, bool) {
-	if with.Action == topicconfig.MaskReplace {
+// newText returns what the mask at a position makes of a text, if it replaces or hashes. It returns
+// false if the mask does not fit.
+func (m *masker) newText(p maskPosition, text string) (string, bool) {
+	with := p.hit
+	switch {
+	case isPlaceholder(text):
+		return text, true
+	case with.Action == topicconfig.MaskReplace:
 		return with.text, with.isText
+	case len(p.cursors) > 0 && resemblesJSON(text):
+		return "", false // the hash would confirm guesses of a part that another mask removes
 	}
 	if len(m.earlier) > 0 && m.isHash(text) {
 		return text, true
@@ -136,45 +154,29 @@ func sum(h hash.Hash, data []byte, to *[sha256.Size]byte) []byte {
 	return h.Sum(to[:0])
 }
 
-// maskPosition is where a part of a value is, as far as masks are concerned. The items of a list
-// have the place of the list. No mask applies at or below the zero value.
-type maskPosition struct {
-	// alive has a bit for each mask whose path continues below the place, which is depth names deep.
-	alive uint64
-	depth int
-	// hit is the mask whose path ends here.
-	hit *mask
+// isPlaceholder reports whether a text stands for the value that the row had before. Masks that
+// replace or hash keep it, so that the table keeps that value.
+func isPlaceholder(text string) bool { return slices.Contains(serde.PlaceholderTexts, text) }
+
+const nilUUID = "00000000-0000-0000-0000-000000000000"
+
+// emptyTexts has the zero of each logical type for which an empty text is no value.
+var emptyTexts = map[serde.LogicalKind]string{serde.UUID: nilUUID, serde.Decimal: "\x00", serde.ZonedTimestamp: "1970-01-01T00:00:00Z"}
+
+// fitsText reports whether a new string, or new bytes, are a value of a logical type.
+func fitsText(l serde.Logical, text string) bool {
+	switch l.Kind {
+	case serde.UUID:
+		return len(text) == len(nilUUID) && uuid.Validate(text) == nil
+	case serde.ZonedTimestamp:
+		_, err := time.Parse(time.RFC3339, text)
+		return err == nil
+	}
+	return l.Kind == 0
 }
 
-const _ = uint64(1) << (topicconfig.MasksMax - 1) // each mask has a bit in place.alive
-
-func (p maskPosition) masked() bool  { return p.alive != 0 || p.hit != nil }
-func (p maskPosition) removed() bool { return p.hit != nil && p.hit.Action == topicconfig.MaskRemove }
-
-// root returns the place of a whole value. m may be nil.
-func (m *masker) root() maskPosition {
-	if m == nil {
-		return maskPosition{}
-	}
-	return maskPosition{alive: ^uint64(0) >> (64 - len(m.masks))}
-}
-
-// enter returns the place of a field. Case does not matter, because it does not for some readers.
-func (m *masker) enter(p maskPosition, name string, aliases ...string) maskPosition {
-	next := maskPosition{depth: p.depth + 1}
-	for left := p.alive; left != 0; left &= left - 1 {
-		one := &m.masks[bits.TrailingZeros64(left)]
-		want := one.Path[p.depth]
-		matches := want == topicconfig.AnyField || strings.EqualFold(want, name)
-		for _, alias := range aliases {
-			matches = matches || strings.EqualFold(want, alias)
-		}
-		if matches && len(one.Path) == next.depth {
-			return maskPosition{hit: one}
-		}
-		if matches {
-			next.alive |= 1 << one.index
-		}
-	}
-	return next
+// fitsCount reports whether a new integer is a value of a logical type.
+func fitsCount(l serde.Logical, count int64) bool {
+	micros, ok := l.Unit.Micros(count)
+	return ok && (l.Kind != serde.Time || micros >= 0 && micros < (24*time.Hour).Microseconds())
 }

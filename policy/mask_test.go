@@ -294,7 +294,7 @@ func FuzzJSON(f *testing.F) {
 	}
 	f.Fuzz(testalloc.Bounded(func(t *testing.T, in string) {
 		var d decoder
-		err := d.decode(t.Context(), typedPayload{data: []byte(in)}, &masker{masks: p.masks})
+		err := d.decode(t.Context(), typedPayload{data: []byte(in)}, &masker{masks: p.masks, starts: p.starts})
 		if valid := json.Valid([]byte(in)) && utf8.ValidString(in); (err == nil) != valid && err != errDepth && err != errNodes {
 			t.Fatalf("%v, but valid is %v", err, valid)
 		}

@@ -3,6 +3,7 @@ package policy
 import (
 	"fmt"
 	"sync/atomic"
+	"time"
 
 	"tidewater/internal/topicconfig"
 )
@@ -13,11 +14,17 @@ type Policy struct {
 	cfg   topicconfig.Policy
 	rules []*rule
 	masks []mask
+	// starts has a cursor at the start of each mask's path.
+	starts []pathCursor
 	// decodes is set if a check needs the fields of values.
 	decodes bool
 
 	key, value, payload, mask, limit check
 	records                          atomic.Int64
+
+	counters       []maskCounters // for each mask
+	maskedValues   atomic.Int64
+	keySchemaAsked atomic.Pointer[time.Time]
 }
 
 // check is one reason to refuse or count a record.
@@ -55,7 +62,9 @@ func Compile(topic string, cfg topicconfig.Policy) (*Policy, error) {
 	}
 	for i, m := range cfg.Masks {
 		p.masks = append(p.masks, compileMask(i, m, topic))
+		p.starts = append(p.starts, pathCursor{mask: uint16(i)})
 	}
+	p.counters = make([]maskCounters, len(p.masks))
 	return p, nil
 }
 

@@ -4,6 +4,8 @@ import (
 	"math"
 	"strconv"
 
+	"cel.dev/cel-go/common/types"
+	"cel.dev/cel-go/common/types/ref"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -35,7 +37,7 @@ func (d *decoder) protobuf(of protoreflect.MessageDescriptor, data []byte) error
 		return err
 	}
 	d.steps = 0
-	d.maskMessage(m, d.masker.root())
+	d.maskMessage(m, d.masker.top(d.masker.root(), func(name string) bool { return of.Fields().ByName(protoreflect.Name(name)) != nil }))
 	if d.misfit != nil {
 		return nil
 	}
@@ -103,7 +105,7 @@ func packedItems(f protoreflect.FieldDescriptor, data []byte) (n int) {
 // fieldStepsMax limits the fields, set or not, in all messages of a value.
 const fieldStepsMax = 10 * nodesMax
 
-// message adds the nodes of a message. A field that cannot tell whether it is set has its default.
+// message adds the nodes of a message, and of its fields that are set.
 func (d *decoder) message(name string, m protoreflect.Message, depth int) error {
 	fields := m.Descriptor().Fields()
 	if d.steps += fields.Len(); d.steps > fieldStepsMax {
@@ -114,12 +116,13 @@ func (d *decoder) message(name string, m protoreflect.Message, depth int) error 
 	}
 	at, err := d.open(name, objectNode, depth)
 	for i := 0; i < fields.Len() && err == nil; i++ {
-		if f := fields.Get(i); !f.HasPresence() || m.Has(f) {
+		if f := fields.Get(i); m.Has(f) {
 			err = d.field(f, m.Get(f), depth+1)
 		}
 	}
 	if err == nil {
 		d.close(at)
+		d.nodes[at].shown = (&celMessage{d, int32(at), m.Descriptor()}).unwrap()
 	}
 	return err
 }
@@ -133,10 +136,7 @@ func (d *decoder) field(f protoreflect.FieldDescriptor, v protoreflect.Value, de
 	}
 	at, err := d.open(name, kind, depth)
 	if err == nil && f.IsMap() {
-		v.Map().Range(func(key protoreflect.MapKey, v protoreflect.Value) bool {
-			err = d.item(key.String(), f.MapValue(), v, depth+1)
-			return err == nil
-		})
+		err = d.entries(at, f, v.Map(), depth+1)
 	}
 	for i := 0; err == nil && f.IsList() && i < v.List().Len(); i++ {
 		err = d.item("", f, v.List().Get(i), depth+1)
@@ -147,16 +147,39 @@ func (d *decoder) field(f protoreflect.FieldDescriptor, v protoreflect.Value, de
 	return err
 }
 
+// entries adds the parts of the map that begins at a node.
+func (d *decoder) entries(at int, f protoreflect.FieldDescriptor, m protoreflect.Map, depth int) error {
+	// The names of nodes are strings, so rules get other keys in a map of their own.
+	var typed map[ref.Val]ref.Val
+	if f.MapKey().Kind() != protoreflect.StringKind {
+		typed = make(map[ref.Val]ref.Val, m.Len())
+	}
+	for key, v := range m.Range {
+		i := int32(len(d.nodes))
+		if err := d.item(key.String(), f.MapValue(), v, depth); err != nil {
+			return err
+		}
+		if typed != nil {
+			typed[types.DefaultTypeAdapter.NativeToValue(key.Interface())] = d.show(i)
+		}
+	}
+	if typed != nil {
+		d.nodes[at].shown = &celObject{d: d, at: int32(at), mapped: types.NewRefValMap(types.DefaultTypeAdapter, typed)}
+	}
+	return nil
+}
+
 // item adds one value of a field's type.
 func (d *decoder) item(name string, f protoreflect.FieldDescriptor, v protoreflect.Value, depth int) error {
 	switch value := v.Interface().(type) {
 	case protoreflect.Message:
 		return d.message(name, value, depth)
 	case protoreflect.EnumNumber:
-		if symbol := f.Enum().Values().ByNumber(value); symbol != nil {
-			return d.add(name, stringNode, string(symbol.Name()), 0)
+		err := d.add(name, intNode, "", uint64(value))
+		if err == nil {
+			d.nodes[len(d.nodes)-1].shown = celEnum{types.Int(value), f.Enum()}
 		}
-		return d.add(name, intNode, "", uint64(value))
+		return err
 	case string:
 		return d.add(name, stringNode, value, 0)
 	case []byte:
@@ -171,7 +194,7 @@ func (d *decoder) item(name string, f protoreflect.FieldDescriptor, v protorefle
 	return d.add(name, intNode, "", uint64(v.Int()))
 }
 
-// maskMessage applies the masks below a place.
+// maskMessage applies the masks below a position.
 func (d *decoder) maskMessage(m protoreflect.Message, p maskPosition) {
 	switch m.Descriptor().FullName() {
 	case "google.protobuf.Any", "google.protobuf.Struct", "google.protobuf.Value", "google.protobuf.ListValue":
@@ -179,7 +202,11 @@ func (d *decoder) maskMessage(m protoreflect.Message, p maskPosition) {
 		return
 	}
 	m.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
-		switch inner := d.masker.enter(p, string(f.Name()), f.JSONName()); {
+		inner := d.masker.enter(p, string(f.Name()), f.JSONName())
+		if f.Kind() == protoreflect.StringKind && !f.IsList() {
+			d.masker.compareWithKey(inner, v.String())
+		}
+		switch {
 		case !inner.masked():
 		case inner.removed():
 			m.Clear(f)
@@ -212,17 +239,31 @@ func (d *decoder) maskMap(of protoreflect.FieldDescriptor, m protoreflect.Map, p
 
 // maskItem returns one value of a field's type after the masks.
 func (d *decoder) maskItem(f protoreflect.FieldDescriptor, v protoreflect.Value, p maskPosition) protoreflect.Value {
-	if p.hit == nil {
-		if f.Message() != nil {
-			d.maskMessage(v.Message(), p)
+	masked, ok := v, true
+	switch {
+	case d.misfit != nil:
+	case f.Message() != nil && wrappedField(f.Message()) != nil:
+		// A wrapper stands for its value, which a path may also name.
+		wrapper, value := v.Message(), wrappedField(f.Message())
+		if p = p.join(d.masker.enter(p, "value")); p.removed() {
+			wrapper.Clear(value)
+		} else {
+			wrapper.Set(value, d.maskItem(value, wrapper.Get(value), p))
 		}
-		return v
+	case p.hit != nil:
+		d.steps += max(len(p.hit.With), 2*(digestBytes+proofBytes))
+		masked, ok = d.masker.newItem(f, v, p)
+	case f.Message() != nil:
+		d.maskMessage(v.Message(), p)
+	case f.Kind() == protoreflect.StringKind:
+		if text, changed := d.maskEmbedded(v.String(), p); changed {
+			d.steps += len(text) - len(v.String())
+			masked = protoreflect.ValueOfString(text)
+		}
 	}
-	if d.steps += max(len(p.hit.With), 2*(digestBytes+proofBytes)); d.steps > bodyBytesMax {
+	if d.steps > growthBytesMax {
 		d.misfit = errGrown
-		return v
 	}
-	masked, ok := d.masker.newItem(f, v, p.hit)
 	if !ok {
 		d.refuse(p.hit)
 		return v
@@ -231,13 +272,14 @@ func (d *decoder) maskItem(f protoreflect.FieldDescriptor, v protoreflect.Value,
 }
 
 // newItem returns the replacement or the hash of a value, and false if that does not fit its type.
-func (m *masker) newItem(f protoreflect.FieldDescriptor, v protoreflect.Value, with *mask) (protoreflect.Value, bool) {
+func (m *masker) newItem(f protoreflect.FieldDescriptor, v protoreflect.Value, p maskPosition) (protoreflect.Value, bool) {
+	with := p.hit
 	switch value := v.Interface().(type) {
 	case string:
-		text, ok := m.newText(with, value)
+		text, ok := m.newText(p, value)
 		return protoreflect.ValueOfString(text), ok
 	case []byte:
-		text, ok := m.newText(with, string(value))
+		text, ok := m.newText(p, string(value))
 		return protoreflect.ValueOfBytes([]byte(text)), ok
 	case protoreflect.EnumNumber:
 		if symbol := f.Enum().Values().ByName(protoreflect.Name(with.text)); symbol != nil && with.Action == topicconfig.MaskReplace {

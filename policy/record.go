@@ -41,6 +41,7 @@ func (w *batchProcessor) end() {
 	clear(w.programs)
 	w.reader.Release()
 	w.decoder.reset(context.Background(), nil, nil)
+	w.decoder.connect = connectSchemas{}
 }
 
 // fail notes that a part of the current record has failed a check, unless err is nil.
@@ -67,6 +68,9 @@ func (w *batchProcessor) record(r *record.Record) {
 	w.fault = ""
 	if p.cfg.Key.On && r.Key != nil {
 		w.key(r)
+	}
+	if w.masker != nil {
+		w.inspectKey(r)
 	}
 	// unusable is why rules cannot read the value.
 	var unusable error
@@ -181,15 +185,16 @@ func (w *batchProcessor) finishMask(e typedPayload) error {
 	if d.misfit != nil {
 		return d.misfit
 	}
-	if kind := d.nodes[0].kind; kind != objectNode && kind != listNode {
+	if n := &d.nodes[d.root]; !n.hasParts() && (d.root == 0 || n.kind != nullNode) {
 		return violationError("has no fields") // it could be a secret, or a text with fields in it
 	}
-	// Avro and Protobuf fit by the way they are masked.
+	// Avro, Protobuf and Connect's JSON fit by the way they are masked.
 	if e.JSON != nil && string(d.out) != d.in {
 		if err := e.JSON.Validate(w.ctx, d.out); err != nil {
 			return fmt.Errorf("after the masks %w", err)
 		}
 	}
+	w.masker.countValue()
 	w.masked = append(append(w.masked[:0], e.prefix...), d.out...)
 	if w.masked == nil {
 		w.masked = []byte{} // an empty message is no tombstone

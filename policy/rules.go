@@ -119,7 +119,7 @@ func (r *program) evaluate(ctx context.Context, v *celVariables) error {
 		return violationError("takes too much work")
 	case err != nil:
 		// CEL's error can quote the record. A name is safe to show only if the expression has it.
-		if name, ok := strings.CutPrefix(err.Error(), "no such key: "); ok && slices.Contains(r.selected, name) {
+		if name, ok := strings.CutPrefix(err.Error(), missingKey); ok && slices.Contains(r.selected, name) {
 			return violationError("cannot be evaluated: the field " + name + " is missing")
 		}
 	}

@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"encoding/base64"
 	"math"
 	"reflect"
 	"slices"
@@ -14,6 +15,7 @@ import (
 	"cel.dev/cel-go/interpreter"
 
 	"tidewater/internal/record"
+	"tidewater/internal/topicconfig"
 	"tidewater/schema/serde"
 )
 
@@ -32,7 +34,7 @@ func (v *celVariables) Parent() interpreter.Activation { return nil }
 func (v *celVariables) ResolveName(name string) (any, bool) {
 	switch name {
 	case "value":
-		return v.decoder.show(0), true
+		return v.decoder.show(v.decoder.root), true
 	case "key":
 		if v.key == nil {
 			v.key = showBytes(v.record.Key)
@@ -70,7 +72,10 @@ func (d *decoder) show(at int32) ref.Val {
 	}
 	switch n.kind {
 	case objectNode:
-		n.shown = &celObject{d: d, at: at}
+		o := &celObject{d: d, at: at}
+		if n.shown = o; n.isRecord {
+			n.shown = celRecord{o}
+		}
 	case listNode:
 		items := make([]ref.Val, 0, n.number)
 		for i := at + 1; i < n.end; i = d.nodes[i].end {
@@ -84,6 +89,13 @@ func (d *decoder) show(at int32) ref.Val {
 }
 
 func (n *node) scalar() ref.Val {
+	if t := n.connect; t != nil && t.base == "bytes" && (n.kind == stringNode || n.kind == escapedNode) {
+		if b, err := base64.StdEncoding.DecodeString(n.unescaped()); err == nil && t.logical.Kind == serde.Decimal {
+			return showDecimal(string(b), t.scale)
+		} else if err == nil {
+			return types.Bytes(b)
+		}
+	}
 	switch n.kind {
 	case boolNode:
 		return types.Bool(n.number == 1)
@@ -132,17 +144,6 @@ func showDecimal(unscaled string, scale int) ref.Val {
 	return types.Double(f)
 }
 
-// comparedMax limits the nodes that one rule compares for one record. CEL's cost counts only the
-// top level of a comparison.
-const comparedMax = 20 * nodesMax
-
-// compare counts a comparison of the parts of a node. At the limit it ends the rule as CEL does.
-func (d *decoder) compare(at int32) {
-	if d.steps += 1 + int(d.nodes[at].number); d.steps > comparedMax {
-		stopRule()
-	}
-}
-
 // celList is a list whose comparisons are counted.
 type celList struct {
 	traits.Lister
@@ -150,16 +151,46 @@ type celList struct {
 	at int32
 }
 
-// Equal implements ref.Val.
-func (l *celList) Equal(other ref.Val) ref.Val {
-	l.d.compare(l.at)
-	return l.Lister.Equal(other)
+// celRecord is a record of Avro, or a struct of Connect. has() is false for a field that is null.
+// cel-go asks a value about that only if it is no traits.Mapper, so the record lacks Find.
+type celRecord struct{ mapWithoutFind }
+
+// mapWithoutFind is always a *celObject.
+type mapWithoutFind interface {
+	ref.Val
+	traits.Iterable
+	traits.Sizer
 }
 
-// Contains implements traits.Container.
-func (l *celList) Contains(item ref.Val) ref.Val {
-	l.d.compare(l.at)
-	return l.Lister.Contains(item)
+// IsSet implements traits.FieldTester.
+func (r celRecord) IsSet(key ref.Val) ref.Val {
+	v, found := r.mapWithoutFind.(*celObject).Find(key)
+	return types.Bool(found && v != types.NullValue)
+}
+
+// Get implements traits.Indexer.
+func (r celRecord) Get(key ref.Val) ref.Val {
+	if v, found := r.mapWithoutFind.(*celObject).Find(key); found {
+		return v
+	}
+	return missingField(key)
+}
+
+// recordAsMap returns the map of a celRecord, and any other value as it is.
+func recordAsMap(v ref.Val) ref.Val {
+	if r, ok := v.(celRecord); ok {
+		return r.mapWithoutFind
+	}
+	return v
+}
+
+// missingKey begins cel-go's error for a key that a map lacks.
+const missingKey = "no such key: "
+
+// missingField returns such an error. It quotes no more of the name than a rule can have.
+func missingField(key ref.Val) ref.Val {
+	name, _ := key.(types.String)
+	return types.NewErr(missingKey+"%.*s", topicconfig.RuleBytesMax, string(name))
 }
 
 // celObject is a traits.Mapper. Most rules read a few fields, which needs no map.
@@ -188,13 +219,11 @@ func (o *celObject) Find(key ref.Val) (ref.Val, bool) {
 	if ok && o.d.isJSON {
 		o.checkCase(string(name))
 	}
-	if !ok || nodes[o.at].number > fewFields {
+	if !ok || o.mapped != nil || nodes[o.at].number > fewFields {
 		return o.whole().Find(key)
 	}
-	for i := o.at + 1; i < nodes[o.at].end; i = nodes[i].end {
-		if nodes[i].name == string(name) {
-			return o.d.show(i), true
-		}
+	if i := o.d.find(o.at, string(name)); i != noNode {
+		return o.d.show(i), true
 	}
 	return nil, false
 }
@@ -213,12 +242,7 @@ func (o *celObject) checkCase(name string) {
 	}
 }
 
-// Equal implements ref.Val.
-func (o *celObject) Equal(other ref.Val) ref.Val {
-	o.d.compare(o.at)
-	return o.whole().Equal(other)
-}
-
+func (o *celObject) Equal(other ref.Val) ref.Val                 { return equal(o, other) }
 func (o *celObject) Type() ref.Type                              { return types.MapType }
 func (o *celObject) Size() ref.Val                               { return types.Int(o.d.nodes[o.at].number) }
 func (o *celObject) Value() any                                  { return o.whole().Value() }

@@ -31,7 +31,7 @@ const (
 	ProblemDisk   ProblemKind = "disk"
 	ProblemBucket ProblemKind = "bucket"
 	ProblemTable  ProblemKind = "table"
-	// ProblemPolicy is about a topic whose policy cannot be applied.
+	// ProblemPolicy is about a topic whose policy cannot be applied, or whose masks miss a field.
 	ProblemPolicy ProblemKind = "policy"
 	// ProblemReplica is reported by the leaders, and by read replicas about themselves.
 	ProblemReplica ProblemKind = "replica"

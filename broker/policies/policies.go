@@ -183,8 +183,10 @@ func (p *Policies) all() []*topicPolicy {
 // problemsMax limits the topics that Problems names.
 const problemsMax = 10
 
-// Problems returns the topics for which this broker refuses all records.
+// Problems returns the topics for which this broker refuses all records, and then those whose
+// masks miss their purpose.
 func (p *Policies) Problems() (found []problem.Problem) {
+	var ofMasks []problem.Problem
 	ids := p.keys.Load().IDs()
 	for _, one := range p.all() {
 		key := one.parsed.HashKey
@@ -198,8 +200,11 @@ func (p *Policies) Problems() (found []problem.Problem) {
 				Cause:  fmt.Sprintf("topic %s refuses all records on this broker, because the key %s for its hashes is missing", one.name, key),
 				Remedy: "give this broker the policy-key-file with which the topic's masks were set",
 			})
+		} else if compiled := one.compiled.Load(); compiled != nil && len(ofMasks) < problemsMax {
+			ofMasks = append(ofMasks, maskProblems(one.name, compiled.Masks(), time.Now())...)
 		}
 	}
+	found = append(found, ofMasks...)
 	return found[:min(len(found), problemsMax)]
 }
 
@@ -222,6 +227,13 @@ func (p *Policies) Metrics() metrics.Collector {
 		metrics.Counters("policy_records_total", "Records to which a topic's policy was applied, since it last changed.", "topic",
 			each(func(topic string, of *policy.Policy) []metrics.Sample {
 				return []metrics.Sample{metrics.Of(float64(of.Records()), topic)}
+			})),
+		metrics.CountersBy("policy_mask_matches_total", "Values that had the field of a mask, since the topic's policy last changed.",
+			[]string{"topic", "mask"}, each(func(topic string, of *policy.Policy) (samples []metrics.Sample) {
+				for _, m := range of.Masks() {
+					samples = append(samples, metrics.Of(float64(m.Matches), topic, m.Path))
+				}
+				return samples
 			})),
 		metrics.CountersBy("policy_violations_total", "Records that failed a check of a topic's policy. The action is refused or counted.",
 			[]string{"topic", "check", "action"}, each(func(topic string, of *policy.Policy) (samples []metrics.Sample) {

@@ -2,8 +2,6 @@ package mode
 
 import (
 	"bytes"
-	"crypto/md5"
-	"encoding/base64"
 	"encoding/binary"
 	"fmt"
 	"slices"
@@ -11,7 +9,8 @@ import (
 
 	"github.com/apache/arrow-go/v18/arrow"
 	"github.com/apache/arrow-go/v18/arrow/array"
-	"github.com/google/uuid"
+
+	"tidewater/schema/serde"
 )
 
 // PostgreSQL stores large values outside their rows (TOAST), and does not send one that an update
@@ -22,26 +21,15 @@ import (
 //	arrays of these, of uuids   one element; the uuid is the MD5 of the text
 //	arrays of integers          an element for each byte
 
-const placeholder = "__debezium_unavailable_value"
-
-var (
-	placeholderUUID = func() (id uuid.UUID) {
-		id = md5.Sum([]byte(placeholder))
-		id[6], id[8] = id[6]&0x0f|0x30, id[8]&0x3f|0x80 // version 3
-		return id
-	}()
-	placeholderTexts = []string{placeholder, base64.StdEncoding.EncodeToString([]byte(placeholder)), placeholderUUID.String(),
-		fmt.Sprintf("{%q:%[1]q}", placeholder)}
-	// placeholderSigns has a part of each form in JSON and in Avro.
-	placeholderSigns = func() [][]byte {
-		var numbers []byte
-		for _, b := range []byte(placeholder) {
-			numbers = binary.AppendVarint(numbers, int64(b))
-		}
-		list := strings.ReplaceAll(fmt.Sprint([]byte(placeholder)), " ", ",")
-		return [][]byte{[]byte(placeholderTexts[0]), []byte(placeholderTexts[1]), []byte(placeholderTexts[2]), numbers, []byte(list)}
-	}()
-)
+// placeholderSigns has a part of each form in JSON and in Avro.
+var placeholderSigns = func() [][]byte {
+	var numbers []byte
+	for _, b := range []byte(serde.Placeholder) {
+		numbers = binary.AppendVarint(numbers, int64(b))
+	}
+	list := strings.ReplaceAll(fmt.Sprint([]byte(serde.Placeholder)), " ", ",")
+	return [][]byte{[]byte(serde.PlaceholderTexts[0]), []byte(serde.PlaceholderTexts[1]), []byte(serde.PlaceholderTexts[2]), numbers, []byte(list)}
+}()
 
 // hasPlaceholder reports whether an encoded row may have a placeholder.
 func hasPlaceholder(row []byte) bool {
@@ -57,11 +45,11 @@ func IsPlaceholder(column arrow.Array, i int) bool {
 	case array.ExtensionArray:
 		return IsPlaceholder(a.Storage(), i)
 	case *array.FixedSizeBinary:
-		return bytes.Equal(a.Value(i), placeholderUUID[:])
+		return bytes.Equal(a.Value(i), serde.PlaceholderUUID[:])
 	case *array.Binary:
-		return string(a.Value(i)) == placeholder
+		return string(a.Value(i)) == serde.Placeholder
 	case *array.String:
-		return slices.Contains(placeholderTexts, a.Value(i))
+		return slices.Contains(serde.PlaceholderTexts, a.Value(i))
 	case *array.Map:
 		from, to := a.ValueOffsets(i)
 		return to-from == 1 && IsPlaceholder(a.Keys(), int(from))
@@ -70,14 +58,14 @@ func IsPlaceholder(column arrow.Array, i int) bool {
 		if to-from == 1 {
 			return IsPlaceholder(a.ListValues(), int(from))
 		}
-		return to-from == int64(len(placeholder)) && spellsPlaceholder(a.ListValues(), int(from))
+		return to-from == int64(len(serde.Placeholder)) && spellsPlaceholder(a.ListValues(), int(from))
 	}
 	return false
 }
 
 // spellsPlaceholder reports whether the integers from an index on are the bytes of the placeholder.
 func spellsPlaceholder(numbers arrow.Array, from int) bool {
-	for i, b := range []byte(placeholder) {
+	for i, b := range []byte(serde.Placeholder) {
 		ints, _ := numbers.(*array.Int32)
 		longs, _ := numbers.(*array.Int64)
 		if (ints == nil || ints.Value(from+i) != int32(b)) && (longs == nil || longs.Value(from+i) != int64(b)) {

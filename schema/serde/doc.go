@@ -10,6 +10,7 @@
 //	cache.go, schema.go             fetch, compile and cache the schemas of the registry
 //	reader*.go                      read the single values of Avro and JSON
 //	logical.go                      the logical types of Avro, Connect and Debezium
+//	placeholder.go                  what Debezium sends for an unchanged large value
 //	print*.go                       write payloads as JSON
 //
 // The users share primitives, and walk values themselves: masks need the position of each field,
