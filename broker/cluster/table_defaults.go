@@ -65,6 +65,12 @@ func (p planner) permitted(own map[string]string, old, now topicconfig.Settings)
 		return own, err
 	}
 	key, faults := p.cfg.CheckPolicy(now.Policy)
+	// Another user may have set these rules. Only an administrator can set them again after the mask.
+	if counting, _ := now.Policy.RulesBeforeMask(old.Policy); len(counting) > 0 {
+		faults = append(faults, topicconfig.Fault{Name: topicconfig.PolicyMasks, Reason: "the rules " + strings.Join(counting, ", ") +
+			" would read the original of a newly masked field, and their counters in the metrics could reveal it; " +
+			"remove them with this change, and then set those again that you trust"})
+	}
 	if len(faults) > 0 {
 		return nil, &ConfigError{Faults: faults}
 	}

@@ -288,7 +288,7 @@ func describeProperties(c *cobra.Command, adm *kadm.Client, name string) error {
 
 func topicAlter() *cobra.Command {
 	var set, unset []string
-	var replace bool
+	var replace, keepRules bool
 	c := &cobra.Command{
 		Use:               "alter NAME",
 		ValidArgsFunction: completeTopics,
@@ -315,6 +315,11 @@ func topicAlter() *cobra.Command {
 					return err
 				}
 			}
+			if !keepRules {
+				if err := confirmRules(c.Context(), k, args[0], changes); err != nil {
+					return err
+				}
+			}
 			answers, err := kadm.NewClient(k).AlterTopicConfigs(c.Context(), changes, args[0])
 			if err != nil {
 				return fmt.Errorf("alter topic %s: %w", args[0], err)
@@ -329,6 +334,7 @@ func topicAlter() *cobra.Command {
 	}
 	c.Flags().StringArrayVar(&set, "set", nil, "property to set, name=value; repeatable")
 	c.Flags().StringArrayVar(&unset, "unset", nil, "property to reset to its default; repeatable")
+	c.Flags().BoolVar(&keepRules, "keep-rules", false, "allow a new mask although the topic's rules can read the original values")
 	c.Flags().BoolVar(&replace, "replace-policy", false, "allow a new list of masks or rules that lacks some of the present ones")
 	return c
 }

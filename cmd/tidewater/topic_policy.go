@@ -69,6 +69,23 @@ func refuseReplacedPolicy(ctx context.Context, k *kgo.Client, topic string, chan
 	return nil
 }
 
+// confirmRules returns an error if the changes add a mask, and leave enforced rules as they are.
+// Another user may have written those. The broker itself refuses to keep rules that only count.
+func confirmRules(ctx context.Context, k *kgo.Client, topic string, changes []kadm.AlterConfig) error {
+	i := slices.IndexFunc(changes, func(c kadm.AlterConfig) bool { return c.Op == kadm.SetConfig && c.Name == topicconfig.PolicyMasks })
+	if i < 0 || slices.ContainsFunc(changes, func(c kadm.AlterConfig) bool { return c.Name == topicconfig.PolicyRules }) {
+		return nil
+	}
+	old, texts := policyOf(ctx, k, topic)
+	texts[topicconfig.PolicyMasks] = *changes[i].Value
+	now, _ := topicconfig.Parse(texts) // the broker reports a bad text
+	if _, enforced := now.Policy.RulesBeforeMask(old); len(enforced) > 0 {
+		return fmt.Errorf("alter topic %s: its rules %q would read the original of a newly masked field, and their refusals could reveal it; "+
+			"if you trust them, use --keep-rules", topic, texts[topicconfig.PolicyRules])
+	}
+	return nil
+}
+
 // policyEntries returns the paths in a list of masks, or the names in a list of rules.
 func policyEntries(property, text string) (names []string) {
 	settings, _ := topicconfig.Parse(map[string]string{property: text}) // the broker reports a bad text

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -100,8 +101,16 @@ const (
 	MaskHash    MaskAction = "hash"
 )
 
-// Name returns the path, for messages.
-func (m Mask) Name() string { return strings.Join(m.Path, ".") }
+// Name returns the path, for messages and metrics. It is valid UTF-8, and differs for each path.
+func (m Mask) Name() string {
+	names := slices.Clone(m.Path)
+	for i, name := range names {
+		if quoted := strconv.Quote(name); name == "" || strings.ContainsAny(quoted, `.\`) {
+			names[i] = quoted
+		}
+	}
+	return strings.Join(names, ".")
+}
 
 func (m Mask) equal(o Mask) bool {
 	return m.Action == o.Action && m.With == o.With && slices.Equal(m.Path, o.Path)
@@ -358,6 +367,31 @@ func (p Policy) Weakens(old Policy) string {
 		}
 	}
 	return ""
+}
+
+// RulesBeforeMask returns the names of the rules that p keeps from old, if p masks a new path.
+// Rules see the originals, so the author of the mask has to confirm them. The counting ones refuse
+// nothing.
+func (p Policy) RulesBeforeMask(old Policy) (counting, enforced []string) {
+	isNew := func(m Mask) bool {
+		return !slices.ContainsFunc(old.Masks, func(o Mask) bool { return slices.Equal(m.Path, o.Path) })
+	}
+	if !slices.ContainsFunc(p.Masks, isNew) {
+		return nil, nil
+	}
+	kept := func(rules, before []Rule) (names []string) {
+		for _, r := range rules {
+			if slices.Contains(before, r) {
+				names = append(names, r.Name)
+			}
+		}
+		return names
+	}
+	counting, enforced = kept(p.TrialRules, old.TrialRules), kept(p.Rules, old.Rules)
+	if p.CountOnly {
+		return append(counting, enforced...), nil
+	}
+	return counting, enforced
 }
 
 // KeepPolicy returns props with those properties of a policy from own that props omits.

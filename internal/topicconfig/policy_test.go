@@ -87,3 +87,12 @@ func TestOmittedPolicyIsKept(t *testing.T) {
 		t.Errorf("got %v", got)
 	}
 }
+
+// Two equal labels, or one that is not UTF-8, would break all metrics of the broker.
+func TestNamesOfMasksDiffer(t *testing.T) {
+	for want, path := range map[string][]string{`a.b`: {"a", "b"}, `"a.b"`: {"a.b"}, `*."\xff"`: {"*", "\xff"}} {
+		if got := (Mask{Path: path}).Name(); got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}
+}
