@@ -168,11 +168,7 @@ func compile(source string) (*script, error) {
 
 // plainSyntaxError removes the position, which counts the code around the source.
 func plainSyntaxError(source string, err error) error {
-	text := message(err)
-	if _, after, ok := strings.Cut(text, "filter: Line "); ok {
-		_, text, _ = strings.Cut(after, " ")
-		text, _, _ = strings.Cut(text, " (and ")
-	}
+	text, _, _ := strings.Cut(strings.ReplaceAll(message(err), "SyntaxError: ", ""), " at filter:")
 	return errors.New(notJavaScript + text + ". " + syntaxAdvice(source, text))
 }
 

@@ -54,7 +54,8 @@ func TestHostileCodeFailsAtItsRecord(t *testing.T) {
 		"script returns holes":     {script("return new Array(2**32 - 1)"), wantTime},
 		"script allocates at once": {script("'x'.repeat(2**31)"), wantMemory},
 		"script allocates":         {script("const a = []; for (;;) a.push('x'.repeat(1 << 20))"), wantMemory},
-		"script nests natively":    {script("JSON.parse('['.repeat(1 << 20))"), wantMemory},
+		"script nests natively":    {script("const a = []; a.push(a); a.flat(Infinity)"), wantMemory},
+		"script parses deep JSON":  {script("JSON.parse('['.repeat(1 << 20))"), "exceeded max depth"},
 		"script writes much":       {script("return Array(100).fill({value: 'x'.repeat(1 << 20)})"), "more than 2 MiB for one record"},
 		"script asks much":         {script("for (let i = 0; ; i++) registry.subject('s', i)"), "registry more than 200 times"},
 
@@ -111,11 +112,11 @@ func TestHostileCodeFailsToStart(t *testing.T) {
 		want string
 	}{
 		"empty script":       {nil, "no function transform"},
-		"syntax":             {[]byte("\nfunction transform( {"), "valid JavaScript (Line 2"},
+		"syntax":             {[]byte("\nfunction transform( {"), "valid JavaScript (Unexpected end of input at transform.js:2:"},
 		"export":             {[]byte("export function transform() {}"), "without import and export"},
 		"script throws":      {[]byte("throw 'early'"), "line 1: early"},
 		"script loops":       {[]byte("for (;;) {}"), wantTime},
-		"script nests":       {[]byte(strings.Repeat("(", 1<<18)), wantMemory},
+		"script nests":       {[]byte(strings.Repeat("(", 1<<18)), "Maximum nesting depth"},
 		"cut module":         {good[:len(good)/2], "not valid WebAssembly"},
 		"empty module":       {good[:8], "no function _start"},
 		"unknown import":     {[]byte(strings.Replace(string(good), "fd_write", "fd_wrote", 1)), `cannot start: "fd_wrote"`},

@@ -3,6 +3,7 @@ package guest
 // This file runs JavaScript. Only the child uses it. An exception is a panic here, as in goja.
 
 import (
+	"fmt"
 	"math/rand/v2"
 	"reflect"
 	"regexp"
@@ -23,11 +24,13 @@ const (
 // script is an instance of a script.
 type script struct {
 	*child
-	vm              *goja.Runtime
-	stringify       goja.Callable
-	uint8Array      goja.Value
-	objectPrototype *goja.Object
-	payload         []byte // a buffer
+	vm                 *goja.Runtime
+	stringify, rawJSON goja.Callable
+	digits             digitTable
+	compiled           compiledSchemas
+	uint8Array         goja.Value
+	objectPrototype    *goja.Object
+	payload            []byte // a buffer
 }
 
 var (
@@ -52,7 +55,7 @@ func compileScript(c *child, code []byte) (run func() error, err error) {
 		case moduleSyntax.Match(code):
 			advice = "write a plain script, without import and export"
 		}
-		return nil, faultf("the code is neither WebAssembly nor valid JavaScript (%s): %s", strings.TrimPrefix(text, scriptName+": "), advice)
+		return nil, faultf("the code is neither WebAssembly nor valid JavaScript (%s): %s", text, advice)
 	}
 	return func() error {
 		s := &script{child: c, vm: goja.New()}
@@ -68,11 +71,16 @@ func check[T any](value T, err error) T {
 	return value
 }
 
+// throw throws an error of a built-in class, which the script can catch.
+func (s *script) throw(class, format string, args ...any) {
+	panic(check(s.vm.New(s.vm.Get(class), s.vm.ToValue(fmt.Sprintf(format, args...)))))
+}
+
 func (s *script) run(program *goja.Program) {
 	s.vm.SetMaxCallStackSize(callDepthMax)
 	s.vm.SetParserOptions(parser.WithDisableSourceMaps) // for eval
 	s.vm.SetRandSource(rand.Float64)
-	s.stringify, _ = goja.AssertFunction(s.vm.Get("JSON").ToObject(s.vm).Get("stringify"))
+	s.replaceBuiltIns()
 	s.uint8Array, s.objectPrototype = s.vm.Get("Uint8Array"), s.vm.NewObject().Prototype()
 	s.addGlobals()
 	check(s.vm.RunProgram(program))
@@ -82,6 +90,7 @@ func (s *script) run(program *goja.Program) {
 	}
 	for {
 		s.next()
+		s.digits = digitTable{}
 		s.eachOf(check(transform(goja.Undefined(), s.input())), s.output)
 	}
 }
@@ -154,6 +163,11 @@ func isUndefined(v goja.Value) bool { return v == nil || goja.IsUndefined(v) }
 
 func isMissing(v goja.Value) bool { return isUndefined(v) || goja.IsNull(v) }
 
+// isPlain reports whether an object is of no class, such as Array or Map.
+func (s *script) isPlain(o *goja.Object) bool {
+	return o.Prototype() == nil || o.Prototype() == s.objectPrototype
+}
+
 func (s *script) output(v goja.Value) {
 	result, ok := v.(*goja.Object)
 	switch {
@@ -182,7 +196,7 @@ func (s *script) headersOf(v goja.Value) (list []Header) {
 		return nil
 	}
 	headers, ok := v.(*goja.Object)
-	if !ok || headers.Prototype() != nil && headers.Prototype() != s.objectPrototype {
+	if !ok || !s.isPlain(headers) {
 		panic(faultf("the function transform returned headers that are not a plain object; write headers: {name: value}"))
 	}
 	for _, name := range headers.Keys() {

@@ -22,7 +22,7 @@ func (s *script) addGlobals() {
 	for name, value := range map[string]any{
 		"env":      env,
 		"console":  s.object("log", stdout, "info", stdout, "debug", stdout, "warn", stderr, "error", stderr),
-		"registry": s.object("schema", s.registrySchema, "subject", s.registrySubject, "create", s.registryCreate),
+		"registry": s.object("schema", s.registrySchema, "subject", s.registrySubject, "create", s.registryCreate, "decode", s.registryDecode, "encode", s.registryEncode),
 		"toBytes":  s.toBytes,
 		"toText":   func(call goja.FunctionCall) goja.Value { return stringOf(s.vm, s.bytesOf(call.Argument(0))) },
 	} {
@@ -55,6 +55,11 @@ func (s *script) toBytes(call goja.FunctionCall) goja.Value {
 	if b == nil {
 		return goja.Null()
 	}
+	return s.newBytes(b)
+}
+
+// newBytes returns a Uint8Array that owns b.
+func (s *script) newBytes(b []byte) goja.Value {
 	return check(s.vm.New(s.uint8Array, s.vm.ToValue(s.vm.NewArrayBuffer(b))))
 }
 
@@ -95,13 +100,22 @@ func (s *script) int32Of(v goja.Value) int32 {
 	return int32(v.ToInteger())
 }
 
-func (s *script) askRegistry(kind byte, request []byte) goja.Value {
+// registryAnswer throws if the registry refuses the request.
+func (s *script) registryAnswer(kind byte, request []byte) []byte {
 	body, err := s.ask(kind, request)
 	if err != nil {
-		panic(check(s.vm.New(s.vm.Get("Error"), s.vm.ToValue("schema registry: "+err.Error()))))
+		s.throw("Error", "schema registry: %v", err)
 	}
+	return body
+}
+
+func parseAnswer(body []byte) (id, version int32, _ Schema) {
 	d := decoder{rest: body}
-	id, version, schema := d.int32(), d.int32(), d.schema()
+	return d.int32(), d.int32(), d.schema()
+}
+
+func (s *script) askRegistry(kind byte, request []byte) goja.Value {
+	id, version, schema := parseAnswer(s.registryAnswer(kind, request))
 	var references []any
 	for _, r := range schema.References {
 		references = append(references, s.object("name", r.Name, "subject", r.Subject, "version", r.Version))

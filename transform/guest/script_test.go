@@ -113,6 +113,10 @@ func TestScriptsOfTheDocumentationWork(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		if strings.Contains(string(p.Code), "registry.decode") {
+			g.host.Registry = listedSchemas{all: []Schema{{Definition: `{"type":"record","name":"R","fields":[{"name":"card","type":"string"}]}`}}}
+			in = recordsOf("\x00\x00\x00\x00\x00\x084111")
+		}
 		out, _, err := g.all(in)
 		for _, o := range out {
 			got = append(got, fmt.Sprintf("%s %s %s %s %v", p.Outputs[o.Topic], o.Key, o.Value, o.Headers, err))
@@ -121,6 +125,7 @@ func TestScriptsOfTheDocumentationWork(t *testing.T) {
 	wantEqual(t, got, []string{
 		"out  " + strings.Replace(order, "1234", "****", 1) + " [] <nil>",
 		`out a {"sku":"a","price":5} [] <nil>`, `review b {"sku":"b","price":50} [] <nil>`,
+		"out  \x00\x00\x00\x00\x00\x08**** [] <nil>",
 		"out  \x00\x00\x00\x00\x07\xff [{format JSON}] <nil>",
 	})
 }

@@ -67,7 +67,7 @@ func wantPasswordDropped(t *testing.T, file string) {
 	}
 	defer g.Close()
 	in := []guest.Record{
-		{Key: []byte("k"), Value: []byte(`{"name":"Ada","password":"x"}`), Headers: []guest.Header{{Key: []byte("h")}}},
+		{Key: []byte("k"), Value: []byte(`{"id":1500000000000000001,"password":"x"}`), Headers: []guest.Header{{Key: []byte("h")}}},
 		{Key: []byte("k")},
 		{Value: []byte("password: x")},
 	}
@@ -76,7 +76,7 @@ func wantPasswordDropped(t *testing.T, file string) {
 		out, done, err = g.Run(t.Context(), 0, in, out)
 	}
 	if _, failed := err.(*guest.Failure); !failed || len(in) != 1 || len(out) != 2 ||
-		string(out[0].Key) != "k" || string(out[0].Value) != `{"name":"Ada"}` || len(out[0].Headers) != 1 || out[1].Value != nil {
+		string(out[0].Key) != "k" || string(out[0].Value) != `{"id":1500000000000000001}` || len(out[0].Headers) != 1 || out[1].Value != nil {
 		t.Errorf("%+v, %v", out, err)
 	}
 }
