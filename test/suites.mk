@@ -60,6 +60,10 @@ hostile-sweep: build ## each Kafka API and each HTTP route gets input that ampli
 	$(GO) build -o bin/hostile ./test/faults/hostile
 	bin/hostile -binary bin/tidewater -sweep -only '$(ONLY)'
 
+scripts-test: ## random JavaScript against Node.js, and rules on Protobuf against cel-go's own support (SEED=1 SEEDS=50)
+	$(GO) test -count=1 -vet=off -timeout 30m -v ./transform/guest -run AgreeWithNode -node-seed $(or $(SEED),1) -node-seeds $(or $(SEEDS),50)
+	$(GO) test -count=1 -vet=off -timeout 30m ./policy -run AgreeWithCEL -rules-seed $(or $(SEED),1) -rules-seeds $(or $(SEEDS),50)
+
 monitoring: build ## the alert rules with promtool, and every query of the dashboard on a real Prometheus
 	./test/e2e/monitoring
 
@@ -125,5 +129,6 @@ package-test: ## the Debian package in a chroot: install, verify the unit, run, 
 docker-test: build ## the image and docker-compose.yml: up, restarts, a kill, log and table agree; needs Docker
 	./test/e2e/docker
 
+.PHONY: scripts-test
 .PHONY: harness hostile planted e2e test-all sim-restores race-packages race-brokers together failover moves monitoring console-test
 .PHONY: hostile-sweep docs-test oidc-test connect-test proxy-test json-test migrate-test debezium stores catalogs rck engines products compat compat-clients compat-c compat-java helm-test kubernetes package-test docker-test
