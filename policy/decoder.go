@@ -222,6 +222,7 @@ func (d *decoder) cut(from, to int) {
 // refuse notes that a mask does not fit a field.
 func (d *decoder) refuse(m *mask) {
 	if d.misfit == nil {
-		d.misfit = violationError(fmt.Sprintf("has a field %s of a type that %s does not fit; use remove, or replace with a value of that type", m.Name(), m.Action))
+		d.misfit = violationError(fmt.Sprintf("has a field %s of a type that %s does not fit; use remove, or replace with a value of that type",
+			m.Name(), m.Action))
 	}
 }

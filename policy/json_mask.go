@@ -161,7 +161,8 @@ func (d *decoder) maskEmbedded(text string, p maskPosition) (masked string, chan
 	}
 	// The inner nodes follow those of the value for a moment, so one limit covers both.
 	at := len(d.nodes)
-	inner := decoder{Reader: serde.Reader{Data: []byte(text)}, ctx: d.ctx, in: text, nodes: d.nodes, masker: d.masker, embeddedBytes: d.embeddedBytes + len(text)}
+	inner := decoder{Reader: serde.Reader{Data: []byte(text)}, ctx: d.ctx, in: text, nodes: d.nodes, masker: d.masker,
+		embeddedBytes: d.embeddedBytes + len(text)}
 	switch err := inner.json(); {
 	case err == nil:
 		inner.maskJSON(int32(at), p)

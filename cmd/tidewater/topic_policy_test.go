@@ -35,6 +35,7 @@ func TestPolicyMistakesAreExplained(t *testing.T) {
 	const trial = "tidewater.policy.trial.rules"
 	must(t, "", "topic", "create", "u", "-c", trial+"=odd: value.pin % 2 == 1", bs.kafka(0))
 	refused(t, []string{"topic", "alter", "u", "--set", masks + "pin: remove", "--keep-rules", bs.kafka(0)}, "the rules odd would read the original")
-	must(t, "", "topic", "alter", "u", "--set", masks+`pin: replace "`+strings.Repeat("*", 300)+`"`, "--unset", trial, "--set", "max.message.bytes=200", bs.kafka(0))
+	must(t, "", "topic", "alter", "u", "--set", masks+`pin: replace "`+strings.Repeat("*", 300)+`"`,
+		"--unset", trial, "--set", "max.message.bytes=200", bs.kafka(0))
 	must(t, `{"pin": 1}`, "produce", "u", bs.kafka(0)) // only the mask makes it too large
 }

@@ -79,8 +79,8 @@ const answerScript = `function answer(expression) {
 }
 `
 
-// nodeDeviates matches the expressions for which Node.js is no reference. It rejects ISO 8601's zone
-// without minutes. With the flag u, it finds empty matches inside a surrogate pair.
+// nodeDeviates matches the expressions for which Node.js is no reference. It rejects ISO 8601's
+// zone without minutes. With the flag u, it finds empty matches inside a surrogate pair.
 var nodeDeviates = regexp.MustCompile(`T[\d:]+-05"|😀.*(\(\?<?!|\\B).*[/"]g?i?u|(\(\?<?!|\\B).*[/"]g?i?u.*😀`)
 
 // An expression has the value that it has in Node.js, or it throws.

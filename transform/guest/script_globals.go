@@ -20,11 +20,12 @@ func (s *script) addGlobals() {
 	}
 	stdout, stderr := s.printer(s.stdout), s.printer(s.stderr)
 	for name, value := range map[string]any{
-		"env":      env,
-		"console":  s.object("log", stdout, "info", stdout, "debug", stdout, "warn", stderr, "error", stderr),
-		"registry": s.object("schema", s.registrySchema, "subject", s.registrySubject, "create", s.registryCreate, "decode", s.registryDecode, "encode", s.registryEncode),
-		"toBytes":  s.toBytes,
-		"toText":   func(call goja.FunctionCall) goja.Value { return stringOf(s.vm, s.bytesOf(call.Argument(0))) },
+		"env":     env,
+		"console": s.object("log", stdout, "info", stdout, "debug", stdout, "warn", stderr, "error", stderr),
+		"registry": s.object("schema", s.registrySchema, "subject", s.registrySubject, "create", s.registryCreate,
+			"decode", s.registryDecode, "encode", s.registryEncode),
+		"toBytes": s.toBytes,
+		"toText":  func(call goja.FunctionCall) goja.Value { return stringOf(s.vm, s.bytesOf(call.Argument(0))) },
 	} {
 		set(s.vm.GlobalObject(), name, s.vm.ToValue(value))
 	}

@@ -1,6 +1,7 @@
 package guest
 
-// This file has JSON.parse. The engine's own rounds numbers, and replaces halves of surrogate pairs.
+// This file has JSON.parse. The engine's own rounds numbers, and replaces halves of surrogate
+// pairs.
 
 import (
 	_ "embed"
