@@ -5,21 +5,24 @@ type Pool string
 
 // The pools. docs/operations/memory.md says what each holds.
 const (
-	Requests        Pool = "requests"
-	SmallRequests   Pool = "small_requests"
-	Logins          Pool = "logins"
-	DecodedRequests Pool = "decoded_requests"
-	FetchAnswers    Pool = "fetch_answers"
-	ColdReads       Pool = "cold_reads"
-	Answers         Pool = "answers"
-	Policies        Pool = "policies"
-	Proxy           Pool = "proxy"
-	Catalog         Pool = "catalog"
-	Registry        Pool = "registry"
+	Requests          Pool = "requests"
+	SmallRequests     Pool = "small_requests"
+	Logins            Pool = "logins"
+	DecodedRequests   Pool = "decoded_requests"
+	FetchAnswers      Pool = "fetch_answers"
+	FetchedPartitions Pool = "fetched_partitions"
+	ConnectionBuffers Pool = "connection_buffers"
+	ColdReads         Pool = "cold_reads"
+	Answers           Pool = "answers"
+	Policies          Pool = "policies"
+	Proxy             Pool = "proxy"
+	Catalog           Pool = "catalog"
+	Registry          Pool = "registry"
 
 	GroupMembers   Pool = "group_members"
 	GroupOffsets   Pool = "group_offsets"
 	Transactions   Pool = "transactions"
+	Producers      Pool = "producers"
 	ProxyConsumers Pool = "proxy_consumers"
 
 	UnwrittenBatches Pool = "unwritten_batches"
@@ -61,22 +64,25 @@ type rule struct {
 
 var rules = map[Pool]rule{
 	// Clients fill these pools while their requests run.
-	Requests:        {fraction: 1. / 8, least: 16 * mib},
-	SmallRequests:   {fraction: 1. / 16, least: 8 * mib},
-	Logins:          {fraction: 1. / 128, least: mib},
-	DecodedRequests: {fraction: 1. / 16, least: 8 * mib},
-	FetchAnswers:    {fraction: 1. / 4, least: 32 * mib, cost: 2}, // read buffers have a few sizes
-	ColdReads:       {fraction: 1. / 8, least: 16 * mib},
-	Answers:         {fraction: 1. / 16, least: 8 * mib},
-	Policies:        {fraction: 1. / 4, least: 32 * mib},
-	Proxy:           {fraction: 1. / 8, least: 16 * mib},
-	Catalog:         {least: 64 * mib, cost: 8}, // four of the largest requests; it counts JSON, which is then decoded
-	Registry:        {least: 128 * mib},         // four of the largest answers
+	Requests:          {fraction: 1. / 8, least: 16 * mib},
+	SmallRequests:     {fraction: 1. / 16, least: 8 * mib},
+	Logins:            {fraction: 1. / 128, least: mib},
+	DecodedRequests:   {fraction: 1. / 16, least: 8 * mib},
+	FetchAnswers:      {fraction: 1. / 4, least: 32 * mib, cost: 2}, // read buffers have a few sizes
+	FetchedPartitions: {fraction: 1. / 8, least: 16 * mib},
+	ConnectionBuffers: {fraction: 1. / 32, least: 4 * mib},
+	ColdReads:         {fraction: 1. / 8, least: 16 * mib},
+	Answers:           {fraction: 1. / 16, least: 8 * mib},
+	Policies:          {fraction: 1. / 4, least: 32 * mib},
+	Proxy:             {fraction: 1. / 8, least: 16 * mib},
+	Catalog:           {least: 64 * mib, cost: 8}, // four of the largest requests; it counts JSON, which is then decoded
+	Registry:          {least: 128 * mib},         // four of the largest answers
 
 	// Clients leave these behind. Waiting would not free them, so they must fit together.
 	GroupMembers:   {fraction: 1. / 16, least: 16 * mib},
 	GroupOffsets:   {fraction: 1. / 8, least: 32 * mib},
 	Transactions:   {fraction: 1. / 32, least: 8 * mib},
+	Producers:      {fraction: 1. / 16, least: 64 * mib},
 	ProxyConsumers: {fraction: 1. / 32, least: 4 * mib},
 
 	// The first three count the same bytes. Only UnwrittenBatches is shared fairly, so it must be full
@@ -107,3 +113,11 @@ func (r rule) size(total int64) int64 {
 	}
 	return size
 }
+
+// ConnectionsMax returns how many Kafka connections fit into a quarter of total. An idle one with
+// TLS takes about 64 KiB.
+func ConnectionsMax(total int64) int { return int(max(total, CoveredMin) / 4 / (64 << 10)) }
+
+// ReplicasMax returns how many replicas of partitions fit into an eighth of total. An idle one
+// takes less than 32 KiB.
+func ReplicasMax(total int64) int { return int(max(total, CoveredMin) / 8 / (32 << 10)) }
