@@ -15,6 +15,7 @@ import (
 	"tidewater/broker/log/segment"
 	"tidewater/broker/peer"
 	"tidewater/broker/peer/rpc"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/limit/memory"
 	"tidewater/internal/limit/scheduler"
 	"tidewater/internal/logio"
@@ -204,6 +205,9 @@ func newBudget(pools *memory.Budget) *partition.Budget {
 	pools.Track(memory.UnwrittenBatches, func() int64 { pending, _ := b.Use(); return pending })
 	pools.Track(memory.RecentBatches, func() int64 { _, cached := b.Use(); return cached })
 	pools.Shrinkable(memory.RecentBatches, b.ResizeCache)
+	producers := fair.NewStorageLimit(pools.Size(memory.Producers))
+	b.LimitProducers(producers)
+	pools.Track(memory.Producers, producers.Used)
 	return b
 }
 

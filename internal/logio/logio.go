@@ -39,6 +39,9 @@ var (
 	// ErrNotEnoughReplicas: fewer replicas are up than min.insync.replicas;
 	// nothing was appended. Retriable.
 	ErrNotEnoughReplicas = errors.New("fewer replicas are up than min.insync.replicas")
+	// ErrTooManyProducers: the broker has no memory for a new producer id of this client; nothing was
+	// appended. Retriable.
+	ErrTooManyProducers = errors.New("the broker remembers too many producer ids")
 	// ErrNotChecked: the topic's policy cannot be applied at the moment; nothing was appended.
 	// Retriable.
 	ErrNotChecked = errors.New("the topic's policy cannot be applied now")

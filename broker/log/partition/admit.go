@@ -8,6 +8,7 @@ import (
 	"math"
 	"time"
 
+	"tidewater/broker/log/multiraft"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
@@ -172,7 +173,7 @@ func (a *admission) readEach(heads iter.Seq[*record.Record]) {
 
 func (a *admission) recompress(body []byte) (record.Batch, error) {
 	if body == nil {
-		return a.batch.Recompress(a.settings.Compression, a.settings.MaxMessageBytes)
+		return a.batch.Recompress(a.settings.Compression, min(a.settings.MaxMessageBytes, multiraft.EntryBytesMaxDefault))
 	}
 	return a.batch.WithBody(body, a.settings.Compression)
 }

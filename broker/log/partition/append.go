@@ -201,6 +201,9 @@ func (p *Partition) checkAppend(g Group, r *logio.AppendRequest) (dup *recentBat
 		copied := *found // found points into live, which may change after mu is released
 		return &copied, nil
 	}
+	if err := p.admitProducer(r); err != nil {
+		return nil, fmt.Errorf("%s: %w", p.Name(), err)
+	}
 	return nil, p.cfg.Budget.room(p, r, size)
 }
 

@@ -20,9 +20,10 @@ import (
 type Budget struct {
 	pendingMax           int64
 	decompressionLimiter decompressionLimiter
-	endings              atomic.Int64 // ended transactions that partitions remember (openings)
-	waiting              *fair.Limit  // bytes of appends in the queues of all partitions
-	shared               *fair.Limit  // shares pendingMax out
+	endings              atomic.Int64       // ended transactions that partitions remember (openings)
+	waiting              *fair.Limit        // bytes of appends in the queues of all partitions
+	shared               *fair.Limit        // shares pendingMax out
+	producers            *fair.StorageLimit // see producer_memory.go
 	writers              map[fair.Client]*writer
 
 	mu       sync.Mutex
@@ -57,6 +58,7 @@ func NewBudget(pendingMax, cacheMax int64) *Budget {
 		pendingMax: pendingMax, cacheMax: cacheMax, decompressionLimiter: newDecompressionLimiter(),
 		waiting: fair.New(fair.Config{Max: max(pendingMax/4, 1)}), queues: map[queueKey]*fair.Share{},
 		shared: fair.New(fair.Config{Max: pendingMax, Reserve: pendingMax / adminShare}), writers: map[fair.Client]*writer{},
+		producers: fair.NewStorageLimit(1 << 50),
 	}
 }
 

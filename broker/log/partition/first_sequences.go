@@ -87,7 +87,8 @@ func (fs firstSequences) forget(known *producers) {
 
 // retried reports whether a producer sends a batch again after the error err.
 func retried(err error) bool {
-	for _, e := range []error{logio.ErrNotLeader, logio.ErrNotEnoughReplicas, logio.ErrNotVerified, logio.ErrNotChecked, logio.ErrBusy, logio.ErrStorage} {
+	for _, e := range []error{logio.ErrNotLeader, logio.ErrNotEnoughReplicas, logio.ErrNotVerified, logio.ErrNotChecked, logio.ErrBusy, logio.ErrStorage,
+		logio.ErrTooManyProducers} {
 		if errors.Is(err, e) {
 			return true
 		}

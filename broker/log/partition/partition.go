@@ -51,6 +51,7 @@ type Partition struct {
 	watchers          watchers // callers of Notify
 	firstSequences    firstSequences
 	guards            guards
+	producerCharge    producerCharge
 	transactionStarts transactionStarts
 	guardLast         uint64           // id of the newest guard
 	unwritten         unwrittenBatches // of Budget
@@ -320,6 +321,7 @@ func (p *Partition) shut(remove bool) error {
 	again := p.closed && !remove
 	pending := p.tail.pendingBytes
 	p.closed, p.tail = true, tail{}
+	p.chargeProducers()
 	p.transactionStarts.clear(&p.cfg.Budget.endings)
 	idle := !p.working
 	p.mu.Unlock()

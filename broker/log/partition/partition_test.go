@@ -637,3 +637,21 @@ func TestUnconfirmedLeaderShowsNoMarks(t *testing.T) {
 }
 
 func second[T any](_ T, err error) error { return err }
+
+// A read that returns little or nothing holds no buffer of the disk.
+func TestSmallReadHoldsNoBuffer(t *testing.T) {
+	w := newWorld(t)
+	w.budget = NewBudget(1<<30, 0)
+	w.open()
+	for _, size := range []int{10, 100_000} {
+		w.p.Append(logio.AppendRequest{Batch: w.batch(1, size, nil), Acks: logio.AcksAll, Done: func(logio.AppendResult) {}})
+		w.step()
+	}
+	w.write(false)
+	for offset, want := range []int{1, 0} {
+		res, err := w.p.Read(t.Context(), logio.ReadRequest{Offset: record.Offset(offset), BytesMax: 1000, CurrentEpoch: -1})
+		if err != nil || len(res.Batches) != want || res.Bytes[logio.FromMemory] > 0 || res.Release != nil {
+			t.Errorf("offset %d: %+v, %v", offset, res, err)
+		}
+	}
+}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"math"
+	"math/bits"
 	"slices"
 
 	"tidewater/internal/logio"
@@ -186,9 +187,14 @@ func (s *producers) producer(id int64, nowMs int64) *producer {
 
 // expire forgets producers that were not used since beforeMs, unless they have an open transaction.
 func (s *producers) expire(beforeMs int64) {
+	had := uint(len(s.byID))
 	maps.DeleteFunc(s.byID, func(id int64, p *producer) bool {
 		return p.usedMs < beforeMs && !s.txns.isOpen(id)
 	})
+	// A map never frees its memory. So copy it whenever it falls below a power of two.
+	if bits.Len(uint(len(s.byID))) < bits.Len(had) {
+		s.byID = maps.Collect(maps.All(s.byID))
+	}
 }
 
 func (s *producers) forgetIdlest(n int) {

@@ -1,6 +1,7 @@
 package partition
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -41,6 +42,7 @@ func (p *Partition) Read(ctx context.Context, r logio.ReadRequest) (logio.ReadRe
 			return res, p.unreadable(r.Offset, nil)
 		}
 	}
+	g.fitLease()
 	res.Batches, res.Bytes = g.batches, g.bytes
 	if g.lease != nil || g.releaseRemote != nil {
 		res.Release = g.readLease.release
@@ -117,6 +119,20 @@ func (b readLease) release() {
 	if b.releaseRemote != nil {
 		b.releaseRemote()
 	}
+}
+
+// fitLease copies the batches if their buffers are much larger than they are. A read from the disk
+// takes whole blocks, and always a first batch, even if take then leaves that out. A Fetch counts
+// only the batches, and may hold those of thousands of partitions.
+func (g *readState) fitLease() {
+	if g.lease == nil || g.lease.Bytes() <= 3*g.bytes[logio.FromDisk] {
+		return
+	}
+	for i, b := range g.batches {
+		g.batches[i] = bytes.Clone(b)
+	}
+	g.lease.Release()
+	g.lease = nil
 }
 
 // take adds batches from src as far as they fit. The offsets of a log have no gaps, since

@@ -23,10 +23,7 @@ func (p *Partition) Retain(ctx context.Context) error {
 	p.mu.Lock()
 	s, lead, local := p.settings, p.lead.Ready && p.stopped == nil, p.localStart
 	forgotten := p.marks.archived == 0 && p.marks.manifest > 0
-	before := p.nowMs() - p.cfg.ProducerExpiration.Milliseconds()
-	p.firstSequences.forget(&p.live.producers)
-	p.live.producers.expire(before)
-	p.stable.producers.expire(before)
+	p.expireProducers()
 	p.mu.Unlock()
 	if lead && (forgotten || !s.Tiered && s.RemoteDeleteOnDisable) {
 		p.moveLogStart(local)

@@ -15,7 +15,7 @@ const readBufferBytes = 1<<20 + 2*indexEveryBytes
 // enough for an answer with 16 partitions.
 type readBuffer struct{ from, bytes, spareMax int }
 
-// A buffer has about twice the size of its read at most, because the pool of Fetch answers counts
+// alloc takes at most about twice the size of a read, because the pool of Fetch answers counts
 // only the batches. So none is in huge pages, which take 4 MiB of the heap for 1 MiB. Other sizes
 // get memory of their own.
 var readBuffers = [...]readBuffer{
@@ -34,7 +34,11 @@ type Lease struct {
 	cache *Cache
 	bufs  [][]byte
 	rest  []byte // of the last buffer that carve has begun
+	bytes int64
 }
+
+// Bytes returns the size of all buffers that the reads have taken since the last Release.
+func (r *Lease) Bytes() int64 { return r.bytes }
 
 // Release returns the buffers. The batches of the reads must not be used afterwards.
 func (r *Lease) Release() {
@@ -49,20 +53,21 @@ func (r *Lease) Release() {
 			*spare = append(*spare, b)
 		}
 	}
-	r.bufs, r.rest = nil, nil
+	r.bufs, r.rest, r.bytes = nil, nil, 0
 }
 
 // alloc returns n bytes with undefined content.
 func (r *Lease) alloc(n int) []byte {
 	size := slices.IndexFunc(readBuffers[:], func(of readBuffer) bool { return n >= of.from && n <= of.bytes })
 	if size < 0 {
+		r.bytes += int64(n + disk.BlockBytes)
 		return disk.Alloc(n)
 	}
 	b := r.cache.spareRead(size)
 	if b == nil {
 		b = disk.Alloc(readBuffers[size].bytes)
 	}
-	r.bufs = append(r.bufs, b)
+	r.bufs, r.bytes = append(r.bufs, b), r.bytes+int64(len(b))
 	return b[:n]
 }
 

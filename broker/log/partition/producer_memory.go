@@ -1,0 +1,105 @@
+package partition
+
+import (
+	"fmt"
+	"time"
+
+	"tidewater/internal/limit/fair"
+	"tidewater/internal/logio"
+)
+
+// A partition remembers each producer id for a day, and a client can invent ids. So all partitions
+// share a limit (Budget.LimitProducers). From half of it on, they forget idle producers earlier. A
+// client that has its share gets no further ids into partitions that know many.
+const (
+	// producerBytes is about the memory for a producer, in the live and in the stable state.
+	// expectedBytes is that for an entry of firstSequences or guards.
+	producerBytes, expectedBytes = 600, 80
+	// producersFew is how many producers each partition accepts in any case.
+	producersFew = 16
+	// pressedExpiration is far above the time for which clients retry by default, 2 to 5 minutes.
+	pressedExpiration = 15 * time.Minute
+	// pressedExpectedMax replaces firstSequencesMax and guardsMax while memory is short.
+	pressedExpectedMax = 256
+)
+
+var errProducerMemory = fmt.Errorf("%w: reuse producers instead of creating new ones, or raise the broker's setting memory", logio.ErrTooManyProducers)
+
+// LimitProducers sets the limit for the state of producers, in bytes. Call it before the first
+// partition opens. Without it, only each partition has a limit.
+func (b *Budget) LimitProducers(limit *fair.StorageLimit) { b.producers = limit }
+
+// producerCharge is a partition's part of the limit. The log does not say which client has brought
+// a producer. So growth counts for the client of the last append, or else for the zero client.
+type producerCharge struct {
+	total int64
+	by    map[fair.Client]int64
+	last  fair.Client
+}
+
+// set changes the total. A decrease relieves all clients in proportion.
+func (c *producerCharge) set(limit *fair.StorageLimit, bytes int64) {
+	add := func(client fair.Client, n int64) {
+		if c.by == nil {
+			c.by = map[fair.Client]int64{}
+		}
+		limit.Add(client, n)
+		c.total += n
+		if c.by[client] += n; c.by[client] == 0 {
+			delete(c.by, client)
+		}
+	}
+	if before := c.total; bytes < before {
+		for client, n := range c.by { // each by itself: the order shows nowhere
+			add(client, n*bytes/before-n)
+		}
+	}
+	if bytes > c.total {
+		add(c.last, bytes-c.total)
+	}
+}
+
+// chargeProducers brings the partition's part of the limit up to date. It needs mu.
+func (p *Partition) chargeProducers() {
+	bytes := producerBytes*len(p.live.producers.byID) + expectedBytes*(len(p.firstSequences)+len(p.guards))
+	if p.closed {
+		bytes = 0
+	}
+	p.producerCharge.set(p.cfg.Budget.producers, int64(bytes))
+}
+
+// admitProducer refuses the first batch of a producer if its client has no room. It needs mu.
+func (p *Partition) admitProducer(r *logio.AppendRequest) error {
+	known, id := p.live.producers.byID, r.Batch.ProducerID()
+	if id < 0 || r.Internal || known[id] != nil {
+		return nil
+	}
+	p.chargeProducers()
+	p.producerCharge.last = r.Client
+	if len(known) >= producersFew && !p.cfg.Budget.producers.Fits(r.Client, producerBytes) {
+		return errProducerMemory
+	}
+	return nil
+}
+
+// expireProducers forgets idle producers. It needs mu.
+func (p *Partition) expireProducers() {
+	idle := p.cfg.ProducerExpiration
+	p.firstSequences.forget(&p.live.producers)
+	if limit := p.cfg.Budget.producers; limit.Used() > limit.Max()/2 {
+		if len(p.live.producers.byID) > producersFew {
+			idle = min(idle, pressedExpiration)
+		}
+		if len(p.firstSequences) > pressedExpectedMax {
+			p.firstSequences = nil
+		}
+		if len(p.guards) > pressedExpectedMax {
+			p.guards = nil
+		}
+	}
+	before := p.nowMs() - idle.Milliseconds()
+	p.live.producers.expire(before)
+	p.stable.producers.expire(before)
+	p.chargeProducers()
+	p.producerCharge.last = fair.Client{}
+}
