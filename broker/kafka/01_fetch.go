@@ -93,6 +93,8 @@ type fetch struct {
 	endpoints   []byte        // the tags of the answer; nil for none
 	answered    answeredTopics
 	cold        coldFetch
+	partsMemory memoryCharge     // of parts, until the answer is written
+	kept        memoryCharge     // of the buffers that the next Fetch reuses
 	reader      *coldread.Reader // outlasts the Fetch; nil until a partition is cold
 }
 
@@ -154,7 +156,7 @@ func (c *conn) finishFetch(ctx context.Context, x *exchange) answer {
 	code, _ := c.s.code(&x.request, err)
 	parts := f.encode(&x.request, code, id)
 	x.quotaUsage.stop()
-	c.holdFetch(f.size + len(f.head) + len(f.parts)*fetchedBytes)
+	c.holdFetch(f.size + len(f.head))
 	if x.quotaUsage.throttleMs() == 0 {
 		x.quotaUsage.countFetch(len(f.head) + f.size)
 	}
@@ -170,6 +172,9 @@ func (c *conn) runFetch(ctx context.Context, r *request, m *kmsg.FetchRequest) (
 	f := &c.fetch
 	if m.ReplicaID >= 0 || m.ReplicaState.ID >= 0 {
 		return 0, refuse(kerr.InvalidRequest, "this broker does not serve Fetch requests of replicas")
+	}
+	if !c.reserveParts(ctx, m) {
+		return 0, refuse(kerr.FetchSessionIDNotFound, "the connection is closing")
 	}
 	if err := c.s.sessions.begin(m, f, time.Now()); err != nil {
 		f.parts = f.parts[:0]
@@ -216,6 +221,23 @@ func (c *conn) runFetch(ctx context.Context, r *request, m *kmsg.FetchRequest) (
 	}
 	who := sessionOwnersOf(c.counted.Load().client, c.nc.RemoteAddr().String())
 	return c.s.sessions.create(m, f, who, time.Now()), nil
+}
+
+// reserveParts waits for the memory of a Fetch's partitions. A request of a few bytes can stand for
+// a large session, which may grow during the wait. It returns false if ctx has ended first.
+func (c *conn) reserveParts(ctx context.Context, m *kmsg.FetchRequest) bool {
+	held := &c.fetch.partsMemory
+	for {
+		need := c.s.sessions.size(m) * fetchedBytes
+		if need <= max(2*held.bytes, ownBytes) {
+			return true
+		}
+		held.release() // two Fetches must not wait for each other
+		if n, _ := c.memory.partitions.Take(ctx, int64(need), int64(need)); n == 0 {
+			return false
+		}
+		*held = memoryCharge{&c.memory.partitions, need}
+	}
 }
 
 // within returns how many of n bytes the partitions can fill. Memory that is reserved for nothing
@@ -501,11 +523,14 @@ func (c *conn) clearFetch() {
 	}
 	clear(f.parts)
 	f.parts = f.parts[:0]
-	if cap(f.parts) > fetchKeptPartitions {
-		f.parts, f.head, f.cuts, f.listed = nil, nil, nil, nil
+	clear(f.listed)
+	f.partsMemory.release()
+	if bytes := cap(f.parts)*fetchedBytes + cap(f.head); bytes > fetchKeptBytes || !f.kept.tryGrow(bytes) {
+		f.parts, f.head, f.cuts, f.listed, f.answered = nil, nil, nil, nil, nil
+		f.kept.release()
 	}
 	f.session, f.wantSession, f.failed, f.size, f.endpoints, f.cold = nil, false, false, 0, nil, coldFetch{}
 }
 
-// fetchKeptPartitions limits the memory that a connection keeps between two Fetches.
-const fetchKeptPartitions = 1024
+// fetchKeptBytes limits the memory that a connection keeps between two Fetches.
+const fetchKeptBytes = 1 << 20

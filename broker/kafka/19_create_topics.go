@@ -46,6 +46,10 @@ func (s *Server) createTopics(ctx context.Context, r *request, m *kmsg.CreateTop
 		if seen[t.Topic] > 1 {
 			seen[t.Topic] = 0
 			err = refuse(kerr.InvalidRequest, fmt.Sprintf("topic %s is in the request more than once", t.Topic))
+		} else if len(resp.Topics) >= createdTopicsMax {
+			err = errTooManyTopics
+		} else if ctx.Err() != nil {
+			err = refuse(kerr.RequestTimedOut, "the earlier topics of the request have used up its timeout: send this one again")
 		} else {
 			err = s.createTopic(ctx, r, t, m.ValidateOnly, &rt)
 		}
@@ -54,6 +58,12 @@ func (s *Server) createTopics(ctx context.Context, r *request, m *kmsg.CreateTop
 	}
 	return resp
 }
+
+// createdTopicsMax limits a request, because its answer has all properties of each topic. Kafka
+// allows as many partitions.
+const createdTopicsMax = 10_000
+
+var errTooManyTopics = refuse(kerr.PolicyViolation, fmt.Sprintf("a request can create at most %d topics: send the rest in another one", createdTopicsMax))
 
 // createStrictMin is the first version that knows THROTTLING_QUOTA_EXCEEDED.
 const createStrictMin = 6

@@ -24,6 +24,7 @@ type access struct {
 	who     *auth.Client     // the client whose rights are in decided
 	rules   *auth.Rules      // the ACLs on which decided is based
 	decided map[accessCheck]bool
+	memory  memoryCharge // of decided
 }
 
 type accessCheck struct {
@@ -32,8 +33,8 @@ type accessCheck struct {
 	name      string
 }
 
-// decidedMax limits what a connection remembers, to about 100 KB.
-const decidedMax = 1024
+// A connection remembers up to decidedMax decisions. Each takes decidedBytes besides its name.
+const decidedMax, decidedBytes = 1024, 64
 
 // old reports whether the ACLs have changed since they were last used.
 func (a *access) old() bool { return a != nil && a.by != nil && a.by.Rules() != a.rules }
@@ -44,12 +45,15 @@ func (a *access) may(who *auth.Client, o auth.Operation, kind auth.ResourceType,
 	}
 	if rules := a.by.Rules(); rules != a.rules || who != a.who || len(a.decided) >= decidedMax {
 		a.rules, a.who, a.decided = rules, who, map[accessCheck]bool{}
+		a.memory.release()
 	}
 	q := accessCheck{o, kind, name}
 	yes, known := a.decided[q]
 	if !known {
 		yes = a.by.Allows(a.rules, who, o, kind, name)
-		a.decided[q] = yes
+		if a.memory.tryGrow(a.memory.bytes + decidedBytes + len(name)) {
+			a.decided[q] = yes
+		}
 	}
 	return yes
 }
@@ -85,9 +89,9 @@ func (r *request) need(o auth.Operation, kind auth.ResourceType, name string) er
 		return nil
 	}
 	if auth.OfTransform(kind, name) {
-		return refuse(deniedCode(kind), fmt.Sprintf("%s %q belongs to a transform: use 'tidewater transform', or another name", kindName(kind), name))
+		return refuse(deniedCode(kind), fmt.Sprintf("%s %.250q belongs to a transform: use 'tidewater transform', or another name", kindName(kind), name))
 	}
-	return refuse(deniedCode(kind), fmt.Sprintf("%s is not authorized for this operation on %s %q", r.who.Principal, kindName(kind), name))
+	return refuse(deniedCode(kind), fmt.Sprintf("%s is not authorized for this operation on %s %.250q", r.who.Principal, kindName(kind), name))
 }
 
 // needByID is need for a topic that the request names by its id. The error does not reveal the
@@ -173,6 +177,7 @@ func kindName(kind auth.ResourceType) string {
 // resolveFor finds a topic to which the client wants to do o. Without the right, the error is the
 // same whether or not the topic exists. Ids are not secret.
 func (s *Server) resolveFor(r *request, o auth.Operation, name []byte, id record.TopicID, byID bool) (topicRef, error) {
+	name = name[:min(len(name), topicNameBytesMax+1)] // still no topic's name, but cheap to repeat for each partition
 	t, err := s.resolve(name, id, byID)
 	asked := t.name
 	switch {
@@ -191,7 +196,7 @@ func (s *Server) resolveFor(r *request, o auth.Operation, name []byte, id record
 
 // findFor is resolveFor and partition, for requests that name topics.
 func (s *Server) findFor(r *request, o auth.Operation, topic string, partition int32) (Partition, error) {
-	t, err := s.resolveFor(r, o, []byte(topic), record.TopicID{}, false)
+	t, err := s.resolveFor(r, o, []byte(topic[:min(len(topic), topicNameBytesMax+1)]), record.TopicID{}, false)
 	if err != nil {
 		return nil, err
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/broker/cluster"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/record"
 	"tidewater/security/auth"
 )
@@ -202,7 +203,9 @@ func TestRefusalByIDHidesTheName(t *testing.T) {
 // rules change.
 func TestDecisionsAreRemembered(t *testing.T) {
 	z := rulesOf(auth.ACL{Resource: auth.Topic, Name: "a topic with a long name, longer than what stays on a stack", Operation: auth.Write})
-	a, who := &access{by: z}, &auth.Client{Principal: auth.Anonymous}
+	var kept fair.Share
+	fair.New(fair.Config{Max: 1 << 20}).Join(&kept, fair.Client{})
+	a, who := &access{by: z, memory: memoryCharge{of: &kept}}, &auth.Client{Principal: auth.Anonymous}
 	name := "a topic with a long name, longer than what stays on a stack"
 	if n := testing.AllocsPerRun(100, func() {
 		if !a.may(who, auth.Write, auth.Topic, name) || a.may(who, auth.Read, auth.Topic, name) {

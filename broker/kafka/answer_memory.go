@@ -44,6 +44,8 @@ func (s *Server) answerEstimate(x *exchange) int {
 		n = s.partitionsOf(m) * answerPartitionBytes
 	case *kmsg.DescribeConfigsRequest:
 		n = len(m.Resources) * answerResourceBytes
+	case *kmsg.CreateTopicsRequest:
+		n = len(m.Topics) * answerResourceBytes / 2
 	case *kmsg.FindCoordinatorRequest:
 		n = len(m.CoordinatorKeys) * answerNameBytes
 	case *kmsg.EnvelopeRequest:
@@ -59,6 +61,23 @@ func (s *Server) answerEstimate(x *exchange) int {
 	}
 	// The request may name things that do not exist, so the answer can be much smaller than that.
 	return min(n, int(s.limits.answers.Max()/4)+1)
+}
+
+// storedBytes returns how much of a group's state an answer repeats; 0 if that is too little to
+// count. The answer only refers to that state until it is encoded.
+func storedBytes(resp kmsg.Response) (n int) {
+	switch m := resp.(type) {
+	case *kmsg.JoinGroupResponse:
+		for i := range m.Members {
+			n += len(m.Members[i].MemberID) + len(m.Members[i].ProtocolMetadata)
+		}
+	case *kmsg.SyncGroupResponse:
+		n = len(m.MemberAssignment)
+	}
+	if n <= outKeptBytes {
+		return 0
+	}
+	return n
 }
 
 // partitionsOf counts the partitions that a Metadata request asks for.
@@ -119,7 +138,7 @@ func (cs *connections) closeStalled(now time.Time) {
 	defer cs.mu.Unlock()
 	for c := range cs.all { // a set
 		// Requests behind the Fetch, which the broker has read already, hold memory as well as its records.
-		if wake := c.waiting.Load(); wake != nil && (c.inFlight.Load() > 1 || c.memory.fetched.Used() > 0) {
+		if wake := c.waiting.Load(); wake != nil && (c.inFlight.Load() > 1 || c.memory.fetched.Used() > 0 || c.memory.partitions.Blocks()) {
 			c.hurried.Store(true)
 			loop.Wake(*wake)
 		}

@@ -204,7 +204,7 @@ func (s *Server) resolve(name []byte, id record.TopicID, byID bool) (topicRef, e
 	case t == nil && byID:
 		return topicRef{}, refuse(kerr.UnknownTopicID, fmt.Sprintf("no topic has the ID %s", id))
 	case t == nil:
-		return topicRef{}, refuse(kerr.UnknownTopicOrPartition, fmt.Sprintf("unknown topic %q", name))
+		return topicRef{}, refuse(kerr.UnknownTopicOrPartition, fmt.Sprintf("unknown topic %.250q", name))
 	}
 	return topicRef{t.ID, t.Name, t.Partitions, t.Internal, t}, nil
 }

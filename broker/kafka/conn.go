@@ -103,7 +103,7 @@ var errVersion = errors.New("unsupported version")
 const readBufferBytes = 4 << 10
 
 func newConn(s *Server, nc net.Conn, ip netip.Addr) *conn {
-	return &conn{
+	c := &conn{
 		s: s, via: &s.cfg.Listeners[0], nc: nc, ip: ip, host: "/" + ip.String(),
 		queue:      make(chan *exchange, s.cfg.PipelineMax),
 		backlog:    newBacklog(),
@@ -112,6 +112,8 @@ func newConn(s *Server, nc net.Conn, ip netip.Addr) *conn {
 		who:        &auth.Client{Principal: auth.Anonymous, Host: ip.String()},
 		appending:  access{by: s.cfg.Authorizer}, answering: access{by: s.cfg.Authorizer},
 	}
+	c.appending.memory.of, c.answering.memory.of, c.fetch.kept.of = &c.memory.kept, &c.memory.kept, &c.memory.kept
+	return c
 }
 
 // cut closes the socket, which soon ends both loops.

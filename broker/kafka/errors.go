@@ -48,6 +48,7 @@ func logCode(err error) *kerr.Error {
 		// Retriable. The client does not look for another leader.
 		{logio.ErrNotVerified, kerr.NotEnoughReplicas},
 		{logio.ErrNotChecked, kerr.NotEnoughReplicas},
+		{logio.ErrTooManyProducers, kerr.NotEnoughReplicas},
 		{policy.ErrNoKey, kerr.PolicyViolation},
 		{logio.ErrTooLarge, kerr.MessageTooLarge},
 		{logio.ErrInvalidTimestamp, kerr.InvalidTimestamp},
@@ -96,12 +97,27 @@ func logCode(err error) *kerr.Error {
 	return nil
 }
 
-// code returns the code and message for an error, and records that the request failed. If no table
-// has the error, it is a fault of the broker and is logged.
+// messagesBytesMax limits the error messages of one answer. A message can quote a long name, and be
+// repeated for each partition.
+const messagesBytesMax = 1 << 20
+
+// code returns the code and message for an error, and records that the request failed. After
+// messagesBytesMax, the messages are empty.
 func (s *Server) code(r *request, err error) (int16, string) {
 	if err == nil {
 		return 0, ""
 	}
+	code, message := s.classify(r, err)
+	if r.messagesBytes > messagesBytesMax {
+		return code, ""
+	}
+	r.messagesBytes += len(message)
+	return code, message
+}
+
+// classify looks up the code for an error. If no table has the error, it is a fault of the broker
+// and is logged.
+func (s *Server) classify(r *request, err error) (int16, string) {
 	r.failed = true
 	var own *refusal
 	if errors.As(err, &own) {

@@ -44,16 +44,17 @@ type exchange struct {
 // request is the argument of a handler.
 type request struct {
 	header
-	clientHost string
-	via        *Listener
-	from       *conn // its share sessions end with the connection
-	who        *auth.Client
-	access     *access
-	msg        kmsg.Request // decoded; nil for Produce
-	failed     bool         // an error code was answered
-	audited    bool         // the audit log has the request, or will get it
-	quotaUsage *quotaUsage
-	throttled  error // if not nil, mutate refuses each change with this error
+	clientHost    string
+	via           *Listener
+	from          *conn // its share sessions end with the connection
+	who           *auth.Client
+	access        *access
+	msg           kmsg.Request // decoded; nil for Produce
+	failed        bool         // an error code was answered
+	messagesBytes int          // of the error messages so far
+	audited       bool         // the audit log has the request, or will get it
+	quotaUsage    *quotaUsage
+	throttled     error // if not nil, mutate refuses each change with this error
 }
 
 // answer is the result of an exchange. The zero value: the answer was appended to the writer's
@@ -183,6 +184,14 @@ func (x *exchange) finish(c *conn, live, patience context.Context) answer {
 	case x.key == int16(kmsg.Fetch):
 		return c.finishFetch(patience, x)
 	default:
+		// The size of such an answer is known only when it is built, so each client builds few at once.
+		if x.api.grows && !x.api.waits && x.key != int16(kmsg.DescribeQuorum) { // that one waits for the controller
+			turn := c.s.limits.building.Reserve(live, c.counted.Load().client, 1)
+			if turn == nil {
+				return answer{cut: true}
+			}
+			defer turn.Release()
+		}
 		respond := c.handle
 		if c.s.cfg.Audit != nil && auditlog.RecordsKafka(x.key) && !c.commits.Routine(x.msg, time.Now()) && !x.routineByProxy() {
 			respond = c.handleAudited
@@ -190,6 +199,12 @@ func (x *exchange) finish(c *conn, live, patience context.Context) answer {
 		resp := respond(x, live, patience)
 		if resp == nil {
 			return answer{cut: true}
+		}
+		if n := storedBytes(resp); n > 0 {
+			c.setAnswerMemory(0) // two connections must not wait for each other
+			if !c.awaitAnswerMemory(live, n) {
+				return answer{cut: true}
+			}
 		}
 		c.answerHandled(x, resp)
 	}

@@ -4,6 +4,7 @@ import (
 	"container/list"
 	crand "crypto/rand"
 	"encoding/binary"
+	"maps"
 	"math"
 	"slices"
 	"sync"
@@ -83,6 +84,19 @@ func (c *fetchSessions) stats() (sessions, partitions, evictions int64) {
 	return int64(len(c.byID)), int64(c.partitions), c.evictions
 }
 
+// size returns how many partitions a request has at most, with those of its session.
+func (c *fetchSessions) size(m *kmsg.FetchRequest) (n int) {
+	for i := range m.Topics {
+		n += len(m.Topics[i].Partitions)
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if s := c.byID[m.SessionID]; s != nil {
+		n += len(s.order)
+	}
+	return n
+}
+
 // begin fills f with the partitions to fetch: those of the request itself, or those of its session
 // with the changes in the request.
 func (c *fetchSessions) begin(m *kmsg.FetchRequest, f *fetch, now time.Time) error {
@@ -93,7 +107,6 @@ func (c *fetchSessions) begin(m *kmsg.FetchRequest, f *fetch, now time.Time) err
 			c.remove(c.byID[m.SessionID])
 		}
 		f.wantSession = m.Version >= 7 && m.SessionEpoch == sessionEpochFirst
-		clear(f.listed)
 		eachWant(m, f.merge)
 		return nil
 	}
@@ -163,6 +176,9 @@ func (c *fetchSessions) change(s *fetchSession, m *kmsg.FetchRequest) {
 	}
 	if forgotten {
 		s.order = slices.DeleteFunc(s.order, func(p *sessionPart) bool { return p.removed })
+	}
+	if len(s.order) < cap(s.order)/4 { // neither frees memory by itself
+		s.order, s.parts = append([]*sessionPart(nil), s.order...), maps.Collect(maps.All(s.parts))
 	}
 }
 

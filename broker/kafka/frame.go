@@ -168,7 +168,11 @@ func (c *conn) firstBytes(key int16, size int) []byte {
 		return make([]byte, min(size, c.trustBytes))
 	}
 	if len(c.scratch) < size {
-		c.scratch = make([]byte, min(max(2*size, scratchBytesMin), trustBytesMin))
+		n := min(max(2*size, scratchBytesMin), trustBytesMin)
+		if !c.memory.kept.TryTake(int64(n - len(c.scratch))) {
+			return make([]byte, size)
+		}
+		c.scratch = make([]byte, n)
 	}
 	return c.scratch[:size]
 }

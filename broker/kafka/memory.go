@@ -27,6 +27,10 @@ type limits struct {
 	cold     *fair.Limit // bytes that are read from the bucket for later answers; apart from fetched, so that new records never wait for them
 	answers  *fair.Limit // bytes of all other answers
 	changes  *fair.Limit // requests that the controller carries out at the same time
+
+	partitions *fair.Limit  // bytes for the partitions of Fetches; a Fetch takes them before fetched
+	kept       *fair.Limit  // bytes that connections keep between requests; nobody waits for them
+	building   *fair.Capped // answers of unknown size that are built at the same time
 }
 
 const (
@@ -38,6 +42,8 @@ const (
 	// changesMax is half of what the controller accepts from one broker at a time. The other half is
 	// for the broker itself.
 	changesMax = 128
+	// buildingMax and buildingPerClient are the limits of limits.building.
+	buildingMax, buildingPerClient = 64, 2
 	// overloadFactor: the memory of requests may reach this many times its limit. One client can begin
 	// ten thousand requests while there is memory, and then send them all.
 	overloadFactor = 4
@@ -60,16 +66,20 @@ func newLimits(cfg *Config, pressed func()) limits {
 		cold:     bytes(memory.ColdReads, 0),
 		answers:  bytes(memory.Answers, 0),
 		changes:  fair.New(fair.Config{Max: changesMax, Reserve: changesMax / reserveShare}),
+
+		partitions: bytes(memory.FetchedPartitions, 0),
+		kept:       bytes(memory.ConnectionBuffers, ownBytes),
+		building:   fair.NewTurns(buildingMax, buildingPerClient),
 	}
 }
 
 // connShares are the parts of the limits that one connection uses.
 type connShares struct {
-	large, small, logins, decoded, decoding, fetched, cold, answers, changes fair.Share
+	large, small, logins, decoded, decoding, fetched, cold, answers, changes, partitions, kept fair.Share
 }
 
 // all returns each limit with the part that h uses.
-func (h *connShares) all(l *limits) [9]struct {
+func (h *connShares) all(l *limits) [11]struct {
 	limit *fair.Limit
 	share *fair.Share
 } {
@@ -79,6 +89,7 @@ func (h *connShares) all(l *limits) [9]struct {
 	}{
 		{l.large, &h.large}, {l.small, &h.small}, {l.logins, &h.logins}, {l.decoded, &h.decoded},
 		{l.decoding, &h.decoding}, {l.fetched, &h.fetched}, {l.cold, &h.cold}, {l.answers, &h.answers}, {l.changes, &h.changes},
+		{l.partitions, &h.partitions}, {l.kept, &h.kept},
 	}
 }
 
@@ -129,9 +140,9 @@ type memoryCharge struct {
 }
 
 // begin waits until a request of this size may be read. It reserves the memory of a small request,
-// and of the first bytes of a large one.
+// and of the first buffer of a large one.
 func (c *conn) begin(ctx context.Context, size int) error {
-	of, first := c.memoryFor(size), min(size, trustBytesMin)
+	of, first := c.memoryFor(size), min(size, c.trustBytes)
 	n, waited := of.Take(ctx, int64(first), int64(first))
 	if waited {
 		c.s.counters.memoryWaits.Add(1)
@@ -157,6 +168,15 @@ func (c *conn) holdDecoded(ctx context.Context, n int) (memoryCharge, error) {
 		return memoryCharge{}, ctx.Err()
 	}
 	return memoryCharge{&c.memory.decoded, n}, nil
+}
+
+// tryGrow raises the charge to at least bytes, if that needs no wait.
+func (ch *memoryCharge) tryGrow(bytes int) bool {
+	if bytes > ch.bytes && !ch.of.TryTake(int64(bytes-ch.bytes)) {
+		return false
+	}
+	ch.bytes = max(ch.bytes, bytes)
+	return true
 }
 
 // release releases the memory. It can be called again.

@@ -51,7 +51,7 @@ func (a *answeredTopics) add(s *Server, id record.TopicID, bytes, records int) {
 
 // reset prepares the set for the next answer.
 func (a *answeredTopics) reset() {
-	if len(*a) > fetchKeptPartitions {
+	if len(*a) > fetchKeptBytes/fetchedBytes {
 		*a = nil
 	}
 	clear(*a)

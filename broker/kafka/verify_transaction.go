@@ -145,7 +145,7 @@ func (c *TransactionCheck) GiveUp(last error) {
 	for i := range c.Partitions {
 		if p := &c.Partitions[i]; !p.Decided {
 			p.Decided, p.Err = true, refuse(kerr.NotEnoughReplicas,
-				fmt.Sprintf("the coordinator of transactional ID %q did not confirm the partition: %v", c.TransactionalID, last))
+				fmt.Sprintf("the coordinator of transactional ID %.250q did not confirm the partition: %v", c.TransactionalID, last))
 		}
 	}
 }
@@ -180,20 +180,20 @@ func (c *TransactionCheck) decision(code int16) (decided bool, err error) {
 	case kerr.ConcurrentTransactions.Code, kerr.NotCoordinator.Code, kerr.CoordinatorNotAvailable.Code, kerr.CoordinatorLoadInProgress.Code:
 		return false, nil
 	case kerr.ProducerFenced.Code: // Produce and TxnOffsetCommit do not have this code
-		return true, refuse(kerr.InvalidProducerEpoch, fmt.Sprintf("producer %d epoch %d of transactional id %q is fenced",
+		return true, refuse(kerr.InvalidProducerEpoch, fmt.Sprintf("producer %d epoch %d of transactional id %.250q is fenced",
 			c.Producer, c.Epoch, c.TransactionalID))
 	case kerr.InvalidTxnState.Code:
 		known := kerr.InvalidTxnState
 		if c.Abortable {
 			known = kerr.TransactionAbortable
 		}
-		return true, refuse(known, fmt.Sprintf("the partition is not in an open transaction of %q", c.TransactionalID))
+		return true, refuse(known, fmt.Sprintf("the partition is not in an open transaction of %.250q", c.TransactionalID))
 	}
 	known, _ := kerr.ErrorForCode(code).(*kerr.Error)
 	if known == nil {
 		known = kerr.UnknownServerError
 	}
-	return true, refuse(known, fmt.Sprintf("the coordinator of transactional ID %q answered: %s", c.TransactionalID, known.Message))
+	return true, refuse(known, fmt.Sprintf("the coordinator of transactional ID %.250q answered: %s", c.TransactionalID, known.Message))
 }
 
 const (

@@ -1,0 +1,79 @@
+package kafka
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"tidewater/internal/limit/memory"
+	"tidewater/internal/record"
+	"tidewater/security/auth"
+)
+
+func TestErrorsDoNotRepeatALongName(t *testing.T) {
+	s := newServer(newWorld(newFakeCluster()).config().withDefaults())
+	topic := kmsg.DescribeProducersRequestTopic{Topic: strings.Repeat("\x00", 32767)}
+	for p := range int32(5000) {
+		topic.Partitions = append(topic.Partitions, p)
+	}
+	answer := s.describeProducers(t.Context(), &request{}, &kmsg.DescribeProducersRequest{Topics: []kmsg.DescribeProducersRequestTopic{topic}})
+	if n := len(answer.AppendTo(nil)); n > 2*messagesBytesMax {
+		t.Errorf("the answer has %d bytes", n)
+	}
+}
+
+func TestIdleConnectionKeepsLittle(t *testing.T) {
+	cfg := newWorld(newFakeCluster()).config()
+	cfg.Memory, cfg.Authorizer = pools(memory.Sizes{memory.ConnectionBuffers: 1 << 20}), rulesOf()
+	c := entered(newServer(cfg.withDefaults()), nil)
+	for i := range 500 {
+		name := fmt.Sprintf("%32000d", i)
+		c.answering.may(c.who, auth.Read, auth.Topic, name)
+		c.fetch.merge(partitionRequest{fetchKey: fetchKey{name: name}})
+		c.fetch.head = append(c.fetch.head, name...)
+	}
+	if c.clearFetch(); len(c.answering.decided) > 33 || len(c.fetch.listed) > 0 || cap(c.fetch.head) > 0 {
+		t.Errorf("the connection keeps %d decisions, %d names and %d bytes", len(c.answering.decided), len(c.fetch.listed), cap(c.fetch.head))
+	}
+}
+
+// wideFetch returns a Fetch for so many partitions of the topic t.
+func wideFetch(partitions int32) *kmsg.FetchRequest {
+	m := fetchOf(11, "t", record.TopicID{}, 0)
+	for p := int32(1); p < partitions; p++ {
+		m.Topics[0].Partitions = append(m.Topics[0].Partitions, kmsg.FetchRequestTopicPartition{Partition: p, CurrentLeaderEpoch: -1, PartitionMaxBytes: 1})
+	}
+	return m
+}
+
+func TestSessionFreesForgottenPartitions(t *testing.T) {
+	sessions, m, f := newFetchSessions(10, 10_000), wideFetch(1000), &fetch{}
+	eachWant(m, f.merge)
+	s := sessions.byID[sessions.create(m, f, sessionOwners{}, time.Now())]
+	forgotten := kmsg.FetchRequestForgottenTopic{Topic: "t"}
+	for p := range int32(999) {
+		forgotten.Partitions = append(forgotten.Partitions, p)
+	}
+	if sessions.change(s, &kmsg.FetchRequest{ForgottenTopics: []kmsg.FetchRequestForgottenTopic{forgotten}}); len(s.parts) != 1 || cap(s.order) > 4 {
+		t.Errorf("the session has %d partitions, and memory for %d", len(s.parts), cap(s.order))
+	}
+}
+
+// A waiting Fetch holds memory for its partitions, and gives way to the next one.
+func TestPartitionsOfFetchesShareALimit(t *testing.T) {
+	w := open(t, func(c *Config) {
+		c.Memory, c.FetchWaitMax = pools(memory.Sizes{memory.FetchedPartitions: 100 * fetchedBytes}), time.Hour
+	})
+	w.topic(t, "t", 100)
+	waits := wideFetch(100)
+	waits.MinBytes, waits.MaxWaitMillis = 1, 3_600_000
+	w.dial(t).send(frameOf(1, waits))
+	until(t, "the first is counted", func() bool { return w.limits.partitions.Used() == 100*fetchedBytes })
+	if _, err := w.client(t).Request(within(t), wideFetch(100)); err != nil {
+		t.Fatal(err)
+	}
+	until(t, "both are answered", func() bool { return w.limits.partitions.Used() == 0 })
+}
