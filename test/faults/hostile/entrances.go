@@ -121,6 +121,7 @@ func (a *addresses) kafkaInputs(api kmsg.ApiVersionsResponseApiKey, calls []stri
 		for version := api.MaxVersion; version >= api.MinVersion; version-- {
 			if each := len(with(version, zeros(2))) - len(with(version, zeros(1))); each > 0 {
 				add(list, func(size int) []byte { return with(version, zeros(size/each)) })
+				add(list+" below long texts", func(size int) []byte { return encode(version, belowLongTexts(list, size)) })
 				break
 			}
 		}
@@ -131,6 +132,30 @@ func (a *addresses) kafkaInputs(api kmsg.ApiVersionsResponseApiKey, calls []stri
 		}
 	})
 	return inputs
+}
+
+// belowLongTexts gives a list many different items, and makes all texts outside the list long. That
+// finds code which copies a name for each item. The items are few enough to be accepted.
+func belowLongTexts(list string, size int) func(name string, v reflect.Value) {
+	return func(name string, v reflect.Value) {
+		if v.Kind() == reflect.String {
+			v.SetString(theirs + repeated("a", 32_000))
+		}
+		if name != list {
+			return
+		}
+		n := min(size/128, 9000)
+		v.Set(reflect.MakeSlice(v.Type(), n, n))
+		for i := range n {
+			fillPlainly(v.Index(i), "", func(_ string, field reflect.Value) {
+				if field.Kind() == reflect.String {
+					field.SetString(theirs + strconv.Itoa(i))
+				} else if field.Kind() == reflect.Int32 {
+					field.SetInt(int64(i))
+				}
+			})
+		}
+	}
 }
 
 // fillPlainly gives each list one item, each number the value 1, and each text a name to which the
