@@ -20,7 +20,7 @@ func (b *Broker) settings() []kafka.BrokerConfig {
 		Partitions: c.DefaultPartitions, PartitionsSet: c.DefaultPartitions != Default().DefaultPartitions,
 		ReplicationFactor:    cluster.DefaultReplicas(b.controller.View(), c.DefaultReplicationFactor, len(c.SeedAddrs())),
 		ReplicationFactorSet: c.DefaultReplicationFactor != 0,
-		Properties:           c.WithKerberos(c.KafkaProperties).InEffect(c.GroupInitialDelay),
+		Properties:           c.WithKerberos(c.KafkaProperties).InEffect(c.GroupInitialDelay, c.MemoryBytes()),
 	}
 	if registered := b.controller.View().Broker(c.NodeID); registered != nil {
 		s.Listeners = registered.Listeners

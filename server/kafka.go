@@ -91,7 +91,7 @@ func (b *Broker) kafkaConfig() kafka.Config {
 		Groups: b.coordinators.Groups, Shares: b.coordinators.Shares, Ends: b.coordinators.HighWatermarks,
 
 		Memory:     b.memory,
-		Handshakes: b.handshakes, ConnectionsMax: kafkaconfig.Broker(b.cfg.KafkaProperties).ConnectionsMax(),
+		Handshakes: b.handshakes, ConnectionsMax: kafkaconfig.Broker(b.cfg.KafkaProperties).ConnectionsMax(b.cfg.MemoryBytes()),
 		ConnectionsPerIPMax: int(kafkaconfig.Broker(b.cfg.KafkaProperties).Int("max.connections.per.ip")),
 
 		Log: b.log, Loggers: b.levels, Lines: b.lines, Audit: b.audit, Took: b.took.Request, Traffic: &b.traffic, Tracer: b.cfg.Tracer,

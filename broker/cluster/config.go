@@ -92,6 +92,9 @@ type Config struct {
 	DefaultReplicationFactor int16
 	// PartitionsMax (100,000) limits the partitions of the cluster.
 	PartitionsMax int
+	// UserReplicasMax is how many replicas a broker may have after a user has added partitions. It does
+	// not bind administrators. 0 is no limit.
+	UserReplicasMax int
 	// BrokerConfigs are the static broker properties. Some of them are defaults for topic properties.
 	BrokerConfigs map[string]string
 	// NoCatalog means that this broker serves no Iceberg catalog, which shortens the lag of tables.

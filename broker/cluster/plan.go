@@ -92,7 +92,10 @@ func (p planner) createTopic(s TopicSpec) (*CreateTopic, error) {
 	if cmd.Assignment, err = p.assignment(s, cmd.ID); err != nil {
 		return nil, err
 	}
-	return cmd, p.roomFor(len(cmd.Assignment))
+	if !cmd.Internal {
+		err = p.memoryFor(cmd.Assignment)
+	}
+	return cmd, cmp.Or(p.roomFor(len(cmd.Assignment)), err)
 }
 
 func (p planner) assignment(s TopicSpec, id record.TopicID) ([][]int32, error) {
@@ -160,6 +163,23 @@ func (p planner) roomFor(more int) error {
 	return nil
 }
 
+// memoryFor checks Config.UserReplicasMax.
+func (p planner) memoryFor(assignment [][]int32) error {
+	if !p.by.reserved || p.cfg.UserReplicasMax == 0 {
+		return nil
+	}
+	added := map[int32]int{}
+	for _, replicas := range assignment {
+		for _, node := range replicas {
+			if added[node]++; p.v.Load(node).Replicas+added[node] > p.cfg.UserReplicasMax {
+				return fmt.Errorf("%w: broker %d would have more than the %d replicas that fit its memory: use fewer partitions, "+
+					"or ask an administrator to raise the setting memory or to add brokers", ErrPolicy, node, p.cfg.UserReplicasMax)
+			}
+		}
+	}
+	return nil
+}
+
 func (p planner) topic(id record.TopicID) (*Topic, error) {
 	t := p.v.Topic(id)
 	if t == nil {
@@ -198,7 +218,7 @@ func (p planner) createPartitions(id record.TopicID, count int32, assignment [][
 	cmd := &CreatePartitions{Topic: id, From: have, Assignment: assignment}
 	if assignment == nil {
 		cmd.Assignment, err = Place(p.v, id, int(have), int(count-have), t.ReplicationFactor())
-		return cmd, err
+		return cmd, cmp.Or(err, p.memoryFor(cmd.Assignment))
 	}
 	if len(assignment) != int(count-have) {
 		return nil, fmt.Errorf("%w: %d partitions are added, %d are assigned", ErrInvalidAssignment, count-have, len(assignment))
@@ -209,7 +229,7 @@ func (p planner) createPartitions(id record.TopicID, count int32, assignment [][
 	if n := len(assignment[0]); n != t.ReplicationFactor() {
 		return nil, fmt.Errorf("%w: topic %s has %d replicas, %d are assigned", ErrInvalidAssignment, t.Name, t.ReplicationFactor(), n)
 	}
-	return cmd, nil
+	return cmd, p.memoryFor(assignment)
 }
 
 func (p planner) setTopicConfigs(id record.TopicID, change func(own map[string]string) (map[string]string, error)) (*SetTopicConfigs, error) {

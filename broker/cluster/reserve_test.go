@@ -73,3 +73,19 @@ func TestACLsAreFoundByEitherFormOfAnAddress(t *testing.T) {
 		t.Errorf("after all are deleted, %+v are left, %v", c.View().acls, err)
 	}
 }
+
+func TestPartitionsOfUsersFitTheMemory(t *testing.T) {
+	c, _, _ := cluster(t, 1)
+	c.cfg.UserReplicasMax = 10
+	user := ForUser(t.Context(), true)
+	first, err := c.CreateTopic(user, TopicSpec{Name: "t", Partitions: 10, ReplicationFactor: 1}, false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, created := c.CreateTopic(user, TopicSpec{Name: "u", Partitions: 1, ReplicationFactor: 1}, false)
+	_, grown := c.CreatePartitions(user, first.ID, 11, nil, false)
+	_, byAdmin := c.CreatePartitions(t.Context(), first.ID, 11, nil, false)
+	if !errors.Is(created, ErrPolicy) || !errors.Is(grown, ErrPolicy) || byAdmin != nil {
+		t.Errorf("a new topic: %v; a new partition: %v; the administrator's: %v", created, grown, byAdmin)
+	}
+}

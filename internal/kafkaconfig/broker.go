@@ -26,7 +26,8 @@ const (
 var brokers = sync.OnceValue(func() Table {
 	return table(append(append(streamsBrokers(), shareBrokers()...),
 		integer(1).named("max.connections", "20000",
-			"The maximum number of client connections. It is never more than three quarters of the files that the process may open."),
+			"The maximum number of client connections. It is never more than three quarters of the files that the process may open. "+
+				"The default is at most 4,096 for each GiB of the setting memory."),
 		integer(1).named("max.connections.per.ip", "2147483647", "The maximum number of client connections from one address."),
 		anyText(topicconfig.String, "a name").named(KerberosService, "kafka", "The first part of the broker's Kerberos principal."),
 		anyText(topicconfig.List, "a list of rules").named(KerberosRules, "DEFAULT", "The rules that map a Kerberos principal to a user."),

@@ -5,6 +5,8 @@ import (
 	"maps"
 	"syscall"
 	"time"
+
+	"tidewater/internal/limit/memory"
 )
 
 // The properties whose values depend on more than their text.
@@ -23,9 +25,13 @@ func (b Broker) GroupDelay(setting time.Duration) time.Duration {
 }
 
 // ConnectionsMax leaves a quarter of the files that the process may open to segments, journals and
-// other brokers: a crowd of clients must not keep the broker from its disk.
-func (b Broker) ConnectionsMax() int {
+// other brokers: a crowd of clients must not keep the broker from its disk. The default also
+// fits the setting memory.
+func (b Broker) ConnectionsMax(memoryBytes int64) int {
 	n := int(b.Int(connectionsProperty))
+	if _, set := b[connectionsProperty]; !set {
+		n = min(n, memory.ConnectionsMax(memoryBytes))
+	}
 	var files syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files); err != nil {
 		return n // not known: the accept that finds none is tried again
@@ -34,9 +40,9 @@ func (b Broker) ConnectionsMax() int {
 }
 
 // InEffect returns a copy of the properties with the results of GroupDelay and ConnectionsMax.
-func (b Broker) InEffect(groupDelay time.Duration) map[string]string {
+func (b Broker) InEffect(groupDelay time.Duration, memoryBytes int64) map[string]string {
 	all := map[string]string{}
 	maps.Copy(all, b)
-	all[initialDelayProperty], all[connectionsProperty] = fmt.Sprint(b.GroupDelay(groupDelay).Milliseconds()), fmt.Sprint(b.ConnectionsMax())
+	all[initialDelayProperty], all[connectionsProperty] = fmt.Sprint(b.GroupDelay(groupDelay).Milliseconds()), fmt.Sprint(b.ConnectionsMax(memoryBytes))
 	return all
 }
