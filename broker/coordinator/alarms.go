@@ -2,57 +2,55 @@ package coordinator
 
 import (
 	"container/heap"
-	"slices"
 	"time"
 )
 
 // Alarm is when its item has to be checked next. The item embeds it. The zero value is never.
-type Alarm struct{ at time.Time }
+type Alarm struct {
+	at    time.Time
+	seq   uint64 // orders the alarms of one moment
+	index int    // in the heap, while at is set
+}
 
 func (a *Alarm) alarm() *Alarm { return a }
 
 // Alarms has items looked at when they are due, those of one moment in the order
 // in which they were set. The zero value is ready.
 type Alarms[T interface{ alarm() *Alarm }] struct {
-	all  entries[T]
-	seq  uint64
-	void int // about how many entries are outdated
+	all entries[T]
+	seq uint64
 }
-
-// voidSpare is how many outdated entries there may be, in addition to one for each item.
-const voidSpare = 64
 
 // Set schedules a check of item at the given time or earlier. An earlier alarm stays in
 // place: a check that comes too early finds nothing due, and sets the next alarm.
 func (s *Alarms[T]) Set(item T, at time.Time) {
 	a := item.alarm()
-	if !a.at.IsZero() {
-		if !at.Before(a.at) {
-			return
-		}
-		s.void++
+	if !a.at.IsZero() && !at.Before(a.at) {
+		return
 	}
-	a.at = at
+	s.Cancel(item)
 	s.seq++
-	heap.Push(&s.all, entry[T]{at, s.seq, item})
-	if s.void > len(s.all)/2+voidSpare {
-		s.all = slices.DeleteFunc(s.all, func(e entry[T]) bool { return !e.live() })
-		heap.Init(&s.all)
-		s.void = 0
+	a.at, a.seq = at, s.seq
+	heap.Push(&s.all, item)
+}
+
+// Cancel removes the alarm of item, if it has one. An item that is removed would otherwise stay in
+// memory until its alarm is due.
+func (s *Alarms[T]) Cancel(item T) {
+	if a := item.alarm(); a.index < len(s.all) && s.all[a.index].alarm() == a {
+		heap.Remove(&s.all, a.index)
+		*a = Alarm{}
 	}
 }
 
 // Take returns the next item that is due, and removes its alarm. ok is false if there is none.
 func (s *Alarms[T]) Take(now time.Time) (item T, ok bool) {
-	for len(s.all) > 0 && !s.all[0].at.After(now) {
-		e := heap.Pop(&s.all).(entry[T])
-		if e.live() {
-			e.item.alarm().at = time.Time{}
-			return e.item, true
-		}
-		s.void = max(0, s.void-1)
+	if len(s.all) == 0 || s.Next().After(now) {
+		return item, false
 	}
-	return item, false
+	item = s.all[0]
+	s.Cancel(item)
+	return item, true
 }
 
 // Next is when to call Take again; the zero time is never.
@@ -60,28 +58,34 @@ func (s *Alarms[T]) Next() time.Time {
 	if len(s.all) == 0 {
 		return time.Time{}
 	}
-	return s.all[0].at
+	return s.all[0].alarm().at
 }
 
-type entry[T interface{ alarm() *Alarm }] struct {
-	at   time.Time
-	seq  uint64
-	item T
-}
-
-func (e *entry[T]) live() bool { return e.item.alarm().at.Equal(e.at) }
-
-type entries[T interface{ alarm() *Alarm }] []entry[T]
+// entries is a heap with one entry for each item that has an alarm.
+type entries[T interface{ alarm() *Alarm }] []T
 
 func (s entries[T]) Len() int { return len(s) }
+
 func (s entries[T]) Less(i, j int) bool {
-	return s[i].at.Before(s[j].at) || s[i].at.Equal(s[j].at) && s[i].seq < s[j].seq
+	a, b := s[i].alarm(), s[j].alarm()
+	return a.at.Before(b.at) || a.at.Equal(b.at) && a.seq < b.seq
 }
-func (s entries[T]) Swap(i, j int) { s[i], s[j] = s[j], s[i] }
-func (s *entries[T]) Push(x any)   { *s = append(*s, x.(entry[T])) }
+
+func (s entries[T]) Swap(i, j int) {
+	s[i], s[j] = s[j], s[i]
+	s[i].alarm().index, s[j].alarm().index = i, j
+}
+
+func (s *entries[T]) Push(x any) {
+	item := x.(T)
+	item.alarm().index = len(*s)
+	*s = append(*s, item)
+}
+
 func (s *entries[T]) Pop() any {
-	last := (*s)[len(*s)-1]
-	(*s)[len(*s)-1] = entry[T]{}
-	*s = (*s)[:len(*s)-1]
+	n := len(*s) - 1
+	last := (*s)[n]
+	clear((*s)[n:])
+	*s = (*s)[:n]
 	return last
 }

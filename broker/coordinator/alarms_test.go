@@ -34,7 +34,7 @@ func TestAlarmsComeInOrderOnceEach(t *testing.T) {
 	}
 }
 
-// An item leaves an entry behind whenever it is needed sooner than it thought.
+// An item leaves no entry behind when it is needed sooner than it thought.
 func TestAlarmsAreBounded(t *testing.T) {
 	now := time.Unix(1000, 0)
 	var s Alarms[*sleeper]
@@ -47,7 +47,7 @@ func TestAlarmsAreBounded(t *testing.T) {
 			t.Fatal("it was not woken")
 		}
 	}
-	if n := len(s.all); n > 2*voidSpare+1 {
+	if n := len(s.all); n > 0 {
 		t.Errorf("one item has %d entries", n)
 	}
 }

@@ -135,9 +135,8 @@ func (c *core) bury(g *group, now time.Time, done func(code int16)) {
 		c.write(g, now, records, func(now time.Time, code int16) {
 			if code != 0 {
 				g.enter(empty, now)
-			} else if c.groups[g.id] == g {
-				g.release()
-				delete(c.groups, g.id)
+			} else {
+				c.remove(g)
 			}
 			done(code)
 		})

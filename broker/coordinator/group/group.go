@@ -75,6 +75,15 @@ func (c *core) groupOf(id, host string, now time.Time) *group {
 	return g
 }
 
+// remove removes a group from memory, unless it is removed already.
+func (c *core) remove(g *group) {
+	if c.groups[g.id] == g {
+		g.release()
+		c.alarms.Cancel(g)
+		delete(c.groups, g.id)
+	}
+}
+
 func (g *group) enter(s state, now time.Time) { g.state, g.since = s, now }
 
 // places lists where the group has offsets, or will have: sorted.

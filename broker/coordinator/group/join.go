@@ -112,8 +112,7 @@ func trimJoin(req *kmsg.JoinGroupRequest) {
 // last offset and never had a generation.
 func (c *core) dropUnused(g *group) {
 	if g.idle() && len(g.offsets) == 0 && len(g.unstable) == 0 && g.writes == 0 && !g.recorded() {
-		g.release()
-		delete(c.groups, g.id)
+		c.remove(g)
 	}
 }
 
