@@ -152,7 +152,7 @@ func (c *core) tombstone(g *group, now time.Time, places []topicPartition, done 
 		done(now, 0)
 		return
 	}
-	some := places[:min(len(places), tombstonesMax)]
+	some, _ := firstBatch(places, func(p topicPartition) int { return offsetRecordBytes(g.id, p, "") })
 	records := make([]kv, len(some))
 	for i, p := range some {
 		records[i] = kv{key: offsetKey(g.id, p)}

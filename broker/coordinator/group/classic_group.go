@@ -92,8 +92,8 @@ func (s *classicGroup) subscribed() (topics map[string]bool, known bool) {
 	}
 	topics = map[string]bool{}
 	for _, m := range s.members {
-		var said kmsg.ConsumerMemberMetadata
-		if said.ReadFrom(m.metadata(s.protocolName)) != nil {
+		said, err := decodeSubscription(m.metadata(s.protocolName))
+		if err != nil || len(topics) > embeddedElementsMax {
 			return nil, false
 		}
 		for _, t := range said.Topics {

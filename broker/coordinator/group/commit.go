@@ -48,6 +48,7 @@ func (c *core) commit(now time.Time, cl Client, req *kmsg.OffsetCommitRequest, t
 
 // writeOffsets writes offsets of a group to the log. host is the client that accounts for them.
 func (g *group) writeOffsets(c *core, now time.Time, host string, offsets []commitOffset, then func(code int16)) {
+	release := g.reserveOffsets(host, offsets)
 	records := make([]kv, len(offsets))
 	for i, o := range offsets {
 		records[i] = offsetRecord(g.id, o.topicPartition, o.offset)
@@ -55,6 +56,7 @@ func (g *group) writeOffsets(c *core, now time.Time, host string, offsets []comm
 	}
 	var w *write
 	w = c.write(g, now, records, func(_ time.Time, code int16) {
+		release()
 		g.storage.set(&g.stored, host, g.stored.bytes)
 		for i, o := range offsets {
 			o.offset.at = w.base + record.Offset(i)
@@ -114,10 +116,31 @@ type commitOffset struct {
 	offset         offset
 }
 
+// commitBatch collects the offsets of one commit.
+type commitBatch struct {
+	group   string
+	offsets []commitOffset
+	index   map[topicPartition]int // into offsets
+	bytes   int                    // of the records, including the replaced ones
+}
+
+// add adds an offset. It replaces an earlier one for the same partition.
+func (b *commitBatch) add(p topicPartition, o offset) {
+	b.bytes += offsetRecordBytes(b.group, p, o.metadata)
+	if i, repeated := b.index[p]; repeated {
+		b.offsets[i].offset = o
+		return
+	}
+	b.index[p] = len(b.offsets)
+	b.offsets = append(b.offsets, commitOffset{p, o})
+}
+
+func (b *commitBatch) tooLarge() bool { return b.bytes > commitBytesMax }
+
 // checkCommit prepares the answer, and returns the offsets that can be committed.
 func (c *core) checkCommit(now time.Time, cl Client, req *kmsg.OffsetCommitRequest, topics []topicName) (*kmsg.OffsetCommitResponse, []commitOffset) {
 	r := req.ResponseKind().(*kmsg.OffsetCommitResponse)
-	var good []commitOffset
+	batch, added := commitBatch{group: req.Group, index: map[topicPartition]int{}}, int64(0)
 	g, expires := c.groups[req.Group], int64(-1)
 	if req.Version <= 4 && req.RetentionTimeMillis >= 0 {
 		expires = now.UnixMilli() + req.RetentionTimeMillis
@@ -152,16 +175,22 @@ func (c *core) checkCommit(now time.Time, cl Client, req *kmsg.OffsetCommitReque
 				pcode = kerr.UnknownTopicOrPartition.Code
 			case len(o.metadata) > c.cfg.MetadataBytesMax:
 				pcode = kerr.OffsetMetadataTooLarge.Code
-			case !c.mayKeep(cl, req.Group, topicPartition{name, p.Partition}, o):
+			case batch.tooLarge(): // the whole commit is refused below
+			case !c.mayKeep(cl, g, topicPartition{name, p.Partition}, o, added):
 				pcode = kerr.GroupMaxSizeReached.Code
 				c.warnFull(now)
 			default:
 				at := topicPartition{name, p.Partition}
-				good = append(good, commitOffset{at, c.cfg.accept(at, o)})
+				added += g.growth(at, o)
+				batch.add(at, c.cfg.accept(at, o))
 			}
 			out.Partitions = append(out.Partitions, kmsg.OffsetCommitResponseTopicPartition{Partition: p.Partition, ErrorCode: pcode})
 		}
 		r.Topics = append(r.Topics, out)
 	}
-	return r, good
+	if batch.tooLarge() {
+		setCodes(r, kerr.InvalidCommitOffsetSize.Code)
+		return r, nil
+	}
+	return r, batch.offsets
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -26,7 +27,8 @@ func (s *consumerGroup) join(now time.Time, cl Client, w *waitingJoin) bool {
 	}
 	said, no := s.canJoin(req)
 	if no == nil {
-		no = s.c.hasRoom(cl, s.g.id, req.MemberID, protocolBytes(req.Protocols)+s.c.cfg.addedBytes(cl, s.g, said.Topics, nil))
+		no = s.c.hasRoom(cl, s.g.id, req.MemberID,
+			protocolBytes(req.Protocols)+size(said.Topics...)+sizeOf(said.Rack)+s.c.cfg.addedBytes(cl, s.g, said.Topics, nil))
 	}
 	if no == nil && req.MemberID == "" && req.InstanceID == nil && req.Version >= memberIDRequiredVersion {
 		s.c.refuseJoin(w, s.c.cfg.newMemberID(cl.ID), kerr.MemberIDRequired.Code)
@@ -43,7 +45,7 @@ func (s *consumerGroup) join(now time.Time, cl Client, w *waitingJoin) bool {
 	}
 	next := *m
 	next.client, next.assignor, next.regex, next.rack = cl.name(), "", "", said.Rack
-	next.topics = slices.Compact(slices.Sorted(slices.Values(said.Topics)))
+	next.topics = said.Topics
 	next.classic = &classicMetadata{session: time.Duration(req.SessionTimeoutMillis) * time.Millisecond, protocols: req.Protocols}
 	if next.rebalance = time.Duration(req.RebalanceTimeoutMillis) * time.Millisecond; req.Version < 1 || next.rebalance <= 0 {
 		next.rebalance = next.classic.session
@@ -96,10 +98,12 @@ func (s *consumerGroup) canJoin(req *kmsg.JoinGroupRequest) (said kmsg.ConsumerM
 	if no := s.full(req.MemberID); no != nil {
 		return said, no
 	}
-	if req.ProtocolType != consumerProtocolType || !s.share(req.MemberID, req.Protocols) || said.ReadFrom(req.Protocols[0].Metadata) != nil {
-		return said, refuse(kerr.InconsistentGroupProtocol, "the group's members have no protocol in common with this one")
+	if req.ProtocolType == consumerProtocolType && s.share(req.MemberID, req.Protocols) {
+		if decoded, err := decodeSubscription(req.Protocols[0].Metadata); err == nil {
+			return decoded, nil
+		}
 	}
-	return said, nil
+	return said, refuse(kerr.InconsistentGroupProtocol, "the group's members have no protocol in common with this one")
 }
 
 // share reports whether all other members of the classic protocol support one of a member's
@@ -150,9 +154,8 @@ func (s *consumerGroup) admitClassic(cl Client, req *kmsg.JoinGroupRequest) (*co
 // assignmentFor returns a member's assignment in the form of the classic protocol, in the version
 // of the member's subscription.
 func (c *core) assignmentFor(m *consumer) []byte {
-	var said kmsg.ConsumerMemberMetadata
-	_ = said.ReadFrom(m.classic.protocols[0].Metadata) // was decoded when it joined
-	a := kmsg.ConsumerMemberAssignment{Version: said.Version}
+	said := kbin.Reader{Src: m.classic.protocols[0].Metadata}
+	a := kmsg.ConsumerMemberAssignment{Version: said.Int16()}
 	for _, t := range describePartitions(c, m.held, refOfHolding) {
 		a.Topics = append(a.Topics, kmsg.ConsumerMemberAssignmentTopic{Topic: t.Topic, Partitions: t.Partitions})
 	}

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -51,9 +52,7 @@ func (c *core) beat(now time.Time, cl Client, req *kmsg.ConsumerGroupHeartbeatRe
 	}
 	no := c.checkBeat(req)
 	if no == nil {
-		no = c.hasRoom(cl, req.Group, req.MemberID,
-			size(req.SubscribedTopicNames...)+sizeOf(req.SubscribedTopicRegex)+sizeOf(req.RackID)+sizeOf(req.InstanceID)+
-				c.cfg.addedBytes(cl, c.groups[req.Group], req.SubscribedTopicNames, req.SubscribedTopicRegex))
+		no = c.hasRoom(cl, req.Group, req.MemberID, c.beatBytes(cl, req))
 	}
 	var s *consumerGroup
 	if no == nil {
@@ -118,7 +117,24 @@ func (c *core) checkBeat(req *kmsg.ConsumerGroupHeartbeatRequest) *refusal {
 			return refuse(kerr.InvalidRegularExpression, "SubscribedTopicRegex `%s` is not a valid regular expression: %v.", *e, err)
 		}
 	}
-	return nil
+	return c.checkIDs(req.Group, req.MemberID, req.InstanceID)
+}
+
+// beatBytes returns what the properties of a member take after a heartbeat, and what its
+// subscription adds to the group. The member keeps the properties that the heartbeat leaves out.
+func (c *core) beatBytes(cl Client, req *kmsg.ConsumerGroupHeartbeatRequest) int64 {
+	g := c.groups[req.Group]
+	topics, regex, rack := req.SubscribedTopicNames, req.SubscribedTopicRegex, req.RackID
+	added := c.cfg.addedBytes(cl, g, topics, regex)
+	if g != nil && g.consumers() != nil {
+		if m := g.consumers().members[req.MemberID]; m != nil {
+			regex, rack = cmp.Or(regex, &m.regex), cmp.Or(rack, m.rack)
+			if topics == nil {
+				topics = m.topics
+			}
+		}
+	}
+	return added + size(topics...) + sizeOf(regex) + sizeOf(rack) + sizeOf(req.InstanceID)
 }
 
 // consumerGroup returns a group of the consumer protocol. If create is set, it creates a missing
@@ -211,6 +227,8 @@ func (s *consumerGroup) admit(req *kmsg.ConsumerGroupHeartbeatRequest, have []re
 			// This heartbeat was sent before the member left. It must not bring the member back: the
 			// restarted client would have to wait for the end of its session.
 			return nil, was.fenced(req.MemberEpoch)
+		case was != nil && m != nil && m != was:
+			return nil, refuse(kerr.InvalidRequest, "MemberId %s belongs to another member of the group. Join with a new id.", id)
 		case was != nil:
 			// The member said that it would be back, or it spoke the classic protocol, which has no such
 			// message.
@@ -301,7 +319,7 @@ func (s *consumerGroup) hear(m *consumer, cl Client, req *kmsg.ConsumerGroupHear
 		next.assignor = *req.ServerAssignor
 	}
 	if req.SubscribedTopicNames != nil {
-		next.topics = slices.Compact(slices.Sorted(slices.Values(req.SubscribedTopicNames)))
+		next.topics = uniqueNames(req.SubscribedTopicNames)
 	}
 	if req.SubscribedTopicRegex != nil {
 		next.regex = *req.SubscribedTopicRegex

@@ -4,7 +4,6 @@ import (
 	"encoding/hex"
 	"fmt"
 	"io"
-	"math"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -122,6 +121,7 @@ func (w *write) append(log coordinator.Log, epoch record.LeaderEpoch, end coordi
 	for _, r := range w.records {
 		b.Add(w.at.UnixMilli(), r.key, r.value)
 	}
+	w.records = nil // the batch has a copy, which the log counts
 	coordinator.Append(log, epoch, &b, guard, func(base record.Offset, err error) {
 		w.base = base
 		done(err)
@@ -130,6 +130,15 @@ func (w *write) append(log coordinator.Log, epoch record.LeaderEpoch, end coordi
 
 // blocked returns the code that refuses every request for a group at the moment, or 0.
 func (c *core) blocked(groupID string) int16 {
+	code := c.unavailable(groupID)
+	if code == 0 && len(groupID) > idBytesMax && c.groups[groupID] == nil {
+		return kerr.InvalidGroupID.Code
+	}
+	return code
+}
+
+// unavailable is blocked without the limit for new ids, for groups that another cluster has stored.
+func (c *core) unavailable(groupID string) int16 {
 	switch {
 	case c.refuses != 0:
 		return c.refuses
@@ -143,11 +152,11 @@ func (c *core) blocked(groupID string) int16 {
 	return 0
 }
 
-// newMemberID returns a prefix with a random UUID, as in Kafka. The id is a string in the group's
-// record, which limits its length.
+// newMemberID returns a prefix with a random UUID, as in Kafka. It cuts the prefix, so that the id
+// has at most idBytesMax bytes.
 func (c *Config) newMemberID(prefix string) string {
 	const uuidBytes = 1 + 36
-	prefix = prefix[:min(len(prefix), math.MaxInt16-uuidBytes)]
+	prefix = prefix[:min(len(prefix), idBytesMax-uuidBytes)]
 	var u [16]byte
 	// The error does not matter: crypto/rand stops the process instead of returning one, and only a
 	// simulation has another source.

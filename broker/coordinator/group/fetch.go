@@ -158,17 +158,19 @@ func (c *core) deleteOffsets(now time.Time, req *kmsg.OffsetDeleteRequest, denie
 		return
 	}
 	var gone []topicPartition
+	seen := map[topicPartition]bool{}
 	for _, t := range req.Topics {
 		topic := kmsg.OffsetDeleteResponseTopic{Topic: t.Topic}
 		for _, p := range t.Partitions {
 			part := kmsg.OffsetDeleteResponseTopicPartition{Partition: p.Partition}
-			switch {
+			switch at := (topicPartition{t.Topic, p.Partition}); {
 			case denied[t.Topic]:
 				part.ErrorCode = kerr.TopicAuthorizationFailed.Code
 			case reads[t.Topic]:
 				part.ErrorCode = kerr.GroupSubscribedToTopic.Code
-			default:
-				gone = append(gone, topicPartition{t.Topic, p.Partition})
+			case !seen[at] && c.mayHaveOffset(g, at):
+				seen[at] = true
+				gone = append(gone, at)
 			}
 			topic.Partitions = append(topic.Partitions, part)
 		}
@@ -178,4 +180,12 @@ func (c *core) deleteOffsets(now time.Time, req *kmsg.OffsetDeleteRequest, denie
 		r.ErrorCode = code
 		c.answer(reply, r)
 	})
+}
+
+// mayHaveOffset reports whether the log may have an offset of a group for a partition. That is true
+// for each partition that exists, because a commit that failed may have reached the log.
+func (c *core) mayHaveOffset(g *group, p topicPartition) bool {
+	_, committed := g.offsets[p]
+	partitions, _ := c.cfg.partitionCount(p.topic)
+	return committed || g.committing[p] > 0 || g.unstable[p] > 0 || p.partition >= 0 && p.partition < partitions
 }

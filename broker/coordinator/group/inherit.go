@@ -141,7 +141,7 @@ func (c *Coordinator) Adopt(ctx context.Context, id string, offsets []Commit) (a
 
 // adopt is Adopt in the core of the group.
 func (c *core) adopt(now time.Time, id string, offsets []Commit, done func(all bool, code int16)) {
-	code, g := c.blocked(id), c.groups[id]
+	code, g := c.unavailable(id), c.groups[id]
 	switch {
 	case code != 0 || g == nil:
 	case g.restoredAbove() || g.state == dead:

@@ -47,11 +47,11 @@ func (c *core) join(now time.Time, cl Client, req *kmsg.JoinGroupRequest, reply 
 		c.refuseJoin(w, req.MemberID, code)
 		return
 	}
-	trimJoin(req)
-	if !c.memoryBudget.fits(cl.Host, memberBytes+protocolBytes(req.Protocols)-c.chargeOf(req.Group, req.MemberID)) {
-		c.refuseJoin(w, req.MemberID, kerr.GroupMaxSizeReached.Code)
+	if no := c.checkJoin(cl, req); no != nil {
+		c.refuseJoin(w, req.MemberID, no.code)
 		return
 	}
+	trimJoin(req)
 	if session < c.cfg.SessionMin || session > c.cfg.SessionMax {
 		c.refuseJoin(w, req.MemberID, kerr.InvalidSessionTimeout.Code)
 		return
@@ -196,6 +196,7 @@ func (s *classicGroup) joinKnown(now time.Time, cl Client, w *waitingJoin) {
 	case s.g.state == completingRebalance && same, // the member did not get its answer, and repeats the request
 		s.g.state == stable && same && m.id != s.leader: // a follower without a change needs no rebalance
 		m.client = cl.name()
+		s.g.memoryBudget.set(&m.charge, m.client.Host, m.bytes())
 		s.alive(m, now)
 		s.answerJoin(m, w, false)
 	case s.g.state == completingRebalance, s.g.state == stable:

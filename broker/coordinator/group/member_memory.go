@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -25,6 +26,8 @@ import (
 // limit.
 type memoryBudget struct {
 	*fair.StorageLimit
+	// reserved is the part of the used bytes that belongs to writes in flight.
+	reserved atomic.Int64
 
 	mu sync.Mutex
 	// warned is when the last warning was logged that there is none left.
@@ -88,6 +91,20 @@ func (r *memoryBudget) set(c *memoryCharge, host string, bytes int64) {
 // free gives back what a member takes.
 func (r *memoryBudget) free(c *memoryCharge) { r.set(c, "", 0) }
 
+// reserve counts what a write in flight will add, so that other requests cannot get the same room.
+// The caller calls release once, when the write has ended.
+func (r *memoryBudget) reserve(host string, bytes int64) (release func()) {
+	if r == nil || bytes == 0 {
+		return func() {}
+	}
+	add := func(n int64) {
+		r.Add(clientAt(host), n)
+		r.reserved.Add(n)
+	}
+	add(bytes)
+	return func() { add(-bytes) }
+}
+
 // offsetBytes is about what a committed offset takes.
 func offsetBytes(p topicPartition, o offset) int64 { return 200 + size(p.topic, o.metadata) }
 
@@ -119,21 +136,36 @@ func (g *group) release() {
 	g.storage.free(&g.stored)
 }
 
-// mayKeep reports whether there is room for an offset. One that replaces an offset of the same size
-// always has it, so that consumers go on.
-func (c *core) mayKeep(cl Client, groupID string, p topicPartition, o offset) bool {
+// growth returns how many bytes an offset adds to a group; g is nil for a new group.
+func (g *group) growth(p topicPartition, o offset) int64 {
 	more := offsetBytes(p, o)
-	g := c.groups[groupID]
-	if g == nil && !c.memoryBudget.fits(cl.Host, groupBytes) {
-		return false
-	}
 	if g != nil {
 		// An open transactional offset does not replace the committed one yet.
 		if have, known := g.offsets[p]; known && g.unstable[p] == 0 {
 			more -= offsetBytes(p, have)
 		}
 	}
-	return c.storage.fits(cl.Host, more)
+	return max(more, 0)
+}
+
+// reserveOffsets reserves the memory that offsets will add to the group.
+func (g *group) reserveOffsets(host string, offsets []commitOffset) (release func()) {
+	var more int64
+	for _, o := range offsets {
+		more += g.growth(o.topicPartition, o.offset)
+	}
+	return g.storage.reserve(host, more)
+}
+
+// mayKeep reports whether there is room for an offset, in addition to the bytes that its request
+// has added so far. One that replaces an offset of the same size always has it, so that consumers
+// go on.
+func (c *core) mayKeep(cl Client, g *group, p topicPartition, o offset, added int64) bool {
+	if g == nil && !c.memoryBudget.fits(cl.Host, groupBytes) {
+		return false
+	}
+	more := g.growth(p, o)
+	return more == 0 || c.storage.fits(cl.Host, added+more)
 }
 
 // charges calls fn for each member of the group, and for its unused ids.
@@ -154,7 +186,10 @@ func (c *core) chargeOf(groupID, memberID string) int64 {
 
 // hasRoom refuses a member that says more of itself than there is room for.
 func (c *core) hasRoom(cl Client, groupID, memberID string, said int64) *refusal {
-	if c.memoryBudget.fits(cl.Host, memberBytes+said-c.chargeOf(groupID, memberID)) {
+	if no := c.checkIDs(groupID, memberID, nil); no != nil {
+		return no
+	}
+	if c.memoryBudget.fits(cl.Host, memberBytes+size(memberID, cl.ID)+said-c.chargeOf(groupID, memberID)) {
 		return nil
 	}
 	return errBudgetExceeded

@@ -69,10 +69,10 @@ func (w *world) checkRoom() {
 			}
 		}
 	})
-	if used := w.c.storage.Used(); used != offsets {
+	if used := w.c.storage.Used() - w.c.storage.reserved.Load(); used != offsets {
 		w.t.Fatalf("%d bytes of offsets are counted, want %d", used, offsets)
 	}
-	if used := w.c.memoryBudget.Used(); used != all {
+	if used := w.c.memoryBudget.Used() - w.c.memoryBudget.reserved.Load(); used != all {
 		w.t.Fatalf("%d bytes are counted, members have %d", used, all)
 	}
 }

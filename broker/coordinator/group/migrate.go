@@ -1,7 +1,6 @@
 package group
 
 import (
-	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -40,10 +39,10 @@ func (c *core) upgrade(g *group, now time.Time, cl Client) *refusal {
 				g.id, m.id, err)
 		}
 		modern, more = append(modern, n), more+n.bytes()-m.charge.bytes
-	}
-	// Partitions take many times the bytes that the classic protocol has for them.
-	if !c.memoryBudget.fits(cl.Host, more) {
-		return errBudgetExceeded
+		// Partitions take many times the bytes that the classic protocol has for them.
+		if !c.memoryBudget.fits(cl.Host, more) {
+			return errBudgetExceeded
+		}
 	}
 	for _, n := range modern {
 		s.add(n)
@@ -75,18 +74,18 @@ func (c *core) modernize(owned map[ref]bool, m *member, old *classicGroup) (*con
 	if !m.supports(protocol) { // in its first generation
 		protocol = m.protocols[0].Name
 	}
-	var said kmsg.ConsumerMemberMetadata
-	if err := said.ReadFrom(m.metadata(protocol)); err != nil {
+	said, err := decodeSubscription(m.metadata(protocol))
+	if err != nil {
 		return nil, err
 	}
 	n := &consumer{id: m.id, instance: m.instance, rack: said.Rack, client: m.client, rebalance: m.rebalance,
-		topics:  slices.Compact(slices.Sorted(slices.Values(said.Topics))),
+		topics:  said.Topics,
 		classic: &classicMetadata{session: m.session, protocols: m.protocols}, epoch: old.generation, previous: old.generation}
 	if len(m.assignment) == 0 {
 		return n, nil
 	}
-	var has kmsg.ConsumerMemberAssignment
-	if err := has.ReadFrom(m.assignment); err != nil {
+	has, err := decodeAssignment(m.assignment)
+	if err != nil {
 		return nil, err
 	}
 	assigned := make([]kmsg.ConsumerMemberMetadataOwnedPartition, len(has.Topics))

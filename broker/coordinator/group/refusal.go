@@ -32,6 +32,8 @@ func refusalOf(code int16) *refusal {
 		return nil
 	case kerr.GroupAuthorizationFailed.Code, kerr.TopicAuthorizationFailed.Code: // without a message, as in Kafka
 		return &refusal{code: code}
+	case kerr.InvalidGroupID.Code:
+		return refuse(kerr.InvalidGroupID, "The group id is invalid. Use an id of 1 to %d bytes.", idBytesMax)
 	}
 	why := "unknown"
 	if e, ok := kerr.ErrorForCode(code).(*kerr.Error); ok {

@@ -13,6 +13,9 @@ import (
 // that batches stay far below max.message.bytes.
 const renewMax = 10 * tombstonesMax
 
+// renewRecordBytes limits a step by size: larger records count as several towards renewMax.
+const renewRecordBytes = 1 << 10
+
 // Live implements coordinator.Core.
 func (c *core) Live() int {
 	n := 0
@@ -65,8 +68,10 @@ func (c *core) renewOffsets(g *group, now time.Time, before record.Offset, room 
 		}
 	}
 	slices.SortFunc(some, func(a, b commitOffset) int { return a.topicPartition.compare(b.topicPartition) })
-	some = some[:min(len(some), *room, tombstonesMax)]
-	*room -= len(some)
+	some, bytes := firstBatch(some[:min(len(some), *room)], func(o commitOffset) int {
+		return offsetRecordBytes(g.id, o.topicPartition, o.offset.metadata)
+	})
+	*room -= max(len(some), bytes/renewRecordBytes)
 	if len(some) == 0 {
 		return left
 	}
@@ -98,7 +103,9 @@ func (c *core) renewOwn(g *group, now time.Time, room *int) (left bool) {
 		return true
 	}
 	g.touchAll()
-	*room -= len(g.touched)
+	bytes := g.itself.bytes
+	g.charges(func(m *memoryCharge) { bytes += m.bytes })
+	*room -= max(len(g.touched), int(bytes/renewRecordBytes))
 	renewal := c.writes.Renewal()
 	c.persist(g, now, func(_ time.Time, code int16) {
 		if code == 0 {

@@ -65,7 +65,7 @@ func (c *core) sync(now time.Time, req *kmsg.SyncGroupRequest, reply func(kmsg.R
 		}
 		m.sync = w
 		if m.id == s.leader {
-			s.assign(now, given)
+			s.assign(now, m.client.Host, given)
 		}
 	default:
 		c.refuseSync(w, kerr.UnknownMemberID.Code)
@@ -113,17 +113,33 @@ func (c *core) memberOf(groupID, memberID string, instance *string, generation i
 	return s, m, 0
 }
 
+// smallAssignmentBytes is what a member may always get, so that ordinary groups can rebalance while
+// the memory for members is full.
+const smallAssignmentBytes = memberBytes / 4
+
 // assign writes the leader's assignments, and sends them to the members when they are committed.
-// Members that the leader left out get an empty assignment.
-func (s *classicGroup) assign(now time.Time, given []kmsg.SyncGroupRequestGroupAssignment) {
-	assignments := map[string][]byte{}
+// Members that the leader left out get an empty assignment. host is the leader's address.
+func (s *classicGroup) assign(now time.Time, host string, given []kmsg.SyncGroupRequestGroupAssignment) {
+	assignments, more := map[string][]byte{}, int64(0)
 	for _, a := range given {
 		if s.member(a.MemberID) != nil {
 			assignments[a.MemberID] = bytes.Clone(a.MemberAssignment)
+			more += int64(len(a.MemberAssignment))
 		}
 	}
-	generation := s.generation
+	if more > smallAssignmentBytes*int64(len(s.members)) && !s.g.memoryBudget.fits(host, more) {
+		if s.g.memoryBudget.warn(now) {
+			s.c.cfg.Log.Warn("refused the assignments of a group: "+
+				"the members of all groups take more than their share of memory; stop members that are not needed, or raise 'memory'",
+				"group", s.g.id, "bytes", more)
+		}
+		// SyncGroup has no code for a full group. After this one, clients wait and join again.
+		s.failAssign(now, kerr.CoordinatorNotAvailable.Code)
+		return
+	}
+	generation, release := s.generation, s.g.memoryBudget.reserve(host, more)
 	s.c.write(s.g, now, []kv{s.record(now, assignments)}, func(now time.Time, code int16) {
+		release()
 		if s.c.dropped || s.g.classic() != s || s.g.state != completingRebalance || s.generation != generation {
 			return // the change that made this generation void has answered the waiting members
 		}

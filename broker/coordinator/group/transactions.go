@@ -83,6 +83,7 @@ func (c *core) commitOpen(now time.Time, cl Client, req *kmsg.TxnOffsetCommitReq
 		return
 	}
 	g := c.groupOf(req.Group, cl.Host, now)
+	release := g.reserveOffsets(cl.Host, offsets)
 	records := make([]kv, len(offsets))
 	for i, o := range offsets {
 		records[i] = offsetRecord(g.id, o.topicPartition, o.offset)
@@ -92,6 +93,7 @@ func (c *core) commitOpen(now time.Time, cl Client, req *kmsg.TxnOffsetCommitReq
 	}
 	var w *write
 	w = c.write(g, now, records, func(_ time.Time, code int16) {
+		release()
 		g.storage.set(&g.stored, cl.Host, g.stored.bytes) // as in commit
 		for i, o := range offsets {
 			if code != 0 {
