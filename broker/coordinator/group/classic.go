@@ -16,6 +16,7 @@ type classic struct {
 	leader       string // member id
 	members      []*member
 	byID         map[string]*member        // the same
+	instances    map[string]*member        // the static ones, by instance id
 	knows        map[string]int            // how many of them support each protocol
 	missing      int                       // the index in members at which allJoined stopped
 	pending      map[string]*pendingMember // by the id that they got (KIP-394)
@@ -27,6 +28,8 @@ type classic struct {
 	initial     *initialDelay
 	// syncAt is when members without a SyncGroup are removed.
 	syncAt time.Time
+
+	deleted struct{ byID, instances, knows, pending int } // for deleteKey
 }
 
 func newClassic(r *memoryBudget) *classic {
@@ -108,21 +111,14 @@ func (s *classic) expectID(id, host string, lapse time.Time) {
 // forgetID removes an id that was used or has expired.
 func (s *classic) forgetID(id string) {
 	if e := s.pending[id]; e != nil {
-		delete(s.pending, id)
+		deleteKey(&s.pending, id, &s.deleted.pending)
 		s.memoryBudget.free(&e.charge)
 	}
 }
 
 func (s *classic) member(id string) *member { return s.byID[id] }
 
-func (s *classic) byInstance(instance string) *member {
-	for _, m := range s.members {
-		if m.instance != nil && *m.instance == instance {
-			return m
-		}
-	}
-	return nil
-}
+func (s *classic) byInstance(instance string) *member { return s.instances[instance] }
 
 func (s *classic) add(m *member) {
 	if len(s.members) == 0 {
@@ -130,9 +126,12 @@ func (s *classic) add(m *member) {
 	}
 	s.members = append(s.members, m)
 	if s.byID == nil {
-		s.byID, s.knows = map[string]*member{}, map[string]int{}
+		s.byID, s.instances, s.knows = map[string]*member{}, map[string]*member{}, map[string]int{}
 	}
 	s.byID[m.id] = m
+	if m.instance != nil {
+		s.instances[*m.instance] = m
+	}
 	s.tally(m, 1)
 }
 
@@ -150,7 +149,7 @@ func (s *classic) tally(m *member, by int) {
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
 		if s.knows[name] += by; s.knows[name] == 0 {
-			delete(s.knows, name)
+			deleteKey(&s.knows, name, &s.deleted.knows)
 		}
 	}
 }
@@ -165,9 +164,15 @@ func (s *classic) rename(m *member, id string) {
 // remove removes a member. If it was the leader, the oldest remaining member becomes leader.
 func (s *classic) remove(m *member) {
 	s.members = slices.DeleteFunc(s.members, func(o *member) bool { return o == m })
+	if cap(s.members) > 4*len(s.members) {
+		s.members = slices.Clone(s.members)
+	}
 	s.tally(m, -1)
 	if s.byID[m.id] == m {
-		delete(s.byID, m.id)
+		deleteKey(&s.byID, m.id, &s.deleted.byID)
+	}
+	if m.instance != nil && s.instances[*m.instance] == m {
+		deleteKey(&s.instances, *m.instance, &s.deleted.instances)
 	}
 	if s.leader == m.id {
 		s.leader = ""

@@ -36,7 +36,7 @@ func (s *classicMetadata) appendTo(b []byte) []byte {
 func (d *consumerReader) classicSide() *classicMetadata {
 	s := &classicMetadata{session: time.Duration(d.Int32()) * time.Millisecond}
 	for n := d.CompactArrayLen(); n > 0 && d.Ok(); n-- {
-		s.protocols = append(s.protocols, kmsg.JoinGroupRequestProtocol{Name: d.CompactString(), Metadata: d.CompactBytes()})
+		s.protocols = append(s.protocols, kmsg.JoinGroupRequestProtocol{Name: d.CompactString(), Metadata: slices.Clone(d.CompactBytes())})
 		d.tags(nil)
 	}
 	return s

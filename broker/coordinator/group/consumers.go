@@ -31,6 +31,8 @@ type consumers struct {
 	reads        map[string]int       // how many members name a topic
 	patterns     map[string]*pattern  // regular expressions that members name
 
+	deleted struct{ members, instances, owners, reads, patterns int } // for deleteKey
+
 	// hash is that of the topics that are read. seen and seenAt say from which version of the cluster's
 	// topics it was computed, and when.
 	hash   uint64
@@ -73,9 +75,9 @@ func (s *consumers) remove(m *consumer) {
 	s.disown(m)
 	s.subscribe(m, -1)
 	s.memoryBudget.free(&m.charge)
-	delete(s.members, m.id)
+	deleteKey(&s.members, m.id, &s.deleted.members)
 	if m.instance != nil && s.instances[*m.instance] == m {
-		delete(s.instances, *m.instance)
+		deleteKey(&s.instances, *m.instance, &s.deleted.instances)
 	}
 }
 
@@ -83,7 +85,7 @@ func (s *consumers) remove(m *consumer) {
 func (s *consumers) subscribe(m *consumer, by int) {
 	for _, t := range m.topics {
 		if s.reads[t] += by; s.reads[t] == 0 {
-			delete(s.reads, t)
+			deleteKey(&s.reads, t, &s.deleted.reads)
 		}
 	}
 	if m.regex == "" {
@@ -95,7 +97,7 @@ func (s *consumers) subscribe(m *consumer, by int) {
 		s.patterns[m.regex] = p
 	}
 	if p.members += by; p.members == 0 {
-		delete(s.patterns, m.regex)
+		deleteKey(&s.patterns, m.regex, &s.deleted.patterns)
 	}
 }
 
@@ -112,7 +114,7 @@ func (s *consumers) disown(m *consumer) {
 	for _, held := range [][]ownedPartition{m.held, m.revoking} {
 		for _, h := range held {
 			if s.owners[h.ref] == m {
-				delete(s.owners, h.ref)
+				deleteKey(&s.owners, h.ref, &s.deleted.owners)
 			}
 		}
 	}

@@ -47,6 +47,7 @@ type group struct {
 	// unstable counts the offsets by place that open transactions have committed,
 	// or are about to.
 	unstable map[topicPartition]int
+	deleted  struct{ offsets, committing, unstable int } // for deleteKey
 
 	coordinator.Alarm
 }
@@ -106,6 +107,6 @@ func (g *group) places() []topicPartition {
 // committed: a record of a place is through, or failed.
 func (g *group) committed(p topicPartition) {
 	if g.committing[p]--; g.committing[p] == 0 {
-		delete(g.committing, p)
+		deleteKey(&g.committing, p, &g.deleted.committing)
 	}
 }

@@ -106,22 +106,34 @@ func (l *loader) put(d decodedRecord) {
 			l.consumers[d.group] = loadedConsumers{}
 		}
 		l.consumers[d.group].put(d.consumer)
+		if len(l.consumers[d.group]) == 0 {
+			delete(l.consumers, d.group)
+		}
 	case d.share != nil:
 		if l.shares[d.group] == nil {
 			l.shares[d.group] = loadedShares{}
 		}
 		l.shares[d.group].put(d.share)
+		if len(l.shares[d.group]) == 0 {
+			delete(l.shares, d.group)
+		}
 	case d.streams != nil:
 		if l.streams[d.group] == nil {
 			l.streams[d.group] = loadedStreams{}
 		}
 		l.streams[d.group].put(d.streams)
+		if len(l.streams[d.group]) == 0 {
+			delete(l.streams, d.group)
+		}
 	case d.isMeta && d.meta == nil:
 		delete(l.meta, d.group)
 	case d.isMeta:
 		l.meta[d.group] = d.meta
 	case d.offset == nil:
 		delete(l.offsets[d.group], d.topicPartition)
+		if len(l.offsets[d.group]) == 0 {
+			delete(l.offsets, d.group)
+		}
 		for producer, ds := range l.open { // each by itself: the order shows nowhere
 			l.open[producer] = slices.DeleteFunc(ds, func(o decodedRecord) bool { return o.group == d.group && o.topicPartition == d.topicPartition })
 		}

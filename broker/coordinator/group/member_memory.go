@@ -1,6 +1,7 @@
 package group
 
 import (
+	"maps"
 	"net/netip"
 	"strings"
 	"sync"
@@ -121,7 +122,7 @@ func (g *group) keep(p topicPartition, o offset) {
 // discard removes a committed offset.
 func (g *group) discard(p topicPartition) {
 	if have, known := g.offsets[p]; known {
-		delete(g.offsets, p)
+		deleteKey(&g.offsets, p, &g.deleted.offsets)
 		g.storage.set(&g.stored, g.stored.host, g.stored.bytes-offsetBytes(p, have))
 	}
 }
@@ -197,6 +198,18 @@ func (c *core) hasRoom(cl Client, groupID, memberID string, said int64) *refusal
 
 var errBudgetExceeded = refuse(kerr.GroupMaxSizeReached, "The members of all groups take more than their share of the broker's memory. "+
 	"Subscribe to fewer topics, or stop members that are not needed.")
+
+// deleteKey deletes a key, and replaces the map with a smaller one after many deletions, which it
+// counts in deleted. A Go map keeps the memory of its largest size, and no budget counts that.
+func deleteKey[K comparable, V any](m *map[K]V, key K, deleted *int) {
+	const smallMap = 8 // a map with fewer entries is not smaller
+	delete(*m, key)
+	if *deleted++; *deleted > len(*m)+smallMap {
+		smaller := make(map[K]V, len(*m))
+		maps.Copy(smaller, *m)
+		*m, *deleted = smaller, 0
+	}
+}
 
 func size(texts ...string) (n int64) {
 	for _, t := range texts {

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -182,6 +183,12 @@ func decodeGroup(key, value []byte) (d decodedRecord, err error) {
 	var v kmsg.GroupMetadataValue
 	if err := v.ReadFrom(value); err != nil {
 		return d, fmt.Errorf("%w: metadata of group %q: %w", errRecord, d.group, err)
+	}
+	// Bytes and tags point into the read buffer, and would keep all of it in memory.
+	v.UnknownTags = kmsg.Tags{}
+	for i := range v.Members {
+		m := &v.Members[i]
+		m.Subscription, m.Assignment, m.UnknownTags = bytes.Clone(m.Subscription), bytes.Clone(m.Assignment), kmsg.Tags{}
 	}
 	d.meta = &v
 	return d, nil

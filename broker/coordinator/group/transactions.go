@@ -49,7 +49,7 @@ func (o offset) newer(than offset) bool { return o.at > than.at }
 // unsettle changes the number of open transactional offsets for a partition.
 func (g *group) unsettle(p topicPartition, by int) {
 	if g.unstable[p] += by; g.unstable[p] <= 0 {
-		delete(g.unstable, p)
+		deleteKey(&g.unstable, p, &g.deleted.unstable)
 	}
 }
 
