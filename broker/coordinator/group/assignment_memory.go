@@ -17,6 +17,9 @@ import (
 // its assignment, and in the index of owners.
 const assignedBytes = 100
 
+// readTopicBytes is about the memory for an entry of consumers.reads.
+const readTopicBytes = 48
+
 // addedBytes returns about how much memory the partitions take that a subscription adds to those
 // that the group reads already; g is nil for a new group. expression is a regular expression for
 // topics, or nil.
@@ -26,15 +29,22 @@ func (c *Config) addedBytes(cl Client, g *group, names []string, expression *str
 	case len(names) == 0 && expression == nil: // as in most heartbeats
 		return 0
 	case g != nil && g.consumers() != nil:
-		reads = g.consumers().readsTopic
+		s := g.consumers()
+		matched := map[string]bool{}
+		for _, p := range s.patterns { // a set
+			for _, t := range p.topics {
+				matched[t] = true
+			}
+		}
+		reads = func(name string) bool { return s.reads[name] > 0 || matched[name] }
 	case g != nil && g.shares() != nil:
 		read := g.shares().reads()
 		reads = func(name string) bool { return read[name] }
 	}
 	known := g != nil && g.consumers() != nil && expression != nil && g.consumers().patterns[*expression] != nil
-	if expression != nil && *expression != "" && !known {
-		found, _ := matching(c.Topics, *expression, cl) // checkBeat has refused invalid ones
-		names = slices.Concat(names, found)
+	var matchBytes int64
+	if found := cl.match; found != nil && expression != nil && *expression == found.expression && !known {
+		names, matchBytes = slices.Concat(names, found.topics), size(found.topics...)
 	}
 	added := map[string]bool{}
 	for _, name := range names {
@@ -42,7 +52,7 @@ func (c *Config) addedBytes(cl Client, g *group, names []string, expression *str
 			added[name] = true
 		}
 	}
-	return assignedBytes * int64(partitionsIn(c.Topics, added))
+	return matchBytes + readTopicBytes*int64(len(added)) + assignedBytes*int64(partitionsIn(c.Topics, added))
 }
 
 // partitionsIn returns how many partitions topics have together.
@@ -55,19 +65,6 @@ func partitionsIn(topics Topics, names map[string]bool) (n int) {
 		n += int(partitions)
 	}
 	return n
-}
-
-// readsTopic reports whether some member reads a topic.
-func (s *consumers) readsTopic(name string) bool {
-	if s.reads[name] > 0 {
-		return true
-	}
-	for _, p := range s.patterns { // whether there is one, not which
-		if _, ok := slices.BinarySearch(p.topics, name); ok {
-			return true
-		}
-	}
-	return false
 }
 
 // mayAssign reports whether there is memory for new targets with this number of partitions. If not,

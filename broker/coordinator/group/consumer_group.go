@@ -146,6 +146,10 @@ func (s *consumerGroup) charges(fn func(*memoryCharge)) {
 	for _, m := range s.members { // each by itself
 		fn(&m.charge)
 	}
+	for _, p := range s.patterns { // each by itself
+		fn(&p.charge)
+	}
+	fn(&s.readsCharge)
 }
 
 func (s *consumerGroup) charge(member string) int64 {

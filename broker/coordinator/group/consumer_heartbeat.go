@@ -289,6 +289,9 @@ func (m *consumer) checkEpoch(epoch int32, have []ref, told bool) *refusal {
 // partitions and the target, so no other member is affected. It starts at epoch 0, and reconcile
 // moves it to the target's epoch.
 func (s *consumerGroup) replace(was *consumer, id string) *consumer {
+	// Count the subscription once more meanwhile, so that the member's pattern keeps its topics.
+	s.subscribe(was, +1)
+	defer s.subscribe(was, -1)
 	s.remove(was)
 	s.touchMember(was.id)
 	m := *was
@@ -336,14 +339,12 @@ func (s *consumerGroup) change(m, next *consumer) (resubscribed bool) {
 		return false
 	}
 	if resubscribed {
+		s.subscribe(next, +1) // first, so that a pattern in both subscriptions keeps its topics
 		s.subscribe(m, -1)
 		s.dropPattern(m.regex)
 	}
 	m.client, m.rack, m.rebalance, m.assignor, m.classic = next.client, next.rack, next.rebalance, next.assignor, next.classic
 	m.topics, m.regex = next.topics, next.regex
-	if resubscribed {
-		s.subscribe(m, +1)
-	}
 	s.g.memoryBudget.set(&m.charge, m.client.Host, m.bytes())
 	s.g.touch(memberKey, m.id)
 	return resubscribed

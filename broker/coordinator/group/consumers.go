@@ -29,15 +29,15 @@ type consumers struct {
 	instances    map[string]*consumer // static ones
 	owners       map[ref]*consumer    // including partitions that still have to be given up
 	reads        map[string]int       // how many members name a topic
+	readsCharge  memoryCharge         // of reads
 	patterns     map[string]*pattern  // regular expressions that members name
 
 	deleted struct{ members, instances, owners, reads, patterns int } // for deleteKey
 
-	// hash is that of the topics that are read. seen and seenAt say from which version of the cluster's
-	// topics it was computed, and when.
-	hash   uint64
-	seen   uint64
-	seenAt time.Time
+	// hash is that of the topics that are read. seen says from which version of the cluster's
+	// topics it was computed.
+	hash uint64
+	seen uint64
 }
 
 func newConsumers() *consumers {
@@ -88,6 +88,13 @@ func (s *consumers) subscribe(m *consumer, by int) {
 			deleteKey(&s.reads, t, &s.deleted.reads)
 		}
 	}
+	if len(m.topics) > 0 {
+		host := s.readsCharge.host
+		if by > 0 {
+			host = m.client.Host
+		}
+		s.memoryBudget.set(&s.readsCharge, host, readTopicBytes*int64(len(s.reads)))
+	}
 	if m.regex == "" {
 		return
 	}
@@ -97,6 +104,7 @@ func (s *consumers) subscribe(m *consumer, by int) {
 		s.patterns[m.regex] = p
 	}
 	if p.members += by; p.members == 0 {
+		s.memoryBudget.free(&p.charge)
 		deleteKey(&s.patterns, m.regex, &s.deleted.patterns)
 	}
 }

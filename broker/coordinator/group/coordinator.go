@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -37,6 +38,9 @@ type Coordinator struct {
 	cfg                   Config
 	memoryBudget, storage *memoryBudget
 	*coordinator.Runtime[*core]
+
+	// matching lets one regular expression run at a time, which limits their memory and CPU.
+	matching sync.Mutex
 }
 
 // Open returns a Coordinator that leads nothing yet.
@@ -100,7 +104,7 @@ func (c *Coordinator) Submit(cl Client, req kmsg.Request, done func(kmsg.Respons
 	case *kmsg.HeartbeatRequest:
 		c.with(cl, auth.Read, r.Group, func(k *core) { k.heartbeat(now, r, done) })
 	case *kmsg.LeaveGroupRequest:
-		c.with(cl, auth.Read, r.Group, func(k *core) { k.leave(now, r, done) })
+		c.leave(now, cl, r, done)
 	case *kmsg.OffsetCommitRequest:
 		c.commit(now, cl, r, done)
 	case *kmsg.OffsetDeleteRequest:
@@ -109,7 +113,7 @@ func (c *Coordinator) Submit(cl Client, req kmsg.Request, done func(kmsg.Respons
 	case *kmsg.OffsetFetchRequest:
 		c.fetch(cl, r, done)
 	case *kmsg.ConsumerGroupHeartbeatRequest:
-		c.withMember(cl, r.Group, r.SubscribedTopicNames, func(k *core) { k.beat(now, cl, r, done) })
+		c.beat(now, cl, r, done)
 	case *kmsg.ConsumerGroupDescribeRequest:
 		c.describeConsumers(cl, r, done)
 	case *kmsg.ShareGroupHeartbeatRequest:

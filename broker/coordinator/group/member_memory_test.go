@@ -52,7 +52,11 @@ func (w *world) checkRoom() {
 					add("member", m.id, m.client.Host, m.charge, m.bytes())
 				}
 			}
-			if g.consumers() != nil {
+			if s := g.consumers(); s != nil {
+				add("topics of", g.id, s.readsCharge.host, s.readsCharge, readTopicBytes*int64(len(s.reads)))
+				for e, p := range s.patterns {
+					add("pattern", e, p.charge.host, p.charge, size(p.topics...))
+				}
 				for _, m := range g.consumers().members {
 					add("consumer", m.id, m.client.Host, m.charge, m.bytes())
 				}

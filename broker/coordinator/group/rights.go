@@ -33,6 +33,9 @@ type Client struct {
 	Sees func(kind auth.ResourceType, name string) bool
 	// Operations returns what the client may do to a resource, as the bits of Kafka's answers.
 	Operations func(kind auth.ResourceType, name string) int32
+
+	// match is what the coordinator has matched with these rights for the request, or nil.
+	match *patternMatch
 }
 
 // name returns the fields of a client that a group stores.

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"tidewater/broker/coordinator"
 	"tidewater/internal/observe/loglimit"
 	"tidewater/internal/record"
@@ -28,6 +30,84 @@ type pattern struct {
 	topics  []string // sorted
 	matched bool
 	at      int64 // when it was matched, milliseconds since the Unix epoch
+
+	// seen is the version of the cluster's topics in the last match, and seenAt its time.
+	seen   uint64
+	seenAt time.Time
+	charge memoryCharge // of topics
+}
+
+// due reports whether the pattern has to be matched against this version of the topics.
+func (p *pattern) due(now time.Time, version uint64) bool {
+	return !now.Before(p.seenAt.Add(patternLasts)) || version != p.seen && !now.Before(p.seenAt.Add(patternEvery))
+}
+
+// patternMatch has the topics that match a regular expression, of those that a client sees.
+type patternMatch struct {
+	expression string
+	version    uint64   // of the cluster's topics
+	topics     []string // sorted
+	err        error    // the expression is invalid
+}
+
+// beat handles ConsumerGroupHeartbeat. Matching an expression against all topics can take seconds.
+// So a heartbeat matches at most one, and does so without the lock of the cores.
+func (c *Coordinator) beat(now time.Time, cl Client, req *kmsg.ConsumerGroupHeartbeatRequest, done func(kmsg.Response)) {
+	expression, isNew := "", false
+	c.withMember(cl, req.Group, req.SubscribedTopicNames, func(k *core) {
+		if expression, isNew = k.dueExpression(now, req); expression == "" {
+			k.beat(now, cl, req, done)
+		}
+	})
+	if expression != "" {
+		cl.match = c.match(cl, expression, isNew)
+		c.With(req.Group, func(k *core) { k.beat(c.cfg.Now(), cl, req, done) })
+	}
+}
+
+// dueExpression returns the expression that a heartbeat has to match, or "". That is its own if the
+// group does not have it yet, else the due one with the oldest match.
+func (c *core) dueExpression(now time.Time, req *kmsg.ConsumerGroupHeartbeatRequest) (expression string, isNew bool) {
+	if c.cfg.Topics == nil || c.blocked(req.Group) != 0 || req.MemberEpoch < joining {
+		return "", false
+	}
+	var patterns map[string]*pattern
+	if s := c.modern(req.Group); s != nil {
+		patterns = s.patterns
+	}
+	if e := req.SubscribedTopicRegex; e != nil && *e != "" && patterns[*e] == nil {
+		return *e, true
+	}
+	var oldest *pattern
+	version := c.cfg.Topics.Version()
+	for e, p := range patterns { // a minimum
+		if p.due(now, version) && (oldest == nil || p.seenAt.Before(oldest.seenAt) || p.seenAt.Equal(oldest.seenAt) && e < expression) {
+			expression, oldest = e, p
+		}
+	}
+	return expression, false
+}
+
+// match matches an expression against all topics. Without wait it returns nil while another match
+// runs, so that the session of a member does not depend on the expressions of other clients.
+func (c *Coordinator) match(cl Client, expression string, wait bool) *patternMatch {
+	if wait {
+		c.matching.Lock()
+	} else if !c.matching.TryLock() {
+		return nil
+	}
+	defer c.matching.Unlock()
+	re, err := coordinator.Expression(expression)
+	found := &patternMatch{expression: expression, version: c.cfg.Topics.Version(), err: err}
+	if err != nil {
+		return found
+	}
+	for _, t := range c.cfg.Topics.Names() {
+		if cl.seesTopic(t) && re.MatchString(t) {
+			found.topics = append(found.topics, t)
+		}
+	}
+	return found
 }
 
 // refresh looks whether the topics that the group reads are other than when its
@@ -39,19 +119,11 @@ func (s *consumerGroup) refresh(now time.Time, cl Client, force bool) (changed b
 		return false
 	}
 	version := topics.Version()
-	old := len(s.patterns) > 0 && !now.Before(s.seenAt.Add(patternLasts))
-	if version == s.seen && !force && !old {
+	matched := cl.match != nil && s.applyMatch(now, cl.Host, cl.match)
+	if version == s.seen && !force && !matched {
 		return false
 	}
-	again := old || version != s.seen && !now.Before(s.seenAt.Add(patternEvery))
-	for _, expression := range slices.Sorted(maps.Keys(s.patterns)) {
-		if p := s.patterns[expression]; !p.matched || again {
-			s.match(now, cl, expression, p)
-		}
-	}
-	if len(s.patterns) == 0 || again || s.seenAt.IsZero() {
-		s.seen, s.seenAt = version, now
-	}
+	s.seen = version
 	hash := s.hashTopics(topics)
 	if hash == s.hash {
 		return false
@@ -60,25 +132,38 @@ func (s *consumerGroup) refresh(now time.Time, cl Client, force bool) (changed b
 	return true
 }
 
-func (s *consumerGroup) match(now time.Time, cl Client, expression string, p *pattern) {
-	found, err := matching(s.c.cfg.Topics, expression, cl)
-	if err != nil { // of a member that another build let in
-		s.c.cfg.Log.Warn("invalid regular expression in a group subscription", "group", s.g.id, "expression", loglimit.Cut(expression), "error", err)
+// applyMatch stores the result of a match, and reports whether it did.
+func (s *consumerGroup) applyMatch(now time.Time, host string, found *patternMatch) bool {
+	p := s.patterns[found.expression]
+	if p == nil || !p.due(now, found.version) { // another heartbeat came between
+		return false
 	}
-	if !p.matched || !slices.Equal(found, p.topics) {
+	if found.err != nil { // of a member that another build let in
+		s.c.cfg.Log.Warn("invalid regular expression in a group subscription",
+			"group", s.g.id, "expression", loglimit.Cut(found.expression), "error", found.err)
+	}
+	topics := found.topics
+	if s.g.memoryBudget.fits(host, size(topics...)-p.charge.bytes) {
+		p.seen = found.version
+	} else {
+		// New topics wait for a later match. Those that the client does not see any more go at once.
+		topics = slices.DeleteFunc(slices.Clone(p.topics), func(t string) bool {
+			_, stays := slices.BinarySearch(found.topics, t)
+			return !stays
+		})
+		if s.g.memoryBudget.warn(now) {
+			s.c.cfg.Log.Warn("new topics of a group are not assigned yet: "+
+				"the members of all groups take more than their share of memory; stop members that are not needed, or raise 'memory'",
+				"group", s.g.id)
+		}
+	}
+	if !p.matched || !slices.Equal(topics, p.topics) {
 		p.at = now.UnixMilli()
-		s.g.touch(patternKey, expression)
+		s.g.touch(patternKey, found.expression)
 	}
-	p.topics, p.matched = found, true
-}
-
-// matching returns the topics that a regular expression stands for, of those that a client sees.
-func matching(topics Topics, expression string, cl Client) ([]string, error) {
-	re, err := coordinator.Expression(expression)
-	if err != nil || topics == nil {
-		return nil, err
-	}
-	return slices.DeleteFunc(slices.Clone(topics.Names()), func(t string) bool { return !re.MatchString(t) || cl.hides(t) }), nil
+	p.topics, p.matched, p.seenAt = slices.Clone(topics), true, now
+	s.g.memoryBudget.set(&p.charge, host, size(topics...))
+	return true
 }
 
 // readTopics are all topics that some member reads.

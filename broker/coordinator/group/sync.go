@@ -6,6 +6,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"tidewater/security/auth"
 )
 
 // SyncGroup, Heartbeat and LeaveGroup of the classic protocol. join.go shows where they belong.
@@ -216,24 +218,45 @@ func (c *core) heartbeat(now time.Time, req *kmsg.HeartbeatRequest, reply func(k
 	c.answer(reply, r)
 }
 
+// leaveStep is how many members leave before other requests get the lock of the cores. Each one
+// costs a pass over its group.
+const leaveStep = 8
+
 // leave handles LeaveGroup: one member up to version 2, any number from version 3 on.
-func (c *core) leave(now time.Time, req *kmsg.LeaveGroupRequest, reply func(kmsg.Response)) {
+func (c *Coordinator) leave(now time.Time, cl Client, req *kmsg.LeaveGroupRequest, reply func(kmsg.Response)) {
 	r := req.ResponseKind().(*kmsg.LeaveGroupResponse)
-	leaving := req.Members
+	rest := req.Members
 	if req.Version < 3 {
-		leaving = []kmsg.LeaveGroupRequestMember{{MemberID: req.MemberID}}
+		rest = []kmsg.LeaveGroupRequestMember{{MemberID: req.MemberID}}
 	}
-	if r.ErrorCode = c.blocked(req.Group); r.ErrorCode == 0 {
-		for _, l := range leaving {
-			code := c.leaveOne(now, c.groups[req.Group], l)
-			if req.Version < 3 {
-				r.ErrorCode = code
-				break
-			}
-			r.Members = append(r.Members, kmsg.LeaveGroupResponseMember{MemberID: l.MemberID, InstanceID: l.InstanceID, ErrorCode: code})
+	answered := false
+	next := func(k *core) {
+		n := min(len(rest), leaveStep)
+		k.leave(now, req, rest[:n], r)
+		rest = rest[n:]
+		if answered = len(rest) == 0 || r.ErrorCode != 0; answered {
+			k.answer(reply, r)
 		}
 	}
-	c.answer(reply, r)
+	c.with(cl, auth.Read, req.Group, next)
+	for !answered {
+		c.With(req.Group, next)
+	}
+}
+
+// leave removes some members of a request, and adds the results to r.
+func (c *core) leave(now time.Time, req *kmsg.LeaveGroupRequest, some []kmsg.LeaveGroupRequestMember, r *kmsg.LeaveGroupResponse) {
+	if r.ErrorCode = c.blocked(req.Group); r.ErrorCode != 0 {
+		return
+	}
+	for _, l := range some {
+		code := c.leaveOne(now, c.groups[req.Group], l)
+		if req.Version < 3 {
+			r.ErrorCode = code
+			return
+		}
+		r.Members = append(r.Members, kmsg.LeaveGroupResponseMember{MemberID: l.MemberID, InstanceID: l.InstanceID, ErrorCode: code})
+	}
 }
 
 func (c *core) leaveOne(now time.Time, g *group, l kmsg.LeaveGroupRequestMember) int16 {
