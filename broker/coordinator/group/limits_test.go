@@ -1,0 +1,188 @@
+package group
+
+import (
+	"errors"
+	"fmt"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// limitedWorld has 1 MiB for members and as much for offsets.
+func limitedWorld(t *testing.T) *world {
+	w := newWorld(t)
+	w.topic("t", 10_000)
+	w.c.cfg.InitialDelay = -1
+	w.c.memoryBudget, w.c.storage = newMemoryBudget(1<<20), newMemoryBudget(1<<20)
+	w.c.Resign(0)
+	w.c.Lead(0, w.log.Epoch, w.log)
+	w.settle()
+	return w
+}
+
+// answerTo returns the answer to a request, nil if it has to wait.
+func (w *world) answerTo(req kmsg.Request) (r kmsg.Response) {
+	w.c.Submit(w.client("c"), req, func(a kmsg.Response) { r = a })
+	w.settle()
+	w.checkRoom()
+	return r
+}
+
+func firstJoin(group string, version int16) *kmsg.JoinGroupRequest {
+	return &kmsg.JoinGroupRequest{Version: version, Group: group, SessionTimeoutMillis: 10_000, ProtocolType: "consumer",
+		Protocols: []kmsg.JoinGroupRequestProtocol{{Name: "range"}}}
+}
+
+func firstBeat(member string, instance *string) *kmsg.ConsumerGroupHeartbeatRequest {
+	return &kmsg.ConsumerGroupHeartbeatRequest{Version: 1, Group: "g", MemberID: member, InstanceID: instance, RebalanceTimeoutMillis: 1000,
+		SubscribedTopicNames: []string{"none"}, Topics: []kmsg.ConsumerGroupHeartbeatRequestTopic{}}
+}
+
+func TestLongIDsAreRefused(t *testing.T) {
+	w, long := limitedWorld(t), strings.Repeat("x", idBytesMax+1)
+	static, typed := firstJoin("g", 5), firstJoin("g", 5)
+	static.InstanceID, typed.ProtocolType = &long, long
+	for req, want := range map[*kmsg.JoinGroupRequest]*kerr.Error{
+		firstJoin(long, 3): kerr.InvalidGroupID, static: kerr.InvalidRequest, typed: kerr.InconsistentGroupProtocol,
+	} {
+		if got := w.answerTo(req).(*kmsg.JoinGroupResponse).ErrorCode; got != want.Code {
+			t.Errorf("got %s, want %s", code(got), want.Message)
+		}
+	}
+	w.c.With(long, func(k *core) { k.newGroup(long, "", w.now) })
+	if got := w.answerTo(firstJoin(long, 3)).(*kmsg.JoinGroupResponse).ErrorCode; got != 0 {
+		t.Errorf("a stored group gets %s", code(got))
+	}
+}
+
+// Assignments and offsets stay within their pools, also if all writes are in flight at once.
+func TestWritesInFlightCount(t *testing.T) {
+	w := limitedWorld(t)
+	w.log.Hold = true
+	offsets := kmsg.OffsetCommitRequestTopic{Topic: "t"}
+	for p := range int32(3000) {
+		offsets.Partitions = append(offsets.Partitions, kmsg.OffsetCommitRequestTopicPartition{Partition: p})
+	}
+	for i := range 4 {
+		id := fmt.Sprint("g", i)
+		j := w.answerTo(firstJoin(id, 3)).(*kmsg.JoinGroupResponse)
+		w.answerTo(&kmsg.SyncGroupRequest{Group: id, MemberID: j.MemberID, Generation: j.Generation,
+			GroupAssignment: []kmsg.SyncGroupRequestGroupAssignment{{MemberID: j.MemberID, MemberAssignment: make([]byte, 400<<10)}}})
+		w.answerTo(&kmsg.OffsetCommitRequest{Version: 8, Group: "o" + id, Generation: -1, Topics: []kmsg.OffsetCommitRequestTopic{offsets}})
+	}
+	w.log.Release()
+	w.checkRoom()
+	for _, pool := range []*memoryBudget{w.c.memoryBudget, w.c.storage} {
+		if used := pool.Used(); used < 400<<10 || used > 1<<20 || pool.reserved.Load() != 0 {
+			t.Errorf("%d bytes are used, %d reserved", used, pool.reserved.Load())
+		}
+	}
+}
+
+func TestRepeatedPartitionsWriteOneRecord(t *testing.T) {
+	w, id := newWorld(t), strings.Repeat("g", idBytesMax)
+	w.topic("t", 1)
+	for times, want := range map[int]int16{100: 0, 5000: kerr.InvalidCommitOffsetSize.Code} {
+		r := w.answerTo(&kmsg.OffsetCommitRequest{Version: 8, Group: id, Generation: -1, Topics: []kmsg.OffsetCommitRequestTopic{
+			{Topic: "t", Partitions: make([]kmsg.OffsetCommitRequestTopicPartition, times)}}})
+		if got := r.(*kmsg.OffsetCommitResponse).Topics[0].Partitions[0].ErrorCode; got != want {
+			t.Errorf("%d repetitions get %s", times, code(got))
+		}
+	}
+	same := make([]kmsg.OffsetDeleteRequestTopicPartition, 100)
+	w.answerTo(&kmsg.OffsetDeleteRequest{Group: id, Topics: []kmsg.OffsetDeleteRequestTopic{
+		{Topic: "t", Partitions: same}, {Topic: "missing", Partitions: same}}})
+	if w.log.End != 2 {
+		t.Errorf("the log has %d records, want an offset and its tombstone", w.log.End)
+	}
+}
+
+func TestEmbeddedListsAreBounded(t *testing.T) {
+	m := kmsg.ConsumerMemberMetadata{Version: 3, Topics: make([]string, 1000),
+		OwnedPartitions: []kmsg.ConsumerMemberMetadataOwnedPartition{{Topic: "t", Partitions: []int32{1}}}}
+	if said, err := decodeSubscription(m.AppendTo(nil)); err != nil || cap(said.Topics) != 1 {
+		t.Errorf("one name has a capacity of %d: %v", cap(said.Topics), err)
+	}
+	huge := append([]byte{0, 0, 0, 8, 0, 0}, make([]byte, 1<<20)...) // a list of 524,288 elements
+	if _, err := decodeSubscription(huge); !errors.Is(err, errEmbeddedElements) {
+		t.Errorf("subscription: %v", err)
+	}
+	if _, err := decodeAssignment(huge); !errors.Is(err, errEmbeddedElements) {
+		t.Errorf("assignment: %v", err)
+	}
+}
+
+func TestRemovedGroupHasNoAlarm(t *testing.T) {
+	w := newWorld(t)
+	members := make([]kmsg.LeaveGroupRequestMember, 2*leaveStep+1)
+	members[leaveStep].MemberID = w.answerTo(firstJoin("g", 4)).(*kmsg.JoinGroupResponse).MemberID
+	r := w.answerTo(&kmsg.LeaveGroupRequest{Version: 3, Group: "g", Members: members}).(*kmsg.LeaveGroupResponse)
+	w.c.With("g", func(k *core) {
+		if len(r.Members) != len(members) || len(k.groups) != 0 || !k.alarms.Next().IsZero() {
+			t.Errorf("%d results, %d groups, an alarm at %v", len(r.Members), len(k.groups), k.alarms.Next())
+		}
+	})
+}
+
+func TestHeartbeatMatchesOneExpressionWithoutTheLock(t *testing.T) {
+	w, matches := newWorld(t), 0
+	w.topic("t", 1)
+	w.sees = func(string) bool {
+		matches++
+		return w.c.Loaded(0) // takes the lock
+	}
+	for i := range 3 {
+		req := firstBeat(fmt.Sprint("m", i), nil)
+		req.SubscribedTopicRegex = kmsg.StringPtr(fmt.Sprint("t|", i))
+		w.answerTo(req)
+		w.topic("t", int32(i+2))
+		w.advance(patternEvery)
+	}
+	if matches != 3 {
+		t.Errorf("3 heartbeats matched %d expressions", matches)
+	}
+}
+
+func TestMapIsReplacedAfterItShrinks(t *testing.T) {
+	m, deleted := map[int]int{}, 0
+	for i := range 100 {
+		m[i] = i
+	}
+	large := reflect.ValueOf(m)
+	for i := range 99 {
+		deleteKey(&m, i, &deleted)
+	}
+	if len(m) != 1 || m[99] != 99 || reflect.ValueOf(m).Pointer() == large.Pointer() {
+		t.Errorf("the map is wrong, or still the large one: %v", m)
+	}
+}
+
+func TestLoadedMembersDoNotKeepTheReadBuffer(t *testing.T) {
+	s := newGroup(&core{}, "g", "", time.UnixMilli(0)).classic()
+	s.add(&member{id: "m", protocols: []kmsg.JoinGroupRequestProtocol{{Metadata: []byte("s")}}})
+	r := s.record(time.UnixMilli(0), map[string][]byte{"m": []byte("a")})
+	d, err := decodeGroup(r.key, r.value)
+	if err != nil {
+		t.Fatal(err)
+	}
+	clear(r.value)
+	if m := d.meta.Members[0]; string(m.Subscription) != "s" || string(m.Assignment) != "a" {
+		t.Errorf("the member changed with the buffer: %+v", m)
+	}
+}
+
+func TestStaticMemberCannotTakeAnotherMembersID(t *testing.T) {
+	w, instance := newWorld(t), "i"
+	w.answerTo(firstBeat("a", &instance))
+	w.answerTo(firstBeat("b", nil))
+	away := firstBeat("a", &instance)
+	away.MemberEpoch = staticAway
+	w.answerTo(away)
+	if _, got, _ := assignedBy(w.answerTo(firstBeat("b", &instance))); got != kerr.InvalidRequest.Code {
+		t.Errorf("got %s", code(got))
+	}
+}
