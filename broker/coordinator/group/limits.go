@@ -18,7 +18,7 @@ const (
 	protocolNameBytesMax = 255
 	// commitBytesMax limits the records of one commit, which are one batch. Kafka allows 1 MiB.
 	commitBytesMax = 4 << 20
-	// embeddedElementsMax limits the topics and partitions in a subscription or an assignment of the
+	// embeddedElementsMax limits the topics and partitions in a subscription or assignment of the
 	// classic protocol that the coordinator decodes.
 	embeddedElementsMax = 1 << 18
 )

@@ -146,7 +146,7 @@ func (s *consumerGroup) applyMatch(now time.Time, host string, found *patternMat
 	if s.g.memoryBudget.fits(host, size(topics...)-p.charge.bytes) {
 		p.seen = found.version
 	} else {
-		// New topics wait for a later match. Those that the client does not see any more go at once.
+		// New topics wait for a later match. Those that are gone or hidden are removed at once.
 		topics = slices.DeleteFunc(slices.Clone(p.topics), func(t string) bool {
 			_, stays := slices.BinarySearch(found.topics, t)
 			return !stays
