@@ -118,6 +118,9 @@ func (f *stateRecord) remember() {
 		places -= len(list[0].places)
 		list = list[1:]
 	}
+	if len(list) < len(f.commits) || cap(list) <= len(f.commits) {
+		list = append([]commit{}, list...) // the old array has unused capacity, or forgotten commits
+	}
 	f.commits = list
 }
 
@@ -150,7 +153,7 @@ func without(places, others []TopicPartition) []TopicPartition {
 // commitsSize is about the memory of the list.
 func (f *stateRecord) commitsSize() (n int64) {
 	for i := range f.commits {
-		n += commitBytes + commitPlaceBytes*int64(len(f.commits[i].places))
+		n += commitBytes + placesMemory(f.commits[i].places)
 	}
 	return n
 }

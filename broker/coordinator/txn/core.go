@@ -51,16 +51,31 @@ const (
 	// idBytes is about what a transactional id takes besides its text, commits and partitions.
 	idBytes = 500
 	// placesFree is how many partitions of an open transaction do not count, so that ordinary
-	// transactions are never refused for lack of memory.
-	placesFree = 16
+	// transactions are never refused for lack of memory. nameBytesFree is the same for the name of
+	// the topic of each.
+	placesFree, nameBytesFree = 16, 40
 )
 
 func (t *transaction) size() int64 { return idBytes + int64(len(t.id)) + t.listsSize() }
 
 // listsSize is about the memory of the partitions and of the commits.
-func (f *stateRecord) listsSize() int64 { return f.commitsSize() + placesSize(len(f.places)) }
+func (f *stateRecord) listsSize() int64 { return f.commitsSize() + placesSize(f.places) }
 
-func placesSize(n int) int64 { return commitPlaceBytes * int64(max(n-placesFree, 0)) }
+// placesSize returns what the partitions of an open transaction count.
+func placesSize(places []TopicPartition) int64 {
+	return max(placesMemory(places)-placesFree*(commitPlaceBytes+nameBytesFree), 0)
+}
+
+// placesMemory is about the memory of sorted partitions. Those of one topic share its name.
+func placesMemory(places []TopicPartition) int64 {
+	n := commitPlaceBytes * len(places)
+	for i, p := range places {
+		if i == 0 || p.Topic != places[i-1].Topic {
+			n += len(p.Topic)
+		}
+	}
+	return int64(n)
+}
 
 func (c *core) insert(t *transaction) {
 	c.txns[t.id] = t

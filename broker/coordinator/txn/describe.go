@@ -3,7 +3,9 @@ package txn
 import (
 	"maps"
 	"regexp"
+	"regexp/syntax"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -71,11 +73,43 @@ func (c *Coordinator) list(now time.Time, req *kmsg.ListTransactionsRequest, don
 		r.TransactionStates = nil // the client would take a partial list for a complete one
 	}
 	if f.pattern != nil { // slow for many ids, so it runs outside of Each, which blocks other requests
-		r.TransactionStates = slices.DeleteFunc(r.TransactionStates, func(t kmsg.ListTransactionsResponseTransactionState) bool {
-			return !f.pattern.MatchString(t.TransactionalID)
-		})
+		var ok bool
+		if r.TransactionStates, ok = matching(r.TransactionStates, f.pattern, matchStepsMax); !ok {
+			r.ErrorCode = kerr.InvalidRegularExpression.Code
+		}
 	}
 	done(r)
+}
+
+// matchStepsMax limits the work for the pattern of one request: its instructions times the bytes
+// that it reads. An ordinary pattern can read more than 100,000 ordinary ids to their ends.
+const matchStepsMax = 1 << 28
+
+type listedTransaction = kmsg.ListTransactionsResponseTransactionState
+
+// matching returns the transactions whose ids match, or false if that may take too many steps.
+func matching(all []listedTransaction, pattern *regexp.Regexp, stepsLeft int) ([]listedTransaction, bool) {
+	parsed, err := syntax.Parse(pattern.String(), syntax.Perl)
+	if err != nil {
+		return nil, false
+	}
+	program, err := syntax.Compile(parsed.Simplify())
+	if err != nil {
+		return nil, false
+	}
+	found := all[:0]
+	var id strings.Reader
+	for _, t := range all {
+		if len(t.TransactionalID)*len(program.Inst) > stepsLeft {
+			return nil, false
+		}
+		// Only the bytes that were read count, so long ids of others cost a search by prefix little.
+		if id.Reset(t.TransactionalID); pattern.MatchReader(&id) {
+			found = append(found, t)
+		}
+		stepsLeft -= (len(t.TransactionalID) - id.Len()) * len(program.Inst)
+	}
+	return found, true
 }
 
 // filter holds the filters of a ListTransactions. A request can name a million producers, and there

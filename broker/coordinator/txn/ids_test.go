@@ -135,3 +135,16 @@ func TestMemoryOfOpenTransactionsIsBounded(t *testing.T) {
 		t.Errorf("%d bytes are counted after the transactions have ended, %d before", now, full)
 	}
 }
+
+func TestPartitionsKeepOnlyCountedMemory(t *testing.T) {
+	var f stateRecord
+	if all, _ := f.with(make([]TopicPartition, 1000)); cap(all) > 2 {
+		t.Errorf("one partition keeps the memory of %d", cap(all))
+	}
+	for i := range placesFree {
+		f.places, _ = f.with([]TopicPartition{{Topic: fmt.Sprintf("%0249d", i)}})
+	}
+	if n := f.listsSize(); n < placesFree*200 {
+		t.Errorf("long names count as %d bytes", n)
+	}
+}

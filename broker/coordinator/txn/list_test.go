@@ -2,6 +2,8 @@ package txn
 
 import (
 	"fmt"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -35,5 +37,15 @@ func TestListOfManyProducers(t *testing.T) {
 	req.TransactionalIDPattern = kmsg.StringPtr(strings.Repeat("(?:a{30}){30}", 10))
 	if code := list().ErrorCode; code != kerr.InvalidRegularExpression.Code {
 		t.Errorf("a large expression: %v", kerr.ErrorForCode(code))
+	}
+}
+
+func TestWorkOfAPatternIsBounded(t *testing.T) {
+	for pattern, cheap := range map[string]bool{`^app-.*$`: true, `^(?:.*){10}x$`: false} {
+		all := slices.Repeat([]listedTransaction{{TransactionalID: strings.Repeat("z", 1000)}}, 100)
+		all[50].TransactionalID = "app-1"
+		if found, ok := matching(all, regexp.MustCompile(pattern), 100_000); ok != cheap || ok && len(found) != 1 {
+			t.Errorf("%s: %d ids, %v", pattern, len(found), ok)
+		}
 	}
 }

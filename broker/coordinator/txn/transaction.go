@@ -128,7 +128,14 @@ func (f *stateRecord) with(more []TopicPartition) (all []TopicPartition, grown b
 	}
 	all = append(slices.Clone(f.places), more...)
 	slices.SortFunc(all, comparePlaces)
-	return slices.Compact(all), true
+	// The result keeps neither the capacity of duplicates nor several copies of a topic's name.
+	all = slices.Clone(slices.Compact(all))
+	for i := 1; i < len(all); i++ {
+		if all[i].Topic == all[i-1].Topic {
+			all[i].Topic = all[i-1].Topic
+		}
+	}
+	return all, true
 }
 
 // due returns when the id needs work without a request (core.due), or zero for never.
