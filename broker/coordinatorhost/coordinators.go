@@ -100,6 +100,7 @@ func Open(cfg Config) (*Coordinators, error) {
 	cfg.Memory.Track(memory.GroupOffsets, c.Groups.OffsetsBytes)
 	cfg.Memory.Track(memory.Transactions, c.Transactions.IDsBytes)
 	c.Shares = share.New(c.shareConfig())
+	cfg.Memory.Track(memory.SharePartitions, c.Shares.Bytes)
 	return c, nil
 }
 

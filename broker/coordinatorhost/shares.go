@@ -14,6 +14,7 @@ import (
 	"tidewater/broker/coordinator/share"
 	"tidewater/broker/peer/rpc"
 	"tidewater/internal/kafkaconfig"
+	"tidewater/internal/limit/memory"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )
@@ -22,7 +23,7 @@ import (
 const keepAgain = 50 * time.Millisecond
 
 func (c *Coordinators) shareConfig() share.Config {
-	return share.Config{Persister: c.SharePersister(), Group: c.ShareGroup, Log: c.cfg.Log,
+	return share.Config{Persister: c.SharePersister(), Group: c.ShareGroup, Log: c.cfg.Log, BytesMax: c.cfg.Memory.Size(memory.SharePartitions),
 		SessionsMax: int(kafkaconfig.Broker(c.cfg.Properties).Int("group.share.max.share.sessions"))}
 }
 
@@ -78,6 +79,8 @@ func (k persister) ask(ctx context.Context, m *rpc.Call[[]byte, []byte], key sha
 				return answer, nil
 			case errors.Is(err, kerr.FencedStateEpoch), errors.Is(err, kerr.FencedLeaderEpoch):
 				return nil, fmt.Errorf("%w: %w", share.ErrLost, err)
+			case errors.Is(err, kerr.GroupMaxSizeReached):
+				return nil, fmt.Errorf("coordinator of group %s: %w", key.Group, share.ErrMemory)
 			case errors.Is(err, kerr.GroupIDNotFound):
 				return nil, fmt.Errorf("%w: %s", share.ErrNoGroup, key.Group)
 			}

@@ -13,6 +13,7 @@ import (
 
 	"tidewater/broker/coordinator/share"
 	"tidewater/broker/kafka/coldread"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/logio"
 	"tidewater/internal/loop"
 	"tidewater/internal/record"
@@ -71,6 +72,9 @@ func (s *Server) sharer(r *request, group, member *string) (share.Member, error)
 	if group == nil || member == nil || *group == "" || *member == "" || len(*member) > memberIDBytesMax {
 		return share.Member{}, refuse(kerr.InvalidRequest, "group ID or member ID is missing or invalid")
 	}
+	if len(*group) > shareGroupBytesMax {
+		return share.Member{}, refuse(kerr.InvalidRequest, "the group ID is longer than 1 KiB: use a shorter one")
+	}
 	if err := r.need(auth.Read, auth.Group, *group); err != nil {
 		return share.Member{}, err
 	}
@@ -80,14 +84,18 @@ func (s *Server) sharer(r *request, group, member *string) (share.Member, error)
 // sharing is whose a share session is: a user's, or an address's where nobody says who he is.
 func (r *request) sharing() share.Owner {
 	client := string(r.who.Principal)
+	payer := fair.Client{Address: r.from.ip, User: client}
 	if r.who.Principal == auth.Anonymous {
-		client = r.clientHost
+		client, payer.User = r.clientHost, ""
 	}
-	return share.Owner{Conn: r.from, Client: client}
+	return share.Owner{Conn: r.from, Client: client, Payer: payer}
 }
 
 // memberIDBytesMax is Kafka's bound: a UUID in text.
 const memberIDBytesMax = 36
+
+// shareGroupBytesMax limits the group ID that a session keeps, also if no such group exists.
+const shareGroupBytesMax = 1 << 10
 
 // sharing says why there are no share groups, nil if there are.
 func (s *Server) sharing() error {
@@ -195,7 +203,7 @@ func (f *shareFetch) run(ctx context.Context) {
 		open := f.round(ctx)
 		r.from.setAnswerMemory(f.size) // until the answer is written
 		reading := conn.reader != nil && conn.reader.Start(s.cutting, coldWindowMin)
-		if f.records > 0 || f.answer.failed || len(open) == 0 && !f.answer.later && !reading {
+		if f.records > 0 || f.answer.failed > 0 || len(open) == 0 && !f.answer.later && !reading {
 			break
 		}
 		var again <-chan time.Time

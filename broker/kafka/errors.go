@@ -80,6 +80,7 @@ func logCode(err error) *kerr.Error {
 		// As in Kafka: the client looks for the leader again, and finds it here or elsewhere.
 		{share.ErrLost, kerr.NotLeaderForPartition},
 		{share.ErrNoGroup, kerr.GroupIDNotFound},
+		{share.ErrMemory, kerr.KafkaStorageError}, // share consumers retry after this code
 		{share.ErrNotKept, kerr.CoordinatorNotAvailable},
 
 		{record.ErrShort, kerr.CorruptMessage},

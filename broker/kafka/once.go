@@ -62,10 +62,16 @@ func onceInGroups(req kmsg.Request) {
 	case *kmsg.DescribeShareGroupOffsetsRequest:
 		once(&m.Groups, func(g kmsg.DescribeShareGroupOffsetsRequestGroup) string {
 			if g.Topics != nil {
-				return "" // the answer is as long as the question
+				return "" // checked by partition
 			}
 			return g.GroupID
 		})
+		named := namedPartitions{} // the lag of each takes a pass over its state
+		for _, g := range m.Groups {
+			for i := range g.Topics {
+				named.once(namedTopic{group: g.GroupID, topic: g.Topics[i].Topic}, &g.Topics[i].Partitions)
+			}
+		}
 	}
 }
 

@@ -3,10 +3,10 @@ package kafka
 import (
 	"context"
 	"slices"
-	"sync"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"golang.org/x/sync/errgroup"
 
 	"tidewater/broker/coordinator/share"
 	"tidewater/internal/record"
@@ -19,8 +19,8 @@ type shareAnswer struct {
 	r     *request
 	order []record.PartitionID
 	parts map[record.PartitionID]*kmsg.ShareFetchResponseTopicPartition
-	// failed: a partition cannot be read, so the answer does not wait for others.
-	failed bool
+	// failed counts the partitions that cannot be read. With one, the answer does not wait.
+	failed int
 	later  bool // a partition is changing its leader
 }
 
@@ -40,10 +40,20 @@ func (a *shareAnswer) part(id record.PartitionID) *kmsg.ShareFetchResponseTopicP
 	return p
 }
 
+const (
+	// shareFailuresMax limits the errors of reads in an answer: a small request can continue a session
+	// that is full of unknown partitions. Later answers have the other errors.
+	shareFailuresMax = 500
+	// shareAcksAtOnce limits the goroutines of one request.
+	shareAcksAtOnce = 128
+)
+
 func (a *shareAnswer) fail(id record.PartitionID, err error) {
+	if a.failed++; a.failed > shareFailuresMax {
+		return
+	}
 	p := a.part(id)
 	p.ErrorCode, p.ErrorMessage = a.s.message(a.r, err)
-	a.failed = true
 }
 
 func (a *shareAnswer) give(id record.PartitionID, given []share.AcquiredRange, batches []byte) {
@@ -98,22 +108,24 @@ func joined(all []partitionAcks) (out []partitionAcks) {
 func (a *shareAnswer) acknowledge(ctx context.Context, m share.Member, all []partitionAcks, renew bool) {
 	all = joined(all)
 	errs := make([]error, len(all))
-	var keeping sync.WaitGroup
+	var keeping errgroup.Group
+	keeping.SetLimit(shareAcksAtOnce)
 	for i, one := range all {
 		log, err := a.log(one.PartitionID)
 		if err != nil {
 			errs[i] = err
 			continue
 		}
-		keeping.Go(func() {
+		keeping.Go(func() error {
 			p, err := a.s.cfg.Shares.Open(ctx, share.Key{Group: m.Group, PartitionID: one.PartitionID}, log)
 			if err == nil {
 				err = p.Acknowledge(ctx, m.ID, one.acks, renew && a.r.version >= renewVersion)
 			}
 			errs[i] = err
+			return nil
 		})
 	}
-	keeping.Wait()
+	_ = keeping.Wait() // the errors are in errs
 	for i, one := range all {
 		p := a.part(one.PartitionID)
 		p.AcknowledgeErrorCode, p.AcknowledgeErrorMessage = a.s.message(a.r, errs[i])

@@ -125,8 +125,10 @@ func (w *window) acknowledge(now time.Time, l limits, member string, acks []Ackn
 			at = upto
 		}
 	}
+	if next.settle(); len(next.runs) > len(w.runs) && !l.allows(len(next.runs)) {
+		return ErrMemory
+	}
 	*w = next
-	w.settle()
 	return nil
 }
 

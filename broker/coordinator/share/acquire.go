@@ -36,7 +36,8 @@ type limits struct {
 	deliveries int16 // after so many deliveries a record is archived
 	inFlight   int   // records of a share-partition that may be acquired at the same time
 	noRenewal  bool
-	letters    bool // records that fail get a dead letter
+	letters    bool    // records that fail get a dead letter
+	charge     *charge // of the share-partition; nil for no limit on memory
 }
 
 // acquire gives a member the available records in the batches that were read from an offset on.
@@ -44,7 +45,7 @@ type limits struct {
 // transactions.
 func (w *window) acquire(now time.Time, l limits, want AcquireRequest, from record.Offset, read logio.ReadResult) []AcquiredRange {
 	a := acquisition{window: w, want: want, limits: l, until: now.Add(l.lock), room: l.inFlight - w.inFlight()}
-	at := from
+	at, checkAt := from, runsReserved
 	for b, err := range record.Batches(read.Batches...) {
 		if err != nil {
 			break // a log returns whole batches
@@ -55,6 +56,12 @@ func (w *window) acquire(now time.Time, l limits, want AcquireRequest, from reco
 			a.skip(max(b.BaseOffset(), from), at)
 		} else if !a.take(b.BaseOffset(), at) {
 			break
+		}
+		// Each batch can add runs. This check comes last, so that a full window still makes progress.
+		if len(w.runs) >= checkAt {
+			if checkAt = 2 * len(w.runs); !l.allows(checkAt) {
+				break
+			}
 		}
 	}
 	w.settle()

@@ -3,6 +3,7 @@ package share
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -21,10 +22,11 @@ type Log interface {
 
 // Partition is a share-partition on the leader of its partition, for one leader epoch.
 type Partition struct {
-	key   Key
-	epoch record.LeaderEpoch
-	log   Log
-	s     *Shares
+	key    Key
+	epoch  record.LeaderEpoch
+	log    Log
+	s      *Shares
+	charge *charge
 	// opened is closed when the state was loaded, or loading failed with fault.
 	opened chan struct{}
 	fault  error
@@ -43,7 +45,7 @@ type Partition struct {
 	// changes counts the changes of the window, saved those that are stored.
 	changes, saved int
 	archived       int           // the last change that is a written dead letter
-	state          State         // the last one that was sent to the coordinator
+	state          State         // the last one that was sent to the coordinator, without batches
 	saving         chan struct{} // closed when the current save ends; nil for none
 	lost           error         // another leader has it
 }
@@ -98,7 +100,8 @@ func (p *Partition) Fetch(ctx context.Context, want AcquireRequest) (given []Acq
 		return nil, nil, p.lost
 	}
 	start := p.window.start()
-	given = p.window.acquire(p.s.cfg.Now(), g.limits(), want, from, read)
+	given = p.window.acquire(p.s.cfg.Now(), g.limits(p.charge), want, from, read)
+	p.charge.set(len(p.window.runs))
 	if p.window.start() != start {
 		p.changes++ // the member has the records only while this leader leads
 	}
@@ -117,7 +120,7 @@ func (p *Partition) begin(o logio.Offsets, g Group) (from record.Offset, ok bool
 	from = p.window.available()
 	full := from == p.window.end && p.window.inFlight() >= g.InFlight
 	p.turned = p.turned || p.reading
-	if p.reading || full || from >= o.End(g.Isolation) || p.lost != nil {
+	if p.reading || full || from >= o.End(g.Isolation) || p.lost != nil || p.paused() {
 		return 0, false
 	}
 	p.reading = true
@@ -134,7 +137,8 @@ func (p *Partition) end() {
 }
 
 // pick copies the batches that have records for the member.
-func pick(given []AcquiredRange, read logio.ReadResult) (out []byte) {
+func pick(given []AcquiredRange, read logio.ReadResult) []byte {
+	var picked [][]byte
 	for b, err := range record.Batches(read.Batches...) {
 		if err != nil {
 			break // a log returns whole batches
@@ -146,10 +150,10 @@ func pick(given []AcquiredRange, read logio.ReadResult) (out []byte) {
 			break
 		}
 		if given[0].First < b.NextOffset() {
-			out = append(out, b...)
+			picked = append(picked, b)
 		}
 	}
-	return out
+	return slices.Concat(picked...) // one allocation, of the size that the answer counts
 }
 
 // wake wakes the waiting members. The caller holds mu.
@@ -208,7 +212,7 @@ func (p *Partition) Acknowledge(ctx context.Context, member string, acks []Ackno
 // limits returns the present settings of the group.
 func (p *Partition) limits() limits {
 	g := p.s.group(p.key.Group)
-	return g.limits()
+	return g.limits(p.charge)
 }
 
 // change changes the window, and wakes members that wait for records.
@@ -219,6 +223,7 @@ func (p *Partition) change(fn func(w *window) (changed bool, err error)) error {
 		return p.lost
 	}
 	changed, err := fn(&p.window)
+	p.charge.set(len(p.window.runs))
 	if changed {
 		p.changes++
 		p.wake()
@@ -265,6 +270,7 @@ func (p *Partition) hand(ctx context.Context) error {
 		p.state.Start, p.state.Batches = p.window.end, nil
 	}
 	state := p.state
+	p.state.Batches = nil
 	p.mu.Unlock()
 	// Others wait for this save, too, so it does not end with the request of this caller.
 	ctx, stop := context.WithTimeout(context.WithoutCancel(ctx), p.s.cfg.KeepWithin)
@@ -293,5 +299,6 @@ func (p *Partition) step(now time.Time) (next time.Time) {
 		p.changes++
 		p.wake()
 	}
+	p.charge.set(len(p.window.runs))
 	return p.window.due()
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/record"
 )
 
@@ -14,8 +15,9 @@ type Member struct{ Group, ID string }
 
 // Owner is the owner of a session.
 type Owner struct {
-	Conn   any    // the session ends with this connection
-	Client string // the client; the sessions of one client are counted together
+	Conn   any         // the session ends with this connection
+	Client string      // the client; the sessions of one client are counted together
+	Payer  fair.Client // the same client, for the limit on memory
 }
 
 // session is what a member reads from this broker. It ends with the connection that opened it, or
@@ -72,7 +74,9 @@ func (s *Shares) enter(m Member, epoch int32, owner Owner, keep time.Duration, a
 	case epoch == Opening:
 		// The member keeps the records that it has acquired: perhaps it only lost an answer.
 		if e == nil {
-			s.groups[m.Group]++
+			if s.groups[m.Group]++; s.groups[m.Group] == 1 {
+				s.payers[m.Group] = owner.Payer
+			}
 		} else {
 			s.parts -= len(e.parts)
 		}
@@ -89,11 +93,23 @@ func (s *Shares) enter(m Member, epoch int32, owner Owner, keep time.Duration, a
 	s.parts -= len(e.parts)
 	e.change(add, remove)
 	s.parts += len(e.parts)
+	return e.turn(), nil
+}
+
+// turnPartsMax limits the partitions that one request reads. The request has a copy of their list,
+// however small it is itself.
+const turnPartsMax = 5000
+
+// turn returns the partitions for the request of the present epoch.
+func (e *session) turn() []record.PartitionID {
 	if len(e.parts) == 0 {
-		return nil, nil
+		return nil
 	}
-	first := int(e.epoch) % len(e.parts)
-	return slices.Concat(e.parts[first:], e.parts[:first]), nil
+	pages := (len(e.parts) + turnPartsMax - 1) / turnPartsMax
+	page := e.parts[int(e.epoch)%pages*turnPartsMax:]
+	page = page[:min(len(page), turnPartsMax)]
+	first := int(e.epoch) / pages % len(page)
+	return slices.Concat(page[first:], page[:first])
 }
 
 func (e *session) change(add, remove []record.PartitionID) {
@@ -113,7 +129,7 @@ func (e *session) change(add, remove []record.PartitionID) {
 	for _, p := range remove {
 		have[p] = false
 	}
-	e.parts = slices.DeleteFunc(e.parts, func(p record.PartitionID) bool { return !have[p] })
+	e.parts = shrunk(slices.DeleteFunc(e.parts, func(p record.PartitionID) bool { return !have[p] }))
 }
 
 func nextEpoch(e int32) int32 {
@@ -161,12 +177,14 @@ func (s *Shares) leave(goes func(Member, *session) bool) {
 		// No member of the group reads here any more. The next one has to ask the coordinator again,
 		// because the offsets of a group without members can be set by hand.
 		delete(s.groups, group)
+		delete(s.payers, group)
 		for k, p := range s.byKey {
 			if k.Group != group {
 				continue
 			}
 			if p.left = true; !withLetters[p] {
 				delete(s.byKey, k)
+				p.charge.close()
 			}
 		}
 	}

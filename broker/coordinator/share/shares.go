@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )
@@ -63,6 +64,7 @@ type Config struct {
 
 	SessionsMax int           // group.share.max.share.sessions, 2,000
 	PartsMax    int           // partitions in all sessions, each of about 20 bytes, 200,000
+	BytesMax    int64         // memory of all share-partitions, 32 MiB
 	KeepWithin  time.Duration // how long a call to the coordinator may take, 5 s
 	Now         func() time.Time
 	Log         *slog.Logger
@@ -83,12 +85,14 @@ type Fault struct {
 type Shares struct {
 	cfg     Config
 	letters chan struct{} // LettersAdded
+	budget  *fair.StorageLimit
 
 	mu       sync.Mutex // not held during any call
 	byKey    map[Key]*Partition
 	sessions map[Member]*session
-	groups   map[string]int // number of sessions by group
-	parts    int            // partitions in all sessions
+	groups   map[string]int         // number of sessions by group
+	payers   map[string]fair.Client // by group with sessions (memory.go)
+	parts    int                    // partitions in all sessions
 }
 
 // New returns Shares without share-partitions.
@@ -102,7 +106,8 @@ func New(cfg Config) *Shares {
 	if cfg.Log == nil {
 		cfg.Log = slog.Default()
 	}
-	return &Shares{cfg: cfg, letters: make(chan struct{}, 1), byKey: map[Key]*Partition{}, sessions: map[Member]*session{}, groups: map[string]int{}}
+	return &Shares{cfg: cfg, letters: make(chan struct{}, 1), byKey: map[Key]*Partition{}, sessions: map[Member]*session{}, groups: map[string]int{},
+		payers: map[string]fair.Client{}, budget: fair.NewStorageLimit(cmp.Or(cfg.BytesMax, 32<<20))}
 }
 
 // group returns the present settings of a group.
@@ -113,8 +118,8 @@ func (s *Shares) group(id string) Group {
 	return g
 }
 
-func (g *Group) limits() limits {
-	return limits{lock: g.Lock, deliveries: g.Deliveries, inFlight: g.InFlight, noRenewal: g.NoRenewal, letters: g.DeadLetters}
+func (g *Group) limits(c *charge) limits {
+	return limits{lock: g.Lock, deliveries: g.Deliveries, inFlight: g.InFlight, noRenewal: g.NoRenewal, letters: g.DeadLetters, charge: c}
 }
 
 // Open returns the share-partition of a partition that this broker leads. The first caller takes it
@@ -132,7 +137,11 @@ func (s *Shares) Open(ctx context.Context, k Key, log Log) (*Partition, error) {
 		if p != nil && p.left {
 			left = p
 		}
-		p = &Partition{key: k, epoch: o.Epoch, log: log, s: s, opened: make(chan struct{})}
+		if p != nil {
+			p.charge.close()
+		}
+		c := &charge{limit: s.budget, payer: s.payers[k.Group], fixedBytes: partitionBytes + int64(len(k.Group))}
+		p = &Partition{key: k, epoch: o.Epoch, log: log, s: s, charge: c, opened: make(chan struct{})}
 		s.byKey[k] = p
 	}
 	s.mu.Unlock()
@@ -140,7 +149,9 @@ func (s *Shares) Open(ctx context.Context, k Key, log Log) (*Partition, error) {
 		if left != nil {
 			_ = left.Keep(ctx) // if that fails, its last letters are written again
 		}
-		p.fault = p.open(ctx)
+		if p.fault = p.open(ctx); p.fault != nil {
+			s.drop(p)
+		}
 		close(p.opened)
 		s.announceLetters(p.WaitingLetters() > 0)
 	}
@@ -150,7 +161,6 @@ func (s *Shares) Open(ctx context.Context, k Key, log Log) (*Partition, error) {
 		return nil, ctx.Err()
 	}
 	if err := p.fault; err != nil {
-		s.drop(p)
 		return nil, err
 	}
 	if err := p.live(); err != nil {
@@ -165,12 +175,16 @@ func (s *Shares) drop(p *Partition) {
 	defer s.mu.Unlock()
 	if s.byKey[p.key] == p {
 		delete(s.byKey, p.key)
+		p.charge.close()
 	}
 }
 
 // open takes the share-partition over. It stores where the group begins before the first record is
 // delivered. Otherwise another leader could begin at another end of the log.
 func (p *Partition) open(ctx context.Context) error {
+	if !p.charge.fits(0) {
+		return ErrMemory
+	}
 	ctx, stop := context.WithTimeout(context.WithoutCancel(ctx), p.s.cfg.KeepWithin)
 	defer stop()
 	state, err := p.s.cfg.Persister.Take(ctx, p.key, p.epoch)
@@ -187,8 +201,15 @@ func (p *Partition) open(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	// Others may have used up the memory meanwhile. The size of a stored state is no reason to refuse
+	// it, because it can shrink only while it is open.
+	if !p.charge.fits(0) {
+		return ErrMemory
+	}
 	p.state, p.window = *state, windowOf(state)
+	p.state.Batches = nil
 	p.window.trim(o.LogStart, o.HighWatermark) // a restored log may be shorter
+	p.charge.set(len(p.window.runs))
 	if !unset {
 		return nil
 	}

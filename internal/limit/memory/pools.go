@@ -25,6 +25,8 @@ const (
 	Producers      Pool = "producers"
 	ProxyConsumers Pool = "proxy_consumers"
 
+	SharePartitions Pool = "share_partitions"
+
 	UnwrittenBatches Pool = "unwritten_batches"
 	RaftEntries      Pool = "raft_entries"
 	RecentBatches    Pool = "recent_batches"
@@ -84,6 +86,9 @@ var rules = map[Pool]rule{
 	Transactions:   {fraction: 1. / 32, least: 8 * mib},
 	Producers:      {fraction: 1. / 16, least: 64 * mib},
 	ProxyConsumers: {fraction: 1. / 32, least: 4 * mib},
+
+	// Share groups fill this pool while their members are connected.
+	SharePartitions: {fraction: 1. / 32, least: 16 * mib},
 
 	// The first three count the same bytes. Only UnwrittenBatches is shared fairly, so it must be full
 	// before RaftEntries and the journal are (replicas.pendingMax).

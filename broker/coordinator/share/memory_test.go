@@ -1,0 +1,56 @@
+package share
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+
+	"tidewater/internal/limit/fair"
+	"tidewater/internal/record"
+)
+
+// Neither many groups nor many ranges exceed the limit, and an open share-partition goes on.
+func TestMemoryOfSharePartitionsIsBounded(t *testing.T) {
+	const limit = 64 << 10
+	m, leader := newMemory(Reset{Earliest: true})
+	m.append(t, 1000)
+	s := leader()
+	s.budget = fair.NewStorageLimit(limit)
+	p := openShare(t, s, m)
+	var err error
+	for i := 0; i < 100 && err == nil; i++ {
+		_, err = s.Open(t.Context(), Key{Group: fmt.Sprint(i)}, m)
+	}
+	if !errors.Is(err, ErrMemory) || s.Bytes() > limit {
+		t.Errorf("many groups take %d bytes: %v", s.Bytes(), err)
+	}
+	fetchAs(t, p, "a", 1000)
+	alternating := slices.Repeat([]int8{Release, Accept}, 500)
+	if err := p.Acknowledge(t.Context(), "a", []Acknowledgement{{0, 999, alternating}}, false); !errors.Is(err, ErrMemory) {
+		t.Errorf("many ranges: %v", err)
+	}
+	if err := p.Acknowledge(t.Context(), "a", []Acknowledgement{{0, 999, []int8{Accept}}}, false); err != nil {
+		t.Errorf("one range: %v", err)
+	}
+	m.offsets.Epoch++
+	if s.Step(); s.Bytes() != 0 {
+		t.Errorf("%d bytes count without a share-partition", s.Bytes())
+	}
+}
+
+func TestLargeSessionTakesTurnsAndShrinks(t *testing.T) {
+	parts := make([]record.PartitionID, turnPartsMax+10)
+	for i := range parts {
+		parts[i].Partition = int32(i)
+	}
+	var e session
+	e.change(parts, nil)
+	first := e.turn()
+	if e.epoch++; len(first) != turnPartsMax || !slices.Equal(slices.Concat(first, e.turn()), parts) {
+		t.Errorf("two requests read %d and %d partitions", len(first), len(e.turn()))
+	}
+	if e.change(nil, parts[1:]); cap(e.parts) > 10 {
+		t.Errorf("one partition keeps the memory of %d", cap(e.parts))
+	}
+}
