@@ -228,14 +228,6 @@ func sizeOf(s *string) int64 {
 	return size(*s)
 }
 
-// topologyBytes is about what the topology of a streams group takes.
-func topologyBytes(t *topology) int64 {
-	if t == nil {
-		return 0
-	}
-	return int64(len(appendTopology(nil, t)))
-}
-
 func protocolBytes(all []kmsg.JoinGroupRequestProtocol) (n int64) {
 	for _, p := range all {
 		n += size(p.Name) + int64(len(p.Metadata)) + 3*stringBytes

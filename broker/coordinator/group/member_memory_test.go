@@ -31,7 +31,9 @@ func (w *world) checkRoom() {
 		for _, g := range k.groups {
 			itself := groupBytes + size(g.id)
 			if s := g.shares(); s != nil {
-				itself += shareStateBytes * int64(len(s.kept))
+				for _, kept := range s.kept {
+					itself += shareStateSize(g.id, kept)
+				}
 			}
 			if s := g.streams(); s != nil {
 				itself += topologyBytes(s.topology) + s.description.bytes

@@ -152,7 +152,7 @@ func (s *shareGroup) hear(m *shareMember, cl Client, req *kmsg.ShareGroupHeartbe
 		rack = req.RackID
 	}
 	if req.SubscribedTopicNames != nil {
-		topics = slices.Compact(slices.Sorted(slices.Values(req.SubscribedTopicNames)))
+		topics = slices.Clone(slices.Compact(slices.Sorted(slices.Values(req.SubscribedTopicNames)))) // frees duplicates
 	}
 	resubscribed = !slices.Equal(topics, m.topics)
 	if resubscribed || !equal(rack, m.rack) || m.client.ID != cl.ID || m.client.Host != cl.Host {

@@ -18,8 +18,7 @@ func (c *core) restoreShares(g *group, now time.Time, l loadedShares) {
 		case shareTargetEpochKey:
 			s.targetEpoch = r.epoch
 		case shareStateKey:
-			s.kept[refOfName(k.name)] = r.kept
-			g.grow(shareStateBytes)
+			g.shares().setState(refOfName(k.name), r.kept)
 			if r.past {
 				s.past[refOfName(k.name)] = true
 			}
@@ -45,8 +44,7 @@ func (s *shareGroup) stateOf(r ref, now time.Time) *share.State {
 	if kept == nil {
 		// The epoch differs from that of an earlier group with the same name.
 		kept = &share.State{Start: share.Unset, Epoch: int32(now.UnixMilli() & (1<<30 - 1)), Created: now.UnixMilli()}
-		s.kept[r] = kept
-		s.g.grow(shareStateBytes)
+		s.setState(r, kept)
 	}
 	return kept
 }

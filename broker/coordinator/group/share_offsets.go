@@ -1,6 +1,7 @@
 package group
 
 import (
+	"maps"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -14,7 +15,7 @@ import (
 // It creates a missing group.
 func (c *core) alterShareOffsets(now time.Time, cl Client, req *kmsg.AlterShareGroupOffsetsRequest, denied map[string]bool, reply func(kmsg.Response)) {
 	r := req.ResponseKind().(*kmsg.AlterShareGroupOffsetsResponse)
-	more := shareStateBytes * partitionsOf(req)
+	more := shareStateSize(req.GroupID, &share.State{}) * partitionsOf(req)
 	if c.groups[req.GroupID] == nil {
 		more += groupBytes + size(req.GroupID)
 	}
@@ -82,7 +83,7 @@ func (s *shareGroup) setStart(r ref, start record.Offset, now time.Time) {
 	if _, lost := s.c.cfg.LostFrom(name, r.partition, leaderEpoch); lost {
 		leaderEpoch = 0 // or the next leader would take this start for one from before the loss, and lower it
 	}
-	s.kept[r] = &share.State{Epoch: old.Epoch + 1, LeaderEpoch: leaderEpoch, Start: start, Created: old.Created, Written: now.UnixMilli()}
+	s.setState(r, &share.State{Epoch: old.Epoch + 1, LeaderEpoch: leaderEpoch, Start: start, Created: old.Created, Written: now.UnixMilli()})
 	s.g.touch(shareStateKey, stateName(r))
 }
 
@@ -115,6 +116,10 @@ func (c *core) deleteShareOffsets(now time.Time, cl Client, req *kmsg.DeleteShar
 		c.answer(reply, r)
 		return
 	}
+	stays := map[record.TopicID]bool{} // the topics with a state that the request has not named
+	for p := range s.kept {            // a set
+		stays[p.topic] = true
+	}
 	for _, t := range req.Topics {
 		out := kmsg.DeleteShareGroupOffsetsResponseTopic{Topic: t.Topic}
 		id, known := c.cfg.topicID(t.Topic)
@@ -126,11 +131,14 @@ func (c *core) deleteShareOffsets(now time.Time, cl Client, req *kmsg.DeleteShar
 			out.ErrorCode = kerr.TopicAuthorizationFailed.Code
 		case !known:
 			out.ErrorCode, out.ErrorMessage = kerr.UnknownTopicOrPartition.Code, &kerr.UnknownTopicOrPartition.Description
-		case !s.forget(func(r ref) bool { return r.topic == id }):
+		case !stays[id]:
 			out.ErrorCode, out.ErrorMessage = kerr.UnknownTopicOrPartition.Code, kmsg.StringPtr("There is no offset information to delete.")
+		default:
+			delete(stays, id)
 		}
 		r.Topics = append(r.Topics, out)
 	}
+	s.forget(func(p ref) bool { return !stays[p.topic] })
 	c.persist(s.g, now, func(_ time.Time, code int16) {
 		if code != 0 {
 			failed := refusalOf(code)
@@ -145,11 +153,14 @@ func (s *shareGroup) forget(goes func(ref) bool) (some bool) {
 	for r := range s.kept { // a set
 		if goes(r) {
 			s.logDiscardedLetters(r)
+			s.g.grow(s.stateGrowth(r, nil))
 			delete(s.kept, r)
-			s.g.grow(-shareStateBytes)
 			s.g.touch(shareStateKey, stateName(r))
 			some = true
 		}
+	}
+	if some {
+		s.kept = maps.Collect(maps.All(s.kept)) // a map keeps the memory of deleted entries
 	}
 	return some
 }

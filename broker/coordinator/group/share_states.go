@@ -43,6 +43,10 @@ func (c *core) takeShare(now time.Time, k share.Key, epoch record.LeaderEpoch, d
 		return
 	}
 	r := ref{k.Topic, k.Partition}
+	if s.kept[r] == nil && !s.stateFits(r, &share.State{}) {
+		c.tell(func() { done(nil, errBudgetExceeded.code) })
+		return
+	}
 	kept := s.stateOf(r, now)
 	if epoch < kept.LeaderEpoch {
 		c.tell(func() { done(nil, kerr.FencedLeaderEpoch.Code) })
@@ -81,6 +85,8 @@ func (c *core) saveShare(now time.Time, k share.Key, state *share.State, done fu
 		c.tell(func() { done(kerr.FencedStateEpoch.Code) })
 	case state.Snapshot == kept.Snapshot: // a repeated request, because the answer came too late
 		c.persist(s.g, now, func(_ time.Time, code int16) { c.tell(func() { done(code) }) })
+	case !s.stateFits(r, state):
+		c.tell(func() { done(errBudgetExceeded.code) })
 	default:
 		next := *state
 		next.Created, next.Written = kept.Created, now.UnixMilli()
@@ -88,10 +94,37 @@ func (c *core) saveShare(now time.Time, k share.Key, state *share.State, done fu
 	}
 }
 
+// shareBatchBytes is about the memory of a share.Batch. The first shareBatchesFree of a state do
+// not count, so that ordinary groups go on when memory is used up.
+const shareBatchBytes, shareBatchesFree = 32, 8
+
+// shareStateSize returns what a state counts, 0 for nil. It includes the group's id: all states of
+// a group can be written at once, and the record of each has a copy.
+func shareStateSize(groupID string, state *share.State) int64 {
+	if state == nil {
+		return 0
+	}
+	return int64(shareStateBytes + len(groupID) + shareBatchBytes*max(len(state.Batches)-shareBatchesFree, 0))
+}
+
+func (s *shareGroup) stateGrowth(r ref, next *share.State) int64 {
+	return shareStateSize(s.g.id, next) - shareStateSize(s.g.id, s.kept[r])
+}
+
+func (s *shareGroup) stateFits(r ref, next *share.State) bool {
+	return s.c.memoryBudget.fits(s.g.itself.host, s.stateGrowth(r, next))
+}
+
+// setState sets the state of a partition and counts it, whether or not it fits.
+func (s *shareGroup) setState(r ref, next *share.State) {
+	s.g.grow(s.stateGrowth(r, next))
+	s.kept[r] = next
+}
+
 // keep replaces a state, and reports when the new one is committed. A state is never changed,
 // because an answer may still refer to it.
 func (s *shareGroup) keep(now time.Time, r ref, state *share.State, done func(int16)) {
-	s.kept[r] = state
+	s.setState(r, state)
 	s.g.touch(shareStateKey, stateName(r))
 	s.c.persist(s.g, now, func(_ time.Time, code int16) { s.c.tell(func() { done(code) }) })
 }
@@ -107,7 +140,7 @@ func (s *shareGroup) lower(now time.Time, end func(topic string, partition int32
 				next.Lower(last)
 			}
 			next.Epoch, next.LeaderEpoch = next.Epoch+1, 0
-			s.kept[r] = &next
+			s.setState(r, &next)
 			s.g.touch(shareStateKey, stateName(r))
 		}
 	}

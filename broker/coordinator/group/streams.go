@@ -37,6 +37,8 @@ type streams struct {
 	// the version seen.
 	plan *plan
 	seen uint64
+	// readers has the first subtopology that reads each topic. It is nil until a commit needs it.
+	readers map[string]string
 	// delayed is how long a new group waits for more members before its first targets.
 	delayed time.Time
 	// endpoints increases when the assignments change. Members that answer interactive queries need it.

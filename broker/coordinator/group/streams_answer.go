@@ -36,6 +36,9 @@ func (s *streamsGroup) answer(m *streamsMember, req *kmsg.StreamsGroupHeartbeatR
 	if s.plan.why != nil {
 		r.Status, r.Missing = append(r.Status, *s.plan.why), s.plan.missing
 	}
+	if s.epoch > s.targetEpoch && !s.plan.assignable(s.topology, len(s.members)) { // its topics have grown
+		r.tell(statusDelayed, tooLargeToAssign, assignStepsMax)
+	}
 	if s.shutdown != "" {
 		r.tell(statusShutdown, "Streams group member %s encountered a fatal error and requested a shutdown for the entire application.", s.shutdown)
 	}
@@ -45,15 +48,20 @@ func (s *streamsGroup) answer(m *streamsMember, req *kmsg.StreamsGroupHeartbeatR
 // never returns nil, which would mean that nothing changed.
 func (s *streamsGroup) whoHasWhat() []kmsg.StreamsGroupHeartbeatResponsePartitionsByUserEndpoint {
 	out := []kmsg.StreamsGroupHeartbeatResponsePartitionsByUserEndpoint{}
+	reads := map[string][]string{}
+	for i := range s.topology.Subtopologies {
+		sub := &s.topology.Subtopologies[i]
+		reads[sub.SubtopologyID] = sources(sub)
+	}
 	for _, m := range sortedByID(s.members) {
 		if m.endpoint == nil {
 			continue
 		}
 		one := kmsg.StreamsGroupHeartbeatResponsePartitionsByUserEndpoint{UserEndpoint: kmsg.Endpoint{Host: m.endpoint.host, Port: m.endpoint.port}}
-		for _, t := range s.partitionsOf(m.has.wire(activeRole)) {
+		for _, t := range s.partitionsOf(m.has.wire(activeRole), reads) {
 			one.ActivePartitions = append(one.ActivePartitions, kmsg.StreamsGroupHeartbeatResponsePartitionsByUserEndpointActivePartition(t))
 		}
-		for _, t := range s.partitionsOf(m.has.wire(standbyRole)) {
+		for _, t := range s.partitionsOf(m.has.wire(standbyRole), reads) {
 			one.StandbyPartitions = append(one.StandbyPartitions, kmsg.StreamsGroupHeartbeatResponsePartitionsByUserEndpointStandbyPartition(t))
 		}
 		out = append(out, one)
@@ -62,24 +70,19 @@ func (s *streamsGroup) whoHasWhat() []kmsg.StreamsGroupHeartbeatResponsePartitio
 }
 
 // partitionsOf returns the partitions that tasks read. If a topic has fewer than others of the
-// subtopology, it returns only those that exist.
-func (s *streamsGroup) partitionsOf(some []kmsg.TaskIDs) (out []kmsg.StreamsGroupHeartbeatResponsePartitionsByUserEndpointActivePartition) {
+// subtopology, it returns only those that exist. reads has the topics of each subtopology.
+func (s *streamsGroup) partitionsOf(some []kmsg.TaskIDs, reads map[string][]string,
+) (out []kmsg.StreamsGroupHeartbeatResponsePartitionsByUserEndpointActivePartition) {
 	for _, ids := range some {
-		for i := range s.topology.Subtopologies {
-			sub := &s.topology.Subtopologies[i]
-			if sub.SubtopologyID != ids.SubtopologyID {
-				continue
-			}
-			for _, name := range sources(sub) {
-				n, _ := s.c.cfg.partitionCount(name)
-				t := kmsg.StreamsGroupHeartbeatResponsePartitionsByUserEndpointActivePartition{Topic: name}
-				for _, p := range ids.Partitions {
-					if p < n {
-						t.Partitions = append(t.Partitions, p)
-					}
+		for _, name := range reads[ids.SubtopologyID] {
+			n, _ := s.c.cfg.partitionCount(name)
+			t := kmsg.StreamsGroupHeartbeatResponsePartitionsByUserEndpointActivePartition{Topic: name}
+			for _, p := range ids.Partitions {
+				if p < n {
+					t.Partitions = append(t.Partitions, p)
 				}
-				out = append(out, t)
 			}
+			out = append(out, t)
 		}
 	}
 	return out

@@ -130,10 +130,8 @@ func (s *taskAssignor) share(role int, all []task) {
 // if all have it. If there are several, it prefers the process with the fewest tasks.
 func (s *taskAssignor) idlest(t task) (best *thread) {
 	for _, one := range s.threads {
-		if one.in.has[t] {
-			continue
-		}
-		if best == nil || cmp.Or(one.gets.count()-best.gets.count(), one.in.busy*best.in.threads-best.in.busy*one.in.threads) < 0 {
+		idler := best == nil || cmp.Or(one.gets.count()-best.gets.count(), one.in.busy*best.in.threads-best.in.busy*one.in.threads) < 0
+		if idler && !one.in.has[t] { // the lookup is slow, so it comes last
 			best = one
 		}
 	}

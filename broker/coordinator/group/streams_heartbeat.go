@@ -66,6 +66,8 @@ func (c *core) checkStreams(req *kmsg.StreamsGroupHeartbeatRequest) *refusal {
 		return invalid("MemberId can't be empty.")
 	case selfBytes(req) > selfBytesMax:
 		return invalid("What the member says of itself takes more than 16 KiB.")
+	case req.UserEndpoint != nil && len(req.UserEndpoint.Host) > endpointHostBytesMax:
+		return invalid(fmt.Sprintf("The host in application.server is too long. Use at most %d bytes.", endpointHostBytesMax))
 	case req.RackID != nil && strings.TrimSpace(*req.RackID) == "":
 		return invalid("RackId can't be empty.")
 	case req.MemberEpoch < leaving:
@@ -83,7 +85,7 @@ func (c *core) checkStreams(req *kmsg.StreamsGroupHeartbeatRequest) *refusal {
 	case req.Topology == nil:
 		return invalid("Topology must be non-null when (re-)joining.")
 	}
-	return checkTopology(req.Topology)
+	return checkSentTopology(req.Topology)
 }
 
 // selfBytesMax limits what a member says about itself, since the others get much of it.
@@ -100,7 +102,7 @@ func selfBytes(req *kmsg.StreamsGroupHeartbeatRequest) int {
 		n += len(req.UserEndpoint.Host)
 	}
 	for _, t := range req.ClientTags {
-		n += len(t.Key) + len(t.Value)
+		n += int(size(t.Key, t.Value))
 	}
 	return n
 }
@@ -145,15 +147,8 @@ func (c *core) attendStreams(g *group, now time.Time, cl Client, req *kmsg.Strea
 	if no := p.check(have); no != nil {
 		return nil, no
 	}
-	more := int64(0)
-	if t != s.topology { // few heartbeats have a new one
-		more = topologyBytes(t) - topologyBytes(s.topology)
-	}
-	if len(s.members) == 0 {
-		more += assignedBytes * int64(p.count(t, 0))
-	}
-	if !c.memoryBudget.fits(cl.Host, more) {
-		return nil, errBudgetExceeded
+	if no := c.streamsFit(cl, s, m, t, p); no != nil {
+		return nil, no
 	}
 
 	group := c.toStreams(g, now, cl, req.Group, s) // from here on, s is the state of this group
@@ -161,6 +156,7 @@ func (c *core) attendStreams(g *group, now time.Time, cl Client, req *kmsg.Strea
 	changed := group.hear(now, m, cl, req)
 	if s.topology != t {
 		g.grow(topologyBytes(t) - topologyBytes(s.topology))
+		dropTopologyTags(t)
 		s.topology = t
 		g.touch(streamsTopologyKey, "")
 	}
@@ -189,6 +185,24 @@ func (c *core) attendStreams(g *group, now time.Time, cl Client, req *kmsg.Strea
 	group.answer(m, req, r, req.MemberEpoch == joining || !before.equal(m.has))
 	r.TopologyDescriptionRequired = s.askForDescription(now, req.Version, m)
 	return group, nil
+}
+
+// streamsFit refuses a member or a topology that would make a group too large.
+func (c *core) streamsFit(cl Client, s *streams, m *streamsMember, t *topology, p *plan) *refusal {
+	if s.members[m.id] == nil && !p.assignable(t, len(s.members)+1) {
+		return refuse(kerr.GroupMaxSizeReached, tooLargeToAssign, assignStepsMax)
+	}
+	more := int64(0)
+	if t != s.topology { // few heartbeats have a new one
+		more = topologyBytes(t) - topologyBytes(s.topology)
+	}
+	if len(s.members) == 0 {
+		more += assignedBytes * int64(p.count(t, 0))
+	}
+	if !c.memoryBudget.fits(cl.Host, more) {
+		return errBudgetExceeded
+	}
+	return nil
 }
 
 // admit returns the member that sends a heartbeat, or a new one that is not in the group yet.
@@ -351,7 +365,8 @@ func (s *streamsGroup) advance(now time.Time, cl Client, p *plan, changed bool) 
 		s.hash, s.validated, s.standbys = p.hash, validated, standbys
 		s.raise()
 	}
-	if s.epoch > s.targetEpoch && !now.Before(s.delayed) && s.g.mayAssign(now, s.c.cfg.Log, cl, p.count(s.topology, s.copies())) {
+	if s.epoch > s.targetEpoch && !now.Before(s.delayed) && p.assignable(s.topology, len(s.members)) &&
+		s.g.mayAssign(now, s.c.cfg.Log, cl, p.count(s.topology, s.copies())) {
 		s.retarget(p)
 	}
 }

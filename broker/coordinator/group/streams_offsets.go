@@ -31,19 +31,21 @@ func (s *streams) accepts(m *streamsMember, topic string, partition, epoch int32
 	if s.topology == nil {
 		return false
 	}
-	for i := range s.topology.Subtopologies {
-		sub := &s.topology.Subtopologies[i]
-		if !slices.Contains(sources(sub), topic) {
-			continue
+	if s.readers == nil {
+		s.readers = map[string]string{}
+		for _, sub := range slices.Backward(s.topology.Subtopologies) {
+			for _, name := range sources(&sub) {
+				s.readers[name] = sub.SubtopologyID
+			}
 		}
-		t := task{subtopology: sub.SubtopologyID, partition: partition}
-		have, ok := m.has.find(activeRole, t)
-		if !ok {
-			have, ok = m.revoking.find(activeRole, t)
-		}
-		return ok && epoch >= have.since
 	}
-	return false
+	id, read := s.readers[topic]
+	t := task{subtopology: id, partition: partition}
+	have, ok := m.has.find(activeRole, t)
+	if !ok {
+		have, ok = m.revoking.find(activeRole, t)
+	}
+	return read && ok && epoch >= have.since
 }
 
 // staleCommit returns a code if the member's epoch is one in which it did not have the partition.

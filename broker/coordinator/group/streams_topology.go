@@ -188,12 +188,16 @@ func planTopology(t *topology, topics Topics) (*plan, *refusal) {
 	if why := p.copartition(); why != "" {
 		return unready(statusPartitioning, "%s", why), nil
 	}
-	out, all := &plan{tasks: map[string]int32{}, partitions: p.decided}, 0
+	out, all, inputs := &plan{tasks: map[string]int32{}, partitions: p.decided}, 0, 0
 	for i := range t.Subtopologies {
 		s := &t.Subtopologies[i]
-		n := p.widest(sources(s))
+		read := sources(s)
+		n := p.widest(read)
 		if all += int(n); all > tasksMax {
 			return nil, refuse(kerr.StreamsInvalidTopology, "The topology has more than %d tasks, which are partitions of its subtopologies.", tasksMax)
+		}
+		if inputs += int(n) * len(read); inputs > taskInputsMax {
+			return nil, refuse(kerr.StreamsInvalidTopology, "The topology's tasks times their source topics exceed %d. Split the application.", taskInputsMax)
 		}
 		out.tasks[s.SubtopologyID] = n
 		for _, c := range s.StateChangelogTopics {

@@ -99,3 +99,37 @@ func TestMembersAreToldLittle(t *testing.T) {
 		t.Errorf("code %d, %d endpoints, %d topics", r.ErrorCode, len(r.PartitionsByUserEndpoint), len(r.PartitionsByUserEndpoint[0].ActivePartitions))
 	}
 }
+
+func TestTopologyKeepsOnlyCountedMemory(t *testing.T) {
+	infos := make([]kmsg.TopicInfo, 1000)
+	infos[0].UnknownTags.Set(9, []byte("a part of the request"))
+	top := &topology{Subtopologies: []subtopology{{StateChangelogTopics: infos}}}
+	if dropTopologyTags(top); infos[0].UnknownTags.Len() != 0 || topologyBytes(top) < 100_000 {
+		t.Errorf("%d tags are left, and %d bytes count", infos[0].UnknownTags.Len(), topologyBytes(top))
+	}
+	if selfBytes(&kmsg.StreamsGroupHeartbeatRequest{ClientTags: make([]kmsg.StreamsGroupHeartbeatRequestClientTag, 1000)}) <= selfBytesMax {
+		t.Error("empty client tags do not count")
+	}
+}
+
+func TestWorkOfAStreamsGroupIsBounded(t *testing.T) {
+	for name, s := range map[string]subtopology{
+		"a long id":   {SubtopologyID: strings.Repeat("0", subtopologyIDBytesMax+1), SourceTopics: []string{"t"}},
+		"many topics": {SourceTopics: slices.Repeat([]string{"t"}, topologyTopicsMax+1)},
+		"many inputs": {RepartitionSourceTopics: []kmsg.TopicInfo{
+			{Topic: "a", NumPartitions: tasksMax}, {Topic: "b", NumPartitions: 1}, {Topic: "c", NumPartitions: 1}}},
+	} {
+		top := &topology{Subtopologies: []subtopology{s}}
+		no := checkSentTopology(top)
+		if no == nil {
+			_, no = planTopology(top, nil)
+		}
+		if no == nil || no.code != kerr.StreamsInvalidTopology.Code {
+			t.Errorf("%s: %+v", name, no)
+		}
+	}
+	p, top := &plan{tasks: map[string]int32{"": tasksMax}}, &topology{Subtopologies: []subtopology{{}}}
+	if !p.assignable(top, 100) || p.assignable(top, 1000) {
+		t.Error("the largest topology must be assigned to 100 members, but not to 1000")
+	}
+}

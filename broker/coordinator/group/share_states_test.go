@@ -1,0 +1,43 @@
+package group
+
+import (
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"tidewater/broker/coordinator/share"
+)
+
+// Neither many states nor a large one exceed the limit, and a small one can still be replaced.
+func TestMemoryOfShareStatesIsBounded(t *testing.T) {
+	const limit = 64 << 10
+	now := time.UnixMilli(0)
+	c, err := Open(Config{Partitions: func() int32 { return 1 }, Topics: &fakeTopics{}, Now: func() time.Time { return now }, MembersBytesMax: limit})
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.Lead(0, 0, &blindLog{})
+	c.Step(t.Context(), now)
+	if _, err := c.Do(t.Context(), Client{}, &kmsg.AlterShareGroupOffsetsRequest{GroupID: "g"}); err != nil {
+		t.Fatal(err)
+	}
+	var epoch int32
+	var code int16
+	for k := (share.Key{Group: "g"}); code == 0 && k.Partition < 1000; k.Partition++ {
+		c.TakeShare(k, 1, func(s *share.State, got int16) {
+			if code = got; s != nil {
+				epoch = s.Epoch
+			}
+		})
+	}
+	if code != errBudgetExceeded.code || c.MembersBytes() > limit {
+		t.Errorf("many states take %d bytes: code %d", c.MembersBytes(), code)
+	}
+	for _, batches := range []int{1000, shareBatchesFree} {
+		c.SaveShare(share.Key{Group: "g"}, &share.State{Epoch: epoch, Snapshot: 1, Batches: make([]share.Batch, batches)}, func(got int16) { code = got })
+		if (code == 0) != (batches == shareBatchesFree) {
+			t.Errorf("%d batches: code %d", batches, code)
+		}
+	}
+}
