@@ -213,7 +213,7 @@ func TestAcknowledgedTopicsAreMany(t *testing.T) {
 }
 
 // Shows that other brokers are asked once for the end of a partition, and how lags
-// come of it.
+// come of it. A partition that one group repeats is answered once.
 func TestShareLagsOfOnePartition(t *testing.T) {
 	var asked atomic.Int32
 	w := open(t, func(c *Config) {
@@ -228,14 +228,17 @@ func TestShareLagsOfOnePartition(t *testing.T) {
 	req := kmsg.NewPtrDescribeShareGroupOffsetsRequest()
 	req.Version = 1
 	req.Groups = []kmsg.DescribeShareGroupOffsetsRequestGroup{{GroupID: "g",
-		Topics: []kmsg.DescribeShareGroupOffsetsRequestGroupTopic{{Topic: "t", Partitions: []int32{1, 2, 0, 1, 1, 2}}}}}
+		Topics: []kmsg.DescribeShareGroupOffsetsRequestGroupTopic{{Topic: "t", Partitions: []int32{1, 2, 0, 1, 1, 2}}}},
+		{GroupID: "h", Topics: []kmsg.DescribeShareGroupOffsetsRequestGroupTopic{{Topic: "t", Partitions: []int32{1, 2}}}}}
 	c := w.dial(t)
 	c.send(frameOf(1, req))
 	var lags []int64
-	for _, p := range c.answer(1, req).(*kmsg.DescribeShareGroupOffsetsResponse).Groups[0].Topics[0].Partitions {
-		lags = append(lags, p.Lag)
+	for _, g := range c.answer(1, req).(*kmsg.DescribeShareGroupOffsetsResponse).Groups {
+		for _, p := range g.Topics[0].Partitions {
+			lags = append(lags, p.Lag)
+		}
 	}
-	if !slices.Equal(lags, []int64{6, 16, -1, 6, 6, 16}) || asked.Load() != 3 {
+	if !slices.Equal(lags, []int64{6, 16, -1, 6, 16}) || asked.Load() != 3 {
 		t.Errorf("lags %d, of %d partitions", lags, asked.Load())
 	}
 }
