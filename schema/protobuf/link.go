@@ -144,6 +144,9 @@ func (f *fileSet) add(name, text string) (linker.Result, error) {
 	if err := file.ValidateOptions(h, &f.symbols); err != nil {
 		return nil, positioned(err)
 	}
+	if err := checkWellKnown(file); err != nil {
+		return nil, err
+	}
 	file.RemoveAST()
 	f.packaged(file.Package())
 	return file, nil

@@ -1,8 +1,6 @@
 package serde
 
 import (
-	"strings"
-
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
@@ -35,9 +33,15 @@ func (s *jsonSize) message(b []byte, m protoreflect.MessageDescriptor, depth int
 	if s.messages++; s.messages > MessagesMax || depth > messageDepthMax {
 		return false
 	}
-	// The messages of struct.proto and the entries of maps have a form of their own in JSON, without
+	// Some well-known types and the entries of maps have a form of their own in JSON, without
 	// these names.
-	named := !strings.HasPrefix(string(m.FullName()), "google.protobuf.") && !m.IsMapEntry()
+	named := !hasOwnJSON(m.FullName()) && !m.IsMapEntry()
+	if m.IsMapEntry() {
+		// An entry without a value is printed with the first symbol of its enum.
+		if e := m.Fields().ByNumber(2).Enum(); e != nil {
+			s.bytes += len(e.Values().Get(0).Name())
+		}
+	}
 	isAny := m.FullName() == "google.protobuf.Any"
 	var typeURL string
 	var content []byte
