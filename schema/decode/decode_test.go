@@ -28,7 +28,7 @@ var registered = map[int32]schema.Sources{
 	4: {Language: language.Avro, Text: `"string"`},
 	5: {Language: language.Avro, Text: `{"type":"array","items":{"type":"enum","name":"E","symbols":["` + longName + `"]}}`},
 	6: {Language: language.Avro, Text: `{"type":"array","items":"null"}`},
-	7: {Language: language.Protobuf, Text: `syntax = "proto3"; enum E { ` + longName + ` = 0; } message A { repeated E e = 1; }`},
+	7: {Language: language.Protobuf, Text: `syntax = "proto3"; enum E { ` + longName[:1024] + ` = 0; } message A { repeated E e = 1; }`},
 	8: {Language: language.Avro, Text: `{"type":"array","items":"Money"}`, References: []language.Source{
 		{Name: "Money", Text: `{"type":"record","name":"Money","fields":[{"name":"cents","type":"long"}]}`}}},
 	9: {Language: language.Protobuf, Text: `syntax = "proto3"; package shop;

@@ -18,20 +18,50 @@ const (
 	nestingMax   = 100       // nested braces; protoc allows 32 nested messages
 	namePartsMax = 100       // of a.b.c
 	columnsMax   = 512 << 20 // sum of the columns of statements and strings; computing one scans its line
-	nameBytesMax = 16 << 20  // of all full names in a file
+	nameBytesMax = 16 << 20  // of all full names, with those of the references
 	rangesMax    = 100       // extension ranges per message; each extension is checked against all
 	oneofWorkMax = 64 << 20  // fields times oneofs of a message, including proto3 optional fields
 	importsMax   = 1000      // import paths, see checkImports
 	lookupsMax   = 512 << 20 // name lookups times the square of the visible files, which are in a list
 	optionsMax   = 512 << 20 // custom options times the visible types, which are searched for each
-	textBytesMax = 8 << 20   // of a schema written without abbreviations
+	textBytesMax = 8 << 20   // of a schema written without abbreviations, and of all files together
+
+	fullNameBytesMax    = 1024      // of one name with its package and the messages around it
+	marksMax            = 300_000   // punctuation marks in all files; a plain field has two
+	rangeOptionBytesMax = 256 << 10 // options of extension ranges, which are copied for each range
 )
+
+// totalSize measures a schema together with its references.
+type totalSize struct {
+	textBytes, marks       int
+	nameBytes, longestName int
+	rangeOptionBytes       int
+}
+
+// addName counts the full name of a declaration or package.
+func (t *totalSize) addName(name string) error {
+	if len(name) > fullNameBytesMax {
+		return fmt.Errorf("the full name %.100s… has more than %d bytes: use shorter names or fewer levels", name, fullNameBytesMax)
+	}
+	t.longestName = max(t.longestName, len(name))
+	return t.addNameBytes(len(name))
+}
+
+func (t *totalSize) addNameBytes(n int) error {
+	if t.nameBytes += n; t.nameBytes > nameBytesMax {
+		return fmt.Errorf("the full names in the schema and its references have more than %d bytes: use shorter names or fewer levels", nameBytesMax)
+	}
+	return nil
+}
 
 // checkText rejects text that is nested too deeply for the recursive parser, or that would be slow
 // to parse. It returns the number of bracketed names, an upper bound on the custom options.
-func checkText(text string) (bracketed int, err error) {
+func (t *totalSize) checkText(text string) (bracketed int, err error) {
 	depth, parts, line, columns := 0, 0, 0, 0
 	for i := 0; i < len(text); i++ {
+		if strings.IndexByte(";,.:={<", text[i]) >= 0 {
+			t.marks++
+		}
 		switch text[i] {
 		case '(':
 			bracketed++
@@ -68,6 +98,10 @@ func checkText(text string) (bracketed int, err error) {
 		if columns > columnsMax {
 			return 0, errors.New("long lines contain too many statements or strings: break them into shorter lines")
 		}
+	}
+	if t.textBytes += len(text); t.textBytes > textBytesMax || t.marks > marksMax {
+		return 0, fmt.Errorf("the schema and its references have more than %d bytes or %d punctuation marks: remove unused messages and imports",
+			textBytesMax, marksMax)
 	}
 	return bracketed, nil
 }
@@ -109,16 +143,23 @@ type linkCost struct {
 
 // checkSize limits the costs that grow quadratically with the text. It returns the number of types
 // in a file, and the number of name lookups that it causes in each visible file.
-func checkSize(file *descriptorpb.FileDescriptorProto) (types, lookups int, err error) {
-	names, oneofs := 0, 0
+func (t *totalSize) checkSize(file *descriptorpb.FileDescriptorProto) (types, lookups int, err error) {
+	if err := t.addName(file.GetPackage()); err != nil {
+		return 0, 0, err
+	}
+	uses, oneofs := 0, 0
 	err = walk.DescriptorProtos(file, func(name protoreflect.FullName, d proto.Message) error {
-		if names += len(name); names > nameBytesMax {
-			return fmt.Errorf("the full names of all messages and fields have more than %d bytes: use shorter names or fewer levels", nameBytesMax)
+		if err := t.addName(string(name)); err != nil {
+			return err
 		}
 		scopes := 1 + strings.Count(string(name), ".")
 		switch d := d.(type) {
 		case *descriptorpb.FieldDescriptorProto:
+			if d.TypeName != nil {
+				uses++
+			}
 			if d.Extendee != nil {
+				uses++
 				types++
 				lookups += scopes
 			}
@@ -128,11 +169,17 @@ func checkSize(file *descriptorpb.FileDescriptorProto) (types, lookups int, err 
 				lookups += scopes
 			}
 		case *descriptorpb.MethodDescriptorProto:
+			uses += 2
 			lookups += 2 * scopes
 		case *descriptorpb.DescriptorProto:
 			types++
 			if len(d.GetExtensionRange()) > rangesMax {
 				return fmt.Errorf("message %s has more than %d ranges of extensions: join some of them", name, rangesMax)
+			}
+			for _, r := range d.GetExtensionRange() {
+				if t.rangeOptionBytes += proto.Size(r.GetOptions()); t.rangeOptionBytes > rangeOptionBytesMax {
+					return fmt.Errorf("the options of all ranges of extensions have more than %d bytes: remove some from message %s", rangeOptionBytesMax, name)
+				}
 			}
 			if oneofs += len(d.GetField()) * len(d.GetOneofDecl()); oneofs > oneofWorkMax {
 				return fmt.Errorf("message %s has too many optional fields or oneofs: split it into several messages", name)
@@ -140,14 +187,18 @@ func checkSize(file *descriptorpb.FileDescriptorProto) (types, lookups int, err 
 		}
 		return nil
 	})
-	return types, lookups, err
+	if err != nil {
+		return 0, 0, err
+	}
+	// The linker copies the full name of a type for each use. The names are not resolved yet.
+	return types, lookups, t.addNameBytes(uses * t.longestName)
 }
 
 // checkImports limits the number of import paths. The linker searches each path for a name, and the
 // paths double with every level at which files import two others publicly. bracketed is the result
 // of checkText.
 func (f *fileSet) checkImports(name string, file *descriptorpb.FileDescriptorProto, bracketed int) error {
-	types, lookups, err := checkSize(file)
+	types, lookups, err := f.total.checkSize(file)
 	if err != nil {
 		return err
 	}

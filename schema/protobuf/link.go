@@ -37,6 +37,7 @@ type fileSet struct {
 	sizes    map[string]linkCost
 	packages map[protoreflect.FullName]struct{} // including parent packages
 	symbols  linker.Symbols
+	total    totalSize
 }
 
 // link reads a schema with its references.
@@ -107,7 +108,7 @@ func (f *fileSet) add(name, text string) (linker.Result, error) {
 			return nil, err
 		}
 	}
-	bracketed, err := checkText(text)
+	bracketed, err := f.total.checkText(text)
 	if err != nil {
 		return nil, err
 	}
@@ -217,9 +218,11 @@ func (f *fileSet) decode(name, encoded string) (string, error) {
 	if err := o.Unmarshal(raw, d); err != nil {
 		return "", fmt.Errorf("the base64 data is not a serialized FileDescriptorProto: %w", err)
 	}
+	before := f.total
 	if _, err := f.imports(name, d, 0); err != nil {
 		return "", err
 	}
+	f.total = before // add counts the file again, as text
 	d.Name = &name
 	file, err := protodesc.NewFile(d, f)
 	if err != nil {

@@ -13,6 +13,8 @@ import (
 const (
 	reasonsMax  = 100     // reasons reported
 	comparedMax = 1 << 19 // fields and messages: imports can make pairs of all packages of two schemas
+
+	reasonBytesPerField = 64 // so many bytes of stored reasons count as one compared field
 )
 
 // messagePair is a message as it was written and as it is read.
@@ -23,6 +25,7 @@ type messagePair struct {
 // comparison holds the results for one pair.
 type comparison struct {
 	messagePair
+	check   *compatibilityCheck
 	path    string
 	reasons []language.Reason
 	users   []fieldComparison
@@ -49,6 +52,7 @@ func (s *schema) CanRead(written language.Schema) []language.Reason {
 	was := written.(*schema).file
 	root := &comparison{path: "#"}
 	r := &compatibilityCheck{found: map[messagePair]*comparison{}, all: []*comparison{root}}
+	root.check = r
 	if was.Package() != s.file.Package() {
 		root.add("PACKAGE_CHANGED", "/", "the package is %q, and was %q when data was written", s.file.Package(), was.Package())
 	}
@@ -89,7 +93,16 @@ func (r *compatibilityCheck) spread() {
 }
 
 func (c *comparison) add(kind, path, format string, args ...any) {
-	c.tell(language.Reason{Kind: kind, Path: c.path + path, Text: fmt.Sprintf(format, args...)})
+	if len(c.reasons) < reasonsMax {
+		c.tell(c.newReason(kind, path, format, args...))
+	}
+}
+
+// newReason formats a reason, and counts its memory towards comparedMax.
+func (c *comparison) newReason(kind, path, format string, args ...any) language.Reason {
+	r := language.Reason{Kind: kind, Path: c.path + path, Text: fmt.Sprintf(format, args...)}
+	c.check.compared += (len(r.Path) + len(r.Text)) / reasonBytesPerField
+	return r
 }
 
 func (c *comparison) tell(r language.Reason) {
@@ -295,20 +308,16 @@ func (r *compatibilityCheck) used(c *comparison, path, what string, written, rea
 		c.add("FIELD_NAMED_TYPE_CHANGED", path, "%s is read as message %s, and was written as %s", what, name, was)
 		return
 	}
-	if here(written) && here(read) {
+	if here(written) && here(read) || r.compared > comparedMax {
 		return
 	}
 	of := r.found[p]
 	if of == nil {
-		of = &comparison{messagePair: p, path: "#/" + strings.ReplaceAll(name, ".", "/")}
+		of = &comparison{messagePair: p, check: r, path: "#/" + strings.ReplaceAll(name, ".", "/")}
 		r.found[p] = of
 		r.all = append(r.all, of)
 	}
-	of.users = append(of.users, fieldComparison{c, language.Reason{
-		Kind: "FIELD_NAMED_TYPE_CHANGED",
-		Path: c.path + path,
-		Text: fmt.Sprintf("%s has messages that cannot be read: see %s", what, of.path),
-	}})
+	of.users = append(of.users, fieldComparison{c, c.newReason("FIELD_NAMED_TYPE_CHANGED", path, "%s has messages that cannot be read: see %s", what, of.path)})
 }
 
 // local is the name of a message without its package.

@@ -28,6 +28,8 @@ type writer struct {
 	declared func(protoreflect.FullName) bool
 	order    elementOrder
 	depth    int
+	// optionBytes counts the names in options before they are formatted.
+	optionBytes int
 }
 
 // write formats a file as text, independent of its original layout. declared reports which names
@@ -73,7 +75,7 @@ func list[D any](l interface {
 	return all
 }
 
-func (w *writer) full() bool { return w.Len() > textBytesMax }
+func (w *writer) full() bool { return max(w.Len(), w.optionBytes) > textBytesMax }
 
 func (w *writer) line(format string, args ...any) {
 	if !w.full() {

@@ -61,13 +61,16 @@ func inBrackets(options []string) string {
 // optionList returns the options that are set, as name = value, ordered by number. Extension names
 // are relative to the scope in.
 func (w *writer) optionList(options proto.Message, in protoreflect.Descriptor) []string {
-	if proto.Size(options) == 0 {
+	if w.full() || proto.Size(options) == 0 {
 		return nil
 	}
 	// Decode the options again, because they may have been decoded without some extensions.
 	raw, err := proto.MarshalOptions{AllowPartial: true}.Marshal(options)
 	m := options.ProtoReflect().New()
 	if err != nil || w.options.Unmarshal(raw, m.Interface()) != nil {
+		return nil
+	}
+	if w.countOptions(m, 0); w.full() {
 		return nil
 	}
 	var all []string
@@ -81,6 +84,37 @@ func (w *writer) optionList(options proto.Message, in protoreflect.Descriptor) [
 		}
 	}
 	return all
+}
+
+// countOptions adds to optionBytes. One byte of a list can stand for the name of its option and for
+// an enum symbol.
+func (w *writer) countOptions(m protoreflect.Message, depth int) {
+	if depth > nestingMax {
+		w.optionBytes += textBytesMax // each level copies its text, and checkText would reject the result
+		return
+	}
+	count := func(f protoreflect.FieldDescriptor, v protoreflect.Value) {
+		w.optionBytes += len(f.FullName())
+		if f.Message() != nil {
+			w.countOptions(v.Message(), depth+1)
+		} else if f.Enum() != nil {
+			w.optionBytes += len(value(f, v))
+		}
+	}
+	for f, v := range m.Range {
+		switch {
+		case f.IsMap():
+			for _, entry := range v.Map().Range {
+				count(f.MapValue(), entry)
+			}
+		case f.IsList():
+			for i := range v.List().Len() {
+				count(f, v.List().Get(i))
+			}
+		default:
+			count(f, v)
+		}
+	}
 }
 
 // fieldOptions returns the options of a field, including default and json_name, which a descriptor
