@@ -44,7 +44,7 @@ func (c *comparison) compareItems(w, r *compiled.Schema) []reason {
 	var found []reason
 	for i := range size {
 		if misfit := c.compareInside(written.at(i), read.at(i)); len(misfit) > 0 {
-			found = append(found, under("items/"+strconv.Itoa(i), wordItem(written, read, i, misfit))...)
+			found = appendReasons(found, underName("items", strconv.Itoa(i), wordItem(written, read, i, misfit)))
 		}
 	}
 	if size == 0 && isBool(written.rest.schema, true) && !isBool(read.rest.schema, false) {
@@ -112,7 +112,7 @@ func (c *comparison) compareContains(w, r *compiled.Schema) []reason {
 		atMost("maxContains", "MAX_CONTAINS", w.MaxContains, r.MaxContains),
 	)
 	if r.MaxContains != nil {
-		found = append(found, under("contains", c.compareInside(r.Contains, w.Contains))...)
+		found = appendReasons(found, under("contains", c.compareInside(r.Contains, w.Contains)))
 	}
 	return found
 }

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"tidewater/internal/testalloc"
+	"tidewater/schema/language"
 )
 
 // list writes a JSON object or array of n members.
@@ -28,6 +29,9 @@ func TestParseBounds(t *testing.T) {
 		{"addresses", `{"properties": {` + list(5000, `"pN": {"$id": "N"}`) + `}}`, "too many $id"},
 		{"places outside definitions", `{"x": {` + list(1000, `"pN": {}`) + `}, "properties": {` + list(1000, `"pN": {"$ref": "#/x/pN"}`) + `}}`,
 			"places outside its definitions"},
+		{"scalars below a long name", `{"properties": {"` + strings.Repeat("a", 50_000) + `": {"allOf": [` + list(1000, "0") + `]}}}`, "too many values"},
+		{"deep scalars", strings.Repeat(`{"not": `, 95) + `{"required": [` + list(20_000, "0") + `]}` + strings.Repeat("}", 95), "too many values"},
+		{"long $id", `{"$id": "` + strings.Repeat("a", 50_000) + `/", "allOf": [` + list(1000, `{"$id": "N"}`) + `]}`, "too many values"},
 		{"numbers", `{"enum": [1` + strings.Repeat("0", numberBytesMax) + `]}`, "outside the supported range"},
 		{"classes", `{"pattern": "` + strings.Repeat(`\\pL`, classesMax+1) + `"}`, `more than 5000 classes`},
 	} {
@@ -35,6 +39,29 @@ func TestParseBounds(t *testing.T) {
 			t.Errorf("%s: %v, want %q", c.name, err, c.want)
 		}
 	}
+}
+
+func TestReferenceCountsForEachAddress(t *testing.T) {
+	references := []language.Source{{Name: "a.json", Text: `{"examples": [` + list(1000, "{}") + `]}`}}
+	for text, want := range map[string]string{
+		`{"allOf": [` + list(20, `{"$ref": "N/a.json"}`) + `]}`:           "more than 10000 objects",
+		`{"$ref": "` + strings.Repeat("a", addressBytesMax) + `/a.json"}`: "an address of more than",
+	} {
+		if _, err := Parse(text, references); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%v, want %q", err, want)
+		}
+	}
+}
+
+func TestReasonsDoNotCopyNames(t *testing.T) {
+	w := parse(t, `{"properties": {`+list(200, `"pN": {"type": "object"}`)+`}}`)
+	r := parse(t, `{"definitions": {"d": {"required": ["`+strings.Repeat("a", 500_000)+`"]}}, "properties": {`+
+		list(200, `"pN": {"$ref": "#/definitions/d"}`)+`}}`)
+	testalloc.Bounded(func(t *testing.T) {
+		if got := r.CanRead(w); len(got) != reasonsMax {
+			t.Errorf("%d reasons", len(got))
+		}
+	})(t)
 }
 
 // TestSharedSchemas shows that schemas which many others refer to are compared once for each

@@ -16,6 +16,8 @@ const (
 	depthMax = 5_000
 	// reasonsMax is the maximum number of reasons reported.
 	reasonsMax = 20
+	// reasonWork is the work that a cached reason counts for, so that workMax limits their memory.
+	reasonWork = 5
 	// pathBytesShown limits the length of a reason's path, which recursion can make long.
 	pathBytesShown = 500
 )
@@ -165,10 +167,10 @@ func (c *comparison) compare(w, r *compiled.Schema) []reason {
 		}
 		var found []reason
 		for _, part := range c.included(r) {
-			found = append(found, under(part.path, c.compare(w, part.schema))...)
+			found = appendReasons(found, under(part.path, c.compare(w, part.schema)))
 		}
 		for rule := typeRule; rule < rulesEnd; rule++ {
-			found = append(found, c.promised(comparisonKey{w, r, rule})...)
+			found = appendReasons(found, c.promised(comparisonKey{w, r, rule}))
 		}
 		return found
 	})
@@ -323,7 +325,8 @@ func (c *comparison) once(q comparisonKey, work func() []reason) []reason {
 		}
 		c.fits = c.fits[:before]
 	}
-	a.reasons = found[:min(len(found), reasonsMax)]
+	a.reasons = appendReasons(nil, found)
+	c.spend(reasonWork * len(a.reasons))
 	return a.reasons
 }
 
@@ -352,6 +355,22 @@ func under(name string, found []reason) []reason {
 		out[i] = reason{f.kind, &pathSegment{name, f.path}, f.format, f.args}
 	}
 	return out
+}
+
+// underName prepends a keyword and a name, which may be empty. It does not join the two, because
+// that would copy a long name for each pair of schemas.
+func underName(keyword, name string, found []reason) []reason {
+	out := make([]reason, len(found))
+	for i, f := range found {
+		out[i] = reason{f.kind, &pathSegment{keyword, &pathSegment{name, f.path}}, f.format, f.args}
+	}
+	return out
+}
+
+// appendReasons appends to found until it has reasonsMax reasons.
+func appendReasons(found, more []reason) []reason {
+	room := max(reasonsMax-len(found), 0)
+	return append(found, more[:min(len(more), room)]...)
 }
 
 // closestMismatch formats the first reason why the closest alternative is incompatible.

@@ -99,14 +99,14 @@ func (c *comparison) compareProperties(w, r *compiled.Schema) []reason {
 	var found []reason
 	for _, name := range slices.Sorted(maps.Keys(read)) {
 		if s, ok := written[name]; ok {
-			found = append(found, under("properties/"+name, c.compareInside(s, read[name]))...)
+			found = appendReasons(found, underName("properties", name, c.compareInside(s, read[name])))
 		} else {
-			found = append(found, under("properties/"+name, c.compareAdded(w, name, read[name]))...)
+			found = appendReasons(found, underName("properties", name, c.compareAdded(w, name, read[name])))
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(written)) {
 		if _, ok := read[name]; !ok {
-			found = append(found, under("properties/"+name, c.compareRemoved(written[name], r, name))...)
+			found = appendReasons(found, underName("properties", name, c.compareRemoved(written[name], r, name)))
 		}
 	}
 	return found

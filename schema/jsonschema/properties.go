@@ -18,11 +18,11 @@ func (c *comparison) compareRequired(w, r *compiled.Schema) []reason {
 			continue
 		}
 		if _, declared := w.Properties[name]; declared || c.isOpen(w) {
-			found = append(found, under("required/"+name, one("REQUIRED_ATTRIBUTE_ADDED",
-				"the reader schema requires this property, but the writer schema does not: give it a default, or make it optional"))...)
+			found = appendReasons(found, underName("required", name, one("REQUIRED_ATTRIBUTE_ADDED",
+				"the reader schema requires this property, but the writer schema does not: give it a default, or make it optional")))
 		} else {
-			found = append(found, under("properties/"+name, one("REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL",
-				"the reader schema requires this property, but the writer schema does not declare it: give it a default, or make it optional"))...)
+			found = appendReasons(found, underName("properties", name, one("REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL",
+				"the reader schema requires this property, but the writer schema does not declare it: give it a default, or make it optional")))
 		}
 	}
 	return found
@@ -49,28 +49,34 @@ func (c *comparison) comparePatternProperties(w, r *compiled.Schema) []reason {
 		if !c.spend(1 + len(names)) {
 			return nil
 		}
-		read, path := r.PatternProperties[p], "patternProperties/"+p.String()
+		read := r.PatternProperties[p]
 		if written, ok := w.PatternProperties[p]; ok {
-			found = append(found, under(path, c.compareInside(written, read))...)
+			found = appendReasons(found, underName("patternProperties", p.String(), c.compareInside(written, read)))
 			continue
 		}
 		misfit := c.compareInside(c.restOfProperties(w).schema, read)
 		for _, other := range c.patternsOf(w) {
-			misfit = append(misfit[:len(misfit):len(misfit)], c.compareInside(w.PatternProperties[other], read)...)
+			if len(misfit) > 0 {
+				break
+			}
+			misfit = c.compareInside(w.PatternProperties[other], read)
 		}
 		for _, name := range names {
+			if len(misfit) > 0 {
+				break
+			}
 			if match, known := c.matches(p, name); match || !known {
-				misfit = append(misfit[:len(misfit):len(misfit)], c.compareInside(w.Properties[name], read)...)
+				misfit = c.compareInside(w.Properties[name], read)
 			}
 		}
 		switch {
 		case len(misfit) == 0:
 		case c.isOpen(w):
-			found = append(found, under(path, one("PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL",
-				"the writer schema allows any value for properties that match this pattern%s", closestMismatch(misfit)))...)
+			found = appendReasons(found, underName("patternProperties", p.String(), one("PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL",
+				"the writer schema allows any value for properties that match this pattern%s", closestMismatch(misfit))))
 		default:
-			found = append(found, under(path, one("PROPERTY_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL",
-				"the writer schema may allow properties that match this pattern, with values that the reader schema rejects%s", closestMismatch(misfit)))...)
+			found = appendReasons(found, underName("patternProperties", p.String(), one("PROPERTY_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL",
+				"the writer schema may allow properties that match this pattern, with values that the reader schema rejects%s", closestMismatch(misfit))))
 		}
 	}
 	return found
@@ -89,9 +95,9 @@ func (c *comparison) compareAdditionalProperties(w, r *compiled.Schema) []reason
 			continue
 		}
 		if misfit := c.compareInside(w.PatternProperties[p], read.schema); len(misfit) > 0 {
-			found = append(found, under("patternProperties/"+p.String(),
+			found = appendReasons(found, underName("patternProperties", p.String(),
 				one("PROPERTY_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL",
-					"the writer schema allows properties that match this pattern, but the reader schema lacks the pattern%s", closestMismatch(misfit)))...)
+					"the writer schema allows properties that match this pattern, but the reader schema lacks the pattern%s", closestMismatch(misfit))))
 		}
 	}
 	return found
@@ -145,7 +151,7 @@ func (c *comparison) compareDependencies(w, r *compiled.Schema) []reason {
 	written, read := dependenciesOf(w), dependenciesOf(r)
 	var found []reason
 	for _, name := range slices.Sorted(maps.Keys(read.names)) {
-		found = append(found, under("dependencies/"+name, c.compareDependentNames(written.names[name], read.names[name], w.Required))...)
+		found = appendReasons(found, underName("dependencies", name, c.compareDependentNames(written.names[name], read.names[name], w.Required)))
 	}
 	for _, name := range slices.Sorted(maps.Keys(read.schemas)) {
 		misfit := c.compare(w, read.schemas[name])
@@ -154,7 +160,7 @@ func (c *comparison) compareDependencies(w, r *compiled.Schema) []reason {
 		} else if len(misfit) > 0 {
 			misfit = one("DEPENDENCY_SCHEMA_ADDED", "the reader schema adds a dependent schema for this property%s", closestMismatch(misfit))
 		}
-		found = append(found, under("dependencies/"+name, misfit)...)
+		found = appendReasons(found, underName("dependencies", name, misfit))
 	}
 	return found
 }

@@ -34,7 +34,7 @@ type schema struct {
 func Parse(text string, references []language.Source) (language.Schema, error) {
 	compiler := compiled.NewCompiler()
 	compiler.UseRegexpEngine((&patternCheck{read: map[string]bool{}}).compile)
-	root, doc, err := compile(compiler, text, references)
+	root, doc, err := compile(compiler, text, references, &compileCost{})
 	if err != nil {
 		return nil, err
 	}
@@ -45,15 +45,14 @@ func Parse(text string, references []language.Source) (language.Schema, error) {
 	return &schema{canonical: canonical, normal: normalize(doc), root: root}, nil
 }
 
-// compile returns a text as a schema and as JSON.
-func compile(compiler *compiled.Compiler, text string, references []language.Source) (root *compiled.Schema, doc any, err error) {
-	var size compileCost
-	if doc, err = decode(text, &size); err != nil {
+// compile returns a text as a schema and as JSON. It adds their cost to size.
+func compile(compiler *compiled.Compiler, text string, references []language.Source, size *compileCost) (root *compiled.Schema, doc any, err error) {
+	if doc, err = decode(text, size); err != nil {
 		return nil, nil, fmt.Errorf("the JSON schema %w", err)
 	}
-	docs := documents{}
+	docs := &documents{byName: map[string]any{}, loaded: map[string]bool{}, size: size}
 	for _, r := range references {
-		if docs[r.Name], err = decode(r.Text, &size); err != nil {
+		if docs.byName[r.Name], err = decode(r.Text, size); err != nil {
 			return nil, nil, fmt.Errorf("the JSON schema that is referred to as %q %w", r.Name, err)
 		}
 	}
@@ -62,7 +61,11 @@ func compile(compiler *compiled.Compiler, text string, references []language.Sou
 	if err := compiler.AddResource(rootURL, doc); err != nil {
 		return nil, nil, fmt.Errorf("the JSON schema cannot be read: %w", err)
 	}
-	if root, err = compiler.Compile(rootURL); err != nil {
+	root, err = compiler.Compile(rootURL)
+	if docs.overLimit != nil {
+		return nil, nil, fmt.Errorf("the JSON schema %w", docs.overLimit)
+	}
+	if err != nil {
 		return nil, nil, fmt.Errorf("the JSON schema %s", explain(err, doc))
 	}
 	return root, doc, nil
@@ -78,28 +81,46 @@ func (s *schema) CanRead(written language.Schema) []language.Reason {
 	return newComparison().reasons(written.(*schema).root, s.root)
 }
 
-// documents are the texts that a schema may refer to, by name.
-type documents map[string]any
+// documents are the texts that a schema may refer to.
+type documents struct {
+	byName    map[string]any
+	loaded    map[string]bool
+	size      *compileCost
+	overLimit error // why Load has refused a document
+}
 
-// Load returns the document for a reference. The compiler has resolved the reference against the
+// Load returns the document at an address.
+func (d *documents) Load(address string) (any, error) {
+	name, ok := d.find(address)
+	switch {
+	case !ok:
+		return nil, errors.New("not among the references")
+	case len(address) > addressBytesMax:
+		d.overLimit = fmt.Errorf("refers to an address of more than %d bytes: use a shorter $id and $ref", addressBytesMax)
+	case d.loaded[name]:
+		// Many addresses can end in one name, and the compiler reads the document again for each.
+		d.overLimit = d.size.addDocument(d.byName[name])
+	}
+	d.loaded[name] = true
+	return d.byName[name], d.overLimit
+}
+
+// find returns the name of a reference. The compiler has resolved the reference against the
 // $id of the referring schema, so the name may be only a suffix of the address.
-func (d documents) Load(address string) (any, error) {
+func (d *documents) find(address string) (string, bool) {
 	if plain, err := url.PathUnescape(address); err == nil {
 		address = plain
 	}
-	if doc, ok := d[address]; ok {
-		return doc, nil
+	if _, ok := d.byName[address]; ok {
+		return address, true
 	}
 	found := ""
-	for name := range d {
+	for name := range d.byName {
 		if len(name) > len(found) && strings.HasSuffix(address, "/"+strings.TrimPrefix(name, "./")) {
 			found = name
 		}
 	}
-	if found == "" {
-		return nil, errors.New("not among the references")
-	}
-	return d[found], nil
+	return found, found != ""
 }
 
 // explain converts a compiler error to a message for the client.

@@ -23,6 +23,11 @@ const (
 	// levelsMax and pathBytesMax limit the paths to the parts, which the compiler copies many times.
 	levelsMax    = 100
 	pathBytesMax = 2 << 20
+	// weightMax limits the memory for all values, including scalars. For each, the compiler may build
+	// a pointer, an address, and an error with a list of its levels. About 90,000 values fit.
+	weightMax, valueWeight, levelWeight = 32 << 20, 256, 16
+	// addressBytesMax limits the address of a referenced schema, which each of its parts copies.
+	addressBytesMax = 1024
 	// numberBytesMax and exponentMax limit numbers, because arithmetic on them is exact. A double has
 	// exponents up to 308.
 	numberBytesMax = 100
@@ -34,6 +39,7 @@ type compileCost struct {
 	parts     int
 	pathBytes int
 	places    int
+	weight    int
 	// For the current document: the keywords that hold definitions, and the $ref pointers to other
 	// locations.
 	definitions []string
@@ -46,17 +52,24 @@ func decode(text string, size *compileCost) (any, error) {
 	if err != nil {
 		return nil, syntaxFault(err)
 	}
-	size.outside, size.definitions = map[string]bool{}, []string{"definitions"}
-	if object, ok := doc.(map[string]any); ok {
-		if dialect, _ := object["$schema"].(string); strings.Contains(dialect, "/draft/20") {
-			size.definitions = []string{"definitions", "$defs"}
-		}
-	}
-	return doc, size.add(doc, 0, 0)
+	return doc, size.addDocument(doc)
 }
 
-// add counts a value at the given nesting level and path length in bytes.
-func (e *compileCost) add(value any, levels, path int) error {
+// addDocument counts a whole schema.
+func (e *compileCost) addDocument(doc any) error {
+	e.outside, e.definitions = map[string]bool{}, []string{"definitions"}
+	if object, ok := doc.(map[string]any); ok {
+		if dialect, _ := object["$schema"].(string); strings.Contains(dialect, "/draft/20") {
+			e.definitions = []string{"definitions", "$defs"}
+		}
+	}
+	return e.add(doc, 0, 0, 0)
+}
+
+// add counts a value at the given nesting level and path length in bytes. base is the length of the
+// ids around the value, against which the compiler resolves each $id and $ref.
+func (e *compileCost) add(value any, levels, path, base int) error {
+	e.weight += valueWeight + levels*levelWeight + path
 	switch value := value.(type) {
 	case json.Number:
 		return checkNumber(string(value))
@@ -65,7 +78,7 @@ func (e *compileCost) add(value any, levels, path int) error {
 		e.pathBytes += path
 	case []any:
 		for _, v := range value {
-			if err := e.add(v, levels+1, path+len("/0000")); err != nil {
+			if err := e.add(v, levels+1, path+len("/0000"), base); err != nil {
 				return err
 			}
 		}
@@ -73,8 +86,13 @@ func (e *compileCost) add(value any, levels, path int) error {
 		e.parts++
 		e.pathBytes += path
 		e.addPlaces(value)
+		for _, keyword := range []string{"id", "$id"} {
+			id, _ := value[keyword].(string)
+			base += len(id)
+		}
+		e.weight += base
 		for name, v := range value {
-			if err := e.add(v, levels+1, path+len("/")+len(name)); err != nil {
+			if err := e.add(v, levels+1, path+len("/")+len(name), base); err != nil {
 				return err
 			}
 		}
@@ -109,6 +127,8 @@ func (e *compileCost) check(levels int) error {
 			"move those schemas to definitions, or with a $schema from 2019 on to $defs")
 	case levels > levelsMax || e.pathBytes > pathBytesMax:
 		return fmt.Errorf("is nested too deeply for its size, or deeper than %d levels: move inner schemas to definitions", levelsMax)
+	case e.weight > weightMax:
+		return errors.New("has, with its references, too many values for the length of their paths: use shorter lists, property names and $id")
 	}
 	return nil
 }

@@ -65,6 +65,7 @@ type validation struct {
 	ctx          context.Context // of the current call; nil while the schema is compiled
 	stepsLeft    int
 	instructions int
+	size         compileCost
 }
 
 // validationAbort is the panic that ends a validation.
@@ -101,7 +102,7 @@ func (v *Validator) take() (one *validation, err error) {
 			parts = append(parts, c.Enqueue(nil))
 			return nil, nil
 		}})
-	if _, _, err = compile(compiler, v.text, v.references); err != nil {
+	if _, _, err = compile(compiler, v.text, v.references, &one.size); err != nil {
 		return nil, err
 	}
 	const oppositeURL = "opposite:///"
