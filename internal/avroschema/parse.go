@@ -21,7 +21,14 @@ const (
 	// nameBytesMax bounds the names of all types, aliases and references together, each with its
 	// namespace. The library stores them like that, however short they are in the text.
 	nameBytesMax = 16 << 20
+	// fullNameBytesMax bounds one such name. A comparison scans it for each branch of a union.
+	fullNameBytesMax = 1024
+	// valuesMax bounds the JSON values of a schema and its references, which are all in memory at
+	// once. An object counts for valuesPerObject.
+	valuesMax, valuesPerObject = 500_000, 4
 )
+
+var errLongName = fmt.Errorf("a name with its namespace has more than %d bytes: use a shorter namespace or name", fullNameBytesMax)
 
 // Source is a schema that another one refers to. Name is for errors.
 type Source struct {
@@ -39,7 +46,7 @@ func Parse(text string, references []Source) (*avro.Schema, error) {
 			continue // the same schema under two names
 		}
 		seen[one.Text] = true
-		tree, err := decode(one.Text)
+		tree, err := r.decode(one.Text)
 		if err == nil {
 			err = r.collect(tree, "", r.referred, 0)
 		}
@@ -47,7 +54,7 @@ func Parse(text string, references []Source) (*avro.Schema, error) {
 			return nil, fmt.Errorf("reference %s: %w", one.Name, err)
 		}
 	}
-	tree, err := decode(text)
+	tree, err := r.decode(text)
 	if err != nil {
 		return nil, err
 	}
@@ -72,7 +79,13 @@ func Parse(text string, references []Source) (*avro.Schema, error) {
 }
 
 // decode reads JSON. Numbers keep their text.
-func decode(text string) (any, error) {
+func (r *reader) decode(text string) (any, error) {
+	// This also counts the punctuation in strings, which is rare enough.
+	r.values += strings.Count(text, ",") + strings.Count(text, "[") + valuesPerObject*strings.Count(text, "{")
+	if r.values > valuesMax {
+		return nil, fmt.Errorf("the schema and its references have more than %d JSON values, where an object counts for %d: remove unused types",
+			valuesMax, valuesPerObject)
+	}
 	d := json.NewDecoder(strings.NewReader(text))
 	d.UseNumber()
 	var tree any
@@ -94,6 +107,7 @@ type reader struct {
 	// written are the types whose definitions are in the joined schema.
 	written   map[string]bool
 	nameBytes int
+	values    int
 }
 
 // collect hides the defaults in schema v, which stands in a namespace, and adds its named types to
@@ -140,6 +154,9 @@ func (r *reader) collect(v any, space string, to definitions, depth int) error {
 }
 
 func (r *reader) countName(space, name string) error {
+	if len(space)+len(name) > fullNameBytesMax {
+		return errLongName
+	}
 	if r.nameBytes += len(space) + len(name); r.nameBytes > nameBytesMax {
 		return fmt.Errorf("the names in the schema, each with its namespace, have more than %d bytes: use a shorter namespace", nameBytesMax)
 	}

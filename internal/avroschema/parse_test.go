@@ -1,6 +1,7 @@
 package avroschema
 
 import (
+	"errors"
 	"fmt"
 	"runtime"
 	"strings"
@@ -79,6 +80,20 @@ func TestLongNamespaces(t *testing.T) {
 	}
 }
 
+func TestSumsOverReferencesAreLimited(t *testing.T) {
+	for want, attributes := range map[string]string{
+		"JSON values":             `"x":[{}` + strings.Repeat(",{}", 60_000) + `]`,
+		"each with its namespace": `"namespace":"` + strings.Repeat("n", 1000) + `","aliases":["a"` + strings.Repeat(`,"a"`, 10_000) + `]`,
+	} {
+		text := func(name string) string {
+			return `{"type":"enum","name":"` + name + `","symbols":[],` + attributes + `}`
+		}
+		if _, err := Parse(text("A"), []Source{{Text: text("B")}}); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%v, want %q", err, want)
+		}
+	}
+}
+
 // Definitions of referenced schemas are found in any order, namespace and form, and each stands in
 // the result once.
 func TestReferencedTypesAreFound(t *testing.T) {
@@ -128,6 +143,9 @@ func FuzzParse(f *testing.F) {
 		var err error
 		if got := allocated(func() { read, err = Parse(text, nil) }); got > 20<<20 {
 			t.Errorf("%d bytes allocated %d", len(text), got)
+		}
+		if errors.Is(err, errLongName) {
+			return // the library has no such limit
 		}
 		plain, plainErr := avro.Parse(text)
 		if (err == nil) != (plainErr == nil) {

@@ -41,13 +41,14 @@ func compare(reader, writer *Type) *language.Reason {
 	c := comparison{known: map[[2]*Type]bool{}}
 	c.add(reader, writer, "")
 	for ; c.at < len(c.pairs); c.at++ {
-		if len(c.pairs) > pairsMax || c.steps > comparisonStepsMax {
-			return &language.Reason{Kind: "TYPE_MISMATCH", Path: "/",
-				Text: "the schemas are too large to be compared: recursive types, or unions with very many types, need too many steps"}
-		}
 		if reason := c.types(c.pairs[c.at].reader, c.pairs[c.at].writer); reason != nil {
 			reason.Path = cmp.Or(c.path()+reason.Path, "/")
 			return reason
+		}
+		// This check comes last, because a pair that reaches the limit is not compared to its end.
+		if len(c.pairs) > pairsMax || c.steps > comparisonStepsMax {
+			return &language.Reason{Kind: "TYPE_MISMATCH", Path: "/",
+				Text: "the schemas are too large to be compared: recursive types, or unions with very many types, need too many steps"}
 		}
 	}
 	return nil
@@ -66,7 +67,7 @@ func (c *comparison) path() string {
 	var names []string
 	for at := c.at; at > 0 && len(names) < 100; at = c.pairs[at].inside {
 		if name := c.pairs[at].name; name != "" {
-			names = append(names, "/"+name)
+			names = append(names, fmt.Sprintf("/%.255s", name))
 		}
 	}
 	slices.Reverse(names)
@@ -137,6 +138,7 @@ var wider = map[string][]string{
 func promotes(w, r *Type) bool { return slices.Contains(wider[w.Kind], r.Kind) }
 
 func (c *comparison) sameKind(r, w *Type) *language.Reason {
+	c.steps += len(r.Aliases)
 	if r.Name != "" && short(r.Name) != short(w.Name) && !slices.Contains(r.shortAliases, short(w.Name)) && !slices.Contains(r.Aliases, w.Name) {
 		return reasonOf("NAME_MISMATCH", "%s names do not match: the reader has %.200q, the writer %.200q", r.Kind, r.Name, w.Name)
 	}
@@ -196,7 +198,7 @@ func (c *comparison) records(r, w *Type) *language.Reason {
 			c.add(f.Type, from.Type, f.Name)
 		} else if !f.hasDefault {
 			reason := reasonOf("READER_FIELD_MISSING_DEFAULT_VALUE", "reader field %.200q has no default and is missing from the writer", f.Name)
-			reason.Path = "/" + f.Name
+			reason.Path = fmt.Sprintf("/%.255s", f.Name)
 			return reason
 		}
 	}

@@ -93,6 +93,23 @@ func TestRecursiveSchemasAreCompared(t *testing.T) {
 	}
 }
 
+func TestNamespaceOfAnArrayCannotExpand(t *testing.T) {
+	text := `{"type":"array","namespace":"` + strings.Repeat("n", 100_000) + `","items":["R"` + strings.Repeat(`,"R"`, 100) + `]}`
+	if _, err := write(text, true); err == nil || !strings.Contains(err.Error(), "shorter namespace") {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestLimitInTheLastPairIsReported(t *testing.T) {
+	branch, union := &Type{Kind: "enum", Name: "E", Aliases: make([]string, 10_000)}, &Type{Kind: "union"}
+	for range comparisonStepsMax / len(branch.Aliases) {
+		union.Branches = append(union.Branches, branch)
+	}
+	if got := compare(union, &Type{Kind: "int"}); got == nil || !strings.Contains(got.Text, "too large") {
+		t.Errorf("got %v", got)
+	}
+}
+
 // FuzzLimits checks each schema that Parse accepts against the library, which encodes defaults: it
 // must accept the schema, too, and both must agree which schemas can read each other.
 func FuzzLimits(f *testing.F) {

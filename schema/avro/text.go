@@ -8,6 +8,10 @@ import (
 	"github.com/valyala/fastjson"
 )
 
+// textBytesMax limits a formatted schema. The writer repeats the attribute namespace of any object,
+// also where the parser ignores it and so does not count it.
+const textBytesMax = 8 << 20
+
 // canonicalWriter formats a schema as Avro's Java library does: no white space, Avro's own
 // attributes in a fixed order, then the others. So a schema has the same text, whichever client
 // registers it.
@@ -31,11 +35,17 @@ func write(text string, normal bool) (string, error) {
 	}
 	w := canonicalWriter{normal: normal}
 	w.schema(v, "")
+	if len(w.out) > textBytesMax {
+		return "", fmt.Errorf("the schema has more than %d bytes when written with full names: use a shorter namespace", textBytesMax)
+	}
 	return string(w.out), nil
 }
 
 // schema writes a schema in which unqualified names belong to namespace space.
 func (w *canonicalWriter) schema(v *fastjson.Value, space string) {
+	if len(w.out) > textBytesMax {
+		return
+	}
 	switch v.Type() {
 	case fastjson.TypeString:
 		w.quoted(w.name(string(v.GetStringBytes()), space))
