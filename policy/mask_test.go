@@ -184,7 +184,7 @@ const protobufMasks = `card: remove; users.eMail: hash; users.age: replace 18; t
 const secondMessage = "\x02\x02"
 
 func orderType(t testing.TB) protoreflect.MessageDescriptor {
-	parsed, err := protobuf.ParseFile(protobufSchema, nil)
+	parsed, _, err := protobuf.ParseFile(protobufSchema, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -33,7 +33,12 @@ func ParseType(text string, references []language.Source) (*Type, error) {
 	if err != nil {
 		return nil, fmt.Errorf("the Avro schema cannot be read: %w", err)
 	}
-	root, _, err := typesOf(read)
+	root, records, err := typesOf(read)
+	for _, r := range records {
+		for _, f := range r.Fields {
+			f.fallback = nil // it can take fifty times its text
+		}
+	}
 	return root, err
 }
 

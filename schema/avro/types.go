@@ -39,6 +39,30 @@ type Type struct {
 // BranchName returns the name of the type in a union.
 func (n *Type) BranchName() string { return cmp.Or(n.Name, n.Kind) }
 
+// MemoryBytes estimates the memory of a result of ParseType, without the strings that are in the
+// text of the schema.
+func (n *Type) MemoryBytes() int {
+	const typeBytes, fieldBytes, stringBytes = 320, 112, 32
+	total, seen := 0, map[*Type]bool{nil: true}
+	for queue := []*Type{n}; len(queue) > 0; queue = queue[1:] {
+		t := queue[0]
+		if seen[t] {
+			continue
+		}
+		seen[t] = true
+		total += typeBytes + len(t.Name) + stringBytes*(len(t.Symbols)+len(t.Branches))
+		for _, alias := range t.Aliases {
+			total += 2*stringBytes + len(alias)
+		}
+		for _, f := range t.Fields {
+			total += fieldBytes + stringBytes*len(f.Aliases)
+			queue = append(queue, f.Type)
+		}
+		queue = append(append(queue, t.Element), t.Branches...)
+	}
+	return total
+}
+
 // Field is a field of a record.
 type Field struct {
 	Name    string

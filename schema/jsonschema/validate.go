@@ -10,6 +10,7 @@ import (
 	"regexp/syntax"
 	"runtime"
 	"sync"
+	"sync/atomic"
 
 	compiled "github.com/santhosh-tekuri/jsonschema/v6"
 
@@ -45,11 +46,14 @@ const (
 type Validator struct {
 	// Title is the schema's title.
 	Title string
+	// MemoryBytes estimates the memory of an idle Validator, without the strings in its texts.
+	MemoryBytes int
 
 	text       string
 	references []language.Source
-	mu         sync.Mutex
-	idle       []*validation
+	// One copy stays. The garbage collector frees the spare ones when concurrent calls end.
+	idle  atomic.Pointer[validation]
+	spare sync.Pool
 }
 
 // validation is a compiled schema with a counter of steps. The library passes its callbacks no
@@ -66,6 +70,7 @@ type validation struct {
 	stepsLeft    int
 	instructions int
 	size         compileCost
+	patterns     map[string]int // how often the compiler has read each
 }
 
 // validationAbort is the panic that ends a validation.
@@ -78,22 +83,39 @@ func NewValidator(text string, references []language.Source) (*Validator, error)
 	if err != nil {
 		return nil, err
 	}
-	v.Title, v.idle = first.opposite.Not.Ref.Title, []*validation{first}
+	v.Title, v.MemoryBytes = first.opposite.Not.Ref.Title, first.memoryBytes()
+	v.idle.Store(first)
 	return v, nil
 }
 
-func (v *Validator) take() (one *validation, err error) {
-	v.mu.Lock()
-	if n := len(v.idle); n > 0 {
-		one, v.idle = v.idle[n-1], v.idle[:n-1]
+// memoryBytes estimates the memory of one copy after all its patterns have been used.
+func (v *validation) memoryBytes() int {
+	const partBytes, instructionBytes, parsedBytesMax = 1024, 100, 4096
+	n := 0
+	for text, uses := range v.patterns {
+		if len(text) > parsedBytesMax || n >= instructionsMax {
+			n = instructionsMax // parsing a long pattern takes much memory itself
+		} else if tree, err := syntax.Parse(text, syntax.Perl); err == nil {
+			n += uses * instructions(tree)
+		}
 	}
-	v.mu.Unlock()
+	// About half of the weight stands for errors and pointers that only the compiler holds.
+	return partBytes*v.size.parts + v.size.weight/2 + instructionBytes*min(n, instructionsMax)
+}
+
+func (v *Validator) take() (one *validation, err error) {
+	if one = v.idle.Swap(nil); one == nil {
+		one, _ = v.spare.Get().(*validation)
+	}
 	if one != nil {
 		return one, nil
 	}
-	one = &validation{}
+	one = &validation{patterns: map[string]int{}}
 	compiler := compiled.NewCompiler()
-	compiler.UseRegexpEngine(func(text string) (compiled.Regexp, error) { return &countedPattern{text: text, of: one}, nil })
+	compiler.UseRegexpEngine(func(text string) (compiled.Regexp, error) {
+		one.patterns[text]++
+		return &countedPattern{text: text, of: one}, nil
+	})
 	// A vocabulary gets to see the parts that only a $dynamicRef leads to.
 	var parts []*compiled.Schema
 	compiler.AssertVocabs()
@@ -182,9 +204,9 @@ func (v *Validator) Validate(ctx context.Context, value []byte) (err error) {
 			err = stopped.err
 		}
 		one.ctx = nil
-		v.mu.Lock()
-		defer v.mu.Unlock()
-		v.idle = append(v.idle, one)
+		if !v.idle.CompareAndSwap(nil, one) {
+			v.spare.Put(one)
+		}
 	}()
 	one.ctx, one.applied, one.stepsLeft = ctx, 0, min(stepsLeast+stepsPerByte*len(value), stepsMax)
 	if one.opposite.Validate(doc) == nil {

@@ -38,6 +38,12 @@ type totalSize struct {
 	rangeOptionBytes       int
 }
 
+// memoryBytes estimates the memory of the linked files. A field takes about 800 bytes, and an
+// option of a few bytes can be a message.
+func (t *totalSize) memoryBytes() int {
+	return 400*t.marks + 2*t.nameBytes + 2*t.textBytes + 100*t.rangeOptionBytes
+}
+
 // addName counts the full name of a declaration or package.
 func (t *totalSize) addName(name string) error {
 	if len(name) > fullNameBytesMax {

@@ -16,6 +16,7 @@ type schema struct {
 	file      linker.Result
 	canonical string
 	normal    string
+	size      totalSize
 }
 
 // Parse is the language.Parser of Protocol Buffers. The text is that of a .proto file, or
@@ -34,7 +35,7 @@ func Parse(text string, references []language.Source) (read language.Schema, err
 	if err != nil {
 		return nil, err
 	}
-	s, edition := &schema{file: file}, file.FileDescriptorProto().GetEdition()
+	s, edition := &schema{file: file, size: all.total}, file.FileDescriptorProto().GetEdition()
 	if s.canonical, err = write(file, edition, all.declared, inOrder); err != nil {
 		return nil, err
 	}
@@ -47,13 +48,15 @@ func Parse(text string, references []language.Source) (read language.Schema, err
 func (s *schema) Canonical() string { return s.canonical }
 func (s *schema) Normal() string    { return s.normal }
 
-// ParseFile is Parse for readers of values. It returns the descriptor of the file.
-func ParseFile(text string, references []language.Source) (protoreflect.FileDescriptor, error) {
+// ParseFile is Parse for readers of values. It returns the descriptor of the file, and an estimate
+// of its memory in bytes.
+func ParseFile(text string, references []language.Source) (protoreflect.FileDescriptor, int, error) {
 	read, err := Parse(text, references)
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
-	return read.(*schema).file, nil
+	s := read.(*schema)
+	return s.file, s.size.memoryBytes(), nil
 }
 
 // Serialized implements language.Serialized: it is the FileDescriptorProto in base64.

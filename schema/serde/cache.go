@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -19,9 +20,9 @@ const (
 	FreshFor = time.Minute
 	// SchemaBytesMax is a broker's limit for the text of a schema with those that it refers to.
 	SchemaBytesMax = 1 << 20
-	// A Cache holds as much text as largestSchemasMax schemas of the largest size have. A compiled
-	// schema takes some tens of times more memory. Each entry counts for entryBytes more.
-	largestSchemasMax, entryBytes = 8, 100
+	// A Cache takes cacheFactor times as much memory as the largest text, which is 64 MiB in a broker.
+	// Each entry counts for Schema.MemoryBytes and entryBytes.
+	cacheFactor, entryBytes = 64, 800
 )
 
 // Registry answers a GET request of the schema registry's API.
@@ -55,13 +56,14 @@ type Cache struct {
 	now            func() time.Time
 	schemaBytesMax int
 
+	mu         sync.Mutex // orders changes of entries, so that reweigh restores no old answer
 	entries    *bytecache.Cache[CacheKey, CacheEntry]
 	generation atomic.Uint64 // counts the calls of Expire
 }
 
 // NewCache returns an empty cache. Schemas with more than schemaBytesMax bytes do not compile.
 func NewCache(now func() time.Time, schemaBytesMax int) *Cache {
-	return &Cache{now: now, schemaBytesMax: schemaBytesMax, entries: bytecache.New[CacheKey, CacheEntry](largestSchemasMax * int64(schemaBytesMax))}
+	return &Cache{now: now, schemaBytesMax: schemaBytesMax, entries: bytecache.New[CacheKey, CacheEntry](cacheFactor * int64(schemaBytesMax))}
 }
 
 // Get returns a cached answer. One that is found but not fresh can bridge an outage of the
@@ -75,11 +77,31 @@ func (c *Cache) Get(key CacheKey) (e CacheEntry, found, fresh bool) {
 // Put stores an answer, which is then fresh for the given time.
 func (c *Cache) Put(key CacheKey, e CacheEntry, freshFor time.Duration) {
 	e.until, e.generation = c.now().Add(freshFor), c.generation.Load()
-	c.entries.Put(key, e, entryBytes+len(key.Query)+e.Schema.Bytes())
+	if e.Schema != nil {
+		e.Schema.cachedAt.Store(key, c) // first, so that a concurrent compilation is counted
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.store(key, e)
+}
+
+// reweigh updates the size of an entry whose schema has been compiled.
+func (c *Cache) reweigh(key CacheKey) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if e, found := c.entries.Get(key); found {
+		c.store(key, e)
+	}
+}
+
+func (c *Cache) store(key CacheKey, e CacheEntry) {
+	c.entries.Put(key, e, entryBytes+len(key.Query)+e.Schema.MemoryBytes())
 }
 
 // Remove drops an answer that the registry has withdrawn.
 func (c *Cache) Remove(key CacheKey) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	c.entries.Remove(key)
 }
 

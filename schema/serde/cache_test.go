@@ -4,7 +4,9 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"net/http"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -53,15 +55,45 @@ func TestCacheFollowsTheRegistry(t *testing.T) {
 func TestCacheIsBounded(t *testing.T) {
 	const bytesMax = 1000
 	c := NewCache(time.Now, bytesMax)
-	for i := range int32(100) {
+	for i := range int32(200) {
 		s := NewSchema(schema.Sources{Text: strings.Repeat(" ", bytesMax-entryBytes)}, bytesMax)
 		c.Put(CacheKey{Ref: Ref{ID: i / 2}}, CacheEntry{Schema: s}, FreshFor)
 	}
-	if c.entries.Bytes() != largestSchemasMax*bytesMax {
+	if c.entries.Bytes() != cacheFactor*bytesMax {
 		t.Errorf("it holds %d bytes", c.entries.Bytes())
 	}
 	large := NewSchema(schema.Sources{Text: `"int"`, References: []language.Source{{Text: strings.Repeat(" ", bytesMax)}}}, bytesMax)
 	if _, err := large.Avro(); large.TooLarge == nil || !errors.Is(err, large.TooLarge) || large.Bytes() != 0 {
 		t.Errorf("a schema above the limit keeps %d bytes: %v", large.Bytes(), err)
+	}
+}
+
+// The cache counts a compiled schema for about the memory that it takes.
+func TestCacheCountsCompiledForms(t *testing.T) {
+	heap := func() int64 {
+		var m runtime.MemStats
+		runtime.GC()
+		runtime.GC() // the second empties the pools
+		runtime.ReadMemStats(&m)
+		return int64(m.HeapAlloc)
+	}
+	for name, form := range map[language.Name]struct{ head, field, tail string }{
+		language.Avro:     {`{"type":"record","name":"R","fields":[`, `{"name":"f%d","type":"int"},`, `{"name":"z","type":"int"}]}`},
+		language.JSON:     {`{"properties":{`, `"f%d":{"type":"string"},`, `"z":{}}}`},
+		language.Protobuf: {"message R {", "optional int32 f%d = %[1]d;\n", "}"},
+	} {
+		var fields strings.Builder
+		for i := range 2000 {
+			fmt.Fprintf(&fields, form.field, i+1)
+		}
+		c, before := NewCache(time.Now, SchemaBytesMax), heap()
+		var first MessageIndexes
+		if _, err := c.Update(Ref{ID: 1}, schema.Sources{Language: name, Text: form.head + fields.String() + form.tail}).Type(first); err != nil {
+			t.Fatal(err)
+		}
+		taken := heap() - before
+		if counted := c.entries.Bytes(); counted < taken/2 || counted > 4*taken {
+			t.Errorf("%s: takes %d bytes, and counts for %d", name, taken, counted)
+		}
 	}
 }

@@ -3,6 +3,7 @@ package serde
 import (
 	"fmt"
 	"sync"
+	"sync/atomic"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
@@ -30,6 +31,9 @@ type Schema struct {
 	validator compiledForm[*jsonschema.Validator]
 	file      compiledForm[protoreflect.FileDescriptor]
 	types     compiledForm[*dynamicpb.Types]
+
+	compiledBytes atomic.Int64 // estimated memory of the forms above
+	cachedAt      sync.Map     // from CacheKey to the *Cache that has stored the schema under that key
 }
 
 // NewSchema returns a schema whose texts may have bytesMax bytes together.
@@ -53,6 +57,28 @@ func (s *Schema) Bytes() int {
 	return n
 }
 
+// MemoryBytes estimates the memory of the texts and of the forms that are compiled so far. It is 0
+// for a nil Schema.
+func (s *Schema) MemoryBytes() int {
+	if s == nil {
+		return 0
+	}
+	const sourceBytes = 64
+	n := s.Bytes() + int(s.compiledBytes.Load())
+	for _, r := range s.References {
+		n += sourceBytes + len(r.Name)
+	}
+	return n
+}
+
+// grow adds the memory of a compiled form, also to the cache entries of the schema.
+func (s *Schema) grow(bytes int) {
+	s.compiledBytes.Add(int64(bytes))
+	for key, cache := range s.cachedAt.Range {
+		cache.(*Cache).reweigh(key.(CacheKey))
+	}
+}
+
 // compiledForm is one compiled form of a schema, or the reason why it does not compile.
 type compiledForm[T any] struct {
 	once  sync.Once
@@ -68,22 +94,43 @@ func (f *compiledForm[T]) get(s *Schema, compile func(string, []language.Source)
 				f.value, err = compile(s.Text, s.References)
 				return err
 			})
+			if f.err != nil {
+				s.grow(len(f.err.Error()))
+			}
 		}
 	})
 	return f.value, f.err
 }
 
 // Avro returns the type of the values of an Avro schema.
-func (s *Schema) Avro() (*avro.Type, error) { return s.avro.get(s, avro.ParseType) }
+func (s *Schema) Avro() (*avro.Type, error) {
+	return s.avro.get(s, func(text string, references []language.Source) (*avro.Type, error) {
+		t, err := avro.ParseType(text, references)
+		if err == nil {
+			s.grow(s.Bytes() + t.MemoryBytes())
+		}
+		return t, err
+	})
+}
 
 // Validator returns what checks values against a JSON Schema.
 func (s *Schema) Validator() (*jsonschema.Validator, error) {
-	return s.validator.get(s, jsonschema.NewValidator)
+	return s.validator.get(s, func(text string, references []language.Source) (*jsonschema.Validator, error) {
+		v, err := jsonschema.NewValidator(text, references)
+		if err == nil {
+			s.grow(s.Bytes() + v.MemoryBytes)
+		}
+		return v, err
+	})
 }
 
 // File returns a schema in Protocol Buffers with its imports.
 func (s *Schema) File() (protoreflect.FileDescriptor, error) {
-	return s.file.get(s, protobuf.ParseFile)
+	return s.file.get(s, func(text string, references []language.Source) (protoreflect.FileDescriptor, error) {
+		file, bytes, err := protobuf.ParseFile(text, references)
+		s.grow(bytes)
+		return file, err
+	})
 }
 
 // AnyTypes returns the messages of File and its imports, which a google.protobuf.Any may contain.
