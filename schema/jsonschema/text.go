@@ -23,7 +23,7 @@ const (
 	// levelsMax and pathBytesMax limit the paths to the parts, which the compiler copies many times.
 	levelsMax    = 100
 	pathBytesMax = 2 << 20
-	// weightMax limits the memory for all values, including scalars. For each, the compiler may build
+	// weightMax limits the memory of all values, also scalars. For each, the compiler may build
 	// a pointer, an address, and an error with a list of its levels. About 90,000 values fit.
 	weightMax, valueWeight, levelWeight = 32 << 20, 256, 16
 	// addressBytesMax limits the address of a referenced schema, which each of its parts copies.

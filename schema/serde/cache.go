@@ -20,7 +20,7 @@ const (
 	FreshFor = time.Minute
 	// SchemaBytesMax is a broker's limit for the text of a schema with those that it refers to.
 	SchemaBytesMax = 1 << 20
-	// A Cache takes cacheFactor times as much memory as the largest text, which is 64 MiB in a broker.
+	// A Cache takes cacheFactor times as much memory as the largest text: 64 MiB in a broker.
 	// Each entry counts for Schema.MemoryBytes and entryBytes.
 	cacheFactor, entryBytes = 64, 800
 )
