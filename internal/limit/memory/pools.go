@@ -18,12 +18,15 @@ const (
 	Proxy             Pool = "proxy"
 	Catalog           Pool = "catalog"
 	Registry          Pool = "registry"
+	Console           Pool = "console"
 
 	GroupMembers   Pool = "group_members"
 	GroupOffsets   Pool = "group_offsets"
 	Transactions   Pool = "transactions"
 	Producers      Pool = "producers"
 	ProxyConsumers Pool = "proxy_consumers"
+	Schemas        Pool = "schemas"
+	CatalogCache   Pool = "catalog_cache"
 
 	SharePartitions Pool = "share_partitions"
 
@@ -79,6 +82,7 @@ var rules = map[Pool]rule{
 	Proxy:             {fraction: 1. / 8, least: 16 * mib},
 	Catalog:           {least: 64 * mib, cost: 8}, // four of the largest requests; it counts JSON, which is then decoded
 	Registry:          {least: 128 * mib},         // four of the largest answers
+	Console:           {fraction: 1. / 16, least: 64 * mib},
 
 	// Clients leave these behind. Waiting would not free them, so they must fit together.
 	GroupMembers:   {fraction: 1. / 16, least: 16 * mib},
@@ -86,6 +90,8 @@ var rules = map[Pool]rule{
 	Transactions:   {fraction: 1. / 32, least: 8 * mib},
 	Producers:      {fraction: 1. / 16, least: 64 * mib},
 	ProxyConsumers: {fraction: 1. / 32, least: 4 * mib},
+	Schemas:        {fraction: 1. / 8, least: CoveredMin / 8, most: 512 * mib}, // the API fills only half
+	CatalogCache:   {fraction: 1. / 16, least: CoveredMin / 16},
 
 	// Share groups fill this pool while their members are connected.
 	SharePartitions: {fraction: 1. / 32, least: 16 * mib},
