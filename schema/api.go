@@ -1,8 +1,10 @@
 package schema
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"maps"
 	"math"
 	"net/http"
@@ -103,12 +105,28 @@ func (r *Registry) routes() *http.ServeMux {
 	} {
 		mux.HandleFunc(pattern, func(w http.ResponseWriter, req *http.Request) {
 			value, err := do(req)
-			a := Tell(value, err)
+			a := r.encode(req.Context(), value, err)
 			a.Again = a.Again && !(errors.Is(err, errUnsure) && !Repeatable(req.Method))
 			w.(*answerRecorder).Answer = a
 		})
 	}
 	return mux
+}
+
+// largeAnswerBytes is the size above which answers are encoded one at a time. Encoding takes about
+// three times the size.
+const largeAnswerBytes = 2 << 20
+
+// encode is Tell, but a large answer waits for its turn.
+func (r *Registry) encode(ctx context.Context, value any, err error) Answer {
+	if err == nil && encodedBytes(value) > largeAnswerBytes {
+		free, err := take(ctx, r.reading)
+		if err != nil {
+			return Refuse(err)
+		}
+		defer free()
+	}
+	return Tell(value, err)
 }
 
 // Tell returns the answer for the result of a request.
@@ -118,6 +136,9 @@ func Tell(value any, err error) Answer {
 	}
 	if text, ok := value.(rawSchemaText); ok {
 		return Answer{Status: http.StatusOK, Body: []byte(text)}
+	}
+	if err := enough(encodedBytes(value)); err != nil {
+		return Refuse(err)
 	}
 	body, err := json.Marshal(value)
 	switch {
@@ -151,7 +172,7 @@ func Refuse(err error) Answer {
 	default:
 		e = fault(codeStore, "Error in the backend data store, try again: %v", err)
 	}
-	body, err := json.Marshal(map[string]any{"error_code": e.Code, "message": e.Text})
+	body, err := json.Marshal(map[string]any{"error_code": e.Code, "message": fmt.Sprintf("%.*s", messageRunesMax, e.Text)})
 	if err != nil {
 		panic(err) // strings and numbers
 	}

@@ -68,11 +68,7 @@ func (r *Registry) getSchemas(req *http.Request) (any, error) {
 			out = append(out, versions...)
 		}
 		out = page(req, out)
-		bytes := int64(0)
-		for _, v := range out {
-			bytes += v.size()
-		}
-		return enough(bytes)
+		return nil
 	})
 	return out, err
 }
@@ -134,7 +130,12 @@ func (r *Registry) format(req *http.Request, one *Schema) (string, error) {
 		return "", err
 	}
 	if s, ok := again.parsed.(language.Serialized); ok {
-		return s.Serialized()
+		var text string
+		err = r.work(req.Context(), func() (err error) {
+			text, err = s.Serialized()
+			return err
+		})
+		return text, err
 	}
 	return one.Text, nil
 }
@@ -167,7 +168,7 @@ func (r *Registry) byID(req *http.Request, fn func(s *state, id int, one *Schema
 	if err != nil {
 		return fault(http.StatusNotFound, "HTTP 404 Not Found: '%s' is not a schema id", req.PathValue("id"))
 	}
-	return r.look(req.Context(), func(s *state) error {
+	return r.lookLoaded(req.Context(), func(s *state) error {
 		one := s.byID[id]
 		if one == nil {
 			return fault(codeNoSchema, "Schema %d not found", id)
@@ -222,8 +223,10 @@ func (r *Registry) getSources(req *http.Request) (any, error) {
 
 func (s *state) sourcesOf(one *Schema) (out Sources, err error) {
 	out.Language, out.Text = cmp.Or(one.Language, language.Avro), one.Text
-	_, out.References, err = s.resolve(one.References)
-	return out, err
+	if _, out.References, err = s.resolve(one.References); err != nil {
+		return out, cmp.Or(s.incomplete, err)
+	}
+	return out, checkNeeded(out.Text, out.References)
 }
 
 // subjectVersion identifies a version.
@@ -235,7 +238,9 @@ type subjectVersion struct {
 // places returns the versions that have the schema which a request names by its id or GUID.
 func (r *Registry) places(req *http.Request) (out []subjectVersion, err error) {
 	only, c := req.URL.Query().Get("subject"), listFilterOf(req)
+	var incomplete error
 	collect := func(s *state, fits func(id int) bool) {
+		incomplete = s.incomplete
 		for _, name := range s.names(c.deleted) {
 			for _, v := range s.find(name, c.deleted) {
 				if fits(v.ID) && (only == "" || only == name) {
@@ -251,7 +256,7 @@ func (r *Registry) places(req *http.Request) (out []subjectVersion, err error) {
 	} else {
 		err = r.byID(req, func(s *state, want int, _ *Schema) { collect(s, func(id int) bool { return id == want }) })
 	}
-	return out, err
+	return out, cmp.Or(err, incomplete)
 }
 
 func (r *Registry) getVersionsByID(req *http.Request) (any, error) {

@@ -221,7 +221,7 @@ func (c *carryPlanner) decide() error {
 		if c.placed[name] = c.s.version(here.Subject, here.Version, true); c.placed[name] != nil {
 			continue // home has made sure that it has this id
 		}
-		if err := c.s.mayWrite(here.Subject, nil); err != nil {
+		if err := cmp.Or(c.s.mayWrite(here.Subject, nil), c.s.hasRoom(here.Subject)); err != nil {
 			return err
 		}
 		if c.s.byID[v.ID] == nil {

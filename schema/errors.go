@@ -36,6 +36,7 @@ const (
 	codeInvalidMode       = 42204
 	codeNotPermitted      = 42205
 	codeReferenced        = 42206
+	codeInvalidSubject    = 42208
 	codeStore             = 50001
 	codeNoLeader          = 50003
 )

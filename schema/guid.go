@@ -59,7 +59,7 @@ func (r *Registry) byGUID(req *http.Request, found func(*state, *Schema)) error 
 	if b, err := hex.DecodeString(strings.ReplaceAll(text, "-", "")); err != nil || copy(want[:], b) != len(b) || len(b) != len(want) {
 		return fault(http.StatusBadRequest, "'%s' is not a GUID: want 32 hexadecimal digits", text)
 	}
-	return r.look(req.Context(), func(s *state) error {
+	return r.lookLoaded(req.Context(), func(s *state) error {
 		oldest := math.MaxInt // a text may be a valid schema in two languages
 		for id, one := range s.byID {
 			if one.guid == want {
@@ -93,14 +93,14 @@ func (r *Registry) getSourcesByGUID(req *http.Request) (any, error) {
 }
 
 // addJSON adds JSON from a client: its values one after the other, or the text itself if it has
-// none of the expected values.
+// none of the expected values or too many to decode.
 func addJSON[T interface{ addTo(h hash.Hash) }](h hash.Hash, text json.RawMessage) {
 	if text == nil {
 		return
 	}
 	_, _ = h.Write([]byte{1})
 	var value T
-	if err := json.Unmarshal(text, &value); err != nil {
+	if countValues(text) > annotationValuesMax || json.Unmarshal(text, &value) != nil {
 		_, _ = h.Write(text)
 		return
 	}

@@ -7,8 +7,10 @@ import (
 	"log/slog"
 	"net/http"
 	"strconv"
+	"sync/atomic"
 	"time"
 
+	"tidewater/internal/limit/memory"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 	"tidewater/schema/language"
@@ -19,6 +21,9 @@ const Topic = "_schemas"
 
 // readBytes is how much of the log is read at a time.
 const readBytes = 1 << 20
+
+// writeBytes is the size at which a change continues in another batch.
+const writeBytes = 1 << 20
 
 // Log is the partition of the topic, on the broker that leads it.
 type Log interface {
@@ -39,6 +44,8 @@ type Config struct {
 	Incarnation uint64
 	Now         func() time.Time
 	Logger      *slog.Logger
+	// Memory has the pool for the stored schemas.
+	Memory *memory.Budget
 }
 
 // Registry answers requests on the broker that leads the topic. It is safe for concurrent use.
@@ -55,6 +62,8 @@ type Registry struct {
 	unsure  chan logio.AppendResult
 	turn    chan struct{} // capacity 1: held by users of the fields below
 
+	stateBytes atomic.Int64 // state.bytes for the metric, which reads it without turn
+
 	log   Log // from which state was read
 	epoch record.LeaderEpoch
 	next  record.Offset
@@ -68,7 +77,8 @@ type Registry struct {
 // New returns a Registry that has read nothing yet.
 func New(cfg Config) *Registry {
 	r := &Registry{cfg: cfg, languages: Languages(), reading: make(chan struct{}, 1), writing: make(chan struct{}, 1),
-		turn: make(chan struct{}, 1), ours: map[contentHash]contentHash{}, state: newState()}
+		turn: make(chan struct{}, 1), ours: map[contentHash]contentHash{}, state: newState(cfg.Memory.Size(memory.Schemas))}
+	cfg.Memory.Track(memory.Schemas, r.stateBytes.Load)
 	r.api = r.routes()
 	return r
 }
@@ -85,6 +95,17 @@ func take(ctx context.Context, turn chan struct{}) (free func(), err error) {
 
 // look calls fn with a state that includes all committed records.
 func (r *Registry) look(ctx context.Context, fn func(s *state) error) error {
+	return r.lookLoaded(ctx, func(s *state) error {
+		if s.incomplete != nil {
+			return s.incomplete
+		}
+		return fn(s)
+	})
+}
+
+// lookLoaded is look for a search whose result also holds if the state is incomplete. A failure
+// does not hold then: the schema may be one of those that are not loaded.
+func (r *Registry) lookLoaded(ctx context.Context, fn func(s *state) error) error {
 	free, err := take(ctx, r.turn)
 	if err != nil {
 		return err
@@ -93,7 +114,11 @@ func (r *Registry) look(ctx context.Context, fn func(s *state) error) error {
 	if err := r.catchUp(ctx); err != nil {
 		return fmt.Errorf("read %s: %w", Topic, err)
 	}
-	return fn(r.state)
+	r.stateBytes.Store(r.state.bytes)
+	if err = fn(r.state); err != nil && r.state.incomplete != nil {
+		return r.state.incomplete
+	}
+	return err
 }
 
 // catchUp applies the committed records that the state lacks. The caller holds turn.
@@ -103,7 +128,7 @@ func (r *Registry) catchUp(ctx context.Context) error {
 		return err
 	}
 	if log == nil { // it was deleted, or never existed
-		r.log, r.next, r.state, r.incarnation = nil, 0, newState(), 1
+		r.log, r.next, r.state, r.incarnation = nil, 0, newState(r.state.bytesMax), 1
 		return nil
 	}
 	o, err := log.Offsets()
@@ -112,7 +137,7 @@ func (r *Registry) catchUp(ctx context.Context) error {
 	}
 	r.epoch = o.Epoch
 	if log != r.log || r.next < o.LogStart {
-		r.log, r.next, r.state, r.incarnation = log, o.LogStart, newState(), 1
+		r.log, r.next, r.state, r.incarnation = log, o.LogStart, newState(r.state.bytesMax), 1
 	}
 	var of logReplay // with its own memory: a batch may be large
 	defer func() {
@@ -224,7 +249,7 @@ func (r *Registry) toWrite(ctx context.Context) (free func(), err error) {
 }
 
 // write appends changes that were decided in a leader epoch, and waits until they are committed.
-// The caller holds writing.
+// Only changes of up to writeBytes are atomic. The caller holds writing.
 func (r *Registry) write(ctx context.Context, epoch record.LeaderEpoch, changes ...pendingRecord) error {
 	log, err := r.cfg.Log()
 	if err == nil && log == nil {
@@ -238,13 +263,25 @@ func (r *Registry) write(ctx context.Context, epoch record.LeaderEpoch, changes 
 		headers = []record.Header{{Key: incarnationHeader, Value: strconv.AppendUint(nil, r.cfg.Incarnation, 10)}}
 	}
 	var b record.Builder
-	for _, c := range changes {
+	size := 0
+	for i, c := range changes {
 		key, value, err := c.encode()
 		if err != nil {
 			return err
 		}
 		b.Add(r.cfg.Now().UnixMilli(), key, value, headers...)
+		if size += len(key) + len(value); size >= writeBytes || i == len(changes)-1 {
+			if err := r.appendBatch(ctx, log, epoch, &b); err != nil {
+				return err
+			}
+			b, size = record.Builder{}, 0
+		}
 	}
+	return nil
+}
+
+// appendBatch appends one batch, and waits until it is committed. The caller holds writing.
+func (r *Registry) appendBatch(ctx context.Context, log Log, epoch record.LeaderEpoch, b *record.Builder) error {
 	batch, err := b.Build(0)
 	if err != nil {
 		return err

@@ -42,7 +42,7 @@ func (r *Registry) getByMetadata(req *http.Request) (any, error) {
 	}
 	for _, v := range slices.Backward(versions) {
 		var has metadata
-		if err := json.Unmarshal(v.Metadata, &has); err != nil { // it has none, or those of another client
+		if countValues(v.Metadata) > annotationValuesMax || json.Unmarshal(v.Metadata, &has) != nil { // it has none, or those of another client
 			continue
 		}
 		i := 0

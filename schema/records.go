@@ -79,7 +79,7 @@ type Schema struct {
 
 // size returns about how much memory the schema takes.
 func (s *Schema) size() int64 {
-	n := len(s.Text) + len(s.Metadata) + len(s.Rules)
+	n := len(s.Language) + len(s.Text) + len(s.Metadata) + len(s.Rules)
 	for _, r := range s.References {
 		n += len(r.Name) + len(r.Subject) + referenceBytes
 	}

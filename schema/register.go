@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// textBytesMax limits a schema, and totalBytesMax all of them together, since they are in memory.
+	// textBytesMax limits a schema, and totalBytesMax all of them together on the largest broker.
 	textBytesMax  = 1 << 20
 	totalBytesMax = 256 << 20
 	// referencesMax limits how many schemas one may need, including those that its references need.
@@ -46,40 +46,41 @@ func (r *Registry) read(ctx context.Context, given *Schema, normalize bool) (*pa
 	case len(given.Text) > textBytesMax:
 		return nil, tooLarge(given.Text)
 	}
-	if err := r.look(ctx, func(s *state) (err error) {
+	if err := r.lookLoaded(ctx, func(s *state) (err error) {
 		out.References, sources, err = s.resolve(given.References)
 		return err
 	}); err != nil {
 		return nil, err
 	}
-	size := len(given.Text)
-	for _, s := range sources {
-		size += len(s.Text)
-	}
-	if size > neededBytesMax {
-		return nil, fault(codeInvalidSchema, "The schema and its references have %d bytes, and the limit is %d", size, neededBytesMax)
+	if err := checkNeeded(given.Text, sources); err != nil {
+		return nil, err
 	}
 	if err := r.work(ctx, func() (err error) {
 		if out.parsed, err = parse(given.Text, sources); err != nil {
 			return fault(codeInvalidSchema, "Invalid schema of type %s: %v", out.Language, err)
 		}
-		return nil
+		return out.canonicalize(normalize)
 	}); err != nil {
 		return nil, err
 	}
-	if out.Text = out.parsed.Canonical(); normalize {
-		out.Text = out.parsed.Normal()
-		slices.SortFunc(out.References, func(a, b Reference) int { return strings.Compare(a.Name, b.Name) })
-	}
-	if len(out.Text) > textBytesMax { // it could not be parsed again
-		return nil, tooLarge(out.Text)
-	}
-	if out.Language == language.Avro {
-		out.Language = "" // as other registries write it
-	}
-	out.Metadata, out.Rules = compact(given.Metadata), compact(given.Rules)
-	out.identify()
 	return out, nil
+}
+
+// canonicalize gives the schema the form in which it is stored. It takes as much memory as parsing.
+func (p *parsedSchema) canonicalize(normalize bool) error {
+	if p.Text = p.parsed.Canonical(); normalize {
+		p.Text = p.parsed.Normal()
+		slices.SortFunc(p.References, func(a, b Reference) int { return strings.Compare(a.Name, b.Name) })
+	}
+	if len(p.Text) > textBytesMax { // it could not be parsed again
+		return tooLarge(p.Text)
+	}
+	if p.Language == language.Avro {
+		p.Language = "" // as other registries write it
+	}
+	p.Metadata, p.Rules = compact(p.Metadata), compact(p.Rules)
+	p.identify()
+	return nil
 }
 
 func tooLarge(text string) error {
@@ -92,7 +93,7 @@ func compact(raw json.RawMessage) json.RawMessage {
 	if err := json.Compact(&b, raw); err != nil || b.String() == "null" {
 		return nil
 	}
-	return b.Bytes()
+	return bytes.Clone(b.Bytes()) // the buffer has room for the white space
 }
 
 // resolve returns the texts of all references, each one after those that it needs itself. It also
@@ -150,7 +151,7 @@ func (s *state) version(name string, number int, deleted bool) *Version {
 func (r *Registry) match(ctx context.Context, name string, one *parsedSchema) error {
 	var versions []*Version
 	ours := map[*Version]contentHash{}
-	if err := r.look(ctx, func(s *state) error {
+	if err := r.lookLoaded(ctx, func(s *state) error {
 		if s.lookup(name, &one.Schema, true) != nil {
 			return nil
 		}
@@ -177,7 +178,7 @@ func (r *Registry) match(ctx context.Context, name string, one *parsedSchema) er
 			default:
 				as = again.identity
 			}
-			if err := r.look(ctx, func(*state) error {
+			if err := r.lookLoaded(ctx, func(*state) error {
 				if len(r.ours) >= oursMax {
 					clear(r.ours)
 				}
@@ -229,7 +230,7 @@ func (s *state) inherit(name string, one *Schema) *Schema {
 
 // Lookup returns the version under which a subject has a schema.
 func (r *Registry) Lookup(ctx context.Context, name string, given *Schema, normalize, deleted bool) (found *Version, err error) {
-	if err := r.look(ctx, func(s *state) error {
+	if err := r.lookLoaded(ctx, func(s *state) error {
 		normalize = normalize || s.normalizes(name)
 		if len(s.find(name, deleted)) == 0 {
 			return noSubject(name)
@@ -245,7 +246,7 @@ func (r *Registry) Lookup(ctx context.Context, name string, given *Schema, norma
 	if err := r.match(ctx, name, one); err != nil {
 		return nil, err
 	}
-	err = r.look(ctx, func(s *state) error {
+	err = r.lookLoaded(ctx, func(s *state) error {
 		if found = s.lookup(name, &one.Schema, deleted); found == nil {
 			return fault(codeNoSchema, "Schema not found")
 		}
@@ -265,7 +266,7 @@ type Registration struct {
 // Register registers a schema under a subject, unless the subject has it already. It returns the
 // version.
 func (r *Registry) Register(ctx context.Context, name string, given *Registration, normalize bool) (*Version, error) {
-	if err := r.look(ctx, func(s *state) error {
+	if err := r.lookLoaded(ctx, func(s *state) error {
 		normalize = normalize || s.normalizes(name)
 		return nil
 	}); err != nil {
@@ -287,7 +288,8 @@ func (r *Registry) Register(ctx context.Context, name string, given *Registratio
 	return nil, fault(codeStore, "Subject '%s' is being changed concurrently: try again", name)
 }
 
-// mayWrite returns why a schema may not be registered.
+// mayWrite returns why a schema may not be registered. Without a schema it checks only the mode,
+// so that a full registry allows deletions.
 func (s *state) mayWrite(name string, given *Registration) error {
 	switch mode := s.mode(name); {
 	case mode == ReadOnly || mode == ReadOnlyOverride:
@@ -299,13 +301,22 @@ func (s *state) mayWrite(name string, given *Registration) error {
 		return fault(codeNotPermitted, "Subject '%s' is in import mode, so the request must set an id: add the id, or set READWRITE with PUT /mode/%s",
 			name, name)
 	}
-	return s.hasRoom()
+	if given == nil {
+		return nil
+	}
+	return cmp.Or(s.hasRoom(name), given.checkLimits())
 }
 
-// hasRoom returns an error if the limit of all schemas is reached.
-func (s *state) hasRoom() error {
-	if s.bytes > totalBytesMax {
-		return fault(codeNotPermitted, "All schemas together take more than %d bytes of memory: permanently delete unused schemas", totalBytesMax)
+// hasRoom returns an error if the limits allow no new version or setting for a subject.
+func (s *state) hasRoom(name string) error {
+	// Only half is used, so that a broker with half the memory can still load all schemas.
+	switch limit := min(s.bytesMax/2, totalBytesMax); {
+	case s.incomplete != nil:
+		return s.incomplete
+	case len(name) > nameBytesMax && s.subjects[name] == nil:
+		return fault(codeInvalidSubject, "The subject has %d bytes, and the limit is %d: use a shorter name", len(name), nameBytesMax)
+	case s.bytes > limit:
+		return fault(codeNotPermitted, "All schemas together take more than %d bytes of memory: permanently delete unused schemas", limit)
 	}
 	return nil
 }
@@ -318,7 +329,7 @@ func (r *Registry) register(ctx context.Context, name string, given *Registratio
 		level   Level
 		earlier []*Version
 	)
-	if err := r.look(ctx, func(s *state) error {
+	if err := r.lookLoaded(ctx, func(s *state) error {
 		v, level, earlier = s.lookup(name, &one.Schema, false), s.level(name), s.find(name, false)
 		if v != nil && (given.ID <= 0 || given.ID == v.ID && (given.Version <= 0 || given.Version == v.Version)) {
 			return nil
@@ -342,7 +353,7 @@ func (r *Registry) register(ctx context.Context, name string, given *Registratio
 	}
 	defer free()
 	var epoch record.LeaderEpoch
-	if err := r.look(ctx, func(s *state) (err error) {
+	if err := r.lookLoaded(ctx, func(s *state) (err error) {
 		if s.level(name) != level || !slices.Equal(s.find(name, false), earlier) {
 			return nil // the versions have changed since the comparison
 		}
@@ -366,7 +377,7 @@ func (r *Registry) writeVersion(ctx context.Context, epoch record.LeaderEpoch, v
 		return nil, err
 	}
 	instead := pendingRecord{key, nil}
-	if err := r.look(ctx, func(s *state) error {
+	if err := r.lookLoaded(ctx, func(s *state) error {
 		if now := s.version(v.Subject, v.Version, true); now != nil {
 			instead.value = now
 		}

@@ -23,6 +23,10 @@ type state struct {
 	ids      map[contentHash]int
 	newestID int
 	bytes    int64 // approximate memory use
+	bytesMax int64 // of this broker
+	// incomplete is set if a record did not fit into bytesMax. It is the error for all requests whose
+	// answer could depend on that record.
+	incomplete error
 }
 
 // entryBytes is about the memory for a version or subject, in addition to its text.
@@ -47,8 +51,8 @@ type subjectSettings struct {
 // contentHash is equal for schemas that get the same id.
 type contentHash [sha256.Size]byte
 
-func newState() *state {
-	return &state{subjects: map[string]*subject{}, byID: map[int]*Schema{}, uses: map[int]int{}, ids: map[contentHash]int{}}
+func newState(bytesMax int64) *state {
+	return &state{bytesMax: bytesMax, subjects: map[string]*subject{}, byID: map[int]*Schema{}, uses: map[int]int{}, ids: map[contentHash]int{}}
 }
 
 func (s *Schema) identify() {
@@ -61,8 +65,11 @@ func (s *Schema) identify() {
 }
 
 // sortKeys returns JSON with sorted keys, as Karapace writes it. A text that is not JSON is
-// returned unchanged.
+// returned unchanged. So is one above textBytesMax, because decoding takes 50 times its length.
 func sortKeys(text string) string {
+	if len(text) > textBytesMax {
+		return text
+	}
 	d := json.NewDecoder(strings.NewReader(text))
 	d.UseNumber()
 	var value any
@@ -106,14 +113,19 @@ func (s *state) take(key, value []byte) error {
 			return nil
 		}
 		if err := json.Unmarshal(value, &d); err != nil {
-			return fmt.Errorf("deletion of subject %s: %w", name, err)
+			return fmt.Errorf("deletion of subject %.200s: %w", name, err)
 		}
 		s.deleteUpTo(name, d.Version)
 	case keyConfig:
 		var c *SubjectConfig
 		if value != nil {
 			if err := json.Unmarshal(value, &c); err != nil {
-				return fmt.Errorf("configuration of subject %s: %w", name, err)
+				return fmt.Errorf("configuration of subject %.200s: %w", name, err)
+			}
+		}
+		if c != nil {
+			if err := s.admitSetting(name, string(c.Level)); err != nil {
+				return err
 			}
 		}
 		s.properties(name).config = c
@@ -121,7 +133,12 @@ func (s *state) take(key, value []byte) error {
 		var m modeValue
 		if value != nil {
 			if err := json.Unmarshal(value, &m); err != nil {
-				return fmt.Errorf("mode of subject %s: %w", name, err)
+				return fmt.Errorf("mode of subject %.200s: %w", name, err)
+			}
+		}
+		if m.Mode != "" {
+			if err := s.admitSetting(name, string(m.Mode)); err != nil {
+				return err
 			}
 		}
 		s.properties(name).mode = m.Mode
@@ -134,6 +151,32 @@ func (s *state) take(key, value []byte) error {
 		}
 	}
 	return nil // other key types are ignored
+}
+
+// admitSetting returns an error if the state cannot store a level or a mode for a subject.
+func (s *state) admitSetting(name, value string) error {
+	switch {
+	case len(value) > settingBytesMax:
+		return fmt.Errorf("setting of subject %.200s: it has %d bytes, the limit is %d", name, len(value), settingBytesMax)
+	case name == "" || s.subjects[name] != nil:
+		return nil
+	}
+	return s.admitGrowth()
+}
+
+// admitGrowth returns an error if the state is too large for a record that adds to it.
+func (s *state) admitGrowth() error {
+	switch {
+	case s.bytes > 2*totalBytesMax:
+		// No broker registers that much, so the record is from another writer.
+		return fmt.Errorf("all schemas take more than %d bytes", 2*totalBytesMax)
+	case s.bytes > s.bytesMax:
+		// A broker with more memory may have registered it, so it must not look as if it did not exist.
+		s.incomplete = fmt.Errorf("the schemas in %s take more than the %d bytes that the topic's leader has for them, so it has not loaded all: "+
+			"raise the setting memory and restart the broker", Topic, s.bytesMax)
+		return s.incomplete
+	}
+	return nil
 }
 
 // forget removes a subject that has neither versions nor properties.
@@ -189,20 +232,25 @@ func (s *state) takeVersion(name string, number int, value []byte) error {
 	}
 	v := &Version{}
 	if err := json.Unmarshal(value, v); err != nil {
-		return fmt.Errorf("version %d of subject %s: %w", number, name, err)
+		return fmt.Errorf("version %d of subject %.200s: %w", number, name, err)
 	}
 	if v.ID < 1 || v.ID > idMax || number < 1 || number > idMax {
-		return fmt.Errorf("version %d of subject %s: the version or id %d is out of range", number, name, v.ID)
+		return fmt.Errorf("version %d of subject %.200s: the version or id %d is out of range", number, name, v.ID)
 	}
 	v.Subject, v.Version = of.name, number
 	v.Metadata, v.Rules = compact(v.Metadata), compact(v.Rules)
-	v.identify()
 	s.newestID = max(s.newestID, v.ID)
-	if known := s.byID[v.ID]; known != nil && known.identity != v.identity {
-		return fmt.Errorf("version %d of subject %s: id %d belongs to another schema", number, name, v.ID)
+	if encodedBytes(&v.Schema) > recordBytesMax { // another writer has used fewer escapes
+		return fmt.Errorf("version %d of subject %.200s: it has more than %d bytes as JSON", number, name, recordBytesMax)
 	}
-	if s.bytes > 2*totalBytesMax { // other writers added them, and they are in memory
-		return fmt.Errorf("version %d of subject %s: all schemas take more than %d bytes", number, name, 2*totalBytesMax)
+	v.identify()
+	if known := s.byID[v.ID]; known != nil && known.identity != v.identity {
+		return fmt.Errorf("version %d of subject %.200s: id %d belongs to another schema", number, name, v.ID)
+	}
+	if !found || of.versions[i].ID != v.ID { // a soft deletion adds nothing
+		if err := s.admitGrowth(); err != nil {
+			return fmt.Errorf("version %d of subject %.200s: %w", number, name, err)
+		}
 	}
 	s.hold(v)
 	switch {
@@ -226,7 +274,7 @@ func (s *state) hold(v *Version) {
 		v.Schema = *s.byID[v.ID] // its text is in memory once
 		return
 	}
-	s.byID[v.ID] = &v.Schema
+	s.byID[v.ID] = new(v.Schema) // a copy, which does not keep the name of a deleted subject in memory
 	s.bytes += v.size()
 	if s.ids[v.identity] == 0 {
 		s.ids[v.identity] = v.ID

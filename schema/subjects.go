@@ -62,10 +62,11 @@ func (r *Registry) DeleteSubject(ctx context.Context, name string, forGood bool)
 			return nil, err
 		}
 		if forGood {
+			out = append(out, s.keepNewest()) // first, because write may fail after some batches
 			for _, v := range all {
 				numbers, out = append(numbers, v.Version), append(out, pendingRecord{schemaKey(name, v.Version), nil})
 			}
-			return append(out, s.keepNewest()), s.unused(name, true, all...)
+			return out, s.unused(name, true, all...)
 		}
 		for _, v := range left {
 			numbers = append(numbers, v.Version)
@@ -125,7 +126,7 @@ func (r *Registry) SetConfig(ctx context.Context, name string, c *SubjectConfig)
 			return nil, fault(codeInvalidLevel,
 				"Invalid compatibility level. Valid values are none, backward, forward, full, backward_transitive, forward_transitive, and full_transitive")
 		}
-		if err := s.hasRoom(); err != nil {
+		if err := s.hasRoom(name); err != nil {
 			return nil, err
 		}
 		if before != nil { // fields that are not set now stay
@@ -180,7 +181,7 @@ func (r *Registry) SetMode(ctx context.Context, name string, m Mode, force bool)
 		case m == Import && !force && s.hasVersions(name):
 			return nil, fault(codeNotPermitted, "Cannot import since found existing subjects: set force=true to import anyway")
 		}
-		return []pendingRecord{{subjectKey(keyMode, name), modeValue{m}}}, s.hasRoom()
+		return []pendingRecord{{subjectKey(keyMode, name), modeValue{m}}}, s.hasRoom(name)
 	})
 	return before, err
 }

@@ -1,0 +1,74 @@
+package schema
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"tidewater/internal/testalloc"
+)
+
+func TestLargeNamesAndRulesAreRefused(t *testing.T) {
+	w, long := newWorld(t), strings.Repeat("s", nameBytesMax+1)
+	w.ask("POST /subjects/"+long+"/versions "+given(one, ""), `422 {"error_code":42208,…`)
+	w.ask("PUT /config/"+long+` {"compatibility":"NONE"}`, `422 {"error_code":42208,…`)
+	w.ask("PUT /mode/"+long+` {"mode":"IMPORT"}`, `422 {"error_code":42208,…`)
+	rules := `,"ruleSet":{"domainRules":[` + strings.Repeat("{},", 100_000) + `{}]}`
+	testalloc.Bounded(func(*testing.T) {
+		w.ask("POST /subjects/s/versions "+given(one, rules), `422 …remove some entries"}`)
+	})(t)
+}
+
+func TestLargeAnswerIsRefusedBeforeItIsEncoded(t *testing.T) {
+	text := strings.Repeat("<", 60_000)
+	for _, v := range []*Version{{Subject: text}, {Schema: Schema{Rules: json.RawMessage(`"` + text + `"`)}}} {
+		testalloc.Bounded(func(t *testing.T) {
+			if a := Tell(slices.Repeat([]*Version{v}, 100), nil); a.Status != 422 {
+				t.Errorf("status %d", a.Status)
+			}
+		})(t)
+	}
+}
+
+func TestFullRegistryAllowsDeletions(t *testing.T) {
+	w := newWorld(t)
+	w.api.state.bytesMax = 2 * entryBytes
+	w.ask("POST /subjects/s/versions "+given(one, ""), `200 {"id":1}`)
+	w.ask("POST /subjects/t/versions "+given(two, ""), `422 {"error_code":42205,…`)
+	w.ask("DELETE /subjects/s/versions/1", `200 1`)
+	w.ask("DELETE /subjects/s?permanent=true", `200 [1]`)
+	w.ask("POST /subjects/t/versions "+given(two, ""), `200 {"id":2}`)
+}
+
+// A broker that cannot load a record does not deny that it exists, and overwrites nothing.
+func TestSmallerBrokerReportsWhatItCannotLoad(t *testing.T) {
+	for _, change := range []string{"POST /subjects/s/versions " + given(two, ""), `PUT /config/t {"compatibility":"NONE"}`, `PUT /mode/t {"mode":"IMPORT"}`} {
+		w := newWorld(t)
+		w.ask("POST /subjects/s/versions "+given(one, ""), `200 {"id":1}`)
+		w.ask(change, `200 …`)
+		w.open()
+		w.api.state.bytesMax = 2 * entryBytes
+		w.ask("GET /schemas/ids/1/schema", `200 `+one)
+		w.ask("POST /subjects/s/versions "+given(one, ""), `200 {"id":1}`)
+		for _, request := range []string{change, "GET /schemas/ids/2", "GET /schemas/ids/1/subjects", "GET /subjects/s/versions/latest", "DELETE /subjects/s"} {
+			w.ask(request, `500 …raise the setting memory and restart the broker"}`)
+		}
+	}
+}
+
+// The subject is longer than a new one may be, and still loads.
+func TestLargeDeletionIsWrittenInBatches(t *testing.T) {
+	w, name := newWorld(t), strings.Repeat("s", writeBytes/16)
+	w.ask("POST /subjects/s/versions "+given(one, ""), `200 {"id":1}`)
+	for i := range 20 {
+		w.add(fmt.Sprintf(`{"keytype":"SCHEMA","subject":%q,"version":%d,"magic":1}`, name, i+1), `{"id":2,"schema":"\"int\"","deleted":true}`)
+	}
+	before := len(w.log.Batches)
+	w.ask("DELETE /subjects/"+name+"?permanent=true", `200 [1,…,20]`)
+	w.ask("GET /subjects?deleted=true", `200 ["s"]`)
+	if n := len(w.log.Batches) - before; n != 2 {
+		t.Errorf("%d batches, want 2", n)
+	}
+}
