@@ -25,6 +25,8 @@ const (
 	// bodyMax is the limit of a request's body in bytes: the largest schema, each character of which
 	// may take several in JSON.
 	bodyMax = 6 << 20
+	// bodyFactor is about how much memory a byte of a body takes as a parsed schema.
+	bodyFactor = 32
 	// bodyWithin is how long a client may take to send a request, answerWithin how long to read the
 	// answer.
 	bodyWithin, answerWithin = 10 * time.Second, 20 * time.Second
@@ -76,17 +78,22 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // do answers a request. The answer takes memory until free is called.
 func (s *server) do(ctx context.Context, w http.ResponseWriter, r *http.Request) (a schema.Answer, free func(), err error) {
-	size := int64(bodyMax)
-	if r.URL.Path == "/schemas" { // a list of them
+	size := min(max(bodyFactor*min(r.ContentLength, bodyMax), bodyMax), schema.AnswerBytesMax)
+	if r.URL.Path == "/schemas" || r.ContentLength < 0 { // a list of them, or a body of any size
 		size = schema.AnswerBytesMax
 	}
-	if free, err = s.memory.reserve(ctx, r.RemoteAddr, size); err != nil {
+	share, err := s.memory.reserve(ctx, r.RemoteAddr, size)
+	if err != nil {
 		return a, func() {}, err
 	}
 	if err = s.admit(r); err == nil { // after the memory is reserved: to check a password is work, whoever asks for it
 		a, err = s.forward(ctx, w, r)
 	}
-	return a, free, err
+	// The client may read slowly. An answer that waited for memory would take it already.
+	if more := int64(len(a.Body)) - size; more > 0 && !share.TryTake(more) {
+		return schema.Answer{}, share.Leave, errBusy
+	}
+	return a, share.Leave, err
 }
 
 // forward has the leader answer, whoever that becomes.

@@ -35,17 +35,17 @@ func TestMemoryIsShared(t *testing.T) {
 		for {
 			ctx, stop := context.WithTimeout(t.Context(), timeout)
 			defer stop()
-			free, err := shared.reserve(ctx, "10.0.0.1:1000", bodyMax)
+			share, err := shared.reserve(ctx, "10.0.0.1:1000", bodyMax)
 			if err != nil {
 				break
 			}
-			defer free()
+			defer share.Leave()
 		}
-		free, err := shared.reserve(t.Context(), "10.0.0.2:1000", schema.AnswerBytesMax)
+		share, err := shared.reserve(t.Context(), "10.0.0.2:1000", schema.AnswerBytesMax)
 		if err != nil {
 			t.Fatal(err)
 		}
-		free()
+		share.Leave()
 	})
 }
 
@@ -53,10 +53,11 @@ func TestMemoryIsShared(t *testing.T) {
 func TestGuessesTakeMemory(t *testing.T) {
 	s := &server{&Registry{memory: newMemory(nil)}, Security{Logins: &auth.Logins{}}}
 	r := httptest.NewRequest(http.MethodGet, "/subjects", nil)
-	free, err := s.memory.reserve(t.Context(), r.RemoteAddr, s.memory.all.Max())
+	share, err := s.memory.reserve(t.Context(), r.RemoteAddr, s.memory.all.Max())
 	if err != nil {
 		t.Fatal(err)
 	}
+	free := share.Leave
 	ctx, stop := context.WithCancel(t.Context())
 	stop()
 	for _, want := range []int{http.StatusInternalServerError, http.StatusUnauthorized} {

@@ -18,13 +18,15 @@ func newMemory(pools *memory.Budget) *requestMemory {
 	return &requestMemory{pools.Limit(memory.Registry, fair.Config{})}
 }
 
-// reserve waits for memory, which the caller releases with free. from is the client, HOST:PORT.
-func (m *requestMemory) reserve(ctx context.Context, from string, bytes int64) (free func(), err error) {
+var errBusy = fmt.Errorf("%w: other requests take all memory of the registry", logio.ErrBusy)
+
+// reserve waits for memory, which the caller releases with Leave. from is the client, HOST:PORT.
+func (m *requestMemory) reserve(ctx context.Context, from string, bytes int64) (*fair.Share, error) {
 	var own fair.Share
 	m.all.Join(&own, fair.Client{Address: clientnet.Addr(from)})
 	if n, _ := own.Take(ctx, bytes, bytes); n == 0 {
 		own.Leave()
-		return nil, fmt.Errorf("%w: other requests take all memory of the registry", logio.ErrBusy)
+		return nil, errBusy
 	}
-	return own.Leave, nil
+	return &own, nil
 }

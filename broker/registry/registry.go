@@ -55,7 +55,7 @@ type Registry struct {
 // New returns the registry of a broker.
 func New(cfg Config) *Registry {
 	r := &Registry{Cache: serde.NewCache(time.Now, serde.SchemaBytesMax), cfg: cfg, memory: newMemory(cfg.Memory)}
-	r.here = schema.New(schema.Config{Incarnation: cfg.Incarnation, Log: r.log, Create: r.create, Now: time.Now, Logger: cfg.Log})
+	r.here = schema.New(schema.Config{Incarnation: cfg.Incarnation, Log: r.log, Create: r.create, Now: time.Now, Logger: cfg.Log, Memory: cfg.Memory})
 	return r
 }
 
