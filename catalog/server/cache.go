@@ -6,10 +6,13 @@ import (
 )
 
 const (
-	// tablesCachedMax limits the tables whose metadata are kept in memory, and cachedBytesMax the sum
-	// of their entry.bytes. The decoded metadata take several times as much.
+	// tablesCachedMax limits the tables whose metadata are kept in memory.
 	tablesCachedMax = 250
-	cachedBytesMax  = 64 << 20
+	// cachedFactor is about how much memory each of entry.bytes takes, as text and decoded.
+	cachedFactor = 4
+	// cachedAloneBytesMax limits the entry.bytes of a table that stays although it exceeds the pool.
+	// Otherwise each commit to it would read and decode its metadata again.
+	cachedAloneBytesMax = 2 * metadataWriteMax
 	// cachedFor is how long unused metadata stay, at least. Most tables are used four times an hour.
 	cachedFor = 45 * time.Second
 	// pointersMax limits the pointers that are kept without their metadata.
@@ -19,7 +22,8 @@ const (
 // cache has the newest known state of tables, by the folder of their pointers. The store decides
 // whether that state is still the newest. It is safe for concurrent use.
 type cache struct {
-	now func() time.Time
+	now       func() time.Time
+	memoryMax int64 // bytes
 
 	mu      sync.Mutex // guards what follows
 	entries map[string]*entry
@@ -60,6 +64,13 @@ func (c *cache) pointer(dir string) record {
 	return c.pointers[dir].record
 }
 
+// memoryUsed returns about how many bytes the entries take.
+func (c *cache) memoryUsed() int64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return cachedFactor * c.bytes
+}
+
 // keep stores an entry, unless a newer one is there.
 func (c *cache) keep(dir string, e *entry) {
 	now := c.now()
@@ -82,7 +93,8 @@ func (c *cache) keep(dir string, e *entry) {
 				dir, oldest = d, other
 			}
 		}
-		if len(c.entries) <= tablesCachedMax && c.bytes <= cachedBytesMax && now.Sub(oldest.usedAt) <= cachedFor {
+		fits := cachedFactor*c.bytes <= c.memoryMax || len(c.entries) == 1 && c.bytes <= cachedAloneBytesMax
+		if len(c.entries) <= tablesCachedMax && fits && now.Sub(oldest.usedAt) <= cachedFor {
 			return
 		}
 		if len(c.pointers) >= pointersMax {

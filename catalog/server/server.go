@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"tidewater/catalog"
+	"tidewater/internal/limit/memory"
 )
 
 // errUnprocessable: the request contradicts itself (422).
@@ -76,7 +77,8 @@ func New(cfg Config) (*Server, error) {
 	}
 	cfg = cfg.withDefaults()
 	s := &Server{cfg: cfg, memoryBudget: newMemoryBudget(cfg.Memory, cfg.Log), loading: semaphore.NewWeighted(loadsMax),
-		cache: cache{now: cfg.Now, entries: map[string]*entry{}, pointers: map[string]pointer{}}}
+		cache: cache{now: cfg.Now, memoryMax: cfg.Memory.Size(memory.CatalogCache), entries: map[string]*entry{}, pointers: map[string]pointer{}}}
+	cfg.Memory.Track(memory.CatalogCache, s.cache.memoryUsed)
 	s.routes, s.locationPolicy, s.contentPolicy = s.newRoutes(), locationPolicy{&s.cfg}, contentPolicy{&s.cfg}
 	return s, nil
 }
