@@ -114,6 +114,9 @@ func (c *cluster) describeExisting(t *client.Topic) object {
 // listedRepeats times.
 const listedTopicBytes, listedRepeats = 768, 6
 
+// topicListBytesMax limits a list of topics: about 60,000 with usual names.
+const topicListBytesMax = 64 << 20
+
 // listTopics encodes one topic at a time, because its objects are far larger than their text.
 func (c *cluster) listTopics() (any, error) {
 	all, err := c.userTopics()
@@ -121,12 +124,16 @@ func (c *cluster) listTopics() (any, error) {
 	for _, t := range all {
 		size += listedTopicBytes + listedRepeats*(len(t.Name)+len(c.r.Host))
 	}
+	if size > topicListBytesMax {
+		return nil, fault.New(fault.Invalid, "the list of %d topics has more than %d bytes; GET /topics lists their names", len(all), topicListBytesMax)
+	}
 	if err == nil && size > listingBytes {
 		err = c.reserve(int64(size), len(all)*itemBytes)
 	}
 	if err != nil {
 		return nil, err
 	}
+	c.hold(max(size, listingBytes)) // reserve counts no more than the limit of one client
 	text := append(make([]byte, 0, size), `{"data":[`...)
 	for i, t := range all {
 		if i > 0 {

@@ -90,6 +90,7 @@ type exchange struct {
 	status int
 	media  string            // of the answer
 	memory *fair.Reservation // until the answer is written
+	growth *fair.Reservation // see holdGrowth; until the records are sent
 }
 
 // streamedResponse is the result of a handler that has written its answer itself.
@@ -105,6 +106,7 @@ func (x *exchange) serve(all []route) {
 	defer func() {
 		x.stop()
 		x.memory.Release()
+		x.growth.Release()
 	}()
 	// net/http reads what is left of a body before it answers. Every connection here has deadlines.
 	if x.r.ContentLength != 0 {
@@ -229,6 +231,19 @@ func (x *exchange) hold(bytes int) {
 		x.memory = x.Proxy.memory.Open(limits.ClientOf(&x.kafka.Who))
 	}
 	x.memory.Resize(bytes)
+}
+
+// holdGrowth counts the bytes by which encoded records exceed their JSON. The defaults of a schema
+// can turn a small body into megabytes. It returns an error if the client then holds too much.
+func (x *exchange) holdGrowth(bytes int) error {
+	if bytes <= limits.FreeBytes {
+		return nil
+	}
+	if x.growth == nil {
+		x.growth = x.Proxy.memory.Open(limits.ClientOf(&x.kafka.Who))
+	}
+	x.growth.Resize((bodyFactor - 1) * bytes) // all copies except the body
+	return x.Proxy.memory.Admit(&x.kafka.Who)
 }
 
 // mediaType returns the type of the body, without parameters.

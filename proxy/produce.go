@@ -153,6 +153,9 @@ func (x *exchange) encodeAll(r *produceRequest, at *client.PartitionPosition) (r
 		if records, bytes = append(records, one), bytes+one.Bytes(); len(records) > recordsMax || bytes > encodedBytesMax {
 			return nil, fault.New(fault.TooLarge, "a request has at most %d records, and %d bytes once they are encoded", recordsMax, encodedBytesMax)
 		}
+		if err := x.holdGrowth(bytes - len(r.records)); err != nil {
+			return nil, err
+		}
 	}
 	if len(records) == 0 {
 		return nil, fault.New(fault.Invalid, "want at least one record")
@@ -263,6 +266,7 @@ func readHeaders(v format.JSON, count *int) (headers []record.Header, err error)
 // send writes records, and counts them.
 func (x *exchange) send(t *client.Topic, records []client.Record) {
 	x.kafka.Produce(x.ctx, t, records)
+	x.growth.Resize(0)
 	failed := 0
 	for i := range records {
 		if records[i].Err != nil {

@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"tidewater/internal/limit/memory"
+	"tidewater/proxy/client"
+	"tidewater/proxy/limits"
 	"tidewater/security/auth"
 )
 
@@ -103,5 +105,16 @@ func TestClosedProxyRefusesRequests(t *testing.T) {
 	w := httptest.NewRecorder()
 	if p.Handler(ListenerConfig{}).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "http://localhost/", nil)); w.Code != http.StatusServiceUnavailable {
 		t.Errorf("status %d", w.Code)
+	}
+}
+
+// One request may grow to the limit for encoded records, but not many of one client at once.
+func TestGrowthOfRecordsIsCounted(t *testing.T) {
+	p := &Proxy{memory: limits.NewMemory(nil)}
+	for _, refused := range []bool{false, true} {
+		x := &exchange{Proxy: p, kafka: &client.Client{Who: auth.Client{Principal: auth.Anonymous, Host: "192.0.2.1"}}}
+		if err := x.holdGrowth(encodedBytesMax); (err != nil) != refused {
+			t.Errorf("with %d bytes in use: %v", p.memory.Used(), err)
+		}
 	}
 }

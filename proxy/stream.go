@@ -217,14 +217,17 @@ type dataInfo struct {
 func (c *cluster) produceObjects(objects [][]byte) []any {
 	records, deliveries := make([]client.Record, len(objects)), make([]delivery, len(objects))
 	t, err := c.topic(true)
-	headers, bytes := 0, 0
+	headers, bytes, textBytes := 0, 0, 0
 	for i, text := range objects {
 		records[i] = client.Record{Partition: client.AnyPartition, Timestamp: time.Now().UnixMilli(), Err: err}
 		if err == nil {
 			records[i].Err = c.readRecord(t, text, &records[i], &deliveries[i], &headers)
 		}
+		textBytes += len(text)
 		if bytes += records[i].Bytes(); bytes > encodedBytesMax {
 			records[i] = client.Record{Err: fault.New(fault.TooLarge, "the record is too large once it is encoded")}
+		} else if busy := c.holdGrowth(bytes - textBytes); busy != nil {
+			records[i] = client.Record{Err: busy}
 		}
 	}
 	if err == nil {

@@ -58,7 +58,8 @@ func NewMemory(pools *memory.Budget) *Memory {
 	return &Memory{pools.Limit(memory.Proxy, fair.Config{}).PerClient(perClient), perClient}
 }
 
-// Reserve waits for memory. The caller calls Release. The result is nil for up to FreeBytes.
+// Reserve waits for memory. The caller calls Release. The result is nil for up to FreeBytes. It
+// reserves at most the limit of one client; a caller that allocates more counts it with Resize.
 func (m *Memory) Reserve(ctx context.Context, who *auth.Client, bytes int64) (*fair.Reservation, error) {
 	if bytes <= FreeBytes {
 		return nil, nil
