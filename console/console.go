@@ -21,6 +21,7 @@ import (
 	"tidewater/internal/clientnet"
 	"tidewater/internal/httpserver/webguard"
 	"tidewater/internal/limit/fair"
+	"tidewater/internal/limit/memory"
 	"tidewater/internal/observe/loglimit"
 	"tidewater/internal/topicconfig"
 	"tidewater/schema"
@@ -77,6 +78,7 @@ type Config struct {
 	Private bool
 	// Audited is set if this broker records changes in the audit log.
 	Audited bool
+	Memory  *memory.Budget
 	Log     *slog.Logger
 	Lines   *loglimit.Lines // of Log, for lines that clients can cause
 }
@@ -132,6 +134,7 @@ type Console struct {
 	cluster    atomic.Pointer[Cluster] // nil while the broker starts
 	sessions   *sessions
 	visits     *fair.Limit
+	memory     *fair.Limit
 	tableReads *fair.Limit
 	queries    *fair.Capped
 	exchanges  *fair.Limit
@@ -146,6 +149,7 @@ type Console struct {
 func New(cfg Config) *Console {
 	c := &Console{cfg: cfg, path: pathOf(cfg.URL), mux: http.NewServeMux(), sessions: newSessions(time.Now),
 		visits: fair.New(fair.Config{Max: visitsMax}), formToken: rand.Text()}
+	c.memory = cfg.Memory.Limit(memory.Console, fair.Config{})
 	c.tableReads = fair.New(fair.Config{Max: tableReadsMax})
 	c.queries = fair.NewTurns(queriesMax, queriesPerPersonMax)
 	c.exchanges = fair.New(fair.Config{Max: exchangesMax})

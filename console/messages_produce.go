@@ -21,6 +21,9 @@ import (
 // produceBytesMax limits a message from the form. It is what Kafka clients send by default.
 const produceBytesMax = 1_000_000
 
+// produceHeadersMax limits its headers, which take far more memory than their lines.
+const produceHeadersMax = 1000
+
 // produceForm is the form for a message. KeyAs and ValueAs are "text", "hex" or, for the value,
 // "null".
 type produceForm struct {
@@ -60,7 +63,7 @@ func producePage(v *pageRequest) error {
 }
 
 func (f *produceForm) copy(_ *messageReader, r *browse.Record) error {
-	if r.Bytes() > produceBytesMax {
+	if r.Bytes() > produceBytesMax || len(r.Headers) > produceHeadersMax {
 		return errMessageTooLarge
 	}
 	f.Key, f.KeyAs = editable(r.Key, "\r\n") // its field has one line
@@ -96,15 +99,19 @@ func cutHeader(line string) (name, value string, ok bool) {
 	return name, strings.TrimSpace(value), ok && name != ""
 }
 
-var errMessageTooLarge = refuse(http.StatusBadRequest, "The console produces messages of up to %s, if the topic's max.message.bytes allows them. "+
-	"Use a Kafka client for this one.", formatBytes(produceBytesMax))
+var errMessageTooLarge = refuse(http.StatusBadRequest, "The console produces messages of up to %s and %d headers, "+
+	"if the topic's max.message.bytes allows them. Use a Kafka client for this one.", formatBytes(produceBytesMax), produceHeadersMax)
 
 func formBytes(what, text, as string) ([]byte, error) {
 	switch as {
 	case "null":
 		return nil, nil
 	case "hex":
-		b, err := hex.AppendDecode([]byte{}, []byte(strings.Join(strings.Fields(text), "")))
+		digits := make([]byte, 0, len(text))
+		for field := range strings.FieldsSeq(text) {
+			digits = append(digits, field...)
+		}
+		b, err := hex.AppendDecode([]byte{}, digits)
 		if err != nil {
 			return nil, refuse(http.StatusBadRequest, "The %s is not hex. Enter pairs of the digits 0 to 9 and a to f, or choose Text.", what)
 		}
@@ -128,6 +135,9 @@ func (f *produceForm) record(topic string, partitions int) (r *kgo.Record, err e
 			r.Headers = append(r.Headers, kgo.RecordHeader{Key: name, Value: []byte(value)})
 		} else if strings.TrimSpace(line) != "" {
 			return nil, refuse(http.StatusBadRequest, "Write each header on a line of its own, as name: value.")
+		}
+		if len(r.Headers) > produceHeadersMax {
+			return nil, errMessageTooLarge
 		}
 	}
 	n, err := strconv.Atoi(cmp.Or(f.Partition, "0"))

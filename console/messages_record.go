@@ -12,7 +12,7 @@ import (
 	"tidewater/schema/decode"
 )
 
-// What a message's own page shows at most. Downloads have everything.
+// What a message's own page shows at most. Downloads have more.
 const (
 	shownValueBytes  = 100 << 10
 	shownKeyBytes    = 10 << 10
@@ -180,7 +180,12 @@ func (m *messageReader) line(topic string, r *browse.Record) []byte {
 		d.Key, d.KeyBytes = valueOrBytes(key, r.Key)
 		d.Value, d.ValueBytes = valueOrBytes(value, r.Value)
 	}
+	size := 0
 	for _, h := range r.Headers {
+		if size += len(h.Key) + len(h.Value) + len(`{"key":"","value":""},`); size > downloadHeaderBytesMax {
+			d.Error = "The headers are too large for a download, so some are missing. Use 'tidewater consume' for this message."
+			break
+		}
 		one := headerJSON{Key: h.Key}
 		one.Value, one.ValueBytes = valueOrBytes(decode.Plain(h.Value), h.Value)
 		d.Headers = append(d.Headers, one)
@@ -201,6 +206,8 @@ const (
 	downloadMessagesMax = 10_000
 	downloadBytesMax    = 250_000_000
 	downloadPageSize    = 1000
+	// downloadHeaderBytesMax limits the headers of one message. A byte can take six in JSON.
+	downloadHeaderBytesMax = 2 << 20
 )
 
 // downloadMessages sends the messages of a list, and of its following pages, as lines of JSON. If

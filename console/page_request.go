@@ -43,6 +43,7 @@ type pageRequest struct {
 	admitted bool     // the person may use the console
 
 	kafkaAdmin *kadm.Client // nil until admin is called
+	memory     *fair.Share  // nil unless the request has a turn
 	cleanup    []func()
 }
 
@@ -81,7 +82,13 @@ func (v *pageRequest) admit(public bool) error {
 	ctx, stop := context.WithTimeout(v.ctx, turnTimeout)
 	defer stop()
 	if n, _ := share.Take(ctx, 1, 1); n == 0 {
-		return refuse(http.StatusTooManyRequests, "The console is busy with other requests. Close some of its tabs, and try again.")
+		return errConsoleBusy
+	}
+	v.memory = new(fair.Share)
+	v.console.memory.Join(v.memory, client)
+	v.cleanup = append(v.cleanup, v.memory.Leave)
+	if err := v.reserveForm(ctx); err != nil {
+		return err
 	}
 	return v.readForm(formBytesMax)
 }

@@ -118,6 +118,9 @@ func execute(name, part string, data any) ([]byte, error) {
 
 func (v *pageRequest) send(status int, name, part string, data any) error {
 	text, err := execute(name, part, data)
+	if err == nil {
+		err = v.growMemory(int64(len(text))) // the browser may read slowly
+	}
 	if err != nil {
 		return err
 	}

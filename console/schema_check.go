@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"strings"
 
+	"tidewater/console/textdiff"
 	"tidewater/internal/phrase"
 	"tidewater/schema"
 	"tidewater/security/auth"
@@ -53,7 +54,7 @@ func schemaCheckPage(v *pageRequest) error {
 		return err
 	}
 	level := strings.ToLower(config.CompatibilityLevel)
-	data := map[string]any{"Action": schemaCheckURL(subject), "Newest": newest.schemaVersion, "Text": strings.Join(newest.lines(), "\n")}
+	data := map[string]any{"Action": schemaCheckURL(subject), "Newest": newest.schemaVersion, "Text": strings.Join(textdiff.Split(newest.Schema), "\n")}
 	p := page{Title: "Check a schema", Section: "/schemas", Parent: &link{Text: phrase.Shorten(subject, 100), URL: subjectURL(subject)},
 		Tags: []tag{{newest.Language(), "accent"}, {Text: "compatibility: " + level}}, Data: data}
 	if v.r.Method != http.MethodPost {
@@ -72,9 +73,9 @@ func schemaCheckPage(v *pageRequest) error {
 			", the registry would refuse it for the reasons below. Change the schema, or the level with 'tidewater schema level'."}
 	}
 	data["Health"], data["Reasons"] = h, reasons[:min(len(reasons), reasonsMax)]
-	if strings.Count(given.Schema, "\n") < diffLinesMax {
-		lines := diff(newest.lines(), given.lines())
-		data["Lines"] = lines[:min(len(lines), diffLinesMax)]
+	if strings.Count(given.Schema, "\n") < textdiff.LinesMax {
+		lines := textdiff.Compare(textdiff.Split(newest.Schema), textdiff.Split(given.Schema))
+		data["Lines"] = lines[:min(len(lines), textdiff.LinesMax)]
 	}
 	return v.render("schema_check", p)
 }

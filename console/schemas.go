@@ -1,7 +1,6 @@
 package console
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/json"
 	"fmt"
@@ -11,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 
+	"tidewater/console/textdiff"
 	"tidewater/internal/phrase"
 	"tidewater/schema"
 )
@@ -32,42 +32,14 @@ func (s schemaVersion) Language() string {
 	return cmp.Or(map[string]string{"": "Avro", "AVRO": "Avro", "PROTOBUF": "Protobuf", "JSON": "JSON Schema"}[s.Type], s.Type)
 }
 
-// indentBytesMax limits the schemas that are indented. Deep nesting multiplies their size.
-const indentBytesMax = 64 << 10
-
-// lines returns the text of the schema, with JSON indented.
-func (s schemaVersion) lines() []string {
-	text := s.Schema
-	var indented bytes.Buffer
-	if len(text) <= indentBytesMax && nesting(text) <= 50 && json.Indent(&indented, []byte(text), "", "  ") == nil {
-		text = indented.String()
-	}
-	return strings.Split(strings.TrimSpace(text), "\n")
-}
-
-// nesting returns how deep the objects and arrays of a JSON text are nested.
-func nesting(text string) (deepest int) {
-	depth := 0
-	for d := json.NewDecoder(strings.NewReader(text)); ; {
-		token, err := d.Token()
-		if err != nil {
-			return deepest
-		}
-		switch token {
-		case json.Delim('{'), json.Delim('['):
-			depth++
-			deepest = max(deepest, depth)
-		case json.Delim('}'), json.Delim(']'):
-			depth--
-		}
-	}
-}
-
 func subjectURL(subject string) string { return "/schema?subject=" + url.QueryEscape(subject) }
 
 // readSchemas decodes what the schema registry has at a path.
 func (v *pageRequest) readSchemas(path string, into any) error {
 	answer, err := v.schemas(path)
+	if err == nil {
+		err = v.growMemory(textFactor * int64(len(answer.Body)))
+	}
 	if err != nil {
 		return err
 	}
@@ -118,12 +90,12 @@ func schemaPage(v *pageRequest) error {
 	if err := v.readSchemas(fmt.Sprintf("%s/%d", path, versions[at]), &shown); err != nil {
 		return err
 	}
-	old := shown.lines()
+	old := textdiff.Split(shown.Schema)
 	if at > 0 {
 		if err := v.readSchemas(fmt.Sprintf("%s/%d", path, versions[at-1]), &before); err != nil {
 			return err
 		}
-		old = before.lines()
+		old = textdiff.Split(before.Schema)
 	}
 	var config struct{ CompatibilityLevel string }
 	if err := v.readSchemas("/config/"+url.PathEscape(subject)+"?defaultToGlobal=true", &config); err != nil {
@@ -136,7 +108,8 @@ func schemaPage(v *pageRequest) error {
 	for i := min(at+neighbours, len(versions)-1); i >= max(at-neighbours, 0); i-- {
 		p.Tabs = append(p.Tabs, link{fmt.Sprintf("Version %d", versions[i]), fmt.Sprintf("%s&version=%d", subjectURL(subject), versions[i]), i == at})
 	}
-	lines := diff(old, shown.lines())
-	p.Data = map[string]any{"Shown": shown, "Before": before.Version, "Lines": lines[:min(len(lines), diffLinesMax)], "Cut": len(lines) > diffLinesMax}
+	lines := textdiff.Compare(old, textdiff.Split(shown.Schema))
+	p.Data = map[string]any{"Shown": shown, "Before": before.Version, "Lines": lines[:min(len(lines), textdiff.LinesMax)],
+		"Cut": len(lines) > textdiff.LinesMax}
 	return v.render("schema", p)
 }

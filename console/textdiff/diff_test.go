@@ -1,4 +1,4 @@
-package console
+package textdiff
 
 import (
 	"strings"
@@ -13,11 +13,18 @@ func TestDiffMarksOnlyWhatChanged(t *testing.T) {
 		{"a a", "a", "a -a"},
 	} {
 		var got []string
-		for _, line := range diff(strings.Fields(c[0]), strings.Fields(c[1])) {
+		for _, line := range Compare(strings.Fields(c[0]), strings.Fields(c[1])) {
 			got = append(got, line.Change+line.Text)
 		}
 		if strings.Join(got, " ") != c[2] {
 			t.Errorf("from %q to %q: %q, want %q", c[0], c[1], got, c[2])
 		}
+	}
+}
+
+func TestSplitIsBoundedAndLosesNothing(t *testing.T) {
+	text := strings.Repeat("a\n", 3*LinesMax) + "a"
+	if lines := Split(text); len(lines) != LinesMax+1 || strings.Join(lines, "\n") != text {
+		t.Errorf("%d lines, or another text", len(lines))
 	}
 }

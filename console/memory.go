@@ -1,0 +1,42 @@
+package console
+
+import (
+	"context"
+	"net/http"
+)
+
+const (
+	// freeBytes is the memory that a request may use outside the pool. visitsMax bounds the sum.
+	freeBytes = 512 << 10
+	// textFactor is about how much memory a byte of a form or a schema takes: as it arrives, decoded,
+	// and escaped in a page.
+	textFactor = 8
+)
+
+var errConsoleBusy = refuse(http.StatusTooManyRequests, "The console is busy with other requests. Close some of its tabs, and try again.")
+
+// reserveForm waits for the memory that the body of the request needs.
+func (v *pageRequest) reserveForm(ctx context.Context) error {
+	size := textFactor * min(v.r.ContentLength, formBytesMax)
+	if size < 0 { // the length is unknown
+		size = textFactor * formBytesMax
+	}
+	if size > freeBytes {
+		if n, _ := v.memory.Take(ctx, size, size); n == 0 {
+			return errConsoleBusy
+		}
+	}
+	return nil
+}
+
+// growMemory raises the memory of the request to size bytes. It does not wait, because the caller
+// has the data already, and drops it after an error.
+func (v *pageRequest) growMemory(size int64) error {
+	if v.memory == nil {
+		return nil
+	}
+	if more := size - v.memory.Used(); more > freeBytes && !v.memory.TryTake(more) {
+		return errConsoleBusy
+	}
+	return nil
+}
