@@ -20,14 +20,13 @@ const (
 	Registry          Pool = "registry"
 	Console           Pool = "console"
 
-	GroupMembers   Pool = "group_members"
-	GroupOffsets   Pool = "group_offsets"
-	Transactions   Pool = "transactions"
-	Producers      Pool = "producers"
-	ProxyConsumers Pool = "proxy_consumers"
-	Schemas        Pool = "schemas"
-	CatalogCache   Pool = "catalog_cache"
-
+	GroupMembers    Pool = "group_members"
+	GroupOffsets    Pool = "group_offsets"
+	Transactions    Pool = "transactions"
+	Producers       Pool = "producers"
+	ProxyConsumers  Pool = "proxy_consumers"
+	Schemas         Pool = "schemas"
+	CatalogCache    Pool = "catalog_cache"
 	SharePartitions Pool = "share_partitions"
 
 	UnwrittenBatches Pool = "unwritten_batches"
