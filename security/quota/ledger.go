@@ -57,16 +57,24 @@ func (l *Ledger) TryTake(t *Table, k Kind, c Client, n float64, now time.Time) (
 	return wait
 }
 
-// open finds an account, or makes a full one. Long names are cut, and a new account
-// has copies of its names, so that it keeps no request in memory.
+// open finds an account, or makes a full one. It cuts long names.
 func (l *Ledger) open(a *account, perSecond float64, now time.Time) balance {
-	a.User, a.ClientID = a.User[:min(len(a.User), nameBytesMax)], a.ClientID[:min(len(a.ClientID), nameBytesMax)]
+	a.User, a.ClientID = cutName(a.User), cutName(a.ClientID)
 	b, known := l.accounts[*a]
 	if !known {
 		a.User, a.ClientID = strings.Clone(a.User), strings.Clone(a.ClientID)
 		l.forget(now)
 	}
 	return b.later(perSecond, now)
+}
+
+// cutName returns a copy of the start of a long name. A known account needs the copy, too: each
+// assignment to a map also replaces the strings in its key.
+func cutName(name string) string {
+	if len(name) <= nameBytesMax {
+		return name
+	}
+	return strings.Clone(name[:nameBytesMax])
 }
 
 // forget makes room for a new account: once in a Window it drops those that are full,

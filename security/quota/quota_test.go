@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 	"time"
+	"unsafe"
 )
 
 var start = time.Unix(1_700_000_000, 0)
@@ -205,6 +206,20 @@ func TestWhatCanBeAQuota(t *testing.T) {
 		}
 		if err == nil && kind.String() != c.kind {
 			t.Errorf("%s is called %s", c.kind, kind)
+		}
+	}
+}
+
+func TestAccountKeepsNoLongName(t *testing.T) {
+	table := NewTable(map[Entity]Limits{{ClientID: Name{Match: Default}}: {ProducerBytes: 1}})
+	var l Ledger
+	long := strings.Repeat("x", math.MaxInt16)
+	for range 2 {
+		l.Take(table, ProducerBytes, Client{ClientID: long}, 1, start)
+	}
+	for a := range l.accounts {
+		if unsafe.StringData(a.ClientID) == unsafe.StringData(long) {
+			t.Error("the account refers to the whole client id")
 		}
 	}
 }
