@@ -31,6 +31,15 @@ func (p planner) props(own map[string]string) map[string]string {
 // checked returns the properties under their canonical names, and the settings that follow from
 // them.
 func (p planner) checked(own map[string]string) (map[string]string, topicconfig.Settings, error) {
+	// Parsing takes several times the memory of the text, so first refuse what fits no command.
+	size := 0
+	for name, value := range own {
+		size += len(name) + len(value)
+	}
+	if size > CommandBytesMax {
+		return nil, topicconfig.Settings{}, fmt.Errorf("%w: the topic's properties have %d bytes, and %d are the limit: shorten them",
+			ErrInvalidConfig, size, CommandBytesMax)
+	}
 	canonical, faults := topicconfig.Normalize(own)
 	settings, more := topicconfig.Parse(p.props(canonical))
 	if faults = append(faults, more...); len(faults) > 0 {
@@ -74,6 +83,7 @@ func (p planner) createTopic(s TopicSpec) (*CreateTopic, error) {
 		faults := append(topicconfig.CheckOwn(settings), topicconfig.CheckTable(topicconfig.Settings{}, settings)...)
 		faults = append(faults, checkTieredCompaction(s.Name, &settings)...)
 		faults = append(faults, checkPolicyTopic(s.Name, &settings)...)
+		faults = append(faults, topicconfig.CheckMasks(topicconfig.Settings{}, settings)...)
 		if len(faults) > 0 {
 			return nil, &ConfigError{Faults: faults}
 		}
@@ -284,6 +294,9 @@ func (p planner) topicOps(own map[string]string, ops []ConfigOp) (map[string]str
 	return out, nil
 }
 
+// opItemsMax limits the items that one op appends or subtracts. Each one searches the whole list.
+const opItemsMax = 1000
+
 // applyOp applies one op to props. now is the current value.
 func applyOp(props map[string]string, name, now string, isList bool, op ConfigOp) error {
 	switch op.Kind {
@@ -300,6 +313,10 @@ func applyOp(props map[string]string, name, now string, isList bool, op ConfigOp
 	if !isList {
 		return &ConfigError{Faults: []topicconfig.Fault{{Name: name, Value: op.Value,
 			Reason: "append and subtract are for lists", Allowed: "set or delete"}}}
+	}
+	if strings.Count(op.Value, ",") >= opItemsMax {
+		return &ConfigError{Faults: []topicconfig.Fault{{Name: name, Value: op.Value,
+			Reason: fmt.Sprintf("append and subtract take at most %d items: set the whole list", opItemsMax)}}}
 	}
 	items := topicconfig.SplitList(now)
 	for _, it := range topicconfig.SplitList(op.Value) {

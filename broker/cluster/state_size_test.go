@@ -95,3 +95,22 @@ func TestStateHasBounds(t *testing.T) {
 		})
 	}
 }
+
+func TestPropertiesThatExpandAreRefused(t *testing.T) {
+	c, _, _ := cluster(t, 1)
+	topic, err := c.CreateTopic(t.Context(), TopicSpec{Name: "t", Partitions: 1, ReplicationFactor: 1}, false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	deep := strings.Repeat(".a", 200) + ": remove;"
+	for want, op := range map[string]ConfigOp{
+		"shorten them":       {Kind: ConfigSet, Name: "cleanup.policy", Value: strings.Repeat(",", CommandBytesMax)},
+		"set the whole list": {Kind: ConfigAppend, Name: "cleanup.policy", Value: strings.Repeat(",", opItemsMax)},
+		"use fewer masks":    {Kind: ConfigSet, Name: "tidewater.policy.masks", Value: "a" + deep + "b" + deep + "c" + deep},
+	} {
+		err := c.AlterTopicConfigs(t.Context(), topic.ID, []ConfigOp{op}, true)
+		if !errors.Is(err, ErrInvalidConfig) || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}

@@ -3,6 +3,7 @@ package topicconfig
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 
 	"tidewater/internal/tablename"
@@ -88,7 +89,26 @@ func CheckChange(old, now Settings) []Fault {
 		faults = append(faults, Fault{Name: TablePublish, Value: now.Iceberg.Publish, Allowed: old.Iceberg.Publish + ", until the table is on",
 			Reason: "the broker can remove a table from Glue only while the topic has one: change this property first, and the mode afterwards"})
 	}
-	return append(faults, CheckTable(old, now)...)
+	return slices.Concat(faults, CheckTable(old, now), CheckMasks(old, now))
+}
+
+// maskNamesMax limits the names in all paths of a topic's masks. A name takes 2 bytes in the
+// property, and 16 in each parsed copy.
+const maskNamesMax = 8 * MasksMax
+
+// CheckMasks refuses masks that take too much memory. old is the zero value for a new topic. A
+// topic keeps the masks that it has, so Parse does not check this rule.
+func CheckMasks(old, now Settings) []Fault {
+	names := func(masks []Mask) (n int) {
+		for _, m := range masks {
+			n += len(m.Path)
+		}
+		return n
+	}
+	if n := names(now.Policy.Masks); n > max(maskNamesMax, names(old.Policy.Masks)) {
+		return []Fault{{Name: PolicyMasks, Reason: fmt.Sprintf("its paths have %d names together, and %d are the limit: use fewer masks", n, maskNamesMax)}}
+	}
+	return nil
 }
 
 // CheckTable finds why no table can be made with the settings that a topic gets. old is the zero
@@ -166,6 +186,5 @@ func reason(d Definition, value string) string {
 
 // jsonObject reports whether v is one JSON object.
 func jsonObject(v string) bool {
-	var m map[string]json.RawMessage
-	return json.Unmarshal([]byte(v), &m) == nil && m != nil
+	return strings.HasPrefix(strings.TrimSpace(v), "{") && json.Valid([]byte(v))
 }

@@ -86,8 +86,11 @@ func text(allowed string, check func(string) bool, set func(*Settings, string)) 
 func list(allowed []string, set func(*Settings, []string)) Definition {
 	d := Definition{Type: List,
 		check: func(v string) bool {
-			for _, item := range SplitList(v) {
-				if item == "" || allowed != nil && !slices.Contains(allowed, item) {
+			if strings.TrimSpace(v) == "" {
+				return true
+			}
+			for item := range strings.SplitSeq(v, ",") { // a slice can take 16 times the size of v
+				if item = strings.TrimSpace(item); item == "" || allowed != nil && !slices.Contains(allowed, item) {
 					return false
 				}
 			}

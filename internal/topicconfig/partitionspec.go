@@ -113,7 +113,7 @@ func parseTerm(text string) (PartitionTerm, error) {
 
 // checkColumn accepts a column, or a field of one by dots.
 func checkColumn(c string) error {
-	for _, part := range strings.Split(c, ".") {
+	for part := range strings.SplitSeq(c, ".") {
 		if !identifier(part) {
 			return fmt.Errorf("%q is not a column name", c)
 		}
