@@ -42,8 +42,15 @@ var harmlessHeaders = []string{
 	"x-amz-mp-object-size", "x-amz-server-side-encryption", "x-amz-storage-class", "x-amz-copy-source-range", "x-amz-copy-source-if-match",
 }
 
-// deleteKeysMax is the limit of S3 for the objects that one request deletes.
-const deleteKeysMax = 1000
+const (
+	// deleteKeysMax is the limit of S3 for the objects that one request deletes.
+	deleteKeysMax = 1000
+	// deleteQuotesMax limits the quotation marks of such a request, and so the attributes in its XML.
+	// The decoder takes 48 bytes for an attribute of four.
+	deleteQuotesMax = 10 * deleteKeysMax
+	// keyBytesMax is twice the limit of S3 for a key, and uriBytesMax twice that for all headers.
+	keyBytesMax, uriBytesMax = 2 << 10, 16 << 10
+)
 
 func (r rules) check(op operation) error {
 	if err := r.checkHeaders(op); err != nil {
@@ -100,6 +107,9 @@ func decodedAgain(key string) string {
 
 // checkKey checks the key of an object, or the prefix of a list.
 func (r rules) checkKey(key string, writes bool) error {
+	if len(key) > keyBytesMax {
+		return fmt.Errorf("a key has more than %d bytes; use shorter names", keyBytesMax)
+	}
 	inside, ok := strings.CutPrefix(key, r.prefix)
 	if !ok {
 		return fmt.Errorf("%.300q is not in the table's folder %s", key, r.prefix)
@@ -131,13 +141,16 @@ func (r rules) checkDeletes(body string) error {
 	if strings.Contains(body, "<!") { // comments, CDATA and entities
 		return malformed
 	}
+	if strings.Count(body, `"`)+strings.Count(body, "'") > deleteQuotesMax {
+		return malformed
+	}
 	d, open, keys, key := xml.NewDecoder(strings.NewReader(body)), "", 0, ""
 	for {
 		token, err := d.Token()
 		if errors.Is(err, io.EOF) && keys > 0 {
 			return nil
 		}
-		if err != nil || keys > deleteKeysMax {
+		if err != nil || keys > deleteKeysMax || len(key) > keyBytesMax {
 			return malformed
 		}
 		switch t := token.(type) {

@@ -171,6 +171,9 @@ type operation struct {
 
 func (s *Signer) parse(r Request) (operation, error) {
 	op := operation{method: r.Method, headers: http.Header{}, body: r.Body}
+	if len(r.URI) > uriBytesMax {
+		return op, fmt.Errorf("its URI has more than %d bytes; use shorter names", uriBytesMax)
+	}
 	u, err := url.Parse(r.URI)
 	if err != nil {
 		return op, fmt.Errorf("its URI is malformed: %w", err)

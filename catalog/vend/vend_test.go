@@ -155,3 +155,19 @@ func TestCallsAndHeadersOutsideTheListAreRefused(t *testing.T) {
 		}
 	}
 }
+
+func TestRequestsThatExpandAreNotParsed(t *testing.T) {
+	r := rules{prefix: "t/", write: true}
+	for attributes, allowed := range map[int]bool{1: true, deleteQuotesMax: false} {
+		err := r.checkDeletes("<Delete" + strings.Repeat(` a=""`, attributes) + "><Object><Key>t/x</Key></Object></Delete>")
+		if (err == nil) != allowed {
+			t.Errorf("%d attributes: %v", attributes, err)
+		}
+	}
+	if r.checkKey("t/"+strings.Repeat("a/", keyBytesMax), false) == nil {
+		t.Error("a long key is accepted")
+	}
+	if _, err := new(Signer).parse(Request{URI: "/?" + strings.Repeat("a&", uriBytesMax)}); err == nil {
+		t.Error("a long URI is accepted")
+	}
+}
