@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"unicode"
+	"unicode/utf8"
 
 	"tidewater/catalog"
 	"tidewater/internal/httpserver"
@@ -23,7 +25,23 @@ const (
 	bodyWeightMax = bodyBytesMax
 	// updatesMax limits the updates of one commit. Each may take as long as the table has snapshots.
 	updatesMax = 10_000
+	// transactionTablesMax limits the tables of a transaction, which keeps the metadata of them all.
+	transactionTablesMax = 1000
 )
+
+// escapedBytes estimates the length of a text when it is encoded again, as JSON or in an error.
+// Some characters take six bytes there.
+func escapedBytes(text []byte) int64 {
+	n := int64(len(text))
+	for len(text) > 0 {
+		c, width := utf8.DecodeRune(text)
+		if c == '<' || c == '>' || c == '&' || c == utf8.RuneError || c >= unicode.MaxASCII && !unicode.IsPrint(c) {
+			n += 5
+		}
+		text = text[width:]
+	}
+	return n
+}
 
 // decode reads a JSON body; what is wrong with it is the client's to know.
 func decode(r *http.Request, into any) error {
@@ -31,7 +49,7 @@ func decode(r *http.Request, into any) error {
 	if tooLarge := new(http.MaxBytesError); errors.As(err, &tooLarge) || errors.Is(err, catalog.ErrUnavailable) {
 		return err
 	}
-	size := tablefile.Measure(body)
+	size, escaped := tablefile.Measure(body), escapedBytes(body)
 	switch {
 	case err != nil:
 	case size.Depth*len(body) > decodeWorkMax:
@@ -39,9 +57,11 @@ func decode(r *http.Request, into any) error {
 	case size.Weight > bodyWeightMax:
 		err = fmt.Errorf("its values and the full names of its columns count as %d bytes, and %d are the limit: send fewer changes, or use shorter names",
 			size.Weight, bodyWeightMax)
+	case escaped > bodyBytesMax:
+		err = fmt.Errorf("it has %d bytes when characters such as < are escaped, and %d are the limit: send shorter texts", escaped, bodyBytesMax)
 	default:
 		// The text has its room already. A short one can still stand for many values.
-		if err := reservationOf(r.Context()).load("", size.Weight-int64(len(body))); err != nil {
+		if err := reservationOf(r.Context()).load("", max(size.Weight, escaped)-int64(len(body))); err != nil {
 			return err
 		}
 		err = json.Unmarshal(body, into)

@@ -303,6 +303,10 @@ func (s *Server) postTransaction(r *http.Request) (int, any, error) {
 	if err := decode(r, &request); err != nil {
 		return 0, nil, err
 	}
+	if len(request.Changes) > transactionTablesMax {
+		return 0, nil, fmt.Errorf("%w: the transaction has %d tables, and %d are the limit: split it",
+			catalog.ErrInvalid, len(request.Changes), transactionTablesMax)
+	}
 	seen := map[string]bool{}
 	var changes []tableChange
 	for _, c := range request.Changes {

@@ -63,6 +63,8 @@ func TestRequestsThatExpandAreRefused(t *testing.T) {
 		"POST /v1/namespaces/n/tables":   `{"name":"x","schema":` + longNames() + `}`,
 		"POST /v1/namespaces/n/tables/t": updates(`{"action":"add-schema","schema":` + longNames() + `}`),
 		"POST /v1/transactions/commit":   `{"table-changes":[{}` + strings.Repeat(",{}", 500_000) + `]}`,
+		"POST /v1/transactions/commit?a": `{"table-changes":[{}` + strings.Repeat(",{}", 1000) + `]}`,
+		"POST /v1/namespaces/n/tables?a": `{"name":"x",` + oneColumn + `,"properties":{"comment":"` + strings.Repeat("<", 3<<20) + `"}}`,
 	} {
 		if text := expect(t, s, 400, request, body); !strings.Contains(text, "are the limit") {
 			t.Errorf("%s: %.200s", request, text)
