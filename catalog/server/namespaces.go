@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -10,7 +11,33 @@ import (
 	"sync"
 
 	"tidewater/catalog"
+	"tidewater/catalog/tablefs"
 )
+
+const (
+	// namespaceBytesMax limits the properties of a namespace. Many requests read them, and take no
+	// memory of the pool for that. Each property counts propertyBytes more than its JSON.
+	namespaceBytesMax, propertyBytes = 32 << 10, 64
+	// listedBytes is the memory for a name in a list, with its record and its part of the answer.
+	listedBytes = 2 << 10
+	// listMemory is the name under which a request counts the memory for its list.
+	listMemory = "list"
+)
+
+// checkNamespaceSize refuses properties that grow beyond their limit.
+func checkNamespaceSize(before, after map[string]string) error {
+	size := func(properties map[string]string) int {
+		text, _ := json.Marshal(properties) // strings always have a JSON form
+		return len(text) + propertyBytes*len(properties)
+	}
+	// So many properties are not worth encoding.
+	tooMany := len(after) > max(namespaceBytesMax/propertyBytes, len(before))
+	if tooMany || size(after) > max(namespaceBytesMax, size(before)) {
+		return fmt.Errorf("%w: the namespace's properties would count as more than %d bytes: use fewer or shorter properties",
+			catalog.ErrInvalid, namespaceBytesMax)
+	}
+	return nil
+}
 
 // newRecord sets the fields that every object has.
 func (s *Server) newRecord(format string, number uint64) record {
@@ -45,6 +72,9 @@ func (s *Server) namespace(ctx context.Context, n catalog.Namespace) (record, er
 // createNamespace creates a namespace. Its parents need not exist.
 func (s *Server) createNamespace(ctx context.Context, n catalog.Namespace, properties map[string]string) error {
 	if err := n.Validate(); err != nil {
+		return err
+	}
+	if err := checkNamespaceSize(nil, properties); err != nil {
 		return err
 	}
 	series := s.namespaceSeries(n)
@@ -127,6 +157,9 @@ func (s *Server) updateNamespace(ctx context.Context, n catalog.Namespace, set m
 			change.Missing = append(change.Missing, key)
 		}
 	}
+	if err := checkNamespaceSize(old.Properties, next.Properties); err != nil {
+		return change, err
+	}
 	if err := s.namespaceSeries(n).put(ctx, next); err != nil {
 		return change, fmt.Errorf("update namespace %s: %w", n, err)
 	}
@@ -170,6 +203,12 @@ func (s *Server) names(ctx context.Context, n catalog.Namespace, suffix string) 
 		return nil, err
 	}
 	folders := slices.DeleteFunc(slices.Sorted(maps.Keys(listed)), func(folder string) bool { return !strings.HasSuffix(folder+"/", suffix) })
+	if suffix == namespaceSuffix {
+		reading := min(len(folders), tablefs.RequestsMax) * namespaceBytesMax
+		if err := reservationOf(ctx).load(listMemory, int64(max(len(listed)*listedBytes, reading))); err != nil {
+			return nil, err
+		}
+	}
 	found := map[string]record{}
 	var mu sync.Mutex // guards found
 	return found, s.cfg.Concurrent.Run(ctx, len(folders), func(ctx context.Context, i int) (err error) {
@@ -186,7 +225,7 @@ func (s *Server) names(ctx context.Context, n catalog.Namespace, suffix string) 
 		if err != nil || r.Number == 0 || r.Dropped {
 			return err
 		}
-		r.Properties = nil // those of each namespace can have a megabyte
+		r.Properties = nil // listedBytes has no room for them
 		mu.Lock()
 		defer mu.Unlock()
 		found[name] = r
@@ -216,6 +255,9 @@ func (s *Server) folders(ctx context.Context, dir string) (map[string]uint64, er
 			if strings.Contains(folder, ".") {
 				found[folder], _ = numberOf(o.Key, dir+folder+"/")
 			}
+		}
+		if err := reservationOf(ctx).load(listMemory, int64(len(found))*listedBytes); err != nil {
+			return nil, err
 		}
 		if !page.More {
 			return found, nil

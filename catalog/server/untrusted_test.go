@@ -177,12 +177,12 @@ func TestRenameTrustsNoOverwrittenMetadata(t *testing.T) {
 func TestLargeNamespaceBlocksNothing(t *testing.T) {
 	store := mem()
 	s, _ := setup(t, store)
-	half := `"` + strings.Repeat("x", 600<<10) + `"`
+	half := `"` + strings.Repeat("x", 20<<10) + `"`
 	expect(t, s, 400, "POST /v1/namespaces", `{"namespace":["m"],"properties":{"a":`+half+`,"b":`+half+`}}`)
 	expect(t, s, 200, "POST /v1/namespaces/n/properties", `{"updates":{"a":`+half+`}}`)
 	expect(t, s, 400, "POST /v1/namespaces/n/properties", `{"updates":{"b":`+half+`}}`)
 	for _, name := range []string{"changed", "dropped"} {
-		put(t, store, fmt.Sprintf("warehouse/catalog/%s.namespace/%020d", name, 1), half+half)
+		put(t, store, fmt.Sprintf("warehouse/catalog/%s.namespace/%020d", name, 1), strings.Repeat(half, 60))
 	}
 	if text := expect(t, s, 200, "GET /v1/namespaces", ""); text != `{"namespaces":[["changed"],["dropped"],["n"]]}` {
 		t.Errorf("the list is %s", text)
