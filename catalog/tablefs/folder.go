@@ -9,10 +9,14 @@ import (
 	"strings"
 
 	"tidewater/internal/objstore"
+	"tidewater/internal/tablefile"
 )
 
 // deleteBatch is how many objects are deleted with one request, the maximum of S3.
 const deleteBatch = 1000
+
+// tablesKnownMax limits Folder.tables. A user can name files with hundreds of new folders each.
+const tablesKnownMax = 1000
 
 // Folder is the only way to delete files of a table. The broker's credentials cover the whole
 // bucket, and a user who may commit to a table can make it refer to any object. So a table owns
@@ -53,6 +57,9 @@ func (d *Folder) Owns(ctx context.Context, key string) (bool, error) {
 	if d.prefix == "" || !strings.HasPrefix(key, d.prefix) || path.Clean(key) != key || catalogObject.MatchString(key) {
 		return false, nil
 	}
+	if len(key) > tablefile.PathBytesMax { // no bucket has such a key, but a metadata file can name it
+		return false, nil
+	}
 	if slices.ContainsFunc(d.Others, func(other string) bool { return len(other) >= len(d.prefix) && strings.HasPrefix(key, other) }) {
 		return false, nil
 	}
@@ -71,6 +78,9 @@ func (d *Folder) Owns(ctx context.Context, key string) (bool, error) {
 			var err error
 			if taken, err = d.fs.HasTable(ctx, folder); err != nil {
 				return false, err
+			}
+			if len(d.tables) >= tablesKnownMax {
+				clear(d.tables)
 			}
 			d.tables[folder] = taken
 		}
