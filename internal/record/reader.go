@@ -34,7 +34,13 @@ type Reader struct {
 	buf   []byte // decompressed body, reused
 	rec   Record
 	err   error
+	// borrowed is set while body is the process's buffer for large bodies.
+	borrowed bool
 }
+
+// borrowedKeyBytesMax is where the keys of headers are cut in a borrowed body. They are copies, so
+// whole ones could take as much memory as the body.
+const borrowedKeyBytesMax = 64
 
 // Reset starts on batch b, decompressing it. bodyBytesMax bounds the
 // decompressed size (0 is DecompressedBytesMax); a larger one is ErrCorrupt.
@@ -65,9 +71,9 @@ func (r *Reader) borrow(b Batch) (done func()) {
 		r.err = fmt.Errorf("batch at offset %d: %w", b.BaseOffset(), err)
 		return func() {}
 	}
-	r.body, r.left, r.err = body, b.RecordCount(), nil
+	r.body, r.left, r.err, r.borrowed = body, b.RecordCount(), nil, true
 	return func() {
-		r.body, r.left, r.rec = nil, 0, Record{}
+		r.body, r.left, r.rec, r.borrowed = nil, 0, Record{}, false
 		release()
 	}
 }
@@ -80,7 +86,8 @@ func (r *Reader) Body() []byte { return r.body }
 
 // Records yields the records of a batch with a valid checksum. It stops at the first malformed
 // record, which Err reports. The producer wrote that record, and no consumer can read past it.
-// Large batches take turns, so the loop must neither wait nor read another batch.
+// Large batches take turns, so the loop must neither wait nor read another batch. In a batch that
+// decompresses to more than PromptBytes, a header has only the first 64 bytes of its key.
 func (r *Reader) Records(b Batch) iter.Seq[*Record] {
 	return func(yield func(*Record) bool) {
 		defer r.borrow(b)()
@@ -136,12 +143,16 @@ func (r *Reader) decode() error {
 	if c.bad || count < 0 || count > min(int64(len(c.b)), headersMax) || !r.place(ts, delta) {
 		return fmt.Errorf("%w: record fields", ErrCorrupt)
 	}
+	clear(r.rec.Headers) // a record with fewer headers would keep the keys of earlier ones
 	r.rec.Headers = slices.Grow(r.rec.Headers[:0], int(count))
 	for range count {
 		k := c.bytes()
 		v := c.bytes()
 		if c.bad || k == nil {
 			return fmt.Errorf("%w: record header", ErrCorrupt)
+		}
+		if r.borrowed {
+			k = k[:min(len(k), borrowedKeyBytesMax)]
 		}
 		r.rec.Headers = append(r.rec.Headers, Header{Key: string(k), Value: v})
 	}

@@ -10,6 +10,7 @@ import (
 // keeps its offset, timestamp and bytes. The header keeps the base offset, last offset and producer
 // fields, so offsets have no gap and the producer's sequence is preserved. If all records are kept,
 // the result is b itself; if none is, only a header. r is a Reader that the caller can reuse.
+// keep gets the records as Reader.Records yields them.
 func (b Batch) Retain(r *Reader, keep func(*Record) bool) (Batch, error) {
 	defer r.borrow(b)()
 	if r.err != nil {

@@ -117,3 +117,25 @@ func TestRetainLeavesItsBatchUnchanged(t *testing.T) {
 		t.Errorf("the batch has changed: %v", err)
 	}
 }
+
+// Compaction does not copy the huge key of a header, and the record still keeps it.
+func TestRetainCopiesNoHugeHeaderKey(t *testing.T) {
+	key := string(make([]byte, PromptBytes))
+	b := Builder{Codec: Zstd}
+	b.Add(1, nil, nil, Header{Key: "h"})
+	b.Add(1, nil, nil, Header{Key: key})
+	batch, err := b.Build(0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var r Reader
+	got, err := batch.Retain(&r, func(one *Record) bool {
+		if n := len(one.Headers[0].Key); n > borrowedKeyBytesMax {
+			t.Errorf("a copy of %d bytes", n)
+		}
+		return one.Offset == 1
+	})
+	if err != nil || r.Reset(got, 0) != nil || !r.Next() || r.Record().Headers[0].Key != key {
+		t.Errorf("the record has lost its header: %v, %v", err, r.Err())
+	}
+}
