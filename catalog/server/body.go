@@ -25,7 +25,7 @@ const (
 	bodyWeightMax = bodyBytesMax
 	// updatesMax limits the updates of one commit. Each may take as long as the table has snapshots.
 	updatesMax = 10_000
-	// transactionTablesMax limits the tables of a transaction, which keeps the metadata of them all.
+	// transactionTablesMax limits the tables of a transaction, which keeps all their metadata.
 	transactionTablesMax = 1000
 )
 

@@ -45,7 +45,7 @@ var harmlessHeaders = []string{
 const (
 	// deleteKeysMax is the limit of S3 for the objects that one request deletes.
 	deleteKeysMax = 1000
-	// deleteQuotesMax limits the quotation marks of such a request, and so the attributes in its XML.
+	// deleteQuotesMax limits the quotation marks of such a request, and so its XML attributes.
 	// The decoder takes 48 bytes for an attribute of four.
 	deleteQuotesMax = 10 * deleteKeysMax
 	// keyBytesMax is twice the limit of S3 for a key, and uriBytesMax twice that for all headers.

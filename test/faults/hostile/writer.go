@@ -194,7 +194,7 @@ func (w *writer) otherOwner(ctx context.Context, _ *rand.Rand, table string, m *
 }
 
 func (w *writer) largeNamespace(ctx context.Context, r *rand.Rand, _ string, _ *metadata) {
-	name, half := strings.TrimSuffix(writerPrefix, "."), strings.Repeat("x", 600<<10)
+	name, half := strings.TrimSuffix(writerPrefix, "."), strings.Repeat("x", 600<<10>>(5*r.IntN(2))) // the smaller size fits once
 	w.send(ctx, http.MethodPost, "/v1/namespaces", object{"namespace": []string{name}, "properties": object{"a": half}})
 	w.send(ctx, http.MethodPost, "/v1/namespaces/"+name+"/properties", object{"updates": object{fmt.Sprint(r.Int()): half}})
 }
