@@ -132,7 +132,8 @@ func deleteOffsets(d *describer, req *kmsg.OffsetDeleteRequest, resp *kmsg.Offse
 	emitParts(d, "group.delete-offsets", req.Group, resultOf(resp.ErrorCode, nil), parts, func(parts []requestItem[struct{}]) Details {
 		partitions := map[string][]int32{}
 		for _, p := range parts {
-			partitions[p.name] = append(partitions[p.name], p.partition)
+			topic := cut(p.name, textBytesMax)
+			partitions[topic] = append(partitions[topic], p.partition)
 		}
 		return Details{"partitions": partitions}
 	})

@@ -94,10 +94,11 @@ func byPartition[V any](parts []requestItem[V]) map[int32]V {
 func byTopic[V any](parts []requestItem[V]) map[string]map[int32]V {
 	values := map[string]map[int32]V{}
 	for _, p := range parts {
-		if values[p.name] == nil {
-			values[p.name] = map[int32]V{}
+		topic := cut(p.name, textBytesMax)
+		if values[topic] == nil {
+			values[topic] = map[int32]V{}
 		}
-		values[p.name][p.partition] = p.value
+		values[topic][p.partition] = p.value
 	}
 	return values
 }
@@ -119,7 +120,7 @@ func partitionsOf[V any](parts []requestItem[V]) (partitions []int32) {
 
 func namesOf[V any](parts []requestItem[V]) (names []string) {
 	for _, p := range parts {
-		names = append(names, p.name)
+		names = append(names, cut(p.name, textBytesMax))
 	}
 	return names
 }
