@@ -147,7 +147,8 @@ func (b *Broker) controllerConfig() cluster.Config {
 		DefaultPartitions: b.cfg.DefaultPartitions, DefaultReplicationFactor: b.cfg.DefaultReplicationFactor, Log: b.log,
 		DelegationLifetime: b.cfg.DelegationTokenMaxLifetime, DelegationExpiry: b.cfg.DelegationTokenExpiryTime,
 		BrokerConfigs: b.cfg.KafkaProperties, EvenAfter: b.cfg.BalanceAfter, NoCatalog: b.cfg.CatalogAddr == "", NoTables: !b.role.tiered,
-		CheckCatalogs: b.cfg.CheckCatalogs, CheckPolicy: b.cfg.CheckPolicy, NoBucket: b.cfg.Bucket == "", UserReplicasMax: memory.ReplicasMax(b.cfg.MemoryBytes()),
+		CheckCatalogs: b.cfg.CheckCatalogs, CheckPolicy: b.cfg.CheckPolicy, NoBucket: b.cfg.Bucket == "",
+		UserReplicasMax: memory.ReplicasMax(b.cfg.MemoryBytes()),
 	}
 	if !b.member.Alone() {
 		cfg.Peers, cfg.Groups, cfg.Space = b.member.Peers(), cluster.GroupsOn(b.dataDirs), b.dataDirs.Space

@@ -91,6 +91,10 @@ func (c *client) readInput(ctx context.Context, leader int32, topic cluster.Topi
 	return in, nil
 }
 
+// largeBatchBytesMax limits a decompressed batch. A larger one counts as unreadable, because the
+// broker holds it for as long as the code runs.
+const largeBatchBytesMax = 64 << 20
+
 // errNothingFetched is the error of a Fetch without batches from a log that has some.
 var errNothingFetched = errors.New("a Fetch returned no records: the transform's user is over its quota, or the broker is short of memory")
 
@@ -126,7 +130,7 @@ func (in *input) add(b record.Batch, awaitLarge func() error) (whole bool, _ err
 		if err := awaitLarge(); err != nil {
 			return false, err
 		}
-		in.bytes, err = inputBytesMax, r.Reset(b, 0)
+		in.bytes, err = inputBytesMax, r.Reset(b, largeBatchBytesMax)
 	}
 	in.bytes += len(r.Body())
 

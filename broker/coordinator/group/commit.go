@@ -116,31 +116,11 @@ type commitOffset struct {
 	offset         offset
 }
 
-// commitBatch collects the offsets of one commit.
-type commitBatch struct {
-	group   string
-	offsets []commitOffset
-	index   map[topicPartition]int // into offsets
-	bytes   int                    // of the records, including the replaced ones
-}
-
-// add adds an offset. It replaces an earlier one for the same partition.
-func (b *commitBatch) add(p topicPartition, o offset) {
-	b.bytes += offsetRecordBytes(b.group, p, o.metadata)
-	if i, repeated := b.index[p]; repeated {
-		b.offsets[i].offset = o
-		return
-	}
-	b.index[p] = len(b.offsets)
-	b.offsets = append(b.offsets, commitOffset{p, o})
-}
-
-func (b *commitBatch) tooLarge() bool { return b.bytes > commitBytesMax }
-
 // checkCommit prepares the answer, and returns the offsets that can be committed.
 func (c *core) checkCommit(now time.Time, cl Client, req *kmsg.OffsetCommitRequest, topics []topicName) (*kmsg.OffsetCommitResponse, []commitOffset) {
 	r := req.ResponseKind().(*kmsg.OffsetCommitResponse)
-	batch, added := commitBatch{group: req.Group, index: map[topicPartition]int{}}, int64(0)
+	var good []commitOffset
+	recordBytes, added := 0, int64(0) // of good: in the log, and in memory
 	g, expires := c.groups[req.Group], int64(-1)
 	if req.Version <= 4 && req.RetentionTimeMillis >= 0 {
 		expires = now.UnixMilli() + req.RetentionTimeMillis
@@ -175,22 +155,23 @@ func (c *core) checkCommit(now time.Time, cl Client, req *kmsg.OffsetCommitReque
 				pcode = kerr.UnknownTopicOrPartition.Code
 			case len(o.metadata) > c.cfg.MetadataBytesMax:
 				pcode = kerr.OffsetMetadataTooLarge.Code
-			case batch.tooLarge(): // the whole commit is refused below
+			case recordBytes > commitBytesMax: // the whole commit is refused below
 			case !c.mayKeep(cl, g, topicPartition{name, p.Partition}, o, added):
 				pcode = kerr.GroupMaxSizeReached.Code
 				c.warnFull(now)
 			default:
 				at := topicPartition{name, p.Partition}
 				added += g.growth(at, o)
-				batch.add(at, c.cfg.accept(at, o))
+				recordBytes += offsetRecordBytes(req.Group, at, o.metadata)
+				good = append(good, commitOffset{at, c.cfg.accept(at, o)})
 			}
 			out.Partitions = append(out.Partitions, kmsg.OffsetCommitResponseTopicPartition{Partition: p.Partition, ErrorCode: pcode})
 		}
 		r.Topics = append(r.Topics, out)
 	}
-	if batch.tooLarge() {
+	if recordBytes > commitBytesMax {
 		setCodes(r, kerr.InvalidCommitOffsetSize.Code)
 		return r, nil
 	}
-	return r, batch.offsets
+	return r, good
 }

@@ -66,10 +66,11 @@ func placesSize(places []TopicPartition) int64 {
 	return max(placesMemory(places)-placesFree*(commitPlaceBytes+nameBytesFree), 0)
 }
 
-// placesMemory is about the memory of sorted partitions. Those of one topic share its name.
+// placesMemory is about the memory of sorted partitions.
 func placesMemory(places []TopicPartition) int64 {
 	n := commitPlaceBytes * len(places)
 	for i, p := range places {
+		// The partitions of one topic follow each other, and share one copy of its name.
 		if i == 0 || p.Topic != places[i-1].Topic {
 			n += len(p.Topic)
 		}
@@ -97,6 +98,7 @@ func (c *core) attribute(t *transaction, from fair.Client) {
 func (c *core) remove(t *transaction) {
 	if c.txns[t.id] == t {
 		delete(c.txns, t.id)
+		c.alarms.Cancel(t) // the alarm would keep the id in memory
 		if !c.dropped { // else Resign has released it
 			c.ids.Add(t.from, -t.size())
 		}
