@@ -25,6 +25,7 @@ type firstSequence struct {
 	// refused is set once a policy has refused a batch of the producer. Java then begins a new epoch,
 	// and can send its second batch first. So a new epoch must begin with 0, as for a known producer.
 	refused bool
+	idle    bool // no batch was noted since the last call of withoutIdle
 }
 
 // firstSequencesMax limits the producers in firsts, since some never send again. At the limit all
@@ -39,6 +40,8 @@ func (fs *firstSequences) expect(known *producers, id int64, epoch int16, sequen
 	}
 	f, ok := (*fs)[id]
 	if ok && (f.epoch > epoch || f.epoch == epoch && f.sequence <= sequence) {
+		f.idle = false
+		(*fs)[id] = f
 		return
 	}
 	if *fs == nil || len(*fs) >= firstSequencesMax {
@@ -83,6 +86,19 @@ func (fs firstSequences) check(known *producers, b record.Batch) error {
 // that were idle for long: these may continue with any sequence.
 func (fs firstSequences) forget(known *producers) {
 	maps.DeleteFunc(fs, func(id int64, _ firstSequence) bool { return known.byID[id] != nil })
+}
+
+// withoutIdle returns a copy without the producers that have sent nothing since the last call. The
+// others may still have batches in flight behind their first one.
+func (fs firstSequences) withoutIdle() firstSequences {
+	active := firstSequences{}
+	for id, f := range fs { // each by itself
+		if !f.idle {
+			f.idle = true
+			active[id] = f
+		}
+	}
+	return active
 }
 
 // retried reports whether a producer sends a batch again after the error err.

@@ -2,6 +2,7 @@ package partition
 
 import (
 	"fmt"
+	"maps"
 	"time"
 
 	"tidewater/internal/limit/fair"
@@ -19,7 +20,7 @@ const (
 	producersFew = 16
 	// pressedExpiration is far above the time for which clients retry by default, 2 to 5 minutes.
 	pressedExpiration = 15 * time.Minute
-	// pressedExpectedMax replaces firstSequencesMax and guardsMax while memory is short.
+	// pressedExpectedMax is the size above which firstSequences and guards shrink if memory is short.
 	pressedExpectedMax = 256
 )
 
@@ -91,10 +92,12 @@ func (p *Partition) expireProducers() {
 			idle = min(idle, pressedExpiration)
 		}
 		if len(p.firstSequences) > pressedExpectedMax {
-			p.firstSequences = nil
+			p.firstSequences = p.firstSequences.withoutIdle()
 		}
 		if len(p.guards) > pressedExpectedMax {
-			p.guards = nil
+			// checkLate needs the guard of a verified transaction, until its marker removes the guard.
+			maps.DeleteFunc(p.guards, func(_ int64, g guard) bool { return g.began == 0 || g.term != p.lead.Term })
+			p.guards = maps.Collect(maps.All(p.guards))
 		}
 	}
 	before := p.nowMs() - idle.Milliseconds()

@@ -39,3 +39,28 @@ func TestInventedProducersShareALimit(t *testing.T) {
 		t.Errorf("after Close: %v, and %d bytes are in use", err, limit.Used())
 	}
 }
+
+func TestShortMemoryKeepsTheChecksOfActiveProducers(t *testing.T) {
+	w, limit := newWorld(t), fair.NewStorageLimit(producerBytes)
+	limit.Add(fair.Client{}, producerBytes)
+	w.budget.LimitProducers(limit)
+	w.open()
+	p := w.p
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.guards = guards{}
+	for id := range int64(2 * pressedExpectedMax) {
+		p.firstSequences.expect(&p.live.producers, id, 0, 0)
+		p.guards[id] = guard{term: p.lead.Term}
+	}
+	p.guards[7] = guard{term: p.lead.Term, began: 1}
+	p.expireProducers()
+	p.firstSequences.expect(&p.live.producers, 7, 0, 1)
+	p.expireProducers()
+	if f, ok := p.firstSequences[7]; !ok || f.sequence != 0 || len(p.firstSequences) != 1 {
+		t.Errorf("%d first batches are known, and that of the active producer is %+v", len(p.firstSequences), f)
+	}
+	if p.guards[7].began != 1 || len(p.guards) != 1 {
+		t.Errorf("%d guards are left, and that of the verified transaction is %+v", len(p.guards), p.guards[7])
+	}
+}
