@@ -2,6 +2,7 @@ package console
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"strings"
 	"testing"
@@ -30,5 +31,24 @@ func TestFullPoolRefusesOnlyLargeFormsAndPages(t *testing.T) {
 		if formErr, pageErr := v.reserveForm(ctx), v.growMemory(size); (formErr != nil) != refused || (pageErr != nil) != refused {
 			t.Errorf("%d bytes: form: %v; page: %v", size, formErr, pageErr)
 		}
+	}
+}
+
+func TestPersonHasOneLargeReadAtATime(t *testing.T) {
+	ctx, stop := context.WithCancel(t.Context())
+	stop() // a request that has to wait gives up
+	c := &Console{messages: newMessageLimiters(), tableReads: fair.New(fair.Config{Max: tableReadsMax})}
+	table, same, other := &pageRequest{console: c, ctx: ctx}, &pageRequest{console: c, ctx: ctx}, &pageRequest{console: c, ctx: ctx}
+	other.who.Principal = "User:other"
+	read := func() error { return nil }
+	if err := errors.Join(table.awaitTableRead(), other.withReadTurn(true, read)); err != nil {
+		t.Fatal(err)
+	}
+	if same.withReadTurn(false, read) == nil || same.withReadTurn(true, read) == nil || same.awaitTableRead() == nil {
+		t.Error("a person has two reads at once")
+	}
+	table.end()
+	if err := same.withReadTurn(false, read); err != nil {
+		t.Errorf("after the first read: %v", err)
 	}
 }

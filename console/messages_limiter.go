@@ -11,10 +11,10 @@ import (
 const (
 	// readsMax limits the requests that read records at once. Each can hold about 100 MB for huge
 	// batches, and usually holds a few.
-	readsMax, readsPerPersonMax = 4, 2
+	readsMax = 4
 	// searchesMax limits those of them that search. Each can keep a core busy, and have a filter's
 	// process. A search gives up its turn after every searchBudget, so any number of them advance.
-	searchesMax, searchesPerPersonMax = 2, 1
+	searchesMax = 2
 	// downloadsMax limits the requests that send records as a file. While it waits for the browser,
 	// each holds a page of at most 16 MiB, or one larger record. It needs a read turn only to read.
 	downloadsMax, downloadsPerPersonMax = 8, 1
@@ -22,11 +22,12 @@ const (
 	messageTurnTimeout = 10 * time.Second
 )
 
-// messageLimiters are the limits of the pages that read records.
-type messageLimiters struct{ reads, searches, downloads *fair.Capped }
+// messageLimiters are the limits of the pages that read records. A read of records or of a table
+// first takes the person's only turn in own, because each such read can hold about 100 MB.
+type messageLimiters struct{ own, reads, searches, downloads *fair.Capped }
 
 func newMessageLimiters() messageLimiters {
-	return messageLimiters{fair.NewTurns(readsMax, readsPerPersonMax), fair.NewTurns(searchesMax, searchesPerPersonMax),
+	return messageLimiters{fair.NewTurns(visitsMax, 1), fair.NewTurns(readsMax, 1), fair.NewTurns(searchesMax, 1),
 		fair.NewTurns(downloadsMax, downloadsPerPersonMax)}
 }
 
@@ -38,7 +39,7 @@ func (v *pageRequest) person() fair.Client {
 	return fair.Client{User: string(v.who.Principal)}
 }
 
-var errNoTurn = refuse(http.StatusTooManyRequests, "Too many searches and downloads are running on this broker. "+
+var errNoTurn = refuse(http.StatusTooManyRequests, "Too many searches, queries and downloads are running on this broker. "+
 	"Stop those in your other tabs, or try again in a moment.")
 
 // withDownloadTurn runs fn, which reads some records and then sends them, within the limit for
@@ -58,9 +59,9 @@ func (v *pageRequest) withReadTurn(search bool, fn func() error) error {
 	person, err := v.person(), errNoTurn
 	read := func() { v.console.messages.reads.Do(ctx, person, func() { err = fn() }) }
 	if search {
-		v.console.messages.searches.Do(ctx, person, read)
+		v.console.messages.own.Do(ctx, person, func() { v.console.messages.searches.Do(ctx, person, read) })
 	} else {
-		read()
+		v.console.messages.own.Do(ctx, person, read)
 	}
 	return err
 }

@@ -103,8 +103,8 @@ func tableQueryPage(v *pageRequest) error {
 	wait, stop := context.WithTimeout(v.ctx, turnTimeout)
 	defer stop()
 	err = refuse(http.StatusTooManyRequests, "This broker runs %d queries at once, and %d for each person. "+
-		"Wait for your other query, or reload this page in a moment.", queriesMax, queriesPerPersonMax)
-	v.console.queries.Do(wait, v.person(), func() { err = a.fill(v, t) })
+		"Wait for your other query or search, or reload this page in a moment.", queriesMax, queriesPerPersonMax)
+	v.console.messages.own.Do(wait, v.person(), func() { v.console.queries.Do(wait, v.person(), func() { err = a.fill(v, t) }) })
 	var refused *sql.Error
 	switch {
 	case errors.As(err, &refused):

@@ -181,9 +181,13 @@ func (v *pageRequest) tableFrame() (page, *cluster.Topic, error) {
 
 // awaitTableRead waits until the visitor may read a table's files. The turn ends with the request.
 func (v *pageRequest) awaitTableRead() error {
+	own := v.console.messages.own.Reserve(v.ctx, v.person(), 1)
+	if own == nil {
+		return errNoTurn
+	}
 	turn := new(fair.Share)
 	v.console.tableReads.Join(turn, fair.Client{Address: v.from, User: string(v.who.Principal)})
-	v.cleanup = append(v.cleanup, turn.Leave)
+	v.cleanup = append(v.cleanup, own.Release, turn.Leave)
 	if n, _ := turn.Take(v.ctx, 1, 1); n == 0 {
 		return v.ctx.Err()
 	}
