@@ -24,6 +24,8 @@ const (
 	// listedBytesMax limits the memory for the answers to listings, until their clients are closed.
 	// Each client may have listedBytesOwn in any case, which is enough for most pages.
 	listedBytesMax, listedBytesOwn = 64 << 20, 512 << 10
+	// listedBytesPeak is how far a large answer may pass listedBytesMax. The largest one fits.
+	listedBytesPeak = 80 << 20
 	// decodedFactor is about how much memory a client needs for a byte of an answer: it copies the
 	// answer, and decodes it.
 	decodedFactor = 3
@@ -82,10 +84,17 @@ func (l *limits) within(ctx context.Context, who fair.Client, held *fair.Share, 
 	}
 	answer, err := send()
 	// Clients that waited here for each other's memory would never release their own.
-	if err == nil && listing && !held.TryTake(decodedFactor*int64(len(answer))) {
+	if err == nil && listing && !l.reserveListed(held, decodedFactor*int64(len(answer))) {
 		return nil, fmt.Errorf("the console has no memory for an answer of %d bytes at the moment", len(answer))
 	}
 	return answer, err
+}
+
+// reserveListed adds the memory of an answer to held, if it fits.
+func (l *limits) reserveListed(held *fair.Share, bytes int64) bool {
+	l.mu.Lock() // two answers must not get the same room
+	defer l.mu.Unlock()
+	return (bytes <= listedBytesOwn || l.listed.Used()+bytes <= listedBytesPeak) && held.TryTake(bytes)
 }
 
 // Limited returns a network on which at most n calls to each broker are in progress. Further calls

@@ -91,3 +91,11 @@ func TestAnswersToListingsShareABudget(t *testing.T) {
 		t.Errorf("after the first page has ended: %v", err)
 	}
 }
+
+func TestLastListingPassesTheBudgetByLittle(t *testing.T) {
+	r := New(1, nil, nil)
+	first, second := person(t.Context(), r, 1), person(t.Context(), r, 2)
+	if !r.limits.reserveListed(&first.listed, listedBytesMax-1) || r.limits.reserveListed(&second.listed, listedBytesMax) {
+		t.Errorf("the answers hold %d bytes", r.limits.listed.Used())
+	}
+}
