@@ -56,6 +56,7 @@ type Cache struct {
 	now            func() time.Time
 	schemaBytesMax int
 
+	updating   sync.Mutex // makes concurrent misses share one Schema; locked before mu
 	mu         sync.Mutex // orders changes of entries, so that reweigh restores no old answer
 	entries    *bytecache.Cache[CacheKey, CacheEntry]
 	generation atomic.Uint64 // counts the calls of Expire
@@ -142,6 +143,8 @@ func (c *Cache) Load(ctx context.Context, registry Registry, ref Ref) (*Schema, 
 // Update stores the texts that the registry has for a schema, and returns that schema.
 func (c *Cache) Update(ref Ref, sources schema.Sources) *Schema {
 	key := CacheKey{Ref: ref}
+	c.updating.Lock()
+	defer c.updating.Unlock()
 	// Keep the compiled form if the texts are the same. They can differ, because an import or a mount
 	// can use the id of a schema that was deleted permanently.
 	e, found, _ := c.Get(key)

@@ -97,3 +97,17 @@ func TestCacheCountsCompiledForms(t *testing.T) {
 		}
 	}
 }
+
+// A large compilation fills its queue, and a small schema compiles in the meantime.
+func TestSmallSchemaDoesNotWaitForLargeOne(t *testing.T) {
+	var form compiledForm[bool]
+	large := NewSchema(schema.Sources{Text: strings.Repeat(" ", SchemaBytesMax)}, SchemaBytesMax)
+	full, err := form.get(large, func(string, []language.Source) (bool, error) {
+		_, err := NewSchema(schema.Sources{Language: language.Avro, Text: `"int"`}, SchemaBytesMax).Avro()
+		turns := compileQueues[len(compileQueues)-1].turns
+		return len(turns) == cap(turns), err
+	})
+	if !full || err != nil {
+		t.Errorf("the queue is full: %t; error: %v", full, err)
+	}
+}

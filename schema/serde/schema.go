@@ -2,6 +2,7 @@ package serde
 
 import (
 	"fmt"
+	"math"
 	"sync"
 	"sync/atomic"
 
@@ -79,6 +80,27 @@ func (s *Schema) grow(bytes int) {
 	}
 }
 
+// compileQueues limit the compilations in the process, because one can take 100 MB. A schema uses
+// the first queue that fits its texts, so it never waits for much larger ones.
+var compileQueues = []struct {
+	bytesMax int
+	turns    chan struct{}
+}{
+	{4 << 10, make(chan struct{}, 2)},
+	{64 << 10, make(chan struct{}, 1)},
+	{math.MaxInt, make(chan struct{}, 1)},
+}
+
+// awaitCompileTurn waits until texts of this size may be compiled.
+func awaitCompileTurn(bytes int) (release func()) {
+	i := 0
+	for bytes > compileQueues[i].bytesMax {
+		i++
+	}
+	compileQueues[i].turns <- struct{}{}
+	return func() { <-compileQueues[i].turns }
+}
+
 // compiledForm is one compiled form of a schema, or the reason why it does not compile.
 type compiledForm[T any] struct {
 	once  sync.Once
@@ -86,9 +108,12 @@ type compiledForm[T any] struct {
 	err   error
 }
 
+// get compiles the form once. compile holds a turn, so it must not get another form.
 func (f *compiledForm[T]) get(s *Schema, compile func(string, []language.Source) (T, error)) (T, error) {
 	f.once.Do(func() {
 		if f.err = s.TooLarge; f.err == nil {
+			release := awaitCompileTurn(s.Bytes())
+			defer release()
 			// After a panic in a library, Once would give later callers neither a value nor an error.
 			f.err = guard.Call(func() (err error) {
 				f.value, err = compile(s.Text, s.References)
@@ -135,11 +160,11 @@ func (s *Schema) File() (protoreflect.FileDescriptor, error) {
 
 // AnyTypes returns the messages of File and its imports, which a google.protobuf.Any may contain.
 func (s *Schema) AnyTypes() (*dynamicpb.Types, error) {
+	file, err := s.File()
+	if err != nil {
+		return nil, err
+	}
 	return s.types.get(s, func(string, []language.Source) (*dynamicpb.Types, error) {
-		file, err := s.File()
-		if err != nil {
-			return nil, err
-		}
 		files := new(protoregistry.Files)
 		_ = files.RegisterFile(file) // after a conflict, an Any lacks some types
 		for i := range file.Imports().Len() {
