@@ -22,9 +22,9 @@ const (
 	askWithin, downFor = 3 * time.Second, 500 * time.Millisecond
 	// asksMax limits the requests for one batch. Any bytes that begin with zero look like a schema id.
 	asksMax = 2 * faultsMax
-	// heldBytesMax limits the answers that a batch keeps in memory, by the texts of their schemas. Each
+	// heldBytesMax limits the answers that a batch keeps in memory, with their compiled schemas. Each
 	// counts for entryBytes more.
-	heldBytesMax, entryBytes = 4 * serde.SchemaBytesMax, 100
+	heldBytesMax, entryBytes = 16 << 20, 400
 )
 
 const (
@@ -147,17 +147,18 @@ type batchSchemas struct {
 	known map[registryQuery]registryAnswer
 	held  int
 	asks  int
+	// newest is the schema of the last answer. It is compiled after get, so the next miss counts it.
+	newest *serde.Schema
 }
 
 func (b *batchSchemas) get(ctx context.Context, q registryQuery) registryAnswer {
 	a, ok := b.known[q]
 	if !ok {
 		a = b.all.get(ctx, q, &b.asks)
-		size := entryBytes + a.schema.Bytes()
-		if b.held += size; b.known == nil || b.held > heldBytesMax {
-			b.known, b.held = map[registryQuery]registryAnswer{}, size
+		if b.held += entryBytes + b.newest.MemoryBytes(); b.known == nil || b.held > heldBytesMax {
+			b.known, b.held = map[registryQuery]registryAnswer{}, entryBytes
 		}
-		b.known[q] = a
+		b.known[q], b.newest = a, a.schema
 	}
 	return a
 }
