@@ -9,7 +9,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"tidewater/broker/coordinator"
 	"tidewater/internal/record"
 )
 
@@ -50,7 +49,7 @@ func (c *core) beat(now time.Time, cl Client, req *kmsg.ConsumerGroupHeartbeatRe
 		}
 		c.answer(reply, r)
 	}
-	no := c.checkBeat(req)
+	no := c.checkBeat(cl, req)
 	if no == nil {
 		no = c.hasRoom(cl, req.Group, req.MemberID, c.beatBytes(cl, req))
 	}
@@ -77,7 +76,7 @@ func (c *core) beat(now time.Time, cl Client, req *kmsg.ConsumerGroupHeartbeatRe
 
 // checkBeat checks the fields that do not depend on the group. The messages are Kafka's where Kafka
 // has the same check.
-func (c *core) checkBeat(req *kmsg.ConsumerGroupHeartbeatRequest) *refusal {
+func (c *core) checkBeat(cl Client, req *kmsg.ConsumerGroupHeartbeatRequest) *refusal {
 	if code := c.blocked(req.Group); code != 0 {
 		return refusalOf(code)
 	}
@@ -113,7 +112,7 @@ func (c *core) checkBeat(req *kmsg.ConsumerGroupHeartbeatRequest) *refusal {
 		}
 	}
 	if e := req.SubscribedTopicRegex; e != nil && *e != "" {
-		if _, err := coordinator.Expression(*e); err != nil {
+		if err := c.checkExpression(cl, *e); err != nil {
 			return refuse(kerr.InvalidRegularExpression, "SubscribedTopicRegex `%s` is not a valid regular expression: %v.", *e, err)
 		}
 	}

@@ -167,6 +167,12 @@ func (s *classicGroup) joinNew(now time.Time, cl Client, w *waitingJoin) {
 func (s *classicGroup) joinStatic(now time.Time, cl Client, w *waitingJoin) {
 	id := s.c.cfg.newMemberID(*w.req.InstanceID)
 	if old := s.byInstance(*w.req.InstanceID); old != nil {
+		// This small request writes the record of the whole group. A group may always have one such
+		// write in flight. After this code, clients wait and join again.
+		if s.g.state == stable && s.g.own > 0 && s.g.memoryBudget.congested() {
+			s.c.refuseJoin(w, "", kerr.CoordinatorLoadInProgress.Code)
+			return
+		}
 		s.replaceStatic(old, now, cl, w, id)
 		return
 	}
@@ -302,8 +308,10 @@ func (s *classicGroup) replaceStatic(m *member, now time.Time, cl Client, w *wai
 	// The group's record names the members by id, so write it with the new id before the answer.
 	// Otherwise the next coordinator would not know the member. The group may change during the write;
 	// then the member joins again.
-	generation := s.generation
-	s.c.write(s.g, now, []kv{s.record(now, s.assignments())}, func(now time.Time, code int16) {
+	generation, whole := s.generation, s.record(now, s.assignments())
+	release := s.g.memoryBudget.reserve(cl.Host, int64(len(whole.value)))
+	s.c.write(s.g, now, []kv{whole}, func(now time.Time, code int16) {
+		release()
 		if code != 0 || s.c.dropped {
 			s.c.refuseJoin(w, id, orCode(code, kerr.NotCoordinator.Code))
 			return

@@ -186,3 +186,25 @@ func TestStaticMemberCannotTakeAnotherMembersID(t *testing.T) {
 		t.Errorf("got %s", code(got))
 	}
 }
+
+// Each restart of a static member writes the whole group, so only a few are in flight.
+func TestStaticRejoinsInFlightAreBounded(t *testing.T) {
+	w := limitedWorld(t)
+	join := func() *kmsg.JoinGroupResponse {
+		req := firstJoin("g", 5)
+		req.InstanceID = kmsg.StringPtr("i")
+		r, _ := w.answerTo(req).(*kmsg.JoinGroupResponse)
+		return r
+	}
+	j := join()
+	w.answerTo(&kmsg.SyncGroupRequest{Group: "g", MemberID: j.MemberID, Generation: j.Generation,
+		GroupAssignment: []kmsg.SyncGroupRequestGroupAssignment{{MemberID: j.MemberID, MemberAssignment: make([]byte, 200<<10)}}})
+	w.log.Hold = true
+	if first, second := join(), join(); first != nil || second == nil || second.ErrorCode != kerr.CoordinatorLoadInProgress.Code {
+		t.Errorf("the joins get %+v and %+v", first, second)
+	}
+	w.log.Release()
+	if n := w.c.memoryBudget.reserved.Load(); n != 0 {
+		t.Errorf("%d bytes are still reserved", n)
+	}
+}

@@ -106,6 +106,13 @@ func (r *memoryBudget) reserve(host string, bytes int64) (release func()) {
 	return func() { add(-bytes) }
 }
 
+// congested reports whether writes in flight take so much that further ones should wait. The rest
+// stays free for members, because clients do not retry if a member is refused.
+func (r *memoryBudget) congested() bool {
+	const inFlightShare = 8
+	return r != nil && r.reserved.Load() >= r.Max()/inFlightShare
+}
+
 // offsetBytes is about what a committed offset takes.
 func offsetBytes(p topicPartition, o offset) int64 { return 200 + size(p.topic, o.metadata) }
 

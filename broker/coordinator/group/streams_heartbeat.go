@@ -30,7 +30,7 @@ func (c *core) beatStreams(now time.Time, cl Client, req *kmsg.StreamsGroupHeart
 	}
 	no := c.checkStreams(req)
 	if no == nil {
-		no = c.hasRoom(cl, req.Group, req.MemberID, int64(selfBytes(req)))
+		no = c.hasRoom(cl, req.Group, req.MemberID, int64(selfBytes(req)-len(req.MemberID))) // hasRoom adds the id
 	}
 	var g *group
 	var s *streamsGroup

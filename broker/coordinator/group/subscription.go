@@ -88,6 +88,17 @@ func (c *core) dueExpression(now time.Time, req *kmsg.ConsumerGroupHeartbeatRequ
 	return expression, false
 }
 
+// checkExpression returns why the expression of a heartbeat is invalid. Coordinator.beat has
+// compiled it without the lock, unless the group has it already or the member leaves.
+func (c *core) checkExpression(cl Client, expression string) (err error) {
+	if c.cfg.Topics == nil { // nothing is matched then
+		_, err = coordinator.Expression(expression)
+	} else if cl.match != nil && cl.match.expression == expression {
+		err = cl.match.err
+	}
+	return err
+}
+
 // match matches an expression against all topics. Without wait it returns nil while another match
 // runs, so that the session of a member does not depend on the expressions of other clients.
 func (c *Coordinator) match(cl Client, expression string, wait bool) *patternMatch {
