@@ -223,3 +223,23 @@ func TestProducersAreBounded(t *testing.T) {
 		t.Fatalf("%d producers", n)
 	}
 }
+
+// Nested transactions end in another order than they began. A read finds all that span its offset.
+func TestAbortedTransactionsAreFoundAtEachOffset(t *testing.T) {
+	var txns transactions
+	for id := range int64(4) {
+		txns.begin(id, record.Offset(id))
+		txns.end(id, record.Offset(7-id), true)
+	}
+	txns.commit(6)
+	txns.commit(8)
+	for i, want := range []int{1, 2, 3, 4, 4, 3, 2, 1, 0} {
+		at := record.Offset(i)
+		if got := txns.abortedIn(at, at+1); len(got) != want {
+			t.Errorf("offset %d: got %v, want %d", at, got, want)
+		}
+		if txns.forgetBefore(at); len(txns.aborted) != min(4, 8-i) {
+			t.Errorf("log start %d: %v are left", at, txns.aborted)
+		}
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"slices"
+	"sort"
 
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
@@ -80,11 +81,16 @@ func (t *transactions) firstUndecided(highWatermark record.Offset) record.Offset
 	return highWatermark
 }
 
+// abortedBefore returns how many aborted transactions have their marker below an offset.
+func (t *transactions) abortedBefore(offset record.Offset) int {
+	return sort.Search(len(t.aborted), func(i int) bool { return t.aborted[i].LastOffset >= offset })
+}
+
 // abortedIn returns the aborted transactions that have records or their marker in [from, to).
 func (t *transactions) abortedIn(from, to record.Offset) []logio.AbortedTxn {
 	var in []logio.AbortedTxn
-	for _, a := range t.aborted {
-		if a.LastOffset >= from && a.FirstOffset < to {
+	for _, a := range t.aborted[t.abortedBefore(from):] {
+		if a.FirstOffset < to {
 			in = append(in, a)
 		}
 	}
@@ -93,7 +99,7 @@ func (t *transactions) abortedIn(from, to record.Offset) []logio.AbortedTxn {
 
 // forgetBefore forgets aborted transactions that end below logStart.
 func (t *transactions) forgetBefore(logStart record.Offset) {
-	t.aborted = slices.DeleteFunc(t.aborted, func(a logio.AbortedTxn) bool { return a.LastOffset < logStart })
+	t.aborted = slices.Delete(t.aborted, 0, t.abortedBefore(logStart))
 }
 
 func (t *transactions) clone() transactions {
