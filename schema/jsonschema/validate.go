@@ -40,6 +40,9 @@ const (
 	framesMax, stepsPerMeasure = 5_000, 256
 	// membersPerStep is how many fields or items count as a step, where the library lists them.
 	membersPerStep = 2
+	// copiesBytesMax limits the copies of a schema in concurrent calls, apart from the first. Those of
+	// up to smallCopyBytes are not counted, so that calls with usual schemas share no lock.
+	copiesBytesMax, smallCopyBytes = 8 << 20, 128 << 10
 )
 
 // Validator checks values against a schema, with bounded work. It is safe for concurrent use.
@@ -54,6 +57,7 @@ type Validator struct {
 	// One copy stays. The garbage collector frees the spare ones when concurrent calls end.
 	idle  atomic.Pointer[validation]
 	spare sync.Pool
+	inUse chan struct{} // has a token for each copy in use; nil for a small schema
 }
 
 // validation is a compiled schema with a counter of steps. The library passes its callbacks no
@@ -84,6 +88,9 @@ func NewValidator(text string, references []language.Source) (*Validator, error)
 		return nil, err
 	}
 	v.Title, v.MemoryBytes = first.opposite.Not.Ref.Title, first.memoryBytes()
+	if v.MemoryBytes > smallCopyBytes {
+		v.inUse = make(chan struct{}, 1+copiesBytesMax/v.MemoryBytes)
+	}
 	v.idle.Store(first)
 	return v, nil
 }
@@ -184,6 +191,14 @@ func (v *validation) count(part *compiled.Schema) {
 // Validate returns nil if a JSON text fits the schema. The caller has limited its size and depth.
 // The error is one of those above, or that of ctx.
 func (v *Validator) Validate(ctx context.Context, value []byte) (err error) {
+	if v.inUse != nil {
+		select {
+		case v.inUse <- struct{}{}:
+			defer func() { <-v.inUse }()
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
 	doc, err := compiled.UnmarshalJSON(bytes.NewReader(value))
 	if err != nil {
 		return ErrMisfit
