@@ -34,10 +34,11 @@ type cache struct {
 	pointers map[string]pointer
 }
 
-// pointer has the fields of an entry that do not depend on its metadata.
+// pointer has the fields of an entry that stay without its metadata.
 type pointer struct {
 	record    record
 	writtenAt time.Time
+	bytes     int64
 }
 
 // get returns a table's entry or nil, and its last known pointer or the zero value.
@@ -51,7 +52,7 @@ func (c *cache) get(dir string) (*entry, pointer) {
 	}
 	c.used++
 	e.used, e.usedAt = c.used, now
-	return e, pointer{e.record, e.writtenAt}
+	return e, pointer{e.record, e.writtenAt, e.bytes}
 }
 
 // pointer returns the last known pointer of a table, or the zero value.
@@ -100,7 +101,7 @@ func (c *cache) keep(dir string, e *entry) {
 		if len(c.pointers) >= pointersMax {
 			clear(c.pointers)
 		}
-		c.pointers[dir], c.bytes = pointer{oldest.record, oldest.writtenAt}, c.bytes-oldest.bytes
+		c.pointers[dir], c.bytes = pointer{oldest.record, oldest.writtenAt, oldest.bytes}, c.bytes-oldest.bytes
 		delete(c.entries, dir)
 	}
 }

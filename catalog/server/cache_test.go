@@ -15,4 +15,7 @@ func TestCacheKeepsItsPoolOrOneTable(t *testing.T) {
 			t.Errorf("after %s: %d bytes, want %d", step.dir, c.bytes, step.want)
 		}
 	}
+	if e, known := c.get("d"); e != nil || known.bytes != 500 {
+		t.Errorf("an evicted table has %d bytes", known.bytes)
+	}
 }

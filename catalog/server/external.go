@@ -38,6 +38,9 @@ func (s *Server) getExternal(r *http.Request) (int, any, error) {
 	defer cancel()
 	user, _ := r.Context().Value(clientKey{}).(Client).User() // may has found the client
 	t, err := cfg.External(ctx, Load{on, user, wantsNewest(r.Header)})
+	if err == nil && t != nil {
+		err = reservationOf(ctx).tryReserve(t.MetadataBytes)
+	}
 	if err != nil {
 		return 0, nil, fmt.Errorf("load table %s: %w", ident, err)
 	}

@@ -158,7 +158,19 @@ func (p *reservation) step() (int64, error) {
 	case turn > 0:
 		return budgetStep, nil
 	}
-	return 0, fmt.Errorf("%w: other requests take all memory for request bodies and table metadata", catalog.ErrUnavailable)
+	return 0, errRequestMemory
+}
+
+var errRequestMemory = fmt.Errorf("%w: other requests take all memory for request bodies and table metadata", catalog.ErrUnavailable)
+
+// tryReserve takes room for data that the request has already. It does not wait, because any number
+// of waiting requests would hold their data.
+func (p *reservation) tryReserve(bytes int64) error {
+	if p == nil || bytes == 0 || p.steps.TryTake(bytes) {
+		return nil
+	}
+	p.memoryBudget.cutSlow() // makes room for the client's next attempt
+	return errRequestMemory
 }
 
 // load takes room for the metadata of a table. If the request has loaded the table before, only the

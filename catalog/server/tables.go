@@ -224,13 +224,11 @@ func (s *Server) LoadTable(ctx context.Context, ident catalog.Ident) (*catalog.T
 	return s.tableOf(ident, e), nil
 }
 
-// MetadataBytes returns catalog.Table.MetadataBytes if the table is in the cache, as it is after a
-// commit, else 0. It reads nothing.
+// MetadataBytes returns catalog.Table.MetadataBytes as of the last load or commit, or 0 if the
+// cache has lost even the table's pointer. It reads nothing.
 func (s *Server) MetadataBytes(ident catalog.Ident) int64 {
-	if e, _ := s.cache.get(s.tableSeries(ident).dir); e != nil {
-		return e.bytes
-	}
-	return 0
+	_, known := s.cache.get(s.tableSeries(ident).dir)
+	return known.bytes
 }
 
 // CreateTable makes an empty table.
