@@ -11,6 +11,7 @@ import (
 	"tidewater/catalog"
 	"tidewater/catalog/server"
 	"tidewater/internal/limit/fair"
+	"tidewater/internal/limit/memory"
 )
 
 // A committer keeps the metadata of its table in memory. Engines can make them large, by thousands
@@ -21,14 +22,25 @@ const (
 	// metadataBytesMax limits the metadata files of all tables that this broker writes. Decoded, they
 	// take several times as much.
 	metadataBytesMax = 64 << 20
-	// metadataOwnBytes is what each table may have in any case. After a year of commits a table has a
-	// tenth of it.
+	// metadataOwnBytes is what each table may have although larger ones fill that limit.
 	metadataOwnBytes = 1 << 20
+	// metadataUsualBytes is what each table may have in any case: more than after a year of commits.
+	// The bytes between this and metadataOwnBytes have a limit of their own.
+	metadataUsualBytes = 128 << 10
 )
 
-func newMetadataLimit() *fair.Limit {
-	return fair.New(fair.Config{Max: metadataBytesMax, Own: metadataOwnBytes})
+// metadataLimits count all bytes of the tables, and their mediumBytes.
+type metadataLimits struct{ all, medium *fair.Limit }
+
+func newMetadataLimits(pools *memory.Budget) metadataLimits {
+	return metadataLimits{
+		all:    fair.New(fair.Config{Max: metadataBytesMax, Own: metadataOwnBytes}),
+		medium: fair.New(fair.Config{Max: pools.Size(memory.CatalogCache)}), // grows with the broker's memory
+	}
 }
+
+// mediumBytes returns the part of a table's bytes between metadataUsualBytes and metadataOwnBytes.
+func mediumBytes(bytes int64) int64 { return max(min(bytes, metadataOwnBytes)-metadataUsualBytes, 0) }
 
 // limitedCatalog is the catalog for the committer of one topic. It counts the metadata that the
 // committer has loaded.
@@ -36,16 +48,17 @@ type limitedCatalog struct {
 	catalog.Catalog
 	own *server.Server // Catalog, if that is the cluster's own
 
-	mu    sync.Mutex // guards what follows
-	share fair.Share
-	bytes map[string]int64 // by table: the topic's own, and that of its dead letters
+	mu            sync.Mutex // guards what follows
+	share, medium fair.Share
+	bytes         map[string]int64 // by table: the topic's own, and that of its dead letters
 }
 
 // limitCatalog returns a catalog for a topic's committer. Call release when the committer has
 // ended.
-func limitCatalog(c catalog.Catalog, limit *fair.Limit, topic string) *limitedCatalog {
+func limitCatalog(c catalog.Catalog, limits metadataLimits, topic string) *limitedCatalog {
 	l := &limitedCatalog{Catalog: c, bytes: map[string]int64{}}
-	limit.Join(&l.share, fair.Client{User: topic})
+	limits.medium.Join(&l.medium, fair.Client{User: topic})
+	limits.all.Join(&l.share, fair.Client{User: topic})
 	return l
 }
 
@@ -53,6 +66,7 @@ func (l *limitedCatalog) release() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.share.Leave()
+	l.medium.Leave()
 }
 
 // LoadTable implements catalog.Catalog.
@@ -77,7 +91,11 @@ func (l *limitedCatalog) CommitTable(ctx context.Context, ident catalog.Ident, r
 	if err != nil || l.own == nil { // an external table counts again when it is loaded
 		return m, location, err
 	}
-	if err := l.hold(ident, l.own.MetadataBytes(ident)); err != nil {
+	bytes := l.own.MetadataBytes(ident)
+	if bytes == 0 { // unknown, so the last size counts
+		return m, location, nil
+	}
+	if err := l.hold(ident, bytes); err != nil {
 		return nil, "", fmt.Errorf("%w: %w", catalog.ErrUnknown, err)
 	}
 	return m, location, nil
@@ -97,13 +115,20 @@ func (l *limitedCatalog) hold(ident catalog.Ident, bytes int64) error {
 	defer l.mu.Unlock()
 	name := ident.String()
 	more := bytes - l.bytes[name]
-	if more > 0 && !l.share.TryTake(more) {
+	medium := mediumBytes(bytes) - mediumBytes(l.bytes[name])
+	fits := medium <= 0 || l.medium.TryTake(medium)
+	if fits && more > 0 && !l.share.TryTake(more) {
+		l.medium.Add(-medium)
+		fits = false
+	}
+	if !fits {
 		return fmt.Errorf("%w: the metadata of table %s have %d bytes, and the tables of this broker have %d together, of at most %d: "+
 			"remove properties, columns or old schemas of the largest tables",
 			catalog.ErrUnavailable, ident, bytes, l.share.Limit().Used(), l.share.Limit().Max())
 	}
 	if more < 0 {
 		l.share.Add(more)
+		l.medium.Add(medium)
 	}
 	l.bytes[name] = bytes
 	return nil

@@ -37,11 +37,12 @@ func TestLargeMetadataLeaveRoomForOtherTables(t *testing.T) {
 		return ident
 	}
 	memory := fair.New(fair.Config{Max: limit, Own: own})
+	limits := metadataLimits{all: memory, medium: newMetadataLimits(nil).medium}
 	var loaded []*limitedCatalog
 	refused := 0
 	for i := range many {
 		ident := create("large"+strings.Repeat("x", i), large)
-		l := limitCatalog(real, memory, ident.Name)
+		l := limitCatalog(real, limits, ident.Name)
 		loaded = append(loaded, l)
 		for range 2 { // the second time, nothing more is taken
 			if _, err := l.LoadTable(t.Context(), ident); errors.Is(err, catalog.ErrUnavailable) {
@@ -55,7 +56,7 @@ func TestLargeMetadataLeaveRoomForOtherTables(t *testing.T) {
 		t.Errorf("the tables take %d bytes, %d loads were refused", used, refused)
 	}
 	small := create("small", 10)
-	l := limitCatalog(real, memory, "small")
+	l := limitCatalog(real, limits, "small")
 	if _, err := l.LoadTable(t.Context(), small); err != nil {
 		t.Errorf("an ordinary table: %v", err)
 	}
@@ -70,7 +71,17 @@ func TestLargeMetadataLeaveRoomForOtherTables(t *testing.T) {
 	for _, l := range append(loaded, l) {
 		l.release()
 	}
-	if used := memory.Used(); used != 0 {
+	if used := memory.Used() + limits.medium.Used(); used != 0 {
 		t.Errorf("%d bytes are still counted", used)
+	}
+}
+
+func TestManyMediumTablesShareALimit(t *testing.T) {
+	limits, ident := newMetadataLimits(nil), catalog.Ident{Name: "t"}
+	for i := range 500 {
+		_ = limitCatalog(nil, limits, strings.Repeat("x", i+1)).hold(ident, metadataOwnBytes) // most are refused
+	}
+	if err := limitCatalog(nil, limits, "usual").hold(ident, metadataUsualBytes); err != nil || limits.all.Used() > 2*metadataBytesMax {
+		t.Errorf("the tables take %d bytes, and a usual one gets %v", limits.all.Used(), err)
 	}
 }

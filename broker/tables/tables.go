@@ -147,7 +147,7 @@ type Tables struct {
 	names    tableNames
 	forks    forkCache
 	// metadata is for the metadata of all tables that are written here.
-	metadata *fair.Limit
+	metadata metadataLimits
 	loaded   commit.LoadedTables
 	keys     *upsert.IndexStore
 	// writerCalls is for the loads that wait for other brokers.
@@ -189,7 +189,7 @@ type tableWriter struct {
 // Open opens the catalog in the bucket. Follow starts the committers.
 func Open(cfg Config) (*Tables, error) {
 	t := &Tables{cfg: cfg, work: turns.NewPool(cfg.Memory.Size(memory.TableWork)), writerCalls: fair.New(fair.Config{Max: callsMax}),
-		topics: map[record.TopicID]*tableWriter{}, metadata: newMetadataLimit(),
+		topics: map[record.TopicID]*tableWriter{}, metadata: newMetadataLimits(cfg.Memory),
 		ending: map[chan struct{}]catalog.Ident{}}
 	t.backpressure.log, t.lane = cfg.Log, cfg.Pacer.Lane(pacing)
 	t.Final.t, t.leaders = t, leaderClient{t, fair.New(fair.Config{Max: callsMax})}
