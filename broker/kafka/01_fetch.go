@@ -60,8 +60,7 @@ const (
 	fetchIDsMin       = 13 // the first version that names topics by id
 	fetchLeaderMin    = 12
 	fetchEndpointsMin = 16
-	// grantBytesMin is the least memory that is reserved for an answer. The first batch is read
-	// whatever its size is, and few are larger.
+	// grantBytesMin is the least memory that is reserved for an answer. Few batches are larger.
 	grantBytesMin = 1 << 20
 	// fetchedBytes is about the memory for a partition while the answer is written, in addition to its
 	// records.
@@ -93,9 +92,10 @@ type fetch struct {
 	endpoints   []byte        // the tags of the answer; nil for none
 	answered    answeredTopics
 	cold        coldFetch
-	partsMemory memoryCharge     // of parts, until the answer is written
-	kept        memoryCharge     // of the buffers that the next Fetch reuses
-	reader      *coldread.Reader // outlasts the Fetch; nil until a partition is cold
+	reserve     func(context.Context, int) bool // conn.reserveBatch
+	partsMemory memoryCharge                    // of parts, until the answer is written
+	kept        memoryCharge                    // of the buffers that the next Fetch reuses
+	reader      *coldread.Reader                // outlasts the Fetch; nil until a partition is cold
 }
 
 // fetchedPartition is one partition of a Fetch, with its result.
@@ -260,6 +260,16 @@ func (c *conn) grantFetch(ctx context.Context) bool {
 	return n > 0
 }
 
+// reserveBatch waits for the memory of an answer's first batch, if that exceeds the reservation.
+func (c *conn) reserveBatch(ctx context.Context, bytes int) bool {
+	if bytes > c.fetch.granted {
+		c.holdFetch(0) // two Fetches must not wait for each other
+		n, _ := c.memory.fetched.Take(ctx, int64(bytes), int64(bytes))
+		c.fetch.granted = int(n)
+	}
+	return bytes <= c.fetch.granted
+}
+
 // holdFetch corrects the reservation to n bytes.
 func (c *conn) holdFetch(n int) {
 	c.memory.fetched.Add(int64(n - c.fetch.granted))
@@ -336,7 +346,7 @@ func (s *Server) readFetch(ctx context.Context, r *request, f *fetch, p *fetched
 	others := f.size - p.size
 	want := logio.ReadRequest{
 		Offset: p.want.offset, Isolation: f.isolation, CurrentEpoch: p.want.currentEpoch, Follower: f.rack != "", Bucket: logio.SkipBucket,
-		BytesMax: max(min(p.want.bytesMax, f.wanted-others, f.granted-others), 0), MinOne: others == 0 && !f.tooLarge,
+		BytesMax: max(min(p.want.bytesMax, f.wanted-others, f.granted-others), 0), MinOne: others == 0 && !f.tooLarge, Reserve: f.reserve,
 	}
 	log := consumerLog{p.log, f.stored}
 	res, err := log.Read(ctx, want)
@@ -350,6 +360,7 @@ func (s *Server) readFetch(ctx context.Context, r *request, f *fetch, p *fetched
 		}
 	}
 	if err == nil && res.Cold {
+		want.Reserve = nil // cold reads have a pool of their own
 		res, err = r.from.readCold(ctx, p, want)
 	}
 	if err == nil && f.batchLimit > 0 && res.Size() > f.batchLimit {

@@ -181,6 +181,13 @@ func (f *shareFetch) openCold(ctx context.Context) {
 	})
 }
 
+// reserveBatch waits for the memory of a large first batch. The answer makes two copies of it.
+func (f *shareFetch) reserveBatch(ctx context.Context, bytes int) bool {
+	c := f.answer.r.from
+	c.setAnswerMemory(0) // two requests must not wait for each other
+	return c.awaitAnswerMemory(ctx, 3*bytes)
+}
+
 // run reads until there is something, time is up, or ctx ends.
 func (f *shareFetch) run(ctx context.Context) {
 	s, r := f.answer.s, f.answer.r
@@ -267,7 +274,7 @@ func (f *shareFetch) acquire(ctx context.Context, id record.PartitionID, p *shar
 	c := f.answer.r.from
 	given, batches, err = p.Fetch(ctx, share.AcquireRequest{
 		Member: f.member.ID, Records: int(f.m.MaxRecords) - f.records, Exact: f.m.ShareAcquireMode == 1, BatchSize: int(f.m.BatchSize),
-		BytesMax: min(f.max-f.size, shareReadBytesMax), MinOne: f.size == 0,
+		BytesMax: min(f.max-f.size, shareReadBytesMax), MinOne: f.size == 0, Reserve: f.reserveBatch,
 		ReadCold: func(log share.Log, want logio.ReadRequest, o logio.Offsets) (logio.ReadResult, error) {
 			res, err := c.coldReader().Read(coldread.Request{ReadRequest: want, ID: id, Log: log, Offsets: o, PartitionBytes: shareReadBytesMax})
 			cold = res.Cold

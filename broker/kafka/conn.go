@@ -113,6 +113,7 @@ func newConn(s *Server, nc net.Conn, ip netip.Addr) *conn {
 		appending:  access{by: s.cfg.Authorizer}, answering: access{by: s.cfg.Authorizer},
 	}
 	c.appending.memory.of, c.answering.memory.of, c.fetch.kept.of = &c.memory.kept, &c.memory.kept, &c.memory.kept
+	c.fetch.reserve = c.reserveBatch
 	return c
 }
 

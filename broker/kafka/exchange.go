@@ -185,7 +185,8 @@ func (x *exchange) finish(c *conn, live, patience context.Context) answer {
 		return c.finishFetch(patience, x)
 	default:
 		// The size of such an answer is known only when it is built, so each client builds few at once.
-		if x.api.grows && !x.api.waits && x.key != int16(kmsg.DescribeQuorum) { // that one waits for the controller
+		// Those that wait for other brokers would keep their turn for too long.
+		if x.api.grows && !x.api.waits && x.key != int16(kmsg.DescribeQuorum) && x.key != int16(kmsg.DescribeShareGroupOffsets) {
 			turn := c.s.limits.building.Reserve(live, c.counted.Load().client, 1)
 			if turn == nil {
 				return answer{cut: true}

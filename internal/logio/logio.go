@@ -5,6 +5,7 @@
 package logio
 
 import (
+	"context"
 	"errors"
 
 	"tidewater/internal/limit/fair"
@@ -230,6 +231,9 @@ type ReadRequest struct {
 	Follower bool
 	// Bucket says how to read records that only the bucket has.
 	Bucket BucketMode
+	// Reserve, if not nil, is called before a large first batch that exceeds BytesMax is read from the
+	// disk. It may wait for memory. If it returns false, the read returns nothing.
+	Reserve func(ctx context.Context, bytes int) bool
 }
 
 // BucketMode is a way to read records that only the bucket has.

@@ -1,6 +1,7 @@
 package share
 
 import (
+	"context"
 	"time"
 
 	"tidewater/internal/logio"
@@ -18,6 +19,8 @@ type AcquireRequest struct {
 	BatchSize int
 	BytesMax  int
 	MinOne    bool // return the first record batch whatever its size is
+	// Reserve is logio.ReadRequest.Reserve.
+	Reserve func(ctx context.Context, bytes int) bool
 	// ReadCold, if not nil, returns what is ready of records that only the bucket has. It gets the
 	// request and the offsets with which the log has answered. Without it, Fetch waits for the bucket.
 	ReadCold func(Log, logio.ReadRequest, logio.Offsets) (logio.ReadResult, error)

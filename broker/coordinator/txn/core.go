@@ -99,7 +99,7 @@ func (c *core) remove(t *transaction) {
 	if c.txns[t.id] == t {
 		delete(c.txns, t.id)
 		c.alarms.Cancel(t) // the alarm would keep the id in memory
-		if !c.dropped { // else Resign has released it
+		if !c.dropped {    // else Resign has released it
 			c.ids.Add(t.from, -t.size())
 		}
 	}

@@ -655,3 +655,21 @@ func TestSmallReadHoldsNoBuffer(t *testing.T) {
 		}
 	}
 }
+
+func TestLargeFirstBatchIsReservedBeforeItIsRead(t *testing.T) {
+	w := newWorld(t)
+	w.budget, w.fileBytes, w.settings.MaxMessageBytes = NewBudget(1<<30, 0), 64<<20, 4<<20
+	w.open()
+	large := w.batch(1, 2<<20, nil)
+	w.p.Append(logio.AppendRequest{Batch: large, Acks: logio.AcksAll, Done: func(logio.AppendResult) {}})
+	w.step()
+	w.write(false)
+	for want, granted := range []bool{false, true} {
+		asked := 0
+		res, err := w.p.Read(t.Context(), logio.ReadRequest{BytesMax: 1, MinOne: true, CurrentEpoch: -1,
+			Reserve: func(_ context.Context, bytes int) bool { asked = bytes; return granted }})
+		if err != nil || asked != len(large) || len(res.Batches) != want {
+			t.Errorf("granted is %t: %d batches after asking for %d bytes, %v", granted, len(res.Batches), asked, err)
+		}
+	}
+}

@@ -24,7 +24,7 @@ func (p *Partition) Read(ctx context.Context, r logio.ReadRequest) (logio.ReadRe
 	if err != nil {
 		return res, err
 	}
-	g := readState{at: r.Offset, limit: res.Offsets.End(r.Isolation), left: r.BytesMax, minOne: r.MinOne, mode: r.Bucket}
+	g := readState{at: r.Offset, limit: res.Offsets.End(r.Isolation), left: r.BytesMax, minOne: r.MinOne, mode: r.Bucket, reserve: r.Reserve}
 	if err := p.gather(ctx, &g); err != nil {
 		return res, err
 	}
@@ -103,6 +103,7 @@ type readState struct {
 	mode      logio.BucketMode
 	skipped   bool // the next batch is in the bucket, and mode is SkipBucket
 	ahead     *logio.ReadAhead
+	reserve   func(ctx context.Context, bytes int) bool // see logio.ReadRequest
 	readLease
 }
 
@@ -177,7 +178,7 @@ func (p *Partition) gather(ctx context.Context, g *readState) error {
 		before, remote := g.at, g.at < local
 		var err error
 		if !remote {
-			err = p.gatherLocal(g, tail)
+			err = p.gatherLocal(ctx, g, tail)
 			if errors.Is(err, logio.ErrOffsetOutOfRange) && p.trimmedPast(g.at) {
 				// Retention has deleted the segment in the meantime. Try again: now the offset is below
 				// localStart.
@@ -204,9 +205,12 @@ func (p *Partition) gather(ctx context.Context, g *readState) error {
 }
 
 // gatherLocal reads from the segments on this disk. Memory has the log from tail on.
-func (p *Partition) gatherLocal(g *readState, tail record.Offset) error {
+func (p *Partition) gatherLocal(ctx context.Context, g *readState, tail record.Offset) error {
 	if g.lease == nil {
 		g.lease = &segment.Lease{Ahead: g.ahead}
+	}
+	if one, reserve := g.one(), g.reserve; reserve != nil {
+		g.lease.Admit = func(bytes int) bool { return one && reserve(ctx, bytes) }
 	}
 	batches, err := p.segments.ReadLeased(g.at, g.left, min(g.limit, tail), g.lease)
 	if err == nil && len(batches) == 0 && tail < g.limit {

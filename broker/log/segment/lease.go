@@ -30,6 +30,9 @@ const firstCarvedBytes = 256 << 10
 type Lease struct {
 	// Ahead, if not nil, lets a read continue where the one before has ended.
 	Ahead *logio.ReadAhead
+	// Admit, if not nil, decides whether to read a first batch that exceeds both the read's limit and
+	// the largest buffer. If it returns false, the read returns nothing.
+	Admit func(bytes int) bool
 
 	cache *Cache
 	bufs  [][]byte

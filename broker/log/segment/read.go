@@ -152,6 +152,10 @@ func (r *collector) take(w *walker, p *logFile) error {
 			r.done = true // if the header is wrong, the read that begins here finds it
 			return nil
 		}
+		if admit := r.lease.Admit; admit != nil && h.NextOffset() > r.offset && h.Size() > max(r.left, readBufferBytes) && !admit(int(h.Size())) {
+			r.done = true
+			return nil
+		}
 		// A reference has a checksum of its own, so its header can be trusted without the batch. The
 		// header stands for the batch until fetch.
 		b := h
