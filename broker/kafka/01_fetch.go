@@ -299,7 +299,7 @@ func (f *fetch) done(enough int) bool {
 // openFetch finds the log of a partition.
 func (s *Server) openFetch(r *request, f *fetch, p *fetchedPartition, version int16) {
 	p.end.Epoch, p.leader.node, p.preferred = -1, -1, -1
-	t, err := s.resolveFor(r, auth.Read, []byte(p.want.name), p.want.id, version >= fetchIDsMin)
+	t, err := s.resolveFor(r, auth.Read, cutName(p.want.name), p.want.id, version >= fetchIDsMin)
 	if err == nil {
 		p.topic = t.id
 		p.log, err = s.partition(t, p.want.partition)
@@ -319,7 +319,7 @@ func (s *Server) forbidFetch(r *request, f *fetch, version int16) {
 		if p.log == nil {
 			continue
 		}
-		if _, err := s.resolveFor(r, auth.Read, []byte(p.want.name), p.want.id, version >= fetchIDsMin); err != nil {
+		if _, err := s.resolveFor(r, auth.Read, cutName(p.want.name), p.want.id, version >= fetchIDsMin); err != nil {
 			s.failFetch(r, f, p, err)
 		}
 	}
@@ -406,7 +406,7 @@ func (s *Server) nameLeaders(ctx context.Context, r *request, f *fetch) {
 	h := newLeaderHints(ctx, r, hintWait)
 	for i := range f.parts {
 		p := &f.parts[i]
-		p.leader = s.hint(h, p.code, []byte(p.want.name), p.want.id, r.version >= fetchIDsMin, p.want.partition)
+		p.leader = s.hint(h, p.code, cutName(p.want.name), p.want.id, r.version >= fetchIDsMin, p.want.partition)
 	}
 	if h.named != nil && r.version >= fetchEndpointsMin {
 		f.endpoints = s.appendEndpoints(r, nil, h.named)

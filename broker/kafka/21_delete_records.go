@@ -30,8 +30,11 @@ func (s *Server) deleteRecords(ctx context.Context, r *request, m *kmsg.DeleteRe
 		rt.Topic = t.Topic
 		// Fix all offsets first, so that one commit of the topic's table covers them.
 		trims, refusals := make([]trimFunc, len(t.Partitions)), make([]error, len(t.Partitions))
+		topic, err := s.resolveFor(r, auth.Delete, []byte(t.Topic), record.TopicID{}, false)
 		for i, p := range t.Partitions {
-			trims[i], refusals[i] = s.planTrim(r, t.Topic, p)
+			if refusals[i] = err; err == nil {
+				trims[i], refusals[i] = s.planTrim(topic, p)
+			}
 		}
 		for i, p := range t.Partitions {
 			rp := kmsg.NewDeleteRecordsResponseTopicPartition()
@@ -53,11 +56,7 @@ func (s *Server) deleteRecords(ctx context.Context, r *request, m *kmsg.DeleteRe
 // trimFunc deletes records of one partition, and returns its log start.
 type trimFunc func(context.Context) (record.Offset, error)
 
-func (s *Server) planTrim(r *request, topic string, p kmsg.DeleteRecordsRequestTopicPartition) (trimFunc, error) {
-	t, err := s.resolveFor(r, auth.Delete, []byte(topic), record.TopicID{}, false)
-	if err != nil {
-		return nil, err
-	}
+func (s *Server) planTrim(t topicRef, p kmsg.DeleteRecordsRequestTopicPartition) (trimFunc, error) {
 	if t.internal {
 		return nil, refuse(kerr.PolicyViolation, "clients cannot delete records of internal topics")
 	}

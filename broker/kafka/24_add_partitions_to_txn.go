@@ -86,7 +86,7 @@ const addBatchMin = 4
 
 // addable says why a client cannot bring a partition into a transaction.
 func (s *Server) addable(r *request, topic string, partition int32) error {
-	t, err := s.resolveFor(r, auth.Write, []byte(topic), record.TopicID{}, false)
+	t, err := s.resolveFor(r, auth.Write, cutName(topic), record.TopicID{}, false)
 	if err == nil && t.internal {
 		// Its marker would come into a log that is the coordinators' own. A group's
 		// offsets are added by AddOffsetsToTxn.

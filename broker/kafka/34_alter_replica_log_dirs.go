@@ -56,7 +56,7 @@ func (s *Server) alterReplicaLogDirs(_ context.Context, r *request, m *kmsg.Alte
 }
 
 func (s *Server) moveReplica(topic string, partition int32, dir string) error {
-	t, err := s.resolve([]byte(topic), record.TopicID{}, false)
+	t, err := s.resolve(cutName(topic), record.TopicID{}, false)
 	if err != nil {
 		return err
 	}

@@ -64,7 +64,7 @@ func (s *Server) electLeader(ctx context.Context, m *kmsg.ElectLeadersRequest, t
 	if err := checkElection(m); err != nil {
 		return err
 	}
-	t, err := s.resolve([]byte(topic), record.TopicID{}, false)
+	t, err := s.resolve(cutName(topic), record.TopicID{}, false)
 	if err != nil {
 		return err
 	}

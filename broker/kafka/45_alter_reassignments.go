@@ -63,7 +63,7 @@ func (s *Server) alterReassignments(ctx context.Context, r *request, m *kmsg.Alt
 func (s *Server) reassignment(m *kmsg.AlterPartitionAssignmentsRequest, topic string,
 	p kmsg.AlterPartitionAssignmentsRequestTopicPartition,
 ) (cluster.Reassignment, error) {
-	t, err := s.resolve([]byte(topic), record.TopicID{}, false)
+	t, err := s.resolve(cutName(topic), record.TopicID{}, false)
 	if err != nil {
 		return cluster.Reassignment{}, err
 	}

@@ -174,10 +174,16 @@ func kindName(kind auth.ResourceType) string {
 	return "cluster"
 }
 
+// cutName shortens a name that is too long for a topic. It is still too long, but cheap to copy for
+// each partition of a request.
+func cutName[T string | []byte](name T) []byte {
+	return []byte(name[:min(len(name), topicNameBytesMax+1)])
+}
+
 // resolveFor finds a topic to which the client wants to do o. Without the right, the error is the
 // same whether or not the topic exists. Ids are not secret.
 func (s *Server) resolveFor(r *request, o auth.Operation, name []byte, id record.TopicID, byID bool) (topicRef, error) {
-	name = name[:min(len(name), topicNameBytesMax+1)] // still no topic's name, but cheap to repeat for each partition
+	name = cutName(name)
 	t, err := s.resolve(name, id, byID)
 	asked := t.name
 	switch {
@@ -196,7 +202,7 @@ func (s *Server) resolveFor(r *request, o auth.Operation, name []byte, id record
 
 // findFor is resolveFor and partition, for requests that name topics.
 func (s *Server) findFor(r *request, o auth.Operation, topic string, partition int32) (Partition, error) {
-	t, err := s.resolveFor(r, o, []byte(topic[:min(len(topic), topicNameBytesMax+1)]), record.TopicID{}, false)
+	t, err := s.resolveFor(r, o, cutName(topic), record.TopicID{}, false)
 	if err != nil {
 		return nil, err
 	}

@@ -77,7 +77,8 @@ func (p *Partition) Fetch(ctx context.Context, want AcquireRequest) (given []Acq
 		return nil, nil, nil
 	}
 	defer p.end()
-	request := logio.ReadRequest{Offset: from, Isolation: g.Isolation, BytesMax: want.BytesMax, MinOne: want.MinOne, CurrentEpoch: p.epoch, Reserve: want.Reserve}
+	request := logio.ReadRequest{Offset: from, Isolation: g.Isolation, BytesMax: want.BytesMax, MinOne: want.MinOne, CurrentEpoch: p.epoch,
+		Reserve: want.Reserve}
 	if want.ReadCold != nil {
 		request.Bucket = logio.SkipBucket
 	}
