@@ -14,6 +14,8 @@ import (
 	"cel.dev/cel-go/common/types/ref"
 	"cel.dev/cel-go/common/types/traits"
 	"cel.dev/cel-go/interpreter"
+
+	"tidewater/internal/regexcost"
 )
 
 // CEL's cost alone does not bound a rule. It is counted after each call, it takes most calls on
@@ -172,7 +174,7 @@ var errPatterns = errors.New(`its patterns are too large: use fewer classes such
 
 // compile returns a call of matches with a constant pattern.
 func (p *patternCompiler) compile(call interpreter.InterpretableCall, text string) (interpreter.InterpretableCall, error) {
-	tree, err := syntax.Parse(text, syntax.Perl)
+	tree, err := regexcost.Parse(text)
 	if err != nil {
 		return nil, err
 	}

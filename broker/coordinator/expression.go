@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"regexp"
 	"regexp/syntax"
+
+	"tidewater/internal/regexcost"
 )
 
 // expressionMax limits a regular expression, in bytes and in steps. It is compiled and compared
@@ -19,7 +21,7 @@ func Expression(text string) (*regexp.Regexp, error) {
 	if len(text) > expressionMax {
 		return nil, errExpression
 	}
-	parsed, err := syntax.Parse(text, syntax.Perl)
+	parsed, err := regexcost.Parse(text)
 	if err != nil {
 		return nil, err // in words of what the client wrote
 	}

@@ -138,7 +138,7 @@ func (cs *connections) closeStalled(now time.Time) {
 	defer cs.mu.Unlock()
 	for c := range cs.all { // a set
 		// Requests behind the Fetch, which the broker has read already, hold memory as well as its records.
-		if wake := c.waiting.Load(); wake != nil && (c.inFlight.Load() > 1 || c.memory.fetched.Used() > 0 || c.memory.partitions.Blocks()) {
+		if wake := c.waiting.Load(); wake != nil && (c.inFlight.Load() > 1 || c.memory.fetched.Used() > 0 || c.memory.keepOthers(cs.memory)) {
 			c.hurried.Store(true)
 			loop.Wake(*wake)
 		}

@@ -126,10 +126,15 @@ func (c *conn) decode(ctx context.Context, h header, body []byte) (msg kmsg.Requ
 	if h.key == int16(kmsg.Envelope) { // to its schema, the call is plain bytes
 		named = min(envelopeMemory(body)/namedBytes, namedMax)
 	}
-	if named > namedFew && h.key != int16(kmsg.Fetch) { // which pays twenty bytes for each, and waits long
+	// A Fetch waits long. So it takes no memory for which others wait, unless it names more than an
+	// ordinary one of its size.
+	ordinaryFetch := h.key == int16(kmsg.Fetch) && named*fetchPartitionWireBytes <= len(body)
+	if named > namedFew && !ordinaryFetch {
 		if held, err = c.holdDecoded(ctx, named*namedBytes); err != nil {
 			return nil, held, err
 		}
+	} else if bytes := named * namedBytes; bytes > ownBytes && c.reading.of != nil {
+		c.arrived(bytes) // the client's next requests wait for it
 	}
 	if len(body) > trustBytesMin {
 		if n, _ := c.memory.decoding.Take(ctx, 1, 1); n == 0 {
@@ -153,7 +158,9 @@ const (
 	namedBytes = 64
 	// producedBytes is about the memory for a partition in a Produce request, with its answer.
 	producedBytes = 512
-	// Up to namedFew named things are not counted.
+	// fetchPartitionWireBytes is the least size of a partition in a Fetch request.
+	fetchPartitionWireBytes = 16
+	// Up to namedFew named things count as bytes of their request.
 	namedFew = 1000
 )
 

@@ -77,3 +77,19 @@ func TestPartitionsOfFetchesShareALimit(t *testing.T) {
 	}
 	until(t, "both are answered", func() bool { return w.limits.partitions.Used() == 0 })
 }
+
+func TestShortElementsAreCounted(t *testing.T) {
+	s := newServer(newWorld(newFakeCluster()).config().withDefaults())
+	forgets := fetchOf(12, "t", record.TopicID{}, 0)
+	forgets.ForgottenTopics = make([]kmsg.FetchRequestForgottenTopic, 5000)
+	tagged := &kmsg.MetadataRequest{Version: 9, Topics: make([]kmsg.MetadataRequestTopic, 900)}
+	for i := range tagged.Topics {
+		tagged.Topics[i].UnknownTags.Set(9, nil)
+	}
+	for _, m := range []kmsg.Request{forgets, tagged} {
+		_, held, err := entered(s, nil).decode(t.Context(), header{key: m.Key(), version: m.GetVersion()}, m.AppendTo(nil))
+		if err != nil || held.bytes < 300_000 {
+			t.Errorf("%s holds %d bytes: %v", apiName(m.Key()), held.bytes, err)
+		}
+	}
+}

@@ -114,8 +114,8 @@ const namedMax = 1 << 18
 const describedWeight = 4
 
 // tagsMax limits the tags of a request. Clients send a few. A tag of three bytes takes a hundred
-// times as much memory when it is decoded.
-const tagsMax = 1000
+// times as much memory when it is decoded, like tagWeight names.
+const tagsMax, tagWeight = 1000, 8
 
 // checkSchema checks a request's body, and counts what it names.
 func (a *api) checkSchema(version int16, body []byte) (named int, err error) {
@@ -125,7 +125,7 @@ func (a *api) checkSchema(version int16, body []byte) (named int, err error) {
 	if w.bad {
 		return 0, fmt.Errorf("%w: body of %s v%d", errMalformed, a.name, version)
 	}
-	return w.named, nil
+	return w.named + w.tagsSeen*tagWeight, nil
 }
 
 type schemaWalk struct {

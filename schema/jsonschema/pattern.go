@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	compiled "github.com/santhosh-tekuri/jsonschema/v6"
+
+	"tidewater/internal/regexcost"
 )
 
 // pattern is the source text of a regular expression. Equal texts are equal map keys.
@@ -25,6 +27,9 @@ func (p pattern) MatchString(s string) bool {
 // thousands of times the size of its text.
 const classesMax = 5_000
 
+// foldedPerClass characters of regexcost.Folded count like one class.
+const foldedPerClass = 256
+
 // patternCheck reads the patterns of one text, each once.
 type patternCheck struct {
 	read    map[string]bool
@@ -37,11 +42,13 @@ func (c *patternCheck) compile(text string) (compiled.Regexp, error) {
 	if c.read[text] {
 		return pattern(text), nil
 	}
-	if c.classes += strings.Count(strings.ToLower(text), `\p`); c.classes > classesMax {
-		return nil, fmt.Errorf(`more than %d classes such as \pL in one schema`, classesMax)
+	if c.classes += strings.Count(strings.ToLower(text), `\p`) + regexcost.Folded(text)/foldedPerClass; c.classes > classesMax {
+		return nil, fmt.Errorf(`more than %d classes such as \pL, or too many wide ranges after (?i), in one schema`, classesMax)
 	}
 	var fault *syntax.Error
-	if _, err := syntax.Parse(text, syntax.Perl); errors.As(err, &fault) {
+	if _, err := regexcost.Parse(text); errors.Is(err, regexcost.ErrFolded) {
+		return nil, err
+	} else if errors.As(err, &fault) {
 		switch fault.Code {
 		case syntax.ErrInvalidPerlOp, syntax.ErrInvalidEscape, syntax.ErrInvalidRepeatSize, syntax.ErrInvalidCharRange, syntax.ErrInvalidNamedCapture:
 		default:

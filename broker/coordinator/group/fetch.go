@@ -161,12 +161,13 @@ func (c *core) deleteOffsets(now time.Time, req *kmsg.OffsetDeleteRequest, denie
 	seen := map[topicPartition]bool{}
 	for _, t := range req.Topics {
 		topic := kmsg.OffsetDeleteResponseTopic{Topic: t.Topic}
+		isDenied, isRead := denied[t.Topic], reads[t.Topic]
 		for _, p := range t.Partitions {
 			part := kmsg.OffsetDeleteResponseTopicPartition{Partition: p.Partition}
-			switch at := (topicPartition{t.Topic, p.Partition}); {
-			case denied[t.Topic]:
+			switch at := (topicPartition{cutTopic(t.Topic), p.Partition}); {
+			case isDenied:
 				part.ErrorCode = kerr.TopicAuthorizationFailed.Code
-			case reads[t.Topic]:
+			case isRead:
 				part.ErrorCode = kerr.GroupSubscribedToTopic.Code
 			case !seen[at] && c.mayHaveOffset(g, at):
 				seen[at] = true

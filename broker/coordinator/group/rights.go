@@ -114,8 +114,12 @@ func (c *Config) topicOf(cl Client, o auth.Operation, version int16, name string
 	if !cl.may(o, auth.Topic, name) {
 		return topicName{code: kerr.TopicAuthorizationFailed.Code}
 	}
-	return topicName{name: name}
+	return topicName{name: cutTopic(name)}
 }
+
+// cutTopic shortens a name that is too long for a topic. It is still too long, but cheap to look up
+// for each partition of a request.
+func cutTopic(name string) string { return name[:min(len(name), 256)] }
 
 // deniedTopics returns the topics of a request to which the client may not do o, nil if there are
 // none.

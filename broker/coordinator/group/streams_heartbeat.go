@@ -57,7 +57,10 @@ func (c *core) checkStreams(req *kmsg.StreamsGroupHeartbeatRequest) *refusal {
 	}
 	invalid := func(why string) *refusal { return refuse(kerr.InvalidRequest, "%s", why) }
 	told := [roles]bool{req.ActiveTasks != nil, req.StandbyTasks != nil, req.WarmupTasks != nil}
+	longID := func(t kmsg.TaskIDs) bool { return len(t.SubtopologyID) > subtopologyIDBytesMax }
 	switch {
+	case slices.ContainsFunc(req.ActiveTasks, longID) || slices.ContainsFunc(req.StandbyTasks, longID):
+		return invalid(fmt.Sprintf("A task names a subtopology with more than %d bytes. Use the ids of the topology.", subtopologyIDBytesMax))
 	case req.InstanceID != nil:
 		return invalid("Static membership is not yet supported.")
 	case len(req.WarmupTasks) > 0:

@@ -1,0 +1,54 @@
+// Package regexcost weighs a user's regular expression before Go parses it. With the flag i, the
+// parser visits each character of a range, so an expression of 4 kB can take seconds.
+package regexcost
+
+import (
+	"errors"
+	"regexp"
+	"regexp/syntax"
+	"strconv"
+	"unicode/utf8"
+)
+
+// foldedMax allows all of Unicode once, which takes about 10 ms.
+const foldedMax = 1 << 17
+
+// ErrFolded means that an expression would take too long to parse.
+var ErrFolded = errors.New("the expression ignores case, and its ranges of characters are too wide: remove (?i), or use fewer ranges")
+
+var (
+	ignoresCase = regexp.MustCompile(`\(\?[a-zA-Z-]*i`)
+	// wideEnd finds the upper ends of ranges beyond ASCII.
+	wideEnd = regexp.MustCompile(`-(?:\\x\{([0-9a-fA-F]+)\}|([^\x00-\x7f]))`)
+)
+
+// Folded returns about how many characters the parser visits at most. It stops counting above the
+// limit of Parse.
+func Folded(text string) (n int) {
+	if !ignoresCase.MatchString(text) {
+		return 0
+	}
+	for n <= foldedMax {
+		at := wideEnd.FindStringSubmatchIndex(text)
+		if at == nil {
+			break
+		}
+		if at[2] >= 0 {
+			end, _ := strconv.ParseUint(text[at[2]:at[3]], 16, 31) // the maximum if it is too large
+			n += min(int(end), foldedMax)
+		} else {
+			end, _ := utf8.DecodeRuneInString(text[at[4]:])
+			n += min(int(end), foldedMax)
+		}
+		text = text[at[1]:]
+	}
+	return n
+}
+
+// Parse parses an expression as regexp.Compile does, or returns ErrFolded.
+func Parse(text string) (*syntax.Regexp, error) {
+	if Folded(text) > foldedMax {
+		return nil, ErrFolded
+	}
+	return syntax.Parse(text, syntax.Perl)
+}

@@ -1,0 +1,19 @@
+package regexcost
+
+import (
+	"errors"
+	"testing"
+)
+
+func TestWideRangesWithoutCaseAreRefused(t *testing.T) {
+	for text, want := range map[string]error{
+		`(?i)orders-[a-zà-ÿа-я\x{4e00}-\x{9fa5}]+`: nil,
+		`[B-\x{1e942}B-\x{1e942}]`:                 nil,
+		`(?i)[B-\x{1e942}B-\x{0001e942}]`:          ErrFolded,
+		"(?si:[B-\U0001e942B-\U0001e942])":         ErrFolded,
+	} {
+		if _, err := Parse(text); !errors.Is(err, want) {
+			t.Errorf("%s: %v, want %v", text, err, want)
+		}
+	}
+}
