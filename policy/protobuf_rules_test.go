@@ -90,7 +90,7 @@ func randomMessage(r *rand.Rand, depth int) string {
 // only on an Any, or with an enum on the right of <.
 func TestRulesAgreeWithCELsProtobuf(t *testing.T) {
 	w := newWorld(t)
-	file, err := protobuf.ParseFile(ruleSchema(), nil)
+	file, _, err := protobuf.ParseFile(ruleSchema(), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
