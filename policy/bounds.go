@@ -178,6 +178,10 @@ func (p *patternCompiler) compile(call interpreter.InterpretableCall, text strin
 	if err != nil {
 		return nil, err
 	}
+	// The program is the exact measure, but it is built with all repetitions written out.
+	if regexcost.Steps(tree)*instructionBytes > 4*patternBytesMax {
+		return nil, errPatterns
+	}
 	program, err := syntax.Compile(tree.Simplify())
 	if err != nil {
 		return nil, err

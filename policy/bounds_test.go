@@ -59,6 +59,7 @@ func TestRuleIsCheapToCompile(t *testing.T) {
 		`[1].map(a, {{a: a}: {a: a}}) == []`:                         "must be constants",
 		`key.matches(r"^` + strings.Repeat(`\pL`, 100) + `$")`:       "patterns are too large",
 		strings.Repeat(`key.matches("a{900}") || `, 3) + "true":      "patterns are too large",
+		`key.matches("(` + strings.Repeat("a", 980) + `){1000}")`:    "patterns are too large",
 		`value.s.matches(value.pattern)`:                             "must be a string in quotes",
 	} {
 		var err error

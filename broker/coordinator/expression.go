@@ -3,7 +3,6 @@ package coordinator
 import (
 	"fmt"
 	"regexp"
-	"regexp/syntax"
 
 	"tidewater/internal/regexcost"
 )
@@ -25,23 +24,8 @@ func Expression(text string) (*regexp.Regexp, error) {
 	if err != nil {
 		return nil, err // in words of what the client wrote
 	}
-	if steps(parsed) > expressionMax {
+	if regexcost.Steps(parsed) > expressionMax {
 		return nil, errExpression
 	}
 	return regexp.Compile(`^(?:` + text + `)$`)
-}
-
-// steps is about how many characters an expression compares, repetitions written out.
-func steps(e *syntax.Regexp) int {
-	n := 1
-	if e.Op == syntax.OpLiteral {
-		n = len(e.Rune)
-	}
-	for _, part := range e.Sub {
-		n += steps(part)
-	}
-	if e.Op == syntax.OpRepeat {
-		n *= max(e.Min, e.Max, 1)
-	}
-	return n
 }

@@ -69,6 +69,7 @@ type produceCall struct {
 	parts           []producedPartition // of all topics, in order
 	delay           time.Duration       // the longest that Config.ProduceDelay returned; the reader's
 	counted         *traffic.Flow       // of the last topic for which the request was counted; the reader's
+	grown           memoryCharge        // of the batches that masks have made much larger
 	recorded        func()              // ends the admission to the audit log, nil without one; the reader's
 
 	mu        sync.Mutex // guards what follows and parts' results
@@ -168,7 +169,7 @@ func (s *Server) checkPart(r *request, call *produceCall, t producedTopic, i int
 		return false
 	}
 	if policed {
-		p.applyPolicy(r, topic.whole)
+		p.applyPolicy(r, topic.whole, &call.grown)
 	}
 	p.log, p.topic, p.topicID, p.version = log, topic.name, topic.id, topic.whole.ConfigVersion
 	return record.Batch(p.records).Transactional()

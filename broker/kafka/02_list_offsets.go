@@ -6,7 +6,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"tidewater/internal/limit/fair"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 	"tidewater/security/auth"
@@ -125,16 +124,14 @@ func (s *Server) logToSearch(r *request, topic string, p kmsg.ListOffsetsRequest
 // search runs q on the request's own goroutine. A search by time first waits for a place.
 func (s *Server) search(ctx context.Context, r *request, q *offsetSearch) {
 	if q.byTime() {
-		var place fair.Share
-		s.searches.Join(&place, r.from.counted.Load().client)
-		defer place.Leave()
 		r.quotaUsage.stop()
-		got, _ := place.Take(ctx, 1, 1)
+		place := s.searches.Reserve(ctx, r.from.counted.Load().client, 1)
 		r.quotaUsage.start()
-		if got == 0 {
+		if place == nil {
 			q.err = ctx.Err()
 			return
 		}
+		defer place.Release()
 	}
 	q.run(ctx)
 }

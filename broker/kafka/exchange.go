@@ -254,6 +254,9 @@ func (x *exchange) release(c *conn) {
 	c.s.counters.pending.Add(-1)
 	x.held.release()
 	x.decoded.release()
+	if x.produce != nil {
+		x.produce.grown.release()
+	}
 }
 
 // appendAnswer encodes an answer with its header.

@@ -1,6 +1,8 @@
 package kafka
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -8,8 +10,11 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"tidewater/broker/cluster"
 	"tidewater/internal/limit/memory"
+	"tidewater/internal/logio"
 	"tidewater/internal/record"
+	"tidewater/policy"
 	"tidewater/security/auth"
 )
 
@@ -90,6 +95,26 @@ func TestShortElementsAreCounted(t *testing.T) {
 		_, held, err := entered(s, nil).decode(t.Context(), header{key: m.Key(), version: m.GetVersion()}, m.AppendTo(nil))
 		if err != nil || held.bytes < 300_000 {
 			t.Errorf("%s holds %d bytes: %v", apiName(m.Key()), held.bytes, err)
+		}
+	}
+}
+
+// inflating is a policy whose masks make each batch a megabyte.
+type inflating struct{ Policies }
+
+func (inflating) Apply(context.Context, *cluster.Topic, policy.Request) (record.Batch, error) {
+	return make(record.Batch, 1<<20), nil
+}
+
+func TestMaskedBatchesCountForTheirRequest(t *testing.T) {
+	cfg := newWorld(newFakeCluster()).config()
+	cfg.Memory, cfg.Policies = requestPools(4<<20), inflating{}
+	c := entered(newServer(cfg.withDefaults()), nil)
+	var grown memoryCharge
+	for i := range 6 {
+		p := producedPartition{records: batchOf(t, 1, record.None)}
+		if p.applyPolicy(&request{from: c, who: c.who}, &cluster.Topic{}, &grown); errors.Is(p.refusal, logio.ErrNotChecked) != (i >= 4) {
+			t.Errorf("batch %d: %v", i, p.refusal)
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"tidewater/broker/cluster"
+	"tidewater/internal/logio"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
 	"tidewater/policy"
@@ -27,7 +28,7 @@ type Policies interface {
 //
 // A refused batch goes to the log, too, as a header. Only the log knows whether it has stored the
 // batch before the policy changed.
-func (p *producedPartition) applyPolicy(r *request, t *cluster.Topic) {
+func (p *producedPartition) applyPolicy(r *request, t *cluster.Topic, grown *memoryCharge) {
 	s, sent := r.from.s, record.Batch(p.records)
 	var stored record.Batch
 	if p.replayed && r.needCluster(auth.Alter) != nil {
@@ -35,6 +36,10 @@ func (p *producedPartition) applyPolicy(r *request, t *cluster.Topic) {
 			"%s needs an ACL for the operation Alter on the cluster, because a replay keeps the hashes in the records of topic %s", r.who.Principal, t.Name))
 	} else {
 		stored, p.refusal = s.cfg.Policies.Apply(s.cutting, t, policy.Request{Batch: sent, Client: r.from.counted.Load().client, Replay: p.replayed})
+	}
+	// The request keeps the result until its answer. It must not wait for memory while it holds some.
+	if grown.of = &r.from.memory.large; p.refusal == nil && len(stored) > 2*len(sent) && !grown.tryGrow(grown.bytes+len(stored)) {
+		p.refusal = fmt.Errorf("%w: the masked batches take too much memory; send this one again", logio.ErrNotChecked)
 	}
 	if p.refusal != nil {
 		// Some clients, such as franz-go, drop the message of the answer.

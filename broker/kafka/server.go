@@ -33,7 +33,7 @@ type Server struct {
 	lines       *loglimit.Lines
 
 	// searches limits how many requests search logs by time at once.
-	searches *fair.Limit
+	searches *fair.Capped
 	helpers  *fair.Limit // see withHelpers
 
 	draining context.Context // ended by Close: no new request is read
@@ -70,7 +70,7 @@ func newServer(cfg Config) *Server {
 	s := &Server{
 		cfg: cfg, log: cfg.Log,
 		leaders:     newLeaders(&cfg),
-		searches:    fair.New(fair.Config{Max: searchesMax}),
+		searches:    fair.NewTurns(searchesMax, searchesMax*3/4),
 		helpers:     fair.New(fair.Config{Max: helpersMax}),
 		sessions:    newFetchSessions(cfg.FetchSessionsMax, cfg.FetchSessionPartitionsMax),
 		producerIDs: newProducerIDs(),

@@ -52,3 +52,18 @@ func Parse(text string) (*syntax.Regexp, error) {
 	}
 	return syntax.Parse(text, syntax.Perl)
 }
+
+// Steps is about how many characters an expression compares, repetitions written out.
+func Steps(e *syntax.Regexp) int {
+	n := 1
+	if e.Op == syntax.OpLiteral {
+		n = len(e.Rune)
+	}
+	for _, part := range e.Sub {
+		n += Steps(part)
+	}
+	if e.Op == syntax.OpRepeat {
+		n *= max(e.Min, e.Max, 1)
+	}
+	return n
+}

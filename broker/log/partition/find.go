@@ -139,6 +139,9 @@ func (s *search) findFrom(ctx context.Context, from, end record.Offset, wanted f
 			if b.Control() {
 				continue
 			}
+			if err := ctx.Err(); err != nil { // a batch of 6 kB can take a second
+				return none, err
+			}
 			for one := range r.Heads(b) {
 				if one.Offset >= from && wanted(one) {
 					return logio.FoundOffset{Offset: one.Offset, Timestamp: one.Timestamp, Epoch: b.Epoch()}, nil
