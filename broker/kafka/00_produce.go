@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -72,10 +73,11 @@ type produceCall struct {
 	grown           memoryCharge        // of the batches that masks have made much larger
 	recorded        func()              // ends the admission to the audit log, nil without one; the reader's
 
-	mu        sync.Mutex // guards what follows and parts' results
-	pending   int        // appends without an answer
-	abandoned bool       // the answer is written: later results are dropped
-	done      chan struct{}
+	mu          sync.Mutex // guards what follows and parts' results
+	pending     int        // appends without an answer
+	abandoned   bool       // the answer is written: later results are dropped
+	faultsBytes int        // see keepError
+	done        chan struct{}
 }
 
 type producedTopic struct {
@@ -266,11 +268,39 @@ func (p *produceCall) finish(i int, r logio.AppendResult) {
 		return
 	}
 	part.answered = true
-	part.err, part.base, part.appendTime, part.logStart = r.Err, r.BaseOffset, r.AppendTime, r.LogStart
+	part.err, part.base, part.appendTime, part.logStart = p.keepError(r.Err), r.BaseOffset, r.AppendTime, r.LogStart
 	part.records = nil
 	if p.pending--; p.pending == 0 {
 		close(p.done)
 	}
+}
+
+// faultsBytesMax limits the lists of refused records in one request. A batch of 90 bytes can have
+// 10,000 such records.
+const faultsBytesMax = 128 << 10
+
+// keepError counts the list of records in an error. After faultsBytesMax, it returns an error that
+// names only the first record. It needs mu.
+func (p *produceCall) keepError(err error) error {
+	refused, ok := errors.AsType[*logio.BatchError](err)
+	if !ok || len(refused.Records) == 0 {
+		return err
+	}
+	if p.faultsBytes > faultsBytesMax {
+		return &logio.BatchError{Err: refused.Err, Records: []int32{refused.Records[0]}}
+	}
+	p.faultsBytes += 4 * len(refused.Records)
+	for _, reason := range refused.Reasons {
+		p.faultsBytes += len(reason)
+	}
+	return err
+}
+
+// resultsBytes returns about the memory for the results of the request, as far as they are known.
+func (p *produceCall) resultsBytes() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return min(len(p.parts), namedFew)*producedBytes + p.faultsBytes // more partitions count in another pool
 }
 
 // ready reports whether all appends have their results, or the client wants none.

@@ -99,6 +99,7 @@ func (c *conn) receive(ctx context.Context, f frame) (*exchange, error) {
 	if x.produce != nil {
 		x.access = &c.appending
 		c.s.beginProduce(&x.request, x.produce)
+		c.countExtra(x.produce.resultsBytes())
 	} else if x.msg, x.decoded, err = c.decode(ctx, h, body.b); err == nil {
 		c.logIn(x)
 	}
@@ -133,8 +134,8 @@ func (c *conn) decode(ctx context.Context, h header, body []byte) (msg kmsg.Requ
 		if held, err = c.holdDecoded(ctx, named*namedBytes); err != nil {
 			return nil, held, err
 		}
-	} else if bytes := named * namedBytes; bytes > ownBytes && c.reading.of != nil {
-		c.arrived(bytes) // the client's next requests wait for it
+	} else {
+		c.countExtra(named * namedBytes)
 	}
 	if len(body) > trustBytesMin {
 		if n, _ := c.memory.decoding.Take(ctx, 1, 1); n == 0 {

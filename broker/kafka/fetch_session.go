@@ -100,16 +100,18 @@ func (c *fetchSessions) size(m *kmsg.FetchRequest) (n int) {
 // begin fills f with the partitions to fetch: those of the request itself, or those of its session
 // with the changes in the request.
 func (c *fetchSessions) begin(m *kmsg.FetchRequest, f *fetch, now time.Time) error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
 	if m.Version < 7 || m.SessionEpoch == sessionEpochFinal || m.SessionEpoch == sessionEpochFirst {
 		if m.Version >= 7 && m.SessionID != 0 {
+			c.mu.Lock()
 			c.remove(c.byID[m.SessionID])
+			c.mu.Unlock()
 		}
 		f.wantSession = m.Version >= 7 && m.SessionEpoch == sessionEpochFirst
 		eachWant(m, f.merge)
 		return nil
 	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	s := c.byID[m.SessionID]
 	switch {
 	case s == nil:
@@ -139,9 +141,10 @@ func (c *fetchSessions) begin(m *kmsg.FetchRequest, f *fetch, now time.Time) err
 }
 
 // longNames reports whether a request has names that are too long for a topic. A session would
-// store them: 32 KB for each of its partitions.
+// store them or look them up: 32 KB for each of its partitions.
 func longNames(m *kmsg.FetchRequest) bool {
-	return slices.ContainsFunc(m.Topics, func(t kmsg.FetchRequestTopic) bool { return len(t.Topic) > topicNameBytesMax })
+	return slices.ContainsFunc(m.Topics, func(t kmsg.FetchRequestTopic) bool { return len(t.Topic) > topicNameBytesMax }) ||
+		slices.ContainsFunc(m.ForgottenTopics, func(t kmsg.FetchRequestForgottenTopic) bool { return len(t.Topic) > topicNameBytesMax })
 }
 
 func nextSessionEpoch(e int32) int32 {

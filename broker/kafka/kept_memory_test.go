@@ -118,3 +118,15 @@ func TestMaskedBatchesCountForTheirRequest(t *testing.T) {
 		}
 	}
 }
+
+func TestRequestKeepsFewListsOfRefusedRecords(t *testing.T) {
+	call := &produceCall{parts: make([]producedPartition, 100), pending: 100, done: make(chan struct{})}
+	var answer []byte
+	for i := range call.parts {
+		call.finish(i, logio.AppendResult{Err: &logio.BatchError{Err: logio.ErrInvalidRecord, Records: make([]int32, 10_000)}})
+		answer = appendAtFault(answer, call.parts[i].err, true)
+	}
+	if len(answer) > 2*call.resultsBytes() || len(answer) > 3*faultsBytesMax || !errors.Is(call.parts[99].err, logio.ErrInvalidRecord) {
+		t.Errorf("the lists have %d bytes, %d are counted, and the last error is %v", len(answer), call.resultsBytes(), call.parts[99].err)
+	}
+}

@@ -162,6 +162,14 @@ func (c *conn) arrived(n int) {
 	}
 }
 
+// countExtra counts memory that the current request takes besides its bytes, unless that is little.
+// It does not wait, but the client's next requests may.
+func (c *conn) countExtra(n int) {
+	if n > ownBytes && c.reading.of != nil {
+		c.arrived(n)
+	}
+}
+
 // holdDecoded waits for the memory of a decoded request that names many things.
 func (c *conn) holdDecoded(ctx context.Context, n int) (memoryCharge, error) {
 	if got, _ := c.memory.decoded.Take(ctx, int64(n), int64(n)); got == 0 {
