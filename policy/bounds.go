@@ -174,6 +174,10 @@ var errPatterns = errors.New(`its patterns are too large: use fewer classes such
 
 // compile returns a call of matches with a constant pattern.
 func (p *patternCompiler) compile(call interpreter.InterpretableCall, text string) (interpreter.InterpretableCall, error) {
+	// The time to parse a pattern counts like memory, so that it has a limit for the whole rule.
+	if p.bytes += regexcost.Folded(text) / 4; p.bytes > patternBytesMax {
+		return nil, errPatterns
+	}
 	tree, err := regexcost.Parse(text)
 	if err != nil {
 		return nil, err

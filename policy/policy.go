@@ -2,7 +2,6 @@ package policy
 
 import (
 	"fmt"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -35,10 +34,6 @@ type check struct {
 	violations atomic.Int64
 }
 
-// checking lets Compile compile one rule at a time. Each can allocate 32 MiB, and every request that
-// sets properties calls Compile.
-var checking sync.Mutex
-
 // Compile returns the policy of a topic, or a topicconfig.Fault.
 func Compile(topic string, cfg topicconfig.Policy) (*Policy, error) {
 	enforced := !cfg.CountOnly
@@ -50,9 +45,7 @@ func Compile(topic string, cfg topicconfig.Policy) (*Policy, error) {
 	}
 	add := func(property, kind string, rules []topicconfig.Rule, enforced bool) error {
 		for _, r := range rules {
-			checking.Lock()
 			compiled, err := compileRule(r.Expression)
-			checking.Unlock()
 			if err != nil {
 				return topicconfig.Fault{Name: property, Reason: fmt.Sprintf("rule %s: %v", r.Name, err)}
 			}

@@ -39,6 +39,9 @@ func (s *Server) group(ctx context.Context, r *request) kmsg.Response {
 // groupClient is the sender of a request, with its rights, for the coordinator of groups.
 func (r *request) groupClient() group.Client {
 	return group.Client{ID: r.clientID, Host: r.clientHost,
+		Turn: func(ctx context.Context, submit func()) {
+			r.from.s.limits.groups.Do(ctx, r.from.counted.Load().client, submit)
+		},
 		May: func(o auth.Operation, kind auth.ResourceType, name string) bool {
 			allowed := r.may(o, kind, name)
 			if !allowed && !r.failed {

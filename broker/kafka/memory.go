@@ -31,6 +31,7 @@ type limits struct {
 	partitions *fair.Limit  // bytes for the partitions of Fetches; a Fetch takes them before fetched
 	kept       *fair.Limit  // bytes that connections keep between requests; nobody waits for them
 	building   *fair.Capped // answers of unknown size that are built at the same time
+	groups     *fair.Capped // requests that hold the lock of all groups, or wait for it
 }
 
 const (
@@ -42,8 +43,8 @@ const (
 	// changesMax is half of what the controller accepts from one broker at a time. The other half is
 	// for the broker itself.
 	changesMax = 128
-	// buildingMax and buildingPerClient are the limits of limits.building.
-	buildingMax, buildingPerClient = 64, 2
+	// turnsMax and turnsPerClient are the limits of limits.building and limits.groups.
+	turnsMax, turnsPerClient = 64, 2
 	// overloadFactor: the memory of requests may reach this many times its limit. One client can begin
 	// ten thousand requests while there is memory, and then send them all.
 	overloadFactor = 4
@@ -69,7 +70,8 @@ func newLimits(cfg *Config, pressed func()) limits {
 
 		partitions: bytes(memory.FetchedPartitions, 0),
 		kept:       bytes(memory.ConnectionBuffers, ownBytes),
-		building:   fair.NewTurns(buildingMax, buildingPerClient),
+		building:   fair.NewTurns(turnsMax, turnsPerClient),
+		groups:     fair.NewTurns(turnsMax, turnsPerClient),
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 	"tidewater/broker/cluster"
 	"tidewater/broker/peer/rpc"
 	"tidewater/broker/replicas"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/limit/memory"
 	"tidewater/internal/logio"
 	"tidewater/internal/observe/loglimit"
@@ -110,6 +111,9 @@ func (p *Policies) policyOf(t *cluster.Topic) *topicPolicy {
 	return now
 }
 
+// compiling has the turns for a topic's first batch, which compiles the rules.
+var compiling = fair.NewTurns(2, 1)
+
 // Apply implements kafka.Policies.
 func (p *Policies) Apply(ctx context.Context, t *cluster.Topic, r policy.Request) (record.Batch, error) {
 	one := p.policyOf(t)
@@ -117,6 +121,8 @@ func (p *Policies) Apply(ctx context.Context, t *cluster.Topic, r policy.Request
 		return r.Batch, nil
 	}
 	one.compile.Do(func() {
+		// Other producers of the topic wait for this call, so it must not give up.
+		defer compiling.Reserve(context.WithoutCancel(ctx), r.Client, 1).Release()
 		if compiled, err := policy.Compile(one.name, one.parsed); err != nil {
 			one.failed.Store(&err)
 		} else {

@@ -3,6 +3,7 @@ package policies
 import (
 	"errors"
 	"slices"
+	"sync"
 
 	"github.com/spf13/pflag"
 
@@ -49,8 +50,16 @@ func (s *Settings) HashKeyIDs() ([]string, error) {
 	return keys.IDs(), err
 }
 
+// checking lets CheckPolicy compile one rule at a time, because each can allocate 32 MiB. Producers
+// never wait for it.
+var checking sync.Mutex
+
 // CheckPolicy implements cluster.Config.CheckPolicy.
 func (s *Settings) CheckPolicy(p topicconfig.Policy) (hashKey string, _ []topicconfig.Fault) {
+	if len(p.Rules)+len(p.TrialRules) > 0 {
+		checking.Lock()
+		defer checking.Unlock()
+	}
 	var fault topicconfig.Fault
 	if _, err := policy.Compile("", p); errors.As(err, &fault) {
 		return "", []topicconfig.Fault{fault}

@@ -350,6 +350,9 @@ func (in *instance) commit(ctx context.Context, c *Call) error {
 	return in.withEpoch(ctx, func() error { return in.kafka.Commit(ctx, &in.member, offsets) })
 }
 
+// metadataBytesMax limits the metadata in a list of offsets. JSON can take six bytes for each.
+const metadataBytesMax = 512 << 10
+
 // offsets returns what the group has committed.
 func (in *instance) offsets(ctx context.Context, body []byte) (any, error) {
 	positions := positionsOf(in.partitions)
@@ -364,8 +367,11 @@ func (in *instance) offsets(ctx context.Context, body []byte) (any, error) {
 		}
 	}
 	found, err := in.kafka.Committed(ctx, in.member.Group, positions)
-	list := []partitionJSON{}
+	list, metadataBytes := []partitionJSON{}, 0
 	for _, o := range found {
+		if metadataBytes += len(o.Metadata); metadataBytes > metadataBytesMax {
+			return nil, fault.New(fault.Invalid, "the metadata of these offsets have more than %d bytes; name fewer partitions", metadataBytesMax)
+		}
 		list = append(list, partitionJSON{o.Topic.Name, &o.Partition, &o.Offset, &o.Metadata})
 	}
 	return map[string]any{"offsets": list}, err

@@ -28,6 +28,8 @@ type classic struct {
 	initial     *initialDelay
 	// syncAt is when members without a SyncGroup are removed.
 	syncAt time.Time
+	// assigning is the last generation whose assignments were sent to the log, 0 for none.
+	assigning int32
 
 	deleted struct{ byID, instances, knows, pending int } // for deleteKey
 }

@@ -208,3 +208,15 @@ func TestStaticRejoinsInFlightAreBounded(t *testing.T) {
 		t.Errorf("%d bytes are still reserved", n)
 	}
 }
+
+func TestRepeatedSyncWritesTheGroupOnce(t *testing.T) {
+	w := newWorld(t)
+	j := w.answerTo(firstJoin("g", 3)).(*kmsg.JoinGroupResponse)
+	w.log.Hold = true
+	for range 10 {
+		w.answerTo(&kmsg.SyncGroupRequest{Group: "g", MemberID: j.MemberID, Generation: j.Generation})
+	}
+	if w.log.Release(); w.log.End != 1 {
+		t.Errorf("the log has %d records", w.log.End)
+	}
+}

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"context"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -33,6 +34,9 @@ type Client struct {
 	Sees func(kind auth.ResourceType, name string) bool
 	// Operations returns what the client may do to a resource, as the bits of Kafka's answers.
 	Operations func(kind auth.ResourceType, name string) int32
+	// Turn runs submit when it is the client's turn, or not at all if ctx ends first. All groups share
+	// one lock, and without turns a client would get it once for each of its connections.
+	Turn func(ctx context.Context, submit func())
 
 	// match is what the coordinator has matched with these rights for the request, or nil.
 	match *patternMatch

@@ -206,7 +206,13 @@ func hashTopics(names map[string]bool, topics Topics) uint64 {
 func hashWithRacks(names map[string]bool, topics Topics, racked bool) uint64 {
 	h := fnv.New64a()
 	write := func(b []byte) { _, _ = h.Write(b) } // a hash takes everything
-	for _, name := range slices.Sorted(maps.Keys(names)) {
+	// Members can name far more topics than exist, so only the existing ones are sorted.
+	existing := slices.DeleteFunc(slices.Collect(maps.Keys(names)), func(name string) bool {
+		_, _, ok := topics.ByName(name)
+		return !ok
+	})
+	slices.Sort(existing)
+	for _, name := range existing {
 		id, partitions, ok := topics.ByName(name)
 		if !ok {
 			continue

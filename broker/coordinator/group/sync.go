@@ -66,7 +66,7 @@ func (c *core) sync(now time.Time, req *kmsg.SyncGroupRequest, reply func(kmsg.R
 			c.refuseSync(m.sync, kerr.RebalanceInProgress.Code)
 		}
 		m.sync = w
-		if m.id == s.leader {
+		if m.id == s.leader && s.assigning != s.generation { // the first write also answers a repeated request
 			s.assign(now, m.client.Host, given)
 		}
 	default:
@@ -140,6 +140,7 @@ func (s *classicGroup) assign(now time.Time, host string, given []kmsg.SyncGroup
 		return
 	}
 	generation, release := s.generation, s.g.memoryBudget.reserve(host, more)
+	s.assigning = generation
 	s.c.write(s.g, now, []kv{s.record(now, assignments)}, func(now time.Time, code int16) {
 		release()
 		if s.c.dropped || s.g.classic() != s || s.g.state != completingRebalance || s.generation != generation {
