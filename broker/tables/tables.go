@@ -196,7 +196,7 @@ func Open(cfg Config) (*Tables, error) {
 	cfg.Memory.Track(memory.TableWork, t.work.Used)
 	t.tasks = newTasks(t)
 	t.forks = newForkCache(cfg.Forks)
-	t.logs = Logs{Replica: cfg.Replica, BucketEnd: cfg.Ends.OfLeader, Remote: t.remote}
+	t.logs = Logs{Replica: t.replica, BucketEnd: cfg.Ends.OfLeader, Remote: t.remote}
 	var err error
 	if t.external, err = openExternalCatalogs(t); err != nil {
 		return nil, err
