@@ -54,7 +54,7 @@ func (s *Server) streamsHeartbeat(ctx context.Context, r *request, m *kmsg.Strea
 
 func (s *Server) streamsAPIs() []api {
 	return []api{
-		{key: int16(kmsg.StreamsGroupHeartbeat), min: 0, max: 1, handle: on(s.streamsHeartbeat)},
+		{key: int16(kmsg.StreamsGroupHeartbeat), min: 0, max: 1, handle: on(s.streamsHeartbeat), grows: true},
 		{key: int16(kmsg.StreamsGroupDescribe), min: 0, max: 1, handle: s.group, grows: true},
 		{key: int16(kmsg.StreamsGroupTopologyDescriptionUpdate), min: 0, max: 0, handle: s.group},
 	}

@@ -71,7 +71,7 @@ func (s *Server) apiTable() map[int16]*api {
 		{key: int16(kmsg.WriteTxnMarkers), min: 1, max: 2, handle: on(s.writeTxnMarkers)},
 		{key: int16(kmsg.TxnOffsetCommit), min: 0, max: 6, handle: on(s.txnOffsetCommit)},
 		{key: int16(kmsg.DescribeProducers), min: 0, max: 0, handle: on(s.describeProducers), here: true, grows: true},
-		{key: int16(kmsg.DescribeTransactions), min: 0, max: 0, handle: on(s.describeTransactions)},
+		{key: int16(kmsg.DescribeTransactions), min: 0, max: 0, handle: on(s.describeTransactions), grows: true},
 		{key: int16(kmsg.ListTransactions), min: 0, max: 2, handle: on(s.listTransactions), grows: true},
 		{key: int16(kmsg.OffsetForLeaderEpoch), min: 2, max: 4, handle: on(s.offsetForLeaderEpoch), here: true},
 		{key: int16(kmsg.DescribeConfigs), min: 1, max: 4, handle: on(s.describeConfigs), here: true},

@@ -210,7 +210,7 @@ func TestStaticRejoinsInFlightAreBounded(t *testing.T) {
 }
 
 func TestRepeatedSyncWritesTheGroupOnce(t *testing.T) {
-	w := newWorld(t)
+	w := limitedWorld(t)
 	j := w.answerTo(firstJoin("g", 3)).(*kmsg.JoinGroupResponse)
 	w.log.Hold = true
 	for range 10 {

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"maps"
@@ -23,7 +24,7 @@ type loader struct {
 	streams   map[string]loadedStreams
 	shares    map[string]loadedShares
 	// open are the offsets of transactions without a marker, by producer.
-	open map[int64][]decodedRecord
+	open map[int64]openRecords
 	past record.Offset // records below it are from before a restore
 }
 
@@ -34,7 +35,7 @@ func (l *loader) Forget() { *l = loader{past: l.past} }
 func (l *loader) Take(r *record.Reader, b record.Batch) error {
 	if l.offsets == nil {
 		l.consumers, l.streams, l.shares = map[string]loadedConsumers{}, map[string]loadedStreams{}, map[string]loadedShares{}
-		l.offsets, l.meta, l.open = map[string]map[topicPartition]offset{}, map[string]*kmsg.GroupMetadataValue{}, map[int64][]decodedRecord{}
+		l.offsets, l.meta, l.open = map[string]map[topicPartition]offset{}, map[string]*kmsg.GroupMetadataValue{}, map[int64]openRecords{}
 	}
 	if err := r.Reset(b, 0); err != nil {
 		return err
@@ -58,7 +59,10 @@ func (l *loader) Take(r *record.Reader, b record.Batch) error {
 		switch {
 		case !known:
 		case b.Transactional():
-			l.open[b.ProducerID()] = appendOpen(l.open[b.ProducerID()], d)
+			if l.open[b.ProducerID()] == nil {
+				l.open[b.ProducerID()] = openRecords{}
+			}
+			l.open[b.ProducerID()][groupPartition{d.group, d.topicPartition}] = openRecord{d, rec.Offset}
 		default:
 			l.put(d)
 		}
@@ -66,34 +70,29 @@ func (l *loader) Take(r *record.Reader, b record.Batch) error {
 	return r.Err()
 }
 
-// appendOpen adds a record of an open transaction. Of offsets for the same partition, the newest is
-// enough (openOffsets.add).
-func appendOpen(list []decodedRecord, d decodedRecord) []decodedRecord {
-	if list = append(list, d); !mayRepeat(len(list)) {
-		return list
-	}
-	var newest []decodedRecord
-	seen := map[groupPartition]bool{}
-	for _, d := range slices.Backward(list) { // the log has them in order
-		at := groupPartition{d.group, d.topicPartition}
-		if d.offset == nil || !seen[at] {
-			newest = append(newest, d)
-		}
-		seen[at] = seen[at] || d.offset != nil
-	}
-	slices.Reverse(newest)
-	return newest
+// openRecords has the newest record of an open transaction for each partition. Transactions write
+// only offsets.
+type openRecords map[groupPartition]openRecord
+
+type openRecord struct {
+	decodedRecord
+	position record.Offset
+}
+
+// sorted returns the records in the order of the log.
+func (r openRecords) sorted() []openRecord {
+	return slices.SortedFunc(maps.Values(r), func(a, b openRecord) int { return cmp.Compare(a.position, b.position) })
 }
 
 // marker ends a transaction. If it committed, its offsets apply from here on.
 func (l *loader) marker(producer int64, key []byte) {
 	const commit = 1 // a control record's key is version and type, 16 bits each
 	if len(key) >= 4 && binary.BigEndian.Uint16(key[2:]) == commit {
-		for _, d := range l.open[producer] {
+		for _, d := range l.open[producer].sorted() {
 			if d.offset != nil && l.offsets[d.group][d.topicPartition].newer(*d.offset) {
 				continue
 			}
-			l.put(d)
+			l.put(d.decodedRecord)
 		}
 	}
 	delete(l.open, producer)
@@ -134,8 +133,8 @@ func (l *loader) put(d decodedRecord) {
 		if len(l.offsets[d.group]) == 0 {
 			delete(l.offsets, d.group)
 		}
-		for producer, ds := range l.open { // each by itself: the order shows nowhere
-			l.open[producer] = slices.DeleteFunc(ds, func(o decodedRecord) bool { return o.group == d.group && o.topicPartition == d.topicPartition })
+		for _, records := range l.open { // each by itself: the order shows nowhere
+			delete(records, groupPartition{d.group, d.topicPartition})
 		}
 	default:
 		if l.offsets[d.group] == nil {

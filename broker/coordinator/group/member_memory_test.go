@@ -301,7 +301,7 @@ func TestRepeatedOffsetsOfATransactionAreKeptOnce(t *testing.T) {
 		w.c.Each(func(k *core) { n = len(k.open.byProducer[7]) })
 		return n
 	}
-	if w.checkRoom(); open() > 1024 {
+	if w.checkRoom(); open() != 2 {
 		t.Errorf("%d offsets are kept of %d", open(), times)
 	}
 	w.c.Resign(0)
@@ -309,7 +309,7 @@ func TestRepeatedOffsetsOfATransactionAreKeptOnce(t *testing.T) {
 	for w.c.Lead(0, w.log.Epoch, w.log); !w.c.Loaded(0); {
 		w.c.Step(t.Context(), w.now) // reads one batch
 	}
-	if w.checkRoom(); open() > 1024 {
+	if w.checkRoom(); open() != 2 {
 		t.Errorf("another broker keeps %d offsets of %d", open(), times)
 	}
 	w.c.EndTransaction(0, logio.Marker{ProducerID: 7, Commit: true}, func(err error) {

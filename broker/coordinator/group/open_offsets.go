@@ -13,7 +13,7 @@ import (
 // committed it.
 type openOffsets struct {
 	storage    *memoryBudget // nil counts no memory
-	byProducer map[int64][]openOffset
+	byProducer map[int64]map[groupPartition]openOffset
 }
 
 type openOffset struct {
@@ -30,31 +30,24 @@ func (o openOffset) count(storage *memoryBudget, sign int64) {
 	}
 }
 
-// add adds an offset to the transaction of a producer.
+// add adds an offset to the transaction of a producer. The producer may commit a partition any
+// number of times, and only the newest offset stays.
 func (t *openOffsets) add(producer int64, o openOffset) {
 	if t.byProducer == nil {
-		t.byProducer = map[int64][]openOffset{}
+		t.byProducer = map[int64]map[groupPartition]openOffset{}
 	}
 	o.count(t.storage, 1)
-	list := append(t.byProducer[producer], o)
-	if mayRepeat(len(list)) {
-		// A producer may commit the same partition any number of times before its transaction ends. Only
-		// the newest offset has a use.
-		newest := map[groupPartition]openOffset{}
-		for _, o := range list {
-			at := groupPartition{o.g.id, o.topicPartition}
-			if have, known := newest[at]; !known {
-				newest[at] = o
-			} else if have.offset.newer(o.offset) {
-				t.drop(o)
-			} else {
-				t.drop(have)
-				newest[at] = o
-			}
-		}
-		list = slices.SortedFunc(maps.Values(newest), func(a, b openOffset) int { return cmp.Compare(a.offset.at, b.offset.at) })
+	if t.byProducer[producer] == nil {
+		t.byProducer[producer] = map[groupPartition]openOffset{}
 	}
-	t.byProducer[producer] = list
+	at := groupPartition{o.g.id, o.topicPartition}
+	if older, known := t.byProducer[producer][at]; known {
+		if older.offset.newer(o.offset) {
+			older, o = o, older
+		}
+		t.drop(older)
+	}
+	t.byProducer[producer][at] = o
 }
 
 // groupPartition is a partition for which a group commits offsets.
@@ -62,10 +55,6 @@ type groupPartition struct {
 	group          string
 	topicPartition topicPartition
 }
-
-// mayRepeat says when to look for repeated partitions in a list of open offsets that grows:
-// whenever it has doubled.
-func mayRepeat(length int) bool { return length >= 1024 && length&(length-1) == 0 }
 
 // drop makes the partition of an offset stable again, unless it has other open offsets.
 func (t *openOffsets) drop(o openOffset) {
@@ -76,29 +65,32 @@ func (t *openOffsets) drop(o openOffset) {
 // end removes the transaction of a producer, and returns its offsets. The caller drops each of
 // them.
 func (t *openOffsets) end(producer int64) []openOffset {
-	list := t.byProducer[producer]
+	list := slices.SortedFunc(maps.Values(t.byProducer[producer]), func(a, b openOffset) int { return cmp.Compare(a.offset.at, b.offset.at) })
 	delete(t.byProducer, producer)
 	return list
 }
 
 // forget drops the offsets of a group for a partition.
 func (t *openOffsets) forget(g *group, p topicPartition) {
-	for producer, list := range t.byProducer { // the order does not matter
-		t.byProducer[producer] = slices.DeleteFunc(list, func(o openOffset) bool {
-			gone := o.g == g && o.topicPartition == p
-			if gone {
-				t.drop(o)
-			}
-			return gone
-		})
+	if g.unstable[p] == 0 {
+		return
+	}
+	at := groupPartition{g.id, p}
+	for _, offsets := range t.byProducer { // the order does not matter
+		if o := offsets[at]; o.g == g {
+			t.drop(o)
+			delete(offsets, at)
+		}
 	}
 }
 
 // anyBefore reports whether a record with an open offset lies below before in the log.
 func (t *openOffsets) anyBefore(before record.Offset) bool {
-	for _, list := range t.byProducer {
-		if slices.ContainsFunc(list, func(o openOffset) bool { return o.offset.at < before }) {
-			return true
+	for _, offsets := range t.byProducer { // whether there is one, not which
+		for _, o := range offsets {
+			if o.offset.at < before {
+				return true
+			}
 		}
 	}
 	return false

@@ -204,9 +204,9 @@ func (c *core) settleOffsets(producer int64, commit bool) {
 }
 
 // restoreOpen restores the open transactions from a loaded log.
-func (c *core) restoreOpen(now time.Time, open map[int64][]decodedRecord) {
+func (c *core) restoreOpen(now time.Time, open map[int64]openRecords) {
 	for _, producer := range slices.Sorted(maps.Keys(open)) {
-		for _, d := range open[producer] {
+		for _, d := range open[producer].sorted() {
 			if d.offset == nil {
 				continue
 			}
