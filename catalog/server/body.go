@@ -57,6 +57,8 @@ func decode(r *http.Request, into any) error {
 	case size.Weight > bodyWeightMax:
 		err = fmt.Errorf("its values and the full names of its columns count as %d bytes, and %d are the limit: send fewer changes, or use shorter names",
 			size.Weight, bodyWeightMax)
+	case size.Pairs > tablefile.PairsMax:
+		err = size.CheckWritten()
 	case escaped > bodyBytesMax:
 		err = fmt.Errorf("it has %d bytes when characters such as < are escaped, and %d are the limit: send shorter texts", escaped, bodyBytesMax)
 	default:

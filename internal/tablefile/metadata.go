@@ -1,6 +1,8 @@
 package tablefile
 
 import (
+	"bytes"
+	"errors"
 	"fmt"
 
 	"github.com/apache/iceberg-go/table"
@@ -19,6 +21,9 @@ type Size struct {
 	// Work adds up the lengths of all arrays and objects. The library reads the inside of a nested
 	// column again at each level, and gets through about 64 MiB a second.
 	Work int64
+	// Pairs counts the pairs of fields in each partition spec and sort order. The library compares
+	// each field of a spec with all others.
+	Pairs int64
 }
 
 // Limits of a metadata file that is read. A writer keeps to half of them (CheckWritten), so that
@@ -26,6 +31,8 @@ type Size struct {
 const (
 	weightMax = 96 << 20
 	workMax   = 1 << 30
+	// PairsMax allows a request or a written file one spec of 2,000 fields, or many short ones.
+	PairsMax = 1 << 21
 	// jsonDepthMax is the limit of encoding/json.
 	jsonDepthMax = 10_000
 
@@ -43,8 +50,11 @@ func Measure(text []byte) (size Size) {
 	type open struct {
 		at               int
 		longest, objects int64
+		hasTransform     bool  // an object that may be a field of a spec
+		specFields       int64 // such objects directly inside
 	}
 	stack := []open{{}} // the first one stands for the whole text
+	var last []byte     // the newest string
 	for i := 0; i < len(text) && len(stack) <= jsonDepthMax; i++ {
 		top := &stack[len(stack)-1]
 		switch c := text[i]; {
@@ -56,6 +66,10 @@ func Measure(text []byte) (size Size) {
 				}
 			}
 			top.longest = max(top.longest, int64(i-start))
+			last = text[start+1 : min(i, len(text))]
+		case c == ':': // a key with an escape may be any key
+			top.hasTransform = top.hasTransform || bytes.EqualFold(last, []byte("transform")) || bytes.IndexByte(last, '\\') >= 0
+			last = nil
 		case c == ',':
 			size.Weight += valueWeight
 		case c == '{' || c == '[':
@@ -71,7 +85,11 @@ func Measure(text []byte) (size Size) {
 				}
 				top.objects++
 			}
-			stack[len(stack)-2].objects += top.objects
+			outer := &stack[len(stack)-2]
+			if outer.objects += top.objects; top.hasTransform {
+				size.Pairs += outer.specFields
+				outer.specFields++
+			}
 			stack = stack[:len(stack)-1]
 		}
 	}
@@ -79,16 +97,18 @@ func Measure(text []byte) (size Size) {
 }
 
 // CheckWritten returns an error if a metadata file of this size must not be written.
-func (s Size) CheckWritten() error { return s.check(weightMax/2, workMax/2) }
+func (s Size) CheckWritten() error { return s.check(weightMax/2, workMax/2, PairsMax) }
 
 // CheckRead returns an error if Metadata refuses a file of this size.
-func (s Size) CheckRead() error { return s.check(weightMax, workMax) }
+func (s Size) CheckRead() error { return s.check(weightMax, workMax, 2*PairsMax) }
 
-func (s Size) check(weight, work int64) error {
+func (s Size) check(weight, work, pairs int64) error {
 	const remedy = "use fewer or shorter names, fewer levels of nested columns, and remove old schemas and snapshots"
 	switch {
 	case s.Weight > weight:
 		return refused(fmt.Errorf("its values and the full names of its columns count as %d bytes, and %d are the limit: %s", s.Weight, weight, remedy))
+	case s.Pairs > pairs:
+		return refused(errors.New("its partition specs or sort orders have too many fields: use fewer"))
 	case s.Work > work:
 		return refused(fmt.Errorf("it is too large for its %d levels of nesting: %s", s.Depth, remedy))
 	}

@@ -30,3 +30,12 @@ func TestLargeAndDeepMetadataAreRefused(t *testing.T) {
 		t.Errorf("decode: %v", err)
 	}
 }
+
+func TestLongPartitionSpecIsRefused(t *testing.T) {
+	for key, refused := range map[string]bool{"transform": true, "TRANſFORM": true, `tr\u0061nsform`: true, "name": false} {
+		text := `{"fields":[{}` + strings.Repeat(`,{"`+key+`" :"transform"}`, 3000) + `]}`
+		if err := Measure([]byte(text)).CheckRead(); (err != nil) != refused {
+			t.Errorf("%s: %v", key, err)
+		}
+	}
+}
