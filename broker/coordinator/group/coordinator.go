@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -38,9 +37,6 @@ type Coordinator struct {
 	cfg                   Config
 	memoryBudget, storage *memoryBudget
 	*coordinator.Runtime[*core]
-
-	// matching lets one regular expression run at a time, which limits their memory and CPU.
-	matching sync.Mutex
 }
 
 // Open returns a Coordinator that leads nothing yet.

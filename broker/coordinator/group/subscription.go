@@ -53,30 +53,30 @@ type patternMatch struct {
 // beat handles ConsumerGroupHeartbeat. Matching an expression against all topics can take seconds.
 // So a heartbeat matches at most one, and does so without the lock of the cores.
 func (c *Coordinator) beat(now time.Time, cl Client, req *kmsg.ConsumerGroupHeartbeatRequest, done func(kmsg.Response)) {
-	expression, isNew := "", false
+	expression := ""
 	c.withMember(cl, req.Group, req.SubscribedTopicNames, func(k *core) {
-		if expression, isNew = k.dueExpression(now, req); expression == "" {
+		if expression = k.dueExpression(now, req); expression == "" {
 			k.beat(now, cl, req, done)
 		}
 	})
 	if expression != "" {
-		cl.match = c.match(cl, expression, isNew)
+		cl.match = c.match(cl, expression)
 		c.With(req.Group, func(k *core) { k.beat(c.cfg.Now(), cl, req, done) })
 	}
 }
 
 // dueExpression returns the expression that a heartbeat has to match, or "". That is its own if the
 // group does not have it yet, else the due one with the oldest match.
-func (c *core) dueExpression(now time.Time, req *kmsg.ConsumerGroupHeartbeatRequest) (expression string, isNew bool) {
+func (c *core) dueExpression(now time.Time, req *kmsg.ConsumerGroupHeartbeatRequest) (expression string) {
 	if c.cfg.Topics == nil || c.blocked(req.Group) != 0 || req.MemberEpoch < joining {
-		return "", false
+		return ""
 	}
 	var patterns map[string]*pattern
 	if s := c.modern(req.Group); s != nil {
 		patterns = s.patterns
 	}
 	if e := req.SubscribedTopicRegex; e != nil && *e != "" && patterns[*e] == nil {
-		return *e, true
+		return *e
 	}
 	var oldest *pattern
 	version := c.cfg.Topics.Version()
@@ -85,7 +85,7 @@ func (c *core) dueExpression(now time.Time, req *kmsg.ConsumerGroupHeartbeatRequ
 			expression, oldest = e, p
 		}
 	}
-	return expression, false
+	return expression
 }
 
 // checkExpression returns why the expression of a heartbeat is invalid. Coordinator.beat has
@@ -99,15 +99,8 @@ func (c *core) checkExpression(cl Client, expression string) (err error) {
 	return err
 }
 
-// match matches an expression against all topics. Without wait it returns nil while another match
-// runs, so that the session of a member does not depend on the expressions of other clients.
-func (c *Coordinator) match(cl Client, expression string, wait bool) *patternMatch {
-	if wait {
-		c.matching.Lock()
-	} else if !c.matching.TryLock() {
-		return nil
-	}
-	defer c.matching.Unlock()
+// match matches an expression against all topics. Client.Turn limits how many matches run at once.
+func (c *Coordinator) match(cl Client, expression string) *patternMatch {
 	re, err := coordinator.Expression(expression)
 	found := &patternMatch{expression: expression, version: c.cfg.Topics.Version(), err: err}
 	if err != nil {
