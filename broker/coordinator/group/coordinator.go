@@ -143,13 +143,7 @@ func (c *Coordinator) Submit(cl Client, req kmsg.Request, done func(kmsg.Respons
 
 // Do is Submit for a caller that waits. The error is that of the context.
 func (c *Coordinator) Do(ctx context.Context, cl Client, req kmsg.Request) (kmsg.Response, error) {
-	return coordinator.Wait(ctx, func(done func(kmsg.Response)) {
-		if submit := func() { c.Submit(cl, req, done) }; cl.Turn != nil {
-			cl.Turn(ctx, submit)
-		} else {
-			submit()
-		}
-	})
+	return coordinator.Wait(ctx, func(done func(kmsg.Response)) { cl.inTurn(ctx, func() { c.Submit(cl, req, done) }) })
 }
 
 func (c *Coordinator) list(cl Client, req *kmsg.ListGroupsRequest, done func(kmsg.Response)) {

@@ -42,6 +42,14 @@ type Client struct {
 	match *patternMatch
 }
 
+func (cl Client) inTurn(ctx context.Context, submit func()) {
+	if cl.Turn == nil {
+		submit()
+		return
+	}
+	cl.Turn(ctx, submit)
+}
+
 // name returns the fields of a client that a group stores.
 func (cl Client) name() Client { return Client{ID: cl.ID, Host: cl.Host} }
 

@@ -95,6 +95,10 @@ func (p *Partition) Fetch(ctx context.Context, want AcquireRequest) (given []Acq
 	if read.Release != nil {
 		defer read.Release()
 	}
+	// The log reserves nothing for a batch in its memory, but the answer gets a copy.
+	if n := int(read.Bytes[logio.FromMemory]); n > want.BytesMax && want.Reserve != nil && !want.Reserve(ctx, n) {
+		return nil, nil, nil
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.lost != nil {
