@@ -656,6 +656,32 @@ func TestSmallReadHoldsNoBuffer(t *testing.T) {
 	}
 }
 
+// A small read releases its buffer at once. Later reads must not overwrite the batch that it has
+// returned.
+func TestSmallReadSurvivesTheReuseOfItsBuffer(t *testing.T) {
+	w := newWorld(t)
+	w.budget = NewBudget(1<<30, 0)
+	w.open()
+	for range 60 {
+		w.p.Append(logio.AppendRequest{Batch: w.batch(1, 5000, nil), Acks: logio.AcksAll, Done: func(logio.AppendResult) {}})
+		w.step()
+	}
+	w.write(false)
+	var held []record.Batch
+	for offset := range record.Offset(60) {
+		res, err := w.p.Read(t.Context(), logio.ReadRequest{Offset: offset, BytesMax: 1, MinOne: true, CurrentEpoch: -1})
+		if err != nil || len(res.Batches) != 1 {
+			t.Fatalf("offset %d: %d batches, %v", offset, len(res.Batches), err)
+		}
+		held = append(held, res.Batches[0])
+	}
+	for offset, b := range held {
+		if b.BaseOffset() != record.Offset(offset) || b.Check() != nil {
+			t.Fatalf("a later read has overwritten the batch at offset %d", offset)
+		}
+	}
+}
+
 func TestLargeFirstBatchIsReservedBeforeItIsRead(t *testing.T) {
 	w := newWorld(t)
 	w.budget, w.fileBytes, w.settings.MaxMessageBytes = NewBudget(1<<30, 0), 64<<20, 4<<20

@@ -32,6 +32,9 @@ func TestInventedProducersShareALimit(t *testing.T) {
 	}
 	w.now = w.now.Add(pressedExpiration + time.Second)
 	w.retain()
+	if err := send("mallory", id, 1); !errors.Is(err, logio.ErrOutOfOrderSequence) {
+		t.Fatalf("the second batch passes the refused first one: %v", err)
+	}
 	if err := send("mallory", id, 0); err != nil || limit.Used() > 2*producerBytes {
 		t.Errorf("after idle producers have expired: %v, and %d bytes are in use", err, limit.Used())
 	}
