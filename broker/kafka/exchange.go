@@ -192,8 +192,8 @@ func (x *exchange) finish(c *conn, live, patience context.Context) answer {
 	case x.key == int16(kmsg.Fetch):
 		return c.finishFetch(patience, x)
 	default:
-		// The size of such an answer is known only when it is built, so each client builds few at once.
-		// Those that wait for other brokers would keep their turn for too long.
+		// The broker learns the size of a growing answer only by building it, so clients take turns.
+		// Requests that wait for other brokers would keep their turn for too long.
 		if x.api.grows && !x.api.waits && x.key != int16(kmsg.DescribeQuorum) && x.key != int16(kmsg.DescribeShareGroupOffsets) {
 			turn := c.s.limits.building.Reserve(live, c.counted.Load().client, 1)
 			if turn == nil {

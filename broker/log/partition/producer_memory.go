@@ -18,7 +18,8 @@ const (
 	producerBytes, expectedBytes = 600, 80
 	// producersFew is how many producers each partition accepts in any case.
 	producersFew = 16
-	// pressedExpiration is far above the time for which clients retry by default, 2 to 5 minutes.
+	// pressedExpiration is far above the 2 to 5 minutes for which plain producers retry. Kafka Connect
+	// retries for longer, so it can store a batch twice after a longer outage.
 	pressedExpiration = 15 * time.Minute
 	// pressedExpectedMax is the size above which firstSequences and guards shrink if memory is short.
 	pressedExpectedMax = 256

@@ -152,6 +152,7 @@ func (r *collector) take(w *walker, p *logFile) error {
 			r.done = true // if the header is wrong, the read that begins here finds it
 			return nil
 		}
+		// Only the first batch can exceed r.left here. Ask before it takes much memory.
 		if admit := r.lease.Admit; admit != nil && h.NextOffset() > r.offset && h.Size() > max(r.left, readBufferBytes) && !admit(int(h.Size())) {
 			r.done = true
 			return nil
