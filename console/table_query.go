@@ -13,6 +13,7 @@ import (
 
 	"tidewater/broker/cluster"
 	"tidewater/catalog"
+	"tidewater/iceberg/deviation"
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/sql"
 )
@@ -65,8 +66,9 @@ func (f *queryForm) choose(v *pageRequest) (*int64, error) {
 
 // queryAnswer is the data of the page.
 type queryAnswer struct {
-	Form   *queryForm
-	Result *sql.Result
+	Form       *queryForm
+	Result     *sql.Result
+	Deviations deviation.List
 	// Summary says what was read, and Pinned is the address of the same query on that snapshot.
 	Summary, Pinned string
 	// Refusal says why there is no result. Before, Fault and After are the parts of the query around
@@ -174,6 +176,7 @@ func (a *queryAnswer) fill(v *pageRequest, t *cluster.Topic) error {
 	if err != nil {
 		return err
 	}
+	a.Deviations = deviation.Of(table.Metadata)
 	a.Result, a.Summary = r, fmt.Sprintf("%s in %s. Read %s: %s of %s", plural(int64(len(r.Rows)), "row"), formatDuration(time.Since(began)),
 		formatBytes(r.BytesRead), formatCount(r.FilesRead), plural(r.Files, "file"))
 	if r.RowGroupsRead < r.RowGroups {

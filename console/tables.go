@@ -14,7 +14,9 @@ import (
 	"tidewater/broker/admin"
 	"tidewater/broker/cluster"
 	"tidewater/catalog"
+	"tidewater/console/preview"
 	"tidewater/console/report"
+	"tidewater/iceberg/deviation"
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/sql"
 	"tidewater/internal/limit/fair"
@@ -238,7 +240,7 @@ func tablePage(v *pageRequest) error {
 		"Topic": t.Name, "Name": row.Name, "Location": table.Metadata.Location(), "Columns": columnsOf(table), "Versions": len(table.Metadata.Schemas()),
 		"Form": newQueryForm(t.Name, table), "Snapshots": snapshotsOf(table, snapshotsShown),
 		"SnapshotCount": len(table.Metadata.Snapshots()), "Preview": previewOf(v.ctx, table),
-		"RowsCommand": rowsCommand(table), "Elsewhere": row.Elsewhere,
+		"RowsCommand": rowsCommand(table), "Elsewhere": row.Elsewhere, "Deviations": deviation.Of(table.Metadata),
 		"Health": verdict{Tone: tone, Headline: headline,
 			Detail: fmt.Sprintf("Records that wait: %s. %s commits them at once. Without one, they wait up to %s.",
 				row.waiting(), query, formatDuration(settings.TargetLag))},
@@ -255,6 +257,10 @@ func tablePage(v *pageRequest) error {
 	}
 	p.Data = data
 	return v.render("table", p)
+}
+
+func previewOf(ctx context.Context, t *scan.Table) *preview.Preview {
+	return preview.Of(ctx, t, totalOfTable(t, "total-data-files"), queryLimits)
 }
 
 // countTimeout limits the count of a table's rows for its page.

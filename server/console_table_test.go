@@ -43,10 +43,10 @@ func queryURL(sql string) string { return "/topics/t/table/query?sql=" + url.Que
 func TestConsoleQueriesTables(t *testing.T) {
 	n := ordersTable(t, 1600)
 	b := newBrowser(n)
-	b.want("/topics/t/table", "", http.StatusOK, "SELECT * FROM t ORDER BY", "Count by reason")
+	b.want("/topics/t/table", "", http.StatusOK, "SELECT * FROM t ORDER BY", "Count by reason", "records that are dead letters: 1")
 	b.want(queryURL("SELECT note, count(*), max(n) FROM t WHERE n < 9 GROUP BY 1 ORDER BY 1"), "", http.StatusOK,
 		"<b>0</b> 3 6 <b>1</b> 3 7 <b>2</b> 3 8", "3 rows in", "ENDPOINT 'http://"+n.CatalogAddr(), "!partial")
-	b.want(queryURL("SELECT n FROM t"), "", http.StatusOK, "partial: it has only the first 1,000 rows")
+	b.want(queryURL("SELECT n FROM t"), "", http.StatusOK, "partial: it has only the first 1,000 rows", "records that are dead letters: 1")
 	b.want(queryURL("SELECT kafka_key FROM t__dlq"), "", http.StatusOK, "kafka_key k1500 ")
 	b.want(queryURL("SELECT m FROM t"), "", http.StatusBadRequest, "There is no column m", "What the console supports",
 		"USE c.topics; SET TimeZone = 'UTC'; SELECT m FROM t;")

@@ -3,6 +3,7 @@ package server
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -10,6 +11,7 @@ import (
 
 	"tidewater/broker/tables"
 	"tidewater/catalog/rest"
+	"tidewater/iceberg/snapshot"
 	"tidewater/internal/record"
 	"tidewater/internal/testrace"
 	"tidewater/internal/topicconfig"
@@ -52,6 +54,20 @@ func TestTableWithOneRowPerKey(t *testing.T) {
 	n = openNode(t, cfg)
 	change(8, nil, 8)
 	change(0, []byte(`{"n": 3}`), 10)
+
+	// A dead letter is a problem until an operator accepts it.
+	if err := n.client.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Value: []byte("no key")}).FirstErr(); err != nil {
+		t.Fatal(err)
+	}
+	const letters = `tidewater_table_deviations{kind="dead_letters",topic="t"} 1`
+	until(t, "the table deviates", n.measures(letters, "tidewater_tables_deviating 1"))
+	if problems := fmt.Sprint(n.tables.Problems()); !strings.Contains(problems, "table resolve topics.t accept-deviations") {
+		t.Errorf("the problems are %s", problems)
+	}
+	if err := n.tables.Resolve(t.Context(), tables.Ident("t", "topics"), snapshot.AcceptDeviations); err != nil {
+		t.Fatal(err)
+	}
+	until(t, "the alert ends", n.measures(letters, "tidewater_tables_deviating 0"))
 
 	alter := func(configs ...kadm.AlterConfig) error {
 		got, err := kadm.NewClient(n.client).AlterTopicConfigs(t.Context(), configs, "t")

@@ -31,7 +31,7 @@ const keepsRecords = "Until then, the topic takes records, and retention keeps t
 // records, and those for which it slows producers.
 func (t *Tables) Problems() []problem.Problem {
 	now := time.Now()
-	out := slices.Concat(perCatalog(t.failing(now)), t.lagging(now), notices(t.all(), now), keyProblems(t.all(), now),
+	out := slices.Concat(perCatalog(t.failing(now)), t.lagging(now), notices(t.all(), now), keyProblems(t.all(), now), deviationProblems(t.all()),
 		perCatalog(publicationFaults(t.all(), now)), t.loads.problems(now), t.Final.problems(now), vendingProblems(t.opened.Load()))
 	t.backpressure.each(func(topic string, p *topicLimit) {
 		if p.logged {

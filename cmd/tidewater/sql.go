@@ -184,6 +184,7 @@ func askBuiltIn(c *cobra.Command, text string) error {
 		return err
 	}
 	fmt.Fprintf(c.ErrOrStderr(), "%s, answered by the built-in engine\n", count(out.count, "row"))
+	printDeviations(c, loaded)
 	return nil
 }
 
@@ -205,6 +206,9 @@ func askDuckDB(c *cobra.Command, program, text string) error {
 	}
 	if err = cmp.Or(err, stdout.flush(), stderr.flush()); err == nil {
 		fmt.Fprintln(c.ErrOrStderr(), "answered by DuckDB")
+		if err := printNamedDeviations(c, text); err != nil {
+			fmt.Fprintf(c.ErrOrStderr(), "note: failed to check whether the tables differ from their sources: %v\n", err)
+		}
 	}
 	return err
 }

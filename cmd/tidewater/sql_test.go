@@ -23,7 +23,8 @@ func TestSQLAnswersWithoutOtherSoftware(t *testing.T) {
 		t.Helper()
 		until(t, query, func() error {
 			out, bad, err := cli(t, query, "sql", "-", "-o", format, catalog)
-			if err != nil || out != want || bad != "1 row, answered by the built-in engine\n" {
+			bad, _, noted := strings.Cut(bad, "note: table topics.shop_orders has records that are dead letters: 1 (")
+			if err != nil || out != want || noted == strings.Contains(query, "__dlq") || bad != "1 row, answered by the built-in engine\n" {
 				return fmt.Errorf("%v: %s%s", err, out, bad)
 			}
 			return nil
@@ -46,5 +47,12 @@ func TestOutputOfDuckDBControlsNoTerminal(t *testing.T) {
 	}
 	if err := lines.flush(); err != nil || out.String() != `é\x1b]0;\a`+"\n\n"+`\u009b`+"\n" {
 		t.Errorf("got %q, %v", &out, err)
+	}
+}
+
+func TestNamesInAQuery(t *testing.T) {
+	names, namespaces := namesIn(`select 'text', 1.5 from Orders join eu."a-b" -- comment`)
+	if !names["orders"] || !names["a-b"] || names["text"] || names["comment"] || fmt.Sprint(namespaces) != "[topics eu]" {
+		t.Errorf("got %v and %v", names, namespaces)
 	}
 }

@@ -361,8 +361,8 @@ func tableOffsets() *cobra.Command {
 
 func tableResolve() *cobra.Command {
 	c := &cobra.Command{
-		Use:   "resolve TABLE re-translate|accept|rebuild",
-		Short: "Resume a table that stopped because its rows do not match the topic",
+		Use:   "resolve TABLE CHOICE",
+		Short: "Resume a table that has stopped, or accept that it differs from its source",
 		Long: `If a table is rolled back, or loses snapshots in another way, its rows do not match the topic's
 offsets. Tidewater then stops writing the table until you choose:
 
@@ -380,12 +380,21 @@ which some may be outdated.
 Such a table in an external catalog stops after a restore, if the catalog has no snapshot to go
 back to. Then rebuild makes a new table from the log, and keeps the old one.
 
-The broker's log names the stopped tables, and the metric tidewater_tables_failing counts them.`,
-		Args:      cobra.ExactArgs(2),
-		ValidArgs: []string{string(snapshot.Retranslate), string(snapshot.Accept), string(snapshot.Rebuild)},
+The broker's log names the stopped tables, and the metric tidewater_tables_failing counts them.
+
+A table with one row per key may run, but differ from its source. 'tidewater verify' says how. Then:
+
+  accept-deviations   accept the present differences; further ones are a problem again
+  allow-inexact       accept all present and future rows with a field that does not fit its column
+  reset-positions     stop skipping events whose position is below that of an earlier truncate`,
+		Args: cobra.ExactArgs(2),
+		ValidArgs: []string{string(snapshot.Retranslate), string(snapshot.Accept), string(snapshot.Rebuild),
+			string(snapshot.AcceptDeviations), string(snapshot.AllowInexact), string(snapshot.ResetPositions)},
 		RunE: onAdmin(func(c *cobra.Command, a *adminClient, args []string) error {
 			name, err := a.putTable(c.Context(), args[0], "choice", map[string]string{"choice": args[1]}, nil)
-			if err == nil {
+			if err == nil && snapshot.Resolution(args[1]).ForRunningTable() {
+				fmt.Fprintf(c.OutOrStdout(), "applied %s to table %s\n", args[1], name)
+			} else if err == nil {
 				fmt.Fprintf(c.OutOrStdout(), "table %s resumed\n", name)
 			}
 			return err

@@ -37,7 +37,10 @@ The command reads the table's files from the bucket, so it needs credentials for
 Unless the catalog passes a key, set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY to one that
 may read. Run it against the writable cluster, not a read replica.
 
-Exit code 0: log and table match. 3: they differ; the output shows the first differences.`,
+The output also lists the table's deviations from its source, such as dead letters and clamped values.
+
+Exit code 0: log and table match. 3: they differ, and the output shows the first differences; or a
+table with one row per key has deviations that are not accepted.`,
 		Example: "  tidewater verify flights",
 		Args:    cobra.ExactArgs(1),
 		RunE:    func(c *cobra.Command, args []string) error { return verifyTopic(c, args[0]) },
@@ -106,7 +109,7 @@ func verifyTopic(c *cobra.Command, topic string) error {
 	if err := printReport(c, report); err != nil {
 		return err
 	}
-	if !report.OK() {
+	if !report.Passes() {
 		return errDifference
 	}
 	return nil
@@ -133,7 +136,7 @@ func printReport(c *cobra.Command, report *verify.Report) error {
 	return newEncoder(c.OutOrStdout(), format).Encode(struct {
 		Agree bool `json:"agree"`
 		*verify.Report
-	}{report.OK(), report})
+	}{report.Passes(), report})
 }
 
 // topicProperties asks a broker for a topic's own properties.

@@ -141,6 +141,14 @@ groups:
           summary: "{{ $value }} tables get no new records."
           runbook: docs/operations/alerts.md#tidewatertablefailing
 
+      - alert: TidewaterTableDeviates
+        expr: max by (job) (tidewater_tables_deviating) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} tables with one row per key differ from their sources."
+          runbook: docs/operations/alerts.md#tidewatertabledeviates
+
       - alert: TidewaterTableBehind
         expr: max by (job) (tidewater_table_behind_seconds) > 60
         for: 15m

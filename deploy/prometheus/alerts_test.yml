@@ -355,6 +355,28 @@ tests:
               summary: "1 tables get no new records."
               runbook: docs/operations/alerts.md#tidewatertablefailing
 
+  - name: TidewaterTableDeviates is silent
+    interval: 1m
+    input_series:
+      - {series: 'tidewater_tables_deviating{job="tidewater",instance="a"}', values: '0+0x20'}
+      - {series: 'tidewater_tables_deviating{job="tidewater",instance="b"}', values: '0+0x20'}
+    alert_rule_test:
+      - {alertname: TidewaterTableDeviates, eval_time: 20m}
+  - name: TidewaterTableDeviates fires
+    interval: 1m
+    input_series:
+      - {series: 'tidewater_tables_deviating{job="tidewater",instance="a"}', values: '1+0x20'}
+      - {series: 'tidewater_tables_deviating{job="tidewater",instance="b"}', values: '0+0x20'}
+    alert_rule_test:
+      - {alertname: TidewaterTableDeviates, eval_time: 14m}
+      - alertname: TidewaterTableDeviates
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: tidewater, severity: warning}
+            exp_annotations:
+              summary: "1 tables with one row per key differ from their sources."
+              runbook: docs/operations/alerts.md#tidewatertabledeviates
+
   - name: TidewaterTableBehind is silent
     interval: 1m
     input_series:

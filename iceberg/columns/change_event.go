@@ -20,19 +20,40 @@ type ChangeEvent struct {
 	Op []byte
 	// After is the row, encoded as the event is, or nil.
 	After []byte
-	// LSN is source.lsn, or 0.
-	LSN int64
+	// LSN is source.lsn, and Millis is source.ts_ms. Each is 0 if the event lacks it.
+	LSN, Millis int64
+	// DB, Schema and Table name the source table. They are valid until the next event is read.
+	DB, Schema, Table []byte
+}
+
+// sourceField returns where a field of the event's source is kept. At most one result is not nil.
+func (e *ChangeEvent) sourceField(name string) (number *int64, text *[]byte) {
+	switch name {
+	case "lsn":
+		return &e.LSN, nil
+	case "ts_ms":
+		return &e.Millis, nil
+	case "db":
+		return nil, &e.DB
+	case "schema":
+		return nil, &e.Schema
+	case "table":
+		return nil, &e.Table
+	}
+	return nil, nil
 }
 
 // ChangeEvents reads events. The zero value is ready for use.
 type ChangeEvents struct {
-	json jsonWalk
-	avro avroWalk
+	json  jsonWalk
+	avro  avroWalk
+	texts []byte // of the last event in JSON, without escapes
 }
 
 // JSON reads an event in JSON. reason is empty if it is one.
 func (e *ChangeEvents) JSON(value []byte) (event ChangeEvent, reason string) {
 	p := &e.json
+	e.texts = e.texts[:0]
 	if p.begin(value); p.Peek() != '{' {
 		return event, "it is no JSON object"
 	}
@@ -40,10 +61,17 @@ func (e *ChangeEvents) JSON(value []byte) (event ChangeEvent, reason string) {
 		field, from := string(name), p.At
 		if field == "source" && p.Peek() == '{' {
 			return p.Each(func(name []byte, _ int) (ok bool) {
-				if string(name) != "lsn" || p.Peek()-'0' > 9 {
-					return p.Skip(0)
+				switch number, text := event.sourceField(string(name)); {
+				case number != nil && p.Peek()-'0' <= 9:
+					*number, ok = p.integer()
+				case text != nil && p.Peek() == '"':
+					start := len(e.texts)
+					if e.texts, ok = p.AppendText(e.texts); ok {
+						*text = e.texts[start:]
+					}
+				default:
+					ok = p.Skip(0)
 				}
-				event.LSN, ok = p.integer()
 				return ok
 			})
 		}
@@ -84,10 +112,14 @@ func (e *ChangeEvents) Avro(schema *AvroEvent, value []byte) (event ChangeEvent,
 			event.Op, ok = w.AvroBytes()
 		case name == "source" && s.wire == wireRecord:
 			ok = w.eachField(s, func(name string, s *planStep) (ok bool) {
-				if name != "lsn" || s.wire != wireLong {
-					return w.value(s, 0)
+				switch number, text := event.sourceField(name); {
+				case number != nil && s.wire == wireLong:
+					*number, ok = w.AvroLong()
+				case text != nil && s.wire == wireBytes:
+					*text, ok = w.AvroBytes()
+				default:
+					ok = w.value(s, 0)
 				}
-				event.LSN, ok = w.AvroLong()
 				return ok
 			})
 		default:

@@ -68,6 +68,18 @@ func sourceOf(c *ice.NestedField) string {
 	return name
 }
 
+// FieldNames returns the field of each of a table's columns for values, and the last column of each
+// field. It leaves out nested fields, and columns that Tidewater cannot write.
+func FieldNames(table *ice.Schema) (byColumn, byField map[string]string) {
+	byColumn, byField = map[string]string{}, map[string]string{}
+	for _, c := range table.Fields() {
+		if !isOwn(c.Name) && Writable(c.Type) {
+			byColumn[c.Name], byField[sourceOf(&c)] = sourceOf(&c), c.Name
+		}
+	}
+	return byColumn, byField
+}
+
 // NamedLikeField reports whether column c holds the values' field of the same name.
 func NamedLikeField(c *ice.NestedField) bool {
 	return sourceOf(c) == c.Name && !looksSecond(c.Name) && !isOwn(c.Name)

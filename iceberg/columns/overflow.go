@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 
+	ice "github.com/apache/iceberg-go"
+
 	"tidewater/schema/serde"
 )
 
@@ -23,6 +25,19 @@ const (
 	// exactBytesMax limits the text for a binary value, in which a byte can stand for a long path.
 	exactBytesMax = 16 << 20
 )
+
+// OverflowOnly returns a type of values that needs no column other than ColumnOverflow.
+func OverflowOnly() *Type { return &Type{Kind: Struct, Overflow: true} }
+
+// OverflowID returns the field id of a table's ColumnOverflow, if it has a usable one.
+func OverflowID(sc *ice.Schema) (id int, ok bool) {
+	for _, f := range sc.Fields() {
+		if f.Name == ColumnOverflow && !f.Required && f.Type.Equals(ice.PrimitiveTypes.String) {
+			return f.ID, true
+		}
+	}
+	return 0, false
+}
 
 // tolerate notes that a field does not fit its column. It reports whether the row is kept, which
 // needs ColumnOverflow. Otherwise the walk fails with that reason.

@@ -11,6 +11,7 @@ import (
 	"tidewater/catalog"
 	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/columns"
+	"tidewater/iceberg/deviation"
 	"tidewater/iceberg/history"
 	"tidewater/iceberg/maintain"
 	"tidewater/iceberg/snapshot"
@@ -40,6 +41,7 @@ type Committer struct {
 	tables     *snapshot.Tables
 	history    *history.Reconciler
 	maintainer *maintain.Maintainer
+	deviations *deviation.Counter
 
 	dispatcher taskDispatcher
 	evolver    schemaEvolver
@@ -115,6 +117,7 @@ func New(cfg Config) (*Committer, error) {
 	c.tables = snapshot.NewTables(&c.cfg.Config)
 	c.history = history.New(&c.cfg.History, c.tables, translator)
 	c.maintainer = maintain.New(&c.cfg.Maintain, c.tables)
+	c.deviations = deviation.NewCounter(c.tables)
 	c.dispatcher = taskDispatcher{cfg: &c.cfg, local: tc, wait: waitInPlace, mergeWait: waitInPlace}
 	c.evolver = schemaEvolver{translator: translator}
 	c.replay = letterReplay{cfg: &c.cfg, tables: c.tables, translator: translator, evolver: &c.evolver}
@@ -153,6 +156,9 @@ func (c *Committer) RunOnce(ctx context.Context) (Round, error) {
 		return Round{}, err
 	}
 	round, err := c.round(ctx)
+	if err == nil && c.ready {
+		err = c.deviations.Refresh(ctx, c.upserter.keys)
+	}
 	round.LeftOut = c.absences.leftOut != nil
 	if err = c.refusal.note(ctx, c, err); err != nil {
 		// Another writer may have dropped a table or changed its columns. Only prepare repairs that.
@@ -429,26 +435,6 @@ func (c *Committer) newBatch() *tablefs.Batch {
 	return files
 }
 
-// checkLost refuses a round that passes deleted records while the bucket does not have the new log
-// start.
-//
-// Records may be deleted before the table has them. If the cluster were restored in the next
-// moment, the old log start would bring them back, and the table would lack them. The next tail
-// object has the new log start, so a later round succeeds.
-func checkLost(cfg *Config, done []translate.RangeResult) error {
-	for _, d := range done {
-		if d.Lost == 0 || cfg.BucketStart == nil {
-			continue
-		}
-		start := d.From + record.Offset(d.Lost)
-		if known := cfg.BucketStart(d.Partition); known < start {
-			return fmt.Errorf("translate partition %s: records before offset %d were deleted, the bucket knows of those before %d so far",
-				d.Partition, start, known)
-		}
-	}
-	return nil
-}
-
 // plan returns, for each partition, what the table lacks and may get. asked has the ends of the
 // ranges.
 func (c *Committer) plan(ctx context.Context) (ranges []translate.Range, asked []record.Offset, err error) {
@@ -525,6 +511,7 @@ func (c *Committer) changes(ctx context.Context, result translate.Result, keys *
 		p.dead = c.change(c.tables.Dead, result.DeadFiles, result.Done)
 	}
 	if keys == nil {
+		c.deviations.Add(p.main, p.letters, dropped, 0)
 		return p, nil
 	}
 	if err := c.upserter.checkMissed(ctx, c.tables.Main, result.Done, p.main); err != nil {
@@ -534,6 +521,7 @@ func (c *Committer) changes(ctx context.Context, result translate.Result, keys *
 	if p.upserts, err = c.upserter.plan(ctx, c.tables.Main, keys, p.main); err != nil {
 		return nil, err
 	}
+	c.deviations.Add(p.main, p.letters, dropped, p.upserts.plan.Skipped)
 	return p, nil
 }
 

@@ -95,10 +95,11 @@ func (l *Loop) Resolve(ctx context.Context, choice snapshot.Resolution) error {
 		if why != nil && !errors.As(why, &stopped) {
 			return why
 		}
-		if stopped == nil || len(stopped.Choices) == 0 {
+		switch {
+		case stopped == nil && choice.ForRunningTable():
+		case stopped == nil || len(stopped.Choices) == 0 && !choice.ForRunningTable():
 			return fmt.Errorf("%w: table %s is not stopped for one", snapshot.ErrNoResolution, l.c.cfg.Ident)
-		}
-		if !slices.Contains(stopped.Choices, choice) {
+		case !slices.Contains(stopped.Choices, choice):
 			return fmt.Errorf("%w: %q; %w", snapshot.ErrNoResolution, choice, why)
 		}
 		if now, _ := l.c.tables.Main.Divergence(); now.Exceeds(reported) {

@@ -45,6 +45,9 @@ func (c *Committer) Maintain(ctx context.Context, job maintain.Job) (maintain.Re
 			maintain.ErrInvalidJob, c.cfg.Ident)
 	}
 	report, err := c.replay.run(ctx, job)
+	if err == nil && !report.Running {
+		err = c.deviations.Refresh(ctx, c.upserter.keys)
+	}
 	if err != nil {
 		c.ready = false // the next round loads the tables, and finishes the step
 	}

@@ -85,7 +85,7 @@ func (r *letterReplay) run(ctx context.Context, job maintain.Job) (maintain.Repo
 		err = r.endMoving(ctx)
 	}
 	if err == nil && !report.Running {
-		report.Left, err = r.count(ctx)
+		report.Left, err = r.tables.Dead.CountRows(ctx)
 	}
 	return report, err
 }
@@ -280,18 +280,4 @@ func (r *letterReplay) removeLetters(ctx context.Context, letters snapshot.RowSp
 		return fmt.Errorf("%w: a manifest of table %s has wrong bounds", snapshot.ErrChanged, t.Ident)
 	}
 	return deletion.CommitAsEngine(ctx, icetable.OpOverwrite)
-}
-
-// count returns the number of dead letters.
-func (r *letterReplay) count(ctx context.Context) (n int64, _ error) {
-	letters := r.tables.Dead.Rows()
-	parts, err := letters.Parts(ctx)
-	for i := 0; err == nil && i < len(parts); i++ {
-		if parts[i].Deletes() {
-			err = letters.PartOffsets(ctx, parts[i], func(int32, int64) error { n++; return nil })
-		} else {
-			n += parts[i].Count()
-		}
-	}
-	return n, err
 }

@@ -36,6 +36,9 @@ func (c *Committer) decided(ctx context.Context, p int32, from record.Offset) (m
 // branch, or removes the rows of lost records, so that the committer can continue. The choice
 // applies to the table and to its dead letters.
 func (c *Committer) Resolve(ctx context.Context, choice snapshot.Resolution) error {
+	if choice.ForRunningTable() {
+		return c.resolveRunning(ctx, choice)
+	}
 	// A pending round was made from the old offsets. The next round loads and checks everything again.
 	c.pending, c.ready = nil, false
 	// The old table stays as it is. The next round creates one with the next number.
@@ -63,4 +66,28 @@ func (c *Committer) Resolve(ctx context.Context, choice snapshot.Resolution) err
 		return err
 	}
 	return c.history.Resolve(ctx, choice, c.upserter.resolveMissed)
+}
+
+// resolveRunning applies a choice about the deviations of a table.
+func (c *Committer) resolveRunning(ctx context.Context, choice snapshot.Resolution) error {
+	t := c.tables.Main
+	switch {
+	case c.cfg.Topic.Upsert == nil:
+		return fmt.Errorf("%w: only a table with one row per key needs %s, and %s has a row for each record", snapshot.ErrNoResolution, choice, t.Ident)
+	case !c.ready || c.pending != nil:
+		return fmt.Errorf("%w: %s does not exist yet, or its last commit failed; see 'tidewater cluster status'", ErrNotReady, t.Ident)
+	}
+	c.ready = false // the reply may be lost, so the next round loads the table
+	if choice != snapshot.ResetPositions {
+		return c.deviations.Accept(ctx, choice)
+	}
+	truncates, starts := snapshot.TruncatedAt(t.Meta), map[int32]int64{}
+	for p, m := range t.Offsets.Marks {
+		starts[p] = int64(m.End)
+	}
+	if err := truncates.Reset(starts); err != nil {
+		return fmt.Errorf("%w: table %s: %w", snapshot.ErrNoResolution, t.Ident, err)
+	}
+	// A snapshot has the reset, so that it goes back with the table.
+	return t.Attempt(ctx, &snapshot.Change{ID: c.cfg.NewID(), Properties: map[string]string{snapshot.PropertyTruncated: truncates.String()}})
 }

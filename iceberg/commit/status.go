@@ -9,6 +9,7 @@ import (
 	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/catalog"
+	"tidewater/iceberg/deviation"
 	"tidewater/iceberg/history"
 	"tidewater/iceberg/maintain"
 	"tidewater/iceberg/snapshot"
@@ -42,12 +43,14 @@ type Status struct {
 	// Uncarried and Skipped are the sums of SummaryUncarried and SummarySkipped since the committer
 	// was created.
 	Uncarried, Skipped int64
+	// Deviations must not be changed.
+	Deviations deviation.List
 }
 
 // Status returns the state after the last round.
 func (c *Committer) Status() Status {
 	s := Status{Table: c.tables.Main.Ident, Offsets: c.history.SafeOffsets(), DeadLetters: c.letters, Dropped: c.dropped,
-		Commits: c.commits, LeftOut: c.absences.leftOut, Notice: c.evolver.notice,
+		Commits: c.commits, LeftOut: c.absences.leftOut, Notice: c.evolver.notice, Deviations: c.deviations.List(),
 		KeysMovedAt: c.upserter.counts.keysMovedAt, Uncarried: c.upserter.counts.uncarried, Skipped: c.upserter.counts.skipped}
 	s.Merges, s.Expired, s.Deleted = c.maintainer.Counts()
 	if c.upserter.keys != nil {

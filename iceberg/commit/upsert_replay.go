@@ -31,16 +31,14 @@ type deadLetterIndex struct {
 	t         *snapshot.Table
 	keyOf     func([]byte) []byte
 	changeOf  func(context.Context, *record.Record) (mode.Change, error)
-	truncated upsert.TruncatePoint
+	truncated upsert.Truncates
 	// byKey has the newest letter of each key that may still be its last record.
 	byKey map[[sha256.Size]byte]deadLetterEntry
 }
 
 type deadLetterEntry struct {
-	id       upsert.RowID
-	position int64
-	millis   int64
-	inLog    bool
+	upsert.Origin
+	inLog bool
 }
 
 func (l *deadLetterIndex) digest(key []byte) [sha256.Size]byte { return sha256.Sum256(l.keyOf(key)) }
@@ -57,11 +55,11 @@ func (r *letterReplay) replayable(ctx context.Context, t *snapshot.Table, letter
 			if err != nil || c.Row == nil || c.Carries {
 				return err
 			}
-			letter := deadLetterEntry{id: upsert.RowID{Partition: partition, Offset: int64(rec.Offset)}, position: c.Position, millis: rec.Timestamp}
+			letter := deadLetterEntry{Origin: upsert.OriginOf(partition, rec, c)}
 			if c.Effect == mode.Append {
 				letter.inLog = true // no record replaces its row
 				keyless = append(keyless, letter)
-			} else if key := l.digest(rec.Key); letter.id.Offset >= l.byKey[key].id.Offset {
+			} else if key := l.digest(rec.Key); letter.Row.Offset >= l.byKey[key].Row.Offset {
 				l.byKey[key] = letter
 			}
 			return nil
@@ -81,7 +79,7 @@ func (r *letterReplay) replayable(ctx context.Context, t *snapshot.Table, letter
 	}
 	last := map[upsert.RowID]bool{}
 	for _, letter := range slices.AppendSeq(keyless, maps.Values(l.byKey)) {
-		last[letter.id] = letter.inLog && !l.truncated.Ends(letter.id, letter.position, letter.millis, true)
+		last[letter.Row] = letter.inLog && !l.truncated.Ends(letter.Origin, true)
 	}
 	return last, nil
 }
@@ -99,16 +97,16 @@ func (l *deadLetterIndex) readLog(ctx context.Context) error {
 			if rec.Key == nil {
 				c, err := l.changeOf(ctx, rec)
 				if c.Effect == mode.Truncate {
-					l.truncated.Add(int64(rec.Offset), c.Position, rec.Timestamp)
+					l.truncated.Add(upsert.OriginOf(p, rec, c))
 				}
 				return err
 			}
 			key := l.digest(rec.Key)
 			switch letter, ok := l.byKey[key]; {
 			case !ok:
-			case letter.id.Partition != p || letter.id.Offset < int64(rec.Offset):
+			case letter.Row.Partition != p || letter.Row.Offset < int64(rec.Offset):
 				delete(l.byKey, key)
-			case letter.id.Offset == int64(rec.Offset):
+			case letter.Row.Offset == int64(rec.Offset):
 				letter.inLog = true
 				l.byKey[key] = letter
 			}

@@ -14,6 +14,7 @@ import (
 	"tidewater/catalog"
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/history"
+	"tidewater/iceberg/mode"
 	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
 )
@@ -91,6 +92,12 @@ func adapt(ctx context.Context, t *snapshot.Table, topic Topic) error {
 				return t.Stopped(fmt.Sprintf("somebody dropped or renamed its column %s, by which it finds the rows to replace: "+
 					"rename the column back, or drop the table to rebuild it from the log", name))
 			}
+		}
+	}
+	// The overflow marks the rows that have lost a large value.
+	if _, events := topic.Upsert.(mode.Debezium); events && !topic.Mode.Columns().Own {
+		if err := addTypes(ctx, t, []*columns.Type{columns.OverflowOnly()}); err != nil {
+			return err
 		}
 	}
 	if t.Meta.Version() >= topic.FormatVersion {

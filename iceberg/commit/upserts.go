@@ -209,12 +209,15 @@ func (u *upserter) plan(ctx context.Context, t *snapshot.Table, round *upsert.Ro
 	x := &upsertDeletes{u: u, base: u.indexed}
 	now := upsert.Snapshot{
 		Rows:  from,
+		Now:   u.cfg.Now(),
 		Parts: func(ctx context.Context) ([]*scan.Part, error) { return ownParts(ctx, from) },
 		Deleted: func(ctx context.Context, part *scan.Part) (*dv.RoaringPositionBitmap, error) {
 			return deletedIn(ctx, from, part)
 		},
 	}
-	if x.plan, err = round.Plan(ctx, now, ends); err != nil {
+	if x.plan, err = round.Plan(ctx, now, ends); errors.Is(err, upsert.ErrManyTruncates) {
+		return nil, t.Stopped(err.Error() + ": route them to several new topics, and let Debezium take a snapshot")
+	} else if err != nil {
 		return nil, fmt.Errorf("find the keys of new records in table %s: %w", t.Ident, err)
 	}
 	if u.waitsForDelete(x.plan) {
@@ -342,9 +345,7 @@ func (x *upsertDeletes) committed(t *snapshot.Table, c *snapshot.Change) {
 	}
 	if n := x.plan.Skipped; n > 0 {
 		x.u.counts.skipped += n
-		t.Config.Log.Warn("table skipped events that are older than its last truncate; "+
-			"if the source database was replaced, give the connector a new topic.prefix",
-			"table", t.Ident.String(), "events", n, "truncate_lsn", x.plan.Truncated.Position)
+		t.Config.Log.Warn("table skipped events whose position is below that of an earlier truncate", "table", t.Ident.String(), "events", n)
 	}
 	x.u.indexed = tableVersion{} // matches no table
 	if s := t.Meta.SnapshotByID(c.ID); s != nil {

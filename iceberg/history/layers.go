@@ -410,7 +410,10 @@ func (o *Origin) history(ctx context.Context, t *snapshot.Table, limits snapshot
 	for p, at := range limits {
 		diverged.Add(p, at)
 	}
-	h, snapshots := &layerStack{properties: ice.Properties{snapshot.PropertyCompacted: t.Meta.Properties()[snapshot.PropertyCompacted]}}, u.before
+	h, snapshots := &layerStack{properties: ice.Properties{}}, u.before
+	for _, name := range []string{snapshot.PropertyCompacted, snapshot.PropertyDeviations} {
+		h.properties[name] = t.Meta.Properties()[name]
+	}
 	if len(snapshots) == 0 || columns.OfDeadLetters(t.Meta.Schemas()) {
 		snapshots = append(snapshots, t.Meta.CurrentSnapshot())
 	}

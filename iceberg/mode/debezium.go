@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"strconv"
 
+	"github.com/cespare/xxhash/v2"
 	"github.com/valyala/fastjson"
 
 	"tidewater/iceberg/columns"
@@ -38,11 +39,35 @@ const (
 	// PositionHeader is the last header of each row whose event has a source.lsn. It has that number
 	// as text, so that a later truncate can tell which rows are older.
 	PositionHeader = "__debezium.source.lsn"
+	// SourceHeader comes before it, if the event has a source.table. It has the table's full name, so
+	// that a truncate can tell which rows are of its table.
+	SourceHeader = "__debezium.source.table"
 	// oldKeyHeader is on the event that inserts a row with a changed primary key.
 	oldKeyHeader = "__debezium.oldkey"
 	// oldKeyBytesMax limits that header where it is parsed into a tree. Databases allow shorter keys.
 	oldKeyBytesMax = 64 << 10
 )
+
+// SourceID is a hash of the value of SourceHeader. It is 0 if the source table is not known.
+type SourceID uint64
+
+// SourceOf returns the id for a value of SourceHeader, which may be empty.
+func SourceOf(name []byte) SourceID {
+	if len(name) == 0 {
+		return 0
+	}
+	return SourceID(xxhash.Sum64(name))
+}
+
+// appendSource appends the value of an event's SourceHeader.
+func appendSource(dst []byte, e *columns.ChangeEvent) []byte {
+	for _, outer := range [][]byte{e.DB, e.Schema} {
+		if len(outer) > 0 && len(e.Table) > 0 {
+			dst = append(append(dst, outer...), '.')
+		}
+	}
+	return append(dst, e.Table...)
+}
 
 // Name implements Upsert.
 func (Debezium) Name() string { return string(topicconfig.UpsertDebezium) }
@@ -80,9 +105,9 @@ type eventReader struct {
 	// envelope is the schema of the last envelope, and rowStart what the envelope of its row begins
 	// with.
 	envelope, rowStart []byte
-	// row is the last Change.Row. It owns its value, its headers and position.
-	row      record.Record
-	position []byte
+	// row is the last Change.Row. It owns its value, its headers, position and source.
+	row              record.Record
+	position, source []byte
 }
 
 // eventSchema is a schema of the registry.
@@ -124,7 +149,8 @@ func (r *eventReader) change(ctx context.Context, rec *record.Record) (Change, e
 	} else if reason != "" {
 		return refuse("the value is no event of Debezium: %s", reason)
 	}
-	c := Change{Effect: Put, Position: max(event.LSN, 0), keyFields: key.fields}
+	r.source = appendSource(r.source[:0], &event)
+	c := Change{Effect: Put, Position: max(event.LSN, 0), Source: SourceOf(r.source), SourceMillis: event.Millis, keyFields: key.fields}
 	switch op := string(event.Op); {
 	case op == "t":
 		c.Effect = Truncate
@@ -144,6 +170,9 @@ func (r *eventReader) change(ctx context.Context, rec *record.Record) (Change, e
 		c.Carries, c.OldKey = true, r.oldKey(rec)
 	}
 	r.row = record.Record{Offset: rec.Offset, Timestamp: rec.Timestamp, Key: rec.Key, Value: r.row.Value, Headers: append(r.row.Headers[:0], rec.Headers...)}
+	if c.Source != 0 {
+		r.row.Headers = append(r.row.Headers, record.Header{Key: SourceHeader, Value: r.source})
+	}
 	if c.Row = &r.row; c.Position > 0 {
 		r.position = strconv.AppendInt(r.position[:0], c.Position, 10)
 		r.row.Headers = append(r.row.Headers, record.Header{Key: PositionHeader, Value: r.position})

@@ -18,8 +18,6 @@ type overflowRows struct {
 	reported           bool // by Wanted
 }
 
-func overflowColumn() *columns.Type { return &columns.Type{Kind: columns.Struct, Overflow: true} }
-
 // Append implements Rows.
 func (r *overflowRows) Append(ctx context.Context, partition int32, rec *record.Record) (reason string, ok bool, err error) {
 	if reason, ok, err = r.Rows.Append(ctx, partition, rec); ok || !r.to.TakeNeedsOverflow() {
@@ -28,7 +26,7 @@ func (r *overflowRows) Append(ctx context.Context, partition int32, rec *record.
 	// The table may be full, or a user may have given the name to a column of another type. Then the
 	// record stays invalid, or else each round would end here.
 	if !r.wanted && !r.impossible {
-		_, changed, err := columns.Evolve(r.table.Schema, r.table.Schema.HighestFieldID(), overflowColumn(), r.table.Partitions)
+		_, changed, err := columns.Evolve(r.table.Schema, r.table.Schema.HighestFieldID(), columns.OverflowOnly(), r.table.Partitions)
 		r.impossible = !changed || err != nil
 	}
 	if r.impossible {
@@ -42,7 +40,7 @@ func (r *overflowRows) Append(ctx context.Context, partition int32, rec *record.
 func (r *overflowRows) Wanted() []*columns.Type {
 	wanted := r.Rows.Wanted()
 	if r.wanted && !r.reported {
-		r.reported, wanted = true, append(wanted, overflowColumn())
+		r.reported, wanted = true, append(wanted, columns.OverflowOnly())
 	}
 	return wanted
 }

@@ -36,6 +36,19 @@ func hasPlaceholder(row []byte) bool {
 	return slices.ContainsFunc(placeholderSigns, func(sign []byte) bool { return bytes.Contains(row, sign) })
 }
 
+// placeholderValues has each form as a value in JSON.
+var placeholderValues = func() map[string]bool {
+	all := map[string]bool{string(placeholderSigns[len(placeholderSigns)-1]): true}
+	for _, text := range serde.PlaceholderTexts {
+		quoted := string(serde.AppendQuoted(nil, text))
+		all[quoted], all["["+quoted+"]"], all["{"+quoted+":"+quoted+"}"] = true, true, true
+	}
+	return all
+}()
+
+// IsPlaceholderJSON is IsPlaceholder for a member of columns.ColumnOverflow.
+func IsPlaceholderJSON(value []byte) bool { return placeholderValues[string(value)] }
+
 // IsPlaceholder reports whether element i of a column stands for the value that the row had before.
 func IsPlaceholder(column arrow.Array, i int) bool {
 	if column.IsNull(i) {

@@ -68,6 +68,10 @@ type Change struct {
 	// Position orders the changes of all partitions, as the source database has made them. It is 0 if
 	// the record has none.
 	Position int64
+	// Source is the source table, and SourceMillis the time of the change there. Each is 0 if the
+	// record has none.
+	Source       SourceID
+	SourceMillis int64
 	// Carries says that the row may have placeholders for the values of the key's last row
 	// (IsPlaceholder). OldKey is the key of that row if it was another one, as Upsert.Keys returns it.
 	Carries bool

@@ -114,6 +114,50 @@ func (t *Table) Parts(ctx context.Context) (parts []*Part, _ error) {
 	return parts, nil
 }
 
+// EachPart calls fn with each data file. Unlike Parts, it keeps only the delete files in memory.
+func (t *Table) EachPart(ctx context.Context, fn func(*Part) error) error {
+	return refusePanic(func() error {
+		manifests, deletes, err := t.deleteEntries(ctx)
+		if err != nil {
+			return err
+		}
+		return t.eachPart(ctx, manifests, deletes, fn)
+	})
+}
+
+// deleteEntries returns all manifests of the current snapshot, and its live delete files.
+func (t *Table) deleteEntries(ctx context.Context) (manifests []ice.ManifestFile, deletes []*entry, err error) {
+	io := t.fs.IO(ctx) // one limit for all entries that are kept
+	manifests, err = t.manifests(io)
+	for _, m := range manifests {
+		if err == nil && m.ManifestContent() != ice.ManifestContentData {
+			err = t.eachEntry(ctx, io, m, func(e *entry) error {
+				deletes = append(deletes, e)
+				return nil
+			})
+		}
+	}
+	return manifests, deletes, err
+}
+
+// eachPart is EachPart for the results of deleteEntries.
+func (t *Table) eachPart(ctx context.Context, manifests []ice.ManifestFile, deletes []*entry, fn func(*Part) error) error {
+	match, err := t.newMatcher(deletes)
+	for _, m := range manifests {
+		if err != nil || m.ManifestContent() != ice.ManifestContentData {
+			continue
+		}
+		err = t.eachEntry(ctx, t.fs.IO(ctx), m, func(e *entry) error {
+			p, err := match.part(e)
+			if err != nil {
+				return err
+			}
+			return fn(p)
+		})
+	}
+	return err
+}
+
 // entries returns the live files of the current snapshot.
 func (t *Table) entries(ctx context.Context) (data, deletes []*entry, _ error) {
 	ahead := t.fs.ReadAhead()

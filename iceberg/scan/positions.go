@@ -124,41 +124,21 @@ func (t *Table) Leaving(ctx context.Context, paths map[string]bool) (RemovalEffe
 }
 
 func (t *Table) leaving(ctx context.Context, paths map[string]bool, l RemovalEffect) error {
-	io := t.fs.IO(ctx) // one limit for all entries that are kept
-	manifests, err := t.manifests(io)
-	var deletes []*entry
-	for _, m := range manifests {
-		if err == nil && m.ManifestContent() != ice.ManifestContentData {
-			err = t.eachEntry(ctx, io, m, func(e *entry) error {
-				deletes = append(deletes, e)
-				return nil
-			})
-		}
-	}
+	manifests, deletes, err := t.deleteEntries(ctx)
 	if err != nil || len(deletes) == 0 {
 		return err
 	}
-	match, err := t.newMatcher(deletes)
 	needed := map[*entry]bool{}
-	for _, m := range manifests {
-		if err != nil || m.ManifestContent() != ice.ManifestContentData {
-			continue
-		}
-		err = t.eachEntry(ctx, t.fs.IO(ctx), m, func(e *entry) error {
-			p, err := match.part(e)
-			if err != nil || len(p.deletes) == 0 {
-				return err
-			}
-			if paths[e.FilePath()] {
-				l.Deletes[e.FilePath()] = &Deletes{Path: e.FilePath(), Rows: e.Count(), files: p.deletes}
-				return nil
-			}
-			for _, d := range p.deletes {
-				needed[d] = true
-			}
+	err = t.eachPart(ctx, manifests, deletes, func(p *Part) error {
+		if paths[p.FilePath()] && p.Deletes() {
+			l.Deletes[p.FilePath()] = &Deletes{Path: p.FilePath(), Rows: p.Count(), files: p.deletes}
 			return nil
-		})
-	}
+		}
+		for _, d := range p.deletes {
+			needed[d] = true
+		}
+		return nil
+	})
 	// Manifests may list a file twice. It stays if either entry is needed.
 	for _, d := range deletes {
 		l.Unneeded[IDOf(d)] = true

@@ -36,6 +36,21 @@ const (
 	Rebuild Resolution = "rebuild"
 )
 
+// The choices for a table with one row per key that runs, but differs from its source.
+const (
+	// AcceptDeviations accepts those that the table has now.
+	AcceptDeviations Resolution = "accept-deviations"
+	// AllowInexact accepts all present and future rows with a field that does not fit its column.
+	AllowInexact Resolution = "allow-inexact"
+	// ResetPositions makes later events count, also if an earlier truncate has a higher position.
+	ResetPositions Resolution = "reset-positions"
+)
+
+// ForRunningTable reports whether r is a choice for a table that has not stopped.
+func (r Resolution) ForRunningTable() bool {
+	return r == AcceptDeviations || r == AllowInexact || r == ResetPositions
+}
+
 // StoppedError reports that the table does not fit its log, and only a person can say what
 // is meant. Nothing is committed until an operator chooses; without choices the
 // configuration must change.

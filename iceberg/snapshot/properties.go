@@ -40,20 +40,20 @@ const (
 	SummaryMoved   = "tidewater.moved-keys"
 	// SummaryUncarried counts the unchanged values that are null, because no earlier row has them.
 	SummaryUncarried = "tidewater.uncarried-values"
-	// SummarySkipped counts the events that are older than the truncate of an earlier commit.
+	// SummarySkipped is upsert.Plan.Skipped.
 	SummarySkipped = "tidewater.skipped-events"
 )
 
 // HasUpserts reports whether the table has one row per key.
 func HasUpserts(meta icetable.Metadata) bool { return meta.Properties()[PropertyUpsert] != "" }
 
-// PropertyTruncated has the last truncate that the table has applied, as upsert.TruncatePoint
+// PropertyTruncated has the last truncates that the table has applied, as upsert.Truncates
 // writes it. Our snapshots have it in their summaries, too, for when the table goes back.
 const PropertyTruncated = "tidewater.truncated-at"
 
 // TruncatedAt returns the content of PropertyTruncated.
-func TruncatedAt(meta icetable.Metadata) upsert.TruncatePoint {
-	return upsert.ParseTruncatePoint(meta.Properties()[PropertyTruncated])
+func TruncatedAt(meta icetable.Metadata) upsert.Truncates {
+	return upsert.ParseTruncates(meta.Properties()[PropertyTruncated])
 }
 
 // PropertySettings says from which offsets on the rows of a table were made with the same mode and
@@ -61,6 +61,9 @@ func TruncatedAt(meta icetable.Metadata) upsert.TruncatePoint {
 // table with columns.ColumnOverflow gets it, and only once its settings differ from mode auto
 // without fixed types.
 const PropertySettings = "tidewater.settings-since"
+
+// PropertyDeviations has the counts of package deviation.
+const PropertyDeviations = "tidewater.deviations"
 
 // PropertyPublished names the Glue catalog to which package publish has published a table.
 const PropertyPublished = "tidewater.published-to"

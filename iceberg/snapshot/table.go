@@ -53,6 +53,22 @@ type Activity struct {
 // Rows returns the loaded table for reading.
 func (t *Table) Rows() *scan.Table { return scan.At(t.Config.FS, t.Ident, t.Meta) }
 
+// CountRows returns the number of live rows. It reads only the data files that have deletes.
+func (t *Table) CountRows(ctx context.Context) (n int64, _ error) {
+	rows := t.Rows()
+	err := rows.EachPart(ctx, func(part *scan.Part) error {
+		if !part.Deletes() {
+			n += part.Count()
+			return nil
+		}
+		if err := CheckOwnFiles(ctx, rows, part); err != nil {
+			return err
+		}
+		return rows.PartOffsets(ctx, part, func(int32, int64) error { n++; return nil })
+	})
+	return n, err
+}
+
 // Load reads the table from the catalog, and calls Set.
 func (t *Table) Load(ctx context.Context) error {
 	got, err := t.Config.Catalog.LoadTable(ctx, t.Ident)

@@ -46,15 +46,27 @@ type partialRow struct {
 	row RowID
 	// from are the earlier rows that may have its values, the newest first.
 	from []valueSource
-	// values has an entry for each column with a placeholder, by name.
+	// values has an entry for each field with a placeholder, by name.
 	values map[string]*carriedValue
 }
 
 // carriedValue is the best value so far.
 type carriedValue struct {
-	value arrow.Array // of one element; nil if there is none
-	rank  int         // twice the index of its source, plus 1 for a deleted row; lower is better
-	ahead int64       // the position in the source as of which it is right
+	column string      // of the field; empty if it has none
+	value  arrow.Array // of one element; nil for null
+	exact  []byte      // its member of the overflow, or nil
+	rank   int         // twice the index of its source, plus 1 for a deleted row; lower is better
+	ahead  int64       // the position in the source as of which it is right
+}
+
+// lost reports whether no earlier row has the value. Debezium never leaves a null out.
+func (v *carriedValue) lost() bool { return v.value == nil && v.exact == nil }
+
+func (v *carriedValue) bytes() int {
+	if v.value == nil {
+		return len(v.exact)
+	}
+	return len(v.exact) + int(v.value.Data().SizeInBytes())
 }
 
 // Carries reports whether rows of the round may have placeholders.
@@ -68,6 +80,8 @@ type valueCarrier struct {
 	t     *Table
 	s     Snapshot
 	byRow map[RowID]*partialRow
+	// fieldOf has the field of each column of values, and columnOf the last column of each field.
+	fieldOf, columnOf map[string]string
 	// names are the columns that have placeholders, and bytes is the size of the values for them.
 	names   map[string]bool
 	bytes   int
@@ -82,6 +96,7 @@ func (t *Table) Carry(ctx context.Context, s Snapshot, p *Plan, files []ice.Data
 ) (_ []ice.DataFile, lost int64, _ error) {
 	c := &valueCarrier{t: t, s: s, byRow: map[RowID]*partialRow{}, names: map[string]bool{}, limited: limited}
 	defer c.memory.Release()
+	c.fieldOf, c.columnOf = columns.FieldNames(s.Rows.Metadata.CurrentSchema())
 	for _, one := range p.carries {
 		c.byRow[one.row] = one
 	}
@@ -116,10 +131,17 @@ func (t *Table) Carry(ctx context.Context, s Snapshot, p *Plan, files []ice.Data
 	if err != nil {
 		return nil, 0, err
 	}
+	for _, one := range p.carries {
+		for v := range maps.Values(one.values) {
+			if v.lost() {
+				lost++
+			}
+		}
+	}
 	// Last, write the files with placeholders again. Their first versions stay orphans.
 	written, err := write(func(rows *columns.Builder, next func() error) error {
 		for _, part := range again {
-			if err := c.copyRows(ctx, part, rows, next, &lost); err != nil {
+			if err := c.copyRows(ctx, part, rows, next); err != nil {
 				return err
 			}
 		}
@@ -165,22 +187,34 @@ func (c *valueCarrier) eachBatch(ctx context.Context, part *scan.Part, names []s
 	})
 }
 
-// findPlaceholders notes the columns in which the rows of a new file need values.
+// findPlaceholders notes the fields for which the rows of a new file need values.
 func (c *valueCarrier) findPlaceholders(ctx context.Context, part *scan.Part) (found bool, err error) {
 	err = c.eachBatch(ctx, part, c.writable(), func(b arrow.RecordBatch, ids []RowID) error {
 		for row, id := range ids {
 			one := c.byRow[id]
-			for i := 0; one != nil && i < int(b.NumCols()); i++ {
-				if name := b.ColumnName(i); name != columns.ColumnKey && mode.IsPlaceholder(b.Column(i), row) {
-					if one.values == nil {
-						one.values = map[string]*carriedValue{}
-					}
-					// This rank is worse than that of every source, so the first value that is found wins over it.
-					one.values[name], c.names[name], found = &carriedValue{rank: 2 * len(one.from)}, true, true
-					if err := c.count(ctx, carriedCost); err != nil {
-						return err
-					}
+			if one == nil {
+				continue
+			}
+			one.values = map[string]*carriedValue{}
+			need := func(field, column string) {
+				// This rank is worse than that of every source, so the first value that is found wins over it.
+				one.values[field], c.names[column], found = &carriedValue{column: column, rank: 2 * len(one.from)}, true, true
+			}
+			eachMember(column(b, columns.ColumnOverflow), row, func(field string, value []byte) {
+				if mode.IsPlaceholderJSON(value) {
+					need(field, c.columnOf[field])
 				}
+			})
+			for i, values := range b.Columns() {
+				if !mode.IsPlaceholder(values, row) {
+					continue
+				}
+				if field, ok := c.fieldOf[b.ColumnName(i)]; ok {
+					need(field, b.ColumnName(i))
+				}
+			}
+			if err := c.count(ctx, len(one.values)*carriedCost); err != nil {
+				return err
 			}
 		}
 		return nil
@@ -211,7 +245,7 @@ func (c *valueCarrier) readValues(ctx context.Context, parts []*scan.Part, inRou
 		}
 	}
 	ids := slices.SortedFunc(maps.Keys(requests), RowID.compare)
-	names := append(slices.Collect(maps.Keys(c.names)), columns.ColumnPartition, columns.ColumnOffset, columns.ColumnHeaders)
+	names := append(slices.Collect(maps.Keys(c.names)), columns.ColumnPartition, columns.ColumnOffset, columns.ColumnHeaders, columns.ColumnOverflow)
 	for _, part := range parts {
 		// The locator gives the positions without a read of the values, which may be large. So a file is
 		// skipped, or read only up to its last needed row.
@@ -277,37 +311,41 @@ func (c *valueCarrier) offer(ctx context.Context, u valueRequest, b arrow.Record
 			return nil
 		}
 	}
-	for name, best := range u.values { // the columns are independent, so the order does not matter
-		values := column(b, name)
+	exact := map[string][]byte{}
+	eachMember(column(b, columns.ColumnOverflow), row, func(field string, value []byte) {
+		if u.values[field] != nil {
+			exact[field] = value
+		}
+	})
+	for field, best := range u.values { // the fields are independent, so the order does not matter
+		values := column(b, best.column)
 		// An earlier row of the round may have a placeholder itself. A source behind it has the value.
-		if rank >= best.rank || mode.IsPlaceholder(values, row) {
+		if rank >= best.rank || values != nil && mode.IsPlaceholder(values, row) || mode.IsPlaceholderJSON(exact[field]) {
 			continue
 		}
-		// A slice would keep the whole batch in memory.
-		slice := array.NewSlice(values, int64(row), int64(row+1))
-		value, err := array.Concatenate([]arrow.Array{slice}, arrowmemory.DefaultAllocator)
-		if slice.Release(); err != nil {
-			return err
+		*best = carriedValue{column: best.column, exact: slices.Clone(exact[field]), rank: rank, ahead: s.ahead}
+		if values != nil && values.IsValid(row) {
+			// A slice would keep the whole batch in memory.
+			slice := array.NewSlice(values, int64(row), int64(row+1))
+			value, err := array.Concatenate([]arrow.Array{slice}, arrowmemory.DefaultAllocator)
+			if slice.Release(); err != nil {
+				return err
+			}
+			best.value = value
 		}
-		*best = carriedValue{value, rank, s.ahead}
-		if err := u.checkSize(); err != nil {
-			return err
-		}
-		if err := c.count(ctx, int(value.Data().SizeInBytes())); err != nil {
+		if err := c.count(ctx, best.bytes()); err != nil {
 			return err
 		}
 	}
-	return nil
+	return u.checkSize()
 }
 
 // checkSize bounds one row. Each event can add a large value to it, so the limit for a record does
 // not. A null in place of the value would be wrong, so the table waits for an operator.
 func (one *partialRow) checkSize() error {
-	var bytes uint64
+	bytes := 0
 	for v := range maps.Values(one.values) {
-		if v.value != nil {
-			bytes += v.value.Data().SizeInBytes()
-		}
+		bytes += v.bytes()
 	}
 	if bytes <= carriedBytesMax {
 		return nil
@@ -326,25 +364,27 @@ func (c *valueCarrier) count(ctx context.Context, bytes int) error {
 }
 
 // copyRows adds the rows of a new file to a builder, with values in place of the placeholders.
-func (c *valueCarrier) copyRows(ctx context.Context, part *scan.Part, rows *columns.Builder, next func() error, lost *int64) error {
+func (c *valueCarrier) copyRows(ctx context.Context, part *scan.Part, rows *columns.Builder, next func() error) error {
 	return c.eachBatch(ctx, part, c.writable(), func(b arrow.RecordBatch, ids []RowID) error {
 		// The function returns the replacement for one cell, or nil to keep the cell.
 		err := rows.AppendArrow(b, func(row, i int) arrow.Array {
-			name := b.ColumnName(i)
-			if !c.names[name] && name != columns.ColumnHeaders || c.byRow[ids[row]] == nil {
+			name, one := b.ColumnName(i), c.byRow[ids[row]]
+			if one == nil {
 				return nil
 			}
 			if headers, ok := b.Column(i).(*array.List); ok && name == columns.ColumnHeaders {
-				return c.byRow[ids[row]].headers(headers, row)
+				return one.headers(headers, row)
 			}
-			switch v := c.byRow[ids[row]].values[name]; {
-			case v == nil:
+			if overflows, ok := b.Column(i).(*array.String); ok && name == columns.ColumnOverflow {
+				return one.overflow(overflows, row)
+			}
+			switch v := one.values[c.fieldOf[name]]; {
+			case v == nil || v.column != name:
 				return nil
 			case v.value != nil:
 				return v.value
 			}
-			// No earlier row has the value. A placeholder would look like data, so write null.
-			*lost++
+			// A placeholder would look like data, so write null.
 			return array.MakeArrayOfNull(arrowmemory.DefaultAllocator, b.Column(i).DataType(), 1)
 		})
 		if err != nil {

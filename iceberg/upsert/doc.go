@@ -11,7 +11,7 @@
 // The rule: a key has a row if its last record is a value that fits. Within a partition the higher
 // offset is later. Between partitions the newer timestamp is, and then the higher partition.
 //
-// Debezium's events add truncates (truncate.go) and values that an update leaves out (carry.go,
+// Debezium's events add truncates (truncates.go) and values that an update leaves out (carry.go,
 // sources.go).
 //
 // The table is the only truth. The key index and the locators are caches, which the tables of a

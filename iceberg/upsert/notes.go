@@ -37,7 +37,7 @@ func (r *Round) Seed() RoundSeed {
 
 // Begin returns a round that can note records, but cannot plan.
 func (s RoundSeed) Begin(u mode.Upsert) *Round {
-	return (&Table{keyOf: u.Keys(), salted: s.Salt}).Begin(s.Partitions, TruncatePoint{})
+	return (&Table{keyOf: u.Keys(), salted: s.Salt}).Begin(s.Partitions, Truncates{})
 }
 
 // noteBytesMin is the least size of a record in Notes.
@@ -51,7 +51,7 @@ func (r *Round) Notes() []byte {
 	b := binary.AppendUvarint(make([]byte, 0, 2*noteBytesMin*len(r.events)), uint64(len(r.events)))
 	for _, e := range r.events {
 		b = appendHash(b, e.key)
-		for _, n := range [...]int64{int64(e.row.Partition), e.row.Offset, e.millis, e.position} {
+		for _, n := range [...]int64{int64(e.row.Partition), e.row.Offset, e.millis, e.position, e.sourceMillis, int64(e.source)} {
 			b = binary.AppendVarint(b, n)
 		}
 		b = wire.AppendBool(wire.AppendBool(append(b, byte(e.effect)), e.gone), e.carries)
@@ -72,6 +72,7 @@ func (r *Round) AddNotes(notes []byte) error {
 		var e event
 		e.key = keyHash{in.Uint64(), in.Uint64()}
 		e.row, e.millis, e.position = RowID{int32(in.Varint()), in.Varint()}, in.Varint(), in.Varint()
+		e.sourceMillis, e.source = in.Varint(), mode.SourceID(in.Varint())
 		e.effect, e.gone, e.carries = mode.Effect(in.Uint8()), in.Uint8() != 0, in.Uint8() != 0
 		if in.Uint8() != 0 {
 			r.oldKeys[e.row] = keyHash{in.Uint64(), in.Uint64()}

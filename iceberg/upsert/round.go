@@ -20,27 +20,30 @@ type Round struct {
 	events []event
 	// oldKeys has mode.Change.OldKey of the records that have one.
 	oldKeys    map[RowID]keyHash
-	truncated  TruncatePoint
+	truncated  Truncates
 	partitions int
 }
 
 // event is one record of a round. Its key is zero if the record has none.
 type event struct {
 	indexEntry
-	position int64
-	effect   mode.Effect
-	carries  bool
+	position, sourceMillis int64
+	source                 mode.SourceID
+	effect                 mode.Effect
+	carries                bool
 }
+
+func (e *event) origin() Origin { return Origin{e.row, e.source, e.position, e.millis, e.sourceMillis} }
 
 // Begin starts a round of a topic with so many partitions. truncated is what the table has kept
 // of its last Plan.Truncated.
-func (t *Table) Begin(partitions int, truncated TruncatePoint) *Round {
+func (t *Table) Begin(partitions int, truncated Truncates) *Round {
 	return &Round{t: t, oldKeys: map[RowID]keyHash{}, partitions: partitions, truncated: truncated}
 }
 
 // Note adds a record. It is mode.UpsertFilter.Note. The error wraps ErrNoPosition.
 func (r *Round) Note(partition int32, rec *record.Record, c mode.Change) error {
-	e := event{position: c.Position, effect: c.Effect, carries: c.Carries}
+	e := event{position: c.Position, source: c.Source, sourceMillis: OriginOf(partition, rec, c).SourceMillis, effect: c.Effect, carries: c.Carries}
 	e.indexEntry = indexEntry{row: RowID{partition, int64(rec.Offset)}, millis: -1, gone: c.Row == nil}
 	switch {
 	case c.Effect == mode.Truncate && c.Position == 0 && r.partitions > 1:
@@ -68,13 +71,13 @@ type Plan struct {
 	replaced, superseded []RowID
 	// Moved counts the keys that had records in several partitions.
 	Moved int64
-	// Skipped counts the events that are older than the truncate of an earlier round.
+	// Skipped counts the events that a truncate has ended by their position, although they are newer.
 	Skipped int64
 	// Early is 0, or the newest timestamp of an insert for a changed primary key that needs values from
 	// a delete which has not been read yet (sources.go).
 	Early int64
 	// Truncated includes the truncates of earlier rounds. truncates says that this one adds to them.
-	Truncated TruncatePoint
+	Truncated Truncates
 	truncates bool
 	carries   []*partialRow
 	removed   []deletedRow // the next Table.removed
@@ -91,7 +94,10 @@ func (r *Round) Plan(ctx context.Context, s Snapshot, ends map[int32]record.Offs
 	// A range may end before an invalid record, which was noted.
 	events := slices.DeleteFunc(r.events, func(e event) bool { return e.row.Offset >= int64(ends[e.row.Partition]) })
 	p := &Plan{}
-	events = r.truncate(p, events)
+	events, err := r.truncate(p, events, s.Now)
+	if err != nil {
+		return nil, err
+	}
 	slices.SortFunc(events, func(a, b event) int {
 		if order := a.key.compare(b.key); order != 0 {
 			return order

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/apache/arrow-go/v18/arrow"
 	"github.com/apache/arrow-go/v18/arrow/array"
@@ -82,6 +83,7 @@ func (t *Table) fail(err error) {
 // Snapshot is the present state of a table.
 type Snapshot struct {
 	Rows *scan.Table
+	Now  time.Time
 	// Parts returns its data files, and Deleted the deleted rows of one of them.
 	Parts   func(context.Context) ([]*scan.Part, error)
 	Deleted func(context.Context, *scan.Part) (*dv.RoaringPositionBitmap, error)

@@ -50,6 +50,9 @@ type sourceEvent struct {
 	id, oldID int64
 	after     *sourceRow
 	lsn       int64
+	// table and millis are source.table and source.ts_ms.
+	table  string
+	millis int64
 }
 
 const (
@@ -59,12 +62,14 @@ const (
 		{"name": "before", "type": ["null", {"type": "record", "name": "Value", "fields": [{"name": "id", "type": "long"}, {"name": "n", "type": "long"},
 			{"name": "doc", "type": "string"}, {"name": "numbers", "type": {"type": "array", "items": "long"}}]}]},
 		{"name": "after", "type": ["null", "Value"]},
-		{"name": "source", "type": {"type": "record", "name": "Source", "fields": [{"name": "db", "type": "string"}, {"name": "lsn", "type": ["null", "long"]}]}},
+		{"name": "source", "type": {"type": "record", "name": "Source", "fields": [{"name": "db", "type": "string"}, {"name": "lsn", "type": ["null", "long"]},
+			{"name": "table", "type": "string"}, {"name": "ts_ms", "type": "long"}]}},
 		{"name": "op", "type": "string"}]}`
 )
 
 func plainEvent(e sourceEvent) []byte {
-	text, _ := json.Marshal(map[string]any{"before": nil, "after": e.after, "source": map[string]any{"db": "d", "lsn": e.lsn}, "op": e.op})
+	source := map[string]any{"db": "d", "lsn": e.lsn, "table": e.table, "ts_ms": e.millis}
+	text, _ := json.Marshal(map[string]any{"before": nil, "after": e.after, "source": source, "op": e.op})
 	return text
 }
 
@@ -87,7 +92,8 @@ var encodings = map[string]func(e sourceEvent) (key, value []byte){
 			}
 			value = append(value, 0)
 		}
-		return binary.AppendVarint([]byte{0, 0, 0, 0, byte(2 + e.lsn%2)}, e.id), text(binary.AppendVarint(append(text(value, "d"), 2), e.lsn), e.op)
+		value = binary.AppendVarint(text(binary.AppendVarint(append(text(value, "d"), 2), e.lsn), e.table), e.millis)
+		return binary.AppendVarint([]byte{0, 0, 0, 0, byte(2 + e.lsn%2)}, e.id), text(value, e.op)
 	},
 }
 
@@ -166,7 +172,7 @@ func (d *database) send(e sourceEvent) {
 func (d *database) emit(events ...sourceEvent) {
 	lsn := int64(len(d.events) + 1)
 	for _, e := range events {
-		e.lsn = lsn
+		e.lsn, e.millis = lsn, lsn
 		d.events = append(d.events, e)
 		d.send(e)
 	}
@@ -309,6 +315,7 @@ func TestTableFollowsDebezium(t *testing.T) {
 				}
 				if d.drain(c); step%3 == 2 {
 					d.check()
+					d.deviates(c, "")
 				}
 			}
 		})
@@ -322,7 +329,7 @@ func TestCarriedValuesAreNeverWrong(t *testing.T) {
 	for seed := range *debeziumSeeds {
 		d := newDatabase(t, seed, "plain JSON", 3)
 		d.topic.PartitionSpec = ""
-		c, uncarried := d.committer(), int64(0)
+		c := d.committer()
 		for step := range 18 {
 			for range 1 + d.rng.IntN(40) {
 				d.change(true)
@@ -336,9 +343,9 @@ func TestCarriedValuesAreNeverWrong(t *testing.T) {
 				}
 			}
 			if d.drain(c); d.rng.IntN(5) == 0 {
-				c, uncarried = d.committer(), uncarried+c.Status().Uncarried
+				c = d.committer()
 			}
-			if step%3 == 2 && !d.rightOrNull(uncarried+c.Status().Uncarried > 0) {
+			if step%3 == 2 && !d.rightOrNull(len(c.Status().Deviations) > 0) {
 				t.Fatalf("seed %d, step %d: the table has\n%v, want\n%v", seed, step, d.table(), d.rows)
 			}
 		}
@@ -554,22 +561,6 @@ func TestRetranslateKeepsALostTruncate(t *testing.T) {
 		}
 		d.drain(c)
 		d.check()
-	}
-}
-
-// The connector reads a database with lower positions after a truncate. Its events are counted.
-func TestEventsFromBeforeATruncateAreCounted(t *testing.T) {
-	d := newDatabase(t, 0, "plain JSON", 2)
-	c := d.committer()
-	d.emit(sourceEvent{op: "c", id: 1, after: &sourceRow{ID: 1, Doc: "a", Numbers: []int64{1}}})
-	d.drain(c)
-	d.emit(sourceEvent{op: "t"})
-	for want := range int64(3) {
-		if d.drain(c); c.Status().Skipped != want {
-			t.Errorf("%d events were skipped, want %d", c.Status().Skipped, want)
-		}
-		d.check()
-		d.repeat(2)
 	}
 }
 

@@ -46,8 +46,9 @@ func (s offsetSet) has(partition int32, offset int64) bool {
 type keyCheck struct {
 	v     *verifier
 	keyOf func([]byte) []byte
-	// truncated has the truncates that are known so far.
-	truncated upsert.TruncatePoint
+	// truncated has the truncates that are known so far. found counts those that the log has added.
+	truncated upsert.Truncates
+	found     int
 	// last has the records that no later one replaces. The rows in unchecked are not compared.
 	last, unchecked offsetSet
 	second          *xxhash.Digest
@@ -101,11 +102,11 @@ func checkKeys(ctx context.Context, v *verifier) (*keyCheck, error) {
 	k := &keyCheck{v: v, keyOf: v.cfg.Upsert.Keys(), last: offsetSet{}, unchecked: offsetSet{}, second: xxhash.New()}
 	k.truncated = snapshot.TruncatedAt(v.cfg.Table.Metadata)
 	for todo := []keyShard{{0, 1}}; len(todo) > 0; todo = todo[1:] {
-		s, keys, known := todo[0], map[sum]keyState{}, k.truncated
+		s, keys, known := todo[0], map[sum]keyState{}, k.found
 		k.tombstones = map[sum]tombstone{}
 		err := k.readLog(ctx, s, keys)
 		// The first complete pass finds all truncates. It may have counted records that these end.
-		if err == nil && k.truncated != known {
+		if err == nil && k.found != known {
 			todo, k.last = append(todo, s), offsetSet{}
 			continue
 		}
@@ -137,10 +138,12 @@ func (k *keyCheck) readLog(ctx context.Context, s keyShard, keys map[sum]keyStat
 		_, err := translate.Records(ctx, p.source, record.Offset(p.From), record.Offset(p.To), func(rec *record.Record) error {
 			c, err := changeOf(ctx, rec)
 			switch offset := int64(rec.Offset); {
-			case err != nil || k.truncated.Ends(upsert.RowID{Partition: partition, Offset: offset}, c.Position, rec.Timestamp, c.Row != nil):
+			case err != nil || k.truncated.Ends(upsert.OriginOf(partition, rec, c), c.Row != nil):
 				return err
 			case c.Effect == mode.Truncate:
-				k.truncated.Add(offset, c.Position, rec.Timestamp)
+				if k.truncated.Add(upsert.OriginOf(partition, rec, c)) {
+					k.found++
+				}
 				return nil
 			case rec.Key == nil:
 				k.last.add(partition, offset)

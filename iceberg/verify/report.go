@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"tidewater/iceberg/deviation"
 )
 
 // Kind is a kind of difference.
@@ -79,12 +81,17 @@ type Report struct {
 	Later int64 `json:"later_offsets,omitempty"`
 	// Stopped says why the table gets no more rows, if table and log show that.
 	Stopped string `json:"stopped,omitempty"`
+	// Deviations say where the table differs from its source, even if it agrees with its log.
+	Deviations deviation.List `json:"deviations,omitempty"`
 
 	otherUnchecked bool // rows above the log start may be unchecked
 }
 
 // OK reports whether log and table agree.
 func (r *Report) OK() bool { return len(r.Differences) == 0 && r.WindowsUnexamined == 0 }
+
+// Passes reports whether log and table agree, and no deviation needs an operator.
+func (r *Report) Passes() bool { return r.OK() && !r.Deviations.Open() }
 
 // String returns a summary of a few lines.
 func (r *Report) String() string {
@@ -109,9 +116,17 @@ func (r *Report) String() string {
 	} else if r.Later > 0 {
 		fmt.Fprintf(&s, "later offsets that the table does not have yet: %d. If they stay, the table may be stopped: see 'tidewater cluster status'\n", r.Later)
 	}
-	if r.OK() {
-		s.WriteString("log and table agree\n")
-		return s.String()
+	for _, d := range r.Deviations {
+		fmt.Fprintln(&s, d)
+	}
+	switch {
+	case !r.OK():
+	case r.Deviations.Open():
+		return s.String() + "the table differs from its source. " + deviation.AcceptAdvice(r.Table) + "\n"
+	case len(r.Deviations) > 0:
+		return s.String() + "otherwise, log and table agree\n"
+	default:
+		return s.String() + "log and table agree\n"
 	}
 	fmt.Fprintf(&s, "log and table differ")
 	if len(r.Differences) > 0 {

@@ -14,6 +14,7 @@ import (
 	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/commit"
+	"tidewater/iceberg/deviation"
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/snapshot"
@@ -153,6 +154,7 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 	if err := commit.Stopped(cfg.Table.Ident, cfg.Table.Metadata, cfg.before); err != nil {
 		v.report.Stopped = err.Error()
 	}
+	v.report.Deviations = deviation.Of(cfg.Table.Metadata)
 	v.report.sort()
 	return v.report, nil
 }

@@ -1,4 +1,5 @@
-package console
+// Package preview reads a few rows of a table for its page in the console. It keeps no state.
+package preview
 
 import (
 	"context"
@@ -16,27 +17,28 @@ import (
 
 // A preview runs in the broker, so it reads little: the list of files, and some rows of one file.
 const (
-	previewColumnsMax = 40
-	previewCellBytes  = 120
-	// previewFilesMax limits the list of files.
-	previewFilesMax = 20_000
+	columnsMax = 40
+	cellBytes  = 120
+	// filesMax limits the list of files.
+	filesMax = 20_000
+	rowsMax  = 10
+	// MemoryBytes is more than a query gets, because nobody chooses the columns.
+	MemoryBytes = 96 << 20
 )
 
-// previewLimits has more memory for pages than a query, because nobody chooses the columns.
-var previewLimits = sql.Limits{Rows: 10, ReadBytes: queryLimits.ReadBytes, MemoryBytes: 96 << 20, DeletesBytes: queryLimits.DeletesBytes}
-
-// preview has some rows of a table as text, with nil for null. If there are none, Why says why.
-type preview struct {
+// Preview has some rows of a table as text, with nil for null. If there are none, Why says why.
+type Preview struct {
 	Columns []string
 	Rows    [][]*string
 	Why     string
 }
 
-func previewOf(ctx context.Context, t *scan.Table) *preview {
-	if totalOfTable(t, "total-data-files") > previewFilesMax {
+// Of returns the preview of a table with so many data files. It reads no more than a query may.
+func Of(ctx context.Context, t *scan.Table, files int64, query sql.Limits) *Preview {
+	if files > filesMax {
 		return noPreview("The table has too many files.")
 	}
-	r, err := sql.Preview(ctx, t, previewFields(t), previewLimits)
+	r, err := sql.Preview(ctx, t, previewFields(t), sql.Limits{Rows: rowsMax, ReadBytes: query.ReadBytes, MemoryBytes: MemoryBytes, DeletesBytes: query.DeletesBytes})
 	switch refused := (*sql.Error)(nil); {
 	case errors.As(err, &refused):
 		return noPreview(refused.Text)
@@ -47,19 +49,19 @@ func previewOf(ctx context.Context, t *scan.Table) *preview {
 	case len(r.Rows) == 0:
 		return noPreview("All rows of the newest files are deleted.")
 	}
-	p := &preview{Rows: r.Rows}
+	p := &Preview{Rows: r.Rows}
 	for _, c := range r.Columns {
 		p.Columns = append(p.Columns, c.Name)
 	}
 	for _, cell := range slices.Concat(p.Rows...) {
 		if cell != nil {
-			*cell = phrase.Shorten(*cell, previewCellBytes)
+			*cell = phrase.Shorten(*cell, cellBytes)
 		}
 	}
 	return p
 }
 
-func noPreview(why string) *preview { return &preview{Why: "There is no preview. " + why} }
+func noPreview(why string) *Preview { return &Preview{Why: "There is no preview. " + why} }
 
 // previewFields returns the columns of the value, followed by those that every table has.
 func previewFields(t *scan.Table) []ice.NestedField {
@@ -71,5 +73,5 @@ func previewFields(t *scan.Table) []ice.NestedField {
 			own = append(own, f)
 		}
 	}
-	return slices.Concat(own[:min(len(own), previewColumnsMax)], common[:min(len(common), previewColumnsMax)])
+	return slices.Concat(own[:min(len(own), columnsMax)], common[:min(len(common), columnsMax)])
 }

@@ -1,0 +1,138 @@
+package deviation
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	icetable "github.com/apache/iceberg-go/table"
+
+	"tidewater/iceberg/columns"
+	"tidewater/iceberg/snapshot"
+	"tidewater/internal/phrase"
+)
+
+// Kind is a way in which a table differs from its source.
+type Kind string
+
+// The kinds. LostValues and InexactRows count rows, and no row is in both.
+const (
+	DeadLetters    Kind = "dead_letters"
+	DroppedRecords Kind = "dropped_records"
+	SkippedEvents  Kind = "skipped_events"
+	LostValues     Kind = "lost_values"
+	InexactRows    Kind = "inexact_rows"
+	SplitColumns   Kind = "split_columns"
+)
+
+// wordings has all kinds, in the order of a report.
+var wordings = []struct {
+	kind         Kind
+	what, remedy string
+}{
+	{DeadLetters, "records that are dead letters", "read their reasons in the dead-letter table, correct the cause, and run 'tidewater table replay'"},
+	{DroppedRecords, "invalid records that were dropped", "correct these records, and produce them again"},
+	{SkippedEvents, "events that were skipped, because they are newer than a truncate but have a lower position",
+		"if the database was replaced, run 'tidewater table resolve' with " + string(snapshot.ResetPositions) + ", and let Debezium take a snapshot"},
+	{LostValues, "rows with null for a large value that Debezium has left out",
+		"kafka_overflow names the fields; set REPLICA IDENTITY FULL, and update these rows in the database"},
+	{InexactRows, "rows with a field that is clamped, rounded, null or without a column", "read the exact values from kafka_overflow"},
+	{SplitColumns, "extra columns of fields that have several", "read all columns of such a field, for example with coalesce"},
+}
+
+// Deviation describes all cases of one kind in a table.
+type Deviation struct {
+	Kind  Kind  `json:"kind"`
+	Count int64 `json:"count"`
+	// Open means that the table has one row per key, and that no operator has accepted so many.
+	Open bool `json:"open"`
+	// Text has the kind and the count in words.
+	Text   string `json:"text"`
+	Remedy string `json:"remedy"`
+}
+
+func (d Deviation) String() string { return d.Text + " (" + d.Remedy + ")" }
+
+// List has at most one Deviation of each kind.
+type List []Deviation
+
+// Open reports whether the table needs an operator.
+func (l List) Open() bool { return slices.ContainsFunc(l, func(d Deviation) bool { return d.Open }) }
+
+func (l List) count(kind Kind) int64 {
+	if i := slices.IndexFunc(l, func(d Deviation) bool { return d.Kind == kind }); i >= 0 {
+		return l[i].Count
+	}
+	return 0
+}
+
+// AcceptAdvice says how an operator accepts the deviations of a table.
+func AcceptAdvice(table string) string {
+	return fmt.Sprintf("To accept the table as it is, run 'tidewater table resolve %s %s'", table, snapshot.AcceptDeviations)
+}
+
+// splitNamesBytesMax limits the names of split columns in a text.
+const splitNamesBytesMax = 300
+
+// Of returns the deviations of a table. It reads no file. A table of no topic has none.
+func Of(meta icetable.Metadata) (list List) {
+	if _, ours := meta.Properties()[snapshot.PropertyOffsets]; !ours {
+		return nil
+	}
+	s := stateOf(meta)
+	var names []string
+	s.Counts[SplitColumns] = 0
+	for _, split := range columns.Splits(meta.CurrentSchema(), meta.Schemas()) {
+		s.Counts[SplitColumns] += int64(len(split) - 1)
+		names = append(names, fmt.Sprintf("%q", split)) // producers choose the names
+	}
+	for _, w := range wordings {
+		n := s.Counts[w.kind]
+		if n <= 0 {
+			continue
+		}
+		accepted := n <= s.Accepted[w.kind] || w.kind == InexactRows && s.AllowInexact
+		d := Deviation{Kind: w.kind, Count: n, Open: snapshot.HasUpserts(meta) && !accepted, Text: fmt.Sprintf("%s: %d", w.what, n), Remedy: w.remedy}
+		if w.kind == SplitColumns {
+			d.Text += ", in " + phrase.Shorten(strings.Join(names, ", "), splitNamesBytesMax)
+		}
+		list = append(list, d)
+	}
+	return list
+}
+
+// state is the content of snapshot.PropertyDeviations.
+type state struct {
+	// Counts lacks SplitColumns, which the schemas show.
+	Counts       counts `json:"counts,omitempty"`
+	Accepted     counts `json:"accepted,omitempty"`
+	AllowInexact bool   `json:"allow_inexact,omitempty"`
+	// Snapshot is the one for which the counts of rows are exact, or 0.
+	Snapshot int64 `json:"snapshot,omitempty"`
+}
+
+type counts map[Kind]int64
+
+// stateOf returns a state whose maps are not nil. A damaged property counts as none.
+func stateOf(meta icetable.Metadata) state {
+	s := state{Counts: counts{}, Accepted: counts{}}
+	if json.Unmarshal([]byte(meta.Properties()[snapshot.PropertyDeviations]), &s) != nil || s.Counts == nil || s.Accepted == nil {
+		return state{Counts: counts{}, Accepted: counts{}}
+	}
+	return s
+}
+
+// encode returns the text of the property. It first removes the counts that are 0.
+func (s state) encode() string {
+	for _, c := range []counts{s.Counts, s.Accepted} {
+		maps.DeleteFunc(c, func(_ Kind, n int64) bool { return n <= 0 })
+	}
+	text, _ := json.Marshal(s) // numbers never fail
+	return string(text)
+}
+
+func (s state) update() icetable.Update {
+	return icetable.NewSetPropertiesUpdate(map[string]string{snapshot.PropertyDeviations: s.encode()})
+}
