@@ -375,7 +375,8 @@ record on, and writes them again from the log. First copy the rows that you need
 
 A table with one row per key stops if retention or compaction has removed records that it has not
 read. Then re-translate removes ALL its rows, and builds it from the log. accept keeps its rows, of
-which some may be outdated.
+which some may be outdated. It also stops if its source gets another primary key. accept then keeps
+the rows of the old keys.
 
 Such a table in an external catalog stops after a restore, if the catalog has no snapshot to go
 back to. Then rebuild makes a new table from the log, and keeps the old one.

@@ -17,6 +17,7 @@ import (
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
+	"tidewater/iceberg/upsert"
 )
 
 // A table with one row per key must see the last record of each key. If it misses a tombstone, the
@@ -106,10 +107,10 @@ func adapt(ctx context.Context, t *snapshot.Table, topic Topic) error {
 	return t.Commit(ctx, icetable.NewUpgradeFormatVersionUpdate(topic.FormatVersion))
 }
 
-// stopped returns the error of a table that has missed records, or nil.
+// stopped returns the error of a table that has missed records or has met another key, or nil.
 func (u *upserter) stopped(t *snapshot.Table) error {
 	if u.missed != nil && !u.missedAt.sameOffsets(t) {
-		u.missed = nil
+		u.missed, u.layouts = nil, ""
 	}
 	return u.missed
 }
@@ -162,11 +163,32 @@ func stopMissed(t *snapshot.Table, missed snapshot.PartitionOffsets) error {
 		snapshot.Retranslate, snapshot.Accept)
 }
 
-// resolveMissed applies an operator's choice if the table has stopped for missed records.
+// checkKeys stops the table if the key of its source has changed. Otherwise it adds the next
+// PropertyKeyLayouts to the round's change.
+func (u *upserter) checkKeys(t *snapshot.Table, round *upsert.Round, c *snapshot.Change) error {
+	kept := t.Meta.Properties()[snapshot.PropertyKeyLayouts]
+	next, conflict := round.CheckLayouts(kept)
+	if conflict != nil {
+		u.missedAt, u.layouts = versionOf(t), next
+		u.missed = t.Stopped(fmt.Sprintf("%v. So events may miss their rows, or replace others. For a right table, let Debezium take a snapshot "+
+			"into a new topic. The choice %s continues, and keeps the rows of the old keys", conflict, snapshot.Accept), snapshot.Accept)
+		return u.missed
+	}
+	if next != kept {
+		c.Properties[snapshot.PropertyKeyLayouts] = next
+	}
+	return nil
+}
+
+// resolveMissed applies an operator's choice if the table has stopped for one of these reasons.
 func (u *upserter) resolveMissed(ctx context.Context, choice snapshot.Resolution) (stopped bool, _ error) {
 	t := u.tables.Main
 	if u.stopped(t) == nil {
 		return false, nil
+	}
+	if layouts := u.layouts; layouts != "" {
+		u.missed, u.layouts = nil, ""
+		return true, t.Commit(ctx, snapshot.SetProperties(ice.Properties{snapshot.PropertyKeyLayouts: layouts})...)
 	}
 	if choice == snapshot.Retranslate {
 		return true, history.Clear(ctx, t)

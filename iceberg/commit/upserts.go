@@ -50,6 +50,8 @@ type upserter struct {
 	// missed stops the table for as long as its offsets are those of missedAt (upsert_table.go).
 	missed   error
 	missedAt tableVersion
+	// layouts is not empty if the cause is a changed key. Accept makes it the PropertyKeyLayouts.
+	layouts string
 	// shorter halves roundRecordsMax so many times, after rounds that have carried too much.
 	shorter int
 	// memory is for the records of the round that is being written, or is pending.
@@ -197,6 +199,9 @@ type upsertDeletes struct {
 
 // plan adds the deletes of a round to its change.
 func (u *upserter) plan(ctx context.Context, t *snapshot.Table, round *upsert.Round, c *snapshot.Change) (_ *upsertDeletes, err error) {
+	if err := u.checkKeys(t, round, c); err != nil {
+		return nil, err
+	}
 	// The index lacks the keys of rows that another committer or an engine has added.
 	if !u.indexed.sameOffsets(t) || history.GotRows(t, u.indexed.head) {
 		u.keys.Forget()

@@ -3,12 +3,10 @@ package mode
 import (
 	"bytes"
 	"context"
-	"encoding/binary"
 	"fmt"
 	"strconv"
 
 	"github.com/cespare/xxhash/v2"
-	"github.com/valyala/fastjson"
 
 	"tidewater/iceberg/columns"
 	"tidewater/internal/guard"
@@ -44,7 +42,7 @@ const (
 	SourceHeader = "__debezium.source.table"
 	// oldKeyHeader is on the event that inserts a row with a changed primary key.
 	oldKeyHeader = "__debezium.oldkey"
-	// oldKeyBytesMax limits that header where it is parsed into a tree. Databases allow shorter keys.
+	// oldKeyBytesMax limits that header. Databases allow shorter keys.
 	oldKeyBytesMax = 64 << 10
 )
 
@@ -75,21 +73,6 @@ func (Debezium) Name() string { return string(topicconfig.UpsertDebezium) }
 // RowField implements Upsert.
 func (Debezium) RowField() string { return columns.RowField }
 
-// Keys implements Upsert. A key's schema does not count, so a key stays the same when its column
-// becomes wider. Avro and JSON write an int as they write a long.
-func (Debezium) Keys() func([]byte) []byte {
-	var envelopes serde.Envelopes
-	return func(key []byte) []byte {
-		if _, rest, ok := serde.CutRef(key); ok {
-			return rest
-		}
-		if _, payload, ok := envelopes.Split(key); ok {
-			return payload
-		}
-		return key
-	}
-}
-
 func (d Debezium) changes() func(context.Context, *record.Record) (Change, error) {
 	return (&eventReader{Debezium: d, keyOf: d.Keys(), named: map[serde.Ref]eventSchema{}}).change
 }
@@ -101,7 +84,9 @@ type eventReader struct {
 	events    columns.ChangeEvents
 	envelopes serde.Envelopes
 	named     map[serde.Ref]eventSchema
-	parts     int // of named, up to schemaPartsMax
+	layouts   layoutReader
+	columns   NameSet // of the last event's schema
+	parts     int     // of named, up to schemaPartsMax
 	// envelope is the schema of the last envelope, and rowStart what the envelope of its row begins
 	// with.
 	envelope, rowStart []byte
@@ -114,7 +99,8 @@ type eventReader struct {
 type eventSchema struct {
 	registered bool
 	avro       *columns.AvroEvent // nil for JSON
-	fields     []string           // of a record in Avro
+	fields     []KeyField         // if keys have the schema; nil for JSON
+	columns    NameSet            // of the row; nil for JSON
 	refused    string             // why it is no schema of events
 }
 
@@ -129,8 +115,6 @@ func (r *eventReader) change(ctx context.Context, rec *record.Record) (Change, e
 		return refuse("a header names the schema, which upsert=debezium does not read: let the serializer put the id before the data")
 	case rec.Value == nil && rec.Key == nil:
 		return refuse("the tombstone has no key")
-	case rec.Value == nil:
-		return Change{Effect: Remove}, nil
 	}
 	// Keys leaves out what looks like the id of a schema. Other binary keys would lose their start,
 	// and different ones would count as the same.
@@ -139,9 +123,14 @@ func (r *eventReader) change(ctx context.Context, rec *record.Record) (Change, e
 		var err error
 		if key, err = r.schema(ctx, name); err != nil {
 			return Change{}, err
+		} else if !key.registered && rec.Value == nil {
+			return Change{Effect: Remove}, nil
 		} else if !key.registered {
 			return refuse("the key begins like the id of a schema, but schema %s is not known: use a converter for JSON or Avro for keys", name)
 		}
+	}
+	if rec.Value == nil {
+		return Change{Effect: Remove, Layout: r.layouts.layoutOf(rec.Key, key.fields)}, nil
 	}
 	event, reason, err := r.read(ctx, rec.Value)
 	if err != nil {
@@ -150,7 +139,11 @@ func (r *eventReader) change(ctx context.Context, rec *record.Record) (Change, e
 		return refuse("the value is no event of Debezium: %s", reason)
 	}
 	r.source = appendSource(r.source[:0], &event)
-	c := Change{Effect: Put, Position: max(event.LSN, 0), Source: SourceOf(r.source), SourceMillis: event.Millis, keyFields: key.fields}
+	c := Change{Effect: Put, Position: max(event.LSN, 0), Source: SourceOf(r.source), SourceMillis: event.Millis}
+	if rec.Key != nil {
+		c.Layout = r.layouts.layoutOf(rec.Key, key.fields)
+		r.layouts.addEvent(c.Layout, r.source, event.After, r.columns)
+	}
 	switch op := string(event.Op); {
 	case op == "t":
 		c.Effect = Truncate
@@ -169,26 +162,34 @@ func (r *eventReader) change(ctx context.Context, rec *record.Record) (Change, e
 	case hasPlaceholder(event.After):
 		c.Carries, c.OldKey = true, r.oldKey(rec)
 	}
+	c.Row = r.rowRecord(rec, c.Position)
+	return c, nil
+}
+
+// rowRecord returns the record that the mode gets for the last event.
+func (r *eventReader) rowRecord(rec *record.Record, position int64) *record.Record {
 	r.row = record.Record{Offset: rec.Offset, Timestamp: rec.Timestamp, Key: rec.Key, Value: r.row.Value, Headers: append(r.row.Headers[:0], rec.Headers...)}
-	if c.Source != 0 {
+	if len(r.source) > 0 {
 		r.row.Headers = append(r.row.Headers, record.Header{Key: SourceHeader, Value: r.source})
 	}
-	if c.Row = &r.row; c.Position > 0 {
-		r.position = strconv.AppendInt(r.position[:0], c.Position, 10)
+	if position > 0 {
+		r.position = strconv.AppendInt(r.position[:0], position, 10)
 		r.row.Headers = append(r.row.Headers, record.Header{Key: PositionHeader, Value: r.position})
 	}
-	return c, nil
+	return &r.row
 }
 
 // read reads an event, and sets r.row.Value to the value that the mode gets for its row.
 func (r *eventReader) read(ctx context.Context, value []byte) (event columns.ChangeEvent, reason string, _ error) {
 	var start, end []byte // around the row
+	r.columns = nil
 	if name, rest, ok := serde.CutRef(value); ok {
 		s, err := r.schema(ctx, name)
 		switch start = value[:len(value)-len(rest)]; {
 		case err != nil || s.refused != "":
 			return event, fmt.Sprintf("schema %s: %s", name, s.refused), err
 		case s.avro != nil:
+			r.columns = s.columns
 			event, reason = r.events.Avro(s.avro, rest)
 		default:
 			event, reason = r.events.JSON(rest)
@@ -228,11 +229,14 @@ func (r *eventReader) schema(ctx context.Context, name serde.Ref) (s eventSchema
 			if err != nil {
 				return err
 			}
+			s.fields = avroKeyFields(root)
 			compiled, err := columns.CompileAvro(root)
 			if err == nil {
 				parts += compiled.Parts + written.Bytes()/textBytesPerPart
-				for _, f := range compiled.Type.Fields {
-					s.fields = append(s.fields, f.Name)
+				if row, err := compiled.Field(columns.RowField); err == nil {
+					for _, f := range row.Type.Fields {
+						s.columns.add(hashName(f.Name))
+					}
 				}
 				s.avro, err = columns.NewAvroEvent(compiled)
 			}
@@ -256,29 +260,8 @@ func (r *eventReader) schema(ctx context.Context, name serde.Ref) (s eventSchema
 // Connect writes that header in JSON, whatever the converter for keys is.
 func (r *eventReader) oldKey(rec *record.Record) []byte {
 	old := serde.LastHeader(rec, oldKeyHeader)
-	if old == nil {
+	if old == nil || len(old) > oldKeyBytesMax {
 		return nil
 	}
-	old = r.keyOf(old)
-	if _, _, named := serde.CutRef(rec.Key); !named || bytes.HasPrefix(r.keyOf(rec.Key), []byte(`{"`)) {
-		return old
-	}
-	// The key is in Avro. Its usual fields are whole numbers and strings, which are never null. For
-	// any other the result is no key of the table, and the row has no values to carry.
-	if len(old) > oldKeyBytesMax {
-		return nil
-	}
-	fields, err := fastjson.ParseBytes(old)
-	if err != nil {
-		return nil
-	}
-	var key []byte
-	fields.GetObject().Visit(func(_ []byte, v *fastjson.Value) {
-		if text := v.GetStringBytes(); v.Type() == fastjson.TypeString {
-			key = append(binary.AppendVarint(key, int64(len(text))), text...)
-		} else {
-			key = binary.AppendVarint(key, v.GetInt64())
-		}
-	})
-	return key
+	return r.keyOf(old)
 }

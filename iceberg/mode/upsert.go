@@ -3,6 +3,7 @@ package mode
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"tidewater/iceberg/columns"
 	"tidewater/internal/record"
@@ -19,7 +20,7 @@ type Upsert interface {
 	RowField() string
 	// Keys returns a function for one caller. Its results for two keys, which are not nil, are equal
 	// exactly if these name the same row. They depend on nothing else, because the keys of rows are
-	// read again years later.
+	// read again years later. A result is valid until the next call.
 	Keys() func(key []byte) []byte
 	// changes is NewChanges without the limit.
 	changes() func(context.Context, *record.Record) (Change, error)
@@ -76,8 +77,8 @@ type Change struct {
 	// (IsPlaceholder). OldKey is the key of that row if it was another one, as Upsert.Keys returns it.
 	Carries bool
 	OldKey  []byte
-	// keyFields has the names of the fields of a key in Avro, if they are known.
-	keyFields []string
+	// Layout is that of an event's key, or nil. It stays valid, and later events add to it.
+	Layout *KeyLayout
 }
 
 // ByKey is tidewater.iceberg.upsert=key: the value is the key's row, and a tombstone removes it.
@@ -152,7 +153,7 @@ func (r *upsertRows) Append(ctx context.Context, partition int32, rec *record.Re
 		reason, ok, err = r.Rows.Append(ctx, partition, c.Row)
 		if overflow := r.to.TakeApproximated(); ok && overflow != nil {
 			// Two rows must not seem to have the same key.
-			if name, found := keyFieldIn(overflow, rec.Key, c.keyFields); found {
+			if name, found := keyFieldIn(overflow, rec.Key, c.Layout); found {
 				r.to.Undo()
 				reason, ok = fmt.Sprintf("field %.255s: it is part of the key, and its column cannot hold it exactly; send it as text", name), false
 			}
@@ -167,24 +168,15 @@ func (r *upsertRows) Append(ctx context.Context, partition int32, rec *record.Re
 	return c.Reason, c.Effect != Refuse && err == nil, err
 }
 
-// keyFieldIn returns a field of a key that is also a member of a row's overflow. The key has the
-// fields in avroFields, or else is read as JSON.
-func keyFieldIn(overflow, key []byte, avroFields []string) (name string, found bool) {
-	// Databases allow fewer columns in a key.
-	const keyFieldsMax = 100
-	fields := map[string]bool{}
-	for _, field := range avroFields[:min(len(avroFields), keyFieldsMax)] {
-		fields[field] = true
-	}
-	if r := (serde.Reader{Data: Debezium{}.Keys()(key)}); avroFields == nil && r.Peek() == '{' {
-		r.Each(func(field []byte, _ int) bool {
-			fields[string(field)] = true
-			return len(fields) < keyFieldsMax && r.Skip(0)
-		})
+// keyFieldIn returns a field of a key that is also a member of a row's overflow. A key without a
+// layout is read as JSON.
+func keyFieldIn(overflow, key []byte, layout *KeyLayout) (name string, found bool) {
+	if layout == nil {
+		layout = new(layoutReader).layoutOf(key, nil)
 	}
 	r := serde.Reader{Data: overflow}
 	r.Each(func(member []byte, _ int) bool {
-		if found = fields[string(member)]; found {
+		if found = slices.ContainsFunc(layout.Fields, func(f KeyField) bool { return f.Name == string(member) }); found {
 			name = string(member)
 		}
 		return !found && r.Skip(0)

@@ -62,6 +62,9 @@ func TruncatedAt(meta icetable.Metadata) upsert.Truncates {
 // without fixed types.
 const PropertySettings = "tidewater.settings-since"
 
+// PropertyKeyLayouts has the last result of upsert.Round.CheckLayouts.
+const PropertyKeyLayouts = "tidewater.key-layouts"
+
 // PropertyDeviations has the counts of package deviation.
 const PropertyDeviations = "tidewater.deviations"
 

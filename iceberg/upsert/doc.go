@@ -12,7 +12,7 @@
 // offset is later. Between partitions the newer timestamp is, and then the higher partition.
 //
 // Debezium's events add truncates (truncates.go) and values that an update leaves out (carry.go,
-// sources.go).
+// sources.go). A table stops before keys that it cannot compare with earlier ones (layouts.go).
 //
 // The table is the only truth. The key index and the locators are caches, which the tables of a
 // broker share (IndexStore). Without an index a round reads the keys of all rows, and builds the

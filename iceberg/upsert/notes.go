@@ -2,6 +2,7 @@ package upsert
 
 import (
 	"encoding/binary"
+	"encoding/json"
 	"slices"
 
 	"tidewater/iceberg/mode"
@@ -60,7 +61,8 @@ func (r *Round) Notes() []byte {
 			b = appendHash(b, old)
 		}
 	}
-	return b
+	layouts, _ := json.Marshal(r.layouts) // texts and numbers never fail
+	return wire.AppendBytes(b, layouts)
 }
 
 // AddNotes adds the Notes of a round that began with the Seed of r.
@@ -79,5 +81,9 @@ func (r *Round) AddNotes(notes []byte) error {
 		}
 		r.events = append(r.events, e)
 	}
-	return in.End()
+	layouts := in.Bytes()
+	if err := in.End(); err != nil {
+		return err
+	}
+	return json.Unmarshal(layouts, &r.layouts)
 }

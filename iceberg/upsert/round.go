@@ -22,6 +22,7 @@ type Round struct {
 	oldKeys    map[RowID]keyHash
 	truncated  Truncates
 	partitions int
+	layouts    []notedLayout
 }
 
 // event is one record of a round. Its key is zero if the record has none.
@@ -53,6 +54,7 @@ func (r *Round) Note(partition int32, rec *record.Record, c mode.Change) error {
 	case c.Effect == mode.Refuse:
 		return nil
 	}
+	r.noteLayout(c.Layout, e.row)
 	if c.OldKey != nil {
 		r.oldKeys[e.row] = r.t.hash(c.OldKey)
 	}

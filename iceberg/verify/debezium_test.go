@@ -117,7 +117,10 @@ func newDatabase(t *testing.T, seed uint64, encoding string, partitions int) *da
 	for p := range partitions {
 		d.parts = append(d.parts, icebergtest.NewPartition(topicID, int32(p)))
 	}
-	schemas := func(context.Context, serde.Ref) (*serde.Schema, error) {
+	schemas := func(_ context.Context, ref serde.Ref) (*serde.Schema, error) {
+		if id, isKey := map[string]string{"2": `"int"`, "3": `"long"`, "4": `["null", "long"]`}[ref.String()]; isKey {
+			return &serde.Schema{Language: "AVRO", Text: `{"type": "record", "name": "Key", "fields": [{"name": "id", "type": ` + id + `}]}`}, nil
+		}
 		return &serde.Schema{Language: "AVRO", Text: avroEvent}, nil
 	}
 	d.topic = commit.Topic{Mode: mode.Auto{Schemas: schemas, Fixed: &columns.Type{Kind: columns.Struct, Overflow: true}},

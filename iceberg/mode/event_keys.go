@@ -1,0 +1,93 @@
+package mode
+
+import (
+	"encoding/binary"
+
+	"tidewater/schema/serde"
+)
+
+// The key of an event is compared by the values of its fields. So its row stays the same when the
+// connector gets another converter, or when the key's column is renamed or becomes wider.
+//
+// The keys of rows are read again years later, when the registry may have lost their schemas. So
+// JSON is converted to the bytes that Avro has, and not the other way:
+//
+//	{"id": 7, "code": "x"}  ─┐
+//	schema id │ 0e 02 78    ─┴─►  0e 02 78
+//
+// That covers whole numbers, strings and booleans, and so dates, times and UUIDs. KeyLayout finds
+// the changes after which other keys would not match.
+
+// Avro writes no number or length like these tags.
+const (
+	textTag   = "\x80\x00" // precedes any other JSON value
+	opaqueTag = "\x81\x00" // precedes a key without fields
+)
+
+// keyBufferBytesMax limits the memory that is kept between two keys.
+const keyBufferBytesMax = 4 << 10
+
+// Keys implements Upsert.
+func (Debezium) Keys() func([]byte) []byte {
+	var envelopes serde.Envelopes
+	var r serde.Reader
+	var values []byte
+	return func(key []byte) []byte {
+		if cap(values) > keyBufferBytesMax {
+			values, r = nil, serde.Reader{}
+		}
+		_, payload, named := splitKey(&envelopes, key)
+		values = values[:0]
+		r.Reset(payload)
+		ok := r.Peek() == '{' && r.Each(func([]byte, int) (ok bool) {
+			values, ok = appendKeyValue(values, &r)
+			return ok
+		})
+		switch {
+		case ok && len(values) > 0 && r.JSONEnd():
+		case named:
+			return payload
+		default:
+			values = append(append(values[:0], opaqueTag...), payload...)
+		}
+		return values
+	}
+}
+
+// splitKey returns the schema in a key's envelope, or nil, and the rest. named says that the key
+// begins with the id of a schema.
+func splitKey(envelopes *serde.Envelopes, key []byte) (schema, payload []byte, named bool) {
+	if _, rest, ok := serde.CutRef(key); ok {
+		return nil, rest, true
+	}
+	if schema, payload, ok := envelopes.Split(key); ok {
+		return schema, payload, false
+	}
+	return nil, key, false
+}
+
+// appendKeyValue reads a JSON value, and appends it as Avro has it.
+func appendKeyValue(dst []byte, r *serde.Reader) (_ []byte, ok bool) {
+	appendText := func(dst, text []byte) []byte { return append(binary.AppendVarint(dst, int64(len(text))), text...) }
+	first, from := r.Peek(), r.At
+	switch {
+	case first == '"':
+		text, ok := r.Text()
+		return appendText(dst, text), ok
+	case first == 't':
+		return append(dst, 1), r.Skip(0)
+	case first == 'f':
+		return append(dst, 0), r.Skip(0)
+	case jsonKeyType(first) == keyNumber:
+		var number serde.Number
+		if !r.Number(&number) {
+			return dst, false
+		}
+		if n, problem := number.Integer(); problem == "" {
+			return binary.AppendVarint(dst, n), true
+		}
+	case !r.Skip(0):
+		return dst, false
+	}
+	return appendText(append(dst, textTag...), r.Data[from:r.At]), true
+}

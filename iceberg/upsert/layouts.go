@@ -1,0 +1,59 @@
+package upsert
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	"tidewater/iceberg/mode"
+)
+
+// layoutsMax limits the layouts of keys that a table keeps.
+const layoutsMax = 2 * mode.RoundLayoutsMax
+
+// notedLayout is a layout of keys, and the first record of the round that has it.
+type notedLayout struct {
+	Layout *mode.KeyLayout
+	First  RowID
+}
+
+func (r *Round) noteLayout(l *mode.KeyLayout, row RowID) {
+	if l != nil && !slices.ContainsFunc(r.layouts, func(n notedLayout) bool { return n.Layout == l }) {
+		r.layouts = append(r.layouts, notedLayout{l, row})
+	}
+}
+
+// CheckLayouts returns an error if the round has keys that cannot be compared with earlier ones.
+// kept is the last result for the table, or empty. With the result next, the same round passes.
+//
+// A table keeps several layouts, because a partition may lag, and Connect may repeat old events.
+func (r *Round) CheckLayouts(kept string) (next string, conflict error) {
+	if len(r.layouts) == 0 {
+		return kept, nil
+	}
+	var all []*mode.KeyLayout
+	if json.Unmarshal([]byte(kept), &all) != nil || slices.Contains(all, nil) {
+		all = nil
+	}
+	// Known layouts come first, because their last rows may have the column that becomes the key.
+	var unknown []notedLayout
+	for _, n := range r.layouts {
+		if i := slices.IndexFunc(all, func(l *mode.KeyLayout) bool { return l.Merge(n.Layout) }); i >= 0 {
+			all = slices.Concat(all[:i], all[i+1:], all[i:i+1]) // the limit drops the least recently used
+		} else {
+			unknown = append(unknown, n)
+		}
+	}
+	for _, n := range unknown {
+		switch renamed := slices.ContainsFunc(all, n.Layout.Renames); {
+		case renamed && len(n.Layout.Columns) == 0:
+			continue // deletes have no row, so check again when one comes
+		case !renamed && len(all) > 0 && conflict == nil:
+			conflict = fmt.Errorf("the key at partition %d offset %d is %s, but other events have the key %s",
+				n.First.Partition, n.First.Offset, n.Layout, all[len(all)-1])
+		}
+		all = append(all, n.Layout)
+	}
+	text, _ := json.Marshal(all[max(len(all)-layoutsMax, 0):]) // texts and numbers never fail
+	return string(text), conflict
+}

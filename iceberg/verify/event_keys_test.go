@@ -1,0 +1,71 @@
+package verify
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"tidewater/iceberg/snapshot"
+)
+
+func TestTableFollowsAChangeOfTheConverter(t *testing.T) {
+	d := newDatabase(t, 0, "", 2)
+	for _, encoding := range []string{"JSON with schema", "Avro", "plain JSON"} {
+		d.encode = encodings[encoding]
+		for range 30 {
+			d.change(true)
+		}
+		d.deviates(d.committer(), "")
+		d.check()
+	}
+}
+
+func TestTableFollowsARenamedKey(t *testing.T) {
+	d := newDatabase(t, 0, "", 1)
+	for id := range 3 {
+		d.update(fmt.Sprintf(`{"id":%d}`, id), fmt.Sprintf(`{"id":%d,"doc":"old"}`, id))
+	}
+	d.drain(d.committer())
+	d.put(`{"order_id":2}`, `{"op":"d"}`)
+	d.drain(d.committer())
+	d.update(`{"order_id":1}`, `{"order_id":1,"doc":"new"}`)
+	d.drain(d.committer())
+	if d.has("doc", "new", "old"); !d.report().Passes() {
+		t.Error(d.report())
+	}
+}
+
+func TestTableStopsBeforeKeysThatItCannotCompare(t *testing.T) {
+	typed := func(schema, value string) string {
+		return `{"schema":{"type":"struct","fields":[{"field":"id",` + schema + `}]},"payload":{"id":` + value + `}}`
+	}
+	const decimal, moment = `"type":"bytes","name":"org.apache.kafka.connect.data.Decimal","parameters":`, `"type":"int64","name":"io.debezium.time.`
+	for name, keys := range map[string][2]string{
+		"another column":  {`{"id":1}`, `{"n":2}`},
+		"a second column": {`{"id":1}`, `{"id":1,"n":2}`},
+		"another order":   {`{"id":1,"n":2}`, `{"n":2,"id":1}`},
+		"another type":    {`{"id":1}`, `{"id":"1"}`},
+		"no fields":       {`{"id":1}`, `Struct{id=1}`},
+		"a union":         {`{"id":1}`, "\x00\x00\x00\x00\x04\x02\x02"},
+		"another scale":   {typed(decimal+`{"scale":"0"}`, `"AQ=="`), typed(decimal+`{"scale":"1"}`, `"Cg=="`)},
+		"another unit":    {typed(moment+`Timestamp"`, "1"), typed(moment+`MicroTimestamp"`, "1000")},
+	} {
+		d := newDatabase(t, 0, "", 1)
+		if name == "another column" {
+			d.useWorkers()
+		}
+		d.update(keys[0], `{"id":1,"n":2}`)
+		d.drain(d.committer())
+		d.update(keys[1], `{"n":2}`)
+		c := d.committer()
+		_, err := c.RunOnce(t.Context())
+		if stopped, ok := errors.AsType[*snapshot.StoppedError](err); !ok || !strings.Contains(stopped.Reason, "partition 0 offset 1") {
+			t.Fatalf("%s: the round returns %v", name, err)
+		}
+		d.has("n", "2")
+		d.resolve(c, snapshot.Accept)
+		d.drain(c)
+		d.has("n", "2", "2")
+	}
+}
