@@ -81,10 +81,19 @@ func (t *Tables) lagging(now time.Time) (out []problem.Problem) {
 // have been changed.
 const noticeShown = 7 * 24 * time.Hour
 
-// notices returns a problem for each table with a recent commit.Notice.
+// aheadMax is how far the time of a snapshot may be ahead of this broker's clock.
+const aheadMax = 15 * time.Second
+
+// notices returns a problem for each table with a recent commit.Notice, or a time in the future.
 func notices(tables []*tableWriter, now time.Time) (out []problem.Problem) {
 	for _, one := range tables {
-		if s, _ := one.loop.Status(); now.Sub(s.Notice.Since).Abs() < noticeShown {
+		s, _ := one.loop.Status()
+		if s.HeadTime.Sub(now) > aheadMax {
+			out = append(out, problem.Problem{
+				Cause:  fmt.Sprintf("table %s has snapshots dated %s, and DuckDB misses their rows until then", s.Table, s.HeadTime.UTC().Format(time.RFC3339)),
+				Remedy: "correct the clocks of all brokers and engines. Then wait for that time, or rename the table, so that the topic gets a new one from its log"})
+		}
+		if now.Sub(s.Notice.Since).Abs() < noticeShown {
 			out = append(out, problem.Problem{Cause: fmt.Sprintf("in table %s, %s", s.Table, s.Notice.Text),
 				Remedy: "tell those who query the table. This notice ends after a week, or with the next commit after the table property " +
 					snapshot.PropertyNotice + " is removed"})

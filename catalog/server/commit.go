@@ -239,6 +239,9 @@ func apply(cfg *Config, old *entry, c tableChange) (table.Metadata, error) {
 	if err != nil {
 		return nil, fmt.Errorf("build on metadata of %s: %w", c.Ident, err)
 	}
+	if c.Accepted != nil && ownerOf(old.metadata) != "" {
+		limitTimes(c.Updates, max(cfg.Now().UnixMilli(), old.metadata.LastUpdatedMillis()))
+	}
 	if err := applyAll(builder, c.Updates); err != nil {
 		return nil, err
 	}

@@ -2,6 +2,7 @@ package server
 
 import (
 	"fmt"
+	"reflect"
 
 	"github.com/apache/iceberg-go/table"
 
@@ -43,4 +44,19 @@ func cycleOf(m table.Metadata) (id int64, found bool) {
 		}
 	}
 	return 0, false
+}
+
+// limitTimes dates the new snapshots of a client at nowMs at the latest. No snapshot can be much
+// older than the one before, and DuckDB ignores those that are younger than its query. So one fast
+// clock would hide all later rows of a topic.
+func limitTimes(updates []table.Update, nowMs int64) {
+	for _, u := range updates {
+		if u.Action() != table.UpdateAddSnapshot {
+			continue
+		}
+		// The library does not export the type of the update.
+		if s, _ := reflect.ValueOf(u).Elem().FieldByName("Snapshot").Interface().(*table.Snapshot); s != nil {
+			s.TimestampMs = min(s.TimestampMs, nowMs)
+		}
+	}
 }

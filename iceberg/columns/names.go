@@ -19,7 +19,7 @@ import (
 //	field _deleted, which Iceberg reserves          _deleted__boolean
 //	field userId, while there is a column userid    userId__string
 //
-// The comment of such a column names its field. So the choice is made once and then read from the
+// The note of such a column names its field. So the choice is made once and then read from the
 // table, by every broker and for all later values, whatever columns come and go next to it.
 
 // fieldComment begins the comment of a column that is not named like its field. The quoted name
@@ -125,8 +125,8 @@ func columnOf(have []ice.NestedField, f *Field, fields []Field) int {
 	if at >= 0 || f.Inferred {
 		return at
 	}
-	// Another writer may have replaced the comment. Then the name is the only hint, unless a field has
-	// exactly that name.
+	// Another writer may have replaced the comment of a new table. Then the name is the only hint,
+	// unless a field has exactly that name.
 	second := secondName(f.Name, f.Type)
 	if slices.ContainsFunc(fields, func(other Field) bool { return other.Name == second }) {
 		return -1

@@ -16,8 +16,8 @@ import (
 //	before   price long, id 7    price__double double, id 12
 //	after    price double, id 12
 //
-// Comments are the only state. That of the long column says that no schema needs it. That of the
-// double column says that a retyping is due, that the table keeps both columns, or which ids the
+// The state is in notes (notes.go). That of the long column says that no schema needs it. That of
+// the double column says that a retyping is due, that the table keeps both columns, or which ids the
 // column has replaced. The ids are needed if the table goes back to a snapshot with the old files.
 const (
 	wholeComment    = "whole numbers so far; the first fraction makes it a column of doubles"
@@ -34,7 +34,7 @@ type RetypedColumn struct {
 	LongID, DoubleID int
 	// Due is false if the schema has only the double column already.
 	Due bool
-	// Declared means that a schema needs the long column, or that a user has changed its comment.
+	// Declared means that a schema needs the long column.
 	Declared bool
 }
 
@@ -130,7 +130,7 @@ func (t *Retyping) replaces(id int) bool {
 	return false
 }
 
-// replacedIDs returns the ids in a comment. Users can write comments, so it returns nil if one of
+// replacedIDs returns the ids in a comment. It may be damaged, so it returns nil if one of
 // the ids is in use.
 func (t *Retyping) replacedIDs(comment string, current *ice.Schema) (ids []int) {
 	text, ok := strings.CutPrefix(comment, replacedComment)

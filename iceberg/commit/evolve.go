@@ -39,7 +39,7 @@ func addTypes(ctx context.Context, t *snapshot.Table, types []*columns.Type) err
 
 // reshape commits the schema that evolved returns for the table's, if that is another.
 func reshape(ctx context.Context, t *snapshot.Table, evolved func(current *ice.Schema, lastColumnID int) (*ice.Schema, bool, error)) error {
-	want, changed, err := evolved(t.Meta.CurrentSchema(), t.Meta.LastColumnID())
+	want, changed, err := evolved(snapshot.Schema(t.Meta), t.Meta.LastColumnID())
 	if err != nil {
 		return t.Stopped(err.Error())
 	}
@@ -52,7 +52,7 @@ func reshape(ctx context.Context, t *snapshot.Table, evolved func(current *ice.S
 		if errLoad := t.Load(ctx); errLoad != nil {
 			return errLoad
 		}
-		if _, changed, _ = evolved(t.Meta.CurrentSchema(), t.Meta.LastColumnID()); !changed {
+		if _, changed, _ = evolved(snapshot.Schema(t.Meta), t.Meta.LastColumnID()); !changed {
 			return nil
 		}
 	}
@@ -64,8 +64,10 @@ func setSchema(meta icetable.Metadata, sc *ice.Schema) []icetable.Update {
 	for _, s := range meta.Schemas() {
 		sc.ID = max(sc.ID, s.ID+1)
 	}
+	notes := ice.Properties{snapshot.PropertyColumnNotes: columns.Notes(sc)}
+	sc = columns.WithComments(sc, meta.CurrentSchema(), meta.Properties()[snapshot.PropertyColumnNotes])
 	add := schemaAddition{icetable.NewAddSchemaUpdate(sc), sc, max(meta.LastColumnID(), sc.HighestFieldID())}
-	return []icetable.Update{add, icetable.NewSetCurrentSchemaUpdate(-1)}
+	return []icetable.Update{add, icetable.NewSetCurrentSchemaUpdate(-1), icetable.NewSetPropertiesUpdate(notes)}
 }
 
 // schemaAddition is the update add-schema with last-column-id. The specification has made that

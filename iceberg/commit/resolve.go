@@ -81,11 +81,8 @@ func (c *Committer) resolveRunning(ctx context.Context, choice snapshot.Resoluti
 	if choice != snapshot.ResetPositions {
 		return c.deviations.Accept(ctx, choice)
 	}
-	truncates, starts := snapshot.TruncatedAt(t.Meta), map[int32]int64{}
-	for p, m := range t.Offsets.Marks {
-		starts[p] = int64(m.End)
-	}
-	if err := truncates.Reset(starts); err != nil {
+	truncates := snapshot.TruncatedAt(t.Meta)
+	if err := truncates.Reset(endsOf(t)); err != nil {
 		return fmt.Errorf("%w: table %s: %w", snapshot.ErrNoResolution, t.Ident, err)
 	}
 	// A snapshot has the reset, so that it goes back with the table.

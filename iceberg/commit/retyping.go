@@ -55,7 +55,7 @@ type retyping struct {
 func retype(ctx context.Context, t *snapshot.Table, writer *translate.Translator) error {
 	// Each refusal ends at least one pair, so the loop is bounded by the table's columns.
 	for {
-		plan := columns.PlanRetyping(t.Meta.CurrentSchema())
+		plan := columns.PlanRetyping(snapshot.Schema(t.Meta))
 		if plan == nil {
 			return nil
 		}
@@ -83,7 +83,7 @@ func retype(ctx context.Context, t *snapshot.Table, writer *translate.Translator
 // mayRetype reports whether an engine has added rows after a snapshot, to a table that has
 // replaced a column. The engine may have written its files while the table still had that column.
 func mayRetype(t *snapshot.Table, since int64) bool {
-	return history.GotRows(t, since) && columns.PlanRetyping(t.Meta.CurrentSchema()) != nil
+	return history.GotRows(t, since) && columns.PlanRetyping(snapshot.Schema(t.Meta)) != nil
 }
 
 // pairError is the reason against the retyping of one pair.
@@ -154,7 +154,7 @@ func (o *retyping) concerns(f *scan.Part) bool {
 func (o *retyping) admit(parts []*scan.Part) error {
 	for _, p := range o.due {
 		if p.Declared {
-			return pairError{p.DoubleID, errors.New("a schema or a user has declared the first")}
+			return pairError{p.DoubleID, errors.New("a schema has declared the first")}
 		}
 		if usesColumn(o.t.Meta, p.LongID) {
 			return pairError{p.DoubleID, errors.New("the table is partitioned, sorted or identified by the first")}
@@ -264,6 +264,6 @@ func (o *retyping) keepBoth(ctx context.Context, why error) error {
 	if len(pairs) > 1 {
 		text += fmt.Sprintf(". The same holds for %d more fields", len(pairs)-1)
 	}
-	updates := setSchema(t.Meta, columns.KeepBoth(t.Meta.CurrentSchema(), pairs))
+	updates := setSchema(t.Meta, columns.KeepBoth(snapshot.Schema(t.Meta), pairs))
 	return t.Commit(ctx, append(updates, notify(t, text+". Have queries read both columns"))...)
 }

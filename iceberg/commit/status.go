@@ -43,6 +43,8 @@ type Status struct {
 	// Uncarried and Skipped are the sums of SummaryUncarried and SummarySkipped since the committer
 	// was created.
 	Uncarried, Skipped int64
+	// HeadTime is the time of the newest snapshot.
+	HeadTime time.Time
 	// Deviations must not be changed.
 	Deviations deviation.List
 }
@@ -50,7 +52,7 @@ type Status struct {
 // Status returns the state after the last round.
 func (c *Committer) Status() Status {
 	s := Status{Table: c.tables.Main.Ident, Offsets: c.history.SafeOffsets(), DeadLetters: c.letters, Dropped: c.dropped,
-		Commits: c.commits, LeftOut: c.absences.leftOut, Notice: c.evolver.notice, Deviations: c.deviations.List(),
+		Commits: c.commits, LeftOut: c.absences.leftOut, Notice: c.evolver.notice, Deviations: c.deviations.List(), HeadTime: c.tables.Main.HeadTime,
 		KeysMovedAt: c.upserter.counts.keysMovedAt, Uncarried: c.upserter.counts.uncarried, Skipped: c.upserter.counts.skipped}
 	s.Merges, s.Expired, s.Deleted = c.maintainer.Counts()
 	if c.upserter.keys != nil {

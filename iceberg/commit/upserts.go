@@ -172,6 +172,15 @@ func (u *upserter) rows(t *snapshot.Table) *scan.Table {
 	return scan.At(u.keys.Files(t.Config.FS), t.Ident, t.Meta)
 }
 
+// endsOf returns the first offset of each partition that a table has not passed.
+func endsOf(t *snapshot.Table) map[int32]int64 {
+	ends := map[int32]int64{}
+	for p, m := range t.Offsets.Marks {
+		ends[p] = int64(m.End)
+	}
+	return ends
+}
+
 // ownParts returns the data files of a table. It refuses files that the table does not own: the
 // deletes that the broker writes would tell which keys these have.
 func ownParts(ctx context.Context, from *scan.Table) ([]*scan.Part, error) {
@@ -215,6 +224,7 @@ func (u *upserter) plan(ctx context.Context, t *snapshot.Table, round *upsert.Ro
 	now := upsert.Snapshot{
 		Rows:  from,
 		Now:   u.cfg.Now(),
+		Ends:  endsOf(t),
 		Parts: func(ctx context.Context) ([]*scan.Part, error) { return ownParts(ctx, from) },
 		Deleted: func(ctx context.Context, part *scan.Part) (*dv.RoaringPositionBitmap, error) {
 			return deletedIn(ctx, from, part)
@@ -263,7 +273,7 @@ func (u *upserter) plan(ctx context.Context, t *snapshot.Table, round *upsert.Ro
 // carry gives the rows of a change the values that their updates have left out.
 func (u *upserter) carry(ctx context.Context, now upsert.Snapshot, plan *upsert.Plan, c *snapshot.Change) error {
 	if plan.Carries() {
-		files, lost, err := u.keys.Carry(ctx, now, plan, c.Files, roundRecordsMax>>u.shorter > 1,
+		files, lost, err := u.keys.Carry(ctx, now, plan, c.Files, snapshot.Schema(now.Rows.Metadata), roundRecordsMax>>u.shorter > 1,
 			func(fill func(*columns.Builder, func() error) error) ([]ice.DataFile, error) {
 				return translate.New(u.dispatcher.local).WriteAnyRows(ctx, u.tables.Main.Target(), fill)
 			})

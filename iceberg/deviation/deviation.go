@@ -84,7 +84,7 @@ func Of(meta icetable.Metadata) (list List) {
 	s := stateOf(meta)
 	var names []string
 	s.Counts[SplitColumns] = 0
-	for _, split := range columns.Splits(meta.CurrentSchema(), meta.Schemas()) {
+	for _, split := range columns.Splits(snapshot.Schema(meta), meta.Schemas()) {
 		s.Counts[SplitColumns] += int64(len(split) - 1)
 		names = append(names, fmt.Sprintf("%q", split)) // producers choose the names
 	}

@@ -15,6 +15,7 @@ import (
 
 	"tidewater/catalog"
 	"tidewater/catalog/tablefs"
+	"tidewater/iceberg/columns"
 	"tidewater/internal/record"
 )
 
@@ -150,6 +151,10 @@ func (t *Table) Attempt(ctx context.Context, c *Change) error {
 		if _, set := t.Meta.Properties()[key]; !set {
 			properties[key] = value
 		}
+	}
+	// The catalog assigns the field ids, so Create cannot store the notes.
+	if t.Meta.Properties()[PropertyColumnNotes] == "" {
+		properties[PropertyColumnNotes] = columns.Notes(t.Meta.CurrentSchema())
 	}
 	maps.Copy(properties, c.Properties)
 	updates := append(t.Advance(snapshot), SetProperties(properties)...)

@@ -4,9 +4,11 @@ import (
 	"fmt"
 	"time"
 
+	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/catalog"
+	"tidewater/iceberg/columns"
 	"tidewater/iceberg/upsert"
 )
 
@@ -64,6 +66,14 @@ const PropertySettings = "tidewater.settings-since"
 
 // PropertyKeyLayouts has the last result of upsert.Round.CheckLayouts.
 const PropertyKeyLayouts = "tidewater.key-layouts"
+
+// PropertyColumnNotes has the columns.Notes of a table, from its first commit on.
+const PropertyColumnNotes = "tidewater.column-notes"
+
+// Schema returns a table's current schema as package columns needs it: no comment is a user's.
+func Schema(meta icetable.Metadata) *ice.Schema {
+	return columns.WithNotes(meta.CurrentSchema(), meta.Properties()[PropertyColumnNotes])
+}
 
 // PropertyDeviations has the counts of package deviation.
 const PropertyDeviations = "tidewater.deviations"

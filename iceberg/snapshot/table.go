@@ -7,6 +7,7 @@ import (
 	"iter"
 	"maps"
 	"slices"
+	"time"
 	"unique"
 
 	ice "github.com/apache/iceberg-go"
@@ -26,6 +27,8 @@ type Table struct {
 	// Meta is nil while the table is not loaded. Offsets outlive an unload.
 	Meta    icetable.Metadata
 	Offsets Offsets
+	// HeadTime is the time of main's newest snapshot, or zero. It outlives an unload, too.
+	HeadTime time.Time
 	// Spec is the partition spec by which files are written; nil before ChooseSpec.
 	Spec *ice.PartitionSpec
 	// Activity grows with loads and commits.
@@ -105,7 +108,10 @@ func (t *Table) Set(meta icetable.Metadata) error {
 	if t.Meta != nil && t.Meta.TableUUID() != meta.TableUUID() {
 		t.Spec = nil // it was another table's
 	}
-	t.Meta, t.Offsets, t.head = meta, offsets, Head(meta)
+	t.Meta, t.Offsets, t.head, t.HeadTime = meta, offsets, 0, time.Time{}
+	if s := meta.CurrentSnapshot(); s != nil {
+		t.head, t.HeadTime = s.SnapshotID, time.UnixMilli(s.TimestampMs)
+	}
 	return nil
 }
 
@@ -309,7 +315,7 @@ func (t *Table) ChooseSpec(ctx context.Context) error {
 
 // Target describes to the translator how files for the table are written.
 func (t *Table) Target() translate.Target {
-	return translate.Target{Schema: t.Meta.CurrentSchema(), Spec: *t.Spec, Location: t.Meta.Location(),
+	return translate.Target{Schema: Schema(t.Meta), Spec: *t.Spec, Location: t.Meta.Location(),
 		Partitions: t.PartitionNames(), Settled: mode.Settled(t.Meta.Schemas())}
 }
 

@@ -31,7 +31,7 @@ import (
 
 // carriedBytesMax bounds the values in memory. Each placeholder counts as carriedCost bytes more. A
 // small event can stand for a large value, so this is about the size of a round's records.
-const carriedBytesMax, carriedCost = 32 << 20, 512
+const carriedBytesMax, carriedCost = 32 << 20, 1024
 
 // valuesHeader is the last header but one of a row that has values from a later position than its
 // own. It has that position as text.
@@ -90,13 +90,14 @@ type valueCarrier struct {
 }
 
 // Carry returns the files of a round without placeholders, and counts the values that no earlier
-// row has. Those are null. If limited is set, the error may be ErrCarriesTooMuch.
-func (t *Table) Carry(ctx context.Context, s Snapshot, p *Plan, files []ice.DataFile, limited bool,
+// row has. Those are null. sc is the table's schema with its notes. If limited is set, the error
+// may be ErrCarriesTooMuch.
+func (t *Table) Carry(ctx context.Context, s Snapshot, p *Plan, files []ice.DataFile, sc *ice.Schema, limited bool,
 	write WriteFunc,
 ) (_ []ice.DataFile, lost int64, _ error) {
 	c := &valueCarrier{t: t, s: s, byRow: map[RowID]*partialRow{}, names: map[string]bool{}, limited: limited}
 	defer c.memory.Release()
-	c.fieldOf, c.columnOf = columns.FieldNames(s.Rows.Metadata.CurrentSchema())
+	c.fieldOf, c.columnOf = columns.FieldNames(sc)
 	for _, one := range p.carries {
 		c.byRow[one.row] = one
 	}
@@ -235,17 +236,22 @@ var errReadAll = errors.New("all values were read")
 // readValues reads the values that the files of the round, or those of the table, have for the
 // placeholders.
 func (c *valueCarrier) readValues(ctx context.Context, parts []*scan.Part, inRound bool) error {
-	requests := map[RowID][]valueRequest{}
+	// An engine may have given rows of other keys the same id, so the key must match, too.
+	requests := map[RowID]map[keyHash][]valueRequest{}
 	for one := range maps.Values(c.byRow) { // the ranks decide, and not the order
 		for i, s := range one.from {
 			// The round's own rows are read first, and may have had all values.
 			if s.inRound == inRound && one.lacks(2*i) {
-				requests[s.row] = append(requests[s.row], valueRequest{one, i})
+				if requests[s.row] == nil {
+					requests[s.row] = map[keyHash][]valueRequest{}
+				}
+				requests[s.row][s.key] = append(requests[s.row][s.key], valueRequest{one, i})
 			}
 		}
 	}
 	ids := slices.SortedFunc(maps.Keys(requests), RowID.compare)
-	names := append(slices.Collect(maps.Keys(c.names)), columns.ColumnPartition, columns.ColumnOffset, columns.ColumnHeaders, columns.ColumnOverflow)
+	names := append(slices.Collect(maps.Keys(c.names)), columns.ColumnPartition, columns.ColumnOffset, columns.ColumnKey,
+		columns.ColumnHeaders, columns.ColumnOverflow)
 	for _, part := range parts {
 		// The locator gives the positions without a read of the values, which may be large. So a file is
 		// skipped, or read only up to its last needed row.
@@ -262,7 +268,10 @@ func (c *valueCarrier) readValues(ctx context.Context, parts []*scan.Part, inRou
 		position := int64(0)
 		err = c.eachBatch(ctx, part, names, func(b arrow.RecordBatch, ids []RowID) error {
 			for row, id := range ids {
-				for _, u := range requests[id] {
+				if requests[id] == nil {
+					continue
+				}
+				for _, u := range requests[id][c.t.hashAt(column(b, columns.ColumnKey), row)] {
 					if err := c.offer(ctx, u, b, row, deleted.Contains(uint64(position)+uint64(row))); err != nil {
 						return err
 					}

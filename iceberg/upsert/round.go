@@ -71,6 +71,9 @@ func (r *Round) Note(partition int32, rec *record.Record, c mode.Change) error {
 type Plan struct {
 	// replaced are rows of the table, and superseded rows of the round's own files. Both are sorted.
 	replaced, superseded []RowID
+	// replacedKeys has the sorted keys of replaced, if sharedIDs is set.
+	replacedKeys []keyHash
+	sharedIDs    bool
 	// Moved counts the keys that had records in several partitions.
 	Moved int64
 	// Skipped counts the events that a truncate has ended by their position, although they are newer.
@@ -123,7 +126,7 @@ func (r *Round) Plan(ctx context.Context, s Snapshot, ends map[int32]record.Offs
 	}
 	h := &keyHistory{events: events, before: before, oldKeys: r.oldKeys, removed: r.t.removed}
 	p.carries, p.removed = h.carries(), h.removals()
-	p.Early = h.early
+	p.Early, p.sharedIDs = h.early, r.t.sharedIDs
 	for _, key := range keys {
 		n, m := 0, 0
 		for n < len(events) && events[n].key == key {
@@ -138,6 +141,7 @@ func (r *Round) Plan(ctx context.Context, s Snapshot, ends map[int32]record.Offs
 		events, before = events[n:], before[m:]
 	}
 	slices.SortFunc(p.replaced, RowID.compare)
+	p.replaced = slices.Compact(p.replaced)
 	slices.SortFunc(p.superseded, RowID.compare)
 	return p, nil
 }
@@ -175,7 +179,9 @@ func (p *Plan) decide(events []event, before []indexEntry) {
 		if old.gone {
 			p.gone--
 		} else if winner == inRound || old.row != winner.row {
-			p.replaced = append(p.replaced, old.row)
+			if p.replaced = append(p.replaced, old.row); p.sharedIDs {
+				p.replacedKeys = append(p.replacedKeys, old.key)
+			}
 		}
 	}
 	if winner.gone {
@@ -214,6 +220,9 @@ func (p *Plan) Deletes() bool { return len(p.replaced) > 0 || p.truncates }
 // be deleted already.
 func (t *Table) InTable(ctx context.Context, from *scan.Table, part *scan.Part, p *Plan) (*dv.RoaringPositionBitmap, error) {
 	positions, err := t.positions(ctx, from, part, p.replaced)
+	if err == nil && positions != nil && p.sharedIDs {
+		positions, err = t.withPlannedKeys(ctx, from, part, p, positions)
+	}
 	if err != nil || !p.truncates {
 		return positions, err
 	}

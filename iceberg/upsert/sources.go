@@ -34,6 +34,7 @@ const (
 
 // valueSource is an earlier row that may have the values for a placeholder.
 type valueSource struct {
+	key     keyHash
 	row     RowID
 	inRound bool
 	// ahead is the highest position of the round's events on the way to the row.
@@ -136,8 +137,8 @@ func (h *keyHistory) carries() (all []*partialRow) {
 // first one that has no placeholder.
 func (h *keyHistory) sources(i int) (from []valueSource) {
 	way := valueSource{aheadMax: math.MaxInt64}
-	add := func(row RowID, inRound bool, positionMin int64) {
-		from = append(from, valueSource{row, inRound, way.ahead, positionMin, way.aheadMax})
+	add := func(key keyHash, row RowID, inRound bool, positionMin int64) {
+		from = append(from, valueSource{key, row, inRound, way.ahead, positionMin, way.aheadMax})
 	}
 	for detours := 0; ; {
 		e := h.events[i]
@@ -153,14 +154,14 @@ func (h *keyHistory) sources(i int) (from []valueSource) {
 				}
 				for _, own := range h.inTable(e.key) {
 					if own.row.Offset >= 0 {
-						add(own.row, false, e.position)
+						add(own.key, own.row, false, e.position)
 					}
 				}
 				way.aheadMax = min(way.aheadMax, e.position)
 				removes := eventID{oldKey, e.position}
 				at, removed := slices.BinarySearchFunc(h.removed, removes, deletedRow.compare)
 				if removed {
-					add(h.removed[at].row, false, 0)
+					add(oldKey, h.removed[at].row, false, 0)
 				}
 				var ok bool
 				if i, ok = h.firstOf(removes); !ok && !removed && h.hasRow(removes) {
@@ -180,7 +181,7 @@ func (h *keyHistory) sources(i int) (from []valueSource) {
 			if i = h.previous(i); i < 0 {
 				for _, old := range h.inTable(key) {
 					if !old.gone {
-						add(old.row, false, 0)
+						add(key, old.row, false, 0)
 					}
 				}
 				return from
@@ -194,7 +195,7 @@ func (h *keyHistory) sources(i int) (from []valueSource) {
 			return from
 		}
 		way.ahead = max(way.ahead, e.position)
-		if add(e.row, true, 0); !e.carries {
+		if add(e.key, e.row, true, 0); !e.carries {
 			return from
 		}
 	}

@@ -42,6 +42,8 @@ type Table struct {
 	slow error
 	// removed has the last deletes of Debezium (sources.go).
 	removed []deletedRow
+	// sharedIDs says that rows of different keys may have one id (shared_ids.go).
+	sharedIDs bool
 }
 
 const saltBytes = 16
@@ -84,6 +86,8 @@ func (t *Table) fail(err error) {
 type Snapshot struct {
 	Rows *scan.Table
 	Now  time.Time
+	// Ends has the first offset of each partition that it has not passed.
+	Ends map[int32]int64
 	// Parts returns its data files, and Deleted the deleted rows of one of them.
 	Parts   func(context.Context) ([]*scan.Part, error)
 	Deleted func(context.Context, *scan.Part) (*dv.RoaringPositionBitmap, error)
@@ -147,9 +151,10 @@ func (t *Table) scan(ctx context.Context, s Snapshot, keys []keyHash) (found []i
 		}
 		read = read[:0]
 	}
+	ids := &idCheck{ends: s.Ends, seen: map[int32]*dv.RoaringPositionBitmap{}}
 	s.Rows = s.Rows.Expecting(len(parts), func(i int) string { return parts[i].FilePath() })
 	for _, part := range parts {
-		err := t.eachKey(ctx, s, part, func(e indexEntry) {
+		err := t.eachKey(ctx, s, part, ids, func(e indexEntry) {
 			if read = append(read, e); len(read) == readMax {
 				flush()
 			}
@@ -158,6 +163,7 @@ func (t *Table) scan(ctx context.Context, s Snapshot, keys []keyHash) (found []i
 			return nil, fmt.Errorf("read the keys of the rows: %w", err)
 		}
 	}
+	t.sharedIDs = ids.shared
 	if flush(); noIndex != nil {
 		t.fail(noIndex)
 	} else {
@@ -183,8 +189,8 @@ func column(b arrow.RecordBatch, name string) arrow.Array {
 	return nil
 }
 
-// eachKey calls fn with each live row of a file that has a key.
-func (t *Table) eachKey(ctx context.Context, s Snapshot, part *scan.Part, fn func(indexEntry)) error {
+// eachKey calls fn with each live row of a file that has a key, and adds all live rows to ids.
+func (t *Table) eachKey(ctx context.Context, s Snapshot, part *scan.Part, ids *idCheck, fn func(indexEntry)) error {
 	deleted, err := s.Deleted(ctx, part)
 	if err != nil {
 		return err
@@ -198,7 +204,11 @@ func (t *Table) eachKey(ctx context.Context, s Snapshot, part *scan.Part, fn fun
 		}
 		row := 0
 		err := scan.EachOffset(b, func(partition int32, offset int64) error {
-			if !keys.IsNull(row) && !deleted.Contains(position) {
+			live := !deleted.Contains(position)
+			if live {
+				ids.add(RowID{partition, offset})
+			}
+			if live && !keys.IsNull(row) {
 				e := indexEntry{key: t.hash(t.keyOf(keys.Value(row))), row: RowID{partition, offset}, millis: -1}
 				if !times.IsNull(row) {
 					e.millis = int64(times.Value(row)) / 1000

@@ -8,6 +8,7 @@ import (
 	ice "github.com/apache/iceberg-go"
 	"github.com/cespare/xxhash/v2"
 
+	"tidewater/iceberg/snapshot"
 	"tidewater/internal/record"
 )
 
@@ -55,7 +56,7 @@ func (o *otherColumns) without(names []string) *rowHasher {
 		if len(o.rowers) >= otherColumnsMax || o.rowers == nil {
 			o.rowers = map[string]*rowHasher{}
 		}
-		fields := slices.DeleteFunc(o.cfg.Table.Metadata.CurrentSchema().Fields(), func(f ice.NestedField) bool { return slices.Contains(names, f.Name) })
+		fields := slices.DeleteFunc(snapshot.Schema(o.cfg.Table.Metadata).Fields(), func(f ice.NestedField) bool { return slices.Contains(names, f.Name) })
 		r, _ = newRowHasherFor(o.cfg, ice.NewSchema(0, fields...))
 		o.rowers[key] = r
 	}

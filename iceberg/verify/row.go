@@ -12,6 +12,7 @@ import (
 
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/mode"
+	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/record"
 )
@@ -57,7 +58,7 @@ type rowHasher struct {
 }
 
 func newRowHasher(cfg *Config) (*rowHasher, error) {
-	return newRowHasherFor(cfg, cfg.Table.Metadata.CurrentSchema())
+	return newRowHasherFor(cfg, snapshot.Schema(cfg.Table.Metadata))
 }
 
 // newRowHasherFor returns a rower for a table that has the schema sc.
