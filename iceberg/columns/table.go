@@ -149,6 +149,9 @@ func Evolve(current *ice.Schema, lastColumnID int, t *Type, partitions []string)
 		return current, false, fmt.Errorf("the table would have more than %d columns, those inside others counted: give such values a topic of their own",
 			columnsMax)
 	}
+	if err := checkWeight(current, evolved); err != nil {
+		return current, false, err
+	}
 	return evolved, true, nil
 }
 

@@ -332,9 +332,10 @@ const settledFields = 100_000
 
 // Settled reports whether a table that had these schemas may not get another for its values.
 func Settled(schemas []*ice.Schema) bool {
-	fields := 0
+	fields, weight := 0, int64(0)
 	for _, sc := range schemas {
 		fields += sc.HighestFieldID()
+		weight += columns.Weight(sc)
 	}
-	return fields > settledFields
+	return fields > settledFields || weight > columns.HistoryWeightMax
 }
