@@ -33,6 +33,9 @@ import (
 // small event can stand for a large value, so this is about the size of a round's records.
 const carriedBytesMax, carriedCost = 32 << 20, 1024
 
+// overflowFieldsMax limits the placeholders in a row's overflow that get values. Others stay lost.
+const overflowFieldsMax = 2000
+
 // valuesHeader is the last header but one of a row that has values from a later position than its
 // own. It has that position as text.
 const valuesHeader = "__debezium.values.lsn"
@@ -202,7 +205,7 @@ func (c *valueCarrier) findPlaceholders(ctx context.Context, part *scan.Part) (f
 				one.values[field], c.names[column], found = &carriedValue{column: column, rank: 2 * len(one.from)}, true, true
 			}
 			eachMember(column(b, columns.ColumnOverflow), row, func(field string, value []byte) {
-				if mode.IsPlaceholderJSON(value) {
+				if mode.IsPlaceholderJSON(value) && len(one.values) < overflowFieldsMax {
 					need(field, c.columnOf[field])
 				}
 			})
@@ -320,7 +323,7 @@ func (c *valueCarrier) offer(ctx context.Context, u valueRequest, b arrow.Record
 			return nil
 		}
 	}
-	exact := map[string][]byte{}
+	exact, bytes := map[string][]byte{}, 0
 	eachMember(column(b, columns.ColumnOverflow), row, func(field string, value []byte) {
 		if u.values[field] != nil {
 			exact[field] = value
@@ -342,11 +345,12 @@ func (c *valueCarrier) offer(ctx context.Context, u valueRequest, b arrow.Record
 			}
 			best.value = value
 		}
-		if err := c.count(ctx, best.bytes()); err != nil {
-			return err
-		}
+		bytes += best.bytes()
 	}
-	return u.checkSize()
+	if err := u.checkSize(); err != nil {
+		return err
+	}
+	return c.count(ctx, bytes)
 }
 
 // checkSize bounds one row. Each event can add a large value to it, so the limit for a record does
