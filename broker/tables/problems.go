@@ -91,7 +91,7 @@ func notices(tables []*tableWriter, now time.Time) (out []problem.Problem) {
 		if s.HeadTime.Sub(now) > aheadMax {
 			out = append(out, problem.Problem{
 				Cause:  fmt.Sprintf("table %s has snapshots dated %s, and DuckDB misses their rows until then", s.Table, s.HeadTime.UTC().Format(time.RFC3339)),
-				Remedy: "correct the clocks of all brokers and engines. Then wait for that time, or rename the table, so that the topic gets a new one from its log"})
+				Remedy: "correct the clocks of all brokers and engines. Then wait for that time, or rename the table to get a new one from the log"})
 		}
 		if now.Sub(s.Notice.Since).Abs() < noticeShown {
 			out = append(out, problem.Problem{Cause: fmt.Sprintf("in table %s, %s", s.Table, s.Notice.Text),

@@ -22,8 +22,8 @@ const (
 	// filesMax limits the list of files.
 	filesMax = 20_000
 	rowsMax  = 10
-	// MemoryBytes is more than a query gets, because nobody chooses the columns.
-	MemoryBytes = 96 << 20
+	// memoryBytes is more than a query gets, because nobody chooses the columns.
+	memoryBytes = 96 << 20
 )
 
 // Preview has some rows of a table as text, with nil for null. If there are none, Why says why.
@@ -38,7 +38,8 @@ func Of(ctx context.Context, t *scan.Table, files int64, query sql.Limits) *Prev
 	if files > filesMax {
 		return noPreview("The table has too many files.")
 	}
-	r, err := sql.Preview(ctx, t, previewFields(t), sql.Limits{Rows: rowsMax, ReadBytes: query.ReadBytes, MemoryBytes: MemoryBytes, DeletesBytes: query.DeletesBytes})
+	limits := sql.Limits{Rows: rowsMax, ReadBytes: query.ReadBytes, MemoryBytes: memoryBytes, DeletesBytes: query.DeletesBytes}
+	r, err := sql.Preview(ctx, t, previewFields(t), limits)
 	switch refused := (*sql.Error)(nil); {
 	case errors.As(err, &refused):
 		return noPreview(refused.Text)

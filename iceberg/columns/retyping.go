@@ -17,8 +17,8 @@ import (
 //	after    price double, id 12
 //
 // The state is in notes (notes.go). That of the long column says that no schema needs it. That of
-// the double column says that a retyping is due, that the table keeps both columns, or which ids the
-// column has replaced. The ids are needed if the table goes back to a snapshot with the old files.
+// the double column says that a retyping is due, that the table keeps both columns, or which ids
+// the column has replaced. The ids are needed if the table goes back to the old files.
 const (
 	wholeComment    = "whole numbers so far; the first fraction makes it a column of doubles"
 	dueComment      = ", where it is not a whole number"
