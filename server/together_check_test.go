@@ -92,6 +92,8 @@ func (r *together) check() {
 		problems := slices.DeleteFunc(r.source.adminCluster().Status(r.t.Context()).Problems, func(p admin.Problem) bool {
 			return strings.Contains(p.Cause, "but this broker is configured with") ||
 				strings.Contains(p.Cause, "the topic's records are in") ||
+				r.upserts != "" && strings.Contains(p.Cause, "records that are dead letters") || // a step sends them on purpose
+				r.upserts != "" && strings.HasSuffix(p.Cause, `: 1, in ["late.n" "late.n__string"]`) || // and their replay splits this field
 				strings.Contains(p.Cause, "keys may be missing") // the model has shown that none are
 		})
 		return unless(len(problems) == 0, fmt.Sprint(problems))
