@@ -11,6 +11,7 @@ import (
 	"tidewater/broker/peer/rpc"
 	"tidewater/broker/replicas"
 	"tidewater/broker/tables"
+	"tidewater/internal/kafkaconfig"
 	"tidewater/internal/observe/metrics"
 	"tidewater/internal/record"
 	"tidewater/recovery/mount"
@@ -53,6 +54,7 @@ func (b *Broker) openPartitions(context.Context) error {
 	cfg := replicas.Config{
 		Node: b.cfg.NodeID, Identity: segment.Identity{ClusterID: b.identity.ClusterID, Incarnation: b.identity.Incarnation},
 		Dirs: b.dataDirs, Controller: b.controller, Memory: b.memory,
+		ProducerExpiration:  kafkaconfig.Broker(b.cfg.KafkaProperties).Millis("producer.id.expiration.ms"),
 		ScrubBytesPerSecond: b.cfg.ScrubBytesPerSecond, CompactionBytesPerSecond: b.cfg.CompactionBytesPerSecond,
 		Pin: b.pin, Restored: b.plans.Restore.Partition, Look: b.wakeController, Started: b.began, LeaderlessFor: b.cfg.leaderlessFor, Done: b.done, Log: b.log,
 		Mounted: mount.StartsIn(b.done, b.bucket), Scheduler: b.jobs, Fault: b.cfg.replicasFault, SchemasTopic: schema.Topic,

@@ -48,7 +48,7 @@ const (
 	ProblemTransform ProblemKind = "transform"
 	// ProblemDeadLetters is a share group whose dead letters cannot be written.
 	ProblemDeadLetters ProblemKind = "dead-letters"
-	// ProblemMemory is about a broker that has been short of memory for a while.
+	// ProblemMemory is about a broker that is short of memory, or has a nearly full pool.
 	ProblemMemory ProblemKind = "memory"
 	// ProblemUnanswered is about a broker that is up and does not report its problems.
 	ProblemUnanswered ProblemKind = "unanswered"

@@ -58,6 +58,8 @@ type Config struct {
 	Bucket Bucket
 	// Memory has the broker's pools of memory.
 	Memory *memory.Budget
+	// ProducerExpiration is producer.id.expiration.ms, or 0 for its default.
+	ProducerExpiration time.Duration
 	// ScrubBytesPerSecond and CompactionBytesPerSecond limit what these jobs read. 0 turns them
 	// off.
 	ScrubBytesPerSecond, CompactionBytesPerSecond int64

@@ -38,6 +38,8 @@ var brokers = sync.OnceValue(func() Table {
 		integer(1).named("group.consumer.max.size", "10000", "The maximum number of members of a group of the consumer protocol."),
 		integer(1).named("offsets.retention.minutes", "10080", "How long a group's offsets are kept after its last member left."),
 		number(topicconfig.Long, 1, math.MaxInt64).named("offsets.retention.check.interval.ms", "600000", "How often the broker looks for expired offsets."),
+		integer(1).named("producer.id.expiration.ms", "86400000",
+			"How long a partition remembers an idle producer. A batch that is retried for longer can be stored twice."),
 		integer(1).named("offset.metadata.max.bytes", "4096", "The maximum length of the metadata text of a committed offset."),
 		integer(1).named("group.consumer.session.timeout.ms", "45000",
 			"How long a member of a group of the consumer protocol can go without a heartbeat before it is removed."),

@@ -3,24 +3,24 @@ package partition
 import (
 	"fmt"
 	"maps"
-	"time"
+	"net/netip"
 
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/logio"
 )
 
 // A partition remembers each producer id for a day, and a client can invent ids. So all partitions
-// share a limit (Budget.LimitProducers). From half of it on, they forget idle producers earlier. A
-// client that has its share gets no further ids into partitions that know many.
+// share a limit (Budget.LimitProducers). A client that has its share gets no further ids into
+// partitions that know many. Short memory never lets an id expire earlier: a late retry of its
+// batch would be stored twice.
 const (
 	// producerBytes is about the memory for a producer, in the live and in the stable state.
 	// expectedBytes is that for an entry of firstSequences or guards.
 	producerBytes, expectedBytes = 600, 80
 	// producersFew is how many producers each partition accepts in any case.
 	producersFew = 16
-	// pressedExpiration is far above the 2 to 5 minutes for which plain producers retry. Kafka Connect
-	// retries for longer, so it can store a batch twice after a longer outage.
-	pressedExpiration = 15 * time.Minute
+	// A client may have one part in modestShare of the limit, also if others have filled it.
+	modestShare = 32
 	// pressedExpectedMax is the size above which firstSequences and guards shrink if memory is short.
 	pressedExpectedMax = 256
 )
@@ -77,8 +77,15 @@ func (p *Partition) admitProducer(r *logio.AppendRequest) error {
 		return nil
 	}
 	p.chargeProducers()
-	p.producerCharge.last = r.Client
-	if len(known) >= producersFew && !p.cfg.Budget.producers.Fits(r.Client, producerBytes) {
+	client, limit := r.Client, p.cfg.Budget.producers
+	if client.User != "" {
+		client.Address = netip.Addr{}
+	}
+	p.producerCharge.last = client
+	// Ids from a restart or from another leader count for nobody, so one client can fill the limit.
+	// That must not keep all others out for a day.
+	modest := limit.UsedBy(client) < limit.Max()/modestShare && limit.Used() < 2*limit.Max()
+	if len(known) >= producersFew && !modest && !limit.Fits(client, producerBytes) {
 		return errProducerMemory
 	}
 	return nil
@@ -86,12 +93,8 @@ func (p *Partition) admitProducer(r *logio.AppendRequest) error {
 
 // expireProducers forgets idle producers. It needs mu.
 func (p *Partition) expireProducers() {
-	idle := p.cfg.ProducerExpiration
 	p.firstSequences.forget(&p.live.producers)
 	if limit := p.cfg.Budget.producers; limit.Used() > limit.Max()/2 {
-		if len(p.live.producers.byID) > producersFew {
-			idle = min(idle, pressedExpiration)
-		}
 		if len(p.firstSequences) > pressedExpectedMax {
 			p.firstSequences = p.firstSequences.withoutIdle()
 		}
@@ -101,7 +104,7 @@ func (p *Partition) expireProducers() {
 			p.guards = maps.Collect(maps.All(p.guards))
 		}
 	}
-	before := p.nowMs() - idle.Milliseconds()
+	before := p.nowMs() - p.cfg.ProducerExpiration.Milliseconds()
 	p.live.producers.expire(before)
 	p.stable.producers.expire(before)
 	p.chargeProducers()

@@ -30,7 +30,18 @@ func TestInventedProducersShareALimit(t *testing.T) {
 	if err := errors.Join(send("alice", 1000, 0), send("mallory", 0, 1)); err != nil {
 		t.Errorf("another user, and a known producer: %v", err)
 	}
-	w.now = w.now.Add(pressedExpiration + time.Second)
+	limit.Add(fair.Client{}, limit.Max()/2)
+	if err := send("alice", 1001, 0); err != nil {
+		t.Errorf("a user with few ids, while the limit is full: %v", err)
+	}
+	limit.Add(fair.Client{}, -limit.Max()/2)
+
+	w.now = w.now.Add(ProducerExpirationDefault - time.Second)
+	w.retain()
+	if original, _ := w.p.live.producers.check(w.batch(1, 5, &record.Producer{ID: 1000})); original == nil {
+		t.Fatal("a late retry is no duplicate, because another user has filled the limit")
+	}
+	w.now = w.now.Add(2 * time.Second)
 	w.retain()
 	if err := send("mallory", id, 1); !errors.Is(err, logio.ErrOutOfOrderSequence) {
 		t.Fatalf("the second batch passes the refused first one: %v", err)

@@ -152,8 +152,23 @@ func (g *Governor) fitCaches(now time.Time, short bool) {
 	}
 }
 
-// Problems reports that memory has been short for a while.
+// Problems reports that memory has been short for a while, and the pools that will soon refuse
+// clients.
 func (g *Governor) Problems(now time.Time) []problem.Problem {
+	found, used := g.shortage(now), g.budget.usage()
+	for _, pool := range slices.Sorted(maps.Keys(used)) {
+		// A single client is refused at seven eighths (fair.StorageLimit).
+		if size, remedy := g.budget.Size(pool), rules[pool].remedy; remedy != "" && used[pool] > size/4*3 {
+			found = append(found, problem.Problem{
+				Cause:  fmt.Sprintf("the pool %s has %d of %d MiB. Near its limit, the clients that use most of it are refused", pool, used[pool]/mib, size/mib),
+				Remedy: remedy + ", or raise the setting memory",
+			})
+		}
+	}
+	return found
+}
+
+func (g *Governor) shortage(now time.Time) []problem.Problem {
 	since := g.shortSince.Load()
 	if since == nil || now.Sub(*since) < problemAfter {
 		return nil

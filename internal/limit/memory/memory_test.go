@@ -80,6 +80,16 @@ func TestGreedyClientWaitsAndOthersGoOn(t *testing.T) {
 	}
 }
 
+func TestNearlyFullPoolIsAProblemUnlessWaitingFreesIt(t *testing.T) {
+	b := New(1<<30, nil)
+	for pool, eighths := range map[Pool]int64{Producers: 7, GroupOffsets: 4, RecentBatches: 8} {
+		b.Track(pool, func() int64 { return b.Size(pool) / 8 * eighths })
+	}
+	if got := NewGovernor(b).Problems(time.Now()); len(got) != 1 || !strings.Contains(got[0].Cause, "producers has 56 of 64 MiB") {
+		t.Errorf("the problems are %v", got)
+	}
+}
+
 func TestLimitOfTheRuntimeStaysAboveLiveData(t *testing.T) {
 	if limit, _ := NewGovernor(New(1<<30, nil)).step(time.Now(), sample{live: 2 << 30}); limit <= 2<<30 {
 		t.Errorf("the limit is %d", limit)

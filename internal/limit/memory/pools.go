@@ -64,6 +64,8 @@ type rule struct {
 	least, most int64
 	// cost is how many bytes of memory a byte of the pool takes, if that is more than one.
 	cost int64
+	// remedy says how to free a pool that waiting does not free. The status reports such a pool.
+	remedy string
 }
 
 var rules = map[Pool]rule{
@@ -84,10 +86,10 @@ var rules = map[Pool]rule{
 	Console:           {fraction: 1. / 16, least: 64 * mib},
 
 	// Clients leave these behind. Waiting would not free them, so they must fit together.
-	GroupMembers:   {fraction: 1. / 16, least: 16 * mib},
-	GroupOffsets:   {fraction: 1. / 8, least: 32 * mib},
-	Transactions:   {fraction: 1. / 32, least: 8 * mib},
-	Producers:      {fraction: 1. / 16, least: 64 * mib},
+	GroupMembers:   {fraction: 1. / 16, least: 16 * mib, remedy: "stop the consumers that nobody needs"},
+	GroupOffsets:   {fraction: 1. / 8, least: 32 * mib, remedy: "delete unused groups"},
+	Transactions:   {fraction: 1. / 32, least: 8 * mib, remedy: "let applications reuse their transactional ids"},
+	Producers:      {fraction: 1. / 16, least: 64 * mib, remedy: "let applications reuse their producers, lower producer.id.expiration.ms"},
 	ProxyConsumers: {fraction: 1. / 32, least: 4 * mib},
 	Schemas:        {fraction: 1. / 8, least: CoveredMin / 8, most: 512 * mib}, // the API fills only half
 	CatalogCache:   {fraction: 1. / 16, least: CoveredMin / 16},
