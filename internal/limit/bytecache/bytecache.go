@@ -14,6 +14,7 @@ type Cache[K comparable, V any] struct {
 	mu              sync.Mutex
 	entries         *simplelru.LRU[K, entry[V]]
 	bytes, bytesMax int64
+	target          int64 // the size from Resize, at most bytesMax
 }
 
 type entry[V any] struct {
@@ -23,7 +24,7 @@ type entry[V any] struct {
 
 // New returns an empty cache that holds up to bytesMax.
 func New[K comparable, V any](bytesMax int64) *Cache[K, V] {
-	c := &Cache[K, V]{bytesMax: bytesMax}
+	c := &Cache[K, V]{bytesMax: bytesMax, target: bytesMax}
 	c.entries, _ = simplelru.NewLRU(math.MaxInt, func(_ K, gone entry[V]) { c.bytes -= gone.bytes }) // it fails only for a size below 1
 	return c
 }
@@ -46,7 +47,28 @@ func (c *Cache[K, V]) Put(key K, value V, bytes int) {
 		return
 	}
 	c.entries.Add(key, entry[V]{value, int64(bytes)})
-	for c.bytes += int64(bytes); c.bytes > c.bytesMax; {
+	c.bytes += int64(bytes)
+	c.evict()
+}
+
+// Resize sets the size of the cache, up to its size from New, and evicts at once. The most recently
+// used value stays even if only the full size fits it, so that it is not built for each use.
+func (c *Cache[K, V]) Resize(bytes int64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.target = min(bytes, c.bytesMax)
+	c.evict()
+}
+
+// Size returns the current limit in bytes.
+func (c *Cache[K, V]) Size() int64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.target
+}
+
+func (c *Cache[K, V]) evict() {
+	for c.bytes > c.target && c.entries.Len() > 1 {
 		c.entries.RemoveOldest()
 	}
 }

@@ -65,7 +65,9 @@ func (b *Budget) Limit(pool Pool, cfg fair.Config) *fair.Limit {
 }
 
 // Shrinkable names the function that changes the size of a cache. The Governor shrinks caches while
-// memory is short, and lets them grow again afterwards.
+// memory is short, and lets them grow again afterwards. resize runs in the Governor's goroutine, so
+// it must not wait for I/O, or for a lock that is held during I/O. A second call for a pool
+// replaces the first function.
 func (b *Budget) Shrinkable(pool Pool, resize func(bytes int64)) {
 	if b != nil {
 		b.mu.Lock()

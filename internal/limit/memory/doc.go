@@ -10,8 +10,9 @@
 //	|◂────────── limit of Go's runtime ─────────▸|
 //
 // The pools that clients fill grow only into the free part. When that is gone, the clients that
-// hold much wait, and the others go on (fair.Limit.SetSoftMax). The cache of the newest
-// records shrinks then.
+// hold much wait, and the others go on (fair.Limit.SetSoftMax). Caches and spare buffers shrink
+// then, down to an eighth (Budget.Shrinkable). No reader waits for space in a cache, so a small
+// cache only costs time.
 //
 // Budget.mu is a leaf. Governor.Run is the only loop. Nothing is stored.
 package memory

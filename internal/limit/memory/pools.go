@@ -43,6 +43,12 @@ const (
 	ReplicaTails   Pool = "replica_tails"
 	ReplicaOffsets Pool = "replica_offsets"
 
+	SegmentBuffers  Pool = "segment_buffers"
+	SegmentIndexes  Pool = "segment_indexes"
+	BucketIndexes   Pool = "bucket_indexes"
+	CompiledRules   Pool = "compiled_rules"
+	CompiledSchemas Pool = "compiled_schemas"
+
 	TableWorkers Pool = "table_workers"
 	Transforms   Pool = "transforms"
 )
@@ -112,6 +118,13 @@ var rules = map[Pool]rule{
 	TableWork:      {fraction: 1. / 8, least: CoveredMin / 8}, // it also limits the files that tables can read
 	ReplicaTails:   {fraction: 1. / 8, least: 16 * mib},
 	ReplicaOffsets: {fraction: 1. / 16, least: 8 * mib},
+
+	// These caches do not grow with the figure. They are pools so that they can shrink.
+	SegmentBuffers:  {least: 136 * mib}, // all spare buffers of a segment.Cache
+	SegmentIndexes:  {least: 32 * mib},
+	BucketIndexes:   {least: 32 * mib},
+	CompiledRules:   {least: 64 * mib},
+	CompiledSchemas: {least: 64 * mib},
 
 	// Child processes. The broker's heap gets what they do not use.
 	TableWorkers: {fraction: 1. / 4, least: CoveredMin / 4},
