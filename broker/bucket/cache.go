@@ -34,6 +34,9 @@ func (b *Bucket) openCache() (err error) {
 		return fmt.Errorf("open chunk cache: %w", err)
 	}
 	b.cfg.Memory.Track(memory.BucketChunks, b.cache.MemoryBytes)
+	b.cfg.Memory.Shrinkable(memory.BucketChunks, b.cache.ResizeMemory)
+	b.cfg.Memory.Track(memory.BucketIndexes, b.cache.IndexBytes)
+	b.cfg.Memory.Shrinkable(memory.BucketIndexes, b.cache.ResizeIndexes)
 	b.cfg.Memory.Track(memory.BucketReads, b.cache.FetchBytes)
 	return nil
 }

@@ -447,3 +447,29 @@ func TestScanIsCachedOnlyForOtherReaders(t *testing.T) {
 		}
 	}
 }
+
+// The memory shrinks while chunks are read ahead and wait for the disk. It frees them without a
+// further read, and the reader reaches the end without fetching chunks again and again.
+func TestReaderContinuesInShrunkMemory(t *testing.T) {
+	b := newBeside(t, remote.CacheConfig{BytesMax: 8 << 20, MemoryBytesMax: 24 * besideChunk})
+	for at, reads := record.Offset(0), 0; at < b.end; reads++ {
+		next, err := b.read(t.Context(), at, besideChunk)
+		if err != nil || next <= at {
+			t.Fatalf("the read at %d ends at %d: %v", at, next, err)
+		}
+		at = next
+		b.do(remote.Ahead)
+		if reads == 10 {
+			b.cache.ResizeMemory(3 * besideChunk)
+		}
+		b.do(remote.Fill)
+		b.audit(8 << 20)
+	}
+	var sum int64
+	for _, n := range b.asks(nil) {
+		sum += n
+	}
+	if held := b.cache.MemoryBytes(); held > 3*besideChunk || sum > int64(len(b.log))*3/2 {
+		t.Errorf("%d bytes are in memory, and %d were fetched to read %d", held, sum, len(b.log))
+	}
+}

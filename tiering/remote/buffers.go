@@ -19,12 +19,11 @@ const (
 // buffers keeps the memory of spans for the next ones. A new buffer costs about as much as filling
 // it from the network: the runtime clears it, the kernel maps it, and the collector frees it.
 type buffers struct {
+	mu       sync.Mutex
 	bytesMax int64
-
-	mu    sync.Mutex
-	spare [][]byte // the oldest first
-	bytes int64    // capacity of spare
-	taken bool     // take was called since the last sweep
+	spare    [][]byte // the oldest first
+	bytes    int64    // capacity of spare
+	taken    bool     // take was called since the last sweep
 }
 
 // take returns n bytes with undefined content. The capacity is at most a quarter larger.
@@ -57,17 +56,30 @@ func (b *buffers) takeSpare(n int64) []byte {
 // put keeps a buffer from take, to which nothing else may refer. It replaces the oldest ones.
 func (b *buffers) put(p []byte) {
 	size := int64(cap(p))
+	b.mu.Lock()
+	defer b.mu.Unlock()
 	if size < reusedBytesMin || size > b.bytesMax {
 		return
 	}
+	b.spare = append(b.spare, p)
+	b.bytes += size
+	b.evict()
+}
+
+// resize sets the limit, which must not be negative.
+func (b *buffers) resize(bytesMax int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for b.bytes+size > b.bytesMax {
+	b.bytesMax = bytesMax
+	b.evict()
+}
+
+// evict frees the oldest buffers above the limit. The caller holds the lock.
+func (b *buffers) evict() {
+	for b.bytes > b.bytesMax {
 		b.bytes -= int64(cap(b.spare[0]))
 		b.spare = slices.Delete(b.spare, 0, 1)
 	}
-	b.spare = append(b.spare, p)
-	b.bytes += size
 }
 
 // sweep frees the spare buffers if none was needed since the last call.

@@ -124,6 +124,12 @@ func (c *Cache) Used() int64 {
 	return c.used
 }
 
+// IndexBytes returns the memory of the cached indexes.
+func (c *Cache) IndexBytes() int64 { return c.indexes.Bytes() }
+
+// ResizeIndexes limits IndexBytes, to at most 32 MiB. The index that was used last stays.
+func (c *Cache) ResizeIndexes(bytes int64) { c.indexes.Resize(bytes) }
+
 // holds reports whether the cache is large enough for a chunk of this size.
 func (c *Cache) holds(size int64) bool { return padded(size) <= c.cfg.BytesMax }
 

@@ -73,5 +73,6 @@ func (c *Cache) fillOne() bool {
 	defer m.mu.Unlock()
 	s.filling = false
 	m.filling -= s.bytes
+	m.room(0) // the memory may have shrunk during the write
 	return true
 }

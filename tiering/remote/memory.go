@@ -52,21 +52,21 @@ type spanSlot struct {
 // counts before it is fetched. It also tracks the sequential readers and the background work for
 // them.
 type memory struct {
-	bytesMax int64
-	alone    bool
-	now      func() time.Time
-	wake     func(TaskKind)
-	buffers  buffers
+	alone   bool
+	now     func() time.Time
+	wake    func(TaskKind)
+	buffers buffers
 
-	mu      sync.Mutex
-	bytes   int64 // of all spans, those being fetched included
-	unread  int64 // of these, the bytes that were read ahead and not yet read
-	byKey   map[string]spanSlot
-	order   *list.List // of *span with a body, most recently used first
-	ahead   *list.List // of *stream for which chunks were read ahead
-	hungry  []*stream  // readers for which more has to be read ahead
-	fills   []*span    // spans that have to be written to disk
-	filling int64      // bytes of them
+	mu       sync.Mutex
+	bytesMax int64
+	bytes    int64 // of all spans, those being fetched included
+	unread   int64 // of these, the bytes that were read ahead and not yet read
+	byKey    map[string]spanSlot
+	order    *list.List // of *span with a body, most recently used first
+	ahead    *list.List // of *stream for which chunks were read ahead
+	hungry   []*stream  // readers for which more has to be read ahead
+	fills    []*span    // spans that have to be written to disk
+	filling  int64      // bytes of them
 }
 
 // MemoryBytes returns the bytes of the chunks in memory, with those that are being fetched.
@@ -74,6 +74,22 @@ func (c *Cache) MemoryBytes() int64 {
 	c.memory.mu.Lock()
 	defer c.memory.mu.Unlock()
 	return c.memory.bytes
+}
+
+// ResizeMemory replaces CacheConfig.MemoryBytesMax, and evicts at once. Chunks that are being
+// fetched or wait for the disk are evicted when that ends. It waits for no I/O.
+func (c *Cache) ResizeMemory(bytes int64) {
+	m := c.memory
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.bytesMax = bytes
+	m.buffers.resize(bytes * spareShare / 4)
+	// A reader loses what was read ahead only once for each resize. It then starts again with a window
+	// that fits the new size.
+	for m.unread > bytes*unreadShare/4 && m.ahead.Len() > 0 {
+		m.giveUp(m.ahead.Front().Value.(*stream))
+	}
+	m.room(0)
 }
 
 // unreadShare and fillShare are quarters of the memory. They limit what is read ahead, and what
@@ -215,6 +231,7 @@ func (m *memory) finish(s *span, body loadedBytes) {
 		m.drop(s)
 	} else {
 		s.place = m.order.PushFront(s)
+		m.room(0) // the memory may have shrunk during the fetch
 	}
 	s.done.Release(1)
 }
