@@ -39,6 +39,7 @@ func openKeys(cfg *Config) (*upsert.IndexStore, error) {
 		Failed: func(text string) { cfg.Log.Warn("key index of tables failed", "error", text) }})
 	if err == nil {
 		cfg.Memory.Track(memory.KeyIndexes, keys.MemoryBytes)
+		cfg.Memory.Shrinkable(memory.KeyIndexes, keys.Resize)
 	}
 	return keys, err
 }

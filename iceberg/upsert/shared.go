@@ -42,6 +42,7 @@ type Config struct {
 type IndexStore struct {
 	cfg    Config
 	cache  lruCache
+	blocks blockCache
 	budget keyBudget
 	lastID atomic.Uint64
 
@@ -89,6 +90,13 @@ func (s *IndexStore) MemoryBytes() int64 {
 	return bytes
 }
 
+// Resize shrinks the caches in the ratio of bytes to Config.MemoryBytes, or lets them grow again.
+// Pebble's memtables, a quarter of Config.MemoryBytes, cannot shrink. It waits for no I/O.
+func (s *IndexStore) Resize(bytes int64) {
+	s.cache.items.Resize(bytes / 2)
+	s.blocks.shrinkBy(max(s.cfg.MemoryBytes-bytes, 0) / 4)
+}
+
 // Free deletes all key indexes, because the log needs their disk space. Tables build them again
 // when Config.Room allows it.
 func (s *IndexStore) Free() error {
@@ -97,6 +105,7 @@ func (s *IndexStore) Free() error {
 	if s.db == nil {
 		return nil
 	}
+	s.blocks.attach(nil)
 	err := errors.Join(s.db.Close(), s.cfg.FS.RemoveAll(s.cfg.Dir))
 	s.db = nil
 	s.budget.clear()
@@ -137,10 +146,12 @@ func (s *IndexStore) open() (*pebble.DB, error) {
 	if s.db != nil {
 		return s.db, nil
 	}
+	blocks := pebble.NewCache(s.cfg.MemoryBytes / 2)
+	defer blocks.Unref() // the database has its own reference
 	// Nothing has to survive a crash, so there is no write-ahead log. Pebble counts its two memtables
 	// as part of the cache.
 	options := &pebble.Options{
-		FS: s.cfg.FS, CacheSize: s.cfg.MemoryBytes / 2, MemTableSize: uint64(max(s.cfg.MemoryBytes/8, 256<<10)), MaxOpenFiles: openFilesMax,
+		FS: s.cfg.FS, Cache: blocks, MemTableSize: uint64(max(s.cfg.MemoryBytes/8, 256<<10)), MaxOpenFiles: openFilesMax,
 		DisableWAL: true, FormatMajorVersion: pebble.FormatNewest, Logger: pebbleLogger{s.cfg.Failed},
 		// Each write has hashes from the whole range, so each compaction rewrites all of the next level.
 		// With a large first level there are fewer levels to pass.
@@ -157,6 +168,7 @@ func (s *IndexStore) open() (*pebble.DB, error) {
 		return nil, fmt.Errorf("open key indexes in %s: %w", s.cfg.Dir, err)
 	}
 	s.db = db
+	s.blocks.attach(blocks)
 	return db, nil
 }
 
@@ -179,12 +191,11 @@ const itemBytes = 192
 
 // lruCache keeps values that never change, and forgets the least recently used ones.
 type lruCache struct {
-	items    *bytecache.Cache[string, any]
-	bytesMax int64
+	items *bytecache.Cache[string, any]
 }
 
 func (m *lruCache) init(bytesMax int64) {
-	*m = lruCache{bytecache.New[string, any](bytesMax), bytesMax}
+	m.items = bytecache.New[string, any](bytesMax)
 }
 
 // get returns nil if the key is not there.
@@ -195,7 +206,7 @@ func (m *lruCache) get(key string) any {
 
 // put keeps a value, unless it would displace more than half of the others.
 func (m *lruCache) put(key string, value any, bytes int) {
-	if bytes += len(key) + itemBytes; int64(bytes) <= m.bytesMax/2 {
+	if bytes += len(key) + itemBytes; int64(bytes) <= m.items.Size()/2 {
 		m.items.Put(key, value, bytes)
 	}
 }

@@ -173,3 +173,30 @@ func TestMemoryForgetsTheLeastRecentlyUsed(t *testing.T) {
 		}
 	}
 }
+
+// Resize evicts while I/O holds the store's lock. Indexes still work, also in a new database.
+func TestIndexesWorkWithShrunkCaches(t *testing.T) {
+	const full = 8 << 20
+	s := open(t, Config{DiskBytes: 1 << 30, MemoryBytes: full})
+	all, keys := entries(1000)
+	for range 2 {
+		s.Resize(full)
+		x, err := s.newIndex(0)
+		must(t, err)
+		must(t, x.put(all, int64(len(all))))
+		must(t, s.db.Flush())
+		for _, key := range []string{"a", "b", "c"} {
+			s.cache.put(key, key, full/20)
+		}
+		s.mu.Lock()
+		s.Resize(full / 8)
+		s.mu.Unlock()
+		if held := s.cache.items.Bytes(); held > full/16 || s.cache.get("c") == nil {
+			t.Errorf("the cache has %d bytes, want only the newest value", held)
+		}
+		if got, err := x.find(keys); err != nil || !slices.Equal(got, all) {
+			t.Errorf("the index has %d entries, want %d: %v", len(got), len(all), err)
+		}
+		must(t, s.Free())
+	}
+}
