@@ -22,13 +22,13 @@ const (
 // cache has the newest known state of tables, by the folder of their pointers. The store decides
 // whether that state is still the newest. It is safe for concurrent use.
 type cache struct {
-	now       func() time.Time
-	memoryMax int64 // bytes
+	now func() time.Time
 
-	mu      sync.Mutex // guards what follows
-	entries map[string]*entry
-	bytes   int64  // of entries
-	used    uint64 // counts uses
+	mu        sync.Mutex // guards what follows
+	memoryMax int64      // bytes
+	entries   map[string]*entry
+	bytes     int64  // of entries
+	used      uint64 // counts uses
 	// pointers has what is left of evicted entries. A known pointer saves a list, which costs as much
 	// as twelve reads.
 	pointers map[string]pointer
@@ -87,7 +87,22 @@ func (c *cache) keep(dir string, e *entry) {
 	e.used, e.usedAt = c.used, now
 	c.entries[dir], c.bytes = e, c.bytes+e.bytes
 	delete(c.pointers, dir)
+	c.evict(now)
+}
+
+// resize sets the limit in bytes, and evicts at once.
+func (c *cache) resize(memoryMax int64) {
+	now := c.now()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.memoryMax = memoryMax
+	c.evict(now)
+}
+
+// evict removes the least recently used entries until all limits hold. The caller holds the lock.
+func (c *cache) evict(now time.Time) {
 	for len(c.entries) > 0 {
+		var dir string
 		var oldest *entry
 		for d, other := range c.entries {
 			if oldest == nil || other.used < oldest.used {

@@ -19,3 +19,15 @@ func TestCacheKeepsItsPoolOrOneTable(t *testing.T) {
 		t.Errorf("an evicted table has %d bytes", known.bytes)
 	}
 }
+
+func TestShrunkCacheKeepsTheTableInUse(t *testing.T) {
+	c := cache{now: func() time.Time { return time.Time{} }, memoryMax: 80 * cachedFactor, entries: map[string]*entry{}, pointers: map[string]pointer{}}
+	for _, dir := range []string{"a", "b", "c"} {
+		c.keep(dir, &entry{bytes: 20})
+	}
+	c.get("a")
+	c.resize(10 * cachedFactor)
+	if e, _ := c.get("a"); e == nil || c.bytes != 20 || len(c.pointers) != 2 {
+		t.Errorf("the cache has %d bytes and %d pointers; the table in use is %v", c.bytes, len(c.pointers), e)
+	}
+}
