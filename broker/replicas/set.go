@@ -179,16 +179,14 @@ const (
 	// leavingAgain is the pause before Sync looks again whether the files of a removed replica are
 	// free.
 	leavingAgain = time.Second
-	// filesMax and fileIndexBytesMax limit the open files of sealed segments, and the memory of
-	// their indexes.
-	filesMax          = 1024
-	fileIndexBytesMax = 32 << 20
+	// filesMax limits the open files of sealed segments.
+	filesMax = 1024
 )
 
 // New returns an empty set. The first Sync opens the replicas.
 func New(cfg Config) *Set {
 	ps := &Set{
-		cfg: cfg, dirs: cfg.Dirs, files: segment.NewCache(filesMax, fileIndexBytesMax),
+		cfg: cfg, dirs: cfg.Dirs, files: newSegmentCache(cfg.Memory),
 		Budget: newBudget(cfg.Memory),
 		Leads:  NewLeaderships(),
 		byID:   map[record.PartitionID]*Replica{}, haltedMoves: map[record.PartitionID]*haltedMove{}, leaving: map[record.PartitionID]*Replica{},
@@ -199,6 +197,16 @@ func New(cfg Config) *Set {
 	// In a cluster of one there is no leader to catch up with, so the broker is ready at once.
 	ps.catchUp.done.Store(cfg.Network == nil)
 	return ps
+}
+
+// newSegmentCache returns the cache of the files, indexes and buffers of all segments.
+func newSegmentCache(pools *memory.Budget) *segment.Cache {
+	c := segment.NewCache(filesMax, pools.Size(memory.SegmentIndexes))
+	pools.Track(memory.SegmentIndexes, c.IndexBytes)
+	pools.Shrinkable(memory.SegmentIndexes, c.ResizeIndexes)
+	pools.Track(memory.SegmentBuffers, c.SpareBytes)
+	pools.Shrinkable(memory.SegmentBuffers, func(bytes int64) { c.ScaleSpare(float64(bytes) / float64(pools.Size(memory.SegmentBuffers))) })
+	return c
 }
 
 // newBudget returns the memory of batches.

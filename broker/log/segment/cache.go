@@ -3,6 +3,7 @@ package segment
 import (
 	"container/list"
 	"fmt"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -21,19 +22,20 @@ const (
 // Cache holds the open files and the indexes of sealed segments for the logs of one disk. It evicts
 // the least recently used ones first. It is safe for concurrent use.
 type Cache struct {
-	filesMax      int
-	indexBytesMax int64
-	damages       atomic.Uint64
+	filesMax int
+	damages  atomic.Uint64
 
-	mu         sync.Mutex
-	logs       uint64                     // number of logs that were opened
-	files      map[cacheKey]*list.Element // of *handle
-	order      *list.List                 // newest first
-	indexes    map[cacheKey]*list.Element // of *cachedIndex
-	indexOrder *list.List
-	indexBytes int64
-	spare      [len(writeBuffers)][][]byte // unused write buffers
-	spareReads [len(readBuffers)][][]byte  // unused read buffers
+	mu            sync.Mutex
+	logs          uint64                     // number of logs that were opened
+	files         map[cacheKey]*list.Element // of *handle
+	order         *list.List                 // newest first
+	indexes       map[cacheKey]*list.Element // of *cachedIndex
+	indexOrder    *list.List
+	indexBytes    int64
+	indexBytesMax int64
+	spareFraction float64                     // see ScaleSpare
+	spare         [len(writeBuffers)][][]byte // unused write buffers
+	spareReads    [len(readBuffers)][][]byte  // unused read buffers
 }
 
 // Damages counts the segments in which the logs of this cache have found damage. It rises after
@@ -84,7 +86,7 @@ func (c *Cache) writeBuffer(n int) []byte {
 	c.mu.Lock()
 	if last := len(c.spare[size]) - 1; last >= 0 {
 		b := c.spare[size][last]
-		c.spare[size] = c.spare[size][:last]
+		c.spare[size] = slices.Delete(c.spare[size], last, last+1) // clears the reference
 		c.mu.Unlock()
 		return b[:n]
 	}
@@ -102,9 +104,48 @@ func (c *Cache) free(b []byte) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(c.spare[size]) < writeBuffers[size].spareMax {
+	if len(c.spare[size]) < c.scaled(writeBuffers[size].spareMax) {
 		c.spare[size] = append(c.spare[size], b)
 	}
+}
+
+// ScaleSpare keeps only a fraction of the usual number of unused buffers, and frees the others.
+func (c *Cache) ScaleSpare(fraction float64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.spareFraction = fraction
+	trim := func(spare [][]byte, spareMax int) [][]byte {
+		return slices.Delete(spare, min(c.scaled(spareMax), len(spare)), len(spare))
+	}
+	for size, w := range writeBuffers {
+		c.spare[size] = trim(c.spare[size], w.spareMax)
+	}
+	for size, r := range readBuffers {
+		c.spareReads[size] = trim(c.spareReads[size], r.spareMax)
+	}
+}
+
+// scaled returns how many unused buffers of a size may stay. It rounds up, because without a spare
+// buffer each chunk would leave one as garbage. The caller holds the lock.
+func (c *Cache) scaled(spareMax int) int {
+	return int(math.Ceil(c.spareFraction * float64(spareMax)))
+}
+
+// SpareBytes returns the memory of the unused buffers.
+func (c *Cache) SpareBytes() (bytes int64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for size, w := range writeBuffers {
+		each := w.bytes
+		if w.huge {
+			each += 2 << 20 // disk.AllocHuge takes one more huge page for the alignment
+		}
+		bytes += int64(each * len(c.spare[size]))
+	}
+	for size, r := range readBuffers {
+		bytes += int64(r.bytes * len(c.spareReads[size]))
+	}
+	return bytes
 }
 
 // handle is an open file. It is closed after it was evicted and its last user has released it.
@@ -132,7 +173,7 @@ func NewCache(filesMax int, indexBytesMax int64) *Cache {
 		indexBytesMax = IndexBytesMaxDefault
 	}
 	return &Cache{
-		filesMax: filesMax, indexBytesMax: indexBytesMax,
+		filesMax: filesMax, indexBytesMax: indexBytesMax, spareFraction: 1,
 		files: map[cacheKey]*list.Element{}, order: list.New(),
 		indexes: map[cacheKey]*list.Element{}, indexOrder: list.New(),
 	}
@@ -267,6 +308,25 @@ func (c logCache) putIndex(name string, points []indexEntry, fileSum uint32) {
 	c.dropIndex(c.key(name))
 	c.indexes[c.key(name)] = c.indexOrder.PushFront(&cachedIndex{c.key(name), points, fileSum})
 	c.indexBytes += int64(len(points)) * indexEntryBytes
+	c.evictIndexes()
+}
+
+// IndexBytes returns the memory of the cached indexes.
+func (c *Cache) IndexBytes() int64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.indexBytes
+}
+
+// ResizeIndexes limits IndexBytes, and evicts at once. The index that was used last stays.
+func (c *Cache) ResizeIndexes(bytes int64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.indexBytesMax = bytes
+	c.evictIndexes()
+}
+
+func (c *Cache) evictIndexes() {
 	for c.indexBytes > c.indexBytesMax && c.indexOrder.Len() > 1 {
 		c.dropIndex(c.indexOrder.Back().Value.(*cachedIndex).key)
 	}

@@ -52,7 +52,7 @@ func (r *Lease) Release() {
 	defer r.cache.mu.Unlock()
 	for _, b := range r.bufs {
 		size := slices.IndexFunc(readBuffers[:], func(of readBuffer) bool { return len(b) == of.bytes })
-		if spare := &r.cache.spareReads[size]; len(*spare) < readBuffers[size].spareMax {
+		if spare := &r.cache.spareReads[size]; len(*spare) < r.cache.scaled(readBuffers[size].spareMax) {
 			*spare = append(*spare, b)
 		}
 	}

@@ -234,3 +234,23 @@ func TestReadAheadServesOnlyTheNextOffset(t *testing.T) {
 		}
 	}
 }
+
+func TestSpareBuffersShrinkAndGrowAgain(t *testing.T) {
+	const size = 64 << 10
+	c := NewCache(0, 0)
+	for _, step := range []struct {
+		fraction       float64
+		idle, afterUse int64 // buffers
+	}{{1, 0, 32}, {1. / 8, 4, 4}, {1, 4, 32}} {
+		c.ScaleSpare(step.fraction)
+		idle, lease := c.SpareBytes()/size, Lease{cache: c}
+		for range 20 {
+			c.free(make([]byte, size))
+			lease.alloc(size)
+		}
+		lease.Release()
+		if afterUse := c.SpareBytes() / size; idle != step.idle || afterUse != step.afterUse {
+			t.Errorf("%+v: %d buffers, and %d after use", step, idle, afterUse)
+		}
+	}
+}
