@@ -78,9 +78,12 @@ type Checker struct {
 
 // NewChecker returns a Checker.
 func NewChecker(cfg Config) *Checker {
+	programs := newPrograms(programsBytesMax)
+	cfg.Memory.Track(memory.CompiledRules, programs.known.Bytes)
+	cfg.Memory.Shrinkable(memory.CompiledRules, programs.resize)
 	return &Checker{
 		cfg: cfg, schemas: &schemaResolver{registry: cfg.Registry, cache: cfg.Schemas, now: cfg.Now},
-		programs: newPrograms(programsBytesMax), turns: fair.NewTurns(math.MaxInt32, int64(max(runtime.GOMAXPROCS(0)/2, 1))),
+		programs: programs, turns: fair.NewTurns(math.MaxInt32, int64(max(runtime.GOMAXPROCS(0)/2, 1))),
 		// Usual batches fit into Own, and never wait for memory.
 		memory: cfg.Memory.Limit(memory.Policies, fair.Config{Own: memoryFactor * 4 * bodyBytesLeast}),
 		works:  sync.Pool{New: func() any { return new(batchProcessor) }},

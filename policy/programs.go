@@ -24,6 +24,10 @@ func newPrograms(bytesMax int64) *programCache {
 	return &programCache{bytecache.New[string, *program](bytesMax), make(chan struct{}, compilationsMax)}
 }
 
+// resize shrinks the cache to no less than half. With less, a few topics with large rules would
+// compile them for each batch, which takes more memory than it frees.
+func (ps *programCache) resize(bytes int64) { ps.known.Resize(max(bytes, programsBytesMax/2)) }
+
 // appendAll appends the programs of rules. It compiles those that it lacks.
 func (ps *programCache) appendAll(ctx context.Context, to []*program, rules []*rule) ([]*program, error) {
 	for _, r := range rules {

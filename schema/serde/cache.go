@@ -67,6 +67,15 @@ func NewCache(now func() time.Time, schemaBytesMax int) *Cache {
 	return &Cache{now: now, schemaBytesMax: schemaBytesMax, entries: bytecache.New[CacheKey, CacheEntry](cacheFactor * int64(schemaBytesMax))}
 }
 
+// Bytes returns the memory of all answers.
+func (c *Cache) Bytes() int64 { return c.entries.Bytes() }
+
+// Resize limits Bytes, to between half and all of the full size. With less, large schemas would be
+// compiled for each batch, which takes more memory than it frees.
+func (c *Cache) Resize(bytes int64) {
+	c.entries.Resize(max(bytes, cacheFactor*int64(c.schemaBytesMax)/2))
+}
+
 // Get returns a cached answer. One that is found but not fresh can bridge an outage of the
 // registry.
 func (c *Cache) Get(key CacheKey) (e CacheEntry, found, fresh bool) {
