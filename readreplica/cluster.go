@@ -66,6 +66,8 @@ type Cluster struct {
 	swept  time.Time
 	turn   int // index of the partition whose manifest is looked at first
 
+	shrunkBy atomic.Int64 // bytes; see ResizeMemory
+
 	mu     sync.Mutex
 	topics []Topic
 	parts  map[record.PartitionID]*followedPartition // looked up by key; ids holds the order

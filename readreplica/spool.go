@@ -210,18 +210,22 @@ func dropAll(chunks []chunk) {
 	}
 }
 
+// ResizeMemory makes the next polls move the batches above bytes to the spool. Reading still pauses
+// only at Config.MemoryMax. It is safe to call during RunOnce.
+func (c *Cluster) ResizeMemory(bytes int64) { c.shrunkBy.Store(max(c.cfg.MemoryMax-bytes, 0)) }
+
 // makeRoom moves batches from memory to the spool when there are too many, oldest first and from
 // the partitions that have most, until spoolFileBytes or a quarter of the memory is free.
 func (c *Cluster) makeRoom() error {
-	held := c.MemoryBytes()
-	if c.cfg.Spool == nil || held <= c.cfg.MemoryMax {
+	held, limit := c.MemoryBytes(), c.cfg.MemoryMax-c.shrunkBy.Load()
+	if c.cfg.Spool == nil || held <= limit {
 		return nil
 	}
 	parts := c.follows()
 	slices.SortStableFunc(parts, func(a, b *followedPartition) int { return cmp.Compare(b.memory(), a.memory()) })
 	var runs [][]cachedBatch
 	var sizes []int64
-	excess, total := held-c.cfg.MemoryMax+min(c.cfg.MemoryMax/4, spoolFileBytes), int64(0)
+	excess, total := held-limit+min(limit/4, spoolFileBytes), int64(0)
 	for _, f := range parts {
 		if total >= excess {
 			break
@@ -235,6 +239,9 @@ func (c *Cluster) makeRoom() error {
 	}
 	// The batches stay in memory, and readable, until the file is complete.
 	chunks, err := c.cfg.Spool.write(runs, total)
+	if err != nil && held <= c.cfg.MemoryMax {
+		return nil // the batches fit the full size, so a full disk must not fail the poll
+	}
 	if err != nil {
 		return fmt.Errorf("move batches of a read replica from memory to the disk: %w", err)
 	}

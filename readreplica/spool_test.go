@@ -116,3 +116,24 @@ func TestReplicaWithoutRoomSaysSo(t *testing.T) {
 		t.Errorf("after the source has archived the replica shows %+v, %v", o, err)
 	}
 }
+
+// Batches move to the disk when the memory shrinks, although the source writes no more records.
+func TestShrunkMemoryMovesBatchesToTheSpool(t *testing.T) {
+	c := archivetest.NewCluster(t, 1)
+	r := followWithSpool(t, c, readOnly(c.Mem), 1<<20)
+	for range 5 {
+		c.Fill(0, 10)
+		c.Step()
+		must(t, r.RunOnce(t.Context()))
+	}
+	before := r.MemoryBytes()
+	r.ResizeMemory(before / 8)
+	c.Step()
+	must(t, r.RunOnce(t.Context()))
+	if after := r.MemoryBytes(); before == 0 || after > before/8 {
+		t.Errorf("%d of %d bytes are still in memory", after, before)
+	}
+	if !bytes.Equal(consume(t, r.Partition(c.Dir(0).ID), 0), c.Logs[0].Bytes(0, 150)) {
+		t.Error("the replica has other bytes than the source")
+	}
+}

@@ -100,6 +100,7 @@ func Open(ctx context.Context, cfg Config) (*Mirror, error) {
 	m.groups.room.BytesMax = cfg.Memory.Size(memory.ReplicaOffsets)
 	cfg.Memory.Track(memory.ReplicaOffsets, m.groups.room.Used)
 	cfg.Memory.Track(memory.ReplicaTails, m.source.MemoryBytes)
+	cfg.Memory.Shrinkable(memory.ReplicaTails, m.source.ResizeMemory)
 	m.groups.theirs = m.SourceView
 	m.Leaders = newLeaders(cfg.Node, cfg.Controller.View, m.source, time.Now)
 	m.Leaders.session = cfg.Session
