@@ -117,9 +117,10 @@ type Bucket struct {
 	claim    Claim
 	archives archive.Set
 	// segments is Config.Store for the archives of partitions. Their uploads are paced.
-	segments objstore.Store
-	limiter  archive.Limiter
-	sealed   chan struct{} // wakes the archive loop
+	segments     objstore.Store
+	limiter      archive.Limiter
+	heldBytesMax atomic.Int64  // of one upload; see heldMax
+	sealed       chan struct{} // wakes the archive loop
 	// passes counts the archive loop's passes over all partitions. passFailed is about the last one.
 	passes             atomic.Int64
 	passFailed         atomic.Bool
@@ -171,6 +172,9 @@ func Open(cfg Config) (*Bucket, error) {
 	b.handover, b.sealed = newHandover(b), make(chan struct{}, 1)
 	b.housekeeper, b.keeping = archive.NewHousekeeper(b.housekeeperConfig()), make(chan struct{}, 1)
 	b.limiter.Limits, b.limiter.Now = b.limits, cfg.Now
+	resizeUploads := func(bytes int64) { b.heldBytesMax.Store(max(bytes/heldMax, 1)) }
+	resizeUploads(cfg.Memory.Size(memory.SegmentUploads))
+	cfg.Memory.Shrinkable(memory.SegmentUploads, resizeUploads)
 	return b, b.openCache()
 }
 
@@ -209,7 +213,7 @@ func (b *Bucket) newArchive(a tieredPartition) *archive.Partition {
 	return archive.NewPartition(archive.Config{
 		Store: b.segments, Dir: b.dir(a.topic, a.p.ID()), Source: Source{a.p}, Name: fmt.Sprintf("%s.a%d", b.Live()[0], b.archivesMade), Limiter: &b.limiter,
 		Grace: b.cfg.DeleteGrace, Window: b.cfg.window(), Least: b.cfg.clusterPeriods, Expired: func() record.Offset { return a.p.Expired() },
-		HeldBytesMax: b.cfg.Memory.Size(memory.SegmentUploads) / heldMax, Now: b.cfg.Now, Deletes: parallel.AtMost(retiredRequests),
+		HeldBytesMax: b.heldBytesMax.Load, Now: b.cfg.Now, Deletes: parallel.AtMost(retiredRequests),
 	})
 }
 

@@ -52,8 +52,9 @@ type Config struct {
 	// local segment becomes several objects. One batch, or a quarter, may be added. 0 is 64 MiB.
 	ObjectBytesMax int64
 	// HeldBytesMax bounds an object for which Segment.Extents has no extent, because such an object
-	// is held in memory. One batch may be added. 0 is 2 MiB.
-	HeldBytesMax int64
+	// is held in memory. One batch may be added. It is called for each object, and must return more
+	// than 0. nil is 2 MiB.
+	HeldBytesMax func() int64
 	// EntriesMax is how many entries a manifest may have before the older half moves to a page. 0 is
 	// 512.
 	EntriesMax int
@@ -144,8 +145,8 @@ func NewPartition(cfg Config) *Partition {
 	if cfg.ObjectBytesMax == 0 {
 		cfg.ObjectBytesMax = defaultObjectBytes
 	}
-	if cfg.HeldBytesMax == 0 {
-		cfg.HeldBytesMax = defaultHeldBytes
+	if cfg.HeldBytesMax == nil {
+		cfg.HeldBytesMax = func() int64 { return defaultHeldBytes }
 	}
 	if cfg.EntriesMax == 0 {
 		cfg.EntriesMax = defaultEntries

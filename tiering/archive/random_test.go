@@ -61,7 +61,7 @@ func (r *random) boot(n int) {
 	r.calm = true
 	r.parts[n] = r.partition(r.reps[n], func(c *archive.Config) {
 		c.ObjectBytesMax, c.EntriesMax, c.KeepManifests, c.Grace = 2<<10, 6, 3, time.Minute
-		c.HeldBytesMax = 512 // it ends some objects, and ObjectBytesMax the others
+		c.HeldBytesMax = fixedBytes(512) // it ends some objects, and ObjectBytesMax the others
 	})
 	r.tails[n] = r.world.tails(int32(n), archive.Faults{}, archive.HostedPartition{Source: r.reps[n], Archive: r.parts[n]})
 	r.calm = calm

@@ -20,7 +20,7 @@ func (w *world) describedSource(change ...func(*archive.Config)) (*lendingSource
 	w.fill(w.log, 10)
 	w.log.Roll()
 	source := &lendingSource{Log: w.log}
-	return source, w.partition(source, append(change, func(c *archive.Config) { c.HeldBytesMax = 1 })...)
+	return source, w.partition(source, append(change, func(c *archive.Config) { c.HeldBytesMax = fixedBytes(1) })...)
 }
 
 // Each batch is read once, also if the segment becomes several objects.
@@ -167,7 +167,7 @@ func TestSegmentsFromBeforeARestartAreReadOnce(t *testing.T) {
 		w.log.Roll()
 	}
 	source := &lendingSource{Log: w.log}
-	w.run(w.partition(restarted{source}, func(c *archive.Config) { c.HeldBytesMax = 1 }))
+	w.run(w.partition(restarted{source}, func(c *archive.Config) { c.HeldBytesMax = fixedBytes(1) }))
 	if w.wantCold(w.log, 36); source.reads != 6 {
 		t.Errorf("%d reads, want one for every two batches", source.reads)
 	}
@@ -178,7 +178,7 @@ func TestUploadFromInsideAnExtentReadsEachBatchOnce(t *testing.T) {
 	w := newWorld(t)
 	source, _ := w.describedSource()
 	w.log.Trim(9)
-	p := w.partition(source, func(c *archive.Config) { c.HeldBytesMax = int64(len(w.log.Bytes(0, 12))) })
+	p := w.partition(source, func(c *archive.Config) { c.HeldBytesMax = fixedBytes(int64(len(w.log.Bytes(0, 12)))) })
 	res, err := p.RunOnce(t.Context())
 	w.must(err)
 	if !bytes.Equal(w.cold(), w.log.Bytes(9, 30)) || source.batches != 7 || source.lentMax > 1 || res.Segments != 2 {

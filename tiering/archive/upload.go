@@ -163,7 +163,7 @@ func (p *Partition) storeHeld(ctx context.Context, least, from, limit record.Off
 	b := manifest.SegmentBuilder{Dir: p.cfg.Dir, Base: from, Limit: limit}
 	var held [][]byte
 	var ahead logio.ReadAhead
-	for most := min(p.cfg.HeldBytesMax, p.cfg.ObjectBytesMax); b.Next() < limit && b.Len() < most; {
+	for most := min(p.cfg.HeldBytesMax(), p.cfg.ObjectBytesMax); b.Next() < limit && b.Len() < most; {
 		batches, release, err := borrow(ctx, p.cfg.Source, b.Next(), limit, int(min(readBytes, most-b.Len())), &ahead)
 		if err != nil {
 			return upload{}, err

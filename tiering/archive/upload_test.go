@@ -91,13 +91,15 @@ func (s *lendingSource) Borrow(ctx context.Context, from, limit record.Offset, b
 	}, nil
 }
 
+func fixedBytes(n int64) func() int64 { return func() int64 { return n } }
+
 // lending seals ten batches without extents, which take five reads. An object holds heldReads.
 func (w *world) lending(heldReads int) (*lendingSource, *archive.Partition) {
 	w.fill(w.log, 10)
 	w.log.Roll()
 	source := &lendingSource{Log: w.log}
 	return source, w.partition(source, func(c *archive.Config) {
-		c.HeldBytesMax = int64(len(w.log.Bytes(0, record.Offset(6*heldReads))))
+		c.HeldBytesMax = fixedBytes(int64(len(w.log.Bytes(0, record.Offset(6*heldReads)))))
 	})
 }
 
