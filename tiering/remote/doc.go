@@ -42,6 +42,7 @@
 //   - The cache never exceeds its budget on disk: it reserves space before it writes. Memory has a
 //     budget, too. A chunk counts from the moment when it is requested until it was read. Its
 //     buffer may be a quarter larger, and spare buffers take at most a quarter of the budget more.
+//     After ResizeMemory, running fetches and writes can exceed the new budget until they end.
 //   - The bytes that are being fetched are limited over all partitions of a cache, and the requests
 //     that read ahead by the number of callers of Do.
 //   - Errors of the disk, or of reading ahead, are not reported. The reader reads from the bucket

@@ -84,8 +84,8 @@ func (c *Cache) ResizeMemory(bytes int64) {
 	defer m.mu.Unlock()
 	m.bytesMax = bytes
 	m.buffers.resize(bytes * spareShare / 4)
-	// A reader loses what was read ahead only once for each resize. It then starts again with a window
-	// that fits the new size.
+	// A reader loses what was read ahead only once for each resize. Its next window fits the new
+	// size.
 	for m.unread > bytes*unreadShare/4 && m.ahead.Len() > 0 {
 		m.giveUp(m.ahead.Front().Value.(*stream))
 	}
