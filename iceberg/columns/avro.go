@@ -68,6 +68,10 @@ func (c *avroCompiler) layout(t *avro.Type, path []string) (*layout, error) {
 	return c.elements(t, path)
 }
 
+// fixedBytesMax is the longest fixed type that a column gets. In a reader's memory, each null of
+// such a column takes the full length.
+const fixedBytesMax = 64 << 10
+
 // scalarColumn returns the column of a scalar, or nil if its values take no bytes. plain is its
 // kind without a logical type.
 func scalarColumn(t *avro.Type, plain Kind, logical serde.Logical) *Type {
@@ -81,6 +85,8 @@ func scalarColumn(t *avro.Type, plain Kind, logical serde.Logical) *Type {
 		return &Type{Kind: Decimal, Precision: min(t.Precision, serde.DecimalDigitsMax), Scale: t.Scale}
 	case logical.Kind != 0:
 		return &Type{Kind: logicalKinds[logical.Kind]}
+	case plain == Fixed && t.Size > fixedBytesMax:
+		return &Type{Kind: Binary}
 	case plain == Fixed:
 		return &Type{Kind: Fixed, Size: t.Size}
 	}

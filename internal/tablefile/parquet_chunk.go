@@ -283,6 +283,9 @@ func (m *chunkMeter) checkUse(fixed, texts int64) error {
 	if v.room -= fixed + texts; v.room < 0 {
 		return errDecoded
 	}
+	if v.rows.plan.RowFill > fillBytesMax {
+		return errLargeFill
+	}
 	rows := int64(v.rows.plan.BatchRows)
 	if batch := v.batch + rows*v.rows.plan.RowFill; batch > v.rows.plan.limit(rowBytesMax) || batch > v.rows.batchMax && rows > 1 {
 		return ErrLargeBatch

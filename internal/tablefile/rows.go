@@ -29,6 +29,8 @@ const (
 	heldBytesMax = 768 << 20
 	// batchBytesMax limits the decoded values of a batch, and rowBytesMax those of a batch of one row.
 	batchBytesMax, rowBytesMax = 64 << 20, 128 << 20
+	// fillBytesMax limits Plan.RowFill. A schema alone causes that memory, without any data.
+	fillBytesMax = 16 << 20
 	// deletesBytesMax limits the deletes that the library keeps for one data file. It needs
 	// positionCost for a position, and keyCost and twice the values for a row of an equality delete.
 	deletesBytesMax, positionCost, keyCost = 512 << 20, 32, 96
@@ -47,6 +49,9 @@ var largeReads = semaphore.NewWeighted(largeReadsMax)
 // ErrLargeBatch means that a batch needs too much memory. Smaller batches may fit. An error that
 // wraps it also wraps ErrRefused.
 var ErrLargeBatch = errors.New("its rows need too much memory")
+
+var errLargeFill = fmt.Errorf("%w: the table's fixed types and defaults take more than %d MiB in each row; drop the longest of these columns",
+	ErrLargeBatch, fillBytesMax>>20)
 
 // Role says what the library keeps of a file.
 type Role int

@@ -171,6 +171,7 @@ func TestRowsThatExpandAreRefused(t *testing.T) {
 			parquet.WithEncoding(parquet.Encodings.DeltaByteArray)),
 			want: "rows need too much"},
 		"large columns that it lacks": {body: claims(10), plan: Plan{BatchRows: 1, RowFill: 1 << 30}, want: "rows need too much"},
+		"a long fixed type":           {body: claims(10), plan: Plan{BatchRows: 1, RowFill: 130_000_000}, want: "drop the longest"},
 		"large fields that it lacks":  {body: pairs(t, 200, 200), plan: Plan{BatchRows: 1, ItemFill: 1 << 20}, want: "rows need too much"},
 		"huge blocks of lengths":      {body: blocks(parquet.Encodings.DeltaLengthByteArray, "\x02"), want: "page is malformed"},
 		"huge blocks of suffixes":     {body: blocks(parquet.Encodings.DeltaByteArray, "\x02"), want: "page is malformed"},
