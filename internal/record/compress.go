@@ -25,7 +25,7 @@ func Compress(dst, src []byte, c Codec) ([]byte, error) {
 	case None:
 		return append(dst, src...), nil
 	case Snappy:
-		return append(dst, snappy.Encode(nil, src)...), nil
+		return appendSnappy(dst, src), nil
 	case Zstd:
 		e, err := zstdEncoder()
 		if err != nil {
@@ -50,6 +50,23 @@ func Compress(dst, src []byte, c Codec) ([]byte, error) {
 		return nil, fmt.Errorf("compress %s: %w", c, err)
 	}
 	return out.Bytes(), nil
+}
+
+// snappyPieceBytes is how much is encoded at a time. The encoder takes a buffer that is larger than
+// its input.
+const snappyPieceBytes = 1 << 20
+
+// appendSnappy appends src as one block. A block is a length and a series of elements, which refer
+// to earlier bytes only by distance. So the elements of several blocks can follow one length.
+func appendSnappy(dst, src []byte) []byte {
+	dst = binary.AppendUvarint(dst, uint64(len(src)))
+	var block []byte
+	for piece := range slices.Chunk(src, snappyPieceBytes) {
+		block = snappy.Encode(block[:cap(block)], piece)
+		_, lengthBytes := binary.Uvarint(block)
+		dst = append(dst, block[lengthBytes:]...)
+	}
+	return dst
 }
 
 // Recompress returns the batch with its records compressed by c, everything else
@@ -91,7 +108,7 @@ func exceeds(body []byte, c Codec, bytesMax int) bool {
 			return true
 		}
 	}
-	// Snappy takes a buffer of its input's size. It shrinks nothing to less than a 22nd.
+	// Snappy shrinks nothing to less than a 22nd.
 	return c == Snappy && len(body)/22 > bytesMax
 }
 

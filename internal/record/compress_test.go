@@ -9,6 +9,8 @@ import (
 
 	"github.com/klauspost/compress/snappy"
 	"github.com/klauspost/compress/zstd"
+
+	"tidewater/internal/testalloc"
 )
 
 // Each codec's output comes back, appended to what was there, and the bound on
@@ -120,5 +122,25 @@ func TestLargeStreamGetsABufferThatFits(t *testing.T) {
 		if _, err := Decompress(nil, z[:len(z)*3/5], c, 0); !errors.Is(err, ErrCorrupt) {
 			t.Errorf("a part of %s: %v", c, err)
 		}
+	}
+}
+
+func TestSnappyNeedsNoSecondCopyOfALargeBody(t *testing.T) {
+	const blocks = 24
+	piece := bytes.Repeat([]byte("abcdefg"), 150_000)
+	body, block := bytes.Repeat(piece, blocks), snappy.Encode(nil, piece)
+	var plain []byte
+	testalloc.Within(4<<20, func(*testing.T) { plain = appendSnappy(make([]byte, 0, 2<<20), body) })(t)
+	framed := append(bytes.Clone(xerialMagic), make([]byte, 8)...)
+	for range blocks {
+		framed = append(binary.BigEndian.AppendUint32(framed, uint32(len(block))), block...)
+	}
+	for _, packed := range [][]byte{plain, framed} {
+		// With the race detector, slices.Grow allocates twice.
+		testalloc.Within(2*uint64(len(body)), func(t *testing.T) {
+			if got, err := Decompress(nil, packed, Snappy, 0); err != nil || !bytes.Equal(got, body) {
+				t.Errorf("%d of %d bytes: %v", len(got), len(body), err)
+			}
+		})(t)
 	}
 }

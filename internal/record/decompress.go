@@ -249,7 +249,9 @@ func unsnappy(dst, src []byte, bytesMax int) ([]byte, error) {
 	if len(src) < header {
 		return dst, fmt.Errorf("%w: snappy: short framing header", ErrCorrupt)
 	}
+	// A buffer that grows with each block would allocate five times the size of the body.
 	start := len(dst)
+	dst = slices.Grow(dst, min(xerialBytes(src[header:]), bytesMax))
 	for src = src[header:]; len(src) > 0; {
 		if len(src) < 4 {
 			return dst, fmt.Errorf("%w: snappy: short block length", ErrCorrupt)
@@ -265,6 +267,23 @@ func unsnappy(dst, src []byte, bytesMax int) ([]byte, error) {
 		src = src[4+n:]
 	}
 	return dst, nil
+}
+
+// xerialBytes returns the decompressed size of framed blocks, up to the first one whose length is
+// impossible.
+func xerialBytes(src []byte) (size int) {
+	for len(src) >= 4 {
+		n := int(binary.BigEndian.Uint32(src))
+		if n > len(src)-4 {
+			break
+		}
+		decoded, err := snappy.DecodedLen(src[4 : 4+n])
+		if err != nil || decoded > snappyFactor*n {
+			break
+		}
+		size, src = size+decoded, src[4+n:]
+	}
+	return size
 }
 
 // snappyFactor is above the best ratio of snappy: three bytes copy 64 at most.
