@@ -97,7 +97,7 @@ func (t *Tables) Purge(ctx context.Context) error {
 	if err := manifest.CheckRoot(ctx, t.warehouse().Store, t.cfg.Layout); err != nil {
 		return err
 	}
-	_, err := t.Catalog().Purge(ctx, t.deleteGrace())
+	_, err := t.Catalog().Purge(t.work.WithJob(ctx, func() string { return "" }), t.deleteGrace())
 	if errors.Is(err, objstore.ErrDeleteRefused) {
 		t.purgeRefused.Store(time.Now().Unix())
 		return nil

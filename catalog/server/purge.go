@@ -58,7 +58,8 @@ func (s *Server) markPurge(ctx context.Context, drop record, atOnce bool) error 
 
 // Purge deletes the files of tables that were dropped with purge at least grace ago, by the store's
 // clock. It returns the number of these tables. A table that is in the catalog again keeps its
-// files. One caller is enough, but several do no harm.
+// files. One caller is enough, but several do no harm. Large manifests count for the turns.Job of
+// ctx.
 func (s *Server) Purge(ctx context.Context, grace time.Duration) (int, error) {
 	due, err := s.duePurges(ctx, grace)
 	if len(due) == 0 {
@@ -293,8 +294,10 @@ func (p *purge) snapshots(ctx context.Context, m table.Metadata) error {
 	for _, s := range snapshots {
 		lists = append(lists, s.ManifestList)
 	}
+	files := p.s.locationPolicy.files()
+	files.Reserves = true
 	// A table can name any number of manifests. Those beyond the limit stay, with their files.
-	for manifest, err := range p.s.locationPolicy.files().Manifests(ctx, snapshots, purgePathBytesMax) {
+	for manifest, err := range files.Manifests(ctx, snapshots, purgePathBytesMax) {
 		if p.passes(manifest.List, err) {
 			continue
 		}

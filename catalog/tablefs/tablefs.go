@@ -18,6 +18,7 @@ import (
 	iceio "github.com/apache/iceberg-go/io"
 
 	"tidewater/internal/limit/parallel"
+	"tidewater/internal/limit/turns"
 	"tidewater/internal/objstore"
 	"tidewater/internal/tablefile"
 )
@@ -44,6 +45,9 @@ type FS struct {
 	Warehouse string
 	// Concurrent makes the requests that do not depend on each other. Nil makes one at a time.
 	Concurrent parallel.Func
+	// Reserves makes IO reserve the memory of large manifests for the turns.Job of its context. The
+	// job must open one file at a time.
+	Reserves bool
 }
 
 // Key converts a location to an object key. A location in another bucket is an error, because
@@ -167,14 +171,40 @@ type bucketIO struct {
 	ctx    context.Context
 	fs     FS
 	budget *tablefile.Budget
+	memory *turns.Reservation // of the file that is being opened; nil without FS.Reserves
 }
 
 func (b bucketIO) Open(name string) (iceio.File, error) {
-	f, err := b.open(name)
+	open := b.open
+	if b.fs.Reserves {
+		open = b.openReserved
+	}
+	f, err := open(name)
 	if err != nil {
 		return nil, openError(name, err)
 	}
 	return f, nil
+}
+
+// openReserved is open with a reservation that lasts until the file is closed.
+func (b bucketIO) openReserved(name string) (*file, error) {
+	b.memory = new(turns.Reservation)
+	f, err := b.open(name)
+	if err != nil {
+		b.memory.Release()
+		return nil, err
+	}
+	return &file{SectionReader: f.SectionReader, info: f.info, close: func() error {
+		defer b.memory.Release()
+		return f.Close()
+	}}, nil
+}
+
+func (b bucketIO) openManifest(body []byte) (*tablefile.Manifest, error) {
+	if b.memory != nil {
+		return b.budget.OpenReserved(b.ctx, body, b.memory)
+	}
+	return b.budget.Open(b.ctx, body)
 }
 
 func openError(name string, err error) error {
@@ -191,7 +221,7 @@ func (b bucketIO) open(name string) (*file, error) {
 	}
 	// Users choose the names of files, so the contents decide what a file is.
 	if tablefile.IsAvro(body) {
-		m, err := b.budget.Open(b.ctx, body)
+		m, err := b.openManifest(body)
 		if err != nil {
 			return nil, err
 		}
@@ -232,6 +262,11 @@ func (b bucketIO) object(name string, whole bool) (*file, []byte, error) {
 	}
 	if info.Size > tablefile.BytesMax {
 		return nil, nil, fmt.Errorf("%w: it has %d bytes, and %d are the limit", tablefile.ErrRefused, info.Size, tablefile.BytesMax)
+	}
+	if b.memory != nil {
+		if err := b.memory.Grow(b.ctx, info.Size); err != nil {
+			return nil, nil, err
+		}
 	}
 	// The limit holds also if the object has been replaced since Head.
 	body, err := b.fs.Store.Get(b.ctx, key, 0, max(info.Size, 1))

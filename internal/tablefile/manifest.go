@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 
 	"golang.org/x/sync/semaphore"
+
+	"tidewater/internal/limit/turns"
 )
 
 const (
@@ -60,6 +62,22 @@ func (m *Manifest) Close() error {
 // The caller closes the result before it opens another one. The error wraps ErrRefused, or is that
 // of ctx.
 func (b *Budget) Open(ctx context.Context, file []byte) (*Manifest, error) {
+	return b.open(file, func() (func(), error) {
+		return sync.OnceFunc(func() { large.Release(1) }), large.Acquire(ctx, 1)
+	})
+}
+
+// OpenReserved is Open for a turns.Job that opens one file at a time. A large file grows memory,
+// which the caller releases. It does not also wait for other large files, whose readers may wait
+// for the job's pool.
+func (b *Budget) OpenReserved(ctx context.Context, file []byte, memory *turns.Reservation) (*Manifest, error) {
+	return b.open(file, func() (func(), error) {
+		return func() {}, memory.Grow(ctx, int64(len(file))+2*BytesMax) // a block, and the plain copy
+	})
+}
+
+// open calls admit before it expands a large file.
+func (b *Budget) open(file []byte, admit func() (release func(), err error)) (*Manifest, error) {
 	if len(file) > BytesMax {
 		return nil, refused(fmt.Errorf("it has more than %d bytes", BytesMax))
 	}
@@ -70,10 +88,9 @@ func (b *Budget) Open(ctx context.Context, file []byte) (*Manifest, error) {
 	m := &Manifest{release: func() {}}
 	plain, err := b.plain(c, smallBytes)
 	if errors.Is(err, errExpands) {
-		if err := large.Acquire(ctx, 1); err != nil {
+		if m.release, err = admit(); err != nil {
 			return nil, err
 		}
-		m.release = sync.OnceFunc(func() { large.Release(1) })
 		plain, err = b.plain(c, BytesMax)
 	}
 	if err != nil {

@@ -12,6 +12,7 @@ import (
 
 	ice "github.com/apache/iceberg-go"
 
+	"tidewater/internal/limit/turns"
 	"tidewater/internal/testalloc"
 )
 
@@ -208,4 +209,18 @@ func FuzzEdit(f *testing.F) {
 			}
 		}
 	}))
+}
+
+func TestLargeFileOfAJobWaitsForItsPool(t *testing.T) {
+	big := avroFile(t, record(`"bytes"`), "snappy", 1, appendBytes(nil, make([]byte, smallBytes)))
+	pool, user := turns.NewPool(BytesMax), func() string { return "" }
+	var first, second turns.Reservation
+	if _, err := NewBudget(DecodedMax).OpenReserved(pool.WithJob(t.Context(), user), big, &first); err != nil || pool.Used() < BytesMax {
+		t.Fatalf("%d bytes are reserved: %v", pool.Used(), err)
+	}
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	if _, err := NewBudget(DecodedMax).OpenReserved(pool.WithJob(ended, user), big, &second); !errors.Is(err, context.Canceled) {
+		t.Errorf("a second job does not wait: %v", err)
+	}
 }
