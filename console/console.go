@@ -153,7 +153,7 @@ func New(cfg Config) *Console {
 	c.tableReads = fair.New(fair.Config{Max: tableReadsMax})
 	c.queries = fair.NewTurns(queriesMax, queriesPerPersonMax)
 	c.exchanges = fair.New(fair.Config{Max: exchangesMax})
-	c.messages = newMessageLimiters()
+	c.messages = newMessageLimiters(cfg.Memory.Turns(memory.ConsoleReads, readBytes))
 	c.schemaCalls = fair.NewTurns(schemaCallsMax, schemaCallsPerPersonMax)
 	c.routes()
 	return c

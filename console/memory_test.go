@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"tidewater/internal/limit/fair"
+	"tidewater/internal/limit/memory"
 	"tidewater/internal/testalloc"
 )
 
@@ -37,7 +38,7 @@ func TestFullPoolRefusesOnlyLargeFormsAndPages(t *testing.T) {
 func TestPersonHasOneLargeReadAtATime(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	stop() // a request that has to wait gives up
-	c := &Console{messages: newMessageLimiters(), tableReads: fair.New(fair.Config{Max: tableReadsMax})}
+	c := &Console{messages: newMessageLimiters(memory.New(0, nil).Turns(memory.ConsoleReads, readBytes)), tableReads: fair.New(fair.Config{Max: tableReadsMax})}
 	table, same, other := &pageRequest{console: c, ctx: ctx}, &pageRequest{console: c, ctx: ctx}, &pageRequest{console: c, ctx: ctx}
 	other.who.Principal = "User:other"
 	read := func() error { return nil }

@@ -9,9 +9,9 @@ import (
 )
 
 const (
-	// readsMax limits the requests that read records at once. Each can hold about 100 MB for huge
+	// readsMax limits the requests that read records at once. Each can hold readBytes for huge
 	// batches, and usually holds a few.
-	readsMax = 4
+	readsMax, readBytes = 4, 100 << 20
 	// searchesMax limits those of them that search. Each can keep a core busy, and have a filter's
 	// process. A search gives up its turn after every searchBudget, so any number of them advance.
 	searchesMax = 2
@@ -23,12 +23,11 @@ const (
 )
 
 // messageLimiters are the limits of the pages that read records. A read of records or of a table
-// first takes the person's only turn in own, because each such read can hold about 100 MB.
+// first takes the person's only turn in own, which is a part of the pool console_reads.
 type messageLimiters struct{ own, reads, searches, downloads *fair.Capped }
 
-func newMessageLimiters() messageLimiters {
-	return messageLimiters{fair.NewTurns(visitsMax, 1), fair.NewTurns(readsMax, 1), fair.NewTurns(searchesMax, 1),
-		fair.NewTurns(downloadsMax, downloadsPerPersonMax)}
+func newMessageLimiters(own *fair.Capped) messageLimiters {
+	return messageLimiters{own, fair.NewTurns(readsMax, 1), fair.NewTurns(searchesMax, 1), fair.NewTurns(downloadsMax, downloadsPerPersonMax)}
 }
 
 // person returns the name under which the visitor takes turns.

@@ -17,7 +17,7 @@ func (b *Broker) deadLettersComponent() Component {
 			w.Open(deadletters.Config{
 				Shares: b.coordinators.Shares, Controller: b.controller, Leader: b.coordinators.LeaderOf, Log: b.log,
 				Kafka: loopback.NewCaller(b.cfg.NodeID, b.kafka, b.member.Calls()), Authorizer: b.authenticator.Authorizer(),
-				Password: b.authenticator.Users().Stamp, Tiered: b.role.tiered,
+				Password: b.authenticator.Users().Stamp, Tiered: b.role.tiered, Memory: b.memory,
 			})
 			return nil
 		},

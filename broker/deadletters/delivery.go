@@ -15,6 +15,7 @@ import (
 	"tidewater/broker/kafka"
 	"tidewater/broker/loopback"
 	"tidewater/internal/kafkaconfig"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
 	"tidewater/security/auth"
@@ -39,6 +40,8 @@ type delivery struct {
 	topic       *cluster.Topic
 	// throttle is how long the user's quota wants the next batch to wait.
 	throttle time.Duration
+	// turn is nil until the delivery reads a large batch.
+	turn *fair.Reservation
 }
 
 func (d *delivery) run(ctx context.Context) error {
@@ -55,6 +58,7 @@ func (d *delivery) run(ctx context.Context) error {
 		return err
 	}
 
+	defer func() { d.turn.Release() }()
 	letters := lettersFor(waiting)
 	switch z := d.w.cfg.Authorizer; {
 	case !props.Bool(kafkaconfig.DeadLetterCopy):
@@ -63,7 +67,7 @@ func (d *delivery) run(ctx context.Context) error {
 			letters[i].omit("the user who named the dead-letter topic may not read the source topic")
 		}
 	default:
-		if letters, err = copyRecords(ctx, d.source.Log(), letters); err != nil {
+		if letters, err = d.copyRecords(ctx, d.source.Log(), letters); err != nil {
 			return fmt.Errorf("read %s-%d: %w", d.sourceTopic, key.Partition, err)
 		}
 	}

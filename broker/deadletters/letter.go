@@ -10,12 +10,19 @@ import (
 	"time"
 
 	"tidewater/broker/coordinator/share"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )
 
-// bodyBytesMax limits a decompressed batch of the source.
-const bodyBytesMax = 16 << 20
+const (
+	// bodyBytesMax limits a decompressed batch of the source. One above smallBodyBytes needs a turn.
+	bodyBytesMax, smallBodyBytes = 16 << 20, 2 << 20
+	// largeStepBytes is the memory of a turn: the body, the letter, its batch and its request.
+	largeStepBytes = 4 * bodyBytesMax
+)
+
+var errNoTurn = errors.New("other large dead letters take all memory for them; if that lasts, raise the broker's setting memory")
 
 // letter is a dead letter before it is written.
 type letter struct {
@@ -95,7 +102,7 @@ func (d *delivery) build(letters []letter) (record.Batch, error) {
 
 // copyRecords adds the content to letters, with one read of the log. It returns the letters
 // that it has reached, which are at least one.
-func copyRecords(ctx context.Context, log share.Log, letters []letter) ([]letter, error) {
+func (d *delivery) copyRecords(ctx context.Context, log share.Log, letters []letter) ([]letter, error) {
 	const gone = "the record is no longer in the source topic"
 	o, err := log.Offsets()
 	if err != nil {
@@ -131,7 +138,9 @@ func copyRecords(ctx context.Context, log share.Log, letters []letter) ([]letter
 		if omitUpTo(b.BaseOffset(), gone); n == len(letters) || letters[n].Offset >= b.NextOffset() {
 			continue
 		}
-		err = r.Reset(b, bodyBytesMax)
+		if err = d.decompress(ctx, &r, b); errors.Is(err, errNoTurn) {
+			return nil, err // the next step tries again, so the letter keeps its content
+		}
 		for err == nil && n < len(letters) && r.Next() {
 			one := r.Record()
 			if omitUpTo(min(one.Offset, b.NextOffset()), gone); n == len(letters) || letters[n].Offset != one.Offset {
@@ -152,4 +161,20 @@ func copyRecords(ctx context.Context, log share.Log, letters []letter) ([]letter
 		return nil, errors.New("the log has returned no records")
 	}
 	return letters[:n], nil
+}
+
+// decompress starts r on a batch. For a large one it first waits for a turn. The delivery keeps the
+// turn while it produces, which cannot deadlock: no request waits for such a turn.
+func (d *delivery) decompress(ctx context.Context, r *record.Reader, b record.Batch) error {
+	if len(b) <= smallBodyBytes {
+		if err := r.Reset(b, smallBodyBytes); !errors.Is(err, record.ErrLarge) {
+			return err
+		}
+	}
+	if d.turn == nil {
+		if d.turn = d.w.large.Reserve(ctx, fair.Client{User: string(d.user.Principal)}, 1); d.turn == nil {
+			return errNoTurn
+		}
+	}
+	return r.Reset(b, bodyBytesMax)
 }

@@ -17,6 +17,8 @@ import (
 	"tidewater/broker/kafka"
 	"tidewater/broker/loopback"
 	"tidewater/internal/kafkaconfig"
+	"tidewater/internal/limit/fair"
+	"tidewater/internal/limit/memory"
 	"tidewater/internal/observe/metrics"
 	"tidewater/internal/observe/problem"
 	"tidewater/security/auth"
@@ -34,12 +36,14 @@ type Config struct {
 	// Authorizer is nil without ACLs. Password reports whether a user has one.
 	Authorizer *auth.Authorizer
 	Password   func(user string) (stamp []byte, ok bool)
+	Memory     *memory.Budget
 	Log        *slog.Logger
 }
 
 // Writer writes the dead letters of the share-partitions that this broker leads.
 type Writer struct {
-	cfg Config
+	cfg   Config
+	large *fair.Capped // the turns for large batches of a source
 
 	waiting, written, withoutContent, discarded atomic.Int64
 
@@ -69,7 +73,9 @@ const (
 func New() *Writer { return &Writer{pauses: map[share.Key]pause{}} }
 
 // Open connects the Writer with its broker. Call it once, before Run.
-func (w *Writer) Open(cfg Config) { w.cfg = cfg }
+func (w *Writer) Open(cfg Config) {
+	w.cfg, w.large = cfg, cfg.Memory.Turns(memory.DeadLetters, largeStepBytes)
+}
 
 // Run writes letters until ctx ends.
 func (w *Writer) Run(ctx context.Context) error {

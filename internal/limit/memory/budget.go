@@ -76,6 +76,18 @@ func (b *Budget) Shrinkable(pool Pool, resize func(bytes int64)) {
 	}
 }
 
+// Turns divides a pool into turns, rounded up, for work that takes at most turnBytes and usually
+// far less. Each client gets one at a time. While memory is short, the Governor withholds turns,
+// but never the last one.
+func (b *Budget) Turns(pool Pool, turnBytes int64) *fair.Capped {
+	count := func(bytes int64) int64 { return max((bytes+turnBytes-1)/turnBytes, 1) }
+	all, withheld := fair.New(fair.Config{Max: count(b.Size(pool))}), new(fair.Share)
+	all.Join(withheld, fair.Client{})
+	b.Shrinkable(pool, func(bytes int64) { withheld.Add(all.Max() - count(bytes) - withheld.Used()) })
+	b.Track(pool, func() int64 { return max(all.Used()-withheld.Used(), 0) * turnBytes })
+	return all.PerClient(1)
+}
+
 // resizeCaches gives each cache a fraction of its size.
 func (b *Budget) resizeCaches(fraction float64) {
 	b.mu.Lock()

@@ -1,6 +1,7 @@
 package memory
 
 import (
+	"context"
 	"os"
 	"strings"
 	"testing"
@@ -109,5 +110,21 @@ func TestCacheShrinksWhileMemoryIsShort(t *testing.T) {
 		if size != phase.want {
 			t.Errorf("with %d MiB of live data, the cache has %d MiB", phase.live/mib, size/mib)
 		}
+	}
+}
+
+func TestShortMemoryLeavesOneTurn(t *testing.T) {
+	b := New(CoveredMin, Sizes{ConsoleReads: 30})
+	turns := b.Turns(ConsoleReads, 10)
+	ctx, stop := context.WithCancel(t.Context())
+	stop() // a client that has to wait gives up
+	gets := func(user string) bool { return turns.Reserve(ctx, fair.Client{User: user}, 1) != nil }
+	b.resizeCaches(1. / floorShare)
+	if !gets("a") || gets("b") || b.usage()[ConsoleReads] != 10 {
+		t.Error("short memory does not leave exactly one turn")
+	}
+	b.resizeCaches(1)
+	if gets("a") || !gets("b") || !gets("c") || gets("d") {
+		t.Error("free memory does not give one turn each to three users")
 	}
 }

@@ -20,6 +20,9 @@ const (
 	Registry          Pool = "registry"
 	Console           Pool = "console"
 
+	ConsoleReads Pool = "console_reads"
+	DeadLetters  Pool = "dead_letters"
+
 	GroupMembers    Pool = "group_members"
 	GroupOffsets    Pool = "group_offsets"
 	Transactions    Pool = "transactions"
@@ -90,6 +93,10 @@ var rules = map[Pool]rule{
 	Catalog:           {least: 64 * mib, cost: 8}, // four of the largest requests; it counts JSON, which is then decoded
 	Registry:          {least: 128 * mib},         // four of the largest answers
 	Console:           {fraction: 1. / 16, least: 64 * mib},
+
+	// These are divided into a few turns (Budget.Turns).
+	ConsoleReads: {fraction: 1. / 4, least: CoveredMin / 4, most: 1024 * mib},
+	DeadLetters:  {fraction: 1. / 16, least: CoveredMin / 16, most: 256 * mib},
 
 	// Clients leave these behind. Waiting would not free them, so they must fit together.
 	GroupMembers:   {fraction: 1. / 16, least: 16 * mib, remedy: "stop the consumers that nobody needs"},
