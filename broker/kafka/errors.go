@@ -49,6 +49,7 @@ func logCode(err error) *kerr.Error {
 		{logio.ErrNotVerified, kerr.NotEnoughReplicas},
 		{logio.ErrNotChecked, kerr.NotEnoughReplicas},
 		{logio.ErrTooManyProducers, kerr.NotEnoughReplicas},
+		{logio.ErrTooManyAborts, kerr.NotEnoughReplicas},
 		{policy.ErrNoKey, kerr.PolicyViolation},
 		{logio.ErrTooLarge, kerr.MessageTooLarge},
 		{logio.ErrInvalidTimestamp, kerr.InvalidTimestamp},

@@ -218,6 +218,9 @@ func newBudget(pools *memory.Budget) *partition.Budget {
 	producers := fair.NewStorageLimit(pools.Size(memory.Producers))
 	b.LimitProducers(producers)
 	pools.Track(memory.Producers, producers.Used)
+	b.LimitRetained(pools.Size(memory.Aborts), pools.Size(memory.SegmentLists))
+	pools.Track(memory.Aborts, b.AbortBytes)
+	pools.Track(memory.SegmentLists, b.SegmentListBytes)
 	return b
 }
 

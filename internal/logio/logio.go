@@ -43,6 +43,9 @@ var (
 	// ErrTooManyProducers: the broker has no memory for a new producer id of this client; nothing was
 	// appended. Retriable.
 	ErrTooManyProducers = errors.New("the broker remembers too many producer ids")
+	// ErrTooManyAborts: the broker has no memory for more aborted transactions of this client;
+	// nothing was appended. Retriable.
+	ErrTooManyAborts = errors.New("the broker remembers too many aborted transactions of this user")
 	// ErrNotChecked: the topic's policy cannot be applied at the moment; nothing was appended.
 	// Retriable.
 	ErrNotChecked = errors.New("the topic's policy cannot be applied now")

@@ -204,6 +204,9 @@ func (p *Partition) checkAppend(g Group, r *logio.AppendRequest) (dup *recentBat
 	if err := p.admitProducer(r); err != nil {
 		return nil, fmt.Errorf("%s: %w", p.Name(), err)
 	}
+	if err := p.admitTransaction(r); err != nil {
+		return nil, fmt.Errorf("%s: %w", p.Name(), err)
+	}
 	return nil, p.cfg.Budget.room(p, r, size)
 }
 

@@ -24,6 +24,7 @@ type Budget struct {
 	waiting              *fair.Limit        // bytes of appends in the queues of all partitions
 	shared               *fair.Limit        // shares pendingMax out
 	producers            *fair.StorageLimit // see producer_memory.go
+	retained             retainedTotals
 	writers              map[fair.Client]*writer
 
 	mu       sync.Mutex

@@ -104,7 +104,7 @@ func (fs firstSequences) withoutIdle() firstSequences {
 // retried reports whether a producer sends a batch again after the error err.
 func retried(err error) bool {
 	for _, e := range []error{logio.ErrNotLeader, logio.ErrNotEnoughReplicas, logio.ErrNotVerified, logio.ErrNotChecked, logio.ErrBusy, logio.ErrStorage,
-		logio.ErrTooManyProducers} {
+		logio.ErrTooManyProducers, logio.ErrTooManyAborts} {
 		if errors.Is(err, e) {
 			return true
 		}

@@ -53,6 +53,7 @@ type Partition struct {
 	guards            guards
 	producerCharge    producerCharge
 	transactionStarts transactionStarts
+	retained          retainedCharge
 	guardLast         uint64           // id of the newest guard
 	unwritten         unwrittenBatches // of Budget
 
@@ -271,7 +272,7 @@ func (p *Partition) Pending() Pending {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var w Pending
-	if age := sealAge(&p.settings); age > 0 {
+	if age := p.limitedSealAge(); age > 0 {
 		w.SealMs = p.activeSinceMs + age.Milliseconds()
 	}
 	if oldestMs, ok := p.tail.oldestMs(); ok {
@@ -323,6 +324,7 @@ func (p *Partition) shut(remove bool) error {
 	p.closed, p.tail = true, tail{}
 	p.chargeProducers()
 	p.transactionStarts.clear(&p.cfg.Budget.endings)
+	p.chargeRetained(0)
 	idle := !p.working
 	p.mu.Unlock()
 	if again {

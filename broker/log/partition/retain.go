@@ -20,7 +20,9 @@ import (
 //
 // After tiering was switched off, the log begins on this disk until it is archived again.
 func (p *Partition) Retain(ctx context.Context) error {
+	segments := p.segments.SealedCount()
 	p.mu.Lock()
+	p.chargeRetained(int64(segments))
 	s, lead, local := p.settings, p.lead.Ready && p.stopped == nil, p.localStart
 	forgotten := p.marks.archived == 0 && p.marks.manifest > 0
 	p.expireProducers()
@@ -165,7 +167,7 @@ func (p *Partition) localTarget(infos []segment.Info, total int64, target record
 		}
 		if !in.Sealed {
 			if expired {
-				p.Seal() // so that it may go with the next step
+				p.sealExpired()
 			}
 			return target
 		}

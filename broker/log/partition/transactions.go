@@ -100,6 +100,9 @@ func (t *transactions) abortedIn(from, to record.Offset) []logio.AbortedTxn {
 // forgetBefore forgets aborted transactions that end below logStart.
 func (t *transactions) forgetBefore(logStart record.Offset) {
 	t.aborted = slices.Delete(t.aborted, 0, t.abortedBefore(logStart))
+	if len(t.aborted) < cap(t.aborted)/4 {
+		t.aborted = append([]logio.AbortedTxn(nil), t.aborted...) // frees the memory of the peak
+	}
 }
 
 func (t *transactions) clone() transactions {

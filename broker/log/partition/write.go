@@ -182,7 +182,7 @@ func (p *Partition) sealDue(more int64) bool {
 	if more == 0 && p.sealWanted {
 		return true
 	}
-	age := sealAge(&p.settings)
+	age := p.limitedSealAge()
 	old := age > 0 && now-p.activeSinceMs >= age.Milliseconds()
 	return old || in.DiskBytes()+more > p.settings.SegmentBytes
 }

@@ -111,6 +111,13 @@ func (l *Log) Segments() []Info {
 	return out
 }
 
+// SealedCount returns the number of sealed segments.
+func (l *Log) SealedCount() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.sealed)
+}
+
 // Active returns the active segment; ok is false if there is none.
 func (l *Log) Active() (Info, bool) {
 	l.mu.Lock()

@@ -31,6 +31,8 @@ const (
 	Schemas         Pool = "schemas"
 	CatalogCache    Pool = "catalog_cache"
 	SharePartitions Pool = "share_partitions"
+	Aborts          Pool = "aborts"
+	SegmentLists    Pool = "segment_lists"
 
 	UnwrittenBatches Pool = "unwritten_batches"
 	RaftEntries      Pool = "raft_entries"
@@ -106,6 +108,10 @@ var rules = map[Pool]rule{
 	ProxyConsumers: {fraction: 1. / 32, least: 4 * mib},
 	Schemas:        {fraction: 1. / 8, least: CoveredMin / 8, most: 512 * mib}, // the API fills only half
 	CatalogCache:   {fraction: 1. / 16, least: CoveredMin / 16},
+
+	// Only retention frees these.
+	Aborts:       {fraction: 1. / 32, least: CoveredMin / 32},
+	SegmentLists: {fraction: 1. / 64, least: CoveredMin / 64},
 
 	// Share groups fill this pool while their members are connected.
 	SharePartitions: {fraction: 1. / 32, least: 16 * mib},

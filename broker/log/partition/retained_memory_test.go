@@ -1,0 +1,56 @@
+package partition
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"tidewater/internal/limit/fair"
+	"tidewater/internal/logio"
+)
+
+func TestAbortsAtTheLimitStopOnlyTheirUser(t *testing.T) {
+	w := newWorld(t)
+	w.budget.LimitRetained(abortMemoryBytes, 0)
+	w.open()
+	begin := func(user string, sequence int32) (err error) {
+		guard, _ := w.guard(0)
+		w.p.Append(logio.AppendRequest{Batch: w.txn(0, sequence), Guard: logio.Guard{ID: guard}, Acks: logio.AcksAll,
+			Client: fair.Client{User: user}, Done: func(r logio.AppendResult) { err = r.Err }})
+		w.step()
+		return err
+	}
+	if err := errors.Join(begin("mallory", 0), w.end(logio.Marker{ProducerID: 7, CoordinatorEpoch: 1})); err != nil {
+		t.Fatal(err)
+	}
+	next := w.txn(0, 0).RecordCount()
+	if err := begin("mallory", next); !errors.Is(err, logio.ErrTooManyAborts) {
+		t.Fatalf("at the limit: %v", err)
+	}
+	if err := begin("alice", next); err != nil || len(w.p.live.producers.txns.aborted) != 1 {
+		t.Errorf("another user: %v; aborted are %v", err, w.p.live.producers.txns.aborted)
+	}
+	if err := w.p.Close(); err != nil || w.budget.AbortBytes() != 0 || len(w.budget.retained.abortsBy) != 0 {
+		t.Errorf("after Close: %v, and %d bytes are in use", err, w.budget.AbortBytes())
+	}
+}
+
+func TestSegmentsAtTheLimitAreSealedLessOften(t *testing.T) {
+	w := newWorld(t)
+	w.budget.LimitRetained(0, segmentMemoryBytes)
+	w.settings.SegmentAge = time.Second
+	w.open()
+	for range segmentsFew + 5 {
+		w.append(w.batch(1, 5, nil))
+		w.write(false)
+		w.now = w.now.Add(time.Second)
+		w.write(false)
+		w.retain()
+	}
+	before := w.p.segments.SealedCount()
+	w.now = w.now.Add(crowdedSealAge)
+	w.write(false)
+	if after := w.p.segments.SealedCount(); before != segmentsFew+1 || after != before+1 {
+		t.Errorf("%d sealed segments, and %d an hour later", before, after)
+	}
+}
