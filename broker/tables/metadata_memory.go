@@ -24,23 +24,30 @@ const (
 	metadataBytesMax = 64 << 20
 	// metadataOwnBytes is what each table may have although larger ones fill that limit.
 	metadataOwnBytes = 1 << 20
-	// metadataUsualBytes is what each table may have in any case: more than after a year of commits.
+	// metadataUsualBytes is more than a table has after a year of commits.
 	// The bytes between this and metadataOwnBytes have a limit of their own.
 	metadataUsualBytes = 128 << 10
+	// metadataFreeBytes is what each table may have in any case. The bytes between this and
+	// metadataUsualBytes have a third limit, which only hundreds of tables can fill.
+	metadataFreeBytes = 16 << 10
 )
 
-// metadataLimits count all bytes of the tables, and their mediumBytes.
-type metadataLimits struct{ all, medium *fair.Limit }
+// metadataLimits count all bytes of the tables, their mediumBytes and their usualBytes.
+type metadataLimits struct{ all, medium, usual *fair.Limit }
 
 func newMetadataLimits(pools *memory.Budget) metadataLimits {
 	return metadataLimits{
 		all:    fair.New(fair.Config{Max: metadataBytesMax, Own: metadataOwnBytes}),
 		medium: fair.New(fair.Config{Max: pools.Size(memory.CatalogCache)}), // grows with the broker's memory
+		usual:  fair.New(fair.Config{Max: pools.Size(memory.CatalogCache)}),
 	}
 }
 
 // mediumBytes returns the part of a table's bytes between metadataUsualBytes and metadataOwnBytes.
 func mediumBytes(bytes int64) int64 { return max(min(bytes, metadataOwnBytes)-metadataUsualBytes, 0) }
+
+// usualBytes returns the part of a table's bytes between metadataFreeBytes and metadataUsualBytes.
+func usualBytes(bytes int64) int64 { return max(min(bytes, metadataUsualBytes)-metadataFreeBytes, 0) }
 
 // limitedCatalog is the catalog for the committer of one topic. It counts the metadata that the
 // committer has loaded.
@@ -48,9 +55,9 @@ type limitedCatalog struct {
 	catalog.Catalog
 	own *server.Server // Catalog, if that is the cluster's own
 
-	mu            sync.Mutex // guards what follows
-	share, medium fair.Share
-	bytes         map[string]int64 // by table: the topic's own, and that of its dead letters
+	mu                   sync.Mutex // guards what follows
+	share, medium, usual fair.Share
+	bytes                map[string]int64 // by table: the topic's own, and that of its dead letters
 }
 
 // limitCatalog returns a catalog for a topic's committer. Call release when the committer has
@@ -58,6 +65,7 @@ type limitedCatalog struct {
 func limitCatalog(c catalog.Catalog, limits metadataLimits, topic string) *limitedCatalog {
 	l := &limitedCatalog{Catalog: c, bytes: map[string]int64{}}
 	limits.medium.Join(&l.medium, fair.Client{User: topic})
+	limits.usual.Join(&l.usual, fair.Client{User: topic})
 	limits.all.Join(&l.share, fair.Client{User: topic})
 	return l
 }
@@ -67,6 +75,7 @@ func (l *limitedCatalog) release() {
 	defer l.mu.Unlock()
 	l.share.Leave()
 	l.medium.Leave()
+	l.usual.Leave()
 }
 
 // LoadTable implements catalog.Catalog.
@@ -116,12 +125,18 @@ func (l *limitedCatalog) hold(ident catalog.Ident, bytes int64) error {
 	name := ident.String()
 	more := bytes - l.bytes[name]
 	medium := mediumBytes(bytes) - mediumBytes(l.bytes[name])
+	usual := usualBytes(bytes) - usualBytes(l.bytes[name])
+	if usual > 0 && !l.usual.TryTake(usual) {
+		return fmt.Errorf("%w: this broker writes too many tables to keep the metadata of table %s: raise its setting memory, add brokers, or remove tables",
+			catalog.ErrUnavailable, ident)
+	}
 	fits := medium <= 0 || l.medium.TryTake(medium)
 	if fits && more > 0 && !l.share.TryTake(more) {
 		l.medium.Add(-medium)
 		fits = false
 	}
 	if !fits {
+		l.usual.Add(-usual)
 		return fmt.Errorf("%w: the metadata of table %s have %d bytes, and the tables of this broker have %d together, of at most %d: "+
 			"remove properties, columns or old schemas of the largest tables",
 			catalog.ErrUnavailable, ident, bytes, l.share.Limit().Used(), l.share.Limit().Max())
@@ -129,6 +144,7 @@ func (l *limitedCatalog) hold(ident catalog.Ident, bytes int64) error {
 	if more < 0 {
 		l.share.Add(more)
 		l.medium.Add(medium)
+		l.usual.Add(usual)
 	}
 	l.bytes[name] = bytes
 	return nil

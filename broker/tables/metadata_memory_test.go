@@ -37,7 +37,8 @@ func TestLargeMetadataLeaveRoomForOtherTables(t *testing.T) {
 		return ident
 	}
 	memory := fair.New(fair.Config{Max: limit, Own: own})
-	limits := metadataLimits{all: memory, medium: newMetadataLimits(nil).medium}
+	limits := newMetadataLimits(nil)
+	limits.all = memory
 	var loaded []*limitedCatalog
 	refused := 0
 	for i := range many {
@@ -71,7 +72,7 @@ func TestLargeMetadataLeaveRoomForOtherTables(t *testing.T) {
 	for _, l := range append(loaded, l) {
 		l.release()
 	}
-	if used := memory.Used() + limits.medium.Used(); used != 0 {
+	if used := memory.Used() + limits.medium.Used() + limits.usual.Used(); used != 0 {
 		t.Errorf("%d bytes are still counted", used)
 	}
 }
@@ -83,5 +84,15 @@ func TestManyMediumTablesShareALimit(t *testing.T) {
 	}
 	if err := limitCatalog(nil, limits, "usual").hold(ident, metadataUsualBytes); err != nil || limits.all.Used() > 2*metadataBytesMax {
 		t.Errorf("the tables take %d bytes, and a usual one gets %v", limits.all.Used(), err)
+	}
+}
+
+func TestManyUsualTablesShareALimit(t *testing.T) {
+	limits, ident := newMetadataLimits(nil), catalog.Ident{Name: "t"}
+	for i := range 2000 {
+		_ = limitCatalog(nil, limits, strings.Repeat("x", i+1)).hold(ident, metadataUsualBytes) // most are refused
+	}
+	if err := limitCatalog(nil, limits, "small").hold(ident, metadataFreeBytes); err != nil || limits.all.Used() > 2*metadataBytesMax {
+		t.Errorf("the tables take %d bytes, and a small one gets %v", limits.all.Used(), err)
 	}
 }
