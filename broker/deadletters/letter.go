@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	// bodyBytesMax limits a decompressed batch of the source. One above smallBodyBytes needs a turn.
+	// bodyBytesMax limits a decompressed source batch. One above smallBodyBytes needs a turn.
 	bodyBytesMax, smallBodyBytes = 16 << 20, 2 << 20
 	// largeStepBytes is the memory of a turn: the body, the letter, its batch and its request.
 	largeStepBytes = 4 * bodyBytesMax

@@ -17,7 +17,7 @@ import (
 //   - A user who has caused many of the aborted transactions cannot begin transactions.
 //   - A partition with many segments seals them less often.
 const (
-	// abortMemoryBytes is about the memory for an aborted transaction, in the live and in the stable
+	// abortMemoryBytes is about the memory for an aborted transaction, in the live and the stable
 	// state. segmentMemoryBytes is that for a sealed segment.
 	abortMemoryBytes, segmentMemoryBytes = 64, 400
 	// A user with at most one part in modestAbortShare of the limit is never refused.
