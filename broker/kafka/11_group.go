@@ -38,7 +38,11 @@ func (s *Server) group(ctx context.Context, r *request) kmsg.Response {
 
 // groupClient is the sender of a request, with its rights, for the coordinator of groups.
 func (r *request) groupClient() group.Client {
-	return group.Client{ID: r.clientID, Host: r.clientHost,
+	user := ""
+	if r.who.Principal != auth.Anonymous {
+		user = string(r.who.Principal)
+	}
+	return group.Client{ID: r.clientID, Host: r.clientHost, User: user,
 		Turn: func(ctx context.Context, submit func()) {
 			r.from.s.limits.groups.Do(ctx, r.from.counted.Load().client, submit)
 		},

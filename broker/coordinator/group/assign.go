@@ -75,7 +75,7 @@ func (s *consumerGroup) retarget() {
 	for i, target := range assign(subjects, parts) {
 		if m := members[i]; !slices.Equal(m.target, target) || m.epoch == 0 {
 			m.target = target
-			s.g.memoryBudget.set(&m.charge, m.client.Host, m.bytes())
+			s.g.memoryBudget.set(&m.charge, m.client.payer(), m.bytes())
 			s.g.touch(targetKey, m.id)
 		}
 	}

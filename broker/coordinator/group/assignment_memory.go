@@ -70,7 +70,7 @@ func partitionsIn(topics Topics, names map[string]bool) (n int) {
 // mayAssign reports whether there is memory for new targets with this number of partitions. If not,
 // it logs that. Targets that are not larger than the last ones are always possible.
 func (g *group) mayAssign(now time.Time, log *slog.Logger, cl Client, partitions int) bool {
-	if g.memoryBudget.fits(cl.Host, assignedBytes*int64(partitions-g.protocol.assigned())) {
+	if g.memoryBudget.fits(cl.payer(), assignedBytes*int64(partitions-g.protocol.assigned())) {
 		return true
 	}
 	if g.memoryBudget.warn(now) {

@@ -104,10 +104,10 @@ func (m *member) matches(protocols []kmsg.JoinGroupRequestProtocol) bool {
 }
 
 // expectID records the id that a new member got. The member can join with it until it expires.
-func (s *classic) expectID(id, host string, lapse time.Time) {
+func (s *classic) expectID(id string, who payer, lapse time.Time) {
 	e := &pendingMember{lapse: lapse}
 	s.pending[id] = e
-	s.memoryBudget.set(&e.charge, host, memberBytes+size(id))
+	s.memoryBudget.set(&e.charge, who, memberBytes+size(id))
 }
 
 // forgetID removes an id that was used or has expired.
@@ -140,7 +140,7 @@ func (s *classic) add(m *member) {
 // tally adds a member's memory and protocols to the counts, or subtracts them.
 func (s *classic) tally(m *member, by int) {
 	if by > 0 {
-		s.memoryBudget.set(&m.charge, m.client.Host, m.bytes())
+		s.memoryBudget.set(&m.charge, m.client.payer(), m.bytes())
 	} else {
 		s.memoryBudget.free(&m.charge)
 	}

@@ -40,15 +40,15 @@ func (c *core) commit(now time.Time, cl Client, req *kmsg.OffsetCommitRequest, t
 		c.answer(reply, r)
 		return
 	}
-	c.groupOf(req.Group, cl.Host, now).writeOffsets(c, now, cl.Host, offsets, func(code int16) {
+	c.groupOf(req.Group, cl.payer(), now).writeOffsets(c, now, cl.payer(), offsets, func(code int16) {
 		setCodes(r, commitCode(code))
 		c.answer(reply, r)
 	})
 }
 
-// writeOffsets writes offsets of a group to the log. host is the client that accounts for them.
-func (g *group) writeOffsets(c *core, now time.Time, host string, offsets []commitOffset, then func(code int16)) {
-	release := g.reserveOffsets(host, offsets)
+// writeOffsets writes offsets of a group to the log. who is the client that accounts for them.
+func (g *group) writeOffsets(c *core, now time.Time, who payer, offsets []commitOffset, then func(code int16)) {
+	release := g.reserveOffsets(who, offsets)
 	records := make([]kv, len(offsets))
 	for i, o := range offsets {
 		records[i] = offsetRecord(g.id, o.topicPartition, o.offset)
@@ -57,7 +57,7 @@ func (g *group) writeOffsets(c *core, now time.Time, host string, offsets []comm
 	var w *write
 	w = c.write(g, now, records, func(_ time.Time, code int16) {
 		release()
-		g.storage.set(&g.stored, host, g.stored.bytes)
+		g.storage.set(&g.stored, who, g.stored.bytes)
 		for i, o := range offsets {
 			o.offset.at = w.base + record.Offset(i)
 			g.committed(o.topicPartition)

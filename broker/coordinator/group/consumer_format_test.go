@@ -20,7 +20,7 @@ func TestConsumerRecordsAreKafkas(t *testing.T) {
 		target: []ref{at("t", 0), at("t", 1), at("u", 3)}}
 	n := &consumer{id: "n", rack: &rack, client: Client{ID: "c", Host: "/h"}, rebalance: time.Minute,
 		classic: &classicMetadata{session: 10 * time.Second, protocols: []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: []byte{1, 2}}}}}
-	g := newGroup(&core{}, "g", "", time.UnixMilli(0))
+	g := newGroup(&core{}, "g", payer{}, time.UnixMilli(0))
 	g.protocol = &consumerGroup{g: g, consumers: newConsumers()}
 	g.consumers().add(m)
 	g.consumers().add(n)

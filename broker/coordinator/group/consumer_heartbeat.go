@@ -144,7 +144,7 @@ func (c *core) consumerGroup(now time.Time, cl Client, id string, create bool) (
 	case g == nil && !create:
 		return nil, refuse(kerr.GroupIDNotFound, "Consumer group %s not found.", id)
 	case g == nil:
-		g = c.newGroup(id, cl.Host, now)
+		g = c.newGroup(id, cl.payer(), now)
 	case g.state == dead:
 		return nil, refusalOf(kerr.CoordinatorNotAvailable.Code)
 	case g.consumers() != nil:
@@ -344,7 +344,7 @@ func (s *consumerGroup) change(m, next *consumer) (resubscribed bool) {
 	}
 	m.client, m.rack, m.rebalance, m.assignor, m.classic = next.client, next.rack, next.rebalance, next.assignor, next.classic
 	m.topics, m.regex = next.topics, next.regex
-	s.g.memoryBudget.set(&m.charge, m.client.Host, m.bytes())
+	s.g.memoryBudget.set(&m.charge, m.client.payer(), m.bytes())
 	s.g.touch(memberKey, m.id)
 	return resubscribed
 }

@@ -61,7 +61,7 @@ func (c *core) restoreConsumers(g *group, now time.Time, l loadedConsumers) {
 		if r := l[recordKey{patternKey, expression}]; r != nil {
 			r.pattern.members, r.pattern.matched = s.patterns[expression].members, true
 			s.patterns[expression] = r.pattern
-			g.memoryBudget.set(&r.pattern.charge, "", size(r.pattern.topics...))
+			g.memoryBudget.set(&r.pattern.charge, payer{}, size(r.pattern.topics...))
 		}
 	}
 	g.state = s.state()

@@ -68,7 +68,7 @@ func (s *consumers) add(m *consumer) {
 	}
 	s.subscribe(m, +1)
 	s.own(m)
-	s.memoryBudget.set(&m.charge, m.client.Host, m.bytes())
+	s.memoryBudget.set(&m.charge, m.client.payer(), m.bytes())
 }
 
 func (s *consumers) remove(m *consumer) {
@@ -89,11 +89,11 @@ func (s *consumers) subscribe(m *consumer, by int) {
 		}
 	}
 	if len(m.topics) > 0 {
-		host := s.readsCharge.host
+		who := s.readsCharge.payer
 		if by > 0 {
-			host = m.client.Host
+			who = m.client.payer()
 		}
-		s.memoryBudget.set(&s.readsCharge, host, readTopicBytes*int64(len(s.reads)))
+		s.memoryBudget.set(&s.readsCharge, who, readTopicBytes*int64(len(s.reads)))
 	}
 	if m.regex == "" {
 		return

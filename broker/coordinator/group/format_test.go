@@ -28,12 +28,12 @@ func unhex(t *testing.T, s string) []byte {
 // GroupMetadataValue 3.
 func TestRecordsAreKafkas(t *testing.T) {
 	instance := "i"
-	g := newGroup(&core{}, "g", "", time.UnixMilli(0)).classic()
+	g := newGroup(&core{}, "g", payer{}, time.UnixMilli(0)).classic()
 	g.g.protocolType, g.protocolName, g.generation = "consumer", "range", 5
 	m := &member{id: "m", instance: &instance, client: Client{ID: "c", Host: "/h"}, session: 10 * time.Second, rebalance: time.Minute,
 		protocols: []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: []byte{1, 2}}}}
 	g.add(m)
-	gone := newGroup(&core{}, "g", "", time.UnixMilli(0)).classic()
+	gone := newGroup(&core{}, "g", payer{}, time.UnixMilli(0)).classic()
 	gone.g.protocolType, gone.generation = "consumer", 6
 	p := topicPartition{"t", 3}
 	now := time.UnixMilli(0x0102)
@@ -93,12 +93,12 @@ func TestOtherVersions(t *testing.T) {
 func FuzzDecodeRecord(f *testing.F) {
 	o := offsetRecord("g", topicPartition{"t", 1}, offset{offset: 7, epoch: 1, metadata: "m", committed: 5, expires: -1})
 	f.Add(o.key, o.value)
-	g := newGroup(&core{}, "g", "", time.UnixMilli(0))
+	g := newGroup(&core{}, "g", payer{}, time.UnixMilli(0))
 	g.classic().add(&member{id: "m"})
 	m := g.classic().record(time.UnixMilli(5), nil)
 	f.Add(m.key, m.value)
 	f.Add(m.key, []byte(nil))
-	c := newGroup(&core{}, "g", "", time.UnixMilli(0))
+	c := newGroup(&core{}, "g", payer{}, time.UnixMilli(0))
 	s := &consumerGroup{g: c, consumers: newConsumers()}
 	c.protocol = s
 	s.add(&consumer{id: "m", regex: "t", state: memberUnrevoked, held: []ownedPartition{{ref{fakeID("t"), 0}, 1}}, target: []ref{{fakeID("t"), 0}}})

@@ -52,26 +52,26 @@ type group struct {
 	coordinator.Alarm
 }
 
-func newGroup(c *core, id, host string, now time.Time) *group {
+func newGroup(c *core, id string, who payer, now time.Time) *group {
 	g := &group{id: id, state: empty, since: now, memoryBudget: c.memoryBudget, storage: c.storage,
 		offsets: map[topicPartition]offset{}, committing: map[topicPartition]int{}, unstable: map[topicPartition]int{}}
 	g.protocol = &classicGroup{c, g, newClassic(c.memoryBudget)}
-	g.memoryBudget.set(&g.itself, host, groupBytes+size(id))
+	g.memoryBudget.set(&g.itself, who, groupBytes+size(id))
 	return g
 }
 
-// newGroup adds a group that has nothing yet. host is the address of the client that needs it.
-func (c *core) newGroup(id, host string, now time.Time) *group {
-	g := newGroup(c, id, host, now)
+// newGroup adds a group that has nothing yet. who is the client that needs it.
+func (c *core) newGroup(id string, who payer, now time.Time) *group {
+	g := newGroup(c, id, who, now)
 	c.groups[id] = g
 	return g
 }
 
 // groupOf finds a group, or makes one that has nothing yet.
-func (c *core) groupOf(id, host string, now time.Time) *group {
+func (c *core) groupOf(id string, who payer, now time.Time) *group {
 	g := c.groups[id]
 	if g == nil {
-		g = c.newGroup(id, host, now)
+		g = c.newGroup(id, who, now)
 	}
 	return g
 }

@@ -153,7 +153,7 @@ func (c *core) adopt(now time.Time, id string, offsets []Commit, done func(all b
 		done(false, code)
 		return
 	}
-	g = c.groupOf(id, "", now)
+	g = c.groupOf(id, payer{}, now)
 	// A group that still had members on the source may have run on both sides. Its members there must
 	// not skip what only those on the replica have read, so it keeps the source's offsets.
 	all, active := true, g.state != empty
@@ -179,5 +179,5 @@ func (c *core) adopt(now time.Time, id string, offsets []Commit, done func(all b
 		done(all, 0)
 		return
 	}
-	g.writeOffsets(c, now, "", adopted, func(code int16) { done(all, code) })
+	g.writeOffsets(c, now, payer{}, adopted, func(code int16) { done(all, code) })
 }

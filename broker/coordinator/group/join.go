@@ -63,7 +63,7 @@ func (c *core) join(now time.Time, cl Client, req *kmsg.JoinGroupRequest, reply 
 			c.refuseJoin(w, req.MemberID, kerr.UnknownMemberID.Code)
 			return
 		}
-		g = c.newGroup(req.Group, cl.Host, now)
+		g = c.newGroup(req.Group, cl.payer(), now)
 		defer c.dropUnused(g)
 	}
 	// A group of the consumer protocol accepts members that still speak the classic one.
@@ -154,7 +154,7 @@ func (s *classicGroup) joinNew(now time.Time, cl Client, w *waitingJoin) {
 	id := s.c.cfg.newMemberID(cl.ID)
 	if w.req.Version >= memberIDRequiredVersion {
 		lapse := now.Add(time.Duration(w.req.SessionTimeoutMillis) * time.Millisecond)
-		s.expectID(id, cl.Host, lapse)
+		s.expectID(id, cl.payer(), lapse)
 		s.c.alarms.Set(s.g, lapse)
 		s.c.refuseJoin(w, id, kerr.MemberIDRequired.Code)
 		return
@@ -202,7 +202,7 @@ func (s *classicGroup) joinKnown(now time.Time, cl Client, w *waitingJoin) {
 	case s.g.state == completingRebalance && same, // the member did not get its answer, and repeats the request
 		s.g.state == stable && same && m.id != s.leader: // a follower without a change needs no rebalance
 		m.client = cl.name()
-		s.g.memoryBudget.set(&m.charge, m.client.Host, m.bytes())
+		s.g.memoryBudget.set(&m.charge, m.client.payer(), m.bytes())
 		s.alive(m, now)
 		s.answerJoin(m, w, false)
 	case s.g.state == completingRebalance, s.g.state == stable:
@@ -309,7 +309,7 @@ func (s *classicGroup) replaceStatic(m *member, now time.Time, cl Client, w *wai
 	// Otherwise the next coordinator would not know the member. The group may change during the write;
 	// then the member joins again.
 	generation, whole := s.generation, s.record(now, s.assignments())
-	release := s.g.memoryBudget.reserve(cl.Host, int64(len(whole.value)))
+	release := s.g.memoryBudget.reserve(cl.payer(), int64(len(whole.value)))
 	s.c.write(s.g, now, []kv{whole}, func(now time.Time, code int16) {
 		release()
 		if code != 0 || s.c.dropped {

@@ -53,7 +53,7 @@ func TestLongIDsAreRefused(t *testing.T) {
 			t.Errorf("got %s, want %s", code(got), want.Message)
 		}
 	}
-	w.c.With(long, func(k *core) { k.newGroup(long, "", w.now) })
+	w.c.With(long, func(k *core) { k.newGroup(long, payer{}, w.now) })
 	if got := w.answerTo(firstJoin(long, 3)).(*kmsg.JoinGroupResponse).ErrorCode; got != 0 {
 		t.Errorf("a stored group gets %s", code(got))
 	}
@@ -162,7 +162,7 @@ func TestMapIsReplacedAfterItShrinks(t *testing.T) {
 }
 
 func TestLoadedMembersDoNotKeepTheReadBuffer(t *testing.T) {
-	s := newGroup(&core{}, "g", "", time.UnixMilli(0)).classic()
+	s := newGroup(&core{}, "g", payer{}, time.UnixMilli(0)).classic()
 	s.add(&member{id: "m", protocols: []kmsg.JoinGroupRequestProtocol{{Metadata: []byte("s")}}})
 	r := s.record(time.UnixMilli(0), map[string][]byte{"m": []byte("a")})
 	d, err := decodeGroup(r.key, r.value)
@@ -218,5 +218,29 @@ func TestRepeatedSyncWritesTheGroupOnce(t *testing.T) {
 	}
 	if w.log.Release(); w.log.End != 1 {
 		t.Errorf("the log has %d records", w.log.End)
+	}
+}
+
+func TestUserWithManyAddressesKeepsNoOtherUserOut(t *testing.T) {
+	for _, addresses := range []int{1, 200} {
+		w := limitedWorld(t)
+		commit := func(user string, i int) (got int16) {
+			req := &kmsg.OffsetCommitRequest{Version: 8, Group: fmt.Sprint(user, i), Generation: -1, Topics: []kmsg.OffsetCommitRequestTopic{
+				{Topic: "t", Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Metadata: kmsg.StringPtr(strings.Repeat("m", 4000))}}}}}
+			w.c.Submit(Client{Host: fmt.Sprint("/127.0.0.", 1+i%addresses), User: user}, req, func(r kmsg.Response) {
+				got = r.(*kmsg.OffsetCommitResponse).Topics[0].Partitions[0].ErrorCode
+			})
+			w.settle()
+			return got
+		}
+		for i := range 300 {
+			commit("eve", i)
+		}
+		for i := range 10 {
+			if got := commit("bob", i); got != 0 {
+				t.Fatalf("%d addresses: commit %d gets %s", addresses, i, code(got))
+			}
+		}
+		w.checkRoom()
 	}
 }

@@ -15,9 +15,9 @@ func TestListOfManyStates(t *testing.T) {
 	w := newWorld(t)
 	w.c.Each(func(k *core) {
 		for i := range many {
-			k.groupOf(fmt.Sprint(i), "", w.now)
+			k.groupOf(fmt.Sprint(i), payer{}, w.now)
 		}
-		k.groupOf("one", "", w.now).state = stable
+		k.groupOf("one", payer{}, w.now).state = stable
 	})
 	req := kmsg.NewPtrListGroupsRequest()
 	for i := range many {

@@ -154,14 +154,14 @@ func (c *core) Loaded(now time.Time) {
 	c.load, c.loading = loader{}, false
 	for id, offsets := range l.offsets { // each group by itself: the order shows nowhere
 		if len(offsets) > 0 {
-			g := c.newGroup(id, "", now)
+			g := c.newGroup(id, payer{}, now)
 			for p, o := range offsets {
 				g.keep(p, o)
 			}
 		}
 	}
 	for _, id := range slices.Sorted(maps.Keys(l.meta)) {
-		g := c.groupOf(id, "", now)
+		g := c.groupOf(id, payer{}, now)
 		c.restore(g, now, l.meta[id])
 	}
 	c.restoreOpen(now, l.open)
@@ -172,7 +172,7 @@ func (c *core) Loaded(now time.Time) {
 	}
 	for _, id := range slices.Sorted(maps.Keys(l.shares)) {
 		if len(l.shares[id]) > 0 {
-			c.restoreShares(c.groupOf(id, "", now), now, l.shares[id])
+			c.restoreShares(c.groupOf(id, payer{}, now), now, l.shares[id])
 		}
 	}
 	for _, id := range slices.Sorted(maps.Keys(l.streams)) {
@@ -186,7 +186,7 @@ func (c *core) Loaded(now time.Time) {
 // group, the group was changing from one protocol to the other. Then its consumer records are
 // removed.
 func (c *core) restoreKind(id string, now time.Time, classic bool, l loadedConsumers) {
-	g := c.groupOf(id, "", now)
+	g := c.groupOf(id, payer{}, now)
 	if !classic {
 		c.restoreConsumers(g, now, l)
 		return

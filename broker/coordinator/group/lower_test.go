@@ -12,7 +12,7 @@ func TestStoredOffsetAboveALossIsLowered(t *testing.T) {
 	w := newWorld(t)
 	at := topicPartition{"t", 0}
 	w.c.With("g", func(k *core) {
-		g := k.groupOf("g", "", w.now)
+		g := k.groupOf("g", payer{}, w.now)
 		k.cfg.LostFrom = func(_ string, _ int32, epoch record.LeaderEpoch) (record.Offset, bool) {
 			return 100, epoch > 0 && epoch <= 65
 		}

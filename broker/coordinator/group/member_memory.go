@@ -19,7 +19,7 @@ import (
 // counted until its answer only, and a member stays for as long as its session, which a client may
 // set to half an hour.
 //
-// Addresses share it fairly: one gets more only while it has at most seven times what is free.
+// Clients share it fairly: one gets more only while it has at most seven times what is free.
 // Members that are in the log when this broker becomes their coordinator count, too, and are never
 // refused.
 //
@@ -37,7 +37,7 @@ type memoryBudget struct {
 
 // memoryCharge is what one member takes of the room.
 type memoryCharge struct {
-	host  string
+	payer payer
 	bytes int64
 }
 
@@ -54,15 +54,22 @@ func newMemoryBudget(limit int64) *memoryBudget {
 }
 
 // fits reports whether a client may get that many bytes more.
-func (r *memoryBudget) fits(host string, more int64) bool {
-	return r == nil || r.Fits(clientAt(host), more)
+func (r *memoryBudget) fits(who payer, more int64) bool {
+	return r == nil || r.Fits(who.client(), more)
 }
 
-// clientAt returns the client at an address in Kafka's form, such as "/10.0.0.1". Those without an
-// address are one client.
-func clientAt(host string) fair.Client {
-	addr, _ := netip.ParseAddr(strings.TrimPrefix(host, "/"))
-	return fair.Client{Address: addr}
+// payer is the client for which memory counts. The log has no users, so loaded state has at most a
+// host.
+type payer struct {
+	host string // in Kafka's form, such as "/10.0.0.1"
+	user string
+}
+
+func (cl Client) payer() payer { return payer{cl.Host, cl.User} }
+
+func (p payer) client() fair.Client {
+	addr, _ := netip.ParseAddr(strings.TrimPrefix(p.host, "/"))
+	return fair.Client{Address: addr, User: p.user}
 }
 
 // warn reports whether to log that there is no room: once a minute.
@@ -80,26 +87,26 @@ func (r *memoryBudget) warn(now time.Time) bool {
 }
 
 // set changes what a member takes. Zero bytes give all of it back.
-func (r *memoryBudget) set(c *memoryCharge, host string, bytes int64) {
-	if r == nil || c.host == host && c.bytes == bytes {
+func (r *memoryBudget) set(c *memoryCharge, who payer, bytes int64) {
+	if r == nil || c.payer == who && c.bytes == bytes {
 		return
 	}
-	r.Add(clientAt(c.host), -c.bytes)
-	r.Add(clientAt(host), bytes)
-	*c = memoryCharge{host, bytes}
+	r.Add(c.payer.client(), -c.bytes)
+	r.Add(who.client(), bytes)
+	*c = memoryCharge{who, bytes}
 }
 
 // free gives back what a member takes.
-func (r *memoryBudget) free(c *memoryCharge) { r.set(c, "", 0) }
+func (r *memoryBudget) free(c *memoryCharge) { r.set(c, payer{}, 0) }
 
 // reserve counts what a write in flight will add, so that other requests cannot get the same room.
 // The caller calls release once, when the write has ended.
-func (r *memoryBudget) reserve(host string, bytes int64) (release func()) {
+func (r *memoryBudget) reserve(who payer, bytes int64) (release func()) {
 	if r == nil || bytes == 0 {
 		return func() {}
 	}
 	add := func(n int64) {
-		r.Add(clientAt(host), n)
+		r.Add(who.client(), n)
 		r.reserved.Add(n)
 	}
 	add(bytes)
@@ -123,19 +130,21 @@ func (g *group) keep(p topicPartition, o offset) {
 		bytes -= offsetBytes(p, have)
 	}
 	g.offsets[p] = o
-	g.storage.set(&g.stored, g.stored.host, bytes)
+	g.storage.set(&g.stored, g.stored.payer, bytes)
 }
 
 // discard removes a committed offset.
 func (g *group) discard(p topicPartition) {
 	if have, known := g.offsets[p]; known {
 		deleteKey(&g.offsets, p, &g.deleted.offsets)
-		g.storage.set(&g.stored, g.stored.host, g.stored.bytes-offsetBytes(p, have))
+		g.storage.set(&g.stored, g.stored.payer, g.stored.bytes-offsetBytes(p, have))
 	}
 }
 
 // grow changes what the group itself takes.
-func (g *group) grow(bytes int64) { g.memoryBudget.set(&g.itself, g.itself.host, g.itself.bytes+bytes) }
+func (g *group) grow(bytes int64) {
+	g.memoryBudget.set(&g.itself, g.itself.payer, g.itself.bytes+bytes)
+}
 
 // release gives back all that a group takes, which is removed here.
 func (g *group) release() {
@@ -157,23 +166,23 @@ func (g *group) growth(p topicPartition, o offset) int64 {
 }
 
 // reserveOffsets reserves the memory that offsets will add to the group.
-func (g *group) reserveOffsets(host string, offsets []commitOffset) (release func()) {
+func (g *group) reserveOffsets(who payer, offsets []commitOffset) (release func()) {
 	var more int64
 	for _, o := range offsets {
 		more += g.growth(o.topicPartition, o.offset)
 	}
-	return g.storage.reserve(host, more)
+	return g.storage.reserve(who, more)
 }
 
 // mayKeep reports whether there is room for an offset, in addition to the bytes that its request
 // has added so far. One that replaces an offset of the same size always has it, so that consumers
 // go on.
 func (c *core) mayKeep(cl Client, g *group, p topicPartition, o offset, added int64) bool {
-	if g == nil && !c.memoryBudget.fits(cl.Host, groupBytes) {
+	if g == nil && !c.memoryBudget.fits(cl.payer(), groupBytes) {
 		return false
 	}
 	more := g.growth(p, o)
-	return more == 0 || c.storage.fits(cl.Host, added+more)
+	return more == 0 || c.storage.fits(cl.payer(), added+more)
 }
 
 // charges calls fn for each member of the group, and for its unused ids.
@@ -197,7 +206,7 @@ func (c *core) hasRoom(cl Client, groupID, memberID string, said int64) *refusal
 	if no := c.checkIDs(groupID, memberID, nil); no != nil {
 		return no
 	}
-	if c.memoryBudget.fits(cl.Host, memberBytes+size(memberID, cl.ID)+said-c.chargeOf(groupID, memberID)) {
+	if c.memoryBudget.fits(cl.payer(), memberBytes+size(memberID, cl.ID)+said-c.chargeOf(groupID, memberID)) {
 		return nil
 	}
 	return errBudgetExceeded

@@ -16,8 +16,8 @@ import (
 func (w *world) checkRoom() {
 	w.t.Helper()
 	all, offsets := int64(0), int64(0)
-	add := func(what, id, host string, counted memoryCharge, bytes int64) {
-		if want := (memoryCharge{host, bytes}); counted != want {
+	add := func(what, id string, who payer, counted memoryCharge, bytes int64) {
+		if want := (memoryCharge{who, bytes}); counted != want {
 			w.t.Fatalf("%s %s counts as %+v, want %+v", what, id, counted, want)
 		}
 		all += bytes
@@ -38,7 +38,7 @@ func (w *world) checkRoom() {
 			if s := g.streams(); s != nil {
 				itself += topologyBytes(s.topology) + s.description.bytes
 			}
-			add("group", g.id, g.itself.host, g.itself, itself)
+			add("group", g.id, g.itself.payer, g.itself, itself)
 			stored := int64(0)
 			for p, o := range g.offsets {
 				stored += offsetBytes(p, o)
@@ -48,29 +48,29 @@ func (w *world) checkRoom() {
 			}
 			if s := g.classic(); s != nil {
 				for id, e := range s.pending {
-					add("expected member", id, e.charge.host, e.charge, memberBytes+size(id))
+					add("expected member", id, e.charge.payer, e.charge, memberBytes+size(id))
 				}
 				for _, m := range s.members {
-					add("member", m.id, m.client.Host, m.charge, m.bytes())
+					add("member", m.id, m.client.payer(), m.charge, m.bytes())
 				}
 			}
 			if s := g.consumers(); s != nil {
-				add("topics of", g.id, s.readsCharge.host, s.readsCharge, readTopicBytes*int64(len(s.reads)))
+				add("topics of", g.id, s.readsCharge.payer, s.readsCharge, readTopicBytes*int64(len(s.reads)))
 				for e, p := range s.patterns {
-					add("pattern", e, p.charge.host, p.charge, size(p.topics...))
+					add("pattern", e, p.charge.payer, p.charge, size(p.topics...))
 				}
 				for _, m := range g.consumers().members {
-					add("consumer", m.id, m.client.Host, m.charge, m.bytes())
+					add("consumer", m.id, m.client.payer(), m.charge, m.bytes())
 				}
 			}
 			if g.shares() != nil {
 				for _, m := range g.shares().members {
-					add("share member", m.id, m.client.Host, m.charge, m.bytes())
+					add("share member", m.id, m.client.payer(), m.charge, m.bytes())
 				}
 			}
 			if g.streams() != nil {
 				for _, m := range g.streams().members {
-					add("streams member", m.id, m.client.Host, m.charge, m.bytes())
+					add("streams member", m.id, m.client.payer(), m.charge, m.bytes())
 				}
 			}
 		}
@@ -142,7 +142,7 @@ func TestMemoryOfWhatClientsLeaveIsBounded(t *testing.T) {
 			w.c.Each(func(k *core) { cores = append(cores, k) })
 			w.c.Resign(0)
 			for _, k := range cores {
-				k.newGroup("late", "/10.0.0.1", w.now)
+				k.newGroup("late", payer{host: "/10.0.0.1"}, w.now)
 			}
 			if used := w.c.memoryBudget.Used(); used != 0 {
 				t.Errorf("%d bytes count after the coordinator has moved", used)

@@ -40,7 +40,7 @@ func (c *core) upgrade(g *group, now time.Time, cl Client) *refusal {
 		}
 		modern, more = append(modern, n), more+n.bytes()-m.charge.bytes
 		// Partitions take many times the bytes that the classic protocol has for them.
-		if !c.memoryBudget.fits(cl.Host, more) {
+		if !c.memoryBudget.fits(cl.payer(), more) {
 			return errBudgetExceeded
 		}
 	}

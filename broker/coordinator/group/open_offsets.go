@@ -20,13 +20,13 @@ type openOffset struct {
 	g              *group
 	topicPartition topicPartition
 	offset         offset
-	host           string // of the client that committed it, empty if it was loaded
+	payer          payer // the client that committed it, empty if it was loaded
 }
 
 // count adds an open offset to what its client has stored, or removes it if sign is -1.
 func (o openOffset) count(storage *memoryBudget, sign int64) {
 	if storage != nil {
-		storage.Add(clientAt(o.host), sign*offsetBytes(o.topicPartition, o.offset))
+		storage.Add(o.payer.client(), sign*offsetBytes(o.topicPartition, o.offset))
 	}
 }
 

@@ -18,7 +18,7 @@ func TestManyProtocols(t *testing.T) {
 		}
 		return append(out, out[0], kmsg.JoinGroupRequestProtocol{Name: "range"}) // one is named twice
 	}
-	g := newGroup(&core{}, "g", "", time.UnixMilli(0)).classic()
+	g := newGroup(&core{}, "g", payer{}, time.UnixMilli(0)).classic()
 	g.g.protocolType = consumerProtocolType
 	a, b := &member{id: "a", protocols: protocols("a")}, &member{id: "b", protocols: protocols("b")}
 	g.add(a)

@@ -33,7 +33,7 @@ func (s *classicGroup) prepare(now time.Time) {
 	// sessions start again: they sent no heartbeats while they waited.
 	for _, m := range s.members {
 		m.assignment = nil
-		s.g.memoryBudget.set(&m.charge, m.client.Host, m.bytes())
+		s.g.memoryBudget.set(&m.charge, m.client.payer(), m.bytes())
 		if m.sync != nil {
 			s.c.refuseSync(m.sync, kerr.RebalanceInProgress.Code)
 			m.sync = nil

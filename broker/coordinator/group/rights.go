@@ -25,6 +25,7 @@ import (
 type Client struct {
 	ID   string // the client id of the request's header
 	Host string // as Kafka shows it: "/10.0.0.1"
+	User string // for the limits of memory; empty without a login
 
 	// May reports whether the client may do something to a resource that its request names. If not,
 	// the answer has an error.
@@ -51,7 +52,7 @@ func (cl Client) inTurn(ctx context.Context, submit func()) {
 }
 
 // name returns the fields of a client that a group stores.
-func (cl Client) name() Client { return Client{ID: cl.ID, Host: cl.Host} }
+func (cl Client) name() Client { return Client{ID: cl.ID, Host: cl.Host, User: cl.User} }
 
 func (cl Client) may(o auth.Operation, kind auth.ResourceType, name string) bool {
 	return cl.May == nil || cl.May(o, kind, name)

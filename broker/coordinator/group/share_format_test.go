@@ -11,7 +11,7 @@ import (
 
 // goldenShares is a share group with a member, all of whose records are touched.
 func goldenShares() *group {
-	g := newGroup(&core{}, "g", "", time.UnixMilli(0))
+	g := newGroup(&core{}, "g", payer{}, time.UnixMilli(0))
 	g.protocol, g.protocolType = &shareGroup{g: g, shares: newShares()}, shareProtocolType
 	rack := "r"
 	has := []ref{{fakeID("t"), 0}, {fakeID("t"), 2}}
@@ -52,7 +52,7 @@ func TestShareRecordsAreGolden(t *testing.T) {
 	}
 	c := &core{cfg: &Config{}, groups: map[string]*group{}}
 	c.cfg.fill()
-	again := newGroup(&core{}, "g", "", time.UnixMilli(0))
+	again := newGroup(&core{}, "g", payer{}, time.UnixMilli(0))
 	c.restoreShares(again, time.UnixMilli(0), l)
 	again.shares().members["m"].session = time.Time{}
 	if !reflect.DeepEqual(again.shares().shares, g.shares().shares) {

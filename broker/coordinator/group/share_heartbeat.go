@@ -78,7 +78,7 @@ func (c *core) shareGroup(now time.Time, cl Client, id string, create bool) (*sh
 	case g == nil && !create:
 		return nil, refuse(kerr.GroupIDNotFound, "Share group %s not found.", id)
 	case g == nil:
-		g = c.newGroup(id, cl.Host, now)
+		g = c.newGroup(id, cl.payer(), now)
 		g.speak(&shareGroup{c, g, newShares()}, shareProtocolType)
 	case g.state == dead:
 		return nil, refusalOf(kerr.CoordinatorNotAvailable.Code)
@@ -157,7 +157,7 @@ func (s *shareGroup) hear(m *shareMember, cl Client, req *kmsg.ShareGroupHeartbe
 	resubscribed = !slices.Equal(topics, m.topics)
 	if resubscribed || !equal(rack, m.rack) || m.client.ID != cl.ID || m.client.Host != cl.Host {
 		m.rack, m.topics, m.client = rack, topics, cl.name()
-		s.g.memoryBudget.set(&m.charge, m.client.Host, m.bytes())
+		s.g.memoryBudget.set(&m.charge, m.client.payer(), m.bytes())
 		s.g.touch(shareMemberKey, m.id)
 	}
 	return resubscribed

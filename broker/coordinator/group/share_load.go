@@ -28,7 +28,7 @@ func (c *core) restoreShares(g *group, now time.Time, l loadedShares) {
 			now := l.member(shareCurrentKey, k.name)
 			m.epoch, m.previous, m.has = now.epoch, now.previous, now.has
 			s.members[m.id] = &m
-			g.memoryBudget.set(&m.charge, m.client.Host, m.bytes())
+			g.memoryBudget.set(&m.charge, m.client.payer(), m.bytes())
 		}
 	}
 	for _, m := range sortedByID(s.members) {

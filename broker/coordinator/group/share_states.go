@@ -112,7 +112,7 @@ func (s *shareGroup) stateGrowth(r ref, next *share.State) int64 {
 }
 
 func (s *shareGroup) stateFits(r ref, next *share.State) bool {
-	return s.c.memoryBudget.fits(s.g.itself.host, s.stateGrowth(r, next))
+	return s.c.memoryBudget.fits(s.g.itself.payer, s.stateGrowth(r, next))
 }
 
 // setState sets the state of a partition and counts it, whether or not it fits.

@@ -97,7 +97,7 @@ func (s *shareGroup) retarget() {
 		slices.SortFunc(targets[i], ref.compare)
 		if !slices.Equal(m.target, targets[i]) || m.epoch == 0 {
 			m.target = targets[i]
-			s.g.memoryBudget.set(&m.charge, m.client.Host, m.bytes())
+			s.g.memoryBudget.set(&m.charge, m.client.payer(), m.bytes())
 			s.g.touch(shareTargetKey, m.id)
 		}
 	}

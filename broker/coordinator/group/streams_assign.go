@@ -16,7 +16,7 @@ func (s *streamsGroup) retarget(p *plan) {
 	for i, m := range members {
 		if !m.target.equal(targets[i]) {
 			m.target = targets[i]
-			s.g.memoryBudget.set(&m.charge, m.client.Host, m.bytes())
+			s.g.memoryBudget.set(&m.charge, m.client.payer(), m.bytes())
 			s.g.touch(streamsTargetKey, m.id)
 		}
 	}

@@ -20,7 +20,7 @@ func TestStreamsRecordsAreKafkas(t *testing.T) {
 		target:   tasks{{at("0", 0, 0), at("0", 1, 0), at("1", 2, 0)}, {at("1", 0, 0)}}}
 	n := &streamsMember{id: "n", client: Client{ID: "c", Host: "/h"}, rebalance: time.Minute, process: "p"}
 	now := time.UnixMilli(0)
-	g := newGroup(&core{}, "g", "", now)
+	g := newGroup(&core{}, "g", payer{}, now)
 	g.protocol = &streamsGroup{g: g, streams: newStreams(now)}
 	s := g.streams()
 	s.members["m"], s.members["n"] = m, n

@@ -202,7 +202,7 @@ func (c *core) streamsFit(cl Client, s *streams, m *streamsMember, t *topology, 
 	if len(s.members) == 0 {
 		more += assignedBytes * int64(p.count(t, 0))
 	}
-	if !c.memoryBudget.fits(cl.Host, more) {
+	if !c.memoryBudget.fits(cl.payer(), more) {
 		return errBudgetExceeded
 	}
 	return nil
@@ -285,7 +285,7 @@ func (p *plan) check(have tasks) *refusal {
 // toStreams makes the group a streams group, if it is not one yet. It keeps its committed offsets.
 func (c *core) toStreams(g *group, now time.Time, cl Client, id string, s *streams) *streamsGroup {
 	if g == nil {
-		g = c.newGroup(id, cl.Host, now)
+		g = c.newGroup(id, cl.payer(), now)
 	}
 	if is := g.streams(); is != nil {
 		return is
@@ -346,7 +346,7 @@ func (s *streamsGroup) hear(now time.Time, m *streamsMember, cl Client, req *kms
 		s.members[m.id] = m
 		s.touchMember(m.id)
 	}
-	s.g.memoryBudget.set(&m.charge, m.client.Host, m.bytes())
+	s.g.memoryBudget.set(&m.charge, m.client.payer(), m.bytes())
 	s.g.touch(streamsMemberKey, m.id)
 	return true
 }

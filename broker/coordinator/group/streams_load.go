@@ -21,7 +21,7 @@ func (l loadedStreams) put(r *streamsRecord) {
 // the group was changing from one protocol to the other. Then its streams records are removed
 // (restoreKind).
 func (c *core) restoreStreams(id string, now time.Time, classic bool, l loadedStreams) {
-	g := c.groupOf(id, "", now)
+	g := c.groupOf(id, payer{}, now)
 	if classic {
 		for k := range l { // a set
 			g.touch(k.kind, k.name)
@@ -57,7 +57,7 @@ func (c *core) restoreStreams(id string, now time.Time, classic bool, l loadedSt
 			m.epoch, m.previous, m.state, m.has, m.revoking = t.member.epoch, t.member.previous, t.member.state, t.member.has, t.member.revoking
 		}
 		s.members[m.id] = m
-		g.memoryBudget.set(&m.charge, m.client.Host, m.bytes())
+		g.memoryBudget.set(&m.charge, m.client.payer(), m.bytes())
 	}
 	s.settleOwners()
 	for _, m := range s.members {

@@ -123,7 +123,7 @@ func (s *consumerGroup) refresh(now time.Time, cl Client, force bool) (changed b
 		return false
 	}
 	version := topics.Version()
-	matched := cl.match != nil && s.applyMatch(now, cl.Host, cl.match)
+	matched := cl.match != nil && s.applyMatch(now, cl.payer(), cl.match)
 	if version == s.seen && !force && !matched {
 		return false
 	}
@@ -137,7 +137,7 @@ func (s *consumerGroup) refresh(now time.Time, cl Client, force bool) (changed b
 }
 
 // applyMatch stores the result of a match, and reports whether it did.
-func (s *consumerGroup) applyMatch(now time.Time, host string, found *patternMatch) bool {
+func (s *consumerGroup) applyMatch(now time.Time, who payer, found *patternMatch) bool {
 	p := s.patterns[found.expression]
 	if p == nil || !p.due(now, found.version) { // another heartbeat came between
 		return false
@@ -147,7 +147,7 @@ func (s *consumerGroup) applyMatch(now time.Time, host string, found *patternMat
 			"group", s.g.id, "expression", loglimit.Cut(found.expression), "error", found.err)
 	}
 	topics := found.topics
-	if s.g.memoryBudget.fits(host, size(topics...)-p.charge.bytes) {
+	if s.g.memoryBudget.fits(who, size(topics...)-p.charge.bytes) {
 		p.seen = found.version
 	} else {
 		// New topics wait for a later match. Those that are gone or hidden are removed at once.
@@ -166,7 +166,7 @@ func (s *consumerGroup) applyMatch(now time.Time, host string, found *patternMat
 		s.g.touch(patternKey, found.expression)
 	}
 	p.topics, p.matched, p.seenAt = slices.Clone(topics), true, now
-	s.g.memoryBudget.set(&p.charge, host, size(topics...))
+	s.g.memoryBudget.set(&p.charge, who, size(topics...))
 	return true
 }
 

@@ -67,7 +67,7 @@ func (c *core) sync(now time.Time, req *kmsg.SyncGroupRequest, reply func(kmsg.R
 		}
 		m.sync = w
 		if m.id == s.leader && s.assigning != s.generation { // the first write also answers a repeated request
-			s.assign(now, m.client.Host, given)
+			s.assign(now, m.client.payer(), given)
 		}
 	default:
 		c.refuseSync(w, kerr.UnknownMemberID.Code)
@@ -120,8 +120,8 @@ func (c *core) memberOf(groupID, memberID string, instance *string, generation i
 const smallAssignmentBytes = memberBytes / 4
 
 // assign writes the leader's assignments, and sends them to the members when they are committed.
-// Members that the leader left out get an empty assignment. host is the leader's address.
-func (s *classicGroup) assign(now time.Time, host string, given []kmsg.SyncGroupRequestGroupAssignment) {
+// Members that the leader left out get an empty assignment. who is the leader.
+func (s *classicGroup) assign(now time.Time, who payer, given []kmsg.SyncGroupRequestGroupAssignment) {
 	assignments, more := map[string][]byte{}, int64(0)
 	for _, a := range given {
 		if s.member(a.MemberID) != nil {
@@ -129,7 +129,7 @@ func (s *classicGroup) assign(now time.Time, host string, given []kmsg.SyncGroup
 			more += int64(len(a.MemberAssignment))
 		}
 	}
-	if more > smallAssignmentBytes*int64(len(s.members)) && !s.g.memoryBudget.fits(host, more) {
+	if more > smallAssignmentBytes*int64(len(s.members)) && !s.g.memoryBudget.fits(who, more) {
 		if s.g.memoryBudget.warn(now) {
 			s.c.cfg.Log.Warn("refused the assignments of a group: "+
 				"the members of all groups take more than their share of memory; stop members that are not needed, or raise 'memory'",
@@ -139,7 +139,7 @@ func (s *classicGroup) assign(now time.Time, host string, given []kmsg.SyncGroup
 		s.failAssign(now, kerr.CoordinatorNotAvailable.Code)
 		return
 	}
-	generation, release := s.generation, s.g.memoryBudget.reserve(host, more)
+	generation, release := s.generation, s.g.memoryBudget.reserve(who, more)
 	s.assigning = generation
 	s.c.write(s.g, now, []kv{s.record(now, assignments)}, func(now time.Time, code int16) {
 		release()
@@ -154,7 +154,7 @@ func (s *classicGroup) assign(now time.Time, host string, given []kmsg.SyncGroup
 		s.g.enter(stable, now)
 		for _, m := range s.members {
 			m.assignment = assignments[m.id]
-			s.g.memoryBudget.set(&m.charge, m.client.Host, m.bytes())
+			s.g.memoryBudget.set(&m.charge, m.client.payer(), m.bytes())
 			if w := m.sync; w != nil {
 				m.sync = nil
 				s.alive(m, now)

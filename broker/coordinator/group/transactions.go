@@ -82,8 +82,8 @@ func (c *core) commitOpen(now time.Time, cl Client, req *kmsg.TxnOffsetCommitReq
 		c.answer(reply, transactionalAnswer(req, checked))
 		return
 	}
-	g := c.groupOf(req.Group, cl.Host, now)
-	release := g.reserveOffsets(cl.Host, offsets)
+	g := c.groupOf(req.Group, cl.payer(), now)
+	release := g.reserveOffsets(cl.payer(), offsets)
 	records := make([]kv, len(offsets))
 	for i, o := range offsets {
 		records[i] = offsetRecord(g.id, o.topicPartition, o.offset)
@@ -94,7 +94,7 @@ func (c *core) commitOpen(now time.Time, cl Client, req *kmsg.TxnOffsetCommitReq
 	var w *write
 	w = c.write(g, now, records, func(_ time.Time, code int16) {
 		release()
-		g.storage.set(&g.stored, cl.Host, g.stored.bytes) // as in commit
+		g.storage.set(&g.stored, cl.payer(), g.stored.bytes) // as in commit
 		for i, o := range offsets {
 			if code != 0 {
 				g.unsettle(o.topicPartition, -1)
@@ -102,7 +102,7 @@ func (c *core) commitOpen(now time.Time, cl Client, req *kmsg.TxnOffsetCommitReq
 			}
 			// settleOffsets reduces the count when the marker comes.
 			o.offset.at = w.base + record.Offset(i)
-			c.open.add(req.ProducerID, openOffset{g, o.topicPartition, o.offset, cl.Host})
+			c.open.add(req.ProducerID, openOffset{g, o.topicPartition, o.offset, cl.payer()})
 		}
 		if setCodes(checked, commitCode(code)); code != 0 {
 			c.dropUnused(g)
@@ -210,9 +210,9 @@ func (c *core) restoreOpen(now time.Time, open map[int64]openRecords) {
 			if d.offset == nil {
 				continue
 			}
-			g := c.groupOf(d.group, "", now)
+			g := c.groupOf(d.group, payer{}, now)
 			g.unsettle(d.topicPartition, 1)
-			c.open.add(producer, openOffset{g, d.topicPartition, *d.offset, ""})
+			c.open.add(producer, openOffset{g, d.topicPartition, *d.offset, payer{}})
 		}
 	}
 }

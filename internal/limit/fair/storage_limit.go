@@ -3,14 +3,19 @@ package fair
 import "sync"
 
 // StorageLimit shares out a limit for what clients leave behind when they go, such as committed
-// offsets. A client may leave more while its address and its user have at most seven times what is
-// free. It is safe for concurrent use.
+// offsets. A client may leave more while it has at most seven times what is free. A client is a
+// user at any address, or an address without a user. It is safe for concurrent use.
 type StorageLimit struct {
 	limit *Limit
 
 	mu     sync.Mutex
 	shares map[Client]*Share // of those that have something
+	small  int64             // what all small users have together
 }
+
+// A user is small while it has at most one part in smallUserShare of the limit. Small users
+// together always get one part in smallUsersShare, because Add lets a greedy user exceed the limit.
+const smallUserShare, smallUsersShare = 128, 16
 
 // NewStorageLimit returns a limit for what all clients may leave together.
 func NewStorageLimit(limit int64) *StorageLimit {
@@ -40,15 +45,18 @@ func (s *StorageLimit) Fits(c Client, more int64) bool {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.limit.Used()+more > s.limit.Max() {
-		return false
-	}
 	share := s.open(c)
-	fits := share.TryTake(more)
+	defer s.close(c)
+	free := s.Max() - s.Used() - more
+	if share.user != nil && !c.Admin {
+		// The amounts after the change count, so that one large request cannot take all that is free.
+		has := share.user.used + more
+		return has <= moreFactor*free || has <= s.Max()/smallUserShare && s.small+more <= s.Max()/smallUsersShare
+	}
+	fits := free >= 0 && share.TryTake(more)
 	if fits {
 		share.Add(-more)
 	}
-	s.close(c)
 	return fits
 }
 
@@ -57,8 +65,19 @@ func (s *StorageLimit) Fits(c Client, more int64) bool {
 func (s *StorageLimit) Add(c Client, n int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.open(c).Add(n)
+	share := s.open(c)
+	s.small -= s.smallPart(share)
+	share.Add(n)
+	s.small += s.smallPart(share)
 	s.close(c)
+}
+
+// smallPart returns what the user of a share has if that user is small, and else 0.
+func (s *StorageLimit) smallPart(share *Share) int64 {
+	if share.user == nil || share.user.used > s.Max()/smallUserShare {
+		return 0
+	}
+	return share.user.used
 }
 
 // open returns the share of a client, and close forgets it if it is empty.

@@ -35,3 +35,20 @@ func TestStoredIsSharedOut(t *testing.T) {
 		t.Errorf("%d are left, of %d clients", s.Used(), len(s.shares))
 	}
 }
+
+func TestSmallUsersHaveRoomAboveTheLimit(t *testing.T) {
+	const limit = 1 << 20
+	s := NewStorageLimit(limit)
+	if s.Fits(Client{User: "eve"}, limit) {
+		t.Error("one request takes all")
+	}
+	s.Add(Client{User: "eve"}, limit)
+	for i := range 100 {
+		if c := (Client{User: string(rune('A' + i))}); s.Fits(c, 1024) {
+			s.Add(c, 1024)
+		}
+	}
+	if got := s.Used() - limit; got != limit/smallUsersShare {
+		t.Errorf("the other users got %d", got)
+	}
+}
