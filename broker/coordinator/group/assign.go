@@ -61,6 +61,10 @@ func (s *consumerGroup) retarget() {
 		if m.rack != nil {
 			subjects[i].rack = *m.rack
 		}
+		if i > 0 && m.regex == members[i-1].regex && slices.Equal(m.topics, members[i-1].topics) { // as in most groups
+			subjects[i].topics = subjects[i-1].topics
+			continue
+		}
 		if topics != nil {
 			subjects[i].topics = s.topicsOf(m, topics)
 			parts.racks = func(r ref) []string { return topics.Racks(r.topic, r.partition) }

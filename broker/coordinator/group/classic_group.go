@@ -87,7 +87,7 @@ func (s *classicGroup) expiresOffsets(time.Time) bool {
 // subscribed returns the topics that the members read, from the subscriptions of consumers. In
 // other types of groups, such as Kafka Connect, members send something else there.
 func (s *classicGroup) subscribed() (topics map[string]bool, known bool) {
-	if s.g.protocolType != consumerProtocolType || s.protocolName == "" {
+	if s.g.protocolType != consumerProtocolType || s.protocolName == "" || !s.decodable() {
 		return nil, false
 	}
 	topics = map[string]bool{}

@@ -27,6 +27,9 @@ func (s *consumerGroup) join(now time.Time, cl Client, w *waitingJoin) bool {
 	}
 	said, no := s.canJoin(req)
 	if no == nil {
+		no = s.checkSubscription(cl, req.MemberID, req.InstanceID, said.Topics, new(string))
+	}
+	if no == nil {
 		no = s.c.hasRoom(cl, s.g.id, req.MemberID,
 			protocolBytes(req.Protocols)+size(said.Topics...)+sizeOf(said.Rack)+s.c.cfg.addedBytes(cl, s.g, said.Topics, nil))
 	}

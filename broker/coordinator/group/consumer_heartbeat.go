@@ -160,6 +160,9 @@ func (c *core) consumerGroup(now time.Time, cl Client, id string, create bool) (
 
 // attend handles the heartbeat of a member that joins or stays.
 func (s *consumerGroup) attend(now time.Time, cl Client, req *kmsg.ConsumerGroupHeartbeatRequest, r *kmsg.ConsumerGroupHeartbeatResponse) *refusal {
+	if no := s.checkSubscription(cl, req.MemberID, req.InstanceID, req.SubscribedTopicNames, req.SubscribedTopicRegex); no != nil {
+		return no
+	}
 	have, told := owned(req)
 	members := len(s.members)
 	m, no := s.admit(req, have, told)

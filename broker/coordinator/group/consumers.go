@@ -29,6 +29,7 @@ type consumers struct {
 	instances    map[string]*consumer // static ones
 	owners       map[ref]*consumer    // including partitions that still have to be given up
 	reads        map[string]int       // how many members name a topic
+	named        int                  // the sum of reads
 	readsCharge  memoryCharge         // of reads
 	patterns     map[string]*pattern  // regular expressions that members name
 
@@ -83,6 +84,7 @@ func (s *consumers) remove(m *consumer) {
 
 // subscribe adds a member's subscription to the counts, or subtracts it.
 func (s *consumers) subscribe(m *consumer, by int) {
+	s.named += by * len(m.topics)
 	for _, t := range m.topics {
 		if s.reads[t] += by; s.reads[t] == 0 {
 			deleteKey(&s.reads, t, &s.deleted.reads)

@@ -63,16 +63,7 @@ func firstBatch[T any](all []T, recordBytes func(T) int) (some []T, bytes int) {
 
 // decodeSubscription decodes the metadata of a classic consumer. Its topics are sorted and unique.
 func decodeSubscription(b []byte) (said kmsg.ConsumerMemberMetadata, err error) {
-	r := elementCounter{Reader: kbin.Reader{Src: b}}
-	version := r.Int16()
-	for n := r.count(); n > 0 && r.Ok(); n-- {
-		r.Span(int(r.Int16()))
-	}
-	r.NullableBytes() // user data
-	if version >= 1 {
-		r.skipPartitions()
-	}
-	if err = r.check(); err == nil {
+	if err = countSubscription(b).check(); err == nil {
 		err = said.ReadFrom(b)
 	}
 	said.Topics = uniqueNames(said.Topics)
@@ -81,10 +72,7 @@ func decodeSubscription(b []byte) (said kmsg.ConsumerMemberMetadata, err error) 
 
 // decodeAssignment decodes the assignment of a classic consumer.
 func decodeAssignment(b []byte) (has kmsg.ConsumerMemberAssignment, err error) {
-	r := elementCounter{Reader: kbin.Reader{Src: b}}
-	r.Int16() // version
-	r.skipPartitions()
-	if err = r.check(); err == nil {
+	if err = countAssignment(b).check(); err == nil {
 		err = has.ReadFrom(b)
 	}
 	return has, err
@@ -95,6 +83,26 @@ func decodeAssignment(b []byte) (has kmsg.ConsumerMemberAssignment, err error) {
 type elementCounter struct {
 	kbin.Reader
 	elements int
+}
+
+func countSubscription(b []byte) *elementCounter {
+	r := elementCounter{Reader: kbin.Reader{Src: b}}
+	version := r.Int16()
+	for n := r.count(); n > 0 && r.Ok(); n-- {
+		r.Span(int(r.Int16()))
+	}
+	r.NullableBytes() // user data
+	if version >= 1 {
+		r.skipPartitions()
+	}
+	return &r
+}
+
+func countAssignment(b []byte) *elementCounter {
+	r := elementCounter{Reader: kbin.Reader{Src: b}}
+	r.Int16() // version
+	r.skipPartitions()
+	return &r
 }
 
 // count reads the length of a list. It returns 0 once there are too many elements.

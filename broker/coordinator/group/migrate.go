@@ -26,17 +26,27 @@ func (c *core) upgrade(g *group, now time.Time, cl Client) *refusal {
 	if len(old.members) > 0 && (g.protocolType != consumerProtocolType || len(old.members) >= c.cfg.ConsumersMax) {
 		return refuse(kerr.GroupIDNotFound, "Group %s is not a consumer group, and cannot become one.", g.id)
 	}
+	if !old.decodable() {
+		return errSubscriptions
+	}
 	// Members continue with the generation as their epoch, so that their heartbeats and commits stay
 	// valid. Convert all of them before anything changes, since one may be unreadable.
 	s := newConsumers()
 	s.memoryBudget = g.memoryBudget
 	s.epoch, s.targetEpoch = old.generation, old.generation
 	modern, more, owned := make([]*consumer, 0, len(old.members)), int64(0), map[ref]bool{}
+	named := map[string]bool{}
 	for _, m := range old.members {
 		n, err := c.modernize(owned, m, old)
 		if err != nil {
 			return refuse(kerr.GroupIDNotFound, "Cannot upgrade the classic group %s to a consumer group: what member %s says of itself is malformed: %v.",
 				g.id, m.id, err)
+		}
+		for _, t := range n.topics {
+			named[t] = true
+		}
+		if len(named) > groupTopicsMax {
+			return errSubscriptions
 		}
 		modern, more = append(modern, n), more+n.bytes()-m.charge.bytes
 		// Partitions take many times the bytes that the classic protocol has for them.
@@ -70,11 +80,7 @@ func (c *core) upgrade(g *group, now time.Time, cl Client) *refusal {
 // the messages of Kafka's consumers, which the classic protocol only passes on. owned are the
 // partitions of the members before.
 func (c *core) modernize(owned map[ref]bool, m *member, old *classicGroup) (*consumer, error) {
-	protocol := old.protocolName
-	if !m.supports(protocol) { // in its first generation
-		protocol = m.protocols[0].Name
-	}
-	said, err := decodeSubscription(m.metadata(protocol))
+	said, err := decodeSubscription(m.subscription(old.protocolName))
 	if err != nil {
 		return nil, err
 	}

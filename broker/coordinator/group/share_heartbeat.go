@@ -63,7 +63,7 @@ func (c *core) checkShareBeat(req *kmsg.ShareGroupHeartbeatRequest) *refusal {
 	case size > subscriptionBytesMax:
 		return refuse(kerr.InvalidRequest, "The names of the subscribed topics take more than 512 KiB.")
 	}
-	return nil
+	return c.checkShareSubscription(req.GroupID, req.MemberID, req.SubscribedTopicNames)
 }
 
 // shareBlocked is blocked for requests about share groups.

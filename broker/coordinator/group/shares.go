@@ -79,14 +79,14 @@ func (s *shareGroup) retarget() {
 		if s.c.cfg.Topics != nil {
 			id, partitions, ok = s.c.cfg.Topics.ByName(name)
 		}
+		if !ok || partitions == 0 {
+			continue
+		}
 		var readers []int
 		for i, m := range members {
 			if _, reads := slices.BinarySearch(m.topics, name); reads {
 				readers = append(readers, i)
 			}
-		}
-		if !ok || partitions == 0 {
-			continue
 		}
 		for n := range max(len(readers), int(partitions)) {
 			i := readers[(at+n)%len(readers)] // topics with few partitions begin with different members

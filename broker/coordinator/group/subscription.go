@@ -2,6 +2,7 @@ package group
 
 import (
 	"encoding/binary"
+	"errors"
 	"hash/fnv"
 	"maps"
 	"slices"
@@ -21,7 +22,14 @@ const (
 	// patternLasts is how long a match holds when none did: what clients may see can
 	// have changed (group.consumer.regex.refresh.interval.ms).
 	patternLasts = 10 * time.Minute
+	// matchTimeMax limits the match of one expression against all topics. A limit on the worst case of
+	// its steps would refuse long lists of alternatives, which are fast. One topic counts for at most
+	// topicMatchTimeMax, so that a pause of the process refuses no member.
+	matchTimeMax      = 2 * time.Second
+	topicMatchTimeMax = 50 * time.Millisecond
 )
+
+var errSlowMatch = errors.New("matching it against all topics takes too long; use a simpler expression")
 
 // pattern is a regular expression that members subscribe with, and the topics
 // it stands for.
@@ -48,6 +56,7 @@ type patternMatch struct {
 	version    uint64   // of the cluster's topics
 	topics     []string // sorted
 	err        error    // the expression is invalid
+	skipped    []string // sorted; the topics for which no time was left
 }
 
 // beat handles ConsumerGroupHeartbeat. Matching an expression against all topics can take seconds.
@@ -106,10 +115,20 @@ func (c *Coordinator) match(cl Client, expression string) *patternMatch {
 	if err != nil {
 		return found
 	}
+	var spent time.Duration
 	for _, t := range c.cfg.Topics.Names() {
-		if cl.seesTopic(t) && re.MatchString(t) {
+		if cl.hides(t) {
+			continue
+		}
+		if spent > matchTimeMax {
+			found.skipped, found.err = append(found.skipped, t), errSlowMatch
+			continue
+		}
+		start := c.cfg.Now()
+		if re.MatchString(t) {
 			found.topics = append(found.topics, t)
 		}
+		spent += min(c.cfg.Now().Sub(start), topicMatchTimeMax)
 	}
 	return found
 }
@@ -142,12 +161,19 @@ func (s *consumerGroup) applyMatch(now time.Time, who payer, found *patternMatch
 	if p == nil || !p.due(now, found.version) { // another heartbeat came between
 		return false
 	}
-	if found.err != nil { // of a member that another build let in
+	if found.err != nil { // another build let the member in, or there are more topics since it joined
 		s.c.cfg.Log.Warn("invalid regular expression in a group subscription",
 			"group", s.g.id, "expression", loglimit.Cut(found.expression), "error", found.err)
 	}
+	for _, t := range p.topics { // a match that ended early takes no topic away
+		if _, skipped := slices.BinarySearch(found.skipped, t); skipped {
+			found.topics = append(found.topics, t)
+		}
+	}
 	topics := found.topics
-	if s.g.memoryBudget.fits(who, size(topics...)-p.charge.bytes) {
+	more := p.members * (len(topics) - len(p.topics))
+	tooMany := more > 0 && s.subscriptions()+more > subscriptionsMax
+	if !tooMany && s.g.memoryBudget.fits(who, size(topics...)-p.charge.bytes) {
 		p.seen = found.version
 	} else {
 		// New topics wait for a later match. Those that are gone or hidden are removed at once.
@@ -155,7 +181,10 @@ func (s *consumerGroup) applyMatch(now time.Time, who payer, found *patternMatch
 			_, stays := slices.BinarySearch(found.topics, t)
 			return !stays
 		})
-		if s.g.memoryBudget.warn(now) {
+		if warn := s.g.memoryBudget.warn(now); warn && tooMany {
+			s.c.cfg.Log.Warn("new topics of a group are not assigned yet: its members times their topics exceed the limit; split the group",
+				"group", s.g.id, "limit", subscriptionsMax)
+		} else if warn {
 			s.c.cfg.Log.Warn("new topics of a group are not assigned yet: "+
 				"the members of all groups take more than their share of memory; stop members that are not needed, or raise 'memory'",
 				"group", s.g.id)
