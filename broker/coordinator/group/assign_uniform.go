@@ -40,7 +40,12 @@ type uniform struct {
 	parts   layout
 	out     [][]ref
 	free    []ref
+	steps   int // members and partitions that even has compared
 }
+
+// evenStepsMax limits the balancing of members with different topics, which runs under the lock of
+// all groups. All partitions have a member before it starts, and the next epoch continues it.
+const evenStepsMax = 100_000_000
 
 // keep leaves members the partitions that they have and still read.
 func (u *uniform) keep() (taken map[ref]bool) {
@@ -154,7 +159,7 @@ func (u *uniform) fillUneven() {
 	for moved := true; moved; {
 		moved = false
 		for _, t := range topics {
-			for u.even(t, readers[t]) {
+			for u.steps < evenStepsMax && u.even(t, readers[t]) {
 				moved = true
 			}
 		}
@@ -164,9 +169,14 @@ func (u *uniform) fillUneven() {
 // least returns the reader with the fewest partitions. If there are several, it prefers one that is
 // near.
 func (u *uniform) least(readers []int, r ref) int {
+	var racks []string
+	if u.parts.racks != nil {
+		racks = u.parts.racks(r) // once, because it allocates
+	}
+	near := func(i int) bool { return u.members[i].rack != "" && slices.Contains(racks, u.members[i].rack) }
 	best := readers[0]
 	for _, i := range readers[1:] {
-		if n := len(u.out[i]) - len(u.out[best]); n < 0 || n == 0 && !u.near(best, r) && u.near(i, r) {
+		if n := len(u.out[i]) - len(u.out[best]); n < 0 || n == 0 && near(i) && !near(best) {
 			best = i
 		}
 	}
@@ -177,12 +187,16 @@ func (u *uniform) least(readers []int, r ref) int {
 // fewest. These moves end, because each reduces the sum of the squares.
 func (u *uniform) even(topic record.TopicID, readers []int) bool {
 	most, place := -1, 0
+	u.steps += 2 * len(readers)
 	for _, i := range readers {
 		if most >= 0 && len(u.out[i]) <= len(u.out[most]) {
 			continue
 		}
 		if at := slices.IndexFunc(u.out[i], func(r ref) bool { return r.topic == topic }); at >= 0 {
 			most, place = i, at
+			u.steps += at
+		} else {
+			u.steps += len(u.out[i])
 		}
 	}
 	if most < 0 {

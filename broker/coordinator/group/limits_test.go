@@ -244,3 +244,16 @@ func TestUserWithManyAddressesKeepsNoOtherUserOut(t *testing.T) {
 		w.checkRoom()
 	}
 }
+
+func TestIndexOfProducersFollowsOpenOffsets(t *testing.T) {
+	var open openOffsets
+	g, p := newGroup(&core{}, "g", payer{}, time.UnixMilli(0)), topicPartition{"t", 0}
+	for _, producer := range []int64{3, 1, 2, 1} {
+		g.unsettle(p, 1)
+		open.add(producer, openOffset{g: g, topicPartition: p})
+	}
+	open.drop(open.end(2)[0])
+	if open.forget(g, p); len(g.unstable)+len(open.producers.of)+len(open.end(1))+len(open.end(3)) != 0 {
+		t.Errorf("left are %v and %v", g.unstable, open.producers.of)
+	}
+}

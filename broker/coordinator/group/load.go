@@ -24,8 +24,9 @@ type loader struct {
 	streams   map[string]loadedStreams
 	shares    map[string]loadedShares
 	// open are the offsets of transactions without a marker, by producer.
-	open map[int64]openRecords
-	past record.Offset // records below it are from before a restore
+	open      map[int64]openRecords
+	producers producerIndex // of open
+	past      record.Offset // records below it are from before a restore
 }
 
 // Forget implements coordinator.State.
@@ -63,6 +64,7 @@ func (l *loader) Take(r *record.Reader, b record.Batch) error {
 				l.open[b.ProducerID()] = openRecords{}
 			}
 			l.open[b.ProducerID()][groupPartition{d.group, d.topicPartition}] = openRecord{d, rec.Offset}
+			l.producers.add(groupPartition{d.group, d.topicPartition}, b.ProducerID())
 		default:
 			l.put(d)
 		}
@@ -94,6 +96,9 @@ func (l *loader) marker(producer int64, key []byte) {
 			}
 			l.put(d.decodedRecord)
 		}
+	}
+	for at := range l.open[producer] { // each by itself
+		l.producers.remove(at, producer)
 	}
 	delete(l.open, producer)
 }
@@ -133,8 +138,9 @@ func (l *loader) put(d decodedRecord) {
 		if len(l.offsets[d.group]) == 0 {
 			delete(l.offsets, d.group)
 		}
-		for _, records := range l.open { // each by itself: the order shows nowhere
-			delete(records, groupPartition{d.group, d.topicPartition})
+		at := groupPartition{d.group, d.topicPartition}
+		for _, producer := range l.producers.removeAll(at) {
+			delete(l.open[producer], at)
 		}
 	default:
 		if l.offsets[d.group] == nil {

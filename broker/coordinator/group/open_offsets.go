@@ -14,6 +14,47 @@ import (
 type openOffsets struct {
 	storage    *memoryBudget // nil counts no memory
 	byProducer map[int64]map[groupPartition]openOffset
+	producers  producerIndex
+}
+
+// producerIndex has the producers with an open offset for each partition, so that a tombstone need
+// not pass over all transactions.
+type producerIndex struct {
+	of      map[groupPartition][]int64 // sorted
+	deleted int                        // for deleteKey
+}
+
+func (x *producerIndex) add(at groupPartition, producer int64) {
+	if x.of == nil {
+		x.of = map[groupPartition][]int64{}
+	}
+	if i, found := slices.BinarySearch(x.of[at], producer); !found {
+		x.of[at] = slices.Insert(x.of[at], i, producer)
+	}
+}
+
+func (x *producerIndex) remove(at groupPartition, producer int64) {
+	list := x.of[at]
+	if i, found := slices.BinarySearch(list, producer); found {
+		list = slices.Delete(list, i, i+1)
+	}
+	switch {
+	case len(list) == 0:
+		deleteKey(&x.of, at, &x.deleted)
+	case cap(list) > 4*len(list):
+		x.of[at] = slices.Clone(list)
+	default:
+		x.of[at] = list
+	}
+}
+
+// removeAll removes the producers of a partition, and returns them.
+func (x *producerIndex) removeAll(at groupPartition) []int64 {
+	list, found := x.of[at]
+	if found {
+		deleteKey(&x.of, at, &x.deleted)
+	}
+	return list
 }
 
 type openOffset struct {
@@ -48,6 +89,7 @@ func (t *openOffsets) add(producer int64, o openOffset) {
 		t.drop(older)
 	}
 	t.byProducer[producer][at] = o
+	t.producers.add(at, producer)
 }
 
 // groupPartition is a partition for which a group commits offsets.
@@ -66,6 +108,9 @@ func (t *openOffsets) drop(o openOffset) {
 // them.
 func (t *openOffsets) end(producer int64) []openOffset {
 	list := slices.SortedFunc(maps.Values(t.byProducer[producer]), func(a, b openOffset) int { return cmp.Compare(a.offset.at, b.offset.at) })
+	for at := range t.byProducer[producer] { // each by itself
+		t.producers.remove(at, producer)
+	}
 	delete(t.byProducer, producer)
 	return list
 }
@@ -76,10 +121,12 @@ func (t *openOffsets) forget(g *group, p topicPartition) {
 		return
 	}
 	at := groupPartition{g.id, p}
-	for _, offsets := range t.byProducer { // the order does not matter
-		if o := offsets[at]; o.g == g {
+	for _, producer := range t.producers.removeAll(at) {
+		if o := t.byProducer[producer][at]; o.g == g {
 			t.drop(o)
-			delete(offsets, at)
+			delete(t.byProducer[producer], at)
+		} else { // of an earlier group with this id
+			t.producers.add(at, producer)
 		}
 	}
 }

@@ -97,9 +97,10 @@ func (c *core) describeShareOffsets(ask kmsg.DescribeShareGroupOffsetsRequestGro
 			if id, ok := c.cfg.topicID(t.Topic); ok && !denied[t.Topic] {
 				topic.TopicID = id
 			}
+			isDenied := denied[t.Topic] // once, because the name may be long
 			for _, n := range t.Partitions {
 				p := s.offset(ref{topic.TopicID, n})
-				if denied[t.Topic] {
+				if isDenied {
 					p.ErrorCode = kerr.TopicAuthorizationFailed.Code
 				}
 				topic.Partitions = append(topic.Partitions, p)

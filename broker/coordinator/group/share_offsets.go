@@ -41,10 +41,11 @@ func (c *core) alterShareOffsets(now time.Time, cl Client, req *kmsg.AlterShareG
 		if known && !denied[t.Topic] {
 			out.TopicID = id
 		}
+		isDenied := denied[t.Topic] // once, because the name may be long
 		for _, p := range t.Partitions {
 			one := kmsg.AlterShareGroupOffsetsResponseTopicPartition{Partition: p.Partition}
 			switch {
-			case denied[t.Topic]:
+			case isDenied:
 				one.ErrorCode = kerr.TopicAuthorizationFailed.Code
 			case p.Partition < 0 || p.Partition >= partitions:
 				one.ErrorCode, one.ErrorMessage = kerr.UnknownTopicOrPartition.Code, &kerr.UnknownTopicOrPartition.Description

@@ -40,6 +40,10 @@ func checkSentTopology(t *topology) *refusal {
 	if topics > topologyTopicsMax {
 		return refuse(kerr.StreamsInvalidTopology, "The topology names %d topics, at most %d are allowed. Split the application.", topics, topologyTopicsMax)
 	}
+	// A plan looks a name up for each index in a copartition group.
+	if slices.ContainsFunc(TopologyTopics(t), func(name string) bool { return cutTopic(name) != name }) {
+		return refuse(kerr.StreamsInvalidTopology, "The name of a topic in the topology is too long. Use at most 249 characters.")
+	}
 	return checkTopology(t)
 }
 
