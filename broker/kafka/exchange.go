@@ -232,6 +232,13 @@ func (c *conn) handle(x *exchange, live, patience context.Context) kmsg.Response
 		c.handling.Store(time.Now().UnixNano())
 		defer c.handling.Store(0)
 	}
+	if changesPolicy(x.msg) {
+		turn := c.s.limits.policies.Reserve(live, c.counted.Load().client, 1)
+		if turn == nil {
+			return nil
+		}
+		defer turn.Release()
+	}
 	if x.api.changes {
 		done, ok := c.change(live)
 		if !ok {

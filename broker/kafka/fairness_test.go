@@ -278,3 +278,24 @@ func TestHandshakesTakeTurns(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestUserChangesOnePolicyAtATime(t *testing.T) {
+	s := newServer(newWorld(newFakeCluster()).config().withDefaults())
+	c := newConn(s, nil, netip.Addr{})
+	msg := &kmsg.CreateTopicsRequest{Topics: []kmsg.CreateTopicsRequestTopic{
+		{Configs: []kmsg.CreateTopicsRequestTopicConfig{{Name: "tidewater.policy.rules"}}}}}
+	s.conns.mu.Lock()
+	s.conns.enter(c)
+	s.conns.mu.Unlock()
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	waits := false
+	handle := func(context.Context, *request) kmsg.Response {
+		waits = !s.limits.policies.Do(ended, c.client(), func() {})
+		return nil
+	}
+	c.handle(&exchange{api: &api{changes: true, handle: handle}, request: request{from: c, msg: msg}}, t.Context(), t.Context())
+	if !waits || s.limits.policies.Used() != 0 {
+		t.Errorf("a second change waits: %v; %d turns are left", waits, s.limits.policies.Used())
+	}
+}

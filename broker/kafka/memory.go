@@ -32,6 +32,7 @@ type limits struct {
 	kept       *fair.Limit  // bytes that connections keep between requests; nobody waits for them
 	building   *fair.Capped // answers of unknown size that are built at the same time
 	groups     *fair.Capped // requests that hold the lock of all groups, or wait for it
+	policies   *fair.Capped // requests that change the policy of a topic
 }
 
 const (
@@ -72,6 +73,7 @@ func newLimits(cfg *Config, pressed func()) limits {
 		kept:       bytes(memory.ConnectionBuffers, ownBytes),
 		building:   fair.NewTurns(turnsMax, turnsPerClient),
 		groups:     fair.NewTurns(turnsMax, turnsPerClient),
+		policies:   fair.NewTurns(turnsMax, 1),
 	}
 }
 

@@ -51,7 +51,7 @@ func (s *Settings) HashKeyIDs() ([]string, error) {
 }
 
 // checking lets CheckPolicy compile one rule at a time, because each can allocate 32 MiB. Producers
-// never wait for it.
+// never wait for it. broker/kafka lets one request of each user wait here, so users take turns.
 var checking sync.Mutex
 
 // CheckPolicy implements cluster.Config.CheckPolicy.
