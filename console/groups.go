@@ -65,8 +65,7 @@ func groupState(state string) tag {
 func (v *pageRequest) allGroups(client *kgo.Client) (rows []*groupRow, complete bool) {
 	ctx, stop := context.WithTimeout(v.ctx, partTimeout)
 	defer stop()
-	complete = true
-	seen := map[string]bool{}
+	seen, complete := map[string]bool{}, true
 	for _, shard := range client.RequestSharded(ctx, kmsg.NewPtrListGroupsRequest()) {
 		response, ok := shard.Resp.(*kmsg.ListGroupsResponse)
 		if shard.Err != nil || !ok {
@@ -92,7 +91,7 @@ func (v *pageRequest) listGroups(rs *report.Reports, topic string, choose func([
 	if err != nil {
 		return &groupList{Gap: explain(err).text}
 	}
-	list := &groupList{}
+	list, adm := &groupList{}, kadm.NewClient(client)
 	rows, complete := v.allGroups(client)
 	if !complete {
 		list.Gap = "A broker has not listed its groups, so some may be missing. They return when other brokers have taken them over."
@@ -107,13 +106,13 @@ func (v *pageRequest) listGroups(rs *report.Reports, topic string, choose func([
 	slices.SortFunc(rows, byLag)
 	if topic == "" {
 		list.Total, list.Rows = len(rows), choose(rows)
-		v.measureGroups(kadm.NewClient(client), list.Rows, rs.Topics(), "")
+		v.measureGroups(adm, list.Rows, rs.Topics(), "")
 	} else {
 		if len(rows) > topicGroupsMax {
 			rows, list.Gap = rows[:topicGroupsMax], fmt.Sprintf("Only the %s groups with the highest lag were searched.", formatCount(topicGroupsMax))
 		}
-		v.measureGroups(kadm.NewClient(client), rows, rs.Topics(), topic)
-		rows = slices.DeleteFunc(rows, func(g *groupRow) bool { return len(g.Topics) == 0 })
+		v.measureGroups(adm, rows, rs.Topics(), topic)
+		rows = slices.DeleteFunc(rows, func(g *groupRow) bool { return len(g.Topics) == 0 && !g.Lag.Partial })
 		list.Total, list.Rows = len(rows), choose(rows)
 	}
 	slices.SortFunc(list.Rows, byLag)
@@ -139,8 +138,12 @@ func (v *pageRequest) measureGroups(adm *kadm.Client, rows []*groupRow, topics m
 	for _, g := range rows {
 		ids = append(ids, g.ID)
 	}
-	fetched := adm.FetchManyOffsets(ctx, ids...)
-	for _, g := range rows {
+	const atOnce = 16 // the offsets of all groups can take hundreds of MiB
+	var fetched kadm.FetchOffsetsResponses
+	for i, g := range rows {
+		if i%atOnce == 0 {
+			fetched = adm.FetchManyOffsets(ctx, ids[i:min(i+atOnce, len(ids))]...)
+		}
 		offsets, ok := fetched[g.ID]
 		g.Lag = lag{Partial: !ok || offsets.Err != nil}
 		for _, name := range slices.Sorted(maps.Keys(offsets.Fetched)) {
