@@ -178,14 +178,14 @@ func (s *Shares) leave(goes func(Member, *session) bool) {
 		// because the offsets of a group without members can be set by hand.
 		delete(s.groups, group)
 		delete(s.payers, group)
-		for k, p := range s.byKey {
-			if k.Group != group {
-				continue
-			}
-			if p.left = true; !withLetters[p] {
-				delete(s.byKey, k)
-				p.charge.close()
-			}
+	}
+	for k, p := range s.byKey {
+		if len(gone[k.Group]) == 0 || s.groups[k.Group] > 0 {
+			continue
+		}
+		if p.left = true; !withLetters[p] {
+			delete(s.byKey, k)
+			p.charge.close()
 		}
 	}
 }
