@@ -3,7 +3,6 @@ package policy
 import (
 	"errors"
 	"fmt"
-	"regexp"
 	"regexp/syntax"
 
 	"cel.dev/cel-go/cel"
@@ -191,12 +190,10 @@ func (p *patternCompiler) compile(call interpreter.InterpretableCall, text strin
 		return nil, err
 	}
 	instructions := len(program.Inst)
-	if p.bytes += instructions*instructionBytes + runesOf(tree)*runeBytes; p.bytes > patternBytesMax {
+	if p.bytes += instructions*instructionBytes + regexcost.Runes(tree)*runeBytes; p.bytes > patternBytesMax {
 		return nil, errPatterns
 	}
-	// For a pattern that begins with ^, Go builds a second program, with a copy of the classes in each
-	// instruction. The empty group prevents that.
-	pattern, err := regexp.Compile("()" + text)
+	pattern, err := regexcost.Compile(text)
 	if err != nil {
 		return nil, err
 	}
@@ -210,12 +207,4 @@ func (p *patternCompiler) compile(call interpreter.InterpretableCall, text strin
 		}
 		return types.Bool(pattern.MatchString(string(in)))
 	}), nil
-}
-
-func runesOf(tree *syntax.Regexp) int {
-	n := cap(tree.Rune)
-	for _, sub := range tree.Sub {
-		n += runesOf(sub)
-	}
-	return n
 }

@@ -67,3 +67,20 @@ func Steps(e *syntax.Regexp) int {
 	}
 	return n
 }
+
+// Runes is how many runes the literals and classes of an expression keep in memory. Repetitions
+// share them.
+func Runes(e *syntax.Regexp) int {
+	n := cap(e.Rune)
+	for _, part := range e.Sub {
+		n += Runes(part)
+	}
+	return n
+}
+
+// Compile compiles a text that Parse has accepted, so that Steps and Runes bound its memory.
+func Compile(text string) (*regexp.Regexp, error) {
+	// For a pattern that begins with ^, Go builds a second program, with a copy of the classes in each
+	// instruction. The empty group prevents that.
+	return regexp.Compile("()" + text)
+}

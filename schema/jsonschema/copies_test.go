@@ -24,3 +24,28 @@ func TestCallWaitsForACopyOfALargeSchema(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+func TestValidatorKeepsNoValues(t *testing.T) {
+	v, err := NewValidator(`{"format":"regex"}`, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := v.Validate(t.Context(), []byte(`"a+"`)); err != nil || v.idle.Load().patterns["a+"] > 0 {
+		t.Errorf("error %v, patterns %v", err, v.idle.Load().patterns)
+	}
+}
+
+func TestValidatorLimitsPatternsItself(t *testing.T) {
+	if _, err := NewValidator(`{"pattern":"`+strings.Repeat(`\\pL`, classesMax+1)+`"}`, nil); err == nil {
+		t.Error("too many classes are accepted")
+	}
+	for text, want := range map[string]error{`(?i)[B-\\x{1e942}B-\\x{1e942}]`: ErrPattern, `^\\pL{1,200}$`: nil, `^a`: ErrMisfit} {
+		v, err := NewValidator(`{"pattern":"`+text+`"}`, nil)
+		if err == nil {
+			err = v.Validate(t.Context(), []byte(`"ba"`))
+		}
+		if !errors.Is(err, want) {
+			t.Errorf("%s: got %v, want %v", text, err, want)
+		}
+	}
+}

@@ -36,14 +36,22 @@ type patternCheck struct {
 	classes int
 }
 
+// count adds the cost of parsing a pattern, and returns an error above classesMax.
+func (c *patternCheck) count(text string) error {
+	if c.classes += strings.Count(strings.ToLower(text), `\p`) + regexcost.Folded(text)/foldedPerClass; c.classes > classesMax {
+		return fmt.Errorf(`more than %d classes such as \pL, or too many wide ranges after (?i), in one schema`, classesMax)
+	}
+	return nil
+}
+
 // compile rejects patterns that are invalid in every engine. JSON Schema uses ECMAScript syntax,
 // which has features that Go lacks, such as (?!…) and \u00e9. Those are accepted unchecked.
 func (c *patternCheck) compile(text string) (compiled.Regexp, error) {
 	if c.read[text] {
 		return pattern(text), nil
 	}
-	if c.classes += strings.Count(strings.ToLower(text), `\p`) + regexcost.Folded(text)/foldedPerClass; c.classes > classesMax {
-		return nil, fmt.Errorf(`more than %d classes such as \pL, or too many wide ranges after (?i), in one schema`, classesMax)
+	if err := c.count(text); err != nil {
+		return nil, err
 	}
 	var fault *syntax.Error
 	if _, err := regexcost.Parse(text); errors.Is(err, regexcost.ErrFolded) {
@@ -70,10 +78,10 @@ type matcher struct {
 func (c *comparison) matches(p compiled.Regexp, name string) (match, known bool) {
 	m, ok := c.matchers[p.String()]
 	if !ok {
-		if tree, err := syntax.Parse(p.String(), syntax.Perl); err == nil {
-			m.instructions = instructions(tree)
+		if n, err := weigh(p.String()); err == nil {
+			m.instructions = n
 			if c.spend(50 * m.instructions) {
-				m.expression, _ = regexp.Compile(p.String())
+				m.expression, _ = regexcost.Compile(p.String())
 			}
 		}
 		c.matchers[p.String()] = m
@@ -84,14 +92,12 @@ func (c *comparison) matches(p compiled.Regexp, name string) (match, known bool)
 	return m.expression.MatchString(name), true
 }
 
-// instructions estimates the size of an expression with its repetitions expanded.
-func instructions(tree *syntax.Regexp) int {
-	n := 1 + len(tree.Rune)
-	for _, sub := range tree.Sub {
-		n += instructions(sub)
+// weigh estimates the size of a compiled pattern, in instructions.
+func weigh(text string) (int, error) {
+	const runesPerInstruction = 16
+	tree, err := regexcost.Parse(text)
+	if err != nil {
+		return 0, err
 	}
-	if tree.Op == syntax.OpRepeat {
-		n *= max(tree.Min, tree.Max, 1)
-	}
-	return n
+	return regexcost.Steps(tree) + regexcost.Runes(tree)/runesPerInstruction, nil
 }

@@ -6,14 +6,13 @@ import (
 	"encoding/json"
 	"errors"
 	"reflect"
-	"regexp"
-	"regexp/syntax"
 	"runtime"
 	"sync"
 	"sync/atomic"
 
 	compiled "github.com/santhosh-tekuri/jsonschema/v6"
 
+	"tidewater/internal/regexcost"
 	"tidewater/schema/language"
 )
 
@@ -75,6 +74,7 @@ type validation struct {
 	instructions int
 	size         compileCost
 	patterns     map[string]int // how often the compiler has read each
+	check        patternCheck
 }
 
 // validationAbort is the panic that ends a validation.
@@ -102,8 +102,8 @@ func (v *validation) memoryBytes() int {
 	for text, uses := range v.patterns {
 		if len(text) > parsedBytesMax || n >= instructionsMax {
 			n = instructionsMax // parsing a long pattern takes much memory itself
-		} else if tree, err := syntax.Parse(text, syntax.Perl); err == nil {
-			n += uses * instructions(tree)
+		} else if size, err := weigh(text); err == nil {
+			n += uses * size
 		}
 	}
 	// About half of the weight stands for errors and pointers that only the compiler holds.
@@ -119,10 +119,7 @@ func (v *Validator) take() (one *validation, err error) {
 	}
 	one = &validation{patterns: map[string]int{}}
 	compiler := compiled.NewCompiler()
-	compiler.UseRegexpEngine(func(text string) (compiled.Regexp, error) {
-		one.patterns[text]++
-		return &countedPattern{text: text, of: one}, nil
-	})
+	compiler.UseRegexpEngine(one.readPattern)
 	// A vocabulary gets to see the parts that only a $dynamicRef leads to.
 	var parts []*compiled.Schema
 	compiler.AssertVocabs()
@@ -143,6 +140,21 @@ func (v *Validator) take() (one *validation, err error) {
 	}
 	eachPart(reflect.ValueOf(parts), map[*compiled.Schema]bool{}, one.count)
 	return one, nil
+}
+
+// readPattern is the compiler's engine for regular expressions.
+func (v *validation) readPattern(text string) (compiled.Regexp, error) {
+	// During a call, the text is a value with the format regex, which must not stay in memory.
+	if v.ctx == nil {
+		// A schema that was produced to the registry's topic has not passed Parse.
+		if v.patterns[text] == 0 {
+			if err := v.check.count(text); err != nil {
+				return nil, err
+			}
+		}
+		v.patterns[text]++
+	}
+	return &countedPattern{text: text, of: v}, nil
 }
 
 // eachPart calls visit once for each schema that the exported fields of a value lead to.
@@ -289,14 +301,14 @@ func (p *countedPattern) String() string { return p.text }
 // MatchString implements compiled.Regexp.
 func (p *countedPattern) MatchString(s string) bool {
 	if p.expression == nil {
-		tree, err := syntax.Parse(p.text, syntax.Perl)
+		size, err := weigh(p.text)
 		if err != nil {
 			panic(validationAbort{ErrPattern})
 		}
-		if p.instructions = instructions(tree); p.of.instructions+p.instructions > instructionsMax {
+		if p.instructions = size; p.of.instructions+p.instructions > instructionsMax {
 			panic(validationAbort{ErrWork})
 		}
-		if p.expression, err = regexp.Compile(p.text); err != nil {
+		if p.expression, err = regexcost.Compile(p.text); err != nil {
 			panic(validationAbort{ErrPattern})
 		}
 		p.of.instructions += p.instructions
