@@ -148,3 +148,16 @@ func TestCompiledRulesShareALimit(t *testing.T) {
 	}
 	runtime.KeepAlive(policies)
 }
+
+// Each level of JSON within strings grows by almost the limit, before the next level is read.
+func TestEmbeddedDocumentsShareTheLimitOfGrowth(t *testing.T) {
+	w := newWorld(t)
+	p := w.masks(`a: replace "` + strings.Repeat("x", 480) + `"`)
+	value := "[]"
+	for range 9 {
+		value = fmt.Sprintf("[%q,%q]", `{"a":[`+strings.Repeat("0,", 16_000)+`0]}`, value)
+	}
+	if n := allocated(func() { w.want(p, valued(value), "too large with the masks") }); n > 200<<20 {
+		t.Errorf("the masks allocate %d bytes", n)
+	}
+}

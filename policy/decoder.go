@@ -110,6 +110,8 @@ type decoder struct {
 	connect connectSchemas
 	// embeddedBytes is 0, unless in is JSON within a string: see embeddedBytesMax.
 	embeddedBytes int
+	// grownBytes is what masks have added so far to the documents that enclose in.
+	grownBytes int
 	// repeated is set if an object has two fields with the same name.
 	repeated bool
 	isJSON   bool
@@ -214,7 +216,7 @@ func (d *decoder) closeNamed(at int) {
 // place. Cuts come in the order of in, and do not overlap.
 func (d *decoder) cut(from, to int) {
 	d.out, d.copied = append(d.out, d.in[d.copied:from]...), to
-	if len(d.out) > len(d.in)+growthBytesMax {
+	if d.grownBytes+len(d.out) > len(d.in)+growthBytesMax {
 		d.out, d.misfit = d.out[:0], errGrown
 	}
 }

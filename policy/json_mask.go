@@ -162,7 +162,7 @@ func (d *decoder) maskEmbedded(text string, p maskPosition) (masked string, chan
 	// The inner nodes follow those of the value for a moment, so one limit covers both.
 	at := len(d.nodes)
 	inner := decoder{Reader: serde.Reader{Data: []byte(text)}, ctx: d.ctx, in: text, nodes: d.nodes, masker: d.masker,
-		embeddedBytes: d.embeddedBytes + len(text)}
+		embeddedBytes: d.embeddedBytes + len(text), grownBytes: d.grownBytes + max(len(d.out)-d.copied, 0)}
 	switch err := inner.json(); {
 	case err == nil:
 		inner.maskJSON(int32(at), p)
@@ -177,6 +177,9 @@ func (d *decoder) maskEmbedded(text string, p maskPosition) (masked string, chan
 	}
 	clear(inner.nodes[at:])
 	d.nodes = inner.nodes[:at]
+	if d.misfit != nil {
+		return "", false
+	}
 	return string(inner.out), changed
 }
 
