@@ -14,6 +14,8 @@ const (
 	// a megabyte have some tens of thousands of pairs of types.
 	pairsMax           = 200_000
 	comparisonStepsMax = 20_000_000
+	// nameBytesPerStep is how many bytes of a name count as a further step.
+	nameBytesPerStep = 128
 )
 
 // comparison finds out whether a reader's schema can read what was written with a writer's, by the
@@ -74,6 +76,14 @@ func (c *comparison) path() string {
 	return strings.Join(names, "")
 }
 
+// stepsFor returns the steps that it takes to hash or scan names.
+func stepsFor(names ...string) (n int) {
+	for _, name := range names {
+		n += 1 + len(name)/nameBytesPerStep
+	}
+	return n
+}
+
 func reasonOf(kind, format string, args ...any) *language.Reason {
 	return &language.Reason{Kind: kind, Text: fmt.Sprintf(format, args...)}
 }
@@ -103,7 +113,7 @@ func (c *comparison) types(r, w *Type) *language.Reason {
 // same full name, then one with the same short name, then a wider type.
 func (c *comparison) branch(r, w *Type) *language.Reason {
 	for _, b := range r.Branches {
-		if c.steps += 1 + len(b.Aliases); c.steps > comparisonStepsMax {
+		if c.steps += (1+len(b.Aliases))*stepsFor(w.Name) + len(b.Name)/nameBytesPerStep; c.steps > comparisonStepsMax {
 			return nil // compare reports the limit
 		}
 	}
@@ -161,7 +171,7 @@ func (c *comparison) sameKind(r, w *Type) *language.Reason {
 }
 
 func (c *comparison) symbols(r, w *Type) *language.Reason {
-	c.steps += len(r.Symbols) + len(w.Symbols)
+	c.steps += stepsFor(r.Symbols...) + stepsFor(w.Symbols...)
 	known := map[string]bool{}
 	for _, s := range r.Symbols {
 		known[s] = true
@@ -175,13 +185,13 @@ func (c *comparison) symbols(r, w *Type) *language.Reason {
 }
 
 func (c *comparison) records(r, w *Type) *language.Reason {
-	c.steps += len(r.Fields) + len(w.Fields)
 	written := make(map[string]*Field, len(w.Fields))
 	for _, f := range w.Fields {
+		c.steps += stepsFor(f.Name)
 		written[f.Name] = f
 	}
 	for _, f := range r.Fields {
-		c.steps += len(f.Aliases)
+		c.steps += stepsFor(f.Name) + stepsFor(f.Aliases...)
 		from := written[f.Name]
 		for _, a := range f.Aliases {
 			other := written[a]
