@@ -241,9 +241,14 @@ func (r *Registry) places(req *http.Request) (out []subjectVersion, err error) {
 	var incomplete error
 	collect := func(s *state, fits func(id int) bool) {
 		incomplete = s.incomplete
-		for _, name := range s.names(c.deleted) {
+		// Any producer can make a policy ask for one subject, so that must not sort all of them.
+		names := []string{only}
+		if only == "" {
+			names = s.names(c.deleted)
+		}
+		for _, name := range names {
 			for _, v := range s.find(name, c.deleted) {
-				if fits(v.ID) && (only == "" || only == name) {
+				if fits(v.ID) {
 					out = append(out, subjectVersion{name, v.Version})
 				}
 			}

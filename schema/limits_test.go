@@ -72,3 +72,19 @@ func TestLargeDeletionIsWrittenInBatches(t *testing.T) {
 		t.Errorf("%d batches, want 2", n)
 	}
 }
+
+// A schema can have 40,000 indirect references, and each is searched under the lock of the state.
+func TestSearchForAVersionCopiesNothing(t *testing.T) {
+	s := newState(0)
+	of := s.subject("s")
+	for i := range 100 {
+		of.versions = append(of.versions, &Version{Version: i + 1, Deleted: i == 99})
+	}
+	if n := testing.AllocsPerRun(10, func() {
+		if s.version("s", latest, true).Version != 99 || s.version("s", 100, false) != nil || s.version("s", 100, true) == nil {
+			t.Error("wrong version")
+		}
+	}); n > 0 {
+		t.Errorf("%v allocations", n)
+	}
+}

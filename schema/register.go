@@ -132,18 +132,20 @@ const latest = -1
 
 // version returns a version of a subject, nil if there is none.
 func (s *state) version(name string, number int, deleted bool) *Version {
-	versions := s.find(name, deleted)
-	if number == latest {
-		if versions = s.find(name, false); len(versions) == 0 {
-			return nil
-		}
-		return versions[len(versions)-1]
-	}
-	i := slices.IndexFunc(versions, func(v *Version) bool { return v.Version == number })
-	if i < 0 {
+	of := s.subjects[name]
+	if of == nil {
 		return nil
 	}
-	return versions[i]
+	if number == latest {
+		for _, v := range slices.Backward(of.versions) {
+			if !v.Deleted {
+				return v
+			}
+		}
+	} else if i, found := of.place(number); found && (deleted || !of.versions[i].Deleted) {
+		return of.versions[i]
+	}
+	return nil
 }
 
 // match checks whether the subject has the same schema in the form that another registry wrote. If

@@ -189,8 +189,12 @@ func (s *state) forget(name string) {
 
 // clear removes the softly deleted versions of a subject, or with nil those of all subjects.
 func (s *state) clear(only *string) {
-	for name, of := range s.subjects {
-		if only != nil && *only != name {
+	subjects := s.subjects
+	if only != nil {
+		subjects = map[string]*subject{*only: s.subjects[*only]}
+	}
+	for name, of := range subjects {
+		if of == nil {
 			continue
 		}
 		of.versions = slices.DeleteFunc(slices.Clone(of.versions), func(v *Version) bool {
@@ -298,7 +302,7 @@ func (s *state) deleteUpTo(name string, number int) {
 	of := s.subject(name)
 	versions := slices.Clone(of.versions)
 	for i, v := range versions {
-		if v.Version <= number {
+		if v.Version <= number && !v.Deleted {
 			gone := *v
 			gone.Deleted = true
 			versions[i] = &gone
