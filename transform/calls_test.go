@@ -1,11 +1,14 @@
 package transform
 
 import (
+	"context"
+	"errors"
 	"strings"
 	"testing"
 	"time"
 
 	"tidewater/transform/api"
+	"tidewater/transform/guest"
 )
 
 func TestCallIsCountedBeforeItIsDecoded(t *testing.T) {
@@ -26,6 +29,16 @@ func TestMissingFilterIsAProblem(t *testing.T) {
 
 func TestNoMemoryTurnsTransformsOff(t *testing.T) {
 	if _, err := newSlots(0).acquire(t.Context(), waiter{}, 1); err == nil || !strings.Contains(err.Error(), "turned off") {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestUserHasOneCallToTheRegistryAtATime(t *testing.T) {
+	c := &client{s: NewService()}
+	defer c.s.schemaCalls.Reserve(t.Context(), c.fairClient(), 1).Release()
+	ctx, stop := context.WithCancel(t.Context())
+	stop()
+	if err := c.readSchemas(ctx, "GET", "/", nil, nil); !errors.Is(err, guest.ErrUnavailable) {
 		t.Errorf("got %v", err)
 	}
 }

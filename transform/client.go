@@ -13,6 +13,7 @@ import (
 
 	"tidewater/broker/cluster"
 	"tidewater/broker/loopback"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/record"
 	"tidewater/security/auth"
 )
@@ -41,6 +42,9 @@ func (s *Service) newClient(who auth.Client, transform string) *client {
 	})
 	return c
 }
+
+// fairClient returns the user whose turns the client takes.
+func (c *client) fairClient() fair.Client { return fair.Client{User: string(c.who.Principal)} }
 
 func (c *client) throttledUntil() time.Time { return time.Unix(0, c.throttled.Load()) }
 

@@ -81,9 +81,11 @@ func (c *caller) describe(ctx context.Context) error {
 	if z := c.s.cfg.Authorizer; z == nil || z.Administers(&c.who) || c.who.Principal == t.User.Principal && z.MayDeploy(&c.who, t.Name) {
 		out.Env = t.Env
 		if t.Language == string(guest.JavaScript) {
-			if code, _ := c.loadCode(ctx, t); len(code) <= scriptBytesMax {
-				out.Script = string(code)
-			}
+			c.s.sources.Do(ctx, c.fairClient(), func() {
+				if code, _ := c.loadCode(ctx, t); len(code) <= scriptBytesMax {
+					out.Script = string(code)
+				}
+			})
 		}
 	}
 	c.resp.Transforms = []api.Transform{out}

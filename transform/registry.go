@@ -44,6 +44,11 @@ func (c *client) askRegistry(ctx context.Context, o auth.Operation, method, path
 	if !c.s.allows(&c.who, o, schema.Topic) {
 		return denied("%s lacks a right on the topic %s, where schemas are", c.who.Principal, schema.Topic)
 	}
+	turn := c.s.schemaCalls.Reserve(ctx, c.fairClient(), 1)
+	if turn == nil {
+		return fmt.Errorf("%w: %w", guest.ErrUnavailable, ctx.Err())
+	}
+	defer turn.Release()
 	var body []byte
 	if in != nil {
 		body, _ = json.Marshal(in) // a schema has only texts and numbers

@@ -65,6 +65,9 @@ type Service struct {
 	// deploys and tests limit the calls that run code. A test takes longer, and must not delay a
 	// deploy.
 	deploys, tests *fair.Limit
+	// sources limits the descriptions that unpack code, and schemaCalls the requests to the registry.
+	// Each can take tens of MiB. A user has one turn of each.
+	sources, schemaCalls *fair.Capped
 
 	open atomic.Bool // the fields above are set
 	wake chan struct{}
@@ -85,11 +88,13 @@ const (
 	guardEvery = 10 * time.Second
 
 	largeBatchesMax, deploysMax, testsMax = 2, 2, 1
+	sourcesMax, schemaCallsMax            = 2, 4
 )
 
 // NewService returns a Service that refuses calls until Open.
 func NewService() *Service {
-	return &Service{wake: make(chan struct{}, 1), runners: map[string]*runner{}, histories: map[string]*history{}}
+	return &Service{wake: make(chan struct{}, 1), runners: map[string]*runner{}, histories: map[string]*history{},
+		sources: fair.NewTurns(sourcesMax, 1), schemaCalls: fair.NewTurns(schemaCallsMax, 1)}
 }
 
 // Open connects the service with its broker. Call it once, before Run.

@@ -60,7 +60,7 @@ func (p *Program) Check() error {
 	size := 0
 	for name, value := range p.Env {
 		if name == "" || strings.ContainsAny(name, "=\x00") || strings.Contains(value, "\x00") {
-			return fmt.Errorf("the environment variable %q is not valid: it needs a name without =, and no zero bytes", name)
+			return fmt.Errorf("the environment variable %.100q is not valid: it needs a name without =, and no zero bytes", name)
 		}
 		size += len(name) + len(value)
 	}

@@ -30,11 +30,12 @@ type Registry struct {
 	// id that only this Registry knows.
 	Register func(ctx context.Context, subject, path string, in any) error
 
-	invented []guest.Schema // have the ids from math.MaxInt32 downwards
+	invented      []guest.Schema // have the ids from math.MaxInt32 downwards
+	inventedBytes int
 }
 
-// inventedMax limits the schemas that a Registry without Register remembers.
-const inventedMax = 32
+// inventedMax and inventedBytesMax limit the schemas that a Registry without Register remembers.
+const inventedMax, inventedBytesMax = 32, 8 << 20
 
 // types are the names of guest.Schema.Type. The registry omits the first.
 var types = []string{"AVRO", "PROTOBUF", "JSON"}
@@ -112,10 +113,15 @@ func (r *Registry) Create(ctx context.Context, subject string, s guest.Schema) (
 func (r *Registry) invent(s guest.Schema) (guest.SubjectSchema, error) {
 	i := slices.IndexFunc(r.invented, func(known guest.Schema) bool { return known.Type == s.Type && known.Definition == s.Definition })
 	if i < 0 {
-		if i = len(r.invented); i == inventedMax {
-			return guest.SubjectSchema{}, fmt.Errorf("a test can create at most %d schemas", inventedMax)
+		size := r.inventedBytes + len(s.Definition)
+		for _, ref := range s.References {
+			size += len(ref.Name) + len(ref.Subject)
 		}
-		r.invented = append(r.invented, s)
+		if i = len(r.invented); i == inventedMax || size > inventedBytesMax {
+			return guest.SubjectSchema{}, fmt.Errorf("a test can create at most %d schemas, with %d MiB together: register them first",
+				inventedMax, inventedBytesMax>>20)
+		}
+		r.invented, r.inventedBytes = append(r.invented, s), size
 	}
 	return guest.SubjectSchema{Schema: s, ID: int32(math.MaxInt32 - i), Version: 1}, nil
 }
