@@ -16,6 +16,7 @@ import (
 	"tidewater/broker/peer"
 	"tidewater/internal/clientnet"
 	"tidewater/internal/httpserver"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/loop"
 	"tidewater/schema"
 	"tidewater/security/auth"
@@ -33,6 +34,8 @@ const (
 	// timeout limits a request, elections included. The leader is asked again after pause.
 	timeout = 20 * time.Second
 	pause   = 100 * time.Millisecond
+	// turnsPerUser limits the concurrent requests of a user that may parse a schema.
+	turnsPerUser = 2
 )
 
 // Security is how clients of the HTTP API show who they are, and what they may do. The zero value
@@ -86,8 +89,9 @@ func (s *server) do(ctx context.Context, w http.ResponseWriter, r *http.Request)
 	if err != nil {
 		return a, func() {}, err
 	}
-	if err = s.admit(r); err == nil { // after the memory is reserved: to check a password is work, whoever asks for it
-		a, err = s.forward(ctx, w, r)
+	who, err := s.admit(r) // after the memory is reserved: to check a password is work, whoever asks for it
+	if err == nil {
+		a, err = s.forward(ctx, w, r, who)
 	}
 	// The client may read slowly. An answer that waited for memory would take it already.
 	if more := int64(len(a.Body)) - size; more > 0 && !share.TryTake(more) {
@@ -97,7 +101,7 @@ func (s *server) do(ctx context.Context, w http.ResponseWriter, r *http.Request)
 }
 
 // forward has the leader answer, whoever that becomes.
-func (s *server) forward(ctx context.Context, w http.ResponseWriter, r *http.Request) (schema.Answer, error) {
+func (s *server) forward(ctx context.Context, w http.ResponseWriter, r *http.Request, who auth.Principal) (schema.Answer, error) {
 	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(bodyWithin)) // every connection here has one
 	var body strings.Builder
 	if _, err := io.Copy(&body, http.MaxBytesReader(w, r.Body, bodyMax)); err != nil {
@@ -110,7 +114,7 @@ func (s *server) forward(ctx context.Context, w http.ResponseWriter, r *http.Req
 		request[3] = "yes"
 	}
 	for {
-		a, err := s.ask(ctx, request)
+		a, err := s.askInTurn(ctx, r, who, request)
 		if !askAgain(r.Method, a, err) {
 			return a, err
 		}
@@ -118,6 +122,23 @@ func (s *server) forward(ctx context.Context, w http.ResponseWriter, r *http.Req
 			return a, err
 		}
 	}
+}
+
+// askInTurn is ask, but a request that may parse a schema first waits for a turn of its user. The
+// leader parses in the order of arrival, so one user must not fill that queue.
+func (s *server) askInTurn(ctx context.Context, r *http.Request, who auth.Principal, request []string) (schema.Answer, error) {
+	if r.Method == http.MethodPost || r.URL.Query().Has("format") {
+		client := fair.Client{Address: clientnet.Addr(r.RemoteAddr)}
+		if who != auth.Anonymous {
+			client.User = string(who)
+		}
+		turn := s.turns.Reserve(ctx, client, 1)
+		if turn == nil {
+			return schema.Answer{}, fmt.Errorf("wait for other requests of this user: %w", ctx.Err())
+		}
+		defer turn.Release()
+	}
+	return s.ask(ctx, request)
 }
 
 // askAgain says whether a request goes to the leader once more. Where the connection was lost
@@ -152,24 +173,24 @@ func (s *Security) Identify(listener string, r *http.Request) (auth.Client, erro
 }
 
 // admit says who asks, and refuses what it may not do.
-func (s *server) admit(r *http.Request) error {
+func (s *server) admit(r *http.Request) (auth.Principal, error) {
 	who, err := s.security.Identify("registry", r)
 	if err != nil {
-		return &schema.Error{Code: auth.HTTPStatus(err), Text: fmt.Sprintf("Log in with user and password, as to Kafka: %v", err)}
+		return "", &schema.Error{Code: auth.HTTPStatus(err), Text: fmt.Sprintf("Log in with user and password, as to Kafka: %v", err)}
 	}
 	if err := auditlog.AdmitHTTP(r); err != nil {
-		return &schema.Error{Code: http.StatusTooManyRequests, Text: err.Error()}
+		return "", &schema.Error{Code: http.StatusTooManyRequests, Text: err.Error()}
 	}
 	if s.security.Authorizer == nil {
-		return nil
+		return who.Principal, nil
 	}
 	what, word := auth.Read, "Read"
 	if s.here.Writes(r) {
 		what, word = auth.Write, "Write"
 	}
 	if !s.security.Authorizer.Allows(s.security.Authorizer.Rules(), &who, what, auth.Topic, schema.Topic) {
-		return &schema.Error{Code: http.StatusForbidden, Text: fmt.Sprintf("%s needs an ACL for the operation %s on the topic %s, where schemas are",
+		return "", &schema.Error{Code: http.StatusForbidden, Text: fmt.Sprintf("%s needs an ACL for the operation %s on the topic %s, where schemas are",
 			who.Principal, word, schema.Topic)}
 	}
-	return nil
+	return who.Principal, nil
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"net/http"
 	"net/url"
 	"strings"
@@ -12,6 +13,7 @@ import (
 
 	"tidewater/broker/cluster"
 	"tidewater/broker/peer/rpc"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/limit/memory"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
@@ -50,6 +52,7 @@ type Registry struct {
 	cfg    Config
 	here   *schema.Registry // answers if this broker leads the topic
 	memory *requestMemory
+	turns  *fair.Capped // see askInTurn
 }
 
 // New returns the registry of a broker.
@@ -57,6 +60,8 @@ func New(cfg Config) *Registry {
 	r := &Registry{Cache: serde.NewCache(time.Now, serde.SchemaBytesMax), cfg: cfg, memory: newMemory(cfg.Memory)}
 	cfg.Memory.Track(memory.CompiledSchemas, r.Cache.Bytes)
 	cfg.Memory.Shrinkable(memory.CompiledSchemas, r.Cache.Resize)
+	r := &Registry{Cache: serde.NewCache(time.Now, serde.SchemaBytesMax), cfg: cfg, memory: newMemory(cfg.Memory),
+		turns: fair.NewTurns(math.MaxInt32, turnsPerUser)}
 	r.here = schema.New(schema.Config{Incarnation: cfg.Incarnation, Log: r.log, Create: r.create, Now: time.Now, Logger: cfg.Log, Memory: cfg.Memory})
 	return r
 }
