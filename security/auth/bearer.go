@@ -36,8 +36,19 @@ var ErrUnknownKey = errors.New("token is signed with an unknown key")
 // tokenLeeway is how far the provider's clock may differ.
 const tokenLeeway = 30 * time.Second
 
+const (
+	// tokenBytesMax limits a token, whose header is decoded before its signature is checked. One with
+	// groupsBytesMax of groups has about 25 KiB.
+	tokenBytesMax = 64 << 10
+	// reasonBytesMax limits the error that an exchange keeps, which can quote the token's header.
+	reasonBytesMax = 512
+)
+
 // Check returns the user of a token, and until when it is valid.
 func (r *TokenRules) Check(token string, keys *jose.JSONWebKeySet, now time.Time) (*Login, error) {
+	if len(token) > tokenBytesMax {
+		return nil, fmt.Errorf("%w: the token has more than %d bytes: let the provider list fewer claims", ErrDenied, tokenBytesMax)
+	}
 	parsed, err := jwt.ParseSigned(token, TokenAlgorithms)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrDenied, err)
@@ -102,6 +113,9 @@ func (b *bearer) Step(said []byte) ([]byte, *Login, error) {
 		return nil, nil, err
 	}
 	b.refused = err
+	if reason := err.Error(); len(reason) > reasonBytesMax {
+		b.refused = fmt.Errorf("%w: %s", ErrDenied, reason[:reasonBytesMax])
+	}
 	answer, _ := json.Marshal(map[string]string{"status": "invalid_token"}) // only strings, so it never fails
 	return answer, nil, nil
 }
@@ -114,7 +128,7 @@ func bearerToken(said string) (string, error) {
 	if !ok || !strings.HasPrefix(header, "n,") {
 		return "", fmt.Errorf("%w: invalid OAUTHBEARER message", ErrDenied)
 	}
-	for _, pair := range strings.Split(rest, "\x01") {
+	for pair := range strings.SplitSeq(rest, "\x01") {
 		if value, ok := strings.CutPrefix(pair, "auth="); ok {
 			if kind, token, _ := strings.Cut(value, " "); strings.EqualFold(kind, "Bearer") && token != "" {
 				return strings.TrimSpace(token), nil

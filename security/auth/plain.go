@@ -19,7 +19,7 @@ func (p *plain) User() string { return p.user }
 
 // Step implements Exchange.
 func (p *plain) Step(said []byte) ([]byte, *Login, error) {
-	fields := bytes.Split(said, []byte{0})
+	fields := bytes.SplitN(said, []byte{0}, 4)
 	if len(fields) != 3 || len(fields[1]) == 0 || len(fields[2]) == 0 {
 		return nil, nil, fmt.Errorf("%w: want authorization id, user and password, with a zero byte between them", ErrDenied)
 	}

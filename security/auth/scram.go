@@ -36,6 +36,10 @@ type scram struct {
 // nonceBytes is our part of a nonce, before it is written as text.
 const nonceBytes = 24
 
+// scramBytesMax limits a client's message. A connection keeps up to three copies of the first one,
+// outside all pools. Real messages have about 100 bytes and the user's name.
+const scramBytesMax = 4 << 10
+
 // User implements Exchange.
 func (s *scram) User() string { return s.user }
 
@@ -44,6 +48,9 @@ func (s *scram) Step(said []byte) (answer []byte, login *Login, err error) {
 	switch {
 	case s.over:
 		return nil, nil, fmt.Errorf("%w: the SCRAM exchange has ended", ErrDenied)
+	case len(said) > scramBytesMax:
+		s.over = true
+		return nil, nil, fmt.Errorf("%w: the SCRAM message has more than %d bytes: use a shorter name or nonce", ErrDenied, scramBytesMax)
 	case s.nonce == "":
 		answer, err = s.first(string(said))
 	default:
