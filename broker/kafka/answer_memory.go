@@ -63,8 +63,8 @@ func (s *Server) answerEstimate(x *exchange) int {
 	return min(n, int(s.limits.answers.Max()/4)+1)
 }
 
-// storedBytes returns how much of a group's state an answer repeats; 0 if that is too little to
-// count. The answer only refers to that state until it is encoded.
+// storedBytes returns how much of the state of groups or topics an answer repeats; 0 if that is too
+// little to count. The answer only refers to that state until it is encoded.
 func storedBytes(resp kmsg.Response) (n int) {
 	switch m := resp.(type) {
 	case *kmsg.JoinGroupResponse:
@@ -73,11 +73,29 @@ func storedBytes(resp kmsg.Response) (n int) {
 		}
 	case *kmsg.SyncGroupResponse:
 		n = len(m.MemberAssignment)
+	case *kmsg.DescribeConfigsResponse:
+		n = longValuesBytes(m)
 	}
 	if n <= outKeptBytes {
 		return 0
 	}
 	return n
+}
+
+// longValuesBytes returns the memory for an answer whose values exceed its estimate; otherwise 0.
+func longValuesBytes(m *kmsg.DescribeConfigsResponse) int {
+	n, estimate := 0, len(m.Resources)*answerResourceBytes
+	for _, r := range m.Resources {
+		for _, c := range r.Configs {
+			if c.Value != nil {
+				n += len(*c.Value) * (1 + min(len(c.ConfigSynonyms), 1)) // the first synonym repeats it
+			}
+		}
+	}
+	if n <= estimate {
+		return 0
+	}
+	return n + estimate
 }
 
 // partitionsOf counts the partitions that a Metadata request asks for.

@@ -194,3 +194,13 @@ func pools(sizes memory.Sizes) *memory.Budget { return memory.New(memory.Covered
 func requestPools(bytes int64) *memory.Budget {
 	return pools(memory.Sizes{memory.Requests: bytes, memory.SmallRequests: bytes / 2, memory.DecodedRequests: bytes / 2, memory.Logins: bytes / 16})
 }
+
+func TestLongPropertiesCountBeforeTheyAreEncoded(t *testing.T) {
+	value := string(make([]byte, 1<<20))
+	resp := &kmsg.DescribeConfigsResponse{Resources: []kmsg.DescribeConfigsResponseResource{
+		{Configs: []kmsg.DescribeConfigsResponseResourceConfig{{Value: &value}, {}}},
+	}}
+	if n := storedBytes(resp); n < len(value) {
+		t.Errorf("a value of %d bytes counts as %d", len(value), n)
+	}
+}

@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"slices"
 	"sync/atomic"
@@ -129,11 +128,18 @@ func (c *conn) receiveToken(ctx context.Context) (*exchange, error) {
 		return nil, fmt.Errorf("%w: a login's token claims %d bytes", errMalformed, size)
 	}
 	c.br.Discard(4) // cannot fail: the bytes were peeked
+	// The token takes its memory like a request. GSSAPI also has an empty one.
+	if err := c.begin(ctx, max(size, 1)); err != nil {
+		return nil, err
+	}
 	token := make([]byte, size)
-	if _, err := io.ReadFull(c.br, token); err != nil {
+	c.stepLeft = 0
+	if _, err := c.fill(token); err != nil {
+		c.reading.release()
 		return nil, noEOF(err)
 	}
 	answer, err := c.step(token)
+	c.reading.release()
 	if err != nil {
 		// Delay the answer to the failed login. It is the last answer of the connection.
 		_ = loop.Sleep(ctx, c.login.hold)
