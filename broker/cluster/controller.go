@@ -87,6 +87,7 @@ type Controller struct {
 	caught  catchUpTimes // of the controller's replicas
 	measure stateSize
 	parsed  parsedSettings
+	turns   userTurns
 	// roomBytes is stateBytesMax, except in tests.
 	roomBytes int64
 
@@ -116,7 +117,7 @@ func Open(cfg Config) (*Controller, error) {
 	// Do not release what the store has at the start: the log may not know yet that these entries are
 	// committed.
 	c := &Controller{cfg: cfg, store: st, machine: newMachine(st, state), released: state.v.applied, roomBytes: stateBytesMax, ownSecret: own,
-		slots: make(chan struct{}, requestsMax), out: make(chan struct{})}
+		slots: make(chan struct{}, requestsMax), out: make(chan struct{}), turns: newUserTurns()}
 	c.followPeers()
 	return c, nil
 }
@@ -187,33 +188,59 @@ const conflictsMax = 32
 // change plans a change and proposes it, again and again until the state has not changed between
 // plan and apply.
 func (c *Controller) change(ctx context.Context, validateOnly bool, plan func(planner) (Command, error)) (any, error) {
+	by := requesterOf(ctx)
+	turn, err := by.await(ctx, c.turns.planning)
+	if err != nil {
+		return nil, err
+	}
+	defer turn.Release()
 	for range conflictsMax {
 		if err := c.catchUp(ctx); err != nil {
 			return nil, err
 		}
 		p := c.plan()
-		p.by = requesterOf(ctx)
+		p.by = by
 		cmd, err := plan(p)
-		if err == nil {
-			err = c.checkRoom(cmd, p.by)
-		}
-		if err == nil && c.cfg.stoppedFor(cmd) && (validateOnly || !revokes(cmd)) {
-			err = c.cfg.refusal()
-		}
-		if err != nil || validateOnly {
+		if err != nil {
 			return nil, err
 		}
-		result, err := c.do(ctx, cmd)
-		// This check comes after the view shows the change. So the view that a stopped broker names in its
-		// answer to the promote has every change that the broker confirms.
-		if err == nil && c.cfg.stoppedFor(cmd) {
-			return nil, unconfirmed(cmd)
-		}
-		if !errors.Is(err, ErrConflict) {
+		if result, err := c.proposeWithinLimits(ctx, cmd, by, validateOnly); !errors.Is(err, ErrConflict) {
 			return result, err
 		}
 	}
 	return nil, fmt.Errorf("%w, %d times", ErrConflict, conflictsMax)
+}
+
+// proposeWithinLimits proposes a planned command, if the cluster has room for it.
+func (c *Controller) proposeWithinLimits(ctx context.Context, cmd Command, by requester, validateOnly bool) (any, error) {
+	turn, err := by.await(ctx, c.turns.proposing)
+	if err != nil {
+		return nil, err
+	}
+	defer turn.Release()
+	if by.user {
+		// Other changes may have used the room since the plan.
+		err = planner{cfg: &c.cfg, v: c.View(), by: by}.checkPartitions(cmd)
+		var stop context.CancelFunc
+		ctx, stop = withGrace(ctx)
+		defer stop()
+	}
+	if err == nil {
+		err = c.checkRoom(cmd, by)
+	}
+	if err == nil && c.cfg.stoppedFor(cmd) && (validateOnly || !revokes(cmd)) {
+		err = c.cfg.refusal()
+	}
+	if err != nil || validateOnly {
+		return nil, err
+	}
+	result, err := c.do(ctx, cmd)
+	// This check comes after the view shows the change. So the view that a stopped broker names in its
+	// answer to the promote has every change that the broker confirms.
+	if err == nil && c.cfg.stoppedFor(cmd) {
+		return nil, unconfirmed(cmd)
+	}
+	return result, err
 }
 
 // Run syncs the store every checkpointEvery, and runs the leader's duties while this broker leads

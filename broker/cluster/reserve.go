@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/topicconfig"
 )
 
@@ -20,6 +21,7 @@ type requester struct {
 	user     bool // not an administrator
 	reserved bool // administrators exist, so the reserve is not the user's
 	rights   SettingsRights
+	client   fair.Client
 }
 
 // ForUser marks the changes of a client that is not an administrator. reserved says that the
@@ -27,6 +29,13 @@ type requester struct {
 // limits.
 func ForUser(ctx context.Context, reserved bool) context.Context {
 	return context.WithValue(ctx, userKey{}, requester{user: true, reserved: reserved})
+}
+
+// WithClient names the user of a context from ForUser. Users without a name share their turns.
+func WithClient(ctx context.Context, client fair.Client) context.Context {
+	a := requesterOf(ctx)
+	a.client = client
+	return context.WithValue(ctx, userKey{}, a)
 }
 
 // SettingsRights returns an error if a client must not change a topic's settings from old to now.

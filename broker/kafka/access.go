@@ -80,7 +80,8 @@ func (r *request) planned(ctx context.Context) context.Context {
 	if z == nil && r.who.Principal == auth.Anonymous || z.Administers(r.who) {
 		return ctx
 	}
-	return cluster.WithSettingsRights(cluster.ForUser(ctx, z != nil), r.needSettingsRights)
+	ctx = cluster.WithClient(cluster.ForUser(ctx, z != nil), r.from.counted.Load().client)
+	return cluster.WithSettingsRights(ctx, r.needSettingsRights)
 }
 
 // need is like may, but returns the error for the client.

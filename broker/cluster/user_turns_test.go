@@ -1,0 +1,40 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"testing"
+
+	"tidewater/internal/limit/fair"
+)
+
+func TestTwoChangesDoNotGetTheSameRoom(t *testing.T) {
+	c, _, _ := cluster(t, 1)
+	c.cfg.UserReplicasMax = 10
+	user := WithClient(ForUser(t.Context(), true), fair.Client{User: "User:eve"})
+	_, err := c.change(user, false, func(p planner) (Command, error) {
+		mustCreate(t, c, "first", 10) // the planner's view does not have it
+		return asCommand(p.createTopic(TopicSpec{Name: "second", Partitions: 10, ReplicationFactor: 1}))
+	})
+	if !errors.Is(err, ErrPolicy) {
+		t.Errorf("the second topic: %v", err)
+	}
+}
+
+func TestTurnLastsUntilTheViewShowsTheChange(t *testing.T) {
+	c, _, _ := cluster(t, 1)
+	user, cancel := context.WithCancel(ForUser(t.Context(), true))
+	defer cancel()
+	defer c.Subscribe(func(_, _ *View) {
+		cancel()
+		if c.turns.planning.Used() != 1 || c.turns.proposing.Used() != 1 {
+			t.Error("the change has no turn while it is applied")
+		}
+	})()
+	if _, err := c.CreateTopic(user, TopicSpec{Name: "t", Partitions: 1, ReplicationFactor: 1}, false); err != nil {
+		t.Fatal(err)
+	}
+	if c.turns.planning.Used()+c.turns.proposing.Used() != 0 {
+		t.Error("the change keeps a turn")
+	}
+}
