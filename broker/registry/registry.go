@@ -57,11 +57,10 @@ type Registry struct {
 
 // New returns the registry of a broker.
 func New(cfg Config) *Registry {
-	r := &Registry{Cache: serde.NewCache(time.Now, serde.SchemaBytesMax), cfg: cfg, memory: newMemory(cfg.Memory)}
-	cfg.Memory.Track(memory.CompiledSchemas, r.Cache.Bytes)
-	cfg.Memory.Shrinkable(memory.CompiledSchemas, r.Cache.Resize)
 	r := &Registry{Cache: serde.NewCache(time.Now, serde.SchemaBytesMax), cfg: cfg, memory: newMemory(cfg.Memory),
 		turns: fair.NewTurns(math.MaxInt32, turnsPerUser)}
+	cfg.Memory.Track(memory.CompiledSchemas, r.Cache.Bytes)
+	cfg.Memory.Shrinkable(memory.CompiledSchemas, r.Cache.Resize)
 	r.here = schema.New(schema.Config{Incarnation: cfg.Incarnation, Log: r.log, Create: r.create, Now: time.Now, Logger: cfg.Log, Memory: cfg.Memory})
 	return r
 }

@@ -3,7 +3,6 @@ package partition
 import (
 	"fmt"
 	"maps"
-	"net/netip"
 
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/logio"
@@ -19,8 +18,6 @@ const (
 	producerBytes, expectedBytes = 600, 80
 	// producersFew is how many producers each partition accepts in any case.
 	producersFew = 16
-	// A client may have one part in modestShare of the limit, also if others have filled it.
-	modestShare = 32
 	// pressedExpectedMax is the size above which firstSequences and guards shrink if memory is short.
 	pressedExpectedMax = 256
 )
@@ -77,15 +74,8 @@ func (p *Partition) admitProducer(r *logio.AppendRequest) error {
 		return nil
 	}
 	p.chargeProducers()
-	client, limit := r.Client, p.cfg.Budget.producers
-	if client.User != "" {
-		client.Address = netip.Addr{}
-	}
-	p.producerCharge.last = client
-	// Ids from a restart or from another leader count for nobody, so one client can fill the limit.
-	// That must not keep all others out for a day.
-	modest := limit.UsedBy(client) < limit.Max()/modestShare && limit.Used() < 2*limit.Max()
-	if len(known) >= producersFew && !modest && !limit.Fits(client, producerBytes) {
+	p.producerCharge.last = r.Client
+	if len(known) >= producersFew && !p.cfg.Budget.producers.Fits(r.Client, producerBytes) {
 		return errProducerMemory
 	}
 	return nil

@@ -11,7 +11,7 @@ import (
 )
 
 func TestInventedProducersShareALimit(t *testing.T) {
-	w, limit := newWorld(t), fair.NewStorageLimit(100*producerBytes)
+	w, limit := newWorld(t), fair.NewStorageLimit(512*producerBytes)
 	w.budget.LimitProducers(limit)
 	w.open()
 	send := func(user string, id int64, sequence int32) (err error) {
@@ -21,10 +21,10 @@ func TestInventedProducersShareALimit(t *testing.T) {
 		return err
 	}
 	id := int64(0)
-	for id < 100 && send("mallory", id, 0) == nil {
+	for id < 512 && send("mallory", id, 0) == nil {
 		id++
 	}
-	if err := send("mallory", id, 0); id < 50 || !errors.Is(err, logio.ErrTooManyProducers) {
+	if err := send("mallory", id, 0); id < 256 || !errors.Is(err, logio.ErrTooManyProducers) {
 		t.Fatalf("producer %d: %v", id, err)
 	}
 	if err := errors.Join(send("alice", 1000, 0), send("mallory", 0, 1)); err != nil {

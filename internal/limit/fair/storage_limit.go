@@ -25,16 +25,6 @@ func NewStorageLimit(limit int64) *StorageLimit {
 // Used returns what all clients have left.
 func (s *StorageLimit) Used() int64 { return s.limit.Used() }
 
-// UsedBy returns what one client has left.
-func (s *StorageLimit) UsedBy(c Client) int64 {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if share := s.shares[c]; share != nil {
-		return share.Used()
-	}
-	return 0
-}
-
 // Max returns the limit.
 func (s *StorageLimit) Max() int64 { return s.limit.Max() }
 

@@ -110,7 +110,7 @@ var rules = map[Pool]rule{
 	CatalogCache:   {fraction: 1. / 16, least: CoveredMin / 16},
 
 	// Only retention frees these.
-	Aborts:       {fraction: 1. / 32, least: CoveredMin / 32},
+	Aborts:       {fraction: 1. / 32, least: CoveredMin / 32, remedy: "shorten the retention of topics with many aborted transactions"},
 	SegmentLists: {fraction: 1. / 64, least: CoveredMin / 64},
 
 	// Share groups fill this pool while their members are connected.
