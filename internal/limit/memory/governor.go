@@ -160,7 +160,7 @@ func (g *Governor) Problems(now time.Time) []problem.Problem {
 		// A single client is refused at seven eighths (fair.StorageLimit).
 		if size, remedy := g.budget.Size(pool), rules[pool].remedy; remedy != "" && used[pool] > size/4*3 {
 			found = append(found, problem.Problem{
-				Cause:  fmt.Sprintf("the pool %s has %d of %d MiB. Near its limit, the clients that use most of it are refused", pool, used[pool]/mib, size/mib),
+				Cause:  fmt.Sprintf("the pool %s has %d of %d MiB. Near its limit, it refuses its largest users", pool, used[pool]/mib, size/mib),
 				Remedy: remedy + ", or raise the setting memory",
 			})
 		}
