@@ -32,6 +32,8 @@ import (
 //	                   ▼
 //	             compute PBKDF2 ──► logged in, or one failure less
 //
+// A client without a failure left passes the first step only if the user has logged in from there.
+//
 // Nothing survives the process. Memory is bounded. Its methods are safe for concurrent use.
 type Attempts struct {
 	// OnFailure, if set before the first use, gets the arguments of Failed. It must not block.
@@ -45,6 +47,7 @@ type Attempts struct {
 
 	mu                 sync.Mutex
 	worked             map[string][sha256.Size]byte // by user, at most usersMax
+	familiar           map[failureKey]bool          // where users have logged in, at most usersMax
 	perUser, perClient failures
 }
 
@@ -61,6 +64,7 @@ func NewAttempts(lines *loglimit.Lines, now func() time.Time) *Attempts {
 		lines: lines, now: now,
 		computing: make(chan struct{}, max(runtime.GOMAXPROCS(0)/2, 1)),
 		worked:    map[string][sha256.Size]byte{},
+		familiar:  map[failureKey]bool{},
 		// One user from one client: 5 failures at once, then one every two seconds. A program with an old
 		// password in its configuration leaves room for others.
 		perUser: failures{seed: maphash.MakeSeed(), each: 2 * time.Second, most: 10 * time.Second},
@@ -106,7 +110,7 @@ func (a *Attempts) check(user string, from netip.Addr, c *Credential, password s
 	mac.Write(c.StoredKey)
 	mac.Write([]byte(password))
 	hash := [sha256.Size]byte(mac.Sum(nil))
-	if a.works(user, hash) {
+	if a.works(user, from, hash) {
 		return true, nil
 	}
 	// The failure is counted before the password is checked. Otherwise, many connections could each
@@ -123,12 +127,19 @@ func (a *Attempts) check(user string, from netip.Addr, c *Credential, password s
 	return ok, nil
 }
 
-// works reports whether this is the hash of the password with which a user logged in last.
-func (a *Attempts) works(user string, hash [sha256.Size]byte) bool {
+// works reports whether this is the hash of the password with which a user logged in last. It does
+// not tell a stranger who has no failure left, because that one could then guess without a limit.
+func (a *Attempts) works(user string, from netip.Addr, hash [sha256.Size]byte) bool {
+	key := failureKey{clientnet.Of(from), user}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	last, ok := a.worked[user]
-	return ok && subtle.ConstantTimeCompare(last[:], hash[:]) == 1
+	if last, ok := a.worked[user]; !ok || subtle.ConstantTimeCompare(last[:], hash[:]) != 1 {
+		return false
+	}
+	if now := a.now(); !a.familiar[key] && a.perUser.allows(key, now, 1) && a.perClient.allows(failureKey{client: key.client}, now, 1) {
+		remember(a.familiar, failureKey{key.client, strings.Clone(user)}, true)
+	}
+	return a.familiar[key]
 }
 
 // succeed remembers a password that works, and takes back the failure that check counted.
@@ -136,13 +147,20 @@ func (a *Attempts) succeed(user string, from netip.Addr, hash [sha256.Size]byte)
 	a.fail(user, from, -1)
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if _, ok := a.worked[user]; !ok && len(a.worked) >= usersMax {
-		for other := range a.worked { // any: it costs its user one computation
-			delete(a.worked, other)
+	user = strings.Clone(user)
+	remember(a.worked, user, hash)
+	remember(a.familiar, failureKey{clientnet.Of(from), user}, true)
+}
+
+// remember sets a key in a map of at most usersMax entries.
+func remember[K comparable, V any](m map[K]V, key K, value V) {
+	if _, ok := m[key]; !ok && len(m) >= usersMax {
+		for other := range m { // any: its user's next login brings it back
+			delete(m, other)
 			break
 		}
 	}
-	a.worked[strings.Clone(user)] = hash
+	m[key] = value
 }
 
 // fail counts n failures of a client, if it has as many left for this user and for all users. It

@@ -110,6 +110,23 @@ func TestGuessesDoNotLockOutTheUser(t *testing.T) {
 	}
 }
 
+func TestRememberedPasswordCannotBeGuessedFromElsewhere(t *testing.T) {
+	l, pass, _ := attempted(t)
+	if _, err := l.Password("alice", "pencil", office); err != nil {
+		t.Fatal(err)
+	}
+	for range 10 {
+		_, _ = l.Password("alice", "wrong", other) // uses up the failures
+	}
+	if _, err := l.Password("alice", "pencil", other); !errors.Is(err, ErrTooManyFailures) {
+		t.Errorf("a right guess beyond the limit: %v", err)
+	}
+	pass(2 * time.Second)
+	if _, err := l.Password("alice", "pencil", other); err != nil {
+		t.Errorf("within the limit: %v", err)
+	}
+}
+
 // A password that worked ends with its credential: it is recognized by a hash of both.
 func TestOldPasswordsEndAtOnce(t *testing.T) {
 	l, _, _ := attempted(t)
