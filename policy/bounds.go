@@ -2,11 +2,9 @@ package policy
 
 import (
 	"errors"
-	"fmt"
 	"regexp/syntax"
 
 	"cel.dev/cel-go/cel"
-	"cel.dev/cel-go/common/ast"
 	"cel.dev/cel-go/common/operators"
 	"cel.dev/cel-go/common/overloads"
 	"cel.dev/cel-go/common/types"
@@ -17,11 +15,12 @@ import (
 	"tidewater/internal/regexcost"
 )
 
-// CEL's cost alone does not bound a rule. It is counted after each call, it takes most calls on
-// values of unknown type for cheap, and it does not cover the type checker. This file adds:
+// CEL's cost alone does not bound a rule. It is counted after each call, and it takes most calls on
+// values of unknown type for cheap. syntax.go limits what a rule can call, and this file adds:
 //
-//	checkShape   before the type checker, whose types can double with each macro
+//	shortText    before a text is parsed, because each || can hold an error that quotes it
 //	textCost     the bytes of the texts that calls build
+//	contains     the work before each search
 //	comparisons  before ==, != and in, because a short list can refer to a large one many times
 //	patterns     the memory of compiled patterns, and the work before each match
 
@@ -29,8 +28,11 @@ const (
 	// costMax limits one rule for one record, in CEL's units. A comparison for each item of a list
 	// costs about six.
 	costMax = 100_000
-	// loopsMax limits the nesting of macros such as all and map.
-	loopsMax = 2
+	// parsedBytesMax limits a text that is read as a number, a time or a time zone.
+	parsedBytesMax = 1 << 10
+	// searchStepsMax limits the product of the bytes of both texts of contains. CEL charges a unit for
+	// 100 pairs of characters of up to four bytes, so a larger search would exceed costMax afterwards.
+	searchStepsMax = 100 * 4 * 4 * costMax
 	// builtBytesPerCost is CEL's own rate for texts whose type it knows.
 	builtBytesPerCost = 10
 	// weightMax limits the right side of one comparison, in items. Texts count for an item more with
@@ -46,31 +48,23 @@ const (
 // stopRule ends a rule as CEL does at its limit.
 func stopRule() { panic(interpreter.EvalCancelledError{Cause: interpreter.CostLimitExceeded}) }
 
-// checkShape refuses a parsed expression whose types or patterns have no bound. loops is the number
-// of macros around it.
-func checkShape(e ast.NavigableExpr, loops int) error {
-	switch e.Kind() {
-	case ast.ComprehensionKind:
-		if loops++; loops > loopsMax {
-			return fmt.Errorf("has more than %d levels of macros such as all and map", loopsMax)
-		}
-	case ast.MapKind:
-		for _, entry := range e.AsMap().Entries() {
-			if entry.AsMapEntry().Key().Kind() != ast.LiteralKind {
-				return errors.New("the keys of a map must be constants")
-			}
-		}
-	case ast.CallKind:
-		if args := e.AsCall().Args(); e.AsCall().FunctionName() == overloads.Matches && len(args) > 0 && args[len(args)-1].Kind() != ast.LiteralKind {
-			return errors.New("the pattern of matches must be a string in quotes")
-		}
+// shortTextFunction is the name of shortText in CEL. The text of a rule cannot have such a name.
+const shortTextFunction = "@short_text"
+
+// shortText returns its argument, or an error for a text that is too long to parse.
+func shortText(v ref.Val) ref.Val {
+	if textBytes(v) > parsedBytesMax {
+		return types.NewErr("the text is too long to parse")
 	}
-	for _, child := range e.Children() {
-		if err := checkShape(child, loops); err != nil {
-			return err
-		}
+	return v
+}
+
+// contains searches a text. In the worst case, Go compares the whole part at each position.
+func contains(args ...ref.Val) ref.Val {
+	if int64(textBytes(args[0]))*int64(textBytes(args[1])) > searchStepsMax {
+		stopRule()
 	}
-	return nil
+	return types.StringContains(args[0], args[1])
 }
 
 // bounds returns the options for the program of one rule.
@@ -87,7 +81,10 @@ func bounds(p *patternCompiler) []cel.ProgramOption {
 type textCost struct{}
 
 // CallCost implements cost.ActualCostEstimator. nil leaves the cost to CEL.
-func (textCost) CallCost(_, _ string, _ []ref.Val, result ref.Val) *uint64 {
+func (textCost) CallCost(function, _ string, _ []ref.Val, result ref.Val) *uint64 {
+	if function == shortTextFunction {
+		return new(uint64)
+	}
 	if n := textBytes(result); n > 0 {
 		return new(uint64(1 + n/builtBytesPerCost))
 	}
@@ -105,7 +102,7 @@ func textBytes(v ref.Val) int {
 }
 
 // comparisons replaces the calls of ==, != and in by calls that weigh their right side first. No
-// comparison reads more than that side has.
+// comparison reads more than that side has. It also replaces contains.
 func comparisons(step interpreter.InterpretableV2) (interpreter.InterpretableV2, error) {
 	call, ok := step.(interpreter.InterpretableCall)
 	if !ok {
@@ -119,6 +116,8 @@ func comparisons(step interpreter.InterpretableV2) (interpreter.InterpretableV2,
 		compare = notEqual
 	case operators.In:
 		compare = isIn
+	case overloads.Contains:
+		return interpreter.NewCall(call.ID(), call.Function(), call.OverloadID(), call.Args(), contains), nil
 	default:
 		return step, nil
 	}
@@ -127,12 +126,29 @@ func comparisons(step interpreter.InterpretableV2) (interpreter.InterpretableV2,
 	if looksUp && constant {
 		overload = "" // cel-go would replace the call by a lookup in a set, which finds no enum
 	}
-	return interpreter.NewCall(call.ID(), call.Function(), overload, call.Args(), func(args ...ref.Val) ref.Val {
+	return interruptibleCall{interpreter.NewCall(call.ID(), call.Function(), overload, call.Args(), func(args ...ref.Val) ref.Val {
 		if _, isMap := recordAsMap(args[1]).(traits.Mapper); !constant && !(looksUp && isMap) && weigh(args[1], weightMax) < 0 {
 			stopRule()
 		}
 		return compare(args[0], args[1])
-	}), nil
+	})}, nil
+}
+
+// interruptibleCall ends a rule whose context has ended. cel-go checks that only after each item of
+// a macro, and one item can have a hundred large comparisons.
+type interruptibleCall struct{ interpreter.InterpretableCall }
+
+// Exec implements interpreter.InterpretableV2.
+func (c interruptibleCall) Exec(frame *interpreter.ExecutionFrame) ref.Val {
+	if frame.CheckInterrupt() {
+		stopRule()
+	}
+	return c.InterpretableCall.Exec(frame)
+}
+
+// Eval implements interpreter.Interpretable.
+func (c interruptibleCall) Eval(variables interpreter.Activation) ref.Val {
+	return interpreter.EvalActivation(variables, c.Exec)
 }
 
 // weigh returns left minus the weight of a value. It stops once that is negative.

@@ -38,6 +38,12 @@ func TestRuleHasBoundedWork(t *testing.T) {
 		`[value.l.map(x, value.s)].all(a, [a, a, a] != [a, a, a] || true)`:   tooMuch,
 		`[value.l.map(x, value.s)].all(a, value.t in a + a + a)`:             tooMuch,
 		`[value.l.map(x, value.s)].all(a, {1: [a, a, a]} == {1: [a, a, a]})`: tooMuch,
+		`value.s.contains(value.t)`:                                          tooMuch,
+		`value.l.all(x, timestamp(value.s) > timestamp(0))`:                  "cannot be evaluated",
+		`value.l.all(x, .duration(value.s) > duration("1s"))`:                "cannot be evaluated",
+		`value.l.all(x, timestamp(0).getHours(value.s) == 0)`:                "cannot be evaluated",
+		`value.s.contains("aa") && int(string(value.l[0])) == 1`:             "",
+		`["+01:00"].all(z, timestamp(0).getHours(z) == 1)`:                   "",
 		`value.s.matches("a{99}")`:                                           tooMuch,
 		`matches(value.s, "a{99}")`:                                          tooMuch,
 	} {
@@ -61,6 +67,15 @@ func TestRuleIsCheapToCompile(t *testing.T) {
 		strings.Repeat(`key.matches("a{900}") || `, 3) + "true":      "patterns are too large",
 		`key.matches("(` + strings.Repeat("a", 980) + `){1000}")`:    "patterns are too large",
 		`value.s.matches(value.pattern)`:                             "must be a string in quotes",
+		`.matches(value.s, value.pattern)`:                           "must be a string in quotes",
+		`google.protobuf.ListValue{values: [value]} == []`:           "cannot build a message",
+		`{b"a": 1} == value`:                                         "must be constants",
+		`_in_(value, [value])`:                                       "no function _in_",
+		`value.?a == 1`:                                              "unsupported syntax",
+		`value.a = 1`:                                                "compare with ==",
+
+		"value.map(x, [" + strings.Repeat("1,", builtItemsMax) + "x]) == []":          "items; put its constants",
+		strings.Repeat("(true ? ", 20) + "key" + strings.Repeat(" : key)", 20) + ".a": "levels of conditions",
 	} {
 		var err error
 		if n := allocated(func() { _, err = compileRule(expression) }); n > 32<<20 || err == nil || !strings.Contains(err.Error(), want) {
@@ -70,6 +85,45 @@ func TestRuleIsCheapToCompile(t *testing.T) {
 	// Go can copy a class for each of its repetitions.
 	if n := allocated(func() { compileRule(`key.matches(r"^\pL{900}$")`) }); n > 4<<20 {
 		t.Errorf("a repeated class takes %d bytes", n)
+	}
+}
+
+// Each condition makes the keys of one level of x have the type of its values, which doubles it.
+func TestTypesOfARuleDoNotGrow(t *testing.T) {
+	expression := `[[][0]].all(x, true`
+	for path := "x"; len(expression) < 700; path += "[[][0]]" {
+		expression += fmt.Sprintf(" && %s == {} && %[1]s[[][0]] in %[1]s", path)
+	}
+	parsed, err := parseRule(expression + ")")
+	if err != nil {
+		t.Fatal(err)
+	}
+	env, _ := environment()
+	checked, issues := env.Check(parsed)
+	if issues.Err() != nil {
+		t.Fatal(issues.Err())
+	}
+	for _, inferred := range checked.NativeRep().TypeMap() {
+		if len(inferred.String()) > 40 {
+			t.Fatalf("a node has the type %s", inferred)
+		}
+	}
+}
+
+// A rule without further items in its macro still ends with its batch.
+func TestComparisonsEndWithTheirBatch(t *testing.T) {
+	p, err := compileRule(`[1].all(x, value == value)`)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var d decoder
+	if err := d.decode(t.Context(), typedPayload{data: []byte("[1]")}, nil); err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if err := p.evaluate(ctx, &celVariables{decoder: &d}); err == nil || d.steps > 0 {
+		t.Errorf("%v after %d steps", err, d.steps)
 	}
 }
 

@@ -13,6 +13,7 @@
 //	mask.go     the new values; keyed hashes
 //	matches.go  counts the matches of masks, and finds masked fields in keys
 //	rules.go    CEL; *values.go show it a value, equal.go compares, and bounds.go limits its work
+//	syntax.go   the part of CEL that a rule may use
 //	programs.go the cache of compiled rules
 //
 // # Invariants

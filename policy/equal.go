@@ -46,13 +46,14 @@ func equalMaps(left, right traits.Mapper) ref.Val {
 	if o, ok := left.(*celObject); ok {
 		o.d.compare(o.at)
 	}
-	for keys := left.Iterator(); keys.HasNext() == types.True; {
+	// A lookup reads its whole key, and only the right side has been weighed.
+	for keys := right.Iterator(); keys.HasNext() == types.True; {
 		key := keys.Next()
-		other, found := right.Find(key)
+		other, found := left.Find(key)
 		if !found {
 			return types.False
 		}
-		if same := equal(left.Get(key), other); same != types.True {
+		if same := equal(other, right.Get(key)); same != types.True {
 			return same
 		}
 	}

@@ -116,7 +116,7 @@ func (m *celMessage) Get(key ref.Val) ref.Val {
 func (m *celMessage) Equal(other ref.Val) ref.Val {
 	o, ok := other.(*celMessage)
 	switch {
-	case wellKnownName(m.of) == "Any": // CEL compares its content, which is not decoded
+	case m.of.FullName() == "google.protobuf.Any": // CEL compares its content, which is not decoded
 		return types.NoSuchOverloadErr()
 	case !ok || m.of != o.of || m.fieldsSet() != o.fieldsSet():
 		return types.False

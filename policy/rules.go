@@ -13,18 +13,14 @@ import (
 	"cel.dev/cel-go/common/types"
 	"cel.dev/cel-go/common/types/ref"
 	"cel.dev/cel-go/interpreter"
-
-	"tidewater/internal/topicconfig"
 )
 
-// nestingMax limits the depth of an expression.
-const nestingMax = 32
-
 var environment = sync.OnceValues(func() (*cel.Env, error) {
+	same := cel.TypeParamType("T")
 	return cel.NewEnv(
 		cel.Variable("value", cel.DynType), cel.Variable("key", cel.DynType), cel.Variable("headers", cel.MapType(cel.StringType, cel.DynType)),
 		cel.CrossTypeNumericComparisons(true),
-		cel.ParserExpressionSizeLimit(topicconfig.RuleBytesMax), cel.ParserRecursionLimit(nestingMax),
+		cel.Function(shortTextFunction, cel.Overload("short_text", []*cel.Type{same}, same, cel.UnaryBinding(shortText))),
 	)
 })
 
@@ -51,16 +47,13 @@ func compileRule(expression string) (*program, error) {
 	if err != nil {
 		return nil, err
 	}
-	parsed, issues := env.Parse(expression)
-	if issues.Err() != nil {
-		return nil, firstIssue(issues)
-	}
-	if err := checkShape(ast.NavigateAST(parsed.NativeRep()), 0); err != nil {
+	parsed, err := parseRule(expression)
+	if err != nil {
 		return nil, err
 	}
 	checked, issues := env.Check(parsed)
 	if issues.Err() != nil {
-		return nil, firstIssue(issues)
+		return nil, firstIssue(parsed.Source(), issues)
 	}
 	if t := checked.OutputType(); !t.IsExactType(cel.BoolType) && !t.IsExactType(cel.DynType) {
 		return nil, fmt.Errorf("the expression has the type %s, and must be true or false", t)
@@ -82,17 +75,23 @@ func compileRule(expression string) (*program, error) {
 	return r, err
 }
 
-func firstIssue(issues *cel.Issues) error {
+func firstIssue(source cel.Source, issues *cel.Issues) error {
 	first := issues.Errors()[0]
-	return fmt.Errorf("column %d: %s", first.Location.Column()+1, first.Message+advice(first.Message))
+	var at rune
+	line, _ := source.Snippet(first.Location.Line())
+	if characters, column := []rune(line), first.Location.Column(); column >= 0 && column < len(characters) {
+		at = characters[column]
+	}
+	return fmt.Errorf("column %d: %s", first.Location.Column()+1, first.Message+advice(first.Message, at))
 }
 
-// advice returns what to do about the most common mistakes in an expression, or "".
-func advice(message string) string {
+// advice returns what to do about the most common mistakes in an expression, or "". at is the
+// character that the message points to.
+func advice(message string, at rune) string {
 	switch {
 	case strings.HasPrefix(message, "undeclared reference"):
 		return "; the variables are value, key and headers, and a field is value.NAME"
-	case strings.Contains(message, "token recognition error at: '="):
+	case strings.HasPrefix(message, "Syntax error") && at == '=':
 		return "; compare with =="
 	}
 	return ""
