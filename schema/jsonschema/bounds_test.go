@@ -32,6 +32,12 @@ func TestParseBounds(t *testing.T) {
 		{"scalars below a long name", `{"properties": {"` + strings.Repeat("a", 50_000) + `": {"allOf": [` + list(1000, "0") + `]}}}`, "too many values"},
 		{"deep scalars", strings.Repeat(`{"not": `, 95) + `{"required": [` + list(20_000, "0") + `]}` + strings.Repeat("}", 95), "too many values"},
 		{"long $id", `{"$id": "` + strings.Repeat("a", 50_000) + `/", "allOf": [` + list(1000, `{"$id": "N"}`) + `]}`, "too many values"},
+		{"arrays in an enum", `{"enum": [` + list(1100, "[N]") + `]}`, "too many arrays or objects"},
+		{"arrays as names", `{"dependencies": {"a": [` + list(1100, "[N]") + `]}}`, "too many arrays or objects"},
+		{"scalars as schemas", `{"allOf": [` + list(partsMax, "0") + `]}`, "more than 10000 objects"},
+		{"padded index", `{"allOf": [{}, {"$ref": "#/allOf/00"}]}`, "leading zero"},
+		{"escaped index", `{"allOf": [{}, {"$dynamicRef": "#%2FallOf%2F+0"}]}`, "leading zero"},
+		{"long patterns", `{"allOf": [` + list(5, `{"pattern": "N`+strings.Repeat("a", patternBytesMax/2)+`"}`) + `]}`, "use shorter patterns"},
 		{"numbers", `{"enum": [1` + strings.Repeat("0", numberBytesMax) + `]}`, "outside the supported range"},
 		{"classes", `{"pattern": "` + strings.Repeat(`\\pL`, classesMax+1) + `"}`, `more than 5000 classes`},
 	} {

@@ -30,16 +30,24 @@ const classesMax = 5_000
 // foldedPerClass characters of regexcost.Folded count like one class.
 const foldedPerClass = 256
 
+// patternBytesMax limits a pattern. Parsing can take quadratic time, so the squares of the lengths
+// of all patterns in a schema share the square of this limit.
+const patternBytesMax = 16 << 10
+
 // patternCheck reads the patterns of one text, each once.
 type patternCheck struct {
 	read    map[string]bool
 	classes int
+	squares int64 // see patternBytesMax
 }
 
-// count adds the cost of parsing a pattern, and returns an error above classesMax.
+// count adds the cost of parsing a pattern, and returns an error above the limits.
 func (c *patternCheck) count(text string) error {
 	if c.classes += strings.Count(strings.ToLower(text), `\p`) + regexcost.Folded(text)/foldedPerClass; c.classes > classesMax {
 		return fmt.Errorf(`more than %d classes such as \pL, or too many wide ranges after (?i), in one schema`, classesMax)
+	}
+	if c.squares += int64(len(text)) * int64(len(text)); c.squares > patternBytesMax*patternBytesMax {
+		return fmt.Errorf("a pattern of more than %d bytes, or too many long ones in one schema: use shorter patterns, or enum", patternBytesMax)
 	}
 	return nil
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math/big"
+	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -40,6 +41,8 @@ type compileCost struct {
 	pathBytes int
 	places    int
 	weight    int
+	compared  int // see comparedMax
+	indexes   indexCheck
 	// For the current document: the keywords that hold definitions, and the $ref pointers to other
 	// locations.
 	definitions []string
@@ -63,12 +66,19 @@ func (e *compileCost) addDocument(doc any) error {
 			e.definitions = []string{"definitions", "$defs"}
 		}
 	}
-	return e.add(doc, 0, 0, 0)
+	e.indexes.addValue(anyIndex, doc)
+	if err := e.add(doc, 0, 0, 0); err != nil {
+		return err
+	}
+	return e.indexes.err
 }
 
 // add counts a value at the given nesting level and path length in bytes. base is the length of the
 // ids around the value, against which the compiler resolves each $id and $ref.
 func (e *compileCost) add(value any, levels, path, base int) error {
+	if levels > levelsMax { // before the descent, because addKeyword can read all values below
+		return e.check(levels)
+	}
 	e.weight += valueWeight + levels*levelWeight + path
 	switch value := value.(type) {
 	case json.Number:
@@ -78,6 +88,7 @@ func (e *compileCost) add(value any, levels, path, base int) error {
 		e.pathBytes += path
 	case []any:
 		for _, v := range value {
+			e.indexes.addValue(anyIndex, v)
 			if err := e.add(v, levels+1, path+len("/0000"), base); err != nil {
 				return err
 			}
@@ -92,6 +103,8 @@ func (e *compileCost) add(value any, levels, path, base int) error {
 		}
 		e.weight += base
 		for name, v := range value {
+			e.indexes.addValue(name, v)
+			e.addKeyword(name, v)
 			if err := e.add(v, levels+1, path+len("/")+len(name), base); err != nil {
 				return err
 			}
@@ -108,8 +121,19 @@ func (e *compileCost) addPlaces(object map[string]any) {
 			e.places++
 		}
 	}
-	ref, _ := object["$ref"].(string)
-	_, pointer, _ := strings.Cut(ref, "#/")
+	for _, keyword := range []string{"$ref", "$recursiveRef", "$dynamicRef"} {
+		ref, _ := object[keyword].(string)
+		_, fragment, _ := strings.Cut(ref, "#")
+		fragment, _ = url.PathUnescape(fragment) // the compiler refuses an invalid one
+		if pointer, ok := strings.CutPrefix(fragment, "/"); ok {
+			e.addPointer(pointer)
+		}
+	}
+}
+
+// addPointer counts a JSON pointer, which comes without its first slash.
+func (e *compileCost) addPointer(pointer string) {
+	e.indexes.addPointer(pointer)
 	root, name, _ := strings.Cut(pointer, "/")
 	inside := slices.Contains(e.definitions, root) && !strings.Contains(name, "/")
 	if pointer != "" && !inside && !e.outside[pointer] {
@@ -127,6 +151,8 @@ func (e *compileCost) check(levels int) error {
 			"move those schemas to definitions, or with a $schema from 2019 on to $defs")
 	case levels > levelsMax || e.pathBytes > pathBytesMax:
 		return fmt.Errorf("is nested too deeply for its size, or deeper than %d levels: move inner schemas to definitions", levelsMax)
+	case e.compared > comparedMax:
+		return errors.New("has too many arrays or objects in an enum or a list of names: use a shorter list, or anyOf with const")
 	case e.weight > weightMax:
 		return errors.New("has, with its references, too many values for the length of their paths: use shorter lists, property names and $id")
 	}

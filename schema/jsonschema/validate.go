@@ -182,24 +182,6 @@ func eachPart(v reflect.Value, seen map[*compiled.Schema]bool, visit func(*compi
 	}
 }
 
-// count makes a part of the schema count its steps. The check of the format is the only callback
-// that comes before the parts below. Only type, const and enum come earlier, and an enum can take
-// long, so the last two move into the callback.
-func (v *validation) count(part *compiled.Schema) {
-	v.lists = v.lists || part.UnevaluatedProperties != nil || part.UnevaluatedItems != nil
-	var moved *compiled.Schema
-	if part.Const != nil || part.Enum != nil || part.Format != nil {
-		moved = &compiled.Schema{Const: part.Const, Enum: part.Enum, Format: part.Format}
-	}
-	part.Const, part.Enum = nil, nil
-	part.Format = &compiled.Format{Validate: func(value any) error {
-		if v.step(value); moved == nil {
-			return nil
-		}
-		return moved.Validate(value)
-	}}
-}
-
 // Validate returns nil if a JSON text fits the schema. The caller has limited its size and depth.
 // The error is one of those above, or that of ctx.
 func (v *Validator) Validate(ctx context.Context, value []byte) (err error) {
