@@ -273,6 +273,7 @@ func (c *Console) add(pattern string, h handler, timeout time.Duration, public b
 		defer v.end()
 		err := v.admit(public)
 		if err == nil {
+			v.ctx = fair.WithClient(v.ctx, v.person())
 			err = h(v)
 		}
 		if err != nil {

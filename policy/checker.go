@@ -146,7 +146,12 @@ func (c *Checker) inTurn(ctx context.Context, p *Policy, r Request, masker *mask
 	}
 	size := len(w.reader.Body())
 
-	limited, stop := context.WithTimeout(ctx, workTimeMax)
+	// Users take turns at compiling schemas. Without logins, topics do.
+	compiler := r.Client
+	if compiler.User == "" {
+		compiler.User = "topic " + p.topic
+	}
+	limited, stop := context.WithTimeout(fair.WithClient(ctx, compiler), workTimeMax)
 	defer stop()
 	w.begin(limited, p, c.schemas, masker)
 	var out record.Batch

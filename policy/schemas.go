@@ -194,8 +194,10 @@ func (b *batchSchemas) identify(ctx context.Context, whole serde.Encoded, header
 	if indexes, e.data, err = whole.Payload(a.schema.Language); err != nil {
 		return e, errNoMessage
 	}
-	if e.Type, err = a.schema.Type(indexes); errors.Is(err, serde.ErrNoMessage) {
+	if e.Type, err = a.schema.TypeInTurn(ctx, indexes); errors.Is(err, serde.ErrNoMessage) {
 		return e, errNoMessage
+	} else if errors.Is(err, serde.ErrNoTurn) {
+		return e, fmt.Errorf("%w: %w", logio.ErrNotChecked, err)
 	} else if err != nil {
 		return e, violationError("names a schema that is invalid, or larger than 1 MiB")
 	}

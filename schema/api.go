@@ -113,14 +113,14 @@ func (r *Registry) routes() *http.ServeMux {
 	return mux
 }
 
-// largeAnswerBytes is the size above which answers are encoded one at a time. Encoding takes about
+// largeAnswerBytes is the size above which answers are encoded in turns. Encoding takes about
 // three times the size.
 const largeAnswerBytes = 2 << 20
 
 // encode is Tell, but a large answer waits for its turn.
 func (r *Registry) encode(ctx context.Context, value any, err error) Answer {
 	if err == nil && encodedBytes(value) > largeAnswerBytes {
-		free, err := take(ctx, r.reading)
+		free, err := r.toRead(ctx)
 		if err != nil {
 			return Refuse(err)
 		}

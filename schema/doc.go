@@ -17,10 +17,10 @@
 //   - An id belongs to one schema text for ever. A new id is higher than any in the log so far.
 //     Only an import, or a mounted topic (carry.go), brings ids of its own.
 //
-// The package starts no goroutine or timer: it reads the log when a request comes. There are three
+// The package starts no goroutine: it reads the log when a request comes. There are three
 // locks. The holder of Registry.turn owns the state. The holder of Registry.writing may append, and
-// takes turn second if it needs both. The holder of Registry.reading parses and compares schemas,
-// and takes no other lock.
+// takes turn second if it needs both. Two clients can hold Registry.reading. They parse and compare
+// schemas, and take no other lock.
 //
 // After a crash, everything that was answered is in the log.
 package schema

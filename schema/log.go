@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/limit/memory"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
@@ -24,6 +25,9 @@ const readBytes = 1 << 20
 
 // writeBytes is the size at which a change continues in another batch.
 const writeBytes = 1 << 20
+
+// readersMax is the number of turns of Registry.reading.
+const readersMax = 2
 
 // Log is the partition of the topic, on the broker that leads it.
 type Log interface {
@@ -53,9 +57,9 @@ type Registry struct {
 	cfg       Config
 	languages map[language.Name]language.Parser
 	api       *http.ServeMux
-	// reading has capacity 1. It is held while a schema is parsed or compared, because that takes time,
-	// and one client could request many at once.
-	reading chan struct{}
+	// reading has the turns at parsing, comparing and encoding. This work takes much memory, and
+	// nothing can interrupt it. A client gets one turn, so a slow schema leaves one for the others.
+	reading *fair.Capped
 	// writing has capacity 1. It is held during an append. unsure gets the result of an append for
 	// which nobody waited; nil if there is none.
 	writing chan struct{}
@@ -76,7 +80,7 @@ type Registry struct {
 
 // New returns a Registry that has read nothing yet.
 func New(cfg Config) *Registry {
-	r := &Registry{cfg: cfg, languages: Languages(), reading: make(chan struct{}, 1), writing: make(chan struct{}, 1),
+	r := &Registry{cfg: cfg, languages: Languages(), reading: fair.NewTurns(readersMax, 1), writing: make(chan struct{}, 1),
 		turn: make(chan struct{}, 1), ours: map[contentHash]contentHash{}, state: newState(cfg.Memory.Size(memory.Schemas))}
 	cfg.Memory.Track(memory.Schemas, r.stateBytes.Load)
 	r.api = r.routes()
@@ -91,6 +95,17 @@ func take(ctx context.Context, turn chan struct{}) (free func(), err error) {
 	case <-ctx.Done():
 		return nil, fmt.Errorf("wait for other requests: %w", ctx.Err())
 	}
+}
+
+// toRead waits until the client of ctx (fair.WithClient) has a turn of reading.
+func (r *Registry) toRead(ctx context.Context) (free func(), err error) {
+	// Reserve grants a free turn also after ctx has ended.
+	if ctx.Err() == nil {
+		if turn := r.reading.Reserve(ctx, fair.ClientOf(ctx), 1); turn != nil {
+			return turn.Release, nil
+		}
+	}
+	return nil, fmt.Errorf("wait for other requests: %w", ctx.Err())
 }
 
 // look calls fn with a state that includes all committed records.

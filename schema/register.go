@@ -471,10 +471,10 @@ func (r *Registry) compare(ctx context.Context, one *parsedSchema, level Level, 
 	return nil, nil
 }
 
-// work runs a task that may take long, one at a time. If a schema makes a library panic, the schema
+// work runs a task that may take long, in a turn. If a schema makes a library panic, the schema
 // is refused.
 func (r *Registry) work(ctx context.Context, fn func() error) (err error) {
-	free, err := take(ctx, r.reading)
+	free, err := r.toRead(ctx)
 	if err != nil {
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 	"net/netip"
 
 	"tidewater/broker/auditlog"
+	"tidewater/internal/limit/fair"
 	"tidewater/schema"
 	"tidewater/security/auth"
 	"tidewater/transform/guest"
@@ -53,7 +54,7 @@ func (c *client) askRegistry(ctx context.Context, o auth.Operation, method, path
 	if in != nil {
 		body, _ = json.Marshal(in) // a schema has only texts and numbers
 	}
-	switch a, err := c.s.cfg.Schemas.Do(ctx, method, path, body); {
+	switch a, err := c.s.cfg.Schemas.Do(fair.WithClient(ctx, c.fairClient()), method, path, body); {
 	case err != nil:
 		return fmt.Errorf("%w: %w", guest.ErrUnavailable, err)
 	case a.Again || a.Status >= http.StatusInternalServerError || a.Status == http.StatusTooManyRequests:

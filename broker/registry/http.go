@@ -125,20 +125,20 @@ func (s *server) forward(ctx context.Context, w http.ResponseWriter, r *http.Req
 }
 
 // askInTurn is ask, but a request that may parse a schema first waits for a turn of its user. The
-// leader parses in the order of arrival, so one user must not fill that queue.
+// leader keeps waiting requests in memory, so one user must not send many.
 func (s *server) askInTurn(ctx context.Context, r *http.Request, who auth.Principal, request []string) (schema.Answer, error) {
+	client := fair.Client{Address: clientnet.Addr(r.RemoteAddr)}
+	if who != auth.Anonymous {
+		client.User = string(who)
+	}
 	if r.Method == http.MethodPost || r.URL.Query().Has("format") {
-		client := fair.Client{Address: clientnet.Addr(r.RemoteAddr)}
-		if who != auth.Anonymous {
-			client.User = string(who)
-		}
 		turn := s.turns.Reserve(ctx, client, 1)
 		if turn == nil {
 			return schema.Answer{}, fmt.Errorf("wait for other requests of this user: %w", ctx.Err())
 		}
 		defer turn.Release()
 	}
-	return s.ask(ctx, request)
+	return s.ask(fair.WithClient(ctx, client), request)
 }
 
 // askAgain says whether a request goes to the leader once more. Where the connection was lost

@@ -126,11 +126,33 @@ func (r *Registry) ask(ctx context.Context, request []string) (schema.Answer, er
 	case cluster.NoLeader:
 		return schema.Refuse(fmt.Errorf("%w: %s", logio.ErrNotLeader, schema.Topic)), nil
 	}
-	answer, err := rpc.Schemas.Ask(ctx, r.cfg.Network, leader, request)
+	answer, err := rpc.Schemas.Ask(ctx, r.cfg.Network, leader, []string{request[0], appendClient(ctx, request[1]), request[2], request[3]})
 	if err != nil {
 		return schema.Answer{}, fmt.Errorf("ask broker %d: %w", leader, err)
 	}
 	return schema.Answer(answer), nil
+}
+
+// clientParameter ends the URI of a forwarded request, and names the client whose turn the request
+// takes on the leader. Only the last one counts, so a client cannot choose its name.
+const clientParameter = "&tidewater.client="
+
+// appendClient adds the client of ctx to a URI.
+func appendClient(ctx context.Context, uri string) string {
+	if !strings.Contains(uri, "?") {
+		uri += "?"
+	}
+	return uri + clientParameter + url.QueryEscape(fair.ClientOf(ctx).User)
+}
+
+// cutClient moves the client of appendClient from a URI to a context.
+func cutClient(ctx context.Context, uri string) (context.Context, string) {
+	i := strings.LastIndex(uri, clientParameter)
+	if i < 0 {
+		return ctx, uri
+	}
+	name, _ := url.QueryUnescape(uri[i+len(clientParameter):]) // a broker has escaped it
+	return fair.WithClient(ctx, fair.Client{User: name}), uri[:i]
 }
 
 // answer answers a request on this broker.
@@ -192,6 +214,7 @@ func (r *Registry) Answer(ctx context.Context, _ int32, request []string) (rpc.S
 	if len(request) != 4 {
 		return rpc.SchemaAnswer{}, fmt.Errorf("%w: %d parts", rpc.ErrMessage, len(request))
 	}
-	a, err := r.answer(ctx, request)
+	ctx, uri := cutClient(ctx, request[1])
+	a, err := r.answer(ctx, []string{request[0], uri, request[2], request[3]})
 	return rpc.SchemaAnswer(a), err
 }

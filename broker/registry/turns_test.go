@@ -20,3 +20,14 @@ func TestRequestsThatParseWaitForTheirUser(t *testing.T) {
 		}
 	}
 }
+
+func TestForwardedRequestKeepsItsClient(t *testing.T) {
+	const forged = "/subjects?a=b" + clientParameter + "bob"
+	eve := fair.Client{User: "User:eve" + clientParameter}
+	for sent, want := range map[string]string{"/subjects": "/subjects?", forged: forged} {
+		ctx, uri := cutClient(t.Context(), appendClient(fair.WithClient(t.Context(), eve), sent))
+		if uri != want || fair.ClientOf(ctx) != eve {
+			t.Errorf("%s arrives as %s from %v", sent, uri, fair.ClientOf(ctx))
+		}
+	}
+}

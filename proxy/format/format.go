@@ -21,6 +21,7 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 
 	"tidewater/internal/guard"
+	"tidewater/internal/limit/fair"
 	"tidewater/proxy/fault"
 	"tidewater/proxy/limits"
 	"tidewater/schema/serde"
@@ -178,6 +179,9 @@ func (s *Schemas) AppendJSON(ctx context.Context, who *auth.Client, dst []byte, 
 	}
 	if has := formatOf[found.Language]; has != f {
 		return nil, fault.New(fault.BadData, "its schema has the format %s", has)
+	}
+	if err := found.PrepareJSON(fair.WithClient(ctx, limits.ClientOf(who))); err != nil {
+		return nil, fault.New(fault.Unavailable, "%v", err)
 	}
 	done, err := limits.Turn(ctx, s.work, who)
 	if err != nil {

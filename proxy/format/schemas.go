@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/netip"
@@ -213,6 +214,7 @@ func (s *Schemas) send(ctx context.Context, who *auth.Client, method, path strin
 		return schema.Answer{}, err
 	}
 	defer done()
+	ctx = fair.WithClient(ctx, limits.ClientOf(who))
 	a, err := s.registry(ctx, method, path, body)
 	for (err != nil || a.Again) && loop.Sleep(ctx, askPause) == nil {
 		a, err = s.registry(ctx, method, path, body)
@@ -266,7 +268,10 @@ func (s *Schemas) compile(ctx context.Context, who *auth.Client, of *serde.Schem
 		return serde.Type{}, err
 	}
 	defer done()
-	t, err := of.Type(nil)
+	t, err := of.TypeInTurn(fair.WithClient(ctx, limits.ClientOf(who)), nil)
+	if errors.Is(err, serde.ErrNoTurn) {
+		return t, fault.New(fault.Unavailable, "%v", err)
+	}
 	if err != nil {
 		return t, fault.New(fault.BadSchema, "the schema is invalid: %v", err)
 	}

@@ -43,6 +43,9 @@ func (s *schemaLookups) decode(ctx context.Context, e serde.Encoded) (Value, err
 		return Value{}, errors.New("it does not begin with a zero byte and a schema ID")
 	}
 	found, err := s.get(ctx, ref)
+	if err == nil {
+		err = found.PrepareJSON(ctx)
+	}
 	if err != nil {
 		return Value{}, fmt.Errorf("it seems to name schema %s: %w", ref, err)
 	}

@@ -9,8 +9,10 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"tidewater/internal/limit/fair"
 	"tidewater/schema"
 	"tidewater/schema/language"
 )
@@ -98,16 +100,45 @@ func TestCacheCountsCompiledForms(t *testing.T) {
 	}
 }
 
-// A large compilation fills its queue, and a small schema compiles in the meantime.
+// A large compilation holds its turn, and a small schema compiles in the meantime.
 func TestSmallSchemaDoesNotWaitForLargeOne(t *testing.T) {
 	var form compiledForm[bool]
 	large := NewSchema(schema.Sources{Text: strings.Repeat(" ", SchemaBytesMax)}, SchemaBytesMax)
-	full, err := form.get(large, func(string, []language.Source) (bool, error) {
+	full, err := form.get(t.Context(), large, func(string, []language.Source) (bool, error) {
 		_, err := NewSchema(schema.Sources{Language: language.Avro, Text: `"int"`}, SchemaBytesMax).Avro()
 		turns := compileQueues[len(compileQueues)-1].turns
-		return len(turns) == cap(turns), err
+		return turns.UsedBy(fair.ClientOf(t.Context())) == 1, err
 	})
 	if !full || err != nil {
 		t.Errorf("the queue is full: %t; error: %v", full, err)
 	}
+}
+
+// Eve's request and her table compile without end, and she asks for Bob's schema before he does.
+func TestSlowCompilationDelaysOnlyItsClient(t *testing.T) {
+	defer func(old []compileQueue) { compileQueues = old }(compileQueues)
+	synctest.Test(t, func(t *testing.T) {
+		compileQueues = newCompileQueues()
+		eve, stop := context.WithCancel(fair.WithClient(t.Context(), fair.Client{User: "eve"}))
+		defer stop()
+		for _, ctx := range []context.Context{eve, t.Context()} {
+			release, err := awaitCompileTurn(ctx, 1)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer release()
+		}
+		s, waited := &Schema{Language: language.Avro, Text: `"int"`}, make(chan error)
+		go func() { waited <- s.PrepareJSON(eve) }()
+		synctest.Wait()
+		bob, cancel := context.WithTimeout(fair.WithClient(t.Context(), fair.Client{User: "bob"}), 2*slowAfter)
+		defer cancel()
+		if _, err := s.TypeInTurn(bob, nil); err != nil {
+			t.Errorf("bob: %v", err)
+		}
+		stop()
+		if err := <-waited; !errors.Is(err, ErrNoTurn) {
+			t.Errorf("eve: %v", err)
+		}
+	})
 }

@@ -8,6 +8,7 @@
 //	schema_id.go                    parses the schema id or GUID, in a prefix or a header
 //	envelope.go                     finds the payload in Kafka Connect's envelope
 //	cache.go, schema.go             fetch, compile and cache the schemas of the registry
+//	compile_queue.go                lets clients take turns at compiling
 //	reader*.go                      read the single values of Avro and JSON
 //	logical.go                      the logical types of Avro, Connect and Debezium
 //	placeholder.go                  what Debezium sends for an unchanged large value

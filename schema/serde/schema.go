@@ -1,8 +1,9 @@
 package serde
 
 import (
+	"context"
+	"errors"
 	"fmt"
-	"math"
 	"sync"
 	"sync/atomic"
 
@@ -31,7 +32,8 @@ type Schema struct {
 	avro      compiledForm[*avro.Type]
 	validator compiledForm[*jsonschema.Validator]
 	file      compiledForm[protoreflect.FileDescriptor]
-	types     compiledForm[*dynamicpb.Types]
+	types     *dynamicpb.Types
+	typesOnce sync.Once
 
 	compiledBytes atomic.Int64 // estimated memory of the forms above
 	cachedAt      sync.Map     // from CacheKey to the *Cache that has stored the schema under that key
@@ -80,41 +82,27 @@ func (s *Schema) grow(bytes int) {
 	}
 }
 
-// compileQueues limit the compilations in the process, because one can take 100 MB. A schema uses
-// the first queue that fits its texts, so it never waits for much larger ones.
-var compileQueues = []struct {
-	bytesMax int
-	turns    chan struct{}
-}{
-	{4 << 10, make(chan struct{}, 2)},
-	{64 << 10, make(chan struct{}, 1)},
-	{math.MaxInt, make(chan struct{}, 1)},
-}
-
-// awaitCompileTurn waits until texts of this size may be compiled.
-func awaitCompileTurn(bytes int) (release func()) {
-	i := 0
-	for bytes > compileQueues[i].bytesMax {
-		i++
-	}
-	compileQueues[i].turns <- struct{}{}
-	return func() { <-compileQueues[i].turns }
-}
-
 // compiledForm is one compiled form of a schema, or the reason why it does not compile.
 type compiledForm[T any] struct {
-	once  sync.Once
+	ended atomic.Pointer[chan struct{}] // nil until a caller compiles; closed after ready is set
+	ready atomic.Bool                   // value and err are set
 	value T
 	err   error
 }
 
 // get compiles the form once. compile holds a turn, so it must not get another form.
-func (f *compiledForm[T]) get(s *Schema, compile func(string, []language.Source) (T, error)) (T, error) {
-	f.once.Do(func() {
-		if f.err = s.TooLarge; f.err == nil {
-			release := awaitCompileTurn(s.Bytes())
-			defer release()
-			// After a panic in a library, Once would give later callers neither a value nor an error.
+func (f *compiledForm[T]) get(ctx context.Context, s *Schema, compile func(string, []language.Source) (T, error)) (none T, _ error) {
+	if s.TooLarge != nil {
+		return none, s.TooLarge
+	}
+	if f.ended.Load() == nil {
+		// The turn comes before the claim. Otherwise a client could claim the schema of another,
+		// and keep it waiting behind a slow schema of its own.
+		release, err := awaitCompileTurn(ctx, s.Bytes())
+		if err != nil {
+			return none, err
+		}
+		if ended := make(chan struct{}); f.ended.CompareAndSwap(nil, &ended) {
 			f.err = guard.Call(func() (err error) {
 				f.value, err = compile(s.Text, s.References)
 				return err
@@ -122,14 +110,27 @@ func (f *compiledForm[T]) get(s *Schema, compile func(string, []language.Source)
 			if f.err != nil {
 				s.grow(len(f.err.Error()))
 			}
+			f.ready.Store(true)
+			close(ended)
 		}
-	})
+		release()
+	}
+	if !f.ready.Load() {
+		// This wait holds no turn, so one slow schema takes only one.
+		select {
+		case <-*f.ended.Load():
+		case <-ctx.Done():
+			return none, noTurn(ctx)
+		}
+	}
 	return f.value, f.err
 }
 
-// Avro returns the type of the values of an Avro schema.
-func (s *Schema) Avro() (*avro.Type, error) {
-	return s.avro.get(s, func(text string, references []language.Source) (*avro.Type, error) {
+// Avro returns the type of the values of an Avro schema. It waits like Type.
+func (s *Schema) Avro() (*avro.Type, error) { return s.compileAvro(context.Background()) }
+
+func (s *Schema) compileAvro(ctx context.Context) (*avro.Type, error) {
+	return s.avro.get(ctx, s, func(text string, references []language.Source) (*avro.Type, error) {
 		t, err := avro.ParseType(text, references)
 		if err == nil {
 			s.grow(s.Bytes() + t.MemoryBytes())
@@ -138,9 +139,9 @@ func (s *Schema) Avro() (*avro.Type, error) {
 	})
 }
 
-// Validator returns what checks values against a JSON Schema.
-func (s *Schema) Validator() (*jsonschema.Validator, error) {
-	return s.validator.get(s, func(text string, references []language.Source) (*jsonschema.Validator, error) {
+// compileJSON returns what checks values against a JSON Schema.
+func (s *Schema) compileJSON(ctx context.Context) (*jsonschema.Validator, error) {
+	return s.validator.get(ctx, s, func(text string, references []language.Source) (*jsonschema.Validator, error) {
 		v, err := jsonschema.NewValidator(text, references)
 		if err == nil {
 			s.grow(s.Bytes() + v.MemoryBytes)
@@ -149,29 +150,31 @@ func (s *Schema) Validator() (*jsonschema.Validator, error) {
 	})
 }
 
-// File returns a schema in Protocol Buffers with its imports.
-func (s *Schema) File() (protoreflect.FileDescriptor, error) {
-	return s.file.get(s, func(text string, references []language.Source) (protoreflect.FileDescriptor, error) {
+// compileFile returns a schema in Protocol Buffers with its imports.
+func (s *Schema) compileFile(ctx context.Context) (protoreflect.FileDescriptor, error) {
+	return s.file.get(ctx, s, func(text string, references []language.Source) (protoreflect.FileDescriptor, error) {
 		file, bytes, err := protobuf.ParseFile(text, references)
 		s.grow(bytes)
 		return file, err
 	})
 }
 
-// AnyTypes returns the messages of File and its imports, which a google.protobuf.Any may contain.
+// AnyTypes returns the messages of a file and its imports, which a google.protobuf.Any may contain.
+// It needs no turn after Type or TypeInTurn.
 func (s *Schema) AnyTypes() (*dynamicpb.Types, error) {
-	file, err := s.File()
+	file, err := s.compileFile(context.Background())
 	if err != nil {
 		return nil, err
 	}
-	return s.types.get(s, func(string, []language.Source) (*dynamicpb.Types, error) {
+	s.typesOnce.Do(func() {
 		files := new(protoregistry.Files)
 		_ = files.RegisterFile(file) // after a conflict, an Any lacks some types
 		for i := range file.Imports().Len() {
 			_ = files.RegisterFile(file.Imports().Get(i).FileDescriptor) // likewise
 		}
-		return dynamicpb.NewTypes(files), nil
+		s.types = dynamicpb.NewTypes(files)
 	})
+	return s.types, nil
 }
 
 // Type is the type of a payload. One field is set, by the language of its schema.
@@ -182,16 +185,34 @@ type Type struct {
 }
 
 // Type returns the type of the payloads with these indexes. Without any, a schema in Protocol
-// Buffers stands for its first message.
-func (s *Schema) Type(indexes MessageIndexes) (t Type, err error) {
+// Buffers stands for its first message. All callers share one turn at compiling, so a client's
+// request uses TypeInTurn.
+func (s *Schema) Type(indexes MessageIndexes) (Type, error) {
+	return s.TypeInTurn(context.Background(), indexes)
+}
+
+// PrepareJSON compiles what AppendJSON needs, like TypeInTurn. Its only error is ErrNoTurn, because
+// AppendJSON reports an invalid schema.
+func (s *Schema) PrepareJSON(ctx context.Context) error {
+	if s.Language != language.JSON {
+		if _, err := s.TypeInTurn(ctx, nil); errors.Is(err, ErrNoTurn) {
+			return err
+		}
+	}
+	return nil
+}
+
+// TypeInTurn is Type, but compiles in a turn of the client of ctx (fair.WithClient). It returns
+// ErrNoTurn if ctx ends while it waits.
+func (s *Schema) TypeInTurn(ctx context.Context, indexes MessageIndexes) (t Type, err error) {
 	switch s.Language {
 	case language.Avro:
-		t.Avro, err = s.Avro()
+		t.Avro, err = s.compileAvro(ctx)
 	case language.JSON:
-		t.JSON, err = s.Validator()
+		t.JSON, err = s.compileJSON(ctx)
 	case language.Protobuf:
 		var file protoreflect.FileDescriptor
-		if file, err = s.File(); err == nil {
+		if file, err = s.compileFile(ctx); err == nil {
 			t.Message, err = indexes.Message(file)
 		}
 	default:
