@@ -18,6 +18,8 @@ const DefaultProperty = "tidewater.default"
 const (
 	// depthMax bounds how deep types may be within others. The library has the same limit.
 	depthMax = 1000
+	// depthsMax bounds the sum of the depths of all types. The library copies each at every level.
+	depthsMax = 8_000_000
 	// nameBytesMax bounds the names of all types, aliases and references together, each with its
 	// namespace. The library stores them like that, however short they are in the text.
 	nameBytesMax = 16 << 20
@@ -95,6 +97,9 @@ func (r *reader) decode(text string) (any, error) {
 	if _, err := d.Token(); !errors.Is(err, io.EOF) {
 		return nil, errors.New("the schema is not JSON: text follows behind its end")
 	}
+	if !r.numbersFit(tree) {
+		return nil, errNumbers
+	}
 	return tree, nil
 }
 
@@ -108,6 +113,8 @@ type reader struct {
 	written   map[string]bool
 	nameBytes int
 	values    int
+
+	exponents, strayWeight, depths int
 }
 
 // collect hides the defaults in schema v, which stands in a namespace, and adds its named types to
@@ -127,6 +134,9 @@ func (r *reader) collect(v any, space string, to definitions, depth int) error {
 	case map[string]any:
 		if depth > depthMax {
 			return fmt.Errorf("types are nested deeper than %d levels", depthMax)
+		}
+		if err := r.checkStray(v, space); err != nil {
+			return err
 		}
 		if named(v) {
 			var name string
@@ -168,6 +178,9 @@ func (r *reader) countName(space, name string) error {
 func (r *reader) join(v any, space string, depth int) (_ any, err error) {
 	if depth > depthMax {
 		return nil, fmt.Errorf("types are nested deeper than %d levels, with those of referenced schemas", depthMax)
+	}
+	if r.depths += depth; r.depths > depthsMax {
+		return nil, fmt.Errorf("the nesting levels of all types add up to more than %d: use fewer levels", depthsMax)
 	}
 	switch v := v.(type) {
 	case string:

@@ -144,7 +144,7 @@ func FuzzParse(f *testing.F) {
 		if got := allocated(func() { read, err = Parse(text, nil) }); got > 20<<20 {
 			t.Errorf("%d bytes allocated %d", len(text), got)
 		}
-		if errors.Is(err, errLongName) {
+		if errors.Is(err, errLongName) || errors.Is(err, errNumbers) || errors.Is(err, errStray) {
 			return // the library has no such limit
 		}
 		plain, plainErr := avro.Parse(text)
@@ -155,4 +155,23 @@ func FuzzParse(f *testing.F) {
 			t.Errorf("%s\n is %s\nwant %s", text, read.Canonical(), plain.Canonical())
 		}
 	}))
+}
+
+func TestTextsThatAreSlowInTheLibraryAreRefused(t *testing.T) {
+	deep := func(head, inner string) string { return strings.Repeat(head, 900) + inner + strings.Repeat("}", 900) }
+	for _, c := range []struct{ text, want string }{
+		{`{"type":"int","x":[0` + strings.Repeat(",1e-65000", 40) + `]}`, "shorter numbers"},
+		{`{"type":"int","x":0.` + strings.Repeat("7", numberBytesMax) + `}`, "shorter numbers"},
+		{`{"type":"int","items":{"type":"record","fields":[{"type":"R","default":{}}]}}`, "rename the attribute"},
+		{`{"type":"R","fields":[{"type":"R","default":{}}]}`, "rename the attribute"},
+		{deep(`{"type":"int","values":`, `"int"`), "rename the attribute"},
+		{deep(`{"type":"map","values":`, `["R"`+strings.Repeat(`,"R"`, 10_000)+`]`), "fewer levels"},
+	} {
+		if _, err := Parse(c.text, nil); err == nil || !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%.80s: %v, want %q", c.text, err, c.want)
+		}
+	}
+	if _, err := Parse(`{"type":"double","values":[4.9E-324,1.7976931348623157E308]}`, nil); err != nil {
+		t.Error(err)
+	}
 }

@@ -18,6 +18,8 @@ const (
 	// defaultStepsMax bounds the work of checking them. A default is compared with each branch of a
 	// union, so unions inside unions multiply it.
 	defaultStepsMax = 2_000_000
+	// floatSteps is the cost of parsing a number, which is slow near the ends of its range.
+	floatSteps = 32
 	// defaultDepthMax is the limit of the Avro library.
 	defaultDepthMax = 1000
 )
@@ -102,6 +104,7 @@ func (d *defaultsChecker) size(v any, n *Type) (size int, err error) {
 	case "float", "double":
 		// Old generators write these defaults as text, except in unions.
 		if text, ok := v.(string); ok {
+			d.steps += floatSteps
 			if _, err := strconv.ParseFloat(text, 64); err == nil || errors.Is(err, strconv.ErrRange) {
 				return 8, nil
 			}
@@ -124,6 +127,7 @@ func (d *defaultsChecker) record(v any, n *Type) (size int, err error) {
 	}
 	d.steps += len(n.Fields)
 	for _, f := range n.Fields {
+		d.steps += len(f.Name) / nameBytesPerStep
 		one, given := values[f.Name]
 		var of int
 		switch {

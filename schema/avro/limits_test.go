@@ -41,7 +41,9 @@ func TestDefaultsAreBounded(t *testing.T) {
 		"in itself":       {record("R", `{"name":"r","type":"R","default":{}}`), "contains itself"},
 		"in each other": {record("R", `{"name":"s","type":`+record("S", `{"name":"r","type":["null","R"],"default":{}}`)+`,"default":{}}`),
 			"contains itself"},
-		"many ways":    {record("R", `{"name":"f","type":`+branches+`,"default":`+value+`}`), "too many ways"},
+		"many ways": {record("R", `{"name":"f","type":`+branches+`,"default":`+value+`}`), "too many ways"},
+		"long names": {record("R", `{"name":"f","default":[{}`+strings.Repeat(",{}", 3000)+`],"type":{"type":"array","items":`+
+			record("S", `{"name":"`+strings.Repeat("n", 100_000)+`","type":"null","default":null}`)+`}}`), "are refused"},
 		"huge numbers": {record("R", `{"name":"f","type":"long","default":1e999999999}`), "is not a whole number"},
 	} {
 		if _, err := Parse(c.text, nil); err == nil || !strings.Contains(err.Error(), c.want) {

@@ -131,6 +131,10 @@ func (b *typeBuilder) build(n *avro.SchemaNode, space string, to **Type) {
 	out := &Type{Kind: n.Type, Logical: n.LogicalType, Precision: n.Precision, Scale: n.Scale,
 		Size: n.Size, Symbols: n.Symbols, hasEnumDefault: n.HasEnumDefault, Empty: n.Type == "null" || n.Type == "fixed" && n.Size == 0}
 	out.ConnectName, _ = n.Props["connect.name"].(string)
+	// Readers hash both names for each value. No name that they know is this long.
+	const logicalBytesMax = 1024
+	out.Logical = out.Logical[:min(len(out.Logical), logicalBytesMax)]
+	out.ConnectName = out.ConnectName[:min(len(out.ConnectName), logicalBytesMax)]
 	switch n.Type {
 	case "record", "error", "enum", "fixed":
 		out.Name, space = n.Name, n.Namespace
