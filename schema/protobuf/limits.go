@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/bufbuild/protocompile/ast"
+	"github.com/bufbuild/protocompile/reporter"
 	"github.com/bufbuild/protocompile/walk"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -17,16 +19,15 @@ import (
 const (
 	nestingMax   = 100       // nested braces; protoc allows 32 nested messages
 	namePartsMax = 100       // of a.b.c
-	columnsMax   = 512 << 20 // sum of the columns of statements and strings; computing one scans its line
+	columnsMax   = 512 << 20 // sum of the columns in all files; computing one scans its line
 	nameBytesMax = 16 << 20  // of all full names, with those of the references
 	rangesMax    = 100       // extension ranges per message; each extension is checked against all
 	oneofWorkMax = 64 << 20  // fields times oneofs of a message, including proto3 optional fields
 	importsMax   = 1000      // import paths, see checkImports
-	lookupsMax   = 512 << 20 // name lookups times the square of the visible files, which are in a list
-	optionsMax   = 512 << 20 // custom options times the visible types, which are searched for each
 	textBytesMax = 8 << 20   // of a schema written without abbreviations, and of all files together
 
 	fullNameBytesMax    = 1024      // of one name with its package and the messages around it
+	oneofFieldsMax      = 2000      // setting one field of a value clears each of the others
 	marksMax            = 300_000   // punctuation marks in all files; a plain field has two
 	rangeOptionBytesMax = 256 << 10 // options of extension ranges, which are copied for each range
 )
@@ -36,6 +37,8 @@ type totalSize struct {
 	textBytes, marks       int
 	nameBytes, longestName int
 	rangeOptionBytes       int
+	columns, lookups       int
+	optionValues, steps    int
 }
 
 // memoryBytes estimates the memory of the linked files. A field takes about 800 bytes, and an
@@ -63,8 +66,17 @@ func (t *totalSize) addNameBytes(n int) error {
 // checkText rejects text that is nested too deeply for the recursive parser, or that would be slow
 // to parse. It returns the number of bracketed names, an upper bound on the custom options.
 func (t *totalSize) checkText(text string) (bracketed int, err error) {
-	depth, parts, line, columns := 0, 0, 0, 0
+	depth, parts, line, widest := 0, 0, 0, 0
+	reserved := false // inside such a statement, whose names each get a column
 	for i := 0; i < len(text); i++ {
+		// A warning about a declaration computes the column of any earlier one.
+		if text[i] > ' ' {
+			widest = max(widest, i-line)
+		}
+		reserved = reserved && text[i] != ';' || strings.HasPrefix(text[i:], "reserved")
+		if text[i] == ';' || text[i] == '{' || text[i] == ',' && reserved {
+			t.columns += widest
+		}
 		if strings.IndexByte(";,.:={<", text[i]) >= 0 {
 			t.marks++
 		}
@@ -88,21 +100,23 @@ func (t *totalSize) checkText(text string) (bracketed int, err error) {
 			if parts > namePartsMax {
 				return 0, fmt.Errorf("a name of more than %d parts: use shorter package names and option paths", namePartsMax)
 			}
-		case ',', ':', '=':
+		case ',', ':', '=', ';':
 			parts = 0
-		case ';':
-			parts = 0
-			columns += i - line
 		case '\n':
 			line = i
 		case '"', '\'':
-			columns += i - line
+			t.columns += i - line
 			i = skipString(text, i)
 		case '/':
-			i = skipComment(text, i)
+			t.columns += 4 * (i - line) // of both ends of a comment, and of the tokens around it
+			end := skipComment(text, i)
+			if n := strings.LastIndexByte(text[i:end], '\n'); n >= 0 {
+				line = i + n
+			}
+			i = end
 		}
-		if columns > columnsMax {
-			return 0, errors.New("long lines contain too many statements or strings: break them into shorter lines")
+		if t.columns > columnsMax {
+			return 0, errors.New("long lines contain too many statements, strings or comments: break them into shorter lines")
 		}
 	}
 	if t.textBytes += len(text); t.textBytes > textBytesMax || t.marks > marksMax {
@@ -190,6 +204,7 @@ func (t *totalSize) checkSize(file *descriptorpb.FileDescriptorProto) (types, lo
 			if oneofs += len(d.GetField()) * len(d.GetOneofDecl()); oneofs > oneofWorkMax {
 				return fmt.Errorf("message %s has too many optional fields or oneofs: split it into several messages", name)
 			}
+			return checkOneofs(name, d)
 		}
 		return nil
 	})
@@ -198,6 +213,40 @@ func (t *totalSize) checkSize(file *descriptorpb.FileDescriptorProto) (types, lo
 	}
 	// The linker copies the full name of a type for each use. The names are not resolved yet.
 	return types, lookups, t.addNameBytes(uses * t.longestName)
+}
+
+// checkFieldNames rejects fields of one message that have the same name. The library
+// first searches a free name for the oneof of each optional one, which takes cubic time.
+func checkFieldNames(file *ast.FileNode, element ast.CompositeNode) error {
+	seen := map[string]bool{}
+	for _, child := range element.Children() {
+		switch child := child.(type) {
+		case *ast.FieldNode:
+			if seen[child.Name.Val] {
+				return reporter.Errorf(file.NodeInfo(child.Name), "field %.100s is already defined: rename one of the two", child.Name.Val)
+			}
+			seen[child.Name.Val] = true
+		case ast.CompositeNode:
+			if err := checkFieldNames(file, child); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// checkOneofs limits the fields in each oneof of a message.
+func checkOneofs(name protoreflect.FullName, m *descriptorpb.DescriptorProto) error {
+	sizes := map[int32]int{}
+	for _, field := range m.GetField() {
+		if field.OneofIndex == nil {
+			continue
+		}
+		if sizes[field.GetOneofIndex()]++; sizes[field.GetOneofIndex()] > oneofFieldsMax {
+			return fmt.Errorf("a oneof of message %s has more than %d fields: move some into a message of their own", name, oneofFieldsMax)
+		}
+	}
+	return nil
 }
 
 // checkImports limits the number of import paths. The linker searches each path for a name, and the
@@ -220,9 +269,9 @@ func (f *fileSet) checkImports(name string, file *descriptorpb.FileDescriptorPro
 			return fmt.Errorf("imports lead to other files in more than %d ways: import fewer files, or fewer of them publicly", importsMax)
 		}
 	}
-	if all.ways*all.ways*(lookups+bracketed) > lookupsMax || all.types*bracketed > optionsMax {
-		return errors.New("too many fields and options for this number of imports: split the schema into several, each with the imports that it needs")
-	}
-	f.sizes[name] = public
-	return nil
+	f.sizes[name], f.visible[name] = public, all
+	f.total.lookups += lookups
+	// A lookup finds each visible file in a list. It tries an option in each parent package.
+	lookups += bracketed * (1 + strings.Count(file.GetPackage(), "."))
+	return f.total.spend(all.ways * all.ways * lookups)
 }

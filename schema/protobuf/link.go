@@ -35,9 +35,12 @@ var known embed.FS
 type fileSet struct {
 	linked   map[string]linker.File
 	sizes    map[string]linkCost
+	visible  map[string]linkCost                // the file with all its imports
 	packages map[protoreflect.FullName]struct{} // including parent packages
 	symbols  linker.Symbols
 	total    totalSize
+
+	optionTypes optionTypes
 }
 
 // link reads a schema with its references.
@@ -45,7 +48,10 @@ func link(text string, references []language.Source) (linker.Result, *fileSet, e
 	f := &fileSet{
 		linked:   map[string]linker.File{},
 		sizes:    map[string]linkCost{},
+		visible:  map[string]linkCost{},
 		packages: map[protoreflect.FullName]struct{}{},
+
+		optionTypes: optionTypes{reached: map[protoreflect.FullName]bool{}},
 	}
 	for _, r := range references {
 		// Some clients register google/protobuf/timestamp.proto and the like too.
@@ -124,6 +130,13 @@ func (f *fileSet) add(name, text string) (linker.Result, error) {
 		}
 	}
 	// Check the sizes before the library validates the file, which is slow if they exceed the limits.
+	if err := checkFieldNames(node, node); err != nil {
+		return nil, positioned(err)
+	}
+	counted, err := f.total.checkOptionText(node)
+	if err != nil {
+		return nil, err
+	}
 	parsed, err := parser.ResultFromAST(node, false, h)
 	if err != nil {
 		return nil, positioned(err)
@@ -138,6 +151,9 @@ func (f *fileSet) add(name, text string) (linker.Result, error) {
 	file, err := linker.Link(parsed, imports, &f.symbols, h)
 	if err != nil {
 		return nil, positioned(err)
+	}
+	if err := f.checkOptionTypes(file, counted); err != nil {
+		return nil, err
 	}
 	if _, err := options.InterpretOptions(file, h); err != nil {
 		return nil, positioned(err)
@@ -211,6 +227,9 @@ func (f *fileSet) decode(name, encoded string) (string, error) {
 	if err != nil {
 		return "", errors.New("neither the text of a .proto file nor a serialized FileDescriptorProto in base64")
 	}
+	if countParts(raw, 0) > serializedPartsMax {
+		return "", fmt.Errorf("the FileDescriptorProto has more than %d strings and messages: remove its source info or unused messages", serializedPartsMax)
+	}
 	d := &descriptorpb.FileDescriptorProto{}
 	// Leave extension options as bytes, because this program may have registered other extensions with
 	// the same numbers.
@@ -219,16 +238,25 @@ func (f *fileSet) decode(name, encoded string) (string, error) {
 		return "", fmt.Errorf("the base64 data is not a serialized FileDescriptorProto: %w", err)
 	}
 	before := f.total
-	if _, err := f.imports(name, d, 0); err != nil {
+	imports, err := f.imports(name, d, 0)
+	if err != nil {
 		return "", err
 	}
-	f.total = before // add counts the file again, as text
+	// FindDescriptorByName tries each file.
+	if err := f.total.spend(slowSteps * len(f.linked) * (f.total.lookups - before.lookups)); err != nil {
+		return "", err
+	}
 	d.Name = &name
 	file, err := protodesc.NewFile(d, f)
 	if err != nil {
 		return "", fmt.Errorf("invalid FileDescriptorProto: %w", err)
 	}
-	linked, err := linker.NewFileRecursive(file)
+	if err := f.checkOptionTypes(file, serializedOptions(file)); err != nil {
+		return "", err
+	}
+	before.steps = f.total.steps
+	f.total = before // add counts the size of the file again, as text
+	linked, err := linker.NewFile(file, imports)
 	if err != nil {
 		return "", err
 	}

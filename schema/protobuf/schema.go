@@ -6,7 +6,10 @@ import (
 
 	"github.com/bufbuild/protocompile/linker"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protodesc"
 	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+	"google.golang.org/protobuf/types/descriptorpb"
 
 	"tidewater/schema/language"
 )
@@ -56,7 +59,41 @@ func ParseFile(text string, references []language.Source) (protoreflect.FileDesc
 		return nil, 0, err
 	}
 	s := read.(*schema)
-	return s.file, s.size.memoryBytes(), nil
+	file, err := indexed(s.file, new(protoregistry.Files))
+	if err != nil {
+		return nil, 0, fmt.Errorf("values of this schema cannot be read: %w", err)
+	}
+	return file, s.size.memoryBytes(), nil
+}
+
+// indexed converts a file and its imports to descriptors that find fields and enum values in maps.
+// Those of the linker search a list for each part of a value. done has the converted files.
+func indexed(file protoreflect.FileDescriptor, done *protoregistry.Files) (protoreflect.FileDescriptor, error) {
+	if found, err := done.FindFileByPath(file.Path()); err == nil {
+		return found, nil
+	}
+	linked, ok := file.(linker.Result)
+	if !ok { // a standard import
+		return file, done.RegisterFile(file)
+	}
+	for _, i := range list(file.Imports()) {
+		if _, err := indexed(i.FileDescriptor, done); err != nil {
+			return nil, err
+		}
+	}
+	// Custom options become bytes, because their values would keep the linker's files in memory.
+	raw, err := proto.MarshalOptions{AllowPartial: true, Deterministic: true}.Marshal(linked.FileDescriptorProto())
+	if err != nil {
+		return nil, err
+	}
+	d := &descriptorpb.FileDescriptorProto{}
+	if err := (proto.UnmarshalOptions{AllowPartial: true, Resolver: (*protoregistry.Types)(nil)}).Unmarshal(raw, d); err != nil {
+		return nil, err
+	}
+	if file, err = protodesc.NewFile(d, done); err != nil {
+		return nil, err
+	}
+	return file, done.RegisterFile(file)
 }
 
 // Serialized implements language.Serialized: it is the FileDescriptorProto in base64.

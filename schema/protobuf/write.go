@@ -39,7 +39,7 @@ func write(file linker.File, edition descriptorpb.Edition, declared func(protore
 	seen := extensions{linker.ResolverFromFile(file), map[extension]protoreflect.ExtensionType{}}
 	w := &writer{
 		file:     file,
-		options:  proto.UnmarshalOptions{Resolver: seen, AllowPartial: true},
+		options:  proto.UnmarshalOptions{Resolver: seen, AllowPartial: true, RecursionLimit: decodedDepthMax},
 		declared: declared,
 		order:    o,
 	}
