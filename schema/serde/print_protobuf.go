@@ -3,6 +3,7 @@ package serde
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -13,6 +14,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/dynamicpb"
+
+	"tidewater/internal/guard"
 )
 
 const (
@@ -78,14 +81,20 @@ func (w *protobufWriter) full() bool { return w.out.Len() > w.bytesMax || w.look
 
 // read decodes a message, unless that would take too much memory.
 func (w *protobufWriter) read(m protoreflect.MessageDescriptor, value []byte) (protoreflect.Message, error) {
-	if !w.size.message(value, m, 0) || w.size.bytes > w.bytesMax {
+	fits := w.size.message(value, m, 0)
+	if w.size.steps > decodeStepsMax {
+		return nil, errors.New("its nested groups or large oneofs take too much work: read it as binary")
+	}
+	if !fits || w.size.bytes > w.bytesMax {
 		return nil, tooMuchText(w.bytesMax)
 	}
 	if most := w.bytesMax / shownBytesPerMessage; w.size.messages > most {
 		return nil, fmt.Errorf("it has more than %d messages", most)
 	}
 	read := dynamicpb.NewMessage(m)
-	if err := (proto.UnmarshalOptions{RecursionLimit: NestingMax, AllowPartial: true}).Unmarshal(value, read); err != nil {
+	options := proto.UnmarshalOptions{RecursionLimit: NestingMax, AllowPartial: true}
+	// The library panics if an entry of a map repeats its key with another wire type.
+	if err := guard.Call(func() error { return options.Unmarshal(value, read) }); err != nil {
 		return nil, fmt.Errorf("it is no valid %.200s", m.FullName())
 	}
 	return read, nil

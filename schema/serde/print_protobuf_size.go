@@ -12,6 +12,9 @@ const (
 	MessagesMax = 1_000_000
 	// messageDepthMax is how deep the library reads messages.
 	messageDepthMax = 10_000
+	// decodeStepsMax limits the work that adds no text. The library scans the bytes of a group once
+	// for each group around it, and clears all fields of a oneof whenever it sets one.
+	decodeStepsMax = 64 << 20
 )
 
 // ProtobufPrintable reports whether the library can print a message within TextBytesMax and
@@ -24,7 +27,7 @@ func ProtobufPrintable(m protoreflect.MessageDescriptor, value []byte) bool {
 // byte there can stand for a field or an enum symbol whose name has half a megabyte, and a
 // google.protobuf.Any inside an Any is copied for each level.
 type jsonSize struct {
-	bytes, messages int
+	bytes, messages, steps int
 }
 
 // message adds a message, and reports whether all is within the limits. What is no message ends the
@@ -60,6 +63,9 @@ func (s *jsonSize) message(b []byte, m protoreflect.MessageDescriptor, depth int
 		if f == nil {
 			continue
 		}
+		if s.steps += decodeSteps(f, wire, size); s.steps > decodeStepsMax {
+			return false
+		}
 		if named && number != last { // elements of a list have one name
 			s.bytes += len(f.Name()) + len(`"":,`)
 		}
@@ -75,6 +81,7 @@ func (s *jsonSize) message(b []byte, m protoreflect.MessageDescriptor, depth int
 			if !s.message(value, f.Message(), depth+1) {
 				return false
 			}
+		case isAny && wire != protowire.BytesType: // the library skips it
 		case isAny && number == 1:
 			typeURL = string(value)
 		case isAny:
@@ -89,6 +96,17 @@ func (s *jsonSize) message(b []byte, m protoreflect.MessageDescriptor, depth int
 		return s.message(content, known.Descriptor(), depth+1)
 	}
 	return s.bytes <= TextBytesMax
+}
+
+// decodeSteps returns what a field of size bytes counts towards decodeStepsMax.
+func decodeSteps(f protoreflect.FieldDescriptor, wire protowire.Type, size int) (steps int) {
+	if wire == protowire.StartGroupType {
+		steps = size
+	}
+	if o := f.ContainingOneof(); o != nil {
+		steps += o.Fields().Len()
+	}
+	return steps
 }
 
 // scalars adds a value that is no message, or those of a packed list.
