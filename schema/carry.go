@@ -331,5 +331,5 @@ func (c *carryPlanner) schemaHere(v *Version) (_ *Schema, ok bool) {
 }
 
 func sameText(a, b *Schema) bool {
-	return cmp.Or(a.Language, language.Avro) == cmp.Or(b.Language, language.Avro) && sortKeys(a.Text) == sortKeys(b.Text)
+	return cmp.Or(a.Language, language.Avro) == cmp.Or(b.Language, language.Avro) && (a.Text == b.Text || sortKeys(a.Text) == sortKeys(b.Text))
 }
