@@ -85,19 +85,26 @@ func (s *server) do(ctx context.Context, w http.ResponseWriter, r *http.Request)
 	if r.URL.Path == "/schemas" || r.ContentLength < 0 { // a list of them, or a body of any size
 		size = schema.AnswerBytesMax
 	}
-	share, err := s.memory.reserve(ctx, r.RemoteAddr, size)
+	// To check a password is work, so the login counts for the address.
+	login, err := s.memory.reserve(ctx, clientOf(r, auth.Anonymous), bodyMax)
 	if err != nil {
 		return a, func() {}, err
 	}
-	who, err := s.admit(r) // after the memory is reserved: to check a password is work, whoever asks for it
-	if err == nil {
-		a, err = s.forward(ctx, w, r, who)
+	who, err := s.admit(r)
+	if err != nil {
+		return a, login.Leave, err
 	}
+	login.Leave()
+	held, err := s.memory.reserveFor(ctx, clientOf(r, who), size)
+	if err != nil {
+		return a, func() {}, err
+	}
+	a, err = s.forward(ctx, w, r, who)
 	// The client may read slowly. An answer that waited for memory would take it already.
-	if more := int64(len(a.Body)) - size; more > 0 && !share.TryTake(more) {
-		return schema.Answer{}, share.Leave, errBusy
+	if !held.growTo(len(a.Body)) {
+		return schema.Answer{}, held.release, errBusy
 	}
-	return a, share.Leave, err
+	return a, held.release, err
 }
 
 // forward has the leader answer, whoever that becomes.
@@ -127,10 +134,7 @@ func (s *server) forward(ctx context.Context, w http.ResponseWriter, r *http.Req
 // askInTurn is ask, but a request that may parse a schema first waits for a turn of its user. The
 // leader keeps waiting requests in memory, so one user must not send many.
 func (s *server) askInTurn(ctx context.Context, r *http.Request, who auth.Principal, request []string) (schema.Answer, error) {
-	client := fair.Client{Address: clientnet.Addr(r.RemoteAddr)}
-	if who != auth.Anonymous {
-		client.User = string(who)
-	}
+	client := clientOf(r, who)
 	if r.Method == http.MethodPost || r.URL.Query().Has("format") {
 		turn := s.turns.Reserve(ctx, client, 1)
 		if turn == nil {
@@ -148,6 +152,15 @@ func askAgain(method string, a schema.Answer, err error) bool {
 		return schema.Repeatable(method) || !errors.Is(err, peer.ErrLost)
 	}
 	return a.Again
+}
+
+// clientOf returns the client whose limits a request uses.
+func clientOf(r *http.Request, who auth.Principal) fair.Client {
+	client := fair.Client{Address: clientnet.Addr(r.RemoteAddr)}
+	if who != auth.Anonymous {
+		client.User = string(who)
+	}
+	return client
 }
 
 func hostOf(r *http.Request) string { return clientnet.Addr(r.RemoteAddr).String() }

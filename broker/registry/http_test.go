@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 
 	"tidewater/broker/peer"
+	"tidewater/internal/limit/fair"
 	"tidewater/schema"
 	"tidewater/security/auth"
 )
@@ -35,13 +36,13 @@ func TestMemoryIsShared(t *testing.T) {
 		for {
 			ctx, stop := context.WithTimeout(t.Context(), timeout)
 			defer stop()
-			share, err := shared.reserve(ctx, "10.0.0.1:1000", bodyMax)
+			share, err := shared.reserve(ctx, clientAt(1, auth.Anonymous), bodyMax)
 			if err != nil {
 				break
 			}
 			defer share.Leave()
 		}
-		share, err := shared.reserve(t.Context(), "10.0.0.2:1000", schema.AnswerBytesMax)
+		share, err := shared.reserve(t.Context(), clientAt(2, auth.Anonymous), schema.AnswerBytesMax)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -49,11 +50,36 @@ func TestMemoryIsShared(t *testing.T) {
 	})
 }
 
+func clientAt(host int, who auth.Principal) fair.Client {
+	return clientOf(&http.Request{RemoteAddr: fmt.Sprintf("10.0.0.%d:1000", host)}, who)
+}
+
+func TestUserWithManyAddressesLeavesMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		shared := newMemory(nil)
+		ctx, stop := context.WithTimeout(t.Context(), timeout)
+		defer stop()
+		for host := range 8 {
+			if held, err := shared.reserveFor(ctx, clientAt(host, "User:eve"), schema.AnswerBytesMax); err == nil {
+				defer held.release()
+			}
+		}
+		held, err := shared.reserveFor(ctx, clientAt(0, "User:bob"), bodyMax)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer held.release()
+		if !held.growTo(schema.AnswerBytesMax) {
+			t.Error("no room for a large answer")
+		}
+	})
+}
+
 // Who guesses passwords does so in as few requests at a time as others may have.
 func TestGuessesTakeMemory(t *testing.T) {
 	s := &server{&Registry{memory: newMemory(nil)}, Security{Logins: &auth.Logins{}}}
 	r := httptest.NewRequest(http.MethodGet, "/subjects", nil)
-	share, err := s.memory.reserve(t.Context(), r.RemoteAddr, s.memory.all.Max())
+	share, err := s.memory.reserve(t.Context(), clientOf(r, auth.Anonymous), s.memory.all.Max())
 	if err != nil {
 		t.Fatal(err)
 	}
