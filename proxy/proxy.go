@@ -22,6 +22,7 @@ import (
 	"tidewater/proxy/consumer"
 	"tidewater/proxy/format"
 	"tidewater/proxy/limits"
+	"tidewater/schema"
 	"tidewater/schema/serde"
 	"tidewater/security/auth"
 )
@@ -40,7 +41,8 @@ type Config struct {
 	Others   func() []int32
 	Registry format.Registry
 	Schemas  *serde.Cache
-	// Authorizer and Audit may be nil.
+	// TrySchema, Authorizer and Audit may be nil.
+	TrySchema  schema.TryFunc
 	Authorizer *auth.Authorizer
 	Audit      *auditlog.Log
 	// Memory has the broker's pools of memory.
@@ -77,7 +79,7 @@ func (p *Proxy) Open(cfg Config) {
 	})
 	state := fair.New(fair.Config{Max: cfg.Memory.Size(memory.ProxyConsumers)})
 	cfg.Memory.Track(memory.ProxyConsumers, state.Used)
-	p.schemas, p.memory = format.NewSchemas(cfg.Registry, cfg.Schemas, cfg.Authorizer, cfg.Audit), limits.NewMemory(cfg.Memory)
+	p.schemas, p.memory = format.NewSchemas(cfg.Registry, cfg.Schemas, cfg.TrySchema, cfg.Authorizer, cfg.Audit), limits.NewMemory(cfg.Memory)
 	p.consumers = consumer.New(consumer.Config{
 		Node: cfg.Node, Network: cfg.Network, Others: cfg.Others, Brokers: p.brokers, Schemas: p.schemas, Memory: p.memory,
 		State: state, PerUser: cfg.ProxyConsumersMax, Idle: cfg.ProxyConsumerIdle,

@@ -14,6 +14,7 @@
 //     stays correct if the broker loses leadership and gets it back.
 //   - Before an answer, State has caught up with everything that was committed when the request
 //     came. A change is answered after its record is committed.
+//   - A text that is not stored passes Config.Try before this process parses it (trial.go).
 //   - An id belongs to one schema text for ever. A new id is higher than any in the log so far.
 //     Only an import, or a mounted topic (carry.go), brings ids of its own.
 //

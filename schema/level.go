@@ -3,6 +3,8 @@ package schema
 import (
 	"slices"
 	"strings"
+
+	"tidewater/schema/language"
 )
 
 // Level is a compatibility level. It says with which earlier versions of a subject a new schema is
@@ -28,6 +30,17 @@ func (l Level) forward() bool {
 
 // transitive: the schema is compared with all earlier versions, not only with the newest.
 func (l Level) transitive() bool { return strings.HasSuffix(string(l), "_TRANSITIVE") }
+
+// Compare returns why a schema is not compatible with an earlier one of the same language.
+func (l Level) Compare(later, earlier language.Schema) (found []language.Reason) {
+	if l.backward() {
+		found = append(found, later.CanRead(earlier)...)
+	}
+	if l.forward() {
+		found = append(found, earlier.CanRead(later)...)
+	}
+	return found
+}
 
 // Mode restricts what clients may do with a subject.
 type Mode string

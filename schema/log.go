@@ -50,6 +50,8 @@ type Config struct {
 	Logger      *slog.Logger
 	// Memory has the pool for the stored schemas.
 	Memory *memory.Budget
+	// Try gets each text that is not stored, and each comparison, first. nil means no trials.
+	Try TryFunc
 }
 
 // Registry answers requests on the broker that leads the topic. It is safe for concurrent use.

@@ -32,12 +32,12 @@ const (
 type parsedSchema struct {
 	Schema // with its canonical text
 	parsed language.Schema
+	from   Sources // what was parsed
 }
 
 // read parses a schema for a subject. If the client has to correct it, the error is an *Error.
 func (r *Registry) read(ctx context.Context, given *Schema, normalize bool) (*parsedSchema, error) {
 	out := &parsedSchema{Schema: *given}
-	var sources []language.Source
 	out.Language = cmp.Or(given.Language, language.Avro)
 	parse := r.languages[out.Language]
 	switch {
@@ -46,18 +46,13 @@ func (r *Registry) read(ctx context.Context, given *Schema, normalize bool) (*pa
 	case len(given.Text) > textBytesMax:
 		return nil, tooLarge(given.Text)
 	}
-	if err := r.lookLoaded(ctx, func(s *state) (err error) {
-		out.References, sources, err = s.resolve(given.References)
-		return err
-	}); err != nil {
-		return nil, err
-	}
-	if err := checkNeeded(given.Text, sources); err != nil {
+	var err error
+	if out.References, out.from, err = r.admit(ctx, given); err != nil {
 		return nil, err
 	}
 	if err := r.work(ctx, func() (err error) {
-		if out.parsed, err = parse(given.Text, sources); err != nil {
-			return fault(codeInvalidSchema, "Invalid schema of type %s: %v", out.Language, err)
+		if out.parsed, err = parse(given.Text, out.from.References); err != nil {
+			return out.from.Invalid(err.Error())
 		}
 		return out.canonicalize(normalize)
 	}); err != nil {
@@ -341,6 +336,10 @@ func (r *Registry) register(ctx context.Context, name string, given *Registratio
 	}); err != nil || v != nil {
 		return v, err
 	}
+	// Brokers will parse the canonical text, which can cost more than the client's.
+	if _, _, err := r.admit(ctx, &one.Schema); err != nil {
+		return nil, err
+	}
 	if given.ID <= 0 { // schemas from another registry were compared there
 		if reasons, err := r.compare(ctx, one, level, earlier); err != nil {
 			return nil, err
@@ -449,14 +448,12 @@ func (r *Registry) compare(ctx context.Context, one *parsedSchema, level Level, 
 			}
 			return nil, err
 		}
+		if err := r.try(ctx, Trial{Sources: one.from, Earlier: &old.from, Level: level}); err != nil {
+			return nil, err
+		}
 		var found []language.Reason
 		if err := r.work(ctx, func() error {
-			if level.backward() {
-				found = append(found, one.parsed.CanRead(old.parsed)...)
-			}
-			if level.forward() {
-				found = append(found, old.parsed.CanRead(one.parsed)...)
-			}
+			found = level.Compare(one.parsed, old.parsed)
 			return nil
 		}); err != nil {
 			return nil, err

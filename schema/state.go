@@ -21,6 +21,7 @@ type state struct {
 	byID     map[int]*Schema
 	uses     map[int]int // how many versions have each id
 	ids      map[contentHash]int
+	texts    map[contentHash]int // how many ids have each textHash
 	newestID int
 	bytes    int64 // approximate memory use
 	bytesMax int64 // of this broker
@@ -52,7 +53,8 @@ type subjectSettings struct {
 type contentHash [sha256.Size]byte
 
 func newState(bytesMax int64) *state {
-	return &state{bytesMax: bytesMax, subjects: map[string]*subject{}, byID: map[int]*Schema{}, uses: map[int]int{}, ids: map[contentHash]int{}}
+	return &state{bytesMax: bytesMax, subjects: map[string]*subject{}, byID: map[int]*Schema{}, uses: map[int]int{}, ids: map[contentHash]int{},
+		texts: map[contentHash]int{}}
 }
 
 func (s *Schema) identify() {
@@ -280,6 +282,7 @@ func (s *state) hold(v *Version) {
 	}
 	s.byID[v.ID] = new(v.Schema) // a copy, which does not keep the name of a deleted subject in memory
 	s.bytes += v.size()
+	s.texts[v.textHash()]++
 	if s.ids[v.identity] == 0 {
 		s.ids[v.identity] = v.ID
 	}
@@ -293,6 +296,10 @@ func (s *state) letGo(v *Version) {
 	delete(s.uses, v.ID)
 	delete(s.byID, v.ID)
 	s.bytes -= v.size()
+	text := v.textHash()
+	if s.texts[text]--; s.texts[text] == 0 {
+		delete(s.texts, text)
+	}
 	if s.ids[v.identity] == v.ID {
 		delete(s.ids, v.identity)
 	}

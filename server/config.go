@@ -65,7 +65,7 @@ type Config struct {
 	Rack   string
 	// Memory is the limit in bytes for the broker and its child processes. 0 follows the machine or
 	// the container. OwnsProcess says that nothing else runs in the process, so that the broker can
-	// measure and limit all of its memory.
+	// measure and limit all of its memory. Such a program calls Main of schema/trial.
 	Memory      int64
 	OwnsProcess bool
 	// GroupInitialDelay is how long a new group waits for more members.

@@ -13,7 +13,7 @@ func (b *Broker) proxyComponent() Component {
 		Name: "proxy", Calls: b.proxy.Handle, Metrics: b.proxy.Metrics, Loops: func() []Loop { return []Loop{{"proxy", b.proxy.Run}} },
 		Open: func(context.Context) error {
 			b.proxy.Open(proxy.Config{Settings: b.cfg.ProxySettings, Node: b.cfg.NodeID, Kafka: b.kafka, Network: b.member.Calls(),
-				Others: b.member.Others, Registry: b.schemas.Do, Schemas: b.schemas.Cache,
+				Others: b.member.Others, Registry: b.schemas.Do, Schemas: b.schemas.Cache, TrySchema: b.schemas.Try,
 				Authorizer: b.authenticator.Authorizer(), Audit: b.audit, Memory: b.memory})
 			handler := b.proxy.Handler(proxy.ListenerConfig{Security: b.httpSecurity, Hosts: b.cfg.httpHosts(), Lines: b.lines})
 			return b.serveClients("proxy", b.cfg.ProxyAddr, b.cfg.ProxyIfFree, handler)

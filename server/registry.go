@@ -31,8 +31,8 @@ func (b *Broker) openRegistry(context.Context) error {
 	spec := b.role.coordinatorTopic(schema.Topic)
 	spec.Partitions = 1
 	b.schemas = registry.New(registry.Config{
-		Memory: b.memory,
-		Node:   b.cfg.NodeID, Incarnation: b.identity.Incarnation, ReadReplica: b.role.follows, Network: b.member.Calls(), Log: b.log,
+		Memory: b.memory, Trials: b.cfg.OwnsProcess,
+		Node: b.cfg.NodeID, Incarnation: b.identity.Incarnation, ReadReplica: b.role.follows, Network: b.member.Calls(), Log: b.log,
 		View: b.controller.View, Leader: func(t *cluster.Topic) int32 { return b.coordinators.LeaderOf(t, 0) },
 		Partition:   func(id record.PartitionID) (schema.Log, error) { return b.role.readable(id) },
 		CreateTopic: func(ctx context.Context) error { return b.createTopic(ctx, spec) },

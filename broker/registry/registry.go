@@ -19,6 +19,7 @@ import (
 	"tidewater/internal/record"
 	"tidewater/schema"
 	"tidewater/schema/serde"
+	"tidewater/schema/trial"
 )
 
 // Config is what the registry needs of its broker. The functions must be safe for concurrent use.
@@ -28,6 +29,8 @@ type Config struct {
 	Incarnation uint64
 	// ReadReplica is set on a read replica. It has the topic from the bucket, and answers by itself.
 	ReadReplica bool
+	// Trials makes child processes try new schemas. The program must have called trial.Main.
+	Trials bool
 
 	// View returns the newest state of the cluster that this broker has.
 	View func() *cluster.View
@@ -48,6 +51,8 @@ type Config struct {
 type Registry struct {
 	// Cache has the compiled schemas of this broker, for tables, policies, proxy and console.
 	Cache *serde.Cache
+	// Try tries a schema that is not stored. It is nil without Config.Trials.
+	Try schema.TryFunc
 
 	cfg    Config
 	here   *schema.Registry // answers if this broker leads the topic
@@ -61,7 +66,11 @@ func New(cfg Config) *Registry {
 		turns: fair.NewTurns(math.MaxInt32, turnsPerUser)}
 	cfg.Memory.Track(memory.CompiledSchemas, r.Cache.Bytes)
 	cfg.Memory.Shrinkable(memory.CompiledSchemas, r.Cache.Resize)
-	r.here = schema.New(schema.Config{Incarnation: cfg.Incarnation, Log: r.log, Create: r.create, Now: time.Now, Logger: cfg.Log, Memory: cfg.Memory})
+	if cfg.Trials {
+		r.Try = trial.New().Try
+	}
+	r.here = schema.New(schema.Config{Incarnation: cfg.Incarnation, Log: r.log, Create: r.create, Now: time.Now, Logger: cfg.Log,
+		Memory: cfg.Memory, Try: r.Try})
 	return r
 }
 

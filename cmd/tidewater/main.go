@@ -22,6 +22,7 @@ import (
 	"tidewater/internal/featurelevel"
 	"tidewater/internal/objstore"
 	"tidewater/internal/spelling"
+	"tidewater/schema/trial"
 	"tidewater/transform/guest"
 )
 
@@ -43,6 +44,7 @@ func (e usageError) Unwrap() error { return e.error }
 func main() {
 	filter.Main()
 	guest.Main()
+	trial.Main()
 	worker.Main()
 	registerClouds()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)

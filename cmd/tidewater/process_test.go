@@ -21,6 +21,7 @@ import (
 	"tidewater/iceberg/worker"
 	"tidewater/internal/devenv/run"
 	"tidewater/internal/testwait"
+	"tidewater/schema/trial"
 	"tidewater/transform/guest"
 )
 
@@ -30,6 +31,7 @@ const asCommand = "TIDEWATER_TEST_COMMAND"
 func TestMain(m *testing.M) {
 	worker.Main() // it gets none of the environment
 	guest.Main()  // likewise
+	trial.Main()  // likewise
 	if os.Getenv(asCommand) != "" {
 		main() // its own children are commands, too
 		os.Exit(0)

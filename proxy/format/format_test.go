@@ -181,7 +181,7 @@ func TestUnregisteredTextsEvictNoSchema(t *testing.T) {
 	cache.Put(known, serde.CacheEntry{}, serde.FreshFor)
 	s := NewSchemas(func(context.Context, string, string, []byte) (schema.Answer, error) {
 		return schema.Answer{Status: http.StatusInternalServerError}, nil
-	}, cache, nil, nil)
+	}, cache, nil, nil, nil)
 	for i := range 20 {
 		text := fmt.Sprintf(`{"type":"record","name":"R%d","fields":[]}`, i)
 		if _, err := s.Encoder(t.Context(), &auth.Client{}, SchemaSelector{Format: Avro, Text: text, ByRecord: true}); !fault.Temporary(err) {

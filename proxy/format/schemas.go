@@ -41,18 +41,19 @@ type Registry func(ctx context.Context, method, path string, body []byte) (schem
 type Schemas struct {
 	registry   Registry
 	cache      *serde.Cache
+	try        schema.TryFunc
 	authorizer *auth.Authorizer
 	audit      *auditlog.Log
 	asks, work *fair.Capped
 }
 
-// NewSchemas returns the schemas of a registry. authorizer and audit may be nil.
-func NewSchemas(registry Registry, cache *serde.Cache, authorizer *auth.Authorizer, audit *auditlog.Log) *Schemas {
+// NewSchemas returns the schemas of a registry. try, authorizer and audit may be nil.
+func NewSchemas(registry Registry, cache *serde.Cache, try schema.TryFunc, authorizer *auth.Authorizer, audit *auditlog.Log) *Schemas {
 	// One value can take long, so each client gets half of the processors, and the Go scheduler shares
 	// these.
 	own := int64(max(runtime.GOMAXPROCS(0)/2, 1))
 	return &Schemas{
-		registry: registry, cache: cache, authorizer: authorizer, audit: audit,
+		registry: registry, cache: cache, try: try, authorizer: authorizer, audit: audit,
 		asks: fair.NewTurns(asksMax, asksMax/2), work: fair.NewTurns(busyClientsMax*own, own),
 	}
 }
@@ -128,7 +129,9 @@ func (s *Schemas) findInSubject(ctx context.Context, who *auth.Client, c SchemaS
 	key := queryKey(c.Format, c.Text)
 	text, cached, _ := s.cache.Get(key) // the meaning of a text does not age
 	if !cached {
-		text.Schema = serde.NewSchema(schema.Sources{Language: c.Format.language(), Text: c.Text}, serde.SchemaBytesMax)
+		if text.Schema, err = s.admit(ctx, who, schema.Sources{Language: c.Format.language(), Text: c.Text}); err != nil {
+			return "", found, err
+		}
 	}
 	t, err := s.compile(ctx, who, text.Schema)
 	if err != nil {
@@ -144,6 +147,21 @@ func (s *Schemas) findInSubject(ctx context.Context, who *auth.Client, c SchemaS
 		s.cache.Put(key, text, serde.FreshFor)
 	}
 	return subject, found, err
+}
+
+// admit returns the schema for a client's text, if the text passes a trial.
+func (s *Schemas) admit(ctx context.Context, who *auth.Client, from schema.Sources) (*serde.Schema, error) {
+	given := serde.NewSchema(from, serde.SchemaBytesMax)
+	if s.try == nil || given.TooLarge != nil {
+		return given, nil
+	}
+	switch err := s.try(fair.WithClient(ctx, limits.ClientOf(who)), schema.Trial{Sources: from}); {
+	case errors.As(err, new(*schema.Error)):
+		return nil, fault.New(fault.BadSchema, "%v", err)
+	case err != nil:
+		return nil, fault.New(fault.Unavailable, "%v; try again", err)
+	}
+	return given, nil
 }
 
 // version finds the id and version of a schema in its subject.

@@ -29,7 +29,7 @@ var layers = map[string][]string{
 		"translate scan deletes", "manifestfile mode", "columns"},
 	"proxy":     {".", "consumer", "client format", "limits", "fault"},
 	"transform": {".", "trial", "api schemas", "guest project"},
-	"schema":    {"decode", "serde", ".", "avro jsonschema protobuf", "language"},
+	"schema":    {"decode trial", "serde", ".", "avro jsonschema protobuf", "language"},
 	"tiering":   {"check compact move", "archive restore", "remote", "manifest"},
 	"catalog":   {"external vendtest", "catalogtest server rest glue", "vend", ". tablefs"},
 }

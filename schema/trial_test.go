@@ -1,0 +1,33 @@
+package schema
+
+import (
+	"context"
+	"errors"
+	"testing"
+)
+
+func TestOnlyTextsThatAreNotStoredAreTried(t *testing.T) {
+	w := newWorld(t)
+	w.ask("POST /subjects/s/versions "+given(one, ""), `200 {"id":1}`)
+	w.open()
+	w.api.cfg.Try = func(_ context.Context, trial Trial) error { return trial.Exceeds("the limit") }
+	for _, path := range []string{"/subjects/s/versions", "/subjects/s", "/compatibility/subjects/s/versions/latest"} {
+		w.ask("POST "+path+" "+given(two, ""), `422 {"error_code":42201,"message":"Reading the schema…`)
+	}
+	w.ask("POST /compatibility/subjects/s/versions/latest "+given(one, ""), `422 {"error_code":42201,"message":"Comparing the schema…`)
+	w.ask("POST /subjects/s "+given(one, ""), `200 {…`)
+	w.ask("POST /subjects/s/versions "+given(one, ""), `200 {"id":1}`)
+	w.ask("POST /subjects/t/versions "+given(one, ""), `200 {"id":1}`)
+	w.ask("GET /schemas/ids/1?format=serialized", `200 {…`)
+}
+
+func TestTheFormToBeStoredIsTried(t *testing.T) {
+	w := newWorld(t)
+	w.api.cfg.Try = func(_ context.Context, trial Trial) error {
+		if trial.Text == one {
+			return errors.New("no process")
+		}
+		return nil
+	}
+	w.ask("POST /subjects/s/versions "+given(one+" ", ""), `500 {"error_code":50001,…`)
+}
