@@ -125,7 +125,8 @@ type decoder struct {
 	copied int   // in[:copied] is in out, with its edits
 	misfit error // why a mask cannot be applied
 
-	steps int // of Protobuf's walks, Avro's empty values, and one rule's comparisons
+	steps       int // of Protobuf's walks, Avro's empty values, and one rule's comparisons
+	decodeSteps int // see serde.DecodeStepsMax
 }
 
 func (d *decoder) reset(ctx context.Context, in []byte, m *masker) {

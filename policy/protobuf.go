@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 
 	"tidewater/internal/topicconfig"
+	"tidewater/schema/serde"
 )
 
 // A message is decoded and encoded again by the library. So a field that occurs twice has the value
@@ -20,6 +21,7 @@ import (
 
 const (
 	errProtobuf = violationError("does not fit its Protobuf schema")
+	errOneofs   = violationError("sets fields of large oneofs too often; send smaller values")
 	// errUnknownField: a mask cannot know whether the field is one of its own under another number.
 	errUnknownField = violationError("has a field that its Protobuf schema lacks")
 )
@@ -29,7 +31,7 @@ func (d *decoder) protobuf(of protoreflect.MessageDescriptor, data []byte) error
 		return err
 	}
 	m := dynamicpb.NewMessage(of)
-	if (proto.UnmarshalOptions{Resolver: new(protoregistry.Types)}).Unmarshal(data, m) != nil {
+	if serde.UnmarshalProtobuf(proto.UnmarshalOptions{Resolver: new(protoregistry.Types)}, data, m) != nil {
 		return errProtobuf
 	}
 	d.steps = 0
@@ -67,9 +69,12 @@ func (d *decoder) measure(of protoreflect.MessageDescriptor, data []byte, depth 
 		if f == nil {
 			return errUnknownField
 		}
+		if d.decodeSteps += serde.DecodeSteps(f, wire, size); d.decodeSteps > serde.DecodeStepsMax {
+			return errOneofs
+		}
 		if wire == protowire.BytesType {
 			inner, _ := protowire.ConsumeBytes(data[n:])
-			d.steps += packedItems(f, inner)
+			d.steps += serde.PackedItems(f, inner)
 			if f.Message() != nil {
 				if err := d.measure(f.Message(), inner, depth+1); err != nil {
 					return err
@@ -82,24 +87,6 @@ func (d *decoder) measure(of protoreflect.MessageDescriptor, data []byte, depth 
 		data = data[n+size:]
 	}
 	return nil
-}
-
-// packedItems returns how many numbers the bytes of a field have.
-func packedItems(f protoreflect.FieldDescriptor, data []byte) (n int) {
-	switch f.Kind() {
-	case protoreflect.StringKind, protoreflect.BytesKind, protoreflect.MessageKind, protoreflect.GroupKind:
-		return 0
-	case protoreflect.FloatKind, protoreflect.Fixed32Kind, protoreflect.Sfixed32Kind:
-		return len(data) / 4
-	case protoreflect.DoubleKind, protoreflect.Fixed64Kind, protoreflect.Sfixed64Kind:
-		return len(data) / 8
-	}
-	for _, c := range data {
-		if c < 0x80 {
-			n++
-		}
-	}
-	return n
 }
 
 // fieldStepsMax limits the fields, set or not, in all messages of a value.

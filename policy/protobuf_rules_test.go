@@ -135,3 +135,17 @@ func TestRulesAgreeWithCELsProtobuf(t *testing.T) {
 		}
 	}
 }
+
+func TestValuesThatHarmTheProtobufLibraryAreRefused(t *testing.T) {
+	var fields strings.Builder
+	for i := range 1000 {
+		fmt.Fprintf(&fields, "int32 f%d = %d;", i, i+4)
+	}
+	w := newWorld(t)
+	id := w.register(language.Protobuf, `syntax = "proto3"; message M { map<int32, int32> m = 3; oneof o {`+fields.String()+`} }`) + "\x00"
+	for _, p := range []*Policy{w.policy(topicconfig.PolicyPayload, "true"), w.masks("f0: remove")} {
+		w.want(p, valued(id+"\x1a\x04\x08\x01\x0a\x00"), string(errProtobuf))
+		w.want(p, valued(id+strings.Repeat("\x20\x01", 70_000)), string(errOneofs))
+		w.want(p, valued(id+"\x20\x01"), "")
+	}
+}

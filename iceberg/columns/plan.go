@@ -263,6 +263,7 @@ func (b *Builder) AppendValue(partition int32, r *record.Record, p *Plan, value 
 		defer b.rescue(&b.json.walk, &reason, &ok)
 		return b.end(&b.json.walk, b.json.parse(p.json, value))
 	case p.root.wire == wireMessage:
+		b.protobuf.decodeSteps = 0
 		defer b.rescue(&b.protobuf.walk, &reason, &ok)
 		return b.end(&b.protobuf.walk, b.protobuf.parse(p.root, value))
 	}

@@ -28,11 +28,11 @@ func (w *protobufWalk) text(s *planStep, rep int16, at int32) bool {
 	for ; at != none; at = w.noted[at].next { // a message that is there several times is all of them together
 		b = append(b, w.Data[w.noted[at].from:w.noted[at].to]...)
 	}
-	if !serde.ProtobufPrintable(s.message, b) {
-		return w.Fail("its text has more than %d bytes, or the value more than %d messages", serde.TextBytesMax, serde.MessagesMax)
+	if err := serde.CheckProtobufText(s.message, b, &w.decodeSteps); err != nil {
+		return w.Fail("%v", err)
 	}
 	m := dynamicpb.NewMessage(s.message)
-	if err := proto.Unmarshal(b, m); err != nil {
+	if err := serde.UnmarshalProtobuf(proto.UnmarshalOptions{}, b, m); err != nil {
 		return w.Fail("the value is no %s: it was not written with this schema", s.message.FullName())
 	}
 	leaf := s.to.leaf

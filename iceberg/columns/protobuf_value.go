@@ -16,7 +16,8 @@ import (
 // are noted before they are read.
 type protobufWalk struct {
 	walk
-	noted []fieldOccurrence // of the messages at hand, outermost first
+	noted       []fieldOccurrence // of the messages at hand, outermost first
+	decodeSteps int               // of all texts of the value; see serde.DecodeStepsMax
 }
 
 // fieldOccurrence is where a field is in the value, without its tag and length.

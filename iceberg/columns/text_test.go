@@ -135,10 +135,14 @@ func TestTextOfMessagesIsBounded(t *testing.T) {
 		"an enum with a long symbol, 100 times": inside(1, inside(3, make([]byte, 100))),
 		"the same in a column":                  inside(3, make([]byte, 100)),
 		"5000 levels of google.protobuf.Any":    inside(1, inside(4, anys(5000))),
-		"a million empty messages":              inside(1, bytes.Repeat(inside(1, nil), serde.MessagesMax)),
 	} {
 		if reason, ok := b.AppendValue(0, &record.Record{}, p, value); ok || !strings.Contains(reason, "more than 33554432 bytes") {
 			t.Errorf("%s: %v %.200q", name, ok, reason)
+		}
+	}
+	for _, many := range [][]byte{bytes.Repeat(inside(1, nil), serde.MessagesMax), inside(3, bytes.Repeat([]byte{1}, 1<<20))} {
+		if reason, ok := b.AppendValue(0, &record.Record{}, p, inside(1, many)); ok || !strings.Contains(reason, "more than 150000 messages") {
+			t.Errorf("many messages or numbers: %v %.200q", ok, reason)
 		}
 	}
 	if reason, ok := b.AppendValue(0, &record.Record{}, p, inside(1, inside(4, anys(5)))); !ok {

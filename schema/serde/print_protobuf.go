@@ -14,8 +14,6 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/dynamicpb"
-
-	"tidewater/internal/guard"
 )
 
 const (
@@ -82,7 +80,7 @@ func (w *protobufWriter) full() bool { return w.out.Len() > w.bytesMax || w.look
 // read decodes a message, unless that would take too much memory.
 func (w *protobufWriter) read(m protoreflect.MessageDescriptor, value []byte) (protoreflect.Message, error) {
 	fits := w.size.message(value, m, 0)
-	if w.size.steps > decodeStepsMax {
+	if w.size.steps > DecodeStepsMax {
 		return nil, errors.New("its nested groups or large oneofs take too much work: read it as binary")
 	}
 	if !fits || w.size.bytes > w.bytesMax {
@@ -93,8 +91,7 @@ func (w *protobufWriter) read(m protoreflect.MessageDescriptor, value []byte) (p
 	}
 	read := dynamicpb.NewMessage(m)
 	options := proto.UnmarshalOptions{RecursionLimit: NestingMax, AllowPartial: true}
-	// The library panics if an entry of a map repeats its key with another wire type.
-	if err := guard.Call(func() error { return options.Unmarshal(value, read) }); err != nil {
+	if err := UnmarshalProtobuf(options, value, read); err != nil {
 		return nil, fmt.Errorf("it is no valid %.200s", m.FullName())
 	}
 	return read, nil

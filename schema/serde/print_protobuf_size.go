@@ -1,39 +1,68 @@
 package serde
 
 import (
+	"errors"
+	"fmt"
+
 	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
+
+	"tidewater/internal/guard"
 )
 
 const (
 	// MessagesMax bounds the messages in a value that is kept as text: one of two bytes takes a few
 	// hundred in memory.
-	MessagesMax = 1_000_000
+	MessagesMax = 150_000
+	// itemsMax bounds its fields and packed numbers. Each takes a few dozen bytes.
+	itemsMax = 1 << 20
+	// countedMax is where the count of messages stops. No caller accepts as many.
+	countedMax = 1_000_000
 	// messageDepthMax is how deep the library reads messages.
 	messageDepthMax = 10_000
-	// decodeStepsMax limits the work that adds no text. The library scans the bytes of a group once
+	// DecodeStepsMax limits the work that adds no text. The library scans the bytes of a group once
 	// for each group around it, and clears all fields of a oneof whenever it sets one.
-	decodeStepsMax = 64 << 20
+	DecodeStepsMax = 64 << 20
 )
 
-// ProtobufPrintable reports whether the library can print a message within TextBytesMax and
-// MessagesMax.
-func ProtobufPrintable(m protoreflect.MessageDescriptor, value []byte) bool {
-	return new(jsonSize).message(value, m, 0)
+// CheckProtobufText returns why the library cannot print a message within the limits, or nil. It
+// adds the message's DecodeSteps to steps, which all parts of one value share.
+func CheckProtobufText(m protoreflect.MessageDescriptor, value []byte, steps *int) error {
+	size := jsonSize{steps: *steps}
+	fits := size.message(value, m, 0)
+	*steps = size.steps
+	switch {
+	case size.steps > DecodeStepsMax:
+		return errors.New("its nested groups or large oneofs take too much work: send smaller values")
+	case size.bytes > TextBytesMax:
+		return fmt.Errorf("its text has more than %d bytes: send smaller values", TextBytesMax)
+	case size.messages > MessagesMax || size.items > itemsMax:
+		return fmt.Errorf("it has more than %d messages, or %d fields and items: send smaller values", MessagesMax, itemsMax)
+	case !fits:
+		return fmt.Errorf("it is nested deeper than %d levels: send flatter values", messageDepthMax)
+	}
+	return nil
+}
+
+// UnmarshalProtobuf decodes a user's bytes, and returns a panic as an error. The library panics if
+// an entry of a map repeats its key with another wire type.
+func UnmarshalProtobuf(options proto.UnmarshalOptions, value []byte, into proto.Message) error {
+	return guard.Call(func() error { return options.Unmarshal(value, into) })
 }
 
 // jsonSize computes about how much JSON the library makes of a message, from its binary form. A
 // byte there can stand for a field or an enum symbol whose name has half a megabyte, and a
 // google.protobuf.Any inside an Any is copied for each level.
 type jsonSize struct {
-	bytes, messages, steps int
+	bytes, messages, items, steps int
 }
 
 // message adds a message, and reports whether all is within the limits. What is no message ends the
 // count: the library stops there, too.
 func (s *jsonSize) message(b []byte, m protoreflect.MessageDescriptor, depth int) bool {
-	if s.messages++; s.messages > MessagesMax || depth > messageDepthMax {
+	if s.messages++; s.messages > countedMax || depth > messageDepthMax {
 		return false
 	}
 	// Some well-known types and the entries of maps have a form of their own in JSON, without
@@ -63,16 +92,18 @@ func (s *jsonSize) message(b []byte, m protoreflect.MessageDescriptor, depth int
 		if f == nil {
 			continue
 		}
-		if s.steps += decodeSteps(f, wire, size); s.steps > decodeStepsMax {
+		if s.steps += DecodeSteps(f, wire, size); s.steps > DecodeStepsMax {
 			return false
 		}
 		if named && number != last { // elements of a list have one name
 			s.bytes += len(f.Name()) + len(`"":,`)
 		}
 		last = number
+		s.items++
 		switch wire {
 		case protowire.BytesType:
 			value, _ = protowire.ConsumeBytes(value)
+			s.items += PackedItems(f, value)
 		case protowire.StartGroupType:
 			value, _ = protowire.ConsumeGroup(number, value)
 		}
@@ -98,8 +129,8 @@ func (s *jsonSize) message(b []byte, m protoreflect.MessageDescriptor, depth int
 	return s.bytes <= TextBytesMax
 }
 
-// decodeSteps returns what a field of size bytes counts towards decodeStepsMax.
-func decodeSteps(f protoreflect.FieldDescriptor, wire protowire.Type, size int) (steps int) {
+// DecodeSteps returns what a field of size bytes counts towards DecodeStepsMax.
+func DecodeSteps(f protoreflect.FieldDescriptor, wire protowire.Type, size int) (steps int) {
 	if wire == protowire.StartGroupType {
 		steps = size
 	}
@@ -107,6 +138,24 @@ func decodeSteps(f protoreflect.FieldDescriptor, wire protowire.Type, size int) 
 		steps += o.Fields().Len()
 	}
 	return steps
+}
+
+// PackedItems returns how many numbers the bytes of a field have.
+func PackedItems(f protoreflect.FieldDescriptor, data []byte) (n int) {
+	switch f.Kind() {
+	case protoreflect.StringKind, protoreflect.BytesKind, protoreflect.MessageKind, protoreflect.GroupKind:
+		return 0
+	case protoreflect.FloatKind, protoreflect.Fixed32Kind, protoreflect.Sfixed32Kind:
+		return len(data) / 4
+	case protoreflect.DoubleKind, protoreflect.Fixed64Kind, protoreflect.Sfixed64Kind:
+		return len(data) / 8
+	}
+	for _, c := range data {
+		if c < 0x80 {
+			n++
+		}
+	}
+	return n
 }
 
 // scalars adds a value that is no message, or those of a packed list.
