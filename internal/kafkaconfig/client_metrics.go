@@ -1,11 +1,11 @@
 package kafkaconfig
 
 import (
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
 
+	"tidewater/internal/regexcost"
 	"tidewater/internal/topicconfig"
 )
 
@@ -19,31 +19,39 @@ var clientMetrics = sync.OnceValue(func() Table {
 		number(topicconfig.Int, 100, 3_600_000).named("interval.ms", "300000", "How often clients are to send their metrics."),
 		names(func(string) bool { return true }, "a comma-separated list without doubles").
 			named("metrics", "", "Prefixes of the metrics that clients are to send; * is all."),
-		names(isMatch, "a comma-separated list of NAME=REGULAR EXPRESSION, NAME being one of "+strings.Join(matchable, ", ")).
-			named("match", "", "Which clients are meant, by what is known of them; all without it."),
+		matchList().named("match", "", "Which clients are meant, by what is known of them; all without it."),
 	)
 })
 
 // matchable is what a client can be told by.
 var matchable = []string{"client_instance_id", "client_id", "client_software_name", "client_software_version", "client_source_address", "client_source_port"}
 
+// matchList is a list of patterns, which share the limits of one.
+func matchList() Definition {
+	d := names(isMatch, "a comma-separated list of NAME=REGULAR EXPRESSION, NAME being one of "+strings.Join(matchable, ", ")+"; at most 16 KiB")
+	checkItems := d.check
+	d.check = func(v string) bool { return regexcost.Check(v) == nil && checkItems(v) }
+	return d
+}
+
 func isMatch(item string) bool {
 	name, pattern, ok := strings.Cut(item, "=")
 	if !ok || pattern == "" || strings.Contains(pattern, "=") || !slices.Contains(matchable, strings.TrimSpace(name)) {
 		return false
 	}
-	_, err := regexp.Compile(strings.TrimSpace(pattern))
+	_, err := regexcost.Parse(strings.TrimSpace(pattern))
 	return err == nil
 }
 
 // names is a list without doubles whose items are all right.
 func names(right func(string) bool, allowed string) Definition {
 	return Definition{Type: topicconfig.List, Allowed: allowed, check: func(v string) bool {
-		items := topicconfig.SplitList(v)
-		for i, item := range items {
-			if item == "" || slices.Contains(items[:i], item) || !right(item) {
+		seen := map[string]bool{}
+		for _, item := range topicconfig.SplitList(v) {
+			if item == "" || seen[item] || !right(item) {
 				return false
 			}
+			seen[item] = true
 		}
 		return true
 	}}

@@ -96,6 +96,10 @@ func TestClientMetrics(t *testing.T) {
 	if faults := (Subscription{"match": "client_id=("}).Faults(); len(faults) != 1 {
 		t.Errorf("a broken expression: %v", faults)
 	}
+	long := "client_id=" + strings.Repeat("a", 10_000)
+	if faults := (Subscription{"match": long + "," + long + "b"}).Faults(); len(faults) != 1 {
+		t.Errorf("long expressions: %d faults", len(faults))
+	}
 }
 
 // Shows that every property that a group's names is there, and sound with Kafka's

@@ -13,6 +13,13 @@ import (
 // foldedMax allows all of Unicode once, which takes about 10 ms.
 const foldedMax = 1 << 17
 
+// BytesMax limits an expression. Alternatives with a long common prefix, and classes with many
+// "[:", take quadratic time.
+const BytesMax = 16 << 10
+
+// ErrLong means that an expression has more than BytesMax.
+var ErrLong = errors.New("the expression has more than 16 KiB: shorten it")
+
 // ErrFolded means that an expression would take too long to parse.
 var ErrFolded = errors.New("the expression ignores case, and its ranges of characters are too wide: remove (?i), or use fewer ranges")
 
@@ -45,10 +52,21 @@ func Folded(text string) (n int) {
 	return n
 }
 
-// Parse parses an expression as regexp.Compile does, or returns ErrFolded.
+// Check returns ErrLong or ErrFolded if an expression, or a list of them, is too slow to parse.
+func Check(text string) error {
+	switch {
+	case len(text) > BytesMax:
+		return ErrLong
+	case Folded(text) > foldedMax:
+		return ErrFolded
+	}
+	return nil
+}
+
+// Parse parses an expression as regexp.Compile does, or returns the error of Check.
 func Parse(text string) (*syntax.Regexp, error) {
-	if Folded(text) > foldedMax {
-		return nil, ErrFolded
+	if err := Check(text); err != nil {
+		return nil, err
 	}
 	return syntax.Parse(text, syntax.Perl)
 }

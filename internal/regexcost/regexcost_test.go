@@ -2,6 +2,7 @@ package regexcost
 
 import (
 	"errors"
+	"strings"
 	"testing"
 )
 
@@ -14,6 +15,15 @@ func TestWideRangesWithoutCaseAreRefused(t *testing.T) {
 	} {
 		if _, err := Parse(text); !errors.Is(err, want) {
 			t.Errorf("%s: %v, want %v", text, err, want)
+		}
+	}
+}
+
+func TestLongExpressionsAreRefused(t *testing.T) {
+	dots := strings.Repeat(".", 20_000)
+	for _, text := range []string{dots + "a|" + dots + "b", "[" + strings.Repeat("[:a", 20_000)} {
+		if _, err := Parse(text); !errors.Is(err, ErrLong) {
+			t.Errorf("%.20s: %.100v", text, err)
 		}
 	}
 }

@@ -32,7 +32,7 @@ const foldedPerClass = 256
 
 // patternBytesMax limits a pattern. Parsing can take quadratic time, so the squares of the lengths
 // of all patterns in a schema share the square of this limit.
-const patternBytesMax = 16 << 10
+const patternBytesMax = regexcost.BytesMax
 
 // patternCheck reads the patterns of one text, each once.
 type patternCheck struct {
