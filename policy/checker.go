@@ -28,6 +28,9 @@ const (
 	// memoryFactor estimates the memory for a byte of the body: the body, a copy of one value, its
 	// nodes, and the masked value and body.
 	memoryFactor = 6
+	// unreservedBytes estimates what even a small batch can take outside the pool: the nodes of a
+	// value, the headers and lists of a rule, and the copies of what masks add.
+	unreservedBytes = 64 << 20
 	// workTimeMax limits the time for one batch, with its waits for the schema registry.
 	workTimeMax = 10 * time.Second
 	// faultsMax is how many records a refusal names.
@@ -74,6 +77,8 @@ type Checker struct {
 	// turns limits how many batches of one client are in work. All clients together have no limit: one
 	// record can take seconds, and the Go scheduler shares the processors in the meantime.
 	turns *fair.Capped
+	// userTurns limits the batches of a user at all addresses, and so their unreservedBytes.
+	userTurns *fair.Capped
 }
 
 // NewChecker returns a Checker.
@@ -81,12 +86,15 @@ func NewChecker(cfg Config) *Checker {
 	programs := newPrograms(programsBytesMax)
 	cfg.Memory.Track(memory.CompiledRules, programs.known.Bytes)
 	cfg.Memory.Shrinkable(memory.CompiledRules, programs.resize)
+	// Usual batches fit into Own, and never wait for memory.
+	pool := cfg.Memory.Limit(memory.Policies, fair.Config{Own: memoryFactor * 4 * bodyBytesLeast})
+	perUser := max(pool.Max()/unreservedBytes, 2)
+	// One address always leaves a turn to the other addresses of its user.
+	perAddress := min(int64(max(runtime.GOMAXPROCS(0)/2, 1)), perUser-1)
 	return &Checker{
 		cfg: cfg, schemas: &schemaResolver{registry: cfg.Registry, cache: cfg.Schemas, now: cfg.Now},
-		programs: programs, turns: fair.NewTurns(math.MaxInt32, int64(max(runtime.GOMAXPROCS(0)/2, 1))),
-		// Usual batches fit into Own, and never wait for memory.
-		memory: cfg.Memory.Limit(memory.Policies, fair.Config{Own: memoryFactor * 4 * bodyBytesLeast}),
-		works:  sync.Pool{New: func() any { return new(batchProcessor) }},
+		programs: programs, memory: pool, turns: fair.NewTurns(math.MaxInt32, perAddress), userTurns: fair.NewTurns(math.MaxInt32, perUser),
+		works: sync.Pool{New: func() any { return new(batchProcessor) }},
 	}
 }
 
@@ -137,6 +145,11 @@ func (c *Checker) inTurn(ctx context.Context, p *Policy, r Request, masker *mask
 		return nil, fmt.Errorf("%w: %w", logio.ErrNotChecked, ctx.Err())
 	}
 	defer turn.Release()
+	userTurn := c.userTurns.Reserve(ctx, r.Client, 1)
+	if userTurn == nil {
+		return nil, fmt.Errorf("%w: %w", logio.ErrNotChecked, ctx.Err())
+	}
+	defer userTurn.Release()
 	var memory fair.Share
 	c.memory.Join(&memory, r.Client)
 	defer memory.Leave()

@@ -292,3 +292,17 @@ func BenchmarkApply(b *testing.B) {
 		})
 	}
 }
+
+func TestAddressesOfAUserShareTurns(t *testing.T) {
+	w := newWorld(t)
+	p := w.policy(topicconfig.PolicyPayload, "true")
+	w.request.Client.User, w.request.Client.Address = "alice", netip.MustParseAddr("10.0.0.1")
+	elsewhere := w.request.Client
+	elsewhere.Address = netip.MustParseAddr("10.0.0.2")
+	var during int64
+	w.onAsk = func() { during = w.checker.userTurns.UsedBy(elsewhere) }
+	w.want(p, valued(w.register(language.JSON, "{}")+"{}"), "")
+	if after := w.checker.userTurns.Used(); during != 1 || after != 0 {
+		t.Errorf("%d turns during the batch, and %d after it", during, after)
+	}
+}
