@@ -7,9 +7,9 @@ import (
 	"net/url"
 	"slices"
 	"strings"
-	"sync"
 
 	"tidewater/console/connect"
+	"tidewater/internal/guard"
 	"tidewater/internal/phrase"
 	"tidewater/security/auth"
 )
@@ -79,7 +79,7 @@ func connectPage(v *pageRequest) error {
 		return v.redirect(connectURL(v.cluster.Connect[0]))
 	}
 	clusters := make([]connectCluster, len(v.cluster.Connect))
-	var asking sync.WaitGroup
+	var asking guard.Group
 	for i, c := range v.cluster.Connect {
 		asking.Go(func() {
 			health := connectHealth(c.Connectors(v.ctx))

@@ -11,8 +11,11 @@
 package guard
 
 import (
+	"errors"
 	"fmt"
 	"runtime/debug"
+	"sync"
+	"sync/atomic"
 )
 
 // PanicError is a panic as an error.
@@ -29,9 +32,50 @@ func (e *PanicError) Error() string {
 // Call calls fn, and returns its error or a *PanicError.
 func Call(fn func() error) (err error) {
 	defer func() {
-		if p := recover(); p != nil {
+		switch p := recover().(type) {
+		case nil:
+		case forwarded:
+			err = p.first
+		default:
 			err = &PanicError{Value: p, Stack: debug.Stack()}
 		}
 	}()
 	return fn()
 }
+
+// Group moves a panic from helper goroutines to the goroutine that waits for them. So a Call or an
+// HTTP server around Wait also covers the helpers. Without one, the process still ends. The zero
+// value is ready for use.
+type Group struct {
+	running sync.WaitGroup
+	first   atomic.Pointer[PanicError]
+}
+
+// Go runs fn in a new goroutine.
+func (g *Group) Go(fn func()) {
+	g.running.Go(func() { _ = g.Run(fn) }) // Wait reports the panic
+}
+
+// Run is Go in the caller's goroutine, and must return before Wait is called. It returns an error
+// if fn has panicked.
+func (g *Group) Run(fn func()) error {
+	err := Call(func() error { fn(); return nil })
+	if panicked, ok := errors.AsType[*PanicError](err); ok {
+		g.first.CompareAndSwap(nil, panicked)
+	}
+	return err
+}
+
+// Wait waits for all goroutines, and then panics if one of them has.
+func (g *Group) Wait() {
+	g.running.Wait()
+	if first := g.first.Load(); first != nil {
+		panic(forwarded{first})
+	}
+}
+
+// forwarded is the value with which Wait panics.
+type forwarded struct{ first *PanicError }
+
+// String includes the helper's stack, which the runtime would not print.
+func (f forwarded) String() string { return fmt.Sprintf("%v\n%s", f.first.Value, f.first.Stack) }

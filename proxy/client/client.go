@@ -21,6 +21,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/broker/loopback"
+	"tidewater/internal/guard"
 	"tidewater/internal/loop"
 	"tidewater/proxy/fault"
 	"tidewater/proxy/limits"
@@ -180,7 +181,7 @@ func eachLeader[T any](items []T, leader func(T) int32, do func(node int32, own 
 	for _, item := range items {
 		groups[leader(item)] = append(groups[leader(item)], item)
 	}
-	var all sync.WaitGroup
+	var all guard.Group
 	for node, own := range groups {
 		if len(groups) == 1 {
 			do(node, own, 1)

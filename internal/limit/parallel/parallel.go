@@ -3,18 +3,24 @@
 package parallel
 
 import (
+	"cmp"
 	"context"
 
 	"golang.org/x/sync/errgroup"
+
+	"tidewater/internal/guard"
 )
 
 // Func calls do for the numbers from 0 to n, exclusive, several at a time. It returns when all
 // calls have ended: with nil only if each was made and has succeeded.
 type Func func(ctx context.Context, n int, do func(ctx context.Context, i int) error) error
 
-// AtMost returns a Func that has at most limit calls under way.
+// AtMost returns a Func that has at most limit calls under way. A panic in a call cancels the
+// others, and continues in the caller's goroutine when they have ended.
 func AtMost(limit int) Func {
 	return func(ctx context.Context, n int, do func(ctx context.Context, i int) error) error {
+		var panics guard.Group
+		defer panics.Wait()
 		g, ctx := errgroup.WithContext(ctx)
 		g.SetLimit(limit)
 		for i := range n {
@@ -23,7 +29,9 @@ func AtMost(limit int) Func {
 				if err := ctx.Err(); err != nil {
 					return err
 				}
-				return do(ctx, i)
+				var err error
+				panicked := panics.Run(func() { err = do(ctx, i) })
+				return cmp.Or(panicked, err)
 			})
 		}
 		return g.Wait()

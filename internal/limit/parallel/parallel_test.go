@@ -5,6 +5,8 @@ import (
 	"errors"
 	"sync"
 	"testing"
+
+	"tidewater/internal/guard"
 )
 
 // An interrupted run fails, even if each call that was made has succeeded.
@@ -22,5 +24,21 @@ func TestAtMostFailsIfCallsAreLeftOut(t *testing.T) {
 	})
 	if !errors.Is(err, context.Canceled) {
 		t.Fatalf("got %v, want context.Canceled", err)
+	}
+}
+
+func TestPanicReachesTheCaller(t *testing.T) {
+	err := guard.Call(func() error {
+		_ = AtMost(2)(t.Context(), 4, func(ctx context.Context, i int) error {
+			if i == 1 {
+				panic("bad input")
+			}
+			<-ctx.Done()
+			return nil
+		})
+		return nil
+	})
+	if panicked, ok := errors.AsType[*guard.PanicError](err); !ok || panicked.Value != "bad input" {
+		t.Errorf("got %v", err)
 	}
 }
