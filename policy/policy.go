@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"tidewater/internal/guard"
 	"tidewater/internal/topicconfig"
 )
 
@@ -45,7 +46,8 @@ func Compile(topic string, cfg topicconfig.Policy) (*Policy, error) {
 	}
 	add := func(property, kind string, rules []topicconfig.Rule, enforced bool) error {
 		for _, r := range rules {
-			compiled, err := compileRule(r.Expression)
+			var compiled *program
+			err := guard.Call(func() (err error) { compiled, err = compileRule(r.Expression); return err })
 			if err != nil {
 				return topicconfig.Fault{Name: property, Reason: fmt.Sprintf("rule %s: %v", r.Name, err)}
 			}

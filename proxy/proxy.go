@@ -90,7 +90,7 @@ func (p *Proxy) Open(cfg Config) {
 }
 
 // Handle lets other brokers reach this one's consumer instances.
-func (p *Proxy) Handle(n *peer.Network) { n.Handle(rpc.Consumer.Answer(p.consumers.Answer)) }
+func (p *Proxy) Handle(n *peer.Network) { n.HandleGuarded(rpc.Consumer.Answer(p.consumers.Answer)) }
 
 // Run does the housekeeping until ctx ends.
 func (p *Proxy) Run(ctx context.Context) error {

@@ -65,7 +65,7 @@ func (b *Broker) consoleComponent() Component {
 		},
 		Calls: func(n *peer.Network) {
 			n.Handle(rpc.Kafka.Answer(relay.Answer))
-			n.Handle(rpc.Report.Answer(rpc.JSON(reports.Answer)))
+			n.HandleGuarded(rpc.Report.Answer(rpc.JSON(reports.Answer)))
 		},
 		Loops: func() []Loop { return []Loop{{"history", reports.Run}} },
 	}

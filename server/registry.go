@@ -20,7 +20,7 @@ import (
 func (b *Broker) registryComponent() Component {
 	return Component{
 		Name: "schema registry", Open: b.openRegistry,
-		Calls: func(n *peer.Network) { n.Handle(rpc.Schemas.Answer(b.schemas.Answer)) },
+		Calls: func(n *peer.Network) { n.HandleGuarded(rpc.Schemas.Answer(b.schemas.Answer)) },
 		Console: func(c *console.Cluster) {
 			c.Schemas, c.CheckSchema, c.SchemaCache = b.schemas.Get, b.schemas.Check, b.schemas.Cache
 		},

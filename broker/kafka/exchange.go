@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/broker/auditlog"
+	"tidewater/internal/guard"
 	"tidewater/internal/loop"
 	"tidewater/security/auth"
 )
@@ -146,7 +147,7 @@ func (c *conn) decode(ctx context.Context, h header, body []byte) (msg kmsg.Requ
 	}
 	msg = kmsg.RequestForKey(h.key)
 	msg.SetVersion(h.version)
-	if err := msg.ReadFrom(body); err != nil {
+	if err := guard.Call(func() error { return msg.ReadFrom(body) }); err != nil {
 		held.release()
 		return nil, held, fmt.Errorf("%w: body of %s v%d: %v", errMalformed, apiName(h.key), h.version, err)
 	}

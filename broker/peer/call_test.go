@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -249,5 +250,13 @@ func TestSlotIsFreeBeforeTheAnswer(t *testing.T) {
 		if _, err := a.Call(t.Context(), 2, 1, nil); err != nil {
 			t.Fatalf("call %d: %v", i, err)
 		}
+	}
+}
+
+func TestPanicFailsOnlyAGuardedCall(t *testing.T) {
+	a, b := pair(t)
+	b.HandleGuarded(1, func(context.Context, int32, []byte) ([]byte, error) { panic("bad input") })
+	if _, err := a.Call(t.Context(), 2, 1, nil); err == nil || !strings.Contains(err.Error(), "bad input") {
+		t.Errorf("got %v", err)
 	}
 }

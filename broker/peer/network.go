@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"tidewater/broker/log/multiraft"
+	"tidewater/internal/guard"
 	"tidewater/internal/limit/handshake"
 	"tidewater/internal/observe/loglimit"
 )
@@ -215,6 +216,18 @@ func (n *Network) Handle(m Method, h CallHandler) {
 	n.handlersMu.Lock()
 	defer n.handlersMu.Unlock()
 	n.calls[m] = h
+}
+
+// HandleGuarded is Handle for calls that carry a user's request. A panic fails only the call, as it
+// does in an HTTP server. Package guard says which handlers must not use it.
+func (n *Network) HandleGuarded(m Method, h CallHandler) {
+	n.Handle(m, func(ctx context.Context, from int32, request []byte) (body []byte, err error) {
+		err = guard.Call(func() (err error) { body, err = h(ctx, from, request); return err })
+		if panicked, ok := errors.AsType[*guard.PanicError](err); ok {
+			n.cfg.Log.Error("call of a broker failed", "node", from, "method", m, "error", err, "stack", string(panicked.Stack))
+		}
+		return body, err
+	})
 }
 
 // HandleStream sets the handler for the streams of a method.

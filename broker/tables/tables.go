@@ -212,10 +212,10 @@ func Open(cfg Config) (*Tables, error) {
 
 // Handle registers the calls that other brokers make about tables.
 func (t *Tables) Handle(n *peer.Network) {
-	n.Handle(rpc.CatchUp.Answer(rpc.JSON(t.answerCatchUp)))
-	n.Handle(rpc.TableTask.Answer(t.tasks.answer))
-	n.Handle(rpc.Resolve.Answer(t.answerResolve))
-	n.Handle(rpc.Maintain.Answer(t.answerMaintain))
+	n.HandleGuarded(rpc.CatchUp.Answer(rpc.JSON(t.answerCatchUp)))
+	n.HandleGuarded(rpc.TableTask.Answer(t.tasks.answer))
+	n.HandleGuarded(rpc.Resolve.Answer(t.answerResolve))
+	n.HandleGuarded(rpc.Maintain.Answer(t.answerMaintain))
 }
 
 // Catalog returns the catalog in the bucket that is in use.

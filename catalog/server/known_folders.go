@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tidewater/catalog"
+	"tidewater/internal/guard"
 )
 
 // knownFoldersFor returns how long OtherFolders uses one reading of a catalog with so many tables:
@@ -82,7 +83,9 @@ func (k *knownFolders) refresh(ctx context.Context, now func() time.Time, read f
 	maps.Copy(last, k.partial)
 	k.mu.Unlock()
 
-	all, err := read(last)
+	// A panic must end the reading too, or no other would ever begin.
+	var all folderMap
+	err := guard.Call(func() (err error) { all, err = read(last); return err })
 
 	k.mu.Lock()
 	defer k.mu.Unlock()

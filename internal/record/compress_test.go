@@ -144,3 +144,10 @@ func TestSnappyNeedsNoSecondCopyOfALargeBody(t *testing.T) {
 		})(t)
 	}
 }
+
+func TestPanicOfADecompressorIsAnError(t *testing.T) {
+	broken := &stream{z: lz4Reader{}} // the library dereferences nil
+	if _, err := readBounded(nil, broken, LZ4, 100); !errors.Is(err, ErrCorrupt) {
+		t.Errorf("got %v", err)
+	}
+}

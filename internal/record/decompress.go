@@ -14,6 +14,8 @@ import (
 	"github.com/klauspost/compress/snappy"
 	"github.com/klauspost/compress/zstd"
 	"github.com/pierrec/lz4/v4"
+
+	"tidewater/internal/guard"
 )
 
 // Compressed data can claim any size, and 20 kB can hold 200 MB. Three rules keep the memory small:
@@ -83,14 +85,23 @@ func newStream(src []byte, c Codec) (*stream, error) {
 		}
 	}
 	s.src.Reset(src)
-	if err := s.z.Reset(&s.src); err != nil {
+	if err := guard.Call(func() error { return s.z.Reset(&s.src) }); err != nil {
 		s.Close()
 		return nil, fmt.Errorf("%w: %s: %v", ErrCorrupt, c, err)
 	}
 	return s, nil
 }
 
-func (s *stream) Read(p []byte) (int, error) { return s.z.Read(p) }
+func (s *stream) Read(p []byte) (int, error) { return guardedReader{s.z}.Read(p) }
+
+// guardedReader returns the panic of a decompressor as an error. This file guards each call that
+// decompresses, because many goroutines make them, and some hold the lock of large.
+type guardedReader struct{ z io.Reader }
+
+func (r guardedReader) Read(p []byte) (n int, err error) {
+	err = guard.Call(func() (err error) { n, err = r.z.Read(p); return err })
+	return n, err
+}
 
 func (s *stream) Close() {
 	s.src.Reset(nil)
@@ -186,7 +197,8 @@ func unzstd(dst, src []byte, bytesMax int) ([]byte, error) {
 		return dst, fmt.Errorf("make zstd decoder: %w", err)
 	}
 	dst = slices.Grow(dst, room)
-	out, err := d.DecodeAll(src, dst[:start:start+room])
+	var out []byte
+	err = guard.Call(func() (err error) { out, err = d.DecodeAll(src, dst[:start:start+room]); return err })
 	switch {
 	case err == nil && len(out)-start <= bytesMax:
 		return out, nil
@@ -301,7 +313,7 @@ func unsnappyBlock(dst, src []byte, bytesMax int) ([]byte, error) {
 	}
 	start := len(dst)
 	dst = slices.Grow(dst, n)
-	if _, err := snappy.Decode(dst[start:start+n], src); err != nil {
+	if err := guard.Call(func() error { _, err := snappy.Decode(dst[start:start+n], src); return err }); err != nil {
 		return dst[:start], fmt.Errorf("%w: snappy: %v", ErrCorrupt, err)
 	}
 	return dst[:start+n], nil
@@ -338,7 +350,7 @@ func (b Batch) open() (body io.Reader, done func(), err error) {
 			if err != nil {
 				return nil, nil, fmt.Errorf("%w: zstd: %v", ErrCorrupt, err)
 			}
-			return io.LimitReader(z, DecompressedBytesMax), z.Close, nil
+			return io.LimitReader(guardedReader{z}, DecompressedBytesMax), z.Close, nil
 		}
 	}
 	// The decoder needs the whole output in memory, or a window of the same size.

@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"tidewater/internal/guard"
 )
 
 // Guest is a program that runs in a child process. It has one caller at a time.
@@ -202,7 +204,7 @@ func (g *Guest) exchange(ctx context.Context, kind byte, body []byte) error {
 		case kindStdout, kindStderr:
 			g.log(kind == kindStderr, plainLine(body))
 		case kindGetSchema, kindGetSubject, kindCreate:
-			if err := g.serveRegistry(ctx, kind, body); err != nil {
+			if err := guard.Call(func() error { return g.serveRegistry(ctx, kind, body) }); err != nil {
 				return err
 			}
 		default:

@@ -7,6 +7,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"tidewater/internal/guard"
 )
 
 // Limits of requests. A load does not apply them to the records in the log.
@@ -64,7 +66,7 @@ func firstBatch[T any](all []T, recordBytes func(T) int) (some []T, bytes int) {
 // decodeSubscription decodes the metadata of a classic consumer. Its topics are sorted and unique.
 func decodeSubscription(b []byte) (said kmsg.ConsumerMemberMetadata, err error) {
 	if err = countSubscription(b).check(); err == nil {
-		err = said.ReadFrom(b)
+		err = guard.Call(func() error { return said.ReadFrom(b) })
 	}
 	said.Topics = uniqueNames(said.Topics)
 	return said, err
@@ -73,7 +75,7 @@ func decodeSubscription(b []byte) (said kmsg.ConsumerMemberMetadata, err error) 
 // decodeAssignment decodes the assignment of a classic consumer.
 func decodeAssignment(b []byte) (has kmsg.ConsumerMemberAssignment, err error) {
 	if err = countAssignment(b).check(); err == nil {
-		err = has.ReadFrom(b)
+		err = guard.Call(func() error { return has.ReadFrom(b) })
 	}
 	return has, err
 }
