@@ -8,6 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"tidewater/broker/cluster"
 	"tidewater/catalog"
@@ -98,5 +99,20 @@ func TestTablesGiveUsersNoFurtherRights(t *testing.T) {
 	n.delete("theirs")
 	if _, err := n.mustOpen("alice:pencil").LoadTable(t.Context(), topicTable("theirs")); !errors.Is(err, catalog.ErrDenied) {
 		t.Errorf("load the table of a deleted topic: %v", err)
+	}
+}
+
+func TestRightToRegisterSchemasDoesNotOpenTheirTopic(t *testing.T) {
+	n := newSecuredTables(t, nil)
+	if _, err := n.admin.CreateTopic(t.Context(), 1, 1, nil, "_schemas"); err != nil {
+		t.Fatal(err)
+	}
+	n.allow("_schemas", kadm.OpWrite)
+	for _, want := range []error{kerr.TopicAuthorizationFailed, nil} {
+		alice, _ := openClient(t, n.KafkaAddr(), n.signer.as("alice", "pencil")...)
+		if err := alice.ProduceSync(t.Context(), &kgo.Record{Topic: "_schemas", Key: []byte(`{"keytype":"NOOP"}`)}).FirstErr(); !errors.Is(err, want) {
+			t.Errorf("got %v, want %v", err, want)
+		}
+		n.allow("_schemas", kadm.OpAlter)
 	}
 }

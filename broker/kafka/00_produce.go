@@ -221,6 +221,10 @@ func (s *Server) producible(r *request, acks logio.Acks, t producedTopic, partit
 	if acks < logio.AcksAll || acks > logio.AcksLeader {
 		return nil, topic, refuse(kerr.InvalidRequiredAcks, fmt.Sprintf("acks is %d, want -1, 0 or 1", acks))
 	}
+	// Write lets a user register schemas. Records in the topic would bypass the registry's limits.
+	if topic.name == schemasTopic && !r.may(auth.Alter, auth.Topic, schemasTopic) {
+		return nil, topic, refuse(kerr.TopicAuthorizationFailed, "producing to "+schemasTopic+" also needs the right Alter: use the registry's API instead")
+	}
 	if topic.internal && !(topic.name == cluster.TransformCodeTopic && r.who.ForTransform) {
 		return nil, topic, refuse(kerr.InvalidTopicException, fmt.Sprintf("topic %s is internal: clients cannot write to it", topic.name))
 	}
