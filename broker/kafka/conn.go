@@ -3,7 +3,6 @@ package kafka
 import (
 	"bufio"
 	"context"
-	"crypto/tls"
 	"errors"
 	"io"
 	"net"
@@ -122,8 +121,8 @@ func (c *conn) cut() { c.nc.Close() }
 
 // socket is the connection below TLS.
 func (c *conn) socket() net.Conn {
-	if secure, ok := c.nc.(*tls.Conn); ok {
-		return secure.NetConn().(*handshake.Conn).Conn
+	if secure, ok := c.nc.(*handshake.Conn); ok {
+		return secure.NetConn()
 	}
 	return c.nc
 }

@@ -96,15 +96,13 @@ func (s *Server) clientListener(r *request, b *cluster.Broker) cluster.Listener 
 // shake does the TLS handshake, if the listener has TLS, and gets the client's principal from its
 // certificate.
 func (c *conn) shake(ctx context.Context) error {
-	secure, ok := c.nc.(*tls.Conn)
+	secure, ok := c.nc.(*handshake.Conn)
 	if !ok {
 		return nil
 	}
 	c.setReadDeadline(c.s.cfg.HalfTimeout)
 	c.nc.SetWriteDeadline(time.Now().Add(c.s.cfg.HalfTimeout)) // an error here shows in the write
-	err := secure.HandshakeContext(ctx)
-	secure.NetConn().(*handshake.Conn).End()
-	if err != nil {
+	if err := secure.HandshakeContext(ctx); err != nil {
 		return fmt.Errorf("%w: %w", errHandshake, err)
 	}
 	certs := secure.ConnectionState().PeerCertificates

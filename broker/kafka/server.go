@@ -2,7 +2,6 @@ package kafka
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"log/slog"
 	"net"
@@ -133,7 +132,7 @@ func (s *Server) admit(l *Listener, nc net.Conn) {
 	s.counters.accepted.Add(1)
 	ip := clientIP(nc)
 	if l.TLS != nil {
-		nc = tls.Server(s.cfg.Handshakes.Begin(nc), l.TLS)
+		nc = s.cfg.Handshakes.Server(nc, l.TLS)
 	}
 	c := newConn(s, nc, ip)
 	c.via = l

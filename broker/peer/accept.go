@@ -1,7 +1,6 @@
 package peer
 
 import (
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -96,14 +95,15 @@ func (n *Network) welcome(v *pendingConn) (*conn, error) {
 	case secure && n.cfg.TLS == nil:
 		return nil, n.answerTLS(begun)
 	case secure:
-		turns := n.handshakes.Begin(begun)
-		tc := tls.Server(turns, n.cfg.TLS().Server)
-		err := tc.Handshake()
-		if turns.End(); err != nil {
+		tc := n.handshakes.Server(begun, n.cfg.TLS().Server)
+		if err := tc.Handshake(); err != nil {
 			return nil, fmt.Errorf("%w: %w", errTLS, err)
 		}
-		stranger = n.checkDialer(tc)
-		nc, in = tc, tc
+		nc = tc
+		if stranger = n.checkDialer(tc.Conn); stranger == nil {
+			nc = tc.Unlimited()
+		}
+		in = nc
 	case n.cfg.TLS != nil && !n.cfg.Plaintext:
 		stranger = errPlaintext
 	}

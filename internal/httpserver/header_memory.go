@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"tidewater/internal/limit/fair"
+	"tidewater/internal/limit/handshake"
 )
 
 const (
@@ -77,7 +78,7 @@ func (c *meteredConn) CloseWrite() error {
 // secureConn is a meteredConn with TLS.
 type secureConn struct {
 	*meteredConn
-	tls *tls.Conn
+	tls *handshake.Conn
 }
 
 // ConnectionState makes the handshake. net/http calls it once, before it reads. After a failed

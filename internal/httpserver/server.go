@@ -92,6 +92,10 @@ const hostBytesMax = 254 + len(":65535")
 // as long as its request runs.
 const headersMax = 100
 
+// keptLineBytesMax is the longest request line after which a connection stays open. An idle
+// connection of net/http keeps its last method, and with that substring the whole line.
+const keptLineBytesMax = 4 << 10
+
 // checkHeaders refuses too many headers, and a Host header that names no host. Handlers repeat that
 // header in links.
 func checkHeaders(next http.Handler) http.Handler {
@@ -109,6 +113,9 @@ func checkHeaders(next http.Handler) http.Handler {
 			w.Header().Set("Connection", "close") // or net/http waits for the body
 			http.Error(w, "the Host header is invalid: send a host name or an IP address, with an optional port", http.StatusBadRequest)
 			return
+		}
+		if len(r.Method)+len(r.RequestURI) > keptLineBytesMax {
+			w.Header().Set("Connection", "close")
 		}
 		next.ServeHTTP(w, r)
 	})
@@ -182,9 +189,6 @@ type loginKey struct{}
 // follow notes what a connection does. net/http calls it from the loop of the connection: for the
 // first time after the handshake when the header of a request has arrived, or at the end.
 func follow(nc net.Conn, state http.ConnState) {
-	if secure, ok := nc.(secureConn); ok && state != http.StateNew {
-		secure.tls.NetConn().(*handshake.Conn).End()
-	}
 	c := meteredOf(nc)
 	c.accepted.place.SetBusy(state == http.StateActive)
 	c.setInHeader(state == http.StateNew || state == http.StateIdle)
@@ -215,7 +219,7 @@ func (l *listener) Accept() (net.Conn, error) {
 	if l.server.cfg.TLS == nil {
 		return metered, nil
 	}
-	secure := tls.Server(l.server.cfg.Handshakes.Begin(c), l.server.cfg.TLS)
+	secure := l.server.cfg.Handshakes.Server(c, l.server.cfg.TLS)
 	metered.Conn = secure
 	return secureConn{metered, secure}, nil
 }

@@ -193,3 +193,13 @@ func TestPlainRequestToTLSIsExplained(t *testing.T) {
 		t.Errorf("the answer is %q", answer)
 	}
 }
+
+func TestIdleConnectionKeepsNoLongRequestLine(t *testing.T) {
+	for size, want := range map[int]string{100: "", keptLineBytesMax: "close"} {
+		w := httptest.NewRecorder()
+		checkHeaders(http.NotFoundHandler()).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/"+strings.Repeat("a", size), nil))
+		if got := w.Header().Get("Connection"); got != want || w.Code != http.StatusNotFound {
+			t.Errorf("a path of %d bytes: status %d, Connection %q", size, w.Code, got)
+		}
+	}
+}

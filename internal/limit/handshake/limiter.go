@@ -1,4 +1,5 @@
-// Package handshake shares the CPU time of TLS handshakes among clients.
+// Package handshake shares the CPU time of TLS handshakes among clients, and limits the memory that
+// a client can make TLS keep (see Conn).
 //
 // A handshake costs a server far more than most requests: it agrees on a key, signs, and may check
 // a certificate. A client that connects again and again could keep all cores busy. So only some
@@ -42,9 +43,9 @@ func (t *Limiter) Max() int { return int(t.limit.Max()) }
 // Waiting returns how many handshakes wait for their turn.
 func (t *Limiter) Waiting() int { return t.limit.Waiting() }
 
-// Conn is an accepted connection below TLS, whose handshake takes turns until End is called. The
-// goroutine of the handshake calls all methods up to there.
-type Conn struct {
+// turnConn is an accepted connection below TLS, whose handshake takes turns until end is called.
+// The goroutine of the handshake calls all methods up to there.
+type turnConn struct {
 	net.Conn
 	limiter *Limiter
 	share   fair.Share
@@ -52,14 +53,8 @@ type Conn struct {
 	ended   bool
 }
 
-// Begin returns the connection that the server's side of TLS has to use. If there is a handshake,
-// the caller must call End after it, whether it succeeded or not.
-func (t *Limiter) Begin(nc net.Conn) *Conn {
-	return &Conn{Conn: nc, limiter: t}
-}
-
-// End ends the turns: from now on, Conn only passes calls on. Further calls do nothing.
-func (c *Conn) End() {
+// end ends the turns: from now on, c only passes calls on.
+func (c *turnConn) end() {
 	c.ended = true
 	if c.joined {
 		c.joined = false
@@ -68,7 +63,7 @@ func (c *Conn) End() {
 }
 
 // Read implements net.Conn. What it returns is work, so it waits for a turn.
-func (c *Conn) Read(b []byte) (int, error) {
+func (c *turnConn) Read(b []byte) (int, error) {
 	if c.ended {
 		return c.Conn.Read(b)
 	}
@@ -90,7 +85,7 @@ func (c *Conn) Read(b []byte) (int, error) {
 }
 
 // Write implements net.Conn.
-func (c *Conn) Write(b []byte) (int, error) {
+func (c *turnConn) Write(b []byte) (int, error) {
 	if c.joined {
 		c.pause()
 	}
@@ -98,7 +93,7 @@ func (c *Conn) Write(b []byte) (int, error) {
 }
 
 // pause ends the current turn, if there is one: the client may take its time.
-func (c *Conn) pause() {
+func (c *turnConn) pause() {
 	if used := c.share.Used(); used > 0 {
 		c.share.Add(-used)
 	}

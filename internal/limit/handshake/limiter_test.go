@@ -41,12 +41,10 @@ func greedyClientDelaysNobody(t *testing.T) {
 		near, far := net.Pipe()
 		done = make(chan error, 1)
 		all.Go(func() {
-			c := turns.Begin(addressConn{far, from})
-			if err := tls.Server(c, &tls.Config{Certificates: []tls.Certificate{cert}, SessionTicketsDisabled: true}).Handshake(); err != nil {
+			c := turns.Server(addressConn{far, from}, &tls.Config{Certificates: []tls.Certificate{cert}, SessionTicketsDisabled: true})
+			if err := c.Handshake(); err != nil {
 				t.Errorf("server: %v", err)
 			}
-			c.End()
-			c.End() // does nothing
 		})
 		// X25519 keeps the client's hello small. A large one takes several reads, and a turn for each.
 		all.Go(func() {

@@ -1,0 +1,153 @@
+package handshake
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"math"
+	"net"
+)
+
+const (
+	// handshakeBytesMax limits what a client sends in a handshake. A hello with post-quantum key shares
+	// has about 2 KiB. A server that requests a certificate accepts chainBytesMax more.
+	handshakeBytesMax, chainBytesMax = 16 << 10, 16 << 10
+	// ticketBytesMax limits a session ticket, so that it fits into the client's next hello.
+	ticketBytesMax = 8 << 10
+	// certificatesMax limits a client's chain, and its certificate timestamps. Java accepts 10.
+	certificatesMax = 16
+	// recordBytesMax limits what a client sends after the handshake until TLS returns data. The largest
+	// record fits, with some key updates. crypto/tls would collect a handshake message of 256 KiB.
+	recordBytesMax = 20 << 10
+)
+
+var (
+	errLarge = fmt.Errorf("the client's handshake exceeds %d bytes, or %d with certificates: send fewer extensions or a shorter chain",
+		handshakeBytesMax, handshakeBytesMax+chainBytesMax)
+	errChain  = fmt.Errorf("the client sent more than %d certificates or certificate timestamps: send only its own chain", certificatesMax)
+	errNoData = errors.New("the client sent too many TLS messages without data: turn off renegotiation in the client")
+)
+
+// Conn is the server's side of a TLS connection. It limits the bytes that TLS buffers, and the
+// lists that take many times their size when they are parsed. Only one goroutine may read at a
+// time, after one call of Handshake or HandshakeContext.
+type Conn struct {
+	*tls.Conn
+	below limitedConn
+}
+
+// Server is tls.Server with turns and limits. It replaces WrapSession and UnwrapSession of cfg.
+func (t *Limiter) Server(nc net.Conn, cfg *tls.Config) *Conn {
+	c := &Conn{below: limitedConn{turnConn: turnConn{Conn: nc, limiter: t}, bytesLeft: handshakeBytesMax}}
+	c.Conn = tls.Server(&c.below, &tls.Config{GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+		limited, err := limitedConfig(cfg, hello)
+		if err == nil && limited.ClientAuth != tls.NoClientCert {
+			c.below.bytesLeft += chainBytesMax
+		}
+		return limited, err
+	}})
+	return c
+}
+
+// Handshake runs the handshake in turns.
+func (c *Conn) Handshake() error { return c.HandshakeContext(context.Background()) }
+
+// HandshakeContext is Handshake, but closes the connection if ctx ends first.
+func (c *Conn) HandshakeContext(ctx context.Context) error {
+	defer c.below.end()
+	err := c.Conn.HandshakeContext(ctx)
+	c.below.bytesLeft, c.below.hellos = recordBytesMax, helloScanner{}
+	return err
+}
+
+// Read implements net.Conn.
+func (c *Conn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	if n > 0 {
+		c.below.bytesLeft = recordBytesMax
+	}
+	return n, err
+}
+
+// NetConn returns the connection that Server got.
+func (c *Conn) NetConn() net.Conn { return c.below.Conn }
+
+// Unlimited ends the limits for a trusted client. The caller uses only the result afterwards.
+func (c *Conn) Unlimited() *tls.Conn {
+	c.below.bytesLeft = math.MaxInt64
+	return c.Conn
+}
+
+// limitedConn checks the bytes of a client before TLS gets them.
+type limitedConn struct {
+	turnConn
+	bytesLeft int64
+	hellos    helloScanner
+}
+
+// Read implements net.Conn.
+func (c *limitedConn) Read(b []byte) (int, error) {
+	// TLS reads ahead, so reaching the limit is no error. Needing more is.
+	switch {
+	case c.bytesLeft == 0 && c.ended:
+		return 0, errNoData
+	case c.bytesLeft == 0:
+		return 0, errLarge
+	}
+	n, err := c.turnConn.Read(b[:min(int64(len(b)), c.bytesLeft)])
+	c.bytesLeft -= int64(n)
+	if !c.ended && !c.hellos.scan(b[:n]) {
+		return 0, errLists
+	}
+	return n, err
+}
+
+// limitedConfig returns the configuration for a client, with limits for certificates and tickets.
+func limitedConfig(listener *tls.Config, hello *tls.ClientHelloInfo) (*tls.Config, error) {
+	chosen := listener
+	if listener.GetConfigForClient != nil {
+		forClient, err := listener.GetConfigForClient(hello)
+		if err != nil {
+			return nil, err
+		}
+		chosen = cmp.Or(forClient, listener)
+	}
+	out := chosen.Clone()
+	out.VerifyConnection = func(state tls.ConnectionState) error {
+		if chosen.VerifyConnection != nil {
+			if err := chosen.VerifyConnection(state); err != nil {
+				return err
+			}
+		}
+		return limitChain(state)
+	}
+	// All connections use the ticket keys of the listener.
+	out.UnwrapSession = listener.DecryptTicket
+	out.WrapSession = func(state tls.ConnectionState, session *tls.SessionState) ([]byte, error) {
+		ticket, err := listener.EncryptTicket(state, session)
+		if len(ticket) > ticketBytesMax {
+			// A ticket contains the client's chain twice. An invalid one leads to a full handshake.
+			return make([]byte, 32), nil
+		}
+		return ticket, err
+	}
+	return out, nil
+}
+
+// limitChain limits what a connection keeps of the client's certificates.
+func limitChain(state tls.ConnectionState) error {
+	chain := state.PeerCertificates
+	if max(len(chain), len(state.SignedCertificateTimestamps)) > certificatesMax {
+		return errChain
+	}
+	// A client can append any certificate to a valid one, and a parsed certificate takes up to 75 times
+	// its size. The connection shares this slice. It has verified the chain, and needs only the bytes
+	// for tickets.
+	for i := 1; i < len(chain); i++ {
+		chain[i] = &x509.Certificate{Raw: chain[i].Raw}
+	}
+	return nil
+}
