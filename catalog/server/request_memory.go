@@ -19,9 +19,12 @@ import (
 const (
 	// One part in reserveShare of the room is for administrators.
 	reserveShare = 16
-	// budgetStep is how much a request takes at a time. Each gets the first step in any case: enough
+	// budgetStep is how much a request takes at a time. Each gets the first step at once: enough
 	// for a login, for most commits and for the metadata of small tables.
 	budgetStep = 64 << 10
+	// firstStepsMax is how many requests of one user get that step although the room is full. Decoded,
+	// the first steps of all connections would take 500 MiB.
+	firstStepsMax = 64
 	// requestMetadataMax bounds the metadata of all tables in one request. A single table can have
 	// more.
 	requestMetadataMax = 2 * metadataWriteMax
@@ -51,7 +54,9 @@ type memoryBudget struct {
 
 func newMemoryBudget(pools *memory.Budget, log *slog.Logger) *memoryBudget {
 	m := &memoryBudget{log: log, beyond: fair.New(fair.Config{Max: 1}), parts: map[*reservation]struct{}{}}
-	m.steps = pools.Limit(memory.Catalog, fair.Config{Reserve: pools.Size(memory.Catalog) / reserveShare, Own: budgetStep, Pressed: m.cutSlow})
+	m.steps = pools.Limit(memory.Catalog, fair.Config{
+		Reserve: pools.Size(memory.Catalog) / reserveShare, Own: budgetStep, OwnSharesMax: firstStepsMax, Pressed: m.cutSlow,
+	})
 	return m
 }
 

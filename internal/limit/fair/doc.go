@@ -14,7 +14,7 @@
 //     requests in the queue has one turn, then the next client has one. A newcomer waits for one
 //     turn of each other client at most.
 //   - Own part. Config.Own is granted to each connection in any case. The total can pass the limit
-//     by as much.
+//     by as much. Config.OwnSharesMax limits how often one user gets it.
 //   - Reserve. Only administrators use the last part of the limit, and they do not queue behind
 //     others.
 //

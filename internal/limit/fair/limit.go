@@ -39,6 +39,9 @@ type Config struct {
 	Reserve int64
 	// Own is what each connection may hold, whatever the others hold.
 	Own int64
+	// OwnSharesMax ends Own for a user while so many of its other connections hold something. 0 is no
+	// limit, for an Own that is small even when all connections use it.
+	OwnSharesMax int
 	// Pressed is called again and again by each client that waits. It can make others release what they
 	// hold. Nil does nothing.
 	Pressed func()
@@ -48,13 +51,13 @@ type Config struct {
 type Limit struct {
 	cfg Config
 
-	mu        sync.Mutex
-	used      int64
-	softMax   int64
-	parties   map[accountKey]*account
-	addresses int // those that hold something
-	waiting   queue
-	turn      int64 // the tag of the newest waiter that was served
+	mu      sync.Mutex
+	used    int64
+	softMax int64
+	parties map[accountKey]*account
+	owners  int // those that hold something; see Share.owner
+	waiting queue
+	turn    int64 // the tag of the newest waiter that was served
 }
 
 // Client says whose a Share is.
@@ -82,7 +85,8 @@ func (c Client) key() accountKey {
 type account struct {
 	used    int64
 	shares  int   // all of the party
-	holding int   // those that hold something
+	owned   int64 // what the shares hold whose owner it is
+	holding int   // how many of these hold something
 	last    int64 // the tag of its newest waiter
 }
 
@@ -225,21 +229,22 @@ func (s *Share) TryTake(n int64) bool {
 	return s.limit.grant(s, n, n) > 0
 }
 
-// Excessive reports whether s holds no less than the average connection of its address, and its
-// address no less than the average address. Whatever clients do, this is true for some of them.
+// Excessive reports whether s holds no less than the average connection of its owner, and its owner
+// no less than the average owner. The owner is the user, or the address if the user is unknown.
+// Whatever clients do, this is true for some of them.
 func (s *Share) Excessive() bool {
 	s.limit.mu.Lock()
 	defer s.limit.mu.Unlock()
 	return s.excessive()
 }
 
-// Over reports whether s holds more than an equal part of total: total is divided by address, and
+// Over reports whether s holds more than an equal part of total: total is divided by owner, and
 // then by connection, among those that hold something. If no share that is over gets more, all
 // together hold at most total more.
 func (s *Share) Over(total int64) bool {
 	s.limit.mu.Lock()
 	defer s.limit.mu.Unlock()
-	return s.used > total/int64(max(s.limit.addresses, 1))/int64(max(s.address.holding, 1))
+	return s.used > total/int64(max(s.limit.owners, 1))/int64(max(s.owner().holding, 1))
 }
 
 // Blocks reports whether s is Excessive and somebody waits.
@@ -250,20 +255,30 @@ func (s *Share) Blocks() bool {
 }
 
 func (s *Share) excessive() bool {
-	l, a := s.limit, s.address
-	return s.used > 0 && s.used*int64(a.holding) >= a.used && a.used*int64(l.addresses) >= l.used
+	l, a := s.limit, s.owner()
+	return s.used > 0 && s.used*int64(a.holding) >= a.owned && a.owned*int64(l.owners) >= l.used
+}
+
+// owner returns the account of the user, or of the address if the user is unknown. So further
+// addresses gain a user nothing.
+func (s *Share) owner() *account { return cmp.Or(s.user, s.address) }
+
+// hasOwnPart reports whether Config.Own applies to s.
+func (s *Share) hasOwnPart() bool {
+	most := s.limit.cfg.OwnSharesMax
+	return most == 0 || s.user == nil || s.user.holding-one(s.used > 0) < most
 }
 
 // grant adds what s may have now and returns it, 0 for nothing.
 func (l *Limit) grant(s *Share, want, least int64) int64 {
 	least = min(want, least)
-	if s.used+least <= l.cfg.Own {
+	if s.used+least <= l.cfg.Own && s.hasOwnPart() {
 		s.add(least)
 		return least
 	}
 	free := l.cfg.Max - l.used
 	if !s.client.Admin {
-		if l.used >= l.softMax && cmp.Or(s.user, s.address).used > l.cfg.Max/modestShare {
+		if l.used >= l.softMax && s.owner().used > l.cfg.Max/modestShare {
 			return 0
 		}
 		free -= l.cfg.Reserve
@@ -289,14 +304,15 @@ func (l *Limit) grant(s *Share, want, least int64) int64 {
 
 // add changes what s, its address, its user and all hold.
 func (s *Share) add(n int64) {
-	l, a := s.limit, s.address
+	l, a := s.limit, s.owner()
 	a.holding -= one(s.used > 0)
-	l.addresses -= one(a.used > 0)
+	l.owners -= one(a.owned > 0)
 	s.used += n
-	a.used += n
+	a.owned += n
+	s.address.used += n
 	l.used += n
 	a.holding += one(s.used > 0)
-	l.addresses += one(a.used > 0)
+	l.owners += one(a.owned > 0)
 	if s.user != nil {
 		s.user.used += n
 	}
@@ -356,10 +372,7 @@ type waiter struct {
 // address, if the user is unknown). It is never earlier than the turn being served, so an idle
 // client cannot save up turns.
 func (l *Limit) enqueue(w *waiter) {
-	whose := w.share.user
-	if whose == nil {
-		whose = w.share.address
-	}
+	whose := w.share.owner()
 	if w.share.client.Admin {
 		w.tag = l.turn
 	} else {

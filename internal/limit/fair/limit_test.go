@@ -119,6 +119,25 @@ func TestEachConnectionHasItsOwnPart(t *testing.T) {
 	}
 }
 
+func TestAddressesGainAUserNothing(t *testing.T) {
+	l := New(Config{Max: 100, Own: 10, OwnSharesMax: 20})
+	greedy := make([]*Share, 1000)
+	for i := range greedy {
+		greedy[i] = join(l, Client{Address: address(i), User: "greedy"})
+	}
+	if fill(10, greedy...); l.Used() != 200 {
+		t.Errorf("the user has %d, want 20 own parts", l.Used())
+	}
+	other := join(l, Client{Address: address(1), User: "other"})
+	if !other.TryTake(10) {
+		t.Error("another user has no own part")
+	}
+	other.Add(20) // more than each connection of the greedy user
+	if other.Excessive() || other.Over(100) || !greedy[0].Excessive() || !greedy[0].Over(100) {
+		t.Error("the wrong user has to yield")
+	}
+}
+
 // Shows that what a connection holds moves to its user when it logs in, and that nothing is left
 // when all have gone.
 func TestSharesMoveAndEnd(t *testing.T) {
@@ -130,8 +149,8 @@ func TestSharesMoveAndEnd(t *testing.T) {
 		t.Error("the share did not move")
 	}
 	s.Leave()
-	if l.Used() != 0 || len(l.parties) != 0 || l.addresses != 0 {
-		t.Errorf("%d are left, %d parties, %d addresses", l.Used(), len(l.parties), l.addresses)
+	if l.Used() != 0 || len(l.parties) != 0 || l.owners != 0 {
+		t.Errorf("%d are left, %d parties, %d owners", l.Used(), len(l.parties), l.owners)
 	}
 }
 
