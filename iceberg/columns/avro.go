@@ -13,7 +13,7 @@ import (
 // logical types of Kafka Connect and Debezium become dates, times, timestamps, uuids
 // and numbers. Errors name the place in the schema, and what to do.
 func CompileAvro(root *avro.Type) (*Compiled, error) {
-	var c avroCompiler
+	c := avroCompiler{budget: compileStepsMax}
 	l, err := c.layout(root, nil)
 	if err != nil {
 		return nil, err
@@ -32,8 +32,9 @@ func CompileAvro(root *avro.Type) (*Compiled, error) {
 const partsMax = 4 * columnsMax
 
 type avroCompiler struct {
-	open  []*avro.Type // records that enclose the current type
-	parts int
+	open   []*avro.Type // records that enclose the current type
+	parts  int
+	budget stepBudget
 }
 
 // avroScalars has the encoding of each scalar type, and its column if it has no logical type.
@@ -49,6 +50,13 @@ var avroScalars = map[string]struct {
 func (c *avroCompiler) layout(t *avro.Type, path []string) (*layout, error) {
 	if c.parts++; c.parts > partsMax {
 		return nil, refuseAt("Avro schema", path, fmt.Sprintf("more than %d types, each counted as often as it is used", partsMax), "split the topic")
+	}
+	steps := schemaSteps + len(t.ConnectName) + len(t.Logical)
+	for _, b := range t.Branches {
+		steps += itemSteps + len(b.BranchName())
+	}
+	if !c.budget.spend(steps) {
+		return nil, refuseAt("Avro schema", path, "the names of its types are too long, each counted as often as it is used", "use shorter names")
 	}
 	logical := serde.AvroLogical(t, len(path) > 0) // the root must stay a record
 	switch scalar, isScalar := avroScalars[t.Kind]; {

@@ -23,6 +23,11 @@ const (
 // text. It ignores annotations, unknown keywords, and those that only restrict values. Errors name
 // the place in the schema, and what to do.
 func Compile(text string) (*Type, error) {
+	c := compiler{budget: compileStepsMax}
+	return c.compile(text)
+}
+
+func (c *compiler) compile(text string) (*Type, error) {
 	if len(text) > textBytesMax {
 		return nil, fmt.Errorf("JSON Schema has %d bytes, the limit is %d", len(text), textBytesMax)
 	}
@@ -30,7 +35,8 @@ func Compile(text string) (*Type, error) {
 	if err != nil {
 		return nil, fmt.Errorf("JSON Schema is not JSON: %w", err)
 	}
-	c := &compiler{root: root}
+	c.root, c.targets = root, map[string]*fastjson.Value{}
+	c.budget.spend(len(text))
 	t, nullable, err := c.schema(root, "#", nil)
 	if err != nil {
 		return nil, err
@@ -44,11 +50,9 @@ func Compile(text string) (*Type, error) {
 type compiler struct {
 	root    *fastjson.Value
 	columns int
-	looked  int // number of schemas that were compiled, each as often as it is referred to
+	budget  stepBudget
+	targets map[string]*fastjson.Value // results of definition
 }
-
-// lookedMax limits the work for a few definitions that refer to each other many times.
-const lookedMax = 100_000
 
 func refuse(place, problem, remedy string) error {
 	return fmt.Errorf("JSON Schema at %s: %s: %s", place, problem, remedy)
@@ -89,8 +93,9 @@ func (c *compiler) schema(v *fastjson.Value, place string, refs []string) (t *Ty
 		return nil, false, refuse(place, fmt.Sprintf("more than %d columns", columnsMax), "split the topic")
 	}
 	parts, ok := c.gather(nil, v, refs)
-	if c.looked > lookedMax {
-		return nil, false, refuse(place, "its references lead to too many schemas", "refer to them less often")
+	// gather has paid for all work on the parts. What remains is to copy and scan the place.
+	if !c.budget.spend(len(place) / 8) {
+		return nil, false, refuse(place, "its references lead to too many schemas, or to large ones too often", "refer to them less often")
 	}
 	if !ok || strings.Count(place, "/") > 2*depthMax {
 		return anyValue(), true, nil
@@ -119,7 +124,7 @@ func (c *compiler) schema(v *fastjson.Value, place string, refs []string) (t *Ty
 // leads back to an enclosing schema.
 func (c *compiler) gather(parts schemaConjunction, v *fastjson.Value, refs []string) (schemaConjunction, bool) {
 	object, err := v.Object()
-	if c.looked++; err != nil || c.looked > lookedMax {
+	if err != nil || !c.budget.spend(stepsOfPart(object)) {
 		return parts, false // true, false, or not a schema
 	}
 	parts = append(parts, subschema{object, refs})
@@ -145,16 +150,27 @@ func (c *compiler) gather(parts schemaConjunction, v *fastjson.Value, refs []str
 
 // definition returns the target of a reference in this text, nil if there is none.
 func (c *compiler) definition(target string) *fastjson.Value {
-	target, ok := strings.CutPrefix(target, "#/")
+	path, ok := strings.CutPrefix(target, "#/")
 	if !ok {
 		return nil
 	}
-	path := strings.Split(target, "/")
-	for i, p := range path {
-		path[i] = strings.NewReplacer("~1", "/", "~0", "~").Replace(p)
+	if known, ok := c.targets[target]; ok {
+		return known
 	}
-	return c.root.Get(path...)
+	v := c.root
+	for name := range strings.SplitSeq(path, "/") {
+		// A lookup compares the name with that of each member, many bytes at a time.
+		if v == nil || !c.budget.spend(stepsOfItem(v)*(16+len(name))/64) {
+			return nil
+		}
+		v = v.Get(pointerEscapes.Replace(name))
+	}
+	c.targets[target] = v
+	return v
 }
+
+// pointerEscapes decodes a name in a JSON Pointer (RFC 6901).
+var pointerEscapes = strings.NewReplacer("~1", "/", "~0", "~")
 
 // alternative returns the only schema that oneOf or anyOf lists besides null, nil if there are
 // several.
@@ -266,16 +282,16 @@ func (c *compiler) array(s schemaConjunction, place string) (*Type, error) {
 }
 
 func (c *compiler) object(s schemaConjunction, place string) (*Type, error) {
-	t := &Type{Kind: Struct}
+	t, indexes := &Type{Kind: Struct}, map[string]int{}
 	for _, p := range s {
-		if err := c.fields(t, p.Get("properties").GetObject(), place, p.refs); err != nil {
+		if err := c.fields(t, indexes, p.Get("properties").GetObject(), place, p.refs); err != nil {
 			return nil, err
 		}
 	}
 	more, refs := s.find("additionalProperties")
 	switch {
 	case len(t.Fields) > 0:
-		require(t, s)
+		require(t, indexes, s)
 		// If other parts have additional properties, additionalProperties of one part would exclude them.
 		t.Closed = slices.ContainsFunc(s, func(p subschema) bool {
 			own := p.Get("properties").GetObject()
@@ -295,21 +311,17 @@ func (c *compiler) object(s schemaConjunction, place string) (*Type, error) {
 func isFalse(v *fastjson.Value) bool { return v != nil && v.Type() == fastjson.TypeFalse }
 
 // fields adds properties that do not exist yet. Several parts of a schema may describe the same
-// one.
-func (c *compiler) fields(t *Type, properties *fastjson.Object, place string, refs []string) (err error) {
+// one. indexes has the position of each name in t.Fields.
+func (c *compiler) fields(t *Type, indexes map[string]int, properties *fastjson.Object, place string, refs []string) (err error) {
 	if properties == nil {
 		return nil
 	}
-	there := map[string]bool{}
-	for _, f := range t.Fields {
-		there[f.Name] = true
-	}
 	properties.Visit(func(k []byte, v *fastjson.Value) {
 		name := string(k)
-		if err != nil || there[name] {
+		if _, exists := indexes[name]; err != nil || exists {
 			return
 		}
-		there[name] = true
+		indexes[name] = len(t.Fields)
 		f := Field{Name: name}
 		f.Type, f.Nullable, err = c.schema(v, place+"/properties/"+name[:min(len(name), fieldNameMax)], refs)
 		t.Fields = append(t.Fields, f)
@@ -318,11 +330,10 @@ func (c *compiler) fields(t *Type, properties *fastjson.Object, place string, re
 }
 
 // require marks the required fields.
-func require(t *Type, s schemaConjunction) {
+func require(t *Type, indexes map[string]int, s schemaConjunction) {
 	for _, p := range s {
 		for _, r := range p.Get("required").GetArray() {
-			name := string(r.GetStringBytes())
-			if i := slices.IndexFunc(t.Fields, func(f Field) bool { return f.Name == name }); i >= 0 {
+			if i, ok := indexes[string(r.GetStringBytes())]; ok {
 				t.Fields[i].Required = true
 			}
 		}
