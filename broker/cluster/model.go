@@ -108,10 +108,11 @@ type Topic struct {
 
 // OwnSettings returns the settings that follow from the topic's own properties, without the
 // defaults of any broker. That is enough for tiering and tables, which have no such defaults.
-// It leaves out the policy, which can take long to parse: use Policy.
+// It leaves out the policy, the JSON Schema and the partition spec, which can take long to parse:
+// use Policy or Controller.Settings.
 func (t *Topic) OwnSettings() topicconfig.Settings {
 	own := maps.Clone(t.Configs)
-	for _, name := range topicconfig.PolicyNames() {
+	for _, name := range append(topicconfig.PolicyNames(), "tidewater.iceberg.json.schema", "tidewater.iceberg.partition.spec") {
 		delete(own, name)
 	}
 	s, _ := topicconfig.Parse(own) // invalid ones fall back to defaults

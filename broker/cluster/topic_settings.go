@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
 )
 
@@ -13,16 +14,33 @@ import (
 type parsedSettings struct {
 	mu      sync.Mutex
 	view    *View
-	byTopic map[*Topic]topicconfig.Settings
+	byTopic map[record.TopicID]*parsedTopic
+}
+
+// parsedTopic has the settings of all versions of a topic that have the same properties.
+type parsedTopic struct {
+	of       *Topic // the newest such version
+	settings topicconfig.Settings
+}
+
+// sameProperties reports whether now exists and has the properties of t.
+func sameProperties(now, t *Topic) bool {
+	return now == t || now != nil && maps.Equal(now.Configs, t.Configs)
 }
 
 // follow changes to another view. It keeps the settings that are the same there, because a large
 // policy takes a millisecond to parse.
 func (s *parsedSettings) follow(v *View, node int32) {
 	if old := s.view; old == nil || old.brokerConfigs[ClusterDefault] != v.brokerConfigs[ClusterDefault] || old.brokerConfigs[node] != v.brokerConfigs[node] {
-		s.byTopic = map[*Topic]topicconfig.Settings{}
+		s.byTopic = map[record.TopicID]*parsedTopic{}
 	}
-	maps.DeleteFunc(s.byTopic, func(t *Topic, _ topicconfig.Settings) bool { return v.Topic(t.ID) != t })
+	for id, known := range s.byTopic {
+		if t := v.Topic(id); sameProperties(t, known.of) {
+			known.of = t
+		} else {
+			delete(s.byTopic, id)
+		}
+	}
 	s.view = v
 }
 
@@ -30,7 +48,8 @@ func (s *parsedSettings) follow(v *View, node int32) {
 // Callers share the slices in the result, and must not change them.
 func (c *Controller) Settings(t *Topic) topicconfig.Settings {
 	p := c.plan()
-	if p.v.Topic(t.ID) != t { // from another view, or a copy that may change
+	current := p.v.Topic(t.ID)
+	if !sameProperties(current, t) {
 		return p.settings(t)
 	}
 	parsed := &c.parsed
@@ -39,12 +58,10 @@ func (c *Controller) Settings(t *Topic) topicconfig.Settings {
 	if parsed.view != p.v {
 		parsed.follow(p.v, c.cfg.Node)
 	}
-	s, known := parsed.byTopic[t]
-	if !known {
-		s = p.settings(t)
-		parsed.byTopic[t] = s
+	if parsed.byTopic[t.ID] == nil {
+		parsed.byTopic[t.ID] = &parsedTopic{of: current, settings: p.settings(current)}
 	}
-	return s
+	return parsed.byTopic[t.ID].settings
 }
 
 // noCatalogTargetLag limits the default target lag of tables if engines find them without the

@@ -29,6 +29,14 @@ func TestPolicyIsNotParsedAgain(t *testing.T) {
 	if again := c.Settings(masked).Policy.Masks; &again[0] != &first[0] {
 		t.Error("the creation of another topic has made the controller parse the policy again")
 	}
+	if err := c.RaiseConfigVersion(t.Context(), masked.ID, masked.ConfigVersion+1); err != nil {
+		t.Fatal(err)
+	}
+	for _, version := range []*Topic{masked, c.View().Topic(masked.ID)} {
+		if again := c.Settings(version).Policy.Masks; &again[0] != &first[0] {
+			t.Error("a change that keeps the topic's properties has made the controller parse the policy again")
+		}
+	}
 	if with, without := testing.AllocsPerRun(3, func() { masked.OwnSettings() }), testing.AllocsPerRun(3, func() { plain.OwnSettings() }); with > without+20 {
 		t.Errorf("OwnSettings allocates %v times with a policy, and %v without", with, without)
 	}
