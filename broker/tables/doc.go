@@ -34,7 +34,8 @@
 // A table has no goroutine or timer. One sweep (sweep.go) finds the work that is due, and one
 // scheduler runs it. Follow never waits for that work, and Close only for a limited time. Follow
 // and Run have one caller each; all other methods are safe for concurrent use. No lock is held
-// during I/O, except that committers take turns in reading forks (forks.go).
+// during I/O, except that committers take turns in reading forks (forks.go). One more goroutine
+// runs while large JSON Schemas wait to be compiled (compiled_topics.go).
 //
 // Nothing here survives a crash, and nothing has to: the table's own metadata say how far it is.
 package tables

@@ -146,6 +146,7 @@ type Tables struct {
 	standIns standIns
 	names    tableNames
 	forks    forkCache
+	compiled compiledTopics
 	// metadata is for the metadata of all tables that are written here.
 	metadata metadataLimits
 	loaded   commit.LoadedTables
@@ -195,6 +196,7 @@ func Open(cfg Config) (*Tables, error) {
 	t.Final.t, t.leaders = t, leaderClient{t, fair.New(fair.Config{Max: callsMax})}
 	cfg.Memory.Track(memory.TableWork, t.work.Used)
 	t.tasks = newTasks(t)
+	t.compiled.schemas, t.compiled.wake = cfg.Schemas, cfg.WakeFollower
 	t.forks = newForkCache(cfg.Forks)
 	t.logs = Logs{Replica: t.replica, BucketEnd: cfg.Ends.OfLeader, Remote: t.remote}
 	var err error
@@ -224,13 +226,14 @@ func (t *Tables) Catalog() *server.Server { return t.warehouse().catalog }
 // Follow starts, configures and stops committers until they match the view. It has one caller. It
 // waits for no committer, so a table that hangs holds up no other.
 func (t *Tables) Follow(_ context.Context, v *cluster.View) {
-	unstarted := map[record.TopicID]tableProblem{}
+	unstarted, written := map[record.TopicID]tableProblem{}, map[record.TopicID]bool{}
 	for _, topic := range v.Topics() {
 		s := t.cfg.Settings(topic)
 		if !s.Iceberg.On() || s.ReadReplica != "" || !t.writes(topic.ID) {
 			t.stop(topic.ID)
 			continue
 		}
+		written[topic.ID] = true
 		if err := t.start(topic, &s); err != nil {
 			unstarted[topic.ID] = unstartable(topic.Name, &s.Iceberg, err)
 			if unstarted[topic.ID] != t.unstarted[topic.ID] { // only this goroutine writes it
@@ -238,6 +241,7 @@ func (t *Tables) Follow(_ context.Context, v *cluster.View) {
 			}
 		}
 	}
+	t.compiled.keep(written)
 	t.mu.Lock()
 	t.unstarted = unstarted
 	t.mu.Unlock()
@@ -263,10 +267,17 @@ func (t *Tables) get(id record.TopicID) *tableWriter {
 
 // start runs a topic's committer, or gives a running one the topic's new properties.
 func (t *Tables) start(topic *cluster.Topic, s *topicconfig.Settings) error {
-	want, err := t.inWorkers(topic.ID, s, false)
+	rows, err := t.compiled.get(topic.ID, s.Iceberg)
 	if err != nil {
 		return err
 	}
+	if rows == nil {
+		// Follow runs again when the schema is compiled. The old one could reject new records.
+		t.stop(topic.ID)
+		return nil
+	}
+	want := *rows
+	want.Executor = t.executor(topic.ID, s, false)
 	p, ident, running := t.warehouse(), Ident(topic.Name, s.Iceberg.Namespace), t.get(topic.ID)
 	if running != nil && (running.warehouse != p || running.ident.String() != ident.String() || running.external != s.Iceberg.Catalog) {
 		t.stop(topic.ID) // the bucket has moved, or the topic has another namespace or catalog
@@ -395,6 +406,7 @@ func (t *Tables) stop(id record.TopicID) <-chan struct{} {
 // Close stops all committers and waits for them, endWait at most. A committer that is cut
 // off leaves what a crash leaves.
 func (t *Tables) Close() {
+	t.compiled.close()
 	for _, one := range t.all() {
 		t.stop(one.id)
 	}

@@ -70,9 +70,14 @@ func rowsOf(s *topicconfig.Settings, registry mode.Schemas) (commit.Topic, error
 // reader waits at another broker.
 func (t *Tables) inWorkers(id record.TopicID, s *topicconfig.Settings, urgent bool) (commit.Topic, error) {
 	topic, err := rowsOf(s, t.cfg.Schemas)
-	topic.Executor = &worker.Table{Pool: t.cfg.Workers, Topic: id, Settings: s.Iceberg, Schemas: t.cfg.Schemas, Urgent: func() bool {
+	topic.Executor = t.executor(id, s, urgent)
+	return topic, err
+}
+
+// executor returns the commit.Topic.Executor of inWorkers.
+func (t *Tables) executor(id record.TopicID, s *topicconfig.Settings, urgent bool) *worker.Table {
+	return &worker.Table{Pool: t.cfg.Workers, Topic: id, Settings: s.Iceberg, Schemas: t.cfg.Schemas, Urgent: func() bool {
 		own := t.get(id)
 		return urgent || own != nil && own.loop.ReadersWait()
 	}}
-	return topic, err
 }

@@ -1,0 +1,133 @@
+package tables
+
+import (
+	"maps"
+	"reflect"
+	"sync"
+
+	"tidewater/iceberg/columns"
+	"tidewater/iceberg/commit"
+	"tidewater/iceberg/mode"
+	"tidewater/internal/guard"
+	"tidewater/internal/record"
+	"tidewater/internal/topicconfig"
+)
+
+const (
+	// followStepsMax is how many steps Follow itself spends on a new JSON Schema: enough for
+	// about 100 columns.
+	followStepsMax = 32 << 10
+	// stepsGrowth is the factor between the steps of one attempt and those of the next.
+	stepsGrowth = 4
+)
+
+// compiledTopics keeps the result of rowsOf, also a failure, until the table's properties change.
+//
+// Follow serves all topics, so it compiles only cheap schemas. One goroutine attempts the others
+// with more and more steps, and always makes the cheapest attempt next. So a schema never waits for
+// a queue of much more expensive ones.
+type compiledTopics struct {
+	schemas mode.Schemas
+	wake    func() // called when the goroutine has a result
+
+	mu        sync.Mutex
+	topics    map[record.TopicID]*compiledTopic
+	arrivals  int
+	running   bool
+	goroutine sync.WaitGroup
+}
+
+// compiledTopic is one version of a table's properties. compiledTopics.mu guards it.
+type compiledTopic struct {
+	settings topicconfig.Iceberg
+	arrival  int
+	steps    int           // for the next attempt
+	rows     *commit.Topic // nil until an attempt has had enough steps
+	err      error
+}
+
+// get returns rowsOf for a topic, or nil and no error while its schema waits. It has one caller.
+func (c *compiledTopics) get(id record.TopicID, s topicconfig.Iceberg) (*commit.Topic, error) {
+	s.TargetLag, s.TargetLagSet, s.LoadLag, s.MaxLag, s.AllowIncomplete = 0, false, 0, 0, false // rows do not depend on these
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if known := c.topics[id]; known != nil && reflect.DeepEqual(known.settings, s) {
+		known.settings = s // texts at the same address compare at once
+		return known.rows, known.err
+	}
+	c.arrivals++
+	one := &compiledTopic{settings: s, arrival: c.arrivals, steps: followStepsMax}
+	c.attempt(one)
+	if c.topics == nil {
+		c.topics = map[record.TopicID]*compiledTopic{}
+	}
+	c.topics[id] = one
+	if one.rows == nil && !c.running {
+		c.running = true
+		c.goroutine.Go(c.run)
+	}
+	return one.rows, one.err
+}
+
+// attempt compiles a topic if its steps are enough, and raises them otherwise. The caller holds mu,
+// which attempt releases while it works.
+func (c *compiledTopics) attempt(one *compiledTopic) {
+	s, steps := topicconfig.Settings{Iceberg: one.settings}, one.steps
+	c.mu.Unlock()
+	var rows commit.Topic
+	ended := true
+	err := guard.Call(func() (err error) {
+		if ended = columns.EndsWithin(s.Iceberg.JSONSchema, steps); ended {
+			rows, err = rowsOf(&s, c.schemas)
+		}
+		return err
+	})
+	c.mu.Lock()
+	if ended {
+		one.rows, one.err = &rows, err
+	} else {
+		one.steps *= stepsGrowth
+	}
+}
+
+// run makes attempts until no topic waits.
+func (c *compiledTopics) run() {
+	for {
+		c.mu.Lock()
+		one := c.cheapest()
+		if one == nil {
+			c.running = false
+			c.mu.Unlock()
+			return
+		}
+		c.attempt(one)
+		ended := one.rows != nil
+		c.mu.Unlock()
+		if ended {
+			c.wake()
+		}
+	}
+}
+
+// cheapest returns the oldest of the waiting topics with the fewest steps, or nil. It needs mu.
+func (c *compiledTopics) cheapest() (best *compiledTopic) {
+	for _, one := range c.topics {
+		if one.rows == nil && (best == nil || one.steps < best.steps || one.steps == best.steps && one.arrival < best.arrival) {
+			best = one
+		}
+	}
+	return best
+}
+
+// keep forgets all other topics.
+func (c *compiledTopics) keep(ids map[record.TopicID]bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	maps.DeleteFunc(c.topics, func(id record.TopicID, _ *compiledTopic) bool { return !ids[id] })
+}
+
+// close forgets all topics, and waits for the current attempt.
+func (c *compiledTopics) close() {
+	c.keep(nil)
+	c.goroutine.Wait()
+}

@@ -1,0 +1,60 @@
+package tables
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"tidewater/internal/record"
+	"tidewater/internal/topicconfig"
+)
+
+// withSchemaOf returns the properties of a table whose schema takes a little over so many steps.
+func withSchemaOf(steps int) topicconfig.Iceberg {
+	s := topicconfig.Defaults().Iceberg
+	s.Mode, s.JSONSchema = topicconfig.ModeJSON, `{"properties": {"a": {}}}`+strings.Repeat(" ", steps)
+	return s
+}
+
+func TestSchemaIsCompiledOncePerVersion(t *testing.T) {
+	var c compiledTopics
+	id, s := record.TopicID{1}, withSchemaOf(0)
+	for schema, valid := range map[string]bool{s.JSONSchema: true, `{"properties": {}}`: false} {
+		s.JSONSchema = schema
+		first, err := c.get(id, s)
+		if first == nil || (err == nil) != valid {
+			t.Fatalf("%s: got %v, %v", schema, first, err)
+		}
+		s.TargetLag++
+		if again, err := c.get(id, s); again != first || (err == nil) != valid {
+			t.Errorf("%s was compiled again: %v", schema, err)
+		}
+	}
+}
+
+func TestExpensiveSchemasWaitForCheaperOnes(t *testing.T) {
+	c := compiledTopics{running: true} // the test calls run
+	var got []int
+	noteReady := func() {
+		for i, steps := range []int{20 * followStepsMax, followStepsMax, 0} {
+			if rows, err := c.get(record.TopicID{byte(i)}, withSchemaOf(steps)); rows != nil && err == nil && !slices.Contains(got, i) {
+				got = append(got, i)
+			}
+		}
+	}
+	c.wake = noteReady
+	noteReady()
+	c.run()
+	if !slices.Equal(got, []int{2, 1, 0}) {
+		t.Errorf("the schemas were ready in the order %v", got)
+	}
+
+	// The next expensive schema starts the goroutine.
+	woken := make(chan struct{})
+	c.wake = func() { close(woken) }
+	if rows, err := c.get(record.TopicID{9}, withSchemaOf(followStepsMax)); rows != nil {
+		t.Fatalf("the caller has compiled an expensive schema: %v", err)
+	}
+	<-woken
+	c.close()
+}
