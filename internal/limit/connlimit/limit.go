@@ -8,7 +8,8 @@
 //	      └ a connection that is idle, or else any; the oldest first
 //
 // So a client that uses few connections keeps them, however many greedy clients there are. Alone, a
-// client can have all connections.
+// client can have all connections. But while memory is exhausted, a client with more than
+// ExhaustedMax loses one of its own for each new one.
 //
 // Limit.mu is a leaf: nothing is called and nothing is waited for while it is locked. There are no
 // goroutines.
@@ -34,6 +35,9 @@ const (
 	classes
 )
 
+// ExhaustedMax is how many connections a client can reach while memory is exhausted.
+const ExhaustedMax = 64
+
 // Config describes a Limit.
 type Config struct {
 	// Max is how many connections there can be.
@@ -41,12 +45,15 @@ type Config struct {
 	// Strangers and Trusted are the parts of Max that these classes have for themselves. The rest is
 	// for users. Others can use what a class does not need.
 	Strangers, Trusted int
+	// Exhausted reports that the broker's memory is nearly full. It may be nil.
+	Exhausted func() bool
 }
 
 // Limit has the accepted connections of a server. It is safe for concurrent use.
 type Limit struct {
-	max  int
-	part [classes]int
+	max       int
+	part      [classes]int
+	exhausted func() bool
 
 	mu     sync.Mutex
 	conns  []*Conn // the oldest first
@@ -86,7 +93,7 @@ type Conn struct {
 // New returns a limit without connections.
 func New(cfg Config) *Limit {
 	return &Limit{
-		max: cfg.Max, owners: map[owner]*account{},
+		max: cfg.Max, exhausted: cfg.Exhausted, owners: map[owner]*account{},
 		part: [classes]int{Stranger: cfg.Strangers, User: cfg.Max - cfg.Strangers - cfg.Trusted, Trusted: cfg.Trusted},
 	}
 }
@@ -108,8 +115,33 @@ func (l *Limit) Enter(nc net.Conn, class Class) *Conn {
 	l.mu.Unlock()
 	if out != nil {
 		_ = out.nc.Close() // its own loop reports the end
+	} else {
+		c.replaceOwn()
 	}
 	return c
+}
+
+// replaceOwn closes another connection of c's client, if it has many and memory is exhausted.
+func (c *Conn) replaceOwn() {
+	l := c.limit
+	if l.exhausted == nil || !l.exhausted() {
+		return
+	}
+	var out *Conn
+	l.mu.Lock()
+	if c.class != Trusted && c.whole.conns > ExhaustedMax {
+		for _, other := range l.conns {
+			if other != c && other.whole == c.whole && (out == nil || other.before(out)) {
+				out = other
+			}
+		}
+		out.evicted = true
+		l.remove(out)
+	}
+	l.mu.Unlock()
+	if out != nil {
+		_ = out.nc.Close() // its own loop reports the end
+	}
 }
 
 // surplus returns the connection that has to go for a new one, which is counted already.
@@ -149,13 +181,15 @@ func (c *Conn) SetBusy(busy bool) {
 func (c *Conn) Identify(user string, class Class) {
 	l := c.limit
 	l.mu.Lock()
-	defer l.mu.Unlock()
 	if c.user == user && c.class == class || !slices.Contains(l.conns, c) {
+		l.mu.Unlock()
 		return
 	}
 	c.close()
 	c.user, c.class = user, class
 	c.open()
+	l.mu.Unlock()
+	c.replaceOwn()
 }
 
 // Leave ends the count of a connection. It returns true, once, if the connection had to go for

@@ -117,3 +117,20 @@ func TestIdleConnectionsGoFirst(t *testing.T) {
 		t.Errorf("%d connections are counted, by class %v, of %d owners", len(w.conns), w.count, len(w.owners))
 	}
 }
+
+func TestExhaustedMemoryLimitsEachClient(t *testing.T) {
+	for class, want := range map[Class]int{Stranger: ExhaustedMax, User: ExhaustedMax, Trusted: 200} {
+		w := &world{Limit: New(Config{Max: 400, Exhausted: func() bool { return true }})}
+		other := w.enter(300, Stranger)
+		for i := range 200 {
+			if class == Stranger {
+				w.enter(0, Stranger)
+			} else {
+				w.enter(i, Stranger).Identify("eve", class)
+			}
+		}
+		if evicted := other.Leave(); evicted || w.open-1 != want {
+			t.Errorf("class %d has %d connections, want %d; another client was closed: %t", class, w.open-1, want, evicted)
+		}
+	}
+}

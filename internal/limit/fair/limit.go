@@ -45,6 +45,10 @@ type Config struct {
 	// Pressed is called again and again by each client that waits. It can make others release what they
 	// hold. Nil does nothing.
 	Pressed func()
+	// While Exhausted returns true, only administrators get more than ExhaustedMax for each user, or
+	// for each address without a user. It may be nil, and must take no lock.
+	Exhausted    func() bool
+	ExhaustedMax int64
 }
 
 // Limit is an amount that clients share. It is safe for concurrent use.
@@ -279,6 +283,9 @@ func (l *Limit) grant(s *Share, want, least int64) int64 {
 	free := l.cfg.Max - l.used
 	if !s.client.Admin {
 		if l.used >= l.softMax && s.owner().used > l.cfg.Max/modestShare {
+			return 0
+		}
+		if l.cfg.Exhausted != nil && l.cfg.Exhausted() && s.owner().used+least > l.cfg.ExhaustedMax {
 			return 0
 		}
 		free -= l.cfg.Reserve

@@ -6,6 +6,10 @@ import "sync"
 // offsets. A client may leave more while it has at most seven times what is free. A client is a
 // user at any address, or an address without a user. It is safe for concurrent use.
 type StorageLimit struct {
+	// Exhausted reports that the broker's memory is nearly full; see Admits. It may be nil. Set it
+	// before the first use.
+	Exhausted func() bool
+
 	limit *Limit
 
 	mu     sync.Mutex
@@ -48,6 +52,22 @@ func (s *StorageLimit) Fits(c Client, more int64) bool {
 		share.Add(-more)
 	}
 	return fits
+}
+
+// Admits is Fits for something new, which running work does not depend on. While memory is
+// exhausted, it admits only small clients and administrators.
+func (s *StorageLimit) Admits(c Client, more int64) bool {
+	if more > 0 && !c.Admin && s.Exhausted != nil && s.Exhausted() && s.usedBy(c)+more > s.Max()/smallUserShare {
+		return false
+	}
+	return s.Fits(c, more)
+}
+
+func (s *StorageLimit) usedBy(c Client) int64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	defer s.close(c)
+	return s.open(c).owner().used
 }
 
 // Add changes what a client has left, whether or not it fits: what is in a log already, and loaded

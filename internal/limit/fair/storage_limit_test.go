@@ -52,3 +52,24 @@ func TestSmallUsersHaveRoomAboveTheLimit(t *testing.T) {
 		t.Errorf("the other users got %d", got)
 	}
 }
+
+func TestExhaustedMemoryStopsOnlyLargeClients(t *testing.T) {
+	const limit, small = 1 << 20, 1 << 20 / smallUserShare
+	for _, c := range []Client{{User: "eve"}, {Address: address(1)}, {User: "root", Admin: true}} {
+		exhausted := true
+		stored := NewStorageLimit(limit)
+		stored.Exhausted = func() bool { return exhausted }
+		var share Share
+		New(Config{Max: limit, Exhausted: stored.Exhausted, ExhaustedMax: small}).Join(&share, c)
+		if !stored.Admits(c, small) || !share.TryTake(small) {
+			t.Errorf("%v is refused while it is small", c)
+		}
+		stored.Add(c, small)
+		if stored.Admits(c, 1) != c.Admin || share.TryTake(1) != c.Admin || !stored.Fits(c, 1) {
+			t.Errorf("%v gets a wrong answer when it is large", c)
+		}
+		if exhausted = false; !stored.Admits(c, 1) || !share.TryTake(1) {
+			t.Errorf("%v is refused although memory is free", c)
+		}
+	}
+}

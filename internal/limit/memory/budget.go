@@ -3,6 +3,7 @@ package memory
 import (
 	"maps"
 	"sync"
+	"sync/atomic"
 
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/observe/metrics"
@@ -11,8 +12,9 @@ import (
 // Budget has the pools of one broker. It is safe for concurrent use. A nil Budget has the sizes for
 // CoveredMin and records nothing; it is for code that runs outside a broker.
 type Budget struct {
-	total int64
-	sizes Sizes
+	total     int64
+	sizes     Sizes
+	exhausted atomic.Bool
 
 	mu      sync.Mutex
 	used    map[Pool]func() int64
@@ -40,6 +42,11 @@ func (b *Budget) Size(pool Pool) int64 {
 	}
 	return b.sizes[pool]
 }
+
+// Exhausted reports that memory is nearly full of things that waiting does not free, such as
+// connections, groups and tables. Clients that have many of them must then get no more. It takes no
+// lock, and is false without a Governor.
+func (b *Budget) Exhausted() bool { return b != nil && b.exhausted.Load() }
 
 // Track names the function that returns the bytes in a pool, for its metric.
 func (b *Budget) Track(pool Pool, used func() int64) {

@@ -14,5 +14,8 @@
 // then, down to an eighth (Budget.Shrinkable). No reader waits for space in a cache, so a small
 // cache only costs time.
 //
+// What clients leave behind does not shrink, and its limits also add up to more than the figure. If
+// it nearly fills the memory, Budget.Exhausted stops its growth.
+//
 // Budget.mu is a leaf. Governor.Run is the only loop. Nothing is stored.
 package memory

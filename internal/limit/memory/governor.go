@@ -31,11 +31,15 @@ const (
 	floorShare = 8
 	// cacheGrowth is the fraction of its size that a shrunk cache gets back each collectEvery.
 	cacheGrowth = 1. / 32
+	// Memory is exhausted from exhaustedPercent of the figure on, until it is below relievedPercent.
+	exhaustedPercent, relievedPercent = 85, 80
 
 	// The pause between two measurements is busyPause from half of the figure on.
 	calmPause, busyPause = 500 * time.Millisecond, 20 * time.Millisecond
 	// collectEvery is the shortest time between two forced collections.
 	collectEvery = time.Second
+	// recheckEvery is the longest time between two collections while memory is exhausted.
+	recheckEvery = 10 * time.Second
 	// problemAfter is how long memory has to be short until the status reports it.
 	problemAfter = time.Minute
 )
@@ -44,6 +48,7 @@ const (
 type sample struct {
 	resident int64  // of the broker and its children
 	outside  int64  // the part of resident that the runtime does not manage: code and children
+	code     int64  // the part of outside that is no child
 	mapped   int64  // what the runtime has from the system
 	live     int64  // the part of mapped that was no garbage at the last collection
 	cycle    uint64 // counts the collections
@@ -59,7 +64,8 @@ func measure() sample {
 	mapped, free, garbage := value(0)-value(1), value(2), value(3)-value(4)
 	private, shared := confine.ResidentBytes(os.Getpid())
 	outside := shared + confine.ChildrenBytes()
-	return sample{resident: cmp.Or(private, mapped) + outside, outside: outside, mapped: mapped, live: mapped - free - garbage, cycle: uint64(value(5))}
+	return sample{resident: cmp.Or(private, mapped) + outside, outside: outside, code: shared,
+		mapped: mapped, live: mapped - free - garbage, cycle: uint64(value(5))}
 }
 
 // Governor keeps a process and its children within a Budget. It sets the memory limit of Go's
@@ -124,7 +130,10 @@ func (g *Governor) step(now time.Time, s sample) (limit int64, collect bool) {
 	for pool, l := range pools {
 		l.SetSoftMax(max(l.Used()+free/2/max(rules[pool].cost, 1), l.Max()/floorShare))
 	}
-	g.fitCaches(now, free < 0)
+	exhausted := g.isExhausted(s)
+	g.budget.exhausted.Store(exhausted)
+	// Caches that grew into freed memory would keep it exhausted.
+	g.fitCaches(now, free < 0 || exhausted)
 	if free < 0 {
 		g.shortSince.CompareAndSwap(nil, &now)
 	} else {
@@ -135,8 +144,23 @@ func (g *Governor) step(now time.Time, s sample) (limit int64, collect bool) {
 	limit = max(limit, s.live+s.live/8)
 	// The runtime collects only when it allocates. Without a collection, clients would wait for memory
 	// that is free again, and a child that has grown would not get the pages of the garbage.
-	stale := free < 0 || s.mapped > limit+limit/16
+	stale := free < 0 || s.mapped > limit+limit/16 || exhausted && now.Sub(g.cycleAt) >= recheckEvery
 	return limit, stale && now.Sub(g.cycleAt) >= collectEvery
+}
+
+// isExhausted returns the next value of Budget.Exhausted.
+func (g *Governor) isExhausted(s sample) bool {
+	// Requests free their memory by themselves. The workers of tables can start at any time.
+	lasting := max(s.live-g.heldAtCycle, 0) + max(s.outside, s.code+g.budget.Size(TableWorkers))
+	percent := 100 * lasting / max(g.budget.total, CoveredMin)
+	switch {
+	case g.budget.Exhausted():
+		return percent >= relievedPercent
+	case g.cacheFraction == 1./floorShare && g.cycleAt.After(g.resizedAt): // measured with the smallest caches
+		return percent >= exhaustedPercent
+	}
+	// The caches need seconds to shrink. Fast growth, as after a restart, must stop sooner.
+	return percent >= 100
 }
 
 // fitCaches halves the caches while memory is short, and otherwise lets them grow slowly. Only a
@@ -152,10 +176,17 @@ func (g *Governor) fitCaches(now time.Time, short bool) {
 	}
 }
 
-// Problems reports that memory has been short for a while, and the pools that will soon refuse
-// clients.
+// Problems reports that memory is exhausted or has been short for a while, and the pools that will
+// soon refuse clients.
 func (g *Governor) Problems(now time.Time) []problem.Problem {
 	found, used := g.shortage(now), g.budget.usage()
+	if g.budget.Exhausted() {
+		found = append(found, problem.Problem{
+			Cause: "memory is exhausted. Users with many connections, group members, offsets or producers get no further ones, " +
+				"new partitions can be refused, and tables with large schemas do not start",
+			Remedy: "stop unneeded clients, delete unused topics and groups, raise the setting memory, or add brokers",
+		})
+	}
 	for _, pool := range slices.Sorted(maps.Keys(used)) {
 		// A single client is refused at seven eighths (fair.StorageLimit).
 		if size, remedy := g.budget.Size(pool), rules[pool].remedy; remedy != "" && used[pool] > size/4*3 {

@@ -128,3 +128,35 @@ func TestShortMemoryLeavesOneTurn(t *testing.T) {
 		t.Error("free memory does not give one turn each to three users")
 	}
 }
+
+func TestOnlyLastingDataExhaustMemory(t *testing.T) {
+	b := New(1<<30, nil)
+	g, now, s := NewGovernor(b), time.Now(), sample{outside: 70 * mib, code: 70 * mib}
+	requests := join(b.Limit(Requests, fair.Config{}), "alice")
+	for _, phase := range []struct {
+		name                      string
+		lasting, requests, caches int64 // in MiB
+		want                      bool
+	}{
+		{"full caches and requests", 400, 128, 250, false},
+		{"below the threshold", 520, 128, 0, false},
+		{"above it", 560, 0, 0, true},
+		{"slightly below it", 500, 0, 0, true},
+		{"the load has gone", 400, 0, 250, false},
+		{"above the figure", 720, 0, 0, true},
+	} {
+		requests.Add(phase.requests*mib - requests.Used())
+		for range 5 {
+			now, s.cycle = now.Add(collectEvery), s.cycle+1
+			s.live = (phase.lasting + phase.requests + int64(g.cacheFraction*float64(phase.caches))) * mib
+			if g.step(now, s); b.Exhausted() && !phase.want {
+				t.Errorf("%s: memory is exhausted", phase.name)
+			}
+		}
+		if phase.want {
+			if _, collect := g.step(now.Add(recheckEvery), s); !collect || !b.Exhausted() || len(g.Problems(now)) != 1 {
+				t.Errorf("%s: collect is %t, and the problems are %v", phase.name, collect, g.Problems(now))
+			}
+		}
+	}
+}

@@ -100,7 +100,7 @@ var rules = map[Pool]rule{
 	ConsoleReads: {fraction: 1. / 4, least: CoveredMin / 4, most: 1024 * mib},
 	DeadLetters:  {fraction: 1. / 16, least: CoveredMin / 16, most: 256 * mib},
 
-	// Clients leave these behind. Waiting would not free them, so they must fit together.
+	// Clients leave these behind. Waiting would not free them; see Budget.Exhausted.
 	GroupMembers:   {fraction: 1. / 16, least: 16 * mib, remedy: "stop the consumers that nobody needs"},
 	GroupOffsets:   {fraction: 1. / 8, least: 32 * mib, remedy: "delete unused groups"},
 	Transactions:   {fraction: 1. / 32, least: 8 * mib, remedy: "let applications reuse their transactional ids"},
