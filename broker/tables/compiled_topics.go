@@ -1,6 +1,7 @@
 package tables
 
 import (
+	"errors"
 	"maps"
 	"reflect"
 	"sync"
@@ -21,19 +22,23 @@ const (
 	stepsGrowth = 4
 )
 
+var errMemoryExhausted = errors.New("its schema is large, and the broker's memory is exhausted")
+
 // compiledTopics keeps the result of rowsOf, also a failure, until the table's properties change.
 //
 // Follow serves all topics, so it compiles only cheap schemas. One goroutine attempts the others
 // with more and more steps, and always makes the cheapest attempt next. So a schema never waits for
-// a queue of much more expensive ones.
+// a queue of much more expensive ones. The goroutine pauses while memory is exhausted.
 type compiledTopics struct {
-	schemas mode.Schemas
-	wake    func() // called when the goroutine has a result
+	schemas   mode.Schemas
+	wake      func()      // called when the goroutine has a result, or pauses
+	exhausted func() bool // may be nil
 
 	mu        sync.Mutex
 	topics    map[record.TopicID]*compiledTopic
 	arrivals  int
 	running   bool
+	paused    bool // the goroutine has ended although topics wait
 	goroutine sync.WaitGroup
 }
 
@@ -46,13 +51,16 @@ type compiledTopic struct {
 	err      error
 }
 
-// get returns rowsOf for a topic, or nil and no error while its schema waits. It has one caller.
+// get returns rowsOf for a topic, or nil while its schema waits. It has one caller.
 func (c *compiledTopics) get(id record.TopicID, s topicconfig.Iceberg) (*commit.Topic, error) {
 	s.TargetLag, s.TargetLagSet, s.LoadLag, s.MaxLag, s.AllowIncomplete = 0, false, 0, 0, false // rows do not depend on these
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if known := c.topics[id]; known != nil && reflect.DeepEqual(known.settings, s) {
 		known.settings = s // texts at the same address compare at once
+		if known.rows == nil && c.paused {
+			return nil, errMemoryExhausted
+		}
 		return known.rows, known.err
 	}
 	c.arrivals++
@@ -90,14 +98,28 @@ func (c *compiledTopics) attempt(one *compiledTopic) {
 	}
 }
 
-// run makes attempts until no topic waits.
+// resume ends a pause if memory is free again.
+func (c *compiledTopics) resume() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.paused && !c.running && len(c.topics) > 0 && !c.exhausted() { // close leaves no topics
+		c.running = true
+		c.goroutine.Go(c.run)
+	}
+}
+
+// run makes attempts until no topic waits, or memory is exhausted.
 func (c *compiledTopics) run() {
 	for {
 		c.mu.Lock()
 		one := c.cheapest()
-		if one == nil {
+		c.paused = one != nil && c.exhausted != nil && c.exhausted()
+		if one == nil || c.paused {
 			c.running = false
 			c.mu.Unlock()
+			if one != nil {
+				c.wake() // Follow reports the waiting tables
+			}
 			return
 		}
 		c.attempt(one)

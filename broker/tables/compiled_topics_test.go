@@ -1,6 +1,7 @@
 package tables
 
 import (
+	"errors"
 	"slices"
 	"strings"
 	"testing"
@@ -57,4 +58,27 @@ func TestExpensiveSchemasWaitForCheaperOnes(t *testing.T) {
 	}
 	<-woken
 	c.close()
+}
+
+func TestLargeSchemasWaitWhileMemoryIsExhausted(t *testing.T) {
+	exhausted := true
+	c := compiledTopics{wake: func() {}, exhausted: func() bool { return exhausted }}
+	compiled := func(id byte, steps int) (bool, error) {
+		c.resume()
+		c.goroutine.Wait()
+		rows, err := c.get(record.TopicID{id}, withSchemaOf(steps))
+		c.goroutine.Wait()
+		return rows != nil, err
+	}
+	_, _ = compiled(1, followStepsMax) // queues the schema
+	if ok, err := compiled(1, followStepsMax); ok || !errors.Is(err, errMemoryExhausted) {
+		t.Errorf("a large schema: %t, %v", ok, err)
+	}
+	if ok, err := compiled(2, 0); !ok || err != nil {
+		t.Errorf("a small schema: %t, %v", ok, err)
+	}
+	exhausted = false
+	if ok, err := compiled(1, followStepsMax); !ok || err != nil {
+		t.Errorf("the large schema with free memory: %t, %v", ok, err)
+	}
 }

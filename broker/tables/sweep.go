@@ -27,6 +27,7 @@ func (t *Tables) Run(ctx context.Context) error {
 
 // sweep lets each table queue the work that is due, and returns the pause until the next sweep.
 func (t *Tables) sweep(now time.Time) time.Duration {
+	t.compiled.resume()
 	pause, waiting := sweepPauseMax, false
 	for _, one := range t.all() {
 		pause = min(pause, one.loop.Tick(now).Sub(now))

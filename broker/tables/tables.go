@@ -196,7 +196,7 @@ func Open(cfg Config) (*Tables, error) {
 	t.Final.t, t.leaders = t, leaderClient{t, fair.New(fair.Config{Max: callsMax})}
 	cfg.Memory.Track(memory.TableWork, t.work.Used)
 	t.tasks = newTasks(t)
-	t.compiled.schemas, t.compiled.wake = cfg.Schemas, cfg.WakeFollower
+	t.compiled.schemas, t.compiled.wake, t.compiled.exhausted = cfg.Schemas, cfg.WakeFollower, cfg.Memory.Exhausted
 	t.forks = newForkCache(cfg.Forks)
 	t.logs = Logs{Replica: t.replica, BucketEnd: cfg.Ends.OfLeader, Remote: t.remote}
 	var err error
@@ -268,13 +268,12 @@ func (t *Tables) get(id record.TopicID) *tableWriter {
 // start runs a topic's committer, or gives a running one the topic's new properties.
 func (t *Tables) start(topic *cluster.Topic, s *topicconfig.Settings) error {
 	rows, err := t.compiled.get(topic.ID, s.Iceberg)
-	if err != nil {
-		return err
-	}
 	if rows == nil {
 		// Follow runs again when the schema is compiled. The old one could reject new records.
 		t.stop(topic.ID)
-		return nil
+	}
+	if rows == nil || err != nil {
+		return err
 	}
 	want := *rows
 	want.Executor = t.executor(topic.ID, s, false)
