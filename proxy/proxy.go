@@ -77,7 +77,9 @@ func (p *Proxy) Open(cfg Config) {
 	p.brokers = client.New(cfg.Node, func(ctx context.Context, who auth.Client, node int32, req kmsg.Request) (kmsg.Response, error) {
 		return relay.Send(ctx, who, kafka.ProxyClientID, node, req)
 	})
-	state := fair.New(fair.Config{Max: cfg.Memory.Size(memory.ProxyConsumers)})
+	const smallUserShare = 32
+	stateBytes := cfg.Memory.Size(memory.ProxyConsumers)
+	state := fair.New(fair.Config{Max: stateBytes, Exhausted: cfg.Memory.Exhausted, ExhaustedMax: stateBytes / smallUserShare})
 	cfg.Memory.Track(memory.ProxyConsumers, state.Used)
 	p.schemas, p.memory = format.NewSchemas(cfg.Registry, cfg.Schemas, cfg.TrySchema, cfg.Authorizer, cfg.Audit), limits.NewMemory(cfg.Memory)
 	p.consumers = consumer.New(consumer.Config{

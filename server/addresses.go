@@ -40,9 +40,8 @@ func (b *Broker) guard(name string, h http.Handler) http.Handler {
 
 // listen starts an HTTP server without such checks, with a loop of its own.
 func (b *Broker) listen(name, addr string, secure *tls.Config, h http.Handler) error {
-	s, err := httpserver.Open(httpserver.Config{
-		Name: name, Setting: name + "-addr", Addr: addr, TLS: secure, Handler: h, Log: b.log, Lines: b.lines, Handshakes: b.handshakes,
-	})
+	s, err := httpserver.Open(httpserver.Config{Name: name, Setting: name + "-addr", Addr: addr,
+		TLS: secure, Handler: h, Log: b.log, Lines: b.lines, Handshakes: b.handshakes, Exhausted: b.memory.Exhausted})
 	if err != nil {
 		return err
 	}

@@ -95,6 +95,8 @@ type Config struct {
 	// UserReplicasMax is how many replicas a broker may have after a user has added partitions. It does
 	// not bind administrators. 0 is no limit.
 	UserReplicasMax int
+	// Exhausted is memory.Budget.Exhausted. It may be nil.
+	Exhausted func() bool
 	// BrokerConfigs are the static broker properties. Some of them are defaults for topic properties.
 	BrokerConfigs map[string]string
 	// NoCatalog means that this broker serves no Iceberg catalog, which shortens the lag of tables.

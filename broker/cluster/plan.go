@@ -173,8 +173,12 @@ func (p planner) roomFor(more int) error {
 	return nil
 }
 
-// memoryFor checks Config.UserReplicasMax.
+// memoryFor checks Config.Exhausted and Config.UserReplicasMax.
 func (p planner) memoryFor(assignment [][]int32) error {
+	if p.by.reserved && p.cfg.Exhausted != nil && p.cfg.Exhausted() {
+		return fmt.Errorf("%w: the memory of broker %d is exhausted, so only administrators can add topics or partitions: "+
+			"delete unused topics, or ask an administrator to raise the setting memory", ErrPolicy, p.cfg.Node)
+	}
 	if !p.by.reserved || p.cfg.UserReplicasMax == 0 {
 		return nil
 	}

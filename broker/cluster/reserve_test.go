@@ -89,3 +89,14 @@ func TestPartitionsOfUsersFitTheMemory(t *testing.T) {
 		t.Errorf("a new topic: %v; a new partition: %v; the administrator's: %v", created, grown, byAdmin)
 	}
 }
+
+func TestOnlyAdministratorsCreateTopicsWhileMemoryIsExhausted(t *testing.T) {
+	c, _, _ := cluster(t, 1)
+	c.cfg.Exhausted = func() bool { return true }
+	spec := TopicSpec{Name: "t", Partitions: 1, ReplicationFactor: 1}
+	_, byUser := c.CreateTopic(ForUser(t.Context(), true), spec, false)
+	_, byAdmin := c.CreateTopic(t.Context(), spec, false)
+	if !errors.Is(byUser, ErrPolicy) || byAdmin != nil {
+		t.Errorf("the user's topic: %v; the administrator's: %v", byUser, byAdmin)
+	}
+}

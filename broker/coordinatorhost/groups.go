@@ -31,7 +31,7 @@ func (c *Coordinators) groupConfig() group.Config {
 		ShareMembersMax: int(own.Int("group.share.max.size")), StreamsMembersMax: int(own.Int("group.streams.max.size")),
 		OffsetsRetention: time.Duration(own.Int("offsets.retention.minutes")) * time.Minute, ExpireEvery: own.Millis("offsets.retention.check.interval.ms"),
 		MetadataBytesMax: int(own.Int("offset.metadata.max.bytes")),
-		MembersBytesMax:  c.cfg.Memory.Size(memory.GroupMembers), OffsetsBytesMax: c.cfg.Memory.Size(memory.GroupOffsets),
+		MembersBytesMax:  c.cfg.Memory.Size(memory.GroupMembers), OffsetsBytesMax: c.cfg.Memory.Size(memory.GroupOffsets), Exhausted: c.cfg.Memory.Exhausted,
 	}
 	if s := c.cfg.Source; s != nil {
 		// The groups read the source's logs, so the losses of the source count.

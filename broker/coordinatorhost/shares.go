@@ -24,7 +24,7 @@ const keepAgain = 50 * time.Millisecond
 
 func (c *Coordinators) shareConfig() share.Config {
 	return share.Config{Persister: c.SharePersister(), Group: c.ShareGroup, Log: c.cfg.Log, BytesMax: c.cfg.Memory.Size(memory.SharePartitions),
-		SessionsMax: int(kafkaconfig.Broker(c.cfg.Properties).Int("group.share.max.share.sessions"))}
+		SessionsMax: int(kafkaconfig.Broker(c.cfg.Properties).Int("group.share.max.share.sessions")), Exhausted: c.cfg.Memory.Exhausted}
 }
 
 // ShareGroup returns the settings of a share group for the leaders of partitions.

@@ -27,7 +27,7 @@ func (c *Coordinators) transactionConfig() txn.Config {
 			return txn.TopicPartition{Topic: cluster.ConsumerOffsetsTopic, Partition: record.KeyedPartition(id, n)}, true
 		},
 		ProducerID: c.cfg.ProducerID, Past: c.cfg.Past(cluster.TransactionStateTopic), Mark: c.mark,
-		IDsBytesMax: c.cfg.Memory.Size(memory.Transactions), Log: c.cfg.Log,
+		IDsBytesMax: c.cfg.Memory.Size(memory.Transactions), Exhausted: c.cfg.Memory.Exhausted, Log: c.cfg.Log,
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"tidewater/internal/limit/connlimit"
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/observe/loglimit"
 )
@@ -54,8 +55,9 @@ func newConnections(cfg *Config, memory *limits, counters *counters) *connection
 	}
 	served := max(cfg.ConnectionsMax-pending, 1)
 	return &connections{
-		served:   fair.New(fair.Config{Max: int64(served), Reserve: int64(served / reserveShare)}),
-		pending:  fair.New(fair.Config{Max: int64(max(pending, 1))}),
+		served: fair.New(fair.Config{Max: int64(served), Reserve: int64(served / reserveShare),
+			Exhausted: cfg.Memory.Exhausted, ExhaustedMax: connlimit.ExhaustedMax}),
+		pending:  fair.New(fair.Config{Max: int64(max(pending, 1)), Exhausted: cfg.Memory.Exhausted, ExhaustedMax: connlimit.ExhaustedMax}),
 		perIPMax: cfg.ConnectionsPerIPMax,
 		loginMax: loginHalves * cfg.HalfTimeout,
 		memory:   memory, counters: counters, lines: cfg.Lines,
@@ -132,7 +134,8 @@ func (c *conn) identify() error {
 	}
 	if !c.connShare.TryTake(1) {
 		c.s.counters.refused.Add(1)
-		return fmt.Errorf("%w of %s or from its address: the broker serves %d in all (max.connections)", errNoPlace, c.who.Principal, c.s.cfg.ConnectionsMax)
+		return fmt.Errorf("%w of %s or from its address: the broker serves %d in all (max.connections), and fewer while its memory is exhausted",
+			errNoPlace, c.who.Principal, c.s.cfg.ConnectionsMax)
 	}
 	c.loginEnd.Stop() // if it is too late, the socket is closed
 	c.pendingShare.Add(-1)

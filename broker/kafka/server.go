@@ -151,7 +151,7 @@ func (s *Server) admit(l *Listener, nc net.Conn) {
 	if full {
 		s.counters.refused.Add(1)
 		s.lines.WarnOnce(ip, "connection limit reached; closing new connections of clients that have many",
-			"limit", s.cfg.ConnectionsMax, "limit_per_ip", s.cfg.ConnectionsPerIPMax)
+			"limit", s.cfg.ConnectionsMax, "limit_per_ip", s.cfg.ConnectionsPerIPMax, "memory_exhausted", s.cfg.Memory.Exhausted())
 	}
 	switch {
 	case full:

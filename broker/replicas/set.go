@@ -216,6 +216,7 @@ func newBudget(pools *memory.Budget) *partition.Budget {
 	pools.Track(memory.RecentBatches, func() int64 { _, cached := b.Use(); return cached })
 	pools.Shrinkable(memory.RecentBatches, b.ResizeCache)
 	producers := fair.NewStorageLimit(pools.Size(memory.Producers))
+	producers.Exhausted = pools.Exhausted
 	b.LimitProducers(producers)
 	pools.Track(memory.Producers, producers.Used)
 	b.LimitRetained(pools.Size(memory.Aborts), pools.Size(memory.SegmentLists))

@@ -44,6 +44,8 @@ type Config struct {
 	Handler    http.Handler
 	Log        *slog.Logger
 	Lines      *loglimit.Lines // of Log
+	// Exhausted is memory.Budget.Exhausted. It may be nil.
+	Exhausted func() bool
 }
 
 // Server is an HTTP server that listens. Open makes it, Run serves, Close ends it.
@@ -65,7 +67,7 @@ func Open(cfg Config) (*Server, error) {
 		cfg.Handshakes = handshake.NewLimiter()
 	}
 	s := &Server{cfg: cfg, listen: l, limit: connlimit.New(connlimit.Config{
-		Max: connectionsMax, Strangers: connectionsMax / strangersShare, Trusted: connectionsMax / administratorsShare,
+		Max: connectionsMax, Strangers: connectionsMax / strangersShare, Trusted: connectionsMax / administratorsShare, Exhausted: cfg.Exhausted,
 	})}
 	s.headers = fair.New(fair.Config{Max: headerMemoryMax, Own: headerMemoryOwn})
 	s.server = &http.Server{

@@ -60,6 +60,8 @@ type Config struct {
 	// OffsetsBytesMax limits the memory for all committed offsets of this coordinator, 512 MiB. Above
 	// it, commits for further partitions are refused.
 	OffsetsBytesMax int64
+	// Exhausted is memory.Budget.Exhausted. It may be nil.
+	Exhausted func() bool
 
 	Now    func() time.Time // time.Now
 	Random io.Reader        // crypto/rand; for member ids

@@ -46,6 +46,7 @@ func Open(cfg Config) (*Coordinator, error) {
 	}
 	cfg.fill()
 	c := &Coordinator{cfg: cfg, memoryBudget: newMemoryBudget(cfg.MembersBytesMax), storage: newMemoryBudget(cfg.OffsetsBytesMax)}
+	c.memoryBudget.Exhausted, c.storage.Exhausted = cfg.Exhausted, cfg.Exhausted
 	c.Runtime = coordinator.New(coordinator.Config[*core]{
 		What: "groups", Partitions: cfg.Partitions, StepEvery: cfg.ExpireEvery, LoadBytes: cfg.LoadBytes,
 		LogRecords: cfg.LogRecords, Now: cfg.Now, Log: cfg.Log,

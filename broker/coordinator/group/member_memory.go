@@ -58,6 +58,11 @@ func (r *memoryBudget) fits(who payer, more int64) bool {
 	return r == nil || r.Fits(who.client(), more)
 }
 
+// admits is fits for a new group, member or offset; see fair.StorageLimit.Admits.
+func (r *memoryBudget) admits(who payer, more int64) bool {
+	return r == nil || r.Admits(who.client(), more)
+}
+
 // payer is the client for which memory counts. The log has no users, so loaded state has at most a
 // host.
 type payer struct {
@@ -178,11 +183,21 @@ func (g *group) reserveOffsets(who payer, offsets []commitOffset) (release func(
 // has added so far. One that replaces an offset of the same size always has it, so that consumers
 // go on.
 func (c *core) mayKeep(cl Client, g *group, p topicPartition, o offset, added int64) bool {
-	if g == nil && !c.memoryBudget.fits(cl.payer(), groupBytes) {
+	if g == nil && !c.memoryBudget.admits(cl.payer(), groupBytes) {
 		return false
 	}
 	more := g.growth(p, o)
-	return more == 0 || c.storage.fits(cl.payer(), added+more)
+	if more == 0 {
+		return true
+	}
+	if g != nil {
+		// Exhausted memory does not stop commits to a known partition, unless their metadata get long.
+		const usualMetadataBytes = 128
+		if have, known := g.offsets[p]; known && len(o.metadata) <= max(len(have.metadata), usualMetadataBytes) {
+			return c.storage.fits(cl.payer(), added+more)
+		}
+	}
+	return c.storage.admits(cl.payer(), added+more)
 }
 
 // charges calls fn for each member of the group, and for its unused ids.
@@ -206,7 +221,11 @@ func (c *core) hasRoom(cl Client, groupID, memberID string, said int64) *refusal
 	if no := c.checkIDs(groupID, memberID, nil); no != nil {
 		return no
 	}
-	if c.memoryBudget.fits(cl.payer(), memberBytes+size(memberID, cl.ID)+said-c.chargeOf(groupID, memberID)) {
+	has, fits := c.chargeOf(groupID, memberID), c.memoryBudget.admits
+	if has > 0 { // a known member
+		fits = c.memoryBudget.fits
+	}
+	if fits(cl.payer(), memberBytes+size(memberID, cl.ID)+said-has) {
 		return nil
 	}
 	return errBudgetExceeded

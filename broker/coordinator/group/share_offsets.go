@@ -21,7 +21,7 @@ func (c *core) alterShareOffsets(now time.Time, cl Client, req *kmsg.AlterShareG
 	}
 	var s *shareGroup
 	no := c.shareBlocked(req.GroupID)
-	if no == nil && !c.memoryBudget.fits(cl.payer(), more) {
+	if no == nil && !c.memoryBudget.admits(cl.payer(), more) {
 		no = errBudgetExceeded
 	}
 	if no == nil {

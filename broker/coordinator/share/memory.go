@@ -43,7 +43,7 @@ func (c *charge) growth(runs int) int64 {
 func (c *charge) fits(runs int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.limit.Fits(c.payer, c.growth(runs))
+	return c.limit.Admits(c.payer, c.growth(runs))
 }
 
 // set counts a window with so many runs, whether or not they fit.

@@ -65,6 +65,7 @@ type Config struct {
 	SessionsMax int           // group.share.max.share.sessions, 2,000
 	PartsMax    int           // partitions in all sessions, each of about 20 bytes, 200,000
 	BytesMax    int64         // memory of all share-partitions, 32 MiB
+	Exhausted   func() bool   // memory.Budget.Exhausted; may be nil
 	KeepWithin  time.Duration // how long a call to the coordinator may take, 5 s
 	Now         func() time.Time
 	Log         *slog.Logger
@@ -106,8 +107,10 @@ func New(cfg Config) *Shares {
 	if cfg.Log == nil {
 		cfg.Log = slog.Default()
 	}
+	budget := fair.NewStorageLimit(cmp.Or(cfg.BytesMax, 32<<20))
+	budget.Exhausted = cfg.Exhausted
 	return &Shares{cfg: cfg, letters: make(chan struct{}, 1), byKey: map[Key]*Partition{}, sessions: map[Member]*session{}, groups: map[string]int{},
-		payers: map[string]fair.Client{}, budget: fair.NewStorageLimit(cmp.Or(cfg.BytesMax, 32<<20))}
+		payers: map[string]fair.Client{}, budget: budget}
 }
 
 // group returns the present settings of a group.

@@ -65,7 +65,7 @@ func (c *core) initProducer(now time.Time, from fair.Client, req *kmsg.InitProdu
 		return
 	}
 	t := c.txns[id]
-	if t == nil && !c.ids.Fits(from, idBytes+int64(len(id))) {
+	if t == nil && !c.ids.Admits(from, idBytes+int64(len(id))) {
 		if now.After(c.warned.Add(time.Minute)) { // any client may cause this, and often
 			c.warned = now
 			c.cfg.Log.Warn("refused a new transactional id: there is no room for more, or this client has the most; "+

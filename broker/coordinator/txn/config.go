@@ -37,6 +37,8 @@ type Config struct {
 	// IDsBytesMax bounds the memory of all transactional ids here, 64 MiB, which clients share fairly.
 	// Above it, new ones are refused until others expire.
 	IDsBytesMax int64
+	// Exhausted is memory.Budget.Exhausted. It may be nil.
+	Exhausted func() bool
 
 	Now func() time.Time // time.Now
 	Log *slog.Logger     // slog.Default

@@ -37,6 +37,7 @@ func Open(cfg Config) (*Coordinator, error) {
 	}
 	cfg.fill()
 	ids := fair.NewStorageLimit(cfg.IDsBytesMax)
+	ids.Exhausted = cfg.Exhausted
 	c := &Coordinator{cfg: cfg, ids: ids}
 	c.Runtime = coordinator.New(coordinator.Config[*core]{
 		What: "transactions", Partitions: cfg.Partitions, StepEvery: stepEvery, LoadBytes: cfg.LoadBytes,

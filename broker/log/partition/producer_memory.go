@@ -75,7 +75,7 @@ func (p *Partition) admitProducer(r *logio.AppendRequest) error {
 	}
 	p.chargeProducers()
 	p.producerCharge.last = r.Client
-	if len(known) >= producersFew && !p.cfg.Budget.producers.Fits(r.Client, producerBytes) {
+	if len(known) >= producersFew && !p.cfg.Budget.producers.Admits(r.Client, producerBytes) {
 		return errProducerMemory
 	}
 	return nil
