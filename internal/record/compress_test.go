@@ -151,3 +151,20 @@ func TestPanicOfADecompressorIsAnError(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+func TestLZ4RefusesASeriesOfEmptyLegacyFrames(t *testing.T) {
+	if _, err := Decompress(nil, bytes.Repeat([]byte(lz4LegacyMagic), 1000), LZ4, 0); !errors.Is(err, ErrCorrupt) {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestLZ4CannotCopyFromAnEarlierBatch(t *testing.T) {
+	const linked, end = "\x04\x22\x4d\x18\x40\x40\xc0", "\x00\x00\x00\x00"
+	if got, err := Decompress(nil, []byte(linked+"\x06\x00\x00\x80secret"+end), LZ4, 0); err != nil || string(got) != "secret" {
+		t.Fatalf("%q, %v", got, err)
+	}
+	// The block copies the six bytes before its start, and then has twelve literals.
+	if got, err := Decompress(nil, []byte(linked+"\x10\x00\x00\x00\x02\x06\x00\xc0twelve bytes"+end), LZ4, 0); !errors.Is(err, ErrCorrupt) {
+		t.Errorf("%q, %v", got, err)
+	}
+}

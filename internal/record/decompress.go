@@ -65,8 +65,29 @@ type stream struct {
 type lz4Reader struct{ *lz4.Reader }
 
 func (r lz4Reader) Reset(src io.Reader) error {
-	r.Reader.Reset(src)
+	r.Reader.Reset(&lz4Source{src: src})
 	return nil
+}
+
+// lz4LegacyMagic begins a frame of a format that Kafka does not use.
+const lz4LegacyMagic = "\x02\x21\x4c\x18"
+
+// lz4Source fails at a series of empty legacy frames. The library reads their magic numbers one by
+// one, and calls itself for each. Nothing can recover from the overflow of the stack.
+type lz4Source struct {
+	src    io.Reader
+	magics int // in a row
+}
+
+func (s *lz4Source) Read(p []byte) (int, error) {
+	const magicsMax = 8 // a checksum can have the same bytes
+	n, err := s.src.Read(p)
+	if string(p[:n]) != lz4LegacyMagic {
+		s.magics = 0
+	} else if s.magics++; s.magics > magicsMax {
+		return 0, errors.New("too many empty legacy frames; use the standard frame format")
+	}
+	return n, err
 }
 
 var gzipStreams, lz4Streams sync.Pool
@@ -107,6 +128,9 @@ func (s *stream) Close() {
 	s.src.Reset(nil)
 	if z, ok := s.z.(lz4Reader); ok {
 		_ = z.Reset(&s.src) // returns the buffers of a frame that was not read to its end
+		// Reset keeps the output of linked blocks as a dictionary. The next batch could copy from it,
+		// and so read the records of another user.
+		s.z = lz4Reader{lz4.NewReader(nil)}
 	}
 	s.pool.Put(s)
 }
