@@ -168,3 +168,17 @@ func TestLZ4CannotCopyFromAnEarlierBatch(t *testing.T) {
 		t.Errorf("%q, %v", got, err)
 	}
 }
+
+func TestZstdFrameBeyondItsDeclaredSizeGetsNoSecondBuffer(t *testing.T) {
+	const size = 3 * PromptBytes
+	frame := binary.LittleEndian.AppendUint32([]byte("\x28\xb5\x2f\xfd\xa0"), size)
+	// Each block repeats a byte 128 Ki times. The last block is one too many.
+	frame = append(frame, bytes.Repeat([]byte{2, 0, 0x10, 'x'}, size/zstdBlockBytesMax)...)
+	frame = append(frame, 3, 0, 0x10, 'x')
+	buf := make([]byte, 0, size+1<<20)
+	testalloc.Bounded(func(t *testing.T) {
+		if _, err := Decompress(buf, frame, Zstd, 0); !errors.Is(err, ErrCorrupt) {
+			t.Errorf("got %v", err)
+		}
+	})(t)
+}

@@ -213,9 +213,13 @@ func unzstd(dst, src []byte, bytesMax int) ([]byte, error) {
 	start, room := len(dst), int(min(most, int64(bytesMax)))
 	if room > PromptBytes {
 		// A decoder keeps a reference to its last output, so a large one gets a decoder of its own.
-		if d, err = zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecodeAllCapLimit(true)); err == nil {
+		d, err = zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecodeAllCapLimit(true), zstd.WithDecoderMaxMemory(DecompressedBytesMax))
+		if err == nil {
 			defer d.Close()
 		}
+		// The decoder checks its limits after it has appended a block. Without spare room, that block
+		// would make it copy the whole buffer.
+		room += 2 * zstdBlockBytesMax
 	}
 	if err != nil {
 		return dst, fmt.Errorf("make zstd decoder: %w", err)
@@ -232,11 +236,14 @@ func unzstd(dst, src []byte, bytesMax int) ([]byte, error) {
 	return dst[:start], fmt.Errorf("%w: zstd: %v", ErrCorrupt, err)
 }
 
+// zstdBlockBytesMax is the largest output of one block.
+const zstdBlockBytesMax = 128 << 10
+
 // zstdBytes returns how many bytes src holds at least and at most, by the headers of its frames and
 // blocks (RFC 8878, section 3.1.1). Kafka's Java client does not store the size.
 func zstdBytes(src []byte) (least, most int64, err error) {
-	const blockBytesMax = 128 << 10
-	for len(src) > 0 {
+	frames := 0
+	for ; len(src) > 0; frames++ {
 		var h zstd.Header
 		if err := h.Decode(src); err != nil {
 			return 0, 0, err
@@ -260,7 +267,7 @@ func zstdBytes(src []byte) (least, most int64, err error) {
 			case 1: // one byte, repeated
 				at, frame, least = at+1, frame+size, least+size
 			default:
-				at, frame = at+size, frame+blockBytesMax
+				at, frame = at+size, frame+zstdBlockBytesMax
 			}
 		}
 		if h.HasCheckSum {
@@ -273,6 +280,9 @@ func zstdBytes(src []byte) (least, most int64, err error) {
 			frame = min(frame, int64(min(h.FrameContentSize, 1<<62)))
 		}
 		most, src = most+frame, src[at:]
+	}
+	if frames > 1 && most > DecompressedBytesMax {
+		least = most // the decoder's limit applies to each frame, so it would stop too late
 	}
 	return least, most, nil
 }
