@@ -9,6 +9,7 @@ import (
 
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
+	"tidewater/internal/testalloc"
 )
 
 // Keys hold the newest offset of each key, in no more memory than they may take,
@@ -212,4 +213,9 @@ func TestUnreadableRecordsStay(t *testing.T) {
 	}
 	c.Aborted([]logio.AbortedTxn{{ProducerID: 7, FirstOffset: 0, LastOffset: 2}})
 	clean(inTxn, inTxn)
+}
+
+func TestKeysCopyNoKey(t *testing.T) {
+	key := make([]byte, 20<<20)
+	testalloc.Bounded(func(*testing.T) { NewKeys(0, [16]byte{}).Put(key, 0) })(t)
 }

@@ -3,6 +3,7 @@ package cleaner
 import (
 	"crypto/sha256"
 	"encoding/binary"
+	"hash"
 
 	"tidewater/internal/record"
 )
@@ -18,7 +19,8 @@ type Keys struct {
 	slots    []slot // a power of two
 	slotsMax int
 	used     int
-	buf      []byte
+	digest   hash.Hash
+	sum      [sha256.Size]byte
 }
 
 // slot is 24 bytes; next is the offset after the key's newest, 0 in an empty one.
@@ -38,7 +40,7 @@ func NewKeys(bytesMax int64, salt [16]byte) *Keys {
 	for int64(most)*2*slotBytes*3/2 <= bytesMax {
 		most *= 2
 	}
-	return &Keys{salt: salt, slotsMax: most}
+	return &Keys{salt: salt, slotsMax: most, digest: sha256.New()}
 }
 
 // Len is the number of keys.
@@ -68,9 +70,12 @@ func (k *Keys) Newer(key []byte, at record.Offset) bool {
 }
 
 func (k *Keys) hash(key []byte) [2]uint64 {
-	k.buf = append(append(k.buf[:0], k.salt[:]...), key...)
-	sum := sha256.Sum256(k.buf)
-	return [2]uint64{binary.BigEndian.Uint64(sum[:]), binary.BigEndian.Uint64(sum[8:])}
+	// A key can have 200 MiB, so it is not copied.
+	k.digest.Reset()
+	k.digest.Write(k.salt[:])
+	k.digest.Write(key)
+	sum := k.digest.Sum(k.sum[:0])
+	return [2]uint64{binary.BigEndian.Uint64(sum), binary.BigEndian.Uint64(sum[8:])}
 }
 
 // find returns the key's slot, or the empty one for it.
