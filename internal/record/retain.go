@@ -10,7 +10,7 @@ import (
 // keeps its offset, timestamp and bytes. The header keeps the base offset, last offset and producer
 // fields, so offsets have no gap and the producer's sequence is preserved. If all records are kept,
 // the result is b itself; if none is, only a header. r is a Reader that the caller can reuse.
-// keep gets the records as Reader.Records yields them.
+// keep gets the records as Reader.Records yields them. A result far larger than b is ErrLarge.
 func (b Batch) Retain(r *Reader, keep func(*Record) bool) (Batch, error) {
 	defer r.borrow(b)()
 	if r.err != nil {
@@ -37,6 +37,10 @@ func (b Batch) Retain(r *Reader, keep func(*Record) bool) (Batch, error) {
 	}
 	if count == b.RecordCount() {
 		return b, nil
+	}
+	// A producer with a larger window can compress 200 MiB that this encoder cannot.
+	if len(body) > 4*PromptBytes && b.Codec() != None && exceeds(body, b.Codec(), len(b)) {
+		return nil, fmt.Errorf("batch at offset %d: %w: it would grow by more than %d bytes", b.BaseOffset(), ErrLarge, 4*PromptBytes)
 	}
 	return b.with(body, count, newest)
 }

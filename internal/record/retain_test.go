@@ -2,10 +2,14 @@ package record
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
+	"math/rand/v2"
 	"runtime"
 	"slices"
 	"testing"
+
+	"github.com/klauspost/compress/zstd"
 )
 
 // A batch of every codec loses some of its records, or all: those that stay are
@@ -137,5 +141,28 @@ func TestRetainCopiesNoHugeHeaderKey(t *testing.T) {
 	})
 	if err != nil || r.Reset(got, 0) != nil || !r.Next() || r.Record().Headers[0].Key != key {
 		t.Errorf("the record has lost its header: %v, %v", err, r.Err())
+	}
+}
+
+func TestRetainBuildsNoFarLargerBatch(t *testing.T) {
+	value := make([]byte, PromptBytes+1<<20) // repeats beyond the window of the broker's encoder
+	_, _ = rand.NewChaCha8([32]byte{}).Read(value)
+	var b Builder
+	for range 7 {
+		b.Add(0, nil, value)
+	}
+	plain, err := b.Build(0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	z, err := zstd.NewWriter(nil, zstd.WithWindowSize(2*PromptBytes), zstd.WithEncoderConcurrency(1))
+	if err != nil {
+		t.Fatal(err)
+	}
+	batch := Batch(z.EncodeAll(plain[HeaderBytes:], bytes.Clone(plain[:HeaderBytes])))
+	batch[22] |= byte(Zstd)
+	got, err := batch.Retain(new(Reader), func(one *Record) bool { return one.Offset > 0 })
+	if err != nil && !errors.Is(err, ErrLarge) || len(got) > len(batch)+4*PromptBytes {
+		t.Errorf("%d bytes became %d: %v", len(batch), len(got), err)
 	}
 }
