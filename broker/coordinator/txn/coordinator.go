@@ -38,12 +38,14 @@ func Open(cfg Config) (*Coordinator, error) {
 	cfg.fill()
 	ids := fair.NewStorageLimit(cfg.IDsBytesMax)
 	ids.Exhausted = cfg.Exhausted
+	markers := &markerQueues{clients: map[fair.Client]*markerQueue{}}
 	c := &Coordinator{cfg: cfg, ids: ids}
 	c.Runtime = coordinator.New(coordinator.Config[*core]{
 		What: "transactions", Partitions: cfg.Partitions, StepEvery: stepEvery, LoadBytes: cfg.LoadBytes,
 		LogRecords: cfg.LogRecords, Now: cfg.Now, Log: cfg.Log,
 		New: func(partition int32, epoch record.LeaderEpoch) *core {
 			k := newCore(&c.cfg, ids, int32(epoch))
+			k.markers = markers
 			if cfg.Past != nil && partition >= 0 {
 				k.load.past = cfg.Past(partition)
 			}

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -30,9 +31,11 @@ type core struct {
 	// loading: the records are being read. dropped: this broker no longer leads the partition in that
 	// epoch, or the core cannot know what its log holds. Results of writes then only lead to answers.
 	loading, dropped bool
+	resigned         atomic.Bool // dropped, for markers that wait outside the lock
 
 	txns    map[string]*transaction
 	ids     *fair.StorageLimit // the memory of the ids of all cores
+	markers *markerQueues      // of all cores
 	warned  time.Time
 	clockMs int64 // the wall clock at the last Step
 	alarms  coordinator.Alarms[*transaction]
@@ -133,6 +136,7 @@ func (c *core) Resign() {
 		return
 	}
 	c.dropped = true
+	c.resigned.Store(true)
 	for _, t := range c.txns { // each by itself
 		c.ids.Add(t.from, -t.size())
 	}
@@ -237,8 +241,7 @@ func (c *core) mark(t *transaction, now time.Time) {
 	}
 	t.marking = true
 	m := logio.Marker{ProducerID: t.producer, ProducerEpoch: t.epoch, Commit: t.state == prepareCommit,
-		CoordinatorEpoch: c.epoch, Raised: t.version >= 2, Began: t.started,
-		Places: encodePlaces(t.places, partitionSetBytesMax)}
+		CoordinatorEpoch: c.epoch, Raised: t.version >= 2, Began: t.started}
 	done := func(now time.Time, left []TopicPartition) {
 		// Partitions without a leader, for example, are left. They are tried again at markAt.
 		t.left, t.marking, t.markAt = left, false, now.Add(c.cfg.MarkersRetry)
@@ -247,9 +250,21 @@ func (c *core) mark(t *transaction, now time.Time) {
 		}
 		c.rearm(t)
 	}
-	places := t.left
+	from, all, places := t.from, t.places, t.left
 	c.effects = append(c.effects, coordinator.Effect{Begin: func(end coordinator.CompletionFunc) {
-		c.cfg.Mark(m, places, func(left []TopicPartition) { end(func(now time.Time) { done(now, left) }) })
+		c.markers.run(from, len(places), func(release func()) {
+			sent := func(left []TopicPartition) {
+				end(func(now time.Time) { done(now, left) })
+				release()
+			}
+			// The next core may have ended the transaction while these markers waited.
+			if c.resigned.Load() {
+				sent(places)
+				return
+			}
+			m.Places = encodePlaces(all, partitionSetBytesMax)
+			c.cfg.Mark(m, places, sent)
+		})
 	}})
 }
 

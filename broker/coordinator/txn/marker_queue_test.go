@@ -1,0 +1,36 @@
+package txn
+
+import (
+	"net/netip"
+	"testing"
+
+	"tidewater/internal/limit/fair"
+)
+
+// Shows that a user with many addresses has few markers in flight, that another user does not wait
+// for them, and that all are sent in the end.
+func TestMarkersInFlightAreLimitedForEachUser(t *testing.T) {
+	const transactions = 250
+	for markers, want := range map[int]int{1: markingMax, markersMax / 2: 2, 2 * markersMax: 1} {
+		s := &markerQueues{clients: map[fair.Client]*markerQueue{}}
+		var releases []func()
+		for i := range transactions {
+			from := fair.Client{User: "eve", Address: netip.AddrFrom4([4]byte{10, 0, 0, byte(i)})}
+			s.run(from, markers, func(release func()) { releases = append(releases, release) })
+		}
+		served := false
+		s.run(fair.Client{User: "bob"}, 1, func(release func()) {
+			served = true
+			release()
+		})
+		if len(releases) != want || !served {
+			t.Fatalf("%d transactions are in flight, want %d; the other user was served: %v", len(releases), want, served)
+		}
+		for i := range transactions {
+			releases[i]()
+		}
+		if len(s.clients) != 0 {
+			t.Errorf("%d queues are left", len(s.clients))
+		}
+	}
+}
