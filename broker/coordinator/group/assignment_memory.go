@@ -17,6 +17,24 @@ import (
 // its assignment, and in the index of owners.
 const assignedBytes = 100
 
+// assignmentBytes includes partitions that have left the target: a member can keep them for days.
+func (m *consumer) assignmentBytes() int64 {
+	return assignedBytes * int64(max(len(m.target), len(m.held)+len(m.revoking)))
+}
+
+func (m *streamsMember) assignmentBytes() int64 {
+	return assignedBytes * int64(max(m.target.count(), m.has.count()+m.revoking.count()))
+}
+
+// surplus returns how many tasks the members have beyond twice their targets. A standby task does
+// not wait for its old member, so each new target can add a copy.
+func (s *streams) surplus() (n int) {
+	for _, m := range s.members { // a sum
+		n += m.has.count() + m.revoking.count() - 2*m.target.count()
+	}
+	return max(n, 0)
+}
+
 // readTopicBytes is about the memory for an entry of consumers.reads.
 const readTopicBytes = 48
 

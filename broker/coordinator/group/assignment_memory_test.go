@@ -212,3 +212,25 @@ func TestMemoryOfClassicMembersPartitionsIsBounded(t *testing.T) {
 		}
 	})
 }
+
+// Shows that partitions count until their member gives them up, even without a subscription.
+func TestUnrevokedPartitionsCount(t *testing.T) {
+	const partitions = 1000
+	w := newWorld(t)
+	w.topic("t", partitions)
+	req := kmsg.ConsumerGroupHeartbeatRequest{Version: 1, Group: "g", MemberID: "m", RebalanceTimeoutMillis: 60_000}
+	beat := func(topics []string, has []kmsg.ConsumerGroupHeartbeatRequestTopic) int64 {
+		next := req
+		next.SubscribedTopicNames, next.Topics = topics, has
+		w.c.Submit(Client{ID: "c", Host: "/h"}, &next, func(r kmsg.Response) { req.MemberEpoch = r.(*kmsg.ConsumerGroupHeartbeatResponse).MemberEpoch })
+		w.settle()
+		w.checkRoom()
+		return w.c.MembersBytes()
+	}
+	none := []kmsg.ConsumerGroupHeartbeatRequestTopic{}
+	beat([]string{"t"}, none)
+	unrevoked := beat([]string{}, nil)
+	if freed := unrevoked - beat(nil, none); freed != partitions*assignedBytes {
+		t.Errorf("giving up %d partitions freed %d bytes", partitions, freed)
+	}
+}

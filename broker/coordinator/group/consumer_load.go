@@ -87,6 +87,7 @@ func (s *consumers) settleOwners(m *consumer) {
 			return slices.DeleteFunc(held, func(x ownedPartition) bool { return x.ref == h.ref })
 		}
 		o.held, o.revoking = lose(o.held), lose(o.revoking)
+		s.memoryBudget.set(&o.charge, o.client.payer(), o.bytes())
 		return false
 	}
 	m.held = slices.DeleteFunc(m.held, yields)

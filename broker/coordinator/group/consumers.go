@@ -69,7 +69,6 @@ func (s *consumers) add(m *consumer) {
 	}
 	s.subscribe(m, +1)
 	s.own(m)
-	s.memoryBudget.set(&m.charge, m.client.payer(), m.bytes())
 }
 
 func (s *consumers) remove(m *consumer) {
@@ -111,7 +110,9 @@ func (s *consumers) subscribe(m *consumer, by int) {
 	}
 }
 
+// own makes a member the owner of its partitions, and counts its memory.
 func (s *consumers) own(m *consumer) {
+	s.memoryBudget.set(&m.charge, m.client.payer(), m.bytes())
 	for _, h := range m.held {
 		s.owners[h.ref] = m
 	}

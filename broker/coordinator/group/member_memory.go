@@ -280,7 +280,7 @@ func (m *consumer) bytes() int64 {
 	if m.classic != nil {
 		n += protocolBytes(m.classic.protocols)
 	}
-	return n + assignedBytes*int64(len(m.target))
+	return n + m.assignmentBytes()
 }
 
 func (m *shareMember) bytes() int64 {
@@ -295,7 +295,7 @@ func (m *streamsMember) bytes() int64 {
 	for _, t := range m.tags {
 		n += size(t.key, t.value)
 	}
-	return n + assignedBytes*int64(m.target.count())
+	return n + m.assignmentBytes()
 }
 
 // warnFull logs that there is no room for further offsets, now and then: each commit may find out.

@@ -86,7 +86,8 @@ func (s *classicGroup) complete(now time.Time) {
 	}
 	if len(s.members) > 0 && !s.electJoined() {
 		// Only static members are left, and none of them has joined, so none can lead. Wait once more.
-		s.rebalanceAt = now.Add(s.rebalanceTimeout())
+		// The wait has a minimum, or thousands of idle groups could each be due every millisecond.
+		s.rebalanceAt = now.Add(max(s.rebalanceTimeout(), time.Second))
 		s.c.alarms.Set(s.g, s.rebalanceAt)
 		return
 	}

@@ -128,11 +128,15 @@ func (s *streams) next(m *streamsMember, target tasks) (n streamsStep) {
 			}
 		}
 	}
+	if target.within(m.has) {
+		return n
+	}
+	inProcess, active := s.taken(m)
 	for r := range target {
 		for _, t := range target[r] {
 			switch {
 			case m.has.has(r, t):
-			case s.taken(m, r, t):
+			case inProcess[t.plain()], r == activeRole && active[t.plain()]:
 				n.state = memberUnreleased
 			default:
 				n.gained[r] = append(n.gained[r], t)
@@ -142,19 +146,26 @@ func (s *streams) next(m *streamsMember, target tasks) (n streamsStep) {
 	return n
 }
 
-// taken reports whether a member cannot get a task yet because another member has it, or still has
-// to give it up. In the same process any role counts, otherwise only the active one, if the member
-// would get the task as active.
-func (s *streams) taken(m *streamsMember, role int, t task) bool {
-	for _, o := range s.members { // whether there is one, not which
-		for r := range roles {
-			excludes := o.process == m.process || role == activeRole && r == activeRole
-			if o != m && excludes && (o.has.has(r, t) || o.revoking.has(r, t)) {
-				return true
+// taken returns the tasks that a member cannot get yet because another member has them, or still
+// has to give them up. It cannot get those of its own process in any role, and active ones as
+// active.
+func (s *streams) taken(m *streamsMember) (inProcess, active map[task]bool) {
+	inProcess, active = map[task]bool{}, map[task]bool{}
+	for _, o := range s.members { // sets
+		if o == m {
+			continue
+		}
+		set, excluding := active, activeRole+1
+		if o.process == m.process { // once for each member, because the id may be long
+			set, excluding = inProcess, roles
+		}
+		for r := range excluding {
+			for _, t := range slices.Concat(o.has[r], o.revoking[r]) {
+				set[t.plain()] = true
 			}
 		}
 	}
-	return false
+	return inProcess, active
 }
 
 // readTopics returns the topics that tasks read. The group commits offsets for these.

@@ -63,7 +63,7 @@ func (s *streamsGroup) charges(fn func(*memoryCharge)) {
 
 func (s *streamsGroup) charge(member string) int64 {
 	if m := s.members[member]; m != nil {
-		return m.charge.bytes - assignedBytes*int64(m.target.count())
+		return m.charge.bytes - m.assignmentBytes()
 	}
 	return 0
 }

@@ -171,6 +171,7 @@ func (c *core) attendStreams(g *group, now time.Time, cl Client, req *kmsg.Strea
 	}
 	before := m.has
 	if s.reconcile(m, epoch, target, have, told) {
+		g.memoryBudget.set(&m.charge, m.client.payer(), m.bytes())
 		g.touch(streamsCurrentKey, m.id)
 		if m.actBy = (time.Time{}); m.state == memberUnrevoked {
 			m.actBy = now.Add(m.rebalance)
@@ -369,7 +370,7 @@ func (s *streamsGroup) advance(now time.Time, cl Client, p *plan, changed bool) 
 		s.raise()
 	}
 	if s.epoch > s.targetEpoch && !now.Before(s.delayed) && p.assignable(s.topology, len(s.members)) &&
-		s.g.mayAssign(now, s.c.cfg.Log, cl, p.count(s.topology, s.copies())) {
+		s.g.mayAssign(now, s.c.cfg.Log, cl, p.count(s.topology, s.copies())+s.surplus()) {
 		s.retarget(p)
 	}
 }

@@ -57,10 +57,10 @@ func (c *core) restoreStreams(id string, now time.Time, classic bool, l loadedSt
 			m.epoch, m.previous, m.state, m.has, m.revoking = t.member.epoch, t.member.previous, t.member.state, t.member.has, t.member.revoking
 		}
 		s.members[m.id] = m
-		g.memoryBudget.set(&m.charge, m.client.payer(), m.bytes())
 	}
 	s.settleOwners()
 	for _, m := range s.members {
+		g.memoryBudget.set(&m.charge, m.client.payer(), m.bytes())
 		m.session = now.Add(c.cfg.streamsSession(id))
 		if m.state == memberUnrevoked {
 			m.actBy = now.Add(m.rebalance)
