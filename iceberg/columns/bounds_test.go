@@ -99,3 +99,16 @@ func TestPanicIsAValueThatDoesNotFit(t *testing.T) {
 		}
 	}
 }
+
+func TestFullNamesAreBounded(t *testing.T) {
+	for name, refused := range map[string]bool{"shipping_address_details": false, strings.Repeat("n", fieldNameMax): true} {
+		var fields []string
+		for i := range 1900 {
+			fields = append(fields, fmt.Sprintf(`"f%d": {}`, i))
+		}
+		_, err := Compile(strings.Repeat(`{"properties": {"`+name+`": `, 8) + `{"properties": {` + strings.Join(fields, ",") + strings.Repeat("}}", 9))
+		if (err != nil) != refused || refused && !strings.Contains(err.Error(), "full names") {
+			t.Errorf("names of %d bytes: %v", len(name), err)
+		}
+	}
+}

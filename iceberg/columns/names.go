@@ -37,18 +37,24 @@ var reservedNames = []string{"_file", "_pos", "_deleted", "_spec_id", "_partitio
 // those of the enclosing columns.
 const fieldNameMax = 255
 
+// fullNamesBytesMax limits the full names, such as a.b.c, of all fields of a schema. A new table
+// builds several indexes of them before its metadata count towards any limit.
+const fullNamesBytesMax = 512 << 10
+
 // checkNames returns an error if a table cannot have the names of a type's fields.
 func checkNames(t *Type) error {
-	for _, f := range t.Fields {
-		if len(f.Name) > fieldNameMax {
-			return fmt.Errorf("the name of field %.40s… has %d bytes, the limit is %d: use a shorter one", f.Name, len(f.Name), fieldNameMax)
+	longest, sum := "", 0
+	t.eachPart("", 0, func(name string, fullBytes int) {
+		if sum += fullBytes; len(name) > len(longest) {
+			longest = name
 		}
-		if err := checkNames(f.Type); err != nil {
-			return err
-		}
+	})
+	if len(longest) > fieldNameMax {
+		return fmt.Errorf("the name of field %.40s… has %d bytes, the limit is %d: use a shorter one", longest, len(longest), fieldNameMax)
 	}
-	if t.Elem != nil {
-		return checkNames(t.Elem)
+	if sum > fullNamesBytesMax {
+		return fmt.Errorf("the full names of its columns have %d bytes, the limit is %d: use shorter names, or fewer levels of nesting",
+			sum, fullNamesBytesMax)
 	}
 	return nil
 }

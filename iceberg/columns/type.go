@@ -86,6 +86,25 @@ func (t *Type) String() string {
 	return primitive(t).String()
 }
 
+// eachPart calls fn for t and all types inside it, with the name and the size of the full name.
+func (t *Type) eachPart(name string, prefixBytes int, fn func(name string, fullBytes int)) {
+	fullBytes := prefixBytes + len(name)
+	fn(name, fullBytes)
+	for _, f := range t.Fields {
+		f.Type.eachPart(f.Name, fullBytes+1, fn)
+	}
+	if t.Elem != nil {
+		t.Elem.eachPart("element", fullBytes+1, fn)
+	}
+}
+
+// MemoryBytes returns about how much memory t takes.
+func (t *Type) MemoryBytes() (bytes int64) {
+	const partBytes = 160 // a Type, and its Field in a slice with spare capacity
+	t.eachPart("", 0, func(name string, _ int) { bytes += partBytes + int64(len(name)) })
+	return bytes
+}
+
 // innermost returns the kind of the elements inside all lists of t, or its own if it is no list.
 func (t *Type) innermost() Kind {
 	if t.Kind == List {
