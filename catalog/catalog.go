@@ -56,7 +56,7 @@ type Table struct {
 	Ident            Ident
 	Metadata         table.Metadata
 	MetadataLocation string
-	// MetadataBytes is the size of the metadata file, or its weight (tablefile.Size) if that is more.
+	// MetadataBytes is what the metadata file counts as (tablefile.Size.Counted): at least its size.
 	// It is 0 if the catalog does not say it.
 	MetadataBytes int64
 	// Config is what the catalog tells its clients to reach the table's

@@ -60,7 +60,8 @@ func (c *Client) table(ident catalog.Ident, answer loadedJSON) (*catalog.Table, 
 	if err != nil {
 		return nil, fmt.Errorf("read metadata of table %s: %w", ident, err)
 	}
-	return &catalog.Table{Ident: ident, Metadata: m, MetadataLocation: answer.Location, MetadataBytes: int64(len(answer.Metadata)),
+	counted := tablefile.Measure(answer.Metadata).Counted(len(answer.Metadata))
+	return &catalog.Table{Ident: ident, Metadata: m, MetadataLocation: answer.Location, MetadataBytes: counted,
 		Config: merged(c.config, answer.Config, answer.credentialsFor(m.Location()))}, nil
 }
 

@@ -63,7 +63,7 @@ func decode(r *http.Request, into any) error {
 		err = fmt.Errorf("it has %d bytes when characters such as < are escaped, and %d are the limit: send shorter texts", escaped, bodyBytesMax)
 	default:
 		// The text has its room already. A short one can still stand for many values.
-		if err := reservationOf(r.Context()).load("", max(size.Weight, escaped)-int64(len(body))); err != nil {
+		if err := reservationOf(r.Context()).load("", size.Counted(int(escaped))-int64(len(body))); err != nil {
 			return err
 		}
 		err = json.Unmarshal(body, into)

@@ -46,7 +46,7 @@ type entry struct {
 	snapshots snapshotTexts
 	// writtenAt is when this server began to write the pointer. It is zero if the server read it.
 	writtenAt time.Time
-	// bytes is the size of raw, or its weight (tablefile.Size) if that is more.
+	// bytes is tablefile.Size.Counted of raw.
 	bytes int64
 	// fault wraps catalog.ErrUnreadable if the table exists, and metadata is nil nevertheless.
 	fault  error

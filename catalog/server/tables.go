@@ -123,7 +123,7 @@ func (s *Server) readMetadata(ctx context.Context, name, uri string) (*entry, er
 	if err := size.CheckRead(); err != nil {
 		return nil, fmt.Errorf("%w %s: %w", errBadMetadata, uri, err)
 	}
-	e := &entry{raw: raw, bytes: max(int64(len(raw)), size.Weight)}
+	e := &entry{raw: raw, bytes: size.Counted(len(raw))}
 	if err := p.load(name, e.bytes); err != nil {
 		return nil, err
 	}
@@ -151,7 +151,7 @@ func encodeMetadata(old *entry, m table.Metadata, routine bool) (e *entry, err e
 			catalog.ErrInvalid, len(e.raw), metadataWriteMax)
 	}
 	size := tablefile.Measure(e.raw)
-	e.bytes = max(int64(len(e.raw)), size.Weight)
+	e.bytes = size.Counted(len(e.raw))
 	// Other changes can be of any kind, so only parsing their file proves that it can be read.
 	if err = size.CheckWritten(); err == nil && e.metadata == nil {
 		e.metadata, err = tablefile.Metadata(e.raw)

@@ -18,6 +18,8 @@ type Size struct {
 	// Weight stands for the memory of the values and of the full names of all fields. For ordinary
 	// metadata it is about the length of the text, and the decoded form takes several times as much.
 	Weight int64
+	// Names is the part of Weight for the full names in the heaviest schema.
+	Names int64
 	// Work adds up the lengths of all arrays and objects. The library reads the inside of a nested
 	// column again at each level, and gets through about 64 MiB a second.
 	Work int64
@@ -50,6 +52,7 @@ func Measure(text []byte) (size Size) {
 	type open struct {
 		at               int
 		longest, objects int64
+		names            int64 // the weight of the full names inside
 		hasTransform     bool  // an object that may be a field of a spec
 		specFields       int64 // such objects directly inside
 	}
@@ -81,11 +84,15 @@ func Measure(text []byte) (size Size) {
 			if c == '}' {
 				// The strings of the outermost object, such as a location, are no names of fields.
 				if len(stack) > 2 {
-					size.Weight += (top.longest + levelWeight) * top.objects
+					names := (top.longest + levelWeight) * top.objects
+					size.Weight += names
+					top.names += names
+					size.Names = max(size.Names, top.names)
 				}
 				top.objects++
 			}
 			outer := &stack[len(stack)-2]
+			outer.names += top.names
 			if outer.objects += top.objects; top.hasTransform {
 				size.Pairs += outer.specFields
 				outer.specFields++
@@ -94,6 +101,14 @@ func Measure(text []byte) (size Size) {
 		}
 	}
 	return size
+}
+
+// Counted returns what a text of this size and length counts towards limits of memory. Work on a
+// table builds several indexes of the full names in a schema, so these count three times if they
+// are unusually long.
+func (s Size) Counted(length int) int64 {
+	const usualNamesBytes = 64 << 10
+	return max(int64(length), s.Weight) + 2*max(s.Names-usualNamesBytes, 0)
 }
 
 // CheckWritten returns an error if a metadata file of this size must not be written.

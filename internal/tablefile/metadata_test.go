@@ -39,3 +39,13 @@ func TestLongPartitionSpecIsRefused(t *testing.T) {
 		}
 	}
 }
+
+func TestIndexesOfOneSchemaAreCounted(t *testing.T) {
+	for nameBytes, want := range map[int]int64{10: 0, 1100: 2} {
+		schema := `{"fields":[{"name":"` + strings.Repeat("n", nameBytes) + `","type":{"fields":[{}` + strings.Repeat(",{}", 1000) + `]}}]}`
+		size := Measure([]byte(`{"schemas":[` + schema + strings.Repeat(","+schema, 50) + `]}`))
+		if got := (size.Counted(0) - size.Weight) / 1e6; got != want {
+			t.Errorf("a name of %d bytes adds %d MB, want %d", nameBytes, got, want)
+		}
+	}
+}
