@@ -20,19 +20,26 @@ const (
 	followStepsMax = 32 << 10
 	// stepsGrowth is the factor between the steps of one attempt and those of the next.
 	stepsGrowth = 4
+	// compiledFreeBytes is what each compiled schema may take in any case: about 180 columns.
+	compiledFreeBytes = 32 << 10
+	// A larger one needs compiledHeadroom times its excess to be free, so smaller ones still fit.
+	compiledHeadroom = 32
 )
 
-var errMemoryExhausted = errors.New("its schema is large, and the broker's memory is exhausted")
+var errMemoryExhausted = errors.New("its schema is large, and the broker has no memory left for it")
 
 // compiledTopics keeps the result of rowsOf, also a failure, until the table's properties change.
 //
 // Follow serves all topics, so it compiles only cheap schemas. One goroutine attempts the others
 // with more and more steps, and always makes the cheapest attempt next. So a schema never waits for
 // a queue of much more expensive ones. The goroutine pauses while memory is exhausted.
+//
+// A result that does not fit into bytesMax is dropped. It is compiled again only when it fits.
 type compiledTopics struct {
 	schemas   mode.Schemas
 	wake      func()      // called when the goroutine has a result, or pauses
 	exhausted func() bool // may be nil
+	bytesMax  int64       // for the excess of all topics
 
 	mu        sync.Mutex
 	topics    map[record.TopicID]*compiledTopic
@@ -47,7 +54,8 @@ type compiledTopic struct {
 	settings topicconfig.Iceberg
 	arrival  int
 	steps    int           // for the next attempt
-	rows     *commit.Topic // nil until an attempt has had enough steps
+	rows     *commit.Topic // nil until an attempt has had enough steps, and its result fits
+	excess   int64         // bytes of the result above compiledFreeBytes, also of a dropped one
 	err      error
 }
 
@@ -58,11 +66,12 @@ func (c *compiledTopics) get(id record.TopicID, s topicconfig.Iceberg) (*commit.
 	defer c.mu.Unlock()
 	if known := c.topics[id]; known != nil && reflect.DeepEqual(known.settings, s) {
 		known.settings = s // texts at the same address compare at once
-		if known.rows == nil && c.paused {
+		if known.rows == nil && (c.paused || known.excess > 0) {
 			return nil, errMemoryExhausted
 		}
 		return known.rows, known.err
 	}
+	delete(c.topics, id) // makes room for the new version
 	c.arrivals++
 	one := &compiledTopic{settings: s, arrival: c.arrivals, steps: followStepsMax}
 	c.attempt(one)
@@ -70,6 +79,9 @@ func (c *compiledTopics) get(id record.TopicID, s topicconfig.Iceberg) (*commit.
 		c.topics = map[record.TopicID]*compiledTopic{}
 	}
 	c.topics[id] = one
+	if one.rows == nil && one.excess > 0 {
+		return nil, errMemoryExhausted
+	}
 	if one.rows == nil && !c.running {
 		c.running = true
 		c.goroutine.Go(c.run)
@@ -91,18 +103,35 @@ func (c *compiledTopics) attempt(one *compiledTopic) {
 		return err
 	})
 	c.mu.Lock()
-	if ended {
-		one.rows, one.err = &rows, err
-	} else {
+	if !ended {
 		one.steps *= stepsGrowth
+		return
+	}
+	if err != nil {
+		one.rows, one.err, one.excess = &commit.Topic{}, err, 0
+		return
+	}
+	if one.excess = max(rows.Mode.Columns().MemoryBytes()-compiledFreeBytes, 0); one.excess <= c.excessMax() {
+		one.rows = &rows
 	}
 }
 
-// resume ends a pause if memory is free again.
+// excessMax returns the largest excess that a further topic may have. It needs mu.
+func (c *compiledTopics) excessMax() int64 {
+	free := c.bytesMax
+	for _, one := range c.topics {
+		if one.rows != nil {
+			free -= one.excess
+		}
+	}
+	return free / compiledHeadroom
+}
+
+// resume continues with the waiting topics if memory is free again.
 func (c *compiledTopics) resume() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.paused && !c.running && len(c.topics) > 0 && !c.exhausted() { // close leaves no topics
+	if !c.running && len(c.topics) > 0 && (c.paused || c.cheapest() != nil) && !c.exhausted() { // close leaves no topics
 		c.running = true
 		c.goroutine.Go(c.run)
 	}
@@ -123,7 +152,7 @@ func (c *compiledTopics) run() {
 			return
 		}
 		c.attempt(one)
-		ended := one.rows != nil
+		ended := one.rows != nil || one.excess > 0
 		c.mu.Unlock()
 		if ended {
 			c.wake()
@@ -133,8 +162,9 @@ func (c *compiledTopics) run() {
 
 // cheapest returns the oldest of the waiting topics with the fewest steps, or nil. It needs mu.
 func (c *compiledTopics) cheapest() (best *compiledTopic) {
+	excessMax := c.excessMax()
 	for _, one := range c.topics {
-		if one.rows == nil && (best == nil || one.steps < best.steps || one.steps == best.steps && one.arrival < best.arrival) {
+		if one.rows == nil && one.excess <= excessMax && (best == nil || one.steps < best.steps || one.steps == best.steps && one.arrival < best.arrival) {
 			best = one
 		}
 	}

@@ -2,6 +2,7 @@ package tables
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -80,5 +81,32 @@ func TestLargeSchemasWaitWhileMemoryIsExhausted(t *testing.T) {
 	exhausted = false
 	if ok, err := compiled(1, followStepsMax); !ok || err != nil {
 		t.Errorf("the large schema with free memory: %t, %v", ok, err)
+	}
+}
+
+func TestCompiledSchemasShareALimit(t *testing.T) {
+	large, fields := withSchemaOf(0), make([]string, 400)
+	for i := range fields {
+		fields[i] = fmt.Sprintf(`"f%d": {}`, i)
+	}
+	large.JSONSchema = `{"properties": {` + strings.Join(fields, ",") + `}}`
+	results := 0
+	c := compiledTopics{bytesMax: 1100 << 10, wake: func() { results++ }, exhausted: func() bool { return false }}
+	starts := func(id byte, s topicconfig.Iceberg) bool {
+		_, _ = c.get(record.TopicID{id}, s) // queues the schema
+		c.goroutine.Wait()
+		c.resume()
+		c.goroutine.Wait()
+		rows, err := c.get(record.TopicID{id}, s)
+		return rows != nil && err == nil
+	}
+	for id := range byte(8) {
+		starts(id, large)
+	}
+	if !starts(0, large) || starts(7, large) || !starts(8, withSchemaOf(0)) || results != 8 {
+		t.Errorf("want room for the first and the small schema, but not the last; %d of 8 were compiled", results)
+	}
+	if c.keep(map[record.TopicID]bool{{7}: true}); !starts(7, large) {
+		t.Error("the refused table does not start although the others are gone")
 	}
 }

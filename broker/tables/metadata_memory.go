@@ -1,15 +1,18 @@
 package tables
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"sync"
 
 	icetable "github.com/apache/iceberg-go/table"
 	"github.com/google/uuid"
+	"golang.org/x/sync/semaphore"
 
 	"tidewater/catalog"
 	"tidewater/catalog/server"
+	"tidewater/iceberg/snapshot"
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/limit/memory"
 )
@@ -33,13 +36,18 @@ const (
 )
 
 // metadataLimits count all bytes of the tables, their mediumBytes and their usualBytes.
-type metadataLimits struct{ all, medium, usual *fair.Limit }
+type metadataLimits struct {
+	all, medium, usual *fair.Limit
+	// recheck is the turn to load a refused table, which may have become smaller.
+	recheck *semaphore.Weighted
+}
 
 func newMetadataLimits(pools *memory.Budget) metadataLimits {
 	return metadataLimits{
-		all:    fair.New(fair.Config{Max: metadataBytesMax, Own: metadataOwnBytes}),
-		medium: fair.New(fair.Config{Max: pools.Size(memory.CatalogCache)}), // grows with the broker's memory
-		usual:  fair.New(fair.Config{Max: pools.Size(memory.CatalogCache)}),
+		recheck: semaphore.NewWeighted(1),
+		all:     fair.New(fair.Config{Max: metadataBytesMax, Own: metadataOwnBytes}),
+		medium:  fair.New(fair.Config{Max: pools.Size(memory.CatalogCache)}), // grows with the broker's memory
+		usual:   fair.New(fair.Config{Max: pools.Size(memory.CatalogCache)}),
 	}
 }
 
@@ -53,17 +61,22 @@ func usualBytes(bytes int64) int64 { return max(min(bytes, metadataUsualBytes)-m
 // committer has loaded.
 type limitedCatalog struct {
 	catalog.Catalog
-	own *server.Server // Catalog, if that is the cluster's own
+	own     *server.Server // Catalog, if that is the cluster's own
+	topic   string         // its id
+	recheck *semaphore.Weighted
 
 	mu                   sync.Mutex // guards what follows
 	share, medium, usual fair.Share
 	bytes                map[string]int64 // by table: the topic's own, and that of its dead letters
+	refused              map[string]int64 // by table: the size that did not fit at the last attempt
+	// The last rename, until the old name counts for another table.
+	renamedFrom, renamedTo catalog.Ident
 }
 
 // limitCatalog returns a catalog for a topic's committer. Call release when the committer has
 // ended.
 func limitCatalog(c catalog.Catalog, limits metadataLimits, topic string) *limitedCatalog {
-	l := &limitedCatalog{Catalog: c, bytes: map[string]int64{}}
+	l := &limitedCatalog{Catalog: c, topic: topic, recheck: limits.recheck, bytes: map[string]int64{}, refused: map[string]int64{}}
 	limits.medium.Join(&l.medium, fair.Client{User: topic})
 	limits.usual.Join(&l.usual, fair.Client{User: topic})
 	limits.all.Join(&l.share, fair.Client{User: topic})
@@ -80,11 +93,37 @@ func (l *limitedCatalog) release() {
 
 // LoadTable implements catalog.Catalog.
 func (l *limitedCatalog) LoadTable(ctx context.Context, ident catalog.Ident) (*catalog.Table, error) {
+	name := ident.String()
+	l.mu.Lock()
+	held, refused, from, renamed := l.bytes[name], l.refused[name], l.renamedFrom, l.renamedTo.String() == name
+	l.mu.Unlock()
+	// Tables that still do not fit are decoded one at a time. The others must not wait in a worker.
+	if refused > 0 {
+		if l.own != nil {
+			refused = cmp.Or(l.own.MetadataBytes(ident), refused)
+		}
+		if err := l.hold(ident, max(refused, held)); err != nil {
+			if !l.recheck.TryAcquire(1) {
+				return nil, err
+			}
+			defer l.recheck.Release(1)
+		}
+	}
 	t, err := l.Catalog.LoadTable(ctx, ident)
 	if err != nil {
 		return nil, err
 	}
-	if err := l.hold(ident, t.MetadataBytes); err != nil {
+	if renamed {
+		_ = l.hold(from, 0) // less always fits
+	}
+	bytes := t.MetadataBytes
+	if bytes < held {
+		// A committer that finds another's table under this name keeps the metadata of its own.
+		if owner, _ := snapshot.OwnerOf(t.Metadata); owner.String() != l.topic {
+			bytes = held
+		}
+	}
+	if err := l.hold(ident, bytes); err != nil {
 		return nil, err
 	}
 	return t, nil
@@ -110,12 +149,16 @@ func (l *limitedCatalog) CommitTable(ctx context.Context, ident catalog.Ident, r
 	return m, location, nil
 }
 
-// RenameTable implements catalog.Catalog. The table counts again when it is loaded by its new name.
+// RenameTable implements catalog.Catalog. The committer may keep the metadata, so they count until
+// it loads a table by one of the two names.
 func (l *limitedCatalog) RenameTable(ctx context.Context, from, to catalog.Ident, table uuid.UUID) error {
 	if err := l.Catalog.RenameTable(ctx, from, to, table); err != nil {
 		return err
 	}
-	return l.hold(from, 0)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.renamedFrom, l.renamedTo = from, to
+	return nil
 }
 
 // hold counts the metadata of a table as what the committer has in memory.
@@ -123,6 +166,7 @@ func (l *limitedCatalog) hold(ident catalog.Ident, bytes int64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	name := ident.String()
+	l.refused[name] = bytes // until they fit
 	more := bytes - l.bytes[name]
 	medium := mediumBytes(bytes) - mediumBytes(l.bytes[name])
 	usual := usualBytes(bytes) - usualBytes(l.bytes[name])
@@ -147,5 +191,9 @@ func (l *limitedCatalog) hold(ident catalog.Ident, bytes int64) error {
 		l.usual.Add(usual)
 	}
 	l.bytes[name] = bytes
+	delete(l.refused, name)
+	if name == l.renamedFrom.String() {
+		l.renamedFrom, l.renamedTo = catalog.Ident{}, catalog.Ident{}
+	}
 	return nil
 }

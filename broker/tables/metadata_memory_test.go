@@ -61,6 +61,14 @@ func TestLargeMetadataLeaveRoomForOtherTables(t *testing.T) {
 	if _, err := l.LoadTable(t.Context(), small); err != nil {
 		t.Errorf("an ordinary table: %v", err)
 	}
+	// A small table of another owner takes the name of a large one, which the committer keeps.
+	full, first := memory.Used(), catalog.Ident{Namespace: ns, Name: "large"}
+	if err := loaded[0].RenameTable(t.Context(), first, catalog.Ident{Namespace: ns, Name: "aside"}, uuid.Nil); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := loaded[0].LoadTable(t.Context(), create(first.Name, 10)); err != nil || memory.Used() != full {
+		t.Errorf("the tables take %d bytes after a replacement, and took %d before: %v", memory.Used(), full, err)
+	}
 	// A table that the committer renames counts once.
 	before, renamed := memory.Used(), catalog.Ident{Namespace: ns, Name: "renamed"}
 	if err := l.RenameTable(t.Context(), small, renamed, uuid.Nil); err != nil {
@@ -94,5 +102,16 @@ func TestManyUsualTablesShareALimit(t *testing.T) {
 	}
 	if err := limitCatalog(nil, limits, "small").hold(ident, metadataFreeBytes); err != nil || limits.all.Used() > 2*metadataBytesMax {
 		t.Errorf("the tables take %d bytes, and a small one gets %v", limits.all.Used(), err)
+	}
+}
+
+func TestRefusedTablesLoadOneAtATime(t *testing.T) {
+	limits, ident := newMetadataLimits(nil), catalog.Ident{Name: "t"}
+	l := limitCatalog(nil, limits, "refused") // a load would panic
+	if limitCatalog(nil, limits, "first").hold(ident, metadataBytesMax) != nil || l.hold(ident, metadataBytesMax) == nil || !limits.recheck.TryAcquire(1) {
+		t.Fatal("want room for exactly one table, and a free turn")
+	}
+	if _, err := l.LoadTable(t.Context(), ident); !errors.Is(err, catalog.ErrUnavailable) {
+		t.Errorf("a load during that of another refused table: %v", err)
 	}
 }

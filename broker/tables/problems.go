@@ -155,7 +155,7 @@ func unstartable(topic string, s *topicconfig.Iceberg, err error) tableProblem {
 		change = "run 'tidewater topic alter " + topic + " --set tidewater.iceberg.namespace=NAME'"
 	} else if errors.Is(err, errMemoryExhausted) {
 		change = "the table starts when memory is free. Delete unused topics, raise the setting memory"
-		f.shared = "the broker's memory is exhausted"
+		f.shared = "the broker has no memory left for large schemas"
 	}
 	f.Problem = problem.Problem{Cause: fmt.Sprintf("the table of topic %s cannot start: %v", topic, err),
 		Remedy: change + ", or set tidewater.iceberg.mode=disabled. " + keepsRecords}

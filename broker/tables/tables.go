@@ -197,6 +197,7 @@ func Open(cfg Config) (*Tables, error) {
 	cfg.Memory.Track(memory.TableWork, t.work.Used)
 	t.tasks = newTasks(t)
 	t.compiled.schemas, t.compiled.wake, t.compiled.exhausted = cfg.Schemas, cfg.WakeFollower, cfg.Memory.Exhausted
+	t.compiled.bytesMax = cfg.Memory.Size(memory.CatalogCache) // grows with the broker's memory
 	t.forks = newForkCache(cfg.Forks)
 	t.logs = Logs{Replica: t.replica, BucketEnd: cfg.Ends.OfLeader, Remote: t.remote}
 	var err error
