@@ -106,7 +106,7 @@ func (s *Server) completeRename(ctx context.Context, from catalog.Ident, gone re
 		r.Rename, r.Topic = gone.Rename, gone.Topic
 		e := &entry{record: r}
 		if !r.View {
-			if e, err = s.readMetadata(ctx, gone.Metadata, gone.Metadata); err != nil {
+			if e, err = s.readMetadata(ctx, s.tableSeries(from).dir, gone.Metadata); err != nil {
 				return err
 			}
 			// A table whose file was overwritten gets its new name all the same, so that it can be dropped.
