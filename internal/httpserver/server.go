@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"regexp"
+	"runtime/debug"
 	"time"
 
 	"tidewater/internal/clientnet"
@@ -71,7 +72,7 @@ func Open(cfg Config) (*Server, error) {
 	})}
 	s.headers = fair.New(fair.Config{Max: headerMemoryMax, Own: headerMemoryOwn})
 	s.server = &http.Server{
-		Handler:           checkHeaders(cfg.Handler),
+		Handler:           s.logPanics(checkHeaders(cfg.Handler)),
 		ReadHeaderTimeout: headerTimeout,
 		IdleTimeout:       idleTimeout,
 		MaxHeaderBytes:    headerBytes,
@@ -82,6 +83,26 @@ func Open(cfg Config) (*Server, error) {
 		ErrorLog:  slog.NewLogLogger(cfg.Log.Handler(), slog.LevelDebug),
 	}
 	return s, nil
+}
+
+// logPanics logs the panics of a handler as errors, within the limits of loglimit.Handler. Those of
+// Config.Lines would cut the stack. net/http would log a panic only as a debug line.
+func (s *Server) logPanics(next http.Handler) http.Handler {
+	log := slog.New(loglimit.NewHandler(s.cfg.Log.Handler(), time.Now))
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		defer func() {
+			p := recover()
+			if p == nil {
+				return
+			}
+			if err, _ := p.(error); !errors.Is(err, http.ErrAbortHandler) {
+				log.Error("an HTTP request caused a panic; please report it with this stack",
+					"server", s.cfg.Name, "client", r.RemoteAddr, "panic", fmt.Sprint(p), "stack", string(debug.Stack()))
+			}
+			panic(http.ErrAbortHandler) // net/http closes the connection, and logs nothing
+		}()
+		next.ServeHTTP(w, r)
+	})
 }
 
 // hostSyntax matches a host name or an IP address, with an optional port.

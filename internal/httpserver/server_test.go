@@ -203,3 +203,24 @@ func TestIdleConnectionKeepsNoLongRequestLine(t *testing.T) {
 		}
 	}
 }
+
+func TestPanicsAreLogged(t *testing.T) {
+	w := serve(t, 8, nil)
+	request := func(value any) {
+		defer func() {
+			if err, _ := recover().(error); !errors.Is(err, http.ErrAbortHandler) {
+				t.Errorf("the request ends with %v", err)
+			}
+		}()
+		w.logPanics(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(value) })).ServeHTTP(nil, &http.Request{})
+	}
+	if request(http.ErrAbortHandler); w.logged.String() != "" {
+		t.Errorf("an abort is logged: %s", w.logged.String())
+	}
+	request("broken")
+	for _, want := range []string{"level=ERROR", "panic=broken", "server_test.go"} {
+		if !strings.Contains(w.logged.String(), want) {
+			t.Errorf("the log lacks %q: %s", want, w.logged.String())
+		}
+	}
+}
