@@ -14,6 +14,8 @@ import (
 // failure leaves an error in memory, so they move into the callback. So does uniqueItems, for which
 // the library can take quadratic time.
 func (v *validation) count(part *compiled.Schema) {
+	// At a cycle of $ref, the library joins the locations of all parts on the way, in quadratic time.
+	part.Location = ""
 	v.lists = v.lists || part.UnevaluatedProperties != nil || part.UnevaluatedItems != nil
 	if part.PropertyNames != nil {
 		// The library starts a new validation for each name, which is not below v.opposite.
