@@ -177,6 +177,29 @@ func TestJSONSchemaHasBoundedWork(t *testing.T) {
 	}
 }
 
+// The report of a cycle would repeat a long name for each $ref on the way to it.
+func TestCycleInAJSONSchemaIsCheap(t *testing.T) {
+	w := newWorld(t)
+	p, name := w.policy(topicconfig.PolicyPayload, "true"), strings.Repeat(" ", 5000)
+	id := w.register(language.JSON, `{"properties":{"`+name+`":{"$ref":"#"}},"dependencies":{"cycle":{"$ref":"#"}}}`)
+	w.want(p, valued(id+"{}"), "")
+	value := strings.Repeat(`{"`+name+`":`, 90) + `{"cycle":0}` + strings.Repeat("}", 90)
+	if n := allocated(func() { w.want(p, valued(id+value), "does not fit") }); n > 32<<20 {
+		t.Errorf("the check allocates %d bytes", n)
+	}
+}
+
+// A message can have a name like a wrapper, and a default of a megabyte.
+func TestMasksWriteNoDefaults(t *testing.T) {
+	w := newWorld(t)
+	value := w.register(language.Protobuf, `syntax = "proto2"; package google.protobuf;
+		message M { repeated OwnValue items = 1; }
+		message OwnValue { optional string value = 1 [default = "long"]; }`) + "\x00\x0a\x00"
+	if got := w.stored(w.masks("items.other: remove"), value); got != value {
+		t.Errorf("stored %q, want %q", got, value)
+	}
+}
+
 // A user can create many topics with large rules. Only some of them stay compiled, and all apply.
 func TestCompiledRulesShareALimit(t *testing.T) {
 	w := newWorld(t)

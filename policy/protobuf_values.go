@@ -29,7 +29,8 @@ func wrappedField(of protoreflect.MessageDescriptor) protoreflect.FieldDescripto
 	if !strings.HasSuffix(wellKnownName(of), "Value") || of.Fields().Len() != 1 {
 		return nil
 	}
-	if f := of.Fields().Get(0); f.Name() == "value" && f.Message() == nil && !f.IsList() {
+	// No real wrapper has a default. Masks would write it into each empty message.
+	if f := of.Fields().Get(0); f.Name() == "value" && f.Message() == nil && !f.IsList() && !f.HasDefault() {
 		return f
 	}
 	return nil
