@@ -106,7 +106,22 @@ type Request struct {
 	// Replay leaves a field as it is if it is a hash that was made with one of Keys. The caller has
 	// checked the client's right to that.
 	Replay bool
+	Access SchemaAccess
 }
+
+// SchemaAccess limits what a producer learns about the registry, which the broker reads with its
+// own rights.
+type SchemaAccess int
+
+const (
+	// AllSchemas is for a producer that may read the registry.
+	AllSchemas SchemaAccess = iota
+	// HiddenNames is for other producers. Refusals leave out the names of records.
+	HiddenNames
+	// TopicSchemas is for those among them that can choose the policy, and so probe for fields.
+	// Their records can name only the schemas of the subjects TOPIC-key and TOPIC-value.
+	TopicSchemas
+)
 
 // Apply returns the batch to store: r.Batch itself, or a new one if the policy has masks. Otherwise
 // the error is one of these:
@@ -167,6 +182,7 @@ func (c *Checker) inTurn(ctx context.Context, p *Policy, r Request, masker *mask
 	limited, stop := context.WithTimeout(fair.WithClient(ctx, compiler), workTimeMax)
 	defer stop()
 	w.begin(limited, p, c.schemas, masker)
+	w.schemas.access = r.Access
 	var out record.Batch
 	var err error
 	if w.programs, err = c.programs.appendAll(limited, w.programs[:0], p.rules); err == nil {

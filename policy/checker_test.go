@@ -44,6 +44,29 @@ func TestSchemaMustBeOfTheSubject(t *testing.T) {
 	w.want(keys, record.Record{}, "")
 }
 
+func TestPolicyRevealsNoForeignSchema(t *testing.T) {
+	w := newWorld(t)
+	own := w.register(language.JSON, `{}`, "t-value")
+	ofKeys := w.register(language.JSON, `{}`, "t-key")
+	foreign := w.register(language.JSON, `{"title":"`+secret+`"}`, "other-value")
+	const missing, value, refusal = "\x00\x00\x00\x00\x09", `{"n":1}`, "needs Read on the topic _schemas"
+	for _, p := range []*Policy{w.masks("card: remove"), w.policy(topicconfig.PolicyPayload, "true"), w.policy(topicconfig.PolicyRules, "n: has(value.n)")} {
+		w.request.Access = HiddenNames
+		w.want(p, valued(foreign+value), "") // the schema is now in the cache
+		w.request.Access = TopicSchemas
+		for prefix, want := range map[string]string{"": "", own: "", foreign: refusal, missing: refusal} {
+			w.want(p, valued(prefix+value), want)
+		}
+	}
+	keys := w.policy(topicconfig.PolicyKeySchema, "true")
+	w.want(keys, record.Record{Key: []byte(ofKeys + value)}, "")
+	w.want(keys, record.Record{Key: []byte(foreign + value)}, refusal)
+
+	w.request.Access = HiddenNames
+	byName := w.policy(topicconfig.PolicyValueSchema, "true", topicconfig.PolicyValueStrategy, string(topicconfig.RecordName))
+	w.want(byName, valued(foreign+value), "the subject that RecordNameStrategy chooses")
+}
+
 func TestPayloadMustFitItsSchema(t *testing.T) {
 	w := newWorld(t)
 	p := w.policy(topicconfig.PolicyPayload, "true")

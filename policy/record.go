@@ -31,7 +31,7 @@ type batchProcessor struct {
 }
 
 func (w *batchProcessor) begin(ctx context.Context, p *Policy, all *schemaResolver, m *masker) {
-	w.ctx, w.policy, w.masker, w.schemas = ctx, p, m, batchSchemas{all: all}
+	w.ctx, w.policy, w.masker, w.schemas = ctx, p, m, batchSchemas{all: all, topic: p.topic}
 	w.body, w.retry = w.body[:0], nil
 }
 
@@ -162,7 +162,11 @@ func (w *batchProcessor) checkSubject(e typedPayload, strategy topicconfig.Strat
 			name.first, name.dash = "", ""
 		}
 	}
-	return w.schemas.registered(w.ctx, e.name, name)
+	err := w.schemas.registered(w.ctx, e.name, name)
+	if _, refused := errors.AsType[violationError](err); refused && strategy != topicconfig.TopicName && w.schemas.access != AllSchemas {
+		return violationError("names a schema that is not registered under the subject that " + string(strategy) + " chooses")
+	}
+	return err
 }
 
 // errRepeated: readers differ in which of the fields they take, so no check of either holds.

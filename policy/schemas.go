@@ -149,6 +149,9 @@ type batchSchemas struct {
 	asks  int
 	// newest is the schema of the last answer. It is compiled after get, so the next miss counts it.
 	newest *serde.Schema
+
+	topic  string
+	access SchemaAccess
 }
 
 func (b *batchSchemas) get(ctx context.Context, q registryQuery) registryAnswer {
@@ -168,6 +171,24 @@ func (b *batchSchemas) registered(ctx context.Context, name serde.Ref, subject s
 	return b.get(ctx, registryQuery{name, subject}).err
 }
 
+// checkAccess returns nil if the producer may name a schema. The refusal is the same whether or not
+// the schema exists.
+func (b *batchSchemas) checkAccess(ctx context.Context, name serde.Ref, headerName string) error {
+	if b.access != TopicSchemas {
+		return nil
+	}
+	subject := subjectName{first: b.topic, second: "-value"}
+	if headerName == serde.KeyHeader {
+		subject.second = "-key"
+	}
+	err := b.registered(ctx, name, subject)
+	if _, refused := errors.AsType[violationError](err); refused {
+		return violationError("names a schema that is not registered under the subject " + subject.String() +
+			"; for other schemas, a user who may create or configure the topic needs Read on the topic _schemas")
+	}
+	return err
+}
+
 // identify finds the schema and the payload of a key or value. headers are those of its record, and
 // headerName is serde.KeyHeader or serde.ValueHeader.
 func (b *batchSchemas) identify(ctx context.Context, whole serde.Encoded, headers []record.Header, headerName string) (e typedPayload, err error) {
@@ -185,6 +206,9 @@ func (b *batchSchemas) identify(ctx context.Context, whole serde.Encoded, header
 	var named bool
 	if e.name, named = whole.Ref(); !named {
 		return e, errNoID
+	}
+	if err = b.checkAccess(ctx, e.name, headerName); err != nil {
+		return e, err
 	}
 	a := b.get(ctx, registryQuery{name: e.name})
 	if a.err != nil {

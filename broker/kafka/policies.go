@@ -35,7 +35,8 @@ func (p *producedPartition) applyPolicy(r *request, t *cluster.Topic, grown *mem
 		p.refusal = refuse(kerr.ClusterAuthorizationFailed, fmt.Sprintf(
 			"%s needs an ACL for the operation Alter on the cluster, because a replay keeps the hashes in the records of topic %s", r.who.Principal, t.Name))
 	} else {
-		stored, p.refusal = s.cfg.Policies.Apply(s.cutting, t, policy.Request{Batch: sent, Client: r.from.counted.Load().client, Replay: p.replayed})
+		stored, p.refusal = s.cfg.Policies.Apply(s.cutting, t,
+			policy.Request{Batch: sent, Client: r.from.counted.Load().client, Replay: p.replayed, Access: r.schemaAccess(t.Name)})
 	}
 	// The request keeps the result until its answer. It must not wait for memory while it holds some.
 	if grown.of = &r.from.memory.large; p.refusal == nil && len(stored) > 2*len(sent) && !grown.tryGrow(grown.bytes+len(stored)) {
@@ -52,6 +53,17 @@ func (p *producedPartition) applyPolicy(r *request, t *cluster.Topic, grown *mem
 	if p.records = stored; &stored[0] != &sent[0] {
 		clear(sent)
 	}
+}
+
+// schemaAccess returns what the policy of a topic may reveal to the client.
+func (r *request) schemaAccess(topic string) policy.SchemaAccess {
+	switch {
+	case r.may(auth.Read, auth.Topic, schemasTopic):
+		return policy.AllSchemas
+	case r.may(auth.AlterConfigs, auth.Topic, topic), r.may(auth.Create, auth.Topic, topic), r.may(auth.Create, auth.Cluster, auth.ClusterName):
+		return policy.TopicSchemas
+	}
+	return policy.HiddenNames
 }
 
 // needSettingsRights implements cluster.SettingsRights.
