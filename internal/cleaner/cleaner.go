@@ -3,6 +3,7 @@ package cleaner
 import (
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"slices"
 	"sort"
 
@@ -110,14 +111,26 @@ func (c *Cleaner) Changes(b record.Batch) (bool, error) {
 			tombstones++
 		}
 	}
+	if errors.Is(c.reader.Err(), record.ErrLarge) {
+		return false, tooLarge(b)
+	}
 	if c.reader.Err() == nil { // else it stays as it is
 		c.Tombstones += tombstones
 	}
 	return false, nil
 }
 
+// tooLarge is the error for a batch that consumers can read, but that takes too much memory to
+// rewrite. If the pass skipped the batch, its old values would outlive their tombstones. The error
+// is no record.ErrCorrupt, because nothing is damaged.
+func tooLarge(b record.Batch) error {
+	return fmt.Errorf("the batch at offset %d is too large to compact; produce the current values of the keys below offset %d again "+
+		"in smaller batches, then delete the records below that offset", b.BaseOffset(), b.NextOffset())
+}
+
 // Clean returns what stays of the batch: the batch itself, a smaller one, or nil if only its
-// offsets matter.
+// offsets matter. An error must end the pass, so that the log from this batch on does not count as
+// compacted, and keeps its tombstones.
 //
 // Below the last stable offset, all transactions have ended. So the batches of a committed one are
 // no longer transactional, and its marker is removed together with the batches that it committed.
@@ -142,6 +155,8 @@ func (c *Cleaner) Clean(b record.Batch) (record.Batch, error) {
 		return stays
 	})
 	switch {
+	case errors.Is(err, record.ErrLarge) && !aborted && b.NextOffset() > c.LogStart:
+		return nil, tooLarge(b)
 	case errors.Is(err, record.ErrCorrupt): // its producer made it so: its keys are not known, and it stays
 		if c.Tombstones = tombstones; aborted {
 			return b, nil

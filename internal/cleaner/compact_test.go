@@ -2,6 +2,7 @@ package cleaner
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"slices"
 	"testing"
@@ -213,6 +214,30 @@ func TestUnreadableRecordsStay(t *testing.T) {
 	}
 	c.Aborted([]logio.AbortedTxn{{ProducerID: 7, FirstOffset: 0, LastOffset: 2}})
 	clean(inTxn, inTxn)
+}
+
+// A pass must not skip a batch that is too large, or its values would outlive their tombstones.
+func TestTooLargeBatchEndsThePass(t *testing.T) {
+	var builder record.Builder
+	builder.Add(5, []byte("a"), []byte("v"))
+	b, err := builder.Build(0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	// Each zstd frame repeats one byte 128 Ki times.
+	b = append(b[:record.HeaderBytes], bytes.Repeat([]byte("\x28\xb5\x2f\xfd\x00\x38\x03\x00\x10\x00"), 2000)...)
+	b[22] |= byte(record.Zstd)
+	c := Cleaner{Keys: NewKeys(0, [16]byte{})}
+	if _, err := c.Changes(b); err == nil {
+		t.Error("Changes skips the batch")
+	}
+	if _, err := c.Clean(b); err == nil || errors.Is(err, record.ErrCorrupt) {
+		t.Errorf("Clean returns %v", err)
+	}
+	c.LogStart = b.NextOffset()
+	if _, err := c.Clean(b); err != nil {
+		t.Errorf("below the log start: %v", err)
+	}
 }
 
 func TestKeysCopyNoKey(t *testing.T) {
