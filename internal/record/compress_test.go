@@ -182,3 +182,9 @@ func TestZstdFrameBeyondItsDeclaredSizeGetsNoSecondBuffer(t *testing.T) {
 		}
 	})(t)
 }
+
+func TestLargeBufferGrowsToTheExactSize(t *testing.T) {
+	if got := cap(grow(make([]byte, 0, PromptBytes), PromptBytes+1)); got != PromptBytes+1 {
+		t.Errorf("the buffer has %d bytes", got)
+	}
+}

@@ -154,6 +154,15 @@ func Decompress(dst, src []byte, c Codec, bytesMax int) ([]byte, error) {
 	return dst, fmt.Errorf("%w: %d", ErrCodec, int8(c))
 }
 
+// grow is slices.Grow, but replaces an empty buffer with a large one of the exact size. slices.Grow
+// would copy the old capacity, and add up to a quarter.
+func grow(dst []byte, n int) []byte {
+	if len(dst) == 0 && n > max(cap(dst), PromptBytes) {
+		return make([]byte, 0, n)
+	}
+	return slices.Grow(dst, n)
+}
+
 // unstream is Decompress for the codecs that declare no size.
 func unstream(dst, src []byte, c Codec, bytesMax int) ([]byte, error) {
 	s, err := newStream(src, c)
@@ -161,7 +170,7 @@ func unstream(dst, src []byte, c Codec, bytesMax int) ([]byte, error) {
 		return dst, err
 	}
 	defer s.Close()
-	dst = slices.Grow(dst, min(4*len(src), bytesMax))
+	dst = grow(dst, min(4*len(src), bytesMax))
 	first := min(max(PromptBytes, cap(dst)-len(dst)-1), bytesMax)
 	if dst, err = readBounded(dst, s, c, first); first == bytesMax || !errors.Is(err, ErrLarge) {
 		return dst, err
@@ -224,7 +233,7 @@ func unzstd(dst, src []byte, bytesMax int) ([]byte, error) {
 	if err != nil {
 		return dst, fmt.Errorf("make zstd decoder: %w", err)
 	}
-	dst = slices.Grow(dst, room)
+	dst = grow(dst, room)
 	var out []byte
 	err = guard.Call(func() (err error) { out, err = d.DecodeAll(src, dst[:start:start+room]); return err })
 	switch {
@@ -297,7 +306,7 @@ func unsnappy(dst, src []byte, bytesMax int) ([]byte, error) {
 	}
 	// A buffer that grows with each block would allocate five times the size of the body.
 	start := len(dst)
-	dst = slices.Grow(dst, min(xerialBytes(src[header:]), bytesMax))
+	dst = grow(dst, min(xerialBytes(src[header:]), bytesMax))
 	for src = src[header:]; len(src) > 0; {
 		if len(src) < 4 {
 			return dst, fmt.Errorf("%w: snappy: short block length", ErrCorrupt)
@@ -346,7 +355,7 @@ func unsnappyBlock(dst, src []byte, bytesMax int) ([]byte, error) {
 		return dst, tooLarge(Snappy, bytesMax)
 	}
 	start := len(dst)
-	dst = slices.Grow(dst, n)
+	dst = grow(dst, n)
 	if err := guard.Call(func() error { _, err := snappy.Decode(dst[start:start+n], src); return err }); err != nil {
 		return dst[:start], fmt.Errorf("%w: snappy: %v", ErrCorrupt, err)
 	}
@@ -403,7 +412,9 @@ func (b Batch) whole() (body []byte, done func(), err error) {
 		}
 		large.Unlock()
 	}
-	if large.buf, err = Decompress(large.buf[:0], b[HeaderBytes:], b.Codec(), 0); err != nil {
+	// A buffer that is too small must not stay alive next to the new one.
+	body, large.buf = large.buf[:0], nil
+	if large.buf, err = Decompress(body, b[HeaderBytes:], b.Codec(), 0); err != nil {
 		done()
 		return nil, nil, err
 	}
