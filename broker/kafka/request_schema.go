@@ -198,7 +198,8 @@ func (w *schemaWalk) field(f *schemaField) {
 			}
 		}
 	case '(':
-		if b := w.take(1); b != nil && int8(b[0]) >= 0 {
+		// Kafka takes all negative numbers for null, kmsg only -1. The walk must see what kmsg decodes.
+		if b := w.take(1); b != nil && int8(b[0]) != -1 {
 			w.fields(f.fields)
 			w.tags()
 		}

@@ -114,6 +114,18 @@ func TestTagCountsAreNotTrusted(t *testing.T) {
 	}
 }
 
+// Shows that no marker of a nullable struct hides its contents from the walk.
+func TestNullableStructsAreWalked(t *testing.T) {
+	a := newServer(newWorld(newFakeCluster()).config().withDefaults()).apis[int16(kmsg.DescribeTopicPartitions)]
+	for marker := range 256 {
+		// After the marker come either one tag and bytes that nobody reads, or a cursor with 2^32-1 tags.
+		body := binary.AppendUvarint([]byte{1, 0, 0, 0, 0, byte(marker), 1, 0, 0, 0, 0}, math.MaxUint32)
+		if _, err := a.checkSchema(0, body); (err == nil) != (marker == 0xff) {
+			t.Errorf("marker %#x: %v", marker, err)
+		}
+	}
+}
+
 // Shows that a string longer than Kafka's is refused in the versions whose encoding has
 // room for it. A group or a transactional id of such a name would be written in a record
 // that nobody can read, and its coordinator would never load again.
