@@ -37,6 +37,25 @@ func init() {
 	codec, _ = compress.GetCodec(compress.Codecs.Snappy)
 	streams, _ = codec.(compress.StreamingCodec)
 	compress.RegisterCodec(compress.Codecs.Snappy, limitedSnappy{codec, streams})
+	for _, id := range []compress.Compression{compress.Codecs.Gzip, compress.Codecs.Brotli} {
+		codec, _ = compress.GetCodec(id)
+		streams, _ = codec.(compress.StreamingCodec)
+		compress.RegisterCodec(id, limitedStream{codec, streams})
+	}
+}
+
+// limitedStream wraps a codec that takes a nil buffer for no limit. A page that declares no bytes
+// has such a buffer.
+type limitedStream struct {
+	compress.Codec
+	compress.StreamingCodec
+}
+
+func (s limitedStream) DecodeWithError(dst, src []byte) ([]byte, error) {
+	if dst == nil {
+		return nil, nil
+	}
+	return compress.Decode(s.Codec, dst, src)
 }
 
 // limitedSnappy decodes no more than fits into the buffer that it is given.

@@ -118,3 +118,12 @@ func FuzzParquet(f *testing.F) {
 		}
 	}))
 }
+
+func TestPageThatDeclaresNoBytesGetsNone(t *testing.T) {
+	for _, id := range []compress.Compression{compress.Codecs.Gzip, compress.Codecs.Brotli, compress.Codecs.Snappy, compress.Codecs.Zstd} {
+		codec, _ := compress.GetCodec(id)
+		if page, err := compress.Decode(codec, nil, codec.Encode(nil, make([]byte, 1<<20))); err == nil && len(page) > 0 {
+			t.Errorf("%s decompresses %d bytes", id, len(page))
+		}
+	}
+}
