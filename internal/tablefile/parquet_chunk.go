@@ -60,7 +60,7 @@ func (v *parquetView) measure(c chunkRange, stored []byte) error {
 	}
 	m := &chunkMeter{view: v, use: v.columns[c.column], column: v.meta.Schema.Column(c.column)}
 	m.levels = newNesting(m.column, v.seed)
-	if err := m.hold(columnCost + c.size - m.use.held); err != nil {
+	if err := m.hold(columnCost + m.fixedBuffer() + c.size - m.use.held); err != nil {
 		return err
 	}
 	v.batch, m.use.batch = v.batch-m.use.batch+m.use.sum, m.use.sum
@@ -104,6 +104,17 @@ func (v *parquetView) measure(c chunkRange, stored []byte) error {
 		return fmt.Errorf("it has %d rows, and the footer says %d", m.rows, want)
 	}
 	return m.levels.compare(c.group, v.structs)
+}
+
+// fixedBuffer returns the memory that the library allocates for a column of a fixed type before it
+// reads values. It makes room for up to 1,024 of them, however small the batch or the row group is,
+// and rounds that up to the next power of two.
+func (m *chunkMeter) fixedBuffer() int64 {
+	values := int64(BatchRowsMax)
+	if m.column.MaxRepetitionLevel() == 0 {
+		values = min(values, 2*m.view.meta.NumRows)
+	}
+	return 2 * values * int64(max(m.column.TypeLength(), 0))
 }
 
 func (m *chunkMeter) hold(bytes int64) error {

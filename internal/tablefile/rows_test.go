@@ -182,6 +182,11 @@ func TestRowsThatExpandAreRefused(t *testing.T) {
 			want: "more than 768 MiB"},
 		"chunks that overlap": {body: withFooter(t, claims(10), func(m *metadata.FileMetaData) { m.RowGroups = append(m.RowGroups, m.RowGroups[0]) }),
 			want: "outside its parts"},
+		"a wide fixed column": {body: withFooter(t, claims(1000), func(m *metadata.FileMetaData) {
+			column := m.FileMetaData.Schema[1]
+			*column.Type, column.TypeLength = 7, new(int32(1<<20)) // FIXED_LEN_BYTE_ARRAY
+		}),
+			plan: Plan{BatchRows: 1}, want: "a row group needs more"},
 		"too many positions": {body: claims(20e6), role: PositionDeletes, want: "deletes for one data file"},
 		"too many keys":      {body: claims(6e6), role: EqualityDeletes, want: "deletes for one data file"},
 	} {
