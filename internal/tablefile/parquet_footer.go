@@ -14,6 +14,10 @@ const (
 	// when decoded.
 	footerStructsMax = 500_000
 	footerDepthMax   = 16
+	// footerItemsMax limits the items of all lists. A column chunk has about 15.
+	footerItemsMax = 2_000_000
+	// The memory for a decoded struct and item. Either can be stored in one byte.
+	footerStructCost, footerItemCost = 200, 16
 	// Limits of a file's schema: its fields, their depth, their full names together, and the lengths
 	// of their fixed types together.
 	fieldsMax, fieldDepthMax, fullNameBytesMax, fixedBytesMax = 50_000, 128, 32 << 20, 4 << 20
@@ -51,6 +55,7 @@ type footerWalker struct {
 	cursor
 	anyWriter bool // otherLists are allowed
 	structs   int
+	items     int64
 	field     schemaField   // the one that is being read
 	open      []schemaField // its ancestors, with the children that they still lack
 	// The sums over all fields.
@@ -68,6 +73,11 @@ func (w *footerWalker) check() error {
 		return errFooter // it ends too early
 	}
 	return w.err
+}
+
+// cost returns the memory for the structs, items and full names of the checked footer.
+func (w *footerWalker) cost() int64 {
+	return int64(w.structs)*footerStructCost + w.items*footerItemCost + w.nameBytes
 }
 
 func (w *footerWalker) byte() byte {
@@ -131,6 +141,9 @@ func (w *footerWalker) list(path []byte) {
 	// A second schema would replace the first.
 	if n > 0 && (!known || kind != want) || string(path) == schemaList && w.fields > 0 {
 		w.fail(errFooter)
+	}
+	if w.items += n; w.items > footerItemsMax {
+		w.fail(fmt.Errorf("the lists in its footer have more than %d items", footerItemsMax))
 	}
 	for ; n > 0 && w.err == nil; n-- {
 		if w.value(kind, path); string(path) == schemaList {

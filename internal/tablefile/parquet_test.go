@@ -57,6 +57,7 @@ func TestFootersThatExpandAreRefused(t *testing.T) {
 	for name, footer := range map[string]string{
 		"a long list":            schema(100_000_000),
 		"a list of another type": "\x29\x18\x00",
+		"a long path":            "\x49\x1c\x19\x1c\x3c\x39\xf8" + string(binary.AppendUvarint(nil, footerItemsMax)) + strings.Repeat("\x00", footerItemsMax+3),
 		"many children":          schema(1) + group("a", 1<<31-1),
 		"missing children":       schema(1) + group("a", 1<<20),
 		"a deep schema":          schema(1001) + strings.Repeat(group("a", 1), 1000) + group("a", 0),

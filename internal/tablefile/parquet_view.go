@@ -59,13 +59,15 @@ func openParquetView(rows *Rows, role Role, body *io.SectionReader) (*parquetVie
 	v := &parquetView{rows: rows, role: role, body: body, columns: map[int]*columnMemory{}, structs: map[structKey]uint64{}, seed: maphash.MakeSeed(),
 		room: min(decodedBase+decodedRatio*body.Size(), decodedBytesMax)}
 	return v, rows.check(func() error {
-		if limit := rows.heldMax; int64(len(footer))*footerGrowth > limit {
-			return fmt.Errorf("its footer needs more than %d MiB of memory", limit>>20)
-		}
-		if err := rows.expect(int64(len(footer)) * footerGrowth); err != nil {
+		w := &footerWalker{cursor: cursor{rest: footer}, anyWriter: true}
+		if err := w.check(); err != nil {
 			return err
 		}
-		if err := (&footerWalker{cursor: cursor{rest: footer}, anyWriter: true}).check(); err != nil {
+		cost := max(int64(len(footer))*footerGrowth, 2*w.cost()) // the view and the library each keep a copy
+		if cost > rows.heldMax {
+			return fmt.Errorf("its footer needs more than %d MiB of memory", rows.heldMax>>20)
+		}
+		if err := rows.expect(cost); err != nil {
 			return err
 		}
 		if footer, err = cleanFooter(rows.ctx, footer); err != nil {
