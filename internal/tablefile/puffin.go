@@ -105,10 +105,15 @@ func (v *puffinView) read(p []byte, at int64) error {
 		}
 		// A malformed vector panics here, and not in a goroutine of the library.
 		vector, err := dv.DeserializeDV(p, -1)
-		if err == nil {
-			vector.KeepMaskBytes(v.rows.plan.FileRows)
+		if err != nil {
+			return err
 		}
-		return err
+		// The library accepts runs that overlap. Four bytes then cost a reader 65,536 steps.
+		if vector.Cardinality() > positions {
+			return errors.New("a deletion vector repeats its positions")
+		}
+		vector.KeepMaskBytes(v.rows.plan.FileRows)
+		return nil
 	})
 }
 
