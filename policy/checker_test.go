@@ -194,6 +194,18 @@ func TestRegistryOutageIsRetriable(t *testing.T) {
 	w.want(ids, valued(known), "")
 }
 
+func TestFailedRequestPausesOnlyItsTopic(t *testing.T) {
+	w := newWorld(t)
+	value := valued(w.register(language.JSON, "{}", "t-value") + "{}")
+	paused := w.policy(topicconfig.PolicyValueSchema, "true")
+	for _, w.down = range []bool{true, false} {
+		if _, err := w.store(paused, value); !errors.Is(err, logio.ErrNotChecked) {
+			t.Errorf("outage: %v, got %v", w.down, err)
+		}
+	}
+	w.want(w.policy(topicconfig.PolicyValueSchema, "true"), value, "")
+}
+
 // Consumers differ in which header they read, so all must be equal.
 func TestSchemaHeadersMustAgree(t *testing.T) {
 	w := newWorld(t)

@@ -26,6 +26,10 @@ type Policy struct {
 	counters       []maskCounters // for each mask
 	maskedValues   atomic.Int64
 	keySchemaAsked atomic.Pointer[time.Time]
+
+	// registryDownUntil ends the pause after a failed request to the registry. Each topic has its own,
+	// because a user can make its own requests fail.
+	registryDownUntil atomic.Pointer[time.Time]
 }
 
 // check is one reason to refuse or count a record.

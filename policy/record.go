@@ -31,7 +31,7 @@ type batchProcessor struct {
 }
 
 func (w *batchProcessor) begin(ctx context.Context, p *Policy, all *schemaResolver, m *masker) {
-	w.ctx, w.policy, w.masker, w.schemas = ctx, p, m, batchSchemas{all: all, topic: p.topic}
+	w.ctx, w.policy, w.masker, w.schemas = ctx, p, m, batchSchemas{all: all, policy: p}
 	w.body, w.retry = w.body[:0], nil
 }
 

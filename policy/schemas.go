@@ -9,7 +9,6 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"tidewater/internal/logio"
@@ -18,7 +17,7 @@ import (
 )
 
 const (
-	// askWithin limits one request to the registry. After a failure, there is none for downFor.
+	// askWithin limits one request to the registry. After a failure, the topic sends none for downFor.
 	askWithin, downFor = 3 * time.Second, 500 * time.Millisecond
 	// asksMax limits the requests for one batch. Any bytes that begin with zero look like a schema id.
 	asksMax = 2 * faultsMax
@@ -64,14 +63,13 @@ type registryAnswer struct {
 
 // schemaResolver asks the registry for what the cache lacks, and bridges its outages.
 type schemaResolver struct {
-	registry  serde.Registry
-	cache     *serde.Cache
-	now       func() time.Time
-	downUntil atomic.Pointer[time.Time]
+	registry serde.Registry
+	cache    *serde.Cache
+	now      func() time.Time
 }
 
-// get answers a question. asks counts the requests of the caller's batch.
-func (s *schemaResolver) get(ctx context.Context, q registryQuery, asks *int) registryAnswer {
+// get answers a question for a policy. asks counts the requests of the caller's batch.
+func (s *schemaResolver) get(ctx context.Context, p *Policy, q registryQuery, asks *int) registryAnswer {
 	// Policies share compiled schemas with other features, but trust only the answers to their own
 	// requests. An id may have changed its schema since another feature asked, and a mask with the old
 	// schema would store the secret.
@@ -80,7 +78,7 @@ func (s *schemaResolver) get(ctx context.Context, q registryQuery, asks *int) re
 		key.Query = "/subjects?subject=" + url.QueryEscape(subject)
 	}
 	old, cached, fresh := s.cache.Get(key)
-	until := s.downUntil.Load()
+	until := p.registryDownUntil.Load()
 	down := until != nil && s.now().Before(*until)
 	if fresh || cached && (down || *asks >= asksMax) {
 		return registryAnswer{schema: old.Schema}
@@ -96,7 +94,7 @@ func (s *schemaResolver) get(ctx context.Context, q registryQuery, asks *int) re
 	}
 	if ctx.Err() == nil {
 		next := s.now().Add(downFor)
-		s.downUntil.Store(&next)
+		p.registryDownUntil.Store(&next)
 	}
 	if !cached {
 		return registryAnswer{err: errRegistry}
@@ -150,14 +148,14 @@ type batchSchemas struct {
 	// newest is the schema of the last answer. It is compiled after get, so the next miss counts it.
 	newest *serde.Schema
 
-	topic  string
+	policy *Policy
 	access SchemaAccess
 }
 
 func (b *batchSchemas) get(ctx context.Context, q registryQuery) registryAnswer {
 	a, ok := b.known[q]
 	if !ok {
-		a = b.all.get(ctx, q, &b.asks)
+		a = b.all.get(ctx, b.policy, q, &b.asks)
 		if b.held += entryBytes + b.newest.MemoryBytes(); b.known == nil || b.held > heldBytesMax {
 			b.known, b.held = map[registryQuery]registryAnswer{}, entryBytes
 		}
@@ -177,7 +175,7 @@ func (b *batchSchemas) checkAccess(ctx context.Context, name serde.Ref, headerNa
 	if b.access != TopicSchemas {
 		return nil
 	}
-	subject := subjectName{first: b.topic, second: "-value"}
+	subject := subjectName{first: b.policy.topic, second: "-value"}
 	if headerName == serde.KeyHeader {
 		subject.second = "-key"
 	}
