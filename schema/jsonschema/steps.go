@@ -9,6 +9,15 @@ import (
 	compiled "github.com/santhosh-tekuri/jsonschema/v6"
 )
 
+// formatBytesMax limits a string with a format. The library splits it, which can take 16 times its
+// size.
+const formatBytesMax = 64 << 10
+
+// limitsLength reports whether formatBytesMax applies. A URI can hold a file, and is not split.
+func limitsLength(f *compiled.Format) bool {
+	return f != nil && !slices.Contains([]string{"uri", "iri", "uri-reference", "iri-reference"}, f.Name)
+}
+
 // count makes a part of the schema count its steps. The check of the format is the only callback
 // that comes before the parts below. Boolean schemas, type, const and enum come earlier, and each
 // failure leaves an error in memory, so they move into the callback. So does uniqueItems, for which
@@ -38,6 +47,9 @@ func (v *validation) count(part *compiled.Schema) {
 		}
 		if v.countDependencies(part, value); moved == nil {
 			return nil
+		}
+		if text, _ := value.(string); len(text) > formatBytesMax && limitsLength(moved.Format) {
+			panic(validationAbort{ErrWork})
 		}
 		return moved.Validate(value)
 	}}

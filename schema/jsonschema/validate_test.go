@@ -51,6 +51,8 @@ func TestEveryFailureCountsAStep(t *testing.T) {
 		{`{"definitions": {"d": {"dependencies": {` + list(500, `"N": ["x"]`) + `}}}, "anyOf": [` + list(500, `{"$ref": "#/definitions/d"}`) + `]}`,
 			object, ErrWork},
 		{newest + `"$dynamicAnchor": "a", "maxLength": 1, "propertyNames": {"$dynamicRef": "#a"}}`, `{"ab": 1}`, ErrMisfit},
+		{`{"format": "json-pointer"}`, `"` + strings.Repeat("/", formatBytesMax+1) + `"`, ErrWork},
+		{`{"format": "uri"}`, `"data:,` + strings.Repeat("a", formatBytesMax) + `"`, nil},
 		{`{"propertyNames": {"maxLength": 1}}`, `{"a": 1}`, nil},
 		{`{"uniqueItems": true}`, `[[1], [-1], ["1"], [[1], 2], [[1, 2]]]`, nil},
 		{`{"uniqueItems": true}`, `[{"a": 1, "b": 0}, {"b": -0, "a": 1.0}]`, ErrMisfit},
