@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -19,7 +18,6 @@ import (
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/limit/memory"
 	"tidewater/internal/logio"
-	"tidewater/internal/observe/loglimit"
 	"tidewater/internal/observe/metrics"
 	"tidewater/internal/observe/problem"
 	"tidewater/internal/record"
@@ -45,7 +43,6 @@ type Config struct {
 	// Memory has the broker's pools of memory.
 	Memory *memory.Budget
 	Log    *slog.Logger
-	Lines  *loglimit.Lines
 }
 
 // Policies applies the policies of all topics. It is safe for concurrent use.
@@ -80,7 +77,7 @@ func New(cfg Config) *Policies {
 	p := &Policies{cfg: cfg, topics: map[record.TopicID]*topicPolicy{}}
 	p.checker = policy.NewChecker(policy.Config{Registry: cfg.Registry, Schemas: cfg.Schemas, Memory: cfg.Memory, Now: time.Now,
 		Panicked: func(stack []byte) {
-			cfg.Lines.Error(netip.Addr{}, "policy panicked; please report it", "stack", string(stack))
+			cfg.Log.Error("policy panicked; please report it", "stack", string(stack))
 		}})
 	p.readKeys()
 	return p
