@@ -251,7 +251,7 @@ func (r *Rewriter) PartsToRead(ctx context.Context) (parts []*scan.Part, _ error
 		}
 		// The files are sorted by path. The other entry may have other bounds, so look at both sides.
 		if path := part.FilePath(); i > 0 && all[i-1].FilePath() == path || i+1 < len(all) && all[i+1].FilePath() == path {
-			return nil, fmt.Errorf("%r: it lists file %s twice", ErrChanged, path)
+			return nil, fmt.Errorf("%w: it lists file %s twice", ErrChanged, path)
 		}
 		parts = append(parts, part)
 	}
