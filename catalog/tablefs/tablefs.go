@@ -13,6 +13,7 @@ import (
 	"io"
 	"io/fs"
 	"path"
+	"strings"
 	"time"
 
 	iceio "github.com/apache/iceberg-go/io"
@@ -58,6 +59,13 @@ func (f FS) Key(location string) (string, error) {
 		return "", fmt.Errorf("location %q is outside the bucket %s", location, f.Root)
 	}
 	return rest, nil
+}
+
+// Inside reports whether a location is below a folder, with any spelling of the bucket.
+func (f FS) Inside(folder, location string) bool {
+	prefix, okFolder := objstore.KeyOf(f.Root, strings.TrimSuffix(folder, "/")+"/")
+	key, ok := objstore.KeyOf(f.Root, location)
+	return okFolder && ok && strings.HasPrefix(key, prefix)
 }
 
 // Location turns a key into a location.

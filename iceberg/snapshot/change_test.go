@@ -13,6 +13,7 @@ import (
 	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/icebergtest"
+	"tidewater/iceberg/scan"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 )
@@ -56,5 +57,32 @@ func TestRepeatedManifestIsRead(t *testing.T) {
 	}
 	if _, err := table.merged(t.Context(), &Change{ID: 7}, slices.Repeat([]ice.ManifestFile{own}, 20)); err != nil || reads != 19 {
 		t.Fatalf("the merge read %d of 20 manifests: %v", reads, err)
+	}
+}
+
+// A user's list names the manifest of another table. No commit copies its entries.
+func TestForeignManifestIsNotCopied(t *testing.T) {
+	cfg := Config{Catalog: icebergtest.NewCatalog("s3://lake/tables"), FS: tablefs.FS{Store: objstore.NewMem(time.Now), Root: "s3://lake"},
+		Owner: Owner{Topic: record.TopicID{1}, Incarnation: 1}, Now: time.Now, Random: rand.Uint64}
+	ctx := t.Context()
+	create := func(name string) *Table {
+		table := cfg.Table(catalog.Ident{Namespace: catalog.Namespace{"topics"}, Name: name})
+		if err := errors.Join(table.Create(ctx, columns.DeadLetterSchema(), nil, nil), table.Load(ctx), table.ChooseSpec(ctx)); err != nil {
+			t.Fatal(err)
+		}
+		return table
+	}
+	mine, theirs := create("mine"), create("theirs")
+	file, err := ice.NewDataFileBuilder(*ice.UnpartitionedSpec, ice.EntryContentData, "s3://lake/a.parquet", ice.ParquetFile, nil, nil, nil, 1, 1)
+	if err := errors.Join(err, theirs.Apply(ctx, &Change{ID: 1, Files: []ice.DataFile{file.Build()}})); err != nil {
+		t.Fatal(err)
+	}
+	listed := slices.Repeat(theirs.own.manifests, manifestTier)
+	if got, err := mine.merged(ctx, &Change{ID: 7}, listed); err != nil || !slices.Equal(got, listed) {
+		t.Errorf("the merge left %d of %d manifests: %v", len(got), len(listed), err)
+	}
+	change, again := deleteChange{t: mine, snapshot: 7}, scan.RemovalEffect{Manifests: map[string]bool{listed[0].FilePath(): true}}
+	if got, err := change.list(ctx, cfg.FS, listed, again); err != nil || !slices.Equal(got, listed) {
+		t.Errorf("the deletes left %d of %d manifests: %v", len(got), len(listed), err)
 	}
 }

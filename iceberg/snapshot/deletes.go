@@ -172,6 +172,11 @@ func (x *deleteChange) list(ctx context.Context, fs tablefs.FS, manifests []ice.
 		if err != nil {
 			return nil, err
 		}
+		// A manifest in another folder is this table's only if it lists a file of this table.
+		if !x.t.inside(m.FilePath()) && !slices.ContainsFunc(removed, func(f ice.DataFile) bool { return x.t.inside(f.FilePath()) }) {
+			out = append(out, m)
+			continue
+		}
 		entries, x.removed = append(entries, kept...), append(x.removed, removed...)
 	}
 	written, err := x.t.WriteManifests(ctx, x.snapshot, entries)

@@ -80,11 +80,15 @@ func (t *Table) tier(m ice.ManifestFile) int {
 		return -1
 	}
 	n := uint(max(m.AddedDataFiles(), 0)) + uint(max(m.ExistingDataFiles(), 0))
-	if n >= mergedFilesMax {
+	if n >= mergedFilesMax || !t.inside(m.FilePath()) {
 		return -1
 	}
 	return bits.Len(n) / bits.Len(manifestTier-1)
 }
+
+// inside reports whether a file is in the table's folder. A writer can list the manifest of another
+// table. A copy would show that writer the lowest and highest values of that table's columns.
+func (t *Table) inside(location string) bool { return t.Config.FS.Inside(t.Meta.Location(), location) }
 
 // merged puts the manifests of one tier together when there are manifestTier
 // of them; at most one merge per commit keeps the cost even.

@@ -3,6 +3,7 @@ package sql
 import (
 	"context"
 	"errors"
+	"slices"
 
 	ice "github.com/apache/iceberg-go"
 	"github.com/apache/iceberg-go/table/dv"
@@ -18,6 +19,9 @@ func (s *source) partOf(ctx context.Context, m ice.ManifestFile, e ice.ManifestE
 		var manifests []ice.ManifestFile
 		if s.deletesListed = e.SequenceNum() <= s.deleted; s.deletesListed {
 			manifests = s.deleteManifests
+		}
+		if slices.ContainsFunc(manifests, s.foreign) {
+			return nil, errOutside
 		}
 		var err error
 		if s.deletes, err = s.table.IndexDeletes(ctx, manifests, s.bounds.DeletesBytes); err != nil {

@@ -63,7 +63,8 @@ type source struct {
 	table    *scan.Table // reads through meter
 
 	manifests       []ice.ManifestFile // of data files, the newest first
-	files           int64              // in them
+	files           int64              // in them, plus hidden
+	hidden          int64              // data files of foreign manifests, as the manifest list counts them
 	deleteManifests []ice.ManifestFile
 	// deleted is the highest sequence number of a data file that may have deleted rows.
 	deleted int64
@@ -113,6 +114,9 @@ func (s *source) open(ctx context.Context) error {
 	for _, m := range all {
 		switch {
 		case !m.HasAddedFiles() && !m.HasExistingFiles():
+		case m.ManifestContent() == ice.ManifestContentData && s.foreign(m):
+			n := max(liveFiles(m), 1) // a list may lack the counts
+			s.hidden, s.files = s.hidden+n, s.files+n
 		case m.ManifestContent() == ice.ManifestContentData:
 			s.manifests, s.files = append(s.manifests, m), s.files+liveFiles(m)
 		default:
@@ -121,6 +125,11 @@ func (s *source) open(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// foreign reports whether a manifest must not be read, because it may be another table's.
+func (s *source) foreign(m ice.ManifestFile) bool {
+	return !s.bounds.anyManifest && !s.fs.Inside(s.meta.Location(), m.FilePath())
 }
 
 func liveFiles(m ice.ManifestFile) int64 {
@@ -246,5 +255,9 @@ func List(ctx context.Context, t *scan.Table, snapshot *int64, skip int64, limit
 			return len(files) < limit, nil
 		})
 	})
+	// The files of foreign manifests come last.
+	for range min(s.hidden, s.files-skip, int64(limit-len(files))) {
+		files = append(files, File{})
+	}
 	return files, s.files, err
 }

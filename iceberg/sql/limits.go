@@ -36,6 +36,7 @@ type bounds struct {
 	Limits
 	columns, fields, cellBytes int
 	objectBytes                int64
+	anyManifest                bool // also those outside the table's location
 }
 
 func (l Limits) inBroker() bounds {
@@ -47,4 +48,4 @@ const endless = math.MaxInt / 4
 
 // unbounded is for a query in the user's own process.
 var unbounded = bounds{Limits: Limits{Rows: endless, Groups: endless, ReadBytes: endless, MemoryBytes: endless, DeletesBytes: endless},
-	columns: endless, fields: endless, cellBytes: endless, objectBytes: endless}
+	columns: endless, fields: endless, cellBytes: endless, objectBytes: endless, anyManifest: true}

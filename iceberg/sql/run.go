@@ -143,6 +143,9 @@ func (e *execution) run(ctx context.Context, read func(context.Context, ice.Mani
 	if err := e.source.open(ctx); err != nil || e.top.size == 0 {
 		return err
 	}
+	if e.source.hidden > 0 {
+		return errOutside
+	}
 	err := e.source.each(ctx, 0, func(m ice.ManifestFile, entry ice.ManifestEntry) (bool, error) {
 		if err := read(ctx, m, entry); err != nil {
 			return false, fmt.Errorf("read data file %s: %w", entry.DataFile().FilePath(), err)

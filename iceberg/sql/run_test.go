@@ -259,7 +259,8 @@ func TestFilesOfAnotherTableRevealNothing(t *testing.T) {
 	mine := scan.At(w.fs, ident, movedTable{w.table().Metadata})
 	for _, sql := range []string{"SELECT n FROM t", "SELECT count(*) FROM t", "SELECT n FROM t WHERE n > 5"} {
 		q, _ := Parse(sql)
-		if r, err := q.Run(t.Context(), mine, nil, roomy); err == nil || !strings.Contains(err.Error(), "outside") {
+		r, err := q.Run(t.Context(), mine, nil, roomy)
+		if err == nil || !strings.Contains(err.Error(), "outside") || strings.Contains(err.Error(), ".parquet") {
 			t.Errorf("%s: got %+v, %v", sql, r, err)
 		}
 	}
