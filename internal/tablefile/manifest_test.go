@@ -224,3 +224,9 @@ func TestLargeFileOfAJobWaitsForItsPool(t *testing.T) {
 		t.Errorf("a second job does not wait: %v", err)
 	}
 }
+
+func TestBigDecimalIsRefused(t *testing.T) {
+	if _, err := OpenedSchema(`{"type":"bytes","logicalType":"big-decimal"}`); !errors.Is(err, ErrRefused) {
+		t.Errorf("got %v", err)
+	}
+}

@@ -122,6 +122,10 @@ func (s *schema) define(tree any) error {
 		if space, _ := t["namespace"].(string); len(space)+len(name) > nameBytesMax {
 			return fmt.Errorf("its Avro schema has a name of more than %d bytes", nameBytesMax)
 		}
+		// Iceberg has no such type. Each value has its own scale, so six bytes can decode to 27 kB.
+		if t["logicalType"] == "big-decimal" {
+			return errors.New("its Avro schema has the type big-decimal: use decimal")
+		}
 		// The library computes ten to the power of a decimal's scale.
 		for _, key := range []string{"precision", "scale"} {
 			if digits, _ := t[key].(float64); digits < 0 || digits > decimalDigitsMax {
