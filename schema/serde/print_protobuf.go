@@ -83,6 +83,9 @@ func (w *protobufWriter) read(m protoreflect.MessageDescriptor, value []byte) (p
 	if w.size.steps > DecodeStepsMax {
 		return nil, errors.New("its nested groups or large oneofs take too much work: read it as binary")
 	}
+	if !fits && w.size.splitAny {
+		return nil, errSplitAny
+	}
 	if !fits || w.size.bytes > w.bytesMax {
 		return nil, tooMuchText(w.bytesMax)
 	}

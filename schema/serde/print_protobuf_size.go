@@ -27,6 +27,8 @@ const (
 	DecodeStepsMax = 64 << 20
 )
 
+var errSplitAny = errors.New("a field with a google.protobuf.Any in it occurs twice, and is no list: encode each field once")
+
 // CheckProtobufText returns why the library cannot print a message within the limits, or nil. It
 // adds the message's DecodeSteps to steps, which all parts of one value share.
 func CheckProtobufText(m protoreflect.MessageDescriptor, value []byte, steps *int) error {
@@ -40,6 +42,8 @@ func CheckProtobufText(m protoreflect.MessageDescriptor, value []byte, steps *in
 		return fmt.Errorf("its text has more than %d bytes: send smaller values", TextBytesMax)
 	case size.messages > MessagesMax || size.items > itemsMax:
 		return fmt.Errorf("it has more than %d messages, or %d fields and items: send smaller values", MessagesMax, itemsMax)
+	case size.splitAny:
+		return errSplitAny
 	case !fits:
 		return fmt.Errorf("it is nested deeper than %d levels: send flatter values", messageDepthMax)
 	}
@@ -57,6 +61,8 @@ func UnmarshalProtobuf(options proto.UnmarshalOptions, value []byte, into proto.
 // google.protobuf.Any inside an Any is copied for each level.
 type jsonSize struct {
 	bytes, messages, items, steps int
+	anys                          int  // messages of the type Any
+	splitAny                      bool // see inner
 }
 
 // message adds a message, and reports whether all is within the limits. What is no message ends the
@@ -77,6 +83,7 @@ func (s *jsonSize) message(b []byte, m protoreflect.MessageDescriptor, depth int
 	isAny := m.FullName() == "google.protobuf.Any"
 	var typeURL string
 	var content []byte
+	withAny := map[protowire.Number]bool{}
 	for last := protowire.Number(0); len(b) > 0 && s.bytes <= TextBytesMax; {
 		number, wire, n := protowire.ConsumeTag(b)
 		if n < 0 {
@@ -88,7 +95,7 @@ func (s *jsonSize) message(b []byte, m protoreflect.MessageDescriptor, depth int
 		}
 		value := b[n : n+size]
 		b = b[n+size:]
-		f := m.Fields().ByNumber(number)
+		f := decodedField(m, number)
 		if f == nil {
 			continue
 		}
@@ -109,13 +116,13 @@ func (s *jsonSize) message(b []byte, m protoreflect.MessageDescriptor, depth int
 		}
 		switch {
 		case f.Message() != nil:
-			if !s.message(value, f.Message(), depth+1) {
+			if !s.inner(value, f, depth+1, withAny) {
 				return false
 			}
 		case isAny && wire != protowire.BytesType: // the library skips it
 		case isAny && number == 1:
 			typeURL = string(value)
-		case isAny:
+		case isAny && number == 2:
 			content = value
 		default:
 			s.scalars(value, f)
@@ -127,6 +134,37 @@ func (s *jsonSize) message(b []byte, m protoreflect.MessageDescriptor, depth int
 		return s.message(content, known.Descriptor(), depth+1)
 	}
 	return s.bytes <= TextBytesMax
+}
+
+// inner adds the message in a field. withAny has the earlier fields of its parent that hold an Any.
+// The library merges the occurrences of a field that is no list. An Any could then take its type
+// from one and its content from another, and the content would not be measured.
+func (s *jsonSize) inner(b []byte, f protoreflect.FieldDescriptor, depth int, withAny map[protowire.Number]bool) bool {
+	before := s.anys
+	if f.Message().FullName() == "google.protobuf.Any" {
+		s.anys++
+	}
+	if !s.message(b, f.Message(), depth) {
+		return false
+	}
+	if s.anys == before || f.Cardinality() == protoreflect.Repeated {
+		return true
+	}
+	s.splitAny = withAny[f.Number()]
+	withAny[f.Number()] = true
+	return !s.splitAny
+}
+
+// decodedField returns the field that the library decodes for a number, or nil. It may be an
+// extension that is linked into the program.
+func decodedField(m protoreflect.MessageDescriptor, number protowire.Number) protoreflect.FieldDescriptor {
+	f := m.Fields().ByNumber(number)
+	if f == nil && m.ExtensionRanges().Has(number) {
+		if extension, err := protoregistry.GlobalTypes.FindExtensionByNumber(m.FullName(), number); err == nil {
+			return extension.TypeDescriptor()
+		}
+	}
+	return f
 }
 
 // DecodeSteps returns what a field of size bytes counts towards DecodeStepsMax.
