@@ -96,8 +96,9 @@ type Parquet struct {
 // Size returns the size of the file in bytes.
 func (p *Parquet) Size() int64 { return p.body.Size() }
 
-// readFooter returns the footer of a file of this size.
-func readFooter(body io.ReaderAt, size int64) ([]byte, error) {
+// readFooter returns the footer of a file of this size. It first passes the footer's length to
+// reserve, unless that is nil.
+func readFooter(body io.ReaderAt, size int64, reserve func(bytes int64) error) ([]byte, error) {
 	// A file ends with its footer, the footer's size, and "PAR1".
 	var end [8]byte
 	if size < int64(len(end)) {
@@ -110,6 +111,11 @@ func readFooter(body io.ReaderAt, size int64) ([]byte, error) {
 	if string(end[4:]) != parquetMagic || length > min(footerBytesMax, size-8) {
 		return nil, refused(errFooter)
 	}
+	if reserve != nil {
+		if err := reserve(length); err != nil {
+			return nil, err
+		}
+	}
 	footer := make([]byte, length)
 	return footer, fill(body, footer, size-8-length)
 }
@@ -117,7 +123,7 @@ func readFooter(body io.ReaderAt, size int64) ([]byte, error) {
 // OpenParquet reads the footer of a file of this size. The error is that of body, or wraps
 // ErrRefused.
 func OpenParquet(body io.ReaderAt, size int64) (*Parquet, error) {
-	footer, err := readFooter(body, size)
+	footer, err := readFooter(body, size, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -135,7 +141,7 @@ func OpenParquet(body io.ReaderAt, size int64) (*Parquet, error) {
 // ColumnIDs returns the field ids of the top columns of a Parquet file of any writer. The error is
 // that of body, or wraps ErrRefused.
 func ColumnIDs(body io.ReaderAt, size int64) (ids []int, _ error) {
-	footer, err := readFooter(body, size)
+	footer, err := readFooter(body, size, nil)
 	if err != nil {
 		return nil, err
 	}

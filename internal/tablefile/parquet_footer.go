@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+
+	"github.com/apache/arrow-go/v18/parquet"
 )
 
 // A Parquet footer is a struct in Thrift's compact protocol. The library allocates each list by its
@@ -45,8 +47,8 @@ var footerLists = map[string]byte{
 // chunk, and the types of geometries.
 var otherLists = map[string]byte{"\x05": thriftStruct, "\x04\x01\x03\x08": thriftStruct, "\x04\x01\x03\x11\x02": thriftI32}
 
-// The ids that lead to the schema's fields, and to their length, name and number of children.
-const schemaList, fieldLength, fieldName, fieldChildren = "\x02", "\x02\x02", "\x02\x04", "\x02\x05"
+// The ids that lead to the schema's fields, and to their type, length, name and number of children.
+const schemaList, fieldType, fieldLength, fieldName, fieldChildren = "\x02", "\x02\x01", "\x02\x02", "\x02\x04", "\x02\x05"
 
 var errFooter = errors.New("its footer is malformed, or has parts that the broker does not read")
 
@@ -107,6 +109,9 @@ func (w *footerWalker) value(kind byte, path []byte) {
 		w.take(8)
 	case thriftI16, thriftI32, thriftI64:
 		switch v := w.long(); {
+		case string(path) == fieldType && (v < 0 || v > int64(parquet.Types.FixedLenByteArray)):
+			// The library accepts any type for a column of nulls, and then uses a nil reader for it.
+			w.fail(errFooter)
 		case string(path) != fieldChildren && string(path) != fieldLength:
 		case kind != thriftI32 || v < -1 || v > fixedBytesMax:
 			w.fail(errFooter)

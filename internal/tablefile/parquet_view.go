@@ -51,7 +51,9 @@ type chunkRange struct {
 }
 
 func openParquetView(rows *Rows, role Role, body *io.SectionReader) (*parquetView, error) {
-	footer, err := readFooter(body, body.Size())
+	footer, err := readFooter(body, body.Size(), func(bytes int64) error {
+		return rows.check(func() error { return rows.expectFooter(bytes * footerGrowth) })
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -63,11 +65,7 @@ func openParquetView(rows *Rows, role Role, body *io.SectionReader) (*parquetVie
 		if err := w.check(); err != nil {
 			return err
 		}
-		cost := max(int64(len(footer))*footerGrowth, 2*w.cost()) // the view and the library each keep a copy
-		if cost > rows.heldMax {
-			return fmt.Errorf("its footer needs more than %d MiB of memory", rows.heldMax>>20)
-		}
-		if err := rows.expect(cost); err != nil {
+		if err := rows.expectFooter(2 * w.cost()); err != nil { // the view and the library each keep a copy
 			return err
 		}
 		if footer, err = cleanFooter(rows.ctx, footer); err != nil {

@@ -157,6 +157,14 @@ func (r *Rows) expect(bytes int64) error {
 	return r.reserve(0, 0)
 }
 
+// expectFooter is expect for a decoded footer, which must fit the limit. The caller holds mu.
+func (r *Rows) expectFooter(bytes int64) error {
+	if bytes > r.heldMax {
+		return fmt.Errorf("its footer needs more than %d MiB of memory", r.heldMax>>20)
+	}
+	return r.expect(bytes)
+}
+
 // check runs a check of bytes that are in memory. So any fault is one of the file.
 func (r *Rows) check(fn func() error) error {
 	r.mu.Lock()

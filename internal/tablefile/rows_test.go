@@ -70,7 +70,7 @@ func textFile(t testing.TB, field pqschema.Node, groups int, chunks []textChunk,
 
 func withFooter(t *testing.T, body []byte, edit func(*metadata.FileMetaData)) []byte {
 	t.Helper()
-	footer, _ := readFooter(bytes.NewReader(body), int64(len(body)))
+	footer, _ := readFooter(bytes.NewReader(body), int64(len(body)), nil)
 	m, err := metadata.NewFileMetaData(footer, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -309,5 +309,26 @@ func TestReadOfAJobReservesItsMemory(t *testing.T) {
 	_, err := readRows(t, rows, Data, textFile(t, textField("a"), 1, []textChunk{repeated(64<<10, 16)}))
 	if used := pool.Used(); rows.Close() != nil || err != nil || used < batchCopies<<20 || pool.Used() != 0 {
 		t.Errorf("reserved %d bytes, and %d at the end: %v", used, pool.Used(), err)
+	}
+}
+
+func TestUnknownPhysicalTypesAreRefused(t *testing.T) {
+	for physical, valid := range map[int64]bool{-1: false, 0: true, 7: true, 8: false} {
+		// The footer has a schema of one field, which has only a type.
+		footer := append(binary.AppendVarint([]byte{0x29, 0x1c, 0x15}, physical), 0, 0)
+		if err := checkFooter(footer); (err == nil) != valid {
+			t.Errorf("type %d: %v", physical, err)
+		}
+	}
+}
+
+func TestFooterIsReservedBeforeItIsRead(t *testing.T) {
+	body := append(binary.LittleEndian.AppendUint32(make([]byte, 1<<20), 1<<20), parquetMagic...)
+	body[0] = 0xff // a check of the contents fails with another error
+	rows := NewRows(t.Context(), Plan{BatchRows: 1, BytesMax: 1 << 20})
+	defer rows.Close()
+	_, err := rows.Open("f", Data, io.NewSectionReader(bytes.NewReader(body), 0, int64(len(body))))
+	if !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "footer needs more") {
+		t.Errorf("open: %v", err)
 	}
 }
