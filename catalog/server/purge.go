@@ -295,7 +295,6 @@ func (p *purge) snapshots(ctx context.Context, m table.Metadata) error {
 		lists = append(lists, s.ManifestList)
 	}
 	files := p.s.locationPolicy.files()
-	files.Reserves = true
 	// A table can name any number of manifests. Those beyond the limit stay, with their files.
 	for manifest, err := range files.Manifests(ctx, snapshots, purgePathBytesMax) {
 		if p.passes(manifest.List, err) {

@@ -46,9 +46,6 @@ type FS struct {
 	Warehouse string
 	// Concurrent makes the requests that do not depend on each other. Nil makes one at a time.
 	Concurrent parallel.Func
-	// Reserves makes IO reserve the memory of large manifests for the turns.Job of its context. The
-	// job must open one file at a time.
-	Reserves bool
 }
 
 // Key converts a location to an object key. A location in another bucket is an error, because
@@ -141,6 +138,8 @@ func (f FS) WriteStream(ctx context.Context, location string, body objstore.Stre
 // tablefile.DecodedMax. So a caller that keeps the entries of many manifests uses one IO for them
 // all, and a caller that keeps none uses one for each. Any other file must be Parquet or Puffin,
 // and has limits of its own; RowsIO also limits what the library keeps of several files.
+//
+// Large manifests count for the turns.Job of ctx, which must open one file at a time.
 func (f FS) IO(ctx context.Context) iceio.IO { return f.IOWithin(ctx, tablefile.DecodedMax) }
 
 // IOWithin is IO with another limit for the decoded manifests.
@@ -179,12 +178,12 @@ type bucketIO struct {
 	ctx    context.Context
 	fs     FS
 	budget *tablefile.Budget
-	memory *turns.Reservation // of the file that is being opened; nil without FS.Reserves
+	memory *turns.Reservation // of the file that is being opened; nil outside a turns.Job
 }
 
 func (b bucketIO) Open(name string) (iceio.File, error) {
 	open := b.open
-	if b.fs.Reserves {
+	if turns.JobOf(b.ctx) != nil {
 		open = b.openReserved
 	}
 	f, err := open(name)

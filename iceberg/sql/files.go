@@ -102,12 +102,15 @@ func (s *source) guarded(fn func() error) error {
 	return err
 }
 
+// manifestDecodedMax limits the memory for opening a manifest. It is enough for 25,000 data files.
+const manifestDecodedMax = 128 << 20
+
 // open reads the manifest list.
 func (s *source) open(ctx context.Context) error {
 	if s.snapshot == nil {
 		return nil
 	}
-	all, err := s.snapshot.Manifests(s.fs.IO(ctx))
+	all, err := s.snapshot.Manifests(s.fs.IOWithin(ctx, manifestDecodedMax))
 	if err != nil {
 		return fmt.Errorf("read manifest list %s: %w", s.snapshot.ManifestList, err)
 	}
@@ -143,7 +146,7 @@ func (s *source) each(ctx context.Context, skip int64, fn func(ice.ManifestFile,
 			skip -= liveFiles(m)
 			continue
 		}
-		for e, err := range m.Entries(s.fs.IO(ctx), true) {
+		for e, err := range m.Entries(s.fs.IOWithin(ctx, manifestDecodedMax), true) {
 			if err == nil {
 				err = ctx.Err()
 			}

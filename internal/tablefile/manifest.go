@@ -34,11 +34,16 @@ var large = semaphore.NewWeighted(largeOpenMax)
 
 // Budget limits the decoded size of all files that are opened with it. A caller that keeps the
 // entries of many manifests uses one Budget for them all. It is safe for concurrent use.
-type Budget struct{ left atomic.Int64 }
+type Budget struct {
+	left     atomic.Int64
+	plainMax int // limits each file when it is decompressed
+}
 
 // NewBudget returns a Budget of so many bytes of memory.
 func NewBudget(bytes int64) *Budget {
-	b := &Budget{}
+	// Expanding a file takes about four times its size. Every Budget allows files of a usual size.
+	const copies, usualBytes = 4, 32 << 20
+	b := &Budget{plainMax: int(min(max(bytes/copies, usualBytes), BytesMax))}
 	b.left.Store(bytes)
 	return b
 }
@@ -91,7 +96,7 @@ func (b *Budget) open(file []byte, admit func() (release func(), err error)) (*M
 		if m.release, err = admit(); err != nil {
 			return nil, err
 		}
-		plain, err = b.plain(c, BytesMax)
+		plain, err = b.plain(c, b.plainMax)
 	}
 	if err != nil {
 		m.release()

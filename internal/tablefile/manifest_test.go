@@ -230,3 +230,11 @@ func TestBigDecimalIsRefused(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+func TestSmallBudgetExpandsLess(t *testing.T) {
+	file := avroFile(t, `"int"`, "null", 1, append(binary.AppendUvarint(nil, BytesMax/2), 0, 0, 0, 0))
+	file = bytes.Replace(file, []byte("\x08null"), []byte("\x0csnappy"), 1)
+	if _, err := NewBudget(DecodedMax/4).Open(t.Context(), file); !errors.Is(err, errExpands) {
+		t.Errorf("open: %v", err)
+	}
+}
