@@ -139,12 +139,13 @@ func (f FS) WriteStream(ctx context.Context, location string, body objstore.Stre
 // all, and a caller that keeps none uses one for each. Any other file must be Parquet or Puffin,
 // and has limits of its own; RowsIO also limits what the library keeps of several files.
 //
-// Large manifests count for the turns.Job of ctx, which must open one file at a time.
+// Large manifests count for the turns.Job of ctx, which must open one file at a time. Its pool
+// lowers the limits, and the entries of its largest IO stay reserved until its step ends.
 func (f FS) IO(ctx context.Context) iceio.IO { return f.IOWithin(ctx, tablefile.DecodedMax) }
 
 // IOWithin is IO with another limit for the decoded manifests.
 func (f FS) IOWithin(ctx context.Context, decodedBytesMax int64) iceio.IO {
-	return bucketIO{ctx: ctx, fs: f, budget: tablefile.NewBudget(decodedBytesMax)}
+	return bucketIO{ctx: ctx, fs: f, budget: tablefile.BudgetFor(turns.JobOf(ctx), decodedBytesMax)}
 }
 
 // Parquet opens a data file that a committer has written, to read it inside a broker.
@@ -267,8 +268,10 @@ func (b bucketIO) object(name string, whole bool) (*file, []byte, error) {
 	if info.Size > wholeBytesMax && !whole {
 		return &file{SectionReader: io.NewSectionReader(rangeReader{b, key}, 0, info.Size), info: info}, nil, nil
 	}
-	if info.Size > tablefile.BytesMax {
-		return nil, nil, fmt.Errorf("%w: it has %d bytes, and %d are the limit", tablefile.ErrRefused, info.Size, tablefile.BytesMax)
+	if whole {
+		if err := b.budget.CheckSize(info.Size); err != nil {
+			return nil, nil, err
+		}
 	}
 	if b.memory != nil {
 		if err := b.memory.Grow(b.ctx, info.Size); err != nil {

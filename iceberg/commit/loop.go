@@ -116,7 +116,7 @@ func NewLoop(ctx context.Context, c *Committer, cfg LoopConfig) *Loop {
 	l := &Loop{cfg: cfg, c: c, serial: cfg.Scheduler.Serial(), merges: cfg.Scheduler.Serial(), status: c.Status(),
 		schedule: roundSchedule{lag: cfg.TargetLag, phase: c.cfg.Random(), due: now},
 		upkeep:   newMaintenanceTimer(now, cfg.UpkeepSpread, c.cfg.Random())}
-	c.dispatcher.wait, c.dispatcher.mergeWait = l.yield, l.merges.Yield
+	c.dispatcher.wait, c.dispatcher.mergeWait = l.awaitJobs, l.merges.Yield
 	// A table in a crowd drops its metadata right after its round, so no later job could use them.
 	c.hurried = func() bool { return l.ReadersWait() && cfg.Loaded.tables.Load() < loadedTablesMax }
 	if c.cfg.External {
@@ -141,6 +141,13 @@ func (l *Loop) yield(wait func()) {
 	} else {
 		l.serial.Yield(wait)
 	}
+}
+
+// awaitJobs is yield for a wait for other jobs. These may need workers that wait for the turn, so
+// manifests that the round has read before must not hold it.
+func (l *Loop) awaitJobs(wait func()) {
+	turns.JobOf(l.ctx).ReleaseKept()
+	l.yield(wait)
 }
 
 // Stop tells the jobs to end, and does not wait. A job ends at its next request to the bucket.
@@ -171,6 +178,7 @@ func (l *Loop) guarded(fn func() error) error {
 	if l.busy.CompareAndSwap(nil, new(l.c.cfg.Now())) { // else fn is part of a larger task
 		defer l.busy.Store(nil)
 	}
+	defer turns.JobOf(l.ctx).Step()()
 	err := guard.Call(fn)
 	if fault := (*guard.PanicError)(nil); errors.As(err, &fault) {
 		l.c.ready = false

@@ -16,6 +16,7 @@ import (
 	"github.com/apache/iceberg-go/table/dv"
 
 	"tidewater/catalog/tablefs"
+	"tidewater/internal/limit/turns"
 	"tidewater/internal/tablefile"
 )
 
@@ -124,6 +125,7 @@ func (t *Table) Leaving(ctx context.Context, paths map[string]bool) (RemovalEffe
 }
 
 func (t *Table) leaving(ctx context.Context, paths map[string]bool, l RemovalEffect) error {
+	defer turns.JobOf(ctx).Step()()
 	manifests, deletes, err := t.deleteEntries(ctx)
 	if err != nil || len(deletes) == 0 {
 		return err
@@ -271,10 +273,14 @@ func (t *Table) readVectors(ctx context.Context, users []deleteTarget) (err erro
 	return nil
 }
 
+// positionGroupBytesMax limits a row group of a position delete file. Engines aim at 64 MiB for the
+// whole file.
+const positionGroupBytesMax = 128 << 20
+
 // ReadPositions calls fn with each row of a position delete file in Parquet, in the file's order.
 // path is valid during the call only. It starts no goroutine.
 func ReadPositions(ctx context.Context, fs tablefs.FS, location string, fn func(path string, position int64) error) (err error) {
-	rows := tablefile.NewRows(ctx, tablefile.Plan{BatchRows: tablefile.BatchRowsMax})
+	rows := tablefile.NewRows(ctx, tablefile.Plan{BatchRows: tablefile.BatchRowsMax, GroupBytesMax: positionGroupBytesMax})
 	defer func() { err = cmp.Or(rows.Close(), err) }()
 	roles := map[string]tablefile.Role{location: tablefile.PositionDeletes}
 	r := &partReader{bucket: fs.RowsIO(ctx, rows, roles), rows: rows, batchRows: tablefile.BatchRowsMax}

@@ -15,6 +15,7 @@ import (
 
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/snapshot"
+	"tidewater/internal/tablefile"
 )
 
 // Level says how bad a finding is.
@@ -105,12 +106,12 @@ func (c *checker) countDeletes(ctx context.Context) error {
 	if s == nil {
 		return nil
 	}
-	manifests, err := s.Manifests(c.FS().IO(ctx))
+	manifests, err := s.Manifests(c.FS().IOWithin(ctx, tablefile.DecodedMin))
 	for _, m := range manifests {
 		if m.ManifestContent() == ice.ManifestContentData {
 			continue
 		}
-		for e, err := range m.Entries(c.FS().IO(ctx), true) {
+		for e, err := range m.Entries(c.FS().IOWithin(ctx, tablefile.DecodedMin), true) {
 			switch {
 			case err != nil:
 				return err

@@ -31,6 +31,7 @@ var pathFields = []string{"manifest_path", "data_file.file_path", "data_file.ref
 
 var (
 	errNoAvro  = errors.New("it is no valid Avro file")
+	errEntries = errors.New("its entries take too much memory")
 	errExpands = errors.New("it is too large when it is decompressed")
 )
 
@@ -171,7 +172,7 @@ func (w *walker) walk(c *container, bytesMax int, costMax int64, emit func(recor
 			}
 			w.value(c.schema.root)
 			if cost += w.cost; cost > costMax {
-				w.fail(fmt.Errorf("its entries take more than the %d bytes of memory that are left for them", costMax))
+				w.fail(fmt.Errorf("%w: %d bytes are left for them", errEntries, costMax))
 			}
 		}
 		if len(w.rest) > 0 {

@@ -20,6 +20,8 @@ const (
 	BytesMax = 128 << 20
 	// DecodedMax is the default of a Budget, and enough for 100,000 data files with their statistics.
 	DecodedMax = 512 << 20
+	// DecodedMin is the Budget of a job in a broker with 1 GiB, and enough for 30,000 data files.
+	DecodedMin = 160 << 20
 	// listDecodedMax limits a decoded manifest list, which every reader holds as a whole. It is enough
 	// for 70,000 manifests.
 	listDecodedMax = 64 << 20
@@ -36,16 +38,48 @@ var large = semaphore.NewWeighted(largeOpenMax)
 // entries of many manifests uses one Budget for them all. It is safe for concurrent use.
 type Budget struct {
 	left     atomic.Int64
-	plainMax int // limits each file when it is decompressed
+	size     int64
+	plainMax int   // limits each file, stored and decompressed
+	listMax  int64 // limits a decoded list
+	grows    bool  // a larger pool would raise the limits
 }
 
 // NewBudget returns a Budget of so many bytes of memory.
 func NewBudget(bytes int64) *Budget {
 	// Expanding a file takes about four times its size. Every Budget allows files of a usual size.
 	const copies, usualBytes = 4, 32 << 20
-	b := &Budget{plainMax: int(min(max(bytes/copies, usualBytes), BytesMax))}
+	b := &Budget{size: bytes, listMax: listDecodedMax, plainMax: int(min(max(bytes/copies, usualBytes), BytesMax))}
 	b.left.Store(bytes)
 	return b
+}
+
+// BudgetFor is NewBudget with limits that also fit the pool of job, which may be nil. Entries and
+// the file that is being expanded then take about twice the size of the pool at most.
+func BudgetFor(job *turns.Job, bytes int64) *Budget {
+	if job == nil {
+		return NewBudget(bytes)
+	}
+	ofJob := max(job.PoolBytes()+job.PoolBytes()/4, DecodedMin)
+	ofFile := ofJob / 5 // a quarter of the pool
+	b := NewBudget(min(bytes, ofJob))
+	b.plainMax, b.listMax, b.grows = int(min(int64(b.plainMax), ofFile)), min(b.listMax, ofFile), ofJob < bytes
+	return b
+}
+
+// CheckSize returns an error that wraps ErrRefused if a stored file is too large to be opened.
+func (b *Budget) CheckSize(bytes int64) error {
+	if bytes > int64(b.plainMax) {
+		return b.withRemedy(refused(fmt.Errorf("it has %d bytes, and %d are the limit", bytes, b.plainMax)))
+	}
+	return nil
+}
+
+// withRemedy adds what to do to the error of a limit.
+func (b *Budget) withRemedy(err error) error {
+	if b.grows {
+		return fmt.Errorf("%w; raise the broker's setting memory", err)
+	}
+	return fmt.Errorf("%w; compact the table and its manifests with an engine", err)
 }
 
 // Manifest is a manifest or manifest list that Iceberg's library can decode within the limits.
@@ -74,17 +108,24 @@ func (b *Budget) Open(ctx context.Context, file []byte) (*Manifest, error) {
 
 // OpenReserved is Open for a turns.Job that opens one file at a time. A large file grows memory,
 // which the caller releases. It does not also wait for other large files, whose readers may wait
-// for the job's pool.
+// for the job's pool. The entries of all files of b stay reserved until the job's step ends.
 func (b *Budget) OpenReserved(ctx context.Context, file []byte, memory *turns.Reservation) (*Manifest, error) {
-	return b.open(file, func() (func(), error) {
-		return func() {}, memory.Grow(ctx, int64(len(file))+2*BytesMax) // a block, and the plain copy
+	m, err := b.open(file, func() (func(), error) {
+		return func() {}, memory.Grow(ctx, int64(len(file)+3*b.plainMax)) // a block, its edited copy, and the result
 	})
+	if err != nil {
+		return nil, err
+	}
+	if err := turns.Keep(ctx, b.size-b.left.Load()); err != nil {
+		return nil, err
+	}
+	return m, nil
 }
 
 // open calls admit before it expands a large file.
 func (b *Budget) open(file []byte, admit func() (release func(), err error)) (*Manifest, error) {
-	if len(file) > BytesMax {
-		return nil, refused(fmt.Errorf("it has more than %d bytes", BytesMax))
+	if err := b.CheckSize(int64(len(file))); err != nil {
+		return nil, err
 	}
 	c, err := openContainer(file)
 	if err != nil {
@@ -96,7 +137,11 @@ func (b *Budget) open(file []byte, admit func() (release func(), err error)) (*M
 		if m.release, err = admit(); err != nil {
 			return nil, err
 		}
-		plain, err = b.plain(c, b.plainMax)
+		// Entries that are kept leave less room. Usual ones take five times their plain size.
+		plain, err = b.plain(c, min(b.plainMax, max(int(b.left.Load()/2), smallBytes)))
+	}
+	if errors.Is(err, errExpands) || errors.Is(err, errEntries) {
+		err = b.withRemedy(err)
 	}
 	if err != nil {
 		m.release()
@@ -114,7 +159,7 @@ func (b *Budget) plain(c *container, bytesMax int) ([]byte, error) {
 		// This is a list at best, but a list may name it as a manifest. The library then panics over the
 		// missing fields, in goroutines of its own, unless the content makes it return an error first.
 		header, keys = append(header, [2]string{"content", "manifest list"}), keys[:1]
-		costMax = min(costMax, listDecodedMax)
+		costMax = min(costMax, b.listMax)
 	}
 	for _, key := range keys {
 		if value, ok := c.header[key]; len(value) > schemaBytesMax {

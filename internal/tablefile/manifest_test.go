@@ -238,3 +238,26 @@ func TestSmallBudgetExpandsLess(t *testing.T) {
 		t.Errorf("open: %v", err)
 	}
 }
+
+func TestEntriesStayReservedUntilTheStepEnds(t *testing.T) {
+	const entries = 50_000
+	file, pool := avroFile(t, record(), "null", entries, nil), turns.NewPool(128<<20)
+	ctx := pool.WithJob(t.Context(), func() string { return "" })
+	job := turns.JobOf(ctx)
+	budget, end := BudgetFor(job, DecodedMax), job.Step()
+	var err error
+	for err == nil {
+		_, err = budget.OpenReserved(ctx, file, new(turns.Reservation))
+	}
+	if !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "setting memory") {
+		t.Errorf("above the limit: %v", err)
+	}
+	job.Step()()
+	if used := pool.Used(); used < DecodedMin/2 || used > DecodedMin || !job.HasTurn() {
+		t.Errorf("%d bytes are reserved after an inner step", used)
+	}
+	end()
+	if err := turns.Keep(ctx, DecodedMin); err != nil || pool.Used() != 0 || job.HasTurn() {
+		t.Errorf("%d bytes are reserved outside a step: %v", pool.Used(), err)
+	}
+}

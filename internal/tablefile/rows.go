@@ -75,7 +75,12 @@ type Plan struct {
 	// BytesMax, unless it is 0, lowers each limit on memory to this size: for a footer, a page, a row
 	// group, a batch and the deletes.
 	BytesMax int64
+	// GroupBytesMax, unless it is 0, replaces the limit for a row group.
+	GroupBytesMax int64
 }
+
+// groupLimit returns the limit on the memory for a row group.
+func (p *Plan) groupLimit() int64 { return p.limit(cmp.Or(p.GroupBytesMax, heldBytesMax)) }
 
 // limit returns a limit on memory, or BytesMax if that is lower.
 func (p *Plan) limit(bytes int64) int64 { return min(bytes, cmp.Or(p.BytesMax, bytes)) }
@@ -100,7 +105,7 @@ type Rows struct {
 
 // NewRows returns the limits for one read. The caller closes it.
 func NewRows(ctx context.Context, plan Plan) *Rows {
-	r := &Rows{ctx: ctx, plan: plan, heldMax: plan.limit(heldBytesMax), batchMax: batchBytesMax}
+	r := &Rows{ctx: ctx, plan: plan, heldMax: plan.groupLimit(), batchMax: batchBytesMax}
 	if job := turns.JobOf(ctx); job != nil {
 		r.inJob, r.heldMax, r.batchMax = true, min(r.heldMax, jobPools*job.PoolBytes()), jobBatchBytesMax
 	}
@@ -133,8 +138,8 @@ func (r *Rows) reserve(held, deletes int64) error {
 	// A job keeps positions in a bitmap, with about a byte for each.
 	ofJob := r.held + r.deletes - (positionCost-1)*r.positions
 	switch {
-	case r.held > r.plan.limit(heldBytesMax):
-		return refused(fmt.Errorf("a row group needs more than %d MiB of memory", r.plan.limit(heldBytesMax)>>20))
+	case r.held > r.plan.groupLimit():
+		return refused(fmt.Errorf("a row group needs more than %d MiB of memory", r.plan.groupLimit()>>20))
 	case r.deletes > r.plan.limit(deletesBytesMax):
 		return refused(fmt.Errorf("the deletes for one data file need more than %d MiB of memory", r.plan.limit(deletesBytesMax)>>20))
 	case r.inJob && ofJob > r.heldMax:

@@ -66,6 +66,10 @@ func (p *Pool) Used() int64 {
 type Job struct {
 	pool *Pool
 	user func() string
+
+	mu    sync.Mutex // guards what follows; held while kept waits, and taken before Pool.mu
+	steps int        // that have begun and not ended
+	kept  Reservation
 }
 
 type jobKey struct{}
@@ -76,7 +80,7 @@ func (p *Pool) WithJob(ctx context.Context, user func() string) context.Context 
 	if p == nil {
 		return ctx
 	}
-	return context.WithValue(ctx, jobKey{}, &Job{p, user})
+	return context.WithValue(ctx, jobKey{}, &Job{pool: p, user: user})
 }
 
 // JobOf returns the Job of ctx, or nil.
@@ -95,6 +99,49 @@ func (j *Job) User() string {
 
 // PoolBytes returns the size of the job's Pool. j must not be nil.
 func (j *Job) PoolBytes() int64 { return j.pool.size }
+
+// Step begins a part of the job in which Keep reserves memory, and returns the function that ends
+// it. Steps may nest. The end of the outermost one releases the memory.
+func (j *Job) Step() (end func()) {
+	if j == nil {
+		return func() {}
+	}
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.steps++
+	return func() {
+		j.mu.Lock()
+		defer j.mu.Unlock()
+		if j.steps--; j.steps == 0 {
+			j.kept.Release()
+		}
+	}
+}
+
+// Keep is Reservation.Grow for the present Step of the Job of ctx. It is for values that have no
+// single owner. Outside a Step it does nothing.
+func Keep(ctx context.Context, bytes int64) error {
+	j := JobOf(ctx)
+	if j == nil {
+		return nil
+	}
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if j.steps == 0 {
+		return nil
+	}
+	return j.kept.Grow(ctx, bytes)
+}
+
+// ReleaseKept releases the memory of Keep early. A job calls it before it waits for other jobs.
+func (j *Job) ReleaseKept() {
+	if j == nil {
+		return
+	}
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.kept.Release()
+}
 
 // HasTurn reports whether the job has a large reservation.
 func (j *Job) HasTurn() bool {
