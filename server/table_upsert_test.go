@@ -53,12 +53,12 @@ func TestTableWithOneRowPerKey(t *testing.T) {
 	n.close()
 	n = openNode(t, cfg)
 	change(8, nil, 8)
-	change(0, []byte(`{"n": 3}`), 10)
 
 	// A dead letter is a problem until an operator accepts it.
-	if err := n.client.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Value: []byte("no key")}).FirstErr(); err != nil {
+	if err := n.client.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Key: []byte("bad"), Value: []byte("no JSON")}).FirstErr(); err != nil {
 		t.Fatal(err)
 	}
+	change(0, []byte(`{"n": 3}`), 10)
 	const letters = `tidewater_table_deviations{kind="dead_letters",topic="t"} 1`
 	until(t, "the table deviates", n.measures(letters, "tidewater_tables_deviating 1"))
 	if problems := fmt.Sprint(n.tables.Problems()); !strings.Contains(problems, "table resolve topics.t accept-deviations") {
