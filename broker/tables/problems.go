@@ -33,6 +33,7 @@ func (t *Tables) Problems() []problem.Problem {
 	now := time.Now()
 	out := slices.Concat(perCatalog(t.failing(now)), t.lagging(now), notices(t.all(), now), keyProblems(t.all(), now), deviationProblems(t.all()),
 		perCatalog(publicationFaults(t.all(), now)), t.loads.problems(now), t.Final.problems(now), vendingProblems(t.opened.Load()))
+	out = append(out, unapplied(t.all())...)
 	t.backpressure.each(func(topic string, p *topicLimit) {
 		if p.logged {
 			out = append(out, problem.Problem{Cause: fmt.Sprintf("producers of topic %s are slowed, since its table does not keep up", topic),
@@ -97,6 +98,17 @@ func notices(tables []*tableWriter, now time.Time) (out []problem.Problem) {
 			out = append(out, problem.Problem{Cause: fmt.Sprintf("in table %s, %s", s.Table, s.Notice.Text),
 				Remedy: "tell those who query the table. This notice ends after a week, or with the next commit after the table property " +
 					snapshot.PropertyNotice + " is removed"})
+		}
+	}
+	return out
+}
+
+// unapplied returns a problem for each table that does not follow a property of its topic.
+func unapplied(tables []*tableWriter) (out []problem.Problem) {
+	for _, one := range tables {
+		if s, _ := one.loop.Status(); s.Unapplied != nil {
+			out = append(out, problem.Problem{Cause: fmt.Sprintf("table %s does not follow a property of its topic: %v", s.Table, s.Unapplied),
+				Remedy: "correct the property with 'tidewater topic alter " + one.name + "'. Until then, the table gets its rows as before"})
 		}
 	}
 	return out

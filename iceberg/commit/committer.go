@@ -52,6 +52,8 @@ type Committer struct {
 	external   externalNames
 
 	ready bool // the tables were loaded and checked, and have the wanted schema
+	// unapplied is Status.Unapplied.
+	unapplied error
 	// unloaded is the identity of the tables while their metadata are dropped (unload.go), else "".
 	unloaded string
 	// hasLetters: a round has met a dead letter, so the topic needs the table for them.
@@ -128,8 +130,7 @@ func New(cfg Config) (*Committer, error) {
 }
 
 // Configure changes the topic's properties. A round that is half committed is completed with the
-// old ones. The next round first adapts the table's schema. The partition spec of an existing table
-// does not change.
+// old ones. The next round first adapts the table's schema and partition spec.
 func (c *Committer) Configure(topic Topic) { c.next = &topic }
 
 // applyTopic applies the topic's properties. The tables have to be checked against them again.
@@ -188,6 +189,9 @@ func (c *Committer) round(ctx context.Context) (Round, error) {
 	}
 	if c.pending == nil {
 		if err := c.evolver.addColumns(ctx, c.tables.Main, c.cfg.Topic.Mode); err != nil {
+			return Round{}, err
+		}
+		if err := c.applyLayout(ctx); err != nil {
 			return Round{}, err
 		}
 		behind, err := c.translate(ctx)

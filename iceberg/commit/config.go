@@ -30,8 +30,8 @@ type Topic struct {
 	// DeadOnDemand creates the dead-letter table with the first dead letter, and not with the table.
 	DeadOnDemand bool
 	// PartitionSpec is the text of tidewater.iceberg.partition.spec, such as
-	// "(day(kafka_timestamp), carrier)"; empty or "()" is unpartitioned. It is
-	// used when the table is made.
+	// "(day(kafka_timestamp), carrier)"; empty or "()" is unpartitioned. A change
+	// applies to new files.
 	PartitionSpec string
 	// KeepFiles leaves small data files as they are, except for JobOptimize
 	// (tidewater.iceberg.compaction=false).

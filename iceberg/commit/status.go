@@ -24,6 +24,8 @@ type Status struct {
 	Offsets snapshot.Offsets
 	// LeftOut says why the last round did not include a partition. It is nil if it included all.
 	LeftOut error
+	// Unapplied says why the table does not follow a property of its topic, or is nil.
+	Unapplied error
 	// Commits counts the commits that moved the table's offsets since the committer was created.
 	Commits int64
 	// DeadLetters and Dropped count the records that got no row in the table since the committer was
@@ -54,6 +56,7 @@ func (c *Committer) Status() Status {
 	s := Status{Table: c.tables.Main.Ident, Offsets: c.history.SafeOffsets(), DeadLetters: c.letters, Dropped: c.dropped,
 		Commits: c.commits, LeftOut: c.absences.leftOut, Notice: c.evolver.notice, Deviations: c.deviations.List(), HeadTime: c.tables.Main.HeadTime,
 		KeysMovedAt: c.upserter.counts.keysMovedAt, Uncarried: c.upserter.counts.uncarried, Skipped: c.upserter.counts.skipped}
+	s.Unapplied = c.unapplied
 	s.Merges, s.Expired, s.Deleted = c.maintainer.Counts()
 	if c.upserter.keys != nil {
 		s.NoKeyIndex = c.upserter.keys.Slow()

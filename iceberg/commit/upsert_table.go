@@ -44,6 +44,12 @@ func (t Topic) tableProperties() ice.Properties {
 	if t.Upsert != nil {
 		p[snapshot.PropertyUpsert] = t.Upsert.Name()
 	}
+	if t.PartitionSpec != "" {
+		p[snapshot.PropertySpec] = t.PartitionSpec
+	}
+	if t.FormatVersion > 2 {
+		p[snapshot.PropertyVersion] = strconv.Itoa(t.FormatVersion)
+	}
 	return p
 }
 
@@ -104,7 +110,8 @@ func adapt(ctx context.Context, t *snapshot.Table, topic Topic) error {
 	if t.Meta.Version() >= topic.FormatVersion {
 		return nil
 	}
-	return t.Commit(ctx, icetable.NewUpgradeFormatVersionUpdate(topic.FormatVersion))
+	return t.Commit(ctx, icetable.NewUpgradeFormatVersionUpdate(topic.FormatVersion),
+		icetable.NewSetPropertiesUpdate(ice.Properties{snapshot.PropertyVersion: strconv.Itoa(topic.FormatVersion)}))
 }
 
 // stopped returns the error of a table that has missed records or has met another key, or nil.

@@ -59,6 +59,7 @@ func createLike(ctx context.Context, t *snapshot.Table, like icetable.Metadata) 
 	for key, value := range like.Properties() {
 		// A path would send the files of engines to the old table's folder.
 		if key == snapshot.PropertyUpsert || key == snapshot.PropertySettings || key == snapshot.PropertyKeyLayouts || key == snapshot.PropertyColumnNotes ||
+			key == snapshot.PropertySpec ||
 			!strings.HasPrefix(key, "tidewater.") && !(strings.HasPrefix(key, "write.") && strings.HasSuffix(key, ".path")) {
 			properties[key] = value
 		}

@@ -78,6 +78,13 @@ func Schema(meta icetable.Metadata) *ice.Schema {
 // PropertyDeviations has the counts of package deviation.
 const PropertyDeviations = "tidewater.deviations"
 
+// PropertySpec and PropertyVersion have the partition spec and the format version above 2 that the
+// topic has last given its table. They tell a change of the topic from one that an engine has made.
+const (
+	PropertySpec    = "tidewater.partition-spec"
+	PropertyVersion = "tidewater.format-version"
+)
+
 // PropertyPublished names the Glue catalog to which package publish has published a table.
 const PropertyPublished = "tidewater.published-to"
 

@@ -115,10 +115,27 @@ func CheckMasks(old, now Settings) []Fault {
 // value for a new topic. A topic that comes from the bucket has not passed this check. Its faults
 // must not block other changes, so Parse does not check these rules.
 func CheckTable(old, now Settings) []Fault {
-	faults := checkJSONSchema(old, now)
+	faults := append(checkJSONSchema(old, now), checkUnused(&old.Iceberg, &now.Iceberg)...)
 	chosen := old.Iceberg.Namespace != now.Iceberg.Namespace || now.Iceberg.On() && !old.Iceberg.On()
 	if err := now.Iceberg.checkNamespace(); chosen && err != nil {
 		faults = append(faults, Fault{Name: "tidewater.iceberg.namespace", Value: now.Iceberg.Namespace, Reason: err.Error(), Allowed: namespaceAllowed})
+	}
+	return faults
+}
+
+// checkUnused refuses a new value for a property that the table's mode does not read. An old value
+// may stay, so that an operator can change the mode for a while.
+func checkUnused(old, now *Iceberg) (faults []Fault) {
+	if !now.On() {
+		return nil
+	}
+	reason := "has no effect in mode " + string(now.Mode)
+	if now.JSONSchema != "" && now.JSONSchema != old.JSONSchema && !now.usesJSONSchema() {
+		faults = append(faults, Fault{Name: "tidewater.iceberg.json.schema", Value: now.JSONSchema, Reason: reason,
+			Allowed: "no value, or a schema with the mode auto or json"})
+	}
+	if now.KeyFields && !old.KeyFields && now.Mode != ModeAuto {
+		faults = append(faults, Fault{Name: TableKeyFields, Value: "true", Reason: reason, Allowed: "false, or true with the mode auto"})
 	}
 	return faults
 }

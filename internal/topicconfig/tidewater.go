@@ -68,7 +68,8 @@ func icebergProperties() []Definition {
 			func(s *Settings, v string) { s.Iceberg.Partition, _ = ParsePartitionSpec(v) }).
 			named("tidewater.iceberg.partition.spec", "", Medium,
 				"How the table is partitioned: a comma-separated list of columns or of identity, year, month, day, hour (column), "+
-					"bucket, truncate (number, column). An empty value means no partitioning.").
+					"bucket, truncate (number, column). An empty value means no partitioning. "+
+"A change applies to new files.").
 			alias("redpanda.iceberg.partition.spec"),
 		millis(targetLagMsMin, func(s *Settings, d time.Duration) { s.Iceberg.TargetLag = d }).
 			named(TargetLag, "900000", Medium,
