@@ -21,7 +21,7 @@ const ConfigRoot = "tidewater.root"
 const ConfigExternal = "tidewater.external"
 
 // HeaderExternal, with any value, makes a cluster's catalog list and load these tables like
-// its own.
+// its own. A list then also has the topic of each table.
 const HeaderExternal = "X-Tidewater-External"
 
 // Catalog is one Iceberg catalog. All methods are safe for concurrent use.

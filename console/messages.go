@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"tidewater/broker/cluster"
+	"tidewater/console/advice"
 	"tidewater/console/browse"
 	"tidewater/schema"
 	"tidewater/schema/decode"
@@ -117,7 +118,7 @@ func messagesPage(v *pageRequest) error {
 		err = list.fill(v)
 	}
 	if list.Untouched && len(list.Rows) == 0 {
-		list.Advice = valueAdvice(v.cluster.Settings(t).Iceberg)
+		list.Advice = advice.OnValues(v.cluster.Settings(t).Iceberg)
 	}
 	switch {
 	case v.partial() && err != nil:

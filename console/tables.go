@@ -14,6 +14,8 @@ import (
 	"tidewater/broker/admin"
 	"tidewater/broker/cluster"
 	"tidewater/catalog"
+	"tidewater/catalog/server"
+	"tidewater/console/advice"
 	"tidewater/console/preview"
 	"tidewater/console/report"
 	"tidewater/iceberg/deviation"
@@ -34,6 +36,8 @@ const (
 	snapshotsShown = 8
 	// columnsMax limits the columns that it lists.
 	columnsMax = 500
+	// detachedShown limits the detached tables in the list.
+	detachedShown = 100
 )
 
 // tableRow is a topic's table in a list.
@@ -150,7 +154,21 @@ func tablesPage(v *pageRequest) error {
 	}
 	return v.render("tables", page{Title: "Tables", Section: "/tables", Actions: actions, Live: true, Data: map[string]any{
 		"Health": h, "Findings": problems, "Rows": rows, "Pager": pages, "Missing": missingNote(rs), "Writes": v.cluster.Table != nil,
+		"Detached": v.detachedTables(),
 	}})
+}
+
+// detachedTables returns the first tables that their topics have left, of those that the visitor
+// may describe. The page does not fail with the bucket.
+func (v *pageRequest) detachedTables() map[string]any {
+	if v.cluster.Tables == nil {
+		return nil
+	}
+	ctx, stop := context.WithTimeout(v.ctx, countTimeout)
+	defer stop()
+	all, err := v.cluster.Tables.Catalog().DetachedTables(ctx)
+	all = slices.DeleteFunc(all, func(t server.DetachedTable) bool { return !v.may(auth.Describe, auth.Topic, t.Topic) })
+	return map[string]any{"Rows": all[:min(len(all), detachedShown)], "More": len(all) > detachedShown, "Failed": err != nil}
 }
 
 type column struct {
@@ -219,7 +237,7 @@ func tablePage(v *pageRequest) error {
 	v.timeTables([]*tableRow{row})
 	switch {
 	case errors.Is(err, catalog.ErrNoTable) || err == nil && table.Metadata.CurrentSnapshot() == nil:
-		p.Live, p.Data = true, map[string]any{"Topic": t.Name, "Advice": valueAdvice(settings), "Findings": v.problems(admin.ProblemTable),
+		p.Live, p.Data = true, map[string]any{"Topic": t.Name, "Advice": advice.OnValues(settings), "Findings": v.problems(admin.ProblemTable),
 			"Elsewhere": row.Elsewhere}
 		return v.render("table", p)
 	case err != nil && settings.Catalog != "":
@@ -263,7 +281,7 @@ func previewOf(ctx context.Context, t *scan.Table) *preview.Preview {
 	return preview.Of(ctx, t, totalOfTable(t, "total-data-files"), queryLimits)
 }
 
-// countTimeout limits the count of a table's rows for its page.
+// countTimeout limits the count of a table's rows for its page, and the search for detached tables.
 const countTimeout = 2 * time.Second
 
 // rowsTile counts the rows of a table.

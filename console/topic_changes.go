@@ -147,7 +147,7 @@ func showSettings(v *pageRequest, failure error) error {
 	table := v.cluster.Settings(t).Iceberg
 	p.Data = map[string]any{
 		"Topic": t.Name, "Properties": slices.Concat(own, inherited), "Own": len(own), "Typed": v.r.PostForm.Get("value"),
-		"DropsTable": table.On() && table.DeleteTable,
+		"DropsTable": table.On() && table.DeleteTable, "HasTable": table.On(),
 	}
 	return v.render("settings", p.withError(failure))
 }

@@ -2,6 +2,7 @@ package server
 
 import (
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -10,6 +11,10 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"tidewater/broker/tables"
+	"tidewater/catalog"
+	"tidewater/catalog/rest"
 )
 
 // ordersTable returns a broker with the topic t, whose table has orders with rising numbers n in
@@ -57,6 +62,22 @@ func TestConsoleQueriesTables(t *testing.T) {
 	}
 	b.want("/topics/t/table/files", "", http.StatusOK, "data/", ".parquet", " 799 ")
 	b.want("/topics/t/table/files?page=2", "", http.StatusNotFound, "first page")
+}
+
+func TestConsoleListsTheTableOfADeletedTopic(t *testing.T) {
+	n := ordersTable(t, 1600)
+	b := newBrowser(n)
+	b.want("/tables", "", http.StatusOK, "!Detached tables")
+	b.want("/topics/t/settings", "", http.StatusOK, "table stays")
+	client, err := rest.Open(t.Context(), rest.Config{URI: "http://" + n.CatalogAddr(), Timeout: patience})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := client.DropUnlessWritten(t.Context(), tables.Ident("t", "topics")); !errors.Is(err, catalog.ErrInvalid) {
+		t.Fatalf("the drop of a topic's table: %v", err)
+	}
+	n.delete("t")
+	b.await("/tables", "topics.t t its topic was deleted")
 }
 
 // A search finds the same messages with and without the table, and fetches less with it.

@@ -50,7 +50,7 @@ func (t *Tables) openCatalog(p *openedWarehouse) (*server.Server, error) {
 	cfg.TopicOf, cfg.Amend = t.ownerNameOf, t.keepForRestore
 	cfg.Admit, cfg.Log = auditlog.AdmitHTTP, t.cfg.Log
 	if !t.readOnly {
-		cfg.Freshen, cfg.Replay = t.freshenLoad, t.replay
+		cfg.Freshen, cfg.Replay, cfg.Detached = t.freshenLoad, t.replay, t.whyDetached
 	}
 	// A broker that cannot reach such tables still says where they are.
 	cfg.External, cfg.ExternalTables = t.external.load, t.external.list

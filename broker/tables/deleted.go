@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"tidewater/broker/cluster"
@@ -40,6 +41,25 @@ func (t *Tables) mayHave(ctx context.Context, topic record.TopicID, name catalog
 		return fmt.Errorf("topic %s has it", owner.Name)
 	}
 	return nil // it was renamed by an engine, or is of dead letters, which may have any name
+}
+
+// whyDetached implements server.Config.Detached.
+func (t *Tables) whyDetached(table catalog.Ident, topicName string) string {
+	topic := t.cfg.View().TopicByName(topicName)
+	if topic == nil {
+		return "its topic was deleted or unmounted"
+	}
+	ident := t.tableOf(topic)
+	names := append(snapshot.Names(ident, topic.ID), history.CopyNames(ident, topic.ID)...)
+	switch s := t.cfg.Settings(topic).Iceberg; {
+	case !s.On():
+		return "its topic writes no table"
+	case s.Catalog != "":
+		return "its topic has left it here, and writes to catalog " + s.Catalog
+	case slices.ContainsFunc(names, func(name catalog.Ident) bool { return name.String() == table.String() }):
+		return ""
+	}
+	return "its topic writes " + ident.String()
 }
 
 // Waits reports whether the tables of a deleted topic are to be removed, but not yet.

@@ -128,10 +128,20 @@ func (c *Client) CommitTable(ctx context.Context, ident catalog.Ident, requireme
 
 // DropTable drops the table.
 func (c *Client) DropTable(ctx context.Context, ident catalog.Ident, purge bool) error {
+	return c.drop(ctx, ident, fmt.Sprintf("purgeRequested=%t", purge))
+}
+
+// DropUnlessWritten is DropTable with purge. A cluster's catalog refuses it for a table that a
+// topic writes.
+func (c *Client) DropUnlessWritten(ctx context.Context, ident catalog.Ident) error {
+	return c.drop(ctx, ident, "purgeRequested=true&unlessWritten=true")
+}
+
+func (c *Client) drop(ctx context.Context, ident catalog.Ident, query string) error {
 	if err := ident.Validate(); err != nil {
 		return err
 	}
-	path := fmt.Sprintf("%s?purgeRequested=%t", tablePath(ident), purge)
+	path := tablePath(ident) + "?" + query
 	if err := c.do(ctx, request{method: http.MethodDelete, path: path, changes: true}); err != nil {
 		return fmt.Errorf("drop table %s: %w", ident, err)
 	}
@@ -201,6 +211,9 @@ type ListedTable struct {
 	catalog.Ident
 	// Catalog is the external catalog that has the table (catalog.HeaderExternal), or empty.
 	Catalog string
+	// Topic is the topic from which the table was made. Detached says why it is not that topic's table
+	// now. Both need the same header, and may be empty.
+	Topic, Detached string
 }
 
 // List is ListTables with the catalog of each table.
@@ -217,6 +230,8 @@ func (c *Client) List(ctx context.Context, n catalog.Namespace) ([]ListedTable, 
 				Namespace []string `json:"namespace"`
 				Name      string   `json:"name"`
 				Catalog   string   `json:"catalog"`
+Topic string `json:"topic"`
+Detached string `json:"detached"`
 			} `json:"identifiers"`
 		}
 		path := namespacePath(n) + "/tables"
@@ -227,7 +242,7 @@ func (c *Client) List(ctx context.Context, n catalog.Namespace) ([]ListedTable, 
 			return nil, fmt.Errorf("list tables of %s: %w", n, err)
 		}
 		for _, i := range page.Identifiers {
-			out = append(out, ListedTable{catalog.Ident{Namespace: i.Namespace, Name: i.Name}, i.Catalog})
+			out = append(out, ListedTable{catalog.Ident{Namespace: i.Namespace, Name: i.Name}, i.Catalog, i.Topic, i.Detached})
 		}
 		if token = page.Next; token == "" {
 			break

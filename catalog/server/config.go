@@ -87,6 +87,9 @@ type Config struct {
 	// TopicOf returns the name of the topic that a table's metadata name as their owner, and "" if
 	// they name none that exists. It may be nil.
 	TopicOf func(table.Metadata) string
+	// Detached says why a table that was made from a topic is not that topic's table now, or returns
+	// "" if it is. It may be nil.
+	Detached func(ident catalog.Ident, topic string) string
 	// Amend returns more updates for a commit that turns the table before into after. They become part
 	// of that commit. It may be nil.
 	Amend func(ident catalog.Ident, before, after table.Metadata) []table.Update

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
@@ -135,34 +136,39 @@ func (s *Server) getAnyNamespace(r *http.Request) (int, any, error) {
 	}
 }
 
+// listedJSON is a table in a list for Tidewater's own commands.
+type listedJSON struct {
+	identJSON
+	Catalog  string `json:"catalog,omitempty"`
+	Topic    string `json:"topic,omitempty"`
+	Detached string `json:"detached,omitempty"`
+}
+
 // getAllTables lists an external table in place of the one that its topic has left here.
 func (s *Server) getAllTables(r *http.Request) (int, any, error) {
-	n := namespaceOf(r)
-	more := s.externalsBelow(r, n)
-	if len(more) == 0 {
+	if !s.wantsExternal(r) {
 		return s.getTables(r)
 	}
-	own, err := s.list(r.Context(), n, aTable, func(on Target) bool { return may(r, Describe, on) == nil })
-	if err != nil && !errors.Is(err, catalog.ErrNoNamespace) {
+	n, byName := namespaceOf(r), map[string]listedJSON{}
+	more := s.externalsBelow(r, n)
+	_, err := s.list(r.Context(), n, aTable, func(on Target) bool {
+		shown := may(r, Describe, on) == nil
+		if shown {
+			byName[on.Table] = listedJSON{identJSON: identJSON{n, on.Table}, Topic: on.Topic, Detached: s.whyDetached(on.Ident(), on.Topic)}
+		}
+		return shown
+	})
+	if err != nil && (len(more) == 0 || !errors.Is(err, catalog.ErrNoNamespace)) {
 		return 0, nil, err
 	}
-	catalogs := map[string]string{} // by the name of the table
-	for _, ident := range own {
-		catalogs[ident.Name] = ""
-	}
 	for _, t := range more {
-		if len(t.Ident.Namespace) == len(n) {
-			catalogs[t.Ident.Name] = t.Catalog
+		if name := t.Ident.Name; len(t.Ident.Namespace) == len(n) {
+			listed := byName[name] // it still says that a table was left here
+			listed.identJSON, listed.Catalog = identJSON{n, name}, t.Catalog
+			byName[name] = listed
 		}
 	}
-	type listedJSON struct {
-		identJSON
-		Catalog string `json:"catalog,omitempty"`
-	}
-	all := []listedJSON{}
-	for name, in := range catalogs {
-		all = append(all, listedJSON{identJSON{n, name}, in})
-	}
+	all := slices.AppendSeq([]listedJSON{}, maps.Values(byName))
 	slices.SortFunc(all, func(a, b listedJSON) int { return strings.Compare(a.Name, b.Name) })
 	return http.StatusOK, map[string]any{"identifiers": all}, nil
 }

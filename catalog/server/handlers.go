@@ -343,6 +343,9 @@ func (s *Server) deleteTable(r *http.Request) (int, any, error) {
 	if err != nil && !errors.Is(err, catalog.ErrUnreadable) {
 		return 0, nil, fmt.Errorf("drop table %s: %w", identOf(r), err)
 	}
+	if err := s.refuseIfWritten(r, e); err != nil {
+		return 0, nil, err
+	}
 	// By its uuid: another table may have the name by now. A corrupt pointer has none.
 	id, _ := uuid.Parse(e.record.Table)
 	return http.StatusNoContent, nil, s.dropTable(r.Context(), identOf(r), id, purge, false)

@@ -25,6 +25,7 @@ type knownFolder struct {
 	number uint64
 	folder string
 	view   bool
+	topic  string
 }
 
 // folderMap has the folders of tables, by the folder of their pointers.
@@ -46,7 +47,7 @@ type knownFolders struct {
 
 // update applies a pointer that this server has written.
 func (k *knownFolders) update(dir string, r record, folder string) {
-	known := knownFolder{r.Number, folder, r.View}
+	known := knownFolder{r.Number, folder, r.View, r.Topic}
 	if r.Dropped {
 		known = knownFolder{} // the next reading checks whether the table is being renamed
 	}
@@ -147,6 +148,19 @@ func (k *knownFolders) views() (dirs []string) {
 		}
 	}
 	return dirs
+}
+
+// topics returns the topics of tables, by the folder of their pointers.
+func (k *knownFolders) topics() map[string]string {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	all := map[string]string{}
+	for dir, known := range k.folders {
+		if known.topic != "" {
+			all[dir] = known.topic
+		}
+	}
+	return all
 }
 
 // overlap reports whether two folders are the same, or one is inside the other. "" is no folder.

@@ -82,3 +82,12 @@ func (s *Server) namespaceSeries(n catalog.Namespace) versionSeries {
 func (s *Server) tableSeries(i catalog.Ident) versionSeries {
 	return versionSeries{store: s.cfg.Store, dir: s.namespaceDir(i.Namespace) + escape(i.Name) + tableSuffix, format: tableFormat}
 }
+
+// identAt returns the name of the table or view that has its pointers in dir.
+func (s *Server) identAt(dir string) catalog.Ident {
+	levels := strings.Split(strings.TrimSuffix(strings.TrimPrefix(dir, s.root()), tableSuffix), "/")
+	for i := range levels {
+		levels[i], _ = unescape(levels[i]) // the catalog has escaped it
+	}
+	return catalog.Ident{Namespace: levels[:len(levels)-1], Name: levels[len(levels)-1]}
+}

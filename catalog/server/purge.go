@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -222,7 +223,7 @@ func (s *Server) living(ctx context.Context, last folderMap) (*liveTables, error
 		mu.Lock()
 		defer mu.Unlock()
 		if alive {
-			known.folder = s.locationPolicy.folderOf(r)
+			known.folder, known.topic = s.locationPolicy.folderOf(r), r.Topic
 			all.tables[tableIdentity{r.Table, known.folder}] = true
 		}
 		all.folders[dir] = known
@@ -266,6 +267,9 @@ func (s *Server) purge(ctx context.Context, r record, all *liveTables) error {
 	p := &purge{s: s, folder: s.locationPolicy.files().Folder(m.Location())}
 	p.folder.Others = all.folders.except("")
 	if err := p.snapshots(ctx, m); err != nil {
+		return err
+	}
+	if err := p.orphans(ctx, m); err != nil {
 		return err
 	}
 	for f := range m.PreviousFiles() {
@@ -325,6 +329,32 @@ func (p *purge) snapshots(ctx context.Context, m table.Metadata) error {
 		}
 	}
 	return p.flush(ctx)
+}
+
+// brokerFile matches the data files, delete files, manifests and lists that a broker writes, below
+// the table's folder.
+var brokerFile = regexp.MustCompile(`^(data/|metadata/(snap-\d+-\d+-)?)[0-9a-f]{32}(-deletes|-m)?\.(parquet|puffin|avro)$`)
+
+// orphans deletes the broker's files that no snapshot of a topic's table refers to. Those that a
+// merge has replaced have the same rows, and no committer cleans the folder any more.
+func (p *purge) orphans(ctx context.Context, m table.Metadata) error {
+	folder, ok := p.s.locationPolicy.tableFolder(m.Location())
+	for after, more := "", ok && ownerOf(m) != ""; more; {
+		page, err := p.s.cfg.Store.List(ctx, folder+"/", after, purgeBatch)
+		if err != nil {
+			return storeError("list", folder, err)
+		}
+		for _, o := range page.Objects {
+			if after = o.Key; !brokerFile.MatchString(strings.TrimPrefix(o.Key, folder+"/")) {
+				continue
+			}
+			if err := p.add(ctx, p.s.cfg.uri(o.Key)); err != nil {
+				return err
+			}
+		}
+		more = page.More
+	}
+	return nil
 }
 
 func (p *purge) dataFiles(ctx context.Context, fs tablefs.FS, f iceberg.ManifestFile) error {

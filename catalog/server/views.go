@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/apache/iceberg-go/view"
 
@@ -45,11 +44,7 @@ func (s *Server) AllViews(ctx context.Context) (all []catalog.Ident, _ error) {
 		return nil, err
 	}
 	for _, dir := range s.known.views() {
-		levels := strings.Split(strings.TrimSuffix(strings.TrimPrefix(dir, s.root()), tableSuffix), "/")
-		for i := range levels {
-			levels[i], _ = unescape(levels[i]) // the catalog has escaped it
-		}
-		all = append(all, catalog.Ident{Namespace: levels[:len(levels)-1], Name: levels[len(levels)-1]})
+		all = append(all, s.identAt(dir))
 	}
 	slices.SortFunc(all, func(a, b catalog.Ident) int {
 		return cmp.Or(slices.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))

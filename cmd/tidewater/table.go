@@ -32,6 +32,7 @@ func tableCommand() *cobra.Command {
 	addCatalog(c)
 	addLogin(c)
 	c.AddCommand(tableList(), tableDescribe(), tableCheck(), tableOffsets(), tableResolve(), tableOptimize(), tableExpire(), tableClean(), tableReplay())
+	c.AddCommand(tableDrop())
 	return c
 }
 
@@ -244,18 +245,23 @@ func hasExternalTables(client *rest.Client) bool {
 	return client.Properties()[catalog.ConfigExternal] != ""
 }
 
+// openForLists is openCatalog for a client whose lists have topics and external tables.
+func openForLists(c *cobra.Command) (*rest.Client, error) {
+	cfg, err := catalogConfig(c)
+	if err != nil {
+		return nil, err
+	}
+	cfg.Header[catalog.HeaderExternal] = "true"
+	return connectCatalog(c, cfg)
+}
+
 func tableList() *cobra.Command {
 	return &cobra.Command{
 		Use:   "list [NAMESPACE]",
 		Short: "List the tables of a namespace (topics, if none is named)",
 		Args:  cobra.MaximumNArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
-			cfg, err := catalogConfig(c)
-			if err != nil {
-				return err
-			}
-			cfg.Header[catalog.HeaderExternal] = "true"
-			client, err := connectCatalog(c, cfg)
+			client, err := openForLists(c)
 			if err != nil {
 				return err
 			}
@@ -263,14 +269,14 @@ func tableList() *cobra.Command {
 			if len(args) == 1 {
 				namespace = args[0]
 			}
-			tables, err := client.List(c.Context(), catalog.Namespace{namespace})
+			tables, err := client.List(c.Context(), strings.Split(namespace, "."))
 			if errors.Is(err, catalog.ErrNoNamespace) {
 				return fmt.Errorf("namespace %s does not exist; tables of topics are in namespace %s by default (%s)", namespace, topicsNamespace, tableHelp)
 			}
 			if err != nil {
 				return err
 			}
-			columns := []string{"Table"}
+			columns := []string{"Table", "Topic", "Detached"}
 			if hasExternalTables(client) {
 				columns = append(columns, "External catalog")
 			}
@@ -279,7 +285,7 @@ func tableList() *cobra.Command {
 				return err
 			}
 			for _, t := range tables {
-				if err := r.add([]any{t.String(), t.Catalog}[:len(columns)]...); err != nil {
+				if err := r.add([]any{t.String(), t.Topic, t.Detached, t.Catalog}[:len(columns)]...); err != nil {
 					return err
 				}
 			}

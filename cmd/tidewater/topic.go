@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -35,8 +34,8 @@ func topicCreate() *cobra.Command {
 	var partitions int32
 	var replicas int16
 	var configs []string
-	var tiered, table, ifMissing bool
-	var jsonSchema string
+	var ifMissing bool
+	var table tableFlags
 	c := &cobra.Command{
 		Use:   "create NAME...",
 		Short: "Create topics",
@@ -53,21 +52,8 @@ func topicCreate() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if table {
-				setDefault(props, "tidewater.iceberg.mode", "auto")
-			}
-			if tiered || table {
-				setDefault(props, "remote.storage.enable", "true")
-				setDefault(props, "retention.ms", "-1")
-			}
-			if jsonSchema != "" {
-				text, err := os.ReadFile(jsonSchema)
-				if err != nil {
-					return fmt.Errorf("read --json-schema: %w", err)
-				}
-				setDefault(props, "remote.storage.enable", "true") // a table is fed from the bucket
-				setDefault(props, "tidewater.iceberg.mode", "json")
-				setDefault(props, "tidewater.iceberg.json.schema", string(text))
+			if err := table.apply(props, nil); err != nil {
+				return err
 			}
 			return createTopics(c, names, partitions, replicas, props, ifMissing)
 		},
@@ -76,10 +62,7 @@ func topicCreate() *cobra.Command {
 	f.Int32VarP(&partitions, "partitions", "p", -1, "number of partitions; -1 uses the broker's default")
 	f.Int16VarP(&replicas, "replicas", "r", -1, "replication factor; -1 uses the broker's default")
 	f.StringArrayVarP(&configs, "config", "c", nil, "topic property, name=value; repeatable")
-	f.BoolVar(&tiered, "tiered", false, "keep records forever, in the bucket: remote.storage.enable=true, retention.ms=-1")
-	f.BoolVar(&table, "table", false, "make the topic tiered and an Iceberg table, whose columns come from the values: tidewater.iceberg.mode=auto")
-	f.StringVar(&jsonSchema, "json-schema", "",
-		"file with a JSON Schema: creates an Iceberg table with its fields as columns; with --table, it fixes their types")
+	table.add(f)
 	f.BoolVar(&ifMissing, "if-missing", false, "do not fail if the topic already exists")
 	return c
 }
@@ -289,20 +272,21 @@ func describeProperties(c *cobra.Command, adm *kadm.Client, name string) error {
 func topicAlter() *cobra.Command {
 	var set, unset []string
 	var replace, keepRules bool
+	var table tableFlags
 	c := &cobra.Command{
 		Use:               "alter NAME",
 		ValidArgsFunction: completeTopics,
 		Short:             "Set or unset properties of a topic",
 		Example: `  tidewater topic alter orders --set retention.ms=86400000 --unset max.message.bytes
-  tidewater topic alter orders --set remote.storage.enable=true --set tidewater.iceberg.mode=key_value
-                                                              makes it a table, with the records that it has`,
+  tidewater topic alter orders --table                        makes it a table; retention.ms becomes -1 unless it is set
+  tidewater topic alter orders --json-schema order.json       fixes the types of its fields`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			changes, err := configChanges(set, unset)
 			if err != nil {
 				return err
 			}
-			if len(changes) == 0 {
+			if len(changes) == 0 && table == (tableFlags{}) {
 				return usageError{fmt.Errorf("nothing to change: use --set name=value or --unset name")}
 			}
 			k, err := client(c)
@@ -310,6 +294,9 @@ func topicAlter() *cobra.Command {
 				return err
 			}
 			defer k.Close()
+			if changes, err = table.extend(c.Context(), kadm.NewClient(k), args[0], changes); err != nil {
+				return err
+			}
 			if !replace {
 				if err := refuseReplacedPolicy(c.Context(), k, args[0], changes); err != nil {
 					return err
@@ -334,6 +321,7 @@ func topicAlter() *cobra.Command {
 	}
 	c.Flags().StringArrayVar(&set, "set", nil, "property to set, name=value; repeatable")
 	c.Flags().StringArrayVar(&unset, "unset", nil, "property to reset to its default; repeatable")
+	table.add(c.Flags())
 	c.Flags().BoolVar(&keepRules, "keep-rules", false, "allow a new mask although the topic's rules can read the original values")
 	c.Flags().BoolVar(&replace, "replace-policy", false, "allow a new list of masks or rules that lacks some of the present ones")
 	return c
@@ -432,6 +420,10 @@ func topicDelete() *cobra.Command {
 		Short:             "Delete topics, and their tables if tidewater.iceberg.delete=true; objects in the bucket stay for a grace period",
 		Args:              cobra.MinimumNArgs(1),
 		RunE: onCluster(func(c *cobra.Command, adm *kadm.Client, names []string) error {
+			notes := map[string]string{}
+			for _, name := range names {
+				notes[name] = tableNote(c.Context(), adm, name)
+			}
 			answers, err := adm.DeleteTopics(c.Context(), names...)
 			if err != nil {
 				return fmt.Errorf("delete topics: %w", err)
@@ -440,6 +432,7 @@ func topicDelete() *cobra.Command {
 				if a.Err != nil {
 					return answerError("delete topic "+a.Topic, a.Err, a.ErrMessage)
 				}
+				fmt.Fprint(c.ErrOrStderr(), notes[a.Topic])
 			}
 			return nil
 		}),

@@ -5,11 +5,13 @@ import (
 	"encoding/json"
 	"errors"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	icetable "github.com/apache/iceberg-go/table"
 
+	"tidewater/catalog/server"
 	"tidewater/iceberg/maintain"
 	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
@@ -269,4 +271,20 @@ func TestSlowMergeCommitsWhatItHas(t *testing.T) {
 		t.Errorf("the table has %d files, want 5, since one table partition was merged: %v", len(w.files()), err)
 	}
 	w.equal("table", w.rows(ident()), want(0, upTo(6)...))
+}
+
+// The files that a merge has replaced must not outlive a dropped table.
+func TestPurgeDeletesOrphans(t *testing.T) {
+	w := newWorld(t, 1, false)
+	w.real = true
+	w.commitEach(w.committer(), "a")
+	folder, _ := w.fs().Key(w.load(ident()).Location() + "/data/")
+	tables := w.tables().(*server.Server)
+	err := errors.Join(w.mem.Put(t.Context(), folder+strings.Repeat("0", 32)+".parquet", []byte("x")), tables.DropTable(t.Context(), ident(), true))
+	if n, errPurge := tables.Purge(t.Context(), 0); n != 1 || err != nil {
+		t.Fatal(n, err, errPurge)
+	}
+	if page, err := w.mem.List(t.Context(), folder, "", 0); len(page.Objects) > 0 || err != nil {
+		t.Errorf("files are left: %v, %v", page.Objects, err)
+	}
 }

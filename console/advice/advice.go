@@ -1,4 +1,5 @@
-package console
+// Package advice tells the users of the console which values a topic expects. It has no state.
+package advice
 
 import (
 	"fmt"
@@ -9,11 +10,11 @@ import (
 	"tidewater/internal/topicconfig"
 )
 
-// fieldsAdvised limits the fields that valueAdvice names.
+// fieldsAdvised limits the fields that OnValues names.
 const fieldsAdvised = 12
 
-// valueAdvice says which values fit a topic's table. It returns "" if any value does.
-func valueAdvice(s topicconfig.Iceberg) string {
+// OnValues says which values fit a topic's table. It returns "" if any value does.
+func OnValues(s topicconfig.Iceberg) string {
 	switch s.Mode {
 	case topicconfig.ModeAuto:
 		return "To fit the table, a value must be a JSON object, or name its schema as serializers for the schema registry do."
