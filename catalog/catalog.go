@@ -12,6 +12,10 @@ import (
 // topic's partitions (docs/formats/table.md).
 const PropertyOffsets = "tidewater.offsets"
 
+// PropertyEdited is on a topic's table once an engine has changed its rows, columns, partition spec
+// or sort order. The cluster's catalog gives it another value with each such commit.
+const PropertyEdited = "tidewater.edited"
+
 // ConfigRoot, in the configuration of a cluster's catalog, is the URI below which all its own
 // tables are.
 const ConfigRoot = "tidewater.root"

@@ -39,6 +39,9 @@ var togetherActions = []func(*together) bool{
 	(*together).rejectRecords, (*together).rejectRecords, (*together).rejectRecords,
 }
 
+// ownCatalogActions are further steps of the seeds that have no other catalogs.
+var ownCatalogActions = []func(*together) bool{(*together).rebuildTable, (*together).rebuildTable, (*together).dropTables}
+
 func anyTopic(*topicModel) bool     { return true }
 func isTiered(t *topicModel) bool   { return t.tiered }
 func hasRows(t *topicModel) bool    { return len(t.rows) > 0 && !isExternal(t) }

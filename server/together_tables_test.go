@@ -1,6 +1,7 @@
 package server
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -10,9 +11,12 @@ import (
 
 	"tidewater/broker/cluster"
 	"tidewater/broker/tables"
+	"tidewater/catalog"
+	"tidewater/catalog/rest"
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/maintain"
 	"tidewater/iceberg/scan"
+	"tidewater/iceberg/snapshot"
 )
 
 // The steps of TestFeaturesTogether that an engine takes, and those for dead letters.
@@ -169,5 +173,80 @@ func (r *together) replay() bool {
 			}
 		}
 	})
+	return true
+}
+
+func hasOwnTable(t *topicModel) bool { return t.namespace != "" && !isExternal(t) }
+
+// rebuildTable builds a table again from its log, and accepts all losses. Its broker may be killed
+// meanwhile.
+func (r *together) rebuildTable() bool {
+	name, t := r.pick(hasOwnTable)
+	if t == nil {
+		return false
+	}
+	killed := oneOf(r, false, true)
+	r.say("rebuild the table of %s, with a kill: %v", name, killed)
+	ask := func(job maintain.Job) (maintain.Rebuild, error) {
+		job.Kind = maintain.JobRebuild
+		report, err := r.source.tables.Maintain(r.t.Context(), tables.Ident(name, t.namespace), job)
+		if err != nil {
+			return maintain.Rebuild{}, err
+		}
+		return *report.Rebuild, nil
+	}
+	var first maintain.Rebuild
+	r.eventually("the rebuild starts", func() (err error) { first, err = ask(maintain.Job{AcceptLosses: true}); return err })
+	if killed {
+		r.source.close()
+		r.source = openNode(r.t, r.source.cfg)
+	}
+	before, said := t.rows, len(first.Accepted) > 0
+	r.eventually("the rebuild switches", func() error {
+		now, err := ask(maintain.Job{DryRun: true})
+		if now.Running && len(now.Losses) > 0 {
+			said = true
+			_, err = ask(maintain.Job{AcceptLosses: true})
+		}
+		return errors.Join(err, unless(now.Replaced != first.Replaced, fmt.Sprintf("%+v", now)))
+	})
+	t.rows, t.letters = nil, slices.DeleteFunc(t.letters, func(offset int) bool { return offset < t.start })
+	for offset := t.start; offset < len(t.values); offset++ {
+		if !slices.Contains(t.letters, offset) && (r.upserts == "" || offset+4 >= len(t.values)) {
+			t.rows = append(t.rows, offset)
+		}
+	}
+	if !said && !slices.Equal(before, t.rows) {
+		r.t.Fatalf("the rows %v become %v, and the rebuild has named no loss", before, t.rows)
+	}
+	return true
+}
+
+// dropTables deletes a topic, and drops all tables that were made from it.
+func (r *together) dropTables() bool {
+	name, t := r.pick(func(t *topicModel) bool { return hasOwnTable(t) && t.namespace != lakeNamespace })
+	if t == nil {
+		return false
+	}
+	r.say("delete %s, and drop its tables", name)
+	r.source.delete(name)
+	delete(r.topics, name)
+	r.forgetPast(t.id)
+	ctx, own := r.t.Context(), r.source.tables.Catalog()
+	client, err := rest.Open(ctx, rest.Config{URI: "http://" + r.source.CatalogAddr(), Timeout: patience})
+	r.must(err)
+	detached, err := own.DetachedTables(ctx)
+	r.must(err)
+	for _, d := range detached {
+		table, err := own.LoadTable(ctx, d.Ident)
+		r.must(err)
+		if owner, _ := snapshot.OwnerOf(table.Metadata); owner == t.id {
+			r.must(client.DropUnlessWritten(ctx, d.Ident))
+			r.tags = slices.DeleteFunc(r.tags, func(tag tagged) bool { return tag.table == table.Metadata.TableUUID().String() })
+		}
+	}
+	if _, err := client.LoadTable(ctx, tables.Ident(name, t.namespace)); !errors.Is(err, catalog.ErrNoTable) {
+		r.t.Fatalf("the table of %s is not dropped: %v", name, err)
+	}
 	return true
 }

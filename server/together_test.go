@@ -21,7 +21,7 @@ import (
 //
 //	together_test.go             the model, and the choice of steps
 //	together_steps_test.go       the steps: each changes the cluster and the model
-//	together_tables_test.go      the steps of engines, and replays
+//	together_tables_test.go      the steps of engines, replays, rebuilds and drops
 //	together_views_test.go       the steps for views
 //	together_transforms_test.go  the steps and the comparison for transforms
 //	together_proxy_test.go       the steps and the comparison for the HTTP proxy
@@ -103,6 +103,20 @@ func TestProxyAndDeadLettersMeetOtherFeatures(t *testing.T) {
 	r := newTogether(newMoveWorld(t), 1)
 	r.topics["t"] = &topicModel{id: r.source.topic("t", 1, tiered()), tiered: true, offset: -1}
 	for _, step := range []func() bool{r.produceOverHTTP, r.rejectRecords, r.consumeOverHTTP, r.restoreAt, r.rejectRecords, r.remount, r.rejectRecords} {
+		if !step() {
+			t.Fatal("a step found nothing to do")
+		}
+		r.remember()
+	}
+}
+
+// A restore to a time before a rebuild brings the rows back that the rebuild has lost.
+func TestRebuildMeetsOtherFeatures(t *testing.T) {
+	testrace.SkipSlow(t)
+	r := newTogether(newMoveWorld(t), 1)
+	r.createWithTable("t", autoNamespace)
+	toFirstMoment := func() bool { r.past = r.past[:1]; return r.restoreAt() }
+	for _, step := range []func() bool{r.expire, r.produceLetter, r.rebuildTable, toFirstMoment, r.dropTables} {
 		if !step() {
 			t.Fatal("a step found nothing to do")
 		}
@@ -270,9 +284,9 @@ func (r *together) startReplica(dir string) {
 
 // run takes some steps, and compares after each.
 func (r *together) run(steps int) {
-	actions := togetherActions
+	actions := slices.Concat(togetherActions, ownCatalogActions)
 	if r.others != nil {
-		actions = slices.Concat(actions, otherCatalogActions)
+		actions = slices.Concat(togetherActions, otherCatalogActions)
 		r.createElsewhere()
 		r.remember()
 	}

@@ -48,6 +48,9 @@ memory: build ## all features run next to the attack of hostile, and the broker 
 together: ## random steps of all features on a source and a replica, against a model (SEED=7, or SEEDS=50; STEPS=14)
 	$(GO) test -count=1 -vet=off -timeout 24h -v ./server -run TestFeaturesTogether -together $(or $(SEED),1-$(or $(SEEDS),50)) -together-steps $(or $(STEPS),14)
 
+rebuild-test: ## three brokers rebuild a table under load and kills, and every query is exact (ROWS=10000000 KILLS=6)
+	$(GO) test -count=1 -vet=off -timeout 2h -v ./cmd/tidewater -run TestRebuildUnderLoadAndKills -rebuild-rows $(or $(ROWS),10000000) -rebuild-kills $(or $(KILLS),6)
+
 failover: build ## real brokers of two sites promote and fail back under load and kills (ROUNDS=10 SEED=1)
 	$(GO) build -o bin/failover ./test/faults/failover
 	bin/failover -binary bin/tidewater -rounds $(or $(ROUNDS),10) -seed $(or $(SEED),1)

@@ -224,6 +224,9 @@ func (c *Cluster) maintainTable(r *http.Request) (any, error) {
 	var job maintain.Job
 	if r.Method != http.MethodPut {
 		job.Kind = maintain.JobProgress
+		if r.URL.Query().Get("kind") == string(maintain.JobRebuild) {
+			job = maintain.Job{Kind: maintain.JobRebuild, DryRun: true}
+		}
 	}
 	ident, err := c.tableRequest(r, &job)
 	if err != nil {

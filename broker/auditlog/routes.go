@@ -43,7 +43,7 @@ var adminRoutes = []route{
 	{"DELETE /v1/brokers/{id}", "broker.unregister", "{id}", ""},
 	{"PUT /v1/topics/{name}/replicas", "topic.set-replicas", "{name}", "replicas"},
 	{"PUT /v1/tables/{name}/choice", "table.resolve", "{name}", "choice"},
-	{"PUT /v1/tables/{name}/job", "table.maintain", "{name}", "kind dry_run older_than_ns keep now"},
+	{"PUT /v1/tables/{name}/job", "table.maintain", "{name}", "kind dry_run older_than_ns keep now accept_losses"},
 	{"POST /v1/topic-jobs", "topic.begin-job", "{topic}", "action as replicas at dry_run ignore_schema_conflicts <id"},
 	{"DELETE /v1/secret", "cluster.rotate-secret", "", ""},
 	{"PUT /v1/promotion", "cluster.promote", "", "take_over without_topics without_passwords without_hash_keys"},

@@ -28,7 +28,7 @@ type EndOffsets struct {
 	// leaders are what the leaders of partitions reported.
 	leaders map[record.PartitionID]rpc.PartitionMark
 	// tables are the ends of what tables hold, as the brokers that write them reported.
-	tables map[record.PartitionID]record.Offset
+	tables map[record.PartitionID]rpc.PartitionMark
 	others map[int32]manifest.Series // tail series of the other brokers since their last start
 }
 
@@ -43,7 +43,7 @@ type Fault struct {
 // NewEndOffsets returns EndOffsets that know nothing.
 func NewEndOffsets(f Fault) *EndOffsets {
 	return &EndOffsets{fault: f, leaders: map[record.PartitionID]rpc.PartitionMark{},
-		tables: map[record.PartitionID]record.Offset{}, others: map[int32]manifest.Series{}}
+		tables: map[record.PartitionID]rpc.PartitionMark{}, others: map[int32]manifest.Series{}}
 }
 
 // Connect sets the writer of this broker's tail objects, and its series.
@@ -105,7 +105,7 @@ func (e *EndOffsets) SetTable(marks []rpc.PartitionMark) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for _, m := range marks {
-		e.tables[m.ID] = m.End
+		e.tables[m.ID] = m
 	}
 }
 
@@ -114,7 +114,7 @@ func (e *EndOffsets) Forget(topic record.TopicID) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	maps.DeleteFunc(e.leaders, func(id record.PartitionID, _ rpc.PartitionMark) bool { return id.Topic == topic })
-	maps.DeleteFunc(e.tables, func(id record.PartitionID, _ record.Offset) bool { return id.Topic == topic })
+	maps.DeleteFunc(e.tables, func(id record.PartitionID, _ rpc.PartitionMark) bool { return id.Topic == topic })
 }
 
 func (e *EndOffsets) ofLeader(id record.PartitionID) (rpc.PartitionMark, bool) {
@@ -157,7 +157,7 @@ func (e *EndOffsets) EndOfLeader(id record.PartitionID) (record.Offset, bool) {
 }
 
 // TableEnd returns how far a partition's table was when the broker that writes it last reported.
-func (e *EndOffsets) TableEnd(id record.PartitionID) record.Offset {
+func (e *EndOffsets) TableEnd(id record.PartitionID) rpc.PartitionMark {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.tables[id]

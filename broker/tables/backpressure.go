@@ -246,7 +246,7 @@ func (t *Tables) eachLed(fn func(topic string, s *topicconfig.Iceberg, led []led
 				continue
 			}
 			if o, err := r.Offsets(); err == nil {
-				end, _ := t.Pin(id)
+				end, _ := t.End(id)
 				led = append(led, ledPartition{Offsets: o, id: id, tableEnd: max(end, o.LogStart)})
 			}
 		}

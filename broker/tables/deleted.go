@@ -59,6 +59,9 @@ func (t *Tables) whyDetached(table catalog.Ident, topicName string) string {
 	case slices.ContainsFunc(names, func(name catalog.Ident) bool { return name.String() == table.String() }):
 		return ""
 	}
+	if filled, _ := snapshot.OfRebuild(table); filled {
+		return "it is from a rebuild that has not switched"
+	}
 	return "its topic writes " + ident.String()
 }
 
@@ -98,6 +101,9 @@ func (t *Tables) Drop(ctx context.Context, d *cluster.Deletion) error {
 		}
 		if table == nil {
 			continue
+		}
+		if err := t.dropRebuilds(ctx, d.Topic, table); err != nil {
+			return err
 		}
 		t.external.unlist(ctx, d.Topic, ident, table.Metadata)
 		if err := t.Catalog().RemoveTable(ctx, name, table.Metadata.TableUUID()); err != nil && !errors.Is(err, catalog.ErrNoTable) {

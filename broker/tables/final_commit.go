@@ -93,7 +93,7 @@ func (f *FinalCommit) Unmount(ctx context.Context, topic *cluster.Topic, do func
 // Trim runs a DeleteRecords that moves the log start of a partition to offset before.
 func (f *FinalCommit) Trim(ctx context.Context, id record.PartitionID, before record.Offset, do func() error) error {
 	topic := f.t.cfg.View().Topic(id.Topic)
-	if end, hasTable := f.t.Pin(id); topic == nil || !hasTable || before <= end {
+	if end, hasTable := f.t.End(id); topic == nil || !hasTable || before <= end {
 		return do()
 	}
 	// The log may reach the offset during the commit, which would then lack those records.
@@ -224,7 +224,7 @@ func (f *FinalCommit) missing(ctx context.Context, r *recordRemoval) (missing []
 		id := record.PartitionID{Topic: topic.ID, Partition: n}
 		from := marks[n].End
 		if marks == nil {
-			from, _ = f.t.Pin(id)
+			from, _ = f.t.End(id)
 		}
 		if o, known := goal[id]; !known && r.before == 0 {
 			missing = append(missing, fmt.Sprintf("partition %d from offset %d", n, from))

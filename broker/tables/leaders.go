@@ -48,8 +48,9 @@ func (l leaderClient) exchange(ctx context.Context) error {
 		for _, node := range l.others(v.Topic(one.id)) {
 			nodes[node] = true
 		}
-		for n, m := range one.ends() {
-			r.Marks = append(r.Marks, rpc.PartitionMark{ID: record.PartitionID{Topic: one.id, Partition: n}, End: m.End})
+		status, _ := one.loop.Status() // the offsets hold, whatever the last round's error was
+		for n := range EndsOf(&status.Offsets, one.id) {
+			r.Marks = append(r.Marks, markOf(&status, record.PartitionID{Topic: one.id, Partition: n}))
 		}
 	}
 	return l.ask(ctx, slices.Collect(maps.Keys(nodes)), r)

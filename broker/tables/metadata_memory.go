@@ -161,6 +161,14 @@ func (l *limitedCatalog) RenameTable(ctx context.Context, from, to catalog.Ident
 	return nil
 }
 
+// DropTable implements catalog.Catalog.
+func (l *limitedCatalog) DropTable(ctx context.Context, ident catalog.Ident, purge bool) error {
+	if err := l.Catalog.DropTable(ctx, ident, purge); err != nil {
+		return err
+	}
+	return l.hold(ident, 0)
+}
+
 // hold counts the metadata of a table as what the committer has in memory.
 func (l *limitedCatalog) hold(ident catalog.Ident, bytes int64) error {
 	l.mu.Lock()

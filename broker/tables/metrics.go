@@ -36,6 +36,8 @@ func (t *Tables) Metrics() metrics.Collector {
 		metrics.Counters("table_dropped_records_total", "Records of a topic that did not fit its table and were dropped, since this broker writes the table.",
 			"topic",
 			func() []metrics.Sample { return t.each(func(s commit.Status) int64 { return s.Dropped }) }),
+		metrics.Gauges("table_rebuild_lag_records", "Offsets of a topic's table that its rebuild has yet to read. Absent without a rebuild.",
+			[]string{"topic"}, func() []metrics.Sample { return rebuildBacklogs(t.all()) }),
 		metrics.Gauges("table_files", "Data files of a topic's table.", []string{"topic"},
 			func() []metrics.Sample { return t.each(func(s commit.Status) int64 { return s.Files }) }),
 		metrics.Gauges("table_small_files",

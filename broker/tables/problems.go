@@ -33,7 +33,7 @@ func (t *Tables) Problems() []problem.Problem {
 	now := time.Now()
 	out := slices.Concat(perCatalog(t.failing(now)), t.lagging(now), notices(t.all(), now), keyProblems(t.all(), now), deviationProblems(t.all()),
 		perCatalog(publicationFaults(t.all(), now)), t.loads.problems(now), t.Final.problems(now), vendingProblems(t.opened.Load()))
-	out = append(out, unapplied(t.all())...)
+	out = slices.Concat(out, unapplied(t.all()), rebuildProblems(t.all()))
 	t.backpressure.each(func(topic string, p *topicLimit) {
 		if p.logged {
 			out = append(out, problem.Problem{Cause: fmt.Sprintf("producers of topic %s are slowed, since its table does not keep up", topic),
@@ -108,7 +108,8 @@ func unapplied(tables []*tableWriter) (out []problem.Problem) {
 	for _, one := range tables {
 		if s, _ := one.loop.Status(); s.Unapplied != nil {
 			out = append(out, problem.Problem{Cause: fmt.Sprintf("table %s does not follow a property of its topic: %v", s.Table, s.Unapplied),
-				Remedy: "correct the property with 'tidewater topic alter " + one.name + "'. Until then, the table gets its rows as before"})
+				Remedy: "correct the property with 'tidewater topic alter " + one.name + "', or run 'tidewater table rebuild " +
+					one.ident.String() + "'. Until then, the table gets its rows as before"})
 		}
 	}
 	return out

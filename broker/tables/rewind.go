@@ -94,7 +94,7 @@ func (r *Rewind) configs(t *cluster.Topic, tables *server.Server, forks *forkCac
 	}
 	cfg := &snapshot.Config{Catalog: tables, FS: tablefs.FS{Store: r.Store, Root: r.Bucket.Root(), Concurrent: requests}, Ident: ident,
 		Owner: snapshot.Owner{Topic: t.ID, Incarnation: uint64(r.Layout.Incarnation)}, Now: time.Now, Random: rand.Uint64,
-		Log: slog.New(slog.DiscardHandler), RestoreWindow: func() time.Duration { return r.RestoreWindow }}
+		Point: tables.PointTable, Log: slog.New(slog.DiscardHandler), RestoreWindow: func() time.Duration { return r.RestoreWindow }}
 	return cfg, &history.Config{Forks: func(ctx context.Context, incarnation uint64) (map[int32]history.Fork, bool, error) {
 		return forks.of(ctx, t.ID, incarnation)
 	}}

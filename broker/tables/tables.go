@@ -121,8 +121,9 @@ type EndOffsets struct {
 	// OfLeader returns the end of the bucket that the leader of a partition told this broker, and
 	// false if it has told none.
 	OfLeader func(record.PartitionID) (record.Offset, bool)
-	// OfTable returns how far a partition's table is, as the broker that writes it told this one.
-	OfTable func(record.PartitionID) record.Offset
+	// OfTable returns how far a partition's table is, as the broker that writes it told this one. Its
+	// Start is the offset for Pin.
+	OfTable func(record.PartitionID) rpc.PartitionMark
 	// Upload uploads all that is committed in the partitions of a topic that this broker leads.
 	Upload func(ctx context.Context, topic record.TopicID) error
 	// Exchange tells brokers how far tables are, and stores how far they say that the bucket holds
@@ -318,7 +319,7 @@ func (t *Tables) newCommitter(of *tableWriter, want commit.Topic) (*commit.Commi
 	id, p := of.id, of.warehouse
 	cfg := commit.Config{
 		Config: snapshot.Config{
-			Catalog: p.catalog, FS: p.files, Ident: of.ident, Owner: t.external.owner(id),
+			Catalog: p.catalog, Point: p.catalog.PointTable, FS: p.files, Ident: of.ident, Owner: t.external.owner(id),
 			Sources:   func() []translate.Source { return t.sources(id) },
 			Translate: translate.Config{Step: of.step},
 			MayHave: func(ctx context.Context, name catalog.Ident, other record.TopicID) error {
@@ -336,8 +337,9 @@ func (t *Tables) newCommitter(of *tableWriter, want commit.Topic) (*commit.Commi
 		},
 		Maintain: maintain.Config{OtherFolders: p.catalog.OtherFolders, MergeBytes: min(maintain.MergeBytesDefault, t.cfg.Workers.MergeBytesMax())},
 		Topic:    want, Spread: t.tasks.spread(of),
-		HasUpsert: func(ctx context.Context, name string) error { return hasUpsert(ctx, &t.cfg, id, name) },
-		Keys:      t.keys, BucketEnd: t.cfg.Ends.Bucket, BucketStart: t.cfg.Ends.BucketStart,
+		NewestTopic: func(ctx context.Context) (commit.Topic, error) { return t.newestTopic(ctx, id) },
+		HasUpsert:   func(ctx context.Context, name string) error { return hasUpsert(ctx, &t.cfg, id, name) },
+		Keys:        t.keys, BucketEnd: t.cfg.Ends.Bucket, BucketStart: t.cfg.Ends.BucketStart,
 	}
 	if of.external != "" {
 		session, err := t.external.session(id, of.external, of.ident, t.external.mayWrite)
@@ -346,7 +348,7 @@ func (t *Tables) newCommitter(of *tableWriter, want commit.Topic) (*commit.Commi
 		}
 		cfg.Catalog, cfg.FS = session, session.Files()
 		cfg.FS.Concurrent = requests
-		cfg.External, cfg.RestoreWindow, cfg.Maintain.OtherFolders = true, nil, nil
+		cfg.External, cfg.RestoreWindow, cfg.Maintain.OtherFolders, cfg.Point = true, nil, nil, nil
 	}
 	limited := limitCatalog(cfg.Catalog, t.metadata, id.String())
 	if of.external == "" {
@@ -430,9 +432,21 @@ func (t *Tables) Close() {
 	}
 }
 
-// Pin returns the offset of a partition that retention must not pass, because the table lacks what
-// follows, and false if the topic has no table.
+// Pin returns the offset of a partition that retention must not pass, because the table or its
+// rebuild lacks what follows, and false if the topic has no table.
 func (t *Tables) Pin(id record.PartitionID) (record.Offset, bool) {
+	m, ok := t.mark(id)
+	return m.Start, ok
+}
+
+// End returns the first offset of a partition that its table lacks, and false if the topic has no
+// table.
+func (t *Tables) End(id record.PartitionID) (record.Offset, bool) {
+	m, ok := t.mark(id)
+	return m.End, ok
+}
+
+func (t *Tables) mark(id record.PartitionID) (rpc.PartitionMark, bool) {
 	running := t.get(id.Topic)
 	if running == nil {
 		// Another broker writes the table and tells how far it is. Until it has, nothing is known
@@ -440,14 +454,14 @@ func (t *Tables) Pin(id record.PartitionID) (record.Offset, bool) {
 		topic := t.cfg.View().Topic(id.Topic)
 		return t.cfg.Ends.OfTable(id), topic != nil && t.cfg.Settings(topic).Iceberg.On()
 	}
-	return running.ends()[id.Partition].End, true
+	status, _ := running.loop.Status() // the offsets hold, whatever the last round's error was
+	return markOf(&status, id), true
 }
 
-// ends returns how far the table is with each partition of its topic, and nil while that is
-// unknown.
-func (t *tableWriter) ends() map[int32]snapshot.Mark {
-	status, _ := t.loop.Status() // the offsets hold, whatever the last round's error was
-	return EndsOf(&status.Offsets, t.id)
+// markOf returns the results of Pin and End for a table that is written here.
+func markOf(s *commit.Status, id record.PartitionID) rpc.PartitionMark {
+	end := EndsOf(&s.Offsets, id.Topic)[id.Partition].End
+	return rpc.PartitionMark{ID: id, Start: min(s.KeepFrom(id.Partition), end), End: end}
 }
 
 // EndsOf returns how far a table is with each partition of a topic, by the offsets that the table

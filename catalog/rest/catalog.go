@@ -230,8 +230,8 @@ func (c *Client) List(ctx context.Context, n catalog.Namespace) ([]ListedTable, 
 				Namespace []string `json:"namespace"`
 				Name      string   `json:"name"`
 				Catalog   string   `json:"catalog"`
-Topic string `json:"topic"`
-Detached string `json:"detached"`
+				Topic     string   `json:"topic"`
+				Detached  string   `json:"detached"`
 			} `json:"identifiers"`
 		}
 		path := namespacePath(n) + "/tables"

@@ -197,6 +197,11 @@ func (s *Server) prepare(ctx context.Context, c tableChange) (old *entry, next t
 	if err == nil && next != nil && c.Accepted != nil && s.cfg.Moved {
 		err = checkArrived(ctx, &s.cfg, old.metadata, next)
 	}
+	// Snapshots expire, so only a property tells a later rebuild that it would undo this commit.
+	if err == nil && next != nil && c.Accepted != nil && edits(old.metadata, next) {
+		c.Updates = append(slices.Clip(c.Updates), table.NewSetPropertiesUpdate(map[string]string{catalog.PropertyEdited: old.record.Commit}))
+		next, err = apply(&s.cfg, old, c)
+	}
 	if err == nil && next != nil && s.cfg.Amend != nil {
 		next = amended(&s.cfg, old, c, next)
 	}

@@ -244,14 +244,14 @@ func (s *Server) purge(ctx context.Context, r record, all *liveTables) error {
 	if err != nil {
 		return nil //nolint:nilerr // it is in another bucket, and so are the table's files
 	}
-	if _, err := s.cfg.Store.Head(ctx, key); errors.Is(err, objstore.ErrNotFound) {
-		return nil // it goes last: all is done
-	}
 	e, err := s.readMetadata(ctx, r.Metadata, r.Metadata)
 	if err == nil {
 		err = s.locationPolicy.checkUnmoved(r, e.metadata.Location())
 	}
 	if errors.Is(err, errBadMetadata) {
+		if _, err := s.cfg.Store.Head(ctx, key); errors.Is(err, objstore.ErrNotFound) {
+			return nil // it goes last: all is done
+		}
 		s.cfg.Log.Warn("the metadata of a dropped table cannot be read; its files stay", "error", err)
 		return nil
 	}

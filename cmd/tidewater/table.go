@@ -32,7 +32,7 @@ func tableCommand() *cobra.Command {
 	addCatalog(c)
 	addLogin(c)
 	c.AddCommand(tableList(), tableDescribe(), tableCheck(), tableOffsets(), tableResolve(), tableOptimize(), tableExpire(), tableClean(), tableReplay())
-	c.AddCommand(tableDrop())
+	c.AddCommand(tableRebuild(), tableDrop())
 	return c
 }
 

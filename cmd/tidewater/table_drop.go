@@ -86,7 +86,8 @@ func withDeadLetters(table rest.ListedTable, all []rest.ListedTable) ([]catalog.
 	case table.Catalog != "":
 		return nil, fmt.Errorf("table %s is in catalog %s; drop it there", table, table.Catalog)
 	case table.Topic != "":
-		return nil, fmt.Errorf("topic %s writes table %s; first delete the topic, or set tidewater.iceberg.mode=disabled", table.Topic, table)
+		return nil, fmt.Errorf("topic %s writes table %s; first delete the topic, or set tidewater.iceberg.mode=disabled. "+
+			"To correct the table, use 'tidewater table rebuild'", table.Topic, table)
 	}
 	found := []catalog.Ident{table.Ident}
 	for _, t := range all {

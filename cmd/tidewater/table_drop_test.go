@@ -42,6 +42,13 @@ func TestTableIsCorrectedAndDropped(t *testing.T) {
 	prints(t, "", "topic", "alter", "shop.orders", "--json-schema", schema, "--set=tidewater.iceberg.partition.spec=day(at)", kafka)
 	prints(t, `retention.ms +86400000`, "topic", "describe", "shop.orders", kafka)
 	prints(t, `iceberg.mode +auto`, "topic", "describe", "shop.orders", kafka)
+	prints(t, `rebuilt table topics.shop_orders`, "table", "rebuild", "shop.orders", bs.admin(0))
+	prints(t, `(?s)\nat +timestamptz.*day\(at\)`, "table", "describe", "shop.orders", catalog)
+	prints(t, "", "verify", "shop.orders", kafka, catalog)
+	old := regexp.MustCompile(`shop_orders__before_rebuild_\w{8}`).FindString(must(t, "", "table", "list", catalog))
+	must(t, "", "table", "drop", old, "--confirm", catalog)
+	must(t, "", "topic", "trim", "shop.orders", "--partition=0", "--before=1", kafka)
+	refused(t, []string{"table", "rebuild", "shop.orders", bs.admin(0)}, "rows would be lost", "--accept-losses")
 
 	refused(t, []string{"table", "drop", "shop.orders", "--confirm", catalog}, "topic shop.orders writes")
 	prints(t, "table topics.shop_orders stays", "topic", "delete", "shop.orders", kafka)

@@ -163,7 +163,7 @@ func CheckOffsets(current *ice.Schema) error {
 		f, ok := current.FindFieldByName(name)
 		if k, _ := KindOf(f.Type); !ok || k != kind {
 			return fmt.Errorf("somebody dropped, renamed or changed its column %s %s, which it cannot do without: "+
-				"rename the column back, or drop the table to rebuild it from the log", name, kind)
+				"rename the column back, or run 'tidewater table rebuild'", name, kind)
 		}
 	}
 	return nil

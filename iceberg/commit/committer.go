@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	ice "github.com/apache/iceberg-go"
+	"github.com/google/uuid"
 
 	"tidewater/catalog"
 	"tidewater/catalog/tablefs"
@@ -50,8 +51,11 @@ type Committer struct {
 	replay     letterReplay
 	upserter   upserter
 	external   externalNames
+	rebuilder  rebuilder
 
 	ready bool // the tables were loaded and checked, and have the wanted schema
+	// prepared is the table for which that was last done.
+	prepared uuid.UUID
 	// unapplied is Status.Unapplied.
 	unapplied error
 	// unloaded is the identity of the tables while their metadata are dropped (unload.go), else "".
@@ -125,6 +129,7 @@ func New(cfg Config) (*Committer, error) {
 	c.replay = letterReplay{cfg: &c.cfg, tables: c.tables, translator: translator, evolver: &c.evolver}
 	c.upserter = upserter{cfg: &c.cfg, tables: c.tables, dispatcher: &c.dispatcher}
 	c.external = externalNames{cfg: &c.cfg, tables: c.tables, history: c.history}
+	c.rebuilder.c = c
 	c.applyTopic(cfg.Topic)
 	return c, nil
 }
@@ -174,7 +179,9 @@ func (c *Committer) round(ctx context.Context) (Round, error) {
 		c.applyTopic(*c.next)
 		c.next = nil
 	}
-	if !c.ready {
+	// Maintenance loads the table, too, and may have found that of another committer's rebuild.
+	if !c.ready || c.tables.Main.Meta.TableUUID() != c.prepared {
+		c.ready = false
 		// A partitioned table cannot be created before its columns are known. create reads
 		// the first values in the log to find the columns (first.go). errNoValues: there are none yet, so
 		// the next round tries again.
@@ -228,6 +235,10 @@ func (c *Committer) prepare(ctx context.Context) error {
 	}
 	if err := c.prepareMain(ctx, spec); err != nil {
 		return err
+	}
+	if id := c.tables.Main.Meta.TableUUID(); id != c.prepared {
+		c.history.Reset()
+		c.prepared, c.evolver.wanted = id, nil
 	}
 	if err := c.prepareDead(ctx); err != nil {
 		return err
@@ -293,6 +304,9 @@ func (c *Committer) prepareMain(ctx context.Context, spec specText) error {
 			return err
 		}
 		err = c.tables.Main.Load(ctx)
+	}
+	if err == nil {
+		err = c.tables.Main.CompleteSwitch(ctx)
 	}
 	if err == nil {
 		err = c.upserter.replaceIfUnlike(ctx)

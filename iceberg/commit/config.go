@@ -69,6 +69,8 @@ type Config struct {
 	// is empty for none. It is called before a table that was made with another one is renamed. Nil:
 	// such a table stops.
 	HasUpsert func(ctx context.Context, name string) error
+	// NewestTopic returns the Topic by the cluster's newest state. Point requires it.
+	NewestTopic func(context.Context) (Topic, error)
 	// Keys has the key indexes of the broker's tables. With nil, each round of a table with one row
 	// per key reads the keys of all rows.
 	Keys *upsert.IndexStore
@@ -93,6 +95,7 @@ func (c *Config) Validate() error {
 	missing(c.Topic.Mode == nil, "table mode")
 	missing(c.Sources == nil, "sources")
 	missing(c.BucketEnd == nil, "bucket end")
+	missing(c.Point != nil && c.NewestTopic == nil, "newest topic")
 	missing(c.Now == nil, "clock")
 	missing(c.Random == nil, "random source")
 	if err := c.Ident.Validate(); err != nil {

@@ -28,6 +28,8 @@
 //   - A replay gives a dead letter a row only if the table has none for its offset (replay.go).
 //   - A table with one row per key deletes the replaced rows in the snapshot that adds the new ones
 //     (upserts.go). It never passes a missing record without an operator (upsert_table.go).
+//   - A rebuilt table gets the name only with all offsets of the old one, and only if an operator
+//     has accepted what it loses (rebuild.go).
 //   - A change whose commit failed or is undecided keeps its files and its
 //     snapshot id until it is known to be in or out.
 //

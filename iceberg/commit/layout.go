@@ -74,7 +74,9 @@ func nextSpec(t *snapshot.Table, text string) (spec ice.PartitionSpec, _ error) 
 		// Engines join the fields of all specs. So a field that the table has had keeps its id and name,
 		// and any other one gets new ones: bucket(8, id) must differ from bucket(4, id).
 		f := bound.Field(n)
-		if i := slices.IndexFunc(known, func(k ice.PartitionField) bool { return k.SourceID() == f.SourceID() && k.Transform.Equals(f.Transform) }); i >= 0 {
+		if i := slices.IndexFunc(known, func(k ice.PartitionField) bool {
+			return k.SourceID() == f.SourceID() && k.Transform.Equals(f.Transform)
+		}); i >= 0 {
 			f = known[i]
 		} else {
 			lastField++

@@ -27,6 +27,7 @@ import (
 //	Freshen   a reader waits for the newest records    loop_readers.go
 //	a round   small files can be merged                loop_merge.go
 //	Tick      expiry and cleaning are due              loop_maintain.go, like an operator's jobs
+//	Tick      the table is being rebuilt               loop_rebuild.go
 
 // waitersMax bounds the jobs of readers and operators that wait for one table.
 const waitersMax = 256
@@ -75,8 +76,9 @@ type Loop struct {
 	cfg    LoopConfig
 	ctx    context.Context // of all jobs; ends with Stop
 	cancel context.CancelFunc
-	// The jobs of serial own the Committer. Those of merges write merged files meanwhile.
-	serial, merges *scheduler.Serial
+	// The jobs of serial own the Committer. Those of merges write merged files meanwhile, and those of
+	// rebuilds a new table.
+	serial, merges, rebuilds *scheduler.Serial
 
 	// These belong to the jobs of serial.
 	c          *Committer
@@ -103,6 +105,7 @@ type Loop struct {
 	gathered    backlogEstimate
 	demand      readerState
 	upkeep      upkeepSchedule
+	rebuild     rebuildSchedule
 }
 
 // NewLoop makes the shell of c, which it owns from now on. The first Tick starts its work, which
@@ -113,7 +116,7 @@ func NewLoop(ctx context.Context, c *Committer, cfg LoopConfig) *Loop {
 	cfg.Loaded = cmp.Or(cfg.Loaded, &LoadedTables{})
 	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
 	now := c.cfg.Now()
-	l := &Loop{cfg: cfg, c: c, serial: cfg.Scheduler.Serial(), merges: cfg.Scheduler.Serial(), status: c.Status(),
+	l := &Loop{cfg: cfg, c: c, serial: cfg.Scheduler.Serial(), merges: cfg.Scheduler.Serial(), rebuilds: cfg.Scheduler.Serial(), status: c.Status(),
 		schedule: roundSchedule{lag: cfg.TargetLag, phase: c.cfg.Random(), due: now},
 		upkeep:   newMaintenanceTimer(now, cfg.UpkeepSpread, c.cfg.Random())}
 	c.dispatcher.wait, c.dispatcher.mergeWait = l.awaitJobs, l.merges.Yield
@@ -158,6 +161,8 @@ func (l *Loop) Close() {
 	l.Stop()
 	l.serial.Close()
 	l.merges.Close()
+	l.rebuilds.Close()
+	l.c.rebuilder.reset(false)
 	l.setLoaded(false)
 	l.c.upserter.close()
 }

@@ -116,6 +116,9 @@ func (l *Loop) Resolve(ctx context.Context, choice snapshot.Resolution) error {
 // Maintain does a job between two rounds: see Committer.Maintain. If ctx ends first, a job that has
 // been queued is still done.
 func (l *Loop) Maintain(ctx context.Context, job maintain.Job) (maintain.Report, error) {
+	if job.Kind == maintain.JobRebuild || job.Kind == maintain.JobCancelRebuild {
+		return l.requestRebuild(ctx, job)
+	}
 	result := make(chan maintain.Report, 1) // the task may end after the caller has left
 	err := l.do(ctx, cmp.Or(job.User, operator), func(ctx context.Context) error {
 		l.c.reload(ctx)

@@ -90,6 +90,7 @@ func (l *Loop) Tick(now time.Time) (next time.Time) {
 		l.serial.Submit(scheduler.Commit, l.user(), l.runUnload)
 	}
 	l.queueRound(now)
+	l.queueRebuild(now)
 	return l.schedule.due
 }
 

@@ -34,6 +34,9 @@ func (c *Committer) Maintain(ctx context.Context, job maintain.Job) (maintain.Re
 			return maintain.Report{}, err
 		}
 	}
+	if c.ready = c.tables.Main.Meta.TableUUID() == c.prepared; !c.ready {
+		return maintain.Report{}, fmt.Errorf("%w: %s has just been replaced; try again", ErrNotReady, c.cfg.Ident)
+	}
 	if job.Kind != maintain.JobReplay {
 		return c.maintainer.Run(ctx, job)
 	}

@@ -26,6 +26,10 @@ type Status struct {
 	LeftOut error
 	// Unapplied says why the table does not follow a property of its topic, or is nil.
 	Unapplied error
+	// Rebuild is Running until the tables of a cancelled rebuild are dropped, too. rebuilt has the
+	// offsets of the new table, as far as they are known.
+	Rebuild maintain.Rebuild
+	rebuilt map[int32]snapshot.Mark
 	// Commits counts the commits that moved the table's offsets since the committer was created.
 	Commits int64
 	// DeadLetters and Dropped count the records that got no row in the table since the committer was
@@ -56,7 +60,8 @@ func (c *Committer) Status() Status {
 	s := Status{Table: c.tables.Main.Ident, Offsets: c.history.SafeOffsets(), DeadLetters: c.letters, Dropped: c.dropped,
 		Commits: c.commits, LeftOut: c.absences.leftOut, Notice: c.evolver.notice, Deviations: c.deviations.List(), HeadTime: c.tables.Main.HeadTime,
 		KeysMovedAt: c.upserter.counts.keysMovedAt, Uncarried: c.upserter.counts.uncarried, Skipped: c.upserter.counts.skipped}
-	s.Unapplied = c.unapplied
+	s.Unapplied, s.Rebuild, s.rebuilt = c.unapplied, c.rebuilder.report, c.rebuilder.ends
+	s.Rebuild.Running = c.rebuilder.due()
 	s.Merges, s.Expired, s.Deleted = c.maintainer.Counts()
 	if c.upserter.keys != nil {
 		s.NoKeyIndex = c.upserter.keys.Slow()

@@ -97,7 +97,7 @@ func adapt(ctx context.Context, t *snapshot.Table, topic Topic) error {
 			first, _ := t.Meta.Schemas()[0].FindFieldByName(name)
 			if now, ok := t.Meta.CurrentSchema().FindFieldByName(name); !ok || now.ID != first.ID {
 				return t.Stopped(fmt.Sprintf("somebody dropped or renamed its column %s, by which it finds the rows to replace: "+
-					"rename the column back, or drop the table to rebuild it from the log", name))
+					"rename the column back, or run 'tidewater table rebuild'", name))
 			}
 		}
 	}

@@ -117,7 +117,7 @@ func (w *world) config() Config {
 	if w.external {
 		window = nil
 	}
-	return Config{
+	cfg := Config{
 		Config: snapshot.Config{
 			External: w.external, Catalog: w.tables(), FS: w.fs(), Ident: ident(), Owner: w.owner,
 			Sources: func() []translate.Source {
@@ -155,7 +155,12 @@ func (w *world) config() Config {
 			}
 			return w.bucket[id.Partition]
 		},
+		NewestTopic: func(context.Context) (Topic, error) { return w.topic, nil },
 	}
+	if own, ok := cfg.Catalog.(*server.Server); ok && !w.external {
+		cfg.Point = own.PointTable
+	}
+	return cfg
 }
 
 func (w *world) committer() *Committer {

@@ -39,7 +39,8 @@ var wordings = []struct {
 	{LostValues, "rows with null for a large value that Debezium has left out",
 		"kafka_overflow names the fields; set REPLICA IDENTITY FULL, and update these rows in the database"},
 	{InexactRows, "rows with a field that is clamped, rounded, null or without a column", "read the exact values from kafka_overflow"},
-	{SplitColumns, "extra columns of fields that have several", "read all columns of such a field, for example with coalesce"},
+	{SplitColumns, "extra columns of fields that have several", "read all columns of such a field, for example with coalesce; " +
+		"or fix its type in tidewater.iceberg.json.schema, and run 'tidewater table rebuild'"},
 }
 
 // Deviation describes all cases of one kind in a table.

@@ -14,6 +14,7 @@ import (
 	icetable "github.com/apache/iceberg-go/table"
 	"github.com/google/uuid"
 
+	"tidewater/catalog"
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
@@ -55,12 +56,11 @@ func createLike(ctx context.Context, t *snapshot.Table, like icetable.Metadata) 
 	if err := t.Config.EnsureNamespace(ctx); err != nil {
 		return err
 	}
-	properties := ice.Properties{snapshot.PropertyOffsets: snapshot.Offsets{Owner: t.Config.Owner}.String()}
-	for key, value := range like.Properties() {
-		// A path would send the files of engines to the old table's folder.
-		if key == snapshot.PropertyUpsert || key == snapshot.PropertySettings || key == snapshot.PropertyKeyLayouts || key == snapshot.PropertyColumnNotes ||
-			key == snapshot.PropertySpec ||
-			!strings.HasPrefix(key, "tidewater.") && !(strings.HasPrefix(key, "write.") && strings.HasSuffix(key, ".path")) {
+	properties := snapshot.UserProperties(like)
+	properties[snapshot.PropertyOffsets] = snapshot.Offsets{Owner: t.Config.Owner}.String()
+	for _, key := range []string{snapshot.PropertyUpsert, snapshot.PropertySettings, snapshot.PropertyKeyLayouts, snapshot.PropertyColumnNotes,
+		snapshot.PropertySpec, catalog.PropertyEdited} {
+		if value, set := like.Properties()[key]; set {
 			properties[key] = value
 		}
 	}

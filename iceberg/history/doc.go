@@ -8,6 +8,7 @@
 //	  with one row per key       it returns to an earlier snapshot         upsert_rollback.go
 //	  in an external catalog     it goes back without an operator          external.go
 //	a past time, or a mount      a new table gets copies of its files      inherit.go, layers.go
+//	  before a rebuild           the copies are of the replaced table      rebuilt.go
 //	a user has rolled it back    it stops until an operator chooses        resolve.go
 //
 // Invariants:

@@ -230,6 +230,10 @@ func (h *tableInheritor) setAside(ctx context.Context, k tableKind, origin *Orig
 		return nil, nil, err
 	}
 	if old != nil {
+		// Until the switch of a rebuild is complete, the dead letters may be those of the replaced table.
+		if err := old.CompleteSwitch(ctx); err != nil {
+			return nil, nil, err
+		}
 		replace, err := outdated(ctx, old)
 		if err == nil && !replace && k == rowsTable {
 			replace, err = h.passesMissingLetters(ctx, old)
@@ -317,6 +321,8 @@ func (h *tableInheritor) begin(ctx context.Context, k tableKind, into, like *sna
 		if like == nil && err == nil && k == rowsTable {
 			into.Config.Log.Warn("the topic's origin has no table; the new table gets only the records of the log", "table", into.Config.Ident.String())
 		}
+	} else if like != nil {
+		like, err = h.modelFor(ctx, k, like)
 	}
 	if like == nil || err != nil {
 		return err

@@ -155,7 +155,10 @@ func (o *Origin) table(ctx context.Context, cfg *snapshot.Config, k tableKind) (
 			found, nearest = t, max(nearest, base)
 		}
 	}
-	return found, nil
+	if found == nil {
+		return nil, nil
+	}
+	return o.beforeRebuilds(ctx, found)
 }
 
 // descent returns Base and Pasts of a topic's forks. A partition that was added later has neither.
@@ -188,6 +191,9 @@ func (h *tableInheritor) outdated(ctx context.Context, t *snapshot.Table) (bool,
 	// After an earlier restore, the table may have other records at the same offsets.
 	if lost || aborted || t.Offsets.Owner.Incarnation > pasts[0].Source {
 		return true, nil
+	}
+	if then, err := h.own().beforeRebuilds(ctx, t); err != nil || then != t {
+		return err == nil, err
 	}
 	u, err := undoAll(ctx, t, pasts)
 	return len(u.before) > 0, err

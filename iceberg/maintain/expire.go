@@ -66,7 +66,8 @@ func (mt *Maintainer) remove(ctx context.Context, t *snapshot.Table, x expiry) e
 	// After the commit the table no longer says which files these snapshots had, so list them before.
 	var gone map[string]bool
 	var err error
-	if !mt.tables.Config.External {
+	keep := mt.tables.Config.External || mt.cfg.KeepExpired
+	if !keep {
 		if gone, err = t.MetadataFiles(ctx, ids); err != nil {
 			return err
 		}
@@ -75,7 +76,7 @@ func (mt *Maintainer) remove(ctx context.Context, t *snapshot.Table, x expiry) e
 		return err
 	}
 	mt.expired += int64(len(ids))
-	if mt.tables.Config.External || !gcEnabled(t.Meta) { // a user may have just set it
+	if keep || !gcEnabled(t.Meta) { // a user may have just set it
 		return nil
 	}
 	// Other snapshots share most of these manifests, also some that were committed in the meantime. So

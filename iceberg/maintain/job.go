@@ -24,6 +24,10 @@ const (
 	// JobReplay moves some of the dead letters that fit to the topic's table (commit/replay.go). While
 	// its report is Running, the caller repeats it with Continue. No committer does this by itself.
 	JobReplay JobKind = "replay"
+	// JobRebuild starts to build the table again from the log (commit/rebuild.go). Its dry run reports
+	// how far that is. JobCancelRebuild ends it.
+	JobRebuild       JobKind = "rebuild"
+	JobCancelRebuild JobKind = "cancel-rebuild"
 )
 
 const (
@@ -55,6 +59,8 @@ type Job struct {
 	Now bool `json:"now,omitempty"`
 	// Continue has JobReplay skip the letters that it has examined since the last job without it.
 	Continue bool `json:"continue,omitempty"`
+	// AcceptLosses has JobRebuild accept the losses that are known now.
+	AcceptLosses bool `json:"accept_losses,omitempty"`
 	// User is who asks for the job, if not an operator. Users share the broker's workers fairly.
 	User string `json:"user,omitempty"`
 }
@@ -62,8 +68,8 @@ type Job struct {
 // Validate returns an error that wraps ErrInvalidJob if the job is unknown or not safe.
 func (j *Job) Validate() error {
 	switch {
-	case !slices.Contains([]JobKind{JobOptimize, JobProgress, JobExpire, JobClean, JobReplay}, j.Kind):
-		return fmt.Errorf("%w: unknown kind %q; want optimize, progress, expire, clean or replay", ErrInvalidJob, j.Kind)
+	case !slices.Contains([]JobKind{JobOptimize, JobProgress, JobExpire, JobClean, JobReplay, JobRebuild, JobCancelRebuild}, j.Kind):
+		return fmt.Errorf("%w: unknown kind %q; want optimize, progress, expire, clean, replay, rebuild or cancel-rebuild", ErrInvalidJob, j.Kind)
 	case j.Kind == JobReplay && j.DryRun:
 		return fmt.Errorf("%w: a replay has no dry run", ErrInvalidJob)
 	case j.Keep < 0 || j.OlderThan != nil && *j.OlderThan < 0:
@@ -95,4 +101,22 @@ type Report struct {
 	Left    int64 `json:"left,omitempty"`
 	// Running is true until an optimization or a replay has ended.
 	Running bool `json:"running"`
+	// Rebuild is set by the jobs about a rebuild.
+	Rebuild *Rebuild `json:"rebuild,omitempty"`
+}
+
+// Rebuild is the state of a table's rebuild.
+type Rebuild struct {
+	Running bool `json:"running"`
+	// Done of Total offsets are in the new table.
+	Done  int64 `json:"done"`
+	Total int64 `json:"total"`
+	// Losses says what the new table would lose, as far as no operator has accepted that. A rebuild
+	// with losses does not start or switch. Accepted has those that this job has accepted.
+	Losses   []string `json:"losses,omitempty"`
+	Accepted []string `json:"accepted,omitempty"`
+	// Failure says why the rebuild is stuck, or is empty.
+	Failure string `json:"failure,omitempty"`
+	// Replaced is the name that the last complete rebuild has given the old table, or empty.
+	Replaced string `json:"replaced,omitempty"`
 }

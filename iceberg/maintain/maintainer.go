@@ -24,6 +24,8 @@ type Config struct {
 	// how large a merged file gets (default 128 MiB); files of half that size are never merged again.
 	MergeFiles int
 	MergeBytes int64
+	// KeepExpired leaves the files of expired snapshots to a later JobClean.
+	KeepExpired bool
 	// OtherFolders returns the folders of the catalog's other tables (tablefs.Folder). It is called
 	// before orphans or the files of expired snapshots are deleted. Nil: no other table has the same
 	// folder.

@@ -35,6 +35,8 @@ type Config struct {
 	// topic owner, whose table has that name, does not need it (zero: there is none). It is
 	// called before a table is made, or another topic's is renamed. Nil: no table is renamed.
 	MayHave func(ctx context.Context, table catalog.Ident, owner record.TopicID) error
+	// Point is server.Server.PointTable. Nil: the table cannot be rebuilt.
+	Point func(ctx context.Context, ident catalog.Ident, topicID, from, to string) error
 
 	Now func() time.Time
 	// Random returns 64 random bits; for snapshot ids and names.

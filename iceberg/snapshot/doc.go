@@ -9,6 +9,7 @@
 //	Table.Child  takes any manifests, as a merge or a copy needs             manifests.go, summary.go
 //
 // properties.go names what Tidewater stores in a table. docs/formats/table.md has the formats.
+// switch.go replaces both tables by those of a rebuild.
 //
 // Invariants:
 //   - A table's Offsets are one property, set in the same commit as the files. A snapshot is "ours"

@@ -62,7 +62,7 @@ var substitutes = map[string]string{
 }
 
 // newTable ends the remedy for what an existing table cannot change.
-const newTable = "drop the table, which the broker then makes again from the log"
+const newTable = "run 'tidewater table rebuild'"
 
 type checker struct {
 	*scan.Table

@@ -69,7 +69,7 @@ func icebergProperties() []Definition {
 			named("tidewater.iceberg.partition.spec", "", Medium,
 				"How the table is partitioned: a comma-separated list of columns or of identity, year, month, day, hour (column), "+
 					"bucket, truncate (number, column). An empty value means no partitioning. "+
-"A change applies to new files.").
+					"A change applies to new files.").
 			alias("redpanda.iceberg.partition.spec"),
 		millis(targetLagMsMin, func(s *Settings, d time.Duration) { s.Iceberg.TargetLag = d }).
 			named(TargetLag, "900000", Medium,

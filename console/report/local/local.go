@@ -55,7 +55,7 @@ func (b *Broker) Partitions(topic string) (all []report.Partition) {
 				continue
 			}
 			if _, ledAndTiered := tiered[id]; ledAndTiered && hasTable() {
-				end, _ := b.Tables.Pin(id)
+				end, _ := b.Tables.End(id)
 				p.HasTable, p.TableEnd = true, int64(end)
 			}
 			all = append(all, p)

@@ -1,0 +1,117 @@
+package commit
+
+import (
+	"context"
+	"errors"
+
+	"github.com/google/uuid"
+
+	"tidewater/iceberg/snapshot"
+	"tidewater/internal/record"
+)
+
+// comparisonsMax is how often the old table is read before it counts as unreadable. A snapshot can
+// expire while it is read.
+const comparisonsMax = 3
+
+// tableBuild fills the new tables of one rebuild. Its work shares no state with the topic's rounds.
+type tableBuild struct {
+	id   string
+	next *Committer
+	// old has the offsets at which next stops. Each plan replaces it.
+	old *oldTables
+
+	// done of total offsets are in the new table. moved: the last round has made progress. complete:
+	// it has ended without an error.
+	done, total     int64
+	moved, complete bool
+	// compared is the new table whose comparison has found losses. unread counts failed comparisons.
+	compared uuid.UUID
+	losses   []rebuildLoss
+	unread   int
+	// near: the tables were compared, and a later round has reached old again.
+	near bool
+}
+
+func newTableBuild(cfg Config, id string) (_ *tableBuild, err error) {
+	b, bucketEnd := &tableBuild{id: id}, cfg.BucketEnd
+	cfg.Ident = snapshot.RebuildIdent(cfg.Ident, id)
+	// The new table has no history, and is never replaced itself.
+	cfg.Point, cfg.RestoreWindow, cfg.History.Origin, cfg.HasUpsert = nil, nil, nil, nil
+	// Right after the switch the table has two names. A former committer that still writes to this one
+	// must not delete files of the other.
+	cfg.Maintain.KeepExpired = true
+	cfg.BucketEnd = func(id record.PartitionID) record.Offset {
+		if b.next.tables.Main.Meta == nil {
+			return bucketEnd(id) // any record may bring the columns of the partition spec
+		}
+		return min(bucketEnd(id), b.old.Main.Offsets.Marks[id.Partition].End)
+	}
+	if b.next, err = New(cfg); err != nil {
+		return nil, err
+	}
+	return b, nil
+}
+
+func (b *tableBuild) reached() bool { return b.complete && b.done == b.total }
+
+// isCompared is false again if a user has dropped the new table, and it has been created again.
+func (b *tableBuild) isCompared() bool { return b.compared == b.next.tables.Main.Meta.TableUUID() }
+
+// work does one round. The first one that reaches the old table is followed by the comparison.
+func (b *tableBuild) work(ctx context.Context) error {
+	b.near = false
+	if err := b.round(ctx); err != nil || !b.reached() {
+		return err
+	}
+	if b.near = b.isCompared(); b.near {
+		return nil
+	}
+	losses, err := b.old.compare(ctx, b.next.tables)
+	// A rebuild also repairs a table with damaged files, if the operator accepts the risk.
+	if errors.Is(err, errOldUnread) && !snapshot.Passing(ctx, err) {
+		if b.unread++; b.unread >= comparisonsMax {
+			losses, err = []rebuildLoss{{"unread", "rows may be lost or return: " + err.Error()}}, nil
+		}
+	}
+	for i := range losses {
+		losses[i].key += "-" + b.id // a rebuild that begins again with other types may lose other rows
+	}
+	if err == nil {
+		b.compared, b.losses = b.next.tables.Main.Meta.TableUUID(), losses
+	}
+	return err
+}
+
+// round moves the new table towards the offsets of the old one, and counts how far it is.
+func (b *tableBuild) round(ctx context.Context) error {
+	goal := b.old.Main.Offsets.Marks
+	// The old table may end inside a transaction. It has passed only those whose markers are uploaded.
+	b.next.uploaded = map[int32]record.Offset{}
+	for p, m := range goal {
+		b.next.uploaded[p] = m.End
+	}
+	b.next.ready = b.next.ready && b.complete // after a panic, too
+	b.complete = false
+	round, err := b.next.RunOnce(ctx)
+	if b.moved = round.Moved || round.Behind; err != nil {
+		return err
+	}
+	if !b.next.ready && !b.moved {
+		return errNoValues
+	}
+	var done, total record.Offset
+	for p, old := range goal {
+		m, begun := b.next.tables.Main.Offsets.Marks[p]
+		if !begun {
+			o, err := b.next.cfg.LogOffsets(p)
+			if err != nil {
+				return err
+			}
+			m = snapshot.Mark{Start: o.LogStart, End: o.LogStart}
+		}
+		done, total = done+m.End-m.Start, total+max(old.End, m.End)-m.Start
+	}
+	b.done, b.total, b.complete = int64(done), int64(total), b.next.ready
+	return nil
+}
