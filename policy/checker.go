@@ -168,8 +168,8 @@ func (c *Checker) inTurn(ctx context.Context, p *Policy, r Request, masker *mask
 	var memory fair.Share
 	c.memory.Join(&memory, r.Client)
 	defer memory.Leave()
-	w := c.works.Get().(*batchProcessor)
-	if err := w.open(ctx, r.Batch, &memory); err != nil {
+	w, err := c.open(ctx, r.Batch, &memory)
+	if err != nil {
 		return nil, err
 	}
 	size := len(w.reader.Body())
@@ -184,7 +184,6 @@ func (c *Checker) inTurn(ctx context.Context, p *Policy, r Request, masker *mask
 	w.begin(limited, p, c.schemas, masker)
 	w.schemas.access = r.Access
 	var out record.Batch
-	var err error
 	if w.programs, err = c.programs.appendAll(limited, w.programs[:0], p.rules); err == nil {
 		out, err = w.batch(r.Batch)
 	}
@@ -200,11 +199,11 @@ func (c *Checker) inTurn(ctx context.Context, p *Policy, r Request, masker *mask
 	return out, err
 }
 
-// open reserves memory for a batch, and decompresses it.
-func (w *batchProcessor) open(ctx context.Context, b record.Batch, memory *fair.Share) error {
+// open reserves memory for a batch, and decompresses it. It keeps no buffer while it waits.
+func (c *Checker) open(ctx context.Context, b record.Batch, memory *fair.Share) (*batchProcessor, error) {
 	size := len(b) - record.HeaderBytes
 	if size > bodyBytesMax {
-		return errLarge
+		return nil, errLarge
 	}
 	if b.Codec() != record.None {
 		size = min(max(ratioUsual*size, bodyBytesLeast), bodyBytesMax)
@@ -212,15 +211,19 @@ func (w *batchProcessor) open(ctx context.Context, b record.Batch, memory *fair.
 	for {
 		need := int64(memoryFactor * max(size, 1))
 		if n, _ := memory.Take(ctx, need, need); n == 0 {
-			return fmt.Errorf("%w: %w", logio.ErrNotChecked, ctx.Err())
+			return nil, fmt.Errorf("%w: %w", logio.ErrNotChecked, ctx.Err())
 		}
+		w := c.works.Get().(*batchProcessor)
 		switch err := w.reader.Reset(b, size); {
 		case err == nil:
-			return nil
+			return w, nil
 		case !errors.Is(err, record.ErrLarge):
-			return errUnreadable
+			return nil, errUnreadable
 		case size == bodyBytesMax:
-			return errLarge
+			return nil, errLarge
+		}
+		if w.reader.Release(); size <= keptBytesMax {
+			c.works.Put(w)
 		}
 		// Two batches that held memory while they waited for more could wait for each other.
 		memory.Add(-need)

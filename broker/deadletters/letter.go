@@ -172,6 +172,7 @@ func (d *delivery) decompress(ctx context.Context, r *record.Reader, b record.Ba
 		}
 	}
 	if d.turn == nil {
+		*r = record.Reader{} // keeps no buffer while it waits
 		if d.turn = d.w.large.Reserve(ctx, fair.Client{User: string(d.user.Principal)}, 1); d.turn == nil {
 			return errNoTurn
 		}

@@ -155,7 +155,7 @@ func after(at int, n int64, end int) int {
 // LargeHeads is Heads for a batch whose body has more than PromptBytes, or may have.
 func (r *Reader) LargeHeads(b Batch) iter.Seq[*Record] {
 	return func(yield func(*Record) bool) {
-		r.batch, r.left, r.body = b, 0, nil
+		*r = Reader{batch: b} // keeps no buffer, because stream may wait
 		if r.err = r.stream(yield); r.err != nil {
 			r.err = fmt.Errorf("batch at offset %d: %w", b.BaseOffset(), r.err)
 		}

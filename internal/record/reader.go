@@ -66,6 +66,7 @@ func (r *Reader) borrow(b Batch) (done func()) {
 	if !errors.Is(r.Reset(b, PromptBytes), ErrLarge) {
 		return func() {}
 	}
+	*r = Reader{batch: b} // keeps no buffer while it waits
 	body, release, err := b.whole()
 	if err != nil {
 		r.err = fmt.Errorf("batch at offset %d: %w", b.BaseOffset(), err)

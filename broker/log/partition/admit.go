@@ -124,7 +124,9 @@ func (a *admission) recompressed() bool {
 func (a *admission) read(reader *record.Reader, body []byte, heads iter.Seq[*record.Record]) error {
 	// Nearly all batches pass as a whole. Only of others the records are read one by one, to name those
 	// that the topic does not accept.
-	if all, ok := reader.Extent(); ok && body != nil && a.accepts(all) {
+	if body == nil {
+		a.readEach(heads)
+	} else if all, ok := reader.Extent(); ok && a.accepts(all) {
 		a.newest = all.Newest
 	} else {
 		a.readEach(heads)

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+	"weak"
 
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/logio"
@@ -224,6 +225,40 @@ func TestManyLargeBodiesTakeTheMemoryOfOne(t *testing.T) {
 	if highest > 600<<20 {
 		t.Errorf("12 batches of %d bytes took %d MiB", len(batch), highest>>20)
 	}
+}
+
+// Any number of batches can wait for a turn, so none of them may keep a buffer.
+func TestWaitingBatchesKeepNoBuffer(t *testing.T) {
+	batch, settings := makeBatch(t, record.Builder{Codec: record.Gzip}, 1_700_000_000_000, 1, record.PromptBytes), testSettings()
+	synctest.Test(t, func(t *testing.T) {
+		b := NewBudget(1<<30, 1)
+		var used weak.Pointer[record.Reader]
+		b.decompressionLimiter.readers.New = func() any {
+			reader := new(record.Reader)
+			used = weak.Make(reader)
+			return reader
+		}
+		var others fair.Share
+		b.decompressionLimiter.large.Join(&others, fair.Client{User: "another"})
+		if !others.TryTake(largeDecompressionsMax) {
+			t.Fatal("no places")
+		}
+		done := make(chan error, 1)
+		go func() {
+			_, err := admit(logio.AppendRequest{Batch: batch}, &settings, b, 1_700_000_000_000)
+			done <- err
+		}()
+		synctest.Wait()
+		runtime.GC()
+		runtime.GC() // a sync.Pool keeps its content for one collection
+		if used.Value() != nil {
+			t.Error("the waiting batch keeps its Reader")
+		}
+		others.Leave()
+		if err := <-done; err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 // Small bodies do not wait for large ones, and large ones wait for each other.

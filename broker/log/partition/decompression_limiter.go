@@ -42,24 +42,36 @@ type contentReader func(r *record.Reader, body []byte, heads iter.Seq[*record.Re
 // open decompresses the batch of an append, and calls read once.
 func (b *Budget) open(r logio.AppendRequest, read contentReader) error {
 	o := &b.decompressionLimiter
-	reader := o.readers.Get().(*record.Reader)
-	defer o.readers.Put(reader)
 	var err error
+	// A batch has a Reader of the pool only during its turn. Any number of batches can wait, and
+	// each would keep a buffer.
 	small := func() {
-		if err = reader.Reset(r.Batch, record.PromptBytes); !errors.Is(err, record.ErrLarge) {
-			err = read(reader, reader.Body(), reader.HeadsLeft())
-		}
+		reader := o.readers.Get().(*record.Reader)
+		err = readSmall(reader, r.Batch, read)
+		reader.Release()
+		o.readers.Put(reader)
 	}
 	switch {
-	case r.Batch.Codec() == record.None, r.Internal: // the broker's own batches may come from a loop that must not wait
+	case r.Batch.Codec() == record.None: // needs no buffer, and read may wait for a compressor
+		err = readSmall(new(record.Reader), r.Batch, read)
+	case r.Internal: // the broker's own batches may come from a loop that must not wait
 		small()
 	default:
 		inTurn(o.small, r.Client, small)
 	}
 	if errors.Is(err, record.ErrLarge) {
+		reader := new(record.Reader)
 		inTurn(o.large, r.Client, func() { err = read(reader, nil, reader.LargeHeads(r.Batch)) })
 	}
 	return err
+}
+
+// readSmall calls read, or returns record.ErrLarge if the body exceeds record.PromptBytes.
+func readSmall(reader *record.Reader, b record.Batch, read contentReader) error {
+	if err := reader.Reset(b, record.PromptBytes); errors.Is(err, record.ErrLarge) {
+		return err
+	}
+	return read(reader, reader.Body(), reader.HeadsLeft())
 }
 
 // inTurn calls work when the client has a place.
