@@ -158,3 +158,22 @@ func TestSearchByTimeEndsWithItsClient(t *testing.T) {
 		t.Fatal("the search goes on after its client has gone")
 	}
 }
+
+// A small batch must not keep a large frame in memory. A batch that fills its frame is not copied.
+func TestSmallBatchesDoNotKeepTheirFrame(t *testing.T) {
+	const headerBytes = 1000
+	for size, wantView := range map[int]bool{69: false, 60_000: true} {
+		whole := append(make([]byte, headerBytes), emptyPartitions(1)...)
+		binary.BigEndian.PutUint32(whole[len(whole)-4:], uint32(size))
+		whole = append(whole, make([]byte, size)...)
+		w := frame{whole: whole}.walk()
+		w.take(headerBytes)
+		call, err := walkProduce(8, w)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if view := &call.parts[0].records[0] == &whole[len(whole)-size]; view != wantView {
+			t.Errorf("batch of %d bytes is a view: %v, want %v", size, view, wantView)
+		}
+	}
+}

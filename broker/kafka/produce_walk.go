@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"bytes"
 	"time"
 
 	"tidewater/internal/logio"
@@ -37,7 +38,7 @@ func walkProduce(version int16, w walker) (*produceCall, error) {
 		t.parts = w.array(flexible, 5)
 		for range t.parts {
 			p := producedPartition{partition: w.int32(), base: -1, appendTime: -1, logStart: -1}
-			p.records = w.bytes(flexible)
+			p.records = detach(w.bytes(flexible), w.wholeBytes)
 			w.tags(flexible)
 			if named.add(len(p.records)); w.bad || named.tooMany() {
 				return nil, errMalformed
@@ -56,6 +57,16 @@ func walkProduce(version int16, w walker) (*produceCall, error) {
 	}
 	call.markRepeated()
 	return call, nil
+}
+
+// detach copies a batch out of its frame, unless it is nearly all of that frame. The log counts
+// only the bytes of a batch, but a view would keep the whole frame in memory. The batches of a
+// large request have their own memory, and wholeBytes is 0.
+func detach(batch []byte, wholeBytes int) []byte {
+	if wholeBytes-len(batch) <= len(batch)/8 {
+		return batch
+	}
+	return bytes.Clone(batch)
 }
 
 // entryCounts counts the entries of a Produce request. A partition without records takes 8 bytes in

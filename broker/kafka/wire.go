@@ -12,6 +12,8 @@ type walker struct {
 	b    []byte
 	late *produceReader // nil if b has everything
 	bad  bool
+	// wholeBytes is the size of the frame that b is a part of, 0 for a late one.
+	wholeBytes int
 }
 
 // fieldsBytes is how much of a late request is read ahead. Usually it covers all fields between two
@@ -19,7 +21,7 @@ type walker struct {
 const fieldsBytes = 32
 
 // walk returns a walker at the start of a frame. From then on the frame belongs to it.
-func (f frame) walk() walker { return walker{b: f.whole, late: f.late} }
+func (f frame) walk() walker { return walker{b: f.whole, late: f.late, wholeBytes: len(f.whole)} }
 
 // left returns how many bytes were not read yet.
 func (w *walker) left() int {

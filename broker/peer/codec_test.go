@@ -270,3 +270,17 @@ func FuzzParts(f *testing.F) {
 		}
 	}))
 }
+
+// A small entry that stays in the log must not keep the large one before it in memory.
+func TestEntriesShareNoBuffer(t *testing.T) {
+	f := metas{messages: make([]multiraft.Message, 1), sizes: []int{1000, 0, 69}}
+	f.messages[0].Entries = make([]raftpb.Entry, len(f.sizes))
+	var buffers []int
+	err := f.fill(func(n int) ([]byte, error) {
+		buffers = append(buffers, n)
+		return make([]byte, n), nil
+	})
+	if want := []int{1000, 69}; err != nil || !reflect.DeepEqual(buffers, want) {
+		t.Errorf("buffers of %v bytes, want %v: %v", buffers, want, err)
+	}
+}

@@ -321,8 +321,8 @@ func (c *conn) readBytes(b []byte, n int) ([]byte, error) {
 	return b, nil
 }
 
-// readMessages reads Raft messages, each into a buffer of its own. It passes them on when the frame
-// is complete and its checksum is right.
+// readMessages reads Raft messages, each entry into its own buffer. It passes them on when the
+// frame is complete and its checksum is right.
 func (c *conn) readMessages(h header, sum uint32) error {
 	// The payload is the length of the metadata, the metadata of all messages, and then the bytes of
 	// their entries and snapshots.

@@ -20,7 +20,7 @@
 //   - Messages of a link arrive in order or not at all. After a reconnect, messages of the old
 //     connection may still arrive late. All MsgApp of a group use the same link.
 //   - The bytes of an entry are written from the buffer of the Raft log. The receiver reads each
-//     message into a buffer of its own and keeps it: buffers are not pooled, so a group never holds
+//     entry into a buffer of its own and keeps it: buffers are not pooled, so a group never holds
 //     the memory of another one.
 //   - Send never waits. Queues are bounded by bytes and messages. A message without space or
 //     connection is dropped and counted, and Raft sends it again.

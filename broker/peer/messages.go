@@ -203,43 +203,27 @@ func (r *metaReader) size(out *metas, dataMax int) error {
 	return nil
 }
 
-// fill sets the bytes of the messages. It calls take once for each message that has any, and take
-// returns n bytes that do not change. So no message keeps the bytes of another one in memory:
-// groups release their entries at different times.
+// fill sets the bytes of the messages. It calls take once for each entry or snapshot that has any,
+// and take returns n bytes that do not change. So no entry keeps the bytes of another one in
+// memory: a log counts and releases its entries one by one.
 func (f *metas) fill(take func(n int) ([]byte, error)) error {
 	sizes := f.sizes
+	var err error
+	next := func() (data []byte) {
+		if sizes[0] > 0 && err == nil {
+			data, err = take(sizes[0])
+		}
+		sizes = sizes[1:]
+		return data
+	}
 	for i := range f.messages {
 		m := &f.messages[i]
-		n := len(m.Entries)
-		if m.Snapshot != nil {
-			n++
-		}
-		total := 0
-		for _, size := range sizes[:n] {
-			total += size
-		}
-		var data []byte
-		if total > 0 {
-			var err error
-			if data, err = take(total); err != nil {
-				return err
-			}
-		}
 		for k := range m.Entries {
-			m.Entries[k].Data, data = cut(data, sizes[k])
+			m.Entries[k].Data = next()
 		}
 		if m.Snapshot != nil {
-			m.Snapshot.Data, _ = cut(data, sizes[n-1])
+			m.Snapshot.Data = next()
 		}
-		sizes = sizes[n:]
 	}
-	return nil
-}
-
-// cut splits off the first n bytes. An append to them cannot overwrite the rest.
-func cut(b []byte, n int) (head, rest []byte) {
-	if n == 0 {
-		return nil, b
-	}
-	return b[:n:n], b[n:]
+	return err
 }
