@@ -3,6 +3,7 @@ package journal
 import (
 	"encoding/hex"
 	"fmt"
+	"slices"
 
 	"go.etcd.io/raft/v3/raftpb"
 
@@ -257,19 +258,10 @@ func (l *entryLog) apply(f *frame) {
 	}
 	clear(l.entries[keep:])
 	l.entries = append(l.entries[:keep], f.entries...)
-	// The data still lies in the scanner's window, which is reused. Copy the data of all new entries
-	// into one allocation.
-	size := 0
-	for i := range f.entries {
-		size += len(f.entries[i].Data)
-	}
-	data := make([]byte, 0, size)
+	// The data still lies in the scanner's window, which is reused. Each entry gets its own copy, so
+	// that it keeps no other entry in memory.
 	for i := keep; i < len(l.entries); i++ {
-		if e := &l.entries[i]; e.Data != nil {
-			from := len(data)
-			data = append(data, e.Data...)
-			e.Data = data[from:len(data):len(data)]
-		}
+		l.entries[i].Data = slices.Clone(l.entries[i].Data)
 	}
 }
 
