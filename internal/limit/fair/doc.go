@@ -2,7 +2,7 @@
 // address or one user can use nearly all of it while no other client needs it, and can never keep
 // others out.
 //
-// Four rules do this:
+// Five rules do this:
 //
 //   - Headroom. An address or a user gets more only while it holds at most seven times what is free
 //     (moreFactor). One greedy client stops at seven eighths, and each further one leaves an eighth
@@ -15,6 +15,8 @@
 //     turn of each other client at most.
 //   - Own part. Config.Own is granted to each connection in any case. The total can pass the limit
 //     by as much. Config.OwnSharesMax limits how often one user gets it.
+//   - Overdraft. Share.Add and large grants let one client fill the limit in spite of the headroom.
+//     With Config.Overdraft, clients that hold little are served even then.
 //   - Reserve. Only administrators use the last part of the limit, and they do not queue behind
 //     others.
 //

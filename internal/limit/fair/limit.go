@@ -22,6 +22,9 @@ const (
 	newFactor   = 127
 	// A client that holds less than one part in modestShare of the limit may pass the soft limit.
 	modestShare = 32
+	// The overdraft is one part in overdraftShare of the limit. It serves an owner up to one part in
+	// overdraftOwnerShare, so one owner cannot use it up.
+	overdraftShare, overdraftOwnerShare = 8, 16
 	// passedMax is how many of those that may not get more yet are passed over when something is
 	// released. The others look for themselves, at the latest after lookMax.
 	passedMax = 64
@@ -42,6 +45,10 @@ type Config struct {
 	// OwnSharesMax ends Own for a user while so many of its other connections hold something. 0 is no
 	// limit, for an Own that is small even when all connections use it.
 	OwnSharesMax int
+	// Overdraft lets each user, or address without a user, hold a sixteenth of Max although others have
+	// filled the limit. These grants add up to at most an eighth of Max. It is for pools of bytes, not
+	// for turns or counts that must be exact.
+	Overdraft bool
 	// Pressed is called again and again by each client that waits. It can make others release what they
 	// hold. Nil does nothing.
 	Pressed func()
@@ -55,13 +62,14 @@ type Config struct {
 type Limit struct {
 	cfg Config
 
-	mu      sync.Mutex
-	used    int64
-	softMax int64
-	parties map[accountKey]*account
-	owners  int // those that hold something; see Share.owner
-	waiting queue
-	turn    int64 // the tag of the newest waiter that was served
+	mu        sync.Mutex
+	used      int64
+	overdrawn int64 // the part of used that came from the overdraft
+	softMax   int64
+	parties   map[accountKey]*account
+	owners    int // those that hold something; see Share.owner
+	waiting   queue
+	turn      int64 // the tag of the newest waiter that was served
 }
 
 // Client says whose a Share is.
@@ -96,11 +104,12 @@ type account struct {
 
 // Share is what one connection holds of a Limit. Join makes it, Leave ends it.
 type Share struct {
-	limit   *Limit
-	client  Client
-	address *account
-	user    *account // nil while the user is unknown
-	used    int64
+	limit     *Limit
+	client    Client
+	address   *account
+	user      *account // nil while the user is unknown
+	used      int64
+	overdrawn int64 // the part of used that came from the overdraft
 }
 
 // New returns a limit.
@@ -164,12 +173,13 @@ func (s *Share) Is(c Client) {
 	l := s.limit
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	used := s.used
+	used, overdrawn := s.used, s.overdrawn
 	s.add(-used)
 	s.close()
 	s.client = c
 	s.open()
 	s.add(used)
+	s.addOverdrawn(overdrawn)
 }
 
 // Limit returns what s is a share of.
@@ -298,20 +308,41 @@ func (l *Limit) grant(s *Share, want, least int64) int64 {
 			ofAddress = newFactor
 		}
 		if s.address.used > ofAddress*free || s.user != nil && s.user.used > factor*free {
-			return 0
+			return l.grantOverdraft(s, want, least)
 		}
 	}
 	if free <= 0 {
-		return 0
+		return l.grantOverdraft(s, want, least)
 	}
 	n := min(want, max(min(free, l.softMax-l.used)/2, least))
 	s.add(n)
 	return n
 }
 
+// grantOverdraft is grant for a full limit. It ignores how much others hold, because Add and a
+// large last grant let one owner hold any amount.
+func (l *Limit) grantOverdraft(s *Share, want, least int64) int64 {
+	room := min(l.cfg.Max/overdraftOwnerShare-s.owner().owned, l.cfg.Max/overdraftShare-l.overdrawn)
+	if !l.cfg.Overdraft || least > room {
+		return 0
+	}
+	n := min(want, max(min(room, l.softMax-l.used)/4, least)) // leaves most for other connections
+	s.add(n)
+	s.addOverdrawn(n)
+	return n
+}
+
+func (s *Share) addOverdrawn(n int64) {
+	s.overdrawn += n
+	s.limit.overdrawn += n
+}
+
 // add changes what s, its address, its user and all hold.
 func (s *Share) add(n int64) {
 	l, a := s.limit, s.owner()
+	if n < 0 { // the overdraft is repaid first, so a connection that is never idle does not keep it
+		s.addOverdrawn(max(n, -s.overdrawn))
+	}
 	a.holding -= one(s.used > 0)
 	l.owners -= one(a.owned > 0)
 	s.used += n
@@ -392,10 +423,11 @@ func (l *Limit) enqueue(w *waiter) {
 // serve grants what was released to those that wait, in the order of their turns.
 func (l *Limit) serve() {
 	var passed []*waiter
-	for len(l.waiting) > 0 && len(passed) < passedMax && l.used < l.cfg.Max {
+	for len(l.waiting) > 0 && len(passed) < passedMax {
 		// Administrators are first in the queue. If one of the others is next and only the reserve is left,
-		// no waiter can get more.
-		if !l.waiting[0].share.client.Admin && l.used >= l.cfg.Max-l.cfg.Reserve {
+		// the limit is full for all waiters.
+		full := l.used >= l.cfg.Max || !l.waiting[0].share.client.Admin && l.used >= l.cfg.Max-l.cfg.Reserve
+		if full && !l.cfg.Overdraft {
 			break
 		}
 		w := heap.Pop(&l.waiting).(*waiter)

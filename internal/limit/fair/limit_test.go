@@ -248,3 +248,29 @@ func BenchmarkTakeAndRelease(b *testing.B) {
 		s.Add(-100)
 	}
 }
+
+// Shows that one user far above the limit keeps no other user out, and that the excess is bounded.
+func TestOverdraft(t *testing.T) {
+	const most = 1600
+	for overdraft, want := range map[bool]int64{false: 0, true: most / overdraftOwnerShare} {
+		l := New(Config{Max: most, Reserve: 100, Overdraft: overdraft})
+		user := func(name string) *Share { return join(l, Client{Address: address(1), User: name}) }
+		user("eve").Add(3 * most)
+		eve, bob := user("eve"), user("bob")
+		fill(10, eve, bob)
+		if eve.Used() != 0 || bob.Used() != want {
+			t.Errorf("eve got %d and bob %d, want 0 and %d", eve.Used(), bob.Used(), want)
+		}
+		bob.Is(bob.client)
+		fill(10, user("a"), user("b"), user("c"))
+		if got := l.Used() - 3*most; got != 2*want {
+			t.Errorf("the others got %d, want %d", got, 2*want)
+		}
+		w := &waiter{share: user("d"), want: 10, least: 10, served: make(chan struct{})}
+		l.enqueue(w)
+		bob.Leave()
+		if (w.got > 0) != overdraft {
+			t.Errorf("overdraft %v: a waiter got %d after a release", overdraft, w.got)
+		}
+	}
+}
