@@ -149,7 +149,7 @@ type Console struct {
 func New(cfg Config) *Console {
 	c := &Console{cfg: cfg, path: pathOf(cfg.URL), mux: http.NewServeMux(), sessions: newSessions(time.Now),
 		visits: fair.New(fair.Config{Max: visitsMax}), formToken: rand.Text()}
-	c.memory = cfg.Memory.Limit(memory.Console, fair.Config{})
+	c.memory = cfg.Memory.Limit(memory.Console, fair.Config{Overdraft: true})
 	c.tableReads = fair.New(fair.Config{Max: tableReadsMax})
 	c.queries = fair.NewTurns(queriesMax, queriesPerPersonMax)
 	c.exchanges = fair.New(fair.Config{Max: exchangesMax})

@@ -87,7 +87,7 @@ func NewChecker(cfg Config) *Checker {
 	cfg.Memory.Track(memory.CompiledRules, programs.known.Bytes)
 	cfg.Memory.Shrinkable(memory.CompiledRules, programs.resize)
 	// Usual batches fit into Own, and never wait for memory.
-	pool := cfg.Memory.Limit(memory.Policies, fair.Config{Own: memoryFactor * 4 * bodyBytesLeast})
+	pool := cfg.Memory.Limit(memory.Policies, fair.Config{Own: memoryFactor * 4 * bodyBytesLeast, Overdraft: true})
 	perUser := max(pool.Max()/unreservedBytes, 2)
 	// One address always leaves a turn to the other addresses of its user.
 	perAddress := min(int64(max(runtime.GOMAXPROCS(0)/2, 1)), perUser-1)

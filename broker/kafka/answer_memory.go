@@ -48,6 +48,8 @@ func (s *Server) answerEstimate(x *exchange) int {
 		n = len(m.Topics) * answerResourceBytes / 2
 	case *kmsg.FindCoordinatorRequest:
 		n = len(m.CoordinatorKeys) * answerNameBytes
+	case *kmsg.JoinGroupRequest, *kmsg.SyncGroupRequest:
+		return 0 // they can wait for minutes; storedBytes counts their answers afterwards
 	case *kmsg.EnvelopeRequest:
 		n = answerBytes
 	default:

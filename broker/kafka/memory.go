@@ -56,7 +56,8 @@ var errOverload = errors.New("requests take too much memory together, and this c
 
 func newLimits(cfg *Config, pressed func()) limits {
 	bytes := func(pool memory.Pool, own int64) *fair.Limit {
-		return cfg.Memory.Limit(pool, fair.Config{Reserve: cfg.Memory.Size(pool) / reserveShare, Own: own, Pressed: pressed})
+		overdraft := pool != memory.ConnectionBuffers // no request waits for that pool
+		return cfg.Memory.Limit(pool, fair.Config{Reserve: cfg.Memory.Size(pool) / reserveShare, Own: own, Overdraft: overdraft, Pressed: pressed})
 	}
 	return limits{
 		large:    bytes(memory.Requests, 0),

@@ -19,7 +19,7 @@ type requestMemory struct {
 
 func newMemory(pools *memory.Budget) *requestMemory {
 	const unlimited = 1 << 40 // the pool limits the sum
-	all := pools.Limit(memory.Registry, fair.Config{})
+	all := pools.Limit(memory.Registry, fair.Config{Overdraft: true})
 	return &requestMemory{all, fair.NewTurns(unlimited, all.Max()/2)}
 }
 

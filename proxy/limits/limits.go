@@ -55,7 +55,7 @@ type Memory struct {
 // NewMemory returns the limit for the proxy's pool.
 func NewMemory(pools *memory.Budget) *Memory {
 	perClient := pools.Size(memory.Proxy) / 4
-	return &Memory{pools.Limit(memory.Proxy, fair.Config{}).PerClient(perClient), perClient}
+	return &Memory{pools.Limit(memory.Proxy, fair.Config{Overdraft: true}).PerClient(perClient), perClient}
 }
 
 // Reserve waits for memory. The caller calls Release. The result is nil for up to FreeBytes. It
