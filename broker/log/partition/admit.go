@@ -27,7 +27,7 @@ func admit(r logio.AppendRequest, s *topicconfig.Settings, budget *Budget, nowMs
 	}
 	a := newAdmission(r, s, nowMs)
 	if r.Refusal == nil && a.needed() {
-		if err := budget.open(r, a.read); err != nil {
+		if err := budget.open(r, a.recompressed(), a.read); err != nil {
 			return nil, err
 		}
 		b = a.batch

@@ -238,11 +238,7 @@ func TestWaitingBatchesKeepNoBuffer(t *testing.T) {
 			used = weak.Make(reader)
 			return reader
 		}
-		var others fair.Share
-		b.decompressionLimiter.large.Join(&others, fair.Client{User: "another"})
-		if !others.TryTake(largeDecompressionsMax) {
-			t.Fatal("no places")
-		}
+		others := b.decompressionLimiter.large.Reserve(t.Context(), fair.Client{}, largeDecompressionsMax)
 		done := make(chan error, 1)
 		go func() {
 			_, err := admit(logio.AppendRequest{Batch: batch}, &settings, b, 1_700_000_000_000)
@@ -254,7 +250,7 @@ func TestWaitingBatchesKeepNoBuffer(t *testing.T) {
 		if used.Value() != nil {
 			t.Error("the waiting batch keeps its Reader")
 		}
-		others.Leave()
+		others.Release()
 		if err := <-done; err != nil {
 			t.Error(err)
 		}
@@ -269,11 +265,7 @@ func TestLargeBodiesTakeTurns(t *testing.T) {
 	small, large, settings := of(1<<20), of(record.PromptBytes), testSettings()
 	synctest.Test(t, func(t *testing.T) {
 		b := NewBudget(1<<30, 1)
-		var others fair.Share
-		b.decompressionLimiter.large.Join(&others, fair.Client{User: "another"})
-		if !others.TryTake(largeDecompressionsMax) {
-			t.Fatal("no places")
-		}
+		others := b.decompressionLimiter.large.Reserve(t.Context(), fair.Client{}, largeDecompressionsMax)
 		done := make(chan error, 1)
 		go func() {
 			_, err := admit(large, &settings, b, 1_700_000_000_000)
@@ -286,8 +278,24 @@ func TestLargeBodiesTakeTurns(t *testing.T) {
 		if len(done) > 0 {
 			t.Error("more large bodies are read at a time than there are places")
 		}
-		others.Leave()
+		others.Release()
 		if err := <-done; err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestSlowBatchesOfOneUserLeaveATurn(t *testing.T) {
+	batch, settings := makeBatch(t, record.Builder{Codec: record.Gzip}, 1_700_000_000_000, 1, record.PromptBytes), testSettings()
+	synctest.Test(t, func(t *testing.T) {
+		b := NewBudget(1<<30, 1)
+		for range 2 * runtime.GOMAXPROCS(0) {
+			for _, turns := range []*fair.Capped{b.decompressionLimiter.small, b.decompressionLimiter.large} {
+				go turns.Do(t.Context(), fair.Client{User: "mallory"}, func() { <-t.Context().Done() })
+			}
+		}
+		synctest.Wait()
+		if _, err := admit(logio.AppendRequest{Batch: batch, Client: fair.Client{User: "alice"}}, &settings, b, 1_700_000_000_000); err != nil {
 			t.Error(err)
 		}
 	})

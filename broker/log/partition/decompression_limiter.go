@@ -15,22 +15,23 @@ import (
 // decompressionLimiter limits how many batches of clients are decompressed at once, in all
 // partitions of a broker. A batch of 6 kB can hold 190 MB, and any producer can send many of them.
 // Clients take turns, so nobody waits for all batches of another client. Small bodies do not wait
-// for large ones at all.
+// for large ones at all. No client gets all turns, because one batch can take many seconds.
 type decompressionLimiter struct {
-	small *fair.Limit // bodies of up to record.PromptBytes
-	large *fair.Limit
+	small *fair.Capped // bodies of up to record.PromptBytes
+	large *fair.Capped
 	// readers keep their buffers, at most record.PromptBytes for each place in small.
 	readers *sync.Pool
 }
 
-// largeDecompressionsMax is how many large bodies are read at once. Most need little memory, and
-// package record has a limit for those that need more.
+// largeDecompressionsMax is how many large bodies of a client are read at once. Most need little
+// memory, and package record has a limit for those that need more.
 const largeDecompressionsMax = 2
 
 func newDecompressionLimiter() decompressionLimiter {
+	cores := int64(runtime.GOMAXPROCS(0)) // more turns would not be faster
 	return decompressionLimiter{
-		small:   fair.New(fair.Config{Max: int64(runtime.GOMAXPROCS(0))}), // more would not be faster
-		large:   fair.New(fair.Config{Max: largeDecompressionsMax}),
+		small:   fair.NewTurns(cores+1, cores),
+		large:   fair.NewTurns(largeDecompressionsMax+1, largeDecompressionsMax),
 		readers: &sync.Pool{New: func() any { return new(record.Reader) }},
 	}
 }
@@ -39,8 +40,9 @@ func newDecompressionLimiter() decompressionLimiter {
 // too large. Errors of the batch are in the Reader after the loop.
 type contentReader func(r *record.Reader, body []byte, heads iter.Seq[*record.Record]) error
 
-// open decompresses the batch of an append, and calls read once.
-func (b *Budget) open(r logio.AppendRequest, read contentReader) error {
+// open decompresses the batch of an append, and calls read once. If read compresses the records,
+// an uncompressed batch also needs a turn.
+func (b *Budget) open(r logio.AppendRequest, compresses bool, read contentReader) error {
 	o := &b.decompressionLimiter
 	var err error
 	// A batch has a Reader of the pool only during its turn. Any number of batches can wait, and
@@ -52,16 +54,16 @@ func (b *Budget) open(r logio.AppendRequest, read contentReader) error {
 		o.readers.Put(reader)
 	}
 	switch {
-	case r.Batch.Codec() == record.None: // needs no buffer, and read may wait for a compressor
+	case r.Batch.Codec() == record.None && !compresses: // needs no buffer
 		err = readSmall(new(record.Reader), r.Batch, read)
 	case r.Internal: // the broker's own batches may come from a loop that must not wait
 		small()
 	default:
-		inTurn(o.small, r.Client, small)
+		o.small.Do(context.Background(), r.Client, small)
 	}
 	if errors.Is(err, record.ErrLarge) {
 		reader := new(record.Reader)
-		inTurn(o.large, r.Client, func() { err = read(reader, nil, reader.LargeHeads(r.Batch)) })
+		o.large.Do(context.Background(), r.Client, func() { err = read(reader, nil, reader.LargeHeads(r.Batch)) })
 	}
 	return err
 }
@@ -72,13 +74,4 @@ func readSmall(reader *record.Reader, b record.Batch, read contentReader) error 
 		return err
 	}
 	return read(reader, reader.Body(), reader.HeadsLeft())
-}
-
-// inTurn calls work when the client has a place.
-func inTurn(l *fair.Limit, c fair.Client, work func()) {
-	var place fair.Share
-	l.Join(&place, c)
-	defer place.Leave()
-	place.Take(context.Background(), 1, 1)
-	work()
 }
