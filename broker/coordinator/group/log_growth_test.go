@@ -1,0 +1,92 @@
+package group
+
+import (
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"tidewater/internal/logio"
+)
+
+// joinAs joins group g as a static member with long timeouts. It returns nil if the join waits.
+func (w *world) joinAs(instance string) *kmsg.JoinGroupResponse {
+	req := firstJoin("g", 5)
+	req.InstanceID, req.SessionTimeoutMillis, req.RebalanceTimeoutMillis = &instance, 1_800_000, 1_800_000
+	r, _ := w.answerTo(req).(*kmsg.JoinGroupResponse)
+	return r
+}
+
+// largeGroupWorld has a stable group with the static member i, whose record has 300 KiB.
+func largeGroupWorld(t *testing.T) *world {
+	w := limitedWorld(t)
+	j := w.joinAs("i")
+	w.answerTo(&kmsg.SyncGroupRequest{Group: "g", MemberID: j.MemberID, Generation: j.Generation,
+		GroupAssignment: []kmsg.SyncGroupRequestGroupAssignment{{MemberID: j.MemberID, MemberAssignment: make([]byte, 300<<10)}}})
+	return w
+}
+
+// commitOne commits an offset of group o, and returns the code.
+func (w *world) commitOne() int16 {
+	r := w.answerTo(&kmsg.OffsetCommitRequest{Version: 7, Group: "o", Generation: -1,
+		Topics: []kmsg.OffsetCommitRequestTopic{{Topic: "t", Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 5}}}}})
+	return r.(*kmsg.OffsetCommitResponse).Topics[0].Partitions[0].ErrorCode
+}
+
+func TestLogOfFewLargeRecordsIsShortened(t *testing.T) {
+	w := largeGroupWorld(t)
+	for range 60 {
+		w.joinAs("i")
+	}
+	if w.advance(5 * time.Second); w.log.Start == 0 {
+		t.Error("the log is not shortened")
+	}
+}
+
+// The log is shortened during a rebalance, and keeps the last complete generation.
+func TestRebalanceDoesNotBlockRenewal(t *testing.T) {
+	w := largeGroupWorld(t)
+	w.open(4)
+	for range 20 {
+		w.commitOne()
+	}
+	stateAt := w.now
+	load := func() string {
+		next := &world{t: t, log: w.log, now: stateAt}
+		next.open(0)
+		return next.state()
+	}
+	want := load()
+	w.joinAs("other")
+	if w.advance(70 * time.Second); w.log.Start == 0 {
+		t.Error("the log is not shortened")
+	}
+	if load() != want {
+		t.Error("the shortened log has another state")
+	}
+}
+
+// Transactions that overlap and abort keep an offset unstable, and never replace its record.
+func TestAbortedTransactionsDoNotBlockRenewal(t *testing.T) {
+	w := newWorld(t)
+	w.open(4)
+	for range 20 {
+		w.commitOne()
+	}
+	for id := range int64(20) {
+		req := &kmsg.TxnOffsetCommitRequest{Version: 3, Group: "o", ProducerID: id + 1, Generation: -1,
+			Topics: []kmsg.TxnOffsetCommitRequestTopic{{Topic: "t", Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{{Offset: 9}}}}}
+		w.c.SubmitTransactional(Client{}, req, logio.Guard{ID: 1}, func(kmsg.Response) {})
+		w.c.EndTransaction(0, logio.Marker{ProducerID: id}, func(error) {})
+		w.advance(time.Minute)
+	}
+	if w.log.Start == 0 {
+		t.Error("the log is not shortened")
+	}
+	w.open(0)
+	w.c.Each(func(k *core) {
+		if got := k.groups["o"].offsets[topicPartition{"t", 0}].offset; got != 5 {
+			t.Errorf("the offset is %d, want 5", got)
+		}
+	})
+}
