@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"tidewater/internal/logio"
@@ -16,6 +17,9 @@ const (
 	// dead is the length at which a log is shortened, as a multiple of its current records. So each
 	// record that a renewal writes removes at least dead-1 others.
 	dead = 4
+	// shortBytes is the size up to which a log of few records counts as short. Compactor also checks a
+	// log whenever it has grown by this much, since a minute of writes can fill a disk.
+	shortBytes = 16 << 20
 )
 
 // CompactedLog is a log whose start can move.
@@ -31,6 +35,8 @@ type CompactedLog interface {
 type RenewableState interface {
 	// Live returns the approximate number of records that the state needs.
 	Live() int
+	// LiveBytes returns the approximate size of these records.
+	LiveBytes() int64
 	// BeginRenewal starts a renewal. All records up to the current end of the log are to be replaced,
 	// and so are those that the state has queued already.
 	BeginRenewal()
@@ -53,18 +59,44 @@ type Compactor struct {
 	kept   record.Offset // the end of the records that were written again; 0: some are missing
 	due    time.Time
 	looked bool // begin has run before
+
+	bytes       int64        // of the log, without grown
+	bytesBefore int64        // the part of bytes that the renewal removes
+	grown       atomic.Int64 // bytes that were loaded or appended since the last step; any goroutine adds
+}
+
+// urgent reports whether Step has work before Due. It is safe for concurrent use.
+func (p *Compactor) urgent() bool { return p.grown.Load() > shortBytes }
+
+// countedLog adds the size of each committed batch to bytes.
+type countedLog struct {
+	Log
+	bytes *atomic.Int64
+}
+
+// Append implements Log.
+func (l countedLog) Append(r logio.AppendRequest) {
+	size, done := int64(len(r.Batch)), r.Done
+	r.Done = func(res logio.AppendResult) {
+		if res.Err == nil {
+			l.bytes.Add(size)
+		}
+		done(res)
+	}
+	l.Log.Append(r)
 }
 
 // Due returns when Step has work again.
 func (p *Compactor) Due() time.Time { return p.due }
 
 // Step does the work that is due. epoch is the leader epoch in which the state was loaded. A log
-// with at most the given number of records counts as short. Step uses the state only with mu
-// held, and the log only without it. If the log refuses a step, the next call repeats it.
+// with at most the given number of records and shortBytes counts as short. Step uses the state only
+// with mu held, and the log only without it. If the log refuses a step, the next call repeats it.
 func (p *Compactor) Step(now time.Time, log CompactedLog, epoch record.LeaderEpoch, records int, mu sync.Locker, state RenewableState) {
-	if now.Before(p.due) {
+	if now.Before(p.due) && !p.urgent() {
 		return
 	}
+	p.bytes += p.grown.Swap(0)
 	p.due = now.Add(renewEvery)
 	o, err := log.Offsets()
 	if err != nil || o.Epoch != epoch {
@@ -88,11 +120,12 @@ func (p *Compactor) Step(now time.Time, log CompactedLog, epoch record.LeaderEpo
 		p.kept = o.HighWatermark // Renew returns false only after its writes are committed
 	}
 	if done, err := log.Shorten(p.before, p.kept); done && err == nil {
-		*p = Compactor{due: now.Add(lookEvery)}
+		p.bytes -= p.bytesBefore
+		p.before, p.kept, p.looked, p.due = 0, 0, false, now.Add(lookEvery)
 	}
 }
 
-// begin starts a renewal if most records of the log are superseded.
+// begin starts a renewal if most records or bytes of the log are superseded.
 //
 // It also starts one if only the bucket has the start of the log, as after a restore. Otherwise
 // each load would need the bucket. That renewal waits for the second look, so that it does not
@@ -102,11 +135,12 @@ func (p *Compactor) begin(now time.Time, o logio.Offsets, records int, mu sync.L
 	defer mu.Unlock()
 	needsBucket := p.looked && o.LocalLogStart > o.LogStart
 	p.looked = true
-	if !needsBucket && int(o.HighWatermark-o.LogStart) <= max(records, dead*state.Live()) {
+	large := p.bytes > shortBytes && p.bytes > dead*state.LiveBytes()
+	if !needsBucket && !large && int(o.HighWatermark-o.LogStart) <= max(records, dead*state.Live()) {
 		p.due = now.Add(lookEvery)
 		return false
 	}
-	p.before = o.HighWatermark
+	p.before, p.bytesBefore = o.HighWatermark, p.bytes
 	state.BeginRenewal()
 	return true
 }

@@ -36,6 +36,8 @@ func (r *renewing) Shorten(before, kept record.Offset) (done bool, err error) {
 
 func (r *renewing) Live() int { return 10 }
 
+func (r *renewing) LiveBytes() int64 { return 1000 }
+
 // BeginRenewal comes while somebody else writes: that is not below the mark.
 func (r *renewing) BeginRenewal() { r.end += 5 }
 

@@ -33,6 +33,7 @@ type Replay struct {
 	started bool
 	next    record.Offset
 	end     record.Offset // the high watermark when it began
+	bytes   int64         // of the batches that State has taken
 	retry   time.Time
 	failed  string // the last reported error
 	reader  record.Reader
@@ -77,7 +78,7 @@ func (p *Replay) piece(ctx context.Context, log ReadableLog, bytes int, into Sta
 	}
 	res, err := log.Read(ctx, logio.ReadRequest{Offset: p.next, BytesMax: bytes, MinOne: true, CurrentEpoch: -1})
 	if errors.Is(err, logio.ErrOffsetOutOfRange) { // the start of the log has moved past this offset: start again
-		p.started = false
+		p.started, p.bytes = false, 0
 		into.Forget()
 	}
 	if err != nil {
@@ -94,6 +95,7 @@ func (p *Replay) piece(ctx context.Context, log ReadableLog, bytes int, into Sta
 			return false, err
 		}
 		p.next = b.NextOffset()
+		p.bytes += int64(len(b))
 	}
 	return p.next >= p.end, nil
 }

@@ -103,6 +103,7 @@ func (c *Runtime[C]) loadSome(ctx context.Context, s *Shard[C], now time.Time) (
 		c.cfg.Log.Warn(c.cfg.What+" are not loaded yet", "partition", s.partition, "offset", s.load.Next(), "error", err)
 	}
 	if done {
+		s.compactor.grown.Add(s.load.bytes)
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		s.core.Loaded(now)

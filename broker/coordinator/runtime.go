@@ -262,7 +262,7 @@ func (c *Runtime[C]) settle() {
 		c.writes, c.writing = nil, true
 		c.mu.Unlock()
 		for _, w := range writes {
-			w.Write(w.log, w.epoch, func(tell func(now time.Time)) { c.end(w.Shard, 1, tell) })
+			w.Write(countedLog{w.log, &w.compactor.grown}, w.epoch, func(tell func(now time.Time)) { c.end(w.Shard, 1, tell) })
 		}
 		c.mu.Lock()
 		c.writing = false
@@ -300,7 +300,7 @@ func (c *Runtime[C]) end(s *Shard[C], writes int, tell func(now time.Time)) {
 	if s.core.Dropped() && s.flying == 0 && c.shards[s.partition] == s {
 		c.begin(s.partition, s.epoch, s.log)
 	}
-	if len(c.writes)+len(c.begins) > 0 {
+	if len(c.writes)+len(c.begins) > 0 || s.compactor.urgent() {
 		c.signal()
 	}
 	c.mu.Unlock()

@@ -25,6 +25,16 @@ func (c *core) Live() int {
 	return n
 }
 
+// LiveBytes implements coordinator.Core. Records take about as much as the state does in memory,
+// and each repeats the id of its group.
+func (c *core) LiveBytes() (n int64) {
+	for _, g := range c.groups { // a sum
+		n += g.itself.bytes + g.stored.bytes + size(g.id)*int64(len(g.offsets)+g.protocol.live())
+		g.charges(func(m *memoryCharge) { n += m.bytes })
+	}
+	return n
+}
+
 // BeginRenewal implements coordinator.Core.
 func (c *core) BeginRenewal() {
 	c.writes.BeginRenewal()

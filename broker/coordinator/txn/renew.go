@@ -22,6 +22,14 @@ const (
 // Live implements coordinator.Core.
 func (c *core) Live() int { return len(c.txns) }
 
+// LiveBytes implements coordinator.Core.
+func (c *core) LiveBytes() (n int64) {
+	for _, t := range c.txns { // a sum
+		n += t.size()
+	}
+	return n
+}
+
 // BeginRenewal implements coordinator.Core.
 func (c *core) BeginRenewal() { c.writes.BeginRenewal() }
 
