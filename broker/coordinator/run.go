@@ -72,6 +72,8 @@ func (c *Runtime[C]) led() []*Shard[C] {
 func (c *Runtime[C]) stepShard(ctx context.Context, s *Shard[C], now time.Time) time.Time {
 	c.mu.Lock()
 	dropped, loading := s.core.Dropped(), s.core.Loading()
+	reads := s.reads
+	s.reads = nil
 	c.mu.Unlock()
 	switch {
 	case dropped: // Shell.end replaces it when its last write has a result
@@ -81,6 +83,9 @@ func (c *Runtime[C]) stepShard(ctx context.Context, s *Shard[C], now time.Time) 
 			return due // the log could not be read; pause
 		}
 		return now // one piece in each step, so that a long log does not delay the other partitions
+	}
+	for _, e := range reads {
+		e.Read(ctx, s.log, func(tell func(now time.Time)) { c.end(s, 0, tell) })
 	}
 	// Compactor uses the log, so it locks the mutex by itself, for the core only.
 	s.compactor.Step(now, s.log, s.epoch, c.cfg.LogRecords, &c.mu, s.core)

@@ -60,6 +60,9 @@ type Effect struct {
 	Answer func()
 	// Write appends records to the log in the given leader epoch.
 	Write func(log Log, epoch record.LeaderEpoch, end CompletionFunc)
+	// Read reads the log, and calls end before it returns. The next Step runs it, unless the core is
+	// dropped by then.
+	Read func(ctx context.Context, log ReadableLog, end CompletionFunc)
 	// Begin starts other asynchronous work.
 	Begin func(end CompletionFunc)
 }
@@ -106,8 +109,9 @@ type Shard[C Core] struct {
 	epoch     record.LeaderEpoch
 	log       Log
 	core      C
-	flying    int    // writes without a result
-	load      Replay // Step's caller owns load and compactor
+	reads     []Effect // for the next Step
+	flying    int      // writes without a result
+	load      Replay   // Step's caller owns load and compactor
 	compactor Compactor
 }
 
@@ -242,6 +246,8 @@ func (c *Runtime[C]) collect(s *Shard[C]) {
 		case e.Write != nil:
 			s.flying++
 			c.writes = append(c.writes, shardEffect[C]{s, e})
+		case e.Read != nil:
+			s.reads = append(s.reads, e)
 		default:
 			c.begins = append(c.begins, shardEffect[C]{s, e})
 		}

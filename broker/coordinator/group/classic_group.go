@@ -118,7 +118,7 @@ func (s *classicGroup) value(k recordKey) []byte {
 }
 
 func (s *classicGroup) renewable(idle bool) bool {
-	return idle && (s.g.state == empty || s.g.state == stable)
+	return idle && s.g.own == 0 && (s.g.state == empty || s.g.state == stable)
 }
 
 func (s *classicGroup) assigned() int { return 0 }

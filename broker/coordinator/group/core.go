@@ -39,6 +39,9 @@ type core struct {
 	// renewedAll: this renewal has written all groups again. Only writes and transactions from before
 	// it can add records that have to be written again.
 	renewedAll bool
+	// The last renewal began at renewSince, and replaces the records below renewBefore.
+	renewSince  time.Time
+	renewBefore record.Offset
 }
 
 // write is a batch of records; then is called once, with 0 when they are
@@ -84,11 +87,16 @@ func (c *core) write(g *group, now time.Time, records []kv, then func(now time.T
 	}
 	g.writes++
 	g.own += own
-	w := &write{records: records, at: now, then: func(now time.Time, code int16) {
+	inBatch, hasClassic := findClassicRecord(records)
+	w := &write{records: records, at: now}
+	w.then = func(now time.Time, code int16) {
+		if hasClassic && code == 0 {
+			g.classicRecord = recordLocation{w.base + inBatch.at, inBatch.bytes}
+		}
 		g.writes--
 		g.own -= own
 		then(now, code)
-	}}
+	}
 	c.queue(w)
 	return w
 }

@@ -43,7 +43,10 @@ type group struct {
 	committing  map[topicPartition]int
 	writes, own int
 	// renewed is the renewal in which all but the offsets was written last.
-	renewed int
+	renewed  int
+	renewing bool // that write is on its way
+	// classicRecord locates the last committed record of the classic protocol.
+	classicRecord recordLocation
 	// unstable counts the offsets by place that open transactions have committed,
 	// or are about to.
 	unstable map[topicPartition]int

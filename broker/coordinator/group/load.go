@@ -19,6 +19,7 @@ import (
 type loader struct {
 	offsets map[string]map[topicPartition]offset
 	meta    map[string]*kmsg.GroupMetadataValue
+	metaAt  map[string]recordLocation // of meta
 	// consumers are the records of groups of the consumer protocol.
 	consumers map[string]loadedConsumers
 	streams   map[string]loadedStreams
@@ -35,6 +36,7 @@ func (l *loader) Forget() { *l = loader{past: l.past} }
 // Take implements coordinator.State.
 func (l *loader) Take(r *record.Reader, b record.Batch) error {
 	if l.offsets == nil {
+		l.metaAt = map[string]recordLocation{}
 		l.consumers, l.streams, l.shares = map[string]loadedConsumers{}, map[string]loadedStreams{}, map[string]loadedShares{}
 		l.offsets, l.meta, l.open = map[string]map[topicPartition]offset{}, map[string]*kmsg.GroupMetadataValue{}, map[int64]openRecords{}
 	}
@@ -53,6 +55,9 @@ func (l *loader) Take(r *record.Reader, b record.Batch) error {
 		}
 		if d.offset != nil {
 			d.offset.at, d.offset.past = rec.Offset, rec.Offset < l.past
+		}
+		if d.meta != nil {
+			l.metaAt[d.group] = recordLocation{rec.Offset, len(rec.Value)}
 		}
 		if d.share != nil {
 			d.share.past = rec.Offset < l.past
@@ -131,6 +136,7 @@ func (l *loader) put(d decodedRecord) {
 		}
 	case d.isMeta && d.meta == nil:
 		delete(l.meta, d.group)
+		delete(l.metaAt, d.group)
 	case d.isMeta:
 		l.meta[d.group] = d.meta
 	case d.offset == nil:
@@ -169,6 +175,7 @@ func (c *core) Loaded(now time.Time) {
 	for _, id := range slices.Sorted(maps.Keys(l.meta)) {
 		g := c.groupOf(id, payer{}, now)
 		c.restore(g, now, l.meta[id])
+		g.classicRecord = l.metaAt[id]
 	}
 	c.restoreOpen(now, l.open)
 	for _, id := range slices.Sorted(maps.Keys(l.consumers)) {

@@ -43,8 +43,8 @@ type protocol interface {
 	value(k recordKey) []byte
 	// live is about how many records the group has besides its offsets.
 	live() int
-	// renewable reports whether the group's records can be written again now. idle: none is on its
-	// way.
+	// renewable reports whether the group's records can be written again now. idle: none waits
+	// for another attempt.
 	renewable(idle bool) bool
 	// clear removes what a group without members still keeps, and reports whether that was anything.
 	clear() bool

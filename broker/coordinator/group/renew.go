@@ -41,9 +41,12 @@ func (c *core) BeginRenewal() {
 	c.renewedAll = false
 }
 
-// Renew implements coordinator.Core. It writes a record again only if no other record with its key
+// Renew implements coordinator.Core. It writes an offset again only if no other record with its key
 // is being written. Otherwise the old value could follow the new one in the log, and replace it.
 func (c *core) Renew(now time.Time, before record.Offset) (left bool) {
+	if c.renewBefore != before {
+		c.renewBefore, c.renewSince = before, now
+	}
 	waits := c.dropped || c.writes.Older() || c.open.anyBefore(before)
 	if waits && c.renewedAll {
 		return true // a transaction may be open for long; its offsets are written again after it has ended
@@ -103,21 +106,45 @@ func (c *core) renewOffsets(g *group, now time.Time, before record.Offset, room 
 	return left
 }
 
+// renewalWaitMax is how long transactions may keep a renewal from an offset before new ones have to
+// wait. It is Kafka's longest timeout of one transaction.
+const renewalWaitMax = 15 * time.Minute
+
+// delaysRenewal reports whether a producer would open an offset for which a renewal has waited too
+// long. Transactions that overlap and abort could keep that offset unstable forever.
+func (c *core) delaysRenewal(now time.Time, groupID string, producer int64, offsets []commitOffset) bool {
+	g := c.groups[groupID]
+	if g == nil || now.Sub(c.renewSince) < renewalWaitMax {
+		return false
+	}
+	return slices.ContainsFunc(offsets, func(o commitOffset) bool {
+		have, known := g.offsets[o.topicPartition]
+		_, open := c.open.byProducer[producer][groupPartition{groupID, o.topicPartition}]
+		return known && have.at < c.renewBefore && !have.past && !open
+	})
+}
+
 // renewOwn writes the other records of a group again. It reports whether there are any left.
 func (c *core) renewOwn(g *group, now time.Time, room *int) (left bool) {
 	if !g.recorded() || g.renewed == c.writes.Renewal() {
 		return false
 	}
-	idle := g.own == 0 && len(g.touched) == 0 && g.persisting == nil
-	if g.state == dead || !g.protocol.renewable(idle) {
+	if g.state == dead || g.renewing {
 		return true
 	}
+	// Except in a classic group, memory is never older than a write on its way (persist.go). So the
+	// renewal does not wait for such writes, which a client could keep up forever.
+	if !g.protocol.renewable(len(g.touched) == 0) {
+		return g.classic() == nil || c.copyClassicRecord(g, room)
+	}
+	g.renewing = true
 	g.touchAll()
 	bytes := g.itself.bytes
 	g.charges(func(m *memoryCharge) { bytes += m.bytes })
 	*room -= max(len(g.touched), int(bytes/renewRecordBytes))
 	renewal := c.writes.Renewal()
 	c.persist(g, now, func(_ time.Time, code int16) {
+		g.renewing = false
 		if code == 0 {
 			g.renewed = renewal
 		}

@@ -78,6 +78,9 @@ func (c *core) commitOpen(now time.Time, cl Client, req *kmsg.TxnOffsetCommitReq
 	if code == kerr.IllegalGeneration.Code && c.groups[req.Group] == nil && req.Version >= txnTopicIDVersion {
 		code = kerr.GroupIDNotFound.Code
 	}
+	if code == 0 && c.delaysRenewal(now, req.Group, req.ProducerID, offsets) {
+		code = kerr.CoordinatorLoadInProgress.Code // clients retry
+	}
 	if setCodes(checked, code); code != 0 || len(offsets) == 0 {
 		c.answer(reply, transactionalAnswer(req, checked))
 		return
