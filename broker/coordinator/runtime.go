@@ -21,16 +21,21 @@ type Log interface {
 	CompactedLog
 }
 
+// fullDiskBytesMax is the largest refusable batch that a full disk still accepts.
+const fullDiskBytesMax = 256 << 10
+
 // Append appends a batch of a coordinator's records to its log. done gets the offset of the first
-// record. guard is set for records of a producer's transaction only.
-func Append(log Log, epoch record.LeaderEpoch, b *record.Builder, guard logio.Guard, done func(base record.Offset, err error)) {
+// record. guard is set for records of a producer's transaction only. A full disk refuses a large
+// batch if refusable is set. Renewals and deletions must not set it, since they free space.
+func Append(log Log, epoch record.LeaderEpoch, b *record.Builder, guard logio.Guard, refusable bool, done func(base record.Offset, err error)) {
 	batch, err := b.Build(0)
 	if err != nil {
 		done(-1, err)
 		return
 	}
 	log.Append(logio.AppendRequest{Batch: batch, Acks: logio.AcksAll, Internal: true, Epoch: epoch, Guard: guard,
-		Done: func(r logio.AppendResult) { done(r.BaseOffset, r.Err) }})
+		NeedsSpace: refusable && len(batch) > fullDiskBytesMax,
+		Done:       func(r logio.AppendResult) { done(r.BaseOffset, r.Err) }})
 }
 
 // Core is the state of the keys of one partition. It goes through these phases:

@@ -104,6 +104,8 @@ type AppendRequest struct {
 	// Internal appends (coordinators, transaction markers) may write control
 	// batches and internal topics.
 	Internal bool
+	// NeedsSpace makes a full disk refuse an Internal append, like that of a client.
+	NeedsSpace bool
 	// Epoch, unless 0, is the only leader epoch in which the batch may be appended:
 	// the one in which a coordinator read its state from the log.
 	Epoch record.LeaderEpoch

@@ -70,6 +70,7 @@ func (g *group) writeOffsets(c *core, now time.Time, who payer, offsets []commit
 		}
 		then(code)
 	})
+	w.refusable = true
 }
 
 func commitCode(code int16) int16 {

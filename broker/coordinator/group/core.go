@@ -54,6 +54,8 @@ type write struct {
 	base record.Offset
 	// txn is set for records of a producer's transaction, or its end.
 	txn *txnWrite
+	// refusable: a client repeats the request if a full disk refuses it (coordinator.Append).
+	refusable bool
 }
 
 func newCore(cfg *Config, now time.Time) *core {
@@ -130,7 +132,7 @@ func (w *write) append(log coordinator.Log, epoch record.LeaderEpoch, end coordi
 		b.Add(w.at.UnixMilli(), r.key, r.value)
 	}
 	w.records = nil // the batch has a copy, which the log counts
-	coordinator.Append(log, epoch, &b, guard, func(base record.Offset, err error) {
+	coordinator.Append(log, epoch, &b, guard, w.refusable, func(base record.Offset, err error) {
 		w.base = base
 		done(err)
 	})

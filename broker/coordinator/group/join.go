@@ -310,7 +310,7 @@ func (s *classicGroup) replaceStatic(m *member, now time.Time, cl Client, w *wai
 	// then the member joins again.
 	generation, whole := s.generation, s.record(now, s.assignments())
 	release := s.g.memoryBudget.reserve(cl.payer(), int64(len(whole.value)))
-	s.c.write(s.g, now, []kv{whole}, func(now time.Time, code int16) {
+	queued := s.c.write(s.g, now, []kv{whole}, func(now time.Time, code int16) {
 		release()
 		if code != 0 || s.c.dropped {
 			s.c.refuseJoin(w, id, orCode(code, kerr.NotCoordinator.Code))
@@ -322,6 +322,7 @@ func (s *classicGroup) replaceStatic(m *member, now time.Time, cl Client, w *wai
 		}
 		s.answerReplaced(m, w, oldLeader)
 	})
+	queued.refusable = true
 }
 
 // answerReplaced answers the join of a restarted static member without a rebalance. Its next

@@ -90,3 +90,21 @@ func TestAbortedTransactionsDoNotBlockRenewal(t *testing.T) {
 		}
 	})
 }
+
+// A full disk refuses a large rejoin. It accepts small commits, and the renewal of the large group.
+func TestFullDiskRefusesOnlyLargeRequests(t *testing.T) {
+	w := largeGroupWorld(t)
+	w.open(4)
+	w.log.Full = true
+	if got := code(w.joinAs("i").ErrorCode); got != "COORDINATOR_NOT_AVAILABLE" {
+		t.Errorf("the join gets %s", got)
+	}
+	for range 20 {
+		if got := w.commitOne(); got != 0 {
+			t.Fatalf("a commit gets %s", code(got))
+		}
+	}
+	if w.advance(70 * time.Second); w.log.Start == 0 {
+		t.Error("the log is not shortened")
+	}
+}

@@ -141,7 +141,7 @@ func (s *classicGroup) assign(now time.Time, who payer, given []kmsg.SyncGroupRe
 	}
 	generation, release := s.generation, s.g.memoryBudget.reserve(who, more)
 	s.assigning = generation
-	s.c.write(s.g, now, []kv{s.record(now, assignments)}, func(now time.Time, code int16) {
+	queued := s.c.write(s.g, now, []kv{s.record(now, assignments)}, func(now time.Time, code int16) {
 		release()
 		if s.c.dropped || s.g.classic() != s || s.g.state != completingRebalance || s.generation != generation {
 			return // the change that made this generation void has answered the waiting members
@@ -162,6 +162,7 @@ func (s *classicGroup) assign(now time.Time, who payer, given []kmsg.SyncGroupRe
 			}
 		}
 	})
+	queued.refusable = true
 }
 
 // failAssign tells the waiting members that the assignments could not be stored, and starts a

@@ -112,6 +112,7 @@ func (c *core) commitOpen(now time.Time, cl Client, req *kmsg.TxnOffsetCommitReq
 		}
 		c.answer(reply, transactionalAnswer(req, checked))
 	})
+	w.refusable = true
 	w.txn = &txnWrite{producer: record.Producer{ID: req.ProducerID, Epoch: req.ProducerEpoch, Sequence: -1}, guard: guard}
 }
 

@@ -17,6 +17,7 @@ type Log struct {
 	Epoch      record.LeaderEpoch // appends for another are refused
 	Unready    bool               // it does not know its ends
 	Fail       error              // refuses appends
+	Full       bool               // refuses appends that need space
 	Hold       bool               // appends wait for a Release, Refuse or Lose
 	Late       bool               // appends are committed, and answered by the next Release
 
@@ -31,6 +32,8 @@ func (l *Log) Append(r logio.AppendRequest) {
 		r.Done(logio.AppendResult{Err: logio.ErrNotLeader})
 	case l.Fail != nil:
 		r.Done(logio.AppendResult{Err: l.Fail})
+	case l.Full && r.NeedsSpace:
+		r.Done(logio.AppendResult{Err: logio.ErrStorage})
 	case l.Hold:
 		l.held = append(l.held, r)
 	case l.Late:

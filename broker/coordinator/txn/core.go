@@ -210,7 +210,7 @@ func (c *core) write(t *transaction, now time.Time, value []byte, then func(now 
 	c.effects = append(c.effects, coordinator.Effect{Write: func(log coordinator.Log, epoch record.LeaderEpoch, end coordinator.CompletionFunc) {
 		var b record.Builder
 		b.Add(now.UnixMilli(), encodeKey(t.id), value)
-		coordinator.Append(log, epoch, &b, logio.Guard{}, func(_ record.Offset, err error) {
+		coordinator.Append(log, epoch, &b, logio.Guard{}, false, func(_ record.Offset, err error) {
 			end(func(now time.Time) { done(now, writeCode(err)) })
 		})
 	}})

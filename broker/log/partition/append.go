@@ -154,7 +154,7 @@ func (p *Partition) checkAppend(g Group, r *logio.AppendRequest) (dup *recentBat
 	if err := p.checkLeader(g); err != nil {
 		return nil, err
 	}
-	if p.cfg.CheckSpace != nil && !r.Internal {
+	if p.cfg.CheckSpace != nil && (!r.Internal || r.NeedsSpace) {
 		if err := p.cfg.CheckSpace(); err != nil {
 			return nil, fmt.Errorf("%w: %s: %w", logio.ErrStorage, p.Name(), err)
 		}

@@ -80,7 +80,7 @@ type Config struct {
 	// gone. Then only the markers of transactions are appended. nil: never.
 	Closed func() error
 	// CheckSpace returns an error if the disks have no space for the records of clients. What the
-	// broker itself writes is still appended. nil: they always have.
+	// broker itself writes is still appended, unless it sets NeedsSpace. nil: they always have.
 	CheckSpace func() error
 	// InSync returns how many replicas there are and how many of them are up, this one included, as far
 	// as this broker knows. acks=all is refused if fewer than min.insync.replicas are up. nil: all are
