@@ -39,11 +39,23 @@ type Config struct {
 	IDsBytesMax int64
 	// Exhausted is memory.Budget.Exhausted. It may be nil.
 	Exhausted func() bool
+	// Producers limits the state that markers leave in partitions. The zero value sets no limit.
+	Producers ProducersConfig
 
 	Now func() time.Time // time.Now
 	Log *slog.Logger     // slog.Default
 	// Fault plants errors that the simulation's checkers must catch.
 	Fault Fault
+}
+
+// ProducersConfig describes the memory in which the partitions of a cluster remember producers.
+type ProducersConfig struct {
+	BytesMax   int64         // on each broker
+	Expiration time.Duration // producer.id.expiration.ms, 1 day
+	// Replicas returns the brokers that store a partition. It must not block.
+	Replicas func(TopicPartition) []int32
+	// Coordinators returns how many brokers can coordinate transactions. It must not block.
+	Coordinators func() int
 }
 
 // Fault switches off a safety rule, for tests. Only the zero value is safe for data.

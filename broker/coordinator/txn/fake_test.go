@@ -28,7 +28,8 @@ type world struct {
 	ids   int64 // producer ids given
 	lines []string
 	// idsBytes is Config.IDsBytesMax.
-	idsBytes int64
+	idsBytes  int64
+	producers ProducersConfig
 	// deaf: nobody answers markers; unmarked are their ends.
 	deaf     bool
 	unmarked []func()
@@ -54,7 +55,7 @@ func (w *world) lead() {
 			return TopicPartition{"__consumer_offsets", int32(len(group))}, group != "none"
 		},
 		ProducerID: func(context.Context) (int64, error) { w.ids++; return w.ids, nil },
-		Mark:       w.mark, LogRecords: w.records, IDsBytesMax: w.idsBytes,
+		Mark:       w.mark, LogRecords: w.records, IDsBytesMax: w.idsBytes, Producers: w.producers,
 		Now: func() time.Time { return w.now }, Log: slog.New(slog.NewTextHandler(io.Discard, nil)),
 	})
 	if err != nil {

@@ -35,6 +35,28 @@ func TestAbortsAtTheLimitStopOnlyTheirUser(t *testing.T) {
 	}
 }
 
+func TestAbortedOffsetCommitsCountForTheirUser(t *testing.T) {
+	w := newWorld(t)
+	w.budget.LimitRetained(abortMemoryBytes, 0)
+	w.open()
+	commit := func(user string) (err error) {
+		w.p.Append(logio.AppendRequest{Batch: w.txn(0, -1), Internal: true, Acks: logio.AcksAll,
+			Client: fair.Client{User: user}, Done: func(r logio.AppendResult) { err = r.Err }})
+		w.step()
+		return err
+	}
+	abort := logio.Marker{ProducerID: 7, CoordinatorEpoch: 1}
+	if err := errors.Join(commit("mallory"), w.end(abort)); err != nil {
+		t.Fatal(err)
+	}
+	if err := commit("mallory"); !errors.Is(err, logio.ErrTooManyAborts) {
+		t.Fatalf("at the limit: %v", err)
+	}
+	if err := errors.Join(w.end(abort), commit("alice"), w.end(abort)); err != nil {
+		t.Errorf("markers, and another user: %v", err)
+	}
+}
+
 func TestSegmentsAtTheLimitAreSealedLessOften(t *testing.T) {
 	w := newWorld(t)
 	w.budget.LimitRetained(0, segmentMemoryBytes)
