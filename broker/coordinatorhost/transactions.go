@@ -11,6 +11,7 @@ import (
 	"tidewater/broker/coordinator/txn"
 	"tidewater/broker/kafka"
 	"tidewater/broker/peer/rpc"
+	"tidewater/internal/kafkaconfig"
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/limit/memory"
 	"tidewater/internal/record"
@@ -28,7 +29,24 @@ func (c *Coordinators) transactionConfig() txn.Config {
 		},
 		ProducerID: c.cfg.ProducerID, Past: c.cfg.Past(cluster.TransactionStateTopic), Mark: c.mark,
 		IDsBytesMax: c.cfg.Memory.Size(memory.Transactions), Exhausted: c.cfg.Memory.Exhausted, Log: c.cfg.Log,
+		Producers: txn.ProducersConfig{
+			BytesMax: c.cfg.Memory.Size(memory.Producers), Replicas: c.replicaNodes,
+			Expiration: kafkaconfig.Broker(c.cfg.Properties).Millis("producer.id.expiration.ms"),
+			Coordinators: func() int {
+				return min(len(c.cfg.View().Brokers()), int(c.partitionsOf(cluster.TransactionStateTopic)))
+			},
+		},
 	}
+}
+
+// replicaNodes returns the brokers that store a partition, or nil if it does not exist.
+func (c *Coordinators) replicaNodes(p txn.TopicPartition) (nodes []int32) {
+	if t := c.cfg.View().TopicByName(p.Topic); t != nil && p.Partition >= 0 && int(p.Partition) < len(t.Partitions) {
+		for _, r := range t.Partitions[p.Partition].Replicas {
+			nodes = append(nodes, r.Node)
+		}
+	}
+	return nodes
 }
 
 // ForClients returns the transaction coordinators of all brokers as the Kafka API uses them.

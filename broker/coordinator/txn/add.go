@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/logio"
 )
 
@@ -27,7 +28,7 @@ const (
 	transactionsV0 = 0
 )
 
-func (c *Coordinator) addPartitions(now time.Time, req *kmsg.AddPartitionsToTxnRequest, done func(kmsg.Response)) {
+func (c *Coordinator) addPartitions(now time.Time, from fair.Client, req *kmsg.AddPartitionsToTxnRequest, done func(kmsg.Response)) {
 	r := req.ResponseKind().(*kmsg.AddPartitionsToTxnResponse)
 	if req.Version < addBatchMin {
 		// All partitions are added, or none: the answer has the same code for each.
@@ -38,6 +39,7 @@ func (c *Coordinator) addPartitions(now time.Time, req *kmsg.AddPartitionsToTxnR
 			}
 		}
 		c.With(req.TransactionalID, func(k *core) {
+			k.attribute(k.txns[req.TransactionalID], from)
 			k.add(now, req.TransactionalID, req.ProducerID, req.ProducerEpoch, transactionsV0, places, func(code int16, _ int64) {
 				r.Topics = addAnswer(places, func(int) int16 { return olderCode(code, req.Version < addFencedMin) })
 				done(r)
@@ -131,7 +133,7 @@ func addBatchAnswer(places []TopicPartition, code func(i int) int16) []kmsg.AddP
 
 // addOffsets handles AddOffsetsToTxn: it adds the partition of __consumer_offsets that has the
 // group's offsets.
-func (c *Coordinator) addOffsets(now time.Time, req *kmsg.AddOffsetsToTxnRequest, done func(kmsg.Response)) {
+func (c *Coordinator) addOffsets(now time.Time, from fair.Client, req *kmsg.AddOffsetsToTxnRequest, done func(kmsg.Response)) {
 	r := req.ResponseKind().(*kmsg.AddOffsetsToTxnResponse)
 	place, ok := c.cfg.OffsetsPlace(req.Group)
 	if !ok {
@@ -142,6 +144,7 @@ func (c *Coordinator) addOffsets(now time.Time, req *kmsg.AddOffsetsToTxnRequest
 	// The producer writes its consumer group's offsets as records of this partition (TxnOffsetCommit).
 	// So the partition gets a marker like any other, and the offsets count only if that is a commit.
 	c.With(req.TransactionalID, func(k *core) {
+		k.attribute(k.txns[req.TransactionalID], from)
 		k.add(now, req.TransactionalID, req.ProducerID, req.ProducerEpoch, transactionsV0, []TopicPartition{place}, func(code int16, _ int64) {
 			r.ErrorCode = olderCode(code, req.Version < addFencedMin)
 			done(r)

@@ -77,6 +77,9 @@ func (c *Config) Validate() error {
 	if c.TimeoutMax < 0 || c.Expiration < 0 || c.MarkersRetry < 0 || c.LoadBytes < 0 || c.LogRecords < 0 || c.IDsBytesMax < 0 {
 		errs = append(errs, errors.New("txn: a bound is negative"))
 	}
+	if p := c.Producers; p.BytesMax != 0 && (p.Replicas == nil || p.Coordinators == nil) {
+		errs = append(errs, errors.New("txn: Producers.BytesMax needs Replicas and Coordinators"))
+	}
 	return errors.Join(errs...)
 }
 
@@ -87,6 +90,7 @@ func (c *Config) fill() {
 	c.LoadBytes = cmp.Or(c.LoadBytes, 1<<20)
 	c.LogRecords = cmp.Or(c.LogRecords, 20_000)
 	c.IDsBytesMax = cmp.Or(c.IDsBytesMax, 64<<20)
+	c.Producers.Expiration = cmp.Or(c.Producers.Expiration, 24*time.Hour)
 	if c.Now == nil {
 		c.Now = time.Now
 	}

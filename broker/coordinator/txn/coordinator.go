@@ -40,12 +40,13 @@ func Open(cfg Config) (*Coordinator, error) {
 	ids.Exhausted = cfg.Exhausted
 	markers := &markerQueues{clients: map[fair.Client]*markerQueue{}}
 	c := &Coordinator{cfg: cfg, ids: ids}
+	memory := newMarkerMemory(&c.cfg)
 	c.Runtime = coordinator.New(coordinator.Config[*core]{
 		What: "transactions", Partitions: cfg.Partitions, StepEvery: stepEvery, LoadBytes: cfg.LoadBytes,
 		LogRecords: cfg.LogRecords, Now: cfg.Now, Log: cfg.Log,
 		New: func(partition int32, epoch record.LeaderEpoch) *core {
 			k := newCore(&c.cfg, ids, int32(epoch))
-			k.markers = markers
+			k.markers, k.memory = markers, memory
 			if cfg.Past != nil && partition >= 0 {
 				k.load.past = cfg.Past(partition)
 			}
@@ -119,11 +120,14 @@ func (c *Coordinator) submit(from fair.Client, req kmsg.Request, fresh int64, do
 	case *kmsg.InitProducerIDRequest:
 		c.With(*r.TransactionalID, func(k *core) { k.initProducer(now, from, r, fresh, done) })
 	case *kmsg.EndTxnRequest:
-		c.With(r.TransactionalID, func(k *core) { k.end(now, r, fresh, done) })
+		c.With(r.TransactionalID, func(k *core) {
+			k.attribute(k.txns[r.TransactionalID], from)
+			k.end(now, r, fresh, done)
+		})
 	case *kmsg.AddPartitionsToTxnRequest:
-		c.addPartitions(now, r, done)
+		c.addPartitions(now, from, r, done)
 	case *kmsg.AddOffsetsToTxnRequest:
-		c.addOffsets(now, r, done)
+		c.addOffsets(now, from, r, done)
 	case *kmsg.DescribeTransactionsRequest:
 		c.describe(r, done)
 	case *kmsg.ListTransactionsRequest:

@@ -36,6 +36,7 @@ type core struct {
 	txns    map[string]*transaction
 	ids     *fair.StorageLimit // the memory of the ids of all cores
 	markers *markerQueues      // of all cores
+	memory  *markerMemory      // of all cores
 	warned  time.Time
 	clockMs int64 // the wall clock at the last Step
 	alarms  coordinator.Alarms[*transaction]
@@ -89,9 +90,9 @@ func (c *core) insert(t *transaction) {
 }
 
 // attribute has an id count for the client that uses it, if it was loaded from the log and so
-// counts for nobody.
+// counts for nobody. t may be nil.
 func (c *core) attribute(t *transaction, from fair.Client) {
-	if t.from == (fair.Client{}) && !c.dropped {
+	if t != nil && t.from == (fair.Client{}) && !c.dropped {
 		c.ids.Add(t.from, -t.size())
 		t.from = from
 		c.ids.Add(t.from, t.size())
