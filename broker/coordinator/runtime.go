@@ -33,7 +33,7 @@ func Append(log Log, epoch record.LeaderEpoch, b *record.Builder, guard logio.Gu
 		done(-1, err)
 		return
 	}
-	log.Append(logio.AppendRequest{Batch: batch, Acks: logio.AcksAll, Internal: true, Epoch: epoch, Guard: guard,
+	log.Append(logio.AppendRequest{Batch: batch, Acks: logio.AcksAll, Internal: true, Epoch: epoch, Guard: guard, Client: guard.Client,
 		NeedsSpace: refusable && len(batch) > fullDiskBytesMax,
 		Done:       func(r logio.AppendResult) { done(r.BaseOffset, r.Err) }})
 }

@@ -38,6 +38,7 @@ func (s *Server) txnOffsetCommit(ctx context.Context, r *request, m *kmsg.TxnOff
 		code, _ := s.code(r, err)
 		return refusedOffsets(m, code)
 	}
+	guard.Client = r.from.counted.Load().client
 	resp, err := s.cfg.Groups.CommitTransactional(ctx, r.groupClient(), m, guard)
 	if err != nil {
 		r.failed = true

@@ -127,6 +127,8 @@ type AppendRequest struct {
 type Guard struct {
 	ID    uint64 // of Partition.Guard, before the question
 	Began int64  // Marker.Began, as the coordinator answered
+	// Client is the sender of a TxnOffsetCommit. The group coordinator appends in its name.
+	Client fair.Client
 }
 
 // BeganTag is the tagged field by which brokers tell each other Marker.Began, as

@@ -77,7 +77,7 @@ func writeCode(err error) int16 {
 	case errors.Is(err, logio.ErrCoordinatorFenced):
 		return kerr.TransactionCoordinatorFenced.Code
 	case errors.Is(err, logio.ErrBusy), errors.Is(err, logio.ErrNotAvailable), errors.Is(err, logio.ErrStorage),
-		errors.Is(err, logio.ErrNotVerified), errors.Is(err, logio.ErrNotEnoughReplicas):
+		errors.Is(err, logio.ErrNotVerified), errors.Is(err, logio.ErrNotEnoughReplicas), errors.Is(err, logio.ErrTooManyAborts):
 		return kerr.CoordinatorNotAvailable.Code
 	}
 	return kerr.UnknownServerError.Code

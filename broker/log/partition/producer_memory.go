@@ -70,12 +70,12 @@ func (p *Partition) chargeProducers() {
 // admitProducer refuses the first batch of a producer if its client has no room. It needs mu.
 func (p *Partition) admitProducer(r *logio.AppendRequest) error {
 	known, id := p.live.producers.byID, r.Batch.ProducerID()
-	if id < 0 || r.Internal || known[id] != nil {
+	if id < 0 || known[id] != nil {
 		return nil
 	}
 	p.chargeProducers()
 	p.producerCharge.last = r.Client
-	if len(known) >= producersFew && !p.cfg.Budget.producers.Admits(r.Client, producerBytes) {
+	if !r.Internal && len(known) >= producersFew && !p.cfg.Budget.producers.Admits(r.Client, producerBytes) {
 		return errProducerMemory
 	}
 	return nil

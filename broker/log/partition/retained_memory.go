@@ -133,7 +133,7 @@ func (c *retainedCharge) setUser(producer int64, user fair.Client) {
 // transactions and markers always pass. It needs mu.
 func (p *Partition) admitTransaction(r *logio.AppendRequest) error {
 	t, txns, id := &p.cfg.Budget.retained, &p.live.producers.txns, r.Batch.ProducerID()
-	if r.Internal || p.closed || !r.Batch.Transactional() || txns.isOpen(id) {
+	if r.Batch.Control() || p.closed || !r.Batch.Transactional() || txns.isOpen(id) {
 		return nil
 	}
 	user := fair.Client{User: r.Client.User}
