@@ -12,7 +12,8 @@ import (
 // PointTable gives a name to the table with the metadata file to, by one write. The name must have
 // the file from (catalog.ErrConflict), or no table if from is empty (catalog.ErrExists). The table
 // must belong to the topic with this id. It keeps any other name, so the caller has to drop that.
-func (s *Server) PointTable(ctx context.Context, ident catalog.Ident, topicID, from, to string) error {
+// It gets the ACLs of sibling, which is an existing table of the same topic.
+func (s *Server) PointTable(ctx context.Context, ident, sibling catalog.Ident, topicID, from, to string) error {
 	e, err := s.readMetadata(ctx, to, to)
 	if err != nil {
 		return err
@@ -35,8 +36,15 @@ func (s *Server) PointTable(ctx context.Context, ident catalog.Ident, topicID, f
 	}
 	r := s.newRecord(tableFormat, old.record.Number+1)
 	r.Metadata, r.MetadataIn, r.Table, r.Topic = to, inLocation, e.metadata.TableUUID().String(), s.cfg.TopicOf(e.metadata)
-	if r.Topic == "" && from != "" { // the topic has just been deleted, and its ACLs still apply
-		r.Topic = old.record.Topic
+	if r.Topic == "" { // a restore is running, or the topic has just been deleted; its ACLs still apply
+		like, err := s.current(ctx, sibling)
+		if err != nil {
+			return err
+		}
+		if like.metadata == nil || ownerOf(like.metadata) != topicID {
+			return fmt.Errorf("%w: table %s has changed", catalog.ErrConflict, sibling)
+		}
+		r.Topic = like.record.Topic
 	}
 	e.record = r
 	return s.point(ctx, ident, e)

@@ -11,6 +11,7 @@ import (
 	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
 
+	"tidewater/catalog"
 	"tidewater/catalog/rest"
 	"tidewater/catalog/server"
 	"tidewater/iceberg/icebergtest"
@@ -330,6 +331,28 @@ func TestRebuildComparesRows(t *testing.T) {
 	w.runRebuild(c)
 	w.wantTables(afterRebuild)
 	w.wantMatch()
+}
+
+// The catalog cannot look up a topic's name during a restore, or after the topic was deleted.
+func TestReplacedTablesKeepTheACLsOfTheirTopic(t *testing.T) {
+	w := mistyped(t)
+	named, err := server.New(server.Config{Store: w.store, Root: "s3://lake", ClusterID: "c", Now: func() time.Time { return w.clock },
+		TopicOf:  func(icetable.Metadata) string { return "secret" },
+		Detached: func(catalog.Ident, string) string { return "deleted" }})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range []catalog.Ident{ident(), w.deadIdent()} {
+		if _, _, err := named.CommitTable(t.Context(), name, nil, snapshot.SetProperties(ice.Properties{"comment": "mine"})); err != nil {
+			t.Fatal(err)
+		}
+	}
+	w.runRebuild(w.untilSwitch(w.committer(), startRebuild))
+	w.wantCorrected()
+	w.clock = w.clock.Add(time.Hour) // named reads the pointers again
+	if got, err := named.DetachedTables(t.Context()); err != nil || len(got) != 4 {
+		t.Fatalf("the tables with a topic are %v, want all four: %v", got, err)
+	}
 }
 
 func TestRebuildRepairsATableWithoutItsFiles(t *testing.T) {

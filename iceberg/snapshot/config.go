@@ -36,7 +36,7 @@ type Config struct {
 	// called before a table is made, or another topic's is renamed. Nil: no table is renamed.
 	MayHave func(ctx context.Context, table catalog.Ident, owner record.TopicID) error
 	// Point is server.Server.PointTable. Nil: the table cannot be rebuilt.
-	Point func(ctx context.Context, ident catalog.Ident, topicID, from, to string) error
+	Point func(ctx context.Context, ident, sibling catalog.Ident, topicID, from, to string) error
 
 	Now func() time.Time
 	// Random returns 64 random bits; for snapshot ids and names.

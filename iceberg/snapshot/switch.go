@@ -106,7 +106,7 @@ func (ts *Tables) Switch(ctx context.Context, location string, next *Tables, id 
 	if err != nil {
 		return err
 	}
-	return cfg.Point(ctx, cfg.Ident, cfg.Owner.Topic.String(), location, to)
+	return cfg.Point(ctx, cfg.Ident, cfg.Ident, cfg.Owner.Topic.String(), location, to)
 }
 
 // succeed prepares t to replace old, and returns its new metadata file.
@@ -138,7 +138,7 @@ func (t *Table) CompleteSwitch(ctx context.Context) error {
 	_, id := Rebuilt(t.Meta)
 	err := cfg.dropOwn(ctx, RebuildIdent(cfg.Ident, id), false)
 	if err == nil {
-		err = cfg.keepReplaced(ctx, ReplacedIdent(cfg.Ident, id), cfg.FS.Root+"/"+key)
+		err = cfg.keepReplaced(ctx, ReplacedIdent(cfg.Ident, id), t.Ident, cfg.FS.Root+"/"+key)
 	}
 	if err == nil {
 		err = cfg.switchLetters(ctx, id)
@@ -166,10 +166,10 @@ func (c *Config) switchLetters(ctx context.Context, id string) error {
 	case err != nil:
 		return err
 	case old.Metadata.TableUUID() != next.Metadata.TableUUID():
-		if err := c.keepReplaced(ctx, DeadIdent(ReplacedIdent(c.Ident, id)), old.MetadataLocation); err != nil {
+		if err := c.keepReplaced(ctx, DeadIdent(ReplacedIdent(c.Ident, id)), old.Ident, old.MetadataLocation); err != nil {
 			return err
 		}
-		if err := c.Point(ctx, old.Ident, c.Owner.Topic.String(), old.MetadataLocation, next.MetadataLocation); err != nil {
+		if err := c.Point(ctx, old.Ident, old.Ident, c.Owner.Topic.String(), old.MetadataLocation, next.MetadataLocation); err != nil {
 			return err
 		}
 	}
@@ -177,10 +177,10 @@ func (c *Config) switchLetters(ctx context.Context, id string) error {
 }
 
 // keepReplaced gives a replaced table its new name. If that can never succeed, it only logs where
-// the table is: the topic's table must not stop for it.
-func (c *Config) keepReplaced(ctx context.Context, name catalog.Ident, location string) error {
+// the table is: the topic's table must not stop for it. The table gets the ACLs of sibling.
+func (c *Config) keepReplaced(ctx context.Context, name, sibling catalog.Ident, location string) error {
 	t := c.Table(name)
-	err := c.Point(ctx, name, c.Owner.Topic.String(), "", location)
+	err := c.Point(ctx, name, sibling, c.Owner.Topic.String(), "", location)
 	if err == nil || errors.Is(err, catalog.ErrExists) {
 		err = t.Load(ctx)
 	}
