@@ -208,11 +208,14 @@ func (r *rebuilder) switchTo(ctx context.Context, b *tableBuild) (*tableBuild, e
 	c, old, next := r.c, b.old, b.next.tables
 	// Records may have been deleted during the last rounds. An engine's commit since the plan makes the
 	// switch itself fail.
-	if err := r.checkLosses(old); err != nil || len(r.report.Losses) > 0 || !b.isCompared() {
+	if err := r.checkLosses(old); err != nil || len(r.report.Losses) > 0 {
 		return b, err
 	}
 	b.next.ready = false
 	err := errors.Join(r.checkLayout(ctx), loadDead(ctx, next))
+	if err == nil && !b.isCompared() {
+		return b, nil
+	}
 	// With dead letters on both sides, the switch and a restore only ever replace one table by another.
 	if err == nil && (old.Dead != nil || next.Dead != nil) {
 		err = errors.Join(ensureDead(ctx, c, old.Tables), ensureDead(ctx, b.next, next))

@@ -355,6 +355,19 @@ func TestReplacedTablesKeepTheACLsOfTheirTopic(t *testing.T) {
 	}
 }
 
+func TestRebuildNoticesThatItsNewLettersWereDropped(t *testing.T) {
+	w := mistyped(t)
+	c := w.untilSwitch(w.committer(), startRebuild)
+	if err := w.tables().DropTable(t.Context(), c.rebuilder.build.next.tables.Dead.Ident, false); err != nil {
+		t.Fatal(err)
+	}
+	_ = rebuildStep(c) // its round may miss the table
+	if got := w.runRebuild(c); !strings.Contains(got, "letters would be lost") {
+		t.Fatalf("the losses are %q", got)
+	}
+	w.equal("dead letters", w.rows(w.deadIdent()), want(0, 1, 2))
+}
+
 func TestRebuildRepairsATableWithoutItsFiles(t *testing.T) {
 	w := mistyped(t)
 	c := w.committer()

@@ -4,8 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/google/uuid"
-
+	"tidewater/catalog"
 	"tidewater/iceberg/snapshot"
 	"tidewater/internal/record"
 )
@@ -25,8 +24,8 @@ type tableBuild struct {
 	// it has ended without an error.
 	done, total     int64
 	moved, complete bool
-	// compared is the new table whose comparison has found losses. unread counts failed comparisons.
-	compared uuid.UUID
+	// compared is the identity whose comparison has found losses. unread counts failed comparisons.
+	compared string
 	losses   []rebuildLoss
 	unread   int
 	// near: the tables were compared, and a later round has reached old again.
@@ -55,8 +54,16 @@ func newTableBuild(cfg Config, id string) (_ *tableBuild, err error) {
 
 func (b *tableBuild) reached() bool { return b.complete && b.done == b.total }
 
-// isCompared is false again if a user has dropped the new table, and it has been created again.
-func (b *tableBuild) isCompared() bool { return b.compared == b.next.tables.Main.Meta.TableUUID() }
+func (b *tableBuild) isCompared() bool { return b.compared == b.identity() }
+
+// identity returns a text that changes if a user drops or edits one of the new tables.
+func (b *tableBuild) identity() string {
+	var parts []any
+	for _, t := range b.next.tables.All() {
+		parts = append(parts, t.Meta.TableUUID(), t.Meta.Properties()[catalog.PropertyEdited])
+	}
+	return shortHash(parts...)
+}
 
 // work does one round. The first one that reaches the old table is followed by the comparison.
 func (b *tableBuild) work(ctx context.Context) error {
@@ -78,7 +85,7 @@ func (b *tableBuild) work(ctx context.Context) error {
 		losses[i].key += "-" + b.id // a rebuild that begins again with other types may lose other rows
 	}
 	if err == nil {
-		b.compared, b.losses = b.next.tables.Main.Meta.TableUUID(), losses
+		b.compared, b.losses = b.identity(), losses
 	}
 	return err
 }
