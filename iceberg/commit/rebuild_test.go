@@ -368,6 +368,24 @@ func TestRebuildNoticesThatItsNewLettersWereDropped(t *testing.T) {
 	w.equal("dead letters", w.rows(w.deadIdent()), want(0, 1, 2))
 }
 
+func TestSwitchWaitsUntilTheOldTableCanHaveItsName(t *testing.T) {
+	w := mistyped(t)
+	c := w.untilSwitch(w.committer(), startRebuild)
+	name := snapshot.ReplacedIdent(ident(), c.rebuilder.build.id)
+	schema := ice.NewSchema(0, ice.NestedField{ID: 1, Name: "n", Type: ice.PrimitiveTypes.Int64})
+	if _, err := w.tables().CreateTable(t.Context(), catalog.CreateRequest{Ident: name, Schema: schema}); err != nil {
+		t.Fatal(err)
+	}
+	if err := rebuildStep(c); err == nil || !strings.Contains(err.Error(), "needs the name") {
+		t.Fatalf("the switch: %v", err)
+	}
+	if err := w.tables().DropTable(t.Context(), name, false); err != nil {
+		t.Fatal(err)
+	}
+	w.runRebuild(c)
+	w.wantCorrected()
+}
+
 func TestRebuildRepairsATableWithoutItsFiles(t *testing.T) {
 	w := mistyped(t)
 	c := w.committer()

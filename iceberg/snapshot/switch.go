@@ -95,6 +95,9 @@ func (ts *Tables) Switch(ctx context.Context, location string, next *Tables, id 
 	if err != nil {
 		return err
 	}
+	if err := cfg.checkReplacedNames(ctx, id); err != nil {
+		return err
+	}
 	rebuilt := fmt.Sprintf("%d %s", cfg.Now().UnixMilli(), id)
 	if next.Dead != nil {
 		if _, err := next.Dead.succeed(ctx, ts.Dead, ice.Properties{PropertyRebuilt: rebuilt}); err != nil {
@@ -107,6 +110,20 @@ func (ts *Tables) Switch(ctx context.Context, location string, next *Tables, id 
 		return err
 	}
 	return cfg.Point(ctx, cfg.Ident, cfg.Ident, cfg.Owner.Topic.String(), location, to)
+}
+
+// checkReplacedNames returns an error if the switch would leave an old table without a name.
+func (c *Config) checkReplacedNames(ctx context.Context, id string) error {
+	replaced := ReplacedIdent(c.Ident, id)
+	for _, name := range []catalog.Ident{replaced, DeadIdent(replaced)} {
+		switch _, err := c.Catalog.LoadTable(ctx, name); {
+		case err == nil || errors.Is(err, catalog.ErrView):
+			return fmt.Errorf("the old table needs the name %s; drop or rename the table or view that has it", name)
+		case !NoTable(err):
+			return err
+		}
+	}
+	return nil
 }
 
 // succeed prepares t to replace old, and returns its new metadata file.
