@@ -48,8 +48,9 @@ func TestPlantedTransactionFaults(t *testing.T) {
 		{"abort marker compacted away", Config{Shape: transacting(func(*Shape) {}), Parts: partition.Fault{Compact: cleaner.Fault{DropMarkers: true}}},
 			[]Rule{lost, rest}},
 		// A partition that had no leader when the transaction ended never gets its marker.
+		// If that is an abort, the next commit makes the aborted records visible.
 		{"no marker for a partition without a leader", Config{Shape: transacting(moves), Markers: coordinatorhost.Fault{SkipUnled: true}},
-			[]Rule{torn, lost, rest}},
+			[]Rule{torn, abortedRead, lost, rest}},
 		// The copier resumes after records whose copies were aborted.
 		{"offsets of an aborted transaction count", Config{Shape: transacting((*Shape).copy), Groups: group.Fault{CountAborted: true}}, []Rule{lost}},
 		// The partition's next leader does not know about acknowledgements that were already
