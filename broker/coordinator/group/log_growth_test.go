@@ -6,6 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"tidewater/broker/coordinator"
 	"tidewater/internal/logio"
 )
 
@@ -106,5 +107,29 @@ func TestFullDiskRefusesOnlyLargeRequests(t *testing.T) {
 	}
 	if w.advance(70 * time.Second); w.log.Start == 0 {
 		t.Error("the log is not shortened")
+	}
+}
+
+// A member restarts while a renewal reads the group's record. The copy would undo that restart.
+func TestCopyDoesNotFollowANewerRecord(t *testing.T) {
+	for _, restarts := range []bool{false, true} {
+		w := largeGroupWorld(t)
+		var read coordinator.Effect
+		w.c.Each(func(k *core) {
+			if g := k.groups["g"]; g != nil {
+				k.renewBefore = g.classicRecord.at + 1
+				k.copyClassicRecord(g, new(renewMax))
+				read, k.effects = k.effects[0], nil
+			}
+		})
+		if restarts {
+			w.joinAs("i")
+		}
+		before, _ := w.log.Offsets()
+		read.Read(t.Context(), w.log, func(tell func(time.Time)) { w.c.Each(func(*core) { tell(w.now) }) })
+		w.advance(time.Millisecond)
+		if after, _ := w.log.Offsets(); (after.HighWatermark == before.HighWatermark) != restarts {
+			t.Errorf("with restart %t, the log grows from %d to %d", restarts, before.HighWatermark, after.HighWatermark)
+		}
 	}
 }
