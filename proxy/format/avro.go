@@ -12,12 +12,13 @@ import (
 	"tidewater/schema/serde"
 )
 
-// avroWriter turns Avro's JSON encoding (serde.Standard) into its binary encoding. JSON.checkSize
-// has limited the depth.
+// avroWriter turns JSON into Avro's binary encoding. JSON.checkSize has limited the depth.
 type avroWriter struct {
-	out []byte
-	// compared counts the names of branches and symbols that were searched.
+	out      []byte
+	notation notation
+	// compared counts the names of branches and symbols that were searched, and similar work.
 	compared int
+	depth    int // of the present value; defaults add to that of the JSON
 }
 
 // comparedMax limits that count. A schema can have 100,000 of them.
@@ -33,18 +34,26 @@ func (w *avroWriter) bytes(b []byte) {
 }
 
 func (w *avroWriter) value(t *avro.Type, j JSON) error {
-	if w.compared += len(t.Branches) + len(t.Symbols); w.compared > comparedMax {
-		return errors.New("its unions and enums take too much work")
+	w.depth++
+	defer func() { w.depth-- }()
+	if w.compared += len(t.Branches) + len(t.Symbols); w.compared > comparedMax || w.depth > 3*depthMax {
+		return errWork
 	}
 	switch t.Kind {
 	case "union":
+		if w.notation != standard {
+			return w.anyBranch(t, j)
+		}
 		return w.union(t, j)
 	case "record":
 		return w.record(t, j)
 	case "array", "map":
 		return w.block(t, j)
 	}
-	if !w.scalar(t, j) {
+	if w.notation == readable && !w.readableScalar(t, j) {
+		return unreadable(t)
+	}
+	if w.notation != readable && !w.scalar(t, j) {
 		return mismatch(t)
 	}
 	return nil
@@ -77,9 +86,10 @@ func (w *avroWriter) record(t *avro.Type, j JSON) error {
 	}
 	for _, f := range t.Fields {
 		if given[f.Name] == nil {
-			return fmt.Errorf("field %.200s is missing", f.Name)
-		}
-		if err := w.value(f.Type, given[f.Name]); err != nil {
+			if err := w.missing(f); err != nil {
+				return err
+			}
+		} else if err := w.value(f.Type, given[f.Name]); err != nil {
 			return fmt.Errorf("field %.200s: %w", f.Name, err)
 		}
 		delete(given, f.Name)
@@ -153,12 +163,17 @@ func (w *avroWriter) scalar(t *avro.Type, j JSON) bool {
 	for _, r := range string(text) {
 		raw, isText = append(raw, byte(r)), isText && r <= math.MaxUint8
 	}
+	return isText && w.opaque(t, raw)
+}
+
+// opaque writes a value of type bytes or fixed.
+func (w *avroWriter) opaque(t *avro.Type, raw []byte) bool {
 	if t.Kind == "fixed" {
 		w.out = append(w.out, raw...)
-		return isText && len(raw) == t.Size
+		return len(raw) == t.Size
 	}
 	w.bytes(raw)
-	return isText
+	return true
 }
 
 // floatOf reads a number. The numbers that JSON lacks are strings, as Java writes them.

@@ -4,6 +4,7 @@
 //
 //	json.go     walks JSON without copying it
 //	avro.go     writes Avro's binary encoding
+//	readable.go encodes what a person has typed, for the commands and the console
 //	schemas.go  finds and registers schemas, with the rights of the client
 //
 // Clients choose schemas and data, so the work for each value is limited, and takes turns with that
@@ -67,10 +68,11 @@ type Encoder struct {
 	ID, Version int32
 	Subject     string
 
-	schema  *serde.Schema
-	typ     serde.Type
-	schemas *Schemas
-	who     *auth.Client
+	schema   *serde.Schema
+	typ      serde.Type
+	schemas  *Schemas
+	who      *auth.Client
+	notation notation
 }
 
 // Encode returns the bytes of a key or value, which may refer to j. JSON's null is Kafka's null.
@@ -94,8 +96,12 @@ func (e *Encoder) Encode(ctx context.Context, j JSON) ([]byte, error) {
 		return nil, err
 	}
 	defer done()
+	return e.withSchema(ctx, j)
+}
+
+func (e *Encoder) withSchema(ctx context.Context, j JSON) ([]byte, error) {
 	out := serde.AppendID(make([]byte, 0, 6+len(j)), e.ID)
-	err = guard.Call(func() (err error) {
+	err := guard.Call(func() (err error) {
 		if err = j.checkSize(); err == nil {
 			out, err = e.appendPayload(ctx, out, j)
 		}
@@ -134,7 +140,7 @@ func AppendBase64(dst, b []byte) []byte {
 func (e *Encoder) appendPayload(ctx context.Context, dst []byte, j JSON) ([]byte, error) {
 	switch e.Format {
 	case Avro:
-		w := avroWriter{out: dst}
+		w := avroWriter{out: dst, notation: e.notation}
 		err := w.value(e.typ.Avro, j)
 		return w.out, err
 	case JSONSchema:

@@ -3,6 +3,7 @@
 package avro
 
 import (
+	"encoding/json"
 	"fmt"
 
 	"github.com/twmb/avro"
@@ -36,6 +37,9 @@ func ParseType(text string, references []language.Source) (*Type, error) {
 	root, records, err := typesOf(read)
 	for _, r := range records {
 		for _, f := range r.Fields {
+			if text, err := json.Marshal(f.fallback); f.hasDefault && err == nil {
+				f.Default = string(text)
+			}
 			f.fallback = nil // it can take fifty times its text
 		}
 	}

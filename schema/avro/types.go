@@ -56,7 +56,7 @@ func (n *Type) MemoryBytes() int {
 			total += 2*stringBytes + len(alias)
 		}
 		for _, f := range t.Fields {
-			total += fieldBytes + stringBytes*len(f.Aliases)
+			total += fieldBytes + len(f.Default) + stringBytes*len(f.Aliases)
 			queue = append(queue, f.Type)
 		}
 		queue = append(append(queue, t.Element), t.Branches...)
@@ -69,6 +69,8 @@ type Field struct {
 	Name    string
 	Aliases []string
 	Type    *Type
+	// Default is the default as JSON, or empty. Only ParseType sets it.
+	Default string
 
 	hasDefault bool
 	// fallback is the default as JSON: string, bool, nil, []any, map[string]any, int64, float64 or

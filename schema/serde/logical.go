@@ -147,6 +147,27 @@ func Unscaled(b []byte) *big.Int {
 	return n
 }
 
+// AvroUnscaled returns the bytes of a number as a decimal of type t, and false unless t holds it
+// exactly. The work grows with the number's exponent, and with the scale and size of t.
+func AvroUnscaled(text string, t *avro.Type) ([]byte, bool) {
+	r, ok := new(big.Rat).SetString(text)
+	factor, okScale := new(big.Rat).SetString("1e" + strconv.Itoa(t.Scale)) // the scale may be negative
+	if !ok || !okScale || !r.Mul(r, factor).IsInt() {
+		return nil, false
+	}
+	// In two's complement, a negative number has the inverted bits of -n-1, and one bit is the sign.
+	n, digits := r.Num(), len(new(big.Int).Abs(r.Num()).String())
+	negative := n.Sign() < 0
+	if negative {
+		n.Not(n)
+	}
+	b := n.FillBytes(make([]byte, max(n.BitLen()/8+1, t.Size)))
+	for i := 0; negative && i < len(b); i++ {
+		b[i] = ^b[i]
+	}
+	return b, digits <= t.Precision
+}
+
 // AppendDecimal appends all digits of a decimal that r has read, scale of them after the point. It
 // fails if that would take too long.
 func (r *Reader) AppendDecimal(dst, unscaled []byte, scale int64) ([]byte, bool) {

@@ -262,20 +262,6 @@ func (w *avroWriter) opaque(b []byte, t *avro.Type) bool {
 
 // decimal returns false unless the type holds the number exactly.
 func (w *avroWriter) decimal(text string, t *avro.Type) bool {
-	r, ok := new(big.Rat).SetString(text)
-	factor, okScale := new(big.Rat).SetString(fmt.Sprintf("1e%d", t.Scale)) // the scale may be negative
-	if !ok || !okScale || !r.Mul(r, factor).IsInt() {
-		return false
-	}
-	// In two's complement, a negative number has the inverted bits of -n-1, and one bit is the sign.
-	n, digits := r.Num(), len(new(big.Int).Abs(r.Num()).String())
-	negative := n.Sign() < 0
-	if negative {
-		n.Not(n)
-	}
-	b := n.FillBytes(make([]byte, max(n.BitLen()/8+1, t.Size)))
-	for i := 0; negative && i < len(b); i++ {
-		b[i] = ^b[i]
-	}
-	return digits <= t.Precision && w.opaque(b, t)
+	b, ok := serde.AvroUnscaled(text, t)
+	return ok && w.opaque(b, t)
 }
