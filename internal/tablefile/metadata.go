@@ -29,6 +29,8 @@ type Size struct {
 	// Pairs counts the pairs of fields in each partition spec and sort order. The library compares
 	// each field of a spec with all others.
 	Pairs int64
+	// Values is about the number of values. InDefaults of them are inside the defaults of columns.
+	Values, InDefaults int64
 }
 
 // Limits of a metadata file that is read. A writer keeps to half of them (CheckWritten), so that
@@ -46,6 +48,9 @@ const (
 	// The values inside a column's default weigh defaultFactor times as much. Each object becomes a
 	// map of over 300 bytes, and each copy of the schema has its own.
 	defaultFactor = 16
+	// An object with more than structKeys keys is a map. Each further key weighs entryWeight more. An
+	// object of properties is always a map, and even a short one takes mapWeight.
+	structKeys, entryWeight, mapWeight = 8, 48, 256
 	// usualDepth is the depth of a table whose columns are in one struct.
 	usualDepth = 8
 )
@@ -60,6 +65,7 @@ func Measure(text []byte) (size Size) {
 	type open struct {
 		at               int
 		longest, objects int64
+		keys             int64
 		names            int64 // the weight of the full names inside
 		hasTransform     bool  // an object that may be a field of a spec
 		specFields       int64 // such objects directly inside
@@ -83,11 +89,13 @@ func Measure(text []byte) (size Size) {
 		case c == ':':
 			top.hasTransform = top.hasTransform || mayBeKey(last, "transform")
 			top.next = max(top.factor, factorOf(last))
+			top.keys++
+			size.Weight += keyWeight(last, top.keys)
 			last = nil
 		case c == ',':
-			size.Weight += valueWeight * top.factor
+			size.addValue(valueWeight*top.factor, top.factor > 1)
 		case c == '{' || c == '[':
-			size.Weight += containerWeight * top.next
+			size.addValue(containerWeight*top.next, top.factor > 1)
 			size.Depth = max(size.Depth, len(stack))
 			stack = append(stack, open{at: i, factor: top.next, next: top.next})
 		case (c == '}' || c == ']') && len(stack) > 1:
@@ -116,6 +124,24 @@ func Measure(text []byte) (size Size) {
 		}
 	}
 	return size
+}
+
+func (s *Size) addValue(weight int64, inDefault bool) {
+	s.Weight += weight
+	if s.Values++; inDefault {
+		s.InDefaults++
+	}
+}
+
+// keyWeight returns what maps add to the weight for a key. Positions in an object count from 1.
+func keyWeight(key []byte, position int64) int64 {
+	switch {
+	case mayBeKey(key, "properties"):
+		return mapWeight
+	case position > structKeys:
+		return entryWeight
+	}
+	return 0
 }
 
 // mayBeKey reports whether the decoder may take a key for name. One with an escape may be any key.

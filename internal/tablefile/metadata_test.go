@@ -67,3 +67,11 @@ func TestCopiesOfOneDeepSchemaAreCounted(t *testing.T) {
 		}
 	}
 }
+
+func TestEntriesOfMapsAreHeavy(t *testing.T) {
+	for text, least := range map[string]int64{`{"a":""` + strings.Repeat(`,"a":""`, 1000) + `}`: 50_000, `{"properties":{"":""}}`: 300} {
+		if weight := Measure([]byte(text)).Weight; weight < least {
+			t.Errorf("%.30s weighs %d", text, weight)
+		}
+	}
+}
