@@ -1,6 +1,7 @@
 package commit
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
+	"tidewater/internal/limit/turns"
 )
 
 // evolve adds the columns that the table lacks for values of that type, by a commit of its own. A
@@ -23,20 +25,32 @@ func evolve(ctx context.Context, t *snapshot.Table, value *columns.Type) error {
 	})
 }
 
+// evolveFactor is about the memory that a change of a schema takes for each byte of columns.Weight.
+// Most of it is indexes of the full names.
+const evolveFactor = 8
+
 // addTypes gives the table the columns of these types of values. One that does not fit beside
 // those before it is passed over: its values will be dead letters.
 func addTypes(ctx context.Context, t *snapshot.Table, types []*columns.Type) error {
-	return reshape(ctx, t, func(current *ice.Schema, lastColumnID int) (*ice.Schema, bool, error) {
+	// A few small records can make a schema heavy, and it counts as metadata only after the commit.
+	var memory turns.Reservation
+	defer memory.Release()
+	var errWait error
+	err := reshape(ctx, t, func(current *ice.Schema, lastColumnID int) (*ice.Schema, bool, error) {
 		wide := false
 		for _, value := range types {
 			next, changed, err := columns.Evolve(current, lastColumnID, value, t.PartitionNames())
 			if err == nil && changed {
 				current, wide = next, true
 				lastColumnID = max(lastColumnID, next.HighestFieldID())
+				if errWait = memory.Grow(ctx, evolveFactor*columns.Weight(next)); errWait != nil {
+					return nil, false, nil
+				}
 			}
 		}
 		return current, wide, nil
 	})
+	return cmp.Or(errWait, err)
 }
 
 // reshape commits the schema that evolved returns for the table's, if that is another.

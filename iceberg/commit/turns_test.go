@@ -2,6 +2,7 @@ package commit
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -90,5 +91,30 @@ func TestReplayStepFollowsThePool(t *testing.T) {
 	ctx := turns.NewPool(poolBytes).WithJob(t.Context(), func() string { return "" })
 	if n := stepLettersMax(ctx); n < replayLettersMax || n*letterBytes > 2*poolBytes {
 		t.Errorf("a step may take %d letters", n)
+	}
+}
+
+func TestHeavyColumnsWaitForMemory(t *testing.T) {
+	w, pool := newKeyed(t, 1, 2), turns.NewPool(0)
+	w.put(0, "a", "AA")
+	c := w.committer()
+	w.drain(c)
+	wide := &columns.Type{Kind: columns.Struct}
+	for i := range 1000 {
+		wide.Fields = append(wide.Fields, columns.Field{Name: fmt.Sprintf("f%0250d", i), Type: &columns.Type{Kind: columns.Long}})
+	}
+	job := func() context.Context { return pool.WithJob(t.Context(), func() string { return "" }) }
+	var other turns.Reservation
+	if err := other.Grow(job(), 1<<30); err != nil {
+		t.Fatal(err)
+	}
+	ended, cancel := context.WithCancel(job())
+	cancel()
+	if err := addTypes(ended, c.tables.Main, []*columns.Type{wide}); err == nil || !strings.Contains(err.Error(), "MiB of memory") {
+		t.Errorf("in a full pool: %v", err)
+	}
+	other.Release()
+	if err := addTypes(job(), c.tables.Main, []*columns.Type{wide}); err != nil || pool.Used() != 0 {
+		t.Errorf("in an empty pool: %v; %d bytes stay reserved", err, pool.Used())
 	}
 }
