@@ -21,8 +21,15 @@ const (
 	// requests may be nested eight levels deep, and those of a megabyte 128.
 	decodeWorkMax = 8 * bodyBytesMax
 	// bodyWeightMax limits the values of a request and the full names of its columns (tablefile.Size).
-	// It is enough for 100,000 columns.
 	bodyWeightMax = bodyBytesMax
+	// bodyDepthMax is enough for the 32 levels of a topic's columns, each a list of structs.
+	bodyDepthMax = 160
+	// bodyValuesMax is enough for 40,000 columns. Each value reserves valueBytes, because the decoder
+	// allocates a struct even for a 0 in a list of structs.
+	bodyValuesMax, valueBytes = 200_000, 80
+	// inDefaultsMax limits the values inside the defaults of nested columns. The library copies them
+	// for each level around the column.
+	inDefaultsMax = 256
 	// updatesMax limits the updates of one commit, and also its requirements. Each may take as long as
 	// the table has snapshots.
 	updatesMax = 10_000
@@ -54,20 +61,25 @@ func decode(r *http.Request, into any) error {
 		return err
 	}
 	size, escaped := tablefile.Measure(body), escapedBytes(body)
+	depthMax := min(decodeWorkMax/max(len(body), 1), bodyDepthMax)
 	switch {
 	case err != nil:
-	case size.Depth*len(body) > decodeWorkMax:
-		err = fmt.Errorf("%d bytes of JSON are nested %d levels deep; %d levels are the limit for this size", len(body), size.Depth, decodeWorkMax/len(body))
+	case size.Depth > depthMax:
+		err = fmt.Errorf("%d bytes of JSON are nested %d levels deep; %d levels are the limit for this size", len(body), size.Depth, depthMax)
 	case size.Weight > bodyWeightMax:
 		err = fmt.Errorf("its values and the full names of its columns count as %d bytes, and %d are the limit: send fewer changes, or use shorter names",
 			size.Weight, bodyWeightMax)
+	case size.Values > bodyValuesMax:
+		err = fmt.Errorf("it has %d values, and %d are the limit: send fewer changes at a time", size.Values, bodyValuesMax)
+	case size.InDefaults > inDefaultsMax:
+		err = fmt.Errorf("the defaults of its lists, maps and structs hold %d values, and %d are the limit: shorten them", size.InDefaults, inDefaultsMax)
 	case size.Pairs > tablefile.PairsMax:
 		err = size.CheckWritten()
 	case escaped > bodyBytesMax:
 		err = fmt.Errorf("it has %d bytes when characters such as < are escaped, and %d are the limit: send shorter texts", escaped, bodyBytesMax)
 	default:
 		// The text has its room already. A short one can still stand for many values.
-		if err := reservationOf(r.Context()).load("", size.Counted(int(escaped))-int64(len(body))); err != nil {
+		if err := reservationOf(r.Context()).load("", max(size.Counted(int(escaped)), size.Values*valueBytes)-int64(len(body))); err != nil {
 			return err
 		}
 		err = json.Unmarshal(body, into)

@@ -45,7 +45,7 @@ func (c *tableChange) check(before, after table.Metadata) error {
 	if before != nil && before.Properties()[catalog.PropertyRebuild] == catalog.RebuildSealed {
 		return fmt.Errorf("%w: a rebuild is replacing table %s; try again in a moment", catalog.ErrConflict, c.Ident)
 	}
-	if err := checkHistory(before, after); err != nil {
+	if err := cmp.Or(checkCounts(before, after), checkHistory(before, after)); err != nil {
 		return err
 	}
 	return c.Accepted(before, after)
@@ -63,7 +63,14 @@ func (s *Server) CommitTable(ctx context.Context, ident catalog.Ident, requireme
 			c.Requirements = append(c.Requirements, r)
 		}
 	}
-	e, before, err := s.commit(ctx, c)
+	var e *entry
+	var before table.Metadata
+	err := inLargeRoom(ctx, s.large, func(ctx context.Context) (err error) {
+		if err = reserveLarge(ctx, s.MetadataBytes(ident)); err == nil { // the first attempt may use the cache
+			e, before, err = s.commit(ctx, c)
+		}
+		return err
+	})
 	if err != nil {
 		return nil, "", fmt.Errorf("commit table %s: %w", ident, err)
 	}
@@ -164,8 +171,8 @@ func (s *Server) prepareUnread(c tableChange, attempt int) (old *entry, next tab
 // prepare checks the requirements against the newest metadata, and applies the updates to it. next
 // is nil if they change nothing.
 func (s *Server) prepare(ctx context.Context, c tableChange) (old *entry, next table.Metadata, err error) {
-	if len(c.Updates) > updatesMax {
-		return nil, nil, fmt.Errorf("%w: the commit has %d updates, and %d are the limit: split it", catalog.ErrInvalid, len(c.Updates), updatesMax)
+	if err := c.checkUpdates(); err != nil {
+		return nil, nil, err
 	}
 	if old, err = s.current(ctx, c.Ident); err != nil {
 		return nil, nil, err
@@ -176,8 +183,8 @@ func (s *Server) prepare(ctx context.Context, c tableChange) (old *entry, next t
 			return nil, nil, err
 		}
 	}
-	if old.fault != nil {
-		return nil, nil, old.fault
+	if err := cmp.Or(old.fault, reserveLarge(ctx, old.bytes)); err != nil {
+		return nil, nil, err
 	}
 	if old.metadata == nil {
 		if !c.creates() {

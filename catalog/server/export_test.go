@@ -1,4 +1,22 @@
 package server
 
+import (
+	"context"
+
+	"tidewater/internal/limit/fair"
+)
+
 // Waiting returns how many requests wait for memory.
 func (s *Server) Waiting() int { return s.memoryBudget.beyond.Waiting() }
+
+// FillLargeRoom takes all room for large metadata. If some is in use, release panics.
+func (s *Server) FillLargeRoom() (release func()) {
+	s.large.TryAcquire(largeRoomBytes)
+	return func() { s.large.Release(largeRoomBytes) }
+}
+
+// FillDecoding leaves no client a turn to decode metadata.
+func (s *Server) FillDecoding() (release func()) {
+	s.memoryBudget.decoding = fair.NewTurns(1, 1)
+	return s.memoryBudget.decoding.Reserve(context.Background(), fair.Client{}, 1).Release
+}

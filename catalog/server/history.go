@@ -51,12 +51,18 @@ func cycleOf(m table.Metadata) (id int64, found bool) {
 // clock would hide all later rows of a topic.
 func limitTimes(updates []table.Update, nowMs int64) {
 	for _, u := range updates {
-		if u.Action() != table.UpdateAddSnapshot {
-			continue
-		}
-		// The library does not export the type of the update.
-		if s, _ := reflect.ValueOf(u).Elem().FieldByName("Snapshot").Interface().(*table.Snapshot); s != nil {
+		if s := addedSnapshot(u); s != nil {
 			s.TimestampMs = min(s.TimestampMs, nowMs)
 		}
 	}
+}
+
+// addedSnapshot returns the snapshot that a client's update adds, or nil.
+func addedSnapshot(u table.Update) *table.Snapshot {
+	if u.Action() != table.UpdateAddSnapshot {
+		return nil
+	}
+	// The library does not export the type of the update.
+	s, _ := reflect.ValueOf(u).Elem().FieldByName("Snapshot").Interface().(*table.Snapshot)
+	return s
 }

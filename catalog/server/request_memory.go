@@ -53,6 +53,8 @@ type memoryBudget struct {
 	steps  *fair.Limit
 	beyond *fair.Limit // the one request that goes beyond the room
 	turns  *fair.Capped
+	// decoding has the turns of decodeInTurn. Their holders wait for nothing.
+	decoding *fair.Capped
 
 	mu    sync.Mutex // may be held when a Limit is locked
 	parts map[*reservation]struct{}
@@ -61,6 +63,7 @@ type memoryBudget struct {
 func newMemoryBudget(pools *memory.Budget, log *slog.Logger) *memoryBudget {
 	m := &memoryBudget{log: log, beyond: fair.New(fair.Config{Max: 1}), parts: map[*reservation]struct{}{}}
 	m.turns = fair.NewTurns(math.MaxInt32, int64(turnsPerCore*runtime.GOMAXPROCS(0)))
+	m.decoding = fair.NewTurns(math.MaxInt32, int64(runtime.GOMAXPROCS(0)))
 	m.steps = pools.Limit(memory.Catalog, fair.Config{
 		Reserve: pools.Size(memory.Catalog) / reserveShare, Own: budgetStep, OwnSharesMax: firstStepsMax, Pressed: m.cutSlow,
 	})
@@ -225,6 +228,17 @@ func (p *reservation) awaitTurn() error {
 	defer stop()
 	if p.turn = p.memoryBudget.turns.Reserve(ctx, p.who, 1); p.turn == nil {
 		return fmt.Errorf("%w: other requests of this user are still running; send fewer at a time", ErrTooManyRequests)
+	}
+	return nil
+}
+
+// decodeInTurn runs the decoding of a metadata file, for each user one at a time on each processor.
+// A load has no other turn, and the store can answer hundreds of them at once.
+func (p *reservation) decodeInTurn(ctx context.Context, run func()) error {
+	if p == nil {
+		run()
+	} else if !p.memoryBudget.decoding.Do(ctx, p.who, run) {
+		return fmt.Errorf("wait for other loads of this user: %w", ctx.Err())
 	}
 	return nil
 }

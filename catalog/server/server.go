@@ -26,6 +26,7 @@ type Server struct {
 	contentPolicy  contentPolicy
 	// loading limits how many metadata files callers in this process read at a time.
 	loading *semaphore.Weighted
+	large   *semaphore.Weighted // see inLargeRoom
 	known   knownFolders
 	cache   cache
 }
@@ -77,6 +78,7 @@ func New(cfg Config) (*Server, error) {
 	}
 	cfg = cfg.withDefaults()
 	s := &Server{cfg: cfg, memoryBudget: newMemoryBudget(cfg.Memory, cfg.Log), loading: semaphore.NewWeighted(loadsMax),
+		large: semaphore.NewWeighted(largeRoomBytes),
 		cache: cache{now: cfg.Now, memoryMax: cfg.Memory.Size(memory.CatalogCache), entries: map[string]*entry{}, pointers: map[string]pointer{}}}
 	cfg.Memory.Track(memory.CatalogCache, s.cache.memoryUsed)
 	cfg.Memory.Shrinkable(memory.CatalogCache, s.cache.resize)

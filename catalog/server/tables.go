@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -124,10 +125,13 @@ func (s *Server) readMetadata(ctx context.Context, name, uri string) (*entry, er
 		return nil, fmt.Errorf("%w %s: %w", errBadMetadata, uri, err)
 	}
 	e := &entry{raw: raw, bytes: size.Counted(len(raw))}
-	if err := p.load(name, e.bytes); err != nil {
+	if err := cmp.Or(p.load(name, e.bytes), reserveLarge(ctx, e.bytes)); err != nil {
 		return nil, err
 	}
-	if e.metadata, err = tablefile.Metadata(raw); err != nil {
+	if late := p.decodeInTurn(ctx, func() { e.metadata, err = tablefile.Metadata(raw) }); late != nil {
+		return nil, late
+	}
+	if err != nil {
 		return nil, fmt.Errorf("%w %s: %w", errBadMetadata, uri, err)
 	}
 	return e, nil
@@ -217,7 +221,11 @@ func (s *Server) tableOf(ident catalog.Ident, e *entry) *catalog.Table {
 
 // LoadTable returns the table as the store has it. It does not freshen.
 func (s *Server) LoadTable(ctx context.Context, ident catalog.Ident) (*catalog.Table, error) {
-	e, err := s.existing(ctx, ident)
+	var e *entry
+	err := inLargeRoom(ctx, s.large, func(ctx context.Context) (err error) {
+		e, err = s.existing(ctx, ident)
+		return err
+	})
 	if err != nil {
 		return nil, fmt.Errorf("load table %s: %w", ident, err)
 	}

@@ -127,7 +127,10 @@ func (s *Server) readView(ctx context.Context, uri string) (*viewEntry, error) {
 	if err := reservationOf(ctx).load(viewMemory, size.Counted(0)); err != nil {
 		return nil, err
 	}
-	if e.metadata, err = tablefile.View(e.raw); err != nil {
+	if late := reservationOf(ctx).decodeInTurn(ctx, func() { e.metadata, err = tablefile.View(e.raw) }); late != nil {
+		return nil, late
+	}
+	if err != nil {
 		return nil, fmt.Errorf("%w %s: %w", errBadMetadata, uri, err)
 	}
 	return e, nil
