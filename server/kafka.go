@@ -84,8 +84,8 @@ func (b *Broker) kafkaConfig() kafka.Config {
 		OffsetsTopic: topics.ForCoordinators(b.role.tiered), TransactionsTopic: topics.ForCoordinators(b.role.tiered),
 
 		Partitions: b, LogDirs: b.partitions.Moves.Describe, MoveReplica: b.partitions.Moves.Move,
-		ProduceDelay: func(_ string, id record.PartitionID, _, bytes int) time.Duration {
-			return b.dataDirs.ProduceDelay(id, bytes)
+		ProduceDelay: func(user, _ string, id record.PartitionID, _, bytes int) time.Duration {
+			return b.dataDirs.ProduceDelay(user, id, bytes)
 		},
 
 		Groups: b.coordinators.Groups, Shares: b.coordinators.Shares, Ends: b.coordinators.HighWatermarks,

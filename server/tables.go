@@ -47,8 +47,8 @@ func (b *Broker) tablesComponent() Component {
 		Kafka: func(cfg *kafka.Config) {
 			cfg.GuardTrim = b.tables.Final.Trim
 			others := cfg.ProduceDelay
-			cfg.ProduceDelay = func(topic string, id record.PartitionID, records, bytes int) time.Duration {
-				return max(others(topic, id, records, bytes), b.tables.ProduceDelay(topic, records))
+			cfg.ProduceDelay = func(user, topic string, id record.PartitionID, records, bytes int) time.Duration {
+				return max(others(user, topic, id, records, bytes), b.tables.ProduceDelay(topic, records))
 			}
 		},
 		Admin: func(c *admin.Cluster) { c.ResolveTable, c.MaintainTable = b.tables.Resolve, b.tables.Maintain },

@@ -43,6 +43,15 @@ type DiskSpace struct {
 	// Most is the value for all replicas that are not in Others.
 	Most   Space                        `cbor:"1,keyasint,omitempty"`
 	Others map[record.PartitionID]Space `cbor:"2,keyasint"`
+	// UserLimits has an entry for each disk that keeps its last space for small users.
+	UserLimits []UserLimit `cbor:"3,keyasint,omitempty"`
+}
+
+// UserLimit says how many bytes one user may have on a disk.
+type UserLimit struct {
+	Bytes int64 `cbor:"1,keyasint,omitempty"`
+	// Elsewhere has the replicas on the other disks of the broker.
+	Elsewhere map[record.PartitionID]bool `cbor:"2,keyasint"`
 }
 
 func (s *DiskSpace) of(id record.PartitionID) Space {
@@ -174,11 +183,23 @@ type FullDisks struct{ reports spaceReports }
 // Has reports whether a broker's replica of a partition is on a full disk.
 func (f *FullDisks) Has(node int32, id record.PartitionID) bool { return f.reports.full(node, id) }
 
-// FullDisks asks all brokers for their disk space. It returns nil if none reports a full disk.
+// UserLimits returns a new map with the limits of each broker. f may be nil.
+func (f *FullDisks) UserLimits() map[int32][]UserLimit {
+	limits := map[int32][]UserLimit{}
+	if f != nil {
+		for node, s := range f.reports {
+			limits[node] = s.UserLimits
+		}
+	}
+	return limits
+}
+
+// FullDisks asks all brokers for their disk space. It returns nil if none reports a full disk or a
+// limit for users.
 func (c *Controller) FullDisks(ctx context.Context) *FullDisks {
 	reports := c.spacesFor(ctx)
 	for _, s := range reports {
-		if s.Most == SpaceFull || slices.Contains(slices.Collect(maps.Values(s.Others)), SpaceFull) {
+		if s.Most == SpaceFull || len(s.UserLimits) > 0 || slices.Contains(slices.Collect(maps.Values(s.Others)), SpaceFull) {
 			return &FullDisks{reports}
 		}
 	}

@@ -192,7 +192,7 @@ func (s *Server) appendPart(call *produceCall, client fair.Client, backlog *back
 	s.counters.produceBytes.Add(int64(len(p.records)))
 	if s.cfg.ProduceDelay != nil {
 		id := record.PartitionID{Topic: p.topicID, Partition: p.partition}
-		call.delay = max(call.delay, s.cfg.ProduceDelay(p.topic, id, int(record.Batch(p.records).RecordCount()), len(p.records)))
+		call.delay = max(call.delay, s.cfg.ProduceDelay(client.User, p.topic, id, int(record.Batch(p.records).RecordCount()), len(p.records)))
 	}
 	flow, bytes, records := p.flow, int32(len(p.records)), record.Batch(p.records).RecordCount()
 	p.bytes, p.count = bytes, records

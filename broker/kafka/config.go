@@ -100,7 +100,7 @@ type Config struct {
 	Tracer *tracing.Tracer
 	// ProduceDelay gets the size of each batch that is appended to a partition, and returns how long
 	// the producer has to wait, as for a quota. It must not block. nil delays no producer.
-	ProduceDelay func(topic string, id record.PartitionID, records, bytes int) time.Duration
+	ProduceDelay func(user, topic string, id record.PartitionID, records, bytes int) time.Duration
 	// Policies validates and masks the batches of topics that have a policy. nil enforces none.
 	Policies Policies
 	// GuardTrim runs a DeleteRecords after the partition's table has the records. It may be nil.

@@ -71,7 +71,7 @@ func TestProducersAreThrottled(t *testing.T) {
 func TestTopicDelaysItsProducers(t *testing.T) {
 	const perRecord = 20 * time.Millisecond
 	w := open(t, func(c *Config) {
-		c.ProduceDelay = func(topic string, _ record.PartitionID, records, _ int) time.Duration {
+		c.ProduceDelay = func(_, topic string, _ record.PartitionID, records, _ int) time.Duration {
 			if topic != "slow" {
 				return 0
 			}

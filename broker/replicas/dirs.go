@@ -94,6 +94,8 @@ type Dirs struct {
 	memory      *multiraft.Memory // of the entries in all directories, nil until Start
 	// braking is true while a directory limits its producers, so that other requests take no lock.
 	braking atomic.Bool
+	// largeUsers is set by Set.watchLargeUsers.
+	largeUsers atomic.Pointer[largeUsers]
 
 	mu sync.RWMutex // guards what follows
 	// at has the directory of each replica, and held the number of replicas in each directory.

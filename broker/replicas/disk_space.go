@@ -25,6 +25,7 @@ import (
 //	below 12 %    the key indexes of tables are deleted (broker/tables/keys.go); if the bucket does not answer,
 //	              segments that it had at a recent check are removed (outage.go)
 //	below 10 %    the broker reports the disk as nearly full, and slows producers (slow_producers.go)
+//	below 6 %     the records of the largest users are refused (large_users.go)
 //	below 2 %     the disk counts as full, as it does when a write found no space:
 //	              other brokers lead its partitions (broker/cluster/space.go), and it takes no records (full_disk.go)
 //
@@ -33,6 +34,7 @@ const (
 	tightShare, tightBytesMax   = 0.15, 48 << 30
 	spareShare, spareBytesMax   = 0.12, 38 << 30
 	nearlyShare, nearlyBytesMax = 0.10, 32 << 30
+	lastShare, lastBytesMax     = 0.06, 16 << 30
 	fullShare, fullBytesMax     = 0.02, 2 << 30
 
 	// spaceEvery is how often the free space is read. Fast producers write some tens of megabytes
@@ -198,7 +200,7 @@ func (d *Dir) look(now time.Time) {
 func (ds *Dirs) Space() cluster.DiskSpace {
 	now := time.Now()
 	// The controller's own replica is in the first directory.
-	s := cluster.DiskSpace{Most: ds.all[0].space.state(now), Others: map[record.PartitionID]cluster.Space{}}
+	s := cluster.DiskSpace{Most: ds.all[0].space.state(now), Others: map[record.PartitionID]cluster.Space{}, UserLimits: ds.userLimits(followerLimitShare)}
 	for _, d := range ds.all[1:] {
 		if state := d.space.state(now); state != s.Most {
 			for _, id := range ds.in(d) {
@@ -226,5 +228,5 @@ func (ds *Dirs) Problems(now time.Time) (out []problem.Problem) {
 					"or add a broker, which takes over some of the partitions; or give up records: delete a topic, or lower its retention.ms"})
 		}
 	}
-	return out
+	return append(out, ds.largeUsers.Load().problems()...)
 }

@@ -1,6 +1,7 @@
 package replicas
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -30,11 +31,20 @@ func (ps *Set) watchFullDisks(ctx context.Context) error {
 	return loop.Every(ctx, fullDisksEvery, func() { ps.fullDisks.Store(ps.cfg.Controller.FullDisks(ctx)) })
 }
 
-// checkSpace is partition.Config.CheckSpace for a replica in d.
+// checkSpace is partition.Config.CheckSpace.
+func (ps *Set) checkSpace(h *Replica, user string, bytes int) error {
+	if err := cmp.Or(ps.checkFull(h.on, h.ID()), ps.dirs.largeUsers.Load().check(user, h.ID())); err != nil {
+		return err
+	}
+	h.writers.add(user, bytes)
+	return nil
+}
+
+// checkFull returns an error if a replica in d could only commit records on a full disk.
 //
 // The leader decides for its followers. If they refused the records instead, these would stay
 // uncommitted in its log, ahead of the entries that free space: a new log start or archived end.
-func (ps *Set) checkSpace(d *Dir, id record.PartitionID) error {
+func (ps *Set) checkFull(d *Dir, id record.PartitionID) error {
 	if d.full.Load() {
 		return fmt.Errorf("%w on broker %d; see 'tidewater cluster status'", disk.ErrFull, ps.cfg.Node)
 	}

@@ -33,6 +33,7 @@ func (ps *Set) Jobs() []Job {
 	}
 	jobs = append(jobs,
 		Job{"disk space", ps.dirs.watchSpace},
+		Job{"large users", ps.watchLargeUsers},
 		Job{"retention", ps.retain},
 		Job{"repair", (&repairer{ps: ps}).run},
 		Job{"moves", ps.Moves.run},

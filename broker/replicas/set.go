@@ -36,6 +36,7 @@ type Replica struct {
 	on                             *Dir   // the data directory that it is in
 	folder                         string // in that directory
 	followers                      inSyncFollowers
+	writers                        recentWriters
 	archived                       bool // its segments are uploaded to the bucket
 	compacted                      bool // its reader of the bucket expects compaction
 	checking                       checkFailures
@@ -101,7 +102,7 @@ type Controller interface {
 	Settings(*cluster.Topic) topicconfig.Settings
 	// Quorum returns the members of the controller's group.
 	Quorum(context.Context) (cluster.Quorum, error)
-	// FullDisks returns the full disks of all brokers, nil if there are none.
+	// FullDisks returns the full and the limited disks of all brokers, nil if there are none.
 	FullDisks(context.Context) *cluster.FullDisks
 }
 

@@ -65,12 +65,13 @@ func (b *producerThrottle) delay(now time.Time, bytes int) time.Duration {
 
 // ProduceDelay counts bytes that were produced to a partition. It returns how long the producer has
 // to wait before its next request, which is 0 unless the partition's disk is nearly full.
-func (ds *Dirs) ProduceDelay(id record.PartitionID, bytes int) time.Duration {
+func (ds *Dirs) ProduceDelay(user string, id record.PartitionID, bytes int) time.Duration {
 	if !ds.braking.Load() {
 		return 0
 	}
 	d := ds.of(id)
-	if d == nil {
+	// The retries of a refused user take no space, and must not slow the others.
+	if d == nil || ds.largeUsers.Load().check(user, id) != nil {
 		return 0
 	}
 	return d.producerThrottle.delay(time.Now(), bytes)

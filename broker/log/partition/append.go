@@ -159,10 +159,8 @@ func (p *Partition) checkAppend(g Group, r *logio.AppendRequest) (dup *recentBat
 	if err := p.checkLeader(g); err != nil {
 		return nil, err
 	}
-	if p.cfg.CheckSpace != nil && (!r.Internal || r.NeedsSpace) {
-		if err := p.cfg.CheckSpace(); err != nil {
-			return nil, fmt.Errorf("%w: %s: %w", logio.ErrStorage, p.Name(), err)
-		}
+	if err := p.checkSpace(r); err != nil {
+		return nil, fmt.Errorf("%w: %s: %w", logio.ErrStorage, p.Name(), err)
 	}
 	size := entryBytes + int64(len(r.Batch))
 	term := g.Leadership().Term
@@ -213,6 +211,16 @@ func (p *Partition) checkAppend(g Group, r *logio.AppendRequest) (dup *recentBat
 		return nil, fmt.Errorf("%s: %w", p.Name(), err)
 	}
 	return nil, p.cfg.Budget.room(p, r, size)
+}
+
+func (p *Partition) checkSpace(r *logio.AppendRequest) error {
+	switch {
+	case p.cfg.CheckSpace == nil, r.Internal && !r.NeedsSpace:
+		return nil
+	case r.Internal:
+		return p.cfg.CheckSpace("", len(r.Batch))
+	}
+	return p.cfg.CheckSpace(r.Client.User, len(r.Batch))
 }
 
 // errUnconfirmed is the error of a leader that may not append for the moment: it transfers its

@@ -83,7 +83,8 @@ type Config struct {
 	Closed func() error
 	// CheckSpace returns an error if the disks have no space for the records of clients. What the
 	// broker itself writes is still appended, unless it sets NeedsSpace. nil: they always have.
-	CheckSpace func() error
+	// The user is empty for these writes, and for clients without a login.
+	CheckSpace func(user string, bytes int) error
 	// InSync returns how many replicas there are and how many of them are up, this one included, as far
 	// as this broker knows. acks=all is refused if fewer than min.insync.replicas are up. nil: all are
 	// up.

@@ -1,5 +1,7 @@
 package partition
 
+import "tidewater/internal/disk"
+
 // LocalBytes is what the partition takes on this disk and in memory for it: its
 // segments, and what is in none yet.
 func (p *Partition) LocalBytes() int64 {
@@ -8,4 +10,14 @@ func (p *Partition) LocalBytes() int64 {
 		n += in.DiskBytes()
 	}
 	return n
+}
+
+// RequiredBytes estimates the disk space that the broker cannot free by itself. It includes the
+// producer snapshot of each sealed segment, which can be far larger than the segment.
+func (p *Partition) RequiredBytes() int64 {
+	p.mu.Lock()
+	snapshot := disk.RoundUp(p.stable.producers.encodedBytes(markProducersMax))
+	p.mu.Unlock()
+	u := p.Usage()
+	return u.LocalBytes - u.SpareBytes + int64(p.segments.SealedCount())*snapshot
 }

@@ -1,0 +1,211 @@
+package replicas
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"sync"
+
+	"tidewater/broker/cluster"
+	"tidewater/internal/loop"
+	"tidewater/internal/observe/problem"
+	"tidewater/internal/record"
+)
+
+// One user must not fill a disk for all others. So the last space before a full disk has a limit
+// for the bytes of each user, which falls with that space:
+//
+//	limit = a quarter of the disk × (the part of the last space that is still free)²
+//
+// The largest user stops first, and the smallest only when the disk is full. Topics have no owners,
+// so a partition counts for the users who have produced to it lately. Only its leader has that
+// information. So each leader adds up its own partitions, also for the disks of their followers.
+
+const (
+	largeUsersEvery = 2 * spaceEvery
+	// followerLimitShare is the lowest limit that a disk sets for other leaders. Their partitions can
+	// go on without it, so other files on it must not stop their small users.
+	followerLimitShare = 1.0 / 64
+	// A replica remembers writersMax users. It halves their bytes when the sum is writersBytesMax.
+	writersMax, writersBytesMax = 8, 1 << 30
+
+	largeUserRemedy = "delete topics or records of this user, lower their retention, or enable their tiering; or enlarge the disk"
+)
+
+// userLimit returns how many bytes one user may have on a disk, 0 for no limit.
+func userLimit(free, total int64) int64 {
+	s := diskSpace{total: total}
+	from, full := s.bound(lastShare, lastBytesMax), s.bound(fullShare, fullBytesMax)
+	if free >= from || from <= full {
+		return 0
+	}
+	left := float64(max(free-full, 0)) / float64(from-full)
+	return max(int64(float64(total)/4*left*left), 1)
+}
+
+// userLimits returns the limits of this broker's disks, but at least shareMin of each disk. A full
+// disk has none, because the rules of full_disk.go apply to it.
+func (ds *Dirs) userLimits(shareMin float64) (out []cluster.UserLimit) {
+	for _, d := range ds.all {
+		free, total := d.space.read()
+		bytes := userLimit(free, total)
+		if bytes == 0 || d.Full() {
+			continue
+		}
+		limit := cluster.UserLimit{Bytes: max(bytes, int64(shareMin*float64(total))), Elsewhere: map[record.PartitionID]bool{}}
+		for _, other := range ds.all {
+			if other != d {
+				for _, id := range ds.in(other) {
+					limit.Elsewhere[id] = true
+				}
+			}
+		}
+		out = append(out, limit)
+	}
+	return out
+}
+
+// recentWriters counts what users have sent to a replica. It is safe for concurrent use.
+type recentWriters struct {
+	mu    sync.Mutex
+	users []writerBytes
+	total int64 // includes forgotten users, and clients without a login
+}
+
+type writerBytes struct {
+	user  string
+	bytes int64
+}
+
+func (w *recentWriters) add(user string, bytes int) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.total >= writersBytesMax {
+		w.total /= 2
+		for i := range w.users {
+			w.users[i].bytes /= 2
+		}
+	}
+	w.total += int64(bytes)
+	switch i := slices.IndexFunc(w.users, func(u writerBytes) bool { return u.user == user }); {
+	case user == "":
+	case i >= 0:
+		w.users[i].bytes += int64(bytes)
+	case len(w.users) < writersMax:
+		w.users = append(w.users, writerBytes{user, int64(bytes)})
+	default:
+		slices.SortFunc(w.users, func(a, b writerBytes) int { return cmp.Compare(a.bytes, b.bytes) })
+		w.users[0] = writerBytes{user, int64(bytes)}
+	}
+}
+
+// split divides the bytes of the replica among its users. It calls stored only if there are any.
+func (w *recentWriters) split(stored func() int64) []writerBytes {
+	w.mu.Lock()
+	users, total := slices.Clone(w.users), w.total
+	w.mu.Unlock()
+	if len(users) > 0 {
+		scale := float64(stored()) / float64(total)
+		for i := range users {
+			users[i].bytes = int64(math.Round(scale * float64(users[i].bytes)))
+		}
+	}
+	return users
+}
+
+// limitedDisk is a disk of any broker that has a limit for each user.
+type limitedDisk struct {
+	cluster.UserLimit
+	node   int32
+	stored map[string]int64 // bytes by user
+}
+
+// has also includes partitions that are newer than the limit, so new topics do not evade it.
+func (d *limitedDisk) has(v *cluster.View, id record.PartitionID) bool {
+	p := v.PartitionOf(id)
+	return p != nil && !d.Elsewhere[id] && slices.Contains(p.Nodes(), d.node)
+}
+
+func (d *limitedDisk) describe(user string) string {
+	return fmt.Sprintf("a disk of broker %d is nearly full and refuses the records of %s, who has %d MiB on it; the rest is for users with less than %d MiB",
+		d.node, user, d.stored[user]>>20, d.Bytes>>20)
+}
+
+// largeUsers is one measurement of the limited disks. It does not change. nil refuses no user.
+type largeUsers struct {
+	view  func() *cluster.View
+	disks []limitedDisk
+}
+
+// watchLargeUsers keeps Dirs.largeUsers up to date until ctx ends.
+func (ps *Set) watchLargeUsers(ctx context.Context) error {
+	return loop.Every(ctx, largeUsersEvery, func() { ps.dirs.largeUsers.Store(ps.measureUsers()) })
+}
+
+// measureUsers returns nil if no disk has a limit, or the cluster does not have several users.
+func (ps *Set) measureUsers() *largeUsers {
+	limits := ps.fullDisks.Load().UserLimits()
+	limits[ps.cfg.Node] = ps.dirs.userLimits(0)
+	var disks []limitedDisk
+	for _, node := range slices.Sorted(maps.Keys(limits)) {
+		for _, limit := range limits[node] {
+			disks = append(disks, limitedDisk{limit, node, map[string]int64{}})
+		}
+	}
+	if len(disks) == 0 {
+		return nil
+	}
+	v, writers := ps.view(), map[string]bool{}
+	for _, h := range ps.All() {
+		for _, w := range h.writers.split(h.RequiredBytes) {
+			writers[w.user] = true
+			for _, d := range disks {
+				if d.has(v, h.ID()) {
+					d.stored[w.user] += w.bytes
+				}
+			}
+		}
+	}
+	if len(writers) < 2 && !severalPasswordUsers(v) {
+		return nil
+	}
+	return &largeUsers{ps.view, disks}
+}
+
+func severalPasswordUsers(v *cluster.View) bool {
+	all := v.Credentials()
+	return slices.ContainsFunc(all, func(c *cluster.UserCredential) bool { return c.User != all[0].User })
+}
+
+// check returns an error if the user is above the limit of a disk that has the partition.
+func (l *largeUsers) check(user string, id record.PartitionID) error {
+	if l == nil {
+		return nil
+	}
+	for i := range l.disks {
+		if d := &l.disks[i]; d.stored[user] > d.Bytes && d.has(l.view(), id) {
+			return fmt.Errorf("%s: %s", d.describe(user), largeUserRemedy)
+		}
+	}
+	return nil
+}
+
+// problems names the largest refused users of each disk.
+func (l *largeUsers) problems() (out []problem.Problem) {
+	const namedMax = 5
+	if l == nil {
+		return nil
+	}
+	for _, d := range l.disks {
+		users := slices.SortedFunc(maps.Keys(d.stored), func(a, b string) int { return cmp.Compare(d.stored[b], d.stored[a]) })
+		for _, user := range users[:min(len(users), namedMax)] {
+			if d.stored[user] > d.Bytes {
+				out = append(out, problem.Problem{Cause: d.describe(user), Remedy: largeUserRemedy})
+			}
+		}
+	}
+	return out
+}
