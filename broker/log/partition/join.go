@@ -52,8 +52,9 @@ func (r *compaction) join(ctx context.Context, first, last record.Index) error {
 		}
 		return b, nil
 	}, func() segment.CompactionProgress { return cleaned })
-	if used && err == nil {
-		r.Joined.Add(int64(len(run)))
+	if !used || err != nil {
+		return err
 	}
-	return err
+	r.Joined.Add(int64(len(run)))
+	return r.use(ctx, r.p.pruneSnapshots)
 }

@@ -30,6 +30,9 @@ func TestSmallSegmentsAreJoined(t *testing.T) {
 	if most > 12 || k.c.Joined.Load() < 30 {
 		t.Errorf("there were up to %d segments, %d were joined", most, k.c.Joined.Load())
 	}
+	if at, err := listSnapshots(k.fs, k.p.cfg.Dir); err != nil || len(at) > most+3 {
+		t.Errorf("the snapshots of joined segments stay: %v, %v", at, err)
+	}
 	k.duplicates()
 }
 

@@ -92,7 +92,8 @@ type Partition struct {
 	urgentEnd record.Offset
 	// expired is how far retention has moved the log start since this replica was opened.
 	expired  record.Offset
-	arrivals arrivalTimes // only trim uses it
+	arrivals arrivalTimes    // only trim uses it
+	interim  interimSnapshot // only snapshotIfDue uses it
 	// activeSinceMs is when the first chunk of the active segment was written.
 	activeSinceMs int64
 	// released is the Index of the last mark that the group got.

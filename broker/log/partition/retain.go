@@ -215,7 +215,7 @@ func (p *Partition) trimLocal(s *topicconfig.Settings) error {
 	if !p.begin() {
 		return nil
 	}
-	return errors.Join(p.trim(s), p.end())
+	return errors.Join(p.trim(s), p.snapshotIfDue(), p.end())
 }
 
 func (p *Partition) trim(s *topicconfig.Settings) error {

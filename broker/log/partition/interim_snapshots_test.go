@@ -1,0 +1,32 @@
+package partition
+
+import (
+	"slices"
+	"testing"
+
+	"tidewater/internal/record"
+)
+
+// A start with many producers begins at a recent snapshot, although the segment was not sealed.
+// These snapshots do not pile up, and no producer is forgotten.
+func TestStartDoesNotScanALongActiveSegment(t *testing.T) {
+	w, sent := manyProducers(t)
+	for range 3 {
+		for range 22 {
+			w.append(w.batch(1, 100<<10, nil))
+			w.write(false)
+		}
+		w.now = w.now.Add(interimEvery)
+		w.retain()
+	}
+	w.close()
+	w.open()
+	if at, err := listSnapshots(w.fs, w.p.cfg.Dir); err != nil || !slices.Equal(at, []record.Offset{40, 80, 120, 169, 191}) {
+		t.Errorf("the snapshots are at %v, %v", at, err)
+	}
+	for id, b := range sent {
+		if base := w.append(b); base != record.Offset(id) {
+			t.Fatalf("the batch at %d was appended again at %d", id, base)
+		}
+	}
+}
