@@ -3,6 +3,7 @@ package partition
 import (
 	"slices"
 	"testing"
+	"time"
 
 	"tidewater/internal/record"
 )
@@ -27,6 +28,21 @@ func TestStartDoesNotScanALongActiveSegment(t *testing.T) {
 	for id, b := range sent {
 		if base := w.append(b); base != record.Offset(id) {
 			t.Fatalf("the batch at %d was appended again at %d", id, base)
+		}
+	}
+}
+
+// A tiny segment.ms does not fill the disk with large snapshots.
+func TestLargeSnapshotsDelaySealsByAge(t *testing.T) {
+	var p Partition
+	p.cfg.Budget, p.settings.SegmentAge = NewBudget(1<<20, 0), time.Millisecond
+	for producers, want := range map[int64]time.Duration{500: time.Millisecond, 4096: 27 * time.Second} {
+		p.stable.producers.byID = nil
+		for id := range producers {
+			p.stable.producers.producer(id, 0)
+		}
+		if got := p.limitedSealAge(); got != want {
+			t.Errorf("with %d producers a segment is sealed after %v, want %v", producers, got, want)
 		}
 	}
 }

@@ -24,6 +24,9 @@ const (
 	modestAbortShare = 64
 	// At the limit, a partition with more than segmentsFew seals by age only after crowdedSealAge.
 	segmentsFew, crowdedSealAge = 16, time.Hour
+	// Each seal writes a producer snapshot, also if the segment has only one marker. Seals by age write
+	// about snapshotBytesPerSecond at most, beyond the first snapshotFreeBytes of each snapshot.
+	snapshotFreeBytes, snapshotBytesPerSecond = 16 << 10, 4 << 10
 )
 
 var errAbortMemory = fmt.Errorf("%w: shorten the retention of their topics, delete these topics, or raise the broker's setting memory",
@@ -154,11 +157,14 @@ func (p *Partition) crowded() bool {
 	return t.segmentsMax > 0 && t.segments.Load() >= t.segmentsMax && p.retained.segments > segmentsFew
 }
 
-// limitedSealAge is sealAge within the limit for segments. It needs mu.
+// limitedSealAge is sealAge within the limits for segments and snapshots. It needs mu.
 func (p *Partition) limitedSealAge() time.Duration {
 	age := sealAge(&p.settings)
 	if age > 0 && p.crowded() {
 		return max(age, crowdedSealAge)
+	}
+	if size := p.stable.producers.encodedBytes(0); age > 0 && size > snapshotFreeBytes {
+		return max(age, time.Duration((size-snapshotFreeBytes)/snapshotBytesPerSecond)*time.Second)
 	}
 	return age
 }
