@@ -16,8 +16,8 @@ import (
 	"tidewater/internal/record"
 )
 
-// One disk of three is nearly full. A user with many small partitions is refused in all of them,
-// also where that disk only follows. A small user goes on.
+// Two disks of three are nearly full. A user with many small partitions is refused in all of them,
+// also where both disks only follow. A small user goes on. One such disk stops nobody.
 func TestLargeUserStopsBeforeTheDiskIsFull(t *testing.T) {
 	t.Parallel()
 	users := filepath.Join(t.TempDir(), "users")
@@ -29,7 +29,7 @@ func TestLargeUserStopsBeforeTheDiskIsFull(t *testing.T) {
 		cfgs[i].KafkaSecurity, cfgs[i].SASLUsersFile = "SASL_PLAINTEXT", users
 	}
 	newSigner(t).between(cfgs)
-	free := small(&cfgs[0], 64<<20)
+	free, second := small(&cfgs[0], 64<<20), small(&cfgs[2], 64<<20)
 	ns := openNodes(t, cfgs)
 	as := func(user string) *nodes {
 		out := &nodes{t: t}
@@ -60,6 +60,7 @@ func TestLargeUserStopsBeforeTheDiskIsFull(t *testing.T) {
 	answers(eve, 700<<10, nil)
 	answers(bob, 10, nil)
 	free.Store(3) // the limit is 1 MiB
+	second.Store(3)
 	answers(eve, 10, kerr.KafkaStorageError)
 	answers(bob, 10, nil)
 	var causes []string

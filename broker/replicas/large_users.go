@@ -130,7 +130,7 @@ func (d *limitedDisk) has(v *cluster.View, id record.PartitionID) bool {
 }
 
 func (d *limitedDisk) describe(user string) string {
-	return fmt.Sprintf("a disk of broker %d is nearly full and refuses the records of %s, who has %d MiB on it; the rest is for users with less than %d MiB",
+	return fmt.Sprintf("a disk of broker %d is nearly full, and %s has %d MiB on it; partitions that need it accept only users with less than %d MiB",
 		d.node, user, d.stored[user]>>20, d.Bytes>>20)
 }
 
@@ -180,20 +180,26 @@ func severalPasswordUsers(v *cluster.View) bool {
 	return slices.ContainsFunc(all, func(c *cluster.UserCredential) bool { return c.User != all[0].User })
 }
 
-// check returns an error if the user is above the limit of a disk that has the partition.
+// check returns an error if the user is above the limit on so many disks of a partition that the
+// others are no majority. Fewer disks may fill: the partition then goes on without them.
 func (l *largeUsers) check(user string, id record.PartitionID) error {
 	if l == nil {
 		return nil
 	}
-	for i := range l.disks {
-		if d := &l.disks[i]; d.stored[user] > d.Bytes && d.has(l.view(), id) {
+	v, limited, last := l.view(), 0, int32(-1)
+	for i := range l.disks { // sorted by broker; a new partition is on all disks of its broker
+		d := &l.disks[i]
+		if d.node == last || d.stored[user] <= d.Bytes || !d.has(v, id) {
+			continue
+		}
+		if limited, last = limited+1, d.node; 2*limited >= len(v.PartitionOf(id).Nodes()) {
 			return fmt.Errorf("%s: %s", d.describe(user), largeUserRemedy)
 		}
 	}
 	return nil
 }
 
-// problems names the largest refused users of each disk.
+// problems names the largest users above the limit of each disk.
 func (l *largeUsers) problems() (out []problem.Problem) {
 	const namedMax = 5
 	if l == nil {
