@@ -18,10 +18,11 @@ import (
 func clusterCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "cluster",
-		Short: "Show cluster health, change its properties, put brokers into maintenance, decommission brokers",
+		Short: "Set up a cluster, show its health, change its properties, put brokers into maintenance, decommission brokers",
 	}
 	addAdmin(c)
 	c.AddCommand(clusterStatus(), clusterCheck(), clusterBrokers(), clusterMaintenance(), clusterDecommission(), clusterProperties(), clusterRotateSecret())
+	c.AddCommand(clusterInit())
 	return c
 }
 

@@ -15,6 +15,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"tidewater/internal/spelling"
+	"tidewater/security/clusterinit"
 )
 
 // configFile is read when --config names none and it exists.
@@ -107,7 +108,7 @@ func readConfigFile(path string) (map[string]string, error) {
 	for k, v := range raw {
 		keys[k] = configText(v)
 	}
-	return keys, nil
+	return clusterinit.Expand(keys, path)
 }
 
 // configText is a value of the file as a flag takes it: a list with commas, a map as a

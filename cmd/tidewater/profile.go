@@ -83,6 +83,13 @@ func (p *profiles) find(name string) (map[string]string, error) {
 		return nil, usageError{fmt.Errorf("there is no profile %q%s (see 'tidewater profile list')",
 			name, spelling.DidYouMean(name, slices.Sorted(maps.Keys(p.Profiles))))}
 	}
+	// A relative path starts at the profiles' own folder, so that the folder can move.
+	values = maps.Clone(values)
+	for _, key := range profileFiles {
+		if path := values[key]; path != "" && path != "-" && !filepath.IsAbs(path) {
+			values[key] = filepath.Join(filepath.Dir(p.path), path)
+		}
+	}
 	return values, nil
 }
 

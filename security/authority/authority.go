@@ -22,6 +22,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"time"
 )
 
@@ -122,6 +123,9 @@ func CheckName(name string) error {
 func (a *Authority) Issue(names []string, now time.Time, valid time.Duration) (Pair, error) {
 	if len(names) == 0 {
 		return Pair{}, errors.New("issue a certificate: no name")
+	}
+	if strings.EqualFold(names[0]+".key", keyFile) {
+		return Pair{}, fmt.Errorf("issue a certificate for %s: its files would replace the authority's: use the host's full name", names[0])
 	}
 	template := &x509.Certificate{Subject: pkix.Name{CommonName: names[0][:min(len(names[0]), 64)]}, NotBefore: now.Add(-clockSkew), NotAfter: now.Add(valid),
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}}
