@@ -11,7 +11,7 @@ import (
 	"tidewater/security/certfile"
 )
 
-// Settings say where the admin address listens, and what guards it.
+// Settings say where the admin address listens, what guards it, and how the broker logs.
 type Settings struct {
 	// AdminAddr serves /health/live, /health/ready, /metrics, and cluster administration; empty
 	// disables it.
@@ -22,10 +22,12 @@ type Settings struct {
 	AdminTokenFile string
 	AdminCert      string
 	AdminKey       string
+	// LogFormat is "json" or "text"; empty means text.
+	LogFormat string
 }
 
 // SetDefaults implements setting.Feature.
-func (s *Settings) SetDefaults() { *s = Settings{AdminAddr: "127.0.0.1:9644"} }
+func (s *Settings) SetDefaults() { *s = Settings{AdminAddr: "127.0.0.1:9644", LogFormat: "text"} }
 
 // Flags implements setting.Feature.
 func (s *Settings) Flags(f *pflag.FlagSet) {
@@ -35,11 +37,13 @@ func (s *Settings) Flags(f *pflag.FlagSet) {
 		"file with the bearer token that admin-addr requires, except for health and metrics; reread at each request")
 	f.StringVar(&s.AdminCert, "admin-cert", s.AdminCert, "PEM file: TLS certificate of admin-addr")
 	f.StringVar(&s.AdminKey, "admin-key", s.AdminKey, "PEM file: private key of admin-cert")
+	f.StringVar(&s.LogFormat, "log-format", s.LogFormat, "format of a broker's log on standard error: text, or json for one object per line")
 }
 
 // Validate returns all faults of the settings, and of the token's file.
 func (s *Settings) Validate() error {
 	var f setting.Faults
+	f.When(s.LogFormat != "" && s.LogFormat != "text" && s.LogFormat != "json", "log-format: %q: want text or json", s.LogFormat)
 	f.Address("admin-addr", s.AdminAddr)
 	f.When((s.AdminCert == "") != (s.AdminKey == ""), "admin-cert, admin-key: TLS at the admin address needs both")
 	if s.AdminTokenFile != "" {

@@ -22,7 +22,7 @@ func clusterCommand() *cobra.Command {
 	}
 	addAdmin(c)
 	c.AddCommand(clusterStatus(), clusterCheck(), clusterBrokers(), clusterMaintenance(), clusterDecommission(), clusterProperties(), clusterRotateSecret())
-	c.AddCommand(clusterInit())
+	c.AddCommand(clusterInit(), clusterLogLevel())
 	return c
 }
 

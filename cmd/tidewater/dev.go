@@ -15,6 +15,7 @@ import (
 
 	"tidewater/broker/replicas/datadir"
 	"tidewater/internal/devenv/s3"
+	"tidewater/internal/observe/loglevel"
 	"tidewater/server"
 )
 
@@ -121,7 +122,7 @@ func serve(c *cobra.Command, cfg server.Config, banner func(io.Writer, *server.B
 		return usageError{err}
 	}
 	cfg.Bundle, cfg.OwnsProcess = bundleSource(cfg), true
-	log := slog.New(slog.NewTextHandler(io.MultiWriter(cfg.Bundle.Log, os.Stderr), nil))
+	log := slog.New(loglevel.Output(os.Stderr, cfg.LogFormat == "json", cfg.Bundle.Log))
 	if err := coarseTimers(); err != nil {
 		log.Info("failed to set timer slack; the process may use more CPU time", "error", err)
 	}
@@ -150,7 +151,7 @@ func serve(c *cobra.Command, cfg server.Config, banner func(io.Writer, *server.B
 	}
 	select {
 	case <-c.Context().Done():
-		fmt.Fprintln(c.ErrOrStderr(), "shutting down")
+		log.Info("shutting down")
 	case <-b.Done():
 		err = b.Err()
 	}

@@ -271,7 +271,11 @@ func (d *devNodes) lines(w io.Writer, id int32, from io.Reader) (why string) {
 		line, err := r.ReadString('\n')
 		if line != "" {
 			line = strings.TrimSuffix(line, "\n")
-			d.say(w, "node=%d %s", id, line)
+			if fields, isJSON := strings.CutPrefix(line, "{"); isJSON {
+				d.say(w, `{"node":%d,%s`, id, fields)
+			} else {
+				d.say(w, "node=%d %s", id, line)
+			}
 			if text, ok := strings.CutPrefix(line, "tidewater: "); ok {
 				why = text
 			}

@@ -129,7 +129,7 @@ Exit codes: 0 success, 1 failure, 2 invalid command line, 3 a verification found
 		groupCommand(), userCommand(), aclCommand(), produceCommand(), consumeCommand(),
 		schemaCommand(), tableCommand(), verifyCommand(), replicaCommand(), restoreCommand(), s3Command(), certCommand(), featuresCommand(), versionCommand())
 	root.AddCommand(bucketCommand(), roleCommand(), auditCommand(), sqlCommand(), transformCommand())
-	root.AddCommand(checkCommand(), debugCommand())
+	root.AddCommand(checkCommand(), debugCommand(), quotaCommand())
 	addProfiles(root)
 	shortOutput(root)
 	markUsage(root)

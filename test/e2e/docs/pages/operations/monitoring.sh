@@ -10,6 +10,8 @@ printf 'data-dir: /var/lib/tidewater\nbucket: %s\nadmin-addr: 0.0.0.0:9644\n' "$
 start 1
 joined 1
 tidewater topic create orders --tiered
+prints 'root +DEBUG' inline 'tidewater cluster log-level debug'
+prints 'root +INFO' inline 'tidewater cluster log-level default'
 inline 'kafka-configs.sh --entity-type broker-loggers' "${kafka[@]}" --entity-name 1 --alter --add-config broker.kafka=DEBUG
 
 #: before cluster status
