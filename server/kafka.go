@@ -80,8 +80,8 @@ func (b *Broker) kafkaConfig() kafka.Config {
 		View: func() kafka.View { return b.controller.View() }, ControllerID: func() int32 { return b.controller.Leadership().Leader },
 		Alive: b.member.Alive, Answers: b.member.Answers,
 
-		Cluster: b.topics, AutoCreateTopics: func() bool { return b.cfg.AutoCreateTopics }, KeptTopic: schema.Topic,
-		OffsetsTopic: topics.ForCoordinators(b.role.tiered), TransactionsTopic: topics.ForCoordinators(b.role.tiered),
+		Cluster: b.topics, AutoCreateTopics: func() bool { return b.controller.View().Settings().CreatesTopics(b.cfg.AutoCreateTopics) },
+		KeptTopic: schema.Topic, OffsetsTopic: topics.ForCoordinators(b.role.tiered), TransactionsTopic: topics.ForCoordinators(b.role.tiered),
 
 		Partitions: b, LogDirs: b.partitions.Moves.Describe, MoveReplica: b.partitions.Moves.Move,
 		ProduceDelay: func(user, _ string, id record.PartitionID, _, bytes int) time.Duration {

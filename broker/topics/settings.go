@@ -26,7 +26,8 @@ func (s *Settings) SetDefaults() { *s = Settings{DefaultPartitions: 1, BalanceAf
 
 // Flags implements setting.Feature.
 func (s *Settings) Flags(f *pflag.FlagSet) {
-	f.BoolVar(&s.AutoCreateTopics, "auto-create-topics", s.AutoCreateTopics, "create a topic when a client first uses it")
+	f.BoolVar(&s.AutoCreateTopics, "auto-create-topics", s.AutoCreateTopics,
+		"create a topic when a client first uses it; auto.create.topics.enable in 'tidewater cluster properties' overrides this")
 	f.Int32Var(&s.DefaultPartitions, "default-partitions", s.DefaultPartitions, "number of partitions if a new topic does not specify it")
 	f.Int16Var(&s.DefaultReplicationFactor, "default-replication-factor", s.DefaultReplicationFactor,
 		"replication factor if a new topic does not specify it; 0 means 3, or the number of seeds if that is smaller")

@@ -19,6 +19,7 @@ func clusterProperties() *cobra.Command {
 Kafka's names, and override the brokers' kafka-properties. A restore or promote sets those that
 keep the promises of the old cluster. The command uses the Kafka API (--brokers).`,
 		Example: `  tidewater cluster properties
+  tidewater cluster properties --set auto.create.topics.enable=true
   tidewater cluster properties --set log.retention.ms=-1 --unset log.retention.bytes`,
 		Args: cobra.NoArgs,
 		PreRunE: func(c *cobra.Command, _ []string) error {

@@ -12,6 +12,7 @@ import (
 
 // The properties of Cluster.
 const (
+	AutoCreateTopics  = "auto.create.topics.enable"
 	BalanceEnable     = "tidewater.balance.enable"
 	DeleteGrace       = "tidewater.delete.grace.ms"
 	RestoreWindow     = "tidewater.restore.window.ms"
@@ -31,6 +32,8 @@ var clusterTable = sync.OnceValue(func() Table {
 	const inherited = " A restore or promote sets it to the value of the old cluster."
 	millis := number(topicconfig.Long, 0, math.MaxInt64)
 	return table(
+		boolean().named(AutoCreateTopics, "false", "Whether a topic is created when a client first uses it. "+
+			"While this is not set, each broker follows its setting auto-create-topics."),
 		boolean().named(BalanceEnable, "true", "Whether replicas and preferred leaders are moved to even out the load of the brokers. "+
 			"Replicas of brokers that are lost or leave the cluster are replaced in either case."),
 		millis.named(DeleteGrace, "0", "The least delete-grace of all brokers, in milliseconds."+inherited),
@@ -71,7 +74,12 @@ type ClusterSettings struct {
 
 	DeadLetterCreate bool
 	DeadLetterPrefix string
+
+	autoCreate, autoCreateSet bool
 }
+
+// CreatesTopics reports whether a topic is created at its first use. own is the broker's setting.
+func (s ClusterSettings) CreatesTopics(own bool) bool { return s.autoCreate || own && !s.autoCreateSet }
 
 // ParseCluster returns the settings in the default properties of all brokers. An invalid value
 // counts as not set.
@@ -88,6 +96,8 @@ func ParseCluster(props map[string]string) ClusterSettings {
 		DeadLetterCreate:  topicconfig.BoolText(text(DeadLetterCreate)) == "true",
 		DeadLetterPrefix:  text(DeadLetterPrefix),
 		SetAside:          topicconfig.SplitList(text(TopicsSetAside)),
+		autoCreate:        topicconfig.BoolText(text(AutoCreateTopics)) == "true",
+		autoCreateSet:     props[AutoCreateTopics] != "",
 	}
 }
 
