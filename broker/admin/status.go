@@ -35,6 +35,9 @@ type ClusterStatus struct {
 	Problems []Problem `json:"problems"`
 	// OpenPorts are those of all brokers that are up.
 	OpenPorts []OpenPort `json:"open_ports"`
+	// NotInBucket are the topics whose records a restore would lose, because they are not tiered or
+	// their uploads are disabled. It is empty if the cluster writes to no bucket.
+	NotInBucket []string `json:"not_in_bucket,omitempty"`
 }
 
 // BrokerStatus is one broker of a ClusterStatus.
@@ -100,10 +103,23 @@ func (c *Cluster) Status(ctx context.Context) *ClusterStatus {
 	if c.TableAges != nil {
 		s.Tables = c.TableAges()
 	}
+	if c.TopicJobs != nil {
+		s.NotInBucket = c.notInBucket(v)
+	}
 	l := v.Balance()
 	s.Balance = BalanceStatus{Even: l.Even(), Enabled: v.Settings().Balance, Moves: l.Moves, Waiting: l.Waiting,
 		ReplicasMin: l.ReplicasMin, ReplicasMax: l.ReplicasMax, LedMin: l.LedMin, LedMax: l.LedMax}
 	return s
+}
+
+func (c *Cluster) notInBucket(v *cluster.View) (names []string) {
+	for _, t := range v.Topics() {
+		if s := c.Controller.Settings(t); !s.Tiered || s.CopyDisabled {
+			names = append(names, t.Name)
+		}
+	}
+	slices.Sort(names)
+	return names
 }
 
 func count(is bool) int {

@@ -105,6 +105,15 @@ func printStatus(c *cobra.Command, s *admin.ClusterStatus) error {
 	if s.Tables != nil {
 		fmt.Fprintf(w, "Tables      %s\n", tableAges(s.Tables))
 	}
+	if n := len(s.NotInBucket); n > 0 {
+		const namesMax = 10
+		names := strings.Join(s.NotInBucket[:min(n, namesMax)], ", ")
+		if n > namesMax {
+			names += ", … (all with -o json)"
+		}
+		fmt.Fprintf(w, "Restore     would lose records of %s: %s\n", count(n, "topic"), names)
+		fmt.Fprintln(w, "            to keep them, set remote.storage.enable=true and remote.log.copy.disable=false with 'tidewater topic alter'")
+	}
 	problems := "none"
 	if n := len(advice(s)); n > 0 {
 		problems = fmt.Sprintf("%d, listed with remedies on standard error", n)
