@@ -192,7 +192,7 @@ func (r *runningCluster) withTopic(ctx context.Context, partitions int32, work f
 	}
 	defer k.Close()
 	admin := kadm.NewClient(k)
-	answer, err := admin.CreateTopic(ctx, partitions, int16(min(3, r.nodes)), nil, topic)
+	answer, err := admin.CreateTopic(ctx, partitions, int16(min(3, r.nodes)), map[string]*string{"remote.storage.enable": new("false")}, topic)
 	if err = errors.Join(err, answer.Err); err != nil {
 		return fmt.Errorf("create topic %s: %s: %w", topic, answer.ErrMessage, err)
 	}

@@ -74,6 +74,8 @@ func createTopic(v *pageRequest, name string, form url.Values) error {
 	if form.Has("tiered") || form.Has("table") {
 		// As with 'tidewater topic create --tiered', records are kept without a time limit.
 		properties["remote.storage.enable"], properties["retention.ms"] = new("true"), new("-1")
+	} else if v.cluster.Bucket != nil {
+		properties["remote.storage.enable"] = new("false") // the user has cleared the box
 	}
 	for line := range strings.Lines(form.Get("properties")) {
 		key, value, ok := strings.Cut(line, "=")

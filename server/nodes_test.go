@@ -88,10 +88,7 @@ func (ns *nodes) again(i int, between func()) {
 // topic makes a topic with a replica on each broker, asking broker i.
 func (ns *nodes) topic(i int, name string, partitions int32, configs map[string]string) record.TopicID {
 	ns.t.Helper()
-	values := map[string]*string{}
-	for k, v := range configs {
-		values[k] = &v
-	}
+	values := ns.all[i].localByDefault(configs)
 	r, err := ns.all[i].admin.CreateTopic(ns.t.Context(), partitions, 3, values, name)
 	if err != nil {
 		ns.t.Fatalf("create topic %s: %v: %s", name, err, r.ErrMessage)

@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"tidewater/broker/cluster"
 	"tidewater/broker/tables"
 	"tidewater/catalog"
 	"tidewater/catalog/rest"
@@ -89,8 +90,11 @@ func TestPatternsGiveNewTopicsATable(t *testing.T) {
 		"_own":           {nil, topicconfig.ModeDisabled},
 		"other":          {nil, topicconfig.ModeDisabled},
 	} {
-		n.topic(name, 1, c.props)
-		if s := n.topicSettings(name); s.Iceberg.Mode != c.want || s.Tiered != s.Iceberg.On() {
+		spec := cluster.TopicSpec{Name: name, Partitions: 1, ReplicationFactor: 1, Configs: c.props}
+		if _, err := n.topics.CreateTopic(t.Context(), spec, false); err != nil {
+			t.Fatal(name, err)
+		}
+		if s := n.topicSettings(name); s.Iceberg.Mode != c.want || s.Tiered != (name != "db.local") {
 			t.Errorf("%s has the mode %s, want %s; tiered: %v", name, s.Iceberg.Mode, c.want, s.Tiered)
 		}
 	}

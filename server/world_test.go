@@ -222,10 +222,7 @@ func until(t *testing.T, what string, ok func() error) {
 // them only for a few seconds.
 func (n *node) topic(name string, partitions int32, configs map[string]string) record.TopicID {
 	n.t.Helper()
-	values := map[string]*string{}
-	for k, v := range configs {
-		values[k] = &v
-	}
+	values := n.localByDefault(configs)
 	r, err := n.admin.CreateTopic(n.t.Context(), partitions, 1, values, name)
 	if err != nil {
 		n.t.Fatalf("create topic %s: %v: %s", name, err, r.ErrMessage)
@@ -234,6 +231,18 @@ func (n *node) topic(name string, partitions int32, configs map[string]string) r
 		n.leaderOf(record.PartitionID{Topic: record.TopicID(r.ID), Partition: p})
 	}
 	return record.TopicID(r.ID)
+}
+
+// localByDefault returns the properties of a test's topic, which is tiered only if they say so.
+func (n *node) localByDefault(configs map[string]string) map[string]*string {
+	values := map[string]*string{}
+	if n.cfg.Bucket != "" {
+		values["remote.storage.enable"] = new("false")
+	}
+	for k, v := range configs {
+		values[k] = &v
+	}
+	return values
 }
 
 // leaderOf waits until a partition has a leader in this broker's view, and returns its node id.

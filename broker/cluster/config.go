@@ -105,6 +105,8 @@ type Config struct {
 	NoTables bool
 	// NoBucket means that this broker has no bucket at all, so no topic can become tiered.
 	NoBucket bool
+	// TierNewTopics makes a new topic tiered unless its properties say otherwise.
+	TierNewTopics bool
 	// CheckCatalogs finds why a topic cannot use the external catalogs that it names. It may be nil.
 	CheckCatalogs func(*topicconfig.Iceberg) []topicconfig.Fault
 	// CheckPolicy finds why a topic cannot get a policy. If that hashes, it returns the id of the key.

@@ -255,7 +255,7 @@ func (p planner) setTopicConfigs(id record.TopicID, change func(own map[string]s
 	if err != nil {
 		return nil, err
 	}
-	canonical, now, err := p.checked(own)
+	canonical, now, err := p.checked(p.keepTiering(t, own))
 	if err != nil {
 		return nil, err
 	}

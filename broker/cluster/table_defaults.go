@@ -35,7 +35,7 @@ func hasInternalName(name string) bool {
 // createClientTopic is createTopic with the cluster's patterns for tables. They never make a
 // creation fail: a topic that cannot have a table, such as a compacted one, is created as it is.
 func (p planner) createClientTopic(s TopicSpec) (*CreateTopic, error) {
-	plain, err := p.createTopic(s)
+	plain, err := p.createTieredByDefault(s)
 	if s.Configs = withTable(p.v.Settings().TableTopics, &s); err != nil || s.Configs == nil || p.cfg.NoTables {
 		return plain, err
 	}

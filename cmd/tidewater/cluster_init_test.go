@@ -58,7 +58,7 @@ func TestInitializedClusterStartsAndIsRestored(t *testing.T) {
 	(&securedClient{t: t, trust: &tls.Config{RootCAs: trusted}}).findsNothingOpen(keys)
 
 	prints("", "another horse", "user", "set", "billing")
-	prints("", "", "topic", "create", "orders", "--tiered")
+	prints("", "", "topic", "create", "orders")
 	prints("", "first\nsecond\n", "produce", "orders")
 	prints("bring back 2 records", "", "restore", "--dry-run", "--config", file(0, configFile))
 

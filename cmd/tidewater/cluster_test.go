@@ -144,8 +144,8 @@ func TestStatusNamesTopicsThatARestoreWouldLose(t *testing.T) {
 	bs := newBrokers(t, 1, 1)
 	bs.withBucket("bucket", ".9")
 	bs.start(0)
-	must(t, "", "topic", "create", "safe", "--tiered", bs.kafka())
-	must(t, "", "topic", "create", "local", "-c", "remote.storage.enable=false", bs.kafka())
+	must(t, "", "topic", "create", "safe", bs.kafka())
+	must(t, "", "topic", "create", "local", "--tiered=false", bs.kafka())
 	must(t, "", "topic", "create", "frozen", "--tiered", "-c", "remote.log.copy.disable=true", bs.kafka())
 	if out := must(t, "", "cluster", "status", bs.admin()); !strings.Contains(out, "would lose records of 2 topics: frozen, local\n") {
 		t.Error(out)

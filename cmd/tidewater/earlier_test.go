@@ -156,9 +156,9 @@ const (
 
 // topicsOfAll are topics of each kind, with their properties.
 var topicsOfAll = map[string]map[string]string{
-	"local":     {"retention.ms": "-1", "segment.bytes": "1048576"},
+	"local":     {"remote.storage.enable": "false", "retention.ms": "-1", "segment.bytes": "1048576"},
 	"tiered":    {"remote.storage.enable": "true", "retention.ms": "-1"},
-	"compacted": {"cleanup.policy": "compact"},
+	"compacted": {"remote.storage.enable": "false", "cleanup.policy": "compact"},
 	"table":     {"remote.storage.enable": "true", "retention.ms": "-1", "tidewater.iceberg.mode": "key_value", "tidewater.iceberg.target.lag.ms": "1000"},
 }
 

@@ -32,7 +32,7 @@ func TestTableIsCorrectedAndDropped(t *testing.T) {
 	if err := os.WriteFile(schema, []byte(`{"properties": {"at": {"format": "epoch-millis"}}}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	must(t, "", "topic", "create", "shop.orders", "-p", "1", "-c", "retention.ms=86400000", kafka)
+	must(t, "", "topic", "create", "shop.orders", "-p", "1", "--tiered=false", "-c", "retention.ms=86400000", kafka)
 	must(t, "{\"at\": 1772700000000}\nno JSON\n", "produce", "shop.orders", kafka)
 	for _, unused := range []string{"--json-schema=" + schema, "--set=tidewater.iceberg.key.fields=true"} {
 		refused(t, []string{"topic", "alter", "shop.orders", "--tiered", "--set=tidewater.iceberg.mode=key_value", unused, kafka}, "has no effect")

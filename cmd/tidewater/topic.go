@@ -39,7 +39,8 @@ func topicCreate() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "create NAME...",
 		Short: "Create topics",
-		Example: `  tidewater topic create orders -p 3
+		Example: `  tidewater topic create orders -p 3                          tiered if the cluster has a bucket, with the default retention
+  tidewater topic create scratch --tiered=false               on the brokers' disks only; a restore loses its records
   tidewater topic create audit --tiered                       keeps for ever, in the bucket
   tidewater topic create events --table                       and is a table, with a column for each field of its values
   tidewater topic create flights --tiered --json-schema flight.schema.json
@@ -51,6 +52,9 @@ func topicCreate() *cobra.Command {
 			props, err := properties(configs)
 			if err != nil {
 				return err
+			}
+			if c.Flags().Changed("tiered") && !table.tiered {
+				setDefault(props, "remote.storage.enable", "false")
 			}
 			if err := table.apply(props, nil); err != nil {
 				return err

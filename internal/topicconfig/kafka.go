@@ -120,7 +120,8 @@ func retentionProperties() []Definition {
 			"How many uploaded bytes per partition of a tiered topic stay on the local disk; -2 means retention.bytes.",
 			same("log.local.retention.bytes")),
 		boolean(func(s *Settings, b bool) { s.Tiered = b }).named("remote.storage.enable", "false", Medium,
-			"Whether segments are uploaded to the bucket, and read from there when they are no longer on the local disk.").
+			"In a cluster with a bucket, a new topic gets true unless it sets this. "+
+				"Whether segments are uploaded to the bucket, and read from there when they are no longer on the local disk.").
 			alias("redpanda.remote.write", "redpanda.remote.read"),
 		boolean(func(s *Settings, b bool) { s.RemoteDeleteOnDisable = b }).named("remote.log.delete.on.disable", "false", Medium,
 			"Allows you to set remote.storage.enable to false, which deletes the topic's records from the bucket."),

@@ -94,14 +94,14 @@ var tiered = map[string]string{
 	"tidewater.iceberg.target.lag.ms": "5000", // faults must meet many commits
 }
 
-// topic creates a topic.
+// topic creates a topic, which is tiered only if props say so.
 func (c *clients) topic(ctx context.Context, topic string, partitions int, replicas int16, props map[string]string) error {
 	k, err := c.client()
 	if err != nil {
 		return err
 	}
 	defer k.Close()
-	given := map[string]*string{}
+	given := map[string]*string{"remote.storage.enable": new("false")}
 	for name, v := range props {
 		given[name] = &v
 	}

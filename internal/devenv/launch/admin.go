@@ -38,9 +38,10 @@ func Metrics(ctx context.Context, admin string) (map[string]float64, error) {
 	return all, s.Err()
 }
 
-// CreateTopic creates a topic. props alternates config names and values.
+// CreateTopic creates a topic. props alternates config names and values. The topic is tiered only
+// if they say so, because benchmarks compare both kinds.
 func CreateTopic(ctx context.Context, k *kgo.Client, topic string, partitions int32, props ...string) error {
-	configs := map[string]*string{}
+	configs := map[string]*string{"remote.storage.enable": new("false")}
 	for i := 0; i < len(props); i += 2 {
 		configs[props[i]] = &props[i+1]
 	}

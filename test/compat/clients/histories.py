@@ -132,7 +132,7 @@ def await_readers(readers):
 def read_all(source):
     tiered = REPLICA and source != "disk"
     brokers = REPLICA if tiered and source == "replica" else BROKERS
-    topics = write_topics(source, TIERED if tiered else {})
+    topics = write_topics(source, TIERED if tiered else {"remote.storage.enable": "false"})
     until(180, lambda: all(t.settled(brokers) for t in topics))
     if tiered:
         until(180, lambda: all(map(only_in_bucket, topics)))

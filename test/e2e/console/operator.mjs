@@ -184,7 +184,7 @@ export async function findReasons(page, check) {
   const apps = new Applications(cluster);
   try {
     await cluster.start();
-    const create = (name, partitions, ...more) => cluster.run("topic", "create", name, "-p", partitions, ...more);
+    const create = (name, partitions, ...more) => cluster.run("topic", "create", name, "-p", partitions, "--tiered=false", ...more);
     fs.writeFileSync(path.join(cluster.dir, "order.avsc"), '"string"');
     await Promise.all([create("orders", "3", "--tiered"), create("clicks", "3"), create("images", "1"), create("payments", "1"), create("uploads", "3", "--replicas", "2"),
       create("events", "1", "--tiered", "-c", "tidewater.iceberg.mode=key_value"), cluster.run("schema", "add", "orders-value", "order.avsc")]);

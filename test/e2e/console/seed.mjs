@@ -78,7 +78,7 @@ export class Broker {
         "tidewater.iceberg.target.lag.ms=2000", "segment.bytes=1048576", "local.retention.bytes=2000000")),
       create("clicks", "3", "--tiered", ...properties("segment.bytes=1048576", "local.retention.bytes=2000000")),
       create("sensors", "2", "--tiered", ...properties("tidewater.iceberg.mode=key_value")),
-      create("sessions", "1"),
+      create("sessions", "1", "--tiered=false"),
       this.run(["user", "set", "billing", "--new-password-file", "password"]),
       this.run(["acl", "allow", "billing", "--operation", "read,describe", "--topic", "orders", "--group", "billing"]),
       this.run(["schema", "add", "payments-value", this.file("1.avsc", avro())]),

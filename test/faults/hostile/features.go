@@ -60,7 +60,7 @@ func (l *featureLoad) prepare(ctx context.Context) error {
 		return err
 	}
 	for _, topic := range featureTopics {
-		properties := map[string]*string{}
+		properties := map[string]*string{tiered: new("false")}
 		for name, value := range topic.properties {
 			properties[name] = &value
 		}

@@ -119,8 +119,8 @@ func (t *target) prepare(ctx context.Context) error {
 	defer client.Close()
 	adm := kadm.NewClient(client)
 	table := map[string]*string{"remote.storage.enable": new("true"), "tidewater.iceberg.mode": new("auto")}
-	for topic, configs := range map[string]map[string]*string{canaryTopic: nil, theirs + "plain": nil,
-		theirs + "compacted": {"cleanup.policy": new("compact")},
+	for topic, configs := range map[string]map[string]*string{canaryTopic: nil, theirs + "plain": {tiered: new("false")},
+		theirs + "compacted": {"cleanup.policy": new("compact"), tiered: new("false")},
 		theirs + "zstd":      {"compression.type": new("zstd")}, tableTopic: table} {
 		if _, err := adm.CreateTopic(ctx, 4, 1, configs, topic); err != nil {
 			return fmt.Errorf("create topic %s: %w", topic, err)

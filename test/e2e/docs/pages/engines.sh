@@ -2,7 +2,7 @@
 export PATH=$TOOLS/venv/bin:$PATH PIP_NO_INDEX=1
 cp "$REPO/demo/flights/flight.schema.json" .
 dev
-tidewater topic create orders
+tidewater topic create orders --tiered=false
 
 #: before pip install
 gzip -dc "$REPO/demo/flights/flights-2013-01.jsonl.gz" | tidewater produce flights -p 0

@@ -13,7 +13,7 @@ brokers[3]=$!
 for n in 1 2 3; do serves $n; done
 
 #: before --take-over
-tidewater topic create orders --tiered
+tidewater topic create orders
 fill orders 10
 eventually prints 'bring back 10 records' tidewater restore --dry-run --config prod/broker-1/tidewater.yaml
 crash "${brokers[@]}"

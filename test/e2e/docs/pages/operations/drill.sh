@@ -3,7 +3,7 @@
 aws
 broker
 tidewater topic create orders -p 4 --tiered
-tidewater topic create audit
+tidewater topic create audit --tiered=false
 fill orders 1000
 uploaded 1000
 

@@ -1,6 +1,6 @@
 #: varies
 cluster
-tidewater topic create orders -p 6
+tidewater topic create orders -p 6 --tiered=false
 fill orders 1000
 healthy
 crash "${brokers[2]}" "${brokers[3]}"

@@ -5,7 +5,7 @@
 aws
 broker
 tidewater topic create orders -p 6 --tiered
-tidewater topic create audit
+tidewater topic create audit --tiered=false
 tidewater group seek billing orders --to earliest
 fill orders 6664 -p 2
 fill orders 1119 -p 3
