@@ -77,7 +77,8 @@ func TestTableStopsBeforeTextsThatMayCountAsOneKey(t *testing.T) {
 		"text in Avro":  {avro("00Z", "00.5Z"), avro("00Z", "00.50Z"), binlog, true},
 		"one width":     {plain("00.51Z"), plain("00.50Z"), "", false},
 		"no last zero":  {plain("00Z"), plain("00.51Z"), "", false},
-		"a binlog":      {plain("00.5Z"), plain("00.50Z"), binlog, false},
+		"a binlog":      {plain("00.5Z"), plain("00.50Z"), binlog, true},
+		"zoned binlog":  {typed(zoned, "00.5Z"), typed(zoned, "00.50Z"), binlog, false},
 		"zoned":         {typed(zoned, "00.5Z"), typed(zoned, "00.50Z"), "", false},
 		"zoned in Avro": {avro("00.5Z", "00Z"), avro("00.50Z", "00Z"), "", false},
 	} {
@@ -101,6 +102,16 @@ func TestTableStopsBeforeTextsThatMayCountAsOneKey(t *testing.T) {
 		d.drain(committer)
 		d.has("n", "1")
 	}
+}
+
+// Compaction has left only the tombstone of the second key.
+func TestTableStopsBeforeATombstoneThatMayRemoveAnotherKey(t *testing.T) {
+	d := newDatabase(t, 0, "", 1)
+	d.update(`{"at":"2026-03-05T10:15:00.5Z"}`, `{"n":1}`)
+	d.drain(d.committer())
+	d.parts[0].Append(icebergtest.Rec{Time: d.sent, Key: []byte(`{"at":"2026-03-05T10:15:00.50Z"}`)})
+	d.stops(`the key "at" has texts`)
+	d.has("n", "1")
 }
 
 func TestTableStopsBeforeKeysThatItCannotCompare(t *testing.T) {
