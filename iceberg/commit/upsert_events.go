@@ -94,7 +94,7 @@ func ambiguousKeys(replaces *snapshot.Table, kept, next string) string {
 	}
 	return fmt.Sprintf("the key %q has texts like timestamps, with fractions of different lengths. Texts such as 10:15:00.5Z and 10:15:00.50Z "+
 		"count as one key, so one row may replace another. If the source can have both, add another column to message.key.columns, and let "+
-		"Debezium take a snapshot into a new topic. Otherwise continue with the choice %s", name, snapshot.Accept)
+		"Debezium take a snapshot into a new topic. Otherwise, as for a column of timestamps, continue with the choice %s", name, snapshot.Accept)
 }
 
 // truncates returns those of the table. In a rebuild they have the resets of the old table.

@@ -155,7 +155,7 @@ func (r *eventReader) change(ctx context.Context, rec *record.Record) (Change, e
 		}
 	}
 	if rec.Value == nil {
-		return Change{Effect: Remove, Layout: r.layoutOf(rec.Key, &key, true)}, nil
+		return Change{Effect: Remove, Layout: r.layoutOf(rec.Key, &key)}, nil
 	}
 	event, reason, err := r.read(ctx, rec.Value)
 	if err != nil {
@@ -174,7 +174,7 @@ func (r *eventReader) change(ctx context.Context, rec *record.Record) (Change, e
 		c.Shape = r.columns.shape
 	}
 	if rec.Key != nil {
-		c.Layout = r.layoutOf(rec.Key, &key, c.Traits&FromBinlog != 0)
+		c.Layout = r.layoutOf(rec.Key, &key)
 		c.Layout.addEvent(r.source, r.columns.names)
 	}
 	switch op := string(event.Op); {
@@ -206,11 +206,10 @@ func (r *eventReader) change(ctx context.Context, rec *record.Record) (Change, e
 	return c, nil
 }
 
-// layoutOf returns the layout of a key, and notes its fractions. Only a source with a binlog writes
-// one timestamp in two ways. A tombstone does not name its source.
-func (r *eventReader) layoutOf(key []byte, s *eventSchema, mayBeBinlog bool) *KeyLayout {
+// layoutOf returns the layout of a key, and notes its fractions.
+func (r *eventReader) layoutOf(key []byte, s *eventSchema) *KeyLayout {
 	l := r.layouts.layoutOf(key, s.fields)
-	r.layouts.noteFractions(l, key, s.root, mayBeBinlog)
+	r.layouts.noteFractions(l, key, s.root)
 	return l
 }
 

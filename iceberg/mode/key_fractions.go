@@ -38,8 +38,8 @@ func (f *Fractions) MayEqual(other Fractions) bool {
 }
 
 // noteFractions adds the key of the last call of layoutOf to its layout l. avroKey is nil unless
-// the key is in Avro. If needsSchema is set, a field without a schema counts as a timestamp.
-func (r *layoutReader) noteFractions(l *KeyLayout, key []byte, avroKey *avro.Type, needsSchema bool) {
+// the key is in Avro. Only a schema proves that a field is a timestamp.
+func (r *layoutReader) noteFractions(l *KeyLayout, key []byte, avroKey *avro.Type) {
 	if bytes.IndexByte(key, 'Z') < 0 {
 		return
 	}
@@ -58,7 +58,7 @@ func (r *layoutReader) noteFractions(l *KeyLayout, key []byte, avroKey *avro.Typ
 			return false
 		}
 		f, declared := &fields[0], r.declared[string(name)]
-		if fields = fields[1:]; in.Peek() != '"' || declared.zoned || declared.unit == "" && needsSchema {
+		if fields = fields[1:]; in.Peek() != '"' || declared.zoned {
 			return in.Skip(0)
 		}
 		text, ok := in.Text()
