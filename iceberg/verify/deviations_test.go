@@ -18,6 +18,7 @@ import (
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
+	"tidewater/internal/record"
 )
 
 // deviates commits all records, and checks the deviations. An open one ends with "!".
@@ -202,5 +203,48 @@ func TestLostValueCountsUntilAnEventBringsIt(t *testing.T) {
 	d.update("1", `{"doc":"large"}`)
 	if d.deviates(c, ""); !d.report().Passes() {
 		t.Error(d.report())
+	}
+}
+
+// A key moves from partition 0 to 1, and the table reads its last update in partition 0 late.
+func TestLateEventOfAMovedKeyIsReportedIfValuesWereCopied(t *testing.T) {
+	const reported = "unsure_values=1!"
+	for name, c := range map[string]struct {
+		// The key has the values moved in partition 1. other is the update of another key.
+		moved          []string
+		other          string
+		lags, restarts bool
+		want           string
+	}{
+		"copied before it":        {[]string{unavailable}, "a", true, false, reported},
+		"copied before a restart": {[]string{unavailable}, "a", true, true, reported},
+		"copied in its round":     {[]string{"newest", unavailable}, "a", true, false, reported},
+		"no lag":                  {[]string{unavailable}, "a", false, false, ""},
+		"nothing copied":          {[]string{"newest"}, "a", true, true, ""},
+		"copied for another key":  {[]string{"newest"}, unavailable, true, false, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			d := newDatabase(t, 0, "plain JSON", 2)
+			update := func(partition int, id int64, doc string) {
+				d.sendTo(d.parts[partition], sourceEvent{op: "u", id: id, lsn: d.sent + 1, after: &sourceRow{ID: id, Doc: doc, Numbers: []int64{1}}})
+			}
+			committer := d.committer()
+			update(0, 2, "a")
+			update(0, 2, c.other)
+			update(0, 1, "old")
+			d.drain(committer)
+			update(0, 1, "new")
+			for _, doc := range c.moved {
+				update(1, 1, doc)
+			}
+			if c.lags {
+				d.ends = []record.Offset{3, 1}
+			}
+			d.deviates(committer, "")
+			if d.ends = nil; c.restarts {
+				committer = d.committer()
+			}
+			d.deviates(committer, c.want)
+		})
 	}
 }
