@@ -59,8 +59,11 @@ func (c *Counter) Add(change *snapshot.Change, plan *upsert.Plan, letters, dropp
 		if plan != nil {
 			skipped = plan.Skipped
 			s.Skips, replaced = plan.NextSkips(s.Skips)
+			if s.Carried = s.Carried || plan.Carries(); s.Carried {
+				s.Counts[UnsureValues] += plan.Late
+			}
 		}
-		if !hasOverflow && letters+dropped+skipped+replaced+unsureTruncates == 0 {
+		if !hasOverflow && !s.Carried && letters+dropped+skipped+replaced+unsureTruncates == 0 {
 			return updates
 		}
 		s.Counts[DeadLetters] += letters

@@ -25,6 +25,7 @@ const (
 	SkippedEvents   Kind = "skipped_events"
 	UnsureTruncates Kind = "unsure_truncates"
 	LostValues      Kind = "lost_values"
+	UnsureValues    Kind = "unsure_values"
 	InexactRows     Kind = "inexact_rows"
 	SplitColumns    Kind = "split_columns"
 	ChangedColumns  Kind = "changed_columns"
@@ -43,6 +44,8 @@ var wordings = []struct {
 		"if a source table was renamed or the database server was replaced, let Debezium take a snapshot into a new topic"},
 	{LostValues, "rows with null for a large value that Debezium has left out",
 		"kafka_overflow names the fields; set REPLICA IDENTITY FULL, and update these rows in the database"},
+	{UnsureValues, "keys that may have an outdated large value, because their events came out of order from several partitions",
+		"set REPLICA IDENTITY FULL, and let Debezium take a snapshot"},
 	{InexactRows, "rows with a field that is clamped, rounded, null or without a column", "read the exact values from kafka_overflow"},
 	{ChangedColumns, "changes of the source that may have renamed, replaced or rounded a column",
 		"older rows may have null or an old value there; let Debezium take a snapshot, or update these rows in the database"},
@@ -145,6 +148,8 @@ type state struct {
 	Counts       counts `json:"counts,omitempty"`
 	Accepted     counts `json:"accepted,omitempty"`
 	AllowInexact bool   `json:"allow_inexact,omitempty"`
+	// Carried says that the table has had events with placeholders for large values.
+	Carried bool `json:"carried,omitempty"`
 	// Skips describes the events in the count of SkippedEvents.
 	Skips upsert.Skips `json:"skips,omitempty"`
 	// Snapshot is the one for which the counts of rows are exact, or 0.

@@ -13,7 +13,10 @@ import (
 // All indexes are in one Pebble database:
 //
 //	key     id of the index (8) │ hash (16)
-//	value   partition │ offset │ timestamp, each a varint │ 1 if the key has no row
+//	value   partition │ offset │ timestamp, each a varint │ flags
+
+// The flags stand for indexEntry.gone and indexEntry.complete.
+const flagGone, flagComplete = 1, 2
 
 // batchKeys bounds the keys of one write, so that it fits into a memtable.
 const batchKeys = 16 << 10
@@ -53,6 +56,9 @@ type indexEntry struct {
 	// still come in another partition. In the index, row.Offset is then that of the key's last row, or
 	// -1 (carry.go).
 	gone bool
+	// complete: no event of the key has had placeholders, or has passed values to another key. Rows do
+	// not show that, so it is false for the keys that an index has read from the table.
+	complete bool
 }
 
 // index maps the keys of one table to their last records.
@@ -117,10 +123,14 @@ func (x *index) find(keys []keyHash) (found []indexEntry, err error) {
 
 func appendEntry(out []byte, e indexEntry) []byte {
 	out = binary.AppendVarint(binary.AppendVarint(binary.AppendVarint(out, int64(e.row.Partition)), e.row.Offset), e.millis)
+	var flags byte
 	if e.gone {
-		out = append(out, 1)
+		flags |= flagGone
 	}
-	return out
+	if e.complete {
+		flags |= flagComplete
+	}
+	return append(out, flags)
 }
 
 // decodeEntry reverses appendEntry. Pebble has checked the bytes against their checksum.
@@ -130,7 +140,7 @@ func decodeEntry(h keyHash, value []byte) indexEntry {
 		v, n := binary.Varint(value)
 		numbers[i], value = v, value[n:]
 	}
-	return indexEntry{key: h, row: RowID{int32(numbers[0]), numbers[1]}, millis: numbers[2], gone: len(value) > 0}
+	return indexEntry{key: h, row: RowID{int32(numbers[0]), numbers[1]}, millis: numbers[2], gone: value[0]&flagGone != 0, complete: value[0]&flagComplete != 0}
 }
 
 // put stores entries, of which added have new keys. After an error the index must be dropped.

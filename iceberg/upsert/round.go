@@ -79,6 +79,8 @@ type Plan struct {
 	sharedIDs    bool
 	// Moved counts the keys that had records in several partitions.
 	Moved int64
+	// Late counts those of them whose copied values, if they have any, may be outdated (checkOrder).
+	Late int64
 	// Skipped counts the events that a truncate has ended by their position, although they are newer.
 	Skipped int64
 	skips   Skips
@@ -210,6 +212,10 @@ func (p *Plan) decide(events []event, before []indexEntry) {
 		p.gone++
 		winner.row.Offset = lastRow(winner.row.Partition, events, before)
 	}
+	var late bool
+	if late, winner.complete = checkOrder(events, before); late && !winner.complete {
+		p.Late++
+	}
 	p.winners = append(p.winners, winner)
 	if len(before) == 0 {
 		p.added++
@@ -217,6 +223,33 @@ func (p *Plan) decide(events []event, before []indexEntry) {
 	if moved {
 		p.Moved++
 	}
+}
+
+// checkOrder reports whether a row of a key comes after the table has applied a newer event from
+// another partition. Values that were copied meanwhile may then be older than those of that row:
+//
+//	partition 0   doc=A ───────────── doc=B     sent second, and read last
+//	partition 1   ─────── doc=?                 sent last, and has got A
+//
+// complete is the key's next indexEntry.complete. The arguments are those of decide.
+func checkOrder(events []event, before []indexEntry) (late, complete bool) {
+	complete = len(before) == 0 || len(before) == 1 && before[0].complete
+	var newest *indexEntry
+	for i := range before {
+		if newest == nil || before[i].millis > newest.millis {
+			newest = &before[i]
+		}
+	}
+	for _, e := range events {
+		overtaken := newest != nil && e.row.Partition != newest.row.Partition && e.millis <= newest.millis
+		late = late || overtaken && !e.gone
+		// The placeholders of an older event do not matter, because it gets no row.
+		loses := overtaken && e.millis < newest.millis
+		if e.carries && !loses || e.traits&mode.ChangesKey != 0 {
+			complete = false
+		}
+	}
+	return late, complete
 }
 
 // lastRow returns the offset of the last row that a key has had in a partition, or -1.
