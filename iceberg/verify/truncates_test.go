@@ -2,6 +2,7 @@ package verify
 
 import (
 	"math"
+	"strings"
 	"testing"
 	"time"
 
@@ -90,4 +91,45 @@ func TestSkippedEventsEndWithANewerTruncate(t *testing.T) {
 	d.deviates(d.committer(), "skipped_events=1!")
 	d.send(sourceEvent{op: "t", table: "us", lsn: 103, millis: 60})
 	d.deviates(d.committer(), "")
+}
+
+// Each word is an event: its op and its source table. Table b may be table a under another name.
+func TestTruncateAfterAReturnToAnEarlierNameIsReportedOnce(t *testing.T) {
+	const reported = "unsure_truncates=1!"
+	for name, c := range map[string]struct{ events, want string }{
+		"renamed and back":          {"ra cb cb ca ta ca ta", reported},
+		"truncated at once":         {"ca ub ta", reported},
+		"the oldest partition":      {"ra cb ub ta", ""},
+		"both in the snapshot":      {"ra rb ub ca ta", ""},
+		"both written at once":      {"ra cb ca cb ca cb ca ta", ""},
+		"no rows of the other name": {"ra cb ca tb ca ta", ""},
+	} {
+		for _, oneRound := range []bool{false, true} {
+			t.Run(name, func(t *testing.T) {
+				d := newDatabase(t, 0, "plain JSON", 1)
+				for _, word := range strings.Fields(c.events) {
+					at := d.sent + 1
+					e := insert(word[1:], at, at, at)
+					if e.op = word[:1]; e.op == "t" {
+						e.id, e.after = 0, nil
+					}
+					if d.send(e); !oneRound {
+						d.drain(d.committer())
+					}
+				}
+				d.deviates(d.committer(), c.want)
+			})
+		}
+	}
+}
+
+func TestAcceptedStopDoesNotHideAnUnsureTruncate(t *testing.T) {
+	d := newDatabase(t, 0, "plain JSON", 1)
+	const event = `{"op":"c","after":{"n":1},"source":{"db":"d","table":"orders","lsn":1,"ts_ms":1}}`
+	d.put(`{"at":"2026-03-05T10:15:00.5Z"}`, event)
+	d.drain(d.committer())
+	d.put(`{"at":"2026-03-05T10:15:00.70Z"}`, event)
+	d.send(sourceEvent{op: "t", table: "sales", lsn: 2, millis: 2})
+	d.accept(d.stops("has texts"))
+	d.deviates(d.committer(), "unsure_truncates=1!")
 }
