@@ -178,13 +178,17 @@ func (u *upserter) checkKeys(ctx context.Context, t *snapshot.Table, round *upse
 	kept := t.Meta.Properties()
 	layouts, conflict := round.CheckLayouts(kept[snapshot.PropertyKeyLayouts])
 	sources, returned := round.CheckSources(kept[snapshot.PropertySourceTables], layouts)
-	if conflict = cmp.Or(conflict, returned); conflict == nil || u.keysAccepted(round) {
-		conflict, unsure = nil, round.UnsureTruncates(sources)
+	if conflict = cmp.Or(conflict, returned); conflict != nil && u.keysAccepted(round) {
+		conflict = nil
+	}
+	// A round that stops counts nothing, so it must not note a truncate as reported.
+	reason := ambiguousKeys(u.replaces, kept[snapshot.PropertyKeyLayouts], layouts)
+	if conflict == nil && reason == "" {
+		unsure = round.UnsureTruncates(sources)
 	}
 	next := ice.Properties{snapshot.PropertyKeyLayouts: layouts, snapshot.PropertySourceTables: sources.String(), snapshot.PropertyStopped: ""}
 	next[snapshot.PropertySourceColumns] = round.CheckColumns(kept[snapshot.PropertySourceColumns])
 	maps.DeleteFunc(next, func(key, value string) bool { return kept[key] == value })
-	reason := ambiguousKeys(u.replaces, kept[snapshot.PropertyKeyLayouts], layouts)
 	if conflict != nil {
 		reason = strings.TrimSuffix(fmt.Sprintf("%v. So events may miss their rows, or replace others. For a right table, let Debezium take a "+
 			"snapshot into a new topic. The choice %s continues, and keeps the rows of the old keys; %s", conflict, snapshot.Accept, reason), "; ")

@@ -14,6 +14,7 @@ import (
 //
 //	key (id) ── key (code) ── key (id)        the table has returned to an earlier key
 //	orders ── orders ── sales ── TRUNCATE     sales may be the new name of orders
+//	orders ── sales ── orders ── TRUNCATE     orders may have had the name sales for a while
 //	position 90 ── TRUNCATE at position 7     another server, whose positions are lower
 //
 // Partitions lag and Connect repeats events, so only the time in the source says which is newer.
@@ -41,6 +42,15 @@ type sourceState struct {
 	// read the table under this name, or if a possible rename was reported.
 	First sourceTime `json:"first,omitzero"`
 	Last  sourceTime `json:"last"`
+	// Began is the time of the oldest event of any kind, and Written that of the newest one that is no
+	// truncate. PauseMillis is at least the longest time between two events.
+	Began       sourceTime `json:"began,omitzero"`
+	Written     sourceTime `json:"written,omitzero"`
+	PauseMillis int64      `json:"pause,omitempty"`
+	// HadRows says that the oldest event is an update or a delete, so the table was not new.
+	HadRows bool `json:"had_rows,omitempty"`
+	// Reported says that a truncate was reported for the rows with this name, after their last event.
+	Reported bool `json:"reported,omitempty"`
 	// Empty says that the newest event is a truncate.
 	Empty bool `json:"empty,omitempty"`
 	// Position is the highest one in the newest Era, and Millis is the time of its event.
@@ -53,6 +63,14 @@ type sourceState struct {
 
 func (s *sourceState) add(e *event, era int) {
 	at := e.sourceTime()
+	s.Began = cmp.Or(s.Began, s.First, s.Last) // the state of an older version lacks it
+	s.PauseMillis = max(s.PauseMillis, at[0]-cmp.Or(s.Last, at)[0], s.Began[0]-at[0])
+	if s.Began.after(at) {
+		s.Began, s.HadRows = at, e.traits&mode.HadRow != 0
+	}
+	if e.effect != mode.Truncate && at.after(s.Written) {
+		s.Written, s.Reported = at, false
+	}
 	if e.traits&mode.FromSnapshot != 0 {
 		s.First = sourceTime{}
 	} else if s.First.after(at) {
@@ -65,6 +83,29 @@ func (s *sourceState) add(e *event, era int) {
 	if era > s.Era || era == s.Era && e.position > s.Position {
 		s.Era, s.Position, s.Millis = era, e.position, e.sourceMillis
 	}
+}
+
+// mayHaveBeen reports whether a table may have had the name of another one for a while, before it
+// was truncated under its own name again.
+func (s sourceState) mayHaveBeen(other sourceState, truncated sourceTime) bool {
+	// All events of the other name must fit into a pause. That leaves out tables that are written side
+	// by side, and those that a snapshot has read, whose First is zero.
+	inPause := other.First.after(s.Began) && truncated.after(other.Last) && other.Last[0]-other.First[0] <= s.PauseMillis
+	// Without one of these signs, the events are those of an old partition and its successor.
+	return inPause && (other.HadRows || s.Written.after(other.Last))
+}
+
+// reportOtherNames marks the names under which a truncated table may still have rows. It reports
+// whether one of them is new.
+func (all SourceTables) reportOtherNames(source mode.SourceID, truncated sourceTime) (found bool) {
+	s := all[source]
+	for id, other := range all { // the order does not matter
+		if id != source && !other.Empty && !other.Reported && s.mayHaveBeen(other, truncated) {
+			other.Reported = true
+			all[id], found = other, true
+		}
+	}
+	return found
 }
 
 // String returns what a table keeps between rounds.
@@ -93,7 +134,7 @@ func (r *Round) CheckSources(kept, layouts string) (next SourceTables, conflict 
 		}
 		s, seen := next[e.source]
 		if !seen {
-			s.First = e.sourceTime()
+			s.First, s.HadRows = e.sourceTime(), e.traits&mode.HadRow != 0
 		}
 		s.add(e, r.truncated.era(e.row))
 		if at := e.sourceTime(); len(known) > 1 && e.layout > 0 && at.after(before[e.source].Last) {
@@ -141,12 +182,15 @@ func (r *Round) UnsureTruncates(all SourceTables) int64 {
 			firstEnd = &s.Last
 		}
 	}
-	unsure := map[mode.SourceID]bool{}
+	unsure, newest := map[mode.SourceID]bool{}, map[mode.SourceID]sourceTime{}
 	for _, e := range r.events {
 		if e.effect != mode.Truncate {
 			continue
 		}
 		s, known := all[e.source]
+		if known && e.sourceTime().after(newest[e.source]) {
+			newest[e.source] = e.sourceTime()
+		}
 		if known && firstEnd != nil && s.First.after(*firstEnd) {
 			s.First = sourceTime{}
 			all[e.source], unsure[e.source] = s, true
@@ -154,6 +198,11 @@ func (r *Round) UnsureTruncates(all SourceTables) int64 {
 		// The truncate does not end an event with a higher position, although that event is older.
 		if e.position > 0 && e.position < s.Position && e.sourceMillis > s.Millis && r.truncated.era(e.row) == s.Era {
 			unsure[e.source] = true
+		}
+	}
+	for _, source := range slices.Sorted(maps.Keys(newest)) {
+		if all.reportOtherNames(source, newest[source]) {
+			unsure[source] = true
 		}
 	}
 	return int64(len(unsure))
