@@ -133,3 +133,18 @@ func TestAcceptedStopDoesNotHideAnUnsureTruncate(t *testing.T) {
 	d.accept(d.stops("has texts"))
 	d.deviates(d.committer(), "unsure_truncates=1!")
 }
+
+// The partition with the rows of the other name lags behind the truncate.
+func TestRenameIsReportedAfterItsTruncate(t *testing.T) {
+	for _, at := range []int64{1, 3} { // before the first event of orders, and in its pause
+		d := newDatabase(t, 0, "plain JSON", 2)
+		d.send(insert("orders", 2, 2, 2))
+		d.send(insert("orders", 4, 4, 4))
+		d.send(sourceEvent{op: "t", table: "orders", lsn: 5, millis: 5})
+		d.deviates(d.committer(), "")
+		for range 2 { // Connect repeats the event
+			d.send(insert("sales", 1, at, at))
+			d.deviates(d.committer(), "unsure_truncates=1!")
+		}
+	}
+}
