@@ -47,6 +47,8 @@ type sourceState struct {
 	Began       sourceTime `json:"began,omitzero"`
 	Written     sourceTime `json:"written,omitzero"`
 	PauseMillis int64      `json:"pause,omitempty"`
+	// Truncated is the time of the newest truncate.
+	Truncated sourceTime `json:"truncated,omitzero"`
 	// HadRows says that the oldest event is an update or a delete, so the table was not new.
 	HadRows bool `json:"had_rows,omitempty"`
 	// Reported says that a truncate was reported for the rows with this name, after their last event.
@@ -68,6 +70,9 @@ func (s *sourceState) add(e *event, era int) {
 	if s.Began.after(at) {
 		s.Began, s.HadRows = at, e.traits&mode.HadRow != 0
 	}
+	if e.effect == mode.Truncate && at.after(s.Truncated) {
+		s.Truncated = at
+	}
 	if e.effect != mode.Truncate && at.after(s.Written) {
 		s.Written, s.Reported = at, false
 	}
@@ -87,20 +92,20 @@ func (s *sourceState) add(e *event, era int) {
 
 // mayHaveBeen reports whether a table may have had the name of another one for a while, before it
 // was truncated under its own name again.
-func (s sourceState) mayHaveBeen(other sourceState, truncated sourceTime) bool {
+func (s sourceState) mayHaveBeen(other sourceState) bool {
 	// All events of the other name must fit into a pause. That leaves out tables that are written side
 	// by side, and those that a snapshot has read, whose First is zero.
-	inPause := other.First.after(s.Began) && truncated.after(other.Last) && other.Last[0]-other.First[0] <= s.PauseMillis
+	inPause := other.First.after(s.Began) && s.Truncated.after(other.Last) && other.Last[0]-other.First[0] <= s.PauseMillis
 	// Without one of these signs, the events are those of an old partition and its successor.
 	return inPause && (other.HadRows || s.Written.after(other.Last))
 }
 
 // reportOtherNames marks the names under which a truncated table may still have rows. It reports
 // whether one of them is new.
-func (all SourceTables) reportOtherNames(source mode.SourceID, truncated sourceTime) (found bool) {
+func (all SourceTables) reportOtherNames(source mode.SourceID) (found bool) {
 	s := all[source]
 	for id, other := range all { // the order does not matter
-		if id != source && !other.Empty && !other.Reported && s.mayHaveBeen(other, truncated) {
+		if id != source && !other.Empty && !other.Reported && s.mayHaveBeen(other) {
 			other.Reported = true
 			all[id], found = other, true
 		}
@@ -172,8 +177,8 @@ func checkKeyChange(known []*mode.KeyLayout, from, to []mode.KeyField, row RowID
 	return fmt.Errorf("the key at partition %d offset %d is %s, but the last key of its source table was %s", row.Partition, row.Offset, known[j], known[i])
 }
 
-// UnsureTruncates counts the source tables whose truncates in this round may leave rows behind. all
-// is the result of CheckSources, and notes the reported renames. Call it before Plan.
+// UnsureTruncates counts the source tables whose truncates may leave rows behind, as this round
+// shows. all is the result of CheckSources, and notes the reported renames. Call it before Plan.
 func (r *Round) UnsureTruncates(all SourceTables) int64 {
 	// A table whose events end before those of another begin may be that table under its old name.
 	var firstEnd *sourceTime
@@ -182,26 +187,31 @@ func (r *Round) UnsureTruncates(all SourceTables) int64 {
 			firstEnd = &s.Last
 		}
 	}
-	unsure, newest := map[mode.SourceID]bool{}, map[mode.SourceID]sourceTime{}
+	unsure := map[mode.SourceID]bool{}
+	var oldest sourceTime
 	for _, e := range r.events {
+		if at := e.sourceTime(); e.source != 0 && e.sourceMillis > 0 && (oldest == sourceTime{} || oldest.after(at)) {
+			oldest = at
+		}
 		if e.effect != mode.Truncate {
 			continue
 		}
-		s, known := all[e.source]
-		if known && e.sourceTime().after(newest[e.source]) {
-			newest[e.source] = e.sourceTime()
-		}
-		if known && firstEnd != nil && s.First.after(*firstEnd) {
-			s.First = sourceTime{}
-			all[e.source], unsure[e.source] = s, true
-		}
 		// The truncate does not end an event with a higher position, although that event is older.
-		if e.position > 0 && e.position < s.Position && e.sourceMillis > s.Millis && r.truncated.era(e.row) == s.Era {
+		if s := all[e.source]; e.position > 0 && e.position < s.Position && e.sourceMillis > s.Millis && r.truncated.era(e.row) == s.Era {
 			unsure[e.source] = true
 		}
 	}
-	for _, source := range slices.Sorted(maps.Keys(newest)) {
-		if all.reportOtherNames(source, newest[source]) {
+	// A truncate is checked in its own round, and again when older events arrive.
+	for _, source := range slices.Sorted(maps.Keys(all)) {
+		s := all[source]
+		if oldest == (sourceTime{}) || oldest.after(s.Truncated) {
+			continue
+		}
+		if firstEnd != nil && s.First.after(*firstEnd) {
+			s.First = sourceTime{}
+			all[source], unsure[source] = s, true
+		}
+		if all.reportOtherNames(source) {
 			unsure[source] = true
 		}
 	}
