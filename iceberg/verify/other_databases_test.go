@@ -210,17 +210,17 @@ func TestTableStopsWhenItsSourceReturnsToAKey(t *testing.T) {
 	d.accept(d.stops("offset 4"))
 }
 
-// A table whose events begin after those of another may be that one with a new name, unless a
+// A table whose events begin after those of another may be that one with a new name, also if a
 // snapshot has read it.
 func TestTruncateAfterAPossibleRenameIsReportedOnce(t *testing.T) {
-	for op, want := range map[string]string{"c": "unsure_truncates=1!", "r": ""} {
+	for _, op := range []string{"c", "r"} {
 		d := newDatabase(t, 0, "plain JSON", 2)
 		d.send(insert("orders", 1, 1, 1))
 		d.send(sourceEvent{op: op, table: "sales", id: 2, after: new(rowOf(2)), lsn: 2, millis: 2})
 		d.deviates(d.committer(), "")
 		for _, at := range []int64{3, 4} {
 			d.send(sourceEvent{op: "t", table: "sales", lsn: at, millis: at})
-			d.deviates(d.committer(), want)
+			d.deviates(d.committer(), "unsure_truncates=1!")
 		}
 	}
 }

@@ -29,7 +29,7 @@ func TestTruncateEndsOnlyItsSourceTable(t *testing.T) {
 		if d.send(insert("eu", 5, 5*step, 5)); step > 0 {
 			d.send(insert("us", 6, 6, 6)) // it comes late
 		}
-		d.deviates(d.committer(), "")
+		d.deviates(d.committer(), "unsure_truncates=1!") // eu may be an earlier name of us
 		d.check(rowOf(1), rowOf(3), rowOf(5))
 	}
 }
@@ -58,22 +58,22 @@ func TestSkippedEventsEndWithAReset(t *testing.T) {
 	d.useWorkers()
 	c, later := d.committer(), time.Now().Add(time.Hour).UnixMilli()
 	d.send(insert("eu", 1, 100, 1))
-	d.send(insert("us", 9, 101, 1)) // so us is no new name of eu
+	d.send(insert("us", 9, 101, 1))
 	d.send(sourceEvent{op: "t", table: "us", lsn: math.MaxInt64, millis: math.MaxInt64})
 	d.send(insert("us", 2, 2, later))
-	d.deviates(c, "skipped_events=1!")
+	d.deviates(c, "skipped_events=1! unsure_truncates=1!")
 	d.send(insert("us", 3, 3, later))
-	d.deviates(c, "skipped_events=2!")
+	d.deviates(c, "skipped_events=2! unsure_truncates=1!")
 	d.resolve(c, snapshot.ResetPositions)
 	d.send(insert("us", 4, 4, later))
-	d.deviates(d.committer(), "skipped_events=2!")
+	d.deviates(d.committer(), "skipped_events=2! unsure_truncates=1!")
 	d.check(rowOf(1), rowOf(4))
 	// A truncate also ends the rows from before the reset, whose positions are higher.
 	d.send(sourceEvent{op: "t", table: "eu", lsn: 5, millis: later})
-	d.deviates(d.committer(), "skipped_events=2!")
+	d.deviates(d.committer(), "skipped_events=2! unsure_truncates=1!")
 	d.check(rowOf(4))
 	d.send(sourceEvent{op: "t", table: "us", lsn: 6, millis: later})
-	d.deviates(d.committer(), "")
+	d.deviates(d.committer(), "unsure_truncates=1!")
 }
 
 func TestSkippedEventsEndWithANewerTruncate(t *testing.T) {
@@ -93,16 +93,19 @@ func TestSkippedEventsEndWithANewerTruncate(t *testing.T) {
 	d.deviates(d.committer(), "")
 }
 
-// Each word is an event: its op and its source table. Table b may be table a under another name.
-func TestTruncateAfterAReturnToAnEarlierNameIsReportedOnce(t *testing.T) {
+// Each word is an event: its op and its source table. Table b may be table a under another name,
+// or its parent.
+func TestTruncateThatLeavesRowsOfAnotherNameIsReportedOnce(t *testing.T) {
 	const reported = "unsure_truncates=1!"
 	for name, c := range map[string]struct{ events, want string }{
 		"renamed and back":          {"ra cb cb ca ta ca ta", reported},
 		"truncated at once":         {"ca ub ta", reported},
-		"the oldest partition":      {"ra cb ub ta", ""},
-		"both in the snapshot":      {"ra rb ub ca ta", ""},
-		"both written at once":      {"ra cb ca cb ca cb ca ta", ""},
-		"no rows of the other name": {"ra cb ca tb ca ta", ""},
+		"only inserts":              {"ra cb ta", reported},
+		"copied from the parent":    {"ra rb ta", reported},
+		"renamed several times":     {"ra cb ca cb ca cb ca ta", reported},
+		"one name":                  {"ra ca ta ca ta", ""},
+		"renamed afterwards":        {"ra ta cb", ""},
+		"no rows of the other name": {"cb tb ca ta", ""},
 	} {
 		for _, oneRound := range []bool{false, true} {
 			t.Run(name, func(t *testing.T) {
@@ -147,4 +150,25 @@ func TestRenameIsReportedAfterItsTruncate(t *testing.T) {
 			d.deviates(d.committer(), "unsure_truncates=1!")
 		}
 	}
+}
+
+func TestTruncateIsReportedAgainForNewRowsOfAnotherName(t *testing.T) {
+	d := newDatabase(t, 0, "plain JSON", 1)
+	for _, want := range []string{"unsure_truncates=1!", "unsure_truncates=2!"} {
+		at := d.sent + 1
+		d.send(insert("sales", at, at, at))
+		d.send(sourceEvent{op: "t", table: "orders", lsn: at + 1, millis: at + 1})
+		d.deviates(d.committer(), want)
+	}
+}
+
+// A truncate of a partitioned table has an event for each partition, all at one position.
+func TestTruncateOfAllSourceTablesIsNotReported(t *testing.T) {
+	d := newDatabase(t, 0, "plain JSON", 1)
+	for i, table := range []string{"eu", "us"} {
+		d.send(insert(table, int64(i+1), 1, 1))
+		d.send(sourceEvent{op: "t", table: table, lsn: 2, millis: 2})
+		d.send(insert(table, int64(i+1), 3, 2))
+	}
+	d.deviates(d.committer(), "")
 }
