@@ -41,7 +41,7 @@ var wordings = []struct {
 	{SkippedEvents, "events that were skipped, because they are newer than a truncate but have a lower position",
 		"if the database was replaced, run 'tidewater table resolve' with " + string(snapshot.ResetPositions) + ", and let Debezium take a snapshot"},
 	{UnsureTruncates, "truncates that may have left rows behind",
-		"if a source table was renamed or the database server was replaced, let Debezium take a snapshot into a new topic"},
+		"if a source table was renamed or also copied as its parent, or the database server was replaced, let Debezium take a snapshot into a new topic"},
 	{LostValues, "rows with null for a large value that Debezium has left out",
 		"kafka_overflow names the fields; set REPLICA IDENTITY FULL, and update these rows in the database"},
 	{UnsureValues, "keys that may have an outdated large value, because their events came out of order from several partitions",

@@ -166,7 +166,7 @@ func (r *eventReader) change(ctx context.Context, rec *record.Record) (Change, e
 	r.source = appendSource(r.source[:0], &event)
 	c := Change{Effect: Put, Source: SourceOf(r.source), SourceMillis: event.Millis}
 	c.Position, c.Traits = positionOf(&event)
-	c.Traits |= changeTraits(rec, event.Op)
+	c.Traits |= headerTraits(rec)
 	if r.columns.shape == nil {
 		r.columns = r.plain.of(event.After)
 	}
@@ -213,15 +213,12 @@ func (r *eventReader) layoutOf(key []byte, s *eventSchema) *KeyLayout {
 	return l
 }
 
-// changeTraits returns the traits that the headers and the op of an event show.
-func changeTraits(rec *record.Record, op []byte) (traits Traits) {
-	if string(op) == "u" || string(op) == "d" {
-		traits = HadRow
-	}
+// headerTraits returns the traits that the headers of an event show.
+func headerTraits(rec *record.Record) Traits {
 	if serde.LastHeader(rec, oldKeyHeader) != nil || serde.LastHeader(rec, newKeyHeader) != nil {
-		traits |= ChangesKey
+		return ChangesKey
 	}
-	return traits
+	return 0
 }
 
 // documentKey has the field of a document that is its key. The event's key calls it id.

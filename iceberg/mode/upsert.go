@@ -99,8 +99,6 @@ const (
 	NoDocument
 	// ChangesKey marks the delete and the insert that stand for a changed primary key.
 	ChangesKey
-	// HadRow marks an update or a delete, whose row the source table has had before.
-	HadRow
 )
 
 // ByKey is tidewater.iceberg.upsert=key: the value is the key's row, and a tombstone removes it.

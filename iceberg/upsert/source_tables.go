@@ -13,8 +13,7 @@ import (
 // Some changes of a source table have no event, and show only in the order of other events:
 //
 //	key (id) ── key (code) ── key (id)        the table has returned to an earlier key
-//	orders ── orders ── sales ── TRUNCATE     sales may be the new name of orders
-//	orders ── sales ── orders ── TRUNCATE     orders may have had the name sales for a while
+//	orders ── orders ── sales ── TRUNCATE     sales may be the new name of orders, or its partition
 //	position 90 ── TRUNCATE at position 7     another server, whose positions are lower
 //
 // Partitions lag and Connect repeats events, so only the time in the source says which is newer.
@@ -39,20 +38,13 @@ type SourceTables map[mode.SourceID]sourceState
 
 type sourceState struct {
 	// First and Last are the times of the oldest and the newest event. First is zero if a snapshot has
-	// read the table under this name, or if a possible rename was reported.
+	// read the table under this name, because its times may be from another clock.
 	First sourceTime `json:"first,omitzero"`
 	Last  sourceTime `json:"last"`
-	// Began is the time of the oldest event of any kind, and Written that of the newest one that is no
-	// truncate. PauseMillis is at least the longest time between two events.
-	Began       sourceTime `json:"began,omitzero"`
-	Written     sourceTime `json:"written,omitzero"`
-	PauseMillis int64      `json:"pause,omitempty"`
-	// Truncated is the time of the newest truncate.
+	// Truncated is the time and the position of the newest truncate, and Reported those of the last
+	// one that was reported.
 	Truncated sourceTime `json:"truncated,omitzero"`
-	// HadRows says that the oldest event is an update or a delete, so the table was not new.
-	HadRows bool `json:"had_rows,omitempty"`
-	// Reported says that a truncate was reported for the rows with this name, after their last event.
-	Reported bool `json:"reported,omitempty"`
+	Reported  sourceTime `json:"reported,omitzero"`
 	// Empty says that the newest event is a truncate.
 	Empty bool `json:"empty,omitempty"`
 	// Position is the highest one in the newest Era, and Millis is the time of its event.
@@ -65,16 +57,8 @@ type sourceState struct {
 
 func (s *sourceState) add(e *event, era int) {
 	at := e.sourceTime()
-	s.Began = cmp.Or(s.Began, s.First, s.Last) // the state of an older version lacks it
-	s.PauseMillis = max(s.PauseMillis, at[0]-cmp.Or(s.Last, at)[0], s.Began[0]-at[0])
-	if s.Began.after(at) {
-		s.Began, s.HadRows = at, e.traits&mode.HadRow != 0
-	}
-	if e.effect == mode.Truncate && at.after(s.Truncated) {
-		s.Truncated = at
-	}
-	if e.effect != mode.Truncate && at.after(s.Written) {
-		s.Written, s.Reported = at, false
+	if exact := (sourceTime{e.sourceMillis, e.position}); e.effect == mode.Truncate && exact.after(s.Truncated) {
+		s.Truncated = exact
 	}
 	if e.traits&mode.FromSnapshot != 0 {
 		s.First = sourceTime{}
@@ -90,27 +74,10 @@ func (s *sourceState) add(e *event, era int) {
 	}
 }
 
-// mayHaveBeen reports whether a table may have had the name of another one for a while, before it
-// was truncated under its own name again.
-func (s sourceState) mayHaveBeen(other sourceState) bool {
-	// All events of the other name must fit into a pause. That leaves out tables that are written side
-	// by side, and those that a snapshot has read, whose First is zero.
-	inPause := other.First.after(s.Began) && s.Truncated.after(other.Last) && other.Last[0]-other.First[0] <= s.PauseMillis
-	// Without one of these signs, the events are those of an old partition and its successor.
-	return inPause && (other.HadRows || s.Written.after(other.Last))
-}
-
-// reportOtherNames marks the names under which a truncated table may still have rows. It reports
-// whether one of them is new.
-func (all SourceTables) reportOtherNames(source mode.SourceID) (found bool) {
-	s := all[source]
-	for id, other := range all { // the order does not matter
-		if id != source && !other.Empty && !other.Reported && s.mayHaveBeen(other) {
-			other.Reported = true
-			all[id], found = other, true
-		}
-	}
-	return found
+// leavesRowsOf reports whether another name may have rows from before the last truncate of s, which
+// no earlier report covers. No event says whether that name is of the same table, or of its parent.
+func (s *sourceState) leavesRowsOf(other *sourceState) bool {
+	return !other.Empty && s.Truncated.after(other.Truncated) && !other.First.after(s.Truncated) && other.Last[0] >= s.Reported[0]
 }
 
 // String returns what a table keeps between rounds.
@@ -139,7 +106,7 @@ func (r *Round) CheckSources(kept, layouts string) (next SourceTables, conflict 
 		}
 		s, seen := next[e.source]
 		if !seen {
-			s.First, s.HadRows = e.sourceTime(), e.traits&mode.HadRow != 0
+			s.First = e.sourceTime()
 		}
 		s.add(e, r.truncated.era(e.row))
 		if at := e.sourceTime(); len(known) > 1 && e.layout > 0 && at.after(before[e.source].Last) {
@@ -178,21 +145,10 @@ func checkKeyChange(known []*mode.KeyLayout, from, to []mode.KeyField, row RowID
 }
 
 // UnsureTruncates counts the source tables whose truncates may leave rows behind, as this round
-// shows. all is the result of CheckSources, and notes the reported renames. Call it before Plan.
+// shows. all is the result of CheckSources, and notes the reported truncates. Call it before Plan.
 func (r *Round) UnsureTruncates(all SourceTables) int64 {
-	// A table whose events end before those of another begin may be that table under its old name.
-	var firstEnd *sourceTime
-	for _, s := range all { // the order does not matter
-		if !s.Empty && (firstEnd == nil || firstEnd.after(s.Last)) {
-			firstEnd = &s.Last
-		}
-	}
 	unsure := map[mode.SourceID]bool{}
-	var oldest sourceTime
 	for _, e := range r.events {
-		if at := e.sourceTime(); e.source != 0 && e.sourceMillis > 0 && (oldest == sourceTime{} || oldest.after(at)) {
-			oldest = at
-		}
 		if e.effect != mode.Truncate {
 			continue
 		}
@@ -201,18 +157,14 @@ func (r *Round) UnsureTruncates(all SourceTables) int64 {
 			unsure[e.source] = true
 		}
 	}
-	// A truncate is checked in its own round, and again when older events arrive.
-	for _, source := range slices.Sorted(maps.Keys(all)) {
-		s := all[source]
-		if oldest == (sourceTime{}) || oldest.after(s.Truncated) {
-			continue
-		}
-		if firstEnd != nil && s.First.after(*firstEnd) {
-			s.First = sourceTime{}
-			all[source], unsure[source] = s, true
-		}
-		if all.reportOtherNames(source) {
-			unsure[source] = true
+	// Each round checks all truncates, because the events of another name may come late.
+	states := slices.Collect(maps.Values(all))
+	for source, s := range all { // the order does not matter
+		for i := 0; i < len(states) && s.Truncated.after(s.Reported); i++ {
+			if s.leavesRowsOf(&states[i]) {
+				s.Reported = s.Truncated
+				all[source], unsure[source] = s, true
+			}
 		}
 	}
 	return int64(len(unsure))
