@@ -16,17 +16,27 @@ import (
 )
 
 // alteredEvent returns an event of a table whose columns have one letter each, and its schema in
-// Avro. A capital letter stands for the same column with a fraction.
+// Avro. A capital letter stands for the same column with a fraction. Column d has a default, and
+// column r cannot be null.
 func alteredEvent(encoding, table, letters string, millis int) (value, avroSchema string) {
 	var members, connect, avro []string
+	var avroRow string
 	for _, letter := range strings.Split(letters, "") {
 		name, scale := strings.ToLower(letter), 0
 		if name != letter {
 			scale = 2
 		}
 		members = append(members, fmt.Sprintf(`%q:1`, name))
-		connect = append(connect, fmt.Sprintf(`{"field":%q,"type":%s}`, name, connectDecimal(scale)))
-		avro = append(avro, fmt.Sprintf(`{"name":%q,"type":%s}`, name, avroDecimal(9, scale)))
+		attributes, avroType, branch := `"optional":true`, `["null",`+avroDecimal(9, scale)+`],"default":null`, "\x02"
+		switch name {
+		case "d":
+			attributes, avroType, branch = `"optional":true,"default":"QQ=="`, `[`+avroDecimal(9, scale)+`,"null"],"default":"A"`, "\x00"
+		case "r":
+			attributes, avroType, branch = `"optional":false`, avroDecimal(9, scale), ""
+		}
+		connect = append(connect, fmt.Sprintf(`{"field":%q,%s,"type":%s}`, name, attributes, connectDecimal(scale)))
+		avro = append(avro, fmt.Sprintf(`{"name":%q,"type":%s}`, name, avroType))
+		avroRow += branch + "\x02\x01"
 	}
 	value = fmt.Sprintf(`{"op":"c","source":{"table":%q,"ts_ms":%d},"after":{%s}}`, table, millis, strings.Join(members, ","))
 	switch encoding {
@@ -35,7 +45,7 @@ func alteredEvent(encoding, table, letters string, millis int) (value, avroSchem
 			`]}]},"payload":` + value + "}"
 	case "Avro":
 		value = fmt.Sprintf("\x00\x00\x00\x00%c\x02c\x02%s%s%s", millis, table,
-			binary.AppendVarint(nil, int64(millis)), strings.Repeat("\x02\x01", len(letters)))
+			binary.AppendVarint(nil, int64(millis)), avroRow)
 	}
 	return value, `{"type":"record","name":"e","fields":[{"name":"op","type":"string"},
 		{"name":"source","type":{"type":"record","name":"s","fields":[{"name":"table","type":"string"},{"name":"ts_ms","type":"long"}]}},
@@ -52,13 +62,16 @@ func TestColumnThatTheSourceChangesWithoutEventsIsReported(t *testing.T) {
 		{"replaced by a copy", "tt", "axb xa", []string{"a"}},
 		{"dropped and added again", "ttt", "xa x xa", []string{"a"}},
 		{"rounded", "tt", "A a", []string{"a"}},
+		{"new with a default", "tt", "x xd", []string{"d"}},
+		{"new and not null", "tt", "x xr", []string{"r"}},
+		{"added", "tt", "dr dra", nil},
 		{"widened", "tt", "a A", nil},
 		{"dropped, and later another added", "ttt", "xa x xb", nil},
 		{"two source tables", "tu", "ax bx", nil},
 	} {
 		for encoding := range encodings {
 			for _, lags := range []bool{false, true} {
-				if encoding == "plain JSON" && c.name == "rounded" {
+				if encoding == "plain JSON" && (c.name == "rounded" || strings.HasPrefix(c.name, "new")) {
 					continue // its events have no types
 				}
 				t.Run(fmt.Sprint(c.name, " ", encoding, " ", lags), func(t *testing.T) {
