@@ -274,7 +274,7 @@ func (r *eventReader) read(ctx context.Context, value []byte) (event columns.Cha
 				return event, err.Error(), nil
 			}
 			r.envelope, r.rowStart = bytes.Clone(schema), fmt.Appendf(nil, `{"schema":%s,"payload":`, row)
-			r.envelopeColumns = declaredColumns(columns.CompileConnect(string(row)))
+			r.envelopeColumns = filledInConnect(row).declaredColumns(columns.CompileConnect(string(row)))
 		}
 		start, end, r.columns = r.rowStart, []byte("}"), r.envelopeColumns
 	}
@@ -305,7 +305,7 @@ func (r *eventReader) schema(ctx context.Context, name serde.Ref) (s eventSchema
 			compiled, err := columns.CompileAvro(root)
 			if err == nil {
 				parts += compiled.Parts + written.Bytes()/textBytesPerPart
-				s.root, s.columns = root, declaredColumns(compiled.Field(columns.RowField))
+				s.root, s.columns = root, filledInAvro(root).declaredColumns(compiled.Field(columns.RowField))
 				s.avro, err = columns.NewAvroEvent(compiled)
 			}
 			return err
@@ -317,7 +317,7 @@ func (r *eventReader) schema(ctx context.Context, name serde.Ref) (s eventSchema
 		s.refused = fmt.Sprintf("its language is %s, and events must be in Avro or JSON", written.Language)
 	default:
 		if compiled, err := columns.CompileJSON(written.Text); err == nil {
-			s.columns, parts = declaredColumns(compiled.Field(columns.RowField)), parts+compiled.Parts
+			s.columns, parts = filledColumns{}.declaredColumns(compiled.Field(columns.RowField)), parts+compiled.Parts
 		}
 	}
 	if r.parts += parts; r.parts > schemaPartsMax {

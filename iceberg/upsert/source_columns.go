@@ -16,6 +16,7 @@ import (
 //	id a       ─►  id b               b may be the new name of a, or a was dropped and b added
 //	id a x a2  ─►  id x a             a2 may have got the name a
 //	id a       ─►  id    ─►  id a     the old values of a are gone
+//	id         ─►  id a DEFAULT 7     the old rows have got a value
 //	a (12,4)   ─►  a (10,2)           the old values of a were rounded
 //
 // The events do not say which values the old rows have, so the table reports these columns.
@@ -161,12 +162,14 @@ func (s *SourceColumns) changedColumns(earlier []shapeSpan, next mode.RowShape) 
 	for i, c := range before {
 		gone[c.Name()] = i
 	}
-	var added []uint32
+	var added, filled []uint32
 	highest := 0
 	for _, c := range next {
 		switch i, stays := gone[c.Name()]; {
 		case !known[c.Name()]:
-			added = append(added, c.Name())
+			if added = append(added, c.Name()); c.Filled() {
+				filled = append(filled, c.Name())
+			}
 		case !stays || i < highest || c.Coarser(before[i]):
 			names = append(names, c.Name())
 		default:
@@ -177,7 +180,7 @@ func (s *SourceColumns) changedColumns(earlier []shapeSpan, next mode.RowShape) 
 	if len(added) > 0 && len(gone) > 0 {
 		return slices.Concat(names, added, slices.Sorted(maps.Keys(gone)))
 	}
-	return names
+	return append(names, filled...)
 }
 
 // trim drops what is unused or beyond the limits. The newest shapes of all sources come first.

@@ -71,6 +71,8 @@ type Field struct {
 	Type    *Type
 	// Default is the default as JSON, or empty. Only ParseType sets it.
 	Default string
+	// DefaultsToValue says that it has a default other than null.
+	DefaultsToValue bool
 
 	hasDefault bool
 	// fallback is the default as JSON: string, bool, nil, []any, map[string]any, int64, float64 or
@@ -176,6 +178,7 @@ func (b *typeBuilder) build(n *avro.SchemaNode, space string, to **Type) {
 		f := &n.Fields[i]
 		one := &Field{Name: f.Name, Aliases: f.Aliases}
 		one.fallback, one.hasDefault = f.Props[avroschema.DefaultProperty]
+		one.DefaultsToValue = one.fallback != nil
 		if !one.hasDefault && len(f.Type.Branches) > 1 {
 			one.hasDefault = f.Type.Branches[0].Type == "null" // same as the Avro library
 		}
