@@ -32,6 +32,8 @@ type ChangeEvent struct {
 	LSN, Millis int64
 	// DB, Schema and Table name the source table. They are valid until the next event is read.
 	DB, Schema, Table []byte
+	// Snapshot is source.snapshot, and is valid as long.
+	Snapshot []byte
 }
 
 // sourceField returns where a field of the event's source is kept. At most one result is not nil.
@@ -47,6 +49,8 @@ func (e *ChangeEvent) sourceField(name string) (number *int64, text *[]byte) {
 		return nil, &e.File
 	case "collection":
 		return nil, &e.Collection
+	case "snapshot":
+		return nil, &e.Snapshot
 	case "db":
 		return nil, &e.DB
 	case "schema":

@@ -532,7 +532,7 @@ func (c *Committer) changes(ctx context.Context, result translate.Result, keys *
 		p.dead = c.change(c.tables.Dead, result.DeadFiles, result.Done)
 	}
 	if keys == nil {
-		c.deviations.Add(p.main, nil, p.letters, dropped, 0)
+		c.deviations.Add(p.main, nil, p.letters, dropped, deviation.Doubts{})
 		return p, nil
 	}
 	if err := c.upserter.checkMissed(ctx, c.tables.Main, result.Done, p.main); err != nil {
@@ -542,7 +542,7 @@ func (c *Committer) changes(ctx context.Context, result translate.Result, keys *
 	if p.upserts, err = c.upserter.plan(ctx, c.tables.Main, keys, p.main); err != nil {
 		return nil, err
 	}
-	c.deviations.Add(p.main, p.upserts.plan, p.letters, dropped, p.upserts.unsureTruncates)
+	c.deviations.Add(p.main, p.upserts.plan, p.letters, dropped, p.upserts.doubts)
 	return p, nil
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"tidewater/catalog"
 	"tidewater/iceberg/columns"
+	"tidewater/iceberg/deviation"
 	"tidewater/iceberg/history"
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/snapshot"
@@ -172,9 +173,8 @@ func stopMissed(t *snapshot.Table, missed snapshot.PartitionOffsets) error {
 }
 
 // checkKeys stops the table if the key of its source has changed. Otherwise it adds the next
-// PropertyKeyLayouts and PropertySourceTables to the round's change. unsure is the result of
-// upsert.Round.UnsureTruncates.
-func (u *upserter) checkKeys(ctx context.Context, t *snapshot.Table, round *upsert.Round, c *snapshot.Change) (unsure int64, _ error) {
+// PropertyKeyLayouts and PropertySourceTables to the round's change.
+func (u *upserter) checkKeys(ctx context.Context, t *snapshot.Table, round *upsert.Round, c *snapshot.Change) (doubts deviation.Doubts, _ error) {
 	kept := t.Meta.Properties()
 	layouts, conflict := round.CheckLayouts(kept[snapshot.PropertyKeyLayouts])
 	sources, returned := round.CheckSources(kept[snapshot.PropertySourceTables], layouts)
@@ -184,7 +184,7 @@ func (u *upserter) checkKeys(ctx context.Context, t *snapshot.Table, round *upse
 	// A round that stops counts nothing, so it must not note a truncate as reported.
 	reason := ambiguousKeys(u.replaces, kept[snapshot.PropertyKeyLayouts], layouts)
 	if conflict == nil && reason == "" {
-		unsure = round.UnsureTruncates(sources)
+		doubts = deviation.Doubts{Truncates: round.UnsureTruncates(sources), StaleRows: round.MayAddStaleRows(sources)}
 	}
 	next := ice.Properties{snapshot.PropertyKeyLayouts: layouts, snapshot.PropertySourceTables: sources.String(), snapshot.PropertyStopped: ""}
 	next[snapshot.PropertySourceColumns] = round.CheckColumns(kept[snapshot.PropertySourceColumns])
@@ -194,10 +194,10 @@ func (u *upserter) checkKeys(ctx context.Context, t *snapshot.Table, round *upse
 			"snapshot into a new topic. The choice %s continues, and keeps the rows of the old keys; %s", conflict, snapshot.Accept, reason), "; ")
 	}
 	if reason != "" {
-		return 0, u.stopForEvents(ctx, t, reason, next)
+		return doubts, u.stopForEvents(ctx, t, reason, next)
 	}
 	maps.Copy(c.Properties, next)
-	return unsure, nil
+	return doubts, nil
 }
 
 // resolveMissed applies an operator's choice if the table has stopped for one of these reasons.

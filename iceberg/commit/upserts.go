@@ -14,6 +14,7 @@ import (
 
 	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/columns"
+	"tidewater/iceberg/deviation"
 	"tidewater/iceberg/history"
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/snapshot"
@@ -201,8 +202,7 @@ type upsertDeletes struct {
 	u       *upserter
 	plan    *upsert.Plan
 	records int // of the round
-	// unsureTruncates is the round's count for deviation.UnsureTruncates.
-	unsureTruncates int64
+	doubts  deviation.Doubts
 	// base is the state of the table at the plan.
 	base tableVersion
 	// own has the rows of the round's own files that later records of the round replace.
@@ -213,7 +213,7 @@ type upsertDeletes struct {
 
 // plan adds the deletes of a round to its change.
 func (u *upserter) plan(ctx context.Context, t *snapshot.Table, round *upsert.Round, c *snapshot.Change) (_ *upsertDeletes, err error) {
-	unsure, err := u.checkKeys(ctx, t, round, c)
+	doubts, err := u.checkKeys(ctx, t, round, c)
 	if err != nil {
 		return nil, err
 	}
@@ -226,7 +226,7 @@ func (u *upserter) plan(ctx context.Context, t *snapshot.Table, round *upsert.Ro
 	for p, m := range c.To {
 		ends[p] = m.End
 	}
-	x := &upsertDeletes{u: u, records: round.Records(), base: u.indexed, unsureTruncates: unsure}
+	x := &upsertDeletes{u: u, records: round.Records(), base: u.indexed, doubts: doubts}
 	now := upsert.Snapshot{
 		Rows:  from,
 		Now:   u.cfg.Now(),

@@ -45,9 +45,15 @@ func (c *Counter) List() List {
 	return c.list
 }
 
+// Doubts has the results of upsert.Round.UnsureTruncates and upsert.Round.MayAddStaleRows.
+type Doubts struct {
+	Truncates int64
+	StaleRows bool
+}
+
 // Add makes the commit of a round count its deviations: the rows in its files, and the records that
 // get no row. Call it when the change is otherwise complete. plan is nil if each record adds a row.
-func (c *Counter) Add(change *snapshot.Change, plan *upsert.Plan, letters, dropped, unsureTruncates int64) {
+func (c *Counter) Add(change *snapshot.Change, plan *upsert.Plan, letters, dropped int64, doubts Doubts) {
 	others := change.Updates
 	change.Updates = func(t *snapshot.Table) (updates []icetable.Update) {
 		if others != nil {
@@ -63,21 +69,21 @@ func (c *Counter) Add(change *snapshot.Change, plan *upsert.Plan, letters, dropp
 				s.Counts[UnsureValues] += plan.Late
 			}
 		}
-		if !hasOverflow && !s.Carried && letters+dropped+skipped+replaced+unsureTruncates == 0 {
+		if !hasOverflow && !s.Carried && letters+dropped+skipped+replaced+doubts.Truncates == 0 {
 			return updates
 		}
 		s.Counts[DeadLetters] += letters
 		s.Counts[DroppedRecords] += dropped
 		s.Counts[SkippedEvents] += skipped - replaced
 		s.Accepted[SkippedEvents] = min(s.Accepted[SkippedEvents], s.Counts[SkippedEvents]-skipped) // new ones are not accepted
-		s.Counts[UnsureTruncates] += unsureTruncates
+		s.Counts[UnsureTruncates] += doubts.Truncates
 		for _, f := range change.Files {
 			n, _ := valuesIn(f, column)
 			s.Counts[InexactRows] += n
 		}
 		// With one row per key, the round may also replace such rows. The sum is then too high until
 		// Refresh has counted them.
-		exact := c.rowsAreCounted(s) && (change.Deletes == nil || s.Counts[InexactRows]+s.Counts[LostValues] == 0)
+		exact := c.rowsAreCounted(s) && !doubts.StaleRows && (change.Deletes == nil || s.Counts[InexactRows]+s.Counts[LostValues]+s.Counts[StaleRows] == 0)
 		if s.Snapshot = 0; exact {
 			s.Snapshot = change.ID
 		}
@@ -106,6 +112,9 @@ func (c *Counter) Refresh(ctx context.Context, keys *upsert.Table) error {
 	before := s.encode()
 	if !c.rowsAreCounted(s) {
 		if err := c.tolerate(ctx, countRows(ctx, t, keys, s.Counts)); err != nil {
+			return err
+		}
+		if err := c.tolerate(ctx, countStale(ctx, t, keys, s.Counts)); err != nil {
 			return err
 		}
 	}
@@ -222,6 +231,43 @@ func countRows(ctx context.Context, t *snapshot.Table, keys *upsert.Table, into 
 	}
 	if err == nil {
 		into[InexactRows], into[LostValues] = all-lost, lost
+	}
+	return err
+}
+
+// countStale sets the count of StaleRows. After an error it stays as it is.
+func countStale(ctx context.Context, t *snapshot.Table, keys *upsert.Table, into counts) error {
+	if keys == nil {
+		return nil
+	}
+	stale := keys.StaleRows(t.Meta.Properties()[snapshot.PropertySourceTables])
+	if stale == nil {
+		into[StaleRows] = 0
+		return nil
+	}
+	from, n := scan.At(keys.Files(t.Config.FS), t.Ident, t.Meta), int64(0)
+	err := from.EachPart(ctx, func(part *scan.Part) error {
+		if err := snapshot.CheckOwnFiles(ctx, from, part); err != nil {
+			return err
+		}
+		rows, err := stale.In(ctx, from, part)
+		if err != nil || rows.Cardinality() == 0 {
+			return err
+		}
+		all, err := snapshot.DeletedPositions(ctx, from, []*scan.Part{part})
+		if err != nil {
+			return err
+		}
+		deleted := all[part.FilePath()].Bitmap
+		for position := range rows.Positions() {
+			if !deleted.Contains(position) {
+				n++
+			}
+		}
+		return nil
+	})
+	if err == nil {
+		into[StaleRows] = n
 	}
 	return err
 }

@@ -6,6 +6,7 @@
 //
 // Invariants:
 //   - The commit that adds a deviation also counts it, so a reader needs only the metadata.
+//     StaleRows follow in the next commit.
 //   - Rows and dead letters are the truth. After any other change of them, they are counted again.
 //   - A file that cannot be counted does not stop its table.
 //

@@ -73,6 +73,9 @@ func appendSource(dst []byte, e *columns.ChangeEvent) []byte {
 func positionOf(e *columns.ChangeEvent) (position int64, traits Traits) {
 	if string(e.Op) == "r" {
 		traits = FromSnapshot
+		if len(e.Snapshot) > 0 && string(e.Snapshot) != "incremental" && string(e.Snapshot) != "false" {
+			traits |= FullSnapshot
+		}
 	}
 	if e.LSN > 0 || e.Pos <= 0 {
 		return max(e.LSN, 0), traits
@@ -83,7 +86,7 @@ func positionOf(e *columns.ChangeEvent) (position int64, traits Traits) {
 		return 0, traits
 	}
 	position = int64(file)<<32 | min(e.Pos, math.MaxUint32)
-	if traits == FromSnapshot {
+	if traits&FromSnapshot != 0 {
 		position-- // a snapshot has the place of the next change, which may be a truncate
 	}
 	return position, traits | FromBinlog

@@ -99,6 +99,8 @@ const (
 	NoDocument
 	// ChangesKey marks the delete and the insert that stand for a changed primary key.
 	ChangesKey
+	// FullSnapshot marks a row of a snapshot that is not incremental. All its rows have one position.
+	FullSnapshot
 )
 
 // ByKey is tidewater.iceberg.upsert=key: the value is the key's row, and a tombstone removes it.

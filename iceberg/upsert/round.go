@@ -297,7 +297,7 @@ func (t *Table) InTable(ctx context.Context, from *scan.Table, part *scan.Part, 
 	if positions == nil {
 		positions = dv.NewRoaringPositionBitmap()
 	}
-	if err := t.truncated(ctx, from, part, p, positions); err != nil {
+	if err := t.selectRows(ctx, from, part, positions, func(o Origin) bool { return p.Truncated.Ends(o, true) }); err != nil {
 		return nil, fmt.Errorf("find the rows from before a truncate: %w", err)
 	}
 	return positions, nil

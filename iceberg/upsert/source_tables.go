@@ -51,11 +51,17 @@ type sourceState struct {
 	Era      int   `json:"era,omitempty"`
 	Position int64 `json:"position,omitempty"`
 	Millis   int64 `json:"millis,omitempty"`
+	// Sent is the timestamp of the oldest record. SnapshotSent is that of the first record of the
+	// newest full snapshot (stale_rows.go).
+	Sent             int64 `json:"sent,omitempty"`
+	SnapshotSent     int64 `json:"snapshot_sent,omitempty"`
+	SnapshotPosition int64 `json:"snapshot_position,omitempty"`
 	// Key is that of the newest event, once the topic has had several layouts of keys.
 	Key []mode.KeyField `json:"key,omitempty"`
 }
 
 func (s *sourceState) add(e *event, era int) {
+	s.noteSnapshot(e)
 	at := e.sourceTime()
 	if exact := (sourceTime{e.sourceMillis, e.position}); e.effect == mode.Truncate && exact.after(s.Truncated) {
 		s.Truncated = exact
@@ -106,7 +112,7 @@ func (r *Round) CheckSources(kept, layouts string) (next SourceTables, conflict 
 		}
 		s, seen := next[e.source]
 		if !seen {
-			s.First = e.sourceTime()
+			s.First, s.Sent = e.sourceTime(), e.millis
 		}
 		s.add(e, r.truncated.era(e.row))
 		if at := e.sourceTime(); len(known) > 1 && e.layout > 0 && at.after(before[e.source].Last) {

@@ -93,8 +93,8 @@ func (p *Plan) NextSkips(earlier Skips) (next Skips, replaced int64) {
 	return next, replaced
 }
 
-// truncated adds the rows of a file that are from before the plan's truncates to positions.
-func (t *Table) truncated(ctx context.Context, from *scan.Table, part *scan.Part, p *Plan, positions *dv.RoaringPositionBitmap) error {
+// selectRows adds the rows of a file whose origins match to positions.
+func (t *Table) selectRows(ctx context.Context, from *scan.Table, part *scan.Part, positions *dv.RoaringPositionBitmap, match func(Origin) bool) error {
 	position := uint64(0)
 	names := []string{columns.ColumnPartition, columns.ColumnOffset, columns.ColumnTimestamp, columns.ColumnHeaders}
 	return from.ReadPart(ctx, part.Whole(), names, func(b arrow.RecordBatch) error {
@@ -110,7 +110,7 @@ func (t *Table) truncated(ctx context.Context, from *scan.Table, part *scan.Part
 			if times.IsValid(row) {
 				o.Millis = int64(times.Value(row)) / 1000
 			}
-			if p.Truncated.Ends(o, true) {
+			if match(o) {
 				positions.Set(position)
 			}
 			row, position = row+1, position+1
