@@ -45,3 +45,39 @@ func TestRowThatArrivesAfterALaterSnapshotCounts(t *testing.T) {
 	d.ends = nil
 	d.deviates(c, "stale_rows=1!")
 }
+
+// Key 2 is deleted in partition 1, and the table reads an older record in partition 0 later.
+func TestDeletedKeyThatMayHaveReturnedIsReported(t *testing.T) {
+	for name, c := range map[string]struct {
+		// first and late are the keys in partition 0.
+		first, late     int64
+		grows, restarts bool
+		want            string
+	}{
+		"the key has moved":   {2, 2, false, true, "unsure_deletes=1!"},
+		"a new partition":     {4, 2, true, true, "unsure_deletes=1!"},
+		"the index remembers": {2, 2, false, false, ""},
+		"another key":         {2, 6, false, false, ""},
+		"no key has moved":    {4, 6, false, true, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			d := newDatabase(t, 0, "plain JSON", 2)
+			parts := d.parts
+			if c.grows {
+				d.parts = parts[:1]
+			}
+			d.send(insert("a", c.first, 1, 1))
+			d.drain(d.committer())
+			d.send(insert("a", c.late, 2, 2))
+			d.sendTo(parts[1], sourceEvent{id: 2})
+			d.parts, d.ends = parts, []record.Offset{1, 1}
+			committer := d.committer()
+			d.deviates(committer, "")
+			if d.ends = nil; c.restarts {
+				committer = d.committer()
+			}
+			d.send(insert("a", 8, 3, 3)) // it is newer than the delete
+			d.deviates(committer, c.want)
+		})
+	}
+}
