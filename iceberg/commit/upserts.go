@@ -231,6 +231,7 @@ func (u *upserter) plan(ctx context.Context, t *snapshot.Table, round *upsert.Ro
 		Rows:  from,
 		Now:   u.cfg.Now(),
 		Ends:  endsOf(t),
+		Moves: upsert.ParseKeyMoves(t.Meta.Properties()[snapshot.PropertyKeyMoves], endsOf(t)),
 		Parts: func(ctx context.Context) ([]*scan.Part, error) { return ownParts(ctx, from) },
 		Deleted: func(ctx context.Context, part *scan.Part) (*dv.RoaringPositionBitmap, error) {
 			return deletedIn(ctx, from, part)
@@ -253,6 +254,9 @@ func (u *upserter) plan(ctx context.Context, t *snapshot.Table, round *upsert.Ro
 	if at := x.plan.Truncated.String(); at != snapshot.TruncatedAt(t.Meta).String() {
 		c.Properties[snapshot.PropertyTruncated] = at
 	}
+	if x.plan.Moves.String() != t.Meta.Properties()[snapshot.PropertyKeyMoves] {
+		c.Properties[snapshot.PropertyKeyMoves] = x.plan.Moves.String()
+	}
 	// A later record of the round may replace a row of its own files.
 	var files []ice.DataFile
 	for _, f := range c.Files {
@@ -270,13 +274,18 @@ func (u *upserter) plan(ctx context.Context, t *snapshot.Table, round *upsert.Ro
 		files = append(files, f)
 	}
 	c.Files, c.Deletes, c.Updates = files, x.deletes, history.TagBefore
+	x.summarize(c)
+	return x, nil
+}
+
+// summarize adds the plan's counts to the summary of its change.
+func (x *upsertDeletes) summarize(c *snapshot.Change) {
 	if c.Summary[snapshot.SummaryUpserts] = strconv.Itoa(x.plan.Keys()); x.plan.Moved > 0 {
 		c.Summary[snapshot.SummaryMoved] = strconv.FormatInt(x.plan.Moved, 10)
 	}
 	if x.plan.Skipped > 0 {
 		c.Summary[snapshot.SummarySkipped] = strconv.FormatInt(x.plan.Skipped, 10)
 	}
-	return x, nil
 }
 
 // carry gives the rows of a change the values that their updates have left out.

@@ -61,15 +61,15 @@ func (c *Counter) Add(change *snapshot.Change, plan *upsert.Plan, letters, dropp
 		}
 		column, hasOverflow := columns.OverflowID(t.Meta.CurrentSchema())
 		s := stateOf(t.Meta)
-		var skipped, replaced int64
+		var skipped, replaced, returned int64
 		if plan != nil {
-			skipped = plan.Skipped
+			skipped, returned = plan.Skipped, plan.Returned
 			s.Skips, replaced = plan.NextSkips(s.Skips)
 			if s.Carried = s.Carried || plan.Carries(); s.Carried {
 				s.Counts[UnsureValues] += plan.Late
 			}
 		}
-		if !hasOverflow && !s.Carried && letters+dropped+skipped+replaced+doubts.Truncates == 0 {
+		if !hasOverflow && !s.Carried && letters+dropped+skipped+replaced+returned+doubts.Truncates == 0 {
 			return updates
 		}
 		s.Counts[DeadLetters] += letters
@@ -77,6 +77,7 @@ func (c *Counter) Add(change *snapshot.Change, plan *upsert.Plan, letters, dropp
 		s.Counts[SkippedEvents] += skipped - replaced
 		s.Accepted[SkippedEvents] = min(s.Accepted[SkippedEvents], s.Counts[SkippedEvents]-skipped) // new ones are not accepted
 		s.Counts[UnsureTruncates] += doubts.Truncates
+		s.Counts[UnsureDeletes] += returned
 		for _, f := range change.Files {
 			n, _ := valuesIn(f, column)
 			s.Counts[InexactRows] += n

@@ -24,6 +24,7 @@ const (
 	DroppedRecords  Kind = "dropped_records"
 	SkippedEvents   Kind = "skipped_events"
 	UnsureTruncates Kind = "unsure_truncates"
+	UnsureDeletes   Kind = "unsure_deletes"
 	StaleRows       Kind = "stale_rows"
 	LostValues      Kind = "lost_values"
 	UnsureValues    Kind = "unsure_values"
@@ -43,6 +44,8 @@ var wordings = []struct {
 		"if the database was replaced, run 'tidewater table resolve' with " + string(snapshot.ResetPositions) + ", and let Debezium take a snapshot"},
 	{UnsureTruncates, "truncates that may have left rows behind",
 		"if a source table was renamed or also copied as its parent, or the database server was replaced, let Debezium take a snapshot into a new topic"},
+	{UnsureDeletes, "rows whose keys may have been deleted in another partition",
+		"run 'tidewater verify', and send a tombstone to the partition of each row that it reports"},
 	{StaleRows, "rows that the last snapshot of their source table has not sent again",
 		"wait for its end; the source may have deleted the rest, so send tombstones for these keys, or take a snapshot into a new topic"},
 	{LostValues, "rows with null for a large value that Debezium has left out",

@@ -70,6 +70,9 @@ const PropertySourceColumns = "tidewater.source-columns"
 // PropertyKeyLayouts has the last result of upsert.Round.CheckLayouts.
 const PropertyKeyLayouts = "tidewater.key-layouts"
 
+// PropertyKeyMoves has the text of upsert.KeyMoves.
+const PropertyKeyMoves = "tidewater.key-moves"
+
 // PropertySourceTables has the text of upsert.SourceTables.
 const PropertySourceTables = "tidewater.source-tables"
 

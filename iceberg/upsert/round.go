@@ -81,6 +81,9 @@ type Plan struct {
 	Moved int64
 	// Late counts those of them whose copied values, if they have any, may be outdated (checkOrder).
 	Late int64
+	// Returned counts the new rows whose keys may have been deleted. Moves is the next Snapshot.Moves.
+	Returned int64
+	Moves    KeyMoves
 	// Skipped counts the events that a truncate has ended by their position, although they are newer.
 	Skipped int64
 	skips   Skips
@@ -112,7 +115,7 @@ type Plan struct {
 func (r *Round) Plan(ctx context.Context, s Snapshot, ends map[int32]record.Offset) (*Plan, error) {
 	// A range may end before an invalid record, which was noted.
 	events := slices.DeleteFunc(r.events, func(e event) bool { return e.row.Offset >= int64(ends[e.row.Partition]) })
-	p := &Plan{skips: Skips{}}
+	p := &Plan{skips: Skips{}, Moves: s.Moves}
 	events, err := r.truncate(p, events, s.Now)
 	if err != nil {
 		return nil, err
@@ -162,6 +165,7 @@ func (r *Round) Plan(ctx context.Context, s Snapshot, ends map[int32]record.Offs
 		}
 		events, before = events[n:], before[m:]
 	}
+	r.checkReturns(p, s, h.events, h.before)
 	slices.SortFunc(p.replaced, RowID.compare)
 	p.replaced = slices.Compact(p.replaced)
 	slices.SortFunc(p.superseded, RowID.compare)
@@ -222,6 +226,7 @@ func (p *Plan) decide(events []event, before []indexEntry) {
 	}
 	if moved {
 		p.Moved++
+		p.Moves.UntilMillis = max(p.Moves.UntilMillis, winner.millis)
 	}
 }
 

@@ -46,6 +46,8 @@ type Table struct {
 	salted []byte
 	index  *index // nil if there is none
 	gone   int64  // how many of its entries have no row
+	// forgotten has the newest deletes from before the index was built (key_moves.go).
+	forgotten [2]lastDelete
 	// slow is the last failure of the index, until there is one again.
 	slow error
 	// removed has the last deletes of changed primary keys (sources.go). former has the files of those
@@ -118,8 +120,9 @@ func (t *Table) fail(err error) {
 
 // Snapshot is the present state of a table.
 type Snapshot struct {
-	Rows *scan.Table
-	Now  time.Time
+	Rows  *scan.Table
+	Now   time.Time
+	Moves KeyMoves
 	// Ends has the first offset of each partition that it has not passed.
 	Ends map[int32]int64
 	// Parts returns its data files, and Deleted the deleted rows of one of them.
@@ -145,6 +148,7 @@ func (t *Table) find(ctx context.Context, s Snapshot, keys []keyHash) (found []i
 	if t.index != nil || len(keys) == 0 {
 		return found, nil
 	}
+	t.forgotten = s.Moves.Deletes
 	return t.scan(ctx, s, keys)
 }
 
