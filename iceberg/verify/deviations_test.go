@@ -248,3 +248,19 @@ func TestLateEventOfAMovedKeyIsReportedIfValuesWereCopied(t *testing.T) {
 		})
 	}
 }
+
+// An engine renames kafka_overflow, and gives its name to a column of numbers.
+func TestLostValuesCountWithoutTheOverflow(t *testing.T) {
+	d := newDatabase(t, 0, "plain JSON", 1)
+	d.topic.Mode = compiled(t, `{"type": "object", "properties": {"doc": {"type": "string"}}}`)
+	d.update("1", `{"doc":"`+unavailable+`"}`)
+	d.deviates(d.committer(), "lost_values=1!")
+	d.alter(func(f *ice.NestedField) { f.Name = strings.Replace(f.Name, columns.ColumnOverflow, "rest", 1) })
+	meta := d.open().Metadata
+	fields := append(meta.CurrentSchema().Fields(), ice.NestedField{ID: meta.LastColumnID() + 1, Name: columns.ColumnOverflow, Type: ice.PrimitiveTypes.Int64})
+	d.asEngine(icetable.NewAddSchemaUpdate(ice.NewSchema(meta.CurrentSchema().ID+1, fields...)), icetable.NewSetCurrentSchemaUpdate(-1))
+	d.update("2", `{"doc":"a"}`)
+	d.deviates(d.committer(), "unmarked_values=1!")
+	d.update("3", `{"doc":"`+unavailable+`"}`)
+	d.deviates(d.committer(), "unmarked_values=2!")
+}
