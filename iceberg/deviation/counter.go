@@ -68,6 +68,9 @@ func (c *Counter) Add(change *snapshot.Change, plan *upsert.Plan, letters, dropp
 			if s.Carried = s.Carried || plan.Carries(); s.Carried {
 				s.Counts[UnsureValues] += plan.Late
 			}
+			if lost, err := strconv.ParseInt(change.Summary[snapshot.SummaryUncarried], 10, 64); err == nil && !hasOverflow {
+				s.Counts[UnmarkedValues] += lost
+			}
 		}
 		if !hasOverflow && !s.Carried && letters+dropped+skipped+replaced+returned+doubts.Truncates == 0 {
 			return updates

@@ -27,6 +27,7 @@ const (
 	UnsureDeletes   Kind = "unsure_deletes"
 	StaleRows       Kind = "stale_rows"
 	LostValues      Kind = "lost_values"
+	UnmarkedValues  Kind = "unmarked_values"
 	UnsureValues    Kind = "unsure_values"
 	InexactRows     Kind = "inexact_rows"
 	SplitColumns    Kind = "split_columns"
@@ -50,6 +51,8 @@ var wordings = []struct {
 		"wait for its end; the source may have deleted the rest, so send tombstones for these keys, or take a snapshot into a new topic"},
 	{LostValues, "rows with null for a large value that Debezium has left out",
 		"kafka_overflow names the fields; set REPLICA IDENTITY FULL, and update these rows in the database"},
+	{UnmarkedValues, "lost or inexact values that kafka_overflow does not mark",
+		"that column was renamed or dropped, or could not be added; run 'tidewater table rebuild', or let Debezium take a snapshot"},
 	{UnsureValues, "keys that may have an outdated large value, because their events came out of order from several partitions",
 		"set REPLICA IDENTITY FULL, and let Debezium take a snapshot"},
 	{InexactRows, "rows with a field that is clamped, rounded, null or without a column", "read the exact values from kafka_overflow"},
@@ -156,6 +159,8 @@ type state struct {
 	AllowInexact bool   `json:"allow_inexact,omitempty"`
 	// Carried says that the table has had events with placeholders for large values.
 	Carried bool `json:"carried,omitempty"`
+	// Overflow is the id of the column that marks the counted rows, or 0.
+	Overflow int `json:"overflow,omitempty"`
 	// Skips describes the events in the count of SkippedEvents.
 	Skips upsert.Skips `json:"skips,omitempty"`
 	// Snapshot is the one for which the counts of rows are exact, or 0.
@@ -168,8 +173,17 @@ type counts map[Kind]int64
 func stateOf(meta icetable.Metadata) state {
 	s := state{Counts: counts{}, Accepted: counts{}}
 	if json.Unmarshal([]byte(meta.Properties()[snapshot.PropertyDeviations]), &s) != nil || s.Counts == nil || s.Accepted == nil {
-		return state{Counts: counts{}, Accepted: counts{}}
+		s = state{Counts: counts{}, Accepted: counts{}}
 	}
+	// An engine that renames or drops the column has repaired no row.
+	column, _ := columns.OverflowID(meta.CurrentSchema())
+	if s.Overflow != 0 && s.Overflow != column {
+		for _, c := range []counts{s.Counts, s.Accepted} {
+			c[UnmarkedValues] += c[LostValues] + c[InexactRows]
+			c[LostValues], c[InexactRows] = 0, 0
+		}
+	}
+	s.Overflow = column
 	return s
 }
 
@@ -177,6 +191,9 @@ func stateOf(meta icetable.Metadata) state {
 func (s state) encode() string {
 	for _, c := range []counts{s.Counts, s.Accepted} {
 		maps.DeleteFunc(c, func(_ Kind, n int64) bool { return n <= 0 })
+	}
+	if s.Counts[LostValues]+s.Counts[InexactRows] == 0 {
+		s.Overflow = 0
 	}
 	text, _ := json.Marshal(s) // numbers never fail
 	return string(text)
