@@ -115,3 +115,13 @@ func wantChangedColumns(t *testing.T, events, avroSchemas, want []string) {
 	}
 	d.deviates(d.committer(), "changed_columns=1")
 }
+
+func TestDefaultIsReportedIfTheModeReadsNoEnvelopes(t *testing.T) {
+	d := newDatabase(t, 0, "", 1)
+	d.topic.Upsert = mode.Debezium{}
+	for i, letters := range []string{"x", "xd"} {
+		event, _ := alteredEvent("JSON with schema", "t", letters, i+1)
+		d.put(fmt.Sprint(i), event)
+	}
+	d.deviates(d.committer(), "changed_columns=1!")
+}

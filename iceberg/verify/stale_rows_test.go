@@ -2,6 +2,7 @@ package verify
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	"tidewater/iceberg/icebergtest"
@@ -79,5 +80,18 @@ func TestDeletedKeyThatMayHaveReturnedIsReported(t *testing.T) {
 			d.send(insert("a", 8, 3, 3)) // it is newer than the delete
 			d.deviates(committer, c.want)
 		})
+	}
+}
+
+// The events of MongoDB have no position. Each word is an op and an id.
+func TestDocumentThatASnapshotLacksCounts(t *testing.T) {
+	for events, want := range map[string]string{"r1 r2 c3 u2": "", "r1 r2 c3 c4 r1 r2 r3 r4 u2": "", "r1 r2 c3 c4 r1 r2 r4 u2": "stale_rows=1!"} {
+		d := newDatabase(t, 0, "", 2)
+		for word := range strings.FieldsSeq(events) {
+			d.sent++
+			d.parts[word[1]%2].Append(icebergtest.Rec{Time: d.sent, Key: fmt.Appendf(nil, `{"id":"%c"}`, word[1]), Value: fmt.Appendf(nil,
+				`{"op":"%c","after":"{\"_id\": %c}","source":{"collection":"a","snapshot":"%t"}}`, word[0], word[1], word[0] == 'r')})
+		}
+		d.deviates(d.committer(), want)
 	}
 }
