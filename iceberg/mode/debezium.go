@@ -270,16 +270,18 @@ func (r *eventReader) read(ctx context.Context, value []byte) (event columns.Cha
 		}
 	} else if schema, payload, ok := r.envelopes.Split(value); !ok {
 		event, reason = r.events.JSON(value)
-	} else if event, reason = r.events.JSON(payload); r.Envelopes && event.After != nil {
+	} else if event, reason = r.events.JSON(payload); event.After != nil {
 		if !bytes.Equal(schema, r.envelope) {
 			row, err := columns.ConnectField(schema, columns.RowField)
-			if err != nil {
+			if err != nil && r.Envelopes {
 				return event, err.Error(), nil
 			}
 			r.envelope, r.rowStart = bytes.Clone(schema), fmt.Appendf(nil, `{"schema":%s,"payload":`, row)
 			r.envelopeColumns = filledInConnect(row).declaredColumns(columns.CompileConnect(string(row)))
 		}
-		start, end, r.columns = r.rowStart, []byte("}"), r.envelopeColumns
+		if r.columns = r.envelopeColumns; r.Envelopes {
+			start, end = r.rowStart, []byte("}")
+		}
 	}
 	r.row.Value = append(append(append(r.row.Value[:0], start...), event.After...), end...)
 	return event, reason, nil
