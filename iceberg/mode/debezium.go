@@ -77,6 +77,9 @@ func positionOf(e *columns.ChangeEvent) (position int64, traits Traits) {
 			traits |= FullSnapshot
 		}
 	}
+	if len(e.Collection) > 0 {
+		traits |= FromCollection
+	}
 	if e.LSN > 0 || e.Pos <= 0 {
 		return max(e.LSN, 0), traits
 	}

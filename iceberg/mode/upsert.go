@@ -101,6 +101,8 @@ const (
 	ChangesKey
 	// FullSnapshot marks a row of a snapshot that is not incremental. All its rows have one position.
 	FullSnapshot
+	// FromCollection marks an event of MongoDB, which has no Source and no Position.
+	FromCollection
 )
 
 // ByKey is tidewater.iceberg.upsert=key: the value is the key's row, and a tombstone removes it.

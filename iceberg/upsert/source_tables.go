@@ -33,7 +33,8 @@ func (e *event) sourceTime() sourceTime {
 	return sourceTime{e.sourceMillis}
 }
 
-// SourceTables has what the events of a topic have shown of each source table.
+// SourceTables has what the events of a topic have shown of each source table. All collections of
+// MongoDB share the id 0.
 type SourceTables map[mode.SourceID]sourceState
 
 type sourceState struct {
@@ -56,6 +57,10 @@ type sourceState struct {
 	Sent             int64 `json:"sent,omitempty"`
 	SnapshotSent     int64 `json:"snapshot_sent,omitempty"`
 	SnapshotPosition int64 `json:"snapshot_position,omitempty"`
+	// Without positions, only a change separates two snapshots. ChangeSent is the timestamp of the
+	// newest change, and SnapshotAfter that of one before the newest snapshot.
+	ChangeSent    int64 `json:"change_sent,omitempty"`
+	SnapshotAfter int64 `json:"snapshot_after,omitempty"`
 	// Key is that of the newest event, once the topic has had several layouts of keys.
 	Key []mode.KeyField `json:"key,omitempty"`
 }
@@ -107,7 +112,7 @@ func (r *Round) CheckSources(kept, layouts string) (next SourceTables, conflict 
 	known, keyAt := parseLayouts(layouts), map[mode.SourceID]sourceTime{}
 	for i := range r.events {
 		e := &r.events[i]
-		if e.source == 0 {
+		if e.source == 0 && e.traits&mode.FromCollection == 0 {
 			continue
 		}
 		s, seen := next[e.source]
@@ -115,7 +120,7 @@ func (r *Round) CheckSources(kept, layouts string) (next SourceTables, conflict 
 			s.First, s.Sent = e.sourceTime(), e.millis
 		}
 		s.add(e, r.truncated.era(e.row))
-		if at := e.sourceTime(); len(known) > 1 && e.layout > 0 && at.after(before[e.source].Last) {
+		if at := e.sourceTime(); e.source != 0 && len(known) > 1 && e.layout > 0 && at.after(before[e.source].Last) {
 			key := r.layouts[e.layout-1].Layout.Fields
 			if conflict == nil {
 				conflict = checkKeyChange(known, before[e.source].Key, key, e.row)

@@ -22,7 +22,12 @@ import (
 func (s *sourceState) noteSnapshot(e *event) {
 	s.Sent = min(s.Sent, e.millis)
 	switch {
-	case e.traits&mode.FullSnapshot == 0 || e.position == 0:
+	case e.position == 0 && e.traits&mode.FromSnapshot == 0:
+		s.ChangeSent = max(s.ChangeSent, e.millis)
+	case e.traits&mode.FullSnapshot == 0:
+	case e.position == 0 && e.millis > s.ChangeSent && s.ChangeSent > s.SnapshotSent:
+		s.SnapshotSent, s.SnapshotPosition, s.SnapshotAfter = e.millis, 0, s.ChangeSent
+	case e.position == 0 && e.millis < s.SnapshotAfter: // from an earlier snapshot
 	case e.position == s.SnapshotPosition:
 		s.SnapshotSent = min(s.SnapshotSent, e.millis)
 	case e.millis > s.SnapshotSent:
@@ -31,7 +36,7 @@ func (s *sourceState) noteSnapshot(e *event) {
 }
 
 func (s sourceState) hasEventsBeforeSnapshot() bool {
-	return s.SnapshotPosition != 0 && s.Sent < s.SnapshotSent
+	return s.SnapshotSent > 0 && s.Sent < s.SnapshotSent
 }
 
 // MayAddStaleRows reports whether the round has the start of a later snapshot, or an event from
