@@ -15,6 +15,7 @@ import (
 	"github.com/apache/iceberg-go/table"
 
 	"tidewater/catalog/tablefs"
+	"tidewater/internal/guard"
 	"tidewater/internal/objstore"
 	"tidewater/internal/observe/loglimit"
 )
@@ -79,7 +80,8 @@ func (s *Server) Purge(ctx context.Context, grace time.Duration) (int, error) {
 			continue
 		}
 		if !alive {
-			if err := s.purge(ctx, r.record, all); errors.Is(err, objstore.ErrDeleteRefused) {
+			// The library decodes a user's manifests, and would panic again after each restart.
+			if err := guard.Call(func() error { return s.purge(ctx, r.record, all) }); errors.Is(err, objstore.ErrDeleteRefused) {
 				return purged, err // so are those of the other tables
 			} else if err != nil {
 				faults = append(faults, fmt.Errorf("purge table with metadata %s: %w", r.Metadata, err))

@@ -19,6 +19,7 @@ import (
 	"tidewater/catalog"
 	"tidewater/catalog/catalogtest"
 	"tidewater/catalog/server"
+	panics "tidewater/internal/guard"
 	"tidewater/internal/objstore"
 )
 
@@ -249,7 +250,12 @@ func TestPurgeGoesOnAfterACrash(t *testing.T) {
 				t.Fatal(err)
 			}
 			l.clock = l.clock.Add(hour)
-			l.purge(s, 1)
+			purged, err := s.Purge(t.Context(), hour)
+			if fault, ok := errors.AsType[*panics.PanicError](err); ok {
+				panic(fault.Value)
+			} else if err != nil || purged != 1 {
+				t.Fatalf("purged %d tables: %v", purged, err)
+			}
 			return false
 		}()
 		l.store.Before, l.store.After = nil, nil
@@ -518,4 +524,23 @@ func TestNameIsFreeAfterItsTableMovedOnAndWasPurged(t *testing.T) {
 		}
 	}
 	l.table(l.open(), "a")
+}
+
+func TestPanicFailsOnlyThePurgeOfItsTable(t *testing.T) {
+	l := newLake(t)
+	s := l.open()
+	bad, folder := l.table(s, "bad")
+	good, _ := l.table(s, "good")
+	if err := errors.Join(s.DropTable(t.Context(), bad, true), s.DropTable(t.Context(), good, true)); err != nil {
+		t.Fatal(err)
+	}
+	l.clock = l.clock.Add(hour)
+	l.store.Before = func(c objstore.Call) {
+		if strings.HasPrefix(c.Key, folder) && strings.HasSuffix(c.Key, ".avro") {
+			panic("planted")
+		}
+	}
+	if n, err := s.Purge(t.Context(), hour); n != 1 || err == nil {
+		t.Errorf("purged %d tables: %v", n, err)
+	}
 }
