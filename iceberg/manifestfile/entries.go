@@ -74,7 +74,11 @@ func decodeSmall(file *io.SectionReader, meta icetable.Metadata, m ice.ManifestF
 	if _, err := io.ReadFull(file, body); err != nil {
 		return nil, false
 	}
-	spec, schema := avroNames(*listed), meta.CurrentSchema()
+	schema := meta.CurrentSchema()
+	if tablefile.CheckPartitionFields(*listed, schema) != nil {
+		return nil, false
+	}
+	spec := avroNames(*listed)
 	header, records, err := tablefile.AvroRecords(body, smallFileBytesMax)
 	if err != nil || !isOwnHeader(header, spec, schema, m.ManifestContent()) {
 		return nil, false
@@ -96,8 +100,7 @@ func decodeSmall(file *io.SectionReader, meta icetable.Metadata, m ice.ManifestF
 // isOwnHeader reports whether a header has what ours would have, in all properties by which the
 // library decodes entries.
 func isOwnHeader(header map[string]string, spec ice.PartitionSpec, schema *ice.Schema, content ice.ManifestContent) bool {
-	if tablefile.CheckPartitionSources(spec, schema) != nil ||
-		slices.ContainsFunc(spec.PartitionType(schema).FieldList, func(f ice.NestedField) bool { return integerBytes(f.Type) == 0 }) {
+	if slices.ContainsFunc(spec.PartitionType(schema).FieldList, func(f ice.NestedField) bool { return integerBytes(f.Type) == 0 }) {
 		return false
 	}
 	written, errWritten := entrySchemas.of(spec, schema)

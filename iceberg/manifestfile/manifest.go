@@ -37,7 +37,7 @@ type Manifest struct {
 
 // Encode returns the file, and its entry for the manifest list.
 func (m Manifest) Encode() ([]byte, ice.ManifestFile, error) {
-	if err := tablefile.CheckPartitionSources(m.Spec, m.Schema); err != nil {
+	if err := tablefile.CheckPartitionFields(m.Spec, m.Schema); err != nil {
 		return nil, nil, err
 	}
 	m.Spec = avroNames(m.Spec)

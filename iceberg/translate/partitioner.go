@@ -91,7 +91,7 @@ func (p *partitioner) overuses(next partitionField) bool {
 // CheckSpec returns an error if rows of schema sc cannot be written with the partition spec.
 func CheckSpec(spec ice.PartitionSpec, sc *ice.Schema) error {
 	if spec.IsUnpartitioned() {
-		return tablefile.CheckPartitionSources(spec, sc) // it may have void fields
+		return tablefile.CheckPartitionFields(spec, sc) // it may have void fields
 	}
 	rows, err := columns.NewBuilder(sc, &columns.Type{Kind: columns.Struct})
 	if err != nil {
@@ -111,7 +111,7 @@ func CheckSpec(spec ice.PartitionSpec, sc *ice.Schema) error {
 	if decimals > 1 {
 		return errors.New("it has several fields that are decimals: use bucket for all but one")
 	}
-	return nil
+	return tablefile.CheckPartitionFields(spec, sc)
 }
 
 func ofTime(t ice.Transform) bool {

@@ -20,6 +20,11 @@ const (
 	// What the library needs to hold an entry of a manifest or list, a record, a string and any other
 	// value, in bytes and roughly.
 	entryCost, recordCost, stringCost, valueCost = 512, 16, 16, 8
+	// An item of a list costs at least itemCostMin: the library allocates a pair of statistics also
+	// for an empty one.
+	itemCostMin = 40
+	// Each partition value is in two maps, and costs partitionCost more. A nested one is a map itself.
+	partitionCost, nestedPartitionCost = 128, 512
 	// entryCostMax limits one decoded entry. Statistics of 10,000 columns take a quarter of it.
 	entryCostMax = 16 << 20
 	// PathBytesMax limits the location of a file. Stores accept keys of 1024 bytes.
@@ -251,7 +256,7 @@ type walker struct {
 
 // value copies one value. The schema bounds the depth, and the cost bounds the loops.
 func (w *walker) value(n *node) {
-	if w.cost += valueCost; w.cost > entryCostMax {
+	if w.cost += valueCost + n.cost; w.cost > entryCostMax {
 		w.fail(fmt.Errorf("one of its entries takes more than %d bytes of memory", entryCostMax))
 	}
 	if w.err != nil {
@@ -292,9 +297,11 @@ func (w *walker) value(n *node) {
 		w.list = n.path
 		for count := w.count(); count > 0 && w.err == nil; count = w.count() {
 			for w.out = binary.AppendVarint(w.out, count); count > 0 && w.err == nil; count-- {
+				least := w.cost + itemCostMin
 				for _, part := range n.parts {
 					w.value(part)
 				}
+				w.cost = max(w.cost, least)
 			}
 		}
 		w.out, w.list = append(w.out, 0), ""

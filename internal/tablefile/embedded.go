@@ -62,10 +62,18 @@ func safeDefault(t iceberg.Type, value any) bool {
 	return true
 }
 
-// CheckPartitionSources refuses a spec with a struct, list or map as a source. The library accepts
-// such a spec, and its PartitionType copies the whole source for each partition field.
-func CheckPartitionSources(spec iceberg.PartitionSpec, schema *iceberg.Schema) error {
+// partitionNamesBytesMax limits the names in a spec. Escaped for Avro, they can be four times as
+// long, and the library's cache of schemas keeps them after their table is gone.
+const partitionNamesBytesMax = schemaBytesMax / 4
+
+// CheckPartitionFields refuses a spec with long names, or with a struct, list or map as a source.
+// The library accepts such a source, and its PartitionType copies all of it for each field.
+func CheckPartitionFields(spec iceberg.PartitionSpec, schema *iceberg.Schema) error {
+	nameBytes := 0
 	for _, f := range spec.Fields() {
+		if nameBytes += len(f.Name); nameBytes > partitionNamesBytesMax {
+			return refused(fmt.Errorf("the names of the partition fields have more than %d bytes: use shorter ones", partitionNamesBytesMax))
+		}
 		source, _ := schema.FindTypeByID(f.SourceID())
 		if _, nested := source.(iceberg.NestedType); nested {
 			return refused(fmt.Errorf("the source of the partition field %.100q is a %s: use a primitive column", f.Name, source.Type()))

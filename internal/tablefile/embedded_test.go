@@ -44,8 +44,16 @@ func TestPartitionSourcesAreNotNested(t *testing.T) {
 	schema := iceberg.NewSchema(0, iceberg.NestedField{ID: 1, Name: "a", Type: inner})
 	for id, bad := range map[int]bool{1: true, 2: false, 3: false} { // 3 was dropped
 		spec := iceberg.NewPartitionSpec(iceberg.PartitionField{SourceIDs: []int{id}, FieldID: 1000, Name: "p", Transform: iceberg.VoidTransform{}})
-		if err := CheckPartitionSources(spec, schema); errors.Is(err, ErrRefused) != bad {
+		if err := CheckPartitionFields(spec, schema); errors.Is(err, ErrRefused) != bad {
 			t.Errorf("source %d: %v", id, err)
 		}
+	}
+}
+
+func TestLongPartitionNamesAreRefused(t *testing.T) {
+	name := strings.Repeat(".", partitionNamesBytesMax+1)
+	spec := iceberg.NewPartitionSpec(iceberg.PartitionField{SourceIDs: []int{1}, FieldID: 1000, Name: name, Transform: iceberg.VoidTransform{}})
+	if err := CheckPartitionFields(spec, iceberg.NewSchema(0)); !errors.Is(err, ErrRefused) {
+		t.Errorf("got %v", err)
 	}
 }

@@ -152,7 +152,9 @@ func (b *Budget) open(file []byte, admit func() (release func(), err error)) (*M
 }
 
 func (b *Budget) plain(c *container, bytesMax int) ([]byte, error) {
-	costMax := b.left.Load()
+	// Entries keep names from their file's schema, and a list can name one file many times.
+	schemaCost := int64(len(c.schema.text))
+	costMax := max(b.left.Load()-schemaCost, 0)
 	var header [][2]string
 	keys := []string{"format-version", "content", "partition-spec", "partition-spec-id", "schema-id"}
 	if !c.schema.hasRecord("data_file", "partition") {
@@ -176,7 +178,9 @@ func (b *Budget) plain(c *container, bytesMax int) ([]byte, error) {
 		}
 		return nil
 	})
-	b.left.Add(-cost)
+	if cost > 0 {
+		b.left.Add(-cost - schemaCost)
+	}
 	return out, err
 }
 

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"testing"
 
@@ -259,5 +260,27 @@ func TestEntriesStayReservedUntilTheStepEnds(t *testing.T) {
 	end()
 	if err := turns.Keep(ctx, DecodedMin); err != nil || pool.Used() != 0 || job.HasTurn() {
 		t.Errorf("%d bytes are reserved outside a step: %v", pool.Used(), err)
+	}
+}
+
+// Each of these entries has a few bytes, and keeps more than 100 kB when it is decoded.
+func TestValuesWithoutBytesCountTheirMemory(t *testing.T) {
+	entry := func(partition, more string) string {
+		return `{"type":"record","name":"e","fields":[{"name":"data_file","type":` +
+			`{"type":"record","name":"d","fields":[{"name":"partition","type":` + partition + `}` + more + `]}}]}`
+	}
+	items := func(n int64) []byte { return append(binary.AppendVarint(nil, n), 0) }
+	const records = `{"type":"array","items":{"type":"record","name":"i","fields":[{"name":"a","type":"null"}]}}`
+	for name, file := range map[string][]byte{
+		"many partition fields": avroFile(t, entry(recordSchema(slices.Repeat([]string{`"null"`}, 1000)...), ""), "null", 1, nil),
+		"nested values":         avroFile(t, entry(recordSchema(records), ""), "null", 1, items(300)),
+		"a long name":           avroFile(t, entry(strings.Replace(recordSchema(`"null"`), "f0", strings.Repeat("n", 110_000), 1), ""), "null", 1, nil),
+		"empty statistics": avroFile(t, entry(recordSchema(), `,{"name":"lower_bounds","type":{"type":"array","items":"null"}}`),
+			"null", 1, items(3000)),
+	} {
+		b := NewBudget(DecodedMin)
+		if _, err := b.Open(t.Context(), file); err != nil || b.size-b.left.Load() < 100_000 {
+			t.Errorf("an entry with %s counts as %d bytes: %v", name, b.size-b.left.Load(), err)
+		}
 	}
 }

@@ -34,6 +34,8 @@ const (
 	// deletesBytesMax limits the deletes that the library keeps for one data file. It needs
 	// positionCost for a position, and keyCost and twice the values for a row of an equality delete.
 	deletesBytesMax, positionCost, keyCost = 512 << 20, 32, 96
+	// PositionsMax is the most rows of a position delete file that can be read.
+	PositionsMax = deletesBytesMax / positionCost
 	// A read is large from largeReadBytes on. A process has largeReadsMax of these at a time,
 	// without the reads of a turns.Job, which reserve their bytes.
 	largeReadBytes, largeReadsMax = 64 << 20, 2

@@ -38,8 +38,21 @@ const (
 type node struct {
 	kind  kind
 	size  int64
+	cost  int64  // for each value, in addition to that of its kind
 	path  string // see Edits
 	parts []*node
+}
+
+// setPartitionCost marks the type of a partition value, and all types inside it.
+func (n *node) setPartitionCost() {
+	if n.kind == kindRecord || n.kind == kindArray {
+		n.cost = nestedPartitionCost
+	} else if n.kind != kindUnion {
+		n.cost = partitionCost
+	}
+	for _, part := range n.parts {
+		part.setPartitionCost()
+	}
 }
 
 // schema is the schema of an Avro file. It never changes after parseSchema.
@@ -213,6 +226,9 @@ func (s *schema) compileComplex(t map[string]any, path []string, depth int) (*no
 			part, err := s.compile(f["type"], append(path, name), depth+1)
 			if err != nil {
 				return nil, err
+			}
+			if len(path) == 2 && path[0] == "data_file" && path[1] == "partition" {
+				part.setPartitionCost()
 			}
 			n.parts = append(n.parts, part)
 		}
