@@ -85,6 +85,7 @@ type Loop struct {
 	loaded     bool      // the table counts in cfg.Loaded
 	unfinished int64     // its part of unfinishedBytesMax
 	cached     int64     // the table's part of cachedBytesMax
+	planned    int64     // its part of plannedBytesMax
 	merging    bool      // a merge is planned or being written
 	mergeAfter time.Time // no merge before
 	logged     error     // the last error in the log, while rounds fail
@@ -167,6 +168,7 @@ func (l *Loop) Close() {
 	l.c.rebuilder.reset(false)
 	l.setLoaded(false)
 	l.reserveUnfinished(0)
+	replacePart(&l.cfg.Loaded.planned, &l.planned, 0, plannedBytesMax)
 	replacePart(&l.cfg.Loaded.cached, &l.cached, 0, cachedBytesMax)
 	l.c.upserter.close()
 }

@@ -19,6 +19,12 @@ import (
 // mergeRetry is the pause after a merge that failed. An optimization does not pause.
 const mergeRetry = time.Minute
 
+// Hundreds of plans can wait for a worker. They share plannedBytesMax, beyond the first
+// plannedFreeBytes of each.
+const plannedBytesMax, plannedFreeBytes = 64 << 20, 256 << 10
+
+var errManyPlans = errors.New("too many large merges of other tables are waiting; try again later")
+
 // runMerge is the job that writes the files of a merge. It leaves their commit to another job.
 func (l *Loop) runMerge(m *maintain.Merge) {
 	// What clients stored in a topic must not end the broker.
@@ -44,6 +50,10 @@ func (l *Loop) planMerge(ctx context.Context) {
 		m, err = l.c.PlanMerge(ctx)
 		return err
 	})
+	if m != nil && !replacePart(&l.cfg.Loaded.planned, &l.planned, m.MemoryBytes()-plannedFreeBytes, plannedBytesMax) {
+		m.Failed(errManyPlans)
+		m, err = nil, errManyPlans
+	}
 	if err != nil {
 		l.mergeFailed(ctx, err)
 	}
@@ -56,6 +66,7 @@ func (l *Loop) planMerge(ctx context.Context) {
 // replace commits a merge, unless writing it has failed with err.
 func (l *Loop) replace(ctx context.Context, m *maintain.Merge, err error) {
 	l.merging = false
+	replacePart(&l.cfg.Loaded.planned, &l.planned, 0, plannedBytesMax)
 	if l.c.cfg.Topic.KeepFiles && !l.c.maintainer.Optimizing() {
 		return // the property was changed meanwhile
 	}

@@ -29,6 +29,7 @@ const (
 type LoadedTables struct {
 	tables     atomic.Int32
 	unfinished atomic.Int64 // the sum of Loop.unfinished
+	planned    atomic.Int64 // the sum of Loop.planned
 	cached     atomic.Int64 // the sum of Loop.cached
 }
 

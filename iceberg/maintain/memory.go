@@ -5,6 +5,8 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/cespare/xxhash/v2"
+
 	"tidewater/iceberg/deletes"
 )
 
@@ -33,6 +35,24 @@ func (f candidate) memoryBytes() int {
 
 // weight returns how much a file counts toward smallFilesMax.
 func (f candidate) weight() int { return 1 + f.memoryBytes()/usualFileBytes }
+
+// pathHash stands for a path in the notes that outlive DropCaches. These only influence which files
+// a plan chooses, so a collision does no harm.
+type pathHash uint64
+
+func hashOf(path string) pathHash { return pathHash(xxhash.Sum64String(path)) }
+
+// MemoryBytes estimates the memory of a merge that waits for Write.
+func (m *Merge) MemoryBytes() (bytes int64) {
+	const groupBytes = 1 << 10
+	for _, g := range m.groups {
+		bytes += groupBytes
+		for _, f := range g.files {
+			bytes += int64(f.memoryBytes())
+		}
+	}
+	return bytes
+}
 
 // CachedBytes estimates the memory that DropCaches frees.
 func (mt *Maintainer) CachedBytes() (bytes int64) {

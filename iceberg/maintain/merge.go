@@ -95,7 +95,7 @@ type Merge struct {
 	// applied has the delete files whose rows Write has left out, and counted the numbers of these
 	// rows, by data file.
 	applied map[string]*scan.Deletes
-	counted map[string]rowCount
+	counted map[pathHash]rowCount
 	began   time.Time // when Write was called
 	now     func() time.Time
 }
@@ -213,27 +213,28 @@ func (m *Merge) Written() {
 		maps.Copy(t.shapes, g.merged.Schemas)
 	}
 	if t.deleted.counted == nil {
-		t.deleted.counted = map[string]rowCount{}
+		t.deleted.counted = map[pathHash]rowCount{}
 	}
 	maps.Copy(t.deleted.counted, m.counted)
 }
 
 // pruneNotes removes the notes about files that the current plan has not listed.
 func (t *mergePlanner) pruneNotes() {
-	live := map[string]bool{}
+	live := map[pathHash]bool{}
 	for _, files := range t.listed {
 		for _, f := range files {
-			live[f.path] = true
+			live[hashOf(f.path)] = true
 		}
 	}
-	maps.DeleteFunc(t.shapes, func(path string, _ int) bool { return !live[path] })
-	maps.DeleteFunc(t.failed, func(path string, _ int) bool { return !live[path] })
-	maps.DeleteFunc(t.deleted.counted, func(path string, _ rowCount) bool { return !live[path] })
+	maps.DeleteFunc(t.shapes, func(path string, _ int) bool { return !live[hashOf(path)] })
+	maps.DeleteFunc(t.failed, func(path pathHash, _ int) bool { return !live[path] })
+	maps.DeleteFunc(t.deleted.counted, func(path pathHash, _ rowCount) bool { return !live[path] })
 }
 
 // Failed counts a merge that has failed, so that one unreadable file does not keep the others from
 // being merged.
 func (m *Merge) Failed(err error) {
+	m.table.Pinned = nil
 	var paths []string
 	if unreadable := (*translate.UnreadableError)(nil); errors.As(err, &unreadable) {
 		paths = []string{unreadable.Path}
@@ -241,9 +242,9 @@ func (m *Merge) Failed(err error) {
 		paths = unread.Paths
 	}
 	if m.table.failed == nil {
-		m.table.failed = map[string]int{}
+		m.table.failed = map[pathHash]int{}
 	}
 	for _, path := range paths {
-		m.table.failed[path]++
+		m.table.failed[hashOf(path)]++
 	}
 }

@@ -41,10 +41,10 @@ type deletedRows struct {
 	index deletes.Index
 	// counted has the data files whose delete files were read, by path. Manifests do not say how the
 	// rows of a delete file are spread over several data files.
-	counted map[string]rowCount
+	counted map[pathHash]rowCount
 	// thinSince has, for each file of the last plan that had thinPercent deleted, when a plan first
 	// found that. waiting: one of them was not due yet.
-	thinSince map[string]time.Time
+	thinSince map[pathHash]time.Time
 	waiting   bool
 }
 
@@ -56,7 +56,7 @@ type rowCount struct{ rows, seq int64 }
 func (d *deletedRows) describe(f *candidate) {
 	f.deletes = d.index.Estimate(f.path, f.seq)
 	f.deleted = f.deletes.Rows
-	if known, ok := d.counted[f.path]; ok && known.seq == f.deletes.Newest {
+	if known, ok := d.counted[hashOf(f.path)]; ok && known.seq == f.deletes.Newest {
 		f.deleted = known.rows
 	} else if ok {
 		f.deleted = min(f.deleted, known.rows+d.index.Estimate(f.path, known.seq+1).Rows)
@@ -64,20 +64,21 @@ func (d *deletedRows) describe(f *candidate) {
 	f.deleted = min(f.deleted, f.rows)
 }
 
-// watch notes which files of a plan are thin at a time.
+// watch notes which files of a plan are thin at a time. Those beyond one merge wait until earlier
+// ones are gone.
 func (d *deletedRows) watch(lists [][]candidate, now time.Time) {
 	before := d.thinSince
-	d.thinSince, d.waiting = map[string]time.Time{}, false
+	d.thinSince, d.waiting = map[pathHash]time.Time{}, false
 	for _, files := range lists {
 		for _, f := range files {
-			if !f.thin(thinPercent) {
+			if !f.thin(thinPercent) || len(d.thinSince) == mergeFilesMax {
 				continue
 			}
-			since, known := before[f.path]
+			since, known := before[hashOf(f.path)]
 			if !known {
 				since = now
 			}
-			d.thinSince[f.path], d.waiting = since, d.waiting || now.Sub(since) < thinDelay
+			d.thinSince[hashOf(f.path)], d.waiting = since, d.waiting || now.Sub(since) < thinDelay
 		}
 	}
 }
@@ -122,7 +123,7 @@ func (m *Merge) readDeletes(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	m.applied, m.counted = planned.Deletes, map[string]rowCount{}
+	m.applied, m.counted = planned.Deletes, map[pathHash]rowCount{}
 	for _, g := range m.groups {
 		for i := range g.files {
 			f := &g.files[i]
@@ -130,7 +131,7 @@ func (m *Merge) readDeletes(ctx context.Context) error {
 				f.dropped, f.deleted = positions[f.path].Bitmap, positions[f.path].Bitmap.Cardinality()
 			}
 			if paths[f.path] {
-				m.counted[f.path] = rowCount{f.deleted, f.deletes.Newest}
+				m.counted[hashOf(f.path)] = rowCount{f.deleted, f.deletes.Newest}
 			}
 		}
 		// The plan had only an upper bound.

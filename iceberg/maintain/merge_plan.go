@@ -28,7 +28,7 @@ type mergePlanner struct {
 	// shapes has the schema ids of the files that were opened, as of schema shapesFor.
 	shapes    map[string]int
 	shapesFor int
-	failed    map[string]int // how often a file could not be read
+	failed    map[pathHash]int // how often a file could not be read
 	deleted   deletedRows
 	// settled: the last plan found nothing to merge. The table had settledAt then.
 	settled   bool
@@ -122,7 +122,8 @@ type mergePolicy struct {
 
 // background is the policy outside of optimizations.
 var background = mergePolicy{small: (*mergePlanner).choose, thinPercent: thinPercent, due: func(t *mergePlanner, f candidate) bool {
-	return t.Config.Now().Sub(t.deleted.thinSince[f.path]) >= thinDelay
+	since, watched := t.deleted.thinSince[hashOf(f.path)]
+	return watched && t.Config.Now().Sub(since) >= thinDelay
 }}
 
 // group returns the files of one table partition to merge next, or nil.
@@ -194,7 +195,9 @@ func (t *mergePlanner) planMerge(ctx context.Context, p mergePolicy) (*Merge, er
 		}
 	}
 	t.Pinned = map[string]bool{}
+	schemas := t.Meta.Schemas() // a deep copy, so the groups share it
 	for _, g := range m.groups {
+		g.request.Schemas = schemas
 		for _, f := range g.files {
 			t.Pinned[f.path] = true
 		}
@@ -251,7 +254,7 @@ func (t *mergePlanner) candidates(ctx context.Context) ([][]candidate, error) {
 		for _, f := range current[key] {
 			seen.add(t.isSmall(f.bytes), f.weight())
 			t.deleted.describe(&f)
-			if f.deletes.Opaque || t.failed[f.path] >= mergeTriesMax || !t.isSmall(f.bytes) && f.deleted == 0 {
+			if f.deletes.Opaque || t.failed[hashOf(f.path)] >= mergeTriesMax || !t.isSmall(f.bytes) && f.deleted == 0 {
 				continue
 			}
 			if id := t.shape(f.path); id != translate.NoSchema {
@@ -330,7 +333,7 @@ func (t *mergePlanner) shape(path string) int {
 	if id, ok := t.shapes[path]; ok {
 		return id
 	}
-	return t.Meta.CurrentSchema().ID
+	return t.shapesFor
 }
 
 // choose returns the files of one table partition to merge next, the oldest first, and none if a
@@ -390,7 +393,7 @@ func (t *mergePlanner) upTo(files []candidate) (chosen []candidate, full bool) {
 // group returns the group of files. All that Write needs is copied, because rounds go on meanwhile.
 func (t *mergePlanner) group(files []candidate) *mergeGroup {
 	g := &mergeGroup{config: t.Config.Translate}
-	g.request = translate.MergeRequest{Schemas: slices.Clone(t.Meta.Schemas()), Spec: *t.Spec, Partition: files[0].values, Location: t.Meta.Location()}
+	g.request = translate.MergeRequest{Spec: *t.Spec, Partition: files[0].values, Location: t.Meta.Location()}
 	live := 0.0
 	for _, f := range files {
 		live += float64(f.bytes) * (1 - float64(f.deleted)/float64(max(f.rows, 1)))

@@ -55,3 +55,18 @@ func TestLongPartitionValuesAreLimited(t *testing.T) {
 		}
 	}
 }
+
+// Manifests can make any number of files look thin. Those without a note are not due.
+func TestThinFilesOfOneMergeAreWatched(t *testing.T) {
+	now := time.Now()
+	mt, _ := hourly(1, now)
+	planner, files := mt.currentPlanners()[0], make([]candidate, mergeFilesMax+1)
+	planner.Config.Now = func() time.Time { return now.Add(thinDelay) }
+	for i := range files {
+		files[i] = candidate{path: fmt.Sprint(i), rows: 1, deleted: 1}
+	}
+	planner.deleted.watch([][]candidate{files}, now)
+	if first, last := background.due(planner, files[0]), background.due(planner, files[mergeFilesMax]); !first || last {
+		t.Errorf("the first file is due: %t; the last one: %t", first, last)
+	}
+}
