@@ -10,7 +10,6 @@ import (
 	"github.com/apache/arrow-go/v18/arrow"
 	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
-	"github.com/apache/iceberg-go/table/dv"
 
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/history"
@@ -122,10 +121,11 @@ func (o *retyping) prepare(ctx context.Context) (updates []icetable.Update, _ er
 		if age := t.Config.Now().Sub(began); age > maintain.MergeAgeMax {
 			return nil, fmt.Errorf("writing its files again has not ended after %s", age.Round(time.Second))
 		}
-		// A file without a live row leaves the table with its delete files.
-		all := dv.NewRoaringPositionBitmap()
-		all.SetRange(0, uint64(part.Count()))
-		r.Deletes, r.Added = append(r.Deletes, snapshot.FileDeletes{Part: part, Positions: all}), append(r.Added, files...)
+		// The file leaves the table with its delete files.
+		r.Deletes = append(r.Deletes, snapshot.FileDeletes{Part: part})
+		if err := r.Add(ctx, files); err != nil {
+			return nil, err
+		}
 	}
 	s, err := r.Snapshot(ctx, icetable.OpOverwrite, t.Offsets)
 	if err != nil {

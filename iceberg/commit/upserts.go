@@ -336,6 +336,7 @@ func (x *upsertDeletes) marks(ctx context.Context, from *scan.Table) (marks []sn
 	if err != nil {
 		return nil, err
 	}
+	var bytes int64
 	for _, part := range parts {
 		positions, err := x.u.keys.InTable(ctx, from, part, x.plan)
 		if err != nil {
@@ -348,7 +349,11 @@ func (x *upsertDeletes) marks(ctx context.Context, from *scan.Table) (marks []sn
 			return nil, err
 		}
 		if positions.Or(before); positions.Cardinality() > before.Cardinality() {
-			marks = append(marks, snapshot.FileDeletes{Part: part, Positions: positions})
+			mark := snapshot.FileDeletes{Part: part, Positions: positions}
+			marks, bytes = append(marks, mark), bytes+mark.MemoryBytes()
+		}
+		if err := snapshot.ReserveGathered(ctx, "deleted rows", bytes); err != nil {
+			return nil, err
 		}
 	}
 	return marks, nil

@@ -1,6 +1,7 @@
 package deletes
 
 import (
+	"errors"
 	"slices"
 	"testing"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"tidewater/iceberg/manifestfile"
 	"tidewater/iceberg/scan"
 	"tidewater/internal/objstore"
+	"tidewater/internal/tablefile"
 )
 
 func must(t *testing.T, err error) {
@@ -135,5 +137,13 @@ func TestShiftNamesTheSameRows(t *testing.T) {
 				t.Fatalf("dropped %05b, now %05b: got %v, %t, want %v", dropped, now, slices.Collect(got.Positions()), ok, want)
 			}
 		}
+	}
+}
+
+func TestNoPositionDeleteFileIsTooLargeToRead(t *testing.T) {
+	all := dv.NewRoaringPositionBitmap()
+	all.SetRange(0, tablefile.PositionsMax+1)
+	if _, err := (Writer{}).positions(t.Context(), Rows{Positions: all}); !errors.Is(err, tablefile.ErrRefused) {
+		t.Errorf("got %v", err)
 	}
 }

@@ -10,6 +10,8 @@ import (
 	"github.com/apache/iceberg-go/table/dv"
 
 	"tidewater/catalog/tablefs"
+	"tidewater/internal/limit/turns"
+	"tidewater/internal/tablefile"
 )
 
 // Rows are all deleted rows of one data file.
@@ -77,6 +79,16 @@ func (w Writer) vector(ctx context.Context, rows Rows) (ice.DataFile, error) {
 
 // positions writes one position delete file.
 func (w Writer) positions(ctx context.Context, rows Rows) (ice.DataFile, error) {
+	// The file is encoded in memory, and the positions may be from a vector of a few kilobytes.
+	const positionBytes = 4
+	if rows.Positions.Cardinality() > tablefile.PositionsMax {
+		return nil, fmt.Errorf("%w: more than %d of its rows are deleted; compact the table with an engine", tablefile.ErrRefused, tablefile.PositionsMax)
+	}
+	var memory turns.Reservation
+	defer memory.Release()
+	if err := memory.Grow(ctx, positionBytes*rows.Positions.Cardinality()); err != nil {
+		return nil, err
+	}
 	out, path := NewEncoder(), rows.File.FilePath()
 	for position := range rows.Positions.Positions() {
 		if err := out.Add(path, int64(position)); err != nil {

@@ -185,7 +185,8 @@ func (t *Table) Positions(ctx context.Context, all []*Deletes, allow func(locati
 		if !slices.ContainsFunc(users[location], func(u deleteTarget) bool { return u.into.Err == nil }) {
 			continue
 		}
-		err := allow(location)
+		// The bitmaps outlive the read, and a small vector can fill them.
+		err := cmp.Or(allow(location), turns.Keep(ctx, (tablefile.RowsMax-room)/8))
 		if err == nil {
 			err = refusePanic(func() error { return t.readFor(ctx, users[location]) })
 		}

@@ -17,7 +17,7 @@ import (
 // FileDeletes is a data file of which a snapshot deletes rows.
 type FileDeletes struct {
 	Part *scan.Part
-	// Positions has all its deleted rows, also those of earlier snapshots.
+	// Positions has all its deleted rows, also those of earlier snapshots. Nil removes the file.
 	Positions *dv.RoaringPositionBitmap
 }
 
@@ -46,7 +46,7 @@ func (x *deleteChange) mark(ctx context.Context, fs tablefs.FS, manifests []ice.
 		// A data file without a live row leaves the table. But a merge is dropped if it loses a source,
 		// and with keys that change often, no merge would ever succeed.
 		switch path := m.Part.FilePath(); {
-		case m.Positions.Cardinality() == m.Part.Count() && !x.t.Pinned[path]:
+		case m.Positions == nil, m.Positions.Cardinality() == m.Part.Count() && !x.t.Pinned[path]:
 			emptied[path], listing[m.Part.Manifest()] = true, true
 		case x.partitionOf != nil:
 			rows = append(rows, deletes.Rows{File: misplacedFile{x.partitionOf, path}, Positions: m.Positions})

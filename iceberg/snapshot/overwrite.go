@@ -22,16 +22,24 @@ type Overwrite struct {
 	Replaced map[string]bool
 	Deletes  []FileDeletes
 
-	t        *Table
-	snapshot int64
-	removed  []ice.DataFile
-	deletes  deleteChange
+	t          *Table
+	snapshot   int64
+	addedBytes int64 // the memory of Added
+	removed    []ice.DataFile
+	deletes    deleteChange
 }
 
 // NewOverwrite returns an Overwrite that changes nothing yet.
 func (t *Table) NewOverwrite() *Overwrite {
 	id := t.Config.NewID()
 	return &Overwrite{t: t, snapshot: id, Replaced: map[string]bool{}, deletes: deleteChange{t: t, snapshot: id}}
+}
+
+// Add appends files to Added, and reserves their memory. Each has statistics for all columns of the
+// table, even if its source had none.
+func (r *Overwrite) Add(ctx context.Context, files []ice.DataFile) error {
+	r.Added, r.addedBytes = append(r.Added, files...), r.addedBytes+MemoryBytes(files)
+	return ReserveGathered(ctx, "manifest entries", r.addedBytes)
 }
 
 // Snapshot writes the manifests, and returns the snapshot with which the table has the offsets
@@ -106,7 +114,10 @@ func (r *Overwrite) copyRows(ctx context.Context, w *Rewriter, parts []*scan.Par
 		if err != nil {
 			return err
 		}
-		r.Replaced[part.FilePath()], r.Added = true, append(r.Added, rest...)
+		r.Replaced[part.FilePath()] = true
+		if err := r.Add(ctx, rest); err != nil {
+			return err
+		}
 	}
 	return nil
 }

@@ -1,0 +1,34 @@
+package snapshot
+
+import (
+	"context"
+	"fmt"
+
+	"tidewater/internal/limit/turns"
+	"tidewater/internal/tablefile"
+)
+
+// gatheredPools limits what one commit gathers, as a multiple of the pool of its turns.Job.
+const gatheredPools = 2
+
+// ReserveGathered reserves bytes for all that a commit has gathered file by file, until the step of
+// its job ends. Above the limit, the error wraps tablefile.ErrRefused, and names what.
+func ReserveGathered(ctx context.Context, what string, bytes int64) error {
+	job := turns.JobOf(ctx)
+	if job == nil {
+		return nil
+	}
+	if limit := max(gatheredPools*job.PoolBytes(), tablefile.DecodedMin); bytes > limit {
+		return fmt.Errorf("%w: the %s of one commit need more than %d MiB; compact the table, or raise the broker's setting memory",
+			tablefile.ErrRefused, what, limit>>20)
+	}
+	return turns.Keep(ctx, bytes)
+}
+
+// MemoryBytes estimates the memory of the positions. A bitmap has a part for each 65,536 rows, with
+// two bytes for each position or a bit for each row.
+func (d FileDeletes) MemoryBytes() int64 {
+	const partBytes = 64
+	positions, rows := d.Positions.Cardinality(), max(d.Part.Count(), 0)
+	return min(2*positions, rows/8) + partBytes*min(positions, rows>>16)
+}
