@@ -69,14 +69,16 @@ func (c *Controller) DeleteTopic(ctx context.Context, id record.TopicID) error {
 // CreatePartitions increases the partitions of a topic to count. assignment has the brokers of the
 // new ones, or is nil. With validateOnly nothing changes.
 func (c *Controller) CreatePartitions(ctx context.Context, id record.TopicID, count int32, assignment [][]int32, validateOnly bool) (*Topic, error) {
+	var checked *Topic // a later view may lack it
 	result, err := c.change(ctx, validateOnly, func(p planner) (Command, error) {
+		checked = p.v.Topic(id)
 		return asCommand(p.createPartitions(id, count, assignment))
 	})
 	if err != nil {
 		return nil, err
 	}
 	if validateOnly {
-		return c.View().Topic(id), nil
+		return checked, nil
 	}
 	return result.(*Topic), nil
 }

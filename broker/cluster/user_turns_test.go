@@ -38,3 +38,17 @@ func TestTurnLastsUntilTheViewShowsTheChange(t *testing.T) {
 		t.Error("the change keeps a turn")
 	}
 }
+
+// The topic is deleted after the plan, as when the request waits for its turn.
+func TestValidatedPartitionsOfADeletedTopicHaveAResult(t *testing.T) {
+	c, _, _ := cluster(t, 1)
+	id := mustCreate(t, c, "t", 1).ID
+	c.cfg.Exhausted = func() bool {
+		_ = c.DeleteTopic(t.Context(), id) // fails from the second call on
+		return false
+	}
+	got, err := c.CreatePartitions(ForUser(t.Context(), true), id, 2, nil, true)
+	if left := c.View().Topic(id); got == nil || err != nil || left != nil {
+		t.Errorf("got %v, %v; the view has %v", got, err, left)
+	}
+}
