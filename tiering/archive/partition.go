@@ -421,7 +421,7 @@ func (p *Partition) advance(ctx context.Context, marks SourceState) (Result, err
 		return res, failed
 	}
 	if len(stored) > 0 {
-		next.SetEpochs(stored[len(stored)-1].history.Epochs)
+		next.SetEpochs(stored[len(stored)-1].epochs)
 		// Readers of the bucket need the outcome of every transaction below StableTo.
 		next.StableTo = min(marks.LastStable, next.End)
 	}

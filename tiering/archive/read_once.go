@@ -99,5 +99,5 @@ func (p *Partition) storeExtent(ctx context.Context, e logio.Extent) (upload, er
 		return upload{}, fmt.Errorf("upload %s: the store has confirmed it before it was sent", key)
 	}
 	_, index, entry := b.Finish(name, h.index())
-	return upload{entry: entry, history: h}, manifest.PutNew(ctx, p.cfg.Store, entry.Index, index)
+	return upload{entry: entry, epochs: h.Epochs}, manifest.PutNew(ctx, p.cfg.Store, entry.Index, index)
 }

@@ -17,8 +17,8 @@ import (
 
 // upload is a stored segment that no manifest names yet.
 type upload struct {
-	entry   manifest.Entry
-	history History
+	entry  manifest.Entry
+	epochs []logio.EpochStart
 }
 
 // checkStored checks that an entry's objects exist, the segment with its full length. The store
@@ -193,7 +193,7 @@ func (p *Partition) storeHeld(ctx context.Context, least, from, limit record.Off
 	if err := manifest.PutNewStream(ctx, p.cfg.Store, entry.Key, heldBody(header, held, &entry)); err != nil {
 		return upload{}, err
 	}
-	return upload{entry: entry, history: h}, manifest.PutNew(ctx, p.cfg.Store, entry.Index, index)
+	return upload{entry: entry, epochs: h.Epochs}, manifest.PutNew(ctx, p.cfg.Store, entry.Index, index)
 }
 
 // history returns the producer state and the epochs for the index of an object. With them, a

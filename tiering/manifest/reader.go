@@ -166,6 +166,11 @@ func ReadIndex(ctx context.Context, store objstore.Store, e *Entry) (*Index, err
 	if err != nil {
 		return nil, fmt.Errorf("read index: %w", err)
 	}
+	return DecodeIndexOf(e, body)
+}
+
+// DecodeIndexOf decodes an index object, and checks that it belongs to the entry.
+func DecodeIndexOf(e *Entry, body []byte) (*Index, error) {
 	x, err := DecodeIndex(body)
 	if err != nil {
 		return nil, fmt.Errorf("read index %s: %w", e.Index, err)

@@ -140,7 +140,43 @@ func (p *Partition) indexOf(ctx context.Context, e *manifest.Entry) (*index, err
 	if x, ok := p.cfg.Cache.indexes.Get(e.Index); ok {
 		return x, nil
 	}
-	full, err := manifest.ReadIndex(ctx, p.cfg.Store, e)
+	body, err := p.cfg.Store.Get(ctx, e.Index, 0, largeIndexBytes)
+	if err != nil {
+		return nil, fmt.Errorf("read index: %w", err)
+	}
+	if len(body) == largeIndexBytes {
+		return p.largeIndexOf(ctx, e)
+	}
+	return p.cacheIndex(e, body)
+}
+
+// largeIndexBytes is the size from which index objects load in turns. The blocks of a segment take
+// about 30 KiB, but its two producer snapshots can take 60 MiB.
+const largeIndexBytes = 128 << 10
+
+func (p *Partition) largeIndexOf(ctx context.Context, e *manifest.Entry) (*index, error) {
+	info, err := p.cfg.Store.Head(ctx, e.Index)
+	if err != nil {
+		return nil, fmt.Errorf("read index: %w", err)
+	}
+	release, err := p.cfg.Cache.reserve(ctx, p.cfg.Cache.largeLoads, info.Size)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	if x, ok := p.cfg.Cache.indexes.Get(e.Index); ok {
+		return x, nil // another reader has loaded it in the meantime
+	}
+	body, err := p.cfg.Store.Get(ctx, e.Index, 0, -1)
+	if err != nil {
+		return nil, fmt.Errorf("read index: %w", err)
+	}
+	return p.cacheIndex(e, body)
+}
+
+// cacheIndex decodes the index object of an entry, and caches its blocks.
+func (p *Partition) cacheIndex(e *manifest.Entry, body []byte) (*index, error) {
+	full, err := manifest.DecodeIndexOf(e, body)
 	if err != nil {
 		return nil, err
 	}

@@ -15,10 +15,18 @@ const largeChunkBytes = 2 * defaultChunkBytes
 // reserveLarge waits for room for chunk i in limit, unless the chunk is small.
 func (c *Cache) reserveLarge(ctx context.Context, limit *semaphore.Weighted, x *index, i int) (release func(), err error) {
 	from, to := x.span(i)
-	if to-from <= largeChunkBytes || c.cfg.Alone {
+	if to-from <= largeChunkBytes {
 		return func() {}, nil
 	}
-	n := min(to-from, c.cfg.FetchBytesMax)
+	return c.reserve(ctx, limit, to-from)
+}
+
+// reserve waits for room for so many bytes in limit.
+func (c *Cache) reserve(ctx context.Context, limit *semaphore.Weighted, bytes int64) (release func(), err error) {
+	if c.cfg.Alone {
+		return func() {}, nil
+	}
+	n := min(bytes, c.cfg.FetchBytesMax)
 	if err := limit.Acquire(ctx, n); err != nil {
 		return nil, err
 	}

@@ -1,12 +1,15 @@
 package remote
 
 import (
+	"context"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"tidewater/internal/disk"
+	"tidewater/internal/objstore"
 	"tidewater/tiering/manifest"
 )
 
@@ -44,5 +47,50 @@ func TestLargeChunksLoadFromTheDiskInTurns(t *testing.T) {
 		}
 		close(proceed)
 		readers.Wait()
+	})
+}
+
+// stalledStore counts the reads of whole objects, which wait for proceed.
+type stalledStore struct {
+	objstore.Store
+	reads   atomic.Int32
+	proceed chan struct{}
+}
+
+func (s *stalledStore) Get(ctx context.Context, key string, offset, length int64) ([]byte, error) {
+	if length < 0 {
+		s.reads.Add(1)
+		<-s.proceed
+	}
+	return s.Store.Get(ctx, key, offset, length)
+}
+
+// Many producers make an index large. Its readers do not each load a copy.
+func TestLargeIndexesLoadInTurns(t *testing.T) {
+	e := &manifest.Entry{Index: "index", Length: 1}
+	body := (&manifest.Index{Next: 1, Length: 1, Blocks: []manifest.Block{{}}, ProducersAtEnd: make([]byte, 1<<20)}).AppendTo(nil)
+	synctest.Test(t, func(t *testing.T) {
+		store := &stalledStore{Store: objstore.NewMem(time.Now), proceed: make(chan struct{})}
+		cache, err := OpenCache(CacheConfig{FetchBytesMax: 2 * int64(len(body))})
+		if err == nil {
+			err = store.Put(t.Context(), e.Index, body)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		p := New(Config{Store: store, Cache: cache})
+		var readers sync.WaitGroup
+		for range 8 {
+			readers.Go(func() {
+				if _, err := p.indexOf(t.Context(), e); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		synctest.Wait()
+		close(store.proceed)
+		if readers.Wait(); store.reads.Load() != 2 {
+			t.Errorf("the index was read %d times, want 2", store.reads.Load())
+		}
 	})
 }
