@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -271,7 +272,21 @@ func (t *Tails) Trim(ctx context.Context) error {
 		err = t.trim.follow(ctx)
 	}
 	t.sealOld(newest)
+	t.forgetUntiered()
 	return err
+}
+
+// forgetUntiered forgets all partitions that no broker archives. The trim asks only about those
+// with records that no segment covers.
+func (t *Tails) forgetUntiered() {
+	t.mu.Lock()
+	ids := slices.SortedFunc(maps.Keys(t.ends), record.PartitionID.Compare)
+	t.mu.Unlock()
+	for _, id := range ids {
+		if _, hosted := t.hosted(id); !hosted && t.cfg.Untiered != nil && t.cfg.Untiered(id) {
+			t.forget(id)
+		}
+	}
 }
 
 // archivedEnd tells the trim how far segments cover a partition: to the end of its manifest, or

@@ -268,3 +268,18 @@ func TestSmallPartitionPassesThoseThatAreBehind(t *testing.T) {
 	w.send(w.round(archive.WindowFull)[0])
 	w.wantComplete(quiet)
 }
+
+func TestTailsForgetADeletedPartitionWithoutRecords(t *testing.T) {
+	w := newRoundWorld(t, 2)
+	w.series.Boot++
+	w.Tails = archive.NewTails(archive.TailsConfig{Store: w.Mem, Layout: w.Layout, Series: w.series, Partitions: w.Set.List, Now: w.Now,
+		TrimEvery: time.Second, Untiered: func(record.PartitionID) bool { return true }})
+	w.Step()
+	w.Set.Remove(w.Dir(0).ID)
+	w.Step()
+	for n, want := range []bool{false, true} {
+		if _, known := w.Tails.Confirmed(w.Dir(n).ID); known != want {
+			t.Errorf("partition %d: known is %v", n, known)
+		}
+	}
+}
