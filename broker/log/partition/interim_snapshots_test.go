@@ -46,3 +46,21 @@ func TestLargeSnapshotsDelaySealsByAge(t *testing.T) {
 		}
 	}
 }
+
+// A tiny retention.ms has the same limits as a tiny segment.ms.
+func TestExpiredSegmentsWaitForTheLeastSealAge(t *testing.T) {
+	for exhausted, least := range map[bool]time.Duration{false: 27 * time.Second, true: crowdedSealAge} {
+		var p Partition
+		p.cfg.Budget, p.cfg.Wake, p.settings.Tiered = NewBudget(1<<20, 0), func() {}, true
+		p.cfg.Budget.producers.Exhausted = func() bool { return exhausted }
+		for id := range int64(4096) {
+			p.stable.producers.producer(id, 0)
+		}
+		for _, age := range []time.Duration{least - time.Second, least} {
+			p.cfg.Now = func() time.Time { return time.UnixMilli(age.Milliseconds()) }
+			if p.sealExpired(); p.sealWanted != (age == least) {
+				t.Errorf("exhausted %v, after %v: sealWanted is %v", exhausted, age, p.sealWanted)
+			}
+		}
+	}
+}

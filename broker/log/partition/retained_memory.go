@@ -157,25 +157,32 @@ func (p *Partition) crowded() bool {
 	return t.segmentsMax > 0 && t.segments.Load() >= t.segmentsMax && p.retained.segments > segmentsFew
 }
 
-// limitedSealAge is sealAge within the limits for segments and snapshots. It needs mu.
+// limitedSealAge is sealAge, but at least sealAgeMin. It needs mu.
 func (p *Partition) limitedSealAge() time.Duration {
-	age := sealAge(&p.settings)
-	if age > 0 && p.crowded() {
-		return max(age, crowdedSealAge)
+	if age := sealAge(&p.settings); age > 0 {
+		return max(age, p.sealAgeMin())
 	}
-	if size := p.stable.producers.encodedBytes(0); age > 0 && size > snapshotFreeBytes {
-		return max(age, time.Duration((size-snapshotFreeBytes)/snapshotBytesPerSecond)*time.Second)
-	}
-	return age
+	return 0
 }
 
-// sealExpired seals an expired active segment, so that it may go with the next step of retention. A
-// crowded partition waits until its older segments are gone: a table or an upload may keep them.
+// sealAgeMin returns how long the limits for segments and snapshots keep a segment open that is not
+// full. It needs mu.
+func (p *Partition) sealAgeMin() time.Duration {
+	// A segment that has left this disk still takes memory in its manifest, which no pool counts.
+	exhausted := p.cfg.Budget.producers.Exhausted
+	if p.crowded() || p.settings.Tiered && exhausted != nil && exhausted() {
+		return crowdedSealAge
+	}
+	return time.Duration(max(p.stable.producers.encodedBytes(0)-snapshotFreeBytes, 0)/snapshotBytesPerSecond) * time.Second
+}
+
+// sealExpired seals an expired active segment, so that it may go with the next step of retention.
+// It waits for sealAgeMin, because a table or an upload may keep the sealed segments.
 func (p *Partition) sealExpired() {
 	p.mu.Lock()
-	crowded := p.crowded()
+	due := max(p.nowMs()-p.activeSinceMs, 0) >= p.sealAgeMin().Milliseconds()
 	p.mu.Unlock()
-	if !crowded {
+	if due {
 		p.Seal()
 	}
 }
