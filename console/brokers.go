@@ -11,6 +11,7 @@ import (
 	"tidewater/broker/admin"
 	"tidewater/broker/admin/bill"
 	"tidewater/console/report"
+	"tidewater/console/widget"
 	"tidewater/security/auth"
 )
 
@@ -27,7 +28,7 @@ type brokerRow struct {
 type diskRow struct {
 	report.Disk
 	Broker int32
-	Used   bar
+	Used   widget.Bar
 	Tag    tag
 }
 
@@ -87,7 +88,7 @@ func newDiskRow(broker int32, d report.Disk) diskRow {
 	row := diskRow{Disk: d, Broker: broker, Tag: tag{Text: "unknown"}}
 	if d.Total > 0 && d.Free >= 0 {
 		row.Tag = tag{fmt.Sprintf("%.0f %% used", 100*float64(d.Total-d.Free)/float64(d.Total)), "ok"}
-		row.Used = newBar(row.Tag.Text, d.Total, barValue{"disk", d.Total - d.Free})
+		row.Used = widget.NewBar(row.Tag.Text, d.Total, widget.Of("disk", d.Total-d.Free))
 		if d.Free < d.Total/10 {
 			row.Tag.Tone = "warn"
 		}
@@ -163,7 +164,8 @@ func bucketPage(v *pageRequest) error {
 	return v.render("bucket", page{Title: "Bucket", Section: "/bucket", Data: map[string]any{
 		"Health": h, "Findings": problems, "Location": v.cluster.Bucket(), "Rows": shown, "Pager": pages, "Missing": missingNote(rs), "Spans": spans,
 		"Tiles": slices.Concat(costTiles(rs), recoveryTiles(v, rs)), "Jobs": jobRows(v, rs), "Incarnation": v.cluster.View().Identity().Incarnation,
-		"Charts": append([]chart{storedChart(rs), newChart(rs, "Behind in the bucket", "", "seconds", lineOf("Behind", "bucket", report.BucketLag))},
+		"Charts": append([]widget.Chart{storedChart(rs),
+			widget.NewChart(rs, "Behind in the bucket", "", "seconds", widget.LineOf("Behind", "bucket", report.BucketLag))},
 			watched.charts(rs)...), "Watched": watched,
 	}}.withCharts())
 }
@@ -179,10 +181,10 @@ func replicaBucketPage(v *pageRequest) error {
 	if len(problems) > 0 || behind > lateAfter.Seconds() {
 		h.Tone, h.Headline = "warn", "This read replica needs you."
 	}
-	tiles := []tile{
-		newTile("Behind the source", seconds(behind), "by what the source has in the bucket", nil),
-		newTile("Followed topics", formatCount(int64(len(rows))), "are read-only here", nil),
-		newTile("Brokers", fmt.Sprint(len(rs.Brokers)), "serve this read replica", nil),
+	tiles := []widget.Tile{
+		widget.NewTile("Behind the source", seconds(behind), "by what the source has in the bucket", nil),
+		widget.NewTile("Followed topics", formatCount(int64(len(rows))), "are read-only here", nil),
+		widget.NewTile("Brokers", fmt.Sprint(len(rs.Brokers)), "serve this read replica", nil),
 		costTiles(rs)[1], // only the requests cost money
 	}
 	shown, pages := paginate(v, rows)

@@ -9,6 +9,7 @@ import (
 	"github.com/dustin/go-humanize"
 
 	"tidewater/console/report"
+	"tidewater/console/widget"
 	"tidewater/security/auth"
 )
 
@@ -38,7 +39,7 @@ func formatMoney(amount float64, currency string) string {
 
 // costTiles estimates the monthly cost of storage, and that of requests if each broker goes on as
 // since its start.
-func costTiles(rs *report.Reports) []tile {
+func costTiles(rs *report.Reports) []widget.Tile {
 	var storage, requests float64
 	var currency string
 	var unpriced []int32
@@ -53,12 +54,12 @@ func costTiles(rs *report.Reports) []tile {
 	}
 	stored := formatBytes(int64(rs.Latest(report.BucketBytes)))
 	if currency == "" {
-		return []tile{newTile("Segments in the bucket", stored, "without tables and tail objects", nil),
-			newTile("Monthly cost", "–", "set bucket-prices-file for an estimate", nil)}
+		return []widget.Tile{widget.NewTile("Segments in the bucket", stored, "without tables and tail objects", nil),
+			widget.NewTile("Monthly cost", "–", "set bucket-prices-file for an estimate", nil)}
 	}
-	tiles := []tile{
-		newTile("Storage per month", formatMoney(storage, currency), "for "+stored+" of segments, without tables", nil),
-		newTile("Requests per month", formatMoney(requests, currency), "at the rate since the brokers started", nil),
+	tiles := []widget.Tile{
+		widget.NewTile("Storage per month", formatMoney(storage, currency), "for "+stored+" of segments, without tables", nil),
+		widget.NewTile("Requests per month", formatMoney(requests, currency), "at the rate since the brokers started", nil),
 	}
 	for i := 0; len(unpriced) > 0 && i < len(tiles); i++ {
 		tiles[i].Note = "without " + brokerNames(unpriced) + ": set the same bucket-prices-file"
@@ -67,7 +68,7 @@ func costTiles(rs *report.Reports) []tile {
 }
 
 // recoveryTiles say how much a restore would lose, and how far back it can go.
-func recoveryTiles(v *pageRequest, rs *report.Reports) []tile {
+func recoveryTiles(v *pageRequest, rs *report.Reports) []widget.Tile {
 	ctx, stop := context.WithTimeout(v.ctx, partTimeout)
 	defer stop()
 	window := v.cluster.RestoreWindow(ctx)
@@ -76,9 +77,9 @@ func recoveryTiles(v *pageRequest, rs *report.Reports) []tile {
 		note = "oldest point " + formatTime(window.Oldest)
 	}
 	// A sample of 0 comes right after an upload. The next record is at risk again.
-	return []tile{
-		newTile("A restore would lose", roughSeconds(max(rs.Latest(report.BucketLag), 0.5)), "of the records of tiered topics", nil),
-		newTile("Restore window", formatDuration(window.Length), note, nil),
+	return []widget.Tile{
+		widget.NewTile("A restore would lose", roughSeconds(max(rs.Latest(report.BucketLag), 0.5)), "of the records of tiered topics", nil),
+		widget.NewTile("Restore window", formatDuration(window.Length), note, nil),
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"tidewater/broker/cluster"
 	"tidewater/console/report"
 	"tidewater/console/watch"
+	"tidewater/console/widget"
 )
 
 // This file has the read replicas and the last drill, for the page Bucket and the overview.
@@ -144,10 +145,10 @@ func (w watchView) headline() string {
 }
 
 // charts returns the chart of the replicas' lag, or none if the broker watches no replica.
-func (w watchView) charts(rs *report.Reports) []chart {
+func (w watchView) charts(rs *report.Reports) []widget.Chart {
 	if len(w.Replicas) == 0 {
 		return nil
 	}
-	return []chart{newChart(rs, "Lag of read replicas", "behind the bucket, of those that answer",
-		"seconds", lineOf("Slowest replica", "accent", report.WatchedLag))}
+	return []widget.Chart{widget.NewChart(rs, "Lag of read replicas", "behind the bucket, of those that answer",
+		"seconds", widget.LineOf("Slowest replica", "accent", report.WatchedLag))}
 }

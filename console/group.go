@@ -10,107 +10,16 @@ import (
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/broker/admin"
 	"tidewater/broker/cluster"
+	"tidewater/console/members"
 	"tidewater/console/report"
+	"tidewater/console/widget"
 	"tidewater/internal/kafkaconfig"
 	"tidewater/internal/phrase"
 	"tidewater/security/auth"
 )
-
-// group is a group of any protocol.
-type group struct {
-	ID, Type, State string
-	Coordinator     int32
-	Members         []member
-	opaque          bool // some assignment was not decoded
-}
-
-type member struct {
-	ID, Client, Host string
-	Assigned         kadm.TopicsSet
-}
-
-// Partitions says which partitions a member reads, such as "orders 0, 1".
-func (m member) Partitions() string {
-	var parts []string
-	for _, t := range m.Assigned.Sorted() {
-		parts = append(parts, t.Topic+" "+listNodes(t.Partitions))
-	}
-	return phrase.Shorten(strings.Join(parts, "; "), 300)
-}
-
-// Members write their assignments themselves, and decoding can multiply their size. So these limit
-// the bytes that are decoded, of one member and of a group.
-const (
-	assignmentBytesMax  = 64 << 10
-	assignmentsBytesMax = 1 << 20
-)
-
-// describeClassic returns nil if there is no such group of the classic protocol.
-func describeClassic(ctx context.Context, client *kgo.Client, id string) (*group, error) {
-	// One group makes one shard. Unlike a plain response, it names the coordinator.
-	shards := client.RequestSharded(ctx, &kmsg.DescribeGroupsRequest{Groups: []string{id}})
-	if len(shards) == 0 {
-		return nil, nil
-	}
-	response, ok := shards[0].Resp.(*kmsg.DescribeGroupsResponse)
-	if shards[0].Err != nil || !ok || len(response.Groups) != 1 {
-		return nil, shards[0].Err
-	}
-	d := response.Groups[0]
-	if d.ErrorCode != 0 || d.State == "Dead" {
-		return nil, nil
-	}
-	g, decoded := &group{ID: id, Type: "classic", State: d.State, Coordinator: shards[0].Meta.NodeID}, 0
-	for _, m := range d.Members {
-		var a kmsg.ConsumerMemberAssignment
-		assigned := kadm.TopicsSet{}
-		decoded += len(m.MemberAssignment)
-		if d.ProtocolType == "consumer" && len(m.MemberAssignment) <= assignmentBytesMax && decoded <= assignmentsBytesMax &&
-			a.ReadFrom(m.MemberAssignment) == nil {
-			for _, t := range a.Topics {
-				assigned.Add(t.Topic, t.Partitions...)
-			}
-		} else {
-			g.opaque = true
-		}
-		g.Members = append(g.Members, member{m.MemberID, m.ClientID, m.ClientHost, assigned})
-	}
-	return g, nil
-}
-
-// describeGroup asks with the API of each protocol in turn. It returns nil if there is no such
-// group.
-func describeGroup(ctx context.Context, client *kgo.Client, id string) (*group, error) {
-	if g, err := describeClassic(ctx, client, id); g != nil || err != nil {
-		return g, err
-	}
-	adm := kadm.NewClient(client)
-	consumer, err := adm.DescribeConsumerGroups(ctx, id)
-	if err != nil {
-		return nil, err
-	}
-	if d, ok := consumer[id]; ok && d.Err == nil {
-		g := &group{ID: id, Type: "consumer", State: d.State, Coordinator: d.Coordinator.NodeID}
-		for _, m := range d.Members {
-			g.Members = append(g.Members, member{m.MemberID, m.ClientID, m.ClientHost, m.Assignment})
-		}
-		return g, nil
-	}
-	share, err := adm.DescribeShareGroups(ctx, id)
-	if d, ok := share[id]; ok && d.Err == nil {
-		g := &group{ID: id, Type: "share", State: d.GroupState, Coordinator: d.Coordinator.NodeID}
-		for _, m := range d.Members {
-			g.Members = append(g.Members, member{m.MemberID, m.ClientID, m.ClientHost, m.Assignment})
-		}
-		return g, nil
-	}
-	return nil, err
-}
 
 // offsetRow is a partition that a group reads. Committed is -1 if there is no offset, and Log is
 // nil if the leader has not answered.
@@ -120,8 +29,8 @@ type offsetRow struct {
 	Committed int64
 	Log       *report.Partition
 	Lag       lag
-	Reader    string  // the client id of the member
-	member    *member // nil if none reads the partition
+	Reader    string          // the client id of the member
+	member    *members.Member // nil if none reads the partition
 	Why       reason
 	// Target is the offset after a reset.
 	Target int64
@@ -129,7 +38,7 @@ type offsetRow struct {
 
 // groupOffsets returns the partitions in which a group has an offset or a member, by topic and
 // number. g may be nil.
-func (v *pageRequest) groupOffsets(g *group, committed kadm.OffsetResponses, topics map[string]report.Topic) (rows []*offsetRow) {
+func (v *pageRequest) groupOffsets(g *members.Group, committed kadm.OffsetResponses, topics map[string]report.Topic) (rows []*offsetRow) {
 	found := map[report.Position]*offsetRow{}
 	rowOf := func(topic string, n int32) *offsetRow {
 		key := report.Position{Topic: topic, Partition: n}
@@ -179,7 +88,7 @@ func groupPage(v *pageRequest) error {
 	rs := v.cluster.Reports.Ask(v.ctx, report.Request{Partitions: true, Group: id})
 	ctx, stop := context.WithTimeout(v.ctx, partTimeout)
 	defer stop()
-	g, describeErr := describeGroup(ctx, client, id)
+	g, describeErr := members.Describe(ctx, client, id)
 	var committed kadm.OffsetResponses
 	if g == nil || g.Type != "share" {
 		committed, err = kadm.NewClient(client).FetchOffsets(ctx, id)
@@ -254,18 +163,18 @@ func (v *pageRequest) withDeadLetters(h verdict, id string) (verdict, []finding)
 var partitionColours = []string{"accent", "memory", "table", "bucket", "faint"}
 
 // lagCharts returns the history of a group's lag: in total, and in some partitions.
-func lagCharts(v *pageRequest, id string, rows []*offsetRow, span report.Span) []chart {
+func lagCharts(v *pageRequest, id string, rows []*offsetRow, span report.Span) []widget.Chart {
 	request := report.Request{Series: []string{report.LagOf(id)}, Span: span}
-	var lines []line
+	var lines []widget.Line
 	for i, row := range rows {
 		series := report.PartitionLagOf(id, row.Topic, row.Partition)
 		request.Series, lines = append(request.Series, series), append(lines,
-			lineOf(fmt.Sprintf("%s %d", phrase.Shorten(row.Topic, 30), row.Partition), partitionColours[i], series))
+			widget.LineOf(fmt.Sprintf("%s %d", phrase.Shorten(row.Topic, 30), row.Partition), partitionColours[i], series))
 	}
 	rs := v.cluster.Reports.Ask(v.ctx, request)
-	charts := []chart{newChart(rs, "Lag", "records that wait", "records", lineOf("Lag", "accent", report.LagOf(id)))}
+	charts := []widget.Chart{widget.NewChart(rs, "Lag", "records that wait", "records", widget.LineOf("Lag", "accent", report.LagOf(id)))}
 	if len(lines) > 0 {
-		charts = append(charts, newChart(rs, "Lag by partition", "those with the highest lag now", "records", lines...))
+		charts = append(charts, widget.NewChart(rs, "Lag by partition", "those with the highest lag now", "records", lines...))
 	}
 	return charts
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tidewater/broker/kafka"
+	"tidewater/console/members"
 	"tidewater/console/report"
 	"tidewater/internal/phrase"
 )
@@ -33,7 +34,7 @@ func partitionName(topic string, n int32) string { return fmt.Sprintf("partition
 
 // lagInputs is what is known about a group in one partition.
 type lagInputs struct {
-	group *group // nil if the console cannot describe its protocol
+	group *members.Group // nil if the console cannot describe its protocol
 	row   *offsetRow
 	// reading is the zero value if the coordinator does not follow the partition.
 	reading   report.GroupProgress
@@ -43,7 +44,7 @@ type lagInputs struct {
 	partitions int
 }
 
-func lagInputsOf(g *group, row *offsetRow, partitions int, rs *report.Reports, topic report.Topic) lagInputs {
+func lagInputsOf(g *members.Group, row *offsetRow, partitions int, rs *report.Reports, topic report.Topic) lagInputs {
 	f := lagInputs{group: g, row: row, partitions: partitions, hot: row.Log != nil && isHot(row.Log, topic)}
 	if r := rs.Reading(row.Topic, row.Partition); r != nil {
 		if f.reading = *r; r.Committed != row.Committed {
@@ -116,7 +117,7 @@ func (f lagInputs) reason() reason {
 
 // assignmentsKnown is false for groups whose assignments the console cannot decode.
 func (f lagInputs) assignmentsKnown() bool {
-	return f.group != nil && !f.group.opaque
+	return f.group != nil && !f.group.Opaque
 }
 
 // speedUp says how a group can read a partition faster.
@@ -135,7 +136,7 @@ func sentenceStart(text string) string { return strings.TrimSuffix(sentence(text
 // groupVerdict says whether a group keeps up, and if not, where and why. rows have the highest lag
 // first. measured is the lag that its coordinator has measured, and err why the coordinator has not
 // answered.
-func groupVerdict(g *group, rows []*offsetRow, total *lag, measured float64, err error) verdict {
+func groupVerdict(g *members.Group, rows []*offsetRow, total *lag, measured float64, err error) verdict {
 	switch {
 	case err != nil:
 		return verdict{Tone: "bad", Headline: "The group's coordinator does not answer.", Detail: explain(err).text,

@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"tidewater/console/members"
 	"tidewater/console/report"
 	"tidewater/internal/phrase"
 	"tidewater/security/auth"
@@ -49,7 +50,7 @@ func resetPage(v *pageRequest) error {
 		return err
 	}
 	adm := kadm.NewClient(client)
-	g, err := describeGroup(v.ctx, client, id)
+	g, err := members.Describe(v.ctx, client, id)
 	if err != nil {
 		return err
 	}

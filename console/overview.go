@@ -9,6 +9,7 @@ import (
 
 	"tidewater/broker/admin"
 	"tidewater/console/report"
+	"tidewater/console/widget"
 	"tidewater/security/auth"
 )
 
@@ -22,13 +23,13 @@ type overview struct {
 	// Health, Findings, Tiles and Charts need the right to describe the cluster.
 	Health   *verdict
 	Findings []finding
-	Tiles    []tile
-	Charts   []chart
+	Tiles    []widget.Tile
+	Charts   []widget.Chart
 	Spans    []link
 
 	Missing string
 	Total   report.Topic
-	Where   bar
+	Where   widget.Bar
 	Topics  []topicRow
 	Groups  *groupList
 	Tables  []*tableRow
@@ -135,22 +136,22 @@ func clusterVerdict(s *admin.ClusterStatus, findings int) *verdict {
 
 func seconds(s float64) string { return formatDuration(time.Duration(s * float64(time.Second))) }
 
-func overviewTiles(c *Cluster, rs *report.Reports) []tile {
+func overviewTiles(c *Cluster, rs *report.Reports) []widget.Tile {
 	perSecond := func(series string) string { return formatBytes(int64(rs.Latest(series))) + "/s" }
-	ack := newTile("Time to ack, p99", "–", "no writes at the moment", rs.Series(report.AckP99))
+	ack := widget.NewTile("Time to ack, p99", "–", "no writes at the moment", rs.Series(report.AckP99))
 	if p99 := rs.Latest(report.AckP99); p99 > 0 {
-		ack = newTile(ack.Label, seconds(p99), "p50 "+seconds(rs.Latest(report.AckMedian)), rs.Series(report.AckP99))
+		ack = widget.NewTile(ack.Label, seconds(p99), "p50 "+seconds(rs.Latest(report.AckMedian)), rs.Series(report.AckP99))
 	}
-	last := newTile("On local disks", formatBytes(int64(rs.Latest(report.DiskBytes))), "this cluster has no bucket", rs.Series(report.DiskBytes))
+	last := widget.NewTile("On local disks", formatBytes(int64(rs.Latest(report.DiskBytes))), "this cluster has no bucket", rs.Series(report.DiskBytes))
 	switch {
 	case c.ReadReplica:
-		last = newTile("Behind the source", seconds(rs.Latest(report.ReplicaLag)), "this cluster is a read replica", rs.Series(report.ReplicaLag))
+		last = widget.NewTile("Behind the source", seconds(rs.Latest(report.ReplicaLag)), "this cluster is a read replica", rs.Series(report.ReplicaLag))
 	case c.Bucket != nil:
-		last = newTile("Behind in the bucket", roughSeconds(rs.Latest(report.BucketLag)), "for tiered topics", rs.Series(report.BucketLag))
+		last = widget.NewTile("Behind in the bucket", roughSeconds(rs.Latest(report.BucketLag)), "for tiered topics", rs.Series(report.BucketLag))
 	}
-	return []tile{
-		newTile("Written", perSecond(report.Written), formatRate(rs.Latest(report.Records)), rs.Series(report.Written)),
-		newTile("Read", perSecond(report.Read), "by all consumers", rs.Series(report.Read)),
+	return []widget.Tile{
+		widget.NewTile("Written", perSecond(report.Written), formatRate(rs.Latest(report.Records)), rs.Series(report.Written)),
+		widget.NewTile("Read", perSecond(report.Read), "by all consumers", rs.Series(report.Read)),
 		ack, last,
 	}
 }
@@ -164,12 +165,14 @@ func roughSeconds(s float64) string {
 	return seconds(s)
 }
 
-func overviewCharts(c *Cluster, rs *report.Reports) []chart {
-	charts := []chart{
-		newChart(rs, "Throughput", "", "bytes/s", lineOf("Written", "accent", report.Written), lineOf("Read", "faint", report.Read)),
-		newChart(rs, "Time to ack", "on the slowest broker", "seconds", lineOf("p99", "accent", report.AckP99), lineOf("p50", "faint", report.AckMedian)),
+func overviewCharts(c *Cluster, rs *report.Reports) []widget.Chart {
+	charts := []widget.Chart{
+		widget.NewChart(rs, "Throughput", "", "bytes/s", widget.LineOf("Written", "accent", report.Written), widget.LineOf("Read", "faint", report.Read)),
+		widget.NewChart(rs, "Time to ack", "on the slowest broker", "seconds",
+			widget.LineOf("p99", "accent", report.AckP99), widget.LineOf("p50", "faint", report.AckMedian)),
 		storedChart(rs),
-		newChart(rs, "Lag", "records that wait", "records", lineOf("Groups", "accent", report.GroupLag), lineOf("Tables", "table", report.TableLag)),
+		widget.NewChart(rs, "Lag", "records that wait", "records",
+			widget.LineOf("Groups", "accent", report.GroupLag), widget.LineOf("Tables", "table", report.TableLag)),
 	}
 	if c.ReadReplica {
 		charts = append(charts, sourceLagChart(rs))
@@ -178,10 +181,11 @@ func overviewCharts(c *Cluster, rs *report.Reports) []chart {
 }
 
 // sourceLagChart is for a read replica.
-func sourceLagChart(rs *report.Reports) chart {
-	return newChart(rs, "Behind the source", "in the slowest partition", "seconds", lineOf("Behind", "bucket", report.ReplicaLag))
+func sourceLagChart(rs *report.Reports) widget.Chart {
+	return widget.NewChart(rs, "Behind the source", "in the slowest partition", "seconds", widget.LineOf("Behind", "bucket", report.ReplicaLag))
 }
 
-func storedChart(rs *report.Reports) chart {
-	return newChart(rs, "Stored", "", "bytes", lineOf("Bucket", "bucket", report.BucketBytes), lineOf("Local disks", "disk", report.DiskBytes))
+func storedChart(rs *report.Reports) widget.Chart {
+	return widget.NewChart(rs, "Stored", "", "bytes",
+		widget.LineOf("Bucket", "bucket", report.BucketBytes), widget.LineOf("Local disks", "disk", report.DiskBytes))
 }

@@ -1,10 +1,8 @@
 package console
 
 import (
-	"encoding/json"
 	"fmt"
 	"maps"
-	"math"
 	"net/url"
 	"slices"
 	"strconv"
@@ -12,6 +10,7 @@ import (
 	"time"
 
 	"tidewater/console/report"
+	"tidewater/console/widget"
 )
 
 // This file has the data of the parts in templates/parts.html.
@@ -37,110 +36,11 @@ func listNodes(nodes []int32) string {
 	return strings.ReplaceAll(strings.Trim(fmt.Sprint(nodes), "[]"), " ", ", ")
 }
 
-// bar is a horizontal bar of coloured pieces, with a text for those who cannot see it.
-type bar struct {
-	Label  string
-	Pieces []barSegment
-}
-
-// barSegment is a part of a bar. X and Width are percentages.
-type barSegment struct {
-	Class    string
-	X, Width float64
-}
-
-// barValue is an amount that gets a piece.
-type barValue struct {
-	class  string
-	amount int64
-}
-
-// barSegmentMin is the smallest width of a piece, so that a small amount stays visible.
-const barSegmentMin = 1.0
-
-// newBar returns a bar whose whole width stands for total.
-func newBar(label string, total int64, shares ...barValue) bar {
-	b, x := bar{Label: label}, 0.0
-	for _, s := range shares {
-		if s.amount > 0 && total > 0 {
-			width := max(100*float64(s.amount)/float64(total), barSegmentMin)
-			b.Pieces = append(b.Pieces, barSegment{s.class, x, width})
-			x += width
-		}
-	}
-	for i := range b.Pieces {
-		p, scale := &b.Pieces[i], 100/max(x, 100)
-		p.X, p.Width = math.Round(p.X*scale*100)/100, math.Round(p.Width*scale*100)/100
-	}
-	return b
-}
-
 // bytesBar shows where the bytes of a topic, or of several, lie.
-func bytesBar(t report.Topic) bar {
+func bytesBar(t report.Topic) widget.Bar {
 	label := fmt.Sprintf("%s in the bucket, %s on local disks, %s in memory", formatBytes(t.BucketBytes), formatBytes(t.DiskBytes), formatBytes(t.MemoryBytes))
-	return newBar(label, t.BucketBytes+t.DiskBytes+t.MemoryBytes, barValue{"bucket", t.BucketBytes}, barValue{"disk", t.DiskBytes},
-		barValue{"memory", t.MemoryBytes})
-}
-
-// tile is one number with its unit. Line and Area are the paths of its sparkline, if it has one.
-type tile struct {
-	Label, Value, Unit, Note string
-	Line, Area               string
-}
-
-// newTile returns a tile. value is a number, and may have a unit after a space.
-func newTile(label, value, note string, history []float64) tile {
-	t := tile{Label: label, Note: note}
-	t.Value, t.Unit, _ = strings.Cut(value, " ")
-	// The sparkline begins at the first value, so that a young broker fills it, too.
-	first := slices.IndexFunc(history, func(v float64) bool { return v != report.Gap })
-	if first < 0 || first == len(history)-1 {
-		return t
-	}
-	history = history[first:]
-	const width, bottom, height = 240.0, 36.0, 32.0
-	top := max(slices.Max(history), 1e-9)
-	var points []string
-	for i, v := range history {
-		points = append(points, fmt.Sprintf("%.0f %.0f", width*float64(i)/float64(len(history)-1), bottom-height*max(v, 0)/top))
-	}
-	t.Line = "M" + strings.Join(points, "L")
-	t.Area = t.Line + "V38H0Z"
-	return t
-}
-
-// chart is drawn by static/charts.js from Data, which is JSON.
-type chart struct {
-	Title, Note, Data string
-}
-
-// line is a series in a chart. Colour is a variable of style.css.
-type line struct {
-	Label  string     `json:"label"`
-	Colour string     `json:"colour"`
-	Values []*float64 `json:"values"`
-	series string
-}
-
-func lineOf(label, colour, series string) line {
-	return line{Label: label, Colour: colour, series: series}
-}
-
-// newChart returns a chart. unit is "bytes", "bytes/s", "seconds", "records" or "records/s".
-func newChart(rs *report.Reports, title, note, unit string, lines ...line) chart {
-	for i := range lines {
-		for _, v := range rs.Series(lines[i].series) {
-			var value *float64
-			if v != report.Gap {
-				v, _ = strconv.ParseFloat(strconv.FormatFloat(v, 'g', 4, 64), 64) // four digits keep the page small
-				value = &v
-			}
-			lines[i].Values = append(lines[i].Values, value)
-		}
-	}
-	first, step := rs.Axis()
-	data, _ := json.Marshal(map[string]any{"first": first, "step": step, "unit": unit, "lines": lines}) // all values are finite
-	return chart{Title: title, Note: note, Data: string(data)}
+	return widget.NewBar(label, t.BucketBytes+t.DiskBytes+t.MemoryBytes, widget.Of("bucket", t.BucketBytes), widget.Of("disk", t.DiskBytes),
+		widget.Of("memory", t.MemoryBytes))
 }
 
 // withCharts adds what a page with charts needs.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"tidewater/broker/admin"
+	"tidewater/console/members"
 	"tidewater/console/report"
 )
 
@@ -29,7 +30,7 @@ func TestReasonsOfALag(t *testing.T) {
 		"more members do not help":                                  func(f *lagInputs) { f.hot = true },
 		"it needs 9.6 s":                                            func(f *lagInputs) { f.reading.Read = 300 },
 	} {
-		g := &group{State: "Stable", Members: []member{{Client: "app"}}}
+		g := &members.Group{State: "Stable", Members: []members.Member{{Client: "app"}}}
 		row := &offsetRow{Topic: "t", Partition: 2, Committed: 40, Log: &report.Partition{End: 1000},
 			Lag: lag{Records: 960, Behind: tag{Tone: "warn"}}, Reader: "app", member: &g.Members[0]}
 		f := lagInputs{group: g, row: row, partitions: 3, reading: report.GroupProgress{Read: 20, Written: 200, Window: time.Minute}}

@@ -18,11 +18,11 @@ import (
 	"tidewater/console/advice"
 	"tidewater/console/preview"
 	"tidewater/console/report"
+	"tidewater/console/widget"
 	"tidewater/iceberg/deviation"
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/sql"
 	"tidewater/internal/limit/fair"
-	"tidewater/internal/phrase"
 	"tidewater/internal/topicconfig"
 	"tidewater/security/auth"
 )
@@ -34,8 +34,6 @@ const (
 	freshenWait = 5 * time.Second
 	// snapshotsShown is how many snapshots a table's page lists.
 	snapshotsShown = 8
-	// columnsMax limits the columns that it lists.
-	columnsMax = 500
 	// detachedShown limits the detached tables in the list.
 	detachedShown = 100
 )
@@ -171,10 +169,6 @@ func (v *pageRequest) detachedTables() map[string]any {
 	return map[string]any{"Rows": all[:min(len(all), detachedShown)], "More": len(all) > detachedShown, "Failed": err != nil}
 }
 
-type column struct {
-	Name, Type, Note string
-}
-
 type snapshotRow struct {
 	ID                     int64
 	At                     time.Time
@@ -246,27 +240,27 @@ func tablePage(v *pageRequest) error {
 		return err
 	}
 	if row.Dead = 0; dead != nil {
-		row.Dead = totalOfTable(dead, "total-records")
+		row.Dead = preview.Total(dead, "total-records")
 	}
 	tone, headline := row.health()
 	query := "A query"
 	if row.Elsewhere != nil {
 		query = "A query through this cluster"
 	}
-	files, size := totalOfTable(table, "total-data-files"), totalOfTable(table, "total-files-size")
+	files, size := preview.Total(table, "total-data-files"), preview.Total(table, "total-files-size")
 	data := map[string]any{
-		"Topic": t.Name, "Name": row.Name, "Location": table.Metadata.Location(), "Columns": columnsOf(table), "Versions": len(table.Metadata.Schemas()),
+		"Topic": t.Name, "Name": row.Name, "Location": table.Metadata.Location(), "Columns": preview.Columns(table), "Versions": len(table.Metadata.Schemas()),
 		"Form": newQueryForm(t.Name, table), "Snapshots": snapshotsOf(table, snapshotsShown),
 		"SnapshotCount": len(table.Metadata.Snapshots()), "Preview": previewOf(v.ctx, table),
-		"RowsCommand": rowsCommand(table), "Elsewhere": row.Elsewhere, "Deviations": deviation.Of(table.Metadata),
+		"RowsCommand": preview.RowsCommand(table), "Elsewhere": row.Elsewhere, "Deviations": deviation.Of(table.Metadata),
 		"Health": verdict{Tone: tone, Headline: headline,
 			Detail: fmt.Sprintf("Records that wait: %s. %s commits them at once. Without one, they wait up to %s.",
 				row.waiting(), query, formatDuration(settings.TargetLag))},
-		"Tiles": []tile{
+		"Tiles": []widget.Tile{
 			rowsTile(v.ctx, table, settings),
-			newTile("Size", formatBytes(size), "as Parquet in the bucket", nil),
-			newTile("Data files", formatCount(files), formatBytes(size/max(files, 1))+" on average", nil),
-			newTile("Snapshots", formatCount(int64(len(table.Metadata.Snapshots()))), "for time travel", nil),
+			widget.NewTile("Size", formatBytes(size), "as Parquet in the bucket", nil),
+			widget.NewTile("Data files", formatCount(files), formatBytes(size/max(files, 1))+" on average", nil),
+			widget.NewTile("Snapshots", formatCount(int64(len(table.Metadata.Snapshots()))), "for time travel", nil),
 		},
 	}
 	if row.Dead > 0 {
@@ -278,85 +272,30 @@ func tablePage(v *pageRequest) error {
 }
 
 func previewOf(ctx context.Context, t *scan.Table) *preview.Preview {
-	return preview.Of(ctx, t, totalOfTable(t, "total-data-files"), queryLimits)
+	return preview.Of(ctx, t, preview.Total(t, "total-data-files"), queryLimits)
 }
 
 // countTimeout limits the count of a table's rows for its page, and the search for detached tables.
 const countTimeout = 2 * time.Second
 
 // rowsTile counts the rows of a table.
-func rowsTile(ctx context.Context, t *scan.Table, settings topicconfig.Iceberg) tile {
-	rows, mode := totalOfTable(t, "total-records"), "in mode "+string(settings.Mode)
+func rowsTile(ctx context.Context, t *scan.Table, settings topicconfig.Iceberg) widget.Tile {
+	rows, mode := preview.Total(t, "total-records"), "in mode "+string(settings.Mode)
 	if settings.UpsertName() == "" {
-		return newTile("Rows", formatCount(rows), mode, nil)
+		return widget.NewTile("Rows", formatCount(rows), mode, nil)
 	}
 	// An engine that rewrites data files may leave their delete files. The summary still counts these.
 	note := "one per key, " + mode
-	if deleted := totalOfTable(t, "total-position-deletes"); deleted > 0 {
-		if live, err := countRows(ctx, t); err == nil {
+	if deleted := preview.Total(t, "total-position-deletes"); deleted > 0 {
+		ctx, cancel := context.WithTimeout(ctx, countTimeout)
+		defer cancel()
+		if live, err := preview.CountRows(ctx, t, queryLimits); err == nil {
 			rows = live
 		} else {
 			rows, note = max(rows-deleted, 0), "or more; "+note
 		}
 	}
-	return newTile("Rows", formatCount(rows), note, nil)
-}
-
-// countRows reads the manifests and delete files of a table, within the limits of a query.
-func countRows(ctx context.Context, t *scan.Table) (int64, error) {
-	ctx, cancel := context.WithTimeout(ctx, countTimeout)
-	defer cancel()
-	q, err := sql.Parse("SELECT count(*) FROM t")
-	if err != nil {
-		return 0, err
-	}
-	r, err := q.Run(ctx, t, nil, queryLimits)
-	if err != nil {
-		return 0, err
-	}
-	return strconv.ParseInt(*r.Rows[0][0], 10, 64)
-}
-
-// rowsCommand returns a command line that prints some rows of a table.
-func rowsCommand(t *scan.Table) string {
-	var names []string
-	for _, name := range append(slices.Clone(t.Ident.Namespace), t.Ident.Name) {
-		names = append(names, sql.Quote(name))
-	}
-	return "tidewater sql 'select * from " + strings.ReplaceAll(strings.Join(names, "."), "'", `'\''`) + " limit 10'"
-}
-
-// totalOfTable returns a number of the current snapshot's summary, 0 if there is none.
-func totalOfTable(t *scan.Table, key string) int64 {
-	s := t.Metadata.CurrentSnapshot()
-	if s == nil || s.Summary == nil {
-		return 0
-	}
-	n, _ := strconv.ParseInt(s.Summary.Properties[key], 10, 64)
-	return n
-}
-
-// columnsOf returns the current columns, each with its last change.
-func columnsOf(t *scan.Table) (columns []column) {
-	versions, fields := t.Metadata.Schemas(), t.Metadata.CurrentSchema().Fields()
-	for _, f := range fields[:min(len(fields), columnsMax)] {
-		c := column{Name: f.Name, Type: phrase.Shorten(f.Type.String(), 200)}
-		if strings.HasPrefix(f.Name, "kafka_") {
-			c.Type, c.Note = f.Type.Type(), "from the record"
-		}
-		for i := len(versions) - 2; i >= 0 && c.Note == ""; i-- {
-			switch old, ok := versions[i].FindFieldByID(f.ID); {
-			case !ok:
-				c.Note = fmt.Sprintf("added in version %d", i+2)
-			case old.Name != f.Name:
-				c.Note = fmt.Sprintf("was %s until version %d", old.Name, i+1)
-			case !old.Type.Equals(f.Type):
-				c.Note = fmt.Sprintf("was %s until version %d", phrase.Shorten(old.Type.String(), 60), i+1)
-			}
-		}
-		columns = append(columns, c)
-	}
-	return columns
+	return widget.NewTile("Rows", formatCount(rows), note, nil)
 }
 
 // snapshotsOf returns the current snapshot and its newest ancestors, at most limit in all.

@@ -10,6 +10,7 @@ import (
 
 	"tidewater/catalog"
 	"tidewater/catalog/tablefs"
+	"tidewater/console/preview"
 	"tidewater/iceberg/commit"
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/mode"
@@ -61,7 +62,7 @@ func TestRowsAreCountedAfterAnEnginesRewrite(t *testing.T) {
 	}))
 	table, err = scan.Open(ctx, engine.Catalog, engine.FS, engine.Table)
 	must(err)
-	if deletes := totalOfTable(table, "total-position-deletes"); deletes != 1 {
+	if deletes := preview.Total(table, "total-position-deletes"); deletes != 1 {
 		t.Fatalf("the summary has %d deleted rows, so the test shows nothing", deletes)
 	}
 	if got := rowsTile(ctx, table, topicconfig.Iceberg{Upsert: topicconfig.UpsertKey}); got.Value != "2" {

@@ -8,6 +8,7 @@ import (
 
 	"tidewater/broker/admin"
 	"tidewater/console/report"
+	"tidewater/console/widget"
 	"tidewater/internal/topicconfig"
 	"tidewater/security/auth"
 )
@@ -21,7 +22,7 @@ type topicRow struct {
 	Kinds                string
 	Partitions, Replicas int
 	Health               tag
-	Where                bar
+	Where                widget.Bar
 }
 
 // topicRows returns the topics that the visitor may describe, by name.
@@ -120,7 +121,7 @@ type partitionRow struct {
 	Health tag
 	Why    reason
 	Log    *report.Partition
-	Bars   []bar
+	Bars   []widget.Bar
 }
 
 func partitionsPage(v *pageRequest) error {
@@ -153,21 +154,21 @@ func partitionsPage(v *pageRequest) error {
 	p.Data = map[string]any{
 		"Health": partitionsVerdict(rows), "Rows": shown, "Pager": pages, "Missing": missingNote(rs),
 		"Spans": spans, "Tiered": settings.Tiered, "Table": settings.Iceberg.On(),
-		"Tiles": []tile{
-			newTile("Written", formatRate(topic.Rate), "to "+plural(int64(len(statuses)), "partition"), nil),
-			newTile("Offsets", formatCount(topic.Offsets), kept, nil),
-			newTile("On local disks", formatBytes(topic.DiskBytes), "with "+plural(int64(t.ReplicationFactor()), "replica"), nil),
-			newTile("In the bucket", formatBytes(topic.BucketBytes),
+		"Tiles": []widget.Tile{
+			widget.NewTile("Written", formatRate(topic.Rate), "to "+plural(int64(len(statuses)), "partition"), nil),
+			widget.NewTile("Offsets", formatCount(topic.Offsets), kept, nil),
+			widget.NewTile("On local disks", formatBytes(topic.DiskBytes), "with "+plural(int64(t.ReplicationFactor()), "replica"), nil),
+			widget.NewTile("In the bucket", formatBytes(topic.BucketBytes),
 				map[bool]string{true: "in sealed segments", false: "the topic is not tiered"}[settings.Tiered], nil),
 		},
-		"Chart": newChart(rs, "Written", "", "records/s", lineOf("Written", "accent", series)),
+		"Chart": widget.NewChart(rs, "Written", "", "records/s", widget.LineOf("Written", "accent", series)),
 	}
 	return v.render("partitions", p.withCharts())
 }
 
 // partitionBars returns a bar that shows from where each offset of a partition is read, and one
 // for each copy: in the bucket, and in the table.
-func partitionBars(p *report.Partition, s *topicconfig.Settings) []bar {
+func partitionBars(p *report.Partition, s *topicconfig.Settings) []widget.Bar {
 	if p == nil {
 		return nil
 	}
@@ -176,12 +177,12 @@ func partitionBars(p *report.Partition, s *topicconfig.Settings) []bar {
 	local := min(within(p.LocalStart), memory)
 	label := fmt.Sprintf("%s offsets are read from the bucket, %s from local disk, %s from memory",
 		formatCount(local), formatCount(memory-local), formatCount(total-memory))
-	bars := []bar{newBar(label, total, barValue{"bucket", local}, barValue{"disk", memory - local}, barValue{"memory", total - memory})}
+	bars := []widget.Bar{widget.NewBar(label, total, widget.Of("bucket", local), widget.Of("disk", memory-local), widget.Of("memory", total-memory))}
 	if n := within(p.BucketEnd); s.Tiered {
-		bars = append(bars, newBar(formatCount(n)+" offsets are in the bucket", total, barValue{"bucket", n}))
+		bars = append(bars, widget.NewBar(formatCount(n)+" offsets are in the bucket", total, widget.Of("bucket", n)))
 	}
 	if n := within(p.TableEnd); s.Iceberg.On() {
-		bars = append(bars, newBar(formatCount(n)+" offsets are in the table", total, barValue{"rows", n}))
+		bars = append(bars, widget.NewBar(formatCount(n)+" offsets are in the table", total, widget.Of("rows", n)))
 	}
 	return bars
 }

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+
+	"tidewater/console/members"
 )
 
 type transactionRow struct {
@@ -60,7 +62,7 @@ func transactionsPage(v *pageRequest) error {
 	}
 	for _, t := range shown {
 		d := described[t.TxnID]
-		t.Timeout, t.Partitions = time.Duration(d.TimeoutMillis)*time.Millisecond, member{Assigned: d.Topics}.Partitions()
+		t.Timeout, t.Partitions = time.Duration(d.TimeoutMillis)*time.Millisecond, members.Member{Assigned: d.Topics}.Partitions()
 		if t.Open && d.StartTimestamp > 0 {
 			t.Age = max(time.Since(time.UnixMilli(d.StartTimestamp)), 0)
 		}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tidewater/catalog"
+	"tidewater/console/preview"
 	"tidewater/internal/phrase"
 	"tidewater/security/auth"
 )
@@ -76,9 +77,9 @@ func viewPage(v *pageRequest) error {
 	for _, r := range version.Representations[:min(len(version.Representations), dialectsShown)] {
 		texts = append(texts, viewSQL{phrase.Shorten(r.Dialect, 60), phrase.Shorten(r.Sql, sqlShownMax)})
 	}
-	var columns []column
-	for _, f := range fields[:min(len(fields), columnsMax)] {
-		columns = append(columns, column{Name: phrase.Shorten(f.Name, 200), Type: phrase.Shorten(f.Type.String(), 200)})
+	var columns []preview.Column
+	for _, f := range fields[:min(len(fields), preview.ListedMax)] {
+		columns = append(columns, preview.Column{Name: phrase.Shorten(f.Name, 200), Type: phrase.Shorten(f.Type.String(), 200)})
 	}
 	return v.render("view", page{Title: ident.String(), Section: "/tables", Parent: &link{Text: "Views", URL: "/tables/views"}, Data: map[string]any{
 		"Version": version.VersionID, "At": time.UnixMilli(version.TimestampMS), "SQL": texts, "Columns": columns,

@@ -19,7 +19,7 @@ import (
 	"tidewater/broker/replicas/datadir"
 	"tidewater/broker/tables"
 	"tidewater/broker/topics"
-	"tidewater/console"
+	consolesettings "tidewater/console/settings"
 	"tidewater/iceberg/worker"
 	"tidewater/internal/disk"
 	"tidewater/internal/kafkaconfig"
@@ -39,7 +39,7 @@ type (
 	ClientSettings    = access.Settings
 	AuditSettings     = auditlog.Settings
 	AdminSettings     = admin.Settings
-	ConsoleSettings   = console.Settings
+	ConsoleSettings   = consolesettings.Settings
 	BucketSettings    = bucket.Settings
 	CatalogSettings   = tables.Settings
 	RegistrySettings  = registry.Settings

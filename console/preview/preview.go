@@ -1,4 +1,5 @@
-// Package preview reads a few rows of a table for its page in the console. It keeps no state.
+// Package preview reads the columns, the totals and a few rows of a table for the console. It
+// keeps no state.
 package preview
 
 import (

@@ -1,4 +1,4 @@
-// Draws each element with data-chart (see newChart in parts.go) with uPlot.
+// Draws each element with data-chart (see package widget) with uPlot.
 "use strict";
 (() => {
   const short = (x) => Number(x.toPrecision(3)).toLocaleString("en-US", { maximumFractionDigits: 3 });

@@ -1,4 +1,6 @@
-package console
+// Package settings has the settings of the console: their defaults, flags and checks. It keeps no
+// state.
+package settings
 
 import (
 	"fmt"
@@ -11,6 +13,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"tidewater/broker/access"
+	"tidewater/console"
 	"tidewater/console/connect"
 	"tidewater/console/oidc"
 	"tidewater/console/watch"
@@ -92,7 +95,7 @@ func (s *Settings) Validate() error {
 		f.When(err != nil || !access.IsSecureURL(s.ConsoleURL) || s.BrowserURL() != u.Scheme+"://"+u.Host+u.EscapedPath(),
 			"console-url: %q: want https://HOST, https://HOST:PORT or https://HOST/PATH; http:// is only for loopback addresses", s.ConsoleURL)
 		if err == nil {
-			f.Of("console-url", CheckPath(u.EscapedPath()))
+			f.Of("console-url", console.CheckPath(u.EscapedPath()))
 		}
 	}
 	s.validateOIDC(&f)
@@ -130,7 +133,7 @@ func (s *Settings) OIDCClient(log *slog.Logger) *oidc.Client {
 	}
 	return oidc.New(oidc.Config{
 		Issuer: strings.TrimSuffix(o.Issuer, access.DiscoveryPath), ClientID: o.ClientID, Secret: o.secret, Scopes: o.Scopes,
-		RedirectURL: s.BrowserURL() + CallbackPath, Claim: o.Claim, GroupsClaim: o.GroupsClaim, Now: time.Now,
+		RedirectURL: s.BrowserURL() + console.CallbackPath, Claim: o.Claim, GroupsClaim: o.GroupsClaim, Now: time.Now,
 		NewProvider: func(rules auth.TokenRules) *access.Provider {
 			return access.NewProvider("console-oidc-issuer", rules, log)
 		},
