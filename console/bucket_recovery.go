@@ -54,11 +54,11 @@ func costTiles(rs *report.Reports) []widget.Tile {
 	}
 	stored := formatBytes(int64(rs.Latest(report.BucketBytes)))
 	if currency == "" {
-		return []widget.Tile{widget.NewTile("Segments in the bucket", stored, "without tables and tail objects", nil),
+		return []widget.Tile{widget.NewTile("Records in the bucket", stored, "without tables", nil),
 			widget.NewTile("Monthly cost", "–", "set bucket-prices-file for an estimate", nil)}
 	}
 	tiles := []widget.Tile{
-		widget.NewTile("Storage per month", formatMoney(storage, currency), "for "+stored+" of segments, without tables", nil),
+		widget.NewTile("Storage per month", formatMoney(storage, currency), "for "+stored+" of records, without tables", nil),
 		widget.NewTile("Requests per month", formatMoney(requests, currency), "at the rate since the brokers started", nil),
 	}
 	for i := 0; len(unpriced) > 0 && i < len(tiles); i++ {

@@ -36,8 +36,8 @@ type offsetRow struct {
 	Target int64
 }
 
-// groupOffsets returns the partitions in which a group has an offset or a member, by topic and
-// number. g may be nil.
+// groupOffsets returns the partitions of the topics in which a group has an offset or a member, by
+// topic and number. g may be nil.
 func (v *pageRequest) groupOffsets(g *members.Group, committed kadm.OffsetResponses, topics map[string]report.Topic) (rows []*offsetRow) {
 	found := map[report.Position]*offsetRow{}
 	rowOf := func(topic string, n int32) *offsetRow {
@@ -51,13 +51,10 @@ func (v *pageRequest) groupOffsets(g *members.Group, committed kadm.OffsetRespon
 		}
 		return found[key]
 	}
-	committed.Each(func(o kadm.OffsetResponse) {
-		if o.Err == nil && o.At >= 0 {
-			row := rowOf(o.Topic, o.Partition)
-			row.Committed = o.At
-			row.Lag.add(row.Log, o.At)
-		}
-	})
+	read := map[string]bool{}
+	for topic := range committed {
+		read[topic] = true
+	}
 	if g != nil {
 		for i := range g.Members {
 			m := &g.Members[i]
@@ -65,9 +62,20 @@ func (v *pageRequest) groupOffsets(g *members.Group, committed kadm.OffsetRespon
 				if topics[topic].Led[n] != nil || committed[topic][n].Topic != "" {
 					row := rowOf(topic, n)
 					row.Reader, row.member = cmp.Or(m.Client, m.ID), m
+					read[topic] = true
 				}
 			})
 		}
+	}
+	if g != nil && g.Type == "share" {
+		clear(read) // it commits no offsets
+	}
+	for topic := range read { // sorted below
+		v.eachPosition(topic, committed[topic], func(n int32, next int64) {
+			row := rowOf(topic, n)
+			row.Committed = next
+			row.Lag.add(row.Log, next)
+		})
 	}
 	slices.SortFunc(rows, func(a, b *offsetRow) int {
 		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
@@ -79,6 +87,9 @@ func groupPage(v *pageRequest) error {
 	id := v.r.URL.Query().Get("id")
 	if err := v.need(auth.Describe, auth.Group, id); err != nil {
 		return err
+	}
+	if name, ok := strings.CutPrefix(id, auth.TransformPrefix); ok && strings.Contains(name, ".") {
+		return v.redirect(transformURL(name[:strings.LastIndex(name, ".")])) // the id ends with the transform's run
 	}
 	client, err := v.client()
 	if err != nil {
@@ -103,7 +114,7 @@ func groupPage(v *pageRequest) error {
 	total := new(lag)
 	lags := []*lag{total}
 	for _, row := range rows {
-		if row.Committed >= 0 {
+		if row.Lag != (lag{}) {
 			total.add(row.Log, row.Committed)
 		}
 	}

@@ -40,7 +40,7 @@ type lagInputs struct {
 	reading   report.GroupProgress
 	throttled bool // the partition's leader delays the member that reads it
 	hot       bool // the partition gets far more records than the others of its topic
-	// partitions counts those in which the group has an offset or a member.
+	// partitions counts those of the topics in which the group has an offset or a member.
 	partitions int
 }
 
@@ -69,6 +69,10 @@ func (f lagInputs) reason() reason {
 	late := row.Lag.Behind.Tone == "warn" || f.reading.Still >= lateAfter
 	// Consumers that assign partitions to themselves commit without being members.
 	advances := f.reading.Read > 0 && f.reading.Still < lateAfter
+	next := row.Committed
+	if log != nil {
+		next = max(next, log.Start)
+	}
 	reader := "its consumer"
 	if row.member != nil {
 		reader = "the member " + phrase.Shorten(row.Reader, 60)
@@ -89,7 +93,7 @@ func (f lagInputs) reason() reason {
 	case late && row.member == nil && !advances && f.assignmentsKnown():
 		return because("not assigned", "no member reads it",
 			"Check that the consumers still subscribe to "+row.Topic+". If they should not, the lag does no harm.", nil)
-	case late && log.Undecided > 0 && row.Committed <= log.Stable() && log.Stable()-row.Committed <= stableGapMax:
+	case late && log.Undecided > 0 && next <= log.Stable() && log.Stable()-next <= stableGapMax:
 		return because("open transaction", fmt.Sprintf("a transaction is open at offset %s, and read_committed consumers wait for it",
 			formatCount(log.Stable())),
 			"Let its producer commit, or restart that producer. Otherwise the transaction is aborted at its timeout.",
@@ -100,9 +104,9 @@ func (f lagInputs) reason() reason {
 	case f.reading.Still >= lateAfter:
 		return because("stuck", fmt.Sprintf("%s has committed nothing there for %s", reader, formatDuration(f.reading.Still)),
 			fmt.Sprintf("See the log of that consumer: it may fail on the record at offset %s, or have paused the partition. Fix or restart it.",
-				formatCount(row.Committed)),
+				formatCount(next)),
 			&link{Text: "See the record", URL: fmt.Sprintf("%s?from=offset&offset=%d&partition=%d",
-				topicURL(row.Topic, "messages"), row.Committed, row.Partition)})
+				topicURL(row.Topic, "messages"), next, row.Partition)})
 	case !late || !advances || f.reading.Window < rateWindowMin:
 		return reason{}
 	case f.reading.Read <= f.reading.Written:

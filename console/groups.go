@@ -75,7 +75,8 @@ func (v *pageRequest) allGroups(client *kgo.Client) (rows []*groupRow, complete 
 		complete = complete && kerr.ErrorForCode(response.ErrorCode) == nil
 		for _, g := range response.Groups {
 			// The right to describe the cluster lists all groups, but does not show their lag.
-			if !seen[g.Group] && v.may(auth.Describe, auth.Group, g.Group) {
+			// A transform has its own page, with the remedies that fit it.
+			if !seen[g.Group] && !auth.OfTransform(auth.Group, g.Group) && v.may(auth.Describe, auth.Group, g.Group) {
 				seen[g.Group] = true
 				rows = append(rows, &groupRow{ID: g.Group, URL: groupURL(g.Group), Type: strings.ToLower(g.GroupType), State: groupState(g.GroupState)})
 			}
@@ -120,6 +121,8 @@ func (v *pageRequest) listGroups(rs *report.Reports, topic string, choose func([
 	for _, g := range list.Rows {
 		if g.Type == "share" {
 			g.Lag.Behind = tag{Text: "not measured"}
+		} else if len(g.Topics) == 0 && !g.Lag.Partial {
+			g.Lag.Behind = tag{"no offsets", "accent"}
 		} else {
 			lags = append(lags, &g.Lag)
 		}
@@ -151,11 +154,19 @@ func (v *pageRequest) measureGroups(adm *kadm.Client, rows []*groupRow, topics m
 				continue
 			}
 			g.Topics = append(g.Topics, name)
-			for n, o := range offsets.Fetched[name] {
-				if o.Err == nil && o.At >= 0 {
-					g.Lag.add(topics[name].Led[n], o.At)
-				}
-			}
+			v.eachPosition(name, offsets.Fetched[name], func(n int32, next int64) { g.Lag.add(topics[name].Led[n], next) })
+		}
+	}
+}
+
+// eachPosition calls fn with a group's offset in each partition of a topic, or -1 if it has none.
+func (v *pageRequest) eachPosition(topic string, offsets map[int32]kadm.OffsetResponse, fn func(n int32, next int64)) {
+	t := v.cluster.View().TopicByName(topic)
+	for n := int32(0); t != nil && int(n) < len(t.Partitions); n++ {
+		if o, ok := offsets[n]; !ok {
+			fn(n, -1)
+		} else if o.Err == nil {
+			fn(n, o.At)
 		}
 	}
 }

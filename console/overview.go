@@ -27,6 +27,9 @@ type overview struct {
 	Charts   []widget.Chart
 	Spans    []link
 
+	// ReadReplica hides Total: a read replica does not know the sizes of its topics.
+	ReadReplica bool
+
 	Missing string
 	Total   report.Topic
 	Where   widget.Bar
@@ -45,7 +48,7 @@ type finding struct {
 }
 
 func overviewPage(v *pageRequest) error {
-	var o overview
+	o := overview{ReadReplica: v.cluster.ReadReplica}
 	request := report.Request{Partitions: true, Series: []string{
 		report.Written, report.Read, report.AckMedian, report.AckP99, report.DiskBytes, report.BucketBytes,
 		report.BucketLag, report.ReplicaLag, report.WatchedLag, report.GroupLag, report.TableLag,
@@ -65,7 +68,9 @@ func overviewPage(v *pageRequest) error {
 	topics = slices.DeleteFunc(topics, func(t topicRow) bool { return t.Internal })
 	slices.SortStableFunc(topics, func(a, b topicRow) int { return cmp.Or(cmp.Compare(b.Rate, a.Rate), cmp.Compare(b.Bytes, a.Bytes)) })
 	tables := v.tableRows(reported)
-	slices.SortStableFunc(tables, func(a, b *tableRow) int { return cmp.Compare(b.Lag.Records, a.Lag.Records) })
+	slices.SortStableFunc(tables, func(a, b *tableRow) int {
+		return cmp.Or(cmp.Compare(oneIf(b.Failing), oneIf(a.Failing)), cmp.Compare(b.Lag.Records, a.Lag.Records))
+	})
 	o.Missing, o.Where, o.TopicCount, o.TableCount = missingNote(rs), bytesBar(o.Total), len(topics), len(tables)
 	o.Topics, o.Tables = topics[:min(len(topics), overviewRows)], tables[:min(len(tables), overviewRows)]
 	o.Groups.Rows = o.Groups.Rows[:min(len(o.Groups.Rows), overviewRows)]

@@ -11,6 +11,7 @@ import (
 
 	"tidewater/console/report"
 	"tidewater/console/widget"
+	"tidewater/internal/logio"
 )
 
 // This file has the data of the parts in templates/parts.html.
@@ -36,11 +37,10 @@ func listNodes(nodes []int32) string {
 	return strings.ReplaceAll(strings.Trim(fmt.Sprint(nodes), "[]"), " ", ", ")
 }
 
-// bytesBar shows where the bytes of a topic, or of several, lie.
+// bytesBar shows how much of a topic, or of several, the bucket has. Each record counts once.
 func bytesBar(t report.Topic) widget.Bar {
-	label := fmt.Sprintf("%s in the bucket, %s on local disks, %s in memory", formatBytes(t.BucketBytes), formatBytes(t.DiskBytes), formatBytes(t.MemoryBytes))
-	return widget.NewBar(label, t.BucketBytes+t.DiskBytes+t.MemoryBytes, widget.Of("bucket", t.BucketBytes), widget.Of("disk", t.DiskBytes),
-		widget.Of("memory", t.MemoryBytes))
+	label := fmt.Sprintf("%s in the bucket, %s only on brokers", formatBytes(t.BucketBytes), formatBytes(t.LocalOnlyBytes()))
+	return widget.NewBar(label, t.Bytes, widget.Of("bucket", t.BucketBytes), widget.Of("disk", t.LocalOnlyBytes()))
 }
 
 // withCharts adds what a page with charts needs.
@@ -138,10 +138,9 @@ func (l *lag) add(p *report.Partition, offset int64) {
 		l.Partial = true
 		return
 	}
-	offset = max(offset, p.Start) // deleted records are not read any more
-	n := max(p.End-offset, 0)
+	n := logio.Lag(p.Start, p.End, offset)
 	if l.Records += n; n > l.most {
-		l.most, l.next = n, report.Position{Topic: p.Topic, Partition: p.Number, Offset: offset}
+		l.most, l.next = n, report.Position{Topic: p.Topic, Partition: p.Number, Offset: p.End - n}
 	}
 }
 

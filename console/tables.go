@@ -44,6 +44,8 @@ type tableRow struct {
 	Mode        topicconfig.Mode
 	Files       int64
 	Lag         lag
+	// Failing is set if the table is stopped, cannot start, or has failed in its last round.
+	Failing bool
 	// Dead counts dead letters. A list has only those since the broker began to write the table,
 	// because it does not load each table.
 	Dead int64
@@ -54,7 +56,7 @@ type tableRow struct {
 func newTableRow(t *cluster.Topic, s *topicconfig.Iceberg, reported report.Topic) *tableRow {
 	row := &tableRow{Name: s.Namespace + "." + strings.ReplaceAll(t.Name, ".", "_"), Topic: t.Name,
 		Mode: s.Mode, Files: reported.Files, Dead: reported.DeadLetters, Elsewhere: externalTableViewOf(s, reported),
-		Lag: lag{allowed: s.TargetLag}}
+		Lag: lag{allowed: s.TargetLag}, Failing: reported.TableFailing}
 	for n := range int32(len(t.Partitions)) {
 		if p := reported.Led[n]; p != nil {
 			row.Lag.add(p, p.TableEnd)
@@ -67,7 +69,7 @@ func newTableRow(t *cluster.Topic, s *topicconfig.Iceberg, reported report.Topic
 
 // freshness says in a sentence how far the table is behind.
 func (t *tableRow) freshness() string {
-	if t.Lag.Records == 0 && t.Lag.Partial {
+	if t.Lag.Records == 0 && t.Lag.Partial && !t.Failing {
 		return fmt.Sprintf("It is unknown how far %s is behind: a partition's leader does not answer.", t.Name)
 	}
 	return fmt.Sprintf("The table %s is %s.", t.Name, t.Lag.Behind.Text)
@@ -83,10 +85,29 @@ func (t *tableRow) waiting() string {
 
 // health returns the tone and the headline for the table: its freshness and its dead letters.
 func (t *tableRow) health() (tone, headline string) {
-	if t.Dead > 0 {
+	if t.Dead > 0 && !t.Failing {
 		return "warn", t.freshness() + " It has dead letters: records that did not fit."
 	}
 	return cmp.Or(t.Lag.Behind.Tone, "warn"), t.freshness()
+}
+
+// whyUnwritten leads to the cause and the remedy of a table that is not written.
+var whyUnwritten = &link{Text: "See why", URL: "/tables"}
+
+// verdict begins the table's page.
+func (t *tableRow) verdict() (h verdict) {
+	h.Tone, h.Headline = t.health()
+	if t.Failing {
+		h.Detail, h.Next = "Records that wait: "+t.waiting()+". Queries do not see them until the cause is fixed.", whyUnwritten
+		return h
+	}
+	query := "A query"
+	if t.Elsewhere != nil {
+		query = "A query through this cluster"
+	}
+	h.Detail = fmt.Sprintf("Records that wait: %s. %s commits them at once. Without one, they wait up to %s.",
+		t.waiting(), query, formatDuration(t.Lag.allowed))
+	return h
 }
 
 // tableRows returns the tables of the topics that the visitor may describe, by name.
@@ -114,6 +135,9 @@ func (v *pageRequest) timeTables(rows []*tableRow) {
 		// The readers of another catalog cause no commit.
 		if rows[i].Elsewhere == nil && l.Records > 0 && l.Behind.Tone == "ok" && l.Behind != behindByMarkers && l.allowed >= lateAfter {
 			l.Behind.Text = "waiting for a reader"
+		}
+		if rows[i].Failing {
+			l.Behind = tag{"not written", "bad"}
 		}
 	}
 }
@@ -232,7 +256,7 @@ func tablePage(v *pageRequest) error {
 	switch {
 	case errors.Is(err, catalog.ErrNoTable) || err == nil && table.Metadata.CurrentSnapshot() == nil:
 		p.Live, p.Data = true, map[string]any{"Topic": t.Name, "Advice": advice.OnValues(settings), "Findings": v.problems(admin.ProblemTable),
-			"Elsewhere": row.Elsewhere}
+			"Elsewhere": row.Elsewhere, "Failing": row.Failing, "Health": row.verdict()}
 		return v.render("table", p)
 	case err != nil && settings.Catalog != "":
 		return v.renderUnloaded(p, row, err)
@@ -242,20 +266,13 @@ func tablePage(v *pageRequest) error {
 	if row.Dead = 0; dead != nil {
 		row.Dead = preview.Total(dead, "total-records")
 	}
-	tone, headline := row.health()
-	query := "A query"
-	if row.Elsewhere != nil {
-		query = "A query through this cluster"
-	}
 	files, size := preview.Total(table, "total-data-files"), preview.Total(table, "total-files-size")
 	data := map[string]any{
 		"Topic": t.Name, "Name": row.Name, "Location": table.Metadata.Location(), "Columns": preview.Columns(table), "Versions": len(table.Metadata.Schemas()),
 		"Form": newQueryForm(t.Name, table), "Snapshots": snapshotsOf(table, snapshotsShown),
 		"SnapshotCount": len(table.Metadata.Snapshots()), "Preview": previewOf(v.ctx, table),
 		"RowsCommand": preview.RowsCommand(table), "Elsewhere": row.Elsewhere, "Deviations": deviation.Of(table.Metadata),
-		"Health": verdict{Tone: tone, Headline: headline,
-			Detail: fmt.Sprintf("Records that wait: %s. %s commits them at once. Without one, they wait up to %s.",
-				row.waiting(), query, formatDuration(settings.TargetLag))},
+		"Health": row.verdict(),
 		"Tiles": []widget.Tile{
 			rowsTile(v.ctx, table, settings),
 			widget.NewTile("Size", formatBytes(size), "as Parquet in the bucket", nil),

@@ -51,7 +51,6 @@ func totalOf(rows []topicRow) (total report.Topic) {
 		total.Bytes += t.Bytes
 		total.BucketBytes += t.BucketBytes
 		total.DiskBytes += t.DiskBytes
-		total.MemoryBytes += t.MemoryBytes
 		total.Rate += t.Rate
 	}
 	return total
@@ -75,6 +74,9 @@ func healthOf(partitions ...admin.PartitionStatus) tag {
 // urgency orders tones, the worst first.
 func urgency(t tag) int { return map[string]int{"bad": -2, "warn": -1}[t.Tone] }
 
+// oneIf orders false before true.
+func oneIf(b bool) int { return map[bool]int{true: 1}[b] }
+
 func topicsPage(v *pageRequest) error {
 	statuses, err := v.cluster.Admin.Partitions("")
 	if err != nil {
@@ -86,11 +88,14 @@ func topicsPage(v *pageRequest) error {
 	}
 	rs := v.cluster.Reports.Ask(v.ctx, report.Request{Partitions: true})
 	rows := v.topicRows(rs.Topics())
-	var own, internal, ill int64
+	var own, internal, ill, unwritten int64
 	for i := range rows {
 		t := &rows[i]
 		if t.Health = healthOf(byTopic[t.Name]...); urgency(t.Health) < 0 {
 			ill++
+		} else if t.TableFailing {
+			t.Health = tag{"table not written", "warn"}
+			unwritten++
 		}
 		if t.Internal {
 			internal++
@@ -99,14 +104,17 @@ func topicsPage(v *pageRequest) error {
 		}
 	}
 	// Topics with trouble come first, internal ones last.
-	last := func(t topicRow) int { return map[bool]int{true: 1}[t.Internal] }
-	slices.SortStableFunc(rows, func(a, b topicRow) int { return cmp.Or(urgency(a.Health)-urgency(b.Health), last(a)-last(b)) })
+	slices.SortStableFunc(rows, func(a, b topicRow) int {
+		return cmp.Or(urgency(a.Health)-urgency(b.Health), oneIf(a.Internal)-oneIf(b.Internal))
+	})
 	total := totalOf(rows)
 	h := verdict{Tone: "ok", Headline: "All topics are healthy.", Detail: fmt.Sprintf("%s and %s, with %s. Producers write %s.",
 		plural(own, "topic"), plural(internal, "internal one"), formatBytes(total.Bytes), formatRate(total.Rate))}
 	if ill > 0 {
 		h.Tone, h.Headline, h.Next = rows[0].Health.Tone, "A leader or a replica is missing in "+plural(ill, "topic")+".",
 			&link{Text: "See the brokers", URL: "/brokers"}
+	} else if unwritten > 0 {
+		h.Tone, h.Headline, h.Next = "warn", "The cluster does not write the table of "+plural(unwritten, "topic")+".", whyUnwritten
 	}
 	shown, pages := paginate(v, rows)
 	return v.render("topics", page{Title: "Topics", Section: "/topics", Live: true,
@@ -151,6 +159,12 @@ func partitionsPage(v *pageRequest) error {
 	if settings.CleanupDelete && settings.Retention != topicconfig.Unlimited {
 		kept = "kept for " + formatDuration(settings.Retention)
 	}
+	inBucket := widget.NewTile("In the bucket", formatBytes(topic.BucketBytes), "a restore brings these back", nil)
+	if t.Followed() {
+		inBucket = widget.NewTile(inBucket.Label, "all", "the source has the size", nil)
+	} else if !settings.Tiered {
+		inBucket.Note = "the topic is not tiered"
+	}
 	p.Data = map[string]any{
 		"Health": partitionsVerdict(rows), "Rows": shown, "Pager": pages, "Missing": missingNote(rs),
 		"Spans": spans, "Tiered": settings.Tiered, "Table": settings.Iceberg.On(),
@@ -158,8 +172,7 @@ func partitionsPage(v *pageRequest) error {
 			widget.NewTile("Written", formatRate(topic.Rate), "to "+plural(int64(len(statuses)), "partition"), nil),
 			widget.NewTile("Offsets", formatCount(topic.Offsets), kept, nil),
 			widget.NewTile("On local disks", formatBytes(topic.DiskBytes), "with "+plural(int64(t.ReplicationFactor()), "replica"), nil),
-			widget.NewTile("In the bucket", formatBytes(topic.BucketBytes),
-				map[bool]string{true: "in sealed segments", false: "the topic is not tiered"}[settings.Tiered], nil),
+			inBucket,
 		},
 		"Chart": widget.NewChart(rs, "Written", "", "records/s", widget.LineOf("Written", "accent", series)),
 	}

@@ -49,7 +49,7 @@ func (b *Broker) bucketComponent() Component {
 	var prices *storemeter.Prices
 	stored := func() (bytes int64) {
 		for _, size := range b.bucket.TieredSizes() {
-			bytes += max(size.BucketBytes, 0)
+			bytes += size.StoredBytes()
 		}
 		return bytes
 	}

@@ -24,6 +24,7 @@ func (b *Broker) coordinatorsComponent() Component {
 			n.Handle(rpc.TakeShare.Answer(b.coordinators.AnswerTakeShare))
 			n.Handle(rpc.SaveShare.Answer(b.coordinators.AnswerSaveShare))
 			n.Handle(rpc.Watermarks.Answer(b.coordinators.AnswerWatermarks))
+			n.Handle(rpc.LogStarts.Answer(b.coordinators.AnswerLogStarts))
 		},
 		Loops: func() []Loop {
 			c := b.coordinators

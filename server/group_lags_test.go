@@ -75,7 +75,7 @@ func TestGroupLagIsTold(t *testing.T) {
 	}
 	until(t, "the lag is told", func() error {
 		sum, most := told("group_lag_records"), told("group_lag_records_max")
-		if sum["g jobs"] != 0+15+23 || most["g jobs"] != 23 || sum["workers jobs"] != 10+16+30 || len(sum) != 3 || sum["\uFFFD jobs"] != 0 {
+		if sum["g jobs"] != 0+15+23 || most["g jobs"] != 23 || sum["workers jobs"] != 10+16+30 || len(sum) != 3 || sum["\uFFFD jobs"] != 0+20+30 {
 			return fmt.Errorf("sums %v, largest %v", sum, most)
 		}
 		return nil

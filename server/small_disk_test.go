@@ -235,6 +235,7 @@ func TestSizesOfATieredTopicAreReported(t *testing.T) {
 	until(t, "the sizes are reported", func() error {
 		local, tags := describe(true)
 		metrics := logio.TieredSize{BucketBytes: int64(n.values("topic_bucket_bytes")["t"]), WaitingBytes: int64(n.values("topic_upload_waiting_bytes")["t"])}
+		metrics.BucketBytes -= want.WaitingBytes // the metric includes the tail objects
 		inTails := want
 		inTails.TailBytes = want.WaitingBytes
 		ok := len(tags) == 1 && tags[0] == inTails && metrics == want && local >= 4000 && n.values("topic_local_bytes")["t"] == float64(local)

@@ -214,6 +214,8 @@ func TestConsoleAndStatusShowTablesInOtherCatalogs(t *testing.T) {
 		t.Errorf("tables_failing is %v", failing)
 	}
 	b.await("/tables", "topics.t fails in theirs", "topics.p not published to aws", "fail for 5 tables")
+	b.await("/tables", "topics.t fails in theirs not written")
+	b.await("/topics", "table not written", "!All topics are healthy")
 	b.want("/topics/t/table", "", http.StatusBadGateway, "Records that wait: 2.", "in the external catalog theirs", "The last attempt failed", "503")
 }
 

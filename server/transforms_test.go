@@ -624,6 +624,7 @@ func TestConsoleEditsTransforms(t *testing.T) {
 	}
 	b.do("/transform/edit", form+"&action=deploy")
 	b.await("/transform?name=picky", "is stopped", "offset 2 of in-0", "cannot take throw")
+	b.want("/groups", "", http.StatusOK, "!__transform.")
 	b.want("/transform/edit", form+"&action=deploy", http.StatusBadRequest, "There is a transform picky already")
 	b.want("/transform/edit?name=picky", "", http.StatusOK, "registry.create")
 	b.do("/transform?name=picky", "action=resume&from=0:3")

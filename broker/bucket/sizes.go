@@ -63,8 +63,9 @@ func (b *Bucket) sizeMetrics() metrics.Collector {
 	return metrics.Collector{
 		metrics.Gauges("topic_local_bytes", "Bytes of a tiered topic on this broker's disks, those of followers included.", topic,
 			func() []metrics.Sample { return byTopic(func(a tieredPartition) int64 { return a.p.LocalBytes() }) }),
-		metrics.Gauges("topic_bucket_bytes", "Bytes of a tiered topic's segments in the bucket, in the partitions that this broker leads.", topic,
-			ofLed(func(s logio.TieredSize) int64 { return max(s.BucketBytes, 0) })),
+		metrics.Gauges("topic_bucket_bytes",
+			"Bytes of a tiered topic in the bucket, in segments or tail objects, in the partitions that this broker leads.", topic,
+			ofLed(logio.TieredSize.StoredBytes)),
 		metrics.Gauges("topic_upload_waiting_bytes",
 			"Bytes of a tiered topic that are in no segment of the bucket yet and so cannot leave the disk, in the partitions that this broker leads.", topic,
 			ofLed(func(s logio.TieredSize) int64 { return s.WaitingBytes })),

@@ -10,6 +10,7 @@ import (
 
 	"tidewater/internal/observe/metrics"
 	"tidewater/internal/record"
+	"tidewater/security/auth"
 )
 
 const (
@@ -26,10 +27,10 @@ const (
 // lags says how far the consumer and share groups that are coordinated here are behind the
 // ends of the logs they read, wherever those are led.
 type lags struct {
-	// ends are the newest known high watermarks of partitions with committed offsets. One
+	// starts and ends are the newest known bounds of the logs of topics with committed offsets. One
 	// without a leader gets no records. Guarded by stepping.
-	ends     map[record.PartitionID]record.Offset
-	stepping sync.Mutex
+	starts, ends map[record.PartitionID]record.Offset
+	stepping     sync.Mutex
 
 	mu      sync.Mutex // guards what follows
 	shown   []groupLag // the largest, at most lagsMax
@@ -43,8 +44,7 @@ type lags struct {
 // groupLag is how far a group is behind in a topic, in records.
 type groupLag struct {
 	groupTopic
-	// sum is over the partitions that the group has committed an offset of, most that of
-	// the one where it is most behind.
+	// sum is over the partitions, and most is the highest lag in one of them.
 	sum, most record.Offset
 }
 
@@ -67,19 +67,30 @@ func (c *Coordinators) Metrics() metrics.Collector {
 func (l *lags) step(ctx context.Context, c *Coordinators) {
 	l.stepping.Lock()
 	defer l.stepping.Unlock()
-	read := map[record.PartitionID]bool{}
+	read := map[record.TopicID]bool{}
 	// An offset can only be called too high by an end that is newer than the commit. So those above
 	// the last known ends are compared with the ends that are fetched now.
 	high := map[record.PartitionID][]record.Offset{}
-	c.eachOffset(func(_ groupTopic, id record.PartitionID, committed record.Offset) {
-		read[id] = true
+	c.eachOffset(func(_ groupTopic, id record.PartitionID, committed record.Offset, _ bool) {
+		read[id.Topic] = true
 		if committed > l.ends[id] {
 			high[id] = append(high[id], committed)
 		}
 	})
-	ids := make([]record.PartitionID, 0, len(read))
-	for id := range read { // order does not matter
-		ids = append(ids, id)
+	var ids []record.PartitionID
+	v := c.cfg.View()
+	for topic := range read { // order does not matter
+		for n, t := 0, v.Topic(topic); t != nil && n < len(t.Partitions); n++ {
+			ids = append(ids, record.PartitionID{Topic: topic, Partition: int32(n)})
+		}
+	}
+	starts := make(map[record.PartitionID]record.Offset, len(ids))
+	for i, start := range c.watermarks(ctx, logStart, ids) {
+		if start >= 0 {
+			starts[ids[i]] = start
+		} else if old, known := l.starts[ids[i]]; known {
+			starts[ids[i]] = old
+		}
 	}
 	ends := make(map[record.PartitionID]record.Offset, len(ids))
 	ahead := 0
@@ -96,30 +107,27 @@ func (l *lags) step(ctx context.Context, c *Coordinators) {
 			ends[ids[i]] = end
 		}
 	}
-	l.ends = ends
-	found := map[groupTopic]groupLag{}
-	var marks topLags
-	now := time.Now()
-	c.eachOffset(func(at groupTopic, id record.PartitionID, committed record.Offset) {
-		if end, known := ends[id]; known {
-			lag, behind := found[at], max(0, end-committed)
-			found[at] = groupLag{at, lag.sum + behind, max(lag.most, behind)}
-			marks.add(lagSample{groupPartition{at, id.Partition}, now, committed, end})
-		}
-	})
-	l.show(found, ahead)
-	trails := extend(l.trails, marks)
+	l.starts, l.ends = starts, ends
+	sums := newLagSums(starts, ends, time.Now())
+	c.eachOffset(sums.add)
+	sums.addUncommitted()
+	l.show(sums.found, ahead)
+	trails := extend(l.trails, sums.marks)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.trails = trails
 }
 
-// eachOffset calls fn with all committed offsets of topics that exist.
-func (c *Coordinators) eachOffset(fn func(groupTopic, record.PartitionID, record.Offset)) {
+// eachOffset calls fn with all committed offsets of topics that exist. wholeTopic is set if the
+// group's lag includes the partitions without an offset.
+func (c *Coordinators) eachOffset(fn func(at groupTopic, id record.PartitionID, committed record.Offset, wholeTopic bool)) {
 	v := c.cfg.View()
-	c.Groups.EachOffset(func(group, topic string, partition int32, committed record.Offset) {
+	c.Groups.EachOffset(func(group, topic string, partition int32, committed record.Offset, shared bool) {
 		if t := v.TopicByName(topic); t != nil && committed >= 0 {
-			fn(groupTopic{groupLabel(group), topic}, record.PartitionID{Topic: t.ID, Partition: partition}, committed)
+			// Share groups and transforms begin where their settings say, and the groups of a read replica
+			// at the offsets of its source.
+			whole := !shared && !auth.OfTransform(auth.Group, group) && c.cfg.Source == nil
+			fn(groupTopic{groupLabel(group), topic}, record.PartitionID{Topic: t.ID, Partition: partition}, committed, whole)
 		}
 	})
 }
@@ -161,8 +169,9 @@ func (l *lags) metrics() metrics.Collector {
 	}
 	return metrics.Collector{
 		metrics.Gauges("group_lag_records",
-			"Records of a topic that a consumer group has not committed yet, or a share group has not finished, in the partitions that it has started to "+
-				"read. The group's coordinator reports it, every ten seconds.", labels, read(func(l *groupLag) record.Offset { return l.sum })),
+			"Records of a topic that a consumer group has not committed yet, also in partitions without a commit, or that a share group "+
+				"has not finished. The group's coordinator reports it, every ten seconds.",
+			labels, read(func(l *groupLag) record.Offset { return l.sum })),
 		metrics.Gauges("group_lag_records_max", "The same for the partition with the highest lag.",
 			labels, read(func(l *groupLag) record.Offset { return l.most })),
 		metrics.Gauge("group_offsets_ahead", "Committed offsets beyond the end of their log. "+

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )
 
@@ -39,16 +40,19 @@ type groupPartition struct {
 
 // lagSample is one measurement of a group in a partition.
 type lagSample struct {
-	of             groupPartition
-	at             time.Time
-	committed, end record.Offset
+	of         groupPartition
+	at         time.Time
+	committed  record.Offset // -1 if there is none
+	start, end record.Offset
 }
+
+func (m lagSample) records() record.Offset { return logio.Lag(m.start, m.end, m.committed) }
 
 // topLags collects the marks with the highest lags, in bounded memory.
 type topLags []lagSample
 
 func (h *topLags) add(m lagSample) {
-	if m.end <= m.committed {
+	if m.records() == 0 {
 		return
 	}
 	if *h = append(*h, m); len(*h) >= 4*followedMax {
@@ -59,7 +63,7 @@ func (h *topLags) add(m lagSample) {
 // prune sorts the marks, and drops those beyond the limits.
 func (h *topLags) prune() {
 	slices.SortFunc(*h, func(a, b lagSample) int {
-		return cmp.Or(cmp.Compare(b.end-b.committed, a.end-a.committed), cmp.Compare(a.of.partition, b.of.partition))
+		return cmp.Or(cmp.Compare(b.records(), a.records()), cmp.Compare(a.of.partition, b.of.partition))
 	})
 	perGroup := map[string]int{}
 	*h = slices.DeleteFunc(*h, func(m lagSample) bool {
@@ -82,8 +86,8 @@ func extend(old map[groupPartition]lagHistory, found topLags) map[groupPartition
 	for _, m := range found {
 		t := old[m.of]
 		switch n := len(t.marks); {
-		case n == 0 || m.committed < t.marks[n-1].committed || m.end < t.marks[n-1].end:
-			// After a reset of the offset, earlier marks would give a wrong rate.
+		case n == 0 || m.committed < t.marks[n-1].committed || m.end < t.marks[n-1].end || t.marks[n-1].committed < 0 && m.committed >= 0:
+			// After a reset of the offset or the first commit, earlier marks would give a wrong rate.
 			t = lagHistory{moved: m.at}
 		case m.committed > t.marks[n-1].committed:
 			t.moved = m.at
@@ -97,7 +101,7 @@ func extend(old map[groupPartition]lagHistory, found topLags) map[groupPartition
 func (t lagHistory) lag() PartitionLag {
 	first, last := t.marks[0], t.marks[len(t.marks)-1]
 	l := PartitionLag{
-		Group: last.of.group, Topic: last.of.topic, Partition: last.of.partition, Committed: int64(last.committed), Records: int64(last.end - last.committed),
+		Group: last.of.group, Topic: last.of.topic, Partition: last.of.partition, Committed: int64(last.committed), Records: int64(last.records()),
 		Still: last.at.Sub(t.moved), Window: last.at.Sub(first.at),
 	}
 	if seconds := l.Window.Seconds(); seconds > 0 {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tidewater/broker/peer/rpc"
+	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )
 
@@ -18,12 +19,27 @@ const (
 	watermarksAtOnce  = 1000
 )
 
+// watermark is one end of a log: the call that asks another broker for it, and its field.
+type watermark struct {
+	call rpc.Call[[]record.PartitionID, []record.Offset]
+	of   func(logio.Offsets) record.Offset
+}
+
+var (
+	highWatermark = watermark{rpc.Watermarks, func(o logio.Offsets) record.Offset { return o.HighWatermark }}
+	logStart      = watermark{rpc.LogStarts, func(o logio.Offsets) record.Offset { return o.LogStart }}
+)
+
 // HighWatermarks returns those of partitions, whichever broker leads them, and -1 if one is
 // unknown.
 func (c *Coordinators) HighWatermarks(ctx context.Context, ids []record.PartitionID) []record.Offset {
+	return c.watermarks(ctx, highWatermark, ids)
+}
+
+func (c *Coordinators) watermarks(ctx context.Context, w watermark, ids []record.PartitionID) []record.Offset {
 	ctx, stop := context.WithTimeout(ctx, watermarksTimeout)
 	defer stop()
-	out := c.watermarksHere(ids)
+	out := c.watermarksHere(w, ids)
 	elsewhere := map[int32][]int{} // places in ids, by who leads them
 	v := c.cfg.View()
 	for i, id := range ids {
@@ -35,7 +51,7 @@ func (c *Coordinators) HighWatermarks(ctx context.Context, ids []record.Partitio
 	for leader, places := range elsewhere {
 		asking.Go(func() {
 			for some := range slices.Chunk(places, watermarksAtOnce) {
-				if err := c.askWatermarks(ctx, leader, ids, some, out); err != nil {
+				if err := c.askWatermarks(ctx, w, leader, ids, some, out); err != nil {
 					c.cfg.Log.Debug("a broker does not tell how far its partitions are", "peer", leader, "error", err)
 					return
 				}
@@ -47,12 +63,12 @@ func (c *Coordinators) HighWatermarks(ctx context.Context, ids []record.Partitio
 }
 
 // askWatermarks fills in the places of out whose partitions a broker leads.
-func (c *Coordinators) askWatermarks(ctx context.Context, leader int32, ids []record.PartitionID, places []int, out []record.Offset) error {
+func (c *Coordinators) askWatermarks(ctx context.Context, w watermark, leader int32, ids []record.PartitionID, places []int, out []record.Offset) error {
 	asked := make([]record.PartitionID, len(places))
 	for i, at := range places {
 		asked[i] = ids[at]
 	}
-	ends, err := rpc.Watermarks.Ask(ctx, c.cfg.Network, leader, asked)
+	ends, err := w.call.Ask(ctx, c.cfg.Network, leader, asked)
 	if err != nil {
 		return err
 	}
@@ -67,16 +83,21 @@ func (c *Coordinators) askWatermarks(ctx context.Context, leader int32, ids []re
 
 // AnswerWatermarks answers rpc.Watermarks.
 func (c *Coordinators) AnswerWatermarks(_ context.Context, _ int32, ids []record.PartitionID) ([]record.Offset, error) {
-	return c.watermarksHere(ids), nil
+	return c.watermarksHere(highWatermark, ids), nil
+}
+
+// AnswerLogStarts answers rpc.LogStarts.
+func (c *Coordinators) AnswerLogStarts(_ context.Context, _ int32, ids []record.PartitionID) ([]record.Offset, error) {
+	return c.watermarksHere(logStart, ids), nil
 }
 
 // watermarksHere are those of partitions that are led here, -1 for others.
-func (c *Coordinators) watermarksHere(ids []record.PartitionID) []record.Offset {
+func (c *Coordinators) watermarksHere(w watermark, ids []record.PartitionID) []record.Offset {
 	out := make([]record.Offset, len(ids))
 	for i, id := range ids {
 		out[i] = -1
 		if o, err := c.cfg.Offsets(id); err == nil {
-			out[i] = o.HighWatermark
+			out[i] = w.of(o)
 		}
 	}
 	return out

@@ -11,6 +11,7 @@ import (
 	"tidewater/catalog"
 	"tidewater/internal/objstore"
 	"tidewater/internal/observe/problem"
+	"tidewater/internal/record"
 )
 
 // examplesMax is how many tables the problem of a catalog names.
@@ -22,6 +23,8 @@ type tableProblem struct {
 	table string
 	// shared says what has failed, if the cause is a catalog and may stop all its tables.
 	shared string
+	// topic is set in the result of Tables.failing.
+	topic record.TopicID
 }
 
 // perCatalog returns one problem for all faults that a catalog has caused, and the other faults as

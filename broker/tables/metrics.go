@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"tidewater/iceberg/commit"
+	"tidewater/internal/logio"
 	"tidewater/internal/observe/metrics"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
@@ -71,13 +72,23 @@ func (t *Tables) Metrics() metrics.Collector {
 			func() float64 { return float64(t.keys.Bytes()) }),
 		metrics.Gauge("tables_failing",
 			"Tables written by this broker that cannot start, hang, or whose last commit round failed; see the broker's log. 0 on a fenced cluster.",
-			func() float64 {
-				if t.cfg.Fenced() {
-					return 0 // the new cluster has taken the tables over
-				}
-				return float64(len(t.failing(time.Now())))
-			}),
+			func() float64 { return float64(len(t.failingTopics())) }),
+		metrics.Gauges("table_failing", "1 for each table that tidewater_tables_failing counts. Absent for the others.", []string{"topic"}, t.failingTopics),
 	)
+}
+
+func (t *Tables) failingTopics() (out []metrics.Sample) {
+	if t.cfg.Fenced() {
+		return nil // the new cluster has taken the tables over
+	}
+	seen := map[record.TopicID]bool{} // a table can fail, and also have properties that it cannot use
+	for _, p := range t.failing(time.Now()) {
+		if topic := t.cfg.View().Topic(p.topic); topic != nil && !seen[p.topic] {
+			seen[p.topic] = true
+			out = append(out, metrics.Of(1, topic.Name))
+		}
+	}
+	return out
 }
 
 func behind(tables []*tableWriter, now time.Time) (out []metrics.Sample) {
@@ -91,7 +102,7 @@ func (t *Tables) lag() (out []metrics.Sample) {
 	t.eachLed(func(topic string, _ *topicconfig.Iceberg, led []ledPartition) {
 		behind := record.Offset(0)
 		for _, p := range led {
-			behind += max(p.HighWatermark-p.tableEnd, 0)
+			behind += logio.Lag(p.LogStart, p.HighWatermark, p.tableEnd)
 		}
 		out = append(out, metrics.Of(float64(behind), topic))
 	})

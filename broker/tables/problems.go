@@ -121,7 +121,8 @@ func unapplied(tables []*tableWriter) (out []problem.Problem) {
 func (t *Tables) failing(now time.Time) (out []tableProblem) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, p := range t.unstarted {
+	for id, p := range t.unstarted {
+		p.topic = id
 		out = append(out, p)
 	}
 	for _, one := range t.topics {
@@ -129,9 +130,9 @@ func (t *Tables) failing(now time.Time) (out []tableProblem) {
 			p := problem.Problem{Cause: fmt.Sprintf("the work on table %s has not ended since %s", one.ident, since.UTC().Format(time.RFC3339)),
 				Remedy: "check that the bucket answers, and what engines have committed to the table; " +
 					"to end the work, set tidewater.iceberg.mode=disabled with tidewater.iceberg.allow.incomplete=true, and set both back. " + keepsRecords}
-			out = append(out, tableProblem{Problem: p})
+			out = append(out, tableProblem{Problem: p, topic: one.id})
 		} else if _, err := one.loop.Status(); err != nil {
-			out = append(out, tableProblem{failure(one.ident, err), one.ident.String(), sharedFailure(one, err)})
+			out = append(out, tableProblem{failure(one.ident, err), one.ident.String(), sharedFailure(one, err), one.id})
 		}
 	}
 	return out

@@ -6,6 +6,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+
+	"tidewater/internal/logio"
 )
 
 // groupLag returns the state and the lag of a group. Each protocol has its own requests, and those
@@ -22,6 +24,12 @@ func groupLag(ctx context.Context, adm *kadm.Client, id string) (group kadm.Desc
 func classicLag(ctx context.Context, adm *kadm.Client, id string) (kadm.DescribedGroupLag, error) {
 	lags, err := adm.Lag(ctx, id)
 	group := lags[id]
+	for _, l := range group.Lag.Sorted() { // the library also counts deleted records
+		if l.Err == nil {
+			l.Lag = logio.Lag(l.Start.Offset, l.End.Offset, l.Commit.At)
+			group.Lag[l.Topic][l.Partition] = l
+		}
+	}
 	return group, errors.Join(err, group.Error())
 }
 
@@ -71,8 +79,9 @@ func shareLag(ctx context.Context, adm *kadm.Client, id string) (kadm.DescribedG
 	return kadm.DescribedGroupLag{State: groups[id].GroupState, Lag: lag}, err
 }
 
-// lagOf returns the lag in each partition that has an offset or a member. members has the
-// partitions of each member id.
+// lagOf returns the lag in all partitions of the topics that have an offset or a member. members
+// has the partitions of each member id. It is nil for a share group, of which only the partitions
+// with an offset count.
 func lagOf(ctx context.Context, adm *kadm.Client, committed kadm.OffsetResponses, members map[string]kadm.TopicsSet) (kadm.GroupLag, error) {
 	partitions := committed.Partitions()
 	for _, assigned := range members {
@@ -89,6 +98,13 @@ func lagOf(ctx context.Context, adm *kadm.Client, committed kadm.OffsetResponses
 			return nil, err
 		}
 	}
+	if members != nil {
+		ends.Each(func(end kadm.ListedOffset) {
+			if end.Partition >= 0 {
+				partitions.Add(end.Topic, end.Partition)
+			}
+		})
+	}
 	lag := kadm.GroupLag{}
 	partitions.Each(func(topic string, n int32) {
 		l := kadm.GroupMemberLag{Topic: topic, Partition: n, Commit: kadm.Offset{At: -1}, End: kadm.ListedOffset{Offset: -1}, Lag: -1}
@@ -98,7 +114,7 @@ func lagOf(ctx context.Context, adm *kadm.Client, committed kadm.OffsetResponses
 		if end, ok := ends.Lookup(topic, n); !ok || end.Err != nil {
 			l.Err = kerr.LeaderNotAvailable
 		} else if l.End = end; l.Err == nil {
-			l.Lag = max(end.Offset-max(l.Commit.At, starts[topic][n].Offset), 0)
+			l.Lag = logio.Lag(starts[topic][n].Offset, end.Offset, l.Commit.At)
 		}
 		for id, assigned := range members { // at most one has the partition
 			if assigned.Lookup(topic, n) {

@@ -244,8 +244,8 @@ func sizeOf(p *kmsg.DescribeLogDirsResponseDirTopicPartition) partitionSize {
 	size := partitionSize{local: optionalBytes{p.Size, true}}
 	p.UnknownTags.Each(func(tag uint32, value []byte) {
 		if s, ok := logio.DecodeTieredSize(value); ok && tag == logio.TieredSizeTag {
-			size.bucket, size.segments = optionalBytes{s.BucketBytes + s.TailBytes, s.BucketBytes >= 0}, optionalBytes{s.BucketBytes, s.BucketBytes >= 0}
-			size.waiting = optionalBytes{s.WaitingBytes - s.TailBytes, true}
+			size.bucket, size.segments = optionalBytes{s.StoredBytes(), s.BucketBytes >= 0}, optionalBytes{s.BucketBytes, s.BucketBytes >= 0}
+			size.waiting = optionalBytes{s.MissingBytes(), true}
 		}
 	})
 	return size

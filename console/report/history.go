@@ -15,7 +15,7 @@ const (
 	AckMedian   = "ack-p50"      // seconds that a Produce takes
 	AckP99      = "ack-p99"      // likewise
 	DiskBytes   = "disk-bytes"   // of all replicas
-	BucketBytes = "bucket-bytes" // in segments
+	BucketBytes = "bucket-bytes" // in segments and tail objects
 	BucketLag   = "bucket-lag"   // seconds
 	ReplicaLag  = "replica-lag"  // seconds, on a read replica
 	WatchedLag  = "watched-lag"  // seconds, of the slowest read replica that the console watches

@@ -74,6 +74,8 @@ type Report struct {
 	Files map[string]int64 `json:"files,omitempty"`
 	// DeadLetters counts their dead letters since the broker began to write them, by topic.
 	DeadLetters map[string]int64 `json:"dead_letters,omitempty"`
+	// FailingTables has the topics whose tables the broker should write, and does not.
+	FailingTables map[string]bool `json:"failing_tables,omitempty"`
 	// Elsewhere has, with Request.Partitions, those that are in another catalog, by topic.
 	Elsewhere map[string]ExternalTable `json:"elsewhere,omitempty"`
 	// Times are in the order of the request, in Unix milliseconds; 0 where the broker does not know.
@@ -104,10 +106,9 @@ type Disk struct {
 //
 //	Start ──── bucket ──── LocalStart ──── disk ──── MemoryStart ──── memory ──── End
 type Partition struct {
-	Topic       string `json:"topic"`
-	Number      int32  `json:"number"`
-	DiskBytes   int64  `json:"disk_bytes,omitempty"`
-	MemoryBytes int64  `json:"memory_bytes,omitempty"`
+	Topic     string `json:"topic"`
+	Number    int32  `json:"number"`
+	DiskBytes int64  `json:"disk_bytes,omitempty"`
 	// LogEnd is the exclusive end of the replica's own log.
 	LogEnd int64 `json:"log_end,omitempty"`
 	// Node is the broker that has the replica. Reports.Topics sets it.
@@ -122,7 +123,7 @@ type Partition struct {
 	BucketEnd int64 `json:"bucket_end,omitempty"`
 	TableEnd  int64 `json:"table_end,omitempty"`
 	HasTable  bool  `json:"has_table,omitempty"`
-	// BucketBytes are in segments in the bucket. Bytes counts each record once, wherever it is.
+	// BucketBytes are in segments or tail objects. Bytes counts each record once, wherever it is.
 	BucketBytes int64 `json:"bucket_bytes,omitempty"`
 	Bytes       int64 `json:"bytes,omitempty"`
 	// Rate is how many records were written per second, between the last two samples.
@@ -235,6 +236,10 @@ func (s *Service) own(ctx context.Context, r Request) *Report {
 		if dead.Value > 0 {
 			out.DeadLetters[dead.Labels[0]] = int64(dead.Value)
 		}
+	}
+	out.FailingTables = map[string]bool{}
+	for _, failing := range s.cfg.Metrics.Samples("table_failing") {
+		out.FailingTables[failing.Labels[0]] = true
 	}
 	if r.Partitions {
 		out.Partitions, out.Elsewhere = s.cfg.Partitions(r.Topic), s.cfg.Elsewhere(r.Topic)

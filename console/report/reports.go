@@ -65,12 +65,11 @@ func (rs *Reports) OnlyMarkers(i int) bool {
 	return slices.ContainsFunc(rs.Brokers, func(r *Report) bool { return i < len(r.Times) && r.Times[i] == OnlyMarkers })
 }
 
-// Topic is what the reports say about a topic. The bytes on disk and in memory are those of all
-// replicas.
+// Topic is what the reports say about a topic. The bytes on disk are those of all replicas.
 type Topic struct {
 	// Led has the partitions whose leader has answered.
-	Led                                        map[int32]*Partition
-	Bytes, BucketBytes, DiskBytes, MemoryBytes int64
+	Led                           map[int32]*Partition
+	Bytes, BucketBytes, DiskBytes int64
 	// Offsets counts those from start to end. That is the number of records, unless compaction has
 	// removed some or transactions have added markers.
 	Offsets int64
@@ -78,10 +77,14 @@ type Topic struct {
 	Rate, MeanRate float64
 	Files          int64 // of its table
 	DeadLetters    int64 // as in Report
+	TableFailing   bool
 	Elsewhere      ExternalTable
 
 	followers map[int32][]*Partition
 }
+
+// LocalOnlyBytes returns the part of Bytes that the bucket lacks.
+func (t Topic) LocalOnlyBytes() int64 { return t.Bytes - t.BucketBytes }
 
 // Behind returns the brokers whose replica of a partition lacks records that were committed more
 // than five seconds ago, in order.
@@ -110,7 +113,7 @@ func (rs *Reports) Topics() map[string]Topic {
 				t.followers[p.Number] = append(t.followers[p.Number], p)
 			}
 			t.DiskBytes += p.DiskBytes
-			t.MemoryBytes += p.MemoryBytes
+			t.TableFailing = t.TableFailing || r.FailingTables[p.Topic]
 			t.Files = max(t.Files, r.Files[p.Topic])
 			t.DeadLetters = max(t.DeadLetters, r.DeadLetters[p.Topic])
 			if e, ok := r.Elsewhere[p.Topic]; ok {

@@ -4,7 +4,9 @@ import (
 	"context"
 	"time"
 
+	"tidewater/internal/logio"
 	"tidewater/internal/loop"
+	"tidewater/security/auth"
 )
 
 // sampleEvery is the pause between two samples.
@@ -65,7 +67,9 @@ func (s *Service) Sample(now time.Time) {
 		values[WatchedLag] = lag
 	}
 	for _, lag := range s.cfg.Metrics.Samples("group_lag_records") {
-		values[GroupLag] += lag.Value
+		if !auth.OfTransform(auth.Group, lag.Labels[0]) {
+			values[GroupLag] += lag.Value
+		}
 		values[LagOf(lag.Labels[0])] += lag.Value
 	}
 	for _, r := range s.cfg.Readings() {
@@ -78,7 +82,7 @@ func (s *Service) Sample(now time.Time) {
 		}
 		values[BucketBytes] += float64(p.BucketBytes)
 		if p.HasTable {
-			values[TableLag] += float64(max(p.End-max(p.TableEnd, p.Start), 0))
+			values[TableLag] += float64(logio.Lag(p.Start, p.End, p.TableEnd))
 		}
 		key, rate := partitionKey{p.Topic, p.Number}, 0.0
 		// A broker that has just begun to lead has no earlier end to compare with.

@@ -21,6 +21,13 @@ type TieredSize struct {
 	TailBytes int64
 }
 
+// StoredBytes returns what a restore finds in the bucket, in segments and in tail objects.
+// Commands, console and metrics all show this figure.
+func (s TieredSize) StoredBytes() int64 { return max(s.BucketBytes, 0) + s.TailBytes }
+
+// MissingBytes returns what only the brokers have.
+func (s TieredSize) MissingBytes() int64 { return s.WaitingBytes - s.TailBytes }
+
 // Encode returns the value of TieredSizeTag: the three numbers, big-endian, in 8 bytes each.
 func (s TieredSize) Encode() []byte {
 	var b []byte

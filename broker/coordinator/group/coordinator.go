@@ -200,18 +200,18 @@ func (c *Coordinator) DeleteTopics(names []string) {
 // EachOffset calls fn with the committed offsets of all groups that this coordinator serves, in no
 // order. Share groups finish records in any order. They count as if the finished ones were the
 // first. Groups wait meanwhile, one partition of __consumer_offsets at a time, so fn must be quick.
-// It must not call the coordinator.
-func (c *Coordinator) EachOffset(fn func(group, topic string, partition int32, committed record.Offset)) {
+// It must not call the coordinator. shared is set for share groups.
+func (c *Coordinator) EachOffset(fn func(group, topic string, partition int32, committed record.Offset, shared bool)) {
 	for n := range c.cfg.Partitions() {
 		c.WithPartition(n, func(k *core) {
 			for id, g := range k.groups { // order does not matter
 				for p, o := range g.offsets {
 					if o, ok := k.cfg.current(p, o); ok {
-						fn(id, p.topic, p.partition, record.Offset(o.offset))
+						fn(id, p.topic, p.partition, record.Offset(o.offset), false)
 					}
 				}
 				if s := g.shares(); s != nil {
-					s.eachOffset(func(topic string, partition int32, done record.Offset) { fn(id, topic, partition, done) })
+					s.eachOffset(func(topic string, partition int32, done record.Offset) { fn(id, topic, partition, done, true) })
 				}
 			}
 		})

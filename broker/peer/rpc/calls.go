@@ -40,6 +40,8 @@ var (
 	// Watermarks asks for the high watermarks of partitions that a broker leads. The answer has the
 	// order of the request, and -1 for partitions that others lead.
 	Watermarks = Call[[]record.PartitionID, []record.Offset]{0x4d, partitions, watermarks}
+	// LogStarts is the same for the first offsets of these logs.
+	LogStarts = Call[[]record.PartitionID, []record.Offset]{0x5e, partitions, watermarks}
 	// Resolve has the owner of a stopped table carry out an operator's choice: the table's namespace
 	// and name, then the choice.
 	Resolve = Call[[]string, None]{0x4e, names, none}

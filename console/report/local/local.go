@@ -70,8 +70,8 @@ func (b *Broker) hosted(id record.PartitionID, tiered map[record.PartitionID]log
 	if err != nil {
 		return false
 	}
-	memoryStart, memoryBytes := h.InMemory()
-	p.DiskBytes, p.MemoryBytes = h.LocalBytes(), memoryBytes
+	memoryStart := h.InMemory()
+	p.DiskBytes = h.LocalBytes()
 	o, leading := h.Marks()
 	if p.LogEnd = int64(o.LogEnd); !leading {
 		return true
@@ -80,8 +80,8 @@ func (b *Broker) hosted(id record.PartitionID, tiered map[record.PartitionID]log
 	p.Leads, p.Bytes = true, p.DiskBytes
 	p.Start, p.LocalStart, p.MemoryStart, p.End = int64(o.LogStart), int64(o.LocalLogStart), int64(memoryStart), int64(o.HighWatermark)
 	if size, ok := tiered[id]; ok {
-		p.BucketBytes, p.BucketEnd = max(size.BucketBytes, 0), int64(b.Bucket.End(id))
-		p.Bytes = p.BucketBytes + size.WaitingBytes
+		p.BucketBytes, p.BucketEnd = size.StoredBytes(), int64(b.Bucket.End(id))
+		p.Bytes = p.BucketBytes + size.MissingBytes()
 	}
 	return true
 }

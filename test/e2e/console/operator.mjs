@@ -45,7 +45,7 @@ class Applications {
 
   // misbehave starts a group for each reason to lag, and one that keeps up.
   async misbehave() {
-    await Promise.all([this.produce("orders", [10, 10, 10]), this.produce("clicks", [5, 150, 5]), this.produce("images", [4], { bytes: 4000 })]);
+    await Promise.all([this.produce("orders", [10, 11, 10]), this.produce("clicks", [5, 150, 5]), this.produce("images", [4], { bytes: 4000 })]);
     await this.cluster.run("group", "seek", "archive", "orders", "--partition", "1", "--to", "earliest");
     await this.cluster.setQuota("thumbnails-1", "consumer_byte_rate", 2000);
     const payer = await this.connect("payer", "producer", { transactionalId: "payer", transactionTimeout: 900_000 });
