@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"tidewater/console/forms"
 	"tidewater/security/auth"
 )
 
@@ -51,7 +52,7 @@ func usersPage(v *pageRequest) error {
 	}
 	p := accessPage("Users")
 	rows, pages := paginate(v, users.Sorted())
-	p.Data = map[string]any{"Health": h, "Rows": rows, "Pager": pages}
+	p.Data = map[string]any{"Health": h, "Rows": rows, "Pager": pages, "May": v.may(auth.Alter, auth.Cluster, auth.ClusterName)}
 	return v.render("users", p)
 }
 
@@ -98,11 +99,15 @@ func aclsPage(v *pageRequest) error {
 	slices.SortStableFunc(rows, func(a, b aclRow) int { return cmp.Compare(a.Principal, b.Principal) })
 	p := accessPage("ACLs")
 	shown, pages := paginate(v, rows)
-	p.Data = map[string]any{"Rows": shown, "Pager": pages, "Enforced": v.cluster.Authorizer != nil}
+	p.Data = map[string]any{"Rows": shown, "Pager": pages, "Enforced": v.cluster.Authorizer != nil,
+		"May": v.may(auth.Alter, auth.Cluster, auth.ClusterName), "Resources": forms.Resources, "Operations": forms.Operations}
 	return v.render("acls", p)
 }
 
-type quotaRow struct{ Entity, Key, Limit string }
+type quotaRow struct {
+	Entity, Key, Limit string
+	Parts              []string // of the entity, for forms.DeleteQuota
+}
 
 func quotasPage(v *pageRequest) error {
 	adm, err := v.admin()
@@ -115,12 +120,12 @@ func quotasPage(v *pageRequest) error {
 	}
 	var rows []quotaRow
 	for _, q := range quotas {
-		var entity []string
+		var entity, parts []string
 		for _, part := range q.Entity {
 			if part.Name == nil {
-				entity = append(entity, "each "+part.Type)
+				entity, parts = append(entity, "each "+part.Type), append(parts, part.Type)
 			} else {
-				entity = append(entity, part.Type+" "+*part.Name)
+				entity, parts = append(entity, part.Type+" "+*part.Name), append(parts, part.Type+"="+*part.Name)
 			}
 		}
 		for _, value := range q.Values {
@@ -130,12 +135,12 @@ func quotasPage(v *pageRequest) error {
 			} else if value.Key == "request_percentage" {
 				limit = fmt.Sprintf("%g %%", value.Value)
 			}
-			rows = append(rows, quotaRow{strings.Join(entity, ", "), value.Key, limit})
+			rows = append(rows, quotaRow{strings.Join(entity, ", "), value.Key, limit, parts})
 		}
 	}
 	slices.SortFunc(rows, func(a, b quotaRow) int { return cmp.Or(cmp.Compare(a.Entity, b.Entity), cmp.Compare(a.Key, b.Key)) })
 	p := accessPage("Quotas")
 	shown, pages := paginate(v, rows)
-	p.Data = map[string]any{"Rows": shown, "Pager": pages}
+	p.Data = map[string]any{"Rows": shown, "Pager": pages, "May": v.may(auth.AlterConfigs, auth.Cluster, auth.ClusterName)}
 	return v.render("quotas", p)
 }

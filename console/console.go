@@ -116,6 +116,8 @@ type Cluster struct {
 	SchemaCache *serde.Cache
 	// CheckSchema asks the registry whether a subject would accept the schema in body.
 	CheckSchema func(ctx context.Context, subject string, body []byte) (schema.Answer, error)
+	// ChangeSchemas sends any request to the registry. It checks no ACL.
+	ChangeSchemas func(ctx context.Context, method, path string, body []byte) (schema.Answer, error)
 	// Connect has a client for each Kafka Connect cluster.
 	Connect []*connect.Client
 
@@ -198,6 +200,7 @@ func (c *Console) routes() {
 	c.handle("GET /schema", schemaPage)
 	c.handle("GET /schema/check", schemaCheckPage)
 	c.handle("POST /schema/check", schemaCheckPage)
+	c.formRoutes()
 	c.connectRoutes()
 	c.transformRoutes()
 	c.handle("GET /brokers", brokersPage)

@@ -13,7 +13,7 @@
 // Invariants:
 //   - A page changes the cluster and reads records only through visit.client, which acts as the
 //     person who is logged in. So the Kafka API checks the ACLs. Before a page shows anything from
-//     another source, it calls visit.may or visit.need.
+//     another source, or changes a schema, it calls visit.may or visit.need.
 //   - Kafka Connect has no ACLs of its own. Its pages check those of the cluster in onConnect.
 //   - GET changes nothing, except in a login at the OpenID provider, which package oidc ties to one
 //     browser. Every POST carries the form token.

@@ -12,6 +12,7 @@ import (
 
 	"tidewater/broker/auditlog"
 	"tidewater/console/connect"
+	"tidewater/console/forms"
 )
 
 // refusal is an error for the visitor, in whole sentences.
@@ -38,14 +39,20 @@ func kafkaError(err error, message string) error {
 // explain turns any error into one for the visitor.
 func explain(err error) *refusal {
 	var (
-		r      *refusal
-		denied *kadm.AuthError
-		code   *kerr.Error
-		worker *connect.Error
+		r       *refusal
+		denied  *kadm.AuthError
+		code    *kerr.Error
+		worker  *connect.Error
+		invalid forms.InvalidError
+		refused *forms.RefusedError
 	)
 	switch {
 	case errors.As(err, &r):
 		return r
+	case errors.As(err, &invalid):
+		return &refusal{http.StatusBadRequest, string(invalid)}
+	case errors.As(err, &refused):
+		return explain(kafkaError(refused.Err, refused.Message))
 	case errors.As(err, &worker):
 		return connectRefusal(worker)
 	case errors.As(err, &denied), errors.Is(err, kerr.TopicAuthorizationFailed), errors.Is(err, kerr.GroupAuthorizationFailed),

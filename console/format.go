@@ -23,6 +23,8 @@ var functions = template.FuncMap{
 	"segment":  url.PathEscape,                                                // a name as one part of a path
 	"short":    func(text string) string { return phrase.Shorten(text, 120) }, // for names that clients choose
 	"nodes":    listNodes,
+	"words":    words,
+	"list":     func(items ...string) []string { return items },
 	"join":     strings.Join,
 	"bytes":    func(n any) string { return formatBytes(int64(number(n))) },
 	"count":    func(n any) string { return formatCount(integer(n)) },

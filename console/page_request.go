@@ -45,6 +45,7 @@ type pageRequest struct {
 	kafkaAdmin *kadm.Client // nil until admin is called
 	memory     *fair.Share  // nil unless the request has a turn
 	cleanup    []func()
+	formError  error // why the posted form has failed; render shows it
 }
 
 var errLoginNeeded = errors.New("login needed")

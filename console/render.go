@@ -9,6 +9,7 @@ import (
 	"html/template"
 	"io/fs"
 	"net/http"
+	"net/url"
 	"path"
 	"strings"
 	"sync"
@@ -40,6 +41,8 @@ type page struct {
 
 	// FormToken must be in every form that is posted: {{template "token" $}}. htmx sends it by itself.
 	FormToken string
+	// Posted has the fields of a form that failed. Never show a password from it.
+	Posted url.Values
 	// Notice confirms the change that led to this page.
 	Notice string
 	URL    string
@@ -72,6 +75,9 @@ var notices = map[string]string{
 	"trimmed": "The records were deleted.",
 	"reset":   "The offsets were reset.",
 
+	"changed":    "The change was made.",
+	"registered": "The subject has the schema. If it had the same one already, there is no new version.",
+
 	"produced": "The message was produced.",
 	"produced-text": "The message was produced as plain text, because its value is not valid JSON. " +
 		"If you meant JSON, check its quotes, commas and brackets, and produce it again.",
@@ -96,6 +102,8 @@ var templates = sync.OnceValue(func() map[string]*template.Template {
 // render sends a whole page: the layout around the "content" of templates/pages/NAME.html.
 func (v *pageRequest) render(name string, p page) error {
 	p.FormToken, p.URL, p.Notice = v.formToken(), v.r.URL.RequestURI(), notices[v.r.URL.Query().Get("done")]
+	p = p.withError(v.formError)
+	p.Posted = v.r.PostForm
 	if v.admitted {
 		p.Frame = v.frame(p.Section)
 	}

@@ -67,7 +67,7 @@ func schemaCheckPage(v *pageRequest) error {
 		return v.render("schema_check", p.withError(err))
 	}
 	h := verdict{Tone: "ok", Headline: "The schema is compatible.",
-		Detail: "Nothing was registered. To add it as a new version, run 'tidewater schema add', or let a producer use it."}
+		Detail: "Nothing was registered. To add it, choose New version on the subject's page, or let a producer use it."}
 	if len(reasons) > 0 {
 		h = verdict{Tone: "bad", Headline: "The schema is not compatible.", Detail: "At the level " + level +
 			", the registry would refuse it for the reasons below. Change the schema, or the level with 'tidewater schema level'."}

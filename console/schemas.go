@@ -13,6 +13,7 @@ import (
 	"tidewater/console/textdiff"
 	"tidewater/internal/phrase"
 	"tidewater/schema"
+	"tidewater/security/auth"
 )
 
 // schemaVersion is one version of a subject, as the registry returns it.
@@ -68,7 +69,15 @@ func schemasPage(v *pageRequest) error {
 		_ = v.readSchemas("/subjects/"+url.PathEscape(subject)+"/versions/latest", &rows[i])
 		rows[i].Subject, rows[i].Schema = subject, ""
 	}
-	return v.render("schemas", page{Title: "Schemas", Section: "/schemas", Data: map[string]any{"Rows": rows, "Pager": pages}})
+	p := page{Title: "Schemas", Section: "/schemas", Data: map[string]any{"Rows": rows, "Pager": pages}}
+	if v.mayChangeSchemas() {
+		p.Actions = []link{{Text: "Register a schema", URL: "/schema/new"}}
+	}
+	return v.render("schemas", p)
+}
+
+func (v *pageRequest) mayChangeSchemas() bool {
+	return !v.cluster.ReadReplica && v.may(auth.Write, auth.Topic, schema.Topic)
 }
 
 // schemaPage shows a version of a subject, and how it differs from the version before.
@@ -104,12 +113,15 @@ func schemaPage(v *pageRequest) error {
 	p := page{Title: phrase.Shorten(subject, 200), Section: "/schemas", Parent: &link{Text: "Schemas", URL: "/schemas"},
 		Tags: []tag{{shown.Language(), "accent"}, {Text: "compatibility: " + strings.ToLower(config.CompatibilityLevel)}}}
 	p.Actions = []link{{Text: "Check a schema", URL: schemaCheckURL(subject)}}
+	if v.mayChangeSchemas() {
+		p.Actions = append(p.Actions, link{Text: "New version", URL: "/schema/new?subject=" + url.QueryEscape(subject)})
+	}
 	const neighbours = 4 // versions on each side that get a tab
 	for i := min(at+neighbours, len(versions)-1); i >= max(at-neighbours, 0); i-- {
 		p.Tabs = append(p.Tabs, link{fmt.Sprintf("Version %d", versions[i]), fmt.Sprintf("%s&version=%d", subjectURL(subject), versions[i]), i == at})
 	}
 	lines := textdiff.Compare(old, textdiff.Split(shown.Schema))
 	p.Data = map[string]any{"Shown": shown, "Before": before.Version, "Lines": lines[:min(len(lines), textdiff.LinesMax)],
-		"Cut": len(lines) > textdiff.LinesMax}
+		"Cut": len(lines) > textdiff.LinesMax, "Subject": subject, "Level": config.CompatibilityLevel, "May": v.mayChangeSchemas()}
 	return v.render("schema", p)
 }

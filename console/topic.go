@@ -32,6 +32,7 @@ func (v *pageRequest) topicPage(tab string) (page, *cluster.Topic, error) {
 	if settings.Iceberg.On() {
 		add("Table", "table")
 	}
+	add("Policy", "policy")
 	add("Settings", "settings")
 	return p, t, nil
 }

@@ -22,7 +22,7 @@ func (b *Broker) registryComponent() Component {
 		Name: "schema registry", Open: b.openRegistry,
 		Calls: func(n *peer.Network) { n.HandleGuarded(rpc.Schemas.Answer(b.schemas.Answer)) },
 		Console: func(c *console.Cluster) {
-			c.Schemas, c.CheckSchema, c.SchemaCache = b.schemas.Get, b.schemas.Check, b.schemas.Cache
+			c.Schemas, c.CheckSchema, c.ChangeSchemas, c.SchemaCache = b.schemas.Get, b.schemas.Check, b.schemas.Do, b.schemas.Cache
 		},
 	}
 }

@@ -3,6 +3,7 @@ import fs from "node:fs";
 import { createRequire } from "node:module";
 import path from "node:path";
 import { useConnect, Worker } from "./connect.mjs";
+import { useForms } from "./forms.mjs";
 import { useMessages } from "./messages.mjs";
 import { findReasons } from "./operator.mjs";
 import { watchReplicas } from "./replicas.mjs";
@@ -205,6 +206,7 @@ walk: try {
   await checkSchema(page, broker.url, check);
   await useMessages(page, broker.url, check);
   await useTransform(page, broker.url, check);
+  await useForms(page, broker.url, check);
   await use(page, broker.url);
   if (!quick) {
     await page.goto("about:blank");

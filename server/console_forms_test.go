@@ -1,0 +1,55 @@
+package server
+
+import (
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// Each form needs its token and the visitor's own rights, makes its change, and is in the audit log
+// without its secrets.
+func TestConsoleFormsActAsTheVisitor(t *testing.T) {
+	w := newSecretWorld(t)
+	n := w.source(w.config(""))
+	root, reader := newBrowser(n), newBrowser(n)
+	root.logIn("admin", "admin's")
+	reader.logIn("billing", "letmein")
+	const acl = "principal=User:carol&permission=allow&operation=describe+configs&resource=topic&name=sales&prefixed=on"
+	for _, c := range []struct{ path, form, page, shows, action string }{
+		{"/access/set-user", "user=carol&password=SECRET&repeated=SECRET", "/access", "carol SCRAM", "user.set-password"},
+		{"/access/delete-user", "user=carol", "/access", "!carol", "user.delete-password"},
+		{"/access/create-acl", acl, "/access/acls", "User:carol allow describe configs topic that begins with sales", "acl.create"},
+		{"/access/delete-acl", acl, "/access/acls", "!carol", "acl.delete"},
+		{"/access/set-quota", "user=carol&client-id=%3Cdefault%3E&quota=producer_byte_rate&limit=2000000", "/access/quotas", "each client-id", "quota.alter"},
+		{"/access/delete-quota", "entity=user%3Dcarol&entity=client-id&quota=producer_byte_rate", "/access/quotas", "!carol", "quota.alter"},
+		{"/topics/t/policy", "tidewater.policy.masks=iban:+remove", "/topics/t/policy", "iban: remove", "topic.alter-configs"},
+		{"/schema/new", "subject=a%2Fb&language=AVRO&schema=%22long%22", "/schema/new?subject=a%2Fb", `"long"`, "subject.register-schema"},
+		{"/schema/level?subject=a%2Fb", "compatibility=FULL", "/schema?subject=a%2Fb", "compatibility: full", "subject.set-config"},
+		{"/schema/delete?subject=a%2Fb", "confirm=a%2Fb", "/schemas", "no schemas yet", "subject.delete"},
+	} {
+		reader.want(c.path, c.form, http.StatusForbidden)
+		root.want(c.path, c.form+"&token=guessed", http.StatusForbidden, "out of date")
+		root.want(c.path, c.form, http.StatusOK)
+		root.await(c.page, c.shows)
+		until(t, "the events of "+c.path, func() error {
+			events := auditEvents(t, n.client)
+			has := func(user, outcome string) bool {
+				return slices.ContainsFunc(events, func(e string) bool {
+					return strings.HasPrefix(e, "User:"+user+" console "+c.action+" ") && strings.Contains(e, outcome)
+				})
+			}
+			return unless(has("admin", " success ") && has("billing", " denied "), strings.Join(events, "\n"))
+		})
+	}
+
+	root.want("/access/set-user", "user=carol&password=SECRET&repeated=other", http.StatusBadRequest, "same password twice")
+	root.want("/access/delete-acl", "principal=User:billing&permission=any&operation=any&resource=any&name=t", http.StatusBadRequest, "User:billing allow")
+	root.want("/access/delete-acl", acl, http.StatusBadRequest, "no such ACL")
+	root.want("/schema/level?subject=", "compatibility=NONE", http.StatusBadRequest, "Enter a subject")
+	root.want("/schema/new", "subject=s&language=AVRO&schema=%7Btypo", http.StatusUnprocessableEntity, "Schema {typo")
+	// A form from before the mask neither removes nor replaces it.
+	root.want("/topics/t/policy", "tidewater.policy.masks=", http.StatusBadRequest, "no change")
+	root.want("/topics/t/policy", "tidewater.policy.masks=pin:+remove", http.StatusBadRequest, "Somebody has changed", "pin: remove")
+	root.want("/topics/t/policy", "", http.StatusOK, "iban: remove")
+}
