@@ -196,6 +196,7 @@ func (c *Console) routes() {
 	c.handle("GET /tables", tablesPage)
 	c.handle("GET /tables/views", viewsPage)
 	c.handle("GET /tables/view", viewPage)
+	c.handle("GET /sql", sqlPage)
 	c.handle("GET /schemas", schemasPage)
 	c.handle("GET /schema", schemaPage)
 	c.handle("GET /schema/check", schemaCheckPage)

@@ -43,9 +43,21 @@ func bytesBar(t report.Topic) widget.Bar {
 	return widget.NewBar(label, t.Bytes, widget.Of("bucket", t.BucketBytes), widget.Of("disk", t.LocalOnlyBytes()))
 }
 
-// withCharts adds what a page with charts needs.
+// withCharts adds what a page with charts of the history needs.
 func (p page) withCharts() page {
-	p.Live, p.Scripts, p.Styles = true, []string{"third_party/uPlot.iife.min.js", "charts.js"}, []string{"third_party/uPlot.min.css"}
+	p.Live = true
+	return p.withPlots()
+}
+
+func (p page) withPlots() page {
+	p.Scripts, p.Styles = append(p.Scripts, "third_party/uPlot.iife.min.js", "charts.js"), append(p.Styles, "third_party/uPlot.min.css")
+	return p
+}
+
+// withEditor turns each textarea with the attribute data-language into an editor for code.
+func (p page) withEditor() page {
+	const library = "third_party/prism-code-editor.min"
+	p.Scripts, p.Styles = append(p.Scripts, library+".js", "editor.js"), append(p.Styles, library+".css", "editor.css")
 	return p
 }
 

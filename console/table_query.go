@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,6 +14,10 @@ import (
 
 	"tidewater/broker/cluster"
 	"tidewater/catalog"
+	"tidewater/console/preview"
+	"tidewater/console/report"
+	"tidewater/console/results"
+	"tidewater/console/widget"
 	"tidewater/iceberg/deviation"
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/sql"
@@ -29,6 +34,9 @@ const (
 
 // queryLimits bound a query, and the reads of one request of a search.
 var queryLimits = sql.Limits{Rows: 1000, Groups: 100_000, ReadBytes: 512 << 20, MemoryBytes: 48 << 20, DeletesBytes: 32 << 20}
+
+// selectsAll matches a query that leaves the order of its columns to the table.
+var selectsAll = regexp.MustCompile(`(?i)^\s*select\s*\*\s*from\b`)
 
 // queryForm is the query box.
 type queryForm struct {
@@ -69,6 +77,15 @@ type queryAnswer struct {
 	Form       *queryForm
 	Result     *sql.Result
 	Deviations deviation.List
+	// Tables and the Columns of the chosen one are at the side.
+	Tables     []link
+	MoreTables bool
+	Columns    []preview.Column
+	Chart      *widget.Chart // nil unless the result is over time
+	// CSV is the address of the result as a file. Partial is set if rows or values are cut off.
+	CSV     string
+	Partial bool
+	Failing bool // as in tableRow
 	// Summary says what was read, and Pinned is the address of the same query on that snapshot.
 	Summary, Pinned string
 	// Refusal says why there is no result. Before, Fault and After are the parts of the query around
@@ -101,12 +118,20 @@ func tableQueryPage(v *pageRequest) error {
 	if err != nil {
 		return err
 	}
+	return showQuery(v, p, t, v.queryTables())
+}
+
+// showQuery runs the query of the URL on the table of a topic that the visitor may read.
+func showQuery(v *pageRequest, p page, t *cluster.Topic, all []queryTable) error {
 	a := &queryAnswer{Login: v.console.cfg.Login == PasswordLogin, Vended: v.cluster.Tables.VendsKeys(), External: v.cluster.Settings(t).Iceberg.Catalog}
 	wait, stop := context.WithTimeout(v.ctx, turnTimeout)
 	defer stop()
-	err = refuse(http.StatusTooManyRequests, "This broker runs %d queries at once, and %d for each person. "+
+	err := refuse(http.StatusTooManyRequests, "This broker runs %d queries at once, and %d for each person. "+
 		"Wait for your other query or search, or reload this page in a moment.", queriesMax, queriesPerPersonMax)
 	v.console.messages.own.Do(wait, v.person(), func() { v.console.queries.Do(wait, v.person(), func() { err = a.fill(v, t) }) })
+	if a.Form == nil { // the table was not loaded, and the page must still lead to the others
+		a.Form = &queryForm{Topic: t.Name, SQL: v.r.URL.Query().Get("sql")}
+	}
 	var refused *sql.Error
 	switch {
 	case errors.As(err, &refused):
@@ -114,11 +139,20 @@ func tableQueryPage(v *pageRequest) error {
 		if sql := a.Form.SQL; a.Placed {
 			a.Before, a.Fault, a.After = sql[:refused.From], sql[refused.From:refused.To], sql[refused.To:]
 		}
-	case err != nil && a.Form == nil:
-		return err
 	case err != nil: // keep the form, so that the person can try again
 		p.Status, a.Refusal = explain(err).status, explain(err).text
 	}
+	if a.Result != nil {
+		if v.r.URL.Query().Get("format") == "csv" {
+			return sendCSV(v, t.Name, a.Result)
+		}
+		a.CSV, a.Partial = cmp.Or(a.Pinned, v.withQuery("sql", a.Form.SQL))+"&format=csv", results.Partial(a.Result)
+		if a.Chart = results.Chart(a.Result); a.Chart != nil {
+			p = p.withPlots()
+		}
+		a.Failing = v.cluster.Reports.Ask(v.ctx, report.Request{Partitions: true, Topic: t.Name}).Topics()[t.Name].TableFailing
+	}
+	a.Tables, a.MoreTables = tablesAround(all, t), len(all) > rowsMax
 	p.Data = a
 	return v.render("table_query", p)
 }
@@ -134,7 +168,7 @@ func (a *queryAnswer) fill(v *pageRequest, t *cluster.Topic) error {
 		return err
 	}
 	text := v.r.URL.Query().Get("sql")
-	a.Form = newQueryForm(t.Name, tables[0])
+	a.Form, a.Columns = newQueryForm(t.Name, tables[0]), preview.Columns(tables[0])
 	a.Form.SQL = cmp.Or(text, a.Form.SQL)
 	snapshot, err := a.Form.choose(v)
 	if err != nil {
@@ -165,6 +199,9 @@ func (a *queryAnswer) fill(v *pageRequest, t *cluster.Topic) error {
 		return err
 	}
 	table, err := q.Choose(tables...)
+	if refused, ok := errors.AsType[*sql.Error](err); ok && v.r.URL.Path == "/sql" && q.Table() != "" {
+		refused.Text = "No topic that you may read has this table. Choose one from the list of tables."
+	}
 	if err != nil {
 		return err
 	}
@@ -175,6 +212,9 @@ func (a *queryAnswer) fill(v *pageRequest, t *cluster.Topic) error {
 	}
 	if err != nil {
 		return err
+	}
+	if selectsAll.MatchString(text) {
+		results.OwnColumnsFirst(r)
 	}
 	a.Deviations = deviation.Of(table.Metadata)
 	a.Result, a.Summary = r, fmt.Sprintf("%s in %s. Read %s: %s of %s", plural(int64(len(r.Rows)), "row"), formatDuration(time.Since(began)),

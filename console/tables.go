@@ -213,8 +213,8 @@ func (v *pageRequest) tableFrame() (page, *cluster.Topic, error) {
 		return p, nil, refuse(http.StatusNotFound,
 			"This cluster writes no table for the topic %s. A topic gets one when its property tidewater.iceberg.mode is set.", t.Name)
 	}
-	p.Section, p.Styles, p.Scripts = "/tables", []string{"table.css"}, []string{"table.js"}
-	return p, t, nil
+	p.Section = "/tables"
+	return p.withQueryBox(), t, nil
 }
 
 // awaitTableRead waits until the visitor may read a table's files. The turn ends with the request.

@@ -47,7 +47,7 @@ type shownRecord struct{ Place, Key, Value string }
 // records of the input, and deploy it.
 func transformEditor(v *pageRequest) error {
 	f := &transformForm{Script: firstScript, Input: v.r.URL.Query().Get("input")}
-	p := page{Title: "New transform", Section: "/transforms", Parent: &link{Text: "Transforms", URL: "/transforms"}, Data: f}
+	p := page{Title: "New transform", Section: "/transforms", Parent: &link{Text: "Transforms", URL: "/transforms"}, Data: f}.withEditor()
 	if name := v.r.URL.Query().Get("name"); name != "" {
 		resp, err := callTransform(v, api.Request{Verb: api.Describe, Name: name})
 		if err != nil {

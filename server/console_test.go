@@ -179,7 +179,8 @@ func TestConsoleFollowsACLs(t *testing.T) {
 	b.want("/topics/t/delete", "confirm=t", http.StatusOK, "Log in")
 	b.want("/login", "user=billing&password=wrong", http.StatusForbidden, "password is wrong")
 	b.logIn("billing", "letmein")
-	for _, path := range []string{"/", "/topics", "/groups", "/tables", "/find?q=", "/topics/t/partitions", "/topics/t/groups"} {
+	for _, path := range []string{"/", "/topics", "/groups", "/tables", "/find?q=", "/topics/t/partitions", "/topics/t/groups",
+		"/sql?topic=secret-rows&sql=SELECT+*+FROM+%22secret-rows%22"} {
 		b.want(path, "", http.StatusOK, "! other ", "!secret", "!Everything works")
 	}
 	for _, path := range []string{

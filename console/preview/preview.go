@@ -65,11 +65,16 @@ func Of(ctx context.Context, t *scan.Table, files int64, query sql.Limits) *Prev
 
 func noPreview(why string) *Preview { return &Preview{Why: "There is no preview. " + why} }
 
+// IsCommon reports whether the broker adds a column to tables. Pages show the user's columns first.
+func IsCommon(column string) bool {
+	return strings.HasPrefix(column, "kafka_") && column != "kafka_value"
+}
+
 // previewFields returns the columns of the value, followed by those that every table has.
 func previewFields(t *scan.Table) []ice.NestedField {
 	var own, common []ice.NestedField
 	for _, f := range t.Metadata.CurrentSchema().Fields() {
-		if strings.HasPrefix(f.Name, "kafka_") && f.Name != "kafka_value" {
+		if IsCommon(f.Name) {
 			common = append(common, f)
 		} else {
 			own = append(own, f)

@@ -20,6 +20,9 @@ type Column struct {
 	Name, Type, Note string
 }
 
+// Quoted returns the name as a query needs it.
+func (c Column) Quoted() string { return sql.Quote(c.Name) }
+
 // CountRows reads the manifests and delete files of a table, within the limits of a query.
 func CountRows(ctx context.Context, t *scan.Table, limits sql.Limits) (int64, error) {
 	q, err := sql.Parse("SELECT count(*) FROM t")
@@ -52,9 +55,10 @@ func Total(t *scan.Table, key string) int64 {
 	return n
 }
 
-// Columns returns the current columns, each with its last change.
+// Columns returns the current columns, the user's first, each with its last change.
 func Columns(t *scan.Table) (columns []Column) {
 	versions, fields := t.Metadata.Schemas(), t.Metadata.CurrentSchema().Fields()
+	var common []Column
 	for _, f := range fields[:min(len(fields), ListedMax)] {
 		c := Column{Name: f.Name, Type: phrase.Shorten(f.Type.String(), 200)}
 		if strings.HasPrefix(f.Name, "kafka_") {
@@ -70,7 +74,11 @@ func Columns(t *scan.Table) (columns []Column) {
 				c.Note = fmt.Sprintf("was %s until version %d", phrase.Shorten(old.Type.String(), 60), i+1)
 			}
 		}
-		columns = append(columns, c)
+		if IsCommon(f.Name) {
+			common = append(common, c)
+		} else {
+			columns = append(columns, c)
+		}
 	}
-	return columns
+	return append(columns, common...)
 }

@@ -18,8 +18,8 @@ var rewriteNotice = flag.Bool("rewrite-notice", false, "rewrite NOTICE from the 
 const noticeHead = `Tidewater
 Licensed under the Apache License, Version 2.0 (see LICENSE).
 
-The console contains htmx 2.0.11 (0BSD) and uPlot 1.6.32 (MIT); their licences
-are in console/static/third_party.
+The console contains htmx 2.0.11 (0BSD), uPlot 1.6.32 (MIT) and
+prism-code-editor 5.4.0 (MIT); their licences are in console/static/third_party.
 
 bin/tidewater contains code of the modules below, each under its own licence;
 the texts are in the modules' sources. Written by

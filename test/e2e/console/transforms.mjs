@@ -4,6 +4,7 @@ export async function useTransform(page, url, check) {
   const click = (name) => page.getByRole("button", { name, exact: true }).click();
   await page.goto(url + "/transform/edit");
   await page.getByLabel("Script").fill('function transform(r) { return {key: r.key, value: "seen at " + r.offset} }');
+  await page.locator(".show-line-numbers .token.string", { hasText: "seen at" }).waitFor();
   await page.getByLabel("Name", { exact: true }).fill("stamp");
   await page.getByLabel("Input topic").fill("sensors");
   await page.getByLabel("Output topics").fill("stamped");

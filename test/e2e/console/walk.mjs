@@ -1,4 +1,5 @@
 // Walks through the console in Chromium. The script "run" in this directory says what it checks.
+import assert from "node:assert/strict";
 import fs from "node:fs";
 import { createRequire } from "node:module";
 import path from "node:path";
@@ -42,6 +43,7 @@ const pages = [
   ["table", "/topics/orders/table", "<b>free</b>"],
   ["table-files", "/topics/orders/table/files", ".parquet"],
   ["query-error", "/topics/orders/table/query?sql=SELECT+sku,+sum(totl)+FROM+orders+GROUP+BY+sku", "There is no column totl"],
+  ["sql", "/sql", "topics.sensors"],
   ["bucket", "/bucket", "clicks"],
   ["group", "/group?id=search-index", "the group has no members"],
   ["partitions", "/topics/orders/partitions", "Copied to the bucket"],
@@ -130,6 +132,19 @@ async function useQueryBox(page, url) {
   await page.getByText("AT (VERSION =>").waitFor();
   await page.getByText("5 rows in").waitFor();
   await check(page, "query");
+  assert.equal(await page.locator(".show-line-numbers .pce-line").count(), 3);
+  assert.equal(await page.locator(".token.keyword").first().innerText(), "SELECT");
+  const [download] = await Promise.all([page.waitForEvent("download"), page.getByRole("link", { name: "Download CSV" }).click()]);
+  assert.match(fs.readFileSync(await download.path(), "utf8"), /^country,sku,orders,revenue\n(.+\n){5}$/);
+
+  await page.getByRole("link", { name: "SQL", exact: true }).click();
+  await page.waitForURL("**/sql");
+  await page.getByLabel("Query").fill("SELECT ");
+  await page.getByRole("button", { name: /^kafka_timestamp / }).click();
+  await page.keyboard.type(", count(*) AS readings FROM sensors GROUP BY 1 ORDER BY 1 LIMIT 50");
+  await page.keyboard.press("Control+Enter");
+  await page.locator(".chart canvas").waitFor();
+  await check(page, "sql-chart");
 }
 
 // use does what a person would: it finds by keyboard, waits for a live update, and fills in each form.
