@@ -15,6 +15,7 @@ import (
 	"tidewater/broker/cluster"
 	"tidewater/console/advice"
 	"tidewater/console/browse"
+	"tidewater/console/jsonfields"
 	"tidewater/schema"
 	"tidewater/schema/decode"
 	"tidewater/security/auth"
@@ -63,6 +64,7 @@ type messageRow struct {
 	Offset     int64
 	Time       string
 	Key, Value shownValue
+	Fields     []string // as in messageQuery
 	Tags       []tag
 	Unreadable string
 }
@@ -144,6 +146,7 @@ func (l *messageList) fill(v *pageRequest) error {
 			key, value := m.decode(r)
 			row := newMessageRow(l.Topic, r, l.Query)
 			row.Key, row.Value = showValue(key, len(r.Key), false, rowKeyBytes), showValue(value, len(r.Value), false, rowValueBytes)
+			row.Fields = jsonfields.Pick(value.Text, l.Query.Fields)
 			l.Rows = append(l.Rows, row)
 		}
 		l.Read = true

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"tidewater/console/browse"
+	"tidewater/console/jsonfields"
 	"tidewater/schema/decode"
 )
 
@@ -24,6 +25,9 @@ type messageQuery struct {
 	Key, Value              decode.Format
 	Text, Filter            string
 	Uncommitted, Follow     bool
+	// Columns is the text that names the Fields of values that get a column.
+	Columns string
+	Fields  []string
 
 	// looked, skipped and found are what earlier requests of this search have done.
 	looked, skipped, found int64
@@ -54,7 +58,7 @@ func parseMessageQuery(in url.Values) (*messageQuery, error) {
 	looked, _ := strconv.ParseUint(in.Get("looked"), 10, 60) // these are only shown
 	skipped, _ := strconv.ParseUint(in.Get("skipped"), 10, 60)
 	found, _ := strconv.ParseUint(in.Get("found"), 10, 60)
-	q.withoutTable = get("table", "") == "off"
+	q.Columns, q.withoutTable = get("columns", ""), get("table", "") == "off"
 	q.looked, q.skipped, q.found = int64(looked), int64(skipped), min(int64(found), messagesPerPage-1)
 	q.read = browse.Query{Partition: browse.AllPartitions, Uncommitted: q.Uncommitted, Limit: messagesPerPage - int(q.found)}
 	switch q.From {
@@ -70,6 +74,9 @@ func (q *messageQuery) check(in url.Values) (err error) {
 	bad := func(format string, args ...any) error { return refuse(http.StatusBadRequest, format, args...) }
 	if !slices.Contains(decode.Choices(), q.Key) || !slices.Contains(decode.Choices(), q.Value) {
 		return bad("The address names a format that does not exist. Choose one from the list.")
+	}
+	if q.Fields, err = jsonfields.ParsePaths(q.Columns); err != nil {
+		return bad("%s", sentence(err.Error()))
 	}
 	if q.Partition != "" {
 		n, err := strconv.ParseUint(q.Partition, 10, 31)

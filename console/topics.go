@@ -116,11 +116,45 @@ func topicsPage(v *pageRequest) error {
 	} else if unwritten > 0 {
 		h.Tone, h.Headline, h.Next = "warn", "The cluster does not write the table of "+plural(unwritten, "topic")+".", whyUnwritten
 	}
+	headings := sortTopics(v, rows)
 	shown, pages := paginate(v, rows)
 	return v.render("topics", page{Title: "Topics", Section: "/topics", Live: true,
 		Actions: []link{{Text: "Create topic", URL: "/create-topic"}}, Data: map[string]any{
-			"Health": h, "Rows": shown, "Pager": pages, "Missing": missingNote(rs), "Own": own,
+			"Health": h, "Rows": shown, "Pager": pages, "Missing": missingNote(rs), "Own": own, "Sort": headings,
 		}})
+}
+
+// sortHeading is the heading of a column that sorts its list. Order is a value of aria-sort.
+type sortHeading struct{ Text, URL, Order string }
+
+// sortTopics sorts by the column that the query parameter "sort" names, in descending order if a
+// "-" comes before it. It returns the headings by their names. Their links lead to the first page.
+func sortTopics(v *pageRequest, rows []topicRow) map[string]sortHeading {
+	by, descending := strings.CutPrefix(v.r.URL.Query().Get("sort"), "-")
+	headings := map[string]sortHeading{}
+	for text, compare := range map[string]func(a, b topicRow) int{
+		"Topic":      func(a, b topicRow) int { return cmp.Compare(a.Name, b.Name) },
+		"State":      func(a, b topicRow) int { return urgency(b.Health) - urgency(a.Health) },
+		"Partitions": func(a, b topicRow) int { return a.Partitions - b.Partitions },
+		"Replicas":   func(a, b topicRow) int { return a.Replicas - b.Replicas },
+		"Written":    func(a, b topicRow) int { return cmp.Compare(a.Rate, b.Rate) },
+		"Size":       func(a, b topicRow) int { return cmp.Compare(a.Bytes, b.Bytes) },
+	} {
+		name := strings.ToLower(text)
+		order, next := "none", "-"+name
+		switch {
+		case name == by && descending:
+			slices.SortStableFunc(rows, func(a, b topicRow) int { return compare(b, a) })
+			order, next = "descending", name
+		case name == by:
+			slices.SortStableFunc(rows, compare)
+			order = "ascending"
+		case name == "topic": // a first click shows the largest numbers, but the first names
+			next = name
+		}
+		headings[text] = sortHeading{text, "/topics?sort=" + next, order}
+	}
+	return headings
 }
 
 // partitionRow is a partition on the page of its topic. Log is nil if its leader has not answered.

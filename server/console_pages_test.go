@@ -97,3 +97,21 @@ func TestStalledDownloadsKeepNoReadTurn(t *testing.T) {
 	}
 	newBrowser(n).want("/topics/t/messages/0/3", "", http.StatusOK)
 }
+
+func TestConsoleSortsTopicsAndShowsChosenFields(t *testing.T) {
+	t.Parallel()
+	n := openNode(t, testConfig(t.TempDir()))
+	n.topic("narrow", 1, nil)
+	n.topic("wide", 2, nil)
+	b := newBrowser(n)
+	for by, wideFirst := range map[string]bool{"": false, "-topic": true, "partitions": false, "-partitions": true} {
+		status, page := b.do("/topics?sort="+by, "")
+		if status != http.StatusOK || (strings.Index(page, " wide ") < strings.Index(page, " narrow ")) != wideFirst {
+			t.Errorf("sorted by %q: status %d: %s", by, status, page)
+		}
+	}
+	if err := n.client.ProduceSync(t.Context(), &kgo.Record{Topic: "narrow", Value: []byte(`{"id": 7, "to": {"city": "<Oslo>"}}`)}).FirstErr(); err != nil {
+		t.Fatal(err)
+	}
+	b.await("/topics/narrow/messages?columns=to.city,absent,id", "Key to.city absent id Value", `none "<Oslo>" – 7 `)
+}

@@ -95,7 +95,7 @@
   async function toggle(row) {
     if (row.nextElementSibling?.className === "opened") return row.nextElementSibling.remove();
     const opened = Object.assign(document.createElement("tr"), { className: "opened" });
-    const cell = Object.assign(opened.insertCell(), { colSpan: 5, textContent: "Loading…" });
+    const cell = Object.assign(opened.insertCell(), { colSpan: row.closest("table").rows[0].cells.length, textContent: "Loading…" });
     row.after(opened);
     try {
       cell.replaceChildren((await load(row.querySelector("a").href)).querySelector(".detail"));

@@ -25,6 +25,12 @@ export async function useMessages(page, url, check) {
   const [download] = await Promise.all([page.waitForEvent("download"), page.getByRole("link", { name: "Download JSON" }).click()]);
   assert.ok(JSON.parse(fs.readFileSync(await download.path())).value.total > 200);
 
+  await page.getByLabel("Columns", { exact: true }).fill("country, sku, total");
+  await click("Search");
+  await page.waitForURL(/columns=/);
+  assert.equal(await page.locator("td.chosen").first().innerText(), '"NO"');
+  await check(page, "messages-columns");
+
   // This filter is so slow that the search takes many requests.
   await search("for (const end = Date.now() + 20; Date.now() < end;); return false");
   const first = await page.innerText("#summary");

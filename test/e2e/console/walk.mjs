@@ -91,6 +91,13 @@ async function check(page, name) {
     if (await page.locator(".chart:not(:has(canvas))").count()) fail("a chart is not drawn");
     await screenshot(page, look === "light" ? name : `${name}-${look}`);
   }
+  // Only the rows of a user's table, which may have any number of columns, may scroll sideways on a laptop.
+  await page.emulateMedia({ colorScheme: "light" });
+  await page.setViewportSize({ width: 1440, height: 900 });
+  await page.evaluate(() => new Promise((drawn) => requestAnimationFrame(() => requestAnimationFrame(drawn))));
+  const cut = await page.$$eval(".scroll:not(:has(.cells)), .card", (all) => all.filter((e) => e.scrollWidth > e.clientWidth + 1).map((e) => e.ariaLabel ?? e.innerText.slice(0, 40)));
+  for (const part of cut) failures.push(`${name}: "${part}" is cut off at 1,440 pixels`);
+  await screenshot(page, name + "-1440");
   await page.setViewportSize(looks.light.viewport);
 }
 
@@ -115,10 +122,10 @@ async function screenshot(page, name) {
 // plant damages the current page in each way that the walk looks for, to show that it would notice.
 async function plant(page) {
   const before = failures.length;
-  await page.evaluate(() => document.body.insertAdjacentHTML("beforeend", '<p style="color: red">x</p><img width="2000" height="9" src="/static/logo.svg">'));
+  await page.evaluate(() => document.body.insertAdjacentHTML("beforeend", '<p style="color: red">x</p><div class="card"><img width="2000" height="9" src="/static/logo.svg"></div>'));
   await check(page, "planted");
   const found = failures.splice(before).join("\n");
-  for (const want of ["Content Security Policy", "image-alt", "wider than the window"]) {
+  for (const want of ["Content Security Policy", "image-alt", "wider than the window", "is cut off"]) {
     if (!found.includes(want)) failures.push(`the walk does not notice a planted error: ${want}`);
   }
 }
@@ -152,6 +159,9 @@ async function use(page, url) {
   const shows = (text) => page.getByText(text).first().waitFor();
   const click = (name) => page.getByRole("button", { name, exact: true }).first().click();
   await page.goto(url + "/topics");
+  await page.getByRole("link", { name: "Size", exact: true }).click();
+  await page.waitForURL("**/topics?sort=-size");
+  assert.equal(await page.locator("tbody .name").first().innerText(), "orders");
   await page.keyboard.press("/");
   await page.keyboard.type("search-ind\n");
   await shows("the group has no members");
