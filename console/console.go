@@ -16,6 +16,7 @@ import (
 	"tidewater/console/connect"
 	"tidewater/console/oidc"
 	"tidewater/console/report"
+	"tidewater/console/session"
 	"tidewater/console/watch"
 	"tidewater/iceberg/scan"
 	"tidewater/internal/clientnet"
@@ -134,7 +135,7 @@ type Console struct {
 	path       string // of cfg.URL
 	mux        *http.ServeMux
 	cluster    atomic.Pointer[Cluster] // nil while the broker starts
-	sessions   *sessions
+	sessions   *session.Store
 	visits     *fair.Limit
 	memory     *fair.Limit
 	tableReads *fair.Limit
@@ -149,7 +150,7 @@ type Console struct {
 
 // New returns a console. Until Attach, its pages say that the broker is starting.
 func New(cfg Config) *Console {
-	c := &Console{cfg: cfg, path: pathOf(cfg.URL), mux: http.NewServeMux(), sessions: newSessions(time.Now),
+	c := &Console{cfg: cfg, path: pathOf(cfg.URL), mux: http.NewServeMux(), sessions: session.NewStore(time.Now),
 		visits: fair.New(fair.Config{Max: visitsMax}), formToken: rand.Text()}
 	c.memory = cfg.Memory.Limit(memory.Console, fair.Config{Overdraft: true})
 	c.tableReads = fair.New(fair.Config{Max: tableReadsMax})

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"tidewater/broker/admin"
+	"tidewater/console/session"
 	"tidewater/security/auth"
 )
 
@@ -59,7 +60,7 @@ func logIn(v *pageRequest) error {
 		}
 		return v.render("login", p)
 	}
-	v.setCookie(v.cookieName(), v.console.sessions.begin(form.User, stamp, nil), int(sessionLifetime.Seconds()))
+	v.setCookie(v.cookieName(), v.console.sessions.Begin(form.User, stamp, nil), int(session.Lifetime.Seconds()))
 	return v.redirect(form.Next)
 }
 
@@ -81,7 +82,7 @@ func (v *pageRequest) checkPassword(user, password string) error {
 
 // stamp returns the hash of a user's credentials or of the admin token, and false if there are
 // none.
-func (v *pageRequest) stamp(user string) (digest, bool) {
+func (v *pageRequest) stamp(user string) (session.Digest, bool) {
 	if v.console.cfg.Login == TokenLogin {
 		token, err := admin.ReadToken(v.console.cfg.TokenFile)
 		return sha256.Sum256([]byte(token)), err == nil
@@ -92,9 +93,9 @@ func (v *pageRequest) stamp(user string) (digest, bool) {
 
 func logOut(v *pageRequest) error {
 	if v.session != nil {
-		v.console.sessions.end(v.session)
+		v.console.sessions.End(v.session)
 		v.setCookie(v.cookieName(), "", -1)
-		if v.session.grant != nil {
+		if v.session.Grant != nil {
 			return v.redirect("/login?left")
 		}
 	}
@@ -103,16 +104,16 @@ func logOut(v *pageRequest) error {
 
 // findSession returns the visitor's session and groups. It returns nil if there is no session, if
 // the user was deleted or got another password, or if the provider no longer confirms the login.
-func (v *pageRequest) findSession() (s *session, groups []string) {
+func (v *pageRequest) findSession() (s *session.Session, groups []string) {
 	cookie, err := v.r.Cookie(v.cookieName())
 	if err != nil {
 		return nil, nil
 	}
-	if s = v.console.sessions.find(cookie.Value); s == nil {
+	if s = v.console.sessions.Find(cookie.Value); s == nil {
 		return nil, nil
 	}
-	if s.grant != nil {
-		login, err := s.grant.Login(v.ctx)
+	if s.Grant != nil {
+		login, err := s.Grant.Login(v.ctx)
 		if err == nil {
 			// A person who has lost the last role must not keep the rights of User:*.
 			err = v.checkProviderUser(login)
@@ -120,11 +121,11 @@ func (v *pageRequest) findSession() (s *session, groups []string) {
 		if err == nil {
 			return s, login.Groups
 		}
-		v.console.cfg.Lines.Info(v.from, "console session ended", "user", s.user, "reason", err)
-	} else if stamp, ok := v.stamp(s.user); ok && stamp == s.stamp {
+		v.console.cfg.Lines.Info(v.from, "console session ended", "user", s.User, "reason", err)
+	} else if stamp, ok := v.stamp(s.User); ok && stamp == s.Stamp {
 		return s, nil
 	}
-	v.console.sessions.end(s)
+	v.console.sessions.End(s)
 	return nil, nil
 }
 

@@ -4,11 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"net/url"
 	"strings"
 
+	"tidewater/broker/access"
 	"tidewater/console/oidc"
+	"tidewater/console/session"
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/observe/loglimit"
 	"tidewater/security/auth"
@@ -87,9 +90,9 @@ func finishProviderLogin(v *pageRequest) error {
 		return v.providerLoginFailed(next, user, err)
 	}
 	if v.session != nil {
-		v.console.sessions.end(v.session)
+		v.console.sessions.End(v.session)
 	}
-	v.setCookie(v.cookieName(), v.console.sessions.begin(user, digest{}, grant), int(sessionLifetime.Seconds()))
+	v.setCookie(v.cookieName(), v.console.sessions.Begin(user, session.Digest{}, grant), int(session.Lifetime.Seconds()))
 	return v.redirect(next)
 }
 
@@ -137,4 +140,11 @@ func (v *pageRequest) providerLoginFailed(next, user string, err error) error {
 // ticketName is the name of the cookie of a login in progress.
 func (v *pageRequest) ticketName() string {
 	return fmt.Sprintf("tidewater_login_%d", v.console.cfg.Node)
+}
+
+// TokenProvider returns an oidc.Config.NewProvider whose providers write to log.
+func TokenProvider(log *slog.Logger) func(auth.TokenRules) *access.Provider {
+	return func(rules auth.TokenRules) *access.Provider {
+		return access.NewProvider("console-oidc-issuer", rules, log)
+	}
 }

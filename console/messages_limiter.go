@@ -32,7 +32,7 @@ func newMessageLimiters(own *fair.Capped) messageLimiters {
 
 // person returns the name under which the visitor takes turns.
 func (v *pageRequest) person() fair.Client {
-	if v.session == nil || v.session.user == "" {
+	if v.session == nil || v.session.User == "" {
 		return fair.Client{User: string(v.who.Principal) + " at " + v.from.String()} // people without names differ only by address
 	}
 	return fair.Client{User: string(v.who.Principal)}

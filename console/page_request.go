@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"tidewater/broker/auditlog"
+	"tidewater/console/session"
 	"tidewater/internal/httpserver"
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/observe/loglimit"
@@ -39,8 +40,8 @@ type pageRequest struct {
 
 	from     netip.Addr
 	who      auth.Client
-	session  *session // nil without a login
-	admitted bool     // the person may use the console
+	session  *session.Session // nil without a login
+	admitted bool             // the person may use the console
 
 	kafkaAdmin *kadm.Client // nil until admin is called
 	memory     *fair.Share  // nil unless the request has a turn
@@ -63,7 +64,7 @@ func (v *pageRequest) admit(public bool) error {
 	v.who = auth.Client{Principal: auth.Anonymous, Host: v.from.String()}
 	client := fair.Client{Address: v.from}
 	if v.session, v.who.Groups = v.findSession(); v.session != nil {
-		v.who.Principal = v.session.principal()
+		v.who.Principal = v.session.Principal()
 		client.User = string(v.who.Principal)
 		httpserver.LoggedIn(v.r, client.User, v.cluster.Authorizer.Administers(&v.who))
 	}
@@ -120,7 +121,7 @@ func (v *pageRequest) readForm(bytesMax int64) error {
 // formToken is what a form must send back, to show that it comes from a page of this console.
 func (v *pageRequest) formToken() string {
 	if v.session != nil {
-		return v.session.formToken
+		return v.session.FormToken
 	}
 	return v.console.formToken
 }

@@ -154,7 +154,7 @@ func (v *pageRequest) frame(section string) *frame {
 		Cluster: cluster.FormatID(v.cluster.View().Identity().ClusterID), Build: v.console.cfg.Build, Node: v.console.cfg.Node,
 	}
 	if v.session != nil {
-		f.User = cmp.Or(v.session.user, "admin token")
+		f.User = cmp.Or(v.session.User, "admin token")
 	}
 	return f
 }

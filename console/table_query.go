@@ -242,7 +242,7 @@ func (v *pageRequest) duckDB(t *scan.Table, text string) string {
 	if v.console.cfg.Login == PasswordLogin {
 		// DuckDB renews its login only if the address for that is given.
 		login = fmt.Sprintf("CLIENT_ID '%s', CLIENT_SECRET 'PASSWORD', OAUTH2_SERVER_URI '%s'",
-			strings.ReplaceAll(v.session.user, "'", "''"), endpoint.JoinPath("v1/oauth/tokens"))
+			strings.ReplaceAll(v.session.User, "'", "''"), endpoint.JoinPath("v1/oauth/tokens"))
 		if !v.cluster.Tables.VendsKeys() {
 			login += ", ACCESS_DELEGATION_MODE 'none'" // without this mode, DuckDB ignores its secrets for the bucket
 		}

@@ -20,7 +20,7 @@ func (b *Broker) newConsole() *console.Console {
 	cfg := console.Config{
 		Node: b.cfg.NodeID, Build: b.cfg.Build, Hosts: b.cfg.httpHosts(), TokenFile: b.cfg.AdminTokenFile,
 		Private: clientnet.IsLoopback(b.cfg.AdminAddr) || b.cfg.ConsoleAllowRemote, Log: b.log, Lines: b.lines,
-		URL: b.cfg.BrowserURL(), Provider: b.cfg.OIDCClient(b.log),
+		URL: b.cfg.BrowserURL(), Provider: b.cfg.OIDCClient(console.TokenProvider(b.log)),
 		Audited: b.audit != nil, Memory: b.memory,
 	}
 	switch {

@@ -4,7 +4,6 @@ package settings
 
 import (
 	"fmt"
-	"log/slog"
 	"net/url"
 	"os"
 	"strings"
@@ -126,7 +125,7 @@ func (s *Settings) validateOIDC(f *setting.Faults) {
 func (s *Settings) BrowserURL() string { return strings.TrimSuffix(s.ConsoleURL, "/") }
 
 // OIDCClient returns the client of the console's OpenID provider, nil if there is none.
-func (s *Settings) OIDCClient(log *slog.Logger) *oidc.Client {
+func (s *Settings) OIDCClient(newProvider func(auth.TokenRules) *access.Provider) *oidc.Client {
 	o := &s.ConsoleOIDC
 	if o.Issuer == "" {
 		return nil
@@ -134,9 +133,7 @@ func (s *Settings) OIDCClient(log *slog.Logger) *oidc.Client {
 	return oidc.New(oidc.Config{
 		Issuer: strings.TrimSuffix(o.Issuer, access.DiscoveryPath), ClientID: o.ClientID, Secret: o.secret, Scopes: o.Scopes,
 		RedirectURL: s.BrowserURL() + console.CallbackPath, Claim: o.Claim, GroupsClaim: o.GroupsClaim, Now: time.Now,
-		NewProvider: func(rules auth.TokenRules) *access.Provider {
-			return access.NewProvider("console-oidc-issuer", rules, log)
-		},
+		NewProvider: newProvider,
 	})
 }
 
