@@ -36,7 +36,8 @@ func TestReadableAvroAgreesWithFastavro(t *testing.T) {
 		}
 	}
 	for wrong, right := range map[string]string{
-		"-45.555": "-45.5", "4500": "-45.5", "1e-999999": "-45.5", "00.2501+": "00.25+", `.25"`: `.25+01:00"`, "12-32": "12-31", `"ÿ"`: `"AP8="`, `"row"`: `"raw"`,
+		"-45.555": "-45.5", "4500": "-45.5", "1e-999999": "-45.5", "00.2501+": "00.25+", `.25"`: `.25+01:00"`, "12-32": "12-31",
+		`"ÿ"`: `"AP8="`, `"row"`: `"raw"`,
 	} {
 		if _, err := encode(strings.Replace(order, right, wrong, 1)); err == nil {
 			t.Errorf("%s is accepted in place of %s", wrong, right)
