@@ -5,7 +5,9 @@ GO ?= go
 # it, so that nothing is compiled twice. Only the race detector needs cgo.
 export CGO_ENABLED = 0
 # The linker drops the data for debuggers, so the compiler need not write it. Stack traces and profiles do not use it.
-export GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath -gcflags=all=-dwarf=false
+# Arrow's compute kernels are the largest package of the binary, and only rare casts call them. So they are not inlined.
+KERNELS := github.com/apache/arrow-go/v18/arrow/compute/internal/kernels
+export GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath -gcflags=all=-dwarf=false -gcflags=$(KERNELS)=-l
 STATICCHECK_VERSION := v0.8.2
 # With the tag, Pebble uses the same zstd as the binary, and compiles no C.
 RACE_FLAGS = -race -tags pebblegozstd
