@@ -63,6 +63,17 @@ func TestLargeUserStopsBeforeTheDiskIsFull(t *testing.T) {
 	second.Store(3)
 	answers(eve, 10, kerr.KafkaStorageError)
 	answers(bob, 10, nil)
+	for _, n := range ns.all {
+		for p := range int32(partitions) {
+			at := record.PartitionID{Topic: id, Partition: p}
+			if h, err := n.partitions.Get(at); err != nil || !h.Leadership().Leading {
+				continue
+			}
+			if n.partitions.AdmitMarker("User:eve", at) || !n.partitions.AdmitMarker("User:bob", at) {
+				t.Errorf("partition %d must admit only the markers of the small user", p)
+			}
+		}
+	}
 	var causes []string
 	for _, p := range ns.all[0].problemsOfKind(admin.ProblemDisk) {
 		causes = append(causes, p.Cause)

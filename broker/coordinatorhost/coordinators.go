@@ -37,6 +37,8 @@ type Config struct {
 	Memory *memory.Budget
 	// FreeBytes returns the free disk space, for coordinator.WriteQuota. It may be nil.
 	FreeBytes func() int64
+	// AdmitMarker is replicas.Set.AdmitMarker.
+	AdmitMarker func(user string, id record.PartitionID) bool
 	// GroupDelay is how long the first rebalance of a new group waits for more members. 0 is none.
 	GroupDelay time.Duration
 

@@ -29,7 +29,7 @@ func (c *Coordinators) transactionConfig() txn.Config {
 			}
 			return txn.TopicPartition{Topic: cluster.ConsumerOffsetsTopic, Partition: record.KeyedPartition(id, n)}, true
 		},
-		ProducerID: c.cfg.ProducerID, Past: c.cfg.Past(cluster.TransactionStateTopic), Mark: c.mark, Quota: c.quota,
+		ProducerID: c.cfg.ProducerID, Past: c.cfg.Past(cluster.TransactionStateTopic), Mark: c.mark, Quota: c.quota, AdmitMarker: c.admitMarker,
 		IDsBytesMax: c.cfg.Memory.Size(memory.Transactions), Exhausted: c.cfg.Memory.Exhausted, Log: c.cfg.Log,
 		Producers: txn.ProducersConfig{
 			BytesMax: c.cfg.Memory.Size(memory.Producers), Replicas: c.replicaNodes,
@@ -39,6 +39,12 @@ func (c *Coordinators) transactionConfig() txn.Config {
 			},
 		},
 	}
+}
+
+// admitMarker implements txn.Config.AdmitMarker. The logs of groups count for no user.
+func (c *Coordinators) admitMarker(user string, p txn.TopicPartition) bool {
+	t := c.cfg.View().TopicByName(p.Topic)
+	return t == nil || p.Topic == cluster.ConsumerOffsetsTopic || c.cfg.AdmitMarker(user, record.PartitionID{Topic: t.ID, Partition: p.Partition})
 }
 
 // replicaNodes returns the brokers that store a partition, or nil if it does not exist.

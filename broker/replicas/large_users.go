@@ -199,6 +199,20 @@ func (l *largeUsers) check(user string, id record.PartitionID) error {
 	return nil
 }
 
+// AdmitMarker reports whether a user may add a partition to a transaction. The partition must then
+// accept the marker, so it counts as a write now. It does not block.
+func (ps *Set) AdmitMarker(user string, id record.PartitionID) bool {
+	const markerBytes = 128 // a typical size
+	if ps.dirs.largeUsers.Load().check(user, id) != nil {
+		return false
+	}
+	// A follower counts no records, so this user would get the bytes of all others there.
+	if h, err := ps.Get(id); err == nil && h.Leadership().Leading {
+		h.writers.add(user, markerBytes)
+	}
+	return true
+}
+
 // problems names the largest users above the limit of each disk.
 func (l *largeUsers) problems() (out []problem.Problem) {
 	const namedMax = 5

@@ -200,7 +200,7 @@ func (c *core) add(now time.Time, id string, producer int64, epoch int16, versio
 		c.answer(func() { done(0, next.started) })
 		return
 	}
-	if c.cfg.Quota.Exceeded(now, t.from) {
+	if c.cfg.Quota.Exceeded(now, t.from) || !c.admitMarkers(t, all) {
 		c.answer(func() { done(kerr.CoordinatorLoadInProgress.Code, 0) })
 		return
 	}
@@ -216,6 +216,20 @@ func (c *core) add(now time.Time, id string, producer int64, epoch int16, versio
 		next.state, next.started, next.version = ongoing, max(now.UnixMilli(), t.started+1), version
 	}
 	c.change(t, now, next, func(_ time.Time, code int16) { c.answer(func() { done(code, next.started) }) })
+}
+
+// admitMarkers reports whether the places that t does not have yet have space for its marker. A few
+// bytes of a request cause a marker of up to 3 KiB, which its partition cannot refuse.
+func (c *core) admitMarkers(t *transaction, places []TopicPartition) bool {
+	if c.cfg.AdmitMarker == nil || t.from.User == "" {
+		return true
+	}
+	for _, p := range places {
+		if !t.has(p) && !c.cfg.AdmitMarker(t.from.User, p) {
+			return false
+		}
+	}
+	return true
 }
 
 // verify returns a code for each partition, 0 if it is in the producer's open transaction, and the

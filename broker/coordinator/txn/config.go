@@ -42,6 +42,9 @@ type Config struct {
 	Exhausted func() bool
 	// Quota limits how fast each client writes to the log. It may be nil.
 	Quota *coordinator.WriteQuota
+	// AdmitMarker reports whether a partition has disk space for a further marker of a user. It must
+	// not block, and may be nil.
+	AdmitMarker func(user string, p TopicPartition) bool
 	// Producers limits the state that markers leave in partitions. The zero value sets no limit.
 	Producers ProducersConfig
 

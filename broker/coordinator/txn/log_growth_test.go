@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/broker/coordinator"
+	"tidewater/internal/limit/fair"
 )
 
 func initOf(id string) *kmsg.InitProducerIDRequest {
@@ -43,6 +44,22 @@ func TestClientAboveItsQuotaCanOnlyEndTransactions(t *testing.T) {
 	expect(&kmsg.EndTxnRequest{Version: 5, TransactionalID: "a", ProducerID: 1001}, refused)
 	w.advance(time.Second)
 	expect(initOf("b"), "init: ok")
+}
+
+func TestUserWithoutDiskSpaceAddsNoPartitions(t *testing.T) {
+	w := openWorld(t)
+	w.c.With("a", func(k *core) { k.attribute(k.txns["a"], fair.Client{User: "eve"}) })
+	w.c.cfg.AdmitMarker = func(user string, p TopicPartition) bool { return user != "eve" || p.Topic == "small" }
+	for _, topic := range []string{"large", "small"} {
+		w.told()
+		w.submit(&kmsg.AddPartitionsToTxnRequest{TransactionalID: "a", ProducerID: 1001,
+			Topics: []kmsg.AddPartitionsToTxnRequestTopic{{Topic: topic, Partitions: []int32{0}}}})
+		w.c.With("a", func(k *core) {
+			if added := k.txns["a"].has(TopicPartition{topic, 0}); added != (topic == "small") {
+				t.Errorf("topic %s: added is %t", topic, added)
+			}
+		})
+	}
 }
 
 func TestOpenTransactionDoesNotBlockRenewal(t *testing.T) {
