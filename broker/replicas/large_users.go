@@ -8,6 +8,7 @@ import (
 	"math"
 	"slices"
 	"sync"
+	"time"
 
 	"tidewater/broker/cluster"
 	"tidewater/internal/loop"
@@ -44,6 +45,18 @@ func userLimit(free, total int64) int64 {
 	}
 	left := float64(max(free-full, 0)) / float64(from-full)
 	return max(int64(float64(total)/4*left*left), 1)
+}
+
+// checkRewrite is partition.Config.CheckRewrite. Compaction writes without the limit of any user.
+// So in the last space, a copy must not outgrow its original, and must leave as much as it takes.
+// A disk that is full already has no limit for copies that free space.
+func (s *diskSpace) checkRewrite(original, copied int64) error {
+	free, total := s.read()
+	room := free - (&diskSpace{total: total}).bound(fullShare, fullBytesMax)
+	if userLimit(free, total) == 0 || copied <= original && (copied <= room || s.state(time.Now()) == cluster.SpaceFull) {
+		return nil
+	}
+	return fmt.Errorf("the disk is too full for a copy of at least %d KiB: delete topics or records, or enlarge the disk", copied>>10)
 }
 
 // userLimits returns the limits of this broker's disks, but at least shareMin of each disk. A full

@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 	"testing"
+	"time"
 )
 
 func TestUserLimitFallsWithTheLastSpace(t *testing.T) {
@@ -31,5 +32,18 @@ func TestPartitionCountsForItsWritersByShare(t *testing.T) {
 	others := slices.DeleteFunc(slices.Clone(got), func(u writerBytes) bool { return u.bytes == 1 })
 	if len(got) != writersMax || !slices.Equal(others, []writerBytes{{"large", 600}}) {
 		t.Errorf("got %v", got)
+	}
+}
+
+func TestCompactionLeavesTheLastSpace(t *testing.T) {
+	for _, c := range []struct {
+		free, original, copied int64 // the last space is from 60 to 20
+		refused                bool
+	}{{70, 100, 500, false}, {50, 100, 30, false}, {50, 100, 31, true}, {50, 5, 6, true}, {10, 100, 5, false}, {10, 4, 5, true}} {
+		var s diskSpace
+		s.look(time.Now(), c.free, 1000, false)
+		if err := s.checkRewrite(c.original, c.copied); (err != nil) != c.refused {
+			t.Errorf("%+v: got %v", c, err)
+		}
 	}
 }

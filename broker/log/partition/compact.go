@@ -414,8 +414,14 @@ func (r *compaction) rewrite(ctx context.Context, run []segment.Info, stays func
 ) (used bool, err error) {
 	made, err := r.p.segments.Rewrite(run, func(add func(*segment.CompactedRange) error) (segment.CompactionProgress, error) {
 		var left compactionBuffer
+		original, copied := sizes(run).bytes, int64(0)
 		// What is left of small batches is collected until it is worth a write.
 		flush := func() error {
+			if copied += left.bytes; r.p.cfg.CheckRewrite != nil {
+				if err := r.p.cfg.CheckRewrite(original, copied); err != nil {
+					return err
+				}
+			}
 			r.Written.Add(left.bytes)
 			if err := r.pause(ctx, left.bytes+1); err != nil {
 				return err
@@ -428,16 +434,8 @@ func (r *compaction) rewrite(ctx context.Context, run []segment.Info, stays func
 		before, err := r.Written.Load(), error(nil)
 		for i := 0; i < len(run) && err == nil; i++ {
 			err = r.pieces(ctx, run[i], func(one *segment.CompactedRange) error {
-				for _, b := range one.Batches {
-					after, err := stays(b)
-					if err != nil {
-						return err
-					}
-					left.add(b, after)
-				}
-				left.end(one)
-				if left.bytes < copyBytesGoal {
-					return nil
+				if err := left.addPiece(one, stays); err != nil || left.bytes < copyBytesGoal {
+					return err
 				}
 				return flush()
 			})

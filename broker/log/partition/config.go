@@ -85,6 +85,9 @@ type Config struct {
 	// broker itself writes is still appended, unless it sets NeedsSpace. nil: they always have.
 	// The user is empty for these writes, and for clients without a login.
 	CheckSpace func(user string, bytes int) error
+	// CheckRewrite returns an error if compaction must give up a copy of segments for lack of disk
+	// space. It gets the bytes of the originals, and of the copy so far. It may be nil.
+	CheckRewrite func(original, copied int64) error
 	// InSync returns how many replicas there are and how many of them are up, this one included, as far
 	// as this broker knows. acks=all is refused if fewer than min.insync.replicas are up. nil: all are
 	// up.
