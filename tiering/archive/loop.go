@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"sync"
 
@@ -98,15 +99,18 @@ func (s *Set) ManifestEnd(id record.PartitionID) record.Offset {
 func (s *Set) RunOnce(ctx context.Context) error {
 	var faults []error
 	for _, p := range s.List() {
-		if _, err := runPartition(ctx, p); err != nil {
+		if _, err := runPartition(ctx, p, math.MaxInt); err != nil {
 			faults = append(faults, err)
 		}
 	}
 	return errors.Join(faults...)
 }
 
-// RunWith does the same with several uploads at a time and waits for them. If the Limiter allows
-// less than the partitions have, they take turns.
+// runsPerPassMax ends the turn of a partition that seals segments as fast as they are uploaded.
+const runsPerPassMax = 16
+
+// RunWith is RunOnce with several uploads at a time. It leaves the rest of a long backlog to the
+// next call. If the Limiter allows less than the partitions have, they take turns.
 func (s *Set) RunWith(ctx context.Context, workers int) error {
 	list := s.List()
 	begin, _ := slices.BinarySearchFunc(list, s.first, compareHosted)
@@ -119,7 +123,7 @@ func (s *Set) RunWith(ctx context.Context, workers int) error {
 	for range min(workers, len(list)) {
 		wg.Go(func() {
 			for i := range work {
-				starved, err := runPartition(ctx, at(i))
+				starved, err := runPartition(ctx, at(i), runsPerPassMax)
 				mu.Lock()
 				if err != nil {
 					faults = append(faults, err)
@@ -142,11 +146,11 @@ func (s *Set) RunWith(ctx context.Context, workers int) error {
 	return errors.Join(faults...)
 }
 
-// runPartition runs a partition until it has nothing more to do now. starved reports that it has
-// something to upload, and the Limiter allowed none of it.
-func runPartition(ctx context.Context, p HostedPartition) (starved bool, err error) {
+// runPartition runs a partition until it has nothing more to do now, but at most runsMax times.
+// starved reports that it has something to upload, and the Limiter allowed none of it.
+func runPartition(ctx context.Context, p HostedPartition, runsMax int) (starved bool, err error) {
 	uploaded := 0
-	for ctx.Err() == nil {
+	for runs := 0; runs < runsMax && ctx.Err() == nil; runs++ {
 		res, err := p.Archive.RunOnce(ctx)
 		if err != nil {
 			d := p.Archive.Dir()

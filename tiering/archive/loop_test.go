@@ -16,3 +16,20 @@ func TestOnlyErrorsOfTheWholeBucketAreOutages(t *testing.T) {
 		}
 	}
 }
+
+func TestLongBacklogDoesNotKeepAPassRunning(t *testing.T) {
+	const segments = 100
+	w := newWorld(t)
+	for range segments {
+		w.fill(w.log, 1)
+		w.log.Roll()
+	}
+	var set archive.Set
+	set.Add(archive.HostedPartition{Source: w.log, Archive: w.partition(w.log)})
+	w.must(set.RunWith(t.Context(), 1))
+	if end := set.ManifestEnd(w.dir.ID); end == 0 || end == 3*segments {
+		t.Fatalf("the first pass ends at offset %d", end)
+	}
+	w.must(set.RunWith(t.Context(), 1))
+	w.wantCold(w.log, 3*segments)
+}
