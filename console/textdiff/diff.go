@@ -63,33 +63,39 @@ func Compare(before, after []string) (out []Line) {
 	return out
 }
 
-// indentBytesMax limits the schemas that are indented. Deep nesting multiplies their size.
-const indentBytesMax = 64 << 10
+// indentBytesMax limits the schemas that are indented, and spacesMax what that adds to them. Deep
+// nesting multiplies their size.
+const indentBytesMax, spacesMax = 64 << 10, 256 << 10
 
 // Split returns the lines of a text, with JSON indented. After LinesMax lines, one more element has
 // the rest of the text.
 func Split(text string) []string {
 	var indented bytes.Buffer
-	if len(text) <= indentBytesMax && nesting(text) <= 50 && json.Indent(&indented, []byte(text), "", "  ") == nil {
+	if len(text) <= indentBytesMax && spaces(text) <= spacesMax && json.Indent(&indented, []byte(text), "", "  ") == nil {
 		text = indented.String()
 	}
 	return strings.SplitN(strings.TrimSpace(text), "\n", LinesMax+1)
 }
 
-// nesting returns how deep the objects and arrays of a JSON text are nested.
-func nesting(text string) (deepest int) {
-	depth := 0
-	for d := json.NewDecoder(strings.NewReader(text)); ; {
-		token, err := d.Token()
-		if err != nil {
-			return deepest
-		}
-		switch token {
-		case json.Delim('{'), json.Delim('['):
+// spaces returns an upper bound of the spaces at the starts of an indented text's lines. It uses no
+// json.Decoder, which stops at a number such as 1e999 although json.Indent continues.
+func spaces(text string) (n int) {
+	depth, inString := 0, false
+	for i := 0; i < len(text); i++ {
+		switch c := text[i]; {
+		case c == '\\':
+			i++
+		case c == '"':
+			inString = !inString
+		case inString:
+		case c == '{' || c == '[':
 			depth++
-			deepest = max(deepest, depth)
-		case json.Delim('}'), json.Delim(']'):
-			depth--
+			n += 4 * depth // for its first line and its last
+		case c == '}' || c == ']':
+			depth = max(depth-1, 0)
+		case c == ',':
+			n += 2 * depth
 		}
 	}
+	return n
 }

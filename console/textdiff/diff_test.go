@@ -28,3 +28,14 @@ func TestSplitIsBoundedAndLosesNothing(t *testing.T) {
 		t.Errorf("%d lines, or another text", len(lines))
 	}
 }
+
+func TestIndentationDoesNotMultiplyAText(t *testing.T) {
+	nested := func(depth int) string {
+		return strings.Repeat("[", depth) + strings.Repeat("0,", 30_000) + "0" + strings.Repeat("]", depth)
+	}
+	for text, want := range map[string]int{nested(50): 1, `[1e999,"\"",` + nested(290) + "]": 1, `["` + nested(50) + `"]`: 3} {
+		if got := len(Split(text)); got != want {
+			t.Errorf("%.20s: %d lines, want %d", text, got, want)
+		}
+	}
+}
