@@ -40,3 +40,21 @@ func (v *pageRequest) growMemory(size int64) error {
 	}
 	return nil
 }
+
+// pageBuffer collects a page, and reserves its memory as it grows. Many pages can grow at once, and
+// a browser may read slowly.
+type pageBuffer struct {
+	v    *pageRequest
+	text []byte
+}
+
+// Write implements io.Writer.
+func (b *pageBuffer) Write(p []byte) (int, error) {
+	if size := len(b.text) + len(p); size > cap(b.text) {
+		if err := b.v.growMemory(int64(size)); err != nil {
+			return 0, err
+		}
+	}
+	b.text = append(b.text, p...)
+	return len(p), nil
+}

@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 
+	"tidewater/iceberg/deviation"
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/limit/memory"
 	"tidewater/internal/testalloc"
@@ -33,6 +35,19 @@ func TestFullPoolRefusesOnlyLargeFormsAndPages(t *testing.T) {
 			t.Errorf("%d bytes: form: %v; page: %v", size, formErr, pageErr)
 		}
 	}
+}
+
+func TestPageIsRefusedWhileItGrows(t *testing.T) {
+	v := &pageRequest{memory: new(fair.Share)}
+	fair.New(fair.Config{Max: 100}).Join(v.memory, fair.Client{})
+	v.memory.Add(100)
+	list := slices.Repeat(deviation.List{{Text: strings.Repeat("x", 64<<10)}}, 1000)
+	templates() // parsing them is no part of the measurement
+	testalloc.Bounded(func(t *testing.T) {
+		if err := v.fragment("table", "deviations", list); !errors.Is(err, errConsoleBusy) {
+			t.Errorf("got %v", err)
+		}
+	})(t)
 }
 
 func TestPersonHasOneLargeReadAtATime(t *testing.T) {

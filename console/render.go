@@ -1,10 +1,10 @@
 package console
 
 import (
-	"bytes"
 	"cmp"
 	"crypto/sha256"
 	"embed"
+	"errors"
 	"fmt"
 	"html/template"
 	"io/fs"
@@ -115,25 +115,16 @@ func (v *pageRequest) fragment(name, part string, data any) error {
 	return v.send(http.StatusOK, name, part, data)
 }
 
-// execute returns the text of one template that templates/pages/NAME.html defines.
-func execute(name, part string, data any) ([]byte, error) {
-	var out bytes.Buffer
-	if err := templates()[name].ExecuteTemplate(&out, part, data); err != nil {
-		return nil, refuse(http.StatusInternalServerError, "The console failed to show this page. Please report this error: %v", err)
-	}
-	return out.Bytes(), nil
-}
-
+// send sends one template that templates/pages/NAME.html defines.
 func (v *pageRequest) send(status int, name, part string, data any) error {
-	text, err := execute(name, part, data)
-	if err == nil {
-		err = v.growMemory(int64(len(text))) // the browser may read slowly
-	}
-	if err != nil {
+	out := pageBuffer{v: v}
+	if err := templates()[name].ExecuteTemplate(&out, part, data); errors.Is(err, errConsoleBusy) {
 		return err
+	} else if err != nil {
+		return refuse(http.StatusInternalServerError, "The console failed to show this page. Please report this error: %v", err)
 	}
 	v.w.Header().Set("Content-Type", "text/html; charset=utf-8")
-	write(v.w, status, v.console.withPath(text))
+	write(v.w, status, v.console.withPath(out.text))
 	return nil
 }
 

@@ -11,12 +11,17 @@ import (
 	"tidewater/broker/auditlog"
 	"tidewater/console/textdiff"
 	"tidewater/internal/loop"
+	"tidewater/internal/phrase"
 	"tidewater/schema"
 	"tidewater/security/auth"
 )
 
 // registryPause is the wait before a change is sent again to a registry that had no leader.
 const registryPause = 100 * time.Millisecond
+
+// namesBytesMax limits the fields of a form other than the schema. In a request to the registry,
+// a byte can become six, and the registry copies those several times.
+const namesBytesMax = 128 << 10
 
 // changeSubject sends a change to the registry, with the right that its HTTP API requires. The
 // subject takes the place of {} in path.
@@ -69,6 +74,9 @@ func registerSchema(v *pageRequest) (string, error) {
 	if len(text) > checkedBytesMax {
 		return "", refuse(http.StatusBadRequest, "Paste a schema of at most 1 MiB.")
 	}
+	if len(subject)+len(form.Get("language"))+len(form.Get("references")) > namesBytesMax {
+		return "", refuse(http.StatusBadRequest, "The subject and the references are too long. Use fewer references, or shorter names.")
+	}
 	references := json.RawMessage(cmp.Or(strings.TrimSpace(form.Get("references")), "[]"))
 	var added struct{ ID int }
 	err := v.changeSubject(http.MethodPost, "/subjects/{}/versions", subject,
@@ -80,7 +88,8 @@ func registerSchema(v *pageRequest) (string, error) {
 }
 
 func setCompatibility(v *pageRequest) (string, error) {
-	subject, request := v.r.URL.Query().Get("subject"), map[string]string{"compatibility": v.r.PostForm.Get("compatibility")}
+	level := phrase.Shorten(v.r.PostForm.Get("compatibility"), 100) // no valid one is that long
+	subject, request := v.r.URL.Query().Get("subject"), map[string]string{"compatibility": level}
 	return subjectURL(subject) + "&done=changed", v.changeSubject(http.MethodPut, "/config/{}", subject, request, new(any))
 }
 

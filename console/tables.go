@@ -267,8 +267,9 @@ func tablePage(v *pageRequest) error {
 		row.Dead = preview.Total(dead, "total-records")
 	}
 	files, size := preview.Total(table, "total-data-files"), preview.Total(table, "total-files-size")
+	columns, versions := preview.History(table)
 	data := map[string]any{
-		"Topic": t.Name, "Name": row.Name, "Location": table.Metadata.Location(), "Columns": preview.Columns(table), "Versions": len(table.Metadata.Schemas()),
+		"Topic": t.Name, "Name": row.Name, "Location": table.Metadata.Location(), "Columns": columns, "Versions": versions,
 		"Form": newQueryForm(t.Name, table), "Snapshots": snapshotsOf(table, snapshotsShown),
 		"SnapshotCount": len(table.Metadata.Snapshots()), "Preview": previewOf(v.ctx, table),
 		"RowsCommand": preview.RowsCommand(table), "Elsewhere": row.Elsewhere, "Deviations": deviation.Of(table.Metadata),

@@ -48,6 +48,7 @@ func TestConsoleFormsActAsTheVisitor(t *testing.T) {
 	root.want("/access/delete-acl", acl, http.StatusBadRequest, "no such ACL")
 	root.want("/schema/level?subject=", "compatibility=NONE", http.StatusBadRequest, "Enter a subject")
 	root.want("/schema/new", "subject=s&language=AVRO&schema=%7Btypo", http.StatusUnprocessableEntity, "Schema {typo")
+	root.want("/schema/new", "subject=s&references="+strings.Repeat("x", 200_000), http.StatusBadRequest, "references are too long")
 	// A form from before the mask neither removes nor replaces it.
 	root.want("/topics/t/policy", "tidewater.policy.masks=", http.StatusBadRequest, "no change")
 	root.want("/topics/t/policy", "tidewater.policy.masks=pin:+remove", http.StatusBadRequest, "Somebody has changed", "pin: remove")

@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"strings"
 
+	ice "github.com/apache/iceberg-go"
+
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/sql"
 	"tidewater/internal/phrase"
@@ -20,8 +22,13 @@ type Column struct {
 	Name, Type, Note string
 }
 
-// Quoted returns the name as a query needs it.
-func (c Column) Quoted() string { return sql.Quote(c.Name) }
+// Quoted returns the name as a query needs it, or "" if it is too long for a query.
+func (c Column) Quoted() string {
+	if len(c.Name) > sql.TextBytesMax {
+		return ""
+	}
+	return sql.Quote(c.Name)
+}
 
 // CountRows reads the manifests and delete files of a table, within the limits of a query.
 func CountRows(ctx context.Context, t *scan.Table, limits sql.Limits) (int64, error) {
@@ -55,24 +62,24 @@ func Total(t *scan.Table, key string) int64 {
 	return n
 }
 
-// Columns returns the current columns, the user's first, each with its last change.
-func Columns(t *scan.Table) (columns []Column) {
-	versions, fields := t.Metadata.Schemas(), t.Metadata.CurrentSchema().Fields()
+// Columns returns the current columns, the user's first.
+func Columns(t *scan.Table) []Column { return describe(t.Metadata.CurrentSchema(), nil) }
+
+// History is Columns with the last change of each. It also returns the number of schemas.
+func History(t *scan.Table) (_ []Column, versions int) {
+	all := t.Metadata.Schemas() // a deep copy
+	return describe(t.Metadata.CurrentSchema(), all), len(all)
+}
+
+func describe(current *ice.Schema, versions []*ice.Schema) (columns []Column) {
+	fields := current.Fields()
+	fields = fields[:min(len(fields), ListedMax)]
+	notes := lastChanges(fields, versions)
 	var common []Column
-	for _, f := range fields[:min(len(fields), ListedMax)] {
-		c := Column{Name: f.Name, Type: phrase.Shorten(f.Type.String(), 200)}
+	for _, f := range fields {
+		c := Column{Name: f.Name, Type: phrase.Shorten(f.Type.String(), 200), Note: notes[f.ID]}
 		if strings.HasPrefix(f.Name, "kafka_") {
 			c.Type, c.Note = f.Type.Type(), "from the record"
-		}
-		for i := len(versions) - 2; i >= 0 && c.Note == ""; i-- {
-			switch old, ok := versions[i].FindFieldByID(f.ID); {
-			case !ok:
-				c.Note = fmt.Sprintf("added in version %d", i+2)
-			case old.Name != f.Name:
-				c.Note = fmt.Sprintf("was %s until version %d", old.Name, i+1)
-			case !old.Type.Equals(f.Type):
-				c.Note = fmt.Sprintf("was %s until version %d", phrase.Shorten(old.Type.String(), 60), i+1)
-			}
 		}
 		if IsCommon(f.Name) {
 			common = append(common, c)
@@ -81,4 +88,29 @@ func Columns(t *scan.Table) (columns []Column) {
 		}
 	}
 	return append(columns, common...)
+}
+
+// lastChanges describes the last change of each field, by its id. It avoids FindFieldByID, which
+// leaves an index of all nested fields in each version.
+func lastChanges(fields []ice.NestedField, versions []*ice.Schema) map[int]string {
+	notes, byID := map[int]string{}, map[int]*ice.NestedField{}
+	for i := len(versions) - 2; i >= 0; i-- {
+		clear(byID)
+		earlier := versions[i].Fields()
+		for j := range earlier {
+			byID[earlier[j].ID] = &earlier[j]
+		}
+		for _, f := range fields {
+			switch old := byID[f.ID]; {
+			case notes[f.ID] != "":
+			case old == nil:
+				notes[f.ID] = fmt.Sprintf("added in version %d", i+2)
+			case old.Name != f.Name:
+				notes[f.ID] = fmt.Sprintf("was %s until version %d", phrase.Shorten(old.Name, 120), i+1)
+			case !old.Type.Equals(f.Type):
+				notes[f.ID] = fmt.Sprintf("was %s until version %d", phrase.Shorten(old.Type.String(), 60), i+1)
+			}
+		}
+	}
+	return notes
 }

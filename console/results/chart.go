@@ -76,7 +76,7 @@ func Chart(r *sql.Result) *widget.Chart {
 		}
 		place, _ := slices.BinarySearch(times, at)
 		for _, column := range numbers {
-			name := r.Columns[column].Name
+			name := phrase.Shorten(r.Columns[column].Name, 200)
 			if label >= 0 {
 				name = *cmp.Or(row[label], new("null")) + ": " + name
 			}

@@ -55,3 +55,11 @@ func TestOnlyResultsOverTimeGetAChart(t *testing.T) {
 		}
 	}
 }
+
+func TestChartShortensTheNamesOfColumns(t *testing.T) {
+	r := result("s|t|n;a|1970-01-01|1;b|1970-01-02|2")
+	r.Columns[2].Name = strings.Repeat("n", 1<<20)
+	if got := len(Chart(r).Data); got > 1000 {
+		t.Errorf("the chart has %d bytes", got)
+	}
+}

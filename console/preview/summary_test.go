@@ -1,0 +1,26 @@
+package preview
+
+import (
+	"strings"
+	"testing"
+
+	ice "github.com/apache/iceberg-go"
+)
+
+func TestColumnsShowTheirLastChangeAndNoHugeName(t *testing.T) {
+	huge := strings.Repeat("'", 1<<20)
+	field := func(id int, name string) ice.NestedField {
+		return ice.NestedField{ID: id, Name: name, Type: ice.PrimitiveTypes.Int64}
+	}
+	versions := []*ice.Schema{
+		ice.NewSchema(0, field(1, "a"), ice.NestedField{ID: 2, Name: "b", Type: ice.PrimitiveTypes.Int32}),
+		ice.NewSchema(1, field(1, "a"), field(2, "b"), field(3, huge)),
+		ice.NewSchema(2, field(1, "a"), field(2, "b"), field(3, "c"), field(4, huge)),
+	}
+	columns := describe(versions[2], versions)
+	for i, want := range []string{"a:", "b:was int until version 1", "c:was " + huge[:120] + "… until version 2", ":added in version 3"} {
+		if got := columns[i].Quoted() + ":" + columns[i].Note; got != want {
+			t.Errorf("got %.200q, want %q", got, want)
+		}
+	}
+}
