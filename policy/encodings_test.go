@@ -126,6 +126,14 @@ func TestMaskNamesAKeyInConnectsPairs(t *testing.T) {
 	}
 }
 
+// The empty values of all pairs would have 30 GB, which takes longer than a batch may.
+func TestMaskOfPairsStopsWhenTheValueIsTooLarge(t *testing.T) {
+	w := newWorld(t)
+	field := `{"field":"a","type":"map","keys":{"type":"int8"},"values":{"type":"struct","fields":[{"type":"int8","field":"` +
+		strings.Repeat("x", 1_000_000) + `"}]}}`
+	w.want(w.masks(`a.*: remove`), valued(envelopeOf(field, `{"a":[`+strings.Repeat("[1,{}],", 30_000)+`[1,{}]]}`)), "too large with the masks")
+}
+
 func TestMaskedValueFitsConnectsSchema(t *testing.T) {
 	w := newWorld(t)
 	const refused, zoned, decimal = "refused", `"string","name":"io.debezium.time.ZonedTimestamp"`, `"bytes","name":"org.apache.kafka.connect.data.Decimal"`

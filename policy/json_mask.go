@@ -49,6 +49,10 @@ func (d *decoder) maskJSON(at int32, p maskPosition) {
 		d.refuse(p.hit)
 	case n.kind == listNode && n.connect != nil && n.connect.base == "map":
 		for i := range d.parts(at) {
+			// The empty value of one pair can be as long as the schema.
+			if d.misfit = cmp.Or(d.misfit, d.ctx.Err()); d.misfit != nil {
+				return
+			}
 			d.maskPair(i, p)
 		}
 	case n.kind == listNode:
