@@ -209,6 +209,10 @@ func (r *letterReplay) withRows(ctx context.Context, letters *scan.Table, parts 
 	wanted.From = r.tables.Main.Rows()
 	files, err := wanted.PartsToRead(ctx)
 	for i := 0; err == nil && i < len(files); i++ {
+		// The letters that disappear would tell a writer what another table's file has.
+		if err := snapshot.CheckOwnFiles(ctx, wanted.From, files[i]); err != nil {
+			return nil, err
+		}
 		err = wanted.From.PartOffsets(ctx, files[i], func(partition int32, offset int64) error {
 			if !wanted.Keeps(partition, offset) && n > 0 {
 				n-- // an engine may have repeated a row any number of times

@@ -6,6 +6,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
+
+	ice "github.com/apache/iceberg-go"
+	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/maintain"
@@ -59,6 +63,30 @@ func TestReplayMovesTheLettersThatFit(t *testing.T) {
 	w.commitEach(c, `{"flight": 3}`)
 	w.wantValues(2)
 	w.equal("dead letters", w.rows(w.deadIdent()), want(0, 2))
+}
+
+// A writer has listed another table's file as rows. A replay does not search it for offsets.
+func TestReplayReadsNoForeignFile(t *testing.T) {
+	w := newWorld(t, 2, false)
+	w.real, w.clock = true, time.Now()
+	w.addLetters()
+	const foreign = "s3://lake/warehouse/topics/theirs-1234/data/1.parquet"
+	own := w.files()[0]
+	body, err := w.fs().Read(t.Context(), own.FilePath())
+	if err := errors.Join(err, w.fs().Write(t.Context(), foreign, body)); err != nil {
+		t.Fatal(err)
+	}
+	w.engine(func(tx *icetable.Transaction) error {
+		b, err := ice.NewDataFileBuilder(*ice.UnpartitionedSpec, ice.EntryContentData, foreign, ice.ParquetFile, nil, nil, nil, own.Count(), int64(len(body)))
+		if err != nil {
+			return err
+		}
+		return tx.NewRowDelta(nil).AddRows(b.Build()).Commit(t.Context())
+	})
+	// With the old schema no letter fits, so no retyping reads the file.
+	if _, err := w.replay(w.auto(strictFlight).committer()); err == nil || !strings.Contains(err.Error(), "outside the folder") {
+		t.Errorf("got %v", err)
+	}
 }
 
 // A row from a replay has the key, the headers and the time of its record. Empty is not null.
