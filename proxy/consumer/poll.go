@@ -214,6 +214,11 @@ func (pg *page) addBatch(ctx context.Context, p *partition, b record.Batch) erro
 	}
 	for pg.reader.Next() {
 		r := pg.reader.Record()
+		// The reader keeps 40 bytes for each header, also of a skipped record, while the page waits for
+		// a schema or a turn. The JSON of so many headers would not fit either.
+		if len(r.Headers)*len(`{"key":"","value":""}`) > pg.want.Room.bytes() {
+			return errLargeBatch
+		}
 		if int64(r.Offset) < p.Offset {
 			continue
 		}
