@@ -137,6 +137,10 @@ func within(place string, err error) error {
 }
 
 func (x *exchange) encodeAll(r *produceRequest, at *client.PartitionPosition) (records []client.Record, _ error) {
+	defer func() {
+		r.key.encoder.Release()
+		r.value.encoder.Release()
+	}()
 	const usualRecordBytes = 256
 	now, bytes := time.Now().UnixMilli(), 0
 	records = make([]client.Record, 0, min(len(r.records)/usualRecordBytes+1, recordsMax))

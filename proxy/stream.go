@@ -324,6 +324,7 @@ func (c *cluster) readData(t *client.Topic, side string, v format.JSON) ([]byte,
 	if err != nil {
 		return nil, nil, err
 	}
+	defer e.Release()
 	encoded, err := e.Encode(c.ctx, data)
 	return encoded, &dataInfo{strings.ToUpper(string(e.Format)), len(encoded), e.Subject, e.ID, e.Version}, err
 }

@@ -6,6 +6,7 @@
 //	avro.go     writes Avro's binary encoding
 //	readable.go encodes what a person has typed, for the commands and the console
 //	schemas.go  finds and registers schemas, with the rights of the client
+//	held.go     limits the schemas that a client's requests keep in memory
 //
 // Clients choose schemas and data, so the work for each value is limited, and takes turns with that
 // of other clients. Schemas is safe for concurrent use. There are no goroutines.
@@ -69,6 +70,7 @@ type Encoder struct {
 	Subject     string
 
 	schema   *serde.Schema
+	held     schemaHold
 	typ      serde.Type
 	schemas  *Schemas
 	who      *auth.Client
@@ -186,14 +188,22 @@ func (s *Schemas) AppendJSON(ctx context.Context, who *auth.Client, dst []byte, 
 	if has := formatOf[found.Language]; has != f {
 		return nil, fault.New(fault.BadData, "its schema has the format %s", has)
 	}
-	if err := found.PrepareJSON(fair.WithClient(ctx, limits.ClientOf(who))); err != nil {
-		return nil, fault.New(fault.Unavailable, "%v", err)
-	}
-	done, err := limits.Turn(ctx, s.work, who)
+	held, err := s.held.hold(who, found)
 	if err != nil {
 		return nil, err
 	}
-	defer done()
+	done, err := limits.Turn(ctx, s.work, who)
+	if err == nil {
+		defer done()
+		err = s.held.update(held, 0) // as in compile
+	}
+	defer s.held.release(held) // runs before done, so the next turn counts the compiled schema
+	if err != nil {
+		return nil, err
+	}
+	if err := found.PrepareJSON(fair.WithClient(ctx, limits.ClientOf(who))); err != nil {
+		return nil, fault.New(fault.Unavailable, "%v", err)
+	}
 	err = guard.Call(func() (err error) {
 		dst, err = found.AppendJSON(dst, v, serde.Standard, min(bytesMax, 2*valueBytesMax))
 		return err

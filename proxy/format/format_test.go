@@ -192,3 +192,27 @@ func TestUnregisteredTextsEvictNoSchema(t *testing.T) {
 		t.Error("the known schema was evicted")
 	}
 }
+
+func TestSchemasOfRunningRequestsHaveALimit(t *testing.T) {
+	s := NewSchemas(func(context.Context, string, string, []byte) (schema.Answer, error) {
+		return schema.Answer{Status: http.StatusOK, Body: []byte(`{"schemaType":"AVRO","schema":"\"int\""}`)}, nil
+	}, serde.NewCache(time.Now, serde.SchemaBytesMax), nil, nil, nil)
+	s.held.bytesMax = len(`"int"`) // only a compiled schema exceeds it
+	use := func(user auth.Principal, id int32, want error) *Encoder {
+		t.Helper()
+		who := &auth.Client{Principal: user}
+		e, err := s.Encoder(t.Context(), who, SchemaSelector{ID: id})
+		_, readErr := s.AppendJSON(t.Context(), who, nil, Avro, serde.Encoded{Data: append(serde.AppendID(nil, id), 2)}, 100)
+		if !errors.Is(err, want) || !errors.Is(readErr, want) {
+			t.Fatalf("%s with schema %d: got %v and %v, want %v", user, id, err, readErr, want)
+		}
+		return e
+	}
+	for _, e := range []*Encoder{use("User:a", 1, nil), use("User:a", 1, nil), use("User:a", 2, errHeld), use("User:b", 2, nil)} {
+		e.Release()
+	}
+	use("User:a", 2, nil).Release()
+	if len(s.held.uses)+len(s.held.bytes) > 0 {
+		t.Errorf("still held: %v, %v", s.held.uses, s.held.bytes)
+	}
+}

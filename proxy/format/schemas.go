@@ -45,6 +45,7 @@ type Schemas struct {
 	authorizer *auth.Authorizer
 	audit      *auditlog.Log
 	asks, work *fair.Capped
+	held       heldSchemas
 }
 
 // NewSchemas returns the schemas of a registry. try, authorizer and audit may be nil.
@@ -55,6 +56,7 @@ func NewSchemas(registry Registry, cache *serde.Cache, try schema.TryFunc, autho
 	return &Schemas{
 		registry: registry, cache: cache, try: try, authorizer: authorizer, audit: audit,
 		asks: fair.NewTurns(asksMax, asksMax/2), work: fair.NewTurns(busyClientsMax*own, own),
+		held: heldSchemas{bytesMax: heldBytesMax, uses: map[schemaHold]schemaUse{}, bytes: map[fair.Owner]int{}},
 	}
 }
 
@@ -70,7 +72,8 @@ type SchemaSelector struct {
 	ByRecord bool
 }
 
-// Encoder returns the encoder for a schema. It registers a Text that the subject lacks.
+// Encoder returns the encoder for a schema. It registers a Text that the subject lacks. The caller
+// calls Release.
 func (s *Schemas) Encoder(ctx context.Context, who *auth.Client, c SchemaSelector) (*Encoder, error) {
 	if err := s.allow(who, auth.Read); err != nil {
 		return nil, err
@@ -90,10 +93,22 @@ func (s *Schemas) Encoder(ctx context.Context, who *auth.Client, c SchemaSelecto
 	if e.Format = formatOf[e.schema.Language]; c.Format != "" && c.Format != e.Format {
 		return nil, fault.New(fault.BadSchema, "schema %d has the format %s, not %s", e.ID, e.Format, c.Format)
 	}
-	if e.typ, err = s.compile(ctx, who, e.schema); err != nil {
+	if e.held, err = s.held.hold(who, e.schema); err != nil {
+		return nil, err
+	}
+	if e.typ, err = s.compile(ctx, who, e.held); err != nil {
+		e.Release()
 		return nil, err
 	}
 	return e, nil
+}
+
+// Release frees the encoder's schema. Only the exported fields stay valid. e may be nil.
+func (e *Encoder) Release() {
+	if e != nil && e.held.schema != nil {
+		e.schemas.held.release(e.held)
+		e.held, e.schema, e.typ = schemaHold{}, nil, serde.Type{}
+	}
 }
 
 func (s *Schemas) allow(who *auth.Client, o auth.Operation) error {
@@ -133,7 +148,12 @@ func (s *Schemas) findInSubject(ctx context.Context, who *auth.Client, c SchemaS
 			return "", found, err
 		}
 	}
-	t, err := s.compile(ctx, who, text.Schema)
+	held, err := s.held.hold(who, text.Schema)
+	if err != nil {
+		return "", found, err
+	}
+	defer s.held.release(held)
+	t, err := s.compile(ctx, who, held)
 	if err != nil {
 		return "", found, err
 	}
@@ -280,13 +300,17 @@ func (s *Schemas) lookUp(ctx context.Context, who *auth.Client, ref serde.Ref) (
 
 // compile returns the type of the values that the proxy writes with a schema. The first call for a
 // schema can take long, so it waits for the client's turn.
-func (s *Schemas) compile(ctx context.Context, who *auth.Client, of *serde.Schema) (serde.Type, error) {
+func (s *Schemas) compile(ctx context.Context, who *auth.Client, of schemaHold) (serde.Type, error) {
 	done, err := limits.Turn(ctx, s.work, who)
 	if err != nil {
 		return serde.Type{}, err
 	}
 	defer done()
-	t, err := of.TypeInTurn(fair.WithClient(ctx, limits.ClientOf(who)), nil)
+	if err := s.held.update(of, 0); err != nil { // other schemas have grown during the wait
+		return serde.Type{}, err
+	}
+	t, err := of.schema.TypeInTurn(fair.WithClient(ctx, limits.ClientOf(who)), nil)
+	_ = s.held.update(of, 0) // the memory is taken already
 	if errors.Is(err, serde.ErrNoTurn) {
 		return t, fault.New(fault.Unavailable, "%v", err)
 	}
