@@ -246,3 +246,35 @@ func TestOffsetsOfTheFirstGroup(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// Shows that a transaction ends although it names partitions that never existed.
+func TestTransactionWithUnknownPartitions(t *testing.T) {
+	t.Parallel()
+	const name = "unknown"
+	n := openNode(t, testConfig(t.TempDir()))
+	n.topic("orders", 1, nil)
+	client, admin := openClient(t, n.KafkaAddr(), kgo.TransactionalID(name))
+	id, epoch, err := client.ProducerID(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	add := kmsg.NewPtrAddPartitionsToTxnRequest()
+	add.Transactions = []kmsg.AddPartitionsToTxnRequestTransaction{{TransactionalID: name, ProducerID: id, ProducerEpoch: epoch,
+		Topics: []kmsg.AddPartitionsToTxnRequestTransactionTopic{{Topic: "orders", Partitions: []int32{-1, 0, 1}}}}}
+	added, err := add.RequestWith(t.Context(), client.SeedBrokers()[0]) // the client itself would choose version 3
+	if err != nil || len(added.Transactions) != 1 || added.Transactions[0].Topics[0].Partitions[0].ErrorCode != 0 {
+		t.Fatalf("add the partitions: %+v, %v", added, err)
+	}
+	end := kmsg.NewPtrEndTxnRequest()
+	end.TransactionalID, end.ProducerID, end.ProducerEpoch = name, id, epoch
+	if ended, err := end.RequestWith(t.Context(), client); err != nil || ended.ErrorCode != 0 {
+		t.Fatalf("abort: %+v, %v", ended, err)
+	}
+	until(t, "the transaction ends", func() error {
+		states, err := admin.DescribeTransactions(t.Context(), name)
+		if state := states[name].State; err == nil && state != "CompleteAbort" {
+			return fmt.Errorf("the state is %q", state)
+		}
+		return err
+	})
+}

@@ -24,8 +24,8 @@ func (c *Coordinators) mark(m logio.Marker, places []txn.TopicPartition, done fu
 	c.marking.Go(func() {
 		v := c.cfg.View()
 		router := Router{Lead: func(p txn.TopicPartition) (int32, record.LeaderEpoch, bool) {
-			t := v.TopicByName(p.Topic)
-			if t == nil || int(p.Partition) >= len(t.Partitions) {
+			t := topicWith(v, p)
+			if t == nil {
 				return cluster.NoLeader, 0, false
 			}
 			node, epoch := c.leadOf(t, p.Partition)
@@ -50,6 +50,16 @@ func (c *Coordinators) mark(m logio.Marker, places []txn.TopicPartition, done fu
 	})
 }
 
+// topicWith returns the topic of a partition, or nil if the partition does not exist. A transaction
+// can name any number, because AddPartitionsToTxn does not check it in the versions for brokers.
+func topicWith(v *cluster.View, p txn.TopicPartition) *cluster.Topic {
+	t := v.TopicByName(p.Topic)
+	if t == nil || p.Partition < 0 || int(p.Partition) >= len(t.Partitions) {
+		return nil
+	}
+	return t
+}
+
 // deleted reports whether partitions no longer exist. This broker's view may be old, and a
 // transaction that got no marker would stay open for ever. So the controller's leader is asked.
 func (c *Coordinators) deleted(places []txn.TopicPartition) bool {
@@ -63,7 +73,7 @@ func (c *Coordinators) deleted(places []txn.TopicPartition) bool {
 		}
 	}
 	for _, p := range places {
-		if t := v.TopicByName(p.Topic); t != nil && int(p.Partition) < len(t.Partitions) {
+		if topicWith(v, p) != nil {
 			return false
 		}
 	}
@@ -106,9 +116,8 @@ func (c *Coordinators) AnswerMark(ctx context.Context, _ int32, req *kmsg.WriteT
 // committed. The group coordinator writes to __consumer_offsets itself, since it must know which
 // offsets the marker commits.
 func (c *Coordinators) EndHere(topic string, partition int32, m logio.Marker, done func(error)) {
-	v := c.cfg.View()
-	t := v.TopicByName(topic)
-	if t == nil || partition < 0 || int(partition) >= len(t.Partitions) {
+	t := topicWith(c.cfg.View(), txn.TopicPartition{Topic: topic, Partition: partition})
+	if t == nil {
 		done(fmt.Errorf("%w: %s-%d", logio.ErrUnknownPartition, topic, partition))
 		return
 	}

@@ -49,7 +49,7 @@ func (c *Coordinators) admitMarker(user string, p txn.TopicPartition) bool {
 
 // replicaNodes returns the brokers that store a partition, or nil if it does not exist.
 func (c *Coordinators) replicaNodes(p txn.TopicPartition) (nodes []int32) {
-	if t := c.cfg.View().TopicByName(p.Topic); t != nil && p.Partition >= 0 && int(p.Partition) < len(t.Partitions) {
+	if t := topicWith(c.cfg.View(), p); t != nil {
 		for _, r := range t.Partitions[p.Partition].Replicas {
 			nodes = append(nodes, r.Node)
 		}
