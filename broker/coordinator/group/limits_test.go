@@ -161,6 +161,25 @@ func TestMapIsReplacedAfterItShrinks(t *testing.T) {
 	}
 }
 
+func TestOpenTransactionShrinksWithItsOffsets(t *testing.T) {
+	var open openOffsets
+	g := newGroup(&core{}, "g", payer{}, time.UnixMilli(0))
+	for p := range int32(100) {
+		g.unsettle(topicPartition{"t", p}, 1)
+		open.add(7, openOffset{g: g, topicPartition: topicPartition{"t", p}})
+	}
+	large := reflect.ValueOf(open.byProducer[7])
+	for p := range int32(99) {
+		open.forget(g, topicPartition{"t", p})
+	}
+	if reflect.ValueOf(open.byProducer[7]).Pointer() == large.Pointer() {
+		t.Error("the transaction still has its large map")
+	}
+	if left := open.end(7); len(left) != 1 || left[0].topicPartition.partition != 99 || len(open.deleted) > 0 {
+		t.Errorf("the transaction ends with %v, and leaves the counts %v", left, open.deleted)
+	}
+}
+
 func TestLoadedMembersDoNotKeepTheReadBuffer(t *testing.T) {
 	s := newGroup(&core{}, "g", payer{}, time.UnixMilli(0)).classic()
 	s.add(&member{id: "m", protocols: []kmsg.JoinGroupRequestProtocol{{Metadata: []byte("s")}}})

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"time"
+	"unique"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -28,6 +29,9 @@ type loader struct {
 	open      map[int64]openRecords
 	producers producerIndex // of open
 	past      record.Offset // records below it are from before a restore
+	// These count the deletions from offsets and open, for deleteInnerKey.
+	deletedOffsets map[string]int
+	deletedOpen    map[int64]int
 }
 
 // Forget implements coordinator.State.
@@ -36,7 +40,7 @@ func (l *loader) Forget() { *l = loader{past: l.past} }
 // Take implements coordinator.State.
 func (l *loader) Take(r *record.Reader, b record.Batch) error {
 	if l.offsets == nil {
-		l.metaAt = map[string]recordLocation{}
+		l.metaAt, l.deletedOffsets, l.deletedOpen = map[string]recordLocation{}, map[string]int{}, map[int64]int{}
 		l.consumers, l.streams, l.shares = map[string]loadedConsumers{}, map[string]loadedStreams{}, map[string]loadedShares{}
 		l.offsets, l.meta, l.open = map[string]map[topicPartition]offset{}, map[string]*kmsg.GroupMetadataValue{}, map[int64]openRecords{}
 	}
@@ -65,6 +69,7 @@ func (l *loader) Take(r *record.Reader, b record.Batch) error {
 		switch {
 		case !known:
 		case b.Transactional():
+			d.group = unique.Make(d.group).Value() // or each open offset would keep a copy of the id
 			if l.open[b.ProducerID()] == nil {
 				l.open[b.ProducerID()] = openRecords{}
 			}
@@ -106,6 +111,7 @@ func (l *loader) marker(producer int64, key []byte) {
 		l.producers.remove(at, producer)
 	}
 	delete(l.open, producer)
+	delete(l.deletedOpen, producer)
 }
 
 func (l *loader) put(d decodedRecord) {
@@ -140,13 +146,10 @@ func (l *loader) put(d decodedRecord) {
 	case d.isMeta:
 		l.meta[d.group] = d.meta
 	case d.offset == nil:
-		delete(l.offsets[d.group], d.topicPartition)
-		if len(l.offsets[d.group]) == 0 {
-			delete(l.offsets, d.group)
-		}
+		deleteInnerKey(l.offsets, d.group, d.topicPartition, l.deletedOffsets)
 		at := groupPartition{d.group, d.topicPartition}
 		for _, producer := range l.producers.removeAll(at) {
-			delete(l.open[producer], at)
+			deleteInnerKey(l.open, producer, at, l.deletedOpen)
 		}
 	default:
 		if l.offsets[d.group] == nil {

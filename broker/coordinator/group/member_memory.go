@@ -246,6 +246,17 @@ func deleteKey[K comparable, V any](m *map[K]V, key K, deleted *int) {
 	}
 }
 
+// deleteInnerKey is deleteKey for a map inside another. It also removes an empty inner map.
+func deleteInnerKey[O, K comparable, V any, M ~map[K]V](all map[O]M, outer O, key K, deleted map[O]int) {
+	inner, count := map[K]V(all[outer]), deleted[outer]
+	if deleteKey(&inner, key, &count); len(inner) > 0 {
+		all[outer], deleted[outer] = inner, count
+		return
+	}
+	delete(all, outer)
+	delete(deleted, outer)
+}
+
 func size(texts ...string) (n int64) {
 	for _, t := range texts {
 		n += int64(len(t)) + stringBytes

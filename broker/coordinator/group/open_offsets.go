@@ -14,6 +14,7 @@ import (
 type openOffsets struct {
 	storage    *memoryBudget // nil counts no memory
 	byProducer map[int64]map[groupPartition]openOffset
+	deleted    map[int64]int // for deleteInnerKey
 	producers  producerIndex
 }
 
@@ -75,7 +76,7 @@ func (o openOffset) count(storage *memoryBudget, sign int64) {
 // number of times, and only the newest offset stays.
 func (t *openOffsets) add(producer int64, o openOffset) {
 	if t.byProducer == nil {
-		t.byProducer = map[int64]map[groupPartition]openOffset{}
+		t.byProducer, t.deleted = map[int64]map[groupPartition]openOffset{}, map[int64]int{}
 	}
 	o.count(t.storage, 1)
 	if t.byProducer[producer] == nil {
@@ -112,6 +113,7 @@ func (t *openOffsets) end(producer int64) []openOffset {
 		t.producers.remove(at, producer)
 	}
 	delete(t.byProducer, producer)
+	delete(t.deleted, producer)
 	return list
 }
 
@@ -124,7 +126,7 @@ func (t *openOffsets) forget(g *group, p topicPartition) {
 	for _, producer := range t.producers.removeAll(at) {
 		if o := t.byProducer[producer][at]; o.g == g {
 			t.drop(o)
-			delete(t.byProducer[producer], at)
+			deleteInnerKey(t.byProducer, producer, at, t.deleted)
 		} else { // of an earlier group with this id
 			t.producers.add(at, producer)
 		}
