@@ -36,6 +36,7 @@ type Replay struct {
 	bytes   int64         // of the batches that State has taken
 	retry   time.Time
 	failed  string // the last reported error
+	stalled bool   // the last attempt has failed
 	reader  record.Reader
 }
 
@@ -52,7 +53,8 @@ func (p *Replay) Step(ctx context.Context, now time.Time, log ReadableLog, bytes
 	if now.Before(p.retry) {
 		return false, nil
 	}
-	if done, err = p.piece(ctx, log, bytes, into); err == nil {
+	done, err = p.piece(ctx, log, bytes, into)
+	if p.stalled = err != nil; !p.stalled {
 		return done, nil
 	}
 	p.retry = now.Add(retryAfter)

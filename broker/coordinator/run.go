@@ -27,8 +27,8 @@ func (c *Runtime[C]) Run(ctx context.Context) error {
 func (c *Runtime[C]) Woken() <-chan struct{} { return c.wake }
 
 // Step does the work that is due at now. It loads one piece of each partition that is not loaded
-// yet, steps the other cores, and carries out their effects. It returns the latest time for the
-// next call; Woken may ask for an earlier one.
+// yet (see loadOther), steps the other cores, and carries out their effects. It returns the latest
+// time for the next call; Woken may ask for an earlier one.
 func (c *Runtime[C]) Step(ctx context.Context, now time.Time) (next time.Time) {
 	next = now.Add(c.cfg.StepEvery)
 	c.mu.Lock()
@@ -98,6 +98,8 @@ func (c *Runtime[C]) stepShard(ctx context.Context, s *Shard[C], now time.Time) 
 	switch {
 	case dropped: // Shell.end replaces it when its last write has a result
 		return time.Time{}
+	case loading && c.loadOther(ctx, s, now):
+		return now
 	case loading && !c.loadSome(ctx, s, now):
 		if due := s.load.Due(); due.After(now) {
 			return due // the log could not be read; pause
@@ -119,6 +121,29 @@ func (c *Runtime[C]) stepShard(ctx context.Context, s *Shard[C], now time.Time) 
 	return s.compactor.Due()
 }
 
+// loadingBytesMax is how much all unfinished loads may read before only one of them continues.
+const loadingBytesMax = 16 << 20
+
+// loadOther reads a piece of the longest unfinished load instead of s, if s has to wait for it. A
+// load passes through earlier states of its partition, and each of these may have filled the pools
+// of the whole broker. So long logs load one after the other. An unreadable log delays no other.
+func (c *Runtime[C]) loadOther(ctx context.Context, s *Shard[C], now time.Time) (waits bool) {
+	sum, longest := int64(0), s
+	for _, other := range c.led() {
+		if other.load.stalled {
+			continue
+		}
+		if sum += other.load.bytes; other.load.bytes > longest.load.bytes {
+			longest = other
+		}
+	}
+	if sum < loadingBytesMax || longest == s {
+		return false
+	}
+	c.loadSome(ctx, longest, now)
+	return true
+}
+
 // loadSome reads one piece of a partition, and reports whether it was the last one. A record that
 // cannot be decoded stops the load: without it, a key would start from an older state, and could
 // repeat a decision or reverse it.
@@ -129,6 +154,7 @@ func (c *Runtime[C]) loadSome(ctx context.Context, s *Shard[C], now time.Time) (
 	}
 	if done {
 		s.compactor.grown.Add(s.load.bytes)
+		s.load = Replay{} // for loadOther, and to free the last batch
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		s.core.Loaded(now)

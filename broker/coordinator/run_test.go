@@ -1,6 +1,8 @@
 package coordinator
 
 import (
+	"context"
+	"log/slog"
 	"slices"
 	"testing"
 	"time"
@@ -45,4 +47,57 @@ func TestSlowRoundKeepsAllCoresOnTime(t *testing.T) {
 			t.Errorf("the round ended at %v, and a core had steps at %v", now, core.steps)
 		}
 	})
+}
+
+// loadingCore drops all records.
+type loadingCore struct {
+	steppedCore
+	loaded bool
+}
+
+func (*loadingCore) State() State       { return ignoredState{} }
+func (*loadingCore) Live() int          { return 1 << 20 }
+func (*loadingCore) LiveBytes() int64   { return 1 << 40 }
+func (c *loadingCore) Loading() bool    { return !c.loaded }
+func (c *loadingCore) Loaded(time.Time) { c.loaded = true }
+
+type ignoredState struct{ State }
+
+func (ignoredState) Take(*record.Reader, record.Batch) error { return nil }
+
+// longLog has four batches of half of loadingBytesMax. It fails from the offset readable on.
+type longLog struct {
+	Log
+	readable record.Offset
+}
+
+func (longLog) Offsets() (logio.Offsets, error) { return logio.Offsets{HighWatermark: 4}, nil }
+
+func (l longLog) Read(_ context.Context, r logio.ReadRequest) (res logio.ReadResult, _ error) {
+	if r.Offset >= l.readable {
+		return res, logio.ErrStorage
+	}
+	var b record.Builder
+	b.Add(0, nil, make([]byte, loadingBytesMax/2))
+	batch, err := b.Build(r.Offset)
+	res.Batches = append(res.Batches, batch)
+	return res, err
+}
+
+// The log of partition 0 fails when it is furthest ahead.
+func TestLongLogsLoadOneAfterTheOther(t *testing.T) {
+	now := time.UnixMilli(0)
+	c := New(Config[*loadingCore]{Now: func() time.Time { return now }, Log: slog.New(slog.DiscardHandler),
+		New: func(int32, record.LeaderEpoch) *loadingCore { return &loadingCore{} }})
+	for p, readable := range []record.Offset{3, 4, 4} {
+		c.Lead(int32(p), 0, longLog{readable: readable})
+	}
+	for range 12 {
+		if c.Step(t.Context(), now); c.shards[1].load.Next() > 1 && c.shards[2].load.Next() > 1 {
+			t.Fatal("two long logs load at once")
+		}
+	}
+	if c.Loaded(0) || !c.Loaded(1) || !c.Loaded(2) {
+		t.Errorf("loaded: %v, %v, %v", c.Loaded(0), c.Loaded(1), c.Loaded(2))
+	}
 }
