@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"crypto/subtle"
 	"errors"
+	"fmt"
 	"hash/maphash"
 	"net/netip"
 	"runtime"
@@ -44,6 +45,7 @@ type Attempts struct {
 	secret [sha256.Size]byte
 	// computing limits the CPU time for passwords to half of the cores, however many clients send some.
 	computing chan struct{}
+	pending   chan struct{} // has a token for each password that is computed or waits for that
 
 	mu                 sync.Mutex
 	worked             map[string][sha256.Size]byte // by user, at most usersMax
@@ -54,6 +56,10 @@ type Attempts struct {
 // usersMax is how many users' passwords are recognized without PBKDF2.
 const usersMax = 10_000
 
+// pendingMax limits the passwords that wait for their check, to about 10 s of one core. The limits
+// on connections do not, because a request keeps waiting after its connection is closed.
+const pendingMax = 1024
+
 // ErrTooManyFailures means that a password was not checked, since too many from the same client
 // were wrong.
 var ErrTooManyFailures = errors.New("too many failed logins from this address; try again in a few seconds")
@@ -63,6 +69,7 @@ func NewAttempts(lines *loglimit.Lines, now func() time.Time) *Attempts {
 	a := &Attempts{
 		lines: lines, now: now,
 		computing: make(chan struct{}, max(runtime.GOMAXPROCS(0)/2, 1)),
+		pending:   make(chan struct{}, pendingMax),
 		worked:    map[string][sha256.Size]byte{},
 		familiar:  map[failureKey]bool{},
 		// One user from one client: 5 failures at once, then one every two seconds. A program with an old
@@ -117,6 +124,13 @@ func (a *Attempts) check(user string, from netip.Addr, c *Credential, password s
 	// send one at once.
 	if !a.fail(user, from, 1) {
 		return false, ErrTooManyFailures
+	}
+	select {
+	case a.pending <- struct{}{}:
+		defer func() { <-a.pending }()
+	default:
+		a.fail(user, from, -1)
+		return false, fmt.Errorf("too many logins at once, or %w", ErrTooManyFailures)
 	}
 	a.computing <- struct{}{}
 	ok := c.Checks(password)

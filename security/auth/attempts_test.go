@@ -210,3 +210,22 @@ func TestFailedLoginsAreLogged(t *testing.T) {
 		}
 	}
 }
+
+// Many addresses together have more failures left than the broker can compute.
+func TestWaitingPasswordsHaveALimit(t *testing.T) {
+	l, _, _ := attempted(t)
+	for range pendingMax {
+		l.Attempts.pending <- struct{}{}
+	}
+	for range 10 {
+		if _, err := l.Password("alice", "guess", office); !errors.Is(err, ErrTooManyFailures) {
+			t.Fatalf("with a full queue: %v", err)
+		}
+	}
+	<-l.Attempts.pending
+	for range 2 {
+		if _, err := l.Password("alice", "guess", office); !errors.Is(err, ErrDenied) {
+			t.Fatalf("with one free place: %v", err)
+		}
+	}
+}
