@@ -337,7 +337,8 @@ func (r *Registry) register(ctx context.Context, name string, given *Registratio
 		return v, err
 	}
 	// Brokers will parse the canonical text, which can cost more than the client's.
-	if _, _, err := r.admit(ctx, &one.Schema); err != nil {
+	_, tried, err := r.admit(ctx, &one.Schema)
+	if err != nil {
 		return nil, err
 	}
 	if given.ID <= 0 { // schemas from another registry were compared there
@@ -359,6 +360,10 @@ func (r *Registry) register(ctx context.Context, name string, given *Registratio
 			return nil // the versions have changed since the comparison
 		}
 		if err := s.mayWrite(name, given); err != nil {
+			return err
+		}
+		// A reference may have been deleted or replaced since the trial. A stored schema gets no other.
+		if _, now, err := s.resolve(one.References); err != nil || !slices.Equal(now, tried.References) {
 			return err
 		}
 		epoch = r.epoch

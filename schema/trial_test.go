@@ -31,3 +31,25 @@ func TestTheFormToBeStoredIsTried(t *testing.T) {
 	}
 	w.ask("POST /subjects/s/versions "+given(one+" ", ""), `500 {"error_code":50001,…`)
 }
+
+func TestReferenceThatIsReplacedDuringATrialIsTried(t *testing.T) {
+	w := newWorld(t)
+	w.ask("POST /subjects/r/versions "+given(one, ""), `200 {"id":1}`)
+	trials := 0
+	w.api.cfg.Try = func(_ context.Context, trial Trial) error {
+		if len(trial.References) == 0 {
+			return nil
+		}
+		if trial.References[0].Text != one {
+			return trial.Exceeds("the limit")
+		}
+		if trials++; trials == 2 { // of the form to be stored
+			w.ask("DELETE /subjects/r", `200 [1]`)
+			w.ask("DELETE /subjects/r?permanent=true", `200 [1]`)
+			w.ask("POST /subjects/r/versions "+given(two, ""), `200 {"id":2}`)
+		}
+		return nil
+	}
+	user := given(`{"type":"array","items":"R"}`, `,"references":[{"name":"R","subject":"r","version":1}]`)
+	w.ask("POST /subjects/u/versions "+user, `422 {"error_code":42201,"message":"Reading the schema…`)
+}
