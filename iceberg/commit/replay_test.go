@@ -13,6 +13,8 @@ import (
 
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/maintain"
+	"tidewater/iceberg/scan"
+	"tidewater/iceberg/snapshot"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 )
@@ -86,6 +88,13 @@ func TestReplayReadsNoForeignFile(t *testing.T) {
 	// With the old schema no letter fits, so no retyping reads the file.
 	if _, err := w.replay(w.auto(strictFlight).committer()); err == nil || !strings.Contains(err.Error(), "outside the folder") {
 		t.Errorf("got %v", err)
+	}
+	// Nor does a removal, whose success would tell that the file has no such offsets.
+	cfg := w.config()
+	table := &snapshot.Table{Config: &cfg.Config, Ident: ident(), Meta: w.load(ident())}
+	_, err = table.PlanRemoval(t.Context(), &snapshot.Rewriter{Ends: map[int32]record.Offset{0: 1000}}, func([]*scan.Part) error { return nil })
+	if err == nil || !strings.Contains(err.Error(), "outside the folder") {
+		t.Errorf("the removal got %v", err)
 	}
 }
 

@@ -107,9 +107,6 @@ func (r *Overwrite) copyRows(ctx context.Context, w *Rewriter, parts []*scan.Par
 		if stay.cut == 0 {
 			continue
 		}
-		if _, err := OwnKey(ctx, w.From, part.FilePath()); err != nil {
-			return err
-		}
 		rest, err := w.write(ctx, part, stay, r.t.Meta.PartitionSpecByID(int(part.SpecID())))
 		if err != nil {
 			return err

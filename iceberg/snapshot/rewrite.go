@@ -120,11 +120,9 @@ func (s *rowSet) has(partition int32, offset int64) bool {
 
 // staying reads which rows of a file stay.
 func (r *Rewriter) staying(ctx context.Context, part *scan.Part) (*rowSet, error) {
-	// The rows that a delete file removes tell what that file has, so it must be the table's own, too.
-	for path := range part.DeletePaths() {
-		if _, err := OwnKey(ctx, r.From, path); err != nil {
-			return nil, err
-		}
+	// The result tells what the file and its delete files have, so they must be the table's own.
+	if err := CheckOwnFiles(ctx, r.From, part); err != nil {
+		return nil, err
 	}
 	// Only the rows of our own files are copied by the bits. Their offsets are dense, so the set is
 	// small. But any writer can name a file like ours.
