@@ -2,6 +2,7 @@ package catalog
 
 import (
 	"context"
+	"net/http"
 
 	"github.com/apache/iceberg-go"
 	"github.com/apache/iceberg-go/table"
@@ -70,6 +71,8 @@ type Table struct {
 	// Config is what the catalog tells its clients to reach the table's
 	// files: endpoint, credentials, region. It may be empty.
 	Config map[string]string
+	// Sign has the catalog sign a request for one of the table's files. Only rest.Reader sets it.
+	Sign func(*http.Request) error
 }
 
 // CreateRequest describes a table to be made. The catalog assigns new field ids
@@ -88,3 +91,7 @@ type CreateRequest struct {
 	// Properties may hold format-version (2 if absent).
 	Properties iceberg.Properties
 }
+
+// HeaderReadOnly says that a client only reads files. An administrator then gets remote signing
+// without catalog-credentials. Engines do not send it, and keep writing with their own keys.
+const HeaderReadOnly = "X-Tidewater-Read-Only"

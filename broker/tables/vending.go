@@ -35,8 +35,11 @@ func delegate(cfg *server.Config, p *Warehouse) (v credentialVending) {
 			Flawed: func(flaw string) { cfg.Log.Warn("engines get only keys for reading", "cause", "the store "+flaw) },
 		})
 	}
+	signing := vend.SignerConfig{Bucket: bucket, Warehouse: warehouse, Endpoint: e.Endpoint, Now: time.Now}
 	if v.fault == nil && slices.Contains(e.Settings.CatalogCredentials, credentialsSign) {
-		v.signer, v.fault = vend.NewSigner(vend.SignerConfig{Bucket: bucket, Warehouse: warehouse, Endpoint: e.Endpoint, Now: time.Now})
+		v.signer, v.fault = vend.NewSigner(signing)
+	} else {
+		cfg.AdminSigner, _ = vend.NewSigner(signing) // nil for stores other than S3
 	}
 	cfg.Sessions, cfg.Signer = v.sessions, v.signer
 	return v

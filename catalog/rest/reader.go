@@ -97,7 +97,7 @@ func (r *Reader) opened(k *tableKeys) (*openedStore, error) {
 
 func (r *Reader) openWith(t *catalog.Table, config map[string]string) (_ *openedStore, err error) {
 	next, with := &openedStore{tried: r.cfg.Now()}, *t
-	with.Config = config
+	with.Config, with.Sign = config, r.signerOf(config)
 	for name, value := range config {
 		ms, err := strconv.ParseInt(value, 10, 64)
 		if err == nil && (name == "s3.session-token-expires-at-ms" || strings.HasPrefix(name, "adls.sas-token-expires-at-ms.")) {

@@ -65,7 +65,9 @@ type Config struct {
 	// may be nil. With ReadOnly, no client gets access for writing.
 	Sessions *vend.Sessions
 	Signer   *vend.Signer
-	ReadOnly bool
+	// AdminSigner signs the reads of administrators if Signer is nil. It may be nil, too.
+	AdminSigner *vend.Signer
+	ReadOnly    bool
 	// Delegated is called before a client gets a session or a signature, and when the endpoint for one
 	// refuses it. Its error refuses the request with status 429. It may be nil.
 	Delegated func(*http.Request, DelegationEvent) error

@@ -70,10 +70,20 @@ func (s *Server) chosenDelegation(r *http.Request) string {
 	switch {
 	case s.cfg.Sessions != nil && slices.Contains(wanted, bySession):
 		return bySession
-	case s.cfg.Signer != nil && slices.Contains(wanted, bySigning):
+	case slices.Contains(wanted, bySigning) && s.cfg.signerFor(r) != nil:
 		return bySigning
 	}
 	return ""
+}
+
+// signerFor returns the signer for the client of a request, or nil.
+func (c *Config) signerFor(r *http.Request) *vend.Signer {
+	if client, ok := r.Context().Value(clientKey{}).(Client); ok && c.Signer == nil && r.Header.Get(catalog.HeaderReadOnly) != "" {
+		if _, administrator := client.User(); administrator {
+			return c.AdminSigner
+		}
+	}
+	return c.Signer
 }
 
 // addDelegation adds the access that a client has requested to the answer for the table e.
@@ -191,7 +201,8 @@ func (s *Server) getCredentials(r *http.Request) (int, any, error) {
 
 // postSign signs a request for a file of a table.
 func (s *Server) postSign(r *http.Request) (int, any, error) {
-	if s.cfg.Signer == nil {
+	signer := s.cfg.signerFor(r)
+	if signer == nil {
 		return 0, nil, fmt.Errorf("%w: this catalog signs no requests: start the brokers with catalog-credentials=sign", catalog.ErrInvalid)
 	}
 	grant, err := s.grantOfRequest(r)
@@ -202,7 +213,8 @@ func (s *Server) postSign(r *http.Request) (int, any, error) {
 		reservationOf(r.Context()).endTurn() // the rest is cheap, and an engine signs each read of a file
 	}
 	if err == nil {
-		signed, err = s.cfg.Signer.Sign(r.Context(), grant, request)
+		grant.Write = grant.Write && signer == s.cfg.Signer
+		signed, err = signer.Sign(r.Context(), grant, request)
 		err = vendError(err)
 	}
 	grant.Write = request.Writes()

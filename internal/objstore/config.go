@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"net/http"
 	"net/url"
 	"os"
 	"strings"
@@ -36,6 +37,8 @@ type Config struct {
 	// AccessKey empty: the environment (AWS_… or MINIO_… variables), the AWS
 	// profile, web identity, or the role of the container or machine.
 	AccessKey, SecretKey, SessionToken string
+	// Sign adds a signature to a request for S3, in place of any key. It may be nil.
+	Sign func(*http.Request) error
 	// VirtualHost puts the bucket into the host name; default is the path,
 	// which works on every store.
 	VirtualHost bool

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/credentials"
 	"github.com/minio/minio-go/v7/pkg/encrypt"
 )
 
@@ -69,10 +70,13 @@ func openS3(cfg Config, transport *http.Transport) (*S3, error) {
 	if cfg.VirtualHost {
 		lookup = minio.BucketLookupDNS
 	}
-	creds := credentialsOf(cfg)
+	creds, sender := credentialsOf(cfg), http.RoundTripper(&hedgingTransport{RoundTripper: transport})
+	if cfg.Sign != nil {
+		creds, sender = credentials.NewStaticV4("", "", ""), signingTransport{sender, cfg.Sign}
+	}
 	core, err := minio.NewCore(u.Host, &minio.Options{
 		Creds: creds, Secure: u.Scheme == "https", Region: cfg.Region,
-		BucketLookup: lookup, Transport: validatingTransport{keepHost(&hedgingTransport{RoundTripper: transport}, cfg, *u, creds)}, MaxRetries: 1,
+		BucketLookup: lookup, Transport: validatingTransport{keepHost(sender, cfg, *u, creds)}, MaxRetries: 1,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("open bucket %s: %w", cfg, err)
