@@ -52,7 +52,8 @@ func (b *Broker) adminCluster() *admin.Cluster {
 	if !b.known.Load() {
 		return nil
 	}
-	c := &admin.Cluster{Node: b.cfg.NodeID, Controller: b.controller, Observer: b.observer(), Problems: b.problems(), Promotion: b.Promotion.Admin(b.written)}
+	c := &admin.Cluster{Node: b.cfg.NodeID, Controller: b.controller, Observer: b.observer(), Problems: b.problems(), Promotion: b.Promotion.Admin(b.written),
+		Authenticator: b.authenticator}
 	for _, p := range b.components {
 		if p.Admin != nil {
 			p.Admin(c)

@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"time"
 
+	"tidewater/broker/access"
 	"tidewater/broker/admin/bill"
 	"tidewater/broker/cluster"
 	"tidewater/broker/tables"
@@ -23,6 +24,9 @@ import (
 
 // Cluster shows and changes the cluster. Any broker answers; the controller carries out changes.
 type Cluster struct {
+	// Authenticator checks the logins of super users.
+	Authenticator *access.Authenticator
+
 	Node       int32 // this broker
 	Controller *cluster.Controller
 	Observer   cluster.Observer // what this broker knows itself

@@ -20,7 +20,8 @@ import (
 // Config is what the admin address needs from its broker.
 type Config struct {
 	// TokenFile has the token that everything but health and metrics requires. Without a token,
-	// only a Loopback address, which other machines cannot reach, serves the rest.
+	// only a Loopback address, which other machines cannot reach, serves the rest. The login of a
+	// super user replaces the token.
 	TokenFile string
 	Loopback  bool
 	Kerberos  bool // clients log in with tickets, so Loopback does not replace the token
@@ -62,7 +63,8 @@ func NewHandler(cfg Config) http.Handler {
 		cfg.Bundle.Handle(guarded)
 	}
 	cfg.handleCluster(guarded)
-	g := authMiddleware{tokenFile: cfg.TokenFile, loopback: cfg.Loopback, kerberos: cfg.Kerberos, log: cfg.Log, lines: cfg.Lines, audit: cfg.Audit}
+	g := authMiddleware{tokenFile: cfg.TokenFile, loopback: cfg.Loopback, kerberos: cfg.Kerberos, log: cfg.Log, lines: cfg.Lines, audit: cfg.Audit,
+		cluster: cfg.Cluster}
 	open.Handle("/", g.before(guarded))
 	return open
 }

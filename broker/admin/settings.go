@@ -73,7 +73,7 @@ func (s *Settings) WarnIfOpen(log *slog.Logger, login, remoteConsole bool) {
 	case s.AdminTokenFile != "" || clientnet.IsLoopback(s.AdminAddr):
 	case login:
 		log.Warn("admin-addr is open to other machines and has no token; it serves health, metrics and the console, "+
-			"and the admin API when admin-token-file is set", "address", s.AdminAddr)
+			"and the admin API only to super users until admin-token-file is set", "address", s.AdminAddr)
 	case remoteConsole:
 		log.Warn("the console has no login; everybody who reaches admin-addr can read and delete all data",
 			"address", s.AdminAddr, "option", "console-allow-remote")

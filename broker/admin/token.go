@@ -9,18 +9,22 @@ import (
 	"log/slog"
 	"net/http"
 	"os"
+	"slices"
 	"strings"
 
+	"tidewater/broker/access"
 	"tidewater/broker/auditlog"
 	"tidewater/internal/clientnet"
 	"tidewater/internal/httpserver"
 	"tidewater/internal/observe/loglimit"
+	"tidewater/security/auth"
 )
 
 // Who may use the admin address. Health and metrics are open to everybody who reaches it: probes
 // and scrapers have no secrets. Everything else, reads included, requires the token. Without a
 // token the address decides: on loopback everything is open, as it is for everybody who may read
 // the data directory; on other addresses nothing is. With Kerberos, loopback is closed, too.
+// The name and password of a super user are accepted in place of the token.
 
 // Bounds of a token: shorter ones are guessed, longer files are none.
 const tokenMin, tokenMax = 16, 4 << 10
@@ -35,6 +39,7 @@ type authMiddleware struct {
 	log       *slog.Logger
 	lines     *loglimit.Lines // of log
 	audit     *auditlog.Log
+	cluster   func() *Cluster
 }
 
 // ReadToken reads a file with a token: one line, of at least 16 characters.
@@ -55,7 +60,7 @@ func ReadToken(path string) (string, error) {
 
 // errNoToken is the answer of an address that is open to other machines and has no token.
 var errNoToken = errors.New("this broker's admin-addr is open to other machines and has no token, so it only serves /health/ and /metrics: " +
-	"set admin-token-file on the brokers and use --token-file with the tidewater command, or set admin-addr to a loopback address")
+	"set admin-token-file on the brokers and use --token-file with the tidewater command, log in as a super user, or set admin-addr to a loopback address")
 
 // errKerberos is the answer of a broker with Kerberos and without a token.
 var errKerberos = errors.New("this broker has Kerberos logins and no admin token, so its admin-addr only serves /health/ and /metrics: " +
@@ -66,9 +71,6 @@ func (g *authMiddleware) before(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		code, err := g.admit(r)
 		if err == nil {
-			if g.tokenFile != "" {
-				httpserver.LoggedIn(r, "admin token", true)
-			}
 			code, err = http.StatusTooManyRequests, auditlog.AdmitHTTP(r)
 		}
 		if err != nil {
@@ -95,14 +97,15 @@ func (g *authMiddleware) before(h http.Handler) http.Handler {
 
 // admit answers whether a request may pass, with the status of a refusal.
 func (g *authMiddleware) admit(r *http.Request) (int, error) {
-	if g.tokenFile == "" {
-		switch {
-		case g.kerberos:
-			return http.StatusForbidden, errKerberos
-		case !g.loopback:
-			return http.StatusForbidden, errNoToken
-		}
+	switch _, _, login := r.BasicAuth(); {
+	case g.tokenFile == "" && g.loopback && !g.kerberos:
 		return http.StatusOK, nil
+	case login:
+		return g.admitSuperUser(r)
+	case g.tokenFile == "" && g.kerberos:
+		return http.StatusForbidden, errKerberos
+	case g.tokenFile == "":
+		return http.StatusForbidden, errNoToken
 	}
 	want, err := ReadToken(g.tokenFile)
 	if err != nil {
@@ -112,12 +115,37 @@ func (g *authMiddleware) admit(r *http.Request) (int, error) {
 	kind, got, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 	switch {
 	case got == "":
-		return http.StatusUnauthorized, errors.New("this request requires the cluster's admin token: " +
-			"send 'Authorization: Bearer …', or use --token-file with the tidewater command")
+		return http.StatusUnauthorized, errors.New("this request requires the cluster's admin token, or the login of a super user: " +
+			"send 'Authorization: Bearer …', or use --token-file or --user with the tidewater command")
 	case !strings.EqualFold(kind, "Bearer") || !sameToken(strings.TrimSpace(got), want):
 		err := errors.New("the admin token does not match the broker's admin-token-file")
 		g.audit.LoginFailed(auditlog.Admin, "", clientnet.Addr(r.RemoteAddr), err)
 		return http.StatusUnauthorized, err
+	}
+	httpserver.LoggedIn(r, "admin token", true)
+	return http.StatusOK, nil
+}
+
+// admitSuperUser is admit for a request with a name and a password.
+func (g *authMiddleware) admitSuperUser(r *http.Request) (int, error) {
+	const useToken = "use the admin token (--token-file)"
+	c := g.cluster()
+	if c == nil {
+		return http.StatusServiceUnavailable, errors.New("the broker is starting, and cannot check logins yet: try again, or " + useToken)
+	}
+	listeners, _ := c.Authenticator.Settings.Listeners() // Validate reports the error
+	z := c.Authenticator.Authorizer()
+	if z == nil || !slices.ContainsFunc(listeners, func(l access.Listener) bool { return l.Protocol.UsesSASL() }) {
+		return http.StatusUnauthorized, errors.New("this broker has no super users with passwords, which need SASL and authorization: " + useToken)
+	}
+	login, err := c.Authenticator.Logins().HTTP("admin", r)
+	if err != nil {
+		return auth.HTTPStatus(err), fmt.Errorf("log in with name and password: %w", err)
+	}
+	super := z.SuperUsers[login.Principal]
+	httpserver.LoggedIn(r, string(login.Principal), super)
+	if !super {
+		return http.StatusForbidden, fmt.Errorf("%s may not use the admin API: log in as one of the brokers' super-users, or %s", login.Principal, useToken)
 	}
 	return http.StatusOK, nil
 }

@@ -23,6 +23,8 @@ type Collector struct {
 	URLs  []string // scheme://host:port
 	Token string   // empty sends none
 	HTTP  *http.Client
+	// User and Password are the login of a super user, which is sent if there is no Token.
+	User, Password string
 	// CPUProfile is how long each broker is profiled, in whole seconds; 0 leaves the profile out.
 	CPUProfile time.Duration
 	// About is the first line of the bundle's README.txt.
@@ -57,7 +59,7 @@ func (c *Collector) parts() []part {
 // broken, so a file that cannot be read is only listed in README.txt, and counted in missing. Write
 // fails if no broker answers.
 func (c *Collector) Write(ctx context.Context, w io.Writer) (missing int, err error) {
-	archive, r := zip.NewWriter(w), newRedactor([]string{c.Token})
+	archive, r := zip.NewWriter(w), newRedactor([]string{c.Token, c.Password})
 	readme, answered := c.About+"\n", false
 	for i, url := range c.URLs {
 		_, host, _ := strings.Cut(r.redact(url), "://")
@@ -106,6 +108,8 @@ func (c *Collector) get(ctx context.Context, url string, p part) ([]byte, error)
 	}
 	if c.Token != "" {
 		req.Header.Set("Authorization", "Bearer "+c.Token)
+	} else if c.User != "" {
+		req.SetBasicAuth(c.User, c.Password)
 	}
 	res, err := c.HTTP.Do(req)
 	if err != nil {
