@@ -6,6 +6,7 @@ import (
 	"math"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/broker/cluster"
 	"tidewater/internal/record"
@@ -92,7 +93,7 @@ func (r *request) need(o auth.Operation, kind auth.ResourceType, name string) er
 	if auth.OfTransform(kind, name) {
 		return refuse(deniedCode(kind), fmt.Sprintf("%s %.250q belongs to a transform: use 'tidewater transform', or another name", kindName(kind), name))
 	}
-	return refuse(deniedCode(kind), fmt.Sprintf("%s is not authorized for this operation on %s %.250q", r.who.Principal, kindName(kind), name))
+	return refuse(deniedCode(kind), fmt.Sprintf("%s is not authorized for %s on %s %.250q", r.who.Principal, kmsg.ACLOperation(o), kindName(kind), name))
 }
 
 // needByID is need for a topic that the request names by its id. The error does not reveal the
@@ -101,7 +102,7 @@ func (r *request) needByID(o auth.Operation, id record.TopicID, name string) err
 	if r.may(o, auth.Topic, name) {
 		return nil
 	}
-	return refuse(deniedCode(auth.Topic), fmt.Sprintf("%s is not authorized for this operation on the topic with ID %s", r.who.Principal, id))
+	return refuse(deniedCode(auth.Topic), fmt.Sprintf("%s is not authorized for %s on the topic with ID %s", r.who.Principal, kmsg.ACLOperation(o), id))
 }
 
 // needCluster is need for the cluster itself.
