@@ -7,25 +7,23 @@ import (
 
 	"tidewater/broker/admin"
 	"tidewater/broker/auditlog"
+	"tidewater/broker/cluster"
 	"tidewater/internal/httpserver"
 	"tidewater/internal/httpserver/webguard"
+	"tidewater/internal/locate"
 )
 
 // KafkaAddr, AdminAddr, CatalogAddr, RegistryAddr and ProxyAddr return the addresses at which the
 // broker listens, "" for none.
 func (b *Broker) KafkaAddr() string    { return b.kafka.Addr().String() }
-func (b *Broker) AdminAddr() string    { return b.httpAddr("admin") }
-func (b *Broker) CatalogAddr() string  { return b.httpAddr("catalog") }
-func (b *Broker) RegistryAddr() string { return b.httpAddr("registry") }
-func (b *Broker) ProxyAddr() string    { return b.httpAddr("proxy") }
+func (b *Broker) AdminAddr() string    { return b.directory.Addr("admin") }
+func (b *Broker) CatalogAddr() string  { return b.directory.Addr("catalog") }
+func (b *Broker) RegistryAddr() string { return b.directory.Addr("registry") }
+func (b *Broker) ProxyAddr() string    { return b.directory.Addr("proxy") }
 
-func (b *Broker) httpAddr(name string) string {
-	for _, s := range b.http {
-		if s.Name() == name {
-			return s.Addr().String()
-		}
-	}
-	return ""
+func (b *Broker) clusterIdentity() locate.Identity {
+	id := b.controller.View().Identity()
+	return locate.Identity{ID: cluster.FormatID(id.ClusterID), Incarnation: id.Incarnation, Rehearsal: b.identity.Rehearsal}
 }
 
 // serve starts the HTTP server of the setting NAME-addr, behind the checks of guard.
@@ -41,11 +39,12 @@ func (b *Broker) guard(name string, h http.Handler) http.Handler {
 // listen starts an HTTP server without such checks, with a loop of its own.
 func (b *Broker) listen(name, addr string, secure *tls.Config, h http.Handler) error {
 	s, err := httpserver.Open(httpserver.Config{Name: name, Setting: name + "-addr", Addr: addr,
-		TLS: secure, Handler: h, Log: b.log, Lines: b.lines, Handshakes: b.handshakes, Exhausted: b.memory.Exhausted})
+		TLS: secure, Handler: b.directory.Before(name, h), Log: b.log, Lines: b.lines, Handshakes: b.handshakes, Exhausted: b.memory.Exhausted})
 	if err != nil {
 		return err
 	}
 	b.http = append(b.http, s)
+	b.directory.Add(name, addr, s.Addr(), secure != nil)
 	b.loops.Go(s.Run)
 	return nil
 }
@@ -71,7 +70,7 @@ func (c *Config) WatchCertificates() (admin.Certificates, error) {
 	})
 }
 
-// openPorts lists the settings of a broker's open ports. served is Broker.httpAddr.
+// openPorts lists the settings of a broker's open ports. served is Directory.Addr.
 func (c *Config) openPorts(served func(name string) string) []string {
 	ports := admin.Ports{Clients: &c.ClientSettings, Registry: c.RegistryAddr, Proxy: c.ProxyAddr, Catalog: c.CatalogAddr, Served: served}
 	if c.RPCCert == "" || c.RPCAllowPlaintext {

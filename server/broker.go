@@ -34,6 +34,7 @@ import (
 	"tidewater/internal/limit/memory"
 	"tidewater/internal/limit/pace"
 	"tidewater/internal/limit/scheduler"
+	"tidewater/internal/locate"
 	"tidewater/internal/objstore"
 	"tidewater/internal/objstore/storemeter"
 	"tidewater/internal/observe/loglevel"
@@ -83,6 +84,7 @@ type Broker struct {
 	checker      checker.Checker
 	transforms   *transform.Service
 	proxy        proxy.Proxy
+	directory    locate.Directory
 
 	// openDisk sets these.
 	locked   *datadir.LockedDirs
@@ -200,6 +202,7 @@ func (b *Broker) start(ctx context.Context) error {
 		return err
 	}
 	b.wakeController()
+	b.directory.Identify(b.cfg.NodeID, b.clusterIdentity)
 	b.known.Store(true)
 	for _, p := range front {
 		if err := b.openComponents(ctx, p); err != nil {

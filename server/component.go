@@ -112,7 +112,7 @@ func (b *Broker) metrics() (all metrics.Collector) {
 // problems collects what is wrong here, and on the other brokers.
 func (b *Broker) problems() *admin.Problems {
 	ps := &admin.Problems{Node: b.cfg.NodeID, Network: b.member.Calls(), Others: b.member.Others}
-	ps.OpenPorts = func() []string { return b.cfg.openPorts(b.httpAddr) }
+	ps.OpenPorts = func() []string { return b.cfg.openPorts(b.directory.Addr) }
 	for _, p := range b.components {
 		if p.Problems != nil {
 			ps.Sources = append(ps.Sources, p.Problems()...)

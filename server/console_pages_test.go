@@ -24,7 +24,7 @@ func TestConsoleChecksASchema(t *testing.T) {
 	n := openNode(t, cfg)
 	record := func(fields string) string { return `{"type":"record","name":"P","fields":[` + fields + `]}` }
 	until(t, "the schema is registered", func() error {
-		r, err := http.Post("http://"+n.httpAddr("registry")+"/subjects/a%2Fb/versions",
+		r, err := http.Post("http://"+n.directory.Addr("registry")+"/subjects/a%2Fb/versions",
 			"application/json", strings.NewReader(fmt.Sprintf(`{"schema":%q}`, record(""))))
 		if err != nil {
 			return err

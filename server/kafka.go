@@ -75,7 +75,7 @@ func (b *Broker) openKafka(ctx context.Context) error {
 // kafkaConfig connects the Kafka API with the components of the broker.
 func (b *Broker) kafkaConfig() kafka.Config {
 	cfg := kafka.Config{
-		NodeID: b.cfg.NodeID, Authorizer: b.authenticator.Authorizer(), BrokerConfigs: b.settings,
+		NodeID: b.cfg.NodeID, Authorizer: b.authenticator.Authorizer(), BrokerConfigs: b.settings, Listing: b.directory.Listing,
 
 		View: func() kafka.View { return b.controller.View() }, ControllerID: func() int32 { return b.controller.Leadership().Leader },
 		Alive: b.member.Alive, Answers: b.member.Answers,

@@ -49,7 +49,7 @@ func TestOpenPorts(t *testing.T) {
 		b := &Broker{}
 		b.cfg.KafkaAddr, b.cfg.RPCAddr, b.cfg.AdminAddr = "0.0.0.0:9092", "0.0.0.0", "0.0.0.0:9644"
 		c.change(&b.cfg)
-		if got := b.cfg.openPorts(b.httpAddr); !slices.Equal(got, c.want) {
+		if got := b.cfg.openPorts(b.directory.Addr); !slices.Equal(got, c.want) {
 			t.Errorf("%v, want %v", got, c.want)
 		}
 	}

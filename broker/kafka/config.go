@@ -152,6 +152,8 @@ type Config struct {
 	// BrokerConfigs returns the broker's own properties for DescribeConfigs; nil shows only the dynamic
 	// ones.
 	BrokerConfigs func() []BrokerConfig
+	// Listing returns the value of locate.Tag for DescribeCluster; nil sends none.
+	Listing func() []byte
 }
 
 // Validate returns all errors of the configuration at once.
