@@ -3,12 +3,10 @@ package main
 import (
 	"bytes"
 	"context"
-	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"os"
 	"strings"
@@ -16,7 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"tidewater/security/certfile"
+	"tidewater/internal/locate"
 )
 
 const (
@@ -36,43 +34,42 @@ type adminClient struct {
 	urls  []string // scheme://host:port
 	token string   // empty: none is sent
 	http  http.Client
+	// user and password are sent if there is no token. withheld says why a login is not sent.
+	user, password string
+	withheld       error
+	learned        bool // the cluster has named urls, and not the user
 }
 
 // addAdmin declares the flags of commands that use the admin address.
 func addAdmin(c *cobra.Command) {
+	addBrokers(c)
 	f := c.PersistentFlags()
 	f.StringP("admin", "a", "127.0.0.1:9644",
-		"admin addresses of brokers (--admin-addr), comma-separated; the command uses the first that answers. Use https://HOST:PORT for TLS")
+		"admin addresses of brokers, comma-separated; with --brokers, the cluster names them. They also work while the Kafka port is down")
 	f.String("token-file", "", "file with the brokers' admin token (--admin-token-file); $"+adminTokenEnv+" if empty")
-	f.String("admin-ca", "", "PEM file: CA certificates for https:// addresses; the system's CAs if empty")
+	f.String("admin-ca", "", "PEM file: CA certificates of the admin address, if they differ from --tls-ca")
 }
 
 func newAdminClient(c *cobra.Command) (*adminClient, error) {
-	text, err := c.Flags().GetString("admin")
+	named, found, err := findService(c, locate.Admin)
 	if err != nil {
 		return nil, err
 	}
-	a := &adminClient{}
-	for _, addr := range strings.Split(text, ",") {
-		addr = strings.TrimSuffix(strings.TrimSpace(addr), "/")
-		switch {
-		case addr == "":
-		case strings.HasPrefix(addr, "http://"), strings.HasPrefix(addr, "https://"):
-			a.urls = append(a.urls, addr)
-		default:
-			if _, _, err := net.SplitHostPort(addr); err != nil {
-				return nil, usageError{fmt.Errorf("--admin %q: want host:port, such as 127.0.0.1:9644", addr)}
-			}
-			a.urls = append(a.urls, "http://"+addr)
+	a := &adminClient{http: *named.HTTP(locate.Admin), learned: named.Defaults == nil && named.Given[locate.Admin] == ""}
+	if err = a.readToken(c); err == nil && a.token == "" {
+		a.user, a.password, err = userAndPassword(c)
+	}
+	for _, e := range found {
+		a.urls = append(a.urls, e.URL)
+		// The request is still sent, because an address on loopback may need no login.
+		if a.token != "" && e.NoToken != nil {
+			a.token, a.withheld = "", e.NoToken
+		}
+		if a.user != "" && e.NoPassword != nil {
+			a.user, a.withheld = "", e.NoPassword
 		}
 	}
-	if len(a.urls) == 0 {
-		return nil, usageError{errors.New("--admin: want host:port")}
-	}
-	if err := a.readToken(c); err != nil {
-		return nil, err
-	}
-	return a, a.trust(c)
+	return a, err
 }
 
 // readToken takes the token from the file that the flag or the environment names.
@@ -94,20 +91,6 @@ func (a *adminClient) readToken(c *cobra.Command) error {
 	if a.token = strings.TrimSpace(string(text)); a.token == "" {
 		return fmt.Errorf("read the admin token: %s is empty", path)
 	}
-	return nil
-}
-
-// trust has brokers with TLS checked by the authorities of a file.
-func (a *adminClient) trust(c *cobra.Command) error {
-	path, err := c.Flags().GetString("admin-ca")
-	if err != nil || path == "" {
-		return err
-	}
-	trusted, err := certfile.ReadPool(path)
-	if err != nil {
-		return fmt.Errorf("--admin-ca: %w", err)
-	}
-	a.http.Transport = &http.Transport{TLSClientConfig: &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: trusted}}
 	return nil
 }
 
@@ -145,7 +128,7 @@ func (a *adminClient) do(ctx context.Context, method, path string, body, into an
 		}
 		unreachable = append(unreachable, err)
 	}
-	return fmt.Errorf("no broker answers at admin address %s; set --admin to the admin address of a running broker: %w",
+	return fmt.Errorf("no broker answers at admin address %s; name a running broker with --brokers or --admin: %w",
 		strings.Join(a.urls, ", "), errors.Join(unreachable...))
 }
 
@@ -165,6 +148,8 @@ func (a *adminClient) once(ctx context.Context, method, addr, path string, body 
 	}
 	if a.token != "" {
 		req.Header.Set("Authorization", "Bearer "+a.token)
+	} else if a.user != "" {
+		req.SetBasicAuth(a.user, a.password)
 	}
 	res, err := a.http.Do(req)
 	if err != nil {
@@ -181,6 +166,9 @@ func (a *adminClient) once(ctx context.Context, method, addr, path string, body 
 		}
 		if json.Unmarshal(text, &said) != nil || said.Error == "" {
 			said.Error = fmt.Sprintf("%s answers %s: is it a broker's admin address?", addr, res.Status)
+		}
+		if a.withheld != nil && (res.StatusCode == http.StatusUnauthorized || res.StatusCode == http.StatusForbidden) {
+			said.Error = a.withheld.Error()
 		}
 		return &errAdmin{res.StatusCode, said.Error}
 	}

@@ -24,7 +24,7 @@ func bucketInventoryCommand() *cobra.Command {
 		Short: "Count objects, bytes and monthly cost by topic",
 		Long: `Count the objects and bytes of a cluster in its bucket, by topic and kind. With --prices, also
 show what storing them costs per month. The command only reads the bucket, and needs no broker.
-With --admin, it also asks the brokers for their requests to the store, and adds a row of
+With -b or --admin, it also asks the brokers for their requests to the store, and adds a row of
 the kind requests for each topic.
 
 Kinds: log, table, tails (the newest records of all topics), metadata, history (restore
@@ -66,7 +66,7 @@ other (not from Tidewater).`,
 
 // readBill returns the brokers' requests if the user has named a broker.
 func readBill(c *cobra.Command) (b bill.Bill, _ error) {
-	if !c.Flags().Changed("admin") {
+	if !c.Flags().Changed("admin") && (!c.Flags().Changed("brokers") || targetOf(c).inProfile) {
 		return b, nil
 	}
 	a, err := newAdminClient(c)

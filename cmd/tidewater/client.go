@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -11,11 +12,16 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"tidewater/internal/locate"
 )
 
 // addBrokers adds the flag with the addresses of the cluster.
 func addBrokers(c *cobra.Command) {
-	c.PersistentFlags().StringP("brokers", "b", "127.0.0.1:9092", "bootstrap brokers, host:port, comma-separated")
+	if c.PersistentFlags().Lookup("brokers") != nil {
+		return
+	}
+	c.PersistentFlags().StringP("brokers", "b", "127.0.0.1:9092", "Kafka addresses of the cluster, host:port, comma-separated; also $"+brokersEnv)
 	c.PersistentFlags().Bool("kerberos", false, "log in to the brokers with the Kerberos ticket from kinit, and not as --user")
 	c.PersistentFlags().String("kerberos-service-name", "kafka", "first part of the brokers' Kerberos principals")
 	addLogin(c)
@@ -23,25 +29,27 @@ func addBrokers(c *cobra.Command) {
 
 // client opens a Kafka client on --brokers.
 func client(c *cobra.Command, opts ...kgo.Opt) (*kgo.Client, error) {
-	brokers, err := c.Flags().GetString("brokers")
+	named, err := namedCluster(c)
 	if err != nil {
 		return nil, err
 	}
-	login, err := loginOptions(c)
-	if err != nil {
-		return nil, err
+	if len(named.Brokers) == 0 {
+		return nil, usageError{locate.ErrNoBrokers}
 	}
-	opts = append(login, opts...)
-	k, err := kgo.NewClient(append([]kgo.Opt{
-		kgo.SeedBrokers(strings.Split(brokers, ",")...),
-		kgo.ClientID("tidewater-cli"),
-	}, opts...)...)
+	brokers := strings.Join(named.Brokers, ",")
+	k, err := kgo.NewClient(slices.Concat(named.Kafka, []kgo.Opt{kgo.SeedBrokers(named.Brokers...)}, opts)...)
 	if err != nil {
 		return nil, usageError{fmt.Errorf("--brokers %s: %w", brokers, err)}
 	}
 	if err := k.Ping(c.Context()); err != nil {
 		k.Close()
 		return nil, unreachable(brokers, err)
+	}
+	if announceCluster(c, "", nil) {
+		if err := named.CheckAdvertised(c.Context()); err != nil {
+			k.Close()
+			return nil, err
+		}
 	}
 	return k, nil
 }

@@ -30,7 +30,7 @@ func addLogin(c *cobra.Command) {
 	f.String("user", "", "user name for SASL SCRAM; $"+userEnv+" if empty")
 	f.String("password-file", "", "file with the user's password; $"+passwordFileEnv+" if empty")
 	f.Bool("tls", false, "connect with TLS; --tls-ca implies it")
-	f.String("tls-ca", "", "PEM file: CA certificates that sign the brokers' certificates; $"+tlsCAEnv+" if empty, then the system's CAs")
+	f.String("tls-ca", "", "PEM file: CA certificates that sign the certificates of all ports; $"+tlsCAEnv+" if empty, then the system's CAs")
 	f.String("tls-cert", "", "PEM file: client certificate, for brokers that require one")
 	f.String("tls-key", "", "PEM file: private key of tls-cert")
 }

@@ -238,7 +238,7 @@ func (a *adminClient) brokerOrSelf(ctx context.Context, text string) (int32, err
 	if text != "self" {
 		return brokerID(text)
 	}
-	if len(a.urls) > 1 {
+	if len(a.urls) > 1 || a.learned {
 		return 0, usageError{errors.New("'self' needs exactly one address in --admin; or name the broker by its ID")}
 	}
 	var s admin.ClusterStatus

@@ -29,7 +29,6 @@ debug, info, warn, error or fatal; 'default' undoes a change. The list has the l
 each logger with another level. The command uses the Kafka API (--brokers).`,
 		Example: "  tidewater cluster log-level debug\n  tidewater cluster log-level debug --logger broker.kafka --node-id 2",
 		Args:    cobra.MaximumNArgs(1),
-		PreRunE: clusterProperties().PreRunE, // both use the Kafka API
 		RunE: onClient(func(c *cobra.Command, k *kgo.Client, args []string) error {
 			if len(nodes) == 0 {
 				brokers, err := kadm.NewClient(k).ListBrokers(c.Context())

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -22,13 +21,6 @@ keep the promises of the old cluster. The command uses the Kafka API (--brokers)
   tidewater cluster properties --set auto.create.topics.enable=true
   tidewater cluster properties --set log.retention.ms=-1 --unset log.retention.bytes`,
 		Args: cobra.NoArgs,
-		PreRunE: func(c *cobra.Command, _ []string) error {
-			// The default of --brokers may be another cluster than the one that --admin names.
-			if c.Flags().Changed("admin") && !c.Flags().Changed("brokers") {
-				return usageError{errors.New("this command uses the Kafka API, and not --admin: name a Kafka address of the cluster with --brokers")}
-			}
-			return nil
-		},
 		RunE: onCluster(func(c *cobra.Command, adm *kadm.Client, _ []string) error {
 			changes, err := configChanges(set, unset)
 			if err != nil {
@@ -59,7 +51,6 @@ keep the promises of the old cluster. The command uses the Kafka API (--brokers)
 			return nil
 		}),
 	}
-	addBrokers(c)
 	c.Flags().StringArrayVar(&set, "set", nil, "property to set, name=value; repeatable")
 	c.Flags().StringArrayVar(&unset, "unset", nil, "property to remove, so that the brokers' own settings apply; repeatable")
 	return c

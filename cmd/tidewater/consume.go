@@ -33,7 +33,7 @@ func consumeCommand() *cobra.Command {
   tidewater consume orders --offset 1200 --partition 0 --count 10
   tidewater consume orders --time 2026-01-31T06:00:00Z --format json
   tidewater consume orders --group billing --follow
-  tidewater consume orders --from earliest --registry http://127.0.0.1:8081    Avro and Protobuf as JSON`,
+  tidewater consume orders -b 127.0.0.1:9092 --registry http://127.0.0.1:8081    Avro and Protobuf as JSON`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			var err error

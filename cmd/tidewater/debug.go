@@ -27,7 +27,8 @@ func debugBundle() *cobra.Command {
 		Use:   "bundle",
 		Short: "Save the state, settings, recent logs, metrics and profiles of brokers in a zip file",
 		Long: `Save the state, settings, recent logs, metrics and profiles of brokers in a zip file. The command
-reads every broker in --admin. It continues if one is down, and lists what is missing.
+reads every broker in --admin. It continues if one is down, and lists what is missing. With only
+--brokers, it reads the brokers that it can reach.
 Passwords, keys and tokens are removed, and no records are read. The names of topics, groups,
 users and hosts stay, so look at the files before you publish them.`,
 		Example: "  tidewater debug bundle\n  tidewater debug bundle --admin broker-1:9644,broker-2:9644,broker-3:9644 --token-file token",
@@ -36,8 +37,12 @@ users and hosts stay, so look at the files before you publish them.`,
 			if profile != 0 && (profile < time.Second || profile > time.Minute) {
 				return usageError{fmt.Errorf("--cpu-profile %s: want 0, or from 1s to 1m", profile)}
 			}
+			if a.withheld != nil {
+				fmt.Fprintln(c.ErrOrStderr(), a.withheld)
+			}
 			now := time.Now().UTC()
-			collector := bundle.Collector{URLs: a.urls, Token: a.token, HTTP: &a.http, CPUProfile: profile, Progress: c.ErrOrStderr(),
+			collector := bundle.Collector{URLs: a.urls, Token: a.token, User: a.user, Password: a.password,
+				HTTP: &a.http, CPUProfile: profile, Progress: c.ErrOrStderr(),
 				About: fmt.Sprintf("Debug bundle of %s, made by tidewater %s.", now.Format(time.RFC3339), buildName())}
 			if path == "-" {
 				_, err := collector.Write(c.Context(), c.OutOrStdout())

@@ -25,8 +25,7 @@ const (
 	devMemory = 2 << 30
 	// devRegistry is the address at which serializers look for a schema registry. Other programs use
 	// this port, too. If it is in use, and no flag asks for a registry, dev starts without one.
-	devRegistry    = "127.0.0.1:8081"
-	devRegistryURL = "http://" + devRegistry
+	devRegistry = "127.0.0.1:8081"
 	// devProxy is the port of Confluent's REST Proxy. If it is in use, the same holds. With --nodes,
 	// the second broker's registry has that port, so the proxies begin at devNodesProxy.
 	devProxy, devNodesProxy = "127.0.0.1:8082", "127.0.0.1:8092"

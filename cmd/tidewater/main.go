@@ -4,9 +4,12 @@
 package main
 
 import (
+	"cmp"
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
+	"net/http"
 	"os"
 	"os/signal"
 	"syscall"
@@ -50,9 +53,9 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	root := rootCommand()
 	showProgress(root)
-	err := root.ExecuteContext(ctx)
+	ran, err := root.ExecuteContextC(ctx)
 	if err != nil {
-		fmt.Fprintln(os.Stderr, "tidewater:", explain(ctx, err))
+		fmt.Fprintln(os.Stderr, "tidewater:", explain(cmp.Or(ran.Context(), ctx), explainRefusal(ran, err)))
 	}
 	stop()
 	os.Exit(exitCode(err))
@@ -78,6 +81,10 @@ func explain(ctx context.Context, err error) error {
 	case errors.Is(err, kgo.ErrRecordTimeout):
 		return fmt.Errorf("%w (the partition has no leader, or its leader rejects records, for example because its disk is full, "+
 			"or because a promote or restore has stopped or fenced this cluster: see 'tidewater cluster status' and the brokers' logs)", err)
+	case errors.As(err, new(x509.UnknownAuthorityError)) && ctx.Value(targetKey{}) != nil:
+		return fmt.Errorf("%w (name the cluster's CA with --tls-ca or $%s)", err, tlsCAEnv)
+	case errors.Is(err, http.ErrSchemeMismatch) && ctx.Value(targetKey{}) != nil:
+		return fmt.Errorf("%w (this port has no TLS; to use it anyway, write its address with http://)", err)
 	case errors.Is(err, disk.ErrLocked):
 		return fmt.Errorf("%w (stop that process, or choose another directory with --data-dir)", err)
 	case errors.Is(err, objstore.ErrDenied):

@@ -39,6 +39,8 @@ func TestMain(m *testing.M) {
 	// No test may use the developer's profiles, which name real clusters.
 	os.Setenv(profilesFileEnv, os.DevNull)
 	os.Unsetenv(profileEnv)
+	os.Unsetenv(brokersEnv)
+	os.Unsetenv("AWS_ACCESS_KEY_ID")
 	os.Exit(m.Run())
 }
 

@@ -106,6 +106,11 @@ func applyProfile(c *cobra.Command, _ []string) error {
 	if !slices.ContainsFunc(profileAddresses, func(key string) bool { return flags.Lookup(key) != nil }) {
 		return nil // the command connects to no cluster
 	}
+	if brokers := os.Getenv(brokersEnv); brokers != "" && !flags.Changed("brokers") && !flags.Changed("profile") {
+		if err := flags.Set("brokers", brokers); err != nil {
+			return err
+		}
+	}
 	name := flagOr(c, "profile", profileEnv)
 	if name == "" && slices.ContainsFunc(profileAddresses, flags.Changed) {
 		return nil // the address may be another cluster's, which must not get the current profile's login
@@ -123,9 +128,17 @@ func applyProfile(c *cobra.Command, _ []string) error {
 	}
 	variables := map[string]string{"user": userEnv, "password-file": passwordFileEnv, "tls-ca": tlsCAEnv, "token-file": adminTokenEnv}
 	if flags.Changed("user") {
-		delete(values, "kerberos") // the command must not run as the owner of the ticket instead
+		delete(values, "kerberos")   // the command must not run as the owner of the ticket instead
+		delete(values, "token-file") // nor with the admin token
+	}
+	if flags.Changed("brokers") {
+		// The profile's addresses may be those of another cluster.
+		maps.DeleteFunc(values, func(key, _ string) bool { return slices.Contains(profileAddresses, key) })
 	}
 	for key, value := range values {
+		if slices.Contains(profileAddresses, key) {
+			targetOf(c).inProfile = true
+		}
 		err := checkProfileKey(key)
 		if err == nil && flags.Lookup(key) != nil && !flags.Changed(key) && os.Getenv(variables[key]) == "" {
 			err = flags.Set(key, value)

@@ -48,4 +48,19 @@ func TestProfilesFillFlags(t *testing.T) {
 	expect("topic list", "127.0.0.1:9092 as carol")
 	t.Setenv(profileEnv, "test")
 	expect("topic list", "test:1 as carol")
+	t.Setenv(brokersEnv, "shell:1")
+	expect("topic list", "shell:1 as carol")
+	expect("topic list --profile test", "test:1 as carol")
+}
+
+// Once a profile has an address, no command uses the cluster on this machine.
+func TestProfileNeverFallsBackToThisMachine(t *testing.T) {
+	t.Setenv(profilesFileEnv, filepath.Join(t.TempDir(), "profiles.yaml"))
+	must(t, "", "profile", "set", "kafka", "brokers=127.0.0.1:1")
+	must(t, "", "profile", "set", "http", "registry=127.0.0.1:2")
+	for _, line := range []string{"topic delete t", "topic unmount t", "table expire t", "table list", "cluster status", "replica promote"} {
+		refused(t, strings.Fields(line+" --profile kafka"), "no broker answers at 127.0.0.1:1")
+		refused(t, strings.Fields(line+" --profile http"), "needs the cluster's Kafka address")
+	}
+	refused(t, strings.Fields("schema list --profile http -b 127.0.0.1:3"), "no broker answers at 127.0.0.1:3")
 }

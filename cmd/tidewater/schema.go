@@ -4,13 +4,17 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"net/url"
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/sr"
+
+	"tidewater/internal/locate"
 )
 
 func schemaCommand() *cobra.Command {
@@ -21,8 +25,8 @@ func schemaCommand() *cobra.Command {
   tidewater schema check orders-value order-2.avsc
   tidewater schema show orders-value`,
 	}
-	c.PersistentFlags().String("registry", devRegistryURL, "URL of the schema registry")
-	addLogin(c)
+	c.PersistentFlags().String("registry", "", "URL of the schema registry; that of the cluster if empty")
+	addBrokers(c)
 	c.AddCommand(schemaList(), schemaShow(), schemaAdd(), schemaCheck(), schemaDelete(), schemaLevel())
 	return c
 }
@@ -41,30 +45,42 @@ func onRegistry(do func(c *cobra.Command, registry *sr.Client, args []string) er
 // unreached says what to do when the registry was not reached.
 func unreached(err error) error {
 	if unreached := (*url.Error)(nil); errors.As(err, &unreached) {
-		return fmt.Errorf("%w (is the registry running? set its URL with --registry)", err)
+		return fmt.Errorf("%w (is the registry running? name the cluster with --brokers, or set --registry)", err)
 	}
 	return err
 }
 
-// registryClient asks the registry that --registry names.
+// registryTimeout limits one request to the registry.
+const registryTimeout = 30 * time.Second
+
+// registryIfNeeded is registryClient for a command that may never ask for a schema. If no registry
+// is found, each request of the client fails with the reason.
+func registryIfNeeded(c *cobra.Command) (*sr.Client, error) {
+	registry, err := registryClient(c)
+	if err == nil {
+		return registry, nil
+	}
+	return sr.NewClient(sr.URLs("http://registry.invalid"), sr.PreReq(func(*http.Request) error { return err }))
+}
+
+// registryClient returns a client for --registry, or else for the registry of the command's
+// cluster. The error wraps locate.ErrNone if that cluster has none.
 func registryClient(c *cobra.Command) (*sr.Client, error) {
-	addr, err := c.Flags().GetString("registry")
+	named, found, err := findService(c, locate.Registry)
 	if err != nil {
 		return nil, err
 	}
-	opts := []sr.ClientOpt{sr.URLs(addr)}
-	secure, err := clientTLS(c)
-	if err != nil {
-		return nil, err
-	}
-	if secure != nil {
-		opts = append(opts, sr.DialTLSConfig(secure))
-	}
+	web := named.HTTP(locate.Registry)
+	web.Timeout = registryTimeout
+	opts := []sr.ClientOpt{sr.URLs(found[0].URL), sr.HTTPClient(web)}
 	user, password, err := userAndPassword(c)
 	if err != nil {
 		return nil, err
 	}
 	if user != "" {
+		if err := found[0].NoPassword; err != nil {
+			return nil, err
+		}
 		opts = append(opts, sr.BasicAuth(user, password))
 	}
 	registry, err := sr.NewClient(opts...)

@@ -104,7 +104,7 @@ func TestClusterSecuredByTheDocumentation(t *testing.T) {
 		return string(out)
 	}
 	until(t, "the status has neither problems nor open ports", func() error {
-		out := as("cluster", "status", "--admin", "https://"+hosts[0]+":9644", "--admin-ca", ca)
+		out := as("cluster", "status", "-b", hosts[0]+":9092")
 		if !strings.Contains(out, "Problems    none") || !strings.Contains(out, "Open ports  none") {
 			return errors.New(out)
 		}

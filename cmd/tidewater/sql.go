@@ -63,7 +63,6 @@ its shell. Standard error says which engine answered. The query - is read from s
 		RunE: func(c *cobra.Command, args []string) error { return runSQL(c, engine, args) },
 	}
 	addCatalog(c)
-	addLogin(c)
 	c.Flags().StringVar(&engine, "engine", engineAuto, "builtin, duckdb, or auto: the built-in engine if it can answer, and otherwise DuckDB")
 	c.Flags().Bool("external-access", false,
 		"let DuckDB use local files, other addresses and further extensions; the writers of the queried tables can then make it open these, too")

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"net/url"
 	"os"
 	"slices"
@@ -21,6 +20,7 @@ import (
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/snapshot"
 	"tidewater/internal/limit/parallel"
+	"tidewater/internal/locate"
 	"tidewater/internal/objstore"
 )
 
@@ -30,7 +30,6 @@ func tableCommand() *cobra.Command {
 		Short: "List, describe and maintain the Iceberg tables of topics",
 	}
 	addCatalog(c)
-	addLogin(c)
 	c.AddCommand(tableList(), tableDescribe(), tableCheck(), tableOffsets(), tableResolve(), tableOptimize(), tableExpire(), tableClean(), tableReplay())
 	c.AddCommand(tableRebuild(), tableDrop())
 	return c
@@ -38,8 +37,9 @@ func tableCommand() *cobra.Command {
 
 // addCatalog adds the flags with the address of the catalog.
 func addCatalog(c *cobra.Command) {
+	addBrokers(c)
 	f := c.PersistentFlags()
-	f.String("catalog", "http://127.0.0.1:8181", "URI of the Iceberg REST catalog")
+	f.String("catalog", "", "URI of the Iceberg REST catalog; that of the cluster if empty")
 	f.String("catalog-token", "", "bearer token for the catalog")
 	f.String("warehouse", "", "warehouse in the catalog")
 }
@@ -59,24 +59,22 @@ func catalogConfig(c *cobra.Command) (rest.Config, error) {
 	// The header overrides tidewater.iceberg.load.lag.ms, which is meant for engines that poll.
 	cfg := rest.Config{Now: time.Now, Header: map[string]string{"Cache-Control": "no-cache"}}
 	if !hasBucketKey() {
-		cfg.Header["X-Iceberg-Access-Delegation"] = "vended-credentials"
+		cfg.Header["X-Iceberg-Access-Delegation"], cfg.Header[catalog.HeaderReadOnly] = "vended-credentials,remote-signing", "true"
 	}
-	for name, to := range map[string]*string{"catalog": &cfg.URI, "catalog-token": &cfg.Token, "warehouse": &cfg.Warehouse} {
+	for name, to := range map[string]*string{"catalog-token": &cfg.Token, "warehouse": &cfg.Warehouse} {
 		v, err := c.Flags().GetString(name)
 		if err != nil {
 			return cfg, err
 		}
 		*to = v
 	}
-	secure, err := clientTLS(c)
+	named, found, err := findService(c, locate.Catalog)
 	if err != nil {
 		return cfg, err
 	}
-	if secure != nil {
-		cfg.HTTP = &http.Client{Transport: &http.Transport{TLSClientConfig: secure, Proxy: http.ProxyFromEnvironment}}
-		if !c.Flags().Changed("catalog") {
-			cfg.URI = strings.Replace(cfg.URI, "http://", "https://", 1)
-		}
+	cfg.URI, cfg.HTTP = found[0].URL, named.HTTP(locate.Catalog)
+	if cfg.Token != "" && found[0].NoToken != nil {
+		return cfg, found[0].NoToken
 	}
 	if cfg.Token == "" {
 		user, password, err := userAndPassword(c)
@@ -84,6 +82,9 @@ func catalogConfig(c *cobra.Command) (rest.Config, error) {
 			return cfg, err
 		}
 		if user != "" {
+			if err := found[0].NoPassword; err != nil {
+				return cfg, err
+			}
 			cfg.Credential = user + ":" + password
 		}
 	}
@@ -107,7 +108,7 @@ func connectCatalog(c *cobra.Command, cfg rest.Config) (*rest.Client, error) {
 	case errors.Is(err, catalog.ErrDenied):
 		return nil, err
 	case err != nil:
-		return nil, fmt.Errorf("%w (is the catalog running? set its URL with --catalog)", err)
+		return nil, fmt.Errorf("%w (is the catalog running? name the cluster with --brokers, or set --catalog)", err)
 	}
 	return client, nil
 }
@@ -194,7 +195,7 @@ func tableFiles(t *catalog.Table) (tablefs.FS, error) {
 		return tablefs.FS{}, fmt.Errorf("table %s is at %s: only s3://, gs://, abfss:// and file:// locations are supported", t.Ident, t.Metadata.Location())
 	}
 	cfg := s3Config(t.Config)
-	cfg.Bucket = u.Host
+	cfg.Bucket, cfg.Sign = u.Host, t.Sign
 	store, err := objstore.OpenS3(cfg)
 	if err != nil {
 		return tablefs.FS{}, fmt.Errorf("open the bucket of table %s: %w", t.Ident, err)
@@ -235,9 +236,12 @@ func deniedFiles(t *catalog.Table, err error) error {
 	if at := t.Metadata.Location(); strings.HasPrefix(at, "gs:") || strings.HasPrefix(at, "abfss:") {
 		return fmt.Errorf("%v (use credentials that can read the table's files: see docs/operations/stores.md)", err)
 	}
-	return fmt.Errorf("%v (this catalog passes no key for the bucket: "+
+	if t.Config["s3.remote-signing-enabled"] == "true" {
+		return fmt.Errorf("the bucket refuses a read that the catalog has signed; check the brokers' key and catalog-s3-endpoint\n%v", err)
+	}
+	return fmt.Errorf("cannot read table %s, because this catalog passes no key for the bucket: "+
 		"set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY to a key that can read the table's files, "+
-		"or let the brokers pass keys for single tables with catalog-credentials)", err)
+		"or let the brokers grant access to single tables with catalog-credentials\n%v", t.Ident, err)
 }
 
 // hasExternalTables reports whether the cluster's topics may have tables in external catalogs.

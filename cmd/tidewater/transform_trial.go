@@ -59,7 +59,7 @@ func transformTest() *cobra.Command {
 	f.add(c, "the topic whose newest records are the input", "the names of the topics that the code may write to; a list")
 	c.Flags().StringVar(&file, "records", "", "a file with one value per line, instead of the topic's records; - is standard input")
 	c.Flags().IntVarP(&newest, "count", "n", 10, "how many records of the topic")
-	c.Flags().String("registry", devRegistryURL,
+	c.Flags().String("registry", "",
 		"URL of the schema registry, for code that uses it with --records; if you set it, values with a schema are printed as JSON")
 	c.MarkFlagsOneRequired("input", "records")
 	return c
@@ -87,7 +87,7 @@ func tryOnFile(c *cobra.Command, p *guest.Program, file string) (all []api.Trial
 	if err != nil {
 		return nil, fmt.Errorf("read the records: %w", err)
 	}
-	registry, err := registryClient(c)
+	registry, err := registryIfNeeded(c)
 	if err != nil {
 		return nil, err
 	}
@@ -124,8 +124,7 @@ func recordOfTrial(r api.Record) *kgo.Record {
 	return k
 }
 
-// decodeTried replaces the keys and values that have a schema by JSON, if --registry is set. Its
-// default may be the registry of another cluster.
+// decodeTried replaces the keys and values that have a schema by JSON, if --registry is set.
 func decodeTried(c *cobra.Command, all []api.TrialResult) error {
 	if !c.Flags().Changed("registry") {
 		return nil

@@ -47,7 +47,7 @@ table with one row per key has deviations that are not accepted.`,
 	}
 	addBrokers(c)
 	addCatalog(c)
-	c.Flags().String("registry", devRegistryURL, "URL of the schema registry, for values that have a schema ID")
+	c.Flags().String("registry", "", "URL of the schema registry, for values that have a schema ID; that of the cluster if empty")
 	return c
 }
 
@@ -63,9 +63,9 @@ func verifyTopic(c *cobra.Command, topic string) error {
 		return err
 	}
 	if onReadReplica(props) {
-		return fmt.Errorf("topic %s is on a read replica, whose log can be behind the table: set --brokers and --catalog to the source cluster", topic)
+		return fmt.Errorf("topic %s is on a read replica, whose log can be behind the table: set --brokers to the source cluster", topic)
 	}
-	registry, err := registryClient(c)
+	registry, err := registryIfNeeded(c)
 	if err != nil {
 		return err
 	}
