@@ -3,6 +3,7 @@ package console
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
@@ -14,6 +15,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"tidewater/console/browse"
+	"tidewater/internal/limit/fair"
+	"tidewater/proxy/format"
+	"tidewater/schema"
 	"tidewater/schema/decode"
 	"tidewater/security/auth"
 )
@@ -24,8 +28,8 @@ const produceBytesMax = 1_000_000
 // produceHeadersMax limits its headers, which take far more memory than their lines.
 const produceHeadersMax = 1000
 
-// produceForm is the form for a message. KeyAs and ValueAs are "text", "hex" or, for the value,
-// "null".
+// produceForm is the form for a message. KeyAs and ValueAs are "text", "hex", "schema" or, for the
+// value, "null".
 type produceForm struct {
 	Key, KeyAs, Value, ValueAs, Headers, Partition string
 	Note                                           string
@@ -57,6 +61,8 @@ func producePage(v *pageRequest) error {
 		if err := v.withMessage(v.r.PathValue("name"), in.Get("partition"), in.Get("offset"), form.copy); err != nil {
 			return err
 		}
+	} else {
+		form.KeyAs, form.ValueAs = v.usualEncoding("key"), v.usualEncoding("value")
 	}
 	p.Data = form
 	return v.render("produce", p)
@@ -172,6 +178,44 @@ func produceMessage(v *pageRequest) error {
 	return v.redirect(messageURL(topic, r.Partition, r.Offset) + done)
 }
 
+// readRegistry is a serde.Registry with the visitor's rights.
+func (v *pageRequest) readRegistry(ctx context.Context, path string) (schema.Answer, error) {
+	return askRegistry(v, func() (schema.Answer, error) { return v.cluster.Schemas(ctx, path) })
+}
+
+// usualEncoding returns the first choice of the form for the "key" or the "value".
+func (v *pageRequest) usualEncoding(part string) string {
+	if v.cluster.Schemas != nil && v.may(auth.Read, auth.Topic, schema.Topic) {
+		if _, err := format.LatestID(v.ctx, v.readRegistry, v.r.PathValue("name")+"-"+part); err == nil {
+			return "schema"
+		}
+	}
+	return "text"
+}
+
+// encode encodes the JSON of the "key" or the "value" with the latest schema of its subject.
+func (v *pageRequest) encode(part string, text []byte) (encoded []byte, _ error) {
+	subject, ctx := v.r.PathValue("name")+"-"+part, fair.WithClient(v.ctx, v.person())
+	id, err := format.LatestID(ctx, v.readRegistry, subject)
+	if errors.Is(err, format.ErrNoSubject) {
+		return nil, refuse(http.StatusBadRequest, "The subject %s has no schema. Register one, or send the %s as text.", subject, part)
+	}
+	if err != nil {
+		return nil, err
+	}
+	encoder, err := format.NewReadableEncoder(ctx, v.readRegistry, v.cluster.SchemaCache, id)
+	if err == nil && !v.console.schemaCalls.Do(ctx, v.person(), func() { encoded, err = encoder.Encode(ctx, text) }) {
+		return nil, ctx.Err()
+	}
+	switch {
+	case err != nil:
+		return nil, refuse(http.StatusBadRequest, "The %s cannot be encoded for the subject %s: %v.", part, subject, err)
+	case len(encoded) > produceBytesMax:
+		return nil, errMessageTooLarge
+	}
+	return encoded, nil
+}
+
 // brokenJSON reports whether a value begins like a JSON object or array, but is not valid JSON.
 func brokenJSON(value []byte) bool {
 	value = bytes.TrimSpace(value)
@@ -184,6 +228,12 @@ func (v *pageRequest) produce(topic string, form *produceForm) (*kgo.Record, err
 		return nil, kerr.UnknownTopicOrPartition
 	}
 	r, err := form.record(topic, len(t.Partitions))
+	if err == nil && form.KeyAs == "schema" && r.Key != nil {
+		r.Key, err = v.encode("key", r.Key)
+	}
+	if err == nil && form.ValueAs == "schema" {
+		r.Value, err = v.encode("value", r.Value)
+	}
 	if err != nil {
 		return nil, err
 	}

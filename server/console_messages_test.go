@@ -248,3 +248,17 @@ func TestConsoleMessagesFollowTheACLs(t *testing.T) {
 		b.load("/topics/write/messages"+path, nil, http.StatusForbidden, "operation read")
 	}
 }
+
+func TestConsoleEncodesWithTheSchemaOfTheTopic(t *testing.T) {
+	t.Parallel()
+	cfg := testConfig(t.TempDir())
+	cfg.RegistryAddr = "127.0.0.1:0"
+	n := openNode(t, cfg)
+	n.topic("t", 1, nil)
+	b := newMessageBrowser(t, n)
+	b.load("/topics/t/messages/new", url.Values{"value": {"42"}, "value-as": {"schema"}}, 400, "t-value has no schema")
+	(&asker{t: t, client: http.DefaultClient}).want("http://"+n.RegistryAddr()+"/subjects/t-value/versions", intSchema, `200 {"id":1}`)
+	b.load("/topics/t/messages/new", nil, 200, `value="schema" selected`)
+	b.load("/topics/t/messages/new", url.Values{"value": {"42"}, "value-as": {"schema"}}, 200, "Avro with schema 1", ">42<")
+	b.load("/topics/t/messages/new", url.Values{"value": {"true"}, "value-as": {"schema"}}, 400, "want a value of type int")
+}
