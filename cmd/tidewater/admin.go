@@ -192,12 +192,11 @@ func onAdmin(do func(c *cobra.Command, a *adminClient, args []string) error) fun
 	}
 }
 
-// shortOutput adds -o, the short form of --format, to sql and to commands with subcommands. Others
-// may use -o for something else: for consume it is the offset.
+// shortOutput adds -o, the short form of --format, to sql, consume and commands with subcommands.
 func shortOutput(root *cobra.Command) {
 	format := root.PersistentFlags().Lookup("format")
 	for _, c := range root.Commands() {
-		if c.HasSubCommands() || c.Name() == "sql" {
+		if c.HasSubCommands() || c.Name() == "sql" || c.Name() == "consume" {
 			c.PersistentFlags().VarP(format.Value, "output", "o", "the same as --format")
 		}
 	}

@@ -2,9 +2,11 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 	"unicode/utf8"
 
@@ -14,13 +16,14 @@ import (
 
 // consumeFlags are the flags of consume.
 type consumeFlags struct {
-	from, group, format string
-	offset              int64
-	time                string
-	at                  time.Time // time, parsed
-	partition           int32
-	count               int64
-	follow, committed   bool
+	from, group, format    string
+	offset                 int64
+	time                   string
+	at                     time.Time // time, parsed
+	onlyNew                bool      // it starts at the end
+	partition              int32
+	count                  int64
+	follow, committed, raw bool
 }
 
 func consumeCommand() *cobra.Command {
@@ -28,17 +31,17 @@ func consumeCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:               "consume TOPIC",
 		ValidArgsFunction: completeTopics,
-		Short:             "Print a topic's records, from any offset or time, hot or cold",
+		Short:             "Print a topic's values, from any offset or time; those with a schema as JSON",
 		Example: `  tidewater consume orders --from earliest
+  tidewater consume orders --offset -10 -o table      the last ten of each partition, with offsets and keys
+  tidewater consume orders --time 1h -o json          the last hour, with times and headers
   tidewater consume orders --offset 1200 --partition 0 --count 10
-  tidewater consume orders --time 2026-01-31T06:00:00Z --format json
-  tidewater consume orders --group billing --follow
-  tidewater consume orders -b 127.0.0.1:9092 --registry http://127.0.0.1:8081    Avro and Protobuf as JSON`,
+  tidewater consume orders --group billing --follow`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
-			var err error
-			if f.format, err = c.Flags().GetString("format"); err != nil {
-				return err
+			// Without a chosen format, a line has only the value, as other programs and produce expect it.
+			if format := c.Flag("format"); format.Changed || c.Flags().Changed("output") || format.Value.String() != format.DefValue {
+				f.format = format.Value.String()
 			}
 			start, err := f.start(c)
 			if err != nil {
@@ -50,14 +53,15 @@ func consumeCommand() *cobra.Command {
 	addBrokers(c)
 	fl := c.Flags()
 	fl.StringVar(&f.from, "from", "latest", "where to start: earliest or latest; latest implies --follow")
-	fl.Int64VarP(&f.offset, "offset", "o", -1, "first offset to print, in each selected partition")
-	fl.StringVarP(&f.time, "time", "t", "", "print records from this time on (RFC 3339)")
+	fl.Int64Var(&f.offset, "offset", 0, "first offset to print, in each selected partition; -10 is ten before its end")
+	fl.StringVarP(&f.time, "time", "t", "", "print records from this time on: RFC 3339, or an age such as 1h")
 	fl.Int32VarP(&f.partition, "partition", "p", -1, "only this partition")
 	fl.Int64VarP(&f.count, "count", "n", -1, "stop after this many records")
 	fl.StringVarP(&f.group, "group", "g", "", "consume as a member of this group, follow, and commit the offsets of printed records")
 	fl.BoolVarP(&f.follow, "follow", "F", false, "wait for new records at the end instead of stopping")
 	fl.BoolVar(&f.committed, "committed", true, "skip records of open and aborted transactions")
-	fl.String("registry", "", "URL of the schema registry; prints keys and values that have a schema ID as JSON")
+	fl.String("registry", "", "URL of the schema registry (default: the cluster's)")
+	fl.BoolVar(&f.raw, "raw", false, "print keys and values as they are stored, also if they have a schema")
 	c.MarkFlagsMutuallyExclusive("from", "offset", "time")
 	c.MarkFlagsMutuallyExclusive("group", "partition")
 	c.MarkFlagsMutuallyExclusive("group", "offset")
@@ -69,19 +73,21 @@ func (f *consumeFlags) start(c *cobra.Command) (kgo.Offset, error) {
 	switch {
 	case f.time != "":
 		at, err := time.Parse(time.RFC3339, f.time)
-		if err != nil {
-			return kgo.Offset{}, usageError{fmt.Errorf("--time %q: want a time such as 2026-01-31T06:00:00Z", f.time)}
+		if age, errAge := time.ParseDuration(f.time); errAge == nil {
+			at = time.Now().Add(-age.Abs())
+		} else if err != nil {
+			return kgo.Offset{}, usageError{fmt.Errorf("--time %q: want a time such as 2026-01-31T06:00:00Z, or an age such as 48h", f.time)}
 		}
 		f.at = at
 		return kgo.NewOffset().AfterMilli(at.UnixMilli()), nil
-	case c.Flags().Changed("offset") && f.offset < 0:
-		return kgo.Offset{}, usageError{fmt.Errorf("--offset %d: want 0 or more", f.offset)}
-	case f.offset >= 0:
+	case f.offset < 0:
+		return kgo.NewOffset().AtEnd().Relative(f.offset), nil
+	case c.Flags().Changed("offset"):
 		return kgo.NewOffset().At(f.offset), nil
 	case f.from == "earliest":
 		return kgo.NewOffset().AtStart(), nil
 	case f.from == "latest":
-		f.follow = true
+		f.follow, f.onlyNew = true, f.group == ""
 		return kgo.NewOffset().AtEnd(), nil
 	}
 	return kgo.Offset{}, usageError{fmt.Errorf("--from %q: want earliest or latest", f.from)}
@@ -116,9 +122,12 @@ func consume(c *cobra.Command, topic string, f consumeFlags, start kgo.Offset) e
 	if end.done() && f.time != "" {
 		fmt.Fprintf(c.ErrOrStderr(), "no record is from %s or later: nothing to print\n", f.time)
 	}
-	by, err := newRecordDecoder(c)
-	if err != nil {
-		return err
+	if f.onlyNew {
+		fmt.Fprintln(c.ErrOrStderr(), "waiting for new records; --from earliest or --offset -10 prints earlier ones")
+	}
+	var by *recordDecoder
+	if !f.raw {
+		by = newRecordDecoder(c)
 	}
 	err = poll(c, k, f, by, end)
 	if f.group != "" {
@@ -161,7 +170,7 @@ func poll(c *cobra.Command, k *kgo.Client, f consumeFlags, by *recordDecoder, en
 }
 
 // recordJSON is a record as --format json shows it; binary fields are base64 under
-// names of their own.
+// names of their own. A value that is a JSON object or array appears as such, not as a string.
 type recordJSON struct {
 	Topic     string            `json:"topic"`
 	Partition int32             `json:"partition"`
@@ -169,13 +178,16 @@ type recordJSON struct {
 	Timestamp time.Time         `json:"timestamp"`
 	Key       *string           `json:"key,omitempty"`
 	KeyBytes  []byte            `json:"key_base64,omitempty"`
-	Value     *string           `json:"value,omitempty"`
+	Value     any               `json:"value,omitempty"`
 	ValBytes  []byte            `json:"value_base64,omitempty"`
 	Headers   map[string]string `json:"headers,omitempty"`
 }
 
 func printRecord(w io.Writer, r *kgo.Record, format string) error {
 	switch format {
+	case "":
+		_, err := fmt.Fprintf(w, "%s\n", r.Value)
+		return err
 	case "table":
 		if len(r.Key) > 0 {
 			_, err := fmt.Fprintf(w, "%d:%d\t%s\t%s\n", r.Partition, r.Offset, r.Key, r.Value)
@@ -191,7 +203,14 @@ func printRecord(w io.Writer, r *kgo.Record, format string) error {
 func recordJSONOf(r *kgo.Record) recordJSON {
 	p := recordJSON{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset, Timestamp: r.Timestamp.UTC()}
 	p.Key, p.KeyBytes = textOrBytes(r.Key)
-	p.Value, p.ValBytes = textOrBytes(r.Value)
+	switch text, binary := textOrBytes(r.Value); {
+	case text == nil:
+		p.ValBytes = binary
+	case strings.IndexAny(*text, "{[") == 0 && json.Valid(r.Value):
+		p.Value = json.RawMessage(r.Value)
+	default:
+		p.Value = text
+	}
 	for _, h := range r.Headers {
 		if p.Headers == nil {
 			p.Headers = map[string]string{}

@@ -7,12 +7,14 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sr"
 
+	"tidewater/internal/locate"
 	"tidewater/internal/record"
 	"tidewater/schema"
 	"tidewater/schema/serde"
@@ -32,17 +34,19 @@ func registryOf(client *sr.Client) serde.Registry {
 
 // recordDecoder turns the keys and values that name a schema of the registry into JSON.
 type recordDecoder struct {
-	registry serde.Registry
-	schemas  *serde.Cache
+	connect func() (*sr.Client, error)
+	schemas *serde.Cache
+	// unknown has the ids without a schema. A binary number can look like an id.
+	unknown map[serde.Ref]bool
 }
 
-// newRecordDecoder returns nil if no registry is set.
-func newRecordDecoder(c *cobra.Command) (*recordDecoder, error) {
-	if addr, err := c.Flags().GetString("registry"); err != nil || addr == "" {
-		return nil, err
-	}
-	client, err := registryClient(c)
-	return &recordDecoder{registry: registryOf(client), schemas: serde.NewCache(time.Now, schema.AnswerBytesMax)}, err
+// unknownIDsMax is how many ids without a schema are remembered.
+const unknownIDsMax = 10_000
+
+// newRecordDecoder returns a decoder that looks for the registry at the first record with a schema.
+func newRecordDecoder(c *cobra.Command) *recordDecoder {
+	connect := sync.OnceValues(func() (*sr.Client, error) { return registryClient(c) })
+	return &recordDecoder{connect: connect, schemas: serde.NewCache(time.Now, schema.AnswerBytesMax), unknown: map[serde.Ref]bool{}}
 }
 
 // record replaces a record's key and value by JSON. If one cannot be decoded, it stays as it is,
@@ -59,7 +63,7 @@ func (d *recordDecoder) record(c *cobra.Command, r *kgo.Record) error {
 	for i, e := range []serde.Encoded{serde.Key(&stored), serde.Value(&stored)} {
 		switch text, err := d.text(c.Context(), e); {
 		case errors.As(err, new(*url.Error)):
-			return err
+			return fmt.Errorf("%w; --raw needs no registry", err)
 		case err != nil:
 			fmt.Fprintf(c.ErrOrStderr(), "%d:%d: %v\n", r.Partition, r.Offset, err)
 		default:
@@ -81,7 +85,17 @@ func (d *recordDecoder) text(ctx context.Context, e serde.Encoded) (text []byte,
 	// A known schema is not asked for again, so a long run outlasts a restart of the registry.
 	known, found, _ := d.schemas.Get(serde.CacheKey{Ref: ref})
 	if !found {
-		if known.Schema, err = d.schemas.Load(ctx, d.registry, ref); err != nil {
+		client, err := d.connect()
+		if errors.Is(err, locate.ErrNone) || d.unknown[ref] {
+			return e.Data, nil
+		}
+		if err == nil {
+			known.Schema, err = d.schemas.Load(ctx, registryOf(client), ref)
+		}
+		if errors.Is(err, serde.ErrNoSchema) && len(d.unknown) < unknownIDsMax {
+			d.unknown[ref] = true
+		}
+		if err != nil {
 			return nil, fmt.Errorf("schema %s: %w", ref, err)
 		}
 	}

@@ -1,130 +1,140 @@
 package main
 
 import (
-	"bufio"
 	"bytes"
 	"errors"
 	"fmt"
-	"io"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// lineBytesMax bounds one input line of produce: a record cannot be larger
-// than the broker's default max.message.bytes by much anyway.
-const lineBytesMax = 32 << 20
+// produceFlags are the flags of produce.
+type produceFlags struct {
+	key, separator, file, compression string
+	headers                           []string
+	timeout                           time.Duration
+	partition                         int32
+	tombstones                        bool
+}
 
 func produceCommand() *cobra.Command {
-	var key, separator, file, compression string
-	var timeout time.Duration
-	var partition int32
-	var tombstones bool
+	var f produceFlags
 	c := &cobra.Command{
 		Use:               "produce TOPIC",
 		ValidArgsFunction: completeTopics,
 		Short:             "Produce one record per line of standard input or a file, and wait until a majority has it on disk",
-		Example: `  echo hello | tidewater produce orders
+		Example: `  echo hello | tidewater produce orders -H source=shop
   tidewater produce orders --key-separator : < pairs.txt
   echo 'tea:' | tidewater produce prices --key-separator : --tombstones
   tidewater produce flights --file flights.jsonl --compression zstd`,
 		Args: cobra.ExactArgs(1),
-		RunE: func(c *cobra.Command, args []string) error {
-			codec, err := codec(compression)
-			if err != nil {
-				return err
-			}
-			if tombstones && key+separator == "" {
-				return usageError{errors.New("--tombstones: a tombstone deletes a key, so also use --key or --key-separator")}
-			}
-			in := c.InOrStdin()
-			if file != "" {
-				f, err := os.Open(file)
-				if err != nil {
-					return fmt.Errorf("open --file: %w", err)
-				}
-				defer f.Close()
-				in = f
-			}
-			opts := []kgo.Opt{kgo.ProducerBatchCompression(codec), kgo.DefaultProduceTopic(args[0]),
-				kgo.AllowAutoTopicCreation(), kgo.RecordDeliveryTimeout(timeout)}
-			if partition >= 0 {
-				opts = append(opts, kgo.RecordPartitioner(kgo.ManualPartitioner()))
-			}
-			k, err := client(c, opts...)
-			if err != nil {
-				return err
-			}
-			defer k.Close()
-			template := kgo.Record{Partition: max(partition, 0)}
-			if key != "" {
-				template.Key = []byte(key)
-			}
-			n, err := produceLines(c, k, in, template, []byte(separator), tombstones)
-			fmt.Fprintf(c.ErrOrStderr(), "%s acked\n", count(n, "record"))
-			return err
-		},
+		RunE: func(c *cobra.Command, args []string) error { return f.produce(c, args[0]) },
 	}
 	addBrokers(c)
-	f := c.Flags()
-	f.StringVarP(&key, "key", "k", "", "key of every record")
-	f.StringVar(&separator, "key-separator", "", "text between key and value in each line")
-	f.BoolVar(&tombstones, "tombstones", false, "send each empty value as null, which deletes its key")
-	f.StringVarP(&file, "file", "f", "", "read lines from this file instead of standard input")
-	f.StringVarP(&compression, "compression", "z", "none", "none, gzip, snappy, lz4 or zstd")
-	f.DurationVar(&timeout, "timeout", 30*time.Second, "how long to wait for the ack of a record")
-	f.Int32VarP(&partition, "partition", "p", -1, "partition to write to; -1 selects it by key")
+	fl := c.Flags()
+	fl.StringVarP(&f.key, "key", "k", "", "key of every record")
+	fl.StringVar(&f.separator, "key-separator", "", "text between key and value in each line")
+	fl.StringArrayVarP(&f.headers, "header", "H", nil, "NAME=VALUE, a header of every record; can be repeated")
+	fl.String("schema", "", "subject or id of the schema that encodes the JSON of each value, or none (default TOPIC-value, if it exists)")
+	fl.String("key-schema", "", "the same for keys (default TOPIC-key, if it exists)")
+	fl.String("registry", "", "URL of the schema registry (default: the cluster's)")
+	fl.BoolVar(&f.tombstones, "tombstones", false, "send each empty value as null, which deletes its key")
+	fl.StringVarP(&f.file, "file", "f", "", "read lines from this file instead of standard input")
+	fl.StringVarP(&f.compression, "compression", "z", "none", "none, gzip, snappy, lz4 or zstd")
+	fl.DurationVar(&f.timeout, "timeout", 30*time.Second, "how long to wait for the ack of a record")
+	fl.Int32VarP(&f.partition, "partition", "p", -1, "partition to write to; -1 selects it by key")
 	return c
 }
 
-// produceLines sends each line and waits for all acks; it returns how many
-// records were acked, and the first error.
-func produceLines(c *cobra.Command, k *kgo.Client, in io.Reader, template kgo.Record, separator []byte, tombstones bool) (int64, error) {
-	var acked, sent int64
-	var failed error
-	done := func(_ *kgo.Record, err error) { // promises run one after the other
-		if err == nil {
-			acked++
-		} else if failed == nil {
-			failed = err
-		}
+func (f *produceFlags) keyed() bool { return f.key+f.separator != "" }
+
+func (f *produceFlags) produce(c *cobra.Command, topic string) error {
+	codec, err := codec(f.compression)
+	if err != nil {
+		return err
 	}
-	var bad error // an error that ends the input early; the records before it are sent
-	lines := bufio.NewScanner(in)
-	lines.Buffer(nil, lineBytesMax)
-	for bad == nil && lines.Scan() {
-		r := template
-		r.Value = bytes.Clone(lines.Bytes())
-		if len(separator) > 0 {
-			before, after, found := bytes.Cut(r.Value, separator)
-			if !found {
-				bad = fmt.Errorf("line %d has no %q between key and value", sent+1, separator)
-				break
-			}
-			r.Key, r.Value = before, after
+	template, err := f.template()
+	if err != nil {
+		return usageError{err}
+	}
+	in := c.InOrStdin()
+	if f.file != "" {
+		file, err := os.Open(f.file)
+		if err != nil {
+			return fmt.Errorf("open --file: %w", err)
 		}
-		if tombstones && len(r.Value) == 0 {
+		defer file.Close()
+		in = file
+	}
+	opts := []kgo.Opt{kgo.ProducerBatchCompression(codec), kgo.DefaultProduceTopic(topic), kgo.AllowAutoTopicCreation(),
+		kgo.RecordDeliveryTimeout(f.timeout), kgo.ManualFlushing(), kgo.MaxBufferedRecords(roundLinesMax)}
+	if f.partition >= 0 {
+		opts = append(opts, kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	}
+	k, err := client(c, opts...)
+	if err != nil {
+		return err
+	}
+	defer k.Close()
+	parse, err := f.parser(c, topic, template)
+	if err != nil {
+		return err
+	}
+	p := lineProducer{client: k}
+	err = p.run(c.Context(), in, parse)
+	fmt.Fprintf(c.ErrOrStderr(), "%s acked\n", count(p.acked, "record"))
+	if err != nil {
+		return fmt.Errorf("produce: %w%s", err, refusalAdvice(c.Context(), k, topic, err, f.keyed()))
+	}
+	return nil
+}
+
+// template returns what all records have in common.
+func (f *produceFlags) template() (kgo.Record, error) {
+	r := kgo.Record{Partition: max(f.partition, 0)}
+	if f.tombstones && !f.keyed() {
+		return r, errors.New("--tombstones: a tombstone deletes a key, so also use --key or --key-separator")
+	}
+	if f.key != "" {
+		r.Key = []byte(f.key)
+	}
+	for _, header := range f.headers {
+		at := strings.IndexAny(header, "=:") // kcat uses the first sign, and rpk the second
+		if at <= 0 {
+			return r, fmt.Errorf("--header %q: want NAME=VALUE", header)
+		}
+		r.Headers = append(r.Headers, kgo.RecordHeader{Key: header[:at], Value: []byte(header[at+1:])})
+	}
+	return r, nil
+}
+
+// parser returns the function that makes the record of a line.
+func (f *produceFlags) parser(c *cobra.Command, topic string, template kgo.Record) (func([]byte) (kgo.Record, error), error) {
+	var keys lineEncoder
+	values, err := newLineEncoder(c, "schema", topic+"-value")
+	if err == nil && f.keyed() {
+		keys, err = newLineEncoder(c, "key-schema", topic+"-key")
+	}
+	return func(line []byte) (r kgo.Record, err error) {
+		r = template
+		if r.Value = line; f.separator != "" {
+			var found bool
+			if r.Key, r.Value, found = bytes.Cut(line, []byte(f.separator)); !found {
+				return r, fmt.Errorf("it has no %q between key and value", f.separator)
+			}
+		}
+		if f.tombstones && len(r.Value) == 0 {
 			r.Value = nil
 		}
-		k.Produce(c.Context(), &r, done)
-		sent++
-	}
-	if err := k.Flush(c.Context()); err != nil {
-		return acked, fmt.Errorf("wait for acks: %w", err)
-	}
-	if failed != nil {
-		topic := k.OptValue(kgo.DefaultProduceTopic).(string)
-		return acked, fmt.Errorf("produce: %w%s", failed, refusalAdvice(c.Context(), k, topic, failed, len(template.Key)+len(separator) > 0))
-	}
-	if bad != nil {
-		return acked, bad
-	}
-	if err := lines.Err(); err != nil {
-		return acked, fmt.Errorf("read line %d: %w", sent+1, err)
-	}
-	return acked, nil
+		if r.Key, err = keys.encode(c.Context(), r.Key); err == nil {
+			r.Value, err = values.encode(c.Context(), r.Value)
+		}
+		return r, err
+	}, err
 }
 
 func codec(name string) (kgo.CompressionCodec, error) {

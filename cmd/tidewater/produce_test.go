@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 )
@@ -22,4 +23,54 @@ func TestProduceSendsTombstones(t *testing.T) {
 		}
 	}
 	refused(t, []string{"produce", "prices", "--tombstones", bs.kafka(0)}, "--key or --key-separator")
+}
+
+// Produce encodes JSON with the topic's schema, and consume decodes it. Neither needs a flag.
+func TestProduceAndConsumeUseSchemas(t *testing.T) {
+	t.Parallel()
+	bs := newBrokers(t, 1, 1)
+	bs.keys[0]["registry-addr"] = bs.host + ".1:8081"
+	bs.start(0)
+	bs.whole(0, 1)
+	for _, c := range []struct{ kind, schema, payload string }{
+		{"avro", `{"type":"record","name":"R","fields":[{"name":"n","type":["null","int"]}]}`, "\x02\x0e"},
+		{"protobuf", `syntax = "proto3"; message R { int32 n = 1; }`, "\x00\x08\x07"},
+		{"json", `{"type":"object","properties":{"n":{"type":"integer"}}}`, `{"n":7}`},
+	} {
+		must(t, "", "topic", "create", c.kind, "-p", "1", bs.kafka())
+		must(t, c.schema, "schema", "add", c.kind+"-value", "-", "--type", c.kind, bs.kafka())
+		_, bad, err := cli(t, `{"n": 7}`+"\n"+`{"n":"x"}`, "produce", c.kind, "-H", "from=a=b", bs.kafka())
+		if err == nil || !strings.Contains(bad, "line 2") {
+			t.Errorf("%s: a value that does not fit: %v, %s", c.kind, err, bad)
+		}
+		if raw := must(t, "", "consume", c.kind, "--offset", "-10", "--raw", bs.kafka()); raw[0] != 0 || raw[5:] != c.payload+"\n" {
+			t.Errorf("%s: the log has %q", c.kind, raw)
+		}
+		if out := must(t, "", "consume", c.kind, "--time", "1h", "-o", "json", bs.kafka()); !strings.Contains(out, `"value":{"n":7},"headers":{"from":"a=b"}`) {
+			t.Errorf("%s: consume prints %s", c.kind, out)
+		}
+	}
+}
+
+// The lines before a refused one are stored once and in order, and no later one.
+func TestProduceNamesTheRefusedLine(t *testing.T) {
+	t.Parallel()
+	bs := newBrokers(t, 1, 1)
+	bs.start(0)
+	bs.whole(0, 1)
+	must(t, "", "topic", "create", "t", "-p", "1", "-c", "tidewater.policy.rules=positive: value.n > 0", bs.kafka())
+	var good strings.Builder
+	for n := range 3000 {
+		fmt.Fprintf(&good, `{"n":%d,"fills":"several batches%1000s"}`+"\n", n+1, "")
+	}
+	_, bad, err := cli(t, good.String()+`{"n":0}`+"\n"+good.String(), "produce", "t", bs.kafka())
+	if err == nil || !strings.Contains(bad, "line 3001") {
+		t.Errorf("%v, %s", err, bad)
+	}
+	if out := must(t, "", "consume", "t", "--from", "earliest", bs.kafka()); out != good.String() {
+		t.Errorf("the log has %d lines", strings.Count(out, "\n"))
+	}
+	if out := must(t, "", "consume", "t", "--offset", "-1", "-o", "table", bs.kafka()); !strings.HasPrefix(out, "0:2999\t") {
+		t.Errorf("the last record is %.50s", out)
+	}
 }

@@ -91,7 +91,7 @@ func TestKilledReplayDoublesNothing(t *testing.T) {
 			}
 		}
 		must(t, "", "replica", "replay", "-b", a.kafka, path)
-		if got := must(t, "", "consume", topic, "--from", "earliest", "-b", a.kafka); got != "0:0\tv0\n0:1\tv1\n0:2\tv2\n" {
+		if got := must(t, "", "consume", topic, "--from", "earliest", "-o", "table", "-b", a.kafka); got != "0:0\tv0\n0:1\tv1\n0:2\tv2\n" {
 			t.Errorf("%s has %q", topic, got)
 		}
 	}

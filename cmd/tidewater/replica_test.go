@@ -187,7 +187,7 @@ func TestFailoverDrill(t *testing.T) {
 
 	end()
 	d.consumedUpTo(d.acked.Load())
-	lines := strings.Split(strings.TrimSpace(must(t, "", "consume", "orders", "--from", "earliest", "-b", a.kafka)), "\n")
+	lines := strings.Split(strings.TrimSpace(must(t, "", "consume", "orders", "--from", "earliest", "-o", "table", "-b", a.kafka)), "\n")
 	for i, line := range lines {
 		if want := fmt.Sprintf("0:%d\t%d", i, i); line != want {
 			t.Fatalf("the log has %q, want %q", line, want)
@@ -276,7 +276,7 @@ func TestReplayChecksFirstAndContinues(t *testing.T) {
 	}
 	holds := func(topic string, want int) {
 		t.Helper()
-		if got := must(t, "", "consume", topic, "--from", "earliest", "-b", a.kafka); strings.Count(got, "\n") != want {
+		if got := must(t, "", "consume", topic, "--from", "earliest", "-o", "table", "-b", a.kafka); strings.Count(got, "\n") != want {
 			t.Fatalf("%s has %q, want %d records", topic, got, want)
 		}
 	}

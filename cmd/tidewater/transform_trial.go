@@ -129,7 +129,8 @@ func decodeTried(c *cobra.Command, all []api.TrialResult) error {
 	if !c.Flags().Changed("registry") {
 		return nil
 	}
-	decoder, err := newRecordDecoder(c)
+	var err error
+	decoder := newRecordDecoder(c)
 	decode := func(r *api.Record) {
 		if err == nil {
 			k := recordOfTrial(*r)

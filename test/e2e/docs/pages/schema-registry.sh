@@ -1,12 +1,11 @@
 #: portable
 dev
 
-#: before consume orders
+#: before produce orders
 tidewater topic create orders
-printf '\0\0\0\0\1\2\n' | tidewater produce orders # schema 1, and the Avro value 1
 
 #: after consume orders
-prints '\{"id": ?1\}' tidewater consume orders --from earliest -b 127.0.0.1:9092 --registry http://127.0.0.1:8081
+prints '\{"id": ?1\}' tidewater consume orders --from earliest
 
 #: end
 echo '{"type": "record", "name": "Refund", "fields": [{"name": "id", "type": "long"}]}' >refund.avsc

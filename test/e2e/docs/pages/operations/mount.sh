@@ -13,7 +13,7 @@ tidewater topic create orders -p 3 --tiered
 fill orders 1500 -p 0
 
 #: after topic mount
-prints '^0:1499' on 2 tidewater consume orders-eu --from earliest
+prints '^0:1499' on 2 tidewater consume orders-eu --from earliest -o table
 
 #: end
 # An unmount fails, because uploads are paused, and is given up.

@@ -6,7 +6,7 @@ fill orders 10
 uploaded 10
 
 #: after tidewater replica (1)
-eventually prints '^0:9' tidewater consume orders --from earliest -b 127.0.0.1:9192
+eventually prints '^0:9' tidewater consume orders --from earliest -o table -b 127.0.0.1:9192
 kafka-share-groups.sh "${kafka[@]}" --reset-offsets --group workers --topic orders --to-earliest --execute
 prints '^workers +orders +0 +0' inline 'kafka-share-groups.sh --bootstrap-server SOURCE --describe --group G' SOURCE=127.0.0.1:9092 G=workers
 prints '^workers +orders +0 +0' inline 'kafka-share-groups.sh --reset-offsets' \
@@ -23,7 +23,7 @@ for n in 2 3; do
 done
 
 #: after --seeds
-eventually prints '^0:9' tidewater consume orders --from earliest -b r1:9192
+eventually prints '^0:9' tidewater consume orders --from earliest -o table -b r1:9192
 
 #: end
 tidewater group seek billing orders --to earliest -b r1:9192

@@ -13,7 +13,7 @@ uploaded 7783
 eventually prints 'Groups +1 ' tidewater restore --drill --bucket "$bucket"
 
 #: after broker --data-dir rehearsed
-prints '^3:1118' tidewater consume orders --from earliest -b 127.0.0.1:19092
+prints '^3:1118' tidewater consume orders --from earliest -o table -b 127.0.0.1:19092
 
 #: before restore --data-dir
 # The group reads ten records that never reach the bucket.

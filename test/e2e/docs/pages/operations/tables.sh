@@ -4,7 +4,7 @@ dev
 flights
 for _ in 1 2 3; do
   tidewater sql 'select count(*) from flights' # commits
-  tidewater consume flights --from earliest --count 1 | cut -f 3 | tidewater produce flights
+  tidewater consume flights --from earliest --count 1 | tidewater produce flights
 done
 tidewater verify flights
 

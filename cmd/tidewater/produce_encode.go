@@ -1,0 +1,70 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"tidewater/internal/locate"
+	"tidewater/proxy/format"
+	"tidewater/schema"
+	"tidewater/schema/serde"
+)
+
+// lineEncoder encodes the keys or the values of produce. The zero value leaves them as they are.
+type lineEncoder struct {
+	flag   string
+	schema *format.ReadableEncoder
+}
+
+// newLineEncoder returns the encoder that a flag chooses. Without the flag, that is the latest
+// schema of a subject, if the cluster has one.
+func newLineEncoder(c *cobra.Command, flag, subject string) (e lineEncoder, err error) {
+	choice := c.Flag(flag).Value.String()
+	switch e.flag = flag; choice {
+	case "none":
+	case "":
+		e.schema, err = schemaEncoder(c, subject)
+		if err != nil && !errors.Is(err, format.ErrNoSubject) && !errors.Is(err, locate.ErrNone) {
+			fmt.Fprintf(c.ErrOrStderr(), "not encoding with a schema (--%s none hides this): %v\n", flag, err)
+		}
+	default:
+		if e.schema, err = schemaEncoder(c, choice); err != nil {
+			return e, fmt.Errorf("--%s: %w (want a subject or an id from 'tidewater schema list', or none)", flag, err)
+		}
+	}
+	return e, nil
+}
+
+// schemaEncoder returns the encoder for the id of a schema, or for the latest schema of a subject.
+func schemaEncoder(c *cobra.Command, choice string) (*format.ReadableEncoder, error) {
+	client, err := registryClient(c)
+	if err != nil {
+		return nil, err
+	}
+	number, err := strconv.ParseInt(choice, 10, 32)
+	id := int32(number)
+	if err != nil {
+		if id, err = format.LatestID(c.Context(), registryOf(client), choice); err != nil {
+			return nil, fmt.Errorf("subject %s: %w", choice, err)
+		}
+		fmt.Fprintf(c.ErrOrStderr(), "encoding JSON with schema %d, the latest of %s\n", id, choice)
+	}
+	return format.NewReadableEncoder(c.Context(), registryOf(client), serde.NewCache(time.Now, schema.AnswerBytesMax), id)
+}
+
+// encode leaves a null as it is, and also bytes that begin with the id of a schema.
+func (e lineEncoder) encode(ctx context.Context, text []byte) ([]byte, error) {
+	if e.schema == nil || text == nil || (serde.Encoded{Data: text}).HasSchema() {
+		return text, nil
+	}
+	encoded, err := e.schema.Encode(ctx, text)
+	if err != nil {
+		return nil, fmt.Errorf("%w (--%s none sends the text as it is)", err, e.flag)
+	}
+	return encoded, nil
+}
