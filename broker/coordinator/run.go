@@ -121,8 +121,9 @@ func (c *Runtime[C]) stepShard(ctx context.Context, s *Shard[C], now time.Time) 
 	return s.compactor.Due()
 }
 
-// loadingBytesMax is how much all unfinished loads may read before only one of them continues.
-const loadingBytesMax = 16 << 20
+// loadingBytesMax is how much all unfinished loads may read before only one of them continues. Each
+// reads shortLogBytes in any case, so that the groups of a short log do not wait.
+const loadingBytesMax, shortLogBytes = 16 << 20, 256 << 10
 
 // loadOther reads a piece of the longest unfinished load instead of s, if s has to wait for it. A
 // load passes through earlier states of its partition, and each of these may have filled the pools
@@ -137,7 +138,7 @@ func (c *Runtime[C]) loadOther(ctx context.Context, s *Shard[C], now time.Time) 
 			longest = other
 		}
 	}
-	if sum < loadingBytesMax || longest == s {
+	if sum < loadingBytesMax || longest == s || s.load.bytes < shortLogBytes {
 		return false
 	}
 	c.loadSome(ctx, longest, now)
