@@ -12,11 +12,12 @@ import (
 func TestConsoleFormsActAsTheVisitor(t *testing.T) {
 	w := newSecretWorld(t)
 	n := w.source(w.config(""))
-	root, reader := newBrowser(n), newBrowser(n)
+	root := newBrowser(n)
 	root.logIn("admin", "admin's")
-	reader.logIn("billing", "letmein")
+	// The audit log records only some refusals of one user in a minute, so two users take turns.
+	root.want("/access/set-user", "user=dora&password=letmein&repeated=letmein", http.StatusOK)
 	const acl = "principal=User:carol&permission=allow&operation=describe+configs&resource=topic&name=sales&prefixed=on"
-	for _, c := range []struct{ path, form, page, shows, action string }{
+	for i, c := range []struct{ path, form, page, shows, action string }{
 		{"/access/set-user", "user=carol&password=SECRET&repeated=SECRET", "/access", "carol SCRAM", "user.set-password"},
 		{"/access/delete-user", "user=carol", "/access", "!carol", "user.delete-password"},
 		{"/access/create-acl", acl, "/access/acls", "User:carol allow describe configs topic that begins with sales", "acl.create"},
@@ -28,6 +29,8 @@ func TestConsoleFormsActAsTheVisitor(t *testing.T) {
 		{"/schema/level?subject=a%2Fb", "compatibility=FULL", "/schema?subject=a%2Fb", "compatibility: full", "subject.set-config"},
 		{"/schema/delete?subject=a%2Fb", "confirm=a%2Fb", "/schemas", "no schemas yet", "subject.delete"},
 	} {
+		reader, name := newBrowser(n), []string{"billing", "dora"}[i%2]
+		reader.logIn(name, "letmein")
 		reader.want(c.path, c.form, http.StatusForbidden)
 		root.want(c.path, c.form+"&token=guessed", http.StatusForbidden, "out of date")
 		root.want(c.path, c.form, http.StatusOK)
@@ -39,7 +42,7 @@ func TestConsoleFormsActAsTheVisitor(t *testing.T) {
 					return strings.HasPrefix(e, "User:"+user+" console "+c.action+" ") && strings.Contains(e, outcome)
 				})
 			}
-			return unless(has("admin", " success ") && has("billing", " denied "), strings.Join(events, "\n"))
+			return unless(has("admin", " success ") && has(name, " denied "), strings.Join(events, "\n"))
 		})
 	}
 
