@@ -15,6 +15,7 @@ import (
 
 	"tidewater/broker/replicas/datadir"
 	"tidewater/internal/devenv/s3"
+	"tidewater/internal/devenv/secretfile"
 	"tidewater/internal/observe/loglevel"
 	"tidewater/server"
 )
@@ -41,7 +42,7 @@ func devCommand() *cobra.Command {
 	cfg.CatalogAccessKey, cfg.CatalogSecretKey = devSecret, devSecret // engines may write their own tables
 	cfg.GroupInitialDelay = 0
 	var s3Addr, file string
-	nodes := 1
+	nodes, temporary := 1, false
 	c := &cobra.Command{
 		Use:   "dev",
 		Short: "Run a broker, a bucket, a catalog and a schema registry on this machine, for development",
@@ -50,20 +51,33 @@ client, an S3 store with a bucket, an Iceberg REST catalog, a schema registry an
 Topics are created at their first use. Data stays in --data-dir. Stop it with Ctrl-C; even
 kill -9 loses no acked record.
 With --nodes each broker is a process of its own. These brokers form a separate cluster: they
-do not see the topics of a 'tidewater dev' without --nodes, which keeps its data.`,
+do not see the topics of a 'tidewater dev' without --nodes, which keeps its data.
+--temporary is for tests. It takes its settings only from flags, so that no file or variable
+leads it to real data. --format json prints one line with the addresses when all is ready.`,
 		Example: `  tidewater dev
   tidewater dev --data-dir /tmp/tw --kafka-addr 127.0.0.1:19092
   tidewater dev --nodes 3
-  tidewater dev --data-dir second --kafka-addr 127.0.0.1:0 --admin-addr 127.0.0.1:0 \
-      --catalog-addr 127.0.0.1:0 --s3-addr 127.0.0.1:0                 a second one, on free ports
+  tidewater dev --temporary --format json
   tidewater dev --bucket 's3://tidewater?endpoint=http://127.0.0.1:9000&region=us-east-1'`,
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
-			if err := fillConfig(c, file); err != nil {
-				return err
+			if !temporary {
+				if err := fillConfig(c, file); err != nil {
+					return err
+				}
+				if temporary {
+					return usageError{errors.New("temporary: set it on the command line, not in a file or a variable")}
+				}
 			}
 			if nodes != 1 && nodes != 3 && nodes != 5 {
 				return usageError{fmt.Errorf("--nodes %d: want 1, 3 or 5", nodes)}
+			}
+			dropDevKeys(&cfg)
+			if temporary {
+				if err := useFreePorts(c, nodes); err != nil {
+					return err
+				}
+				return runTemporary(c, cfg, s3Addr, nodes)
 			}
 			cfg.RegistryIfFree = cfg.RegistryIfFree || !c.Flags().Changed("registry-addr")
 			if !c.Flags().Changed("proxy-addr") {
@@ -71,7 +85,6 @@ do not see the topics of a 'tidewater dev' without --nodes, which keeps its data
 					cfg.ProxyAddr = devNodesProxy
 				}
 			}
-			dropDevKeys(&cfg)
 			return runDev(c, cfg, s3Addr, nodes)
 		},
 	}
@@ -79,6 +92,10 @@ do not see the topics of a 'tidewater dev' without --nodes, which keeps its data
 	c.Flags().IntVar(&nodes, "nodes", nodes, "number of broker processes: 1, 3 or 5; ports count up from the first broker's")
 	c.Flags().StringVar(&s3Addr, "s3-addr", "127.0.0.1:9000", "listen address of the development object store, host:port; unused with --bucket")
 	c.Flags().StringVar(&file, "config", "", "configuration file; "+configFile+" if there is one")
+	c.Flags().BoolVar(&temporary, "temporary", false, "use free ports and a new folder, and remove that folder at the end")
+	for _, other := range []string{"data-dir", "more-data-dirs", "config"} {
+		c.MarkFlagsMutuallyExclusive("temporary", other)
+	}
 	return c
 }
 
@@ -97,7 +114,13 @@ func runDev(c *cobra.Command, cfg server.Config, s3Addr string, nodes int) error
 		return err
 	}
 	begin := time.Now()
-	nodeDir := cfg.DataDir
+	if cfg.PolicyKeyFile == "" {
+		cfg.PolicyKeyFile = filepath.Join(cfg.DataDir, "policy-keys")
+		if err := secretfile.Ensure(cfg.PolicyKeyFile); err != nil {
+			return err
+		}
+	}
+	dir, nodeDir := cfg.DataDir, cfg.DataDir
 	if cfg.Bucket == "" {
 		store, err := s3.Open(s3.Config{Dir: filepath.Join(cfg.DataDir, "bucket"), Addr: s3Addr,
 			AccessKey: cfg.BucketAccessKey, SecretKey: cfg.BucketSecretKey, Hosts: cfg.HTTPHosts})
@@ -112,7 +135,13 @@ func runDev(c *cobra.Command, cfg server.Config, s3Addr string, nodes int) error
 		return runDevNodes(c, cfg, nodes)
 	}
 	cfg.DataDir = nodeDir
-	return serve(c, cfg, func(w io.Writer, b *server.Broker) { devBanner(w, b, cfg, time.Since(begin)) })
+	return serve(c, cfg, func(w io.Writer, b *server.Broker) {
+		cfg.KafkaAddr, cfg.AdminAddr = b.KafkaAddr(), b.AdminAddr()
+		cfg.RegistryAddr, cfg.CatalogAddr, cfg.ProxyAddr = b.RegistryAddr(), b.CatalogAddr(), b.ProxyAddr()
+		if done, _ := printJSON(c, devAddressesOf(dir, cfg)); !done {
+			devBanner(w, b, cfg, time.Since(begin))
+		}
+	})
 }
 
 // serve runs a broker until it gets a signal, or fails.

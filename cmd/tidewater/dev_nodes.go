@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -224,7 +225,7 @@ func (d *devNodes) keep(ctx context.Context, id int32, config string) error {
 // has served this time; served says whether it ever has.
 func (d *devNodes) once(ctx context.Context, id int32, config string, served *bool) (now bool, err error) {
 	c := exec.Command(os.Args[0], "broker", "--config", config)
-	c.SysProcAttr = nodeProcess()
+	c.SysProcAttr, c.Env = nodeProcess(), nodeEnvironment()
 	out, err := c.StdoutPipe()
 	if err != nil {
 		return false, err
@@ -262,6 +263,15 @@ func (d *devNodes) once(ctx context.Context, id int32, config string, served *bo
 		return now, err
 	}
 	return now, errors.New("exit status 0")
+}
+
+// nodeEnvironment leaves out the variables of settings, which would override a node's file.
+func nodeEnvironment() []string {
+	env := os.Environ()
+	for _, name := range flagNames(brokerCommand()) {
+		env = slices.DeleteFunc(env, func(set string) bool { return strings.HasPrefix(set, variable(name)+"=") })
+	}
+	return env
 }
 
 // lines copies the log of a node. If the node printed an error at its end, lines returns that.
@@ -311,10 +321,15 @@ func runDevNodes(c *cobra.Command, cfg server.Config, nodes int) error {
 		}
 	}
 	d := &devNodes{dir: cfg.DataDir, nodes: all, out: c.OutOrStdout(), err: c.ErrOrStderr()}
+	if format, _ := c.Flags().GetString("format"); format != "table" {
+		d.out = d.err // standard output has only the addresses
+	}
 	err = d.run(c.Context(), func() {
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		nodesBanner(d.out, all, time.Since(begin))
+		if done, _ := printJSON(c, devAddressesOf(d.dir, all...)); !done {
+			nodesBanner(d.out, all, time.Since(begin))
+		}
 	})
 	if c.Context().Err() != nil {
 		d.say(d.err, "closed")

@@ -1,9 +1,6 @@
 #: portable
 dev
 
-#: before tidewater dev --policy-key-file
-stop
-
 #: after consume users
 prints '"email":"[0-9a-f]{48}"' tidewater consume users --from earliest
 
