@@ -116,9 +116,10 @@ engine can read.
 
 Start here:
   tidewater dev                                 run a broker, a bucket and a catalog locally
-  tidewater topic create orders --tiered        create a topic that keeps its records forever
-  echo hello | tidewater produce orders         produce one record per line
+  tidewater topic create orders --table         create a topic that is also a table
+  echo '{"id": 1}' | tidewater produce orders   produce one record per line
   tidewater consume orders --from earliest      print all records
+  tidewater sql "select * from orders"          query the table
 
 Exit codes: 0 success, 1 failure, 2 invalid command line, 3 a verification found a fault.`,
 		SilenceUsage:  true,
@@ -140,6 +141,7 @@ Exit codes: 0 success, 1 failure, 2 invalid command line, 3 a verification found
 	addProfiles(root)
 	shortOutput(root)
 	markUsage(root)
+	listUsualFlagsFirst(root)
 	return root
 }
 
