@@ -58,8 +58,8 @@ else
 	wait $$first && exit $$second
 endif
 
-reference: ## write the pages of docs/reference from the code again
-	$(GO) test -count=1 -run TestReference ./cmd/tidewater ./server ./broker/kafka -rewrite
+reference: ## write the pages of docs/reference from the code again, and copy examples/ into the guides
+	$(GO) test -count=1 -run TestReference ./cmd/tidewater ./server ./broker/kafka ./test/e2e/docs -rewrite
 
 fuzz: ## every fuzzer for TIME each (default 20s)
 	./test/lint/fuzz $(or $(TIME),20s)

@@ -76,6 +76,9 @@ console-test: build ## every page of the console in Chromium, light, dark and at
 docs-test: build ## the commands in the documentation, as they are written; most pages need root (QUICK=1, ONLY=README,restore, LIST=1)
 	$(GO) run ./test/e2e/docs $(if $(QUICK),-quick) $(if $(ONLY),-only $(ONLY)) $(if $(LIST),-list)
 
+examples-test: build ## the programs in examples/, by the commands of their guides; needs Python, npm, Java and Maven (ONLY=python,node,go,java)
+	./test/e2e/examples $(ONLY)
+
 oidc-test: build ## logins to the console at a real Keycloak, in Chromium; needs Node.js, Java and Maven
 	./test/e2e/console/oidc
 
@@ -135,6 +138,6 @@ package-test: ## the Debian package in a chroot: install, verify the unit, run, 
 docker-test: build ## the image and docker-compose.yml: up, restarts, a kill, log and table agree; needs Docker
 	./test/e2e/docker
 
-.PHONY: scripts-test database-test
+.PHONY: examples-test scripts-test database-test
 .PHONY: harness hostile planted e2e test-all sim-restores race-packages race-brokers together failover moves monitoring console-test
 .PHONY: hostile-sweep docs-test oidc-test connect-test proxy-test json-test migrate-test debezium stores catalogs rck engines products compat compat-clients compat-c compat-java helm-test kubernetes package-test docker-test

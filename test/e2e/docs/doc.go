@@ -27,6 +27,9 @@
 //
 // "make TARGET" without arguments needs no mark if the gate, .ci/run, runs that target.
 //
+// A block after a line "[examples/FILE](link):" has the text of that file. `make reference` copies
+// it, and TestReferenceOfExamples compares it.
+//
 // # Inline commands
 //
 // A code span in a sentence or a table that begins with a program is a name or a command. A name
