@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"net/http"
 	"os"
+	"os/signal"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -52,8 +53,12 @@ func TestTemporaryClustersRunSideBySide(t *testing.T) {
 			res.Body.Close()
 		}
 	}
+	signals := []syscall.Signal{syscall.SIGTERM, syscall.SIGINT}
+	if !signal.Ignored(syscall.SIGHUP) {
+		signals = append(signals, syscall.SIGHUP)
+	}
 	for i, p := range all {
-		p.end([]syscall.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP}[i%3])
+		p.end(signals[i%len(signals)])
 		if left, _ := os.ReadDir(dir); p.Err() != nil || len(left) != len(all)-i {
 			t.Fatalf("cluster %d ended with %v, and left %v; want the file, and the folders of the others", i, p.Err(), left)
 		}
