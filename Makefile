@@ -21,6 +21,9 @@ help: ## this list
 build: ## bin/tidewater, static
 	@GO="$(GO)" ./cmd/tidewater/build
 
+image: build ## the container image "tidewater", in the local Docker engine
+	@GO="$(GO)" ./deploy/release/image
+
 demo: build ## the main job, end to end, on embedded defaults (KEEP=1 leaves it running)
 	$(GO) run ./demo -binary bin/tidewater $(if $(KEEP),-keep)
 
@@ -85,4 +88,4 @@ clean: ## what make made
 
 include test/suites.mk bench/benchmarks.mk
 
-.PHONY: help build demo test race sim long suites stress reference fuzz lint bench release clean
+.PHONY: help build image demo test race sim long suites stress reference fuzz lint bench release clean

@@ -1,20 +1,28 @@
-# Three brokers and the development store, for clients on this machine:
+# Three brokers and the development store, for clients on this machine and in other containers (docs/containers.md):
 #
-#   make build && docker compose up --build
+#   make image && docker compose up --wait
 #   bin/tidewater topic create orders -p 3 --tiered -b 127.0.0.1:9092
+#   docker compose run --rm cli cluster status
+#   docker compose cp broker-1:/secrets/admin-token .       (the login of the console)
 #   docker compose down          (with -v the data goes, too)
 #
 # Kafka on 127.0.0.1:9092, 9093 and 9094, console and metrics on 9644, 9645 and 9646. Broker 1 serves the schema registry
 # on 8081, the HTTP proxy on 8082 and the catalog on 8181 (every broker could), which tells engines to read from 9000, the
 # store. That one is for development: one directory, fixed keys.
+# Other containers find Kafka on broker-1:19092, broker-2:19092 and broker-3:19092.
 # Profiles add Prometheus, Grafana, Trino and Spark: see their services below.
 # `make docker-test` brings all up beside nothing else, uses it, restarts it, and takes it away again.
 
-x-broker: &broker
+x-image: &image
   image: tidewater
-  pull_policy: never # the store's build makes it, once for all
+  pull_policy: never # `make image` builds it
+
+x-broker: &broker
+  <<: *image
   restart: unless-stopped
-  depends_on: [store]
+  depends_on:
+    store: {condition: service_started}
+    token: {condition: service_completed_successfully}
   stop_grace_period: 20s
 
 x-settings: &settings
@@ -29,13 +37,29 @@ x-settings: &settings
   TIDEWATER_CATALOG_ACCESS_KEY: tidewater-readonly
   TIDEWATER_CATALOG_SECRET_KEY: tidewater
   TIDEWATER_CATALOG_S3_ENDPOINT: http://127.0.0.1:9000
-  TIDEWATER_ADMIN_ADDR: 0.0.0.0:9644 # health and metrics; 'tidewater cluster' also needs TIDEWATER_ADMIN_TOKEN_FILE
-  TIDEWATER_CONSOLE_ALLOW_REMOTE: "true" # the console has no login here: keep its ports on 127.0.0.1
+  TIDEWATER_ADMIN_TOKEN_FILE: /secrets/admin-token
 
 services:
+  # Creates the admin token at the first start, and ends. At /data, a new volume belongs to the image's user.
+  token:
+    <<: *image
+    command: [container, token, /data/admin-token]
+    network_mode: none
+    healthcheck: {disable: true}
+    volumes: [secrets:/data]
+
+  cli:
+    <<: *image
+    profiles: [cli]
+    command: [--help]
+    healthcheck: {disable: true}
+    environment:
+      TIDEWATER_BROKERS: broker-1:19092,broker-2:19092,broker-3:19092
+      TIDEWATER_ADMIN_TOKEN_FILE: /secrets/admin-token
+    volumes: [secrets:/secrets:ro]
+
   store:
-    image: tidewater
-    build: .
+    <<: *image
     command: [s3, --data-dir, /data, --addr, 0.0.0.0:9000]
     restart: unless-stopped
     ports: ["127.0.0.1:9000:9000"]
@@ -51,8 +75,10 @@ services:
       TIDEWATER_RPC_ADVERTISED: broker-1:33145
       TIDEWATER_KAFKA_ADDR: 0.0.0.0:9092
       TIDEWATER_KAFKA_ADVERTISED: 127.0.0.1:9092
+      TIDEWATER_KAFKA_LISTENERS: containers=PLAINTEXT://0.0.0.0:19092?advertised=broker-1:19092
+      TIDEWATER_ADMIN_ADDR: 0.0.0.0:9644 # commands learn this port from the broker, so the host has the same
     ports: ["127.0.0.1:9092:9092", "127.0.0.1:8081:8081", "127.0.0.1:8082:8082", "127.0.0.1:8181:8181", "127.0.0.1:9644:9644"]
-    volumes: [broker-1:/data]
+    volumes: [broker-1:/data, secrets:/secrets:ro]
 
   broker-2:
     <<: *broker
@@ -64,8 +90,10 @@ services:
       TIDEWATER_RPC_ADVERTISED: broker-2:33145
       TIDEWATER_KAFKA_ADDR: 0.0.0.0:9092
       TIDEWATER_KAFKA_ADVERTISED: 127.0.0.1:9093
-    ports: ["127.0.0.1:9093:9092", "127.0.0.1:9645:9644"]
-    volumes: [broker-2:/data]
+      TIDEWATER_KAFKA_LISTENERS: containers=PLAINTEXT://0.0.0.0:19092?advertised=broker-2:19092
+      TIDEWATER_ADMIN_ADDR: 0.0.0.0:9645
+    ports: ["127.0.0.1:9093:9092", "127.0.0.1:9645:9645"]
+    volumes: [broker-2:/data, secrets:/secrets:ro]
 
   broker-3:
     <<: *broker
@@ -77,8 +105,10 @@ services:
       TIDEWATER_RPC_ADVERTISED: broker-3:33145
       TIDEWATER_KAFKA_ADDR: 0.0.0.0:9092
       TIDEWATER_KAFKA_ADVERTISED: 127.0.0.1:9094
-    ports: ["127.0.0.1:9094:9092", "127.0.0.1:9646:9644"]
-    volumes: [broker-3:/data]
+      TIDEWATER_KAFKA_LISTENERS: containers=PLAINTEXT://0.0.0.0:19092?advertised=broker-3:19092
+      TIDEWATER_ADMIN_ADDR: 0.0.0.0:9646
+    ports: ["127.0.0.1:9094:9092", "127.0.0.1:9646:9646"]
+    volumes: [broker-3:/data, secrets:/secrets:ro]
 
   # docker compose --profile prometheus up -d      http://127.0.0.1:9090/alerts
   prometheus:
@@ -121,14 +151,13 @@ services:
     profiles: [spark]
     image: apache/spark:4.0.1
     depends_on: [broker-1, broker-2, broker-3]
-    # The catalog sends engines to 127.0.0.1:9000. In the store's network, that is the store.
-    network_mode: service:store
     entrypoint: [/opt/spark/bin/spark-sql]
     stdin_open: true
     tty: true
     volumes: ["./deploy/spark/spark-defaults.conf:/opt/spark/conf/spark-defaults.conf:ro"]
 
 volumes:
+  secrets:
   prometheus:
   store:
   broker-1:

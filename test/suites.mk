@@ -135,7 +135,7 @@ kubernetes: ## the image, the chart and the operator of a release on a real Kube
 package-test: ## the Debian package in a chroot: install, verify the unit, run, upgrade, purge; needs root and apt
 	./test/e2e/package
 
-docker-test: build ## the image and docker-compose.yml: up, restarts, a kill, log and table agree; needs Docker
+docker-test: build ## the image, dev, Compose and Testcontainers, from the host and from containers; needs Docker, or root, apt and micromamba
 	./test/e2e/docker
 
 .PHONY: examples-test scripts-test database-test

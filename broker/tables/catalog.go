@@ -41,6 +41,9 @@ type EngineAccess struct {
 func (t *Tables) openCatalog(p *openedWarehouse) (*server.Server, error) {
 	cfg := catalogConfig(&p.Bucket, p.Store, t.cfg.Layout)
 	cfg.ClientConfig, cfg.Moved, cfg.Memory = t.clientConfig(&p.Warehouse), p.Moved, t.cfg.Memory
+	if p.Engines.Endpoint != "" {
+		cfg.InnerEndpoint = p.Bucket.Endpoint
+	}
 	if t.cfg.Security != nil {
 		security := *t.cfg.Security
 		security.TopicOf, security.TopicsByTable = t.topicNameOf, func() map[string]string { return t.names.current(&t.cfg) }

@@ -58,6 +58,9 @@ type Config struct {
 	// pointer of a higher incarnation.
 	ClusterID   string
 	Incarnation uint64
+	// InnerEndpoint is the store's endpoint for the broker, if engines have one of their own. Some
+	// clients get it instead (store_endpoint.go).
+	InnerEndpoint string
 	// ClientConfig is sent to clients with /v1/config and every table: s3.endpoint, s3.access-key-id,
 	// s3.secret-access-key, s3.path-style-access, s3.region.
 	ClientConfig map[string]string

@@ -50,7 +50,7 @@ func (s *Server) getConfig(r *http.Request) (int, any, error) {
 		return 0, nil, fmt.Errorf("%w: %q; this catalog has %q (%s)", errNoWarehouse, asked, warehouseName, own)
 	}
 	defaults := map[string]string{catalog.ConfigRoot: s.cfg.Root}
-	maps.Copy(defaults, s.cfg.ClientConfig)
+	maps.Copy(defaults, s.cfg.clientConfig(r))
 	if defaults[catalog.ConfigExternal] == "" && s.cfg.ExternalTables != nil && len(s.cfg.ExternalTables()) > 0 {
 		defaults[catalog.ConfigExternal] = "true"
 	}

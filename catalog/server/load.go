@@ -44,7 +44,7 @@ func (s *Server) loadedAnswer(r *http.Request, ident catalog.Ident, e *entry, re
 		return nil, err
 	}
 	answer := &loadedJSON{Location: e.record.Metadata, Metadata: raw, Config: map[string]string{}}
-	maps.Copy(answer.Config, s.cfg.ClientConfig)
+	maps.Copy(answer.Config, s.cfg.clientConfig(r))
 	err = s.addDelegation(answer, r, ident, e)
 	// Without a slash after the store's address, ClickHouse repeats the table's folder in the path of
 	// its metadata file (ClickHouse issue 93283).

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"tidewater/broker/replicas/datadir"
+	"tidewater/internal/devenv/container"
 	"tidewater/internal/devenv/s3"
 	"tidewater/internal/devenv/secretfile"
 	"tidewater/internal/observe/loglevel"
@@ -21,7 +23,7 @@ import (
 )
 
 const (
-	devSecret = "tidewater" // of both development keys; the store listens on loopback
+	devSecret = "tidewater" // of both development keys; outside the image, the store listens on loopback
 	// devMemory is small, because the machine has other work. It has room for a few transforms.
 	devMemory = 2 << 30
 	// devRegistry is the address at which serializers look for a schema registry. Other programs use
@@ -32,7 +34,7 @@ const (
 	devProxy, devNodesProxy = "127.0.0.1:8082", "127.0.0.1:8092"
 )
 
-func devCommand() *cobra.Command {
+func devDefaults() server.Config {
 	cfg := server.Default()
 	cfg.DataDir = "tidewater-data"
 	cfg.AutoCreateTopics, cfg.Memory = true, devMemory
@@ -41,6 +43,14 @@ func devCommand() *cobra.Command {
 	cfg.Build = buildName()
 	cfg.CatalogAccessKey, cfg.CatalogSecretKey = devSecret, devSecret // engines may write their own tables
 	cfg.GroupInitialDelay = 0
+	for _, addr := range clientAddrs(&cfg) {
+		*addr = container.Listen(*addr)
+	}
+	return cfg
+}
+
+func devCommand() *cobra.Command {
+	cfg := devDefaults()
 	var s3Addr, file string
 	nodes, temporary := 1, false
 	c := &cobra.Command{
@@ -81,8 +91,8 @@ leads it to real data. --format json prints one line with the addresses when all
 			}
 			cfg.RegistryIfFree = cfg.RegistryIfFree || !c.Flags().Changed("registry-addr")
 			if !c.Flags().Changed("proxy-addr") {
-				if cfg.ProxyIfFree = true; nodes > 1 && cfg.ProxyAddr == devProxy {
-					cfg.ProxyAddr = devNodesProxy
+				if cfg.ProxyIfFree = true; nodes > 1 && cfg.ProxyAddr == container.Listen(devProxy) {
+					cfg.ProxyAddr = container.Listen(devNodesProxy)
 				}
 			}
 			return runDev(c, cfg, s3Addr, nodes)
@@ -90,7 +100,8 @@ leads it to real data. --format json prints one line with the addresses when all
 	}
 	cfg.Flags(c.Flags())
 	c.Flags().IntVar(&nodes, "nodes", nodes, "number of broker processes: 1, 3 or 5; ports count up from the first broker's")
-	c.Flags().StringVar(&s3Addr, "s3-addr", "127.0.0.1:9000", "listen address of the development object store, host:port; unused with --bucket")
+	c.Flags().StringVar(&s3Addr, "s3-addr", container.Listen("127.0.0.1:9000"),
+		"listen address of the development object store, host:port; unused with --bucket")
 	c.Flags().StringVar(&file, "config", "", "configuration file; "+configFile+" if there is one")
 	c.Flags().BoolVar(&temporary, "temporary", false, "use free ports and a new folder, and remove that folder at the end")
 	for _, other := range []string{"data-dir", "more-data-dirs", "config"} {
@@ -128,18 +139,26 @@ func runDev(c *cobra.Command, cfg server.Config, s3Addr string, nodes int) error
 			return storeHint(err, "--s3-addr")
 		}
 		defer store.Close()
-		cfg.Bucket = fmt.Sprintf("s3://%s?endpoint=http://%s&region=%s", s3.Bucket, store.Addr(), s3.Region)
+		endpoint := "http://" + container.Published(store.Addr())
+		cfg.Bucket = fmt.Sprintf("s3://%s?endpoint=%s&region=%s", s3.Bucket, endpoint, s3.Region)
+		if container.Open(s3Addr) {
+			cfg.CatalogS3Endpoint = cmp.Or(cfg.CatalogS3Endpoint, endpoint) // other containers then get another one
+		}
 		nodeDir = filepath.Join(cfg.DataDir, "node")
 	}
 	if nodes > 1 {
 		return runDevNodes(c, cfg, nodes)
 	}
+	if err := fitToImage(&cfg, dir); err != nil {
+		return err
+	}
+	imageBanner(c.ErrOrStderr(), &cfg)
 	cfg.DataDir = nodeDir
 	return serve(c, cfg, func(w io.Writer, b *server.Broker) {
 		cfg.KafkaAddr, cfg.AdminAddr = b.KafkaAddr(), b.AdminAddr()
 		cfg.RegistryAddr, cfg.CatalogAddr, cfg.ProxyAddr = b.RegistryAddr(), b.CatalogAddr(), b.ProxyAddr()
-		if done, _ := printJSON(c, devAddressesOf(dir, cfg)); !done {
-			devBanner(w, b, cfg, time.Since(begin))
+		if done, _ := printJSON(c, devAddressesOf(dir, asShown(cfg))); !done {
+			devBanner(w, b, asShown(cfg), time.Since(begin))
 		}
 	})
 }
@@ -162,7 +181,7 @@ func serve(c *cobra.Command, cfg server.Config, banner func(io.Writer, *server.B
 		return err
 	}
 	banner(c.OutOrStdout(), b)
-	stopNotifying := notifyWhenReady(log, b.Readiness)
+	stopNotifying := reportReadiness(log, b.Readiness)
 	defer stopNotifying()
 	debug.FreeOSMemory() // the garbage of the libraries' initialization
 	spareProcessor()
@@ -173,7 +192,7 @@ func serve(c *cobra.Command, cfg server.Config, banner func(io.Writer, *server.B
 		}
 		fmt.Fprintln(c.OutOrStdout(), promotedBanner(b))
 		stopNotifying()
-		defer notifyWhenReady(log, b.Readiness)()
+		defer reportReadiness(log, b.Readiness)()
 	case <-c.Context().Done():
 	case <-b.Done():
 	}
@@ -214,34 +233,34 @@ func curlHint(scheme, addr string) string {
 // devBanner prints all addresses, and commands that work in a shell in the current directory.
 func devBanner(w io.Writer, b *server.Broker, cfg server.Config, took time.Duration) {
 	self, scheme := os.Args[0], cfg.HTTPScheme()
-	catalogURL := scheme + "://" + b.CatalogAddr()
+	catalogURL := scheme + "://" + cfg.CatalogAddr
 	fmt.Fprintf(w, "tidewater is ready after %d ms, cluster %s\n", took.Milliseconds(), b.ClusterID())
-	if b.AdminAddr() != "" {
-		fmt.Fprintf(w, "  console   %s://%s\n", adminScheme(cfg), b.AdminAddr())
+	if cfg.AdminAddr != "" {
+		fmt.Fprintf(w, "  console   %s://%s\n", adminScheme(cfg), cfg.AdminAddr)
 	}
-	fmt.Fprintf(w, "  Kafka     %s\n  bucket    %s\n", b.KafkaAddr(), cfg.Bucket)
-	if b.RegistryAddr() != "" {
-		fmt.Fprintf(w, "  registry  %s://%s\n", scheme, b.RegistryAddr())
+	fmt.Fprintf(w, "  Kafka     %s\n  bucket    %s\n", cfg.KafkaAddr, cfg.Bucket)
+	if cfg.RegistryAddr != "" {
+		fmt.Fprintf(w, "  registry  %s://%s\n", scheme, cfg.RegistryAddr)
 	}
-	if b.ProxyAddr() != "" {
-		fmt.Fprintf(w, "  proxy     %s://%s\n", scheme, b.ProxyAddr())
+	if cfg.ProxyAddr != "" {
+		fmt.Fprintf(w, "  proxy     %s://%s\n", scheme, cfg.ProxyAddr)
 	}
-	if b.CatalogAddr() != "" {
+	if cfg.CatalogAddr != "" {
 		fmt.Fprintf(w, "  catalog   %s\n", catalogURL)
 	}
-	if b.AdminAddr() != "" {
-		fmt.Fprintf(w, "  admin     %s://%s/metrics\n", adminScheme(cfg), b.AdminAddr())
+	if cfg.AdminAddr != "" {
+		fmt.Fprintf(w, "  admin     %s://%s/metrics\n", adminScheme(cfg), cfg.AdminAddr)
 	}
 	fmt.Fprintf(w, `  data      %s (direct I/O: %v)
 
   %[3]s topic create orders --table -b %[4]s
   echo '{"id": 1}' | %[3]s produce orders -b %[4]s   # or any Kafka client
   %[3]s consume orders --from earliest -b %[4]s
-`, cfg.DataDir, b.DirectIO(), self, b.KafkaAddr())
-	if b.ProxyAddr() != "" {
-		fmt.Fprintf(w, "  %s\n", curlHint(scheme, b.ProxyAddr()))
+`, cfg.DataDir, b.DirectIO(), self, cfg.KafkaAddr)
+	if cfg.ProxyAddr != "" {
+		fmt.Fprintf(w, "  %s\n", curlHint(scheme, cfg.ProxyAddr))
 	}
-	if b.CatalogAddr() != "" {
+	if cfg.CatalogAddr != "" {
 		fmt.Fprintf(w, `  %[1]s sql "select * from orders" --catalog %[2]s
 
   DuckDB     INSTALL iceberg; LOAD iceberg;

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"os"
 	"os/exec"
@@ -21,6 +22,7 @@ import (
 	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
 
+	"tidewater/internal/devenv/container"
 	"tidewater/internal/loop"
 	"tidewater/security/authority"
 	"tidewater/server"
@@ -267,7 +269,7 @@ func (d *devNodes) once(ctx context.Context, id int32, config string, served *bo
 
 // nodeEnvironment leaves out the variables of settings, which would override a node's file.
 func nodeEnvironment() []string {
-	env := os.Environ()
+	env := append(os.Environ(), container.Variable+"=false") // this process answers the health check
 	for _, name := range flagNames(brokerCommand()) {
 		env = slices.DeleteFunc(env, func(set string) bool { return strings.HasPrefix(set, variable(name)+"=") })
 	}
@@ -315,20 +317,29 @@ func runDevNodes(c *cobra.Command, cfg server.Config, nodes int) error {
 	if err := certify(filepath.Join(cfg.DataDir, "certificates"), all); err != nil {
 		return err
 	}
+	var shown []server.Config
 	for i := range all {
+		if err := fitToImage(&all[i], cfg.DataDir); err != nil {
+			return err
+		}
 		if err := all[i].Validate(); err != nil {
 			return usageError{err}
 		}
+		shown = append(shown, asShown(all[i]))
 	}
+	imageBanner(c.ErrOrStderr(), &all[0])
+	stopHealth := func() {}
+	defer func() { stopHealth() }()
 	d := &devNodes{dir: cfg.DataDir, nodes: all, out: c.OutOrStdout(), err: c.ErrOrStderr()}
 	if format, _ := c.Flags().GetString("format"); format != "table" {
 		d.out = d.err // standard output has only the addresses
 	}
 	err = d.run(c.Context(), func() {
+		stopHealth = serveHealth(slog.Default(), func() error { return nil })
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		if done, _ := printJSON(c, devAddressesOf(d.dir, all...)); !done {
-			nodesBanner(d.out, all, time.Since(begin))
+		if done, _ := printJSON(c, devAddressesOf(d.dir, shown...)); !done {
+			nodesBanner(d.out, shown, time.Since(begin))
 		}
 	})
 	if c.Context().Err() != nil {

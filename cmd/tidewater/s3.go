@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"syscall"
 
 	"github.com/spf13/cobra"
@@ -25,6 +26,7 @@ func s3Command() *cobra.Command {
 			}
 			fmt.Fprintf(c.OutOrStdout(), "object store on http://%s, bucket %s, region %s\n  keys %s (read and write) and %s (read only), secret %s\n",
 				store.Addr(), s3.Bucket, s3.Region, store.AccessKey(), s3.ReadOnlyKey, devSecret)
+			defer serveHealth(slog.Default(), func() error { return nil })()
 			<-c.Context().Done()
 			return store.Close()
 		},

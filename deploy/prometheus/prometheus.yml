@@ -1,4 +1,4 @@
-# Prometheus for the brokers of docker-compose.yml. For your own cluster, change the targets.
+# Prometheus for the brokers of docker-compose.yml. For your own cluster, change the targets; the usual port is 9644.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s
@@ -11,4 +11,4 @@ rule_files:
 scrape_configs:
   - job_name: tidewater
     static_configs:
-      - targets: ["broker-1:9644", "broker-2:9644", "broker-3:9644"]
+      - targets: ["broker-1:9644", "broker-2:9645", "broker-3:9646"]

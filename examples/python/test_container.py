@@ -12,7 +12,8 @@ def brokers():
     with socket.create_server(("127.0.0.1", 0)) as free:
         host, port = free.getsockname()
     container = DockerContainer("tidewater", command=f"dev --kafka-advertised {host}:{port}")
-    with container.with_bind_ports(9092, (host, port)).waiting_for(HealthcheckWaitStrategy()):
+    container.ports["9092"] = (host, port)  # with_bind_ports would publish it on all interfaces
+    with container.waiting_for(HealthcheckWaitStrategy()):
         yield f"{host}:{port}"
 
 

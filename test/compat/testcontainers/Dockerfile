@@ -1,5 +1,5 @@
 # Tidewater as Testcontainers' modules for Kafka start a broker: with a shell, and with scripts where theirs are.
-#   make build && docker build -t tidewater . && docker build -t tidewater-kafka:8 test/compat/testcontainers
+#   make image && docker build -t tidewater-kafka:8 test/compat/testcontainers
 FROM busybox:1.37
 COPY --from=tidewater /tidewater /tidewater
 COPY run /etc/kafka/docker/run
