@@ -120,6 +120,10 @@ func applyProfile(c *cobra.Command, _ []string) error {
 		return err
 	}
 	if name = cmp.Or(name, p.Current); name == "" {
+		// A file that has moved must not turn a command to the cluster on this machine.
+		if _, err := os.Stat(p.path); err != nil && os.Getenv(profilesFileEnv) != "" {
+			return fmt.Errorf("read profiles: %w (correct or unset $%s)", err, profilesFileEnv)
+		}
 		return nil
 	}
 	values, err := p.find(name)

@@ -56,6 +56,7 @@ func TestProfilesFillFlags(t *testing.T) {
 // Once a profile has an address, no command uses the cluster on this machine.
 func TestProfileNeverFallsBackToThisMachine(t *testing.T) {
 	t.Setenv(profilesFileEnv, filepath.Join(t.TempDir(), "profiles.yaml"))
+	refused(t, []string{"topic", "list"}, "correct or unset $"+profilesFileEnv)
 	must(t, "", "profile", "set", "kafka", "brokers=127.0.0.1:1")
 	must(t, "", "profile", "set", "http", "registry=127.0.0.1:2")
 	for _, line := range []string{"topic delete t", "topic unmount t", "table expire t", "table list", "cluster status", "replica promote"} {
