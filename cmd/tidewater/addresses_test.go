@@ -112,7 +112,9 @@ func TestAdvertisedAddressOfAnotherClusterIsRefused(t *testing.T) {
 	mapped := boxed.host + ".9:9092"
 	mapPort(t, mapped, boxed.host+".1:9092")
 	must(t, "", "topic", "create", "orders", local.kafka())
-	refused(t, []string{"topic", "delete", "orders", "-b", mapped}, "kafka-advertised")
+	for _, line := range []string{"topic delete orders", "topic alter orders --set retention.ms=1", "produce orders"} {
+		refused(t, strings.Fields(line+" -b "+mapped), "kafka-advertised")
+	}
 	must(t, "", "topic", "describe", "orders", local.kafka())
 	must(t, "", "cluster", "status", "-b", mapped)
 }

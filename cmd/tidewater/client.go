@@ -45,11 +45,13 @@ func client(c *cobra.Command, opts ...kgo.Opt) (*kgo.Client, error) {
 		k.Close()
 		return nil, unreachable(brokers, err)
 	}
+	check := named.CheckLoopback
 	if announceCluster(c, "", nil) {
-		if err := named.CheckAdvertised(c.Context()); err != nil {
-			k.Close()
-			return nil, err
-		}
+		check = named.CheckAdvertised
+	}
+	if err := check(c.Context()); err != nil {
+		k.Close()
+		return nil, err
 	}
 	return k, nil
 }

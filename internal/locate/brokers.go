@@ -130,6 +130,29 @@ func (c *Cluster) CheckAdvertised(ctx context.Context) error {
 	return nil
 }
 
+// CheckLoopback is CheckAdvertised for the addresses that lead to this machine. It is cheap enough
+// for every command: usually it asks only one broker.
+func (c *Cluster) CheckLoopback(ctx context.Context) error {
+	if c.Defaults != nil {
+		return nil
+	}
+	ctx, stop := context.WithTimeout(ctx, compareTimeout)
+	defer stop()
+	seed, _ := c.first(ctx)
+	if seed == nil || slices.Contains(seed.others, seed.addr) {
+		return nil
+	}
+	for _, addr := range seed.others {
+		if !isLoopback(hostOf(addr)) {
+			continue
+		}
+		if _, err := c.member(ctx, seed, addr); errors.Is(err, ErrAdvertised) {
+			return fmt.Errorf("broker %s: %w", addr, err)
+		}
+	}
+	return nil
+}
+
 // urls returns where a client that has dialed a host may reach l, the likeliest first. local says
 // that this host is the client's own machine.
 func (l listener) urls(dialed string, local bool) (urls []string) {
