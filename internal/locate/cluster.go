@@ -163,7 +163,7 @@ func (c *Cluster) learned(ctx context.Context, s Service, at string) Endpoint {
 		return e
 	}
 	weaker := fmt.Errorf("%s has no TLS, so the command does not send your login there; turn on TLS, or accept that with --%s %[1]s", at, s)
-	if c.TLS != nil {
+	if c.tlsOf(s) != nil {
 		e.NoToken, e.NoPassword = weaker, weaker
 	} else if !isThisMachine(ctx, hostOf(addr)) {
 		e.NoPassword = weaker // SCRAM does not reveal the password, but HTTP does

@@ -65,3 +65,11 @@ func TestNoSecretGoesOverAWeakerConnection(t *testing.T) {
 		}
 	}
 }
+
+// Without TLS at the Kafka port, anybody on the path can claim that the admin address has none.
+func TestAdminCAKeepsSecretsFromALearnedAddressWithoutTLS(t *testing.T) {
+	e := (&Cluster{AdminTLS: &tls.Config{}}).learned(t.Context(), Admin, "http://203.0.113.9:1")
+	if e.NoToken == nil || e.NoPassword == nil {
+		t.Errorf("%+v", e)
+	}
+}
