@@ -19,6 +19,9 @@ const (
 	lineBytesMax = 32 << 20
 	// A round of lines ends at either size, or roundLinger after its first line.
 	roundLinesMax, roundBytesMax, roundLinger = 50_000, 16 << 20, 100 * time.Millisecond
+	// A round also ends after a line of this size. The client refuses a record of about 1 MB by
+	// itself, and would still send the later ones.
+	largeLineBytes = 512 << 10
 	// linesAhead is how many lines are read while a round waits for its acks.
 	linesAhead = 256
 )
@@ -63,7 +66,11 @@ func nextRound(ctx context.Context, in <-chan *inputLine) (round []*inputLine, _
 			if line.err != nil {
 				return round, fmt.Errorf("line %d: %w", line.number, line.err)
 			}
-			if round, size = append(round, line), size+len(line.record.Key)+len(line.record.Value); due == nil {
+			lineBytes := len(line.record.Key) + len(line.record.Value)
+			if round, size = append(round, line), size+lineBytes; lineBytes >= largeLineBytes {
+				return round, nil
+			}
+			if due == nil {
 				due = time.After(roundLinger)
 			}
 		case <-due:
@@ -118,11 +125,19 @@ func (p *lineProducer) send(ctx context.Context, lines []*inputLine) error {
 		}
 	}
 	if len(lines) == 1 {
-		return fmt.Errorf("line %d: %w", lines[0].number, lines[0].err)
+		return p.refusal(lines[0])
 	}
 	// The broker refuses a whole batch, and the client does not say for which record. Halving finds it.
 	if err := p.send(ctx, failed[:len(failed)/2]); err != nil {
 		return err
 	}
 	return p.send(ctx, failed[len(failed)/2:])
+}
+
+// refusal returns the error for the first refused line. Other partitions may have taken later ones.
+func (p *lineProducer) refusal(line *inputLine) error {
+	if later := p.acked - int64(line.number-1); later > 0 {
+		return fmt.Errorf("line %d: %w (the topic already has %s, which a run from this line would repeat)", line.number, line.err, count(later, "later line"))
+	}
+	return fmt.Errorf("line %d: %w", line.number, line.err)
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -72,5 +73,18 @@ func TestProduceNamesTheRefusedLine(t *testing.T) {
 	}
 	if out := must(t, "", "consume", "t", "--offset", "-1", "-o", "table", bs.kafka()); !strings.HasPrefix(out, "0:2999\t") {
 		t.Errorf("the last record is %.50s", out)
+	}
+	_, bad, _ = cli(t, fmt.Sprintf("{\"n\":1}\n%s\n{\"n\":3}\n", strings.Repeat("x", 2<<20)), "produce", "t", bs.kafka())
+	if !strings.Contains(bad, "line 2") || !strings.Contains(bad, "1 record acked") {
+		t.Errorf("a line that the client refuses: %s", bad)
+	}
+}
+
+func TestRefusalCountsLaterLinesThatAreStored(t *testing.T) {
+	for acked, want := range map[int64]string{4: "", 6: "2 later lines"} {
+		err := (&lineProducer{acked: acked}).refusal(&inputLine{number: 5, err: errors.New("refused")})
+		if !strings.Contains(err.Error(), want) || want == "" && err.Error() != "line 5: refused" {
+			t.Errorf("after %d acks: %v", acked, err)
+		}
 	}
 }
