@@ -21,6 +21,9 @@ type lineEncoder struct {
 	schema *format.ReadableEncoder
 }
 
+// errSchemaLoad means that the id of the schema is known. Consumers expect records with it.
+var errSchemaLoad = errors.New("cannot load the schema")
+
 // newLineEncoder returns the encoder that a flag chooses. Without the flag, that is the latest
 // schema of a subject, if the cluster has one.
 func newLineEncoder(c *cobra.Command, flag, subject string) (e lineEncoder, err error) {
@@ -28,7 +31,9 @@ func newLineEncoder(c *cobra.Command, flag, subject string) (e lineEncoder, err 
 	switch e.flag = flag; choice {
 	case "none":
 	case "":
-		e.schema, err = schemaEncoder(c, subject)
+		if e.schema, err = schemaEncoder(c, subject); errors.Is(err, errSchemaLoad) {
+			return e, fmt.Errorf("%w (try again; --%s none sends the text as it is)", err, flag)
+		}
 		if err != nil && !errors.Is(err, format.ErrNoSubject) && !errors.Is(err, locate.ErrNone) {
 			fmt.Fprintf(c.ErrOrStderr(), "not encoding with a schema (--%s none hides this): %v\n", flag, err)
 		}
@@ -54,7 +59,11 @@ func schemaEncoder(c *cobra.Command, choice string) (*format.ReadableEncoder, er
 		}
 		fmt.Fprintf(c.ErrOrStderr(), "encoding JSON with schema %d, the latest of %s\n", id, choice)
 	}
-	return format.NewReadableEncoder(c.Context(), registryOf(client), serde.NewCache(time.Now, schema.AnswerBytesMax), id)
+	encoder, err := format.NewReadableEncoder(c.Context(), registryOf(client), serde.NewCache(time.Now, schema.AnswerBytesMax), id)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", errSchemaLoad, err)
+	}
+	return encoder, nil
 }
 
 // encode leaves a null as it is, and also bytes that begin with the id of a schema.

@@ -3,6 +3,8 @@ package main
 import (
 	"errors"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 )
@@ -51,6 +53,12 @@ func TestProduceAndConsumeUseSchemas(t *testing.T) {
 			t.Errorf("%s: consume prints %s", c.kind, out)
 		}
 	}
+	// This registry names the subject's schema, and then does not return it.
+	routes := http.NewServeMux()
+	routes.HandleFunc("/subjects/", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, `{"id":1}`) })
+	broken := httptest.NewServer(routes)
+	defer broken.Close()
+	refused(t, []string{"produce", "avro", "--registry", broken.URL, bs.kafka()}, "cannot load the schema")
 }
 
 // The lines before a refused one are stored once and in order, and no later one.
