@@ -153,7 +153,7 @@ func poll(c *cobra.Command, k *kgo.Client, f consumeFlags, by *recordDecoder, en
 				continue
 			}
 			if err := by.record(c, r); err != nil {
-				return err
+				return fmt.Errorf("%w; --raw needs no registry", err)
 			}
 			if err := printRecord(c.OutOrStdout(), r, f.format); err != nil {
 				return err

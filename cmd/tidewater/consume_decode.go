@@ -50,7 +50,7 @@ func newRecordDecoder(c *cobra.Command) *recordDecoder {
 }
 
 // record replaces a record's key and value by JSON. If one cannot be decoded, it stays as it is,
-// with a warning. If the registry does not answer, the command fails.
+// with a warning. If the registry does not answer, it returns an error.
 func (d *recordDecoder) record(c *cobra.Command, r *kgo.Record) error {
 	if d == nil {
 		return nil
@@ -63,7 +63,7 @@ func (d *recordDecoder) record(c *cobra.Command, r *kgo.Record) error {
 	for i, e := range []serde.Encoded{serde.Key(&stored), serde.Value(&stored)} {
 		switch text, err := d.text(c.Context(), e); {
 		case errors.As(err, new(*url.Error)):
-			return fmt.Errorf("%w; --raw needs no registry", err)
+			return err
 		case err != nil:
 			fmt.Fprintf(c.ErrOrStderr(), "%d:%d: %v\n", r.Partition, r.Offset, err)
 		default:

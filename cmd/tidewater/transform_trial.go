@@ -51,7 +51,7 @@ func transformTest() *cobra.Command {
 				return err
 			}
 			if err := decodeTried(c, all); err != nil {
-				return err
+				fmt.Fprintln(c.ErrOrStderr(), "not decoding with schemas:", err) // the code has run, so its results count
 			}
 			return printTried(c, all)
 		},
@@ -59,8 +59,7 @@ func transformTest() *cobra.Command {
 	f.add(c, "the topic whose newest records are the input", "the names of the topics that the code may write to; a list")
 	c.Flags().StringVar(&file, "records", "", "a file with one value per line, instead of the topic's records; - is standard input")
 	c.Flags().IntVarP(&newest, "count", "n", 10, "how many records of the topic")
-	c.Flags().String("registry", "",
-		"URL of the schema registry, for code that uses it with --records; if you set it, values with a schema are printed as JSON")
+	c.Flags().String("registry", "", "URL of the schema registry, to print values as JSON, and for code with --records (default: the cluster's)")
 	c.MarkFlagsOneRequired("input", "records")
 	return c
 }
@@ -124,11 +123,8 @@ func recordOfTrial(r api.Record) *kgo.Record {
 	return k
 }
 
-// decodeTried replaces the keys and values that have a schema by JSON, if --registry is set.
+// decodeTried replaces the keys and values that have a schema by JSON.
 func decodeTried(c *cobra.Command, all []api.TrialResult) error {
-	if !c.Flags().Changed("registry") {
-		return nil
-	}
 	var err error
 	decoder := newRecordDecoder(c)
 	decode := func(r *api.Record) {

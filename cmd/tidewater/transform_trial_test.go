@@ -3,6 +3,7 @@ package main
 import (
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"tidewater/schema/language"
@@ -16,8 +17,10 @@ func TestTransformTestPrintsAvroAsJSON(t *testing.T) {
 	if err := os.WriteFile(script, []byte("function transform(record) { return record; }"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	out := must(t, id+"\x06Ann\x06Bob", "transform", "test", "--file", script, "--records", "-", "--registry", s.url("registry"))
-	if len(annPaysBob.FindAllString(out, -1)) != 2 {
-		t.Errorf("the input and the output are %q", out)
+	for address, decoded := range map[string]int{s.kafka(): 2, "--registry=" + s.url("registry"): 2, "--registry=127.0.0.1:1": 0} {
+		out := must(t, id+"\x06Ann\x06Bob", "transform", "test", "--file", script, "--records", "-", address)
+		if strings.Count(out, "Ann") != 2 || len(annPaysBob.FindAllString(out, -1)) != decoded {
+			t.Errorf("%s: the input and the output are %q", address, out)
+		}
 	}
 }
