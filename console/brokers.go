@@ -126,10 +126,8 @@ func bucketPage(v *pageRequest) error {
 		requests = s.Read(v.ctx)
 	}
 	var rows []bucketRow
-	var local int64
 	for _, t := range v.topicRows(rs.Topics()) {
 		if !t.Tiered {
-			local++
 			continue
 		}
 		row := bucketRow{topicRow: t, Requests: int64(requests.Monthly[t.Name].Count())}
@@ -146,9 +144,7 @@ func bucketPage(v *pageRequest) error {
 	h := verdict{Tone: "ok", Headline: "The bucket keeps up.",
 		Detail: fmt.Sprintf("It is %s behind. If all brokers were lost now, a restore would bring back the tiered topics up to that point.",
 			roughSeconds(rs.Latest(report.BucketLag)))}
-	if local > 0 {
-		h.Detail += fmt.Sprintf(" It would not bring back the records of %s without tiering.", plural(local, "topic"))
-	}
+	h.Detail += lostTopicsNote(v)
 	watched := watchViewOf(v.cluster)
 	if len(watched.Findings) > 0 {
 		h.Tone, h.Headline = "warn", watched.headline()

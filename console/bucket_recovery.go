@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/dustin/go-humanize"
@@ -81,6 +82,20 @@ func recoveryTiles(v *pageRequest, rs *report.Reports) []widget.Tile {
 		widget.NewTile("A restore would lose", roughSeconds(max(rs.Latest(report.BucketLag), 0.5)), "of the records of tiered topics", nil),
 		widget.NewTile("Restore window", formatDuration(window.Length), note, nil),
 	}
+}
+
+// lostTopicsNote names the topics that a restore would lose, and that the visitor may describe.
+func lostTopicsNote(v *pageRequest) string {
+	const namesMax = 10
+	names := slices.DeleteFunc(v.cluster.Admin.NotInBucket(v.cluster.View()), func(name string) bool { return !v.may(auth.Describe, auth.Topic, name) })
+	total := int64(len(names))
+	if total == 0 {
+		return ""
+	}
+	if total > namesMax {
+		names = append(names[:namesMax], "and others")
+	}
+	return " It would lose records of " + plural(total, "topic") + " without tiering or uploads: " + strings.Join(names, ", ") + "."
 }
 
 type jobRow struct {

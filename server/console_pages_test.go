@@ -68,9 +68,11 @@ func TestConsoleShowsCostAndRecovery(t *testing.T) {
 	n := openNode(t, cfg)
 	n.topic("t", 1, tiered())
 	n.fill("t", 0, 0, 10)
+	n.topic("scratch", 1, nil)
+	n.topic("frozen", 1, map[string]string{"remote.storage.enable": "true", "remote.log.copy.disable": "true"})
 	n.jobFails(mount.Request{Action: mount.Restore, Topic: "absent", As: "copy"})
 	newBrowser(n).await("/bucket", "Storage per month", "EUR at the rate since", "!Requests per month 0.00",
-		"Restore window 3 days", "absent as copy restore failed", "never restored")
+		"Restore window 3 days", "absent as copy restore failed", "never restored", "2 topics without tiering or uploads: frozen, scratch.")
 }
 
 // Browsers that do not read their downloads keep no turn for reading, not even those of their own

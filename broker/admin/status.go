@@ -104,7 +104,7 @@ func (c *Cluster) Status(ctx context.Context) *ClusterStatus {
 		s.Tables = c.TableAges()
 	}
 	if c.TopicJobs != nil {
-		s.NotInBucket = c.notInBucket(v)
+		s.NotInBucket = c.NotInBucket(v)
 	}
 	l := v.Balance()
 	s.Balance = BalanceStatus{Even: l.Even(), Enabled: v.Settings().Balance, Moves: l.Moves, Waiting: l.Waiting,
@@ -112,7 +112,8 @@ func (c *Cluster) Status(ctx context.Context) *ClusterStatus {
 	return s
 }
 
-func (c *Cluster) notInBucket(v *cluster.View) (names []string) {
+// NotInBucket returns the topics whose records a restore would lose, sorted.
+func (c *Cluster) NotInBucket(v *cluster.View) (names []string) {
 	for _, t := range v.Topics() {
 		if s := c.Controller.Settings(t); !s.Tiered || s.CopyDisabled {
 			names = append(names, t.Name)
