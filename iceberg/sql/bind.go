@@ -1,388 +1,313 @@
 package sql
 
 import (
-	"fmt"
+	"cmp"
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	ice "github.com/apache/iceberg-go"
-
-	"tidewater/iceberg/columns"
+	icetable "github.com/apache/iceberg-go/table"
 )
 
-// column is a column of the table, or a field of one of its structs.
-type column struct {
-	valueType
-	id   int
-	path []string // the names of the structs around it, and its own
-	name string   // the path with dots
-	// whole is the type of a column whose values can be selected and counted, but not compared. That
-	// is a struct, a list or a map, whose value is its JSON text, or a type that no committer writes.
-	whole ice.Type
-	// defaulted is set if files without the column stand for another value than NULL.
-	defaulted bool
-	// choices are the arguments of coalesce. Such a column is computed, and has no id and no path.
-	choices []coalesceArg
-	// steps are the path of a call of extract, which has one choice.
-	steps []jsonStep
-}
-
-// field returns the column for a field of c. The zero column stands for the table.
-func (c column) field(f ice.NestedField) column {
-	inner := column{id: f.ID, path: append(slices.Clip(c.path), f.Name), name: joinName(c.name, f.Name), defaulted: c.defaulted || f.InitialDefault != nil}
-	var ok bool
-	if inner.valueType, ok = typeOf(f.Type); !ok {
-		inner.kind, inner.whole = columns.String, f.Type
-	}
-	return inner
-}
-
-// countFields returns how many fields a value of the type has at all depths, including itself.
-func countFields(t ice.Type) int {
-	n := 1
-	if nested, ok := t.(ice.NestedType); ok {
-		for _, f := range nested.Fields() {
-			n += countFields(f.Type)
-		}
-	}
-	return n
-}
-
-// comparable returns an error if the values of a column have no order. use says what needs one.
-func (c column) comparable(at span, use string) error {
-	switch t := c.whole.(type) {
-	case nil:
-		return nil
-	case *ice.StructType:
-		return at.errorf("The column %s is a struct, which %s does not take. Choose from its fields: %s.", c.name, use, listFields(c.name, t))
-	}
-	return at.errorf("The column %s has the type %s, which %s does not take. Select it, count it, or test it with IS NULL.", c.name, c.whole.Type(), use)
-}
-
-// output is a column, or an aggregate of one.
-type output struct {
-	function string // empty for a column
-	column   int    // in plan.columns; -1 for count(*)
-}
-
 type sortKey struct {
-	output     int
-	descending bool
+	output                 int
+	descending, nullsFirst bool
 }
 
 // plan is a query whose names have been looked up in a schema.
 type plan struct {
 	schema  *ice.Schema
+	root    *ice.StructType // the columns of schema
 	columns []column
-	// computed are those of columns that have choices, in ascending order.
-	computed []int
-	where    condition
+	uncut   []int // those of columns that have uncutBytes
+	// unnest is a list, or nil. Each of its items makes a row, and is in the column unnestSlot.
+	unnest     *expr
+	unnestSlot int
+	where      condition
+
+	// If grouped is set, having and outputs read a row that has groupBy and then aggregates.
+	grouped             bool
+	groupBy, aggregates []*expr
+	having              condition
 	// outputs begins with those that are shown, which have names. The rest is for ORDER BY.
-	outputs []output
-	names   []string
-	grouped bool
-	groupBy []int // columns
-	orderBy []sortKey
-	limit   int // -1 without LIMIT
+	outputs       []*expr
+	names         []string
+	distinct      bool
+	orderBy       []sortKey
+	limit, offset int
+	// given has the rows of a statement that reads no table. It is nil for all others.
+	given [][]value
 }
 
-// bind looks up the names of a statement. columnsMax limits the columns that it reads, and those of
-// its result.
-func bind(s *statement, sc *ice.Schema, columnsMax int) (*plan, error) {
-	p := &plan{schema: sc, where: always, limit: -1}
-	var sources []span // of each output
-	for _, it := range s.Items {
-		if err := p.bindItem(it, columnsMax); err != nil {
-			return nil, err
-		}
-		sources = append(sources, slices.Repeat([]span{it.span}, len(p.outputs)-len(sources))...)
-	}
-	var err error
-	if s.Where != nil {
-		if p.where, err = p.bindDisjunction(s.Where, false); err != nil {
-			return nil, err
-		}
-	}
-	for _, t := range s.GroupBy {
-		o, err := p.bindReference(t, false)
-		if err == nil && o.function != "" {
-			err = t.errorf("GROUP BY takes columns, and this is an aggregate.")
-		} else if err == nil {
-			err = p.columns[o.column].comparable(t.span, "GROUP BY")
-		}
-		if err != nil {
-			return nil, err
-		}
-		p.groupBy = append(p.groupBy, o.column)
-	}
-	for _, by := range s.OrderBy {
-		o, err := p.bindReference(by.Term, true)
-		if err == nil && o.function == "" {
-			err = p.columns[o.column].comparable(by.Term.span, "ORDER BY")
-		}
-		if err != nil {
-			return nil, err
-		}
-		if !slices.Contains(p.outputs, o) {
-			p.outputs, sources = append(p.outputs, o), append(sources, by.Term.span)
-		}
-		p.orderBy = append(p.orderBy, sortKey{slices.Index(p.outputs, o), by.Descending})
-	}
-	p.grouped = len(p.groupBy) > 0 || slices.ContainsFunc(p.outputs, func(o output) bool { return o.function != "" })
-	for i, o := range p.outputs {
-		if p.grouped && o.function == "" && !slices.Contains(p.groupBy, o.column) {
-			return nil, sources[i].errorf("A group has many values of %s. Add it to GROUP BY, or use an aggregate such as min.", p.columns[o.column].name)
-		}
-	}
-	if s.Limit != nil {
-		if p.limit, err = strconv.Atoi(s.Limit.Number); err != nil || p.limit < 0 {
-			return nil, s.Limit.errorf("LIMIT takes a whole number, 0 or more.")
-		}
-	}
-	if max(len(p.columns), len(p.outputs)) > columnsMax {
-		return nil, refuse("The query has more than %d columns. Name the ones that you need.", columnsMax)
-	}
-	return p, nil
-}
-
-func (p *plan) bindItem(it *item, columnsMax int) error {
-	if it.All {
-		for _, f := range p.schema.Fields() {
-			if len(p.outputs) <= columnsMax { // bind reports that there are too many
-				p.show(column{}.field(f))
-			}
-		}
-		return nil
-	}
-	o, err := p.bindTerm(it.Term)
-	if err != nil {
-		return err
-	}
-	name := "*"
-	if o.column >= 0 {
-		name = p.columns[o.column].name
-	}
-	if it.Alias != "" {
-		name = unquote(it.Alias)
-	} else if o.function != "" {
-		name = o.function + "(" + name + ")"
-	}
-	p.outputs, p.names = append(p.outputs, o), append(p.names, name)
-	return nil
+func newPlan(sc *ice.Schema) *plan {
+	return &plan{schema: sc, root: &ice.StructType{FieldList: userFirst(sc.Fields())}, where: always, having: always, limit: endless}
 }
 
 // show adds a column to the result.
 func (p *plan) show(c column) {
-	p.outputs, p.names = append(p.outputs, output{column: p.use(c)}), append(p.names, c.name)
+	p.outputs, p.names = append(p.outputs, &expr{valueType: c.valueType, slot: p.use(c)}), append(p.names, c.name)
 }
 
-// use returns the index of a column among those that are read.
-func (p *plan) use(c column) int {
-	if i := slices.IndexFunc(p.columns, func(used column) bool { return used.id == c.id && used.name == c.name }); i >= 0 {
-		return i
-	}
-	if c.computed() {
-		p.computed = append(p.computed, len(p.columns))
-	}
-	p.columns = append(p.columns, c)
-	return len(p.columns) - 1
+func newBinder(q *Query, limits bounds) *binder {
+	b := &binder{plan: newPlan(ice.NewSchema(0)), query: q, bounds: limits, now: time.Now(), ids: map[string]int{}}
+	b.row.texts.bytesMax = limits.constantBytes
+	return b
 }
 
-// bindReference binds a term of GROUP BY or ORDER BY, which may also be the position or the alias
-// of an item. If a name is both a column and an alias, SQL takes the alias only in ORDER BY.
-func (p *plan) bindReference(t *term, preferAlias bool) (output, error) {
-	if t.Position != "" {
-		n, err := strconv.Atoi(t.Position)
-		if err != nil || n < 1 || n > len(p.names) {
-			return output{}, t.errorf("A position must be from 1 to %d, the number of selected columns.", len(p.names))
-		}
-		return p.outputs[n-1], nil
+// snapshot returns the id that AT chooses, or else the one that the caller has chosen.
+func (b *binder) snapshot(meta icetable.Metadata, chosen *int64) (id *int64, err error) {
+	defer catch(&err)
+	n := cmp.Or(b.query.version, b.query.asOf)
+	if n == nil {
+		return chosen, nil
 	}
-	var named []output
-	for i, name := range p.names {
-		if !t.isCall() && len(t.Name.Parts) == 1 && strings.EqualFold(name, t.Name.String()) {
-			named = append(named, p.outputs[i])
-		}
-	}
-	if len(named) == 0 || !preferAlias {
-		if o, err := p.bindTerm(t); err == nil || len(named) == 0 {
-			return o, err
-		}
-	}
-	if len(slices.Compact(named)) > 1 {
-		return output{}, t.errorf("Several selected columns have this name. Use a position, such as 1.")
-	}
-	return named[0], nil
-}
-
-func (p *plan) bindTerm(t *term) (o output, err error) {
-	switch {
-	case t.Position != "":
-		return o, t.errorf("Select a column or an aggregate. This subset of SQL computes no other values.")
-	case !t.isCall() || t.calls(coalesce, extract):
-		o.column, err = p.bindValue(t)
-		return o, err
-	}
-	o = output{strings.ToLower(t.Name.String()), -1}
-	switch {
-	case !t.calls(aggregates...):
-		return o, noFunction(t)
-	case t.Star && o.function != "count":
-		return o, t.errorf("Only count takes *. Name a column.")
-	case t.Star:
-		return o, nil
-	case len(t.Arguments) > 1 || t.Arguments[0].Term == nil:
-		return o, t.errorf("The function %s takes one column.", o.function)
-	}
-	if o.column, err = p.bindValue(t.Arguments[0].Term); err != nil {
-		return o, err
-	}
-	switch c := p.columns[o.column]; {
-	case o.function == "count":
-	case c.whole != nil:
-		return o, c.comparable(t.span, o.function)
-	case (o.function == "sum" || o.function == "avg") && !c.isFloat() && !c.isExactNumber():
-		return o, t.errorf("The function %s takes numbers, and %s has the type %s.", o.function, c.name, c.kind)
-	}
-	return o, nil
-}
-
-var aggregates = []string{"count", "min", "max", "sum", "avg"}
-
-func (t *term) isCall() bool { return t.Star || t.Arguments != nil }
-
-// calls reports whether the term is a call of one of the functions.
-func (t *term) calls(functions ...string) bool {
-	return t.isCall() && slices.Contains(functions, strings.ToLower(t.Name.String()))
-}
-
-func noFunction(t *term) error {
-	return t.Name.errorf("This subset of SQL has no function %s. It has count, min, max, sum, avg, coalesce and %s.", t.Name, extract)
-}
-
-// bindValue binds a term that has a value in each row, and returns its index in columns.
-func (p *plan) bindValue(t *term) (int, error) {
-	switch {
-	case t.Position != "":
-		return 0, t.errorf("Name a column here.")
-	case t.calls(coalesce):
-		return p.bindCoalesce(t)
-	case t.calls(extract):
-		return p.bindExtract(t)
-	case t.calls(aggregates...):
-		return 0, t.errorf("This subset of SQL takes no aggregate here. Name a column.")
-	case t.isCall():
-		return 0, noFunction(t)
-	}
-	c, err := p.lookUp(t.Name.names())
-	if err != nil {
-		return 0, t.Name.errorf("%v", err)
-	}
-	return p.use(c), nil
-}
-
-// lookUp finds a column. Case matters only between columns that differ in nothing else.
-func (p *plan) lookUp(names []string) (c column, err error) {
-	var t ice.Type = &ice.StructType{FieldList: p.schema.Fields()}
-	for _, name := range names {
-		parent, ok := t.(*ice.StructType)
-		if !ok {
-			return c, refuse("The column %s has the type %s, and only a struct has fields with names.", c.name, t.Type())
-		}
-		i := slices.IndexFunc(parent.FieldList, func(f ice.NestedField) bool { return f.Name == name })
-		if i < 0 {
-			i = slices.IndexFunc(parent.FieldList, func(f ice.NestedField) bool { return strings.EqualFold(f.Name, name) })
-		}
-		if i < 0 {
-			return c, refuse("There is no column %s. Choose from %s.%s", joinName(c.name, name), listFields(c.name, parent), p.overflowAdvice(names))
-		}
-		f := parent.FieldList[i]
-		t, c = f.Type, c.field(f)
-	}
-	return c, nil
-}
-
-func joinName(parent, name string) string {
-	if parent == "" {
-		return name
-	}
-	return parent + "." + name
-}
-
-func listFields(parent string, t *ice.StructType) string {
-	const listedMax = 30
-	var names []string
-	for _, f := range t.FieldList[:min(len(t.FieldList), listedMax)] {
-		names = append(names, fmt.Sprintf("%.80s", joinName(parent, f.Name)))
-	}
-	if len(t.FieldList) > listedMax {
-		names = append(names, "and others")
-	}
-	return strings.Join(names, ", ")
-}
-
-// bindDisjunction returns the condition, or its opposite if not is set.
-func (p *plan) bindDisjunction(d *disjunction, not bool) (condition, error) {
-	outer := &junction{all: not}
-	for _, c := range d.Any {
-		inner := &junction{all: !not}
-		for _, f := range c.All {
-			part, err := p.bindFactor(f, not)
-			if err != nil {
-				return nil, err
+	if c := (&call{b, n.span, "AT", []*expr{b.bind(n)}}); n == b.query.version {
+		id = new(c.takes(longType).fixed(0).int())
+	} else {
+		at := c.takes(zonedType).fixed(0).time().UnixMilli()
+		for entry := range meta.SnapshotLogs() {
+			if entry.TimestampMs <= at {
+				id = &entry.SnapshotID
 			}
-			inner.parts = append(inner.parts, part)
 		}
-		outer.parts = append(outer.parts, inner)
 	}
-	return outer, nil
+	if id == nil {
+		return nil, refuse("The table has no snapshot from that time or before. Choose a later time.")
+	} else if chosen != nil && *chosen != *id {
+		return nil, n.errorf("Another snapshot is chosen already. Remove AT, or choose the current snapshot.")
+	}
+	return id, nil
 }
 
-func (p *plan) bindFactor(f *factor, not bool) (condition, error) {
-	switch {
-	case f.Not != nil:
-		return p.bindFactor(f.Not, !not)
-	case f.Inner != nil:
-		return p.bindDisjunction(f.Inner, not)
+// statement returns the plan of the query.
+func (b *binder) statement(sc *ice.Schema) (_ *plan, err error) {
+	defer catch(&err)
+	b.plan = newPlan(sc)
+	listing := newPlan(sc)
+	listing.given = [][]value{}
+	switch b.query.kind {
+	case ShowTables:
+		listing.show(column{valueType: textType, name: "name"})
+		for _, name := range slices.Sorted(slices.Values(b.query.Tables)) {
+			listing.given = append(listing.given, []value{textValue(name)})
+		}
+	case Describe:
+		b.bounds.columns = b.bounds.fields // they are rows here
+		b.selection()
+		listing.show(column{valueType: textType, name: "column_name"})
+		listing.show(column{valueType: textType, name: "column_type"})
+		for _, h := range b.plan.headings(b.bounds.cellBytes) {
+			listing.given = append(listing.given, []value{textValue(h.Name), textValue(h.Type)})
+		}
+	default:
+		if b.selection(); b.query.table == nil {
+			b.plan.given = [][]value{nil}
+		}
+		return b.plan, nil
 	}
-	return p.bindPredicate(f.Predicate, not != (f.Predicate.Not || f.Predicate.IsNot))
+	return listing, nil
 }
 
-func (p *plan) bindPredicate(t *predicate, not bool) (condition, error) {
-	i, err := p.bindValue(t.Column)
-	if err != nil {
-		return nil, err
+func (b *binder) selection() {
+	p, q := b.plan, b.query
+	if b.mayUnnest = true; q.unnest != nil {
+		b.bind(q.unnest)
+		b.mayUnnest = false
 	}
-	c := p.columns[i]
-	// The remaining forms are comparisons: one, any of several (IN), or both of two (BETWEEN).
-	literals, accepts := []*literal{t.Operand}, []orderingSet{operators[t.Operator]}
-	switch {
-	case t.Is:
-		return &nullTest{i, not}, nil
-	case c.whole != nil:
-		return nil, c.comparable(t.Column.span, "a comparison")
-	case t.Like != nil && c.kind != columns.String && c.kind != columns.Binary:
-		return nil, t.Column.errorf("LIKE takes text, and %s has the type %s.", c.name, c.kind)
-	case t.Like != nil && t.Like.Text == "":
-		return nil, t.Like.errorf("LIKE takes a pattern in single quotes, such as 'A-%%'.")
-	case t.Like != nil:
-		return &like{i, not, []byte(unquote(t.Like.Text))}, nil
-	case t.In != nil:
-		literals, accepts = t.In, slices.Repeat([]orderingSet{equal}, len(t.In))
-	case t.Between != nil:
-		literals, accepts = t.Between, []orderingSet{greater | equal, less | equal}
+	for _, it := range q.items {
+		b.item(it)
 	}
-	j := &junction{all: (t.In == nil) != not}
-	for n, l := range literals {
-		o, want, ok := c.operand(l)
-		if !ok {
-			return nil, l.errorf("The column %s has the type %s. Compare it with %s.", c.name, c.kind, want)
+	if b.mayUnnest = false; q.where != nil {
+		p.where = conditionOf(b.onRows(b.cast(b.perRow(q.where), boolType), true), false)
+	}
+	for _, n := range q.groupBy {
+		p.groupBy = append(p.groupBy, b.reference(n).withoutAggregate(n.span))
+	}
+	for _, e := range p.outputs {
+		if q.groupByAll && e.constant == nil && !e.has((*expr).isAggregate) {
+			p.groupBy = append(p.groupBy, e)
 		}
-		if not {
-			accepts[n] ^= anyRank
-		}
-		j.parts = append(j.parts, &comparison{i, accepts[n], o})
 	}
-	return j, nil
+	b.order()
+	if q.having != nil {
+		b.inHaving = true
+		p.having = b.onGroups(b.cast(b.bind(q.having), boolType))
+	}
+	p.grouped = p.groupBy != nil || q.having != nil || slices.ContainsFunc(p.outputs, func(e *expr) bool { return e.has((*expr).isAggregate) })
+	if p.grouped && p.unnest != nil && q.unnest == nil {
+		b.unnested.reject("To group the items of a list, write FROM t, unnest(list) AS u(item), and group by item.")
+	}
+	p.distinct, p.limit, p.offset = q.distinct, b.rowCount(q.limit, endless), b.rowCount(q.offset, 0)
+	b.assignSlots()
+}
+
+func (b *binder) item(it item) {
+	if it.op == opStar {
+		b.star(it)
+		return
+	}
+	e, name, alias := b.bind(it.node), b.query.text[it.from:it.to], ""
+	if it.op == opName || it.op == opField {
+		if !b.hasColumn(it.text) || it.op == opName {
+			alias = it.text
+		}
+		if e.column != nil {
+			name = cmp.Or(e.column.name, name)
+		}
+	} else if function, rest, ok := strings.Cut(name, "("); ok && strings.EqualFold(function, it.op) {
+		name = strings.ToLower(function) + "(" + rest
+	}
+	b.output(e, cmp.Or(it.alias, name), cmp.Or(it.alias, alias))
+}
+
+func (b *binder) output(e *expr, name, alias string) {
+	p := b.plan
+	p.outputs, p.names, b.aliases = append(p.outputs, e), append(p.names, name), append(b.aliases, alias)
+	b.limitColumns()
+}
+
+func (b *binder) limitColumns() {
+	if max(len(b.plan.columns), len(b.plan.outputs), len(b.plan.orderBy)) > b.bounds.columns {
+		panic(refuse("The query has more than %d columns. Name the ones that you need.", b.bounds.columns))
+	}
+}
+
+// star selects the columns of the table, or the fields of a struct.
+func (b *binder) star(it item) {
+	of := &expr{valueType: typeOf(b.plan.root), column: &column{}}
+	if it.args != nil && !b.isTable(it.args[0]) {
+		of = b.bind(it.args[0])
+	}
+	t, ok := of.whole.(*ice.StructType)
+	if !ok {
+		it.reject("Only a table and a struct take .*, and this has the type %s.", of.brief())
+	}
+	var excluded []*expr
+	for _, n := range it.exclude {
+		if n.op != opName {
+			n.reject("EXCLUDE takes the names of columns, without dots.")
+		}
+		excluded = append(excluded, b.field(n.span, of, n.text))
+	}
+	for _, f := range t.FieldList {
+		if e := b.field(it.span, of, f.Name); indexOf(excluded, e) < 0 {
+			b.output(e, f.Name, f.Name)
+		}
+	}
+	if it.args == nil && b.query.unnest != nil {
+		b.output(b.unnested, b.query.unnestColumn, b.query.unnestColumn)
+	}
+	if len(b.plan.outputs) == 0 {
+		it.reject("This selects no column. Name a table with FROM, or exclude less.")
+	}
+}
+
+// reference binds an entry of GROUP BY or ORDER BY, which may be the position of a selected column.
+func (b *binder) reference(n *node) *expr {
+	if n.op != opNumber && n.op != opText {
+		return b.bind(n)
+	}
+	i, err := strconv.Atoi(n.text)
+	if err != nil || n.op == opText || i < 1 || i > len(b.aliases) {
+		n.reject("Name a column, or a position from 1 to %d, the number of selected columns.", len(b.aliases))
+	}
+	b.spend(n.span, b.plan.outputs[i-1].size)
+	return b.plan.outputs[i-1].at(n.span)
+}
+
+func (b *binder) order() {
+	p := b.plan
+	for _, by := range b.query.orderBy {
+		keys := p.outputs // of ALL
+		if by.node != nil {
+			if keys = []*expr{b.aliased(by.node)}; keys[0] == nil { // here, an alias has priority
+				keys[0] = b.reference(by.node)
+			}
+		}
+		for _, e := range keys {
+			if e.requireOrder(e.span, "ORDER BY"); indexOf(p.outputs, e) < 0 {
+				if p.outputs = append(p.outputs, e); b.query.distinct {
+					e.reject("With DISTINCT, ORDER BY takes only selected columns.")
+				}
+			}
+			p.orderBy = append(p.orderBy, sortKey{indexOf(p.outputs, e), by.descending, by.nullsFirst})
+		}
+	}
+}
+
+func (b *binder) rowCount(n *node, without int) int {
+	if n == nil {
+		return without
+	}
+	e := b.bind(n)
+	if v := e.constant; v == nil || !e.isInteger() || !v.set || !v.isInt() || v.int() < 0 {
+		n.reject("LIMIT and OFFSET take a whole number, 0 or more.")
+	}
+	return int(min(e.constant.int(), endless))
+}
+
+// assignSlots decides which columns are read, and where the expressions find their values.
+func (b *binder) assignSlots() {
+	p := b.plan
+	for i, e := range p.outputs {
+		if p.grouped {
+			p.outputs[i] = b.onGroups(e)
+		} else {
+			p.outputs[i] = b.onRows(e, p.distinct)
+		}
+	}
+	for _, list := range [][]*expr{p.groupBy, p.aggregates} {
+		for i, e := range list {
+			list[i] = b.onRows(e, true)
+		}
+	}
+	if p.unnest != nil {
+		p.unnest, p.unnestSlot = b.onRows(p.unnest, true), p.use(*b.unnested.column)
+	}
+	for _, i := range p.uncut {
+		p.columns[i].uncutBytes = b.bounds.MemoryBytes/4/len(p.uncut) + 1
+	}
+	b.limitColumns()
+}
+
+// withArgs returns a copy of an expression with changed arguments.
+func (b *binder) withArgs(e *expr, change func(*expr) *expr) *expr {
+	b.spend(e.span, 1)
+	changed := *e
+	changed.args = nil
+	for _, arg := range e.args {
+		changed.args = append(changed.args, change(arg))
+	}
+	return &changed
+}
+
+// onRows returns the expression for a row of the table. uncut requires its whole value.
+func (b *binder) onRows(e *expr, uncut bool) *expr {
+	onlyTestsNull := e.op == opIsNull || e.aggregate != nil && e.aggregate.add == nil && !e.aggregate.distinct
+	e = b.withArgs(e, func(arg *expr) *expr { return b.onRows(arg, !onlyTestsNull) })
+	if p := b.plan; e.column != nil {
+		if e.slot = p.use(*e.column); uncut && e.column.isNested() && !slices.Contains(p.uncut, e.slot) {
+			p.uncut = append(p.uncut, e.slot)
+		}
+	}
+	return e
+}
+
+// onGroups returns the expression for the row of a group.
+func (b *binder) onGroups(e *expr) *expr {
+	p := b.plan
+	switch key := indexOf(p.groupBy, e); {
+	case key >= 0:
+		return &expr{valueType: e.valueType, slot: key}
+	case e.aggregate != nil:
+		if indexOf(p.aggregates, e) < 0 {
+			p.aggregates = append(p.aggregates, e)
+		}
+		return &expr{valueType: e.valueType, slot: len(p.groupBy) + indexOf(p.aggregates, e)}
+	case e.column != nil:
+		e.reject("A group has many values of %s. Add it to GROUP BY, or use an aggregate such as min.", e.column.name)
+	}
+	return b.withArgs(e, b.onGroups)
 }

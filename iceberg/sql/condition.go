@@ -17,13 +17,6 @@ type condition interface {
 	possible(stats []statistics) bool
 }
 
-// row has a value for each of the plan's columns.
-type row struct {
-	values []value
-	// cancelled is set when the context ends. The result of holds then means nothing.
-	cancelled atomic.Bool
-}
-
 // statistics describe a column in a file or a row group. The zero value says nothing.
 type statistics struct {
 	lower, upper      value // inclusive; NULL if unknown

@@ -1,11 +1,10 @@
 package sql
 
 import (
-	"math/big"
-
-	"github.com/apache/arrow-go/v18/arrow/decimal128"
-
-	"tidewater/iceberg/columns"
+	"cmp"
+	"context"
+	"encoding/binary"
+	"slices"
 )
 
 // budget counts the memory of the groups and rows that a query keeps.
@@ -19,65 +18,143 @@ func (b *budget) add(bytes int) error {
 	return nil
 }
 
+// entryBytes is the memory of an entry of a map, without the bytes of its key.
+const entryBytes = 64
+
+// keyBuffer builds the key of several values.
+type keyBuffer struct {
+	budget *budget
+	key    []byte
+}
+
+func (k *keyBuffer) append(v *value) error {
+	if k.key = v.appendKey(k.key); len(k.key) > k.budget.bytesMax {
+		return k.budget.add(len(k.key))
+	}
+	return nil
+}
+
+// distinctSet has the values that DISTINCT has seen, in any number of scopes.
+type distinctSet struct {
+	keyBuffer
+	seen map[string]struct{}
+}
+
+// add reports whether the values are new in their scope.
+func (d *distinctSet) add(scope int, values []value) (bool, error) {
+	d.key = binary.AppendVarint(d.key[:0], int64(scope))
+	for i := range values {
+		if err := d.append(&values[i]); err != nil {
+			return false, err
+		}
+	}
+	if _, ok := d.seen[string(d.key)]; ok {
+		return false, nil
+	}
+	d.seen[string(d.key)] = struct{}{}
+	return true, d.budget.add(entryBytes + len(d.key))
+}
+
 // groups computes the aggregates of each group.
 type groups struct {
 	*plan
-	budget    *budget
+	keyBuffer
 	groupsMax int
 	byKey     map[string]*group
 	order     []*group // as first seen, so that the same query returns the same rows
-	key       []byte
+	buffer    []value  // for the keys of a row, or the arguments of an aggregate
+	distinct  *distinctSet
 }
 
-// group has the state of each output: its value so far, and how many values it has seen.
 type group struct {
-	values []value
-	counts []int64
+	number int
+	keys   []value
+	states []state
 }
 
-// add adds a row. If the query reads no columns, it adds that many rows at once.
-func (gs *groups) add(row []value, rows int64) error {
-	g, err := gs.find(row)
+// evalAll returns the values of the expressions. They are valid until the next call.
+func (gs *groups) evalAll(r *row, list []*expr) []value {
+	if len(list) == 1 && list[0].slot >= 0 {
+		return r.values[list[0].slot:][:1]
+	}
+	clear(gs.buffer) // frees the texts of earlier rows
+	gs.buffer = slices.Grow(gs.buffer[:0], len(list))[:len(list)]
+	for i, e := range list {
+		gs.buffer[i] = e.eval(r)
+	}
+	return gs.buffer
+}
+
+// keep returns a copy of values that counts toward the budget.
+func (gs *groups) keep(values []value) ([]value, error) {
+	kept := make([]value, len(values))
+	for i, v := range values {
+		if err := gs.budget.add(valueBytes + len(v.bytes)); err != nil {
+			return nil, err
+		}
+		kept[i] = v.clone()
+	}
+	return kept, nil
+}
+
+// add adds a row. If all aggregates are count(*), it can add many rows at once.
+func (gs *groups) add(r *row, rows int64) error {
+	g, err := gs.find(r)
 	if err != nil {
 		return err
 	}
-	for i, o := range gs.outputs {
-		if o.function == "" || o.column >= 0 && !row[o.column].set {
-			continue // aggregates ignore NULL
-		}
-		g.counts[i] += rows
-		if o.function == "count" {
+	for i, e := range gs.aggregates {
+		a, s, args := e.aggregate, &g.states[i], e.args
+		if len(args) == 0 {
+			s.rows += rows
 			continue
 		}
-		have, v := &g.values[i], &row[o.column]
+		if a.filtered {
+			if args = args[:len(args)-1]; !e.args[len(args)].holds(r) {
+				continue
+			}
+		}
+		in := gs.evalAll(r, args)
+		counts := a.takesNull || a.inputs == 0 || in[0].set && in[a.inputs-1].set // there are at most two
+		if counts && a.distinct {
+			counts, err = gs.distinct.add(g.number*len(g.states)+i, in[:a.inputs])
+		}
 		switch {
-		case o.function == "sum" || o.function == "avg":
-			have.exact, have.float, have.set = have.exact.Add(v.exact), have.float+v.float, true
-			// Two numbers of 38 digits can wrap around, but never as far as back into this range.
-			if have.exact.Greater(exactMax) || have.exact.Less(exactMax.Negate()) {
-				return refuse("The sum of %s has more than %d digits.", gs.columns[o.column].name, digitsMax)
-			}
-		case !have.set || o.function == "min" && compare(v, have) < 0 || o.function == "max" && compare(v, have) > 0:
-			if err := gs.budget.add(len(v.bytes) - len(have.bytes)); err != nil {
-				return err
-			}
-			*have = v.clone()
+		case err != nil || !counts:
+		case a.orderBy != nil: // the rows wait until all are known
+			waiting, grown := extra[[][]value](s)
+			in, err = gs.keep(in)
+			*waiting, err = append(*waiting, in), cmp.Or(err, gs.budget.add(grown+entryBytes))
+		default:
+			err = gs.update(r, e, s, in)
+		}
+		if err != nil {
+			return err
 		}
 	}
 	return nil
 }
 
-var exactMax = decimal128.GetMaxValue(digitsMax)
+func (gs *groups) update(r *row, e *expr, s *state, in []value) error {
+	if s.rows++; e.aggregate.add != nil {
+		r.call = e.span
+		if grown := e.aggregate.add(r, s, in); grown != 0 {
+			return gs.budget.add(grown)
+		}
+	}
+	return nil
+}
 
 // find returns the group of a row, which may be a new one.
-func (gs *groups) find(row []value) (*group, error) {
+func (gs *groups) find(r *row) (*group, error) {
 	if len(gs.groupBy) == 0 && len(gs.order) == 1 {
 		return gs.order[0], nil
 	}
+	keys := gs.evalAll(r, gs.groupBy)
 	gs.key = gs.key[:0]
-	for _, c := range gs.groupBy {
-		if gs.key = row[c].appendKey(gs.key); len(gs.key) > gs.budget.bytesMax {
-			return nil, gs.budget.add(len(gs.key))
+	for i := range keys {
+		if err := gs.append(&keys[i]); err != nil {
+			return nil, err
 		}
 	}
 	if g := gs.byKey[string(gs.key)]; g != nil {
@@ -86,59 +163,56 @@ func (gs *groups) find(row []value) (*group, error) {
 	if len(gs.order) == gs.groupsMax {
 		return nil, refuse("The query has more than %d groups. Group by other columns, or narrow it with WHERE.", gs.groupsMax)
 	}
-	const groupBytes = 128 // of the group itself, and of its entries in the map and the list
-	if err := gs.budget.add(groupBytes + len(gs.key) + (valueBytes+8)*len(gs.outputs)); err != nil {
-		return nil, err
-	}
-	g := &group{make([]value, len(gs.outputs)), make([]int64, len(gs.outputs))}
-	for i, o := range gs.outputs {
-		if o.function != "" {
-			continue
-		}
-		if err := gs.budget.add(len(row[o.column].bytes)); err != nil {
-			return nil, err
-		}
-		g.values[i] = row[o.column].clone()
-	}
+	const groupBytes, stateBytes = 64 + entryBytes, valueBytes + 24
+	keys, err := gs.keep(keys)
+	g := &group{len(gs.order), keys, make([]state, len(gs.aggregates))}
 	gs.byKey[string(gs.key)], gs.order = g, append(gs.order, g)
-	return g, nil
+	return g, cmp.Or(err, gs.budget.add(groupBytes+len(gs.key)+stateBytes*len(g.states)))
 }
 
-// emit calls fn with the outputs of each group.
-func (gs *groups) emit(fn func([]value) error) error {
+// emit sets r to the row of each group that meets HAVING, and calls fn.
+func (gs *groups) emit(r *row, fn func() error) error {
 	// Without GROUP BY there is one group, even of no rows.
 	if len(gs.groupBy) == 0 {
-		if _, err := gs.find(nil); err != nil {
+		if _, err := gs.find(r); err != nil {
 			return err
 		}
 	}
 	for _, g := range gs.order {
-		for i, o := range gs.outputs {
-			switch v, n := &g.values[i], g.counts[i]; {
-			case o.function == "count":
-				*v = exactValue(n)
-			case o.function != "avg" || n == 0:
-			case gs.columns[o.column].isFloat():
-				v.float /= float64(n)
-			default:
-				sum := gs.columns[o.column].rat(v)
-				mean, _ := sum.Quo(sum, big.NewRat(n, 1)).Float64()
-				*v = floatValue(mean)
+		if r.cancelled.Load() {
+			return context.Canceled
+		}
+		r.values, r.texts = append(r.values[:0], g.keys...), *gs.budget
+		for i, e := range gs.aggregates {
+			r.values = append(r.values, gs.result(r, e, &g.states[i]))
+		}
+		if gs.having.holds(r) {
+			if err := fn(); err != nil {
+				return err
 			}
 		}
-		if err := fn(g.values); err != nil {
-			return err
+		if r.err != nil {
+			return r.err
 		}
 	}
 	return nil
 }
 
-func (p *plan) typeOfOutput(o output) valueType {
-	switch {
-	case o.function == "count":
-		return valueType{kind: columns.Long}
-	case o.function == "avg" || o.function == "sum" && p.columns[o.column].isFloat():
-		return valueType{kind: columns.Double}
+func (gs *groups) result(r *row, e *expr, s *state) value {
+	a := e.aggregate
+	if waiting, ok := s.more.(*[][]value); ok {
+		slices.SortFunc(*waiting, func(x, y []value) int { return compareRows(a.orderBy, x, y) })
+		s.more = nil
+		for i := 0; i < len(*waiting) && r.err == nil; i++ {
+			err := gs.update(r, e, s, (*waiting)[i])
+			r.err = cmp.Or(r.err, err)
+		}
 	}
-	return p.columns[o.column].valueType
+	switch r.call = e.span; {
+	case a.add == nil:
+		return exactValue(s.rows)
+	case a.result == nil || s.rows == 0:
+		return s.value
+	}
+	return a.result(r, s)
 }

@@ -80,7 +80,7 @@ func NewIndex(t *scan.Table, owner snapshot.Owner, test SearchPredicate, limits 
 		return nil
 	}
 	s, _ := newSource(t, nil, limits.inBroker()) // the current snapshot cannot be missing
-	x := &Index{source: s, limits: limits, marks: offsets.Marks, plan: plan{schema: s.schema}}
+	x := &Index{source: s, limits: limits, marks: offsets.Marks, plan: *newPlan(s.schema)}
 	for _, name := range []string{columns.ColumnPartition, columns.ColumnOffset} {
 		if _, ok := x.find([]string{name}); !ok {
 			return nil

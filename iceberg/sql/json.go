@@ -3,6 +3,7 @@ package sql
 import (
 	"fmt"
 	"math"
+	"strings"
 	"unicode/utf8"
 
 	"tidewater/iceberg/columns"
@@ -41,8 +42,10 @@ func (j *jsonText) quote(text string) {
 			return
 		case r == '"' || r == '\\':
 			j.bytes = append(j.bytes, '\\', byte(r))
+		case r < ' ' && strings.ContainsRune("\b\t\n\f\r", r):
+			j.bytes = append(j.bytes, '\\', "btn fr"[r-'\b'])
 		case r < ' ':
-			j.bytes = fmt.Appendf(j.bytes, `\u%04x`, r)
+			j.bytes = fmt.Appendf(j.bytes, `\u%04X`, r)
 		default:
 			j.bytes = utf8.AppendRune(j.bytes, r)
 		}
@@ -50,14 +53,14 @@ func (j *jsonText) quote(text string) {
 	j.add(`"`)
 }
 
-// value adds a value of a primitive type. JSON has no numbers for NaN and the infinities, so these
+// value adds a value of any type. JSON has no numbers for NaN and the infinities, so these
 // are text.
 func (j *jsonText) value(t valueType, v *value) {
 	switch {
 	case j.full():
 	case !v.set:
 		j.add("null")
-	case t.kind == columns.Bool || t.isExactNumber() || t.isFloat() && !math.IsNaN(v.float) && !math.IsInf(v.float, 0):
+	case t.isNested() || t.kind == columns.Bool || t.isExactNumber() || t.isFloat() && !math.IsNaN(v.float) && !math.IsInf(v.float, 0):
 		j.add(t.text(v, j.bytesMax))
 	default:
 		j.quote(t.text(v, j.bytesMax))

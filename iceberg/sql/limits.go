@@ -13,6 +13,19 @@ const (
 	resultBytesMax = 4 << 20
 	// objectBytesMax limits a manifest or a manifest list, which are read whole, and a delete file.
 	objectBytesMax = 32 << 20
+	// nodesMax limits the work of binding a query, and so the size of its expressions once aliases
+	// and regular expressions are expanded. constantBytesMax limits the texts that binding computes.
+	nodesMax, constantBytesMax = 30_000, 1 << 20
+	// patternStepsMax limits a regular expression on one value, to about a second at worst.
+	patternStepsMax = 1 << 26
+)
+
+// The limits of every query, also outside a broker.
+const (
+	// depthMax limits how deep expressions are nested.
+	depthMax = 200
+	// patternBytesMax limits a regular expression and its replacement.
+	patternBytesMax = 1024
 )
 
 // Limits bound one query in a broker.
@@ -23,8 +36,8 @@ type Limits struct {
 	Groups int
 	// ReadBytes is the most bytes from the bucket.
 	ReadBytes int64
-	// MemoryBytes limits the groups and rows that are kept. It also limits the pages of a row group,
-	// so a query needs up to twice as much.
+	// MemoryBytes limits the groups and rows that are kept, with the texts that functions return for
+	// one row. It also limits the pages of a row group, and a quarter of it the lists of one row.
 	MemoryBytes int
 	// DeletesBytes limits the list of a table's delete files, the positions of its deleted rows, and
 	// the reading of one delete file. So a query on deleted rows needs up to three times as much more.
@@ -34,13 +47,15 @@ type Limits struct {
 // bounds are all limits of a query.
 type bounds struct {
 	Limits
-	columns, fields, cellBytes int
-	objectBytes                int64
-	anyManifest                bool // also those outside the table's location
+	columns, fields, cellBytes         int
+	nodes, constantBytes, patternSteps int
+	objectBytes                        int64
+	anyManifest                        bool // also those outside the table's location
 }
 
 func (l Limits) inBroker() bounds {
-	return bounds{Limits: l, columns: columnsMax, fields: fieldsMax, cellBytes: cellBytesMax, objectBytes: objectBytesMax}
+	return bounds{Limits: l, columns: columnsMax, fields: fieldsMax, cellBytes: cellBytesMax, objectBytes: objectBytesMax,
+		nodes: nodesMax, constantBytes: constantBytesMax, patternSteps: patternStepsMax}
 }
 
 // endless is a limit that nothing reaches. It can be doubled without an overflow.
@@ -48,4 +63,5 @@ const endless = math.MaxInt / 4
 
 // unbounded is for a query in the user's own process.
 var unbounded = bounds{Limits: Limits{Rows: endless, Groups: endless, ReadBytes: endless, MemoryBytes: endless, DeletesBytes: endless},
-	columns: endless, fields: endless, cellBytes: endless, objectBytes: endless, anyManifest: true}
+	columns: endless, fields: endless, cellBytes: endless, objectBytes: endless, anyManifest: true,
+	nodes: 100 * nodesMax, constantBytes: 100 * constantBytesMax, patternSteps: endless}

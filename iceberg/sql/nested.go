@@ -90,8 +90,8 @@ func (l *layout) add(t ice.Type, stored storedField, fields map[int]storedField)
 		return nil, errOtherType
 	}
 	if !isNested {
-		primitive, ok := typeOf(t)
-		if !ok {
+		primitive := typeOf(t)
+		if primitive.whole != nil {
 			return nil, refuse("The console does not read values of the type %s. Use 'tidewater sql'.", t.Type())
 		}
 		l.leaves, s.to = append(l.leaves, leaf{primitive, stored.firstLeaf}), s.from+1

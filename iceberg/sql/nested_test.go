@@ -81,7 +81,7 @@ func TestNestedFieldsAreColumns(t *testing.T) {
 	w.fields = nestedFields
 	w.commit(`{"v": {"a": {"b": {"c": 1, "d": "x\n"}}, "grid": []}}`, `{"v": {"a": {"b": {"c": 2}}, "grid": [[1], null]}}`, `{"v": {"a": {}}}`, `{}`)
 	w.want("SELECT v.a.b.c, v.a.b, v.grid FROM t ORDER BY kafka_offset",
-		`1,{"c":1,"d":"x\u000a"},[] 2,{"c":2,"d":null},[[1],null] NULL,NULL,NULL NULL,NULL,NULL`)
+		`1,{"c":1,"d":"x\n"},[] 2,{"c":2,"d":null},[[1],null] NULL,NULL,NULL NULL,NULL,NULL`)
 	w.want("SELECT count(v), count(v.a), count(v.a.b), count(v.grid), sum(v.a.b.c) FROM t", "3,3,2,2,3")
 	w.want("SELECT kafka_offset FROM t WHERE v.a IS NOT NULL AND v.grid IS NULL", "2")
 	w.want("SELECT v.a.b.d, count(*) FROM t WHERE v.a.b.c > 1 GROUP BY 1", "NULL,1")

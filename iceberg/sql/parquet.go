@@ -199,7 +199,7 @@ func (f *dataFile) scan(ctx context.Context, group int, r *row, fn func() error)
 		var err error
 		switch {
 		case f.layouts[i] != nil:
-			cursors[i], err = f.layouts[i].open(chunks, f.bounds.cellBytes)
+			cursors[i], err = f.layouts[i].open(chunks, max(f.bounds.cellBytes, f.columns[i].uncutBytes))
 		case f.leaves[i] >= 0:
 			var c *cursor
 			c, err = chunks.open(f.leaves[i], f.columns[i].valueType)

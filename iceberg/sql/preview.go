@@ -19,7 +19,8 @@ const previewFilesMax = 8
 // are those of Run.
 func Preview(ctx context.Context, t *scan.Table, fields []ice.NestedField, limits Limits) (*Result, error) {
 	s, _ := newSource(t, nil, limits.inBroker()) // the current snapshot cannot be missing
-	p, room := &plan{schema: s.schema, where: always, limit: limits.Rows}, fieldsMax
+	p, room := newPlan(s.schema), fieldsMax
+	p.limit = limits.Rows
 	for _, f := range fields {
 		if n := countFields(f.Type); n <= room && len(p.columns) < columnsMax {
 			room -= n

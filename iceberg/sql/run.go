@@ -17,8 +17,11 @@ import (
 
 // Heading describes a column of a result.
 type Heading struct {
-	Name   string
-	Number bool
+	Name string
+	// Type is the type in DuckDB's dialect, such as BIGINT, DECIMAL(9,2), TIMESTAMPTZ or VARCHAR[].
+	Type string
+	// Number is set for all types of numbers, and Time for dates and timestamps.
+	Number, Time bool
 	// JSON is set if the texts of the column are JSON: booleans, structs, lists and maps.
 	JSON bool
 }
@@ -39,21 +42,22 @@ type Result struct {
 	BytesRead                                  int64
 }
 
-// Choose returns the table that the query names, with or without its namespace.
+// Choose returns the table that the query names, with or without its namespace. If the query
+// needs no table, it returns the first.
 func (q *Query) Choose(tables ...*scan.Table) (*scan.Table, error) {
 	var names []string
 	for _, t := range tables {
-		if name := q.From.String(); strings.EqualFold(name, t.Ident.Name) || strings.EqualFold(name, t.Ident.String()) {
+		if name := q.Table(); name == "" || strings.EqualFold(name, t.Ident.Name) || strings.EqualFold(name, t.Ident.String()) {
 			return t, nil
 		}
 		names = append(names, Quote(t.Ident.Name))
 	}
-	return nil, q.From.errorf("This page queries only %s. For another table, open its page.", strings.Join(names, " and "))
+	return nil, q.tableAt.errorf("This page queries only %s. For another table, open its page.", strings.Join(names, " and "))
 }
 
 // Quote returns a name in double quotes, if a query needs these.
 func Quote(name string) string {
-	if q, err := Parse("SELECT * FROM " + name); err == nil && slices.Equal(q.From.names(), []string{name}) {
+	if q, err := Parse("SELECT * FROM " + name); err == nil && slices.Equal(q.table, []string{name}) {
 		return name
 	}
 	return `"` + strings.ReplaceAll(name, `"`, `""`) + `"`
@@ -68,6 +72,7 @@ type execution struct {
 	shown  []value // a buffer for the outputs of a row
 	groups groups
 	top    top
+	seen   distinctSet
 	// emit gets each row of the result, or each candidate for it. It may return errEnough.
 	emit func(outputs []value) error
 }
@@ -76,23 +81,28 @@ func newExecution(s *source, p *plan) *execution {
 	e := &execution{plan: p, source: s, shown: make([]value, len(p.outputs))}
 	e.row.values = make([]value, len(p.columns))
 	kept := &budget{bytesMax: s.bounds.MemoryBytes}
-	e.groups = groups{plan: p, budget: kept, groupsMax: s.bounds.Groups, byKey: map[string]*group{}}
+	e.seen = distinctSet{keyBuffer{budget: kept}, map[string]struct{}{}}
+	e.groups = groups{plan: p, keyBuffer: keyBuffer{budget: kept}, groupsMax: s.bounds.Groups, byKey: map[string]*group{}, distinct: &e.seen}
 	// One row above the limit shows that there are more.
-	e.top = top{plan: p, budget: kept, size: s.bounds.Rows + 1, cellBytes: s.bounds.cellBytes}
-	if p.limit >= 0 {
-		e.top.size = min(e.top.size, p.limit)
-	}
+	e.top = top{plan: p, budget: kept, size: p.offset + min(s.bounds.Rows+1, p.limit), cellBytes: s.bounds.cellBytes}
 	e.emit = e.top.add
 	return e
 }
 
 // prepare binds the query to a snapshot of t.
-func (q *Query) prepare(t *scan.Table, snapshot *int64, b bounds) (*execution, error) {
-	s, err := newSource(t, snapshot, b)
-	if err != nil {
-		return nil, err
+func (q *Query) prepare(ctx context.Context, t *scan.Table, snapshot *int64, b bounds) (_ *execution, err error) {
+	names := newBinder(q, b)
+	defer context.AfterFunc(ctx, func() { names.row.cancelled.Store(true) })()
+	s := &source{schema: names.plan.schema, meter: &meter{}, bounds: b}
+	if q.table != nil {
+		if snapshot, err = names.snapshot(t.Metadata, snapshot); err != nil {
+			return nil, err
+		}
+		if s, err = newSource(t, snapshot, b); err != nil {
+			return nil, err
+		}
 	}
-	p, err := bind(q.statement, s.schema, b.columns)
+	p, err := names.statement(s.schema)
 	if err != nil {
 		return nil, err
 	}
@@ -109,9 +119,9 @@ func (q *Query) prepare(t *scan.Table, snapshot *int64, b bounds) (*execution, e
 // Run answers the query in a broker, from a snapshot of t, or from the current one for nil. If the
 // query is wrong, exceeds a limit, or needs rows that an engine wrote, the error is an *Error.
 func (q *Query) Run(ctx context.Context, t *scan.Table, snapshot *int64, limits Limits) (*Result, error) {
-	e, err := q.prepare(t, snapshot, limits.inBroker())
+	e, err := q.prepare(ctx, t, snapshot, limits.inBroker())
 	if err != nil {
-		return nil, err
+		return nil, cmp.Or(ctx.Err(), err)
 	}
 	return e.collect(ctx, func() error { return e.run(ctx, e.readOwnFile) })
 }
@@ -138,24 +148,37 @@ func (e *execution) guarded(ctx context.Context, fn func() error) error {
 	return cmp.Or(ctx.Err(), err) // a cancelled LIKE returns any answer, so no result counts
 }
 
-// run calls read for each data file, and then emits the groups.
-func (e *execution) run(ctx context.Context, read func(context.Context, ice.ManifestFile, ice.ManifestEntry) error) error {
-	if err := e.source.open(ctx); err != nil || e.top.size == 0 {
+// fileReader passes the rows of a data file to addRow.
+type fileReader func(context.Context, ice.ManifestFile, ice.ManifestEntry) error
+
+// run adds all rows, and then emits the groups.
+func (e *execution) run(ctx context.Context, read fileReader) (err error) {
+	if e.given == nil {
+		err = e.readFiles(ctx, read)
+	}
+	for i := 0; i < len(e.given) && e.limit > 0 && err == nil; i++ {
+		copy(e.row.values, e.given[i])
+		err = e.addRow()
+	}
+	if err != nil || !e.grouped || e.limit == 0 {
+		return err
+	}
+	return e.groups.emit(&e.row, e.project)
+}
+
+func (e *execution) readFiles(ctx context.Context, read fileReader) error {
+	if err := e.source.open(ctx); err != nil || e.limit == 0 {
 		return err
 	}
 	if e.source.hidden > 0 {
 		return errOutside
 	}
-	err := e.source.each(ctx, 0, func(m ice.ManifestFile, entry ice.ManifestEntry) (bool, error) {
+	return e.source.each(ctx, 0, func(m ice.ManifestFile, entry ice.ManifestEntry) (bool, error) {
 		if err := read(ctx, m, entry); err != nil {
 			return false, fmt.Errorf("read data file %s: %w", entry.DataFile().FilePath(), err)
 		}
 		return true, nil
 	})
-	if err != nil || !e.grouped {
-		return err
-	}
-	return e.groups.emit(e.emit)
 }
 
 // needs reports whether rows with these statistics can change the result.
@@ -185,8 +208,8 @@ func (e *execution) readOwnFile(ctx context.Context, m ice.ManifestFile, entry i
 	if err != nil {
 		return err
 	}
-	if len(e.columns) == 0 { // only count(*)
-		return e.groups.add(nil, countLive(df.Count(), gone))
+	if len(e.columns) == 0 {
+		return e.addEmptyRows(countLive(df.Count(), gone))
 	}
 	f, err := e.source.openFile(ctx, df.FilePath(), df.FileSizeBytes(), df.Count(), e.columns, stats)
 	if err != nil {
@@ -225,31 +248,83 @@ func (e *execution) readRowGroups(ctx context.Context, f *dataFile, gone *dv.Roa
 	return nil
 }
 
-// addRow passes the current row on.
-func (e *execution) addRow() error {
-	if err := e.compute(&e.row, *e.top.budget); err != nil {
-		return err
+// addEmptyRows adds the rows of a file if the query reads no column.
+func (e *execution) addEmptyRows(rows int64) (err error) {
+	if e.grouped && e.where == always && e.groupBy == nil && !slices.ContainsFunc(e.aggregates, func(a *expr) bool { return a.args != nil }) {
+		return e.groups.add(&e.row, rows) // only count(*)
 	}
+	for ; rows > 0 && err == nil && !e.row.cancelled.Load(); rows-- {
+		err = e.addRow()
+	}
+	return err
+}
+
+// addRow passes the current row on, or with unnest one row for each item.
+func (e *execution) addRow() error {
+	for _, i := range e.uncut {
+		if c := &e.columns[i]; len(e.row.values[i].bytes) > c.uncutBytes {
+			return refuse("A value of %s has more than %d KiB as JSON, which is too large for the console. Use 'tidewater sql'.", c.name, c.uncutBytes>>10)
+		}
+	}
+	if e.row.texts = *e.top.budget; e.unnest != nil {
+		return e.addItems()
+	}
+	return e.filter()
+}
+
+func (e *execution) addItems() error {
+	r := &e.row
+	list := e.unnest.eval(r).bytes
+	for item := range r.items(list) {
+		r.texts = budget{e.top.budget.bytes + len(list), e.top.budget.bytesMax}
+		r.values[e.unnestSlot] = e.unnest.item.fromJSON(r, item)
+		if err := e.filter(); err != nil {
+			return err
+		}
+	}
+	return r.err
+}
+
+// filter passes the current row on if it meets WHERE.
+func (e *execution) filter() error {
 	switch {
 	case !e.where.holds(&e.row):
-		return nil
-	case e.grouped:
-		return e.groups.add(e.row.values, 1)
+	case !e.grouped:
+		return e.project()
+	default:
+		if err := e.groups.add(&e.row, 1); err != nil {
+			return err
+		}
 	}
+	return e.row.err
+}
+
+// project emits the outputs of the current row or group.
+func (e *execution) project() error {
 	for i, o := range e.outputs {
-		e.shown[i] = e.row.values[o.column]
+		if o.slot >= 0 {
+			e.shown[i] = e.row.values[o.slot] // saves a call and a copy
+		} else {
+			e.shown[i] = o.compute(&e.row)
+		}
+	}
+	if e.row.err != nil {
+		return e.row.err
+	}
+	if e.distinct {
+		if isNew, err := e.seen.add(-1, e.shown); err != nil || !isNew {
+			return err
+		}
 	}
 	return e.emit(e.shown)
 }
 
-func (p *plan) headings() (headings []Heading) {
+// headings describes the result. It cuts the name of a type after about bytesMax.
+func (p *plan) headings(bytesMax int) (headings []Heading) {
 	for i, name := range p.names {
-		o := p.outputs[i]
-		t, nested := p.typeOfOutput(o), false
-		if o.function == "" {
-			_, nested = p.columns[o.column].whole.(ice.NestedType)
-		}
-		headings = append(headings, Heading{Name: name, Number: t.isFloat() || t.isExactNumber(), JSON: nested || t.kind == columns.Bool})
+		t := p.outputs[i].valueType
+		headings = append(headings, Heading{Name: name, Type: t.spell(bytesMax), Number: t.isNumber(), Time: t.hasDate(),
+			JSON: t.isNested() || t.kind == columns.Bool || t.kind == kindJSON})
 	}
 	return headings
 }
@@ -258,14 +333,14 @@ func (p *plan) headings() (headings []Heading) {
 func (e *execution) cells(outputs []value) []*string {
 	cells := make([]*string, len(e.names))
 	for i := range cells {
-		cells[i] = e.typeOfOutput(e.outputs[i]).format(&outputs[i], e.source.bounds.cellBytes)
+		cells[i] = e.outputs[i].format(&outputs[i], e.source.bounds.cellBytes)
 	}
 	return cells
 }
 
 func (e *execution) finish() {
 	r := &e.result
-	r.Columns, r.Files, r.BytesRead = e.headings(), e.source.files, e.source.meter.bytes.Load()
+	r.Columns, r.Files, r.BytesRead = e.headings(cellBytesMax), e.source.files, e.source.meter.bytes.Load()
 	if e.source.snapshot != nil {
 		r.Snapshot = new(e.source.snapshot.SnapshotID)
 	}

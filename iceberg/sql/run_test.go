@@ -40,7 +40,7 @@ func TestAnswersFollowSQL(t *testing.T) {
 	w.want("SELECT s FROM t WHERE n = 7 GROUP BY s", "")
 	w.want("SELECT s AS n FROM t ORDER BY n DESC LIMIT 2", "é_ it's")
 	w.want("SELECT count(*) FROM t LIMIT 0", "")
-	w.want("SELECT * FROM t WHERE n = 1 -- the first", `0,0,1970-01-01 00:00:01+00,NULL,[],1,0.5,ab,true,{"city":"Oslo"}`)
+	w.want("SELECT * FROM t WHERE n = 1 -- the first", `1,0.5,ab,true,{"city":"Oslo"},0,0,1970-01-01 00:00:01+00,NULL,[]`)
 }
 
 // coalesce works wherever a column does, also on files that lack values for its first argument.
@@ -60,43 +60,39 @@ func TestCoalesceTakesTheFirstValue(t *testing.T) {
 // The part at fault is in «».
 var faultyQueries = map[string]string{
 	"«DELETE» FROM t":                              "begins with SELECT",
-	"SELECT «DISTINCT» s FROM t":                   "GROUP BY",
-	"SELECT n «+» 1 FROM t":                        "does not support",
-	"SELECT n FROM t «JOIN» u":                     "does not support",
-	"SELECT n FROM t WHERE n = «NULL»":             "IS NULL",
-	`SELECT n FROM t WHERE s = «"a"»`:              "single quotes",
+	"SELECT n FROM t «JOIN» u":                     "need DuckDB",
+	`SELECT n FROM t WHERE s = «"a"»`:              "no column a",
 	"SELECT n FROM t WHERE s = «'»a":               "Close this quote",
 	"SELECT n FROM t WHERE (n = 1«»":               "ends too early",
-	"SELECT n FROM t WHERE n IN (1, «NULL»)":       "IS NULL",
-	"SELECT n FROM t ORDER BY n «NULLS» FIRST":     "does not support",
 	"SELECT n, «order» FROM t":                     `write "order"`,
+	"SELECT sum(n) «OVER» () FROM t":               "need DuckDB",
+	"FROM t WHERE n IN («SELECT» 1)":               "need DuckDB",
+	"FROM t, «u»":                                  "need DuckDB",
+	"SELECT s = «s->>'a'» FROM t":                  "brackets",
+	"SELECT «2147483647 + 1»":                      "does not fit",
+	"SELECT «interval '1.5' hour»":                 "does not take",
+	"SELECT DISTINCT s FROM t ORDER BY «n»":        "only selected",
 	"SELECT n FROM «other»":                        "only t",
 	"SELECT n, -- a note\n «at.town» FROM t":       "Choose from at.city",
 	"SELECT «min(at)» FROM t":                      "is a struct",
-	"SELECT at FROM t GROUP BY «1»":                "Choose from its fields: at.city",
 	"SELECT n FROM t WHERE «at» = 1":               "is a struct",
 	"SELECT n FROM my«-»topic":                     "double quotes",
 	"SELECT «kafka_headers.key» FROM t":            "only a struct",
 	"SELECT n FROM t ORDER BY «kafka_headers»":     "type list",
-	"SELECT «median»(n) FROM t":                    "no function",
+	"SELECT «entropy(n)» FROM t":                   "no function",
 	"SELECT coalesce(n, «s») FROM t":               "one type",
-	"SELECT coalesce(n, «0.5») FROM t":             "does not fit",
-	"SELECT coalesce(s, «0») FROM t":               "single quotes",
-	"SELECT «coalesce(1, 2)» FROM t":               "a column",
-	"SELECT coalesce(«at», s) FROM t":              "is a struct",
-	"SELECT coalesce(«sum(n)», 0) FROM t":          "aggregate",
-	"SELECT n FROM t WHERE «sum(n)» > 1":           "aggregate",
-	"SELECT n FROM t WHERE «1» = 1":                "Name a column",
-	"SELECT «sum(n, x)» FROM t":                    "one column",
-	"SELECT «sum(s)» FROM t":                       "takes numbers",
+	"SELECT coalesce(s, «0») FROM t":               "one type",
+	"SELECT coalesce(at, «s») FROM t":              "one type",
+	"SELECT n FROM t WHERE «sum(n) > 1»":           "use HAVING",
+	"SELECT «sum(n, x)» FROM t":                    "does not take",
+	"SELECT «sum(s)» FROM t":                       "does not take (VARCHAR)",
 	"SELECT «s», count(*) FROM t":                  "Add it to GROUP BY",
 	"SELECT s FROM t GROUP BY s ORDER BY «n»":      "Add it to GROUP BY",
 	"SELECT count(*) FROM t GROUP BY «1»":          "aggregate",
 	"SELECT n FROM t ORDER BY «2»":                 "from 1 to 1",
 	"SELECT n AS a, s AS a FROM t ORDER BY «a»":    "Several",
-	"SELECT n FROM t WHERE n = «'1'»":              "a number without quotes",
 	"SELECT n FROM t WHERE n < «1e999»":            "38 digits",
-	"SELECT n FROM t WHERE «n» LIKE '1'":           "LIKE takes text",
+	"SELECT n FROM t WHERE «n LIKE '1'»":           "does not take (BIGINT, VARCHAR)",
 	"SELECT n FROM t WHERE kafka_timestamp > «17»": "such as '2026",
 	"SELECT n FROM t LIMIT «-1»":                   "whole number",
 }
@@ -128,6 +124,9 @@ func FuzzParse(f *testing.F) {
 	f.Add("SELECT n FROM t WHERE " + strings.Repeat("(", 4000))
 	f.Add("\x00\xff")
 	f.Add("")
+	for _, question := range (&world{t: f}).lines("questions.sql") {
+		f.Add(question)
+	}
 	value, err := columns.Compile(`{"type": "object", "properties": {` + fields + `}}`)
 	if err != nil {
 		f.Fatal(err)
@@ -137,7 +136,7 @@ func FuzzParse(f *testing.F) {
 		q, err := Parse(sql)
 		if err == nil {
 			q.AtSnapshot(1)
-			_, err = bind(q.statement, sc, columnsMax)
+			_, err = newBinder(q, roomy.inBroker()).statement(sc)
 		}
 		if e := (*Error)(nil); err != nil && (!errors.As(err, &e) || e.From < -1 || e.From > e.To || e.To > len(sql)) {
 			t.Fatalf("got %#v", err)
@@ -170,6 +169,7 @@ func TestQueryReadsOnlyWhatItNeeds(t *testing.T) {
 	}
 	for sql, rows := range map[string]string{
 		"SELECT n FROM t WHERE n = 400": "400", "SELECT n FROM t WHERE x > 899": "899", "SELECT n FROM t WHERE s BETWEEN '0400' AND '0401'": "400",
+		"SELECT n + 1 FROM t u WHERE 2 * 200.0 = u.n AND len(s) > 1": "401", "SELECT n FROM t WHERE n IN (4e2, 400.5)": "400",
 		"SELECT n FROM t ORDER BY n DESC LIMIT 2": "899 898", "SELECT count(*) FROM t WHERE NOT n >= 3 OR x IS NULL": "3", "SELECT ok FROM t LIMIT 1": "NULL",
 	} {
 		if r := w.want(sql, rows); r.Files != 3 || r.FilesRead != 1 || r.RowGroupsRead != 1 {
@@ -178,6 +178,9 @@ func TestQueryReadsOnlyWhatItNeeds(t *testing.T) {
 	}
 	if r := w.want("SELECT count(*) FROM t", "900"); r.FilesRead != 0 {
 		t.Errorf("count(*) reads %d files", r.FilesRead)
+	}
+	if r := w.want("SELECT count(1) FROM t WHERE kafka_timestamp > now() - interval 1 hour", "0"); r.FilesRead != 0 {
+		t.Errorf("the last hour reads %d old files", r.FilesRead)
 	}
 	w.want("SELECT n FROM t ORDER BY x LIMIT 3", "0 1 2")
 }
@@ -226,10 +229,10 @@ func TestCancelledLikeEndsWithinOneValue(t *testing.T) {
 
 func TestSumThatOverflowsIsRefused(t *testing.T) {
 	for _, n := range []decimal128.Num{exactMax, exactMax.Negate()} {
-		gs := groups{plan: &plan{columns: []column{{name: "d"}}, outputs: []output{{"sum", 0}}},
-			budget: &budget{bytesMax: 1000}, groupsMax: 1, byKey: map[string]*group{}}
-		if row := []value{{exact: n, set: true}}; gs.add(row, 1) != nil || gs.add(row, 1) == nil {
-			t.Errorf("twice %v is %v", n, gs.order[0].values[0].exact)
+		var r row
+		s := state{value: value{exact: n}}
+		if addToSum(&r, &s, []value{{exact: n, set: true}}); r.err == nil {
+			t.Errorf("twice %v is %v", n, s.value.exact)
 		}
 	}
 }
@@ -310,14 +313,14 @@ func TestExtractReachesTheOverflow(t *testing.T) {
 	w := newWorld(t)
 	w.commit(`{"n": 1}`, `{"n": "\u006fne"}`, `{"n": [null, {"a b": 2}]}`)
 	for path, want := range map[string]string{
-		"$.n": `NULL one [null, {"a b": 2}]`, `$.n[1]."a b"`: "NULL NULL 2", "$.n[0]": "NULL NULL NULL", "$[0]": "NULL NULL NULL",
+		"$.n": `NULL one [null,{"a b":2}]`, `$.n[1]."a b"`: "NULL NULL 2", "$.n[0]": "NULL NULL NULL", "$[0]": "NULL NULL NULL",
 	} {
 		w.want("SELECT json_extract_string(kafka_overflow, '"+path+"') FROM t ORDER BY kafka_offset", want)
 	}
 	w.want("SELECT kafka_offset FROM t WHERE json_extract_string(kafka_overflow, '$.n') = 'one'", "1")
 	for item, want := range map[string]string{
-		"at.zip": "(kafka_overflow, '$.at.zip')", "json_extract_string(s, '$.a')": "only the column",
-		"json_extract_string(kafka_overflow, '$.*')": "Write a path", "json_extract_string(*)": "a column and a path",
+		"at.zip": "(kafka_overflow, '$.at.zip')", "json_extract_string('text', '$.a')": "not JSON",
+		"json_extract_string(kafka_overflow, '$.*')": "Write a path", "json_extract_string(*)": "Name a column",
 	} {
 		if _, err := w.run("SELECT "+item+" FROM t", nil, roomy); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s gives %v, want %q", item, err, want)

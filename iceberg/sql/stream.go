@@ -20,13 +20,13 @@ type Stream struct {
 	e       *execution
 }
 
-// Stream binds the query to the current snapshot of t. It reads no file. Its error is an *Error.
+// Stream binds the query to t. It reads no file. Its error is an *Error.
 func (q *Query) Stream(t *scan.Table) (*Stream, error) {
-	e, err := q.prepare(t, nil, unbounded)
+	e, err := q.prepare(context.Background(), t, nil, unbounded)
 	if err != nil {
 		return nil, err
 	}
-	return &Stream{Columns: e.headings(), e: e}, nil
+	return &Stream{Columns: e.headings(endless), e: e}, nil
 }
 
 // Each runs the query, and calls fn with each row of the result: the values as text, with nil for
@@ -38,13 +38,19 @@ func (s *Stream) Each(ctx context.Context, fn func(cells []*string) error) error
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		if errCaller, rows = fn(e.cells(outputs)), rows+1; errCaller != nil || rows == e.top.size {
+		if errCaller, rows = fn(e.cells(outputs)), rows+1; errCaller != nil || rows == e.limit {
 			return errEnough
 		}
 		return nil
 	}
 	if len(e.orderBy) == 0 {
-		e.emit = send
+		skipped := 0
+		e.emit = func(outputs []value) error {
+			if skipped++; skipped <= e.offset {
+				return nil
+			}
+			return send(outputs)
+		}
 	}
 	err := e.guarded(ctx, func() error {
 		err := e.run(ctx, e.readAnyFile)
@@ -86,8 +92,8 @@ func (e *execution) readAnyFile(ctx context.Context, m ice.ManifestFile, entry i
 	switch gone, err := e.source.deletes.Positions(ctx, p); {
 	case err != nil:
 		return err
-	case f == nil: // only count(*)
-		return e.groups.add(nil, countLive(df.Count(), gone))
+	case f == nil:
+		return e.addEmptyRows(countLive(df.Count(), gone))
 	default:
 		return e.readRowGroups(ctx, f, gone)
 	}
@@ -149,7 +155,7 @@ func (c *column) valueAt(chain []arrow.Array, n int, text *jsonText) value {
 	}
 }
 
-// arrowValue returns a value that is not NULL. The array has a type for which typeOf succeeds.
+// arrowValue returns a value that is not NULL. The array has a primitive type of a committer.
 func arrowValue(a arrow.Array, n int) value {
 	switch a := a.(type) {
 	case *array.Boolean:
@@ -220,7 +226,7 @@ func (j *jsonText) addArrow(t ice.Type, a arrow.Array, n int) {
 		}
 		j.add("}")
 	default:
-		if primitive, ok := typeOf(t); ok {
+		if primitive := typeOf(t); primitive.whole == nil {
 			j.value(primitive, new(arrowValue(a, n)))
 		} else {
 			j.quote(a.ValueStr(n))

@@ -52,8 +52,9 @@ func TestHeadingsSayWhichTextsAreJSON(t *testing.T) {
 	w := newWorld(t)
 	w.commit(`{}`)
 	for sql, want := range map[string]string{
-		"SELECT n, s, ok, at AS place FROM t": "[{n true false} {s false false} {ok false true} {place false true}]",
-		"SELECT count(at), max(ok) FROM t":    "[{count(at) true false} {max(ok) false true}]",
+		"SELECT n, s, ok, at AS place FROM t": "[{n BIGINT true false false} {s VARCHAR false false false} {ok BOOLEAN false false true} " +
+			"{place STRUCT(city VARCHAR) false false true}]",
+		"SELECT count(at), max(ok), today() d FROM t": "[{count(at) BIGINT true false false} {max(ok) BOOLEAN false false true} {d DATE false true false}]",
 	} {
 		if r, err := w.run(sql, nil, roomy); err != nil || fmt.Sprint(r.Columns) != want {
 			t.Errorf("%s: got %+v, %v", sql, r, err)

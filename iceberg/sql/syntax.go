@@ -1,139 +1,64 @@
 package sql
 
 import (
-	"errors"
 	"fmt"
 	"strings"
-	"sync"
 	"unicode/utf8"
-
-	"github.com/alecthomas/participle/v2"
-	"github.com/alecthomas/participle/v2/lexer"
 )
 
-// TextBytesMax limits the text of a query in a broker, and with it the depth of its conditions.
+// TextBytesMax limits the text of a query in a broker.
 const TextBytesMax = 4096
 
-// Error says why a query has no answer, in whole sentences. The query or the table is the cause, so
-// a retry does not help.
-type Error struct {
-	Text string
-	// From and To are the bytes of the query that are at fault, To exclusive. They are equal if
-	// something is missing there, and -1 if no part is at fault.
-	From, To int
-}
+// Kind says what a statement does. Run and Stream answer all kinds.
+type Kind int
 
-func (e *Error) Error() string { return e.Text }
-
-func refuse(format string, args ...any) error { return &Error{fmt.Sprintf(format, args...), -1, -1} }
-
-// span has the tokens of a node. The parser fills it in.
-type span struct{ Tokens []lexer.Token }
-
-// bounds returns the node's bytes, without the spaces and comments before it.
-func (s span) bounds() (from, to int) {
-	first, last := s.Tokens[0], s.Tokens[len(s.Tokens)-1]
-	for i := 1; first.Type == sqlLexer().Symbols()["Space"]; i++ {
-		first = s.Tokens[i]
-	}
-	return first.Pos.Offset, last.Pos.Offset + len(last.Value)
-}
-
-func (s span) errorf(format string, args ...any) error {
-	from, to := s.bounds()
-	return &Error{fmt.Sprintf(format, args...), from, to}
-}
-
-// The grammar. One token always decides between alternatives, so the parser never goes back.
-type (
-	statement struct {
-		Items   []*item      `parser:"'SELECT' @@ (',' @@)*"`
-		From    *path        `parser:"'FROM' @@"`
-		Where   *disjunction `parser:"('WHERE' @@)?"`
-		GroupBy []*term      `parser:"('GROUP' 'BY' @@ (',' @@)*)?"`
-		OrderBy []*ordering  `parser:"('ORDER' 'BY' @@ (',' @@)*)?"`
-		Limit   *literal     `parser:"('LIMIT' @@)? ';'?"`
-	}
-	item struct {
-		span
-		All   bool   `parser:"@'*' |"`
-		Term  *term  `parser:"@@"`
-		Alias string `parser:"('AS' @(Name | Quoted))?"`
-	}
-	// term is a position in the list of items, a column, or a function.
-	term struct {
-		span
-		Position  string      `parser:"@Number |"`
-		Name      *path       `parser:"@@"`
-		Star      bool        `parser:"('(' (@'*' |"`
-		Arguments []*argument `parser:"@@ (',' @@)*) ')')?"`
-	}
-	argument struct {
-		Literal *literal `parser:"@@ |"`
-		Term    *term    `parser:"@@"`
-	}
-	path struct {
-		span
-		Parts []string `parser:"@(Name | Quoted) ('.' @(Name | Quoted | Keyword))*"`
-	}
-	ordering struct {
-		Term       *term `parser:"@@"`
-		Descending bool  `parser:"('ASC' | @'DESC')?"`
-	}
-	disjunction struct {
-		Any []*conjunction `parser:"@@ ('OR' @@)*"`
-	}
-	conjunction struct {
-		All []*factor `parser:"@@ ('AND' @@)*"`
-	}
-	factor struct {
-		Not       *factor      `parser:"'NOT' @@ |"`
-		Inner     *disjunction `parser:"'(' @@ ')' |"`
-		Predicate *predicate   `parser:"@@"`
-	}
-	predicate struct {
-		Column   *term      `parser:"@@"`
-		Operator string     `parser:"(@Operator"`
-		Operand  *literal   `parser:"@@ |"`
-		Is       bool       `parser:"@'IS'"`
-		IsNot    bool       `parser:"@'NOT'? 'NULL' |"`
-		Not      bool       `parser:"@'NOT'?"`
-		In       []*literal `parser:"('IN' '(' @@ (',' @@)* ')' |"`
-		Like     *literal   `parser:"'LIKE' @@ |"`
-		Between  []*literal `parser:"'BETWEEN' @@ 'AND' @@))"`
-	}
-	literal struct {
-		span
-		Number string `parser:"@('-'? Number) |"`
-		Text   string `parser:"@Text |"`
-		Truth  string `parser:"@('TRUE' | 'FALSE')"`
-	}
+// The kinds of statements.
+const (
+	// Select returns rows.
+	Select Kind = iota
+	// ShowTables returns Query.Tables.
+	ShowTables
+	// Describe returns the names and types of the columns of a table or a query.
+	Describe
 )
 
-var sqlLexer = sync.OnceValue(func() *lexer.StatefulDefinition {
-	return lexer.MustSimple([]lexer.SimpleRule{
-		{Name: "Space", Pattern: `\s+|--[^\n]*`},
-		{Name: "Keyword", Pattern: `(?i)(SELECT|FROM|WHERE|GROUP|ORDER|BY|LIMIT|AS|ASC|DESC|AND|OR|NOT|IS|NULL|IN|LIKE|BETWEEN|TRUE|FALSE|` +
-			`DISTINCT|ALL|CASE|HAVING|JOIN|UNION|WITH)\b`},
-		{Name: "Name", Pattern: `[\pL_][\pL\pN_]*`},
-		{Name: "Quoted", Pattern: `"([^"]|"")+"`},
-		{Name: "Text", Pattern: `'([^']|'')*'`},
-		{Name: "Number", Pattern: `(\d+(\.\d*)?|\.\d+)([eE][-+]?\d{1,3})?`},
-		{Name: "Operator", Pattern: `<=|>=|<>|!=|==|[<>=]`},
-		{Name: "Other", Pattern: `(?s).`},
-	})
-})
-
-// sqlParser is built for the first query, so that it costs a broker's start nothing.
-var sqlParser = sync.OnceValue(func() *participle.Parser[statement] {
-	return participle.MustBuild[statement](participle.Lexer(sqlLexer()), participle.Elide("Space"),
-		participle.CaseInsensitive("Keyword"), participle.UseLookahead(0))
-})
-
-// Query is a parsed query.
+// Query is a parsed statement.
 type Query struct {
-	text string
-	*statement
+	// Tables is the answer to SHOW TABLES. Parse sets it to its argument.
+	Tables []string
+
+	text     string
+	kind     Kind
+	distinct bool
+	items    []item
+
+	table    []string // the parts of its name; nil without FROM
+	tableAt  span
+	alias    string
+	aliasEnd int // the byte at which AT belongs
+	// version and asOf are the two forms of AT.
+	version, asOf *node
+	// unnest is the call in FROM t, unnest(list) AS unnestTable(unnestColumn).
+	unnest                    *node
+	unnestTable, unnestColumn string
+
+	where, having, limit, offset *node
+	groupBy                      []*node
+	groupByAll                   bool
+	orderBy                      []ordering
+}
+
+// item is an entry of the list after SELECT.
+type item struct {
+	*node
+	alias   string
+	exclude []*node // of a star
+}
+
+// ordering is an entry of ORDER BY. Its node is nil for ALL.
+type ordering struct {
+	*node
+	descending, nullsFirst bool
 }
 
 // Parse checks the syntax of a query. Its error is an *Error, which suggests the names in tables if
@@ -146,83 +71,146 @@ func Parse(text string, tables ...string) (*Query, error) {
 }
 
 // ParseAnyLength is Parse without TextBytesMax. A broker must not call it.
-func ParseAnyLength(text string, tables ...string) (*Query, error) {
+func ParseAnyLength(text string, tables ...string) (_ *Query, err error) {
 	if !utf8.ValidString(text) {
 		return nil, refuse("A query must be UTF-8.")
 	}
-	s, err := sqlParser().ParseString("", text)
-	if err == nil {
-		return &Query{text, s}, nil
+	defer catch(&err)
+	p, q := &parser{tokens: tokenize(text), tables: tables}, &Query{text: text, Tables: tables, items: []item{{node: &node{op: opStar}}}}
+	switch {
+	case p.accept("show", "tables"):
+		q.kind = ShowTables
+	case p.accept("describe", "table") || p.accept("describe") || p.accept("desc"):
+		if q.kind = Describe; p.peek(0).isName() {
+			p.table(q)
+			break
+		}
+		fallthrough
+	default:
+		p.selection(q)
+		p.clauses(q)
 	}
-	at := len(text)
-	if placed := participle.Error(nil); errors.As(err, &placed) {
-		at = placed.Position().Offset
+	if p.accept(";"); p.peek(0).kind != endToken {
+		p.unexpected()
 	}
-	return nil, syntaxError(text, at, tables)
+	return q, nil
 }
 
-// syntaxError describes the first token from byte at on.
-func syntaxError(text string, at int, tables []string) error {
-	tokens, _ := sqlParser().Lex("", strings.NewReader(text)) // every character is a token
-	symbols, before := sqlLexer().Symbols(), lexer.Token{}
-	for _, t := range tokens {
-		if t.EOF() || t.Type == symbols["Space"] {
-			continue
-		}
-		if t.Pos.Offset < at {
-			before = t
-			continue
-		}
-		hint := "It is misplaced, or this subset of SQL does not support it."
-		switch word := strings.ToUpper(t.Value); {
-		case word == "'" || word == `"`:
-			hint = "Close this quote."
-		case strings.EqualFold(before.Value, "FROM") && len(tables) > 0:
-			var choices []string
-			for _, name := range tables {
-				choices = append(choices, "FROM "+Quote(name))
-			}
-			hint = "Name the table: write " + strings.Join(choices, " or ") + "."
-		case word == "-" && before.Type == symbols["Name"] && before.Pos.Offset+len(before.Value) == t.Pos.Offset:
-			hint += ` Write a name with - in double quotes, such as "my-topic".`
-		case word == "NULL":
-			hint = "Write IS NULL or IS NOT NULL: a comparison with NULL is never true."
-		case word == "DISTINCT":
-			hint = "Use GROUP BY to get distinct values."
-		case before.Value == "":
-			hint = "A query begins with SELECT."
-		case before.Type == symbols["Operator"]:
-			hint = "Compare a column with a number, TRUE, FALSE, or a text in single quotes."
-		case t.Type == symbols["Keyword"]:
-			hint += fmt.Sprintf(` For a column of this name, write "%s".`, t.Value)
-		}
-		return &Error{fmt.Sprintf("The query cannot continue with %s here. %s", t.Value, hint), t.Pos.Offset, t.Pos.Offset + len(t.Value)}
-	}
-	return &Error{"The query ends too early. The shortest one is SELECT * FROM, and the name of the table.", len(text), len(text)}
-}
+// Kind returns the kind of the statement.
+func (q *Query) Kind() Kind { return q.kind }
 
-// Table returns the name after FROM, without quotes.
-func (q *Query) Table() string { return q.From.String() }
+// Table returns the name after FROM or DESCRIBE, without quotes. It is empty if the statement needs
+// no table. Run and Stream then ignore theirs, which may be nil.
+func (q *Query) Table() string { return strings.Join(q.table, ".") }
 
-// AtSnapshot returns the text with DuckDB's clause that chooses a snapshot.
+// AtSnapshot returns the text with the clause that chooses a snapshot, unless it has or needs none.
 func (q *Query) AtSnapshot(id int64) string {
-	_, end := q.From.bounds()
-	return fmt.Sprintf("%s AT (VERSION => %d)%s", q.text[:end], id, q.text[end:])
-}
-
-// unquote returns a name or a text without its quotes.
-func unquote(s string) string {
-	if s == "" || s[0] != '"' && s[0] != '\'' {
-		return s
+	if q.kind != Select || q.table == nil || q.version != nil || q.asOf != nil {
+		return q.text
 	}
-	return strings.ReplaceAll(s[1:len(s)-1], s[:1]+s[:1], s[:1])
+	return fmt.Sprintf("%s AT (VERSION => %d)%s", q.text[:q.aliasEnd], id, q.text[q.aliasEnd:])
 }
 
-func (p *path) names() (names []string) {
-	for _, part := range p.Parts {
-		names = append(names, unquote(part))
+// commaList reads one or more entries. A comma may follow the last one.
+func commaList[T any](p *parser, read func() T) []T {
+	list := []T{read()}
+	for p.accept(",") && p.peek(0).kind != endToken && !among(p.peek(0).lower, "from having limit ) ] ;") && p.peek(1).lower != "by" {
+		list = append(list, read())
 	}
-	return names
+	return list
 }
 
-func (p *path) String() string { return strings.Join(p.names(), ".") }
+// selection reads SELECT and FROM, in either order.
+func (p *parser) selection(q *Query) {
+	if p.accept("from") {
+		if p.table(q); p.peek(0).lower != "select" {
+			return
+		}
+	}
+	p.expect("select")
+	if q.distinct = p.accept("distinct"); q.distinct && p.peek(0).lower == "on" {
+		p.peek(0).reject("DISTINCT ON needs DuckDB. Use GROUP BY with arg_max.")
+	}
+	if q.items = commaList(p, p.item); q.table == nil && p.accept("from") {
+		p.table(q)
+	}
+}
+
+func (p *parser) item() (it item) {
+	switch it.node = p.expression(); {
+	case it.op != opStar:
+		it.alias = p.alias()
+	case p.accept("exclude", "("):
+		it.exclude = p.listUntil(")")
+	}
+	return it
+}
+
+// alias reads a name with or without AS, if there is one.
+func (p *parser) alias() string {
+	if t := p.peek(0); p.accept("as") || t.isName() && !among(t.lower, clauseWords) && !among(t.lower, joinWords) {
+		return p.name()
+	}
+	return ""
+}
+
+func (p *parser) table(q *Query) {
+	from := p.peek(0).from
+	for q.table == nil || p.accept(".") {
+		q.table = append(q.table, p.name())
+	}
+	q.tableAt = p.since(from)
+	q.alias = p.alias()
+	q.aliasEnd = p.peek(-1).to
+	if p.accept("at", "(", "version", "=>") {
+		q.version = p.expressionUntil(")")
+	} else if p.accept("at", "(", "timestamp", "=>") {
+		q.asOf = p.expressionUntil(")")
+	}
+	if !p.accept(",") && !p.accept("cross", "join") {
+		return
+	}
+	if p.accept("lateral"); p.peek(0).lower != "unnest" || p.peek(1).text != "(" {
+		p.peek(0).reject(needsDuckDB)
+	}
+	q.unnest, q.unnestColumn = p.primary(), "unnest"
+	if q.unnestTable = p.alias(); p.accept("(") {
+		q.unnestColumn = p.name()
+		p.expect(")")
+	}
+}
+
+func (p *parser) clauses(q *Query) {
+	if p.accept("where") {
+		q.where = p.expression()
+	}
+	if q.groupByAll = p.accept("group", "by", "all"); !q.groupByAll && p.accept("group", "by") {
+		q.groupBy = commaList(p, p.expression)
+	}
+	if p.accept("having") {
+		q.having = p.expression()
+	}
+	if p.accept("order", "by", "all") {
+		q.orderBy = []ordering{p.direction(nil)}
+	} else {
+		q.orderBy = p.orderBy()
+	}
+	for range 2 {
+		if q.limit == nil && p.accept("limit") {
+			q.limit = p.expression()
+		} else if q.offset == nil && p.accept("offset") {
+			q.offset = p.expression()
+		}
+	}
+}
+
+func (p *parser) orderBy() []ordering {
+	if !p.accept("order", "by") {
+		return nil
+	}
+	return commaList(p, func() ordering { return p.direction(p.expression()) })
+}
+
+func (p *parser) direction(n *node) ordering {
+	return ordering{n, !p.accept("asc") && p.accept("desc"), !p.accept("nulls", "last") && p.accept("nulls", "first")}
+}

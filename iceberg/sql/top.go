@@ -10,7 +10,7 @@ import (
 type top struct {
 	*plan
 	budget *budget
-	size   int
+	size   int // includes the rows of OFFSET
 	// cellBytes is how much of a text the result shows.
 	cellBytes int
 	rows      [][]value
@@ -59,21 +59,21 @@ func (t *top) trim() {
 	t.last = t.rows[t.size-1]
 }
 
-// sorted returns the result.
+// sorted returns the result, without the rows of OFFSET.
 func (t *top) sorted() [][]value {
 	slices.SortStableFunc(t.rows, t.compare)
-	return t.rows[:min(len(t.rows), t.size)]
+	return t.rows[min(len(t.rows), t.offset):min(len(t.rows), t.size)]
 }
 
-// compare orders two rows. NULL comes last in both directions.
-func (t *top) compare(a, b []value) int {
-	for _, k := range t.orderBy {
+func (t *top) compare(a, b []value) int { return compareRows(t.orderBy, a, b) }
+
+// compareRows orders two rows. The place of NULL does not depend on the direction.
+func compareRows(keys []sortKey, a, b []value) int {
+	for _, k := range keys {
 		x, y := &a[k.output], &b[k.output]
 		switch {
-		case x.set && !y.set:
-			return -1
-		case !x.set && y.set:
-			return 1
+		case x.set != y.set:
+			return signOf(x.set == k.nullsFirst)
 		case k.descending:
 			x, y = y, x
 		}
@@ -91,7 +91,11 @@ func (t *top) possible(stats []statistics) bool {
 		return true
 	}
 	k := t.orderBy[0]
-	before := comparison{t.outputs[k.output].column, less | equal, operand{value: t.last[k.output]}}
+	slot := t.outputs[k.output].slot
+	if slot < 0 || k.nullsFirst && !stats[slot].noNulls {
+		return true
+	}
+	before := comparison{slot, less | equal, operand{value: t.last[k.output]}}
 	if k.descending {
 		before.accepts = greater | equal
 	}

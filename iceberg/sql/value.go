@@ -14,7 +14,6 @@ import (
 	"unicode/utf8"
 
 	"github.com/apache/arrow-go/v18/arrow/decimal128"
-	ice "github.com/apache/iceberg-go"
 	"github.com/google/uuid"
 
 	"tidewater/iceberg/columns"
@@ -35,12 +34,25 @@ type value struct {
 	float float64
 	bytes []byte
 	set   bool // false for NULL
+	// months and days are those parts of an interval. exact has its whole length.
+	months int16
+	days   int32
 }
 
 func exactValue(n int64) value   { return value{exact: decimal128.FromI64(n), set: true} }
 func floatValue(f float64) value { return value{float: f, set: true} }
 func bytesValue(b []byte) value  { return value{bytes: b, set: true} }
 func (v value) clone() value     { v.bytes = bytes.Clone(v.bytes); return v }
+
+func textValue(s string) value { return bytesValue([]byte(s)) }
+
+// int returns an exact value for which isInt is true. It is 0 for NULL.
+func (v value) int() int64  { return int64(v.exact.LowBits()) }
+func (v value) isInt() bool { return v.exact.HighBits() == v.int()>>63 }
+
+// hasBits reports whether an exact value needs at most n bits and a sign.
+func (v value) hasBits(n int) bool { return v.exact.HighBits() == v.int()>>n && v.isInt() }
+func (v value) isShort() bool      { return v.hasBits(31) }
 
 func boolValue(b bool) value {
 	if b {
@@ -75,30 +87,6 @@ func (v *value) appendKey(key []byte) []byte {
 	return append(binary.AppendUvarint(binary.AppendUvarint(key, bits), uint64(len(v.bytes))), v.bytes...)
 }
 
-// valueType is the type of a column or of an aggregate.
-type valueType struct {
-	kind  columns.Kind
-	scale int // digits after the point of a decimal
-}
-
-// typeOf returns false for lists, maps, structs, and the types that no committer writes.
-func typeOf(t ice.Type) (valueType, bool) {
-	kind, ok := columns.KindOf(t)
-	if _, nested := t.(ice.NestedType); nested || !ok {
-		return valueType{}, false
-	}
-	if d, ok := t.(ice.DecimalType); ok {
-		return valueType{kind, d.Scale()}, true
-	}
-	return valueType{kind: kind}, true
-}
-
-func (t valueType) isFloat() bool { return t.kind == columns.Float || t.kind == columns.Double }
-
-func (t valueType) isExactNumber() bool {
-	return t.kind == columns.Int || t.kind == columns.Long || t.kind == columns.Decimal
-}
-
 // operand is a literal in the type of a column. If above is set, the literal lies between value and
 // the next value of the type, as 2.5 does for integers.
 type operand struct {
@@ -118,7 +106,7 @@ func (o *operand) rank(v *value) orderingSet {
 }
 
 func powerOfTen(n int) *big.Rat {
-	return new(big.Rat).SetInt(new(big.Int).Exp(big.NewInt(10), big.NewInt(int64(n)), nil))
+	return new(big.Rat).SetInt(tenTo(n))
 }
 
 // exactOperand returns false if the number has too many digits.
@@ -131,60 +119,7 @@ func exactOperand(number *big.Rat, scale int) (operand, bool) {
 	return operand{value{exact: decimal128.FromBigInt(floor), set: true}, !scaled.IsInt()}, true
 }
 
-// operand converts a literal. If it cannot, want says what the type requires.
-func (t valueType) operand(l *literal) (o operand, want string, ok bool) {
-	text := unquote(l.Text)
-	switch {
-	case t.isExactNumber():
-		if number, valid := new(big.Rat).SetString(l.Number); valid {
-			o, ok = exactOperand(number, t.scale)
-		}
-		return o, fmt.Sprintf("a number without quotes, of at most %d digits", digitsMax), ok
-	case t.isFloat():
-		bits := 64
-		if t.kind == columns.Float && !strings.ContainsAny(l.Number, "eE") {
-			bits = 32 // so that 0.1 finds the float that is shown as 0.1
-		}
-		f, err := strconv.ParseFloat(l.Number, bits)
-		return operand{value: floatValue(f)}, "a number without quotes, within the range of its type", err == nil
-	}
-	switch t.kind {
-	case columns.Bool:
-		return operand{value: boolValue(strings.EqualFold(l.Truth, "true"))}, "TRUE or FALSE", l.Truth != ""
-	case columns.String:
-		return operand{value: bytesValue([]byte(text))}, "a text in single quotes", l.Text != ""
-	case columns.UUID:
-		id, err := uuid.Parse(text)
-		return operand{value: bytesValue(id[:])}, "a UUID in single quotes", err == nil
-	case columns.Date:
-		at, err := time.Parse(time.DateOnly, text)
-		return operand{value: exactValue(at.Unix() / secondsPerDay)}, "a date such as '2026-01-31'", err == nil
-	case columns.Time:
-		at, ok := parseMoment("1970-01-01 "+text, false)
-		return operand{value: exactValue(at)}, "a time such as '06:30:00'", ok && text != ""
-	case columns.Timestamp, columns.LocalTimestamp:
-		at, ok := parseMoment(text, t.kind == columns.Timestamp)
-		return operand{value: exactValue(at)}, "a time such as '2026-01-31 06:30:00'", ok
-	}
-	raw, ok := parseBytes(text)
-	return operand{value: bytesValue(raw)}, `a text in single quotes, with \xFF for any byte`, ok && l.Text != ""
-}
-
 const secondsPerDay = 24 * 60 * 60
-
-// parseMoment returns microseconds since 1970. A text without a zone is in UTC.
-func parseMoment(text string, zoned bool) (int64, bool) {
-	layouts := []string{time.DateOnly, "2006-01-02 15:04", time.DateTime}
-	if zoned {
-		layouts = append(layouts, time.DateTime+"Z07:00", time.DateTime+"Z07")
-	}
-	for _, layout := range layouts {
-		if at, err := time.Parse(layout, strings.Replace(text, "T", " ", 1)); err == nil {
-			return at.UnixMicro(), true
-		}
-	}
-	return 0, false
-}
 
 func parseBytes(text string) (raw []byte, ok bool) {
 	for {
@@ -219,7 +154,9 @@ func (t valueType) text(v *value, bytesMax int) string {
 	switch t.kind {
 	case columns.Bool:
 		return strconv.FormatBool(n != 0)
-	case columns.Int, columns.Long, columns.Decimal:
+	case kindInterval:
+		return v.interval().String()
+	case columns.Int, columns.Long, kindHuge, columns.Decimal:
 		if t.scale == 0 && v.exact == decimal128.FromI64(n) {
 			return strconv.FormatInt(n, 10)
 		}
@@ -239,7 +176,7 @@ func (t valueType) text(v *value, bytesMax int) string {
 	case columns.UUID:
 		return uuid.UUID(v.bytes).String()
 	}
-	return formatBytes(v.bytes, t.kind != columns.String, bytesMax)
+	return formatBytes(v.bytes, t.kind == columns.Binary, bytesMax)
 }
 
 // rat returns the value of an exact number.
@@ -287,7 +224,7 @@ func (t valueType) decode(b []byte) value {
 	switch t.kind {
 	case columns.String:
 		return bytesValue(b)
-	case columns.Binary, columns.Fixed, columns.UUID:
+	case columns.Binary, columns.UUID:
 		return value{} // a committer keeps no bounds for these in manifests
 	case columns.Decimal:
 		n, ok := columns.ParseDecimal(b)

@@ -34,7 +34,7 @@ var (
 
 // world is a topic of two partitions, whose table a real committer writes.
 type world struct {
-	t             *testing.T
+	t             testing.TB
 	fs            tablefs.FS
 	catalog       *icebergtest.Catalog
 	parts         []*icebergtest.Partition
@@ -43,7 +43,7 @@ type world struct {
 	random        uint64
 }
 
-func newWorld(t *testing.T) *world {
+func newWorld(t testing.TB) *world {
 	return &world{t: t, fs: tablefs.FS{Store: objstore.NewMem(time.Now), Root: "s3://lake"}, catalog: icebergtest.NewCatalog("s3://lake/tables"),
 		parts: []*icebergtest.Partition{icebergtest.NewPartition(owner.Topic, 0), icebergtest.NewPartition(owner.Topic, 1)}, fields: fields}
 }
