@@ -21,7 +21,7 @@ type rows struct {
 // checkFormat refuses a --format that no command knows, before anything is done.
 func checkFormat(c *cobra.Command) error {
 	format, err := c.Flags().GetString("format")
-	if err == nil && format != "table" && format != "json" && format != "yaml" {
+	if err == nil && format != "table" && format != "json" && format != "yaml" && (format != "csv" || c.Name() != "sql") {
 		return usageError{fmt.Errorf("--format %q: want table, json or yaml", format)}
 	}
 	return err

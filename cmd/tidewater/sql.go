@@ -13,6 +13,7 @@ import (
 
 	"tidewater/catalog"
 	"tidewater/catalog/rest"
+	"tidewater/iceberg/scan"
 	"tidewater/iceberg/sql"
 	"tidewater/internal/duckdb"
 	"tidewater/internal/objstore"
@@ -39,14 +40,9 @@ func sqlCommand() *cobra.Command {
 		Long: `Answers a query on the tables of the catalog, with all records that were acked before it.
 A table without a namespace is the table of the topic with that name.
 
-The built-in engine needs no other software. It takes one table, and this subset of SQL:
-
-  SELECT *, column, struct.field AS name, count(*), count(c), min(c), max(c), sum(c), avg(c),
-    coalesce(c, d, 0)
-    json_extract_string(kafka_overflow, '$.a.b')
-  FROM table
-  WHERE c = 1 AND (c <> 'text' OR c IS NULL) AND c IN (1, 2) AND c LIKE 'A-%' AND c BETWEEN 1 AND 9
-  GROUP BY c ORDER BY 2 DESC, c LIMIT 10
+The built-in engine needs no other software. It takes DuckDB's dialect on one table: expressions,
+aggregates, the usual functions, SHOW TABLES and DESCRIBE, but no joins, subqueries or windows.
+--format also takes csv.
 
 If duckdb is on the PATH, it answers all other queries, and without a query the command opens
 its shell. Standard error says which engine answered. The query - is read from standard input.`,
@@ -159,11 +155,7 @@ func askBuiltIn(c *cobra.Command, text string) error {
 	if err != nil {
 		return err
 	}
-	client, err := openCatalog(c)
-	if err != nil {
-		return err
-	}
-	t, loaded, err := openTable(c.Context(), client, q.Table())
+	t, loaded, err := tableOfQuery(c, q)
 	if err != nil {
 		return err
 	}
@@ -176,6 +168,11 @@ func askBuiltIn(c *cobra.Command, text string) error {
 		return err
 	}
 	if err := stream.Each(c.Context(), out.add); err != nil {
+		if fault, ok := faultInQuery(text, err); ok && out.count == 0 || t == nil {
+			return err
+		} else if ok {
+			err = errors.New(fault) // DuckDB must not print the first rows again
+		}
 		_ = out.out.Flush() // completes the last line; the query's error matters more
 		return deniedFiles(loaded, fmt.Errorf("query %s: %w", t.Ident, err))
 	}
@@ -183,8 +180,31 @@ func askBuiltIn(c *cobra.Command, text string) error {
 		return err
 	}
 	fmt.Fprintf(c.ErrOrStderr(), "%s, answered by the built-in engine\n", count(out.count, "row"))
-	printDeviations(c, loaded)
+	if t != nil {
+		printDeviations(c, loaded)
+	}
 	return nil
+}
+
+// tableOfQuery returns nil if the query needs no table. For SHOW TABLES, it sets their names.
+func tableOfQuery(c *cobra.Command, q *sql.Query) (*scan.Table, *catalog.Table, error) {
+	if q.Table() == "" && q.Kind() != sql.ShowTables {
+		return nil, nil, nil
+	}
+	client, err := openCatalog(c)
+	if err != nil {
+		return nil, nil, err
+	} else if q.Table() != "" {
+		return openTable(c.Context(), client, q.Table())
+	}
+	tables, err := client.ListTables(c.Context(), catalog.Namespace{topicsNamespace})
+	for _, ident := range tables {
+		q.Tables = append(q.Tables, ident.Name)
+	}
+	if errors.Is(err, catalog.ErrNoNamespace) {
+		err = nil
+	}
+	return nil, nil, err
 }
 
 func askDuckDB(c *cobra.Command, program, text string) error {
@@ -200,6 +220,8 @@ func askDuckDB(c *cobra.Command, program, text string) error {
 	stdout, stderr := &plainLines{to: c.OutOrStdout()}, &plainLines{to: c.ErrOrStderr()}
 	if out := newEncoder(c.OutOrStdout(), format); out != nil {
 		err = s.JSON(c.Context(), text, func(row []byte) error { return out.Encode(json.RawMessage(row)) }, stderr)
+	} else if format == "csv" {
+		err = s.CSV(c.Context(), text, csvOutput(c), stderr)
 	} else {
 		err = s.Table(c.Context(), text, stdout, stderr)
 	}

@@ -3,8 +3,11 @@ package main
 import (
 	"bufio"
 	"bytes"
+	"cmp"
+	"encoding/csv"
 	"encoding/json"
 	"io"
+	"os"
 	"strconv"
 	"strings"
 	"unicode"
@@ -12,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"tidewater/iceberg/sql"
+	"tidewater/internal/duckdb"
 )
 
 // alignedRowsMax is how many rows of an answer a table aligns together. They wait in memory.
@@ -22,6 +26,7 @@ const alignedRowsMax = 10_000
 type answer struct {
 	*rows
 	out     *bufio.Writer
+	csv     *csv.Writer // writes to out; if it is set, rows is nil
 	columns []sql.Heading
 	names   [][]byte // of the columns, in JSON
 	count   int
@@ -33,6 +38,11 @@ func newAnswer(c *cobra.Command, columns []sql.Heading) (*answer, error) {
 	for _, column := range columns {
 		headings, a.names = append(headings, oneLine(column.Name)), append(a.names, appendQuoted(nil, column.Name))
 	}
+	if format, _ := c.Flags().GetString("format"); format == "csv" {
+		a.out.Reset(csvOutput(c))
+		a.csv = csv.NewWriter(a.out) // uses this buffer, and has none of its own
+		return a, a.csv.Write(headings)
+	}
 	// Without the buffer, a table takes a system call for each cell.
 	defer c.SetOut(c.OutOrStdout())
 	c.SetOut(a.out)
@@ -41,8 +51,18 @@ func newAnswer(c *cobra.Command, columns []sql.Heading) (*answer, error) {
 	return a, err
 }
 
+// csvOutput keeps all characters, except on a terminal.
+func csvOutput(c *cobra.Command) io.Writer {
+	if f, ok := c.OutOrStdout().(*os.File); ok && duckdb.IsTerminal(f) {
+		return &plainLines{to: f}
+	}
+	return c.OutOrStdout()
+}
+
 func (a *answer) flush() error {
-	if err := a.rows.flush(); err != nil {
+	if a.csv != nil {
+		a.csv.Flush()
+	} else if err := a.rows.flush(); err != nil {
 		return err
 	}
 	return a.out.Flush()
@@ -50,14 +70,19 @@ func (a *answer) flush() error {
 
 // add prints a row. nil is NULL.
 func (a *answer) add(cells []*string) error {
-	if a.count++; a.json != nil {
+	if a.count++; a.csv == nil && a.json != nil {
 		return a.json.Encode(a.object(cells))
 	}
 	texts := make([]string, len(cells))
 	for i, cell := range cells {
-		if texts[i] = "NULL"; cell != nil {
-			texts[i] = oneLine(*cell)
+		if a.csv == nil {
+			texts[i] = oneLine(*cmp.Or(cell, new("NULL")))
+		} else if cell != nil {
+			texts[i] = *cell
 		}
+	}
+	if a.csv != nil {
+		return a.csv.Write(texts)
 	}
 	if a.line(texts); a.count%alignedRowsMax == 0 {
 		return a.flush()

@@ -33,6 +33,12 @@ func TestSQLAnswersWithoutOtherSoftware(t *testing.T) {
 	const first = "select n, to, note, kafka_key from shop.orders where to.city = 'Oslo'"
 	answers(first, "json", `{"n":1,"to":{"city":"Oslo"},"Note":"a\tb","kafka_key":null}`+"\n")
 	answers(first, "table", "n  to               Note  kafka_key\n"+`1  {"city":"Oslo"}  a\tb  NULL`+"\n")
+	answers(first, "csv", "n,to,Note,kafka_key\n"+`1,"{""city"":""Oslo""}",`+"a\tb,\n")
+	for query, want := range map[string]string{"select 1": "1\n1\n", "show tables": "name\nshop_orders\nshop_orders__dlq\n"} {
+		if out, _, err := cli(t, "", "sql", query, "-o", "csv", catalog); err != nil || out != want {
+			t.Errorf("%s: got %q, %v", query, out, err)
+		}
+	}
 	answers("select count(*) as dead from shop_orders__dlq", "yaml", "---\ndead: 1\n")
 	refused(t, []string{"sql", "select m from shop.orders", "--engine=builtin", catalog}, "There is no column m", "\n         ^\n")
 	refused(t, []string{"sql", " ", catalog}, "the query is empty")

@@ -158,10 +158,16 @@ func (s *Session) Table(ctx context.Context, statements string, stdout, stderr i
 	return s.run(ctx, strings.NewReader(statements), stdout, stderr, "-batch", "-bail", "-column")
 }
 
+// CSV is Table that prints CSV, with nothing for NULL.
+func (s *Session) CSV(ctx context.Context, statements string, stdout, stderr io.Writer) error {
+	return s.run(ctx, strings.NewReader(statements), stdout, stderr, "-batch", "-bail", "-csv", "-nullvalue", "")
+}
+
 // JSON is Table that calls row with each row as a JSON object. Other output, such as that of
 // EXPLAIN, goes to stderr.
 func (s *Session) JSON(ctx context.Context, statements string, row func([]byte) error, stderr io.Writer) error {
-	lines := &jsonLines{row: row}
+	numeric := sync.OnceValue(func() []bool { return s.numericColumns(ctx, statements) })
+	lines := &jsonLines{row: func(text []byte) error { return row(unquoteNumbers(text, numeric)) }}
 	err := s.run(ctx, strings.NewReader(statements), lines, stderr, "-batch", "-bail", "-jsonlines")
 	if lines.err != nil {
 		return lines.err
@@ -180,13 +186,14 @@ func (s *Session) Shell() error {
 	signal.Ignore(os.Interrupt)
 	err := s.run(ctx, os.Stdin, os.Stdout, os.Stderr)
 	// DuckDB also exits with 1 if a person has corrected or interrupted a statement long before.
-	if exited, ok := errors.AsType[*exec.ExitError](err); ok && exited.ExitCode() == 1 && isTerminal(os.Stdin) {
+	if exited, ok := errors.AsType[*exec.ExitError](err); ok && exited.ExitCode() == 1 && IsTerminal(os.Stdin) {
 		return nil
 	}
 	return err
 }
 
-func isTerminal(f *os.File) bool {
+// IsTerminal reports whether a file is a terminal.
+func IsTerminal(f *os.File) bool {
 	_, err := unix.IoctlGetWinsize(int(f.Fd()), unix.TIOCGWINSZ)
 	return err == nil
 }

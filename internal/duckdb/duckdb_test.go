@@ -69,3 +69,10 @@ func TestRowsAreValidJSONHoweverTheOutputIsSplit(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyNumericColumnsLoseTheirQuotes(t *testing.T) {
+	got := unquoteNumbers([]byte(`{"s":"12","s":"12","o":{"s":"1"},"d":"-0.50","n":null}`), func() []bool { return []bool{true, false, false, true, true} })
+	if want := `{"s":12,"s":"12","o":{"s":"1"},"d":-0.50,"n":null}`; string(got) != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}

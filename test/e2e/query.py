@@ -237,8 +237,9 @@ for extension in ("avro", "httpfs", "iceberg"):
 nested = f"SELECT place, kafka_headers FROM {TOPIC} ORDER BY kafka_partition, kafka_offset"
 built_in, full = ([json.loads(line) for line in command(nested, "-o", "json", "--engine", e).stdout.splitlines()] for e in ("builtin", "duckdb"))
 assert built_in == full and len(full) > ROWS, (built_in[:3], full[:3])
-done = command(f"SELECT count(*) + 1 AS n, 'nan'::double AS x FROM {TOPIC}", "-o", "json")
-assert json.loads(done.stdout) == {"n": len(full) + 1, "x": "NaN"} and done.stderr == "answered by DuckDB\n", done
+done = command(f"SELECT sum(1) + (SELECT 1) AS n, '1' AS s, 'nan'::double AS x FROM {TOPIC}", "-o", "json")
+assert json.loads(done.stdout) == {"n": len(full) + 1, "s": "1", "x": "NaN"} and done.stderr == "answered by DuckDB\n", done
+assert {command("SELECT 1 a, NULL b, 'c,d' c", "-o", "csv", "--engine", e).stdout for e in ("builtin", "duckdb")} == {'a,b,c\n1,,"c,d"\n'}
 assert str(len(full)) in command(stdin=f"SELECT count(*) FROM {TOPIC};").stdout  # the shell
 assert TOPIC in command("SELECT table_name FROM information_schema.tables").stdout  # in the subset, but no table of the catalog
 assert "built-in engine cannot answer either" in command(f"SELECT nothing FROM {TOPIC}", ok=False).stderr
