@@ -33,6 +33,16 @@ func (v *pageRequest) queryTables() (all []queryTable) {
 	return all
 }
 
+// withTableNames makes SHOW TABLES list the tables that the visitor may query.
+func (v *pageRequest) withTableNames(q *sql.Query) *sql.Query {
+	if q.Tables = nil; q.Kind() == sql.ShowTables {
+		for _, t := range v.queryTables() {
+			q.Tables = append(q.Tables, t.ident.Name)
+		}
+	}
+	return q
+}
+
 // chooseTable returns the table that FROM names, or whose dead letters it names. The exact spelling
 // wins. If several tables fit equally, or none does, it prefers that of topic.
 func chooseTable(all []queryTable, from, topic string) queryTable {

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -34,9 +33,6 @@ const (
 
 // queryLimits bound a query, and the reads of one request of a search.
 var queryLimits = sql.Limits{Rows: 1000, Groups: 100_000, ReadBytes: 512 << 20, MemoryBytes: 48 << 20, DeletesBytes: 32 << 20}
-
-// selectsAll matches a query that leaves the order of its columns to the table.
-var selectsAll = regexp.MustCompile(`(?i)^\s*select\s*\*\s*from\b`)
 
 // queryForm is the query box.
 type queryForm struct {
@@ -205,16 +201,13 @@ func (a *queryAnswer) fill(v *pageRequest, t *cluster.Topic) error {
 	if err != nil {
 		return err
 	}
-	r, err := q.Run(ctx, table, snapshot, queryLimits)
+	r, err := v.withTableNames(q).Run(ctx, table, snapshot, queryLimits)
 	if errors.Is(err, context.DeadlineExceeded) {
 		return refuse(http.StatusGatewayTimeout, "The query did not end within %s. Select fewer columns, or add a condition on kafka_timestamp.",
 			formatDuration(queryTimeout))
 	}
 	if err != nil {
 		return err
-	}
-	if selectsAll.MatchString(text) {
-		results.OwnColumnsFirst(r)
 	}
 	a.Deviations = deviation.Of(table.Metadata)
 	a.Result, a.Summary = r, fmt.Sprintf("%s in %s. Read %s: %s of %s", plural(int64(len(r.Rows)), "row"), formatDuration(time.Since(began)),

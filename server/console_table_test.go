@@ -64,6 +64,7 @@ func TestConsoleQueriesTables(t *testing.T) {
 	menu := func(sql string) string { return "/sql?topic=a&sql=" + url.QueryEscape(sql) }
 	b.want(menu("SELECT * FROM t WHERE n = 7"), "", http.StatusOK, "topics.a topics.t n long note string", "this snapshot n note ", "Download CSV")
 	b.want(menu("SELECT n, kafka_key FROM t WHERE n < 2 ORDER BY n")+"&format=csv", "", http.StatusOK, "n,kafka_key 0,k0 1,k1 ", "!Result")
+	b.want("/sql?topic=t&sql=SHOW+TABLES&format=csv", "", http.StatusOK, "name a t ")
 	b.want("/sql?topic=t&sql=SELECT+*+FROM+absent", "", http.StatusBadRequest, "No topic that you may read has this table")
 	b.want("/topics/t/table/files", "", http.StatusOK, "data/", ".parquet", " 799 ")
 	b.want("/topics/t/table/files?page=2", "", http.StatusNotFound, "first page")

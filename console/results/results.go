@@ -1,5 +1,5 @@
-// Package results presents the result of a query in the console: the order of its columns, a CSV
-// file, and a chart over time. It keeps no state.
+// Package results presents the result of a query in the console: a CSV file, and a chart over time.
+// It keeps no state.
 package results
 
 import (
@@ -9,29 +9,8 @@ import (
 	"slices"
 	"strings"
 
-	"tidewater/console/preview"
 	"tidewater/iceberg/sql"
 )
-
-// OwnColumnsFirst moves the columns that the broker adds behind those of the user.
-func OwnColumnsFirst(r *sql.Result) {
-	for i, row := range r.Rows {
-		r.Rows[i] = ownFirst(r.Columns, row)
-	}
-	r.Columns = ownFirst(r.Columns, r.Columns)
-}
-
-func ownFirst[T any](columns []sql.Heading, row []T) []T {
-	var own, common []T
-	for i, c := range columns {
-		if preview.IsCommon(c.Name) {
-			common = append(common, row[i])
-		} else {
-			own = append(own, row[i])
-		}
-	}
-	return append(own, common...)
-}
 
 // cutBytesMin is the least length of a value that the engine has cut off, with its "…".
 const cutBytesMin = 256

@@ -27,11 +27,10 @@ func result(text string) *sql.Result {
 
 func TestCSVHasEachRowAndNoFormula(t *testing.T) {
 	for in, want := range map[string]string{
-		"kafka_key|s|n;k|=1+1|-2;|a,b|": "s,n,kafka_key\n'=1+1,-2,k\n\"a,b\",,\n",
+		"s|n|kafka_key;=1+1|-2|k;a,b||": "s,n,kafka_key\n'=1+1,-2,k\n\"a,b\",,\n",
 		"s;;a":                          "s\n\"\"\na\n",
 	} {
 		r := result(in)
-		OwnColumnsFirst(r)
 		if got := string(CSV(r)); got != want || Partial(r) {
 			t.Errorf("%s: got %q, want %q; partial: %v", in, got, want, Partial(r))
 		}
