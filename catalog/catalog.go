@@ -25,6 +25,10 @@ const PropertyRebuild, RebuildSealed = "tidewater.rebuild", "sealed"
 // tables are.
 const ConfigRoot = "tidewater.root"
 
+// ConfigUnwritten, in the configuration of a table that was loaded with "Cache-Control: no-cache",
+// says why the table does not get its topic's newest records.
+const ConfigUnwritten = "tidewater.unwritten"
+
 // ConfigExternal is set in the configuration of a cluster's catalog if topics may have tables in
 // external catalogs.
 const ConfigExternal = "tidewater.external"

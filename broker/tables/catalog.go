@@ -53,7 +53,7 @@ func (t *Tables) openCatalog(p *openedWarehouse) (*server.Server, error) {
 	cfg.TopicOf, cfg.Amend = t.ownerNameOf, t.keepForRestore
 	cfg.Admit, cfg.Log = auditlog.AdmitHTTP, t.cfg.Log
 	if !t.readOnly {
-		cfg.Freshen, cfg.Replay, cfg.Detached = t.freshenLoad, t.replay, t.whyDetached
+		cfg.Freshen, cfg.Replay, cfg.Detached, cfg.Unwritten = t.freshenLoad, t.replay, t.whyDetached, t.whyUnwritten
 	}
 	// A broker that cannot reach such tables still says where they are.
 	cfg.External, cfg.ExternalTables = t.external.load, t.external.list

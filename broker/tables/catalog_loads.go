@@ -44,6 +44,24 @@ func (t *Tables) freshenLoad(ctx context.Context, on server.Load) (offsets strin
 	return t.freshen(ctx, topic, commit.Demand{User: on.User, AgeMax: t.cfg.Settings(topic).Iceberg.LoadLag})
 }
 
+// whyUnwritten implements server.Config.Unwritten.
+func (t *Tables) whyUnwritten(on server.Target) string {
+	id, ofTopic := snapshot.OwnerOf(on.Metadata)
+	topic := t.cfg.View().Topic(id)
+	if !ofTopic {
+		return ""
+	} else if topic == nil {
+		return t.whyDetached(on.Ident(), "")
+	}
+	why := t.whyDetached(on.Ident(), topic.Name)
+	t.loads.mu.Lock()
+	defer t.loads.mu.Unlock()
+	if _, stale := t.loads.last[topic.Name]; stale && why == "" {
+		return "it is stopped, paused or failing; see 'tidewater cluster status'"
+	}
+	return why
+}
+
 // confirmOwner updates this broker's view if that says that the topic of a table no longer writes
 // it. The reader would get the table as it is. But after a start, and while the broker is cut off,
 // the view may only be older than the topic.

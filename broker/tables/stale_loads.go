@@ -20,8 +20,8 @@ type loadCounters struct {
 	failed, stale atomic.Int64
 
 	mu sync.Mutex
-	// last has the last load by topic, if that lacked records because of a setting. A table that has
-	// stopped or fails is a problem of the broker that writes it.
+	// last has the last load by topic, if that lacked records. A table that has stopped or fails is
+	// a problem of the broker that writes it.
 	last map[string]staleLoad
 }
 
@@ -46,7 +46,7 @@ func (l *loadCounters) note(now time.Time, topic *cluster.Topic, s stallReason) 
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	delete(l.last, topic.Name)
-	if _, shown := staleCauses[s.Kind]; shown {
+	if s.Kind != "" {
 		if l.last == nil {
 			l.last = map[string]staleLoad{}
 		}
@@ -60,7 +60,9 @@ func (l *loadCounters) problems(now time.Time) (out []problem.Problem) {
 	maps.DeleteFunc(l.last, func(_ string, load staleLoad) bool { return now.Sub(load.at) > staleShown })
 	topics := map[stallKind][]string{}
 	for name, load := range l.last {
-		topics[load.kind] = append(topics[load.kind], name)
+		if _, shown := staleCauses[load.kind]; shown {
+			topics[load.kind] = append(topics[load.kind], name)
+		}
 	}
 	for kind, names := range topics {
 		p := staleCauses[kind]

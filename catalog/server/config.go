@@ -108,6 +108,8 @@ type Config struct {
 	// the table is up to date, or "" if none is known. Freshen may be nil.
 	Freshen     func(ctx context.Context, load Load) (offsets string, err error)
 	FreshenWait time.Duration
+	// Unwritten returns catalog.ConfigUnwritten for a table after Freshen, or "". It may be nil.
+	Unwritten func(Target) string
 	// External returns the table that a topic has in an external catalog in place of the one that a
 	// client names, or nil. It may be nil.
 	External func(ctx context.Context, on Load) (*catalog.Table, error)

@@ -104,6 +104,11 @@ func (s *Server) getTable(w http.ResponseWriter, r *http.Request) {
 		s.fail(w, r, err)
 		return
 	}
+	if s.cfg.Unwritten != nil && wantsNewest(r.Header) {
+		if why := s.cfg.Unwritten(targetOf(ident, e)); why != "" {
+			answer.Config[catalog.ConfigUnwritten] = why
+		}
+	}
 	s.writeJSON(w, r, http.StatusOK, answer)
 }
 

@@ -16,6 +16,9 @@ import (
 
 // printDeviations says below a result where its table differs from its source.
 func printDeviations(c *cobra.Command, t *catalog.Table) {
+	if why := t.Config[catalog.ConfigUnwritten]; why != "" {
+		fmt.Fprintf(c.ErrOrStderr(), "note: table %s is not being written: %s\n", oneLine(t.Ident.String()), oneLine(why))
+	}
 	for _, d := range deviation.Of(t.Metadata) {
 		fmt.Fprintf(c.ErrOrStderr(), "note: table %s has %s\n", oneLine(t.Ident.String()), d)
 	}

@@ -43,6 +43,13 @@ func TestSQLAnswersWithoutOtherSoftware(t *testing.T) {
 	refused(t, []string{"sql", "select m from shop.orders", "--engine=builtin", catalog}, "There is no column m", "\n         ^\n")
 	refused(t, []string{"sql", " ", catalog}, "the query is empty")
 	refused(t, []string{"sql", "select * from missing", catalog}, "topics.missing does not exist")
+	must(t, "", "topic", "delete", "shop.orders", bs.kafka(0))
+	until(t, "a note says that the table has no topic", func() error {
+		if _, bad, err := cli(t, "", "sql", "from shop_orders", catalog); !strings.Contains(bad, "is not being written: its topic was deleted") {
+			return fmt.Errorf("%v: %s", err, bad)
+		}
+		return nil
+	})
 }
 
 func TestOutputOfDuckDBControlsNoTerminal(t *testing.T) {
