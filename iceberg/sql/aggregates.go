@@ -143,7 +143,7 @@ func addToSum(r *row, s *state, in []value) int {
 	sum := &s.value
 	sum.exact, sum.float, sum.set = sum.exact.Add(in[0].exact), sum.float+in[0].float, true
 	// Two numbers of 38 digits can wrap around, but never as far as back into this range.
-	if sum.exact.Greater(exactMax) || sum.exact.Less(exactMax.Negate()) {
+	if sum.exact.HighBits() != 0 && (sum.exact.Greater(exactMax) || sum.exact.Less(exactMax.Negate())) {
 		r.fail("The sum has more than %d digits. Cast its argument to DOUBLE.", digitsMax)
 	}
 	return 0
@@ -218,8 +218,8 @@ func (a *aggregate) spread(c *call) valueType {
 			n++
 		}
 		switch {
-		case !isFinite(m.xx + m.yy):
-			return r.fail("The values of %s are too large, or include NaN. Leave those out with FILTER.", c.name)
+		case !isFinite(m.xx+m.yy) || c.name == "corr" && (0 < m.xx && m.xx < 1e-20*m.meanX*m.meanX || 0 < m.yy && m.yy < 1e-20*m.meanY*m.meanY):
+			return r.fail("The values of %s are too large, differ only by rounding, or include NaN. Leave those out with FILTER.", c.name)
 		case c.name == "corr":
 			return floatValue(m.xy / (math.Sqrt(m.xx) * math.Sqrt(m.yy)))
 		case n == 0:
@@ -265,8 +265,10 @@ func (t valueType) quantileOf(all []float64, fraction *big.Rat, continuous bool)
 		at = max(math.Ceil(at)-1, 0)
 	}
 	f, part := all[int(at)], at-math.Floor(at)
-	if part > 0 && t.kind == columns.Decimal {
-		f += float64((all[int(at)+1] - f) * part)
+	if part > 0 && t.kind == columns.Decimal && t.digits <= 18 { // DuckDB's formula depends on the type
+		f += math.Trunc((all[int(at)+1] - f) * part)
+	} else if part > 0 && t == floatType {
+		f += float64(t.rounded(all[int(at)+1]-f).float * part)
 	} else if part > 0 {
 		f = float64(f*(1-part)) + float64(all[int(at)+1]*part)
 	}

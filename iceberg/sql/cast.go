@@ -75,8 +75,6 @@ func conversionOf(from, to valueType) conversion {
 		return func(_ *row, v value) value { return exactValue(v.int() * microsPerDay) }
 	case from.isMoment() && to == dateType:
 		return func(_ *row, v value) value { return exactValue(floorDiv(v.int(), microsPerDay)) }
-	case from == localType && to.kind == columns.Time:
-		return func(_ *row, v value) value { return exactValue(v.int() - floorDiv(v.int(), microsPerDay)*microsPerDay) }
 	}
 	return nil
 }

@@ -130,10 +130,9 @@ func (a duckAnswer) difference(r *Result) string {
 		return fmt.Sprintf("%d rows of %d columns, want %d of %d", len(r.Rows), len(r.Columns), len(a.Rows), len(a.Types))
 	}
 	for i, c := range r.Columns {
-		family, _, _ := strings.Cut(c.Type, "(") // the text of a decimal shows its scale
 		for n, row := range r.Rows {
 			got, want := row[i], a.Rows[n][i]
-			if (got == nil) != (want == nil) || got != nil && (!strings.HasPrefix(a.Types[i], family) || !sameCell(c, *got, *want)) {
+			if (got == nil) != (want == nil) || got != nil && (strings.ReplaceAll(a.Types[i], `"`, "") != c.Type || !sameCell(c, *got, *want)) {
 				return fmt.Sprintf("row %d has the %s %q, want the %s %q", n, c.Type, (&Result{Rows: [][]*string{{got}}}).text(),
 					a.Types[i], (&Result{Rows: [][]*string{{want}}}).text())
 			}

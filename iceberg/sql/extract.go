@@ -111,7 +111,11 @@ func (c *call) extractTyped() *expr {
 		}
 		e = c.field(c.span, e, step.name)
 	}
-	c.require(e.kind == columns.String || e.isInteger() || e.kind == columns.Bool || e.hasDate())
+	if e.kind == columns.Double {
+		c.args = []*expr{e}
+		return c.strict(textType, func(r *row, a []value) value { return textValue(r.jsonFloat(a[0].float)) })
+	}
+	c.require(e.kind == columns.String || e.isInteger() || e.kind == columns.Bool)
 	return c.cast(e, textType)
 }
 

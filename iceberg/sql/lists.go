@@ -100,14 +100,11 @@ func (l *listText) append(v value) {
 
 func (l *listText) close() value { return bytesValue(append(l.text.bytes, ']')) }
 
-// field binds a field of a struct, a map or JSON. The field of a column is a column itself.
+// field binds a field of a struct or a map. The field of a column is a column itself.
 func (b *binder) field(at span, e *expr, name string) *expr {
-	key := b.constant(at, textType, textValue(name))
 	switch {
-	case e.kind == kindJSON:
-		return b.invoke(at, "->", e, key)
 	case e.kind == columns.Map:
-		return b.invoke(at, "array_extract", e, key)
+		return b.invoke(at, "array_extract", e, b.constant(at, textType, textValue(name)))
 	case e.kind != columns.Struct:
 		at.reject("The value before .%s has the type %s, and only a struct has fields. For a list write x[1], and for JSON x->>'%[1]s'.", name, e.brief())
 	case e.column != nil && !e.column.computed():

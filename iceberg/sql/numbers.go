@@ -180,16 +180,12 @@ func (c *call) numeric() *expr {
 		})
 	case "^", "**", "pow", "power":
 		return c.takes(doubleType, doubleType).strict(doubleType, func(_ *row, a []value) value { return floatValue(math.Pow(a[0].float, a[1].float)) })
-	case "pi":
-		return c.takes().constant(c.span, doubleType, floatValue(math.Pi))
 	case "sign":
 		return c.takes(doubleType).strict(intType, func(_ *row, a []value) value {
 			return exactValue(boolValue(a[0].float > 0).int() - boolValue(a[0].float < 0).int())
 		})
 	case "isnan":
 		return c.takes(doubleType).strict(boolType, func(_ *row, a []value) value { return boolValue(math.IsNaN(a[0].float)) })
-	case "isfinite":
-		return c.takes(doubleType).strict(boolType, func(_ *row, a []value) value { return boolValue(isFinite(a[0].float)) })
 	case "round":
 		return c.optional(1, intType, exactValue(0)).takes(anyType, intType).round()
 	case "floor":

@@ -32,6 +32,7 @@ func TestClausesWorkWithEachReader(t *testing.T) {
 	w.want("SELECT n FROM t LIMIT 1 OFFSET 1", "2")
 	w.want("SELECT n FROM t ORDER BY n DESC OFFSET 2", "1")
 	w.want("SELECT DISTINCT n > 1 FROM t OFFSET 1", "true")
+	w.wantRefusal("SELECT corr(1 + n * 1e-15, n) FROM t", roomy, "only by rounding")
 	w.want("SELECT 7 FROM t LIMIT 2", "7 7")
 	w.want("SELECT p, sum(n) FROM t, unnest(split(s, ',')) u(p) GROUP BY ALL ORDER BY ALL", "a,1 b,3")
 	w.commit(`{"n": 4, "s": "0"}`)

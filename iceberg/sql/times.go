@@ -152,7 +152,11 @@ func monthStart(n int64) int64 {
 }
 
 // after adds or subtracts the interval. A month after January 31 is the last day of February.
-func (i interval) after(v value, sign int64) value {
+func (i interval) after(v value, sign int64, zoned bool) value {
+	rest := sign * i.micros
+	if zoned && rest < 0 { // going back in a zone, DuckDB subtracts the hours first
+		v, rest = exactValue(v.int()+rest), 0
+	}
 	at := v.int()
 	if i.months != 0 {
 		month := monthOf(v) + sign*i.months
@@ -160,7 +164,7 @@ func (i interval) after(v value, sign int64) value {
 			at -= microsPerDay
 		}
 	}
-	return exactValue(at + sign*(i.days*microsPerDay+i.micros))
+	return exactValue(at + sign*i.days*microsPerDay + rest)
 }
 
 // bucket returns the start of the bucket of this width that has a time.
@@ -187,7 +191,7 @@ func (c *call) timeOperator() *expr {
 		return c.strict(intervalType, func(r *row, a []value) value { return a[0].interval().plus(r, sign, a[1].interval()) })
 	case x.hasDate() && y.kind == kindInterval:
 		t := c.momentType(0)
-		return c.takes(t, intervalType).dated(t, func(_ *row, a []value) value { return a[1].interval().after(a[0], sign) })
+		return c.takes(t, intervalType).dated(t, func(_ *row, a []value) value { return a[1].interval().after(a[0], sign, t == zonedType) })
 	case x.kind == columns.Date && y.kind == columns.Int:
 		return c.dated(dateType, func(_ *row, a []value) value { return exactValue(a[0].int() + sign*a[1].int()) })
 	case sign < 0 && x.kind == columns.Date && y.kind == columns.Date:
@@ -278,8 +282,6 @@ func (c *call) epoch() *expr {
 		return c.takes(zonedType).dated(longType, func(_ *row, a []value) value { return exactValue(a[0].int() / 1000) })
 	case c.name == "epoch_ms" || c.name == "make_timestamp_ms":
 		return c.takes(longType).dated(localType, func(_ *row, a []value) value { return exactValue(max(-1e15, min(a[0].int(), 1e15)) * 1000) })
-	case c.name == "make_timestamp":
-		return c.takes(longType).dated(localType, func(_ *row, a []value) value { return a[0] })
 	case c.name == "to_timestamp":
 		return c.takes(doubleType).dated(zonedType, func(r *row, a []value) value {
 			if math.IsNaN(a[0].float) {

@@ -46,3 +46,6 @@ select 1 from t group by all
 select u.m, -m as n from t u order by u.n, id
 select count(*), count(null), count(distinct 1) from t having count(*) > 1
 select nullif(s, ''), coalesce(tags, []), n in ('1', 2), d between '2026-01-01' and '2026-01-31 10:00:00', d = ts from t order by id
+select timestamptz '2026-07-01' - interval '1 month 2 days 3 hours', timestamp '2026-07-01' - interval '1 month 2 days'
+select quantile_cont((id * 12.13 - 12)::decimal(9,2), 0.9), quantile_cont((id * 12.13 - 12)::decimal(30,2), 0.9) from t where id < 2
+select id // 3, quantile_cont(x::float, 0.9) from t where id < 60 group by 1 order by 1
