@@ -30,6 +30,8 @@ type target struct {
 	inProfile bool // the profile has an address, for which the command may have no flag
 	announced bool
 	cluster   *locate.Cluster
+
+	ignoredProfile string // not applied, because the command has an address
 }
 
 type targetKey struct{}

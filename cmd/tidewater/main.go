@@ -55,7 +55,8 @@ func main() {
 	showProgress(root)
 	ran, err := root.ExecuteContextC(ctx)
 	if err != nil {
-		fmt.Fprintln(os.Stderr, "tidewater:", explain(cmp.Or(ran.Context(), ctx), explainRefusal(ran, err)))
+		explained := explain(cmp.Or(ran.Context(), ctx), explainProfile(ran, explainRefusal(ran, err)))
+		fmt.Fprintln(os.Stderr, "tidewater:", explained)
 	}
 	stop()
 	os.Exit(exitCode(err))

@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"go.yaml.in/yaml/v3"
 
 	"tidewater/internal/spelling"
@@ -112,10 +113,13 @@ func applyProfile(c *cobra.Command, _ []string) error {
 		}
 	}
 	name := flagOr(c, "profile", profileEnv)
-	if name == "" && slices.ContainsFunc(profileAddresses, flags.Changed) {
-		return nil // the address may be another cluster's, which must not get the current profile's login
-	}
 	p, err := readProfiles()
+	if flagOr(c, "profile", "") == "" && slices.ContainsFunc(profileAddresses, flags.Changed) {
+		if err == nil {
+			targetOf(c).ignoredProfile = cmp.Or(name, p.Current)
+		}
+		return nil // the address may be another cluster's, which must not get the profile's login
+	}
 	if err != nil {
 		return err
 	}
@@ -131,10 +135,7 @@ func applyProfile(c *cobra.Command, _ []string) error {
 		return err
 	}
 	variables := map[string]string{"user": userEnv, "password-file": passwordFileEnv, "tls-ca": tlsCAEnv, "token-file": adminTokenEnv}
-	if flags.Changed("user") {
-		delete(values, "kerberos")   // the command must not run as the owner of the ticket instead
-		delete(values, "token-file") // nor with the admin token
-	}
+	dropOtherLogin(c, values)
 	if flags.Changed("brokers") {
 		// The profile's addresses may be those of another cluster.
 		maps.DeleteFunc(values, func(key, _ string) bool { return slices.Contains(profileAddresses, key) })
@@ -154,6 +155,33 @@ func applyProfile(c *cobra.Command, _ []string) error {
 	return nil
 }
 
+// dropOtherLogin removes the values of a profile that do not belong to the user that a flag or
+// variable names.
+func dropOtherLogin(c *cobra.Command, values map[string]string) {
+	if c.Flags().Changed("user") {
+		delete(values, "kerberos")   // the command must not run as the owner of the ticket instead
+		delete(values, "token-file") // nor with the admin token
+	}
+	if user := flagOr(c, "user", userEnv); user != "" && user != values["user"] {
+		delete(values, "token-file")
+		if values["user"] != "" {
+			delete(values, "password-file")
+		}
+	}
+}
+
+// explainProfile adds to an error that the command ran without the profile. It adds nothing if the
+// command has its own login, or if a broker has answered with an error code.
+func explainProfile(c *cobra.Command, err error) error {
+	if c.Context() == nil || exitCode(err) != exitFailed || flagOr(c, "user", userEnv) != "" || errors.As(err, new(*kerr.Error)) {
+		return err
+	}
+	if t, ok := c.Context().Value(targetKey{}).(*target); ok && t.ignoredProfile != "" {
+		return fmt.Errorf("%w (a command with an address ignores profile %s; for its TLS and login, add --profile %[2]s)", err, t.ignoredProfile)
+	}
+	return err
+}
+
 // addProfiles adds the command and the flag for profiles.
 func addProfiles(root *cobra.Command) {
 	root.PersistentFlags().String("profile", "", "profile with a cluster's addresses and login; $"+profileEnv+" if empty, then the current profile")
@@ -164,7 +192,7 @@ func addProfiles(root *cobra.Command) {
 		Long: `Save the addresses and logins of clusters, and switch between them. A profile has values for
 these flags: ` + strings.Join(profileKeys, ", ") + `.
 Flags and environment variables take precedence. A command line with an address ignores the
-current profile; add --profile to use both.`,
+current profile and $` + profileEnv + `; add --profile to use both.`,
 		Example: "  tidewater profile set prod brokers=broker-1.example:9092 tls=true user=alice password-file=alice.txt\n  tidewater profile use prod",
 	}
 	sub := func(use, short string, args cobra.PositionalArgs, change func(*profiles, []string) error) {

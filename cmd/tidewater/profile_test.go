@@ -65,3 +65,29 @@ func TestProfileNeverFallsBackToThisMachine(t *testing.T) {
 	}
 	refused(t, strings.Fields("schema list --profile http -b 127.0.0.1:3"), "no broker answers at 127.0.0.1:3")
 }
+
+func TestProfileSecretsStayWithTheirUserAndAddress(t *testing.T) {
+	t.Setenv(profilesFileEnv, filepath.Join(t.TempDir(), "profiles.yaml"))
+	must(t, "", "profile", "set", "prod", "brokers=prod:1", "user=admin", "password-file=/password", "token-file=/token")
+	t.Setenv(profileEnv, "prod")
+	refused(t, strings.Fields("topic list -b 127.0.0.1:1"), "add --profile prod")
+	for _, row := range []struct{ user, flags, want string }{
+		{"", "", "/password/token"},
+		{"admin", "", "/password/token"},
+		{"app", "", ""},
+		{"", "--user app", ""},
+		{"", "-b other:1", ""},
+		{"", "--admin other:1", ""},
+		{"", "-b other:1 --profile prod", "/password/token"},
+	} {
+		t.Setenv(userEnv, row.user)
+		root := rootCommand()
+		status, _, _ := root.Find([]string{"cluster", "status"})
+		status.RunE = func(*cobra.Command, []string) error { return nil }
+		root.SetArgs(strings.Fields("cluster status " + row.flags))
+		err := root.Execute()
+		if got := flagOr(status, "password-file", "") + flagOr(status, "token-file", ""); err != nil || got != row.want {
+			t.Errorf("%+v: got %q, %v", row, got, err)
+		}
+	}
+}
