@@ -152,9 +152,11 @@ func TestOneLoginForAllPorts(t *testing.T) {
 
 	refused(t, []string{"cluster", "brokers", bs.admin(), ca, "--user=root", "--password-file", bs.file("wrong", "guess")}, "password")
 	refused(t, []string{"cluster", "brokers", bs.admin(), "--tls"}, "--tls-ca")
+	refused(t, []string{"user", "create", "bob"}, "use 'tidewater user set'")
 	refused(t, as("ann", "cluster", "status"), "User:ann", "super-users")
 	refused(t, as("ann", "sql", "select id from orders"), "tidewater: cannot read table topics.orders", "catalog-credentials")
-	refused(t, as("ann", "produce", "orders", "-f", bs.file("line", "x")), "User:ann needs the right Write on topic orders")
+	refused(t, as("ann", "produce", "orders", "-f", bs.file("line", "x")),
+		"User:ann needs the right Write on topic orders, and Create if", "a schema needs Read on topic _schemas", "TOPIC_AUTHORIZATION_FAILED (")
 	refused(t, as("ann", "topic", "delete", "orders"), "User:ann needs the right Delete on topic orders")
 	refused(t, as("ann", "consume", "hidden", "--from=earliest"), "User:ann needs the right Read on topic hidden")
 

@@ -12,6 +12,8 @@ import (
 	"net/http"
 	"os"
 	"os/signal"
+	"slices"
+	"strings"
 	"syscall"
 
 	"github.com/spf13/cobra"
@@ -56,10 +58,21 @@ func main() {
 	ran, err := root.ExecuteContextC(ctx)
 	if err != nil {
 		explained := explain(cmp.Or(ran.Context(), ctx), explainProfile(ran, explainRefusal(ran, err)))
-		fmt.Fprintln(os.Stderr, "tidewater:", explained)
+		fmt.Fprintln(os.Stderr, "tidewater:", shortText(explained))
 	}
 	stop()
 	os.Exit(exitCode(err))
+}
+
+// shortText returns the text of err without those descriptions of Kafka's error codes that only
+// repeat the code or guess at a cause.
+func shortText(err error) string {
+	text := err.Error()
+	for _, code := range []*kerr.Error{kerr.TopicAuthorizationFailed, kerr.GroupAuthorizationFailed, kerr.ClusterAuthorizationFailed,
+		kerr.SaslAuthenticationFailed, kerr.InvalidRequest} {
+		text = strings.ReplaceAll(text, code.Error(), code.Message)
+	}
+	return text
 }
 
 // explain adds what to do next to errors that many commands share.
@@ -164,6 +177,9 @@ func markUsage(c *cobra.Command) {
 			if len(args) > 0 {
 				var known []string
 				for _, sub := range c.Commands() {
+					if slices.Contains(sub.SuggestFor, args[0]) {
+						return usageError{fmt.Errorf("unknown command %q: use '%s'", args[0], sub.CommandPath())}
+					}
 					known = append(known, sub.Name())
 				}
 				return usageError{fmt.Errorf("unknown command %q%s (see '%s --help')", args[0], spelling.DidYouMean(args[0], known), c.CommandPath())}

@@ -34,7 +34,9 @@ func newLineEncoder(c *cobra.Command, flag, subject string) (e lineEncoder, err 
 		if e.schema, err = schemaEncoder(c, subject); errors.Is(err, errSchemaLoad) {
 			return e, fmt.Errorf("%w (try again; --%s none sends the text as it is)", err, flag)
 		}
-		if err != nil && !errors.Is(err, format.ErrNoSubject) && !errors.Is(err, locate.ErrNone) {
+		if errors.Is(err, format.ErrSchemasDenied) {
+			fmt.Fprintf(c.ErrOrStderr(), "sending text as it is: a schema needs Read on topic _schemas (--%s none hides this)\n", flag)
+		} else if err != nil && !errors.Is(err, format.ErrNoSubject) && !errors.Is(err, locate.ErrNone) {
 			fmt.Fprintf(c.ErrOrStderr(), "not encoding with a schema (--%s none hides this): %v\n", flag, err)
 		}
 	default:

@@ -13,7 +13,7 @@ import (
 // API have only an error code. $1 and $2 are arguments, and $* all of them, so a text has no name
 // that the user did not type.
 var neededRights = map[string]string{
-	"produce":              "Write on topic $1",
+	"produce":              "Write on topic $1, and Create if the topic does not exist",
 	"consume":              "Read on topic $1",
 	"topic create":         "Create on topic $*",
 	"topic delete":         "Delete on topic $*",

@@ -239,9 +239,8 @@ func deniedFiles(t *catalog.Table, err error) error {
 	if t.Config["s3.remote-signing-enabled"] == "true" {
 		return fmt.Errorf("the bucket refuses a read that the catalog has signed; check the brokers' key and catalog-s3-endpoint\n%v", err)
 	}
-	return fmt.Errorf("cannot read table %s, because this catalog passes no key for the bucket: "+
-		"set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY to a key that can read the table's files, "+
-		"or let the brokers grant access to single tables with catalog-credentials\n%v", t.Ident, err)
+	return fmt.Errorf("cannot read table %s: the bucket denies access; set catalog-credentials on the brokers, "+
+		"or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY to a key for the table's files", t.Ident)
 }
 
 // hasExternalTables reports whether the cluster's topics may have tables in external catalogs.

@@ -48,8 +48,9 @@ func userList() *cobra.Command {
 func userSet() *cobra.Command {
 	var from string
 	c := &cobra.Command{
-		Use:   "set NAME",
-		Short: "Create a user or change its password",
+		Use:        "set NAME",
+		SuggestFor: []string{"create", "add"},
+		Short:      "Create a user or change its password",
 		Example: `  tidewater user set alice --new-password-file alice.password
   pass show kafka/alice | tidewater user set alice`,
 		Args: cobra.ExactArgs(1),

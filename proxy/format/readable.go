@@ -14,6 +14,9 @@ import (
 // ErrNoSubject says that the registry has no schema in a subject.
 var ErrNoSubject = errors.New("the subject has no schema")
 
+// ErrSchemasDenied says that the user may not read the registry.
+var ErrSchemasDenied = errors.New("the schema registry denies access")
+
 // LatestID returns the id of a subject's latest schema.
 func LatestID(ctx context.Context, registry serde.Registry, subject string) (int32, error) {
 	a, err := registry(ctx, "/subjects/"+url.PathEscape(subject)+"/versions/latest")
@@ -22,6 +25,8 @@ func LatestID(ctx context.Context, registry serde.Registry, subject string) (int
 		return 0, err
 	case a.Status == http.StatusNotFound:
 		return 0, ErrNoSubject
+	case a.Status == http.StatusForbidden:
+		return 0, fmt.Errorf("%w: %s", ErrSchemasDenied, a.Message())
 	case a.Status != http.StatusOK:
 		return 0, fmt.Errorf("the schema registry answers with status %d: %s", a.Status, a.Message())
 	}
