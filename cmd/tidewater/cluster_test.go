@@ -146,6 +146,8 @@ func TestStatusNamesTopicsThatARestoreWouldLose(t *testing.T) {
 	bs.start(0)
 	must(t, "", "topic", "create", "safe", bs.kafka())
 	must(t, "", "topic", "create", "local", "--tiered=false", bs.kafka())
+	refused(t, []string{"topic", "alter", "safe", "--tiered=false", bs.kafka()}, "remote.log.delete.on.disable=true")
+	refused(t, []string{"topic", "alter", "safe", "--table=false", bs.kafka()}, "does not end a table")
 	must(t, "", "topic", "create", "frozen", "--tiered", "-c", "remote.log.copy.disable=true", bs.kafka())
 	if out := must(t, "", "cluster", "status", bs.admin()); !strings.Contains(out, "would lose records of 2 topics: frozen, local\n") {
 		t.Error(out)

@@ -286,7 +286,7 @@ func topicAlter() *cobra.Command {
   tidewater topic alter orders --json-schema order.json       fixes the types of its fields`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
-			changes, err := configChanges(set, unset)
+			changes, err := table.changes(c.Flags(), set, unset)
 			if err != nil {
 				return err
 			}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"slices"
 
 	"github.com/spf13/pflag"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -50,6 +51,20 @@ func (t *tableFlags) apply(props map[string]*string, own map[string]string) erro
 	}
 	setDefault(props, "tidewater.iceberg.json.schema", string(text))
 	return nil
+}
+
+// changes returns the changes of --set and --unset, and of flags that are set to false. The broker
+// refuses to end tiering without remote.log.delete.on.disable.
+func (t *tableFlags) changes(f *pflag.FlagSet, set, unset []string) ([]kadm.AlterConfig, error) {
+	if f.Changed("table") && !t.table {
+		return nil, usageError{fmt.Errorf("--table=false does not end a table: change %s with --set", topicconfig.TableMode)}
+	}
+	changes, err := configChanges(set, unset)
+	const tiering = "remote.storage.enable"
+	if f.Changed("tiered") && !t.tiered && !slices.ContainsFunc(changes, func(c kadm.AlterConfig) bool { return c.Name == tiering }) {
+		changes = append(changes, kadm.AlterConfig{Op: kadm.SetConfig, Name: tiering, Value: kadm.StringPtr("false")})
+	}
+	return changes, err
 }
 
 // extend adds the properties of the flags to the changes of a topic. --set and --unset come first.
