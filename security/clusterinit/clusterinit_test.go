@@ -75,3 +75,12 @@ func TestOwnKeysOverrideTheSecuredHost(t *testing.T) {
 		t.Error("an empty host is accepted")
 	}
 }
+
+func TestCatalogSignsOnlyForS3(t *testing.T) {
+	for bucket, want := range map[string]bool{"s3://logs": true, "gs://logs": false, "file:///logs": false} {
+		c := Cluster{Hosts: []string{"a"}, Bucket: bucket}
+		if _, got := c.settings(0)["catalog-credentials"]; got != want {
+			t.Errorf("%s: catalog-credentials is set: %v, want %v", bucket, got, want)
+		}
+	}
+}

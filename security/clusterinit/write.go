@@ -111,6 +111,10 @@ func (c *Cluster) writeFolders(now time.Time) error {
 func (c *Cluster) settings(i int) map[string]any {
 	// Brokers that have lost all disks must not found an empty cluster in place of a restore.
 	keys := map[string]any{"node-id": i + 1, hostKey: c.Hosts[i], "seeds": c.Hosts, "bucket": c.Bucket, "require-unused-bucket": true}
+	if strings.HasPrefix(c.Bucket, "s3://") {
+		// Signing follows the ACLs, passes no key, and needs no setup in the store.
+		keys["catalog-credentials"] = []string{"sign"}
+	}
 	if !isLoopback(c.Hosts[i]) {
 		keys["data-dir"] = "/var/lib/tidewater"
 	}
