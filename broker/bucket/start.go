@@ -37,6 +37,9 @@ func CheckNew(ctx context.Context, store objstore.Store) error {
 	return nil
 }
 
+// ErrUsed begins the error of CheckUnused for a bucket with another cluster.
+var ErrUsed = errors.New("the bucket already has")
+
 // CheckUnused refuses a bucket from which another cluster than own could be restored, and a bucket
 // that does not answer. The Kubernetes operator looks for the words "the bucket already has".
 func CheckUnused(ctx context.Context, store objstore.Store, own [16]byte) error {
@@ -61,8 +64,8 @@ func CheckUnused(ctx context.Context, store objstore.Store, own [16]byte) error 
 	if len(found) == 0 {
 		return nil
 	}
-	return fmt.Errorf("the bucket already has %s: if its disks are lost, run 'tidewater restore --replica-of ID --incarnation N'; "+
-		"for a new, empty cluster, choose another prefix in the bucket, or set require-unused-bucket to false", strings.Join(found, ", and "))
+	return fmt.Errorf("%w %s: if its disks are lost, stop all its brokers and run 'tidewater restore' with this broker's settings; "+
+		"for a new, empty cluster, choose another prefix in the bucket, or set require-unused-bucket to false", ErrUsed, strings.Join(found, ", and "))
 }
 
 // ConnectAtStart tries Connect once. It fails only if the broker must not start. Otherwise a loop

@@ -134,9 +134,11 @@ func (v *View) SuccessionProblems() (found []problem.Problem) {
 				"to give the topic up, remove it from %s with 'tidewater cluster properties'", name, kafkaconfig.TopicsSetAside)})
 	}
 	var short []string
+	needed := 0
 	for _, id := range slices.SortedFunc(maps.Keys(v.goals), compareTopicIDs) {
 		if t := v.topics[id]; t != nil && !hasReplicas(t, v.goals[id]) {
 			short = append(short, fmt.Sprintf("%s (%d of %d)", t.Name, fewestReplicas(t), v.goals[id]))
+			needed = max(needed, v.goals[id])
 		}
 	}
 	if n := len(short); n > 0 {
@@ -144,11 +146,24 @@ func (v *View) SuccessionProblems() (found []problem.Problem) {
 			short = append(short[:namedMax], fmt.Sprintf("and %d more", n-namedMax))
 		}
 		found = append(found, problem.Problem{
-			Cause: "these topics lack replicas since a restore or promote, so the loss of one broker can stop them: " + strings.Join(short, ", "),
-			Remedy: "start more brokers and wait: the cluster copies the partitions by itself; to stay with fewer, run " +
-				"'tidewater cluster properties --unset " + kafkaconfig.ReplicationFactor + "' and then 'tidewater partition replicas COUNT --all'"})
+			Cause:  "these topics lack replicas since a restore or promote, so the loss of one broker can stop them: " + strings.Join(short, ", "),
+			Remedy: replicasRemedy(v.Brokers(), needed)})
 	}
 	return found
+}
+
+// replicasRemedy says how topics get the needed number of replicas.
+func replicasRemedy(brokers []*Broker, needed int) string {
+	for _, b := range brokers {
+		if b.Placeable() {
+			needed--
+		}
+	}
+	if needed <= 0 {
+		return "wait: enough brokers run, and the cluster copies the partitions by itself ('tidewater partition list --moving')"
+	}
+	return "start more brokers and wait: the cluster copies the partitions by itself; to stay with fewer, run " +
+		"'tidewater cluster properties --unset " + kafkaconfig.ReplicationFactor + "' and then 'tidewater partition replicas COUNT --all'"
 }
 
 // Unfinished reports what a restore, a promote or an unmount has left to do. Only the leader

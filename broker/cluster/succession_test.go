@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"tidewater/internal/kafkaconfig"
@@ -47,5 +48,14 @@ func TestEpochsOfARecreatedTopicAreAboveAJump(t *testing.T) {
 	}
 	if got := s.firstEpoch(nil); got != 5000 {
 		t.Errorf("the epochs begin above %d, want 5000", got)
+	}
+}
+
+func TestRemedyNamesMoreBrokersOnlyIfTooFewRun(t *testing.T) {
+	brokers := []*Broker{{ID: 1}, {ID: 2}, {ID: 3, Offline: true}, {ID: 4, Draining: true}}
+	for needed, want := range map[int]string{2: "wait", 3: "start more brokers"} {
+		if got := replicasRemedy(brokers, needed); !strings.HasPrefix(got, want) {
+			t.Errorf("for %d replicas: %q, want %q", needed, got, want)
+		}
 	}
 }

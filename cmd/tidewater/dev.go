@@ -14,6 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"tidewater/broker/bucket"
 	"tidewater/broker/replicas/datadir"
 	"tidewater/internal/devenv/container"
 	"tidewater/internal/devenv/s3"
@@ -284,12 +285,17 @@ func brokerCommand() *cobra.Command {
   TIDEWATER_BUCKET_SECRET_KEY=… tidewater broker --data-dir /var/lib/tidewater --bucket s3://logs?region=eu-west-1`,
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
+			onlyFile := file != "" && c.Flags().NFlag() == 1
 			if err := fillConfig(c, file); err != nil {
 				return err
 			}
-			return serve(c, cfg, func(w io.Writer, b *server.Broker) {
+			err := serve(c, cfg, func(w io.Writer, b *server.Broker) {
 				fmt.Fprintf(w, "tidewater broker %d of cluster %s is ready: Kafka on %s\n", cfg.NodeID, b.ClusterID(), b.KafkaAddr())
 			})
+			if onlyFile && errors.Is(err, bucket.ErrUsed) {
+				return fmt.Errorf("%w. To restore: tidewater restore --config %q", err, file)
+			}
+			return err
 		},
 	}
 	cfg.Flags(c.Flags())

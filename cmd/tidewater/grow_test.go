@@ -171,6 +171,9 @@ func TestUsedBucketGetsNoNewCluster(t *testing.T) {
 	}
 	refusal := "the bucket already has cluster " + id + " at incarnation 1"
 	bs.all[0].ends(t, refusal)
+	if out, want := bs.all[0].Output(), fmt.Sprintf("tidewater restore --config %q", bs.config(0)); !strings.Contains(out, want) {
+		t.Errorf("the refusal lacks %s:\n%s", want, out)
+	}
 
 	// A founder without the setting gets no majority.
 	bs.keys[0]["require-unused-bucket"] = false

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"tidewater/internal/kafkaconfig"
 	"tidewater/internal/objstore"
 	"tidewater/recovery/offline"
 	"tidewater/server"
@@ -267,5 +268,9 @@ func printInherited(c *cobra.Command, props map[string]string) {
 	if len(list) > 0 {
 		fmt.Fprintf(c.ErrOrStderr(), "these defaults of the old brokers override the settings files from now on ('tidewater cluster properties'): %s\n",
 			strings.Join(list, " "))
+	}
+	if n := props[kafkaconfig.ReplicationFactor]; n != "" {
+		fmt.Fprintf(c.ErrOrStderr(), "new topics get %s replicas, as before, although the cluster begins with one broker; "+
+			"unset %s only for a smaller cluster\n", n, kafkaconfig.ReplicationFactor)
 	}
 }
