@@ -82,14 +82,14 @@ func sqlPage(v *pageRequest) error {
 }
 
 func sendCSV(v *pageRequest, name string, r *sql.Result) error {
-	text := results.CSV(r)
-	if err := v.growMemory(int64(len(text))); err != nil {
+	out := pageBuffer{v: v}
+	if err := results.CSV(&out, r); err != nil {
 		return err
 	}
 	if results.Partial(r) {
 		name += "-partial"
 	}
 	v.attach(name + ".csv")
-	write(v.w, http.StatusOK, text)
+	write(v.w, http.StatusOK, out.text)
 	return nil
 }

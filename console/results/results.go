@@ -3,9 +3,9 @@
 package results
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/csv"
+	"io"
 	"slices"
 	"strings"
 
@@ -23,14 +23,15 @@ func Partial(r *sql.Result) bool {
 	return r.More || slices.ContainsFunc(r.Rows, func(row []*string) bool { return slices.ContainsFunc(row, cut) })
 }
 
-// CSV returns a result with a line of headings. NULL is an empty field.
-func CSV(r *sql.Result) []byte {
-	var out bytes.Buffer
-	w, fields := csv.NewWriter(&out), make([]string, len(r.Columns))
+// CSV writes a result with a line of headings. NULL is an empty field.
+func CSV(out io.Writer, r *sql.Result) error {
+	w, fields := csv.NewWriter(out), make([]string, len(r.Columns))
 	for i, c := range r.Columns {
 		fields[i] = withoutFormula(c.Name)
 	}
-	_ = w.Write(fields) // a buffer does not fail
+	if err := w.Write(fields); err != nil {
+		return err
+	}
 	for _, row := range r.Rows {
 		for i, cell := range row {
 			if fields[i] = *cmp.Or(cell, new("")); !r.Columns[i].Number {
@@ -39,12 +40,16 @@ func CSV(r *sql.Result) []byte {
 		}
 		if len(fields) == 1 && fields[0] == "" { // readers skip an empty line
 			w.Flush()
-			out.WriteString(`""`)
+			if _, err := io.WriteString(out, `""`); err != nil {
+				return err
+			}
 		}
-		_ = w.Write(fields) // likewise
+		if err := w.Write(fields); err != nil {
+			return err
+		}
 	}
 	w.Flush()
-	return out.Bytes()
+	return w.Error()
 }
 
 // withoutFormula keeps a spreadsheet from running a text, which any producer may have written.

@@ -31,7 +31,11 @@ func TestCSVHasEachRowAndNoFormula(t *testing.T) {
 		"s;;a":                          "s\n\"\"\na\n",
 	} {
 		r := result(in)
-		if got := string(CSV(r)); got != want || Partial(r) {
+		var out strings.Builder
+		if err := CSV(&out, r); err != nil {
+			t.Fatal(err)
+		}
+		if got := out.String(); got != want || Partial(r) {
 			t.Errorf("%s: got %q, want %q; partial: %v", in, got, want, Partial(r))
 		}
 	}

@@ -135,3 +135,15 @@ func TestBrokerLimitsTheFieldsInsideColumns(t *testing.T) {
 		t.Errorf("the preview has %s", got)
 	}
 }
+
+func TestHeadingsCutLongNamesInABroker(t *testing.T) {
+	name := strings.Repeat("n", 100_000)
+	inner := &ice.StructType{FieldList: []ice.NestedField{{ID: 2, Name: name, Type: ice.PrimitiveTypes.Int32}}}
+	p := &plan{names: []string{name}, outputs: []*expr{{valueType: typeOf(inner)}}}
+	if h := p.headings(cellBytesMax)[0]; max(len(h.Name), len(h.Type)) > 2*cellBytesMax {
+		t.Errorf("the name has %d bytes, and the type %d", len(h.Name), len(h.Type))
+	}
+	if h := p.headings(endless)[0]; h.Name != name || !strings.Contains(h.Type, name) {
+		t.Error("a query without limits cuts names")
+	}
+}

@@ -13,6 +13,7 @@ import (
 
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/scan"
+	"tidewater/internal/phrase"
 )
 
 // Heading describes a column of a result.
@@ -319,11 +320,11 @@ func (e *execution) project() error {
 	return e.emit(e.shown)
 }
 
-// headings describes the result. It cuts the name of a type after about bytesMax.
+// headings describes the result. It cuts the names of columns and types after about bytesMax.
 func (p *plan) headings(bytesMax int) (headings []Heading) {
 	for i, name := range p.names {
 		t := p.outputs[i].valueType
-		headings = append(headings, Heading{Name: name, Type: t.spell(bytesMax), Number: t.isNumber(), Time: t.hasDate(),
+		headings = append(headings, Heading{Name: phrase.Shorten(name, bytesMax), Type: t.spell(bytesMax), Number: t.isNumber(), Time: t.hasDate(),
 			JSON: t.isNested() || t.kind == columns.Bool || t.kind == kindJSON})
 	}
 	return headings

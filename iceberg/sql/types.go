@@ -9,6 +9,7 @@ import (
 	ice "github.com/apache/iceberg-go"
 
 	"tidewater/iceberg/columns"
+	"tidewater/internal/phrase"
 )
 
 // The kinds that no column of a committer has.
@@ -121,7 +122,7 @@ func (t valueType) spell(bytesMax int) string {
 				fields = append(fields, "…")
 				break
 			}
-			fields = append(fields, Quote(f.Name)+" "+typeOf(f.Type).spell(bytesMax-len(f.Name)))
+			fields = append(fields, Quote(phrase.Shorten(f.Name, max(bytesMax, cellBytesMax)))+" "+typeOf(f.Type).spell(bytesMax-len(f.Name)))
 			bytesMax -= len(fields[i])
 		}
 		return "STRUCT(" + strings.Join(fields, ", ") + ")"
