@@ -329,3 +329,15 @@ func TestEssentialEntriesLeaveSpaceForMarks(t *testing.T) {
 		}
 	}
 }
+
+func TestSecondSpareLeavesTheLastSpaceToSegments(t *testing.T) {
+	mem := disk.NewMem(200 << 10)
+	j, _ := flushed(t, small(mem), 3)
+	if _, err := j.Prepare(); !errors.Is(err, ErrFull) || len(j.free) != 1 {
+		t.Fatalf("on a nearly full disk: %d spare files, %v", len(j.free), err)
+	}
+	mem.SetCapacity(1 << 20)
+	if _, err := j.Prepare(); err != nil || len(j.free) != spareGoal {
+		t.Fatalf("with space: %d spare files, %v", len(j.free), err)
+	}
+}

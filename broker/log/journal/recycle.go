@@ -16,6 +16,8 @@ const (
 	// freeFilesMax is how many files that are filled with zeros stay after a burst of writes. Filling
 	// is expensive, so these are more than spareGoal.
 	freeFilesMax = 8
+	// plentyFiles is the free space, in files, below which the journal grows only if it must.
+	plentyFiles = 3
 	// fillStepBytes limits how much one call of Prepare writes.
 	fillStepBytes = 1 << 20
 )
@@ -447,7 +449,7 @@ func (j *Journal) Prepare() (more bool, err error) {
 	case j.emptiable():
 		err = j.recycle()
 	case j.spares(0) < spareGoal:
-		_, err = j.fill(j.nextFileBytes(), fillStepBytes)
+		err = j.beginSpare()
 	// Also replace small files from the journal's beginning by files of full size.
 	case len(j.free) > freeFilesMax || len(j.free) > spareGoal && j.smallest() < j.cfg.FileBytes:
 		err = j.discardSmallest()
@@ -457,6 +459,21 @@ func (j *Journal) Prepare() (more bool, err error) {
 		return false, nil
 	}
 	return err == nil, err
+}
+
+// beginSpare begins a spare file. On a nearly full disk, the second spare waits for an old file
+// instead: the segments need the space to release that file, and the journal would keep it.
+func (j *Journal) beginSpare() error {
+	size := j.nextFileBytes()
+	if len(j.free) > 0 && len(j.live) > 1 {
+		if free, err := j.cfg.FS.Free(); err != nil {
+			return j.unfilled(err)
+		} else if free < plentyFiles*size {
+			return fmt.Errorf("second spare file of %d bytes, %d are free: %w", size, free, ErrFull)
+		}
+	}
+	_, err := j.fill(size, fillStepBytes)
+	return err
 }
 
 func (j *Journal) smallest() int64 {
