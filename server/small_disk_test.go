@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -244,4 +245,16 @@ func TestSizesOfATieredTopicAreReported(t *testing.T) {
 	if _, tags := describe(false); len(tags) != 0 {
 		t.Errorf("a plain request gets the tags %+v", tags)
 	}
+}
+
+func TestBatchNeedsSpaceForAllItsCopies(t *testing.T) {
+	t.Parallel()
+	cfg := testConfig(t.TempDir())
+	small(&cfg, 64<<20).Store(3)
+	n := openNode(t, cfg)
+	n.topic("t", 1, nil)
+	until(t, "a large batch is refused", func() error {
+		return unless(n.produce("t", 0, batchOf(t, nil, make([]byte, 700<<10))).ErrorCode == kerr.KafkaStorageError.Code, "not yet")
+	})
+	until(t, "a small batch is accepted", func() error { return code(n.produce("t", 0, batchOf(t, nil, []byte("a"))).ErrorCode) })
 }

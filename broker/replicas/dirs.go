@@ -35,6 +35,7 @@ type Dir struct {
 	pending, later   replicaSet
 	sealed           atomic.Bool // a replica has sealed a segment in this round of the segments loop
 	space            diskSpace
+	budget           spaceBudget
 	full             atomic.Bool // Full at the last look, for appends
 	segments         segmentDisk // set by Dirs.Start
 	checks           segmentChecks

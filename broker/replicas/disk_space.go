@@ -143,13 +143,15 @@ func (s *diskSpace) problem(now time.Time) string {
 }
 
 // watchSpace reads the free space of all data directories, and sets their limits for producers.
-func (ds *Dirs) watchSpace(ctx context.Context) error {
+func (ps *Set) watchSpace(ctx context.Context) error {
+	ds := ps.dirs
 	return loop.Every(ctx, spaceEvery, func() {
 		braking := false
 		for _, d := range ds.all {
 			// The look comes first, so that segments do not take what the reserve releases.
-			now := time.Now()
+			now, unwritten := time.Now(), ps.unwrittenIn(d)
 			d.look(now)
+			d.budget.update(unwritten, batchBytesFitting(d.space.read()))
 			if err := disk.AdjustReserve(d.Path); d.reserving.Worth(err, now) && err != nil {
 				ds.cfg.Log.Warn("failed to adjust the reserve of disk space; retrying", "dir", d.Path, "error", err)
 			}

@@ -17,7 +17,7 @@ import (
 // Each of these rules keeps some for it if the one before was not enough:
 //
 //  1. A leader refuses the records of clients while its disk counts as full, or while it could only
-//     commit them on a full disk. Some space is still free then (checkSpace).
+//     commit them on a full disk. Some space is still free then (checkSpace, spaceBudget).
 //  2. If other files take that space, the broker releases its reserve (disk.AdjustReserve).
 //  3. Segments leave half of what the reserve provides to the controller's store (segmentDisk).
 //     Their entries stay in the journal, whose files have their space already.

@@ -32,7 +32,7 @@ func (ps *Set) Jobs() []Job {
 			Job{"shared files", sharedFiles{ps, d}.run})
 	}
 	jobs = append(jobs,
-		Job{"disk space", ps.dirs.watchSpace},
+		Job{"disk space", ps.watchSpace},
 		Job{"large users", ps.watchLargeUsers},
 		Job{"retention", ps.retain},
 		Job{"repair", (&repairer{ps: ps}).run},

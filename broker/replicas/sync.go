@@ -288,7 +288,7 @@ func (ps *Set) openFiles(r *missingReplica) (*openedReplica, error) {
 		// h.Partition is set below. Nothing calls Wake before the group has started.
 		Wake:     func() { d.pending.add(h) },
 		Sealed:   func() { d.sealed.Store(true) },
-		Restored: first, Closed: func() error { return ps.view().RefusesRecords(id.Topic) },
+		Restored: first, Closed: func() error { return ps.view().RefusesRecords(id.Topic) }, ReserveSpace: d.budget.reserve,
 	}
 	if g, ok := d.Host.Recovered(id); ok {
 		// The journal has the group. Its mark says how far the segments go; the start replays the

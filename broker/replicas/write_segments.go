@@ -120,7 +120,7 @@ func writersAfter(n int, took time.Duration) int {
 
 // dueForSegments returns the partitions to write to segments. First come those that keep the oldest
 // files of the journal in use, as the journal says, then those whose oldest record has waited
-// longest. pressed reports that memory or the journal fills up.
+// longest. pressed reports that memory, the journal or the disk fills up.
 func (ps *Set) dueForSegments(d *Dir) (due []*Replica, pressed bool) {
 	pending, _ := ps.Budget.Use()
 	full := d.Host.Stats().Full
@@ -128,6 +128,7 @@ func (ps *Set) dueForSegments(d *Dir) (due []*Replica, pressed bool) {
 	if n := int64(len(ps.dirs.all)); !full && n > 1 {
 		spill = (spill + n - 1) / n // the others do their part
 	}
+	spill = max(spill, d.budget.excess())
 	pressed = spill > 0
 	sinceMs := map[*Replica]int64{}
 	for _, id := range d.Host.Pinning() {

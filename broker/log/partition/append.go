@@ -100,8 +100,10 @@ func (p *Partition) appendBatch(g Group, r logio.AppendRequest) (later error) {
 	p.mu.Unlock()
 	r.Batch.SetBaseOffset(res.BaseOffset)
 	r.Batch.SetEpoch(record.LeaderEpoch(l.Term))
-	index, err := g.Propose(r.Batch)
+	index, err := p.proposeBatch(g, &r)
 	switch {
+	case errors.Is(err, logio.ErrBusy):
+		return err
 	case errors.Is(err, multiraft.ErrBusy):
 		// Too many bytes are not committed yet. There is room when the followers catch up.
 		return p.asLog(err)
@@ -118,6 +120,22 @@ func (p *Partition) appendBatch(g Group, r logio.AppendRequest) (later error) {
 		p.waitProduced(g, &r, index, l.Term, res)
 	}
 	return nil
+}
+
+// proposeBatch proposes a batch if it can reserve disk space for it.
+func (p *Partition) proposeBatch(g Group, r *logio.AppendRequest) (record.Index, error) {
+	if p.cfg.ReserveSpace == nil || r.Internal && !r.NeedsSpace {
+		return g.Propose(r.Batch)
+	}
+	size := entryBytes + int64(len(r.Batch))
+	if err := p.cfg.ReserveSpace(size); err != nil {
+		return 0, fmt.Errorf("%s: %w", p.Name(), err)
+	}
+	index, err := g.Propose(r.Batch)
+	if err != nil {
+		_ = p.cfg.ReserveSpace(-size) // a release does not fail
+	}
+	return index, err
 }
 
 // refuse answers a batch that is not appended. Some errors stop the producer for good. A leader

@@ -85,6 +85,9 @@ type Config struct {
 	// broker itself writes is still appended, unless it sets NeedsSpace. nil: they always have.
 	// The user is empty for these writes, and for clients without a login.
 	CheckSpace func(user string, bytes int) error
+	// ReserveSpace is called just before such records enter the log, and with the negative size if
+	// that fails. After logio.ErrBusy the batch waits; other errors refuse it. It may be nil.
+	ReserveSpace func(bytes int64) error
 	// CheckRewrite returns an error if compaction must give up a copy of segments for lack of disk
 	// space. It gets the bytes of the originals, and of the copy so far. It may be nil.
 	CheckRewrite func(original, copied int64) error

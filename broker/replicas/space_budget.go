@@ -1,0 +1,77 @@
+package replicas
+
+import (
+	"fmt"
+	"sync"
+
+	"tidewater/internal/disk"
+	"tidewater/internal/logio"
+)
+
+// spacePerByte is the disk space that a byte of a batch may need: once in a segment, and twice in
+// the journal, which begins a file only if it has a second one of that size.
+const spacePerByte = 3
+
+var errSpaceReserved = fmt.Errorf("%w: earlier batches need the free space of the disk; see 'tidewater cluster status'", logio.ErrBusy)
+
+// spaceBudget keeps the leaders on a disk from accepting more than it can store. A batch without
+// space in a segment would stay in the journal, and once that is full, offset commits wait, too.
+// There is no limit before the first update. It is safe for concurrent use.
+type spaceBudget struct {
+	mu        sync.Mutex
+	measured  bool
+	bytesMax  int64 // of batches that fit into the free space
+	unwritten int64 // bytes that were in no segment at the last update
+	// recent was reserved since the last update, and earlier in the interval before. That still
+	// counts, because the update may have missed batches on their way into the log.
+	recent, earlier int64
+}
+
+// batchBytesFitting returns how many bytes of batches a disk can accept. They may cross the bound
+// of a full disk, because only that moves the leaders to other brokers.
+func batchBytesFitting(free, total int64) int64 {
+	return max(free-(&diskSpace{total: total}).bound(fullShare, fullBytesMax)/2, 0) / spacePerByte
+}
+
+// update stores a measurement. Read unwritten first, so that no write is missing from both numbers.
+func (b *spaceBudget) update(unwritten, bytesMax int64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.measured, b.unwritten, b.bytesMax = true, unwritten, bytesMax
+	b.earlier, b.recent = max(b.recent, 0), 0
+}
+
+// reserve is partition.Config.ReserveSpace.
+func (b *spaceBudget) reserve(bytes int64) error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	switch {
+	case !b.measured || bytes < 0:
+	case bytes > b.bytesMax:
+		return fmt.Errorf("%w: %w for batches above %d KiB: send smaller ones, delete topics or records, or enlarge the disk",
+			logio.ErrStorage, disk.ErrFull, b.bytesMax>>10)
+	case b.unwritten+b.earlier+b.recent+bytes > b.bytesMax:
+		return errSpaceReserved
+	}
+	b.recent += bytes
+	return nil
+}
+
+// excess returns how many bytes should go to segments early, so that new batches need not wait.
+func (b *spaceBudget) excess() int64 {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return max(b.unwritten-b.bytesMax/2, 0)
+}
+
+// unwrittenIn returns at least the bytes in d that are in no segment yet. It visits the replicas
+// only if the sum of all directories would limit d.
+func (ps *Set) unwrittenIn(d *Dir) (bytes int64) {
+	if all, _ := ps.Budget.Use(); len(ps.dirs.all) == 1 || all <= batchBytesFitting(d.space.read())/2 {
+		return all
+	}
+	for _, h := range ps.In(d) {
+		bytes += h.Partition.Pending().Bytes
+	}
+	return bytes
+}
