@@ -250,9 +250,10 @@ func TestSizesOfATieredTopicAreReported(t *testing.T) {
 func TestBatchNeedsSpaceForAllItsCopies(t *testing.T) {
 	t.Parallel()
 	cfg := testConfig(t.TempDir())
-	small(&cfg, 64<<20).Store(3)
+	free := small(&cfg, 64<<20)
 	n := openNode(t, cfg)
 	n.topic("t", 1, nil)
+	free.Store(3)
 	until(t, "a large batch is refused", func() error {
 		return unless(n.produce("t", 0, batchOf(t, nil, make([]byte, 700<<10))).ErrorCode == kerr.KafkaStorageError.Code, "not yet")
 	})
