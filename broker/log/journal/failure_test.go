@@ -341,3 +341,16 @@ func TestSecondSpareLeavesTheLastSpaceToSegments(t *testing.T) {
 		t.Fatalf("with space: %d spare files, %v", len(j.free), err)
 	}
 }
+
+func TestNewFileTakesLittleOfTheLastSpace(t *testing.T) {
+	cfg := small(disk.NewMem(70 << 20))
+	cfg.FileBytes, cfg.LiveBytesMax = 0, 0
+	j, _ := mustOpen(t, cfg)
+	j.active().size = FileBytesDefault
+	if size := j.nextFileBytes(); size < 8<<20 || size > 9<<20 {
+		t.Errorf("the next file has %d bytes", size)
+	}
+	if err := (&sharedFileWriter{j: j}).makeBlank(); !errors.Is(err, ErrFull) {
+		t.Errorf("a shared file: %v", err)
+	}
+}

@@ -163,7 +163,20 @@ func (j *Journal) replenish(size int64) error {
 
 // nextFileBytes doubles the active file's size up to Config.FileBytes.
 func (j *Journal) nextFileBytes() int64 {
-	return min(2*j.active().size, j.cfg.FileBytes)
+	return j.affordable(min(2*j.active().size, j.cfg.FileBytes))
+}
+
+// affordable limits the size of a new file to an eighth of the free space. One file of full size
+// could otherwise fill a small disk before the broker has stopped its largest users.
+func (j *Journal) affordable(size int64) int64 {
+	if size <= FirstBytesDefault {
+		return size
+	}
+	free, err := j.cfg.FS.Free()
+	if err != nil {
+		return size // a broken disk also fails to create the file
+	}
+	return min(size, max(disk.RoundUp(free/8), FirstBytesDefault))
 }
 
 // recycle frees the oldest file. After a crash at any point, replay finds every state:

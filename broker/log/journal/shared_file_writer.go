@@ -184,6 +184,9 @@ func (s *sharedFileWriter) discardBlank() error {
 // on. After a crash, Open removes a new file because it has no header. A reused one still has the
 // header of its last use, so Open releases it again.
 func (s *sharedFileWriter) makeBlank() error {
+	if size := s.j.cfg.FileBytes; s.j.affordable(size) < size {
+		return fmt.Errorf("make shared file: %w", ErrFull)
+	}
 	err := s.openBlank()
 	// Size and name must be durable before a header says that the file is in use.
 	if err == nil {
