@@ -151,7 +151,7 @@ func (ps *Set) watchSpace(ctx context.Context) error {
 			// The look comes first, so that segments do not take what the reserve releases.
 			now, unwritten := time.Now(), ps.unwrittenIn(d)
 			d.look(now)
-			d.budget.update(unwritten, batchBytesFitting(d.space.read()))
+			d.budget.update(unwritten, d.budget.fitting(d.space.read()))
 			if err := disk.AdjustReserve(d.Path); d.reserving.Worth(err, now) && err != nil {
 				ds.cfg.Log.Warn("failed to adjust the reserve of disk space; retrying", "dir", d.Path, "error", err)
 			}

@@ -36,6 +36,9 @@ func (ps *Set) checkSpace(h *Replica, user string, bytes int) error {
 	if err := cmp.Or(ps.checkFull(h.on, h.ID()), ps.dirs.largeUsers.Load().check(user, h.ID())); err != nil {
 		return err
 	}
+	if user != "" && !h.on.budget.logins.Load() {
+		h.on.budget.logins.Store(true)
+	}
 	h.writers.add(user, bytes)
 	return nil
 }

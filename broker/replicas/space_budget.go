@@ -3,6 +3,7 @@ package replicas
 import (
 	"fmt"
 	"sync"
+	"sync/atomic"
 
 	"tidewater/internal/disk"
 	"tidewater/internal/logio"
@@ -18,6 +19,8 @@ var errSpaceReserved = fmt.Errorf("%w: earlier batches need the free space of th
 // space in a segment would stay in the journal, and once that is full, offset commits wait, too.
 // There is no limit before the first update. It is safe for concurrent use.
 type spaceBudget struct {
+	logins atomic.Bool // a client with a login has produced to this disk
+
 	mu        sync.Mutex
 	measured  bool
 	bytesMax  int64 // of batches that fit into the free space
@@ -31,6 +34,19 @@ type spaceBudget struct {
 // of a full disk, because only that moves the leaders to other brokers.
 func batchBytesFitting(free, total int64) int64 {
 	return max(free-(&diskSpace{total: total}).bound(fullShare, fullBytesMax)/2, 0) / spacePerByte
+}
+
+// fitting is batchBytesFitting, but with logins a burst must end above the middle of the last
+// space. The rest fills in small steps, so that large users are stopped in time (large_users.go).
+func (b *spaceBudget) fitting(free, total int64) int64 {
+	const steps, stepBytesMin = 16, 2 << 20
+	bytes := batchBytesFitting(free, total)
+	if !b.logins.Load() {
+		return bytes
+	}
+	s := diskSpace{total: total}
+	from, full := s.bound(lastShare, lastBytesMax), s.bound(fullShare, fullBytesMax)
+	return min(bytes, max((free-(from+full)/2)/spacePerByte, (from-full)/steps, stepBytesMin))
 }
 
 // update stores a measurement. Read unwritten first, so that no write is missing from both numbers.
@@ -67,7 +83,7 @@ func (b *spaceBudget) excess() int64 {
 // unwrittenIn returns at least the bytes in d that are in no segment yet. It visits the replicas
 // only if the sum of all directories would limit d.
 func (ps *Set) unwrittenIn(d *Dir) (bytes int64) {
-	if all, _ := ps.Budget.Use(); len(ps.dirs.all) == 1 || all <= batchBytesFitting(d.space.read())/2 {
+	if all, _ := ps.Budget.Use(); len(ps.dirs.all) == 1 || all <= d.budget.fitting(d.space.read())/2 {
 		return all
 	}
 	for _, h := range ps.In(d) {

@@ -35,3 +35,20 @@ func TestBurstStaysWithinTheFreeSpace(t *testing.T) {
 	b.update(0, batchBytesFitting(total/50, total))
 	expect("the batch that makes the disk count as full", 1<<20, nil)
 }
+
+func TestBurstOfALoginLeavesHalfOfTheLastSpace(t *testing.T) {
+	for _, total := range []int64{1 << 30, 2 << 30, 20 << 30} {
+		var b spaceBudget
+		free, full := total*63/1000, total/50
+		if got := b.fitting(free, total); free-spacePerByte*got >= full {
+			t.Errorf("without logins, %d bytes cannot fill a disk of %d", got, total)
+		}
+		b.logins.Store(true)
+		if got := b.fitting(free, total); free-spacePerByte*got < total*39/1000 {
+			t.Errorf("a burst of %d bytes crosses the middle on a disk of %d", got, total)
+		}
+		if got := b.fitting(full, total); got < 2<<20 {
+			t.Errorf("small users get only %d bytes on a disk of %d", got, total)
+		}
+	}
+}
