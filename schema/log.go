@@ -266,8 +266,9 @@ func (r *Registry) toWrite(ctx context.Context) (free func(), err error) {
 }
 
 // write appends changes that were decided in a leader epoch, and waits until they are committed.
-// Only changes of up to writeBytes are atomic. The caller holds writing.
-func (r *Registry) write(ctx context.Context, epoch record.LeaderEpoch, changes ...pendingRecord) error {
+// Only changes of up to writeBytes are atomic. A lack of disk space refuses them if needsSpace is
+// set. The caller holds writing.
+func (r *Registry) write(ctx context.Context, epoch record.LeaderEpoch, needsSpace bool, changes ...pendingRecord) error {
 	log, err := r.cfg.Log()
 	if err == nil && log == nil {
 		err = logio.ErrNotAvailable // it was just deleted
@@ -288,7 +289,7 @@ func (r *Registry) write(ctx context.Context, epoch record.LeaderEpoch, changes 
 		}
 		b.Add(r.cfg.Now().UnixMilli(), key, value, headers...)
 		if size += len(key) + len(value); size >= writeBytes || i == len(changes)-1 {
-			if err := r.appendBatch(ctx, log, epoch, &b); err != nil {
+			if err := r.appendBatch(ctx, log, epoch, needsSpace, &b); err != nil {
 				return err
 			}
 			b, size = record.Builder{}, 0
@@ -297,14 +298,25 @@ func (r *Registry) write(ctx context.Context, epoch record.LeaderEpoch, changes 
 	return nil
 }
 
+// deletes reports whether a record belongs to the deletion of a subject, or to a permanent one.
+// The soft deletion of one version does not count, because it repeats the schema.
+func (c pendingRecord) deletes() bool {
+	switch c.value.(type) {
+	case deletion, newestID:
+		return true
+	}
+	return false
+}
+
 // appendBatch appends one batch, and waits until it is committed. The caller holds writing.
-func (r *Registry) appendBatch(ctx context.Context, log Log, epoch record.LeaderEpoch, b *record.Builder) error {
+func (r *Registry) appendBatch(ctx context.Context, log Log, epoch record.LeaderEpoch, needsSpace bool, b *record.Builder) error {
 	batch, err := b.Build(0)
 	if err != nil {
 		return err
 	}
 	done := make(chan logio.AppendResult, 1)
-	log.Append(logio.AppendRequest{Batch: batch, Acks: logio.AcksAll, Internal: true, Epoch: epoch, Done: func(a logio.AppendResult) { done <- a }})
+	log.Append(logio.AppendRequest{Batch: batch, Acks: logio.AcksAll, Internal: true, Epoch: epoch, NeedsSpace: needsSpace, Client: fair.ClientOf(ctx),
+		Done: func(a logio.AppendResult) { done <- a }})
 	select {
 	case a := <-done:
 		if a.Err != nil {

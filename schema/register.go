@@ -379,7 +379,7 @@ func (r *Registry) register(ctx context.Context, name string, given *Registratio
 // version does not count.
 func (r *Registry) writeVersion(ctx context.Context, epoch record.LeaderEpoch, v *Version) (*Version, error) {
 	key := schemaKey(v.Subject, v.Version)
-	if err := r.write(ctx, epoch, pendingRecord{key, v}); err != nil {
+	if err := r.write(ctx, epoch, true, pendingRecord{key, v}); err != nil {
 		return nil, err
 	}
 	instead := pendingRecord{key, nil}
@@ -395,7 +395,7 @@ func (r *Registry) writeVersion(ctx context.Context, epoch record.LeaderEpoch, v
 		return v, nil
 	}
 	// Compaction keeps the newest record of a key, so write the one that counts again.
-	return nil, r.write(ctx, epoch, instead)
+	return nil, r.write(ctx, epoch, false, instead)
 }
 
 // place assigns an id and a version to a schema. The caller holds turn.

@@ -26,7 +26,7 @@ func (r *Registry) change(ctx context.Context, fn func(s *state) ([]pendingRecor
 	}); err != nil || len(changes) == 0 {
 		return err
 	}
-	return r.write(ctx, epoch, changes...)
+	return r.write(ctx, epoch, !slices.ContainsFunc(changes, pendingRecord.deletes), changes...)
 }
 
 // unused returns an error if other schemas refer to versions that a client wants to delete. A

@@ -32,12 +32,18 @@ func (ps *Set) watchFullDisks(ctx context.Context) error {
 }
 
 // checkSpace is partition.Config.CheckSpace.
-func (ps *Set) checkSpace(h *Replica, user string, bytes int) error {
+func (ps *Set) checkSpace(h *Replica, user string, bytes int, internal bool) error {
 	if err := cmp.Or(ps.checkFull(h.on, h.ID()), ps.dirs.largeUsers.Load().check(user, h.ID())); err != nil {
 		return err
 	}
 	if user != "" && !h.on.budget.logins.Load() {
 		h.on.budget.logins.Store(true)
+	}
+	if internal {
+		user = internalUser
+		if err := ps.dirs.largeUsers.Load().check(user, h.ID()); err != nil {
+			return err
+		}
 	}
 	h.writers.add(user, bytes)
 	return nil

@@ -33,6 +33,10 @@ const (
 	// A replica remembers writersMax users. It halves their bytes when the sum is writersBytesMax.
 	writersMax, writersBytesMax = 8, 1 << 30
 
+	// internalUser has the partitions to which the broker writes for all users. If these counted for
+	// their recent writers, a small user would get the bytes of all others after a restart.
+	internalUser = "the store of schemas and offsets"
+
 	largeUserRemedy = "delete topics or records of this user, lower their retention, or enable their tiering; or enlarge the disk"
 )
 
@@ -182,6 +186,7 @@ func (ps *Set) measureUsers() *largeUsers {
 			}
 		}
 	}
+	delete(writers, internalUser)
 	if len(writers) < 2 && !severalPasswordUsers(v) {
 		return nil
 	}

@@ -282,7 +282,7 @@ func (ps *Set) openFiles(r *missingReplica) (*openedReplica, error) {
 	cfg := partition.Config{
 		ID: id, Topic: t.Name, Identity: who, Host: partition.OnHost(d.Host),
 		FS: &d.segments, Dir: folder, Shared: d.shared, ProducerExpiration: ps.cfg.ProducerExpiration, CheckRewrite: d.space.checkRewrite,
-		BrokerState: ps.brokerState(t.Name), CheckSpace: func(user string, bytes int) error { return ps.checkSpace(h, user, bytes) },
+		BrokerState: ps.brokerState(t.Name), CheckSpace: func(user string, bytes int, internal bool) error { return ps.checkSpace(h, user, bytes, internal) },
 		Cache: ps.files, SideBySide: sideBySide, Settings: r.settings, Budget: ps.Budget, Corruption: &ps.Corruption, Now: time.Now, Log: ps.cfg.Log,
 		ProducerExpirationMin: func() time.Duration { return ps.view().Settings().ProducerExpiry },
 		// h.Partition is set below. Nothing calls Wake before the group has started.

@@ -232,13 +232,10 @@ func (p *Partition) checkAppend(g Group, r *logio.AppendRequest) (dup *recentBat
 }
 
 func (p *Partition) checkSpace(r *logio.AppendRequest) error {
-	switch {
-	case p.cfg.CheckSpace == nil, r.Internal && !r.NeedsSpace:
+	if p.cfg.CheckSpace == nil || r.Internal && !r.NeedsSpace {
 		return nil
-	case r.Internal:
-		return p.cfg.CheckSpace("", len(r.Batch))
 	}
-	return p.cfg.CheckSpace(r.Client.User, len(r.Batch))
+	return p.cfg.CheckSpace(r.Client.User, len(r.Batch), r.Internal)
 }
 
 // errUnconfirmed is the error of a leader that may not append for the moment: it transfers its

@@ -83,8 +83,8 @@ type Config struct {
 	Closed func() error
 	// CheckSpace returns an error if the disks have no space for the records of clients. What the
 	// broker itself writes is still appended, unless it sets NeedsSpace. nil: they always have.
-	// The user is empty for these writes, and for clients without a login.
-	CheckSpace func(user string, bytes int) error
+	// The user is empty if it is unknown, and for clients without a login.
+	CheckSpace func(user string, bytes int, internal bool) error
 	// ReserveSpace is called just before such records enter the log, and with the negative size if
 	// that fails. After logio.ErrBusy the batch waits; other errors refuse it. It may be nil.
 	ReserveSpace func(bytes int64) error
