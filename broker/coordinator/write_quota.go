@@ -16,6 +16,8 @@ const (
 	// writeRateMin, in bytes per second, lets groups and transactions go on while a disk is full.
 	writeRateMin = 256 << 10
 	writeBurst   = time.Minute
+	// lastRateMin replaces writeRateMin in the last space, which that rate could fill in minutes.
+	lastRateMin = 4 << 10
 	// batchBytes is about what a batch takes in addition to its keys and values.
 	batchBytes = 80
 )
@@ -27,6 +29,7 @@ const (
 // It is safe for concurrent use. A nil WriteQuota has no limit.
 type WriteQuota struct {
 	freeBytes func() int64
+	lastSpace func() (bytes int64, limited bool)
 
 	mu      sync.Mutex
 	buckets map[fair.Owner]rate.Bucket
@@ -39,6 +42,15 @@ func NewWriteQuota(freeBytes func() int64) *WriteQuota {
 		return nil
 	}
 	return &WriteQuota{freeBytes: freeBytes, buckets: map[fair.Owner]rate.Bucket{}}
+}
+
+// WithLastSpace makes users leave each other the space before a disk is full. left returns that
+// space, and whether it is limited now; it must not block. Call it before any other method.
+func (q *WriteQuota) WithLastSpace(left func() (bytes int64, limited bool)) *WriteQuota {
+	if q != nil {
+		q.lastSpace = left
+	}
+	return q
 }
 
 // Exceeded reports whether the client has to wait before it writes more.
@@ -70,6 +82,11 @@ func (q *WriteQuota) ChargeAtLowestRate(now time.Time, c fair.Client, bytes int)
 }
 
 func (q *WriteQuota) charge(now time.Time, c fair.Client, bytes int, perSecond float64) (refund func()) {
+	if q.lastSpace != nil && c.User != "" {
+		if left, limited := q.lastSpace(); limited {
+			perSecond = min(perSecond, max(float64(left)/spaceLasts.Seconds(), lastRateMin))
+		}
+	}
 	limit := rate.Limit{PerSecond: perSecond, Burst: writeBurst}
 	q.take(now, c, batchBytes+bytes, limit)
 	return func() { q.take(now, c, -batchBytes-bytes, limit) }

@@ -35,6 +35,8 @@ type Config struct {
 	Properties map[string]string
 	// Memory has the broker's pools of memory.
 	Memory *memory.Budget
+	// LastSpace is for coordinator.WriteQuota.WithLastSpace. It may be nil.
+	LastSpace func() (bytes int64, limited bool)
 	// FreeBytes returns the free disk space, for coordinator.WriteQuota. It may be nil.
 	FreeBytes func() int64
 	// AdmitMarker is replicas.Set.AdmitMarker.
@@ -95,7 +97,7 @@ var errNoCoordinator = errors.New("the coordinator is not known")
 
 // Open makes coordinators that lead nothing.
 func Open(cfg Config) (*Coordinators, error) {
-	c := &Coordinators{cfg: cfg, quota: coordinator.NewWriteQuota(cfg.FreeBytes)}
+	c := &Coordinators{cfg: cfg, quota: coordinator.NewWriteQuota(cfg.FreeBytes).WithLastSpace(cfg.LastSpace)}
 	var err error
 	if c.Groups, err = group.Open(c.groupConfig()); err != nil {
 		return nil, fmt.Errorf("open group coordinator: %w", err)

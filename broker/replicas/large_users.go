@@ -85,6 +85,20 @@ func (ds *Dirs) userLimits(shareMin float64) (out []cluster.UserLimit) {
 	return out
 }
 
+// LastSpace returns the fewest bytes that a disk with a limit for users has left until it is full.
+func (ds *Dirs) LastSpace() (bytes int64, limited bool) {
+	if ds.largeUsers.Load() == nil {
+		return 0, false
+	}
+	bytes = math.MaxInt64
+	for _, d := range ds.all {
+		if free, total := d.space.read(); userLimit(free, total) > 0 && !d.full.Load() {
+			bytes, limited = min(bytes, free-(&diskSpace{total: total}).bound(fullShare, fullBytesMax)), true
+		}
+	}
+	return bytes, limited
+}
+
 // recentWriters counts what users have sent to a replica. It is safe for concurrent use.
 type recentWriters struct {
 	mu    sync.Mutex
