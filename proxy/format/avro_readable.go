@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"math/big"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/google/uuid"
@@ -126,6 +127,10 @@ var (
 
 // moment writes a date or time from its text in ISO 8601.
 func (w *avroWriter) moment(l serde.Logical, text string) bool {
+	// SQL prints a space after the date, and a zone without minutes.
+	if text = strings.Replace(text, " ", "T", 1); strings.HasSuffix(text, "+00") {
+		text += ":00"
+	}
 	at, err := time.Parse(momentLayouts[l.Kind], text)
 	unit := momentUnits[l.Unit]
 	switch l.Kind {
@@ -148,7 +153,7 @@ func unreadable(t *avro.Type) error {
 	case l.Kind == serde.Decimal:
 		return fmt.Errorf("want a number of at most %d digits, %d of them after the point, without an exponent", t.Precision, t.Scale)
 	case momentLayouts[l.Kind] != "":
-		return fmt.Errorf("want a %.50s, as a whole number or a text like %q", cmp.Or(t.Logical, "time"), l.Kind.AppendTime(nil, 0))
+		return fmt.Errorf("want a %.50s, as a whole number or a text like %q, with no more digits than its unit has", cmp.Or(t.Logical, "time"), l.Kind.AppendTime(nil, 0))
 	case t.Kind == "enum":
 		return fmt.Errorf("want a symbol of %.200s, such as %.50q", t.Name, t.Symbols[:min(len(t.Symbols), 5)])
 	case l.Kind == 0 && (t.Kind == "bytes" || t.Kind == "fixed"):

@@ -30,7 +30,8 @@ func TestReadableAvroAgreesWithFastavro(t *testing.T) {
 	}
 	payload, _ := hex.DecodeString(orderHex)
 	printed, _ := serde.AppendAvroJSON(nil, root, payload, serde.Readable, valueBytesMax)
-	for _, text := range []string{order, string(printed), strings.Replace(order, "-45.5", `{"bytes":"-45.50"}`, 1)} {
+	for _, text := range []string{order, string(printed), strings.Replace(order, "T11:15:00.25+01:00", " 10:15:00.25+00", 1),
+		strings.Replace(order, "-45.5", `{"bytes":"-45.50"}`, 1)} {
 		if got, err := encode(text); err != nil || hex.EncodeToString(got) != orderHex {
 			t.Errorf("%s gives %x, %v", text, got, err)
 		}
