@@ -53,7 +53,7 @@ func consumeCommand() *cobra.Command {
 	addBrokers(c)
 	fl := c.Flags()
 	fl.StringVar(&f.from, "from", "latest", "where to start: earliest or latest; latest implies --follow")
-	fl.Int64Var(&f.offset, "offset", 0, "first offset to print, in each selected partition; -10 is ten before its end")
+	fl.Int64Var(&f.offset, "offset", 0, "first offset to print, in each selected partition; -10 prints its last ten records")
 	fl.StringVarP(&f.time, "time", "t", "", "print records from this time on: RFC 3339, or an age such as 1h")
 	fl.Int32VarP(&f.partition, "partition", "p", -1, "only this partition")
 	fl.Int64VarP(&f.count, "count", "n", -1, "stop after this many records")
@@ -80,8 +80,10 @@ func (f *consumeFlags) start(c *cobra.Command) (kgo.Offset, error) {
 		}
 		f.at = at
 		return kgo.NewOffset().AfterMilli(at.UnixMilli()), nil
-	case f.offset < 0:
-		return kgo.NewOffset().AtEnd().Relative(f.offset), nil
+	case f.offset < -lastRecordsMax:
+		return kgo.Offset{}, usageError{fmt.Errorf("--offset %d: want at most the last %d records; --time can go further back", f.offset, lastRecordsMax)}
+	case f.offset < 0: // findLastRecords refines this
+		return kgo.NewOffset().AtStart(), nil
 	case c.Flags().Changed("offset"):
 		return kgo.NewOffset().At(f.offset), nil
 	case f.from == "earliest":
@@ -93,13 +95,24 @@ func (f *consumeFlags) start(c *cobra.Command) (kgo.Offset, error) {
 	return kgo.Offset{}, usageError{fmt.Errorf("--from %q: want earliest or latest", f.from)}
 }
 
-func consume(c *cobra.Command, topic string, f consumeFlags, start kgo.Offset) error {
+func (f *consumeFlags) readOptions() []kgo.Opt {
 	// Fetch control records, too, but do not print them: the last record of a partition may be one.
-	opts := []kgo.Opt{kgo.ConsumeResetOffset(start), kgo.KeepControlRecords()}
+	opts := []kgo.Opt{kgo.KeepControlRecords()}
 	if f.committed {
 		opts = append(opts, kgo.FetchIsolationLevel(kgo.ReadCommitted()))
 	}
+	return opts
+}
+
+func consume(c *cobra.Command, topic string, f consumeFlags, start kgo.Offset) error {
+	opts := append(f.readOptions(), kgo.ConsumeResetOffset(start))
 	switch {
+	case f.offset < 0:
+		firsts, err := findLastRecords(c, topic, f)
+		if err != nil {
+			return err
+		}
+		opts = append(opts, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: firsts}))
 	case f.group != "":
 		opts = append(opts, kgo.ConsumerGroup(f.group), kgo.ConsumeTopics(topic), kgo.AutoCommitMarks(), kgo.BlockRebalanceOnPoll())
 	case f.partition >= 0:

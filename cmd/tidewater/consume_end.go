@@ -17,6 +17,8 @@ import (
 type stopOffsets struct {
 	next map[int32]int64 // partition -> exclusive end that was not reached yet
 	ends map[int32]int64
+	// starts has the first offset of each selected partition, also of an empty one.
+	starts map[int32]int64
 }
 
 // endsOf asks for the ends, and refuses a topic or partition that is not there.
@@ -40,10 +42,13 @@ func endsOf(ctx context.Context, k *kgo.Client, topic string, f consumeFlags) (*
 	if err != nil {
 		return nil, err
 	}
-	r := &stopOffsets{next: map[int32]int64{}, ends: map[int32]int64{}}
+	r := &stopOffsets{next: map[int32]int64{}, ends: map[int32]int64{}, starts: map[int32]int64{}}
 	for p, l := range ends[topic] {
 		first, _ := starts.Lookup(topic, p)
-		if (f.partition < 0 || p == f.partition) && l.Offset > max(first.Offset, f.offset) {
+		if f.partition >= 0 && p != f.partition {
+			continue
+		}
+		if r.starts[p] = first.Offset; l.Offset > max(first.Offset, f.offset) {
 			r.next[p], r.ends[p] = l.Offset, l.Offset
 		}
 	}

@@ -41,4 +41,12 @@ func TestConsumeEndsBeforeAnOpenTransaction(t *testing.T) {
 		}
 		stop()
 	}
+	// The last records lie before an aborted one and its marker.
+	want := must(t, "", "consume", "t", "--offset=2", bs.kafka())
+	if err := k.EndTransaction(t.Context(), kgo.TryAbort); err != nil {
+		t.Fatal(err)
+	}
+	if got := must(t, "", "consume", "t", "--offset=-1", bs.kafka()); got != want || got == "" {
+		t.Errorf("the last record is %q, want %q", got, want)
+	}
 }

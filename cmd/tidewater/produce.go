@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -9,7 +10,9 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // produceFlags are the flags of produce.
@@ -84,13 +87,21 @@ func (f *produceFlags) produce(c *cobra.Command, topic string) error {
 	if err != nil {
 		return err
 	}
-	p := lineProducer{client: k}
-	err = p.run(c.Context(), in, parse)
+	p, isNew := lineProducer{client: k}, topicIsMissing(c.Context(), k, topic)
+	if err = p.run(c.Context(), in, parse); isNew && p.acked > 0 {
+		fmt.Fprintf(c.ErrOrStderr(), "created topic %s\n", topic)
+	}
 	fmt.Fprintf(c.ErrOrStderr(), "%s acked\n", count(p.acked, "record"))
 	if err != nil {
 		return fmt.Errorf("produce: %w%s", err, refusalAdvice(c.Context(), k, topic, err, f.keyed()))
 	}
 	return nil
+}
+
+// topicIsMissing reports whether the cluster says that a topic does not exist. It creates none.
+func topicIsMissing(ctx context.Context, k *kgo.Client, topic string) bool {
+	got, err := (&kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: &topic}}}).RequestWith(ctx, k)
+	return err == nil && len(got.Topics) == 1 && got.Topics[0].ErrorCode == kerr.UnknownTopicOrPartition.Code
 }
 
 // template returns what all records have in common.

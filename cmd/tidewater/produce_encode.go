@@ -17,7 +17,6 @@ import (
 
 // lineEncoder encodes the keys or the values of produce. The zero value leaves them as they are.
 type lineEncoder struct {
-	flag   string
 	schema *format.ReadableEncoder
 }
 
@@ -28,7 +27,7 @@ var errSchemaLoad = errors.New("cannot load the schema")
 // schema of a subject, if the cluster has one.
 func newLineEncoder(c *cobra.Command, flag, subject string) (e lineEncoder, err error) {
 	choice := c.Flag(flag).Value.String()
-	switch e.flag = flag; choice {
+	switch choice {
 	case "none":
 	case "":
 		if e.schema, err = schemaEncoder(c, subject); errors.Is(err, errSchemaLoad) {
@@ -73,9 +72,5 @@ func (e lineEncoder) encode(ctx context.Context, text []byte) ([]byte, error) {
 	if e.schema == nil || text == nil || (serde.Encoded{Data: text}).HasSchema() {
 		return text, nil
 	}
-	encoded, err := e.schema.Encode(ctx, text)
-	if err != nil {
-		return nil, fmt.Errorf("%w (--%s none sends the text as it is)", err, e.flag)
-	}
-	return encoded, nil
+	return e.schema.Encode(ctx, text)
 }

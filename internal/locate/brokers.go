@@ -18,7 +18,8 @@ import (
 )
 
 // ErrAdvertised means that a broker's advertised address is wrong for this machine.
-var ErrAdvertised = errors.New("an address that the cluster advertises does not lead to it from here; correct kafka-advertised, or use another listener")
+var ErrAdvertised = errors.New("an address that the cluster advertises does not lead to it from here; correct kafka-advertised, " +
+	"or use another listener, such as port 19092 between containers")
 
 // broker is the answer of one broker.
 type broker struct {
