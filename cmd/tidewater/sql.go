@@ -180,7 +180,7 @@ func askBuiltIn(c *cobra.Command, text string) error {
 		return err
 	}
 	fmt.Fprintf(c.ErrOrStderr(), "%s, answered by the built-in engine\n", count(out.count, "row"))
-	if t != nil {
+	if t != nil && q.Kind() == sql.Select {
 		printDeviations(c, loaded)
 	}
 	return nil

@@ -41,6 +41,9 @@ func namesIn(query string) (names map[string]bool, namespaces []string) {
 // printNamedDeviations calls printDeviations for each table whose name is in a query. DuckDB does
 // not report which tables it has read.
 func printNamedDeviations(c *cobra.Command, query string) error {
+	if regexp.MustCompile(`(?i)^\s*desc(ribe)?\b[^;]*;?\s*$`).MatchString(query) {
+		return nil
+	}
 	cfg, err := catalogConfig(c)
 	if err != nil {
 		return err

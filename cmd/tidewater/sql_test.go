@@ -39,6 +39,9 @@ func TestSQLAnswersWithoutOtherSoftware(t *testing.T) {
 			t.Errorf("%s: got %q, %v", query, out, err)
 		}
 	}
+	if _, bad, err := cli(t, "", "sql", "describe shop.orders", catalog); err != nil || strings.Contains(bad, "note:") {
+		t.Errorf("describe: %v: %s", err, bad)
+	}
 	answers("select count(*) as dead from shop_orders__dlq", "yaml", "---\ndead: 1\n")
 	refused(t, []string{"sql", "select m from shop.orders", "--engine=builtin", catalog}, "There is no column m", "\n         ^\n")
 	refused(t, []string{"sql", " ", catalog}, "the query is empty")
