@@ -130,7 +130,7 @@ func (a *aggregate) define(c *call) valueType {
 		c.optional(1, textType, textValue(",")).takes(anyType, textType).fixed(1)
 		c.args[0], a.add = c.cast(c.args[0], textType), addToText
 	case "list", "array_agg":
-		return a.list(c.takes(anyType).args[0].valueType)
+		return a.list(c.listOf(c.takes(anyType).args[0].valueType))
 	default:
 		return a.spread(c)
 	}
@@ -181,19 +181,19 @@ func addToText(_ *row, s *state, in []value) int {
 	return cap(s.value.bytes) - before
 }
 
-func (a *aggregate) list(item valueType) valueType {
+func (a *aggregate) list(t valueType) valueType {
 	a.takesNull = true
 	a.add = func(r *row, s *state, in []value) int {
 		list, grown := extra[listText](s)
 		before := cap(list.text.bytes)
 		if s.rows == 1 {
-			*list = listText{text: jsonText{[]byte("["), r.texts.bytesMax}, item: item}
+			*list = listText{text: jsonText{[]byte("["), r.texts.bytesMax}, item: *t.item}
 		}
 		list.append(in[0])
 		return grown + cap(list.text.bytes) - before
 	}
 	a.result = func(_ *row, s *state) value { return s.more.(*listText).close() }
-	return listOf(item)
+	return t
 }
 
 // spread defines variances, standard deviations and the correlation, with Welford's method.

@@ -123,7 +123,11 @@ func (b *binder) selection() {
 		p.where = conditionOf(b.onRows(b.cast(b.perRow(q.where), boolType), true), false)
 	}
 	for _, n := range q.groupBy {
-		p.groupBy = append(p.groupBy, b.reference(n).withoutAggregate(n.span))
+		key := b.reference(n).withoutAggregate(n.span)
+		if n.op == opName && b.input(n) == nil && indexOf(p.groupBy, key) >= 0 { // DuckDB would turn the alias into a constant
+			n.reject("GROUP BY has this column already. Remove it.")
+		}
+		p.groupBy = append(p.groupBy, key)
 	}
 	for _, e := range p.outputs {
 		if q.groupByAll && e.constant == nil && !e.has((*expr).isAggregate) {
@@ -133,7 +137,10 @@ func (b *binder) selection() {
 	b.order()
 	if q.having != nil {
 		b.inHaving = true
-		p.having = b.onGroups(b.cast(b.bind(q.having), boolType))
+		test := b.cast(b.bind(q.having), boolType)
+		if p.having = b.onGroups(test); q.groupByAll && p.splitsGroups(test) {
+			q.having.reject("With GROUP BY ALL, DuckDB also groups by the columns in this test. Move it to WHERE, or list the keys, as in GROUP BY 1.")
+		}
 	}
 	p.grouped = p.groupBy != nil || q.having != nil || slices.ContainsFunc(p.outputs, func(e *expr) bool { return e.has((*expr).isAggregate) })
 	if p.grouped && p.unnest != nil && q.unnest == nil {
@@ -143,6 +150,11 @@ func (b *binder) selection() {
 	b.assignSlots()
 }
 
+// splitsGroups reports whether e reads a field, or a column that is no key, outside aggregates.
+func (p *plan) splitsGroups(e *expr) bool {
+	return e.column != nil && (len(e.column.path) > 1 || indexOf(p.groupBy, e) < 0) || !e.isAggregate() && slices.ContainsFunc(e.args, p.splitsGroups)
+}
+
 func (b *binder) item(it item) {
 	if it.op == opStar {
 		b.star(it)
@@ -150,7 +162,8 @@ func (b *binder) item(it item) {
 	}
 	e, name, alias := b.bind(it.node), b.query.text[it.from:it.to], ""
 	if it.op == opName || it.op == opField {
-		if !b.hasColumn(it.text) || it.op == opName {
+		// DuckDB can take the name of a column for an alias, but never that of a struct's field.
+		if e.column != nil && len(e.column.path) <= 1 {
 			alias = it.text
 		}
 		if e.column != nil {
@@ -174,30 +187,35 @@ func (b *binder) limitColumns() {
 	}
 }
 
-// star selects the columns of the table, or the fields of a struct.
+func (it item) excludes(name string) bool {
+	return slices.ContainsFunc(it.exclude, func(n *node) bool { return sameName(n.text, name) })
+}
+
+// star selects the columns of the table and of unnest, or the fields of a struct. None is an alias.
 func (b *binder) star(it item) {
-	of := &expr{valueType: typeOf(b.plan.root), column: &column{}}
-	if it.args != nil && !b.isTable(it.args[0]) {
-		of = b.bind(it.args[0])
+	q, of := b.query, &expr{valueType: typeOf(b.plan.root), column: &column{}}
+	unnested := q.unnest != nil && (it.args == nil || b.isBare(it.args[0], q.unnestTable))
+	if it.args != nil && unnested {
+		of.whole = &ice.StructType{}
+	} else if it.args != nil && !b.isBare(it.args[0], q.alias) {
+		of = b.owner(it.args[0])
 	}
 	t, ok := of.whole.(*ice.StructType)
 	if !ok {
 		it.reject("Only a table and a struct take .*, and this has the type %s.", of.brief())
 	}
-	var excluded []*expr
 	for _, n := range it.exclude {
-		if n.op != opName {
-			n.reject("EXCLUDE takes the names of columns, without dots.")
+		if _, ok := findField(t, n.text); n.op != opName || !ok && !(unnested && sameName(n.text, q.unnestColumn)) {
+			n.reject("EXCLUDE takes the names of columns that * selects, without dots.")
 		}
-		excluded = append(excluded, b.field(n.span, of, n.text))
 	}
 	for _, f := range t.FieldList {
-		if e := b.field(it.span, of, f.Name); indexOf(excluded, e) < 0 {
-			b.output(e, f.Name, f.Name)
+		if !it.excludes(f.Name) {
+			b.output(b.field(it.span, of, f.Name), f.Name, "")
 		}
 	}
-	if it.args == nil && b.query.unnest != nil {
-		b.output(b.unnested, b.query.unnestColumn, b.query.unnestColumn)
+	if unnested && !it.excludes(q.unnestColumn) {
+		b.output(b.unnested, q.unnestColumn, "")
 	}
 	if len(b.plan.outputs) == 0 {
 		it.reject("This selects no column. Name a table with FROM, or exclude less.")
@@ -206,8 +224,8 @@ func (b *binder) star(it item) {
 
 // reference binds an entry of GROUP BY or ORDER BY, which may be the position of a selected column.
 func (b *binder) reference(n *node) *expr {
-	if n.op != opNumber && n.op != opText {
-		return b.bind(n)
+	if e := b.bind(n); e.constant == nil || n.op != opNumber && n.op != opText && n.op != "-" { // to DuckDB, -(-1) is a position
+		return e
 	}
 	i, err := strconv.Atoi(n.text)
 	if err != nil || n.op == opText || i < 1 || i > len(b.aliases) {

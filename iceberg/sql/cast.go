@@ -33,7 +33,7 @@ func (b *binder) convert(at span, op string, e *expr, to valueType) *expr {
 		return &same
 	}
 	fn := conversionOf(from, to)
-	if fn == nil {
+	if fn == nil || op == opTryCast && to == blobType { // DuckDB takes only ASCII, and CAST here any text
 		at.reject("This subset of SQL cannot convert %s to %s.", from.brief(), to.brief())
 	}
 	return (&call{b, at, op, []*expr{e}}).strict(to, func(r *row, a []value) value {
@@ -146,6 +146,7 @@ func exactToFloat[F float32 | float64](v value, scale int, exactMax int64) float
 
 var (
 	plainNumber = regexp.MustCompile(`^[-+]?(\d+\.?\d*|\.\d+)([eE][-+]?\d+)?$`)
+	strayMark   = regexp.MustCompile(`\D_|_(\D|$)`)
 	rareNumber  = regexp.MustCompile(`(?i)^[-+]*(0[xb]\w*|nan\(.*|[\d_]*\.?[\d_]*(e[-+\d_.]*)?)$`)
 	plainMoment = regexp.MustCompile(`^(\d{4})[-/](\d\d?)[-/](\d\d?)(?:[ T](\d\d?):(\d\d)(?::(\d\d)(?:\.(\d+))?(?:Z| UTC|([-+])(\d\d)(?::?(\d\d))?)?)?)?$`)
 	rareMoment  = regexp.MustCompile(`(?i)^-?(\d+[-/\\ ]\d+[-/\\ ]\d|inf|epoch)`)
@@ -237,7 +238,7 @@ func (b *binder) number(n *node) *expr {
 		types = []valueType{decimalType(len(text)-1, len(fraction))}
 	}
 	for _, t := range types {
-		if v, _ := t.parseNumber(text); v.set {
+		if v, _ := t.parseNumber(text); v.set && !strayMark.MatchString(n.text) {
 			return b.constant(n.span, t, v)
 		}
 	}

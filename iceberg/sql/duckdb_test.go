@@ -45,7 +45,8 @@ var samples = [][4]string{
 	{"d", `"string", "format": "date"`, `"2026-01-31","2026-02-01","1998-06-12","2024-12-30"`, `"1969-12-31","1582-10-10","1915-02-08"`},
 	{"tags", `"array", "items": {"type": ["string", "null"]}`, `[],["a"],["Drama","a","é"]`, `[null],["",null,"null","a\"\n"]`},
 	{"nums", `"array", "items": {"type": ["integer", "null"]}`, `[],[1,2,3],[7]`, `[null,9223372036854775807]`},
-	{"o", `"object", "properties": {"k": {"type": "integer"}, "name": {"type": "string"}}`, `{"k":1,"name":"ann"},{"k":4,"name":"Bob"},{}`, `{"k":-1}`},
+	{"o", `"object", "properties": {"k": {"type": "integer"}, "name": {"type": "string"}, "id": {"type": "integer"}}`,
+		`{"k":1,"name":"ann","id":9},{"k":4,"name":"Bob","id":2},{}`, `{"k":-1}`},
 	{"items", `"array", "items": {"type": "object", "properties": {"qty": {"type": "integer"}, "sku": {"type": "string"}}}`,
 		`[],[{"qty":2,"sku":"a"},{"qty":1,"sku":"b"}]`, `[{}]`},
 }
@@ -78,9 +79,9 @@ func (w *world) lines(file string) []string {
 
 // randomQueries returns queries on all ordinary rows, or on a few awkward ones: one overflow
 // hides the answers for all other rows.
-func (w *world) randomQueries(r *rand.Rand) (queries []string) {
+func (w *world) randomQueries(r *rand.Rand, grammar string) (queries []string) {
 	rules := map[string][][]string{}
-	for _, line := range w.lines("grammar.txt") {
+	for _, line := range w.lines(grammar) {
 		name, choices, _ := strings.Cut(line, " ")
 		rules["<"+name+">"] = append(rules["<"+name+">"], strings.Split(choices, " ¦ "))
 	}
@@ -154,16 +155,45 @@ func sameCell(c Heading, got, want string) bool {
 	return false
 }
 
-// A query has DuckDB's answer or is refused, and refusals are rare. Planted faults show that the
-// comparison can fail.
-func TestAnswersAreThoseOfDuckDB(t *testing.T) {
+func sampleWorld(t *testing.T) (*world, *rand.Rand) {
 	if _, err := os.Stat(*python); err != nil && *python == flag.Lookup("python").DefValue {
 		t.Skip("make e2e installs DuckDB, and runs this test")
 	}
 	w, r := newWorld(t), rand.New(rand.NewPCG(*querySeed, 0))
 	w.commitSamples(r)
+	return w, r
+}
+
+// The names in these queries collide on purpose, so both engines refuse many.
+func TestAnswersAreThoseOfDuckDBWhenNamesCollide(t *testing.T) {
+	w, r := sampleWorld(t)
+	queries, answered, onlyHere := w.randomQueries(r, "names.txt"), 0, 0
+	for i, want := range w.askDuckDB(queries) {
+		got, err := w.run(queries[i], nil, roomy)
+		switch _, isRefusal := errors.AsType[*Error](err); {
+		case isRefusal:
+		case err != nil:
+			t.Errorf("%s: %v", queries[i], err)
+		case want.Error != "":
+			onlyHere++
+			t.Logf("only DuckDB fails: %.110s: %s", want.Error, queries[i])
+		default:
+			if answered++; want.difference(got) != "" {
+				t.Errorf("differs: %s: %s", queries[i], want.difference(got))
+			}
+		}
+	}
+	if t.Logf("of %d queries, both answer %d, and only this engine %d", len(queries), answered, onlyHere); answered < len(queries)/4 || onlyHere > answered/25 {
+		t.Error("too few queries have the same outcome")
+	}
+}
+
+// A query has DuckDB's answer or is refused, and refusals are rare. Planted faults show that the
+// comparison can fail.
+func TestAnswersAreThoseOfDuckDB(t *testing.T) {
+	w, r := sampleWorld(t)
 	questions := w.lines("questions.sql")
-	queries := slices.Concat(questions, w.randomQueries(r))
+	queries := slices.Concat(questions, w.randomQueries(r, "grammar.txt"))
 	answers, answered, refused, onlyHere := w.askDuckDB(queries), 0, 0, 0
 	for i, want := range answers {
 		got, err := w.run(queries[i], nil, roomy)

@@ -76,6 +76,8 @@ func (e *expr) compute(r *row) value {
 	switch {
 	case e.constant != nil:
 		return *e.constant
+	case e.lazy != nil && r.cancelled.Load(): // it may compare thousands of long texts
+		return value{}
 	case e.lazy != nil:
 		return e.lazy(r, e.args)
 	}
@@ -91,6 +93,14 @@ func (e *expr) compute(r *row) value {
 	}
 	r.call = e.span
 	return r.counted(e.strict(r, e.buffer))
+}
+
+// evalEach returns the values of the expressions, which count toward the row's budget.
+func (r *row) evalEach(list []*expr) (values []value) {
+	for _, e := range list {
+		values = append(values, e.eval(r))
+	}
+	return values
 }
 
 // counted adds the result of a function to the row's budget.

@@ -122,10 +122,10 @@ func (c *call) nested() *expr {
 	switch {
 	case c.name == "list_value":
 		t := c.unify(c.args, false)
-		return c.lazy(listOf(t), func(r *row, args []*expr) value {
-			list := r.newList(t)
-			for _, arg := range args {
-				list.append(arg.eval(r))
+		return c.lazy(c.listOf(t), func(r *row, args []*expr) value {
+			items, list := r.evalEach(args), r.newList(t) // in this order, or each nested list could fill the budget
+			for _, item := range items {
+				list.append(item)
 			}
 			return r.counted(list.close())
 		})

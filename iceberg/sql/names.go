@@ -1,7 +1,6 @@
 package sql
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -71,11 +70,16 @@ func (p *plan) use(c column) int {
 	return len(p.columns) - 1
 }
 
+// sameName ignores case only in ASCII, as DuckDB does.
+func sameName(a, b string) bool {
+	return len(a) == len(b) && slices.EqualFunc([]byte(a), []byte(b), func(x, y byte) bool { return x == y || x|' ' == y|' ' && 'a' <= x|' ' && x|' ' <= 'z' })
+}
+
 // findField finds a field. Case matters only between fields that differ in nothing else.
 func findField(t *ice.StructType, name string) (ice.NestedField, bool) {
 	i := slices.IndexFunc(t.FieldList, func(f ice.NestedField) bool { return f.Name == name })
 	if i < 0 {
-		i = slices.IndexFunc(t.FieldList, func(f ice.NestedField) bool { return strings.EqualFold(f.Name, name) })
+		i = slices.IndexFunc(t.FieldList, func(f ice.NestedField) bool { return sameName(f.Name, name) })
 	}
 	if i < 0 {
 		return ice.NestedField{}, false
@@ -206,29 +210,42 @@ func (b *binder) hasColumn(name string) bool {
 	return ok
 }
 
-// named binds a name. A column has priority over an alias, except in HAVING if it is no key.
-func (b *binder) named(n *node) *expr {
-	var e *expr
-	switch unnested := b.unnested != nil && strings.EqualFold(n.text, b.query.unnestColumn); {
+// input binds a name as a column of the table or of unnest. It returns nil if there is none.
+func (b *binder) input(n *node) *expr {
+	switch unnested := b.unnested != nil && sameName(n.text, b.query.unnestColumn); {
 	case unnested && b.hasColumn(n.text):
 		n.reject("Both the table and unnest have a column %s. Choose another name after unnest.", n.text)
 	case unnested:
-		e = b.unnested.at(n.span)
+		return b.unnested.at(n.span)
 	case b.hasColumn(n.text):
-		e = b.column(n.span, []string{n.text})
+		return b.column(n.span, []string{n.text})
 	}
-	if e != nil && (!b.inHaving || indexOf(b.plan.groupBy, e) >= 0) {
+	return nil
+}
+
+// In HAVING, DuckDB prefers these functions without brackets to an alias.
+const bareFunctions = "user session_user current_user current_role current_catalog current_schema current_date current_time current_timestamp " +
+	"localtime localtimestamp"
+
+// named binds a name. A column has priority over an alias, except in HAVING.
+func (b *binder) named(n *node) *expr {
+	e, word := b.input(n), strings.ToLower(n.text)
+	if e != nil && !b.inHaving {
 		return e
 	}
 	switch alias := b.aliased(n); {
-	case alias != nil && e != nil && slices.ContainsFunc(b.plan.groupBy, func(key *expr) bool { return key.has(e.is) }):
-		n.reject("Here %s can be the column or the alias. Choose another alias.", n.text)
-	case alias != nil || e != nil:
-		return cmp.Or(alias, e)
-	case among(strings.ToLower(n.text), "current_date current_timestamp"):
-		return b.invoke(n.span, strings.ToLower(n.text))
+	case e != nil && (alias == nil || alias.is(e) && alias.kind == e.kind):
+		return e
+	case alias == nil && among(word, "current_date current_timestamp"):
+		return b.invoke(n.span, word)
+	case alias == nil:
+		return b.column(n.span, []string{n.text}) // reports that it is missing
+	case e != nil && slices.ContainsFunc(b.plan.groupBy, func(key *expr) bool { return key.has(e.is) }), b.inHaving && among(word, bareFunctions),
+		sameName(word, b.query.alias), sameName(word, b.query.unnestTable), among(word, "rowid filename"):
+		panic(n.errorf("Here %s can be the alias, or a column, table or function of that name. Choose another alias.", n.text))
+	default:
+		return alias
 	}
-	return b.column(n.span, []string{n.text}) // reports that it is missing
 }
 
 func (e *expr) is(o *expr) bool { return e.id == o.id }
@@ -245,7 +262,7 @@ func (e *expr) at(place span) *expr {
 // aliased returns the selected column that a node names, or nil.
 func (b *binder) aliased(n *node) (found *expr) {
 	for i, alias := range b.aliases {
-		if n.op == opName && strings.EqualFold(alias, n.text) {
+		if n.op == opName && sameName(alias, n.text) {
 			if found != nil && !found.is(b.plan.outputs[i]) {
 				n.reject("Several selected columns have this name. Use a position, such as 1.")
 			}
@@ -256,23 +273,30 @@ func (b *binder) aliased(n *node) (found *expr) {
 	return found
 }
 
-// isTable reports whether a node is the alias of the table, or its name if it has no alias.
-func (b *binder) isTable(n *node) bool {
-	q := b.query
-	return n.op == opName && q.table != nil && strings.EqualFold(n.text, cmp.Or(q.alias, q.table[len(q.table)-1]))
+// isBare reports whether a node is this name without brackets. Only then can it stand for a table.
+func (b *binder) isBare(n *node, name string) bool {
+	return n.op == opName && b.query.text[n.from] != '(' && sameName(n.text, name)
 }
 
-// qualified binds a name after a dot.
+// owner binds what precedes a dot. An alias needs brackets there.
+func (b *binder) owner(n *node) *expr {
+	if !b.isBare(n, n.text) {
+		return b.bind(n)
+	} else if e := b.input(n); e != nil {
+		return e
+	}
+	return b.column(n.span, []string{n.text}) // reports that it is missing
+}
+
+// qualified binds a name after a dot. A table has priority over a struct.
 func (b *binder) qualified(n *node) *expr {
-	defer func(was bool) { b.inHaving = was }(b.inHaving)
-	b.inHaving = false
-	switch of := n.args[0]; {
-	case b.unnested != nil && of.op == opName && strings.EqualFold(of.text, b.query.unnestTable) && strings.EqualFold(n.text, b.query.unnestColumn):
+	switch of, q := n.args[0], b.query; {
+	case b.unnested != nil && b.isBare(of, q.unnestTable) && sameName(n.text, q.unnestColumn):
 		return b.unnested.at(n.span)
-	case b.isTable(of) && (b.hasColumn(n.text) || !b.hasColumn(of.text)):
+	case b.isBare(of, q.alias) && (b.hasColumn(n.text) || b.input(of) == nil):
 		return b.column(n.span, []string{n.text})
 	default:
-		return b.field(n.span, b.bind(of), n.text)
+		return b.field(n.span, b.owner(of), n.text)
 	}
 }
 

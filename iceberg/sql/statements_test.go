@@ -33,6 +33,7 @@ func TestClausesWorkWithEachReader(t *testing.T) {
 	w.want("SELECT n FROM t ORDER BY n DESC OFFSET 2", "1")
 	w.want("SELECT DISTINCT n > 1 FROM t OFFSET 1", "true")
 	w.wantRefusal("SELECT corr(1 + n * 1e-15, n) FROM t", roomy, "only by rounding")
+	w.wantRefusal("SELECT at.city, count(*) FROM t GROUP BY ALL HAVING at.city > 'a'", roomy, "list the keys")
 	w.want("SELECT 7 FROM t LIMIT 2", "7 7")
 	w.want("SELECT p, sum(n) FROM t, unnest(split(s, ',')) u(p) GROUP BY ALL ORDER BY ALL", "a,1 b,3")
 	w.commit(`{"n": 4, "s": "0"}`)
@@ -83,6 +84,7 @@ func TestCostlyQueriesAreRefusedEarly(t *testing.T) {
 		{"replace(s, 'a', s)", "memory"},
 		{"concat(" + nest("s,", "s", "", 1500) + ")", "memory"},
 		{"[" + nest("s,", "s", "", 1500) + "]", "memory"},
+		{nest("["+strings.Repeat("s,", 18), "s", "][1]", 90), "memory"},
 		{"regexp_replace(s, '.+', '" + strings.Repeat(`\0`, 500) + "')", "memory"},
 		{"s ~ '(" + strings.Repeat("a", 1000) + "){1000}'", "too large"},
 		{"s ~ '(a?){900}b'", "too much work"},
@@ -106,6 +108,12 @@ func TestCostlyQueriesAreRefusedEarly(t *testing.T) {
 	if _, err := q.Run(ctx, w.table(), nil, roomy); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("after its deadline, a query returns %v", err)
 	}
+}
+
+func TestCancelledRowComparesNothing(t *testing.T) {
+	var r row
+	r.cancelled.Store(true)
+	(&expr{slot: -1, lazy: func(*row, []*expr) value { t.Error("a function still runs"); return value{} }}).eval(&r)
 }
 
 // Each function of the docs takes some arguments, and refuses all others without a panic.

@@ -1,6 +1,7 @@
 package sql
 
 import (
+	"cmp"
 	"fmt"
 	"regexp"
 	"slices"
@@ -95,10 +96,11 @@ func among(word, words string) bool {
 }
 
 const (
-	// reservedWords are names only in quotes. clauseWords and joinWords are aliases only after AS.
+	// reservedWords are names only in quotes. The other words are aliases only after AS.
 	reservedWords = "select from where group order by limit as asc desc and or not is null in like between true false distinct all case having join union with"
-	clauseWords   = "offset at on using over window qualify except intersect when then else end isnull notnull collate escape glob similar tablesample"
+	clauseWords   = "offset at on using over window when then else end isnull notnull collate escape glob similar tablesample array"
 	joinWords     = "join inner left right full cross natural asof positional semi anti"
+	duckDBWords   = "with qualify pivot unpivot union except intersect"
 )
 
 // parser reads tokens from left to right, and never goes back.
@@ -156,8 +158,14 @@ func (p *parser) unexpected() {
 		t.reject("The query ends too early. A short one is SELECT * FROM, and the name of the table.")
 	case t.text == "'" || t.text == `"`:
 		hint = "Close this quote."
-	case among(t.lower, joinWords+" select with over window qualify union except intersect") || before.lower == "from" && t.text == "(":
-		hint = needsDuckDB
+	case among(t.lower, duckDBWords):
+		p.needsDuckDB(strings.ToUpper(t.text))
+	case among(t.lower, joinWords):
+		p.needsDuckDB("A join")
+	case among(t.lower, "over window"):
+		p.needsDuckDB("A window function")
+	case before.text == "(" && among(t.lower, "select from") || t.text == "(" && (p.at == 0 || before.lower == "from"):
+		p.needsDuckDB("A subquery")
 	case before.lower == "from" && len(p.tables) > 0:
 		var choices []string
 		for _, name := range p.tables {
@@ -174,7 +182,14 @@ func (p *parser) unexpected() {
 	t.reject("The query cannot continue with %s here. %s", t.text, hint)
 }
 
-const needsDuckDB = "Joins, subqueries, WITH, UNION and window functions need DuckDB."
+// needsDuckDB rejects the feature that begins with the next token.
+func (p *parser) needsDuckDB(feature string) {
+	hint := ""
+	if slices.ContainsFunc(p.tokens[p.at:], func(t token) bool { return t.lower == "unnest" }) {
+		hint = " For a row per item of a list, write FROM t, unnest(list) AS u(item)."
+	}
+	p.peek(0).reject("%s needs DuckDB.%s", feature, hint)
+}
 
 // Kind says what a statement does. Run and Stream answer all kinds.
 type Kind int
@@ -201,8 +216,8 @@ type Query struct {
 
 	table    []string // the parts of its name; nil without FROM
 	tableAt  span
-	alias    string
-	aliasEnd int // the byte at which AT belongs
+	alias    string // or else the last part of the name
+	aliasEnd int    // the byte at which AT belongs
 	// version and asOf are the two forms of AT.
 	version, asOf *node
 	// unnest is the call in FROM t, unnest(list) AS unnestTable(unnestColumn).
@@ -315,7 +330,7 @@ func (p *parser) item() (it item) {
 
 // alias reads a name with or without AS, if there is one.
 func (p *parser) alias() string {
-	if t := p.peek(0); p.accept("as") || t.isName() && !among(t.lower, clauseWords) && !among(t.lower, joinWords) {
+	if t := p.peek(0); p.accept("as") || t.isName() && !among(t.lower, clauseWords+" "+joinWords+" "+duckDBWords) {
 		return p.name()
 	}
 	return ""
@@ -327,7 +342,7 @@ func (p *parser) table(q *Query) {
 		q.table = append(q.table, p.name())
 	}
 	q.tableAt = p.since(from)
-	q.alias = p.alias()
+	q.alias = cmp.Or(p.alias(), q.table[len(q.table)-1])
 	q.aliasEnd = p.peek(-1).to
 	if p.accept("at", "(", "version", "=>") {
 		q.version = p.expressionUntil(")")
@@ -338,12 +353,15 @@ func (p *parser) table(q *Query) {
 		return
 	}
 	if p.accept("lateral"); p.peek(0).lower != "unnest" || p.peek(1).text != "(" {
-		p.peek(0).reject(needsDuckDB)
+		p.needsDuckDB("A join")
 	}
 	q.unnest, q.unnestColumn = p.primary(), "unnest"
-	if q.unnestTable = p.alias(); p.accept("(") {
+	if q.unnestTable = cmp.Or(p.alias(), "unnest"); p.accept("(") {
 		q.unnestColumn = p.name()
 		p.expect(")")
+	}
+	if sameName(q.unnestTable, q.alias) {
+		q.unnest.reject("Both the table and unnest have the name %s. Choose another name after unnest.", q.alias)
 	}
 }
 

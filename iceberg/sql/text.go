@@ -70,7 +70,7 @@ func (c *call) search() *expr {
 		})
 	case "string_split", "str_split", "split", "string_to_array":
 		c.takes(textType, textType).fixed(1)
-		return c.strict(listOf(textType), func(r *row, a []value) value {
+		return c.strict(c.listOf(textType), func(r *row, a []value) value {
 			list := r.newList(textType)
 			for part := range bytes.SplitSeq(a[0].bytes, a[1].bytes) {
 				list.append(bytesValue(part))
@@ -147,13 +147,7 @@ func (c *call) concat() *expr {
 		c.args = slices.Insert(c.args, 0, c.constant(c.span, textType, textValue("")))
 	}
 	separator := c.fixed(0).bytes
-	return c.lazy(textType, func(r *row, args []*expr) value {
-		var parts []value
-		for _, arg := range args[1:] {
-			parts = append(parts, arg.eval(r))
-		}
-		return r.counted(r.join(separator, parts...))
-	})
+	return c.lazy(textType, func(r *row, args []*expr) value { return r.counted(r.join(separator, r.evalEach(args[1:])...)) })
 }
 
 // join leaves out the parts that are NULL.

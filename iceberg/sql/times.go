@@ -347,14 +347,18 @@ func (c *call) strftime() *expr {
 
 // strptime finds the fields with a regular expression, and lets Go's parser read them.
 func (c *call) strptime() *expr {
+	const numbers = "%m %-m %d %-d %H %M %S"
 	shape, layout := `^\s*`, "2006" // of the default year
-	for _, piece := range c.takes(textType, textType).format() {
+	pieces := c.takes(textType, textType).format()
+	for i, piece := range pieces {
 		switch {
 		case piece[0] != '%':
 			shape += strings.ReplaceAll(regexp.QuoteMeta(piece), " ", `\s+`)
 		case piece == "%Y":
 			shape, layout = shape+`(\d{1,4})`, layout+" 2006"
-		case among(piece, "%m %-m %d %-d %H %M %S"):
+		case among(piece, numbers) && i+1 < len(pieces) && (among(pieces[i+1], "%Y "+numbers) || pieces[i+1][0]-'0' <= 9): // DuckDB gives no digit back
+			shape, layout = shape+`(\d\d)`, layout+" "+layouts[piece]
+		case among(piece, numbers):
 			shape, layout = shape+`(\d\d?)`, layout+" "+strings.TrimPrefix(layouts[piece], "0")
 		case among(piece, "%a %A %b %B"):
 			shape, layout = shape+`([a-zA-Z]+)`, layout+" "+layouts[piece]

@@ -72,7 +72,8 @@ func decimalType(digits, scale int) valueType {
 	return valueType{kind: columns.Decimal, digits: min(digits, digitsMax), scale: scale}
 }
 
-func listOf(item valueType) valueType {
+func (c *call) listOf(item valueType) valueType {
+	c.require(item != jsonType && item != intervalType) // the text of a list cannot stand for these
 	return valueType{kind: columns.List, whole: &ice.ListType{}, item: &item}
 }
 

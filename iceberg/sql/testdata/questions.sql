@@ -49,3 +49,11 @@ select nullif(s, ''), coalesce(tags, []), n in ('1', 2), d between '2026-01-01' 
 select timestamptz '2026-07-01' - interval '1 month 2 days 3 hours', timestamp '2026-07-01' - interval '1 month 2 days'
 select quantile_cont((id * 12.13 - 12)::decimal(9,2), 0.9), quantile_cont((id * 12.13 - 12)::decimal(30,2), 0.9) from t where id < 2
 select id // 3, quantile_cont(x::float, 0.9) from t where id < 60 group by 1 order by 1
+select o.* from t order by id limit 5
+select o.*, -id as k from t order by k
+select o.* from t, unnest(tags) o(tag) order by all
+select u.* from t, unnest(items) u(u) order by id, u.qty
+select * exclude (n, kafka_partition, kafka_offset, kafka_timestamp, kafka_key, kafka_headers) from t, unnest(nums) u(n) where id < 9 order by id, u.n
+select (o).id, o.id, o.k from t o order by id
+select try_strptime('2026-11', '%Y-%m%d'), try_strptime('2026111', '%Y%m%d'), strptime('20260105T030405', '%Y%m%dT%H%M%S')
+select m, count(*) c from t group by all having m > 0 and c > 1 order by 1
