@@ -269,17 +269,12 @@ func (b *binder) rowCount(n *node, without int) int {
 // assignSlots decides which columns are read, and where the expressions find their values.
 func (b *binder) assignSlots() {
 	p := b.plan
-	for i, e := range p.outputs {
-		if p.grouped {
-			p.outputs[i] = b.onGroups(e)
-		} else {
-			p.outputs[i] = b.onRows(e, p.distinct)
-		}
-	}
-	for _, list := range [][]*expr{p.groupBy, p.aggregates} {
-		for i, e := range list {
-			list[i] = b.onRows(e, true)
-		}
+	if p.grouped {
+		whole := func(e *expr) *expr { return b.onRows(e, true) }
+		p.outputs = mapped(p.outputs, b.onGroups)
+		p.groupBy, p.aggregates = mapped(p.groupBy, whole), mapped(p.aggregates, whole)
+	} else {
+		p.outputs = mapped(p.outputs, func(e *expr) *expr { return b.onRows(e, p.distinct) })
 	}
 	if p.unnest != nil {
 		p.unnest, p.unnestSlot = b.onRows(p.unnest, true), p.use(*b.unnested.column)
@@ -294,10 +289,7 @@ func (b *binder) assignSlots() {
 func (b *binder) withArgs(e *expr, change func(*expr) *expr) *expr {
 	b.spend(e.span, 1)
 	changed := *e
-	changed.args = nil
-	for _, arg := range e.args {
-		changed.args = append(changed.args, change(arg))
-	}
+	changed.args = mapped(e.args, change)
 	return &changed
 }
 

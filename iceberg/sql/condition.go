@@ -105,19 +105,6 @@ func (n *nullTest) possible(stats []statistics) bool {
 	return !stats[n.column].noNulls
 }
 
-type like struct {
-	column  int
-	not     bool
-	pattern []byte
-}
-
-func (l *like) possible(stats []statistics) bool { return !stats[l.column].allNulls }
-
-func (l *like) holds(r *row) bool {
-	v := &r.values[l.column]
-	return v.set && matches(v.bytes, l.pattern, &r.cancelled) != l.not
-}
-
 // matches reports whether text fits a pattern in which % is any text and _ is one character. Unlike
 // a regular expression, it can be cancelled in the middle of a long value.
 func matches(text, pattern []byte, cancelled *atomic.Bool) bool {

@@ -95,13 +95,7 @@ func (e *expr) compute(r *row) value {
 	return r.counted(e.strict(r, e.buffer))
 }
 
-// evalEach returns the values of the expressions, which count toward the row's budget.
-func (r *row) evalEach(list []*expr) (values []value) {
-	for _, e := range list {
-		values = append(values, e.eval(r))
-	}
-	return values
-}
+func (r *row) eval(e *expr) value { return e.eval(r) }
 
 // counted adds the result of a function to the row's budget.
 func (r *row) counted(v value) value {
@@ -192,12 +186,8 @@ func (c *call) lazy(t valueType, fn func(*row, []*expr) value) *expr {
 // require rejects the call unless its arguments are right.
 func (c *call) require(ok bool) {
 	if !ok {
-		var types []string
-		for _, arg := range c.args {
-			types = append(types, arg.brief())
-		}
 		c.reject("In this subset of SQL, %s does not take (%s). Check the arguments, or cast one, as in x::DOUBLE or x::TIMESTAMP.",
-			c.name, strings.Join(types, ", "))
+			c.name, strings.Join(mapped(c.args, (*expr).brief), ", "))
 	}
 }
 
@@ -301,11 +291,7 @@ func (c *call) logic() *expr {
 	case opIn:
 		c.require(len(c.args) > 1)
 		c.comparing()
-		var tests []*expr
-		for _, arg := range c.args[1:] {
-			tests = append(tests, c.invoke(c.span, "=", c.args[0], arg))
-		}
-		return c.invoke(c.span, opOr, tests...)
+		return c.invoke(c.span, opOr, mapped(c.args[1:], func(arg *expr) *expr { return c.invoke(c.span, "=", c.args[0], arg) })...)
 	}
 	return nil
 }
@@ -370,21 +356,21 @@ func signOf(positive bool) int {
 // conditionOf returns the condition that a boolean expression is true, or false if not is set.
 // Comparisons of a column with a constant become leaves that can use statistics.
 func conditionOf(e *expr, not bool) condition {
+	plain := e
+	if not {
+		plain = &expr{slot: -1, lazy: func(r *row, _ []*expr) value { v := e.eval(r); return boolValue(v.set && v.int() == 0) }}
+	}
 	switch accepts := operators[e.op]; {
 	case e.op == opNot:
 		return conditionOf(e.args[0], !not)
 	case e.op == opAnd || e.op == opOr:
-		j := &junction{all: (e.op == opAnd) != not}
-		for _, arg := range e.args {
-			j.parts = append(j.parts, conditionOf(arg, not))
-		}
-		return j
+		return &junction{all: (e.op == opAnd) != not, parts: mapped(e.args, func(arg *expr) condition { return conditionOf(arg, not) })}
 	case e.slot >= 0:
 		return &comparison{e.slot, equal, operand{value: boolValue(!not)}}
 	case e.op == opIsNull && e.args[0].slot >= 0:
 		return &nullTest{e.args[0].slot, not}
-	case e.op == opLike && e.args[0].slot >= 0 && e.args[1].constant != nil && e.args[1].constant.set:
-		return &like{e.args[0].slot, not, e.args[1].constant.bytes}
+	case e.op == opLike && e.args[0].slot >= 0:
+		return &junction{all: true, parts: []condition{&nullTest{e.args[0].slot, true}, plain}}
 	case accepts != 0:
 		if not {
 			accepts ^= anyRank
@@ -394,10 +380,7 @@ func conditionOf(e *expr, not bool) condition {
 			return c
 		}
 	}
-	if not {
-		return &expr{slot: -1, lazy: func(r *row, _ []*expr) value { v := e.eval(r); return boolValue(v.set && v.int() == 0) }}
-	}
-	return e
+	return plain
 }
 
 // comparisonOf returns nil unless e is a column, or a cast of one that loses nothing.

@@ -27,9 +27,13 @@ type keyBuffer struct {
 	key    []byte
 }
 
-func (k *keyBuffer) append(v *value) error {
-	if k.key = v.appendKey(k.key); len(k.key) > k.budget.bytesMax {
-		return k.budget.add(len(k.key))
+// build sets the key to a prefix and the values.
+func (k *keyBuffer) build(prefix []byte, values []value) error {
+	k.key = prefix
+	for i := range values {
+		if k.key = values[i].appendKey(k.key); len(k.key) > k.budget.bytesMax {
+			return k.budget.add(len(k.key))
+		}
 	}
 	return nil
 }
@@ -42,14 +46,9 @@ type distinctSet struct {
 
 // add reports whether the values are new in their scope.
 func (d *distinctSet) add(scope int, values []value) (bool, error) {
-	d.key = binary.AppendVarint(d.key[:0], int64(scope))
-	for i := range values {
-		if err := d.append(&values[i]); err != nil {
-			return false, err
-		}
-	}
-	if _, ok := d.seen[string(d.key)]; ok {
-		return false, nil
+	err := d.build(binary.AppendVarint(d.key[:0], int64(scope)), values)
+	if _, ok := d.seen[string(d.key)]; ok || err != nil {
+		return false, err
 	}
 	d.seen[string(d.key)] = struct{}{}
 	return true, d.budget.add(entryBytes + len(d.key))
@@ -151,11 +150,8 @@ func (gs *groups) find(r *row) (*group, error) {
 		return gs.order[0], nil
 	}
 	keys := gs.evalAll(r, gs.groupBy)
-	gs.key = gs.key[:0]
-	for i := range keys {
-		if err := gs.append(&keys[i]); err != nil {
-			return nil, err
-		}
+	if err := gs.build(gs.key[:0], keys); err != nil {
+		return nil, err
 	}
 	if g := gs.byKey[string(gs.key)]; g != nil {
 		return g, nil

@@ -123,7 +123,7 @@ func (c *call) nested() *expr {
 	case c.name == "list_value":
 		t := c.unify(c.args, false)
 		return c.lazy(c.listOf(t), func(r *row, args []*expr) value {
-			items, list := r.evalEach(args), r.newList(t) // in this order, or each nested list could fill the budget
+			items, list := mapped(args, r.eval), r.newList(t) // in this order, or each nested list could fill the budget
 			for _, item := range items {
 				list.append(item)
 			}

@@ -76,15 +76,13 @@ func sameName(a, b string) bool {
 }
 
 // findField finds a field. Case matters only between fields that differ in nothing else.
-func findField(t *ice.StructType, name string) (ice.NestedField, bool) {
-	i := slices.IndexFunc(t.FieldList, func(f ice.NestedField) bool { return f.Name == name })
-	if i < 0 {
-		i = slices.IndexFunc(t.FieldList, func(f ice.NestedField) bool { return sameName(f.Name, name) })
+func findField(t *ice.StructType, name string) (found ice.NestedField, ok bool) {
+	for i := 0; i < len(t.FieldList) && (!ok || found.Name != name); i++ {
+		if f := &t.FieldList[i]; f.Name == name || !ok && sameName(f.Name, name) {
+			found, ok = *f, true
+		}
 	}
-	if i < 0 {
-		return ice.NestedField{}, false
-	}
-	return t.FieldList[i], true
+	return found, ok
 }
 
 // lookUp finds a column.
@@ -113,10 +111,7 @@ func joinName(parent, name string) string {
 
 func listFields(parent string, t *ice.StructType) string {
 	const listedMax = 30
-	var names []string
-	for _, f := range t.FieldList[:min(len(t.FieldList), listedMax)] {
-		names = append(names, fmt.Sprintf("%.80s", joinName(parent, f.Name)))
-	}
+	names := mapped(t.FieldList[:min(len(t.FieldList), listedMax)], func(f ice.NestedField) string { return fmt.Sprintf("%.80s", joinName(parent, f.Name)) })
 	if len(t.FieldList) > listedMax {
 		names = append(names, "and others")
 	}
@@ -174,14 +169,16 @@ func (b *binder) bind(n *node) *expr {
 	case "unnest":
 		return b.unnest(n)
 	}
-	return b.invoke(n.span, n.op, b.bindAll(n.args)...)
+	return b.invoke(n.span, n.op, mapped(n.args, b.bind)...)
 }
 
-func (b *binder) bindAll(nodes []*node) (list []*expr) {
-	for _, n := range nodes {
-		list = append(list, b.bind(n))
+// mapped returns the result of fn for each item, or nil for none.
+func mapped[T, R any](items []T, fn func(T) R) []R {
+	results := slices.Grow([]R(nil), len(items))
+	for _, item := range items {
+		results = append(results, fn(item))
 	}
-	return list
+	return results
 }
 
 // perRow binds an expression in a place that takes no aggregate.
@@ -302,7 +299,7 @@ func (b *binder) qualified(n *node) *expr {
 
 // unnest makes the query repeat each row for each item of a list, and returns the item.
 func (b *binder) unnest(n *node) *expr {
-	c := &call{b, n.span, n.op, b.bindAll(n.args)}
+	c := &call{b, n.span, n.op, mapped(n.args, b.bind)}
 	list := c.takes(anyType).args[0].withoutAggregate(n.span)
 	if c.require(list.kind == columns.List); !b.mayUnnest || b.unnested != nil && !list.is(b.plan.unnest) {
 		n.reject("This subset of SQL takes one unnest, in SELECT or as in FROM t, unnest(list) AS u(item).")

@@ -46,13 +46,12 @@ type Result struct {
 // Choose returns the table that the query names, with or without its namespace. If the query
 // needs no table, it returns the first.
 func (q *Query) Choose(tables ...*scan.Table) (*scan.Table, error) {
-	var names []string
 	for _, t := range tables {
 		if name := q.Table(); name == "" || strings.EqualFold(name, t.Ident.Name) || strings.EqualFold(name, t.Ident.String()) {
 			return t, nil
 		}
-		names = append(names, Quote(t.Ident.Name))
 	}
+	names := mapped(tables, func(t *scan.Table) string { return Quote(t.Ident.Name) })
 	return nil, q.tableAt.errorf("This page queries only %s. For another table, open its page.", strings.Join(names, " and "))
 }
 
@@ -334,7 +333,9 @@ func (p *plan) headings(bytesMax int) (headings []Heading) {
 func (e *execution) cells(outputs []value) []*string {
 	cells := make([]*string, len(e.names))
 	for i := range cells {
-		cells[i] = e.outputs[i].format(&outputs[i], e.source.bounds.cellBytes)
+		if outputs[i].set {
+			cells[i] = new(e.outputs[i].text(&outputs[i], e.source.bounds.cellBytes))
+		}
 	}
 	return cells
 }

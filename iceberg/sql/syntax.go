@@ -91,9 +91,7 @@ func unquote(s string) string {
 }
 
 // among reports whether word is one of the words, which spaces separate.
-func among(word, words string) bool {
-	return slices.Contains(strings.Fields(words), word)
-}
+func among(word, words string) bool { return slices.Contains(strings.Fields(words), word) }
 
 const (
 	// reservedWords are names only in quotes. The other words are aliases only after AS.
@@ -167,11 +165,7 @@ func (p *parser) unexpected() {
 	case before.text == "(" && among(t.lower, "select from") || t.text == "(" && (p.at == 0 || before.lower == "from"):
 		p.needsDuckDB("A subquery")
 	case before.lower == "from" && len(p.tables) > 0:
-		var choices []string
-		for _, name := range p.tables {
-			choices = append(choices, "FROM "+Quote(name))
-		}
-		hint = "Name the table: write " + strings.Join(choices, " or ") + "."
+		hint = "Name the table: write FROM " + strings.Join(mapped(p.tables, Quote), " or FROM ") + "."
 	case t.text == "-" && before.kind == wordToken && before.to == t.from:
 		hint += ` Write a name with - in double quotes, such as "my-topic".`
 	case p.at == 0:

@@ -147,7 +147,7 @@ func (c *call) concat() *expr {
 		c.args = slices.Insert(c.args, 0, c.constant(c.span, textType, textValue("")))
 	}
 	separator := c.fixed(0).bytes
-	return c.lazy(textType, func(r *row, args []*expr) value { return r.counted(r.join(separator, r.evalEach(args[1:])...)) })
+	return c.lazy(textType, func(r *row, args []*expr) value { return r.counted(r.join(separator, mapped(args[1:], r.eval)...)) })
 }
 
 // join leaves out the parts that are NULL.

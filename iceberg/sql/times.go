@@ -99,11 +99,6 @@ func (i interval) plus(r *row, n int64, step interval) value {
 	return v
 }
 
-// elapsed returns an interval of whole days and a rest.
-func elapsed(r *row, micros int64) value {
-	return interval{}.plus(r, 1, interval{0, micros / microsPerDay, micros % microsPerDay})
-}
-
 var (
 	intervalPart = regexp.MustCompile(`^(-?\d{1,15}) *([a-zA-Z]+)(?: +|$)`)
 	shortUnits   = map[string]string{"ms": "millisecond", "s": "second", "sec": "second", "m": "minute", "min": "minute", "h": "hour", "d": "day"}
@@ -197,7 +192,10 @@ func (c *call) timeOperator() *expr {
 	case sign < 0 && x.kind == columns.Date && y.kind == columns.Date:
 		return c.dated(longType, func(_ *row, a []value) value { return exactValue(a[0].int() - a[1].int()) })
 	case sign < 0 && x.hasDate() && y.hasDate():
-		return c.takes(zonedType, zonedType).dated(intervalType, func(r *row, a []value) value { return elapsed(r, a[0].int()-a[1].int()) })
+		return c.takes(zonedType, zonedType).dated(intervalType, func(r *row, a []value) value {
+			micros := a[0].int() - a[1].int()
+			return interval{}.plus(r, 1, interval{0, micros / microsPerDay, micros % microsPerDay})
+		})
 	}
 	return nil
 }
@@ -270,7 +268,6 @@ func (c *call) time() *expr {
 
 // epoch binds the conversions between times and numbers.
 func (c *call) epoch() *expr {
-	micros := func(f float64) int64 { return int64(max(-1e18, min(f, 1e18))) } // dated refuses these bounds
 	switch {
 	case c.name == "epoch" && c.arg(0).kind == kindInterval:
 		return c.takes(intervalType).strict(doubleType, func(_ *row, a []value) value { // a year has 365.25 days
@@ -287,7 +284,7 @@ func (c *call) epoch() *expr {
 			if math.IsNaN(a[0].float) {
 				return r.fail("NaN is no time. Test for it with isnan.")
 			}
-			return exactValue(micros(math.RoundToEven(a[0].float * 1e6)))
+			return exactValue(int64(max(-1e18, min(math.RoundToEven(a[0].float*1e6), 1e18)))) // dated refuses these bounds
 		})
 	}
 	return nil

@@ -105,15 +105,11 @@ func (o *operand) rank(v *value) orderingSet {
 	return equal
 }
 
-func powerOfTen(n int) *big.Rat {
-	return new(big.Rat).SetInt(tenTo(n))
-}
-
 // exactOperand returns false if the number has too many digits.
 func exactOperand(number *big.Rat, scale int) (operand, bool) {
-	scaled := new(big.Rat).Mul(number, powerOfTen(scale))
+	scaled := new(big.Rat).Mul(number, new(big.Rat).SetInt(tenTo(scale)))
 	floor := new(big.Int).Div(scaled.Num(), scaled.Denom())
-	if floor.CmpAbs(powerOfTen(digitsMax).Num()) >= 0 {
+	if floor.CmpAbs(tenTo(digitsMax)) >= 0 {
 		return operand{}, false
 	}
 	return operand{value{exact: decimal128.FromBigInt(floor), set: true}, !scaled.IsInt()}, true
@@ -138,16 +134,8 @@ func parseBytes(text string) (raw []byte, ok bool) {
 	}
 }
 
-// format returns a value as a literal would have it, and nil for NULL. A text of more than bytesMax
+// text returns a value other than NULL as a literal would have it. A text of more than bytesMax
 // bytes is cut, and ends with "…".
-func (t valueType) format(v *value, bytesMax int) *string {
-	if !v.set {
-		return nil
-	}
-	return new(t.text(v, bytesMax))
-}
-
-// text is format for a value that is not NULL.
 func (t valueType) text(v *value, bytesMax int) string {
 	const clock = "15:04:05.999999"
 	n := int64(v.exact.LowBits())
@@ -181,7 +169,7 @@ func (t valueType) text(v *value, bytesMax int) string {
 
 // rat returns the value of an exact number.
 func (t valueType) rat(v *value) *big.Rat {
-	return new(big.Rat).SetFrac(v.exact.BigInt(), powerOfTen(t.scale).Num())
+	return new(big.Rat).SetFrac(v.exact.BigInt(), tenTo(t.scale))
 }
 
 func formatFloat(f float64, bits int) string {
