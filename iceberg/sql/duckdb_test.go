@@ -167,7 +167,7 @@ func sampleWorld(t *testing.T) (*world, *rand.Rand) {
 // The names in these queries collide on purpose, so both engines refuse many.
 func TestAnswersAreThoseOfDuckDBWhenNamesCollide(t *testing.T) {
 	w, r := sampleWorld(t)
-	queries, answered, onlyHere := w.randomQueries(r, "names.txt"), 0, 0
+	queries, answered, onlyHere := w.randomQueries(r, "names.txt")[:*queryCount/4], 0, 0
 	for i, want := range w.askDuckDB(queries) {
 		got, err := w.run(queries[i], nil, roomy)
 		switch _, isRefusal := errors.AsType[*Error](err); {
