@@ -268,7 +268,7 @@ func (t valueType) quantileOf(all []float64, fraction *big.Rat, continuous bool)
 	if part > 0 && t.kind == columns.Decimal && t.digits <= 18 { // DuckDB's formula depends on the type
 		f += math.Trunc((all[int(at)+1] - f) * part)
 	} else if part > 0 && t == floatType {
-		f += float64(t.rounded(all[int(at)+1]-f).float * part)
+		f += t.rounded(t.rounded(all[int(at)+1]-f).float * part).float
 	} else if part > 0 {
 		f = float64(f*(1-part)) + float64(all[int(at)+1]*part)
 	}

@@ -57,3 +57,4 @@ select * exclude (n, kafka_partition, kafka_offset, kafka_timestamp, kafka_key, 
 select (o).id, o.id, o.k from t o order by id
 select try_strptime('2026-11', '%Y-%m%d'), try_strptime('2026111', '%Y%m%d'), strptime('20260105T030405', '%Y%m%dT%H%M%S')
 select m, count(*) c from t group by all having m > 0 and c > 1 order by 1
+select id // 2, quantile_cont((id * id % 17 * 1.37e0 - 9)::float, 0.9), median((id / 7)::float) from t group by 1 order by 1
