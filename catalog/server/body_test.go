@@ -15,7 +15,7 @@ func TestDeepRequestsAreRefused(t *testing.T) {
 	s, _ := setup(t, mem())
 	nested := func(depth, size int) string {
 		return `{"name":"deep","schema":` + strings.Repeat(`{"type":"struct","fields":[{"id":1,"name":"a","required":false,"type":`, depth) +
-			`"int","doc":"\"[{` + strings.Repeat("x", size) + `"` + strings.Repeat("}]}", depth) + "}"
+			`"int","padding":"\"[{` + strings.Repeat("x", size) + `"` + strings.Repeat("}]}", depth) + "}"
 	}
 	if status, body, _ := ask(t, s, "POST", "/v1/namespaces/n/tables", nested(3000, 1<<20)); status != 400 || !strings.Contains(body, "levels deep") {
 		t.Errorf("%d %.200s", status, body)

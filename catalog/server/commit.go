@@ -45,7 +45,7 @@ func (c *tableChange) check(before, after table.Metadata) error {
 	if before != nil && before.Properties()[catalog.PropertyRebuild] == catalog.RebuildSealed {
 		return fmt.Errorf("%w: a rebuild is replacing table %s; try again in a moment", catalog.ErrConflict, c.Ident)
 	}
-	if err := cmp.Or(checkCounts(before, after), checkHistory(before, after)); err != nil {
+	if err := cmp.Or(checkCounts(before, after), checkHistory(before, after), checkTexts(before, after)); err != nil {
 		return err
 	}
 	return c.Accepted(before, after)

@@ -39,7 +39,7 @@ func checkCounts(before, after table.Metadata) error {
 	return nil
 }
 
-// checkUpdates refuses updates that would take too long to apply.
+// checkUpdates refuses updates that would take too long to apply, and snapshots with long texts.
 func (c *tableChange) checkUpdates() error {
 	if len(c.Updates) > updatesMax {
 		return fmt.Errorf("%w: the commit has %d updates, and %d are the limit: split it", catalog.ErrInvalid, len(c.Updates), updatesMax)
@@ -51,6 +51,9 @@ func (c *tableChange) checkUpdates() error {
 		s := addedSnapshot(u)
 		if s == nil {
 			continue
+		}
+		if err := checkSnapshotTexts(s); err != nil {
+			return err
 		}
 		n := len(s.ManifestLocations) // format version 1
 		if s.Summary != nil {

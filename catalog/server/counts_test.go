@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	ice "github.com/apache/iceberg-go"
 	"github.com/apache/iceberg-go/table"
 )
 
@@ -44,4 +45,30 @@ func TestTableAboveACountStaysWritable(t *testing.T) {
 	}
 	expect(t, s, 200, "POST "+tablesOfN+"/t", updates(setting("0", "changed")))
 	expect(t, s, 400, "POST "+tablesOfN+"/t", updates(setting("new", "x")))
+}
+
+func TestOnlyNewLongTextsAreRefused(t *testing.T) {
+	s, _ := setup(t, mem())
+	long := strings.Repeat("x", 1025)
+	column := func(texts string) string {
+		return `{"action":"add-schema","schema":{"type":"struct","fields":[{"id":8,"name":"s","required":false,"type":
+			{"type":"struct","fields":[{"id":9,"type":"int","required":false,` + texts + `}]}}]}}`
+	}
+	for want, update := range map[string]string{
+		"column name":    column(`"name":"` + long + `"`),
+		"column comment": column(`"name":"a","doc":"` + strings.Repeat(long, 16) + `"`),
+		"partition field name": `{"action":"add-spec","spec":{"spec-id":1,
+			"fields":[{"source-id":1,"field-id":1000,"transform":"void","name":"` + long + `"}]}}`,
+		"summary value": `{"action":"add-snapshot","snapshot":{"snapshot-id":7,"sequence-number":1,"timestamp-ms":1,"manifest-list":"l",
+			"summary":{"operation":"append","a":"` + strings.Repeat(long, 256) + `"}}}`,
+	} {
+		wantIn(t, expect(t, s, 400, "POST "+tablesOfN+"/t", updates(update)), "the "+want)
+	}
+	create := `{"name":"u","schema":{"type":"struct","fields":[{"id":1,"type":"int","required":false,"name":"` + long + `"}]}}`
+	wantIn(t, expect(t, s, 400, "POST "+tablesOfN, create), "the column name")
+	old := ice.NewSchema(1, ice.NestedField{ID: 9, Name: long, Type: ice.PrimitiveTypes.Int32})
+	if _, _, err := s.CommitTable(t.Context(), ident, nil, []table.Update{table.NewAddSchemaUpdate(old)}); err != nil {
+		t.Fatal(err)
+	}
+	expect(t, s, 200, "POST "+tablesOfN+"/t", updates(setting("a", "b")))
 }

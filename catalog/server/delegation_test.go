@@ -292,7 +292,10 @@ func TestUnfinishedRenamesFailNoSession(t *testing.T) {
 		return objstore.Effect{}
 	}}, nil)
 	// Each table weighs 10 MB, by the full names of its columns.
-	heavy := strings.Replace(longNames(), strings.Repeat("n", 100_000), strings.Repeat("n", 5000), 1)
+	heavy := strings.Replace(longNames(), strings.Repeat("n", 100_000), strings.Repeat("n", 1000), 1)
+	for i := range 4 {
+		heavy = fmt.Sprintf(`{"type":"struct","fields":[{"id":%d,"name":"%s","required":false,"type":%s}]}`, i+1, strings.Repeat("n", 1000), heavy)
+	}
 	for i := range 8 {
 		expect(t, cut, 200, "POST "+tablesOfN, fmt.Sprintf(`{"name":"a%d","schema":%s}`, i, heavy))
 		expect(t, cut, 204, "POST /v1/tables/rename", renaming(fmt.Sprint("a", i), fmt.Sprint("b", i)))

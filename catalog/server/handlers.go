@@ -217,6 +217,9 @@ func (s *Server) postTable(r *http.Request) (int, any, error) {
 	if request.Order != nil {
 		create.SortOrder = &request.Order.SortOrder
 	}
+	if err := checkCreateTexts(create); err != nil {
+		return 0, nil, err
+	}
 	e, err := s.create(r.Context(), create, request.Stage)
 	if err != nil {
 		return 0, nil, err
