@@ -75,7 +75,7 @@ func (t *Table) manifestsIn(ctx context.Context, fs tablefs.FS, s *icetable.Snap
 	}
 	manifests, err := s.Manifests(fs.IO(ctx))
 	if err != nil {
-		return nil, fmt.Errorf("read manifest list %s: %w", s.ManifestList, err)
+		return nil, fmt.Errorf("read manifest list %.1024s: %w", s.ManifestList, err)
 	}
 	return manifests, nil
 }

@@ -127,7 +127,7 @@ func (t *Table) merged(ctx context.Context, c *Change, have []ice.ManifestFile) 
 		}
 		for e, err := range manifestfile.Entries(io, t.Meta, m) {
 			if err != nil {
-				return nil, fmt.Errorf("read manifest %s: %w", m.FilePath(), err)
+				return nil, fmt.Errorf("read manifest %.1024s: %w", m.FilePath(), err)
 			}
 			id, seq := e.SnapshotID(), e.SequenceNum()
 			entries = append(entries, ice.NewManifestEntry(ice.EntryStatusEXISTING, &id, &seq, e.FileSequenceNum(), e.DataFile()))
@@ -226,7 +226,7 @@ func EntriesAfter(io iceio.IO, meta icetable.Metadata, snapshot int64, m ice.Man
 ) (entries []ice.ManifestEntry, removed []ice.DataFile, _ error) {
 	for e, err := range manifestfile.Entries(io, meta, m) {
 		if err != nil {
-			return nil, nil, fmt.Errorf("read manifest %s: %w", m.FilePath(), err)
+			return nil, nil, fmt.Errorf("read manifest %.1024s: %w", m.FilePath(), err)
 		}
 		f, status, id, seq := e.DataFile(), ice.EntryStatusEXISTING, e.SnapshotID(), e.SequenceNum()
 		if gone(f) {

@@ -92,7 +92,7 @@ func (o Offsets) Hash() string {
 func ParseOffsets(s string) (Offsets, error) {
 	words := strings.Fields(s)
 	if len(words) == 0 || words[0] != offsetsVersion {
-		return Offsets{}, fmt.Errorf("parse offsets: version %q is not known here (%s is)", strings.Join(words[:min(1, len(words))], ""), offsetsVersion)
+		return Offsets{}, fmt.Errorf("parse offsets: version %.80q is not known here (%s is)", strings.Join(words[:min(1, len(words))], ""), offsetsVersion)
 	}
 	if len(words) < 3 {
 		return Offsets{}, errors.New("parse offsets: cut short")
@@ -123,7 +123,7 @@ func parseOwner(s string) (Owner, error) {
 	}
 	n, err := strconv.ParseUint(incarnation, 10, 64)
 	if err != nil {
-		return Owner{}, fmt.Errorf("incarnation of %q: %w", s, err)
+		return Owner{}, fmt.Errorf("incarnation of %.80q: %w", s, err)
 	}
 	return Owner{Topic: id, Incarnation: n}, nil
 }
@@ -137,7 +137,7 @@ func parseMark(s string) (int32, Mark, error) {
 	b, err3 := strconv.ParseInt(end, 10, 64)
 	e, err4 := strconv.ParseInt(epoch, 10, 32)
 	if err := errors.Join(err1, err2, err3, err4); err != nil || !ok1 || !ok2 || !ok3 || a < 0 || b < a || p < 0 {
-		return 0, Mark{}, fmt.Errorf("partition %q is not partition:start-end@epoch", s)
+		return 0, Mark{}, fmt.Errorf("partition %.80q is not partition:start-end@epoch", s)
 	}
 	return int32(p), Mark{Start: record.Offset(a), End: record.Offset(b), Epoch: record.LeaderEpoch(e)}, nil
 }
@@ -196,7 +196,7 @@ func (t *Table) ListedOffsets(ctx context.Context, s *icetable.Snapshot) (_ Offs
 	}
 	start, err := t.Config.FS.Store.Get(ctx, key, 0, listedBytesMax+1024)
 	if err != nil {
-		return Offsets{}, false, fmt.Errorf("read manifest list %s: %w", s.ManifestList, err)
+		return Offsets{}, false, fmt.Errorf("read manifest list %.1024s: %w", s.ManifestList, err)
 	}
 	offsets, found := listedOffsets(start)
 	return offsets, found, nil

@@ -53,3 +53,14 @@ func FuzzParseOffsets(f *testing.F) {
 		}
 	}))
 }
+
+func TestErrorsCutLongTexts(t *testing.T) {
+	long := strings.Repeat("x", 100_000)
+	if _, err := ParseOffsets(long); err == nil || len(err.Error()) > 200 {
+		t.Errorf("an unknown version: %.300v", err)
+	}
+	table := &Table{Config: &Config{}}
+	if text := table.Stopped(long + ": remove it").Error(); len(text) > 5000 || !strings.Contains(text, "remove it") {
+		t.Errorf("the reason has %d bytes, or lacks its remedy", len(text))
+	}
+}

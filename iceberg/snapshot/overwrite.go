@@ -127,7 +127,7 @@ func (r *Overwrite) manifests(ctx context.Context) ([]ice.ManifestFile, error) {
 	}
 	have, err := parent.Manifests(r.t.Config.FS.IO(ctx))
 	if err != nil {
-		return nil, fmt.Errorf("read manifest list %s: %w", parent.ManifestList, err)
+		return nil, fmt.Errorf("read manifest list %.1024s: %w", parent.ManifestList, err)
 	}
 	out, err := r.t.WriteManifests(ctx, r.snapshot, AddedEntries(r.snapshot, r.Added))
 	if err != nil {

@@ -49,7 +49,7 @@ func ParsePartitionOffsets(text string) (PartitionOffsets, error) {
 		var p int32
 		var at record.Offset
 		if _, err := fmt.Sscanf(word, "%d:%d", &p, &at); err != nil || at < 0 {
-			return nil, fmt.Errorf("%q, which is not partition:offset", word)
+			return nil, fmt.Errorf("%.80q, which is not partition:offset", word)
 		}
 		d.Add(p, at)
 	}

@@ -38,7 +38,7 @@ func OwnKey(ctx context.Context, t *scan.Table, location string) (string, error)
 	}
 	owns, err := fs.Folder(t.Metadata.Location()).Owns(ctx, key)
 	if err == nil && !owns {
-		err = fmt.Errorf("file %s is outside the folder of table %s", location, t.Ident)
+		err = fmt.Errorf("file %.1024s is outside the folder of table %s", location, t.Ident)
 	}
 	return key, err
 }
@@ -160,10 +160,10 @@ func (r *Rewriter) write(ctx context.Context, part *scan.Part, stay *rowSet, spe
 	}
 	files, err := r.writeAny(ctx, part, spec)
 	if err != nil {
-		return nil, fmt.Errorf("copy the rows of %s: %w", part.FilePath(), err)
+		return nil, fmt.Errorf("copy the rows of %.1024s: %w", part.FilePath(), err)
 	}
 	if rows := TotalsOf(files).Rows; rows != stay.count {
-		return nil, fmt.Errorf("copy the rows of %s: the new files have %d rows instead of %d", part.FilePath(), rows, stay.count)
+		return nil, fmt.Errorf("copy the rows of %.1024s: the new files have %d rows instead of %d", part.FilePath(), rows, stay.count)
 	}
 	return files, nil
 }
@@ -254,7 +254,7 @@ func (r *Rewriter) PartsToRead(ctx context.Context) (parts []*scan.Part, _ error
 		}
 		// The files are sorted by path. The other entry may have other bounds, so look at both sides.
 		if path := part.FilePath(); i > 0 && all[i-1].FilePath() == path || i+1 < len(all) && all[i+1].FilePath() == path {
-			return nil, fmt.Errorf("%w: it lists file %s twice", ErrChanged, path)
+			return nil, fmt.Errorf("%w: it lists file %.1024s twice", ErrChanged, path)
 		}
 		parts = append(parts, part)
 	}

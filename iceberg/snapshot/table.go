@@ -7,6 +7,7 @@ import (
 	"iter"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 	"unique"
 
@@ -115,8 +116,13 @@ func (t *Table) Set(meta icetable.Metadata) error {
 	return nil
 }
 
-// Stopped returns a *StoppedError for the table.
+// Stopped returns a *StoppedError for the table. A reason can quote what an engine wrote, so a long
+// one loses its middle. Its end has the remedy.
 func (t *Table) Stopped(reason string, choices ...Resolution) error {
+	const keptBytes = 2 << 10
+	if len(reason) > 2*keptBytes {
+		reason = strings.ToValidUTF8(reason[:keptBytes]+"…"+reason[len(reason)-keptBytes:], "")
+	}
 	return &StoppedError{Table: t.Ident, Reason: reason, Choices: choices, Resolve: t.Config.Ident}
 }
 
@@ -130,7 +136,7 @@ func (t *Table) CheckAncestry() error {
 	for last = range t.Ancestry() {
 		if seq, ok := SummaryValue(last, SummarySeq); ok {
 			if hash, _ := SummaryValue(last, SummaryHash); hash != t.Offsets.Hash() {
-				return t.Stopped(fmt.Sprintf("its newest snapshot of ours (%d) is number %s, but its offsets are of number %d: "+
+				return t.Stopped(fmt.Sprintf("its newest snapshot of ours (%d) is number %.40s, but its offsets are of number %d: "+
 					"somebody rolled the table back or changed the property", last.SnapshotID, seq, t.Offsets.Seq), Retranslate, Accept)
 			}
 			return nil
