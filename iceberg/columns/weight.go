@@ -58,3 +58,25 @@ func checkWeight(current, next *ice.Schema) error {
 	}
 	return nil
 }
+
+// CountFields returns how many fields a value of the type has at all depths, including itself.
+func CountFields(t ice.Type) int {
+	n := 1
+	if nested, ok := t.(ice.NestedType); ok {
+		for _, f := range nested.Fields() {
+			n += CountFields(f.Type)
+		}
+	}
+	return n
+}
+
+// LongestName returns the bytes of the longest name of a field, at any depth.
+func LongestName(fields []ice.NestedField) (bytes int) {
+	for _, f := range fields {
+		bytes = max(bytes, len(f.Name))
+		if nested, ok := f.Type.(ice.NestedType); ok {
+			bytes = max(bytes, LongestName(nested.Fields()))
+		}
+	}
+	return bytes
+}

@@ -7,8 +7,8 @@ const (
 	// columnsMax limits the columns that a query reads, and those of its result. fieldsMax limits the
 	// fields inside them, at all depths.
 	columnsMax, fieldsMax = 200, 2000
-	// cellBytesMax limits the text of a value in a result.
-	cellBytesMax = 256
+	// cellBytesMax limits the text of a value in a result, and nameBytesMax the name of a column.
+	cellBytesMax, nameBytesMax = 256, 1024
 	// resultBytesMax limits a result, which stays in memory while a browser reads it.
 	resultBytesMax = 4 << 20
 	// objectBytesMax limits a manifest or a manifest list, which are read whole, and a delete file.
@@ -47,15 +47,15 @@ type Limits struct {
 // bounds are all limits of a query.
 type bounds struct {
 	Limits
-	columns, fields, cellBytes         int
-	nodes, constantBytes, patternSteps int
-	objectBytes                        int64
-	anyManifest                        bool // also those outside the table's location
+	columns, fields, cellBytes, nameBytes int
+	nodes, constantBytes, patternSteps    int
+	objectBytes                           int64
+	anyManifest                           bool // also those outside the table's location
 }
 
 func (l Limits) inBroker() bounds {
 	return bounds{Limits: l, columns: columnsMax, fields: fieldsMax, cellBytes: cellBytesMax, objectBytes: objectBytesMax,
-		nodes: nodesMax, constantBytes: constantBytesMax, patternSteps: patternStepsMax}
+		nodes: nodesMax, constantBytes: constantBytesMax, patternSteps: patternStepsMax, nameBytes: nameBytesMax}
 }
 
 // endless is a limit that nothing reaches. It can be doubled without an overflow.
@@ -64,4 +64,4 @@ const endless = math.MaxInt / 4
 // unbounded is for a query in the user's own process.
 var unbounded = bounds{Limits: Limits{Rows: endless, Groups: endless, ReadBytes: endless, MemoryBytes: endless, DeletesBytes: endless},
 	columns: endless, fields: endless, cellBytes: endless, objectBytes: endless, anyManifest: true,
-	nodes: 100 * nodesMax, constantBytes: 100 * constantBytesMax, patternSteps: endless}
+	nodes: 100 * nodesMax, constantBytes: 100 * constantBytesMax, patternSteps: endless, nameBytes: endless}

@@ -50,17 +50,6 @@ func userFirst(fields []ice.NestedField) []ice.NestedField {
 	return append(user, common...)
 }
 
-// countFields returns how many fields a value of the type has at all depths, including itself.
-func countFields(t ice.Type) int {
-	n := 1
-	if nested, ok := t.(ice.NestedType); ok {
-		for _, f := range nested.Fields() {
-			n += countFields(f.Type)
-		}
-	}
-	return n
-}
-
 // use returns the index of a column among those that are read.
 func (p *plan) use(c column) int {
 	if i := slices.IndexFunc(p.columns, func(used column) bool { return used.id == c.id && used.name == c.name }); i >= 0 {

@@ -147,3 +147,16 @@ func TestHeadingsCutLongNamesInABroker(t *testing.T) {
 		t.Error("a query without limits cuts names")
 	}
 }
+
+func TestBrokerRefusesLongNamesAndSearches(t *testing.T) {
+	w := newWorld(t)
+	w.commit(`{"n": 1, "s": "` + strings.Repeat("a", 200_000) + `"}`)
+	for _, call := range []string{"contains(s||s, s)", "strpos(s||s, s)", "replace(s||s, s, '')", "split_part(s||s, s, 1)"} {
+		w.wantRefusal("SELECT "+call+" FROM t", roomy, "too much work")
+	}
+	inner := &ice.StructType{FieldList: []ice.NestedField{{ID: 1, Name: strings.Repeat("n", nameBytesMax+1), Type: ice.PrimitiveTypes.Int32}}}
+	w.engine(func(tx *icetable.Transaction) error {
+		return tx.UpdateSchema(true, false).AddColumn([]string{"wide"}, inner, "", false, nil).Commit()
+	})
+	w.wantRefusal("SELECT wide.* FROM t", roomy, "a name of more than")
+}

@@ -22,7 +22,7 @@ func Preview(ctx context.Context, t *scan.Table, fields []ice.NestedField, limit
 	p, room := newPlan(s.schema), fieldsMax
 	p.limit = limits.Rows
 	for _, f := range fields {
-		if n := countFields(f.Type); n <= room && len(p.columns) < columnsMax {
+		if n := columns.CountFields(f.Type); n <= room && len(p.columns) < columnsMax {
 			room -= n
 			p.show(column{}.field(f))
 		}

@@ -100,6 +100,8 @@ func (q *Query) prepare(ctx context.Context, t *scan.Table, snapshot *int64, b b
 		}
 		if s, err = newSource(t, snapshot, b); err != nil {
 			return nil, err
+		} else if columns.LongestName(s.schema.Fields()) > b.nameBytes {
+			return nil, refuse("A column has a name of more than %d bytes. Rename it, or use 'tidewater sql'.", b.nameBytes)
 		}
 	}
 	p, err := names.statement(s.schema)
@@ -108,10 +110,9 @@ func (q *Query) prepare(ctx context.Context, t *scan.Table, snapshot *int64, b b
 	}
 	fields := 0
 	for _, c := range p.columns {
-		fields += countFields(c.whole)
-	}
-	if fields > b.fields {
-		return nil, refuse("The columns of the query have more than %d fields. Name the ones that you need.", b.fields)
+		if fields += columns.CountFields(c.whole); fields > b.fields {
+			return nil, refuse("The columns of the query have more than %d fields. Name the ones that you need.", b.fields)
+		}
 	}
 	return newExecution(s, p), nil
 }

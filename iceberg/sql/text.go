@@ -31,10 +31,20 @@ func characters(text []byte, from, to int64) value {
 	return bytesValue(text[start:end])
 }
 
+// finding is strict for a search for a[1] in a[0], which can be quadratic and cannot be cancelled.
+func (c *call) finding(t valueType, fn function) *expr {
+	return c.strict(t, func(r *row, a []value) value {
+		if part := len(a[1].bytes); (len(a[0].bytes)-part)*(part/256) > c.bounds.patternSteps { // a step compares 256 bytes
+			return r.fail("The search for a text of %d bytes takes too much work. Shorten it with left.", part)
+		}
+		return fn(r, a)
+	})
+}
+
 // search binds the functions that test a text, or return a part of it.
 func (c *call) search() *expr {
 	if test := textTests[c.name]; test != nil {
-		return c.takes(textType, textType).strict(boolType, func(_ *row, a []value) value { return boolValue(test(a[0].bytes, a[1].bytes)) })
+		return c.takes(textType, textType).finding(boolType, func(_ *row, a []value) value { return boolValue(test(a[0].bytes, a[1].bytes)) })
 	}
 	switch c.name {
 	case opLike:
@@ -48,7 +58,7 @@ func (c *call) search() *expr {
 		c.require(c.arg(0).isText() || c.args[0].kind == columns.Binary)
 		return c.takes(anyType).strict(longType, func(_ *row, a []value) value { return exactValue(int64(len(a[0].bytes))) })
 	case "strpos", "instr":
-		return c.takes(textType, textType).strict(longType, func(_ *row, a []value) value {
+		return c.takes(textType, textType).finding(longType, func(_ *row, a []value) value {
 			return exactValue(length(a[0].bytes[:max(bytes.Index(a[0].bytes, a[1].bytes), 0)]) + boolValue(bytes.Contains(a[0].bytes, a[1].bytes)).int())
 		})
 	case "substr", "substring":
@@ -65,12 +75,12 @@ func (c *call) search() *expr {
 			return characters(a[0].bytes, all-max(n, 0), all)
 		})
 	case "split_part":
-		return c.takes(textType, textType, longType).strict(textType, func(_ *row, a []value) value {
+		return c.takes(textType, textType, longType).finding(textType, func(_ *row, a []value) value {
 			return bytesValue(nth(func(yield func([]byte) bool) { bytes.SplitSeq(a[0].bytes, a[1].bytes)(yield) }, a[2].int()))
 		})
 	case "string_split", "str_split", "split", "string_to_array":
 		c.takes(textType, textType).fixed(1)
-		return c.strict(c.listOf(textType), func(r *row, a []value) value {
+		return c.finding(c.listOf(textType), func(r *row, a []value) value {
 			list := r.newList(textType)
 			for part := range bytes.SplitSeq(a[0].bytes, a[1].bytes) {
 				list.append(bytesValue(part))
@@ -123,7 +133,7 @@ func (c *call) edit() *expr {
 			return a[0]
 		})
 	case "replace":
-		return c.takes(textType, textType, textType).strict(textType, func(r *row, a []value) value {
+		return c.takes(textType, textType, textType).finding(textType, func(r *row, a []value) value {
 			if len(a[1].bytes) == 0 || !r.fits(len(a[0].bytes)+bytes.Count(a[0].bytes, a[1].bytes)*len(a[2].bytes)) {
 				return a[0]
 			}
