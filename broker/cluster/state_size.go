@@ -38,6 +38,10 @@ func (c *Controller) checkRoom(cmd Command, by requester) error {
 	case nil, *DeleteTransform, *DeleteTopic, *CloseTopic, *ReleaseTopic, *SetBrokerMode, *UnregisterBroker:
 		return nil // a deleted topic may take more for a while than it did before
 	}
+	if by.reserved && c.cfg.NearlyFull != nil && c.cfg.NearlyFull() && c.View().needsSpace(cmd) {
+		return fmt.Errorf("%w: a disk of broker %d is nearly full, so only administrators can add to the cluster's metadata: "+
+			"delete topics or records, lower their retention, or enlarge the disk", ErrPolicy, c.cfg.Node)
+	}
 	m := &c.measure
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -58,6 +62,28 @@ func (c *Controller) checkRoom(cmd Command, by requester) error {
 	return fmt.Errorf("%w: the cluster's metadata takes %d bytes and would take %d, at most %d are allowed; "+
 		"most of it are %s: remove some that are not needed%s",
 		ErrPolicy, m.bytes, m.bytes+more, limit, m.most, by.reserveText())
+}
+
+// freeingProperties are those with which a user frees disk space.
+var freeingProperties = []string{"retention.ms", "retention.bytes", "local.retention.ms", "local.retention.bytes", "segment.ms", "segment.bytes",
+	"cleanup.policy", "remote.storage.enable"}
+
+// needsSpace reports whether a command makes the state larger, other than by freeingProperties.
+func (v *View) needsSpace(cmd Command) bool {
+	const valueBytesMax = 20 // of any number without padding
+	set, ok := cmd.(*SetTopicConfigs)
+	if !ok || v.topics[set.Topic] == nil {
+		return !revokes(cmd) && v.grows(cmd) > 0
+	}
+	size := func(props map[string]string) (bytes int) {
+		for name, value := range props {
+			if len(value) > valueBytesMax || !slices.Contains(freeingProperties, name) {
+				bytes += len(name) + len(value)
+			}
+		}
+		return bytes
+	}
+	return size(set.Props) > size(v.topics[set.Topic].Configs)
 }
 
 // size returns the size of the state, and what takes most of it.

@@ -114,3 +114,24 @@ func TestPropertiesThatExpandAreRefused(t *testing.T) {
 		}
 	}
 }
+
+func TestUsersAddNoMetadataToANearlyFullDisk(t *testing.T) {
+	c, _, _ := cluster(t, 1)
+	c.cfg.NearlyFull = func() bool { return true }
+	user, spec := ForUser(t.Context(), true), TopicSpec{Name: "t", Partitions: 1, ReplicationFactor: 1}
+	if _, err := c.CreateTopic(user, spec, false); !errors.Is(err, ErrPolicy) {
+		t.Fatalf("a user creates a topic: %v", err)
+	}
+	topic, err := c.CreateTopic(t.Context(), spec, false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, want := range map[string]error{"retention.ms": nil, "max.message.bytes": ErrPolicy} {
+		if err := c.AlterTopicConfigs(user, topic.ID, []ConfigOp{{Kind: ConfigSet, Name: name, Value: "100000"}}, false); !errors.Is(err, want) {
+			t.Errorf("a user sets %s: %v", name, err)
+		}
+	}
+	if err := c.DeleteTopic(user, topic.ID); err != nil {
+		t.Error(err)
+	}
+}

@@ -99,6 +99,9 @@ func (ds *Dirs) LastSpace() (bytes int64, limited bool) {
 	return bytes, limited
 }
 
+// NearlyFull is cluster.Config.NearlyFull. The controller's store is in the first directory.
+func (ds *Dirs) NearlyFull() bool { return userLimit(ds.all[0].space.read()) > 0 }
+
 // recentWriters counts what users have sent to a replica. It is safe for concurrent use.
 type recentWriters struct {
 	mu    sync.Mutex
