@@ -82,6 +82,7 @@ type queryAnswer struct {
 	CSV     string
 	Partial bool
 	Failing bool // as in tableRow
+	ofTable bool // the query reads a table
 	// Summary says what was read, and Pinned is the address of the same query on that snapshot.
 	Summary, Pinned string
 	// Refusal says why there is no result. Before, Fault and After are the parts of the query around
@@ -99,6 +100,8 @@ type queryAnswer struct {
 func (v *pageRequest) loadTables(t *cluster.Topic) ([]*scan.Table, error) {
 	rows, dead, err := v.loadTable(t)
 	switch {
+	case errors.Is(err, catalog.ErrNoTable) && v.tableFailing(t):
+		return nil, refuse(http.StatusNotFound, "The table of the topic %s is not written, and has no rows yet. The page Tables says why.", t.Name)
 	case errors.Is(err, catalog.ErrNoTable):
 		return nil, refuse(http.StatusNotFound, "The topic %s has no table yet. It appears a few seconds after the first record.", t.Name)
 	case err != nil:
@@ -107,6 +110,10 @@ func (v *pageRequest) loadTables(t *cluster.Topic) ([]*scan.Table, error) {
 		return []*scan.Table{rows, dead}, nil
 	}
 	return []*scan.Table{rows}, nil
+}
+
+func (v *pageRequest) tableFailing(t *cluster.Topic) bool {
+	return v.cluster.Reports.Ask(v.ctx, report.Request{Partitions: true, Topic: t.Name}).Topics()[t.Name].TableFailing
 }
 
 func tableQueryPage(v *pageRequest) error {
@@ -146,7 +153,7 @@ func showQuery(v *pageRequest, p page, t *cluster.Topic, all []queryTable) error
 		if a.Chart = results.Chart(a.Result); a.Chart != nil {
 			p = p.withPlots()
 		}
-		a.Failing = v.cluster.Reports.Ask(v.ctx, report.Request{Partitions: true, Topic: t.Name}).Topics()[t.Name].TableFailing
+		a.Failing = a.ofTable && v.tableFailing(t)
 	}
 	a.Tables, a.MoreTables = tablesAround(all, t), len(all) > rowsMax
 	p.Data = a
@@ -155,17 +162,23 @@ func showQuery(v *pageRequest, p page, t *cluster.Topic, all []queryTable) error
 
 // fill runs the query that the URL has, if any.
 func (a *queryAnswer) fill(v *pageRequest, t *cluster.Topic) error {
-	began := time.Now()
+	began, text := time.Now(), v.r.URL.Query().Get("sql")
 	stale := v.freshenTable(t)
 	ctx, stop := context.WithTimeout(v.ctx, queryTimeout)
 	defer stop()
 	tables, err := v.loadTables(t)
-	if err != nil {
+	if err == nil {
+		a.Form, a.Columns = newQueryForm(t.Name, tables[0]), preview.Columns(tables[0])
+		a.Form.SQL = cmp.Or(text, a.Form.SQL)
+	}
+	switch q, mistake := sql.Parse(text); {
+	case mistake == nil && q.Table() == "" && !v.fromOtherSite(): // the state of the chosen table does not matter
+		return a.run(ctx, v, q, nil, nil, began)
+	case err != nil && text != "":
+		return cmp.Or(mistake, err)
+	case err != nil:
 		return err
 	}
-	text := v.r.URL.Query().Get("sql")
-	a.Form, a.Columns = newQueryForm(t.Name, tables[0]), preview.Columns(tables[0])
-	a.Form.SQL = cmp.Or(text, a.Form.SQL)
 	snapshot, err := a.Form.choose(v)
 	if err != nil {
 		return err
@@ -195,12 +208,18 @@ func (a *queryAnswer) fill(v *pageRequest, t *cluster.Topic) error {
 		return err
 	}
 	table, err := q.Choose(tables...)
-	if refused, ok := errors.AsType[*sql.Error](err); ok && v.r.URL.Path == "/sql" && q.Table() != "" {
+	if refused, ok := errors.AsType[*sql.Error](err); ok && v.r.URL.Path == "/sql" {
 		refused.Text = "No topic that you may read has this table. Choose one from the list of tables."
 	}
 	if err != nil {
 		return err
 	}
+	a.ofTable, a.Deviations = true, deviation.Of(table.Metadata)
+	return a.run(ctx, v, q, table, snapshot, began)
+}
+
+// run sets the result and its summary. table is nil if the query needs none.
+func (a *queryAnswer) run(ctx context.Context, v *pageRequest, q *sql.Query, table *scan.Table, snapshot *int64, began time.Time) error {
 	r, err := v.withTableNames(q).Run(ctx, table, snapshot, queryLimits)
 	if errors.Is(err, context.DeadlineExceeded) {
 		return refuse(http.StatusGatewayTimeout, "The query did not end within %s. Select fewer columns, or add a condition on kafka_timestamp.",
@@ -209,9 +228,10 @@ func (a *queryAnswer) fill(v *pageRequest, t *cluster.Topic) error {
 	if err != nil {
 		return err
 	}
-	a.Deviations = deviation.Of(table.Metadata)
-	a.Result, a.Summary = r, fmt.Sprintf("%s in %s. Read %s: %s of %s", plural(int64(len(r.Rows)), "row"), formatDuration(time.Since(began)),
-		formatBytes(r.BytesRead), formatCount(r.FilesRead), plural(r.Files, "file"))
+	a.Result, a.Summary = r, plural(int64(len(r.Rows)), "row")+" in "+formatDuration(time.Since(began))
+	if table != nil && q.Kind() == sql.Select {
+		a.Summary += fmt.Sprintf(". Read %s: %s of %s", formatBytes(r.BytesRead), formatCount(r.FilesRead), plural(r.Files, "file"))
+	}
 	if r.RowGroupsRead < r.RowGroups {
 		a.Summary += fmt.Sprintf(", and %s of their %s", formatCount(r.RowGroupsRead), plural(r.RowGroups, "row group"))
 	}

@@ -10,6 +10,7 @@ import { findReasons } from "./operator.mjs";
 import { watchReplicas } from "./replicas.mjs";
 import { checkSchema } from "./schemas.mjs";
 import { Broker, password } from "./seed.mjs";
+import { useStoppedTable } from "./tables.mjs";
 import { useTransform } from "./transforms.mjs";
 
 const require = createRequire(path.resolve(".console-test/package.json"));
@@ -232,6 +233,7 @@ walk: try {
   await useMessages(page, broker.url, check);
   await useTransform(page, broker.url, check);
   await useForms(page, broker.url, check);
+  await useStoppedTable(page, broker, visit, check);
   await use(page, broker.url);
   if (!quick) {
     await page.goto("about:blank");
