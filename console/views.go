@@ -79,7 +79,7 @@ func viewPage(v *pageRequest) error {
 	}
 	var columns []preview.Column
 	for _, f := range fields[:min(len(fields), preview.ListedMax)] {
-		columns = append(columns, preview.Column{Name: phrase.Shorten(f.Name, 200), Type: phrase.Shorten(f.Type.String(), 200)})
+		columns = append(columns, preview.Column{Name: phrase.Shorten(f.Name, 200), Type: preview.TypeName(f.Type)})
 	}
 	return v.render("view", page{Title: ident.String(), Section: "/tables", Parent: &link{Text: "Views", URL: "/tables/views"}, Data: map[string]any{
 		"Version": version.VersionID, "At": time.UnixMilli(version.TimestampMS), "SQL": texts, "Columns": columns,

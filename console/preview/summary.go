@@ -30,6 +30,25 @@ func (c Column) Quoted() string {
 	return sql.Quote(c.Name)
 }
 
+// TypeName returns a type without the ids of its fields, and cuts off a long one.
+func TypeName(t ice.Type) string {
+	const bytesMax = 200
+	nested, ok := t.(ice.NestedType)
+	if !ok {
+		return t.String()
+	}
+	var inner string
+	for _, f := range nested.Fields() {
+		if t.Type() == "struct" {
+			inner += phrase.Shorten(f.Name, bytesMax) + ": "
+		}
+		if inner += TypeName(f.Type) + ", "; len(inner) > bytesMax {
+			break
+		}
+	}
+	return phrase.Shorten(t.Type()+"<"+strings.TrimSuffix(inner, ", ")+">", bytesMax)
+}
+
 // CountRows reads the manifests and delete files of a table, within the limits of a query.
 func CountRows(ctx context.Context, t *scan.Table, limits sql.Limits) (int64, error) {
 	q, err := sql.Parse("SELECT count(*) FROM t")
@@ -77,7 +96,7 @@ func describe(current *ice.Schema, versions []*ice.Schema) (columns []Column) {
 	notes := lastChanges(fields, versions)
 	var common []Column
 	for _, f := range fields {
-		c := Column{Name: f.Name, Type: phrase.Shorten(f.Type.String(), 200), Note: notes[f.ID]}
+		c := Column{Name: f.Name, Type: TypeName(f.Type), Note: notes[f.ID]}
 		if strings.HasPrefix(f.Name, "kafka_") {
 			c.Type, c.Note = f.Type.Type(), "from the record"
 		}
@@ -108,7 +127,7 @@ func lastChanges(fields []ice.NestedField, versions []*ice.Schema) map[int]strin
 			case old.Name != f.Name:
 				notes[f.ID] = fmt.Sprintf("was %s until version %d", phrase.Shorten(old.Name, 120), i+1)
 			case !old.Type.Equals(f.Type):
-				notes[f.ID] = fmt.Sprintf("was %s until version %d", phrase.Shorten(old.Type.String(), 60), i+1)
+				notes[f.ID] = fmt.Sprintf("was %s until version %d", phrase.Shorten(TypeName(old.Type), 60), i+1)
 			}
 		}
 	}

@@ -24,3 +24,13 @@ func TestColumnsShowTheirLastChangeAndNoHugeName(t *testing.T) {
 		}
 	}
 }
+
+func TestTypeNameHasNoFieldIDs(t *testing.T) {
+	text, long := ice.PrimitiveTypes.String, strings.Repeat("a", 300)
+	for name, want := range map[string]string{"a": "list<struct<a: string, b: map<string, string>>>", long: "list<struct<" + long[:188] + "…"} {
+		fields := []ice.NestedField{{ID: 7, Name: name, Type: text}, {ID: 8, Name: "b", Type: &ice.MapType{KeyType: text, ValueType: text}}}
+		if got := TypeName(&ice.ListType{Element: &ice.StructType{FieldList: fields}}); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
