@@ -21,6 +21,9 @@ type PolicyField struct {
 	Choices []string
 }
 
+// Syntax returns the parts of Allowed: how to write a value, and an example if it has one.
+func (f PolicyField) Syntax() []string { return strings.SplitN(f.Allowed, ", as in: ", 2) }
+
 func policyFields() (fields []PolicyField) {
 	add := func(label, name string, choices ...string) {
 		d, _ := topicconfig.Lookup(name) // all of these exist

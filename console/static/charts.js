@@ -49,8 +49,8 @@
         ...lines.map((line, i) => ({
           label: line.label,
           stroke: colour(line.colour),
-          fill: i === 0 ? colour(line.colour) + "14" : undefined,
-          dash: i === 0 ? undefined : [5, 3],
+          fill: i === 0 && (!at || lines.length === 1) ? colour(line.colour) + "14" : undefined,
+          dash: i === 0 || (at && i < 3) ? undefined : [5, 3],
           width: 1.6,
           points: { show: false, filter: alone },
           value(u, v, series, index) {

@@ -15,6 +15,7 @@ export async function useForms(page, url, check) {
     await submit(where, fields, button);
     const row = page.getByRole("row", { name: "carol" });
     await row.getByText("Delete…").click();
+    await row.getByText("Cancel").waitFor();
     await check(page, name + "-added");
     await Promise.all([page.waitForEvent("load"), click("Delete", row)]);
     await row.waitFor({ state: "detached" });

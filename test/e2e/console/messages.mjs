@@ -18,6 +18,7 @@ export async function useMessages(page, url, check) {
   await page.locator(".message .value").nth(1).click();
   await shows("Copy value");
   await check(page, "messages");
+  assert.ok(await page.getByLabel("Filter", { exact: true }).evaluate((e) => e.scrollWidth <= e.clientWidth), "the filter is cut off");
   await page.context().grantPermissions(["clipboard-read", "clipboard-write"]);
   await click("Copy value");
   await shows("Copied");
@@ -53,5 +54,6 @@ export async function useMessages(page, url, check) {
   await check(page, "message");
   await page.getByRole("link", { name: "Produce again" }).click();
   await shows("Produce a message");
+  await shows("sessions-value");
   await check(page, "produce");
 }
