@@ -235,7 +235,7 @@ func (a *queryAnswer) run(ctx context.Context, v *pageRequest, q *sql.Query, tab
 	if r.RowGroupsRead < r.RowGroups {
 		a.Summary += fmt.Sprintf(", and %s of their %s", formatCount(r.RowGroupsRead), plural(r.RowGroups, "row group"))
 	}
-	if snapshot == nil && r.Snapshot != nil {
+	if snapshot == nil && r.Snapshot != nil && q.AtSnapshot(*r.Snapshot) != a.Form.SQL { // its own AT may mean another snapshot later
 		a.Pinned = v.withQuery("snapshot", strconv.FormatInt(*r.Snapshot, 10))
 	}
 	return nil

@@ -18,6 +18,7 @@ export async function useStoppedTable(page, broker, visit, check) {
     assert.match(html, want);
     assert.doesNotMatch(html, /of 0 files|may lack newer records/);
     const csv = html.match(/href="([^"]+)">Download CSV/)?.[1].replaceAll("&amp;", "&").replaceAll("&#43;", "+");
+    if (sql.includes(" AT ")) assert.doesNotMatch(csv, /snapshot=/);
     if (csv) assert.equal((await page.request.get(new URL(csv, broker.url + "/sql").href)).status(), 200, csv);
   }
 }
