@@ -92,7 +92,6 @@ export class Broker {
     await this.run(produce("clicks"), lines("clicks", 120_000));
     await this.run(produce("orders"), lines("orders", 300_000) + 'x|{"order":"A-1","total":"<b>free</b>"}\n');
     await this.run(["group", "seek", "search-index", "clicks", "--to", "earliest"]);
-    await this.run(["group", "seek", "com.example.warehouse.fulfilment.nightly_export.eu_central_1.v2", "clicks", "--to", "earliest"]); // too long for a column
     this.spawn("consume", "orders", "--group", "billing", "--follow", "-b", this.kafka).stdout.resume();
     const producers = Object.keys(makers).map((topic) => [topic, this.spawn(...produce(topic), "-b", this.kafka)]);
     this.traffic = setInterval(() => {

@@ -106,7 +106,7 @@ async function screenshot(page, name) {
   for (const dir of [process.env.ALL_SCREENSHOTS, documented.includes(name) && process.env.SCREENSHOTS].filter(Boolean)) {
     // The window gets the height of the page, so that the menu has it, too.
     const { width, height } = page.viewportSize();
-    const limit = /^(settings|messages)/.test(name) ? 800 : 1600;
+    const limit = /^(settings|messages|sql-chart)/.test(name) ? 800 : 1600;
     await page.setViewportSize({ width, height: Math.min(await page.evaluate(() => document.documentElement.scrollHeight), limit) });
     await page.evaluate(() => Object.assign(document.querySelector("#pause") ?? {}, { textContent: "live", className: "tag ok" }));
     let png = await page.screenshot();
@@ -147,12 +147,22 @@ async function useQueryBox(page, url) {
 
   await page.getByRole("link", { name: "SQL", exact: true }).click();
   await page.waitForURL("**/sql");
-  await page.getByLabel("Query").fill("SELECT ");
+  await page.getByLabel("Query").fill("SELECT time_bucket(INTERVAL 1 second, ");
   await page.getByRole("button", { name: /^kafka_timestamp / }).click();
-  await page.keyboard.type(", count(*) AS readings FROM sensors GROUP BY 1 ORDER BY 1 LIMIT 50");
+  await page.keyboard.type(") AS time, count(*) AS readings\nFROM sensors GROUP BY 1 ORDER BY 1 LIMIT 50");
   await page.keyboard.press("Control+Enter");
   await page.locator(".chart canvas").waitFor();
   await check(page, "sql-chart");
+}
+
+// checkLongName adds a group whose name is too long for a column. It comes late, so that the documentation's pictures lack it.
+async function checkLongName(page, broker) {
+  const group = "com.example.warehouse.fulfilment.nightly_export.eu_central_1.v2";
+  await broker.run(["group", "seek", group, "clicks", "--to", "earliest"]);
+  for (const [name, where] of [["overview", "/"], ["groups", "/groups"], ["find", "/find?q=s"]]) {
+    await visit(page, broker.url + where, group);
+    await check(page, name + "-long-name");
+  }
 }
 
 // use does what a person would: it finds by keyboard, waits for a live update, and fills in each form.
@@ -233,6 +243,7 @@ walk: try {
   await useMessages(page, broker.url, check);
   await useTransform(page, broker.url, check);
   await useForms(page, broker.url, check);
+  await checkLongName(page, broker);
   await useStoppedTable(page, broker, visit, check);
   await use(page, broker.url);
   if (!quick) {
