@@ -153,7 +153,8 @@ func unreadable(t *avro.Type) error {
 	case l.Kind == serde.Decimal:
 		return fmt.Errorf("want a number of at most %d digits, %d of them after the point, without an exponent", t.Precision, t.Scale)
 	case momentLayouts[l.Kind] != "":
-		return fmt.Errorf("want a %.50s, as a whole number or a text like %q, with no more digits than its unit has", cmp.Or(t.Logical, "time"), l.Kind.AppendTime(nil, 0))
+		return fmt.Errorf("want a %.50s, as a whole number or a text like %q, with no more digits than its unit has",
+			cmp.Or(t.Logical, "time"), l.Kind.AppendTime(nil, 0))
 	case t.Kind == "enum":
 		return fmt.Errorf("want a symbol of %.200s, such as %.50q", t.Name, t.Symbols[:min(len(t.Symbols), 5)])
 	case l.Kind == 0 && (t.Kind == "bytes" || t.Kind == "fixed"):

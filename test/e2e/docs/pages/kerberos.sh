@@ -2,6 +2,7 @@
 # Machine 1 is also the KDC of both realms. EXAMPLE.COM trusts PARTNER.ORG.
 aws
 export PATH=$PATH:/usr/sbin KRB5CCNAME=FILE:$WORK/tickets TIDEWATER_PROFILES_FILE=$WORK/profiles.yaml
+touch "$TIDEWATER_PROFILES_FILE"
 cat >/etc/krb5.conf <<END
 [libdefaults]
 default_realm = EXAMPLE.COM
