@@ -16,6 +16,7 @@ import (
 
 	"tidewater/broker/bucket/moving"
 	"tidewater/broker/cluster"
+	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
 	"tidewater/recovery/drill"
 	"tidewater/recovery/mount"
@@ -96,10 +97,29 @@ func (r *together) createAs(name string, t *topicModel) {
 	if t.elsewhere != "" {
 		props[t.elsewhere] = catalogOf[t.elsewhere]
 	}
+	// One of three topics is tiered only by default. The other two have an odd spelling.
+	if props["remote.storage.enable"] == "true" {
+		delete(props, "remote.storage.enable")
+	}
 	r.say("create %s with %v", name, props)
-	t.id = r.source.topic(name, 1, props)
+	t.id = r.createExactly(name, props)
 	r.topics[name] = t
 	r.append(name, t)
+}
+
+// createExactly creates a topic with only these properties. node.topic would switch tiering off.
+func (r *together) createExactly(name string, props map[string]string) record.TopicID {
+	values := map[string]*string{}
+	for k, v := range props {
+		values[k] = &v
+	}
+	answer, err := r.source.admin.CreateTopic(r.t.Context(), 1, 1, values, name)
+	if err != nil {
+		r.t.Fatalf("create topic %s: %v: %s", name, err, answer.ErrMessage)
+	}
+	id := record.TopicID(answer.ID)
+	r.source.leaderOf(record.PartitionID{Topic: id})
+	return id
 }
 
 func (r *together) produce() bool {
