@@ -24,3 +24,16 @@ func TestTransformTestPrintsAvroAsJSON(t *testing.T) {
 		}
 	}
 }
+
+func TestJavaScriptTemplateTakesAvro(t *testing.T) {
+	t.Parallel()
+	s := newSchemaSite(t, t.TempDir())
+	id, _ := s.register("T", language.Avro,
+		`{"type":"record","name":"Login","fields":[{"name":"user","type":"string"},{"name":"password","type":["null","string"]}]}`)
+	dir := filepath.Join(t.TempDir(), "clean")
+	must(t, "", "transform", "init", dir)
+	out := must(t, id+"\x06Ann\x02\x06xyz", "transform", "test", "--file", filepath.Join(dir, "transform.js"), "--records", "-", s.kafka())
+	if strings.Count(out, "Ann") != 2 || strings.Count(out, "xyz") != 1 {
+		t.Errorf("the input and the output are %q", out)
+	}
+}
