@@ -14,9 +14,6 @@ cp certificates/ca.pem .
 for n in 1 2 3; do background "broker-$n" become $n inline 'tidewater broker --config /etc/tidewater/tidewater.yaml'; done
 for n in 1 2 3; do eventually curl -sf --cacert ca.pem "https://broker-$n.example:9644/health/ready"; done
 
-#: before user set billing
-openssl rand -hex 12 >billing.password
-
 #: after acl list
 echo wrong >wrong.password
 tidewater topic list -b broker-1.example:9092 --user billing --password-file wrong.password && false
