@@ -123,3 +123,17 @@ func TestDeniedAddress(t *testing.T) {
 		t.Errorf("billing reads from a denied address: %v", err)
 	}
 }
+
+func TestUsersOfTheFileCannotBeChanged(t *testing.T) {
+	cfg := newSecretWorld(t).config("")
+	cfg.Bucket = ""
+	_, admin := openClient(t, openNode(t, cfg).KafkaAddr(), loginAs("admin", "admin's")...)
+	done, err := admin.AlterUserSCRAMs(t.Context(), nil, []kadm.UpsertSCRAM{{User: "admin", Mechanism: kadm.ScramSha512, Iterations: 4096, Password: "new"}})
+	if err != nil || !errors.Is(done["admin"].Err, kerr.InvalidRequest) {
+		t.Errorf("set: %+v, %v", done, err)
+	}
+	done, err = admin.AlterUserSCRAMs(t.Context(), []kadm.DeleteSCRAM{{User: "admin", Mechanism: kadm.ScramSha512}}, nil)
+	if err != nil || !errors.Is(done["admin"].Err, kerr.InvalidRequest) {
+		t.Errorf("delete: %+v, %v", done, err)
+	}
+}

@@ -83,6 +83,7 @@ func (g *Authenticator) Users() *Users {
 func (g *Authenticator) Logins() *auth.Logins {
 	s, users := g.Settings, g.Users()
 	l := &auth.Logins{Credential: users.Credential, SessionMax: s.SASLSession, Attempts: g.Attempts, Random: rand.Reader, SaltKey: users.SaltKey}
+	l.FileUsers = users.namesInFile
 	rules := auth.TokenRules{Issuer: s.SASLIssuer, Audience: s.SASLAudience, Claim: s.SASLClaim, GroupsClaim: s.SASLGroupsClaim}
 	l.Token = NewProvider("sasl-issuer", rules, g.Log).Check
 	l.HTTPTokens, l.Kerberos = s.httpTokens(), g.Kerberos.Begin

@@ -5,8 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -94,6 +96,12 @@ func (u *Users) inFile(user string) (password string, ok bool) {
 	}
 	password, ok = passwords[user]
 	return password, ok
+}
+
+// namesInFile implements auth.Logins.FileUsers.
+func (u *Users) namesInFile() []string {
+	passwords, _ := ReadUsers(u.File) // a file that cannot be read has no users; inFile logs that
+	return slices.Collect(maps.Keys(passwords))
 }
 
 // Stamp returns bytes that change when the user's password does, and false if there is no such

@@ -45,6 +45,9 @@ func (s *Server) alterSCRAM(ctx context.Context, r *request, m *kmsg.AlterUserSC
 		}
 		w.add(&w.set, &cluster.UserCredential{User: u.Name, Credential: c}, denied, err)
 	}
+	if denied == nil {
+		w.refuseFileUsers(s.cfg.Listeners)
+	}
 	set, remove := w.good(w.set), w.good(w.remove)
 	var failed error
 	if len(set)+len(remove) > 0 {
@@ -85,6 +88,22 @@ func (w *scramAlterations) add(list *[]*cluster.UserCredential, u *cluster.UserC
 		}
 	}
 	*list = append(*list, u)
+}
+
+// refuseFileUsers refuses the users of this broker's file. A login searches the file first, so a
+// change would have no effect.
+func (w *scramAlterations) refuseFileUsers(listeners []Listener) {
+	for _, l := range listeners {
+		if l.Logins == nil || l.Logins.FileUsers == nil {
+			continue
+		}
+		for _, user := range l.Logins.FileUsers() {
+			if _, named := w.errs[user]; named {
+				w.errs[user] = refuse(kerr.InvalidRequest,
+					fmt.Sprintf("user %q is in sasl-users-file: change or remove its line in that file on each broker; no restart is needed", user))
+			}
+		}
+	}
 }
 
 // good returns the entries of list whose users have no error.

@@ -1,10 +1,12 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 
 	"tidewater/security/auth"
 )
@@ -81,6 +83,9 @@ func userDelete() *cobra.Command {
 				return fmt.Errorf("delete user %s: %w", args[0], err)
 			}
 			u := users[args[0]]
+			if errors.Is(u.Err, kerr.ResourceNotFound) {
+				return fmt.Errorf("delete user %s: %w (if it is in sasl-users-file, remove its line from that file on each broker)", args[0], u.Err)
+			}
 			if u.Err != nil {
 				return fmt.Errorf("delete user %s: %w", args[0], u.Err)
 			}
@@ -99,7 +104,7 @@ func alterUser(c *cobra.Command, adm *kadm.Client, name string, gone []kadm.Dele
 		err = done[name].Err
 	}
 	if err != nil {
-		return fmt.Errorf("change user %s: %w %s", name, err, done[name].ErrMessage)
+		return answerError("change user "+name, err, done[name].ErrMessage)
 	}
 	return nil
 }

@@ -54,6 +54,8 @@ type Logins struct {
 	Mechanisms []Mechanism
 	// Credential returns the credential of a user.
 	Credential func(user string, m Mechanism) (Credential, bool)
+	// FileUsers returns the names in the broker's file, which the cluster cannot change. It may be nil.
+	FileUsers func() []string
 	// Token returns the user of an OAUTHBEARER token. An error other than ErrDenied is a problem of
 	// this broker. nil: the mechanism is not supported.
 	Token func(token string) (*Login, error)
