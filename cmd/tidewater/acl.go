@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -120,8 +121,25 @@ func (w *aclResourceFlags) builder(names aclNames, pattern kadm.ACLPattern, prin
 	return b.Allow(principal).AllowHosts(hosts...).Operations(ops...), nil
 }
 
+// checkWildcards refuses a * that brokers would compare as a plain character.
+func (w *aclResourceFlags) checkWildcards() error {
+	whole := slices.Concat(w.literal.topics, w.literal.groups, w.literal.transactional, w.transforms)
+	if !w.prefix {
+		whole = slices.DeleteFunc(whole, func(name string) bool { return name == "*" })
+	}
+	for _, name := range slices.Concat(whole, w.prefixes.topics, w.prefixes.groups, w.prefixes.transactional, w.transformPrefixes) {
+		if strings.Contains(name, "*") {
+			return usageError{fmt.Errorf("%q: * is a wildcard only as the whole name: give a prefix, without *, to a flag such as --topic-prefix", name)}
+		}
+	}
+	return nil
+}
+
 // add creates the ACLs for a principal.
 func (w *aclResourceFlags) add(ctx context.Context, k *kgo.Client, principal string, deny bool) error {
+	if err := w.checkWildcards(); err != nil {
+		return err
+	}
 	if w.namesTransforms() {
 		return w.addForTransforms(ctx, k, principal, deny)
 	}

@@ -97,6 +97,7 @@ func TestOneAddressNamesACluster(t *testing.T) {
 	start(t, replica.dir, "replica", "--config", replica.config(0))
 	printsSoon(t, `{"site":0}`, "sql", "select site from orders", "-ojson", replica.kafka())
 	printsSoon(t, "int", "schema", "show", "s", replica.kafka())
+	printsSoon(t, "read replica of cluster", "cluster", "status", replica.kafka())
 	refused(t, []string{"cluster", "status", replica.kafka(), a.admin()}, "two clusters")
 	must(t, "", "replica", "promote", replica.kafka())
 	refused(t, []string{"cluster", "status", replica.kafka(), a.admin()}, "two clusters", "incarnation 2")

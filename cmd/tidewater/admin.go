@@ -166,6 +166,9 @@ func (a *adminClient) once(ctx context.Context, method, addr, path string, body 
 		}
 		if json.Unmarshal(text, &said) != nil || said.Error == "" {
 			said.Error = fmt.Sprintf("%s answers %s: is it a broker's admin address?", addr, res.Status)
+			if bytes.Contains(text, []byte("HTTP request to an HTTPS server")) {
+				said.Error = addr + " requires TLS: use the cluster's profile (--profile), or name its CA certificate with --tls-ca"
+			}
 		}
 		if a.withheld != nil && (res.StatusCode == http.StatusUnauthorized || res.StatusCode == http.StatusForbidden) {
 			said.Error = a.withheld.Error()

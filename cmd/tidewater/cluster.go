@@ -65,7 +65,7 @@ Exit code 0 means only that the broker answered. To check for problems, read the
 			if err := a.get(c.Context(), "/v1/cluster", &s); err != nil {
 				return fmt.Errorf("read the cluster's state: %w", err)
 			}
-			if err := printStatus(c, &s); err != nil {
+			if err := printStatus(c, a, &s); err != nil {
 				return err
 			}
 			for _, line := range advice(&s) {
@@ -77,7 +77,7 @@ Exit code 0 means only that the broker answered. To check for problems, read the
 }
 
 // printStatus shows the whole as one object, or a line and a table.
-func printStatus(c *cobra.Command, s *admin.ClusterStatus) error {
+func printStatus(c *cobra.Command, a *adminClient, s *admin.ClusterStatus) error {
 	if done, err := printJSON(c, s); done {
 		return err
 	}
@@ -99,6 +99,10 @@ func printStatus(c *cobra.Command, s *admin.ClusterStatus) error {
 	}
 	fmt.Fprintf(w, "Cluster     %s, incarnation %d, feature level %d (seen by broker %d)\nController  %s\n",
 		s.Cluster, s.Incarnation, s.FeatureLevel, s.Asked, controller)
+	var role admin.Role // a broker that is not ready reports none
+	if a.get(c.Context(), admin.RolePath, &role) == nil && role.Kind == admin.RoleReadReplica {
+		fmt.Fprintf(w, "Role        read replica of cluster %s\n", role.Cluster)
+	}
 	fmt.Fprintf(w, "Partitions  %d in %s; %d under-replicated, %d leaderless, %d without a majority\n",
 		s.Partitions, count(s.Topics, "topic"), s.UnderReplicated, s.Leaderless, s.Lost)
 	fmt.Fprintf(w, "Balance     %s; %d to %d replicas and %d to %d preferred leaders per broker\n", balance, b.ReplicasMin, b.ReplicasMax, b.LedMin, b.LedMax)

@@ -38,6 +38,9 @@ connection_creation_rate. Rates are per second and broker.`
 func parseQuotas(args []string, remove bool) (e kadm.AlterClientQuotaEntry, err error) {
 	for _, arg := range args {
 		key, text, hasValue := strings.Cut(arg, "=")
+		if name, typed := strings.CutPrefix(arg, "user=User:"); typed && !remove {
+			return e, fmt.Errorf("%q: a quota names a user without its type: write user=%s", arg, name)
+		}
 		if hasValue && slices.Contains([]string{"user", "client-id", "ip"}, key) {
 			part := kadm.ClientQuotaEntityComponent{Type: key}
 			if text != defaultEntity {
