@@ -378,7 +378,8 @@ func (p planner) brokerFaults(node int32, props map[string]string) []topicconfig
 	}
 	for name, value := range props {
 		if !known[name] {
-			faults = append(faults, topicconfig.Fault{Name: name, Value: value, Reason: "cannot be changed while the broker runs"})
+			faults = append(faults, topicconfig.Fault{Name: name, Value: value,
+				Reason: "is unknown, or cannot be changed while the broker runs: check its spelling"})
 		}
 	}
 	slices.SortFunc(faults, func(a, b topicconfig.Fault) int { return strings.Compare(a.Name, b.Name) })
