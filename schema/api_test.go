@@ -23,6 +23,8 @@ type world struct {
 	incarnation uint64
 	// before runs once, before the next append.
 	before func()
+	// refusal, if set, is the answer to each append.
+	refusal error
 	// newer: clients take properties that others may not know.
 	newer bool
 	api   *Registry
@@ -50,6 +52,10 @@ func (w *world) open() {
 }
 
 func (w *world) Append(r logio.AppendRequest) {
+	if w.refusal != nil {
+		r.Done(logio.AppendResult{Err: w.refusal})
+		return
+	}
 	if fn := w.before; fn != nil {
 		w.before = nil
 		fn()
@@ -322,4 +328,10 @@ func TestReadOnlySubjectsAnswerWhatTheyHave(t *testing.T) {
 	w.ask(`PUT /mode {"mode":"READONLY"}`, `200 {…`)
 	w.ask("POST /subjects/s/versions "+given(one, ""), `200 {"id":1}`)
 	w.ask("POST /subjects/s/versions "+given(two, ""), `422 {"error_code":42205,…`)
+}
+
+func TestReadOnlyRefusalIsCertain(t *testing.T) {
+	w := newWorld(t)
+	w.refusal = logio.ErrReadOnly
+	w.ask("POST /subjects/s/versions "+given(one, ""), `422 …"message":"partition is read-only"}`)
 }

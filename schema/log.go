@@ -319,6 +319,9 @@ func (r *Registry) appendBatch(ctx context.Context, log Log, epoch record.Leader
 		Done: func(a logio.AppendResult) { done <- a }})
 	select {
 	case a := <-done:
+		if errors.Is(a.Err, logio.ErrReadOnly) {
+			return a.Err // refused before anything was written
+		}
 		if a.Err != nil {
 			return fmt.Errorf("%w: %w", errUnsure, a.Err)
 		}
