@@ -101,3 +101,16 @@ func TestPlantedSecretsAreRemoved(t *testing.T) {
 		t.Error("a bundle without any broker is no error")
 	}
 }
+
+func TestRefusedBundleFails(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != "/health/ready" && r.URL.Path != "/metrics" {
+			w.WriteHeader(http.StatusForbidden)
+		}
+	}))
+	defer server.Close()
+	c := Collector{URLs: []string{server.URL}, HTTP: server.Client(), Progress: io.Discard}
+	if _, err := c.Write(t.Context(), io.Discard); err == nil || !strings.Contains(err.Error(), "--token-file") {
+		t.Errorf("a refused bundle ends with %v", err)
+	}
+}

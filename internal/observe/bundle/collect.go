@@ -33,6 +33,9 @@ type Collector struct {
 	Progress io.Writer
 }
 
+// refusedError says that a broker does not accept the login.
+type refusedError struct{ error }
+
 // part is a file of the bundle, and the path that returns it.
 type part struct{ file, path string }
 
@@ -57,10 +60,11 @@ func (c *Collector) parts() []part {
 
 // Write writes a zip archive with a folder for each broker. A bundle matters most when something is
 // broken, so a file that cannot be read is only listed in README.txt, and counted in missing. Write
-// fails if no broker answers.
+// fails if no broker answers, or if brokers refuse the login and return only what needs none.
 func (c *Collector) Write(ctx context.Context, w io.Writer) (missing int, err error) {
 	archive, r := zip.NewWriter(w), newRedactor([]string{c.Token, c.Password})
 	readme, answered := c.About+"\n", false
+	var refused, admitted bool
 	for i, url := range c.URLs {
 		_, host, _ := strings.Cut(r.redact(url), "://")
 		folder := fmt.Sprintf("%d-%s/", i+1, regexp.MustCompile(`[^\w.-]+`).ReplaceAllString(host, "-"))
@@ -76,6 +80,7 @@ func (c *Collector) Write(ctx context.Context, w io.Writer) (missing int, err er
 			}
 			if err != nil {
 				missing++
+				refused = refused || errors.As(err, new(refusedError))
 				line := r.redact(fmt.Sprintf("missing %s%s: %v\n", folder, p.file, err))
 				if readme += line; unreachable == nil {
 					fmt.Fprint(c.Progress, line)
@@ -85,6 +90,7 @@ func (c *Collector) Write(ctx context.Context, w io.Writer) (missing int, err er
 				}
 				continue
 			}
+			admitted = admitted || p.path != "/health/ready" && p.path != "/metrics"
 			if answered = true; !strings.HasSuffix(p.file, ".pprof") {
 				body = []byte(r.redact(string(body)))
 			}
@@ -92,6 +98,9 @@ func (c *Collector) Write(ctx context.Context, w io.Writer) (missing int, err er
 				return missing, err
 			}
 		}
+	}
+	if refused && !admitted {
+		return missing, errors.New("the brokers refuse their logs, settings and state: log in as a super user, or set --token-file")
 	}
 	if !answered {
 		return missing, errors.New("no broker answers; set --admin to the admin address of a running broker")
@@ -125,7 +134,11 @@ func (c *Collector) get(ctx context.Context, url string, p part) ([]byte, error)
 	case p.path == "/health/ready" && res.StatusCode == http.StatusServiceUnavailable:
 		return body, nil // the reason why the broker is not ready
 	case res.StatusCode != http.StatusOK:
-		return nil, fmt.Errorf("%s: %.300s", res.Status, strings.Join(strings.Fields(string(body)), " "))
+		err = fmt.Errorf("%s: %.300s", res.Status, strings.Join(strings.Fields(string(body)), " "))
+		if res.StatusCode == http.StatusUnauthorized || res.StatusCode == http.StatusForbidden {
+			err = refusedError{err}
+		}
+		return nil, err
 	}
 	return body, nil
 }
