@@ -157,7 +157,7 @@ func TestOneLoginForAllPorts(t *testing.T) {
 	refused(t, as("ann", "cluster", "status"), "User:ann", "super-users")
 	refused(t, as("ann", "sql", "select id from orders"), "tidewater: cannot read table topics.orders", "catalog-credentials")
 	refused(t, as("ann", "produce", "orders", "-f", bs.file("line", "x")),
-		"User:ann needs the right Write on topic orders, and Create if", "a schema needs Read on topic _schemas", "TOPIC_AUTHORIZATION_FAILED (")
+		"User:ann needs the right Write on topic orders, and Create if", "a schema needs Read on topic _schemas", "CLUSTER_AUTHORIZATION_FAILED (")
 	refused(t, as("ann", "topic", "delete", "orders"), "User:ann needs the right Delete on topic orders")
 	refused(t, as("ann", "consume", "hidden", "--from=earliest"), "User:ann needs the right Read on topic hidden")
 
