@@ -157,12 +157,12 @@ func (c *core) checkCommit(now time.Time, cl Client, req *kmsg.OffsetCommitReque
 			case len(o.metadata) > c.cfg.MetadataBytesMax:
 				pcode = kerr.OffsetMetadataTooLarge.Code
 			case recordBytes > commitBytesMax: // the whole commit is refused below
-			case !c.mayKeep(cl, g, topicPartition{name, p.Partition}, o, added):
+			case !c.mayKeep(cl, req.Group, g, topicPartition{name, p.Partition}, o, added):
 				pcode = kerr.GroupMaxSizeReached.Code
 				c.warnFull(now)
 			default:
 				at := topicPartition{name, p.Partition}
-				added += g.growth(at, o)
+				added += g.growth(req.Group, at, o)
 				recordBytes += offsetRecordBytes(req.Group, at, o.metadata)
 				good = append(good, commitOffset{at, c.cfg.accept(at, o)})
 			}

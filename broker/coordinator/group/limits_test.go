@@ -101,6 +101,31 @@ func TestRepeatedPartitionsWriteLittle(t *testing.T) {
 	}
 }
 
+func TestTombstonesOfAllOffsetsAreBounded(t *testing.T) {
+	for _, names := range []struct{ group, topic int }{{idBytesMax, 1}, {2, 249}, {100, 100}} {
+		w, topic := limitedWorld(t), kmsg.OffsetCommitRequestTopic{Topic: strings.Repeat("u", names.topic)}
+		w.topic(topic.Topic, 200)
+		for p := range int32(200) {
+			topic.Partitions = append(topic.Partitions, kmsg.OffsetCommitRequestTopicPartition{Partition: p})
+		}
+		for i := range 20 {
+			id := fmt.Sprintf("%0*d", names.group, i)
+			w.answerTo(&kmsg.OffsetCommitRequest{Version: 8, Group: id, Generation: -1, Topics: []kmsg.OffsetCommitRequestTopic{topic}})
+		}
+		var bytes int64
+		w.c.Each(func(k *core) {
+			for id, g := range k.groups {
+				for p := range g.offsets {
+					bytes += int64(len(offsetKey(id, p)))
+				}
+			}
+		})
+		if pool := w.c.storage.Max(); bytes < pool/8 || bytes > pool/4 {
+			t.Errorf("with names of %+v bytes, tombstones have %d bytes, want an eighth to a quarter of %d", names, bytes, pool)
+		}
+	}
+}
+
 func TestEmbeddedListsAreBounded(t *testing.T) {
 	m := kmsg.ConsumerMemberMetadata{Version: 3, Topics: make([]string, 1000),
 		OwnedPartitions: []kmsg.ConsumerMemberMetadataOwnedPartition{{Topic: "t", Partitions: []int32{1}}}}

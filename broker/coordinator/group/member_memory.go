@@ -125,14 +125,23 @@ func (r *memoryBudget) congested() bool {
 	return r != nil && r.reserved.Load() >= r.Max()/inFlightShare
 }
 
-// offsetBytes is about what a committed offset takes.
-func offsetBytes(p topicPartition, o offset) int64 { return 200 + size(p.topic, o.metadata) }
+// offsetMemory is about what a committed offset takes in memory.
+func offsetMemory(p topicPartition, o offset) int64 { return 200 + size(p.topic, o.metadata) }
+
+// offsetBytes is what a committed offset counts in its pool. Long names count more, so that all
+// tombstones together have at most a quarter of the pool. Each repeats the names, and a deletion or
+// the expiry can write all at once, without a check of memory or disk space.
+func offsetBytes(groupID string, p topicPartition, o offset) int64 {
+	const tombstoneFixedBytes, tombstoneWeight = 20, 4
+	tombstone := int64(tombstoneFixedBytes + len(groupID) + len(p.topic))
+	return max(offsetMemory(p, o), tombstoneWeight*tombstone)
+}
 
 // keep stores a committed offset.
 func (g *group) keep(p topicPartition, o offset) {
-	bytes := g.stored.bytes + offsetBytes(p, o)
+	bytes := g.stored.bytes + offsetBytes(g.id, p, o)
 	if have, known := g.offsets[p]; known {
-		bytes -= offsetBytes(p, have)
+		bytes -= offsetBytes(g.id, p, have)
 	}
 	g.offsets[p] = o
 	g.storage.set(&g.stored, g.stored.payer, bytes)
@@ -142,7 +151,7 @@ func (g *group) keep(p topicPartition, o offset) {
 func (g *group) discard(p topicPartition) {
 	if have, known := g.offsets[p]; known {
 		deleteKey(&g.offsets, p, &g.deleted.offsets)
-		g.storage.set(&g.stored, g.stored.payer, g.stored.bytes-offsetBytes(p, have))
+		g.storage.set(&g.stored, g.stored.payer, g.stored.bytes-offsetBytes(g.id, p, have))
 	}
 }
 
@@ -159,12 +168,12 @@ func (g *group) release() {
 }
 
 // growth returns how many bytes an offset adds to a group; g is nil for a new group.
-func (g *group) growth(p topicPartition, o offset) int64 {
-	more := offsetBytes(p, o)
+func (g *group) growth(groupID string, p topicPartition, o offset) int64 {
+	more := offsetBytes(groupID, p, o)
 	if g != nil {
 		// An open transactional offset does not replace the committed one yet.
 		if have, known := g.offsets[p]; known && g.unstable[p] == 0 {
-			more -= offsetBytes(p, have)
+			more -= offsetBytes(groupID, p, have)
 		}
 	}
 	return max(more, 0)
@@ -174,7 +183,7 @@ func (g *group) growth(p topicPartition, o offset) int64 {
 func (g *group) reserveOffsets(who payer, offsets []commitOffset) (release func()) {
 	var more int64
 	for _, o := range offsets {
-		more += g.growth(o.topicPartition, o.offset)
+		more += g.growth(g.id, o.topicPartition, o.offset)
 	}
 	return g.storage.reserve(who, more)
 }
@@ -182,11 +191,11 @@ func (g *group) reserveOffsets(who payer, offsets []commitOffset) (release func(
 // mayKeep reports whether there is room for an offset, in addition to the bytes that its request
 // has added so far. One that replaces an offset of the same size always has it, so that consumers
 // go on.
-func (c *core) mayKeep(cl Client, g *group, p topicPartition, o offset, added int64) bool {
+func (c *core) mayKeep(cl Client, groupID string, g *group, p topicPartition, o offset, added int64) bool {
 	if g == nil && !c.memoryBudget.admits(cl.payer(), groupBytes) {
 		return false
 	}
-	more := g.growth(p, o)
+	more := g.growth(groupID, p, o)
 	if more == 0 {
 		return true
 	}

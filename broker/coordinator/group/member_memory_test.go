@@ -25,7 +25,7 @@ func (w *world) checkRoom() {
 	w.c.Each(func(k *core) {
 		for _, list := range k.open.byProducer {
 			for _, o := range list {
-				offsets += offsetBytes(o.topicPartition, o.offset)
+				offsets += offsetBytes(o.g.id, o.topicPartition, o.offset)
 			}
 		}
 		for _, g := range k.groups {
@@ -41,7 +41,7 @@ func (w *world) checkRoom() {
 			add("group", g.id, g.itself.payer, g.itself, itself)
 			stored := int64(0)
 			for p, o := range g.offsets {
-				stored += offsetBytes(p, o)
+				stored += offsetBytes(g.id, p, o)
 			}
 			if offsets += stored; g.stored.bytes != stored {
 				w.t.Fatalf("offsets of %s count as %d bytes, want %d", g.id, g.stored.bytes, stored)

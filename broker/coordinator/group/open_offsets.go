@@ -68,7 +68,7 @@ type openOffset struct {
 // count adds an open offset to what its client has stored, or removes it if sign is -1.
 func (o openOffset) count(storage *memoryBudget, sign int64) {
 	if storage != nil {
-		storage.Add(o.payer.client(), sign*offsetBytes(o.topicPartition, o.offset))
+		storage.Add(o.payer.client(), sign*offsetBytes(o.g.id, o.topicPartition, o.offset))
 	}
 }
 

@@ -30,7 +30,10 @@ func (c *core) Live() int {
 // and each repeats the id of its group.
 func (c *core) LiveBytes() (n int64) {
 	for _, g := range c.groups { // a sum
-		n += g.itself.bytes + g.stored.bytes + size(g.id)*int64(len(g.offsets)+g.protocol.live())
+		n += g.itself.bytes + size(g.id)*int64(len(g.offsets)+g.protocol.live())
+		for p, o := range g.offsets { // a sum
+			n += offsetMemory(p, o)
+		}
 		g.charges(func(m *memoryCharge) { n += m.bytes })
 	}
 	return n
