@@ -260,7 +260,7 @@ def is_copied(page):
         record = json.loads(line)
         source = json.loads(record["key"])[1]
         if source.get("topic") == TOPIC:
-            copied[source["partition"]] = json.loads(record["value"])["offset"]
+            copied[source["partition"]] = record["value"]["offset"]
     ends = {int(p): int(end) for p, end in re.findall(r"^orders:(\d+):(\d+)$", page.run("kafka-get-offsets.sh"), re.M)}
     return len(ends) == PARTITIONS and copied == {p: end - 2 for p, end in ends.items()}
 
