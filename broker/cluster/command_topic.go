@@ -113,6 +113,10 @@ func (d *DeleteTopic) apply(s *state) (any, error) {
 	if t == nil {
 		return nil, fmt.Errorf("%w: %s", ErrUnknownTopic, d.Deletion.Topic)
 	}
+	if err := s.v.mirrors[t.ID].CheckNotSwitching(); err != nil {
+		return nil, err
+	}
+	s.dropMirror(t.ID)
 	gone := d.Deletion
 	gone.Name, gone.Partitions = t.Name, int32(len(t.Partitions))
 	s.rememberEpochs(t)

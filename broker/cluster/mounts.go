@@ -138,7 +138,9 @@ func (r *ReleaseTopic) apply(s *state) (any, error) {
 		return nil, fmt.Errorf("%w: topic %s was changed during its unmount, or the unmount was canceled", ErrInvalidRequest, t.Name)
 	}
 	gone, err := (&DeleteTopic{r.Deletion}).apply(s)
-	mountTable.put(s, id, &Mount{Topic: id, Released: t})
+	if err == nil {
+		mountTable.put(s, id, &Mount{Topic: id, Released: t})
+	}
 	return gone, err
 }
 

@@ -35,7 +35,7 @@ const changedFactor = 9
 // space, it calculates nothing.
 func (c *Controller) checkRoom(cmd Command, by requester) error {
 	switch cmd.(type) {
-	case nil, *DeleteTransform, *DeleteTopic, *CloseTopic, *ReleaseTopic, *SetBrokerMode, *UnregisterBroker:
+	case nil, *DeleteTransform, *DeleteLink, *SetMirrors, *DeleteTopic, *CloseTopic, *ReleaseTopic, *SetBrokerMode, *UnregisterBroker:
 		return nil // a deleted topic may take more for a while than it did before
 	}
 	if by.reserved && c.cfg.NearlyFull != nil && c.cfg.NearlyFull() && c.View().needsSpace(cmd) {

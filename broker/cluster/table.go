@@ -31,6 +31,8 @@ type entities struct {
 	mounts        map[record.TopicID]*Mount
 	goals         map[record.TopicID]int
 	transforms    map[string]*Transform
+	links         map[string]*Link
+	mirrors       map[record.TopicID]*Mirror
 }
 
 var tables = []anyTable{
@@ -49,6 +51,8 @@ var tables = []anyTable{
 	&mountTable,
 	&goalTable,
 	&transformTable,
+	&linkTable,
+	&mirrorTable,
 	&epochFloorValue,
 	&secretValue,
 	&loginValue,

@@ -7,6 +7,7 @@ func (v *View) Without(drop func(*Topic) bool) *View {
 	s.shared = allTables // v stays as it is
 	for _, t := range v.Topics() {
 		if drop(t) {
+			s.dropMirror(t.ID)
 			s.putTopic(t.ID, nil)
 			deletionTable.put(s, t.ID, &Deletion{Topic: t.ID, Name: t.Name, Partitions: int32(len(t.Partitions)), KeepObjects: true, KeepTable: true})
 		}
