@@ -40,6 +40,7 @@ import (
 	"tidewater/internal/observe/loglevel"
 	"tidewater/internal/observe/loglimit"
 	"tidewater/internal/observe/traffic"
+	"tidewater/link"
 	"tidewater/proxy"
 	"tidewater/readreplica/mirror"
 	"tidewater/recovery/failover"
@@ -83,6 +84,7 @@ type Broker struct {
 	jobs         *scheduler.Scheduler
 	checker      checker.Checker
 	transforms   *transform.Service
+	links        *link.Service
 	proxy        proxy.Proxy
 	directory    locate.Directory
 
@@ -169,7 +171,7 @@ func newBroker(cfg Config, origin failover.Origin, log *slog.Logger) (*Broker, e
 		cfg: cfg, origin: origin, began: time.Now(), log: levels.Logger(), rawLog: log.Handler(), levels: levels, handshakes: handshake.NewLimiter(),
 		certificates: watched, registry: prometheus.NewRegistry(), took: admin.NewDurations(), meter: storemeter.New(), change: make(chan struct{}, 1),
 	}
-	b.lines, b.jobs, b.transforms = loglimit.New(b.log, time.Now), scheduler.ForBroker(), transform.NewService()
+	b.lines, b.jobs, b.transforms, b.links = loglimit.New(b.log, time.Now), scheduler.ForBroker(), transform.NewService(), link.NewService()
 	b.memory = memory.New(cfg.MemoryBytes(), cfg.poolSizes)
 	b.attempts = auth.NewAttempts(b.lines, time.Now)
 	b.keys = &access.Keys{File: cfg.MetadataKeyFile, Log: b.log}

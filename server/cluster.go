@@ -208,6 +208,7 @@ func (b *Broker) followController(ctx context.Context) error {
 			b.member.LeadershipChanged(id, l)
 		}
 		b.transforms.Wake()
+		b.links.Wake()
 		switch waits, err := b.plans.ForgetRestore(b.cfg.NodeID, b.controller.View, b.partitions, b.coordinators); {
 		case waits:
 			time.AfterFunc(restoreAgain, b.wakeController)

@@ -28,7 +28,7 @@ func (b *Broker) listComponents() (back, front []Component) {
 	}
 	// The components after metricsComponent can have no metrics.
 	front = []Component{
-		b.promotedOffsetsComponent(), b.kafkaComponent(), b.transformsComponent(), b.deadLettersComponent(), b.proxyComponent(),
+		b.promotedOffsetsComponent(), b.kafkaComponent(), b.transformsComponent(), b.linksComponent(), b.deadLettersComponent(), b.proxyComponent(),
 		b.metricsComponent(), b.auditTopicComponent(), b.consoleComponent(),
 	}
 	absent := func(p Component) bool { return p.Absent }

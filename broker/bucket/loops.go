@@ -139,7 +139,7 @@ func (b *Bucket) Loops() []func(context.Context) error {
 		b.loop("trim", keepEvery, b.watch("deleting old tail objects from the bucket has failed", b.trimTails)).Run,
 		b.loop("housekeeper", keepEvery, b.keepHouse).Run,
 		b.loop("cleanup", keepEvery, b.housekeeper.CleanUp).Run,
-		b.loop("handover", handoverEvery, func(ctx context.Context) error { return b.handover.Step(ctx, b.savedAsLeader) }).Run,
+		b.loop("handover", handoverEvery, func(ctx context.Context) error { return b.handover.Step(ctx, b.SavedAsLeader) }).Run,
 		b.loop("open", archiveEvery/2, func(ctx context.Context) error { return b.archives.OpenNew(ctx, parallel.AtMost(openRequests)) }).Run,
 		b.loop("reaper", CleanupEvery(b.cfg.DeleteGrace), b.watch("deleting the objects of deleted topics has failed", b.reap)).Run,
 		b.loop("deleted topics", keepEvery, b.saveDeleted).Run,
@@ -203,9 +203,9 @@ func (b *Bucket) keepHouse(ctx context.Context) error {
 	})
 }
 
-// savedAsLeader saves the cluster's metadata, and reports whether this broker led the controller
+// SavedAsLeader saves the cluster's metadata, and reports whether this broker led the controller
 // all the while.
-func (b *Bucket) savedAsLeader(ctx context.Context) bool {
+func (b *Bucket) SavedAsLeader(ctx context.Context) bool {
 	before := b.cfg.Controller().Leadership()
 	return before.Leading && before.Ready && b.keepHouse(ctx) == nil && b.cfg.Controller().Leadership() == before
 }

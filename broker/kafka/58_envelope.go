@@ -9,17 +9,21 @@ import (
 )
 
 // Envelope (key 58): v0. In Kafka it carries a client's request from a broker to the controller.
-// Here it carries the calls of `tidewater transform` (package transform/api), so that they have the
-// addresses and logins of all other commands.
+// Here it carries the calls of `tidewater transform` and `tidewater link` (packages transform/api
+// and link/api), so that they have the addresses and logins of all other commands.
 //
 // Behaviour decided:
 //   - The principal and the address in the request are ignored. A call is that of the connection's
 //     client.
-//   - Config.Transforms checks the ACLs, and records the audit events.
-//   - A broker that runs no transforms answers INVALID_REQUEST.
+//   - Config.Transforms and Config.Links check the ACLs, and record the audit events.
+//   - A broker that runs neither answers INVALID_REQUEST.
 func envelope(ctx context.Context, r *request, m *kmsg.EnvelopeRequest) kmsg.Response {
 	resp := m.ResponseKind().(*kmsg.EnvelopeResponse)
-	if answer := r.from.s.cfg.Transforms; answer != nil {
+	answer := r.from.s.cfg.Transforms
+	if bytes.HasPrefix(m.RequestData, []byte(`{"link_verb":`)) {
+		answer = r.from.s.cfg.Links
+	}
+	if answer != nil {
 		resp.ResponseData = answer(ctx, r.who, actorOf(r), m.RequestData)
 	} else {
 		resp.ErrorCode, r.failed = kerr.InvalidRequest.Code, true

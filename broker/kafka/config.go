@@ -65,8 +65,8 @@ type Config struct {
 	Partitions Partitions
 	// Transactions is the transaction coordinator; nil serves no transactions.
 	Transactions Transactions
-	// Transforms answers a call of `tidewater transform`; nil on a broker that runs no transforms.
-	Transforms func(ctx context.Context, who *auth.Client, actor auditlog.Actor, call []byte) []byte
+	// Transforms and Links answer the calls of their commands; nil on a broker that runs none.
+	Transforms, Links func(ctx context.Context, who *auth.Client, actor auditlog.Actor, call []byte) []byte
 	// Shares has the share-partitions that this broker leads; nil serves no share groups.
 	Shares *share.Shares
 	// Ends returns the end offsets of partitions with any leader, in the order of ids; -1 is not known.

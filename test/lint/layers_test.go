@@ -15,7 +15,7 @@ import (
 // from its own folder and from those below it. The key is the parent folder, "" for the root. The
 // package of the parent folder itself is ".". Folders on one line do not import each other.
 var layers = map[string][]string{
-	"": {"cmd", "test", "bench", "demo", "server", "console", "recovery", "readreplica", "proxy", "transform", "broker", "policy", "iceberg",
+	"": {"cmd", "test", "bench", "demo", "server", "console", "recovery", "readreplica", "proxy", "link", "transform", "broker", "policy", "iceberg",
 		"schema", "tiering", "catalog", "security", "internal"},
 	"broker": {"deadletters", "admin loopback coordinatorhost membership", "kafka topics tables registry policies bucket access", "auditlog replicas",
 		"cluster",

@@ -98,6 +98,9 @@ var (
 	// TransformReport asks for a broker's log lines and counts of a transform. Both messages are JSON
 	// (package transform).
 	TransformReport = Call[[]byte, []byte]{0x7b, raw, raw}
+	// LinkCall has the controller's leader answer a call of `tidewater link`. Both messages are JSON
+	// (package link/api).
+	LinkCall = Call[[]byte, []byte]{0x75, raw, raw}
 	// Consumer passes a request to a consumer instance of the HTTP proxy. Both messages have two names:
 	// their fields as JSON (package proxy/consumer), and the HTTP body.
 	Consumer = Call[[]string, []string]{0x7e, names, names}

@@ -1,0 +1,99 @@
+package link
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+
+	"golang.org/x/sync/errgroup"
+
+	"tidewater/broker/auditlog"
+	"tidewater/broker/cluster"
+	"tidewater/broker/coordinatorhost"
+	"tidewater/broker/loopback"
+	"tidewater/broker/peer"
+	"tidewater/broker/peer/rpc"
+	"tidewater/broker/registry"
+	"tidewater/broker/replicas"
+	"tidewater/internal/limit/memory"
+	"tidewater/internal/loop"
+	"tidewater/internal/record"
+	"tidewater/link/source"
+	"tidewater/security/auth"
+)
+
+// Config is what links need of their broker. The functions must be safe for concurrent use.
+type Config struct {
+	// KeysFile is the setting link-keys-file.
+	KeysFile     string
+	Node         int32
+	Controller   *cluster.Controller
+	Replicas     *replicas.Set
+	Coordinators *coordinatorhost.Coordinators
+	Schemas      *registry.Registry
+	Kafka        *loopback.Caller
+	Memory       *memory.Budget
+	// Network is nil in a cluster of one. Others returns the other brokers.
+	Network rpc.Network
+	Others  func() []int32
+
+	// RaiseFloor returns when no leader of a topic appends under an older view than this broker's.
+	RaiseFloor func(context.Context, record.TopicID) error
+	// SaveMetadata reports whether the bucket has this broker's view. It is nil without a bucket, and
+	// succeeds only on the controller's leader.
+	SaveMetadata func(context.Context) bool
+
+	// Authorizer is nil without ACLs.
+	Authorizer *auth.Authorizer
+	Audit      *auditlog.Log
+	Log        *slog.Logger
+}
+
+// Service is one broker's part of all links.
+type Service struct {
+	cfg  Config
+	open atomic.Bool // cfg is set
+	wake chan struct{}
+
+	mu      sync.Mutex
+	workers map[string]*worker // by link; only Run changes the map
+}
+
+// NewService returns a Service that refuses calls until Open.
+func NewService() *Service {
+	return &Service{wake: make(chan struct{}, 1), workers: map[string]*worker{}}
+}
+
+// Open connects the service with its broker. Call it once, before Run.
+func (s *Service) Open(cfg Config) {
+	s.cfg = cfg
+	s.open.Store(true)
+}
+
+// Handle registers the answers to other brokers.
+func (s *Service) Handle(n *peer.Network) {
+	n.Handle(rpc.LinkCall.Answer(rpc.JSON(s.answerAsLeader)))
+}
+
+// Wake makes the service look at the newest view and leaders. It does not block.
+func (s *Service) Wake() { loop.Wake(s.wake) }
+
+// sourceConfig returns how to read the source of a link.
+func (s *Service) sourceConfig(l *cluster.Link) source.Config {
+	return source.Config{Brokers: l.Source, Registry: l.Registry, KeysFile: s.cfg.KeysFile, Keys: l.Keys}
+}
+
+// fencesAtOnce limits the topics whose floors are raised at a time.
+const fencesAtOnce = 32
+
+// fence returns when no leader of these topics appends under an older state than that in this
+// broker's view.
+func (s *Service) fence(ctx context.Context, mirrors []*cluster.Mirror) error {
+	var group errgroup.Group
+	group.SetLimit(fencesAtOnce)
+	for _, m := range mirrors {
+		group.Go(func() error { return s.cfg.RaiseFloor(ctx, m.Topic) })
+	}
+	return group.Wait()
+}
