@@ -3,9 +3,10 @@ package kafka
 import (
 	"context"
 	"slices"
-	"strings"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"tidewater/internal/kafkawire"
 )
 
 // api is a row of the table of supported APIs.
@@ -27,7 +28,7 @@ type api struct {
 	// changes marks requests that the controller carries out. Their number is limited (memory.go).
 	changes bool
 	handle  handler
-	schema  messageSchema
+	schema  kafkawire.Layout
 }
 
 // handler answers one request. It runs on the connection's writer loop. ctx
@@ -104,7 +105,7 @@ func (s *Server) apiTable() map[int16]*api {
 		a := &list[i]
 		a.name = apiName(a.key)
 		a.flexibleFrom = firstFlexible(a.key, a.max)
-		a.schema, _ = parseSchema(strings.Fields(schemas[kmsg.Key(a.key)]))
+		a.schema = kafkawire.Parse(schemas[kmsg.Key(a.key)])
 		table[a.key] = a
 	}
 	return table

@@ -2,43 +2,15 @@ package kafka
 
 import (
 	"fmt"
-	"strconv"
-	"strings"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// messageSchema is the layout of a request. checkSchema walks a request by its schema before kmsg
-// decodes it. kmsg trusts the count at the start of a section of tags, so a request of ten bytes
-// could make it loop 2^32 times. The walk allocates nothing, and takes no more steps than the
-// request has bytes.
-type messageSchema []schemaField
-
-type schemaField struct {
-	from, to int16         // versions, both inclusive
-	kind     byte          // of schemaText
-	fields   messageSchema // of an array's elements, of a tag
-	tag      uint32
-}
-
-// schemaText returns the schema of each request. A letter is a field, a bracket a kind of nesting:
-//
-//	b h i q u   1, 2, 4, 8, 16 bytes
-//	p           the number of a partition, 4 bytes
-//	s y         string, bytes; either may be null
-//	g           the name of a group or transaction to describe, a string
-//	t           the tags that end a struct which is never null
-//	[ … ]       array of plain values
-//	{ … }       array of structs, each with tags at its end in flexible versions
-//	( … )       a struct that may be null, with tags at its end in flexible versions
-//	< n … >     tag n of the message, a struct
-//
-// A prefix limits a field to some versions: "3+:" is from 3 on, "0-2:" is 0 to 2. In flexible
-// versions a request ends with tags.
+// schemaText returns the layout of each request, in the notation of kafkawire.Parse.
 func schemaText() map[kmsg.Key]string {
 	return map[kmsg.Key]string{
 		kmsg.Fetch: "0-14:i i i i b 7+:i 7+:i { 0-12:s 13+:u { i 9+:i q 12+:i 5+:q i } } " +
-			"7+:{ 0-12:s 13+:u [ p ] } 11+:s < 1 i q >",
+			"7+:{ 0-12:s 13+:u [ p ] } 11+:s < 1 i q t >",
 		kmsg.ListOffsets:             "i 2+:b { s { i 4+:i q } } 10+:i",
 		kmsg.Metadata:                "{ 10+:u s } 4+:b 8-10:b 8+:b",
 		kmsg.OffsetCommit:            "s i s 7+:s 2-4:q { 0-9:s 10+:u { i q 6+:i s } }",
@@ -109,158 +81,11 @@ func schemaText() map[kmsg.Key]string {
 // can have some hundred bytes.
 const namedMax = 1 << 18
 
-// describedWeight is for how many things a described group counts. Its answer takes about 1.4 kB,
-// even if it does not exist.
-const describedWeight = 4
-
-// tagsMax limits the tags of a request. Clients send a few. A tag of three bytes takes a hundred
-// times as much memory when it is decoded, like tagWeight names.
-const tagsMax, tagWeight = 1000, 8
-
-// checkSchema checks a request's body, and counts what it names.
+// checkSchema checks a request's body before kmsg decodes it, and counts what it names.
 func (a *api) checkSchema(version int16, body []byte) (named int, err error) {
-	w := schemaWalk{walker: walker{b: body}, version: version, flexible: a.flexible(version)}
-	w.fields(a.schema)
-	w.tagged(a.schema)
-	if w.bad {
+	named, _, ok := a.schema.Weigh(version, a.flexible(version), body, namedMax)
+	if !ok {
 		return 0, fmt.Errorf("%w: body of %s v%d", errMalformed, a.name, version)
 	}
-	return w.named + w.tagsSeen*tagWeight, nil
-}
-
-type schemaWalk struct {
-	walker
-	version  int16
-	flexible bool
-	named    int // elements of lists, except numbers that name nothing
-	tagsSeen int
-}
-
-// tags skips a section of tags.
-func (w *schemaWalk) tags() {
-	if !w.flexible {
-		return
-	}
-	for n := w.uvarint(); n > 0 && !w.bad; n-- {
-		w.tag()
-	}
-}
-
-// tag reads one tag.
-func (w *schemaWalk) tag() (tag uint32, value []byte) {
-	if w.tagsSeen++; w.tagsSeen > tagsMax {
-		w.fail()
-	}
-	tag = w.uvarint()
-	return tag, w.take(int(w.uvarint()))
-}
-
-func (w *schemaWalk) fields(s messageSchema) {
-	for i := range s {
-		if f := &s[i]; w.version >= f.from && w.version <= f.to && !w.bad {
-			w.field(f)
-		}
-	}
-}
-
-func (w *schemaWalk) field(f *schemaField) {
-	switch f.kind {
-	case 'b':
-		w.take(1)
-	case 'h':
-		w.take(2)
-	case 'i', 'p':
-		w.take(4)
-	case 'q':
-		w.take(8)
-	case 'u':
-		w.take(16)
-	case 's', 'g':
-		w.string(w.flexible)
-	case 'y':
-		w.bytes(w.flexible)
-	case 't':
-		w.tags()
-	case '[', '{':
-		n := w.array(w.flexible, 1)
-		if kind := f.fields[0].kind; f.kind == '{' || kind == 's' || kind == 'p' {
-			w.named += n
-		} else if kind == 'g' {
-			w.named += n * describedWeight
-		}
-		if w.named > namedMax {
-			w.fail()
-		}
-		for ; n > 0 && !w.bad; n-- {
-			w.fields(f.fields)
-			if f.kind == '{' {
-				w.tags()
-			}
-		}
-	case '(':
-		// Kafka takes all negative numbers for null, kmsg only -1. The walk must see what kmsg decodes.
-		if b := w.take(1); b != nil && int8(b[0]) != -1 {
-			w.fields(f.fields)
-			w.tags()
-		}
-	}
-}
-
-// tagged walks the tags at the end of the request, and also the structs in them.
-func (w *schemaWalk) tagged(s messageSchema) {
-	if !w.flexible {
-		return
-	}
-	for n := w.uvarint(); n > 0 && !w.bad; n-- {
-		tag, value := w.tag()
-		for i := range s {
-			if s[i].kind == '<' && s[i].tag == tag {
-				inner := schemaWalk{walker: walker{b: value}, version: w.version, flexible: true, tagsSeen: w.tagsSeen}
-				inner.fields(s[i].fields)
-				inner.tags()
-				w.bad, w.tagsSeen = w.bad || inner.bad, inner.tagsSeen
-			}
-		}
-	}
-}
-
-// parseSchema reads a line of schemaText up to the end or a closing bracket.
-func parseSchema(words []string) (s messageSchema, rest []string) {
-	for len(words) > 0 {
-		word := words[0]
-		words = words[1:]
-		f := schemaField{to: 1<<15 - 1}
-		if versions, kind, ok := strings.Cut(word, ":"); ok {
-			f.from, f.to = parseVersions(versions)
-			word = kind
-		}
-		f.kind = word[0]
-		switch f.kind {
-		case ']', '}', ')', '>':
-			return s, words
-		case '<':
-			f.tag = uint32(mustInt(words[0]))
-			f.fields, words = parseSchema(words[1:])
-		case '[', '{', '(':
-			f.fields, words = parseSchema(words)
-		}
-		s = append(s, f)
-	}
-	return s, nil
-}
-
-func parseVersions(v string) (from, to int16) {
-	if first, ok := strings.CutSuffix(v, "+"); ok {
-		return mustInt(first), 1<<15 - 1
-	}
-	first, last, _ := strings.Cut(v, "-")
-	return mustInt(first), mustInt(last)
-}
-
-func mustInt(s string) int16 {
-	n, err := strconv.ParseInt(s, 10, 16)
-	if err != nil {
-		panic(fmt.Sprintf("schema table: %q is no number", s))
-	}
-	return int16(n)
+	return named, nil
 }

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"tidewater/internal/kafkawire"
 )
 
 // fill sets every field of a message at random, strings and lists short.
@@ -75,11 +77,8 @@ func TestShapesAreThoseOfMessages(t *testing.T) {
 				fill(rnd, reflect.ValueOf(req).Elem())
 				req.SetVersion(v)
 				body := req.AppendTo(nil)
-				walk := schemaWalk{walker: walker{b: body}, version: v, flexible: a.flexible(v)}
-				walk.fields(a.schema)
-				walk.tagged(a.schema)
-				if walk.bad || len(walk.b) != 0 {
-					t.Fatalf("%s v%d: bad %v, %d of %d bytes left over", a.name, v, walk.bad, len(walk.b), len(body))
+				if _, rest, ok := a.schema.Weigh(v, a.flexible(v), body, namedMax); !ok || len(rest) != 0 {
+					t.Fatalf("%s v%d: ok %v, %d of %d bytes left over", a.name, v, ok, len(rest), len(body))
 				}
 				cut := rnd.IntN(len(body) + 1)
 				if _, err := a.checkSchema(v, body[:cut]); cut < len(body) && err == nil {
@@ -157,7 +156,7 @@ func TestNamesOfARequestAreBounded(t *testing.T) {
 		find.Version, find.CoordinatorKeys = 4, make([]string, namedMax+btoi(more))
 		quotas := kmsg.NewPtrAlterClientQuotasRequest()
 		quotas.Version, quotas.Entries = 1, make([]kmsg.AlterClientQuotasRequestEntry, namedMax+btoi(more))
-		groups := &kmsg.DescribeGroupsRequest{Groups: make([]string, namedMax/describedWeight+btoi(more))}
+		groups := &kmsg.DescribeGroupsRequest{Groups: make([]string, namedMax/kafkawire.DescribedWeight+btoi(more))}
 		for _, req := range []kmsg.Request{find, quotas, groups} {
 			if _, _, err := entered(s, nil).decode(t.Context(), header{key: req.Key(), version: req.GetVersion()},
 				req.AppendTo(nil)); errors.Is(err, errMalformed) != more {
@@ -178,7 +177,7 @@ func TestTagsOfARequestAreBounded(t *testing.T) {
 	for _, more := range []bool{false, true} {
 		req := kmsg.NewPtrMetadataRequest()
 		req.Version = 12
-		for range tagsMax + btoi(more) {
+		for range kafkawire.TagsMax + btoi(more) {
 			one := kmsg.NewMetadataRequestTopic()
 			one.UnknownTags.Set(77, nil)
 			req.Topics = append(req.Topics, one)
