@@ -101,5 +101,9 @@ func (c connector) dial(ctx context.Context, network, addr string) (net.Conn, er
 		}
 		dial = (&tls.Dialer{NetDialer: plain, Config: secure}).DialContext
 	}
-	return dial(ctx, network, addr)
+	conn, err := dial(ctx, network, addr)
+	if err != nil {
+		return nil, err
+	}
+	return &checkedConn{Conn: conn}, nil
 }

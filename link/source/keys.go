@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/http"
 	"os"
 	"slices"
 	"strings"
@@ -141,4 +142,14 @@ func (c certificates) load() (secure *tls.Config, err error) {
 		secure.Certificates = []tls.Certificate{pair}
 	}
 	return secure, nil
+}
+
+// httpClient returns a client that follows no redirect, which could lead a login anywhere.
+func (c certificates) httpClient() (*http.Client, error) {
+	secure, err := c.load()
+	return &http.Client{
+		Transport:     &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: secure, DisableCompression: true, MaxResponseHeaderBytes: 64 << 10},
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+		Timeout:       connectTimeout,
+	}, err
 }

@@ -1,7 +1,9 @@
 package source
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -11,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
 	"tidewater/internal/guard"
+	"tidewater/security/kerberos"
 )
 
 // scramIterationsMax is Kafka's own limit. The source chooses the number, and the client computes.
@@ -21,6 +24,9 @@ var mechanisms = map[string]func(entry) sasl.Mechanism{
 	"PLAIN":         func(e entry) sasl.Mechanism { return plain.Auth{User: e.User, Pass: e.Password}.AsMechanism() },
 	"SCRAM-SHA-256": func(e entry) sasl.Mechanism { return scram.Auth{User: e.User, Pass: e.Password}.AsSha256Mechanism() },
 	"SCRAM-SHA-512": func(e entry) sasl.Mechanism { return scram.Auth{User: e.User, Pass: e.Password}.AsSha512Mechanism() },
+	"GSSAPI": func(e entry) sasl.Mechanism {
+		return kerberos.Client{Service: cmp.Or(e.Service, "kafka"), Principal: e.User, Keytab: e.Keytab}
+	},
 }
 
 // Name implements sasl.Mechanism.
@@ -54,5 +60,9 @@ func (s guardedSession) Challenge(challenge []byte) (done bool, answer []byte, e
 		}
 	}
 	err = guard.Call(func() (err error) { done, answer, err = s.session.Challenge(challenge); return err })
-	return done, answer, err
+	if err != nil {
+		// The library's error quotes the challenge, which may repeat the token.
+		return false, nil, errors.New("the source refused the login, or sent an invalid challenge; check the entry in link-keys-file")
+	}
+	return done, answer, nil
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/jcmturner/gokrb5/v8/credentials"
 	"github.com/jcmturner/gokrb5/v8/gssapi"
 	"github.com/jcmturner/gokrb5/v8/iana/chksumtype"
+	"github.com/jcmturner/gokrb5/v8/keytab"
 	"github.com/jcmturner/gokrb5/v8/messages"
 	"github.com/jcmturner/gokrb5/v8/types"
 	"github.com/twmb/franz-go/pkg/sasl"
@@ -31,6 +32,8 @@ import (
 type Client struct {
 	// Service is the first part of the brokers' principals.
 	Service string
+	// Keytab, if set, is the path of a file with the keys of Principal. It replaces kinit.
+	Principal, Keytab string
 }
 
 // Name implements sasl.Mechanism.
@@ -45,7 +48,7 @@ func (c Client) Authenticate(_ context.Context, addr string) (sasl.Session, []by
 	var s clientSession
 	var request []byte
 	service := c.Service + "/" + strings.ToLower(host)
-	if err := recovered(func() (err error) { request, err = s.begin(service); return err }); err != nil {
+	if err := recovered(func() (err error) { request, err = s.begin(c, service); return err }); err != nil {
 		// Not wrapped: the Kafka client would take a KDC that is down for a broker that is down.
 		return nil, nil, fmt.Errorf("get a Kerberos ticket for %s: %v", service, err)
 	}
@@ -59,8 +62,8 @@ type clientSession struct {
 }
 
 // begin gets a ticket, and returns the first message.
-func (s *clientSession) begin(service string) ([]byte, error) {
-	user, err := loadUser()
+func (s *clientSession) begin(c Client, service string) ([]byte, error) {
+	user, err := c.loadUser()
 	if err != nil {
 		return nil, err
 	}
@@ -101,8 +104,20 @@ func (s *clientSession) Challenge(said []byte) (done bool, answer []byte, err er
 	return true, answer, err
 }
 
-// loadUser returns a Kerberos client with the tickets of the user's cache.
-func loadUser() (*client.Client, error) {
+// loadUser returns a Kerberos client with the keytab, or with the tickets of the user's cache.
+func (c Client) loadUser() (*client.Client, error) {
+	settings, err := loadSettings()
+	if err != nil {
+		return nil, err
+	}
+	// MIT's programs look for a KDC in DNS if the file names none. The library does not by default.
+	settings.LibDefaults.DNSLookupKDC = true
+	// Request the session keys that brokers accept. The library's default has RC4, and lacks SHA-2.
+	settings.LibDefaults.DefaultTGSEnctypeIDs = slices.Sorted(maps.Keys(keyBytes))
+	slices.Reverse(settings.LibDefaults.DefaultTGSEnctypeIDs) // the strongest first
+	if c.Keytab != "" {
+		return c.loadKeytab(settings)
+	}
 	path := strings.TrimPrefix(cmp.Or(os.Getenv("KRB5CCNAME"), fmt.Sprint("/tmp/krb5cc_", os.Getuid())), "FILE:")
 	var cache *credentials.CCache
 	// Other types of cache, such as KEYRING: and KCM:, fail here as files that do not exist.
@@ -113,16 +128,25 @@ func loadUser() (*client.Client, error) {
 	if !ok || granting.EndTime.Before(time.Now()) {
 		return nil, fmt.Errorf("the tickets in %s have expired; run kinit", path)
 	}
-	settings, err := loadSettings()
-	if err != nil {
-		return nil, err
-	}
-	// MIT's programs look for a KDC in DNS if the file names none. The library does not by default.
-	settings.LibDefaults.DNSLookupKDC = true
-	// Request the session keys that brokers accept. The library's default has RC4, and lacks SHA-2.
-	settings.LibDefaults.DefaultTGSEnctypeIDs = slices.Sorted(maps.Keys(keyBytes))
-	slices.Reverse(settings.LibDefaults.DefaultTGSEnctypeIDs) // the strongest first
 	return client.NewFromCCache(cache, settings)
+}
+
+// loadKeytab returns a Kerberos client that gets its tickets with the keytab.
+func (c Client) loadKeytab(settings *config.Config) (*client.Client, error) {
+	keys, err := keytab.Load(c.Keytab)
+	if err != nil { // the library's error can quote the keys
+		return nil, fmt.Errorf("%s is not a readable keytab", c.Keytab)
+	}
+	// The KDC must answer with a cipher for which the keytab has a key.
+	settings.LibDefaults.DefaultTktEnctypeIDs = nil
+	for _, e := range keys.Entries {
+		if isAES(e.Key) {
+			settings.LibDefaults.DefaultTktEnctypeIDs = append(settings.LibDefaults.DefaultTktEnctypeIDs, e.Key.KeyType)
+		}
+	}
+	user, realm, _ := strings.Cut(c.Principal, "@")
+	// Active Directory does not answer the library's negotiation of FAST.
+	return client.NewWithKeytab(user, cmp.Or(realm, settings.LibDefaults.DefaultRealm), keys, settings, client.DisablePAFXFAST(true)), nil
 }
 
 // loadSettings reads the first krb5.conf that exists.

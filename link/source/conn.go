@@ -1,0 +1,132 @@
+package source
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"sync"
+
+	"github.com/twmb/franz-go/pkg/kbin"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"tidewater/internal/kafkawire"
+)
+
+const (
+	// namedMax limits the partitions, properties and other elements of a response. Each takes up to
+	// 200 bytes when it is decoded.
+	namedMax = 1 << 19
+	// brokersMax limits the brokers of a source. Each costs connections and goroutines.
+	brokersMax = 500
+	// A response that lists nothing has at most this size, and this multiple of its request.
+	answerBytesBase, answerBytesFactor = 128 << 10, 64
+)
+
+// frames has the buffers in which responses are checked, so that an idle connection has none.
+var frames = sync.Pool{New: func() any { return new(bytes.Buffer) }}
+
+// checkedConn passes a response on to franz-go only when all of it has arrived and is well-formed.
+// It relies on franz-go to write each request in one call, and to close it after any error.
+type checkedConn struct {
+	net.Conn
+	mu         sync.Mutex
+	unanswered []sentRequest // oldest first, which is the order of the responses
+	frame      *bytes.Buffer // the rest of a checked response, or nil; only Read uses it
+}
+
+type sentRequest struct {
+	key     kmsg.Key
+	version int16
+	bytes   int
+}
+
+func (c *checkedConn) Write(request []byte) (int, error) {
+	r := kbin.Reader{Src: request}
+	sent := sentRequest{bytes: int(r.Int32()), key: kmsg.Key(r.Int16()), version: r.Int16()}
+	// For a login, franz-go uses any version that the source advertises, or no Kafka request at all.
+	if a, known := apis[sent.key]; !known || sent.version < 0 || sent.version > a.newest {
+		return 0, errors.New("the source offers no supported version of SASL; links need Kafka 2.8 or newer")
+	}
+	c.mu.Lock()
+	c.unanswered = append(c.unanswered, sent)
+	c.mu.Unlock()
+	return c.Conn.Write(request)
+}
+
+func (c *checkedConn) Read(p []byte) (n int, err error) {
+	if c.frame == nil {
+		if c.frame, err = c.receive(); err != nil {
+			return 0, err
+		}
+	}
+	if n, err = c.frame.Read(p); c.frame.Len() == 0 {
+		frames.Put(c.frame)
+		c.frame = nil
+	}
+	return n, err
+}
+
+// receive reads and checks the next response.
+func (c *checkedConn) receive() (*bytes.Buffer, error) {
+	var prefix [4]byte
+	if _, err := io.ReadFull(c.Conn, prefix[:]); err != nil {
+		return nil, err
+	}
+	sent, ok := c.dequeue()
+	size := int64(binary.BigEndian.Uint32(prefix[:]))
+	if !ok || size > ResponseBytesMax || !apis[sent.key].lists && size > answerBytesBase+answerBytesFactor*int64(sent.bytes) {
+		return nil, fmt.Errorf("%s answers %s with %d bytes, which is too much; check that it is a Kafka broker, and whether it requires TLS",
+			c.RemoteAddr(), sent.key.Name(), size)
+	}
+	// The buffer grows with the bytes that arrive, not with the size that the source claims.
+	frame := frames.Get().(*bytes.Buffer)
+	frame.Reset()
+	frame.Write(prefix[:])
+	if _, err := io.CopyN(frame, c.Conn, size); err != nil {
+		return nil, err
+	}
+	if !sent.accepts(frame.Bytes()[len(prefix):]) {
+		return nil, fmt.Errorf("the response of %s to %s v%d is malformed, or has more than %d elements or %d brokers",
+			c.RemoteAddr(), sent.key.Name(), sent.version, namedMax, brokersMax)
+	}
+	return frame, nil
+}
+
+func (c *checkedConn) dequeue() (oldest sentRequest, ok bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if ok = len(c.unanswered) > 0; ok {
+		oldest, c.unanswered = c.unanswered[0], c.unanswered[1:]
+	}
+	return oldest, ok
+}
+
+// accepts reports whether a response, with its header, is safe to decode.
+func (s sentRequest) accepts(response []byte) bool {
+	kind := s.key.Response()
+	kind.SetVersion(s.version)
+	// The header is a correlation id, and has tags like the body, except in ApiVersions.
+	_, body, ok := kafkawire.Parse("i").Weigh(0, kind.IsFlexible() && s.key != kmsg.ApiVersions, response, 0)
+	if !ok || s.key == kmsg.Metadata && countBrokers(body, kind.IsFlexible()) > brokersMax {
+		return false
+	}
+	if s.key == kmsg.ApiVersions && len(body) >= 2 && int16(body[1]) == kerr.UnsupportedVersion.Code {
+		kind.SetVersion(0) // by the same test as in franz-go
+	}
+	_, _, ok = kafkawire.Parse(apis[s.key].response).Weigh(kind.GetVersion(), kind.IsFlexible(), body, namedMax)
+	return ok
+}
+
+// countBrokers returns how many brokers the body of a Metadata response claims to have.
+func countBrokers(body []byte, flexible bool) int32 {
+	r := kbin.Reader{Src: body}
+	r.Int32() // the throttle time
+	if flexible {
+		return r.CompactArrayLen()
+	}
+	return r.ArrayLen()
+}
