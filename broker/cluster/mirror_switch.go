@@ -12,6 +12,21 @@ type Switch struct {
 	QuietMs int64 `cbor:"4,keyasint,omitempty"`
 	NoBlock bool  `cbor:"5,keyasint,omitempty"`
 	Force   bool  `cbor:"6,keyasint,omitempty"`
+	// AcceptGap and TimeoutMs are flags, too. Each progress of a rollback moves its deadline.
+	AcceptGap bool  `cbor:"7,keyasint,omitempty"`
+	TimeoutMs int64 `cbor:"8,keyasint,omitempty"`
+	// Attempt rises when a process takes the work over, and fences the one before.
+	Attempt int32 `cbor:"9,keyasint,omitempty"`
+	// Sealed ends the copying, so that a cutover can read the final ends of the logs.
+	Sealed bool `cbor:"10,keyasint,omitempty"`
+}
+
+// SourceWriter has the producer ids that a rollback uses at the source.
+type SourceWriter struct {
+	RecordsID int64 `cbor:"1,keyasint"`
+	MarkersID int64 `cbor:"2,keyasint"`
+	// Epoch belongs to RecordsID. It counts the rollbacks that were undone.
+	Epoch int16 `cbor:"3,keyasint,omitempty"`
 }
 
 // SwitchStep names a step of a cutover or a rollback. The controller only stores it.

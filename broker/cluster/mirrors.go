@@ -74,10 +74,16 @@ type Mirror struct {
 	// Ends has the end of each partition when the writers last changed sides. A cutover stores it
 	// when all is copied. After a rollback, the batches below it carry no epoch of the source.
 	Ends []record.Offset `cbor:"13,keyasint,omitempty"`
+	// Writer is stored before a rollback's first write, and stays until a rollback succeeds.
+	Writer *SourceWriter `cbor:"20,keyasint,omitempty"`
+	// Undone says why the last cutover or rollback was undone; empty if it was not.
+	Undone string `cbor:"21,keyasint,omitempty"`
 }
 
 // Copies reports whether the state lets the link append to the topic.
-func (m *Mirror) Copies() bool { return m.State == Mirroring || m.State == MirrorCuttingOver }
+func (m *Mirror) Copies() bool {
+	return m.State == Mirroring || m.State == MirrorCuttingOver && (m.Switch == nil || !m.Switch.Sealed)
+}
 
 // CheckNotSwitching returns an error during a cutover or a rollback. Only the Mirror knows how to
 // undo their changes at the source. m may be nil.
@@ -194,7 +200,7 @@ func (c *SetMirrors) apply(s *state) (any, error) {
 		}
 	}
 	for _, m := range c.Mirrors {
-		if old := s.v.mirrors[m.Topic]; old != nil && old.State != m.State {
+		if old := s.v.mirrors[m.Topic]; old != nil && (old.State != m.State || old.Copies() != m.Copies()) {
 			s.raiseConfigVersion(m.Topic)
 		}
 		s.putMirror(m)
