@@ -37,7 +37,15 @@ type verb struct {
 	do func(s *Service, ctx context.Context, l *cluster.Link, r api.Request) (api.Response, error)
 }
 
-var verbs = map[api.Verb]verb{}
+var verbs = map[api.Verb]verb{
+	api.List:     {auth.Describe, (*Service).list},
+	api.Describe: {auth.Describe, (*Service).describe},
+	api.Create:   {auth.Alter, (*Service).create},
+	api.Alter:    {auth.Alter, (*Service).alter},
+	api.Pause:    {auth.Alter, (*Service).pause},
+	api.Resume:   {auth.Alter, (*Service).resume},
+	api.Delete:   {auth.Alter, (*Service).delete},
+}
 
 // Answer implements kafka.Config.Links: it decodes an api.Request, and returns an api.Response.
 func (s *Service) Answer(ctx context.Context, who *auth.Client, actor auditlog.Actor, request []byte) []byte {
@@ -155,11 +163,11 @@ func mirrorsNamed(v *cluster.View, l *cluster.Link, names []string) (found []*cl
 		return v.Mirrors(l.Name), nil
 	}
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
-		t := v.TopicByName(name)
-		if t == nil || v.Mirror(t.ID) == nil || v.Mirror(t.ID).Link != l.Name {
+		m := mirrorOf(v, l, name)
+		if m == nil {
 			return nil, fmt.Errorf("link %s has no mirror topic %.250q (see 'tidewater link describe %[1]s')", l.Name, name)
 		}
-		found = append(found, v.Mirror(t.ID))
+		found = append(found, m)
 	}
 	return found, nil
 }

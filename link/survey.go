@@ -3,14 +3,20 @@ package link
 import (
 	"context"
 	"fmt"
+	"maps"
+	"path"
+	"slices"
 	"strings"
 	"unicode"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/broker/cluster"
 	"tidewater/broker/loopback"
+	"tidewater/internal/record"
 	"tidewater/link/source"
+	"tidewater/schema"
 )
 
 // printable shortens a text that may quote the source, and keeps it from controlling a terminal.
@@ -42,4 +48,100 @@ func checkCluster(ctx context.Context, l *cluster.Link, from *source.Client) err
 			id, l.SourceCluster, l.Name)
 	}
 	return err
+}
+
+const (
+	// topicsMax limits the topics that a link selects.
+	topicsMax = 20_000
+	// topicsPerRequest limits a request for properties.
+	topicsPerRequest = 500
+)
+
+// sourceTopic is what the source reports about a topic.
+type sourceTopic struct {
+	id         record.TopicID
+	partitions int32
+	properties map[string]string // the effective values of copiedProperties
+	err        error             // why partitions or properties are not known
+}
+
+// selects reports whether a link should create a mirror of a source topic.
+func selects(l *cluster.Link, name string) bool {
+	excludes := func(pattern string) bool {
+		ok, _ := path.Match(pattern, name) // the patterns were checked when they were set
+		return ok
+	}
+	switch {
+	case !canMirror(name), slices.ContainsFunc(l.Exclude, excludes), slices.Contains(l.Deleted, name):
+		return false
+	case len(l.Topics)+len(l.Prefixes) == 0:
+		return !strings.HasPrefix(name, "_")
+	}
+	return slices.Contains(l.Topics, name) || slices.ContainsFunc(l.Prefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
+}
+
+// canMirror reports whether a name is valid, and not that of a topic which the brokers write.
+func canMirror(name string) bool {
+	// A topic also takes the names that differ from its own only in dots and underscores.
+	plain := strings.ReplaceAll(name, ".", "_")
+	return cluster.CheckTopicName(name) == nil && !cluster.InternalTopic(plain) && plain != schema.Topic
+}
+
+// mirrorOf returns the link's mirror with a name, or nil.
+func mirrorOf(v *cluster.View, l *cluster.Link, name string) *cluster.Mirror {
+	if t := v.TopicByName(name); t != nil && v.Mirror(t.ID) != nil && v.Mirror(t.ID).Link == l.Name {
+		return v.Mirror(t.ID)
+	}
+	return nil
+}
+
+// surveyTopics returns the source's topics that a link selects or mirrors, by name.
+func surveyTopics(ctx context.Context, v *cluster.View, l *cluster.Link, from kmsg.Requestor) (map[string]*sourceTopic, error) {
+	resp, err := kmsg.NewPtrMetadataRequest().RequestWith(ctx, from)
+	if err != nil {
+		return nil, fmt.Errorf("list the source's topics: %w", err)
+	}
+	topics := map[string]*sourceTopic{}
+	for _, t := range resp.Topics {
+		if name := loopback.Text(t.Topic); mirrorOf(v, l, name) != nil || !t.IsInternal && selects(l, name) {
+			topics[name] = &sourceTopic{id: t.TopicID, partitions: int32(len(t.Partitions)), err: kerr.ErrorForCode(t.ErrorCode)}
+		}
+	}
+	if len(topics) > topicsMax {
+		return nil, fmt.Errorf("the link selects %d topics, and %d are the limit: select fewer with --topic-prefix or --exclude", len(topics), topicsMax)
+	}
+	for names := range slices.Chunk(slices.Collect(maps.Keys(topics)), topicsPerRequest) {
+		if err := readProperties(ctx, from, names, topics); err != nil {
+			return nil, fmt.Errorf("read the properties of the source's topics: %w", err)
+		}
+	}
+	return topics, nil
+}
+
+func readProperties(ctx context.Context, from kmsg.Requestor, names []string, into map[string]*sourceTopic) error {
+	req := kmsg.NewPtrDescribeConfigsRequest()
+	for _, name := range names {
+		req.Resources = append(req.Resources,
+			kmsg.DescribeConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: name, ConfigNames: copiedProperties})
+	}
+	resp, err := req.RequestWith(ctx, from)
+	if err != nil {
+		return err
+	}
+	for _, r := range resp.Resources {
+		t := into[r.ResourceName]
+		if t == nil {
+			continue
+		}
+		if err := kerr.ErrorForCode(r.ErrorCode); err != nil {
+			t.err = fmt.Errorf("read its properties, which needs DescribeConfigs on the topic at the source: %w", err)
+		}
+		t.properties = make(map[string]string, len(copiedProperties))
+		for _, c := range r.Configs {
+			if c.Value != nil && len(*c.Value) <= propertyBytesMax && slices.Contains(copiedProperties, c.Name) {
+				t.properties[c.Name] = *c.Value
+			}
+		}
+	}
+	return nil
 }

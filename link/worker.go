@@ -33,7 +33,10 @@ type job struct {
 
 // jobs returns the jobs of a new worker.
 func (s *Service) jobs(w *worker) []job {
-	return []job{}
+	return []job{
+		{"follow topics", w.topics.step},
+		{"measure the lag", w.lag.step},
+	}
 }
 
 // outcome is how the last step of a job has ended.
@@ -48,6 +51,8 @@ type worker struct {
 	link    *cluster.Link // a new revision gets a new worker
 	cancel  context.CancelFunc
 	running sync.WaitGroup
+	topics  topicFollower
+	lag     lagMeter
 
 	mu       sync.Mutex
 	outcomes map[string]outcome // by job
@@ -106,11 +111,15 @@ func (s *Service) worker(link string) *worker {
 	if w := s.workers[link]; w != nil {
 		return w
 	}
-	return &worker{}
+	return s.newWorker(nil)
+}
+
+func (s *Service) newWorker(l *cluster.Link) *worker {
+	return &worker{link: l, topics: topicFollower{controller: s.cfg.Controller}, lag: lagMeter{cfg: &s.cfg}, outcomes: map[string]outcome{}}
 }
 
 func (s *Service) startWorker(ctx context.Context, l *cluster.Link) *worker {
-	w := &worker{link: l, outcomes: map[string]outcome{}}
+	w := s.newWorker(l)
 	ctx, w.cancel = context.WithCancel(ctx)
 	for _, j := range s.jobs(w) {
 		w.running.Go(func() { s.repeat(ctx, w, j) })

@@ -12,7 +12,7 @@ import (
 func (b *Broker) linksComponent() Component {
 	s := b.links
 	return Component{
-		Name: "links", Absent: b.role.readOnly, Calls: s.Handle,
+		Name: "links", Absent: b.role.readOnly, Calls: s.Handle, Metrics: s.Metrics, Problems: s.Problems,
 		Open: func(context.Context) error {
 			cfg := link.Config{
 				Node: b.cfg.NodeID, Controller: b.controller, Replicas: b.partitions, Coordinators: b.coordinators, Schemas: b.schemas,

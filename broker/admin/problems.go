@@ -46,6 +46,8 @@ const (
 	ProblemRestore ProblemKind = "restore"
 	// ProblemTransform is about a transform that has stopped, or is far behind its input.
 	ProblemTransform ProblemKind = "transform"
+	// ProblemLink is about a cluster link that fails, or has topics that do not follow its source.
+	ProblemLink ProblemKind = "link"
 	// ProblemDeadLetters is a share group whose dead letters cannot be written.
 	ProblemDeadLetters ProblemKind = "dead-letters"
 	// ProblemMemory is about a broker that is short of memory, or has a nearly full pool.
@@ -60,7 +62,7 @@ const (
 // sourceKinds are the kinds that sources report, in the order in which a status lists them.
 var sourceKinds = []ProblemKind{
 	ProblemDisk, ProblemBucket, ProblemTable, ProblemReplica, ProblemCertificate, ProblemSecurity, ProblemRestore, ProblemAuditLog,
-	ProblemTransform, ProblemPolicy, ProblemDeadLetters, ProblemMemory,
+	ProblemTransform, ProblemLink, ProblemPolicy, ProblemDeadLetters, ProblemMemory,
 }
 
 // OpenPort is an address that other machines can use without a login. An operator may want that, on

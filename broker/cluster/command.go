@@ -25,8 +25,8 @@ const commandHeaderBytes = 3
 // properties.
 const CommandBytesMax = 1 << 20
 
-// recoveryBytesMax limits Recover and Restore instead. No client sends them, and they grow with the
-// cluster: a recovery has about 50 bytes for each partition.
+// recoveryBytesMax limits Recover, Restore and SetMirrors instead. No client sends them, and they
+// grow with the cluster: a recovery has about 50 bytes for each partition.
 const recoveryBytesMax = 16 << 20
 
 // The kinds of commands. Those that change a single table are next to the table.
@@ -121,7 +121,7 @@ func EncodeCommand(b []byte, id RequestID, cmd Command) []byte {
 func checkCommandSize(data []byte) error {
 	limit := CommandBytesMax
 	var e envelope
-	if len(data) > limit && decoder.Unmarshal(data[commandHeaderBytes:], &e) == nil && (e.Kind == kindRecover || e.Kind == kindRestore) {
+	if len(data) > limit && decoder.Unmarshal(data[commandHeaderBytes:], &e) == nil && (e.Kind == kindRecover || e.Kind == kindRestore || e.Kind == kindSetMirrors) {
 		limit = recoveryBytesMax
 	}
 	if len(data) > limit {

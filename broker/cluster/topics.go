@@ -10,6 +10,11 @@ import (
 // CreateTopic creates a topic. With validateOnly it only checks whether it could, and returns the
 // topic that it would create; the replica ids are still 0.
 func (c *Controller) CreateTopic(ctx context.Context, s TopicSpec, validateOnly bool) (*Topic, error) {
+	return c.createTopic(ctx, s, validateOnly, func(_ *View, planned *CreateTopic) (Command, error) { return planned, nil })
+}
+
+// createTopic is CreateTopic with the command that wrap makes of the planned one.
+func (c *Controller) createTopic(ctx context.Context, s TopicSpec, validateOnly bool, wrap func(*View, *CreateTopic) (Command, error)) (*Topic, error) {
 	var planned *CreateTopic
 	var goal int16
 	result, err := c.change(ctx, validateOnly, func(p planner) (cmd Command, err error) {
@@ -22,8 +27,10 @@ func (c *Controller) CreateTopic(ctx context.Context, s TopicSpec, validateOnly 
 		if s.ReplicationFactor == -1 && s.Assignment == nil {
 			goal = p.v.Settings().ReplicationFactor
 		}
-		planned, err = p.createClientTopic(s)
-		return planned, err
+		if planned, err = p.createClientTopic(s); err != nil {
+			return nil, err
+		}
+		return wrap(p.v, planned)
 	})
 	if err != nil {
 		return nil, err

@@ -118,7 +118,7 @@ func (p *Policies) Await(ctx context.Context, id record.TopicID) error {
 			return nil
 		}
 		if err := loop.Sleep(ctx, askAgain); err != nil {
-			return fmt.Errorf("the policy is stored, but no leader of %s-%d has confirmed it; send the request again: %w", t.Name, request.Partitions[0], err)
+			return fmt.Errorf("the change is stored, but no leader of %s-%d has confirmed it; send the request again: %w", t.Name, request.Partitions[0], err)
 		}
 	}
 }

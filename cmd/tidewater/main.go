@@ -150,7 +150,7 @@ Exit codes: 0 success, 1 failure, 2 invalid command line, 3 a verification found
 	root.AddCommand(devCommand(), brokerCommand(), clusterCommand(), partitionCommand(), topicCommand(),
 		groupCommand(), userCommand(), aclCommand(), produceCommand(), consumeCommand(),
 		schemaCommand(), tableCommand(), verifyCommand(), replicaCommand(), restoreCommand(), s3Command(), certCommand(), featuresCommand(), versionCommand())
-	root.AddCommand(bucketCommand(), roleCommand(), auditCommand(), sqlCommand(), transformCommand())
+	root.AddCommand(bucketCommand(), roleCommand(), auditCommand(), sqlCommand(), transformCommand(), linkCommand())
 	root.AddCommand(checkCommand(), debugCommand(), quotaCommand(), containerCommand())
 	addProfiles(root)
 	shortOutput(root)
