@@ -41,7 +41,7 @@ func (s Source) Borrow(ctx context.Context, from, limit record.Offset, bytesMax 
 	// uploads of an earlier leader can end inside a hole of this one.
 	if len(batches) > 0 {
 		if b := record.Batch(batches[0]); b.Hole() && b.BaseOffset() < from {
-			batches[0] = record.NewHole(from, b.NextOffset(), b.Epoch())
+			batches[0] = b.HoleFrom(from)
 		}
 	}
 	return batches, release, err

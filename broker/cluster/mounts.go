@@ -66,7 +66,7 @@ func (v *View) RefusesRecords(id record.TopicID) error {
 	if v.Mount(id).ClosedAt > 0 {
 		return fmt.Errorf("%w: the topic is being unmounted", logio.ErrReadOnly)
 	}
-	return nil
+	return v.mirrors[id].refusesProducers()
 }
 
 // Released returns the topics that the cluster has given up and not offered to others yet, by name.

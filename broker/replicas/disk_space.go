@@ -25,7 +25,7 @@ import (
 //	below 12 %    the key indexes of tables are deleted (broker/tables/keys.go); if the bucket does not answer,
 //	              segments that it had at a recent check are removed (outage.go)
 //	below 10 %    the broker reports the disk as nearly full, and slows producers (slow_producers.go)
-//	below 6 %     the records of the largest users are refused (large_users.go)
+//	below 6 %     the records of the largest users are refused (large_users.go), and links stop copying
 //	below 2 %     the disk counts as full, as it does when a write found no space:
 //	              other brokers lead its partitions (broker/cluster/space.go), and it takes no records (full_disk.go)
 //
@@ -178,6 +178,15 @@ func (ds *Dirs) LeastFree() int64 {
 
 // Full reports whether the disk is full. Other brokers then lead its partitions.
 func (d *Dir) Full() bool { return d.space.state(time.Now()) == cluster.SpaceFull }
+
+// ShortOfSpace reports whether the replica's disk needs its last space for records that cannot
+// wait.
+func (h *Replica) ShortOfSpace() bool {
+	s := &h.on.space
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.free < s.bound(lastShare, lastBytesMax)
+}
 
 // Freed returns how many bytes of segments were removed because the disk ran short of space.
 func (d *Dir) Freed() int64 { return d.space.freed.Load() }

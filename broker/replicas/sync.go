@@ -15,6 +15,7 @@ import (
 	"tidewater/broker/log/multiraft"
 	"tidewater/broker/log/partition"
 	"tidewater/broker/replicas/datadir"
+	"tidewater/internal/logio"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
 )
@@ -289,6 +290,7 @@ func (ps *Set) openFiles(r *missingReplica) (*openedReplica, error) {
 		Wake:     func() { d.pending.add(h) },
 		Sealed:   func() { d.sealed.Store(true) },
 		Restored: first, Closed: func() error { return ps.view().RefusesRecords(id.Topic) }, ReserveSpace: d.budget.reserve,
+		Link: func() logio.LinkState { return ps.view().LinkState(id.Topic) },
 	}
 	if g, ok := d.Host.Recovered(id); ok {
 		// The journal has the group. Its mark says how far the segments go; the start replays the

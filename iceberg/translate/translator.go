@@ -182,7 +182,7 @@ func (r *round) batches(ctx context.Context, a *Range, got logio.ReadResult) err
 		if r.cut = r.cfg.Proceed != nil && !r.cfg.Proceed(next, r.table.heldBytes()+r.dead.heldBytes()); r.cut {
 			return nil
 		}
-		if b.RecordCount() <= b.LastOffsetDelta() {
+		if b.Compacted() {
 			r.done.CompactedEnd = b.NextOffset()
 		}
 		end, err := r.batch(ctx, a, b, got.Aborted)

@@ -104,6 +104,9 @@ type AppendRequest struct {
 	// Internal appends (coordinators, transaction markers) may write control
 	// batches and internal topics.
 	Internal bool
+	// Mirrored appends come from a cluster link. The batch has no producer, may have gaps, and must
+	// begin at the log's end. The topic's rules for sizes, times, keys and codecs do not apply.
+	Mirrored bool
 	// NeedsSpace makes a full disk refuse an Internal append, like that of a client.
 	NeedsSpace bool
 	// Epoch, unless 0, is the only leader epoch in which the batch may be appended:
@@ -120,6 +123,15 @@ type AppendRequest struct {
 	Waits func(bytes int)
 	// Done is called exactly once, from a loop of the log: it must not block.
 	Done func(AppendResult)
+}
+
+// LinkState is what a broker knows about the cluster link of a topic.
+type LinkState struct {
+	Linked   bool // the topic belongs to a link
+	Mirrored bool // it is not cut over, so its offsets are those of the source
+	Copying  bool // the link may append
+	// ConfigVersion is that of the topic in this state.
+	ConfigVersion uint64
 }
 
 // Guard covers the time between the question whether a partition is in a transaction

@@ -15,6 +15,11 @@ const RetainBytesMax = 4 * PromptBytes
 // the result is b itself; if none is, only a header. r is a Reader that the caller can reuse.
 // keep gets the records as Reader.Records yields them. A result far larger than b is ErrLarge.
 func (b Batch) Retain(r *Reader, keep func(*Record) bool) (Batch, error) {
+	return b.retain(r, b.BaseOffset(), keep)
+}
+
+// retain is Retain for a result that begins at base. keep must refuse the records below it.
+func (b Batch) retain(r *Reader, base Offset, keep func(*Record) bool) (Batch, error) {
 	defer r.borrow(b)()
 	if r.err != nil {
 		return nil, r.err
@@ -30,7 +35,11 @@ func (b Batch) Retain(r *Reader, keep func(*Record) bool) (Batch, error) {
 			break
 		}
 		if one := r.Record(); keep(one) {
-			body = append(body, rest[:len(rest)-len(r.body)]...)
+			if raw := rest[:len(rest)-len(r.body)]; base == b.BaseOffset() {
+				body = append(body, raw...)
+			} else {
+				body = appendWithDelta(body, raw, int64(one.Offset-base))
+			}
 			newest = max(newest, one.Timestamp)
 			count++
 		}
@@ -38,7 +47,7 @@ func (b Batch) Retain(r *Reader, keep func(*Record) bool) (Batch, error) {
 	if r.Err() != nil {
 		return nil, r.Err()
 	}
-	if count == b.RecordCount() {
+	if count == b.RecordCount() && base == b.BaseOffset() {
 		return b, nil
 	}
 	// A producer with a larger window can compress 200 MiB that this encoder cannot.
@@ -47,14 +56,19 @@ func (b Batch) Retain(r *Reader, keep func(*Record) bool) (Batch, error) {
 			return nil, fmt.Errorf("batch at offset %d: %w: it would grow by more than %d bytes", b.BaseOffset(), ErrLarge, 4*PromptBytes)
 		}
 	}
-	return b.with(body, count, newest)
+	return b.with(base, body, count, newest)
 }
 
 // with returns the batch with other records, fewer than it had; newest is their
 // greatest timestamp.
-func (b Batch) with(body []byte, count int32, newest int64) (Batch, error) {
+func (b Batch) with(base Offset, body []byte, count int32, newest int64) (Batch, error) {
 	out := make(Batch, HeaderBytes, min(HeaderBytes+len(body), len(b)))
 	copy(out, b[:HeaderBytes])
+	out.SetBaseOffset(base)
+	binary.BigEndian.PutUint32(out[23:], uint32(b.LastOffset()-base))
+	if b.ProducerEpoch() == gapsAtSource { // the new gaps are not
+		binary.BigEndian.PutUint16(out[51:], math.MaxUint16)
+	}
 	if count == 0 {
 		// No codec reads an empty body.
 		binary.BigEndian.PutUint16(out[21:], b.attributes()&^attrCodec)

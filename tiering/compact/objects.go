@@ -128,12 +128,12 @@ type output struct {
 func (o *output) add(ctx context.Context, b, left record.Batch, epochs []logio.EpochStart) error {
 	if n := len(o.batches); left == nil && n > 0 {
 		if h := record.Batch(o.batches[n-1]); h.Hole() && h.Epoch() == b.Epoch() && b.NextOffset()-h.BaseOffset() <= record.HoleOffsetsMax {
-			o.batches[n-1] = record.NewHole(h.BaseOffset(), b.NextOffset(), b.Epoch())
+			o.batches[n-1] = b.HoleFrom(h.BaseOffset())
 			return nil
 		}
 	}
 	if left == nil {
-		left = record.NewHole(b.BaseOffset(), b.NextOffset(), b.Epoch())
+		left = b.HoleFrom(b.BaseOffset())
 	}
 	if o.bytes >= o.cfg.ObjectBytesMax {
 		if err := o.store(ctx, nil, epochs); err != nil {

@@ -28,6 +28,9 @@ func admit(r logio.AppendRequest, s *topicconfig.Settings, budget *Budget, nowMs
 		return nil, nil, err
 	}
 	a := newAdmission(r, s, nowMs)
+	if r.Mirrored {
+		a = newMirroredAdmission(r.Batch, s)
+	}
 	a.budget, a.client = budget, r.Client
 	if r.Refusal == nil && a.needed() {
 		if err := budget.open(r, a.recompressed(), a.read); err != nil {
@@ -37,7 +40,7 @@ func admit(r logio.AppendRequest, s *topicconfig.Settings, budget *Budget, nowMs
 	b = a.batch
 	// max.message.bytes limits the batch as it is stored, so it is checked after the compression. A
 	// masked batch also passes if it was legal as sent: its producer cannot know what masks add.
-	if min(len(b), cmp.Or(r.SentBytes, len(b))) > s.MaxMessageBytes && !r.Internal {
+	if min(len(b), cmp.Or(r.SentBytes, len(b))) > a.settings.MaxMessageBytes && !r.Internal {
 		return nil, a.queued, fmt.Errorf("%w: batch of %d bytes, at most %d", logio.ErrTooLarge, len(b), s.MaxMessageBytes)
 	}
 	// Such a batch would never find room, and its client would try again for ever.
@@ -46,7 +49,10 @@ func admit(r logio.AppendRequest, s *topicconfig.Settings, budget *Budget, nowMs
 			logio.ErrTooLarge, len(b), budget.pendingMax)
 	}
 	timeless := b.BaseTimestamp() == -1 && b.MaxTimestamp() == -1
-	if (s.LogAppendTime || timeless) && !b.Control() {
+	switch {
+	case r.Mirrored && b.MaxTimestamp() < 0 && !b.Hole() && !b.LogAppendTime():
+		b.SetMaxTimestamp(nowMs) // for retention; the records keep their timestamps
+	case !r.Mirrored && (s.LogAppendTime || timeless) && !b.Control():
 		b.SetLogAppendTime(nowMs)
 	}
 	err = a.reserve()
@@ -57,6 +63,9 @@ func admit(r logio.AppendRequest, s *topicconfig.Settings, budget *Budget, nowMs
 func admitHeader(r logio.AppendRequest, s *topicconfig.Settings) error {
 	b := r.Batch
 	switch sent := cmp.Or(r.SentBytes, len(b)); {
+	case r.Mirrored && (b.ProducerID() >= 0 || b.Transactional() || b.Control()):
+		return fmt.Errorf("%w: a mirrored batch must have no producer", logio.ErrInvalidRecord)
+	case r.Mirrored:
 	case sent > s.MaxMessageBytes && s.CompressionProducer && !r.Internal:
 		return fmt.Errorf("%w: batch of %d bytes, at most %d", logio.ErrTooLarge, sent, s.MaxMessageBytes)
 	case b.Control() && !r.Internal:
@@ -85,6 +94,7 @@ type admission struct {
 
 	first, last int64 // the timestamps that the topic accepts
 	keys        bool  // every record needs a key
+	compacted   bool  // compaction must be able to rewrite the batch
 
 	newest int64 // the greatest timestamp of a record
 	seen   int32
@@ -96,7 +106,7 @@ func newAdmission(r logio.AppendRequest, s *topicconfig.Settings, nowMs int64) *
 	if r.Internal {
 		return a
 	}
-	a.keys = s.CleanupCompact
+	a.keys, a.compacted = s.CleanupCompact, s.CleanupCompact
 	if !s.LogAppendTime && !unbounded(s.TimestampBeforeMax) {
 		a.first = nowMs - s.TimestampBeforeMax.Milliseconds()
 	}
@@ -112,7 +122,7 @@ func newAdmission(r logio.AppendRequest, s *topicconfig.Settings, nowMs int64) *
 func (a *admission) needed() bool {
 	b := a.batch
 	switch {
-	case b.Control():
+	case b.Control(), b.Hole():
 		return false
 	case a.recompressed(), !a.settings.LogAppendTime && b.MaxTimestamp() < b.BaseTimestamp():
 		return true
@@ -147,7 +157,7 @@ func (a *admission) read(reader *record.Reader, body []byte, heads iter.Seq[*rec
 		return a.fault
 	}
 	// Compaction stops at a batch that it cannot rewrite.
-	if n := reader.StreamedBytes(); a.keys && n > record.RetainBytesMax {
+	if n := reader.StreamedBytes(); a.compacted && n > record.RetainBytesMax {
 		return fmt.Errorf("%w: the batch has %d bytes when decompressed, and a compacted topic accepts %d: send smaller batches",
 			logio.ErrTooLarge, n, record.RetainBytesMax)
 	}

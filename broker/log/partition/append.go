@@ -75,6 +75,9 @@ func (p *Partition) checkInSync(acks logio.Acks, least int) error {
 // cannot be appended yet, appendBatch appends nothing and returns ErrBusy or errUnconfirmed; the
 // caller may try again. In all other cases it returns nil, and r.Done is called, at once or later.
 func (p *Partition) appendBatch(g Group, r logio.AppendRequest) (later error) {
+	if p.answerUnneededMarker(g, &r) {
+		return nil
+	}
 	dup, err := p.checkAppend(g, &r)
 	if errors.Is(err, logio.ErrBusy) || errors.Is(err, errUnconfirmed) {
 		return err
@@ -169,10 +172,8 @@ func (p *Partition) checkAppend(g Group, r *logio.AppendRequest) (dup *recentBat
 		// Clients retry this error, and read the metadata again before they do.
 		return nil, fmt.Errorf("%w: %s: writes are stopped, because a read replica is being promoted", logio.ErrNotLeader, p.Name())
 	}
-	if p.cfg.Closed != nil && !record.Batch(r.Batch).Control() {
-		if err := p.cfg.Closed(); err != nil {
-			return nil, fmt.Errorf("%s: %w", p.Name(), err)
-		}
+	if err := p.checkWriter(r); err != nil {
+		return nil, fmt.Errorf("%s: %w", p.Name(), err)
 	}
 	if err := p.checkLeader(g); err != nil {
 		return nil, err
@@ -189,6 +190,8 @@ func (p *Partition) checkAppend(g Group, r *logio.AppendRequest) (dup *recentBat
 		// A coordinator made its decision from the log as it was in term r.Epoch. Other leaders may have
 		// appended since.
 		return nil, fmt.Errorf("%w: %s: the writer knows the log of term %d, this is %d", logio.ErrNotLeader, p.Name(), r.Epoch, term)
+	case r.Mirrored && r.Batch.BaseOffset() != p.live.next:
+		return nil, fmt.Errorf("%w: %s: the batch begins at %d, the log ends at %d", logio.ErrOffsetOutOfRange, p.Name(), r.Batch.BaseOffset(), p.live.next)
 	case p.storage != nil && !(r.Internal && errors.Is(p.storage, disk.ErrFull)):
 		// The last write to the segments failed. More entries would only fill memory and the journal.
 		// On a full disk, offsets and markers may do that: they are small, and the journal has its space.

@@ -81,6 +81,8 @@ type Config struct {
 	// Closed returns an error if the topic accepts no records, because it is being unmounted or is
 	// gone. Then only the markers of transactions are appended. nil: never.
 	Closed func() error
+	// Link returns the topic's state in its cluster link (mirror.go). nil: it has none.
+	Link func() logio.LinkState
 	// CheckSpace returns an error if the disks have no space for the records of clients. What the
 	// broker itself writes is still appended, unless it sets NeedsSpace. nil: they always have.
 	// The user is empty if it is unknown, and for clients without a login.

@@ -55,7 +55,7 @@ type compactionBuffer struct {
 	bytes int64
 	hole  struct {
 		base, next record.Offset // equal if there is no hole
-		epoch      record.LeaderEpoch
+		last       record.Batch  // the header of its last batch
 	}
 }
 
@@ -86,13 +86,13 @@ func (r *compactionBuffer) addPiece(one *segment.CompactedRange, stays func(reco
 // epochs.
 func (r *compactionBuffer) add(b, left record.Batch) {
 	h := &r.hole
-	if left == nil && h.base < h.next && h.epoch == b.Epoch() && b.NextOffset()-h.base <= record.HoleOffsetsMax {
-		h.next = b.NextOffset()
+	if left == nil && h.base < h.next && h.last.Epoch() == b.Epoch() && b.NextOffset()-h.base <= record.HoleOffsetsMax {
+		h.next, h.last = b.NextOffset(), append(h.last[:0], b[:record.HeaderBytes]...)
 		return
 	}
 	r.fill()
 	if left == nil {
-		h.base, h.next, h.epoch = b.BaseOffset(), b.NextOffset(), b.Epoch()
+		h.base, h.next, h.last = b.BaseOffset(), b.NextOffset(), append(h.last[:0], b[:record.HeaderBytes]...)
 		return
 	}
 	r.put(append([]byte(nil), left...)) // left may share memory with the segment that is being read
@@ -101,7 +101,7 @@ func (r *compactionBuffer) add(b, left record.Batch) {
 // fill adds the current hole to the piece.
 func (r *compactionBuffer) fill() {
 	if h := &r.hole; h.base < h.next {
-		r.put(record.NewHole(h.base, h.next, h.epoch))
+		r.put(h.last.HoleFrom(h.base))
 		h.base = h.next
 	}
 }

@@ -16,6 +16,10 @@ import (
 func (p *Partition) Read(ctx context.Context, r logio.ReadRequest) (logio.ReadResult, error) {
 	res, err := p.beginRead(&r)
 	if errors.Is(err, logio.ErrOffsetOutOfRange) && r.Offset > res.Offsets.LogEnd {
+		if p.linkState().Mirrored {
+			// The consumer may have its offset from the source, and must not reset it.
+			return res, fmt.Errorf("%w: %s: offset %d, the link has copied up to %d", logio.ErrNotAvailable, p.Name(), r.Offset, res.Offsets.LogEnd)
+		}
 		if err := p.confirmAbove(ctx, r.Offset); err != nil {
 			return res, err
 		}

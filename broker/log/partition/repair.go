@@ -325,9 +325,9 @@ func (r *rangeRepair) fromBucket(ctx context.Context) error {
 				// The bucket may return more than the stretch needs.
 				break
 			}
-			if b.RecordCount() != b.LastOffsetDelta()+1 {
-				// A hole stands for any number of entries, so the batches would get the wrong
-				// Index.
+			if b.Compacted() {
+				// A hole of compaction stands for any number of entries, so the batches would get the
+				// wrong Index. A hole of a link is one entry.
 				return fmt.Errorf("its batch at offset %d is compacted", next)
 			}
 			next = b.NextOffset()
