@@ -19,6 +19,7 @@ const (
 	Catalog           Pool = "catalog"
 	Registry          Pool = "registry"
 	Console           Pool = "console"
+	LinkFetches       Pool = "link_fetches"
 
 	ConsoleReads Pool = "console_reads"
 	DeadLetters  Pool = "dead_letters"
@@ -95,6 +96,7 @@ var rules = map[Pool]rule{
 	Catalog:           {least: 64 * mib, cost: 8}, // four of the largest requests; it counts JSON, which is then decoded
 	Registry:          {least: 128 * mib},         // four of the largest answers
 	Console:           {fraction: 1. / 16, least: 64 * mib},
+	LinkFetches:       {fraction: 1. / 8, least: 32 * mib},
 
 	// These are divided into a few turns (Budget.Turns).
 	ConsoleReads: {fraction: 1. / 4, least: CoveredMin / 4, most: 1024 * mib},

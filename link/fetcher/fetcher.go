@@ -1,0 +1,138 @@
+package fetcher
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"tidewater/broker/cluster"
+	"tidewater/broker/replicas"
+	"tidewater/internal/limit/fair"
+	"tidewater/internal/limit/memory"
+	"tidewater/internal/logio"
+	"tidewater/internal/loop"
+	"tidewater/internal/record"
+	"tidewater/link/source"
+)
+
+// Config is what a Fetcher needs of its broker. The functions must be safe for concurrent use.
+type Config struct {
+	Node       int32
+	Controller *cluster.Controller
+	Replicas   *replicas.Set
+	Memory     *memory.Budget
+	Source     func(*cluster.Link) source.Config
+	// Delay and GuardTrim are ProduceDelay and GuardTrim of kafka.Config. So disks and tables slow a
+	// link like a producer, and a table gets records before they are deleted.
+	Delay     func(user, topic string, id record.PartitionID, records, bytes int) time.Duration
+	GuardTrim func(ctx context.Context, id record.PartitionID, before record.Offset, trim func() error) error
+	Log       *slog.Logger
+}
+
+// Fetcher copies the records of all links on one broker.
+type Fetcher struct {
+	cfg    Config
+	memory *fair.Capped
+
+	mu    sync.Mutex
+	links map[string]*linkFetcher
+}
+
+// New returns a Fetcher that copies while Run runs.
+func New(cfg Config) *Fetcher {
+	pool := cfg.Memory.Limit(memory.LinkFetches, fair.Config{})
+	// A silent source keeps its reservations, so no link gets the whole pool.
+	return &Fetcher{cfg: cfg, memory: pool.PerClient(pool.Max() / 2), links: map[string]*linkFetcher{}}
+}
+
+// Run copies for the links that are not paused, until ctx ends.
+func (f *Fetcher) Run(ctx context.Context) error {
+	var running sync.WaitGroup
+	defer running.Wait()
+	changed := make(chan struct{}, 1)
+	defer f.cfg.Controller.Subscribe(func(_, _ *cluster.View) { loop.Wake(changed) })()
+	for {
+		v := f.cfg.Controller.View()
+		f.keep(ctx, &running, slices.DeleteFunc(v.Links(), func(l *cluster.Link) bool { return l.Paused || v.Restoring() }))
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-changed:
+		}
+	}
+}
+
+// keep stops and starts linkFetchers until they are those of links.
+func (f *Fetcher) keep(ctx context.Context, running *sync.WaitGroup, links []*cluster.Link) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for name, l := range f.links {
+		if !slices.Contains(links, l.link) {
+			l.cancel()
+			delete(f.links, name)
+		}
+	}
+	for _, link := range links {
+		if f.links[link.Name] == nil {
+			ctx, cancel := context.WithCancel(ctx)
+			l := &linkFetcher{cfg: &f.cfg, link: link, memory: f.memory, cancel: cancel, loops: map[int32]*brokerLoop{}}
+			f.links[link.Name] = l
+			running.Go(func() { l.run(ctx) })
+		}
+	}
+}
+
+func (f *Fetcher) partitions(link string) []ledPartition {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if l := f.links[link]; l != nil {
+		return l.partitions()
+	}
+	return nil
+}
+
+// Progress is how far a partition is copied.
+type Progress struct {
+	ID record.PartitionID
+	// End is the mirror's high watermark.
+	End record.Offset
+	// SourceStable and SourceEnd are the source's last stable offset and high watermark in its last
+	// answer, or -1. They differ while a transaction is open there.
+	SourceStable, SourceEnd record.Offset
+	// Failure says why nothing has been copied since FailingSince. It can quote the source.
+	Failure      string
+	FailingSince time.Time
+}
+
+// Progress describes the partitions that this broker copies for a link, in no order.
+func (f *Fetcher) Progress(link string) (all []Progress) {
+	for _, p := range f.partitions(link) {
+		o, _ := p.replica.Offsets() // a former leader reports what it knows
+		one := Progress{ID: p.replica.ID(), End: o.HighWatermark, SourceStable: -1, SourceEnd: -1, FailingSince: p.failingSince}
+		if p.feed != nil {
+			s := p.feed.snapshot().source
+			one.SourceStable, one.SourceEnd = min(s.LastStable, offsetMax), min(s.HighWatermark, offsetMax)
+		}
+		if p.failure != nil {
+			one.Failure = p.failure.Error()
+		}
+		all = append(all, one)
+	}
+	return all
+}
+
+// GuardTrim is Config.GuardTrim for the DeleteRecords of clients. In a mirror topic, it allows only
+// the records that the source is known to have deleted.
+func (f *Fetcher) GuardTrim(ctx context.Context, id record.PartitionID, before record.Offset, trim func() error) error {
+	m := f.cfg.Controller.View().Mirror(id.Topic)
+	gone := func(p ledPartition) bool {
+		return p.feed != nil && p.feed.id == id && before <= p.feed.snapshot().source.LogStart
+	}
+	if m != nil && m.State != cluster.MirrorCutOver && !slices.ContainsFunc(f.partitions(m.Link), gone) {
+		return fmt.Errorf("%w: %s is a mirror topic of link %s: delete the records at the source first", logio.ErrReadOnly, m.Name, m.Link)
+	}
+	return f.cfg.GuardTrim(ctx, id, before, trim)
+}
