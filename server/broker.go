@@ -42,7 +42,7 @@ import (
 	"tidewater/internal/observe/traffic"
 	"tidewater/link"
 	"tidewater/proxy"
-	"tidewater/readreplica/mirror"
+	"tidewater/readreplica/follower"
 	"tidewater/recovery/failover"
 	"tidewater/recovery/mount"
 	"tidewater/recovery/offline"
@@ -114,7 +114,7 @@ type Broker struct {
 	topics        *topics.Admin
 	topicFollower *topics.Follower // updates tables, bucket and groups when topics change
 	schemas       *registry.Registry
-	replica       *mirror.Mirror
+	replica       *follower.Follower
 	mounts        *mount.Service
 	kafka         *kafka.Server
 	http          []*httpserver.Server
@@ -143,7 +143,7 @@ func Open(ctx context.Context, cfg Config, log *slog.Logger) (b *Broker, err err
 	if err := datadir.CheckLevels(cfg.dataDirs().All()...); err != nil {
 		return nil, err
 	}
-	start := failover.Start{Settings: cfg.MirrorSettings, RPC: cfg.RPCSettings, DataDir: cfg.DataDir, Bucket: cfg.Bucket, Log: log,
+	start := failover.Start{Settings: cfg.ReplicaSettings, RPC: cfg.RPCSettings, DataDir: cfg.DataDir, Bucket: cfg.Bucket, Log: log,
 		OpenStore: func() (objstore.Store, error) { return OpenStore(cfg) }}
 	err = start.Run(ctx, func(ctx context.Context, origin failover.Origin) error {
 		opening, err := newBroker(cfg, origin, log)

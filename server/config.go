@@ -29,7 +29,7 @@ import (
 	"tidewater/internal/observe/tracing"
 	"tidewater/internal/setting"
 	"tidewater/proxy"
-	"tidewater/readreplica/mirror"
+	"tidewater/readreplica/follower"
 	"tidewater/transform"
 )
 
@@ -44,7 +44,7 @@ type (
 	CatalogSettings   = tables.Settings
 	RegistrySettings  = registry.Settings
 	ProxySettings     = proxy.Settings
-	MirrorSettings    = mirror.Settings
+	ReplicaSettings   = follower.Settings
 	TopicSettings     = topics.Settings
 	DiskSettings      = replicas.Settings
 	TransformSettings = transform.Settings
@@ -89,7 +89,7 @@ type Config struct {
 	RegistrySettings
 	ProxySettings
 	PolicySettings
-	MirrorSettings
+	ReplicaSettings
 	TopicSettings
 	DiskSettings
 	TransformSettings

@@ -20,7 +20,7 @@ import (
 	"tidewater/internal/limit/memory"
 	"tidewater/internal/objstore/storemeter"
 	"tidewater/internal/reference"
-	"tidewater/readreplica/mirror"
+	"tidewater/readreplica/follower"
 )
 
 // Shows that the reference page lists every metric.
@@ -28,7 +28,7 @@ func TestReferenceOfMetrics(t *testing.T) {
 	// This broker has everything that has metrics. Nobody reads their values, so nothing has to run.
 	b := &Broker{member: &membership.Member{Network: &peer.Network{}}, dataDirs: &replicas.Dirs{}, partitions: &replicas.Set{},
 		coordinators: &coordinatorhost.Coordinators{}, bucket: &bucket.Bucket{}, buckets: &moving.Buckets{}, tables: &tables.Tables{},
-		replica: &mirror.Mirror{}, memory: memory.New(memory.TotalMin, nil),
+		replica: &follower.Follower{}, memory: memory.New(memory.TotalMin, nil),
 		took: admin.NewDurations(), meter: storemeter.New(), cfg: Default()}
 	b.cfg.Bucket, b.cfg.SASLMechanisms = "s3://any", []string{"GSSAPI"}
 	described := regexp.MustCompile(`fqName: "([^"]+)", help: "([^"]*)", (?:unit: "", )?constLabels: {}, variableLabels: {([^}]*)}`)

@@ -18,28 +18,28 @@ import (
 	"tidewater/internal/observe/metrics"
 	"tidewater/internal/record"
 	"tidewater/readreplica"
-	"tidewater/readreplica/mirror"
+	"tidewater/readreplica/follower"
 	"tidewater/recovery/failover"
 	"tidewater/recovery/offline"
 )
 
 // This file has the wiring that only a read replica has. Except for the components and
-// sourceGroups, its methods need an open mirror.
+// sourceGroups, its methods need an open source.
 
 // followEvery is how often a read replica looks for news.
 const followEvery = 250 * time.Millisecond
 
-// mirrorComponent follows the source's bucket, and runs promotes.
-func (b *Broker) mirrorComponent() Component {
+// sourceComponent follows the source's bucket, and runs promotes.
+func (b *Broker) sourceComponent() Component {
 	return Component{
-		Name: "mirror", Open: b.openMirror,
+		Name: "source", Open: b.openSource,
 		Calls: func(n *peer.Network) { n.Handle(rpc.GroupOffsets.Answer(b.failover().Groups.Answer)) },
 		Loops: func() []Loop {
 			return []Loop{
 				retrying(b.log, "follow", followEvery, b.replica.Step),
 				retrying(b.log, "followed topics", followEvery, b.replica.Sync),
 				retrying(b.log, "followed groups", followEvery, b.replica.FollowGroups),
-				periodic("followed leaders", mirror.LeadersEvery, b.replica.Leaders.Update),
+				periodic("followed leaders", follower.LeadersEvery, b.replica.Leaders.Update),
 				{"promotion", b.Promotion.Run},
 			}
 		},
@@ -52,9 +52,9 @@ func (b *Broker) mirrorComponent() Component {
 	}
 }
 
-// openMirror finds the cluster that a read replica follows, and reads it once.
-func (b *Broker) openMirror(ctx context.Context) error {
-	layout, err := mirror.Find(ctx, b.bucket.Store(), b.cfg.Bucket, b.cfg.ReplicaOf)
+// openSource finds the cluster that a read replica follows, and reads it once.
+func (b *Broker) openSource(ctx context.Context) error {
+	layout, err := follower.Find(ctx, b.bucket.Store(), b.cfg.Bucket, b.cfg.ReplicaOf)
 	if err != nil {
 		return err
 	}
@@ -71,7 +71,7 @@ func (b *Broker) openMirror(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	b.replica, err = mirror.Open(ctx, mirror.Config{
+	b.replica, err = follower.Open(ctx, follower.Config{
 		Node: b.cfg.NodeID, Bucket: b.cfg.Bucket, Topics: b.cfg.ReplicaTopics, Users: b.role.sourceUsers, Controller: b.controller,
 		Stop: b.cancel, Log: b.log, Memory: b.memory,
 		Source: readreplica.Config{Store: b.bucket.Store(), Layout: layout, Cache: b.bucket.Cache(), Spool: spool},
@@ -149,7 +149,7 @@ func (b *Broker) replicaLeader(id record.PartitionID) (int32, record.LeaderEpoch
 	return b.hostedLeader(id)
 }
 
-// sourceGroups returns coordinatorhost.Config.Source. Clients come after openMirror.
+// sourceGroups returns coordinatorhost.Config.Source. Clients come after openSource.
 func (b *Broker) sourceGroups() *coordinatorhost.Source {
 	return &coordinatorhost.Source{
 		Inherited: func(name string) group.InheritedOffsets { return b.replica.Inherited(name) },

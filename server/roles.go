@@ -109,7 +109,7 @@ func (b *Broker) writable() role {
 // readReplica is the role of a broker that serves the bucket of another cluster.
 func (b *Broker) readReplica() role {
 	r := b.ownLogs(admin.RoleReadReplica)
-	r.components = append(b.commonComponents(), b.mirrorComponent(), b.replicaCatalogComponent(), b.bucketMovesComponent())
+	r.components = append(b.commonComponents(), b.sourceComponent(), b.replicaCatalogComponent(), b.bucketMovesComponent())
 	r.readOnly, r.follows, r.tiered = true, true, false
 	r.describe, r.served, r.readable, r.leader = b.describeReplica, b.servedByReplica, b.readableOnReplica, b.replicaLeader
 	r.sourceUsers = &access.Source{Keys: b.keys, Open: b.cfg.OpenToAll(), Log: b.log}

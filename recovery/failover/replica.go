@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"tidewater/broker/membership"
-	"tidewater/readreplica/mirror"
+	"tidewater/readreplica/follower"
 	"tidewater/recovery/offline"
 )
 
@@ -22,7 +22,7 @@ type Replica struct {
 	DataDir string
 	// Cluster is the id of the replica's own cluster, and Topics are those that it follows.
 	Cluster string
-	Topics  mirror.TopicFilter
+	Topics  follower.TopicFilter
 	Member  *membership.Member
 	Roles   *Roles // nil in a cluster of one
 	Groups  *Groups

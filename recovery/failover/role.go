@@ -13,7 +13,7 @@ import (
 
 	"tidewater/broker/peer"
 	"tidewater/broker/peer/rpc"
-	"tidewater/readreplica/mirror"
+	"tidewater/readreplica/follower"
 )
 
 const (
@@ -28,9 +28,9 @@ const (
 // different topics would drop each other's, and a writable broker would put the cluster of a read
 // replica into the bucket. It is the request and the answer of rpc.Role.
 type Role struct {
-	Replica bool               `json:"replica"`
-	Source  string             `json:"source,omitempty"` // the followed cluster's id; empty until it is known
-	Topics  mirror.TopicFilter `json:"topics,omitempty"`
+	Replica bool                 `json:"replica"`
+	Source  string               `json:"source,omitempty"` // the followed cluster's id; empty until it is known
+	Topics  follower.TopicFilter `json:"topics,omitempty"`
 	// Promoting says that a promote runs on the broker.
 	Promoting bool `json:"promoting,omitempty"`
 }

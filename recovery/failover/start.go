@@ -13,7 +13,7 @@ import (
 	"tidewater/broker/replicas/datadir"
 	"tidewater/internal/loop"
 	"tidewater/internal/objstore"
-	"tidewater/readreplica/mirror"
+	"tidewater/readreplica/follower"
 	"tidewater/recovery/offline"
 	"tidewater/tiering/manifest"
 	"tidewater/tiering/restore"
@@ -24,7 +24,7 @@ const awaitJoinEvery = 2 * time.Second
 
 // Start has the settings that decide what a broker starts as.
 type Start struct {
-	mirror.Settings
+	follower.Settings
 	RPC     membership.Settings
 	DataDir string
 	// Bucket is empty for none. OpenStore returns a client for it.
@@ -200,7 +200,7 @@ func (s Start) checkLeftBehind(ctx context.Context) error {
 // the start reads the same bucket, and reports them.
 func (s Start) awaitJoin(ctx context.Context, store objstore.Store, replica string) *offline.Join {
 	for {
-		if source, err := mirror.Find(ctx, store, s.Bucket, s.ReplicaOf); err == nil {
+		if source, err := follower.Find(ctx, store, s.Bucket, s.ReplicaOf); err == nil {
 			if join, _ := offline.FindJoin(ctx, store, source, replica); join != nil {
 				return join
 			}

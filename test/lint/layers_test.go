@@ -24,7 +24,7 @@ var layers = map[string][]string{
 	"broker/log":         {"partition", "multiraft", "journal segment", "shared"},
 	"broker/coordinator": {"group txn", "share", "."},
 	"recovery":           {"drill failover mount rehearsal", "offline", "restored"},
-	"readreplica":        {"mirror", "."},
+	"readreplica":        {"follower", "."},
 	"iceberg": {"icebergtest", "sql verify relocate publish warehouse", "commit", "deviation maintain worker", "history", "snapshot", "upsert",
 		"translate scan deletes", "manifestfile mode", "columns"},
 	"proxy":     {".", "consumer", "client format", "limits", "fault"},
@@ -92,7 +92,7 @@ func TestLayers(t *testing.T) {
 func TestWrongImportsAreFound(t *testing.T) {
 	for _, c := range [][2]string{
 		{"catalog/server", "iceberg/commit"}, {"broker/log/journal", "broker/log/partition"}, {"broker/topics", "broker/kafka"},
-		{"readreplica", "readreplica/mirror"}, {"broker/new", "broker/cluster"}, {"cmd/tidewater", "test/sim"},
+		{"readreplica", "readreplica/follower"}, {"broker/new", "broker/cluster"}, {"cmd/tidewater", "test/sim"},
 		{"recovery/mount", "console/report"}, {"schema/decode", "iceberg/columns"},
 	} {
 		if checkImport(c[0], c[1]) == nil {

@@ -1,4 +1,4 @@
-package mirror
+package follower
 
 import (
 	"fmt"
@@ -21,30 +21,30 @@ const (
 )
 
 // Metrics returns the metrics of a read replica.
-func (m *Mirror) Metrics() metrics.Collector {
+func (f *Follower) Metrics() metrics.Collector {
 	return metrics.Collector{metrics.Gauges("replica_lag_seconds",
 		"How long the oldest record that the source has in the bucket has been missing on the replica; about 0 if none is missing.",
-		[]string{"topic", "partition"}, m.lag)}
+		[]string{"topic", "partition"}, f.lag)}
 }
 
 // lag is for how long each partition has lacked what the source has in the bucket.
-func (m *Mirror) lag() []metrics.Sample {
+func (f *Follower) lag() []metrics.Sample {
 	var out []metrics.Sample
-	m.eachLag(func(topic string, partition int32, lag time.Duration) {
+	f.eachLag(func(topic string, partition int32, lag time.Duration) {
 		out = append(out, metrics.Of(lag.Seconds(), topic, fmt.Sprint(partition)))
 	})
 	return out
 }
 
 // Lag returns the highest lag of the followed partitions.
-func (m *Mirror) Lag() (highest time.Duration) {
-	m.eachLag(func(_ string, _ int32, lag time.Duration) { highest = max(highest, lag) })
+func (f *Follower) Lag() (highest time.Duration) {
+	f.eachLag(func(_ string, _ int32, lag time.Duration) { highest = max(highest, lag) })
 	return highest
 }
 
 // Offsets returns the offsets of a followed partition, and false while they are not known.
-func (m *Mirror) Offsets(id record.PartitionID) (logio.Offsets, bool) {
-	p := m.Partition(id)
+func (f *Follower) Offsets(id record.PartitionID) (logio.Offsets, bool) {
+	p := f.Partition(id)
 	if p == nil {
 		return logio.Offsets{}, false
 	}
@@ -52,10 +52,10 @@ func (m *Mirror) Offsets(id record.PartitionID) (logio.Offsets, bool) {
 	return o, err == nil
 }
 
-func (m *Mirror) eachLag(fn func(topic string, partition int32, lag time.Duration)) {
-	for _, t := range m.followed() {
+func (f *Follower) eachLag(fn func(topic string, partition int32, lag time.Duration)) {
+	for _, t := range f.followed() {
 		for n := range t.Partitions {
-			fn(t.Name, n, m.source.Lag(record.PartitionID{Topic: t.ID, Partition: n}))
+			fn(t.Name, n, f.source.Lag(record.PartitionID{Topic: t.ID, Partition: n}))
 		}
 	}
 }
@@ -68,9 +68,9 @@ type lagSummary struct {
 	lag        time.Duration
 }
 
-func (m *Mirror) behind() lagSummary {
+func (f *Follower) behind() lagSummary {
 	var b lagSummary
-	m.eachLag(func(topic string, partition int32, lag time.Duration) {
+	f.eachLag(func(topic string, partition int32, lag time.Duration) {
 		if lag < behindAfter {
 			return
 		}
@@ -100,12 +100,12 @@ func (b lagSummary) problem(err error) []problem.Problem {
 }
 
 // Problems reports whether partitions are behind the source, or its groups' offsets are missing.
-func (m *Mirror) Problems(time.Time) []problem.Problem {
+func (f *Follower) Problems(time.Time) []problem.Problem {
 	var err error
-	if last := m.watch.err.Load(); last != nil {
+	if last := f.watch.err.Load(); last != nil {
 		err = *last
 	}
-	return append(m.behind().problem(err), m.groups.problems()...)
+	return append(f.behind().problem(err), f.groups.problems()...)
 }
 
 // lagWatch logs when a read replica falls behind its source, whatever the reason, and when it has

@@ -1,4 +1,4 @@
-package mirror
+package follower
 
 import (
 	"bytes"

@@ -1,4 +1,4 @@
-package mirror
+package follower
 
 import (
 	"cmp"
@@ -59,13 +59,13 @@ func (c TopicFilter) of(v *cluster.View) (out []readreplica.Topic) {
 
 // Sync brings the source's topics and leader epochs into the controller of this cluster. It may
 // wait for the controller, so it does not share a loop with Step.
-func (m *Mirror) Sync(ctx context.Context) error {
+func (f *Follower) Sync(ctx context.Context) error {
 	var err error
-	if !sameTopics(m.cfg.Controller.View(), m.followed()) && time.Since(m.compared) >= compareEvery {
-		m.compared = time.Now()
-		err = m.syncTopics(ctx)
+	if !sameTopics(f.cfg.Controller.View(), f.followed()) && time.Since(f.compared) >= compareEvery {
+		f.compared = time.Now()
+		err = f.syncTopics(ctx)
 	}
-	return errors.Join(err, m.tellEpochs(ctx))
+	return errors.Join(err, f.tellEpochs(ctx))
 }
 
 // sameTopics reports whether a view follows exactly these topics.
@@ -81,21 +81,21 @@ func hasTopic(v *cluster.View, t readreplica.Topic) bool {
 
 // syncTopics makes the followed topics of this cluster those of the source. Every broker does that,
 // possibly at the same time.
-func (m *Mirror) syncTopics(ctx context.Context) error {
+func (f *Follower) syncTopics(ctx context.Context) error {
 	// Another broker may have read newer metadata than Step has, and a dropped topic loses the offsets
 	// of its groups. So read the metadata again, after the view: a topic that is in the view and
 	// not in that metadata was deleted.
-	before := m.cfg.Controller.View()
-	topics, err := m.newestTopics(ctx)
+	before := f.cfg.Controller.View()
+	topics, err := f.newestTopics(ctx)
 	if err != nil {
 		return err
 	}
-	if err := m.dropOthers(ctx, before, topics); err != nil { // first: their names may have been given again
+	if err := f.dropOthers(ctx, before, topics); err != nil { // first: their names may have been given again
 		return err
 	}
 	var first error
 	for _, t := range topics {
-		if err := m.follow(ctx, t); err != nil && !hasTopic(m.cfg.Controller.View(), t) {
+		if err := f.follow(ctx, t); err != nil && !hasTopic(f.cfg.Controller.View(), t) {
 			first = cmp.Or(first, fmt.Errorf("follow topic %s: %w", t.Name, err))
 			// A name or an id that is taken here concerns this topic alone.
 			if !errors.Is(err, cluster.ErrTopicExists) && !errors.Is(err, cluster.ErrInvalidRequest) && !errors.Is(err, cluster.ErrInvalidTopicName) {
@@ -107,9 +107,9 @@ func (m *Mirror) syncTopics(ctx context.Context) error {
 }
 
 // newestTopics reads the chosen topics from the bucket.
-func (m *Mirror) newestTopics(ctx context.Context) ([]readreplica.Topic, error) {
-	store := m.cfg.Source.Store
-	l, err := restore.Find(ctx, store, "", m.SourceID(), bucket.ReadTopics)
+func (f *Follower) newestTopics(ctx context.Context) ([]readreplica.Topic, error) {
+	store := f.cfg.Source.Store
+	l, err := restore.Find(ctx, store, "", f.SourceID(), bucket.ReadTopics)
 	if err != nil {
 		return nil, err
 	}
@@ -121,24 +121,24 @@ func (m *Mirror) newestTopics(ctx context.Context) ([]readreplica.Topic, error) 
 	if err != nil {
 		return nil, fmt.Errorf("read cluster metadata: %w", err)
 	}
-	return m.cfg.Topics.of(v), nil
+	return f.cfg.Topics.of(v), nil
 }
 
 // tellEpochs tells the controller the leader epochs of the source. Clients fetch with
 // the epoch that Metadata has, and are refused while the log is in another one.
-func (m *Mirror) tellEpochs(ctx context.Context) error {
+func (f *Follower) tellEpochs(ctx context.Context) error {
 	var reports []cluster.LeaderReport
-	for _, t := range m.read.Load().topics {
+	for _, t := range f.read.Load().topics {
 		for n := range t.Partitions {
 			id := record.PartitionID{Topic: t.ID, Partition: n}
-			reports = append(reports, cluster.LeaderReport{Partition: id, Leader: m.cfg.Node, Epoch: m.Leaders.epochs.of(id, m.source.Partition(id)).shown})
+			reports = append(reports, cluster.LeaderReport{Partition: id, Leader: f.cfg.Node, Epoch: f.Leaders.epochs.of(id, f.source.Partition(id)).shown})
 		}
 	}
-	return m.cfg.Controller.ReportLeaders(ctx, reports) // writes only what is new
+	return f.cfg.Controller.ReportLeaders(ctx, reports) // writes only what is new
 }
 
 // dropOthers deletes the followed topics of a view that are not among followed.
-func (m *Mirror) dropOthers(ctx context.Context, v *cluster.View, followed []readreplica.Topic) error {
+func (f *Follower) dropOthers(ctx context.Context, v *cluster.View, followed []readreplica.Topic) error {
 	stays := map[record.TopicID]bool{}
 	for _, t := range followed {
 		stays[t.ID] = true
@@ -147,7 +147,7 @@ func (m *Mirror) dropOthers(ctx context.Context, v *cluster.View, followed []rea
 		if stays[t.ID] || !t.Followed() {
 			continue
 		}
-		if err := m.cfg.Controller.DeleteTopic(ctx, t.ID); err != nil && !errors.Is(err, cluster.ErrUnknownTopic) {
+		if err := f.cfg.Controller.DeleteTopic(ctx, t.ID); err != nil && !errors.Is(err, cluster.ErrUnknownTopic) {
 			return fmt.Errorf("drop topic %s, which is no longer followed: %w", t.Name, err)
 		}
 	}
@@ -155,13 +155,13 @@ func (m *Mirror) dropOthers(ctx context.Context, v *cluster.View, followed []rea
 }
 
 // follow makes one topic of the source known here.
-func (m *Mirror) follow(ctx context.Context, t readreplica.Topic) error {
-	c := m.cfg.Controller
-	placeholders := func(n int) [][]int32 { return slices.Repeat([][]int32{{m.cfg.Node}}, n) }
+func (f *Follower) follow(ctx context.Context, t readreplica.Topic) error {
+	c := f.cfg.Controller
+	placeholders := func(n int) [][]int32 { return slices.Repeat([][]int32{{f.cfg.Node}}, n) }
 	here := c.View().Topic(t.ID)
 	if here == nil {
 		_, err := c.CreateTopic(ctx, cluster.TopicSpec{Name: t.Name, ID: t.ID, Assignment: placeholders(int(t.Partitions)),
-			Configs: map[string]string{cluster.FollowedProperty: m.cfg.Bucket}}, false)
+			Configs: map[string]string{cluster.FollowedProperty: f.cfg.Bucket}}, false)
 		if errors.Is(err, cluster.ErrTopicExists) {
 			return fmt.Errorf("%w here under another id: delete it to follow the source's", err)
 		}
@@ -176,8 +176,8 @@ func (m *Mirror) follow(ctx context.Context, t readreplica.Topic) error {
 
 // Properties returns the properties that a followed topic has on the source, including the defaults
 // of its brokers.
-func (m *Mirror) Properties(t *cluster.Topic) map[string]string {
-	v := m.SourceView()
+func (f *Follower) Properties(t *cluster.Topic) map[string]string {
+	v := f.SourceView()
 	there := v.Topic(t.ID)
 	if there == nil {
 		return t.Configs

@@ -1,4 +1,4 @@
-// Package mirror makes a broker a read replica: it brings the topics of another cluster, the
+// Package follower makes a broker a read replica: it brings the topics of another cluster, the
 // source, into the broker's own cluster, so that groups and clients find them here.
 //
 //	the source's bucket ▸ readreplica.Cluster ┬ topics, leader epochs ▸ the controller of this cluster
@@ -13,4 +13,4 @@
 // Step, Sync, FollowGroups and Leaders.Update each have a loop of the server; the
 // other methods may be called at the same time. No goroutine outlasts a call. Nothing here survives
 // a crash and nothing needs to: the next start reads the source again.
-package mirror
+package follower

@@ -1,4 +1,4 @@
-package mirror
+package follower
 
 import (
 	"context"
@@ -54,8 +54,8 @@ type Controller interface {
 	ReportLeaders(ctx context.Context, reports []cluster.LeaderReport) error
 }
 
-// Mirror follows the source.
-type Mirror struct {
+// Follower follows the source.
+type Follower struct {
 	Leaders *Leaders
 
 	cfg    Config
@@ -90,70 +90,70 @@ func Find(ctx context.Context, store objstore.Store, bucketURL, id string) (mani
 }
 
 // Open reads the source once. Sync then brings its topics into this cluster.
-func Open(ctx context.Context, cfg Config) (*Mirror, error) {
-	m := &Mirror{cfg: cfg}
+func Open(ctx context.Context, cfg Config) (*Follower, error) {
+	f := &Follower{cfg: cfg}
 	source := cfg.Source
-	source.Topics, source.Switching, source.Requests, source.Now = m.topics, m.readLineage, requests, time.Now
+	source.Topics, source.Switching, source.Requests, source.Now = f.topics, f.readLineage, requests, time.Now
 	source.MemoryMax = cfg.Memory.Size(memory.ReplicaTails)
-	m.source = readreplica.Open(source)
-	m.groups.source, m.groups.view, m.groups.keeps = m.source, cfg.Controller.View, cfg.Topics.Has
-	m.groups.room.BytesMax = cfg.Memory.Size(memory.ReplicaOffsets)
-	cfg.Memory.Track(memory.ReplicaOffsets, m.groups.room.Used)
-	cfg.Memory.Track(memory.ReplicaTails, m.source.MemoryBytes)
-	cfg.Memory.Shrinkable(memory.ReplicaTails, m.source.ResizeMemory)
-	m.groups.theirs = m.SourceView
-	m.Leaders = newLeaders(cfg.Node, cfg.Controller.View, m.source, time.Now)
-	m.Leaders.session = cfg.Session
-	m.Leaders.Update()
-	err := m.Step(ctx)
-	if err != nil && (m.SourceView() == nil || len(m.followed()) == 0) {
+	f.source = readreplica.Open(source)
+	f.groups.source, f.groups.view, f.groups.keeps = f.source, cfg.Controller.View, cfg.Topics.Has
+	f.groups.room.BytesMax = cfg.Memory.Size(memory.ReplicaOffsets)
+	cfg.Memory.Track(memory.ReplicaOffsets, f.groups.room.Used)
+	cfg.Memory.Track(memory.ReplicaTails, f.source.MemoryBytes)
+	cfg.Memory.Shrinkable(memory.ReplicaTails, f.source.ResizeMemory)
+	f.groups.theirs = f.SourceView
+	f.Leaders = newLeaders(cfg.Node, cfg.Controller.View, f.source, time.Now)
+	f.Leaders.session = cfg.Session
+	f.Leaders.Update()
+	err := f.Step(ctx)
+	if err != nil && (f.SourceView() == nil || len(f.followed()) == 0) {
 		return nil, fmt.Errorf("follow cluster %s: %w", manifest.ClusterName(source.Layout.ClusterID), err)
 	}
 	if err != nil {
 		cfg.Log.Warn("read replica started without some topics of its source; retrying", "error", err)
 	}
-	return m, nil
+	return f, nil
 }
 
 // Step reads what is new in the bucket.
-func (m *Mirror) Step(ctx context.Context) error {
-	err := m.source.RunOnce(ctx)
+func (f *Follower) Step(ctx context.Context) error {
+	err := f.source.RunOnce(ctx)
 	if errors.Is(err, access.ErrOpenReplica) {
-		m.cfg.Stop(err)
+		f.cfg.Stop(err)
 		return err
 	}
-	m.read.Store(&readTopics{m.followed()})
-	m.look(err != nil)
-	m.watch.step(m.cfg.Log, time.Now(), m.behind(), err)
+	f.read.Store(&readTopics{f.followed()})
+	f.look(err != nil)
+	f.watch.step(f.cfg.Log, time.Now(), f.behind(), err)
 	return err
 }
 
 // SourceID returns the id of the followed cluster.
-func (m *Mirror) SourceID() [16]byte { return m.cfg.Source.Layout.ClusterID }
+func (f *Follower) SourceID() [16]byte { return f.cfg.Source.Layout.ClusterID }
 
 // Layout returns where the source is in the bucket. Its incarnation is that at the start.
-func (m *Mirror) Layout() manifest.Layout { return m.cfg.Source.Layout }
+func (f *Follower) Layout() manifest.Layout { return f.cfg.Source.Layout }
 
 // SourceView returns the newest metadata of the source that this broker has read.
-func (m *Mirror) SourceView() *cluster.View { return m.view.Load() }
+func (f *Follower) SourceView() *cluster.View { return f.view.Load() }
 
 // Partition returns a followed partition, whichever broker leads it. It returns nil if none with
 // this id is followed.
-func (m *Mirror) Partition(id record.PartitionID) *readreplica.Partition {
-	return m.source.Partition(id)
+func (f *Follower) Partition(id record.PartitionID) *readreplica.Partition {
+	return f.source.Partition(id)
 }
 
 // topics reads the followed topics, and who may log in, out of the source's newest metadata.
-func (m *Mirror) topics(blob []byte) ([]readreplica.Topic, error) {
+func (f *Follower) topics(blob []byte) ([]readreplica.Topic, error) {
 	v, err := cluster.DecodeView(blob)
 	if err != nil {
 		return nil, fmt.Errorf("read cluster metadata: %w", err)
 	}
-	if err := m.cfg.Users.Follow(v); err != nil {
+	if err := f.cfg.Users.Follow(v); err != nil {
 		return nil, err
 	}
-	m.view.Store(v)
-	topics := m.cfg.Topics.of(v)
+	f.view.Store(v)
+	topics := f.cfg.Topics.of(v)
 	for _, t := range bucket.Topics(v) {
 		if t.Name == cluster.ConsumerOffsetsTopic {
 			topics = append(topics, readreplica.Topic{Name: t.Name, ID: t.ID, Partitions: t.Partitions})
@@ -164,6 +164,6 @@ func (m *Mirror) topics(blob []byte) ([]readreplica.Topic, error) {
 
 // followed returns the source's topics that clients get here: all that are read, except for the
 // offsets of its groups.
-func (m *Mirror) followed() []readreplica.Topic {
-	return slices.DeleteFunc(slices.Clone(m.source.Topics()), func(t readreplica.Topic) bool { return t.Name == cluster.ConsumerOffsetsTopic })
+func (f *Follower) followed() []readreplica.Topic {
+	return slices.DeleteFunc(slices.Clone(f.source.Topics()), func(t readreplica.Topic) bool { return t.Name == cluster.ConsumerOffsetsTopic })
 }

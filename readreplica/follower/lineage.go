@@ -1,4 +1,4 @@
-package mirror
+package follower
 
 import (
 	"context"
@@ -33,10 +33,10 @@ type lineage struct {
 
 // readLineage is readreplica.Config.Switching. So the lineage is known before a client sees a new
 // log.
-func (m *Mirror) readLineage(ctx context.Context, l manifest.Layout) error {
+func (f *Follower) readLineage(ctx context.Context, l manifest.Layout) error {
 	next := &lineage{incarnation: l.Incarnation, shared: map[uint32]map[record.PartitionID]restore.CommonPrefix{}}
 	for older := max(l.Incarnation, lineageMax+1) - lineageMax; older < l.Incarnation; older++ {
-		shared, err := restore.SharedLogs(ctx, m.cfg.Source.Store, l, older)
+		shared, err := restore.SharedLogs(ctx, f.cfg.Source.Store, l, older)
 		if err != nil {
 			return fmt.Errorf("read where incarnation %d of the source leaves incarnation %d: %w", l.Incarnation, older, err)
 		}
@@ -44,7 +44,7 @@ func (m *Mirror) readLineage(ctx context.Context, l manifest.Layout) error {
 			next.shared[older], next.previous = shared, older
 		}
 	}
-	m.Leaders.epochs.lineage.Store(next)
+	f.Leaders.epochs.lineage.Store(next)
 	return nil
 }
 
@@ -55,34 +55,34 @@ func (l *lineage) sharedEnd(id record.PartitionID, older uint32) (end record.Off
 }
 
 // FollowedLog implements group.Config.Followed.
-func (m *Mirror) FollowedLog(topic string, partition int32) (group.FollowedLog, bool) {
-	t := m.cfg.Controller.View().TopicByName(topic)
+func (f *Follower) FollowedLog(topic string, partition int32) (group.FollowedLog, bool) {
+	t := f.cfg.Controller.View().TopicByName(topic)
 	if t == nil || !t.Followed() {
 		return group.FollowedLog{}, false
 	}
-	id, l := record.PartitionID{Topic: t.ID, Partition: partition}, m.Leaders.epochs.lineage.Load()
+	id, l := record.PartitionID{Topic: t.ID, Partition: partition}, f.Leaders.epochs.lineage.Load()
 	return group.FollowedLog{
 		Origin:    group.Origin{Topic: t.ID, Incarnation: l.incarnation},
-		Epoch:     m.Leaders.epochs.of(id, m.source.Partition(id)).shown,
+		Epoch:     f.Leaders.epochs.of(id, f.source.Partition(id)).shown,
 		SharedEnd: func(older uint32) (record.Offset, bool) { return l.sharedEnd(id, older) },
 	}, true
 }
 
 // LostFrom implements group.Config.LostFrom for the commits on the replica.
-func (m *Mirror) LostFrom(topic string, partition int32, epoch record.LeaderEpoch) (record.Offset, bool) {
-	end, lost := m.groups.lostFrom(topic, partition, epoch)
-	t := m.cfg.Controller.View().TopicByName(topic)
+func (f *Follower) LostFrom(topic string, partition int32, epoch record.LeaderEpoch) (record.Offset, bool) {
+	end, lost := f.groups.lostFrom(topic, partition, epoch)
+	t := f.cfg.Controller.View().TopicByName(topic)
 	if t == nil || epoch <= 0 {
 		return end, lost
 	}
 	id := record.PartitionID{Topic: t.ID, Partition: partition}
-	p := m.source.Partition(id)
+	p := f.source.Partition(id)
 	if p == nil {
 		return end, lost
 	}
 	// The source's own record of its losses knows nothing of a restore that was undone. An old epoch
 	// that has no records in this log may be one of that restore.
-	e, l := m.Leaders.epochs.of(id, p), m.Leaders.epochs.lineage.Load()
+	e, l := f.Leaders.epochs.of(id, p), f.Leaders.epochs.lineage.Load()
 	shared, known := l.sharedEnd(id, l.previous)
 	if old := lost || e.source < epoch && epoch < e.shown; !old || !known || p.Wrote(epoch) {
 		return end, lost

@@ -1,4 +1,4 @@
-package mirror
+package follower
 
 import (
 	"context"
@@ -260,18 +260,18 @@ func sourceProgressOf(source *readreplica.Cluster, failed bool) *sourceProgress 
 }
 
 // look adds a sight after a read of the bucket.
-func (m *Mirror) look(failed bool) {
+func (f *Follower) look(failed bool) {
 	wait := rangeMargin
-	if len(m.cfg.Controller.View().Brokers()) <= 1 {
+	if len(f.cfg.Controller.View().Brokers()) <= 1 {
 		wait = 0
 	}
-	if next := sourceProgressOf(m.source, failed); next != nil {
-		m.groups.see(next, wait)
+	if next := sourceProgressOf(f.source, failed); next != nil {
+		f.groups.see(next, wait)
 	}
 }
 
 // FollowGroups reads what the source's groups have committed since the last call.
-func (m *Mirror) FollowGroups(ctx context.Context) error { return m.groups.step(ctx) }
+func (f *Follower) FollowGroups(ctx context.Context) error { return f.groups.step(ctx) }
 
 // Inherited implements group.Config.Inherited.
-func (m *Mirror) Inherited(name string) group.InheritedOffsets { return m.groups.of(name) }
+func (f *Follower) Inherited(name string) group.InheritedOffsets { return f.groups.of(name) }
