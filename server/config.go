@@ -2,8 +2,6 @@ package server
 
 import (
 	"context"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -22,7 +20,6 @@ import (
 	consolesettings "tidewater/console/settings"
 	"tidewater/iceberg/worker"
 	"tidewater/internal/disk"
-	"tidewater/internal/kafkaconfig"
 	"tidewater/internal/limit/memory"
 	"tidewater/internal/objstore"
 	"tidewater/internal/observe/bundle"
@@ -30,11 +27,13 @@ import (
 	"tidewater/internal/setting"
 	"tidewater/proxy"
 	"tidewater/readreplica/follower"
+	"tidewater/server/general"
 	"tidewater/transform"
 )
 
 // The settings of the features, under names that Config can embed.
 type (
+	GeneralSettings   = general.Settings
 	RPCSettings       = membership.Settings
 	ClientSettings    = access.Settings
 	AuditSettings     = auditlog.Settings
@@ -54,31 +53,7 @@ type (
 // Config has the settings of a broker: those that several features share, and those of each
 // feature. A field that is a setting.Feature brings its own defaults, flags and checks.
 type Config struct {
-	// DataDir has the journal, segments, controller state and chunk cache. MoreDataDirs are additional
-	// directories, each on a disk of its own, with its own journal and a part of the partitions. A
-	// start can add one.
-	DataDir      string
-	MoreDataDirs []string
-	// NodeID is this broker's id in the cluster, from 0 on. Rack is its rack or zone: replicas are
-	// spread over racks, and consumers read nearby.
-	NodeID int32
-	Rack   string
-	// Memory is the limit in bytes for the broker and its child processes. 0 follows the machine or
-	// the container. OwnsProcess says that nothing else runs in the process, so that the broker can
-	// measure and limit all of its memory. Such a program calls Main of schema/trial.
-	Memory      int64
-	OwnsProcess bool
-	// GroupInitialDelay is how long a new group waits for more members.
-	// group.initial.rebalance.delay.ms in KafkaProperties takes precedence.
-	GroupInitialDelay time.Duration
-	// KafkaProperties are broker properties with Kafka's names: those for groups and offsets, and
-	// defaults of topics, such as group.max.size and log.retention.ms.
-	KafkaProperties map[string]string
-	// HTTPHosts are additional host names by which clients reach the HTTP servers on a loopback
-	// address, and the console on any address. Requests for any other name are refused, since a web
-	// page could have sent them (webguard).
-	HTTPHosts []string
-
+	GeneralSettings
 	RPCSettings
 	ClientSettings
 	AuditSettings
@@ -131,7 +106,7 @@ type Config struct {
 
 // Default returns the default settings.
 func Default() Config {
-	c := Config{DataDir: "data", NodeID: 1, GroupInitialDelay: 3 * time.Second} // the delay is Kafka's
+	var c Config
 	for _, feature := range setting.FeaturesOf(&c) {
 		feature.SetDefaults()
 	}
@@ -141,19 +116,6 @@ func Default() Config {
 // Flags declares a flag for each setting, with its present value as the default. The same names are
 // the keys of tidewater.yaml, and with TIDEWATER_ in front those of the environment.
 func (c *Config) Flags(f *pflag.FlagSet) {
-	f.StringVar(&c.DataDir, "data-dir", c.DataDir, "directory for the journal, segments and cache")
-	f.StringSliceVar(&c.MoreDataDirs, "more-data-dirs", c.MoreDataDirs,
-		"additional data directories, each on its own disk; partitions are spread over all directories; a list")
-	f.Int32Var(&c.NodeID, "node-id", c.NodeID, "ID of this broker, unique in the cluster")
-	f.StringVar(&c.Rack, "rack", c.Rack, "rack or zone of this broker: replicas are spread over racks, and consumers read from their own rack")
-	f.DurationVar(&c.GroupInitialDelay, "group-initial-delay", c.GroupInitialDelay,
-		"how long a new consumer group waits for more members before the first rebalance")
-	f.StringToStringVar(&c.KafkaProperties, "kafka-properties", c.KafkaProperties,
-		"Kafka broker properties for groups, offsets and topic defaults, by their Kafka names, such as group.max.size=200,log.retention.hours=24")
-	f.Var((*setting.Bytes)(&c.Memory), "memory",
-		"most memory for the broker and its child processes, such as 4GiB; 0 takes 7/8 of a container, or a quarter of the machine")
-	f.StringSliceVar(&c.HTTPHosts, "http-hosts", c.HTTPHosts, "additional host names by which HTTP clients reach this broker on loopback addresses, "+
-		"and its console on any address, such as the name that a proxy forwards; a list")
 	for _, feature := range setting.FeaturesOf(c) {
 		feature.Flags(f)
 	}
@@ -162,15 +124,6 @@ func (c *Config) Flags(f *pflag.FlagSet) {
 // Validate returns all errors at once, each with its key.
 func (c *Config) Validate() error {
 	var f setting.Faults
-	f.When(c.DataDir == "", "data-dir: want a directory")
-	f.When(slices.Contains(c.MoreDataDirs, ""), "more-data-dirs: a directory name is empty")
-	f.When(c.NodeID < 0, "node-id: %d: want 0 or more", c.NodeID)
-	f.When(c.Memory != 0 && c.Memory < memory.TotalMin, "memory: %d bytes: want at least %d", c.Memory, memory.TotalMin)
-	for _, err := range kafkaconfig.CheckBroker(c.KafkaProperties) {
-		f.Of("kafka-properties", err)
-	}
-	f.When(slices.ContainsFunc(c.HTTPHosts, func(host string) bool { return host == "" || strings.ContainsAny(host, ":/*") }),
-		"http-hosts: %q: want host names without scheme and port", c.HTTPHosts)
 	for _, feature := range setting.FeaturesOf(c) {
 		f.Add(feature.Validate())
 	}

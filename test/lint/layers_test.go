@@ -20,7 +20,7 @@ var layers = map[string][]string{
 	"broker": {"deadletters", "admin loopback coordinatorhost membership", "kafka topics tables registry policies bucket access", "auditlog replicas",
 		"cluster",
 		"peer coordinator", "log"},
-	"server":             {"preflight", "."},
+	"server":             {"preflight", ".", "general"},
 	"broker/log":         {"partition", "multiraft", "journal segment", "shared"},
 	"broker/coordinator": {"group txn", "share", "."},
 	"recovery":           {"drill failover mount rehearsal", "offline", "restored"},
