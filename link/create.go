@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/url"
 	"path"
 	"slices"
 	"strings"
@@ -35,8 +34,7 @@ func checkSpec(spec *api.Spec) error {
 		f.When(err != nil || strings.ContainsAny(addr, "@/"), "--source: want HOST:PORT; logins belong in link-keys-file")
 	}
 	if spec.Registry != "" {
-		u, err := url.Parse(spec.Registry)
-		f.When(err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || strings.ContainsAny(spec.Registry, "@?#"),
+		f.When(!setting.IsURL(spec.Registry, "http", "https") || strings.ContainsAny(spec.Registry, "@?#"),
 			"--source-registry: want a URL such as https://registry:8081; logins belong in link-keys-file")
 	}
 	for _, name := range spec.Topics {

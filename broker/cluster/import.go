@@ -43,6 +43,9 @@ func (c *Controller) Import(ctx context.Context, from *View, o ImportOptions) er
 	if err != nil {
 		return err
 	}
+	if err := c.importLinks(ctx, from, o); err != nil {
+		return err
+	}
 	// The transforms do not run before the last command has ended the restore.
 	for _, t := range from.Transforms() {
 		if _, err := c.do(ctx, &SetTransform{Transform: t}); err != nil && !errors.Is(err, ErrConflict) { // an earlier attempt has stored it

@@ -55,7 +55,7 @@ type Mirror struct {
 	// Revision is the Index of the command that stored this value.
 	Revision uint64 `cbor:"4,keyasint,omitempty"`
 	// CreatedMs is when the mirror was created, in ms since the Unix epoch.
-	CreatedMs int64 `cbor:"20,keyasint,omitempty"`
+	CreatedMs int64 `cbor:"14,keyasint,omitempty"`
 	// SourceID is the topic's id at the source; zero if the source has no ids.
 	SourceID record.TopicID `cbor:"5,keyasint"`
 

@@ -1,0 +1,52 @@
+package cluster
+
+import (
+	"errors"
+	"slices"
+	"testing"
+
+	"tidewater/internal/record"
+)
+
+// Changes of a mirror compare and swap, and nothing deletes what a cutover needs for its undo.
+func TestMirrorChangesCompareAndSwap(t *testing.T) {
+	s, id := stateOf(emptyView()), record.TopicID{1}
+	apply := func(cmd Command, want error) {
+		t.Helper()
+		if _, err := s.Apply(s.v.applied+1, 1, RequestID{}, cmd); !errors.Is(err, want) {
+			t.Fatalf("%T: got %v, want %v", cmd, err, want)
+		}
+	}
+	create := &CreateMirror{CreateTopic{ID: id, Name: "t"}, Mirror{Topic: id, Name: "t", Link: "old", State: Mirroring}, 2}
+	apply(create, ErrConflict)
+	apply(&SetLink{Link{Name: "old"}}, nil)
+	apply(create, nil)
+	apply(create, ErrTopicExists)
+
+	m := *s.v.Mirror(id)
+	m.State, m.Switch = MirrorCuttingOver, &Switch{ID: 1}
+	apply(&SetMirrors{Mirrors: []Mirror{m}}, nil)
+	apply(&SetMirrors{Mirrors: []Mirror{m}}, ErrConflict)
+	apply(&DeleteTopic{Deletion{Topic: id}}, ErrPolicy)
+	apply(&DeleteLink{"old", 2}, ErrPolicy)
+
+	m.Revision, m.State, m.Switch = s.v.Mirror(id).Revision, MirrorCutOver, nil
+	apply(&SetMirrors{Mirrors: []Mirror{m}}, nil)
+	if version := s.v.Topic(id).ConfigVersion; version != 2 {
+		t.Errorf("two changes of state lead to config version %d", version)
+	}
+	apply(&DeleteTopic{Deletion{Topic: id}}, nil)
+	if deleted := s.v.Link("old").Deleted; s.v.Mirror(id) != nil || !slices.Equal(deleted, []string{"t"}) {
+		t.Errorf("the mirror is %+v, and the link remembers %q", s.v.Mirror(id), deleted)
+	}
+}
+
+func TestRestoreNoticesLogsBelowTheirCutover(t *testing.T) {
+	for ends, want := range map[[2]record.Offset]MirrorState{{5, 9}: MirrorCutOver, {3, 5}: MirrorStopped, {3, 9}: MirrorCutOver} {
+		o := ImportOptions{Log: func(id record.PartitionID) (record.Offset, record.LeaderEpoch) { return ends[id.Partition], 0 }}
+		got := o.restoredMirror(Mirror{State: MirrorCutOver, Ends: []record.Offset{5, 5}})
+		if got.State != want || (got.Cause != "") != (ends[0] < 5) || !slices.Equal(got.Ends, []record.Offset{ends[0], 5}) {
+			t.Errorf("logs that end at %v: %+v", ends, got)
+		}
+	}
+}
