@@ -166,5 +166,9 @@ func (s *Service) delete(ctx context.Context, l *cluster.Link, _ api.Request) (n
 				"%s stays blocked at the source by max.message.bytes and compression.type; its own values before: %q", m.Name, m.Block.Before)))
 		}
 	}
-	return api.Response{Links: []api.Link{gone}}, s.cfg.Controller.DeleteLink(ctx, l)
+	if err := s.cfg.Controller.DeleteLink(ctx, l); err != nil {
+		return none, err
+	}
+	_ = s.fence(ctx, mirrors) // only so that no leader refuses a producer after the answer
+	return api.Response{Links: []api.Link{gone}}, nil
 }

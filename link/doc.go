@@ -1,7 +1,7 @@
 // Package link runs cluster links: it mirrors topics of another Kafka cluster at the same offsets.
 // docs/links.md is the guide, and docs/decisions/0070 has the reasons.
 //
-//	tidewater link ▸ any broker: rights, audit ▸ the controller's leader ▸ cluster.Link, cluster.Mirror
+//	tidewater link ▸ any broker: rights, audit ▸ the controller's leader ▸ the controller
 //	source ▸ a worker per link, on the controller's leader ▸ topics, properties, groups, schemas, ACLs
 //	source ▸ a fetcher, on each partition's leader ▸ the log
 //
