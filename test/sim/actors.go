@@ -34,6 +34,9 @@ func (proc *process) openActors() {
 			proc.every("compact bucket", 150*time.Millisecond, func() error { return c.turn(ctx) })
 		}
 	}
+	if proc.w.shape.Link {
+		proc.startLink(ctx)
+	}
 	proc.every("archive", 300*time.Millisecond, func() error { return proc.tier.set.RunOnce(ctx) })
 	if proc.w.shape.SegmentMerges {
 		proc.every("merge segments", 500*time.Millisecond, func() error { return mergeSegments(ctx, proc) })

@@ -112,7 +112,7 @@ func (w *world) pendingWork() string {
 			return why
 		}
 	}
-	if why := w.uncut(); why != "" {
+	if why := cmp.Or(w.uncut(), w.linkPending()); why != "" {
 		return why
 	}
 	if slot := w.uncopied(); slot >= 0 {
@@ -207,6 +207,11 @@ func (w *world) audit(ctx context.Context, table bool) {
 		}
 	}
 	w.transactions.audit(w)
+	if w.shape.Link {
+		for _, proc := range w.active.processes() {
+			w.auditMirror(ctx, proc.partition(w.mirrorID()))
+		}
+	}
 	if w.shape.Copies {
 		w.auditCopies()
 	}

@@ -141,6 +141,7 @@
 //   - In one of eight, the table has one row per key (upserts.go). An operator resolves it when
 //     clients have deleted unread records, or a restore has aborted transactions.
 //   - In a test of its own, the table is in an external catalog, where no restore fences a zombie.
+//   - In a test of its own, a link mirrors a partition of a modeled Kafka (link.go).
 //   - About one in 13 moves its bucket, and one in 13 unmounts and mounts the table topic. The
 //     latter have no transactions.
 //   - After the first 200 seeds, one seed in 20 runs a mix (mix.go): a long history with many kinds

@@ -281,6 +281,9 @@ func (proc *process) partitionConfig(id record.PartitionID) partition.Config {
 	case w.ids.controller:
 		cfg.Topic = controllerName
 	}
+	if w.shape.Link && id == w.mirrorID() {
+		cfg.Link = staleLinkState
+	}
 	cfg.Dir = proc.folder(id)
 	if g, ok := proc.dirs.of(id).raft.Recovered(id); ok {
 		cfg.Mark = &g.Mark

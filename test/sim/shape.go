@@ -18,6 +18,10 @@ type Shape struct {
 	// Transactions is the number of transactional ids. If it is not 0, there is also a compacted
 	// topic.
 	Transactions int
+	// Link makes the first idle partition a mirror (link.go). It is cut over after CutoverAfter, unless
+	// that is 0.
+	Link         bool
+	CutoverAfter time.Duration
 	// Copies adds a client that copies the table topic to another topic, exactly once.
 	Copies bool
 	// Shares adds a share group that reads the table topic.

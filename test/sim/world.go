@@ -68,6 +68,8 @@ type Config struct {
 	KeepPartial, UntruncatedTable bool
 	// FailbackCommitted sets partition.OfflineLog.CommittedOnly.
 	FailbackCommitted bool
+	// LinkIgnoresFloor is a planted fault: a link appends after its cutover.
+	LinkIgnoresFloor bool
 	// DrillWithoutOverlay is a planted fault: a drill restores into the bucket.
 	DrillWithoutOverlay bool
 	Disk                []disk.Rule // applied to every disk
@@ -221,6 +223,7 @@ type world struct {
 	parts          []*model // partitions of all topics, by slot
 	unmounted      []*model // partitions of the topics that old clusters have given up
 	mounts         mounts
+	link           linkSource
 	producers      []*producer
 	writers        []*writer
 	transactions   transactions
