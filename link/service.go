@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -19,6 +20,7 @@ import (
 	"tidewater/internal/limit/memory"
 	"tidewater/internal/loop"
 	"tidewater/internal/record"
+	"tidewater/link/fetcher"
 	"tidewater/link/source"
 	"tidewater/security/auth"
 )
@@ -38,6 +40,9 @@ type Config struct {
 	Network rpc.Network
 	Others  func() []int32
 
+	// ProduceDelay and GuardTrim are those of kafka.Config, without links.
+	ProduceDelay func(user, topic string, id record.PartitionID, records, bytes int) time.Duration
+	GuardTrim    func(ctx context.Context, id record.PartitionID, before record.Offset, trim func() error) error
 	// RaiseFloor returns when no leader of a topic appends under an older view than this broker's.
 	RaiseFloor func(context.Context, record.TopicID) error
 	// SaveMetadata reports whether the bucket has this broker's view. It is nil without a bucket, and
@@ -52,6 +57,8 @@ type Config struct {
 
 // Service is one broker's part of all links.
 type Service struct {
+	fetcher *fetcher.Fetcher // Open sets it
+
 	cfg  Config
 	open atomic.Bool // cfg is set
 	wake chan struct{}
@@ -68,11 +75,16 @@ func NewService() *Service {
 // Open connects the service with its broker. Call it once, before Run.
 func (s *Service) Open(cfg Config) {
 	s.cfg = cfg
+	s.fetcher = fetcher.New(fetcher.Config{
+		Node: cfg.Node, Controller: cfg.Controller, Replicas: cfg.Replicas, Memory: cfg.Memory, Source: s.sourceConfig,
+		Delay: cfg.ProduceDelay, GuardTrim: cfg.GuardTrim, Log: cfg.Log,
+	})
 	s.open.Store(true)
 }
 
 // Handle registers the answers to other brokers.
 func (s *Service) Handle(n *peer.Network) {
+	n.Handle(rpc.LinkFailure.Answer(rpc.JSON(s.copyFailure)))
 	n.Handle(rpc.LinkCall.Answer(rpc.JSON(s.answerAsLeader)))
 }
 

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"tidewater/broker/cluster"
 	"tidewater/internal/topicconfig"
@@ -107,7 +108,7 @@ func createMirror(ctx context.Context, c *cluster.Controller, l *cluster.Link, n
 	if err := dropInvalid(wanted); err != nil {
 		return err
 	}
-	return c.CreateMirror(asUser(ctx), l, cluster.Mirror{Name: name, SourceID: t.id, Copied: wanted}, t.partitions, validateOnly)
+	return c.CreateMirror(asUser(ctx), l, cluster.Mirror{Name: name, SourceID: t.id, Copied: wanted, CreatedMs: time.Now().UnixMilli()}, t.partitions, validateOnly)
 }
 
 // update gives a mirror topic the partitions and properties of its source.

@@ -35,6 +35,7 @@ type job struct {
 func (s *Service) jobs(w *worker) []job {
 	return []job{
 		{"follow topics", w.topics.step},
+		{"copy records", s.watchFetchers},
 		{"measure the lag", w.lag.step},
 	}
 }

@@ -11,6 +11,7 @@ import (
 // linksComponent mirrors topics of other clusters. It is a client of the Kafka API, too.
 func (b *Broker) linksComponent() Component {
 	s := b.links
+	var api kafka.Config // as the earlier components have left it
 	return Component{
 		Name: "links", Absent: b.role.readOnly, Calls: s.Handle, Metrics: s.Metrics, Problems: s.Problems,
 		Open: func(context.Context) error {
@@ -18,6 +19,7 @@ func (b *Broker) linksComponent() Component {
 				Node: b.cfg.NodeID, Controller: b.controller, Replicas: b.partitions, Coordinators: b.coordinators, Schemas: b.schemas,
 				Kafka: loopback.NewCaller(b.cfg.NodeID, b.kafka, b.member.Calls()), Memory: b.memory, Network: b.member.Calls(), Others: b.member.Others,
 				RaiseFloor: b.topics.Enforced, Authorizer: b.authenticator.Authorizer(), Audit: b.audit, Log: b.log,
+				ProduceDelay: api.ProduceDelay, GuardTrim: api.GuardTrim,
 			}
 			if b.role.tiered {
 				cfg.SaveMetadata = b.bucket.SavedAsLeader
@@ -25,7 +27,7 @@ func (b *Broker) linksComponent() Component {
 			s.Open(cfg)
 			return nil
 		},
-		Loops: func() []Loop { return []Loop{{"links", s.Run}} },
-		Kafka: func(cfg *kafka.Config) { cfg.Links = s.Answer },
+		Loops: func() []Loop { return []Loop{{"links", s.Run}, {"link fetcher", s.RunFetcher}} },
+		Kafka: func(cfg *kafka.Config) { api, cfg.Links, cfg.GuardTrim = *cfg, s.Answer, s.GuardTrim },
 	}
 }

@@ -142,6 +142,8 @@ func (c *caller) bindTopics(v *cluster.View, t *cluster.Transform, d *api.Deploy
 			return fmt.Errorf("%w: %s (see 'tidewater topic list')", cluster.ErrUnknownTopic, name)
 		case topic == nil:
 			refs[i].Name = name
+		case i > 0 && v.Mirrored(topic.ID):
+			return v.CheckNotMirrored(topic.ID, "take the records of a transform")
 		case c.s.cfg.Tiered && !d.AllowUntiered && (!topic.OwnSettings().Tiered || topic.OwnSettings().CopyDisabled):
 			return fmt.Errorf("topic %s is not copied to the bucket, so after a restore the output would not match the input: "+
 				"set remote.storage.enable=true on it, or accept that with --allow-untiered", name)

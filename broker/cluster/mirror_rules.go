@@ -27,3 +27,26 @@ func (m *Mirror) refusesProducers() error {
 	}
 	return fmt.Errorf("%w: it is a mirror topic (%s): produce to the source, or run 'tidewater link cutover %s %s'", logio.ErrReadOnly, m.State, m.Link, m.Name)
 }
+
+// CheckNotMirrored refuses what only a topic's own cluster may do. action completes "cannot".
+func (v *View) CheckNotMirrored(id record.TopicID, action string) error {
+	if m := v.mirrors[id]; v.Mirrored(id) {
+		return fmt.Errorf("%w: %s is a mirror topic, and cannot %s before 'tidewater link cutover %s %[2]s'", ErrPolicy, m.Name, action, m.Link)
+	}
+	return nil
+}
+
+// checkMirrorsAgain refuses to begin a rollback of a topic that has what a mirror topic must not.
+func (p planner) checkMirrorsAgain(next *Mirror) error {
+	t := p.v.topics[next.Topic]
+	if t == nil || p.v.Mirrored(t.ID) || next.State == MirrorCutOver {
+		return nil
+	}
+	if s := p.settings(t); s.Policy.On() {
+		return fmt.Errorf("%w: topic %s has a policy, which cannot check mirrored records: remove it first", ErrPolicy, t.Name)
+	}
+	if p.v.Mount(t.ID).ClosedAt > 0 {
+		return fmt.Errorf("%w: topic %s is being unmounted: cancel that first", ErrPolicy, t.Name)
+	}
+	return nil
+}

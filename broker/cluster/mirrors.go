@@ -141,6 +141,9 @@ func (c *Controller) SetMirrors(ctx context.Context, mirrors ...Mirror) error {
 			if m.Revision == 0 || p.v.mirrors[m.Topic].revision() != m.Revision {
 				return nil, ErrLinkChanged
 			}
+			if err := p.checkMirrorsAgain(&m); err != nil {
+				return nil, err
+			}
 		}
 		return &SetMirrors{Mirrors: mirrors}, nil
 	})

@@ -179,6 +179,9 @@ func (c *Controller) MountTopic(ctx context.Context, s TopicSpec, validateOnly b
 // SetTopicClosed makes a topic refuse new records, or accept them again.
 func (c *Controller) SetTopicClosed(ctx context.Context, id record.TopicID, closed bool) error {
 	_, err := c.change(ctx, false, func(p planner) (Command, error) {
+		if err := p.v.CheckNotMirrored(id, "be unmounted"); err != nil && closed {
+			return nil, err
+		}
 		return asCommand(&CloseTopic{Topic: id, Open: !closed}, p.ready())
 	})
 	return err

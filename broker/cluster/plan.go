@@ -263,6 +263,9 @@ func (p planner) setTopicConfigs(id record.TopicID, change func(own map[string]s
 	if faults := slices.Concat(topicconfig.CheckChange(old, now), checkTieredCompaction(t.Name, &now), checkPolicyTopic(t.Name, &now)); len(faults) > 0 {
 		return nil, &ConfigError{Faults: faults}
 	}
+	if err := p.v.CheckNotMirrored(id, "have a policy"); err != nil && now.Policy.On() {
+		return nil, err
+	}
 	if canonical, err = p.permitted(canonical, old, now); err != nil {
 		return nil, err
 	}

@@ -79,6 +79,9 @@ func (c *Controller) CreatePartitions(ctx context.Context, id record.TopicID, co
 	var checked *Topic // a later view may lack it
 	result, err := c.change(ctx, validateOnly, func(p planner) (Command, error) {
 		checked = p.v.Topic(id)
+		if err := p.v.CheckNotMirrored(id, "have more partitions than its source"); err != nil {
+			return nil, err
+		}
 		return asCommand(p.createPartitions(id, count, assignment))
 	})
 	if err != nil {

@@ -60,7 +60,7 @@ const (
 // copyState is what a Copy knows. The next Copy inherits it if the log has not changed in between.
 type copyState struct {
 	position
-	// source has the source's LogStart, LastStable and HighWatermark; -1 before its first answer.
+	// source has the source's LogStart and LastStable; -1 before its first answer.
 	source logio.Offsets
 	// start is where the log should begin.
 	start record.Offset
@@ -98,7 +98,7 @@ func OpenCopy(ctx context.Context, cfg CopyConfig, last *Copy) (*Copy, error) {
 		}
 	}
 	c.state = copyState{
-		position: position{next: o.LogEnd, epoch: -1, ms: -1}, source: logio.Offsets{LogStart: -1, LastStable: -1, HighWatermark: -1},
+		position: position{next: o.LogEnd, epoch: -1, ms: -1}, source: logio.Offsets{LogStart: -1, LastStable: -1},
 		start: o.LogStart, begun: o.LogEnd > 0, currentMs: max(c.state.currentMs, cfg.SinceMs+firstCopyGrace.Milliseconds()),
 	}
 	if o.HighWatermark < o.LogEnd {
@@ -175,9 +175,7 @@ func (c *Copy) Apply(now time.Time, p *kmsg.FetchResponseTopicPartition) {
 		return
 	}
 	s := c.snapshot()
-	s.source = logio.Offsets{
-		LogStart: record.Offset(p.LogStartOffset), LastStable: record.Offset(p.LastStableOffset), HighWatermark: record.Offset(p.HighWatermark),
-	}
+	s.source = logio.Offsets{LogStart: record.Offset(p.LogStartOffset), LastStable: record.Offset(p.LastStableOffset)}
 	got, err := convert(s.position, s.next <= max(s.start, s.source.LogStart), p)
 
 	// Compaction has removed records that the mirror has never seen. That is harmless if later ones

@@ -94,34 +94,22 @@ func (f *Fetcher) partitions(link string) []ledPartition {
 	return nil
 }
 
-// Progress is how far a partition is copied.
-type Progress struct {
-	ID record.PartitionID
-	// End is the mirror's high watermark.
-	End record.Offset
-	// SourceStable and SourceEnd are the source's last stable offset and high watermark in its last
-	// answer, or -1. They differ while a transaction is open there.
-	SourceStable, SourceEnd record.Offset
-	// Failure says why nothing has been copied since FailingSince. It can quote the source.
-	Failure      string
-	FailingSince time.Time
-}
+// failurePatience is how long a partition may fail unreported. An election ends sooner.
+const failurePatience = 5 * time.Second
 
-// Progress describes the partitions that this broker copies for a link, in no order.
-func (f *Fetcher) Progress(link string) (all []Progress) {
+// Failure says why this broker does not copy some partitions of a link, or is empty. It can quote
+// the source.
+func (f *Fetcher) Failure(link string) string {
+	var all []string
 	for _, p := range f.partitions(link) {
-		o, _ := p.replica.Offsets() // a former leader reports what it knows
-		one := Progress{ID: p.replica.ID(), End: o.HighWatermark, SourceStable: -1, SourceEnd: -1, FailingSince: p.failingSince}
-		if p.feed != nil {
-			s := p.feed.snapshot().source
-			one.SourceStable, one.SourceEnd = min(s.LastStable, offsetMax), min(s.HighWatermark, offsetMax)
+		if p.failure != nil && time.Since(p.failingSince) > failurePatience {
+			all = append(all, fmt.Sprintf("%s: %.500v", p.replica.Name(), p.failure))
 		}
-		if p.failure != nil {
-			one.Failure = p.failure.Error()
-		}
-		all = append(all, one)
 	}
-	return all
+	if len(all) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("%s (1 of %d on broker %d)", slices.Min(all), len(all), f.cfg.Node)
 }
 
 // GuardTrim is Config.GuardTrim for the DeleteRecords of clients. In a mirror topic, it allows only

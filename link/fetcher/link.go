@@ -17,6 +17,7 @@ import (
 	"tidewater/broker/loopback"
 	"tidewater/broker/replicas"
 	"tidewater/internal/limit/fair"
+	"tidewater/internal/limit/memory"
 	"tidewater/internal/limit/parallel"
 	"tidewater/internal/loop"
 	"tidewater/internal/record"
@@ -218,7 +219,9 @@ func (l *linkFetcher) openFeeds(ctx context.Context, due []*ledPartition) {
 // locate sends one Metadata request for all partitions.
 func (l *linkFetcher) locate(ctx context.Context, due []*ledPartition) (_ map[*ledPartition]*place, err error) {
 	if l.client == nil {
-		if l.client, err = source.Open(l.cfg.Source(l.link)); err != nil {
+		cfg := l.cfg.Source(l.link)
+		cfg.Admit = l.admit
+		if l.client, err = source.Open(cfg); err != nil {
 			return nil, err
 		}
 	}
@@ -251,6 +254,19 @@ func (l *linkFetcher) locate(ctx context.Context, due []*ledPartition) (_ map[*l
 		}
 	}
 	return places, nil
+}
+
+// admit counts a response while it arrives. A source can exceed the size of a Fetch, and one large
+// batch must pass. But if all its brokers did that at once, they could exhaust the memory.
+func (l *linkFetcher) admit(bytes int) (release func(), _ error) {
+	client := fair.Client{User: l.link.Name}
+	held := l.memory.Open(client)
+	held.Resize(bytes)
+	if l.memory.UsedBy(client) > l.cfg.Memory.Size(memory.LinkFetches)+source.ResponseBytesMax {
+		held.Release()
+		return nil, errors.New("the source's responses are larger than requested, and exceed the memory for links: raise the setting memory")
+	}
+	return held.Release, nil
 }
 
 // check returns why the partition cannot be fetched from a place, which may be nil.

@@ -30,6 +30,8 @@ type Config struct {
 	KeysFile, Keys string
 	// Writes allows the requests that change the source. Only cutover and rollback set it.
 	Writes bool
+	// Admit, unless nil, gets the size of each response before it is read, and can refuse it.
+	Admit func(bytes int) (release func(), _ error)
 }
 
 // Client is a Kafka client of a source. It can send the requests that apis.go lists, and is safe
@@ -105,5 +107,5 @@ func (c connector) dial(ctx context.Context, network, addr string) (net.Conn, er
 	if err != nil {
 		return nil, err
 	}
-	return &checkedConn{Conn: conn}, nil
+	return &checkedConn{Conn: conn, admit: c.cfg.Admit}, nil
 }

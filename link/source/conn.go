@@ -33,6 +33,7 @@ var frames = sync.Pool{New: func() any { return new(bytes.Buffer) }}
 // It relies on franz-go to write each request in one call, and to close it after any error.
 type checkedConn struct {
 	net.Conn
+	admit      func(bytes int) (release func(), _ error) // may be nil
 	mu         sync.Mutex
 	unanswered []sentRequest // oldest first, which is the order of the responses
 	frame      *bytes.Buffer // the rest of a checked response, or nil; only Read uses it
@@ -81,6 +82,13 @@ func (c *checkedConn) receive() (*bytes.Buffer, error) {
 	if !ok || size > ResponseBytesMax || !apis[sent.key].lists && size > answerBytesBase+answerBytesFactor*int64(sent.bytes) {
 		return nil, fmt.Errorf("%s answers %s with %d bytes, which is too much; check that it is a Kafka broker, and whether it requires TLS",
 			c.RemoteAddr(), sent.key.Name(), size)
+	}
+	if c.admit != nil {
+		release, err := c.admit(int(size))
+		if err != nil {
+			return nil, err
+		}
+		defer release()
 	}
 	// The buffer grows with the bytes that arrive, not with the size that the source claims.
 	frame := frames.Get().(*bytes.Buffer)

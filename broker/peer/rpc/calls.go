@@ -98,6 +98,8 @@ var (
 	// TransformReport asks for a broker's log lines and counts of a transform. Both messages are JSON
 	// (package transform).
 	TransformReport = Call[[]byte, []byte]{0x7b, raw, raw}
+	// LinkFailure asks why a broker does not copy records for a link. Both messages are JSON strings.
+	LinkFailure = Call[[]byte, []byte]{0x6f, raw, raw}
 	// LinkCall has the controller's leader answer a call of `tidewater link`. Both messages are JSON
 	// (package link/api).
 	LinkCall = Call[[]byte, []byte]{0x75, raw, raw}
