@@ -42,7 +42,7 @@ func (r *request) groupClient() group.Client {
 	if r.who.Principal != auth.Anonymous {
 		user = string(r.who.Principal)
 	}
-	return group.Client{ID: r.clientID, Host: r.clientHost, User: user,
+	return group.Client{ID: r.clientID, Host: r.clientHost, User: user, Pending: r.pendingGroups,
 		Turn: func(ctx context.Context, submit func()) {
 			r.from.s.limits.groups.Do(ctx, r.from.counted.Load().client, submit)
 		},

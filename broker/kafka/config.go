@@ -9,6 +9,8 @@ import (
 	"net"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"tidewater/broker/auditlog"
 	"tidewater/broker/cluster"
 	"tidewater/broker/coordinator/group"
@@ -67,6 +69,9 @@ type Config struct {
 	Transactions Transactions
 	// Transforms and Links answer the calls of their commands; nil on a broker that runs none.
 	Transforms, Links func(ctx context.Context, who *auth.Client, actor auditlog.Actor, call []byte) []byte
+	// AwaitOffsets has links update the offsets that an OffsetFetch needs, and returns
+	// group.Client.Pending. It may be nil.
+	AwaitOffsets func(context.Context, group.Client, *kmsg.OffsetFetchRequest) map[string]bool
 	// Shares has the share-partitions that this broker leads; nil serves no share groups.
 	Shares *share.Shares
 	// Ends returns the end offsets of partitions with any leader, in the order of ids; -1 is not known.

@@ -54,7 +54,8 @@ type request struct {
 	messagesBytes int          // of the error messages so far
 	audited       bool         // the audit log has the request, or will get it
 	quotaUsage    *quotaUsage
-	throttled     error // if not nil, mutate refuses each change with this error
+	throttled     error           // if not nil, mutate refuses each change with this error
+	pendingGroups map[string]bool // the result of Config.AwaitOffsets
 }
 
 // answer is the result of an exchange. The zero value: the answer was appended to the writer's
@@ -193,6 +194,10 @@ func (x *exchange) finish(c *conn, live, patience context.Context) answer {
 	case x.key == int16(kmsg.Fetch):
 		return c.finishFetch(patience, x)
 	default:
+		// This comes before the turns, so that the source of a link delays no other client.
+		if m, ok := x.msg.(*kmsg.OffsetFetchRequest); ok && c.s.cfg.AwaitOffsets != nil {
+			x.pendingGroups = c.s.cfg.AwaitOffsets(live, x.groupClient(), m)
+		}
 		// The broker learns the size of a growing answer only by building it, so clients take turns.
 		// Requests that wait for other brokers would keep their turn for too long.
 		if x.api.grows && !x.api.waits && x.key != int16(kmsg.DescribeQuorum) && x.key != int16(kmsg.DescribeShareGroupOffsets) {

@@ -253,6 +253,9 @@ func (c *core) expired(g *group, now time.Time) []topicPartition {
 			return now.UnixMilli() < o.expires
 		}
 		from := o.committed
+		if o.copied { // an unchanged copy is not written again
+			from = max(from, g.copiesConfirmed.UnixMilli())
+		}
 		if g.state == empty && g.protocolType != "" {
 			from = max(from, g.since.UnixMilli())
 		}

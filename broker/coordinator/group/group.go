@@ -39,6 +39,8 @@ type group struct {
 	persisting *pendingWrite
 
 	offsets map[topicPartition]offset
+	// copiesConfirmed is when a link last found the group at its source, or else when it was loaded.
+	copiesConfirmed time.Time
 	// committing counts the records of a place that are on their way; writes counts
 	// all of the group, own those that are no offsets.
 	committing  map[topicPartition]int
@@ -57,7 +59,7 @@ type group struct {
 }
 
 func newGroup(c *core, id string, who payer, now time.Time) *group {
-	g := &group{id: id, state: empty, since: now, memoryBudget: c.memoryBudget, storage: c.storage,
+	g := &group{id: id, state: empty, since: now, copiesConfirmed: now, memoryBudget: c.memoryBudget, storage: c.storage,
 		offsets: map[topicPartition]offset{}, committing: map[topicPartition]int{}, unstable: map[topicPartition]int{}}
 	g.protocol = &classicGroup{c, g, newClassic(c.memoryBudget)}
 	g.memoryBudget.set(&g.itself, who, groupBytes+size(id))

@@ -52,6 +52,8 @@ type offset struct {
 	at record.Offset
 	// past: it was committed before a restore, and may lie above the log's end.
 	past bool
+	// copied: a cluster link has stored it, and may replace it (copies.go).
+	copied bool
 	// origin is set on a read replica (followed.go).
 	origin Origin
 }
@@ -69,6 +71,9 @@ func offsetRecord(group string, p topicPartition, o offset) kv {
 		Metadata: o.metadata, CommitTimestamp: o.committed}
 	if o.origin != (Origin{}) {
 		putOrigin(&v, o)
+	} else if o.copied {
+		v.Version = offsetValueVersionMax
+		v.UnknownTags.Set(copiedTag, nil)
 	} else if o.expires >= 0 { // only version 1 has a place for it, as in Kafka
 		v.Version, v.ExpireTimestamp = 1, o.expires
 	}
@@ -165,6 +170,7 @@ func decodeOffset(key, value []byte) (d decodedRecord, err error) {
 		d.offset.expires = v.ExpireTimestamp
 	}
 	readOrigin(&v, d.offset)
+	v.UnknownTags.Each(func(tag uint32, _ []byte) { d.offset.copied = d.offset.copied || tag == copiedTag })
 	return d, nil
 }
 

@@ -38,6 +38,8 @@ type Client struct {
 	// Turn runs submit when it is the client's turn, or not at all if ctx ends first. All groups share
 	// one lock, and without turns a client would get it once for each of its connections.
 	Turn func(ctx context.Context, submit func())
+	// Pending has the groups whose OffsetFetch must be retried, because a link lacks their offsets.
+	Pending map[string]bool
 
 	// match is what the coordinator has matched with these rights for the request, or nil.
 	match *patternMatch

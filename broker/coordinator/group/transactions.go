@@ -236,6 +236,9 @@ func (c *Coordinator) fetchStable(cl Client, req *kmsg.OffsetFetchRequest, ask k
 		a = k.fetchGroup(req.Version, ask, topics)
 		k.markUnstable(req, &a)
 	})
+	if a.ErrorCode == 0 && cl.Pending[ask.Group] {
+		return kmsg.OffsetFetchResponseGroup{Group: ask.Group, ErrorCode: kerr.CoordinatorLoadInProgress.Code}
+	}
 	c.cfg.inherit(req.Version, ask.Topics == nil, topics, &a)
 	if ask.Topics == nil { // the answer has all topics of the group: leave those that the client sees
 		a.Topics = slices.DeleteFunc(a.Topics, func(t kmsg.OffsetFetchResponseGroupTopic) bool { return cl.hides(t.Topic) })
