@@ -148,7 +148,10 @@ func (r *Registry) Carry(ctx context.Context, c CarryRequest) (CarryResult, erro
 	var epoch record.LeaderEpoch
 	decide := func(s *state) error {
 		plan, epoch = carryPlanner{CarryRequest: c, s: s, placed: map[versionName]*Version{}, byID: map[int]*Schema{}, taken: map[string]bool{}}, r.epoch
-		return plan.decide()
+		if err := plan.decide(); err != nil || len(plan.added) == 0 {
+			return err
+		}
+		return r.checkNotFollowing()
 	}
 	stops := func() bool {
 		return c.DryRun || len(plan.writes) == 0 || len(plan.conflicts)+len(plan.guidConflicts) > 0 && !c.Force

@@ -16,7 +16,7 @@
 //     came. A change is answered after its record is committed.
 //   - A text that is not stored passes Config.Try before this process parses it (trial.go).
 //   - An id belongs to one schema text for ever. A new id is higher than any in the log so far.
-//     Only an import, or a mounted topic (carry.go), brings ids of its own.
+//     Only an import, a mounted topic (carry.go) or a link (follow.go) brings ids of its own.
 //
 // The package starts no goroutine: it reads the log when a request comes. There are three
 // locks. The holder of Registry.turn owns the state. The holder of Registry.writing may append, and

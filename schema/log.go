@@ -52,6 +52,8 @@ type Config struct {
 	Memory *memory.Budget
 	// Try gets each text that is not stored, and each comparison, first. nil means no trials.
 	Try TryFunc
+	// Link returns the name of a link whose registry this one follows, or "". It may be nil.
+	Link func() string
 }
 
 // Registry answers requests on the broker that leads the topic. It is safe for concurrent use.

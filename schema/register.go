@@ -359,7 +359,7 @@ func (r *Registry) register(ctx context.Context, name string, given *Registratio
 		if s.level(name) != level || !slices.Equal(s.find(name, false), earlier) {
 			return nil // the versions have changed since the comparison
 		}
-		if err := s.mayWrite(name, given); err != nil {
+		if err := cmp.Or(r.checkNotFollowing(), s.mayWrite(name, given)); err != nil {
 			return err
 		}
 		// A reference may have been deleted or replaced since the trial. A stored schema gets no other.

@@ -15,6 +15,7 @@ const (
 	inventoryMethod = "list schemas"
 	exportMethod    = "export schemas"
 	carryMethod     = "carry schemas"
+	followMethod    = "follow schemas"
 	expireMethod    = "expire schemas"
 )
 

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"tidewater/broker/cluster"
@@ -57,7 +58,8 @@ type Registry struct {
 	cfg    Config
 	here   *schema.Registry // answers if this broker leads the topic
 	memory *requestMemory
-	turns  *fair.Capped // see askInTurn
+	turns  *fair.Capped                                                 // see askInTurn
+	find   atomic.Pointer[func(ctx context.Context, path string) error] // see OnMissing
 }
 
 // New returns the registry of a broker.
@@ -70,7 +72,7 @@ func New(cfg Config) *Registry {
 		r.Try = trial.New().Try
 	}
 	r.here = schema.New(schema.Config{Incarnation: cfg.Incarnation, Log: r.log, Create: r.create, Now: time.Now, Logger: cfg.Log,
-		Memory: cfg.Memory, Try: r.Try})
+		Memory: cfg.Memory, Try: r.Try, Link: r.link})
 	return r
 }
 
@@ -174,6 +176,8 @@ func (r *Registry) answer(ctx context.Context, request []string) (schema.Answer,
 		return schema.Tell(r.here.Inventory(ctx)), nil
 	case exportMethod:
 		return answerCall(ctx, request[2], r.here.Export), nil
+	case followMethod:
+		return answerCall(ctx, request[2], r.here.Follow), nil
 	case carryMethod:
 		return answerCall(ctx, request[2], r.here.Carry), nil
 	}
@@ -185,7 +189,7 @@ func (r *Registry) answer(ctx context.Context, request []string) (schema.Answer,
 	if err != nil {
 		return schema.Answer{}, &schema.Error{Code: http.StatusBadRequest, Text: err.Error()}
 	}
-	a := r.here.Do(q)
+	a := r.doOrFind(q)
 	// A permanent deletion frees ids. An import, which begins with a change of the mode, can give them
 	// to other schemas.
 	freesIDs := q.Method == http.MethodDelete && schema.ChangeOptionsOf(q).Permanent
