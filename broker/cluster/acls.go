@@ -73,6 +73,7 @@ type AlterACLs struct {
 func (a *AlterACLs) kind() uint64 { return kindAlterACLs }
 
 func (a *AlterACLs) apply(s *state) (any, error) {
+	s.disownACLs(slices.Concat(a.Add, a.Remove)...)
 	for _, one := range a.Remove {
 		aclTable.remove(s, aclKey(one))
 	}

@@ -155,6 +155,7 @@ func (c *DeleteLink) apply(s *state) (any, error) {
 		mirrorTable.remove(s, m.Topic)
 		s.raiseConfigVersion(m.Topic)
 	}
+	s.disownACLs(s.v.CopiedACLs(c.Name)...)
 	linkTable.remove(s, c.Name)
 	return nil, nil
 }

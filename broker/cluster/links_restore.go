@@ -35,6 +35,9 @@ func (c *Controller) importLinks(ctx context.Context, from *View, o ImportOption
 			}
 			cmds = append(cmds, set)
 		}
+		for some := range slices.Chunk(from.CopiedACLs(l.Name), CopiedACLsAtOnce) {
+			cmds = append(cmds, &CopyACLs{Link: l.Name, Change: AlterACLs{Add: some}})
+		}
 		for _, cmd := range cmds {
 			if _, err := c.do(ctx, cmd); err != nil && !errors.Is(err, ErrConflict) { // an earlier attempt has stored it
 				return fmt.Errorf("import link %s: %w", l.Name, err)

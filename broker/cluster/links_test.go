@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"tidewater/internal/record"
+	"tidewater/security/auth"
 )
 
 // Changes of a mirror compare and swap, and nothing deletes what a cutover needs for its undo.
@@ -47,6 +48,26 @@ func TestRestoreNoticesLogsBelowTheirCutover(t *testing.T) {
 		got := o.restoredMirror(Mirror{State: MirrorCutOver, Ends: []record.Offset{5, 5}})
 		if got.State != want || (got.Cause != "") != (ends[0] < 5) || !slices.Equal(got.Ends, []record.Offset{ends[0], 5}) {
 			t.Errorf("logs that end at %v: %+v", ends, got)
+		}
+	}
+}
+
+func TestLinkRemovesOnlyItsOwnACLs(t *testing.T) {
+	s, acls := stateOf(emptyView()), []auth.ACL{{Name: "local"}, {Name: "adopted"}, {Name: "copied"}}
+	for i, step := range []struct {
+		cmd         Command
+		all, copied int
+	}{
+		{&SetLink{Link{Name: "old"}}, 0, 0},
+		{&AlterACLs{Add: acls[:1]}, 1, 0},
+		{&CopyACLs{"old", AlterACLs{Add: acls}}, 3, 2},
+		{&AlterACLs{Add: acls[1:2]}, 3, 1},
+		{&CopyACLs{"old", AlterACLs{Remove: acls}}, 2, 0},
+		{&CopyACLs{"old", AlterACLs{Add: acls}}, 3, 1},
+		{&DeleteLink{"old", 1}, 3, 0},
+	} {
+		if _, err := s.Apply(s.v.applied+1, 1, RequestID{}, step.cmd); err != nil || len(s.v.acls) != step.all || len(s.v.CopiedACLs("old")) != step.copied {
+			t.Fatalf("step %d: %d ACLs, of which %v are copied; %v", i, len(s.v.acls), s.v.CopiedACLs("old"), err)
 		}
 	}
 }

@@ -33,6 +33,7 @@ type entities struct {
 	transforms    map[string]*Transform
 	links         map[string]*Link
 	mirrors       map[record.TopicID]*Mirror
+	copiedACLs    map[string]CopiedACL // by aclKey
 }
 
 var tables = []anyTable{
@@ -53,6 +54,7 @@ var tables = []anyTable{
 	&transformTable,
 	&linkTable,
 	&mirrorTable,
+	&copiedACLTable,
 	&epochFloorValue,
 	&secretValue,
 	&loginValue,
