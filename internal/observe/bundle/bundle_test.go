@@ -45,10 +45,11 @@ func TestPlantedSecretsAreRemoved(t *testing.T) {
 		"metadata-key-file": file("g-PLANTED=\nh-PLANTED=\n"),
 		"bucket-keys-file":  file("- bucket: s3://kept-bucket\n  bucket-secret-key: 'i-PLANTED'\n"),
 		"connect-keys-file": file("- cluster: main\n  user: console\n  password: j-PLANTED\n"),
+		"link-keys-file":    file("- name: old\n  addresses: [a:1]\n  password: 'k-PLANTED'\n  registry: {password: l-PLANTED}\n"),
 	}}
 	log := slog.New(slog.NewTextHandler(source.Log, nil))
 	for _, s := range []string{"a-PLANTED", "b-PLANTED", `c/"+PLANTED`, "d-PLANTED", "e-PLANTED", "f-PLANTED",
-		"f-PLANTED-longer-PLANTED", "h-PLANTED=", "i-PLANTED", "j-PLANTED"} {
+		"f-PLANTED-longer-PLANTED", "h-PLANTED=", "i-PLANTED", "j-PLANTED", "k-PLANTED", "l-PLANTED"} {
 		log.Warn("known", "value", s, "error", fmt.Errorf("bad value %q in /?x=%s", s, url.QueryEscape(s)))
 	}
 	unknown := []string{

@@ -1,6 +1,7 @@
 package bundle
 
 import (
+	"cmp"
 	"encoding/json"
 	"io"
 	"net/http"
@@ -74,13 +75,11 @@ func (s *Source) secrets() (all []string) {
 // or after NAME and a colon.
 func secretsIn(path string) (all []string) {
 	text, _ := os.ReadFile(path) // the broker cannot have used a file that it cannot read
-	var listed []map[string]string
+	var listed []map[string]yaml.Node
 	if yaml.Unmarshal(text, &listed) == nil && len(listed) > 0 {
 		for _, settings := range listed {
 			for name, value := range settings {
-				if isSecret(name) {
-					all = append(all, value)
-				}
+				all = appendSecrets(all, name, &value)
 			}
 		}
 		return all
@@ -90,6 +89,17 @@ func secretsIn(path string) (all []string) {
 			_, password, _ := strings.Cut(line, ":")
 			all = append(all, line, strings.TrimSpace(password))
 		}
+	}
+	return all
+}
+
+// appendSecrets adds the value of a setting if it is secret, and those of the settings inside it.
+func appendSecrets(all []string, name string, value *yaml.Node) []string {
+	if isSecret(name) {
+		all = append(all, cmp.Or(value.Alias, value).Value)
+	}
+	for i := 0; value.Kind == yaml.MappingNode && i+1 < len(value.Content); i += 2 {
+		all = appendSecrets(all, value.Content[i].Value, value.Content[i+1])
 	}
 	return all
 }
