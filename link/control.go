@@ -40,6 +40,9 @@ func (s *Service) alter(ctx context.Context, old *cluster.Link, r api.Request) (
 		// All other changes must work without the source.
 		err = s.withSource(ctx, l, func(*source.Client) error { return nil })
 	}
+	if err == nil && l.Registry != old.Registry {
+		err = s.checkSchemas(ctx, l)
+	}
 	if err != nil {
 		return none, err
 	}

@@ -99,6 +99,9 @@ func (s *Service) create(ctx context.Context, old *cluster.Link, r api.Request) 
 	case len(l.SourceCluster) > clusterIDBytesMax:
 		return none, errors.New("the source reports an invalid cluster id: check --source")
 	}
+	if err := s.checkSchemas(ctx, l); err != nil {
+		return none, err
+	}
 	plan, err := s.planLink(ctx, l, from)
 	if err == nil && !r.DryRun {
 		if err = s.cfg.Controller.SetLink(ctx, *l); err == nil {

@@ -21,6 +21,8 @@ import (
 	"tidewater/internal/loop"
 	"tidewater/internal/record"
 	"tidewater/link/fetcher"
+	"tidewater/link/groups"
+	"tidewater/link/schemas"
 	"tidewater/link/source"
 	"tidewater/security/auth"
 )
@@ -43,6 +45,8 @@ type Config struct {
 	// ProduceDelay and GuardTrim are those of kafka.Config, without links.
 	ProduceDelay func(user, topic string, id record.PartitionID, records, bytes int) time.Duration
 	GuardTrim    func(ctx context.Context, id record.PartitionID, before record.Offset, trim func() error) error
+	// CreateOffsetsTopic creates __consumer_offsets, unless it exists.
+	CreateOffsetsTopic func(context.Context) error
 	// RaiseFloor returns when no leader of a topic appends under an older view than this broker's.
 	RaiseFloor func(context.Context, record.TopicID) error
 	// SaveMetadata reports whether the bucket has this broker's view. It is nil without a bucket, and
@@ -57,7 +61,9 @@ type Config struct {
 
 // Service is one broker's part of all links.
 type Service struct {
-	fetcher *fetcher.Fetcher // Open sets it
+	// Open sets these two.
+	fetcher *fetcher.Fetcher
+	groups  *groups.Copier
 
 	cfg  Config
 	open atomic.Bool // cfg is set
@@ -65,6 +71,7 @@ type Service struct {
 
 	mu      sync.Mutex
 	workers map[string]*worker // by link; only Run changes the map
+	schemas map[*cluster.Link]*schemas.Copier
 }
 
 // NewService returns a Service that refuses calls until Open.
@@ -79,6 +86,9 @@ func (s *Service) Open(cfg Config) {
 		Node: cfg.Node, Controller: cfg.Controller, Replicas: cfg.Replicas, Memory: cfg.Memory, Source: s.sourceConfig,
 		Delay: cfg.ProduceDelay, GuardTrim: cfg.GuardTrim, Log: cfg.Log,
 	})
+	s.groups = groups.New(groups.Config{View: cfg.Controller.View, Coordinators: cfg.Coordinators, Source: s.sourceConfig})
+	s.schemas = map[*cluster.Link]*schemas.Copier{}
+	cfg.Schemas.OnMissing(s.findSchema)
 	s.open.Store(true)
 }
 
@@ -86,6 +96,7 @@ func (s *Service) Open(cfg Config) {
 func (s *Service) Handle(n *peer.Network) {
 	n.Handle(rpc.LinkFailure.Answer(rpc.JSON(s.copyFailure)))
 	n.Handle(rpc.LinkCall.Answer(rpc.JSON(s.answerAsLeader)))
+	n.Handle(rpc.LinkGroups.Answer(rpc.JSON(s.answerGroups)))
 }
 
 // Wake makes the service look at the newest view and leaders. It does not block.

@@ -37,6 +37,9 @@ func (s *Service) jobs(w *worker) []job {
 		{"follow topics", w.topics.step},
 		{"copy records", s.watchFetchers},
 		{"measure the lag", w.lag.step},
+		{"copy the offsets of groups", s.copyGroups},
+		{"copy schemas", s.copySchemas},
+		{"copy ACLs", s.copyACLs},
 	}
 }
 
@@ -61,6 +64,7 @@ type worker struct {
 
 // Run keeps a worker for each link that is not paused, while this broker leads the controller.
 func (s *Service) Run(ctx context.Context) error {
+	defer s.groups.Close()
 	defer s.keepWorkers(ctx, nil)
 	for {
 		v := s.cfg.Controller.View()

@@ -20,6 +20,7 @@ func (b *Broker) linksComponent() Component {
 				Kafka: loopback.NewCaller(b.cfg.NodeID, b.kafka, b.member.Calls()), Memory: b.memory, Network: b.member.Calls(), Others: b.member.Others,
 				RaiseFloor: b.topics.Enforced, Authorizer: b.authenticator.Authorizer(), Audit: b.audit, Log: b.log,
 				ProduceDelay: api.ProduceDelay, GuardTrim: api.GuardTrim,
+				KeysFile: b.cfg.LinkKeysFile, CreateOffsetsTopic: b.createOffsetsTopic,
 			}
 			if b.role.tiered {
 				cfg.SaveMetadata = b.bucket.SavedAsLeader
@@ -28,6 +29,8 @@ func (b *Broker) linksComponent() Component {
 			return nil
 		},
 		Loops: func() []Loop { return []Loop{{"links", s.Run}, {"link fetcher", s.RunFetcher}} },
-		Kafka: func(cfg *kafka.Config) { api, cfg.Links, cfg.GuardTrim = *cfg, s.Answer, s.GuardTrim },
+		Kafka: func(cfg *kafka.Config) {
+			api, cfg.Links, cfg.GuardTrim, cfg.AwaitOffsets = *cfg, s.Answer, s.GuardTrim, s.AwaitOffsets
+		},
 	}
 }

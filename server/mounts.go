@@ -29,18 +29,20 @@ func (b *Broker) mountsComponent() Component {
 	}
 }
 
-func (b *Broker) openMounts(context.Context) error {
-	createOffsetsTopic := func(ctx context.Context) error { // as the first group would
-		if b.controller.View().TopicByName(cluster.ConsumerOffsetsTopic) != nil {
-			return nil
-		}
-		return b.ensureTopic(ctx, b.role.coordinatorTopic(cluster.ConsumerOffsetsTopic))
+// createOffsetsTopic creates __consumer_offsets as the first group would.
+func (b *Broker) createOffsetsTopic(ctx context.Context) error {
+	if b.controller.View().TopicByName(cluster.ConsumerOffsetsTopic) != nil {
+		return nil
 	}
+	return b.ensureTopic(ctx, b.role.coordinatorTopic(cluster.ConsumerOffsetsTopic))
+}
+
+func (b *Broker) openMounts(context.Context) error {
 	b.mounts = mount.New(mount.Config{
 		Node: b.cfg.NodeID, Store: b.bucket.Store(), Layout: b.bucket.Layout(), Controller: b.controller,
 		AtOnce:  parallel.AtMost(mount.PartitionsAtOnce),
 		Network: b.member.Calls(), Dir: filepath.Join(b.cfg.DataDir, datadir.CopyingDir), Log: b.log, GuardRelease: b.tables.Final.Unmount,
-		Groups: &mount.Groups{Read: b.coordinators.ReadTopicOffsets, Add: b.coordinators.AddTopicOffsets, CreateTopic: createOffsetsTopic,
+		Groups: &mount.Groups{Read: b.coordinators.ReadTopicOffsets, Add: b.coordinators.AddTopicOffsets, CreateTopic: b.createOffsetsTopic,
 			SetTransform: b.controller.SetTransform},
 		Schemas: &mount.Schemas{Inventory: b.schemas.Inventory, Export: b.schemas.Export, Carry: b.schemas.Carry},
 		Replica: func(id record.PartitionID) *partition.Partition {

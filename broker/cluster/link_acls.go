@@ -10,7 +10,7 @@ import (
 // A link may remove only the ACLs that it has added. An ACL becomes an ordinary one when a user
 // adds it, too, or when the link is deleted.
 
-const kindCopyACLs = 39
+const kindCopyACLs = 38
 
 // CopiedACLsAtOnce is how many ACLs of any size fit into one CopyACLs.
 const CopiedACLsAtOnce = 200

@@ -79,7 +79,7 @@ the topics with 'tidewater partition replicas'.`,
 		"catalog-secret-key", "catalog-share-bucket-key", "auto-create-topics",
 		"default-partitions", "default-replication-factor", "group-initial-delay", "memory", "cache-bytes",
 		"tail-every", "delete-grace", "restore-window", "replica", "replica-of", "rack", "policy-key-file")
-	hideFlags(c, "connect-clusters", "connect-keys-file", "console-replicas", "console-drill-metrics", "console-watch-ca")
+	hideFlags(c, "connect-clusters", "connect-keys-file", "link-keys-file", "console-replicas", "console-drill-metrics", "console-watch-ca")
 	return c
 }
 

@@ -106,7 +106,7 @@ func restoreCommand() *cobra.Command {
 		"catalog-secret-key", "catalog-share-bucket-key", "catalog-s3-endpoint",
 		"catalog-credentials", "catalog-role-arn", "catalog-sts-endpoint", "catalog-session-life", "catalog-sts-trust-writers",
 		"auto-create-topics", "default-partitions", "group-initial-delay", "memory", "tail-every", "delete-grace", "restore-window", "replica")
-	hideFlags(c, "connect-clusters", "connect-keys-file", "console-replicas", "console-drill-metrics", "console-watch-ca")
+	hideFlags(c, "connect-clusters", "connect-keys-file", "link-keys-file", "console-replicas", "console-drill-metrics", "console-watch-ca")
 	return c
 }
 

@@ -5,6 +5,7 @@
 node-id: 1
 data-dir: /var/lib/tidewater/data
 bucket-keys-file: /etc/tidewater/bucket-keys.yaml
+link-keys-file: /etc/tidewater/link-keys.yaml
 
 # Only this machine can connect. Set up TLS and logins before you listen on other addresses.
 kafka-addr: 127.0.0.1:9092

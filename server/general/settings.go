@@ -40,11 +40,13 @@ type Settings struct {
 	// address, and the console on any address. Requests for any other name are refused, since a web
 	// page could have sent them (webguard).
 	HTTPHosts []string
+	// LinkKeysFile has the logins of cluster links at their sources. It need not exist.
+	LinkKeysFile string
 }
 
 // SetDefaults implements setting.Feature.
 func (s *Settings) SetDefaults() {
-	*s = Settings{DataDir: "data", NodeID: 1, GroupInitialDelay: 3 * time.Second} // the delay is Kafka's
+	*s = Settings{DataDir: "data", NodeID: 1, LinkKeysFile: "link-keys.yaml", GroupInitialDelay: 3 * time.Second} // the delay is Kafka's
 }
 
 // Flags implements setting.Feature.
@@ -60,6 +62,8 @@ func (s *Settings) Flags(f *pflag.FlagSet) {
 		"Kafka broker properties for groups, offsets and topic defaults, by their Kafka names, such as group.max.size=200,log.retention.hours=24")
 	f.Var((*setting.Bytes)(&s.Memory), "memory",
 		"most memory for the broker and its child processes, such as 4GiB; 0 takes 7/8 of a container, or a quarter of the machine")
+	f.StringVar(&s.LinkKeysFile, "link-keys-file", s.LinkKeysFile,
+		"YAML file with the logins and certificates of cluster links at their sources; read for each new connection")
 	f.StringSliceVar(&s.HTTPHosts, "http-hosts", s.HTTPHosts, "additional host names by which HTTP clients reach this broker on loopback addresses, "+
 		"and its console on any address, such as the name that a proxy forwards; a list")
 }

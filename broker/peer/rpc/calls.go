@@ -100,6 +100,9 @@ var (
 	TransformReport = Call[[]byte, []byte]{0x7b, raw, raw}
 	// LinkFailure asks why a broker does not copy records for a link. Both messages are JSON strings.
 	LinkFailure = Call[[]byte, []byte]{0x6f, raw, raw}
+	// LinkGroups has a coordinator copy the offsets of its groups from the source of a link. Both
+	// messages are JSON (package link).
+	LinkGroups = Call[[]byte, []byte]{0x79, raw, raw}
 	// LinkCall has the controller's leader answer a call of `tidewater link`. Both messages are JSON
 	// (package link/api).
 	LinkCall = Call[[]byte, []byte]{0x75, raw, raw}

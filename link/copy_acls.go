@@ -1,0 +1,149 @@
+package link
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"tidewater/broker/auditlog"
+	"tidewater/broker/cluster"
+	"tidewater/broker/loopback"
+	"tidewater/link/source"
+	"tidewater/security/auth"
+)
+
+// copiedACLsMax leaves half of the cluster's ACLs to its own administrators.
+const copiedACLsMax = 25_000
+
+// copyACLs makes the link's ACLs those of the source, if the link has --acls.
+func (s *Service) copyACLs(ctx context.Context, l *cluster.Link, from *source.Client) (notes []string, _ error) {
+	if !l.ACLs {
+		return nil, nil
+	}
+	theirs, err := readACLs(ctx, from)
+	if err != nil {
+		return nil, err
+	}
+	v := s.cfg.Controller.View()
+	plan, err := planACLs(theirs, v.Mirrors(l.Name), v.Rules().All(), v.CopiedACLs(l.Name))
+	if err != nil {
+		return nil, err
+	}
+	for _, change := range plan.changes {
+		if err := s.cfg.Controller.CopyACLs(ctx, l, change); err != nil {
+			return nil, err
+		}
+		s.cfg.Audit.Record(auditlog.Event{Actor: auditlog.Actor{Principal: "Link:" + l.Name, Interface: auditlog.Kafka},
+			Action: "link.copy-acls", Outcome: auditlog.Success,
+			Resource: auditlog.Resource{Type: "link", Name: l.Name}, Details: auditlog.Details{"added": change.Add, "removed": change.Remove}})
+	}
+	for _, c := range v.Credentials() {
+		delete(plan.users, c.User)
+	}
+	return slices.Concat(
+		listNote("only valid ACLs of users are copied, and no new right while a denial is left out; left out are those of", plan.skipped),
+		listNote("passwords cannot be copied; create these users, unless they log in another way", slices.Collect(maps.Keys(plan.users)))), nil
+}
+
+// readACLs returns the source's ACLs of topics, groups and transactional ids.
+func readACLs(ctx context.Context, from kmsg.Requestor) (all []auth.ACL, _ error) {
+	resp, err := (&kmsg.DescribeACLsRequest{ResourceType: kmsg.ACLResourceTypeAny, ResourcePatternType: kmsg.ACLResourcePatternTypeAny,
+		Operation: kmsg.ACLOperationAny, PermissionType: kmsg.ACLPermissionTypeAny}).RequestWith(ctx, from)
+	if err == nil {
+		err = loopback.CodeError("the source", resp.ErrorCode, resp.ErrorMessage)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%w; --acls needs a source with an authorizer, and Describe on its cluster", err)
+	}
+	for _, r := range resp.Resources {
+		kind := auth.ResourceType(r.ResourceType)
+		if kind != auth.Topic && kind != auth.Group && kind != auth.TransactionalID {
+			continue
+		}
+		for _, a := range r.ACLs {
+			all = append(all, auth.ACL{Resource: kind, Pattern: auth.Pattern(r.ResourcePatternType), Name: r.ResourceName, Host: a.Host,
+				Principal: auth.Principal(a.Principal), Operation: auth.Operation(a.Operation), Permission: auth.Permission(a.PermissionType)}.Canonical())
+		}
+	}
+	return all, nil
+}
+
+// aclPlan has the changes in their order, the users of the copied ACLs, and the principals of those
+// that cannot be copied.
+type aclPlan struct {
+	changes []cluster.AlterACLs
+	users   map[string]bool
+	skipped []string
+}
+
+// planACLs compares the source's ACLs with those here. It removes only ACLs that the link has
+// copied. mirrors are sorted by name.
+func planACLs(theirs []auth.ACL, mirrors []*cluster.Mirror, here, copied []auth.ACL) (plan aclPlan, _ error) {
+	// After its cutover a topic keeps its ACLs: operators then withdraw the rights at the source.
+	var topics []string
+	moved := map[string]bool{}
+	for _, m := range mirrors {
+		if moved[m.Name] = m.State == cluster.MirrorCutOver || m.State == cluster.MirrorRollingBack; !moved[m.Name] {
+			topics = append(topics, m.Name)
+		}
+	}
+	plan.users = map[string]bool{}
+	wanted, count, lacksDenial := map[auth.ACL]bool{}, 0, false
+	for _, a := range theirs {
+		names := []string{a.Name}
+		if a.Resource == auth.Topic { // a pattern would open local topics and their tables
+			names, a.Pattern = coveredTopics(a, topics), auth.Literal
+		}
+		if count += len(names); count > copiedACLsMax {
+			return plan, fmt.Errorf("the link would need more than %d ACLs: remove --acls, and create ACLs with prefixes by hand", copiedACLsMax)
+		}
+		for _, a.Name = range names {
+			if a.Validate() != nil || a.Principal.IsRole() { // a role has other members here
+				plan.skipped, lacksDenial = append(plan.skipped, string(a.Principal)), lacksDenial || a.Permission != auth.Allow
+			} else if wanted[a] = true; a.Principal != auth.Everybody && a.Principal != auth.Anonymous {
+				plan.users[a.Principal.User()] = true
+			}
+		}
+	}
+	add, remove := map[auth.Permission][]auth.ACL{}, map[auth.Permission][]auth.ACL{}
+	for _, a := range copied {
+		if !wanted[a] && !(a.Resource == auth.Topic && moved[a.Name]) {
+			remove[a.Permission] = append(remove[a.Permission], a)
+		}
+	}
+	for _, a := range here {
+		delete(wanted, a)
+	}
+	for a := range wanted {
+		if a.Permission == auth.Deny || !lacksDenial {
+			add[a.Permission] = append(add[a.Permission], a)
+		}
+	}
+	// In this order, no client has a right in between that it has neither before nor after.
+	for _, step := range []cluster.AlterACLs{{Add: add[auth.Deny]}, {Add: add[auth.Allow]}, {Remove: remove[auth.Allow]}, {Remove: remove[auth.Deny]}} {
+		for some := range slices.Chunk(step.Add, cluster.CopiedACLsAtOnce) {
+			plan.changes = append(plan.changes, cluster.AlterACLs{Add: some})
+		}
+		for some := range slices.Chunk(step.Remove, cluster.CopiedACLsAtOnce) {
+			plan.changes = append(plan.changes, cluster.AlterACLs{Remove: some})
+		}
+	}
+	return plan, nil
+}
+
+// coveredTopics returns those of the sorted topics to which an ACL applies.
+func coveredTopics(a auth.ACL, topics []string) []string {
+	if a.Pattern == auth.Literal && a.Name == "*" {
+		return topics
+	}
+	first, _ := slices.BinarySearch(topics, a.Name)
+	end := first
+	for end < len(topics) && (topics[end] == a.Name || a.Pattern == auth.Prefixed && strings.HasPrefix(topics[end], a.Name)) {
+		end++
+	}
+	return topics[first:end]
+}

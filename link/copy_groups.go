@@ -1,0 +1,137 @@
+package link
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"golang.org/x/sync/errgroup"
+
+	"tidewater/broker/cluster"
+	"tidewater/broker/coordinator/group"
+	"tidewater/broker/peer/rpc"
+	"tidewater/link/groups"
+	"tidewater/link/source"
+)
+
+// groupsRequest is the request of rpc.LinkGroups.
+type groupsRequest struct {
+	Link string `json:"link"`
+	// Applied is the position of the sender's view. The receiver's view must not be older.
+	Applied uint64 `json:"applied"`
+	// Partitions are those of __consumer_offsets that the receiver leads.
+	Partitions map[int32]bool `json:"partitions"`
+	// Release has the topics of releaseGroups. It is empty for copyGroups.
+	Release map[string]bool `json:"release,omitempty"`
+}
+
+// AwaitOffsets implements kafka.Config.AwaitOffsets.
+func (s *Service) AwaitOffsets(ctx context.Context, cl group.Client, req *kmsg.OffsetFetchRequest) (pending map[string]bool) {
+	if !s.open.Load() {
+		return nil
+	}
+	return s.groups.Await(ctx, cl, req)
+}
+
+// copyGroups has all coordinators copy the offsets that their groups have at the source now.
+func (s *Service) copyGroups(ctx context.Context, l *cluster.Link, _ *source.Client) (notes []string, _ error) {
+	r, err := s.askCoordinators(ctx, groupsRequest{Link: l.Name})
+	return slices.Concat(
+		listNote("groups that commit on both sides keep their local offsets; delete those to follow the source again", r.BothSides),
+		listNote("groups that are ahead of a mirror topic wait for it if they start here", r.Ahead),
+		listNote("some offsets of these groups are not copied", r.Refused)), err
+}
+
+// releaseGroups lets the source's offsets replace the local commits in some topics. Without it, a
+// second cutover would continue where the groups were before the rollback.
+func (s *Service) releaseGroups(ctx context.Context, l *cluster.Link, topics []string) error {
+	r := groupsRequest{Link: l.Name, Release: map[string]bool{}}
+	for _, name := range topics {
+		r.Release[name] = true
+	}
+	_, err := s.askCoordinators(ctx, r)
+	return err
+}
+
+// listNote returns a note with some of the items, or none without items.
+func listNote(text string, items []string) []string {
+	const shownMax = 10
+	if items = slices.Compact(slices.Sorted(slices.Values(items))); len(items) == 0 {
+		return nil
+	} else if len(items) > shownMax {
+		items = append(items[:shownMax], "and more")
+	}
+	return []string{text + ": " + strings.Join(items, ", ")}
+}
+
+func (s *Service) askCoordinators(ctx context.Context, r groupsRequest) (all groups.Report, _ error) {
+	err := s.cfg.CreateOffsetsTopic(ctx)
+	v := s.cfg.Controller.View()
+	t := v.TopicByName(cluster.ConsumerOffsetsTopic)
+	if t == nil {
+		return all, cmp.Or(err, errNoCoordinator)
+	}
+	led := map[int32]map[int32]bool{}
+	for n := range int32(len(t.Partitions)) {
+		node := s.cfg.Coordinators.LeaderOf(t, n)
+		if led[node] == nil {
+			led[node] = map[int32]bool{}
+		}
+		led[node][n] = true
+	}
+	var calls errgroup.Group
+	var reports []*groups.Report
+	for node, partitions := range led {
+		r, report := r, new(groups.Report)
+		r.Applied, r.Partitions, reports = uint64(v.Applied()), partitions, append(reports, report)
+		calls.Go(func() (err error) {
+			switch {
+			case node == s.cfg.Node:
+				*report, err = s.answerGroups(ctx, r)
+			case node == cluster.NoLeader || s.cfg.Network == nil:
+				err = errNoCoordinator
+			default:
+				*report, err = rpc.AskJSON[groups.Report](ctx, &rpc.LinkGroups, s.cfg.Network, node, r)
+			}
+			return err
+		})
+	}
+	err = calls.Wait()
+	for _, r := range reports {
+		all.BothSides, all.Ahead, all.Refused = append(all.BothSides, r.BothSides...), append(all.Ahead, r.Ahead...), append(all.Refused, r.Refused...)
+	}
+	return all, err
+}
+
+var errNoCoordinator = errors.New("a coordinator of groups is not ready (see 'tidewater cluster status')")
+
+// answerGroups answers rpc.LinkGroups.
+func (s *Service) answerGroups(ctx context.Context, r groupsRequest) (none groups.Report, err error) {
+	if !s.open.Load() {
+		return none, errNoCoordinator
+	}
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	v, coordinator := s.cfg.Controller.View(), s.cfg.Coordinators.Groups
+	if uint64(v.Applied()) < r.Applied {
+		if v, err = s.cfg.Controller.Fresh(ctx); err != nil {
+			return none, err
+		}
+	}
+	for n := range r.Partitions {
+		if !coordinator.Loaded(n) {
+			return none, errNoCoordinator
+		}
+		if len(r.Release) > 0 {
+			err = cmp.Or(err, coordinator.MarkCopied(ctx, groups.Owner(r.Link), n, r.Release))
+		}
+	}
+	l, t := v.Link(r.Link), v.TopicByName(cluster.ConsumerOffsetsTopic)
+	if len(r.Release) > 0 || l == nil || l.Paused || t == nil {
+		return none, err
+	}
+	return s.groups.CopyAll(ctx, l, r.Partitions, int32(len(t.Partitions)))
+}

@@ -1,0 +1,213 @@
+package source
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"golang.org/x/sync/errgroup"
+
+	"tidewater/internal/record"
+)
+
+// Offsets are read from the broker that lists their group. FindCoordinator would make the source
+// create __consumer_offsets, and Kafka 2.8 would need one for each group.
+
+const (
+	// answerTimeout is how long a broker may be silent before it counts as unreachable.
+	answerTimeout = 3 * time.Second
+	// requestsAtOnce limits the concurrent requests of one call.
+	requestsAtOnce = 4
+	// keptBytesMax limits the memory of the groups or offsets that one call returns. Each counts with
+	// its texts and entryBytes.
+	keptBytesMax, entryBytes = 64 << 20, 100
+	// batchedOffsetFetch is the first version of OffsetFetch for several groups (Kafka 3.0).
+	batchedOffsetFetch = 8
+)
+
+var errTooManyGroups = fmt.Errorf("the source's groups take more than %d bytes; let the link's user describe fewer of them", keptBytesMax)
+
+// GroupListing has groups of the source by their ids.
+type GroupListing struct {
+	Groups map[string]ListedGroup
+	// Loading says that a coordinator will soon know more groups.
+	Loading bool
+}
+
+// ListedGroup is a group with its coordinator. An active one has members.
+type ListedGroup struct {
+	Broker int32
+	Active bool
+}
+
+// GroupOffsets are the offsets of a group, or a Kafka error.
+type GroupOffsets struct {
+	Offsets []GroupOffset
+	Err     error
+}
+
+// GroupOffset is a committed offset, unless an open transaction makes it Unstable.
+type GroupOffset struct {
+	Topic     string
+	Partition int32
+	Offset    int64
+	Metadata  string
+	Unstable  bool
+}
+
+// ask sends a request that the source must answer within answerTimeout.
+func ask[R kmsg.Response](ctx context.Context, to kmsg.Requestor, req kmsg.Request) (none R, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	defer cancel()
+	resp, err := to.Request(ctx, req)
+	if err != nil {
+		return none, fmt.Errorf("send %s to the source: %w", kmsg.NameForKey(req.Key()), err)
+	}
+	return resp.(R), nil
+}
+
+// ListGroups lists the wanted groups, without share groups, if the source has this cluster id. With
+// an error, it still returns the groups of the brokers that answer.
+func (c *Client) ListGroups(ctx context.Context, clusterID string, wants func(id string) bool) (GroupListing, error) {
+	cluster, err := ask[*kmsg.MetadataResponse](ctx, c, &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{}})
+	if err != nil {
+		return GroupListing{}, err
+	}
+	if text(cluster.ClusterID) != clusterID {
+		return GroupListing{}, fmt.Errorf("the source's addresses do not lead to cluster %q", clusterID)
+	}
+	listing, bytes := GroupListing{Groups: map[string]ListedGroup{}}, 0
+	var mu sync.Mutex
+	var requests errgroup.Group
+	requests.SetLimit(requestsAtOnce)
+	for _, b := range cluster.Brokers {
+		requests.Go(func() error {
+			resp, err := ask[*kmsg.ListGroupsResponse](ctx, c.Broker(int(b.NodeID)), &kmsg.ListGroupsRequest{})
+			if err != nil && ctx.Err() == nil && !errors.Is(err, context.DeadlineExceeded) { // an old connection may have broken
+				resp, err = ask[*kmsg.ListGroupsResponse](ctx, c.Broker(int(b.NodeID)), &kmsg.ListGroupsRequest{})
+			}
+			if err != nil {
+				return err
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			err = kerr.ErrorForCode(resp.ErrorCode)
+			listing.Loading = listing.Loading || kerr.IsRetriable(err)
+			for _, g := range resp.Groups {
+				if g.ProtocolType == "share" || !wants(g.Group) {
+					continue
+				}
+				if bytes += entryBytes + len(g.Group); bytes > keptBytesMax {
+					return errTooManyGroups
+				}
+				listing.Groups[g.Group] = ListedGroup{Broker: b.NodeID, Active: g.GroupState == "Stable"}
+			}
+			return err
+		})
+	}
+	err = requests.Wait()
+	return listing, err
+}
+
+// ReadOffsets returns the offsets that groups of one broker have in the wanted partitions. With
+// stable, it reports open transactions instead of the offsets from before them.
+func (c *Client) ReadOffsets(ctx context.Context, broker int32, ids []string, stable bool,
+	wants func(topic string, partition int32) bool,
+) (map[string]GroupOffsets, error) {
+	found, bytes := map[string]GroupOffsets{}, 0
+	var mu sync.Mutex
+	read := func(ctx context.Context, ids []string) (version int16, _ error) {
+		// The request has both forms. An old broker gets only the first group.
+		req := &kmsg.OffsetFetchRequest{Group: ids[0], RequireStable: stable}
+		for _, id := range ids {
+			req.Groups = append(req.Groups, kmsg.OffsetFetchRequestGroup{Group: id})
+		}
+		resp, err := ask[*kmsg.OffsetFetchResponse](ctx, c.Broker(int(broker)), req)
+		if err != nil {
+			return 0, err
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		for _, g := range groupsOf(resp, ids[0]) {
+			if slices.Contains(ids, g.Group) {
+				found[g.Group] = offsetsOf(g, wants, &bytes)
+			}
+		}
+		if bytes > keptBytesMax {
+			return 0, errTooManyGroups
+		}
+		return resp.Version, nil
+	}
+	if version, err := read(ctx, ids); err != nil || version >= batchedOffsetFetch {
+		return found, err
+	}
+	requests, ctx := errgroup.WithContext(ctx)
+	requests.SetLimit(requestsAtOnce)
+	for one := range slices.Chunk(ids[1:], 1) {
+		requests.Go(func() error { _, err := read(ctx, one); return err })
+	}
+	return found, requests.Wait()
+}
+
+// groupsOf returns a response in the form for several groups.
+func groupsOf(resp *kmsg.OffsetFetchResponse, first string) []kmsg.OffsetFetchResponseGroup {
+	if resp.Version >= batchedOffsetFetch {
+		return resp.Groups
+	}
+	g := kmsg.OffsetFetchResponseGroup{Group: first, ErrorCode: resp.ErrorCode}
+	for _, t := range resp.Topics {
+		topic := kmsg.OffsetFetchResponseGroupTopic{Topic: t.Topic}
+		for _, p := range t.Partitions {
+			topic.Partitions = append(topic.Partitions, kmsg.OffsetFetchResponseGroupTopicPartition(p))
+		}
+		g.Topics = append(g.Topics, topic)
+	}
+	return []kmsg.OffsetFetchResponseGroup{g}
+}
+
+// offsetsOf returns the wanted offsets of a group, each partition once, and adds up their memory.
+func offsetsOf(g kmsg.OffsetFetchResponseGroup, wants func(string, int32) bool, bytes *int) GroupOffsets {
+	found, seen := GroupOffsets{Err: kerr.ErrorForCode(g.ErrorCode)}, map[GroupOffset]bool{}
+	for _, t := range g.Topics {
+		for _, p := range t.Partitions {
+			o, unstable := GroupOffset{Topic: t.Topic, Partition: p.Partition}, p.ErrorCode == kerr.UnstableOffsetCommit.Code
+			if (unstable || p.ErrorCode == 0 && p.Offset >= 0) && wants(t.Topic, p.Partition) && !seen[o] {
+				seen[o] = true
+				o.Offset, o.Metadata, o.Unstable = p.Offset, text(p.Metadata), unstable
+				found.Offsets = append(found.Offsets, o)
+				*bytes += entryBytes + len(o.Metadata)
+			}
+		}
+	}
+	return found
+}
+
+// TopicIDs returns the ids of topics. An id is zero if the source has none, or lacks the topic.
+func (c *Client) TopicIDs(ctx context.Context, names map[string]bool) (map[string]record.TopicID, error) {
+	if len(names) == 0 {
+		return nil, nil
+	}
+	req := &kmsg.MetadataRequest{}
+	for name := range names {
+		req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: &name})
+	}
+	resp, err := ask[*kmsg.MetadataResponse](ctx, c, req)
+	if err != nil {
+		return nil, err
+	}
+	ids := map[string]record.TopicID{}
+	for _, t := range resp.Topics {
+		if names[text(t.Topic)] {
+			ids[text(t.Topic)] = t.TopicID
+		}
+	}
+	return ids, nil
+}
+
+func text(nullable *string) string { return *cmp.Or(nullable, new(string)) }
