@@ -1,6 +1,7 @@
 package move
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -182,7 +183,7 @@ func (m *Machine) accept() error {
 			}
 		}
 		if lost && newer {
-			return fmt.Errorf("a restore has lost records that only the source has: accept that with 'tidewater link cutover --force'")
+			return errors.New("a restore has lost records that only the source has: accept that with 'tidewater link cutover --force'")
 		} else if lost {
 			m.progressed.Store(true) // for a new deadline
 			return m.advance(stepDrain, nil)

@@ -73,10 +73,11 @@ type Host interface {
 	SaveToBucket() error
 	// CopyRest copies groups and schemas.
 	CopyRest([]*cluster.Mirror) error
-	// CheckReturn checks that the source has the schemas, and would accept ReturnGroups.
-	CheckReturn([]*cluster.Mirror) error
-	// ReturnGroups commits the groups' offsets at the source. It makes each write through guard.
-	ReturnGroups(mirrors []*cluster.Mirror, guard func(write func() error) error) error
+	// CheckSchemas checks that the source's registry has the schemas of the topics.
+	CheckSchemas([]*cluster.Mirror) error
+	// GroupCommits returns a write for each group whose offsets the source lacks. It fails if the
+	// source would refuse one.
+	GroupCommits([]*cluster.Mirror) ([]func() error, error)
 }
 
 // Env is the world of a move.

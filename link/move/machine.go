@@ -73,7 +73,8 @@ type stepState struct {
 	// first, recent and still are earlier offsets: at the start of the step, about lagMax ago, and
 	// at the last change of the source's ends.
 	first, recent, still sample
-	copiers              []*copier // of the partitions that are not written yet
+	copiers              []*copier      // of the partitions that are not written yet
+	commits              []func() error // of the groups that have not moved yet
 }
 
 // Step does the next piece of work. mirrors are all that have the move's id, from the newest view.
@@ -152,8 +153,8 @@ func (m *Machine) write(request func() error) error {
 		return errLeaseOver
 	}
 	err := request()
-	if err != nil {
-		m.unsure.Store(true) // also after a refusal, which may apply to a part of the request
+	if err != nil && !Refused(err) {
+		m.unsure.Store(true)
 	}
 	return err
 }

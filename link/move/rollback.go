@@ -37,10 +37,8 @@ func (e Env) checkRollback(mirrors []*cluster.Mirror, acceptGap bool) ([]*copier
 	if err != nil {
 		return nil, err
 	}
-	if err := e.Source.CheckWrites(Names(mirrors)); err != nil {
-		return nil, err
-	}
-	return copiers, e.Host.CheckReturn(mirrors)
+	_, err = e.Host.GroupCommits(mirrors)
+	return copiers, errors.Join(err, e.Source.CheckWrites(Names(mirrors)), e.Host.CheckSchemas(mirrors))
 }
 
 // check builds each batch without sending it, and then stores the producer ids.
@@ -104,9 +102,16 @@ func (m *Machine) writeBack() (err error) {
 }
 
 // commitGroups moves the groups, and lets the link mirror again.
-func (m *Machine) commitGroups() error {
-	if err := m.Host.ReturnGroups(m.mirrors, m.write); err != nil {
-		return err
+func (m *Machine) commitGroups() (err error) {
+	if m.step.commits == nil {
+		if m.step.commits, err = m.Host.GroupCommits(m.mirrors); err != nil {
+			return err
+		}
+	}
+	for ; len(m.step.commits) > 0; m.step.commits = m.step.commits[1:] {
+		if err := m.write(m.step.commits[0]); err != nil {
+			return err
+		}
 	}
 	pairs, err := m.Pairs(m.mirrors)
 	if err != nil {
