@@ -1,0 +1,145 @@
+package move
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+
+	"tidewater/broker/cluster"
+)
+
+// want checks the state, and that the source is blocked or has exactly its old properties.
+func (w *world) want(state cluster.MirrorState) {
+	w.t.Helper()
+	for i, own := range []map[string]string{nil, ownOfB} {
+		if state == cluster.MirrorCutOver {
+			own = Block
+		}
+		if m := w.mirrors[i]; m.State != state || !maps.Equal(w.modelCluster[m.Name].own, own) {
+			w.t.Fatalf("%s is %s (%s), with %v at the source; want %s with %v", m.Name, m.State, m.Undone, w.modelCluster[m.Name].own, state, own)
+		}
+	}
+}
+
+func (w *world) wantEqualLogs() {
+	w.t.Helper()
+	for name, there := range w.modelCluster {
+		if here := w.local[name]; !slices.Equal(here.values, there.values) || here.committed != there.committed {
+			w.t.Fatalf("%s has %q here and %q at the source; its group is at %d and %d", name, here.values, there.values, here.committed, there.committed)
+		}
+	}
+}
+
+// thereAndBack takes all steps: a cutover that times out, one that succeeds, a rollback, another
+// cutover, and a rollback that meets a foreign record.
+func (w *world) thereAndBack() {
+	for range 60 {
+		w.tick()
+	}
+	// The deadline has passed when the machine first has to wait, which is after the block.
+	if undone := w.move(cluster.MirrorCutOver, cluster.Switch{TimeoutMs: 1}); !strings.Contains(undone, "timed out") {
+		w.t.Fatalf("want a time-out, got %q", undone)
+	}
+	w.want(cluster.Mirroring)
+
+	w.load = true
+	w.move(cluster.MirrorCutOver, cluster.Switch{})
+	w.want(cluster.MirrorCutOver)
+	w.wantEqualLogs()
+
+	w.load = false
+	for i := range 60 {
+		w.local[w.mirrors[i%2].Name].add([]string{"", fmt.Sprint(i), fmt.Sprintf("%200d", i)}[w.random.IntN(3)])
+	}
+	w.local["a"].committed = w.local["a"].end()
+	w.move(cluster.Mirroring, cluster.Switch{})
+	w.want(cluster.Mirroring)
+	w.wantEqualLogs()
+
+	w.move(cluster.MirrorCutOver, cluster.Switch{})
+	w.local["a"].add("new")
+	w.beforeWrite = func() {
+		if there := w.modelCluster["a"]; !there.blocked() {
+			there.add("foreign")
+		}
+	}
+	if undone := w.move(cluster.Mirroring, cluster.Switch{}); !strings.Contains(undone, "foreign record") {
+		w.t.Fatalf("want a foreign record, got %q", undone)
+	}
+	w.want(cluster.MirrorCutOver)
+}
+
+func TestMovesSurviveCrashesAtEachStep(t *testing.T) {
+	for _, step := range slices.Sorted(maps.Keys(steps)) {
+		crashes := 0
+		for seed := range uint64(30) {
+			t.Run(fmt.Sprint(step, "/", seed), func(t *testing.T) {
+				w := newWorld(t, seed)
+				w.crashAt = step
+				w.thereAndBack()
+				crashes += w.crashes
+			})
+		}
+		if crashes == 0 {
+			t.Errorf("no crash at %s", step)
+		}
+	}
+}
+
+func TestRollbackFindsRefusalsBeforeItChangesTheSource(t *testing.T) {
+	for want, prepare := range map[string]func(here, there *modelTopic){
+		"raise max.message.bytes":     func(here, _ *modelTopic) { here.add(strings.Repeat("x", 1000)) },
+		"has no key":                  func(_, there *modelTopic) { there.own["cleanup.policy"] = "compact" },
+		"is too old":                  func(_, there *modelTopic) { there.own["message.timestamp.before.max.ms"] = "1000" },
+		"--accept-gap":                func(here, _ *modelTopic) { here.start = here.end() },
+		"foreign record":              func(_, there *modelTopic) { there.add("new") },
+		"the source lacks the record": func(_, there *modelTopic) { there.add("") },
+	} {
+		w := newWorld(t, 1)
+		w.move(cluster.MirrorCutOver, cluster.Switch{})
+		here, there := w.local["a"], w.modelCluster["a"]
+		here.add("new")
+		prepare(here, there)
+		changes, end := there.changes, there.end()
+		if undone := w.move(cluster.Mirroring, cluster.Switch{}); !strings.Contains(undone, want) || there.changes != changes || there.end() != end {
+			t.Errorf("want %q and no change; got %q, %d changes and %q", want, undone, there.changes-changes, there.values)
+		}
+	}
+}
+
+func TestRollbackFillsWhatAnApplicationHasTrimmed(t *testing.T) {
+	w := newWorld(t, 1)
+	w.move(cluster.MirrorCutOver, cluster.Switch{})
+	here := w.local["a"]
+	here.add("trimmed", "kept")
+	here.start, here.own = 3, map[string]string{"retention.ms": "-1", "retention.bytes": "-1"}
+	w.move(cluster.Mirroring, cluster.Switch{})
+	w.want(cluster.Mirroring)
+	if got := w.modelCluster["a"].values; !slices.Equal(got, []string{"old", "", "", "kept"}) {
+		t.Errorf("the source has %q", got)
+	}
+}
+
+func TestCutoverNeverStoresAnotherBlockAsTheOldProperties(t *testing.T) {
+	w := newWorld(t, 1)
+	maps.Copy(w.modelCluster["a"].own, Block)
+	if undone := w.move(cluster.MirrorCutOver, cluster.Switch{}); !strings.Contains(undone, "--no-block") || w.modelCluster["a"].changes > 0 {
+		t.Errorf("got %q, and %d changes", undone, w.modelCluster["a"].changes)
+	}
+}
+
+func TestForceNeedsNoSource(t *testing.T) {
+	w := newWorld(t, 1)
+	begun, err := Begin(w.mirrors, w.mirrors, cluster.MirrorCutOver, cluster.Switch{Force: true})
+	if err != nil || w.Store(begun) != nil {
+		t.Fatal(err)
+	}
+	m := w.machine()
+	for m.Source = nil; w.mirrors[0].State != cluster.MirrorCutOver; {
+		if err := m.Step(w.mirrors); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
