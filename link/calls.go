@@ -45,6 +45,12 @@ var verbs = map[api.Verb]verb{
 	api.Pause:    {auth.Alter, (*Service).pause},
 	api.Resume:   {auth.Alter, (*Service).resume},
 	api.Delete:   {auth.Alter, (*Service).delete},
+
+	api.Cutover:      {auth.Alter, (*Service).beginMove},
+	api.Rollback:     {auth.Alter, (*Service).beginMove},
+	api.Verify:       {auth.Alter, (*Service).beginVerify}, // it reads whole topics of the source
+	api.MoveStatus:   {auth.Describe, (*Service).moveStatus},
+	api.VerifyStatus: {auth.Describe, (*Service).verifyStatus},
 }
 
 // Answer implements kafka.Config.Links: it decodes an api.Request, and returns an api.Response.

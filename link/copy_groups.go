@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"strings"
 
@@ -26,6 +27,8 @@ type groupsRequest struct {
 	Partitions map[int32]bool `json:"partitions"`
 	// Release has the topics of releaseGroups. It is empty for copyGroups.
 	Release map[string]bool `json:"release,omitempty"`
+	// List has the topics for Report.Own. It is empty for copyGroups, too.
+	List map[string]bool `json:"list,omitempty"`
 }
 
 // AwaitOffsets implements kafka.Config.AwaitOffsets.
@@ -100,7 +103,9 @@ func (s *Service) askCoordinators(ctx context.Context, r groupsRequest) (all gro
 		})
 	}
 	err = calls.Wait()
+	all.Own = map[string][]group.Commit{}
 	for _, r := range reports {
+		maps.Copy(all.Own, r.Own)
 		all.BothSides, all.Ahead, all.Refused = append(all.BothSides, r.BothSides...), append(all.Ahead, r.Ahead...), append(all.Refused, r.Refused...)
 	}
 	return all, err
@@ -120,6 +125,10 @@ func (s *Service) answerGroups(ctx context.Context, r groupsRequest) (none group
 		if v, err = s.cfg.Controller.Fresh(ctx); err != nil {
 			return none, err
 		}
+	}
+	if len(r.List) > 0 {
+		own, err := coordinator.OwnCommits(slices.Sorted(maps.Keys(r.Partitions)), r.List)
+		return groups.Report{Own: own}, err
 	}
 	for n := range r.Partitions {
 		if !coordinator.Loaded(n) {

@@ -67,8 +67,9 @@ func (s *Service) describe(ctx context.Context, l *cluster.Link, _ api.Request) 
 		if !known {
 			lag.offsets = -1
 		}
-		out.Topics = append(out.Topics, api.Topic{Name: m.Name, State: string(shownState(l, m)), Partitions: len(v.Topic(m.Topic).Partitions),
-			Cause: printable(cmp.Or(m.Cause, faults[m.Name], lag.waits)), Lag: lag.offsets, SecondsLeft: lag.secondsLeft(), Bytes: -1})
+		step, cause := s.moveOf(m)
+		out.Topics = append(out.Topics, api.Topic{Name: m.Name, Step: step, State: string(shownState(l, m)), Partitions: len(v.Topic(m.Topic).Partitions),
+			Cause: printable(cmp.Or(cause, faults[m.Name], lag.waits)), Lag: lag.offsets, SecondsLeft: lag.secondsLeft(), Bytes: -1})
 	}
 	skipped := func(name, cause string) {
 		if mirrorOf(v, l, name) == nil {

@@ -11,7 +11,8 @@
 //     lost the controller's leadership cannot undo a newer decision.
 //   - Nothing is stored while nothing changes.
 //
-// Goroutines: Run starts one for each job of each link, and waits for them. Locks: Service.mu and
+// Goroutines: one for each job of each link, each move and each comparison; Run waits for them.
+// Locks: Service.mu and
 // worker.mu guard maps, and are not held during a call.
 //
 // After a crash: the controller has all states, and each log is its own checkpoint.

@@ -47,8 +47,9 @@ func (s *Service) troubles(l *cluster.Link, now time.Time) []string {
 	causes := map[string]string{}
 	maps.Copy(causes, w.topics.lastFaults())
 	for _, m := range s.cfg.Controller.View().Mirrors(l.Name) {
-		if m.State == cluster.MirrorStopped {
-			causes[m.Name] = m.Cause
+		overdue := m.Switch != nil && now.Add(-failingMax).UnixMilli() > m.Switch.DeadlineMs
+		if m.State == cluster.MirrorStopped || m.State == cluster.MirrorCutOver && m.Cause != "" || overdue {
+			_, causes[m.Name] = s.moveOf(m)
 		}
 	}
 	if len(causes) > 0 {

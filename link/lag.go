@@ -51,11 +51,15 @@ func (l topicLag) after(last topicLag) topicLag {
 type lagMeter struct {
 	cfg  *Config
 	last atomic.Pointer[map[string]topicLag]
+	// reached is the last result for which the source has answered. A forced cutover reports it.
+	reached atomic.Pointer[map[string]topicLag]
 }
 
 func (g *lagMeter) step(ctx context.Context, l *cluster.Link, from *source.Client) ([]string, error) {
 	lags, err := g.measure(ctx, l, from.Admin)
-	g.last.Store(&lags)
+	if g.last.Store(&lags); err == nil {
+		g.reached.Store(&lags)
+	}
 	return nil, err
 }
 

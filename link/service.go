@@ -72,11 +72,14 @@ type Service struct {
 	mu      sync.Mutex
 	workers map[string]*worker // by link; only Run changes the map
 	schemas map[*cluster.Link]*schemas.Copier
+	movers  map[uint64]*mover // by the id of the move; likewise
+
+	verifier verifier
 }
 
 // NewService returns a Service that refuses calls until Open.
 func NewService() *Service {
-	return &Service{wake: make(chan struct{}, 1), workers: map[string]*worker{}}
+	return &Service{wake: make(chan struct{}, 1), workers: map[string]*worker{}, verifier: verifier{byID: map[uint64]*verification{}}}
 }
 
 // Open connects the service with its broker. Call it once, before Run.

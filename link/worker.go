@@ -40,6 +40,7 @@ func (s *Service) jobs(w *worker) []job {
 		{"copy the offsets of groups", s.copyGroups},
 		{"copy schemas", s.copySchemas},
 		{"copy ACLs", s.copyACLs},
+		{"watch the topics that are cut over", s.watchCutOver},
 	}
 }
 
@@ -66,6 +67,8 @@ type worker struct {
 func (s *Service) Run(ctx context.Context) error {
 	defer s.groups.Close()
 	defer s.keepWorkers(ctx, nil)
+	defer s.keepMovers(ctx, false)
+	defer s.verifier.close()
 	for {
 		v := s.cfg.Controller.View()
 		links := v.Links()
@@ -73,6 +76,7 @@ func (s *Service) Run(ctx context.Context) error {
 		if len(links) > 0 {
 			again = time.After(leadEvery)
 		}
+		s.keepMovers(ctx, s.leads())
 		s.keepWorkers(ctx, slices.DeleteFunc(links, func(l *cluster.Link) bool { return l.Paused || !s.leads() }))
 		select {
 		case <-ctx.Done():

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/broker/kafka"
@@ -37,6 +38,11 @@ func (c *Caller) Client(who auth.Client, clientID string, timeout time.Duration,
 		}
 		return resp, err
 	}}
+}
+
+// LinkReader returns a client that reads this cluster as auth.LinkReader, like Relay.Client.
+func (c *Caller) LinkReader(ctx context.Context) (client *kgo.Client, closeClient func(), err error) {
+	return c.relay.Client(ctx, auth.LinkReader, nil, netip.IPv6Loopback(), kgo.ClientID("tidewater-link"))
 }
 
 // send waits for the user's share of the requests to a broker, and sends one.

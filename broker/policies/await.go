@@ -97,7 +97,8 @@ func (p *Policies) ReachFloors(ctx context.Context) error {
 // than that in this broker's view.
 func (p *Policies) Await(ctx context.Context, id record.TopicID) error {
 	v := p.cfg.Controller.View()
-	if p.cfg.Network == nil {
+	// A single broker has no older view. But a link also needs all earlier appends to be committed.
+	if p.cfg.Network == nil && v.Mirror(id) == nil {
 		return nil
 	}
 	ctx, stop := context.WithTimeout(ctx, awaitWithin)

@@ -27,7 +27,7 @@ func linkCommand() *cobra.Command {
   tidewater link describe old`,
 	}
 	addBrokers(c)
-	c.AddCommand(linkCreate(), linkList(), linkDescribe(), linkAlter(), linkPause(), linkResume(), linkDelete())
+	c.AddCommand(linkCreate(), linkList(), linkDescribe(), linkAlter(), linkPause(), linkResume(), linkDelete(), linkVerify(), linkCutover(), linkRollback())
 	return c
 }
 
@@ -133,7 +133,8 @@ func linkDescribe() *cobra.Command {
 		RunE: func(c *cobra.Command, args []string) error {
 			r := api.Request{Verb: api.Describe, Name: args[0]}
 			return printLinkTopics(c, r, []string{"Topic", "State", "Lag", "Time left", "Cause"}, func(t api.Topic) []any {
-				return []any{t.Name, t.State, dashIfNegative(t.Lag), dashIfNegative(time.Duration(t.SecondsLeft) * time.Second), t.Cause}
+				state := strings.TrimSuffix(t.State+": "+t.Step, ": ")
+				return []any{t.Name, state, dashIfNegative(t.Lag), dashIfNegative(time.Duration(t.SecondsLeft) * time.Second), t.Cause}
 			})
 		},
 	}

@@ -39,7 +39,10 @@ type Request struct {
 	Spec     *Spec  `json:"spec,omitempty"`
 	Revision uint64 `json:"revision,omitempty"`
 	// AcceptGap lets Resume skip the records that the source no longer has.
-	AcceptGap bool `json:"accept_gap,omitempty"`
+	AcceptGap bool      `json:"accept_gap,omitempty"`
+	Move      MoveFlags `json:"move,omitzero"`
+	// Verification is the id for VerifyStatus.
+	Verification uint64 `json:"verification,omitempty"`
 }
 
 // Spec is what a user chooses for a link. cluster.Link explains the fields.
@@ -65,6 +68,9 @@ type Response struct {
 	Unknown bool `json:"unknown,omitempty"`
 
 	Links []Link `json:"links,omitempty"`
+	// Plan has the lines that a dry run of Cutover or Rollback prints.
+	Plan         []string      `json:"plan,omitempty"`
+	Verification *Verification `json:"verification,omitempty"`
 }
 
 // Link describes a link.
@@ -92,6 +98,7 @@ const (
 type Topic struct {
 	Name       string `json:"name"`
 	State      string `json:"state"`
+	Step       string `json:"step,omitempty"` // of a cutover or a rollback
 	Cause      string `json:"cause,omitempty"`
 	Partitions int    `json:"partitions"`
 	// Lag is how many offsets are left to copy. SecondsLeft estimates how long that takes.

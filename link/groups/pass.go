@@ -27,6 +27,8 @@ type Report struct {
 	// Ahead are further at the source than a mirror topic. Refused have a reason after their names.
 	Ahead   []string `json:"ahead,omitempty"`
 	Refused []string `json:"refused,omitempty"`
+	// Own is only for a rollback. It has, by group, the offsets that clients have committed here.
+	Own map[string][]group.Commit `json:"own,omitempty"`
 }
 
 func note(list *[]string, text string) {

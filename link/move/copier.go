@@ -39,6 +39,8 @@ type copier struct {
 	ahead    *record.Record // read, but in no piece yet
 	next     int64          // where the next piece begins
 	unsent   *piece
+	// older compares the offsets before the cutover; nil if no tombstone can have expired since.
+	older *verify.Comparison
 }
 
 // piece is one write, for the offsets [base, end). Without a batch, they get markers.
@@ -110,10 +112,14 @@ func (c *copier) compare(e Env, local Properties, acceptGap bool) error {
 			return err
 		}
 	}
-	if c.Mirror.Block == nil {
+	both := e.Comparison(c.Pair, c.rules, local)
+	if b := c.Mirror.Block; local.hasPolicy("compact") && !acceptGap && (b == nil || b.SinceMs < both.TombstonesExpiredMs) {
+		c.older = new(*both)
+		c.older.Restamped = both.End
+	}
+	if c.Mirror.Block == nil && !both.Compacted {
 		cutover -= overlap
 	}
-	both := e.Comparison(c.Pair, c.rules, local)
 	both.From, both.Restamped = max(both.From, cutover), both.End
 	err := both.Run()
 	if errors.As(err, new(*verify.Difference)) {
@@ -178,6 +184,14 @@ func (c *copier) nextPiece() (p *piece, err error) {
 
 // rehearse builds all pieces, and applies the source's rules to them.
 func (c *copier) rehearse(now time.Time) error {
+	if c.older != nil {
+		// A key whose tombstone has expired here would come back to life at the source.
+		if err := c.older.Run(); Refused(err) {
+			return fmt.Errorf("%s: %w; its key may have been deleted here: pass --accept-gap to keep such keys at the source", c.Partition, err)
+		} else if err != nil {
+			return err
+		}
+	}
 	either := c.rules.number("message.timestamp.difference.max.ms", math.MaxInt64) // before Kafka 4
 	before := min(either, c.rules.number("message.timestamp.before.max.ms", either))
 	after := min(either, c.rules.number("message.timestamp.after.max.ms", either))

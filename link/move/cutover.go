@@ -140,7 +140,7 @@ func (m *Machine) copyGroups() error {
 		return err
 	}
 	if !m.stored.Force {
-		if err := m.Host.CopyRest(m.mirrors); err != nil {
+		if err := m.Host.CopyRest(); err != nil {
 			return err
 		}
 		if err := m.checkBlock(); err != nil {

@@ -2,7 +2,7 @@
 // mirror topics from a link's source to this cluster, and back.
 //
 //	cutover    catch-up ▸ block ▸ drain ▸ seal ▸ copy-groups ▸ accept      on failure: undo-block
-//	rollback   freeze ▸ check ▸ unblock ▸ write ▸ commit-groups            on failure: restore-block
+//	rollback   freeze ▸ check ▸ unblock ▸ write ▸ commit-groups ▸ release  on failure: restore-block
 //
 // The controller stores a step before the step changes the source, and each step can be repeated.
 // Undoing is a stored step, too, so no process undoes a move that another one finishes.

@@ -71,13 +71,15 @@ type Host interface {
 	Fence([]*cluster.Mirror) error
 	// SaveToBucket returns when the bucket has what Store has stored.
 	SaveToBucket() error
-	// CopyRest copies groups and schemas.
-	CopyRest([]*cluster.Mirror) error
+	// CopyRest copies groups and schemas. No copied offset is ever above its log's end.
+	CopyRest() error
 	// CheckSchemas checks that the source's registry has the schemas of the topics.
 	CheckSchemas([]*cluster.Mirror) error
 	// GroupCommits returns a write for each group whose offsets the source lacks. It fails if the
 	// source would refuse one.
 	GroupCommits([]*cluster.Mirror) ([]func() error, error)
+	// ReleaseGroups lets the source's offsets replace those that clients have committed here.
+	ReleaseGroups([]*cluster.Mirror) error
 }
 
 // Env is the world of a move.

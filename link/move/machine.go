@@ -25,6 +25,7 @@ const (
 	stepUnblock      cluster.SwitchStep = "unblock"
 	stepWrite        cluster.SwitchStep = "write"
 	stepCommitGroups cluster.SwitchStep = "commit-groups"
+	stepRelease      cluster.SwitchStep = "release"
 	stepRestoreBlock cluster.SwitchStep = "restore-block"
 )
 
@@ -33,7 +34,7 @@ var steps = map[cluster.SwitchStep]func(*Machine) error{
 	stepCopyGroups: (*Machine).copyGroups, stepAccept: (*Machine).accept, stepUndoBlock: (*Machine).undoBlock,
 
 	stepFreeze: (*Machine).freeze, stepCheck: (*Machine).check, stepUnblock: (*Machine).unblock, stepWrite: (*Machine).writeBack,
-	stepCommitGroups: (*Machine).commitGroups, stepRestoreBlock: (*Machine).restoreBlock,
+	stepCommitGroups: (*Machine).commitGroups, stepRelease: (*Machine).release, stepRestoreBlock: (*Machine).restoreBlock,
 }
 
 const (
@@ -162,7 +163,7 @@ func (m *Machine) write(request func() error) error {
 func (m *Machine) canUndo() bool {
 	// A cluster that is restored at stepAccept can have records of producers.
 	step := m.stored.Step
-	return !m.stored.Force && step != stepUndoBlock && step != stepRestoreBlock && (step != stepAccept || m.sealedHere)
+	return !m.stored.Force && step != stepUndoBlock && step != stepRestoreBlock && step != stepRelease && (step != stepAccept || m.sealedHere)
 }
 
 // undo stores the decision to give up.

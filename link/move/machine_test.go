@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"tidewater/broker/cluster"
+	"tidewater/internal/record"
 )
 
 // want checks the state, and that the source is blocked or has exactly its old properties.
@@ -142,4 +143,19 @@ func TestForceNeedsNoSource(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+}
+
+func TestRollbackFindsAKeyWhoseTombstoneHasExpired(t *testing.T) {
+	w := newWorld(t, 1)
+	here, there := w.local["a"], w.modelCluster["a"]
+	here.own, there.key = map[string]string{"cleanup.policy": "compact", "delete.retention.ms": "1000"}, []byte("k")
+	there.add("deleted later")
+	w.move(cluster.MirrorCutOver, cluster.Switch{})
+	here.batches[2] = record.NewHole(2, 3, 0)
+	here.add("") // where the tombstone was
+	if undone := w.move(cluster.Mirroring, cluster.Switch{}); !strings.Contains(undone, "offset 2: only the source") {
+		t.Errorf("got %q", undone)
+	}
+	w.move(cluster.Mirroring, cluster.Switch{AcceptGap: true})
+	w.want(cluster.Mirroring)
 }

@@ -18,6 +18,7 @@ import (
 
 // modelTopic is a topic with one partition.
 type modelTopic struct {
+	key                []byte // of new records
 	batches            []record.Batch
 	values             []string // by offset; empty for a marker
 	start, stable      int64
@@ -47,7 +48,7 @@ const modelTimeMs = 1_700_000_000_000
 func (t *modelTopic) add(values ...string) {
 	for _, value := range values {
 		b := record.Builder{Control: value == ""}
-		b.Add(modelTimeMs, nil, []byte(value))
+		b.Add(modelTimeMs, t.key, []byte(value))
 		batch, _ := b.Build(0)
 		t.append(batch)
 	}
@@ -215,13 +216,13 @@ func (w *world) GroupCommits([]*cluster.Mirror) ([]func() error, error) {
 	}}, nil
 }
 
-func (w *world) NewProducerID() (int64, error)        { w.ids++; return w.ids, nil }
-func (w *world) Fence([]*cluster.Mirror) error        { w.fenced = !w.mirrors[0].Copies(); return nil }
-func (w *world) CheckWrites([]string) error           { return nil }
-func (w *world) SaveToBucket() error                  { return nil }
-func (w *world) CopyRest([]*cluster.Mirror) error     { return nil }
-func (w *world) LowerGroups([]*cluster.Mirror) error  { return nil }
-func (w *world) CheckSchemas([]*cluster.Mirror) error { return nil }
+func (w *world) NewProducerID() (int64, error)         { w.ids++; return w.ids, nil }
+func (w *world) Fence([]*cluster.Mirror) error         { w.fenced = !w.mirrors[0].Copies(); return nil }
+func (w *world) CheckWrites([]string) error            { return nil }
+func (w *world) SaveToBucket() error                   { return nil }
+func (w *world) CopyRest() error                       { return nil }
+func (w *world) ReleaseGroups([]*cluster.Mirror) error { return nil }
+func (w *world) CheckSchemas([]*cluster.Mirror) error  { return nil }
 
 // tick lets time pass, and everything but the current machine act.
 func (w *world) tick() {

@@ -101,7 +101,7 @@ func (m *Machine) writeBack() (err error) {
 	return nil
 }
 
-// commitGroups moves the groups, and lets the link mirror again.
+// commitGroups moves the groups. It is the last step that can be undone.
 func (m *Machine) commitGroups() (err error) {
 	if m.step.commits == nil {
 		if m.step.commits, err = m.Host.GroupCommits(m.mirrors); err != nil {
@@ -124,9 +124,16 @@ func (m *Machine) commitGroups() (err error) {
 	if err != nil {
 		return err
 	}
+	return m.advance(stepRelease, func(next *cluster.Mirror) { next.Ends = ends[next.Name] })
+}
+
+// release lets groups and records follow the source again.
+func (m *Machine) release() error {
+	if err := m.Host.ReleaseGroups(m.mirrors); err != nil {
+		return err
+	}
 	return m.advance("", func(next *cluster.Mirror) {
-		next.State, next.Ends = cluster.Mirroring, ends[next.Name]
-		next.Switch, next.Block, next.Writer, next.Cause = nil, nil, nil, ""
+		next.State, next.Switch, next.Block, next.Writer, next.Cause = cluster.Mirroring, nil, nil, nil, ""
 	})
 }
 

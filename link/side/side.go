@@ -1,8 +1,8 @@
 // Package side sends the Kafka requests of cutover, rollback and verify to one side of a cluster
 // link. It implements move.Source, and batches each read by broker.
 //
-// Every write goes to one broker, once: the retries of a client library could double a marker, or
-// apply a property after it was undone. An entry that a response lacks is an error.
+// Records, markers and properties go to one broker, once: the retries of a client library could
+// double a marker, or apply a property after it was undone. A missing answer is an error.
 //
 // The package stores nothing, and no goroutine outlives a call.
 package side
@@ -29,7 +29,7 @@ import (
 const (
 	readTimeout = 15 * time.Second
 	fetchBytes  = 1 << 20
-	// anyBroker lets the client choose the broker, and retry. It is only for reads.
+	// anyBroker lets the client choose the broker, and retry.
 	anyBroker = -2
 	// With the replica id of a debugger, ListOffsets returns the log's end instead of the high
 	// watermark. They differ after a write with acks=1, and on a new leader.

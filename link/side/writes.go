@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"tidewater/broker/coordinator/group"
 	"tidewater/internal/record"
 	"tidewater/link/move"
 )
@@ -133,6 +134,55 @@ func (c *Client) markers(leader int32, p move.Partition, n, producerID int64, co
 				err = cmp.Or(err, c.failure("write markers to", p.Topic, answer.ErrorCode))
 			}
 		}
+	}
+	return err
+}
+
+// GroupsWithMembers returns those of some groups that have members of the classic protocol. It
+// fails if the client may not commit for one of the groups.
+func (c *Client) GroupsWithMembers(ids []string) (active []string, _ error) {
+	resp, err := call[*kmsg.DescribeGroupsResponse](c, anyBroker, readTimeout, &kmsg.DescribeGroupsRequest{Groups: ids, IncludeAuthorizedOperations: true})
+	if err != nil {
+		return nil, err
+	}
+	for _, g := range resp.Groups {
+		switch {
+		case g.ErrorCode != 0 && g.ErrorCode != kerr.GroupIDNotFound.Code:
+			return nil, c.failure("describe group", g.Group, g.ErrorCode)
+		case denies(g.AuthorizedOperations, kmsg.ACLOperationRead):
+			return nil, move.Refuse("the link's user lacks Read on group %s at the source: grant it, or delete the group here", g.Group)
+		case len(g.Members) > 0:
+			active = append(active, g.Group)
+		}
+	}
+	return active, nil
+}
+
+// Commit stores offsets, which are sorted by topic, for a group without members. It is the only
+// write that the client may repeat, within move.WriteTimeout: a repetition changes nothing.
+func (c *Client) Commit(id string, offsets []group.Commit) error {
+	req := kmsg.NewPtrOffsetCommitRequest()
+	req.Group = id
+	for i, o := range offsets {
+		if i == 0 || offsets[i-1].Topic != o.Topic {
+			req.Topics = append(req.Topics, kmsg.OffsetCommitRequestTopic{Topic: o.Topic})
+		}
+		// The leader epochs of this cluster mean nothing there.
+		t := &req.Topics[len(req.Topics)-1]
+		t.Partitions = append(t.Partitions, kmsg.OffsetCommitRequestTopicPartition{Partition: o.Partition, Offset: o.Offset, LeaderEpoch: -1, Metadata: &o.Metadata})
+	}
+	resp, err := call[*kmsg.OffsetCommitResponse](c, anyBroker, move.WriteTimeout, req)
+	if err != nil {
+		return err
+	}
+	answers := 0
+	for _, t := range resp.Topics {
+		for _, p := range t.Partitions {
+			answers, err = answers+1, cmp.Or(err, c.failure("commit the offsets of group", id, p.ErrorCode))
+		}
+	}
+	if answers != len(offsets) {
+		return c.lacks("group " + id)
 	}
 	return err
 }

@@ -47,3 +47,7 @@ func mapASCII(name string, change func(rune) rune) string {
 	}
 	return string(b)
 }
+
+// LinkReader is the broker itself, when it reads mirror topics for a cutover, a rollback or a
+// comparison. It can change nothing. No client can have this principal: each login is of type User.
+const LinkReader Principal = "Broker:link"

@@ -139,6 +139,9 @@ func (z *Authorizer) Allows(rules *Rules, c *Client, o Operation, kind ResourceT
 	if o == Read && kind == Topic && name != "" && name == z.SecretTopic && !z.Administers(c) {
 		return false
 	}
+	if c.Principal == LinkReader {
+		return o == Describe || kind == Topic && (o == Read || o == DescribeConfigs)
+	}
 	who := subject{client: c, rules: rules}
 	known, allowed, denied := false, false, false
 	rules.about(kind, name, func(acls []ACL) {

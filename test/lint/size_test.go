@@ -39,7 +39,7 @@ var coreDirs = []string{
 	"broker/replicas/dirmove",
 	"tiering/manifest", "tiering/archive", "tiering/remote", "tiering/restore",
 	"iceberg/mode", "iceberg/translate", "iceberg/deletes", "iceberg/upsert",
-	"iceberg/snapshot", "iceberg/history", "iceberg/maintain", "iceberg/commit", "test/sim",
+	"iceberg/snapshot", "iceberg/history", "iceberg/maintain", "iceberg/commit", "link/move", "link/verify", "test/sim",
 }
 
 // banned calls in coreDirs, each with what to use instead.

@@ -2,6 +2,7 @@ package group
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -96,6 +97,43 @@ func (c *core) refusesCopies(id string) error {
 		return kerr.CoordinatorLoadInProgress
 	case g.shares() != nil:
 		return kerr.InconsistentGroupProtocol
+	}
+	return nil
+}
+
+// OwnCommits returns, by group, the offsets in some topics that are no copies. partitions are those
+// of __consumer_offsets. It fails while a transaction may still change one of the offsets.
+func (c *Coordinator) OwnCommits(partitions []int32, topics map[string]bool) (map[string][]Commit, error) {
+	found := map[string][]Commit{}
+	for _, partition := range partitions {
+		err := error(kerr.NotCoordinator)
+		c.WithPartition(partition, func(k *core) {
+			if !k.loading && !k.dropped {
+				err = k.addOwnCommits(found, topics)
+			}
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	return found, nil
+}
+
+func (c *core) addOwnCommits(found map[string][]Commit, topics map[string]bool) error {
+	for id, g := range c.groups {
+		if auth.OfTransform(auth.Group, id) {
+			continue
+		}
+		for p, open := range g.unstable {
+			if open > 0 && topics[p.topic] {
+				return fmt.Errorf("group %s has offsets of topic %s in an open transaction", id, p.topic)
+			}
+		}
+		for _, p := range slices.SortedFunc(maps.Keys(g.offsets), topicPartition.compare) {
+			if o := g.offsets[p]; topics[p.topic] && !o.copied {
+				found[id] = append(found[id], Commit{Topic: p.topic, Partition: p.partition, Offset: c.cfg.withinLog(p, o).offset, Metadata: o.metadata})
+			}
+		}
 	}
 	return nil
 }

@@ -1,0 +1,37 @@
+package api
+
+// The verbs that move and compare topics. The first three begin work that outlasts the call.
+// MoveStatus and VerifyStatus report on it.
+const (
+	Cutover      Verb = "cutover"
+	Rollback     Verb = "rollback"
+	Verify       Verb = "verify"
+	MoveStatus   Verb = "move-status"
+	VerifyStatus Verb = "verify-status"
+)
+
+// MoveFlags are the flags of Cutover. Rollback has only the time-out, and Request.AcceptGap.
+type MoveFlags struct {
+	TimeoutMs int64 `json:"timeout_ms"`
+	QuietMs   int64 `json:"quiet_ms,omitempty"`
+	NoBlock   bool  `json:"no_block,omitempty"`
+	Force     bool  `json:"force,omitempty"`
+}
+
+// Verification is the state of a comparison.
+type Verification struct {
+	ID   uint64 `json:"id"`
+	Done bool   `json:"done"`
+	// Topics has the results when Done is set.
+	Topics []Verified `json:"topics,omitempty"`
+}
+
+// Verified is the result for one topic.
+type Verified struct {
+	Topic string `json:"topic"`
+	// Records counts the equal records, and Lag the offsets that were not copied yet.
+	Records int64 `json:"records"`
+	Lag     int64 `json:"lag"`
+	// Fault is the first difference, or why the comparison has failed; empty if the topic is equal.
+	Fault string `json:"fault,omitempty"`
+}

@@ -1,0 +1,205 @@
+package link
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"tidewater/broker/cluster"
+	"tidewater/internal/guard"
+	"tidewater/link/move"
+	"tidewater/link/side"
+	"tidewater/link/source"
+	"tidewater/schema"
+)
+
+// hostTimeout limits a call of a moveHost, so that a move notices its deadline.
+const hostTimeout = 20 * time.Second
+
+// access is what a moveHost may do at the source.
+type access int
+
+const (
+	noAccess access = iota
+	readAccess
+	writeAccess
+)
+
+// accessFor returns the access of a move. A forced one must work without the source's keys.
+func accessFor(force bool) access {
+	if force {
+		return noAccess
+	}
+	return writeAccess
+}
+
+// moveHost implements move.Host for one link, until ctx ends.
+type moveHost struct {
+	s    *Service
+	ctx  context.Context
+	link *cluster.Link
+
+	from    *source.Client
+	there   *side.Client
+	closers []func()
+}
+
+// open connects to both sides. Call close, also after an error.
+func (h *moveHost) open(may access) (move.Env, error) {
+	h.close()
+	local, closeLocal, err := h.s.cfg.Kafka.LinkReader(h.ctx)
+	if err != nil {
+		return move.Env{}, err
+	}
+	h.closers = append(h.closers, closeLocal)
+	env := move.Env{Local: side.New(h.ctx, "this cluster", local, ""), Host: h, Now: time.Now, Each: each}
+	if may == noAccess {
+		return env, nil
+	}
+	cfg := h.s.sourceConfig(h.link)
+	cfg.Writes = may == writeAccess
+	if h.from, err = source.Open(cfg); err != nil {
+		return env, err
+	}
+	h.closers = append(h.closers, h.from.Close)
+	h.there = side.New(h.ctx, "the source", h.from.Client, h.link.SourceCluster)
+	env.Source = h.there
+	return env, nil
+}
+
+func (h *moveHost) close() {
+	for _, closeOne := range h.closers {
+		closeOne()
+	}
+	h.closers = nil
+}
+
+func each(n int, do func(int) error) error {
+	errs := make([]error, n)
+	var running sync.WaitGroup
+	for i := range n {
+		running.Go(func() { errs[i] = guard.Call(func() error { return do(i) }) })
+	}
+	running.Wait()
+	return errors.Join(errs...)
+}
+
+// Store also logs each new step.
+func (h *moveHost) Store(mirrors []cluster.Mirror) error {
+	ctx, cancel := context.WithTimeout(h.ctx, hostTimeout)
+	defer cancel()
+	m, old := mirrors[0], h.s.cfg.Controller.View().Mirror(mirrors[0].Topic)
+	if err := h.s.cfg.Controller.SetMirrors(ctx, mirrors...); err != nil {
+		return err
+	}
+	log := h.s.cfg.Log.With("link", m.Link, "topic", m.Name, "topics", len(mirrors), "state", m.State)
+	if m.Undone != "" {
+		log = log.With("cause", printable(m.Undone))
+	}
+	if m.Switch == nil {
+		log.Info("link move ended")
+	} else if old == nil || old.Switch == nil || old.Switch.Step != m.Switch.Step {
+		log.Info("link move reached a step", "step", m.Switch.Step)
+	}
+	return nil
+}
+
+func (h *moveHost) Fence(mirrors []*cluster.Mirror) error {
+	ctx, cancel := context.WithTimeout(h.ctx, hostTimeout)
+	defer cancel()
+	return h.s.fence(ctx, mirrors)
+}
+
+func (h *moveHost) SaveToBucket() error {
+	ctx, cancel := context.WithTimeout(h.ctx, hostTimeout)
+	defer cancel()
+	if save := h.s.cfg.SaveMetadata; save != nil && !save(ctx) {
+		return errors.New("the bucket does not have the new state yet")
+	}
+	return nil
+}
+
+func (h *moveHost) CopyRest() error {
+	ctx, cancel := context.WithTimeout(h.ctx, hostTimeout)
+	defer cancel()
+	_, groupsErr := h.s.copyGroups(ctx, h.link, h.from)
+	_, schemasErr := h.s.copySchemas(ctx, h.link, h.from)
+	return errors.Join(groupsErr, schemasErr)
+}
+
+// CheckSchemas checks the subjects that are named after the topics. A link without a registry has
+// nothing to compare them with, and its plan says so.
+func (h *moveHost) CheckSchemas(mirrors []*cluster.Mirror) error {
+	if h.link.Registry == "" {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(h.ctx, hostTimeout)
+	defer cancel()
+	if err := h.s.checkSchemas(ctx, h.link); err != nil { // equal ids mean equal schemas
+		return err
+	}
+	registry, err := source.OpenRegistry(h.s.sourceConfig(h.link))
+	if err != nil {
+		return err
+	}
+	defer registry.Close()
+	theirs, err := registry.Versions(ctx)
+	if err != nil {
+		return err
+	}
+	ids := map[int]bool{}
+	for _, v := range theirs {
+		ids[v.ID] = true
+	}
+	for _, m := range mirrors {
+		ours, err := h.s.cfg.Schemas.Export(ctx, schema.ExportRequest{Topic: m.Name})
+		if err != nil {
+			return err
+		}
+		for _, v := range ours {
+			if !ids[v.ID] && !v.Deleted {
+				return move.Refuse("the source's registry lacks schema %d of %s: import it there with that id; if no record needs it, "+
+					"remove the link's --source-registry", v.ID, v.Subject)
+			}
+		}
+	}
+	return nil
+}
+
+// GroupCommits leaves out the groups that have only copies here: they have never left the source.
+func (h *moveHost) GroupCommits(mirrors []*cluster.Mirror) (commits []func() error, _ error) {
+	ctx, cancel := context.WithTimeout(h.ctx, hostTimeout)
+	defer cancel()
+	r := groupsRequest{Link: h.link.Name, List: map[string]bool{}}
+	for _, m := range mirrors {
+		r.List[m.Name] = true
+	}
+	here, err := h.s.askCoordinators(ctx, r)
+	if err != nil || len(here.Own) == 0 {
+		return nil, err
+	}
+	ids := slices.Sorted(maps.Keys(here.Own))
+	active, describeErr := h.there.GroupsWithMembers(ids)
+	listed, listErr := h.from.ListGroups(ctx, h.link.SourceCluster, func(id string) bool { return here.Own[id] != nil }) // for the newer protocols
+	if err := errors.Join(describeErr, listErr); err != nil {
+		return nil, err
+	}
+	for _, id := range ids {
+		if listed.Groups[id].Active || slices.Contains(active, id) {
+			// This is no refusal: Kafka Streams leaves its members behind until their sessions expire.
+			return nil, fmt.Errorf("group %s has members at the source: stop them, or delete the group's offsets here", id)
+		}
+		commits = append(commits, func() error { return h.there.Commit(id, here.Own[id]) })
+	}
+	return commits, nil
+}
+
+func (h *moveHost) ReleaseGroups(mirrors []*cluster.Mirror) error {
+	ctx, cancel := context.WithTimeout(h.ctx, hostTimeout)
+	defer cancel()
+	return h.s.releaseGroups(ctx, h.link, move.Names(mirrors))
+}
