@@ -7,7 +7,7 @@
 //	table --scan-----> Arrow ---------canonical columns--> row hash --'
 //
 // Row hashes are summed per window of offsets, and the sum does not depend on order. So the check
-// needs about 50 bytes of memory per WindowOffsets offsets, and one pass over each side if they
+// needs about 90 bytes of memory per WindowOffsets offsets, and one pass over each side if they
 // agree. Windows that differ are read again, row by row, to report the first differences.
 //
 // Two sides are equal if a query cannot distinguish them. Row order is ignored, because engines

@@ -102,14 +102,21 @@ func (w *window) agrees() bool { return w.log == w.table && w.logCount == w.tabl
 // partitionCheck is a partition under comparison.
 type partitionCheck struct {
 	Partition
-	source  translate.Source
-	start   int64 // of the table's range; rows in [start, From) are unchecked
-	cold    bool  // only the bucket has the record at From
-	windows []window
+	source translate.Source
+	start  int64 // of the table's range; rows in [start, From) are unchecked
+	cold   bool  // only the bucket has the record at From
+	// windows has only those with a record or a row, by number. A mirror topic can skip 2^40 offsets.
+	windows map[int64]*window
 }
 
 func (p *partitionCheck) window(offset int64) *window {
-	return &p.windows[(offset-p.From)/WindowOffsets]
+	n := (offset - p.From) / WindowOffsets
+	w := p.windows[n]
+	if w == nil {
+		w = new(window)
+		p.windows[n] = w
+	}
+	return w
 }
 
 type verifier struct {
@@ -230,7 +237,7 @@ func (v *verifier) ranges() error {
 		p := &partitionCheck{source: s, start: int64(m.Start)}
 		p.Partition = Partition{Partition: id.Partition, From: int64(max(m.Start, min(o.LogStart, m.End))), To: int64(m.End)}
 		p.cold = p.From < min(p.To, int64(o.LocalLogStart))
-		p.windows = make([]window, (p.To-p.From+WindowOffsets-1)/WindowOffsets)
+		p.windows = map[int64]*window{}
 		v.parts[id.Partition] = p
 		v.order = append(v.order, p)
 	}

@@ -72,13 +72,14 @@ func (v *verifier) differ(k Kind, partition int32, offset int64, detail string) 
 func (v *verifier) examine(ctx context.Context) error {
 	before := v.found
 	for _, p := range v.order {
-		for i := 0; i < len(p.windows); {
-			n := differing(p.windows[i:])
+		numbers := slices.Sorted(maps.Keys(p.windows))
+		for i := 0; i < len(numbers); {
+			n := p.differing(numbers[i])
 			if n == 0 {
 				i++
 				continue
 			}
-			from := p.From + int64(i)*WindowOffsets
+			from := p.From + numbers[i]*WindowOffsets
 			i += n
 			if v.found-before >= DifferencesMax {
 				v.report.WindowsUnexamined += n
@@ -92,12 +93,12 @@ func (v *verifier) examine(ctx context.Context) error {
 	return nil
 }
 
-// differing returns how many leading windows differ and can be examined together. Grouping them
-// saves work, because each examination reads the manifests and all matching files in full.
-func differing(windows []window) (n int) {
+// differing returns how many windows from first on differ and can be examined together. Grouping
+// them saves work, because each examination reads the manifests and all matching files in full.
+func (p *partitionCheck) differing(first int64) (n int) {
 	rows := uint32(0)
-	for n < len(windows) && !windows[n].agrees() && (n == 0 || rows+windows[n].tableCount <= rowsExamined) {
-		rows += windows[n].tableCount
+	for w := p.windows[first]; w != nil && !w.agrees() && (n == 0 || rows+w.tableCount <= rowsExamined); w = p.windows[first+int64(n)] {
+		rows += w.tableCount
 		n++
 	}
 	return n
