@@ -471,6 +471,22 @@ func TestFormerSettingsAgree(t *testing.T) {
 	}
 }
 
+// A sum for each window of these offsets would take 20 GB.
+func TestSkippedOffsetsTakeNoMemory(t *testing.T) {
+	w := newWorld(t, true)
+	p := icebergtest.NewPartition(topicID, 0)
+	for i := range record.Offset(1000) {
+		p.AppendValues(`{"id": 1}`)
+		p.Skip((i + 1) * record.HoleOffsetsMax)
+	}
+	if _, err := w.committer(p, commit.Topic{Mode: w.mode}).RunOnce(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if r := w.verify(p); !r.OK() || r.Partitions[0].Rows != 1000 {
+		t.Fatalf("%s %v", r, r.Differences)
+	}
+}
+
 // A topic gets a column that its records had all along: their rows have none, which is no
 // difference in however many windows.
 func TestLateColumnOfALongLogAgrees(t *testing.T) {
