@@ -12,7 +12,6 @@ import (
 
 	"tidewater/broker/admin"
 	"tidewater/link/api"
-	"tidewater/recovery/offline"
 )
 
 // tryLink sends a call about the link "old" to this very broker.
@@ -151,7 +150,7 @@ func TestLinkIsPausedInASuccessor(t *testing.T) {
 			replica := openNode(w.t, w.replicaConfig())
 			replica.untilMirrored("t", 0, 10)
 			wantRefusal(w.t, second(replica.tryLink(api.Request{Verb: api.List})), "runs no links")
-			next, _ := replica.promote(offline.PromoteOptions{})
+			next, _ := replica.promote(patient())
 			return next
 		},
 	} {

@@ -75,14 +75,25 @@ func samples() map[string]Command {
 		"close-topic":              &CloseTopic{Topic: id, Open: true},
 		"release-topic":            &ReleaseTopic{Deletion: Deletion{Topic: id, Partitions: 3, KeepObjects: true}, ClosedAt: 9, ConfigVersion: 2},
 		"register-broker-defaults": &RegisterBroker{Registration: Registration{ID: 1, Defaults: map[string]string{"k": "v"}}},
-		"restore-goals":            &Restore{EpochFloor: 2030, Goals: []Goal{{id, 3}}},
-		"set-goals":                &SetGoals{[]Goal{{id, 3}, {}}},
-		"set-transform":            &SetTransform{Expected: 6, Transform: sampleTransform()},
-		"delete-transform":         &DeleteTransform{Name: "mask", Expected: 7},
-		"forget-mount":             &ForgetMount{Topic: id},
-		"restore-resources":        &Restore{Resources: []ResourceConfig{sampleResource()}},
-		"restore-quotas":           &Restore{Quotas: []QuotaChange{sampleQuota()}},
-		"restore-users":            &Restore{Credentials: []*UserCredential{sampleCredential()}, ACLs: []auth.ACL{sampleACL()}},
+
+		"set-link": &SetLink{Link{Name: "old", Revision: 7, Source: []string{"k:1"}, SourceCluster: "c", Keys: "e", Registry: "r",
+			Topics: []string{"t"}, Prefixes: []string{"p"}, Exclude: []string{"x"}, Deleted: []string{"d"}, Tiered: true, Table: true,
+			Configs: map[string]string{"k": "v"}, ACLs: true, BytesPerSecond: 9, Paused: true, Cause: "w"}},
+		"delete-link": &DeleteLink{"old", 7},
+		"create-mirror": &CreateMirror{CreateTopic{ID: id, Name: "t"},
+			Mirror{Topic: id, Name: "t", Link: "old", SourceID: id, State: Mirroring, Copied: map[string]string{"k": "v"}}, 7},
+		"set-mirrors": &SetMirrors{[]Mirror{{Topic: id, Revision: 7, State: MirrorCuttingOver, Cause: "w", GapsBelow: []record.Offset{3},
+			GapAcceptedMs: 4, Switch: &Switch{ID: 1, Step: "block", DeadlineMs: 5}, Ends: []record.Offset{8},
+			Block: &SourceBlock{Before: map[string]string{"k": "v"}, SinceMs: 6}}}, &SetTopicConfigs{Topic: id, Expected: 2}},
+
+		"restore-goals":     &Restore{EpochFloor: 2030, Goals: []Goal{{id, 3}}},
+		"set-goals":         &SetGoals{[]Goal{{id, 3}, {}}},
+		"set-transform":     &SetTransform{Expected: 6, Transform: sampleTransform()},
+		"delete-transform":  &DeleteTransform{Name: "mask", Expected: 7},
+		"forget-mount":      &ForgetMount{Topic: id},
+		"restore-resources": &Restore{Resources: []ResourceConfig{sampleResource()}},
+		"restore-quotas":    &Restore{Quotas: []QuotaChange{sampleQuota()}},
+		"restore-users":     &Restore{Credentials: []*UserCredential{sampleCredential()}, ACLs: []auth.ACL{sampleACL()}},
 	}
 }
 
