@@ -24,6 +24,9 @@ const (
 	// callPatience is how long a call waits for the audit log, or for a leader of the controller.
 	callPatience = 10 * time.Second
 	callAgain    = 100 * time.Millisecond
+	// callsMax limits the calls that a broker passes on at a time, for each right. Each can open
+	// connections to a source. Clients that may only look cannot delay a change.
+	callsMax = 8
 	// valuesMax limits the values of a call, which every client with a login can send.
 	valuesMax = 50_000
 )
@@ -116,6 +119,14 @@ func (s *Service) call(ctx context.Context, who *auth.Client, r api.Request) api
 	if z, needs := s.cfg.Authorizer, verbs[r.Verb].needs; z != nil && !z.Allows(z.Rules(), who, needs, auth.Cluster, auth.ClusterName) {
 		return api.Response{Denied: true, Error: fmt.Sprintf("'link %s' needs %s on the cluster, which %s lacks: ask an administrator", r.Verb, needs, who.Principal)}
 	}
+	turns := s.looks
+	if verbs[r.Verb].needs == auth.Alter {
+		turns = s.changes
+	}
+	if turns.Acquire(ctx, 1) != nil {
+		return api.Response{Error: "the broker is busy with other calls about links: try again"}
+	}
+	defer turns.Release(1)
 	for began := time.Now(); ; {
 		resp, err := s.askLeader(ctx, r)
 		switch {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/semaphore"
 
 	"tidewater/broker/auditlog"
 	"tidewater/broker/cluster"
@@ -68,6 +69,8 @@ type Service struct {
 	cfg  Config
 	open atomic.Bool // cfg is set
 	wake chan struct{}
+	// looks and changes limit the calls in progress.
+	looks, changes *semaphore.Weighted
 
 	mu      sync.Mutex
 	workers map[string]*worker // by link; only Run changes the map
@@ -85,6 +88,7 @@ func NewService() *Service {
 // Open connects the service with its broker. Call it once, before Run.
 func (s *Service) Open(cfg Config) {
 	s.cfg = cfg
+	s.looks, s.changes = semaphore.NewWeighted(callsMax), semaphore.NewWeighted(callsMax)
 	s.fetcher = fetcher.New(fetcher.Config{
 		Node: cfg.Node, Controller: cfg.Controller, Replicas: cfg.Replicas, Memory: cfg.Memory, Source: s.sourceConfig,
 		Delay: cfg.ProduceDelay, GuardTrim: cfg.GuardTrim, Log: cfg.Log,
