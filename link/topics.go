@@ -108,7 +108,8 @@ func createMirror(ctx context.Context, c *cluster.Controller, l *cluster.Link, n
 	if err := dropInvalid(wanted); err != nil {
 		return err
 	}
-	return c.CreateMirror(asUser(ctx), l, cluster.Mirror{Name: name, SourceID: t.id, Copied: wanted, CreatedMs: time.Now().UnixMilli()}, t.partitions, validateOnly)
+	m := cluster.Mirror{Name: name, SourceID: t.id, Copied: wanted, CreatedMs: time.Now().UnixMilli()}
+	return c.CreateMirror(asUser(ctx), l, m, t.partitions, validateOnly)
 }
 
 // update gives a mirror topic the partitions and properties of its source.

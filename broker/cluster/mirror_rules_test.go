@@ -14,7 +14,8 @@ func TestOnlyACutOverMirrorAcceptsProducers(t *testing.T) {
 		MirrorCuttingOver: logio.ErrNotEnoughReplicas, MirrorCutOver: nil,
 	} {
 		s, id := stateOf(emptyView()), record.TopicID{1}
-		for _, cmd := range []Command{&SetLink{Link{Name: "old"}}, &CreateMirror{CreateTopic{ID: id, Name: "t"}, Mirror{Topic: id, Link: "old", State: state}, 1}} {
+		for _, cmd := range []Command{&SetLink{Link{Name: "old"}},
+			&CreateMirror{CreateTopic{ID: id, Name: "t"}, Mirror{Topic: id, Link: "old", State: state}, 1}} {
 			if _, err := s.Apply(s.v.applied+1, 1, RequestID{}, cmd); err != nil {
 				t.Fatal(err)
 			}

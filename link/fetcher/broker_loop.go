@@ -209,7 +209,8 @@ func (b *brokerLoop) findStarts(ctx context.Context, feeds []*feed) error {
 	for topic, feeds := range byTopic(feeds) {
 		t := kmsg.ListOffsetsRequestTopic{Topic: topic}
 		for _, f := range feeds {
-			t.Partitions = append(t.Partitions, kmsg.ListOffsetsRequestTopicPartition{Partition: f.partition, CurrentLeaderEpoch: f.leaderEpoch, Timestamp: earliest})
+			t.Partitions = append(t.Partitions,
+				kmsg.ListOffsetsRequestTopicPartition{Partition: f.partition, CurrentLeaderEpoch: f.leaderEpoch, Timestamp: earliest})
 		}
 		req.Topics = append(req.Topics, t)
 	}

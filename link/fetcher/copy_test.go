@@ -145,7 +145,8 @@ func TestRound(t *testing.T) {
 		return &kmsg.OffsetForLeaderEpochResponse{Topics: []kmsg.OffsetForLeaderEpochResponseTopic{
 			{Topic: "a", Partitions: []kmsg.OffsetForLeaderEpochResponseTopicPartition{{LeaderEpoch: 3, EndOffset: at}}}}}
 	}
-	starts := &kmsg.ListOffsetsResponse{Topics: []kmsg.ListOffsetsResponseTopic{{Topic: "a", Partitions: []kmsg.ListOffsetsResponseTopicPartition{{Offset: 30}}}}}
+	starts := &kmsg.ListOffsetsResponse{Topics: []kmsg.ListOffsetsResponseTopic{
+		{Topic: "a", Partitions: []kmsg.ListOffsetsResponseTopicPartition{{Offset: 30}}}}}
 	one, diverging, outside, trimmed := *answer(plain(20, 1)), *answer(), *answer(), *answer()
 	diverging.DivergingEpoch.EndOffset, outside.ErrorCode, trimmed.LogStartOffset = 15, kerr.OffsetOutOfRange.Code, 12
 	for name, c := range map[string]struct {

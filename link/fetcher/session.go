@@ -54,7 +54,8 @@ func (s *session) request(feeds []*feed) *kmsg.FetchRequest {
 	for key, f := range s.sent {
 		if f.askedIn != s.round {
 			delete(s.sent, key)
-			req.ForgottenTopics = append(req.ForgottenTopics, kmsg.FetchRequestForgottenTopic{Topic: f.topic, TopicID: f.topicID, Partitions: []int32{f.partition}})
+			req.ForgottenTopics = append(req.ForgottenTopics,
+				kmsg.FetchRequestForgottenTopic{Topic: f.topic, TopicID: f.topicID, Partitions: []int32{f.partition}})
 		}
 	}
 	return req
