@@ -37,7 +37,7 @@ func Names() []string {
 		"broker.log.shared", "broker.membership", "broker.peer", "broker.policies", "broker.registry",
 		"broker.replicas", "broker.tables", "broker.topics", "catalog.server",
 		"console", "iceberg.commit", "iceberg.history", "iceberg.snapshot", "iceberg.translate", "iceberg.worker",
-		"internal.disk", "internal.httpserver", "readreplica.mirror",
+		"internal.disk", "internal.httpserver", "link", "link.fetcher", "readreplica.follower",
 		"recovery.failover", "recovery.mount", "recovery.offline", "schema", "security.certfile", "security.kerberos",
 		"server", "tiering.move", "transform",
 	}
