@@ -116,7 +116,7 @@ func (s *Service) verify(ctx context.Context, l *cluster.Link, mirrors []*cluste
 	return all
 }
 
-// verifyTopic compares the offsets that both sides have. Only the side with the writers may have more.
+// verifyTopic compares the offsets that both sides have. Only the writers' side may have more.
 func verifyTopic(env move.Env, m *cluster.Mirror) (equal, lag int64, _ error) {
 	pairs, err := env.Pairs([]*cluster.Mirror{m})
 	source, sourceErr := env.Source.Properties([]string{m.Name})

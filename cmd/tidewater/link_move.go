@@ -22,7 +22,9 @@ import (
 const movePoll, movePatience = 100 * time.Millisecond, time.Minute
 
 func linkCutover() *cobra.Command {
-	c := &cobra.Command{Use: "cutover NAME TOPIC...", Short: "Block topics at the source, copy the rest, and accept producers here", Args: cobra.MinimumNArgs(2)}
+	c := &cobra.Command{
+		Use: "cutover NAME TOPIC...", Short: "Block topics at the source, copy the rest, and accept producers here", Args: cobra.MinimumNArgs(2),
+	}
 	timeout := c.Flags().Duration("timeout", time.Minute, "undo the cutover if it has not ended after this time")
 	quiet := c.Flags().Duration("when-quiet", 0, "first wait until the source has had no write for this time")
 	noBlock := c.Flags().Bool("no-block", false, "do not change the source; records that reach it later are not copied")

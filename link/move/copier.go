@@ -51,7 +51,7 @@ type piece struct {
 	keyless            bool
 }
 
-// copiers compares both sides, and returns a copier for each partition in which the source is behind.
+// copiers compares both sides, and returns a copier for each partition with newer offsets.
 func (e Env) copiers(mirrors []*cluster.Mirror, acceptGap bool) (copiers []*copier, _ error) {
 	pairs, err := e.Pairs(mirrors)
 	if err != nil {

@@ -53,7 +53,7 @@ type Source interface {
 	Cluster
 	// Blocked returns whether some, and whether all, running brokers of the replicas report the block.
 	Blocked(names []string) (some, all bool, err error)
-	// SetBlockProperties sets the properties of Block for each topic, and deletes those without a value.
+	// SetBlockProperties sets the properties of Block by topic, and deletes those without a value.
 	SetBlockProperties(values map[string]map[string]string, validateOnly bool) error
 	// CheckWrites checks the rights for records and markers, without writing any.
 	CheckWrites(names []string) error

@@ -182,7 +182,8 @@ func (m *Machine) undo(cause error) error {
 
 // Begin returns the mirrors to store, so that they move to a state: MirrorCutOver or Mirroring. It
 // leaves out those that are there already. flags has a new id, the deadline and the flags. A move
-// that is under way only gets the new deadline, unless Force replaces it. all are the link's mirrors.
+// that is under way only gets the new deadline, unless Force replaces it. all are the
+// link's mirrors.
 func Begin(named, all []*cluster.Mirror, to cluster.MirrorState, flags cluster.Switch) (changed []cluster.Mirror, _ error) {
 	from, during, first := cluster.Mirroring, cluster.MirrorCuttingOver, stepCatchUp
 	if to == cluster.Mirroring {

@@ -186,7 +186,8 @@ func (c *Client) offsets(leader int32, partitions []move.Partition, replicaID in
 		}
 		// A follower would answer a debugger, too. The epoch prevents that.
 		t := &req.Topics[len(req.Topics)-1]
-		t.Partitions = append(t.Partitions, kmsg.ListOffsetsRequestTopicPartition{Partition: p.Index, CurrentLeaderEpoch: c.route(p).epoch, Timestamp: timestamp})
+		t.Partitions = append(t.Partitions,
+			kmsg.ListOffsetsRequestTopicPartition{Partition: p.Index, CurrentLeaderEpoch: c.route(p).epoch, Timestamp: timestamp})
 	}
 	resp, err := call[*kmsg.ListOffsetsResponse](c, leader, readTimeout, req)
 	found := map[move.Partition]listed{}

@@ -169,7 +169,8 @@ func (c *Client) Commit(id string, offsets []group.Commit) error {
 		}
 		// The leader epochs of this cluster mean nothing there.
 		t := &req.Topics[len(req.Topics)-1]
-		t.Partitions = append(t.Partitions, kmsg.OffsetCommitRequestTopicPartition{Partition: o.Partition, Offset: o.Offset, LeaderEpoch: -1, Metadata: &o.Metadata})
+		t.Partitions = append(t.Partitions,
+			kmsg.OffsetCommitRequestTopicPartition{Partition: o.Partition, Offset: o.Offset, LeaderEpoch: -1, Metadata: &o.Metadata})
 	}
 	resp, err := call[*kmsg.OffsetCommitResponse](c, anyBroker, move.WriteTimeout, req)
 	if err != nil {
