@@ -132,7 +132,7 @@ func (s *Service) planLink(ctx context.Context, l *cluster.Link, from *source.Cl
 	if len(names) == 0 {
 		plan.Notes = append(plan.Notes, "no topic is selected yet; the source lists only those on which the link's user has Describe")
 	}
-	sizes := topicBytes(ctx, from)
+	sizes := topicBytes(ctx, from, topics)
 	if len(sizes) == 0 && len(topics) > 0 {
 		plan.Notes = append(plan.Notes, "the source reports no sizes. They need Describe on its cluster, as does --acls; "+
 			"without that right, only the groups follow on which the link's user has Describe")
@@ -155,17 +155,23 @@ func (s *Service) planLink(ctx context.Context, l *cluster.Link, from *source.Cl
 }
 
 // topicBytes returns the sizes that the source reports. A partition counts by its largest replica.
-func topicBytes(ctx context.Context, from *source.Client) map[string]int64 {
+func topicBytes(ctx context.Context, from *source.Client, topics map[string]*sourceTopic) map[string]int64 {
 	type partition struct {
 		topic  string
 		number int32
 	}
 	sizes, largest := map[string]int64{}, map[partition]int64{}
-	dirs, _ := from.Admin.DescribeAllLogDirs(ctx, nil) // a link works without sizes
-	for _, ofBroker := range dirs {
+	// A link works without sizes. The brokers take turns, because each response can be large.
+	ctx, cancel := context.WithTimeout(ctx, callPatience)
+	defer cancel()
+	listed, _ := from.Admin.BrokerMetadata(ctx)
+	for _, b := range listed.Brokers {
+		ofBroker, _ := from.Admin.DescribeBrokerLogDirs(ctx, b.NodeID, nil)
 		for _, replica := range ofBroker.SortedPartitions() {
 			p := partition{replica.Topic, replica.Partition}
-			largest[p] = max(largest[p], replica.Size)
+			if t := topics[p.topic]; t != nil && p.number >= 0 && p.number < t.partitions {
+				largest[p] = max(largest[p], replica.Size)
+			}
 		}
 	}
 	for p, size := range largest {

@@ -128,7 +128,8 @@ func (h *moveHost) CopyRest() error {
 	defer cancel()
 	_, groupsErr := h.s.copyGroups(ctx, h.link, h.from)
 	_, schemasErr := h.s.copySchemas(ctx, h.link, h.from)
-	return errors.Join(groupsErr, schemasErr)
+	_, aclsErr := h.s.copyACLs(ctx, h.link, h.from) // a topic's ACLs do not follow after its cutover
+	return errors.Join(groupsErr, schemasErr, aclsErr)
 }
 
 // CheckSchemas checks the subjects that are named after the topics. A link without a registry has

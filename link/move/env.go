@@ -71,7 +71,7 @@ type Host interface {
 	Fence([]*cluster.Mirror) error
 	// SaveToBucket returns when the bucket has what Store has stored.
 	SaveToBucket() error
-	// CopyRest copies groups and schemas. No copied offset is ever above its log's end.
+	// CopyRest copies groups, schemas and ACLs. No copied offset is ever above its log's end.
 	CopyRest() error
 	// CheckSchemas checks that the source's registry has the schemas of the topics.
 	CheckSchemas([]*cluster.Mirror) error

@@ -19,7 +19,6 @@ var apis = map[kmsg.Key]api{
 	kmsg.SASLAuthenticate: {newest: 2, response: "h s y 1+:q"},
 	kmsg.Metadata: {lists: true, newest: 12, response: "3+:i { i s i 1+:s } 2+:s 1+:i " +
 		"{ h s 10+:u 1+:b { h i i 7+:i [ i ] [ i ] 5+:[ i ] } 8+:i } 8-10:i"},
-	kmsg.DescribeCluster: {newest: 0, response: "i h s s i { i s i s } i"},
 	kmsg.Fetch: {lists: true, newest: 13, response: "1+:i 7+:h 7+:i { 0-12:s 13+:u { i h q 4+:q 5+:q 4+:{ q q } 11+:i y " +
 		"< 0 i q t > < 1 i i t > < 2 q i t > } } < 0 { i s i s } >"},
 	kmsg.ListOffsets:          {newest: 6, response: "2+:i { s { i h 0-0:[ q ] 1+:q 1+:q 4+:i } }"},
