@@ -41,7 +41,8 @@ func (s *Service) checkSchemas(ctx context.Context, l *cluster.Link) error {
 	}
 	for _, other := range s.cfg.Controller.View().Links() {
 		if other.Name != l.Name && other.Registry != "" && other.Registry != l.Registry {
-			return fmt.Errorf("link %s follows the registry %s, and two registries would assign the same ids: omit --source-registry", other.Name, other.Registry)
+			return fmt.Errorf("link %s follows the registry %s, and two registries would assign the same ids: omit --source-registry",
+				other.Name, other.Registry)
 		}
 	}
 	r, err := schemas.Check(ctx, s.sourceConfig(l), s.cfg.Schemas.Follow)

@@ -5,11 +5,13 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"tidewater/broker/coordinator"
 	"tidewater/security/auth"
 )
 
@@ -172,32 +174,49 @@ func (c *Coordinator) MarkCopied(ctx context.Context, owner string, partition in
 
 // copyWrites are the writes of many groups, which are on their way together.
 type copyWrites struct {
-	who    Client
-	groups []string
-	codes  []chan int16
+	who Client
+
+	mu       sync.Mutex
+	open     int
+	failures []copyFailure
+	finished func([]copyFailure) // set by wait, when all writes have started
+}
+
+type copyFailure struct {
+	group string
+	code  int16
 }
 
 func (w *copyWrites) start(c *core, g *group, now time.Time, offsets []commitOffset) {
 	for len(offsets) > 0 {
 		some, _ := firstBatch(offsets, func(o commitOffset) int { return offsetRecordBytes(g.id, o.topicPartition, o.offset.metadata) })
-		done := make(chan int16, 1)
-		g.writeOffsets(c, now, w.who.payer(), some, func(code int16) { done <- code })
-		w.groups, w.codes, offsets = append(w.groups, g.id), append(w.codes, done), offsets[len(some):]
+		offsets = offsets[len(some):]
+		w.update(func() { w.open++ })
+		g.writeOffsets(c, now, w.who.payer(), some, func(code int16) {
+			w.update(func() {
+				if w.open--; code != 0 {
+					w.failures = append(w.failures, copyFailure{g.id, code})
+				}
+			})
+		})
+	}
+}
+
+// update makes a change, and ends the wait after the last write.
+func (w *copyWrites) update(change func()) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if change(); w.open == 0 && w.finished != nil {
+		w.finished(w.failures)
 	}
 }
 
 func (w *copyWrites) wait(ctx context.Context, failed func(group string, err error)) error {
-	for i, done := range w.codes {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case code := <-done:
-			if code != 0 {
-				failed(w.groups[i], kerr.ErrorForCode(code))
-			}
-		}
+	failures, err := coordinator.Wait(ctx, func(done func([]copyFailure)) { w.update(func() { w.finished = done }) })
+	for _, f := range failures {
+		failed(f.group, kerr.ErrorForCode(f.code))
 	}
-	return nil
+	return err
 }
 
 // Uncommitted returns the partitions of mirror topics that an OffsetFetch names, and in which no
