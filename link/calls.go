@@ -117,7 +117,8 @@ func (s *Service) audited(ctx context.Context, who *auth.Client, actor auditlog.
 // call checks the caller's right, and has the controller's leader answer.
 func (s *Service) call(ctx context.Context, who *auth.Client, r api.Request) api.Response {
 	if z, needs := s.cfg.Authorizer, verbs[r.Verb].needs; z != nil && !z.Allows(z.Rules(), who, needs, auth.Cluster, auth.ClusterName) {
-		return api.Response{Denied: true, Error: fmt.Sprintf("'link %s' needs %s on the cluster, which %s lacks: ask an administrator", r.Verb, needs, who.Principal)}
+		return api.Response{Denied: true,
+			Error: fmt.Sprintf("'link %s' needs %s on the cluster, which %s lacks: ask an administrator", r.Verb, needs, who.Principal)}
 	}
 	turns := s.looks
 	if verbs[r.Verb].needs == auth.Alter {

@@ -31,7 +31,8 @@ func (s *Service) Problems() []admin.Source {
 func (s *Service) problems(now time.Time) (all []problem.Problem) {
 	for _, l := range s.reported() {
 		for _, cause := range s.troubles(l, now) {
-			all = append(all, problem.Problem{Cause: fmt.Sprintf("link %s: %s", l.Name, cause), Remedy: fmt.Sprintf("see 'tidewater link describe %s'", l.Name)})
+			all = append(all, problem.Problem{Cause: fmt.Sprintf("link %s: %s", l.Name, cause),
+				Remedy: fmt.Sprintf("see 'tidewater link describe %s'", l.Name)})
 		}
 	}
 	return all

@@ -121,7 +121,8 @@ func EncodeCommand(b []byte, id RequestID, cmd Command) []byte {
 func checkCommandSize(data []byte) error {
 	limit := CommandBytesMax
 	var e envelope
-	if len(data) > limit && decoder.Unmarshal(data[commandHeaderBytes:], &e) == nil && (e.Kind == kindRecover || e.Kind == kindRestore || e.Kind == kindSetMirrors) {
+	if len(data) > limit && decoder.Unmarshal(data[commandHeaderBytes:], &e) == nil &&
+		(e.Kind == kindRecover || e.Kind == kindRestore || e.Kind == kindSetMirrors) {
 		limit = recoveryBytesMax
 	}
 	if len(data) > limit {

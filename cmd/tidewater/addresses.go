@@ -22,7 +22,7 @@ const brokersEnv = "TIDEWATER_BROKERS"
 var destructive = []string{
 	"topic delete", "topic trim", "topic unmount", "group delete", "group seek", "user delete", "acl remove", "role delete", "schema delete",
 	"transform delete", "table drop", "table expire", "table clean", "table rebuild", "table resolve", "cluster decommission", "replica promote",
-	"quota delete", "role revoke", "role remove-member",
+	"quota delete", "role revoke", "role remove-member", "link delete", "link cutover", "link rollback",
 }
 
 // target is what a running command knows about its cluster.

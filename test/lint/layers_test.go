@@ -28,6 +28,7 @@ var layers = map[string][]string{
 	"iceberg": {"icebergtest", "sql verify relocate publish warehouse", "commit", "deviation maintain worker", "history", "snapshot", "upsert",
 		"translate scan deletes", "manifestfile mode", "columns"},
 	"proxy":     {".", "consumer", "client format", "limits", "fault"},
+	"link":      {".", "side", "api fetcher groups move schemas", "source verify"},
 	"transform": {".", "trial", "api schemas", "guest project"},
 	"schema":    {"decode trial", "serde", ".", "avro jsonschema protobuf", "language"},
 	"tiering":   {"check compact move", "archive restore", "remote", "manifest"},

@@ -4,6 +4,7 @@ dev
 background source tidewater broker --data-dir "$WORK/source" --kafka-addr 127.0.0.1:19092 --admin-addr 127.0.0.1:19644 --catalog-addr ''
 ready 19644
 tidewater topic create orders.eu --brokers 127.0.0.1:19092
+tidewater topic create orders.us --brokers 127.0.0.1:19092
 fill orders.eu 100 --brokers 127.0.0.1:19092
 
 #: before tidewater link list
