@@ -92,6 +92,11 @@ func (p *Partition) Trim(ctx context.Context, before record.Offset) (record.Offs
 	if before <= o.LogStart {
 		return o.LogStart, nil
 	}
+	if p.cfg.CheckTrim != nil && !p.cfg.BrokerState {
+		if err := p.cfg.CheckTrim(); err != nil {
+			return -1, fmt.Errorf("%s: %w", p.Name(), err)
+		}
+	}
 	if err := p.commit(ctx, command{kind: setLogStart, logStart: before}); err != nil {
 		return -1, err
 	}

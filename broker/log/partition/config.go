@@ -93,6 +93,11 @@ type Config struct {
 	// CheckRewrite returns an error if compaction must give up a copy of segments for lack of disk
 	// space. It gets the bytes of the originals, and of the copy so far. It may be nil.
 	CheckRewrite func(original, copied int64) error
+	// CheckTrim can refuse a Trim for lack of disk space, except with BrokerState. It may be nil.
+	CheckTrim func() error
+	// LastSpace reports that the disk is too full to seal tiny segments often. It must not
+	// block, and may be nil.
+	LastSpace func() bool
 	// InSync returns how many replicas there are and how many of them are up, this one included, as far
 	// as this broker knows. acks=all is refused if fewer than min.insync.replicas are up. nil: all are
 	// up.

@@ -170,7 +170,7 @@ func (p *Partition) limitedSealAge() time.Duration {
 func (p *Partition) sealAgeMin() time.Duration {
 	// A segment that has left this disk still takes memory in its manifest, which no pool counts.
 	exhausted := p.cfg.Budget.producers.Exhausted
-	if p.crowded() || p.settings.Tiered && exhausted != nil && exhausted() {
+	if p.crowded() || p.sealWastesSpace() || p.settings.Tiered && exhausted != nil && exhausted() {
 		return crowdedSealAge
 	}
 	return time.Duration(max(p.stable.producers.encodedBytes(0)-snapshotFreeBytes, 0)/snapshotBytesPerSecond) * time.Second

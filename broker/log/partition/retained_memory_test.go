@@ -76,3 +76,22 @@ func TestSegmentsAtTheLimitAreSealedLessOften(t *testing.T) {
 		t.Errorf("%d sealed segments, and %d an hour later", before, after)
 	}
 }
+
+func TestLastSpaceLimitsTinySegmentsAndTrims(t *testing.T) {
+	w := newWorld(t)
+	w.settings.SegmentAge = time.Second
+	w.open()
+	w.p.cfg.LastSpace, w.p.cfg.CheckTrim = func() bool { return true }, func() error { return logio.ErrStorage }
+	for want, bytes := range []int{5, tinySegmentBytes} {
+		w.append(w.batch(1, bytes, nil))
+		w.write(false)
+		w.now = w.now.Add(time.Second)
+		w.write(false)
+		if got := w.p.segments.SealedCount(); got != want {
+			t.Errorf("%d sealed segments after %d bytes, want %d", got, bytes, want)
+		}
+	}
+	if _, err := w.p.Trim(t.Context(), 1); !errors.Is(err, logio.ErrStorage) {
+		t.Errorf("a refused trim: %v", err)
+	}
+}
