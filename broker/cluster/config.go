@@ -133,8 +133,9 @@ type Config struct {
 
 	// Space returns the disk space for this broker's replicas. nil: it is not measured.
 	Space func() DiskSpace
-	// NearlyFull reports whether the disk of the store is in its last space, or full. It may be nil.
-	NearlyFull func() bool
+	// NearlyFull reports whether the disk of the store is in its last space, or would be with
+	// so many more replicas. It may be nil.
+	NearlyFull func(moreReplicas int) bool
 	// ReachBucket returns the brokers that reach the bucket, which may include this one. nil: there is
 	// no bucket.
 	ReachBucket func(ctx context.Context) []int32

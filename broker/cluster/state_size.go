@@ -6,8 +6,12 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
+	"tidewater/internal/limit/fair"
+	"tidewater/internal/limit/rate"
 	"tidewater/internal/record"
+	"tidewater/internal/topicconfig"
 )
 
 // The whole state has to fit into one message, which brings it to a new replica (snapshot.go). So
@@ -24,6 +28,8 @@ type stateSize struct {
 	bytes   int64
 	written int64 // machine.written at that time: the state has grown by no more than what was written since
 	most    string
+	// changes has what users have written to a nearly full disk lately.
+	changes map[fair.Owner]rate.Bucket
 }
 
 // changedFactor is how many times more bytes a change may take in the state than in its command.
@@ -38,9 +44,8 @@ func (c *Controller) checkRoom(cmd Command, by requester) error {
 	case nil, *DeleteTransform, *DeleteLink, *SetMirrors, *DeleteTopic, *CloseTopic, *ReleaseTopic, *SetBrokerMode, *UnregisterBroker:
 		return nil // a deleted topic may take more for a while than it did before
 	}
-	if by.reserved && c.cfg.NearlyFull != nil && c.cfg.NearlyFull() && c.View().needsSpace(cmd) {
-		return fmt.Errorf("%w: a disk of broker %d is nearly full, so only administrators can add to the cluster's metadata: "+
-			"delete topics or records, lower their retention, or enlarge the disk", ErrPolicy, c.cfg.Node)
+	if err := c.checkDisk(cmd, by); err != nil {
+		return err
 	}
 	m := &c.measure
 	m.mu.Lock()
@@ -64,6 +69,64 @@ func (c *Controller) checkRoom(cmd Command, by requester) error {
 		ErrPolicy, m.bytes, m.bytes+more, limit, m.most, by.reserveText())
 }
 
+// nearlyFullRate limits the bytes of a user's changes on a nearly full disk. They fill files of the
+// journal, and each full file makes all partitions in it write a block.
+var nearlyFullRate = rate.Limit{PerSecond: 1 << 10, Burst: 15 * time.Minute}
+
+// checkDisk refuses a user's command for which this broker's disk is too full.
+func (c *Controller) checkDisk(cmd Command, by requester) error {
+	if !by.reserved || c.cfg.NearlyFull == nil || !c.cfg.NearlyFull(addedReplicas(cmd, c.cfg.Node)) || revokes(cmd) {
+		return nil
+	}
+	if c.View().needsSpace(cmd) {
+		return fmt.Errorf("%w: a disk of broker %d is nearly full, or would be, so only administrators can add to the cluster's metadata: "+
+			"delete topics or records, lower their retention, or enlarge the disk", ErrPolicy, c.cfg.Node)
+	}
+	m, now := &c.measure, c.cfg.Now()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	bucket := m.changes[by.client.Owner()]
+	if wait := bucket.Debt(now); wait > 0 {
+		return fmt.Errorf("%w: a disk of broker %d is nearly full, and this user has made too many changes: retry in %s, or delete topics",
+			ErrPolicy, c.cfg.Node, wait.Truncate(time.Second)+time.Second)
+	}
+	if m.changes == nil {
+		m.changes = map[fair.Owner]rate.Bucket{}
+	}
+	maps.DeleteFunc(m.changes, func(_ fair.Owner, b rate.Bucket) bool { return b.Debt(now.Add(-nearlyFullRate.Burst)) == 0 })
+	bucket.Take(now, float64(c.View().loggedBytes(cmd)), nearlyFullRate)
+	m.changes[by.client.Owner()] = bucket
+	return nil
+}
+
+// addedReplicas returns how many new partitions of a command have a replica on a broker.
+func addedReplicas(cmd Command, node int32) (n int) {
+	var assignment [][]int32
+	switch cmd := cmd.(type) {
+	case *CreateTopic:
+		assignment = cmd.Assignment
+	case *CreatePartitions:
+		assignment = cmd.Assignment
+	}
+	for _, nodes := range assignment {
+		if slices.Contains(nodes, node) {
+			n++
+		}
+	}
+	return n
+}
+
+// loggedBytes estimates what a command adds to logs. A policy adds an entry to each partition.
+func (v *View) loggedBytes(cmd Command) int {
+	const entryBytes = 64
+	bytes := entryBytes + len(EncodeCommand(nil, RequestID{}, cmd))
+	set, ok := cmd.(*SetTopicConfigs)
+	if ok && v.topics[set.Topic] != nil && slices.ContainsFunc(topicconfig.PolicyNames(), func(name string) bool { return set.Props[name] != "" }) {
+		bytes += entryBytes * len(v.topics[set.Topic].Partitions)
+	}
+	return bytes
+}
+
 // freeingProperties are those with which a user frees disk space.
 var freeingProperties = []string{"retention.ms", "retention.bytes", "local.retention.ms", "local.retention.bytes", "segment.ms", "segment.bytes",
 	"cleanup.policy", "remote.storage.enable"}
@@ -73,7 +136,7 @@ func (v *View) needsSpace(cmd Command) bool {
 	const valueBytesMax = 20 // of any number without padding
 	set, ok := cmd.(*SetTopicConfigs)
 	if !ok || v.topics[set.Topic] == nil {
-		return !revokes(cmd) && v.grows(cmd) > 0
+		return v.grows(cmd) > 0
 	}
 	size := func(props map[string]string) (bytes int) {
 		for name, value := range props {

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/record"
 	"tidewater/security/auth"
 )
@@ -117,7 +118,7 @@ func TestPropertiesThatExpandAreRefused(t *testing.T) {
 
 func TestUsersAddNoMetadataToANearlyFullDisk(t *testing.T) {
 	c, _, _ := cluster(t, 1)
-	c.cfg.NearlyFull = func() bool { return true }
+	c.cfg.NearlyFull = func(int) bool { return true }
 	user, spec := ForUser(t.Context(), true), TopicSpec{Name: "t", Partitions: 1, ReplicationFactor: 1}
 	if _, err := c.CreateTopic(user, spec, false); !errors.Is(err, ErrPolicy) {
 		t.Fatalf("a user creates a topic: %v", err)
@@ -133,5 +134,22 @@ func TestUsersAddNoMetadataToANearlyFullDisk(t *testing.T) {
 	}
 	if err := c.DeleteTopic(user, topic.ID); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestNearlyFullDiskLimitsReplicasAndRepeatedChanges(t *testing.T) {
+	c, _, _ := cluster(t, 1)
+	c.cfg.NearlyFull = func(more int) bool { return more > 2 }
+	for n, want := range map[int32]error{2: nil, 3: ErrPolicy} {
+		if _, err := c.CreateTopic(ForUser(t.Context(), true), TopicSpec{Name: "t", Partitions: n, ReplicationFactor: 1}, true); !errors.Is(err, want) {
+			t.Errorf("%d partitions: %v", n, err)
+		}
+	}
+	c.cfg.NearlyFull = func(int) bool { return true }
+	addsNothing := &SetTopicConfigs{Props: map[string]string{"x": strings.Repeat("x", 1<<20)}} // it has no topic
+	for i, user := range []string{"eve", "eve", "bob"} {
+		if err := c.checkDisk(addsNothing, requester{reserved: true, client: fair.Client{User: user}}); (err != nil) != (i == 1) {
+			t.Errorf("change %d, by %s: %v", i, user, err)
+		}
 	}
 }

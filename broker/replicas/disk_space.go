@@ -29,7 +29,8 @@ import (
 //	below 2 %     the disk counts as full, as it does when a write found no space:
 //	              other brokers lead its partitions (broker/cluster/space.go), and it takes no records (full_disk.go)
 //
-// On large disks the bounds are lower, since what matters is how long the space lasts.
+// On large disks the bounds are lower, since what matters is how long the space lasts. The
+// steps that free space or refuse large users leave out what is owed (owed_space.go).
 const (
 	tightShare, tightBytesMax   = 0.15, 48 << 30
 	spareShare, spareBytesMax   = 0.12, 38 << 30
@@ -55,6 +56,8 @@ type diskSpace struct {
 	fullAt      time.Time // when the disk was last seen full
 
 	freed atomic.Int64 // bytes of local segments that were removed for want of space
+	owed  atomic.Int64 // see owed_space.go
+	last  atomic.Bool  // a disk with logins has a limit for each user
 }
 
 // bound returns a share of the disk, at most bytesMax.
@@ -120,7 +123,7 @@ func (s *diskSpace) read() (free, total int64) {
 // lacks returns how many bytes should be freed, 0 if none. That is a tenth of the limit more than
 // needed: the disk of an endless topic stays at its limit, and each round lists all its segments.
 func (s *diskSpace) lacks() int64 {
-	free, total := s.read()
+	free, total := s.available()
 	if tight := TightBytes(total); free < tight {
 		return tight + tight/10 - free
 	}
@@ -151,7 +154,11 @@ func (ps *Set) watchSpace(ctx context.Context) error {
 			// The look comes first, so that segments do not take what the reserve releases.
 			now, unwritten := time.Now(), ps.unwrittenIn(d)
 			d.look(now)
+			d.space.owe(ps.owedIn(d, unwritten))
 			d.budget.update(unwritten, d.budget.fitting(d.space.read()))
+			if d.budget.logins.Load() {
+				d.budget.limitBurst(burstBytes(d.space.available()))
+			}
 			if err := disk.AdjustReserve(d.Path); d.reserving.Worth(err, now) && err != nil {
 				ds.cfg.Log.Warn("failed to adjust the reserve of disk space; retrying", "dir", d.Path, "error", err)
 			}
@@ -165,11 +172,11 @@ func (ps *Set) watchSpace(ctx context.Context) error {
 	})
 }
 
-// LeastFree returns the free bytes of the data directory that has the fewest.
+// LeastFree returns the available bytes of the data directory that has the fewest.
 func (ds *Dirs) LeastFree() int64 {
 	least := int64(math.MaxInt64)
 	for _, d := range ds.all {
-		if free, total := d.space.read(); total > 0 {
+		if free, total := d.space.available(); total > 0 {
 			least = min(least, free)
 		}
 	}
@@ -211,7 +218,7 @@ func (d *Dir) look(now time.Time) {
 func (ds *Dirs) Space() cluster.DiskSpace {
 	now := time.Now()
 	// The controller's own replica is in the first directory.
-	s := cluster.DiskSpace{Most: ds.all[0].space.state(now), Others: map[record.PartitionID]cluster.Space{}, UserLimits: ds.userLimits(followerLimitShare)}
+	s := cluster.DiskSpace{Most: ds.all[0].space.state(now), Others: map[record.PartitionID]cluster.Space{}, UserLimits: ds.userLimits(smallUserShare)}
 	for _, d := range ds.all[1:] {
 		if state := d.space.state(now); state != s.Most {
 			for _, id := range ds.in(d) {

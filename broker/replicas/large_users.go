@@ -8,6 +8,7 @@ import (
 	"math"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"tidewater/broker/cluster"
@@ -27,9 +28,9 @@ import (
 
 const (
 	largeUsersEvery = 2 * spaceEvery
-	// followerLimitShare is the lowest limit that a disk sets for other leaders. Their partitions can
-	// go on without it, so other files on it must not stop their small users.
-	followerLimitShare = 1.0 / 64
+	// smallUserShare is the lowest limit that a disk sets for other leaders. Their partitions can
+	// go on without it, so other files on it must not stop their small users. Nor must owed space.
+	smallUserShare = 1.0 / 64
 	// A replica remembers writersMax users. It halves their bytes when the sum is writersBytesMax.
 	writersMax, writersBytesMax = 8, 1 << 30
 
@@ -57,7 +58,7 @@ func userLimit(free, total int64) int64 {
 func (s *diskSpace) checkRewrite(original, copied int64) error {
 	free, total := s.read()
 	room := free - (&diskSpace{total: total}).bound(fullShare, fullBytesMax)
-	if userLimit(free, total) == 0 || copied <= original && (copied <= room || s.state(time.Now()) == cluster.SpaceFull) {
+	if s.userLimit() == 0 || copied <= original && (copied <= room || s.state(time.Now()) == cluster.SpaceFull) {
 		return nil
 	}
 	return fmt.Errorf("the disk is too full for a copy of at least %d KiB: delete topics or records, or enlarge the disk", copied>>10)
@@ -67,8 +68,8 @@ func (s *diskSpace) checkRewrite(original, copied int64) error {
 // disk has none, because the rules of full_disk.go apply to it.
 func (ds *Dirs) userLimits(shareMin float64) (out []cluster.UserLimit) {
 	for _, d := range ds.all {
-		free, total := d.space.read()
-		bytes := userLimit(free, total)
+		_, total := d.space.read()
+		bytes := d.space.userLimit()
 		if bytes == 0 || d.Full() {
 			continue
 		}
@@ -92,7 +93,7 @@ func (ds *Dirs) LastSpace() (bytes int64, limited bool) {
 	}
 	bytes = math.MaxInt64
 	for _, d := range ds.all {
-		if free, total := d.space.read(); userLimit(free, total) > 0 && !d.full.Load() {
+		if free, total := d.space.available(); userLimit(free, total) > 0 && !d.full.Load() {
 			bytes, limited = min(bytes, free-(&diskSpace{total: total}).bound(fullShare, fullBytesMax)), true
 		}
 	}
@@ -100,13 +101,18 @@ func (ds *Dirs) LastSpace() (bytes int64, limited bool) {
 }
 
 // NearlyFull is cluster.Config.NearlyFull. The controller's store is in the first directory.
-func (ds *Dirs) NearlyFull() bool { return userLimit(ds.all[0].space.read()) > 0 }
+func (ds *Dirs) NearlyFull(moreReplicas int) bool {
+	available, total := ds.all[0].space.available()
+	return userLimit(available-int64(moreReplicas)*replicaOwedBytes, total) > 0
+}
 
 // recentWriters counts what users have sent to a replica. It is safe for concurrent use.
 type recentWriters struct {
 	mu    sync.Mutex
 	users []writerBytes
 	total int64 // includes forgotten users, and clients without a login
+
+	trims atomic.Int64 // in the last space, since the last add
 }
 
 type writerBytes struct {
@@ -124,6 +130,7 @@ func (w *recentWriters) add(user string, bytes int) {
 		}
 	}
 	w.total += int64(bytes)
+	w.trims.Store(0)
 	switch i := slices.IndexFunc(w.users, func(u writerBytes) bool { return u.user == user }); {
 	case user == "":
 	case i >= 0:

@@ -46,13 +46,13 @@ func (ps *Set) saveChecks(pause time.Duration) {
 
 // freeChecked removes the oldest checked segments until SpareBytes are free.
 func (ps *Set) freeChecked(ctx context.Context, d *Dir) (int64, error) {
-	if free, total := d.space.read(); free >= SpareBytes(total) {
+	if free, total := d.space.available(); free >= SpareBytes(total) {
 		return 0, nil
 	}
 	// As in freeIn, count what the last round has freed.
 	_ = sharedFiles{ps, d}.sweep(ctx, shared.Exact)
 	d.look(time.Now())
-	free, total := d.space.read()
+	free, total := d.space.available()
 	need := ps.freeCache(d, SpareBytes(total)-free)
 	return freeOldest(ctx, ps.checkedIn(d), need, func(s evictableSegment) (int64, error) { return s.of.FreeChecked(s.Next) })
 }

@@ -47,7 +47,7 @@ func (ps *Set) SealEarly(ctx context.Context) error {
 // sealIn seals the large open segments of a directory that has little left to free. It adds what
 // other brokers have to upload to asks.
 func (ps *Set) sealIn(d *Dir, asks map[int32][]rpc.PartitionMark) {
-	free, total := d.space.read()
+	free, total := d.space.available()
 	// Begin before the first limit is reached, since an upload takes time.
 	want := TightBytes(total) / 4 * 5
 	if free >= want {

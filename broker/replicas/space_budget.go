@@ -1,6 +1,7 @@
 package replicas
 
 import (
+	"cmp"
 	"fmt"
 	"sync"
 	"sync/atomic"
@@ -24,6 +25,7 @@ type spaceBudget struct {
 	mu        sync.Mutex
 	measured  bool
 	bytesMax  int64 // of batches that fit into the free space
+	burstMax  int64 // limits recent and earlier by the available space; 0 is no limit
 	unwritten int64 // bytes that were in no segment at the last update
 	// recent was reserved since the last update, and earlier in the interval before. That still
 	// counts, because the update may have missed batches on their way into the log.
@@ -39,14 +41,25 @@ func batchBytesFitting(free, total int64) int64 {
 // fitting is batchBytesFitting, but with logins a burst must end above the middle of the last
 // space. The rest fills in small steps, so that large users are stopped in time (large_users.go).
 func (b *spaceBudget) fitting(free, total int64) int64 {
-	const steps, stepBytesMin = 16, 2 << 20
 	bytes := batchBytesFitting(free, total)
 	if !b.logins.Load() {
 		return bytes
 	}
+	return min(bytes, burstBytes(free, total))
+}
+
+func burstBytes(free, total int64) int64 {
+	const steps, stepBytesMin = 16, 2 << 20
 	s := diskSpace{total: total}
 	from, full := s.bound(lastShare, lastBytesMax), s.bound(fullShare, fullBytesMax)
-	return min(bytes, max((free-(from+full)/2)/spacePerByte, (from-full)/steps, stepBytesMin))
+	return max((free-(from+full)/2)/spacePerByte, (from-full)/steps, stepBytesMin)
+}
+
+// limitBurst keeps new batches out of the owed space until their users are measured.
+func (b *spaceBudget) limitBurst(bytes int64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.burstMax = bytes
 }
 
 // update stores a measurement. Read unwritten first, so that no write is missing from both numbers.
@@ -61,12 +74,13 @@ func (b *spaceBudget) update(unwritten, bytesMax int64) {
 func (b *spaceBudget) reserve(bytes int64) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	most := min(b.bytesMax, cmp.Or(b.burstMax, b.bytesMax))
 	switch {
 	case !b.measured || bytes < 0:
-	case bytes > b.bytesMax:
+	case bytes > most:
 		return fmt.Errorf("%w: %w for batches above %d KiB: send smaller ones, delete topics or records, or enlarge the disk",
-			logio.ErrStorage, disk.ErrFull, b.bytesMax>>10)
-	case b.unwritten+b.earlier+b.recent+bytes > b.bytesMax:
+			logio.ErrStorage, disk.ErrFull, most>>10)
+	case b.unwritten+b.earlier+b.recent+bytes > b.bytesMax || b.earlier+b.recent+bytes > most:
 		return errSpaceReserved
 	}
 	b.recent += bytes

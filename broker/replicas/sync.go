@@ -287,8 +287,8 @@ func (ps *Set) openFiles(r *missingReplica) (*openedReplica, error) {
 		Cache: ps.files, SideBySide: sideBySide, Settings: r.settings, Budget: ps.Budget, Corruption: &ps.Corruption, Now: time.Now, Log: ps.cfg.Log,
 		ProducerExpirationMin: func() time.Duration { return ps.view().Settings().ProducerExpiry },
 		// h.Partition is set below. Nothing calls Wake before the group has started.
-		Wake:     func() { d.pending.add(h) },
-		Sealed:   func() { d.sealed.Store(true) },
+		Wake:   func() { d.pending.add(h) },
+		Sealed: func() { d.sealed.Store(true) }, LastSpace: d.space.last.Load, CheckTrim: h.checkTrim,
 		Restored: first, Closed: func() error { return ps.view().RefusesRecords(id.Topic) }, ReserveSpace: d.budget.reserve,
 		Link: func() logio.LinkState { return ps.view().LinkState(id.Topic) },
 	}

@@ -146,7 +146,7 @@ func (ps *Set) dueForSegments(d *Dir) (due []*Replica, pressed bool) {
 		case pinning && !waits.Writable:
 			continue // it is in sinceMs already, and spillBytes has left out what is uncommitted
 		case pinning:
-		case h.Due(p.enough(), chunkAge):
+		case h.Due(p.enough(), d.space.chunkAgeFor(p.bytes)):
 			sinceMs[h] = p.sinceMs
 		case p.bytes > 0 && !waits.Writable:
 			// Its followers are slower than this loop. Nothing can be written until they answer.

@@ -71,6 +71,20 @@ func (b *Budget) Track(pool Pool, used func() int64) {
 	}
 }
 
+// Used returns the use of a pool, or 0 if it is not tracked.
+func (b *Budget) Used(pool Pool) int64 {
+	if b == nil {
+		return 0
+	}
+	b.mu.Lock()
+	used := b.used[pool]
+	b.mu.Unlock()
+	if used == nil {
+		return 0
+	}
+	return used()
+}
+
 // Limit returns the limit of a pool that clients share, and for which they can wait. It sets
 // cfg.Max. The Governor lowers the limit while memory is short. A second call for a pool replaces
 // the first limit.

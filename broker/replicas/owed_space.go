@@ -1,0 +1,101 @@
+package replicas
+
+import (
+	"fmt"
+	"time"
+
+	"tidewater/internal/disk"
+	"tidewater/internal/limit/memory"
+	"tidewater/internal/logio"
+)
+
+// A broker cannot refuse all writes of a user: seals, markers, tombstones and renewals follow from
+// what it has accepted before. It owes them space:
+//
+//	├───────── used ─────────┼───── owed ─────┼───── available ─────┤
+//	                         ├──────────────── free ────────────────┤
+//
+// Large users stop, and space is freed, by what is available. The owed space is an upper estimate
+// that any user can raise. So only the free space makes a disk full, or stops small users.
+// Nothing is owed until a login has produced to the disk, because only users have limits.
+
+const (
+	// replicaOwedBytes is a folder, the seal of the active segment, and one more sealed segment. Idle
+	// replicas count too, because one request can reach all of them.
+	replicaOwedBytes = (1 + 3 + 5) * disk.BlockBytes
+	// This much is owed for a user's default budget of audit events, and for an hour of its writes at
+	// the lowest rates.
+	fixedOwedShare, fixedOwedBytesMax = 1.0 / 16, 64 << 20
+
+	// Each chunk takes whole blocks. So in the last space, less than smallChunkBytes wait for
+	// smallChunkAge. That is the longest timeout of a transaction.
+	smallChunkBytes, smallChunkAge = 16 * disk.BlockBytes, 15 * time.Minute
+	// trimsMax is how often clients can move a log's start in the last space, until it gets records.
+	trimsMax = 16
+)
+
+// owedPerByte is the disk space that a byte in a pool of memory may still need.
+var owedPerByte = map[memory.Pool]float64{
+	memory.Producers: 1, memory.Aborts: 1, // a snapshot
+	memory.GroupMembers: 1, memory.SharePartitions: 1, // a renewal
+	memory.GroupOffsets: 1.25, // a renewal, and tombstones
+	memory.Transactions: 4,    // a renewal, and markers
+}
+
+// owedIn returns the space that d owes. The pools count for each directory.
+func (ps *Set) owedIn(d *Dir, unwritten int64) int64 {
+	if !d.budget.logins.Load() {
+		return 0
+	}
+	replicas := int64(ps.dirs.Replicas(d))
+	_, total := d.space.read()
+	owed := unwritten + replicas*replicaOwedBytes + (&diskSpace{total: total}).bound(fixedOwedShare, fixedOwedBytesMax)
+	for pool, factor := range owedPerByte {
+		owed += int64(factor * float64(ps.cfg.Memory.Used(pool)))
+	}
+	return owed
+}
+
+// owe stores the owed space. Call it after look.
+func (s *diskSpace) owe(bytes int64) {
+	s.owed.Store(bytes)
+	s.last.Store(bytes > 0 && s.userLimit() > 0)
+}
+
+// available is read without the owed space.
+func (s *diskSpace) available() (bytes, total int64) {
+	free, total := s.read()
+	return max(free-s.owed.Load(), 0), total
+}
+
+// userLimit returns how many bytes one user may have on the disk, 0 for no limit.
+func (s *diskSpace) userLimit() int64 {
+	free, total := s.read()
+	limit := userLimit(free-s.owed.Load(), total)
+	if limit == 0 {
+		return 0
+	}
+	limit = max(limit, int64(smallUserShare*float64(total)))
+	if byFree := userLimit(free, total); byFree > 0 {
+		return min(limit, byFree)
+	}
+	return limit
+}
+
+// chunkAgeFor returns how long so many bytes of a partition wait for more before they are written.
+func (s *diskSpace) chunkAgeFor(bytes int64) time.Duration {
+	if bytes < smallChunkBytes && s.last.Load() {
+		return smallChunkAge
+	}
+	return chunkAge
+}
+
+// checkTrim is partition.Config.CheckTrim. A refused user could otherwise add one entry to the log
+// for each of its records.
+func (h *Replica) checkTrim() error {
+	if !h.on.space.last.Load() || h.writers.trims.Add(1) <= trimsMax {
+		return nil
+	}
+	return fmt.Errorf("%w: the disk is nearly full, and records were deleted %d times in a row: lower the topic's retention, or delete it",
+		logio.ErrStorage, trimsMax)
+}

@@ -1,0 +1,71 @@
+package replicas
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"tidewater/internal/logio"
+)
+
+func TestOwedSpaceStopsOnlyLargeUsers(t *testing.T) {
+	const total = 1 << 30
+	for _, c := range []struct {
+		name           string
+		logins         bool
+		replicas       int
+		freeMiB, limit int64
+	}{
+		{"no logins", false, 3900, 200, 0},
+		{"few partitions", true, 10, 200, 0},
+		{"many partitions, much space", true, 3900, 300, 0},
+		{"many partitions", true, 3900, 200, total / 64},
+		{"little is really free", true, 3900, 22, userLimit(22<<20, total)},
+	} {
+		d := &Dir{}
+		ps := &Set{dirs: &Dirs{all: []*Dir{d}, held: map[*Dir]int{d: c.replicas}}}
+		d.budget.logins.Store(c.logins)
+		d.space.look(time.Now(), c.freeMiB<<20, total, false)
+		d.space.owe(ps.owedIn(d, 0))
+		if got := d.space.userLimit(); got != c.limit || d.Full() {
+			t.Errorf("%s: the limit is %d, want %d; full: %v", c.name, got, c.limit, d.Full())
+		}
+		last := c.limit > 0
+		if ps.dirs.NearlyFull(0) != last || !ps.dirs.NearlyFull(5000) {
+			t.Errorf("%s: wrong room for new partitions", c.name)
+		}
+		if last && d.space.lacks() == 0 {
+			t.Errorf("%s: users are refused before space is freed", c.name)
+		}
+		if (d.space.chunkAgeFor(100) > chunkAge) != last || d.space.chunkAgeFor(smallChunkBytes) != chunkAge {
+			t.Errorf("%s: wrong wait for a chunk", c.name)
+		}
+	}
+}
+
+func TestBurstLeavesTheOwedSpace(t *testing.T) {
+	var b spaceBudget
+	b.update(500, 1000)
+	b.limitBurst(100)
+	for i, want := range []error{nil, nil, logio.ErrBusy} {
+		if err := b.reserve(40); !errors.Is(err, want) {
+			t.Errorf("batch %d: got %v, want %v", i, err, want)
+		}
+	}
+	if err := b.reserve(101); !errors.Is(err, logio.ErrStorage) {
+		t.Errorf("a batch that cannot fit: %v", err)
+	}
+}
+
+func TestTrimsInTheLastSpaceNeedNewRecords(t *testing.T) {
+	h := &Replica{on: &Dir{}}
+	h.on.space.last.Store(true)
+	for range 2 {
+		for i := range trimsMax + 1 {
+			if err := h.checkTrim(); (err == nil) != (i < trimsMax) {
+				t.Fatalf("trim %d: %v", i, err)
+			}
+		}
+		h.writers.add("user", 1)
+	}
+}
