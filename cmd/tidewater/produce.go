@@ -83,7 +83,7 @@ func (f *produceFlags) produce(c *cobra.Command, topic string) error {
 		return err
 	}
 	defer k.Close()
-	parse, err := f.parser(c, topic, template)
+	parse, err := f.parser(c, k, topic, template)
 	if err != nil {
 		return err
 	}
@@ -124,11 +124,11 @@ func (f *produceFlags) template() (kgo.Record, error) {
 }
 
 // parser returns the function that makes the record of a line.
-func (f *produceFlags) parser(c *cobra.Command, topic string, template kgo.Record) (func([]byte) (kgo.Record, error), error) {
+func (f *produceFlags) parser(c *cobra.Command, k *kgo.Client, topic string, template kgo.Record) (func([]byte) (kgo.Record, error), error) {
 	var keys lineEncoder
-	values, err := newLineEncoder(c, "schema", topic+"-value")
+	values, err := newLineEncoder(c, k, "schema", topic+"-value")
 	if err == nil && f.keyed() {
-		keys, err = newLineEncoder(c, "key-schema", topic+"-key")
+		keys, err = newLineEncoder(c, k, "key-schema", topic+"-key")
 	}
 	return func(line []byte) (r kgo.Record, err error) {
 		r = template

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"tidewater/internal/locate"
 	"tidewater/proxy/format"
@@ -25,18 +26,20 @@ var errSchemaLoad = errors.New("cannot load the schema")
 
 // newLineEncoder returns the encoder that a flag chooses. Without the flag, that is the latest
 // schema of a subject, if the cluster has one.
-func newLineEncoder(c *cobra.Command, flag, subject string) (e lineEncoder, err error) {
+func newLineEncoder(c *cobra.Command, k *kgo.Client, flag, subject string) (e lineEncoder, err error) {
 	choice := c.Flag(flag).Value.String()
 	switch choice {
 	case "none":
 	case "":
-		if e.schema, err = schemaEncoder(c, subject); errors.Is(err, errSchemaLoad) {
-			return e, fmt.Errorf("%w (try again; --%s none sends the text as it is)", err, flag)
-		}
-		if errors.Is(err, format.ErrSchemasDenied) {
+		e.schema, err = schemaEncoder(c, subject)
+		known := errors.Is(err, errSchemaLoad)
+		switch {
+		case err == nil, !known && (errors.Is(err, format.ErrNoSubject) || errors.Is(err, locate.ErrNone)):
+		case !known && errors.Is(err, format.ErrSchemasDenied):
 			fmt.Fprintf(c.ErrOrStderr(), "sending text as it is: a schema needs Read on topic _schemas (--%s none hides this)\n", flag)
-		} else if err != nil && !errors.Is(err, format.ErrNoSubject) && !errors.Is(err, locate.ErrNone) {
-			fmt.Fprintf(c.ErrOrStderr(), "not encoding with a schema (--%s none hides this): %v\n", flag, err)
+		case known || !topicIsMissing(c.Context(), k, schema.Topic):
+			// The topic may have a schema, and plain text would then stop its consumers.
+			return e, fmt.Errorf("nothing was sent: %w (--%s none sends the text without a schema)", err, flag)
 		}
 	default:
 		if e.schema, err = schemaEncoder(c, choice); err != nil {

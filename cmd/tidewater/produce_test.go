@@ -35,6 +35,9 @@ func TestProduceAndConsumeUseSchemas(t *testing.T) {
 	bs.keys[0]["registry-addr"] = bs.host + ".1:8081"
 	bs.start(0)
 	bs.whole(0, 1)
+	unreachable := "--registry=http://" + bs.host + ".1:1"
+	must(t, "", "topic", "create", "plain", "-p", "1", bs.kafka())
+	must(t, "a cluster without schemas needs no registry\n", "produce", "plain", unreachable, bs.kafka())
 	for _, c := range []struct{ kind, schema, payload string }{
 		{"avro", `{"type":"record","name":"R","fields":[{"name":"n","type":["null","int"]}]}`, "\x02\x0e"},
 		{"protobuf", `syntax = "proto3"; message R { int32 n = 1; }`, "\x00\x08\x07"},
@@ -59,6 +62,7 @@ func TestProduceAndConsumeUseSchemas(t *testing.T) {
 	broken := httptest.NewServer(routes)
 	defer broken.Close()
 	refused(t, []string{"produce", "avro", "--registry", broken.URL, bs.kafka()}, "cannot load the schema")
+	refused(t, []string{"produce", "avro", unreachable, bs.kafka()}, "nothing was sent")
 }
 
 // The lines before a refused one are stored once and in order, and no later one.
