@@ -7,6 +7,8 @@ COPY ca-certificates.crt /etc/ssl/certs/
 COPY --chown=65532:65532 empty/ /
 USER 65532:65532
 WORKDIR /data
+# With this, `docker exec NAME tidewater` finds the binary.
+ENV PATH=/
 VOLUME /data
 # Kafka, admin, schema registry, HTTP proxy, Iceberg REST catalog, between brokers
 EXPOSE 9092 9644 8081 8082 8181 33145
