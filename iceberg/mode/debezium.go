@@ -325,7 +325,8 @@ func (r *eventReader) schema(ctx context.Context, name serde.Ref) (s eventSchema
 		s.refused = fmt.Sprintf("its language is %s, and events must be in Avro or JSON", written.Language)
 	default:
 		if compiled, err := columns.CompileJSON(written.Text); err == nil {
-			s.columns, parts = filledColumns{}.declaredColumns(compiled.Field(columns.RowField)), parts+compiled.Parts
+			filled := filledColumns(columns.RowDefaults(written.Text))
+			s.columns, parts = filled.declaredColumns(compiled.Field(columns.RowField)), parts+compiled.Parts
 		}
 	}
 	if r.parts += parts; r.parts > schemaPartsMax {

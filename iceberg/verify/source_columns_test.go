@@ -125,3 +125,25 @@ func TestDefaultIsReportedIfTheModeReadsNoEnvelopes(t *testing.T) {
 	}
 	d.deviates(d.committer(), "changed_columns=1!")
 }
+
+func TestDefaultInJSONSchemaIsReported(t *testing.T) {
+	for field, want := range map[string]string{
+		`{"oneOf":[{"type":"null"},{"type":"integer","default":0}]}`:    "changed_columns=1!",
+		`{"oneOf":[{"type":"null"},{"type":"integer"}],"default":7}`:    "changed_columns=1!",
+		`{"oneOf":[{"type":"null"},{"type":"integer"}],"default":null}`: "",
+	} {
+		d := newDatabase(t, 0, "", 1)
+		schemas := func(_ context.Context, ref serde.Ref) (*serde.Schema, error) {
+			added := []string{"", `,"d":` + field}[ref.ID-1]
+			return &serde.Schema{Language: language.JSON, Text: `{"type":"object",
+				"properties":{"after":{"oneOf":[{"type":"null"},{"$ref":"#/definitions/row"}]}},
+				"definitions":{"row":{"type":"object","properties":{"x":{"type":"integer"}` + added + `}}}}`}, nil
+		}
+		d.topic.Mode, d.topic.Upsert = mode.Auto{Schemas: schemas, Fixed: columns.OverflowOnly()}, mode.Debezium{Schemas: schemas, Envelopes: true}
+		for i, letters := range []string{"x", "xd"} {
+			event, _ := alteredEvent("plain JSON", "t", letters, i+1)
+			d.put(fmt.Sprint(i), fmt.Sprintf("\x00\x00\x00\x00%c%s", i+1, event))
+		}
+		d.deviates(d.committer(), want)
+	}
+}
