@@ -58,7 +58,8 @@ var wordings = []struct {
 	{InexactRows, "rows with a field that is clamped, rounded, null or without a column", "read the exact values from kafka_overflow"},
 	{ChangedColumns, "changes of the source that may have renamed, replaced, filled or rounded a column",
 		"older rows may have null or an old value there; let Debezium take a snapshot, or update these rows in the database"},
-	{SplitColumns, "extra columns of fields whose type or name has changed", "read all columns of such a field, for example with coalesce; " +
+	{SplitColumns, "extra columns of fields whose type or name has changed", "select all columns of such a field; " +
+		"coalesce(a::text, b::text) combines them, but needs DuckDB for a list, struct or map; " +
 		"or run 'tidewater table rebuild', which takes a schema's wider type, or the one in tidewater.iceberg.json.schema"},
 }
 

@@ -55,6 +55,7 @@ func TestCoalesceTakesTheFirstValue(t *testing.T) {
 	w.want("SELECT coalesce(s, 'none') AS name, count(*) FROM t GROUP BY coalesce(s, 'none') ORDER BY name", "a,1 none,3")
 	w.want("SELECT n FROM t ORDER BY coalesce(x, n) DESC LIMIT 1", "2")
 	w.want("SELECT count(*) FROM t WHERE coalesce(x, n) IS NULL", "1")
+	w.want("SELECT coalesce(s::text, n::text) FROM t ORDER BY kafka_offset", "a 2 7 NULL") // the advice for a split column
 }
 
 // The part at fault is in «».
