@@ -17,6 +17,13 @@ const PropertyOffsets = "tidewater.offsets"
 // or sort order. The cluster's catalog gives it another value with each such commit.
 const PropertyEdited = "tidewater.edited"
 
+// PropertyUpsert is on the tables that have one row per key.
+const PropertyUpsert = "tidewater.upsert"
+
+// PropertyUnchecked is on such a table from an engine's change of rows until the committer has
+// checked it. The cluster's catalog sets it to main's sequence number before the first such change.
+const PropertyUnchecked = "tidewater.unchecked"
+
 // PropertyRebuild has the value RebuildSealed on dead letters that a rebuild is about to replace.
 // The cluster's catalog then refuses the commits of engines, which would be lost.
 const PropertyRebuild, RebuildSealed = "tidewater.rebuild", "sealed"

@@ -209,7 +209,7 @@ func (s *Server) prepare(ctx context.Context, c tableChange) (old *entry, next t
 	}
 	// Snapshots expire, so only a property tells a later rebuild that it would undo this commit.
 	if err == nil && next != nil && c.Accepted != nil && edits(old.metadata, next) {
-		c.Updates = append(slices.Clip(c.Updates), table.NewSetPropertiesUpdate(map[string]string{catalog.PropertyEdited: old.record.Commit}))
+		c.Updates = append(slices.Clip(c.Updates), markEdited(old, next))
 		next, err = apply(&s.cfg, old, c)
 	}
 	if err == nil && next != nil && s.cfg.Amend != nil {

@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"fmt"
+	"strconv"
 
 	"github.com/apache/iceberg-go/table"
 
@@ -75,6 +76,19 @@ func edits(before, after table.Metadata) bool {
 		s = after.SnapshotByID(*s.ParentSnapshotID)
 	}
 	return true
+}
+
+// markEdited returns the update for a commit that edits a table.
+func markEdited(old *entry, after table.Metadata) table.Update {
+	marks, has := map[string]string{catalog.PropertyEdited: old.record.Commit}, after.Properties()
+	var since int64
+	if s := old.metadata.CurrentSnapshot(); s != nil {
+		since = s.SequenceNumber
+	}
+	if s := after.CurrentSnapshot(); s != nil && s.SequenceNumber > since && has[catalog.PropertyUpsert] != "" && has[catalog.PropertyUnchecked] == "" {
+		marks[catalog.PropertyUnchecked] = strconv.FormatInt(since, 10)
+	}
+	return table.NewSetPropertiesUpdate(marks)
 }
 
 // rewritesMax is the number of snapshots from which on a commit counts as an edit in any case.

@@ -1,10 +1,13 @@
 package commit
 
 import (
+	"fmt"
 	"testing"
 
 	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
+
+	"tidewater/catalog"
 )
 
 // Engines may change rows while new ones come in. A table that was made without the settings for it
@@ -46,6 +49,29 @@ func TestTablesLetEnginesChangeRowsWhileTheyAreWritten(t *testing.T) {
 		}
 		if got := properties()[key]; got != want {
 			t.Errorf("older table: %s is %q, want %q", key, got, want)
+		}
+	}
+}
+
+// The catalog marks an engine's first change. The committer checks all, and deletes raise no alarm.
+func TestDeletesOfAnEngineAreCheckedAndNotReported(t *testing.T) {
+	for _, how := range []string{"merge-on-read", "copy-on-write"} {
+		w := newKeyed(t, 1, 2)
+		c := w.committer()
+		w.put(0, "a", "AA", "b", "AA", "c", "AA")
+		w.drain(c)
+		w.update(icetable.NewSetPropertiesUpdate(ice.Properties{"write.delete.mode": how}))
+		since := fmt.Sprint(w.load(ident()).CurrentSnapshot().SequenceNumber)
+		for offset := range int64(2) {
+			w.overHTTP(func(tx *icetable.Transaction) error { return tx.Delete(t.Context(), offsetIs(offset), nil) })
+		}
+		if mark := w.load(ident()).Properties()[catalog.PropertyUnchecked]; mark != since {
+			t.Errorf("%s: the mark is %q, want %q", how, mark, since)
+		}
+		c = w.committer()
+		w.drain(c)
+		if mark := w.load(ident()).Properties()[catalog.PropertyUnchecked]; mark != "" || len(c.Status().Deviations) > 0 {
+			t.Errorf("%s: the mark is %q, and the deviations are %v", how, mark, c.Status().Deviations)
 		}
 	}
 }

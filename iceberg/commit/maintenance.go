@@ -34,6 +34,9 @@ func (c *Committer) Maintain(ctx context.Context, job maintain.Job) (maintain.Re
 			return maintain.Report{}, err
 		}
 	}
+	if err := c.deviations.CountEdits(ctx, c.upserter.keys); err != nil {
+		return maintain.Report{}, err
+	}
 	if c.ready = c.tables.Main.Meta.TableUUID() == c.prepared; !c.ready {
 		return maintain.Report{}, fmt.Errorf("%w: %s has just been replaced; try again", ErrNotReady, c.cfg.Ident)
 	}
@@ -73,6 +76,9 @@ func (c *Committer) expireAfterRound(ctx context.Context) error {
 // expire removes old snapshots. After a failure the next round does it, and reports the error.
 func (c *Committer) expire(ctx context.Context) error {
 	c.postponed = postponedMax
+	if err := c.deviations.CountEdits(ctx, c.upserter.keys); err != nil {
+		return err
+	}
 	err := c.maintainer.Expire(ctx)
 	if err == nil {
 		c.postponed = 0

@@ -111,6 +111,9 @@ func (c *Counter) rowsAreCounted(s state) bool {
 // Refresh counts what has changed in the loaded tables, and commits the property if that is wrong.
 // keys is nil if each record adds a row.
 func (c *Counter) Refresh(ctx context.Context, keys *upsert.Table) error {
+	if err := c.CountEdits(ctx, keys); err != nil {
+		return err
+	}
 	t := c.tables.Main
 	s, head := stateOf(t.Meta), snapshot.Head(t.Meta)
 	before := s.encode()

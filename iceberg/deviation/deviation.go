@@ -26,6 +26,7 @@ const (
 	UnsureTruncates Kind = "unsure_truncates"
 	UnsureDeletes   Kind = "unsure_deletes"
 	StaleRows       Kind = "stale_rows"
+	EditedRows      Kind = "edited_rows"
 	LostValues      Kind = "lost_values"
 	UnmarkedValues  Kind = "unmarked_values"
 	UnsureValues    Kind = "unsure_values"
@@ -49,6 +50,8 @@ var wordings = []struct {
 		"run 'tidewater verify', and send a tombstone to the partition of each row that it reports"},
 	{StaleRows, "rows that the last snapshot of their source table has not sent again",
 		"wait for its end; the source may have deleted the rest, so send tombstones for these keys, or take a snapshot into a new topic"},
+	{EditedRows, "rows that an engine has inserted, or whose kafka_ columns it may have changed",
+		"later records, truncates and these counts depend on those columns; if that is not intended, run 'tidewater table rebuild'"},
 	{LostValues, "rows with null for a large value that Debezium has left out",
 		"kafka_overflow names the fields; set REPLICA IDENTITY FULL, and update these rows in the database"},
 	{UnmarkedValues, "lost or inexact values that kafka_overflow does not mark",

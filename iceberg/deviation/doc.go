@@ -6,7 +6,7 @@
 //
 // Invariants:
 //   - The commit that adds a deviation also counts it, so a reader needs only the metadata.
-//     StaleRows follow in the next commit.
+//     StaleRows and EditedRows (edits.go) follow in a later commit.
 //   - Rows and dead letters are the truth. After any other change of them, they are counted again.
 //   - A file that cannot be counted does not stop its table.
 //

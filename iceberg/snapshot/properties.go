@@ -29,7 +29,7 @@ const PropertyDiverged = "tidewater.diverged"
 const (
 	// PropertyUpsert has the value of tidewater.iceberg.upsert with which a table was created. Other
 	// tables lack it.
-	PropertyUpsert = "tidewater.upsert"
+	PropertyUpsert = catalog.PropertyUpsert
 	// PropertyCompacted has the offsets, as in PropertyDiverged, below which compaction may have
 	// removed records without harm to the table.
 	PropertyCompacted = "tidewater.compacted-below"

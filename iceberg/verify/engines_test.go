@@ -9,6 +9,8 @@ import (
 	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
 
+	"tidewater/catalog"
+	"tidewater/iceberg/scan"
 	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/record"
@@ -58,8 +60,66 @@ func TestRecordReplacesOnlyTheRowOfItsKey(t *testing.T) {
 	}
 }
 
+// An engine writes a row again, compacts the table, and perhaps expires the snapshot in between.
+func TestEditOfTheBrokersColumnsIsReported(t *testing.T) {
+	const edited = "edited_rows=1!"
+	for name, c := range map[string]struct {
+		edit      func(*record.Record)
+		partition int32
+		appends   bool
+		want      string
+	}{
+		"own column": {edit: func(r *record.Record) { r.Value = []byte(`{"n":2}`) }},
+		"key":        {edit: func(r *record.Record) { r.Key = []byte("b") }, want: edited},
+		"timestamp":  {edit: func(r *record.Record) { r.Timestamp++ }, want: edited},
+		"offset":     {edit: func(r *record.Record) { r.Offset = -1 }, want: edited},
+		"headers":    {edit: func(r *record.Record) { r.Headers = []record.Header{{Key: "h"}} }, want: edited},
+		"overflow":   {edit: func(r *record.Record) { r.Value = []byte(`{"n":99999999999999999999}`) }, want: edited + " inexact_rows=1!"},
+		"partition":  {partition: 1, want: edited},
+		"copy":       {appends: true, want: edited},
+	} {
+		for _, expires := range []bool{false, true} {
+			t.Run(fmt.Sprint(name, " ", expires), func(t *testing.T) {
+				d := newDatabase(t, 0, "", 1)
+				d.topic.PartitionSpec, d.topic.Mode = "", compiled(t, `{"type": "object", "properties": {"n": {"type": "integer"}}}`)
+				d.update("a", `{"n":1}`)
+				d.drain(d.committer())
+				since := d.open().Metadata.CurrentSnapshot().SequenceNumber
+				d.asEngine(icetable.NewSetPropertiesUpdate(ice.Properties{catalog.PropertyUnchecked: fmt.Sprint(since)}))
+				rows := []record.Record{{Timestamp: d.sent, Key: []byte("a"), Value: []byte(`{"n":1}`)}}
+				if c.edit != nil {
+					c.edit(&rows[0])
+				}
+				if c.appends {
+					d.writeRows(icetable.OpAppend, c.partition, rows...)
+					rows = append(rows, rows[0])
+				} else {
+					d.writeRows(icetable.OpOverwrite, c.partition, rows...)
+				}
+				between := snapshot.Head(d.open().Metadata)
+				if d.writeRows(icetable.OpReplace, c.partition, rows...); expires {
+					d.asEngine(icetable.NewRemoveSnapshotsUpdate([]int64{between}, false))
+				}
+				for range 2 { // a restart counts nothing again
+					d.deviates(d.committer(), c.want)
+				}
+			})
+		}
+	}
+}
+
 // insertAt adds a row for each key, as an engine does. Its column doc has the key.
 func (d *database) insertAt(offset record.Offset, keys ...string) {
+	d.t.Helper()
+	var rows []record.Record
+	for _, key := range keys {
+		rows = append(rows, record.Record{Offset: offset, Key: []byte(key), Value: fmt.Appendf(nil, `{"doc":%q}`, key)})
+	}
+	d.writeRows(icetable.OpAppend, 0, rows...)
+}
+
+// writeRows commits rows as an engine does. Unless it appends them, they replace all others.
+func (d *database) writeRows(operation icetable.Operation, partition int32, rows ...record.Record) {
 	d.t.Helper()
 	ctx := d.t.Context()
 	cfg := &snapshot.Config{Catalog: d.catalog, FS: d.fs, Owner: snapshot.Owner{Topic: topicID, Incarnation: 1}, Now: time.Now, Random: d.random}
@@ -68,9 +128,10 @@ func (d *database) insertAt(offset record.Offset, keys ...string) {
 		d.t.Fatal(err)
 	}
 	request := translate.Request{Table: table.Target(), Mode: d.topic.Mode, RangeBytesMax: 1 << 20}
-	result, err := translate.New(translate.Config{FS: d.fs, Name: cfg.NewName}).Retry(ctx, request, func(add translate.AddFunc) error {
-		for _, key := range keys {
-			if _, err := add(0, &record.Record{Offset: offset, Key: []byte(key), Value: fmt.Appendf(nil, `{"doc":%q}`, key)}); err != nil {
+	name := func() string { return "engine-" + cfg.NewName() }
+	result, err := translate.New(translate.Config{FS: d.fs, Name: name}).Retry(ctx, request, func(add translate.AddFunc) error {
+		for i := range rows {
+			if _, err := add(partition, &rows[i]); err != nil {
 				return err
 			}
 		}
@@ -78,7 +139,10 @@ func (d *database) insertAt(offset record.Offset, keys ...string) {
 	})
 	insert := table.NewOverwrite()
 	insert.Added = result.Files
-	if err := errors.Join(err, insert.CommitAsEngine(ctx, icetable.OpAppend)); err != nil {
+	if err == nil && operation != icetable.OpAppend {
+		err = table.Rows().EachPart(ctx, func(part *scan.Part) error { insert.Replaced[part.FilePath()] = true; return nil })
+	}
+	if err := errors.Join(err, insert.CommitAsEngine(ctx, operation)); err != nil {
 		d.t.Fatal(err)
 	}
 }
