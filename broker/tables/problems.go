@@ -151,6 +151,8 @@ func failure(ident catalog.Ident, err error) problem.Problem {
 			"report the fault, and pass the batch with tidewater.iceberg.mode=key_value or 'tidewater topic trim'. " + keepsRecords
 	case errors.As(err, &stopped) && len(stopped.Choices) > 0:
 		p.Cause, p.Remedy = stopped.Cause(), stopped.Remedy()
+	case stopped != nil:
+		p.Cause = stopped.Cause()
 	case errors.Is(err, catalog.ErrUnreadable):
 		p.Remedy = "register an earlier metadata file for the table, or drop the table, which the broker then makes again from the log. " + keepsRecords
 	case errors.Is(err, tablefile.ErrRefused) && !errors.Is(err, catalog.ErrInvalid):

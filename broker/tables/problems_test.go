@@ -82,6 +82,13 @@ func TestRepeatedCrashIsAProblemWithItsOffset(t *testing.T) {
 	}
 }
 
+func TestProblemNamesAStoppedTableOnce(t *testing.T) {
+	ident := Ident("orders", "topics")
+	if p := failure(ident, &snapshot.StoppedError{Table: ident, Reason: "why"}); p.Cause != "table topics.orders is stopped: why" {
+		t.Errorf("got %+v", p)
+	}
+}
+
 // The status shows only the first problems, so a table that fails comes before all others.
 func TestFailingTableIsTheFirstProblem(t *testing.T) {
 	failing := failure(Ident("orders", "topics"), context.DeadlineExceeded)

@@ -1,13 +1,17 @@
 package commit
 
 import (
+	"errors"
 	"fmt"
+	"strings"
 	"testing"
+	"time"
 
 	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/catalog"
+	"tidewater/iceberg/snapshot"
 )
 
 // Engines may change rows while new ones come in. A table that was made without the settings for it
@@ -73,5 +77,22 @@ func TestDeletesOfAnEngineAreCheckedAndNotReported(t *testing.T) {
 		if mark := w.load(ident()).Properties()[catalog.PropertyUnchecked]; mark != "" || len(c.Status().Deviations) > 0 {
 			t.Errorf("%s: the mark is %q, and the deviations are %v", how, mark, c.Status().Deviations)
 		}
+	}
+}
+
+func TestErrorAfterARollbackSaysOnceThatTheTableIsStopped(t *testing.T) {
+	w := newWorld(t, 1, false)
+	w.parts[0].AppendValues("x")
+	w.drain(w.committer())
+	first := snapshot.Head(w.load(ident()))
+	w.parts[0].AppendValues("y")
+	w.drain(w.committer())
+	w.update(icetable.NewSetSnapshotRefUpdate(icetable.MainBranch, first, icetable.BranchRef, 0, 0, 0))
+	w.parts[0].AppendValues("z")
+	c := w.committer()
+	c.cfg.Now = time.Now
+	err := newLoop(t, c, LoopConfig{FreshenEvery: time.Nanosecond}).Freshen(t.Context(), Demand{})
+	if !errors.Is(err, ErrStopped) || strings.Count(err.Error(), "is stopped") != 1 {
+		t.Errorf("got %v", err)
 	}
 }

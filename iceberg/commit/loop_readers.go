@@ -9,6 +9,7 @@ import (
 	"math"
 	"time"
 
+	"tidewater/iceberg/snapshot"
 	"tidewater/internal/limit/scheduler"
 	"tidewater/internal/logio"
 	"tidewater/internal/loop"
@@ -33,7 +34,7 @@ const (
 
 // Freshen wraps one of these errors if waiting would not bring the table up to date.
 var (
-	ErrStopped = errors.New("the table is stopped")
+	ErrStopped = snapshot.ErrStopped
 	ErrFailing = errors.New("the table's commits keep failing")
 	ErrHeld    = errors.New("uploads to the bucket are paused or switched off")
 )
@@ -144,6 +145,8 @@ func (r *freshenCall) whyNot(err error) error {
 		return ErrClosed
 	case r.demand.ended <= r.after: // an operator may have repaired the table since the last round
 		return nil
+	case errors.Is(r.err, ErrStopped): // its text says so
+		return r.err
 	case needsOperator(r.err):
 		return fmt.Errorf("%w: %w", ErrStopped, r.err)
 	case errors.Is(err, ErrHeld):

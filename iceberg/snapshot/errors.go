@@ -69,6 +69,11 @@ func (e *StoppedError) Error() string {
 	return e.Cause() + ": " + e.Remedy()
 }
 
+// ErrStopped matches each StoppedError.
+var ErrStopped = errors.New("the table is stopped")
+
+func (e *StoppedError) Unwrap() error { return ErrStopped }
+
 // Cause says which table is stopped, and why.
 func (e *StoppedError) Cause() string {
 	return fmt.Sprintf("table %s is stopped: %s", e.Table, e.Reason)
