@@ -118,8 +118,3 @@ func (c *cursor) read(v *value) error {
 	c.definitions, c.repetitions = c.definitions[1:], c.repetitions[1:]
 	return nil
 }
-
-func readNull(v *value) error {
-	*v = value{}
-	return nil
-}

@@ -197,7 +197,7 @@ func (gs *groups) emit(r *row, fn func() error) error {
 func (gs *groups) result(r *row, e *expr, s *state) value {
 	a := e.aggregate
 	if waiting, ok := s.more.(*[][]value); ok {
-		slices.SortFunc(*waiting, func(x, y []value) int { return compareRows(a.orderBy, x, y) })
+		slices.SortFunc(*waiting, func(x, y []value) int { return r.compareRows(a.orderBy, x, y) })
 		s.more = nil
 		for i := 0; i < len(*waiting) && r.err == nil; i++ {
 			err := gs.update(r, e, s, (*waiting)[i])

@@ -9,6 +9,7 @@ import (
 	ice "github.com/apache/iceberg-go"
 
 	"tidewater/iceberg/columns"
+	"tidewater/internal/phrase"
 )
 
 // column is a column of the table, or a field of one of its structs.
@@ -188,6 +189,7 @@ func (b *binder) column(at span, path []string) *expr {
 	if err != nil {
 		at.reject("%v", err)
 	}
+	c.name = phrase.Shorten(c.name, b.bounds.nameBytes) // each node keeps its own copy
 	return b.add(&expr{valueType: c.valueType, span: at, op: fmt.Sprint("column ", c.id), column: &c})
 }
 

@@ -160,3 +160,18 @@ func TestBrokerRefusesLongNamesAndSearches(t *testing.T) {
 	})
 	w.wantRefusal("SELECT wide.* FROM t", roomy, "a name of more than")
 }
+
+func TestBoundColumnKeepsAShortName(t *testing.T) {
+	name, inner := strings.Repeat("n", nameBytesMax), ice.Type(ice.PrimitiveTypes.Int32)
+	for id := range 3 {
+		inner = &ice.StructType{FieldList: []ice.NestedField{{ID: id + 2, Name: name, Type: inner}}}
+	}
+	q, _ := Parse("SELECT s" + strings.Repeat("."+name, 3) + " FROM t")
+	p, err := newBinder(q, roomy.inBroker()).statement(ice.NewSchema(0, ice.NestedField{ID: 1, Name: "s", Type: inner}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if c := p.columns[0]; c.id != 2 || len(c.name) > nameBytesMax+len("…") {
+		t.Errorf("column %d has a name of %d bytes", c.id, len(c.name))
+	}
+}

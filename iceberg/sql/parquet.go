@@ -205,7 +205,7 @@ func (f *dataFile) scan(ctx context.Context, group int, r *row, fn func() error)
 			c, err = chunks.open(f.leaves[i], f.columns[i].valueType)
 			cursors[i] = c.read
 		default:
-			cursors[i] = readNull
+			cursors[i] = func(v *value) error { *v = value{}; return nil }
 		}
 		if err != nil {
 			return fmt.Errorf("column %s: %w", f.columns[i].name, err)

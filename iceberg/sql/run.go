@@ -84,7 +84,7 @@ func newExecution(s *source, p *plan) *execution {
 	e.seen = distinctSet{keyBuffer{budget: kept}, map[string]struct{}{}}
 	e.groups = groups{plan: p, keyBuffer: keyBuffer{budget: kept}, groupsMax: s.bounds.Groups, byKey: map[string]*group{}, distinct: &e.seen}
 	// One row above the limit shows that there are more.
-	e.top = top{plan: p, budget: kept, size: p.offset + min(s.bounds.Rows+1, p.limit), cellBytes: s.bounds.cellBytes}
+	e.top = top{plan: p, row: &e.row, budget: kept, size: p.offset + min(s.bounds.Rows+1, p.limit), cellBytes: s.bounds.cellBytes}
 	e.emit = e.top.add
 	return e
 }

@@ -243,6 +243,15 @@ func TestCancelledLikeEndsWithinOneValue(t *testing.T) {
 	}
 }
 
+func TestCancelledSortMovesNoRow(t *testing.T) {
+	e := newExecution(&source{bounds: roomy.inBroker()}, &plan{orderBy: []sortKey{{}}, limit: 2})
+	e.top.rows = [][]value{{exactValue(2)}, {exactValue(1)}}
+	e.row.cancelled.Store(true)
+	if e.top.sorted()[0][0].int() != 2 {
+		t.Error("the sort ran to its end")
+	}
+}
+
 func TestSumThatOverflowsIsRefused(t *testing.T) {
 	for _, n := range []decimal128.Num{exactMax, exactMax.Negate()} {
 		var r row

@@ -9,6 +9,7 @@ import (
 // then sorts them and drops the rest.
 type top struct {
 	*plan
+	row    *row
 	budget *budget
 	size   int // includes the rows of OFFSET
 	// cellBytes is how much of a text the result shows.
@@ -65,13 +66,14 @@ func (t *top) sorted() [][]value {
 	return t.rows[min(len(t.rows), t.offset):min(len(t.rows), t.size)]
 }
 
-func (t *top) compare(a, b []value) int { return compareRows(t.orderBy, a, b) }
+func (t *top) compare(a, b []value) int { return t.row.compareRows(t.orderBy, a, b) }
 
-// compareRows orders two rows. The place of NULL does not depend on the direction.
-func compareRows(keys []sortKey, a, b []value) int {
-	for _, k := range keys {
-		x, y := &a[k.output], &b[k.output]
-		switch {
+// compareRows orders two rows. The place of NULL does not depend on the direction. In a cancelled
+// query all rows are equal, which ends a sort.
+func (r *row) compareRows(keys []sortKey, a, b []value) int {
+	for i := 0; i < len(keys) && !r.cancelled.Load(); i++ {
+		x, y := &a[keys[i].output], &b[keys[i].output]
+		switch k := keys[i]; {
 		case x.set != y.set:
 			return signOf(x.set == k.nullsFirst)
 		case k.descending:
