@@ -15,15 +15,15 @@ import (
 	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/catalog/tablefs"
+	"tidewater/iceberg/columns"
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/record"
 	"tidewater/internal/tablefile"
 )
 
-// rewriteFileBytes bounds a file that is written from the rows of an engine's file. It is in memory
-// until it is complete.
-const rewriteFileBytes = 32 << 20
+// rewritePieceBytes bounds the decoded rows of an engine's file that are written together.
+const rewritePieceBytes = 32 << 20
 
 // rowSetWordsMax bounds a rowSet to about 50 MiB. That is enough for 64 million dense offsets.
 const rowSetWordsMax = 1 << 20
@@ -168,11 +168,8 @@ func (r *Rewriter) write(ctx context.Context, part *scan.Part, stay *rowSet, spe
 	return files, nil
 }
 
-// errUnwanted ends a read whose batches are no longer wanted.
-var errUnwanted = errors.New("the writer has ended")
-
 // writeAny is write for a file of any layout. The Iceberg library writes it.
-func (r *Rewriter) writeAny(ctx context.Context, part *scan.Part, spec *ice.PartitionSpec) (files []ice.DataFile, _ error) {
+func (r *Rewriter) writeAny(ctx context.Context, part *scan.Part, spec *ice.PartitionSpec) ([]ice.DataFile, error) {
 	// The properties write.* could send the files to any folder, or make them take any amount of
 	// memory.
 	settings := slices.DeleteFunc(slices.Sorted(maps.Keys(r.Into.Meta.Properties())), func(key string) bool { return !strings.HasPrefix(key, "write.") })
@@ -194,35 +191,26 @@ func (r *Rewriter) writeAny(ctx context.Context, part *scan.Part, spec *ice.Part
 	if err := tablefile.CheckDefaults(meta.CurrentSchema().Fields()); err != nil {
 		return nil, err
 	}
-	columns, err := icetable.SchemaToArrowSchema(r.From.Metadata.CurrentSchema(), nil, true, false)
+	layout, err := icetable.SchemaToArrowSchema(r.From.Metadata.CurrentSchema(), nil, true, false)
 	if err != nil {
 		return nil, err
 	}
-	// This runs in a goroutine of the library. ReadPart returns a panic as an error.
-	batches := func(yield func(arrow.RecordBatch, error) bool) {
-		err := r.From.ReadPart(ctx, part, nil, func(b arrow.RecordBatch) error {
-			kept, err := r.filter(b)
-			if err == nil && !yield(kept, nil) { // the library releases it
-				return errUnwanted
-			}
-			return err
-		})
-		if err != nil && !errors.Is(err, errUnwanted) {
-			yield(nil, err)
-		}
+	folder, fields := strings.TrimSuffix(meta.Location(), "/")+"/data/", columns.CountFields(new(meta.CurrentSchema().AsStruct()))
+	open := func(ctx context.Context) (iceio.IO, error) {
+		return r.Into.Config.FS.WideWriterIO(ctx, folder, fields), nil
 	}
-	folder := strings.TrimSuffix(meta.Location(), "/") + "/data/"
-	open := func(ctx context.Context) (iceio.IO, error) { return r.Into.Config.FS.WriterIO(ctx, folder), nil }
-	target := icetable.New([]string{r.Into.Ident.Name}, meta, "", open, nil)
-	limits := []icetable.WriteRecordOption{icetable.WithTargetFileSize(rewriteFileBytes),
-		icetable.WithMaxWriteWorkers(1), icetable.WithRecordBatchBufferSize(1)}
-	for f, err := range icetable.WriteRecords(ctx, target, columns, batches, limits...) {
+	w := &pieceWriter{target: icetable.New([]string{r.Into.Ident.Name}, meta, "", open, nil), layout: layout, fields: fields, bytesMax: rewritePieceBytes}
+	err = r.From.ReadPart(ctx, part, nil, func(b arrow.RecordBatch) error {
+		kept, err := r.filter(b)
 		if err != nil {
-			return nil, err
+			return err
 		}
-		files = append(files, f)
+		return w.add(ctx, kept)
+	})
+	if err == nil {
+		err = w.flush(ctx)
 	}
-	return files, nil
+	return w.files, err
 }
 
 // filter returns the rows of a batch that stay.

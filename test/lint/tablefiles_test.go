@@ -88,7 +88,7 @@ func TestTableFilesAreReadWithinLimits(t *testing.T) {
 // concurrentCalls are the functions of Iceberg's and Arrow's libraries that decode or compute in
 // goroutines of their own, with the files that may name them.
 var concurrentCalls = map[string][]string{
-	"PlanFiles": {"iceberg/scan/table.go"}, "WriteRecords": {"iceberg/snapshot/rewrite.go"},
+	"PlanFiles": {"iceberg/scan/table.go"}, "WriteRecords": {"iceberg/snapshot/piece_writer.go"},
 	"AllManifests": nil, "NewTransaction": nil, "DeleteOrphanFiles": nil, "ReadRowGroups": nil, "ReadTable": nil,
 }
 
