@@ -45,11 +45,12 @@ type Attempts struct {
 	secret [sha256.Size]byte
 	// computing limits the CPU time for passwords to half of the cores, however many clients send some.
 	computing chan struct{}
-	pending   chan struct{} // has a token for each password that is computed or waits for that
 
 	mu                 sync.Mutex
 	worked             map[string][sha256.Size]byte // by user, at most usersMax
 	familiar           map[failureKey]bool          // where users have logged in, at most usersMax
+	pending            int                          // passwords that are computed or wait for that
+	pendingOf          map[netip.Prefix]int         // the same by client
 	perUser, perClient failures
 }
 
@@ -69,7 +70,7 @@ func NewAttempts(lines *loglimit.Lines, now func() time.Time) *Attempts {
 	a := &Attempts{
 		lines: lines, now: now,
 		computing: make(chan struct{}, max(runtime.GOMAXPROCS(0)/2, 1)),
-		pending:   make(chan struct{}, pendingMax),
+		pendingOf: map[netip.Prefix]int{},
 		worked:    map[string][sha256.Size]byte{},
 		familiar:  map[failureKey]bool{},
 		// One user from one client: 5 failures at once, then one every two seconds. A program with an old
@@ -125,20 +126,40 @@ func (a *Attempts) check(user string, from netip.Addr, c *Credential, password s
 	if !a.fail(user, from, 1) {
 		return false, ErrTooManyFailures
 	}
-	select {
-	case a.pending <- struct{}{}:
-		defer func() { <-a.pending }()
-	default:
+	if !a.enqueue(clientnet.Of(from)) {
 		a.fail(user, from, -1)
 		return false, fmt.Errorf("too many logins at once, or %w", ErrTooManyFailures)
 	}
+	defer a.dequeue(clientnet.Of(from))
 	a.computing <- struct{}{}
-	ok := c.Checks(password)
+	ok := a.works(user, from, hash) || c.Checks(password) // many clients of one user can start at once
 	<-a.computing
 	if ok {
 		a.succeed(user, from, hash)
 	}
 	return ok, nil
+}
+
+// enqueue takes a place in pending, if there is one. The second half of the places is for clients
+// that have none, so that a few addresses cannot keep all others out.
+func (a *Attempts) enqueue(client netip.Prefix) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.pending == pendingMax || a.pending >= pendingMax/2 && a.pendingOf[client] > 0 {
+		return false
+	}
+	a.pending++
+	a.pendingOf[client]++
+	return true
+}
+
+func (a *Attempts) dequeue(client netip.Prefix) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.pending--
+	if a.pendingOf[client]--; a.pendingOf[client] == 0 {
+		delete(a.pendingOf, client)
+	}
 }
 
 // works reports whether this is the hash of the password with which a user logged in last. It does

@@ -214,18 +214,26 @@ func TestFailedLoginsAreLogged(t *testing.T) {
 // Many addresses together have more failures left than the broker can compute.
 func TestWaitingPasswordsHaveALimit(t *testing.T) {
 	l, _, _ := attempted(t)
-	for range pendingMax {
-		l.Attempts.pending <- struct{}{}
-	}
+	l.Attempts.pending = pendingMax
 	for range 10 {
 		if _, err := l.Password("alice", "guess", office); !errors.Is(err, ErrTooManyFailures) {
 			t.Fatalf("with a full queue: %v", err)
 		}
 	}
-	<-l.Attempts.pending
+	l.Attempts.pending--
 	for range 2 {
 		if _, err := l.Password("alice", "guess", office); !errors.Is(err, ErrDenied) {
 			t.Fatalf("with one free place: %v", err)
 		}
+	}
+}
+
+func TestBusyAddressesLeaveRoomForOtherPasswords(t *testing.T) {
+	l, _, _ := attempted(t)
+	for i := range 2 * pendingMax {
+		l.Attempts.enqueue(clientnet.Of(netip.AddrFrom4([4]byte{10, 0, 0, byte(i)})))
+	}
+	if _, err := l.Password("alice", "guess", office); !errors.Is(err, ErrDenied) {
+		t.Errorf("the password was not checked: %v", err)
 	}
 }
