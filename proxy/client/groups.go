@@ -77,16 +77,28 @@ func (c *Client) Commit(ctx context.Context, m *loopback.GroupMember, offsets []
 	return c.Loopback.CommitOffsets(ctx, retry, m, list)
 }
 
-// Committed returns the offsets of a group in those of the partitions that have one.
-func (c *Client) Committed(ctx context.Context, group string, positions []*PartitionPosition) (found []Offset, _ error) {
-	err := c.atCoordinator(ctx, group, func(node int32) error {
-		committed, err := c.Loopback.FetchOffsets(ctx, node, group, false, offsetsOf(positions))
+// offsetsAtOnce limits a response to about 1 MiB, because an offset can have 4 KiB of metadata.
+const offsetsAtOnce = 256
+
+// Committed calls fn with the offset of a group in each of the partitions that has one. It stops at
+// the first error.
+func (c *Client) Committed(ctx context.Context, group string, positions []*PartitionPosition, fn func(Offset) error) error {
+	// A call without partitions still checks the right to the group.
+	for from := 0; from == 0 || from < len(positions); from += offsetsAtOnce {
+		some := positions[from:min(from+offsetsAtOnce, len(positions))]
+		var committed []loopback.PartitionOffset
+		err := c.atCoordinator(ctx, group, func(node int32) (err error) {
+			committed, err = c.Loopback.FetchOffsets(ctx, node, group, false, offsetsOf(some))
+			return err
+		})
 		for i, got := range committed {
-			if got.Offset >= 0 {
-				found = append(found, Offset{PartitionPosition{positions[i].Topic, got.Partition, got.Position}, got.Metadata})
+			if err == nil && got.Offset >= 0 {
+				err = fn(Offset{PartitionPosition{some[i].Topic, got.Partition, got.Position}, got.Metadata})
 			}
 		}
-		return err
-	})
-	return found, err
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }

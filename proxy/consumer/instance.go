@@ -246,13 +246,13 @@ func (in *instance) locate(ctx context.Context) error {
 		}
 	}
 	if len(positions) > 0 {
-		found, err := in.kafka.Committed(ctx, in.member.Group, positions)
-		if err != nil {
-			return err
-		}
-		for _, o := range found {
+		err := in.kafka.Committed(ctx, in.member.Group, positions, func(o client.Offset) error {
 			unknown[o.ID()].seek(o.Position)
 			unknown[o.ID()].committed = o.Position
+			return nil
+		})
+		if err != nil {
+			return err
 		}
 	}
 	missing := slices.DeleteFunc(slices.Clone(in.partitions), func(p *partition) bool { return p.Offset >= 0 && !p.lost })

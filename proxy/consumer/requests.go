@@ -366,14 +366,14 @@ func (in *instance) offsets(ctx context.Context, body []byte) (any, error) {
 			positions = append(positions, &asked[i].PartitionPosition)
 		}
 	}
-	found, err := in.kafka.Committed(ctx, in.member.Group, positions)
 	list, metadataBytes := []partitionJSON{}, 0
-	for _, o := range found {
+	err := in.kafka.Committed(ctx, in.member.Group, positions, func(o client.Offset) error {
 		if metadataBytes += len(o.Metadata); metadataBytes > metadataBytesMax {
-			return nil, fault.New(fault.Invalid, "the metadata of these offsets have more than %d bytes; name fewer partitions", metadataBytesMax)
+			return fault.New(fault.Invalid, "the metadata of these offsets have more than %d bytes; name fewer partitions", metadataBytesMax)
 		}
 		list = append(list, partitionJSON{o.Topic.Name, &o.Partition, &o.Offset, &o.Metadata})
-	}
+		return nil
+	})
 	return map[string]any{"offsets": list}, err
 }
 
