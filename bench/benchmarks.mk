@@ -19,6 +19,9 @@ bench-bucket: build ## cold reads, loss, promote and large restores next to thei
 bench-shapes: build ## loss, history, tables and cost on the far store, for 1 to 3,000 partitions (ONLY=500x5,long)
 	$(GO) run ./bench shapes -binary bin/tidewater $(if $(ONLY),-only $(ONLY))
 
+bench-link: build ## a link from Apache Kafka: CPU next to MirrorMaker 2, lag, pause of a cutover, idle cost (QUICK=1, ONLY=copy,idle)
+	$(GO) run ./bench link -binary bin/tidewater $(if $(QUICK),-quick) $(if $(ONLY),-only $(ONLY))
+
 bench-build: ## the CPU time of a first build (BEFORE=commit prints the ratio to that one)
 	GO="$(GO)" ./bench/first-build $(BEFORE)
 
@@ -30,4 +33,4 @@ bench-hot-tier: build ## produce next to Apache Kafka, as medians of three runs;
 	$(if $(BEFORE),$(TURNS)-loss -before $(BEFORE) -- bucket $(if $(QUICK),-quick) -only loss)
 	$(if $(BEFORE),$(TURNS)-lag -before $(BEFORE) -- $(if $(QUICK),-quick) -only lag)
 
-.PHONY: bench-alone bench-build bench-hot-tier bench-kafka bench-lakehouse bench-bucket bench-shapes bench-table-latency
+.PHONY: bench-alone bench-build bench-hot-tier bench-kafka bench-lakehouse bench-link bench-bucket bench-shapes bench-table-latency

@@ -45,6 +45,7 @@
 // first with one broker and then with three. See kafka.go. The command go run ./bench bucket
 // measures cold reads, restores and promotes against their bounds. See bucket.go. The command
 // go run ./bench shapes does that for many numbers of partitions and rates. The command
+// go run ./bench link measures cluster links next to MirrorMaker 2. The command
 // go run ./bench turns repeats any of these, also with an earlier binary, and reports medians.
 package main
 
@@ -82,6 +83,8 @@ func main() {
 		err = bucketCommand(ctx, os.Args[2:])
 	case "shapes":
 		err = shapesCommand(ctx, os.Args[2:])
+	case "link":
+		err = linkCommand(ctx, os.Args[2:])
 	case "turns":
 		err = turnsCommand(ctx, os.Args[2:])
 	case generateCommand:
