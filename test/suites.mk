@@ -91,8 +91,8 @@ proxy-test: build ## the HTTP proxy with Confluent's serializers in five formats
 json-test: build ## tables in mode auto against DuckDB's read_json, for generated records and public files; needs npm (SEED=1 SEEDS=20 ONLY=webhooks)
 	./test/e2e/json/run
 
-migrate-test: build ## the guide "Move from Kafka" as it is written: MirrorMaker 2 from Apache Kafka to three brokers; needs Java
-	./test/e2e/migrate
+migrate-test: build ## links from Apache Kafka 4 and 2.8, there and back, with logins and kill -9; needs Java and npm (ONLY=mirror,2.8/kills)
+	./test/e2e/migrate $(ONLY)
 
 debezium: build ## the guide "Tables that follow a database": PostgreSQL, Debezium and pgbench, with kill -9; needs Java
 	./test/e2e/debezium

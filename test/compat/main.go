@@ -44,6 +44,7 @@ func compat(ctx context.Context, args []string) error {
 	}
 	r := &plan{}
 	var only, brokers string
+	var prepare bool
 	f := flag.NewFlagSet("compat", flag.ContinueOnError)
 	f.StringVar(&r.binary, "binary", "bin/tidewater", "the tidewater binary")
 	f.StringVar(&only, "only", "", "suites to run, separated by commas; all if empty: "+strings.Join(names(suites()), ", "))
@@ -51,6 +52,7 @@ func compat(ctx context.Context, args []string) error {
 	f.StringVar(&r.tools, "tools", filepath.Join(cache, "tidewater-compat"), "where clients and suites are kept")
 	f.BoolVar(&r.kept, "kept", false, "take what earlier runs left in the logs, run only what is missing")
 	f.BoolVar(&r.brief, "brief", false, "run on Apache Kafka only what has failed on Tidewater; a skipped test then goes unnoticed")
+	f.BoolVar(&prepare, "prepare", false, "only install the clients of the suites")
 	f.StringVar(&r.out, "out", filepath.Join(os.TempDir(), "tidewater-compat"), "where logs go")
 	if err := f.Parse(args); err != nil {
 		return err
@@ -69,6 +71,14 @@ func compat(ctx context.Context, args []string) error {
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			return err
 		}
+	}
+	if prepare {
+		for _, s := range r.suites {
+			if _, err := s.prepare(ctx, r.tools); err != nil {
+				return fmt.Errorf("prepare %s: %w", s.name, err)
+			}
+		}
+		return nil
 	}
 	t := table{kinds: r.kinds}
 	for _, s := range r.suites {
