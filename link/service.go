@@ -87,6 +87,9 @@ func NewService() *Service {
 
 // Open connects the service with its broker. Call it once, before Run.
 func (s *Service) Open(cfg Config) {
+	if cfg.GuardTrim == nil { // the broker has no tables
+		cfg.GuardTrim = func(_ context.Context, _ record.PartitionID, _ record.Offset, trim func() error) error { return trim() }
+	}
 	s.cfg = cfg
 	s.looks, s.changes = semaphore.NewWeighted(callsMax), semaphore.NewWeighted(callsMax)
 	s.fetcher = fetcher.New(fetcher.Config{
