@@ -129,7 +129,7 @@ func addRestoreFlags(c *cobra.Command, opts *offline.RestoreOptions) {
 // needBucket refuses what works from a bucket alone without one.
 func needBucket(cfg server.Config) error {
 	if cfg.Bucket == "" {
-		return errors.New("--bucket is missing: name the bucket to read, " + objstore.Forms)
+		return errors.New("--bucket is missing: give a broker's settings with --config, or name the bucket, " + objstore.Forms)
 	}
 	return nil
 }

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"slices"
 	"strings"
 )
 
@@ -101,8 +100,8 @@ func (a *ACL) Validate() error {
 		return fault("the resource's name has %d bytes, want 1 to %d", len(a.Name), nameBytesMax)
 	case a.Resource == Cluster && a.Name != ClusterName:
 		return fault("the cluster's name is %s, not %q", ClusterName, a.Name)
-	case !a.Operation.fits(a.Resource):
-		return fault("operation %d does not exist for resource type %d", a.Operation, a.Resource)
+	case a.Operation < All || a.Operation > DescribeTokens: // like Kafka, accept one that this resource does not have
+		return fault("operation %d: want all, or one such as read", a.Operation)
 	case a.Permission != Allow && a.Permission != Deny:
 		return fault("permission %d: want allow or deny", a.Permission)
 	case len(a.Host) > nameBytesMax || a.Host != wildcard && !isAddress(a.Host):
@@ -154,13 +153,6 @@ func operations(r ResourceType) []Operation {
 		return []Operation{CreateTokens, DescribeTokens}
 	}
 	return nil
-}
-
-func (o Operation) fits(r ResourceType) bool {
-	if o == All {
-		return true
-	}
-	return slices.Contains(operations(r), o)
 }
 
 // Filter selects ACLs. Its types, operation and permission may be those for filters. A nil name,

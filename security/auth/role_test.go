@@ -73,6 +73,17 @@ func TestRolesDecide(t *testing.T) {
 	}
 }
 
+// Tools combine each operation with each resource. A refusal would leave half of their ACLs.
+func TestACLMayNameAnOperationThatItsResourceLacks(t *testing.T) {
+	a := onTopic("User:a", Allow, Write, "g")
+	if a.Resource = Group; a.Validate() != nil {
+		t.Errorf("Write on a group: %v", a.Validate())
+	}
+	if a.Operation = AnyOperation; a.Validate() == nil {
+		t.Error("an ACL has the operation of a filter")
+	}
+}
+
 func TestACLsOfRolesAreValidated(t *testing.T) {
 	denied, local := Membership("r", "User:a"), Membership("r", "User:a")
 	denied.Permission, local.Host = Deny, "10.0.0.1"

@@ -167,7 +167,6 @@ func TestSenselessACLs(t *testing.T) {
 		"no name":             func(a *ACL) { a.Name = "" },
 		"a filter's pattern":  func(a *ACL) { a.Pattern = Match },
 		"a filter's resource": func(a *ACL) { a.Resource = AnyResource },
-		"a group is written":  func(a *ACL) { a.Resource, a.Operation = Group, Write },
 		"another cluster":     func(a *ACL) { a.Resource, a.Operation = Cluster, Alter },
 		"no user":             func(a *ACL) { a.Principal = "alice" },
 		"a host's name":       func(a *ACL) { a.Host = "example.com" },
