@@ -228,7 +228,7 @@ func (b *brokerLoop) findStarts(ctx context.Context, feeds []*feed) error {
 	}
 	for _, f := range feeds {
 		if start, ok := starts[f]; ok {
-			f.OutOfRange(record.Offset(start))
+			f.OutOfRange(time.Now(), record.Offset(start))
 		} else {
 			f.End(errors.New("the source does not report its log start"))
 		}

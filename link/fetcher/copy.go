@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -42,7 +43,7 @@ type CopyConfig struct {
 	Drained func()
 }
 
-// firstCopyGrace lets a mirror begin although the source keeps its tombstones only for a moment.
+// firstCopyGrace is the time in which a new mirror accepts that records or tombstones are gone.
 const firstCopyGrace = time.Minute
 
 // A StopError is a fault that no retry mends. It stops the topic.
@@ -60,6 +61,9 @@ const (
 // copyState is what a Copy knows. The next Copy inherits it if the log has not changed in between.
 type copyState struct {
 	position
+	// unchecked is the fingerprint of the log's last offset, if the log has no epoch of the source,
+	// as after a rollback. The next Fetch then begins at that offset, to compare it.
+	unchecked string
 	// source has the source's LogStart and LastStable; -1 before its first answer.
 	source logio.Offsets
 	// start is where the log should begin.
@@ -120,8 +124,27 @@ func OpenCopy(ctx context.Context, cfg CopyConfig, last *Copy) (*Copy, error) {
 		if o.LogEnd > cfg.LocalEnd { // the sequence of a local batch is no epoch
 			c.state.epoch = b.SourceEpoch()
 		}
+		if c.state.epoch < 0 {
+			c.state.unchecked = c.fingerprint(b)
+		}
 	}
 	return c, nil
+}
+
+// fingerprint describes the last offset of b. It is empty if there is nothing to compare.
+func (c *Copy) fingerprint(b record.Batch) string {
+	if b.Control() {
+		if c.cfg.Compacted {
+			return "" // a marker can stand for a record that one side has removed
+		}
+		return "marker"
+	}
+	for one := range new(record.Reader).Records(b) {
+		if one.Offset == b.LastOffset() { // a rollback can change the timestamp
+			return fmt.Sprint(crc32.ChecksumIEEE(one.Key), crc32.ChecksumIEEE(one.Value))
+		}
+	}
+	return ""
 }
 
 func (c *Copy) snapshot() copyState {
@@ -139,6 +162,9 @@ func (c *Copy) store(s copyState) {
 // Position returns the FetchOffset and the LastFetchedEpoch of the next Fetch.
 func (c *Copy) Position() (record.Offset, record.LeaderEpoch) {
 	s := c.snapshot()
+	if s.unchecked != "" {
+		return s.next - 1, -1
+	}
 	return s.next, s.epoch
 }
 
@@ -175,6 +201,10 @@ func (c *Copy) Apply(now time.Time, p *kmsg.FetchResponseTopicPartition) {
 		return
 	}
 	s := c.snapshot()
+	if s.unchecked != "" && !c.compareLast(&s, p.RecordBatches) {
+		c.stop(remedyDiverged, "the logs have diverged: the source has another record at offset %d", s.next-1)
+		return
+	}
 	s.source = logio.Offsets{LogStart: record.Offset(p.LogStartOffset), LastStable: record.Offset(p.LastStableOffset)}
 	got, err := convert(s.position, s.next <= max(s.start, s.source.LogStart), p)
 
@@ -200,6 +230,21 @@ func (c *Copy) Apply(now time.Time, p *kmsg.FetchResponseTopicPartition) {
 	}
 }
 
+// compareLast reports whether the source's batches agree with s.unchecked, and takes their epoch.
+func (c *Copy) compareLast(s *copyState, batches []byte) bool {
+	b, _, _ := nextBatch(batches) // convert reports the error
+	if b == nil {
+		return true
+	}
+	ours := s.unchecked
+	if s.unchecked = ""; b.NextOffset() != s.next {
+		return true // compaction has removed the offset, or convert finds an overlap
+	}
+	s.epoch = max(b.Epoch(), -1)
+	theirs := c.fingerprint(b)
+	return theirs == "" || theirs == ours
+}
+
 // heard notes that the source has reported all news of the partition.
 func (c *Copy) heard(now time.Time) {
 	c.mu.Lock()
@@ -214,14 +259,20 @@ func (c *Copy) diverged(at record.Offset) {
 }
 
 // OutOfRange handles the answer OFFSET_OUT_OF_RANGE. start is the source's log start after it.
-func (c *Copy) OutOfRange(start record.Offset) {
+func (c *Copy) OutOfRange(now time.Time, start record.Offset) {
 	s := c.snapshot()
+	// Only a new mirror may begin anywhere. An older one without records has found the source empty,
+	// or has not reached it.
+	loses := s.begun || now.Sub(time.UnixMilli(c.cfg.SinceMs)) > firstCopyGrace
 	switch err := checkOffset(start); {
 	case err != nil:
 		c.stop(remedyDiverged, "the source cannot be copied from offset %d on: %v", s.next, err)
+	case s.unchecked != "" && start >= s.next:
+		s.unchecked = "" // the source has deleted that offset
+		c.store(s)
 	case start <= s.next:
 		c.stop(remedyDiverged, "the logs have diverged: the source was truncated or recreated, and does not reach the mirror's end at offset %d", s.next)
-	case c.cfg.KeepsHistory && s.begun && start > c.cfg.GapsBelow:
+	case c.cfg.KeepsHistory && loses && start > c.cfg.GapsBelow:
 		c.stop(remedyGap, "a gap: the source has deleted offsets %d to %d before they were copied", s.next, start-1)
 	default:
 		gap := conversion{position: position{next: start, epoch: -1, ms: -1}, covered: s.next}

@@ -68,7 +68,6 @@ func wantState(t *testing.T, c *Copy, want string) {
 
 func TestCopyStartsFromTheLog(t *testing.T) {
 	log := endsAt20()
-	wantState(t, open(t, CopyConfig{Log: log, LocalEnd: 20}, nil), "0 to 20, epoch -1")
 	c := open(t, CopyConfig{Log: log}, nil)
 	log.err = logio.ErrStorage
 	c.Apply(time.Time{}, answer(plain(20, 1)))
@@ -88,13 +87,34 @@ func TestCopyStartsFromTheLog(t *testing.T) {
 	wantState(t, c, "stopped")
 }
 
+func TestLastRecordIsComparedAfterARollback(t *testing.T) {
+	other := plain(7, 1)
+	other.SetBaseOffset(19)
+	for in, want := range map[*kmsg.FetchResponseTopicPartition]string{
+		answer():                            "0 to 19, epoch -1",
+		answer(plain(18, 2)):                "0 to 20, epoch 3",
+		answer(plain(19, 1), plain(20, 1)):  "0 to 21, epoch 3",
+		answer(compacted(plain(18, 2), 18)): "0 to 20, epoch 3",
+		answer(plain(25, 1)):                "0 to 26, epoch 3",
+		answer(other, plain(20, 1)):         "stopped",
+		answer(marker(19)):                  "stopped",
+		answer(plain(19, 2)):                "stopped",
+	} {
+		c := open(t, CopyConfig{Log: endsAt20(), LocalEnd: 20}, nil)
+		c.Apply(time.Time{}, in)
+		wantState(t, c, want)
+	}
+}
+
 func TestOffsetsOutsideTheSource(t *testing.T) {
 	for name, c := range map[string]struct {
 		cfg   CopyConfig
 		start record.Offset
 		want  string
 	}{
-		"first copy":   {CopyConfig{Log: &lastBatchLog{}, KeepsHistory: true}, 30, "30 to 30, epoch -1"},
+		"first copy":   {CopyConfig{Log: &lastBatchLog{}, KeepsHistory: true, SinceMs: 99_000}, 30, "30 to 30, epoch -1"},
+		"long empty":   {CopyConfig{Log: &lastBatchLog{}, KeepsHistory: true}, 30, "stopped"},
+		"rolled back":  {CopyConfig{Log: endsAt20(), LocalEnd: 20}, 20, "0 to 20, epoch -1"},
 		"follows":      {CopyConfig{Log: endsAt20()}, 30, "30 to 30, epoch -1"},
 		"gap":          {CopyConfig{Log: endsAt20(), KeepsHistory: true, GapsBelow: 29}, 30, "stopped"},
 		"accepted gap": {CopyConfig{Log: endsAt20(), KeepsHistory: true, GapsBelow: 30}, 30, "0 to 30, epoch -1"},
@@ -103,7 +123,7 @@ func TestOffsetsOutsideTheSource(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			copied := open(t, c.cfg, nil)
-			copied.OutOfRange(c.start)
+			copied.OutOfRange(time.UnixMilli(100_000), c.start)
 			wantState(t, copied, c.want)
 		})
 	}

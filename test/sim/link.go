@@ -102,7 +102,7 @@ func (a *linkActor) turn(ctx context.Context) error {
 	switch next, epoch := a.copy.Position(); {
 	case !a.copy.Ready():
 	case next < linkStart:
-		a.copy.OutOfRange(linkStart)
+		a.copy.OutOfRange(w.now, linkStart)
 	default:
 		a.copy.Apply(w.now, s.fetch(next, epoch, w.rng.IntN(4<<10)))
 	}
