@@ -116,40 +116,20 @@ func (b *brokerLoop) sleep(ctx context.Context, d time.Duration) {
 	}
 }
 
-// round sends one Fetch, and appends its answers.
+// fetched is what is left to do after a Fetch. It holds nothing of the response: a source could
+// otherwise fill the memory, by delaying the next answer on each of its brokers.
+type fetched struct {
+	outside   []*feed // of the source's log
+	unchecked []*feed // need checkEpochs before their first append
+	complete  bool    // the source has reported all news
+}
+
+// round sends one Fetch, and the requests that its answers require.
 func (b *brokerLoop) round(ctx context.Context, feeds []*feed, wait time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, roundTimeout)
 	defer cancel()
-	size := b.link.limiter.fit(min(max(4*b.bytes, fetchBytesMin), fetchBytesMax))
-	held := b.link.memory.Reserve(ctx, fair.Client{User: b.link.link.Name}, int64(2*size)) // the response, and its batches
-	if held == nil {
-		return fmt.Errorf("wait for memory: %w", ctx.Err())
-	}
-	defer held.Release()
-
-	req := b.session.request(feeds)
-	req.MaxBytes, req.MaxWaitMillis, b.bytes = int32(size), int32(wait.Milliseconds()), 0
-	resp, err := req.RequestWith(ctx, b.source)
-	if err != nil {
-		return err
-	}
-	if resp.ErrorCode != 0 && req.SessionEpoch > 0 {
-		b.session.epoch = 0 // the source has evicted the session
-		return nil
-	} else if resp.ErrorCode != 0 {
-		return kerr.ErrorForCode(resp.ErrorCode)
-	}
-	answers := b.session.answers(resp)
-	for _, p := range answers {
-		b.bytes += len(p.RecordBatches)
-	}
-	held.Resize(2 * b.bytes)
-	if resp.Version == epochQueryVersion {
-		if err := b.checkEpochs(ctx, answers); err != nil {
-			return err
-		}
-	}
-	if err := b.findStarts(ctx, b.apply(answers)); err != nil {
+	got, err := b.fetch(ctx, feeds, wait)
+	if err = errors.Join(err, b.checkEpochs(ctx, got.unchecked), b.findStarts(ctx, got.outside)); err != nil {
 		return err
 	}
 	now := time.Now()
@@ -157,23 +137,50 @@ func (b *brokerLoop) round(ctx context.Context, feeds []*feed, wait time.Duratio
 		for f.waiting.Load() > 0 && time.Since(now) < shortWait && ctx.Err() == nil {
 			b.sleep(ctx, shortWait-time.Since(now))
 		}
-		f.answered.Store(true)
-		if resp.ThrottleMillis == 0 { // a quota makes a response empty, whatever the source has
+		if f.answered.Store(true); got.complete {
 			f.heard(now)
 		}
 	}
 	return nil
 }
 
-// apply passes each answer to its feed, and returns the feeds that are outside the source's log.
-func (b *brokerLoop) apply(answers map[*feed]*kmsg.FetchResponseTopicPartition) (outside []*feed) {
+// fetch sends one Fetch, and appends its answers.
+func (b *brokerLoop) fetch(ctx context.Context, feeds []*feed, wait time.Duration) (got fetched, _ error) {
+	size := b.link.limiter.fit(min(max(4*b.bytes, fetchBytesMin), fetchBytesMax))
+	held := b.link.memory.Reserve(ctx, fair.Client{User: b.link.link.Name}, int64(2*size)) // the response, and its batches
+	if held == nil {
+		return got, fmt.Errorf("wait for memory: %w", ctx.Err())
+	}
+	defer held.Release()
+
+	req := b.session.request(feeds)
+	req.MaxBytes, req.MaxWaitMillis, b.bytes = int32(size), int32(wait.Milliseconds()), 0
+	resp, err := req.RequestWith(ctx, b.source)
+	switch {
+	case err != nil:
+		return got, err
+	case resp.ErrorCode != 0 && req.SessionEpoch > 0:
+		b.session.epoch = 0 // the source has evicted the session
+		return got, nil
+	case resp.ErrorCode != 0:
+		return got, kerr.ErrorForCode(resp.ErrorCode)
+	}
+	answers := b.session.answers(resp)
+	for _, p := range answers {
+		b.bytes += len(p.RecordBatches)
+	}
+	held.Resize(2 * b.bytes)
+	got.complete = resp.ThrottleMillis == 0 // a quota makes a response empty, whatever the source has
 	for f, p := range answers {
-		switch {
+		switch _, epoch := f.Position(); {
 		case f.Err() != nil:
 		case p.ErrorCode == kerr.OffsetOutOfRange.Code:
-			outside = append(outside, f)
+			got.outside = append(got.outside, f)
 		case p.ErrorCode != 0:
-			f.End(sourceError(p.ErrorCode))
+			f.End(fmt.Errorf("the source answers %w", kerr.ErrorForCode(p.ErrorCode)))
+		case resp.Version == epochQueryVersion && epoch >= 0 && !f.epochChecked:
+			got.unchecked, got.complete = append(got.unchecked, f), false
+			b.session.epoch = 0 // a new session repeats the answer
 		default:
 			now := time.Now()
 			f.Apply(now, p)
@@ -183,11 +190,7 @@ func (b *brokerLoop) apply(answers map[*feed]*kmsg.FetchResponseTopicPartition) 
 			}
 		}
 	}
-	return outside
-}
-
-func sourceError(code int16) error {
-	return fmt.Errorf("the source answers %w", kerr.ErrorForCode(code))
+	return got, nil
 }
 
 func byTopic(feeds []*feed) map[string][]*feed {
@@ -238,13 +241,7 @@ func (b *brokerLoop) findStarts(ctx context.Context, feeds []*feed) error {
 
 // checkEpochs ends the feeds whose logs have diverged, before their first append. One check is
 // enough: only a new leader truncates, and it refuses the feed's leader epoch.
-func (b *brokerLoop) checkEpochs(ctx context.Context, answers map[*feed]*kmsg.FetchResponseTopicPartition) error {
-	var feeds []*feed
-	for f, p := range answers {
-		if _, epoch := f.Position(); !f.epochChecked && p.ErrorCode == 0 && epoch >= 0 {
-			feeds = append(feeds, f)
-		}
-	}
+func (b *brokerLoop) checkEpochs(ctx context.Context, feeds []*feed) error {
 	if len(feeds) == 0 {
 		return nil
 	}

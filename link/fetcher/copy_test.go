@@ -11,8 +11,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"tidewater/broker/cluster"
-	"tidewater/internal/limit/fair"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )
@@ -177,15 +175,15 @@ func TestRound(t *testing.T) {
 		"trimmed while idle":  {scriptedSource{fetched(12, trimmed)}, "12 to 20, epoch 3"},
 		"overtaken":           {scriptedSource{fetched(12, outside), starts}, "30 to 30, epoch -1"},
 		"diverged":            {scriptedSource{fetched(12, diverging)}, "stopped"},
-		"old Kafka":           {scriptedSource{fetched(11, one), epochEnds(20)}, "0 to 21, epoch 3"},
+		"old Kafka":           {scriptedSource{fetched(11, one), epochEnds(20), fetched(11, one)}, "0 to 21, epoch 3"},
 		"old Kafka, diverged": {scriptedSource{fetched(11, one), epochEnds(19)}, "stopped"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			cfg := &Config{Delay: func(string, string, record.PartitionID, int, int) time.Duration { return 0 }}
-			b := brokerLoop{link: &linkFetcher{cfg: cfg, link: &cluster.Link{Name: "old"}, memory: fair.NewTurns(1<<30, 1<<30)}, source: &c.source}
-			f, other := newFeed(t, "a"), newFeed(t, "b")
-			if err := b.round(t.Context(), []*feed{f, other}, 0); err != nil || !other.Ready() || b.link.memory.Used() != 0 {
-				t.Errorf("%v; the other topic: %v; %d bytes stay reserved", err, other.Err(), b.link.memory.Used())
+			b, f, other := newLoop(&c.source, 0), newFeed(t, "a"), newFeed(t, "b")
+			for len(c.source) > 0 {
+				if err := b.round(t.Context(), []*feed{f, other}, 0); err != nil || !other.Ready() || b.link.memory.Used() != 0 {
+					t.Fatalf("%v; the other topic: %v; %d bytes stay reserved", err, other.Err(), b.link.memory.Used())
+				}
 			}
 			wantState(t, f.Copy, c.want)
 		})

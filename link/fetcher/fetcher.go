@@ -2,6 +2,7 @@ package fetcher
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -46,6 +47,20 @@ func New(cfg Config) *Fetcher {
 	pool := cfg.Memory.Limit(memory.LinkFetches, fair.Config{})
 	// A silent source keeps its reservations, so no link gets the whole pool.
 	return &Fetcher{cfg: cfg, memory: pool.PerClient(pool.Max() / 2), links: map[string]*linkFetcher{}}
+}
+
+// Admit returns source.Config.Admit for all clients of a link. A source can exceed the size of a
+// Fetch, and one large response must pass. Many at once could exhaust the memory.
+func (f *Fetcher) Admit(link string) func(bytes int) (release func(), _ error) {
+	client := fair.Client{User: link}
+	return func(bytes int) (func(), error) {
+		held := f.memory.Open(client)
+		if held.Resize(bytes); f.memory.UsedBy(client) > f.cfg.Memory.Size(memory.LinkFetches)+source.ResponseBytesMax {
+			held.Release()
+			return nil, errors.New("the source's responses exceed the memory for links: raise the setting memory")
+		}
+		return held.Release, nil
+	}
 }
 
 // Run copies for the links that are not paused, until ctx ends.

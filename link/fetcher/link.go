@@ -17,7 +17,6 @@ import (
 	"tidewater/broker/loopback"
 	"tidewater/broker/replicas"
 	"tidewater/internal/limit/fair"
-	"tidewater/internal/limit/memory"
 	"tidewater/internal/limit/parallel"
 	"tidewater/internal/loop"
 	"tidewater/internal/record"
@@ -129,7 +128,9 @@ func (l *linkFetcher) step(ctx context.Context) {
 		l.openFeeds(ctx, due)
 	}
 	for node, b := range l.loops {
-		if len(b.live()) == 0 {
+		// An empty loop keeps its session. Otherwise a partition that always fails would leave one
+		// session per attempt in the source's cache.
+		if len(l.loops) >= sourceBrokersMax && len(b.live()) == 0 {
 			b.cancel()
 			delete(l.loops, node)
 		} else if len(due) > 0 {
@@ -219,9 +220,7 @@ func (l *linkFetcher) openFeeds(ctx context.Context, due []*ledPartition) {
 // locate sends one Metadata request for all partitions.
 func (l *linkFetcher) locate(ctx context.Context, due []*ledPartition) (_ map[*ledPartition]*place, err error) {
 	if l.client == nil {
-		cfg := l.cfg.Source(l.link)
-		cfg.Admit = l.admit
-		if l.client, err = source.Open(cfg); err != nil {
+		if l.client, err = source.Open(l.cfg.Source(l.link)); err != nil {
 			return nil, err
 		}
 	}
@@ -254,19 +253,6 @@ func (l *linkFetcher) locate(ctx context.Context, due []*ledPartition) (_ map[*l
 		}
 	}
 	return places, nil
-}
-
-// admit counts a response while it arrives. A source can exceed the size of a Fetch, and one large
-// batch must pass. But if all its brokers did that at once, they could exhaust the memory.
-func (l *linkFetcher) admit(bytes int) (release func(), _ error) {
-	client := fair.Client{User: l.link.Name}
-	held := l.memory.Open(client)
-	held.Resize(bytes)
-	if l.memory.UsedBy(client) > l.cfg.Memory.Size(memory.LinkFetches)+source.ResponseBytesMax {
-		held.Release()
-		return nil, errors.New("the source's responses are larger than requested, and exceed the memory for links: raise the setting memory")
-	}
-	return held.Release, nil
 }
 
 // check returns why the partition cannot be fetched from a place, which may be nil.

@@ -30,7 +30,7 @@ type Config struct {
 	KeysFile, Keys string
 	// Writes allows the requests that change the source. Only cutover and rollback set it.
 	Writes bool
-	// Admit, unless nil, gets the size of each response before it is read, and can refuse it.
+	// Admit, unless nil, gets the size of each large response before it is read, and can refuse it.
 	Admit func(bytes int) (release func(), _ error)
 }
 

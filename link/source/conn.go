@@ -24,6 +24,8 @@ const (
 	brokersMax = 500
 	// A response that lists nothing has at most this size, and this multiple of its request.
 	answerBytesBase, answerBytesFactor = 128 << 10, 64
+	// smallBytesMax passes without Config.Admit, so that large batches cannot fail a cutover's calls.
+	smallBytesMax = 16 << 10
 )
 
 // frames has the buffers in which responses are checked, so that an idle connection has none.
@@ -83,7 +85,7 @@ func (c *checkedConn) receive() (*bytes.Buffer, error) {
 		return nil, fmt.Errorf("%s answers %s with %d bytes, which is too much; check that it is a Kafka broker, and whether it requires TLS",
 			c.RemoteAddr(), sent.key.Name(), size)
 	}
-	if c.admit != nil {
+	if c.admit != nil && size > smallBytesMax {
 		release, err := c.admit(int(size))
 		if err != nil {
 			return nil, err
