@@ -10,10 +10,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kadm"
 
 	"tidewater/broker/cluster"
-	"tidewater/broker/loopback"
 	"tidewater/internal/setting"
 	"tidewater/internal/topicconfig"
 	"tidewater/link/api"
@@ -91,9 +90,10 @@ func (s *Service) create(ctx context.Context, old *cluster.Link, r api.Request) 
 		return none, err
 	}
 	defer from.Close()
-	switch l.SourceCluster, err = clusterID(ctx, from); {
+	listed, err := from.Admin.Metadata(kadm.WithAuthorizedOps(ctx))
+	switch l.SourceCluster = listed.Cluster; {
 	case err != nil:
-		return none, fmt.Errorf("%w: check --source and --keys; the brokers connect to the source, not this command", err)
+		return none, fmt.Errorf("reach the source: %w: check --source and --keys; the brokers connect to the source, not this command", err)
 	case l.SourceCluster == cluster.FormatID(s.cfg.Controller.View().Identity().ClusterID):
 		return none, errors.New("the source is this cluster itself, or a restored copy of it: name another cluster with --source")
 	case len(l.SourceCluster) > clusterIDBytesMax:
@@ -102,7 +102,7 @@ func (s *Service) create(ctx context.Context, old *cluster.Link, r api.Request) 
 	if err := s.checkSchemas(ctx, l); err != nil {
 		return none, err
 	}
-	plan, err := s.planLink(ctx, l, from)
+	plan, err := s.planLink(ctx, l, from, listed)
 	if err == nil && !r.DryRun {
 		if err = s.cfg.Controller.SetLink(ctx, *l); err == nil {
 			s.awaitTopics(ctx, plan.Topics)
@@ -121,7 +121,7 @@ func (s *Service) awaitTopics(ctx context.Context, topics []api.Topic) {
 }
 
 // planLink describes what a new link would mirror, and what stands in the way.
-func (s *Service) planLink(ctx context.Context, l *cluster.Link, from *source.Client) (api.Link, error) {
+func (s *Service) planLink(ctx context.Context, l *cluster.Link, from *source.Client, listed kadm.Metadata) (api.Link, error) {
 	v := s.cfg.Controller.View()
 	plan := summary(v, l)
 	topics, err := surveyTopics(ctx, v, l, from)
@@ -132,17 +132,14 @@ func (s *Service) planLink(ctx context.Context, l *cluster.Link, from *source.Cl
 	if len(names) == 0 {
 		plan.Notes = append(plan.Notes, "no topic is selected yet; the source lists only those on which the link's user has Describe")
 	}
-	sizes := topicBytes(ctx, from, topics)
+	sizes := topicBytes(ctx, from, listed.Brokers, topics)
 	if len(sizes) == 0 && len(topics) > 0 {
 		plan.Notes = append(plan.Notes, "the source reports no sizes. They need Describe on its cluster, as does --acls; "+
 			"without that right, only the groups follow on which the link's user has Describe")
 	}
-	lacking := missingRights(ctx, from)
 	for _, name := range names {
-		t := api.Topic{Name: name, State: api.New, Cause: lacking[name], Lag: -1, SecondsLeft: -1, Bytes: -1}
-		if topics[name] != nil {
-			t.Partitions = int(topics[name].partitions)
-		}
+		t := api.Topic{Name: name, State: api.New, Partitions: len(listed.Topics[name].Partitions), Cause: missingRight(listed.Topics[name]),
+			Lag: -1, SecondsLeft: -1, Bytes: -1}
 		if size, known := sizes[name]; known {
 			t.Bytes = size
 		}
@@ -155,7 +152,7 @@ func (s *Service) planLink(ctx context.Context, l *cluster.Link, from *source.Cl
 }
 
 // topicBytes returns the sizes that the source reports. A partition counts by its largest replica.
-func topicBytes(ctx context.Context, from *source.Client, topics map[string]*sourceTopic) map[string]int64 {
+func topicBytes(ctx context.Context, from *source.Client, brokers kadm.BrokerDetails, topics map[string]*sourceTopic) map[string]int64 {
 	type partition struct {
 		topic  string
 		number int32
@@ -164,8 +161,7 @@ func topicBytes(ctx context.Context, from *source.Client, topics map[string]*sou
 	// A link works without sizes. The brokers take turns, because each response can be large.
 	ctx, cancel := context.WithTimeout(ctx, callPatience)
 	defer cancel()
-	listed, _ := from.Admin.BrokerMetadata(ctx)
-	for _, b := range listed.Brokers {
+	for _, b := range brokers {
 		ofBroker, _ := from.Admin.DescribeBrokerLogDirs(ctx, b.NodeID, nil)
 		for _, replica := range ofBroker.SortedPartitions() {
 			p := partition{replica.Topic, replica.Partition}
@@ -180,23 +176,14 @@ func topicBytes(ctx context.Context, from *source.Client, topics map[string]*sou
 	return sizes
 }
 
-// missingRights says by topic what the link's user may not do, if the source reports it (KIP-430).
-func missingRights(ctx context.Context, from kmsg.Requestor) map[string]string {
-	req := kmsg.NewPtrMetadataRequest()
-	req.IncludeTopicAuthorizedOperations = true
-	resp, err := req.RequestWith(ctx, from)
-	if err != nil {
-		return nil
+// missingRight says what the link's user may not do, if the source reports it (KIP-430).
+func missingRight(t kadm.TopicDetail) string {
+	switch rights := t.AuthorizedOperations; {
+	case len(rights) == 0: // not reported
+	case !slices.Contains(rights, kadm.OpRead):
+		return "the link's user lacks Read on the topic at the source"
+	case !slices.Contains(rights, kadm.OpAlterConfigs):
+		return "a cutover will need AlterConfigs on the topic at the source"
 	}
-	lacking := map[string]string{}
-	for _, t := range resp.Topics {
-		switch rights := t.AuthorizedOperations; {
-		case rights <= 0: // not reported
-		case rights&(1<<kmsg.ACLOperationRead) == 0:
-			lacking[loopback.Text(t.Topic)] = "the link's user lacks Read on the topic at the source"
-		case rights&(1<<kmsg.ACLOperationAlterConfigs) == 0:
-			lacking[loopback.Text(t.Topic)] = "a cutover will need AlterConfigs on the topic at the source"
-		}
-	}
-	return lacking
+	return ""
 }

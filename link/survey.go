@@ -13,7 +13,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/broker/cluster"
-	"tidewater/broker/loopback"
 	"tidewater/internal/record"
 	"tidewater/link/source"
 	"tidewater/schema"
@@ -29,24 +28,9 @@ func printable(text string) string {
 	}, fmt.Sprintf("%.1000s", text))
 }
 
-// clusterID returns the id that the source reports.
-func clusterID(ctx context.Context, from kmsg.Requestor) (string, error) {
-	req := kmsg.NewPtrMetadataRequest()
-	req.Topics = []kmsg.MetadataRequestTopic{} // nil would be all
-	resp, err := req.RequestWith(ctx, from)
-	if err != nil {
-		return "", fmt.Errorf("reach the source: %w", err)
-	}
-	return loopback.Text(resp.ClusterID), nil
-}
-
 // checkCluster returns an error unless the link's addresses still lead to its source.
 func checkCluster(ctx context.Context, l *cluster.Link, from *source.Client) error {
-	id, err := clusterID(ctx, from)
-	if err == nil && id != l.SourceCluster {
-		err = fmt.Errorf("the source's addresses lead to cluster %.64q instead of %q: correct them with 'tidewater link alter %s --source'",
-			id, l.SourceCluster, l.Name)
-	}
+	_, err := from.Topics(ctx, l.SourceCluster, []string{})
 	return err
 }
 
@@ -96,14 +80,14 @@ func mirrorOf(v *cluster.View, l *cluster.Link, name string) *cluster.Mirror {
 }
 
 // surveyTopics returns the source's topics that a link selects or mirrors, by name.
-func surveyTopics(ctx context.Context, v *cluster.View, l *cluster.Link, from kmsg.Requestor) (map[string]*sourceTopic, error) {
-	resp, err := kmsg.NewPtrMetadataRequest().RequestWith(ctx, from)
+func surveyTopics(ctx context.Context, v *cluster.View, l *cluster.Link, from *source.Client) (map[string]*sourceTopic, error) {
+	listed, err := from.Topics(ctx, l.SourceCluster, nil)
 	if err != nil {
-		return nil, fmt.Errorf("list the source's topics: %w", err)
+		return nil, err
 	}
 	topics := map[string]*sourceTopic{}
-	for _, t := range resp.Topics {
-		if name := loopback.Text(t.Topic); mirrorOf(v, l, name) != nil || !t.IsInternal && selects(l, name) {
+	for name, t := range listed {
+		if mirrorOf(v, l, name) != nil || !t.IsInternal && selects(l, name) {
 			topics[name] = &sourceTopic{id: t.TopicID, partitions: int32(len(t.Partitions)), err: kerr.ErrorForCode(t.ErrorCode)}
 		}
 	}

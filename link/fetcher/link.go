@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -14,7 +15,6 @@ import (
 
 	"tidewater/broker/cluster"
 	"tidewater/broker/log/partition"
-	"tidewater/broker/loopback"
 	"tidewater/broker/replicas"
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/limit/parallel"
@@ -231,28 +231,18 @@ func (l *linkFetcher) locate(ctx context.Context, due []*ledPartition) (_ map[*l
 		}
 		wanted[p.topic.Name][p.replica.ID().Partition] = p
 	}
-	req := kmsg.NewPtrMetadataRequest()
-	for name := range wanted {
-		req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: &name})
-	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	resp, err := req.RequestWith(ctx, l.client)
-	if err != nil {
-		return nil, fmt.Errorf("reach the source: %w", err)
-	}
-	if id := loopback.Text(resp.ClusterID); id != l.link.SourceCluster {
-		return nil, fmt.Errorf("the source's addresses lead to cluster %.64q instead of %q", id, l.link.SourceCluster)
-	}
+	topics, err := l.client.Topics(ctx, l.link.SourceCluster, slices.Collect(maps.Keys(wanted)))
 	places := map[*ledPartition]*place{}
-	for _, t := range resp.Topics {
+	for name, t := range topics {
 		for _, at := range t.Partitions {
-			if p := wanted[loopback.Text(t.Topic)][at.Partition]; p != nil {
+			if p := wanted[name][at.Partition]; p != nil {
 				places[p] = &place{t.TopicID, at}
 			}
 		}
 	}
-	return places, nil
+	return places, err
 }
 
 // check returns why the partition cannot be fetched from a place, which may be nil.

@@ -1,6 +1,7 @@
 package source
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"fmt"
@@ -73,6 +74,32 @@ func Open(cfg Config) (*Client, error) {
 		return nil, fmt.Errorf("open a client of the source: %w", err)
 	}
 	return &Client{Client: client, Admin: kadm.NewClient(client)}, nil
+}
+
+// Topics returns fresh metadata of the named topics, or of all if names is nil. It fails unless the
+// answer is from the cluster with that id. Unlike Admin, it leaves a topic's error in that topic.
+func (c *Client) Topics(ctx context.Context, cluster string, names []string) (map[string]*kmsg.MetadataResponseTopic, error) {
+	req := kmsg.NewPtrMetadataRequest()
+	if names != nil {
+		req.Topics = make([]kmsg.MetadataRequestTopic, len(names))
+	}
+	for i := range names {
+		req.Topics[i].Topic = &names[i]
+	}
+	resp, err := req.RequestWith(ctx, c)
+	if err != nil {
+		return nil, fmt.Errorf("reach the source: %w", err)
+	}
+	if id := *cmp.Or(resp.ClusterID, new(string)); id != cluster {
+		return nil, fmt.Errorf("the source's addresses lead to cluster %.64q instead of %q: correct them with 'tidewater link alter --source'", id, cluster)
+	}
+	topics := map[string]*kmsg.MetadataResponseTopic{}
+	for i, t := range resp.Topics {
+		if t.Topic != nil {
+			topics[*t.Topic] = &resp.Topics[i]
+		}
+	}
+	return topics, nil
 }
 
 // connector opens the connections of a client, and logs them in.

@@ -89,3 +89,12 @@ func TestNonsenseMetadataCausesNoPanic(t *testing.T) {
 		t.Errorf("got %v, %v; want the answer of one broker, and errors for the others", ends, err)
 	}
 }
+
+func TestTopicsComeOnlyFromTheLinkedCluster(t *testing.T) {
+	c := nonsenseSource(t)
+	for cluster, want := range map[string]int{"": 1, "other": 0} {
+		if topics, err := c.Topics(t.Context(), cluster, nil); len(topics) != want || (err == nil) != (want > 0) {
+			t.Errorf("cluster %q: %v, %v", cluster, topics, err)
+		}
+	}
+}
