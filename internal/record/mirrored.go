@@ -40,10 +40,10 @@ func (b Batch) HasGaps() bool { return b.RecordCount() <= b.LastOffsetDelta() }
 func (b Batch) Compacted() bool { return b.HasGaps() && b.ProducerEpoch() != gapsAtSource }
 
 // HoleFrom returns the hole that compaction leaves for the offsets from base to the end of b. It
-// needs only the header. If b is a hole, its source epoch stays, because a link continues with it.
+// needs only the header. The source epoch stays, because a link continues with it.
 func (b Batch) HoleFrom(base Offset) Batch {
 	out := NewHole(base, b.NextOffset(), b.Epoch())
-	if b.Hole() && b.SourceEpoch() >= 0 {
+	if b.ProducerID() < 0 && b.SourceEpoch() >= 0 {
 		out.setProducer(Producer{ID: -1, Epoch: -1, Sequence: b.BaseSequence()})
 		out.SetCRC()
 	}

@@ -121,7 +121,7 @@ func OpenCopy(ctx context.Context, cfg CopyConfig, last *Copy) (*Copy, error) {
 		if c.state.ms = b.MaxTimestamp(); b.Hole() {
 			c.state.ms = b.BaseTimestamp()
 		}
-		if o.LogEnd > cfg.LocalEnd { // the sequence of a local batch is no epoch
+		if o.LogEnd > cfg.LocalEnd || b.Hole() && !b.Compacted() { // the sequence of a local batch is no epoch
 			c.state.epoch = b.SourceEpoch()
 		}
 		if c.state.epoch < 0 {
@@ -131,11 +131,14 @@ func OpenCopy(ctx context.Context, cfg CopyConfig, last *Copy) (*Copy, error) {
 	return c, nil
 }
 
-// fingerprint describes the last offset of b. It is empty if there is nothing to compare.
+// removed is the fingerprint of an offset without a record. It agrees with all others.
+const removed = "removed"
+
+// fingerprint describes the last offset of b.
 func (c *Copy) fingerprint(b record.Batch) string {
 	if b.Control() {
 		if c.cfg.Compacted {
-			return "" // a marker can stand for a record that one side has removed
+			return removed // a marker can stand for a record that one side has removed
 		}
 		return "marker"
 	}
@@ -144,7 +147,7 @@ func (c *Copy) fingerprint(b record.Batch) string {
 			return fmt.Sprint(crc32.ChecksumIEEE(one.Key), crc32.ChecksumIEEE(one.Value))
 		}
 	}
-	return ""
+	return removed
 }
 
 func (c *Copy) snapshot() copyState {
@@ -242,7 +245,7 @@ func (c *Copy) compareLast(s *copyState, batches []byte) bool {
 	}
 	s.epoch = max(b.Epoch(), -1)
 	theirs := c.fingerprint(b)
-	return theirs == "" || theirs == ours
+	return theirs == ours || theirs == removed || ours == removed
 }
 
 // heard notes that the source has reported all news of the partition.

@@ -104,6 +104,14 @@ func TestLastRecordIsComparedAfterARollback(t *testing.T) {
 	}
 }
 
+func TestEpochOutlastsTheLastRecord(t *testing.T) {
+	wantState(t, open(t, CopyConfig{Log: &lastBatchLog{last: endsAt20().last.HoleFrom(5)}}, nil), "0 to 20, epoch 3")
+	wantState(t, open(t, CopyConfig{Log: &lastBatchLog{last: record.NewMirroredHole(5, 20, 3, 1)}, LocalEnd: 20}, nil), "0 to 20, epoch 3")
+	c := open(t, CopyConfig{Log: &lastBatchLog{last: record.NewHole(5, 20, 1)}, LocalEnd: 20}, nil)
+	c.Apply(time.Time{}, answer(plain(19, 1)))
+	wantState(t, c, "0 to 20, epoch 3")
+}
+
 func TestOffsetsOutsideTheSource(t *testing.T) {
 	for name, c := range map[string]struct {
 		cfg   CopyConfig
