@@ -7,8 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
-
 	"tidewater/broker/cluster"
 	"tidewater/internal/record"
 	"tidewater/link/api"
@@ -111,7 +109,7 @@ func (s *Service) resume(ctx context.Context, l *cluster.Link, r api.Request) (n
 	}
 	resumed := withState(mirrors, cluster.Mirroring, cluster.MirrorPaused, cluster.MirrorStopped)
 	if r.AcceptGap && len(resumed) > 0 {
-		if err := s.withSource(ctx, l, func(from *source.Client) error { return acceptGaps(ctx, v, from.Admin, resumed) }); err != nil {
+		if err := s.withSource(ctx, l, func(from *source.Client) error { return acceptGaps(ctx, v, l, from, resumed) }); err != nil {
 			return none, err
 		}
 	}
@@ -132,12 +130,12 @@ func without(names, others []string) []string {
 
 // acceptGaps lets mirrors skip what is missing below the source's present ends. Its log starts
 // would not do: retention can move them again before the next fetch.
-func acceptGaps(ctx context.Context, v *cluster.View, from *kadm.Client, mirrors []cluster.Mirror) error {
+func acceptGaps(ctx context.Context, v *cluster.View, l *cluster.Link, from *source.Client, mirrors []cluster.Mirror) error {
 	var names []string
 	for _, m := range mirrors {
 		names = append(names, m.Name)
 	}
-	ends, err := from.ListEndOffsets(ctx, names...)
+	ends, err := sourceOffsets(ctx, l, from, names, from.Admin.ListEndOffsets)
 	if err != nil {
 		return fmt.Errorf("read the ends of the source's topics: %w", err)
 	}

@@ -52,7 +52,7 @@ func (s *Service) describe(ctx context.Context, l *cluster.Link, _ api.Request) 
 		ctx, cancel := context.WithTimeout(ctx, describePatience)
 		defer cancel()
 		err := s.withSource(ctx, l, func(from *source.Client) (err error) {
-			lags, err = w.lag.measure(ctx, l, from.Admin)
+			lags, err = w.lag.measure(ctx, l, from)
 			return err
 		})
 		if err != nil && len(failures) == 0 {

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -56,7 +58,7 @@ type lagMeter struct {
 }
 
 func (g *lagMeter) step(ctx context.Context, l *cluster.Link, from *source.Client) ([]string, error) {
-	lags, err := g.measure(ctx, l, from.Admin)
+	lags, err := g.measure(ctx, l, from)
 	if g.last.Store(&lags); err == nil {
 		g.reached.Store(&lags)
 	}
@@ -72,7 +74,7 @@ func (g *lagMeter) lastLags() map[string]topicLag {
 }
 
 // measure returns the lags of the topics whose writers are at the source.
-func (g *lagMeter) measure(ctx context.Context, l *cluster.Link, from *kadm.Client) (map[string]topicLag, error) {
+func (g *lagMeter) measure(ctx context.Context, l *cluster.Link, from *source.Client) (map[string]topicLag, error) {
 	v := g.cfg.Controller.View()
 	var names []string
 	var ids []record.PartitionID
@@ -87,30 +89,44 @@ func (g *lagMeter) measure(ctx context.Context, l *cluster.Link, from *kadm.Clie
 	if len(names) == 0 {
 		return nil, nil
 	}
-	ends, err := from.ListEndOffsets(ctx, names...)
+	ends, err := sourceOffsets(ctx, l, from, names, from.Admin.ListEndOffsets)
 	if len(ends) == 0 {
 		return nil, err
 	}
 	local := g.cfg.Coordinators.HighWatermarks(ctx, ids)
-	var stable kadm.ListedOffsets // only needed if a topic lags
-	askedStable := false
+	stable := sync.OnceValue(func() kadm.ListedOffsets {
+		listed, _ := sourceOffsets(ctx, l, from, names, from.Admin.ListCommittedOffsets) // the lag is right without them
+		return listed
+	})
 	lags := make(map[string]topicLag, len(names))
 	for _, name := range names {
 		here := local[:len(v.TopicByName(name).Partitions)]
 		local = local[len(here):]
 		lag := topicLag{offsets: offsetsBehind(here, ends[name]), at: time.Now()}
-		if lag.offsets > 0 && !askedStable {
-			stable, _ = from.ListCommittedOffsets(ctx, names...) // the lag is right without them
-			askedStable = true
-		}
 		for p, end := range here {
-			if s, ok := stable.Lookup(name, int32(p)); ok && s.Err == nil && s.Offset == int64(end) && s.Offset < ends[name][int32(p)].Offset {
+			if end < 0 || int64(end) >= ends[name][int32(p)].Offset {
+				continue
+			}
+			if s, ok := stable().Lookup(name, int32(p)); ok && s.Err == nil && s.Offset == int64(end) {
 				lag.waits = fmt.Sprintf("partition %d waits for a transaction that is open at the source, from offset %d", p, end)
 			}
 		}
 		lags[name] = lag.after(g.lastLags()[name])
 	}
 	return lags, err
+}
+
+// sourceOffsets calls list for the topics that the source describes. With one forbidden topic among
+// the names, kadm would return nothing.
+func sourceOffsets(ctx context.Context, l *cluster.Link, from *source.Client, names []string,
+	list func(context.Context, ...string) (kadm.ListedOffsets, error),
+) (kadm.ListedOffsets, error) {
+	topics, err := from.Topics(ctx, l.SourceCluster, names) // list finds them in the client's cache
+	names = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return topics[name] == nil || topics[name].ErrorCode != 0 })
+	if len(names) == 0 {
+		return nil, err
+	}
+	return list(ctx, names...)
 }
 
 // offsetsBehind returns the lag of a topic, or -1 if an end is not known.
