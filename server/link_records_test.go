@@ -8,6 +8,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"tidewater/broker/cluster"
+	"tidewater/internal/topicconfig"
+	"tidewater/transform/api"
 )
 
 // Only the source decides where a mirror topic begins and ends.
@@ -43,4 +47,10 @@ func TestMirrorTopicFollowsOnlyItsSource(t *testing.T) {
 	}
 	wantRefusal(t, second(n.controller.CreatePartitions(t.Context(), n.idOf("t").Topic, 2, nil, false)), "mirror topic")
 	wantRefusal(t, n.controller.SetTopicClosed(t.Context(), n.idOf("t").Topic, true), "mirror topic")
+	policy := []cluster.ConfigOp{{Name: topicconfig.PolicyRules, Value: "positive: value.n > 0"}}
+	wantRefusal(t, n.topics.AlterTopicConfigs(t.Context(), n.idOf("t").Topic, policy, false), "mirror topic")
+	n.topic("in", 1, nil)
+	for _, d := range []api.Deployment{{Input: "in", Outputs: []string{"t"}}, {Input: "in", Outputs: []string{"out"}, DeadLetter: "t"}} {
+		wantRefusal(t, transformsAt(t, n, "x").tryDeploy(upperScript, "", d), "mirror topic")
+	}
 }
