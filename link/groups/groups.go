@@ -8,18 +8,19 @@
 //   - A copy is never above the end of its log. So no group skips a record after a forced cutover,
 //     after a link's deletion, or on a read replica.
 //   - A consumer gets an offset that the source had after the consumer's request, or retries. Only
-//     if the source cannot be asked does it get the last copy.
+//     if the source cannot be asked for failoverMax does it get the last copy.
 //   - Clients cause one round at a time, with a pause, and only requests for groups that exist.
 //   - No copy is deleted, because the source also deletes offsets together with an old topic.
 //     A copy expires when the source has not listed its group for offsets.retention.minutes.
 //
-// Goroutines: one for each link in use, until the link changes or Close. Locks: Copier.mu and
-// follower.mu are not held during a request. After a crash, __consumer_offsets has the copies.
+// Goroutines: one for each link in use, until the link changes or Close. Locks: Copier.mu is not
+// held during a request. After a crash, __consumer_offsets has the copies.
 package groups
 
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -37,10 +38,11 @@ import (
 
 const (
 	// roundPause is the pause after a round for clients, and roundTimeout its longest duration. A
-	// client waits for at most two rounds, which is less than its own timeout.
+	// client waits for at most two rounds of a link, which is less than its own timeout.
 	roundPause, roundTimeout = 200 * time.Millisecond, 8 * time.Second
-	// wantedMax limits the names that wait for a round. With more, the round reads all groups.
-	wantedMax = 10_000
+	// failoverMax is how long the source may take to replace a coordinator. Kafka notices a dead
+	// broker after 9 s, or after 18 s with ZooKeeper.
+	failoverMax = 30 * time.Second
 )
 
 // Config is what a Copier needs of its broker.
@@ -68,17 +70,16 @@ type follower struct {
 	stop context.CancelFunc
 	// turn is held from reading offsets until they are stored, so an older one replaces no newer one.
 	turn *semaphore.Weighted
-	wake chan struct{}
-
-	mu   sync.Mutex
-	next *round // has not begun; nil if no client waits
+	// waiters has no buffer, so a client that gives up leaves nothing behind.
+	waiters chan waiter
+	// listedMs is when all brokers of the source last listed their groups, or else the start.
+	listedMs atomic.Int64
 }
 
-// round is one pass for all clients that have asked before its start.
-type round struct {
-	wanted map[string]bool
-	done   chan struct{} // closed when pass is complete
-	pass   *pass
+// waiter is an OffsetFetch that waits for a round: one pass for all that have come before it.
+type waiter struct {
+	places []group.Place
+	done   chan *pass // has room for the result
 }
 
 // New returns a Copier that has no connection yet.
@@ -111,7 +112,8 @@ func (c *Copier) follower(l *cluster.Link) (*follower, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &follower{Config: c.cfg, link: l, from: from, turn: semaphore.NewWeighted(1), wake: make(chan struct{}, 1)}
+	f := &follower{Config: c.cfg, link: l, from: from, turn: semaphore.NewWeighted(1), waiters: make(chan waiter)}
+	f.listedMs.Store(time.Now().UnixMilli())
 	f.live, f.stop = context.WithCancel(context.Background())
 	c.followers[l.Name] = f
 	c.running.Go(f.run)
@@ -127,35 +129,51 @@ func (f *follower) run() {
 		case <-f.live.Done():
 			return
 		case <-time.After(roundTimeout):
-		case <-f.wake:
-			f.mu.Lock()
-			r := f.next
-			f.next = nil
-			f.mu.Unlock()
-			ctx, cancel := context.WithTimeout(f.live, roundTimeout)
-			r.pass = f.newPass(true, func(id string) bool { return r.wanted[id] || len(r.wanted) == wantedMax })
-			_ = guard.Call(func() error { return r.pass.run(ctx) }) // CopyAll reports the same errors
-			cancel()
-			close(r.done)
+		case first := <-f.waiters:
+			f.round(first)
 			_ = loop.Sleep(f.live, roundPause)
 		}
 	}
 }
 
-// join adds groups to the next round.
-func (f *follower) join(places []group.Place) *round {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.next == nil {
-		f.next = &round{wanted: map[string]bool{}, done: make(chan struct{})}
-		loop.Wake(f.wake)
-	}
-	for _, p := range places {
-		if len(f.next.wanted) < wantedMax {
-			f.next.wanted[p.Group] = true
+// round serves all clients that wait now.
+func (f *follower) round(first waiter) {
+	all, p := []waiter{first}, f.newPass()
+	for more := true; more; {
+		select {
+		case w := <-f.waiters:
+			all = append(all, w)
+		default:
+			more = false
 		}
 	}
-	return f.next
+	for _, w := range all {
+		for _, at := range w.places {
+			p.named.Add(at.Group, at.Topic, at.Partition)
+		}
+	}
+	ctx, cancel := context.WithTimeout(f.live, roundTimeout)
+	defer cancel()
+	_ = guard.Call(func() error { return p.run(ctx, func(id string) bool { return p.named[id] != nil }) }) // CopyAll reports the same errors
+	for _, w := range all {
+		w.done <- p
+	}
+}
+
+// await returns the next round, or nil if the client or the follower ends first.
+func (f *follower) await(ctx context.Context, places []group.Place) *pass {
+	w := waiter{places, make(chan *pass, 1)}
+	for queue := f.waiters; ; queue = nil {
+		select {
+		case queue <- w:
+		case p := <-w.done:
+			return p
+		case <-f.live.Done():
+			return nil
+		case <-ctx.Done():
+			return nil
+		}
+	}
 }
 
 // Await brings the copies up to date that an OffsetFetch would return. It returns the groups whose
@@ -165,27 +183,21 @@ func (c *Copier) Await(ctx context.Context, cl group.Client, req *kmsg.OffsetFet
 	if len(v.Links()) == 0 {
 		return nil
 	}
-	byLink := map[string][]group.Place{}
-	for _, p := range c.cfg.Coordinators.Groups.Uncommitted(ctx, cl, req, func(topic string) bool { return followed(v, topic) != nil }) {
-		if link := followed(v, p.Topic).Link; !auth.OfTransform(auth.Group, p.Group) {
-			byLink[link] = append(byLink[link], p)
+	byLink, pending := map[string][]group.Place{}, map[string]bool{}
+	confirmed := c.cfg.Coordinators.Groups.Uncommitted(ctx, cl, req, func(topic string) bool { return followed(v, topic) != nil })
+	for at := range confirmed {
+		if m := followed(v, at.Topic); hasPartition(v, m, at.Partition) && !auth.OfTransform(auth.Group, at.Group) {
+			byLink[m.Link] = append(byLink[m.Link], at)
 		}
 	}
-	rounds, pending := map[*follower]*round{}, map[string]bool{}
 	for link, places := range byLink {
-		if f, err := c.follower(v.Link(link)); err == nil { // otherwise the source cannot be asked
-			rounds[f] = f.join(places)
+		f, err := c.follower(v.Link(link))
+		if err != nil { // the source cannot be asked
+			continue
 		}
-	}
-	for f, r := range rounds {
-		select {
-		case <-r.done:
-		case <-f.live.Done():
-		case <-ctx.Done():
-		}
-		interrupted := f.live.Err() != nil || ctx.Err() != nil
-		for _, p := range byLink[f.link.Name] {
-			pending[p.Group] = pending[p.Group] || interrupted || r.pass.isPending(p)
+		p := f.await(ctx, places)
+		for _, at := range places {
+			pending[at.Group] = pending[at.Group] || p == nil || p.isPending(at, confirmed[at], time.Now())
 		}
 	}
 	return pending
@@ -198,21 +210,25 @@ func (c *Copier) CopyAll(ctx context.Context, l *cluster.Link, some map[int32]bo
 	if err != nil {
 		return Report{}, err
 	}
-	p := f.newPass(false, func(id string) bool { return some[record.KeyedPartition(id, partitions)] })
-	err = guard.Call(func() error { return p.run(ctx) })
+	p, wants := f.newPass(), func(id string) bool { return some[record.KeyedPartition(id, partitions)] }
+	err = guard.Call(func() error { return p.run(ctx, wants) })
 	return p.report, err
 }
 
 // followed returns the mirror of a topic whose offsets are copied now, and nil for other topics.
-// The offsets of a stopped topic may refer to other records. In a rollback they go the other way.
+// The offsets of a stopped topic may refer to other records.
 func followed(v *cluster.View, topic string) *cluster.Mirror {
 	t := v.TopicByName(topic)
 	if t == nil {
 		return nil
 	}
 	m := v.Mirror(t.ID)
-	if m == nil || m.State == cluster.MirrorStopped || m.State == cluster.MirrorRollingBack || v.Link(m.Link).Paused {
+	if m == nil || m.State == cluster.MirrorStopped || v.Link(m.Link).Paused {
 		return nil
 	}
 	return m
+}
+
+func hasPartition(v *cluster.View, m *cluster.Mirror, partition int32) bool {
+	return v.PartitionOf(record.PartitionID{Topic: m.Topic, Partition: partition}) != nil
 }

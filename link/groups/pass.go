@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
@@ -40,32 +41,37 @@ func note(list *[]string, text string) {
 // pass copies the offsets of some groups once.
 type pass struct {
 	*follower
-	stable bool // a consumer waits, so an open transaction at the source must end first
-	wants  func(group string) bool
+	named source.GroupPartitions // those for which consumers wait
 
-	listing   source.GroupListing
-	sourceIDs map[string]record.TopicID // of the topics that were looked up; zero if one is gone
-	settled   map[string]bool           // groups for which another pass would achieve no more
-	pending   map[group.Place]bool      // the exceptions in those groups
-	report    Report
+	listing  source.GroupListing
+	complete bool                 // all brokers have listed their groups
+	settled  map[string]bool      // groups for which another pass would achieve no more
+	pending  map[group.Place]bool // the exceptions in those groups
+	report   Report
 }
 
-func (f *follower) newPass(stable bool, wants func(string) bool) *pass {
-	return &pass{follower: f, stable: stable, wants: wants,
-		sourceIDs: map[string]record.TopicID{}, settled: map[string]bool{}, pending: map[group.Place]bool{}}
+func (f *follower) newPass() *pass {
+	return &pass{follower: f, named: source.GroupPartitions{}, settled: map[string]bool{}, pending: map[group.Place]bool{}}
 }
 
-// isPending reports whether the source answers, and may have a better offset than the copy.
-func (p *pass) isPending(at group.Place) bool {
-	if _, listed := p.listing.Groups[at.Group]; !listed {
-		return p.listing.Loading
+// isPending reports whether the source may soon return a better offset than the copy, which it
+// last confirmed at the given time.
+func (p *pass) isPending(at group.Place, confirmed, now time.Time) bool {
+	if _, listed := p.listing.Groups[at.Group]; listed {
+		return !p.settled[at.Group] || p.pending[at]
 	}
-	return !p.settled[at.Group] || p.pending[at]
+	// No broker lists a group while it moves between two of them, and none reports an error.
+	mayMove := now.Sub(confirmed) < failoverMax
+	mayFailOver := !p.complete && now.Sub(time.UnixMilli(p.listedMs.Load())) < failoverMax
+	return p.listing.Loading || mayMove || mayFailOver
 }
 
 // run returns its first error. One broker's failure does not stop the groups of the others.
-func (p *pass) run(ctx context.Context) (err error) {
-	p.listing, err = p.from.ListGroups(ctx, p.link.SourceCluster, func(id string) bool { return p.wants(id) && !auth.OfTransform(auth.Group, id) })
+func (p *pass) run(ctx context.Context, wants func(group string) bool) (err error) {
+	p.listing, err = p.from.ListGroups(ctx, p.link.SourceCluster, func(id string) bool { return wants(id) && !auth.OfTransform(auth.Group, id) })
+	if p.complete = err == nil; p.complete {
+		p.listedMs.Store(time.Now().UnixMilli())
+	}
 	byBroker := map[int32][]string{}
 	for id, g := range p.listing.Groups {
 		byBroker[g.Broker] = append(byBroker[g.Broker], id)
@@ -88,15 +94,16 @@ func (p *pass) copy(ctx context.Context, broker int32, ids []string) error {
 	}
 	defer p.turn.Release(1)
 	v := p.View()
-	read, err := p.from.ReadOffsets(ctx, broker, ids, p.stable, func(topic string, partition int32) bool {
+	read, err := p.from.ReadOffsets(ctx, broker, ids, p.named, func(topic string, partition int32) bool {
 		m := followed(v, topic)
-		return m != nil && m.Link == p.link.Name && v.PartitionOf(record.PartitionID{Topic: m.Topic, Partition: partition}) != nil
+		return m != nil && m.Link == p.link.Name && hasPartition(v, m, partition)
 	})
 	if err != nil {
 		return err
 	}
 	// Both come after the offsets: a topic that still has its id had it when they were read.
-	if err := p.lookUpTopics(ctx, read); err != nil {
+	sourceIDs, err := p.from.TopicIDs(ctx, read)
+	if err != nil {
 		return err
 	}
 	ends := p.logEnds(ctx, v, read)
@@ -105,7 +112,7 @@ func (p *pass) copy(ctx context.Context, broker int32, ids []string) error {
 	offsets := map[string][]group.Commit{}
 	for id, g := range read {
 		for _, o := range g.Offsets {
-			if commit, ok := p.convert(id, o, followed(v, o.Topic), ends); ok {
+			if commit, ok := p.convert(id, o, followed(v, o.Topic), sourceIDs[o.Topic], ends); ok {
 				offsets[id] = append(offsets[id], commit)
 			}
 		}
@@ -134,13 +141,13 @@ func (p *pass) copy(ctx context.Context, broker int32, ids []string) error {
 func Owner(link string) string { return "Link:" + link }
 
 // convert returns the copy of an offset, if it should have one.
-func (p *pass) convert(id string, o source.GroupOffset, m *cluster.Mirror, ends map[record.PartitionID]record.Offset) (_ group.Commit, ok bool) {
-	if m == nil || !m.SourceID.IsZero() && m.SourceID != p.sourceIDs[o.Topic] {
+func (p *pass) convert(id string, o source.GroupOffset, m *cluster.Mirror, sourceID record.TopicID, ends logEnds) (_ group.Commit, ok bool) {
+	if m == nil || !m.SourceID.IsZero() && m.SourceID != sourceID {
 		return group.Commit{}, false
 	}
 	at := group.Place{Group: id, Topic: o.Topic, Partition: o.Partition}
 	end, known := ends[record.PartitionID{Topic: m.Topic, Partition: o.Partition}]
-	switch cutOver := m.State == cluster.MirrorCutOver; {
+	switch cutOver := m.State == cluster.MirrorCutOver || m.State == cluster.MirrorRollingBack; {
 	case cutOver && int(o.Partition) >= len(m.Ends): // the partition was never mirrored
 		return group.Commit{}, false
 	case o.Unstable || !known || end < 0:
@@ -155,24 +162,12 @@ func (p *pass) convert(id string, o source.GroupOffset, m *cluster.Mirror, ends 
 	return group.Commit{Topic: o.Topic, TopicID: m.Topic, Partition: o.Partition, Offset: min(o.Offset, int64(end)), Metadata: o.Metadata}, true
 }
 
-// lookUpTopics adds the topics of some offsets to sourceIDs.
-func (p *pass) lookUpTopics(ctx context.Context, read map[string]source.GroupOffsets) error {
-	missing := map[string]bool{}
-	for _, g := range read {
-		for _, o := range g.Offsets {
-			if _, known := p.sourceIDs[o.Topic]; !known {
-				missing[o.Topic] = true
-			}
-		}
-	}
-	found, err := p.from.TopicIDs(ctx, missing)
-	maps.Copy(p.sourceIDs, found)
-	return err
-}
+// logEnds has high watermarks; -1 if one is not known.
+type logEnds map[record.PartitionID]record.Offset
 
-// logEnds returns the high watermarks of the mirrors of some offsets; -1 if one is not known.
-func (p *pass) logEnds(ctx context.Context, v *cluster.View, read map[string]source.GroupOffsets) map[record.PartitionID]record.Offset {
-	ends := map[record.PartitionID]record.Offset{}
+// logEnds returns the ends of the mirrors of some offsets.
+func (p *pass) logEnds(ctx context.Context, v *cluster.View, read map[string]source.GroupOffsets) logEnds {
+	ends := logEnds{}
 	for _, g := range read {
 		for _, o := range g.Offsets {
 			ends[record.PartitionID{Topic: v.TopicByName(o.Topic).ID, Partition: o.Partition}] = -1

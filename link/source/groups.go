@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"golang.org/x/sync/errgroup"
@@ -106,7 +107,7 @@ func (c *Client) ListGroups(ctx context.Context, clusterID string, wants func(id
 				if bytes += entryBytes + len(g.Group); bytes > keptBytesMax {
 					return errTooManyGroups
 				}
-				listing.Groups[g.Group] = ListedGroup{Broker: b.NodeID, Active: g.GroupState == "Stable"}
+				listing.Groups[g.Group] = ListedGroup{Broker: b.NodeID, Active: !slices.Contains([]string{"", "Empty", "Dead"}, g.GroupState)}
 			}
 			return err
 		})
@@ -115,20 +116,41 @@ func (c *Client) ListGroups(ctx context.Context, clusterID string, wants func(id
 	return listing, err
 }
 
-// ReadOffsets returns the offsets that groups of one broker have in the wanted partitions. With
-// stable, it reports open transactions instead of the offsets from before them.
-func (c *Client) ReadOffsets(ctx context.Context, broker int32, ids []string, stable bool,
+// GroupPartitions has partitions by the ids of groups.
+type GroupPartitions map[string]kadm.TopicsSet
+
+// Add adds a partition of a group.
+func (g GroupPartitions) Add(group, topic string, partition int32) {
+	set := g[group]
+	set.Add(topic, partition)
+	g[group] = set
+}
+
+// request has both forms of OffsetFetch. An old broker gets only the first group.
+func (g GroupPartitions) request(ids []string) *kmsg.OffsetFetchRequest {
+	req := &kmsg.OffsetFetchRequest{Group: ids[0], RequireStable: len(g) > 0, Groups: make([]kmsg.OffsetFetchRequestGroup, len(ids))}
+	for i, id := range ids {
+		req.Groups[i].Group = id
+		for _, t := range g[id].Sorted() {
+			req.Groups[i].Topics = append(req.Groups[i].Topics, kmsg.OffsetFetchRequestGroupTopic{Topic: t.Topic, Partitions: t.Partitions})
+			if i == 0 {
+				req.Topics = append(req.Topics, kmsg.OffsetFetchRequestTopic{Topic: t.Topic, Partitions: t.Partitions})
+			}
+		}
+	}
+	return req
+}
+
+// ReadOffsets returns the offsets that groups of one broker have in the wanted partitions. If
+// partitions are named, it reads only those, and reports their open transactions. Without its name,
+// Kafka omits a partition whose first commit is in a transaction.
+func (c *Client) ReadOffsets(ctx context.Context, broker int32, ids []string, named GroupPartitions,
 	wants func(topic string, partition int32) bool,
 ) (map[string]GroupOffsets, error) {
 	found, bytes := map[string]GroupOffsets{}, 0
 	var mu sync.Mutex
 	read := func(ctx context.Context, ids []string) (version int16, _ error) {
-		// The request has both forms. An old broker gets only the first group.
-		req := &kmsg.OffsetFetchRequest{Group: ids[0], RequireStable: stable}
-		for _, id := range ids {
-			req.Groups = append(req.Groups, kmsg.OffsetFetchRequestGroup{Group: id})
-		}
-		resp, err := ask[*kmsg.OffsetFetchResponse](ctx, c.Broker(int(broker)), req)
+		resp, err := ask[*kmsg.OffsetFetchResponse](ctx, c.Broker(int(broker)), named.request(ids))
 		if err != nil {
 			return 0, err
 		}
@@ -188,14 +210,19 @@ func offsetsOf(g kmsg.OffsetFetchResponseGroup, wants func(string, int32) bool, 
 	return found
 }
 
-// TopicIDs returns the ids of topics. An id is zero if the source has none, or lacks the topic.
-func (c *Client) TopicIDs(ctx context.Context, names map[string]bool) (map[string]record.TopicID, error) {
+// TopicIDs returns the ids of the topics of some offsets. An id is zero if the source has none, or
+// lacks the topic.
+func (c *Client) TopicIDs(ctx context.Context, read map[string]GroupOffsets) (map[string]record.TopicID, error) {
+	req, names := &kmsg.MetadataRequest{}, map[string]bool{}
+	for _, g := range read {
+		for _, o := range g.Offsets {
+			if !names[o.Topic] {
+				names[o.Topic], req.Topics = true, append(req.Topics, kmsg.MetadataRequestTopic{Topic: new(o.Topic)})
+			}
+		}
+	}
 	if len(names) == 0 {
 		return nil, nil
-	}
-	req := &kmsg.MetadataRequest{}
-	for name := range names {
-		req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: &name})
 	}
 	resp, err := ask[*kmsg.MetadataResponse](ctx, c, req)
 	if err != nil {
@@ -203,9 +230,7 @@ func (c *Client) TopicIDs(ctx context.Context, names map[string]bool) (map[strin
 	}
 	ids := map[string]record.TopicID{}
 	for _, t := range resp.Topics {
-		if names[text(t.Topic)] {
-			ids[text(t.Topic)] = t.TopicID
-		}
+		ids[text(t.Topic)] = t.TopicID
 	}
 	return ids, nil
 }

@@ -128,3 +128,18 @@ func TestRegistryLoginFollowsNoRedirect(t *testing.T) {
 		t.Error("a redirect counts as a list")
 	}
 }
+
+// Kafka reports a first commit in an open transaction only to a request that names its partition.
+func TestOffsetFetchNamesThePartitionsOfWaitingConsumers(t *testing.T) {
+	named, ids := GroupPartitions{}, []string{"a", "b"}
+	if r := named.request(ids); r.RequireStable || r.Topics != nil || r.Groups[1].Topics != nil {
+		t.Errorf("the request for all offsets is %+v", r)
+	}
+	named.Add("a", "t", 1)
+	named.Add("a", "t", 1)
+	named.Add("b", "u", 2)
+	r, want := named.request(ids), []kmsg.OffsetFetchRequestTopic{{Topic: "t", Partitions: []int32{1}}}
+	if !r.RequireStable || !reflect.DeepEqual(r.Topics, want) || r.Groups[0].Topics[0].Topic != "t" || r.Groups[1].Topics[0].Topic != "u" {
+		t.Errorf("the request for consumers is %+v", r)
+	}
+}

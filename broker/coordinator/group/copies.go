@@ -220,8 +220,10 @@ func (w *copyWrites) wait(ctx context.Context, failed func(group string, err err
 }
 
 // Uncommitted returns the partitions of mirror topics that an OffsetFetch names, and in which no
-// client has committed. It leaves out what the client may not describe.
-func (c *Coordinator) Uncommitted(ctx context.Context, cl Client, req *kmsg.OffsetFetchRequest, isMirror func(topic string) bool) (found []Place) {
+// client has committed. Each has the time when a link last confirmed its copy, or zero without one.
+// It leaves out what the client may not describe.
+func (c *Coordinator) Uncommitted(ctx context.Context, cl Client, req *kmsg.OffsetFetchRequest, isMirror func(topic string) bool) map[Place]time.Time {
+	found := map[Place]time.Time{}
 	asked := req.Groups
 	if req.Version < groupsVersion {
 		asked = []kmsg.OffsetFetchRequestGroup{oneGroup(req)}
@@ -237,18 +239,21 @@ func (c *Coordinator) Uncommitted(ctx context.Context, cl Client, req *kmsg.Offs
 				}
 			}
 			if len(places) > 0 && len(ask.Group) <= idBytesMax && cl.may(auth.Describe, auth.Group, ask.Group) {
-				c.With(ask.Group, func(k *core) { found = append(found, slices.DeleteFunc(places, k.committedByClient)...) })
+				c.With(ask.Group, func(k *core) { addUncommitted(found, k.groups[ask.Group], places) })
 			}
 		}
 	})
 	return found
 }
 
-func (c *core) committedByClient(p Place) bool {
-	g := c.groups[p.Group]
-	if g == nil {
-		return false
+func addUncommitted(found map[Place]time.Time, g *group, places []Place) {
+	for _, p := range places {
+		if g == nil {
+			found[p] = time.Time{}
+		} else if o, has := g.offsets[topicPartition{p.Topic, p.Partition}]; !has {
+			found[p] = time.Time{}
+		} else if o.copied {
+			found[p] = g.copiesConfirmed
+		}
 	}
-	o, has := g.offsets[topicPartition{p.Topic, p.Partition}]
-	return has && !o.copied
 }
