@@ -45,7 +45,7 @@ func (s *Service) copyACLs(ctx context.Context, l *cluster.Link, from *source.Cl
 		delete(plan.users, c.User)
 	}
 	return slices.Concat(
-		listNote("only valid ACLs of users are copied, and no new right while a denial is left out; left out are those of", plan.skipped),
+		listNote("only valid ACLs of users are copied, and no right that a missing denial may limit; left out are those of", plan.skipped),
 		listNote("passwords cannot be copied; create these users, unless they log in another way", slices.Collect(maps.Keys(plan.users)))), nil
 }
 
@@ -92,7 +92,7 @@ func planACLs(theirs []auth.ACL, mirrors []*cluster.Mirror, here, copied []auth.
 		}
 	}
 	plan.users = map[string]bool{}
-	wanted, count, lacksDenial := map[auth.ACL]bool{}, 0, false
+	wanted, lacksDenial, count := map[auth.ACL]bool{}, map[auth.ACL]bool{}, 0
 	for _, a := range theirs {
 		names := []string{a.Name}
 		if a.Resource == auth.Topic { // a pattern would open local topics and their tables
@@ -102,13 +102,19 @@ func planACLs(theirs []auth.ACL, mirrors []*cluster.Mirror, here, copied []auth.
 			return plan, fmt.Errorf("the link would need more than %d ACLs: remove --acls, and create ACLs with prefixes by hand", copiedACLsMax)
 		}
 		for _, a.Name = range names {
-			if a.Validate() != nil || a.Principal.IsRole() { // a role has other members here
-				plan.skipped, lacksDenial = append(plan.skipped, string(a.Principal)), lacksDenial || a.Permission != auth.Allow
+			if !canCopy(a) {
+				plan.skipped = append(plan.skipped, string(a.Principal))
+				// The denial of an operation that does not exist here limits nothing.
+				anyOperation := a
+				if anyOperation.Operation = auth.All; a.Permission != auth.Allow && !canCopy(anyOperation) {
+					lacksDenial[scope(a)] = true
+				}
 			} else if wanted[a] = true; a.Principal != auth.Everybody && a.Principal != auth.Anonymous {
 				plan.users[a.Principal.User()] = true
 			}
 		}
 	}
+	maps.DeleteFunc(wanted, func(a auth.ACL, _ bool) bool { return a.Permission == auth.Allow && lacksDenial[scope(a)] })
 	add, remove := map[auth.Permission][]auth.ACL{}, map[auth.Permission][]auth.ACL{}
 	for _, a := range copied {
 		if !wanted[a] && !(a.Resource == auth.Topic && moved[a.Name]) {
@@ -119,9 +125,7 @@ func planACLs(theirs []auth.ACL, mirrors []*cluster.Mirror, here, copied []auth.
 		delete(wanted, a)
 	}
 	for a := range wanted {
-		if a.Permission == auth.Deny || !lacksDenial {
-			add[a.Permission] = append(add[a.Permission], a)
-		}
+		add[a.Permission] = append(add[a.Permission], a)
 	}
 	// In this order, no client has a right in between that it has neither before nor after.
 	for _, step := range []cluster.AlterACLs{{Add: add[auth.Deny]}, {Add: add[auth.Allow]}, {Remove: remove[auth.Allow]}, {Remove: remove[auth.Deny]}} {
@@ -133,6 +137,17 @@ func planACLs(theirs []auth.ACL, mirrors []*cluster.Mirror, here, copied []auth.
 		}
 	}
 	return plan, nil
+}
+
+// canCopy reports whether an ACL means the same here. A role has other members.
+func canCopy(a auth.ACL) bool { return a.Validate() == nil && !a.Principal.IsRole() }
+
+// scope is equal for ACLs that may overlap. Only those of topics have no patterns.
+func scope(a auth.ACL) auth.ACL {
+	if a.Resource != auth.Topic {
+		a.Name = ""
+	}
+	return auth.ACL{Resource: a.Resource, Name: a.Name}
 }
 
 // coveredTopics returns those of the sorted topics to which an ACL applies.
