@@ -109,4 +109,5 @@ func TestLinkFindsASchemaBeforeItsNextPoll(t *testing.T) {
 	want(n, http.StatusUnprocessableEntity, "POST", "/subjects/local/versions", `{"schema":"\"long\""}`)
 	n.mustLink(api.Request{Verb: api.Pause})
 	want(n, http.StatusInternalServerError, "GET", "/schemas/ids/2/sources", "") // so a table waits
+	want(n, http.StatusNotFound, "GET", "/schemas/ids/1/other", "")              // needs no source
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"net/url"
 	"regexp"
 
 	"tidewater/schema"
@@ -42,6 +43,11 @@ func (r *Registry) doOrFind(q *http.Request) schema.Answer {
 	path := schemaPath.FindString(q.URL.Path)
 	if path == "" {
 		return a
+	}
+	// If only the rest of the path is unknown, a client must not cause a listing of the source.
+	bare := q.Clone(q.Context())
+	if bare.URL = (&url.URL{Path: path}); r.here.Do(bare).Status == http.StatusOK {
+		return r.here.Do(q) // the schema may have just arrived
 	}
 	if err := (*find)(q.Context(), path); err != nil {
 		// Not wrapped: with the status of a refusal inside it, a table would give the schema up.
