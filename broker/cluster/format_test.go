@@ -79,6 +79,7 @@ func samples() map[string]Command {
 		"set-link": &SetLink{Link{Name: "old", Revision: 7, Source: []string{"k:1"}, SourceCluster: "c", Keys: "e", Registry: "r",
 			Topics: []string{"t"}, Prefixes: []string{"p"}, Exclude: []string{"x"}, Deleted: []string{"d"}, Tiered: true, Table: true,
 			Configs: map[string]string{"k": "v"}, ACLs: true, BytesPerSecond: 9, Paused: true, Cause: "w"}},
+		"copy-acls":   &CopyACLs{"old", AlterACLs{Add: []auth.ACL{sampleACL()}, Remove: []auth.ACL{sampleACL()}}},
 		"delete-link": &DeleteLink{"old", 7},
 		"create-mirror": &CreateMirror{CreateTopic{ID: id, Name: "t"},
 			Mirror{Topic: id, Name: "t", Link: "old", SourceID: id, State: Mirroring, Copied: map[string]string{"k": "v"}}, 7},

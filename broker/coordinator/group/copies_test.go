@@ -1,8 +1,13 @@
 package group
 
 import (
+	"bytes"
 	"testing"
 	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"tidewater/internal/record"
 )
 
 // copyTo offers the group g an offset in t-0, and checks which one it has afterwards.
@@ -53,5 +58,51 @@ func TestCopiesExpireOnlyWhenTheSourceLacksThem(t *testing.T) {
 	w.advance(3 * 24 * time.Hour)
 	if got, _ := w.c.Commits("g"); len(got) != 0 {
 		t.Errorf("the copy stays: %v", got)
+	}
+}
+
+func TestCopyKeepsItsBytes(t *testing.T) {
+	o := offset{offset: 7, epoch: -1, metadata: "m", committed: 9, expires: -1, copied: true}
+	want := unhex(t, "0004 0000000000000007 ffffffff 026d 0000000000000009 01 914e 00") // one empty tag, 10001
+	r := offsetRecord("g", topicPartition{"t", 0}, o)
+	if d, err := decodeOffset(r.key, want); !bytes.Equal(r.value, want) || err != nil || *d.offset != o {
+		t.Errorf("written as %x, read as %+v, %v", r.value, d.offset, err)
+	}
+}
+
+func TestCopyKeepsItsMarkInARenewalAndARestore(t *testing.T) {
+	w := newWorld(t)
+	w.topic("t", 1)
+	w.open(4)
+	for offset := range int64(20) {
+		w.copyTo(offset, offset)
+	}
+	written, _ := w.log.Offsets()
+	for range 10 {
+		w.advance(time.Minute)
+	}
+	if w.log.Start < written.HighWatermark {
+		t.Fatalf("the copy was not renewed: the log starts at %d", w.log.Start)
+	}
+	renewed, _ := w.log.Offsets()
+	w.past = renewed.HighWatermark
+	w.open(0)
+	w.c.LowerOffsets(func(string, int32) (record.Offset, bool) { return 5, true })
+	w.settle()
+	w.open(0)
+	if got, _ := w.c.Commits("g"); len(got) != 1 || got[0].Offset != 5 {
+		t.Fatalf("the restore has left %v", got)
+	}
+	w.copyTo(9, 9)
+}
+
+func TestUncommittedSaysWhenACopyWasConfirmed(t *testing.T) {
+	w := newWorld(t)
+	w.topic("t", 2)
+	w.copyTo(7, 7)
+	req := &kmsg.OffsetFetchRequest{Version: 7, Group: "g", Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "t", Partitions: []int32{0, 1}}}}
+	got := w.c.Uncommitted(t.Context(), w.client("a"), req, func(string) bool { return true })
+	if len(got) != 2 || !got[Place{"g", "t", 0}].Equal(w.now) || !got[Place{"g", "t", 1}].IsZero() {
+		t.Error(got)
 	}
 }
