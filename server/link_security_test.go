@@ -41,7 +41,8 @@ func TestLinkLogsInAtItsSource(t *testing.T) {
 	user, service := kerberostest.NewKey("admin@EXAMPLE.COM", 2), kerberostest.NewKey("kafka/127.0.0.1@EXAMPLE.COM", 1)
 	kerberostest.StartKDC(t, user, service)
 	if err := errors.Join(kerberostest.WriteKeytab(s.path("service"), service), kerberostest.WriteKeytab(s.path("current"), user),
-		kerberostest.WriteKeytab(s.path("former"), kerberostest.NewKey(user.Principal, 1)), os.WriteFile(s.path("token"), []byte(token+"\n"), 0o600)); err != nil {
+		kerberostest.WriteKeytab(s.path("former"), kerberostest.NewKey(user.Principal, 1)),
+		os.WriteFile(s.path("token"), []byte(token+"\n"), 0o600)); err != nil {
 		t.Fatal(err)
 	}
 	s.issue("admin", leaf(3, "admin"))
@@ -50,7 +51,8 @@ func TestLinkLogsInAtItsSource(t *testing.T) {
 	cfg.SASLIssuer, cfg.SASLKerberosKeytab = provider.URL, s.path("service")
 	source := openNode(t, cfg)
 	try := func(listener int, fields string) error {
-		from, err := sourceclient.Open(sourceclient.Config{Brokers: []string{source.kafka.Addrs()[listener].String()}, KeysFile: s.linkKeys(fields), Keys: "old"})
+		from, err := sourceclient.Open(sourceclient.Config{Brokers: []string{source.kafka.Addrs()[listener].String()},
+			KeysFile: s.linkKeys(fields), Keys: "old"})
 		if err != nil {
 			t.Fatal(err)
 		}
