@@ -80,6 +80,9 @@ func (m *Machine) catchUp() error {
 }
 
 func (m *Machine) block() error {
+	if !m.step.altered && m.late() { // after a long outage, a block would only fail sends
+		return errors.New("no time is left for the block")
+	}
 	if err := m.setBlock(true); err != nil {
 		return err
 	}
@@ -154,7 +157,15 @@ func (m *Machine) copyGroups() error {
 			return m.advance(stepDrain, nil)
 		}
 	}
-	return m.advance(stepAccept, func(next *cluster.Mirror) { next.Ends = ends[next.Name] })
+	return m.advance(stepAccept, func(next *cluster.Mirror) {
+		final := ends[next.Name]
+		for i := range min(len(final), len(next.Ends)) {
+			if m.stored.Force { // a restored log can have records of producers above its cutover
+				final[i] = min(final[i], next.Ends[i])
+			}
+		}
+		next.Ends = final
+	})
 }
 
 func (m *Machine) checkBlock() error {
@@ -182,15 +193,15 @@ func (m *Machine) accept() error {
 				lost, newer = lost || int64(end) < switchedAt(mirror, i), newer || int64(end) > switchedAt(mirror, i)
 			}
 		}
-		if lost && newer {
-			return errors.New("a restore has lost records that only the source has: accept that with 'tidewater link cutover --force'")
-		} else if lost {
+		if !newer { // during the outage, an operator may have lifted the block
 			m.progressed.Store(true) // for a new deadline
 			return m.advance(stepDrain, nil)
+		} else if lost {
+			return errors.New("a restore has lost records that only the source has: accept that with 'tidewater link cutover --force'")
 		}
 	}
 	if err := m.Host.SaveToBucket(); err != nil {
-		return fmt.Errorf("%w: 'tidewater link cutover --force' goes on without it", err)
+		return fmt.Errorf("%w: to go on without it, run 'tidewater link cutover --force' twice", err)
 	}
 	return m.advance("", func(next *cluster.Mirror) { next.State, next.Switch, next.Cause = cluster.MirrorCutOver, nil, "" })
 }

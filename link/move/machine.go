@@ -100,18 +100,20 @@ func (m *Machine) Step(mirrors []*cluster.Mirror) error {
 		}
 	}
 	err := steps[m.stored.Step](m)
-	switch late := m.Now().UnixMilli() > m.stored.DeadlineMs && !m.progressed.Load(); {
+	switch {
 	case err == nil:
 		return nil
 	case m.canUndo() && Refused(err):
 		return m.undo(err)
 	case errors.Is(err, errLeaseOver) || m.progressed.Load():
 		return m.advance(m.stored.Step, nil) // renews the lease and the deadline
-	case m.canUndo() && late:
+	case m.canUndo() && m.late():
 		return m.undo(fmt.Errorf("timed out: %w", err))
 	}
 	return err
 }
+
+func (m *Machine) late() bool { return m.Now().UnixMilli() > m.stored.DeadlineMs }
 
 // takeOver fences all earlier attempts, and forgets what they have seen.
 func (m *Machine) takeOver() error {
@@ -206,13 +208,17 @@ func Begin(named, all []*cluster.Mirror, to cluster.MirrorState, flags cluster.S
 	for _, m := range named {
 		next := *m
 		next.State, next.Switch, next.Cause, next.Undone = during, new(flags), "", ""
+		accepting, forced := m.Switch != nil && m.Switch.Step == stepAccept, m.Switch != nil && m.Switch.Force
 		switch {
 		case m.State == to:
 			continue
-		case flags.Force && (m.State == cluster.MirrorRollingBack || m.Switch != nil && m.Switch.Step == stepAccept):
+		case flags.Force && (m.State == cluster.MirrorRollingBack || accepting && forced):
 			next.State, next.Switch = to, nil // Ends is final
 		case flags.Force:
 			next.Switch.Step, next.Switch.Sealed = stepSeal, true
+			if !accepting && !forced {
+				next.Ends = nil // those of an earlier move
+			}
 		case m.State == during:
 			next = *m
 			next.Switch = new(*m.Switch)

@@ -39,13 +39,13 @@ func (w *world) thereAndBack() {
 	for range 60 {
 		w.tick()
 	}
-	// The deadline has passed when the machine first has to wait, which is after the block.
-	if undone := w.move(cluster.MirrorCutOver, cluster.Switch{TimeoutMs: 1}); !strings.Contains(undone, "timed out") {
+	w.timeOutAt = stepDrain
+	if undone := w.move(cluster.MirrorCutOver, cluster.Switch{}); !strings.Contains(undone, "timed out") {
 		w.t.Fatalf("want a time-out, got %q", undone)
 	}
 	w.want(cluster.Mirroring)
 
-	w.load = true
+	w.load, w.timeOutAt = true, ""
 	w.move(cluster.MirrorCutOver, cluster.Switch{})
 	w.want(cluster.MirrorCutOver)
 	w.wantEqualLogs()
@@ -158,4 +158,36 @@ func TestRollbackFindsAKeyWhoseTombstoneHasExpired(t *testing.T) {
 	}
 	w.move(cluster.Mirroring, cluster.Switch{AcceptGap: true})
 	w.want(cluster.Mirroring)
+}
+
+func TestNoBlockBeginsAfterTheDeadline(t *testing.T) {
+	w := newWorld(t, 1)
+	w.timeOutAt = stepBlock
+	if undone := w.move(cluster.MirrorCutOver, cluster.Switch{}); !strings.Contains(undone, "step block: timed out") {
+		t.Errorf("got %q", undone)
+	}
+	w.want(cluster.Mirroring)
+}
+
+func TestCutoverNoticesABlockThatWasLiftedDuringAnOutage(t *testing.T) {
+	w := newWorld(t, 1)
+	w.begin(cluster.MirrorCutOver, cluster.Switch{})
+	w.runUntil(stepAccept)
+	clear(w.modelCluster["a"].own)
+	w.modelCluster["a"].add("later")
+	w.runUntil("")
+	w.want(cluster.Mirroring)
+	w.wantEqualLogs()
+}
+
+func TestForceAfterARestoreStoresWhereTheLogsPart(t *testing.T) {
+	w := newWorld(t, 1)
+	w.begin(cluster.MirrorCutOver, cluster.Switch{})
+	w.runUntil(stepAccept)
+	w.local["a"] = &modelTopic{}
+	w.local["b"].add("produced")
+	w.move(cluster.MirrorCutOver, cluster.Switch{Force: true})
+	if a, b := w.mirrors[0].Ends[0], w.mirrors[1].Ends[0]; a != 0 || b != 2 {
+		t.Errorf("the cutover is at the offsets %d and %d, want 0 and 2", a, b)
+	}
 }

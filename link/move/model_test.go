@@ -103,6 +103,7 @@ type world struct {
 	delayed     []func() (arrived bool)
 	replaced    []func() // each lets an earlier leader take a step
 	beforeWrite func()
+	timeOutAt   cluster.SwitchStep // the deadline passes at this step
 }
 
 var (
@@ -269,14 +270,29 @@ func stepOrCrash(m *Machine, mirrors []*cluster.Mirror) (err error) {
 // move runs a move to its end, lets late requests arrive, and returns why the move was undone.
 func (w *world) move(to cluster.MirrorState, flags cluster.Switch) (undone string) {
 	w.t.Helper()
+	w.begin(to, flags)
+	return w.runUntil("")
+}
+
+func (w *world) begin(to cluster.MirrorState, flags cluster.Switch) {
+	w.t.Helper()
 	flags.TimeoutMs = cmp.Or(flags.TimeoutMs, 300_000)
 	flags.DeadlineMs = w.now.UnixMilli() + flags.TimeoutMs
 	begun, err := Begin(w.mirrors, w.mirrors, to, flags)
 	if err != nil || w.Store(begun) != nil {
 		w.t.Fatal(err)
 	}
+}
+
+// runUntil runs a new machine until the move ends, or has reached a step.
+func (w *world) runUntil(step cluster.SwitchStep) (undone string) {
+	w.t.Helper()
+	var err error
 	m := w.machine()
-	for n := 0; w.mirrors[0].Switch != nil; n++ {
+	for n := 0; w.mirrors[0].Switch != nil && w.mirrors[0].Switch.Step != step; n++ {
+		if s := w.mirrors[0].Switch; s.Step == w.timeOutAt {
+			s.DeadlineMs = 0
+		}
 		if n == 5000 {
 			w.t.Fatalf("stuck at %s: %v", w.mirrors[0].Switch.Step, err)
 		}
