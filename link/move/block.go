@@ -129,7 +129,7 @@ func Alarm(m *cluster.Mirror, t Topic, p Properties) string {
 	for i, log := range t.Logs {
 		if end := switchedAt(m, i); log.End > end {
 			return fmt.Sprintf("the source has grown since the cutover, from offset %d of partition %d: "+
-				"stop its producers, and read it from there to find records that are missing here", end, i)
+				"stop its producers, and read it from there: records are missing here, unless failed transactions have only added markers", end, i)
 		}
 	}
 	if m.Block != nil && !p.Blocked() {

@@ -117,15 +117,23 @@ func (c *copier) compare(e Env, local Properties, acceptGap bool) error {
 		c.older = new(*both)
 		c.older.Restamped = both.End
 	}
+	from := cutover
 	if c.Mirror.Block == nil && !both.Compacted {
-		cutover -= overlap
+		from -= overlap
 	}
-	both.From, both.Restamped = max(both.From, cutover), both.End
+	both.From, both.Restamped = max(both.From, from), both.End
+	// Before the first write, the source has only foreign markers after the cutover. Compaction does
+	// not explain the records that it lacks there.
+	untouched := c.Mirror.Writer == nil
+	both.Compacted = both.Compacted && !untouched
 	err := both.Run()
-	if errors.As(err, new(*verify.Difference)) {
-		return fmt.Errorf("%w: %s", err, remedy)
+	switch d, differs := errors.AsType[*verify.Difference](err); {
+	case !differs:
+		return err
+	case untouched && d.Offset >= cutover:
+		return fmt.Errorf("%w, because a transaction has ended there after the cutover, and its marker has that offset: %s", err, remedy)
 	}
-	return err
+	return fmt.Errorf("%w: %s", err, remedy)
 }
 
 // sequenceAfter wraps around to 0, as Kafka does.

@@ -191,3 +191,16 @@ func TestForceAfterARestoreStoresWhereTheLogsPart(t *testing.T) {
 		t.Errorf("the cutover is at the offsets %d and %d, want 0 and 2", a, b)
 	}
 }
+
+func TestCompactionDoesNotExcuseARecordWhoseOffsetAMarkerHasTaken(t *testing.T) {
+	w := newWorld(t, 1)
+	w.move(cluster.MirrorCutOver, cluster.Switch{})
+	here := w.local["a"]
+	here.own, here.key = map[string]string{"cleanup.policy": "compact"}, []byte("k")
+	here.add("first", "second")
+	w.modelCluster["a"].add("")
+	if undone := w.move(cluster.Mirroring, cluster.Switch{}); !strings.Contains(undone, "its marker has that offset") {
+		t.Errorf("got %q", undone)
+	}
+	w.want(cluster.MirrorCutOver)
+}
