@@ -14,7 +14,7 @@ import (
 	"tidewater/link/move"
 	"tidewater/link/side"
 	"tidewater/link/source"
-	"tidewater/schema"
+	"tidewater/schema/serde"
 )
 
 // hostTimeout limits a call of a moveHost, so that a move notices its deadline.
@@ -132,43 +132,30 @@ func (h *moveHost) CopyRest() error {
 	return errors.Join(groupsErr, schemasErr, aclsErr)
 }
 
-// CheckSchemas checks the subjects that are named after the topics. A link without a registry has
-// nothing to compare them with, and its plan says so.
-func (h *moveHost) CheckSchemas(mirrors []*cluster.Mirror) error {
+// MissingSchemas finds none for a link without a registry, and its plan says so.
+func (h *moveHost) MissingSchemas() (map[serde.Ref]bool, error) {
 	if h.link.Registry == "" {
-		return nil
+		return nil, nil
 	}
 	ctx, cancel := context.WithTimeout(h.ctx, hostTimeout)
 	defer cancel()
-	if err := h.s.checkSchemas(ctx, h.link); err != nil { // equal ids mean equal schemas
-		return err
-	}
 	registry, err := source.OpenRegistry(h.s.sourceConfig(h.link))
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer registry.Close()
-	theirs, err := registry.Versions(ctx)
-	if err != nil {
-		return err
-	}
-	ids := map[int]bool{}
+	theirs, theirErr := registry.Versions(ctx)
+	ours, ourErr := h.s.cfg.Schemas.Inventory(ctx)
+	known, missing := map[int]bool{}, map[serde.Ref]bool{}
 	for _, v := range theirs {
-		ids[v.ID] = true
+		known[v.ID] = true
 	}
-	for _, m := range mirrors {
-		ours, err := h.s.cfg.Schemas.Export(ctx, schema.ExportRequest{Topic: m.Name})
-		if err != nil {
-			return err
-		}
-		for _, v := range ours {
-			if !ids[v.ID] && !v.Deleted {
-				return move.Refuse("the source's registry lacks schema %d of %s: import it there with that id; if no record needs it, "+
-					"remove the link's --source-registry", v.ID, v.Subject)
-			}
+	for i, id := range ours.IDs {
+		if !known[id] {
+			missing[serde.Ref{ID: int32(id)}], missing[serde.Ref{GUID: ours.GUIDs[i], ByGUID: true}] = true, true
 		}
 	}
-	return nil
+	return missing, errors.Join(theirErr, ourErr, h.s.checkSchemas(ctx, h.link)) // equal ids must mean equal schemas
 }
 
 // GroupCommits leaves out the groups that have only copies here: they have never left the source.

@@ -18,7 +18,7 @@ import (
 // schemas there under the same names. Export selects them in the old registry, and Carry adds them
 // to the new one. Only brokers call the two: they are no part of the HTTP API.
 
-// Inventory has the ids and GUIDs of all schemas of a registry, in any order.
+// Inventory has the ids and GUIDs of all schemas of a registry. Both have the same order.
 type Inventory struct {
 	IDs   []int       `json:"ids"`
 	GUIDs []uuid.UUID `json:"guids"`

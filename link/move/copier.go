@@ -4,11 +4,13 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	"tidewater/broker/cluster"
 	"tidewater/internal/record"
 	"tidewater/link/verify"
+	"tidewater/schema/serde"
 )
 
 const (
@@ -39,16 +41,15 @@ type copier struct {
 	ahead    *record.Record // read, but in no piece yet
 	next     int64          // where the next piece begins
 	unsent   *piece
+	admit    func(*record.Record) error // nil outside a rehearsal
 	// older compares the offsets before the cutover; nil if no tombstone can have expired since.
 	older *verify.Comparison
 }
 
 // piece is one write, for the offsets [base, end). Without a batch, they get markers.
 type piece struct {
-	base, end          int64
-	batch              record.Batch
-	oldestMs, newestMs int64
-	keyless            bool
+	base, end int64
+	batch     record.Batch
 }
 
 // copiers compares both sides, and returns a copier for each partition with newer offsets.
@@ -154,7 +155,7 @@ func (c *copier) nextPiece() (p *piece, err error) {
 			return nil, err
 		}
 	}
-	p = &piece{base: c.next, end: min(c.next+markersMax, c.Local.End), oldestMs: math.MaxInt64}
+	p = &piece{base: c.next, end: min(c.next+markersMax, c.Local.End)}
 	if c.ahead != nil {
 		p.end = min(p.end, int64(c.ahead.Offset))
 	}
@@ -175,10 +176,13 @@ func (c *copier) nextPiece() (p *piece, err error) {
 		if b.Len() > 0 && int64(b.Bytes()+size) > room {
 			break
 		}
-		b.Add(r.Timestamp, r.Key, r.Value, r.Headers...)
-		if p.end, p.keyless = p.end+1, p.keyless || r.Key == nil; r.Timestamp != -1 {
-			p.oldestMs, p.newestMs = min(p.oldestMs, r.Timestamp), max(p.newestMs, r.Timestamp)
+		if c.admit != nil {
+			if err := c.admit(r); err != nil {
+				return nil, Refuse("the record at offset %d %w", r.Offset, err)
+			}
 		}
+		b.Add(r.Timestamp, r.Key, r.Value, r.Headers...)
+		p.end++
 		if c.ahead, err = c.records.Next(); err != nil {
 			return nil, err
 		}
@@ -191,7 +195,7 @@ func (c *copier) nextPiece() (p *piece, err error) {
 }
 
 // rehearse builds all pieces, and applies the source's rules to them.
-func (c *copier) rehearse(now time.Time) error {
+func (c *copier) rehearse(now time.Time, missing map[serde.Ref]bool) error {
 	if c.older != nil {
 		// A key whose tombstone has expired here would come back to life at the source.
 		if err := c.older.Run(); Refused(err) {
@@ -200,31 +204,42 @@ func (c *copier) rehearse(now time.Time) error {
 			return err
 		}
 	}
-	either := c.rules.number("message.timestamp.difference.max.ms", math.MaxInt64) // before Kafka 4
-	before := min(either, c.rules.number("message.timestamp.before.max.ms", either))
-	after := min(either, c.rules.number("message.timestamp.after.max.ms", either))
-	for !c.done() {
-		p, err := c.nextPiece()
-		var fault string
-		switch {
-		case err != nil:
+	for c.admit = admission(c.rules, now, missing); !c.done(); {
+		if p, err := c.nextPiece(); err != nil {
 			return fmt.Errorf("%s: %w", c.Partition, err)
-		case p.batch == nil:
-		case int64(len(p.batch)) > c.bytesMax():
-			fault = fmt.Sprintf("has %d bytes: raise max.message.bytes and segment.bytes to that", len(p.batch))
-		case p.keyless && c.rules.hasPolicy("compact"):
-			fault = "has no key: set cleanup.policy=delete"
-		case c.rules["message.timestamp.type"].Value == "LogAppendTime":
-		case p.oldestMs < now.Add(ageMargin).UnixMilli()-before:
-			fault = "is too old: raise message.timestamp.before.max.ms or message.timestamp.difference.max.ms"
-		case p.newestMs-now.UnixMilli() > after:
-			fault = "is too far in the future: raise message.timestamp.after.max.ms or message.timestamp.difference.max.ms"
-		}
-		if fault != "" {
-			return Refuse("%s: a record at the offsets %d to %d %s at the source", c.Partition, p.base, p.end-1, fault)
+		} else if int64(len(p.batch)) > c.bytesMax() {
+			return Refuse("%s: offset %d needs %d bytes: raise max.message.bytes and segment.bytes at the source", c.Partition, p.base, len(p.batch))
 		}
 	}
 	return nil
+}
+
+// admission returns a check that says why the source would refuse a record, or could not decode it.
+func admission(rules Properties, now time.Time, missing map[serde.Ref]bool) func(*record.Record) error {
+	either := rules.number("message.timestamp.difference.max.ms", math.MaxInt64) // before Kafka 4
+	before := min(either, rules.number("message.timestamp.before.max.ms", either))
+	after := min(either, rules.number("message.timestamp.after.max.ms", either))
+	isMissing := func(field []byte) bool {
+		ref, _, named := serde.CutRef(field)
+		return named && missing[ref]
+	}
+	inHeader := func(h record.Header) bool {
+		return (h.Key == serde.KeyHeader || h.Key == serde.ValueHeader) && isMissing(h.Value)
+	}
+	return func(r *record.Record) error {
+		switch {
+		case isMissing(r.Key) || isMissing(r.Value) || slices.ContainsFunc(r.Headers, inHeader):
+			return errors.New("names a schema that the source's registry lacks: import it there with its id, or remove the link's --source-registry")
+		case r.Key == nil && rules.hasPolicy("compact"):
+			return errors.New("has no key: set cleanup.policy=delete at the source")
+		case r.Timestamp == -1 || rules["message.timestamp.type"].Value == "LogAppendTime":
+		case r.Timestamp < now.Add(ageMargin).UnixMilli()-before:
+			return errors.New("is too old: raise message.timestamp.before.max.ms or message.timestamp.difference.max.ms at the source")
+		case r.Timestamp-now.UnixMilli() > after:
+			return errors.New("is too far in the future: raise message.timestamp.after.max.ms or message.timestamp.difference.max.ms at the source")
+		}
+		return nil
+	}
 }
 
 // copySome writes pieces while the lease lasts.

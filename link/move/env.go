@@ -10,6 +10,7 @@ import (
 	"tidewater/broker/cluster"
 	"tidewater/internal/record"
 	"tidewater/link/verify"
+	"tidewater/schema/serde"
 )
 
 // Partition names a partition on both sides.
@@ -73,8 +74,8 @@ type Host interface {
 	SaveToBucket() error
 	// CopyRest copies groups, schemas and ACLs. No copied offset is ever above its log's end.
 	CopyRest() error
-	// CheckSchemas checks that the source's registry has the schemas of the topics.
-	CheckSchemas([]*cluster.Mirror) error
+	// MissingSchemas returns the schemas of this cluster that the source's registry lacks.
+	MissingSchemas() (map[serde.Ref]bool, error)
 	// GroupCommits returns a write for each group whose offsets the source lacks. It fails if the
 	// source would refuse one.
 	GroupCommits([]*cluster.Mirror) ([]func() error, error)

@@ -92,6 +92,7 @@ func TestMovesSurviveCrashesAtEachStep(t *testing.T) {
 func TestRollbackFindsRefusalsBeforeItChangesTheSource(t *testing.T) {
 	for want, prepare := range map[string]func(here, there *modelTopic){
 		"raise max.message.bytes":     func(here, _ *modelTopic) { here.add(strings.Repeat("x", 1000)) },
+		"names a schema":              func(here, _ *modelTopic) { here.add("\x00\x00\x00\x00\x07data") },
 		"has no key":                  func(_, there *modelTopic) { there.own["cleanup.policy"] = "compact" },
 		"is too old":                  func(_, there *modelTopic) { there.own["message.timestamp.before.max.ms"] = "1000" },
 		"--accept-gap":                func(here, _ *modelTopic) { here.start = here.end() },

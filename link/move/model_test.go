@@ -14,6 +14,7 @@ import (
 
 	"tidewater/broker/cluster"
 	"tidewater/internal/record"
+	"tidewater/schema/serde"
 )
 
 // modelTopic is a topic with one partition.
@@ -223,7 +224,10 @@ func (w *world) CheckWrites([]string) error            { return nil }
 func (w *world) SaveToBucket() error                   { return nil }
 func (w *world) CopyRest() error                       { return nil }
 func (w *world) ReleaseGroups([]*cluster.Mirror) error { return nil }
-func (w *world) CheckSchemas([]*cluster.Mirror) error  { return nil }
+
+func (w *world) MissingSchemas() (map[serde.Ref]bool, error) {
+	return map[serde.Ref]bool{{ID: 7}: true}, nil
+}
 
 // tick lets time pass, and everything but the current machine act.
 func (w *world) tick() {

@@ -38,7 +38,7 @@ func (e Env) checkRollback(mirrors []*cluster.Mirror, acceptGap bool) ([]*copier
 		return nil, err
 	}
 	_, err = e.Host.GroupCommits(mirrors)
-	return copiers, errors.Join(err, e.Source.CheckWrites(Names(mirrors)), e.Host.CheckSchemas(mirrors))
+	return copiers, errors.Join(err, e.Source.CheckWrites(Names(mirrors)))
 }
 
 // check builds each batch without sending it, and then stores the producer ids.
@@ -47,8 +47,12 @@ func (m *Machine) check() error {
 	if err != nil {
 		return err
 	}
+	missing, err := m.Host.MissingSchemas()
+	if err != nil {
+		return err
+	}
 	for some := range slices.Chunk(copiers, copiersAtOnce) {
-		if err := m.Each(len(some), func(i int) error { return some[i].rehearse(m.Now()) }); err != nil {
+		if err := m.Each(len(some), func(i int) error { return some[i].rehearse(m.Now(), missing) }); err != nil {
 			return err
 		}
 		clear(some) // frees their buffers
