@@ -11,10 +11,12 @@ import (
 
 	"tidewater/broker/cluster"
 	"tidewater/internal/guard"
+	"tidewater/internal/limit/fair"
 	"tidewater/link/move"
 	"tidewater/link/side"
 	"tidewater/link/source"
 	"tidewater/schema/serde"
+	"tidewater/security/auth"
 )
 
 // hostTimeout limits a call of a moveHost, so that a move notices its deadline.
@@ -56,7 +58,7 @@ func (h *moveHost) open(may access) (move.Env, error) {
 		return move.Env{}, err
 	}
 	h.closers = append(h.closers, closeLocal)
-	env := move.Env{Local: side.New(h.ctx, "this cluster", local, ""), Host: h, Now: time.Now, Each: each}
+	env := move.Env{Local: side.New(h.ctx, "this cluster", local, ""), Host: h, Now: time.Now, Each: h.each}
 	if may == noAccess {
 		return env, nil
 	}
@@ -78,11 +80,22 @@ func (h *moveHost) close() {
 	h.closers = nil
 }
 
-func each(n int, do func(int) error) error {
+// read runs work on one partition's records, when the pool of links has room for its buffers.
+func (h *moveHost) read(work func() error) error {
+	const usualBytes = 4 << 20 // a response and a decompressed batch of each side
+	held := h.s.fetcher.Memory().Reserve(h.ctx, fair.Client{User: string(auth.LinkReader)}, usualBytes)
+	if held == nil {
+		return h.ctx.Err()
+	}
+	defer held.Release()
+	return guard.Call(work)
+}
+
+func (h *moveHost) each(n int, do func(int) error) error {
 	errs := make([]error, n)
 	var running sync.WaitGroup
 	for i := range n {
-		running.Go(func() { errs[i] = guard.Call(func() error { return do(i) }) })
+		running.Go(func() { errs[i] = h.read(func() error { return do(i) }) })
 	}
 	running.Wait()
 	return errors.Join(errs...)

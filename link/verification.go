@@ -10,9 +10,10 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/broker/cluster"
-	"tidewater/internal/guard"
+	"tidewater/internal/loop"
 	"tidewater/link/api"
 	"tidewater/link/move"
 )
@@ -103,12 +104,15 @@ func (s *Service) verify(ctx context.Context, l *cluster.Link, mirrors []*cluste
 	if unreachable == nil {
 		unreachable = checkCluster(ctx, l, host.from)
 	}
+	if l.BytesPerSecond > 0 {
+		env.Source = pacedSource{env.Source, l.BytesPerSecond, func(d time.Duration) error { return loop.Sleep(ctx, d) }}
+	}
 	for _, m := range mirrors {
-		result, err := api.Verified{Topic: m.Name}, unreachable
+		result, err := api.Verified{}, unreachable
 		for n := 0; unreachable == nil && (n == 0 || n < verifyAttempts && errors.Is(err, kerr.OffsetOutOfRange)); n++ {
-			err = guard.Call(func() (err error) { result.Records, result.Lag, err = verifyTopic(env, m); return err })
+			err = host.read(func() (err error) { result, err = verifyTopic(env, m); return err })
 		}
-		if err != nil {
+		if result.Topic = m.Name; err != nil {
 			result.Fault = printable(err.Error())
 		}
 		all = append(all, result)
@@ -116,13 +120,28 @@ func (s *Service) verify(ctx context.Context, l *cluster.Link, mirrors []*cluste
 	return all
 }
 
+// pacedSource limits the rate of one reader.
+type pacedSource struct {
+	move.Source
+	bytesPerSecond int64
+	sleep          func(time.Duration) error
+}
+
+func (s pacedSource) Fetch(p move.Partition, offset int64) (*kmsg.FetchResponseTopicPartition, error) {
+	got, err := s.Source.Fetch(p, offset)
+	if err != nil {
+		return nil, err
+	}
+	return got, s.sleep(time.Duration(int64(len(got.RecordBatches)) * int64(time.Second) / s.bytesPerSecond))
+}
+
 // verifyTopic compares the offsets that both sides have. Only the writers' side may have more.
-func verifyTopic(env move.Env, m *cluster.Mirror) (equal, lag int64, _ error) {
+func verifyTopic(env move.Env, m *cluster.Mirror) (v api.Verified, _ error) {
 	pairs, err := env.Pairs([]*cluster.Mirror{m})
 	source, sourceErr := env.Source.Properties([]string{m.Name})
 	local, localErr := env.Local.Properties([]string{m.Name})
 	if err := cmp.Or(err, sourceErr, localErr); err != nil {
-		return 0, 0, err
+		return v, err
 	}
 	for _, p := range pairs {
 		c := env.Comparison(p, source[m.Name], local[m.Name])
@@ -130,12 +149,17 @@ func verifyTopic(env move.Env, m *cluster.Mirror) (equal, lag int64, _ error) {
 		case m.State == cluster.MirrorCutOver || m.State == cluster.MirrorRollingBack:
 			c.End = p.Source.Stable
 		case p.Local.Stable > p.Source.End:
-			return equal, lag, fmt.Errorf("partition %d ends at offset %d here, but at %d at the source", p.Index, p.Local.Stable, p.Source.End)
+			return v, fmt.Errorf("partition %d ends at offset %d here, but at %d at the source", p.Index, p.Local.Stable, p.Source.End)
 		}
+		v.Lag += p.Source.Stable - c.End
+		v.Deleted += min(c.From, p.Source.Stable) - p.Source.Start
 		err := c.Run()
-		if equal, lag = equal+c.Equal, lag+p.Source.Stable-c.End; err != nil {
-			return equal, lag, fmt.Errorf("partition %d: %w", p.Index, err)
+		if v.Records += c.Equal; err != nil {
+			return v, fmt.Errorf("partition %d: %w", p.Index, err)
 		}
 	}
-	return equal, lag, nil
+	if m.State == cluster.MirrorStopped { // its difference can be a gap, which no side has
+		return v, fmt.Errorf("the mirror has stopped: %s", m.Cause)
+	}
+	return v, nil
 }

@@ -143,13 +143,13 @@ func linkVerify() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			out, err := newRows(c, "Topic", "Equal records", "Lag", "Fault")
+			out, err := newRows(c, "Topic", "Equal records", "Lag", "Deleted here", "Fault")
 			if err != nil {
 				return err
 			}
 			var fault error
 			for _, t := range resp.Verification.Topics {
-				if err := out.add(t.Topic, t.Records, t.Lag, t.Fault); err != nil {
+				if err := out.add(t.Topic, t.Records, t.Lag, t.Deleted, t.Fault); err != nil {
 					return err
 				}
 				if t.Fault != "" && fault == nil {

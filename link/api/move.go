@@ -32,6 +32,8 @@ type Verified struct {
 	// Records counts the equal records, and Lag the offsets that were not copied yet.
 	Records int64 `json:"records"`
 	Lag     int64 `json:"lag"`
+	// Deleted counts the offsets that the source has, and that are below the log start here.
+	Deleted int64 `json:"deleted"`
 	// Fault is the first difference, or why the comparison has failed; empty if the topic is equal.
 	Fault string `json:"fault,omitempty"`
 }

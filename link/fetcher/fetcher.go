@@ -63,6 +63,9 @@ func (f *Fetcher) Admit(link string) func(bytes int) (release func(), _ error) {
 	}
 }
 
+// Memory returns the pool for the records that links read.
+func (f *Fetcher) Memory() *fair.Capped { return f.memory }
+
 // Run copies for the links that are not paused, until ctx ends.
 func (f *Fetcher) Run(ctx context.Context) error {
 	var running sync.WaitGroup

@@ -86,7 +86,11 @@ func (c *Comparison) pass(from int64, keysMax int) (end int64, err error) {
 			there, here = nil, nil
 		}
 		if len(missing) > 0 && r.Key != nil {
-			delete(missing, keyHash(r))
+			// Compaction never removes a tombstone and keeps an older record of its key.
+			key := keyHash(r)
+			if survives := r.Value == nil && int64(r.Offset) < c.End && lack != "" && lack != missing[key].What; !survives {
+				delete(missing, key)
+			}
 		}
 		switch offset := int64(r.Offset); {
 		case offset >= end && len(missing) == 0:

@@ -53,6 +53,7 @@ func TestOnlyCompactionExcusesADifference(t *testing.T) {
 		{"a=1 b=1 a=2", "- - a=2", true, "offset 1: only the source has a record"},
 		{"- b=1 a=2", "a=1 b=1", true, "<nil>"},
 		{"- - b=1", "a=1 a b=1", true, "<nil>"},
+		{"- a b=1", "a=1 - b=1", true, "offset 0: the source lacks the record"},
 		{"b=1 - -", "b=1 a=1 a", true, "offset 2: the source lacks the record"},
 	} {
 		for _, keysMax := range []int{1, missingKeysMax} {
