@@ -113,6 +113,8 @@ func (s *Service) moveOf(m *cluster.Mirror) (step, cause string) {
 		defer s.mu.Unlock()
 		if mover := s.movers[m.Switch.ID]; mover != nil {
 			causes = append(causes, loopback.Text(mover.waits.Load()))
+		} else if l := s.cfg.Controller.View().Link(m.Link); l != nil && l.Paused && m.Block != nil {
+			causes = append(causes, "the source may be blocked, and the move does not run while the link is paused")
 		}
 		step = string(m.Switch.Step)
 	}

@@ -25,6 +25,7 @@ type topicFollower struct {
 
 var (
 	errNotListed = errors.New("the source does not list the topic: it does not exist, or the link's user lacks Describe on it")
+	errBlocked   = errors.New("a cutover has blocked the source's writes: restore max.message.bytes and compression.type there, or cut over with --no-block")
 	errNameTaken = errors.New("this cluster has another topic with this name: delete that, or leave this one out with --exclude")
 )
 
@@ -117,6 +118,11 @@ func (f *topicFollower) update(ctx context.Context, l *cluster.Link, m cluster.M
 	var failed error
 	if int(t.partitions) > len(local.Partitions) {
 		failed = f.controller.GrowMirror(asUser(ctx), &m, t.partitions)
+	}
+	// Unless a cutover has just begun, this block is a late request, that of another link, or that
+	// of a cutover that a restore has lost.
+	if now := f.controller.View().Mirror(m.Topic); t.properties["max.message.bytes"] == "78" && now != nil && now.Revision == m.Revision {
+		failed = errors.Join(errBlocked, failed)
 	}
 	// Parsing is the most expensive part, so an idle topic does not get that far.
 	wanted := wantedProperties(l, t.properties)

@@ -54,3 +54,12 @@ func TestLinkCutsOverAndMovesBackWithItsGroups(t *testing.T) {
 		t.Errorf("verify reports %+v", v.Topics)
 	}
 }
+
+func TestLinkReportsABlockWithoutItsCutover(t *testing.T) {
+	t.Parallel()
+	source, create := linkSource(t)
+	source.setProps("t", map[string]string{"max.message.bytes": "78"})
+	n := openNode(t, testConfig(t.TempDir()))
+	n.mustLink(create)
+	n.untilLinkShows("t mirroring 0 a cutover has blocked")
+}
