@@ -112,7 +112,7 @@ func (s *Service) planForce(l *cluster.Link, mirrors []*cluster.Mirror) []string
 }
 
 func (h *moveHost) planCutover(mirrors []*cluster.Mirror, noBlock bool) ([]string, error) {
-	env, err := h.open(writeAccess)
+	env, err := h.open(true)
 	if err != nil {
 		return nil, err
 	}
@@ -153,7 +153,7 @@ func (h *moveHost) planCutover(mirrors []*cluster.Mirror, noBlock bool) ([]strin
 }
 
 func (h *moveHost) planRollback(mirrors []*cluster.Mirror, acceptGap bool) ([]string, error) {
-	env, err := h.open(writeAccess)
+	env, err := h.open(true)
 	if err != nil {
 		return nil, err
 	}
@@ -168,7 +168,8 @@ func (h *moveHost) planRollback(mirrors []*cluster.Mirror, acceptGap bool) ([]st
 	}
 	plan := []string{"The rollback refuses producers here, writes the newer records to the source, and commits the groups' offsets there.",
 		"Nothing can undo these writes. Stop the source's producers first: after one foreign record, a topic cannot move back.",
-		"Stop the consumers here, too: they repeat at the source what they read here later."}
+		"Stop the consumers here, too: they repeat at the source what they read here later.",
+		"Topics that were created here stay here, also the internal ones of Kafka Streams."}
 	if obstacle != nil {
 		plan = append(plan, printable("It may have to wait, up to --timeout: "+obstacle.Error()))
 	}
@@ -182,17 +183,6 @@ func (h *moveHost) planRollback(mirrors []*cluster.Mirror, acceptGap bool) ([]st
 		if before[m.Name]["message.timestamp.type"].Value == "LogAppendTime" {
 			plan = append(plan, "The records of "+m.Name+" get new timestamps, because the source has LogAppendTime.")
 		}
-	}
-	// Kafka Streams creates internal topics by itself, so their owner may not think of them.
-	var staying []string
-	v, moving := h.s.cfg.Controller.View(), move.Names(mirrors)
-	for _, t := range v.Topics() {
-		if !v.Mirrored(t.ID) && !strings.HasPrefix(t.Name, "_") && !slices.Contains(moving, t.Name) {
-			staying = append(staying, t.Name)
-		}
-	}
-	if len(staying) > 0 {
-		plan = append(plan, printable("These topics stay here, so an application that needs one cannot move back: "+strings.Join(staying, ", ")))
 	}
 	return plan, nil
 }

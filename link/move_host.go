@@ -22,23 +22,6 @@ import (
 // hostTimeout limits a call of a moveHost, so that a move notices its deadline.
 const hostTimeout = 20 * time.Second
 
-// access is what a moveHost may do at the source.
-type access int
-
-const (
-	noAccess access = iota
-	readAccess
-	writeAccess
-)
-
-// accessFor returns the access of a move. A forced one must work without the source's keys.
-func accessFor(force bool) access {
-	if force {
-		return noAccess
-	}
-	return writeAccess
-}
-
 // moveHost implements move.Host for one link, until ctx ends.
 type moveHost struct {
 	s    *Service
@@ -50,8 +33,9 @@ type moveHost struct {
 	closers []func()
 }
 
-// open connects to both sides. Call close, also after an error.
-func (h *moveHost) open(may access) (move.Env, error) {
+// open connects to both sides. If only the source fails, it also returns the rest of the Env. Call
+// close, also after an error.
+func (h *moveHost) open(writes bool) (move.Env, error) {
 	h.close()
 	local, closeLocal, err := h.s.cfg.Kafka.LinkReader(h.ctx)
 	if err != nil {
@@ -59,11 +43,8 @@ func (h *moveHost) open(may access) (move.Env, error) {
 	}
 	h.closers = append(h.closers, closeLocal)
 	env := move.Env{Local: side.New(h.ctx, "this cluster", local, ""), Host: h, Now: time.Now, Each: h.each}
-	if may == noAccess {
-		return env, nil
-	}
 	cfg := h.s.sourceConfig(h.link)
-	cfg.Writes = may == writeAccess
+	cfg.Writes = writes
 	if h.from, err = source.Open(cfg); err != nil {
 		return env, err
 	}
@@ -83,9 +64,11 @@ func (h *moveHost) close() {
 // read runs work on one partition's records, when the pool of links has room for its buffers.
 func (h *moveHost) read(work func() error) error {
 	const usualBytes = 4 << 20 // a response and a decompressed batch of each side
-	held := h.s.fetcher.Memory().Reserve(h.ctx, fair.Client{User: string(auth.LinkReader)}, usualBytes)
+	ctx, cancel := context.WithTimeout(h.ctx, hostTimeout)
+	defer cancel()
+	held := h.s.fetcher.Memory().Reserve(ctx, fair.Client{User: string(auth.LinkReader)}, usualBytes)
 	if held == nil {
-		return h.ctx.Err()
+		return errors.New("the memory for links is in use: try again, or raise the setting memory")
 	}
 	defer held.Release()
 	return guard.Call(work)

@@ -84,8 +84,9 @@ func (s *Service) runMove(ctx context.Context, id uint64, m *mover) {
 				return move.ErrReplaced
 			}
 			if machine == nil {
-				env, err := host.open(accessFor(mirrors[0].Switch.Force))
-				if err != nil {
+				forced := mirrors[0].Switch.Force // it must work without the source's keys
+				env, err := host.open(!forced)
+				if err != nil && (!forced || env.Local == nil) {
 					return err
 				}
 				machine = &move.Machine{Env: env}

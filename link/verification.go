@@ -100,7 +100,7 @@ func (s *Service) verifyStatus(_ context.Context, _ *cluster.Link, r api.Request
 func (s *Service) verify(ctx context.Context, l *cluster.Link, mirrors []*cluster.Mirror) (all []api.Verified) {
 	host := &moveHost{s: s, ctx: ctx, link: l}
 	defer host.close()
-	env, unreachable := host.open(readAccess)
+	env, unreachable := host.open(false)
 	if unreachable == nil {
 		unreachable = checkCluster(ctx, l, host.from)
 	}

@@ -84,9 +84,9 @@ func (e Env) Unblocked(mirrors []*cluster.Mirror) (map[string]Properties, error)
 	return all, nil
 }
 
-// setBlock sets or lifts the block of the topics that have a stored one. It returns nil when the
-// brokers of all replicas report that.
-func (m *Machine) setBlock(on bool) error {
+// setBlock sets or lifts the block of the topics that have a stored one. When the brokers of all
+// replicas report that, it advances to a step.
+func (m *Machine) setBlock(on bool, step cluster.SwitchStep, change func(*cluster.Mirror)) error {
 	var names []string
 	values := map[string]map[string]string{}
 	for _, mirror := range m.mirrors {
@@ -99,7 +99,7 @@ func (m *Machine) setBlock(on bool) error {
 		}
 	}
 	if len(names) == 0 {
-		return nil
+		return m.advance(step, change)
 	}
 	// The change is sent even if the brokers seem to have it: they may lag behind an earlier one.
 	var refused error
@@ -113,7 +113,7 @@ func (m *Machine) setBlock(on bool) error {
 	case err != nil:
 		return err
 	case on && all || !on && !some:
-		return nil // also after a refusal: the operator can make the change by hand
+		return m.advance(step, change) // also after a refusal: the operator can make the change by hand
 	case refused != nil:
 		return fmt.Errorf("%w: grant AlterConfigs there; or stop the producers, and cut over with --no-block", refused)
 	}

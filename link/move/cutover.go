@@ -83,10 +83,7 @@ func (m *Machine) block() error {
 	if !m.step.altered && m.late() { // after a long outage, a block would only fail sends
 		return errors.New("no time is left for the block")
 	}
-	if err := m.setBlock(true); err != nil {
-		return err
-	}
-	return m.advance(stepDrain, nil)
+	return m.setBlock(true, stepDrain, nil)
 }
 
 // drain waits until the mirror has all that the source has.
@@ -208,10 +205,7 @@ func (m *Machine) accept() error {
 
 // undoBlock has no deadline: only the stored mirrors have the source's old properties.
 func (m *Machine) undoBlock() error {
-	if err := m.setBlock(false); err != nil {
-		return err
-	}
-	return m.advance("", func(next *cluster.Mirror) {
+	return m.setBlock(false, "", func(next *cluster.Mirror) {
 		if next.State, next.Switch, next.Block = cluster.Mirroring, nil, nil; next.Cause != "" {
 			next.State = cluster.MirrorStopped
 		}

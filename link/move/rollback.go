@@ -28,27 +28,23 @@ func (m *Machine) freeze() error {
 // CheckRollback checks the conditions that do not depend on the records to write. It changes
 // nothing, so it can run while producers still write here.
 func (e Env) CheckRollback(mirrors []*cluster.Mirror, acceptGap bool) error {
-	_, err := e.checkRollback(mirrors, acceptGap)
-	return err
+	_, err := e.copiers(mirrors, acceptGap)
+	return errors.Join(err, e.checkWrites(mirrors))
 }
 
-func (e Env) checkRollback(mirrors []*cluster.Mirror, acceptGap bool) ([]*copier, error) {
-	copiers, err := e.copiers(mirrors, acceptGap)
-	if err != nil {
-		return nil, err
-	}
-	_, err = e.Host.GroupCommits(mirrors)
-	return copiers, errors.Join(err, e.Source.CheckWrites(Names(mirrors)))
+func (e Env) checkWrites(mirrors []*cluster.Mirror) error {
+	_, err := e.Host.GroupCommits(mirrors)
+	return errors.Join(err, e.Source.CheckWrites(Names(mirrors)))
 }
 
 // check builds each batch without sending it, and then stores the producer ids.
 func (m *Machine) check() error {
-	copiers, err := m.checkRollback(m.mirrors, m.stored.AcceptGap)
+	copiers, err := m.copiers(m.mirrors, m.stored.AcceptGap)
 	if err != nil {
 		return err
 	}
 	missing, err := m.Host.MissingSchemas()
-	if err != nil {
+	if err := errors.Join(err, m.checkWrites(m.mirrors)); err != nil {
 		return err
 	}
 	for some := range slices.Chunk(copiers, copiersAtOnce) {
@@ -75,12 +71,7 @@ func (m *Machine) check() error {
 	})
 }
 
-func (m *Machine) unblock() error {
-	if err := m.setBlock(false); err != nil {
-		return err
-	}
-	return m.advance(stepWrite, nil)
-}
+func (m *Machine) unblock() error { return m.setBlock(false, stepWrite, nil) }
 
 // writeBack writes to a few partitions. It compares the logs before its first write, after each
 // error, and after its last write.
@@ -143,8 +134,5 @@ func (m *Machine) release() error {
 
 // restoreBlock has no deadline: producers must not be accepted on both sides.
 func (m *Machine) restoreBlock() error {
-	if err := m.setBlock(true); err != nil {
-		return err
-	}
-	return m.advance("", func(next *cluster.Mirror) { next.State, next.Switch = cluster.MirrorCutOver, nil })
+	return m.setBlock(true, "", func(next *cluster.Mirror) { next.State, next.Switch = cluster.MirrorCutOver, nil })
 }
