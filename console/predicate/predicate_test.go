@@ -1,4 +1,4 @@
-package console
+package predicate
 
 import (
 	"fmt"
@@ -48,14 +48,14 @@ func TestOnlyPlainComparisonsOfAFilterUseTheTable(t *testing.T) {
 		strings.Repeat("(", 3000) + "key === 1" + strings.Repeat(")", 3000): "",
 	} {
 		got := ""
-		if test, ok := testOfFilter(&messageQuery{Filter: source, Key: decode.Auto, Value: decode.Auto}); ok {
+		if test, ok := Of(Search{Filter: source, Key: decode.Auto, Value: decode.Auto}); ok {
 			got = describe(test)
 		}
 		if got != want {
 			t.Errorf("%.80s: got %s, want %s", source, got, want)
 		}
 	}
-	test, _ := testOfFilter(&messageQuery{Filter: "key === '6b' && value.a === 1 && offset > 1", Key: decode.Hex, Value: decode.CBOR})
+	test, _ := Of(Search{Filter: "key === '6b' && value.a === 1 && offset > 1", Key: decode.Hex, Value: decode.CBOR})
 	if got := describe(test); got != "(? & ? & offset>1)" {
 		t.Errorf("with chosen formats: got %s", got)
 	}
