@@ -205,6 +205,8 @@ func (c *Console) routes() {
 	c.formRoutes()
 	c.connectRoutes()
 	c.transformRoutes()
+	c.handle("GET /links", linksPage)
+	c.handle("GET /link", linkPage)
 	c.handle("GET /brokers", brokersPage)
 	c.handle("GET /bucket", bucketPage)
 	c.handle("GET /transactions", transactionsPage)

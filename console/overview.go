@@ -100,7 +100,7 @@ func findings(s *admin.ClusterStatus) (all []finding) {
 	add(s.UnderReplicated > 0 && down == 0, tag{"partitions", "warn"}, "/topics", "A replica is missing in "+plural(int64(s.UnderReplicated), "partition")+".",
 		"The cluster replaces lost replicas by itself. 'tidewater cluster status' shows the progress.")
 	for _, p := range s.Problems {
-		url := map[admin.ProblemKind]string{admin.ProblemBucket: "/bucket", admin.ProblemTable: "/tables"}[p.Kind]
+		url := map[admin.ProblemKind]string{admin.ProblemBucket: "/bucket", admin.ProblemTable: "/tables", admin.ProblemLink: "/links"}[p.Kind]
 		add(true, tag{string(p.Kind), "warn"}, cmp.Or(url, "/brokers"), fmt.Sprintf("Broker %d: %s.", p.Broker, p.Cause), sentence(p.Remedy))
 	}
 	return all

@@ -140,7 +140,7 @@ func (v *pageRequest) frame(section string) *frame {
 	f := &frame{
 		Data: []link{item("Overview", "/"), item("Topics", "/topics"), item("Groups", "/groups"),
 			item("Tables", "/tables"), item("SQL", "/sql"), item("Schemas", "/schemas"), item("Transforms", "/transforms"), item("Connect", "/connect")},
-		Operate: []link{item("Brokers", "/brokers"), item("Bucket", "/bucket"), item("Transactions", "/transactions"),
+		Operate: []link{item("Brokers", "/brokers"), item("Bucket", "/bucket"), item("Links", "/links"), item("Transactions", "/transactions"),
 			item("Access", "/access"), item("Audit log", "/audit")},
 		Cluster: cluster.FormatID(v.cluster.View().Identity().ClusterID), Build: v.console.cfg.Build, Node: v.console.cfg.Node,
 	}

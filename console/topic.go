@@ -24,7 +24,7 @@ func (v *pageRequest) topicPage(tab string) (page, *cluster.Topic, error) {
 		return page{}, nil, refuse(http.StatusNotFound, "There is no topic %q. The page Topics lists all of them.", name)
 	}
 	settings := v.cluster.Settings(t)
-	p := page{Title: name, Section: "/topics", Parent: &link{Text: "Topics", URL: "/topics"}, Tags: topicTags(t, &settings)}
+	p := page{Title: name, Section: "/topics", Parent: &link{Text: "Topics", URL: "/topics"}, Tags: v.topicTags(t, &settings)}
 	add := func(text, path string) { p.Tabs = append(p.Tabs, link{text, topicURL(name, path), path == tab}) }
 	add("Messages", "messages")
 	add("Partitions", "partitions")
@@ -34,16 +34,19 @@ func (v *pageRequest) topicPage(tab string) (page, *cluster.Topic, error) {
 	}
 	add("Policy", "policy")
 	add("Settings", "settings")
+	if m := v.cluster.View().Mirror(t.ID); m != nil && v.may(auth.Describe, auth.Cluster, auth.ClusterName) {
+		p.Tabs = append(p.Tabs, link{Text: "Link", URL: "/link?name=" + m.Link + "&topic=" + name})
+	}
 	return p, t, nil
 }
 
 // topicTags say what kind of topic it is.
-func topicTags(t *cluster.Topic, s *topicconfig.Settings) (tags []tag) {
+func (v *pageRequest) topicTags(t *cluster.Topic, s *topicconfig.Settings) (tags []tag) {
 	for _, kind := range []struct {
 		is   bool
 		text string
 	}{{t.Internal, "internal"}, {t.Followed(), "read replica"}, {s.Tiered, "tiered"}, {s.Iceberg.On(), "table"}, {s.CleanupCompact, "compacted"},
-		{len(s.Policy.Masks) > 0, "masked"}, {s.Policy.Enforces(), "validated"}} {
+		{len(s.Policy.Masks) > 0, "masked"}, {s.Policy.Enforces(), "validated"}, {v.cluster.View().Mirrored(t.ID), "mirror"}} {
 		if kind.is {
 			tags = append(tags, tag{kind.text, "accent"})
 		}

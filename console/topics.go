@@ -33,7 +33,7 @@ func (v *pageRequest) topicRows(reported map[string]report.Topic) (rows []topicR
 		}
 		settings := v.cluster.Settings(t)
 		var kinds []string
-		for _, kind := range topicTags(t, &settings) {
+		for _, kind := range v.topicTags(t, &settings) {
 			kinds = append(kinds, kind.Text)
 		}
 		rows = append(rows, topicRow{

@@ -3,6 +3,7 @@ package server
 import (
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
 	"testing"
@@ -192,5 +193,10 @@ func TestLinkNeedsRightsOnTheClusterAndIsAudited(t *testing.T) {
 	leaky := api.Request{Verb: api.Create, Spec: &api.Spec{Source: create.Spec.Source, Registry: "http://ada:SECRET@127.0.0.1"}}
 	wantRefusal(t, second(n.tryLink(leaky, root...)), "link-keys-file")
 	n.mustLink(create, root...)
+	b := newBrowser(n)
+	b.logIn("ada", "pw")
+	for _, page := range []string{"/links", "/link?name=old"} {
+		b.want(page, "", http.StatusForbidden, "User:ada lacks")
+	}
 	awaitEvents(t, n.client, "User:ada kafka link.create link old denied", "User:admin kafka link.create link old success")
 }

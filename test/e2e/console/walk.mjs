@@ -5,6 +5,7 @@ import { createRequire } from "node:module";
 import path from "node:path";
 import { useConnect, Worker } from "./connect.mjs";
 import { useForms } from "./forms.mjs";
+import { watchLink } from "./links.mjs";
 import { useMessages } from "./messages.mjs";
 import { findReasons } from "./operator.mjs";
 import { watchReplicas } from "./replicas.mjs";
@@ -228,6 +229,11 @@ walk: try {
     break walk;
   }
 
+  if (process.env.LINKS) {
+    await watchLink(page, broker, visit, check);
+    break walk;
+  }
+
   if (process.env.REPLICAS) {
     await watchReplicas(page, visit, check);
     break walk;
@@ -245,6 +251,7 @@ walk: try {
   await useForms(page, broker.url, check);
   await checkLongName(page, broker);
   await useStoppedTable(page, broker, visit, check);
+  await watchLink(page, broker, visit, check);
   await use(page, broker.url);
   if (!quick) {
     await page.goto("about:blank");
