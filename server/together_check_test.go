@@ -54,6 +54,7 @@ func (r *together) eventually(what string, ok func() error) {
 // check compares both clusters and the bucket with the model.
 func (r *together) check() {
 	r.t.Helper()
+	r.checkLink()
 	r.eventually("the source matches the model", func() error { return r.compare(r.source, anyTopic) })
 	r.source.flush()
 	r.eventually("the replica matches the model", func() error { return r.compare(r.replica, isTiered) })

@@ -37,7 +37,7 @@ var togetherActions = []func(*together) bool{
 	(*together).restoreTopic, (*together).remount, (*together).moveBucket, (*together).drill, (*together).switchMask,
 	(*together).produceLarge, (*together).produceLarge, (*together).deployTransform, (*together).deployTransform,
 	(*together).interruptTransform, (*together).interruptTransform, (*together).produceOverHTTP, (*together).consumeOverHTTP,
-	(*together).rejectRecords, (*together).rejectRecords, (*together).rejectRecords,
+	(*together).rejectRecords, (*together).rejectRecords, (*together).rejectRecords, (*together).changeLink,
 }
 
 // ownCatalogActions are further steps of the seeds that have no other catalogs.
@@ -169,16 +169,16 @@ func (r *together) append(name string, t *topicModel) {
 }
 
 // send produces with a new client, which has not seen another topic of this name, or other offsets.
-func (r *together) send(records []*kgo.Record) {
-	k, _ := openClient(r.t, r.source.KafkaAddr(), kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerBatchMaxBytes(largeRecordBytes*3/2))
+func (r *together) send(records []*kgo.Record) { r.sendTo(r.source, records) }
+
+func (r *together) sendTo(n *node, records []*kgo.Record) {
+	k, _ := openClient(r.t, n.KafkaAddr(), kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerBatchMaxBytes(largeRecordBytes*3/2))
 	defer k.Close()
 	r.must(k.ProduceSync(r.t.Context(), records...).FirstErr())
 }
 
-// appendRecords is append with the number of records, the bytes that each value has in addition,
-// and the way to send them.
-func (r *together) appendRecords(name string, t *topicModel, count, padding int, send func([]*kgo.Record)) {
-	var records []*kgo.Record
+// newRecords makes the next records of a topic, and adds them to its model.
+func (r *together) newRecords(name string, t *topicModel, count, padding int) (records []*kgo.Record) {
 	for range count {
 		// In mode auto, these values add columns, and the sixth makes a column of doubles take over.
 		offset := len(t.values)
@@ -189,11 +189,22 @@ func (r *together) appendRecords(name string, t *topicModel, count, padding int,
 			sent = `{"card": "4111",` + value[1:]
 		}
 		records = append(records, &kgo.Record{Topic: name, Key: []byte(keyOf(offset)), Value: []byte(sent), Timestamp: time.Now().AddDate(0, 0, -30)})
-		if t.values = append(t.values, value); t.namespace != "" {
-			t.rows = append(slices.DeleteFunc(t.rows, func(old int) bool { return r.upserts != "" && keyOf(old) == keyOf(offset) }), offset)
-		}
+		r.addValue(t, value)
 	}
-	send(records)
+	return records
+}
+
+func (r *together) addValue(t *topicModel, value string) {
+	offset := len(t.values)
+	if t.values = append(t.values, value); t.namespace != "" {
+		t.rows = append(slices.DeleteFunc(t.rows, func(old int) bool { return r.upserts != "" && keyOf(old) == keyOf(offset) }), offset)
+	}
+}
+
+// appendRecords is append with the number of records, the bytes that each value has in addition,
+// and the way to send them.
+func (r *together) appendRecords(name string, t *topicModel, count, padding int, send func([]*kgo.Record)) {
+	send(r.newRecords(name, t, count, padding))
 	k, adm := openClient(r.t, r.source.KafkaAddr())
 	defer k.Close()
 	commit := func(adm *kadm.Client, group string, at int) {
@@ -414,6 +425,7 @@ func (r *together) succeeded(report *offline.RestoreReport) {
 	if unlisted || len(report.Missing)+len(report.LeftOut)+len(report.NotUploaded)+len(report.Damaged) > 0 {
 		r.t.Fatalf("the restore has lost something: %+v", report)
 	}
+	r.link.inherited = r.link.topic != ""
 	for name, t := range r.topics { // each entry changes only itself
 		if slices.Contains(report.Empty, name) == t.tiered {
 			r.t.Fatalf("the restore says that these topics come back empty: %v; %s is %+v", report.Empty, name, t)
@@ -492,9 +504,13 @@ func (r *together) share(t *topicModel) {
 // remount unmounts a topic, and mounts it under a new name.
 func (r *together) remount() bool {
 	name, t := r.pick(isTiered)
-	if t == nil {
-		return false
+	if t != nil {
+		r.remountTopic(name, t)
 	}
+	return t != nil
+}
+
+func (r *together) remountTopic(name string, t *topicModel) {
 	as := r.newName()
 	r.say("unmount %s, and mount it as %s", name, as)
 	r.source.mustJob(mount.Request{Action: mount.Unmount, Topic: name})
@@ -504,7 +520,6 @@ func (r *together) remount() bool {
 	delete(r.topics, name)
 	r.topics[as], t.id, t.shared = t, r.source.idOf(as).Topic, true
 	r.rebuild(t)
-	return true
 }
 
 func (r *together) moveBucket() bool {

@@ -27,6 +27,7 @@ import (
 //	together_proxy_test.go       the steps and the comparison for the HTTP proxy
 //	together_shares_test.go      the steps and the comparison for dead letters of a share group
 //	together_others_test.go      the steps and the comparison for an external catalog and Glue
+//	together_links_test.go       the steps and the comparison for a cluster link
 //	together_check_test.go       the comparison
 //
 // A new feature adds its steps to the list in together_steps_test.go, and its state to the model.
@@ -129,6 +130,7 @@ type model struct {
 	topics     map[string]*topicModel
 	schemas    map[string]int // ids by subject
 	transforms map[string]transformModel
+	link       linkModel
 	// rejected has the offset below which the share group has rejected all records of a topic.
 	rejected map[record.TopicID]int
 	// shareLetters has topic, offset and value of each of its letters. It is nil while the group has
@@ -165,7 +167,7 @@ type topicModel struct {
 
 func (m model) clone() model {
 	out := model{topics: map[string]*topicModel{}, schemas: maps.Clone(m.schemas), transforms: maps.Clone(m.transforms),
-		rejected: maps.Clone(m.rejected), shareLetters: maps.Clone(m.shareLetters)}
+		rejected: maps.Clone(m.rejected), shareLetters: maps.Clone(m.shareLetters), link: m.link}
 	for name, t := range m.topics {
 		out.topics[name] = t.clone()
 	}
@@ -201,6 +203,8 @@ type together struct {
 
 	// others is nil in most seeds.
 	others *otherCatalogs
+	// upstream is nil until a step creates a link.
+	upstream *upstream
 
 	source, replica *node
 	model
@@ -290,6 +294,11 @@ func (r *together) run(steps int) {
 		r.createElsewhere()
 		r.remember()
 	}
+	if r.rng.IntN(3) == 0 { // a link that begins later seldom gets as far as a rollback
+		actions = append(actions, slices.Repeat([]func(*together) bool{(*together).changeLink}, len(actions)/2)...)
+		r.createLink()
+		r.remember()
+	}
 	r.createTopic()
 	for len(r.done) <= steps {
 		if s := actions[r.rng.IntN(len(actions))]; s(r) {
@@ -319,9 +328,9 @@ func (r *together) name(prefix string) string {
 
 func oneOf[T any](r *together, choices ...T) T { return choices[r.rng.IntN(len(choices))] }
 
-// pick returns a random topic that fits, or nil.
+// pick returns a random topic that fits, or nil. The topic of a link has its own steps.
 func (r *together) pick(fits func(*topicModel) bool) (string, *topicModel) {
-	names := slices.DeleteFunc(slices.Sorted(maps.Keys(r.topics)), func(name string) bool { return !fits(r.topics[name]) })
+	names := slices.DeleteFunc(slices.Sorted(maps.Keys(r.topics)), func(name string) bool { return name == r.link.topic || !fits(r.topics[name]) })
 	if len(names) == 0 {
 		return "", nil
 	}
