@@ -20,8 +20,6 @@ import (
 )
 
 const (
-	// envelopePackage has the calls that the API Envelope carries as JSON.
-	envelopePackage = "transform/api"
 	// headerBytes is a little less than the servers accept in the headers of a request.
 	headerBytes = 60_000
 	// inputWait is how long the attacker waits for the answer to an input.
@@ -48,7 +46,7 @@ type sender func(context.Context) error
 // entrances returns each API that the broker announces, and each route in its source code.
 func (a *addresses) entrances(ctx context.Context) (all []entrance, _ error) {
 	apis, errAPIs := a.versions()
-	calls, err := readSurface(".", envelopePackage)
+	calls, err := envelopeCalls(".")
 	if err := errors.Join(err, errAPIs); err != nil {
 		return nil, err
 	}
@@ -56,7 +54,7 @@ func (a *addresses) entrances(ctx context.Context) (all []entrance, _ error) {
 		if kmsg.RequestForKey(api.ApiKey) == nil {
 			return nil, fmt.Errorf("the broker has the API %d, and the attacker's library does not: update it", api.ApiKey)
 		}
-		all = append(all, entrance{"kafka " + kmsg.NameForKey(api.ApiKey), a.kafkaInputs(api, calls.lists)})
+		all = append(all, entrance{"kafka " + kmsg.NameForKey(api.ApiKey), a.kafkaInputs(api, calls)})
 	}
 	cluster := (&attack{addresses: *a}).proxyCluster(ctx)
 	for _, p := range a.ports() {
@@ -69,6 +67,21 @@ func (a *addresses) entrances(ctx context.Context) (all []entrance, _ error) {
 		}
 	}
 	return all, nil
+}
+
+// envelopeCalls returns the surface.lists of the calls that the API Envelope carries as JSON.
+func envelopeCalls(root string) ([]string, error) {
+	transforms, errTransforms := readSurface(root, "transform/api")
+	links, err := readSurface(root, "link/api")
+	if err := errors.Join(err, errTransforms); err != nil {
+		return nil, err
+	}
+	calls := transforms.lists
+	for _, list := range links.lists {
+		// Without this first key, the broker takes it as a call about transforms.
+		calls = append(calls, `{"link_verb":"create","name":"a",`+list[1:])
+	}
+	return calls, nil
 }
 
 // repeated returns about size bytes of copies of a text.

@@ -36,6 +36,15 @@ func TestEveryPackageWithRoutesHasAPort(t *testing.T) {
 	}
 }
 
+func TestEnvelopeHasTheCallsOfTransformsAndLinks(t *testing.T) {
+	calls, err := envelopeCalls(root)
+	for _, want := range []string{`{"deployment":{"outputs":[TEXTS]}}`, `{"link_verb":"create","name":"a","spec":{"configs":{MEMBERS}}}`} {
+		if !slices.Contains(calls, want) {
+			t.Errorf("%s is not among %q: %v", want, calls, err)
+		}
+	}
+}
+
 // Each example stands for one way in which the source code names a route, a parameter or a list.
 func TestSurfaceIsReadFromTheSource(t *testing.T) {
 	for dir, examples := range map[string][]string{
@@ -45,7 +54,6 @@ func TestSurfaceIsReadFromTheSource(t *testing.T) {
 		"schema":         {"DELETE /mode/{subject}"},
 		"proxy":          {"POST /consumers/{group}/instances/{instance}/offsets"},
 		"proxy/consumer": {`{"offsets":[OBJECTS]}`},
-		envelopePackage:  {`{"deployment":{"outputs":[TEXTS]}}`},
 	} {
 		s, err := readSurface(root, dir)
 		if err != nil {
