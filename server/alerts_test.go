@@ -23,7 +23,7 @@ type alert struct {
 // otherAlerts are the rules that this test cannot evaluate: they use more of PromQL, or metrics
 // that its cluster does not have. 'make monitoring' evaluates them.
 var otherAlerts = []string{"TidewaterBrokerDown", "TidewaterBucketRequestsFailing", "TidewaterBucketDamaged",
-	"TidewaterBucketCheckOverdue", "TidewaterReplicaLag"}
+	"TidewaterBucketCheckOverdue", "TidewaterReplicaLag", "TidewaterLinkNotCopying", "TidewaterLinkBehind"}
 
 func documentedAlerts(t *testing.T) []alert {
 	t.Helper()

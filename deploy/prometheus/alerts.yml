@@ -157,6 +157,22 @@ groups:
           summary: "A table does not keep up with its topic."
           runbook: docs/operations/alerts.md#tidewatertablebehind
 
+      - alert: TidewaterLinkNotCopying
+        expr: max by (job, link) (tidewater_link_topics{state=~"paused|stopped"}) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "Link {{ $labels.link }} has paused or stopped topics."
+          runbook: docs/operations/alerts.md#tidewaterlinknotcopying
+
+      - alert: TidewaterLinkBehind
+        expr: max by (job, link) (tidewater_link_lag_records) > 100000
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Link {{ $labels.link }} is far behind its source."
+          runbook: docs/operations/alerts.md#tidewaterlinkbehind
+
       - alert: TidewaterTransformStopped
         expr: max by (job, transform) (tidewater_transform_stopped) > 0
         for: 1m

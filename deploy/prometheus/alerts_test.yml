@@ -397,6 +397,46 @@ tests:
               summary: "A table does not keep up with its topic."
               runbook: docs/operations/alerts.md#tidewatertablebehind
 
+  - name: TidewaterLinkNotCopying is silent
+    interval: 1m
+    input_series:
+      - {series: 'tidewater_link_topics{job="tidewater",instance="a",link="old",state="cut-over"}', values: '3+0x70'}
+    alert_rule_test:
+      - {alertname: TidewaterLinkNotCopying, eval_time: 61m}
+  - name: TidewaterLinkNotCopying fires
+    interval: 1m
+    input_series:
+      - {series: 'tidewater_link_topics{job="tidewater",instance="a",link="old",state="paused"}', values: '3+0x70'}
+    alert_rule_test:
+      - {alertname: TidewaterLinkNotCopying, eval_time: 59m}
+      - alertname: TidewaterLinkNotCopying
+        eval_time: 61m
+        exp_alerts:
+          - exp_labels: {job: tidewater, severity: warning, link: old}
+            exp_annotations:
+              summary: "Link old has paused or stopped topics."
+              runbook: docs/operations/alerts.md#tidewaterlinknotcopying
+
+  - name: TidewaterLinkBehind is silent
+    interval: 1m
+    input_series:
+      - {series: 'tidewater_link_lag_records{job="tidewater",instance="a",link="old"}', values: '500+0x20'}
+    alert_rule_test:
+      - {alertname: TidewaterLinkBehind, eval_time: 16m}
+  - name: TidewaterLinkBehind fires
+    interval: 1m
+    input_series:
+      - {series: 'tidewater_link_lag_records{job="tidewater",instance="a",link="old"}', values: '200000+0x20'}
+    alert_rule_test:
+      - {alertname: TidewaterLinkBehind, eval_time: 14m}
+      - alertname: TidewaterLinkBehind
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {job: tidewater, severity: warning, link: old}
+            exp_annotations:
+              summary: "Link old is far behind its source."
+              runbook: docs/operations/alerts.md#tidewaterlinkbehind
+
   - name: TidewaterTransformStopped is silent
     interval: 1m
     input_series:

@@ -91,7 +91,7 @@ def disk_nearly_full(rule):
 
 
 def run(programs, work):
-    ports = [int(p) for p in subprocess.check_output([sys.executable, "test/e2e/ports.py", "12"]).split()]
+    ports = [int(p) for p in subprocess.check_output([sys.executable, "test/e2e/ports.py", "14"]).split()]
     kafka, admin, rpc, prometheus = ports[0:4], ports[4:8], ports[8:11], ports[11]
     local = lambda ports: [f"127.0.0.1:{p}" for p in ports]
     (work / "bucket").mkdir()
@@ -123,6 +123,12 @@ def run(programs, work):
     programs.start("consumer", BINARY, "consume", "orders", "--group", "billing", "--from", "earliest", *brokers)
     programs.until("a segment is in the bucket", lambda: [] if any((work / "bucket").rglob("*.segment")) else ["none yet"])
     programs.start("replica", BINARY, "replica", *settings(3))
+
+    source, source_admin = local(ports[12:])
+    programs.start("source", BINARY, "broker", "--data-dir", work / "data-source", "--kafka-addr", source, "--admin-addr", source_admin,
+                   "--catalog-addr", "", "--memory", "64MiB")
+    programs.until("the link's source has a topic", lambda: tidewater("topic", "create", "invoices", "-b", source))
+    tidewater("link", "create", "old", "--source", source, *brokers)
 
     queries = dashboard_queries()
     # A number is not enough for these: the load must show in them.
