@@ -29,7 +29,8 @@ envFrom: []
 # Further variables, such as a secret setting: {name: TIDEWATER_CONSOLE_OIDC_CLIENT_SECRET, valueFrom: {secretKeyRef: ...}}.
 env: []
 # Settings that name a file with secrets, each with its Secret: {policy-key-file: {secret: NAME, key: KEY}}.
-# The same for sasl-kerberos-keytab, bucket-keys-file, connect-keys-file and others. The key is the setting's name if empty.
+# The same for sasl-kerberos-keytab, bucket-keys-file, link-keys-file, connect-keys-file and others.
+# The key is the setting's name if empty.
 keyFiles: {}
 # Further files for the brokers, such as a private authority. Both lists are as in a pod.
 extraVolumes: []
