@@ -1,8 +1,8 @@
 """Kills either side at each step of a cutover and of a rollback, under load.
 
 A start of Kafka is slow, so one kill serves all steps. Each step has a topic with a move of its own, which is held at that step.
-The relay holds most steps. A step that writes has two topics: one loses its request, and the other the response. Three steps send
-nothing to the source: a suspended store holds accept, an open transaction freeze, and a full pipe for the log seal.
+The relay holds most steps. A step that writes has two topics: one loses its request, and the other the response. Four steps send
+nothing to the source: a suspended store holds accept, an open transaction freeze, and a full pipe for the log seal and release.
 """
 import pathlib
 import re
@@ -47,7 +47,7 @@ def cutover_cases():
 
 def rollback_cases():
     return [("freeze", []), ("check", [Trap("check")])] + writes("unblock", ALTER_CONFIGS) + writes("write", PRODUCE) + \
-        writes("write", WRITE_MARKERS) + writes("commit-groups", OFFSET_COMMIT) + \
+        writes("write", WRITE_MARKERS) + writes("commit-groups", OFFSET_COMMIT) + [("release", [Trap("commit-groups")])] + \
         [(at, [Trap("commit-groups")] + traps) for at, traps in writes("restore-block", ALTER_CONFIGS)]
 
 
@@ -98,7 +98,7 @@ class Round:
             self.new.store.send_signal(signal.SIGSTOP)
             self.traps[ledger.topic][0].released.set()
             becomes(lambda: self.new.step(ledger.topic), "accept", "the step")
-        for ledger in self.at("seal"):
+        for ledger in self.at("seal") + self.at("release"):
             for log in self.new.logs:
                 log.stall()
             self.traps[ledger.topic][0].released.set()

@@ -93,17 +93,17 @@ def mirror(old, new):
 
 def damage(old, new):
     """While Tidewater is down, the source loses records in several ways. Each stops its topic alone, and nothing is deleted."""
-    causes = {"shorter": "diverged", "rewritten": "diverged", "recreated": "recreated", "deleted": "deleted", "overtaken": "gap"}
+    causes = {"shorter": "diverged", "rewritten": "diverged", "recreated": "recreated", "deleted": "has deleted the topic", "overtaken": "10 to 16"}
     ledgers = {name: old.create(f"damage.{name}") for name in [*causes, "healthy"]}
     segments = [old.data[0] / f"damage.{name}-0" / f"{0:020}.log" for name in ("shorter", "rewritten")]
     for _ in range(2):
         sizes = [segment.stat().st_size for segment in segments]
         for ledger in ledgers.values():
             ledger.write(old)
-    old.commit("damage", "damage.healthy", [4])
     new.create_link("reader", "damage.", "--tiered")
     new.catches_up(*(ledger.topic for ledger in ledgers.values()))
     before = {name: old.read(f"damage.{name}") for name in causes}
+    old.commit("damage", "damage.healthy", [4])
     until("the copy of the group", lambda: "damage" in [g.group_id for g in new.admin.list_consumer_groups().result(30).valid])
     old.kill()
     equal(new.committed("damage", "damage.healthy"), [4], "the group, without its source")
@@ -123,7 +123,7 @@ def damage(old, new):
     for name, word in causes.items():
         cause = new.describe("cause")[f"damage.{name}"]
         step(f"{name}: {cause}")
-        assert word in cause.split(": ")[0] and "tidewater link" in cause, cause
+        assert word in cause and "tidewater link" in cause, cause
         same(new.read(f"damage.{name}"), before[name], name)
     new.link("verify", "damage.rewritten", code=1)
     new.link("resume", "damage.overtaken", "--accept-gap")
