@@ -60,6 +60,10 @@ func TestLinkGivesAGroupItsLastCommitAtTheSource(t *testing.T) {
 	}
 	source.fill("t", 0, 10, 12)
 	want(12)
+	n.mustLink(api.Request{Verb: api.Cutover, Topics: []string{"t"}, Move: api.MoveFlags{TimeoutMs: patience.Milliseconds(), Force: true}})
+	n.untilLinkShows("t cut-over")
+	commit(source, 9) // it may refer to another record
+	want(12)
 	commit(n, 3)
 	want(3)
 }

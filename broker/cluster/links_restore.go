@@ -65,6 +65,7 @@ func (o ImportOptions) restoredMirror(m Mirror) Mirror {
 	case lost && produced:
 		m.Cause = "a restore has lost records from before the cutover, and kept later ones: only the source has the lost records"
 	case lost:
+		m.Forced = false
 		m.State, m.Cause = MirrorStopped, fmt.Sprintf("a restore has lost records from before the cutover: 'tidewater link resume %s' "+
 			"copies them again; then repeat the cutover, with --force if the source is gone", m.Link)
 	}

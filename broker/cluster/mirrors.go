@@ -80,6 +80,9 @@ type Mirror struct {
 	Writer *SourceWriter `cbor:"20,keyasint,omitempty"`
 	// Undone says why the last cutover or rollback was undone; empty if it was not.
 	Undone string `cbor:"21,keyasint,omitempty"`
+	// Forced is set from a cutover with --force until the topic mirrors again. The source may have
+	// other records below Ends.
+	Forced bool `cbor:"22,keyasint,omitempty"`
 }
 
 // Copies reports whether the state lets the link append to the topic.

@@ -216,14 +216,14 @@ func (c *Copier) CopyAll(ctx context.Context, l *cluster.Link, some map[int32]bo
 }
 
 // followed returns the mirror of a topic whose offsets are copied now, and nil for other topics.
-// The offsets of a stopped topic may refer to other records.
+// The offsets of a stopped topic, or of one that was cut over by force, may refer to other records.
 func followed(v *cluster.View, topic string) *cluster.Mirror {
 	t := v.TopicByName(topic)
 	if t == nil {
 		return nil
 	}
 	m := v.Mirror(t.ID)
-	if m == nil || m.State == cluster.MirrorStopped || v.Link(m.Link).Paused {
+	if m == nil || m.State == cluster.MirrorStopped || m.Forced || v.Link(m.Link).Paused {
 		return nil
 	}
 	return m

@@ -215,7 +215,7 @@ func Begin(named, all []*cluster.Mirror, to cluster.MirrorState, flags cluster.S
 		case flags.Force && (m.State == cluster.MirrorRollingBack || accepting && forced):
 			next.State, next.Switch = to, nil // Ends is final
 		case flags.Force:
-			next.Switch.Step, next.Switch.Sealed = stepSeal, true
+			next.Switch.Step, next.Switch.Sealed, next.Forced = stepSeal, true, true
 			if !accepting && !forced {
 				next.Ends = nil // those of an earlier move
 			}

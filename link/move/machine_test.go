@@ -205,3 +205,16 @@ func TestCompactionDoesNotExcuseARecordWhoseOffsetAMarkerHasTaken(t *testing.T) 
 	}
 	w.want(cluster.MirrorCutOver)
 }
+
+func TestTopicCountsAsForcedUntilItMirrorsAgain(t *testing.T) {
+	w := newWorld(t, 1)
+	for range 60 {
+		w.tick()
+	}
+	for _, to := range []cluster.MirrorState{cluster.MirrorCutOver, cluster.Mirroring} {
+		force := to == cluster.MirrorCutOver
+		if w.move(to, cluster.Switch{Force: force}); w.mirrors[0].State != to || w.mirrors[0].Forced != force {
+			t.Fatalf("on the way to %s: %+v", to, w.mirrors[0])
+		}
+	}
+}

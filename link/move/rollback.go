@@ -128,7 +128,7 @@ func (m *Machine) release() error {
 		return err
 	}
 	return m.advance("", func(next *cluster.Mirror) {
-		next.State, next.Switch, next.Block, next.Writer, next.Cause = cluster.Mirroring, nil, nil, nil, ""
+		next.State, next.Switch, next.Block, next.Writer, next.Cause, next.Forced = cluster.Mirroring, nil, nil, nil, "", false
 	})
 }
 
