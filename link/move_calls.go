@@ -50,12 +50,12 @@ func (s *Service) beginMove(ctx context.Context, l *cluster.Link, r api.Request)
 		err = host.Store(begun)
 	case f.Force:
 		resp.Plan = s.planForce(l, mirrors)
-	case mirrors[0].Switch != nil:
-		resp.Plan = []string{fmt.Sprintf("The %s is under way. This only sets its time-out, and waits for it.", r.Verb)}
+	case !slices.ContainsFunc(mirrors, move.NeedsPlan):
+		resp.Plan = []string{fmt.Sprintf("The %s is under way. This sets its time-out, and continues it at the step %s.", r.Verb, begun[0].Switch.Step)}
 	case r.Verb == api.Cutover:
-		resp.Plan, err = host.planCutover(mirrors, f.NoBlock)
+		resp.Plan, err = host.planCutover(mirrors, begun[0].Switch.NoBlock)
 	default:
-		resp.Plan, err = host.planRollback(mirrors, r.AcceptGap)
+		resp.Plan, err = host.planRollback(mirrors, begun[0].Switch.AcceptGap)
 	}
 	return resp, err
 }
@@ -170,6 +170,9 @@ func (h *moveHost) planRollback(mirrors []*cluster.Mirror, acceptGap bool) ([]st
 		"Nothing can undo these writes. Stop the source's producers first: after one foreign record, a topic cannot move back.",
 		"Stop the consumers here, too: they repeat at the source what they read here later.",
 		"Topics that were created here stay here, also the internal ones of Kafka Streams."}
+	if mirrors[0].Switch != nil {
+		plan = append(plan, "This rollback is from before a restore. If it fails, it blocks the source, also if producers have returned there.")
+	}
 	if obstacle != nil {
 		plan = append(plan, printable("It may have to wait, up to --timeout: "+obstacle.Error()))
 	}

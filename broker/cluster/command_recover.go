@@ -65,9 +65,7 @@ func (r *Recover) apply(s *state) (any, error) {
 			brokerConfigTable.remove(s, l.Node)
 		}
 	}
-	for _, l := range s.v.Links() {
-		s.putLink(pausedAfterLoss(*l))
-	}
+	s.pauseLinks()
 	for _, p := range r.Partitions {
 		// Skip a partition that was deleted, or has been recovered.
 		_ = s.changePartition(p.Partition, func(old Partition) (Partition, error) {

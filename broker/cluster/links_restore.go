@@ -21,6 +21,27 @@ func pausedAfterLoss(l Link) Link {
 	return l
 }
 
+// suspendedAfterLoss suspends the mirror's move, if that could change the source.
+func suspendedAfterLoss(m Mirror) Mirror {
+	if m.Switch != nil && !m.Switch.Force {
+		m.Switch = new(*m.Switch)
+		m.Switch.Suspended = true
+	}
+	return m
+}
+
+// pauseLinks is the part of a recovery that concerns links.
+func (s *state) pauseLinks() {
+	for _, l := range s.v.Links() {
+		s.putLink(pausedAfterLoss(*l))
+		for _, m := range s.v.Mirrors(l.Name) {
+			if m.Switch != nil {
+				s.putMirror(suspendedAfterLoss(*m))
+			}
+		}
+	}
+}
+
 // importLinks stores the links of a lost cluster, with their mirrors. The topics follow, so none
 // of them is ever without its mirror.
 func (c *Controller) importLinks(ctx context.Context, from *View, o ImportOptions) error {
@@ -51,7 +72,7 @@ func (c *Controller) importLinks(ctx context.Context, from *View, o ImportOption
 // producers offsets that the source has used for other records.
 func (o ImportOptions) restoredMirror(m Mirror) Mirror {
 	if m.Revision = 0; m.State != MirrorCutOver || o.Log == nil {
-		return m
+		return suspendedAfterLoss(m)
 	}
 	var lost, produced bool
 	m.Ends = slices.Clone(m.Ends)

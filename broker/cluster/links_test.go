@@ -71,3 +71,12 @@ func TestLinkRemovesOnlyItsOwnACLs(t *testing.T) {
 		}
 	}
 }
+
+func TestRestoreSuspendsMovesThatChangeTheSource(t *testing.T) {
+	for _, force := range []bool{false, true} {
+		old := Mirror{State: MirrorCuttingOver, Switch: &Switch{Force: force}}
+		if got := (ImportOptions{}).restoredMirror(old); got.Switch.Suspended == force || old.Switch.Suspended {
+			t.Errorf("%+v is restored as %+v", old.Switch, got.Switch)
+		}
+	}
+}

@@ -19,6 +19,9 @@ type Switch struct {
 	Attempt int32 `cbor:"9,keyasint,omitempty"`
 	// Sealed ends the copying, so that a cutover can read the final ends of the logs.
 	Sealed bool `cbor:"10,keyasint,omitempty"`
+	// Suspended is set by a restore, a promote or a recovery. The move may have ended long ago, so it
+	// does not run until a user repeats its command.
+	Suspended bool `cbor:"11,keyasint,omitempty"`
 }
 
 // SourceWriter has the producer ids that a rollback uses at the source.

@@ -49,6 +49,8 @@ const (
 // ErrReplaced reports that another machine has taken the move over.
 var ErrReplaced = errors.New("another process continues the move")
 
+var errSuspended = errors.New("a restore, promote or recovery has suspended the move: check where the producers write, and repeat its command")
+
 var errLeaseOver = errors.New("the lease for writes to the source has ended")
 
 // Machine runs one cutover or rollback. Set Env, and call Step until no mirror has the move's id.
@@ -85,6 +87,8 @@ func (m *Machine) Step(mirrors []*cluster.Mirror) error {
 	switch {
 	case m.attempt != 0 && m.attempt != m.stored.Attempt:
 		return ErrReplaced
+	case m.stored.Suspended:
+		return errSuspended
 	case steps[m.stored.Step] == nil:
 		return fmt.Errorf("this broker does not know the step %s: upgrade it", m.stored.Step)
 	case m.attempt == 0 || m.unsure.Load():
@@ -182,10 +186,15 @@ func (m *Machine) undo(cause error) error {
 	})
 }
 
+// NeedsPlan reports whether a command for this mirror would allow new changes at the source.
+func NeedsPlan(m *cluster.Mirror) bool {
+	return m.Switch == nil || m.Switch.Suspended && m.Switch.Step != stepRelease && m.Switch.Step != stepUndoBlock
+}
+
 // Begin returns the mirrors to store, so that they move to a state: MirrorCutOver or Mirroring. It
 // leaves out those that are there already. flags has a new id, the deadline and the flags. A move
-// that is under way only gets the new deadline, unless Force replaces it. all are the
-// link's mirrors.
+// that is under way or suspended goes on with the new deadline, unless Force replaces it. all are
+// the link's mirrors.
 func Begin(named, all []*cluster.Mirror, to cluster.MirrorState, flags cluster.Switch) (changed []cluster.Mirror, _ error) {
 	from, during, first := cluster.Mirroring, cluster.MirrorCuttingOver, stepCatchUp
 	if to == cluster.Mirroring {
@@ -222,7 +231,7 @@ func Begin(named, all []*cluster.Mirror, to cluster.MirrorState, flags cluster.S
 		case m.State == during:
 			next = *m
 			next.Switch = new(*m.Switch)
-			next.Switch.DeadlineMs, next.Switch.TimeoutMs = flags.DeadlineMs, flags.TimeoutMs
+			next.Switch.DeadlineMs, next.Switch.TimeoutMs, next.Switch.Suspended = flags.DeadlineMs, flags.TimeoutMs, false
 		case m.State != from:
 			return nil, fmt.Errorf("topic %s is %s, and must be %s (see 'tidewater link describe %s')", m.Name, m.State, from, m.Link)
 		case len(moving) > 0:

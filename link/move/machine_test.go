@@ -218,3 +218,20 @@ func TestTopicCountsAsForcedUntilItMirrorsAgain(t *testing.T) {
 		}
 	}
 }
+
+func TestSuspendedMoveWaitsForItsCommand(t *testing.T) {
+	w := newWorld(t, 1)
+	w.begin(cluster.MirrorCutOver, cluster.Switch{})
+	w.runUntil(stepBlock)
+	w.mirrors[0].Switch.Suspended = true
+	m := w.machine()
+	for range 100 {
+		_ = m.Step(w.mirrors)
+		w.tick()
+	}
+	if changes := w.modelCluster["a"].changes; changes > 0 || !NeedsPlan(w.mirrors[0]) {
+		t.Fatalf("%d changes at the source; the move is %+v", changes, w.mirrors[0].Switch)
+	}
+	w.move(cluster.MirrorCutOver, cluster.Switch{})
+	w.want(cluster.MirrorCutOver)
+}
