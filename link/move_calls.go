@@ -49,7 +49,7 @@ func (s *Service) beginMove(ctx context.Context, l *cluster.Link, r api.Request)
 		defer s.Wake()
 		err = host.Store(begun)
 	case f.Force:
-		resp.Plan = s.planForce(l, mirrors)
+		resp.Plan = append(s.planForce(l, mirrors), host.planGroups(mirrors, groupsInCutover)...)
 	case !slices.ContainsFunc(mirrors, move.NeedsPlan):
 		resp.Plan = []string{fmt.Sprintf("The %s is under way. This sets its time-out, and continues it at the step %s.", r.Verb, begun[0].Switch.Step)}
 	case r.Verb == api.Cutover:
@@ -149,7 +149,7 @@ func (h *moveHost) planCutover(mirrors []*cluster.Mirror, noBlock bool) ([]strin
 	if len(busy) > 0 {
 		plan = append(plan, "These topics still get writes: "+strings.Join(slices.Compact(busy), ", "))
 	}
-	return plan, err
+	return append(plan, h.planGroups(mirrors, groupsInCutover)...), err
 }
 
 func (h *moveHost) planRollback(mirrors []*cluster.Mirror, acceptGap bool) ([]string, error) {
@@ -187,5 +187,5 @@ func (h *moveHost) planRollback(mirrors []*cluster.Mirror, acceptGap bool) ([]st
 			plan = append(plan, "The records of "+m.Name+" get new timestamps, because the source has LogAppendTime.")
 		}
 	}
-	return plan, nil
+	return append(plan, h.planGroups(mirrors, groupsInRollback)...), nil
 }

@@ -3,9 +3,6 @@ package link
 import (
 	"context"
 	"errors"
-	"fmt"
-	"maps"
-	"slices"
 	"sync"
 	"time"
 
@@ -152,38 +149,4 @@ func (h *moveHost) MissingSchemas() (map[serde.Ref]bool, error) {
 		}
 	}
 	return missing, errors.Join(theirErr, ourErr, h.s.checkSchemas(ctx, h.link)) // equal ids must mean equal schemas
-}
-
-// GroupCommits leaves out the groups that have only copies here: they have never left the source.
-func (h *moveHost) GroupCommits(mirrors []*cluster.Mirror) (commits []func() error, _ error) {
-	ctx, cancel := context.WithTimeout(h.ctx, hostTimeout)
-	defer cancel()
-	r := groupsRequest{Link: h.link.Name, List: map[string]bool{}}
-	for _, m := range mirrors {
-		r.List[m.Name] = true
-	}
-	here, err := h.s.askCoordinators(ctx, r)
-	if err != nil || len(here.Own) == 0 {
-		return nil, err
-	}
-	ids := slices.Sorted(maps.Keys(here.Own))
-	active, describeErr := h.there.GroupsWithMembers(ids)
-	listed, listErr := h.from.ListGroups(ctx, h.link.SourceCluster, func(id string) bool { return here.Own[id] != nil }) // for the newer protocols
-	if err := errors.Join(describeErr, listErr); err != nil {
-		return nil, err
-	}
-	for _, id := range ids {
-		if listed.Groups[id].Active || slices.Contains(active, id) {
-			// This is no refusal: Kafka Streams leaves its members behind until their sessions expire.
-			return nil, fmt.Errorf("group %s has members at the source: stop them, or delete the group's offsets here", id)
-		}
-		commits = append(commits, func() error { return h.there.Commit(id, here.Own[id]) })
-	}
-	return commits, nil
-}
-
-func (h *moveHost) ReleaseGroups(mirrors []*cluster.Mirror) error {
-	ctx, cancel := context.WithTimeout(h.ctx, hostTimeout)
-	defer cancel()
-	return h.s.releaseGroups(ctx, h.link, move.Names(mirrors))
 }

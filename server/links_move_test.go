@@ -63,3 +63,30 @@ func TestLinkReportsABlockWithoutItsCutover(t *testing.T) {
 	n.mustLink(create)
 	n.untilLinkShows("t mirroring 0 a cutover has blocked")
 }
+
+func TestLinkNamesATrialCommitAndKeepsItFromTheSource(t *testing.T) {
+	t.Parallel()
+	source, create := linkSource(t)
+	n := openNode(t, testConfig(t.TempDir()))
+	n.mustLink(create)
+	n.untilMirrored("t", 0, 10)
+	for at, offset := range map[*node]int64{n: 3, source: 8} {
+		until(t, "the group commits", func() error {
+			return at.admin.CommitAllOffsets(t.Context(), "trial", kadm.Offsets{"t": {0: {Topic: "t", At: offset, LeaderEpoch: -1}}})
+		})
+	}
+	r := api.Request{Verb: api.Cutover, Topics: []string{"t"}, Move: api.MoveFlags{TimeoutMs: patience.Milliseconds()}, DryRun: true}
+	until(t, "the plan names the group", func() error {
+		plan := strings.Join(n.mustLink(r).Plan, "\n")
+		return unless(strings.HasSuffix(plan, "\n  trial"), plan)
+	})
+	r.DryRun = false
+	n.mustLink(r)
+	n.untilLinkShows("t cut-over")
+	r.Verb = api.Rollback
+	n.mustLink(r)
+	n.untilLinkShows("t mirroring")
+	if offsets, err := source.admin.FetchOffsets(t.Context(), "trial"); err != nil || offsets["t"][0].At != 8 {
+		t.Fatalf("the source has the offsets %v: %v", offsets, err)
+	}
+}
