@@ -163,8 +163,7 @@ func (s *Service) delete(ctx context.Context, l *cluster.Link, _ api.Request) (n
 	gone := api.Link{Name: l.Name}
 	for _, m := range mirrors {
 		if m.Block != nil {
-			gone.Notes = append(gone.Notes, printable(fmt.Sprintf(
-				"%s stays blocked at the source by max.message.bytes and compression.type; its own values before: %q", m.Name, m.Block.Before)))
+			gone.Notes = append(gone.Notes, blockNote(l, m))
 		}
 	}
 	if err := s.cfg.Controller.DeleteLink(ctx, l); err != nil {
@@ -172,4 +171,27 @@ func (s *Service) delete(ctx context.Context, l *cluster.Link, _ api.Request) (n
 	}
 	_ = s.fence(ctx, mirrors) // only so that no leader refuses a producer after the answer
 	return api.Response{Links: []api.Link{gone}}, nil
+}
+
+// blockNote says how to lift the block of a topic without its mirror. It is empty without a block.
+func blockNote(l *cluster.Link, m *cluster.Mirror) string {
+	if m.Block == nil {
+		return ""
+	}
+	return printable(m.Name + " stays blocked at the source. To undo that by hand:" + byHand(l, m.Name, m.Block.Before))
+}
+
+// logForgottenBlocks logs the blocks whose mirrors were deleted between two views, because nothing
+// else has the source's old properties. Each such deletion changes the link.
+func (s *Service) logForgottenBlocks(old, now *cluster.View) {
+	for _, l := range old.Links() {
+		if now.Link(l.Name) == l {
+			continue
+		}
+		for _, m := range old.Mirrors(l.Name) {
+			if m.Block != nil && now.Mirror(m.Topic) == nil {
+				s.cfg.Log.Warn("deleted mirror leaves its source blocked", "link", l.Name, "topic", m.Name, "remedy", blockNote(l, m))
+			}
+		}
+	}
 }

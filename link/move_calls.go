@@ -66,7 +66,7 @@ func (s *Service) moveStatus(_ context.Context, l *cluster.Link, r api.Request) 
 	out := api.Link{Name: l.Name}
 	for _, m := range mirrors {
 		step, cause := s.moveOf(m)
-		out.Topics = append(out.Topics, api.Topic{Name: m.Name, State: string(m.State), Step: step, Cause: cause})
+		out.Topics = append(out.Topics, api.Topic{Name: m.Name, State: string(m.State), Step: step, Cause: cause, BlockNote: blockNote(l, m)})
 	}
 	return api.Response{Links: []api.Link{out}}, err
 }

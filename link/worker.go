@@ -69,8 +69,10 @@ func (s *Service) Run(ctx context.Context) error {
 	defer s.keepWorkers(ctx, nil)
 	defer s.keepMovers(ctx, false)
 	defer s.verifier.close()
-	for {
+	for last := s.cfg.Controller.View(); ; {
 		v := s.cfg.Controller.View()
+		s.logForgottenBlocks(last, v)
+		last = v
 		links := v.Links()
 		var again <-chan time.Time
 		if len(links) > 0 {

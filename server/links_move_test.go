@@ -90,3 +90,18 @@ func TestLinkNamesATrialCommitAndKeepsItFromTheSource(t *testing.T) {
 		t.Fatalf("the source has the offsets %v: %v", offsets, err)
 	}
 }
+
+func TestLinkSaysHowToLiftABlockThatItForgets(t *testing.T) {
+	t.Parallel()
+	_, create := linkSource(t)
+	n := openNode(t, testConfig(t.TempDir()))
+	n.mustLink(create)
+	n.untilMirrored("t", 0, 10)
+	n.mustLink(api.Request{Verb: api.Cutover, Topics: []string{"t"}, Move: api.MoveFlags{TimeoutMs: patience.Milliseconds()}})
+	n.untilLinkShows("t cut-over")
+	ofTopic := api.BlockNotes(t.Context(), n.client)["t"]
+	ofLink := strings.Join(n.mustLink(api.Request{Verb: api.Delete}).Links[0].Notes, "")
+	if want := "--entity-name t --delete-config max.message.bytes,compression.type"; !strings.Contains(ofTopic, want) || !strings.Contains(ofLink, want) {
+		t.Errorf("the notes are %q and %q", ofTopic, ofLink)
+	}
+}

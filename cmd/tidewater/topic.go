@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/internal/logio"
+	"tidewater/link/api"
 )
 
 func topicCommand() *cobra.Command {
@@ -424,9 +425,14 @@ func topicDelete() *cobra.Command {
 		Short:             "Delete topics, and their tables if tidewater.iceberg.delete=true; objects in the bucket stay for a grace period",
 		Args:              cobra.MinimumNArgs(1),
 		RunE: onCluster(func(c *cobra.Command, adm *kadm.Client, names []string) error {
-			notes := map[string]string{}
+			k, err := client(c)
+			if err != nil {
+				return err
+			}
+			defer k.Close()
+			notes := api.BlockNotes(c.Context(), k)
 			for _, name := range names {
-				notes[name] = tableNote(c.Context(), adm, name)
+				notes[name] += tableNote(c.Context(), adm, name)
 			}
 			answers, err := adm.DeleteTopics(c.Context(), names...)
 			if err != nil {

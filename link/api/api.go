@@ -106,6 +106,8 @@ type Topic struct {
 	SecondsLeft int64 `json:"seconds_left"`
 	// Bytes is the size of one replica at the source. Only Create reports it.
 	Bytes int64 `json:"bytes"`
+	// BlockNote says how to lift the source's block by hand. Only MoveStatus reports it.
+	BlockNote string `json:"block_note,omitempty"`
 }
 
 // Error is a broker's refusal of a call.

@@ -1,5 +1,12 @@
 package api
 
+import (
+	"context"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
 // The verbs that move and compare topics. The first three begin work that outlasts the call.
 // MoveStatus and VerifyStatus report on it.
 const (
@@ -36,4 +43,26 @@ type Verified struct {
 	Deleted int64 `json:"deleted"`
 	// Fault is the first difference, or why the comparison has failed; empty if the topic is equal.
 	Fault string `json:"fault,omitempty"`
+}
+
+// BlockNotes returns a line for each topic that is blocked at a source, to print after the topic's
+// deletion. It ignores errors, such as a missing right: the brokers log the same text.
+func BlockNotes(ctx context.Context, to kmsg.Requestor) map[string]string {
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+	defer cancel()
+	notes := map[string]string{}
+	all, err := Call(ctx, to, Request{Verb: List})
+	if err != nil {
+		return notes
+	}
+	for _, l := range all.Links {
+		if status, err := Call(ctx, to, Request{Verb: MoveStatus, Name: l.Name}); err == nil {
+			for _, t := range status.Links[0].Topics {
+				if t.BlockNote != "" {
+					notes[t.Name] = t.BlockNote + "\n"
+				}
+			}
+		}
+	}
+	return notes
 }
