@@ -17,7 +17,11 @@ import (
 )
 
 // copiedACLsMax leaves half of the cluster's ACLs to its own administrators.
-const copiedACLsMax = 25_000
+// Above it, the link adds only denials, up to withDenialsMax.
+const copiedACLsMax, withDenialsMax = 25_000, 30_000
+
+var errTooManyACLs = fmt.Errorf("the link would need more than %d ACLs, and only withdraws rights: "+
+	"remove --acls, and create ACLs with prefixes by hand", copiedACLsMax)
 
 // copyACLs makes the link's ACLs those of the source, if the link has --acls.
 func (s *Service) copyACLs(ctx context.Context, l *cluster.Link, from *source.Client) (notes []string, _ error) {
@@ -29,10 +33,7 @@ func (s *Service) copyACLs(ctx context.Context, l *cluster.Link, from *source.Cl
 		return nil, err
 	}
 	v := s.cfg.Controller.View()
-	plan, err := planACLs(theirs, v.Mirrors(l.Name), v.Rules().All(), v.CopiedACLs(l.Name))
-	if err != nil {
-		return nil, err
-	}
+	plan, tooMany := planACLs(theirs, v.Mirrors(l.Name), v.Rules().All(), v.CopiedACLs(l.Name))
 	for _, change := range plan.changes {
 		if err := s.cfg.Controller.CopyACLs(ctx, l, change); err != nil {
 			return nil, err
@@ -46,7 +47,7 @@ func (s *Service) copyACLs(ctx context.Context, l *cluster.Link, from *source.Cl
 	}
 	return slices.Concat(
 		listNote("only valid ACLs of users are copied, and no right that a missing denial may limit; left out are those of", plan.skipped),
-		listNote("passwords cannot be copied; create these users, unless they log in another way", slices.Collect(maps.Keys(plan.users)))), nil
+		listNote("passwords cannot be copied; create these users, unless they log in another way", slices.Collect(maps.Keys(plan.users)))), tooMany
 }
 
 // readACLs returns the source's ACLs of topics, groups and transactional ids.
@@ -81,8 +82,47 @@ type aclPlan struct {
 }
 
 // planACLs compares the source's ACLs with those here. It removes only ACLs that the link has
-// copied. mirrors are sorted by name.
-func planACLs(theirs []auth.ACL, mirrors []*cluster.Mirror, here, copied []auth.ACL) (plan aclPlan, _ error) {
+// copied. mirrors are sorted by name. With errTooManyACLs, the plan still withdraws rights.
+func planACLs(theirs []auth.ACL, mirrors []*cluster.Mirror, here, copied []auth.ACL) (aclPlan, error) {
+	plan, fits := planWithin(copiedACLsMax, theirs, mirrors, here, copied)
+	if fits {
+		return plan, nil
+	}
+	if plan, fits = planWithin(withDenialsMax, append(denials(theirs), stillGranted(theirs, copied)...), mirrors, here, copied); !fits {
+		plan, _ = planWithin(len(copied), denials(copied), mirrors, here, copied) // a missing denial may limit any right
+	}
+	return plan, errTooManyACLs
+}
+
+func denials(all []auth.ACL) []auth.ACL {
+	return slices.DeleteFunc(slices.Clone(all), func(a auth.ACL) bool { return a.Permission == auth.Allow })
+}
+
+// stillGranted returns the copied rights that the source has. It expands no pattern.
+func stillGranted(theirs, copied []auth.ACL) (granted []auth.ACL) {
+	has := map[auth.ACL]bool{}
+	for _, a := range theirs {
+		has[a] = a.Permission == auth.Allow
+	}
+	for _, a := range copied {
+		covers := func(pattern auth.Pattern, name string) bool {
+			wider := a
+			wider.Pattern, wider.Name = pattern, name
+			return a.Resource == auth.Topic && has[wider]
+		}
+		found := has[a] || covers(auth.Literal, "*")
+		for n := 1; n <= len(a.Name) && !found; n++ {
+			found = covers(auth.Prefixed, a.Name[:n])
+		}
+		if found {
+			granted = append(granted, a)
+		}
+	}
+	return granted
+}
+
+// planWithin is planACLs, unless the link would need more than countMax ACLs.
+func planWithin(countMax int, theirs []auth.ACL, mirrors []*cluster.Mirror, here, copied []auth.ACL) (plan aclPlan, fits bool) {
 	// After its cutover a topic keeps its ACLs: operators then withdraw the rights at the source.
 	var topics []string
 	moved := map[string]bool{}
@@ -98,8 +138,8 @@ func planACLs(theirs []auth.ACL, mirrors []*cluster.Mirror, here, copied []auth.
 		if a.Resource == auth.Topic { // a pattern would open local topics and their tables
 			names, a.Pattern = coveredTopics(a, topics), auth.Literal
 		}
-		if count += len(names); count > copiedACLsMax {
-			return plan, fmt.Errorf("the link would need more than %d ACLs: remove --acls, and create ACLs with prefixes by hand", copiedACLsMax)
+		if count += len(names); count > countMax {
+			return plan, false
 		}
 		for _, a.Name = range names {
 			if !canCopy(a) {
@@ -136,7 +176,7 @@ func planACLs(theirs []auth.ACL, mirrors []*cluster.Mirror, here, copied []auth.
 			plan.changes = append(plan.changes, cluster.AlterACLs{Remove: some})
 		}
 	}
-	return plan, nil
+	return plan, true
 }
 
 // canCopy reports whether an ACL means the same here. A role has other members.

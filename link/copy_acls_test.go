@@ -2,6 +2,7 @@ package link
 
 import (
 	"reflect"
+	"slices"
 	"testing"
 
 	"tidewater/broker/cluster"
@@ -32,6 +33,24 @@ func TestACLsAreNarrowedToMirrorTopics(t *testing.T) {
 	} {
 		if plan, err := planACLs(c.theirs, mirrors, here, here[:2]); err != nil || !reflect.DeepEqual(plan.changes, c.want) {
 			t.Errorf("%v: got %v, want %v; %v", c.theirs, plan.changes, c.want, err)
+		}
+	}
+}
+
+func TestRightsAreWithdrawnAboveTheLimit(t *testing.T) {
+	read := func(who auth.Principal, p auth.Permission) auth.ACL {
+		return auth.ACL{Resource: auth.Topic, Pattern: auth.Literal, Name: "topic", Principal: who, Host: "*", Operation: auth.Read, Permission: p}
+	}
+	copied := []auth.ACL{read("User:kept", auth.Allow), read("User:revoked", auth.Allow)}
+	prefix, denial := copied[0], read("User:denied", auth.Deny)
+	prefix.Pattern, prefix.Name = auth.Prefixed, "to"
+	for many, want := range map[auth.Permission][]cluster.AlterACLs{
+		auth.Allow: {{Add: []auth.ACL{denial}}, {Remove: copied[1:]}},
+		auth.Deny:  {{Remove: copied}},
+	} {
+		theirs := append(slices.Repeat([]auth.ACL{read("User:new", many)}, withDenialsMax), prefix, denial)
+		if plan, err := planACLs(theirs, []*cluster.Mirror{{Name: "topic"}}, copied, copied); err == nil || !reflect.DeepEqual(plan.changes, want) {
+			t.Errorf("%v: got %v, want %v; %v", many, plan.changes, want, err)
 		}
 	}
 }
