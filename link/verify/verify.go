@@ -7,6 +7,7 @@ package verify
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"fmt"
 	"slices"
@@ -17,6 +18,8 @@ import (
 // missingKeysMax limits the keys that wait for a later record, to about 25 MB. If a partition has
 // more, it is read in several passes.
 const missingKeysMax = 400_000
+
+const lackHere, lackThere = "only the source has a record", "the source lacks the record"
 
 // Difference is the error for an offset at which the two sides differ.
 type Difference struct {
@@ -57,6 +60,7 @@ func (c *Comparison) pass(from int64, keysMax int) (end int64, err error) {
 	source, local := c.Source, c.Local
 	source.From, local.From, end = from, from, c.End
 	missing := map[[16]byte]Difference{} // by the hash of the key
+	expired := map[[16]byte]Difference{} // likewise, the tombstones that may be missing
 	var there, here *record.Record       // nil once they are compared
 	for {
 		if there == nil {
@@ -71,11 +75,11 @@ func (c *Comparison) pass(from int64, keysMax int) (end int64, err error) {
 		r, lack := there, ""
 		switch {
 		case there == nil && here == nil:
-			return end, earliest(missing)
+			return end, cmp.Or(earliest(missing), c.findUndeleted(expired, end))
 		case here == nil || there != nil && there.Offset < here.Offset:
-			there, lack = nil, "only the source has a record"
+			there, lack = nil, lackHere
 		case there == nil || here.Offset < there.Offset:
-			r, here, lack = here, nil, "the source lacks the record"
+			r, here, lack = here, nil, lackThere
 		case int64(r.Offset) >= end:
 			there, here = nil, nil
 		default:
@@ -85,25 +89,55 @@ func (c *Comparison) pass(from int64, keysMax int) (end int64, err error) {
 			c.Equal++
 			there, here = nil, nil
 		}
-		if len(missing) > 0 && r.Key != nil {
+		if len(missing)+len(expired) > 0 && r.Key != nil {
 			// Compaction never removes a tombstone and keeps an older record of its key.
 			key := keyHash(r)
+			delete(expired, key)
 			if survives := r.Value == nil && int64(r.Offset) < c.End && lack != "" && lack != missing[key].What; !survives {
 				delete(missing, key)
 			}
 		}
 		switch offset := int64(r.Offset); {
-		case offset >= end && len(missing) == 0:
+		case offset >= end && len(missing)+len(expired) == 0:
 			return end, nil
 		case offset >= end || lack == "":
 		case !c.Compacted || r.Key == nil:
 			return 0, &Difference{offset, lack}
-		case r.Value != nil || r.Timestamp >= c.TombstonesExpiredMs:
-			if missing[keyHash(r)] = (Difference{offset, lack}); len(missing) == keysMax {
+		default:
+			into := missing
+			if r.Value == nil && r.Timestamp < c.TombstonesExpiredMs {
+				into = expired
+			}
+			if into[keyHash(r)] = (Difference{offset, lack}); len(missing)+len(expired) >= keysMax {
 				end = offset + 1
 			}
 		}
 	}
+}
+
+// findUndeleted reads a side again if it lacks expired tombstones below end. It must also lack the
+// older values of their keys.
+func (c *Comparison) findUndeleted(expired map[[16]byte]Difference, end int64) error {
+	lacks := map[string]bool{}
+	for _, d := range expired {
+		lacks[d.What] = true
+	}
+	for i, side := range []Consumer{c.Local, c.Source} {
+		lack := []string{lackHere, lackThere}[i]
+		for side.From, side.End = c.From, end; lacks[lack]; {
+			r, err := side.Next()
+			if err != nil {
+				return err
+			}
+			if r == nil {
+				break
+			}
+			if d := expired[keyHash(r)]; d.What == lack && r.Key != nil && r.Value != nil && int64(r.Offset) < d.Offset {
+				return &d
+			}
+		}
+	}
+	return nil
 }
 
 func keyHash(r *record.Record) [16]byte {

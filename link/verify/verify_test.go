@@ -54,6 +54,9 @@ func TestOnlyCompactionExcusesADifference(t *testing.T) {
 		{"- b=1 a=2", "a=1 b=1", true, "<nil>"},
 		{"- - b=1", "a=1 a b=1", true, "<nil>"},
 		{"- a b=1", "a=1 - b=1", true, "offset 0: the source lacks the record"},
+		{"a=1 a b=1", "a=1 - b=1", true, "offset 1: only the source has a record"},
+		{"a=1 - b=1", "a=1 a b=1", true, "offset 1: the source lacks the record"},
+		{"a=1 a a=2", "a=1 - a=2", true, "<nil>"},
 		{"b=1 - -", "b=1 a=1 a", true, "offset 2: the source lacks the record"},
 	} {
 		for _, keysMax := range []int{1, missingKeysMax} {
