@@ -9,7 +9,6 @@ import (
 
 	"tidewater/broker/cluster"
 	"tidewater/link/api"
-	"tidewater/link/source"
 )
 
 // describePatience is how long describe waits for the source. The states need no source.
@@ -51,11 +50,8 @@ func (s *Service) describe(ctx context.Context, l *cluster.Link, _ api.Request) 
 	if !l.Paused {
 		ctx, cancel := context.WithTimeout(ctx, describePatience)
 		defer cancel()
-		err := s.withSource(ctx, l, func(from *source.Client) (err error) {
-			lags, err = w.lag.measure(ctx, l, from)
-			return err
-		})
-		if err != nil && len(failures) == 0 {
+		var err error
+		if lags, err = s.freshLags(ctx, l); err != nil && len(failures) == 0 {
 			failures = []string{printable("failed to measure the lag: " + err.Error())}
 		}
 	}

@@ -58,6 +58,8 @@ type worker struct {
 	running sync.WaitGroup
 	topics  topicFollower
 	lag     lagMeter
+	// lagWaiters is nil unless the worker was started. Each waiter has room for its result.
+	lagWaiters chan chan lagRound
 
 	mu       sync.Mutex
 	outcomes map[string]outcome // by job
@@ -132,6 +134,8 @@ func (s *Service) newWorker(l *cluster.Link) *worker {
 func (s *Service) startWorker(ctx context.Context, l *cluster.Link) *worker {
 	w := s.newWorker(l)
 	ctx, w.cancel = context.WithCancel(ctx)
+	w.lagWaiters = make(chan chan lagRound)
+	w.running.Go(func() { s.serveLags(ctx, w) })
 	for _, j := range s.jobs(w) {
 		w.running.Go(func() { s.repeat(ctx, w, j) })
 	}
