@@ -114,7 +114,8 @@ func (s *Service) Wake() { loop.Wake(s.wake) }
 
 // sourceConfig returns how to read the source of a link.
 func (s *Service) sourceConfig(l *cluster.Link) source.Config {
-	return source.Config{Brokers: l.Source, Registry: l.Registry, KeysFile: s.cfg.KeysFile, Keys: l.Keys, Admit: s.fetcher.Admit(l.Name)}
+	return source.Config{Brokers: l.Source, Registry: l.Registry, KeysFile: s.cfg.KeysFile, Keys: l.Keys,
+		Admit: s.fetcher.Admit(l.Name), AdmitDecoded: s.fetcher.AdmitDecoded(l.Name)}
 }
 
 // fencesAtOnce limits the topics whose floors are raised at a time.

@@ -35,8 +35,9 @@ type Config struct {
 
 // Fetcher copies the records of all links on one broker.
 type Fetcher struct {
-	cfg    Config
-	memory *fair.Capped
+	cfg     Config
+	memory  *fair.Capped
+	decoded *fair.Capped // apart from memory, because it is held for long
 
 	mu    sync.Mutex
 	links map[string]*linkFetcher
@@ -45,17 +46,30 @@ type Fetcher struct {
 // New returns a Fetcher that copies while Run runs.
 func New(cfg Config) *Fetcher {
 	pool := cfg.Memory.Limit(memory.LinkFetches, fair.Config{})
+	decoded := cfg.Memory.Limit(memory.LinkMetadata, fair.Config{})
 	// A silent source keeps its reservations, so no link gets the whole pool.
-	return &Fetcher{cfg: cfg, memory: pool.PerClient(pool.Max() / 2), links: map[string]*linkFetcher{}}
+	return &Fetcher{cfg: cfg, memory: pool.PerClient(pool.Max() / 2), decoded: decoded.PerClient(decoded.Max()), links: map[string]*linkFetcher{}}
 }
 
 // Admit returns source.Config.Admit for all clients of a link. A source can exceed the size of a
 // Fetch, and one large response must pass. Many at once could exhaust the memory.
-func (f *Fetcher) Admit(link string) func(bytes int) (release func(), _ error) {
+func (f *Fetcher) Admit(link string) source.Admit {
+	linkMax := f.cfg.Memory.Size(memory.LinkFetches) + source.ResponseBytesMax
+	return admit(f.memory, link, linkMax, linkMax+source.ResponseBytesMax)
+}
+
+// AdmitDecoded returns source.Config.AdmitDecoded for all clients of a link.
+func (f *Fetcher) AdmitDecoded(link string) source.Admit {
+	size := f.cfg.Memory.Size(memory.LinkMetadata)
+	return admit(f.decoded, link, size*3/4, size)
+}
+
+// admit limits one link, and all links of the broker. What lies between is left for the others.
+func admit(pool *fair.Capped, link string, linkMax, brokerMax int64) source.Admit {
 	client := fair.Client{User: link}
 	return func(bytes int) (func(), error) {
-		held := f.memory.Open(client)
-		if held.Resize(bytes); f.memory.UsedBy(client) > f.cfg.Memory.Size(memory.LinkFetches)+source.ResponseBytesMax {
+		held := pool.Open(client)
+		if held.Resize(bytes); pool.UsedBy(client) > linkMax || pool.Used() > brokerMax {
 			held.Release()
 			return nil, errors.New("the source's responses exceed the memory for links: raise the setting memory")
 		}

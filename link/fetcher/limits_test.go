@@ -82,3 +82,15 @@ func TestClientsOfALinkShareTheirMemory(t *testing.T) {
 		t.Errorf("%d bytes stay reserved", f.memory.Used())
 	}
 }
+
+func TestLinksShareTheMemoryOfTheirBroker(t *testing.T) {
+	f := New(Config{})
+	arriving, decoded := int(f.cfg.Memory.Size(memory.LinkFetches))/2+source.ResponseBytesMax, int(f.cfg.Memory.Size(memory.LinkMetadata))/2
+	for _, link := range []string{"a", "b", "refused"} {
+		_, arrivingErr := f.Admit(link)(arriving)
+		_, decodedErr := f.AdmitDecoded(link)(decoded)
+		if want := link == "refused"; (arrivingErr != nil) != want || (decodedErr != nil) != want {
+			t.Errorf("link %s: %v, and %v", link, arrivingErr, decodedErr)
+		}
+	}
+}

@@ -32,7 +32,8 @@ type Config struct {
 	// Writes allows the requests that change the source. Only cutover and rollback set it.
 	Writes bool
 	// Admit, unless nil, gets the size of each large response before it is read, and can refuse it.
-	Admit func(bytes int) (release func(), _ error)
+	// AdmitDecoded likewise gets the memory that responses take once they are decoded.
+	Admit, AdmitDecoded Admit
 }
 
 // Client is a Kafka client of a source. It can send the requests that apis.go lists, and is safe
@@ -47,7 +48,14 @@ type Config struct {
 // repeat it, or contain anything else.
 type Client struct {
 	*kgo.Client
-	Admin *kadm.Client
+	Admin   *kadm.Client
+	largest *claim
+}
+
+// Close closes the connections, and releases the client's memory.
+func (c *Client) Close() {
+	c.Client.Close()
+	c.largest.release(true)
 }
 
 // Open checks the keys, and returns a client that connects at its first request. Close it.
@@ -60,7 +68,7 @@ func Open(cfg Config) (*Client, error) {
 	var oldest kversion.Versions
 	oldest.SetMaxKeyVersion(kmsg.Metadata.Int16(), 4)
 	oldest.SetMaxKeyVersion(kmsg.Fetch.Int16(), 4)
-	c := connector{cfg: cfg, mechanism: keys.Mechanism}
+	c := connector{cfg: cfg, mechanism: keys.Mechanism, largest: &claim{admit: cfg.AdmitDecoded}}
 	opts := []kgo.Opt{
 		kgo.SeedBrokers(cfg.Brokers...), kgo.ClientID("tidewater-link"), kgo.Dialer(c.dial), kgo.DisableClientMetrics(),
 		kgo.MinVersions(&oldest), kgo.MaxVersions(newestVersions(cfg.Writes)), kgo.BrokerMaxReadBytes(ResponseBytesMax),
@@ -73,7 +81,7 @@ func Open(cfg Config) (*Client, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open a client of the source: %w", err)
 	}
-	return &Client{Client: client, Admin: kadm.NewClient(client)}, nil
+	return &Client{Client: client, Admin: kadm.NewClient(client), largest: c.largest}, nil
 }
 
 // Topics returns fresh metadata of the named topics, or of all if names is nil. It fails unless the
@@ -106,6 +114,7 @@ func (c *Client) Topics(ctx context.Context, cluster string, names []string) (ma
 type connector struct {
 	cfg       Config
 	mechanism string // of the entry when the client was opened
+	largest   *claim
 }
 
 func (c connector) entryFor(addr string) (entry, error) {
@@ -134,5 +143,5 @@ func (c connector) dial(ctx context.Context, network, addr string) (net.Conn, er
 	if err != nil {
 		return nil, err
 	}
-	return &checkedConn{Conn: conn, admit: c.cfg.Admit}, nil
+	return &checkedConn{Conn: conn, admit: c.cfg.Admit, last: claim{admit: c.cfg.AdmitDecoded}, largest: c.largest}, nil
 }

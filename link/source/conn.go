@@ -18,8 +18,8 @@ import (
 
 const (
 	// namedMax limits the partitions, properties and other elements of a response. Each takes up to
-	// 200 bytes when it is decoded.
-	namedMax = 1 << 19
+	// namedBytes when it is decoded.
+	namedMax, namedBytes = 1 << 19, 200
 	// brokersMax limits the brokers of a source. Each costs connections and goroutines.
 	brokersMax = 500
 	// A response that lists nothing has at most this size, and this multiple of its request.
@@ -35,7 +35,10 @@ var frames = sync.Pool{New: func() any { return new(bytes.Buffer) }}
 // It relies on franz-go to write each request in one call, and to close it after any error.
 type checkedConn struct {
 	net.Conn
-	admit      func(bytes int) (release func(), _ error) // may be nil
+	admit   Admit  // may be nil
+	last    claim  // for the last response, until the next request
+	largest *claim // for the client's largest description of the cluster, until the client is closed
+
 	mu         sync.Mutex
 	unanswered []sentRequest // oldest first, which is the order of the responses
 	frame      *bytes.Buffer // the rest of a checked response, or nil; only Read uses it
@@ -57,7 +60,13 @@ func (c *checkedConn) Write(request []byte) (int, error) {
 	c.mu.Lock()
 	c.unanswered = append(c.unanswered, sent)
 	c.mu.Unlock()
+	c.last.release(false)
 	return c.Conn.Write(request)
+}
+
+func (c *checkedConn) Close() error {
+	c.last.release(true)
+	return c.Conn.Close()
 }
 
 func (c *checkedConn) Read(p []byte) (n int, err error) {
@@ -99,11 +108,27 @@ func (c *checkedConn) receive() (*bytes.Buffer, error) {
 	if _, err := io.CopyN(frame, c.Conn, size); err != nil {
 		return nil, err
 	}
-	if !sent.accepts(frame.Bytes()[len(prefix):]) {
+	named, ok := sent.weigh(frame.Bytes()[len(prefix):])
+	if !ok {
 		return nil, fmt.Errorf("the response of %s to %s v%d is malformed, or has more than %d elements or %d brokers",
 			c.RemoteAddr(), sent.key.Name(), sent.version, namedMax, brokersMax)
 	}
+	if err := c.claimDecoded(sent.key, int(size), named); err != nil {
+		return nil, err
+	}
 	return frame, nil
+}
+
+// claimDecoded reserves memory before franz-go decodes a response. Nothing reports when the result
+// is freed, so its kind decides how long it counts.
+func (c *checkedConn) claimDecoded(key kmsg.Key, size, named int) error {
+	switch key {
+	case kmsg.Metadata, kmsg.DescribeConfigs, kmsg.DescribeACLs: // any broker answers these, and franz-go caches metadata
+		return c.largest.raise(size + named*namedBytes)
+	case kmsg.Fetch: // its caller reserves memory for the records
+		return c.last.raise(named * namedBytes)
+	}
+	return c.last.raise(size + named*namedBytes)
 }
 
 func (c *checkedConn) dequeue() (oldest sentRequest, ok bool) {
@@ -115,20 +140,20 @@ func (c *checkedConn) dequeue() (oldest sentRequest, ok bool) {
 	return oldest, ok
 }
 
-// accepts reports whether a response, with its header, is safe to decode.
-func (s sentRequest) accepts(response []byte) bool {
+// weigh counts the elements of a response with its header. ok says that it is safe to decode.
+func (s sentRequest) weigh(response []byte) (named int, ok bool) {
 	kind := s.key.Response()
 	kind.SetVersion(s.version)
 	// The header is a correlation id, and has tags like the body, except in ApiVersions.
 	_, body, ok := kafkawire.Parse("i").Weigh(0, kind.IsFlexible() && s.key != kmsg.ApiVersions, response, 0)
 	if !ok || s.key == kmsg.Metadata && countBrokers(body, kind.IsFlexible()) > brokersMax {
-		return false
+		return 0, false
 	}
 	if s.key == kmsg.ApiVersions && len(body) >= 2 && int16(body[1]) == kerr.UnsupportedVersion.Code {
 		kind.SetVersion(0) // by the same test as in franz-go
 	}
-	_, _, ok = kafkawire.Parse(apis[s.key].response).Weigh(kind.GetVersion(), kind.IsFlexible(), body, namedMax)
-	return ok
+	named, _, ok = kafkawire.Parse(apis[s.key].response).Weigh(kind.GetVersion(), kind.IsFlexible(), body, namedMax)
+	return named, ok
 }
 
 // countBrokers returns how many brokers the body of a Metadata response claims to have.

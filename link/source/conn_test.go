@@ -98,3 +98,39 @@ func TestTopicsComeOnlyFromTheLinkedCluster(t *testing.T) {
 		}
 	}
 }
+
+func TestDecodedResponsesCountWhileTheyAreKept(t *testing.T) {
+	used := 0
+	admit := func(bytes int) (func(), error) {
+		if used+bytes > 2500*namedBytes {
+			return nil, errors.New("no memory")
+		}
+		used += bytes
+		return func() { used -= bytes }, nil
+	}
+	largest := &claim{admit: admit}
+	receive := func(resp kmsg.Response) (net.Conn, error) {
+		ours, theirs := net.Pipe()
+		body := resp.AppendTo(make([]byte, 4))
+		go func() { _, _ = theirs.Write(append(binary.BigEndian.AppendUint32(nil, uint32(len(body))), body...)) }()
+		conn := &checkedConn{Conn: ours, last: claim{admit: admit}, largest: largest,
+			unanswered: []sentRequest{{key: kmsg.Key(resp.Key()), version: resp.GetVersion()}}}
+		_, err := conn.Read(make([]byte, 1))
+		return conn, err
+	}
+	for range 3 { // each replaces the one before
+		conn, err := receive(&kmsg.MetadataResponse{Version: 4, Topics: make([]kmsg.MetadataResponseTopic, 1000)})
+		if conn.Close(); err != nil || used < 1000*namedBytes {
+			t.Fatalf("cached metadata counts as %d bytes: %v", used, err)
+		}
+	}
+	groups := &kmsg.ListGroupsResponse{Groups: make([]kmsg.ListGroupsResponseGroup, 1000)}
+	first, err := receive(groups)
+	if _, refusal := receive(groups); err != nil || fmt.Sprint(refusal) != "no memory" {
+		t.Errorf("the responses of two brokers: %v, and %v", err, refusal)
+	}
+	first.Close()
+	if largest.release(true); used != 0 {
+		t.Errorf("%d bytes stay reserved", used)
+	}
+}

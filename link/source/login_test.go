@@ -31,7 +31,7 @@ func TestOAuthAndIAMSendNoSecret(t *testing.T) {
 		{"OAUTHBEARER", "known", "Bearer granted"}, {"OAUTHBEARER", "other", "status 401"}, {"AWS_MSK_IAM", "AKID", "AKID/"},
 	} {
 		cfg := withKeys(t, `addresses: ["`+addr+`"], token-url: "`+provider.URL+`", password: hunter2, mechanism: `+c.mechanism+`, user: `+c.user)
-		_, first, err := connector{cfg, c.mechanism}.Authenticate(t.Context(), addr)
+		_, first, err := connector{cfg: cfg, mechanism: c.mechanism}.Authenticate(t.Context(), addr)
 		got := string(first)
 		if err != nil {
 			got = err.Error()
@@ -52,7 +52,7 @@ func TestIAMLoginHasTheSignatureOfAWSsSigner(t *testing.T) {
 		", user: AKID, password: secret": {AccessKeyID: "AKID", SecretAccessKey: "secret"},
 		"":                               {AccessKeyID: "ROLE", SecretAccessKey: "other", SessionToken: "a+b/c="},
 	} {
-		c := connector{withKeys(t, `addresses: ["`+host+`:*"], mechanism: AWS_MSK_IAM`+fields), "AWS_MSK_IAM"}
+		c := connector{cfg: withKeys(t, `addresses: ["`+host+`:*"], mechanism: AWS_MSK_IAM`+fields), mechanism: "AWS_MSK_IAM"}
 		_, message, err := c.Authenticate(t.Context(), host+":9098")
 		var got map[string]string
 		if err != nil || json.Unmarshal(message, &got) != nil {

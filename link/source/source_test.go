@@ -72,7 +72,7 @@ func TestHostileResponsesAreRefused(t *testing.T) {
 		go func() {
 			_, _ = theirs.Write(append(binary.BigEndian.AppendUint32(nil, uint32(len(c.response))), c.response...))
 		}()
-		conn := &checkedConn{Conn: ours, unanswered: []sentRequest{{key: c.key, version: 12}}}
+		conn := &checkedConn{Conn: ours, largest: new(claim), unanswered: []sentRequest{{key: c.key, version: 12}}}
 		if _, err := conn.Read(make([]byte, 1)); (err == nil) != (name == "valid") {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -88,7 +88,7 @@ func withKeys(t *testing.T, fields string) Config {
 }
 
 func TestLoginGoesOnlyToListedAddresses(t *testing.T) {
-	c := connector{withKeys(t, `addresses: ["a:1", "*.k.example:*"], mechanism: PLAIN, user: u, password: p`), "PLAIN"}
+	c := connector{cfg: withKeys(t, `addresses: ["a:1", "*.k.example:*"], mechanism: PLAIN, user: u, password: p`), mechanism: "PLAIN"}
 	for addr, listed := range map[string]bool{"A:1": true, "b-1.k.example:9": true, "a:2": false, "x.y.k.example:9": false,
 		"evilk.example:9": false, "b.k.example.org:9": false, "[::1%.k.example]:9": false} {
 		if _, _, err := c.Authenticate(t.Context(), addr); (err == nil) != listed {

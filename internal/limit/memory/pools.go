@@ -20,6 +20,7 @@ const (
 	Registry          Pool = "registry"
 	Console           Pool = "console"
 	LinkFetches       Pool = "link_fetches"
+	LinkMetadata      Pool = "link_metadata"
 
 	ConsoleReads Pool = "console_reads"
 	DeadLetters  Pool = "dead_letters"
@@ -97,6 +98,7 @@ var rules = map[Pool]rule{
 	Registry:          {least: 128 * mib},         // four of the largest answers
 	Console:           {fraction: 1. / 16, least: 64 * mib},
 	LinkFetches:       {fraction: 1. / 8, least: 32 * mib},
+	LinkMetadata:      {fraction: 1. / 4, least: 128 * mib},
 
 	// These are divided into a few turns (Budget.Turns).
 	ConsoleReads: {fraction: 1. / 4, least: CoveredMin / 4, most: 1024 * mib},
