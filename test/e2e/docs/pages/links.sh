@@ -7,5 +7,5 @@ tidewater topic create orders.eu --brokers 127.0.0.1:19092
 tidewater topic create orders.us --brokers 127.0.0.1:19092
 fill orders.eu 100 --brokers 127.0.0.1:19092
 
-#: before tidewater link list
+#: before tidewater link verify old
 eventually prints '^orders.eu +mirroring +0 ' tidewater link describe old
