@@ -151,7 +151,7 @@ func (b *Broker) controllerConfig() cluster.Config {
 		UserReplicasMax: memory.ReplicasMax(b.cfg.MemoryBytes()), Exhausted: b.memory.Exhausted, NearlyFull: b.dataDirs.NearlyFull,
 	}
 	if !b.member.Alone() {
-		cfg.Peers, cfg.Groups, cfg.Space = b.member.Peers(), cluster.GroupsOn(b.dataDirs), b.dataDirs.Space
+		cfg.Peers, cfg.Groups, cfg.Space, cfg.Writers = b.member.Peers(), cluster.GroupsOn(b.dataDirs), b.dataDirs.Space, b.dataDirs.Writers
 		cfg.Sizes = func() map[record.PartitionID]int64 {
 			if !b.ready.Load() {
 				return nil

@@ -16,8 +16,8 @@ import (
 	"tidewater/internal/record"
 )
 
-// Two disks of three are nearly full. A user with many small partitions is refused in all of them,
-// also where both disks only follow. A small user goes on. One such disk stops nobody.
+// One disk of three is nearly full. A user with many small partitions is refused in all of them,
+// although no leader alone has accepted too much. A small user goes on.
 func TestLargeUserStopsBeforeTheDiskIsFull(t *testing.T) {
 	t.Parallel()
 	users := filepath.Join(t.TempDir(), "users")
@@ -29,7 +29,7 @@ func TestLargeUserStopsBeforeTheDiskIsFull(t *testing.T) {
 		cfgs[i].KafkaSecurity, cfgs[i].SASLUsersFile = "SASL_PLAINTEXT", users
 	}
 	newSigner(t).between(cfgs)
-	free, second := small(&cfgs[0], 64<<20), small(&cfgs[2], 64<<20)
+	free := small(&cfgs[0], 64<<20)
 	ns := openNodes(t, cfgs)
 	as := func(user string) *nodes {
 		out := &nodes{t: t}
@@ -59,11 +59,11 @@ func TestLargeUserStopsBeforeTheDiskIsFull(t *testing.T) {
 	}
 	answers(eve, 700<<10, nil)
 	answers(bob, 10, nil)
-	free.Store(3) // the limit is 1 MiB
-	second.Store(3)
+	free.Store(4) // the limit is 4 MiB
 	answers(eve, 10, kerr.KafkaStorageError)
 	answers(bob, 10, nil)
 	for _, n := range ns.all {
+		until(t, "each broker limits offsets and metadata", func() error { return unless(n.dataDirs.NearlyFull(0), "no limit") })
 		for p := range int32(partitions) {
 			at := record.PartitionID{Topic: id, Partition: p}
 			if h, err := n.partitions.Get(at); err != nil || !h.Leadership().Leading {

@@ -133,6 +133,8 @@ type Config struct {
 
 	// Space returns the disk space for this broker's replicas. nil: it is not measured.
 	Space func() DiskSpace
+	// Writers returns a new list of what users have sent through this broker. It may be nil.
+	Writers func() []Writer
 	// NearlyFull reports whether the disk of the store is in its last space, or would be with
 	// so many more replicas. It may be nil.
 	NearlyFull func(moreReplicas int) bool

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -43,15 +44,29 @@ type DiskSpace struct {
 	// Most is the value for all replicas that are not in Others.
 	Most   Space                        `cbor:"1,keyasint,omitempty"`
 	Others map[record.PartitionID]Space `cbor:"2,keyasint"`
-	// UserLimits has an entry for each disk that keeps its last space for small users.
+	// UserLimits has an entry for each disk that one of several users could fill soon.
 	UserLimits []UserLimit `cbor:"3,keyasint,omitempty"`
+	// Writers is sent only on request, for the partitions of the broker that asks.
+	Writers []Writer `cbor:"4,keyasint,omitempty"`
 }
 
-// UserLimit says how many bytes one user may have on a disk.
+// UserLimit says what the leaders may write to a disk for each user.
 type UserLimit struct {
-	Bytes int64 `cbor:"1,keyasint,omitempty"`
 	// Elsewhere has the replicas on the other disks of the broker.
 	Elsewhere map[record.PartitionID]bool `cbor:"2,keyasint"`
+	// Refused has the users who may add nothing, with their bytes on the disk.
+	Refused map[string]int64 `cbor:"3,keyasint"`
+	// BurstBytes is what each other user may add until the next report, 0 for no limit.
+	BurstBytes int64 `cbor:"4,keyasint,omitempty"`
+	// LastBytes is what remains of the last space. It is 0 before that space, and on a full disk.
+	LastBytes int64 `cbor:"5,keyasint,omitempty"`
+}
+
+// Writer says how much a user has sent to a partition through one broker lately.
+type Writer struct {
+	Partition record.PartitionID `cbor:"1,keyasint"`
+	User      string             `cbor:"2,keyasint,omitempty"`
+	Bytes     int64              `cbor:"3,keyasint,omitempty"`
 }
 
 func (s *DiskSpace) of(id record.PartitionID) Space {
@@ -126,7 +141,7 @@ func (d *leaderTasks) space(ctx context.Context, now time.Time) error {
 		return nil
 	}
 	d.spacedAt = now
-	s := c.askSpaces(ctx, d.spaces)
+	s := c.askSpaces(ctx, d.spaces, false)
 	d.spaces = s
 	if !s.full(c.cfg.Node, GroupID()) {
 		return nil
@@ -136,7 +151,7 @@ func (d *leaderTasks) space(ctx context.Context, now time.Time) error {
 
 // askSpaces asks all brokers that are online, in parallel. If one does not answer, its last answer
 // stays. The answers of offline brokers are dropped.
-func (c *Controller) askSpaces(ctx context.Context, before spaceReports) spaceReports {
+func (c *Controller) askSpaces(ctx context.Context, before spaceReports, writers bool) spaceReports {
 	ctx, stop := context.WithTimeout(ctx, spaceTimeout)
 	defer stop()
 	heard := spaceReports{}
@@ -155,7 +170,7 @@ func (c *Controller) askSpaces(ctx context.Context, before spaceReports) spaceRe
 			continue
 		}
 		asking.Go(func() {
-			a, err := c.spaceOf(ctx, b.ID)
+			a, err := c.spaceOf(ctx, b.ID, writers)
 			if err != nil {
 				c.cfg.Log.Debug("broker does not tell its disk space", "broker", b.ID, "error", err)
 				return
@@ -174,7 +189,7 @@ func (c *Controller) spacesFor(ctx context.Context) spaceReports {
 	if c.cfg.Space == nil || c.cfg.Peers == nil {
 		return nil
 	}
-	return c.askSpaces(ctx, nil)
+	return c.askSpaces(ctx, nil, false)
 }
 
 // FullDisks says which replicas are on full disks.
@@ -194,12 +209,25 @@ func (f *FullDisks) UserLimits() map[int32][]UserLimit {
 	return limits
 }
 
-// FullDisks asks all brokers for their disk space. It returns nil if none reports a full disk or a
-// limit for users.
-func (c *Controller) FullDisks(ctx context.Context) *FullDisks {
-	reports := c.spacesFor(ctx)
+// Writers returns a new list of what the other brokers have counted. f may be nil.
+func (f *FullDisks) Writers() (all []Writer) {
+	if f != nil {
+		for _, s := range f.reports {
+			all = append(all, s.Writers...)
+		}
+	}
+	return all
+}
+
+// FullDisks asks all brokers for their disk space, and for their writers if writers is true. It
+// returns nil if none reports a full disk, a limit or a writer. before is the last result.
+func (c *Controller) FullDisks(ctx context.Context, before *FullDisks, writers bool) *FullDisks {
+	if c.cfg.Space == nil || c.cfg.Peers == nil {
+		return nil
+	}
+	reports := c.askSpaces(ctx, cmp.Or(before, &FullDisks{}).reports, writers)
 	for _, s := range reports {
-		if s.Most == SpaceFull || len(s.UserLimits) > 0 || slices.Contains(slices.Collect(maps.Values(s.Others)), SpaceFull) {
+		if s.Most == SpaceFull || len(s.UserLimits)+len(s.Writers) > 0 || slices.Contains(slices.Collect(maps.Values(s.Others)), SpaceFull) {
 			return &FullDisks{reports}
 		}
 	}
@@ -207,19 +235,30 @@ func (c *Controller) FullDisks(ctx context.Context) *FullDisks {
 }
 
 // spaceOf returns the disk space of one broker, which may be this one.
-func (c *Controller) spaceOf(ctx context.Context, node int32) (DiskSpace, error) {
+func (c *Controller) spaceOf(ctx context.Context, node int32, writers bool) (DiskSpace, error) {
 	if node == c.cfg.Node {
 		return c.cfg.Space(), nil
 	}
-	b, err := c.callNode(ctx, node, MethodSpace, nil)
+	var request []byte
+	if writers {
+		request = []byte{1}
+	}
+	b, err := c.callNode(ctx, node, MethodSpace, request)
 	if err != nil {
 		return DiskSpace{}, err
 	}
 	return decode[DiskSpace](b)
 }
 
-func (c *Controller) handleSpace(context.Context, int32, []byte) ([]byte, error) {
-	return encode(c.cfg.Space()), nil
+func (c *Controller) handleSpace(_ context.Context, from int32, request []byte) ([]byte, error) {
+	s, v := c.cfg.Space(), c.View()
+	if len(request) > 0 && c.cfg.Writers != nil {
+		s.Writers = slices.DeleteFunc(c.cfg.Writers(), func(w Writer) bool {
+			p := v.PartitionOf(w.Partition)
+			return p == nil || !slices.Contains(p.Nodes(), from)
+		})
+	}
+	return encode(s), nil
 }
 
 // UnmarshalCBOR implements cbor.Unmarshaler. It refuses unknown values.

@@ -97,6 +97,7 @@ type Dirs struct {
 	braking atomic.Bool
 	// largeUsers is set by Set.watchLargeUsers.
 	largeUsers atomic.Pointer[largeUsers]
+	writers    writerCounts
 
 	mu sync.RWMutex // guards what follows
 	// at has the directory of each replica, and held the number of replicas in each directory.

@@ -218,7 +218,7 @@ func (d *Dir) look(now time.Time) {
 func (ds *Dirs) Space() cluster.DiskSpace {
 	now := time.Now()
 	// The controller's own replica is in the first directory.
-	s := cluster.DiskSpace{Most: ds.all[0].space.state(now), Others: map[record.PartitionID]cluster.Space{}, UserLimits: ds.userLimits(smallUserShare)}
+	s := cluster.DiskSpace{Most: ds.all[0].space.state(now), Others: map[record.PartitionID]cluster.Space{}, UserLimits: ds.largeUsers.Load().report()}
 	for _, d := range ds.all[1:] {
 		if state := d.space.state(now); state != s.Most {
 			for _, id := range ds.in(d) {

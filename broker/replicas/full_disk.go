@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"tidewater/broker/cluster"
 	"tidewater/internal/disk"
 	"tidewater/internal/loop"
 	"tidewater/internal/record"
@@ -28,24 +29,33 @@ const fullDisksEvery = time.Second
 
 // watchFullDisks keeps ps.fullDisks up to date until ctx ends.
 func (ps *Set) watchFullDisks(ctx context.Context) error {
-	return loop.Every(ctx, fullDisksEvery, func() { ps.fullDisks.Store(ps.cfg.Controller.FullDisks(ctx)) })
+	ask := func() {
+		// The writers must be known before the last space begins.
+		writers := slices.ContainsFunc(ps.dirs.all, func(d *Dir) bool { return producerLimit(d.space.available()) > 0 })
+		ps.fullDisks.Store(ps.cfg.Controller.FullDisks(ctx, ps.fullDisks.Load(), writers))
+	}
+	ask()
+	return loop.Every(ctx, fullDisksEvery, ask)
 }
 
 // checkSpace is partition.Config.CheckSpace.
 func (ps *Set) checkSpace(h *Replica, user string, bytes int, internal bool) error {
-	if err := cmp.Or(ps.checkFull(h.on, h.ID()), ps.dirs.largeUsers.Load().check(user, h.ID())); err != nil {
+	large, payer := ps.dirs.largeUsers.Load(), user
+	err := cmp.Or(ps.checkFull(h.on, h.ID()), large.check(user, h.ID()))
+	if internal {
+		payer, err = internalUser, cmp.Or(err, large.check(internalUser, h.ID()))
+	}
+	if err != nil {
+		return err
+	}
+	if err := large.spend(user, h.ID(), int64(bytes)); err != nil {
 		return err
 	}
 	if user != "" && !h.on.budget.logins.Load() {
 		h.on.budget.logins.Store(true)
 	}
-	if internal {
-		user = internalUser
-		if err := ps.dirs.largeUsers.Load().check(user, h.ID()); err != nil {
-			return err
-		}
-	}
-	h.writers.add(user, bytes)
+	ps.dirs.writers.add(cluster.Writer{Partition: h.ID(), User: payer, Bytes: int64(bytes)})
+	h.trims.Store(0)
 	return nil
 }
 

@@ -34,6 +34,7 @@ func (ps *Set) Jobs() []Job {
 	jobs = append(jobs,
 		Job{"disk space", ps.watchSpace},
 		Job{"large users", ps.watchLargeUsers},
+		Job{"writers", ps.keepWriters},
 		Job{"retention", ps.retain},
 		Job{"repair", (&repairer{ps: ps}).run},
 		Job{"moves", ps.Moves.run},

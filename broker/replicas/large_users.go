@@ -8,7 +8,6 @@ import (
 	"math"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"tidewater/broker/cluster"
@@ -17,22 +16,26 @@ import (
 	"tidewater/internal/record"
 )
 
-// One user must not fill a disk for all others. So the last space before a full disk has a limit
-// for the bytes of each user, which falls with that space:
+// Whatever one user does, no disk may get full, and users with far fewer bytes must go on. So the
+// last space before a full disk has a limit for the bytes of each user, which falls with it:
 //
 //	limit = a quarter of the disk × (the part of the last space that is still free)²
 //
-// The largest user stops first, and the smallest only when the disk is full. Topics have no owners,
-// so a partition counts for the users who have produced to it lately. Only its leader has that
-// information. So each leader adds up its own partitions, also for the disks of their followers.
+//  1. Each broker counts who writes to which partition through it (writers.go).
+//  2. The broker of a disk divides each replica there by the counts of all brokers, and decides
+//     which users the disk refuses. So it does not matter who leads, or has led.
+//  3. A leader refuses a user if the disk of any replica does.
+//  4. Decisions take time to arrive. Until the next one, a user may add only part of what is left.
 
 const (
 	largeUsersEvery = 2 * spaceEvery
-	// smallUserShare is the lowest limit that a disk sets for other leaders. Their partitions can
-	// go on without it, so other files on it must not stop their small users. Nor must owed space.
-	smallUserShare = 1.0 / 64
-	// A replica remembers writersMax users. It halves their bytes when the sum is writersBytesMax.
-	writersMax, writersBytesMax = 8, 1 << 30
+	// A disk refuses no smaller user for other leaders. Their partitions can go on without it, so
+	// other files on it must not stop everybody.
+	smallUserShare, smallUserBytesMax = 1.0 / 64, 4 << 30
+	// largestUserShare is the lowest limit that follows from owed space, or from a full disk.
+	largestUserShare = 1.0 / 16
+	// ampleBytes of available space outlast any burst between two reports.
+	ampleBytes = 2 * lastBytesMax
 
 	// internalUser has the partitions to which the broker writes for all users. If these counted for
 	// their recent writers, a small user would get the bytes of all others after a restart.
@@ -64,37 +67,44 @@ func (s *diskSpace) checkRewrite(original, copied int64) error {
 	return fmt.Errorf("the disk is too full for a copy of at least %d KiB: delete topics or records, or enlarge the disk", copied>>10)
 }
 
-// userLimits returns the limits of this broker's disks, but at least shareMin of each disk. A full
-// disk has none, because the rules of full_disk.go apply to it.
-func (ds *Dirs) userLimits(shareMin float64) (out []cluster.UserLimit) {
-	for _, d := range ds.all {
-		_, total := d.space.read()
-		bytes := d.space.userLimit()
-		if bytes == 0 || d.Full() {
-			continue
+// limitUsers decides what users may add to the disk. stored returns their bytes on it.
+func (s *diskSpace) limitUsers(now time.Time, stored func() map[string]int64) cluster.UserLimit {
+	available, total := s.available()
+	out := cluster.UserLimit{Refused: map[string]int64{}, BurstBytes: burstBytes(available, total)}
+	forLargest, forAll := s.userLimit(), userLimit(s.read())
+	if forLargest == 0 {
+		return out
+	}
+	if s.state(now) == cluster.SpaceFull { // it has no space to keep, and a majority can go on without it
+		forLargest, forAll, out.BurstBytes = int64(largestUserShare*float64(total)), 0, 0
+	} else {
+		out.LastBytes = max(available-(&diskSpace{total: total}).bound(fullShare, fullBytesMax), 1)
+	}
+	users := stored()
+	largest := users[""] / 2 // the bytes of unknown writers may belong to a far larger user
+	delete(users, "")
+	for _, bytes := range users {
+		largest = max(largest, bytes)
+	}
+	for user, bytes := range users {
+		if bytes == largest && bytes > forLargest || forAll > 0 && bytes > forAll {
+			out.Refused[user] = bytes
 		}
-		limit := cluster.UserLimit{Bytes: max(bytes, int64(shareMin*float64(total))), Elsewhere: map[record.PartitionID]bool{}}
-		for _, other := range ds.all {
-			if other != d {
-				for _, id := range ds.in(other) {
-					limit.Elsewhere[id] = true
-				}
-			}
-		}
-		out = append(out, limit)
 	}
 	return out
 }
 
-// LastSpace returns the fewest bytes that a disk with a limit for users has left until it is full.
+// LastSpace returns the fewest bytes that a disk in its last space has left. The disks of all
+// brokers count, because they have replicas of the coordinators' logs.
 func (ds *Dirs) LastSpace() (bytes int64, limited bool) {
-	if ds.largeUsers.Load() == nil {
+	l := ds.largeUsers.Load()
+	if l == nil {
 		return 0, false
 	}
 	bytes = math.MaxInt64
-	for _, d := range ds.all {
-		if free, total := d.space.available(); userLimit(free, total) > 0 && !d.full.Load() {
-			bytes, limited = min(bytes, free-(&diskSpace{total: total}).bound(fullShare, fullBytesMax)), true
+	for _, d := range l.disks {
+		if d.LastBytes > 0 {
+			bytes, limited = min(bytes, d.LastBytes), true
 		}
 	}
 	return bytes, limited
@@ -103,118 +113,138 @@ func (ds *Dirs) LastSpace() (bytes int64, limited bool) {
 // NearlyFull is cluster.Config.NearlyFull. The controller's store is in the first directory.
 func (ds *Dirs) NearlyFull(moreReplicas int) bool {
 	available, total := ds.all[0].space.available()
-	return userLimit(available-int64(moreReplicas)*replicaOwedBytes, total) > 0
-}
-
-// recentWriters counts what users have sent to a replica. It is safe for concurrent use.
-type recentWriters struct {
-	mu    sync.Mutex
-	users []writerBytes
-	total int64 // includes forgotten users, and clients without a login
-
-	trims atomic.Int64 // in the last space, since the last add
-}
-
-type writerBytes struct {
-	user  string
-	bytes int64
-}
-
-func (w *recentWriters) add(user string, bytes int) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.total >= writersBytesMax {
-		w.total /= 2
-		for i := range w.users {
-			w.users[i].bytes /= 2
-		}
-	}
-	w.total += int64(bytes)
-	w.trims.Store(0)
-	switch i := slices.IndexFunc(w.users, func(u writerBytes) bool { return u.user == user }); {
-	case user == "":
-	case i >= 0:
-		w.users[i].bytes += int64(bytes)
-	case len(w.users) < writersMax:
-		w.users = append(w.users, writerBytes{user, int64(bytes)})
-	default:
-		slices.SortFunc(w.users, func(a, b writerBytes) int { return cmp.Compare(a.bytes, b.bytes) })
-		w.users[0] = writerBytes{user, int64(bytes)}
-	}
-}
-
-// split divides the bytes of the replica among its users. It calls stored only if there are any.
-func (w *recentWriters) split(stored func() int64) []writerBytes {
-	w.mu.Lock()
-	users, total := slices.Clone(w.users), w.total
-	w.mu.Unlock()
-	if len(users) > 0 {
-		scale := float64(stored()) / float64(total)
-		for i := range users {
-			users[i].bytes = int64(math.Round(scale * float64(users[i].bytes)))
-		}
-	}
-	return users
+	_, limited := ds.LastSpace()
+	return limited || userLimit(available-int64(moreReplicas)*replicaOwedBytes, total) > 0
 }
 
 // limitedDisk is a disk of any broker that has a limit for each user.
 type limitedDisk struct {
 	cluster.UserLimit
-	node   int32
-	stored map[string]int64 // bytes by user
+	node int32
+	// burst is nil for this broker's disks, which have a spaceBudget.
+	burst *userBursts
+}
+
+// userBursts counts what users have sent to another broker's disk since its last report.
+type userBursts struct {
+	bytesMax int64
+	mu       sync.Mutex
+	sent     map[string]int64
+}
+
+// add counts bytes if they fit, and reports whether they do.
+func (b *userBursts) add(user string, bytes int64) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.sent[user]+bytes > b.bytesMax {
+		return false
+	}
+	b.sent[user] += bytes
+	return true
 }
 
 // has also includes partitions that are newer than the limit, so new topics do not evade it.
-func (d *limitedDisk) has(v *cluster.View, id record.PartitionID) bool {
-	p := v.PartitionOf(id)
-	return p != nil && !d.Elsewhere[id] && slices.Contains(p.Nodes(), d.node)
+func (d *limitedDisk) has(id record.PartitionID, nodes []int32) bool {
+	return slices.Contains(nodes, d.node) && !d.Elsewhere[id]
 }
 
 func (d *limitedDisk) describe(user string) string {
-	return fmt.Sprintf("a disk of broker %d is nearly full, and %s has %d MiB on it; partitions that need it accept only users with less than %d MiB",
-		d.node, user, d.stored[user]>>20, d.Bytes>>20)
+	return fmt.Sprintf("a disk of broker %d is nearly full, and %s has %d MiB on it; its partitions accept only smaller users",
+		d.node, user, d.Refused[user]>>20)
 }
 
-// largeUsers is one measurement of the limited disks. It does not change. nil refuses no user.
+// largeUsers is one measurement of the limited disks. Only its bursts change. nil refuses no user.
 type largeUsers struct {
-	view  func() *cluster.View
+	nodes func(record.PartitionID) []int32 // of the replicas
 	disks []limitedDisk
+	own   []cluster.UserLimit // for the other brokers
+}
+
+func (l *largeUsers) report() []cluster.UserLimit {
+	if l == nil {
+		return nil
+	}
+	return l.own
 }
 
 // watchLargeUsers keeps Dirs.largeUsers up to date until ctx ends.
 func (ps *Set) watchLargeUsers(ctx context.Context) error {
-	return loop.Every(ctx, largeUsersEvery, func() { ps.dirs.largeUsers.Store(ps.measureUsers()) })
+	var reports *cluster.FullDisks
+	var others []limitedDisk
+	var view *cluster.View
+	var passwords bool
+	return loop.Every(ctx, largeUsersEvery, func() {
+		if newest := ps.fullDisks.Load(); newest != reports {
+			reports, others = newest, otherDisks(newest.UserLimits(), ps.cfg.Node)
+			for _, w := range reports.Writers() {
+				ps.dirs.writers.noteUser(w.User)
+			}
+		}
+		if v := ps.view(); v != view {
+			view, passwords = v, severalPasswordUsers(v)
+		}
+		l := &largeUsers{nodes: ps.replicaNodes, disks: slices.Clone(others)}
+		if ps.dirs.writers.several.Load() || passwords {
+			ps.addOwnDisks(l, reports)
+		}
+		if len(l.disks) == 0 {
+			l = nil
+		}
+		ps.dirs.largeUsers.Store(l)
+	})
 }
 
-// measureUsers returns nil if no disk has a limit, or the cluster does not have several users.
-func (ps *Set) measureUsers() *largeUsers {
-	limits := ps.fullDisks.Load().UserLimits()
-	limits[ps.cfg.Node] = ps.dirs.userLimits(0)
-	var disks []limitedDisk
+func (ps *Set) replicaNodes(id record.PartitionID) []int32 {
+	if p := ps.view().PartitionOf(id); p != nil {
+		return p.Nodes()
+	}
+	return nil
+}
+
+// otherDisks returns the limited disks of the other brokers. All leaders share a disk's burst.
+func otherDisks(limits map[int32][]cluster.UserLimit, self int32) (disks []limitedDisk) {
+	delete(limits, self)
 	for _, node := range slices.Sorted(maps.Keys(limits)) {
 		for _, limit := range limits[node] {
-			disks = append(disks, limitedDisk{limit, node, map[string]int64{}})
+			d := limitedDisk{UserLimit: limit, node: node}
+			if limit.BurstBytes > 0 {
+				d.burst = &userBursts{bytesMax: max(limit.BurstBytes/int64(len(limits)), stepBytesMin), sent: map[string]int64{}}
+			}
+			disks = append(disks, d)
 		}
 	}
-	if len(disks) == 0 {
-		return nil
-	}
-	v, writers := ps.view(), map[string]bool{}
-	for _, h := range ps.All() {
-		for _, w := range h.writers.split(h.RequiredBytes) {
-			writers[w.user] = true
-			for _, d := range disks {
-				if d.has(v, h.ID()) {
-					d.stored[w.user] += w.bytes
+	return disks
+}
+
+// addOwnDisks decides for the disks of this broker.
+func (ps *Set) addOwnDisks(l *largeUsers, reports *cluster.FullDisks) {
+	for _, d := range ps.dirs.all {
+		d.budget.logins.Store(true) // a disk that only follows owes space, too
+		available, total := d.space.available()
+		if total == 0 || available >= ampleBytes {
+			continue
+		}
+		limit := d.space.limitUsers(time.Now(), func() map[string]int64 {
+			sizes := map[record.PartitionID]int64{}
+			for _, h := range ps.In(d) {
+				sizes[h.ID()] = h.RequiredBytes()
+			}
+			return bytesByUser(sizes, append(reports.Writers(), ps.dirs.Writers()...))
+		})
+		limit.Elsewhere = map[record.PartitionID]bool{}
+		for _, other := range ps.dirs.all {
+			if other != d {
+				for _, id := range ps.dirs.in(other) {
+					limit.Elsewhere[id] = true
 				}
 			}
 		}
+		l.disks = append(l.disks, limitedDisk{UserLimit: limit, node: ps.cfg.Node})
+		small := (&diskSpace{total: total}).bound(smallUserShare, smallUserBytesMax)
+		limit.Refused = maps.Clone(limit.Refused)
+		maps.DeleteFunc(limit.Refused, func(_ string, bytes int64) bool { return bytes <= small })
+		l.own = append(l.own, limit)
 	}
-	delete(writers, internalUser)
-	if len(writers) < 2 && !severalPasswordUsers(v) {
-		return nil
-	}
-	return &largeUsers{ps.view, disks}
 }
 
 func severalPasswordUsers(v *cluster.View) bool {
@@ -222,21 +252,36 @@ func severalPasswordUsers(v *cluster.View) bool {
 	return slices.ContainsFunc(all, func(c *cluster.UserCredential) bool { return c.User != all[0].User })
 }
 
-// check returns an error if the user is above the limit on so many disks of a partition that the
-// others are no majority. Fewer disks may fill: the partition then goes on without them.
+// check returns an error if the disk of any replica of a partition refuses the user.
 func (l *largeUsers) check(user string, id record.PartitionID) error {
 	if l == nil {
 		return nil
 	}
-	v, limited, last := l.view(), 0, int32(-1)
-	for i := range l.disks { // sorted by broker; a new partition is on all disks of its broker
-		d := &l.disks[i]
-		if d.node == last || d.stored[user] <= d.Bytes || !d.has(v, id) {
-			continue
-		}
-		if limited, last = limited+1, d.node; 2*limited >= len(v.PartitionOf(id).Nodes()) {
+	for _, d := range l.disks {
+		if d.Refused[user] > 0 && d.has(id, l.nodes(id)) {
 			return fmt.Errorf("%s: %s", d.describe(user), largeUserRemedy)
 		}
+	}
+	return nil
+}
+
+// spend counts a batch for the disks of all followers, or returns an error and counts nothing.
+func (l *largeUsers) spend(user string, id record.PartitionID, bytes int64) error {
+	if l == nil || user == "" {
+		return nil
+	}
+	nodes := l.nodes(id)
+	for i, d := range l.disks {
+		if d.burst == nil || !d.has(id, nodes) || d.burst.add(user, bytes) {
+			continue
+		}
+		for _, counted := range l.disks[:i] {
+			if counted.burst != nil && counted.has(id, nodes) {
+				counted.burst.add(user, -bytes)
+			}
+		}
+		return fmt.Errorf("a disk of broker %d has space for only %d KiB per second from %s: send less, delete topics or records, or enlarge the disk",
+			d.node, d.burst.bytesMax>>10, user)
 	}
 	return nil
 }
@@ -248,10 +293,7 @@ func (ps *Set) AdmitMarker(user string, id record.PartitionID) bool {
 	if ps.dirs.largeUsers.Load().check(user, id) != nil {
 		return false
 	}
-	// A follower counts no records, so this user would get the bytes of all others there.
-	if h, err := ps.Get(id); err == nil && h.Leadership().Leading {
-		h.writers.add(user, markerBytes)
-	}
+	ps.dirs.writers.add(cluster.Writer{Partition: id, User: user, Bytes: markerBytes})
 	return true
 }
 
@@ -262,11 +304,9 @@ func (l *largeUsers) problems() (out []problem.Problem) {
 		return nil
 	}
 	for _, d := range l.disks {
-		users := slices.SortedFunc(maps.Keys(d.stored), func(a, b string) int { return cmp.Compare(d.stored[b], d.stored[a]) })
+		users := slices.SortedFunc(maps.Keys(d.Refused), func(a, b string) int { return cmp.Compare(d.Refused[b], d.Refused[a]) })
 		for _, user := range users[:min(len(users), namedMax)] {
-			if d.stored[user] > d.Bytes {
-				out = append(out, problem.Problem{Cause: d.describe(user), Remedy: largeUserRemedy})
-			}
+			out = append(out, problem.Problem{Cause: d.describe(user), Remedy: largeUserRemedy})
 		}
 	}
 	return out

@@ -2,10 +2,14 @@ package replicas
 
 import (
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"testing"
 	"time"
+
+	"tidewater/broker/cluster"
+	"tidewater/internal/record"
 )
 
 func TestUserLimitFallsWithTheLastSpace(t *testing.T) {
@@ -22,16 +26,63 @@ func TestUserLimitFallsWithTheLastSpace(t *testing.T) {
 
 // Neither many small users nor clients without a login change what a large user has.
 func TestPartitionCountsForItsWritersByShare(t *testing.T) {
-	var w recentWriters
+	id, deleted := record.PartitionID{Topic: record.TopicID{1}}, record.PartitionID{Topic: record.TopicID{2}}
+	ds := &Dirs{all: []*Dir{{Path: t.TempDir()}}}
+	ds.writers.add(cluster.Writer{Partition: deleted, User: "User:large", Bytes: 1})
 	for i := range 100 {
-		w.add("large", 60)
-		w.add("", 30)
-		w.add(fmt.Sprint("small", i), 10)
+		for user, bytes := range map[string]int64{"User:large": 60, "": 30, fmt.Sprint("Link:", i): 10} {
+			ds.writers.add(cluster.Writer{Partition: id, User: user, Bytes: bytes})
+		}
 	}
-	got := w.split(func() int64 { return 1000 })
-	others := slices.DeleteFunc(slices.Clone(got), func(u writerBytes) bool { return u.bytes == 1 })
-	if len(got) != writersMax || !slices.Equal(others, []writerBytes{{"large", 600}}) {
+	if err := ds.saveWriters(func(p record.PartitionID) bool { return p == id }); err != nil {
+		t.Fatal(err)
+	}
+	ds = &Dirs{all: ds.all} // a restart
+	if err := ds.loadWriters(); err != nil {
+		t.Fatal(err)
+	}
+	nextLeader := cluster.Writer{Partition: id, User: "User:late", Bytes: 10000}
+	got := bytesByUser(map[record.PartitionID]int64{id: 2000, deleted: 5}, append(ds.Writers(), nextLeader))
+	if len(got) != writersMax+2 || got[""] != 398 || got["User:large"] != 600 || got["User:late"] != 1000 {
 		t.Errorf("got %v", got)
+	}
+	if ds.writers.several.Load() {
+		t.Error("one login counts as several")
+	}
+}
+
+func TestOnlyFreeSpaceStopsMoreThanTheLargestUser(t *testing.T) {
+	for _, c := range []struct {
+		free, owed, eve, bob int64 // the last space is from 60 to 20
+		refused              string
+	}{
+		{120, 0, 500, 200, "[]"}, {120, 900, 500, 200, "[eve]"}, {120, 900, 0, 200, "[]"},
+		{40, 0, 500, 200, "[bob eve]"}, {40, 900, 500, 50, "[eve]"}, {10, 0, 500, 200, "[eve]"}, {10, 0, 50, 20, "[]"},
+	} {
+		var s diskSpace
+		now := time.Now()
+		s.look(now, c.free, 1000, false)
+		s.owe(c.owed)
+		limit := s.limitUsers(now, func() map[string]int64 { return map[string]int64{"eve": c.eve, "bob": c.bob, "": 500 - c.eve} })
+		if got := fmt.Sprint(slices.Sorted(maps.Keys(limit.Refused))); got != c.refused {
+			t.Errorf("%+v: got %s", c, got)
+		}
+	}
+}
+
+func TestFollowerLimitsTheBurstOfEachUser(t *testing.T) {
+	l := &largeUsers{
+		nodes: func(id record.PartitionID) []int32 { return []int32{1, 2, 3}[:id.Partition] },
+		disks: otherDisks(map[int32][]cluster.UserLimit{1: nil, 2: {{BurstBytes: 16 << 20}}, 3: {{BurstBytes: 8 << 20}}}, 1),
+	}
+	for i, c := range []struct {
+		user     string
+		replicas int32
+		fits     bool
+	}{{"eve", 3, true}, {"eve", 3, false}, {"bob", 3, true}, {"eve", 2, true}, {"eve", 2, false}, {"eve", 1, true}} {
+		if err := l.spend(c.user, record.PartitionID{Partition: c.replicas}, 3<<20); (err == nil) != c.fits {
+			t.Errorf("batch %d: got %v", i, err)
+		}
 	}
 }
 

@@ -15,9 +15,9 @@ import (
 //	├───────── used ─────────┼───── owed ─────┼───── available ─────┤
 //	                         ├──────────────── free ────────────────┤
 //
-// Large users stop, and space is freed, by what is available. The owed space is an upper estimate
-// that any user can raise. So only the free space makes a disk full, or stops small users.
-// Nothing is owed until a login has produced to the disk, because only users have limits.
+// The largest user stops, and space is freed, by what is available. The owed space is an upper
+// estimate that any user can raise. So only the free space makes a disk full, or stops other users.
+// Nothing is owed without logins, because only users have limits.
 
 const (
 	// replicaOwedBytes is a folder, the seal of the active segment, and one more sealed segment. Idle
@@ -68,14 +68,14 @@ func (s *diskSpace) available() (bytes, total int64) {
 	return max(free-s.owed.Load(), 0), total
 }
 
-// userLimit returns how many bytes one user may have on the disk, 0 for no limit.
+// userLimit returns how many bytes the largest user may have on the disk, 0 for no limit.
 func (s *diskSpace) userLimit() int64 {
 	free, total := s.read()
 	limit := userLimit(free-s.owed.Load(), total)
 	if limit == 0 {
 		return 0
 	}
-	limit = max(limit, int64(smallUserShare*float64(total)))
+	limit = max(limit, int64(largestUserShare*float64(total)))
 	if byFree := userLimit(free, total); byFree > 0 {
 		return min(limit, byFree)
 	}
@@ -93,7 +93,7 @@ func (s *diskSpace) chunkAgeFor(bytes int64) time.Duration {
 // checkTrim is partition.Config.CheckTrim. A refused user could otherwise add one entry to the log
 // for each of its records.
 func (h *Replica) checkTrim() error {
-	if !h.on.space.last.Load() || h.writers.trims.Add(1) <= trimsMax {
+	if !h.on.space.last.Load() || h.trims.Add(1) <= trimsMax {
 		return nil
 	}
 	return fmt.Errorf("%w: the disk is nearly full, and records were deleted %d times in a row: lower the topic's retention, or delete it",

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"tidewater/broker/log/partition"
 	"tidewater/internal/logio"
 )
 
@@ -19,7 +20,7 @@ func TestOwedSpaceStopsOnlyLargeUsers(t *testing.T) {
 		{"no logins", false, 3900, 200, 0},
 		{"few partitions", true, 10, 200, 0},
 		{"many partitions, much space", true, 3900, 300, 0},
-		{"many partitions", true, 3900, 200, total / 64},
+		{"many partitions", true, 3900, 200, total / 16},
 		{"little is really free", true, 3900, 22, userLimit(22<<20, total)},
 	} {
 		d := &Dir{}
@@ -58,7 +59,7 @@ func TestBurstLeavesTheOwedSpace(t *testing.T) {
 }
 
 func TestTrimsInTheLastSpaceNeedNewRecords(t *testing.T) {
-	h := &Replica{on: &Dir{}}
+	h := &Replica{on: &Dir{}, Partition: &partition.Partition{}}
 	h.on.space.last.Store(true)
 	for range 2 {
 		for i := range trimsMax + 1 {
@@ -66,6 +67,8 @@ func TestTrimsInTheLastSpaceNeedNewRecords(t *testing.T) {
 				t.Fatalf("trim %d: %v", i, err)
 			}
 		}
-		h.writers.add("user", 1)
+		if err := (&Set{dirs: &Dirs{}}).checkSpace(h, "user", 1, false); err != nil {
+			t.Fatal(err)
+		}
 	}
 }

@@ -36,9 +36,9 @@ type Replica struct {
 	on                             *Dir   // the data directory that it is in
 	folder                         string // in that directory
 	followers                      inSyncFollowers
-	writers                        recentWriters
-	archived                       bool // its segments are uploaded to the bucket
-	compacted                      bool // its reader of the bucket expects compaction
+	trims                          atomic.Int64 // in the last space, since the last records
+	archived                       bool         // its segments are uploaded to the bucket
+	compacted                      bool         // its reader of the bucket expects compaction
 	checking                       checkFailures
 	compactingBucket               loglimit.RepeatFilter
 	writing, retaining             loglimit.RepeatFilter // of the loops that write segments and apply retention
@@ -103,7 +103,7 @@ type Controller interface {
 	// Quorum returns the members of the controller's group.
 	Quorum(context.Context) (cluster.Quorum, error)
 	// FullDisks returns the full and the limited disks of all brokers, nil if there are none.
-	FullDisks(context.Context) *cluster.FullDisks
+	FullDisks(ctx context.Context, before *cluster.FullDisks, writers bool) *cluster.FullDisks
 }
 
 // Bucket is this broker's side of the bucket as replicas use it.

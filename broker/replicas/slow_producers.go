@@ -16,7 +16,7 @@ import (
 //
 // The limit falls while the disk fills, until it meets the rate at which space is freed. A large
 // disk that is nearly full but has space for long slows nobody in effect. The disk of a follower
-// slows no producer: its partitions go on without it if it fills up.
+// slows no producer in this way; see large_users.go.
 
 const (
 	// spaceLasts is how long the free space lasts at the limit.

@@ -14,13 +14,16 @@ import (
 // the journal, which begins a file only if it has a second one of that size.
 const spacePerByte = 3
 
+// stepBytesMin is the lowest limit for a burst. A batch of the default size must fit.
+const stepBytesMin = 2 << 20
+
 var errSpaceReserved = fmt.Errorf("%w: earlier batches need the free space of the disk; see 'tidewater cluster status'", logio.ErrBusy)
 
 // spaceBudget keeps the leaders on a disk from accepting more than it can store. A batch without
 // space in a segment would stay in the journal, and once that is full, offset commits wait, too.
 // There is no limit before the first update. It is safe for concurrent use.
 type spaceBudget struct {
-	logins atomic.Bool // a client with a login has produced to this disk
+	logins atomic.Bool // a client with a login has produced to this disk, or there are several users
 
 	mu        sync.Mutex
 	measured  bool
@@ -49,7 +52,7 @@ func (b *spaceBudget) fitting(free, total int64) int64 {
 }
 
 func burstBytes(free, total int64) int64 {
-	const steps, stepBytesMin = 16, 2 << 20
+	const steps = 16
 	s := diskSpace{total: total}
 	from, full := s.bound(lastShare, lastBytesMax), s.bound(fullShare, fullBytesMax)
 	return max((free-(from+full)/2)/spacePerByte, (from-full)/steps, stepBytesMin)

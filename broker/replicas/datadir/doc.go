@@ -26,6 +26,8 @@ const (
 	ArrivalsDir = "arriving"
 	// CheckedFile says which local segments the bucket had at the last check.
 	CheckedFile = "checked.json"
+	// WritersFile says which users have written to each partition through this broker.
+	WritersFile = "writers.json"
 	// CacheDir has chunks of objects in the bucket. Each start empties it.
 	CacheDir = "cache"
 	// KeysDir has the key indexes of tables. Each start empties it.
