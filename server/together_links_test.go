@@ -155,15 +155,7 @@ func (r *together) moveRequest(verb api.Verb) api.Request {
 func (r *together) cutOver() bool {
 	name, t := r.link.topic, r.topics[r.link.topic]
 	r.say("cut %s over, and produce to it", name)
-	if r.upstream.blocked[name] {
-		// A restore or a deletion has lost the cutover that set this block. An operator lifts it.
-		plan := r.moveRequest(api.Cutover)
-		plan.DryRun = true
-		wantRefusal(r.t, second(r.source.tryLink(plan)), "is blocked at the source")
-		r.upstream.setProps(name, map[string]string{"max.message.bytes": "1048588", "compression.type": "producer"})
-	} else {
-		r.produceUpstream()
-	}
+	r.produceUpstream()
 	r.source.mustLink(r.moveRequest(api.Cutover))
 	r.source.untilLinkShows(name + " cut-over")
 	r.followUpstream(t)
@@ -253,6 +245,14 @@ func (r *together) checkLink() {
 	case t == nil:
 		r.source.untilLinkShows(name + " skipped -1 its mirror was deleted")
 	case r.link.cutAt == 0:
+		if r.upstream.blocked[name] { // a restore or a deletion has lost the cutover that set this block
+			r.eventually("the status names the block", reported)
+			plan := r.moveRequest(api.Cutover)
+			plan.DryRun = true
+			wantRefusal(r.t, second(r.source.tryLink(plan)), "is blocked at the source")
+			r.upstream.setProps(name, map[string]string{"max.message.bytes": "1048588", "compression.type": "producer"})
+			r.upstream.blocked[name] = false
+		}
 		r.followUpstream(t)
 		r.source.untilLinkShows(name + " mirroring 0")
 		r.wantProducersRefused()
