@@ -102,12 +102,13 @@ func (c *conversion) add(b record.Batch, visible bool) {
 		c.compactedEnd = b.BaseOffset()
 	}
 	// The hole before b gets the epoch of b. An older epoch may have ended inside the hole, and the
-	// source would report that as a divergence.
-	c.position = position{next: b.NextOffset(), epoch: max(b.Epoch(), -1), ms: b.MaxTimestamp()}
+	// source would report that as a divergence. But its time is that of its own last batch.
+	c.epoch = max(b.Epoch(), -1)
 	if visible {
 		c.fill(b.BaseOffset())
 		c.batches, c.covered = append(c.batches, b.Mirrored()), b.NextOffset()
 	}
+	c.next, c.ms = b.NextOffset(), b.MaxTimestamp()
 }
 
 // fill adds holes up to end.

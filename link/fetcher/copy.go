@@ -28,6 +28,8 @@ type CopyConfig struct {
 	Log           Log
 	Link          string
 	ConfigVersion uint64
+	// SourceEpoch is the present leader epoch at the source.
+	SourceEpoch record.LeaderEpoch
 	// KeepsHistory: the log start does not follow the source, and a gap stops the topic.
 	KeepsHistory bool
 	// LocalEnd follows the last batch that a producer has written here, before a rollback.
@@ -61,8 +63,8 @@ const (
 // copyState is what a Copy knows. The next Copy inherits it if the log has not changed in between.
 type copyState struct {
 	position
-	// unchecked is the fingerprint of the log's last offset, if the log has no epoch of the source,
-	// as after a rollback. The next Fetch then begins at that offset, to compare it.
+	// unchecked is the fingerprint of the log's last offset, if epochs cannot reveal a truncation.
+	// The next Fetch then begins at that offset, to compare it.
 	unchecked string
 	// source has the source's LogStart and LastStable; -1 before its first answer.
 	source logio.Offsets
@@ -96,14 +98,18 @@ func OpenCopy(ctx context.Context, cfg CopyConfig, last *Copy) (*Copy, error) {
 		return nil, err
 	}
 	c := &Copy{cfg: cfg, term: o.Epoch}
-	if last != nil && last.term == o.Epoch {
-		if c.state = last.snapshot(); c.state.next == o.LogEnd {
-			return c, nil
-		}
+	inherits := last != nil && last.term == o.Epoch
+	if inherits {
+		c.state = last.snapshot()
 	}
-	c.state = copyState{
-		position: position{next: o.LogEnd, epoch: -1, ms: -1}, source: logio.Offsets{LogStart: -1, LastStable: -1},
-		start: o.LogStart, begun: o.LogEnd > 0, currentMs: max(c.state.currentMs, cfg.SinceMs+firstCopyGrace.Milliseconds()),
+	if !inherits || c.state.next != o.LogEnd {
+		c.state = copyState{
+			position: position{next: o.LogEnd, epoch: -1, ms: -1}, source: logio.Offsets{LogStart: -1, LastStable: -1},
+			start: o.LogStart, begun: o.LogEnd > 0, currentMs: max(c.state.currentMs, cfg.SinceMs+firstCopyGrace.Milliseconds()),
+		}
+	} else if c.epochsSuffice() {
+		c.state.unchecked = ""
+		return c, nil
 	}
 	if o.HighWatermark < o.LogEnd {
 		return nil, errUncommitted
@@ -124,18 +130,28 @@ func OpenCopy(ctx context.Context, cfg CopyConfig, last *Copy) (*Copy, error) {
 		if o.LogEnd > cfg.LocalEnd || b.Hole() && !b.Compacted() { // the sequence of a local batch is no epoch
 			c.state.epoch = b.SourceEpoch()
 		}
-		if c.state.epoch < 0 {
+		if !c.epochsSuffice() {
 			c.state.unchecked = c.fingerprint(b)
 		}
 	}
 	return c, nil
 }
 
+// epochsSuffice reports whether the source would report a truncation. After a rollback, the log has
+// no epoch. And with ZooKeeper, a leader can lose records in a power failure and keep its epoch.
+func (c *Copy) epochsSuffice() bool { return c.state.epoch >= 0 && c.state.epoch != c.cfg.SourceEpoch }
+
 // removed is the fingerprint of an offset without a record. It agrees with all others.
 const removed = "removed"
 
+// leftOut is the fingerprint of a marker or an aborted batch, of which the log has only the time.
+const leftOut = "left out"
+
 // fingerprint describes the last offset of b.
 func (c *Copy) fingerprint(b record.Batch) string {
+	if b.Hole() && !b.Compacted() && !c.cfg.Compacted && b.BaseTimestamp() > 0 {
+		return leftOut
+	}
 	if b.Control() {
 		if c.cfg.Compacted {
 			return removed // a marker can stand for a record that one side has removed
@@ -244,6 +260,9 @@ func (c *Copy) compareLast(s *copyState, batches []byte) bool {
 		return true // compaction has removed the offset, or convert finds an overlap
 	}
 	s.epoch = max(b.Epoch(), -1)
+	if ours == leftOut {
+		return b.MaxTimestamp() == s.ms || b.MaxTimestamp() <= 0 || b.HasGaps()
+	}
 	theirs := c.fingerprint(b)
 	return theirs == ours || theirs == removed || ours == removed
 }

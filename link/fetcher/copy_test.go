@@ -104,6 +104,37 @@ func TestLastRecordIsComparedAfterARollback(t *testing.T) {
 	}
 }
 
+func TestTruncationIsFoundWithoutANewEpoch(t *testing.T) {
+	other, later := plain(7, 1), record.Builder{Producer: &record.Producer{ID: 7}, Transactional: true, Control: true}
+	other.SetBaseOffset(20)
+	later.Add(2000, nil, nil)
+	for _, c := range []struct {
+		copied, found record.Batch
+		want          string
+	}{
+		{plain(20, 1), plain(20, 1), "0 to 22, epoch 3"}, {marker(20), marker(20), "0 to 22, epoch 3"},
+		{plain(20, 1), other, "stopped"}, {marker(20), batch(later, 20, 0), "stopped"},
+	} {
+		for _, restarted := range []bool{false, true} {
+			cfg := CopyConfig{Log: endsAt20(), SourceEpoch: 3}
+			last := open(t, cfg, nil)
+			if last.Apply(time.Time{}, answer(plain(19, 1), c.copied)); restarted {
+				last = nil
+			}
+			next := open(t, cfg, last)
+			wantState(t, next, "0 to 20, epoch -1")
+			next.Apply(time.Time{}, answer(c.found, plain(21, 1)))
+			wantState(t, next, c.want)
+		}
+	}
+	// A crash can leave the log between a hole and the batch that came with it.
+	both := answer(batch(later, 20, 0), plain(21, 1))
+	got, _ := convert(position{next: 20}, false, both)
+	c := open(t, CopyConfig{Log: &lastBatchLog{last: got.batches[0]}, SourceEpoch: 3}, nil)
+	c.Apply(time.Time{}, both)
+	wantState(t, c, "0 to 22, epoch 3")
+}
+
 func TestEpochOutlastsTheLastRecord(t *testing.T) {
 	wantState(t, open(t, CopyConfig{Log: &lastBatchLog{last: endsAt20().last.HoleFrom(5)}}, nil), "0 to 20, epoch 3")
 	wantState(t, open(t, CopyConfig{Log: &lastBatchLog{last: record.NewMirroredHole(5, 20, 3, 1)}, LocalEnd: 20}, nil), "0 to 20, epoch 3")

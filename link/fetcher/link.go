@@ -283,6 +283,7 @@ func (l *linkFetcher) openFeed(ctx context.Context, p *ledPartition, at *place) 
 		Log: p.replica.Partition, Link: l.link.Name, ConfigVersion: p.topic.ConfigVersion, KeepsHistory: l.link.KeepsHistory(),
 		LocalEnd: offsetOf(p.mirror.Ends, id), GapsBelow: offsetOf(p.mirror.GapsBelow, id), SinceMs: max(p.mirror.CreatedMs, p.mirror.GapAcceptedMs),
 		Compacted: settings.CleanupCompact, DeleteRetention: settings.DeleteRetention, Drained: func() { loop.Wake(b.wake) },
+		SourceEpoch: record.LeaderEpoch(at.LeaderEpoch),
 	}, last)
 	if err != nil {
 		return err

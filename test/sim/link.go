@@ -49,7 +49,7 @@ func (s *linkSource) grow(w *world) {
 			s.visible = append(s.visible, o)
 		}
 	}
-	marker.Add(1, nil, nil)
+	marker.Add(2+producer.ID, nil, nil)
 	for _, builder := range []*record.Builder{&data, &marker} {
 		b, _ := builder.Build(s.end) // only compression fails
 		b.SetEpoch(s.epoch)
@@ -119,7 +119,7 @@ func (a *linkActor) open(ctx context.Context, p *partition.Partition) (err error
 			a.proc.w.violate(sane, "the mirror of a sound source has stopped: %v", stop)
 		}
 	}
-	cfg := fetcher.CopyConfig{Log: p, ConfigVersion: 1, Drained: func() {}}
+	cfg := fetcher.CopyConfig{Log: p, ConfigVersion: 1, SourceEpoch: a.proc.w.link.epoch, Drained: func() {}}
 	if a.proc.w.cfg.LinkIgnoresFloor {
 		cfg.ConfigVersion = 2
 	}
