@@ -13,6 +13,7 @@ import (
 
 	"tidewater/broker/cluster"
 	"tidewater/broker/coordinator/group"
+	"tidewater/broker/loopback"
 	"tidewater/broker/peer/rpc"
 	"tidewater/link/groups"
 	"tidewater/link/source"
@@ -41,7 +42,13 @@ func (s *Service) AwaitOffsets(ctx context.Context, cl group.Client, req *kmsg.O
 
 // copyGroups has all coordinators copy the offsets that their groups have at the source now.
 func (s *Service) copyGroups(ctx context.Context, l *cluster.Link, _ *source.Client) (notes []string, _ error) {
-	r, err := s.askCoordinators(ctx, groupsRequest{Link: l.Name})
+	// In a new cluster, the first attempt creates the coordinators. Only a peer's error text arrives.
+	starting := func(err error) bool { return strings.Contains(err.Error(), errNoCoordinator.Error()) }
+	var r groups.Report
+	err := loopback.RetryPolicy{Retriable: starting, Pause: pollEvery / 10, Timeout: pollEvery}.Do(ctx, func() (err error) {
+		r, err = s.askCoordinators(ctx, groupsRequest{Link: l.Name})
+		return err
+	})
 	return slices.Concat(
 		listNote("groups that commit on both sides keep their local offsets; delete those to follow the source again", r.BothSides),
 		listNote("groups that are ahead of a mirror topic wait for it if they start here", r.Ahead),

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -66,6 +67,22 @@ func TestLinkGivesAGroupItsLastCommitAtTheSource(t *testing.T) {
 	want(12)
 	commit(n, 3)
 	want(3)
+}
+
+func TestFirstLinkWaitsForTheCoordinatorsThatItCreates(t *testing.T) {
+	t.Parallel()
+	source, create := linkSource(t)
+	source.commitAt("g", "t", 20)
+	n := openNode(t, testConfig(t.TempDir()))
+	n.mustLink(create)
+	var notes []string
+	until(t, "the link reports on its groups", func() error {
+		notes = n.mustLink(api.Request{Verb: api.Describe}).Links[0].Notes
+		return unless(strings.Contains(strings.Join(notes, " "), "groups"), "no note")
+	})
+	if !strings.Contains(strings.Join(notes, " "), "groups that are ahead") {
+		t.Errorf("the first notes are %q", notes)
+	}
 }
 
 func TestLinkClientCannotWrite(t *testing.T) {
