@@ -214,7 +214,7 @@ func (l *linkBench) warmCost(ctx context.Context, t *linkTarget, topic string, w
 	return perGB, t.b.results.add(r)
 }
 
-// idle measures a link with many quiet topics and groups, and then the same broker without it.
+// idle measures a link with many quiet topics and groups, and then the same link paused.
 func (l *linkBench) idle(ctx context.Context, t *linkTarget) error {
 	names, err := l.createIdle(ctx)
 	if err != nil {
@@ -247,7 +247,7 @@ func (l *linkBench) idle(ctx context.Context, t *linkTarget) error {
 	if err != nil {
 		return err
 	}
-	r.add("with the link", "% of a core", with).add("without", "% of a core", without)
+	r.add("with the link", "% of a core", with).add("paused", "% of a core", without)
 	return t.b.results.add(r.aim(with-without < 5, "under 5 %% of a core more"))
 }
 
