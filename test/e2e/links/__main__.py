@@ -19,10 +19,10 @@ import moves
 from processes import WORK, kill_all, step
 from servers import Kafka, Tidewater
 
-COMMON = [mirrors.mirror, logins.logins, moves.move, kills.kills, mirrors.damage]
+COMMON = [mirrors.mirror, logins.logins, moves.move, mirrors.damage]
 SOURCES = {  # version, brokers, parts
     "4": ("4", 1, COMMON + [logins.acls, moves.refusals, applications.streams, applications.clients, applications.tables, mirrors.many]),
-    "2.8": ("2.8", 1, COMMON),
+    "2.8": ("2.8", 1, COMMON + [kills.kills]),
     "three": ("4", 3, [applications.guide, mirrors.mirror, kills.kills]),
 }
 

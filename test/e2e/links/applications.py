@@ -38,7 +38,8 @@ def guide(old, new):
     def consume(side, count):
         with Consumer(side.client | {"group.id": "guide", "auto.offset.reset": "earliest"}) as c:
             c.subscribe(["orders"])
-            seen.extend(m.value() for m in c.consume(count, PATIENCE))
+            # With consume() instead of poll(), librdkafka commits the offsets of markers that it has only prefetched.
+            seen.extend(c.poll(PATIENCE).value() for _ in range(count))
 
     orders = old.create("orders", 2)
     writers = load([orders], old, True)

@@ -12,7 +12,7 @@ import threading
 from clients import Writer, load, progress, stop
 from moves import BLOCKED, OWN
 from processes import becomes, equal, kill, start, step, until
-from relay import ALTER_CONFIGS, FETCH, OFFSET_COMMIT, PRODUCE, WRITE_MARKERS
+from relay import ALTER_CONFIGS, FETCH, OFFSET_COMMIT, OFFSET_FETCH, PRODUCE, WRITE_MARKERS
 
 
 class Trap:
@@ -66,9 +66,9 @@ class Round:
         return [ledger for ledger in self.ledgers if self.steps.get(ledger.topic) == name]
 
     def intercept(self, key, request, deliver):
-        # A move names only its own topic. The other requests of the link name several.
+        # A move names only its own topic. The rest of the link names several, except when it fetches.
         named = {name.decode() for name in re.findall(rb"kills\.\d\d", request)}
-        if key != FETCH and len(named) == 1:
+        if key not in (FETCH, OFFSET_FETCH) and len(named) == 1:
             topic = named.pop()
             for trap in self.traps.get(topic, []):
                 if trap.at == self.new.step(topic):
@@ -117,7 +117,7 @@ class Round:
         progress(writers + transactions)
         offsets = {ledger.topic: self.source.ends(ledger.topic) for ledger in self.ledgers}
         for topic, ends in offsets.items():
-            self.source.commit(topic, topic, ends)
+            self.source.commit("kills", topic, ends)
         unfinished = [Writer(ledger, self.new, True) for ledger in self.at("freeze")]
         for writer in unfinished:
             writer.send()
@@ -126,7 +126,10 @@ class Round:
         early = load(self.moving, self.new, False) if self.target is self.new else []
 
         step(f"{self.verb}: kill {type(victim).__name__} at {', '.join(dict.fromkeys(self.steps.values()))}")
-        victim.kill()
+        if victim is self.new:  # with three brokers, another one takes the moves over
+            kill(self.new.last_move(self.ledgers[0].topic)[1])
+        else:
+            victim.kill()
         self.release()
         victim.start()
         assert all(writer.finish("commit") for writer in unfinished)
@@ -139,7 +142,7 @@ class Round:
         stop(writers + early)
         for ledger in self.ledgers:
             self.check_writable(ledger, self.target)
-            equal(self.target.committed(ledger.topic, ledger.topic), offsets[ledger.topic], f"the group of {ledger.topic}")
+            equal(self.target.committed("kills", ledger.topic), offsets[ledger.topic], f"the group of {ledger.topic}")
 
     def check_writable(self, ledger, side):
         """Checks that exactly this side accepts records."""

@@ -142,16 +142,20 @@ class Tidewater(Cluster):
     def reaches(self, state, *topics):
         becomes(lambda: {t: now for t, now in self.describe("state").items() if t in topics}, dict.fromkeys(topics, state), "the states")
 
+    def last_move(self, topic):
+        """Returns the newest log line about a topic's move, and the process that wrote it."""
+        lines = [(line, self.running[i]) for i, log in enumerate(self.logs) for line in reversed(log.read().splitlines())
+                 if f" topic={topic} " in line and "link move" in line]
+        return max(lines, key=lambda pair: pair[0].split()[0], default=("", None))
+
     def step(self, topic):
         """Returns the step of a topic's move, or None. A broker logs a step before it sends a request for it."""
-        lines = [line for log in self.logs for line in log.read().splitlines() if f" topic={topic} " in line and "link move" in line]
-        newest = sorted(lines, key=lambda line: line.split()[0])[-1:]  # by time
-        found = re.search(r" step=(\S+)", "".join(newest))
+        found = re.search(r" step=(\S+)", self.last_move(topic)[0])
         return found and found[1]
 
     def report(self):
         for log in self.logs:
             log.resume()
-            print("\n".join(line[:400] for line in log.read().splitlines()[-8:]))
+            print("\n".join(line[:250] for line in log.read().splitlines()[-5:]))
         with contextlib.suppress(Exception):
             print(run("sh", "-c", '"$@" 2>&1', "-", *self.link_command("describe"), timeout=20)[-4000:], flush=True)
