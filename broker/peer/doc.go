@@ -23,7 +23,7 @@
 //     entry into a buffer of its own and keeps it: buffers are not pooled, so a group never holds
 //     the memory of another one.
 //   - Send never waits. Queues are bounded by bytes and messages. A message without space or
-//     connection is dropped and counted, and Raft sends it again.
+//     connection is dropped and counted, and Raft sends it again. Large ones are dropped first.
 //   - The other end can claim any length, but not more than a megabyte is allocated before its
 //     bytes arrive. A frame is used only if its checksum is right.
 //   - A peer is up while it answers the pings on our control link, and reports that we answer its

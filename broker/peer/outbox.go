@@ -2,10 +2,12 @@ package peer
 
 import (
 	"context"
+	"maps"
 	"sync"
 
 	"tidewater/broker/log/multiraft"
 	"tidewater/internal/loop"
+	"tidewater/internal/record"
 )
 
 // outbox is the queue of a connection, limited in bytes and Raft messages. It also has space for
@@ -22,6 +24,14 @@ type outbox struct {
 	pings, pongs    beats
 	room            chan struct{} // closed when there may be space; nil while nobody waits
 	closed          bool
+	large           map[appendID]*batch // where the appends above messagesFrameBytes are
+}
+
+// appendID identifies the entries of a MsgApp. A leader never changes its entries within a term.
+type appendID struct {
+	group           record.PartitionID
+	to, term, index uint64
+	entries         int
 }
 
 // beats are the waiting heartbeats. A newer one replaces an older one of the same kind.
@@ -31,7 +41,8 @@ type beats struct {
 }
 
 func newOutbox(bytesMax, messagesMax int) *outbox {
-	return &outbox{bytesMax: bytesMax, messagesMax: messagesMax, wake: make(chan struct{}, 1), next: &batch{}, spare: &batch{}}
+	return &outbox{bytesMax: bytesMax, messagesMax: messagesMax, wake: make(chan struct{}, 1), next: &batch{}, spare: &batch{},
+		large: map[appendID]*batch{}}
 }
 
 // message queues a Raft message. It returns false if there is no space. The caller calls flush
@@ -39,10 +50,19 @@ func newOutbox(bytesMax, messagesMax int) *outbox {
 func (o *outbox) message(m *multiraft.Message) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	// The limit is checked before the message is added. So a message larger than bytesMax can still be
-	// sent, and the queue exceeds its limit by one message at most.
-	if o.closed || o.messages >= o.messagesMax || o.bytes >= o.bytesMax {
+	// A message larger than bytesMax can still be sent. The queue exceeds its limit by one at most.
+	size := dataBytes(m)
+	if o.closed || o.messages >= o.messagesMax || !multiraft.QueueAccepts(int64(size), int64(o.bytes), int64(o.bytesMax)) {
 		return false
+	}
+	// After a loss or an election, Raft repeats an append at each heartbeat until it is acknowledged.
+	// The copies of a large one would fill the queue, and so cause further losses.
+	if size > messagesFrameBytes && len(m.Entries) > 0 {
+		id := appendID{m.Group, m.To, m.Term, m.Index, len(m.Entries)}
+		if o.large[id] != nil {
+			return true
+		}
+		o.large[id] = o.next
 	}
 	bytes := o.next.bytes
 	o.next.message(m)
@@ -143,6 +163,7 @@ func (o *outbox) written(b *batch) {
 	defer o.mu.Unlock()
 	o.bytes -= b.bytes
 	o.messages -= b.messages
+	maps.DeleteFunc(o.large, func(_ appendID, in *batch) bool { return in == b })
 	b.reset()
 	o.spare = b
 	o.makeRoom()
@@ -163,6 +184,7 @@ func (o *outbox) close() int {
 	dropped := o.messages
 	o.closed, o.bytes, o.messages = true, 0, 0
 	o.next, o.spare = &batch{}, nil
+	clear(o.large)
 	o.makeRoom()
 	loop.Wake(o.wake)
 	return dropped

@@ -23,8 +23,16 @@ const (
 	// independent of its tasks. The limits allow a few messages for each of ten thousand groups. If a
 	// message is dropped, its group continues at the next heartbeat.
 	messagesMax          = 64 << 10
-	messageQueueBytesMax = 64 << 20
+	messageQueueBytesMax = 96 << 20
 )
+
+// QueueAccepts reports whether a queue of all groups has space for a message with so many bytes of
+// data. Its first half accepts any size. Above that, a message may take only a part of what is
+// left. So large entries cannot displace the heartbeats, votes and small entries of other groups.
+func QueueAccepts(bytes, queued, queuedMax int64) bool {
+	const parts = 16
+	return queued < queuedMax/2 || bytes*parts <= queuedMax-queued
+}
 
 // inbox is the queue of a shard's loop: tasks and messages, both limited, and the results of
 // flushes, of which there are at most batchesInFlightMax.
@@ -102,12 +110,13 @@ func (b *inbox) receive(messages []Message, me, n int) (dropped int) {
 		if n > 1 && shardOf(m.Group, n) != me {
 			continue
 		}
-		if b.closed || len(b.messages) >= messagesMax || b.messageBytes >= messageQueueBytesMax {
+		bytes := dataBytes(m.Entries)
+		if b.closed || len(b.messages) >= messagesMax || !QueueAccepts(bytes, b.messageBytes, messageQueueBytesMax) {
 			dropped++
 			continue
 		}
 		b.messages = append(b.messages, *m)
-		b.messageBytes += dataBytes(m.Entries)
+		b.messageBytes += bytes
 	}
 	if len(b.messages) > before {
 		b.come()
