@@ -20,7 +20,8 @@ const (
 	// world.
 	helloTimeoutDefault = 2 * time.Second
 	// attemptStale: if the peer shows that it is alive, an attempt to connect that is older than this
-	// is replaced by a new one. It may wait for packets that were lost.
+	// is replaced by a new one. It may wait for packets that were lost. Once TCP has connected, the
+	// attempt goes on: a busy peer would be just as slow in the next handshake.
 	attemptStale = 250 * time.Millisecond
 	// The wait between attempts doubles from backoffMin to backoffMax, with a jitter of half of it.
 	backoffMin = 20 * time.Millisecond
@@ -45,6 +46,7 @@ type link struct {
 	dialing bool
 	cancel  context.CancelFunc // of the attempt
 	began   time.Time          // of the attempt
+	reached bool               // the attempt has a TCP connection
 	err     error              // why there is no connection
 	logged  string             // the last error that was logged
 	changed chan struct{}      // closed at each change; nil while nobody waits
@@ -105,7 +107,7 @@ func (l *link) wait(fails int) {
 // kick ends the backoff, and cancels an attempt that is older than attemptStale.
 func (l *link) kick() {
 	l.mu.Lock()
-	if l.cancel != nil && time.Since(l.began) > attemptStale {
+	if l.cancel != nil && !l.reached && time.Since(l.began) > attemptStale {
 		l.cancel()
 	}
 	l.mu.Unlock()
@@ -145,11 +147,15 @@ func (l *link) dial() (*conn, error) {
 	ctx, cancel := context.WithCancel(l.p.ctx)
 	defer cancel()
 	l.mu.Lock()
-	l.dialing, l.cancel, l.began = true, cancel, time.Now()
+	l.dialing, l.cancel, l.began, l.reached = true, cancel, time.Now(), false
 	l.mu.Unlock()
 	// Read the address after storing cancel. If it changes from here on, reset cancels this attempt.
 	addr := l.p.address()
-	c, err := l.p.n.dial(ctx, addr, l.kind, l.p.node)
+	c, err := l.p.n.dial(ctx, addr, l.kind, l.p.node, func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.reached = true
+	})
 	if err == nil && l.kind == linkControl {
 		l.p.connected(c)
 		l.p.n.cfg.Log.Info("connected to broker", "node", l.p.node, "addr", addr, "version", c.version, "tls", c.secure())
@@ -226,26 +232,28 @@ func (l *link) get(ctx context.Context) (*conn, error) {
 	}
 }
 
-// dial connects to addr and exchanges hellos. want is the expected node id, -1 for any.
-func (n *Network) dial(ctx context.Context, addr string, link linkKind, want int32) (*conn, error) {
-	c, err := n.dialAs(ctx, addr, link, want, n.cfg.TLS != nil)
+// dial connects to addr and exchanges hellos. want is the expected node id, -1 for any. It calls
+// reached before the handshake.
+func (n *Network) dial(ctx context.Context, addr string, link linkKind, want int32, reached func()) (*conn, error) {
+	c, err := n.dialAs(ctx, addr, link, want, n.cfg.TLS != nil, reached)
 	if !n.cfg.Plaintext || !onlyPlain(err) {
 		return c, err
 	}
 	// While a cluster changes to TLS, some brokers do not use it yet.
-	c, plain := n.dialAs(ctx, addr, link, want, false)
+	c, plain := n.dialAs(ctx, addr, link, want, false, reached)
 	if plain != nil {
 		return nil, fmt.Errorf("%w; without TLS: %w", err, plain)
 	}
 	return c, nil
 }
 
-func (n *Network) dialAs(ctx context.Context, addr string, link linkKind, want int32, secure bool) (*conn, error) {
+func (n *Network) dialAs(ctx context.Context, addr string, link linkKind, want int32, secure bool, reached func()) (*conn, error) {
 	d := net.Dialer{Timeout: dialTimeout, Control: yieldPort}
 	nc, err := d.DialContext(ctx, "tcp", addr)
 	if err != nil {
 		return nil, err
 	}
+	reached()
 	// The handshake does not take a context. Closing the socket interrupts it.
 	stop := context.AfterFunc(ctx, func() { _ = nc.Close() })
 	c, err := n.greet(nc, addr, link, want, secure)

@@ -332,7 +332,7 @@ func (n *Network) askConn(ctx context.Context, addr string) (*conn, error) {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		defer context.AfterFunc(n.ctx, cancel)()
-		c, err := n.dial(ctx, addr, linkAsk, -1)
+		c, err := n.dial(ctx, addr, linkAsk, -1, func() {})
 		got <- dialed{c, err}
 		if err == nil {
 			_ = c.run() // the caller sees how it ended

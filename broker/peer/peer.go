@@ -23,6 +23,7 @@ type peer struct {
 	failureDetector failureDetector
 	up              bool
 	gaveUp          int64 // when the peer last went down
+	resetDue        bool  // the peer is down, and still has the connections from before
 	removed         bool
 	linksAt         int64 // when the append and request links had their last ping
 }
@@ -96,10 +97,10 @@ func (p *peer) connected(c *conn) {
 func (p *peer) unreachable() {
 	p.mu.Lock()
 	p.failureDetector.fail()
-	down := p.judge()
+	silent := p.judge()
 	p.mu.Unlock()
 	// reset takes link.mu, which comes before peer.mu in the lock order.
-	if down {
+	if silent {
 		p.reset()
 	}
 }
@@ -138,13 +139,13 @@ func (p *peer) beat(c *conn, k kind, b beat) {
 		p.answered.Store(min(int64(b.at), now))
 	}
 	tell := !before && p.echoes(now)
-	down := p.judge()
+	silent := p.judge()
 	p.mu.Unlock()
 	if tell {
 		// The peer needs this heartbeat to consider this broker up.
 		p.ping(c)
 	}
-	if down {
+	if silent {
 		p.reset()
 	}
 }
@@ -158,18 +159,23 @@ func (p *peer) measure(rtt int64) {
 }
 
 // judge recomputes whether the peer is up, and reports a change to the watchers. It returns true if
-// the peer just went down. The caller holds mu.
-func (p *peer) judge() (down bool) {
-	up := p.failureDetector.up(p.n.now()) && !p.removed
-	if up == p.up {
+// the caller must reset the links, at most once each time the peer is down. The caller holds mu.
+func (p *peer) judge() (silent bool) {
+	now := p.n.now()
+	if up := p.failureDetector.up(now) && !p.removed; up != p.up {
+		p.up, p.resetDue = up, !up
+		if !up {
+			p.gaveUp = now
+		}
+		p.n.watch.push(event{node: p.node, boot: p.failureDetector.boot, up: up})
+	}
+	// Our connections work while the peer answers on them, even if it does not hear us on its own. If
+	// we closed them, two busy brokers would keep interrupting each other.
+	if !p.resetDue || p.failureDetector.roundTrip(now) {
 		return false
 	}
-	p.up = up
-	if !up {
-		p.gaveUp = p.n.now()
-	}
-	p.n.watch.push(event{node: p.node, boot: p.failureDetector.boot, up: up})
-	return !up
+	p.resetDue = false
+	return true
 }
 
 // echoes reports whether the peer answers our pings, including one sent since it last went down. So
@@ -207,9 +213,9 @@ func (p *peer) tick() {
 	if all {
 		p.linksAt = now
 	}
-	down := p.judge()
+	silent := p.judge()
 	p.mu.Unlock()
-	if down {
+	if silent {
 		// The connections may be dead without an error from TCP. Close them and dial again.
 		p.reset()
 		return
