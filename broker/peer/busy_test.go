@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"bytes"
 	"net"
 	"testing"
 	"time"
@@ -60,4 +61,16 @@ func TestSlowHandshakeGoesOn(t *testing.T) {
 		t.Error(err)
 	}
 	l.reset()
+}
+
+func TestLargeEntriesAreNotCopiedForTLS(t *testing.T) {
+	large := bytes.Repeat([]byte("x"), 1<<20)
+	w := connWriter{buffers: net.Buffers{[]byte("a"), []byte("b"), large, large, []byte("c")}}
+	var got bytes.Buffer
+	if err := w.joined(&got); err != nil || !bytes.Equal(got.Bytes(), bytes.Join(w.buffers, nil)) {
+		t.Errorf("the %d written bytes differ: %v", got.Len(), err)
+	}
+	if cap(w.scratch) >= len(large) {
+		t.Errorf("%d bytes were allocated for copies", cap(w.scratch))
+	}
 }

@@ -213,15 +213,7 @@ func (w *connWriter) piece(size int) error {
 	var err error
 	switch {
 	case w.tls:
-		// With TLS each write is at least one record, so small pieces are joined.
-		w.scratch = w.scratch[:0]
-		for _, b := range w.buffers {
-			w.scratch = append(w.scratch, b...)
-		}
-		_, err = w.c.nc.Write(w.scratch)
-		if cap(w.scratch) > keepBytesMax {
-			w.scratch = nil
-		}
+		err = w.joined(w.c.nc)
 	case len(w.buffers) == 1:
 		_, err = w.c.nc.Write(w.buffers[0])
 	default:
@@ -235,6 +227,30 @@ func (w *connWriter) piece(size int) error {
 	}
 	w.c.sent.bytes.Add(int64(size))
 	return nil
+}
+
+// joined writes the buffers for TLS, where each write is at least one record. It joins small ones,
+// and does not copy large ones.
+func (w *connWriter) joined(to io.Writer) error {
+	w.scratch = w.scratch[:0]
+	for _, b := range w.buffers {
+		if len(b) <= messagesFrameBytes {
+			w.scratch = append(w.scratch, b...)
+			continue
+		}
+		if _, err := to.Write(w.scratch); err != nil {
+			return err
+		}
+		w.scratch = w.scratch[:0]
+		if _, err := to.Write(b); err != nil {
+			return err
+		}
+	}
+	_, err := to.Write(w.scratch)
+	if cap(w.scratch) > keepBytesMax {
+		w.scratch = nil
+	}
+	return err
 }
 
 func (w *connWriter) beats() error {
