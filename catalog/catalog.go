@@ -22,7 +22,12 @@ const PropertyUpsert = "tidewater.upsert"
 
 // PropertyUnchecked is on such a table from an engine's change of rows until the committer has
 // checked it. The cluster's catalog sets it to main's sequence number before the first such change.
-const PropertyUnchecked = "tidewater.unchecked"
+// A copy of the table lacks that snapshot, and has the value UncheckedCopy.
+const PropertyUnchecked, UncheckedCopy = "tidewater.unchecked", "copy"
+
+// SummaryEngine is in the summary of each snapshot that a client has added to a topic's table. The
+// cluster's catalog sets it.
+const SummaryEngine = "tidewater.engine"
 
 // PropertyRebuild has the value RebuildSealed on dead letters that a rebuild is about to replace.
 // The cluster's catalog then refuses the commits of engines, which would be lost.

@@ -102,6 +102,9 @@ func (s *Server) commit(ctx context.Context, c tableChange) (now *entry, before 
 			return nil, nil, err
 		}
 		if last = s.point(ctx, c.Ident, e); last == nil {
+			if c.Accepted != nil {
+				s.cfg.Changed(ctx, e.metadata)
+			}
 			return e, old.metadata, nil
 		}
 		if !errors.Is(last, catalog.ErrConflict) {
@@ -207,10 +210,8 @@ func (s *Server) prepare(ctx context.Context, c tableChange) (old *entry, next t
 	if err == nil && next != nil && c.Accepted != nil && s.cfg.Moved {
 		err = checkArrived(ctx, &s.cfg, old.metadata, next)
 	}
-	// Snapshots expire, so only a property tells a later rebuild that it would undo this commit.
-	if err == nil && next != nil && c.Accepted != nil && edits(old.metadata, next) {
-		c.Updates = append(slices.Clip(c.Updates), markEdited(old, next))
-		next, err = apply(&s.cfg, old, c)
+	if err == nil && next != nil && c.Accepted != nil {
+		next, err = marked(&s.cfg, old, &c, next)
 	}
 	if err == nil && next != nil && s.cfg.Amend != nil {
 		next = amended(&s.cfg, old, c, next)
@@ -259,6 +260,9 @@ func apply(cfg *Config, old *entry, c tableChange) (table.Metadata, error) {
 	}
 	if c.Accepted != nil && ownerOf(old.metadata) != "" {
 		limitTimes(c.Updates, max(cfg.Now().UnixMilli(), old.metadata.LastUpdatedMillis()))
+	}
+	if c.Accepted != nil && old.record.Topic != "" { // another cluster writes its tables as a client
+		markSummaries(c.Updates)
 	}
 	if err := applyAll(builder, c.Updates); err != nil {
 		return nil, err
@@ -419,6 +423,7 @@ func (s *Server) commitAll(ctx context.Context, changes []tableChange) error {
 		err := s.point(ctx, t.ident, t.entry)
 		if err == nil {
 			done = append(done, t.ident.String())
+			defer s.cfg.Changed(ctx, t.entry.metadata) // the other pointers must not wait for it
 			continue
 		}
 		if len(done) > 0 {

@@ -98,6 +98,8 @@ type Config struct {
 	// Amend returns more updates for a commit that turns the table before into after. They become part
 	// of that commit. It may be nil.
 	Amend func(ident catalog.Ident, before, after table.Metadata) []table.Update
+	// Changed gets the result of each commit of an HTTP client, before the client does. It may be nil.
+	Changed func(context.Context, table.Metadata)
 	// Admit is called after the login of each HTTP request. Its error refuses the request with status
 	// 429. nil admits all.
 	Admit func(*http.Request) error
@@ -144,6 +146,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.FreshenWait == 0 {
 		c.FreshenWait = defaultFreshenWait
+	}
+	if c.Changed == nil {
+		c.Changed = func(context.Context, table.Metadata) {}
 	}
 	if c.Access == nil {
 		c.Access = openAccess{}

@@ -3,6 +3,7 @@ package server
 import (
 	"fmt"
 	"reflect"
+	"strings"
 
 	"github.com/apache/iceberg-go/table"
 
@@ -54,6 +55,27 @@ func limitTimes(updates []table.Update, nowMs int64) {
 		if s := addedSnapshot(u); s != nil {
 			s.TimestampMs = min(s.TimestampMs, nowMs)
 		}
+	}
+}
+
+// markSummaries gives the new snapshots of a client catalog.SummaryEngine, and removes the broker's
+// other keys. With these, a snapshot would pass for a commit of the broker.
+func markSummaries(updates []table.Update) {
+	for _, u := range updates {
+		s := addedSnapshot(u)
+		if s == nil {
+			continue
+		}
+		if s.Summary == nil {
+			s.Summary = &table.Summary{Operation: table.OpOverwrite}
+		}
+		kept := map[string]string{catalog.SummaryEngine: "true"}
+		for key, value := range s.Summary.Properties {
+			if !strings.HasPrefix(key, reservedPrefix) {
+				kept[key] = value
+			}
+		}
+		s.Summary.Properties = kept
 	}
 }
 
