@@ -101,7 +101,7 @@ func (c *Counter) rowsAreCounted(s state) bool {
 		if at.SnapshotID == s.Snapshot || at.SnapshotID == c.rowsAt {
 			return true
 		}
-		if at.Summary == nil || at.Summary.Operation != icetable.OpReplace {
+		if at.Summary == nil || at.Summary.Operation != icetable.OpReplace || byEngine(at) {
 			return false
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
 
+	"tidewater/catalog"
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/snapshot"
@@ -413,6 +414,9 @@ func (o *Origin) history(ctx context.Context, t *snapshot.Table, limits snapshot
 	h, snapshots := &layerStack{properties: ice.Properties{}}, u.before
 	for _, name := range []string{snapshot.PropertyCompacted, snapshot.PropertyDeviations} {
 		h.properties[name] = t.Meta.Properties()[name]
+	}
+	if t.Meta.Properties()[catalog.PropertyUnchecked] != "" {
+		h.properties[catalog.PropertyUnchecked] = catalog.UncheckedCopy
 	}
 	if len(snapshots) == 0 || columns.OfDeadLetters(t.Meta.Schemas()) {
 		snapshots = append(snapshots, t.Meta.CurrentSnapshot())

@@ -23,6 +23,14 @@ const passRows, passRowBytes, passesMax = 2 << 20, 12, 128
 // CountEdited returns how many live rows of after have no partner with equal stateColumns among the
 // live rows of before. Rows beyond the limit of passesMax count, too.
 func (t *Table) CountEdited(ctx context.Context, from *scan.Table, before, after []*scan.Part) (edited int64, _ error) {
+	// A rewrite or an update of other columns keeps all hashes. One pass shows that, at any size.
+	var sum uint64
+	if err := t.eachState(ctx, from, after, func(hash uint64) { sum += hash }); err != nil {
+		return 0, err
+	}
+	if err := t.eachState(ctx, from, before, func(hash uint64) { sum -= hash }); err != nil || sum == 0 {
+		return 0, err
+	}
 	var rows int64
 	for _, part := range after {
 		rows += min(max(part.Count(), 0), passesMax*passRows)

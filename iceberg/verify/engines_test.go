@@ -142,7 +142,10 @@ func (d *database) writeRows(operation icetable.Operation, partition int32, rows
 	if err == nil && operation != icetable.OpAppend {
 		err = table.Rows().EachPart(ctx, func(part *scan.Part) error { insert.Replaced[part.FilePath()] = true; return nil })
 	}
-	if err := errors.Join(err, insert.CommitAsEngine(ctx, operation)); err != nil {
+	s, errSnapshot := insert.Snapshot(ctx, operation, table.Offsets)
+	if err := errors.Join(err, errSnapshot); err != nil {
 		d.t.Fatal(err)
 	}
+	s.Summary.Properties[catalog.SummaryEngine] = "true"
+	d.asEngine(table.Advance(s)...)
 }
