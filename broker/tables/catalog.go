@@ -54,6 +54,7 @@ func (t *Tables) openCatalog(p *openedWarehouse) (*server.Server, error) {
 	cfg.Admit, cfg.Log = auditlog.AdmitHTTP, t.cfg.Log
 	if !t.readOnly {
 		cfg.Freshen, cfg.Replay, cfg.Detached, cfg.Unwritten = t.freshenLoad, t.replay, t.whyDetached, t.whyUnwritten
+		cfg.Changed = t.reportChange
 	}
 	// A broker that cannot reach such tables still says where they are.
 	cfg.External, cfg.ExternalTables = t.external.load, t.external.list

@@ -3,6 +3,9 @@ package tables
 import (
 	"context"
 	"fmt"
+	"time"
+
+	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/catalog"
 	"tidewater/catalog/server"
@@ -33,6 +36,9 @@ func (t *Tables) freshenLoad(ctx context.Context, on server.Load) (offsets strin
 		// topic gives way to that of a new one.
 		if owner := v.Topic(id); owner != nil && t.cfg.Settings(owner).Iceberg.On() && t.tableOf(owner).String() == on.Ident().String() {
 			topic = owner
+			if on.Metadata.Properties()[catalog.PropertyUnchecked] != "" {
+				t.reportChange(ctx, on.Metadata) // the commit's own report may have been lost
+			}
 		}
 	}
 	if t.cfg.Settings(topic).Iceberg.Catalog != "" {
@@ -42,6 +48,19 @@ func (t *Tables) freshenLoad(ctx context.Context, on server.Load) (offsets strin
 		return t.freshen(ctx, topic, commit.Demand{User: on.User})
 	}
 	return t.freshen(ctx, topic, commit.Demand{User: on.User, AgeMax: t.cfg.Settings(topic).Iceberg.LoadLag})
+}
+
+// reportWait is how long a client waits for reportChange.
+const reportWait = time.Second
+
+// reportChange implements server.Config.Changed. The writer of a table with one row per key then
+// counts its deviations again, also if the topic is quiet.
+func (t *Tables) reportChange(ctx context.Context, meta icetable.Metadata) {
+	if id, ofTopic := snapshot.OwnerOf(meta); ofTopic && snapshot.HasUpserts(meta) {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), reportWait)
+		defer cancel()
+		_, _ = t.catchUp(ctx, id, commit.Demand{Changed: true}) // a new writer loads the table anyway
+	}
 }
 
 // whyUnwritten implements server.Config.Unwritten.

@@ -61,6 +61,7 @@ func TestTablesLetEnginesChangeRowsWhileTheyAreWritten(t *testing.T) {
 func TestDeletesOfAnEngineAreCheckedAndNotReported(t *testing.T) {
 	for _, how := range []string{"merge-on-read", "copy-on-write"} {
 		w := newKeyed(t, 1, 2)
+		w.real, w.clock = true, time.Now().Add(-time.Second)
 		c := w.committer()
 		w.put(0, "a", "AA", "b", "AA", "c", "AA")
 		w.drain(c)

@@ -203,6 +203,9 @@ func (l *Loop) round(ctx context.Context) (round Round, err error) {
 	l.configure()
 	l.mu.Lock()
 	l.demand.begun++
+	if l.demand.changed.Swap(false) {
+		l.c.ready = false
+	}
 	l.c.uploaded, l.demand.uploaded = l.demand.uploaded, nil
 	l.mu.Unlock()
 

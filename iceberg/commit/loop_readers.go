@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"math"
+	"sync/atomic"
 	"time"
 
 	"tidewater/iceberg/snapshot"
@@ -53,6 +54,9 @@ type Demand struct {
 	AgeMax time.Duration `json:"age_max_ns,omitempty"`
 	// Final means that records are about to leave the log. The commit ignores FreshenEvery.
 	Final bool `json:"final,omitempty"`
+	// Changed reports an engine's commit, and waits for nothing. The next Tick or reader starts a
+	// round, which loads the table again.
+	Changed bool `json:"changed,omitempty"`
 }
 
 // readerState is the state that the readers of a table share.
@@ -65,6 +69,8 @@ type readerState struct {
 	waitingSince time.Time
 	// completeAt is the last time at which the log had no stable record that the table lacks now.
 	completeAt time.Time
+	// changed is set from a Demand.Changed until a round begins. It needs no lock.
+	changed atomic.Bool
 	// uploaded is the next round's Committer.uploaded.
 	uploaded map[int32]record.Offset
 }
@@ -87,6 +93,10 @@ type freshenCall struct {
 // the call. It retries until ctx ends, unless the error is ErrStopped, ErrFailing, ErrHeld or
 // ErrClosed. A table that has all records is not committed to.
 func (l *Loop) Freshen(ctx context.Context, d Demand) error {
+	if d.Changed {
+		l.demand.changed.Store(true)
+		return nil
+	}
 	began := l.c.cfg.Now()
 	l.mu.Lock()
 	r, age := freshenCall{Loop: l, Demand: d, after: l.demand.begun, afterUpload: math.MaxInt64}, began.Sub(l.demand.completeAt)
@@ -282,7 +292,7 @@ func (r *freshenCall) served() bool {
 		return r.demand.ended > r.afterUpload && !r.schedule.unfinished
 	}
 	// An idle table needs no round: it ends exactly where its log does, and nothing is about to change.
-	idle := !r.schedule.unfinished && r.demand.begun == r.demand.ended && r.configured.Load() == nil
+	idle := !r.schedule.unfinished && r.demand.begun == r.demand.ended && r.configured.Load() == nil && !r.demand.changed.Load()
 	for id, o := range r.goal {
 		end := max(offsets.Marks[id.Partition].End, o.LogStart)
 		if end < o.LastStable {

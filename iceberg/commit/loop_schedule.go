@@ -96,7 +96,7 @@ func (l *Loop) Tick(now time.Time) (next time.Time) {
 
 // roundDue needs mu.
 func (l *Loop) roundDue(now time.Time) bool {
-	return !now.Before(l.schedule.due) || l.configured.Load() != nil
+	return !now.Before(l.schedule.due) || l.configured.Load() != nil || l.demand.changed.Load() && l.err == nil
 }
 
 // queueRound queues a round if one is due. It needs mu.

@@ -116,7 +116,8 @@ func (r *rebuilder) request(ctx context.Context, job maintain.Job) (report maint
 // offsets. The comparison would not notice that their rows are lost.
 func (r *rebuilder) checkMatched(old *oldTables) error {
 	if old.Main.Meta.Properties()[snapshot.PropertyDiverged] != "" || old.Main.Restored() && !r.c.ready {
-		return fmt.Errorf("%w: the log may have lost records that table %s has; first do what 'tidewater cluster status' says", ErrNotReady, old.Main.Ident)
+		return fmt.Errorf("%w: the log may have lost records that table %s has; first do what 'tidewater cluster status' says. "+
+			"If only a rebuild helps, rename the table with an engine: the topic then gets a new one from its log", ErrNotReady, old.Main.Ident)
 	}
 	return nil
 }

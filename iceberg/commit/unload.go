@@ -91,7 +91,7 @@ func (c *Committer) staysUnloaded() bool {
 func (l *Loop) skipRound() bool {
 	now := l.c.cfg.Now()
 	skip := false
-	if s, err := l.Status(); err == nil && s.LeftOut == nil && l.configured.Load() == nil {
+	if s, err := l.Status(); err == nil && s.LeftOut == nil && l.configured.Load() == nil && !l.demand.changed.Load() {
 		_ = l.guarded(func() error { skip = l.c.staysUnloaded(); return nil }) // the round reports a panic
 	}
 	if skip {

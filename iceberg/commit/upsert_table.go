@@ -94,8 +94,8 @@ func (u *upserter) replaceIfUnlike(ctx context.Context) error {
 // adapt checks the topic's table against the properties that are not about its value columns.
 func adapt(ctx context.Context, t *snapshot.Table, topic Topic) error {
 	if topic.Upsert != nil {
-		// evolve would add the column again, with no values in the old rows.
-		for _, name := range []string{columns.ColumnKey, columns.ColumnTimestamp, columns.ColumnHeaders} {
+		// evolve would add the column again, with no values in the old rows. Or another one has its name.
+		for _, name := range []string{columns.ColumnPartition, columns.ColumnOffset, columns.ColumnKey, columns.ColumnTimestamp, columns.ColumnHeaders} {
 			first, _ := t.Meta.Schemas()[0].FindFieldByName(name)
 			if now, ok := t.Meta.CurrentSchema().FindFieldByName(name); !ok || now.ID != first.ID {
 				return t.Stopped(fmt.Sprintf("somebody dropped or renamed its column %s, by which it finds the rows to replace: "+

@@ -34,6 +34,8 @@ const flightSchema = `{"type": "object", "properties": {
 
 // world is a log, a bucket and a catalog; committers come and go.
 type world struct {
+	changed func(context.Context, icetable.Metadata) // for the real catalog
+
 	t       *testing.T
 	clock   time.Time
 	random  uint64
@@ -90,6 +92,7 @@ func (w *world) tables() catalog.Catalog {
 		return w.catalog
 	}
 	s, err := server.New(server.Config{Store: w.store, Root: "s3://lake", ClusterID: "c", Concurrent: w.requests, Now: func() time.Time { return w.clock },
+		TopicOf: func(icetable.Metadata) string { return "t" }, Changed: w.changed,
 		Amend: func(id catalog.Ident, before, after icetable.Metadata) []icetable.Update {
 			return history.KeepBeforeChange(id, ident(), before, after, w.owner.Incarnation, time.Now())
 		},
