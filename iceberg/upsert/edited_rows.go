@@ -20,20 +20,31 @@ var stateColumns = append(slices.Clip(keyColumns), columns.ColumnHeaders, column
 // One pass over the files compares about passRows rows, each of which takes passRowBytes.
 const passRows, passRowBytes, passesMax = 2 << 20, 12, 128
 
+// bucketBits is how many of a hash's high bits choose its bucket. All buckets take 1 MiB.
+const bucketBits = 16
+
+func bucketOf(hash uint64) uint64 { return hash >> (64 - bucketBits) }
+
 // CountEdited returns how many live rows of after have no partner with equal stateColumns among the
 // live rows of before. Rows beyond the limit of passesMax count, too.
 func (t *Table) CountEdited(ctx context.Context, from *scan.Table, before, after []*scan.Part) (edited int64, _ error) {
-	// A rewrite or an update of other columns keeps all hashes. One pass shows that, at any size.
-	var sum uint64
-	if err := t.eachState(ctx, from, after, func(hash uint64) { sum += hash }); err != nil {
+	// Only rows in buckets whose sums differ need a partner. A rewrite or an update of other columns
+	// has no such bucket, and a delete of a few rows has few, whatever the size of the files.
+	sums, counts := make([]uint64, 1<<bucketBits), make([]int64, 1<<bucketBits)
+	if err := t.eachState(ctx, from, after, func(hash uint64) { sums[bucketOf(hash)] += hash; counts[bucketOf(hash)]++ }); err != nil {
 		return 0, err
 	}
-	if err := t.eachState(ctx, from, before, func(hash uint64) { sum -= hash }); err != nil || sum == 0 {
+	if err := t.eachState(ctx, from, before, func(hash uint64) { sums[bucketOf(hash)] -= hash }); err != nil {
 		return 0, err
 	}
 	var rows int64
-	for _, part := range after {
-		rows += min(max(part.Count(), 0), passesMax*passRows)
+	for bucket, sum := range sums {
+		if sum != 0 {
+			rows += counts[bucket]
+		}
+	}
+	if rows == 0 {
+		return 0, nil
 	}
 	// The hashes decide the pass of a row, so the passes differ a little in size.
 	passes, room := uint64(min(rows/passRows+1, passesMax)), min(rows, passRows+passRows/16)
@@ -48,7 +59,7 @@ func (t *Table) CountEdited(ctx context.Context, from *scan.Table, before, after
 		hashes = hashes[:0]
 		clear(paired)
 		err := t.eachState(ctx, from, after, func(hash uint64) {
-			if hash%passes != pass {
+			if hash%passes != pass || sums[bucketOf(hash)] == 0 {
 				return
 			}
 			if edited++; len(hashes) < cap(hashes) {
