@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -84,6 +85,37 @@ func (e Env) Unblocked(mirrors []*cluster.Mirror) (map[string]Properties, error)
 	return all, nil
 }
 
+// alterTopicsMax limits the topics of one change of properties. A source may change them one after
+// the other, and must finish within WriteTimeout. Each further attempt of a move takes half as many.
+const alterTopicsMax = 32
+
+// alterAll changes the properties of topics, and goes on where its last call has stopped. It
+// returns a refusal only after it has tried all topics. The next call then starts again.
+func (m *Machine) alterAll(names []string, values map[string]map[string]string) error {
+	if m.step.sent == nil {
+		m.step.sent, m.step.refusal = map[string]bool{}, nil
+	}
+	unsent := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return m.step.sent[name] })
+	for some := range slices.Chunk(unsent, max(1, alterTopicsMax>>(m.attempt-1))) {
+		change := map[string]map[string]string{}
+		for _, name := range some {
+			change[name] = values[name]
+		}
+		if err := m.write(func() error { return m.Source.SetBlockProperties(change, false) }); Refused(err) {
+			m.step.refusal = err
+		} else if err != nil {
+			return err
+		}
+		for _, name := range some {
+			m.step.sent[name] = true
+		}
+	}
+	if m.step.altered = m.step.refusal == nil; !m.step.altered {
+		m.step.sent = nil
+	}
+	return m.step.refusal
+}
+
 // setBlock sets or lifts the block of the topics that have a stored one. When the brokers of all
 // replicas report that, it advances to a step.
 func (m *Machine) setBlock(on bool, step cluster.SwitchStep, change func(*cluster.Mirror)) error {
@@ -102,12 +134,9 @@ func (m *Machine) setBlock(on bool, step cluster.SwitchStep, change func(*cluste
 		return m.advance(step, change)
 	}
 	// The change is sent even if the brokers seem to have it: they may lag behind an earlier one.
-	var refused error
-	if !m.step.altered {
-		refused = m.write(func() error { return m.Source.SetBlockProperties(values, false) })
-		if m.step.altered = refused == nil; refused != nil && !Refused(refused) {
-			return refused
-		}
+	refused := m.alterAll(names, values)
+	if refused != nil && !Refused(refused) {
+		return refused
 	}
 	switch some, all, err := m.Source.Blocked(names); {
 	case err != nil:

@@ -72,7 +72,9 @@ type Machine struct {
 // stepState is what a step remembers between calls. A crash may lose it.
 type stepState struct {
 	name    cluster.SwitchStep
-	altered bool // the step has changed the properties at the source, or the floors here
+	altered bool            // the step has changed the properties at the source, or the floors here
+	sent    map[string]bool // the topics for which the source has answered that change
+	refusal error           // among these answers
 	// first, recent and still are earlier offsets: at the start of the step, about lagMax ago, and
 	// at the last change of the source's ends.
 	first, recent, still sample

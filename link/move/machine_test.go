@@ -132,6 +132,13 @@ func TestCutoverNeverStoresAnotherBlockAsTheOldProperties(t *testing.T) {
 	}
 }
 
+// With one request for all topics, neither the block nor its undoing would ever end.
+func TestSourceThatChangesTopicsSlowlyGetsSmallerRequests(t *testing.T) {
+	w := newWorld(t, 1)
+	w.slowAlters = true
+	w.thereAndBack()
+}
+
 func TestForceNeedsNoSource(t *testing.T) {
 	w := newWorld(t, 1)
 	begun, err := Begin(w.mirrors, w.mirrors, cluster.MirrorCutOver, cluster.Switch{Force: true})

@@ -89,6 +89,8 @@ func (c modelCluster) Fetch(p Partition, offset int64) (*kmsg.FetchResponseTopic
 
 // world is a source, a controller and a fetcher, with a network that loses and delays writes.
 type world struct {
+	slowAlters bool // the source changes only one topic within WriteTimeout
+
 	modelCluster // the source
 	local        modelCluster
 	t            *testing.T
@@ -155,6 +157,9 @@ func (w *world) Blocked([]string) (some, all bool, _ error) {
 }
 
 func (w *world) SetBlockProperties(values map[string]map[string]string, _ bool) error {
+	if w.slowAlters && len(values) > 1 {
+		return errors.New("timed out")
+	}
 	return w.request(func() error {
 		for name, own := range values {
 			t := w.modelCluster[name]
