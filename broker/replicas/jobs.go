@@ -76,7 +76,11 @@ func (ps *Set) retain(ctx context.Context) error {
 		for some := range slices.Chunk(all[next:end], (end-next)/retainWorkers+1) {
 			workers.Go(func() {
 				for _, h := range some {
-					ps.stepped(ctx, h, "retention", &h.retaining, h.Retain(round))
+					// A partition that has got only the rest of the step's time says nothing about the bucket.
+					began := time.Now()
+					if err := h.Retain(round); !errors.Is(err, context.DeadlineExceeded) || time.Since(began) > retainTimeout/2 {
+						ps.stepped(ctx, h, "retention", &h.retaining, err)
+					}
 				}
 			})
 		}
