@@ -16,7 +16,7 @@ import (
 )
 
 // Min is the lowest level that this build supports.
-const Min = 25
+const Min = 26
 
 // Max is the highest level that this build supports, and that of a new cluster. Only the test of a
 // rolling upgrade assigns to it, when its process starts.
