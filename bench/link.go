@@ -22,6 +22,8 @@ import (
 
 const (
 	linkPartitions = 6
+	// pendingBytesMax may be missing in the segments when a round of the figure copy ends.
+	pendingBytesMax = 16 << 20
 	// linkPatience limits each wait, and linkPoll is the pause between two requests of a wait. Faster
 	// polls would add to the CPU time that is measured.
 	linkPatience = 3 * time.Minute
@@ -201,7 +203,15 @@ func (l *linkBench) warmCost(ctx context.Context, t *linkTarget, topic string, w
 		if err := t.awaitRecords(ctx, topic, total); err != nil {
 			return 0, err
 		}
-		if _, err := t.waitSegments(ctx); err != nil {
+		// MirrorMaker's heartbeats never let the pending bytes reach 0.
+		err = run.Wait(ctx, linkPatience, "the records to be in segments", func() (bool, error) {
+			metrics, err := launch.Metrics(ctx, t.ports.admin)
+			if err != nil || metrics["tidewater_log_pending_bytes"] < pendingBytesMax {
+				return true, err
+			}
+			return false, loop.Sleep(ctx, linkPoll)
+		})
+		if err != nil {
 			return 0, err
 		}
 		perGB = 0
