@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"golang.org/x/sync/errgroup"
 
@@ -43,7 +44,9 @@ func (s *Service) AwaitOffsets(ctx context.Context, cl group.Client, req *kmsg.O
 // copyGroups has all coordinators copy the offsets that their groups have at the source now.
 func (s *Service) copyGroups(ctx context.Context, l *cluster.Link, _ *source.Client) (notes []string, _ error) {
 	// In a new cluster, the first attempt creates the coordinators. Only a peer's error text arrives.
-	starting := func(err error) bool { return strings.Contains(err.Error(), errNoCoordinator.Error()) }
+	starting := func(err error) bool {
+		return strings.Contains(err.Error(), errNoCoordinator.Error()) || strings.Contains(err.Error(), kerr.CoordinatorLoadInProgress.Message)
+	}
 	var r groups.Report
 	err := loopback.RetryPolicy{Retriable: starting, Pause: pollEvery / 10, Timeout: pollEvery}.Do(ctx, func() (err error) {
 		r, err = s.askCoordinators(ctx, groupsRequest{Link: l.Name})
