@@ -36,10 +36,14 @@ def guide(old, new):
             print(run(BINARY, *shlex.split(commands.pop(0))[1:]), end="")
 
     def consume(side, count):
-        with Consumer(side.client | {"group.id": "guide", "auto.offset.reset": "earliest"}) as c:
+        # With automatic commits, a librdkafka consumer that closes can skip transactions that it has prefetched, also on Kafka alone.
+        with Consumer(side.client | {"group.id": "guide", "enable.auto.commit": False, "auto.offset.reset": "earliest"}) as c:
             c.subscribe(["orders"])
-            # With consume() instead of poll(), librdkafka commits the offsets of markers that it has only prefetched.
-            seen.extend(c.poll(PATIENCE).value() for _ in range(count))
+            for _ in range(count):
+                m = c.poll(PATIENCE)
+                assert m is not None, "the group has skipped records"
+                seen.append(m.value())
+                c.commit(m, asynchronous=False)
 
     orders = old.create("orders", 2)
     writers = load([orders], old, True)
