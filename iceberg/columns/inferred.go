@@ -10,7 +10,7 @@ import (
 )
 
 // JSON without a schema. Each member of an object goes to the first of its field's columns that
-// takes its value (jsonShape):
+// takes its value (jsonShape, textFallback):
 //
 //	member ─► a column takes it? ─ yes ─► that column, and ColumnOverflow unless it is exact
 //	               │ no
@@ -70,6 +70,7 @@ type inferredField struct {
 	seen  uint64 // as node.seen
 	// wider is a column of timestamps that could not replace the field's column of dates, or nil.
 	wider *node
+	text  textFallback
 }
 
 // isTime reports whether the field's first column is one of times. columns then has no other.
@@ -118,11 +119,16 @@ func (in *Inferred) newObject(n *node, depth, level int) *inferredStruct {
 		switch {
 		case !f.absent:
 			m.fixed, m.columns = true, []candidateColumn{in.newCandidate(f, depth, level)}
+			if m.text = (textFallback{}); f.format == 0 && f.encoding == 0 && !f.needsValue {
+				m.text.add(&n.columns[i])
+			}
 		case !m.fixed && !m.isTime():
 			f.field = name
 			c := in.newCandidate(f, depth, level)
 			c.keepWholeNumbers(&n.columns[i])
-			m.columns = append(m.columns, c)
+			if m.columns = append(m.columns, c); !in.b.ofKeys {
+				m.text.add(&n.columns[i])
+			}
 		case m.isDate() && m.wider == nil:
 			if c := in.newCandidate(f, depth, level); c.lists == m.columns[0].lists && timestampKinds.has(c.inner) {
 				f.field, m.wider = name, f
@@ -289,6 +295,10 @@ func (in *Inferred) object(o *inferredStruct, rep int16) bool {
 			return p.Under(m.name)
 		}
 		if column == nil {
+			if first := m.columns[0].node; m.text.takes(p.Peek()) {
+				first.seen = instance
+				return in.asText(first, rep) || p.Under(m.name)
+			}
 			return in.without(o, []byte(m.name))
 		}
 		column.seen = instance
@@ -320,6 +330,9 @@ func (in *Inferred) member(m *inferredField, rep int16) (column *node, ok bool) 
 	p := in.p
 	if m.fixed {
 		c := &m.columns[0]
+		if m.text.kinds != 0 && m.text.takes(p.Peek()) {
+			return c.node, in.asText(c.node, rep)
+		}
 		return c.node, in.value(c.node, c.object, rep)
 	}
 	// Most values are numbers and strings, and these are read only once.
@@ -336,6 +349,12 @@ func (in *Inferred) member(m *inferredField, rep int16) (column *node, ok bool) 
 		}
 	}
 	return nil, ok
+}
+
+// asText reads the number or boolean at the cursor into a column of text.
+func (in *Inferred) asText(n *node, rep int16) bool {
+	at := in.p.At
+	return in.p.verbatim(n.leaf, rep) && in.p.keepExact(at, "is not a string")
 }
 
 // number is member for a number.

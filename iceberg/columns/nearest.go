@@ -5,6 +5,7 @@ import (
 	"math/big"
 
 	"github.com/apache/arrow-go/v18/arrow/decimal128"
+	ice "github.com/apache/iceberg-go"
 
 	"tidewater/schema/serde"
 )
@@ -129,6 +130,31 @@ func nearestClock(b []byte) (micros int64, ok bool) {
 	}
 	micros, ok = clockInUTC(b)
 	return floorDiv(micros, minute)*minute + minute - 1, ok
+}
+
+// textFallback has the kinds of plain JSON whose nearest value is their text. If a field's first
+// column is text, these are numbers and booleans, unless the field has a column for them.
+type textFallback struct {
+	kinds   kindSet
+	columns int
+}
+
+// add notes the next column of the field.
+func (t *textFallback) add(c *ice.NestedField) {
+	t.columns++
+	switch kind, _ := KindOf(c.Type); {
+	case numberKinds.has(kind) || kind == String && hasReplaced(c, &Type{Kind: Long}):
+		t.kinds &^= numberKinds
+	case kind == Bool:
+		t.kinds &^= 1 << Bool
+	case kind == String && t.columns == 1:
+		t.kinds = numberKinds | 1<<Bool
+	}
+}
+
+// takes reports whether a JSON value that begins with c is stored as text.
+func (t *textFallback) takes(c byte) bool {
+	return (c == '-' || c-'0' <= 9) && t.kinds.has(Double) || (c == 't' || c == 'f') && t.kinds.has(Bool)
 }
 
 // floorDiv divides by a positive number, and rounds down.

@@ -14,6 +14,7 @@ const (
 	allKinds    = kindSet(math.MaxUint32)
 	timeKinds   = kindSet(1<<Date | 1<<Time | 1<<Timestamp | 1<<LocalTimestamp)
 	stringKinds = 1<<String | timeKinds
+	numberKinds = kindSet(1<<Int | 1<<Long | 1<<Float | 1<<Double | 1<<Decimal)
 	objectKinds = kindSet(1<<Struct | 1<<Map)
 
 	timestampKinds = kindSet(1<<Timestamp | 1<<LocalTimestamp)

@@ -121,7 +121,7 @@ func Evolve(current *ice.Schema, lastColumnID int, t *Type, partitions []string)
 	if err := CheckOffsets(current); err != nil {
 		return current, false, err
 	}
-	e := evolution{next: counter(lastColumnID + 1), names: namesOf(current.Fields(), partitions)}
+	e := evolution{next: counter(lastColumnID + 1), names: namesOf(current.Fields(), partitions), ofKeys: t.OfKeys}
 	own, values := metadata(), t.Fields
 	if t.Own {
 		own, values = append(own, t.Fields...), nil
@@ -191,6 +191,24 @@ type evolution struct {
 	next    func() int // ids of new columns
 	names   *columnNames
 	changed bool
+	ofKeys  bool
+}
+
+// goesToText reports whether a field of plain JSON needs no column, because one of text takes its
+// values. The same round, or another worker, may have brought that column.
+func (e *evolution) goesToText(f *Field, structParts ...[]ice.NestedField) bool {
+	if !f.Inferred || e.ofKeys {
+		return false
+	}
+	var text textFallback
+	for _, columns := range structParts {
+		for i := range columns {
+			if c := &columns[i]; c.Type != nil && sourceOf(c) == f.Name && Writable(c.Type) {
+				text.add(c)
+			}
+		}
+	}
+	return text.kinds.has(f.Type.Kind)
 }
 
 // own brings up the columns that are not of values. Nothing else may have their names.
@@ -227,7 +245,9 @@ func (e *evolution) fields(have []ice.NestedField, want []Field, at fieldPath, o
 	for i := range want {
 		c := columnOf(columns, &want[i], want)
 		if c < 0 {
-			out = append(out, markWider(e.newField(&want[i], at), &want[i], columns))
+			if !e.goesToText(&want[i], columns, out[len(have):]) {
+				out = append(out, markWider(e.newField(&want[i], at), &want[i], columns))
+			}
 			continue
 		}
 		// The values of a schema need the column as it is, so no other one may replace it any more.
@@ -287,9 +307,11 @@ func (e *evolution) stays(required bool, want *Type) bool {
 }
 
 func (e *evolution) newFields(want []Field, at fieldPath) []ice.NestedField {
-	fields := make([]ice.NestedField, len(want))
+	fields := make([]ice.NestedField, 0, len(want))
 	for i := range want {
-		fields[i] = e.newField(&want[i], at)
+		if !e.goesToText(&want[i], fields) {
+			fields = append(fields, e.newField(&want[i], at))
+		}
 	}
 	return fields
 }

@@ -100,6 +100,7 @@ func TestJSONBringsItsColumns(t *testing.T) {
 		"b [long], c {d string}":                {`{"b": [], "c": {}}`, `{"b": [1], "c": {"d": "x"}}`},
 		"a {b long, c [{d long, e string}]}":    {`{"a": {"b": 1}}`, `{"a": {"c": [{"d": 1}]}}`, `{"a": {"c": [{}, {"e": "x"}]}}`},
 		"a long, a__string string":              {`{"a": 1}`, `{"a": "one"}`, `{"a": 2}`},
+		"a string, l [{b string}]":              {`{"a": "x", "l": [{"b": "x"}, {"b": 1}]}`, `{"a": 1, "l": [{"b": true}]}`, `{"a": 0.5}`},
 		"price double, n long":                  {`{"price": 10, "n": 1}`, `{"price": 10.5}`, `{"price": 11}`},
 		"a {b [[double]]}":                      {`{"a": {"b": [[1], [], null]}}`, `{"a": {"b": [[2, 2.5]]}}`},
 		"a double":                              {`{"a": 0.5}`, `{"a": 9007199254740993}`},

@@ -28,6 +28,7 @@ func TestInferredTypes(t *testing.T) {
 		{"[" + date + "]", "[" + utc + `,"x"]`, "[timestamptz]", "[" + midnight + "],[" + utc + ",null]", 1},
 		{date + "|" + local, utc, "timestamp", `"2026-03-05T00:00:00",` + local + "," + local, 1},
 		{"[" + date + "]", `["x",` + date + "]", "[date]", "[" + date + "],[null," + date + "]", 1},
+		{`"Up"|1776`, `-1.50|true|"300"`, "string", `"Up","1776","-1.50","true","300"`, 3},
 		{"1.5", "4094.1111111111111115", "double", "1.5,4094.1111111111113", 1},
 		{"1", "33.3333333333333333", "double", "1,33.333333333333336", 1},
 		{"1|18446744073709551615", "2", "decimal(38, 0)", `"1","18446744073709551615","2"`, 0},
@@ -63,6 +64,24 @@ func TestRebuildJoinsDatesAndTimestamps(t *testing.T) {
 	w.askRebuild(c, startRebuild)
 	w.runRebuild(c)
 	w.wantColumns("v timestamptz")
+}
+
+// A field that is a number first has two columns, until it is declared as text and rebuilt.
+func TestRebuildJoinsNumbersAndText(t *testing.T) {
+	w := newWorld(t, 1, false).auto("")
+	w.real = true
+	w.commitEach(w.committer(), `{"v": 300}`, `{"v": "Up"}`, `{"v": 0.5}`)
+	w.wantColumns("v double, v__string string")
+	c := w.auto(`{"properties": {"v": {"type": "string"}}}`).committer()
+	w.askRebuild(c, startRebuild)
+	if losses := w.runRebuild(c); losses != "" {
+		t.Fatal(losses)
+	}
+	w.wantColumns("v string")
+	w.wantValues()
+	if got := w.inLogOrder("v"); got != `"300","Up","0.5"` {
+		t.Errorf("the column has %s", got)
+	}
 }
 
 // inLogOrder is like column, for a table that has a row for each offset of one partition.

@@ -58,7 +58,7 @@ var wordings = []struct {
 		"that column was renamed or dropped, or could not be added; run 'tidewater table rebuild', or let Debezium take a snapshot"},
 	{UnsureValues, "keys that may have an outdated large value, because their events came out of order from several partitions",
 		"set REPLICA IDENTITY FULL, and let Debezium take a snapshot"},
-	{InexactRows, "rows with a field that is clamped, rounded, null or without a column", "read the exact values from kafka_overflow"},
+	{InexactRows, "rows with a field that is clamped, rounded, stored as text, null or without a column", "read the exact values from kafka_overflow"},
 	{ChangedColumns, "changes of the source that may have renamed, replaced, filled or rounded a column",
 		"older rows may have null or an old value there; let Debezium take a snapshot, or update these rows in the database"},
 	{SplitColumns, "extra columns of fields whose type or name has changed", "select all columns of such a field; " +

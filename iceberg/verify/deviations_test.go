@@ -132,6 +132,17 @@ func TestDeviationIsOpenUntilRepairedOrAccepted(t *testing.T) {
 	d.deviates(c, "dead_letters=1! inexact_rows=3 split_columns=1!")
 }
 
+// A number in a column of text is reported, and refused if it is part of the key.
+func TestNumberAsTextIsADeviation(t *testing.T) {
+	d := newDatabase(t, 0, "plain JSON", 1)
+	d.topic.Upsert = mode.ByKey{}
+	d.put(`{"id":"1"}`, `{"id":"1","v":"a"}`)
+	d.put(`{"id":"2"}`, `{"id":"2","v":7}`)
+	d.put(`{"id":1}`, `{"id":1,"v":"b"}`)
+	d.deviates(d.committer(), "dead_letters=1! inexact_rows=1!")
+	d.has("v", "7", "a")
+}
+
 // A table with a row for each record has no open deviations. Its counts follow a rollback and a
 // replay.
 func TestCountsFollowTheRows(t *testing.T) {

@@ -5,6 +5,7 @@ These differences are allowed, and docs/json-tables.md has them:
 - read_json sees all records first, and keeps a field as text if one value is no time. The table has the times in a column, and the
   other values in kafka_overflow.
 - A field of several types is JSON for read_json. The table has a column for each type, and mixed arrays in kafka_overflow.
+  If its first column is text, that has numbers and booleans, too, as a VARCHAR column of read_json does.
 - In a wide input, nested fields may be in kafka_overflow.
 - UUIDs and times of the day stay text, and so do objects and arrays in a map."""
 import collections
@@ -111,6 +112,8 @@ def compare_values(name, ours, theirs, counts):
         for path, (want, mixed) in wanted.items():
             got, as_text = columns.get(path) or overflow.get(path) or (None, False)
             no_time = type_at(our_type, path) in TIMES and not (isinstance(want, (str, dt.date)) and instant(want))
+            if isinstance(want, (int, float)) and path in overflow and type_at(our_type, path) == "varchar" and got == json.dumps(want):
+                got = overflow[path][0]  # the column has the right text, and the exact value must be here
             if not same(got, want):
                 yield "a value differs", f"{path}: {got!r}, not {want!r}"
             elif isinstance(want, dt.date) and isinstance(got, str) and not as_text:
@@ -121,6 +124,16 @@ def compare_values(name, ours, theirs, counts):
                 yield "a field at the top has no column", path
             elif "wide" not in name or type_at(our_type, path):
                 yield "a value is not in its column", f"{path}: {want!r}"
+
+
+def compare_texts(file, ours, theirs):
+    """Compares each text column at the top whose field has several types with a VARCHAR column of read_json."""
+    (our_type, our_rows), (their_type, their_rows) = ours, theirs
+    for field in (f for f, type in their_type.items() if type == "json" and our_type.get(f) == "varchar"):
+        texts = db.sql(f"FROM read_json('{file}', format = 'newline_delimited', records = true, columns = {{'{field}': 'VARCHAR'}})").fetchall()
+        for row, source, (want,) in zip(our_rows, their_rows, texts):
+            if row[field] != want and not (source[field] or "").startswith(("[", "{")):
+                yield "a text differs", f"{field}: {row[field]!r}, not {want!r}"
 
 
 def scalar_paths(type, path=()):
@@ -179,7 +192,8 @@ def compare(name, parts):
                    sample_size = -1, field_appearance_threshold = 0)""")
     ours, theirs = read(f"FROM lake.topics.{name} ORDER BY kafka_offset"), read("FROM source")
     counts, differences = collections.Counter(), collections.defaultdict(list)
-    for kind, example in [*compare_values(name, ours, theirs, counts), *compare_queries(name, ours[0], theirs[0], counts)]:
+    for kind, example in [*compare_values(name, ours, theirs, counts), *compare_texts(file.name, ours, theirs),
+                          *compare_queries(name, ours[0], theirs[0], counts)]:
         differences[kind].append(example)
     try:
         tidewater("verify", name, "-b", BROKER, "--catalog", CATALOG)
