@@ -22,7 +22,10 @@ import (
 //   - v1 flexible; v2 the transaction's version
 func (s *Server) writeTxnMarkers(ctx context.Context, r *request, m *kmsg.WriteTxnMarkersRequest) kmsg.Response {
 	resp := m.ResponseKind().(*kmsg.WriteTxnMarkersResponse)
-	denied := r.needCluster(auth.ClusterAction)
+	var denied error
+	if !r.may(auth.Alter, auth.Cluster, auth.ClusterName) { // KIP-1037
+		denied = r.needCluster(auth.ClusterAction)
+	}
 	if reason := s.notServed(); denied == nil && reason != "" {
 		denied = refuse(kerr.ClusterAuthorizationFailed, reason)
 	}
