@@ -37,7 +37,7 @@ func (h *moveHost) planGroups(mirrors []*cluster.Mirror, effect string) (plan []
 	}
 	if len(own) > 0 {
 		plan = append(plan, "These groups have committed here. "+effect,
-			"A group that was only tried here can repeat or skip records. First delete it here, with 'tidewater group delete':")
+			"Keep those that have moved here. Remove one that was only a trial with 'tidewater group delete', or it can repeat or skip records:")
 	}
 	for _, id := range slices.Sorted(maps.Keys(own)) {
 		plan = append(plan, printable("  "+id))

@@ -25,7 +25,7 @@ func printable(text string) string {
 			return r
 		}
 		return ' '
-	}, fmt.Sprintf("%.1000s", text))
+	}, strings.ReplaceAll(fmt.Sprintf("%.1000s", text), "\n", "; ")) // joined errors have a line each
 }
 
 // checkCluster returns an error unless the link's addresses still lead to its source.

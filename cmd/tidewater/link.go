@@ -244,7 +244,8 @@ func linkDelete() *cobra.Command {
 	return &cobra.Command{
 		Use: "delete NAME", Short: "Delete a link; its topics stay and accept producers, and the source does not change", Args: cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
-			return changeLink(c, api.Request{Verb: api.Delete, Name: args[0]}, "deleted; its topics are ordinary topics")
+			return changeLink(c, api.Request{Verb: api.Delete, Name: args[0]},
+				"deleted; its topics are ordinary topics. Those that were not cut over now accept producers on both sides")
 		},
 	}
 }

@@ -86,7 +86,7 @@ func (e Env) Unblocked(mirrors []*cluster.Mirror) (map[string]Properties, error)
 }
 
 // alterTopicsMax limits the topics of one change of properties. A source may change them one after
-// the other, and must finish within WriteTimeout. Each further attempt of a move takes half as many.
+// the other, and must finish within WriteTimeout. Each further attempt takes half as many.
 const alterTopicsMax = 32
 
 // alterAll changes the properties of topics, and goes on where its last call has stopped. It

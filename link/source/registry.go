@@ -71,7 +71,8 @@ func (r *Registry) get(ctx context.Context, path string, bytesMax int64, read fu
 	defer func() { _ = resp.Body.Close() }()
 	body := io.LimitReader(resp.Body, bytesMax)
 	if found = resp.StatusCode == http.StatusOK; !found && resp.StatusCode != http.StatusNotFound {
-		return false, fmt.Errorf("the source's registry answers GET %.200s with status %d; check --source-registry and link-keys-file", path, resp.StatusCode)
+		return false, fmt.Errorf("the source's registry answers GET %.200s with status %d; "+
+			"check --source-registry, the login in link-keys-file, and its right to read schemas", path, resp.StatusCode)
 	}
 	if found && read != nil {
 		if err := read(json.NewDecoder(body)); err != nil {
