@@ -183,7 +183,7 @@ func (b *brokerLoop) fetch(ctx context.Context, feeds []*feed, wait time.Duratio
 			b.session.epoch = 0 // a new session repeats the answer
 		default:
 			now := time.Now()
-			f.Apply(now, p)
+			b.link.inTurn(func() { f.Apply(now, p) })
 			if next, _ := f.Position(); next > f.askedAt {
 				// A table measures its rate in offsets, so holes count as records.
 				f.servedIn, f.notBefore = b.session.round, now.Add(b.link.cfg.Delay("", f.topic, f.id, int(next-f.askedAt), len(p.RecordBatches)))
@@ -231,7 +231,7 @@ func (b *brokerLoop) findStarts(ctx context.Context, feeds []*feed) error {
 	}
 	for _, f := range feeds {
 		if start, ok := starts[f]; ok {
-			f.OutOfRange(time.Now(), record.Offset(start))
+			b.link.inTurn(func() { f.OutOfRange(time.Now(), record.Offset(start)) })
 		} else {
 			f.End(errors.New("the source does not report its log start"))
 		}

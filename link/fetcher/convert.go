@@ -14,6 +14,10 @@ import (
 // would take 130 GB. This limit takes 2 MB, and lasts 22 years at 100,000 records a second.
 const offsetMax = 1 << 46
 
+// batchesMax ends a conversion, because a tiny batch with its hole takes several times its size in
+// memory. The next Fetch gets the rest.
+const batchesMax = 1 << 16
+
 // magicAt is the position of the version in all of Kafka's message formats.
 const magicAt = 16
 
@@ -45,7 +49,7 @@ type conversion struct {
 func convert(from position, atStart bool, p *kmsg.FetchResponseTopicPartition) (c conversion, err error) {
 	c = conversion{position: from, covered: from.next}
 	aborted := fetch.AbortFilter(p.AbortedTransactions)
-	for rest := p.RecordBatches; err == nil; {
+	for rest := p.RecordBatches; err == nil && len(c.batches) < batchesMax; {
 		var b record.Batch
 		if b, rest, err = nextBatch(rest); b == nil || p.LastStableOffset >= 0 && int64(b.BaseOffset()) >= p.LastStableOffset {
 			break

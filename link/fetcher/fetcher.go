@@ -110,7 +110,8 @@ func (f *Fetcher) keep(ctx context.Context, running *sync.WaitGroup, links []*cl
 	for _, link := range links {
 		if f.links[link.Name] == nil {
 			ctx, cancel := context.WithCancel(ctx)
-			l := &linkFetcher{cfg: &f.cfg, link: link, memory: f.memory, cancel: cancel, loops: map[int32]*brokerLoop{}}
+			l := &linkFetcher{cfg: &f.cfg, link: link, memory: f.memory, cancel: cancel,
+				turns: make(chan struct{}, logsAtOnce), loops: map[int32]*brokerLoop{}}
 			f.links[link.Name] = l
 			running.Go(func() { l.run(ctx) })
 		}

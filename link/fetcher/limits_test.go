@@ -21,7 +21,8 @@ func newLoop(from kmsg.Requestor, delay time.Duration) *brokerLoop {
 	cfg := &Config{Delay: func(_, topic string, _ record.PartitionID, _, _ int) time.Duration {
 		return map[string]time.Duration{"a": delay}[topic]
 	}}
-	return &brokerLoop{link: &linkFetcher{cfg: cfg, link: &cluster.Link{Name: "old"}, memory: fair.NewTurns(1<<30, 1<<30)}, source: from}
+	l := &linkFetcher{cfg: cfg, link: &cluster.Link{Name: "old"}, memory: fair.NewTurns(1<<30, 1<<30), turns: make(chan struct{}, logsAtOnce)}
+	return &brokerLoop{link: l, source: from}
 }
 
 // endlessSource always has one more record, and counts them by topic.
@@ -92,5 +93,42 @@ func TestLinksShareTheMemoryOfTheirBroker(t *testing.T) {
 		if want := link == "refused"; (arrivingErr != nil) != want || (decodedErr != nil) != want {
 			t.Errorf("link %s: %v, and %v", link, arrivingErr, decodedErr)
 		}
+	}
+}
+
+// stalledLog reports each append, and blocks it until the test ends.
+type stalledLog struct {
+	Log
+	entered chan bool
+	ended   <-chan struct{}
+}
+
+func (l stalledLog) Append(logio.AppendRequest) {
+	l.entered <- true
+	<-l.ended
+}
+
+func TestFewLoopsHoldConvertedBatches(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		link, log := newLoop(nil, 0).link, stalledLog{entered: make(chan bool, sourceBrokersMax), ended: t.Context().Done()}
+		for range sourceBrokersMax {
+			b := &brokerLoop{link: link, source: endlessSource{}, feeds: []*feed{newFeed(t, "a")}}
+			b.feeds[0].cfg.Log = log
+			go b.run(t.Context())
+		}
+		if synctest.Wait(); len(log.entered) != logsAtOnce {
+			t.Errorf("%d loops append at once", len(log.entered))
+		}
+	})
+}
+
+func TestTinyBatchesAreConvertedInParts(t *testing.T) {
+	var all []record.Batch
+	for i := range record.Offset(batchesMax) {
+		all = append(all, plain(2*i+1, 1))
+	}
+	got, err := convert(position{}, false, answer(all...))
+	if checkLog(t, 0, got); err != nil || len(got.batches) != batchesMax {
+		t.Errorf("%d batches, %v", len(got.batches), err)
 	}
 }

@@ -32,7 +32,7 @@ const (
 	callTimeout = 10 * time.Second
 	// staleMetadataMax is how long the source may report an older leader epoch than it has written.
 	staleMetadataMax = 15 * time.Second
-	// sourceBrokersMax limits the loops of a link, and logsAtOnce its reads and trims.
+	// sourceBrokersMax limits the loops of a link, and logsAtOnce its reads, appends and trims.
 	sourceBrokersMax, logsAtOnce = 256, 8
 )
 
@@ -79,6 +79,8 @@ type linkFetcher struct {
 	limiter limiter
 	cancel  context.CancelFunc
 	running sync.WaitGroup
+	// turns has a value for each loop that appends: a few bytes can cause megabytes of holes.
+	turns chan struct{}
 	// published has copies of led, for other goroutines.
 	published atomic.Pointer[[]ledPartition]
 
@@ -99,6 +101,12 @@ func (l *linkFetcher) run(ctx context.Context) {
 		l.client.Close()
 	}
 	l.running.Wait()
+}
+
+func (l *linkFetcher) inTurn(work func()) {
+	l.turns <- struct{}{}
+	defer func() { <-l.turns }()
+	work()
 }
 
 // step gives each partition that this broker leads a feed, or stops its topic.
