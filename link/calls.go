@@ -9,6 +9,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"tidewater/broker/auditlog"
 	"tidewater/broker/cluster"
 	"tidewater/broker/peer/rpc"
@@ -118,7 +120,7 @@ func (s *Service) audited(ctx context.Context, who *auth.Client, actor auditlog.
 func (s *Service) call(ctx context.Context, who *auth.Client, r api.Request) api.Response {
 	if z, needs := s.cfg.Authorizer, verbs[r.Verb].needs; z != nil && !z.Allows(z.Rules(), who, needs, auth.Cluster, auth.ClusterName) {
 		return api.Response{Denied: true,
-			Error: fmt.Sprintf("'link %s' needs %s on the cluster, which %s lacks: ask an administrator", r.Verb, needs, who.Principal)}
+			Error: fmt.Sprintf("'link %s' needs %s on the cluster, which %s lacks: ask an administrator", r.Verb, kmsg.ACLOperation(needs), who.Principal)}
 	}
 	turns := s.looks
 	if verbs[r.Verb].needs == auth.Alter {

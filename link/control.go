@@ -76,6 +76,9 @@ func (s *Service) pause(ctx context.Context, l *cluster.Link, r api.Request) (no
 		return none, err
 	}
 	if len(r.Topics) > 0 {
+		if i := slices.IndexFunc(mirrors, func(m *cluster.Mirror) bool { return m.State == cluster.MirrorCutOver }); i >= 0 {
+			return none, fmt.Errorf("topic %s is cut over, and a pause does not stop its producers: leave it out", mirrors[i].Name)
+		}
 		return none, s.pauseMirrors(ctx, mirrors)
 	}
 	paused := *l

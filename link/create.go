@@ -39,7 +39,9 @@ func checkSpec(spec *api.Spec) error {
 	for _, name := range spec.Topics {
 		f.When(!canMirror(name), "--topic: %.250q: want the name of a topic that is not internal", name)
 	}
-	f.When(slices.Contains(spec.Prefixes, ""), "--topic-prefix: a prefix is empty")
+	for _, prefix := range spec.Prefixes {
+		f.When(prefix == "" || strings.ContainsAny(prefix, `*?^\ `), "--topic-prefix: %.250q: want the start of a name, and no pattern", prefix)
+	}
 	for _, pattern := range spec.Exclude {
 		_, err := path.Match(pattern, "")
 		f.When(err != nil, "--exclude: %.250q: want a name, or a pattern such as test-*", pattern)
@@ -137,6 +139,10 @@ func (s *Service) planLink(ctx context.Context, l *cluster.Link, from *source.Cl
 		plan.Notes = append(plan.Notes, "the source reports no sizes. They need Describe on its cluster, as does --acls; "+
 			"without that right, only the groups follow on which the link's user has Describe")
 	}
+	taken := map[string]bool{} // the controller finds similar names only when it creates a topic
+	for _, t := range v.Topics() {
+		taken[plainName(t.Name)] = true
+	}
 	for _, name := range names {
 		t := api.Topic{Name: name, State: api.New, Partitions: len(listed.Topics[name].Partitions), Cause: missingRight(listed.Topics[name]),
 			Lag: -1, SecondsLeft: -1, Bytes: -1}
@@ -145,6 +151,8 @@ func (s *Service) planLink(ctx context.Context, l *cluster.Link, from *source.Cl
 		}
 		if err := createMirror(ctx, s.cfg.Controller, l, name, topics[name], true); err != nil {
 			t.State, t.Cause = api.Skipped, strings.TrimSuffix(printable(err.Error())+"; "+t.Cause, "; ")
+		} else if taken[plainName(name)] {
+			t.State, t.Cause = api.Skipped, "the name of another topic here differs only in '.' and '_': delete that, or leave this one out with --exclude"
 		}
 		plan.Topics = append(plan.Topics, t)
 	}

@@ -27,7 +27,7 @@ func (s *Service) beginMove(ctx context.Context, l *cluster.Link, r api.Request)
 	switch {
 	case len(r.Topics) == 0:
 		return resp, errors.New("name the topics that move together")
-	case f.QuietMs < 0 || f.TimeoutMs <= f.QuietMs:
+	case f.QuietMs < 0 || f.TimeoutMs <= f.QuietMs && f.TimeoutMs != 1: // 1 ms ends a move
 		return resp, errors.New("--timeout must be above 0, and above --when-quiet")
 	case l.Paused && !f.Force:
 		return resp, fmt.Errorf("the link is paused: run 'tidewater link resume %s' first", l.Name)

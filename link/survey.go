@@ -66,10 +66,11 @@ func selects(l *cluster.Link, name string) bool {
 
 // canMirror reports whether a name is valid, and not that of a topic which the brokers write.
 func canMirror(name string) bool {
-	// A topic also takes the names that differ from its own only in dots and underscores.
-	plain := strings.ReplaceAll(name, ".", "_")
-	return cluster.CheckTopicName(name) == nil && !cluster.InternalTopic(plain) && plain != schema.Topic
+	return cluster.CheckTopicName(name) == nil && !cluster.InternalTopic(plainName(name)) && plainName(name) != schema.Topic
 }
+
+// plainName is equal for names that cannot both exist.
+func plainName(name string) string { return strings.ReplaceAll(name, ".", "_") }
 
 // mirrorOf returns the link's mirror with a name, or nil.
 func mirrorOf(v *cluster.View, l *cluster.Link, name string) *cluster.Mirror {

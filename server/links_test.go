@@ -186,8 +186,8 @@ func TestLinkNeedsRightsOnTheClusterAndIsAudited(t *testing.T) {
 	if _, err := n.admin.AlterUserSCRAMs(t.Context(), nil, []kadm.UpsertSCRAM{password}); err != nil {
 		t.Fatal(err)
 	}
-	for _, r := range []api.Request{create, {Verb: api.List}} {
-		wantRefusal(t, second(n.tryLink(r, loginAs("ada", "pw")...)), "User:ada lacks")
+	for right, r := range map[string]api.Request{"ALTER": create, "DESCRIBE": {Verb: api.List}} {
+		wantRefusal(t, second(n.tryLink(r, loginAs("ada", "pw")...)), right+" on the cluster, which User:ada lacks")
 	}
 	// awaitEvents fails for an event with this password.
 	leaky := api.Request{Verb: api.Create, Spec: &api.Spec{Source: create.Spec.Source, Registry: "http://ada:SECRET@127.0.0.1"}}

@@ -198,7 +198,7 @@ func (m *Machine) accept() error {
 		}
 	}
 	if err := m.Host.SaveToBucket(); err != nil {
-		return fmt.Errorf("%w: to go on without it, run 'tidewater link cutover --force' twice", err)
+		return fmt.Errorf("%w: if it is lost, stop the source's producers, wait for a lag of 0, and run 'tidewater link cutover --force' twice", err)
 	}
 	return m.advance("", func(next *cluster.Mirror) { next.State, next.Switch, next.Cause = cluster.MirrorCutOver, nil, "" })
 }

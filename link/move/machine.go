@@ -230,6 +230,9 @@ func Begin(named, all []*cluster.Mirror, to cluster.MirrorState, flags cluster.S
 			if !accepting && !forced {
 				next.Ends = nil // those of an earlier move
 			}
+		case m.State == during && (flags.NoBlock != m.Switch.NoBlock || flags.QuietMs > m.Switch.QuietMs):
+			return nil, fmt.Errorf("topic %s is %s with --no-block=%t --when-quiet %dms: repeat these flags, with --timeout 1ms to end that cutover",
+				m.Name, m.State, m.Switch.NoBlock, m.Switch.QuietMs)
 		case m.State == during:
 			next = *m
 			next.Switch = new(*m.Switch)
