@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -13,8 +12,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"tidewater/broker/cluster"
-	"tidewater/internal/duckdb"
 	"tidewater/internal/loop"
+	"tidewater/internal/observe/progress"
 	"tidewater/link/api"
 )
 
@@ -65,12 +64,15 @@ func moveTopics(c *cobra.Command, r api.Request, want cluster.MirrorState) error
 		if fmt.Fprintln(c.ErrOrStderr(), strings.Join(resp.Plan, "\n")); !agrees(c) {
 			return errors.New("nothing was changed")
 		}
-		if _, err := api.Call(c.Context(), k, r); err != nil {
+		if _, err := api.Call(c.Context(), k, r); err != nil && c.Context().Err() == nil {
 			return err
 		}
 	}
 	topics, err := awaitMove(c, k, r)
-	if err != nil {
+	if c.Context().Err() != nil {
+		return fmt.Errorf("interrupted, but the brokers continue the %s (see 'tidewater link describe %s'): to end it, repeat it with --timeout 1ms",
+			r.Verb, r.Name)
+	} else if err != nil {
 		return fmt.Errorf("the brokers continue the %s (see 'tidewater link describe %s'): %w", r.Verb, r.Name, err)
 	}
 	out, err := newRows(c, "Topic", "State")
@@ -90,8 +92,8 @@ func moveTopics(c *cobra.Command, r api.Request, want cluster.MirrorState) error
 
 // agrees asks the person at the terminal. Without a terminal, it returns true.
 func agrees(c *cobra.Command) bool {
-	in, ok := c.InOrStdin().(*os.File)
-	if !ok || !duckdb.IsTerminal(in) {
+	in := c.InOrStdin()
+	if !progress.IsTerminal(in) {
 		return true
 	}
 	fmt.Fprint(c.ErrOrStderr(), "Continue? [y/N] ")

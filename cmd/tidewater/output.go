@@ -96,7 +96,7 @@ func (r *rows) add(values ...any) error {
 	}
 	cells := make([]string, len(values))
 	for i, v := range values {
-		cells[i] = fmt.Sprint(v)
+		cells[i] = oneLine(fmt.Sprint(v)) // any client, or the source of a link, can name a group
 	}
 	r.line(cells)
 	return nil

@@ -26,6 +26,7 @@ import (
 type terminal struct {
 	t      *testing.T
 	c      *exec.Cmd
+	keys   *os.File
 	closed chan struct{}
 
 	mu     sync.Mutex
@@ -49,11 +50,14 @@ func onTerminal(t *testing.T, c *exec.Cmd) *terminal {
 		t.Fatal(err)
 	}
 	defer far.Close()
+	if c.Stdin == nil {
+		c.Stdin = far
+	}
 	c.Stdout, c.Stderr, c.Env, c.SysProcAttr = far, far, append(c.Env, "TERM=xterm"), &syscall.SysProcAttr{Setsid: true, Setctty: true, Ctty: 2}
 	if err := c.Start(); err != nil {
 		t.Fatal(err)
 	}
-	term := &terminal{t: t, c: c, closed: make(chan struct{})}
+	term := &terminal{t: t, c: c, keys: near, closed: make(chan struct{})}
 	go func() {
 		defer close(term.closed)
 		buffer := make([]byte, 4096)

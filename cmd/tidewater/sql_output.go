@@ -7,7 +7,6 @@ import (
 	"encoding/csv"
 	"encoding/json"
 	"io"
-	"os"
 	"strconv"
 	"strings"
 	"unicode"
@@ -15,7 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"tidewater/iceberg/sql"
-	"tidewater/internal/duckdb"
+	"tidewater/internal/observe/progress"
 )
 
 // alignedRowsMax is how many rows of an answer a table aligns together. They wait in memory.
@@ -53,8 +52,8 @@ func newAnswer(c *cobra.Command, columns []sql.Heading) (*answer, error) {
 
 // csvOutput keeps all characters, except on a terminal.
 func csvOutput(c *cobra.Command) io.Writer {
-	if f, ok := c.OutOrStdout().(*os.File); ok && duckdb.IsTerminal(f) {
-		return &plainLines{to: f}
+	if progress.IsTerminal(c.OutOrStdout()) {
+		return &plainLines{to: c.OutOrStdout()}
 	}
 	return c.OutOrStdout()
 }

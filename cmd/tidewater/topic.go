@@ -404,6 +404,9 @@ func topicTrim() *cobra.Command {
 				return fmt.Errorf("trim %s partition %d: %w If the topic has a table, that may lack these records: see 'tidewater cluster status', "+
 					"and try again, or set tidewater.iceberg.allow.incomplete=true", args[0], partition, a.Err)
 			}
+			if errors.Is(a.Err, kerr.PolicyViolation) {
+				return fmt.Errorf("trim %s partition %d: %w If it is a mirror topic, trim it at its source", args[0], partition, a.Err)
+			}
 			if a.Err != nil {
 				return fmt.Errorf("trim %s partition %d: %w", args[0], partition, a.Err)
 			}

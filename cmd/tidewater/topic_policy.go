@@ -40,7 +40,7 @@ func refusalAdvice(ctx context.Context, k *kgo.Client, topic string, refusal err
 	case errors.Is(refusal, kerr.PolicyViolation) && policy.Hashes():
 		return " (the topic hashes fields, and the broker may lack the key: see 'tidewater cluster status'; or " + readOnly + ")"
 	case errors.Is(refusal, kerr.PolicyViolation):
-		return " (" + readOnly + "; or the topic is being unmounted)"
+		return " (" + readOnly + "; or the topic is being unmounted, or is a mirror topic: see 'tidewater link list')"
 	case policy.Enforces() && len(policy.Rules) > 0:
 		return fmt.Sprintf(" (the topic has the rules '%s'; the broker's log names the record and the rule)", texts[topicconfig.PolicyRules])
 	case policy.Refuses():

@@ -186,14 +186,13 @@ func (s *Session) Shell() error {
 	signal.Ignore(os.Interrupt)
 	err := s.run(ctx, os.Stdin, os.Stdout, os.Stderr)
 	// DuckDB also exits with 1 if a person has corrected or interrupted a statement long before.
-	if exited, ok := errors.AsType[*exec.ExitError](err); ok && exited.ExitCode() == 1 && IsTerminal(os.Stdin) {
+	if exited, ok := errors.AsType[*exec.ExitError](err); ok && exited.ExitCode() == 1 && isTerminal(os.Stdin) {
 		return nil
 	}
 	return err
 }
 
-// IsTerminal reports whether a file is a terminal.
-func IsTerminal(f *os.File) bool {
+func isTerminal(f *os.File) bool {
 	_, err := unix.IoctlGetWinsize(int(f.Fd()), unix.TIOCGWINSZ)
 	return err == nil
 }

@@ -45,7 +45,7 @@ type Line struct {
 // New returns a line on a terminal, which shows what until work reports a step. It returns nil if f
 // is no terminal, or one that cannot erase a line.
 func New(f *os.File, what string) *Line {
-	if !isTerminal(f) || os.Getenv("TERM") == "dumb" {
+	if !IsTerminal(f) || os.Getenv("TERM") == "dumb" {
 		return nil
 	}
 	fd := int(f.Fd())
@@ -66,9 +66,16 @@ func newLine(out io.Writer, what string, columns func() int) *Line {
 	return l
 }
 
-func isTerminal(f *os.File) bool {
-	_, err := unix.IoctlGetWinsize(int(f.Fd()), unix.TIOCGWINSZ)
-	return err == nil
+// IsTerminal reports whether a reader or writer is a terminal, also behind Input or Around.
+func IsTerminal(stream any) bool {
+	switch s := stream.(type) {
+	case typedInput, sharedOutput:
+		return true
+	case *os.File:
+		_, err := unix.IoctlGetWinsize(int(s.Fd()), unix.TIOCGWINSZ)
+		return err == nil
+	}
+	return false
 }
 
 // Run draws the line from two seconds on until ctx ends, and then erases it.
@@ -130,7 +137,7 @@ func (s *Step) text(elapsed time.Duration) string {
 // line before each write. The reader of a pipe may print to the terminal at any time, so the first
 // write to a pipe ends the line for good.
 func (l *Line) Around(f *os.File) io.Writer {
-	if isTerminal(f) {
+	if IsTerminal(f) {
 		return sharedOutput{l, f}
 	}
 	if info, err := f.Stat(); err == nil && info.Mode()&(os.ModeNamedPipe|os.ModeSocket) != 0 {
@@ -167,7 +174,7 @@ func (o pipedOutput) Write(p []byte) (int, error) {
 
 // Input returns a reader of f. If f is a terminal, the line stays away while a person types.
 func (l *Line) Input(f *os.File) io.Reader {
-	if !isTerminal(f) {
+	if !IsTerminal(f) {
 		return f
 	}
 	return typedInput{l, f}
