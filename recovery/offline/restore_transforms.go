@@ -58,7 +58,7 @@ func doubt(v *cluster.View, t *cluster.Transform, found *restored.Cluster) strin
 	if len(torn) > 0 {
 		return "a committed transaction may lack records in " + strings.Join(torn, ", ")
 	}
-	for _, ref := range t.Written() {
+	for _, ref := range append(slices.Clip(t.Written()), t.Input) {
 		if topic := v.Topic(ref.ID); topic != nil && (!topic.OwnSettings().Tiered || topic.OwnSettings().CopyDisabled) {
 			return fmt.Sprintf("topic %s lacks the records that were not copied to the bucket", ref.Name)
 		}
