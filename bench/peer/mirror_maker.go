@@ -25,7 +25,8 @@ func (k *Kafka) MirrorMaker(dir, source, target, rest, pattern string) (*exec.Cm
 		"new.exactly.once.source.support=enabled", "old.consumer.isolation.level=read_committed",
 		"dedicated.mode.enable.internal.rest=true", "listeners=http://" + rest,
 	}
-	for _, topic := range []string{"", "checkpoints.topic.", "heartbeats.topic.", "offset-syncs.topic.", "offset.storage.", "status.storage.", "config.storage."} {
+	topics := []string{"", "checkpoints.topic.", "heartbeats.topic.", "offset-syncs.topic.", "offset.storage.", "status.storage.", "config.storage."}
+	for _, topic := range topics {
 		lines = append(lines, topic+"replication.factor=1")
 	}
 	file := filepath.Join(dir, "mirror.properties")
