@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"tidewater/link/api"
+	"tidewater/link/side"
 )
 
 func TestLinkCutsOverAndMovesBackWithItsGroups(t *testing.T) {
@@ -103,5 +104,17 @@ func TestLinkSaysHowToLiftABlockThatItForgets(t *testing.T) {
 	ofLink := strings.Join(n.mustLink(api.Request{Verb: api.Delete}).Links[0].Notes, "")
 	if want := "--entity-name t --delete-config max.message.bytes,compression.type"; !strings.Contains(ofTopic, want) || !strings.Contains(ofLink, want) {
 		t.Errorf("the notes are %q and %q", ofTopic, ofLink)
+	}
+}
+
+// A Kafka broker that starts knows no topic yet. A move must not conclude that the block is gone.
+func TestLinkDoesNotTakeAnUnknownTopicAsUnblocked(t *testing.T) {
+	t.Parallel()
+	source := side.New(t.Context(), "the source", openNode(t, testConfig(t.TempDir())).client, "")
+	if _, _, err := source.Blocked([]string{"t"}); err == nil {
+		t.Error("the topic counts as not blocked")
+	}
+	if source.SetBlockProperties(map[string]map[string]string{"t": nil}, false) == nil {
+		t.Error("the block counts as lifted")
 	}
 }

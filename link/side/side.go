@@ -46,6 +46,7 @@ type Client struct {
 
 	mu     sync.Mutex
 	routes map[move.Partition]route // from the last Metadata
+	absent absences
 }
 
 type route struct {
@@ -55,7 +56,7 @@ type route struct {
 
 // New returns a client that refuses any cluster but that with clusterID, unless that is empty.
 func New(ctx context.Context, name string, kafka *kgo.Client, clusterID string) *Client {
-	return &Client{ctx: ctx, name: name, kafka: kafka, id: clusterID, routes: map[move.Partition]route{}}
+	return &Client{ctx: ctx, name: name, kafka: kafka, id: clusterID, routes: map[move.Partition]route{}, absent: absences{}}
 }
 
 func call[R kmsg.Response](c *Client, broker int32, timeout time.Duration, req kmsg.Request) (none R, _ error) {
@@ -108,7 +109,10 @@ func (c *Client) metadata(names []string, withRights bool) (topics map[string]km
 		topics[name] = kmsg.MetadataResponseTopic{ErrorCode: kerr.UnknownTopicOrPartition.Code}
 	}
 	resp, err := call[*kmsg.MetadataResponse](c, anyBroker, readTimeout, req)
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	if err != nil {
+		clear(c.absent) // the source may be starting again
 		return nil, nil, err
 	}
 	if id := loopback.Text(resp.ClusterID); c.id != "" && id != c.id {
@@ -119,8 +123,6 @@ func (c *Client) metadata(names []string, withRights bool) (topics map[string]km
 			running[b.NodeID] = true
 		}
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
 	for _, t := range resp.Topics {
 		name := loopback.Text(t.Topic)
 		if _, asked := topics[name]; !asked {
@@ -136,7 +138,17 @@ func (c *Client) metadata(names []string, withRights bool) (topics map[string]km
 		}
 		topics[name] = t
 	}
+	for name, t := range topics {
+		c.absent.note(name, t.ErrorCode == kerr.UnknownTopicOrPartition.Code && len(running) > 0, time.Now())
+	}
 	return topics, running, nil
+}
+
+// deleted reports whether an error means that the source has deleted a topic.
+func (c *Client) deleted(name string, err error) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return errors.Is(err, kerr.UnknownTopicOrPartition) && c.absent.deleted(name, time.Now())
 }
 
 // Topics implements move.Cluster.
@@ -313,7 +325,7 @@ func (c *Client) Blocked(names []string) (some, all bool, _ error) {
 				}
 			}
 		}
-		if err := c.failure("describe", name, t.ErrorCode); !asked && err != nil && !errors.Is(err, kerr.UnknownTopicOrPartition) {
+		if err := c.failure("describe", name, t.ErrorCode); !asked && err != nil && !c.deleted(name, err) {
 			return false, false, err
 		}
 		all = all && asked

@@ -2,7 +2,6 @@ package side
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"maps"
 	"math"
@@ -32,7 +31,7 @@ func (c *Client) SetBlockProperties(values map[string]map[string]string, validat
 		req.Resources = append(req.Resources, t)
 	}
 	began := time.Now()
-	_, running, err := c.metadata(nil, false) // also checks the cluster's id
+	_, running, err := c.metadata(slices.Collect(maps.Keys(values)), false) // also checks the cluster's id
 	if len(running) == 0 {
 		return cmp.Or(err, c.lacks("its brokers"))
 	}
@@ -49,7 +48,7 @@ func (c *Client) SetBlockProperties(values map[string]map[string]string, validat
 		switch err := c.failure("change the properties of", t.ResourceName, t.ErrorCode); {
 		case move.Refused(err):
 			refused = err
-		case err != nil && !errors.Is(err, kerr.UnknownTopicOrPartition):
+		case err != nil && !c.deleted(t.ResourceName, err):
 			return err // an unknown outcome matters more than a refusal
 		}
 	}
