@@ -49,7 +49,9 @@ func (p *Partition) answerUnneededMarker(g Group, r *logio.AppendRequest) bool {
 		done(p.refused(err))
 	case drops:
 		// A leader that was replaced may lack the records of the transaction.
-		g.ReadIndex(func(_ record.Index, lost error) { done(p.result(logio.AppendResult{BaseOffset: -1, AppendTime: -1}, lost)) })
+		g.ReadIndex(func(_ record.Index, lost error) {
+			done(p.result(logio.AppendResult{BaseOffset: -1, AppendTime: -1}, lost))
+		})
 	}
 	return drops || err != nil
 }
