@@ -115,13 +115,7 @@ func (w *walker) string(flexible bool) (s []byte, ok bool) {
 	return w.take(n), !w.bad
 }
 
-// bytes reads nullable bytes; null is nil.
-func (w *walker) bytes(flexible bool) []byte {
-	b, _ := w.bytesUpTo(flexible, math.MaxInt)
-	return b
-}
-
-// bytesUpTo is bytes, but skips a field that is longer than most.
+// bytesUpTo reads nullable bytes; null is nil. It skips a field that is longer than most.
 func (w *walker) bytesUpTo(flexible bool, most int) (b []byte, skipped bool) {
 	n := -1
 	if flexible {
