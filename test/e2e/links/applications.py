@@ -104,8 +104,32 @@ def streams(old, new):
     same(new.read(output), old.read(output), output)
 
 
+def create_gaps(old, topic):
+    """Lets Kafka compact away the first, two middle and the last record of three batches. Returns the lines that a reader must print."""
+    old.create(topic, 1, {"cleanup.policy": "compact", "segment.ms": "100", "min.cleanable.dirty.ratio": "0"})
+    producer = Producer(old.client | {"enable.idempotence": True, "linger.ms": 1000})
+    producer.list_topics(topic, PATIENCE)
+
+    def batch(*keys):
+        for key in keys:
+            producer.produce(topic, "value", f"gaps-{key}", 0)
+        equal(producer.flush(PATIENCE), 0, "records without an ack")
+
+    for base in 0, 6, 12:
+        batch(0, base + 1, 0, 0, base + 4, 0)
+    batch(0)
+    # New keys roll the segment, and leave nothing more to compact.
+    becomes(lambda: batch(*old.ends(topic)) or [offset for _, offset in old.read(topic)][:7], [1, 4, 7, 10, 13, 16, 18], "Kafka's cleaner")
+    old.alter(topic, {"min.compaction.lag.ms": "86400000", "segment.ms": "86400000"})
+    return lines(old, topic)
+
+
+def lines(side, topic):
+    return [f"{offset} {r.key.decode()}" for (_, offset), r in side.read(topic).items()]
+
+
 def clients(old, new):
-    """The readers of test/compat read transactions, wait at an aborted one, and then get the next records."""
+    """The readers of test/compat read transactions, wait at an aborted one, and then get the next records. They also read batches with gaps."""
     tools = pathlib.Path(os.environ.get("XDG_CACHE_HOME", pathlib.Path.home() / ".cache")) / "tidewater-compat"
     run("go", "run", "./test/compat", "-only=histories", "-prepare", "-tools", tools, timeout=None)
     programs = {client: program for program, names in [
@@ -114,19 +138,21 @@ def clients(old, new):
         (["node", tools / "readers.js"], ["kafkajs", "confluent-javascript"]),
         (JAVA + ["-cp", jars(), tools / "Reader.java"], ["java"]),
     ] for client in names}
-    ledger = old.create("clients")
-    new.create_link("reader", ledger.topic)
-    new.catches_up(ledger.topic)
+    ledger, compacted = old.create("clients"), "clients.compacted"
+    kept = create_gaps(old, compacted)
+    new.create_link("reader", "clients")
+    new.catches_up(ledger.topic, compacted)
     for first in True, False, False:
         ledger.write(old, "abort", "commit", "commit", "abort", "abort", "commit", "abort")
         new.catches_up(ledger.topic)
         ledger.check(old)
         for client, program in programs.items() if first else ():
-            start(new.dir / client, *program, client, new.brokers, ledger.topic)
-        want = [f"{offset} {r.key.decode()}" for (_, offset), r in old.read(ledger.topic).items()]
+            start(new.dir / client, *program, client, new.brokers, ledger.topic, compacted)
+        want = lines(old, ledger.topic)
         for client in programs:  # kafka-go also prints markers, which have other keys
             becomes(lambda: re.findall(r"^\d+ key-\d$", (new.dir / client).read_text(), re.M), want, client)
-    step(f"{', '.join(programs)} read the same {len(want)} records")
+            becomes(lambda: re.findall(r"^\d+ gaps-\d+$", (new.dir / client).read_text(), re.M), kept, f"{client} on {compacted}")
+    step(f"{', '.join(programs)} read the same {len(want + kept)} records")
 
 
 def query(new, sql):
@@ -179,16 +205,18 @@ def tables(old, new):
     def check(count):
         becomes(lambda: len(old.read(topic)), count, "the source's records")
         want, columns = decode(old, url), ", ".join(f["name"] for f in fields)
-        becomes(lambda: query(new, f"SELECT kafka_partition, kafka_offset, {columns} FROM tidewater.topics.{topic} ORDER BY 1, 2"), want, "the table")
+        sql = f"SELECT kafka_partition, kafka_offset, {columns} FROM tidewater.topics.{topic} ORDER BY 1, 2"
+        becomes(lambda: query(new, sql), want, "the table")
         equal(decode(new, "http://" + new.nodes[0]["registry"]), want, "the records, with the copied schemas")
         step(f"the table has the {count} committed records")
+        return sql, want
 
     write("payer")
     old.trim(topic, 3)
     new.create_link("reader", topic, "--table", "--source-registry", url)
     check(37)
     write("note")
-    check(77)
+    select, rows = check(77)
     step("lose the disk, and restore")
     new.kill()
     shutil.rmtree(new.dir / "data-0")
@@ -197,6 +225,7 @@ def tables(old, new):
     old.relay.reset()
     new.start()
     new.reaches("paused", topic)
+    becomes(lambda: query(new, select), rows, "the restored table, before the link can copy again")
     equal(old.relay.keys, set(), "the requests of a restored link")
     new.link("resume")
     check(117)

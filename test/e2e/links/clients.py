@@ -132,13 +132,17 @@ def abandon_writers():
 
 
 class Writer(threading.Thread):
-    """A producer. As a thread, it writes until its first error, and aborts every third transaction."""
+    """A producer. As a thread, it writes until its first error, and aborts every third transaction.
+
+    One that insists goes on after errors. That is wrong at the source, where its records would be foreign to a rollback.
+    """
     BATCH = 5
 
-    def __init__(self, ledger, cluster, transactional, **settings):
+    def __init__(self, ledger, cluster, transactional, insists=False, **settings):
         super().__init__(daemon=True)
         self.ledger, self.transactional, self.stopping = ledger, transactional, threading.Event()
         self.errors, self.turns, self.clean = [], 0, False
+        self.cluster, self.insists = cluster, insists
         if transactional:
             settings |= {"transactional.id": f"{ledger.topic}-{next(ledger.serial)}", "transaction.timeout.ms": 600000}
         self.producer = Producer(cluster.client | {"enable.idempotence": True} | settings)
@@ -190,11 +194,16 @@ class Writer(threading.Thread):
         loads.append(self)
         while self.turn("abort" if self.turns % 3 == 1 else "commit") and not self.stopping.wait(0.3):
             self.turns += 1
+        if self.errors and self.insists:
+            # An error can end an idempotent producer. This one cannot double a record either, because it never retries.
+            self.producer = Producer(self.cluster.client | {"enable.idempotence": False, "retries": 0})
+            while not self.stopping.wait(0.3):
+                self.turn(None)
         self.producer, self.clean = None, True
 
 
-def load(ledgers, cluster, transactional):
-    writers = [Writer(ledger, cluster, transactional) for ledger in ledgers]
+def load(ledgers, cluster, transactional, insists=False):
+    writers = [Writer(ledger, cluster, transactional, insists) for ledger in ledgers]
     for w in writers:
         w.start()
     return writers
@@ -203,8 +212,8 @@ def load(ledgers, cluster, transactional):
 def progress(writers):
     """Waits for three more turns of each writer."""
     for w, turns in [(w, w.turns) for w in writers]:
-        until(f"writes to {w.ledger.topic}", lambda: w.turns >= turns + 3 or not w.is_alive())
-        assert w.is_alive(), f"the producer of {w.ledger.topic} has failed: {w.errors[:1]}"
+        until(f"writes to {w.ledger.topic}", lambda: w.turns >= turns + 3 or w.errors or not w.is_alive())
+        assert w.is_alive() and not w.errors, f"the producer of {w.ledger.topic} has failed: {w.errors[:1]}"
 
 
 def stop(writers):

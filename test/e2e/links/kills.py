@@ -113,7 +113,7 @@ class Round:
                 trap.released.set()
 
     def run(self, victim):
-        writers, transactions = (load(self.ledgers, self.source, transactional) for transactional in (False, True))
+        writers, transactions = load(self.ledgers, self.source, False, insists=self.source is self.new), load(self.ledgers, self.source, True)
         progress(writers + transactions)
         offsets = {ledger.topic: self.source.ends(ledger.topic) for ledger in self.ledgers}
         for topic, ends in offsets.items():
@@ -121,6 +121,7 @@ class Round:
         unfinished = [Writer(ledger, self.new, True) for ledger in self.at("freeze")]
         for writer in unfinished:
             writer.send()
+        progress(writers)  # each move begins under load
         self.hold(transactions)
         # Producers that come here during a cutover must lose no send.
         early = load(self.moving, self.new, False) if self.target is self.new else []

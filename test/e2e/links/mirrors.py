@@ -46,6 +46,7 @@ def mirror(old, new):
 
     plan = json.loads(new.create_link("reader", "mirror.", "--dry-run", "--format=json"))
     equal({t["name"]: t["partitions"] for t in plan["topics"]}, {t: len(old.partitions(t)) for t in topics}, "the dry run")
+    equal({t.get("cause") for t in plan["topics"]}, {"a cutover will need AlterConfigs on the topic at the source"}, "the missing right")
     assert not new.admin.list_topics(timeout=30).topics.keys() & topics, "the dry run has created topics"
     new.create_link("reader", "mirror.")
     new.catches_up(codecs.topic)

@@ -43,11 +43,11 @@ def becomes(read, want, what):
     until(what, lambda: equal(read(), want, "at last") or True)
 
 
-def run(*command, code=0, timeout=PATIENCE):
-    """Returns the output of a command, with its standard error if it must fail."""
+def run(*command, code=0, timeout=PATIENCE, stderr=False):
+    """Returns the output of a command, with its standard error on request or if it must fail."""
     done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=timeout)
     assert done.returncode == code, f"{' '.join(map(str, command))}: exit code {done.returncode}\n{done.stdout}{done.stderr}"
-    return done.stdout + (done.stderr if code else "")
+    return done.stdout + (done.stderr if code or stderr else "")
 
 
 def jars(*project):

@@ -125,8 +125,8 @@ class Tidewater(Cluster):
     def link_command(self, verb, *args, name="old"):
         return [BINARY, "link", verb, name, "-b", self.brokers, *args]
 
-    def link(self, verb, *args, name="old", code=0):
-        return run(*self.link_command(verb, *args, name=name), code=code)
+    def link(self, verb, *args, name="old", code=0, stderr=False):
+        return run(*self.link_command(verb, *args, name=name), code=code, stderr=stderr)
 
     def create_link(self, user, prefix, *flags, name="old"):
         return self.link("create", "--source", self.old.source, "--keys", user, "--topic-prefix", prefix, *flags, name=name)
@@ -134,6 +134,11 @@ class Tidewater(Cluster):
     def describe(self, field, name="old"):
         """Returns one field of each topic of a link."""
         return {t["name"]: t.get(field, "") for t in json.loads(self.link("describe", "--format=json", name=name)).get("topics", [])}
+
+    def topics_metric(self):
+        """Returns the first broker's count of mirror topics by state."""
+        with urllib.request.urlopen(f"http://{self.nodes[0]['admin']}/metrics", timeout=30) as page:
+            return {state: float(n) for state, n in re.findall(r'^tidewater_link_topics\{link="old",state="(.+)"\} (.+)$', page.read().decode(), re.M)}
 
     def catches_up(self, *topics):
         for topic in topics:
