@@ -17,6 +17,7 @@ from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerialize
 from confluent_kafka.serialization import SerializationContext
 
 from clients import load, progress, same, stop
+from moves import says
 from processes import JAVA, PATIENCE, becomes, equal, jars, kill, run, start, step, until
 from servers import BINARY, Tidewater
 
@@ -230,3 +231,16 @@ def tables(old, new):
     new.link("resume")
     check(117)
     new.link("verify")
+
+    step("no rollback of a record whose schema the source lacks")
+    new.link("alter", "--keys=mover", "--source-registry=")  # a registry that follows accepts no schema
+    new.link("cutover", topic)
+    fields.append({"name": "fee", "type": ["null", "string"], "default": None})
+    registry, moved = SchemaRegistryClient({"url": "http://" + new.nodes[0]["registry"]}), Producer(new.client)
+    serialize = AvroSerializer(registry, json.dumps({"type": "record", "name": "Payment", "fields": fields}))
+    moved.produce(topic, serialize({"id": 1}, context), partition=0)
+    equal(moved.flush(PATIENCE), 0, "records without an ack")
+    new.link("alter", "--source-registry", url)
+    before = old.ends(topic), old.properties(topic)
+    says(new.link("rollback", topic, code=1), "names a schema that the source's registry lacks")
+    equal((old.ends(topic), old.properties(topic)), before, "the source after a refused rollback")
