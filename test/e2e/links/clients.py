@@ -98,6 +98,7 @@ class Ledger:
         self.topic, self.partitions, self.serial = topic, partitions, itertools.count()
         self.acked = {}  # the (partition, offset) of each committed value
         self.unsure = set()  # values without an ack: an attempt may still have succeeded
+        self.unplaced = set()  # those of them that Apache Kafka has, at an offset that the client was not told
 
     def write(self, cluster, *ends, **settings):
         """Writes a batch to each partition, or does so in a transaction for each of ends: "commit" or "abort"."""
@@ -118,6 +119,8 @@ class Ledger:
         first, *others = [cluster.read(self.topic) for cluster in clusters]
         equal(len({r.value for r in first.values()}), len(first), f"the distinct records of {self.topic}")
         equal(len(set(self.acked.values())), len(self.acked), f"the distinct acked offsets of {self.topic}")
+        equal(self.unplaced - {r.value for r in first.values()}, set(), f"the missing records of {self.topic}")
+        equal([value for value, (_, offset) in self.acked.items() if offset is None], [], f"the acks without an offset in {self.topic}")
         same({at: r.value for at, r in first.items() if r.value not in self.unsure}, {at: value for value, at in self.acked.items()}, self.topic)
         for other in others:
             same(other, first, f"the other side of {self.topic}")
@@ -153,6 +156,8 @@ class Writer(threading.Thread):
     def delivered(self, error, m):
         if error:
             self.errors.append(error)
+        elif m.offset() is None and not self.transactional and self.cluster.loses_acks:
+            self.ledger.unplaced.add(m.value())
         else:
             self.acked[m.value()] = m.partition(), m.offset()
 

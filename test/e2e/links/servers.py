@@ -19,6 +19,7 @@ class Kafka(Cluster):
 
     Links log in through the relay: as reader with the rights that a mirror needs, or as mover with those for moves, too.
     """
+    loses_acks = True  # in a kill; librdkafka infers such an ack from the next one, without an offset
 
     def __init__(self, name, version, count):
         self.dir, self.kraft, self.relay = WORK / f"kafka-{name}", version != "2.8", Relay()
@@ -88,6 +89,7 @@ class Kafka(Cluster):
 
 class Tidewater(Cluster):
     """Brokers with a bucket. Their link has the name "old"."""
+    loses_acks = False
 
     def __init__(self, name, old):
         self.dir, self.old, self.s3 = WORK / name, old, address()
