@@ -21,7 +21,7 @@ import (
 //
 //	limit = a quarter of the disk × (the part of the last space that is still free)²
 //
-//  1. Each broker counts who writes to which partition through it (writers.go).
+//  1. Each broker counts the bytes that users send to it, by user and partition (writers.go).
 //  2. The broker of a disk divides each replica there by the counts of all brokers, and decides
 //     which users the disk refuses. So it does not matter who leads, or has led.
 //  3. A leader refuses a user if the disk of any replica does.
