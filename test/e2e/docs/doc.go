@@ -16,14 +16,11 @@
 // line begins with "tidewater: ", the command must fail. A command that starts a server stays in
 // the background once the server is ready.
 //
-// Code that cannot run here has a mark that the reader sees: a comment after one command, or a
-// paragraph after the block.
+// A block that cannot run here has a mark: a comment after it, which the reader does not see. If
+// nobody has tried a product or a store, the text of the page must say so, too.
 //
-//	gcloud storage …   # not run by the tests: needs an account at Google
-//	helm template …    # run by make helm-test
-//
-//	*Not run by the tests: needs a Kubernetes cluster.*
-//	*Run by `make engines`.*
+//	<!-- Not run by the tests: needs a Kubernetes cluster. -->
+//	<!-- Run by `make engines`. -->
 //
 // "make TARGET" without arguments needs no mark if the gate, .ci/run, runs that target.
 //
@@ -53,13 +50,13 @@
 //  2. The page's scenario runs it with the program "inline", which fills in placeholders and adds
 //     the arguments that the sentence leaves out: inline 'tidewater verify TOPIC' TOPIC=orders.
 //  3. A suite runs it: the gate runs the make target, or the scenario has "#: suite".
-//  4. A sentence of the page marks all commands that begin with its code spans. The marks of make
+//  4. A comment of the page marks all commands that begin with its code spans. The marks of make
 //     targets are in docs/operations/tests.md, and hold for all pages.
 //
 // These are marks:
 //
-//	*The tests do not run `systemctl` and `journalctl`: they need a running systemd.*
-//	*The gate does not run `make docker-test`: it needs a Docker engine.*
+//	<!-- The tests do not run `systemctl` and `journalctl`: they need a running systemd. -->
+//	<!-- The gate does not run `make docker-test`: it needs a Docker engine. -->
 //
 // # Scenarios
 //

@@ -214,7 +214,7 @@ func (p *plan) whyLeftOut(command string, src *sources) (docpage.Mark, error) {
         inline '%s' [PLACEHOLDER=VALUE...] [ARGUMENT...]
     Then try it: make docs-test ONLY=%s
   - If the sentence only names the command, remove its arguments and values.
-  - If it cannot run here, add this sentence to the page: *The tests do not run %s: REASON.*`,
+  - If it cannot run here, add this comment to the page: <!-- The tests do not run %s: REASON. -->`,
 		scenarioPath(p.page), command, p.page.Path, "`"+command+"`")
 }
 
@@ -231,5 +231,5 @@ func (s *sources) whyMakeLeftOut(target string, variables []string) (docpage.Mar
 		return docpage.Mark{Reason: mark.Reason}, nil
 	}
 	return docpage.Mark{}, fmt.Errorf("the gate does not run this target. Add it to .ci/run, or add this line to %s:\n"+
-		"  - *The gate does not run `make %s`: REASON.*", testsPage, target)
+		"  <!-- The gate does not run `make %s`: REASON. -->", testsPage, target)
 }

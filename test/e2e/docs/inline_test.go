@@ -26,7 +26,7 @@ func sampleSources(t *testing.T) *sources {
 		"Makefile":      {Data: []byte("demo: ## (KEEP=1)\n\t./test/e2e/demo\n\nbench: ## (ONLY=a)\nother:\n")},
 		"test/e2e/demo": {Data: []byte("# helm lint chart\npromtool test rules file\n")},
 		referencePage:   {Data: []byte(reference)},
-	}, []docpage.Page{parse(t, testsPage, "*The gate does not run ~make bench~: slow.*")})
+	}, []docpage.Page{parse(t, testsPage, "<!-- The gate does not run ~make bench~: slow. -->")})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -66,10 +66,10 @@ func TestInlineCommandIsRunOrMarked(t *testing.T) {
 		{"~tidewater list a~\n~~~sh\ntidewater list a\n~~~", "#: run-by demo", notRun},
 		{"~make demo && tidewater list a~", "", notRun},
 
-		{"~git log -1~ *The tests do not run ~helm~ and\n~git log~: no clone.*", "", ""},
-		{"~git logs -1~ *The tests do not run ~git log~: no clone.*", "", notRun},
-		{"~git log -1~ *The tests do not run ~git~.*", "", notRun},
-		{"~tidewater list a~ *The tests do not run ~tidewater~: too many.*", "", notRun},
+		{"~git log -1~ <!-- The tests do not run ~helm~ and\n~git log~: no clone. -->", "", ""},
+		{"~git logs -1~ <!-- The tests do not run ~git log~: no clone. -->", "", notRun},
+		{"~git log -1~ <!-- The tests do not run ~git~. -->", "", notRun},
+		{"~tidewater list a~ <!-- The tests do not run ~tidewater~: too many. -->", "", notRun},
 
 		{"~promtool test rules~", "#: suite demo promtool test rules", ""},
 		{"~helm lint chart~", "#: suite demo helm lint chart", "no script of make demo"},

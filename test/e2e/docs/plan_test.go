@@ -46,7 +46,7 @@ func TestBreaksOfTheRulesAreFound(t *testing.T) {
 		{"~console\nls\n~", "", "needs commands and the language"},
 		{"~text\n$ ls\n~", "", "has commands"},
 		{"~python\nprint(1)\n~", "", "no test runs this program"},
-		{"~python\nprint(1)\n~\n\n*Not run by the tests: *", "", "no test runs this program"},
+		{"~python\nprint(1)\n~\n\n<!-- Not run by the tests:  -->", "", "no test runs this program"},
 		{"~sh\nls\n~", "block 'import'", "has no block"},
 		{"~sh\nls a\nls b\n~", "#: before ls", "2 fit"},
 		{"~sh\nls\n~", "#: after cat", "0 fit"},

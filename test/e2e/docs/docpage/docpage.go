@@ -23,7 +23,7 @@ type Block struct {
 	Line     int    // of the opening fence, from 1
 	Language string // empty if the fence names none
 	Text     string // without the indentation of the fence
-	Mark     Mark   // from the paragraph after the block
+	Mark     Mark   // from the comment after the block
 	Commands []Command
 }
 
@@ -32,7 +32,7 @@ type Command struct {
 	Line   int
 	Text   string   // without the prompt; with continuation lines and here-documents
 	Output []string // the lines that a console block shows after the command
-	Mark   Mark     // from its comment, or else that of its block
+	Mark   Mark     // that of its block
 }
 
 // Span is the text between two backticks.
@@ -44,7 +44,7 @@ type Span struct {
 	Reason string
 }
 
-// Mark tells the reader why the test of the documentation leaves code out. At most one field is
+// Mark says why the test of the documentation leaves code out. At most one field is
 // set, and the zero value means that the code has no mark.
 type Mark struct {
 	Reason string // why no test runs the code
@@ -55,11 +55,10 @@ var (
 	fence        = regexp.MustCompile("^( *)```(\\w*)$")
 	span         = regexp.MustCompile("`([^`]+)`")
 	hereDocument = regexp.MustCompile(`<<'?(\w+)'?$`)
-	// Both have the reason in the first group, and the target in the second.
-	blockMark   = regexp.MustCompile("^\\*(?:Not run by the tests: ([^*]+)|Run by `make ([a-z0-9-]+)[^*]+)\\*")
-	commentMark = regexp.MustCompile(`\s# (?:not run by the tests: (.+)|run by make ([a-z0-9-]+))`)
+	// blockMark has the reason in the first group, and the target in the second.
+	blockMark = regexp.MustCompile("^<!-- (?:Not run by the tests: ([^>]+)|Run by `make ([a-z0-9-]+)[^>]+) -->")
 	// spanMark has the code spans in the first group, and the reason in the second.
-	spanMark = regexp.MustCompile("\\*The (?:tests do|gate does) not run((?:[^`*:]*`[^`]+`)+)[^`*:]*:\\s([^*]+)\\*")
+	spanMark = regexp.MustCompile("<!-- The (?:tests do|gate does) not run((?:[^`>:]*`[^`]+`)+)[^`>:]*:\\s([^>]+)\\s-->")
 )
 
 // ReadAll parses all pages of a repository, in the order of their paths. It leaves out hidden
@@ -107,7 +106,7 @@ func Parse(path, text string) (Page, error) {
 		}
 		end := i + length + 2
 		after := strings.Join(strings.Fields(strings.Join(lines[end:], " ")), " ")
-		block := Block{Line: i + 1, Language: open[2], Text: strings.Join(body, "\n") + "\n", Mark: findMark(blockMark, after)}
+		block := Block{Line: i + 1, Language: open[2], Text: strings.Join(body, "\n") + "\n", Mark: findMark(after)}
 		if block.Language == "sh" || block.Language == "console" {
 			block.Commands = commands(block, body)
 		}
@@ -134,22 +133,19 @@ func commands(block Block, lines []string) []Command {
 			}
 			continue
 		}
-		c := Command{Line: block.Line + 1 + i, Text: text}
+		c := Command{Line: block.Line + 1 + i, Text: text, Mark: block.Mark}
 		here := hereDocument.FindStringSubmatch(text)
 		for i+1 < len(lines) && (strings.HasSuffix(lines[i], `\`) || here != nil && lines[i] != here[1]) {
 			i++
 			c.Text += "\n" + lines[i]
-		}
-		if c.Mark = findMark(commentMark, c.Text); c.Mark == (Mark{}) {
-			c.Mark = block.Mark
 		}
 		all = append(all, c)
 	}
 	return all
 }
 
-func findMark(form *regexp.Regexp, text string) Mark {
-	m := form.FindStringSubmatch(text)
+func findMark(text string) Mark {
+	m := blockMark.FindStringSubmatch(text)
 	if m == nil {
 		return Mark{}
 	}

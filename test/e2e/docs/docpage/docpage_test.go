@@ -16,7 +16,7 @@ list --all~ or ~other tidewater x~.
    $ echo a | bin/tidewater produce t \
        -p 1 > out
    1 record acked
-   $ cloud login   # not run by the tests: needs an account
+   $ cloud login
    ~~~
 
 ~~~sh
@@ -27,8 +27,8 @@ END
 sudo -u tidewater tidewater check 'a;b'
 ~~~
 
-*Run by ~make other~, in a
-chroot.*
+<!-- Run by ~make other~, in a
+chroot. -->
 `
 
 func TestPageIsSplitIntoCommandsOutputAndMarks(t *testing.T) {
@@ -38,7 +38,7 @@ func TestPageIsSplitIntoCommandsOutputAndMarks(t *testing.T) {
 	}
 	want := []Command{
 		{Line: 7, Text: "echo a | bin/tidewater produce t \\\n    -p 1 > out", Output: []string{"1 record acked"}},
-		{Line: 10, Text: "cloud login   # not run by the tests: needs an account", Mark: Mark{Reason: "needs an account"}},
+		{Line: 10, Text: "cloud login"},
 		{Line: 15, Text: "cat <<'END'\ntext\nEND", Mark: Mark{Target: "other"}},
 		{Line: 18, Text: "sudo -u tidewater tidewater check 'a;b'", Mark: Mark{Target: "other"}},
 	}
