@@ -40,6 +40,7 @@ func (w *world) compact() {
 }
 
 // The newest id is deleted for good, and the topic is compacted.
+// The record that deletes a schema also has the newest id, so that id is not assigned again.
 func TestNoIDIsGivenTwiceAfterCompaction(t *testing.T) {
 	w := newWorld(t)
 	w.ask("POST /subjects/s/versions "+given(one, ""), `200 {"id":1}`)
@@ -104,6 +105,7 @@ func TestLookupsGoOnWhileSomebodyWrites(t *testing.T) {
 }
 
 // Other registries write what this one does not.
+// An id above 2^31 is refused, because records have no room for it.
 func TestRecordsOfOtherRegistries(t *testing.T) {
 	w := newWorld(t)
 	w.ask("POST /subjects/t/versions "+given(two, ""), `200 {"id":1}`)

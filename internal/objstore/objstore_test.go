@@ -348,6 +348,8 @@ func (s unsorted) List(ctx context.Context, prefix, after string, max int) (objs
 	return page, err
 }
 
+// A store with unsorted lists, such as S3 Express, is refused before it is used: brokers could not
+// see which writer owns a manifest.
 func TestProbeRefusesListsWithoutOrder(t *testing.T) {
 	for _, s := range []objstore.Store{ignoresStart{objstore.NewMem(time.Now)}, unsorted{objstore.NewMem(time.Now)}} {
 		err := objstore.Probe(t.Context(), s, "x")

@@ -85,6 +85,8 @@ func readFirstValues(p *Parquet) error {
 	return errors.Join(err, chunk.Err())
 }
 
+// An engine can write a file under a name of the broker's, so each size in a page is checked before
+// it is used.
 func TestPagesThatExpandAreRefused(t *testing.T) {
 	zstd, long := parquet.WithCompression(compress.Codecs.Zstd), strings.Repeat("x", 10_000)
 	for name, tt := range map[string]struct {

@@ -129,6 +129,9 @@ func TestMembershipChanges(t *testing.T) {
 // A group of one moves to another broker, whose power fails at once. The old replica deletes the
 // group when it learns that its removal is committed. So the sender must still know the new members
 // after the power cut. Otherwise the group could never have a leader again.
+// One case is open: the leader is lost for good before any remaining member has learned of the
+// commit. To close it, a removed replica must answer votes until the controller's metadata omit it,
+// and the leader must report new members only after a majority of them has stored the change.
 func TestCommittedMembersAreDurableBeforeOthersHear(t *testing.T) {
 	cryptotest.SetGlobalRandom(t, 1)
 	c := newGroupOfOne(t, 1)

@@ -10,8 +10,10 @@ import (
 	"testing"
 )
 
-// attackPages name the tests behind our safety rules and the pages for operators.
-var attackPages = []string{"docs/attacks.md", "docs/attacks/*.md", "docs/operations/tests.md"}
+const guaranteesPage = "docs/guarantees.md"
+
+// pagesWithTests name the tests behind our promises.
+var pagesWithTests = []string{guaranteesPage, "docs/operations/tests.md"}
 
 var (
 	testFunc = regexp.MustCompile(`(?m)^func (Test\w+)\(`)
@@ -19,32 +21,42 @@ var (
 	codeSpan = regexp.MustCompile("`([^`]+)`(:?)")
 )
 
-// TestAttacksNameTestsThatExist shows that each test named in attackPages exists in the package
-// named before it, and that each section there names one.
-func TestAttacksNameTestsThatExist(t *testing.T) {
+// Each test that a page names exists in the package named before it, and each promise names one.
+func TestGuaranteesNameTestsThatExist(t *testing.T) {
 	tests := testsOfTree(t)
-	named := 0
-	for _, pattern := range attackPages {
-		files, err := filepath.Glob(filepath.Join(root, pattern))
-		if err != nil {
-			t.Fatal(err)
+	for _, page := range pagesWithTests {
+		if checkNamedTests(t, page, textOfPage(t, page), tests) == 0 {
+			t.Errorf("%s names no tests: has its format changed?", page)
 		}
-		for _, file := range files {
-			text, err := os.ReadFile(file)
-			if err != nil {
-				t.Fatal(err)
-			}
-			named += checkAttacks(t, filepath.Base(file), string(text), tests)
-		}
-	}
-	if named == 0 {
-		t.Errorf("%q name no tests: were the pages moved, or is their format another one?", attackPages)
 	}
 }
 
-// checkAttacks returns how many tests a page names. A package holds for the
+// Each metric that a promise names is in the reference, which is generated from the code.
+func TestGuaranteesNameMetricsThatExist(t *testing.T) {
+	reference := textOfPage(t, "docs/reference/metrics.md")
+	metrics := regexp.MustCompile("`tidewater_[a-z_]+`").FindAllString(textOfPage(t, guaranteesPage), -1)
+	if len(metrics) == 0 {
+		t.Errorf("%s names no metrics: has its format changed?", guaranteesPage)
+	}
+	for _, metric := range metrics {
+		if !strings.Contains(reference, metric) {
+			t.Errorf("%s: there is no metric %s: name the one that shows the promise today", guaranteesPage, metric)
+		}
+	}
+}
+
+func textOfPage(t *testing.T, page string) string {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(root, page))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+// checkNamedTests returns how many tests a page names. A package holds for the
 // tests after it, up to the next blank line, heading or list item.
-func checkAttacks(t *testing.T, page, text string, tests map[string]bool) (named int) {
+func checkNamedTests(t *testing.T, page, text string, tests map[string]bool) (named int) {
 	section, inSection := "", 0
 	endSection := func() {
 		if section != "" && inSection == 0 {
