@@ -105,7 +105,6 @@ func TestLookupsGoOnWhileSomebodyWrites(t *testing.T) {
 }
 
 // Other registries write what this one does not.
-// An id above 2^31 is refused, because records have no room for it.
 func TestRecordsOfOtherRegistries(t *testing.T) {
 	w := newWorld(t)
 	w.ask("POST /subjects/t/versions "+given(two, ""), `200 {"id":1}`)

@@ -8,7 +8,7 @@
 //	the broker's data file  ▸ OpenParquet ▸ checked footer and pages ▸ library
 //	any data or delete file ▸ Rows.Open ▸ checked footer, chunks and vectors ▸ library
 //
-// The limits are on the decoded size. docs/formats/table-limits.md lists them. A test in
+// The limits are on the decoded size. docs/formats/table-limits.md has the main ones. A test in
 // test/lint fails if another package calls the library's decoders.
 //
 // There are no goroutines. Semaphores limit how many large manifests and data files the process has
