@@ -1,4 +1,3 @@
 #: quick
 #: portable
-#: varies verify flights
 clone
