@@ -4,10 +4,8 @@ cp "$REPO/demo/flights/flight.schema.json" .
 dev
 tidewater topic create orders --tiered=false
 
-#: before pip install
+#: after tidewater.iceberg.time.type=string
 gzip -dc "$REPO/demo/flights/flights-2013-01.jsonl.gz" | tidewater produce flights -p 0
-
-#: after pip install
 prints '^27004$' python -c "$(block 'import load_catalog')"
 prints '^SELECT count' python -c "$(block 'import load_catalog' && block 'create_view')"
 prints '\(0, 27003\)' python -c "$(block 'import duckdb')"
