@@ -95,7 +95,7 @@ func TestUnusualValuesComeBack(t *testing.T) {
 }
 
 // How large is the snapshot of 10,000 partitions with three replicas, and what does it cost?
-// docs/decisions/0051-one-format.md has the results.
+// bench/results/decisions.md has the results, under 0051.
 func BenchmarkSnapshot(b *testing.B) {
 	for _, topics := range []int{1, 100, 1000, 10_000} {
 		s := stateOf(emptyView())
