@@ -11,8 +11,8 @@ import (
 
 	"tidewater/broker/auditlog"
 	"tidewater/broker/cluster"
-	"tidewater/console/browse"
 	"tidewater/console/connect"
+	"tidewater/console/internal/browse"
 	"tidewater/internal/phrase"
 	"tidewater/security/auth"
 )

@@ -14,7 +14,7 @@ import (
 	"tidewater/broker/loopback"
 	"tidewater/broker/tables"
 	"tidewater/console/connect"
-	"tidewater/console/oidc"
+	"tidewater/console/internal/oidc"
 	"tidewater/console/report"
 	"tidewater/console/session"
 	"tidewater/console/watch"

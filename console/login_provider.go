@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"tidewater/broker/access"
-	"tidewater/console/oidc"
+	"tidewater/console/internal/oidc"
 	"tidewater/console/session"
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/observe/loglimit"

@@ -14,7 +14,7 @@ import (
 
 	"tidewater/broker/cluster"
 	"tidewater/console/advice"
-	"tidewater/console/browse"
+	"tidewater/console/internal/browse"
 	"tidewater/console/jsonfields"
 	"tidewater/schema"
 	"tidewater/schema/decode"

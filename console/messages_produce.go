@@ -14,7 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"tidewater/console/browse"
+	"tidewater/console/internal/browse"
 	"tidewater/internal/limit/fair"
 	"tidewater/proxy/format"
 	"tidewater/schema"

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"tidewater/console/browse"
+	"tidewater/console/internal/browse"
 	"tidewater/console/jsonfields"
 	"tidewater/schema/decode"
 )

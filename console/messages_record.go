@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"time"
 
-	"tidewater/console/browse"
+	"tidewater/console/internal/browse"
 	"tidewater/schema/decode"
 )
 

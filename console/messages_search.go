@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"tidewater/console/browse"
 	"tidewater/console/filter"
+	"tidewater/console/internal/browse"
 	"tidewater/internal/record"
 	"tidewater/schema"
 	"tidewater/schema/decode"

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"tidewater/console/browse"
+	"tidewater/console/internal/browse"
 	"tidewater/console/predicate"
 	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/sql"

@@ -14,9 +14,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/broker/loopback"
-	"tidewater/proxy/client"
-	"tidewater/proxy/fault"
 	"tidewater/proxy/format"
+	"tidewater/proxy/internal/client"
+	"tidewater/proxy/internal/fault"
 )
 
 // changeTimeoutMs is how long the controller may take for a change.

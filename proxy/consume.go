@@ -13,9 +13,9 @@ import (
 
 	"github.com/google/uuid"
 
-	"tidewater/proxy/consumer"
-	"tidewater/proxy/fault"
 	"tidewater/proxy/format"
+	"tidewater/proxy/internal/consumer"
+	"tidewater/proxy/internal/fault"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/broker/loopback"
-	"tidewater/proxy/client"
+	"tidewater/proxy/internal/client"
 )
 
 func (x *exchange) listBrokers() (any, error) {

@@ -20,10 +20,10 @@ import (
 	"tidewater/internal/httpserver/webguard"
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/observe/loglimit"
-	"tidewater/proxy/client"
-	"tidewater/proxy/fault"
 	"tidewater/proxy/format"
-	"tidewater/proxy/limits"
+	"tidewater/proxy/internal/client"
+	"tidewater/proxy/internal/fault"
+	"tidewater/proxy/internal/limits"
 	"tidewater/security/auth"
 )
 

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"tidewater/internal/record"
-	"tidewater/proxy/client"
-	"tidewater/proxy/fault"
 	"tidewater/proxy/format"
+	"tidewater/proxy/internal/client"
+	"tidewater/proxy/internal/fault"
 	"tidewater/schema/serde"
 )
 

@@ -11,9 +11,9 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"tidewater/proxy/consumer"
-	"tidewater/proxy/fault"
 	"tidewater/proxy/format"
+	"tidewater/proxy/internal/consumer"
+	"tidewater/proxy/internal/fault"
 )
 
 // route is one operation of openapi.yaml. do returns the body of the answer; see exchange.write.

@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"tidewater/internal/limit/memory"
-	"tidewater/proxy/client"
-	"tidewater/proxy/limits"
+	"tidewater/proxy/internal/client"
+	"tidewater/proxy/internal/limits"
 	"tidewater/security/auth"
 )
 

@@ -12,10 +12,10 @@ import (
 	"strings"
 	"time"
 
-	"tidewater/proxy/client"
-	"tidewater/proxy/fault"
 	"tidewater/proxy/format"
-	"tidewater/proxy/limits"
+	"tidewater/proxy/internal/client"
+	"tidewater/proxy/internal/fault"
+	"tidewater/proxy/internal/limits"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"tidewater/broker/cluster"
-	"tidewater/console/oidc/oidctest"
+	"tidewater/security/auth/oidctest"
 	"tidewater/security/roles"
 )
 

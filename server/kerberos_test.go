@@ -21,7 +21,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
 	"tidewater/broker/admin"
-	"tidewater/console/oidc/oidctest"
+	"tidewater/security/auth/oidctest"
 	"tidewater/security/kerberos/kerberostest"
 	"tidewater/transform/api"
 )

@@ -13,9 +13,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"tidewater/console/oidc/oidctest"
 	"tidewater/link/api"
 	sourceclient "tidewater/link/source"
+	"tidewater/security/auth/oidctest"
 	"tidewater/security/kerberos/kerberostest"
 )
 

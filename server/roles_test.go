@@ -16,8 +16,8 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/oauth"
 
 	"tidewater/broker/kafka"
-	"tidewater/console/oidc/oidctest"
 	"tidewater/security/auth"
+	"tidewater/security/auth/oidctest"
 	"tidewater/security/roles"
 )
 

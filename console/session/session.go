@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"tidewater/console/oidc"
+	"tidewater/console/internal/oidc"
 	"tidewater/security/auth"
 )
 

@@ -14,7 +14,7 @@ import (
 	"tidewater/broker/access"
 	"tidewater/console"
 	"tidewater/console/connect"
-	"tidewater/console/oidc"
+	"tidewater/console/internal/oidc"
 	"tidewater/console/watch"
 	"tidewater/internal/setting"
 	"tidewater/security/auth"

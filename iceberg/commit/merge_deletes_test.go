@@ -17,7 +17,7 @@ import (
 
 	"tidewater/catalog"
 	"tidewater/iceberg/columns"
-	"tidewater/iceberg/deletes"
+	"tidewater/iceberg/internal/deletes"
 	"tidewater/iceberg/maintain"
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/snapshot"

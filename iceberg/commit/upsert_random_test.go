@@ -16,8 +16,8 @@ import (
 	icetable "github.com/apache/iceberg-go/table"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"tidewater/iceberg/deletes"
 	"tidewater/iceberg/icebergtest"
+	"tidewater/iceberg/internal/deletes"
 	"tidewater/iceberg/maintain"
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"

@@ -14,7 +14,7 @@ import (
 	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/catalog/tablefs"
-	"tidewater/iceberg/manifestfile"
+	"tidewater/iceberg/internal/manifestfile"
 	"tidewater/iceberg/snapshot"
 	"tidewater/internal/objstore"
 )

@@ -7,7 +7,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"tidewater/iceberg/deletes"
+	"tidewater/iceberg/internal/deletes"
 )
 
 // partitionText returns the text of a file's partition values, or false if it is too long. Records

@@ -10,7 +10,7 @@ import (
 	icetable "github.com/apache/iceberg-go/table"
 	"github.com/apache/iceberg-go/table/dv"
 
-	"tidewater/iceberg/deletes"
+	"tidewater/iceberg/internal/deletes"
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/snapshot"
 )

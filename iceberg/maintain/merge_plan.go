@@ -11,8 +11,8 @@ import (
 	"github.com/apache/iceberg-go/table/dv"
 
 	"tidewater/catalog/tablefs"
-	"tidewater/iceberg/deletes"
-	"tidewater/iceberg/manifestfile"
+	"tidewater/iceberg/internal/deletes"
+	"tidewater/iceberg/internal/manifestfile"
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"

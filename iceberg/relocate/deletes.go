@@ -15,7 +15,7 @@ import (
 	ice "github.com/apache/iceberg-go"
 
 	"tidewater/catalog/tablefs"
-	"tidewater/iceberg/deletes"
+	"tidewater/iceberg/internal/deletes"
 	"tidewater/iceberg/scan"
 	"tidewater/internal/objstore"
 	"tidewater/internal/tablefile"

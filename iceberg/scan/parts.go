@@ -16,7 +16,7 @@ import (
 	"github.com/google/uuid"
 
 	"tidewater/iceberg/columns"
-	"tidewater/iceberg/manifestfile"
+	"tidewater/iceberg/internal/manifestfile"
 	"tidewater/internal/tablefile"
 )
 

@@ -10,7 +10,7 @@ import (
 	"github.com/apache/iceberg-go/table/dv"
 
 	"tidewater/catalog/tablefs"
-	"tidewater/iceberg/deletes"
+	"tidewater/iceberg/internal/deletes"
 	"tidewater/iceberg/scan"
 )
 

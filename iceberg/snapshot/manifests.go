@@ -11,7 +11,7 @@ import (
 	iceio "github.com/apache/iceberg-go/io"
 	icetable "github.com/apache/iceberg-go/table"
 
-	"tidewater/iceberg/manifestfile"
+	"tidewater/iceberg/internal/manifestfile"
 )
 
 // mergedFilesMax is the number of files from which on a manifest is not merged with others. Without

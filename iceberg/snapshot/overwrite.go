@@ -8,7 +8,7 @@ import (
 	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
 
-	"tidewater/iceberg/deletes"
+	"tidewater/iceberg/internal/deletes"
 	"tidewater/iceberg/scan"
 )
 

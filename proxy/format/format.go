@@ -24,8 +24,8 @@ import (
 
 	"tidewater/internal/guard"
 	"tidewater/internal/limit/fair"
-	"tidewater/proxy/fault"
-	"tidewater/proxy/limits"
+	"tidewater/proxy/internal/fault"
+	"tidewater/proxy/internal/limits"
 	"tidewater/schema/serde"
 	"tidewater/security/auth"
 )

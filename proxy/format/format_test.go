@@ -16,7 +16,7 @@ import (
 	library "github.com/twmb/avro"
 
 	"tidewater/internal/testalloc"
-	"tidewater/proxy/fault"
+	"tidewater/proxy/internal/fault"
 	"tidewater/schema"
 	"tidewater/schema/avro"
 	"tidewater/schema/serde"

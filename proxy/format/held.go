@@ -4,8 +4,8 @@ import (
 	"sync"
 
 	"tidewater/internal/limit/fair"
-	"tidewater/proxy/fault"
-	"tidewater/proxy/limits"
+	"tidewater/proxy/internal/fault"
+	"tidewater/proxy/internal/limits"
 	"tidewater/schema/serde"
 	"tidewater/security/auth"
 )

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"tidewater/proxy/fault"
+	"tidewater/proxy/internal/fault"
 	"tidewater/schema/serde"
 )
 

@@ -14,6 +14,7 @@ import (
 // layers has the order of the folders, from the top down. Outside tests, a package imports only
 // from its own folder and from those below it. The key is the parent folder, "" for the root. The
 // package of the parent folder itself is ".". Folders on one line do not import each other.
+// The packages in a folder's internal/ count as that folder's.
 var layers = map[string][]string{
 	"": {"cmd", "test", "bench", "demo", "server", "console", "recovery", "readreplica", "proxy", "link", "transform", "broker", "policy", "iceberg",
 		"schema", "tiering", "catalog", "security", "internal"},
@@ -94,7 +95,7 @@ func TestWrongImportsAreFound(t *testing.T) {
 	for _, c := range [][2]string{
 		{"catalog/server", "iceberg/commit"}, {"broker/log/journal", "broker/log/partition"}, {"broker/topics", "broker/kafka"},
 		{"readreplica", "readreplica/follower"}, {"broker/new", "broker/cluster"}, {"cmd/tidewater", "test/sim"},
-		{"recovery/mount", "console/report"}, {"schema/decode", "iceberg/columns"},
+		{"recovery/mount", "console/report"}, {"schema/decode", "iceberg/columns"}, {"proxy/internal/fault", "proxy/format"},
 	} {
 		if checkImport(c[0], c[1]) == nil {
 			t.Errorf("%s may import %s", c[0], c[1])
@@ -107,6 +108,7 @@ func checkImport(from, to string) error {
 	if strings.HasPrefix(to, "test/") && !strings.HasPrefix(from, "test/") {
 		return errors.New("the product does not import its tests")
 	}
+	from, to = strings.Replace(from, "/internal/", "/", 1), strings.Replace(to, "/internal/", "/", 1)
 	a, b, depth := strings.Split(from+"/.", "/"), strings.Split(to+"/.", "/"), 0
 	for a[depth] == b[depth] {
 		depth++

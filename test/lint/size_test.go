@@ -38,7 +38,7 @@ var coreDirs = []string{
 	"broker/coordinator", "broker/coordinator/group", "broker/coordinator/txn",
 	"broker/replicas/dirmove",
 	"tiering/manifest", "tiering/archive", "tiering/remote", "tiering/restore",
-	"iceberg/mode", "iceberg/translate", "iceberg/deletes", "iceberg/upsert",
+	"iceberg/mode", "iceberg/translate", "iceberg/internal/deletes", "iceberg/upsert",
 	"iceberg/snapshot", "iceberg/history", "iceberg/maintain", "iceberg/commit", "link/move", "link/verify", "test/sim",
 }
 

@@ -72,7 +72,7 @@ func TestTableFilesAreReadWithinLimits(t *testing.T) {
 					t.Errorf("%s reads rows without a limit on their deletes: use iceberg/scan", fset.Position(s.Pos()))
 				}
 				// This one reads what it has opened through an iceio.IO.
-				if s.Sel.Name == "NewManifestReader" && path == "iceberg/manifestfile/entries.go" {
+				if s.Sel.Name == "NewManifestReader" && path == "iceberg/internal/manifestfile/entries.go" {
 					return true
 				}
 				pkg, _ := s.X.(*ast.Ident)

@@ -34,7 +34,7 @@ const twiceEvery = 10
 
 // play runs one history. It also seeds crypto/rand, because etcd/raft draws from it.
 func play(t *testing.T, cfg Config) *Report {
-	// The first table commit of a process fills the caches of iceberg/manifestfile, and draws random
+	// The first table commit of a process fills the caches of package manifestfile, and draws random
 	// bytes for that. A run before the first seed fills them, so that a seed has the same history
 	// whether it runs first or later.
 	warmUp.Do(func() {

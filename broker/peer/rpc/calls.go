@@ -107,7 +107,7 @@ var (
 	// (package link/api).
 	LinkCall = Call[[]byte, []byte]{0x75, raw, raw}
 	// Consumer passes a request to a consumer instance of the HTTP proxy. Both messages have two names:
-	// their fields as JSON (package proxy/consumer), and the HTTP body.
+	// their fields as JSON (package proxy/internal/consumer), and the HTTP body.
 	Consumer = Call[[]string, []string]{0x7e, names, names}
 )
 

@@ -31,7 +31,7 @@ func (a *addresses) ports() []port {
 		{"console", a.Admin, []string{"console"}},
 		{"catalog", a.Catalog, []string{"catalog/server"}},
 		{"registry", a.Registry, []string{"schema"}},
-		{"proxy", a.Proxy, []string{"proxy", "proxy/consumer"}},
+		{"proxy", a.Proxy, []string{"proxy", "proxy/internal/consumer"}},
 	}
 }
 

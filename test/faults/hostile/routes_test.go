@@ -14,7 +14,7 @@ const root = "../../.."
 
 // A new HTTP server cannot be missing from the attack.
 func TestEveryPackageWithRoutesHasAPort(t *testing.T) {
-	known := []string{"broker/auditlog", "console/oidc/oidctest"} // these serve no client of a broker
+	known := []string{"broker/auditlog", "security/auth/oidctest"} // these serve no client of a broker
 	for _, p := range new(addresses).ports() {
 		known = append(known, p.packages...)
 	}
@@ -48,12 +48,12 @@ func TestEnvelopeHasTheCallsOfTransformsAndLinks(t *testing.T) {
 // Each example stands for one way in which the source code names a route, a parameter or a list.
 func TestSurfaceIsReadFromTheSource(t *testing.T) {
 	for dir, examples := range map[string][]string{
-		"broker/admin":   {"PUT /v1/promotion", "topic"},
-		"console":        {"POST /connect/{cluster}/edit", "password"},
-		"catalog/server": {"POST /v1/oauth/tokens", `{"table-changes":[OBJECTS]}`, `{"updates":{MEMBERS}}`},
-		"schema":         {"DELETE /mode/{subject}"},
-		"proxy":          {"POST /consumers/{group}/instances/{instance}/offsets"},
-		"proxy/consumer": {`{"offsets":[OBJECTS]}`},
+		"broker/admin":            {"PUT /v1/promotion", "topic"},
+		"console":                 {"POST /connect/{cluster}/edit", "password"},
+		"catalog/server":          {"POST /v1/oauth/tokens", `{"table-changes":[OBJECTS]}`, `{"updates":{MEMBERS}}`},
+		"schema":                  {"DELETE /mode/{subject}"},
+		"proxy":                   {"POST /consumers/{group}/instances/{instance}/offsets"},
+		"proxy/internal/consumer": {`{"offsets":[OBJECTS]}`},
 	} {
 		s, err := readSurface(root, dir)
 		if err != nil {

@@ -13,9 +13,9 @@ import (
 	"tidewater/broker/peer/rpc"
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/limit/memory"
-	"tidewater/proxy/client"
-	"tidewater/proxy/fault"
-	"tidewater/proxy/limits"
+	"tidewater/proxy/internal/client"
+	"tidewater/proxy/internal/fault"
+	"tidewater/proxy/internal/limits"
 	"tidewater/security/auth"
 )
 

@@ -16,10 +16,10 @@ import (
 	"tidewater/broker/peer/rpc"
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/loop"
-	"tidewater/proxy/client"
-	"tidewater/proxy/fault"
 	"tidewater/proxy/format"
-	"tidewater/proxy/limits"
+	"tidewater/proxy/internal/client"
+	"tidewater/proxy/internal/fault"
+	"tidewater/proxy/internal/limits"
 	"tidewater/security/auth"
 )
 

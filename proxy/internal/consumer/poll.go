@@ -15,9 +15,9 @@ import (
 	"tidewater/broker/loopback"
 	"tidewater/internal/fetch"
 	"tidewater/internal/record"
-	"tidewater/proxy/fault"
 	"tidewater/proxy/format"
-	"tidewater/proxy/limits"
+	"tidewater/proxy/internal/fault"
+	"tidewater/proxy/internal/limits"
 	"tidewater/schema/serde"
 )
 

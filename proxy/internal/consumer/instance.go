@@ -13,8 +13,8 @@ import (
 	"tidewater/broker/loopback"
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/record"
-	"tidewater/proxy/client"
-	"tidewater/proxy/fault"
+	"tidewater/proxy/internal/client"
+	"tidewater/proxy/internal/fault"
 )
 
 const (

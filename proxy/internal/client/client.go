@@ -23,8 +23,8 @@ import (
 	"tidewater/broker/loopback"
 	"tidewater/internal/guard"
 	"tidewater/internal/loop"
-	"tidewater/proxy/fault"
-	"tidewater/proxy/limits"
+	"tidewater/proxy/internal/fault"
+	"tidewater/proxy/internal/limits"
 	"tidewater/security/auth"
 )
 

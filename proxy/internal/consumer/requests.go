@@ -12,9 +12,9 @@ import (
 
 	"tidewater/broker/loopback"
 	"tidewater/internal/record"
-	"tidewater/proxy/client"
-	"tidewater/proxy/fault"
 	"tidewater/proxy/format"
+	"tidewater/proxy/internal/client"
+	"tidewater/proxy/internal/fault"
 )
 
 const (

@@ -14,7 +14,7 @@ import (
 
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/limit/memory"
-	"tidewater/proxy/fault"
+	"tidewater/proxy/internal/fault"
 	"tidewater/security/auth"
 )
 

@@ -7,8 +7,8 @@ import (
 
 	"tidewater/broker/loopback"
 	"tidewater/internal/loop"
-	"tidewater/proxy/fault"
-	"tidewater/proxy/limits"
+	"tidewater/proxy/internal/fault"
+	"tidewater/proxy/internal/limits"
 )
 
 const (

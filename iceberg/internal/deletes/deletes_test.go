@@ -11,7 +11,7 @@ import (
 	"github.com/apache/iceberg-go/table/dv"
 
 	"tidewater/catalog/tablefs"
-	"tidewater/iceberg/manifestfile"
+	"tidewater/iceberg/internal/manifestfile"
 	"tidewater/iceberg/scan"
 	"tidewater/internal/objstore"
 	"tidewater/internal/tablefile"

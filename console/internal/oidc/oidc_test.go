@@ -17,8 +17,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"tidewater/broker/access"
-	"tidewater/console/oidc/oidctest"
 	"tidewater/security/auth"
+	"tidewater/security/auth/oidctest"
 )
 
 // world is a client with its provider, and the client's clock.

@@ -8,7 +8,7 @@ import (
 	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/catalog/tablefs"
-	"tidewater/iceberg/manifestfile"
+	"tidewater/iceberg/internal/manifestfile"
 	"tidewater/internal/tablefile"
 )
 

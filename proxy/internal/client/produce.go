@@ -14,7 +14,7 @@ import (
 	"tidewater/broker/loopback"
 	"tidewater/internal/loop"
 	"tidewater/internal/record"
-	"tidewater/proxy/fault"
+	"tidewater/proxy/internal/fault"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 	"tidewater/broker/cluster"
 	"tidewater/broker/loopback"
 	"tidewater/internal/record"
-	"tidewater/proxy/fault"
+	"tidewater/proxy/internal/fault"
 )
 
 // Topic is the metadata of a topic. It has one user at a time.
