@@ -58,7 +58,7 @@ type conn struct {
 	counted                 atomic.Pointer[limitIdentity] // the client as the limits count it
 	loginEnd                *time.Timer                   // closes the connection if it does not log in; nil if it need not
 
-	// readerLife ends the waits of the reader: when the writer has ended, and in evict.
+	// readerLife ends the waits of the reader and the login: when the writer has ended, and in evict.
 	readerLife context.Context
 	endReader  context.CancelFunc
 
@@ -165,12 +165,13 @@ func (c *conn) serve() {
 	}
 	live, end := context.WithCancel(c.s.cutting)
 	defer end()
+	context.AfterFunc(live, c.endReader)
 	patience, hurry := context.WithCancel(live)
 	defer hurry()
 	stop := context.AfterFunc(c.s.draining, func() { c.stopReading(); hurry() })
 	defer stop()
 	c.awaited.Store(time.Now().UnixNano())
-	if err := c.shake(live); err != nil {
+	if err := c.shake(c.readerLife); err != nil {
 		c.logShake(err)
 		c.cut()
 		return
@@ -179,7 +180,6 @@ func (c *conn) serve() {
 	reader.Go(func() {
 		defer close(c.queue)
 		defer hurry()
-		defer context.AfterFunc(live, c.endReader)()
 		c.readLoop(c.readerLife)
 	})
 	c.writeLoop(live, patience)

@@ -4,10 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"tidewater/internal/clientnet"
 	"tidewater/internal/limit/connlimit"
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/observe/loglimit"
@@ -15,7 +17,7 @@ import (
 
 // connections has the open connections of a server, and limits them by address and user. On
 // listeners that require a login, connections have a small limit of their own until they have
-// logged in. When that is reached, each new connection closes one that keeps the broker waiting.
+// logged in. When that is reached, each new connection closes another one (surplusLogin).
 type connections struct {
 	served   *fair.Limit // connections that have logged in, or need no login
 	pending  *fair.Limit // connections that have not logged in yet
@@ -29,13 +31,16 @@ type connections struct {
 
 	mu        sync.Mutex
 	all       map[*conn]struct{}
-	loggingIn map[*conn]struct{}
+	loggingIn []*conn // those with a place in pending, the oldest first
 	perIP     map[netip.Addr]int
 }
 
 const (
 	// A part of all connections may be without a login: one in pendingShare.
 	pendingShare = 8
+	// With those that were closed and have not ended, they may be closingFactor times as many. A closed
+	// connection still waits for the check of its password.
+	closingFactor = 4
 	// silentAfter is how long a client may keep the broker waiting for its login while others wait for
 	// a connection.
 	silentAfter = time.Second
@@ -61,7 +66,7 @@ func newConnections(cfg *Config, memory *limits, counters *counters) *connection
 		perIPMax: cfg.ConnectionsPerIPMax,
 		loginMax: loginHalves * cfg.HalfTimeout,
 		memory:   memory, counters: counters, lines: cfg.Lines,
-		all: map[*conn]struct{}{}, loggingIn: map[*conn]struct{}{}, perIP: map[netip.Addr]int{},
+		all: map[*conn]struct{}{}, perIP: map[netip.Addr]int{},
 	}
 }
 
@@ -80,8 +85,8 @@ func (cs *connections) enter(c *conn) bool {
 		ok = c.connShare.TryTake(1)
 	case c.pendingShare.TryTake(1):
 		ok = true
-	case cs.closeSilent(time.Now()):
-		c.pendingShare.Add(1) // the closed one leaves soon
+	case cs.replaceLogin(who):
+		c.pendingShare.Add(1)
 		ok = true
 	}
 	if !ok {
@@ -92,26 +97,52 @@ func (cs *connections) enter(c *conn) bool {
 	cs.all[c] = struct{}{}
 	cs.perIP[c.ip]++
 	if !c.known() {
-		cs.loggingIn[c] = struct{}{}
+		cs.loggingIn = append(cs.loggingIn, c)
 		c.loginEnd = time.AfterFunc(cs.loginMax, c.loginTimedOut)
 	}
 	c.memory.join(cs.memory, who)
 	return true
 }
 
-// closeSilent closes a connection without a login that keeps the broker waiting, from an address
-// that has many of them. The caller holds mu.
-func (cs *connections) closeSilent(now time.Time) bool {
-	for c := range cs.loggingIn { // order does not matter
+// replaceLogin closes a connection without a login, to make room for a client. The caller holds mu.
+func (cs *connections) replaceLogin(who fair.Client) bool {
+	c := cs.surplusLogin(who, time.Now())
+	if c == nil || int64(len(cs.all))-cs.served.Used() >= closingFactor*cs.pending.Max() {
+		return false
+	}
+	cs.releasePending(c)
+	cs.counters.refused.Add(1)
+	cs.lines.WarnOnce(c.ip, "too many connections that have not logged in; closing some for new ones", "limit", cs.pending.Max())
+	c.evict()
+	return true
+}
+
+// surplusLogin returns the connection that gives way to a client. The caller holds mu.
+func (cs *connections) surplusLogin(who fair.Client, now time.Time) *conn {
+	for _, c := range cs.loggingIn {
 		if since := c.awaited.Load(); since != 0 && now.UnixNano()-since > int64(silentAfter) && c.pendingShare.Excessive() {
-			delete(cs.loggingIn, c)
-			cs.counters.refused.Add(1)
-			cs.lines.WarnOnce(c.ip, "too many connections that have not logged in; closing the ones that send nothing", "limit", cs.pending.Max())
-			c.socket().Close() // without the end message of TLS, which could block
-			return true
+			return c
 		}
 	}
-	return false
+	// A client can look busy until its deadline. So the newer half of the places rotates. The older
+	// half stays, or no slow login would end while thousands of clients connect. An address that has
+	// most of the places replaces only its own connections.
+	half := len(cs.loggingIn) / 2
+	hasMost := cs.pending.UsedBy(who) > int64(half)
+	for _, c := range cs.loggingIn[half:] {
+		if !hasMost || clientnet.Of(c.ip) == clientnet.Of(who.Address) {
+			return c
+		}
+	}
+	return nil
+}
+
+// releasePending frees the place of a connection in pending, if it has one. The caller holds mu.
+func (cs *connections) releasePending(c *conn) {
+	if i := slices.Index(cs.loggingIn, c); i >= 0 {
+		cs.loggingIn = slices.Delete(cs.loggingIn, i, i+1)
+		c.pendingShare.Add(-1)
+	}
 }
 
 func (c *conn) loginTimedOut() {
@@ -138,7 +169,6 @@ func (c *conn) identify() error {
 			errNoPlace, c.who.Principal, c.s.cfg.ConnectionsMax)
 	}
 	c.loginEnd.Stop() // if it is too late, the socket is closed
-	c.pendingShare.Add(-1)
 	c.s.conns.loggedIn(c)
 	return nil
 }
@@ -146,7 +176,7 @@ func (c *conn) identify() error {
 func (cs *connections) loggedIn(c *conn) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	delete(cs.loggingIn, c)
+	cs.releasePending(c)
 }
 
 // closeAll closes all sockets. The loops of the connections then end.
@@ -166,7 +196,7 @@ func (cs *connections) exit(c *conn) {
 		c.loginEnd.Stop()
 	}
 	delete(cs.all, c)
-	delete(cs.loggingIn, c)
+	cs.releasePending(c)
 	if cs.perIP[c.ip]--; cs.perIP[c.ip] == 0 {
 		delete(cs.perIP, c.ip)
 	}

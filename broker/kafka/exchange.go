@@ -182,7 +182,7 @@ func (x *exchange) finish(c *conn, live, patience context.Context) answer {
 	case x.made != nil:
 		if x.last {
 			// Delay the answer to the failed login. It is the last answer of the connection.
-			_ = loop.Sleep(live, x.hold)
+			_ = loop.Sleep(c.readerLife, x.hold)
 		}
 		if x.unanswered {
 			return answer{cut: true}

@@ -132,6 +132,53 @@ func TestSilentConnectionsKeepNobodyOut(t *testing.T) {
 	}
 }
 
+// After a handshake v0, a connection never counts as silent. Shows that it still gives way.
+func TestUnfinishedLoginsKeepNobodyOut(t *testing.T) {
+	w := guardedWith(t, nil, func(c *Config) { c.ConnectionsMax, c.HalfTimeout = 80, time.Hour })
+	shake := kmsg.NewPtrSASLHandshakeRequest()
+	shake.Mechanism = "PLAIN"
+	for range 80 / pendingShare {
+		c := w.dial(t)
+		c.send(frameOf(1, shake))
+		c.answer(1, shake)
+	}
+	c, meta := w.logInPromptly(t), kmsg.NewPtrMetadataRequest()
+	c.send(frameOf(1, meta))
+	c.answer(1, meta)
+}
+
+// One address floods the places for logins, and its closed connections never end. Shows that the
+// oldest logins and that of another address stay, and that the closed connections have a limit.
+func TestLoginFloodReplacesItsOwnNewerConnections(t *testing.T) {
+	const places = 10
+	cfg := newWorld(newFakeCluster()).config().withDefaults()
+	cfg.ConnectionsMax, cfg.ConnectionsPerIPMax, cfg.Listeners[0].Logins = places*pendingShare, 1000, &auth.Logins{}
+	s := newServer(cfg)
+	var entered []*conn
+	for i := range 100 {
+		from := netip.MustParseAddr("10.0.0.1")
+		if i == places {
+			from = from.Next()
+		}
+		nc, _ := net.Pipe()
+		c := newConn(s, nc, from)
+		s.conns.mu.Lock()
+		if s.conns.enter(c) {
+			entered = append(entered, c)
+			t.Cleanup(func() { s.conns.exit(c) })
+		}
+		s.conns.mu.Unlock()
+	}
+	if len(entered) != closingFactor*places || s.conns.pending.Used() != places {
+		t.Fatalf("%d connections have entered, and %d have a place", len(entered), s.conns.pending.Used())
+	}
+	for i, c := range entered[:2*places] {
+		if stays := c.readerLife.Err() == nil; stays != (i < places/2 || i == places) {
+			t.Errorf("connection %d stays: %t", i, stays)
+		}
+	}
+}
+
 // Shows that a client which talks all the time, but does not log in, is closed.
 func TestLoginHasADeadline(t *testing.T) {
 	w := guardedWith(t, nil, func(c *Config) { c.HalfTimeout = 200 * time.Millisecond })

@@ -41,7 +41,7 @@ type Conn struct {
 
 // Server is tls.Server with turns and limits. It replaces WrapSession and UnwrapSession of cfg.
 func (t *Limiter) Server(nc net.Conn, cfg *tls.Config) *Conn {
-	c := &Conn{below: limitedConn{turnConn: turnConn{Conn: nc, limiter: t}, bytesLeft: handshakeBytesMax}}
+	c := &Conn{below: limitedConn{turnConn: turnConn{Conn: nc, limiter: t, life: context.Background()}, bytesLeft: handshakeBytesMax}}
 	c.Conn = tls.Server(&c.below, &tls.Config{GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		limited, err := limitedConfig(cfg, hello)
 		if err == nil && limited.ClientAuth != tls.NoClientCert {
@@ -57,6 +57,7 @@ func (c *Conn) Handshake() error { return c.HandshakeContext(context.Background(
 
 // HandshakeContext is Handshake, but closes the connection if ctx ends first.
 func (c *Conn) HandshakeContext(ctx context.Context) error {
+	c.below.life = ctx
 	defer c.below.end()
 	err := c.Conn.HandshakeContext(ctx)
 	c.below.bytesLeft, c.below.hellos = recordBytesMax, helloScanner{}

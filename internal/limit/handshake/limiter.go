@@ -48,6 +48,7 @@ func (t *Limiter) Waiting() int { return t.limit.Waiting() }
 type turnConn struct {
 	net.Conn
 	limiter *Limiter
+	life    context.Context // of the handshake; ends the wait for a turn
 	share   fair.Share
 	joined  bool // share is in use
 	ended   bool
@@ -76,7 +77,7 @@ func (c *turnConn) Read(b []byte) (int, error) {
 	if n == 0 {
 		return n, err
 	}
-	ctx, stop := context.WithTimeout(context.Background(), turnWait)
+	ctx, stop := context.WithTimeout(c.life, turnWait)
 	defer stop()
 	if got, _ := c.share.Take(ctx, 1, 1); got == 0 {
 		return 0, errBusy

@@ -1,6 +1,7 @@
 package handshake_test
 
 import (
+	"context"
 	"crypto/tls"
 	"net"
 	"net/netip"
@@ -84,4 +85,29 @@ func greedyClientDelaysNobody(t *testing.T) {
 	}
 	gate.Open()
 	all.Wait()
+}
+
+// A handshake whose context has ended must not wait for a turn, and then use it.
+func TestCancelledHandshakeLeavesTheQueue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		turns, cert := handshake.NewLimiter(), handshaketest.Certificate(t)
+		gate := handshaketest.Guard(&cert)
+		ctx, cancel := context.WithCancel(t.Context())
+		var all sync.WaitGroup
+		for range turns.Max() + 1 {
+			near, far := net.Pipe()
+			c := turns.Server(addressConn{far, "10.0.0.1:1"}, &tls.Config{Certificates: []tls.Certificate{cert}})
+			all.Go(func() { _ = c.HandshakeContext(ctx) })
+			all.Go(func() { _ = tls.Client(near, &tls.Config{InsecureSkipVerify: true}).Handshake() })
+		}
+		synctest.Wait()
+		before := turns.Waiting()
+		cancel()
+		synctest.Wait()
+		if before == 0 || turns.Waiting() != 0 {
+			t.Errorf("%d handshakes have waited, and %d still do", before, turns.Waiting())
+		}
+		gate.Open()
+		all.Wait()
+	})
 }
