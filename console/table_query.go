@@ -20,6 +20,7 @@ import (
 	"tidewater/iceberg/deviation"
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/sql"
+	"tidewater/internal/limit/memory"
 )
 
 const (
@@ -220,7 +221,14 @@ func (a *queryAnswer) fill(v *pageRequest, t *cluster.Topic) error {
 
 // run sets the result and its summary. table is nil if the query needs none.
 func (a *queryAnswer) run(ctx context.Context, v *pageRequest, q *sql.Query, table *scan.Table, snapshot *int64, began time.Time) error {
-	r, err := v.withTableNames(q).Run(ctx, table, snapshot, queryLimits)
+	var r *sql.Result
+	err := v.console.cfg.Memory.Optional(ctx, func(ctx context.Context) (err error) {
+		r, err = v.withTableNames(q).Run(ctx, table, snapshot, queryLimits)
+		return err
+	})
+	if errors.Is(err, memory.ErrExhausted) {
+		return refuse(http.StatusServiceUnavailable, "This broker has no memory left for queries. Try again later, or use 'tidewater sql'.")
+	}
 	if errors.Is(err, context.DeadlineExceeded) {
 		return refuse(http.StatusGatewayTimeout, "The query did not end within %s. Select fewer columns, or add a condition on kafka_timestamp.",
 			formatDuration(queryTimeout))

@@ -1,6 +1,8 @@
 package memory
 
 import (
+	"context"
+	"errors"
 	"maps"
 	"sync"
 	"sync/atomic"
@@ -22,6 +24,8 @@ type Budget struct {
 	used    map[Pool]func() int64
 	elastic map[Pool]*fair.Limit
 	caches  map[Pool]func(bytes int64)
+	// optional has the running calls of Optional.
+	optional map[context.Context]context.CancelCauseFunc
 }
 
 // Sizes are the sizes of pools, in bytes.
@@ -30,6 +34,7 @@ type Sizes map[Pool]int64
 // New divides total bytes. Tests can set the sizes of some pools in fixed, which is otherwise nil.
 func New(total int64, fixed Sizes) *Budget {
 	b := &Budget{total: total, sizes: Sizes{}, used: map[Pool]func() int64{}, elastic: map[Pool]*fair.Limit{}, caches: map[Pool]func(int64){}}
+	b.optional = map[context.Context]context.CancelCauseFunc{}
 	for pool, r := range rules {
 		b.sizes[pool] = r.size(total)
 	}
@@ -59,6 +64,44 @@ func (b *Budget) Overloaded() bool { return b != nil && b.overloaded.Load() }
 func (b *Budget) OnOverload(shed func()) {
 	if b != nil {
 		b.shed.Store(&shed)
+	}
+}
+
+// ErrExhausted means that Optional has refused or ended work.
+var ErrExhausted = errors.New("the broker's memory is exhausted: try again later, or raise its setting memory")
+
+// Optional runs large work that no producer or consumer needs. The work does not start while memory
+// is Exhausted, and its context ends when the process is Overloaded.
+func (b *Budget) Optional(ctx context.Context, work func(context.Context) error) error {
+	if b == nil {
+		return work(ctx)
+	}
+	if b.Exhausted() {
+		return ErrExhausted
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	b.mu.Lock()
+	b.optional[ctx] = cancel
+	b.mu.Unlock()
+	defer func() {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		delete(b.optional, ctx)
+	}()
+	err := work(ctx)
+	if err != nil && errors.Is(context.Cause(ctx), ErrExhausted) {
+		return ErrExhausted
+	}
+	return err
+}
+
+func (b *Budget) endOptional() {
+	b.mu.Lock()
+	running := maps.Clone(b.optional)
+	b.mu.Unlock()
+	for _, cancel := range running {
+		cancel(ErrExhausted)
 	}
 }
 

@@ -18,7 +18,8 @@
 // it nearly fills the memory, Budget.Exhausted stops its growth.
 //
 // Pools rest on estimates. If the measured memory still comes close to the figure, the last resort
-// is to close the connections of the largest client (Budget.OnOverload).
+// is to close the connections of the largest client (Budget.OnOverload), and to end the work in
+// Budget.Optional.
 //
 // Budget.mu is a leaf. Governor.Run is the only loop. Nothing is stored.
 package memory

@@ -33,6 +33,8 @@ const (
 	cacheGrowth = 1. / 32
 	// Memory is exhausted from exhaustedPercent of the figure on, until it is below relievedPercent.
 	exhaustedPercent, relievedPercent = 85, 80
+	// At most one part in passingShare of the figure does not count for that, because requests have it.
+	passingShare = 8
 	// Live data, code and children of overloadPercent of the figure leave no room for garbage.
 	overloadPercent = 88
 	// An overload limits clients for overloadLasts, and stays in the status for overloadReported.
@@ -145,6 +147,9 @@ func (g *Governor) step(now time.Time, s sample) (limit int64, collect bool) {
 	exhausted := overloaded || g.isExhausted(s)
 	g.budget.overloaded.Store(overloaded)
 	g.budget.exhausted.Store(exhausted)
+	if overloaded {
+		g.budget.endOptional()
+	}
 	// The limits apply first, so that the client cannot replace its closed connections.
 	if fn := g.budget.shed.Load(); shed && fn != nil {
 		(*fn)()
@@ -185,7 +190,9 @@ func (g *Governor) hasShed(before time.Time, period time.Duration) bool {
 // isExhausted returns the next value of Budget.Exhausted.
 func (g *Governor) isExhausted(s sample) bool {
 	// Requests free their memory by themselves. The workers of tables can start at any time.
-	lasting := max(s.live-g.heldAtCycle, 0) + max(s.outside, s.code+g.budget.Size(TableWorkers))
+	// A request can reserve far more than it uses, which would hide as much lasting data.
+	passing := min(g.heldAtCycle, max(g.budget.total, CoveredMin)/passingShare)
+	lasting := max(s.live-passing, 0) + max(s.outside, s.code+g.budget.Size(TableWorkers))
 	percent := 100 * lasting / max(g.budget.total, CoveredMin)
 	switch {
 	case g.budget.Exhausted():

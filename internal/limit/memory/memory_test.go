@@ -2,6 +2,7 @@ package memory
 
 import (
 	"context"
+	"errors"
 	"os"
 	"strings"
 	"testing"
@@ -157,6 +158,39 @@ func TestOnlyLastingDataExhaustMemory(t *testing.T) {
 			if _, collect := g.step(now.Add(recheckEvery), s); !collect || !b.Exhausted() || len(g.Problems(now)) != 1 {
 				t.Errorf("%s: collect is %t, and the problems are %v", phase.name, collect, g.Problems(now))
 			}
+		}
+	}
+}
+
+func TestUnusedReservationsDoNotHideLastingData(t *testing.T) {
+	b := New(1<<30, nil)
+	join(b.Limit(Catalog, fair.Config{}), "mallory").Add(60 * mib) // counts eight times
+	g, now, s := NewGovernor(b), time.Now(), sample{live: 680 * mib, outside: 70 * mib, code: 70 * mib}
+	for range 5 {
+		now, s.cycle = now.Add(collectEvery), s.cycle+1
+		g.step(now, s)
+	}
+	if !b.Exhausted() || b.Overloaded() {
+		t.Errorf("Exhausted is %t, and Overloaded is %t", b.Exhausted(), b.Overloaded())
+	}
+}
+
+func TestOptionalWorkGivesWayWhenMemoryRunsOut(t *testing.T) {
+	b := New(1<<30, nil)
+	g := NewGovernor(b)
+	for i, phase := range []struct {
+		live   int64 // in MiB, during the work
+		starts bool
+		want   error
+	}{{600, true, nil}, {950, true, ErrExhausted}, {950, false, ErrExhausted}} {
+		started := false
+		err := b.Optional(t.Context(), func(ctx context.Context) error {
+			started = true
+			g.step(time.Now(), sample{cycle: uint64(i + 1), live: phase.live * mib})
+			return ctx.Err()
+		})
+		if started != phase.starts || !errors.Is(err, phase.want) || len(b.optional) != 0 {
+			t.Errorf("phase %d: started is %t, %d calls are kept, and the error is %v", i, started, len(b.optional), err)
 		}
 	}
 }
