@@ -56,6 +56,8 @@ type lakeRun struct {
 	schemaID    int32
 	// drain waits for the work that the broker has left, apart from the table. May be nil.
 	drain func(context.Context) error
+	// releaseMemory ends the effect of prefault. May be nil.
+	releaseMemory func() error
 }
 
 // runRow runs a row once and adds its figures to out.
@@ -107,6 +109,9 @@ func (r *lakeRun) close(failed *error) {
 	if notLinked == nil {
 		*failed = errors.Join(*failed, os.RemoveAll(memoryDir))
 	}
+	if r.releaseMemory != nil {
+		*failed = errors.Join(*failed, r.releaseMemory())
+	}
 }
 
 func (r *lakeRun) storeDir() string  { return filepath.Join(r.w.dir, "bucket") }
@@ -134,13 +139,22 @@ func (r *lakeRun) startStore(ctx context.Context) (err error) {
 	return nil
 }
 
+// storeBytes returns how much the store can hold at the end of a run.
+func (l *lakehouse) storeBytes(row lakeRow) int64 {
+	return int64(row.mbps) * 1e6 * int64(l.seconds+l.warmSecondsMax) * storeCopiesMax
+}
+
 func (r *lakeRun) linkStoreToMemory() error {
 	free, err := freeBytes(r.l.memoryDir)
 	if err != nil {
 		return fmt.Errorf("check free space of %s: %w", r.l.memoryDir, err)
 	}
-	if need := int64(r.row.mbps) * 1e6 * int64(r.l.seconds+r.l.warmSecondsMax) * storeCopiesMax; free < need {
+	if need := r.l.storeBytes(r.row); free < need {
 		return fmt.Errorf("%s has %d MB free, but the store can need %d MB; use fewer -seconds", r.l.memoryDir, free/1e6, need/1e6)
+	}
+	const processes = 1 << 30
+	if r.releaseMemory, err = prefault(int(r.l.storeBytes(r.row)) + processes); err != nil {
+		return err
 	}
 	dir, err := os.MkdirTemp(r.l.memoryDir, "tidewater-bench-")
 	if err != nil {
