@@ -149,12 +149,12 @@ func (s *diskSpace) problem(now time.Time) string {
 func (ps *Set) watchSpace(ctx context.Context) error {
 	ds := ps.dirs
 	return loop.Every(ctx, spaceEvery, func() {
-		braking := false
+		braking, brokers := false, len(ps.view().Brokers())
 		for _, d := range ds.all {
 			// The look comes first, so that segments do not take what the reserve releases.
 			now, unwritten := time.Now(), ps.unwrittenIn(d)
 			d.look(now)
-			d.space.owe(ps.owedIn(d, unwritten))
+			d.space.owe(ps.owedIn(d, unwritten, brokers))
 			d.budget.update(unwritten, d.budget.fitting(d.space.read()))
 			if d.budget.logins.Load() {
 				d.budget.limitBurst(burstBytes(d.space.available()))
@@ -172,12 +172,20 @@ func (ps *Set) watchSpace(ctx context.Context) error {
 	})
 }
 
-// LeastFree returns the available bytes of the data directory that has the fewest.
+// LeastFree returns the available bytes of the data directory that has the fewest. With several
+// users, the disks of other brokers count too: they have replicas of the coordinators' logs.
 func (ds *Dirs) LeastFree() int64 {
 	least := int64(math.MaxInt64)
 	for _, d := range ds.all {
 		if free, total := d.space.available(); total > 0 {
 			least = min(least, free)
+		}
+	}
+	if l := ds.largeUsers.Load(); l != nil {
+		for _, d := range l.disks {
+			if d.burst != nil {
+				least = min(least, d.BurstBytes*spacePerByte)
+			}
 		}
 	}
 	return least

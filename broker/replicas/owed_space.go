@@ -24,8 +24,10 @@ const (
 	// replicas count too, because one request can reach all of them.
 	replicaOwedBytes = (1 + 3 + 5) * disk.BlockBytes
 	// This much is owed for a user's default budget of audit events, and for an hour of its writes at
-	// the lowest rates.
+	// the lowest rates. A user has both on each broker, and any disk can have replicas of all these
+	// logs. The sum is at most allFixedOwedShare of a disk.
 	fixedOwedShare, fixedOwedBytesMax = 1.0 / 16, 64 << 20
+	allFixedOwedShare                 = 1.0 / 4
 
 	// Each chunk takes whole blocks. So in the last space, less than smallChunkBytes wait for
 	// smallChunkAge. That is the longest timeout of a transaction.
@@ -43,13 +45,15 @@ var owedPerByte = map[memory.Pool]float64{
 }
 
 // owedIn returns the space that d owes. The pools count for each directory.
-func (ps *Set) owedIn(d *Dir, unwritten int64) int64 {
+func (ps *Set) owedIn(d *Dir, unwritten int64, brokers int) int64 {
 	if !d.budget.logins.Load() {
 		return 0
 	}
 	replicas := int64(ps.dirs.Replicas(d))
 	_, total := d.space.read()
-	owed := unwritten + replicas*replicaOwedBytes + (&diskSpace{total: total}).bound(fixedOwedShare, fixedOwedBytesMax)
+	s := diskSpace{total: total}
+	fixed := int64(max(brokers, 1)) * s.bound(fixedOwedShare, fixedOwedBytesMax)
+	owed := unwritten + replicas*replicaOwedBytes + s.bound(allFixedOwedShare, fixed)
 	for pool, factor := range owedPerByte {
 		owed += int64(factor * float64(ps.cfg.Memory.Used(pool)))
 	}

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"tidewater/broker/cluster"
 	"tidewater/broker/log/partition"
 	"tidewater/internal/logio"
 )
@@ -27,7 +28,7 @@ func TestOwedSpaceStopsOnlyLargeUsers(t *testing.T) {
 		ps := &Set{dirs: &Dirs{all: []*Dir{d}, held: map[*Dir]int{d: c.replicas}}}
 		d.budget.logins.Store(c.logins)
 		d.space.look(time.Now(), c.freeMiB<<20, total, false)
-		d.space.owe(ps.owedIn(d, 0))
+		d.space.owe(ps.owedIn(d, 0, 1))
 		if got := d.space.userLimit(); got != c.limit || d.Full() {
 			t.Errorf("%s: the limit is %d, want %d; full: %v", c.name, got, c.limit, d.Full())
 		}
@@ -70,5 +71,28 @@ func TestTrimsInTheLastSpaceNeedNewRecords(t *testing.T) {
 		if err := (&Set{dirs: &Dirs{}}).checkSpace(h, "user", 1, false); err != nil {
 			t.Fatal(err)
 		}
+	}
+}
+
+func TestDiskOwesSpaceForEachBroker(t *testing.T) {
+	d := &Dir{}
+	ps := &Set{dirs: &Dirs{all: []*Dir{d}}}
+	d.budget.logins.Store(true)
+	d.space.look(time.Now(), 1<<30, 1<<30, false)
+	for brokers, want := range map[int]int64{1: 64 << 20, 3: 192 << 20, 20: 256 << 20} {
+		if got := ps.owedIn(d, 0, brokers); got != want {
+			t.Errorf("%d brokers: got %d, want %d", brokers, got, want)
+		}
+	}
+}
+
+// Broker 2 is just above its last space. Broker 3 is full, so the others go on without it.
+func TestCoordinatorsWriteAtTheRateOfAFollowersDisk(t *testing.T) {
+	ds := &Dirs{all: []*Dir{{}}}
+	ds.all[0].space.look(time.Now(), 1<<30, 1<<30, false)
+	limits := map[int32][]cluster.UserLimit{2: {{BurstBytes: burstBytes(70<<20, 1<<30)}}, 3: {{}}}
+	ds.largeUsers.Store(&largeUsers{disks: otherDisks(limits, 1)})
+	if got := ds.LeastFree(); got < 20<<20 || got > 70<<20 {
+		t.Errorf("got %d bytes", got)
 	}
 }
