@@ -60,6 +60,10 @@ type UserLimit struct {
 	BurstBytes int64 `cbor:"4,keyasint,omitempty"`
 	// LastBytes is what remains of the last space. It is 0 before that space, and on a full disk.
 	LastBytes int64 `cbor:"5,keyasint,omitempty"`
+	// Largest is the user with the most bytes on a nearly full disk. If it is set, each other user may
+	// exceed BurstBytes with one batch, up to SmallerBurstBytes.
+	Largest           string `cbor:"6,keyasint,omitempty"`
+	SmallerBurstBytes int64  `cbor:"7,keyasint,omitempty"`
 }
 
 // Writer says how much a user has sent to a partition through one broker lately.

@@ -10,6 +10,7 @@ import (
 
 	"tidewater/broker/cluster"
 	"tidewater/internal/disk"
+	"tidewater/internal/logio"
 	"tidewater/internal/loop"
 	"tidewater/internal/record"
 )
@@ -48,14 +49,24 @@ func (ps *Set) checkSpace(h *Replica, user string, bytes int, internal bool) err
 	if err != nil {
 		return err
 	}
-	if err := large.spend(user, h.ID(), int64(bytes)); err != nil {
-		return err
-	}
 	if user != "" && !h.on.budget.logins.Load() {
 		h.on.budget.logins.Store(true)
 	}
 	ps.dirs.writers.add(cluster.Writer{Partition: h.ID(), User: payer, Bytes: int64(bytes)})
 	h.trims.Store(0)
+	return nil
+}
+
+// reserveSpace is partition.Config.ReserveSpace for a replica in d. A batch that waits is tried
+// many times, so a failure must count for no disk.
+func (ds *Dirs) reserveSpace(d *Dir, id record.PartitionID, user string, bytes int64) error {
+	if err := d.budget.reserve(user, bytes); err != nil {
+		return err
+	}
+	if err := ds.largeUsers.Load().spend(user, id, bytes); err != nil {
+		_ = d.budget.reserve(user, -bytes) // a release does not fail
+		return fmt.Errorf("%w: %w", logio.ErrStorage, err)
+	}
 	return nil
 }
 

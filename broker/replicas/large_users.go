@@ -72,6 +72,11 @@ func (s *diskSpace) limitUsers(now time.Time, stored func() map[string]int64) cl
 	available, total := s.available()
 	out := cluster.UserLimit{Refused: map[string]int64{}, BurstBytes: burstBytes(available, total)}
 	forLargest, forAll := s.userLimit(), userLimit(s.read())
+	if forLargest == 0 && producerLimit(available, total) == 0 {
+		return out
+	}
+	users := stored()
+	out.Largest, out.SmallerBurstBytes = largestWriter(users), burstBytes(s.read())
 	if forLargest == 0 {
 		return out
 	}
@@ -80,7 +85,6 @@ func (s *diskSpace) limitUsers(now time.Time, stored func() map[string]int64) cl
 	} else {
 		out.LastBytes = max(available-(&diskSpace{total: total}).bound(fullShare, fullBytesMax), 1)
 	}
-	users := stored()
 	largest := users[""] / 2 // the bytes of unknown writers may belong to a far larger user
 	delete(users, "")
 	for _, bytes := range users {
@@ -92,6 +96,17 @@ func (s *diskSpace) limitUsers(now time.Time, stored func() map[string]int64) cl
 		}
 	}
 	return out
+}
+
+// largestWriter returns the login or link with the most bytes, "" if there is none.
+func largestWriter(users map[string]int64) (largest string) {
+	var most int64
+	for user, bytes := range users {
+		if bytes > most && user != "" && user != internalUser {
+			largest, most = user, bytes
+		}
+	}
+	return largest
 }
 
 // LastSpace returns the fewest bytes that a disk in its last space has left. The disks of all
@@ -127,19 +142,25 @@ type limitedDisk struct {
 
 // userBursts counts what users have sent to another broker's disk since its last report.
 type userBursts struct {
-	bytesMax int64
-	mu       sync.Mutex
-	sent     map[string]int64
+	bytesMax, smallerBytesMax int64
+	largest                   string
+
+	mu   sync.Mutex
+	sent map[string]int64
 }
 
-// add counts bytes if they fit, and reports whether they do.
+// add counts bytes if they fit, and reports whether they do. Negative bytes always fit.
 func (b *userBursts) add(user string, bytes int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.sent[user]+bytes > b.bytesMax {
+	sent, most := b.sent[user], b.bytesMax
+	if sent < most && isSmaller(user, b.largest) {
+		most = max(most, b.smallerBytesMax)
+	}
+	if bytes > 0 && sent+bytes > most {
 		return false
 	}
-	b.sent[user] += bytes
+	b.sent[user] = max(sent+bytes, 0)
 	return true
 }
 
@@ -208,7 +229,11 @@ func otherDisks(limits map[int32][]cluster.UserLimit, self int32) (disks []limit
 		for _, limit := range limits[node] {
 			d := limitedDisk{UserLimit: limit, node: node}
 			if limit.BurstBytes > 0 {
-				d.burst = &userBursts{bytesMax: max(limit.BurstBytes/int64(len(limits)), stepBytesMin), sent: map[string]int64{}}
+				leaders := int64(len(limits))
+				d.burst = &userBursts{
+					bytesMax: max(limit.BurstBytes/leaders, stepBytesMin), smallerBytesMax: limit.SmallerBurstBytes / leaders,
+					largest: limit.Largest, sent: map[string]int64{},
+				}
 			}
 			disks = append(disks, d)
 		}
@@ -231,6 +256,7 @@ func (ps *Set) addOwnDisks(l *largeUsers, reports *cluster.FullDisks) {
 			}
 			return bytesByUser(sizes, append(reports.Writers(), ps.dirs.Writers()...))
 		})
+		d.budget.setLargest(limit.Largest)
 		limit.Elsewhere = map[record.PartitionID]bool{}
 		for _, other := range ps.dirs.all {
 			if other != d {

@@ -50,11 +50,11 @@ func TestBurstLeavesTheOwedSpace(t *testing.T) {
 	b.update(500, 1000)
 	b.limitBurst(100)
 	for i, want := range []error{nil, nil, logio.ErrBusy} {
-		if err := b.reserve(40); !errors.Is(err, want) {
+		if err := b.reserve("", 40); !errors.Is(err, want) {
 			t.Errorf("batch %d: got %v, want %v", i, err, want)
 		}
 	}
-	if err := b.reserve(101); !errors.Is(err, logio.ErrStorage) {
+	if err := b.reserve("", 101); !errors.Is(err, logio.ErrStorage) {
 		t.Errorf("a batch that cannot fit: %v", err)
 	}
 }

@@ -32,7 +32,9 @@ type spaceBudget struct {
 	unwritten int64 // bytes that were in no segment at the last update
 	// recent was reserved since the last update, and earlier in the interval before. That still
 	// counts, because the update may have missed batches on their way into the log.
-	recent, earlier int64
+	recent, earlier     int64
+	recentBy, earlierBy map[string]int64 // the same by user
+	largest             string           // see cluster.UserLimit.Largest
 }
 
 // batchBytesFitting returns how many bytes of batches a disk can accept. They may cross the bound
@@ -71,22 +73,43 @@ func (b *spaceBudget) update(unwritten, bytesMax int64) {
 	defer b.mu.Unlock()
 	b.measured, b.unwritten, b.bytesMax = true, unwritten, bytesMax
 	b.earlier, b.recent = max(b.recent, 0), 0
+	b.earlierBy, b.recentBy = b.recentBy, map[string]int64{}
 }
 
-// reserve is partition.Config.ReserveSpace.
-func (b *spaceBudget) reserve(bytes int64) error {
+func (b *spaceBudget) setLargest(user string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	most := min(b.bytesMax, cmp.Or(b.burstMax, b.bytesMax))
+	b.largest = user
+}
+
+// isSmaller reports whether a user is known not to be the largest one on a disk.
+func isSmaller(user, largest string) bool { return user != "" && largest != "" && user != largest }
+
+// reserve counts a user's batch if it fits. Negative bytes release a batch.
+func (b *spaceBudget) reserve(user string, bytes int64) error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	burstMax := min(b.bytesMax, cmp.Or(b.burstMax, b.bytesMax))
+	own, burst := b.earlierBy[user]+b.recentBy[user], b.earlier+b.recent+bytes
+	most, inBurst := burstMax, burst <= burstMax
+	if isSmaller(user, b.largest) { // owed space may slow this user, but refuses none of its batches
+		most, inBurst = b.bytesMax, own < burstMax
+	}
 	switch {
 	case !b.measured || bytes < 0:
 	case bytes > most:
 		return fmt.Errorf("%w: %w for batches above %d KiB: send smaller ones, delete topics or records, or enlarge the disk",
 			logio.ErrStorage, disk.ErrFull, most>>10)
-	case b.unwritten+b.earlier+b.recent+bytes > b.bytesMax || b.earlier+b.recent+bytes > most:
+	case user != "" && own+bytes <= stepBytesMin && b.unwritten+burst <= b.bytesMax+min(b.bytesMax/2, stepBytesMin):
+		// A user with many waiting batches takes the whole budget after each update. So users who have
+		// sent little may exceed it by a step.
+	case b.unwritten+burst > b.bytesMax || !inBurst:
 		return errSpaceReserved
 	}
 	b.recent += bytes
+	if b.measured && user != "" {
+		b.recentBy[user] = max(b.recentBy[user]+bytes, 0)
+	}
 	return nil
 }
 

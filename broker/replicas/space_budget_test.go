@@ -3,8 +3,11 @@ package replicas
 import (
 	"errors"
 	"testing"
+	"time"
 
+	"tidewater/broker/cluster"
 	"tidewater/internal/logio"
+	"tidewater/internal/record"
 )
 
 func TestBurstStaysWithinTheFreeSpace(t *testing.T) {
@@ -12,7 +15,7 @@ func TestBurstStaysWithinTheFreeSpace(t *testing.T) {
 	var b spaceBudget
 	expect := func(what string, bytes int64, want error) {
 		t.Helper()
-		if err := b.reserve(bytes); !errors.Is(err, want) {
+		if err := b.reserve("", bytes); !errors.Is(err, want) {
 			t.Fatalf("%s: got %v, want %v", what, err, want)
 		}
 	}
@@ -51,4 +54,67 @@ func TestBurstOfALoginLeavesHalfOfTheLastSpace(t *testing.T) {
 			t.Errorf("small users get only %d bytes on a disk of %d", got, total)
 		}
 	}
+}
+
+func TestUserCannotTakeTheWholeSpaceBudget(t *testing.T) {
+	var b spaceBudget
+	b.update(0, 8<<20)
+	for i, c := range []struct {
+		user string
+		mib  int64
+		want error
+	}{{"eve", 8, nil}, {"eve", 1, logio.ErrBusy}, {"bob", 1, nil}, {"ann", 1, nil}, {"joe", 1, logio.ErrBusy}} {
+		if err := b.reserve(c.user, c.mib<<20); !errors.Is(err, c.want) {
+			t.Errorf("batch %d: got %v, want %v", i, err, c.want)
+		}
+	}
+}
+
+// followedBy returns a leader's directories. Broker 2 follows all partitions, and reports limit.
+func followedBy(limit cluster.UserLimit) *Dirs {
+	ds := &Dirs{}
+	ds.largeUsers.Store(&largeUsers{
+		nodes: func(record.PartitionID) []int32 { return []int32{1, 2} },
+		disks: otherDisks(map[int32][]cluster.UserLimit{2: {limit}, 3: nil}, 1),
+	})
+	return ds
+}
+
+func TestOwedSpaceRefusesNoBatchOfASmallerUser(t *testing.T) {
+	for _, availableMiB := range []int64{0, 65} { // the last space begins at 61
+		var s diskSpace
+		s.look(time.Now(), 250<<20, 1<<30, false)
+		s.owe((250 - availableMiB) << 20)
+		limit := s.limitUsers(time.Now(), func() map[string]int64 { return map[string]int64{"eve": 2, "bob": 1, internalUser: 3} })
+		var own spaceBudget
+		own.update(0, burstBytes(s.read()))
+		own.limitBurst(limit.BurstBytes)
+		own.setLargest(limit.Largest)
+		follower := followedBy(limit).largeUsers.Load()
+		for i, user := range []string{"eve", "bob", "bob"} {
+			for _, err := range []error{own.reserve(user, 16<<20), follower.spend(user, record.PartitionID{}, 16<<20)} {
+				if (err == nil) != (i == 1) {
+					t.Errorf("%d MiB available, batch %d: got %v", availableMiB, i, err)
+				}
+			}
+		}
+	}
+}
+
+func TestOnlyAppendedBatchesCountForAFollower(t *testing.T) {
+	ds, d := followedBy(cluster.UserLimit{BurstBytes: 8 << 20}), &Dir{}
+	expect := func(what string, mib int64, want error) {
+		t.Helper()
+		if err := ds.reserveSpace(d, record.PartitionID{}, "bob", mib<<20); !errors.Is(err, want) {
+			t.Fatalf("%s: got %v, want %v", what, err, want)
+		}
+	}
+	d.budget.update(6<<20, 6<<20)
+	expect("a batch that waits", 3, logio.ErrBusy)
+	d.budget.update(0, 6<<20)
+	expect("a try that Raft drops", 3, nil)
+	expect("its release", -3, nil)
+	expect("the last try", 3, nil)
+	expect("too much for the follower", 3, logio.ErrStorage)
+	expect("the rest of its burst", 1, nil)
 }

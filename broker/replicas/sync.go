@@ -289,8 +289,9 @@ func (ps *Set) openFiles(r *missingReplica) (*openedReplica, error) {
 		// h.Partition is set below. Nothing calls Wake before the group has started.
 		Wake:   func() { d.pending.add(h) },
 		Sealed: func() { d.sealed.Store(true) }, LastSpace: d.space.last.Load, CheckTrim: h.checkTrim,
-		Restored: first, Closed: func() error { return ps.view().RefusesRecords(id.Topic) }, ReserveSpace: d.budget.reserve,
-		Link: func() logio.LinkState { return ps.view().LinkState(id.Topic) },
+		Restored: first, Closed: func() error { return ps.view().RefusesRecords(id.Topic) },
+		ReserveSpace: func(user string, bytes int64) error { return ps.dirs.reserveSpace(d, id, user, bytes) },
+		Link:         func() logio.LinkState { return ps.view().LinkState(id.Topic) },
 	}
 	if g, ok := d.Host.Recovered(id); ok {
 		// The journal has the group. Its mark says how far the segments go; the start replays the

@@ -131,12 +131,12 @@ func (p *Partition) proposeBatch(g Group, r *logio.AppendRequest) (record.Index,
 		return g.Propose(r.Batch)
 	}
 	size := entryBytes + int64(len(r.Batch))
-	if err := p.cfg.ReserveSpace(size); err != nil {
+	if err := p.cfg.ReserveSpace(r.Client.User, size); err != nil {
 		return 0, fmt.Errorf("%s: %w", p.Name(), err)
 	}
 	index, err := g.Propose(r.Batch)
 	if err != nil {
-		_ = p.cfg.ReserveSpace(-size) // a release does not fail
+		_ = p.cfg.ReserveSpace(r.Client.User, -size) // a release does not fail
 	}
 	return index, err
 }

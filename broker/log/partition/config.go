@@ -89,7 +89,7 @@ type Config struct {
 	CheckSpace func(user string, bytes int, internal bool) error
 	// ReserveSpace is called just before such records enter the log, and with the negative size if
 	// that fails. After logio.ErrBusy the batch waits; other errors refuse it. It may be nil.
-	ReserveSpace func(bytes int64) error
+	ReserveSpace func(user string, bytes int64) error
 	// CheckRewrite returns an error if compaction must give up a copy of segments for lack of disk
 	// space. It gets the bytes of the originals, and of the copy so far. It may be nil.
 	CheckRewrite func(original, copied int64) error
