@@ -85,7 +85,8 @@ func (s *diskSpace) limitUsers(now time.Time, stored func() map[string]int64) cl
 	} else {
 		out.LastBytes = max(available-(&diskSpace{total: total}).bound(fullShare, fullBytesMax), 1)
 	}
-	largest := users[""] / 2 // the bytes of unknown writers may belong to a far larger user
+	// The bytes of unknown writers, or the owed space, may belong to a far larger user.
+	largest := max(users[""], s.owed.Load()) / 2
 	delete(users, "")
 	for _, bytes := range users {
 		largest = max(largest, bytes)

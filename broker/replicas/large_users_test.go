@@ -56,7 +56,7 @@ func TestOnlyFreeSpaceStopsMoreThanTheLargestUser(t *testing.T) {
 		free, owed, eve, bob int64 // the last space is from 60 to 20
 		refused              string
 	}{
-		{120, 0, 500, 200, "[]"}, {120, 900, 500, 200, "[eve]"}, {120, 900, 0, 200, "[]"},
+		{120, 0, 500, 200, "[]"}, {120, 900, 500, 200, "[eve]"}, {120, 900, 0, 200, "[]"}, {600, 600, 190, 200, "[]"},
 		{40, 0, 500, 200, "[bob eve]"}, {40, 900, 500, 50, "[eve]"}, {10, 0, 500, 200, "[eve]"}, {10, 0, 50, 20, "[]"},
 	} {
 		var s diskSpace
