@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -10,6 +11,7 @@ import (
 
 	"tidewater/broker/coordinator/share"
 	"tidewater/internal/limit/fair"
+	"tidewater/internal/logio"
 	"tidewater/internal/record"
 	"tidewater/security/auth"
 )
@@ -124,6 +126,10 @@ func (a *shareAnswer) acknowledge(ctx context.Context, m share.Member, all []par
 			p, err := a.s.cfg.Shares.Open(ctx, share.Key{Group: m.Group, PartitionID: one.PartitionID}, log)
 			if err == nil {
 				err = p.Acknowledge(ctx, m.ID, one.acks, renew && a.r.version >= renewVersion)
+			}
+			if errors.Is(err, logio.ErrNotAvailable) {
+				// The locks were those of an earlier leader, so the client must not retry.
+				err = refuse(kerr.NotLeaderForPartition, "the leader has changed, and will deliver the records again")
 			}
 			errs[i] = err
 		}

@@ -160,6 +160,44 @@ func TestShareWithoutLeader(t *testing.T) {
 	}
 }
 
+// A late heartbeat costs no locks and no acknowledgements. franz-go does not repeat an
+// acknowledgement by itself while it has buffered records, so a retriable code blocks FlushAcks.
+func TestShareAcknowledgeWithoutLease(t *testing.T) {
+	w := open(t, nil)
+	m := &sharer{c: w.dial(t), name: "m", topic: w.topic(t, "t", 1).ID}
+	produce := produceOf(9, "t", record.TopicID{}, 0, -1, batchOf(t, 5, record.None))
+	m.c.send(frameOf(1, produce))
+	m.c.answer(1, produce)
+	m.fetch(1, nil)
+	log := w.cluster.log("t", 0)
+	for i, step := range []struct {
+		name      string
+		err       error
+		elections record.LeaderEpoch
+		want      int16
+	}{
+		{"without a lease", logio.ErrLeaseEnded, 0, 0},
+		{"with the next lease", nil, 0, 0},
+		{"in a new epoch without a lease", logio.ErrLeaseEnded, 1, kerr.NotLeaderForPartition.Code},
+		{"in a new epoch that is not ready", logio.ErrNotAvailable, 1, kerr.NotLeaderForPartition.Code},
+	} {
+		log.mu.Lock()
+		log.readErr = step.err
+		log.offsets.Epoch += step.elections
+		log.mu.Unlock()
+		w.cfg.Shares.Step()
+		if p := m.acknowledge(int64(i), int64(i), share.Release).Topics[0].Partitions[0]; p.ErrorCode != step.want {
+			t.Errorf("%s: code %d, want %d", step.name, p.ErrorCode, step.want)
+		}
+		if step.err == nil {
+			continue
+		}
+		if p := m.fetch(1, nil).Topics[0].Partitions[0]; p.ErrorCode != kerr.OffsetNotAvailable.Code || len(p.AcquiredRecords) > 0 {
+			t.Errorf("%s: fetched %+v", step.name, p)
+		}
+	}
+}
+
 // slowPersister counts the goroutines that there are while a share-partition is opened.
 type slowPersister struct {
 	fakePersister

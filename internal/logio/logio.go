@@ -7,6 +7,7 @@ package logio
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/record"
@@ -21,6 +22,9 @@ var (
 	// ErrNotAvailable: a new leader does not know its high watermark yet, or
 	// state is still loading. Clients retry.
 	ErrNotAvailable = errors.New("offset is not available yet")
+	// ErrLeaseEnded is the ErrNotAvailable of a leader whose heartbeats are late. Usually it goes on in
+	// the same epoch a moment later.
+	ErrLeaseEnded   = fmt.Errorf("%w: no majority has confirmed this leader for a moment, and another one may have been elected", ErrNotAvailable)
 	ErrFencedEpoch  = errors.New("leader epoch is older than the partition's")
 	ErrUnknownEpoch = errors.New("leader epoch is newer than the partition's")
 

@@ -18,6 +18,8 @@
 //     letter is written (dead_letters.go). Until then it counts as in flight.
 //   - An acknowledgement is answered after it is committed. The coordinator refuses the State of a
 //     leader that was replaced, so that leader answers with errors.
+//   - A leader without a lease delivers nothing. But it keeps its locks and takes acknowledgements,
+//     since the coordinator decides whether they count.
 //   - The offset where a group begins is committed before its first record is delivered.
 //   - Acquired records are not part of the State. The next leader delivers them again, and does not
 //     count the interrupted delivery.

@@ -57,7 +57,7 @@ type Partition struct {
 func (p *Partition) live() error {
 	o, err := p.log.Offsets()
 	switch {
-	case err != nil:
+	case err != nil && !errors.Is(err, logio.ErrLeaseEnded):
 		return err
 	case o.Epoch != p.epoch:
 		return logio.ErrNotLeader

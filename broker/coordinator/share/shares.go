@@ -130,12 +130,16 @@ func (g *Group) limits(c *charge) limits {
 // over from the last leader, and other callers wait for that.
 func (s *Shares) Open(ctx context.Context, k Key, log Log) (*Partition, error) {
 	o, err := log.Offsets()
-	if err != nil {
+	if err != nil && !errors.Is(err, logio.ErrLeaseEnded) {
 		return nil, err
 	}
 	s.mu.Lock()
 	p := s.byKey[k]
 	fresh := p == nil || p.left || p.epoch != o.Epoch || p.log != log
+	if fresh && err != nil { // only a leader with a lease may take over
+		s.mu.Unlock()
+		return nil, err
+	}
 	var left *Partition
 	if fresh {
 		if p != nil && p.left {

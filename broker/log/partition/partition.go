@@ -213,7 +213,7 @@ func (p *Partition) readable(ready bool) error {
 	case ready && !p.lead.Ready && !p.cfg.Fault.ShowUnconfirmed:
 		return fmt.Errorf("%w: %s: term %d is not confirmed yet", logio.ErrNotAvailable, p.Name(), p.lead.Term)
 	case ready && p.cfg.Host.Unconfirmed(p.cfg.ID):
-		return fmt.Errorf("%w: %s: no majority has confirmed this leader for a moment, and another one may have been elected", logio.ErrNotAvailable, p.Name())
+		return fmt.Errorf("%w: %s", logio.ErrLeaseEnded, p.Name())
 	}
 	return nil
 }

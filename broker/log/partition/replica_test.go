@@ -515,7 +515,7 @@ func TestArchiveGoesOnWhileOthersAreSlow(t *testing.T) {
 	p, g := newReplica(t)
 	g.term(t, 1, true)
 	g.late = true
-	if _, err := p.Offsets(); !errors.Is(err, logio.ErrNotAvailable) {
+	if _, err := p.Offsets(); !errors.Is(err, logio.ErrNotAvailable) || !errors.Is(err, logio.ErrLeaseEnded) {
 		t.Errorf("a reader gets offsets, %v", err)
 	}
 	if _, leading := p.Marks(); !leading {
