@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// prefault makes size bytes of free memory fast to use, for some minutes or until release is called.
+// prefault makes size bytes of free memory fast to use, for some minutes or until release.
 //
 // A virtual machine can return large free blocks to its host. The next write to such a page stops
 // the whole core: one machine filled them at 80 MB/s, and other pages at 2,800 MB/s. A store with
