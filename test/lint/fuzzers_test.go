@@ -13,7 +13,7 @@ func TestFuzzersBoundTheirAllocations(t *testing.T) {
 	const call = ".Fuzz" + "("
 	fuzzers := 0
 	for _, p := range packages(t) {
-		files, _ := filepath.Glob(filepath.Join(root, strings.TrimPrefix(p.ImportPath, "tidewater"), "*_test.go"))
+		files, _ := filepath.Glob(filepath.Join(root, strings.TrimPrefix(p.ImportPath, module), "*_test.go"))
 		for _, file := range files {
 			text, err := os.ReadFile(file)
 			if err != nil {

@@ -16,8 +16,8 @@ import (
 // package of the parent folder itself is ".". Folders on one line do not import each other.
 // The packages in a folder's internal/ count as that folder's.
 var layers = map[string][]string{
-	"": {"cmd", "test", "bench", "demo", "server", "console", "recovery", "readreplica", "proxy", "link", "transform", "broker", "policy", "iceberg",
-		"schema", "tiering", "catalog", "security", "internal"},
+	"": {"cmd", "test", "bench", "demo", "tidewatertest", "server", "console", "recovery", "readreplica", "proxy", "link", "transform", "broker",
+		"policy", "iceberg", "schema", "tiering", "catalog", "security", "internal"},
 	"broker": {"deadletters", "admin loopback coordinatorhost membership", "kafka topics tables registry policies bucket access", "auditlog replicas",
 		"cluster",
 		"peer coordinator", "log"},
@@ -80,9 +80,9 @@ func stderrOf(err error) string {
 // TestLayers shows that imports only run downward, by the table above.
 func TestLayers(t *testing.T) {
 	for _, p := range packages(t) {
-		from := strings.TrimPrefix(p.ImportPath, "tidewater/")
+		from := strings.TrimPrefix(p.ImportPath, module)
 		for _, imp := range p.Imports {
-			if to, ours := strings.CutPrefix(imp, "tidewater/"); ours {
+			if to, ours := strings.CutPrefix(imp, module); ours {
 				if err := checkImport(from, to); err != nil {
 					t.Errorf("%s imports %s: %v", from, to, err)
 				}

@@ -11,8 +11,8 @@ import (
 // TestLoggers shows that the log level of every package that writes lines can be set.
 func TestLoggers(t *testing.T) {
 	for _, p := range packages(t) {
-		name := strings.TrimPrefix(p.ImportPath, "tidewater/")
-		if slices.Contains([]string{"internal/observe/loglevel", "internal/observe/loglimit", "server/preflight"}, name) ||
+		name := strings.TrimPrefix(p.ImportPath, module)
+		if slices.Contains([]string{"internal/observe/loglevel", "internal/observe/loglimit", "server/preflight", "tidewatertest"}, name) ||
 			strings.HasPrefix(name, "cmd/") || strings.HasPrefix(name, "test/") {
 			continue // they make logs for others, or want none
 		}
