@@ -5,6 +5,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"tidewater/test/testclient"
 )
 
 func TestAuditLogHasLoginsAndRefusedRequests(t *testing.T) {
@@ -17,8 +19,8 @@ func TestAuditLogHasLoginsAndRefusedRequests(t *testing.T) {
 		t.Fatal(err)
 	}
 	n.catalogUser("alice", "pencil").want("GET namespaces/topics/tables/theirs", "", 403, "")
-	proxyClient{t, n.http(), "https://alice:pencil@" + n.ProxyAddr(), nil}.want("GET /topics/theirs/partitions/0/records?offset=0", "", "403")
-	awaitEvents(t, n.client,
+	testclient.Proxy{T: t, Client: n.http(), URL: "https://alice:pencil@" + n.ProxyAddr()}.Want("GET /topics/theirs/partitions/0/records?offset=0", "", "403")
+	testclient.AwaitEvents(t, n.client,
 		"User:alice kafka user.login user alice success",
 		"User:alice kafka request.refuse request Produce denied", "User:alice kafka request.refuse request Heartbeat denied",
 		"User:alice catalog user.login user alice success", "User:alice catalog request.refuse request GET /v1/namespaces/topics/tables/theirs denied",

@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"tidewater/schema"
+	"tidewater/test/testclient"
 )
 
 // Requests that a second reader would understand in another way than their handlers. Each event
@@ -23,7 +24,7 @@ func TestAuditEventsSayWhatHandlersDid(t *testing.T) {
 		t.Helper()
 		r, _ := http.NewRequestWithContext(t.Context(), method, "http://"+url, strings.NewReader(body))
 		r.SetBasicAuth("admin", "admin's")
-		response, err := b.client.Do(r)
+		response, err := b.Client.Do(r)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -55,10 +56,10 @@ func TestAuditEventsSayWhatHandlersDid(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	b.logIn("billing", "letmein")
-	b.want("/group/reset", "id=theirs&target=hidden+0+0", http.StatusForbidden)
+	b.LogIn("billing", "letmein")
+	b.Want("/group/reset", "id=theirs&target=hidden+0+0", http.StatusForbidden)
 
-	awaitEvents(t, n.client, "User:admin catalog table.create table a b.one success",
+	testclient.AwaitEvents(t, n.client, "User:admin catalog table.create table a b.one success",
 		`User:admin catalog table.commit table a b.one success together=2 updates.action=["set-properties"]`,
 		"User:admin catalog table.commit table a b.two success",
 		"User:admin catalog table.delete table a b.two success purgeRequested=true",

@@ -13,46 +13,13 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sr"
 
 	"tidewater/broker/auditlog"
 	"tidewater/broker/cluster"
 	"tidewater/internal/record"
+	"tidewater/test/testclient"
 )
-
-// auditEvents reads the audit log, and returns each event as one line, without repeated writes.
-func auditEvents(t *testing.T, client *kgo.Client) (lines []string) {
-	t.Helper()
-	var values []string
-	until(t, "read the audit log", func() (err error) {
-		values, err = readLog(t.Context(), client, cluster.AuditLogTopic, 0, 0)
-		return err
-	})
-	seen := map[string]bool{}
-	for _, v := range values {
-		e, err := auditlog.Decode([]byte(v))
-		if err != nil || !e.Address.IsLoopback() || e.Time.IsZero() || strings.Contains(v, "SECRET") {
-			t.Errorf("event %s: %v", v, err)
-		}
-		if !seen[e.ID] {
-			lines = append(lines, fmt.Sprint(e.Principal, " ", e.Interface, " ", e.Action, " ", e.Resource, " ", e.Outcome, " ", e.Summary()))
-		}
-		seen[e.ID] = true
-	}
-	return lines
-}
-
-// wantEvents fails unless exactly one line begins with each of the texts.
-func wantEvents(t *testing.T, lines []string, want ...string) {
-	t.Helper()
-	for _, text := range want {
-		found := slices.DeleteFunc(slices.Clone(lines), func(line string) bool { return !strings.HasPrefix(line, text) })
-		if len(found) != 1 {
-			t.Fatalf("%d events begin with %q, in:\n%s", len(found), text, strings.Join(lines, "\n"))
-		}
-	}
-}
 
 // Changes, refused changes and failed logins at each interface are in the audit log, once, with
 // their principal and without their secrets.
@@ -70,22 +37,22 @@ func TestAuditLogHasEveryInterface(t *testing.T) {
 	until(t, "reset", func() error { return n.commitOffset("g", "t", 1) })
 
 	b := newBrowser(n)
-	b.want("/login", "", http.StatusOK, "Log in")
-	b.want("/topics/other/trim", "confirm=other", http.StatusOK, "Log in")
-	b.want("/login", "user=eve&password=SECRET", http.StatusForbidden)
-	b.logIn("billing", "letmein")
-	b.want("/topics/t/trim", "confirm=t", http.StatusForbidden)           // the Kafka API refuses
-	b.want("/topics/other/delete", "confirm=other", http.StatusForbidden) // the console refuses
-	b.want("/audit", "", http.StatusForbidden, "ACL")
+	b.Want("/login", "", http.StatusOK, "Log in")
+	b.Want("/topics/other/trim", "confirm=other", http.StatusOK, "Log in")
+	b.Want("/login", "user=eve&password=SECRET", http.StatusForbidden)
+	b.LogIn("billing", "letmein")
+	b.Want("/topics/t/trim", "confirm=t", http.StatusForbidden)           // the Kafka API refuses
+	b.Want("/topics/other/delete", "confirm=other", http.StatusForbidden) // the console refuses
+	b.Want("/audit", "", http.StatusForbidden, "ACL")
 	root := newBrowser(n)
-	root.logIn("admin", "admin's")
-	root.want("/create-topic", "name=clicked", http.StatusOK)
-	root.want("/topics/clicked/messages/new", "value=SECRET", http.StatusOK)
+	root.LogIn("admin", "admin's")
+	root.Want("/create-topic", "name=clicked", http.StatusOK)
+	root.Want("/topics/clicked/messages/new", "value=SECRET", http.StatusOK)
 
 	send := func(method, url, authorization, body string) {
 		r, _ := http.NewRequestWithContext(ctx, method, "http://"+url, strings.NewReader(body))
 		r.Header = http.Header{"Authorization": {authorization}, "Content-Type": {"application/json"}}
-		if response, err := root.client.Do(r); err == nil {
+		if response, err := root.Client.Do(r); err == nil {
 			response.Body.Close()
 		}
 	}
@@ -94,7 +61,7 @@ func TestAuditLogHasEveryInterface(t *testing.T) {
 	}
 	for _, login := range []string{"admin:admin's", "billing:letmein"} {
 		user, password, _ := strings.Cut(login, ":")
-		schemas, _ := sr.NewClient(sr.URLs("http://"+n.RegistryAddr()), sr.BasicAuth(user, password), sr.HTTPClient(root.client))
+		schemas, _ := sr.NewClient(sr.URLs("http://"+n.RegistryAddr()), sr.BasicAuth(user, password), sr.HTTPClient(root.Client))
 		schemas.CreateSchema(ctx, "t-value", sr.Schema{Schema: `"string"`})
 		send(http.MethodPost, n.CatalogAddr()+"/v1/namespaces", "Basic "+base64.StdEncoding.EncodeToString([]byte(login)),
 			`{"namespace":["sales"],"properties":{"key":"SECRET"}}`)
@@ -124,13 +91,13 @@ func TestAuditLogHasEveryInterface(t *testing.T) {
 		"User:billing catalog namespace.create namespace sales denied",
 		"User:admin kafka topic.delete topic clicked success",
 	}
-	lines := awaitEvents(t, n.client, want...)
+	lines := testclient.AwaitEvents(t, n.client, want...)
 	// A client repeats a request whose outcome is unknown, such as a commit before the coordinator is
 	// ready.
 	if lines = slices.DeleteFunc(lines, func(line string) bool { return strings.Contains(line, " unknown ") }); len(lines) != len(want) {
 		t.Errorf("%d events, want %d:\n%s", len(lines), len(want), strings.Join(lines, "\n"))
 	}
-	root.await("/audit?principal=billing&outcome=denied&action=topic", "topic.delete other", "console · 127.0.0.1", "!clicked", "!namespace.create")
+	root.Await("/audit?principal=billing&outcome=denied&action=topic", "topic.delete other", "console · 127.0.0.1", "!clicked", "!namespace.create")
 }
 
 // Each HTTP interface refuses the changes of a client that has spent its budget, with or without
@@ -155,7 +122,7 @@ func checkSpentAuditBudget(t *testing.T, principal, login string) {
 	}
 	b := newBrowser(n)
 	if login != "" {
-		b.logIn("billing", "letmein")
+		b.LogIn("billing", "letmein")
 	}
 	n.audit.Record(auditlog.Event{Actor: auditlog.Actor{Principal: principal, Address: netip.MustParseAddr("127.0.0.1")},
 		Outcome: auditlog.Success, Details: auditlog.Details{"padding": strings.Repeat("x", auditlog.BytesPerDayMin/2)}})
@@ -175,7 +142,7 @@ func checkSpentAuditBudget(t *testing.T, principal, login string) {
 		if user, password, ok := strings.Cut(login, ":"); ok {
 			r.SetBasicAuth(user, password)
 		}
-		response, err := b.client.Do(r)
+		response, err := b.Client.Do(r)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -198,7 +165,7 @@ func TestAuditLogIsProtected(t *testing.T) {
 	cfg := w.config("")
 	cfg.AllowWithoutACL = true
 	n := w.source(cfg)
-	auditEvents(t, n.client) // the topic exists
+	testclient.AuditEvents(t, n.client) // the topic exists
 	if closed, open := billing(t, n.KafkaAddr(), topic), billing(t, n.KafkaAddr(), "other"); !errors.Is(closed, kerr.TopicAuthorizationFailed) || open != nil {
 		t.Errorf("a user without ACLs reads the audit log: %v; another topic: %v", closed, open)
 	}
@@ -215,7 +182,7 @@ func TestAuditLogIsProtected(t *testing.T) {
 		n.admin.AlterTopicConfigs(ctx, []kadm.AlterConfig{{Name: name, Value: &value}}, topic)
 	}
 	const alter = "User:admin kafka topic.alter-configs topic __audit_log "
-	awaitEvents(t, n.client, "User:admin kafka topic.create topic t success",
+	testclient.AwaitEvents(t, n.client, "User:admin kafka topic.create topic t success",
 		"User:admin kafka topic.delete-records topic __audit_log failed", "User:admin kafka topic.delete topic __audit_log failed",
 		"User:admin kafka topic.replace-configs topic __audit_log failed", alter+`failed delete=(retention.ms=null) POLICY_VIOLATION`,
 		alter+`failed set=(retention.ms=1000)`, alter+`failed set=(retention.bytes=`, alter+`failed set=(cleanup.policy=`,
@@ -230,35 +197,21 @@ func TestAuditLogSurvivesAPromote(t *testing.T) {
 	sourceCfg.AuditLog, replicaCfg.AuditLog = auditlog.On, auditlog.On
 	source := openNode(t, sourceCfg)
 	source.topic("before", 1, tiered())
-	awaitEvents(t, source.client, "User:ANONYMOUS kafka topic.create topic before")
+	testclient.AwaitEvents(t, source.client, "User:ANONYMOUS kafka topic.create topic before")
 	source.untilInBucket()
 
 	replica := openNode(t, replicaCfg)
 	replica.admin.DeleteTopic(t.Context(), "absent")
 	until(t, "the replica's event", func() error {
-		if replica.audit.Flush(); len(auditEvents(t, replica.client)) != 1 || replica.logged.count("audit event") != 1 {
+		if replica.audit.Flush(); len(testclient.AuditEvents(t, replica.client)) != 1 || replica.logged.count("audit event") != 1 {
 			return errors.New("not in both the topic and the log")
 		}
 		return nil
 	})
 	promoted, _ := replica.promote(patient())
 	promoted.topic("after", 1, tiered())
-	awaitEvents(t, promoted.client, "User:ANONYMOUS kafka topic.create topic before success", "User:ANONYMOUS kafka topic.create topic after success")
-}
-
-// awaitEvents is wantEvents for events that may still be in a broker's queue. It returns all lines.
-func awaitEvents(t *testing.T, client *kgo.Client, want ...string) []string {
-	t.Helper()
-	until(t, "the events", func() error {
-		text := strings.Join(auditEvents(t, client), "\n")
-		if i := slices.IndexFunc(want, func(event string) bool { return !strings.Contains(text, event) }); i >= 0 {
-			return fmt.Errorf("no %q in:\n%s", want[i], text)
-		}
-		return nil
-	})
-	lines := auditEvents(t, client)
-	wantEvents(t, lines, want...)
-	return lines
+	testclient.AwaitEvents(t, promoted.client, "User:ANONYMOUS kafka topic.create topic before success",
+		"User:ANONYMOUS kafka topic.create topic after success")
 }
 
 // Each broker sends its events to the topic's leader, also after that leader has stopped.
@@ -278,7 +231,7 @@ func TestAuditLogFollowsItsLeader(t *testing.T) {
 		refuse(n, fmt.Sprint("first-", i))
 	}
 	client := ns.client()
-	awaitEvents(t, client, want...)
+	testclient.AwaitEvents(t, client, want...)
 	topic := ns.all[0].controller.View().TopicByName(cluster.AuditLogTopic)
 	if !topic.Internal || topic.ReplicationFactor() != 3 {
 		t.Errorf("the topic: %+v", topic)
@@ -290,7 +243,7 @@ func TestAuditLogFollowsItsLeader(t *testing.T) {
 			refuse(n, fmt.Sprint("second-", i))
 		}
 	}
-	awaitEvents(t, client, want...)
+	testclient.AwaitEvents(t, client, want...)
 }
 
 // After kill -9, the topic or the broker's log has the event of each change that was answered.
@@ -309,7 +262,7 @@ func TestKilledBrokerKeepsAuditEvents(t *testing.T) {
 	child.kill()
 	recorded := child.logged.String()
 	if n := openNode(t, cfg); n.controller.View().TopicByName(cluster.AuditLogTopic) != nil {
-		recorded += strings.Join(auditEvents(t, n.client), "\n")
+		recorded += strings.Join(testclient.AuditEvents(t, n.client), "\n")
 	}
 	for i := range topics {
 		inTopic, inLog := fmt.Sprintf("topic.create topic answered-%d success", i), fmt.Sprintf(`\"name\":\"answered-%d\"`, i)

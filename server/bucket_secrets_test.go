@@ -12,8 +12,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/sasl/scram"
 
 	"tidewater/broker/access"
 	"tidewater/recovery/offline"
@@ -54,10 +52,6 @@ func (w *secretWorld) config(keyFile string) Config {
 	cfg.CatalogAddr, cfg.MetadataKeyFile = "", keyFile
 	cfg.KafkaSecurity, cfg.SASLUsersFile, cfg.Authorization, cfg.SuperUsers = "SASL_PLAINTEXT", w.users, true, []string{"User:admin"}
 	return cfg
-}
-
-func loginAs(user, password string) []kgo.Opt {
-	return []kgo.Opt{kgo.SASL(scram.Auth{User: user, Pass: password}.AsSha512Mechanism())}
 }
 
 // source is a cluster with the user billing, who may read the topic t and not the topic other; both

@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"tidewater/broker/replicas/datadir"
@@ -51,20 +50,6 @@ func (n *node) untilCold(topic string, partition int32, end record.Offset) {
 		}
 		return err
 	})
-}
-
-// commitOffset has a group commit an offset of each of a topic's first partitions, as a
-// consumer does.
-func (n *node) commitOffset(group, topic string, offsets ...int64) error {
-	all := kadm.Offsets{}
-	for p, at := range offsets {
-		all.Add(kadm.Offset{Topic: topic, Partition: int32(p), At: at, LeaderEpoch: -1})
-	}
-	r, err := n.admin.CommitOffsets(n.t.Context(), group, all)
-	if err != nil {
-		return err
-	}
-	return r.Error()
 }
 
 // committed says whether a group's offset is the given one.

@@ -12,17 +12,17 @@ func TestConsoleAndMetricsAgree(t *testing.T) {
 	n.fill("t", 0, 0, 10)
 	n.fill("t", 1, 0, 20)
 	b := newBrowser(n)
-	b.await("/topics/t/partitions", "Offsets 30", "!In the bucket 0 B")
-	b.await("/topics", " in the bucket, 0 B only on brokers")
-	b.want("/", "", http.StatusOK, "Where the data lies", "!In the bucket 0 B", "!Memory")
+	b.Await("/topics/t/partitions", "Offsets 30", "!In the bucket 0 B")
+	b.Await("/topics", " in the bucket, 0 B only on brokers")
+	b.Want("/", "", http.StatusOK, "Where the data lies", "!In the bucket 0 B", "!Memory")
 	if n.values("topic_bucket_bytes")["t"] == 0 {
 		t.Error("the metric lacks the records that the bucket has")
 	}
 
 	until(t, "commit", func() error { return n.commitOffset("g", "t", 4) })
-	b.want("/topics/t/trim", "partition=1&offset=5&confirm=t", http.StatusOK)
-	b.await("/groups", " g 21 ")
-	b.await("/group?id=g", "a lag of 21 records")
+	b.Want("/topics/t/trim", "partition=1&offset=5&confirm=t", http.StatusOK)
+	b.Await("/groups", " g 21 ")
+	b.Await("/group?id=g", "a lag of 21 records")
 	n.coordinators.UpdateLags(t.Context())
 	if got := n.values("group_lag_records")["g t"]; got != 6+15 {
 		t.Errorf("the metric has a lag of %v", got)

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"tidewater/test/testclient"
 )
 
 // Each form needs its token and the visitor's own rights, makes its change, and is in the audit log
@@ -13,9 +15,9 @@ func TestConsoleFormsActAsTheVisitor(t *testing.T) {
 	w := newSecretWorld(t)
 	n := w.source(w.config(""))
 	root := newBrowser(n)
-	root.logIn("admin", "admin's")
+	root.LogIn("admin", "admin's")
 	// The audit log records only some refusals of one user in a minute, so two users take turns.
-	root.want("/access/set-user", "user=dora&password=letmein&repeated=letmein", http.StatusOK)
+	root.Want("/access/set-user", "user=dora&password=letmein&repeated=letmein", http.StatusOK)
 	const acl = "principal=User:carol&permission=allow&operation=describe+configs&resource=topic&name=sales&prefixed=on"
 	for i, c := range []struct{ path, form, page, shows, action string }{
 		{"/access/set-user", "user=carol&password=SECRET&repeated=SECRET", "/access", "carol SCRAM", "user.set-password"},
@@ -30,13 +32,13 @@ func TestConsoleFormsActAsTheVisitor(t *testing.T) {
 		{"/schema/delete?subject=a%2Fb", "confirm=a%2Fb", "/schemas", "no schemas yet", "subject.delete"},
 	} {
 		reader, name := newBrowser(n), []string{"billing", "dora"}[i%2]
-		reader.logIn(name, "letmein")
-		reader.want(c.path, c.form, http.StatusForbidden)
-		root.want(c.path, c.form+"&token=guessed", http.StatusForbidden, "out of date")
-		root.want(c.path, c.form, http.StatusOK)
-		root.await(c.page, c.shows)
+		reader.LogIn(name, "letmein")
+		reader.Want(c.path, c.form, http.StatusForbidden)
+		root.Want(c.path, c.form+"&token=guessed", http.StatusForbidden, "out of date")
+		root.Want(c.path, c.form, http.StatusOK)
+		root.Await(c.page, c.shows)
 		until(t, "the events of "+c.path, func() error {
-			events := auditEvents(t, n.client)
+			events := testclient.AuditEvents(t, n.client)
 			has := func(user, outcome string) bool {
 				return slices.ContainsFunc(events, func(e string) bool {
 					return strings.HasPrefix(e, "User:"+user+" console "+c.action+" ") && strings.Contains(e, outcome)
@@ -46,14 +48,14 @@ func TestConsoleFormsActAsTheVisitor(t *testing.T) {
 		})
 	}
 
-	root.want("/access/set-user", "user=carol&password=SECRET&repeated=other", http.StatusBadRequest, "same password twice")
-	root.want("/access/delete-acl", "principal=User:billing&permission=any&operation=any&resource=any&name=t", http.StatusBadRequest, "User:billing allow")
-	root.want("/access/delete-acl", acl, http.StatusBadRequest, "no such ACL")
-	root.want("/schema/level?subject=", "compatibility=NONE", http.StatusBadRequest, "Enter a subject")
-	root.want("/schema/new", "subject=s&language=AVRO&schema=%7Btypo", http.StatusUnprocessableEntity, "Schema {typo")
-	root.want("/schema/new", "subject=s&references="+strings.Repeat("x", 200_000), http.StatusBadRequest, "references are too long")
+	root.Want("/access/set-user", "user=carol&password=SECRET&repeated=other", http.StatusBadRequest, "same password twice")
+	root.Want("/access/delete-acl", "principal=User:billing&permission=any&operation=any&resource=any&name=t", http.StatusBadRequest, "User:billing allow")
+	root.Want("/access/delete-acl", acl, http.StatusBadRequest, "no such ACL")
+	root.Want("/schema/level?subject=", "compatibility=NONE", http.StatusBadRequest, "Enter a subject")
+	root.Want("/schema/new", "subject=s&language=AVRO&schema=%7Btypo", http.StatusUnprocessableEntity, "Schema {typo")
+	root.Want("/schema/new", "subject=s&references="+strings.Repeat("x", 200_000), http.StatusBadRequest, "references are too long")
 	// A form from before the mask neither removes nor replaces it.
-	root.want("/topics/t/policy", "tidewater.policy.masks=", http.StatusBadRequest, "no change")
-	root.want("/topics/t/policy", "tidewater.policy.masks=pin:+remove", http.StatusBadRequest, "Somebody has changed", "pin: remove")
-	root.want("/topics/t/policy", "", http.StatusOK, "iban: remove")
+	root.Want("/topics/t/policy", "tidewater.policy.masks=", http.StatusBadRequest, "no change")
+	root.Want("/topics/t/policy", "tidewater.policy.masks=pin:+remove", http.StatusBadRequest, "Somebody has changed", "pin: remove")
+	root.Want("/topics/t/policy", "", http.StatusOK, "iban: remove")
 }

@@ -13,6 +13,7 @@ import (
 	"tidewater/broker/cluster"
 	"tidewater/security/auth/oidctest"
 	"tidewater/security/roles"
+	"tidewater/test/testclient"
 )
 
 // withProvider lets people log in to a broker's console at a provider. Kafka clients need no login,
@@ -24,26 +25,10 @@ func withProvider(t *testing.T, c *Config, p *oidctest.Provider) {
 	c.ConsoleOIDC.ClientSecretFile = writeToken(t, oidctest.ClientSecret+"\n")
 }
 
-// hop opens a page as a link from another site would, and returns the response without following
-// it.
-func (b *browser) hop(path string) *http.Response {
-	b.t.Helper()
-	client := *b.client
-	client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
-	r, _ := http.NewRequestWithContext(b.t.Context(), http.MethodGet, b.base+path, nil)
-	r.Header = http.Header{"Sec-Fetch-Site": {"cross-site"}, "Sec-Fetch-Mode": {"navigate"}, "Sec-Fetch-Dest": {"document"}}
-	response, err := client.Do(r)
-	if err != nil {
-		b.t.Fatal(err)
-	}
-	response.Body.Close()
-	return response
-}
-
-// callback logs in at the provider, and returns the console's page to which that leads.
-func (b *browser) callback(p *oidctest.Provider, next string, claims oidctest.Claims) string {
-	b.t.Helper()
-	return p.Authorize(b.hop("/login/oidc?next="+url.QueryEscape(next)).Header.Get("Location"), claims).RequestURI()
+// callbackOf logs in at the provider, and returns the console's page to which that leads.
+func callbackOf(b *testclient.Browser, p *oidctest.Provider, next string, claims oidctest.Claims) string {
+	b.T.Helper()
+	return p.Authorize(b.Hop("/login/oidc?next="+url.QueryEscape(next)).Header.Get("Location"), claims).RequestURI()
 }
 
 func TestConsoleLoginAtAProviderResistsAttacks(t *testing.T) {
@@ -58,28 +43,28 @@ func TestConsoleLoginAtAProviderResistsAttacks(t *testing.T) {
 
 	// Login CSRF: mallory sends alice the answer to her own login, before, during and after alice's.
 	victim, attacker := newBrowser(n), newBrowser(n)
-	bait := attacker.callback(p, account, mallory)
-	victim.want(bait, "", http.StatusForbidden, stale)
-	own := victim.callback(p, account, alice)
-	victim.want(bait, "", http.StatusForbidden, stale)
+	bait := callbackOf(attacker, p, account, mallory)
+	victim.Want(bait, "", http.StatusForbidden, stale)
+	own := callbackOf(victim, p, account, alice)
+	victim.Want(bait, "", http.StatusForbidden, stale)
 	// Replay: alice's answer works in no other browser, and in hers only once.
-	attacker.want(own, "", http.StatusForbidden, stale)
-	victim.want(own, "", http.StatusOK, "You act as User:alice@example.com", "Role:staff", "Group:sre")
-	victim.want(bait, "", http.StatusOK, "Log out alice@example.com")
-	victim.want("/access/roles", "", http.StatusOK, "staff 1 member, 1 ACL Group:sre", "allow describe cluster")
-	base, _ := url.Parse(victim.base)
-	cookies := victim.client.Jar.Cookies(base)
-	victim.want("/logout", "x=", http.StatusOK, "log out of 127.0.0.1")
-	victim.want(own, "", http.StatusForbidden, stale)
-	victim.client.Jar.SetCookies(base, cookies)
-	victim.want(account, "", http.StatusOK, "Log in with", "!You act as")
+	attacker.Want(own, "", http.StatusForbidden, stale)
+	victim.Want(own, "", http.StatusOK, "You act as User:alice@example.com", "Role:staff", "Group:sre")
+	victim.Want(bait, "", http.StatusOK, "Log out alice@example.com")
+	victim.Want("/access/roles", "", http.StatusOK, "staff 1 member, 1 ACL Group:sre", "allow describe cluster")
+	base, _ := url.Parse(victim.Base)
+	cookies := victim.Client.Jar.Cookies(base)
+	victim.Want("/logout", "x=", http.StatusOK, "log out of 127.0.0.1")
+	victim.Want(own, "", http.StatusForbidden, stale)
+	victim.Client.Jar.SetCookies(base, cookies)
+	victim.Want(account, "", http.StatusOK, "Log in with", "!You act as")
 	if got := p.Requests(); got != 1 {
 		t.Errorf("the provider got %d requests for a token", got)
 	}
 
 	for _, next := range []string{"https://evil.example", "//evil.example", `/\evil.example`, "/\t/evil.example", "/" + strings.Repeat("a", 5000)} {
 		b := newBrowser(n)
-		if to := b.hop(b.callback(p, next, alice)).Header.Get("Location"); to != "/" {
+		if to := b.Hop(callbackOf(b, p, next, alice)).Header.Get("Location"); to != "/" {
 			t.Errorf("a login with next=%.30q leads to %.30q", next, to)
 		}
 	}
@@ -90,25 +75,25 @@ func TestConsoleLoginAtAProviderResistsAttacks(t *testing.T) {
 		"does not accept":                            {"email": "alice@example.com", "email_verified": true, "groups": "sre", "aud": "other"},
 	} {
 		b := newBrowser(n)
-		b.want(b.callback(p, "/", claims), "", http.StatusForbidden, text)
-		b.want("/topics", "", http.StatusOK, "Log in with", "!Topics")
+		b.Want(callbackOf(b, p, "/", claims), "", http.StatusForbidden, text)
+		b.Want("/topics", "", http.StatusOK, "Log in with", "!Topics")
 	}
-	newBrowser(n).logIn("admin", "pencil")
+	newBrowser(n).LogIn("admin", "pencil")
 
 	// The ID token expires, and the provider does not renew it. Checks allow for 30 s of clock skew.
 	brief, b := oidctest.Person("bob@example.com", "sre"), newBrowser(n)
 	brief["exp"] = time.Now().Unix() + 1
 	p.Renew(brief)
-	b.want(b.callback(p, account, brief), "", http.StatusOK, "You act as User:bob@example.com")
+	b.Want(callbackOf(b, p, account, brief), "", http.StatusOK, "You act as User:bob@example.com")
 	p.Renew(nil)
-	b.await(account, "Log in with")
+	b.Await(account, "Log in with")
 
 	// A session ends with the person's last role.
-	b.want(b.callback(p, account, alice), "", http.StatusOK, "You act as")
+	b.Want(callbackOf(b, p, account, alice), "", http.StatusOK, "You act as")
 	if err := roles.Delete(t.Context(), n.client, "staff"); err != nil {
 		t.Fatal(err)
 	}
-	b.want(account, "", http.StatusOK, "Log in with")
+	b.Want(account, "", http.StatusOK, "Log in with")
 	if strings.Contains(n.logged.String(), oidctest.ClientSecret) {
 		t.Error("the log has the client secret")
 	}
@@ -126,15 +111,15 @@ func TestAuditLogHasRolesAndProviderLogins(t *testing.T) {
 	}
 	n.role("auditors", kadm.NewACLs().Allow("Role:auditors").Topics(cluster.AuditLogTopic).Operations(kadm.OpAll), "Group:sre")
 	b := newBrowser(n)
-	b.want(b.callback(p, "/", oidctest.Person("eve", "guests")), "", http.StatusForbidden, "no role or ACL")
-	b.want(b.callback(p, "/topics", oidctest.Person("alice", "sre")), "", http.StatusOK, "Log out alice")
-	b.await("/audit?action=role", "role.add-member", "member=Group:sre")
-	b.want("/topics/__audit_log/messages/new", "value=forged", http.StatusBadRequest, "Only Tidewater itself")
+	b.Want(callbackOf(b, p, "/", oidctest.Person("eve", "guests")), "", http.StatusForbidden, "no role or ACL")
+	b.Want(callbackOf(b, p, "/topics", oidctest.Person("alice", "sre")), "", http.StatusOK, "Log out alice")
+	b.Await("/audit?action=role", "role.add-member", "member=Group:sre")
+	b.Want("/topics/__audit_log/messages/new", "value=forged", http.StatusBadRequest, "Only Tidewater itself")
 	if err := roles.Delete(ctx, n.client, "auditors"); err != nil {
 		t.Fatal(err)
 	}
 	const by = "User:ANONYMOUS kafka "
-	awaitEvents(t, n.client, "User:ANONYMOUS console user.login user eve denied", "User:alice console topic.produce topic __audit_log failed",
+	testclient.AwaitEvents(t, n.client, "User:ANONYMOUS console user.login user eve denied", "User:alice console topic.produce topic __audit_log failed",
 		by+"role.create role auditors success", by+"role.add-member role auditors success member=Group:sre",
 		by+"acl.create acl Role:auditors on topic __audit_log success", by+"acl.delete acl Role:auditors on topic __audit_log success",
 		by+"role.remove-member role auditors success member=Group:sre", by+"role.delete role auditors success")
@@ -169,11 +154,11 @@ func TestGroupsReachOtherBrokers(t *testing.T) {
 		first.fill("t", partition, 0, 2)
 	}
 	bob, alice := newBrowser(first), newBrowser(first)
-	bob.want(bob.callback(p, "/topics", oidctest.Person("bob", "contractors")), "", http.StatusOK, "Log out bob")
-	bob.want("/topics/t/trim", "confirm=t", http.StatusForbidden, "deleted in 0 of 3 partitions")
-	alice.want(alice.callback(p, "/topics", oidctest.Person("alice", "sre")), "", http.StatusOK, "Log out alice")
-	alice.await("/topics/t/messages", value(0, 1), value(1, 1), value(2, 1))
-	alice.want("/topics/t/trim", "confirm=t", http.StatusOK, "were deleted")
+	bob.Want(callbackOf(bob, p, "/topics", oidctest.Person("bob", "contractors")), "", http.StatusOK, "Log out bob")
+	bob.Want("/topics/t/trim", "confirm=t", http.StatusForbidden, "deleted in 0 of 3 partitions")
+	alice.Want(callbackOf(alice, p, "/topics", oidctest.Person("alice", "sre")), "", http.StatusOK, "Log out alice")
+	alice.Await("/topics/t/messages", value(0, 1), value(1, 1), value(2, 1))
+	alice.Want("/topics/t/trim", "confirm=t", http.StatusOK, "were deleted")
 }
 
 func TestSettingsOfTheProviderAreValidated(t *testing.T) {

@@ -15,6 +15,7 @@ import (
 	"tidewater/broker/tables"
 	"tidewater/catalog"
 	"tidewater/catalog/rest"
+	"tidewater/test/testclient"
 )
 
 // ordersTable returns a broker with the topic t, whose table has orders with rising numbers n in
@@ -39,42 +40,40 @@ func ordersTable(t *testing.T, orders int) *node {
 			t.Fatal(err)
 		}
 	}
-	newBrowser(n).await(queryURL("SELECT count(*) FROM t"), fmt.Sprintf("count(*) %d ", orders-1))
+	newBrowser(n).Await(testclient.QueryURL("SELECT count(*) FROM t"), fmt.Sprintf("count(*) %d ", orders-1))
 	return n
 }
-
-func queryURL(sql string) string { return "/topics/t/table/query?sql=" + url.QueryEscape(sql) }
 
 func TestConsoleQueriesTables(t *testing.T) {
 	n := ordersTable(t, 1600)
 	b := newBrowser(n)
-	b.want("/topics/t/table", "", http.StatusOK, "SELECT * FROM t ORDER BY", "Count by reason", "records that are dead letters: 1")
-	b.want(queryURL("SELECT note, count(*), max(n) FROM t WHERE n < 9 GROUP BY 1 ORDER BY 1"), "", http.StatusOK,
+	b.Want("/topics/t/table", "", http.StatusOK, "SELECT * FROM t ORDER BY", "Count by reason", "records that are dead letters: 1")
+	b.Want(testclient.QueryURL("SELECT note, count(*), max(n) FROM t WHERE n < 9 GROUP BY 1 ORDER BY 1"), "", http.StatusOK,
 		"<b>0</b> 3 6 <b>1</b> 3 7 <b>2</b> 3 8", "3 rows in", "ENDPOINT 'http://"+n.CatalogAddr(), "!partial")
-	b.want(queryURL("SELECT n FROM t"), "", http.StatusOK, "partial: it has only the first 1,000 rows", "records that are dead letters: 1")
-	b.want(queryURL("SELECT kafka_key FROM t__dlq"), "", http.StatusOK, "kafka_key k1500 ")
-	b.want(queryURL("SELECT m FROM t"), "", http.StatusBadRequest, "There is no column m", "What the console supports",
+	b.Want(testclient.QueryURL("SELECT n FROM t"), "", http.StatusOK, "partial: it has only the first 1,000 rows", "records that are dead letters: 1")
+	b.Want(testclient.QueryURL("SELECT kafka_key FROM t__dlq"), "", http.StatusOK, "kafka_key k1500 ")
+	b.Want(testclient.QueryURL("SELECT m FROM t"), "", http.StatusBadRequest, "There is no column m", "What the console supports",
 		"USE c.topics; SET TimeZone = 'UTC'; SELECT m FROM t;")
-	b.want(queryURL("SELECT n FROM t")+"&snapshot=7", "", http.StatusBadRequest, "no snapshot 7", "FROM t AT (VERSION => 7)")
-	status, page := b.do(queryURL("SELECT n FROM t"), "", "Sec-Fetch-Site: cross-site", "Sec-Fetch-Mode: navigate", "Sec-Fetch-Dest: document")
-	if err := shows(status, page, http.StatusForbidden, "another site", "!rows in", "!ATTACH"); err != nil {
+	b.Want(testclient.QueryURL("SELECT n FROM t")+"&snapshot=7", "", http.StatusBadRequest, "no snapshot 7", "FROM t AT (VERSION => 7)")
+	status, page := b.Do(testclient.QueryURL("SELECT n FROM t"), "", "Sec-Fetch-Site: cross-site", "Sec-Fetch-Mode: navigate", "Sec-Fetch-Dest: document")
+	if err := testclient.Shows(status, page, http.StatusForbidden, "another site", "!rows in", "!ATTACH"); err != nil {
 		t.Error(err)
 	}
 	n.topic("a", 1, withTable()) // the first table of the list, without rows
 	menu := func(sql string) string { return "/sql?topic=a&sql=" + url.QueryEscape(sql) }
-	b.want(menu("SELECT * FROM t WHERE n = 7"), "", http.StatusOK, "topics.a topics.t n long note string", "this snapshot n note ", "Download CSV")
-	b.want(menu("SELECT n, kafka_key FROM t WHERE n < 2 ORDER BY n")+"&format=csv", "", http.StatusOK, "n,kafka_key 0,k0 1,k1 ", "!Result")
-	b.want("/sql?topic=t&sql=SHOW+TABLES&format=csv", "", http.StatusOK, "name a t ")
-	b.want("/sql?topic=t&sql=SELECT+*+FROM+absent", "", http.StatusBadRequest, "No topic that you may read has this table")
-	b.want("/topics/t/table/files", "", http.StatusOK, "data/", ".parquet", " 799 ")
-	b.want("/topics/t/table/files?page=2", "", http.StatusNotFound, "first page")
+	b.Want(menu("SELECT * FROM t WHERE n = 7"), "", http.StatusOK, "topics.a topics.t n long note string", "this snapshot n note ", "Download CSV")
+	b.Want(menu("SELECT n, kafka_key FROM t WHERE n < 2 ORDER BY n")+"&format=csv", "", http.StatusOK, "n,kafka_key 0,k0 1,k1 ", "!Result")
+	b.Want("/sql?topic=t&sql=SHOW+TABLES&format=csv", "", http.StatusOK, "name a t ")
+	b.Want("/sql?topic=t&sql=SELECT+*+FROM+absent", "", http.StatusBadRequest, "No topic that you may read has this table")
+	b.Want("/topics/t/table/files", "", http.StatusOK, "data/", ".parquet", " 799 ")
+	b.Want("/topics/t/table/files?page=2", "", http.StatusNotFound, "first page")
 }
 
 func TestConsoleListsTheTableOfADeletedTopic(t *testing.T) {
 	n := ordersTable(t, 1600)
 	b := newBrowser(n)
-	b.want("/tables", "", http.StatusOK, "!Detached tables")
-	b.want("/topics/t/settings", "", http.StatusOK, "table stays")
+	b.Want("/tables", "", http.StatusOK, "!Detached tables")
+	b.Want("/topics/t/settings", "", http.StatusOK, "table stays")
 	client, err := rest.Open(t.Context(), rest.Config{URI: "http://" + n.CatalogAddr(), Timeout: patience})
 	if err != nil {
 		t.Fatal(err)
@@ -83,16 +82,16 @@ func TestConsoleListsTheTableOfADeletedTopic(t *testing.T) {
 		t.Fatalf("the drop of a topic's table: %v", err)
 	}
 	n.delete("t")
-	b.await("/tables", "topics.t t its topic was deleted")
+	b.Await("/tables", "topics.t t its topic was deleted")
 }
 
 // A search finds the same messages with and without the table, and fetches less with it.
 func TestConsoleSearchSkipsWhatTheTableRulesOut(t *testing.T) {
 	n := ordersTable(t, 6000)
-	b := newMessageBrowser(t, n)
+	b := testclient.NewMessageBrowser(t, n.AdminAddr())
 	search := func(query string) (rows []string, pages string, bytes float64) {
 		before := n.values("topic_fetch_bytes_total")["t"]
-		rows, pages = b.list("/topics/t/messages?" + query)
+		rows, pages = b.List("/topics/t/messages?" + query)
 		slices.Sort(rows)
 		return rows, pages, n.values("topic_fetch_bytes_total")["t"] - before
 	}
@@ -116,16 +115,4 @@ func TestConsoleSearchSkipsWhatTheTableRulesOut(t *testing.T) {
 			return nil
 		})
 	}
-}
-
-// One switch makes a tiered topic whose values bring the columns.
-func TestConsoleSwitchMakesATable(t *testing.T) {
-	n := openNode(t, newWorld(t).config())
-	b := newBrowser(n)
-	b.want("/create-topic", "", http.StatusOK, "Iceberg table")
-	b.want("/create-topic", "name=t&table=on", http.StatusOK, "was created", "tiered table")
-	if err := n.client.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Value: []byte(`{"city": "Oslo"}`)}).FirstErr(); err != nil {
-		t.Fatal(err)
-	}
-	b.await(queryURL("SELECT city FROM t"), "city Oslo ")
 }

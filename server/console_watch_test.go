@@ -61,23 +61,23 @@ func TestConsoleShowsReadReplicas(t *testing.T) {
 	forward(replica)
 
 	b := newBrowser(source)
-	b.await("/bucket", eu+" follows ", "stranger follows another cluster, "+otherSource.ClusterID(),
+	b.Await("/bucket", eu+" follows ", "stranger follows another cluster, "+otherSource.ClusterID(),
 		"127.0.0.1:1 no answer", "hangs does not answer: timeout after", "!replica eu")
-	b.await("/", "3 things need you", "The read replica dead does not answer", "Lag of read replicas")
+	b.Await("/", "3 things need you", "The read replica dead does not answer", "Lag of read replicas")
 	until(t, "the overview charts the lag", func() error {
-		if !regexp.MustCompile(`"Slowest replica",[^\]]*\d\]`).MatchString(html.UnescapeString(b.source("/"))) {
+		if !regexp.MustCompile(`"Slowest replica",[^\]]*\d\]`).MatchString(html.UnescapeString(b.Source("/"))) {
 			return errors.New("the newest value is missing")
 		}
 		return nil
 	})
 	own := newBrowser(replica)
-	own.base = "http://" + replica.AdminAddr() // it stays through the promote
-	own.await("/bucket", "It follows the cluster "+source.ClusterID(), "Offsets t 1 3 ", "!stranger")
-	own.await("/", "Behind the source in the slowest partition")
+	own.Base = "http://" + replica.AdminAddr() // it stays through the promote
+	own.Await("/bucket", "It follows the cluster "+source.ClusterID(), "Offsets t 1 3 ", "!stranger")
+	own.Await("/", "Behind the source in the slowest partition")
 
 	replica.promote(patient())
-	b.await("/bucket", eu+" promoted", "replaces this cluster as incarnation 2")
-	own.await("/bucket", "eu is a broker of this cluster", "restored or promoted")
+	b.Await("/bucket", eu+" promoted", "replaces this cluster as incarnation 2")
+	own.Await("/bucket", "eu is a broker of this cluster", "restored or promoted")
 }
 
 // The console shows the metrics of real drills, to people who may describe the cluster.
@@ -103,22 +103,22 @@ func TestConsoleShowsTheLastDrill(t *testing.T) {
 		}
 	}
 	b := newBrowser(source)
-	b.logIn("ops", "letmein")
-	b.want("/bucket", "", http.StatusForbidden, "!drill")
-	b.want("/", "", http.StatusOK, "!drill", "!replica")
+	b.LogIn("ops", "letmein")
+	b.Want("/bucket", "", http.StatusForbidden, "!drill")
+	b.Want("/", "", http.StatusOK, "!drill", "!replica")
 	_, adm := openClient(t, source.KafkaAddr())
 	made, err := adm.CreateACLs(t.Context(),
 		kadm.NewACLs().Clusters().ResourcePatternType(kadm.ACLPatternLiteral).Allow("User:ops").Operations(kadm.OpDescribe))
 	if err != nil || made[0].Err != nil {
 		t.Fatalf("create an ACL: %+v, %v", made, err)
 	}
-	b.await("/bucket", "There is no result of a drill", "HTTP status 404", "restore --drill")
+	b.Await("/bucket", "There is no result of a drill", "HTTP status 404", "restore --drill")
 
 	run(drill.Limits{})
-	b.await("/bucket", "Last drill passed", "s of records", "Recovery time", "Verified", "!not measured", "!not named", "!cannot read")
+	b.Await("/bucket", "Last drill passed", "s of records", "Recovery time", "Verified", "!not measured", "!not named", "!cannot read")
 	run(drill.Limits{ReadBytes: 1})
-	b.await("/bucket", "and the restore drill need you", "Last drill failed", "Recovery time not measured")
-	b.await("/", "The last restore drill found 1 failure")
+	b.Await("/bucket", "and the restore drill need you", "Last drill failed", "Recovery time not measured")
+	b.Await("/", "The last restore drill found 1 failure")
 }
 
 // untilMetadataOfNewTopic creates a tiered topic, and waits until the bucket has its metadata.

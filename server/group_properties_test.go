@@ -8,20 +8,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// setGroup sets a property of a group.
-func (n *node) setGroup(group, name, value string) {
-	n.t.Helper()
-	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
-	res := kmsg.NewIncrementalAlterConfigsRequestResource()
-	res.ResourceType, res.ResourceName = kmsg.ConfigResourceTypeGroupConfig, group
-	res.Configs = []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: name, Value: &value}}
-	req.Resources = append(req.Resources, res)
-	resp, err := req.RequestWith(n.t.Context(), n.client)
-	if err != nil || resp.Resources[0].ErrorCode != 0 {
-		n.t.Fatalf("set %s of group %s: %+v, %v", name, group, resp, err)
-	}
-}
-
 // heartbeat has a member join a group of the consumer protocol and leave, and returns
 // how often it was told to be heard.
 func (n *node) heartbeat(group string) (everyMs int32) {
@@ -52,7 +38,7 @@ func TestGroupPropertiesHold(t *testing.T) {
 	cfg := testConfig(t.TempDir())
 	n := openNode(t, cfg)
 	n.topic("t", 1, nil)
-	n.setGroup("g", "consumer.heartbeat.interval.ms", "7000")
+	n.clients().SetGroup("g", "consumer.heartbeat.interval.ms", "7000")
 	for range 2 {
 		if g, other := n.heartbeat("g"), n.heartbeat("other"); g != 7000 || other != 5000 {
 			t.Errorf("members are to be heard every %d and %d ms", g, other)
@@ -77,7 +63,7 @@ func TestShareAndStreamsPropertiesHold(t *testing.T) {
 		"group.share.partition.max.record.locks": "300", "group.share.delivery.count.limit": "4"}
 	n := openNode(t, cfg)
 	n.topic("t", 1, nil)
-	n.setGroup("g", "share.delivery.count.limit", "3")
+	n.clients().SetGroup("g", "share.delivery.count.limit", "3")
 	if g, other := n.coordinators.ShareGroup("g"), n.coordinators.ShareGroup("other"); g.Deliveries != 3 || other.Deliveries != 4 || g.InFlight != 300 {
 		t.Errorf("a group with its own properties has %+v, others %+v", g, other)
 	}

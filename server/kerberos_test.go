@@ -23,6 +23,7 @@ import (
 	"tidewater/broker/admin"
 	"tidewater/security/auth/oidctest"
 	"tidewater/security/kerberos/kerberostest"
+	"tidewater/test/testclient"
 	"tidewater/transform/api"
 )
 
@@ -85,7 +86,7 @@ func TestKerberosPrincipalsAreUsers(t *testing.T) {
 		t.Error("the log lacks the failed login")
 	}
 	until(t, "the metric", n.positive("kerberos_logins_total", "name"))
-	awaitEvents(t, n.client, "User:admin kafka topic.create topic in success", "User:ANONYMOUS kafka user.login user admin@OTHER.ORG denied")
+	testclient.AwaitEvents(t, n.client, "User:admin kafka topic.create topic in success", "User:ANONYMOUS kafka user.login user admin@OTHER.ORG denied")
 }
 
 // A connection logs in again with a ticket for the new key. A lost keytab is a problem of the
@@ -210,12 +211,12 @@ func TestKerberosLeavesNoHTTPPortOpen(t *testing.T) {
 			}
 		}
 	}
-	n.wantStatus(http.MethodPut, maintenance, "", http.StatusUnauthorized, "token")
+	n.wantStatus(http.MethodPut, "/v1/brokers/1/maintenance", "", http.StatusUnauthorized, "token")
 	b := newBrowser(n)
-	b.logIn("admin", "pencil")
-	b.want("/access/account", "", http.StatusOK, "You act as User:admin")
-	b.want("/access", "", http.StatusOK, "log in with Kerberos")
-	b.want("/brokers", "", http.StatusOK, "produce and consume at http://"+n.ProxyAddr())
+	b.LogIn("admin", "pencil")
+	b.Want("/access/account", "", http.StatusOK, "You act as User:admin")
+	b.Want("/access", "", http.StatusOK, "log in with Kerberos")
+	b.Want("/brokers", "", http.StatusOK, "produce and consume at http://"+n.ProxyAddr())
 }
 
 func TestKerberosClosesALoopbackAdminAddressWithoutAToken(t *testing.T) {

@@ -13,6 +13,7 @@ import (
 
 	"tidewater/broker/admin"
 	"tidewater/link/api"
+	"tidewater/test/testclient"
 )
 
 // tryLink sends a call about the link "old" to this very broker.
@@ -194,9 +195,9 @@ func TestLinkNeedsRightsOnTheClusterAndIsAudited(t *testing.T) {
 	wantRefusal(t, second(n.tryLink(leaky, root...)), "link-keys-file")
 	n.mustLink(create, root...)
 	b := newBrowser(n)
-	b.logIn("ada", "pw")
+	b.LogIn("ada", "pw")
 	for _, page := range []string{"/links", "/link?name=old"} {
-		b.want(page, "", http.StatusForbidden, "User:ada lacks")
+		b.Want(page, "", http.StatusForbidden, "User:ada lacks")
 	}
-	awaitEvents(t, n.client, "User:ada kafka link.create link old denied", "User:admin kafka link.create link old success")
+	testclient.AwaitEvents(t, n.client, "User:ada kafka link.create link old denied", "User:admin kafka link.create link old success")
 }

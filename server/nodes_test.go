@@ -20,6 +20,7 @@ import (
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 	"tidewater/internal/testwait"
+	"tidewater/test/testclient"
 )
 
 // threeOf makes the configurations of a cluster of three out of one for each
@@ -274,7 +275,7 @@ func sameLog(t *testing.T, client *kgo.Client, topic string, partitions int32, l
 	for p := range partitions {
 		var values []string
 		until(t, "the log is read", func() (err error) {
-			values, err = readLog(t.Context(), client, topic, p, 0)
+			values, err = testclient.ReadLog(t.Context(), client, topic, p, 0)
 			return err
 		})
 		for _, v := range values {
@@ -439,7 +440,7 @@ func TestKilledBrokerIsReplaced(t *testing.T) {
 	reader, _ := openClient(t, kids[0].addr)
 	var values []string
 	until(t, "the log is read", func() (err error) {
-		values, err = readLog(t.Context(), reader, "t", 0, 0)
+		values, err = testclient.ReadLog(t.Context(), reader, "t", 0, 0)
 		return err
 	})
 	for offset, want := range acked.values {

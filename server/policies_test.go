@@ -31,6 +31,7 @@ import (
 	"tidewater/recovery/failover/replay"
 	"tidewater/recovery/mount"
 	"tidewater/recovery/offline"
+	"tidewater/test/testclient"
 )
 
 const positiveRule = "positive: value.n > 0"
@@ -311,7 +312,7 @@ func TestOnlyAdministratorsWeakenPolicies(t *testing.T) {
 	if err := n.alter("t", topicconfig.PolicyMasks, long+"email: remove"); err != nil {
 		t.Fatal(err)
 	}
-	awaitEvents(t, n.client, "User:billing kafka topic.replay topic t denied", "User:admin kafka topic.replay topic t success offset=4",
+	testclient.AwaitEvents(t, n.client, "User:billing kafka topic.replay topic t denied", "User:admin kafka topic.replay topic t success offset=4",
 		fmt.Sprintf("User:admin kafka topic.alter-configs topic t success set=(%s=%q)", topicconfig.PolicyMasks, long+"email: remove"))
 	if _, err := n.admin.DeleteTopic(ctx, "t"); err != nil {
 		t.Error(err)

@@ -11,6 +11,7 @@ import (
 
 	"tidewater/broker/cluster"
 	"tidewater/security/auth"
+	"tidewater/test/testclient"
 )
 
 // Three brokers change the metadata all the time while a replica is promoted. Shows that the
@@ -70,8 +71,8 @@ func TestPromoteContinuesSchemasAndShareGroups(t *testing.T) {
 	cfg = w.replicaConfig()
 	cfg.RegistryAddr = "127.0.0.1:0"
 	replica := openNode(t, cfg)
-	a := &asker{t: t, client: http.DefaultClient}
-	a.want("http://"+source.RegistryAddr()+"/subjects/s/versions", intSchema, `200 {"id":1}`)
+	a := &testclient.API{T: t, Client: http.DefaultClient}
+	a.Want("http://"+source.RegistryAddr()+"/subjects/s/versions", testclient.IntSchema, `200 {"id":1}`)
 	until(t, "the group begins with the oldest records", func() error { return beginShares(t.Context(), source.client, 1) })
 	l := &ledger{given: map[string]int{}, through: map[string]bool{}, unsure: map[string]bool{}}
 	work := func(n *node, upTo int) {
@@ -93,7 +94,7 @@ func TestPromoteContinuesSchemasAndShareGroups(t *testing.T) {
 		t.Errorf("accepted records were delivered again: %q", l.again)
 	}
 	at := "http://" + n.RegistryAddr()
-	a.want(at+"/schemas/ids/1", "", `200 {"schema":"\"int\""}`)
-	a.want(at+"/subjects/s/versions", longSchema, `200 {"id":100002}`)
-	a.want(at+"/subjects/s/versions", "", `200 [1,2]`)
+	a.Want(at+"/schemas/ids/1", "", `200 {"schema":"\"int\""}`)
+	a.Want(at+"/subjects/s/versions", testclient.LongSchema, `200 {"id":100002}`)
+	a.Want(at+"/subjects/s/versions", "", `200 [1,2]`)
 }

@@ -93,27 +93,6 @@ func (n *node) commitAt(group, topic string, at int64) {
 	until(n.t, "the offset is committed", func() error { return n.admin.CommitAllOffsets(n.t.Context(), group, offsets) })
 }
 
-func (n *node) wantCommitted(group, topic string, want int64) {
-	n.t.Helper()
-	until(n.t, "the group has its offset", func() error {
-		all, err := n.admin.FetchOffsets(n.t.Context(), group)
-		if o, ok := all.Lookup(topic, 0); err == nil && (!ok || o.At != want) {
-			err = fmt.Errorf("group %s is at %d (%v), want %d", group, o.At, ok, want)
-		}
-		return err
-	})
-}
-
-// beginWith writes a value to partition 0 of a topic in a transaction, and returns its producer.
-func (n *node) beginWith(id, topic, value string, opts ...kgo.Opt) *kgo.Client {
-	n.t.Helper()
-	k, _ := openClient(n.t, n.KafkaAddr(), append(opts, kgo.TransactionalID(id), kgo.TransactionTimeout(10*time.Minute))...)
-	if err := errors.Join(k.BeginTransaction(), k.ProduceSync(n.t.Context(), &kgo.Record{Topic: topic, Value: []byte(value)}).FirstErr()); err != nil {
-		n.t.Fatal(err)
-	}
-	return k
-}
-
 func endTransaction(t *testing.T, k *kgo.Client, how kgo.TransactionEndTry) {
 	t.Helper()
 	if err := k.EndTransaction(t.Context(), how); err != nil {

@@ -13,6 +13,8 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+
+	"tidewater/test/testclient"
 )
 
 // balancer sends each request to the next broker, like a load balancer without sticky sessions.
@@ -23,16 +25,16 @@ type balancer struct {
 	cursor string // the last one that has arrived
 }
 
-func (b *balancer) next() proxyClient {
+func (b *balancer) next() testclient.Proxy {
 	b.turns++
-	return proxyClient{b.t, http.DefaultClient, b.urls[b.turns%len(b.urls)], nil}.as("json").with("Tidewater-Cursor", b.cursor)
+	return testclient.Proxy{T: b.t, Client: http.DefaultClient, URL: b.urls[b.turns%len(b.urls)]}.As("json").With("Tidewater-Cursor", b.cursor)
 }
 
 // persist repeats a request until its answer matches a pattern.
 func (b *balancer) persist(call, body, pattern string) {
 	b.t.Helper()
 	until(b.t, call, func() error {
-		if got, _, err := b.next().try(call, body); !regexp.MustCompile(pattern).MatchString(got) {
+		if got, _, err := b.next().Try(call, body); !regexp.MustCompile(pattern).MatchString(got) {
 			return fmt.Errorf("%s, %v", got, err)
 		}
 		return nil
@@ -81,7 +83,7 @@ func TestHTTPConsumerMissesNoRecord(t *testing.T) {
 	seen, got, committed := map[int]bool{}, map[polled]bool{}, map[polled]bool{}
 	answers, killed, replaced := 0, false, false
 	until(t, "all records are seen", func() error {
-		answer, header, err := b.next().try("GET "+path+"/records?count=10", "")
+		answer, header, err := b.next().Try("GET "+path+"/records?count=10", "")
 		if strings.HasPrefix(answer, `404 {"error_code":40403`) {
 			b.join()
 			replaced = killed
@@ -119,6 +121,6 @@ func TestHTTPConsumerMissesNoRecord(t *testing.T) {
 }
 
 func ownsAnInstance(t *testing.T, c Config) bool {
-	got, _, _ := proxyClient{t, http.DefaultClient, "http://" + c.AdminAddr, nil}.try("GET /metrics", "")
+	got, _, _ := testclient.Proxy{T: t, Client: http.DefaultClient, URL: "http://" + c.AdminAddr}.Try("GET /metrics", "")
 	return strings.Contains(got, "\ntidewater_proxy_consumers 1\n")
 }

@@ -10,17 +10,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// setQuota sets one for a client id.
-func (n *node) setQuota(clientID, key string, value float64) {
-	n.t.Helper()
-	done, err := n.admin.AlterClientQuotas(n.t.Context(), []kadm.AlterClientQuotaEntry{{
-		Entity: kadm.ClientQuotaEntity{{Type: "client-id", Name: &clientID}},
-		Ops:    []kadm.AlterClientQuotaOp{{Key: key, Value: value}}}})
-	if err != nil || done[0].Err != nil {
-		n.t.Fatalf("set %s of %s: %+v, %v", key, clientID, done, err)
-	}
-}
-
 // quota is what is set for a client id.
 func (n *node) quota(clientID string) string {
 	n.t.Helper()
@@ -47,7 +36,7 @@ func TestQuotaHoldsAfterARestart(t *testing.T) {
 	cfg := testConfig(t.TempDir())
 	n := openNode(t, cfg)
 	n.topic("t", 1, nil)
-	n.setQuota("slow", "producer_byte_rate", 1000)
+	n.clients().SetQuota("slow", "producer_byte_rate", 1000)
 	n.close()
 	cfg.KafkaAddr = n.cfg.KafkaAddr
 	n = openNode(t, cfg)

@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"tidewater/recovery/offline"
+	"tidewater/test/testclient"
 	"tidewater/tiering/manifest"
 )
 
@@ -48,8 +49,8 @@ func TestRehearsalLeavesTheBucketAlone(t *testing.T) {
 		r := openNode(t, withProxy(cfg))
 		defer r.close()
 		r.mustHold("t", 0, 20)
-		proxyOf(r).as("binary").want("GET /topics/t/partitions/0/records?offset=19&"+longPoll, "", "200", `"offset":19}]`)
-		proxyOf(r).want("POST /topics/t", `{"records":[{}]}`, "200", "without --rehearse")
+		proxyOf(r).As("binary").Want("GET /topics/t/partitions/0/records?offset=19&"+testclient.LongPoll, "", "200", `"offset":19}]`)
+		proxyOf(r).Want("POST /topics/t", `{"records":[{}]}`, "200", "without --rehearse")
 		until(t, "the group's offset is there", func() error { return r.committed("g", "t", 7) })
 		p := r.produce("t", 0, batchOf(t, nil, []byte("refused")))
 		wantCode(t, "produce to a rehearsal", p.ErrorCode, kerr.PolicyViolation)

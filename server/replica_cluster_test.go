@@ -19,6 +19,7 @@ import (
 	"tidewater/broker/cluster"
 	"tidewater/internal/record"
 	"tidewater/recovery/failover"
+	"tidewater/test/testclient"
 	"tidewater/tiering/restore"
 )
 
@@ -72,8 +73,8 @@ func TestReplicaClusterSharesPartitionsAndOutlivesABroker(t *testing.T) {
 	})
 
 	consumer := ns.client(kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"), kgo.DisableAutoCommit(), kgo.FetchMaxWait(200*time.Millisecond),
-		kgo.MetadataMinAge(20*time.Millisecond), kgo.RetryBackoffFn(func(int) time.Duration { return retryPause }),
-		kgo.RequestRetries(int(retryFor/retryPause)))
+		kgo.MetadataMinAge(20*time.Millisecond), kgo.RetryBackoffFn(func(int) time.Duration { return testclient.RetryPause }),
+		kgo.RequestRetries(int(testclient.RetryFor/testclient.RetryPause)))
 	next := make([]int, partitions)
 	consume := func(from, to int) {
 		t.Helper()
@@ -127,8 +128,8 @@ func TestReplicaOfChosenTopics(t *testing.T) {
 	cfg := w.config()
 	cfg.RegistryAddr = "127.0.0.1:0"
 	source := openNode(t, cfg)
-	a := &asker{t: t, client: http.DefaultClient}
-	a.want("http://"+source.RegistryAddr()+"/subjects/s/versions", intSchema, `200 {"id":1}`)
+	a := &testclient.API{T: t, Client: http.DefaultClient}
+	a.Want("http://"+source.RegistryAddr()+"/subjects/s/versions", testclient.IntSchema, `200 {"id":1}`)
 	props := withTable()
 	props["retention.ms"] = "86400000"
 	source.topic("orders-eu", 1, props)
@@ -188,13 +189,13 @@ func TestReplicaServesTheTablesOfItsSource(t *testing.T) {
 	source.freshen("t")
 	source.untilMetadataHas("t")
 	table := "http://" + openNode(t, w.replicaConfig()).CatalogAddr() + "/v1/namespaces/topics/tables/t"
-	a := &asker{t: t, client: http.DefaultClient}
-	a.want(table, "", `200 {"metadata-location":"s3://`)
+	a := &testclient.API{T: t, Client: http.DefaultClient}
+	a.Want(table, "", `200 {"metadata-location":"s3://`)
 	drop, err := http.NewRequestWithContext(t.Context(), http.MethodDelete, table, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	a.send(drop, `403 {"error":{"code":403,"type":"ForbiddenException","message":"this is the catalog of a read replica`)
+	a.Send(drop, `403 {"error":{"code":403,"type":"ForbiddenException","message":"this is the catalog of a read replica`)
 	until(t, "the source has its table", func() error { return source.agrees("t", 3) })
 }
 

@@ -17,6 +17,7 @@ import (
 	"tidewater/internal/record"
 	"tidewater/recovery/mount"
 	"tidewater/recovery/offline"
+	"tidewater/test/testclient"
 	"tidewater/tiering/manifest"
 )
 
@@ -128,7 +129,7 @@ func TestRestoreToAPastTimeTearsNoTransaction(t *testing.T) {
 	k, _ := openClient(t, n.KafkaAddr(), kgo.TransactionalID("x"))
 	// Each log is: a, commit, b, abort, c, commit, d, commit.
 	for _, v := range []string{"a", "b", "c", "d"} {
-		if err := transact(t.Context(), k, "t", 2, v, v != "b"); err != nil {
+		if err := testclient.Transact(t.Context(), k, "t", 2, v, v != "b"); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -3,7 +3,6 @@ package server
 import (
 	"crypto/tls"
 	"errors"
-	"fmt"
 	"io"
 	"log/slog"
 	"net/http"
@@ -15,47 +14,8 @@ import (
 
 	"tidewater/internal/record"
 	"tidewater/schema"
+	"tidewater/test/testclient"
 )
-
-// asker asks schema registries.
-type asker struct {
-	t              *testing.T
-	client         *http.Client
-	user, password string
-}
-
-// want asks for what is at a URL, or sends a body there, and compares status and body with
-// what is wanted, which may be their beginning.
-func (a *asker) want(url, body, want string) {
-	a.t.Helper()
-	method := http.MethodGet
-	if body != "" {
-		method = http.MethodPost
-	}
-	r, err := http.NewRequestWithContext(a.t.Context(), method, url, strings.NewReader(body))
-	if err != nil {
-		a.t.Fatal(err)
-	}
-	if a.user != "" {
-		r.SetBasicAuth(a.user, a.password)
-	}
-	a.send(r, want)
-}
-
-func (a *asker) send(r *http.Request, want string) {
-	a.t.Helper()
-	resp, err := a.client.Do(r)
-	if err != nil {
-		a.t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	got, err := io.ReadAll(resp.Body)
-	if text := fmt.Sprint(resp.StatusCode, " ", string(got)); err != nil || !strings.HasPrefix(text, want) {
-		a.t.Errorf("%s is answered %s, %v; want %s", r.URL, text, err, want)
-	}
-}
-
-const intSchema, longSchema = `{"schema":"\"int\""}`, `{"schema":"\"long\""}`
 
 // Every broker serves the registry, whoever leads its topic, also once that one is gone.
 func TestSchemasInACluster(t *testing.T) {
@@ -65,21 +25,21 @@ func TestSchemasInACluster(t *testing.T) {
 		cfgs[i].RegistryAddr = "127.0.0.1:0"
 	}
 	ns := openNodes(t, cfgs)
-	a := &asker{t: t, client: http.DefaultClient}
+	a := &testclient.API{T: t, Client: http.DefaultClient}
 	at := func(i int) string { return "http://" + ns.all[i].RegistryAddr() }
-	a.want(at(0)+"/subjects/s/versions", intSchema, `200 {"id":1}`)
+	a.Want(at(0)+"/subjects/s/versions", testclient.IntSchema, `200 {"id":1}`)
 	for i := range ns.all {
-		a.want(at(i)+"/subjects/s/versions", intSchema, `200 {"id":1}`)
-		a.want(at(i)+"/schemas/ids/1", "", `200 {"schema":"\"int\""}`)
-		a.want(at(i)+"/schemas/ids/7", "", `404 {"error_code":40403`)
+		a.Want(at(i)+"/subjects/s/versions", testclient.IntSchema, `200 {"id":1}`)
+		a.Want(at(i)+"/schemas/ids/1", "", `200 {"schema":"\"int\""}`)
+		a.Want(at(i)+"/schemas/ids/7", "", `404 {"error_code":40403`)
 	}
 	led := record.PartitionID{Topic: ns.all[0].controller.View().TopicByName(schema.Topic).ID}
 	gone := int(ns.leader(0, led).cfg.NodeID) - 1
 	ns.all[gone].close()
 	for i := range ns.all {
 		if i != gone {
-			a.want(at(i)+"/subjects/s/versions", longSchema, `200 {"id":2}`)
-			a.want(at(i)+"/subjects/s/versions", "", `200 [1,2]`)
+			a.Want(at(i)+"/subjects/s/versions", testclient.LongSchema, `200 {"id":2}`)
+			a.Want(at(i)+"/subjects/s/versions", "", `200 [1,2]`)
 		}
 	}
 }
@@ -103,19 +63,6 @@ func TestSchemasAreKept(t *testing.T) {
 	}
 }
 
-// A schema may be larger than the records that clients produce.
-func TestLargeSchema(t *testing.T) {
-	t.Parallel()
-	cfg := testConfig(t.TempDir())
-	cfg.RegistryAddr = "127.0.0.1:0"
-	n := openNode(t, cfg)
-	a := &asker{t: t, client: http.DefaultClient}
-	symbols := strings.Repeat(`\"`+strings.Repeat("a", 500_000)+`\",`, 2) + `\"b\"`
-	symbols = strings.Replace(symbols, "aa", "ac", 1)
-	a.want("http://"+n.RegistryAddr()+"/subjects/s/versions", `{"schema":"{\"type\":\"enum\",\"name\":\"E\",\"symbols\":[`+symbols+
-		`]}","metadata":{"properties":{"a":"`+strings.Repeat("x", 200_000)+`"}}}`, `200 {"id":1}`)
-}
-
 // The registry asks for the same users as Kafka does, and for ACLs of its topic.
 func TestSecuredSchemas(t *testing.T) {
 	t.Parallel()
@@ -131,28 +78,28 @@ func TestSecuredSchemas(t *testing.T) {
 	at := "https://" + n.RegistryAddr() + "/subjects/s/versions"
 	client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: s.pool}}}
 	t.Cleanup(client.CloseIdleConnections)
-	(&asker{t, client, "", ""}).want(at, "", `401 {"error_code":401`)
-	(&asker{t, client, "her", "guess"}).want(at, "", `401 {"error_code":401`)
-	(&asker{t, client, "admin", "first secret"}).want(at, intSchema, `200 {"id":1}`)
-	her := &asker{t, client, "her", "secret"}
-	her.want(at, "", `403 {"error_code":403`)
+	(&testclient.API{T: t, Client: client, User: "", Password: ""}).Want(at, "", `401 {"error_code":401`)
+	(&testclient.API{T: t, Client: client, User: "her", Password: "guess"}).Want(at, "", `401 {"error_code":401`)
+	(&testclient.API{T: t, Client: client, User: "admin", Password: "first secret"}).Want(at, testclient.IntSchema, `200 {"id":1}`)
+	her := &testclient.API{T: t, Client: client, User: "her", Password: "secret"}
+	her.Want(at, "", `403 {"error_code":403`)
 	if _, err := admin.CreateACLs(t.Context(), kadm.NewACLs().Topics(schema.Topic).ResourcePatternType(kadm.ACLPatternLiteral).
 		Operations(kadm.OpRead).Allow("User:her").AllowHosts("*")); err != nil {
 		t.Fatal(err)
 	}
-	her.want(at, "", `200 [1]`)
-	her.want(at, longSchema, `403 {"error_code":403`)
+	her.Want(at, "", `200 [1]`)
+	her.Want(at, testclient.LongSchema, `403 {"error_code":403`)
 	// A target that two readers take for two things gets nobody past the ACL.
-	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, at, strings.NewReader(longSchema))
+	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, at, strings.NewReader(testclient.LongSchema))
 	if err != nil {
 		t.Fatal(err)
 	}
 	r.URL.Opaque = "a:b:/subjects/s/versions"
 	r.SetBasicAuth("her", "secret")
-	her.send(r, `403 {"error_code":403`)
+	her.Send(r, `403 {"error_code":403`)
 	r.SetBasicAuth("admin", "first secret")
-	r.Body = io.NopCloser(strings.NewReader(longSchema))
-	her.send(r, `404 {"error_code":404`)
+	r.Body = io.NopCloser(strings.NewReader(testclient.LongSchema))
+	her.Send(r, `404 {"error_code":404`)
 }
 
 // A read replica and a restored cluster know the schemas of the records that they have; the
@@ -162,8 +109,8 @@ func TestSchemasComeFromTheBucket(t *testing.T) {
 	cfg := w.config()
 	cfg.RegistryAddr = "127.0.0.1:0"
 	source := openNode(t, cfg)
-	a := &asker{t: t, client: http.DefaultClient}
-	a.want("http://"+source.RegistryAddr()+"/subjects/s/versions", intSchema, `200 {"id":1}`)
+	a := &testclient.API{T: t, Client: http.DefaultClient}
+	a.Want("http://"+source.RegistryAddr()+"/subjects/s/versions", testclient.IntSchema, `200 {"id":1}`)
 	source.untilInBucket()
 
 	cfg = w.config()
@@ -174,16 +121,16 @@ func TestSchemasComeFromTheBucket(t *testing.T) {
 		_, err := replica.read(schema.Topic, 0, 0)
 		return err
 	})
-	a.want(at, "", `200 [1]`)
-	a.want(at, intSchema, `200 {"id":1}`)
-	a.want(at, longSchema, `422 {"error_code":42205`)
+	a.Want(at, "", `200 [1]`)
+	a.Want(at, testclient.IntSchema, `200 {"id":1}`)
+	a.Want(at, testclient.LongSchema, `422 {"error_code":42205`)
 
 	source.close()
 	cfg, _ = w.restore()
 	cfg.RegistryAddr = "127.0.0.1:0"
 	at = "http://" + openNode(t, cfg).RegistryAddr() + "/subjects/s/versions"
-	a.want(at, intSchema, `200 {"id":1}`)
-	a.want(at, longSchema, `200 {"id":100002}`)
+	a.Want(at, testclient.IntSchema, `200 {"id":1}`)
+	a.Want(at, testclient.LongSchema, `200 {"id":100002}`)
 }
 
 // A broker that nobody asked for a registry starts beside one that has its address.

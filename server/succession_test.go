@@ -21,6 +21,7 @@ import (
 	"tidewater/internal/topicconfig"
 	"tidewater/recovery/mount"
 	"tidewater/recovery/offline"
+	"tidewater/test/testclient"
 	"tidewater/tiering/archive"
 	"tidewater/tiering/manifest"
 )
@@ -144,15 +145,15 @@ func TestEpochsAndIDsNeverGoBack(t *testing.T) {
 	withRegistry := func(c *Config) { c.RegistryAddr = "127.0.0.1:0" }
 	cfg := w.config()
 	withRegistry(&cfg)
-	n, a := openNode(t, cfg), &asker{t: t, client: http.DefaultClient}
+	n, a := openNode(t, cfg), &testclient.API{T: t, Client: http.DefaultClient}
 	n.topic("t", 1, tiered())
-	a.want("http://"+n.RegistryAddr()+"/subjects/s/versions", intSchema, `200 {"id":1}`)
+	a.Want("http://"+n.RegistryAddr()+"/subjects/s/versions", testclient.IntSchema, `200 {"id":1}`)
 	_, at := n.point()
 	var highest int32
 	for _, id := range []string{"100002", "200002"} {
 		n.close()
 		n, _ = w.restoreScope(offline.Scope{At: at}, withRegistry)
-		a.want("http://"+n.RegistryAddr()+"/subjects/s/versions", longSchema, `200 {"id":`+id+`}`)
+		a.Want("http://"+n.RegistryAddr()+"/subjects/s/versions", testclient.LongSchema, `200 {"id":`+id+`}`)
 		for range 2 {
 			n.leaderOf(n.idOf("t"))
 			epoch := n.epochOf("t", 0)

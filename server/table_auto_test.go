@@ -15,6 +15,7 @@ import (
 	"tidewater/catalog"
 	"tidewater/catalog/rest"
 	"tidewater/internal/topicconfig"
+	"tidewater/test/testclient"
 )
 
 func autoTable() map[string]string {
@@ -27,8 +28,8 @@ func TestLoadOfATableInModeAuto(t *testing.T) {
 	cfg.RegistryAddr, cfg.CatalogAddr = "127.0.0.1:0", "127.0.0.1:0"
 	n := openNode(t, cfg)
 	n.topic("t", 2, autoTable())
-	a := &asker{t: t, client: http.DefaultClient}
-	a.want("http://"+n.RegistryAddr()+"/subjects/s/versions",
+	a := &testclient.API{T: t, Client: http.DefaultClient}
+	a.Want("http://"+n.RegistryAddr()+"/subjects/s/versions",
 		`{"schema": "{\"type\": \"record\", \"name\": \"r\", \"fields\": [{\"name\": \"x\", \"type\": \"int\"}]}"}`, `200 {"id":1`)
 	engine, err := rest.Open(t.Context(), rest.Config{URI: "http://" + n.CatalogAddr(), Timeout: patience})
 	if err != nil {

@@ -25,6 +25,7 @@ import (
 	"tidewater/internal/testrace"
 	"tidewater/internal/topicconfig"
 	"tidewater/recovery/offline"
+	"tidewater/test/testclient"
 )
 
 // withGlue adds the catalog aws to a broker's settings.
@@ -118,7 +119,7 @@ func TestRestoreWithoutTheCatalogsKeepsTheRecords(t *testing.T) {
 	n.fill("p", 0, 3, 5)
 	n.wantTableProblem(`catalog theirs is missing or not allowed for 2 tables (topics.a, topics.b)`)
 	n.wantTableProblem(`has no catalog "aws"`)
-	newBrowser(n).await("/tables", "topics.a fails in theirs", "topics.p not published to aws")
+	newBrowser(n).Await("/tables", "topics.a fails in theirs", "topics.p not published to aws")
 	n.setProps("a", map[string]string{"retention.ms": "1"}) // other changes are still possible
 	if end, pinned := n.tables.Pin(n.idOf("a")); !pinned || end > 3 {
 		t.Errorf("retention may delete up to offset %d (%t)", end, pinned)
@@ -193,14 +194,14 @@ func TestConsoleAndStatusShowTablesInOtherCatalogs(t *testing.T) {
 		n.fill(name, 0, 0, 3)
 	}
 	b := newBrowser(n)
-	b.await("/topics/t/table", "topics.t__2 is in the external catalog theirs", "s3://tidewater/theirs/", "from topics.t limit", "SELECT * FROM t ORDER")
-	b.await(queryURL("SELECT count(*) FROM t"), "count(*) 3 ", "The table is in the catalog theirs", "!ATTACH")
-	b.await("/topics/t/table/files", ".parquet")
-	b.await("/topics/p/table", "topics.p is published to the Glue catalog aws", "Glue has the rows that the table had", "!failed")
-	b.await("/tables", "topics.t in theirs", "topics.p published to aws")
+	b.Await("/topics/t/table", "topics.t__2 is in the external catalog theirs", "s3://tidewater/theirs/", "from topics.t limit", "SELECT * FROM t ORDER")
+	b.Await(testclient.QueryURL("SELECT count(*) FROM t"), "count(*) 3 ", "The table is in the catalog theirs", "!ATTACH")
+	b.Await("/topics/t/table/files", ".parquet")
+	b.Await("/topics/p/table", "topics.p is published to the Glue catalog aws", "Glue has the rows that the table had", "!failed")
+	b.Await("/tables", "topics.t in theirs", "topics.p published to aws")
 
 	aws.SetFault(func(string) gluetest.Fault { return gluetest.Denied })
-	b.await("/topics/p/table", "The last attempt failed", "AccessDeniedException")
+	b.Await("/topics/p/table", "The last attempt failed", "AccessDeniedException")
 	c.way.set(func(*http.Request) mishap { return busy })
 	n.fill("t", 0, 3, 5)
 	for i := range 4 {
@@ -213,10 +214,10 @@ func TestConsoleAndStatusShowTablesInOtherCatalogs(t *testing.T) {
 	if failing := n.values("tables_failing")[""]; failing != 5 {
 		t.Errorf("tables_failing is %v", failing)
 	}
-	b.await("/tables", "topics.t fails in theirs", "topics.p not published to aws", "fail for 5 tables")
-	b.await("/tables", "topics.t fails in theirs not written")
-	b.await("/topics", "table not written", "!All topics are healthy")
-	b.want("/topics/t/table", "", http.StatusBadGateway, "Records that wait: 2.", "in the external catalog theirs", "The last attempt failed", "503")
+	b.Await("/tables", "topics.t fails in theirs", "topics.p not published to aws", "fail for 5 tables")
+	b.Await("/tables", "topics.t fails in theirs not written")
+	b.Await("/topics", "table not written", "!All topics are healthy")
+	b.Want("/topics/t/table", "", http.StatusBadGateway, "Records that wait: 2.", "in the external catalog theirs", "The last attempt failed", "503")
 }
 
 // With the header of Tidewater's commands, a client gets external tables like the cluster's
@@ -265,7 +266,7 @@ func TestCommandsListAndLoadExternalTables(t *testing.T) {
 			t.Fatal(err)
 		}
 		change.Header.Set(catalog.HeaderExternal, "true")
-		(&asker{t: t, client: http.DefaultClient}).send(change, `400 {"error":{"message":"`+catalog.ErrInvalid.Error()+`: table `)
+		(&testclient.API{T: t, Client: http.DefaultClient}).Send(change, `400 {"error":{"message":"`+catalog.ErrInvalid.Error()+`: table `)
 	}
 	for client, want := range map[*rest.Client]string{commands: "5", engine: "2"} {
 		table, err := client.LoadTable(t.Context(), moved)

@@ -13,6 +13,7 @@ import (
 	"tidewater/broker/tables"
 	"tidewater/iceberg/scan"
 	"tidewater/internal/record"
+	"tidewater/test/testclient"
 )
 
 // Shows that values of a registry's serializers become typed columns, by the schemas of any
@@ -26,10 +27,10 @@ func TestTableOfRegisteredValues(t *testing.T) {
 	props := withTable()
 	props["tidewater.iceberg.mode"] = "value_schema_id_prefix"
 	n.topic("t", 1, props)
-	a := &asker{t: t, client: http.DefaultClient}
+	a := &testclient.API{T: t, Client: http.DefaultClient}
 	at := "http://" + n.RegistryAddr() + "/subjects/"
-	a.want(at+"place/versions", `{"schema": "{\"type\": \"record\", \"name\": \"place\", \"fields\": [{\"name\": \"x\", \"type\": \"int\"}]}"}`, `200 {"id":1}`)
-	a.want(at+"t-value/versions", `{"schema": "{\"type\": \"record\", \"name\": \"t\", \"fields\": [{\"name\": \"at\", \"type\": \"place\"}]}",
+	a.Want(at+"place/versions", `{"schema": "{\"type\": \"record\", \"name\": \"place\", \"fields\": [{\"name\": \"x\", \"type\": \"int\"}]}"}`, `200 {"id":1}`)
+	a.Want(at+"t-value/versions", `{"schema": "{\"type\": \"record\", \"name\": \"t\", \"fields\": [{\"name\": \"at\", \"type\": \"place\"}]}",
 		"references": [{"name": "place", "subject": "place", "version": 1}]}`, `200 {"id":2}`)
 	put := func(id uint32, value string) {
 		t.Helper()
@@ -41,11 +42,11 @@ func TestTableOfRegisteredValues(t *testing.T) {
 	put(2, "\x02")
 	put(7, "\x02") // a dead letter
 	until(t, "a row is there", func() error { return n.agrees("t", 1) })
-	a.want(at+"t-value/versions", `{"schema": "{\"type\": \"record\", \"name\": \"t\", \"fields\": [{\"name\": \"at\", \"type\": \"place\"}, {\"name\": \"n\", \"type\": \"string\", \"default\": \"\"}]}",
+	a.Want(at+"t-value/versions", `{"schema": "{\"type\": \"record\", \"name\": \"t\", \"fields\": [{\"name\": \"at\", \"type\": \"place\"}, {\"name\": \"n\", \"type\": \"string\", \"default\": \"\"}]}",
 		"references": [{"name": "place", "subject": "place", "version": 1}]}`, `200 {"id":3}`)
-	a.want(at+"p/versions", `{"schemaType": "PROTOBUF", "schema": "syntax = \"proto3\"; import \"google/protobuf/timestamp.proto\"; `+
+	a.Want(at+"p/versions", `{"schemaType": "PROTOBUF", "schema": "syntax = \"proto3\"; import \"google/protobuf/timestamp.proto\"; `+
 		`message R { string n = 2; google.protobuf.Timestamp seen = 3; }"}`, `200 {"id":4`)
-	a.want(at+"j/versions", `{"schemaType": "JSON", "schema": "{\"type\": \"object\", \"properties\": {\"n\": `+
+	a.Want(at+"j/versions", `{"schemaType": "JSON", "schema": "{\"type\": \"object\", \"properties\": {\"n\": `+
 		`{\"type\": \"string\"}, \"ok\": {\"type\": \"boolean\"}}}"}`, `200 {"id":5`)
 	put(3, "\x04\x02a")
 	put(2, "\x06")
@@ -75,8 +76,8 @@ func TestTableOutlivesAnExplodingSchema(t *testing.T) {
 	props := withTable()
 	props["tidewater.iceberg.mode"] = "value_schema_id_prefix"
 	n.topic("t", 1, props)
-	a := &asker{t: t, client: http.DefaultClient}
-	a.want("http://"+n.RegistryAddr()+"/subjects/t-value/versions",
+	a := &testclient.API{T: t, Client: http.DefaultClient}
+	a.Want("http://"+n.RegistryAddr()+"/subjects/t-value/versions",
 		`{"schema": "{\"type\": \"record\", \"name\": \"r\", \"fields\": [{\"name\": \"x\", \"type\": \"int\"}]}"}`, `200 {"id":1}`)
 	text := `{"type":"record","name":"R0","fields":[{"name":"a","type":"string","default":"` + strings.Repeat("x", 100_000) + `"}]}`
 	for n := 1; n <= 16; n++ {
@@ -110,7 +111,7 @@ func TestRegisteredValuesOverLeaderChanges(t *testing.T) {
 	props := withTable()
 	props["tidewater.iceberg.mode"] = "value_schema_id_prefix"
 	id := record.PartitionID{Topic: ns.topic(0, "t", 1, props)}
-	a, k, rows := &asker{t: t, client: http.DefaultClient}, ns.client(), int64(0)
+	a, k, rows := &testclient.API{T: t, Client: http.DefaultClient}, ns.client(), int64(0)
 	put := func(value string) {
 		t.Helper()
 		if err := k.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Value: []byte("\x00\x00\x00\x00" + value)}).FirstErr(); err != nil {
@@ -120,7 +121,7 @@ func TestRegisteredValuesOverLeaderChanges(t *testing.T) {
 	}
 	register := func(n *node, fields, want string) {
 		t.Helper()
-		a.want("http://"+n.RegistryAddr()+"/subjects/t-value/versions", `{"schema": "{\"type\": \"record\", \"name\": \"r\", \"fields\": [`+fields+`]}"}`, want)
+		a.Want("http://"+n.RegistryAddr()+"/subjects/t-value/versions", `{"schema": "{\"type\": \"record\", \"name\": \"r\", \"fields\": [`+fields+`]}"}`, want)
 	}
 	const one, two = `{\"name\": \"a\", \"type\": \"int\"}`, `, {\"name\": \"b\", \"type\": \"int\", \"default\": 0}`
 	register(ns.all[0], one, `200 {"id":1`)

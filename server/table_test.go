@@ -22,6 +22,7 @@ import (
 	"tidewater/internal/fetch"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
+	"tidewater/test/testclient"
 )
 
 // fetched is a partition read through the Fetch API, as verify wants it.
@@ -259,7 +260,7 @@ func TestTableHoldsWhatIsCommitted(t *testing.T) {
 	n.topic("t", 1, withTable())
 	c, _ := openClient(t, n.KafkaAddr(), kgo.TransactionalID("t"))
 	for i := range 9 {
-		if err := transact(t.Context(), c, "t", 1, fmt.Sprint(i), i%3 != 1); err != nil {
+		if err := testclient.Transact(t.Context(), c, "t", 1, fmt.Sprint(i), i%3 != 1); err != nil {
 			t.Fatal(err)
 		}
 	}

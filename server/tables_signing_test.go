@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+
+	"tidewater/test/testclient"
 )
 
 // signing returns the request that signs a method on a file of a table, and its body.
@@ -42,7 +44,7 @@ func TestSigningFollowsTheACLs(t *testing.T) {
 	alice.want(hers, write, 200, "Signature=")
 	alice.want(hers, read, 200, "Signature=")
 	var events []string
-	for _, line := range auditEvents(t, n.client) {
+	for _, line := range testclient.AuditEvents(t, n.client) {
 		if rest, ok := strings.CutPrefix(line, "User:alice catalog table.access table topics."); ok {
 			events = append(events, regexp.MustCompile(`folder=\S+/topics/hers-\w+ `).ReplaceAllString(rest, ""))
 		}

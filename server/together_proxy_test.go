@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"tidewater/test/testclient"
 )
 
 // The steps of TestFeaturesTogether for the HTTP proxy.
@@ -22,7 +24,7 @@ func (r *together) produceOverHTTP() bool {
 	r.say("produce to %s over HTTP", name)
 	r.appendRecords(name, t, 1+r.rng.IntN(8), 0, r.sendOverHTTP)
 	if t.tiered {
-		proxyOf(r.replica).want("POST /topics/"+name, `{"records":[{"value":1}]}`, "200", `"error_code":50002`)
+		proxyOf(r.replica).Want("POST /topics/"+name, `{"records":[{"value":1}]}`, "200", `"error_code":50002`)
 	}
 	return true
 }
@@ -35,7 +37,7 @@ func (r *together) sendOverHTTP(records []*kgo.Record) {
 			one.Key, one.Value, one.Timestamp.UTC().Format(time.RFC3339))
 	}
 	call := "POST /v3/clusters/" + r.source.ClusterID() + "/topics/" + records[0].Topic + "/records"
-	got, _, err := proxyOf(r.source).with("Content-Type", "application/json").try(call, body.String())
+	got, _, err := proxyOf(r.source).With("Content-Type", "application/json").Try(call, body.String())
 	if err != nil || strings.Count(got, `"error_code":200`) != len(records) {
 		r.t.Fatalf("%d records are answered with %s, %v", len(records), got, err)
 	}
@@ -48,8 +50,8 @@ type httpRecord struct {
 }
 
 // getRecords returns the records of a poll or of a read by offset, and the cursor of a poll.
-func getRecords(p proxyClient, path string) (records []httpRecord, cursor string, _ error) {
-	got, header, err := p.as("binary").try("GET "+path, "")
+func getRecords(p testclient.Proxy, path string) (records []httpRecord, cursor string, _ error) {
+	got, header, err := p.As("binary").Try("GET "+path, "")
 	body, ok := strings.CutPrefix(got, "200 ")
 	if err != nil || !ok {
 		return nil, "", fmt.Errorf("%s is answered with %s: %w", path, got, err)
@@ -67,25 +69,25 @@ func (r *together) consumeOverHTTP() bool {
 	}
 	group, before := r.name("web"), r.source
 	r.say("consume %s over HTTP in group %s", name, group)
-	instance := proxyOf(r.source).consumer(group, "one", "", name)
+	instance := proxyOf(r.source).Consumer(group, "one", "", name)
 	poll := func(cursor string, want int) string {
-		got, next, err := getRecords(proxyOf(r.source).with("Tidewater-Cursor", cursor), instance+"/records?count=1&"+longPoll)
+		got, next, err := getRecords(proxyOf(r.source).With("Tidewater-Cursor", cursor), instance+"/records?count=1&"+testclient.LongPoll)
 		if err != nil || len(got) != 1 || got[0].Offset != want || string(got[0].Value) != t.values[want] {
 			r.t.Fatalf("the poll returns %.200s, %v; want offset %d", fmt.Sprint(got), err, want)
 		}
 		return next
 	}
 	cursor := poll("start", t.start)
-	proxyOf(r.source).with("Tidewater-Cursor", cursor).want("POST "+instance+"/offsets", "", "200")
+	proxyOf(r.source).With("Tidewater-Cursor", cursor).Want("POST "+instance+"/offsets", "", "200")
 	poll(cursor, t.start+1) // this response is lost
 	r.source.flush()
 	r.disturb()
 	if r.source != before {
-		proxyOf(r.source).as("binary").want("GET "+instance+"/records", "", "404", "40403")
-		proxyOf(r.source).consumer(group, "one", "", name)
+		proxyOf(r.source).As("binary").Want("GET "+instance+"/records", "", "404", "40403")
+		proxyOf(r.source).Consumer(group, "one", "", name)
 	}
 	poll(cursor, t.start+1)
-	proxyOf(r.source).want("DELETE "+instance, "", "204")
+	proxyOf(r.source).Want("DELETE "+instance, "", "204")
 	return true
 }
 

@@ -178,17 +178,6 @@ func TestDeletedTopicLeavesNothingButItsTable(t *testing.T) {
 	}
 }
 
-func (n *node) delete(topics ...string) {
-	n.t.Helper()
-	r, err := n.admin.DeleteTopics(n.t.Context(), topics...)
-	if err == nil {
-		err = r.Error()
-	}
-	if err != nil {
-		n.t.Fatal(err)
-	}
-}
-
 // Shows that a topic can be switched to the bucket, and to a table, after it
 // was made, and that what it held before gets there.
 func TestTieringSwitchedOnLater(t *testing.T) {

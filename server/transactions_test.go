@@ -14,6 +14,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
+
+	"tidewater/test/testclient"
 )
 
 // clientVersions are clients that speak each version of transactions: a broker of
@@ -49,22 +51,6 @@ func committed(t *testing.T, seeds []string, topic string, want int) map[string]
 	return seen
 }
 
-// transact produces a value to each of the partitions of a topic in one
-// transaction.
-func transact(ctx context.Context, c *kgo.Client, topic string, partitions int32, value string, end kgo.TransactionEndTry) error {
-	if err := c.BeginTransaction(); err != nil {
-		return err
-	}
-	var records []*kgo.Record
-	for p := range partitions {
-		records = append(records, &kgo.Record{Topic: topic, Partition: p, Value: []byte(value)})
-	}
-	if err := c.ProduceSync(ctx, records...).FirstErr(); err != nil {
-		return errors.Join(err, c.EndTransaction(ctx, kgo.TryAbort))
-	}
-	return c.EndTransaction(ctx, end)
-}
-
 // Shows that readers of committed data see transactions over several partitions
 // whole or not at all, with clients of either version; that a transaction that is
 // open when the broker ends goes on afterwards; and that a producer that was replaced
@@ -89,7 +75,7 @@ func TestTransactionsAreWholeOrNothing(t *testing.T) {
 		n.topic(name, 3, nil)
 		producers[name] = open(name, name)
 		for i := range 6 {
-			if err := transact(t.Context(), producers[name], name, 3, fmt.Sprint(i), i%3 != 2); err != nil {
+			if err := testclient.Transact(t.Context(), producers[name], name, 3, fmt.Sprint(i), i%3 != 2); err != nil {
 				t.Fatalf("%s: transaction %d: %v", name, i, err)
 			}
 		}
@@ -108,7 +94,7 @@ func TestTransactionsAreWholeOrNothing(t *testing.T) {
 		if s := states[name]; err != nil || s.State != "Ongoing" || len(s.Topics[name]) != 1 {
 			t.Errorf("%s: the open transaction is described as %+v, %v", name, s, err)
 		}
-		if err := transact(t.Context(), open(name, name+", next"), name, 3, "next", kgo.TryCommit); err != nil {
+		if err := testclient.Transact(t.Context(), open(name, name+", next"), name, 3, "next", kgo.TryCommit); err != nil {
 			t.Fatalf("%s: the next producer: %v", name, err)
 		}
 		err = errors.Join(c.ProduceSync(t.Context(), &kgo.Record{Topic: name, Value: []byte("zombie")}).FirstErr(),
@@ -207,7 +193,7 @@ func TestTransactionsOutliveCoordinators(t *testing.T) {
 			victim = found.NodeID
 			return found.Err
 		})
-		if err := transact(t.Context(), own, "out", 2, fmt.Sprint("own ", i), kgo.TryCommit); err != nil {
+		if err := testclient.Transact(t.Context(), own, "out", 2, fmt.Sprint("own ", i), kgo.TryCommit); err != nil {
 			t.Fatal(err)
 		}
 		kids[victim-1].kill()

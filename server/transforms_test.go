@@ -22,6 +22,7 @@ import (
 	"tidewater/internal/limit/memory"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
+	"tidewater/test/testclient"
 	"tidewater/transform/api"
 )
 
@@ -379,7 +380,7 @@ func TestTransformHasTheRightsOfItsUser(t *testing.T) {
 	allow("ada", kmsg.ACLResourceTypeUser, "Transform:x", kmsg.ACLOperationAll)
 	wantRefusal(t, ada.tryTest(`throw "SECRET"`), "SECRET")
 	wantRefusal(t, bob.tryTest(upperScript), "may not run code")
-	awaitEvents(t, n.client, "User:ada kafka transform.test transform denied", "User:ada kafka transform.test transform success")
+	testclient.AwaitEvents(t, n.client, "User:ada kafka transform.test transform denied", "User:ada kafka transform.test transform success")
 	wantRefusal(t, ada.tryDeploy(upperScript, "", api.Deployment{}), "right to write topic out")
 	allow("ada", kmsg.ACLResourceTypeTopic, "out", kmsg.ACLOperationWrite)
 	wantRefusal(t, ada.tryDeploy(upperScript, "", api.Deployment{User: "admin"}), "only an administrator")
@@ -438,7 +439,7 @@ func TestTransformHasTheRightsOfItsUser(t *testing.T) {
 		t.Fatal(err)
 	}
 	boss.untilStopped("User:ada was deleted")
-	awaitEvents(t, n.client, "User:ada kafka transform.deploy transform x success", "User:bob kafka transform.resume transform x success",
+	testclient.AwaitEvents(t, n.client, "User:ada kafka transform.deploy transform x success", "User:bob kafka transform.resume transform x success",
 		"User:ada transform subject.register-schema subject s success", "User:admin kafka transform.deploy transform x success")
 }
 
@@ -614,24 +615,24 @@ func TestConsoleEditsTransforms(t *testing.T) {
 	n.topic("in", 1, nil)
 	sendTo(t, n.client, "in", 0, "<a>", "drop", "throw")
 	b := newBrowser(n)
-	b.want("/transforms", "", http.StatusOK, "There is no transform")
-	b.want("/transform/edit", "", http.StatusOK, "delete value.password")
+	b.Want("/transforms", "", http.StatusOK, "There is no transform")
+	b.Want("/transform/edit", "", http.StatusOK, "delete value.password")
 	form := url.Values{"name": {"picky"}, "input": {"in"}, "outputs": {"out"}, "from": {"earliest"},
 		"script": {`registry.create("s", {schema: '"string"'});` + pickyScript}}.Encode()
-	b.want("/transform/edit", form+"&action=test", http.StatusOK, "0:0", "out, key k", "dropped", "cannot take throw")
+	b.Want("/transform/edit", form+"&action=test", http.StatusOK, "0:0", "out, key k", "dropped", "cannot take throw")
 	if v := n.controller.View(); v.TopicByName("out") != nil || v.TopicByName("_schemas") != nil {
 		t.Error("the test has created a topic")
 	}
-	b.do("/transform/edit", form+"&action=deploy")
-	b.await("/transform?name=picky", "is stopped", "offset 2 of in-0", "cannot take throw")
-	b.want("/groups", "", http.StatusOK, "!__transform.")
-	b.want("/transform/edit", form+"&action=deploy", http.StatusBadRequest, "There is a transform picky already")
-	b.want("/transform/edit?name=picky", "", http.StatusOK, "registry.create")
-	b.do("/transform?name=picky", "action=resume&from=0:3")
-	b.await("/transforms", "running")
-	b.want("/transform?name=picky", "action=delete&confirm=other", http.StatusBadRequest, "type its name")
-	b.do("/transform?name=picky", "action=delete&confirm=picky")
-	b.await("/transforms", "There is no transform")
+	b.Do("/transform/edit", form+"&action=deploy")
+	b.Await("/transform?name=picky", "is stopped", "offset 2 of in-0", "cannot take throw")
+	b.Want("/groups", "", http.StatusOK, "!__transform.")
+	b.Want("/transform/edit", form+"&action=deploy", http.StatusBadRequest, "There is a transform picky already")
+	b.Want("/transform/edit?name=picky", "", http.StatusOK, "registry.create")
+	b.Do("/transform?name=picky", "action=resume&from=0:3")
+	b.Await("/transforms", "running")
+	b.Want("/transform?name=picky", "action=delete&confirm=other", http.StatusBadRequest, "type its name")
+	b.Do("/transform?name=picky", "action=delete&confirm=picky")
+	b.Await("/transforms", "There is no transform")
 	wantOutput(t, n, "out", 0, "<a>")
 }
 

@@ -2,7 +2,6 @@ package server
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -22,9 +21,7 @@ import (
 	"tidewater/iceberg/worker"
 	"tidewater/internal/devenv/s3"
 	"tidewater/internal/disk"
-	"tidewater/internal/fetch"
 	"tidewater/internal/limit/memory"
-	"tidewater/internal/logio"
 	"tidewater/internal/record"
 	"tidewater/internal/testwait"
 )
@@ -144,25 +141,6 @@ func (n *node) begin(cfg Config) {
 	n.client, n.admin = openClient(t, n.KafkaAddr())
 }
 
-// A client of openClient repeats a request after retryPause, for up to retryFor. The default of 20
-// retries would be over before a coordinator on a busy machine has loaded its state.
-const retryPause, retryFor = 20 * time.Millisecond, 30 * time.Second
-
-// openClient makes a client that ends with the test.
-func openClient(t *testing.T, addr string, opts ...kgo.Opt) (*kgo.Client, *kadm.Client) {
-	t.Helper()
-	client, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(addr), kgo.RecordPartitioner(kgo.ManualPartitioner()),
-		kgo.ProducerLinger(0), kgo.MetadataMinAge(20 * time.Millisecond), kgo.RetryBackoffFn(func(int) time.Duration { return retryPause }),
-		kgo.RequestRetries(int(retryFor / retryPause))}, opts...)...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(client.Close)
-	admin := kadm.NewClient(client)
-	admin.SetTimeoutMillis(int32(patience.Milliseconds()))
-	return client, admin
-}
-
 // close ends the broker, once.
 func (n *node) close() {
 	n.t.Helper()
@@ -197,26 +175,6 @@ func (l *logged) tail() string {
 }
 
 func (l *logged) count(text string) int { return strings.Count(l.String(), text) }
-
-// until polls until ok returns nil.
-func until(t *testing.T, what string, ok func() error) {
-	t.Helper()
-	end := time.Now().Add(patience)
-	for {
-		err := ok()
-		if err == nil {
-			return
-		}
-		if time.Now().After(end) {
-			t.Fatalf("%s: not within %s: %v", what, patience, err)
-		}
-		select {
-		case <-time.After(20 * time.Millisecond):
-		case <-t.Context().Done():
-			t.Fatal(t.Context().Err())
-		}
-	}
-}
 
 // topic makes a topic, and waits until its partitions have leaders. The broker itself waits for
 // them only for a few seconds.
@@ -259,143 +217,11 @@ func (n *node) leaderOf(id record.PartitionID) (leader int32) {
 	return leader
 }
 
-// tiered and withTable are properties of topics that go to the bucket at once.
-func tiered() map[string]string {
-	return map[string]string{"remote.storage.enable": "true", "segment.ms": "200"}
-}
-
-func withTable() map[string]string {
-	c := tiered()
-	c["tidewater.iceberg.mode"] = "key_value"
-	c["tidewater.iceberg.target.lag.ms"] = "500"
-	return c
-}
-
 // coldOnly is tiered with nothing kept on the disk that the bucket holds.
 func coldOnly() map[string]string {
 	c := tiered()
 	c["local.retention.bytes"] = "0"
 	return c
-}
-
-// value is the value of the record at an offset, when produced by fill.
-func value(partition int32, i int) string {
-	return fmt.Sprintf("value %d of partition %d", i, partition)
-}
-
-// fill produces the records [from, to) of a partition, each acked in turn by
-// at most the test's patience.
-func (n *node) fill(topic string, partition int32, from, to int) {
-	n.t.Helper()
-	ctx, stop := context.WithTimeout(n.t.Context(), patience)
-	defer stop()
-	var records []*kgo.Record
-	for i := from; i < to; i++ {
-		records = append(records, &kgo.Record{Topic: topic, Partition: partition, Key: fmt.Appendf(nil, "key %d", i), Value: []byte(value(partition, i))})
-	}
-	for i, r := range n.client.ProduceSync(ctx, records...) {
-		if r.Err != nil {
-			n.t.Fatalf("produce record %d to %s-%d: %v", from+i, topic, partition, r.Err)
-		}
-		if r.Record.Offset != int64(from+i) {
-			n.t.Fatalf("record %d of %s-%d is at offset %d", from+i, topic, partition, r.Record.Offset)
-		}
-	}
-}
-
-// read returns the values of a partition from an offset up to its high
-// watermark, by raw fetches that tell every error.
-func (n *node) read(topic string, partition int32, from record.Offset) ([]string, error) {
-	return readLog(n.t.Context(), n.client, topic, partition, from)
-}
-
-func readLog(ctx context.Context, client *kgo.Client, topic string, partition int32, from record.Offset) ([]string, error) {
-	ctx, stop := context.WithTimeout(ctx, patience)
-	defer stop()
-	log, err := fetch.Open(ctx, client, topic)
-	if err != nil {
-		return nil, err
-	}
-	p := log.Partitions[partition]
-	o, err := p.Offsets(ctx)
-	if err != nil {
-		return nil, err
-	}
-	var values []string
-	for at := from; at < o.HighWatermark; {
-		res, err := p.Read(ctx, logio.ReadRequest{Offset: at, BytesMax: 1 << 20, MinOne: true})
-		if err != nil {
-			return values, err
-		}
-		if len(res.Batches) == 0 {
-			return values, fmt.Errorf("%s-%d: nothing at offset %d, the high watermark is %d", topic, partition, at, o.HighWatermark)
-		}
-		for _, raw := range res.Batches {
-			b := record.Batch(raw)
-			if err := b.Check(); err != nil {
-				return values, err
-			}
-			if b.BaseOffset() > at {
-				return values, fmt.Errorf("%s-%d: batch at %d, want %d", topic, partition, b.BaseOffset(), at)
-			}
-			var r record.Reader
-			if err := r.Reset(b, 0); err != nil {
-				return values, err
-			}
-			for r.Next() {
-				if r.Record().Offset >= at {
-					values = append(values, string(r.Record().Value))
-				}
-			}
-			if r.Err() != nil {
-				return values, r.Err()
-			}
-			at = b.NextOffset()
-		}
-	}
-	return values, nil
-}
-
-// holds says whether a partition has exactly the records [0, count) of fill.
-func (n *node) holds(topic string, partition int32, count int) error {
-	values, err := n.read(topic, partition, 0)
-	if err != nil {
-		return err
-	}
-	if len(values) != count {
-		return fmt.Errorf("%s-%d has %d records, want %d", topic, partition, len(values), count)
-	}
-	for i, v := range values {
-		if v != value(partition, i) {
-			return fmt.Errorf("%s-%d has %q at offset %d", topic, partition, v, i)
-		}
-	}
-	return nil
-}
-
-// mustHold is holds, as a client sees it, which tries again what is retriable:
-// right after a start a leader does not know its high watermark yet.
-func (n *node) mustHold(topic string, partition int32, count int) {
-	n.t.Helper()
-	until(n.t, "read the log", func() error {
-		err := n.holds(topic, partition, count)
-		if err != nil && !kerr.IsRetriable(err) {
-			n.t.Fatal(err)
-		}
-		return err
-	})
-}
-
-// batchOf is a batch with one record.
-func batchOf(t *testing.T, p *record.Producer, value []byte) record.Batch {
-	t.Helper()
-	b := record.Builder{Producer: p}
-	b.Add(time.Now().UnixMilli(), nil, value)
-	out, err := b.Build(0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return out
 }
 
 // produce sends one batch as it is and returns the answer as it is, without the
@@ -409,41 +235,8 @@ func (n *node) produce(topic string, partition int32, batch []byte) kmsg.Produce
 	return p
 }
 
-func (n *node) tryProduce(topic string, partition int32, batch []byte) (found kmsg.ProduceResponseTopicPartition, err error) {
-	req := kmsg.NewPtrProduceRequest()
-	req.Acks, req.TimeoutMillis = -1, 5000
-	rt := kmsg.NewProduceRequestTopic()
-	rt.Topic = topic
-	if t := n.controller.View().TopicByName(topic); t != nil {
-		rt.TopicID = t.ID
-	}
-	rp := kmsg.NewProduceRequestTopicPartition()
-	rp.Partition, rp.Records = partition, batch
-	rt.Partitions = append(rt.Partitions, rp)
-	req.Topics = append(req.Topics, rt)
-	ctx, stop := context.WithTimeout(n.t.Context(), patience)
-	defer stop()
-	resp, err := n.client.Broker(int(n.cfg.NodeID)).Request(ctx, req)
-	if err != nil {
-		return found, err
-	}
-	topics := resp.(*kmsg.ProduceResponse).Topics
-	if len(topics) != 1 || len(topics[0].Partitions) != 1 {
-		return found, io.ErrUnexpectedEOF
-	}
-	return topics[0].Partitions[0], nil
-}
-
 // code turns an answer's code into an error.
 func code(c int16) error { return kerr.ErrorForCode(c) }
-
-// wantCode fails unless the code is the given error's.
-func wantCode(t *testing.T, what string, got int16, want *kerr.Error) {
-	t.Helper()
-	if got != want.Code {
-		t.Errorf("%s is answered with %v, want %v", what, code(got), want)
-	}
-}
 
 // exists says whether a file is there.
 func exists(path string) bool {

@@ -1,16 +1,20 @@
-package server
+package integration
 
-import "testing"
+import (
+	"testing"
+
+	"tidewater/test/testclient"
+)
 
 // The proxy never takes a request that it has not understood for another one.
 func TestProxyObeysOrRefuses(t *testing.T) {
 	t.Parallel()
-	n := openNode(t, withProxy(testConfig(t.TempDir())))
+	n := start(t)
 	n.topic("t", 2, nil)
-	p := proxyOf(n)
-	p.want("POST /topics/t/partitions/0", `{"key_schema":null,"records":[{"value":0,"partition":0},{"value":1},{"value":2}]}`, "200")
-	path := p.consumer("g", "c", `,"format":"JSON","auto.commit.enable":false`, "t")
-	p.want("GET "+path+"/records?"+longPoll, "{}", "200", `"offset":2`)
+	p := n.proxy()
+	p.Want("POST /topics/t/partitions/0", `{"key_schema":null,"records":[{"value":0,"partition":0},{"value":1},{"value":2}]}`, "200")
+	path := p.Consumer("g", "c", `,"format":"JSON","auto.commit.enable":false`, "t")
+	p.Want("GET "+path+"/records?"+testclient.LongPoll, "{}", "200", `"offset":2`)
 
 	const first, records = `[{"topic":"t","partition":0,"offset":0}]`, `"records":[{"value":1}]`
 	for _, c := range []struct{ call, body, want string }{
@@ -37,12 +41,12 @@ func TestProxyObeysOrRefuses(t *testing.T) {
 		{"POST /topics/t", `{"records":[{"headers":[{"key":"k","val":"YQ=="}]}]}`, "headers"},
 		{"POST /topics/t/partitions/0", `{"records":[{"partition":1}]}`, "not that of the path"},
 	} {
-		p.want(c.call, c.body, "4", c.want)
+		p.Want(c.call, c.body, "4", c.want)
 	}
-	p.as("avro").want("POST /topics/t", `{"value_schema":"\"int\"","value_schema_id":1,`+records+`}`, "422", "either")
+	p.As("avro").Want("POST /topics/t", `{"value_schema":"\"int\"","value_schema_id":1,`+records+`}`, "422", "either")
 
-	p.want("POST "+path+"/offsets", `{"offsets":[]}`, "200")
-	p.want("GET "+path+"/offsets", "", `200 {"offsets":[]}`)
-	p.want("POST "+path+"/offsets?async=true", `{"partitions":`+first+`}`, "200")
-	p.want("GET "+path+"/offsets", "", `200 {"offsets":[{"topic":"t","partition":0,"offset":1,"metadata":""}]}`)
+	p.Want("POST "+path+"/offsets", `{"offsets":[]}`, "200")
+	p.Want("GET "+path+"/offsets", "", `200 {"offsets":[]}`)
+	p.Want("POST "+path+"/offsets?async=true", `{"partitions":`+first+`}`, "200")
+	p.Want("GET "+path+"/offsets", "", `200 {"offsets":[{"topic":"t","partition":0,"offset":1,"metadata":""}]}`)
 }

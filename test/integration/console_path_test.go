@@ -1,4 +1,4 @@
-package server
+package integration
 
 import (
 	"io"
@@ -8,19 +8,18 @@ import (
 	"testing"
 
 	"tidewater/broker/auditlog"
+	"tidewater/test/testclient"
 )
 
 // Below a path of a proxy, every address in a page and every redirect has that path, whether the
 // proxy removes it from requests or not. Changes have their audit events.
 func TestConsoleWorksBelowAPath(t *testing.T) {
 	t.Parallel()
-	cfg := testConfig(t.TempDir())
-	cfg.ConsoleURL, cfg.AuditLog = "https://tools.example/kafka/", auditlog.On
-	n := openNode(t, cfg)
+	n := start(t, set("console-url", "https://tools.example/kafka/"), set("audit-log", auditlog.On))
 	n.topic("t", 1, nil)
-	n.fill("t", 0, 0, 1)
-	b := newBrowser(n)
-	b.client.CheckRedirect = func(r *http.Request, _ []*http.Request) error {
+	n.Fill("t", 0, 0, 1)
+	b := n.browser()
+	b.Client.CheckRedirect = func(r *http.Request, _ []*http.Request) error {
 		if !strings.HasPrefix(r.URL.Path, "/kafka/") {
 			t.Errorf("a redirect leads to %s", r.URL)
 		}
@@ -28,9 +27,9 @@ func TestConsoleWorksBelowAPath(t *testing.T) {
 	}
 	address := regexp.MustCompile(`="(/[^"]*)"`)
 	for _, path := range []string{"/kafka", "/kafka/topics/t", "/topics/t/messages", "/kafka/topics/t/messages/0/0", "/kafka/topics/t/settings"} {
-		r, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, b.base+path, nil)
+		r, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, b.Base+path, nil)
 		r.Header.Set("Accept", "text/html")
-		response, err := b.client.Do(r)
+		response, err := b.Client.Do(r)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -46,8 +45,8 @@ func TestConsoleWorksBelowAPath(t *testing.T) {
 			}
 		}
 	}
-	b.want("/kafka/static/style.css", "", http.StatusOK)
-	b.want("/kafka/create-topic", "", http.StatusOK)
-	b.want("/kafka/topics/t/messages/new", "value=x", http.StatusOK, "was produced")
-	awaitEvents(t, n.client, "User:ANONYMOUS console topic.produce topic t success")
+	b.Want("/kafka/static/style.css", "", http.StatusOK)
+	b.Want("/kafka/create-topic", "", http.StatusOK)
+	b.Want("/kafka/topics/t/messages/new", "value=x", http.StatusOK, "was produced")
+	testclient.AwaitEvents(t, n.Client, "User:ANONYMOUS console topic.produce topic t success")
 }

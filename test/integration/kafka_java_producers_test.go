@@ -1,4 +1,4 @@
-package server
+package integration
 
 import (
 	"os"
@@ -8,17 +8,18 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"tidewater/internal/record"
+	"tidewater/test/testclient"
 )
 
 // Shows that consumers get all records of Java producers, whatever compression type and level these
 // use, and that a producer with a broken compressor does not stop the consumers.
 func TestConsumersGetAllRecordsOfJavaProducers(t *testing.T) {
 	t.Parallel()
-	all, err := os.ReadFile("../internal/record/testdata/javaclient/batches.bin")
+	all, err := os.ReadFile("../../internal/record/testdata/javaclient/batches.bin")
 	if err != nil {
 		t.Fatal(err)
 	}
-	n := openNode(t, testConfig(t.TempDir()))
+	n := start(t)
 	n.topic("t", 1, map[string]string{"retention.ms": "-1"}) // the recorded timestamps are old
 	want := 0
 	for b, err := range record.Batches(all) {
@@ -35,9 +36,9 @@ func TestConsumersGetAllRecordsOfJavaProducers(t *testing.T) {
 		broken := append(record.Batch(nil), b...)
 		clear(broken[record.HeaderBytes:])
 		broken.SetCRC()
-		wantCode(t, "a body of zeros for "+b.Codec().String(), n.produce("t", 0, broken).ErrorCode, kerr.InvalidRecord)
+		testclient.WantCode(t, "a body of zeros for "+b.Codec().String(), n.produce("t", 0, broken).ErrorCode, kerr.InvalidRecord)
 	}
-	c := patientClient(t, "consumer", []string{n.KafkaAddr()}, kgo.ConsumeTopics("t"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
+	c, _ := testclient.Open(t, n.KafkaAddr(), kgo.ConsumeTopics("t"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	for got := 0; got < want; {
 		fetched := c.PollFetches(t.Context())
 		if err := fetched.Err(); err != nil {

@@ -1,4 +1,4 @@
-package server
+package integration
 
 import (
 	"encoding/json"
@@ -12,9 +12,10 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"tidewater/broker/auditlog"
-
 	"github.com/twmb/franz-go/pkg/kadm"
+
+	"tidewater/broker/auditlog"
+	"tidewater/test/testclient"
 )
 
 // hostileName is the name of the connector of hostileWorker, and most of its other texts.
@@ -50,34 +51,15 @@ func hostileWorker(t *testing.T, changes *atomic.Int32) string {
 	return s.URL
 }
 
-// source returns the HTML of a page.
-func (b *browser) source(path string) string {
-	b.t.Helper()
-	r, err := http.NewRequestWithContext(b.t.Context(), http.MethodGet, b.base+path, nil)
-	if err != nil {
-		b.t.Fatal(err)
-	}
-	r.Header.Set("Accept", "text/html")
-	response, err := b.client.Do(r)
-	if err != nil {
-		b.t.Fatal(err)
-	}
-	defer response.Body.Close()
-	body, _ := io.ReadAll(response.Body)
-	return string(body)
-}
-
 // The pages for Kafka Connect follow the ACLs, escape what a worker sends, show no secret, and work
 // while another Connect cluster is dead.
 func TestConsoleConnect(t *testing.T) {
 	t.Parallel()
 	var changes atomic.Int32
-	cfg := testConfig(t.TempDir())
-	cfg.SASLUsersFile = writeToken(t, "admin:admin's\nops:letmein")
-	cfg.KafkaSecurity, cfg.Authorization, cfg.SuperUsers = "SASL_PLAINTEXT", true, []string{"User:admin"}
-	cfg.ConnectClusters = []string{"dead=http://127.0.0.1:1", "main=" + hostileWorker(t, &changes)}
-	n := openNode(t, cfg)
-	_, adm := openClient(t, n.KafkaAddr(), loginAs("admin", "admin's")...)
+	n := start(t, set("sasl-users-file", testclient.WriteFile(t, "admin:admin's\nops:letmein")),
+		set("kafka-security", "SASL_PLAINTEXT"), set("authorization", "true"),
+		set("super-users", "User:admin"), set("connect-clusters", "dead=http://127.0.0.1:1,main="+hostileWorker(t, &changes)))
+	_, adm := testclient.Open(t, n.KafkaAddr(), testclient.LoginAs("admin", "admin's")...)
 	allow := func(o kadm.ACLOperation) {
 		made, err := adm.CreateACLs(t.Context(), kadm.NewACLs().Clusters().ResourcePatternType(kadm.ACLPatternLiteral).Allow("User:ops").Operations(o))
 		if err != nil || made[0].Err != nil {
@@ -88,49 +70,49 @@ func TestConsoleConnect(t *testing.T) {
 	connector, edit, create := "/connect/main/connector"+query, "/connect/main/edit"+query, "/connect/main/create?class=Sink"
 	pages := []string{"/connect/main", connector, edit, create, "/connect/main/create", "/connect"}
 
-	b := newBrowser(n)
-	b.want(connector, "", http.StatusOK, "Log in", "!failed")
-	b.logIn("ops", "letmein")
+	b := n.browser()
+	b.Want(connector, "", http.StatusOK, "Log in", "!failed")
+	b.LogIn("ops", "letmein")
 	for _, path := range pages {
-		b.want(path, "", http.StatusForbidden, "ACL")
+		b.Want(path, "", http.StatusForbidden, "ACL")
 	}
 	allow(kadm.OpDescribe)
-	b.await("/connect", "state of the connectors is unknown", "1 of 1 connector failed")
-	b.want("/connect/dead", "", http.StatusOK, "Check that the worker runs")
-	b.want("/connect/dead/connector?name=c", "", http.StatusOK, "Check that the worker runs")
-	b.want("/connect/absent", "", http.StatusNotFound, "connect-clusters")
-	b.want(connector, "", http.StatusOK, "1 of 1 task failed", "describe configs", "!ledger", "!login with", "!unlisted", "!Restart")
+	b.Await("/connect", "state of the connectors is unknown", "1 of 1 connector failed")
+	b.Want("/connect/dead", "", http.StatusOK, "Check that the worker runs")
+	b.Want("/connect/dead/connector?name=c", "", http.StatusOK, "Check that the worker runs")
+	b.Want("/connect/absent", "", http.StatusNotFound, "connect-clusters")
+	b.Want(connector, "", http.StatusOK, "1 of 1 task failed", "describe configs", "!ledger", "!login with", "!unlisted", "!Restart")
 	allow(kadm.OpDescribeConfigs)
-	b.await(connector, "ledger", "login with [hidden] failed", "!Restart")
+	b.Await(connector, "ledger", "login with [hidden] failed", "!Restart")
 	for _, path := range []string{connector, edit, create} {
-		b.want(path, "action=pause&config={}", http.StatusForbidden, "operation alter")
+		b.Want(path, "action=pause&config={}", http.StatusForbidden, "operation alter")
 	}
 	allow(kadm.OpAlter)
-	b.await(connector, "Restart what failed")
+	b.Await(connector, "Restart what failed")
 	for _, path := range pages {
-		if page := b.source(path); strings.Contains(page, "<img src=x") || strings.Contains(page, "hunter2") || strings.Contains(page, "Please report") {
+		if page := b.Source(path); strings.Contains(page, "<img src=x") || strings.Contains(page, "hunter2") || strings.Contains(page, "Please report") {
 			t.Errorf("%s has markup of the worker, a secret or an error: %s", path, page)
 		}
 	}
 
 	// No refused change reaches the worker.
-	form := regexp.MustCompile(`(?s)name="version" value="(\w+)".*<textarea[^>]*>(.*)</textarea>`).FindStringSubmatch(b.source(edit))
+	form := regexp.MustCompile(`(?s)name="version" value="(\w+)".*<textarea[^>]*>(.*)</textarea>`).FindStringSubmatch(b.Source(edit))
 	with := func(version, property string) string {
 		return url.Values{"version": {version}, "config": {strings.Replace(html.UnescapeString(form[2]), "{", "{"+property+",", 1)}}.Encode()
 	}
-	b.want(edit, with(form[1], `"url": "evil"`), http.StatusBadRequest, "Enter their values again: pin", "evil")
-	b.want(edit, with(form[1], `"list": []`), http.StatusBadRequest, "must be a string")
-	b.want(edit, with(form[1], `oops`), http.StatusBadRequest, "Line 1")
-	b.want(edit, with("older", `"tasks.max": 2`), http.StatusConflict, "has changed since")
-	b.want(connector, "action=delete&confirm=x", http.StatusBadRequest, "Nothing was deleted")
+	b.Want(edit, with(form[1], `"url": "evil"`), http.StatusBadRequest, "Enter their values again: pin", "evil")
+	b.Want(edit, with(form[1], `"list": []`), http.StatusBadRequest, "must be a string")
+	b.Want(edit, with(form[1], `oops`), http.StatusBadRequest, "Line 1")
+	b.Want(edit, with("older", `"tasks.max": 2`), http.StatusConflict, "has changed since")
+	b.Want(connector, "action=delete&confirm=x", http.StatusBadRequest, "Nothing was deleted")
 	if changes.Load() != 0 {
 		t.Errorf("the worker got %d refused changes", changes.Load())
 	}
 
 	// A validation that fails has still sent the secret, so the log names it.
-	b.want(edit, with(form[1], `"tasks.max": 2`), http.StatusBadRequest, "[hidden] is wrong", "!hunter2")
-	b.want(connector, "action=pause", http.StatusOK, "accepted the request")
-	if err := shows(0, n.logged.String(), 0, "validate connector", "User:ops", "properties=tasks.max kept=pin", "pause connector", "!hunter2"); err != nil {
+	b.Want(edit, with(form[1], `"tasks.max": 2`), http.StatusBadRequest, "[hidden] is wrong", "!hunter2")
+	b.Want(connector, "action=pause", http.StatusOK, "accepted the request")
+	if err := testclient.Shows(0, n.Log(), 0, "validate connector", "User:ops", "properties=tasks.max kept=pin", "pause connector", "!hunter2"); err != nil {
 		t.Errorf("the log: %v", err)
 	}
 }
@@ -153,23 +135,21 @@ func TestAuditLogHasConnectActions(t *testing.T) {
 		}
 	}))
 	t.Cleanup(worker.Close)
-	cfg := testConfig(t.TempDir())
-	cfg.AuditLog, cfg.ConnectClusters = auditlog.On, []string{"main=" + worker.URL}
-	n := openNode(t, cfg)
-	b := newBrowser(n)
-	b.want("/create-topic", "", http.StatusOK) // for the form token
+	n := start(t, set("audit-log", auditlog.On), set("connect-clusters", "main="+worker.URL))
+	b := n.browser()
+	b.Want("/create-topic", "", http.StatusOK) // for the form token
 	config := func(name, class string) string {
 		return "config=" + url.QueryEscape(`{"name":"`+name+`","connector.class":"`+class+`","pin":"SECRET"}`)
 	}
 	const create, control = "/connect/main/create?class=Other", "/connect/main/connector?name="
-	b.want("/connect/main/create", config("ignored", "Sink"), http.StatusOK) // only lists the plugins
-	b.want(create, config("checked", "Sink")+"&check=1", http.StatusOK)
-	b.want(create, config("unsaved", "Broken"), http.StatusBadGateway)
+	b.Want("/connect/main/create", config("ignored", "Sink"), http.StatusOK) // only lists the plugins
+	b.Want(create, config("checked", "Sink")+"&check=1", http.StatusOK)
+	b.Want(create, config("unsaved", "Broken"), http.StatusBadGateway)
 	// These requests lead to the page of a connector that the worker does not have.
-	b.want(create, config("saved", "Sink"), http.StatusNotFound)
-	b.want(control+"gone", "action=delete&confirm=gone", http.StatusNotFound)
-	b.want(control+"absent", "action=pause", http.StatusNotFound)
-	b.want(control+"tasked", "action=pause&task=2", http.StatusNotFound)
+	b.Want(create, config("saved", "Sink"), http.StatusNotFound)
+	b.Want(control+"gone", "action=delete&confirm=gone", http.StatusNotFound)
+	b.Want(control+"absent", "action=pause", http.StatusNotFound)
+	b.Want(control+"tasked", "action=pause&task=2", http.StatusNotFound)
 
 	const by = "User:ANONYMOUS console connector."
 	want := []string{
@@ -180,7 +160,7 @@ func TestAuditLogHasConnectActions(t *testing.T) {
 		by + "control connector absent failed action=pause",
 		by + "control connector tasked success action=restart cluster=main task=2",
 	}
-	if lines := awaitEvents(t, n.client, want...); len(lines) != len(want) {
+	if lines := testclient.AwaitEvents(t, n.Client, want...); len(lines) != len(want) {
 		t.Errorf("events:\n%s", strings.Join(lines, "\n"))
 	}
 }

@@ -1,4 +1,4 @@
-package server
+package integration
 
 import (
 	"errors"
@@ -6,8 +6,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -16,6 +14,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
+
+	"tidewater/test/testclient"
 )
 
 // Somebody guesses a password, at two ports. The log shows it, also after other faults of the same
@@ -23,14 +23,8 @@ import (
 // address.
 func TestPasswordGuesses(t *testing.T) {
 	t.Parallel()
-	cfg := testConfig(t.TempDir())
-	cfg.KafkaSecurity, cfg.SASLMechanisms = "SASL_PLAINTEXT", []string{"PLAIN", "SCRAM-SHA-512"}
-	cfg.SASLUsersFile = filepath.Join(t.TempDir(), "users")
-	cfg.RegistryAddr = "127.0.0.1:0"
-	if err := os.WriteFile(cfg.SASLUsersFile, []byte("admin:first secret\nbilling:second secret\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	n := openNode(t, cfg)
+	users := testclient.WriteFile(t, "admin:first secret\nbilling:second secret\n")
+	n := start(t, set("kafka-security", "SASL_PLAINTEXT"), set("sasl-mechanisms", "PLAIN,SCRAM-SHA-512"), set("sasl-users-file", users))
 
 	for range 3 { // as a health check or a scanner does
 		c, err := net.Dial("tcp", n.KafkaAddr())
@@ -41,12 +35,12 @@ func TestPasswordGuesses(t *testing.T) {
 		_, _ = io.ReadAll(c) // until the broker closes it
 		c.Close()
 	}
-	guess, _ := openClient(t, n.KafkaAddr(), kgo.SASL(scram.Auth{User: "admin", Pass: "letmein"}.AsSha512Mechanism()), kgo.RequestRetries(0))
+	guess, _ := testclient.Open(t, n.KafkaAddr(), kgo.SASL(scram.Auth{User: "admin", Pass: "letmein"}.AsSha512Mechanism()), kgo.RequestRetries(0))
 	if err := guess.Ping(t.Context()); !errors.Is(err, kerr.SaslAuthenticationFailed) {
 		t.Fatalf("a wrong password: %v", err)
 	}
-	if n.logged.count("user=admin") != 1 || n.logged.count(`msg="login failed"`) != 1 {
-		t.Errorf("the log does not show the failed login:\n%s", n.logged.tail())
+	if strings.Count(n.Log(), "user=admin") != 1 || strings.Count(n.Log(), `msg="login failed"`) != 1 {
+		t.Errorf("the log does not show the failed login:\n%s", n.Log())
 	}
 
 	get := func(user, password string) int {
@@ -74,17 +68,17 @@ func TestPasswordGuesses(t *testing.T) {
 	if most := 5 + int(time.Since(began)/(2*time.Second)) + 1; statuses[http.StatusUnauthorized] > most || statuses[http.StatusTooManyRequests] < 100-most {
 		t.Errorf("%d of 100 guesses were checked, want %d at most: %v", statuses[http.StatusUnauthorized], most, statuses)
 	}
-	if n.logged.count("listener=registry user=billing") == 0 {
-		t.Errorf("the log does not show the failed logins:\n%s", n.logged.tail())
+	if strings.Count(n.Log(), "listener=registry user=billing") == 0 {
+		t.Errorf("the log does not show the failed logins:\n%s", n.Log())
 	}
-	if size := len(n.logged.String()); strings.Contains(n.logged.String(), "guess1") || size > 100_000 {
-		t.Errorf("the log has %d bytes, or a password:\n%s", size, n.logged.tail())
+	if size := len(n.Log()); strings.Contains(n.Log(), "guess1") || size > 100_000 {
+		t.Errorf("the log has %d bytes, or a password:\n%s", size, n.Log())
 	}
 
 	if status := get("billing", "second secret"); status != http.StatusOK {
 		t.Errorf("the user cannot use the registry while somebody else guesses: %d", status)
 	}
-	client, _ := openClient(t, n.KafkaAddr(), kgo.SASL(plain.Auth{User: "billing", Pass: "second secret"}.AsMechanism()))
+	client, _ := testclient.Open(t, n.KafkaAddr(), kgo.SASL(plain.Auth{User: "billing", Pass: "second secret"}.AsMechanism()))
 	if err := client.Ping(t.Context()); err != nil {
 		t.Errorf("the user cannot log in to Kafka while somebody else guesses: %v", err)
 	}

@@ -1,4 +1,4 @@
-package server
+package integration
 
 import (
 	"encoding/binary"
@@ -11,13 +11,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"tidewater/internal/record"
+	"tidewater/internal/testwait"
+	"tidewater/test/testclient"
 )
 
 // Shows what clients get for topics that cannot be: each refused by Kafka's
 // code, and the broker goes on.
 func TestTopicsThatCannotBe(t *testing.T) {
 	t.Parallel()
-	n := openNode(t, testConfig(t.TempDir()))
+	n := start(t)
 	for name, k := range map[string]struct {
 		topic    string
 		replicas int16
@@ -27,29 +29,30 @@ func TestTopicsThatCannotBe(t *testing.T) {
 		"dots only":         {"..", 1, kerr.InvalidTopicException},
 		"too many replicas": {"three", 3, kerr.InvalidReplicationFactor},
 	} {
-		_, err := n.admin.CreateTopic(t.Context(), 1, k.replicas, nil, k.topic)
+		_, err := n.Admin.CreateTopic(t.Context(), 1, k.replicas, nil, k.topic)
 		if !errors.Is(err, k.want) {
 			t.Errorf("%s: %v, want %v", name, err, k.want)
 		}
 	}
-	wantCode(t, "produce to an unknown topic", n.produce("absent", 0, batchOf(t, nil, []byte("v"))).ErrorCode, kerr.UnknownTopicID)
-	if _, err := n.read("absent", 0, 0); !errors.Is(err, kerr.UnknownTopicOrPartition) {
+	testclient.WantCode(t, "produce to an unknown topic", n.produce("absent", 0, testclient.BatchOf(t, nil, []byte("v"))).ErrorCode, kerr.UnknownTopicID)
+	if _, err := n.Read("absent", 0, 0); !errors.Is(err, kerr.UnknownTopicOrPartition) {
 		t.Errorf("read of an unknown topic: %v", err)
 	}
 	n.topic("t", 1, nil)
-	wantCode(t, "produce to an unknown partition", n.produce("t", 5, batchOf(t, nil, []byte("v"))).ErrorCode, kerr.UnknownTopicOrPartition)
-	n.fill("t", 0, 0, 1)
+	testclient.WantCode(t, "produce to an unknown partition",
+		n.produce("t", 5, testclient.BatchOf(t, nil, []byte("v"))).ErrorCode, kerr.UnknownTopicOrPartition)
+	n.Fill("t", 0, 0, 1)
 }
 
 // Shows that batches which must not be stored are refused by Kafka's codes and
 // leave no trace in the log.
 func TestBatchesThatAreNotStored(t *testing.T) {
 	t.Parallel()
-	n := openNode(t, testConfig(t.TempDir()))
+	n := start(t)
 	n.topic("t", 1, map[string]string{"max.message.bytes": "1000"})
-	corrupt := batchOf(t, nil, []byte("value"))
+	corrupt := testclient.BatchOf(t, nil, []byte("value"))
 	corrupt[len(corrupt)-1] ^= 1
-	codec := batchOf(t, nil, []byte("value"))
+	codec := testclient.BatchOf(t, nil, []byte("value"))
 	codec[22] = 7
 	codec.SetCRC()
 	for name, k := range map[string]struct {
@@ -58,13 +61,13 @@ func TestBatchesThatAreNotStored(t *testing.T) {
 	}{
 		"a corrupt CRC":      {corrupt, kerr.CorruptMessage},
 		"an unknown codec":   {codec, kerr.UnsupportedCompressionType},
-		"an oversized batch": {batchOf(t, nil, make([]byte, 2000)), kerr.MessageTooLarge},
+		"an oversized batch": {testclient.BatchOf(t, nil, make([]byte, 2000)), kerr.MessageTooLarge},
 	} {
-		wantCode(t, name, n.produce("t", 0, k.batch).ErrorCode, k.want)
+		testclient.WantCode(t, name, n.produce("t", 0, k.batch).ErrorCode, k.want)
 	}
-	n.mustHold("t", 0, 0)
-	n.fill("t", 0, 0, 2)
-	n.mustHold("t", 0, 2)
+	n.MustHold("t", 0, 0)
+	n.Fill("t", 0, 0, 2)
+	n.MustHold("t", 0, 2)
 }
 
 // Shows that bytes that are no request end their own connection only: an
@@ -72,7 +75,7 @@ func TestBatchesThatAreNotStored(t *testing.T) {
 // go through more of them.
 func TestBytesThatAreNoRequestDisturbNobody(t *testing.T) {
 	t.Parallel()
-	n := openNode(t, testConfig(t.TempDir()))
+	n := start(t)
 	n.topic("t", 1, nil)
 	size := func(n uint32, more ...byte) []byte { return append(binary.BigEndian.AppendUint32(nil, n), more...) }
 	open := func() net.Conn {
@@ -81,7 +84,7 @@ func TestBytesThatAreNoRequestDisturbNobody(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { _ = c.Close() })
-		if err := c.SetDeadline(time.Now().Add(patience)); err != nil {
+		if err := c.SetDeadline(time.Now().Add(testwait.Max)); err != nil {
 			t.Fatal(err)
 		}
 		return c
@@ -100,6 +103,6 @@ func TestBytesThatAreNoRequestDisturbNobody(t *testing.T) {
 	if got, err := io.ReadAll(version); len(got) > 0 || errors.Is(err, net.ErrClosed) {
 		t.Errorf("unsupported version is answered with %x, %v", got, err)
 	}
-	n.fill("t", 0, 0, 5)
-	n.mustHold("t", 0, 5)
+	n.Fill("t", 0, 0, 5)
+	n.MustHold("t", 0, 5)
 }

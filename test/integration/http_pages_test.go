@@ -1,4 +1,4 @@
-package server
+package integration
 
 import (
 	"net/http"
@@ -10,11 +10,8 @@ import (
 // own that leads to 127.0.0.1, nor by a request that browsers send without a question. Each HTTP
 // server refuses it.
 func TestWebPagesReachNoServer(t *testing.T) {
-	w := newWorld(t)
-	cfg := w.config()
-	cfg.RegistryAddr = "127.0.0.1:0"
-	cfg.KafkaAdvertised, cfg.HTTPHosts = "broker-1.example:9092", []string{"registry.example"}
-	n := openNode(t, cfg)
+	t.Parallel()
+	n := startWithBucket(t, set("kafka-advertised", "broker-1.example:9092"), set("http-hosts", "registry.example"))
 	send := func(addr, method, path, host, origin, kind, body string) int {
 		t.Helper()
 		r, err := http.NewRequestWithContext(t.Context(), method, "http://"+addr+path, strings.NewReader(body))
