@@ -28,11 +28,11 @@ demo: build ## the main job, end to end, on embedded defaults (KEEP=1 leaves it 
 	$(GO) run ./demo -binary bin/tidewater $(if $(KEEP),-keep)
 
 # With -vet=off, `go test` does not analyse every dependency once more: `make lint` runs all of vet.
-test: ## unit and integration tests and the simulation's first seeds; needs Go only (LONG=1 has all crash points and slow tests)
+test: ## unit and integration tests and the simulation's first seeds; needs Go only (PACKAGE=./server RUN=TestName, or LONG=1 for all crash points and slow tests)
 ifdef LONG # `make sim` and `make planted` run what this leaves out; the slowest package begins first
-	@$(GO) test -vet=off -timeout 30m tidewater/server $(filter-out tidewater/server %/test/sim,$(shell $(GO) list ./...))
+	@$(GO) test -vet=off -timeout 30m ./server $(filter-out $(shell $(GO) list -m)/server %/test/sim,$(shell $(GO) list ./...))
 else
-	$(GO) test -short -vet=off -timeout 30m ./...
+	$(GO) test -short -vet=off -timeout 30m $(or $(PACKAGE),./...) $(if $(RUN),-run '$(RUN)')
 endif
 
 race: ## tests with goroutines, and chosen ones of whole brokers, under the race detector (ONLY=packages or ONLY=brokers)
@@ -62,7 +62,8 @@ else
 endif
 
 reference: ## write the pages of docs/reference from the code again, and copy examples/ into the guides
-	$(GO) test -count=1 -run TestReference ./cmd/tidewater ./server ./broker/kafka ./test/e2e/docs -rewrite
+	$(GO) test -count=1 -vet=off -run TestScripts/table ./internal/topicconfig -rewrite
+	$(GO) test -count=1 -vet=off -run TestReference ./cmd/tidewater ./server ./broker/kafka ./test/e2e/docs -rewrite
 
 fuzz: ## every fuzzer for TIME each (default 20s)
 	./test/lint/fuzz $(or $(TIME),20s)

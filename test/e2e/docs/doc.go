@@ -8,7 +8,7 @@
 //
 //	sh                     commands; each must exit with 0
 //	console                commands after "$ ", each followed by its output
-//	python, sql, js, java  programs; the page's scenario must use them, with the function block
+//	python, sql, go, …     programs; the page's scenario must use them, with the function block
 //	text, yaml, json, …    output, pictures and files; a scenario may use them
 //
 // A command must print each line that the page shows, in any order, and may print more. In a shown

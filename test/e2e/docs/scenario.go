@@ -51,7 +51,7 @@ type skippedCommand struct {
 }
 
 var (
-	programLanguages = []string{"python", "sql", "js", "java"}
+	programLanguages = []string{"python", "sql", "js", "java", "go"}
 	dataLanguages    = []string{"text", "yaml", "json", "properties", "proto", "ini"}
 
 	runBy     = regexp.MustCompile(`(?m)^#: run-by (\S+)$`)
