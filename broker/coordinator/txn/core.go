@@ -394,7 +394,13 @@ func (c *core) due(t *transaction, now time.Time) {
 // for the client.
 func (c *core) fits(t *transaction, producer int64, epoch int16) int16 {
 	switch {
-	case t == nil || t.producer != producer || t.past:
+	case t == nil || t.past:
+		return kerr.InvalidProducerIDMapping.Code
+	case t.next >= 0 && producer == t.next:
+		// The answer to EndTxn gave the producer its next id, which counts once the markers are written
+		// (complete). The sender tries again, as after any other end.
+		return kerr.ConcurrentTransactions.Code
+	case t.producer != producer:
 		return kerr.InvalidProducerIDMapping.Code
 	case t.epoch != epoch && !c.cfg.Fault.ServeFenced:
 		return kerr.ProducerFenced.Code

@@ -130,6 +130,8 @@ func (w *world) happening(a args) {
 			panic(err)
 		}
 		w.advance(d)
+	case "skip-to": // as after many transactions
+		w.c.With("t", func(k *core) { k.txns["t"].epoch = int16(a.num("epoch", 0)) })
 	case "markers":
 		w.answerMarkers(a.has("unanswered"))
 	case "log":
