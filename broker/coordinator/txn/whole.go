@@ -58,15 +58,23 @@ func newAbortDecisions() abortDecisions {
 // note takes a record of an id, as it was decoded. f is nil for a tombstone, before for the first
 // record.
 func (v *abortDecisions) note(f, before *stateRecord) {
-	switch {
-	case before == nil:
-	case f == nil:
-		v.ended[before.producer] = true
-	case f.producer != before.producer:
-		v.heirs[before.producer] = f.producer
+	if f == nil {
+		if before != nil {
+			v.ended[before.producer] = true
+		}
+		return
 	}
-	if f != nil && f.commits != nil && v.oldest[f.producer] == nil {
-		v.oldest[f.producer] = &stateRecord{commits: f.commits, forgotten: f.forgotten}
+	// The log may begin after a change of the producer id, or end in the middle of it.
+	if f.previous >= 0 {
+		v.heirs[f.previous] = f.producer
+	}
+	if f.next >= 0 {
+		v.heirs[f.producer] = f.next
+	}
+	for _, producer := range []int64{f.previous, f.producer} {
+		if producer >= 0 && f.commits != nil && v.oldest[producer] == nil {
+			v.oldest[producer] = &stateRecord{commits: f.commits, forgotten: f.forgotten}
+		}
 	}
 }
 
@@ -279,6 +287,9 @@ func (p *RestoreResolver) SoughtToAbort() (list []MarkerSearch) {
 	for _, producer := range slices.Sorted(maps.Keys(p.abortDecisions.first)) {
 		d := &p.history(producer)[p.position(Txn{producer, p.abortDecisions.first[producer]})]
 		wanted = append(wanted, MarkerSearch{ProducerID: producer, epoch: d.epoch, began: d.began, later: true})
+		if heir, ok := p.abortDecisions.heirs[producer]; ok {
+			wanted = append(wanted, MarkerSearch{ProducerID: heir, epoch: -1, later: true})
+		}
 		for _, at := range p.abortDecisions.behind[producer] {
 			s := MarkerSearch{ProducerID: producer, epoch: -1, later: true, since: max(p.since, p.logs[at].Until-SkewMs) - timeoutMs}
 			if x := producerIn(p.logs[at].Producers, producer); x != nil {

@@ -1,10 +1,12 @@
 package txn
 
 import (
+	"math"
 	"slices"
 	"testing"
 
 	"tidewater/internal/logio"
+	"tidewater/internal/record"
 )
 
 // A restore aborts a producer's transactions from the first one on that a log may lack. Log a has
@@ -68,6 +70,45 @@ func TestUnprovenCommitsAreAborted(t *testing.T) {
 		ends, cut := p.Ends()
 		if !slices.Equal(got, c.want) || len(cut) > 0 != c.torn || len(ends) > 0 && ends[0].Marker.Commit != (c.want == nil) {
 			t.Errorf("%s: aborts %v, want %v; names %+v, writes %+v", c.name, got, c.want, cut, ends)
+		}
+	}
+}
+
+// Producer 7 used up its epochs with a transaction that log b lacks, and continued as producer 8.
+// One record that names both ids is enough to abort the later transaction, too.
+func TestAbortsFollowANewProducerID(t *testing.T) {
+	a, b := TopicPartition{"t", 0}, TopicPartition{"t", 1}
+	both := []TopicPartition{a, b}
+	for name, value := range map[string][]byte{
+		"the log ends during the change": encodeValue(&stateRecord{state: prepareCommit, producer: 7, epoch: math.MaxInt16, version: 2,
+			started: 1000, updated: 1001, places: both, previous: -1, next: 8}),
+		"the log begins after the change": encodeValue(&stateRecord{state: ongoing, producer: 8, epoch: 1, version: 2,
+			started: 3000, updated: 3000, places: both[:1], previous: 7, next: -1}),
+	} {
+		p := NewRestoreResolver(map[TopicPartition]Log{b: {}, a: {
+			Producers: []logio.ProducerState{{ID: 7, Epoch: math.MaxInt16, TxnStart: -1, Ended: 1000}, {ID: 8, Epoch: 1, TxnStart: -1, Ended: 2000}},
+			Markers: []logio.Marker{{ProducerID: 7, ProducerEpoch: math.MaxInt16, Commit: true, Raised: true, Began: 1000, Written: 1001,
+				Places: encodePlaces(both, partitionSetBytesMax)}},
+		}}, 4000)
+		var one record.Builder
+		one.Add(0, encodeKey("id"), value)
+		batch, err := one.Build(0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := p.Take(batch); err != nil {
+			t.Fatal(err)
+		}
+		incomplete := func(TopicPartition, int64) bool { return false }
+		p.AbortUnproven(incomplete)
+		if !slices.ContainsFunc(p.SoughtToAbort(), func(s MarkerSearch) bool { return s.ProducerID == 8 }) {
+			t.Errorf("%s: the markers of the new id are not sought", name)
+		}
+		p.See([]logio.Marker{{ProducerID: 8, ProducerEpoch: 1, Commit: true, Raised: true, Began: 2000, Written: 2001,
+			Places: encodePlaces(both[:1], partitionSetBytesMax)}})
+		p.AbortUnproven(incomplete)
+		if got := p.AbortedWithMarker(a); !slices.Equal(got, []Txn{{7, 1000}, {8, 2000}}) {
+			t.Errorf("%s: aborts %v", name, got)
 		}
 	}
 }
