@@ -81,7 +81,7 @@ func (c *core) saveShare(now time.Time, k share.Key, state *share.State, done fu
 	}
 	r := ref{k.Topic, k.Partition}
 	switch kept := s.kept[r]; {
-	case kept == nil, kept.Epoch != state.Epoch, state.Snapshot < kept.Snapshot:
+	case kept == nil, kept.Epoch != state.Epoch, state.Snapshot-kept.Snapshot < 0: // the counter wraps
 		c.tell(func() { done(kerr.FencedStateEpoch.Code) })
 	case state.Snapshot == kept.Snapshot: // a repeated request, because the answer came too late
 		c.persist(s.g, now, func(_ time.Time, code int16) { c.tell(func() { done(code) }) })

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"math"
 	"testing"
 	"time"
 
@@ -39,5 +40,31 @@ func TestMemoryOfShareStatesIsBounded(t *testing.T) {
 		if (code == 0) != (batches == shareBatchesFree) {
 			t.Errorf("%d batches: code %d", batches, code)
 		}
+	}
+}
+
+// A leader that saves a thousand states a second passes the largest int32 after 25 days.
+func TestCounterOfShareStatesWraps(t *testing.T) {
+	now, k := time.UnixMilli(0), share.Key{Group: "g"}
+	c, err := Open(Config{Partitions: func() int32 { return 1 }, Topics: &fakeTopics{}, Now: func() time.Time { return now }, MembersBytesMax: 1 << 20})
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.Lead(0, 0, &blindLog{})
+	c.Step(t.Context(), now)
+	if _, err := c.Do(t.Context(), Client{}, &kmsg.AlterShareGroupOffsetsRequest{GroupID: k.Group}); err != nil {
+		t.Fatal(err)
+	}
+	var epoch int32
+	c.TakeShare(k, 1, func(s *share.State, _ int16) { epoch = s.Epoch })
+	saves := func(snapshot int32) (ok bool) {
+		c.SaveShare(k, &share.State{Epoch: epoch, Snapshot: snapshot}, func(code int16) { ok = code == 0 })
+		return ok
+	}
+	if !saves(math.MaxInt32) || !saves(math.MinInt32) {
+		t.Error("the leader is fenced")
+	}
+	if saves(math.MaxInt32) {
+		t.Error("a late state from before the wrap is saved")
 	}
 }

@@ -32,7 +32,7 @@ const Unset record.Offset = -1
 // State is the part of a share-partition that survives a change of leaders. The group's coordinator
 // stores it, in the layout of Kafka's ShareSnapshotValue (docs/formats/share-state.md).
 type State struct {
-	// Snapshot increases with each state that a leader saves, so that a late one is ignored.
+	// Snapshot increases with each state that a leader saves, so that a late one is ignored. It wraps.
 	Snapshot int32
 	// Epoch changes whenever a leader takes the share-partition over, or its offsets are set by hand. A
 	// leader with an older epoch can save nothing.
