@@ -77,6 +77,13 @@ func TestProvidersKeysAreFound(t *testing.T) {
 	if _, err := tokens.Check(second); err != nil || asked.Load() != 2 {
 		t.Errorf("a new key is not found: asked %d times: %v", asked.Load(), err)
 	}
+	token("three") // withdraws the second key
+	tokens.mu.Lock()
+	tokens.asked = tokens.asked.Add(-keysFor)
+	tokens.mu.Unlock()
+	if _, err := tokens.Check(second); !errors.Is(err, auth.ErrDenied) {
+		t.Errorf("a withdrawn key after an hour: %v", err)
+	}
 }
 
 // The provider does not answer, and many clients log in. They share one question, instead of

@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"math"
 	"math/rand/v2"
 	"net/netip"
 	"testing"
@@ -136,6 +137,24 @@ func TestFewFetchSessionsAreSafe(t *testing.T) {
 		}
 		if len(c.held) != 0 || c.partitions != 0 {
 			t.Errorf("seed %d: %d holders and %d partitions are left", seed, len(c.held), c.partitions)
+		}
+	}
+}
+
+// After the largest epoch, a session continues with 1, as in Kafka.
+func TestFetchSessionEpochWraps(t *testing.T) {
+	w := open(t, nil)
+	topic := w.topic(t, "t", 1)
+	w.cluster.log("t", 0).add(t, batchOf(t, 1, record.None))
+	f, req := fetcher{rawConn: w.dial(t)}, fetchOf(13, "", topic.ID, 0)
+	req.SessionEpoch = 0
+	req.SessionID = f.fetch(req).SessionID
+	w.sessions.mu.Lock()
+	w.sessions.byID[req.SessionID].epoch = math.MaxInt32
+	w.sessions.mu.Unlock()
+	for _, req.SessionEpoch = range []int32{math.MaxInt32, 1} {
+		if r := f.fetch(req); r.ErrorCode != 0 || r.SessionID != req.SessionID {
+			t.Fatalf("epoch %d: code %d, session %d", req.SessionEpoch, r.ErrorCode, r.SessionID)
 		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"testing"
 	"time"
@@ -254,5 +255,8 @@ func TestSessionNamesOnlyChanges(t *testing.T) {
 	a.Apply(time.Time{}, answer(plain(20, 1)))
 	round(9, "2 [-b a]", a)
 	round(9, "3 [b]", a, b)
+	s.epoch = math.MaxInt32
+	round(9, "2147483647 []", a, b)
+	round(9, "1 []", a, b)
 	round(9, "0 [a b]", a, newFeed(t, "b"))
 }

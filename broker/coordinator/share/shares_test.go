@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -463,4 +464,18 @@ func TestSearchesByTimeTakeTurns(t *testing.T) {
 		close(log.finish)
 		opening.Wait()
 	})
+}
+
+// After the largest epoch, a session continues with 1, as in Kafka.
+func TestSessionEpochWraps(t *testing.T) {
+	_, leader := newMemory(Reset{Earliest: true})
+	s, a := leader(), Member{"g", "a"}
+	for _, epoch := range []int32{Opening, math.MaxInt32 - 1, math.MaxInt32, 1} {
+		if parts, err := s.Enter(a, epoch, Owner{Conn: a}, []record.PartitionID{key.PartitionID}, nil); err != nil || len(parts) != 1 {
+			t.Fatalf("epoch %d: %v, %v", epoch, parts, err)
+		}
+		if epoch == Opening {
+			s.sessions[a].epoch = math.MaxInt32 - 1
+		}
+	}
 }
