@@ -424,3 +424,23 @@ func TestLaterRestoresKnowTheJudgedProducers(t *testing.T) {
 		}
 	}
 }
+
+// Offsets above 2^32 survive segments, tail objects, a restore and a read from the bucket.
+func TestLargeOffsetsAreRestored(t *testing.T) {
+	c := archivetest.NewCluster(t, 1)
+	l := c.Logs[0]
+	for _, sealed := range []bool{true, false} {
+		c.Fill(0, 2)
+		for range 2 {
+			l.AppendBatch(record.NewHole(0, record.HoleOffsetsMax, 0))
+		}
+		if c.Fill(0, 2); sealed {
+			l.Roll()
+		}
+		c.Step()
+	}
+	p, end := run(t, c, "large").Partitions[0], l.Marks().HighWatermark
+	if p.End != end || !bytes.Equal(read(t, c, p), l.Bytes(0, end)) {
+		t.Errorf("the restored log differs: it ends at %d, want %d", p.End, end)
+	}
+}
