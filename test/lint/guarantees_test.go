@@ -13,7 +13,7 @@ import (
 const guaranteesPage = "docs/guarantees.md"
 
 // pagesWithTests name the tests behind our promises.
-var pagesWithTests = []string{guaranteesPage, "docs/operations/tests.md"}
+var pagesWithTests = []string{guaranteesPage, "docs/operations/tests.md", "test/faults/timers.md"}
 
 var (
 	testFunc = regexp.MustCompile(`(?m)^func (Test\w+)\(`)
