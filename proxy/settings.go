@@ -30,6 +30,7 @@ func (s *Settings) Flags(f *pflag.FlagSet) {
 	f.StringVar(&s.ProxyAddr, "proxy-addr", s.ProxyAddr,
 		"listen address of the HTTP proxy, host:port (usually port 8082), with the security of kafka-addr; empty disables it")
 	f.BoolVar(&s.ProxyIfFree, "proxy-if-free", s.ProxyIfFree, "start without the HTTP proxy if proxy-addr is in use")
+	_ = f.MarkHidden("proxy-if-free") // 'tidewater dev' sets it for its brokers
 	f.IntVar(&s.ProxyConsumersMax, "proxy-consumers-max", s.ProxyConsumersMax, "how many consumer instances of the HTTP proxy one user may have on this broker")
 	f.DurationVar(&s.ProxyConsumerIdle, "proxy-consumer-idle", s.ProxyConsumerIdle,
 		"time without a request after which a consumer instance of the HTTP proxy ends")

@@ -22,6 +22,7 @@ func (s *Settings) Flags(f *pflag.FlagSet) {
 	f.StringVar(&s.RegistryAddr, "registry-addr", s.RegistryAddr,
 		"listen address of the schema registry, host:port (usually port 8081), with the security of kafka-addr; empty disables it")
 	f.BoolVar(&s.RegistryIfFree, "registry-if-free", s.RegistryIfFree, "start without the schema registry if registry-addr is in use")
+	_ = f.MarkHidden("registry-if-free") // 'tidewater dev' sets it for its brokers
 }
 
 // Validate returns all faults of the settings.

@@ -1,10 +1,7 @@
 package main
 
 import (
-	"slices"
-
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
 	"tidewater/internal/objstore"
 	"tidewater/server"
@@ -24,14 +21,9 @@ func bucketCommand() *cobra.Command {
 // configuration file of a broker, and uses only the keys of the bucket.
 func onBucket(c *cobra.Command, do func(server.Config, check.Config) error) {
 	cfg := server.Default()
-	all := pflag.NewFlagSet("broker", pflag.ContinueOnError)
-	cfg.Flags(all)
-	all.VisitAll(func(f *pflag.Flag) {
-		f.Hidden = !slices.Contains([]string{"bucket", "bucket-access-key", "bucket-secret-key", "replica-of"}, f.Name)
-	})
-	all.Lookup("bucket").Usage = "object store, " + objstore.Forms
-	all.Lookup("replica-of").Usage = "ID of the cluster; optional if the bucket holds only one"
-	c.Flags().AddFlagSet(all)
+	addSettings(c, &cfg, "bucket", "bucket-access-key", "bucket-secret-key", "replica-of")
+	c.Flags().Lookup("bucket").Usage = "object store, " + objstore.Forms
+	c.Flags().Lookup("replica-of").Usage = "ID of the cluster; optional if the bucket holds only one"
 	file := c.Flags().String("config", "", "configuration file; "+configFile+" if there is one")
 	c.Args = cobra.NoArgs
 	c.RunE = func(c *cobra.Command, _ []string) error {

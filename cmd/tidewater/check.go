@@ -5,7 +5,6 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
 	"tidewater/server"
 	"tidewater/server/preflight"
@@ -35,8 +34,7 @@ The exit code is 3 if a check fails. Warnings do not change it.`,
 			return printPreflight(c, found)
 		},
 	}
-	cfg.Flags(c.Flags())
-	c.Flags().VisitAll(func(f *pflag.Flag) { f.Hidden = f.Name != "data-dir" && f.Name != "bucket" })
+	addSettings(c, &cfg, "data-dir", "bucket")
 	c.Flags().StringVar(&file, "config", "", "configuration file; "+configFile+" if there is one")
 	return c
 }

@@ -99,7 +99,7 @@ leads it to real data. --format json prints one line with the addresses when all
 			return runDev(c, cfg, s3Addr, nodes)
 		},
 	}
-	cfg.Flags(c.Flags())
+	addSettings(c, &cfg, "data-dir", "bucket", "kafka-addr", "kafka-advertised", "admin-addr", "catalog-addr", "registry-addr", "proxy-addr", "memory")
 	c.Flags().IntVar(&nodes, "nodes", nodes, "number of broker processes: 1, 3 or 5; ports count up from the first broker's")
 	c.Flags().StringVar(&s3Addr, "s3-addr", container.Listen("127.0.0.1:9000"),
 		"listen address of the development object store, host:port; unused with --bucket")

@@ -10,8 +10,25 @@ import (
 	"tidewater/server"
 )
 
-// usualSettings are the settings of a broker that --help lists with a command's own flags.
-var usualSettings = []string{"data-dir", "bucket", "kafka-addr", "kafka-advertised", "admin-addr", "memory"}
+// productionSettings are the settings that a production cluster needs. The help of a broker and the
+// reference list them first.
+var productionSettings = []string{"node-id", "seeds", "rpc-addr", "kafka-addr", "kafka-advertised", "admin-addr", "data-dir", "bucket",
+	"metadata-key-file", "memory"}
+
+// addSettings makes c accept all settings of a broker, so that it can read a broker's file. Its
+// help lists only those in shown.
+func addSettings(c *cobra.Command, cfg *server.Config, shown ...string) {
+	var all pflag.FlagSet
+	cfg.Flags(&all)
+	all.VisitAll(func(f *pflag.Flag) { f.Hidden = true })
+	for _, name := range shown {
+		all.Lookup(name).Hidden = false
+	}
+	c.Flags().AddFlagSet(&all)
+}
+
+// takesSettings reports whether c accepts the settings of a broker.
+func takesSettings(c *cobra.Command) bool { return c.Flags().Lookup("kafka-listeners") != nil }
 
 // listUsualFlagsFirst makes --help list the flags of each command in sections.
 func listUsualFlagsFirst(root *cobra.Command) {
@@ -22,24 +39,27 @@ func listUsualFlagsFirst(root *cobra.Command) {
 // flagSections lists a command's own flags, and then those that it shares with many others.
 func flagSections(c *cobra.Command) string {
 	title, shared := "Flags for the connection", func(name string) bool { return name != "brokers" && slices.Contains(profileKeys, name) }
-	if c.Flags().Lookup("kafka-listeners") != nil {
-		var settings pflag.FlagSet
-		new(server.Default()).Flags(&settings)
-		title, shared = "Other settings of the broker", func(name string) bool {
-			usual := slices.Contains(usualSettings, name) || strings.HasPrefix(name, c.Name()+"-") // such as replica-of
-			return !usual && settings.Lookup(name) != nil
+	var note string
+	if c.Name() == "broker" {
+		title, shared = "Other settings", func(name string) bool {
+			return name != "config" && name != "help" && !slices.Contains(productionSettings, name)
 		}
+	} else if takesSettings(c) {
+		note = "\nThe command also accepts the other settings of 'tidewater broker --help'.\n"
 	}
 	var first, rest pflag.FlagSet
 	c.LocalFlags().VisitAll(func(f *pflag.Flag) {
-		if shared(f.Name) {
+		switch {
+		case strings.HasPrefix(f.Usage, "with --drill:") && !c.Flags().Changed("drill"):
+			// An operator who restores after a disaster has no use for these.
+		case shared(f.Name):
 			rest.AddFlag(f)
-		} else {
+		default:
 			first.AddFlag(f)
 		}
 	})
 	if !rest.HasAvailableFlags() {
-		return first.FlagUsages()
+		return first.FlagUsages() + note
 	}
-	return first.FlagUsages() + "\n" + title + ":\n" + rest.FlagUsages()
+	return first.FlagUsages() + "\n" + title + ":\n" + rest.FlagUsages() + note
 }

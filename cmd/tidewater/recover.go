@@ -67,19 +67,12 @@ the topics with 'tidewater partition replicas'.`,
 			return nil
 		},
 	}
-	cfg.Flags(c.Flags())
+	addSettings(c, &cfg, "data-dir", "more-data-dirs", "node-id")
 	f := c.Flags()
 	f.StringVar(&file, "config", "", "configuration file of the broker; "+configFile+" if there is one")
 	f.Int32SliceVar(&lost, "lost", nil, "IDs of the brokers that are lost for good, with their disks")
 	f.BoolVar(&accept, "accept-data-loss", false, "prepare the recovery; acked records that this broker does not have are lost")
 	f.BoolVar(&cancel, "cancel", false, "cancel a recovery that was prepared and not yet applied")
-	hideFlags(c, "audit-log", "kafka-addr", "kafka-advertised", "admin-addr", "admin-token-file", "admin-cert", "admin-key", "console-allow-remote",
-		"registry-addr", "registry-if-free", "proxy-addr", "proxy-if-free", "proxy-consumers-max", "proxy-consumer-idle",
-		"http-hosts", "catalog-addr", "catalog-access-key",
-		"catalog-secret-key", "catalog-share-bucket-key", "auto-create-topics",
-		"default-partitions", "default-replication-factor", "group-initial-delay", "memory", "cache-bytes",
-		"tail-every", "delete-grace", "restore-window", "replica", "replica-of", "rack", "policy-key-file")
-	hideFlags(c, "connect-clusters", "connect-keys-file", "link-keys-file", "console-replicas", "console-drill-metrics", "console-watch-ca")
 	return c
 }
 

@@ -49,9 +49,9 @@ cluster from then on; the settings for writing take effect then.`,
 			})
 		},
 	}
-	cfg.Flags(c.Flags())
+	addSettings(c, &cfg, "data-dir", "bucket", "bucket-access-key", "bucket-secret-key", "replica-of", "replica-topics",
+		"kafka-addr", "kafka-advertised", "admin-addr", "catalog-addr", "node-id", "rpc-addr", "seeds", "metadata-key-file")
 	c.Flags().StringVar(&file, "config", "", "configuration file; "+configFile+" if there is one")
-	hideFlags(c, "replica")
 	c.AddCommand(promoteCommand(), cancelPromoteCommand(), failbackCommand(), replayCommand())
 	return c
 }

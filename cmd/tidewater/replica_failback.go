@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
 	"tidewater/recovery/offline"
 	"tidewater/server"
@@ -44,11 +43,7 @@ cluster on these directories: it only joins a running one through its seeds.`,
 			return printFailback(c, report)
 		},
 	}
-	cfg.Flags(c.Flags())
-	c.Flags().VisitAll(func(f *pflag.Flag) { f.Hidden = true }) // the broker's file may have all of them
-	for _, name := range []string{"data-dir", "more-data-dirs", "node-id", "bucket", "bucket-access-key", "bucket-secret-key"} {
-		c.Flags().Lookup(name).Hidden = false
-	}
+	addSettings(c, &cfg, "data-dir", "more-data-dirs", "node-id", "bucket", "bucket-access-key", "bucket-secret-key")
 	c.Flags().StringVar(&file, "config", "", "configuration file; "+configFile+" if there is one")
 	return c
 }

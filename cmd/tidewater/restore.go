@@ -37,7 +37,7 @@ keeps running. A broker that you start on the directory only serves reads.
 
 To prove that a recovery works, use --drill: it rehearses in a throw-away directory, reads the
 records through the Kafka API, and reports data loss and recovery time. If the verification
-fails, the exit code is 3.`
+fails, the exit code is 3. 'tidewater restore --drill --help' also lists the flags of a drill.`
 
 func restoreCommand() *cobra.Command {
 	cfg := server.Default()
@@ -95,18 +95,11 @@ func restoreCommand() *cobra.Command {
 			return nil
 		},
 	}
-	cfg.Flags(c.Flags())
+	addSettings(c, &cfg, "data-dir", "bucket", "metadata-key-file")
 	c.Flags().StringVar(&file, "config", "", "configuration file; "+configFile+" if there is one")
 	addRestoreFlags(c, &opts)
 	c.Flags().Bool(partitionsFlag, false, "list each partition with its offsets and its lost records, instead of the losses by topic")
 	drill, readScope = addDrillFlags(c), addScopeFlags(c, &opts.Scope)
-	hideFlags(c, "audit-log", "kafka-addr", "kafka-advertised", "admin-addr", "admin-token-file", "admin-cert", "admin-key", "console-allow-remote",
-		"registry-addr", "registry-if-free", "proxy-addr", "proxy-if-free", "proxy-consumers-max", "proxy-consumer-idle",
-		"http-hosts", "catalog-addr", "catalog-access-key",
-		"catalog-secret-key", "catalog-share-bucket-key", "catalog-s3-endpoint",
-		"catalog-credentials", "catalog-role-arn", "catalog-sts-endpoint", "catalog-session-life", "catalog-sts-trust-writers",
-		"auto-create-topics", "default-partitions", "group-initial-delay", "memory", "tail-every", "delete-grace", "restore-window", "replica")
-	hideFlags(c, "connect-clusters", "connect-keys-file", "link-keys-file", "console-replicas", "console-drill-metrics", "console-watch-ca")
 	return c
 }
 
@@ -132,14 +125,6 @@ func needBucket(cfg server.Config) error {
 		return errors.New("--bucket is missing: give a broker's settings with --config, or name the bucket, " + objstore.Forms)
 	}
 	return nil
-}
-
-// hideFlags leaves keys that a command does not use out of its help; a
-// configuration file that other commands share may still hold them.
-func hideFlags(c *cobra.Command, names ...string) {
-	for _, name := range names {
-		_ = c.Flags().MarkHidden(name)
-	}
 }
 
 func printRestore(c *cobra.Command, report *offline.RestoreReport, took time.Duration) error {
