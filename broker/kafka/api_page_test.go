@@ -25,11 +25,12 @@ func apiPageText(t *testing.T) string {
 	var b strings.Builder
 	b.WriteString(`# Kafka API versions
 
-This page is made from the code by ` + "`make reference`" + `. It lists the versions that brokers offer to clients, next to those of Apache Kafka 4.4.
+This page is made from the code by ` + "`make reference`" + `. It lists the versions that brokers offer to clients.
+They are those of Apache Kafka 4.4, unless the row says otherwise.
 The comment at the top of each API's file in ` + "`broker/kafka`" + ` explains how it behaves. The files are named after the API keys.
 
-| key | API | here | Kafka | |
-|---|---|---|---|---|
+| API (key) | versions | notes |
+|---|---|---|
 `)
 	seen := 0
 	for _, line := range strings.Split(strings.TrimSpace(string(text)), "\n")[1:] {
@@ -47,7 +48,10 @@ The comment at the top of each API's file in ` + "`broker/kafka`" + ` explains h
 			here, note = versions(strconv.Itoa(int(a.min)), strconv.Itoa(int(a.max))), columns[1]
 			seen++
 		}
-		fmt.Fprintf(&b, "| %d | %s | %s | %s | %s |\n", key, f[1], here, versions(f[2], f[3]), strings.TrimSpace(note))
+		if kafka := versions(f[2], f[3]); kafka != here {
+			here += " (Kafka: " + kafka + ")"
+		}
+		fmt.Fprintf(&b, "| %s (%d) | %s | %s |\n", f[1], key, here, strings.TrimSpace(note))
 	}
 	if seen != len(served) {
 		t.Errorf("%d APIs are served, testdata/kafka-apis.txt names %d of them", len(served), seen)

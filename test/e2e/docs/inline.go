@@ -13,6 +13,7 @@ import (
 
 const (
 	referencePage = "docs/reference/commands.md"
+	settingsPage  = "docs/reference/settings.md"
 	// testsPage has the marks of make targets, which hold for all pages.
 	testsPage = "docs/operations/tests.md"
 )
@@ -46,14 +47,16 @@ func readSources(repository fs.FS, pages []docpage.Page) (*sources, error) {
 	gate, gateErr := fs.ReadFile(repository, ".ci/run")
 	makefile, makefileErr := readMakefiles(repository)
 	reference, referenceErr := fs.ReadFile(repository, referencePage)
+	settings, settingsErr := fs.ReadFile(repository, settingsPage)
 	s := &sources{repository: repository, gate: string(gate), makefile: string(makefile), reference: string(reference), usages: map[string]string{}}
+	s.reference += strings.ReplaceAll(string(settings), "\n| `", "\n| `--") // each setting is a flag, too
 	for _, m := range usageLine.FindAllStringSubmatch(s.reference, -1) {
 		s.usages[m[1]] = m[2]
 	}
 	if i := slices.IndexFunc(pages, func(p docpage.Page) bool { return p.Path == testsPage }); i >= 0 {
 		s.makeMarks = pages[i].Spans
 	}
-	return s, errors.Join(gateErr, makefileErr, referenceErr)
+	return s, errors.Join(gateErr, makefileErr, referenceErr, settingsErr)
 }
 
 // readMakefiles returns the Makefile, followed by the files that it includes.

@@ -26,6 +26,7 @@ func sampleSources(t *testing.T) *sources {
 		"Makefile":      {Data: []byte("demo: ## (KEEP=1)\n\t./test/e2e/demo\n\nbench: ## (ONLY=a)\nother:\n")},
 		"test/e2e/demo": {Data: []byte("# helm lint chart\npromtool test rules file\n")},
 		referencePage:   {Data: []byte(reference)},
+		settingsPage:    {},
 	}, []docpage.Page{parse(t, testsPage, "<!-- The gate does not run ~make bench~: slow. -->")})
 	if err != nil {
 		t.Fatal(err)
