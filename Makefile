@@ -65,6 +65,9 @@ reference: ## write the pages of docs/reference from the code again, and copy ex
 	$(GO) test -count=1 -vet=off -run TestScripts/table ./internal/topicconfig -rewrite
 	$(GO) test -count=1 -vet=off -run TestReference ./cmd/tidewater ./server ./broker/kafka ./test/e2e/docs -rewrite
 
+docs: ## the documentation as a site with search, bin/docs/index.html; checks all links; needs Python 3.11
+	./deploy/site/build
+
 fuzz: ## every fuzzer for TIME each (default 20s)
 	./test/lint/fuzz $(or $(TIME),20s)
 
@@ -89,4 +92,4 @@ clean: ## what make made
 
 include test/suites.mk bench/benchmarks.mk
 
-.PHONY: help build image demo test race sim long suites stress reference fuzz lint bench release clean
+.PHONY: help build image demo test race sim long suites stress reference docs fuzz lint bench release clean

@@ -1,0 +1,97 @@
+# The menu of the site. Each page of docs/ must be in it. Paths are relative to docs/, and may be patterns.
+# A page or a title can have a list of pages below it.
+Overview:
+  - ../README.md
+  - concepts.md
+  - guarantees.md
+  - limitations.md
+  - faq.md
+  - cost.md
+  - ../bench/README.md
+Tutorials:
+  - getting-started.md
+  - clients/README.md:
+      - clients/*.md
+      - ../examples/README.md
+  - containers.md
+  - operations/cluster-init.md
+  - operations/three-brokers.md
+Guides:
+  - Topics and applications:
+      - console.md
+      - schema-registry.md
+      - http-proxy.md
+      - policies.md
+      - transforms.md
+      - transforms-code.md
+      - connect.md
+      - operations/groups.md
+      - kafka-4.4.md
+  - Tables and SQL:
+      - json-tables.md
+      - sql.md
+      - engines.md
+      - upserts.md
+      - databases.md
+      - engine-access.md
+      - external-catalogs.md
+      - operations/tables.md
+  - products/README.md:
+      - products/*.md
+  - Migration:
+      - operations/from-kafka.md
+      - links.md
+      - operations/mount.md
+  - operations/README.md:
+      - operations/install.md
+      - operations/sizing.md
+      - operations/check.md
+      - operations/cli.md
+      - operations/brokers.md
+      - operations/upgrade.md
+      - operations/disks.md
+      - operations/memory.md
+      - operations/quotas.md
+      - operations/read-replica.md
+  - Kubernetes:
+      - operations/kubernetes.md
+      - operations/operator.md
+      - operations/operator-rights.md
+  - Object storage:
+      - operations/stores.md
+      - operations/uploads.md
+      - operations/compacted-topics.md
+      - operations/bucket.md
+      - operations/bucket-move.md
+  - Security:
+      - security.md
+      - kerberos.md
+      - operations/audit-log.md
+      - ../SECURITY.md
+  - Monitoring and troubleshooting:
+      - operations/symptoms.md
+      - operations/monitoring.md
+      - operations/alerts.md
+      - operations/debug-bundle.md
+  - Disaster recovery:
+      - operations/lost-broker.md
+      - operations/lost-majority.md
+      - operations/restore.md
+      - operations/past.md
+      - operations/failover.md
+      - operations/drill.md
+Reference:
+  - reference/README.md
+  - reference/*.md
+  - TERMS.md
+  - ../CHANGELOG.md
+Internals:
+  - ../CONTRIBUTING.md
+  - ARCHITECTURE.md
+  - operations/tests.md:
+      - ../test/compat/README.md
+      - ../test/faults/README.md
+  - formats/README.md:
+      - formats/*.md
+  - decisions/README.md:
+      - decisions/*.md
