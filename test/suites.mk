@@ -132,7 +132,7 @@ helm-test: build ## the Helm chart: render, decode strictly, and restart its thr
 kubernetes: ## the image, the chart and the operator of a release on a real Kubernetes node, under load; needs root, apt and micromamba (ONLY=Chart)
 	./test/kubernetes/run $(ONLY)
 
-package-test: ## the Debian package in a chroot: install, verify the unit, run, upgrade, purge; needs root and apt
+package-test: ## the Debian package and the archive of a release in a chroot: install, verify the unit, run, upgrade, purge; needs root and apt
 	./test/e2e/package
 
 docker-test: build ## the image, dev, Compose and Testcontainers, from the host and from containers; needs Docker, or root, apt and micromamba

@@ -24,10 +24,12 @@ jobs:
       - run: sudo apt-get update && sudo apt-get install -y buildah mmdebstrap
       - run: make test
       - run: go -C deploy/operator test . && go test -tags kubernetes -run TestOperatorNotice ./test/lint
+      - name: The tag must match the file VERSION
+        run: test "${GITHUB_REF_NAME%%-*}" = "v$(cat VERSION)"
       - run: make release VERSION="$GITHUB_REF_NAME"
       - name: Test the package and the chart
         run: |
-          sudo DEB="$(echo dist/*_amd64.deb)" test/e2e/package
+          sudo DIST=dist VERSION="$GITHUB_REF_NAME" test/e2e/package
           make build
           sudo --preserve-env=HOME env PATH="$PATH" test/e2e/helm
       - uses: actions/upload-artifact@v4

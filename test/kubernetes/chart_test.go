@@ -21,7 +21,7 @@ func (c cluster) helm(action string, brokers int, tag string, more ...string) (s
 	values := fmt.Sprintf(`{%s, brokers: %d, external: {domain: kafka.example},
   keyFiles: {policy-key-file: {secret: keys}, sasl-kerberos-keytab: {secret: kerberos, key: brokers.keytab}}}`,
 		c.values(tag, "sasl-mechanisms: [SCRAM-SHA-512, GSSAPI]"), brokers)
-	return run(values, "helm", append([]string{action, c.name, released("tidewater-1.0.0.tgz"), "--namespace", c.namespace, "--values=-"}, more...)...)
+	return run(values, "helm", append([]string{action, c.name, released("tidewater-VERSION.tgz"), "--namespace", c.namespace, "--values=-"}, more...)...)
 }
 
 func (c cluster) rollback(revision string) (string, error) {
@@ -62,8 +62,8 @@ func TestChart(t *testing.T) {
 	c := cluster{newSite(t, "chart", "tidewater"), "tidewater"}
 	c.step("install")
 	c.createKeytab()
-	c.must(c.helm("install", 3, "v1.0.0", "--wait"))
-	c.awaitPods(3, "v1.0.0")
+	c.must(c.helm("install", 3, thisTag, "--wait"))
+	c.awaitPods(3, thisTag)
 	password := c.password()
 	c.exec("topic create orders -p 6 --table")
 	load, watch := c.startLoad("orders", "admin", password), c.startWatch()
@@ -84,28 +84,28 @@ func TestChart(t *testing.T) {
 
 	c.step("an upgrade and a rollback while a broker is cut off")
 	reconnect := c.cutOff(0)
-	c.refusedByHelm(func() (string, error) { return c.helm("upgrade", 3, "v1.0.1") }, "broker 0 is offline")
+	c.refusedByHelm(func() (string, error) { return c.helm("upgrade", 3, nextTag) }, "broker 0 is offline")
 	c.refusedByHelm(func() (string, error) { return c.rollback("1") }, "broker 0 is offline")
 	reconnect()
-	c.awaitPods(3, "v1.0.0")
+	c.awaitPods(3, thisTag)
 	c.must(c.rollback("1")) // the deployed revision, as the hook advises
 
 	c.step("values that would cut the brokers off from each other")
 	for _, value := range []string{"tls.existingSecret", "auth.existingSecret", "clusterDomain"} {
-		_, err := c.helm("upgrade", 3, "v1.0.0", "--no-hooks", "--set", value+"=other")
+		_, err := c.helm("upgrade", 3, thisTag, "--no-hooks", "--set", value+"=other")
 		c.check(has(fmt.Sprint(err), value+": the brokers run with", "--set override="))
 	}
 
 	c.step("upgrade")
-	c.must(c.helm("upgrade", 3, "v1.0.1"))
-	c.awaitPods(3, "v1.0.1")
+	c.must(c.helm("upgrade", 3, nextTag))
+	c.awaitPods(3, nextTag)
 	c.check(unless(c.password() == password, "the upgrade has changed the password"))
 
 	c.step("grow to 5, and try to shrink without a decommission")
-	c.must(c.helm("upgrade", 5, "v1.0.1"))
-	c.awaitPods(5, "v1.0.1")
+	c.must(c.helm("upgrade", 5, nextTag))
+	c.awaitPods(5, nextTag)
 	c.exec("topic create wide -p 20")
-	c.refusedByHelm(func() (string, error) { return c.helm("upgrade", 3, "v1.0.1") }, "cluster decommission 3", "cluster decommission 4")
+	c.refusedByHelm(func() (string, error) { return c.helm("upgrade", 3, nextTag) }, "cluster decommission 3", "cluster decommission 4")
 	c.refusedByHelm(func() (string, error) { return c.rollback("1") }, "cluster decommission 4")
 	c.must(c.rollback("6")) // the deployed revision
 	c.check(watch.result())
@@ -113,19 +113,19 @@ func TestChart(t *testing.T) {
 	// This also shows that the watch notices a lost majority.
 	c.step("override the check, and repair the damage")
 	load.outage(func() {
-		c.must(c.helm("upgrade", 3, "v1.0.1", "--no-hooks"))
+		c.must(c.helm("upgrade", 3, nextTag, "--no-hooks"))
 		c.until("a majority is lost", func() error { return unless(watch.result() != nil, "none is") })
 		watch.stop()
-		c.must(c.helm("upgrade", 5, "v1.0.1", "--no-hooks"))
-		c.awaitPods(5, "v1.0.1")
+		c.must(c.helm("upgrade", 5, nextTag, "--no-hooks"))
+		c.awaitPods(5, nextTag)
 	})
 
 	c.step("decommission, and shrink to 3")
 	watch = c.startWatch()
 	c.exec("cluster decommission 4")
 	c.exec("cluster decommission 3")
-	c.must(c.helm("upgrade", 3, "v1.0.1"))
-	c.awaitPods(3, "v1.0.1")
+	c.must(c.helm("upgrade", 3, nextTag))
+	c.awaitPods(3, nextTag)
 	load.flows()
 	c.check(watch.result())
 
@@ -134,10 +134,10 @@ func TestChart(t *testing.T) {
 	watch.stop()
 	c.must(run("", "helm", "uninstall", c.name, "--namespace", c.namespace))
 	c.until("the pods are gone", func() error { return unless(len(c.pods()) == 0, "%d are left", len(c.pods())) })
-	refusal, _ := c.helm("install", 3, "v1.0.1")
+	refusal, _ := c.helm("install", 3, nextTag)
 	c.check(has(refusal, "the claim data-tidewater-3 would get no broker", "--set override="))
-	c.must(c.helm("install", 3, "v1.0.1", "--set", regexp.MustCompile(`override=unsafe-\w+`).FindString(refusal)))
-	c.awaitPods(3, "v1.0.1")
+	c.must(c.helm("install", 3, nextTag, "--set", regexp.MustCompile(`override=unsafe-\w+`).FindString(refusal)))
+	c.awaitPods(3, nextTag)
 
 	c.step("compare the log and the table with the acks")
 	load.verify(c.read("orders", "admin", password), time.Now())

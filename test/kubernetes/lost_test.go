@@ -15,7 +15,7 @@ func TestOperatorWaitsAfterTheLossOfItsNamespace(t *testing.T) {
 	outside := &site{T: t, namespace: "lost-bucket"}
 	outside.open()
 	t.Cleanup(func() { _, _ = outside.tryKubectl("", "delete", "namespace", outside.namespace, "--wait=false") })
-	values := "values: {" + outside.values("v1.0.0", "") + "}"
+	values := "values: {" + outside.values(thisTag, "") + "}"
 	restore := func(id string, incarnation int) {
 		c.put("Cluster", "main", fmt.Sprintf("restore: {clusterID: %q, incarnation: %d, takeOver: true}, %s", id, incarnation, values))
 		status := c.await("clusters/main", "Ready").Status
@@ -69,5 +69,5 @@ func (c cluster) loseNamespace() {
 	c.kubectl("delete", "namespace", c.namespace, "--timeout=6m")
 	c.open()
 	c.apply("apiVersion: v1\nkind: Secret\nmetadata: {name: tls}\nstringData: {" + certificate.String() + "}")
-	c.kubectl("apply", "-f", released("tidewater-operator_1.0.0.yaml"))
+	c.kubectl("apply", "-f", released("tidewater-operator_VERSION.yaml"))
 }

@@ -21,7 +21,7 @@ import (
 )
 
 var installKinds = sync.OnceValue(func() error {
-	file := released("tidewater-operator_1.0.0_crds.yaml")
+	file := released("tidewater-operator_VERSION_crds.yaml")
 	_, err := run("", "kubectl", "apply", "-f", file)
 	_, waitErr := run("", "kubectl", "wait", "--for=condition=Established", "-f", file)
 	return errors.Join(err, waitErr)
@@ -31,7 +31,7 @@ var installKinds = sync.OnceValue(func() error {
 func withOperator(t *testing.T, namespace string) cluster {
 	s := newSite(t, namespace, "main-tidewater", "copy-tidewater")
 	s.check(installKinds())
-	s.kubectl("apply", "-f", released("tidewater-operator_1.0.0.yaml"))
+	s.kubectl("apply", "-f", released("tidewater-operator_VERSION.yaml"))
 	t.Cleanup(func() {
 		if t.Failed() {
 			out, _ := s.tryKubectl("", "get", "tidewater")
@@ -76,11 +76,11 @@ func (c cluster) putMain(brokers int, tag, settings, more string) {
 	c.put("Cluster", "main", fmt.Sprintf("brokers: %d, values: {%s, external: {domain: kafka.example}}, %s", brokers, c.values(tag, settings), more))
 }
 
-// change gives the Cluster the values of v1.0.1 with a JSON merge patch, in one step.
+// change gives the Cluster the values of nextTag with a JSON merge patch, in one step.
 func (c cluster) change(patch string) {
 	c.Helper()
 	plain := fmt.Sprintf("apiVersion: tidewater.dev/v1alpha1\nkind: Cluster\nmetadata: {name: main}\nspec: {values: {%s, external: {domain: kafka.example}}}",
-		c.values("v1.0.1", ""))
+		c.values(nextTag, ""))
 	c.apply(c.must(c.tryKubectl(plain, "patch", "--local", "-f", "-", "-o", "yaml", "--type=merge", "-p", `{"spec": {"values": `+patch+`}}`)))
 }
 
@@ -152,7 +152,7 @@ func (c cluster) crash(id int) {
 func TestOperatorChangesACluster(t *testing.T) {
 	c := withOperator(t, "changes")
 	c.step("install")
-	c.putMain(3, "v1.0.0", "", "")
+	c.putMain(3, thisTag, "", "")
 	c.await("clusters/main", "Ready")
 	load, watch := c.startShop(), c.startWatch()
 	c.useFromOutside(3, 20, "orders", 6, "shop", "first")
@@ -160,11 +160,11 @@ func TestOperatorChangesACluster(t *testing.T) {
 	c.await("topics/alone", "Ready")
 
 	c.step("upgrade, and kill the operator while a broker is in maintenance")
-	c.putMain(3, "v1.0.1", "", "")
+	c.putMain(3, nextTag, "", "")
 	c.await("clusters/main", "Restarting", "is in maintenance")
 	c.killOperator()
 	c.await("clusters/main", "Ready")
-	c.awaitPods(3, "v1.0.1")
+	c.awaitPods(3, nextTag)
 	c.awaitEvent("fewer than three replicas", "alone-")
 
 	c.step("values that would cut the operator off, or add an object")
@@ -175,7 +175,7 @@ func TestOperatorChangesACluster(t *testing.T) {
 	} {
 		c.kubectl("patch", "cluster", "main", "--type=merge", "-p", `{"spec": {"values": `+values+`}}`)
 		c.await("clusters/main", "Invalid", want)
-		c.putMain(3, "v1.0.1", "", "")
+		c.putMain(3, nextTag, "", "")
 	}
 
 	c.step("wrong values stop one broker, and the status says why")
@@ -215,7 +215,7 @@ func TestOperatorChangesACluster(t *testing.T) {
 	c.step("change a setting while a broker is cut off")
 	before = c.pods()
 	c.cutOff(0)
-	c.putMain(3, "v1.0.1", "default-partitions: 2", "")
+	c.putMain(3, nextTag, "default-partitions: 2", "")
 	c.until("a pod is replaced", func() error { return unless(len(c.replaced(before)) > 0, "none is") })
 	c.check(unless(slices.Equal(c.replaced(before), []int{0}), "the pods %v were replaced first", c.replaced(before)))
 
@@ -251,36 +251,36 @@ func TestOperatorChangesACluster(t *testing.T) {
 func TestOperatorResizesACluster(t *testing.T) {
 	c := withOperator(t, "sizes")
 	c.step("install, and grow to 5")
-	c.putMain(3, "v1.0.0", "", "")
+	c.putMain(3, thisTag, "", "")
 	c.await("clusters/main", "Ready")
 	load, watch, before := c.startShop(), c.startWatch(), c.pods()
-	c.putMain(5, "v1.0.0", "", "")
+	c.putMain(5, thisTag, "", "")
 	c.await("clusters/main", "Ready")
-	c.awaitPods(5, "v1.0.0")
+	c.awaitPods(5, thisTag)
 	c.exec("topic create wide -p 20")
 	c.exec("topic create five -r 5")
 
 	c.step("shrink to 3, which a topic with five replicas delays")
-	c.putMain(3, "v1.0.0", "", "")
+	c.putMain(3, thisTag, "", "")
 	c.await("clusters/main", "DecommissionRefused", "topic five has 5 replicas")
 	c.exec("topic delete five")
 	c.await("clusters/main", "Ready")
-	c.awaitPods(3, "v1.0.0")
+	c.awaitPods(3, thisTag)
 	c.kubectl("get", "pvc", "data-"+c.pod(3), "data-"+c.pod(4))
 	c.check(unless(has(c.kubectl("get", "services"), c.pod(3)) != nil, "a Service of broker 3 is left"))
 
 	c.step("undo a change by hand, and grow over an old volume")
 	c.kubectl("patch", "pdb", c.name, "-p", `{"spec": {"maxUnavailable": 3}}`)
 	c.until("the budget is 1", func() error { return has(c.kubectl("get", "pdb", c.name, "-o", "yaml"), "maxUnavailable: 1") })
-	c.putMain(4, "v1.0.0", "", "")
+	c.putMain(4, thisTag, "", "")
 	c.await("clusters/main", "OldVolume", "data-"+c.pod(3))
-	c.putMain(4, "v1.0.0", "", "volumes: {whenDecommissioned: Delete}")
+	c.putMain(4, thisTag, "", "volumes: {whenDecommissioned: Delete}")
 	c.await("clusters/main", "Ready")
-	c.awaitPods(4, "v1.0.0")
+	c.awaitPods(4, thisTag)
 
 	c.step("a new Cluster says how to replace the orphans of its name, and keeps their pods")
 	c.kubectl("delete", "clusters/main", "--cascade=orphan")
-	c.putMain(4, "v1.0.0", "", "volumes: {whenDecommissioned: Delete}")
+	c.putMain(4, thisTag, "", "volumes: {whenDecommissioned: Delete}")
 	const remedy = "delete statefulsets,services,configmaps,serviceaccounts,poddisruptionbudgets,networkpolicies,jobs --cascade=orphan " +
 		"-l app.kubernetes.io/managed-by=tidewater-operator,app.kubernetes.io/instance=main"
 	c.await("clusters/main", "Orphans", remedy)
@@ -291,7 +291,7 @@ func TestOperatorResizesACluster(t *testing.T) {
 	c.step("the cluster runs without the operator")
 	c.kubectl("scale", "deployment/tidewater-operator", "--replicas=0")
 	c.kubectl("delete", "pod", c.pod(1))
-	c.awaitPods(4, "v1.0.0")
+	c.awaitPods(4, thisTag)
 	load.flows()
 	c.check(watch.result())
 	watch.stop()
@@ -302,13 +302,13 @@ func TestOperatorResizesACluster(t *testing.T) {
 	id, password := c.await("clusters/main", "Ready").Status.ClusterID, c.password()
 	c.kubectl("delete", "cluster", "main")
 	c.until("the pods are gone", func() error { return unless(len(c.pods()) == 0, "%d are left", len(c.pods())) })
-	c.putMain(3, "v1.0.0", "", "")
+	c.putMain(3, thisTag, "", "")
 	c.check(unless(c.await("clusters/main", "Ready").Status.ClusterID == id && c.password() == password, "the cluster or its password is new"))
-	c.awaitPods(3, "v1.0.0")
+	c.awaitPods(3, thisTag)
 	load.verify(c.read("orders", "shop", "first"), time.Now())
 
 	c.step("the volumes outlive the StatefulSet, and go with the Cluster; delete the namespace")
-	c.putMain(3, "v1.0.0", "", fmt.Sprintf("clusterID: %q, volumes: {whenDeleted: Delete}", id))
+	c.putMain(3, thisTag, "", fmt.Sprintf("clusterID: %q, volumes: {whenDeleted: Delete}", id))
 	c.await("clusters/main", "Ready")
 	claims := func() string {
 		return c.kubectl("get", "pvc", "-o", "jsonpath={.items[*].metadata['uid','deletionTimestamp']}")
@@ -333,7 +333,7 @@ func TestOperatorRestoresACluster(t *testing.T) {
 	c := withOperator(t, "restores")
 	const settings = `super-users: ["User:ops"]`
 	c.step("install")
-	c.putMain(3, "v1.0.0", settings, "")
+	c.putMain(3, thisTag, settings, "")
 	id := c.await("clusters/main", "Ready").Status.ClusterID
 	load := c.startShop()
 	c.step("topics")
@@ -345,7 +345,7 @@ func TestOperatorRestoresACluster(t *testing.T) {
 
 	c.step("a read replica")
 	replica, acked := cluster{c.site, "copy-tidewater"}, load.count()
-	c.put("Cluster", "copy", "readReplica: {}, values: {"+c.values("v1.0.0", "")+"}")
+	c.put("Cluster", "copy", "readReplica: {}, values: {"+c.values(thisTag, "")+"}")
 	c.await("clusters/copy", "Ready")
 	c.until("the replica has the records", func() error {
 		n := len(replica.read("orders", "shop", "first"))
@@ -356,12 +356,12 @@ func TestOperatorRestoresACluster(t *testing.T) {
 
 	c.step("a broker that has lost its volume rejoins, also if the resource names a restore")
 	restore := fmt.Sprintf("restore: {clusterID: %q, incarnation: 1, takeOver: true}", id)
-	c.putMain(3, "v1.0.0", settings, restore)
+	c.putMain(3, thisTag, settings, restore)
 	c.await("clusters/main", "RestoreRefused")
 	c.kubectl("delete", "pvc/data-"+c.pod(0), "pod/"+c.pod(0), "--wait=false")
 	c.says(1, "cluster brokers", "offline")
-	c.awaitPods(3, "v1.0.0")
-	c.putMain(3, "v1.0.0", settings, "")
+	c.awaitPods(3, thisTag)
+	c.putMain(3, thisTag, settings, "")
 	c.check(unless(c.await("clusters/main", "Ready").Status.Incarnation == 1, "the cluster was restored"))
 
 	c.step("kill all brokers, and delete their volumes")
@@ -377,7 +377,7 @@ func TestOperatorRestoresACluster(t *testing.T) {
 	}
 
 	c.step("restore")
-	c.putMain(3, "v1.0.0", settings, restore)
+	c.putMain(3, thisTag, settings, restore)
 	c.check(unless(c.await("clusters/main", "Ready").Status.Incarnation == 2, "the incarnation is not 2"))
 	found := c.read("orders", "shop", "first")
 	load.verify(found, killed.Add(-2*time.Second))
@@ -385,7 +385,7 @@ func TestOperatorRestoresACluster(t *testing.T) {
 
 	c.step("without its state, the same resource founds no cluster and fences nobody")
 	c.kubectl("delete", "configmap/copy-tidewater-state", "pvc/data-"+replica.pod(0), "pvc/data-"+replica.pod(1), "pvc/data-"+replica.pod(2))
-	again := fmt.Sprintf("clusterID: %q, values: {%s}", id, c.values("v1.0.0", ""))
+	again := fmt.Sprintf("clusterID: %q, values: {%s}", id, c.values(thisTag, ""))
 	c.put("Cluster", "copy", again)
 	c.await("clusters/copy", "VolumesLost", "no broker starts")
 	c.put("Cluster", "copy", restore+", "+again)

@@ -85,7 +85,7 @@ func readAudit() (all []request, err error) {
 func TestOperatorHasTheLeastRights(t *testing.T) {
 	c := withOperator(t, "rights")
 	const settings = `super-users: ["User:ops"]`
-	c.putMain(3, "v1.0.0", settings, "")
+	c.putMain(3, thisTag, settings, "")
 	rights := c.checkRefusals()
 	id := c.await("clusters/main", "Ready").Status.ClusterID
 	c.check(has(c.operatorFile("root/NOTICE"), "sigs.k8s.io/controller-runtime"))
@@ -95,10 +95,10 @@ func TestOperatorHasTheLeastRights(t *testing.T) {
 	c.await("topics/short", "Ready")
 	c.await("schemas/short", "Ready")
 	c.step("users")
-	c.checkAdministrators(func(more string) { c.putMain(3, "v1.0.0", settings, more) })
+	c.checkAdministrators(func(more string) { c.putMain(3, thisTag, settings, more) })
 
 	c.step("a rollout that removes Services and settings")
-	put := func(more string) { c.put("Cluster", "main", "values: {"+c.values("v1.0.0", "")+"}, "+more) }
+	put := func(more string) { c.put("Cluster", "main", "values: {"+c.values(thisTag, "")+"}, "+more) }
 	put("volumes: {whenDeleted: Delete}")
 	c.await("clusters/main", "Ready")
 	c.until("the old settings are gone", func() error {

@@ -38,7 +38,7 @@ func TestThousandTopics(t *testing.T) {
 		t.Skip("it measures, so it runs alone: make kubernetes ONLY=Thousand")
 	}
 	c := withOperator(t, "thousand")
-	c.put("Cluster", "main", "values: {"+strings.Replace(c.values("v1.0.0", ""), "memory: 128MiB", "memory: 1GiB", 1)+"}")
+	c.put("Cluster", "main", "values: {"+strings.Replace(c.values(thisTag, ""), "memory: 128MiB", "memory: 1GiB", 1)+"}")
 	c.await("clusters/main", "Ready")
 	c.startShop().stop()
 	for _, name := range []string{"during", "after"} {

@@ -32,7 +32,7 @@ type site struct {
 	http      *http.Client
 }
 
-const store = `
+var store = `
 apiVersion: v1
 kind: Pod
 metadata: {name: store, labels: {app: store}}
@@ -40,7 +40,7 @@ spec:
   securityContext: {runAsNonRoot: true, seccompProfile: {type: RuntimeDefault}}
   containers:
     - name: store
-      image: registry.example/tidewater:v1.0.0
+      image: registry.example/tidewater:` + thisTag + `
       args: [s3, --data-dir=/data, "--addr=0.0.0.0:9000"]
       securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
       readinessProbe: {tcpSocket: {port: 9000}, periodSeconds: 2}
@@ -180,8 +180,16 @@ func (s *site) kubectl(args ...string) string { s.Helper(); return s.must(s.tryK
 
 func (s *site) apply(manifest string) { s.Helper(); s.must(s.tryKubectl(manifest, "apply", "-f", "-")) }
 
+// thisTag is the version of the release. The node has the same image under nextTag, too.
+var (
+	thisTag = os.Getenv("VERSION")
+	nextTag = thisTag + "-next"
+)
+
 // released returns the path of a file of the release.
-func released(name string) string { return filepath.Join(os.Getenv("DIST"), name) }
+func released(name string) string {
+	return filepath.Join(os.Getenv("DIST"), strings.Replace(name, "VERSION", strings.TrimPrefix(thisTag, "v"), 1))
+}
 
 var apiClient = &http.Client{Timeout: time.Minute, Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}
 
