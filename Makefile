@@ -68,6 +68,10 @@ reference: ## write the pages of docs/reference from the code again, and copy ex
 docs: ## the documentation as a site with search, bin/docs/index.html; checks all links; needs Python 3.11
 	./deploy/site/build
 
+freeze: ## write the data directory and the bucket of this version again, which all later builds must open
+	$(GO) test -vet=off -count=1 -run 'TestFreeze$$' ./cmd/tidewater -freeze
+	$(GO) test -vet=off -run TestFrozenData ./cmd/tidewater
+
 fuzz: ## every fuzzer for TIME each (default 20s)
 	./test/lint/fuzz $(or $(TIME),20s)
 
@@ -83,7 +87,7 @@ bench: ## bench-hot-tier and bench-alone; the second runs even if the first fail
 # The public address of releases. There is none yet.
 DOWNLOAD_URL ?=
 
-release: ## dist/: archives, SBOMs, Debian packages, image, chart, checksums (VERSION=v1.2.3 PLATFORMS=linux/amd64 PARTS="archive deb")
+release: ## dist/: archives, SBOMs, Debian packages, image, chart, checksums, as the file VERSION says (PLATFORMS=linux/amd64 PARTS="archive deb")
 	rm -rf dist
 	GO="$(GO)" DOWNLOAD_URL="$(DOWNLOAD_URL)" ./deploy/release/build
 
@@ -92,4 +96,4 @@ clean: ## what make made
 
 include test/suites.mk bench/benchmarks.mk
 
-.PHONY: help build image demo test race sim long suites stress reference docs fuzz lint bench release clean
+.PHONY: help build image demo test race sim long suites stress reference docs freeze fuzz lint bench release clean

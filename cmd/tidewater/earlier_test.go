@@ -24,8 +24,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// earlierBuild writes the data in these tests. No release exists yet, so by default this build
-// does. From the first release on, the tests must also run with that release.
+// earlierBuild writes the data in these tests. By default this build does. Before a release, run
+// them with the previous one. TestFrozenData needs no other binary.
 var earlierBuild = flag.String("earlier-build", "", "absolute path of an earlier tidewater whose data this build must read; empty is this build")
 
 // earlierBrokers returns a cluster whose brokers start with earlierBuild.

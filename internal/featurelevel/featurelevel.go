@@ -7,7 +7,8 @@
 //
 // Min is also the version in the identity of a data directory, in the header of each object in the
 // bucket, and in the first message between brokers. A process reads one of these before it changes
-// anything, so raising Min refuses all older data. docs/formats/README.md has the rules.
+// anything, so raising Min would refuse the data of every release. A change of a format raises only
+// Max. docs/formats/README.md has the rules, and TestFrozenData in cmd/tidewater checks them.
 package featurelevel
 
 import (
@@ -15,7 +16,7 @@ import (
 	"fmt"
 )
 
-// Min is the lowest level that this build supports.
+// Min is the lowest level that this build supports. It is that of version 0.1, and stays.
 const Min = 26
 
 // Max is the highest level that this build supports, and that of a new cluster. Only the test of a
