@@ -17,14 +17,6 @@ const PropertyOffsets = "tidewater.offsets"
 // or sort order. The cluster's catalog gives it another value with each such commit.
 const PropertyEdited = "tidewater.edited"
 
-// PropertyUpsert is on the tables that have one row per key.
-const PropertyUpsert = "tidewater.upsert"
-
-// PropertyUnchecked is on such a table from an engine's change of rows until the committer has
-// checked it. The cluster's catalog sets it to main's sequence number before the first such change.
-// A copy of the table lacks that snapshot, and has the value UncheckedCopy.
-const PropertyUnchecked, UncheckedCopy = "tidewater.unchecked", "copy"
-
 // SummaryEngine is in the summary of each snapshot that a client has added to a topic's table. The
 // cluster's catalog sets it.
 const SummaryEngine = "tidewater.engine"

@@ -10,6 +10,7 @@ import (
 	"tidewater/catalog"
 	"tidewater/catalog/server"
 	"tidewater/iceberg/commit"
+	"tidewater/iceberg/deviation"
 	"tidewater/iceberg/maintain"
 	"tidewater/iceberg/snapshot"
 	"tidewater/internal/loop"
@@ -36,7 +37,7 @@ func (t *Tables) freshenLoad(ctx context.Context, on server.Load) (offsets strin
 		// topic gives way to that of a new one.
 		if owner := v.Topic(id); owner != nil && t.cfg.Settings(owner).Iceberg.On() && t.tableOf(owner).String() == on.Ident().String() {
 			topic = owner
-			if on.Metadata.Properties()[catalog.PropertyUnchecked] != "" {
+			if deviation.Unchecked(on.Metadata) {
 				t.reportChange(ctx, on.Metadata) // the commit's own report may have been lost
 			}
 		}
@@ -53,10 +54,10 @@ func (t *Tables) freshenLoad(ctx context.Context, on server.Load) (offsets strin
 // reportWait is how long a client waits for reportChange.
 const reportWait = time.Second
 
-// reportChange implements server.Config.Changed. The writer of a table with one row per key then
+// reportChange implements server.Config.Changed. The table's writer then checks the change, and
 // counts its deviations again, also if the topic is quiet.
 func (t *Tables) reportChange(ctx context.Context, meta icetable.Metadata) {
-	if id, ofTopic := snapshot.OwnerOf(meta); ofTopic && snapshot.HasUpserts(meta) {
+	if id, ofTopic := snapshot.OwnerOf(meta); ofTopic && (snapshot.HasUpserts(meta) || deviation.Unchecked(meta)) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), reportWait)
 		defer cancel()
 		_, _ = t.catchUp(ctx, id, commit.Demand{Changed: true}) // a new writer loads the table anyway

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strconv"
 
 	"github.com/apache/iceberg-go/table"
 
@@ -79,52 +78,14 @@ func edits(before, after table.Metadata) bool {
 	return true
 }
 
-// marked adds the properties to a client's change that describe it, and returns the new result.
+// marked adds catalog.PropertyEdited to a client's change that needs it, and returns the result.
+// Snapshots expire, so only a property tells a later rebuild that it would undo this commit.
 func marked(cfg *Config, old *entry, c *tableChange, after table.Metadata) (table.Metadata, error) {
-	marks, has := map[string]string{}, after.Properties()
-	// Snapshots expire, so only a property tells a later rebuild that it would undo this commit.
-	if edits(old.metadata, after) {
-		marks[catalog.PropertyEdited] = old.record.Commit
-	}
-	// The client chooses a snapshot's operation, so a rewrite is checked, too.
-	if head := after.CurrentSnapshot(); head != nil && old.record.Topic != "" && has[catalog.PropertyUpsert] != "" {
-		since, mark := lastShared(old.metadata, after), has[catalog.PropertyUnchecked]
-		earlier, _ := strconv.ParseInt(mark, 10, 64) // any other text stays
-		if head.SequenceNumber > since && (mark == "" || since < earlier) {
-			marks[catalog.PropertyUnchecked] = strconv.FormatInt(since, 10)
-		}
-	}
-	if len(marks) == 0 {
+	if !edits(old.metadata, after) {
 		return after, nil
 	}
-	c.Updates = append(slices.Clip(c.Updates), table.NewSetPropertiesUpdate(marks))
+	c.Updates = append(slices.Clip(c.Updates), table.NewSetPropertiesUpdate(map[string]string{catalog.PropertyEdited: old.record.Commit}))
 	return apply(cfg, old, *c)
-}
-
-// lastShared returns the sequence number of the newest snapshot that main has before and after a
-// commit. If that has expired, it returns a number below that of main's new head.
-func lastShared(before, after table.Metadata) int64 {
-	old, head := before.CurrentSnapshot(), after.CurrentSnapshot()
-	if old == nil {
-		return 0
-	}
-	all, byID := slices.Concat(after.Snapshots(), before.Snapshots()), map[int64]*table.Snapshot{}
-	for i := range all {
-		byID[all[i].SnapshotID] = &all[i]
-	}
-	// Users write the parents, so the walk is bounded.
-	for a, b, left := head, old, len(all); a != nil && left > 0; a, left = byID[*a.ParentSnapshotID], left-1 {
-		if a.SnapshotID == b.SnapshotID {
-			return a.SequenceNumber
-		}
-		if a.SequenceNumber < b.SequenceNumber {
-			a, b = b, a
-		}
-		if a.ParentSnapshotID == nil {
-			break
-		}
-	}
-	return min(old.SequenceNumber, head.SequenceNumber-1)
 }
 
 // rewritesMax is the number of snapshots from which on a commit counts as an edit in any case.

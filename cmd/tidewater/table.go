@@ -390,6 +390,8 @@ the rows of the old keys.
 Such a table in an external catalog stops after a restore, if the catalog has no snapshot to go
 back to. Then rebuild makes a new table from the log, and keeps the old one.
 
+accept-edits lets any table follow the values that an engine has put into its kafka_ columns.
+
 The broker's log names the stopped tables, and the metric tidewater_tables_failing counts them.
 
 A table with one row per key may run, but differ from its source. 'tidewater verify' says how. Then:
@@ -398,7 +400,7 @@ A table with one row per key may run, but differ from its source. 'tidewater ver
   allow-inexact       accept all present and future rows with a field that does not fit its column
   reset-positions     stop skipping events whose position is below that of an earlier truncate`,
 		Args: cobra.ExactArgs(2),
-		ValidArgs: []string{string(snapshot.Retranslate), string(snapshot.Accept), string(snapshot.Rebuild),
+		ValidArgs: []string{string(snapshot.Retranslate), string(snapshot.Accept), string(snapshot.Rebuild), string(snapshot.AcceptEdits),
 			string(snapshot.AcceptDeviations), string(snapshot.AllowInexact), string(snapshot.ResetPositions)},
 		RunE: onAdmin(func(c *cobra.Command, a *adminClient, args []string) error {
 			name, err := a.putTable(c.Context(), args[0], "choice", map[string]string{"choice": args[1]}, nil)

@@ -116,6 +116,7 @@ func New(cfg Config) (*Committer, error) {
 	if _, err := parseSpec(cfg.Topic.PartitionSpec); err != nil {
 		return nil, err
 	}
+	cfg.CheckEdits = deviation.CheckEdits
 	c := &Committer{cfg: cfg}
 	tc := cfg.Translate
 	tc.FS, tc.Log, tc.Name = cfg.FS, cfg.Log, c.cfg.NewName
@@ -195,6 +196,9 @@ func (c *Committer) round(ctx context.Context) (Round, error) {
 		c.ready, c.evolver.retyped = true, false
 	}
 	if c.pending == nil {
+		if err := c.upserter.checkEdits(ctx); err != nil {
+			return Round{}, err
+		}
 		if err := c.evolver.addColumns(ctx, c.tables.Main, &c.cfg.Topic); err != nil {
 			return Round{}, err
 		}
@@ -243,7 +247,7 @@ func (c *Committer) prepare(ctx context.Context) error {
 	if err := c.prepareDead(ctx); err != nil {
 		return err
 	}
-	if err := c.history.Check(ctx); err != nil {
+	if err := c.upserter.checkEditsAndLog(ctx, c.history); err != nil {
 		return err
 	}
 	return c.replay.finish(ctx)

@@ -2,7 +2,6 @@ package commit
 
 import (
 	"errors"
-	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -10,7 +9,7 @@ import (
 	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
 
-	"tidewater/catalog"
+	"tidewater/iceberg/deviation"
 	"tidewater/iceberg/snapshot"
 )
 
@@ -57,7 +56,7 @@ func TestTablesLetEnginesChangeRowsWhileTheyAreWritten(t *testing.T) {
 	}
 }
 
-// The catalog marks an engine's first change. The committer checks all, and deletes raise no alarm.
+// The committer checks all changes of an engine, and deletes raise no alarm.
 func TestDeletesOfAnEngineAreCheckedAndNotReported(t *testing.T) {
 	for _, how := range []string{"merge-on-read", "copy-on-write"} {
 		w := newKeyed(t, 1, 2)
@@ -66,17 +65,16 @@ func TestDeletesOfAnEngineAreCheckedAndNotReported(t *testing.T) {
 		w.put(0, "a", "AA", "b", "AA", "c", "AA")
 		w.drain(c)
 		w.update(icetable.NewSetPropertiesUpdate(ice.Properties{"write.delete.mode": how}))
-		since := fmt.Sprint(w.load(ident()).CurrentSnapshot().SequenceNumber)
 		for offset := range int64(2) {
 			w.overHTTP(func(tx *icetable.Transaction) error { return tx.Delete(t.Context(), offsetIs(offset), nil) })
 		}
-		if mark := w.load(ident()).Properties()[catalog.PropertyUnchecked]; mark != since {
-			t.Errorf("%s: the mark is %q, want %q", how, mark, since)
+		if !deviation.Unchecked(w.load(ident())) {
+			t.Errorf("%s: the deletes count as checked", how)
 		}
 		c = w.committer()
 		w.drain(c)
-		if mark := w.load(ident()).Properties()[catalog.PropertyUnchecked]; mark != "" || len(c.Status().Deviations) > 0 {
-			t.Errorf("%s: the mark is %q, and the deviations are %v", how, mark, c.Status().Deviations)
+		if unchecked := deviation.Unchecked(w.load(ident())); unchecked || len(c.Status().Deviations) > 0 {
+			t.Errorf("%s: unchecked is %t, and the deviations are %v", how, unchecked, c.Status().Deviations)
 		}
 	}
 }

@@ -96,7 +96,7 @@ func (l *Loop) Resolve(ctx context.Context, choice snapshot.Resolution) error {
 			return why
 		}
 		switch {
-		case stopped == nil && choice.ForRunningTable():
+		case stopped == nil && choice.ForRunningTable(), choice == snapshot.AcceptEdits:
 		case stopped == nil || len(stopped.Choices) == 0 && !choice.ForRunningTable():
 			return fmt.Errorf("%w: table %s is not stopped for one", snapshot.ErrNoResolution, l.c.cfg.Ident)
 		case !slices.Contains(stopped.Choices, choice):

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"tidewater/iceberg/deviation"
 	"tidewater/iceberg/maintain"
 )
 
@@ -33,9 +34,10 @@ func (c *Committer) Maintain(ctx context.Context, job maintain.Job) (maintain.Re
 		if err := t.CheckAncestry(); err != nil {
 			return maintain.Report{}, err
 		}
-	}
-	if err := c.deviations.CountEdits(ctx, c.upserter.keys); err != nil {
-		return maintain.Report{}, err
+		if err := deviation.StoreCheck(ctx, t); err != nil {
+			c.ready = false
+			return maintain.Report{}, err
+		}
 	}
 	if c.ready = c.tables.Main.Meta.TableUUID() == c.prepared; !c.ready {
 		return maintain.Report{}, fmt.Errorf("%w: %s has just been replaced; try again", ErrNotReady, c.cfg.Ident)
@@ -76,7 +78,7 @@ func (c *Committer) expireAfterRound(ctx context.Context) error {
 // expire removes old snapshots. After a failure the next round does it, and reports the error.
 func (c *Committer) expire(ctx context.Context) error {
 	c.postponed = postponedMax
-	if err := c.deviations.CountEdits(ctx, c.upserter.keys); err != nil {
+	if err := c.upserter.checkEdits(ctx); err != nil {
 		return err
 	}
 	err := c.maintainer.Expire(ctx)

@@ -95,7 +95,12 @@ func (c *comparison) losses(o, next *snapshot.Tables) (losses []rebuildLoss) {
 		losses = append(losses, rebuildLoss{"returned", fmt.Sprintf("deleted rows or dropped records would return: %d", c.returned)})
 	}
 	if more := lostValues(next.Main) - lostValues(o.Main); more > 0 {
-		losses = append(losses, rebuildLoss{"values", fmt.Sprintf("rows would lose large values that only records had which have left the log: %d", more)})
+		text := fmt.Sprintf("rows would lose large values that only records had which have left the log: %d", more)
+		if edited {
+			text = fmt.Sprintf("more rows would be marked as lacking a large value: %d; an engine has erased their marks in kafka_overflow "+
+				"or deleted these rows, or the records with the values have left the log", more)
+		}
+		losses = append(losses, rebuildLoss{"values", text})
 	}
 	return losses
 }

@@ -9,6 +9,7 @@ import (
 	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
 
+	"tidewater/iceberg/deviation"
 	"tidewater/iceberg/maintain"
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/snapshot"
@@ -131,6 +132,9 @@ func (r *letterReplay) endMoving(ctx context.Context) error {
 
 // step examines some files of letters. It gives letters rows only if retry is true.
 func (r *letterReplay) step(ctx context.Context, retry bool) (report maintain.Report, _ error) {
+	if err := deviation.RequireAccepted(r.tables); err != nil {
+		return report, fmt.Errorf("%w: %w", maintain.ErrInvalidJob, err)
+	}
 	letters := r.tables.Dead.Rows()
 	parts, more, err := r.choose(ctx, letters)
 	if err != nil || len(parts) == 0 {

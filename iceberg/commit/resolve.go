@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"tidewater/catalog"
+	"tidewater/iceberg/deviation"
 	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/record"
@@ -37,7 +38,7 @@ func (c *Committer) decided(ctx context.Context, p int32, from record.Offset) (t
 // branch, or removes the rows of lost records, so that the committer can continue. The choice
 // applies to the table and to its dead letters.
 func (c *Committer) Resolve(ctx context.Context, choice snapshot.Resolution) error {
-	if choice.ForRunningTable() {
+	if choice.ForRunningTable() && choice != snapshot.AcceptEdits {
 		return c.resolveRunning(ctx, choice)
 	}
 	// A pending round was made from the old offsets. The next round loads and checks everything again.
@@ -48,7 +49,7 @@ func (c *Committer) Resolve(ctx context.Context, choice snapshot.Resolution) err
 		return nil
 	}
 	// The topic has no table yet: the copy of its history has stopped.
-	if c.history.AcceptCopy() {
+	if choice != snapshot.AcceptEdits && c.history.AcceptCopy() {
 		return nil
 	}
 	// The choice applies to the tables as they are now, and not as they were when they stopped.
@@ -65,6 +66,16 @@ func (c *Committer) Resolve(ctx context.Context, choice snapshot.Resolution) err
 	case errors.As(err, &stopped) && !c.deadLetters(): // as in prepareDead
 	default:
 		return err
+	}
+	if choice == snapshot.AcceptEdits {
+		c.upserter.indexed = tableVersion{}
+		return deviation.AcceptEdits(ctx, c.tables)
+	}
+	if err := c.upserter.checkEdits(ctx); err != nil {
+		return err
+	}
+	if err := deviation.RequireAccepted(c.tables); err != nil {
+		return fmt.Errorf("%w: %w", snapshot.ErrNoResolution, err)
 	}
 	return c.history.Resolve(ctx, choice, c.upserter.resolveMissed)
 }

@@ -12,6 +12,7 @@ import (
 	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/iceberg/columns"
+	"tidewater/iceberg/deviation"
 	"tidewater/iceberg/history"
 	"tidewater/iceberg/maintain"
 	"tidewater/iceberg/scan"
@@ -57,6 +58,9 @@ func retype(ctx context.Context, t *snapshot.Table, writer *translate.Translator
 		plan := columns.PlanRetyping(snapshot.Schema(t.Meta))
 		if plan == nil {
 			return nil
+		}
+		if err := deviation.CheckEdits(ctx, t); err != nil {
+			return err
 		}
 		o := &retyping{Retyping: plan, t: t, writer: writer,
 			due: slices.DeleteFunc(slices.Clone(plan.Pairs), func(p columns.RetypedColumn) bool { return !p.Due })}

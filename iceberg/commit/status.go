@@ -127,5 +127,5 @@ func Stopped(ident catalog.Ident, meta icetable.Metadata, logs map[int32]logio.O
 	if reason, ok := strings.CutPrefix(meta.Properties()[snapshot.PropertyStopped], stopPrefix(t)); ok {
 		return t.Stopped(reason, snapshot.Accept)
 	}
-	return nil
+	return deviation.EditStop(t)
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -114,6 +115,27 @@ func adapt(ctx context.Context, t *snapshot.Table, topic Topic) error {
 	}
 	return t.Commit(ctx, icetable.NewUpgradeFormatVersionUpdate(topic.FormatVersion),
 		icetable.NewSetPropertiesUpdate(ice.Properties{snapshot.PropertyVersion: strconv.Itoa(topic.FormatVersion)}))
+}
+
+// checkEdits is deviation.CheckEdits for both tables.
+func (u *upserter) checkEdits(ctx context.Context) error {
+	for _, t := range slices.Backward(u.tables.All()) { // only the first one can stop
+		if err := deviation.CheckEdits(ctx, t); err != nil {
+			u.indexed = tableVersion{} // a round keeps the index after what an engine calls a rewrite
+			return err
+		}
+	}
+	return nil
+}
+
+// checkEditsAndLog is checkEdits and then h.Check. A stopped table is still compared with a
+// restored log, because retention depends on that. In an external catalog, that would commit.
+func (u *upserter) checkEditsAndLog(ctx context.Context, h *history.Reconciler) error {
+	err := u.checkEdits(ctx)
+	if err == nil || errors.Is(err, ErrStopped) && !u.cfg.External {
+		return cmp.Or(h.Check(ctx), err)
+	}
+	return err
 }
 
 // stopped returns the error of a table that has missed records or has met another key, or nil.

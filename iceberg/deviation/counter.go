@@ -38,7 +38,7 @@ func (c *Counter) List() List {
 		s.Snapshot = 0
 		// Of walks all schemas, which is too slow for each round.
 		source := xxhash.Sum64String(meta.Properties()[snapshot.PropertySourceColumns])
-		if version := fmt.Sprintln(meta.TableUUID(), meta.CurrentSchema().ID, s.encode(), source); version != c.listed {
+		if version := fmt.Sprintln(meta.TableUUID(), meta.CurrentSchema().ID, s.encode(), source, openEdit(meta).Rows); version != c.listed {
 			c.list, c.listed = Of(meta), version
 		}
 	}
@@ -101,7 +101,7 @@ func (c *Counter) rowsAreCounted(s state) bool {
 		if at.SnapshotID == s.Snapshot || at.SnapshotID == c.rowsAt {
 			return true
 		}
-		if at.Summary == nil || at.Summary.Operation != icetable.OpReplace || byEngine(at) {
+		if at.Summary == nil || at.Summary.Operation != icetable.OpReplace || byEngine(at, c.tables.Config.External) {
 			return false
 		}
 	}
@@ -111,8 +111,10 @@ func (c *Counter) rowsAreCounted(s state) bool {
 // Refresh counts what has changed in the loaded tables, and commits the property if that is wrong.
 // keys is nil if each record adds a row.
 func (c *Counter) Refresh(ctx context.Context, keys *upsert.Table) error {
-	if err := c.CountEdits(ctx, keys); err != nil {
-		return err
+	for _, t := range c.tables.All() {
+		if err := StoreCheck(ctx, t); err != nil {
+			return err
+		}
 	}
 	t := c.tables.Main
 	s, head := stateOf(t.Meta), snapshot.Head(t.Meta)

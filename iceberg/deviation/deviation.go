@@ -51,7 +51,7 @@ var wordings = []struct {
 	{StaleRows, "rows that the last snapshot of their source table has not sent again",
 		"wait for its end; the source may have deleted the rest, so send tombstones for these keys, or take a snapshot into a new topic"},
 	{EditedRows, "rows that an engine has inserted, or whose kafka_ columns it may have changed",
-		"later records, truncates and these counts depend on those columns; if that is not intended, run 'tidewater table rebuild'"},
+		"upserts, replays, restores and these counts depend on those columns; if that is not intended, run 'tidewater table rebuild'"},
 	{LostValues, "rows with null for a large value that Debezium has left out",
 		"kafka_overflow names the fields; set REPLICA IDENTITY FULL, and update these rows in the database"},
 	{UnmarkedValues, "lost or inexact values that kafka_overflow does not mark",
@@ -108,6 +108,10 @@ func Of(meta icetable.Metadata) (list List) {
 	s := stateOf(meta)
 	names := map[Kind][]string{}
 	s.Counts[SplitColumns] = 0
+	// The stop is the problem that an operator sees, so these rows are not open.
+	stopping := openEdit(meta).Rows
+	s.Counts[EditedRows] += stopping
+	s.Accepted[EditedRows] += stopping
 	for _, split := range columns.Splits(snapshot.Schema(meta), meta.Schemas()) {
 		s.Counts[SplitColumns] += int64(len(split) - 1)
 		names[SplitColumns] = append(names[SplitColumns], fmt.Sprintf("%q", split)) // producers choose the names

@@ -8,7 +8,7 @@
 //   - The commit that adds a deviation also counts it, so a reader needs only the metadata.
 //     StaleRows and EditedRows (edits.go) follow in a later commit.
 //   - Rows and dead letters are the truth. After any other change of them, they are counted again.
-//   - A file that cannot be counted does not stop its table.
+//   - A file that cannot be counted does not stop its table, unless it may hide an engine's edit.
 //
 // The package has no goroutine, lock or clock. A Counter is for one caller at a time, and keeps
 // nothing that has to survive a crash.

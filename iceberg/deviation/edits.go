@@ -3,155 +3,253 @@ package deviation
 import (
 	"cmp"
 	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
 	"slices"
-	"strconv"
 
+	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/catalog"
-	"tidewater/iceberg/scan"
 	"tidewater/iceberg/snapshot"
-	"tidewater/iceberg/upsert"
+	"tidewater/internal/guard"
 )
 
-// Rounds find, order and complete rows by their kafka_ columns, which an engine can set. So each
-// series of an engine's snapshots is compared with the state before it:
+// The broker finds, orders and counts rows by their kafka_ columns, which an engine can set. So it
+// checks an engine's snapshots before it puts one of its own on top. Each commit requires the head
+// that was checked, so only the end of main can be unchecked:
 //
-//	main   ── round ── delete ── append ── round ── merge ── overwrite
-//	            ▲ └──── compared ───┘                 └─ compared ─┘
-//	            catalog.PropertyUnchecked
+//	main   ── round ── delete ── round ── overwrite ── replace
+//	                               └────── compared ──────┘
+//
+// An edit is a new row, or one with other stateColumns. It stops a table with one row per key. The
+// rounds of other tables read no rows, so these count the edit and continue (RequireAccepted).
 
-// edit has main before and after a series. before is nil if there was none, or if it has expired.
+// edit is the result of a comparison, and the content of snapshot.PropertyEdits.
 type edit struct {
-	before, after *icetable.Snapshot
-	// gap says that snapshots in between have expired, which may have been the broker's.
-	gap bool
+	Rows int64 `json:"rows"`
+	// Snapshot has these rows. It is nil in a copy, all of whose snapshots have them.
+	Snapshot *int64 `json:"snapshot,omitempty"`
+	// Before is the snapshot to go back to, or 0.
+	Before int64 `json:"before,omitempty"`
+	// Unsure says why the comparison was not complete.
+	Unsure string `json:"unsure,omitempty"`
 }
 
-func byEngine(s *icetable.Snapshot) bool {
+func (e edit) encode() string {
+	text, _ := json.Marshal(e) // numbers and texts never fail
+	return string(text)
+}
+
+// openEdit returns the edit that stops a table, or the zero value.
+func openEdit(meta icetable.Metadata) (e edit) {
+	text := meta.Properties()[snapshot.PropertyEdits]
+	if text == "" || json.Unmarshal([]byte(text), &e) != nil || e.Snapshot != nil && *e.Snapshot != snapshot.Head(meta) {
+		return edit{}
+	}
+	return e
+}
+
+func byEngine(s *icetable.Snapshot, external bool) bool {
 	_, marked := snapshot.SummaryValue(s, catalog.SummaryEngine)
-	return marked
+	_, stamped := snapshot.SummaryValue(s, snapshot.SummarySeq)
+	return marked || external && !stamped
 }
 
-// CountEdits adds the unchecked changes of engines to EditedRows. Call it before snapshots expire.
-// keys is nil if each record adds a row.
-func (c *Counter) CountEdits(ctx context.Context, keys *upsert.Table) error {
-	t := c.tables.Main
-	if keys == nil || t.Meta.Properties()[catalog.PropertyUnchecked] == "" {
+// Unchecked reports whether a table in the cluster's catalog has a change that its committer has
+// not compared.
+func Unchecked(meta icetable.Metadata) bool {
+	return !trusted(&snapshot.Table{Config: &snapshot.Config{}, Meta: meta}, meta.CurrentSnapshot()) && openEdit(meta).Rows == 0
+}
+
+// trusted reports whether a snapshot, which may be nil, needs no comparison.
+func trusted(t *snapshot.Table, s *icetable.Snapshot) bool {
+	if s == nil || !byEngine(s, t.Config.External) || t.Harmless == snapshot.CheckedText(s) {
+		return true
+	}
+	checked := snapshot.Checked(t.Meta)
+	return checked != nil && checked.SnapshotID == s.SnapshotID && checked.SequenceNumber == s.SequenceNumber
+}
+
+// baselines returns the states with which a snapshot can be compared, the best first. nil is the
+// empty table. gap says that its ancestors end before a trusted one.
+func baselines(t *snapshot.Table, s *icetable.Snapshot) (states []*icetable.Snapshot, gap bool) {
+	t = t.Indexed()
+	for s = range t.AncestryOf(s) {
+		if trusted(t, s) {
+			return []*icetable.Snapshot{s}, false
+		}
+	}
+	// A branch may keep an earlier state, and the files of an expired one may still exist.
+	all := slices.Clone(t.Meta.Snapshots())
+	if checked := snapshot.Checked(t.Meta); checked != nil {
+		all = append(all, *checked)
+	}
+	for i := range all {
+		if all[i].SequenceNumber < s.SequenceNumber && trusted(t, &all[i]) {
+			states = append(states, &all[i])
+		}
+	}
+	slices.SortStableFunc(states, func(a, b *icetable.Snapshot) int { return cmp.Compare(b.SequenceNumber, a.SequenceNumber) })
+	return append(states[:min(len(states), 2)], nil), t.Offsets.Seq > 0
+}
+
+// compare returns the edit in a snapshot of an engine. Unreadable files count as one row.
+func compare(ctx context.Context, t *snapshot.Table, s *icetable.Snapshot) (e edit, err error) {
+	states, gap := baselines(t, s)
+	for _, before := range states {
+		e = edit{Snapshot: &s.SnapshotID}
+		if before != nil && !gap {
+			e.Before = before.SnapshotID
+		} else if before == nil && gap {
+			e.Unsure = "the snapshot before its change has expired"
+		}
+		err = guard.Call(func() (err error) { e.Rows, err = countEdited(ctx, t, before, s, gap); return err }) // users wrote the files
+		if err == nil || snapshot.Passing(ctx, err) {
+			return e, err
+		}
+	}
+	t.Config.Log.Warn("failed to compare an engine's rows with the earlier ones; counting one edited row", "table", t.Ident.String(), "err", err)
+	e.Rows, e.Unsure = 1, "its files could not be compared, and the broker's log says why"
+	return e, nil
+}
+
+// CheckEdits compares the unchecked changes of engines in a loaded table, commits the edits that it
+// finds, and returns EditStop. Call it before anything depends on the table's rows.
+func CheckEdits(ctx context.Context, t *snapshot.Table) error {
+	head, open := t.Meta.CurrentSnapshot(), openEdit(t.Meta)
+	// Only a comparison that was not complete is repeated.
+	if trusted(t, head) || open.Rows > 0 && (open.Unsure == "" || open.Snapshot == nil) {
+		return EditStop(t)
+	}
+	e, err := compare(ctx, t, head)
+	if err != nil {
+		return err
+	}
+	next := ice.Properties{snapshot.PropertyChecked: snapshot.CheckedText(head)}
+	switch {
+	case e.Rows == 0 && open.Rows == 0:
+		t.Harmless = snapshot.CheckedText(head)
+		return nil
+	case e.Rows == 0:
+		next[snapshot.PropertyEdits] = ""
+	case e.encode() == open.encode():
+		return EditStop(t)
+	case snapshot.HasUpserts(t.Meta):
+		next = ice.Properties{snapshot.PropertyEdits: e.encode()}
+	default:
+		s := stateOf(t.Meta)
+		s.Counts[EditedRows] += e.Rows
+		next[snapshot.PropertyDeviations] = s.encode()
+	}
+	if err := t.Commit(ctx, snapshot.SetProperties(next)...); err != nil {
+		return err
+	}
+	// An external catalog may answer with a later state.
+	if snapshot.Head(t.Meta) != head.SnapshotID {
+		return fmt.Errorf("%w: table %s has changed during its check", catalog.ErrConflict, t.Ident)
+	}
+	return EditStop(t)
+}
+
+// StoreCheck is CheckEdits, and also commits that a change was harmless. That result then outlives
+// the committer, and the expiry of the earlier snapshots.
+func StoreCheck(ctx context.Context, t *snapshot.Table) error {
+	if err := CheckEdits(ctx, t); err != nil {
+		return err
+	}
+	head := t.Meta.CurrentSnapshot()
+	if head == nil || !byEngine(head, t.Config.External) || t.Meta.Properties()[snapshot.PropertyChecked] == snapshot.CheckedText(head) {
 		return nil
 	}
-	since, _ := strconv.ParseInt(t.Meta.Properties()[catalog.PropertyUnchecked], 10, 64) // 0 checks all snapshots
-	s, from := stateOf(t.Meta), scan.At(keys.Files(t.Config.FS), t.Ident, t.Meta)
-	if t.Meta.Properties()[catalog.PropertyUnchecked] == catalog.UncheckedCopy {
-		s.Counts[EditedRows]++ // nothing shows what the engine has changed
-		since = 1              // the copy is the first snapshot
+	err := t.Commit(ctx, icetable.NewSetPropertiesUpdate(ice.Properties{snapshot.PropertyChecked: snapshot.CheckedText(head)}))
+	// An engine was faster, or its clock is ahead. Neither must fail a round.
+	if snapshot.Undecided(err) || errors.Is(err, catalog.ErrInvalid) {
+		return nil
 	}
-	for _, e := range editsSince(t, since) {
-		n, err := e.count(ctx, from, keys)
-		if err != nil && snapshot.Passing(ctx, err) {
+	return err
+}
+
+// EditStop returns a *snapshot.StoppedError if the table's metadata have an edit that stops it.
+func EditStop(t *snapshot.Table) error {
+	e := openEdit(t.Meta)
+	if e.Rows == 0 {
+		return nil
+	}
+	what := fmt.Sprintf("an engine has inserted rows, or has changed their kafka_ columns (rows: %d)", e.Rows)
+	if e.Unsure != "" {
+		what = "an engine may have inserted rows, or changed their kafka_ columns: " + e.Unsure
+	}
+	undo := "run 'tidewater table rebuild'"
+	if t.Config.External {
+		undo = "rename or drop the table, so that the topic gets a new one from its log"
+	}
+	if e.Before != 0 {
+		undo = fmt.Sprintf("roll the table back to snapshot %d with an engine, or %s", e.Before, undo)
+	}
+	return t.Stopped(fmt.Sprintf("%s. Later records find and replace rows by these columns. To undo the change, %s. "+
+		"The choice %s continues with the engine's values", what, undo, snapshot.AcceptEdits), snapshot.AcceptEdits)
+}
+
+// RequireAccepted returns an error if one of the checked tables has edits that no operator has
+// accepted. It is for an operator's commands that go by the offsets in rows.
+func RequireAccepted(tables *snapshot.Tables) error {
+	for _, t := range tables.All() {
+		if s := stateOf(t.Meta); s.Counts[EditedRows] > s.Accepted[EditedRows] {
+			return fmt.Errorf("this command finds rows by their kafka_ columns, which an engine has set in table %s (rows: %d); "+
+				"correct or delete the rows that 'tidewater verify' reports, and run 'tidewater table resolve %s %s'",
+				t.Ident, s.Counts[EditedRows]-s.Accepted[EditedRows], tables.Config.Ident, snapshot.AcceptEdits)
+		}
+	}
+	return nil
+}
+
+// AcceptEdits commits the choice snapshot.AcceptEdits for the edits that the tables have reported.
+func AcceptEdits(ctx context.Context, tables *snapshot.Tables) error {
+	for _, t := range tables.All() {
+		s, e := stateOf(t.Meta), openEdit(t.Meta)
+		if s.Counts[EditedRows] += e.Rows; s.Counts[EditedRows] <= s.Accepted[EditedRows] && e.Rows == 0 {
+			continue
+		}
+		s.Accepted[EditedRows] = s.Counts[EditedRows]
+		next := ice.Properties{snapshot.PropertyDeviations: s.encode(), snapshot.PropertyEdits: ""}
+		if head := t.Meta.CurrentSnapshot(); e.Snapshot != nil && head != nil {
+			next[snapshot.PropertyChecked] = snapshot.CheckedText(head)
+		}
+		if err := t.Commit(ctx, snapshot.SetProperties(next)...); err != nil {
 			return err
-		} else if err != nil {
-			t.Config.Log.Warn("failed to compare an engine's rows with the earlier ones; counting one edited row", "table", t.Ident.String(), "err", err)
-			n = 1
-		}
-		if s.Counts[EditedRows] += n; n > 0 {
-			keys.Forget() // a round keeps the index after what an engine calls a rewrite or a delete
 		}
 	}
-	// The commit fails if main has moved. The mark then stays for the next call.
-	err := t.Commit(ctx, s.update(), icetable.NewRemovePropertiesUpdate([]string{catalog.PropertyUnchecked}))
-	if !snapshot.Undecided(err) {
-		return err
-	}
-	if err := t.Load(ctx); err != nil {
-		return err
-	}
-	return t.CheckAncestry()
+	return CheckEdits(ctx, tables.Main)
 }
 
-// editsSince returns the series on main above a sequence number.
-func editsSince(t *snapshot.Table, since int64) (edits []edit) {
-	var s, after *icetable.Snapshot
-	for s = range t.Ancestry() {
-		if s.SequenceNumber > since && byEngine(s) {
-			after = cmp.Or(after, s)
-		} else if after != nil {
-			edits, after = append(edits, edit{before: s, after: after}), nil
+// Copied returns the properties for a new table that gets the rows of some snapshots of t. The copy
+// has no earlier state, so the comparison happens here.
+func Copied(ctx context.Context, t *snapshot.Table, snapshots []*icetable.Snapshot) (ice.Properties, error) {
+	var most edit
+	if e := openEdit(t.Meta); e.Snapshot == nil {
+		most = e
+	}
+	for _, s := range snapshots {
+		if trusted(t, s) || slices.ContainsFunc(t.Meta.Snapshots(), func(child icetable.Snapshot) bool {
+			return child.ParentSnapshotID != nil && *child.ParentSnapshotID == s.SnapshotID && !byEngine(&child, false)
+		}) {
+			continue
 		}
-		if s.SequenceNumber <= since {
-			return edits
-		}
-	}
-	if s == nil {
-		return nil
-	}
-	// An engine has expired the rest. A branch keeps the earlier state for the restore window.
-	last, all := edit{after: cmp.Or(after, s), gap: after == nil || s.ParentSnapshotID != nil}, t.Meta.Snapshots()
-	if i := slices.IndexFunc(all, func(s icetable.Snapshot) bool { return s.SequenceNumber == since }); i >= 0 {
-		last.before = &all[i]
-	}
-	return append(edits, last)
-}
-
-// count returns how many rows are new, or have other kafka_ columns. It reads only the files that
-// differ, and none unless the engine has added one or has undone a delete.
-func (e edit) count(ctx context.Context, from *scan.Table, keys *upsert.Table) (int64, error) {
-	var before []*scan.Part
-	after, err := from.AsOf(e.after).Parts(ctx)
-	if err == nil && e.before != nil {
-		before, err = from.AsOf(e.before).Parts(ctx)
-	}
-	if err != nil {
-		return 0, err
-	}
-	old := map[string]*scan.Part{}
-	for _, part := range before {
-		old[part.FilePath()] = part
-	}
-	var changed []*scan.Part
-	added := false
-	for _, part := range after {
-		switch was := old[part.FilePath()]; {
-		case was == nil && e.gap && snapshot.Wrote(from.Metadata.Location(), part.FilePath()): // an expired round or merge
-		case was == nil:
-			changed, added = append(changed, part), true
-		case was.Key() == part.Key():
-			delete(old, part.FilePath())
-		default:
-			changed = append(changed, part)
+		if e, err := compare(ctx, t, s); err != nil {
+			return nil, err
+		} else if e.Rows > most.Rows {
+			most = edit{Rows: e.Rows, Unsure: e.Unsure}
 		}
 	}
-	for i := 0; i < len(changed) && !added && err == nil; i++ {
-		added, err = undeletes(ctx, from, old[changed[i].FilePath()], changed[i])
+	next := ice.Properties{snapshot.PropertyDeviations: t.Meta.Properties()[snapshot.PropertyDeviations]}
+	if most.Rows > 0 && snapshot.HasUpserts(t.Meta) {
+		next[snapshot.PropertyEdits] = most.encode()
+	} else if most.Rows > 0 {
+		s := stateOf(t.Meta)
+		s.Counts[EditedRows] += most.Rows
+		next[snapshot.PropertyDeviations] = s.encode()
 	}
-	if !added {
-		return 0, err
-	}
-	before = slices.DeleteFunc(before, func(part *scan.Part) bool { return old[part.FilePath()] == nil })
-	for _, part := range slices.Concat(before, changed) {
-		// A count tells what a file has, so the file must be the table's own.
-		if err := snapshot.CheckOwnFiles(ctx, from, part); err != nil {
-			return 0, err
-		}
-	}
-	return keys.CountEdited(ctx, from, before, changed)
-}
-
-// undeletes reports whether a data file has a row again that was deleted by its position.
-func undeletes(ctx context.Context, from *scan.Table, before, after *scan.Part) (bool, error) {
-	was, err := snapshot.DeletedPositions(ctx, from, []*scan.Part{before})
-	if err != nil {
-		return false, err
-	}
-	now, err := snapshot.DeletedPositions(ctx, from, []*scan.Part{after})
-	if err != nil {
-		return false, err
-	}
-	deleted := now[after.FilePath()].Bitmap
-	for position := range was[before.FilePath()].Bitmap.Positions() {
-		if !deleted.Contains(position) {
-			return true, nil
-		}
-	}
-	return false, nil
+	return next, nil
 }

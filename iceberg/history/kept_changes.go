@@ -31,7 +31,10 @@ func KeepBeforeChange(ident, live catalog.Ident, before, after icetable.Metadata
 	// The next change may come after an expiry, so the new head gets the branch for its offsets now.
 	updates := keepOffsets(t, snapshot.Head(after))
 	k := keptSnapshot{keptBranch{by: incarnation, atMs: now.UnixMilli()}, t.Meta.SnapshotByID(snapshot.Head(before))}
-	if k.change = changeSince(t, snapshot.Head(before)); k.head == nil || k.change == "" {
+	if k.change = changeSince(t, snapshot.Head(before)); k.change == "" && keepsRewrite(t, incarnation) {
+		k.change = beforeCommit
+	}
+	if k.head == nil || k.change == "" {
 		return append(updates, dropUnusedOffsets(t, []int64{snapshot.Head(before)}, nil)...)
 	}
 	k.seq = k.head.SequenceNumber
@@ -39,6 +42,14 @@ func KeepBeforeChange(ident, live catalog.Ident, before, after icetable.Metadata
 		k.nextSeq = next.SequenceNumber
 	}
 	return slices.Concat(makeRoomFor(t, k), k.create(t), updates)
+}
+
+// keepsRewrite reports whether main's head gets a branch although it claims to change no row.
+// Rewrites must not displace the branches of other changes. In a table that a restore has yet to
+// replace, a branch would cancel that (undoWalk.tooLate).
+func keepsRewrite(t *snapshot.Table, incarnation uint64) bool {
+	offsets, _ := snapshot.ParseOffsets(t.Meta.Properties()[snapshot.PropertyOffsets])
+	return byClient(t.Meta.CurrentSnapshot()) && offsets.Owner.Incarnation == incarnation && len(keptOf(t, beforeCommit)) < keptMax/2
 }
 
 // changeSince returns how main has changed since its head was old: beforeCommit, beforeRollback, or

@@ -15,6 +15,7 @@ import (
 
 	"tidewater/catalog"
 	"tidewater/iceberg/columns"
+	"tidewater/iceberg/deviation"
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/snapshot"
 	"tidewater/internal/record"
@@ -56,9 +57,15 @@ func (s headChange) ours() bool {
 	return ours && !s.jump
 }
 
-// changesRows is false if an engine has only rewritten files.
+// changesRows is false if an engine says that it has only rewritten files.
 func (s headChange) changesRows() bool {
 	return s.jump || s.to.Summary == nil || s.to.Summary.Operation != icetable.OpReplace
+}
+
+// byClient reports whether a client of the cluster's catalog has added a snapshot.
+func byClient(s *icetable.Snapshot) bool {
+	_, marked := snapshot.SummaryValue(s, catalog.SummaryEngine)
+	return marked
 }
 
 // stepsOf yields the changes of main up to the snapshot last, the newest first. It follows the
@@ -216,11 +223,13 @@ func (r *undoWalk) walk(ctx context.Context, steps iter.Seq[headChange]) error {
 // takeBack undoes a user's step, unless it is from before the past time. more reports that the walk
 // continues.
 func (r *undoWalk) takeBack(ctx context.Context, s headChange) (more bool, _ error) {
-	if !s.changesRows() {
+	late := !r.past.Restored.IsZero() && s.atMs > r.past.Restored.UnixMilli()
+	stays := late || s.atMs <= r.past.At.UnixMilli() || s.from == nil
+	// A client's rewrite may have changed rows, so it is undone, too. But it never ends the walk.
+	if !s.changesRows() && (stays || !byClient(s.to)) {
 		return true, nil
 	}
-	r.tooLate = !r.past.Restored.IsZero() && s.atMs > r.past.Restored.UnixMilli()
-	if r.tooLate || s.atMs <= r.past.At.UnixMilli() || s.from == nil {
+	if r.tooLate = late; stays {
 		return false, nil
 	}
 	r.changed, r.undoneMs = append(r.changed, s.from), s.atMs
@@ -412,12 +421,7 @@ func (o *Origin) history(ctx context.Context, t *snapshot.Table, limits snapshot
 		diverged.Add(p, at)
 	}
 	h, snapshots := &layerStack{properties: ice.Properties{}}, u.before
-	for _, name := range []string{snapshot.PropertyCompacted, snapshot.PropertyDeviations} {
-		h.properties[name] = t.Meta.Properties()[name]
-	}
-	if t.Meta.Properties()[catalog.PropertyUnchecked] != "" {
-		h.properties[catalog.PropertyUnchecked] = catalog.UncheckedCopy
-	}
+	h.properties[snapshot.PropertyCompacted] = t.Meta.Properties()[snapshot.PropertyCompacted]
 	if len(snapshots) == 0 || columns.OfDeadLetters(t.Meta.Schemas()) {
 		snapshots = append(snapshots, t.Meta.CurrentSnapshot())
 	}
@@ -444,8 +448,11 @@ func (o *Origin) history(ctx context.Context, t *snapshot.Table, limits snapshot
 			return nil, err
 		}
 		h.add(l)
+		snapshots[i] = l.rows.Metadata.CurrentSnapshot()
 	}
-	return h, nil
+	deviations, err := deviation.Copied(ctx, t, snapshots)
+	maps.Copy(h.properties, deviations)
+	return h, err
 }
 
 // layerOf returns the rows of a snapshot that are below marks, its forks and found. s is nil for an

@@ -7,6 +7,7 @@ import (
 
 	icetable "github.com/apache/iceberg-go/table"
 
+	"tidewater/iceberg/deviation"
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/snapshot"
 )
@@ -60,7 +61,12 @@ func prepareInTime(ctx context.Context, cfg *Config, t *snapshot.Table, w *snaps
 	}
 	limited, done := limit(ctx)
 	defer done()
-	updates, err := prepareRemoval(limited, t, w, next, checkBudget)
+	// The removal would hide an unchecked edit. The commit of a count does no harm if it comes late.
+	var updates []icetable.Update
+	err := deviation.CheckEdits(limited, t)
+	if err == nil {
+		updates, err = prepareRemoval(limited, t, w, next, checkBudget)
+	}
 	// The libraries and the stores report the end of a context in many ways, so ask the contexts.
 	switch {
 	case ctx.Err() != nil:

@@ -84,6 +84,15 @@ func (p *Part) DeletePaths() iter.Seq[string] {
 	}
 }
 
+// KeepsEqualityDeletes reports whether p has all equality deletes that the same file had before.
+func (p *Part) KeepsEqualityDeletes(before *Part) bool {
+	has := map[[sha256.Size]byte]bool{}
+	for _, f := range p.deletes {
+		has[f.digest] = true
+	}
+	return !slices.ContainsFunc(before.deletes, func(f *entry) bool { return f.ContentType() == ice.EntryContentEqDeletes && !has[f.digest] })
+}
+
 // Key returns 32 bytes that are equal for two parts only if they have the same rows.
 func (p *Part) Key() string {
 	h := sha256.New()

@@ -119,7 +119,13 @@ func (t *Table) Retry(ctx context.Context, id int64, send func(attempt int) erro
 		if err := t.CheckAncestry(); err != nil {
 			return err
 		}
-		if last = send(attempt); last == nil || !Undecided(last) {
+		if last = nil; t.Config.CheckEdits != nil {
+			last = t.Config.CheckEdits(ctx, t)
+		}
+		if last == nil {
+			last = send(attempt)
+		}
+		if last == nil || !Undecided(last) {
 			return last
 		}
 		// Another writer committed first, or there was no reply. The loaded table shows which, and is the
@@ -234,7 +240,12 @@ func (t *Table) Advance(s *icetable.Snapshot) (updates []icetable.Update) {
 	if t.Amend != nil {
 		updates = t.Amend(t, s)
 	}
-	return append(updates, icetable.NewAddSnapshotUpdate(s), moveMain(t.Meta, s.SnapshotID))
+	updates = append(updates, icetable.NewAddSnapshotUpdate(s), moveMain(t.Meta, s.SnapshotID))
+	// Such a catalog does not mark the snapshots of engines, and may show none but the newest.
+	if t.Config.External {
+		updates = append(updates, icetable.NewSetPropertiesUpdate(ice.Properties{PropertyChecked: CheckedText(s)}))
+	}
+	return updates
 }
 
 // Child writes a manifest list, and returns the snapshot that follows main's newest one with it.

@@ -37,6 +37,8 @@ type Config struct {
 	MayHave func(ctx context.Context, table catalog.Ident, owner record.TopicID) error
 	// Point is server.Server.PointTable. Nil: the table cannot be rebuilt.
 	Point func(ctx context.Context, ident, sibling catalog.Ident, topicID, from, to string) error
+	// CheckEdits is deviation.CheckEdits. Nil checks nothing.
+	CheckEdits func(context.Context, *Table) error
 
 	Now func() time.Time
 	// Random returns 64 random bits; for snapshot ids and names.

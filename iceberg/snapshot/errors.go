@@ -46,9 +46,13 @@ const (
 	ResetPositions Resolution = "reset-positions"
 )
 
+// AcceptEdits lets the broker follow the values that an engine has put into kafka_ columns. It is
+// for all tables, stopped or not.
+const AcceptEdits Resolution = "accept-edits"
+
 // ForRunningTable reports whether r is a choice for a table that has not stopped.
 func (r Resolution) ForRunningTable() bool {
-	return r == AcceptDeviations || r == AllowInexact || r == ResetPositions
+	return r == AcceptEdits || r == AcceptDeviations || r == AllowInexact || r == ResetPositions
 }
 
 // StoppedError reports that the table does not fit its log, and only a person can say what

@@ -29,7 +29,7 @@ const PropertyDiverged = "tidewater.diverged"
 const (
 	// PropertyUpsert has the value of tidewater.iceberg.upsert with which a table was created. Other
 	// tables lack it.
-	PropertyUpsert = catalog.PropertyUpsert
+	PropertyUpsert = "tidewater.upsert"
 	// PropertyCompacted has the offsets, as in PropertyDiverged, below which compaction may have
 	// removed records without harm to the table.
 	PropertyCompacted = "tidewater.compacted-below"
@@ -94,6 +94,27 @@ func Schema(meta icetable.Metadata) *ice.Schema {
 
 // PropertyDeviations has the counts of package deviation.
 const PropertyDeviations = "tidewater.deviations"
+
+// PropertyEdits describes the edit of an engine that has stopped a table (package deviation).
+const PropertyEdits = "tidewater.edits"
+
+// PropertyChecked has the id, the sequence number and the manifest list of a snapshot whose kafka_
+// columns the broker may follow.
+const PropertyChecked = "tidewater.checked"
+
+// CheckedText returns a value for PropertyChecked.
+func CheckedText(s *icetable.Snapshot) string {
+	return fmt.Sprintf("%d %d %q", s.SnapshotID, s.SequenceNumber, s.ManifestList)
+}
+
+// Checked returns the snapshot in PropertyChecked, or nil. It may have expired.
+func Checked(meta icetable.Metadata) *icetable.Snapshot {
+	var s icetable.Snapshot
+	if _, err := fmt.Sscanf(meta.Properties()[PropertyChecked], "%d %d %q", &s.SnapshotID, &s.SequenceNumber, &s.ManifestList); err != nil {
+		return nil
+	}
+	return &s
+}
 
 // PropertySpec and PropertyVersion have the partition spec and the format version above 2 that the
 // topic has last given its table. They tell a change of the topic from one that an engine has made.

@@ -36,6 +36,8 @@ type Table struct {
 	Activity Activity
 	// Pinned has the paths of data files that stay in the table even if all their rows are deleted.
 	Pinned map[string]bool
+	// Harmless is the CheckedText of the last snapshot of an engine that was found to have no edit.
+	Harmless string
 	// Amend, if set, may change each new snapshot, and returns further updates for its commit.
 	Amend func(*Table, *icetable.Snapshot) []icetable.Update
 

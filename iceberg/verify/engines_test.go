@@ -51,6 +51,7 @@ func TestRecordReplacesOnlyTheRowOfItsKey(t *testing.T) {
 		d.update("a", `{"doc":"a"}`)
 		d.drain(d.committer())
 		d.insertAt(offset, "b", "c", "d")
+		d.acceptEdits()
 		c := d.committer()
 		for _, key := range []string{"c", "c", "a"} {
 			d.update(key, `{"doc":"`+unavailable+`"}`)
@@ -62,7 +63,7 @@ func TestRecordReplacesOnlyTheRowOfItsKey(t *testing.T) {
 
 // An engine writes a row again, compacts the table, and perhaps expires the snapshot in between.
 func TestEditOfTheBrokersColumnsIsReported(t *testing.T) {
-	const edited = "edited_rows=1!"
+	const edited = "edited_rows=1"
 	for name, c := range map[string]struct {
 		edit      func(*record.Record)
 		partition int32
@@ -84,8 +85,6 @@ func TestEditOfTheBrokersColumnsIsReported(t *testing.T) {
 				d.topic.PartitionSpec, d.topic.Mode = "", compiled(t, `{"type": "object", "properties": {"n": {"type": "integer"}}}`)
 				d.update("a", `{"n":1}`)
 				d.drain(d.committer())
-				since := d.open().Metadata.CurrentSnapshot().SequenceNumber
-				d.asEngine(icetable.NewSetPropertiesUpdate(ice.Properties{catalog.PropertyUnchecked: fmt.Sprint(since)}))
 				rows := []record.Record{{Timestamp: d.sent, Key: []byte("a"), Value: []byte(`{"n":1}`)}}
 				if c.edit != nil {
 					c.edit(&rows[0])
@@ -100,12 +99,25 @@ func TestEditOfTheBrokersColumnsIsReported(t *testing.T) {
 				if d.writeRows(icetable.OpReplace, c.partition, rows...); expires {
 					d.asEngine(icetable.NewRemoveSnapshotsUpdate([]int64{between}, false))
 				}
+				if c.want != "" {
+					d.acceptEdits()
+				}
 				for range 2 { // a restart counts nothing again
 					d.deviates(d.committer(), c.want)
 				}
 			})
 		}
 	}
+}
+
+// acceptEdits expects that the table stops, and lets it continue.
+func (d *database) acceptEdits() {
+	d.t.Helper()
+	c := d.committer()
+	if _, err := c.RunOnce(d.t.Context()); !errors.Is(err, snapshot.ErrStopped) {
+		d.t.Fatalf("the round returns %v", err)
+	}
+	d.resolve(c, snapshot.AcceptEdits)
 }
 
 // insertAt adds a row for each key, as an engine does. Its column doc has the key.

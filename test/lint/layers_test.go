@@ -26,7 +26,7 @@ var layers = map[string][]string{
 	"broker/coordinator": {"group txn", "share", "."},
 	"recovery":           {"drill failover mount rehearsal", "offline", "restored"},
 	"readreplica":        {"follower", "."},
-	"iceberg": {"icebergtest", "sql verify relocate publish warehouse", "commit", "deviation maintain worker", "history", "snapshot", "upsert",
+	"iceberg": {"icebergtest", "sql verify relocate publish warehouse", "commit", "maintain worker", "history", "deviation", "snapshot", "upsert",
 		"translate scan deletes", "manifestfile mode", "columns"},
 	"proxy":     {".", "consumer", "client format", "limits", "fault"},
 	"link":      {".", "side", "api fetcher groups move schemas", "source verify"},

@@ -1,0 +1,246 @@
+package deviation
+
+import (
+	"context"
+	"encoding/binary"
+	"slices"
+
+	"github.com/apache/arrow-go/v18/arrow"
+	"github.com/apache/arrow-go/v18/arrow/array"
+	ice "github.com/apache/iceberg-go"
+	icetable "github.com/apache/iceberg-go/table"
+	"github.com/cespare/xxhash/v2"
+
+	"tidewater/iceberg/columns"
+	"tidewater/iceberg/scan"
+	"tidewater/iceberg/snapshot"
+	"tidewater/internal/limit/turns"
+)
+
+// stateColumns returns the columns of a table on whose values the broker acts.
+func stateColumns(meta icetable.Metadata) []string {
+	names := []string{columns.ColumnPartition, columns.ColumnOffset, columns.ColumnOverflow}
+	if snapshot.HasUpserts(meta) || columns.OfDeadLetters(meta.Schemas()) {
+		names = append(names, columns.ColumnTimestamp, columns.ColumnKey, columns.ColumnHeaders)
+	}
+	return names
+}
+
+// countEdited returns how many rows of after are new, or have other stateColumns than in before,
+// which may be nil. It reads only the files that differ, and none unless the engine has added one
+// or has undone a delete. gap says that snapshots in between have expired.
+func countEdited(ctx context.Context, t *snapshot.Table, before, after *icetable.Snapshot, gap bool) (int64, error) {
+	from := t.Rows()
+	removed, changed, err := differingParts(ctx, from.AsOf(before), from.AsOf(after))
+	old, added := map[string]*scan.Part{}, false
+	for _, part := range removed {
+		old[part.FilePath()] = part
+	}
+	changed = slices.DeleteFunc(changed, func(part *scan.Part) bool { // the files of expired rounds and merges
+		return gap && old[part.FilePath()] == nil && snapshot.Wrote(t.Meta.Location(), part.FilePath())
+	})
+	for i := 0; i < len(changed) && !added && err == nil; i++ {
+		was := old[changed[i].FilePath()]
+		if added = was == nil; !added {
+			delete(old, was.FilePath()) // a second entry of the file adds rows
+			added, err = undeletes(ctx, from, was, changed[i])
+		}
+	}
+	if !added {
+		return 0, err
+	}
+	for _, part := range slices.Concat(removed, changed) {
+		// A count tells what a file has, so the file must be the table's own.
+		if err := snapshot.CheckOwnFiles(ctx, from, part); err != nil {
+			return 0, err
+		}
+	}
+	return countUnpaired(ctx, t, removed, changed)
+}
+
+// differingParts returns the parts that only before has, and those that only after has. Of the
+// others it keeps only the keys in memory.
+func differingParts(ctx context.Context, before, after *scan.Table) (removed, added []*scan.Part, err error) {
+	const keyBytes = 100
+	left, bytes := map[string]int{}, int64(0)
+	keep := func(into *[]*scan.Part, part *scan.Part) error {
+		*into, bytes = append(*into, part), bytes+snapshot.MemoryBytes([]ice.DataFile{part.DataFile})
+		return snapshot.ReserveGathered(ctx, "manifest entries", bytes)
+	}
+	err = before.EachPart(ctx, func(part *scan.Part) error {
+		left[part.Key()]++
+		bytes += keyBytes
+		return snapshot.ReserveGathered(ctx, "manifest entries", bytes)
+	})
+	if err == nil {
+		err = after.EachPart(ctx, func(part *scan.Part) error {
+			if key := part.Key(); left[key] > 0 {
+				left[key]--
+				return nil
+			}
+			return keep(&added, part)
+		})
+	}
+	if err == nil && len(added) > 0 {
+		err = before.EachPart(ctx, func(part *scan.Part) error {
+			if key := part.Key(); left[key] > 0 {
+				left[key]--
+				return keep(&removed, part)
+			}
+			return nil
+		})
+	}
+	return removed, added, err
+}
+
+// undeletes reports whether a data file may have a row again that was deleted.
+func undeletes(ctx context.Context, from *scan.Table, before, after *scan.Part) (bool, error) {
+	if !after.KeepsEqualityDeletes(before) {
+		return true, nil
+	}
+	was, err := snapshot.DeletedPositions(ctx, from, []*scan.Part{before})
+	if err != nil {
+		return false, err
+	}
+	now, err := snapshot.DeletedPositions(ctx, from, []*scan.Part{after})
+	if err != nil {
+		return false, err
+	}
+	deleted := now[after.FilePath()].Bitmap
+	for position := range was[before.FilePath()].Bitmap.Positions() {
+		if !deleted.Contains(position) {
+			return true, nil
+		}
+	}
+	return false, nil
+}
+
+// One pass over the files compares about passRows rows, each of which takes passRowBytes.
+const passRows, passRowBytes, passesMax = 2 << 20, 12, 128
+
+// bucketBits is how many of a hash's high bits choose its bucket. All buckets take 1 MiB.
+const bucketBits = 16
+
+func bucketOf(hash uint64) uint64 { return hash >> (64 - bucketBits) }
+
+// countUnpaired returns how many live rows of after have no partner with equal stateColumns among
+// the live rows of before. Rows beyond the limit of passesMax count, too.
+func countUnpaired(ctx context.Context, t *snapshot.Table, before, after []*scan.Part) (edited int64, _ error) {
+	// Only rows in buckets whose sums differ need a partner. A rewrite or an update of other columns
+	// has no such bucket, and a delete of a few rows has few, whatever the size of the files.
+	sums, counts := make([]uint64, 1<<bucketBits), make([]int64, 1<<bucketBits)
+	if err := eachState(ctx, t, after, func(hash uint64) { sums[bucketOf(hash)] += hash; counts[bucketOf(hash)]++ }); err != nil {
+		return 0, err
+	}
+	if err := eachState(ctx, t, before, func(hash uint64) { sums[bucketOf(hash)] -= hash }); err != nil {
+		return 0, err
+	}
+	var rows int64
+	for bucket, sum := range sums {
+		if sum != 0 {
+			rows += counts[bucket]
+		}
+	}
+	if rows == 0 {
+		return 0, nil
+	}
+	// The hashes decide the pass of a row, so the passes differ a little in size.
+	passes, room := uint64(min(rows/passRows+1, passesMax)), min(rows, passRows+passRows/16)
+	var memory turns.Reservation
+	defer memory.Release()
+	if err := memory.Grow(ctx, room*passRowBytes); err != nil {
+		return 0, err
+	}
+	// paired counts, at the first of equal hashes, how many of them have found a partner.
+	hashes, paired := make([]uint64, 0, room), make([]int32, room)
+	for pass := range passes {
+		hashes = hashes[:0]
+		clear(paired)
+		err := eachState(ctx, t, after, func(hash uint64) {
+			if hash%passes != pass || sums[bucketOf(hash)] == 0 {
+				return
+			}
+			if edited++; len(hashes) < cap(hashes) {
+				hashes = append(hashes, hash)
+			}
+		})
+		if err != nil {
+			return 0, err
+		}
+		slices.Sort(hashes)
+		err = eachState(ctx, t, before, func(hash uint64) {
+			if first, found := slices.BinarySearch(hashes, hash); found {
+				if next := first + int(paired[first]); next < len(hashes) && hashes[next] == hash {
+					paired[first]++
+					edited--
+				}
+			}
+		})
+		if err != nil {
+			return 0, err
+		}
+	}
+	return edited, nil
+}
+
+// eachState calls fn with a hash of the stateColumns of each live row.
+func eachState(ctx context.Context, t *snapshot.Table, parts []*scan.Part, fn func(hash uint64)) error {
+	var text []byte
+	from, names := t.Rows(), stateColumns(t.Meta)
+	read := func(b arrow.RecordBatch) error {
+		bytes, all := 0, make([]arrow.Array, len(names))
+		for i, name := range names {
+			if at := b.Schema().FieldIndices(name); len(at) == 1 {
+				all[i] = b.Column(at[0])
+			}
+		}
+		for row := range int(b.NumRows()) {
+			text = text[:0]
+			for _, values := range all {
+				text = appendState(text, values, row)
+			}
+			bytes += len(text)
+			fn(xxhash.Sum64(text))
+		}
+		if step := t.Config.Translate.Step; step != nil {
+			return step(ctx, bytes)
+		}
+		return ctx.Err()
+	}
+	for _, part := range parts {
+		if err := from.ReadPart(ctx, part, names, read); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// appendState appends a value of one of the stateColumns, or of a part of a header. values may be
+// nil. An empty list equals null, because an engine may turn one into the other.
+func appendState(dst []byte, values arrow.Array, row int) []byte {
+	if values == nil || values.IsNull(row) {
+		return append(dst, 0)
+	}
+	number := func(n int64) []byte { return binary.AppendVarint(append(dst, 1), n) }
+	switch a := values.(type) {
+	case *array.Int32:
+		return number(int64(a.Value(row)))
+	case *array.Int64:
+		return number(a.Value(row))
+	case *array.Timestamp:
+		return number(int64(a.Value(row)))
+	case *array.Binary:
+		return append(number(int64(a.ValueLen(row))), a.Value(row)...)
+	case *array.String:
+		return append(number(int64(a.ValueLen(row))), a.Value(row)...)
+	case *array.Struct:
+		for i := range a.NumField() {
+			dst = appendState(dst, a.Field(i), row)
+		}
+	case *array.List:
+		for at, end := a.ValueOffsets(row); at < end; at++ {
+			dst = appendState(append(dst, 1), a.ListValues(), int(at))
+		}
+	}
+	return append(dst, 0)
+}
