@@ -33,7 +33,18 @@ func takesSettings(c *cobra.Command) bool { return c.Flags().Lookup("kafka-liste
 // listUsualFlagsFirst makes --help list the flags of each command in sections.
 func listUsualFlagsFirst(root *cobra.Command) {
 	cobra.AddTemplateFunc("flagSections", flagSections)
-	root.SetUsageTemplate(strings.Replace(root.UsageTemplate(), ".LocalFlags.FlagUsages", "flagSections .", 1))
+	cobra.AddTemplateFunc("globalFlags", globalFlags)
+	sections := strings.NewReplacer(".LocalFlags.FlagUsages", "flagSections .", ".InheritedFlags.FlagUsages", "globalFlags .")
+	root.SetUsageTemplate(sections.Replace(root.UsageTemplate()))
+}
+
+// globalFlags lists the flags that c inherits. A command that works from a broker's settings does
+// not use the connection flags of its parent.
+func globalFlags(c *cobra.Command) string {
+	if takesSettings(c) {
+		return c.Root().PersistentFlags().FlagUsages()
+	}
+	return c.InheritedFlags().FlagUsages()
 }
 
 // flagSections lists a command's own flags, and then those that it shares with many others.
