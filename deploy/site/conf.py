@@ -16,6 +16,7 @@ highlight_language = "text"
 suppress_warnings = ["misc.highlighting_failure", "myst.header"]
 
 html_theme = "furo"
-html_static_path = ["site.css"]
+html_static_path = ["site.css", "ranking.js"]
+html_js_files = ["ranking.js"]
 html_css_files = ["site.css"]
 html_copy_source = html_show_copyright = html_use_index = False
