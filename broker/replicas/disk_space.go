@@ -58,6 +58,8 @@ type diskSpace struct {
 	freed atomic.Int64 // bytes of local segments that were removed for want of space
 	owed  atomic.Int64 // see owed_space.go
 	last  atomic.Bool  // a disk with logins has a limit for each user
+
+	copyPausedAt atomic.Int64 // Unix seconds; see pause_copies.go
 }
 
 // bound returns a share of the disk, at most bytesMax.
@@ -243,6 +245,10 @@ func (ds *Dirs) Problems(now time.Time) (out []problem.Problem) {
 		if err := d.sweepFailures.stuck(now); err != nil {
 			out = append(out, problem.Problem{Cause: fmt.Sprintf("data directory %s cannot free the space of deleted records: %v", d.Path, err),
 				Remedy: "check the disk, and that its file system can punch holes; or move its replicas to another disk"})
+		}
+		if now.Sub(time.Unix(d.space.copyPausedAt.Load(), 0)) < pauseShownFor {
+			out = append(out, problem.Problem{Cause: fmt.Sprintf("replicas in data directory %s do not catch up, because its disk is nearly full", d.Path),
+				Remedy: pausedCopyRemedy + ". Until then, their partitions have one copy less"})
 		}
 		if what := d.space.problem(now); what != "" {
 			if lasts, fills := d.lasts(0); fills && !d.Full() {

@@ -139,6 +139,8 @@ type limitedDisk struct {
 	node int32
 	// burst is nil for this broker's disks, which have a spaceBudget.
 	burst *userBursts
+	// ofRefused has the partitions to which a refused user has written. It is nil for other brokers.
+	ofRefused map[record.PartitionID]bool
 }
 
 // userBursts counts what users have sent to another broker's disk since its last report.
@@ -250,12 +252,14 @@ func (ps *Set) addOwnDisks(l *largeUsers, reports *cluster.FullDisks) {
 		if total == 0 || available >= ampleBytes {
 			continue
 		}
+		var writers []cluster.Writer
 		limit := d.space.limitUsers(time.Now(), func() map[string]int64 {
 			sizes := map[record.PartitionID]int64{}
 			for _, h := range ps.In(d) {
 				sizes[h.ID()] = h.RequiredBytes()
 			}
-			return bytesByUser(sizes, append(reports.Writers(), ps.dirs.Writers()...))
+			writers = append(reports.Writers(), ps.dirs.Writers()...)
+			return bytesByUser(sizes, writers)
 		})
 		d.budget.setLargest(limit.Largest)
 		limit.Elsewhere = map[record.PartitionID]bool{}
@@ -266,7 +270,7 @@ func (ps *Set) addOwnDisks(l *largeUsers, reports *cluster.FullDisks) {
 				}
 			}
 		}
-		l.disks = append(l.disks, limitedDisk{UserLimit: limit, node: ps.cfg.Node})
+		l.disks = append(l.disks, limitedDisk{UserLimit: limit, node: ps.cfg.Node, ofRefused: writtenBy(limit.Refused, writers)})
 		small := (&diskSpace{total: total}).bound(smallUserShare, smallUserBytesMax)
 		limit.Refused = maps.Clone(limit.Refused)
 		maps.DeleteFunc(limit.Refused, func(_ string, bytes int64) bool { return bytes <= small })

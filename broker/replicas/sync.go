@@ -307,6 +307,7 @@ func (ps *Set) openFiles(r *missingReplica) (*openedReplica, error) {
 	}
 	if ps.cfg.Source != nil {
 		cfg.Source, cfg.Background = ps.cfg.Source, ps.copyInBackground
+		cfg.CheckCopy = func(replaced, copied int64) error { return ps.checkCopy(h, replaced, copied) }
 		cfg.Replicas = func() []int32 { return ps.others(id) }
 	}
 	cfg.InSync = func() (up, replicas int) { return ps.InSync(id) }

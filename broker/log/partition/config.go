@@ -93,6 +93,9 @@ type Config struct {
 	// CheckRewrite returns an error if compaction must give up a copy of segments for lack of disk
 	// space. It gets the bytes of the originals, and of the copy so far. It may be nil.
 	CheckRewrite func(original, copied int64) error
+	// CheckCopy can end a copy from the leader for lack of disk space; Raft then tries again. It gets
+	// the local bytes that the copy will replace, and the bytes of the copy so far. It may be nil.
+	CheckCopy func(replaced, copied int64) error
 	// CheckTrim can refuse a Trim for lack of disk space, except with BrokerState. It may be nil.
 	CheckTrim func() error
 	// LastSpace reports that the disk is too full to seal tiny segments often. It must not

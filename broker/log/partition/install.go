@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 
 	"tidewater/broker/log/multiraft"
 	"tidewater/broker/log/segment"
@@ -196,12 +197,20 @@ func (p *Partition) openAbove(c *copiedSnapshot, begin *copyFrame) error {
 
 // receive appends the frames of the stream to log and checks every batch.
 func (p *Partition) receive(ctx context.Context, log *segment.Log, stream io.Reader, end segment.Position) error {
+	var replaced int64
+	if log != p.segments {
+		replaced = p.LocalBytes()
+	}
+	counted := &io.LimitedReader{R: stream, N: math.MaxInt64}
 	for {
 		// End early if the partition was closed or has stopped.
 		if err := errors.Join(ctx.Err(), p.prepare(nil)); err != nil {
 			return err
 		}
-		f, err := readFrame(stream)
+		f, err := readFrame(counted)
+		if err == nil && p.cfg.CheckCopy != nil && (f.kind == frameEntries || f.kind == framePiece) {
+			err = p.cfg.CheckCopy(replaced, math.MaxInt64-counted.N)
+		}
 		if err != nil {
 			return err
 		}

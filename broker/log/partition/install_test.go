@@ -382,3 +382,28 @@ func TestColdHistoryIsNotCopied(t *testing.T) {
 	}
 	f.fill(2, seq)
 }
+
+func TestPausedCopyEndsLater(t *testing.T) {
+	for kind, replaces := range map[string]bool{"late": false, "late, trimmed": true} {
+		t.Run(kind, func(t *testing.T) {
+			cryptotest.SetGlobalRandom(t, 1)
+			f := newFleet(t, 1, 2)
+			seq, checks := behind(f, kind), 0
+			f.copies = 0
+			f.brokers[1].boot()
+			f.brokers[1].p.cfg.CheckCopy = func(replaced, copied int64) error {
+				if checks++; checks > 1 {
+					return nil
+				}
+				if (replaced > 0) != replaces || copied == 0 {
+					t.Errorf("%d bytes replace %d", copied, replaced)
+				}
+				return disk.ErrFull
+			}
+			joinAndLead(f, kind, seq)
+			if checks < 2 || f.copies < 2 {
+				t.Errorf("%d checks in %d copies", checks, f.copies)
+			}
+		})
+	}
+}
