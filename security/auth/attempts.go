@@ -50,7 +50,7 @@ type Attempts struct {
 	worked             map[string][sha256.Size]byte // by user, at most usersMax
 	familiar           map[failureKey]bool          // where users have logged in, at most usersMax
 	pending            int                          // passwords that are computed or wait for that
-	pendingOf          map[netip.Prefix]int         // the same by client
+	pendingOf          map[netip.Prefix]int         // the same by each of networksOf
 	perUser, perClient failures
 }
 
@@ -140,16 +140,40 @@ func (a *Attempts) check(user string, from netip.Addr, c *Credential, password s
 	return ok, nil
 }
 
+// networksOf returns a client and the networks around it, from narrow to wide. Any local process
+// can choose an address in 127.0.0.0/8, so the default one is apart from the rest.
+func networksOf(client netip.Prefix) []netip.Prefix {
+	all := []netip.Prefix{client}
+	if !client.IsValid() || client.Addr() == netip.AddrFrom4([4]byte{127, 0, 0, 1}) {
+		return all
+	}
+	for i := networkLevels - 1; i > 0; i-- {
+		all = append(all, netip.PrefixFrom(client.Addr(), client.Bits()*i/networkLevels).Masked())
+	}
+	return all
+}
+
+const networkLevels = 4
+
 // enqueue takes a place in pending, if there is one. The second half of the places is for clients
-// that have none, so that a few addresses cannot keep all others out.
+// that have none. The fuller it is, the wider is the network that must have none. So the addresses
+// of one network cannot keep other networks out.
 func (a *Attempts) enqueue(client netip.Prefix) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.pending == pendingMax || a.pending >= pendingMax/2 && a.pendingOf[client] > 0 {
+	if a.pending == pendingMax {
 		return false
 	}
+	networks := networksOf(client)
+	for i, n := range networks {
+		if a.pending >= pendingMax/2+i*pendingMax/2/networkLevels && a.pendingOf[n] > 0 {
+			return false
+		}
+	}
 	a.pending++
-	a.pendingOf[client]++
+	for _, n := range networks {
+		a.pendingOf[n]++
+	}
 	return true
 }
 
@@ -157,8 +181,10 @@ func (a *Attempts) dequeue(client netip.Prefix) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.pending--
-	if a.pendingOf[client]--; a.pendingOf[client] == 0 {
-		delete(a.pendingOf, client)
+	for _, n := range networksOf(client) {
+		if a.pendingOf[n]--; a.pendingOf[n] == 0 {
+			delete(a.pendingOf, n)
+		}
 	}
 }
 

@@ -237,3 +237,18 @@ func TestBusyAddressesLeaveRoomForOtherPasswords(t *testing.T) {
 		t.Errorf("the password was not checked: %v", err)
 	}
 }
+
+func TestBusyNetworkLeavesRoomForOtherPasswords(t *testing.T) {
+	for pattern, user := range map[string]string{
+		"127.%d.%d.2": "127.0.0.1", "10.%d.%d.2": "192.0.2.1", "10.1.%d.%d": "10.2.0.1", "2001:db8:%d:%d::": "2001:db9::1",
+	} {
+		l, _, _ := attempted(t)
+		for i := range 4 * pendingMax {
+			l.Attempts.enqueue(clientnet.Of(netip.MustParseAddr(fmt.Sprintf(pattern, i/16, i%16))))
+		}
+		before := len(l.Attempts.pendingOf)
+		if _, err := l.Password("alice", "pencil", netip.MustParseAddr(user)); err != nil || len(l.Attempts.pendingOf) != before {
+			t.Errorf("from %s: %v; %d networks wait, want %d", user, err, len(l.Attempts.pendingOf), before)
+		}
+	}
+}
