@@ -218,6 +218,7 @@ func newBudget(pools *memory.Budget) *partition.Budget {
 	pools.Shrinkable(memory.RecentBatches, b.ResizeCache)
 	producers := fair.NewStorageLimit(pools.Size(memory.Producers))
 	producers.Exhausted = pools.Exhausted
+	b.LimitBodies(pools.BodyBytesMax())
 	b.LimitProducers(producers)
 	pools.Track(memory.Producers, producers.Used)
 	b.LimitRetained(pools.Size(memory.Aborts), pools.Size(memory.SegmentLists))

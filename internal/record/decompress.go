@@ -49,6 +49,8 @@ var large struct {
 // xerialMagic begins the framing that Kafka's Java snappy producers use.
 var xerialMagic = []byte{0x82, 'S', 'N', 'A', 'P', 'P', 'Y', 0}
 
+const xerialHeaderBytes = 16 // magic, version, compatible version
+
 // zstdDecoders has a decoder for each caller. In a shared one, all users would wait in one queue.
 var zstdDecoders sync.Pool
 
@@ -334,14 +336,13 @@ func unsnappy(dst, src []byte, bytesMax int) ([]byte, error) {
 	if !bytes.HasPrefix(src, xerialMagic) {
 		return unsnappyBlock(dst, src, bytesMax)
 	}
-	const header = 16 // magic, version, compatible version
-	if len(src) < header {
+	if len(src) < xerialHeaderBytes {
 		return dst, fmt.Errorf("%w: snappy: short framing header", ErrCorrupt)
 	}
 	// A buffer that grows with each block would allocate five times the size of the body.
 	start := len(dst)
-	dst = grow(dst, min(xerialBytes(src[header:]), bytesMax))
-	for src = src[header:]; len(src) > 0; {
+	dst = grow(dst, min(xerialBytes(src[xerialHeaderBytes:]), bytesMax))
+	for src = src[xerialHeaderBytes:]; len(src) > 0; {
 		if len(src) < 4 {
 			return dst, fmt.Errorf("%w: snappy: short block length", ErrCorrupt)
 		}
@@ -400,12 +401,39 @@ func tooLarge(c Codec, bytesMax int) error {
 	return fmt.Errorf("%w: over %d bytes decompressed (%s)", ErrLarge, bytesMax, c)
 }
 
+// gzipFactor and lz4Factor are the best ratios of these codecs.
+const gzipFactor, lz4Factor = 1032, 255
+
+// MayExceed reports whether a reader could get more than bytesMax from the body. It decompresses
+// nothing, so only false is certain.
+func (b Batch) MayExceed(bytesMax int64) bool {
+	if bytesMax >= DecompressedBytesMax {
+		return false
+	}
+	src := []byte(b[HeaderBytes:])
+	most := int64(len(src))
+	switch c := b.Codec(); {
+	case c == Gzip:
+		most *= gzipFactor
+	case c == LZ4:
+		most *= lz4Factor
+	case c == Zstd:
+		_, most, _ = zstdBytes(src, new(Work)) // each reader stops at the same error
+	case c == Snappy && bytes.HasPrefix(src, xerialMagic):
+		most = int64(xerialBytes(src[min(xerialHeaderBytes, len(src)):]))
+	case c == Snappy:
+		n, _ := snappy.DecodedLen(src) // likewise
+		most = int64(n)
+	}
+	return most > bytesMax
+}
+
 // zstdStreamWindowMax is what zstd's levels 1 to 19 use.
 const zstdStreamWindowMax = 8 << 20
 
 // open returns the body as it is decompressed, up to DecompressedBytesMax. The caller must call
-// done, and must not open another body before.
-func (b Batch) open() (body io.Reader, done func(), err error) {
+// done, and must not open another body before. It keeps no more than wholeBytesMax in memory.
+func (b Batch) open(wholeBytesMax int64) (body io.Reader, done func(), err error) {
 	src := []byte(b[HeaderBytes:])
 	c := b.Codec()
 	switch c {
@@ -431,6 +459,9 @@ func (b Batch) open() (body io.Reader, done func(), err error) {
 		}
 	}
 	// The decoder needs the whole output in memory, or a window of the same size.
+	if b.MayExceed(wholeBytesMax) {
+		return nil, nil, tooLarge(c, int(wholeBytesMax))
+	}
 	whole, done, err := b.whole()
 	return bytes.NewReader(whole), done, err
 }

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"iter"
-	"math"
 )
 
 // Heads is Records for callers who want offsets and times, and to know whether there is a
@@ -29,7 +28,7 @@ func (r *Reader) Heads(b Batch) iter.Seq[*Record] {
 		}
 		switch {
 		case errors.Is(err, ErrLarge):
-			r.LargeHeads(b)(yield)
+			r.LargeHeads(b, DecompressedBytesMax)(yield)
 		case err == nil:
 			r.HeadsLeft()(yield)
 		}
@@ -168,11 +167,15 @@ func after(at int, n int64, end int) int {
 	return at + int(n)
 }
 
-// LargeHeads is Heads for a batch whose body has more than PromptBytes, or may have.
-func (r *Reader) LargeHeads(b Batch) iter.Seq[*Record] {
+// LargeHeads is Heads for a batch whose body has more than PromptBytes, or may have. A body above
+// bytesMax is an error: ErrLarge, if that limit is below DecompressedBytesMax.
+func (r *Reader) LargeHeads(b Batch, bytesMax int64) iter.Seq[*Record] {
 	return func(yield func(*Record) bool) {
 		*r = Reader{batch: b} // keeps no buffer, because stream may wait
-		if r.err = r.stream(yield); r.err != nil {
+		if r.err = r.stream(bytesMax, yield); r.streamed > bytesMax {
+			r.err = tooLarge(b.Codec(), int(bytesMax))
+		}
+		if r.err != nil {
 			r.err = fmt.Errorf("batch at offset %d: %w", b.BaseOffset(), r.err)
 		}
 	}
@@ -181,14 +184,14 @@ func (r *Reader) LargeHeads(b Batch) iter.Seq[*Record] {
 // StreamedBytes returns how much of a body the last loop over LargeHeads has decompressed.
 func (r *Reader) StreamedBytes() int64 { return r.streamed }
 
-func (r *Reader) stream(yield func(*Record) bool) error {
-	body, done, err := r.batch.open()
+func (r *Reader) stream(bytesMax int64, yield func(*Record) bool) error {
+	body, done, err := r.batch.open(bytesMax)
 	if err != nil {
 		return err
 	}
 	defer done()
-	counted := &io.LimitedReader{R: body, N: math.MaxInt64}
-	defer func() { r.streamed = math.MaxInt64 - counted.N }()
+	counted := &io.LimitedReader{R: body, N: bytesMax + 1}
+	defer func() { r.streamed = bytesMax + 1 - counted.N }()
 	c := streamCursor{in: bufio.NewReader(counted)}
 	for i := range r.batch.RecordCount() {
 		if err := r.streamHead(&c); err != nil {

@@ -26,7 +26,7 @@ func TestTooManyBlocksAreRefused(t *testing.T) {
 		b := append(make(Batch, HeaderBytes), body...)
 		b[22], b[60] = byte(c), 1 // the codec and the number of records
 		var whole, streamed Reader
-		for range streamed.LargeHeads(b) {
+		for range streamed.LargeHeads(b, DecompressedBytesMax) {
 			t.Errorf("%s: got a record", c)
 		}
 		for _, err := range []error{whole.Reset(b, PromptBytes), streamed.Err()} {

@@ -31,7 +31,7 @@ func admit(r logio.AppendRequest, s *topicconfig.Settings, budget *Budget, nowMs
 	if r.Mirrored {
 		a = newMirroredAdmission(r.Batch, s)
 	}
-	a.budget, a.client = budget, r.Client
+	a.budget, a.client, a.bodyMax = budget, r.Client, budget.bodyMax(r)
 	if r.Refusal == nil && a.needed() {
 		if err := budget.open(r, a.recompressed(), a.read); err != nil {
 			return nil, a.queued, err
@@ -95,6 +95,7 @@ type admission struct {
 	first, last int64 // the timestamps that the topic accepts
 	keys        bool  // every record needs a key
 	compacted   bool  // compaction must be able to rewrite the batch
+	bodyMax     int64 // of the decompressed records
 
 	newest int64 // the greatest timestamp of a record
 	seen   int32
@@ -129,7 +130,8 @@ func (a *admission) needed() bool {
 	case a.internal:
 		return false
 	}
-	return !a.settings.TrustedProducers || !b.CountPlausible() || a.keys || a.first != math.MinInt64 || b.MaxTimestamp() > a.last
+	// The owner of a topic can trust its producers, so that must not lift the limit on memory.
+	return !a.settings.TrustedProducers || !b.CountPlausible() || a.keys || a.first != math.MinInt64 || b.MaxTimestamp() > a.last || b.MayExceed(a.bodyMax)
 }
 
 // recompressed reports whether the topic stores the batch with another codec.
@@ -149,7 +151,10 @@ func (a *admission) read(reader *record.Reader, body []byte, heads iter.Seq[*rec
 	} else {
 		a.readEach(heads)
 	}
-	if err := reader.Err(); err != nil {
+	if err := reader.Err(); errors.Is(err, record.ErrLarge) && a.bodyMax < record.DecompressedBytesMax {
+		return fmt.Errorf("%w: the batch needs over %d MiB to decompress: send smaller batches, or raise the broker's setting memory",
+			logio.ErrTooLarge, a.bodyMax>>20)
+	} else if err != nil {
 		// Not ErrCorrupt: a producer would send the batch again and again.
 		return fmt.Errorf("%w: the records cannot be read: %v", logio.ErrInvalidRecord, err)
 	}

@@ -322,3 +322,23 @@ func TestLargeUncompressedBodyIsRecompressedAsLarge(t *testing.T) {
 		t.Errorf("not recompressed: %v", err)
 	}
 }
+
+func TestBodiesOfClientsHaveALimit(t *testing.T) {
+	const now, limit = 1_700_000_000_000, record.PromptBytes + 1<<20
+	budget, s := NewBudget(1<<30, 1), testSettings()
+	budget.LimitBodies(limit)
+	s.MaxMessageBytes = 1 << 30
+	for _, codec := range codecs[1:] {
+		for size, want := range map[int]error{record.PromptBytes: nil, limit: logio.ErrTooLarge} {
+			batch := makeBatch(t, record.Builder{Codec: codec}, now, 1, size)
+			for _, s.TrustedProducers = range []bool{false, true} {
+				if _, _, err := admit(logio.AppendRequest{Batch: batch}, &s, budget, now); !errors.Is(err, want) {
+					t.Errorf("%s, %d bytes, trusted %t: got %v, want %v", codec, size, s.TrustedProducers, err, want)
+				}
+			}
+			if _, _, err := admit(logio.AppendRequest{Batch: batch, Mirrored: true}, &s, budget, now); err != nil {
+				t.Errorf("%s, %d bytes from a link: %v", codec, size, err)
+			}
+		}
+	}
+}

@@ -21,6 +21,7 @@ type decompressionLimiter struct {
 	large *fair.Capped
 	// readers keep their buffers, at most record.PromptBytes for each place in small.
 	readers *sync.Pool
+	bodyMax int64 // see LimitBodies
 }
 
 // largeDecompressionsMax is how many large bodies of a client are read at once. Most need little
@@ -32,8 +33,22 @@ func newDecompressionLimiter() decompressionLimiter {
 	return decompressionLimiter{
 		small:   fair.NewTurns(cores+1, cores),
 		large:   fair.NewTurns(largeDecompressionsMax+1, largeDecompressionsMax),
+		bodyMax: record.DecompressedBytesMax,
 		readers: &sync.Pool{New: func() any { return new(record.Reader) }},
 	}
+}
+
+// LimitBodies limits the decompressed bytes of a client's batch. Call it before the first append.
+func (b *Budget) LimitBodies(bytes int64) {
+	b.decompressionLimiter.bodyMax = min(bytes, record.DecompressedBytesMax)
+}
+
+// bodyMax returns the limit for an append. A link cannot send smaller batches than its source has.
+func (b *Budget) bodyMax(r logio.AppendRequest) int64 {
+	if r.Mirrored || r.Internal {
+		return record.DecompressedBytesMax
+	}
+	return b.decompressionLimiter.bodyMax
 }
 
 // contentReader gets a batch's records: their heads, and the decompressed bytes, nil if these are
@@ -65,7 +80,7 @@ func (b *Budget) open(r logio.AppendRequest, compresses bool, read contentReader
 	}
 	if errors.Is(err, record.ErrLarge) {
 		reader := new(record.Reader)
-		o.large.Do(context.Background(), r.Client, func() { err = read(reader, nil, reader.LargeHeads(r.Batch)) })
+		o.large.Do(context.Background(), r.Client, func() { err = read(reader, nil, reader.LargeHeads(r.Batch, b.bodyMax(r))) })
 	}
 	return err
 }

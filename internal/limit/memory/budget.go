@@ -50,6 +50,15 @@ func (b *Budget) Size(pool Pool) int64 {
 	return b.sizes[pool]
 }
 
+// BodyBytesMax returns the limit for the decompressed records of a new batch, which are in no pool.
+func (b *Budget) BodyBytesMax() int64 {
+	const least, share = 64 << 20, 16
+	if b == nil {
+		return least
+	}
+	return max(b.total/share, least)
+}
+
 // Exhausted reports that memory is nearly full of things that waiting does not free, such as
 // connections, groups and tables. Clients that have many of them must then get no more. It takes no
 // lock, and is false without a Governor.
