@@ -1,12 +1,15 @@
 package archive
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"math"
 	"slices"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
@@ -109,34 +112,59 @@ func (s *Set) RunOnce(ctx context.Context) error {
 // runsPerPassMax ends the turn of a partition that seals segments as fast as they are uploaded.
 const runsPerPassMax = 16
 
+// overtakeEvery is how often the largest backlogs get a further turn in a long pass. They would
+// otherwise fill the disk while thousands of other partitions upload tiny segments.
+const overtakeEvery = time.Second
+
 // RunWith is RunOnce with several uploads at a time. It leaves the rest of a long backlog to the
 // next call. If the Limiter allows less than the partitions have, they take turns.
 func (s *Set) RunWith(ctx context.Context, workers int) error {
 	list := s.List()
 	begin, _ := slices.BinarySearchFunc(list, s.first, compareHosted)
 	at := func(i int) HostedPartition { return list[(begin+i)%len(list)] }
-	work := make(chan int)
+	type turn struct {
+		i         int
+		overtakes bool
+	}
+	work := make(chan turn)
+	taken := make([]atomic.Bool, len(list)) // it runs, has failed, or was starved
 	var mu sync.Mutex
 	var faults []error
 	firstStarved := len(list)
 	var wg sync.WaitGroup
 	for range min(workers, len(list)) {
 		wg.Go(func() {
-			for i := range work {
-				starved, err := runPartition(ctx, at(i), runsPerPassMax)
+			for t := range work {
+				starved, err := runPartition(ctx, at(t.i), runsPerPassMax)
+				taken[t.i].Store(starved || err != nil)
 				mu.Lock()
 				if err != nil {
 					faults = append(faults, err)
 				}
-				if starved {
-					firstStarved = min(firstStarved, i)
+				if starved && !t.overtakes {
+					firstStarved = min(firstStarved, t.i)
 				}
 				mu.Unlock()
 			}
 		})
 	}
+	give := func(t turn) {
+		taken[t.i].Store(true)
+		work <- t
+	}
+	var overtaken time.Time
 	for i := range list {
-		work <- i
+		switch now := at(i).Archive.cfg.Now; {
+		case now == nil:
+		case i == 0:
+			overtaken = now()
+		case i%workers == 0 && now().Sub(overtaken) >= overtakeEvery: // at most half of the turns
+			for _, large := range largestBacklogs(at, taken, workers) {
+				give(turn{i: large, overtakes: true})
+			}
+			overtaken = now()
+		}
+		give(turn{i: i})
 	}
 	close(work)
 	wg.Wait()
@@ -144,6 +172,29 @@ func (s *Set) RunWith(ctx context.Context, workers int) error {
 		s.first = at(firstStarved).Archive.Dir().ID
 	}
 	return errors.Join(faults...)
+}
+
+// largestBacklogs returns the n partitions with the most bytes to upload that are not taken.
+func largestBacklogs(at func(int) HostedPartition, taken []atomic.Bool, n int) (found []int) {
+	bytes := make([]int64, len(taken))
+	for i := range taken {
+		src := at(i).Source
+		marks := src.Marks()
+		if taken[i].Load() || !marks.Leading || marks.CopyDisabled {
+			continue
+		}
+		for _, s := range src.Sealed(max(marks.Archived, marks.LogStart)) {
+			if s.Delayed {
+				break
+			}
+			bytes[i] += s.Bytes
+		}
+		if bytes[i] > 0 {
+			found = append(found, i)
+		}
+	}
+	slices.SortStableFunc(found, func(a, b int) int { return cmp.Compare(bytes[b], bytes[a]) })
+	return found[:min(n, len(found))]
 }
 
 // runPartition runs a partition until it has nothing more to do now, but at most runsMax times.

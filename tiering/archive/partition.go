@@ -71,7 +71,8 @@ type Config struct {
 	KeepManifests uint64
 	// Limiter is shared by all partitions of the broker; nil limits nothing.
 	Limiter *Limiter
-	// Now limits how often retired objects are looked for, nothing else. Nil: on every run.
+	// Now limits how often retired objects are looked for, and times overtakeEvery. With nil, each
+	// run looks, and nothing overtakes.
 	Now func() time.Time
 	// Deletes makes the requests that delete retired objects. Nil: one after the other.
 	Deletes parallel.Func
