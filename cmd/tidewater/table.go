@@ -343,7 +343,7 @@ func tableOffsets() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("count %s by partition: %w", args[0], err)
 			}
-			highest, err := t.MaxOffsets(c.Context())
+			highest, err := t.MaxOffsets(c.Context(), func(int32, int64) bool { return true })
 			if err != nil {
 				return fmt.Errorf("read offsets of %s: %w", args[0], err)
 			}

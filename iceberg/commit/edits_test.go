@@ -354,3 +354,48 @@ func TestRestoreUndoesWhatAnEngineCallsARewrite(t *testing.T) {
 		w.equal("the table", w.rows(ident()), want(0, 0, 1))
 	}
 }
+
+// The command begins with a round, which finds the second edit.
+func TestCommandAcceptsOnlyReportedEdits(t *testing.T) {
+	inEachCatalog(t, func(w *keyed, _ *Committer) {
+		w.insert(ident(), 98)
+		c := w.committer()
+		w.wantEditStop(c)
+		w.insert(ident(), 99)
+		l := newLoop(t, c, LoopConfig{TargetLag: time.Hour})
+		if err := l.Resolve(w.t.Context(), snapshot.AcceptEdits); err == nil || !strings.Contains(err.Error(), "2 instead of 1") {
+			w.t.Errorf("the first command returns %v", err)
+		}
+		if err := Stopped(ident(), w.load(ident()), nil); !asksForEdits(err) || !strings.Contains(err.Error(), "only if it is intended") {
+			w.t.Errorf("a reader gets %v", err)
+		}
+		if err := l.Resolve(w.t.Context(), snapshot.AcceptEdits); err != nil {
+			w.t.Error(err)
+		}
+	})
+}
+
+// The table goes back to the engine's snapshot, or to the round after it.
+func TestRetranslateDoesNotFollowAnEditedOffset(t *testing.T) {
+	for _, test := range []struct{ offset, rounds int }{{99, 0}, {99, 1}, {3, 1}} {
+		w := inPast(t)
+		c := w.committer()
+		w.commitEach(c, goodValue)
+		w.insert(ident(), test.offset)
+		var heads []int64
+		for range 3 {
+			heads = append(heads, snapshot.Head(w.load(ident())))
+			w.commitEach(c, goodValue)
+		}
+		w.rollBack(ident(), heads[test.rounds])
+		for _, choice := range []snapshot.Resolution{snapshot.AcceptEdits, snapshot.Retranslate} {
+			if err := c.Resolve(t.Context(), choice); err != nil {
+				t.Fatal(err)
+			}
+		}
+		w.drain(c)
+		if n, err := c.tables.Main.CountRows(t.Context()); n != 5 || err != nil {
+			t.Errorf("%+v: 4 records and 1 insert give %d rows: %v", test, n, err)
+		}
+	}
+}

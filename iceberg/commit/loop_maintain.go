@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"tidewater/iceberg/deviation"
 	"tidewater/iceberg/history"
 	"tidewater/iceberg/maintain"
 	"tidewater/iceberg/snapshot"
@@ -90,6 +91,7 @@ func (l *Loop) Resolve(ctx context.Context, choice snapshot.Resolution) error {
 		l.c.reload(ctx)
 		l.c.ready = false
 		reported, _ := l.c.tables.Main.Divergence() // the round reports the error
+		edits := deviation.Unaccepted(l.c.tables)
 		_, why := l.round(ctx)
 		var stopped *snapshot.StoppedError
 		if why != nil && !errors.As(why, &stopped) {
@@ -104,6 +106,10 @@ func (l *Loop) Resolve(ctx context.Context, choice snapshot.Resolution) error {
 		}
 		if now, _ := l.c.tables.Main.Divergence(); now.Exceeds(reported) {
 			return history.Unreported(why)
+		}
+		if now := deviation.Unaccepted(l.c.tables); choice == snapshot.AcceptEdits && now > edits {
+			return fmt.Errorf("nothing was accepted, because an engine has edited more rows of table %s than it had reported: %d instead of %d; "+
+				"check them with 'tidewater verify', and repeat the command to accept them", l.c.cfg.Ident, now, edits)
 		}
 		if err := l.c.Resolve(ctx, choice); err != nil {
 			return err

@@ -189,7 +189,7 @@ func EditStop(t *snapshot.Table) error {
 		undo = fmt.Sprintf("roll the table back to snapshot %d with an engine, or %s", e.Before, undo)
 	}
 	return t.Stopped(fmt.Sprintf("%s. Later records find and replace rows by these columns. To undo the change, %s. "+
-		"The choice %s continues with the engine's values", what, undo, snapshot.AcceptEdits), snapshot.AcceptEdits)
+		"The choice %s keeps the engine's values, so rows may stay wrong", what, undo, snapshot.AcceptEdits), snapshot.AcceptEdits)
 }
 
 // RequireAccepted returns an error if one of the checked tables has edits that no operator has
@@ -203,6 +203,17 @@ func RequireAccepted(tables *snapshot.Tables) error {
 		}
 	}
 	return nil
+}
+
+// Unaccepted returns how many edited rows AcceptEdits would accept in the tables that are loaded.
+func Unaccepted(tables *snapshot.Tables) (rows int64) {
+	for _, t := range tables.All() {
+		if t.Meta != nil {
+			s := stateOf(t.Meta)
+			rows += max(s.Counts[EditedRows]-s.Accepted[EditedRows], 0) + openEdit(t.Meta).Rows
+		}
+	}
+	return rows
 }
 
 // AcceptEdits commits the choice snapshot.AcceptEdits for the edits that the tables have reported.

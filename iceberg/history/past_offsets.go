@@ -49,8 +49,8 @@ func endsAt(ctx context.Context, t *snapshot.Table) (map[int32]record.Offset, er
 	return ends, nil
 }
 
-// reached returns, by partition, the first offset that main's snapshot has not passed. It does not
-// use the table's property, which a rollback leaves as it is.
+// reached returns, by partition, the first offset that main's snapshot has not passed. The table's
+// property is only an upper limit, because a rollback leaves it as it is.
 func reached(ctx context.Context, t *snapshot.Table) (map[int32]record.Offset, error) {
 	ends, err := endsAt(ctx, t)
 	if err != nil {
@@ -58,9 +58,12 @@ func reached(ctx context.Context, t *snapshot.Table) (map[int32]record.Offset, e
 	}
 	if ends == nil {
 		ends = map[int32]record.Offset{}
+	} else if (headChange{to: t.Meta.CurrentSnapshot()}).ours() {
+		return ends, nil // a row with a higher offset has it from an engine
 	}
-	// An engine may have added rows since, for example from a snapshot that was rolled back.
-	last, err := t.Rows().MaxOffsets(ctx)
+	// An engine may have added rows since, for example from a snapshot that was rolled back. An
+	// offset that the table has never passed is not from there.
+	last, err := t.Rows().MaxOffsets(ctx, func(p int32, offset int64) bool { return record.Offset(offset) < t.Offsets.Marks[p].End })
 	for p, offset := range last {
 		ends[p] = max(ends[p], record.Offset(offset)+1)
 	}

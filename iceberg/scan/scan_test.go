@@ -77,7 +77,7 @@ func TestQueries(t *testing.T) {
 	if got := fmt.Sprint(groups); err != nil || got != "[{UA false 2} {AA false 1} {null false 1} {null true 1}]" {
 		t.Errorf("groups are %v, %v", got, err)
 	}
-	if most, err := table.MaxOffsets(ctx); err != nil || most[0] != 2 || most[1] != 1 {
+	if most, err := table.MaxOffsets(ctx, func(int32, int64) bool { return true }); err != nil || most[0] != 2 || most[1] != 1 {
 		t.Errorf("highest offsets are %v, %v", most, err)
 	}
 	if _, err := table.CountBy(ctx, "none", nil); err == nil {

@@ -180,11 +180,11 @@ func (t *Table) Count(ctx context.Context, filter ice.BooleanExpression) (int64,
 	return n, err
 }
 
-// MaxOffsets returns the highest kafka_offset of each kafka_partition.
-func (t *Table) MaxOffsets(ctx context.Context) (map[int32]int64, error) {
+// MaxOffsets returns the highest kafka_offset of each kafka_partition, among those that count.
+func (t *Table) MaxOffsets(ctx context.Context, counts func(partition int32, offset int64) bool) (map[int32]int64, error) {
 	out := map[int32]int64{}
 	err := t.partsOffsets(ctx, func(*Part) bool { return true }, func(partition int32, offset int64) error {
-		if have, ok := out[partition]; !ok || offset > have {
+		if have, ok := out[partition]; (!ok || offset > have) && counts(partition, offset) {
 			out[partition] = offset
 		}
 		if len(out) > GroupsMax {

@@ -86,7 +86,11 @@ func (e *StoppedError) Cause() string {
 // Remedy names the command for an error that has choices.
 func (e *StoppedError) Remedy() string {
 	if len(e.Choices) == 1 {
-		return fmt.Sprintf("run 'tidewater table resolve %s %s'", e.Resolve, e.Choices[0])
+		command := fmt.Sprintf("run 'tidewater table resolve %s %s'", e.Resolve, e.Choices[0])
+		if e.Choices[0] == AcceptEdits {
+			return "undo the change; only if it is intended, " + command
+		}
+		return command
 	}
 	words := make([]string, len(e.Choices))
 	for i, c := range e.Choices {
