@@ -399,3 +399,27 @@ func TestRetranslateDoesNotFollowAnEditedOffset(t *testing.T) {
 		}
 	}
 }
+
+// The engine's row claims the offset of the last record that the rollback removes.
+func TestRetranslateRefusesToSkipToAnEditedOffset(t *testing.T) {
+	w := inPast(t)
+	c := w.committer()
+	w.commitEach(c, goodValue)
+	before := snapshot.Head(w.load(ident()))
+	w.insert(ident(), 3)
+	edited := snapshot.Head(w.load(ident()))
+	w.commitEach(c, goodValue, goodValue, goodValue)
+	w.rollBack(ident(), edited)
+	if err := c.Resolve(t.Context(), snapshot.AcceptEdits); err != nil {
+		t.Fatal(err)
+	}
+	if err := c.Resolve(t.Context(), snapshot.Retranslate); err == nil || !strings.Contains(err.Error(), "roll it back") {
+		t.Fatalf("re-translate returns %v", err)
+	}
+	w.rollBack(ident(), before)
+	if err := c.Resolve(t.Context(), snapshot.Retranslate); err != nil {
+		t.Fatal(err)
+	}
+	w.drain(c)
+	w.equal("the table", w.rows(ident()), want(0, 0, 1, 2, 3))
+}

@@ -205,6 +205,9 @@ func RequireAccepted(tables *snapshot.Tables) error {
 	return nil
 }
 
+// HasEdits reports whether a table has counted edited rows, accepted or not.
+func HasEdits(meta icetable.Metadata) bool { return stateOf(meta).Counts[EditedRows] > 0 }
+
 // Unaccepted returns how many edited rows AcceptEdits would accept in the tables that are loaded.
 func Unaccepted(tables *snapshot.Tables) (rows int64) {
 	for _, t := range tables.All() {

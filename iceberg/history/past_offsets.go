@@ -2,9 +2,12 @@ package history
 
 import (
 	"context"
+	"fmt"
+	"maps"
 
 	icetable "github.com/apache/iceberg-go/table"
 
+	"tidewater/iceberg/deviation"
 	"tidewater/iceberg/snapshot"
 	"tidewater/internal/record"
 )
@@ -66,6 +69,21 @@ func reached(ctx context.Context, t *snapshot.Table) (map[int32]record.Offset, e
 	last, err := t.Rows().MaxOffsets(ctx, func(p int32, offset int64) bool { return record.Offset(offset) < t.Offsets.Marks[p].End })
 	for p, offset := range last {
 		ends[p] = max(ends[p], record.Offset(offset)+1)
+	}
+	return ends, err
+}
+
+// reachedWithoutEdits is reached, but fails if the result rests on an offset that an engine may
+// have set. The records below that offset would get no rows.
+func reachedWithoutEdits(ctx context.Context, t *snapshot.Table) (map[int32]record.Offset, error) {
+	ends, err := reached(ctx, t)
+	if err != nil || !deviation.HasEdits(t.Meta) {
+		return ends, err
+	}
+	listed, err := endsAt(ctx, t)
+	if err == nil && !maps.Equal(ends, listed) {
+		err = fmt.Errorf("table %s cannot tell where to continue, because an engine has set offsets in its rows; "+
+			"roll it back to a snapshot that the broker wrote, or run 'tidewater table rebuild'", t.Ident)
 	}
 	return ends, err
 }

@@ -94,7 +94,7 @@ func resolve(ctx context.Context, t *snapshot.Table, choice snapshot.Resolution,
 		// The offsets are right, whatever rows the table has.
 	case snapshot.Retranslate:
 		// The rows are right. Continue where the table was when it had them.
-		reached, err := reached(ctx, t)
+		reached, err := reachedWithoutEdits(ctx, t)
 		if err != nil {
 			return err
 		}
