@@ -10,7 +10,7 @@ const (
 	anyText  = `\.\.\.|…`
 	anyID    = `[A-Za-z0-9_-]{22,}`
 	anyDate  = `\d{4}-\d\d-\d\d(?:T[\d:.]+Z)?`
-	anyBuild = `\(devel\)|v1\.0\.0`
+	anyBuild = `\(devel\)|v0\.1\.0`
 	// anyNumber includes the unit, which depends on the size of the number.
 	anyNumber = `\d+(?:\.\d+)?(?: ?(?:[µm]?s|[KMG]iB|[kMG]?B)\b)?`
 )
