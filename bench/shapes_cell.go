@@ -12,9 +12,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"golang.org/x/sync/errgroup"
 
+	"tidewater/bench/lossmeter"
 	"tidewater/internal/devenv/run"
 	"tidewater/internal/loop"
-	"tidewater/internal/record"
 )
 
 const (
@@ -37,7 +37,7 @@ type shapeCell struct {
 	*testbed
 	shape
 	result  *result
-	loss    *lossMeter
+	loss    *lossmeter.Meter
 	running []*run.Process // the writable brokers
 }
 
@@ -46,8 +46,8 @@ func (c *shapeCell) run(ctx context.Context) error {
 		return err
 	}
 	c.processes.ReadyMax = shapeWaitMax
-	c.loss = newLossMeter(c.bucketDir, c.partitions)
-	observe := c.loss.stored
+	c.loss = lossmeter.New(c.bucketDir)
+	observe := c.loss.Stored
 	c.relay.stored.Store(&observe)
 	var flags []string
 	properties := map[string]*string{}
@@ -117,7 +117,7 @@ func (c *shapeCell) kill() {
 
 // stream runs the load next to a read replica, and returns when it killed the brokers.
 func (c *shapeCell) stream(ctx context.Context) (killed time.Time, err error) {
-	if err := run.Wait(ctx, shapeWaitMax, "the metadata that a replica needs", func() (bool, error) { return c.loss.hasMetadata.Load(), nil }); err != nil {
+	if err := run.Wait(ctx, shapeWaitMax, "the metadata that a replica needs", func() (bool, error) { return c.loss.HasMetadata(), nil }); err != nil {
 		return killed, err
 	}
 	replica, err := c.startReplica(ctx)
@@ -135,7 +135,7 @@ func (c *shapeCell) stream(ctx context.Context) (killed time.Time, err error) {
 		return c.consumeShape(following, c.ports.replicaKafka, func(r *kgo.Record) { lags.add(time.Since(r.Timestamp)) })
 	})
 	defer func() { stop(); err = errors.Join(err, consumer.Wait()) }()
-	load, err := c.startLoad(ctx, shapeTopic, c.loss.acked)
+	load, err := c.startLoad(ctx, shapeTopic, func(p int32, offset int64) { c.loss.Acked(shapeTopic, p, offset) })
 	if err != nil {
 		return killed, err
 	}
@@ -160,7 +160,7 @@ func (c *shapeCell) interrupt(ctx context.Context, load *shapeLoad, lags *durati
 	c.relay.down.Store(false)
 	back := time.Now()
 	err := run.Wait(ctx, shapeWaitMax, "the uploads to catch up", func() (bool, error) {
-		loss, _ := c.loss.sample(time.Now())
+		loss, _ := c.loss.Sample(time.Now())
 		return loss.Seconds() <= lossP99Aim, nil
 	})
 	took := time.Since(back).Seconds()
@@ -193,7 +193,7 @@ func (c *shapeCell) measure(ctx context.Context, load *shapeLoad, lags *duration
 	})
 	samplers.Go(func() error {
 		return loop.Every(sampling, lossSampleEvery, func() {
-			loss, pause := c.loss.sample(time.Now())
+			loss, pause := c.loss.Sample(time.Now())
 			losses.add(loss)
 			longestPause = max(longestPause, pause)
 		})
@@ -231,10 +231,10 @@ func (c *shapeCell) restore(ctx context.Context, killed time.Time) (records int6
 	if err != nil {
 		return 0, err
 	}
-	if err := c.loss.restored(func(p int32) record.Offset { return record.Offset(ends[shapeTopic][p].Offset) }); err != nil {
+	if err := c.loss.Restored(func(topic string, p int32) int64 { return ends[topic][p].Offset }); err != nil {
 		return 0, err
 	}
-	lost, _ := c.loss.sample(killed)
+	lost, _ := c.loss.Sample(killed)
 	c.result.add("restore", "s", time.Since(began).Seconds()).add("restore memory", "MB", peakBytes/1e6).add("restore lost", "s", lost.Seconds())
 	ends.Each(func(o kadm.ListedOffset) { records += o.Offset })
 	return records, nil

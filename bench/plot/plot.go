@@ -1,5 +1,5 @@
-// Package plot draws latency by percentile as SVG, with logarithmic axes and one line per broker.
-// It has no state and does no I/O.
+// Package plot draws SVG: latency by percentile, and values over time. It has no state and does no
+// I/O.
 package plot
 
 import (
@@ -35,9 +35,7 @@ func Latency(title string, lines []Line) []byte {
 		return height - bottom - (math.Log10(ms)-lo)/(hi-lo)*(height-top-bottom)
 	}
 	var b bytes.Buffer
-	fmt.Fprintf(&b, `<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" font-family="sans-serif" font-size="12">`+"\n", width, height)
-	fmt.Fprintf(&b, `<rect width="%d" height="%d" fill="white"/>`+"\n", width, height)
-	text(&b, left, 22, "start", "black", title)
+	begin(&b, title)
 	for decade := lo; decade <= hi; decade++ {
 		for step := 1.0; step < 10 && (decade < hi || step == 1); step++ {
 			ms := step * math.Pow(10, decade)
@@ -60,6 +58,12 @@ func Latency(title string, lines []Line) []byte {
 	return b.Bytes()
 }
 
+func begin(b *bytes.Buffer, title string) {
+	fmt.Fprintf(b, `<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" font-family="sans-serif" font-size="12">`+"\n", width, height)
+	fmt.Fprintf(b, `<rect width="%d" height="%d" fill="white"/>`+"\n", width, height)
+	text(b, left, 22, "start", "black", title)
+}
+
 // bounds returns the exponents of the powers of ten that enclose all points.
 func bounds(lines []Line) (lo, hi float64) {
 	lo, hi = math.Inf(1), math.Inf(-1)
@@ -75,18 +79,25 @@ func bounds(lines []Line) (lo, hi float64) {
 }
 
 func draw(b *bytes.Buffer, l Line, i int, x, y func(float64) float64) {
-	colours := []string{"#0060c0", "#d06000", "#a02020", "#208040", "#702090", "#606060"}
-	colour := colours[i%len(colours)]
-	fmt.Fprintf(b, `<polyline fill="none" stroke="%s" stroke-width="2" points="`, colour)
+	fmt.Fprintf(b, `<polyline fill="none" stroke="%s" stroke-width="2" points="`, colourOf(i))
 	for n, p := range Percentiles() {
 		if n < len(l.Ms) {
 			fmt.Fprintf(b, "%.1f,%.1f ", x(p), y(max(l.Ms[n], 0.001)))
 		}
 	}
 	b.WriteString(`"/>` + "\n")
+	legend(b, l.Name, i)
+}
+
+func colourOf(line int) string {
+	colours := []string{"#0060c0", "#d06000", "#a02020", "#208040", "#702090", "#606060", "#00a0b0", "#b0a000"}
+	return colours[line%len(colours)]
+}
+
+func legend(b *bytes.Buffer, name string, i int) {
 	at := float64(top + 14 + 18*i)
-	fmt.Fprintf(b, `<line x1="%d" y1="%.1f" x2="%d" y2="%.1f" stroke="%s" stroke-width="2"/>`+"\n", width-right+12, at-4, width-right+30, at-4, colour)
-	text(b, width-right+36, at, "start", "black", l.Name)
+	fmt.Fprintf(b, `<line x1="%d" y1="%.1f" x2="%d" y2="%.1f" stroke="%s" stroke-width="2"/>`+"\n", width-right+12, at-4, width-right+30, at-4, colourOf(i))
+	text(b, width-right+36, at, "start", "black", name)
 }
 
 func text(b *bytes.Buffer, x, y float64, anchor, colour, s string) {

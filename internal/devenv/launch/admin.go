@@ -11,11 +11,13 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"tidewater/internal/devenv/run"
 )
 
 // Metrics reads a broker's /metrics. The keys of the map are metric names with their labels.
 func Metrics(ctx context.Context, admin string) (map[string]float64, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+admin+"/metrics", nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, run.URL(admin)+"/metrics", nil)
 	if err != nil {
 		return nil, err
 	}

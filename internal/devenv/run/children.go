@@ -29,3 +29,22 @@ func Children(pid int) (children []int) {
 	}
 	return children
 }
+
+// ChildrenMiB returns the resident memory that a broker's children add to its own.
+func ChildrenMiB(children []int) (sum int64) {
+	for _, child := range children {
+		// Until its exec, a child shows its parent's memory. Afterwards both share the binary's pages.
+		if args, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", child)); !strings.Contains(string(args), "--data-dir") {
+			sum += StatusMiB(child, "RssAnon:")
+		}
+	}
+	return sum
+}
+
+// StatusMiB returns a field of a process's status, or 0 if the process has ended.
+func StatusMiB(pid int, field string) (kib int64) {
+	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	_, rest, _ := strings.Cut(string(text), field)
+	_, _ = fmt.Sscan(rest, &kib)
+	return kib >> 10
+}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"strings"
 	"time"
 
 	"tidewater/internal/loop"
@@ -39,9 +40,17 @@ func (p *Process) Ready(ctx context.Context, admin string, limit time.Duration) 
 	return p.Wait(ctx, limit, "to be ready", func() bool { return IsReady(ctx, admin) })
 }
 
+// URL returns an address with "http://" before it, unless it has a scheme.
+func URL(addr string) string {
+	if strings.Contains(addr, "://") {
+		return addr
+	}
+	return "http://" + addr
+}
+
 // IsReady asks a broker once whether it is ready for clients.
 func IsReady(ctx context.Context, admin string) bool {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+admin+"/health/ready", nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, URL(admin)+"/health/ready", nil)
 	if err != nil {
 		return false
 	}

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"strings"
 	"time"
 
 	"tidewater/internal/devenv/run"
@@ -25,29 +23,15 @@ func (t *target) watchMemory(ctx context.Context) error {
 		if round%10 == 0 {
 			children = run.Children(pid)
 		}
-		var ofChildren int64
-		for _, child := range children {
-			// Until its exec, a child shows the memory of its parent. Afterwards both share the binary's pages.
-			if args, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", child)); !strings.Contains(string(args), "--data-dir") {
-				ofChildren += statusMiB(child, "RssAnon:")
-			}
-		}
-		if all := statusMiB(pid, "VmRSS:") + ofChildren; all > peak {
+		ofChildren := run.ChildrenMiB(children)
+		if all := run.StatusMiB(pid, "VmRSS:") + ofChildren; all > peak {
 			peak, childrenAtPeak = all, ofChildren
 		}
 	}
-	alone := statusMiB(pid, "VmHWM:") // also sees a peak between two measurements
+	alone := run.StatusMiB(pid, "VmHWM:") // also sees a peak between two measurements
 	fmt.Printf("memory: at most %d of %d MiB, with %d MiB of children; the broker alone had at most %d MiB\n", peak, t.memoryMiB, childrenAtPeak, alone)
 	if max(peak, alone) > t.memoryMiB {
 		return fmt.Errorf("the broker and its children have used %d MiB, more than --memory %d MiB", max(peak, alone), t.memoryMiB)
 	}
 	return nil
-}
-
-// statusMiB returns a field of a process's status, or 0 if the process has ended.
-func statusMiB(pid int, field string) (kib int64) {
-	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	_, rest, _ := strings.Cut(string(text), field)
-	_, _ = fmt.Sscan(rest, &kib)
-	return kib >> 10
 }
