@@ -30,6 +30,15 @@ test-all: ## the tests of all packages, with all seeds and crash points
 compat: build ## what others wrote against Kafka, beside Apache Kafka itself (ONLY=franz-go,connect)
 	$(GO) run ./test/compat -binary bin/tidewater $(if $(ONLY),-only $(ONLY))
 
+# Too long, too. `make long` has soak-short.
+
+soak: build ## a secured cluster keeps every promise for hours, needs root (TIME=2h SEED=1 OUT=dir; PLANT=leak or pause must fail)
+	@why=$$(test/faults/needs) || { echo "soak: $$why"; exit 1; }
+	$(GO) build -o bin/harness ./test/faults
+	$(if $(PLANT),GO="$(GO)" test/faults/plant $(PLANT))
+	PATH="$$PATH:/usr/sbin:/sbin" bin/harness -soak -binary bin/tidewater$(if $(PLANT),-$(PLANT)) -time $(or $(TIME),2h) -seed $(or $(SEED),1) \
+		-commit "$$(git describe --always --dirty --exclude '*')$(if $(PLANT), with a planted $(PLANT))" $(if $(OUT),-out $(OUT))
+
 # Outside the gate.
 
 sim-restores: ## the simulation's tests of restores, with more seeds than in the gate
@@ -44,6 +53,9 @@ race-brokers: ## under the race detector: all short tests of whole brokers, not 
 memory: build ## all features run next to the attack of hostile, and the broker with its children stays within --memory (TIME=10m MIB=1024)
 	$(GO) build -o bin/hostile ./test/faults/hostile
 	bin/hostile -binary bin/tidewater -features -time $(or $(TIME),10m) -memory $(or $(MIB),1024) -seed $(or $(SEED),1)
+
+soak-short: ## a soak of eight minutes
+	$(MAKE) soak TIME=8m
 
 together: ## random steps of all features on a source and a replica, against a model (SEED=7, or SEEDS=50; STEPS=14)
 	$(GO) test -count=1 -vet=off -timeout 24h -v ./server -run TestFeaturesTogether -together $(or $(SEED),1-$(or $(SEEDS),50)) -together-steps $(or $(STEPS),14)
@@ -139,5 +151,5 @@ docker-test: build ## the image, dev, Compose and Testcontainers, from the host 
 	./test/e2e/docker
 
 .PHONY: examples-test scripts-test database-test
-.PHONY: harness hostile planted e2e test-all sim-restores race-packages race-brokers together failover moves monitoring console-test
+.PHONY: soak soak-short harness hostile planted e2e test-all sim-restores race-packages race-brokers together failover moves monitoring console-test
 .PHONY: hostile-sweep docs-test oidc-test connect-test proxy-test json-test migrate-test debezium stores catalogs rck engines products compat compat-clients compat-c compat-java helm-test kubernetes package-test docker-test

@@ -77,7 +77,8 @@ func (m *Meter) HasMetadata() bool { return m.hasMetadata.Load() }
 
 // Poll reads the new tail objects, for a caller that does not see the store's requests. One
 // goroutine must call it from the cluster's start on, before brokers delete these objects.
-func (m *Meter) Poll() {
+// It returns the first error in reading one.
+func (m *Meter) Poll() error {
 	bucket := os.DirFS(m.bucketDir)
 	series, _ := fs.Glob(bucket, "*/*/0*/tail/*") // the pattern is valid
 	for _, dir := range series {
@@ -89,6 +90,9 @@ func (m *Meter) Poll() {
 			m.Stored(key)
 		}
 	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.failed
 }
 
 // Stored reads a new object from the store's directory if it is a tail object or a manifest.

@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"maps"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -54,19 +55,24 @@ func (f anomalyEvent) String() string {
 // anomalyEventsMax limits how many anomalies are stored with a description. All are counted.
 const anomalyEventsMax = 200
 
+const echoEvery = 10 * time.Second
+
 // tally counts the records and anomalies of a whole run. It is safe for concurrent use.
 type tally struct {
 	now func() time.Time
+	// echo, if set, gets anomalies at once: the first ones of each kind, and then one per echoEvery.
+	echo func(anomalyEvent)
 
 	acked, polled atomic.Int64 // records
 
 	mu     sync.Mutex
 	counts map[anomaly]int
 	kept   []anomalyEvent
+	echoed map[anomaly]time.Time
 }
 
 func newTally(now func() time.Time) *tally {
-	return &tally{now: now, counts: map[anomaly]int{}}
+	return &tally{now: now, counts: map[anomaly]int{}, echoed: map[anomaly]time.Time{}}
 }
 
 // report counts an anomaly.
@@ -74,8 +80,14 @@ func (t *tally) report(kind anomaly, format string, args ...any) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.counts[kind]++
-	if len(t.kept) < anomalyEventsMax {
-		t.kept = append(t.kept, anomalyEvent{At: t.now(), Kind: kind, What: fmt.Sprintf(format, args...)})
+	e := anomalyEvent{At: t.now(), Kind: kind, What: fmt.Sprintf(format, args...)}
+	first := t.counts[kind] <= printedMax // a flood of one kind must not hide another
+	if first || len(t.kept) < anomalyEventsMax {
+		t.kept = append(t.kept, e)
+	}
+	if t.echo != nil && (first || e.At.Sub(t.echoed[kind]) >= echoEvery) {
+		t.echoed[kind] = e.At
+		t.echo(e)
 	}
 }
 
@@ -83,5 +95,5 @@ func (t *tally) report(kind anomaly, format string, args ...any) {
 func (t *tally) anomalies() (map[anomaly]int, []anomalyEvent) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.counts, t.kept
+	return maps.Clone(t.counts), t.kept
 }

@@ -47,7 +47,7 @@ func (w *appends) start(s *stages) {
 	}
 	s.read.Go(func() error { return w.read(s.reading, "reader") })
 	s.read.Go(func() error {
-		return again(s.reading, 15*time.Second, func(ctx context.Context) error { return w.read(ctx, "reader from the start") })
+		return again(s.reading, w.pace.rereads*15*time.Second, func(ctx context.Context) error { return w.read(ctx, "reader from the start") })
 	})
 	s.send.Go(func() error { return w.changeTransform(s.sending) })
 	w.copiers.start(s.run)
@@ -78,7 +78,7 @@ func (w *appends) appender(s *stages, producer int) error {
 		if err := w.live(s, producer, random); err != nil {
 			return err
 		}
-		wait(s.sending, random)
+		w.wait(s.sending, random)
 	}
 	for s.drain.Err() == nil {
 		c, err := w.open(producer)
@@ -91,9 +91,11 @@ func (w *appends) appender(s *stages, producer int) error {
 			return nil
 		}
 		w.told(err)
-		wait(s.drain, random)
+		w.wait(s.drain, random)
 	}
-	w.lists.add(stuck, "producer %d could not begin a transaction after the last fault was healed", producer)
+	if s.run.Err() == nil {
+		w.lists.add(stuck, "producer %d could not begin a transaction after the last fault was healed", producer)
+	}
 	return nil
 }
 
@@ -130,7 +132,7 @@ func (w *appends) live(s *stages, producer int, random *rand.Rand) error {
 		default:
 			return w.replace(s.drain, c, t, random)
 		}
-		wait(s.sending, random)
+		w.wait(s.sending, random)
 	}
 	return nil
 }
@@ -145,7 +147,7 @@ func (w *appends) write(ctx context.Context, c *kgo.Client, t *transaction, rand
 		if err := w.round(ctx, c, t, random); err != nil {
 			return err
 		}
-		wait(ctx, random)
+		w.wait(ctx, random)
 	}
 	return nil
 }
@@ -192,8 +194,8 @@ func (w *appends) replace(ctx context.Context, c *kgo.Client, t *transaction, ra
 	return nil
 }
 
-func wait(ctx context.Context, random *rand.Rand) {
-	_ = loop.Sleep(ctx, time.Duration(random.Int64N(int64(transactionPause))))
+func (w *appends) wait(ctx context.Context, random *rand.Rand) {
+	_ = loop.Sleep(ctx, time.Duration(random.Int64N(int64(w.pace.work*transactionPause))))
 }
 
 // finish waits until no transaction is open and the copiers are done. Then it audits the lists and

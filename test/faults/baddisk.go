@@ -136,7 +136,7 @@ func (n *nemesis) rotMended(ctx context.Context) error {
 		return err
 	}
 	left := n.flips
-	for end := time.Now().Add(mendMax); len(left) > 0; time.Sleep(100 * time.Millisecond) {
+	for end := time.Now().Add(n.mendMax); len(left) > 0; time.Sleep(100 * time.Millisecond) {
 		var still []bitFlip
 		for _, x := range left {
 			there, err := x.there()
@@ -149,7 +149,7 @@ func (n *nemesis) rotMended(ctx context.Context) error {
 		}
 		if left = still; len(left) > 0 && time.Now().After(end) {
 			n.tally.report(unmended, "%d damaged segments of broker %d are not rebuilt after %s: byte %d of %s",
-				len(left), n.rotten, mendMax, left[0].at, left[0].path)
+				len(left), n.rotten, n.mendMax, left[0].at, left[0].path)
 			return nil
 		}
 	}

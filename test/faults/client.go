@@ -7,8 +7,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"math/rand/v2"
-	"os/exec"
-	"strings"
+	"slices"
 	"sync"
 	"time"
 
@@ -23,6 +22,8 @@ const (
 	// bufferedMax limits the unacked records of a producer. At the limit the producer sends no new
 	// records, like an application that sheds load.
 	bufferedMax = 2000
+	// sendPauseMax is the longest pause between two records of a producer, at any pace.
+	sendPauseMax = 5 * time.Second
 )
 
 // value returns a record value: a CRC-32, the key k and random padding. The checksum reveals
@@ -55,9 +56,23 @@ type clients struct {
 	*tally
 	seeds []string
 	seed  uint64
+	pace  pace
+	extra []kgo.Opt // of every client, such as its login
+	// adjust, if set, changes the properties of each new topic.
+	adjust func(props map[string]*string)
 
 	mu     sync.Mutex
 	errors map[string]int // counts of client errors, by message
+}
+
+// pace has the factors by which the workloads stretch their pauses.
+type pace struct {
+	work    time.Duration // between records, transactions and loads
+	rereads time.Duration // between two reads of a whole log
+}
+
+func newClients(t *tally, seeds []string, seed uint64, extra ...kgo.Opt) *clients {
+	return &clients{tally: t, seeds: seeds, seed: seed, pace: pace{1, 1}, extra: extra, errors: map[string]int{}}
 }
 
 func (c *clients) client(opts ...kgo.Opt) (*kgo.Client, error) {
@@ -65,12 +80,12 @@ func (c *clients) client(opts ...kgo.Opt) (*kgo.Client, error) {
 }
 
 func (c *clients) options(opts ...kgo.Opt) []kgo.Opt {
-	return append([]kgo.Opt{
+	return slices.Concat([]kgo.Opt{
 		kgo.SeedBrokers(c.seeds...), kgo.DialTimeout(2 * time.Second), kgo.RequestTimeoutOverhead(3 * time.Second),
 		kgo.MetadataMinAge(100 * time.Millisecond), kgo.MetadataMaxAge(5 * time.Second),
 		kgo.RetryBackoffFn(func(int) time.Duration { return 100 * time.Millisecond }),
 		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerBatchCompression(kgo.NoCompression()),
-	}, opts...)
+	}, c.extra, opts)
 }
 
 // told counts an error that a client received.
@@ -105,8 +120,12 @@ func (c *clients) topic(ctx context.Context, topic string, partitions int, repli
 	for name, v := range props {
 		given[name] = &v
 	}
+	if c.adjust != nil {
+		c.adjust(given)
+	}
 	r, err := kadm.NewClient(k).CreateTopic(ctx, int32(partitions), replicas, given, topic)
-	if err := errors.Join(err, r.Err); err != nil {
+	// On a busy machine, the client repeats a request that has succeeded.
+	if err := errors.Join(err, r.Err); err != nil && !errors.Is(err, kerr.TopicAlreadyExists) {
 		return fmt.Errorf("create topic %s: %w", topic, err)
 	}
 	return nil
@@ -122,7 +141,7 @@ func (c *clients) sender(s *stages, l *ledger, producer, rate int, next func() (
 		return err
 	}
 	defer k.Close()
-	tick := time.NewTicker(time.Second / time.Duration(rate))
+	tick := time.NewTicker(min(sendPauseMax, c.pace.work*time.Second/time.Duration(rate)))
 	defer tick.Stop()
 	for s.sending.Err() == nil {
 		select {
@@ -145,7 +164,7 @@ func (c *clients) sender(s *stages, l *ledger, producer, rate int, next func() (
 			}
 		})
 	}
-	if err := k.Flush(s.drain); err != nil {
+	if err := k.Flush(s.drain); err != nil && s.run.Err() == nil {
 		l.add(stuck, "producer %d has records without an answer after the last fault was healed", producer)
 	}
 	return nil
@@ -201,11 +220,9 @@ func again(ctx context.Context, every time.Duration, do func(ctx context.Context
 // verify runs `tidewater verify` to compare a topic's table with its log. It returns a sentence for
 // the report.
 func (c *clients) verify(ctx context.Context, on *cluster, topic string) string {
-	out, err := exec.CommandContext(ctx, on.binary, "verify", "-b", strings.Join(c.seeds, ","),
-		"--catalog", "http://"+at(brokerHost(1), catalogPort), topic).CombinedOutput()
-	said := strings.TrimSpace(string(out))
+	said, err := on.command(ctx, "verify", topic)
 	if err != nil {
-		c.report(tableDiffers, "tidewater verify %s: %v: %s", topic, err, said)
+		c.report(tableDiffers, "%v", err)
 		return "Log and table: " + said
 	}
 	return "Log and table agree: " + said

@@ -5,7 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"slices"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -45,6 +48,11 @@ type cluster struct {
 
 	brokers []*process // by node id - 1
 	store   *process
+	others  []*process // brokers of other clusters, which get no faults
+
+	diskBytes int64
+	scheme    string   // of the HTTP ports, with a login if they need one
+	env       []string // leads commands to this cluster
 
 	throttle *throttle         // nil if the machine cannot throttle disks
 	cannot   map[string]string // the reason for each fault that this machine cannot inject
@@ -67,7 +75,7 @@ func (c *cluster) prepare(ctx context.Context) {
 
 // newCluster builds the command lines of the store and the brokers. It starts nothing.
 func newCluster(net *network, binary, dir string, nodes int) *cluster {
-	c := &cluster{net: net, binary: binary, dir: dir}
+	c := &cluster{net: net, binary: binary, dir: dir, diskBytes: diskBytes, scheme: "http://"}
 	c.store = &process{name: "store", host: storeHost, log: filepath.Join(dir, "store.log"),
 		args: append([]string{binary}, launch.StoreArgs(filepath.Join(dir, bucketFolder), at(storeHost, storePort), "--far")...)}
 	var seeds []string
@@ -89,8 +97,23 @@ func newCluster(net *network, binary, dir string, nodes int) *cluster {
 		c.brokers = append(c.brokers, &process{name: fmt.Sprintf("broker %d", id), host: h, args: append([]string{binary}, b.Args()...),
 			log: filepath.Join(dir, fmt.Sprintf("broker-%d.log", id))})
 	}
+	c.env = []string{"TIDEWATER_BROKERS=" + strings.Join(c.seeds(), ",")}
 	return c
 }
+
+// command runs the binary as the cluster's administrator, and returns its output.
+func (c *cluster) command(ctx context.Context, args ...string) (string, error) {
+	cmd := exec.CommandContext(ctx, c.binary, args...)
+	cmd.Env = append(os.Environ(), c.env...)
+	out, err := cmd.CombinedOutput()
+	said := strings.TrimSpace(string(out))
+	if err != nil {
+		err = fmt.Errorf("tidewater %s: %w: %s", strings.Join(args, " "), err, said)
+	}
+	return said, err
+}
+
+func (c *cluster) url(host, port int) string { return c.scheme + at(host, port) }
 
 func at(host, port int) string { return fmt.Sprintf("%s:%d", address(host), port) }
 
@@ -116,7 +139,7 @@ func (c *cluster) open(ctx context.Context) error {
 		return fmt.Errorf("write admin token: %w", err)
 	}
 	for id := range c.brokers {
-		if err := mount(ctx, c.mountPoint(id+1), diskBytes); err != nil {
+		if err := mount(ctx, c.mountPoint(id+1), c.diskBytes); err != nil {
 			return err
 		}
 	}
@@ -222,7 +245,7 @@ func (c *cluster) ready(ctx context.Context, limit time.Duration) error {
 	end := time.Now().Add(limit)
 	for _, b := range c.brokers {
 		err := run.Wait(ctx, time.Until(end), b.name+" to be ready", func() (bool, error) {
-			return run.IsReady(ctx, at(b.host, adminPort)), nil
+			return run.IsReady(ctx, c.url(b.host, adminPort)), nil
 		})
 		if err != nil {
 			return err
@@ -233,7 +256,7 @@ func (c *cluster) ready(ctx context.Context, limit time.Duration) error {
 
 // close kills all processes and unmounts the disks. It keeps the directories.
 func (c *cluster) close() {
-	for _, p := range append([]*process{c.store}, c.brokers...) {
+	for _, p := range slices.Concat([]*process{c.store}, c.brokers, c.others) {
 		p.kill()
 	}
 	for id := range c.brokers {
@@ -247,13 +270,13 @@ func (c *cluster) close() {
 // removeData deletes the bucket and the brokers' disk images. A run with anomalies keeps them for
 // debugging.
 func removeData(dir string) error {
-	images, err := filepath.Glob(filepath.Join(dir, "disk-*.img"))
+	images, err := filepath.Glob(filepath.Join(dir, "disk-*"))
 	if err != nil {
 		return fmt.Errorf("list disk images: %w", err)
 	}
 	errs := []error{os.RemoveAll(filepath.Join(dir, bucketFolder))}
 	for _, image := range images {
-		errs = append(errs, os.Remove(image))
+		errs = append(errs, os.RemoveAll(image))
 	}
 	return errors.Join(errs...)
 }

@@ -65,7 +65,7 @@ func (w *compacted) start(s *stages) {
 			if _, err := w.read(s.reading); err != nil && s.reading.Err() == nil {
 				w.told(err)
 			}
-			_ = loop.Sleep(s.reading, topicScanPause)
+			_ = loop.Sleep(s.reading, w.pace.rereads*topicScanPause)
 		}
 		return nil
 	})

@@ -21,6 +21,9 @@
 // compares that log with the ledger, and the topic's Iceberg table with the log. The types lists,
 // register and shares describe the checks for transactions, compaction and share groups.
 //
+// With -soak, the same workloads run slowly and for hours on a secured cluster. soak.go has the
+// phases, soak_watch.go the measures and their limits, and soak_disaster.go the restore at the end.
+//
 // The seed determines the schedule of faults, but not the timing of real processes. Two runs with
 // the same seed are similar, not identical.
 package main

@@ -101,16 +101,25 @@ func (l *ledger) seen() []int64 {
 	return ends
 }
 
+// truncate forgets the records from end on, which a restore has lost.
+func (l *ledger) truncate(partition int, end int64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	b := &l.partitions[partition]
+	b.at = b.at[:min(end, int64(len(b.at)))]
+}
+
 // session tracks the position of one reader in one partition.
 type session struct {
 	ledger    *ledger
 	name      string
 	partition int
-	next      int64 // the next expected offset; -1 accepts any
+	next      int64          // the next expected offset; -1 accepts any
+	newest    map[int]uint64 // by producer: the highest sequence number received
 }
 
 func (l *ledger) session(name string, partition int, from int64) *session {
-	return &session{ledger: l, name: name, partition: partition, next: from}
+	return &session{ledger: l, name: name, partition: partition, next: from, newest: map[int]uint64{}}
 }
 
 // poll checks and stores a record that the reader received.
@@ -125,8 +134,13 @@ func (s *session) poll(offset int64, k key) {
 		l.add(nonMonotonic, "%s: partition %d returned offset %d after %d", s.name, s.partition, offset, s.next-1)
 	case offset > s.next:
 		l.add(skipped, "%s: partition %d returned offset %d after %d", s.name, s.partition, offset, s.next-1)
+	case k == 0: // l.see reports it
+	case k.seq() == s.newest[k.producer()]:
+		l.add(duplicate, "%s: partition %d returned %s again at offset %d", s.name, s.partition, k, offset)
+	case k.seq() < s.newest[k.producer()]:
+		l.add(reordered, "%s: partition %d offset %d: %s after %d of the same producer", s.name, s.partition, offset, k, s.newest[k.producer()])
 	}
-	s.next = offset + 1
+	s.next, s.newest[k.producer()] = offset+1, max(s.newest[k.producer()], k.seq())
 	l.see(s.partition, offset, k, "polled")
 }
 

@@ -56,6 +56,16 @@ func TestAnomaliesAreFound(t *testing.T) {
 			s.poll(1, log[1])
 			s.poll(1, log[1])
 		}},
+		"polled twice": {duplicate, func(l *ledger, log []key) {
+			s := l.session("c", 0, 0)
+			s.poll(0, log[0])
+			s.poll(1, log[0])
+		}},
+		"polled out of order": {reordered, func(l *ledger, log []key) {
+			s := l.session("c", 0, 0)
+			s.poll(0, log[1])
+			s.poll(1, log[0])
+		}},
 		"a poll jumps":          {skipped, func(l *ledger, log []key) { l.session("c", 0, 0).poll(1, log[1]) }},
 		"out of order":          {reordered, func(l *ledger, log []key) { l.audit(0, []key{log[1], log[0]}) }},
 		"from nowhere":          {unexpected, func(l *ledger, _ []key) { l.audit(0, []key{makeKey(7, 1)}) }},

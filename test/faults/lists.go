@@ -31,9 +31,10 @@ type transaction struct {
 	number   int
 	wrote    [][]key // by partition
 	began    int
-	asked    int // the producer was about to request the commit
-	acked    int // the commit was acked
-	read     int // a read_committed consumer first received one of its records
+	asked    int  // the producer was about to request the commit
+	acked    int  // the commit was acked
+	read     int  // a read_committed consumer first received one of its records
+	passed   bool // such a consumer has passed over one of its records, so it was aborted
 }
 
 func (t *transaction) String() string {
@@ -118,6 +119,12 @@ func (r *reader) poll(offset int64, k key) {
 	if offset <= r.last {
 		l.add(nonMonotonic, "%s: partition %d returned offset %d after %d", r.name, r.partition, offset, r.last)
 	}
+	at := l.partitions[r.partition].at
+	for o := r.last + 1; o < min(offset, int64(len(at))); o++ {
+		if t := l.by[r.partition][at[o]]; t != nil {
+			t.passed = true
+		}
+	}
 	r.last = max(r.last, offset)
 	r.records++
 	l.see(r.partition, offset, k, "polled")
@@ -130,6 +137,35 @@ func (r *reader) poll(offset int64, k key) {
 	}
 	if t.read == 0 {
 		t.read = l.tick()
+	}
+}
+
+// auditPassed reports the transactions that count as committed and as aborted. Unlike audit, it
+// works while producers write. It returns the logical time.
+func (l *lists) auditPassed() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, t := range l.all {
+		if t.passed && (t.acked > 0 || t.read > 0) {
+			l.add(torn, "%s was committed or read, but a reader has passed over one of its records", t)
+			t.passed = false
+		}
+	}
+	return l.clock
+}
+
+// allowAborts lets a restore abort the transactions that were neither acked nor read by a logical
+// time. They must still be whole.
+func (l *lists) allowAborts(after int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, t := range l.all {
+		if t.acked > after {
+			t.acked = 0
+		}
+		if t.read > after {
+			t.read = 0
+		}
 	}
 }
 

@@ -27,6 +27,8 @@ type options struct {
 	faults  string
 	out     string
 	atLimit bool
+	soak    bool
+	commit  string
 }
 
 func main() {
@@ -40,6 +42,8 @@ func main() {
 	flag.StringVar(&o.faults, "faults", "", "comma-separated faults to inject; empty selects all that fit the cluster")
 	flag.StringVar(&o.out, "out", "", "directory for report, history and logs; a new temporary one if empty")
 	flag.BoolVar(&o.atLimit, "at-limit", false, "keep all disks at the limit where brokers free segments, and add the outages that meet a lack of space")
+	flag.BoolVar(&o.soak, "soak", false, "run the soak: three secured brokers with all features, mostly without faults, and then a restore")
+	flag.StringVar(&o.commit, "commit", "unknown", "the commit of the binary, for the soak's report")
 	flag.Parse()
 	code, err := start(o)
 	if err != nil {
@@ -68,7 +72,7 @@ func start(o options) (int, error) {
 	for _, said := range r.Said {
 		fmt.Println(said)
 	}
-	for _, a := range anomalies {
+	for _, a := range r.kinds() {
 		fmt.Printf("  %-32s %d\n", a, r.Counts[a])
 	}
 	if r.anomalies() == 0 {
@@ -96,6 +100,9 @@ func harness(ctx context.Context, o options) (*result, string, error) {
 		return nil, "", err
 	}
 	hosts := []int{storeHost}
+	if o.soak {
+		o.nodes, hosts = soakBrokers, append(hosts, replicaHost, sourceHost)
+	}
 	for id := 1; id <= o.nodes; id++ {
 		hosts = append(hosts, brokerHost(id))
 	}
@@ -115,6 +122,10 @@ func harness(ctx context.Context, o options) (*result, string, error) {
 		return nil, "", err
 	}
 	fmt.Printf("%d brokers and a store, logs in %s\n", o.nodes, dir)
+	if o.soak {
+		r, err := runSoak(ctx, o, c, list)
+		return r, dir, err
+	}
 	if err := c.open(ctx); err != nil {
 		return nil, "", err
 	}

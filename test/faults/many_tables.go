@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+	"golang.org/x/sync/errgroup"
 
 	"tidewater/internal/loop"
 )
@@ -100,12 +101,12 @@ func (w *manyTables) produce(s *stages, t *loadedTable, number int) error {
 func (w *manyTables) keepLoading(ctx context.Context, reader int, tables []*loadedTable, pause time.Duration) error {
 	random := rand.New(rand.NewPCG(w.seed, uint64(reader)))
 	for {
-		if loop.Sleep(ctx, pause) != nil {
+		if loop.Sleep(ctx, w.pace.work*pause) != nil {
 			return nil
 		}
 		t, broker := tables[random.IntN(len(tables))], 1+random.IntN(len(w.cluster.brokers))
 		acked := t.acks.Load()
-		rows, err := tableRows(ctx, "http://"+at(brokerHost(broker), catalogPort), t.topic)
+		rows, err := tableRows(ctx, w.cluster.url(brokerHost(broker), catalogPort), t.topic)
 		if w.loads.Add(1); err != nil {
 			w.refused.Add(1)
 		} else if rows < acked {
@@ -129,13 +130,19 @@ func tableRows(ctx context.Context, catalogURL, name string) (int64, error) {
 // finish audits each log, and compares its table with it.
 func (w *manyTables) finish(ctx context.Context) string {
 	var acked int64
+	var audits errgroup.Group
+	audits.SetLimit(tableReaders)
 	for _, t := range w.tables {
-		if _, err := w.audit(ctx, t.ledger); err != nil {
-			t.add(stuck, "the log cannot be read from its start: %v", err)
-		}
-		w.verify(ctx, w.cluster, t.topic)
+		audits.Go(func() error {
+			if _, err := w.audit(ctx, t.ledger); err != nil {
+				t.add(stuck, "the log cannot be read from its start: %v", err)
+			}
+			w.verify(ctx, w.cluster, t.topic)
+			return nil
+		})
 		acked += t.acks.Load()
 	}
+	_ = audits.Wait() // they report to the tally
 	loads, refused := w.loads.Load(), w.refused.Load()
 	if loads > 0 && refused == loads {
 		w.report(stuck, "all %d loads of tables have failed", loads)

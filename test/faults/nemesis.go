@@ -69,6 +69,8 @@ type nemesis struct {
 	leader  func(ctx context.Context) (node int, err error)
 	hotPath func(ctx context.Context, during func() error) error // clients.checkHotPath
 	atLimit bool                                                 // holdAtLimit runs before each fault
+	mendMax time.Duration
+	rest    time.Duration // is added to the pause after each fault
 	events  []event
 	shared  *sharedFiles
 	skewed  *clock    // the skewed clock, nil for none
@@ -77,6 +79,11 @@ type nemesis struct {
 	rotten  int       // the broker that the last bit rot fault hit
 	flips   []bitFlip // the bits that this fault flipped
 	flipped int       // the number of bits flipped in the whole run
+}
+
+func newNemesis(c *cluster, all *clients, atLimit bool) *nemesis {
+	return &nemesis{cluster: c, tally: all.tally, shared: newSharedFiles(), random: rand.New(rand.NewPCG(all.seed, 0)), mendMax: mendMax,
+		atLimit: atLimit, hotPath: all.checkHotPath, leader: func(ctx context.Context) (int, error) { return all.leader(ctx, queueTopic) }}
 }
 
 // event describes one injected fault for the report.
@@ -123,7 +130,7 @@ func (n *nemesis) run(ctx context.Context, list []fault, said func(event)) error
 			return fmt.Errorf("fault %q: %w", f.name, err)
 		}
 		n.shared.look(n.cluster)
-		pause(2*time.Second, 5*time.Second)
+		pause(n.rest+2*time.Second, n.rest+5*time.Second)
 		n.shared.look(n.cluster)
 	}
 	return nil
@@ -411,7 +418,7 @@ func (n *nemesis) clocksRight(context.Context) error {
 // would.
 func (n *nemesis) ended() error {
 	var errs []error
-	for _, b := range n.cluster.brokers {
+	for _, b := range slices.Concat(n.cluster.brokers, n.cluster.others) {
 		if b.gone() && b.host == brokerHost(n.failing) {
 			continue // a broker with a failing disk may exit; heal restarts it
 		}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -61,7 +60,7 @@ func (s *stages) end() error {
 // play runs the workloads and the nemesis on a ready cluster, audits the result and writes the
 // report.
 func play(ctx context.Context, o options, c *cluster, list []fault) (*result, error) {
-	all := &clients{tally: newTally(time.Now), seeds: c.seeds(), seed: o.seed, errors: map[string]int{}}
+	all := newClients(newTally(time.Now), c.seeds(), o.seed)
 	g := &gaps{now: time.Now, begin: time.Now()}
 	q := &queue{clients: all, cluster: c, rate: o.rate, length: o.time, ledger: newLedger(all.tally, queueTopic, queuePartitions), gaps: g}
 	a := &appends{clients: all, cluster: c, lists: newLists(all.tally, listsTopic, listsPartitions), copiers: copiers{clients: all}}
@@ -82,8 +81,7 @@ func play(ctx context.Context, o options, c *cluster, list []fault) (*result, er
 	for _, w := range workloads {
 		w.start(s)
 	}
-	n := &nemesis{cluster: c, tally: all.tally, shared: newSharedFiles(), random: rand.New(rand.NewPCG(o.seed, 0)),
-		atLimit: o.atLimit, hotPath: all.checkHotPath, leader: func(ctx context.Context) (int, error) { return all.leader(ctx, queueTopic) }}
+	n := newNemesis(c, all, o.atLimit)
 	all.disturb(ctx, o.time, n, list, g)
 	if err := errors.Join(s.end(), ctx.Err()); err != nil {
 		return nil, err

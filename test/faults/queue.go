@@ -48,7 +48,7 @@ func (w *queue) start(s *stages) {
 		return again(s.reading, w.length, func(ctx context.Context) error { return w.poll(ctx, "poller") })
 	})
 	s.read.Go(func() error {
-		return again(s.reading, 20*time.Second, func(ctx context.Context) error { return w.poll(ctx, "historian") })
+		return again(s.reading, w.pace.rereads*20*time.Second, func(ctx context.Context) error { return w.poll(ctx, "historian") })
 	})
 	s.read.Go(func() error { return w.ends(s.reading) })
 	for m := 1; m <= members; m++ {
@@ -103,7 +103,7 @@ func (w *queue) ends(ctx context.Context) error {
 				w.ledger.ended(int(o.Partition), asked[o.Partition], o.Offset)
 			}
 		})
-		_ = loop.Sleep(ctx, 100*time.Millisecond)
+		_ = loop.Sleep(ctx, w.pace.work*100*time.Millisecond)
 	}
 	return nil
 }

@@ -88,6 +88,12 @@ func (r *result) anomalies() int {
 	return n
 }
 
+// kinds returns the anomalies that every run looks for, and the further ones that this run has.
+func (r *result) kinds() []anomaly {
+	further := slices.DeleteFunc(slices.Sorted(maps.Keys(r.Counts)), func(a anomaly) bool { return slices.Contains(anomalies, a) })
+	return slices.Concat(anomalies, further)
+}
+
 // write writes result.json, report.md and report.html to dir.
 func (r *result) write(dir string, g *gaps) error {
 	raw, err := json.MarshalIndent(r, "", "  ")

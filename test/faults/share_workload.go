@@ -117,7 +117,7 @@ func (w *shareWorkload) finish(ctx context.Context) string {
 			w.shares.audit(p, log)
 		}
 	}
-	return fmt.Sprintf("A share group received %d records in %d deliveries.", records, w.shares.deliveries())
+	return fmt.Sprintf("A share group received %d records in %d deliveries.", records, w.shares.delivered.Load())
 }
 
 // through waits until the group's start offset has reached the end of every log.

@@ -2,6 +2,7 @@ package main
 
 import (
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -20,7 +21,8 @@ const (
 // the members acknowledged them. It is safe for concurrent use.
 type shares struct {
 	*tally
-	topic string
+	topic     string
+	delivered atomic.Int64
 
 	mu         sync.Mutex
 	partitions []map[int64]*deliveryHistory // by offset
@@ -55,6 +57,7 @@ func (s *shares) given(member string, partition int, offset int64, k key, count 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.polled.Add(1)
+	s.delivered.Add(1)
 	r := s.partitions[partition][offset]
 	if r == nil {
 		r = &deliveryHistory{key: k}
@@ -113,16 +116,4 @@ func (s *shares) audit(partition int, log []key) {
 				"and never accepted or rejected", s.topic, partition, offset, k, r.times, r.count)
 		}
 	}
-}
-
-// deliveries returns the total number of deliveries to all members.
-func (s *shares) deliveries() (n int) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, records := range s.partitions {
-		for _, r := range records {
-			n += r.times
-		}
-	}
-	return n
 }

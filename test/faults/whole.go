@@ -9,7 +9,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"golang.org/x/sync/errgroup"
 )
+
+// auditReaders is how many partitions of a topic an audit reads at once.
+const auditReaders = 6
 
 // audit reads every partition of the ledger's topic from start to end and checks it with
 // ledger.audit. It returns the keys that it read, by partition and offset.
@@ -35,14 +39,19 @@ func (c *clients) auditRest(ctx context.Context, l *ledger, logs [][]key) ([][]k
 	if err != nil {
 		return nil, fmt.Errorf("list end offsets: %w", err)
 	}
+	var readers errgroup.Group
+	readers.SetLimit(auditReaders)
 	for p := range logs {
-		o, _ := ends.Lookup(l.topic, int32(p))
-		if logs[p], err = c.readOn(ctx, l.topic, int32(p), logs[p], o.Offset); err != nil {
-			return nil, fmt.Errorf("read partition %d up to %d: %w", p, o.Offset, err)
-		}
-		l.audit(p, logs[p])
+		readers.Go(func() (err error) {
+			o, _ := ends.Lookup(l.topic, int32(p))
+			if logs[p], err = c.readOn(ctx, l.topic, int32(p), logs[p], o.Offset); err != nil {
+				return fmt.Errorf("read partition %d up to %d: %w", p, o.Offset, err)
+			}
+			l.audit(p, logs[p])
+			return nil
+		})
 	}
-	return logs, nil
+	return logs, readers.Wait()
 }
 
 // readOn appends the records after log to it, at least up to end. With an error, it returns what it
