@@ -202,7 +202,7 @@ func (t *Timeline) Plot(title string, logarithmic bool, measures ...*Measure) []
 	}
 	var spans []plot.Span
 	for _, s := range t.phases[:len(t.phases)-1] {
-		if Phase(s.Name) == Recovery && len(spans) > 0 {
+		if Phase(s.Name) == Recovery && len(spans) > 0 && spans[len(spans)-1].To == s.From {
 			spans[len(spans)-1].To = s.To
 		} else if Phase(s.Name) != Recovery && Phase(s.Name) != Calm {
 			spans = append(spans, s)

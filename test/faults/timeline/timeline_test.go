@@ -2,6 +2,7 @@ package timeline
 
 import (
 	"encoding/xml"
+	"strings"
 	"testing"
 	"time"
 )
@@ -75,5 +76,16 @@ func TestPlotOfADayIsSmall(t *testing.T) {
 		if err := xml.Unmarshal(svg, new(any)); err != nil || len(svg) > 5000 {
 			t.Errorf("the plot has %d bytes: %v", len(svg), err)
 		}
+	}
+}
+
+func TestOnlyAFaultAndItsRecoveryAreShaded(t *testing.T) {
+	r := newRun(&Measure{})
+	for _, p := range []Phase{"fault", Recovery, Calm, Recovery} {
+		r.play(p, 10, level(0))
+	}
+	r.play(Calm, 1, level(0))
+	if svg := string(r.Plot("title", false, r.measure)); !strings.Contains(svg, `height="240"`) {
+		t.Errorf("want one shade over half of the 480 pixels: %s", svg)
 	}
 }
