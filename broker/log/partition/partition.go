@@ -27,6 +27,7 @@ type Partition struct {
 	stopped  error // why the replica stopped; committed records stay readable
 	closed   bool
 	storage  error // the last WriteSegments failed; appends are refused
+	wroteMs  int64 // when the last WriteSegments ended
 	tail     tail
 	// live is the state at the end of the log, uncommitted entries included. Its transactions end when
 	// their marker is below the high watermark.

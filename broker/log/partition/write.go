@@ -51,7 +51,7 @@ func (p *Partition) WriteSegments(ctx context.Context, seal bool) error {
 	if ctx.Err() == nil {
 		// A canceled step says nothing about the disk.
 		p.mu.Lock()
-		p.storage = err
+		p.storage, p.wroteMs = err, p.nowMs()
 		p.mu.Unlock()
 	}
 	if err = errors.Join(err, p.release(), p.end()); err != nil {
@@ -246,11 +246,15 @@ func (p *Partition) Seal() {
 	p.cfg.Wake()
 }
 
+// writeRetryMs is the pause after a failed write. On a full disk, thousands of partitions retry.
+const writeRetryMs = 1000
+
 // Due reports whether WriteSegments has something to do:
 //   - at least so many bytes wait for it, or the oldest of them has waited for so long,
 //   - the active segment is to be sealed,
 //   - a follower waits for a RaftSnapshot,
 //   - the shard was too busy for the last mark,
+//   - the last write has failed, so that appends are refused,
 //   - a copy has left segments to delete,
 //   - the segments have failed, which WriteSegments then reports.
 //
@@ -265,8 +269,9 @@ func (p *Partition) Due(bytes int64, age time.Duration) bool {
 	waits := len(p.tail.entries) > p.tail.written
 	wanted := (p.sealWanted && pending.Bytes > 0 || p.writeWanted && waits) || p.stable.index > p.released && p.stopped == nil ||
 		p.stale != nil && !p.staleHeld || pending.Writable && p.tail.manyCommands()
+	retry := p.storage != nil && (p.nowMs()-p.wroteMs >= writeRetryMs || p.nowMs() < p.wroteMs) // the clock may go back
 	p.mu.Unlock()
-	return wanted || p.segments.Dead() != nil || p.sealDue(0)
+	return wanted || retry || p.segments.Dead() != nil || p.sealDue(0)
 }
 
 // segmentInfos returns the segments that have records, oldest first.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tidewater/broker/log/multiraft"
+	"tidewater/internal/disk"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )
@@ -161,4 +162,27 @@ func TestWhatMakesAWriteDueWakesTheLoop(t *testing.T) {
 			t.Errorf("%s: due %t, woken %t", name, w.p.Due(1, 0), w.woken)
 		}
 	}
+}
+
+// A partition refuses appends after a failed write, so no further record can make it due.
+func TestFailedWriteIsDueAgainSoon(t *testing.T) {
+	w := newWorld(t)
+	faulty := disk.NewFault(w.mem)
+	w.fs = faulty
+	w.open()
+	w.append(w.batch(1, 100, nil))
+	full := true
+	faulty.Add(disk.Rule{When: func(c disk.Call) bool { return full && c.Op == disk.OpWrite }, Err: disk.ErrFull})
+	if err := w.p.WriteSegments(t.Context(), false); err == nil || w.p.Due(1<<20, time.Hour) {
+		t.Fatalf("the write returns %v, or is due again without a pause", err)
+	}
+	full, w.now = false, w.now.Add(time.Second)
+	if !w.p.Due(1<<20, time.Hour) {
+		t.Fatal("the failed write is not due after a second")
+	}
+	w.write(false)
+	if w.now = w.now.Add(time.Second); w.p.Due(1<<20, time.Hour) {
+		t.Error("a write is due after a successful one")
+	}
+	w.append(w.batch(1, 100, nil))
 }
