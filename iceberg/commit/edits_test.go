@@ -18,6 +18,7 @@ import (
 	"tidewater/catalog/rest"
 	"tidewater/catalog/server"
 	"tidewater/iceberg/deviation"
+	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/maintain"
 	"tidewater/iceberg/snapshot"
 )
@@ -422,4 +423,35 @@ func TestRetranslateRefusesToSkipToAnEditedOffset(t *testing.T) {
 	}
 	w.drain(c)
 	w.equal("the table", w.rows(ident()), want(0, 0, 1, 2, 3))
+}
+
+// An engine replaces main, so no snapshot says how far the table is. One of its rows claims the
+// offset of a record that has no row.
+func TestCopyTakesNoPositionFromAnEnginesRows(t *testing.T) {
+	w := inPast(t)
+	c := w.committer()
+	w.commitEach(c, goodValue)
+	w.insert(ident(), 3)
+	root := *w.load(ident()).CurrentSnapshot()
+	w.commitEach(c, goodValue, goodValue, goodValue, goodValue)
+	root.SnapshotID, root.ParentSnapshotID, root.SequenceNumber = 1, nil, w.load(ident()).LastSequenceNumber()+1
+	root.TimestampMs = w.load(ident()).LastUpdatedMillis()
+	w.updateOverHTTP(icetable.NewAddSnapshotUpdate(&root))
+	w.rollBack(ident(), root.SnapshotID)
+	mounted := w.mount(5, new(bool))
+	w.parts[0] = icebergtest.NewPartition(w.owner.Topic, 0)
+	w.parts[0].AppendValues(goodValue, goodValue, goodValue, goodValue, goodValue)
+	w.drain(mounted())
+	w.equal("the table", w.rows(ident()), want(0, 0, 1, 2, 3, 4))
+}
+
+// Neither the fork nor the log has the records of an aborted transaction, and an engine has deleted
+// its first row.
+func TestDeletedRowDoesNotHideAnAbortedTransaction(t *testing.T) {
+	w := withAbortedTransaction(t, func(w *world) {
+		w.overHTTP(func(tx *icetable.Transaction) error { return tx.Delete(t.Context(), offsetIs(1), nil) })
+	})
+	w.parts[0].Trim(4)
+	w.drain(w.committer())
+	w.equal("the table", w.rows(ident()), want(0, 0, 4, 5, 7, 8))
 }

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 
+	"tidewater/catalog"
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
@@ -57,6 +58,10 @@ func firstUnlisted(marks map[int32]snapshot.Mark, forks map[int32]Fork) snapshot
 // and the table has a row, or end. A table also passes transactions that were aborted. Only a row
 // shows that it has taken one for committed.
 func firstUncommittedRow(ctx context.Context, rows *scan.Table, p int32, fork Fork, end record.Offset) (record.Offset, error) {
+	// A missing row proves nothing if an engine may have deleted it.
+	if rows.Metadata.Properties()[catalog.PropertyEdited] != "" {
+		return slices.Min(append([]record.Offset{end}, fork.Uncommitted...)), nil
+	}
 	for _, first := range fork.Uncommitted {
 		if first >= end {
 			continue

@@ -468,10 +468,7 @@ func layerOf(ctx context.Context, t *snapshot.Table, s *icetable.Snapshot, marks
 		return nil, err
 	}
 	if known && offsets.Hash() != t.Offsets.Hash() || then.CheckAncestry() != nil {
-		ends, err := endsAt(ctx, then)
-		if err == nil && ends == nil {
-			ends, err = reached(ctx, then)
-		}
+		ends, err := endsToCopy(ctx, then)
 		if err != nil {
 			return nil, err
 		}

@@ -88,6 +88,21 @@ func reachedWithoutEdits(ctx context.Context, t *snapshot.Table) (map[int32]reco
 	return ends, err
 }
 
+// endsToCopy returns how far a copy takes the rows of main's snapshot. If only rows that an engine
+// may have set could say that, it takes none, and the new table reads the log again.
+func endsToCopy(ctx context.Context, t *snapshot.Table) (map[int32]record.Offset, error) {
+	ends, err := endsAt(ctx, t)
+	head := t.Meta.CurrentSnapshot()
+	if err != nil || ends != nil || head == nil {
+		return ends, err
+	}
+	if (headChange{to: head}).ours() && !deviation.HasEdits(t.Meta) {
+		return reached(ctx, t) // the offsets were too many for the manifest list
+	}
+	t.Config.Log.Warn("an engine has replaced the old table's rows; the new table gets the records of the log instead", "table", t.Ident.String())
+	return nil, nil
+}
+
 // truncatedIn returns the PropertyTruncated that a table had in a snapshot, which may be nil.
 func truncatedIn(t *snapshot.Table, s *icetable.Snapshot) string {
 	if s != nil {
