@@ -8,8 +8,15 @@ import "math"
 // A peer is up if both directions work: our pings on the connection that we dialed are answered,
 // and the peer says the same about its own. Each end reports only what it observes itself, so the
 // two never wait for each other.
+//
+// An overloaded peer answers late. To give it up starts elections and handshakes, which add to the
+// load and cause the next false alarm. So a false alarm widens the window for a while. No lease
+// depends on the window, and a refused connection still ends a peer at once.
 type failureDetector struct {
-	window int64 // how old the last answer may be
+	window int64 // how old the last answer may usually be
+	// doublings of the window apply until calmAt.
+	doublings int
+	calmAt    int64
 	// boot identifies the process behind our control connection, 0 before the first.
 	boot uint64
 	// live: there is a control connection, or it was just lost and the next attempt has not failed.
@@ -23,7 +30,13 @@ type failureDetector struct {
 	told  uint64
 }
 
-const never = math.MinInt64 / 2
+const (
+	never = math.MinInt64 / 2
+	// doublingsMax limits the default window to 6.4 s.
+	doublingsMax = 3
+	// calmWindows is how long a wider window outlasts the last late answer: a minute by default.
+	calmWindows = 75
+)
 
 func newFailureDetector(window int64) failureDetector {
 	return failureDetector{window: window, echoed: never, heard: never}
@@ -43,8 +56,28 @@ func (p *failureDetector) connect(boot uint64) {
 // fail records that there is no connection, and an attempt failed.
 func (p *failureDetector) fail() { p.live = false }
 
-// echo records the answer to the ping that was sent at this time.
-func (p *failureDetector) echo(sent int64) { p.echoed = max(p.echoed, sent) }
+// echo records the answer to the ping that was sent at the time sent.
+func (p *failureDetector) echo(sent, now int64) {
+	// After a silence that even the widest window would not cover, the peer was really away.
+	if silence := now - p.echoed; silence >= p.window && silence < p.window<<doublingsMax {
+		if now >= p.calmAt {
+			p.doublings = 0
+		}
+		for silence >= p.window<<p.doublings {
+			p.doublings++
+		}
+		p.calmAt = now + calmWindows*p.window
+	}
+	p.echoed = max(p.echoed, sent)
+}
+
+// windowAt returns how old the last answer may be.
+func (p *failureDetector) windowAt(now int64) int64 {
+	if now >= p.calmAt {
+		return p.window
+	}
+	return p.window << p.doublings
+}
 
 // say records the hears flag of a heartbeat that process boot sent at time told, by its own clock.
 func (p *failureDetector) say(boot uint64, told uint64, hears bool, now int64) {
@@ -61,7 +94,7 @@ func (p *failureDetector) say(boot uint64, told uint64, hears bool, now int64) {
 }
 
 // roundTrip reports whether our own pings are answered.
-func (p *failureDetector) roundTrip(now int64) bool { return p.live && now-p.echoed < p.window }
+func (p *failureDetector) roundTrip(now int64) bool { return p.live && now-p.echoed < p.windowAt(now) }
 
 // up reports whether both directions work.
-func (p *failureDetector) up(now int64) bool { return p.roundTrip(now) && now-p.heard < p.window }
+func (p *failureDetector) up(now int64) bool { return p.roundTrip(now) && now-p.heard < p.windowAt(now) }

@@ -1,13 +1,16 @@
 package peer
 
-import "testing"
+import (
+	"slices"
+	"testing"
+)
 
 // A peer is up while both ways work, by the table of what was heard when.
 func TestPulse(t *testing.T) {
 	fresh := func() *failureDetector {
 		p := newFailureDetector(100)
 		p.connect(7)
-		p.echo(1000)
+		p.echo(1000, 1000)
 		p.say(7, 1, true, 1010)
 		return &p
 	}
@@ -19,8 +22,8 @@ func TestPulse(t *testing.T) {
 	}{
 		{"both ways", func(*failureDetector) {}, 1050, true},
 		{"our pings do not come back", func(p *failureDetector) { p.say(7, 2, true, 1190) }, 1200, false},
-		{"an old ping comes back late", func(p *failureDetector) { p.say(7, 2, true, 1190); p.echo(1001) }, 1200, false},
-		{"nothing was said for long", func(p *failureDetector) { p.echo(1190) }, 1200, false},
+		{"an old ping comes back late", func(p *failureDetector) { p.say(7, 2, true, 1990); p.echo(1001, 1990) }, 2000, false},
+		{"nothing was said for long", func(p *failureDetector) { p.echo(1095, 1095); p.echo(1190, 1190) }, 1200, false},
 		{"its pings do not come back", func(p *failureDetector) { p.say(7, 2, false, 1040) }, 1050, false},
 		{"an older word comes later", func(p *failureDetector) { p.say(7, 9, true, 1030); p.say(7, 8, false, 1040) }, 1050, true},
 		{"the word of another process", func(p *failureDetector) { p.say(8, 9, false, 1040) }, 1050, true},
@@ -31,6 +34,35 @@ func TestPulse(t *testing.T) {
 		p := fresh()
 		if c.do(p); p.up(c.at) != c.up {
 			t.Errorf("%s: up is %v", c.name, !c.up)
+		}
+	}
+}
+
+// A peer answers after the given silences, and then not any more.
+func TestFalseAlarmWidensTheWindow(t *testing.T) {
+	for name, c := range map[string]struct {
+		silences []int64
+		window   int64
+	}{
+		"punctual":         {[]int64{50, 99}, 100},
+		"late":             {[]int64{150}, 200},
+		"later":            {[]int64{150, 700, 150}, 800},
+		"really away":      {[]int64{800}, 100},
+		"late for long":    {slices.Repeat([]int64{300}, 100), 400},
+		"calm after delay": {append([]int64{700}, slices.Repeat([]int64{50}, 2*calmWindows)...), 100},
+	} {
+		p, now := newFailureDetector(100), int64(0)
+		p.connect(7)
+		p.echo(now, now)
+		for _, silence := range c.silences {
+			now += silence
+			p.echo(now, now)
+		}
+		if p.say(7, 1, true, now); !p.up(now+c.window-1) || p.up(now+c.window) {
+			t.Errorf("%s: the window is %d, want %d", name, p.windowAt(now), c.window)
+		}
+		if p.fail(); p.up(now) {
+			t.Errorf("%s: the peer is up after a refused connection", name)
 		}
 	}
 }

@@ -127,7 +127,7 @@ func (p *peer) beat(c *conn, k kind, b beat) {
 	// Only a pong on the dialed connection, from the current process, shows that this broker's pings
 	// arrive. A pong from the future cannot be the echo of one of them.
 	if k == kindPong && c.dialed && c.theirs.boot == p.failureDetector.boot && int64(b.at) <= now {
-		p.failureDetector.echo(int64(b.at))
+		p.failureDetector.echo(int64(b.at), now)
 		p.measure(now - int64(b.at))
 	}
 	// Pings and pongs on both control connections report the other direction.
