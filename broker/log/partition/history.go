@@ -67,7 +67,7 @@ func (p *Partition) remakeSnapshot(next record.Offset) ([]byte, error) {
 	s.txns.commit(next)
 	data := encodeSnapshot(p.cfg.Identity, next, &s)
 	if p.begin() { // if another step uses the files, a later call writes it
-		err = errors.Join(writeSnapshot(p.cfg.FS, p.cfg.Dir, next, data), p.end())
+		err = errors.Join(p.snapshots.write(&p.cfg, next, data), p.end())
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: %s: %w", logio.ErrStorage, p.Name(), err)

@@ -279,7 +279,7 @@ func (p *Partition) sealCopied(log *segment.Log, f *copyFrame) error {
 		if _, next, _, err := decodeSnapshot(f.snapshot); err != nil || next != f.next {
 			return fmt.Errorf("%w: copied producer snapshot of offset %d at %d: %w", ErrCorrupt, next, f.next, err)
 		}
-		if err := writeSnapshot(p.cfg.FS, p.cfg.Dir, f.next, f.snapshot); err != nil {
+		if err := p.snapshots.write(&p.cfg, f.next, f.snapshot); err != nil {
 			return err
 		}
 	}
@@ -303,7 +303,7 @@ func (p *Partition) finishCopy(c *copiedSnapshot, snapshot []byte) error {
 	if err := makeDir(p.cfg.FS, p.cfg.Dir); err != nil {
 		return err
 	}
-	if err := writeSnapshot(p.cfg.FS, p.cfg.Dir, c.state.next, snapshot); err != nil {
+	if err := p.snapshots.write(&p.cfg, c.state.next, snapshot); err != nil {
 		return err
 	}
 	if c.log == nil {

@@ -34,7 +34,7 @@ func (p *Partition) snapshotIfDue() error {
 	var data []byte
 	p.mu.Lock()
 	// After a crash, the segment may go further than the stable state.
-	if size := p.stable.producers.encodedBytes(markProducersMax); size > markProducersMax && size < fresh && p.stable.next == in.Next {
+	if s := &p.stable.producers; s.encodedBytes(markProducersMax) > markProducersMax && s.snapshotExcess() < fresh && p.stable.next == in.Next {
 		data = encodeSnapshot(p.cfg.Identity, in.Next, &p.stable.producers)
 	}
 	p.mu.Unlock()
@@ -42,7 +42,7 @@ func (p *Partition) snapshotIfDue() error {
 		return nil
 	}
 	p.interim.triedMs = p.nowMs()
-	if err := writeSnapshot(p.cfg.FS, p.cfg.Dir, in.Next, data); err != nil {
+	if err := p.snapshots.write(&p.cfg, in.Next, data); err != nil {
 		return err
 	}
 	p.interim.base, p.interim.payloadBytes = in.Base, in.PayloadBytes
@@ -53,6 +53,7 @@ func (p *Partition) snapshotIfDue() error {
 // ones, and those of joined segments. The first one and the segment's batches lead to the same
 // state. The newest two stay, because the durable mark may lag. The caller has called begin.
 func (p *Partition) pruneSnapshots() error {
+	defer p.snapshots.changed()
 	at, err := listSnapshots(p.cfg.FS, p.cfg.Dir)
 	if err != nil {
 		return err

@@ -128,7 +128,7 @@ func (p *Partition) startState() (journal.CheckpointMark, position, *producers, 
 	if err := p.cfg.FS.MkdirAll(p.cfg.Dir); err != nil {
 		return p.first, at, nil, fmt.Errorf("make directory %s: %w", p.cfg.Dir, err)
 	}
-	return p.first, at, nil, writeSnapshot(p.cfg.FS, p.cfg.Dir, r.Next, r.Producers)
+	return p.first, at, nil, p.snapshots.write(&p.cfg, r.Next, r.Producers)
 }
 
 // recoverProducers returns the producers' state at next. It begins with the newest snapshot up to

@@ -274,5 +274,6 @@ func (p *Partition) removeBefore(infos []segment.Info, target record.Offset) err
 	if err := p.segments.RemoveBefore(first); err != nil {
 		return err
 	}
+	defer p.snapshots.changed()
 	return removeSnapshots(p.cfg.FS, p.cfg.Dir, first)
 }

@@ -180,12 +180,18 @@ func (p *Partition) sealDue(more int64) bool {
 	now := p.nowMs()
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	// Each seal writes a snapshot, for which no user has reserved space. So in the last space, any seal
+	// waits if it costs more than it can free.
+	snapshot := p.stable.producers.snapshotExcess()
+	if snapshot > in.DiskBytes() && now-p.activeSinceMs < crowdedSealAge.Milliseconds() && p.cfg.LastSpace != nil && p.cfg.LastSpace() {
+		return false
+	}
 	if more == 0 && p.sealWanted {
 		return true
 	}
 	age := p.limitedSealAge()
 	old := age > 0 && now-p.activeSinceMs >= age.Milliseconds()
-	return old || in.DiskBytes()+more > p.settings.SegmentBytes
+	return old || in.DiskBytes()+more > p.settings.SegmentBytes && in.DiskBytes() >= segmentPerSnapshot*snapshot
 }
 
 // sealAge returns the age at which a topic's active segments are sealed; 0 or less for none.
@@ -221,7 +227,7 @@ func (p *Partition) seal() error {
 	}
 	data := encodeSnapshot(p.cfg.Identity, next, &p.stable.producers)
 	p.mu.Unlock()
-	if err := writeSnapshot(p.cfg.FS, p.cfg.Dir, next, data); err != nil {
+	if err := p.snapshots.write(&p.cfg, next, data); err != nil {
 		return err
 	}
 	if err := p.segments.Roll(); err != nil {
