@@ -2,17 +2,24 @@ package bucket
 
 import (
 	"context"
+	"hash/crc32"
 	"slices"
 	"sync"
 	"time"
 
 	"tidewater/internal/limit/scheduler"
 	"tidewater/internal/loop"
+	"tidewater/internal/record"
 	"tidewater/tiering/archive"
 )
 
-// scrubEvery is how often each partition's objects are compared with its manifest.
-const scrubEvery = 6 * time.Hour
+const (
+	// scrubEvery is how often each partition's objects are compared with its manifest. It does not
+	// divide a day, so a broker that runs at the same hours of each day gets to all partitions.
+	scrubEvery = 349 * time.Minute
+	// scrubStep is the pause between two looks for due partitions. The sum of both is below 6 hours.
+	scrubStep = 10 * time.Minute
+)
 
 // scrubsAtOnce is how many partitions one job scrubs. The list of each takes up to 20 MB.
 const scrubsAtOnce = 4
@@ -23,10 +30,25 @@ type scrubber struct {
 	archives *archive.Set
 }
 
-// run scrubs all partitions now and then, a few in each job.
+// scrubPeriod numbers the periods of a partition, each of which begins with a scrub. They depend
+// only on the wall clock and the id, so they continue across restarts and changes of the leader.
+func scrubPeriod(id record.PartitionID, at time.Time) int64 {
+	return (at.Unix() + int64(crc32.ChecksumIEEE([]byte(id.String())))) / int64(scrubEvery/time.Second)
+}
+
+// run scrubs the partitions whose next period has begun, a few in each job.
 func (s scrubber) run(ctx context.Context) error {
-	return loop.Every(ctx, scrubEvery, func() {
-		for some := range slices.Chunk(s.archives.List(), scrubsAtOnce) {
+	looked := time.Now()
+	return loop.Every(ctx, scrubStep, func() {
+		now := time.Now()
+		var due []archive.HostedPartition
+		for _, h := range s.archives.List() {
+			if id := h.Archive.Dir().ID; scrubPeriod(id, now) > scrubPeriod(id, looked) {
+				due = append(due, h)
+			}
+		}
+		looked = now
+		for some := range slices.Chunk(due, scrubsAtOnce) {
 			job := func() {
 				var all sync.WaitGroup
 				for _, led := range some {
