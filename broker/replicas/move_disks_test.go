@@ -99,21 +99,26 @@ func (w *twoDisks) start() error {
 		d = w.dirs.all[0]
 		w.dirs.move(movedID, d)
 	}
+	return w.startIn(d, movedID, movedFolder)
+}
+
+// startIn opens a replica, which becomes w.h.
+func (w *twoDisks) startIn(d *Dir, id record.PartitionID, folder string) error {
 	settings := topicconfig.Defaults()
 	settings.SegmentBytes = 12 << 10
 	cfg := partition.Config{
-		ID: movedID, Topic: "t", Identity: segment.Identity{Partition: movedID}, Host: partition.OnHost(d.Host), FS: d.Disk, Dir: movedFolder,
+		ID: id, Topic: "t", Identity: segment.Identity{Partition: id}, Host: partition.OnHost(d.Host), FS: d.Disk, Dir: folder,
 		Settings: settings, Budget: w.budget, Now: time.Now, Log: slog.New(slog.DiscardHandler),
 	}
-	if g, ok := d.Host.Recovered(movedID); ok {
+	if g, ok := d.Host.Recovered(id); ok {
 		cfg.Mark = &g.Mark
 	}
 	p, err := partition.Open(cfg)
 	if err != nil {
 		return err
 	}
-	w.h = &Replica{Partition: p, Topic: "t", number: movedID.Partition, ReplicaID: 5, on: d, folder: movedFolder}
-	if err := d.Host.Start(multiraft.GroupConfig{ID: movedID, Replica: 5, StateMachine: p.StateMachine(), Sum: partition.Sum}); err != nil {
+	w.h = &Replica{Partition: p, Topic: "t", number: id.Partition, ReplicaID: 5, on: d, folder: folder}
+	if err := d.Host.Start(multiraft.GroupConfig{ID: id, Replica: 5, StateMachine: p.StateMachine(), Sum: partition.Sum}); err != nil {
 		return err
 	}
 	for end := time.Now().Add(testwait.Max); !p.Leadership().Ready; time.Sleep(time.Millisecond) {

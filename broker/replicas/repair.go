@@ -3,6 +3,7 @@ package replicas
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -33,9 +34,9 @@ const (
 // rebuilds corrupt segments from other replicas or the bucket.
 type repairer struct {
 	ps    *Set
-	after record.PartitionID // the last partition that was read to its end
-	begun bool               // a round is under way
-	next  time.Time          // when the next one begins
+	left  []record.PartitionID // what this round has not read to its end, in order
+	begun bool                 // the first round has begun
+	next  time.Time            // when the next one begins
 	// repaired is what segment.Cache.Damages returned when a look last found no damage, at repairedAt.
 	repaired   uint64
 	repairedAt time.Time
@@ -107,23 +108,18 @@ func damageProblem(partition, dir string, damaged []segment.Damage) problem.Prob
 
 // scrub reads about bytesMax bytes of segments. It begins where the last call stopped.
 func (r *repairer) scrub(ctx context.Context, bytesMax int64, now time.Time) {
-	if !r.begun && now.Before(r.next) {
-		return
+	if len(r.left) == 0 && !now.Before(r.next) {
+		r.beginRound(now)
 	}
-	if !r.begun {
-		r.begun, r.next = true, now.Add(scrubRoundEvery)
-	}
-	looked := 0
-	for _, h := range r.ps.All() {
-		if r.after != (record.PartitionID{}) && h.ID().Compare(r.after) <= 0 {
+	for looked := 0; len(r.left) > 0 && looked < scrubPartitionsMax && bytesMax > 0; looked++ {
+		h, err := r.ps.Get(r.left[0])
+		if err != nil { // the replica has left
+			r.left = r.left[1:]
 			continue
-		}
-		if looked++; looked > scrubPartitionsMax || bytesMax <= 0 {
-			return
 		}
 		var read int64
 		var end bool
-		err := guard.Call(func() (err error) {
+		err = guard.Call(func() (err error) {
 			read, end, err = h.Scrub(ctx, bytesMax)
 			return err
 		})
@@ -132,9 +128,39 @@ func (r *repairer) scrub(ctx context.Context, bytesMax int64, now time.Time) {
 		if !end && err == nil {
 			return
 		}
-		r.after = h.ID()
+		r.left = r.left[1:]
 	}
-	r.begun, r.after = false, record.PartitionID{}
+}
+
+// beginRound lists the partitions of a round.
+func (r *repairer) beginRound(now time.Time) {
+	all := r.ps.All()
+	if !r.begun {
+		all = fromRandomSegment(all)
+	}
+	for _, h := range all {
+		r.left = append(r.left, h.ID())
+	}
+	r.begun, r.next = true, now.Add(scrubRoundEvery)
+}
+
+// fromRandomSegment orders replicas for a round that begins at the segment with a random byte of
+// the disks. So a broker that always restarts within a round still gets to every segment.
+func fromRandomSegment(all []*Replica) []*Replica {
+	sizes, total := make([]int64, len(all)), int64(0)
+	for i, h := range all {
+		sizes[i] = h.LocalBytes()
+		total += sizes[i]
+	}
+	skip := rand.Int64N(max(total, 1))
+	for i, h := range all {
+		if skip < sizes[i] {
+			h.SeekScrub(skip)
+			return slices.Concat(all[i:], all[:i+1]) // h comes again, for its skipped segments
+		}
+		skip -= sizes[i]
+	}
+	return all
 }
 
 // others returns the brokers that are up and have another replica of a partition.

@@ -82,7 +82,7 @@ type Partition struct {
 	repaired *repairedSegment
 	// told has the damaged segments that were logged, by first entry.
 	told map[record.Index]bool
-	// scrubbed is where Scrub continues. Only Scrub uses it, without mu.
+	// scrubbed is where Scrub continues. Only its caller uses it, without mu.
 	scrubbed scrubCursor
 	// writeWanted: another replica needs a RaftSnapshot, and the segments do not reach far enough for
 	// it.

@@ -56,6 +56,17 @@ func (p *Partition) Scrub(ctx context.Context, bytesMax int64) (read int64, end 
 	return read, false, nil
 }
 
+// SeekScrub makes Scrub continue with the segment that has this byte of all local segments, or with
+// the newest. It has the same caller as Scrub.
+func (p *Partition) SeekScrub(position int64) {
+	for _, in := range p.segments.Segments() {
+		p.scrubbed = scrubCursor{first: in.First}
+		if position -= in.DiskBytes(); position < 0 {
+			return
+		}
+	}
+}
+
 // withShared adds to n bytes of a segment's file their part of its bytes in shared files.
 func withShared(in *segment.Info, n int64) int64 {
 	return n + int64(float64(n)/float64(in.Bytes)*float64(in.SharedBytes))
