@@ -62,15 +62,20 @@ func (b *Bucket) Compact(ctx context.Context, p *partition.Partition, limits *pa
 	if c == nil {
 		return nil
 	}
-	if b.cfg.Now().Before(c.retryAt) {
+	return c.withBackoff(b.cfg.Now, func() error { return c.run(ctx) })
+}
+
+// withBackoff calls run. During the pause after a failure, it returns that failure instead.
+func (c *compactedPartition) withBackoff(now func() time.Time, run func() error) error {
+	if now().Before(c.retryAt) {
 		return c.failure
 	}
-	if c.failure = c.run(ctx); c.failure == nil {
+	if c.failure = run(); c.failure == nil {
 		c.pause = 0
 		return nil
 	}
 	c.pause = min(max(2*c.pause, compactRetryMin), compactRetryMax)
-	c.retryAt = b.cfg.Now().Add(c.pause)
+	c.retryAt = now().Add(c.pause)
 	return c.failure
 }
 

@@ -11,6 +11,7 @@ import (
 	"net/netip"
 	"runtime"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -245,5 +246,29 @@ func TestCrowdHidesNoRefusal(t *testing.T) {
 	a.blame(someConn{from: "10.0.0.1:1"}, fmt.Errorf("%w: reporting", errNames))
 	if few == 0 || few > 100 || !strings.Contains(said.String(), "reporting") {
 		t.Errorf("%d lines, and then %s", few, said)
+	}
+}
+
+// When certificates expire, open connections go on. New ones fail, and the error says why.
+func TestCertificateExpiresWhileBrokersRun(t *testing.T) {
+	var ahead atomic.Int64
+	certs := newAuthority(t).pair(t)
+	certs.Server.Time = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
+	certs.Client.Time = certs.Server.Time
+	secure := func(c *Config) { c.TLS = always(certs) }
+	a, b := open(t, 1, secure), open(t, 2, secure)
+	b.Handle(1, func(context.Context, int32, []byte) ([]byte, error) { return nil, nil })
+	join(a, b)
+	a.in.until(t, "b up", a.in.saw("2/201 true"))
+	a.linksUp(t)
+	b.linksUp(t)
+	ahead.Store(int64(2 * time.Hour))
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	if _, err := a.Ask(ctx, b.Addr().String(), 1, nil); err == nil || !strings.Contains(err.Error(), "certificate has expired") {
+		t.Errorf("a new connection: %v", err)
+	}
+	if _, err := a.Call(ctx, 2, 1, nil); err != nil {
+		t.Errorf("an open connection: %v", err)
 	}
 }

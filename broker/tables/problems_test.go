@@ -3,20 +3,25 @@ package tables
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	icetable "github.com/apache/iceberg-go/table"
+
 	"tidewater/catalog"
 	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/commit"
+	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
 	"tidewater/iceberg/worker"
 	"tidewater/internal/limit/scheduler"
 	"tidewater/internal/objstore"
+	"tidewater/internal/observe/problem"
 	"tidewater/internal/record"
 )
 
@@ -98,4 +103,32 @@ func TestFailingTableIsTheFirstProblem(t *testing.T) {
 	if got := tables.Problems(); len(got) != 2 || got[0].Cause != failing.Cause {
 		t.Errorf("the problems are %v", got)
 	}
+}
+
+// The notices of missing records, of moved keys, and in a table's properties end by themselves.
+func TestNoticesEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := icebergtest.NewPartition(record.TopicID{1}, 0), icebergtest.NewPartition(record.TopicID{1}, 1)
+		a.Append(icebergtest.Rec{Time: 1, Key: []byte("k"), Value: []byte("a")})
+		l, tables := startTable(t, objstore.NewMem(time.Now), commit.Topic{Mode: mode.KeyValue{}, Upsert: mode.ByKey{}}, a, b)
+		tickFor(l, time.Hour)
+		began := time.Now()
+		notice := icetable.NewSetPropertiesUpdate(map[string]string{snapshot.PropertyNotice: snapshot.NoticeText(began, "a column is split")})
+		if _, _, err := tables.CommitTable(t.Context(), Ident("t", "topics"), nil, []icetable.Update{notice}); err != nil {
+			t.Fatal(err)
+		}
+		b.Append(icebergtest.Rec{Time: 2, Key: []byte("k"), Value: []byte("b")})
+		writers, final := []*tableWriter{{loop: l}}, FinalCommit{gaps: []missingRecords{{began.Add(2 * time.Hour), "a table lacks records"}}}
+		for _, c := range []struct{ hours, gaps, keys, own int }{{3, 1, 1, 1}, {4, 0, 1, 1}, {23, 0, 1, 1}, {26, 0, 0, 1}, {167, 0, 0, 1}, {169, 0, 0, 0}} {
+			now := began.Add(time.Duration(c.hours) * time.Hour)
+			tickFor(l, time.Until(now))
+			gaps, own := final.problems(now), notices(writers, now)
+			keys := slices.DeleteFunc(keyProblems(writers, now), func(p problem.Problem) bool { return !strings.Contains(p.Cause, "several partitions") })
+			if len(gaps) != c.gaps || len(keys) != c.keys || len(own) != c.own {
+				t.Errorf("want %+v, got %v, %v and %v", c, gaps, keys, own)
+			}
+			// Later commits must not renew a notice.
+			a.Append(icebergtest.Rec{Time: 3, Key: []byte("other"), Value: []byte("c")})
+		}
+	})
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/apache/iceberg-go/table"
@@ -277,4 +278,23 @@ func TestLimits(t *testing.T) {
 	if status, _, _ := ask(t, s, "POST", "/v1/namespaces", large); status != 413 {
 		t.Errorf("large body: %d", status)
 	}
+}
+
+// Without logins, an engine that never renews its token keeps its access.
+func TestTokenOfAnOpenCatalogOutlivesItsEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, _ := setup(t, mem())
+		var token struct {
+			Text    string `json:"access_token"`
+			Seconds int64  `json:"expires_in"`
+		}
+		_, body, _ := ask(t, s, "POST", "/v1/oauth/tokens", "")
+		if err := json.Unmarshal([]byte(body), &token); err != nil || token.Seconds != 24*3600 {
+			t.Fatalf("the token is %s: %v", body, err)
+		}
+		time.Sleep(25 * time.Hour)
+		if status, body, _ := ask(t, s, "GET", "/v1/namespaces/n/tables/t", "", "Authorization", "Bearer "+token.Text); status != http.StatusOK {
+			t.Errorf("a day later: %d %s", status, body)
+		}
+	})
 }

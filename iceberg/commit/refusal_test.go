@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"strings"
 	"testing"
+	"time"
 
 	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
@@ -16,7 +17,7 @@ import (
 	"tidewater/iceberg/snapshot"
 )
 
-// A commit that the catalog refuses stops the table, and is not sent again until the table changes.
+// A commit that the catalog refuses stops the table, and is sent hourly until the table changes.
 func TestRefusedCommitStopsTheTable(t *testing.T) {
 	w := newWorld(t, 1, false)
 	c := w.committer()
@@ -36,6 +37,14 @@ func TestRefusedCommitStopsTheTable(t *testing.T) {
 	}
 	if stopped := (*snapshot.StoppedError)(nil); !errors.As(err, &stopped) || !strings.Contains(stopped.Reason, "too large") || sent != refusalsMax {
 		t.Fatalf("the commit was sent %d times, and the last round returned %v", sent, err)
+	}
+	later := c.cfg.Now().Add(refusedPause)
+	c.cfg.Now = func() time.Time { return later }
+	for range refusalsMax {
+		_, err = c.RunOnce(t.Context())
+	}
+	if sent != refusalsMax+1 {
+		t.Fatalf("an hour later the commit was sent %d more times, want once: %v", sent-refusalsMax, err)
 	}
 	w.catalog.Before = nil
 	w.update(icetable.NewSetPropertiesUpdate(ice.Properties{"repaired": "yes"}))

@@ -1,7 +1,9 @@
 package upsert
 
 import (
+	"errors"
 	"testing"
+	"time"
 
 	"tidewater/iceberg/mode"
 )
@@ -20,6 +22,24 @@ func TestOldTruncatesAreDropped(t *testing.T) {
 		stored := ParseTruncates(all.String())
 		if _, kept := stored.points[truncateScope{source: 1}]; kept != c.kept || int64(len(stored.points)) < c.newer {
 			t.Errorf("%+v: the snapshot has %s", c, all.String())
+		}
+	}
+}
+
+// A table keeps pointsMax truncates of a week. One more fails its round, unless it is a week later.
+func TestTruncatesOfAWeekAreLimited(t *testing.T) {
+	for _, c := range []struct {
+		known, millis int64
+		want          error
+	}{{pointsMax - 1, 1, nil}, {pointsMax, pointAgeMillis, ErrManyTruncates}, {pointsMax, pointAgeMillis + 1, nil}} {
+		var known Truncates
+		for i := range c.known {
+			known.Add(Origin{Source: mode.SourceID(1 + i), Position: 1 + i})
+		}
+		r := Round{truncated: ParseTruncates(known.String())}
+		next := event{effect: mode.Truncate, source: pointsMax + 1, position: pointsMax + 1, sourceMillis: c.millis}
+		if _, err := r.truncate(new(Plan), []event{next}, time.UnixMilli(c.millis)); !errors.Is(err, c.want) {
+			t.Errorf("%+v: got %v", c, err)
 		}
 	}
 }

@@ -3,6 +3,7 @@ package move
 import (
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 	"testing"
@@ -241,4 +242,34 @@ func TestSuspendedMoveWaitsForItsCommand(t *testing.T) {
 	}
 	w.move(cluster.MirrorCutOver, cluster.Switch{})
 	w.want(cluster.MirrorCutOver)
+}
+
+// A rollback continues from a sequence at or just below the last one, and goes on with 0.
+func TestSequenceOfARollbackWraps(t *testing.T) {
+	for below := range int32(3) {
+		w := newWorld(t, 1)
+		w.move(cluster.MirrorCutOver, cluster.Switch{})
+		w.local["a"].add("first", "b", "c", "", "d")
+		w.begin(cluster.Mirroring, cluster.Switch{})
+		// The first write is replaced by one with a preset sequence, and its sender crashes.
+		w.beforeWrite = func() {
+			writer, there := w.mirrors[0].Writer, w.modelCluster["a"]
+			producer := record.Producer{ID: writer.RecordsID, Epoch: writer.Epoch}
+			there.sequences[producer] = math.MaxInt32 - below
+			producer.Sequence, w.beforeWrite = math.MaxInt32-below, nil
+			b := record.Builder{Producer: &producer}
+			b.Add(modelTimeMs, nil, []byte("first"))
+			batch, _ := b.Build(0)
+			if _, err := w.Produce(Partition{Topic: "a"}, batch); err != nil {
+				t.Fatal(err)
+			}
+			panic(errCrash)
+		}
+		w.runUntil("")
+		w.want(cluster.Mirroring)
+		w.wantEqualLogs()
+		if all := w.modelCluster["a"].batches; all[len(all)-1].BaseSequence() != 2-below {
+			t.Errorf("the last batch has sequence %d, want %d", all[len(all)-1].BaseSequence(), 2-below)
+		}
+	}
 }

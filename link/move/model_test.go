@@ -181,7 +181,7 @@ func (w *world) Produce(p Partition, b record.Batch) (base int64, _ error) {
 			return errors.New("too large, or out of order")
 		}
 		base = t.end()
-		t.sequences[producer] += b.RecordCount()
+		t.sequences[producer] = int32((int64(b.BaseSequence()) + int64(b.RecordCount())) % (1 << 31))
 		t.append(b)
 		return nil
 	})

@@ -54,7 +54,7 @@ func (s *damagedOnce) PutIfAbsent(ctx context.Context, key string, body []byte) 
 }
 
 // A damaged partition keeps the old tail objects. The other partitions are saved all the same, and
-// the next round does not read everything again.
+// the next round does not read everything again. A round an hour later does.
 func TestDamagedPartitionDoesNotStopTheSavingOfOthers(t *testing.T) {
 	c := archivetest.NewCluster(t, 2)
 	c.Fill(0, 3)
@@ -70,5 +70,10 @@ func TestDamagedPartitionDoesNotStopTheSavingOfOthers(t *testing.T) {
 	saved := strings.Count(strings.Join(keysBelow(c, c.Layout.Prefix()), " "), ".segment")
 	if tails := len(keysBelow(c, c.Layout.TailsPrefix())); saved != 1 || store.tries != 1 || tails == 0 {
 		t.Errorf("%d segments saved, %d tries of the damaged partition, %d tail objects left", saved, store.tries, tails)
+	}
+	store.folder, c.Clock = "repaired", c.Clock.Add(time.Hour)
+	must(t, e.RunOnce(t.Context(), time.Minute, time.Hour))
+	if left := keysBelow(c, c.Layout.TailsPrefix()); len(left) > 0 {
+		t.Errorf("%v are left an hour later, after a repair", left)
 	}
 }
