@@ -97,4 +97,6 @@ func (p *failureDetector) say(boot uint64, told uint64, hears bool, now int64) {
 func (p *failureDetector) roundTrip(now int64) bool { return p.live && now-p.echoed < p.windowAt(now) }
 
 // up reports whether both directions work.
-func (p *failureDetector) up(now int64) bool { return p.roundTrip(now) && now-p.heard < p.windowAt(now) }
+func (p *failureDetector) up(now int64) bool {
+	return p.roundTrip(now) && now-p.heard < p.windowAt(now)
+}
