@@ -32,6 +32,8 @@ const (
 	// A sweep frees freeBytesMin, or one part in freeSteps of all that waits if that is more. With the
 	// mount option discard, freeing takes the device 0.4 ms per MiB, and every sync waits for it.
 	freeBytesMin, freeSteps = 8 << 20, 50
+	// A gap with at most keptGapBytesMax of marks and votes is not worth a hole of its own.
+	keptGapBytesMax = 3 * disk.BlockBytes
 )
 
 // ErrUndecided: it is not known yet which entries a group needs. All of them stay, and the Sweeper
@@ -212,9 +214,8 @@ func (s *Sweeper) add(use uint64, c *contents, now time.Time) {
 		if !s.needed[r.Group].covers(Range{r.Index, r.Index}) {
 			s.later[r.Group] = true
 		}
-		// Other gaps have a few blocks of marks and votes. They are not worth a hole of their own.
-		if r.AfterCopied {
-			s.drop(f, c, rangeOfRow(i)-1, now)
+		if gap := rangeOfRow(i) - 1; r.AfterCopied || r.From-c.start(gap) > keptGapBytesMax {
+			s.drop(f, c, gap, now)
 		}
 	}
 	// The last gap may have entries, and what an earlier use has left.

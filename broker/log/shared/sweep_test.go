@@ -354,3 +354,27 @@ func TestBatchMustMatchItsReference(t *testing.T) {
 		}
 	}
 }
+
+func TestBatchesDoNotKeepManyMarks(t *testing.T) {
+	const rounds, batchBytes = 20, 30 << 10
+	w := newWorld(t, 1)
+	w.must(w.open())
+	for range rounds {
+		w.must(errors.Join(w.produce(0, batchBytes), w.flush()))
+		for range 5 { // each mark takes a block
+			w.must(errors.Join(w.writeSegments(0), w.flush()))
+		}
+		for more := true; more; {
+			var err error
+			more, err = w.journal.Prepare()
+			w.must(err)
+		}
+	}
+	w.must(w.sweep(time.Hour, true))
+	w.mustRead()
+	_, data := w.released()
+	batches := int64(bytes.Count(data, signature(0)) * len(signature(0)))
+	if needed, _ := w.sweeper.Bytes(); batches == 0 || needed > batches*5/4 {
+		t.Errorf("%d bytes of batches keep %d bytes", batches, needed)
+	}
+}
