@@ -29,8 +29,12 @@ func (p *Partition) LocalBytes() int64 {
 // RequiredBytes estimates the disk space that the broker cannot free by itself. It includes the
 // index and producer snapshot of each sealed segment, which can be far larger than the segment.
 func (p *Partition) RequiredBytes() int64 {
-	u := p.Usage()
-	return u.LocalBytes - u.SpareBytes + int64(p.segments.SealedCount())*indexBytesMin + p.snapshots.diskBytes(&p.cfg)
+	spares := p.Spares() // Usage.SpareBytes also has pinned segments, and those that wait for Retain
+	bytes := p.LocalBytes()
+	for _, s := range spares {
+		bytes -= s.Bytes
+	}
+	return max(bytes, 0) + int64(p.segments.SealedCount())*indexBytesMin + p.snapshots.diskBytes(&p.cfg)
 }
 
 // snapshotFiles knows the sizes of a partition's producer snapshots. The present producers say

@@ -65,3 +65,19 @@ func TestRequiredBytesFollowTheSnapshotFiles(t *testing.T) {
 	w.retain()
 	check("after a trim")
 }
+
+func TestSegmentsAreRequiredUntilTheyCanBeFreed(t *testing.T) {
+	w, _ := spareWorld(t)
+	before, spare := w.p.RequiredBytes(), w.p.Usage().SpareBytes
+	held := w.p.hold()
+	if got := w.p.RequiredBytes(); spare == 0 || got != before+spare {
+		t.Errorf("with %d pinned bytes, %d are required, and %d before", spare, got, before)
+	}
+	w.p.letGo(held)
+	if _, err := w.p.Trim(t.Context(), 12); err != nil {
+		t.Fatal(err)
+	}
+	if got := w.p.RequiredBytes(); got < before {
+		t.Errorf("no file was removed, but %d of %d bytes are required", got, before)
+	}
+}
