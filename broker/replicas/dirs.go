@@ -348,6 +348,7 @@ func (ds *Dirs) Stats() multiraft.Stats {
 		sum.Bytes += s.Bytes
 		sum.Relocated += s.Relocated
 		sum.HeldTold += s.HeldTold
+		sum.Capacity += s.Capacity
 		sum.Uncommitted += s.Uncommitted
 		sum.Replicated += s.Replicated
 		sum.Full = sum.Full || s.Full

@@ -156,7 +156,7 @@ func (ps *Set) watchSpace(ctx context.Context) error {
 			// The look comes first, so that segments do not take what the reserve releases.
 			now, unwritten := time.Now(), ps.unwrittenIn(d)
 			d.look(now)
-			d.space.owe(ps.owedIn(d, unwritten, brokers))
+			d.space.owe(ps.owedIn(d, unwritten+d.space.journalGrowth(d.Host.Stats().Capacity), brokers))
 			d.budget.update(unwritten, d.budget.fitting(d.space.read()))
 			if d.budget.logins.Load() {
 				d.budget.limitBurst(burstBytes(d.space.available()))

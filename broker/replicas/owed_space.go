@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"time"
 
+	"tidewater/broker/log/journal"
+	"tidewater/broker/log/multiraft"
 	"tidewater/internal/disk"
 	"tidewater/internal/limit/memory"
 	"tidewater/internal/logio"
@@ -28,6 +30,8 @@ const (
 	// logs. The sum is at most allFixedOwedShare of a disk.
 	fixedOwedShare, fixedOwedBytesMax = 1.0 / 16, 64 << 20
 	allFixedOwedShare                 = 1.0 / 4
+	// The journal grows to about this size before it makes partitions release its old files.
+	grownJournalShare, grownJournalBytes = 1.0 / 4, multiraft.PinnedBytesMaxDefault + journal.FileBytesDefault
 
 	// Each chunk takes whole blocks. So in the last space, less than smallChunkBytes wait for
 	// smallChunkAge. That is the longest timeout of a transaction.
@@ -58,6 +62,14 @@ func (ps *Set) owedIn(d *Dir, unwritten int64, brokers int) int64 {
 		owed += int64(factor * float64(ps.cfg.Memory.Used(pool)))
 	}
 	return owed
+}
+
+// journalGrowth returns how much a journal of this capacity may still take. Even a refused user can
+// cause that, because each flush begins a new block.
+func (s *diskSpace) journalGrowth(capacity int64) int64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return max(s.bound(grownJournalShare, grownJournalBytes)-capacity, 0)
 }
 
 // owe stores the owed space. Call it after look.

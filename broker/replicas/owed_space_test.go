@@ -96,3 +96,11 @@ func TestCoordinatorsWriteAtTheRateOfAFollowersDisk(t *testing.T) {
 		t.Errorf("got %d bytes", got)
 	}
 }
+
+func TestOnlyASmallJournalIsOwedSpace(t *testing.T) {
+	for _, c := range []struct{ total, capacity, want int64 }{{1024, 20, 172}, {1024, 320, 0}, {128, 20, 12}} { // MiB
+		if got := (&diskSpace{total: c.total << 20}).journalGrowth(c.capacity << 20); got != c.want<<20 {
+			t.Errorf("%+v: got %d bytes", c, got)
+		}
+	}
+}

@@ -354,3 +354,20 @@ func TestNewFileTakesLittleOfTheLastSpace(t *testing.T) {
 		t.Errorf("a shared file: %v", err)
 	}
 }
+
+func TestTightDiskGetsFreeFilesBack(t *testing.T) {
+	const size, files = 5 << 20, freeFilesTight + 1
+	mem := disk.NewMem(1 << 30)
+	cfg := small(mem)
+	cfg.FileBytes, cfg.FirstBytes, cfg.LiveBytesMax = size, size, 0
+	j, _ := mustOpen(t, cfg)
+	for len(j.free) < files {
+		must(t, j.create(size))
+	}
+	for _, free := range []int64{files, freeFilesTight, freeFilesTight} {
+		if _, err := j.Prepare(); err != nil || j.Capacity() != (1+free)*size {
+			t.Fatalf("%d bytes, want %d free files: %v", j.Capacity(), free, err)
+		}
+		mem.SetCapacity(7 * size)
+	}
+}

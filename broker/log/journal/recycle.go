@@ -16,6 +16,8 @@ const (
 	// freeFilesMax is how many files that are filled with zeros stay after a burst of writes. Filling
 	// is expensive, so these are more than spareGoal.
 	freeFilesMax = 8
+	// freeFilesTight replaces freeFilesMax while the disk cannot afford a file of full size.
+	freeFilesTight = spareGoal + 1
 	// plentyFiles is the free space, in files, below which the journal grows only if it must.
 	plentyFiles = 3
 	// fillStepBytes limits how much one call of Prepare writes.
@@ -466,6 +468,8 @@ func (j *Journal) Prepare() (more bool, err error) {
 	// Also replace small files from the journal's beginning by files of full size.
 	case len(j.free) > freeFilesMax || len(j.free) > spareGoal && j.smallest() < j.cfg.FileBytes:
 		err = j.discardSmallest()
+	case len(j.free) > freeFilesTight && j.affordable(j.cfg.FileBytes) < j.cfg.FileBytes:
+		err = j.discardSmallest()
 	case j.sharing.unprepared():
 		err = j.sharing.prepare()
 	default:
@@ -487,6 +491,18 @@ func (j *Journal) beginSpare() error {
 	}
 	_, err := j.fill(size, fillStepBytes)
 	return err
+}
+
+// Capacity returns the size of the files that the journal uses again and again.
+func (j *Journal) Capacity() (bytes int64) {
+	for _, files := range [...][]*file{j.live, j.free} {
+		for _, f := range files {
+			if !f.shared {
+				bytes += f.size
+			}
+		}
+	}
+	return bytes
 }
 
 func (j *Journal) smallest() int64 {

@@ -194,6 +194,8 @@ type Journal interface {
 	// the oldest of them in use.
 	LiveBytes() int64
 	Pinning(limit int) []record.PartitionID
+	// Capacity is the size of the files that are used again and again.
+	Capacity() int64
 	// Relocate writes the uncommitted entries of a group again, to the newest file (relocate.go). It
 	// reports false if it has not written them.
 	Relocate(id record.PartitionID, entries []raftpb.Entry) (relocated bool, err error)

@@ -56,6 +56,7 @@ func (c *journalWriter) prepare() bool {
 		return false
 	}
 	more, err := c.cfg.Journal.Prepare()
+	c.stats.capacity.Store(c.cfg.Journal.Capacity())
 	c.reportDead(err)
 	return more && err == nil
 }
@@ -77,6 +78,7 @@ func (c *journalWriter) pinning(bytesMax int64) {
 	var ids []record.PartitionID
 	live := c.cfg.Journal.LiveBytes()
 	c.state.live.Store(live)
+	c.stats.capacity.Store(c.cfg.Journal.Capacity()) // a busy journal never prepares
 	if c.state.full.Load() || live > bytesMax {
 		ids = c.cfg.Journal.Pinning(pinningMax)
 	}
