@@ -70,7 +70,7 @@ func (b *Broker) openTables(workers *worker.Pool) error {
 	cfg.Forks = func(ctx context.Context, incarnation uint64) (tables.Forks, error) {
 		return tables.ReadForks(ctx, b.bucket.Store(), b.bucket.Layout(), incarnation)
 	}
-	cfg.Keys = tables.KeyIndexConfig{Disk: b.dirs[0].Disk, Dir: b.cfg.DataDir, Bytes: b.cfg.KeyIndexBytes}
+	cfg.Keys = tables.KeyIndexConfig{Room: b.dirs[0].HasRoom, Dir: b.cfg.DataDir, Bytes: b.cfg.KeyIndexBytes}
 	cfg.External, cfg.PublishPause = b.cfg.ExternalCatalogs, b.cfg.publishPause
 	cfg.Schemas = func(ctx context.Context, ref serde.Ref) (*serde.Schema, error) { return b.schemas.Load(ctx, ref) }
 	cfg.Replica = func(id record.PartitionID) (tables.Replica, bool) {

@@ -193,6 +193,13 @@ func (ds *Dirs) LeastFree() int64 {
 	return least
 }
 
+// HasRoom reports whether the disk can give the key indexes of tables more bytes. Segments that the
+// bucket has make room for them first, and they make room before any user is slowed or refused.
+func (d *Dir) HasRoom(bytes int64) bool {
+	total := d.Total()
+	return total > 0 && d.Free()-d.space.owed.Load()-bytes > SpareBytes(total)
+}
+
 // Full reports whether the disk is full. Other brokers then lead its partitions.
 func (d *Dir) Full() bool { return d.space.state(time.Now()) == cluster.SpaceFull }
 

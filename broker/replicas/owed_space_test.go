@@ -7,6 +7,7 @@ import (
 
 	"tidewater/broker/cluster"
 	"tidewater/broker/log/partition"
+	"tidewater/internal/disk"
 	"tidewater/internal/logio"
 )
 
@@ -102,5 +103,13 @@ func TestOnlyASmallJournalIsOwedSpace(t *testing.T) {
 		if got := (&diskSpace{total: c.total << 20}).journalGrowth(c.capacity << 20); got != c.want<<20 {
 			t.Errorf("%+v: got %d bytes", c, got)
 		}
+	}
+}
+
+func TestKeyIndexesLeaveTheOwedSpace(t *testing.T) {
+	d := &Dir{Disk: disk.NewMem(1000)}
+	d.space.owe(800)
+	if !d.HasRoom(70) || d.HasRoom(90) {
+		t.Error("want room for 80 bytes")
 	}
 }

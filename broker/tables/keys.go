@@ -6,10 +6,8 @@ import (
 	"path/filepath"
 	"time"
 
-	"tidewater/broker/replicas"
 	"tidewater/broker/replicas/datadir"
 	"tidewater/iceberg/upsert"
-	"tidewater/internal/disk"
 	"tidewater/internal/limit/memory"
 	"tidewater/internal/observe/problem"
 	"tidewater/internal/record"
@@ -17,25 +15,17 @@ import (
 
 // KeyIndexConfig is the room for the key indexes of tables with one row per key.
 type KeyIndexConfig struct {
-	// Dir is the data directory that gets them, and Disk its file system.
+	// Dir is the data directory that gets them, and Room its replicas.Dir.HasRoom.
 	Dir  string
-	Disk disk.FS
+	Room func(bytes int64) bool
 	// Bytes is Settings.KeyIndexBytes.
 	Bytes int64
-}
-
-// hasRoom reports whether a disk can give the key indexes more bytes. Segments that the bucket has
-// make room for them first, and they make room before any producer is slowed.
-func hasRoom(d disk.FS, bytes int64) bool {
-	free, errFree := d.Free()
-	total, errTotal := d.Total()
-	return errFree == nil && errTotal == nil && free-bytes > replicas.SpareBytes(total)
 }
 
 func openKeys(cfg *Config) (*upsert.IndexStore, error) {
 	k := cfg.Keys
 	keys, err := upsert.Open(upsert.Config{Dir: filepath.Join(k.Dir, datadir.KeysDir), DiskBytes: k.Bytes, MemoryBytes: cfg.Memory.Size(memory.KeyIndexes),
-		Room:   func(bytes int64) bool { return hasRoom(k.Disk, bytes) },
+		Room:   k.Room,
 		Failed: func(text string) { cfg.Log.Warn("key index of tables failed", "error", text) }})
 	if err == nil {
 		cfg.Memory.Track(memory.KeyIndexes, keys.MemoryBytes)
@@ -46,11 +36,10 @@ func openKeys(cfg *Config) (*upsert.IndexStore, error) {
 
 // freeKeys deletes the key indexes if the log needs their space.
 func freeKeys(cfg *Config, keys *upsert.IndexStore) {
-	bytes := keys.Bytes()
-	if bytes == 0 || hasRoom(cfg.Keys.Disk, 0) {
+	if !keys.HasFiles() || cfg.Keys.Room(0) {
 		return
 	}
-	cfg.Log.Warn("disk space is low; deleting the key indexes of tables", "dir", cfg.Keys.Dir, "bytes", bytes)
+	cfg.Log.Warn("disk space is low; deleting the key indexes of tables", "dir", cfg.Keys.Dir, "bytes", keys.Bytes())
 	if err := keys.Free(); err != nil {
 		cfg.Log.Warn("failed to delete the key indexes of tables", "err", err)
 	}

@@ -76,6 +76,14 @@ func Open(cfg Config) (*IndexStore, error) {
 // Bytes returns the part of Config.DiskBytes that is in use.
 func (s *IndexStore) Bytes() int64 { return s.budget.used() * KeyBytes }
 
+// HasFiles reports whether Free would delete files. Those of a dropped index are not in Bytes, but
+// stay until other writes make Pebble compact them.
+func (s *IndexStore) HasFiles() bool {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return s.db != nil
+}
+
 // MemoryBytes returns the part of Config.MemoryBytes that is in use.
 func (s *IndexStore) MemoryBytes() int64 {
 	bytes := s.cache.items.Bytes()

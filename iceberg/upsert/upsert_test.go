@@ -216,3 +216,15 @@ func TestRepeatedEventsShortenTheRound(t *testing.T) {
 		}
 	}
 }
+
+func TestDroppedIndexLeavesFilesToFree(t *testing.T) {
+	s := open(t, Config{DiskBytes: 100 * KeyBytes})
+	x, err := s.newIndex(1)
+	must(t, err)
+	if x.drop(); !s.HasFiles() {
+		t.Error("no files before Free")
+	}
+	if must(t, s.Free()); s.HasFiles() {
+		t.Error("files after Free")
+	}
+}
