@@ -18,6 +18,8 @@ import (
 const (
 	// cacheBytesMax has room for about 25 modules that were written in Go.
 	cacheBytesMax = 256 << 20
+	// With less free space there is no cache, because its files count for no user.
+	cacheFreeBytesMin = 4 * cacheBytesMax
 	// entryBytesMin is what an entry counts at least. That limits the number of folders.
 	entryBytesMin = 1 << 20
 )
@@ -29,6 +31,14 @@ func cacheEntry(dir string, code []byte) string {
 	_ = os.MkdirAll(entry, 0o700)
 	_ = os.Chtimes(entry, now, now)
 	return entry
+}
+
+// cacheLimit returns how many bytes the cache may have on the disk of dir.
+func cacheLimit(dir string, freeBytesMin int64) int64 {
+	if free, err := disk.FreeBytes(dir); err != nil || free <= freeBytesMin {
+		return 0
+	}
+	return cacheBytesMax
 }
 
 // trimCache keeps the entries that were used last, up to bytesMax.

@@ -77,8 +77,12 @@ func (g *Guest) compile(ctx context.Context) (err error) {
 	p := &g.program
 	s := settings{Input: p.Input, Outputs: p.Outputs, Env: p.Env, Limits: g.limits}
 	if p.CacheDir != "" && LanguageOf(p.Code) == Wasm {
-		s.CacheDir = cacheEntry(p.CacheDir, p.Code)
-		defer trimCache(p.CacheDir, cacheBytesMax)
+		entry := cacheEntry(p.CacheDir, p.Code)
+		limit := cacheLimit(entry, cacheFreeBytesMin)
+		defer trimCache(p.CacheDir, limit)
+		if limit > 0 {
+			s.CacheDir = entry
+		}
 	}
 	body, err := json.Marshal(s)
 	if err != nil {

@@ -318,6 +318,12 @@ func TestDamagedCacheIsNotTheCodesFault(t *testing.T) {
 	}
 }
 
+func TestTightDiskHasNoCache(t *testing.T) {
+	if dir := t.TempDir(); cacheLimit(dir, 0) != cacheBytesMax || cacheLimit(dir, 1<<63-1) != 0 {
+		t.Error("the limit does not follow the free space")
+	}
+}
+
 func TestCacheKeepsTheEntriesThatWereUsedLast(t *testing.T) {
 	dir := t.TempDir()
 	other := filepath.Join(dir, "other")
