@@ -85,14 +85,12 @@ func (s *diskSpace) limitUsers(now time.Time, stored func() map[string]int64) cl
 	} else {
 		out.LastBytes = max(available-(&diskSpace{total: total}).bound(fullShare, fullBytesMax), 1)
 	}
-	// The bytes of unknown writers, or the owed space, may belong to a far larger user.
-	largest := max(users[""], s.owed.Load()) / 2
+	// Unknown, internal and owed bytes may belong to a far larger user.
+	largest := max(users[""], users[internalUser], s.owed.Load()) / 2
 	delete(users, "")
-	for _, bytes := range users {
-		largest = max(largest, bytes)
-	}
+	largest = max(largest, users[out.Largest])
 	for user, bytes := range users {
-		if bytes == largest && bytes > forLargest || forAll > 0 && bytes > forAll {
+		if bytes >= largest && bytes > forLargest || forAll > 0 && bytes > forAll {
 			out.Refused[user] = bytes
 		}
 	}

@@ -98,3 +98,13 @@ func TestCompactionLeavesTheLastSpace(t *testing.T) {
 		}
 	}
 }
+
+func TestOffsetsDoNotHideTheLargestUser(t *testing.T) {
+	var s diskSpace
+	s.look(time.Now(), 120, 1000, false)
+	s.owe(100)
+	limit := s.limitUsers(time.Now(), func() map[string]int64 { return map[string]int64{internalUser: 330, "eve": 250, "bob": 200} })
+	if !maps.Equal(limit.Refused, map[string]int64{internalUser: 330, "eve": 250}) {
+		t.Errorf("got %v", limit.Refused)
+	}
+}
