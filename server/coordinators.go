@@ -8,6 +8,7 @@ import (
 	"tidewater/broker/peer"
 	"tidewater/broker/peer/rpc"
 	"tidewater/internal/kafkaconfig"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/logio"
 	"tidewater/internal/observe/metrics"
 	"tidewater/internal/record"
@@ -43,7 +44,7 @@ func (b *Broker) openCoordinators(context.Context) (err error) {
 		GroupDelay: kafkaconfig.Broker(b.cfg.KafkaProperties).GroupDelay(b.cfg.GroupInitialDelay),
 		View:       b.controller.View, Fresh: b.controller.Fresh, ProducerID: kafka.ProducerIDs(b.controller), Source: b.role.sourceGroups,
 		Network: b.member.Calls(), FreeBytes: func() int64 { return b.dataDirs.LeastFree() },
-		LastSpace:   func() (int64, bool) { return b.dataDirs.LastSpace() },
+		LastSpace: func() (int64, bool) { return b.dataDirs.LastSpace() }, Admit: func(c fair.Client) { b.dataDirs.Admit(c) },
 		AdmitMarker: func(user string, id record.PartitionID) bool { return b.partitions.AdmitMarker(user, id) },
 		Past: func(topic string) func(int32) record.Offset {
 			return b.plans.Restore.PastEnds(topic, b.controller.View)

@@ -15,6 +15,7 @@ import (
 	"tidewater/broker/coordinator/txn"
 	"tidewater/broker/log/multiraft"
 	"tidewater/broker/peer/rpc"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/limit/memory"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
@@ -41,6 +42,8 @@ type Config struct {
 	FreeBytes func() int64
 	// AdmitMarker is replicas.Set.AdmitMarker.
 	AdmitMarker func(user string, id record.PartitionID) bool
+	// Admit is replicas.Dirs.Admit. It may be nil.
+	Admit func(fair.Client)
 	// GroupDelay is how long the first rebalance of a new group waits for more members. 0 is none.
 	GroupDelay time.Duration
 

@@ -11,6 +11,7 @@ import (
 	"tidewater/broker/cluster"
 	"tidewater/broker/coordinator/txn"
 	"tidewater/broker/peer/rpc"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )
@@ -22,6 +23,10 @@ const markTimeout = 10 * time.Second
 // mark implements txn.Config.Mark: it ends a transaction in partitions wherever they are led.
 func (c *Coordinators) mark(m logio.Marker, places []txn.TopicPartition, done func(left []txn.TopicPartition)) {
 	c.marking.Go(func() {
+		// A marker costs Raft as much as a batch.
+		for i := 0; i < len(places) && c.cfg.Admit != nil && c.cfg.Running.Err() == nil; i++ {
+			c.cfg.Admit(fair.Client{User: m.User})
+		}
 		v := c.cfg.View()
 		router := Router{Lead: func(p txn.TopicPartition) (int32, record.LeaderEpoch, bool) {
 			t := topicWith(v, p)

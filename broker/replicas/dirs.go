@@ -15,6 +15,7 @@ import (
 	"tidewater/broker/replicas/datadir"
 	"tidewater/broker/replicas/dirmove"
 	"tidewater/internal/disk"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/observe/loglimit"
 	"tidewater/internal/record"
 )
@@ -348,6 +349,7 @@ func (ds *Dirs) Stats() multiraft.Stats {
 		sum.Bytes += s.Bytes
 		sum.Relocated += s.Relocated
 		sum.HeldTold += s.HeldTold
+		sum.Throttled += s.Throttled
 		sum.Capacity += s.Capacity
 		sum.Uncommitted += s.Uncommitted
 		sum.Replicated += s.Replicated
@@ -365,4 +367,11 @@ func (ds *Dirs) Close() error {
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// Admit is multiraft.Host.Admit for a proposal that may go to any directory.
+func (ds *Dirs) Admit(c fair.Client) {
+	for _, d := range ds.all {
+		d.Host.Admit(c)
+	}
 }

@@ -30,6 +30,8 @@ func (ps *Set) queueMetrics() metrics.Collector {
 		metrics.Gauge("raft_uncommitted_bytes", "Bytes of entries that wait for their commit.", func() float64 { return float64(r().Uncommitted) }),
 		metrics.Counter("raft_dropped_messages_total", "Messages of other brokers that were dropped because a queue was full; Raft sends them again.",
 			func() float64 { return float64(r().Dropped) }),
+		metrics.Counter("raft_throttled_seconds_total", "Time that the busiest clients have waited because Raft was overloaded. Larger batches help.",
+			func() float64 { return float64(r().Throttled) / 1e9 }),
 		metrics.Counter("raft_snapshot_installs_total", "Replicas that began to copy a partition, because they were new or too far behind.",
 			func() float64 { return float64(r().Installs) }),
 		metrics.Gauges("follower_lag_entries", "Committed entries, about one per record batch, "+

@@ -186,6 +186,8 @@ type Marker struct {
 	// Written is when a marker that was read from a log was written there, in ms since the
 	// Unix epoch.
 	Written int64
+	// User owns the transaction, if its coordinator knows that. It is neither sent nor stored.
+	User string
 }
 
 // OpenTransaction is a transaction that is open in a log, and when it began by its coordinator's

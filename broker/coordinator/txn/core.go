@@ -264,7 +264,7 @@ func (c *core) mark(t *transaction, now time.Time) {
 	// The markers of a loaded id can be in two queues: the common one, and later that of its client
 	// (attribute). Only the first turn sends them. A second send could follow the next transaction.
 	var started atomic.Bool
-	send := func(end coordinator.CompletionFunc, release func()) {
+	send := func(user string, end coordinator.CompletionFunc, release func()) {
 		sent := func(left []TopicPartition) {
 			end(func(now time.Time) { done(now, left) })
 			release()
@@ -276,7 +276,7 @@ func (c *core) mark(t *transaction, now time.Time) {
 			// The next core may have ended the transaction while these markers waited.
 			sent(places)
 		default:
-			m.Places = encodePlaces(all, partitionSetBytesMax)
+			m.Places, m.User = encodePlaces(all, partitionSetBytesMax), user
 			c.cfg.Mark(m, places, sent)
 		}
 	}
@@ -284,7 +284,7 @@ func (c *core) mark(t *transaction, now time.Time) {
 		// The effect runs without the mutex, so it must not read t.
 		from := t.from
 		c.effects = append(c.effects, coordinator.Effect{Begin: func(end coordinator.CompletionFunc) {
-			c.markers.run(from, len(places), func(release func()) { send(end, release) })
+			c.markers.run(from, len(places), func(release func()) { send(from.User, end, release) })
 		}})
 	}
 	t.queueMarkers()

@@ -13,11 +13,12 @@ import (
 // Host runs a broker's groups over one journal: one loop per shard, one for the journal, one for
 // the clock. Its methods are safe for concurrent use. Tasks and state machines may call only Do.
 type Host struct {
-	cfg    Config
-	state  journalState
-	stats  counters
-	loops  []*shardLoop
-	writer journalWriter
+	cfg      Config
+	state    journalState
+	stats    counters
+	loops    []*shardLoop
+	writer   journalWriter
+	throttle clientThrottle // see congestion.go
 	// batches are the writes for the journal's loop. That loop never waits for a shard, so a shard that
 	// blocks on this channel continues eventually.
 	batches chan *shardWrites
@@ -309,6 +310,7 @@ func (h *Host) runShard(l *shardLoop) {
 				h.batches <- b
 			}
 		}
+		h.noteCongestion(l, &w)
 		h.ended(l)
 	}
 }

@@ -24,6 +24,7 @@ type Stats struct {
 	Relocated int64 // how often a group's uncommitted entries were written again
 	HeldTold  int64 // entries that were reported to a machine as in the memory of a majority
 	Capacity  int64 // journal.Journal.Capacity now
+	Throttled int64 // nanoseconds that clients have waited in Host.Admit
 	// Uncommitted and Replicated are sizes in bytes now: of the entries above the commit index, and of
 	// all entries in memory. At the limits in Config, proposals are refused.
 	Uncommitted, Replicated int64
@@ -33,7 +34,7 @@ type Stats struct {
 // counters are updated by the shards and by the journal's loop.
 type counters struct {
 	groups, ticking, quiesced, installs, proposals, messages, dropped, flushes, writes, bytes atomic.Int64
-	relocated, uncommitted, unreleased, held, replicatedTold, capacity                        atomic.Int64
+	relocated, uncommitted, unreleased, held, replicatedTold, capacity, throttled             atomic.Int64
 
 	ledUnwritten atomic.Int64 // bytes of committed entries above the marks of the groups that are led here
 }
@@ -43,7 +44,7 @@ func (c *counters) stats(full bool) Stats {
 		Groups: c.groups.Load(), Ticking: c.ticking.Load(), Proposals: c.proposals.Load(), Messages: c.messages.Load(),
 		Dropped: c.dropped.Load(), Flushes: c.flushes.Load(), Writes: c.writes.Load(), Bytes: c.bytes.Load(), Full: full,
 		Uncommitted: c.uncommitted.Load(), Replicated: c.held.Load(), Quiesced: c.quiesced.Load(), Installs: c.installs.Load(), Relocated: c.relocated.Load(),
-		HeldTold: c.replicatedTold.Load(), Capacity: c.capacity.Load(),
+		HeldTold: c.replicatedTold.Load(), Capacity: c.capacity.Load(), Throttled: c.throttled.Load(),
 	}
 }
 

@@ -29,6 +29,9 @@ import (
 // the queue of the shard loop is full, Append waits for room: at most roomMax, or only for a moment
 // if r.Internal is set.
 func (p *Partition) Append(r logio.AppendRequest) {
+	if p.cfg.Admit != nil && !r.Internal {
+		p.cfg.Admit(r.Client)
+	}
 	p.mu.Lock()
 	settings := p.settings
 	p.mu.Unlock()
@@ -152,13 +155,14 @@ func (p *Partition) refuse(g Group, r logio.AppendRequest, err error) {
 		r.Done(p.refusedBatch(r.Batch, err))
 		return
 	}
+	done := r.Done // the wait must not keep the batch
 	g.ReadIndex(func(_ record.Index, lost error) {
 		if lost != nil {
 			// Another replica may lead. The producer gets this error instead, and retries with the new
 			// leader.
 			err = lost
 		}
-		r.Done(p.refused(err))
+		done(p.refused(err))
 	})
 }
 

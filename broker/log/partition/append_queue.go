@@ -26,11 +26,12 @@ import (
 //	appendInTurn ─ room? ─ yes ─► the log
 //	      │ no, or others wait
 //	      ▼
-//	    queues ◄── serveQueues, every roomEvery until all are empty
+//	    queues ◄── serveQueues, on a timer until all are empty
 
 const (
-	// roomEvery is how often waiting appends are tried again.
-	roomEvery = 5 * time.Millisecond
+	// roomEvery is how often waiting appends are tried again at first. The pause grows to roomPauseMax,
+	// because the attempts of a thousand partitions would fill the shard loop.
+	roomEvery, roomPauseMax = 5 * time.Millisecond, 100 * time.Millisecond
 	// roomMax is how long an append may wait. Clients wait longer than that for an answer.
 	roomMax = 10 * time.Second
 	// confirmMax replaces roomMax while the leader's term is not confirmed. By then it is, or another
@@ -163,13 +164,13 @@ func (p *Partition) serveQueues(g Group) {
 	// The first passed queues are those of clients that have their share. They stay in front, and
 	// the others take turns behind them. Each round serves or refuses an append, or passes one more
 	// queue, so the loop ends.
-	for passed := 0; ; {
+	for passed, pause := 0, roomPauseMax; ; {
 		p.mu.Lock()
 		if passed >= len(p.queues) {
 			waits := len(p.queues) > 0
 			p.mu.Unlock()
 			if waits {
-				p.cfg.After(roomEvery, p.tryQueues)
+				p.cfg.After(pause, p.tryQueues)
 			}
 			return
 		}
@@ -188,6 +189,7 @@ func (p *Partition) serveQueues(g Group) {
 			later = p.appendBatch(g, r.AppendRequest)
 		}
 		if later == nil {
+			pause = roomEvery
 			p.cfg.Budget.waited(p, &r.AppendRequest)
 			p.mu.Lock()
 			p.queues.served(q)
@@ -195,6 +197,7 @@ func (p *Partition) serveQueues(g Group) {
 			continue
 		}
 		// There is still no room. The append goes back to the front of its queue.
+		pause = min(pause, max(p.cfg.Now().Sub(r.since)/4, roomEvery))
 		patience := roomMax
 		if errors.Is(later, errUnconfirmed) {
 			patience = confirmMax
@@ -218,7 +221,7 @@ func (p *Partition) serveQueues(g Group) {
 		default:
 			// The partition has no room for anybody. If others were tried now, small batches would always
 			// pass large ones.
-			p.cfg.After(roomEvery, p.tryQueues)
+			p.cfg.After(pause, p.tryQueues)
 			return
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )
@@ -52,6 +53,9 @@ func (p *Partition) Confirm(ctx context.Context) error {
 
 // await calls begin and waits until done is called or ctx ends.
 func (p *Partition) await(ctx context.Context, begin func(done func(error))) error {
+	if p.cfg.Admit != nil && fair.HasClient(ctx) {
+		p.cfg.Admit(fair.ClientOf(ctx))
+	}
 	outcome := make(chan error, 2) // room for both answers, so that neither blocks
 	done := make(chan struct{})
 	begin(func(err error) {

@@ -13,6 +13,7 @@ import (
 	"tidewater/broker/log/shared"
 	"tidewater/internal/cleaner"
 	"tidewater/internal/disk"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
@@ -90,6 +91,8 @@ type Config struct {
 	// ReserveSpace is called just before such records enter the log, and with the negative size if
 	// that fails. After logio.ErrBusy the batch waits; other errors refuse it. It may be nil.
 	ReserveSpace func(user string, bytes int64) error
+	// Admit is multiraft.Host.Admit, or nil.
+	Admit func(fair.Client)
 	// CheckRewrite returns an error if compaction must give up a copy of segments for lack of disk
 	// space. It gets the bytes of the originals, and of the copy so far. It may be nil.
 	CheckRewrite func(original, copied int64) error

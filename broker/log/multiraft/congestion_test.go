@@ -1,0 +1,36 @@
+package multiraft
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"tidewater/internal/disk"
+	"tidewater/internal/limit/fair"
+)
+
+// One client sends as many tasks as it may. The loop needs 0.2 ms for each, so a full queue would
+// outlast any lease.
+func TestFloodOfOneClientLeavesTheLoopResponsive(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := openHost(t, disk.NewMem(0), func(c *Config) { c.Shards, c.TickEvery, c.Transport = 1, TickEveryDefault, struct{ noTransport }{} })
+		if err := h.Start(GroupConfig{ID: groupID(1), Replica: 1, StateMachine: newSafeTape()}); err != nil {
+			t.Fatal(err)
+		}
+		sent, refused := 0, 0
+		for began := time.Now(); time.Since(began) < 20*time.Second; {
+			h.Admit(fair.Client{User: "eve"})
+			if err := h.DoWithin(groupID(1), time.Minute, func(*Group) { time.Sleep(200 * time.Microsecond) }); err != nil {
+				t.Fatal(err)
+			}
+			if time.Since(began) > 10*time.Second {
+				if sent++; h.Unconfirmed(groupID(1)) {
+					refused++
+				}
+			}
+		}
+		if sent < 25_000 || refused > sent/10 {
+			t.Errorf("the loop can run 50,000 tasks; it has got %d, and has refused readers after %d of them", sent, refused)
+		}
+	})
+}
