@@ -101,6 +101,10 @@ func (t *clusterTape) Snapshot(least record.Index) (Snapshot, error) {
 		return Snapshot{}, ErrNotYet
 	}
 	at := least + record.Index(t.m.c.rng.IntN(int(t.committed-least)+1))
+	// Like the controller's store after a restart, it may know of a commit before Raft does.
+	if _, ahead := t.m.c.committed[t.group][at+1]; ahead && at == t.committed {
+		at++
+	}
 	return Snapshot{Index: at, Term: t.m.c.committed[t.group][at].Term, Data: fmt.Appendf(nil, "state at %d", at)}, nil
 }
 

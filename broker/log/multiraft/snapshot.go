@@ -49,11 +49,25 @@ func (g *Group) makeSnapshot() (raftpb.Snapshot, error) {
 		}
 		return raftpb.Snapshot{}, etcdraft.ErrSnapshotTemporarilyUnavailable
 	}
-	if s.Index < least || uint64(s.Index) > g.applied {
-		panic(fmt.Sprintf("multiraft: group %s: snapshot at entry %d, wanted %d to %d", g.id, s.Index, least, g.applied))
+	if s.Index < least {
+		panic(fmt.Sprintf("multiraft: group %s: snapshot at entry %d, wanted at least %d", g.id, s.Index, least))
+	}
+	// After a restart, a machine with a store of its own can be ahead of Raft's commit index. Its
+	// snapshot must go out anyway, because the next commit may need this follower.
+	if uint64(s.Index) > g.applied && !g.log.leadsTo(g.applied, s) {
+		return raftpb.Snapshot{}, etcdraft.ErrSnapshotTemporarilyUnavailable
 	}
 	meta := raftpb.SnapshotMetadata{Index: uint64(s.Index), Term: s.Term, ConfState: g.conf}
 	return raftpb.Snapshot{Data: s.Data, Metadata: meta}, nil
+}
+
+// leadsTo reports whether the entries after applied reach a snapshot without a change of members.
+func (s *storage) leadsTo(applied uint64, to Snapshot) bool {
+	if term, err := s.Term(uint64(to.Index)); err != nil || term != to.Term {
+		return false
+	}
+	between := s.entries[applied-s.markIndex : uint64(to.Index)-s.markIndex]
+	return !slices.ContainsFunc(between, func(e raftpb.Entry) bool { return e.Type != raftpb.EntryNormal })
 }
 
 // helpJoin makes a snapshot possible for a new learner. A learner that joins knows no members and
