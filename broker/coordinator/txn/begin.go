@@ -204,7 +204,7 @@ func (c *core) add(now time.Time, id string, producer int64, epoch int16, versio
 		c.answer(func() { done(kerr.CoordinatorLoadInProgress.Code, 0) })
 		return
 	}
-	if more := placesSize(all) - placesSize(t.places); more > 0 && !c.ids.Fits(t.from, more) || !c.memory.reserve(now, t, all) {
+	if more := placesSize(all) - placesSize(t.places); more > 0 && placesExcess(all) > 0 && !c.ids.Fits(t.from, more) || !c.memory.reserve(now, t, all) {
 		// The client can abort the transaction, and write to fewer partitions in the next one.
 		c.answer(func() { done(kerr.PolicyViolation.Code, 0) })
 		return

@@ -65,9 +65,16 @@ func (t *transaction) size() int64 { return idBytes + int64(len(t.id)) + t.lists
 // listsSize is about the memory of the partitions and of the commits.
 func (f *stateRecord) listsSize() int64 { return f.commitsSize() + placesSize(f.places) }
 
-// placesSize returns what the partitions of an open transaction count.
+// placesSize returns what the partitions of an open transaction count. Each must accept a marker
+// that lists them all. Half of these bytes count too, so that disks keep space for them.
 func placesSize(places []TopicPartition) int64 {
-	return max(placesMemory(places)-placesFree*(commitPlaceBytes+nameBytesFree), 0)
+	markers := len(places) * len(encodePlaces(places, partitionSetBytesMax)) / 2
+	return max(placesExcess(places)+int64(markers), 0)
+}
+
+// placesExcess is positive for more partitions or longer names than an ordinary transaction has.
+func placesExcess(places []TopicPartition) int64 {
+	return placesMemory(places) - placesFree*(commitPlaceBytes+nameBytesFree)
 }
 
 // placesMemory is about the memory of sorted partitions.

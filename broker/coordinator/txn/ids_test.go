@@ -148,3 +148,13 @@ func TestPartitionsKeepOnlyCountedMemory(t *testing.T) {
 		t.Errorf("long names count as %d bytes", n)
 	}
 }
+
+func TestOpenTransactionCountsItsMarkers(t *testing.T) {
+	var f stateRecord
+	for i := range 240 {
+		f.places, _ = f.with([]TopicPartition{{Topic: fmt.Sprintf("%0245d", i%12), Partition: int32(i / 12)}})
+	}
+	if n := f.listsSize(); n < 240*12*245/2 {
+		t.Errorf("240 markers with 12 long names each count as %d bytes", n)
+	}
+}
