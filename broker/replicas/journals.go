@@ -96,7 +96,7 @@ func openJournal(cfg *DirsConfig, d *Dir) ([]journal.Group, error) {
 	d.sweeper = shared.NewSweeper(d.shared, cfg.Log.With("dir", d.Path))
 	j, recovered, err := journal.Open(journal.Config{
 		FS: d.Disk, Dir: datadir.JournalDir, EndMin: end, ClusterID: cfg.ClusterID, Incarnation: cfg.Incarnation,
-		FileBytes: cfg.JournalFileBytes, Shared: d.shared, Salt: randomSalt, Log: cfg.Log, Beside: inBackground,
+		FileBytes: cfg.JournalFileBytes, LeaveBytes: segmentsLeaveBytes, Shared: d.shared, Salt: randomSalt, Log: cfg.Log, Beside: inBackground,
 	})
 	if errors.Is(err, journal.ErrOlder) {
 		return nil, fmt.Errorf("data directory %s has another journal than it had: "+

@@ -42,6 +42,8 @@ type Config struct {
 	// FileBytes, so that the first start does not wait for a large file to be filled with zeros. 0 is
 	// FirstBytesDefault, at most FileBytes.
 	FirstBytes int64
+	// LeaveBytes is the free space that spare files and files for client data leave on the disk.
+	LeaveBytes int64
 	// LiveBytesMax limits how many bytes replay has to read. At this limit Full returns true. At one
 	// and a half times the limit Append refuses entries with ErrFull. 0 is LiveBytesMaxDefault.
 	LiveBytesMax int64

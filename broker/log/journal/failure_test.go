@@ -371,3 +371,19 @@ func TestTightDiskGetsFreeFilesBack(t *testing.T) {
 		mem.SetCapacity(7 * size)
 	}
 }
+
+// A start releases as much space as one file takes. The controller's store needs a part of it.
+func TestSpareFilesLeaveSpace(t *testing.T) {
+	mem := disk.NewMem(1 << 30)
+	cfg := small(mem)
+	cfg.FirstBytes, cfg.LeaveBytes = cfg.FileBytes, cfg.FileBytes/2
+	j, _ := mustOpen(t, cfg)
+	mem.SetCapacity(j.Capacity() + cfg.FileBytes)
+	if _, err := j.Prepare(); !errors.Is(err, ErrFull) {
+		t.Errorf("a spare file: %v", err)
+	}
+	if err := j.replenish(1, classEntries); !errors.Is(err, ErrFull) {
+		t.Errorf("a file for client data: %v", err)
+	}
+	must(t, j.replenish(1, classMark))
+}

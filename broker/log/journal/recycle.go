@@ -94,7 +94,7 @@ func (j *Journal) reserve(size int64, c class) error {
 		if j.mayAdvance(size, c) {
 			return j.advance(size)
 		}
-		if err := j.replenish(size); err != nil {
+		if err := j.replenish(size, c); err != nil {
 			return err
 		}
 	}
@@ -152,7 +152,7 @@ func (j *Journal) emptiable() bool {
 
 // replenish adds one free file: the oldest one if it can be emptied, else a new one. If the oldest
 // one is shared, it only releases that.
-func (j *Journal) replenish(size int64) error {
+func (j *Journal) replenish(size int64, c class) error {
 	if j.emptiable() {
 		err := j.recycle()
 		// ErrFull: there is no space for the states that would have to move. Try a new file instead.
@@ -160,7 +160,13 @@ func (j *Journal) replenish(size int64) error {
 			return err
 		}
 	}
-	return j.create(max(j.nextFileBytes(), disk.RoundUp(size)+disk.BlockBytes))
+	size = max(j.nextFileBytes(), disk.RoundUp(size)+disk.BlockBytes)
+	if c == classEntries && j.filling == nil {
+		if err := j.needFree(size + j.cfg.LeaveBytes); err != nil {
+			return j.unfilled(err)
+		}
+	}
+	return j.create(size)
 }
 
 // nextFileBytes doubles the active file's size up to Config.FileBytes.
@@ -401,13 +407,18 @@ func (j *Journal) fill(size, step int64) (done bool, err error) {
 	return true, nil
 }
 
-func (j *Journal) beginFilling(size int64) error {
+// needFree returns ErrFull unless the disk has so much free space.
+func (j *Journal) needFree(bytes int64) error {
 	free, err := j.cfg.FS.Free()
-	if err != nil {
-		return err
+	if err == nil && free < bytes {
+		return fmt.Errorf("a new file needs %d free bytes, %d are free: %w", bytes, free, ErrFull)
 	}
-	if free < size {
-		return fmt.Errorf("new file of %d bytes, %d are free: %w", size, free, ErrFull)
+	return err
+}
+
+func (j *Journal) beginFilling(size int64) error {
+	if err := j.needFree(size); err != nil {
+		return err
 	}
 	j.names++
 	name := fileName(j.names)
@@ -482,12 +493,12 @@ func (j *Journal) Prepare() (more bool, err error) {
 // instead: the segments need the space to release that file, and the journal would keep it.
 func (j *Journal) beginSpare() error {
 	size := j.nextFileBytes()
+	needed := size + j.cfg.LeaveBytes
 	if len(j.free) > 0 && len(j.live) > 1 {
-		if free, err := j.cfg.FS.Free(); err != nil {
-			return j.unfilled(err)
-		} else if free < plentyFiles*size {
-			return fmt.Errorf("second spare file of %d bytes, %d are free: %w", size, free, ErrFull)
-		}
+		needed = max(needed, plentyFiles*size)
+	}
+	if err := j.needFree(needed); err != nil {
+		return j.unfilled(err)
 	}
 	_, err := j.fill(size, fillStepBytes)
 	return err
