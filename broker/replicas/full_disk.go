@@ -104,7 +104,7 @@ func (ps *Set) checkFull(d *Dir, id record.PartitionID) error {
 	return nil
 }
 
-// segmentsLeaveBytes is the free space that segments do not use.
+// segmentsLeaveBytes is the free space that segments and the journal's spare files do not use.
 const segmentsLeaveBytes = disk.WorkingBytes / 2
 
 // segmentDisk is a data directory as its partitions use it. While the disk counts as full, a write
@@ -119,7 +119,17 @@ type segmentDisk struct {
 func (s *segmentDisk) Open(name string) (disk.File, error) { return s.wrap(s.FS.Open(name)) }
 
 // Create implements disk.FS.
-func (s *segmentDisk) Create(name string) (disk.File, error) { return s.wrap(s.FS.Create(name)) }
+func (s *segmentDisk) Create(name string) (disk.File, error) {
+	if s.full.Load() && s.lacks(0) { // even an empty file takes an inode
+		return nil, disk.ErrFull
+	}
+	return s.wrap(s.FS.Create(name))
+}
+
+func (s *segmentDisk) lacks(bytes int64) bool {
+	free, err := s.Free()
+	return err == nil && free-bytes < segmentsLeaveBytes
+}
 
 func (s *segmentDisk) wrap(f disk.File, err error) (disk.File, error) {
 	if err != nil {
@@ -138,7 +148,7 @@ func (f segmentFile) WriteAt(p []byte, off int64) (int, error) {
 	if f.on.full.Load() {
 		writing := f.on.writing.Add(int64(len(p)))
 		defer f.on.writing.Add(-int64(len(p)))
-		if free, err := f.on.Free(); err == nil && free-writing < segmentsLeaveBytes {
+		if f.on.lacks(writing) {
 			return 0, disk.ErrFull
 		}
 	}

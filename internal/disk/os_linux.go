@@ -60,7 +60,21 @@ func freeBytes(dir string) (int64, error) {
 	if err := unix.Statfs(dir, &st); err != nil {
 		return 0, fmt.Errorf("statfs %s: %w", dir, err)
 	}
-	return int64(st.Bavail) * st.Bsize, nil
+	return usableBytes(&st), nil
+}
+
+// reservedInodes are for the files that a start creates.
+const reservedInodes = 256
+
+// usableBytes also counts inodes, which small files use up first: a file system with a tenth of its
+// inodes left has at most a tenth of its space left. So all limits of space protect both.
+func usableBytes(st *unix.Statfs_t) int64 {
+	blocks := st.Bavail
+	if st.Files > 2*reservedInodes && st.Ffree < st.Files/2 { // btrfs reports none
+		left := max(float64(st.Ffree)-reservedInodes, 0) / float64(st.Files)
+		blocks = min(blocks, uint64(left*float64(st.Blocks-st.Bfree+st.Bavail)))
+	}
+	return int64(blocks) * st.Bsize
 }
 
 // totalBytes leaves out the blocks that are kept for root, as df does for its percentage.

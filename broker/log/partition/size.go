@@ -9,7 +9,9 @@ import (
 )
 
 const (
-	indexBytesMin = 2 * disk.BlockBytes
+	// sealedFilesBytes stands for the index and the three inodes of a sealed segment. By default, ext4
+	// has one inode for each 16 KiB.
+	sealedFilesBytes = 3 * 16 << 10
 	// tinySegmentBytes is the size of a segment with two small chunks.
 	tinySegmentBytes = 3 * disk.BlockBytes
 	// A segment is not full until it has segmentPerSnapshot times the bytes of a large snapshot.
@@ -34,7 +36,7 @@ func (p *Partition) RequiredBytes() int64 {
 	for _, s := range spares {
 		bytes -= s.Bytes
 	}
-	return max(bytes, 0) + int64(p.segments.SealedCount())*indexBytesMin + p.snapshots.diskBytes(&p.cfg)
+	return max(bytes, 0) + int64(p.segments.SealedCount())*sealedFilesBytes + p.snapshots.diskBytes(&p.cfg)
 }
 
 // snapshotFiles knows the sizes of a partition's producer snapshots. The present producers say

@@ -3,6 +3,7 @@ package partition
 import (
 	"testing"
 
+	"tidewater/internal/disk"
 	"tidewater/internal/record"
 )
 
@@ -49,8 +50,8 @@ func TestSnapshotsDoNotOutgrowTheirSegments(t *testing.T) {
 func TestRequiredBytesFollowTheSnapshotFiles(t *testing.T) {
 	w := withLargeSnapshots(t)
 	check := func(when string) {
-		rest := w.p.RequiredBytes() - w.p.LocalBytes() - w.snapshotBytes()
-		if rest < 0 || rest > int64(w.p.segments.SealedCount()+1)*2*indexBytesMin {
+		rest := w.p.RequiredBytes() - w.p.LocalBytes() - w.snapshotBytes() - int64(w.p.segments.SealedCount())*sealedFilesBytes
+		if rest < 0 || rest > int64(w.p.segments.SealedCount()+1)*disk.BlockBytes {
 			t.Errorf("%s: the required bytes differ from the files by %d", when, rest)
 		}
 	}
