@@ -369,9 +369,11 @@ func (ds *Dirs) Close() error {
 	return errors.Join(errs...)
 }
 
-// Admit is multiraft.Host.Admit for a proposal that may go to any directory.
+func (d *Dir) admit(c fair.Client) { time.Sleep(d.Host.ProposalDelay(c)) }
+
+// Admit waits for multiraft.Host.ProposalDelay, before a proposal that may go to any directory.
 func (ds *Dirs) Admit(c fair.Client) {
 	for _, d := range ds.all {
-		d.Host.Admit(c)
+		d.admit(c)
 	}
 }

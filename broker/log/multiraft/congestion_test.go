@@ -19,7 +19,7 @@ func TestFloodOfOneClientLeavesTheLoopResponsive(t *testing.T) {
 		}
 		sent, refused := 0, 0
 		for began := time.Now(); time.Since(began) < 20*time.Second; {
-			h.Admit(fair.Client{User: "eve"})
+			time.Sleep(h.ProposalDelay(fair.Client{User: "eve"}))
 			if err := h.DoWithin(groupID(1), time.Minute, func(*Group) { time.Sleep(200 * time.Microsecond) }); err != nil {
 				t.Fatal(err)
 			}

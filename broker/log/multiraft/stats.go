@@ -24,7 +24,7 @@ type Stats struct {
 	Relocated int64 // how often a group's uncommitted entries were written again
 	HeldTold  int64 // entries that were reported to a machine as in the memory of a majority
 	Capacity  int64 // journal.Journal.Capacity now
-	Throttled int64 // nanoseconds that clients have waited in Host.Admit
+	Throttled int64 // the sum of Host.ProposalDelay, in nanoseconds
 	// Uncommitted and Replicated are sizes in bytes now: of the entries above the commit index, and of
 	// all entries in memory. At the limits in Config, proposals are refused.
 	Uncommitted, Replicated int64

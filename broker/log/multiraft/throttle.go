@@ -49,17 +49,8 @@ func (t *clientThrottle) rateAt(now time.Time) float64 {
 	return min(t.rate*math.Exp2(float64(max(now.Sub(t.halved), 0))/float64(doublesIn)), rateMax)
 }
 
-// wait precedes each step, and returns how long it has waited: at most 4 ms for each other waiting
-// step of that client.
-func (t *clientThrottle) wait(c fair.Client) time.Duration {
-	if !t.on.Load() {
-		return 0
-	}
-	delay := t.take(time.Now(), c.Owner())
-	time.Sleep(delay)
-	return delay
-}
-
+// take counts a step, and returns how long it must wait: at most 4 ms for each waiting step of that
+// client.
 func (t *clientThrottle) take(now time.Time, o fair.Owner) time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
