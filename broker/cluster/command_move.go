@@ -69,7 +69,7 @@ func (s *state) moved(p Partition, target []int32, nowMs int64) (Partition, erro
 		// A majority must have started the group, because from now on replicas join it.
 		return p, fmt.Errorf("%w: the partition has not had a leader yet", ErrNotReady)
 	}
-	if err := s.assignable([][]int32{target}); err != nil {
+	if err := s.assignable([][]int32{target}, 0); err != nil {
 		return p, err
 	}
 	before := idsOf(p.Replicas)

@@ -15,6 +15,8 @@ type CreateTopic struct {
 	CreatedMs  int64             `cbor:"4,keyasint,omitempty"`
 	Assignment [][]int32         `cbor:"5,keyasint,omitempty"`
 	Configs    map[string]string `cbor:"6,keyasint"`
+	// ReplicasMax is how many replicas each assigned broker may have afterwards; 0 is no limit.
+	ReplicasMax int `cbor:"7,keyasint,omitempty"`
 }
 
 func (t *CreateTopic) kind() uint64 { return kindCreateTopic }
@@ -23,7 +25,7 @@ func (t *CreateTopic) apply(s *state) (any, error) {
 	if err := s.nameFree(t.Name, t.ID); err != nil {
 		return nil, err
 	}
-	if err := s.assignable(t.Assignment); err != nil {
+	if err := s.assignable(t.Assignment, t.ReplicasMax); err != nil {
 		return nil, err
 	}
 	n := &Topic{ID: t.ID, Name: t.Name, Internal: t.Internal, CreatedMs: t.CreatedMs, Configs: t.Configs,
@@ -46,7 +48,11 @@ func (s *state) nameFree(name string, id record.TopicID) error {
 	return nil
 }
 
-func (s *state) assignable(assignment [][]int32) error {
+func (s *state) assignable(assignment [][]int32, replicasMax int) error {
+	// Several brokers may have planned with the same room. The next plan says what the user can do.
+	if node, over := overloaded(&s.v, assignment, replicasMax); over {
+		return fmt.Errorf("%w: broker %d has got more replicas", ErrConflict, node)
+	}
 	for i, nodes := range assignment {
 		if len(nodes) == 0 {
 			return fmt.Errorf("%w: partition %d has no replica", ErrInvalidAssignment, i)
@@ -136,6 +142,8 @@ type CreatePartitions struct {
 	Topic      record.TopicID `cbor:"1,keyasint"`
 	From       int32          `cbor:"2,keyasint,omitempty"`
 	Assignment [][]int32      `cbor:"3,keyasint,omitempty"`
+	// ReplicasMax is as in CreateTopic.
+	ReplicasMax int `cbor:"4,keyasint,omitempty"`
 }
 
 func (n *CreatePartitions) kind() uint64 { return kindCreatePartitions }
@@ -148,7 +156,7 @@ func (n *CreatePartitions) apply(s *state) (any, error) {
 	if int(n.From) != len(t.Partitions) {
 		return nil, fmt.Errorf("%w: topic %s has %d partitions", ErrConflict, t.Name, len(t.Partitions))
 	}
-	if err := s.assignable(n.Assignment); err != nil {
+	if err := s.assignable(n.Assignment, n.ReplicasMax); err != nil {
 		return nil, err
 	}
 	t = t.copied()

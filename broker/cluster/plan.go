@@ -94,6 +94,9 @@ func (p planner) createTopic(s TopicSpec) (*CreateTopic, error) {
 	}
 	cmd := &CreateTopic{ID: s.ID, Name: s.Name, Internal: InternalTopic(s.Name),
 		CreatedMs: p.cfg.Now().UnixMilli(), Configs: canonical}
+	if !cmd.Internal {
+		cmd.ReplicasMax = p.replicasMax()
+	}
 	if cmd.ID.IsZero() {
 		if cmd.ID, err = newTopicID(p.cfg.Random); err != nil {
 			return nil, err
@@ -179,19 +182,31 @@ func (p planner) memoryFor(assignment [][]int32) error {
 		return fmt.Errorf("%w: the memory of broker %d is exhausted, so only administrators can add topics or partitions: "+
 			"delete unused topics, or ask an administrator to raise the setting memory", ErrPolicy, p.cfg.Node)
 	}
-	if !p.by.reserved || p.cfg.UserReplicasMax == 0 {
-		return nil
+	if node, over := overloaded(p.v, assignment, p.replicasMax()); over {
+		return fmt.Errorf("%w: broker %d would have more than the %d replicas that fit its memory: use fewer partitions, "+
+			"or ask an administrator to raise the setting memory or to add brokers", ErrPolicy, node, p.cfg.UserReplicasMax)
 	}
+	return nil
+}
+
+func (p planner) replicasMax() int {
+	if !p.by.reserved {
+		return 0
+	}
+	return p.cfg.UserReplicasMax
+}
+
+// overloaded returns a broker that would have more than replicasMax replicas. 0 is no limit.
+func overloaded(v *View, assignment [][]int32, replicasMax int) (node int32, found bool) {
 	added := map[int32]int{}
-	for _, replicas := range assignment {
-		for _, node := range replicas {
-			if added[node]++; p.v.Load(node).Replicas+added[node] > p.cfg.UserReplicasMax {
-				return fmt.Errorf("%w: broker %d would have more than the %d replicas that fit its memory: use fewer partitions, "+
-					"or ask an administrator to raise the setting memory or to add brokers", ErrPolicy, node, p.cfg.UserReplicasMax)
+	for _, nodes := range assignment {
+		for _, node := range nodes {
+			if added[node]++; replicasMax > 0 && v.Load(node).Replicas+added[node] > replicasMax {
+				return node, true
 			}
 		}
 	}
-	return nil
+	return 0, false
 }
 
 func (p planner) topic(id record.TopicID) (*Topic, error) {
@@ -229,7 +244,7 @@ func (p planner) createPartitions(id record.TopicID, count int32, assignment [][
 	if err := p.roomFor(int(count - have)); err != nil {
 		return nil, err
 	}
-	cmd := &CreatePartitions{Topic: id, From: have, Assignment: assignment}
+	cmd := &CreatePartitions{Topic: id, From: have, Assignment: assignment, ReplicasMax: p.replicasMax()}
 	if assignment == nil {
 		cmd.Assignment, err = Place(p.v, id, int(have), int(count-have), t.ReplicationFactor())
 		return cmd, cmp.Or(err, p.memoryFor(cmd.Assignment))

@@ -21,6 +21,22 @@ func TestTwoChangesDoNotGetTheSameRoom(t *testing.T) {
 	}
 }
 
+// Each broker plans by itself, so only the log can decide between them.
+func TestTwoBrokersDoNotGetTheSameRoom(t *testing.T) {
+	c, _, _ := cluster(t, 1)
+	c.cfg.UserReplicasMax = 10
+	p := c.plan()
+	p.by = requesterOf(ForUser(t.Context(), true))
+	cmd, err := p.createTopic(TopicSpec{Name: "second", Partitions: 10, ReplicationFactor: 1})
+	if err != nil {
+		t.Fatal(err)
+	}
+	mustCreate(t, c, "first", 1)
+	if _, err := c.do(t.Context(), cmd); !errors.Is(err, ErrConflict) {
+		t.Errorf("the second topic: %v", err)
+	}
+}
+
 func TestTurnLastsUntilTheViewShowsTheChange(t *testing.T) {
 	c, _, _ := cluster(t, 1)
 	user, cancel := context.WithCancel(ForUser(t.Context(), true))
