@@ -86,7 +86,7 @@ type secureConn struct {
 func (c secureConn) ConnectionState() tls.ConnectionState {
 	server := c.accepted.server
 	_ = c.SetDeadline(time.Now().Add(server.server.ReadHeaderTimeout))
-	err := c.tls.Handshake()
+	err := c.tls.HandshakeContext(c.accepted.life)
 	if plain, ok := errors.AsType[tls.RecordHeaderError](err); ok && plain.Conn != nil {
 		_, _ = io.WriteString(plain.Conn, "HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n")
 	}

@@ -30,6 +30,8 @@ const (
 
 	// connectionsMax leaves files to segments and journals.
 	connectionsMax = 1000
+	// unfinishedMax also counts closed connections whose goroutines have not ended.
+	unfinishedMax = 2 * connectionsMax
 	// strangersShare and administratorsShare of the connections are for clients without a login, and
 	// for administrators.
 	strangersShare      = 8
@@ -116,7 +118,9 @@ func (s *Server) logPanics(next http.Handler) http.Handler {
 func (s *Server) inTurns(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if c, ok := r.Context().Value(connKey{}).(*conn); ok {
-			c.awaitProcessor()
+			if !c.awaitProcessor() {
+				return
+			}
 			if r.Body != http.NoBody {
 				r = r.WithContext(r.Context()) // a copy, because net/http needs the type of its own body
 				r.Body = &bodyInTurns{ReadCloser: r.Body, conn: c, lastTurn: time.Now()}
@@ -141,7 +145,9 @@ type bodyInTurns struct {
 func (b *bodyInTurns) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	if time.Since(b.lastTurn) >= turnLasts {
-		b.conn.awaitProcessor()
+		if !b.conn.awaitProcessor() {
+			return 0, net.ErrClosed
+		}
 		b.lastTurn = time.Now()
 	}
 	return n, err
@@ -280,11 +286,17 @@ type listener struct {
 // Accept implements net.Listener.
 func (l *listener) Accept() (net.Conn, error) {
 	nc, err := l.Listener.Accept()
+	// On busy processors, new connections can arrive faster than the replaced ones end.
+	for err == nil && l.server.open.Used() >= unfinishedMax {
+		_ = nc.Close()
+		nc, err = l.Listener.Accept()
+	}
 	if err != nil {
 		return nil, err
 	}
 	c := &conn{TCPConn: nc.(*net.TCPConn), server: l.server}
-	c.place = l.server.limit.Enter(nc, connlimit.Stranger)
+	c.life, c.end = context.WithCancel(context.Background())
+	c.place = l.server.limit.Enter(endingConn{nc, c.end}, connlimit.Stranger)
 	metered := &meteredConn{Conn: c, accepted: c}
 	client := fair.Client{Address: clientnet.Addr(nc.RemoteAddr().String())}
 	c.client.Store(&client)
@@ -305,15 +317,34 @@ type conn struct {
 	server  *Server
 	place   *connlimit.Conn
 	client  atomic.Pointer[fair.Client]
-	counted fair.Share // of Server.open
+	counted fair.Share      // of Server.open
+	life    context.Context // ends when the server closes the connection
+	end     context.CancelFunc
+}
+
+// endingConn also ends the waits of a connection that must give way to another one.
+type endingConn struct {
+	net.Conn
+	end context.CancelFunc
+}
+
+// Close implements net.Conn.
+func (c endingConn) Close() error {
+	defer c.end()
+	return c.Conn.Close()
 }
 
 // awaitProcessor waits for the client's turn while the processors are congested. It ignores the
-// request's context, which a client can end by closing its sending side.
-func (c *conn) awaitProcessor() { c.server.admit(context.Background(), *c.client.Load()) }
+// request's context, which a client can end by closing its sending side. It reports whether the
+// connection is still open.
+func (c *conn) awaitProcessor() bool {
+	c.server.admit(c.life, *c.client.Load())
+	return c.life.Err() == nil
+}
 
 // Close implements net.Conn.
 func (c *conn) Close() error {
+	defer c.end()
 	if c.place.Leave() {
 		client := clientnet.Addr(c.RemoteAddr().String())
 		c.server.cfg.Lines.WarnOnce(client, "too many HTTP connections; closing those of clients that have the most",

@@ -254,7 +254,7 @@ func TestLateBodyTakesAnotherTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for delay, want := range map[time.Duration]int{0: 1, turnLasts: 2} {
 			turns := 0
-			c := &conn{server: &Server{admit: func(context.Context, fair.Client) { turns++ }}}
+			c := &conn{life: t.Context(), server: &Server{admit: func(context.Context, fair.Client) { turns++ }}}
 			c.client.Store(new(fair.Client))
 			body, sender := io.Pipe()
 			time.AfterFunc(delay, func() { sender.Close() })
@@ -265,4 +265,42 @@ func TestLateBodyTakesAnotherTurn(t *testing.T) {
 			}
 		}
 	})
+}
+
+// Requests wait for congested processors while new connections replace theirs.
+func TestReplacedConnectionsDoNotPileUp(t *testing.T) {
+	const most = 8
+	waits := make(chan struct{})
+	w := serve(t, most, nil, func(s *Server) {
+		s.admit = func(ctx context.Context, _ fair.Client) {
+			waits <- struct{}{}
+			select {
+			case <-ctx.Done():
+			case <-t.Context().Done():
+			}
+		}
+	})
+	for range 5 * most {
+		if _, err := io.WriteString(w.dial(), "GET / HTTP/1.1\r\nHost: a\r\nUser: eve\r\n\r\n"); err != nil {
+			t.Fatal(err)
+		}
+		<-waits
+	}
+	for end := time.Now().Add(testwait.Max); w.open.Used() != most; time.Sleep(time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatalf("%d connections have not ended, want %d", w.open.Used(), most)
+		}
+	}
+}
+
+func TestUnfinishedHandlersLimitNewConnections(t *testing.T) {
+	w := serve(t, 8, nil)
+	var unfinished fair.Share
+	w.open.Join(&unfinished, fair.Client{})
+	if unfinished.Add(unfinishedMax); asks(w.dial(), "") {
+		t.Error("a connection above the limit was served")
+	}
+	if unfinished.Leave(); !asks(w.dial(), "") {
+		t.Error("a connection below the limit was not served")
+	}
 }

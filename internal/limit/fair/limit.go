@@ -462,7 +462,10 @@ func (l *Limit) finish(w *waiter) bool {
 
 // retry looks whether w, which may have been passed over, may have something now.
 func (l *Limit) retry(w *waiter) {
-	l.mu.Lock()
+	// On busy processors, thousands of waiters would queue for the lock, ahead of those that release.
+	if !l.mu.TryLock() {
+		return
+	}
 	defer l.mu.Unlock()
 	if w.got > 0 {
 		return
