@@ -17,20 +17,23 @@ func TestFloodOfOneClientLeavesTheLoopResponsive(t *testing.T) {
 		if err := h.Start(GroupConfig{ID: groupID(1), Replica: 1, StateMachine: newSafeTape()}); err != nil {
 			t.Fatal(err)
 		}
-		sent, refused := 0, 0
+		sent, stalled := 0, 0
 		for began := time.Now(); time.Since(began) < 20*time.Second; {
 			time.Sleep(h.ProposalDelay(fair.Client{User: "eve"}))
 			if err := h.DoWithin(groupID(1), time.Minute, func(*Group) { time.Sleep(200 * time.Microsecond) }); err != nil {
 				t.Fatal(err)
 			}
+			if h.Unconfirmed(groupID(1)) {
+				t.Fatal("a group without other members refuses readers")
+			}
 			if time.Since(began) > 10*time.Second {
-				if sent++; h.Unconfirmed(groupID(1)) {
-					refused++
+				if sent++; h.loops[0].inbox.pace.stalled(h.now(), h.stalledAfter()) {
+					stalled++
 				}
 			}
 		}
-		if sent < 25_000 || refused > sent/10 {
-			t.Errorf("the loop can run 50,000 tasks; it has got %d, and has refused readers after %d of them", sent, refused)
+		if sent < 25_000 || stalled > sent/10 {
+			t.Errorf("the loop can run 50,000 tasks; it has got %d, and was stalled after %d of them", sent, stalled)
 		}
 	})
 }

@@ -66,6 +66,8 @@ type lease struct {
 	// asked: a reader was refused while the leader was quiesced, and the leader was not told yet
 	// (refused).
 	asked atomic.Bool
+	// single is Group.single. No other replica can lead then, however long the loop stalls.
+	single atomic.Bool
 }
 
 func (l *lease) holds(now int64) bool { return now < l.until.Load() }

@@ -287,6 +287,7 @@ func (g *Group) applyConf(e *raftpb.Entry) {
 	}
 	was := isMember(&g.conf, g.replica)
 	g.conf = *g.node.ApplyConfChange(cc)
+	g.lease.single.Store(g.single())
 	g.confDirty, g.confIndex = true, e.Index
 	g.removed = was && !isMember(&g.conf, g.replica)
 	g.shard.clock(g)

@@ -138,6 +138,7 @@ func (g *Group) restore(gc GroupConfig, known *journal.Group) error {
 		g.promiseLease(g.longestLease())
 	}
 	g.hard, g.conf, g.confDirty = l.hard, l.conf, known == nil
+	g.lease.single.Store(g.single())
 	g.savedTerm, g.savedVote = l.hard.Term, l.hard.Vote
 	g.applied, g.mark = l.hard.Commit, record.Index(l.markIndex)
 	// ConfState includes the changes of members up to the commit index. Later ones still have to be

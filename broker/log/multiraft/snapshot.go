@@ -230,6 +230,7 @@ func (g *Group) restoreTo(s *raftpb.Snapshot) {
 	g.log.markIndex, g.log.markTerm = at.Index, at.Term
 	g.applied, g.mark = at.Index, record.Index(at.Index)
 	g.conf, g.confDirty, g.confIndex = at.ConfState, true, at.Index
+	g.lease.single.Store(g.single())
 	g.unsettled, g.heldBack = nil, nil
 	data := g.machine.Restore(Snapshot{Index: record.Index(at.Index), Term: at.Term, ConfState: at.ConfState, Data: s.Data, Node: -1})
 	// save writes this mark to the journal.

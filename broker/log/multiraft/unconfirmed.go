@@ -58,9 +58,15 @@ func (h *Host) stalledAfter() int64 { return stalledTicks * int64(h.cfg.TickEver
 // Unconfirmed reports whether another replica may lead without this one's knowledge. Before a read
 // is served, check Leadership.Ready first and then Unconfirmed. It is true if the group's lease has
 // ended (lease.go), if the loop of its shard is stalled, and after the whole process was suspended.
-// A broker without others is never unconfirmed.
+// A broker or a replica without others is never unconfirmed.
 func (h *Host) Unconfirmed(id record.PartitionID) bool {
 	if _, alone := h.cfg.Transport.(noTransport); alone {
+		return false
+	}
+	h.mu.RLock()
+	l := h.live[id]
+	h.mu.RUnlock()
+	if l != nil && l.single.Load() {
 		return false
 	}
 	now, limit := h.now(), h.stalledAfter()
@@ -68,9 +74,6 @@ func (h *Host) Unconfirmed(id record.PartitionID) bool {
 	if now-h.clock.Load() > limit || h.loop(id).inbox.pace.stalled(now, limit) {
 		return true
 	}
-	h.mu.RLock()
-	l := h.live[id]
-	h.mu.RUnlock()
 	if l == nil || h.cfg.Fault.StaleReads || l.holds(now) && l.answersWhileQuiesced(&h.cfg) {
 		return false
 	}
