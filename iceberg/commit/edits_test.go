@@ -18,6 +18,7 @@ import (
 	"tidewater/catalog/rest"
 	"tidewater/catalog/server"
 	"tidewater/iceberg/deviation"
+	"tidewater/iceberg/history"
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/maintain"
 	"tidewater/iceberg/snapshot"
@@ -441,17 +442,29 @@ func TestCopyTakesNoPositionFromAnEnginesRows(t *testing.T) {
 	mounted := w.mount(5, new(bool))
 	w.parts[0] = icebergtest.NewPartition(w.owner.Topic, 0)
 	w.parts[0].AppendValues(goodValue, goodValue, goodValue, goodValue, goodValue)
-	w.drain(mounted())
-	w.equal("the table", w.rows(ident()), want(0, 0, 1, 2, 3, 4))
+	w.parts[0].Trim(1)
+	c = mounted()
+	w.drain(c)
+	w.equal("the table", w.rows(ident()), want(0, 1, 2, 3, 4))
 }
 
 // Neither the fork nor the log has the records of an aborted transaction, and an engine has deleted
 // its first row.
 func TestDeletedRowDoesNotHideAnAbortedTransaction(t *testing.T) {
-	w := withAbortedTransaction(t, func(w *world) {
-		w.overHTTP(func(tx *icetable.Transaction) error { return tx.Delete(t.Context(), offsetIs(1), nil) })
-	})
-	w.parts[0].Trim(4)
-	w.drain(w.committer())
-	w.equal("the table", w.rows(ident()), want(0, 0, 4, 5, 7, 8))
+	for _, copied := range []bool{false, true} {
+		w := withAbortedTransaction(t, func(w *world) {
+			w.overHTTP(func(tx *icetable.Transaction) error { return tx.Delete(t.Context(), offsetIs(1), nil) })
+		})
+		if fork, later := w.forks[0], time.Now().Add(time.Second); copied {
+			fork.Base, fork.Pasts = 1, []history.PointInTime{{Source: 1, At: later, Restored: later}}
+			w.forks[0] = fork
+		}
+		w.parts[0].Trim(4)
+		w.parts[0].AppendValues("x")
+		w.drain(w.committer())
+		w.equal("the table", w.rows(ident()), want(0, 0, 4, 5, 7, 8, 9))
+		if list := deviation.Of(w.load(ident())); len(list) != 1 || list[0].Kind != deviation.UnsureAborts || list[0].Count != 2 {
+			t.Errorf("copied %t: the deviations are %v", copied, list)
+		}
+	}
 }

@@ -25,6 +25,7 @@ const (
 	SkippedEvents   Kind = "skipped_events"
 	UnsureTruncates Kind = "unsure_truncates"
 	UnsureDeletes   Kind = "unsure_deletes"
+	UnsureAborts    Kind = "unsure_aborts"
 	StaleRows       Kind = "stale_rows"
 	EditedRows      Kind = "edited_rows"
 	LostValues      Kind = "lost_values"
@@ -48,6 +49,8 @@ var wordings = []struct {
 		"if a source table was renamed or also copied as its parent, or the database server was replaced, let Debezium take a snapshot into a new topic"},
 	{UnsureDeletes, "rows whose keys may have been deleted in another partition",
 		"run 'tidewater verify', and send a tombstone to the partition of each row that it reports"},
+	{UnsureAborts, "rows that were removed after a restore because they may be of aborted transactions",
+		"their records were deleted before the table could check them; a branch or the replaced table keeps the rows for the restore window"},
 	{StaleRows, "rows that the last snapshot of their source table has not sent again",
 		"wait for its end; the source may have deleted the rest, so send tombstones for these keys, or take a snapshot into a new topic"},
 	{EditedRows, "rows that an engine has inserted, or whose kafka_ columns it may have changed",
@@ -159,6 +162,16 @@ func Inherited(old, next icetable.Metadata) map[string]string {
 	return properties
 }
 
+// WithUnsureAborts returns a text of snapshot.PropertyDeviations with so many more UnsureAborts.
+func WithUnsureAborts(property string, rows int64) string {
+	if rows == 0 {
+		return property
+	}
+	s := parseState(property)
+	s.Counts[UnsureAborts] += rows
+	return s.encode()
+}
+
 // state is the content of snapshot.PropertyDeviations.
 type state struct {
 	// Counts lacks SplitColumns and ChangedColumns, which other metadata show.
@@ -177,12 +190,17 @@ type state struct {
 
 type counts map[Kind]int64
 
-// stateOf returns a state whose maps are not nil. A damaged property counts as none.
-func stateOf(meta icetable.Metadata) state {
+// parseState returns a state whose maps are not nil. A damaged property counts as none.
+func parseState(property string) state {
 	s := state{Counts: counts{}, Accepted: counts{}}
-	if json.Unmarshal([]byte(meta.Properties()[snapshot.PropertyDeviations]), &s) != nil || s.Counts == nil || s.Accepted == nil {
+	if json.Unmarshal([]byte(property), &s) != nil || s.Counts == nil || s.Accepted == nil {
 		s = state{Counts: counts{}, Accepted: counts{}}
 	}
+	return s
+}
+
+func stateOf(meta icetable.Metadata) state {
+	s := parseState(meta.Properties()[snapshot.PropertyDeviations])
 	// An engine that renames or drops the column has repaired no row.
 	column, _ := columns.OverflowID(meta.CurrentSchema())
 	if s.Overflow != 0 && s.Overflow != column {

@@ -6,7 +6,10 @@ import (
 	"maps"
 	"slices"
 
+	icetable "github.com/apache/iceberg-go/table"
+
 	"tidewater/catalog"
+	"tidewater/iceberg/deviation"
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
@@ -75,14 +78,15 @@ func firstUncommittedRow(ctx context.Context, rows *scan.Table, p int32, fork Fo
 }
 
 // findAborted returns the rows below marks that belong to aborted transactions. It reads the
-// restored logs for those that the forks do not list.
-func (r *Reconciler) findAborted(ctx context.Context, rows *scan.Table, marks map[int32]snapshot.Mark, forks map[int32]Fork) (snapshot.RowSpans, error) {
+// restored logs for those that the forks do not list. unsure counts the rows that may be others.
+func (r *Reconciler) findAborted(ctx context.Context, rows *scan.Table, marks map[int32]snapshot.Mark, forks map[int32]Fork,
+) (_ snapshot.RowSpans, unsure int64, _ error) {
 	aborted, firsts := listedAborted(marks, forks), firstUnlisted(marks, forks)
 	for _, p := range slices.Sorted(maps.Keys(firsts)) {
 		end := min(marks[p].End, forks[p].End)
 		start, spans, err := r.readAborted(ctx, r.tables.Config.Sources(), p, firsts[p], end)
 		if err != nil {
-			return nil, fmt.Errorf("%w: %w", snapshot.ErrLogUnread, err)
+			return nil, 0, fmt.Errorf("%w: %w", snapshot.ErrLogUnread, err)
 		}
 		// A client may have deleted records since the restore. Nothing says which of them were aborted,
 		// so all their rows go from the first aborted one on that the fork does not list.
@@ -92,16 +96,19 @@ func (r *Reconciler) findAborted(ctx context.Context, rows *scan.Table, marks ma
 		})
 		first, err := firstUncommittedRow(ctx, rows, p, Fork{Uncommitted: unlisted}, start)
 		if err != nil {
-			return nil, err
+			return nil, 0, err
 		}
 		if first < start {
 			r.tables.Config.Log.Warn("records were deleted before the table could tell the aborted ones from the others; the table loses their rows",
 				"table", r.tables.Config.Ident.String(), "partition", p, "from", first, "to", start)
+			if err := rows.OffsetsBetween(ctx, p, int64(first), int64(start), func(int64) { unsure++ }); err != nil {
+				return nil, 0, err
+			}
 			spans = slices.Insert(spans, 0, translate.Span{From: first, To: start})
 		}
 		aborted.Add(p, spans, end)
 	}
-	return aborted, nil
+	return aborted, unsure, nil
 }
 
 // readAborted returns the aborted records of a partition in [from, to). The log has that range from
@@ -232,9 +239,14 @@ func offsetsWithoutAborted(t *snapshot.Table) snapshot.Offsets {
 // removeAborted removes the rows of aborted transactions from one of the topic's tables, in one
 // commit that moves no offset.
 func (r *Reconciler) removeAborted(ctx context.Context, t *snapshot.Table, forks map[int32]Fork) error {
-	aborted, err := r.findAborted(ctx, t.Rows(), t.Offsets.Marks, forks)
+	aborted, unsure, err := r.findAborted(ctx, t.Rows(), t.Offsets.Marks, forks)
 	if err == nil && len(aborted) > 0 {
-		err = remove(ctx, t, &snapshot.Rewriter{Dropped: aborted}, offsetsWithoutAborted(t))
+		var counted []icetable.Update
+		if unsure > 0 {
+			text := deviation.WithUnsureAborts(t.Meta.Properties()[snapshot.PropertyDeviations], unsure)
+			counted = snapshot.SetProperties(map[string]string{snapshot.PropertyDeviations: text})
+		}
+		err = remove(ctx, t, &snapshot.Rewriter{Dropped: aborted}, offsetsWithoutAborted(t), counted...)
 	}
 	if err != nil && !snapshot.Passing(ctx, err) {
 		return fmt.Errorf("%w: %w", t.Stopped("cannot remove the rows of transactions that a restore has aborted. "+

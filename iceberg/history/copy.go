@@ -15,6 +15,7 @@ import (
 	"github.com/google/uuid"
 
 	"tidewater/catalog"
+	"tidewater/iceberg/deviation"
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
@@ -147,9 +148,11 @@ func (x *historyCopy) plan(ctx context.Context, findAborted abortedFinder, k tab
 		return err
 	}
 	for _, l := range x.history.layers {
-		if l.aborted, err = findAborted(ctx, l.rows, l.marks, l.forks); err != nil {
+		var unsure int64
+		if l.aborted, unsure, err = findAborted(ctx, l.rows, l.marks, l.forks); err != nil {
 			return err
 		}
+		x.history.properties[snapshot.PropertyDeviations] = deviation.WithUnsureAborts(x.history.properties[snapshot.PropertyDeviations], unsure)
 		l.seal()
 		parts, err := l.rows.Parts(ctx)
 		if err != nil {

@@ -36,7 +36,7 @@ import (
 var ErrCopying = errors.New("the table is getting the history of a restored topic")
 
 // abortedFinder is Reconciler.findAborted.
-type abortedFinder func(context.Context, *scan.Table, map[int32]snapshot.Mark, map[int32]Fork) (snapshot.RowSpans, error)
+type abortedFinder func(context.Context, *scan.Table, map[int32]snapshot.Mark, map[int32]Fork) (snapshot.RowSpans, int64, error)
 
 // tableInheritor takes the steps for one topic.
 type tableInheritor struct {

@@ -39,12 +39,12 @@ func Truncate(ctx context.Context, t *snapshot.Table, ends map[int32]record.Offs
 
 // remove commits the table without the rows that w leaves out, and with the offsets next. It
 // commits nothing if that changes neither rows nor offsets.
-func remove(ctx context.Context, t *snapshot.Table, w *snapshot.Rewriter, next snapshot.Offsets) error {
+func remove(ctx context.Context, t *snapshot.Table, w *snapshot.Rewriter, next snapshot.Offsets, also ...icetable.Update) error {
 	updates, err := prepareRemoval(ctx, t, w, next, func([]*scan.Part) error { return nil })
 	if err != nil || updates == nil {
 		return err
 	}
-	return t.Commit(ctx, updates...)
+	return t.Commit(ctx, append(updates, also...)...)
 }
 
 // prepareRemoval writes the files for remove, and returns the updates to commit, or nil. admit gets
