@@ -22,6 +22,7 @@ import (
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/maintain"
 	"tidewater/iceberg/snapshot"
+	"tidewater/internal/record"
 )
 
 // withDeletedKey returns a table in which a tombstone has removed a row, and the snapshot before.
@@ -429,23 +430,32 @@ func TestRetranslateRefusesToSkipToAnEditedOffset(t *testing.T) {
 // An engine replaces main, so no snapshot says how far the table is. One of its rows claims the
 // offset of a record that has no row.
 func TestCopyTakesNoPositionFromAnEnginesRows(t *testing.T) {
-	w := inPast(t)
-	c := w.committer()
-	w.commitEach(c, goodValue)
-	w.insert(ident(), 3)
-	root := *w.load(ident()).CurrentSnapshot()
-	w.commitEach(c, goodValue, goodValue, goodValue, goodValue)
-	root.SnapshotID, root.ParentSnapshotID, root.SequenceNumber = 1, nil, w.load(ident()).LastSequenceNumber()+1
-	root.TimestampMs = w.load(ident()).LastUpdatedMillis()
-	w.updateOverHTTP(icetable.NewAddSnapshotUpdate(&root))
-	w.rollBack(ident(), root.SnapshotID)
-	mounted := w.mount(5, new(bool))
-	w.parts[0] = icebergtest.NewPartition(w.owner.Topic, 0)
-	w.parts[0].AppendValues(goodValue, goodValue, goodValue, goodValue, goodValue)
-	w.parts[0].Trim(1)
-	c = mounted()
-	w.drain(c)
-	w.equal("the table", w.rows(ident()), want(0, 1, 2, 3, 4))
+	for logStart := range record.Offset(2) {
+		w := inPast(t)
+		c := w.committer()
+		w.commitEach(c, goodValue)
+		w.insert(ident(), 3)
+		root := *w.load(ident()).CurrentSnapshot()
+		w.commitEach(c, goodValue, goodValue, goodValue, goodValue)
+		root.SnapshotID, root.ParentSnapshotID, root.SequenceNumber = 1, nil, w.load(ident()).LastSequenceNumber()+1
+		root.TimestampMs = w.load(ident()).LastUpdatedMillis()
+		w.updateOverHTTP(icetable.NewAddSnapshotUpdate(&root))
+		w.rollBack(ident(), root.SnapshotID)
+		mounted := w.mount(5, new(bool))
+		w.parts[0] = icebergtest.NewPartition(w.owner.Topic, 0)
+		w.parts[0].AppendValues(goodValue, goodValue, goodValue, goodValue, goodValue)
+		if c = mounted(); logStart > 0 {
+			w.parts[0].Trim(logStart)
+			if _, err := c.RunOnce(t.Context()); !errors.Is(err, ErrStopped) || !strings.Contains(err.Error(), "from offset 1 on") {
+				t.Fatalf("the round returns %v", err)
+			}
+			if err := c.Resolve(t.Context(), snapshot.Accept); err != nil {
+				t.Fatal(err)
+			}
+		}
+		w.drain(c)
+		w.equal("the table", w.rows(ident()), want(0, 0, 1, 2, 3, 4)[logStart:])
+	}
 }
 
 // Neither the fork nor the log has the records of an aborted transaction, and an engine has deleted

@@ -468,7 +468,7 @@ func layerOf(ctx context.Context, t *snapshot.Table, s *icetable.Snapshot, marks
 		return nil, err
 	}
 	if known && offsets.Hash() != t.Offsets.Hash() || then.CheckAncestry() != nil {
-		ends, err := endsToCopy(ctx, then)
+		ends, err := endsToCopy(ctx, then, forks)
 		if err != nil {
 			return nil, err
 		}

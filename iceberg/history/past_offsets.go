@@ -4,9 +4,11 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"slices"
 
 	icetable "github.com/apache/iceberg-go/table"
 
+	"tidewater/iceberg/columns"
 	"tidewater/iceberg/deviation"
 	"tidewater/iceberg/snapshot"
 	"tidewater/internal/record"
@@ -89,8 +91,9 @@ func reachedWithoutEdits(ctx context.Context, t *snapshot.Table) (map[int32]reco
 }
 
 // endsToCopy returns how far a copy takes the rows of main's snapshot. If only rows that an engine
-// may have set could say that, it takes none, and the new table reads the log again.
-func endsToCopy(ctx context.Context, t *snapshot.Table) (map[int32]record.Offset, error) {
+// may have set could say that, it takes none, and the new table reads the log again. It fails if
+// the log lacks records for that, so that the copy waits for an operator.
+func endsToCopy(ctx context.Context, t *snapshot.Table, forks map[int32]Fork) (map[int32]record.Offset, error) {
 	ends, err := endsAt(ctx, t)
 	head := t.Meta.CurrentSnapshot()
 	if err != nil || ends != nil || head == nil {
@@ -98,6 +101,17 @@ func endsToCopy(ctx context.Context, t *snapshot.Table) (map[int32]record.Offset
 	}
 	if (headChange{to: head}).ours() && !deviation.HasEdits(t.Meta) {
 		return reached(ctx, t) // the offsets were too many for the manifest list
+	}
+	if columns.OfDeadLetters(t.Meta.Schemas()) {
+		return nil, nil // an earlier layer may have the letters
+	}
+	for _, p := range slices.Sorted(maps.Keys(forks)) {
+		if o, err := t.Config.LogOffsets(p); err != nil {
+			return nil, err
+		} else if m := t.Offsets.Marks[p]; min(o.LogStart, m.End) > m.Start {
+			return nil, fmt.Errorf("an engine has replaced the rows of table %s, and partition %d has only the records from offset %d on; "+
+				"roll that table back to a snapshot that the broker wrote", t.Ident, p, o.LogStart)
+		}
 	}
 	t.Config.Log.Warn("an engine has replaced the old table's rows; the new table gets the records of the log instead", "table", t.Ident.String())
 	return nil, nil
