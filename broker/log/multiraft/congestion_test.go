@@ -5,6 +5,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"go.etcd.io/raft/v3/raftpb"
+
 	"tidewater/internal/disk"
 	"tidewater/internal/limit/fair"
 )
@@ -34,6 +36,32 @@ func TestFloodOfOneClientLeavesTheLoopResponsive(t *testing.T) {
 		}
 		if sent < 25_000 || stalled > sent/10 {
 			t.Errorf("the loop can run 50,000 tasks; it has got %d, and was stalled after %d of them", sent, stalled)
+		}
+	})
+}
+
+// A sole replica gets a second voter that never answers, so it has no lease.
+func TestReplicaNeedsALeaseOnceItHasAnotherVoter(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := openHost(t, disk.NewMem(0), func(c *Config) { c.Transport = struct{ noTransport }{} })
+		if err := h.Start(GroupConfig{ID: groupID(1), Replica: 1, StateMachine: newSafeTape()}); err != nil {
+			t.Fatal(err)
+		}
+		for _, kind := range []raftpb.ConfChangeType{raftpb.ConfChangeAddLearnerNode, raftpb.ConfChangeAddNode} {
+			synctest.Wait()
+			if err := h.Do(groupID(1), func(g *Group) {
+				// ProposeConfChangeV2 refuses a voter that has not caught up.
+				if err := g.node.ProposeConfChange(changes(kind, 2)); err != nil {
+					t.Error(err)
+				}
+				g.unseen = true
+				g.shard.touch(g)
+			}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if synctest.Wait(); !h.Unconfirmed(groupID(1)) {
+			t.Error("the leader serves readers without a majority")
 		}
 	})
 }
