@@ -116,7 +116,12 @@ func (l *featureLoad) addProducer(topic featureTopic) error {
 		if !transactional {
 			return client.ProduceSync(ctx, records...).FirstErr()
 		}
-		return errors.Join(client.BeginTransaction(), client.ProduceSync(ctx, records...).FirstErr(), client.EndTransaction(ctx, kgo.TryCommit))
+		err := errors.Join(client.BeginTransaction(), client.ProduceSync(ctx, records...).FirstErr(), client.EndTransaction(ctx, kgo.TryCommit))
+		if err != nil {
+			// After a failed commit, the client begins no transaction until it has aborted this one.
+			return errors.Join(err, client.EndTransaction(ctx, kgo.TryAbort))
+		}
+		return nil
 	}
 	return err
 }
