@@ -42,3 +42,30 @@ func TestLeaderAbandonsItsCopy(t *testing.T) {
 	}
 	c.verify(t)
 }
+
+// After a restart, the leader's machine knows of a commit that its journal lacks. The only other
+// live voter needs a snapshot, so nothing is committed until that snapshot is sent.
+func TestSnapshotAheadOfTheCommitIndexIsSent(t *testing.T) {
+	cryptotest.SetGlobalRandom(t, 1)
+	c := newCluster(t, 1, 1, Fault{})
+	c.lastedSince(t, 40)
+	m := c.leaderOf(0)
+	late, lost := c.members[m.id%3], c.members[(m.id+1)%3]
+	c.proposeOnLeader(func(g *Group) { _, _ = g.Propose([]byte("released")) })
+	c.beats(2, late.id)
+	m.releaseTo(0, m.tape[0].committed)
+	c.proposeOnLeader(func(g *Group) { _, _ = g.Propose([]byte("no write follows its commit")) })
+	c.beats(2, late.id)
+	ahead := m.tape[0].committed
+	lost.off = true
+	m.disk.Crash(c.rng)
+	m.boot()
+	if got := m.tape[0]; got.committed != ahead-1 || got.base != ahead-1 {
+		t.Fatalf("the journal has commit %d and mark %d, want both %d", got.committed, got.base, ahead-1)
+	}
+	c.lastedSince(t, 400)
+	if got := late.tape[0].base; got != ahead {
+		t.Errorf("the follower has a snapshot at entry %d, want %d", got, ahead)
+	}
+	c.verify(t)
+}
