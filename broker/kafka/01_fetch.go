@@ -152,7 +152,7 @@ func (c *conn) finishFetch(ctx context.Context, x *exchange) answer {
 	m := x.msg.(*kmsg.FetchRequest)
 	f := &c.fetch
 	x.quotaUsage.start()
-	id, err := c.runFetch(ctx, &x.request, m)
+	id, err := c.runFetch(c.withClient(ctx), &x.request, m)
 	code, _ := c.s.code(&x.request, err)
 	parts := f.encode(&x.request, code, id)
 	x.quotaUsage.stop()

@@ -23,7 +23,7 @@ import (
 // Versions: v2 flexible.
 func (s *Server) deleteRecords(ctx context.Context, r *request, m *kmsg.DeleteRecordsRequest) kmsg.Response {
 	resp := m.ResponseKind().(*kmsg.DeleteRecordsResponse)
-	ctx, cancel := context.WithTimeout(ctx, boundedTimeout(m.TimeoutMillis))
+	ctx, cancel := context.WithTimeout(r.from.withClient(ctx), boundedTimeout(m.TimeoutMillis))
 	defer cancel()
 	for _, t := range m.Topics {
 		rt := kmsg.NewDeleteRecordsResponseTopic()

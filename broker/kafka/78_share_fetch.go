@@ -60,7 +60,7 @@ func (s *Server) shareFetch(ctx context.Context, r *request, m *kmsg.ShareFetchR
 		s.cfg.Shares.Leave(member)
 	} else if !m.IsRenewAck && m.MaxRecords > 0 && m.MaxBytes > 0 && !r.from.throttleFetch(r.quotaUsage) {
 		f := shareFetch{answer: a, member: member, m: m}
-		f.reserveAndRun(ctx, partitions)
+		f.reserveAndRun(r.from.withClient(ctx), partitions)
 	}
 	resp.AcquisitionLockTimeoutMillis = int32(s.cfg.Shares.Lock(member.Group).Milliseconds())
 	a.fetched(ctx, resp)

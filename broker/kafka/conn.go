@@ -136,6 +136,11 @@ func (c *conn) awaitProcessor(ctx context.Context) {
 	c.s.processors.Admit(ctx, c.counted.Load().client)
 }
 
+// withClient names the client in ctx, so that a log can slow the work that it causes in Raft.
+func (c *conn) withClient(ctx context.Context) context.Context {
+	return fair.WithClient(ctx, c.counted.Load().client)
+}
+
 // socket is the connection below TLS.
 func (c *conn) socket() net.Conn {
 	if secure, ok := c.nc.(*handshake.Conn); ok {

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )
@@ -26,6 +27,7 @@ type fakeLog struct {
 	holding     bool
 	full        bool // while holding, appends say that they wait for room
 	reads       int
+	named       bool                            // the last Read or Trim had a client in its context
 	unavailable int                             // so many reads fail at first
 	bytesMax    int                             // max.message.bytes, 0 for none
 	copies      bool                            // what is read is a copy, as from a disk
@@ -128,6 +130,7 @@ func (l *fakeLog) Read(ctx context.Context, r logio.ReadRequest) (logio.ReadResu
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.reads++
+	l.named = fair.HasClient(ctx)
 	if l.reads <= l.unavailable {
 		return logio.ReadResult{}, logio.ErrNotAvailable
 	}
@@ -244,9 +247,10 @@ func (l *fakeLog) Shorten(before, _ record.Offset) (bool, error) {
 	return true, err
 }
 
-func (l *fakeLog) Trim(_ context.Context, before record.Offset) (record.Offset, error) {
+func (l *fakeLog) Trim(ctx context.Context, before record.Offset) (record.Offset, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	l.named = fair.HasClient(ctx)
 	if before == -1 {
 		before = l.offsets.HighWatermark
 	}

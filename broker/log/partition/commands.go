@@ -53,8 +53,14 @@ func (p *Partition) Confirm(ctx context.Context) error {
 
 // await calls begin and waits until done is called or ctx ends.
 func (p *Partition) await(ctx context.Context, begin func(done func(error))) error {
-	if p.cfg.Admit != nil && fair.HasClient(ctx) {
-		p.cfg.Admit(fair.ClientOf(ctx))
+	if fair.HasClient(ctx) {
+		// A request that has timed out would start a task for each of its items, and wait for none.
+		if ctx.Err() != nil {
+			return fmt.Errorf("wait for the group of %s: %w", p.Name(), context.Cause(ctx))
+		}
+		if p.cfg.Admit != nil {
+			p.cfg.Admit(fair.ClientOf(ctx))
+		}
 	}
 	outcome := make(chan error, 2) // room for both answers, so that neither blocks
 	done := make(chan struct{})
