@@ -44,7 +44,7 @@ func (b *Broker) openCoordinators(context.Context) (err error) {
 		GroupDelay: kafkaconfig.Broker(b.cfg.KafkaProperties).GroupDelay(b.cfg.GroupInitialDelay),
 		View:       b.controller.View, Fresh: b.controller.Fresh, ProducerID: kafka.ProducerIDs(b.controller), Source: b.role.sourceGroups,
 		Network: b.member.Calls(), FreeBytes: func() int64 { return b.dataDirs.LeastFree() },
-		LastSpace: func() (int64, bool) { return b.dataDirs.LastSpace() }, Admit: func(c fair.Client) { b.dataDirs.Admit(c) },
+		LastSpace: func() (int64, bool) { return b.dataDirs.LastSpace() }, Admit: func(c fair.Client, node int32) { b.dataDirs.Admit(c, node) },
 		AdmitMarker: func(user string, id record.PartitionID) bool { return b.partitions.AdmitMarker(user, id) },
 		Past: func(topic string) func(int32) record.Offset {
 			return b.plans.Restore.PastEnds(topic, b.controller.View)

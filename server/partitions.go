@@ -45,7 +45,7 @@ func (b *Broker) followersComponent() Component {
 	return Component{
 		Name: "followers",
 		Problems: func() []admin.Source {
-			return []admin.Source{{Kind: admin.ProblemReplica, Find: b.partitions.Problems}}
+			return []admin.Source{{Kind: admin.ProblemReplica, Find: b.partitions.Problems}, admin.Timeless(admin.ProblemReplica, b.dataDirs.OverloadProblems)}
 		},
 	}
 }

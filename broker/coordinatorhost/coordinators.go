@@ -43,7 +43,7 @@ type Config struct {
 	// AdmitMarker is replicas.Set.AdmitMarker.
 	AdmitMarker func(user string, id record.PartitionID) bool
 	// Admit is replicas.Dirs.Admit. It may be nil.
-	Admit func(fair.Client)
+	Admit func(c fair.Client, node int32)
 	// GroupDelay is how long the first rebalance of a new group waits for more members. 0 is none.
 	GroupDelay time.Duration
 

@@ -25,7 +25,10 @@ func (c *Coordinators) mark(m logio.Marker, places []txn.TopicPartition, done fu
 	c.marking.Go(func() {
 		// A marker costs Raft as much as a batch.
 		for i := 0; i < len(places) && c.cfg.Admit != nil && c.cfg.Running.Err() == nil; i++ {
-			c.cfg.Admit(fair.Client{User: m.User})
+			if t := topicWith(c.cfg.View(), places[i]); t != nil {
+				leader, _ := c.leadOf(t, places[i].Partition)
+				c.cfg.Admit(fair.Client{User: m.User}, leader)
+			}
 		}
 		v := c.cfg.View()
 		router := Router{Lead: func(p txn.TopicPartition) (int32, record.LeaderEpoch, bool) {

@@ -15,7 +15,6 @@ import (
 	"tidewater/broker/replicas/datadir"
 	"tidewater/broker/replicas/dirmove"
 	"tidewater/internal/disk"
-	"tidewater/internal/limit/fair"
 	"tidewater/internal/observe/loglimit"
 	"tidewater/internal/record"
 )
@@ -367,13 +366,4 @@ func (ds *Dirs) Close() error {
 		}
 	}
 	return errors.Join(errs...)
-}
-
-func (d *Dir) admit(c fair.Client) { time.Sleep(d.Host.ProposalDelay(c)) }
-
-// Admit waits for multiraft.Host.ProposalDelay, before a proposal that may go to any directory.
-func (ds *Dirs) Admit(c fair.Client) {
-	for _, d := range ds.all {
-		d.admit(c)
-	}
 }

@@ -15,6 +15,7 @@ import (
 	"tidewater/broker/log/multiraft"
 	"tidewater/broker/log/partition"
 	"tidewater/broker/replicas/datadir"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
@@ -290,7 +291,7 @@ func (ps *Set) openFiles(r *missingReplica) (*openedReplica, error) {
 		Wake:   func() { d.pending.add(h) },
 		Sealed: func() { d.sealed.Store(true) }, LastSpace: d.space.last.Load, CheckTrim: h.checkTrim,
 		Restored: first, Closed: func() error { return ps.view().RefusesRecords(id.Topic) },
-		Admit:        d.admit,
+		Admit:        func(c fair.Client) { ps.admit(c, d, id) },
 		ReserveSpace: func(user string, bytes int64) error { return ps.dirs.reserveSpace(d, id, user, bytes) },
 		Link:         func() logio.LinkState { return ps.view().LinkState(id.Topic) },
 	}

@@ -3,12 +3,15 @@ package multiraft
 import (
 	"time"
 
+	"go.etcd.io/raft/v3/raftpb"
+
 	"tidewater/internal/limit/fair"
 )
 
 // Heartbeats wait in the same queue as proposals. If clients keep that queue full, leases end
 // before their renewals arrive, and no group of the shard serves readers. So slow passes of a loop
-// lower the rate at which each client may propose.
+// lower the rate at which each client may propose. The other brokers get a notice, because their
+// clients can cause work here, too.
 const (
 	// congestedTicks is the time that a lease leaves for the answer to a heartbeat.
 	congestedTicks = leaseTicks - heartbeatTicks
@@ -23,18 +26,67 @@ func (h *Host) noteCongestion(l *shardLoop, w *work) {
 		return
 	}
 	since, now := time.Duration(l.inbox.pace.pass.Load()), time.Duration(h.now())
-	if now-since > congestedTicks*h.cfg.TickEvery {
-		h.throttle.congested(h.opened.Add(since), h.opened.Add(now))
+	if now-since <= congestedTicks*h.cfg.TickEvery || !h.throttle.congested(h.opened.Add(since), h.opened.Add(now)) {
+		return
+	}
+	for node, p := range l.shard.peers {
+		if p.up {
+			h.cfg.Transport.Send([]Message{CongestionNotice(h.cfg.Node, node, now-since)})
+		}
+	}
+}
+
+const congestedContext = "congested"
+
+// CongestionNotice returns the message by which a broker reports a slow pass to another one. It
+// goes to the host of the controller's group. It names no replica, so Raft never gets it.
+func CongestionNotice(from, to int32, lasted time.Duration) Message {
+	return Message{Node: to, Message: raftpb.Message{
+		Type: raftpb.MsgHeartbeat, Index: uint64(from), RejectHint: uint64(lasted), Context: []byte(congestedContext)}}
+}
+
+func (h *Host) receiveNotices(messages []Message) {
+	for i := range messages {
+		if m := &messages[i]; m.To == 0 && string(m.Context) == congestedContext {
+			t, _ := h.peerThrottles.LoadOrStore(int32(m.Index), new(clientThrottle))
+			now := h.opened.Add(time.Duration(h.now()))
+			t.(*clientThrottle).congested(now.Add(-time.Duration(m.RejectHint)), now)
+		}
 	}
 }
 
 // ProposalDelay counts a proposal of a client, and returns how long the caller must wait before it.
 // That is 0 unless the loops are congested and this client is among the busiest.
-func (h *Host) ProposalDelay(c fair.Client) time.Duration {
-	if !h.throttle.on.Load() {
+func (h *Host) ProposalDelay(c fair.Client) time.Duration { return h.delay(&h.throttle, c) }
+
+// PeerDelay is ProposalDelay for work that a client causes on another broker.
+func (h *Host) PeerDelay(c fair.Client, node int32) time.Duration {
+	if t, ok := h.peerThrottles.Load(node); ok {
+		return h.delay(t.(*clientThrottle), c)
+	}
+	return 0
+}
+
+func (h *Host) delay(t *clientThrottle, c fair.Client) time.Duration {
+	if !t.on.Load() {
 		return 0
 	}
-	delay := h.throttle.take(h.opened.Add(time.Duration(h.now())), c.Owner())
+	delay := t.take(h.opened.Add(time.Duration(h.now())), c.Owner())
 	h.stats.throttled.Add(int64(delay))
 	return delay
+}
+
+// Overloaded returns the brokers whose congestion has slowed clients here for longer than period,
+// and still does.
+func (h *Host) Overloaded(period time.Duration) (nodes []int32) {
+	now := h.opened.Add(time.Duration(h.now()))
+	if h.throttle.slowedFor(now) > period {
+		nodes = append(nodes, h.cfg.Node)
+	}
+	for node, t := range h.peerThrottles.Range {
+		if t.(*clientThrottle).slowedFor(now) > period {
+			nodes = append(nodes, node.(int32))
+		}
+	}
+	return nodes
 }

@@ -1,6 +1,7 @@
 package multiraft
 
 import (
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -62,6 +63,37 @@ func TestReplicaNeedsALeaseOnceItHasAnotherVoter(t *testing.T) {
 		}
 		if synctest.Wait(); !h.Unconfirmed(groupID(1)) {
 			t.Error("the leader serves readers without a majority")
+		}
+	})
+}
+
+// Each pass of broker 1 is slow. Broker 2 slows the work for broker 1, and no other work.
+func TestOtherBrokersLearnOfCongestion(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		all := openHosts(t, func(int32) disk.FS { return disk.NewMem(0) })
+		busy, other, eve := all.get(1), all.get(2), fair.Client{User: "eve"}
+		var there, elsewhere time.Duration
+		for range 10 {
+			// These tasks share a pass, because they are queued by the loop itself.
+			busy.everywhere(func(s *shard) {
+				for range congestedWorkMin {
+					busy.state.post(s, func() { time.Sleep(time.Millisecond) })
+				}
+			})
+			time.Sleep(300 * time.Millisecond)
+			for range 1000 {
+				busy.ProposalDelay(eve)
+				there += other.PeerDelay(eve, 1)
+				elsewhere += other.PeerDelay(eve, 3) + other.ProposalDelay(eve)
+			}
+		}
+		if there == 0 || elsewhere != 0 {
+			t.Errorf("work for the congested broker has waited %v, and other work %v", there, elsewhere)
+		}
+		for _, h := range []*Host{busy, other} {
+			if got := h.Overloaded(time.Second); !slices.Equal(got, []int32{1}) {
+				t.Errorf("broker %d reports %v as overloaded", h.cfg.Node, got)
+			}
 		}
 	})
 }

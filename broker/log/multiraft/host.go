@@ -19,6 +19,8 @@ type Host struct {
 	loops    []*shardLoop
 	writer   journalWriter
 	throttle clientThrottle // see congestion.go
+	// peerThrottles has a *clientThrottle for the id of each broker that has reported congestion.
+	peerThrottles sync.Map
 	// batches are the writes for the journal's loop. That loop never waits for a shard, so a shard that
 	// blocks on this channel continues eventually.
 	batches chan *shardWrites
@@ -240,6 +242,7 @@ func (h *Host) DoWithin(id record.PartitionID, wait time.Duration, task func(*Gr
 // Receive queues messages from other brokers. Those that do not fit are dropped and counted. The
 // caller can reuse the slice afterwards.
 func (h *Host) Receive(messages []Message) {
+	h.receiveNotices(messages)
 	for i, l := range h.loops {
 		if dropped := l.inbox.receive(messages, i, len(h.loops)); dropped > 0 {
 			h.stats.dropped.Add(int64(dropped))

@@ -18,6 +18,8 @@ const (
 	halveEvery, doublesIn = 100 * time.Millisecond, 2 * time.Second
 	// A client may be ahead of its rate by throttleBurst.
 	throttleBurst = 50 * time.Millisecond
+	// A period of delays ends after calmAfter without one.
+	calmAfter = 10 * time.Second
 )
 
 // clientThrottle protects a loop whose capacity is not known. All clients have the same limit for
@@ -30,19 +32,25 @@ type clientThrottle struct {
 	rate   float64    // at the time halved
 	halved time.Time
 	steps  map[fair.Owner]rate.Bucket
+	// firstDelay and lastDelay bound the newest period of delays.
+	firstDelay, lastDelay time.Time
 }
 
-// congested lowers the rate, and takes back its growth since the congestion began.
-func (t *clientThrottle) congested(since, now time.Time) {
+// congested lowers the rate, and takes back its growth since the congestion began. It returns
+// false if the rate was lowered only a moment ago.
+func (t *clientThrottle) congested(since, now time.Time) (lowered bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if !t.on.Swap(true) {
 		t.rate, t.halved, t.steps = rateMax/2, now, map[fair.Owner]rate.Bucket{}
+		return true
 	}
 	if now.Sub(t.halved) >= halveEvery {
 		t.rate, t.halved = max(t.rateAt(since)/2, rateMin), now
 		maps.DeleteFunc(t.steps, func(_ fair.Owner, b rate.Bucket) bool { return b.Debt(now.Add(-throttleBurst)) == 0 })
+		return true
 	}
+	return false
 }
 
 func (t *clientThrottle) rateAt(now time.Time) float64 {
@@ -63,5 +71,21 @@ func (t *clientThrottle) take(now time.Time, o fair.Owner) time.Duration {
 	b := t.steps[o]
 	delay := b.Take(now, 1, limit)
 	t.steps[o] = b
+	if delay > 0 {
+		if now.Sub(t.lastDelay) > calmAfter {
+			t.firstDelay = now
+		}
+		t.lastDelay = now
+	}
 	return delay
+}
+
+// slowedFor returns the length of the present period of delays, or 0.
+func (t *clientThrottle) slowedFor(now time.Time) time.Duration {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if now.Sub(t.lastDelay) > calmAfter {
+		return 0
+	}
+	return t.lastDelay.Sub(t.firstDelay)
 }
