@@ -147,7 +147,7 @@ func (b *Broker) controllerConfig() cluster.Config {
 		DefaultPartitions: b.cfg.DefaultPartitions, DefaultReplicationFactor: b.cfg.DefaultReplicationFactor, Log: b.log,
 		DelegationLifetime: b.cfg.DelegationTokenMaxLifetime, DelegationExpiry: b.cfg.DelegationTokenExpiryTime,
 		BrokerConfigs: b.cfg.KafkaProperties, EvenAfter: b.cfg.BalanceAfter, NoCatalog: b.cfg.CatalogAddr == "", NoTables: !b.role.tiered,
-		CheckCatalogs: b.cfg.CheckCatalogs, CheckPolicy: b.cfg.CheckPolicy, NoBucket: b.cfg.Bucket == "", TierNewTopics: b.role.tiered,
+		CheckCatalogs: b.cfg.CheckCatalogs, CheckPolicy: b.cfg.CheckPolicy, NoBucket: b.cfg.Bucket == "", TierNewTopics: b.role.tiered, Admit: b.dataDirs.Admit,
 		UserReplicasMax: memory.ReplicasMax(b.cfg.MemoryBytes()), Exhausted: b.memory.Exhausted, NearlyFull: b.dataDirs.NearlyFull,
 	}
 	if !b.member.Alone() {

@@ -18,7 +18,7 @@ func (b *Broker) policiesComponent() Component {
 		Name: "policies",
 		Open: func(context.Context) error {
 			p = policies.New(policies.Config{Settings: b.cfg.PolicySettings, Node: b.cfg.NodeID, Controller: b.controller, Registry: b.schemas.Get,
-				Schemas: b.schemas.Cache, Replicas: b.partitions, Network: b.member.Calls(), Memory: b.memory, Log: b.log})
+				Schemas: b.schemas.Cache, Replicas: b.partitions, Network: b.member.Calls(), Memory: b.memory, Log: b.log, Admit: b.dataDirs.Admit})
 			b.topics.Enforced = p.Await
 			return nil
 		},

@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"tidewater/broker/log/multiraft"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
 )
@@ -97,6 +98,8 @@ type Config struct {
 	UserReplicasMax int
 	// Exhausted is memory.Budget.Exhausted. It may be nil.
 	Exhausted func() bool
+	// Admit is replicas.Dirs.Admit. It may be nil.
+	Admit func(c fair.Client, node int32)
 	// BrokerConfigs are the static broker properties. Some of them are defaults for topic properties.
 	BrokerConfigs map[string]string
 	// NoCatalog means that this broker serves no Iceberg catalog, which shortens the lag of tables.

@@ -213,6 +213,12 @@ func (c *Controller) change(ctx context.Context, validateOnly bool, plan func(pl
 
 // proposeWithinLimits proposes a planned command, if the cluster has room for it.
 func (c *Controller) proposeWithinLimits(ctx context.Context, cmd Command, by requester, validateOnly bool) (any, error) {
+	if by.user && !validateOnly && c.cfg.Admit != nil {
+		// This comes before the turn, for which all users wait.
+		if err := c.admitReplicas(ctx, cmd, by.client); err != nil {
+			return nil, err
+		}
+	}
 	turn, err := by.await(ctx, c.turns.proposing)
 	if err != nil {
 		return nil, err

@@ -68,3 +68,31 @@ func (p planner) checkPartitions(cmd Command) error {
 	}
 	return nil
 }
+
+// proposalsPerReplica is what a new replica costs Raft: an election, and 15 rounds of heartbeats
+// until its group quiesces.
+const proposalsPerReplica = 16
+
+// admitReplicas delays a command that adds replicas to congested brokers.
+func (c *Controller) admitReplicas(ctx context.Context, cmd Command, client fair.Client) error {
+	var assignment [][]int32
+	switch cmd := cmd.(type) {
+	case *CreateTopic:
+		if !cmd.Internal {
+			assignment = cmd.Assignment
+		}
+	case *CreatePartitions:
+		assignment = cmd.Assignment
+	}
+	for _, nodes := range assignment {
+		if err := ctx.Err(); err != nil {
+			return fmt.Errorf("the request ended while its partitions waited for busy brokers; send it again, or add fewer at once: %w", err)
+		}
+		for range proposalsPerReplica {
+			for _, node := range nodes {
+				c.cfg.Admit(client, node)
+			}
+		}
+	}
+	return nil
+}

@@ -81,7 +81,7 @@ func (r *request) planned(ctx context.Context) context.Context {
 	if z == nil && r.who.Principal == auth.Anonymous || z.Administers(r.who) {
 		return ctx
 	}
-	ctx = cluster.WithClient(cluster.ForUser(ctx, z != nil), r.from.counted.Load().client)
+	ctx = cluster.WithClient(cluster.ForUser(r.from.withClient(ctx), z != nil), r.from.counted.Load().client)
 	return cluster.WithSettingsRights(ctx, r.needSettingsRights)
 }
 

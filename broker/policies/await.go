@@ -11,6 +11,7 @@ import (
 	"tidewater/broker/cluster"
 	"tidewater/broker/log/partition"
 	"tidewater/broker/peer/rpc"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/loop"
 	"tidewater/internal/record"
 )
@@ -22,6 +23,8 @@ const (
 	askWithin, askAgain = 3 * time.Second, 100 * time.Millisecond
 	// answerWithin is shorter, so that one slow partition does not hide the others.
 	answerWithin = 2 * time.Second
+	// A round proposes an entry in each partition of a topic, so only a few run at once.
+	roundsMax, roundsPerUser = 64, 2
 )
 
 // Enforce is the request of rpc.Enforce.
@@ -127,6 +130,16 @@ func (p *Policies) Await(ctx context.Context, id record.TopicID) error {
 // unconfirmed asks the brokers of the request's partitions once. It returns those that no leader
 // has confirmed.
 func (p *Policies) unconfirmed(ctx context.Context, t *cluster.Topic, r Enforce) []int32 {
+	if fair.HasClient(ctx) {
+		client := fair.ClientOf(ctx)
+		defer p.rounds.Reserve(ctx, client, 1).Release() // without a turn, ctx has ended
+		for _, i := range r.Partitions {
+			if ctx.Err() != nil {
+				return r.Partitions
+			}
+			p.cfg.Admit(client, t.Partitions[i].Leader)
+		}
+	}
 	ctx, stop := context.WithTimeout(ctx, askWithin)
 	defer stop()
 	var others []int32

@@ -38,6 +38,8 @@ type Config struct {
 	Registry   serde.Registry
 	Schemas    *serde.Cache
 	Replicas   *replicas.Set
+	// Admit is replicas.Dirs.Admit.
+	Admit func(c fair.Client, node int32)
 	// Network reaches the other brokers; nil in a cluster of one.
 	Network rpc.Network
 	// Memory has the broker's pools of memory.
@@ -50,6 +52,7 @@ type Policies struct {
 	cfg     Config
 	checker *policy.Checker
 	keys    atomic.Pointer[keyring.Ring]
+	rounds  *fair.Capped // the turns of users in Await
 
 	mu     sync.Mutex
 	topics map[record.TopicID]*topicPolicy
@@ -74,7 +77,7 @@ type topicPolicy struct {
 
 // New returns the policies of a broker.
 func New(cfg Config) *Policies {
-	p := &Policies{cfg: cfg, topics: map[record.TopicID]*topicPolicy{}}
+	p := &Policies{cfg: cfg, topics: map[record.TopicID]*topicPolicy{}, rounds: fair.NewTurns(roundsMax, roundsPerUser)}
 	p.checker = policy.NewChecker(policy.Config{Registry: cfg.Registry, Schemas: cfg.Schemas, Memory: cfg.Memory, Now: time.Now,
 		Panicked: func(stack []byte) {
 			cfg.Log.Error("policy panicked; please report it", "stack", string(stack))
