@@ -40,7 +40,7 @@ func (b *Broker) partitionsComponent() Component {
 	}
 }
 
-// followersComponent reports the followers that are stuck in partitions that this broker leads.
+// followersComponent reports stuck followers of the partitions led here, and lasting overload.
 func (b *Broker) followersComponent() Component {
 	return Component{
 		Name: "followers",
