@@ -7,7 +7,6 @@ import (
 
 	"github.com/apache/arrow-go/v18/arrow"
 	"github.com/apache/arrow-go/v18/arrow/array"
-	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
 	"github.com/cespare/xxhash/v2"
 
@@ -63,32 +62,27 @@ func countEdited(ctx context.Context, t *snapshot.Table, before, after *icetable
 func differingParts(ctx context.Context, before, after *scan.Table) (removed, added []*scan.Part, err error) {
 	const keyBytes = 100
 	left, bytes := map[string]int{}, int64(0)
-	keep := func(into *[]*scan.Part, part *scan.Part) error {
-		*into, bytes = append(*into, part), bytes+snapshot.MemoryBytes([]ice.DataFile{part.DataFile})
+	reserve := func(more int64) error {
+		bytes += more
 		return snapshot.ReserveGathered(ctx, "manifest entries", bytes)
+	}
+	takeLeft := func(part *scan.Part) bool {
+		key := part.Key()
+		if left[key] == 0 {
+			return false
+		}
+		left[key]--
+		return true
 	}
 	err = before.EachPart(ctx, func(part *scan.Part) error {
 		left[part.Key()]++
-		bytes += keyBytes
-		return snapshot.ReserveGathered(ctx, "manifest entries", bytes)
+		return reserve(keyBytes)
 	})
 	if err == nil {
-		err = after.EachPart(ctx, func(part *scan.Part) error {
-			if key := part.Key(); left[key] > 0 {
-				left[key]--
-				return nil
-			}
-			return keep(&added, part)
-		})
+		added, err = after.BareParts(ctx, func(part *scan.Part) bool { return !takeLeft(part) }, reserve)
 	}
 	if err == nil && len(added) > 0 {
-		err = before.EachPart(ctx, func(part *scan.Part) error {
-			if key := part.Key(); left[key] > 0 {
-				left[key]--
-				return keep(&removed, part)
-			}
-			return nil
-		})
+		removed, err = before.BareParts(ctx, takeLeft, reserve)
 	}
 	return removed, added, err
 }

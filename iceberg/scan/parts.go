@@ -49,6 +49,9 @@ type entry struct {
 	scope string
 	// paths bounds the data files that a position delete file names, inclusive. Empty is no bound.
 	paths [2]string
+	// deletedOffsets bounds the offsets of an equality delete file, inclusive. newMatcher sets it,
+	// because the library copies all bounds for each lookup.
+	deletedOffsets [2]int64
 }
 
 func newEntry(f ice.DataFile, sequence int64) *entry {
@@ -124,6 +127,7 @@ func (t *Table) Parts(ctx context.Context) (parts []*Part, _ error) {
 }
 
 // EachPart calls fn with each data file. Unlike Parts, it keeps only the delete files in memory.
+// Nothing limits the parts in sum, so fn must not keep them: see BareParts.
 func (t *Table) EachPart(ctx context.Context, fn func(*Part) error) error {
 	return refusePanic(func() error {
 		manifests, deletes, err := t.deleteEntries(ctx)
@@ -279,6 +283,9 @@ func (t *Table) match(ctx context.Context, data, deletes []*entry) (parts []*Par
 		if err := cmp.Or(ctx.Err(), err); err != nil {
 			return nil, err
 		}
+		if err := reserveMatches(ctx, m.matches); err != nil {
+			return nil, err
+		}
 		parts = append(parts, p)
 	}
 	return parts, nil
@@ -297,6 +304,10 @@ func (t *Table) newMatcher(deletes []*entry) (*matcher, error) {
 	offset, _ := t.Metadata.CurrentSchema().FindFieldByName(columns.ColumnOffset)
 	m := &matcher{byPath: map[string][]*entry{}, byScope: map[string][]*entry{}, partitionID: partition.ID, offsetID: offset.ID}
 	for _, e := range deletes {
+		// Most equality deletes compare offsets, so the offset bounds exclude most data files.
+		if e.deletedOffsets = [2]int64{math.MinInt64, math.MaxInt64}; slices.Contains(e.EqualityFieldIDs(), offset.ID) {
+			e.deletedOffsets = e.bounds(offset.ID)
+		}
 		switch {
 		case e.paths[0] != "" && e.paths[0] == e.paths[1]:
 			m.byPath[e.paths[0]] = append(m.byPath[e.paths[0]], e)
@@ -319,7 +330,7 @@ func (m *matcher) part(e *entry) (*Part, error) {
 	for _, group := range groups {
 		m.pairs += len(group)
 		for _, d := range group {
-			if d.appliesTo(p, m.offsetID) {
+			if d.appliesTo(p) {
 				p.deletes = append(p.deletes, d)
 			}
 		}
@@ -327,27 +338,20 @@ func (m *matcher) part(e *entry) (*Part, error) {
 	// A deletion vector replaces the position delete files.
 	if slices.ContainsFunc(p.deletes, (*entry).vector) {
 		p.deletes = slices.DeleteFunc(p.deletes, func(d *entry) bool { return d.ContentType() == ice.EntryContentPosDeletes && !d.vector() })
+		p.deletes = slices.Clone(p.deletes) // only the length counts, so drop the capacity
 	}
 	if m.matches += len(p.deletes); m.pairs > pairsMax || m.matches > matchesMax {
-		return nil, fmt.Errorf("%w: too many delete files apply to the data files; rewrite the table with an engine", tablefile.ErrRefused)
+		return nil, errMatches
 	}
 	return p, nil
 }
 
 // appliesTo reports whether a delete file of the part's scope may remove rows of it.
-func (e *entry) appliesTo(p *Part, offsetID int) bool {
+func (e *entry) appliesTo(p *Part) bool {
 	if e.ContentType() == ice.EntryContentPosDeletes {
 		return p.sequence <= e.sequence && e.paths[0] <= p.FilePath() && (e.paths[1] == "" || p.FilePath() <= e.paths[1])
 	}
-	if p.sequence >= e.sequence {
-		return false
-	}
-	// Most equality deletes compare offsets, so the offset bounds exclude most data files.
-	if !slices.Contains(e.EqualityFieldIDs(), offsetID) {
-		return true
-	}
-	offsets := e.bounds(offsetID)
-	return offsets[0] <= p.offsets[1] && p.offsets[0] <= offsets[1]
+	return p.sequence < e.sequence && e.deletedOffsets[0] <= p.offsets[1] && p.offsets[0] <= e.deletedOffsets[1]
 }
 
 // bounds returns the lowest and the highest value that the file may have in a column of integers.

@@ -130,11 +130,12 @@ func (t *Table) leaving(ctx context.Context, paths map[string]bool, l RemovalEff
 	if err != nil || len(deletes) == 0 {
 		return err
 	}
-	needed := map[*entry]bool{}
+	needed, matches := map[*entry]bool{}, 0
 	err = t.eachPart(ctx, manifests, deletes, func(p *Part) error {
 		if paths[p.FilePath()] && p.Deletes() {
 			l.Deletes[p.FilePath()] = &Deletes{Path: p.FilePath(), Rows: p.Count(), files: p.deletes}
-			return nil
+			matches += len(p.deletes)
+			return reserveMatches(ctx, matches)
 		}
 		for _, d := range p.deletes {
 			needed[d] = true
