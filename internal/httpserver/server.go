@@ -85,7 +85,12 @@ func Open(cfg Config) (*Server, error) {
 		IdleTimeout:       idleTimeout,
 		MaxHeaderBytes:    headerBytes,
 		ConnContext: func(ctx context.Context, nc net.Conn) context.Context {
-			return context.WithValue(ctx, connKey{}, meteredOf(nc).accepted)
+			// net/http notices a closed connection only while it reads. A handler with an unread body, or
+			// with a further request behind it, would keep waiting and count toward unfinishedMax.
+			c := meteredOf(nc).accepted
+			ctx, cancel := context.WithCancel(ctx)
+			context.AfterFunc(c.life, cancel)
+			return context.WithValue(ctx, connKey{}, c)
 		},
 		ConnState: follow,
 		ErrorLog:  slog.NewLogLogger(cfg.Log.Handler(), slog.LevelDebug),
@@ -288,6 +293,8 @@ func (l *listener) Accept() (net.Conn, error) {
 	nc, err := l.Listener.Accept()
 	// On busy processors, new connections can arrive faster than the replaced ones end.
 	for err == nil && l.server.open.Used() >= unfinishedMax {
+		l.server.cfg.Lines.WarnOnce(clientnet.Addr(nc.RemoteAddr().String()), "refusing new HTTP connections until the requests of closed ones have ended",
+			"server", l.server.cfg.Name, "limit", unfinishedMax)
 		_ = nc.Close()
 		nc, err = l.Listener.Accept()
 	}

@@ -300,7 +300,35 @@ func TestUnfinishedHandlersLimitNewConnections(t *testing.T) {
 	if unfinished.Add(unfinishedMax); asks(w.dial(), "") {
 		t.Error("a connection above the limit was served")
 	}
+	if asks(w.dial(), ""); strings.Count(w.logged.String(), "refusing new HTTP connections") != 1 {
+		t.Errorf("two refusals want one line: %s", &w.logged)
+	}
 	if unfinished.Leave(); !asks(w.dial(), "") {
 		t.Error("a connection below the limit was not served")
+	}
+}
+
+func TestReplacedConnectionEndsARequestWithAnUnreadBody(t *testing.T) {
+	const most = 8
+	began, ended := make(chan struct{}), make(chan struct{}, 2*most)
+	w := serve(t, most, nil, func(s *Server) {
+		s.server.Handler = http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+			began <- struct{}{}
+			<-r.Context().Done()
+			ended <- struct{}{}
+		})
+	})
+	for range 2 * most {
+		if _, err := io.WriteString(w.dial(), "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\n\r\n"); err != nil {
+			t.Fatal(err)
+		}
+		<-began
+	}
+	for range most {
+		select {
+		case <-ended:
+		case <-time.After(testwait.Max):
+			t.Fatal("the request of a closed connection still waits")
+		}
 	}
 }
