@@ -152,3 +152,22 @@ func (r *gzipReader) Read(p []byte) (n int, _ error) {
 	}
 	return n, r.err
 }
+
+// DecodeGzip fills dst from the members in src. It fails if they have another size, or too many
+// blocks.
+func DecodeGzip(dst, src []byte) error {
+	s, err := newStream(src, Gzip)
+	if err != nil {
+		return err
+	}
+	defer s.Close()
+	if _, err := io.ReadFull(s, dst); err != nil {
+		return err
+	}
+	// This read also verifies the last checksum.
+	more, err := io.Copy(io.Discard, io.LimitReader(s, 1))
+	if more > 0 {
+		return tooLarge(Gzip, len(dst))
+	}
+	return err
+}

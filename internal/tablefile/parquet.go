@@ -36,11 +36,19 @@ func init() {
 	codec, _ = compress.GetCodec(compress.Codecs.Snappy)
 	streams, _ = codec.(compress.StreamingCodec)
 	compress.RegisterCodec(compress.Codecs.Snappy, limitedSnappy{codec, streams})
-	for _, id := range []compress.Compression{compress.Codecs.Gzip, compress.Codecs.Brotli} {
-		codec, _ = compress.GetCodec(id)
-		streams, _ = codec.(compress.StreamingCodec)
-		compress.RegisterCodec(id, limitedStream{codec, streams})
-	}
+	codec, _ = compress.GetCodec(compress.Codecs.Gzip)
+	streams, _ = codec.(compress.StreamingCodec)
+	compress.RegisterCodec(compress.Codecs.Gzip, limitedStream{countedGzip{codec}, streams})
+	codec, _ = compress.GetCodec(compress.Codecs.Brotli)
+	streams, _ = codec.(compress.StreamingCodec)
+	compress.RegisterCodec(compress.Codecs.Brotli, limitedStream{codec, streams})
+}
+
+// countedGzip limits the blocks of a page.
+type countedGzip struct{ compress.Codec }
+
+func (countedGzip) DecodeWithError(dst, src []byte) ([]byte, error) {
+	return dst, record.DecodeGzip(dst, src)
 }
 
 // limitedStream wraps a codec that takes a nil buffer for no limit. A page that declares no bytes

@@ -9,6 +9,7 @@ import (
 
 	"github.com/apache/arrow-go/v18/arrow/memory"
 	"github.com/apache/arrow-go/v18/parquet"
+	"github.com/apache/arrow-go/v18/parquet/compress"
 	"github.com/apache/arrow-go/v18/parquet/file"
 	pqschema "github.com/apache/arrow-go/v18/parquet/schema"
 
@@ -24,6 +25,9 @@ const (
 	deltaBlockMax = 1 << 14
 	// columnCost is the memory for the reader of a column.
 	columnCost = 32 << 10
+	// brotliCost is the memory for a decoder of Brotli. However small a page is, it can request a
+	// window of 16 MiB, which grows by copying.
+	brotliCost = 32 << 20
 )
 
 var (
@@ -69,9 +73,12 @@ func (v *parquetView) measure(c chunkRange, stored []byte) error {
 	props.MaxUncompressedPageSize = v.rows.plan.limit(pageBytesMax)
 	if v.rows.inJob {
 		// A page is decompressed before its check. So reserve what the footer declares, and allow no more.
-		declared := v.meta.RowGroups[c.group].Columns[c.column].MetaData.TotalUncompressedSize
-		declared = min(declared, props.MaxUncompressedPageSize)
-		if err := v.rows.expect(declared); err != nil {
+		listed := v.meta.RowGroups[c.group].Columns[c.column].MetaData
+		declared, decoder := min(max(listed.TotalUncompressedSize, 0), props.MaxUncompressedPageSize), int64(0)
+		if compress.Compression(listed.Codec) == compress.Codecs.Brotli {
+			decoder = brotliCost
+		}
+		if err := v.rows.expect(declared + decoder); err != nil {
 			return err
 		}
 		props.MaxUncompressedPageSize = min(props.MaxUncompressedPageSize, max(declared, turns.SmallBytes))

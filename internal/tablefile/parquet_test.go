@@ -130,3 +130,18 @@ func TestPageThatDeclaresNoBytesGetsNone(t *testing.T) {
 		}
 	}
 }
+
+func TestGzipPageHasItsSizeAndFewBlocks(t *testing.T) {
+	const headerBytes, emptyBlock = 10, "\x00\x00\x00\xff\xff"
+	codec, _ := compress.GetCodec(compress.Codecs.Gzip)
+	member := string(codec.Encode(nil, []byte("page")))
+	for _, c := range []struct {
+		blocks, declared int
+		valid            bool
+	}{{10, 4, true}, {10, 3, false}, {10, 5, false}, {600_000, 4, false}} {
+		stored := member[:headerBytes] + strings.Repeat(emptyBlock, c.blocks) + member[headerBytes:]
+		if page, err := compress.Decode(codec, make([]byte, c.declared), []byte(stored)); (err == nil) != c.valid || c.valid && string(page) != "page" {
+			t.Errorf("%+v: %q, %v", c, page, err)
+		}
+	}
+}

@@ -332,3 +332,13 @@ func TestFooterIsReservedBeforeItIsRead(t *testing.T) {
 		t.Errorf("open: %v", err)
 	}
 }
+
+func TestBrotliReservesItsWindow(t *testing.T) {
+	pool := turns.NewPool(128 << 20)
+	rows := NewRows(pool.WithJob(t.Context(), func() string { return "" }), Plan{BatchRows: 1})
+	defer rows.Close()
+	body := textFile(t, textField("a"), 1, []textChunk{repeated(1, 1)}, parquet.WithCompression(compress.Codecs.Brotli))
+	if n, err := readRows(t, rows, Data, body); n != 1 || err != nil || pool.Used() < brotliCost {
+		t.Errorf("%d rows reserve %d bytes: %v", n, pool.Used(), err)
+	}
+}
