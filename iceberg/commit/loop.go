@@ -197,6 +197,14 @@ func (l *Loop) guarded(fn func() error) error {
 	return err
 }
 
+// inspect is guarded for a short step without I/O that reads the table's metadata. It logs a panic.
+func (l *Loop) inspect(fn func()) {
+	if err := guard.Call(func() error { fn(); return nil }); err != nil {
+		l.c.ready = false
+		l.logFailure(err, nil)
+	}
+}
+
 // round runs one round, and schedules the next one. Errors are logged and kept for Status.
 func (l *Loop) round(ctx context.Context) (round Round, err error) {
 	began := l.c.cfg.Now()
@@ -218,7 +226,8 @@ func (l *Loop) round(ctx context.Context) (round Round, err error) {
 	endTrace(work, l.c.cfg.Ident, round, err)
 	l.c.uploaded = nil
 
-	status := l.c.Status()
+	status, _ := l.Status() // it stays after a panic
+	l.inspect(func() { status = l.c.Status() })
 	l.mu.Lock()
 	if l.err == nil {
 		l.failingSince, l.logged = began, nil
@@ -291,9 +300,11 @@ func (l *Loop) BusySince() (time.Time, bool) {
 
 // publish lets Status show a change that happened between two rounds.
 func (l *Loop) publish() {
+	status, _ := l.Status() // it stays after a panic
+	l.inspect(func() { status = l.c.Status() })
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.status, l.unloadAt = l.c.Status(), l.c.cfg.Now().Add(unloadAfter)
+	l.status, l.unloadAt = status, l.c.cfg.Now().Add(unloadAfter)
 }
 
 // do runs task as a job for which a user waits. If ctx ends first, the task still runs. Its context

@@ -25,6 +25,11 @@ func (l *Loop) queueRebuild(now time.Time) {
 
 // planRebuild is the job that queues the next work of a rebuild, or makes the switch.
 func (l *Loop) planRebuild() {
+	collect := func(err error) {
+		pause := backoffMax
+		l.inspect(func() { pause = l.c.rebuilder.collect(err) })
+		l.endRebuildStep(pause)
+	}
 	var b *tableBuild
 	err := l.guarded(func() (err error) {
 		b, err = l.c.rebuilder.plan(l.ctx)
@@ -36,7 +41,7 @@ func (l *Loop) planRebuild() {
 		if _, last := l.Status(); last == nil && !l.c.ready {
 			_, _ = l.round(l.ctx)
 		}
-		l.endRebuildStep(l.c.rebuilder.collect(err))
+		collect(err)
 	case b == nil:
 		_, _ = l.round(l.ctx) // it completes a switch; the schedule has its result
 		l.limitLoaded()
@@ -45,7 +50,7 @@ func (l *Loop) planRebuild() {
 		// The class bounds the rebuilds that work at once, and takes no worker from commits.
 		l.rebuilds.Submit(scheduler.Upkeep, operator, func() {
 			err := guard.Call(func() error { return b.work(l.cfg.Memory.WithJob(l.ctx, l.user)) })
-			l.serial.Submit(scheduler.Commit, operator, func() { l.endRebuildStep(l.c.rebuilder.collect(err)) })
+			l.serial.Submit(scheduler.Commit, operator, func() { collect(err) })
 		})
 	}
 }

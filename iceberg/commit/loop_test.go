@@ -13,6 +13,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	icetable "github.com/apache/iceberg-go/table"
+
 	"tidewater/catalog"
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/translate"
@@ -118,6 +120,24 @@ func TestSlowRoundsKeepTheirInterval(t *testing.T) {
 			t.Errorf("%d rounds for a reader: %v", forReaders.Load(), err)
 		}
 	})
+}
+
+func TestLoopOutlivesAPanicBetweenRounds(t *testing.T) {
+	w := newWorld(t, 1, false)
+	offset(w)
+	l := newLoop(t, w.committer(), LoopConfig{})
+	for _, step := range []func(){l.publish, l.runUnload} {
+		if _, err := l.round(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		meta := l.c.tables.Main.Meta
+		l.c.tables.Main.Meta, l.unloadAt = struct{ icetable.Metadata }{}, time.Time{} // each method panics
+		step()
+		if s, _ := l.Status(); l.c.ready || s.Offsets.Marks[0].End != 2 {
+			t.Errorf("ready is %t, and the status is %+v", l.c.ready, s)
+		}
+		l.c.tables.Main.Meta = meta
+	}
 }
 
 // A panic in a round or a task is an error of this table. The loop goes on, and the table catches

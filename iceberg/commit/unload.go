@@ -108,7 +108,7 @@ func (l *Loop) runUnload() {
 	idle := l.unloadAt.IsZero() // else a job has run since this one was queued
 	l.mu.Unlock()
 	if idle && !l.merging {
-		l.c.unload()
+		l.inspect(l.c.unload)
 		l.setLoaded(false)
 	}
 }
@@ -125,7 +125,7 @@ func (l *Loop) limitLoaded() {
 		l.planMerge(l.ctx)
 	}
 	if !l.merging {
-		l.c.unload()
+		l.inspect(l.c.unload)
 		l.setLoaded(false)
 	}
 }
