@@ -52,8 +52,9 @@ const (
 // diskSpace is the disk space of a data directory, as last read. It is safe for concurrent use.
 type diskSpace struct {
 	mu          sync.Mutex
-	free, total int64     // bytes; 0 and 0 before the first look
-	fullAt      time.Time // when the disk was last seen full
+	free, total int64      // bytes; 0 and 0 before the first look
+	fullAt      time.Time  // when the disk was last seen full
+	overdraft   *overdraft // nil while the owed space is unused
 
 	freed atomic.Int64 // bytes of local segments that were removed for want of space
 	owed  atomic.Int64 // see owed_space.go

@@ -80,17 +80,20 @@ func (s *diskSpace) limitUsers(now time.Time, stored func() map[string]int64) cl
 	if forLargest == 0 {
 		return out
 	}
+	var since *overdraft
 	if s.state(now) == cluster.SpaceFull { // it has no space to keep, and a majority can go on without it
 		forLargest, forAll, out.BurstBytes = int64(largestUserShare*float64(total)), 0, 0
 	} else {
 		out.LastBytes = max(available-(&diskSpace{total: total}).bound(fullShare, fullBytesMax), 1)
+		since = s.beginOverdraft(available, users)
 	}
 	// Unknown, internal and owed bytes may belong to a far larger user.
 	largest := max(users[""], users[internalUser], s.owed.Load()) / 2
 	delete(users, "")
 	largest = max(largest, users[out.Largest])
+	free, _ := s.read()
 	for user, bytes := range users {
-		if bytes >= largest && bytes > forLargest || forAll > 0 && bytes > forAll {
+		if (bytes >= largest || since.overdrawnBy(user, bytes, free)) && bytes > forLargest || forAll > 0 && bytes > forAll {
 			out.Refused[user] = bytes
 		}
 	}

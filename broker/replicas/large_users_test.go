@@ -108,3 +108,25 @@ func TestOffsetsDoNotHideTheLargestUser(t *testing.T) {
 		t.Errorf("got %v", limit.Refused)
 	}
 }
+
+func TestSmallerUserCannotUseUpTheOwedSpace(t *testing.T) {
+	for _, larger := range []string{"carol", "", internalUser} {
+		var s diskSpace
+		for _, c := range []struct {
+			name      string
+			free, eve int64 // the owed space begins at 220
+			refused   bool
+		}{
+			{"the last space", 250, 70, false}, {"the owed space begins", 210, 110, false}, {"only counts arrive", 210, 170, false},
+			{"a little of it", 190, 130, false}, {"too much of it", 180, 140, true},
+			{"space was freed", 500, 140, false}, {"others have taken it", 180, 140, false},
+		} {
+			s.look(time.Now(), c.free, 1000, false)
+			s.owe(200)
+			limit := s.limitUsers(time.Now(), func() map[string]int64 { return map[string]int64{larger: 500, "eve": c.eve, "bob": 65} })
+			if (limit.Refused["eve"] > 0) != c.refused || limit.Refused["bob"] > 0 {
+				t.Errorf("next to %q, %s: got %v", larger, c.name, limit.Refused)
+			}
+		}
+	}
+}

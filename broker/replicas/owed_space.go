@@ -18,7 +18,8 @@ import (
 //	                         ├──────────────── free ────────────────┤
 //
 // The largest user stops, and space is freed, by what is available. The owed space is an upper
-// estimate that any user can raise. So only the free space makes a disk full, or stops other users.
+// estimate that any user can raise. So only the free space makes a disk full. Other large users
+// stop when they really take the owed space (overdraft).
 // Nothing is owed without logins, because only users have limits.
 
 const (
@@ -76,6 +77,11 @@ func (s *diskSpace) journalGrowth(capacity int64) int64 {
 func (s *diskSpace) owe(bytes int64) {
 	s.owed.Store(bytes)
 	s.last.Store(bytes > 0 && s.userLimit() > 0)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.free-bytes >= s.bound(fullShare, fullBytesMax) {
+		s.overdraft = nil
+	}
 }
 
 // available is read without the owed space.
@@ -96,6 +102,29 @@ func (s *diskSpace) userLimit() int64 {
 		return min(limit, byFree)
 	}
 	return limit
+}
+
+// overdraft is a disk at the moment when only owed space kept it from being full.
+type overdraft struct {
+	free  int64
+	users map[string]int64
+}
+
+// overdrawnBy reports whether a user who now has these bytes has taken too much of the owed space.
+// The free space must confirm that, because a user also grows when another broker's counts arrive.
+func (o *overdraft) overdrawnBy(user string, bytes, free int64) bool {
+	const freeParts = 8
+	return o != nil && min(bytes-o.users[user], o.free-free) > free/freeParts
+}
+
+// beginOverdraft returns the disk's overdraft, and begins one if that is due. owe ends it.
+func (s *diskSpace) beginOverdraft(available int64, users map[string]int64) *overdraft {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.overdraft == nil && available < s.bound(fullShare, fullBytesMax) {
+		s.overdraft = &overdraft{free: s.free, users: users}
+	}
+	return s.overdraft
 }
 
 // chunkAgeFor returns how long so many bytes of a partition wait for more before they are written.
