@@ -41,13 +41,12 @@ func (ps *Set) watchFullDisks(ctx context.Context) error {
 
 // checkSpace is partition.Config.CheckSpace.
 func (ps *Set) checkSpace(h *Replica, user string, bytes int, internal bool) error {
-	large, payer := ps.dirs.largeUsers.Load(), user
-	err := cmp.Or(ps.checkFull(h.on, h.ID()), large.check(user, h.ID()))
-	if internal {
-		payer, err = internalUser, cmp.Or(err, large.check(internalUser, h.ID()))
-	}
-	if err != nil {
+	if err := cmp.Or(ps.checkFull(h.on, h.ID()), ps.dirs.checkUser(user, h.ID(), bytes, internal)); err != nil {
 		return err
+	}
+	payer := user
+	if internal {
+		payer = internalUser
 	}
 	if user != "" && !h.on.budget.logins.Load() {
 		h.on.budget.logins.Store(true)
