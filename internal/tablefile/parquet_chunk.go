@@ -28,6 +28,9 @@ const (
 	// brotliCost is the memory for a decoder of Brotli. However small a page is, it can request a
 	// window of 16 MiB, which grows by copying.
 	brotliCost = 32 << 20
+	// brotliPageWork counts the time for that window as decoded bytes. The 20,000 values of an
+	// ordinary page count more.
+	brotliPageWork = 256 << 10
 )
 
 var (
@@ -55,6 +58,7 @@ type chunkMeter struct {
 	pageBytes int64
 	encoding  parquet.Encoding
 	rows      int64
+	pageWork  int64 // what each page counts in addition to its bytes
 }
 
 // measure checks a chunk. It replaces the column's last chunk in memory.
@@ -71,13 +75,13 @@ func (v *parquetView) measure(c chunkRange, stored []byte) error {
 
 	props := parquet.NewReaderProperties(memory.NewGoAllocator())
 	props.MaxUncompressedPageSize = v.rows.plan.limit(pageBytesMax)
-	if v.rows.inJob {
+	listed, decoder := v.meta.RowGroups[c.group].Columns[c.column].MetaData, int64(0)
+	if compress.Compression(listed.Codec) == compress.Codecs.Brotli {
+		decoder, m.pageWork = brotliCost, brotliPageWork
+	}
+	if v.rows.job != nil {
 		// A page is decompressed before its check. So reserve what the footer declares, and allow no more.
-		listed := v.meta.RowGroups[c.group].Columns[c.column].MetaData
-		declared, decoder := min(max(listed.TotalUncompressedSize, 0), props.MaxUncompressedPageSize), int64(0)
-		if compress.Compression(listed.Codec) == compress.Codecs.Brotli {
-			decoder = brotliCost
-		}
+		declared := min(max(listed.TotalUncompressedSize, 0), props.MaxUncompressedPageSize)
 		if err := v.rows.expect(declared + decoder); err != nil {
 			return err
 		}
@@ -132,7 +136,7 @@ func (m *chunkMeter) hold(bytes int64) error {
 // page checks a page before its values are decoded.
 func (m *chunkMeter) page(page file.Page) error {
 	size, values := int64(len(page.Data())), int64(page.NumValues())
-	if m.view.room -= size; m.view.room < 0 {
+	if m.view.room -= size + m.pageWork; m.view.room < 0 {
 		return errDecoded
 	}
 	if _, ok := page.(*file.DictionaryPage); ok {

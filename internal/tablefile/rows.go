@@ -92,8 +92,8 @@ func (p *Plan) limit(bytes int64) int64 { return min(bytes, cmp.Or(p.BytesMax, b
 type Rows struct {
 	ctx               context.Context
 	plan              Plan
-	inJob             bool
-	heldMax, batchMax int64 // the limits of this read
+	job               *turns.Job // may be nil
+	heldMax, batchMax int64      // the limits of this read
 
 	mu            sync.Mutex // held while a column chunk is checked, so that one is decoded at a time
 	held, deletes int64
@@ -109,7 +109,7 @@ type Rows struct {
 func NewRows(ctx context.Context, plan Plan) *Rows {
 	r := &Rows{ctx: ctx, plan: plan, heldMax: plan.groupLimit(), batchMax: batchBytesMax}
 	if job := turns.JobOf(ctx); job != nil {
-		r.inJob, r.heldMax, r.batchMax = true, min(r.heldMax, jobPools*job.PoolBytes()), jobBatchBytesMax
+		r.job, r.heldMax, r.batchMax = job, min(r.heldMax, jobPools*job.PoolBytes()), jobBatchBytesMax
 	}
 	return r
 }
@@ -130,6 +130,7 @@ func (r *Rows) Close() error {
 		largeReads.Release(1)
 	}
 	r.memory.Release()
+	r.job.Idle()
 	r.large, r.closed = false, true
 	return r.err
 }
@@ -151,7 +152,8 @@ func (r *Rows) tooLarge(bytes int64) bool {
 	return bytes > r.plan.limit(rowBytesMax) || bytes > r.batchMax && r.plan.BatchRows > 1
 }
 
-// reserve adds to the memory in use. The caller holds mu.
+// reserve adds to the memory in use. Each page and each batch passes here, so a job also waits here
+// for a processor. The caller holds mu.
 func (r *Rows) reserve(held, deletes int64) error {
 	r.held, r.deletes = r.held+held, r.deletes+deletes
 	// A job keeps positions in a bitmap, with about a byte for each.
@@ -161,11 +163,11 @@ func (r *Rows) reserve(held, deletes int64) error {
 		return refused(fmt.Errorf("a row group needs more than %d MiB of memory", r.plan.groupLimit()>>20))
 	case r.deletes > r.plan.limit(deletesBytesMax):
 		return refused(fmt.Errorf("the deletes for one data file need more than %d MiB of memory", r.plan.limit(deletesBytesMax)>>20))
-	case r.inJob && ofJob > r.heldMax:
+	case r.job != nil && ofJob > r.heldMax:
 		return refused(fmt.Errorf("a row group and its deletes need more than %d MiB, a limit that grows with the broker's setting memory", r.heldMax>>20))
 	case r.closed:
-	case r.inJob:
-		return cmp.Or(r.memory.Grow(r.ctx, ofJob+r.loading+batchCopies*r.batch), r.ctx.Err())
+	case r.job != nil:
+		return cmp.Or(r.memory.Grow(r.ctx, ofJob+r.loading+batchCopies*r.batch), r.job.Compute(r.ctx))
 	case r.held+r.deletes+batchCopies*r.batch > largeReadBytes && !r.large:
 		if err := largeReads.Acquire(r.ctx, 1); err != nil {
 			return err
@@ -225,6 +227,17 @@ type view interface {
 	release()
 }
 
+// idleReader holds no processor while it waits for the bucket.
+type idleReader struct {
+	body io.ReaderAt
+	job  *turns.Job
+}
+
+func (r idleReader) ReadAt(p []byte, at int64) (int, error) {
+	r.job.Idle()
+	return r.body.ReadAt(p, at)
+}
+
 // File is a Parquet or Puffin file whose reads are checked.
 type File struct {
 	rows *Rows
@@ -237,6 +250,7 @@ type File struct {
 // ErrRefused.
 func (r *Rows) Open(name string, role Role, body *io.SectionReader) (*File, error) {
 	f := &File{rows: r, name: name}
+	body = io.NewSectionReader(idleReader{body, r.job}, 0, body.Size())
 	magic, err := readAt(body, body.Size()-4, 4)
 	switch {
 	case err != nil:
@@ -269,6 +283,7 @@ func (f *File) Close() error {
 	f.rows.mu.Lock()
 	defer f.rows.mu.Unlock()
 	f.view.release()
+	f.rows.job.Idle()
 	return nil
 }
 

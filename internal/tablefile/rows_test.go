@@ -342,3 +342,18 @@ func TestBrotliReservesItsWindow(t *testing.T) {
 		t.Errorf("%d rows reserve %d bytes: %v", n, pool.Used(), err)
 	}
 }
+
+func TestTinyBrotliPageCountsAsWork(t *testing.T) {
+	for codec, want := range map[compress.Compression]error{compress.Codecs.Zstd: nil, compress.Codecs.Brotli: errDecoded} {
+		rows := NewRows(t.Context(), Plan{BatchRows: 1})
+		body := textFile(t, textField("a"), 1, []textChunk{repeated(1, 1)}, parquet.WithCompression(codec))
+		v, err := openParquetView(rows, Data, io.NewSectionReader(bytes.NewReader(body), 0, int64(len(body))))
+		if err != nil {
+			t.Fatal(err)
+		}
+		v.room = brotliPageWork
+		if err := v.load(v.chunks[0], make([]byte, v.chunks[0].size)); !errors.Is(err, want) {
+			t.Errorf("%s: %v, want %v", codec, err, want)
+		}
+	}
+}

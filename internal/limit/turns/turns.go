@@ -11,18 +11,23 @@
 // for another job of the Pool. The turn ends with the job's last large reservation.
 //
 // Users get the turn in rotation, however many jobs they have. Among the jobs of one user, small
-// requests pass large ones, but not forever.
+// requests pass large ones, but not forever. Jobs that compute for long also share processors
+// (Job.Compute).
 //
 // A context carries the Job. Without one, nothing is counted, nothing waits, and no clock is read.
-// The package starts no goroutines, and Pool.mu is a leaf.
+// The package starts only timers, and Pool.mu is a leaf.
 package turns
 
 import (
 	"context"
 	"fmt"
+	"math"
+	"runtime"
 	"slices"
 	"sync"
 	"time"
+
+	"tidewater/internal/limit/fair"
 )
 
 // SmallBytes is the largest reservation that never waits.
@@ -31,6 +36,8 @@ const SmallBytes = 2 << 20
 // Pool is the memory of some jobs. It is safe for concurrent use.
 type Pool struct {
 	size int64
+	// These limit each user, in Job.Compute and Job.Long.
+	processors, long *fair.Capped
 
 	mu            sync.Mutex // guards what follows, and the state of all jobs and reservations
 	shared, large int64      // the sums of these kinds
@@ -52,7 +59,10 @@ type request struct {
 }
 
 // NewPool returns a Pool with so many bytes for shared reservations.
-func NewPool(bytes int64) *Pool { return &Pool{size: bytes} }
+func NewPool(bytes int64) *Pool {
+	half := int64(max(runtime.GOMAXPROCS(0)/2, 1))
+	return &Pool{size: bytes, processors: fair.NewTurns(math.MaxInt32, half), long: fair.NewTurns(math.MaxInt32, longMax)}
+}
 
 // Used returns the bytes of all shared and large reservations. It can exceed the size of the Pool.
 func (p *Pool) Used() int64 {
@@ -66,6 +76,8 @@ func (p *Pool) Used() int64 {
 type Job struct {
 	pool *Pool
 	user func() string
+
+	computation computation
 
 	mu    sync.Mutex // guards what follows; held while kept waits, and taken before Pool.mu
 	steps int        // that have begun and not ended
@@ -114,6 +126,7 @@ func (j *Job) Step() (end func()) {
 		defer j.mu.Unlock()
 		if j.steps--; j.steps == 0 {
 			j.kept.Release()
+			j.computation.endStep()
 		}
 	}
 }
@@ -184,7 +197,11 @@ func (r *Reservation) Grow(ctx context.Context, bytes int64) error {
 	p.mu.Lock()
 	w.rank, p.waiting = p.rank+bytes, append(p.waiting, w)
 	p.dispatch()
+	waits := r.bytes < bytes
 	p.mu.Unlock()
+	if waits {
+		r.job.Idle()
+	}
 	select {
 	case <-w.granted:
 		return nil
