@@ -54,7 +54,15 @@ func countEdited(ctx context.Context, t *snapshot.Table, before, after *icetable
 			return 0, err
 		}
 	}
-	return countUnpaired(ctx, t, removed, changed)
+	states := func(parts []*scan.Part) rowHashes {
+		return func(fn func(uint64)) error { return eachState(ctx, t, parts, fn) }
+	}
+	var edited int64
+	err = turns.JobOf(ctx).Long(ctx, func() (err error) {
+		edited, err = countUnpaired(ctx, states(removed), states(changed))
+		return err
+	})
+	return edited, err
 }
 
 // differingParts returns the parts that only before has, and those that only after has. Of the
@@ -100,8 +108,13 @@ func undeletes(ctx context.Context, from *scan.Table, before, after *scan.Part) 
 	if err != nil {
 		return false, err
 	}
-	deleted := now[after.FilePath()].Bitmap
+	const pieceRows = 1 << 14
+	deleted, job, seen := now[after.FilePath()].Bitmap, turns.JobOf(ctx), 0
+	defer job.Idle()
 	for position := range was[before.FilePath()].Bitmap.Positions() {
+		if seen++; seen%pieceRows == 0 && job.Compute(ctx) != nil {
+			return false, ctx.Err()
+		}
 		if !deleted.Contains(position) {
 			return true, nil
 		}
@@ -109,79 +122,87 @@ func undeletes(ctx context.Context, from *scan.Table, before, after *scan.Part) 
 	return false, nil
 }
 
-// One pass over the files compares about passRows rows, each of which takes passRowBytes.
-const passRows, passRowBytes, passesMax = 2 << 20, 12, 128
+// One pass over the files compares up to passRows rows, each of which takes passRowBytes.
+const passRows, passRowBytes = 2 << 20, 12
 
 // bucketBits is how many of a hash's high bits choose its bucket. All buckets take 1 MiB.
 const bucketBits = 16
 
 func bucketOf(hash uint64) uint64 { return hash >> (64 - bucketBits) }
 
-// countUnpaired returns how many live rows of after have no partner with equal stateColumns among
-// the live rows of before. Rows beyond the limit of passesMax count, too.
-func countUnpaired(ctx context.Context, t *snapshot.Table, before, after []*scan.Part) (edited int64, _ error) {
+// rowHashes calls fn with a hash for each of some rows. It can be called several times.
+type rowHashes func(fn func(hash uint64)) error
+
+// countUnpaired returns how many rows of after have no partner with an equal hash in before.
+func countUnpaired(ctx context.Context, before, after rowHashes) (edited int64, _ error) {
 	// Only rows in buckets whose sums differ need a partner. A rewrite or an update of other columns
 	// has no such bucket, and a delete of a few rows has few, whatever the size of the files.
 	sums, counts := make([]uint64, 1<<bucketBits), make([]int64, 1<<bucketBits)
-	if err := eachState(ctx, t, after, func(hash uint64) { sums[bucketOf(hash)] += hash; counts[bucketOf(hash)]++ }); err != nil {
+	if err := after(func(hash uint64) { sums[bucketOf(hash)] += hash; counts[bucketOf(hash)]++ }); err != nil {
 		return 0, err
 	}
-	if err := eachState(ctx, t, before, func(hash uint64) { sums[bucketOf(hash)] -= hash }); err != nil {
+	if err := before(func(hash uint64) { sums[bucketOf(hash)] -= hash }); err != nil {
 		return 0, err
 	}
-	var rows int64
+	var left int64
 	for bucket, sum := range sums {
-		if sum != 0 {
-			rows += counts[bucket]
+		if sum == 0 {
+			counts[bucket] = 0
 		}
+		left += counts[bucket]
 	}
-	if rows == 0 {
-		return 0, nil
-	}
-	// The hashes decide the pass of a row, so the passes differ a little in size.
-	passes, room := uint64(min(rows/passRows+1, passesMax)), min(rows, passRows+passRows/16)
 	var memory turns.Reservation
 	defer memory.Release()
-	if err := memory.Grow(ctx, room*passRowBytes); err != nil {
-		return 0, err
-	}
-	// paired counts, at the first of equal hashes, how many of them have found a partner.
-	hashes, paired := make([]uint64, 0, room), make([]int32, room)
-	for pass := range passes {
-		hashes = hashes[:0]
-		clear(paired)
-		err := eachState(ctx, t, after, func(hash uint64) {
-			if hash%passes != pass || sums[bucketOf(hash)] == 0 {
-				return
-			}
-			if edited++; len(hashes) < cap(hashes) {
-				hashes = append(hashes, hash)
-			}
-		})
+	for end := uint64(0); left > 0; {
+		// A pass can be long, so it must not hold the pool's turn. It takes the buckets that fit into
+		// free memory, and at least one.
+		room := memory.UpTo(ctx, min(left, passRows)*passRowBytes) / passRowBytes
+		first, rows := end, int64(0)
+		for ; rows < left && (rows == 0 || rows+counts[end] <= room); end++ {
+			rows += counts[end]
+		}
+		inPass := func(bucket uint64) bool { return first <= bucket && bucket < end && counts[bucket] > 0 }
+		unpaired, err := pairRows(before, after, inPass, min(rows, room))
 		if err != nil {
 			return 0, err
 		}
-		slices.Sort(hashes)
-		err = eachState(ctx, t, before, func(hash uint64) {
-			if first, found := slices.BinarySearch(hashes, hash); found {
-				if next := first + int(paired[first]); next < len(hashes) && hashes[next] == hash {
-					paired[first]++
-					edited--
-				}
-			}
-		})
-		if err != nil {
-			return 0, err
-		}
+		edited, left = edited+unpaired, left-rows
 	}
 	return edited, nil
 }
 
+// pairRows is countUnpaired for some buckets. Rows beyond room count as unpaired.
+func pairRows(before, after rowHashes, inPass func(bucket uint64) bool, room int64) (unpaired int64, _ error) {
+	// paired counts, at the first of equal hashes, how many of them have found a partner.
+	hashes, paired := make([]uint64, 0, room), make([]int32, room)
+	err := after(func(hash uint64) {
+		if !inPass(bucketOf(hash)) {
+			return
+		}
+		if unpaired++; len(hashes) < cap(hashes) {
+			hashes = append(hashes, hash)
+		}
+	})
+	if err != nil {
+		return 0, err
+	}
+	slices.Sort(hashes)
+	err = before(func(hash uint64) {
+		if first, found := slices.BinarySearch(hashes, hash); found {
+			if next := first + int(paired[first]); next < len(hashes) && hashes[next] == hash {
+				paired[first]++
+				unpaired--
+			}
+		}
+	})
+	return unpaired, err
+}
+
 // eachState calls fn with a hash of the stateColumns of each live row.
 func eachState(ctx context.Context, t *snapshot.Table, parts []*scan.Part, fn func(hash uint64)) error {
-	var text []byte
 	from, names := t.Rows(), stateColumns(t.Meta)
 	read := func(b arrow.RecordBatch) error {
+		var text []byte // can be as large as a row, so it must not outlive the reservation of the batch
 		bytes, all := 0, make([]arrow.Array, len(names))
 		for i, name := range names {
 			if at := b.Schema().FieldIndices(name); len(at) == 1 {
