@@ -26,17 +26,22 @@ const (
 	opaqueTag = "\x81\x00" // precedes a key without fields
 )
 
-// keyBufferBytesMax limits the memory that is kept between two keys.
+// keyBufferBytesMax is the longest key whose buffers are kept for the next one.
 const keyBufferBytesMax = 4 << 10
 
 // Keys implements Upsert.
 func (Debezium) Keys() func([]byte) []byte {
 	var envelopes serde.Envelopes
 	var r serde.Reader
-	var values []byte
+	var own, values []byte
 	return func(key []byte) []byte {
-		if cap(values) > keyBufferBytesMax {
-			values, r = nil, serde.Reader{}
+		// An idle table keeps this function. So it must keep neither a long key, nor a view of the
+		// batch that has the key.
+		if len(key) > keyBufferBytesMax {
+			defer func() { values, r, envelopes = nil, serde.Reader{}, serde.Envelopes{} }()
+		} else {
+			own = append(own[:0], key...)
+			key = own
 		}
 		_, payload, named := splitKey(&envelopes, key)
 		values = values[:0]

@@ -1,6 +1,10 @@
 package mode
 
-import "testing"
+import (
+	"runtime"
+	"testing"
+	"weak"
+)
 
 func TestKeysAreEqualExactlyIfTheirValuesAre(t *testing.T) {
 	const named = "\x00\x00\x00\x00\x01"
@@ -21,5 +25,17 @@ func TestKeysAreEqualExactlyIfTheirValuesAre(t *testing.T) {
 				t.Errorf("%q differs from %q", key, equal[0])
 			}
 		}
+	}
+}
+
+func TestKeysKeepNoBatchAndNoLongKey(t *testing.T) {
+	for _, size := range []int{10, 1 << 20} {
+		keyOf, batch := Debezium{}.Keys(), make([]byte, 1<<20)
+		input, result := weak.Make(&batch[0]), weak.Make(&keyOf(batch[:size])[0])
+		runtime.GC()
+		if input.Value() != nil || size > keyBufferBytesMax && result.Value() != nil {
+			t.Errorf("a key of %d bytes leaves its batch or its copy in memory", size)
+		}
+		keyOf(nil)
 	}
 }
