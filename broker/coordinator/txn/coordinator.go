@@ -1,6 +1,7 @@
 package txn
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,6 +22,8 @@ import (
 type Coordinator struct {
 	cfg Config
 	ids *fair.StorageLimit
+	// All ids share one lock. Without turns, a client would get it once for each of its connections.
+	turns *fair.Capped
 	*coordinator.Runtime[*core]
 }
 
@@ -29,6 +32,9 @@ func (c *Coordinator) IDsBytes() int64 { return c.ids.Used() }
 
 // stepEvery is how long Run sleeps at most.
 const stepEvery = 10 * time.Minute
+
+// turnsMax and turnsPerClient limit the requests that hold the lock, or wait for it.
+const turnsMax, turnsPerClient = 64, 2
 
 // Open makes a Coordinator that leads nothing.
 func Open(cfg Config) (*Coordinator, error) {
@@ -39,7 +45,7 @@ func Open(cfg Config) (*Coordinator, error) {
 	ids := fair.NewStorageLimit(cfg.IDsBytesMax)
 	ids.Exhausted = cfg.Exhausted
 	markers := &markerQueues{clients: map[fair.Client]*markerQueue{}}
-	c := &Coordinator{cfg: cfg, ids: ids}
+	c := &Coordinator{cfg: cfg, ids: ids, turns: fair.NewTurns(turnsMax, turnsPerClient)}
 	memory := newMarkerMemory(&c.cfg)
 	c.Runtime = coordinator.New(coordinator.Config[*core]{
 		What: "transactions", Partitions: cfg.Partitions, StepEvery: stepEvery, LoadBytes: cfg.LoadBytes,
@@ -80,7 +86,15 @@ func (c *Coordinator) Do(ctx context.Context, from fair.Client, req kmsg.Request
 	if err != nil {
 		return nil, err
 	}
-	return coordinator.Wait(ctx, func(done func(kmsg.Response)) { c.submit(from, req, fresh, done) })
+	return coordinator.Wait(ctx, func(done func(kmsg.Response)) {
+		submit := func() { c.submit(from, req, fresh, done) }
+		if _, lists := req.(ListRequest); lists {
+			submit() // its pattern could keep a turn for seconds, and the Kafka server has turns for lists
+			return
+		}
+		// A leader that asks for a producer names that client only in ctx.
+		c.turns.Do(ctx, cmp.Or(from, fair.ClientOf(ctx)), submit)
+	})
 }
 
 // Submit is Do for a caller that does not wait: unless there is an error, done is
