@@ -49,6 +49,44 @@ func TestSlowRoundKeepsAllCoresOnTime(t *testing.T) {
 	})
 }
 
+// writingCore has the effects that a test gives it.
+type writingCore struct {
+	steppedCore
+	effects []Effect
+}
+
+func (c *writingCore) Take() (taken []Effect) {
+	taken, c.effects = c.effects, nil
+	return taken
+}
+
+// During each write, another request queues the next one.
+func TestEndlessWritesKeepNoCaller(t *testing.T) {
+	const all = 100
+	now, written := time.UnixMilli(0), 0
+	c := New(Config[*writingCore]{Now: func() time.Time { return now }, New: func(int32, record.LeaderEpoch) *writingCore { return &writingCore{} }})
+	c.Lead(0, 0, slowLog{now: &now})
+	<-c.Woken()
+	var request func(*writingCore)
+	request = func(k *writingCore) {
+		k.effects = append(k.effects, Effect{Write: func(Log, record.LeaderEpoch, CompletionFunc) {
+			now = now.Add(passingMax)
+			if written++; written < all {
+				c.WithPartition(0, request)
+			}
+		}})
+	}
+	c.WithPartition(0, request)
+	steps := 0
+	for ; len(c.Woken()) > 0; steps++ {
+		<-c.Woken()
+		c.Step(t.Context(), now)
+	}
+	if written != all || steps < all/4 {
+		t.Errorf("%d of %d writes in %d steps", written, all, steps)
+	}
+}
+
 // loadingCore drops all records.
 type loadingCore struct {
 	steppedCore

@@ -259,7 +259,11 @@ func (c *Runtime[C]) collect(s *Shard[C]) {
 	}
 }
 
-// settle carries out all queued effects. The caller does not hold mu.
+// passingMax is about how long one caller of settle passes on the writes of others. Busy clients
+// can refill the queue forever, and the caller may be Run, which ends rebalances and loads logs.
+const passingMax = 100 * time.Millisecond
+
+// settle carries out the queued effects. The caller does not hold mu.
 func (c *Runtime[C]) settle() {
 	c.answerAll()
 	c.mu.Lock()
@@ -268,7 +272,14 @@ func (c *Runtime[C]) settle() {
 	// Writes must reach a log in the order in which its core made them, but mu must be free during
 	// Append. So one goroutine passes all writes on. Another one that finds writing set leaves its
 	// writes in the queue, and the first one takes them in its next round.
-	for !c.writing && len(c.writes) > 0 {
+	var until time.Time
+	for round := 0; !c.writing && len(c.writes) > 0; round++ {
+		if round == 1 {
+			until = c.cfg.Now().Add(passingMax)
+		} else if round > 1 && c.cfg.Now().After(until) {
+			c.signal() // the next request or Step continues
+			break
+		}
 		writes := c.writes
 		c.writes, c.writing = nil, true
 		c.mu.Unlock()
