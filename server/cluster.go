@@ -97,7 +97,7 @@ func (b *Broker) membershipComponent() Component {
 func (b *Broker) controllerComponent() Component {
 	return Component{
 		Name: "controller", Open: b.openController,
-		Loops:   func() []Loop { return []Loop{{"controller", b.followController}} },
+		Loops:   func() []Loop { return []Loop{{"controller", b.followController}, {"leaderships", b.followLeaderships}} },
 		Metrics: func() metrics.Collector { return admin.ClusterMetrics(b.controller, b.observer()) },
 		Problems: func() []admin.Source {
 			return []admin.Source{admin.Timeless(admin.ProblemRestore, b.controller.Unfinished)}
@@ -176,8 +176,19 @@ func (b *Broker) observer() cluster.Observer {
 // wakeController makes the controller's loop check the view again. It does not block.
 func (b *Broker) wakeController() { loop.Wake(b.change) }
 
-// followController opens and removes partitions when the view changes. It reports new leaders to
-// the controller and the group coordinator.
+// followLeaderships reports new leaders to the coordinators and the controller. It does not wait
+// for followController, which can take a minute to open or remove a large topic.
+func (b *Broker) followLeaderships(ctx context.Context) error {
+	return b.partitions.Leads.Follow(ctx, func(id record.PartitionID, l multiraft.Leadership) {
+		if t := b.controller.View().Topic(id.Topic); t != nil {
+			b.coordinators.Follow(t.Name, id, l)
+		}
+		b.member.LeadershipChanged(id, l)
+		b.wakeController()
+	})
+}
+
+// followController opens and removes partitions when the view changes.
 func (b *Broker) followController(ctx context.Context) error {
 	applied := record.Index(0)
 	for {
@@ -185,7 +196,6 @@ func (b *Broker) followController(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-b.change:
-		case <-b.partitions.Leads.Wake:
 		}
 		v := b.controller.View()
 		if b.partitions.Again() || v.Applied() != applied {
@@ -195,18 +205,9 @@ func (b *Broker) followController(ctx context.Context) error {
 				applied = 0
 				time.AfterFunc(againAfter, b.wakeController)
 			}
-			b.topicFollower.Wake()
 			b.member.CheckRegistration(v)
 		}
-		for id, l := range b.partitions.Leads.Take() {
-			if t := v.Topic(id.Topic); t != nil {
-				b.coordinators.Follow(t.Name, id, l)
-			}
-			if id.Partition == 0 {
-				b.topicFollower.Wake() // this broker may have to start or stop writing its table
-			}
-			b.member.LeadershipChanged(id, l)
-		}
+		b.topicFollower.Wake() // after a change of leaders, this broker may have to start or stop a table
 		b.transforms.Wake()
 		b.links.Wake()
 		switch waits, err := b.plans.ForgetRestore(b.cfg.NodeID, b.controller.View, b.partitions, b.coordinators); {

@@ -1,6 +1,7 @@
 package replicas
 
 import (
+	"context"
 	"sync"
 
 	"tidewater/broker/log/multiraft"
@@ -35,6 +36,20 @@ func (q *Leaderships) Take() map[record.PartitionID]multiraft.Leadership {
 	taken := q.changed
 	q.changed = map[record.PartitionID]multiraft.Leadership{}
 	return taken
+}
+
+// Follow calls handle for each change, until ctx ends.
+func (q *Leaderships) Follow(ctx context.Context, handle func(record.PartitionID, multiraft.Leadership)) error {
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-q.Wake:
+		}
+		for id, l := range q.Take() {
+			handle(id, l)
+		}
+	}
 }
 
 // turns returns the replicas of a partition in the order in which they should lead.
