@@ -54,7 +54,7 @@ type DiskSpace struct {
 type UserLimit struct {
 	// Elsewhere has the replicas on the other disks of the broker.
 	Elsewhere map[record.PartitionID]bool `cbor:"2,keyasint"`
-	// Refused has the users who may add at most a few small batches, with their bytes on the disk.
+	// Refused has the users who may add nothing, with their bytes on the disk.
 	Refused map[string]int64 `cbor:"3,keyasint"`
 	// BurstBytes is what each other user may add until the next report, 0 for no limit.
 	BurstBytes int64 `cbor:"4,keyasint,omitempty"`

@@ -96,9 +96,8 @@ type Dirs struct {
 	// braking is true while a directory limits its producers, so that other requests take no lock.
 	braking atomic.Bool
 	// largeUsers is set by Set.watchLargeUsers.
-	largeUsers   atomic.Pointer[largeUsers]
-	writers      writerCounts
-	smallBatches smallBatches
+	largeUsers atomic.Pointer[largeUsers]
+	writers    writerCounts
 
 	mu sync.RWMutex // guards what follows
 	// at has the directory of each replica, and held the number of replicas in each directory.

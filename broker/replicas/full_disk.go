@@ -41,12 +41,13 @@ func (ps *Set) watchFullDisks(ctx context.Context) error {
 
 // checkSpace is partition.Config.CheckSpace.
 func (ps *Set) checkSpace(h *Replica, user string, bytes int, internal bool) error {
-	if err := cmp.Or(ps.checkFull(h.on, h.ID()), ps.dirs.checkUser(user, h.ID(), bytes, internal)); err != nil {
-		return err
-	}
-	payer := user
+	large, payer := ps.dirs.largeUsers.Load(), user
+	err := cmp.Or(ps.checkFull(h.on, h.ID()), large.check(user, h.ID()))
 	if internal {
-		payer = internalUser
+		payer, err = internalUser, cmp.Or(err, large.check(internalUser, h.ID()))
+	}
+	if err != nil {
+		return err
 	}
 	if user != "" && !h.on.budget.logins.Load() {
 		h.on.budget.logins.Store(true)
