@@ -19,6 +19,14 @@ echo wrong >wrong.password
 tidewater topic list -b broker-1.example:9092 --user billing --password-file wrong.password && false
 shown 'login failed' cat "$WORK/logs/broker-1.log"
 
+#: before produce orders
+shop=(--user shop --password-file shop.password)
+for n in 1 2 3; do eventually prints orders tidewater topic list "${shop[@]}" -b "broker-$n.example:9092"; done
+
+#: after produce orders
+tidewater topic create other -b broker-1.example:9092
+prints AUTHORIZATION_FAILED bash -c '! echo hello | tidewater produce other --schema none "$@"' - "${shop[@]}" -b broker-1.example:9092
+
 #: before kafka-delegation-tokens.sh
 cat >client.properties <<END
 security.protocol=SASL_SSL

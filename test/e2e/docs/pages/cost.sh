@@ -1,0 +1,3 @@
+#: portable
+dev
+tidewater topic create orders
