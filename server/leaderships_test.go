@@ -12,17 +12,17 @@ import (
 	"tidewater/internal/record"
 )
 
-// hangingFolder is a disk that calls hang before it creates a folder of the topic "hanging".
+// hangingFolder is a disk that calls hang before it lists a folder of the topic "hanging".
 type hangingFolder struct {
 	disk.FS
 	hang func()
 }
 
-func (d hangingFolder) MkdirAll(dir string) error {
+func (d hangingFolder) List(dir string) ([]string, error) {
 	if strings.Contains(dir, "hanging") {
 		d.hang()
 	}
-	return d.FS.MkdirAll(dir)
+	return d.FS.List(dir)
 }
 
 func TestCoordinatorsFollowLeadersWhileATopicOpens(t *testing.T) {
@@ -36,7 +36,7 @@ func TestCoordinatorsFollowLeadersWhileATopicOpens(t *testing.T) {
 	n.topic("t", 1, nil)
 	until(t, "a group commits", func() error { return n.commitOffset("g", "t", 0) })
 	go func() { _, _ = n.admin.CreateTopic(ctx, 1, 1, nil, "hanging") }() // only its effect on the disk matters
-	until(t, "the topic opens", func() error { return unless(hangs.Load(), "it has no folder") })
+	until(t, "the topic opens", func() error { return unless(hangs.Load(), "nothing has looked for its folder") })
 
 	offsets := n.controller.View().TopicByName(cluster.ConsumerOffsetsTopic)
 	id := record.PartitionID{Topic: offsets.ID, Partition: record.KeyedPartition("g", int32(len(offsets.Partitions)))}
