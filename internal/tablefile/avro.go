@@ -23,8 +23,8 @@ const (
 	// An item of a list costs at least itemCostMin: the library allocates a pair of statistics also
 	// for an empty one.
 	itemCostMin = 40
-	// Each partition value is in two maps, and costs partitionCost more. A nested one is a map itself.
-	partitionCost, nestedPartitionCost = 128, 512
+	// Each partition value is in two maps, and costs partitionCost more.
+	partitionCost = 128
 	// entryCostMax limits one decoded entry. Statistics of 10,000 columns take a quarter of it.
 	entryCostMax = 16 << 20
 	// PathBytesMax limits the location of a file. Stores accept keys of 1024 bytes.
@@ -265,11 +265,14 @@ func (w *walker) value(n *node) {
 	switch n.kind {
 	case kindFixed:
 		w.cost += n.size
-		w.out = append(w.out, w.take(n.size)...)
+		b := w.take(n.size)
+		w.checkDecimal(n, b)
+		w.out = append(w.out, b...)
 	case kindNumber:
 		w.number(n)
 	case kindBytes, kindString:
 		b := w.bytes()
+		w.checkDecimal(n, b)
 		if len(b) > PathBytesMax && slices.Contains(pathFields, n.path) {
 			w.fail(fmt.Errorf("its field %s has more than %d bytes", n.path, PathBytesMax))
 		}
@@ -298,13 +301,19 @@ func (w *walker) value(n *node) {
 		for count := w.count(); count > 0 && w.err == nil; count = w.count() {
 			for w.out = binary.AppendVarint(w.out, count); count > 0 && w.err == nil; count-- {
 				least := w.cost + itemCostMin
-				for _, part := range n.parts {
-					w.value(part)
-				}
+				w.value(n.parts[0])
 				w.cost = max(w.cost, least)
 			}
 		}
 		w.out, w.list = append(w.out, 0), ""
+	}
+}
+
+// checkDecimal refuses a decimal that may need more than 127 bits. The library panics over those.
+func (w *walker) checkDecimal(n *node, value []byte) {
+	const bytesMax, mostNegative = 16, 0x80
+	if n.logical == "decimal" && (len(value) > bytesMax || len(value) == bytesMax && value[0] == mostNegative) {
+		w.fail(fmt.Errorf("it has a decimal of more than %d digits", decimalDigitsMax))
 	}
 }
 

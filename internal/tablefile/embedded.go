@@ -74,6 +74,9 @@ func CheckPartitionFields(spec iceberg.PartitionSpec, schema *iceberg.Schema) er
 		if nameBytes += len(f.Name); nameBytes > partitionNamesBytesMax {
 			return refused(fmt.Errorf("the names of the partition fields have more than %d bytes: use shorter ones", partitionNamesBytesMax))
 		}
+		if len(f.Name) > nameBytesMax { // else we could write a manifest that we refuse to read
+			return refused(fmt.Errorf("the name of the partition field %.100q has more than %d bytes: use a shorter one", f.Name, nameBytesMax))
+		}
 		source, _ := schema.FindTypeByID(f.SourceID())
 		if _, nested := source.(iceberg.NestedType); nested {
 			return refused(fmt.Errorf("the source of the partition field %.100q is a %s: use a primitive column", f.Name, source.Type()))

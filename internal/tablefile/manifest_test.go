@@ -265,17 +265,12 @@ func TestEntriesStayReservedUntilTheStepEnds(t *testing.T) {
 
 // Each of these entries has a few bytes, and keeps more than 100 kB when it is decoded.
 func TestValuesWithoutBytesCountTheirMemory(t *testing.T) {
-	entry := func(partition, more string) string {
-		return `{"type":"record","name":"e","fields":[{"name":"data_file","type":` +
-			`{"type":"record","name":"d","fields":[{"name":"partition","type":` + partition + `}` + more + `]}}]}`
-	}
 	items := func(n int64) []byte { return append(binary.AppendVarint(nil, n), 0) }
-	const records = `{"type":"array","items":{"type":"record","name":"i","fields":[{"name":"a","type":"null"}]}}`
+	longNames := strings.ReplaceAll(recordSchema(slices.Repeat([]string{`"null"`}, 30)...), `"name":"f`, `"name":"`+strings.Repeat("n", 4000))
 	for name, file := range map[string][]byte{
-		"many partition fields": avroFile(t, entry(recordSchema(slices.Repeat([]string{`"null"`}, 1000)...), ""), "null", 1, nil),
-		"nested values":         avroFile(t, entry(recordSchema(records), ""), "null", 1, items(300)),
-		"a long name":           avroFile(t, entry(strings.Replace(recordSchema(`"null"`), "f0", strings.Repeat("n", 110_000), 1), ""), "null", 1, nil),
-		"empty statistics": avroFile(t, entry(recordSchema(), `,{"name":"lower_bounds","type":{"type":"array","items":"null"}}`),
+		"many partition fields": avroFile(t, entrySchema(recordSchema(slices.Repeat([]string{`"null"`}, 1000)...), ""), "null", 1, nil),
+		"long names":            avroFile(t, entrySchema(longNames, ""), "null", 1, nil),
+		"empty statistics": avroFile(t, entrySchema(recordSchema(), `,{"name":"lower_bounds","type":{"type":"array","items":"null"}}`),
 			"null", 1, items(3000)),
 	} {
 		b := NewBudget(DecodedMin)
