@@ -154,7 +154,7 @@ func (f FS) Parquet(ctx context.Context, location string) (*tablefile.Parquet, e
 	if err != nil {
 		return nil, openError(location, err)
 	}
-	p, err := tablefile.OpenParquet(body, body.Size())
+	p, err := tablefile.OpenParquet(body, body.Size(), tablefile.FooterMemoryMax)
 	if err != nil {
 		return nil, fmt.Errorf("open data file %s: %w", location, err)
 	}

@@ -18,6 +18,7 @@ type chunks struct {
 	file      *tablefile.Parquet
 	group     int
 	props     *parquet.ReaderProperties
+	memory    *pageMemory
 	batch     int // values that are decoded at once
 	cancelled *atomic.Bool
 	opened    []file.ColumnChunkReader
@@ -32,7 +33,7 @@ func (cs *chunks) close() {
 // open returns a cursor for a leaf of the file. Texts are not copied: one long value in a
 // dictionary can be the value of a million rows.
 func (cs *chunks) open(leaf int, t valueType) (*cursor, error) {
-	chunk, err := cs.file.Column(cs.group, leaf, cs.props)
+	chunk, err := cs.file.Column(cs.group, leaf, cs.props, cs.memory.reserve)
 	if err != nil {
 		return nil, err
 	}

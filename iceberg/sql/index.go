@@ -174,7 +174,7 @@ func (x *Index) open(ctx context.Context, p *scanUnit) error {
 	if err != nil {
 		return err
 	}
-	if x.footerBytes += footerGrowth*f.meta.Size() + len(f.object.tail); x.footerBytes > x.limits.MemoryBytes {
+	if x.footerBytes += int(f.parquet.FooterMemory) + len(f.object.tail); x.footerBytes > x.limits.MemoryBytes {
 		return errIndexFull
 	}
 	for _, i := range p.withoutNaN {

@@ -20,8 +20,8 @@ const (
 	// tailBytes is how much of a file's end the first request reads. That is usually the whole
 	// footer, or the whole file.
 	tailBytes = 64 << 10
-	// footerBytesMax limits a footer, which takes about footerGrowth times its size in memory.
-	footerBytesMax, footerGrowth = 8 << 20, 6
+	// footerBytesMax limits a stored footer, and footerMemoryMax a decoded one.
+	footerBytesMax, footerMemoryMax = 8 << 20, 64 << 20
 	// readAheadBytes is shared by the columns of a row group.
 	readAheadBytes = 8 << 20
 	// batchValues is how many values of a column are decoded at once, and allBatchValues how many of
@@ -59,9 +59,17 @@ type pageMemory struct {
 func (m *pageMemory) Allocate(size int) []byte { return m.Reallocate(size, nil) }
 func (m *pageMemory) Free([]byte)              {}
 
+// reserve counts bytes for a page or a decoded dictionary of any column.
+func (m *pageMemory) reserve(bytes int64) error {
+	if m.bytes += int(bytes); m.bytes > m.bytesMax {
+		return m.meter.refuse("The query needs more than %d MiB of memory to read a file. Select fewer columns.", m.bytesMax>>20)
+	}
+	return nil
+}
+
 func (m *pageMemory) Reallocate(size int, old []byte) []byte {
-	if m.bytes += max(size-len(old), 0); m.bytes > m.bytesMax {
-		panic(m.meter.refuse("The query needs more than %d MiB of memory to read a file. Select fewer columns.", m.bytesMax>>20))
+	if err := m.reserve(int64(max(size-len(old), 0))); err != nil {
+		panic(err)
 	}
 	b := memory.NewGoAllocator().Allocate(size)
 	copy(b, old)
@@ -98,7 +106,7 @@ func (s *source) openFile(ctx context.Context, path string, size, rows int64, co
 		return nil, errors.New("it does not have the size that its manifest states, or its footer is too large")
 	}
 	f := &dataFile{object: o, columns: columns, bounds: s.bounds, whole: stats}
-	if f.parquet, err = tablefile.OpenParquet(o, size); err != nil {
+	if f.parquet, err = tablefile.OpenParquet(o, size, footerMemoryMax); err != nil {
 		return nil, err
 	}
 	if f.meta = f.parquet.Meta; f.meta.GetNumRows() != rows {
@@ -189,9 +197,10 @@ func (f *dataFile) scan(ctx context.Context, group int, r *row, fn func() error)
 			leaves += len(l.leaves) - 1
 		}
 	}
-	props := parquet.NewReaderProperties(&pageMemory{meter: f.object.meter, bytesMax: f.bounds.MemoryBytes})
+	pages := &pageMemory{meter: f.object.meter, bytesMax: f.bounds.MemoryBytes}
+	props := parquet.NewReaderProperties(pages)
 	props.BufferedStreamEnabled, props.BufferSize = true, int64(readAheadBytes/max(leaves, 8))
-	chunks := &chunks{file: f.parquet, group: group, props: props, cancelled: &r.cancelled,
+	chunks := &chunks{file: f.parquet, group: group, props: props, memory: pages, cancelled: &r.cancelled,
 		batch: min(batchValues, allBatchValues/max(leaves, 1)+1)}
 	defer chunks.close()
 	cursors := make([]func(*value) error, len(r.values))

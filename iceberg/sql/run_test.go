@@ -367,3 +367,19 @@ func TestExtractedTextsCountAsMemory(t *testing.T) {
 	w.must(err)
 	w.wantRefusal("SELECT "+strings.Join(calls, ",")+" FROM t", limits, "4 MiB of memory.")
 }
+
+// Each column has about 100 kB of pages, and a dictionary that counts as 240 kB.
+func TestDictionariesOfAllColumnsShareTheMemory(t *testing.T) {
+	w := newWorld(t)
+	w.fields = `"a": {"type": "string"}, "b": {"type": "string"}, "c": {"type": "string"}`
+	values := make([]string, 15_000)
+	for i := range values {
+		values[i] = fmt.Sprintf(`{"a": "%d", "b": "%[1]d", "c": "%[1]d"}`, i/3)
+	}
+	w.commit(values...)
+	limits := roomy
+	limits.MemoryBytes = 640 << 10
+	_, err := w.run("SELECT count(a) FROM t", nil, limits)
+	w.must(err)
+	w.wantRefusal("SELECT count(a), count(b), count(c) FROM t", limits, "memory to read a file")
+}

@@ -52,7 +52,7 @@ func copyLineage(r *tablefile.Parquet, g, i int, inherited *Lineage, position in
 	stored := &columns.Column{Store: columns.Longs, MaxDef: 1}
 	if !storesLineage(r.Meta.Schema.Root()) {
 		stored.Def = make([]int16, n)
-	} else if err := copyChunk(r, g, i, stored, func() int { return n - len(stored.Def) }); err != nil {
+	} else if err := copyChunk(r, g, i, stored, groupBytesMax, func() int { return n - len(stored.Def) }); err != nil {
 		return err
 	}
 	if len(stored.Def) != n {

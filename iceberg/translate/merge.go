@@ -72,6 +72,9 @@ func (f MergeFile) groupBytesMax() int {
 // until its rows are copied. That halves the requests for the files of quiet tables.
 const keptOpenBytesMax = 32 << 10
 
+// keptFootersBytesMax limits the decoded footers of all these files together.
+const keptFootersBytesMax = 16 << 20
+
 // mergeSource is a file whose columns were checked.
 type mergeSource struct {
 	MergeFile
@@ -124,7 +127,7 @@ func MergeFiles(ctx context.Context, cfg Config, request MergeRequest) (Merged, 
 	out := Merged{Schemas: map[string]int{}}
 	shapes := newSchemaResolver(request.Schemas)
 	byShape := map[int][]mergeSource{}
-	most := NoSchema
+	most, footersBytes := NoSchema, int64(0)
 	files := cfg.FS.ReadAhead()
 	files.Expect(len(request.Files), func(i int) string { return request.Files[i].Path })
 	// Find the schema of each file from its footer. most is the schema with the most files so far.
@@ -134,8 +137,8 @@ func MergeFiles(ctx context.Context, cfg Config, request MergeRequest) (Merged, 
 			return out, &UnreadableError{f.Path, err}
 		}
 		id, one := shapes.of(r, f), mergeSource{MergeFile: f}
-		if r.Size() <= keptOpenBytesMax {
-			one.open = r
+		if r.Size() <= keptOpenBytesMax && footersBytes+r.FooterMemory <= keptFootersBytesMax {
+			one.open, footersBytes = r, footersBytes+r.FooterMemory
 		}
 		out.Schemas[f.Path] = id
 		byShape[id] = append(byShape[id], one)
@@ -315,7 +318,7 @@ func copyGroup(r *tablefile.Parquet, g int, f MergeFile, position int64, rows *c
 		if ice.IsMetadataColumn(c.FieldID) {
 			err = copyLineage(r, g, i, f.Lineage, position, c)
 		} else {
-			err = copyChunk(r, g, i, c, room)
+			err = copyChunk(r, g, i, c, int64(f.groupBytesMax()), room)
 		}
 		if err != nil {
 			return fmt.Errorf("column %v: %w", c.Path, err)
@@ -325,9 +328,21 @@ func copyGroup(r *tablefile.Parquet, g int, f MergeFile, position int64, rows *c
 	return rows.Filled(int(n))
 }
 
-// copyChunk adds column i of row group g to c.
-func copyChunk(r *tablefile.Parquet, g, i int, c *columns.Column, room func() int) error {
-	from, err := r.Column(g, i, nil)
+// copyChunk adds column i of row group g to c. bytesMax limits each page, and also the stored chunk
+// together with its decoded dictionary.
+func copyChunk(r *tablefile.Parquet, g, i int, c *columns.Column, bytesMax int64, room func() int) error {
+	props := parquet.NewReaderProperties(nil)
+	props.MaxUncompressedPageSize = bytesMax
+	reserve := func(bytes int64) error {
+		if bytesMax -= bytes; bytesMax < 0 {
+			return errLarge
+		}
+		return nil
+	}
+	if err := reserve(r.Meta.RowGroups[g].Columns[i].MetaData.TotalCompressedSize); err != nil {
+		return err
+	}
+	from, err := r.Column(g, i, props, reserve)
 	if err != nil {
 		return err
 	}

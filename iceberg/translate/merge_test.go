@@ -10,6 +10,7 @@ import (
 	ice "github.com/apache/iceberg-go"
 
 	"tidewater/iceberg/columns"
+	"tidewater/internal/tablefile"
 )
 
 // A small file can have rows that need much memory: here each refers to the same long value.
@@ -53,5 +54,15 @@ func TestMergeRefusesFilesThatUnpackToMuchMore(t *testing.T) {
 	if err := copyColumn(from, &into, room); !errors.Is(err, errLarge) || len(into.Data) > 2*groupBytesMax {
 		t.Errorf("a file of %d bytes with %d values of %d bytes each: copied %d bytes, then got %v, want %v",
 			body.Len(), rows, length, len(into.Data), err, errLarge)
+	}
+	// The decoded dictionary counts in addition to the stored chunk.
+	p, err := tablefile.OpenParquet(bytes.NewReader(body.Bytes()), int64(body.Len()), tablefile.FooterMemoryMax)
+	if err != nil {
+		t.Fatal(err)
+	}
+	into.Data = nil
+	stored := p.Meta.RowGroups[0].Columns[0].MetaData.TotalCompressedSize
+	if err := copyChunk(p, 0, 0, &into, stored, room); !errors.Is(err, errLarge) || len(into.Data) > 0 {
+		t.Errorf("copied %d bytes without room for the dictionary: %v", len(into.Data), err)
 	}
 }

@@ -3,9 +3,9 @@ package tablefile
 import (
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"io"
 
-	"github.com/apache/arrow-go/v18/arrow/memory"
 	"github.com/apache/arrow-go/v18/parquet"
 	"github.com/apache/arrow-go/v18/parquet/compress"
 	"github.com/apache/arrow-go/v18/parquet/file"
@@ -25,6 +25,11 @@ const (
 	footerBytesMax = 32 << 20
 	// chunkBytesMax limits a column chunk, which the library reads at once.
 	chunkBytesMax = 256 << 20
+	// pageHeaderBytesMax limits the header of a page. For a longer one, the library enlarges the
+	// column's read buffer outside its allocator.
+	pageHeaderBytesMax = 16 << 10
+	// FooterMemoryMax is enough for the decoded footer of a file with 100,000 column chunks.
+	FooterMemoryMax = 160 << 20
 )
 
 // The library decompresses a page whatever size the page declares, and has no option against that.
@@ -94,7 +99,9 @@ func (limitedZstd) DecodeWithError(dst, src []byte) ([]byte, error) {
 // Parquet is a data file whose footer was checked.
 type Parquet struct {
 	Meta *metadata.FileMetaData
-	body *io.SectionReader
+	// FooterMemory is about how many bytes Meta takes. That can be 1,000 times the size of the file.
+	FooterMemory int64
+	body         *io.SectionReader
 }
 
 // Size returns the size of the file in bytes.
@@ -124,15 +131,18 @@ func readFooter(body io.ReaderAt, size int64, reserve func(bytes int64) error) (
 	return footer, fill(body, footer, size-8-length)
 }
 
-// OpenParquet reads the footer of a file of this size. The error is that of body, or wraps
-// ErrRefused.
-func OpenParquet(body io.ReaderAt, size int64) (*Parquet, error) {
+// OpenParquet reads the footer of a file of this size, if it fits into memoryMax bytes when
+// decoded. The error is that of body, or wraps ErrRefused.
+func OpenParquet(body io.ReaderAt, size, memoryMax int64) (*Parquet, error) {
 	footer, err := readFooter(body, size, nil)
 	if err != nil {
 		return nil, err
 	}
 	p := &Parquet{body: io.NewSectionReader(body, 0, size)}
-	err = checkFooter(footer)
+	p.FooterMemory, err = checkFooter(footer)
+	if err == nil && p.FooterMemory > memoryMax {
+		err = fmt.Errorf("its footer needs more than %d MiB of memory", memoryMax>>20)
+	}
 	if err == nil {
 		err = guard.Call(func() error { return p.decodeFooter(footer) })
 	}
@@ -189,12 +199,10 @@ func (p *Parquet) decodeFooter(footer []byte) (err error) {
 	return nil
 }
 
-// Column returns the reader of a column chunk, which the caller closes. props may be nil. It fails
-// at a page that is not encoded like those of the broker.
-func (p *Parquet) Column(group, column int, props *parquet.ReaderProperties) (file.ColumnChunkReader, error) {
-	if props == nil {
-		props = parquet.NewReaderProperties(memory.NewGoAllocator())
-	}
+// Column returns the reader of a column chunk, which the caller closes. It fails at a page that is
+// not encoded like those of the broker. The library decodes a dictionary outside the allocator of
+// props, so reserve gets these bytes first, and may refuse them.
+func (p *Parquet) Column(group, column int, props *parquet.ReaderProperties, reserve func(bytes int64) error) (file.ColumnChunkReader, error) {
 	r, err := file.NewParquetReader(p.body, file.WithMetadata(p.Meta), file.WithReadProps(props))
 	if err != nil {
 		return nil, err
@@ -203,9 +211,15 @@ func (p *Parquet) Column(group, column int, props *parquet.ReaderProperties) (fi
 	if err != nil {
 		return nil, err
 	}
-	room := int64(chunkBytesMax)
-	check := func(page file.Page) error { return checkOwnPage(page, &room) }
-	return checkedColumn(r, p.Meta.Schema.Column(column), pages, check, props), nil
+	pages.SetMaxPageHeaderSize(pageHeaderBytesMax)
+	room, leaf := int64(chunkBytesMax), p.Meta.Schema.Column(column)
+	check := func(page file.Page) error {
+		if err := checkOwnPage(page, &room); err != nil {
+			return err
+		}
+		return reserve(dictionaryMemory(page, leaf))
+	}
+	return checkedColumn(r, leaf, pages, check, props), nil
 }
 
 // checkedColumn returns a reader of the column that decodes only the pages that pass check.
@@ -225,6 +239,15 @@ type checkedPages struct {
 
 // dictionaryValueCost is the memory for a value of a dictionary, without its bytes.
 const dictionaryValueCost = 24
+
+// dictionaryMemory returns the memory for the decoded values of a dictionary page, and 0 for other
+// pages. The library decodes them into one slice, and appends that to another.
+func dictionaryMemory(page file.Page, column *pqschema.Column) int64 {
+	if _, ok := page.(*file.DictionaryPage); !ok {
+		return 0
+	}
+	return 2 * int64(column.PhysicalType().ByteSize()) * int64(max(page.NumValues(), 0))
+}
 
 // checkOwnPage accepts only a page whose values take memory in proportion to its bytes, and
 // subtracts these from room.

@@ -140,7 +140,7 @@ func (m *chunkMeter) page(page file.Page) error {
 		return errDecoded
 	}
 	if _, ok := page.(*file.DictionaryPage); ok {
-		return m.hold(size + values*dictionaryValueCost)
+		return m.hold(size + max(values*dictionaryValueCost, dictionaryMemory(page, m.column)))
 	}
 	// The library takes a page without values for the end of the chunk, but not in all its readers.
 	if values == 0 {

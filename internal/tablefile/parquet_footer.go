@@ -66,8 +66,11 @@ type footerWalker struct {
 
 type schemaField struct{ children, nameBytes int64 }
 
-func checkFooter(footer []byte) error {
-	return (&footerWalker{cursor: cursor{rest: footer}}).check()
+// checkFooter checks a footer that the broker has written, and returns its size when decoded.
+func checkFooter(footer []byte) (int64, error) {
+	w := &footerWalker{cursor: cursor{rest: footer}}
+	err := w.check()
+	return int64(len(footer)) + w.cost(), err
 }
 
 func (w *footerWalker) check() error {

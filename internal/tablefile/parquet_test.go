@@ -16,7 +16,7 @@ import (
 )
 
 func openBytes(body []byte) (*Parquet, error) {
-	return OpenParquet(bytes.NewReader(body), int64(len(body)))
+	return OpenParquet(bytes.NewReader(body), int64(len(body)), FooterMemoryMax)
 }
 
 // oneList returns a file with one row, whose list has the value so many times.
@@ -63,18 +63,18 @@ func TestFootersThatExpandAreRefused(t *testing.T) {
 		"a deep schema":          schema(1001) + strings.Repeat(group("a", 1), 1000) + group("a", 0),
 		"long full names":        schema(1001) + group(strings.Repeat("n", 100_000), 1000) + strings.Repeat(group("a", 0), 1000),
 	} {
-		if err := checkFooter([]byte(footer + "\x00")); err == nil {
+		if _, err := checkFooter([]byte(footer + "\x00")); err == nil {
 			t.Errorf("a footer with %s is accepted", name)
 		}
 	}
-	if err := checkFooter([]byte(schema(2) + group("a", 1) + group("b", 0) + "\x00")); err != nil {
+	if _, err := checkFooter([]byte(schema(2) + group("a", 1) + group("b", 0) + "\x00")); err != nil {
 		t.Errorf("a plain footer: %v", err)
 	}
 }
 
 // readFirstValues decodes the start of the first column, as a merge or a query does.
 func readFirstValues(p *Parquet) error {
-	chunk, err := p.Column(0, 0, nil)
+	chunk, err := p.Column(0, 0, parquet.NewReaderProperties(nil), func(int64) error { return nil })
 	if err != nil {
 		return err
 	}
@@ -143,5 +143,29 @@ func TestGzipPageHasItsSizeAndFewBlocks(t *testing.T) {
 		if page, err := compress.Decode(codec, make([]byte, c.declared), []byte(stored)); (err == nil) != c.valid || c.valid && string(page) != "page" {
 			t.Errorf("%+v: %q, %v", c, page, err)
 		}
+	}
+}
+
+func TestFooterCountsWithItsDecodedSize(t *testing.T) {
+	body := oneList(t, "x", 1)
+	size := int64(len(body))
+	if _, err := OpenParquet(bytes.NewReader(body), size, 2*size); !errors.Is(err, ErrRefused) {
+		t.Errorf("open with twice the size of the file: %v", err)
+	}
+}
+
+func TestDictionaryIsReservedBeforeItIsDecoded(t *testing.T) {
+	p, err := openBytes(oneList(t, "value", 1000))
+	if err != nil {
+		t.Fatal(err)
+	}
+	errFull, asked := errors.New("full"), int64(0)
+	chunk, err := p.Column(0, 0, parquet.NewReaderProperties(nil), func(n int64) error { asked += n; return errFull })
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer chunk.Close()
+	if chunk.HasNext() || !errors.Is(chunk.Err(), errFull) || asked != 2*dictionaryValueCost {
+		t.Errorf("a dictionary of one text reserves %d bytes: %v", asked, chunk.Err())
 	}
 }

@@ -316,7 +316,7 @@ func TestUnknownPhysicalTypesAreRefused(t *testing.T) {
 	for physical, valid := range map[int64]bool{-1: false, 0: true, 7: true, 8: false} {
 		// The footer has a schema of one field, which has only a type.
 		footer := append(binary.AppendVarint([]byte{0x29, 0x1c, 0x15}, physical), 0, 0)
-		if err := checkFooter(footer); (err == nil) != valid {
+		if _, err := checkFooter(footer); (err == nil) != valid {
 			t.Errorf("type %d: %v", physical, err)
 		}
 	}
