@@ -13,6 +13,7 @@ import (
 	"tidewater/broker/auditlog"
 	"tidewater/console/connect"
 	"tidewater/console/forms"
+	"tidewater/internal/phrase"
 )
 
 // refusal is an error for the visitor, in whole sentences.
@@ -36,8 +37,13 @@ func kafkaError(err error, message string) error {
 	return refuse(explain(err).status, "The cluster refused: %s.", message)
 }
 
-// explain turns any error into one for the visitor.
+// explain turns any error into one for the visitor, of limited length.
 func explain(err error) *refusal {
+	r := refusalOf(err)
+	return &refusal{r.status, phrase.Message(r.text)}
+}
+
+func refusalOf(err error) *refusal {
 	var (
 		r       *refusal
 		denied  *kadm.AuthError

@@ -13,6 +13,7 @@ import (
 
 	"tidewater/broker/auditlog"
 	"tidewater/broker/cluster"
+	"tidewater/internal/phrase"
 	"tidewater/security/auth"
 	"tidewater/transform/api"
 )
@@ -57,7 +58,7 @@ func (s *Service) Answer(ctx context.Context, who *auth.Client, actor auditlog.A
 		}
 	}
 	if refusal := (*api.Error)(nil); err != nil {
-		c.resp = api.Response{Error: err.Error(), Denied: errors.As(err, &refusal) && refusal.Denied}
+		c.resp = api.Response{Error: phrase.Message(err.Error()), Denied: errors.As(err, &refusal) && refusal.Denied}
 	}
 	// What the caller's own code has said can have secrets, so it is not in the audit event.
 	if why := (*fatalError)(nil); errors.As(err, &why) && why.detail != "" {

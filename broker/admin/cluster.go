@@ -20,6 +20,7 @@ import (
 	"tidewater/iceberg/maintain"
 	"tidewater/iceberg/snapshot"
 	"tidewater/internal/httpserver"
+	"tidewater/internal/phrase"
 )
 
 // Cluster shows and changes the cluster. Any broker answers; the controller carries out changes.
@@ -66,7 +67,7 @@ func (cfg *Config) handleCluster(mux *http.ServeMux) {
 			w.Header().Set("Content-Type", "application/json")
 			if err != nil {
 				w.WriteHeader(statusCode(err))
-				answer = failure{err.Error()}
+				answer = failure{phrase.Message(err.Error())}
 			}
 			_ = json.NewEncoder(w).Encode(answer) // a client that went away is no loss
 		})

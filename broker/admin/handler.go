@@ -15,6 +15,7 @@ import (
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/observe/bundle"
 	"tidewater/internal/observe/loglimit"
+	"tidewater/internal/phrase"
 )
 
 // Config is what the admin address needs from its broker.
@@ -44,7 +45,7 @@ func NewHandler(cfg Config) http.Handler {
 	open.HandleFunc("GET /health/live", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "live") })
 	open.HandleFunc("GET /health/ready", func(w http.ResponseWriter, _ *http.Request) {
 		if err := cfg.Ready(); err != nil {
-			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+			http.Error(w, phrase.Message(err.Error()), http.StatusServiceUnavailable)
 			return
 		}
 		fmt.Fprintln(w, "ready")

@@ -17,6 +17,7 @@ import (
 	"tidewater/internal/clientnet"
 	"tidewater/internal/httpserver"
 	"tidewater/internal/observe/loglimit"
+	"tidewater/internal/phrase"
 	"tidewater/security/auth"
 )
 
@@ -80,7 +81,7 @@ func (g *authMiddleware) before(h http.Handler) http.Handler {
 			}
 			w.Header().Set("Content-Type", "application/json")
 			w.WriteHeader(code)
-			_ = json.NewEncoder(w).Encode(failure{err.Error()}) // a client that went away is no loss
+			_ = json.NewEncoder(w).Encode(failure{phrase.Message(err.Error())}) // a client that went away is no loss
 			return
 		}
 		// Each change by an administrator is in the log. Without a token, a client can be anybody

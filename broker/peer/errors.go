@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+
+	"tidewater/internal/phrase"
 )
 
 // Method identifies what a call or a stream requests. The package that handles a method declares
@@ -92,11 +94,11 @@ func travel(err error) *Error {
 	var e *Error
 	switch {
 	case errors.As(err, &e) && e.Code != 0:
-		return &Error{e.Code, err.Error()}
+		return &Error{e.Code, phrase.Message(err.Error())}
 	case errors.Is(err, context.DeadlineExceeded):
-		return &Error{CodeDeadline, err.Error()}
+		return &Error{CodeDeadline, phrase.Message(err.Error())}
 	case errors.Is(err, context.Canceled):
-		return &Error{CodeCanceled, err.Error()}
+		return &Error{CodeCanceled, phrase.Message(err.Error())}
 	}
-	return &Error{CodeFailed, err.Error()}
+	return &Error{CodeFailed, phrase.Message(err.Error())}
 }

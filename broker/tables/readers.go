@@ -11,6 +11,7 @@ import (
 	"tidewater/broker/peer/rpc"
 	"tidewater/iceberg/commit"
 	"tidewater/internal/loop"
+	"tidewater/internal/phrase"
 	"tidewater/internal/record"
 )
 
@@ -59,7 +60,7 @@ type catchUpResult struct {
 }
 
 func stalled(kind stallKind, cause string) catchUpResult {
-	return catchUpResult{stallReason: stallReason{kind, cause}}
+	return catchUpResult{stallReason: stallReason{kind, phrase.Message(cause)}}
 }
 
 // catchUpRequest is the message of rpc.CatchUp, whose answer is a stall.

@@ -19,6 +19,7 @@ import (
 	"tidewater/internal/guard"
 	"tidewater/internal/kafkaconfig"
 	"tidewater/internal/objstore"
+	"tidewater/internal/phrase"
 	"tidewater/internal/record"
 	"tidewater/tiering/manifest"
 )
@@ -74,7 +75,7 @@ func (r *Rewind) each(ctx context.Context, fn func(*snapshot.Config, *history.Co
 			return nil, fmt.Errorf("tables of topic %s: %w", t.Name, err)
 		}
 		if err != nil {
-			faults = append(faults, fmt.Sprintf("%s: %s", cfg.Ident, strings.ReplaceAll(err.Error(), "\n", "; ")))
+			faults = append(faults, fmt.Sprintf("%s: %s", cfg.Ident, strings.ReplaceAll(phrase.Message(err.Error()), "\n", "; ")))
 		}
 	}
 	return faults, nil

@@ -15,6 +15,7 @@ import (
 	"tidewater/catalog/glue"
 	"tidewater/catalog/rest"
 	"tidewater/internal/objstore"
+	"tidewater/internal/phrase"
 )
 
 const (
@@ -164,7 +165,7 @@ func (c *connection) failed(on catalog.Ident, err error) {
 		text = strings.NewReplacer(on.String(), "TABLE", "/tables/"+on.Name, "/tables/TABLE").Replace(text)
 	}
 	// The error was of another table's request, so only its text is passed on.
-	c.away = fmt.Errorf("%w: its last answer was: %s", catalog.ErrUnavailable, text)
+	c.away = fmt.Errorf("%w: its last answer was: %s", catalog.ErrUnavailable, phrase.Message(text))
 	c.pausedUntil = time.Now().Add(min(max(rest.RetryAfter(err), pauseMin), pauseMax))
 }
 

@@ -64,6 +64,8 @@ func decode(r *http.Request, into any) error {
 	depthMax := min(decodeWorkMax/max(len(body), 1), bodyDepthMax)
 	switch {
 	case err != nil:
+	case !utf8.Valid(body):
+		err = errors.New("it has invalid characters: encode it as UTF-8")
 	case size.Depth > depthMax:
 		err = fmt.Errorf("%d bytes of JSON are nested %d levels deep; %d levels are the limit for this size", len(body), size.Depth, depthMax)
 	case size.Weight > bodyWeightMax:

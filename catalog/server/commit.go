@@ -14,6 +14,7 @@ import (
 	"github.com/apache/iceberg-go/table"
 
 	"tidewater/catalog"
+	"tidewater/internal/tablefile"
 )
 
 // tableChange is a commit to one table.
@@ -187,6 +188,9 @@ func (s *Server) prepare(ctx context.Context, c tableChange) (old *entry, next t
 		}
 	}
 	if err := cmp.Or(old.fault, reserveLarge(ctx, old.bytes)); err != nil {
+		return nil, nil, err
+	}
+	if err := c.checkNames(old.metadata); err != nil {
 		return nil, nil, err
 	}
 	if old.metadata == nil {
@@ -383,7 +387,7 @@ func inBuildOrder(updates []table.Update) []table.Update {
 
 func applyAll(builder *table.MetadataBuilder, updates []table.Update) error {
 	for _, u := range updates {
-		err := u.Apply(builder)
+		err := tablefile.BriefError(u.Apply(builder))
 		if err == nil {
 			continue
 		}

@@ -72,3 +72,19 @@ func TestOnlyNewLongTextsAreRefused(t *testing.T) {
 	}
 	expect(t, s, 200, "POST "+tablesOfN+"/t", updates(setting("a", "b")))
 }
+
+func TestRefusalsAreShort(t *testing.T) {
+	s, _ := setup(t, mem())
+	schema := func(name string) string {
+		return `"schema":{"type":"struct","fields":[{"id":999,"name":"` + name + `","required":false,"type":{"type":"struct","fields":[` +
+			numbered(100, `{"id":%d,"name":"a%[1]d","type":"timestamp_ns","required":false}`) + `]}}]}`
+	}
+	long := strings.Repeat("n", 1000)
+	for want, name := range map[string]string{"use format version 3": long, "the column name": long + long, "UTF-8": "\xff"} {
+		wantIn(t, expect(t, s, 400, "POST "+tablesOfN+"/t", updates(`{"action":"add-schema",`+schema(name)+`}`)), want)
+		wantIn(t, expect(t, s, 400, "POST "+tablesOfN, `{"name":"u",`+schema(name)+`}`), want)
+	}
+	if body := expect(t, s, 404, "GET /v1/"+strings.Repeat(long, 20), ""); len(body) > 5000 {
+		t.Errorf("the refusal of a long path has %d bytes", len(body))
+	}
+}

@@ -14,6 +14,7 @@ import (
 
 	"tidewater/catalog"
 	"tidewater/internal/httpserver"
+	"tidewater/internal/phrase"
 	"tidewater/internal/tablename"
 )
 
@@ -66,7 +67,7 @@ func (s *Server) postToken(r *http.Request) (int, any, error) {
 	}
 	token, err := s.cfg.Access.Token(r)
 	if refused := (*TokenError)(nil); errors.As(err, &refused) {
-		return refused.Status, map[string]string{"error": refused.Kind, "error_description": refused.Text}, nil
+		return refused.Status, map[string]string{"error": refused.Kind, "error_description": phrase.Message(refused.Text)}, nil
 	}
 	if err != nil {
 		return 0, nil, err

@@ -81,10 +81,15 @@ func markSummaries(updates []table.Update) {
 
 // addedSnapshot returns the snapshot that a client's update adds, or nil.
 func addedSnapshot(u table.Update) *table.Snapshot {
-	if u.Action() != table.UpdateAddSnapshot {
+	return fieldOf[table.Snapshot](u, table.UpdateAddSnapshot, "Snapshot")
+}
+
+// fieldOf returns a field of an update, or nil if the update has another action.
+func fieldOf[T any](u table.Update, action, name string) *T {
+	if u.Action() != action {
 		return nil
 	}
 	// The library does not export the type of the update.
-	s, _ := reflect.ValueOf(u).Elem().FieldByName("Snapshot").Interface().(*table.Snapshot)
+	s, _ := reflect.ValueOf(u).Elem().FieldByName(name).Interface().(*T)
 	return s
 }

@@ -12,6 +12,7 @@ import (
 	"tidewater/catalog"
 	"tidewater/internal/httpserver"
 	"tidewater/internal/observe/loglimit"
+	"tidewater/internal/phrase"
 )
 
 // tokenPath is the only path that needs no login: it is where clients log in.
@@ -167,7 +168,7 @@ func (s *Server) writeError(w http.ResponseWriter, r *http.Request, status int, 
 		Type    string `json:"type"`
 		Code    int    `json:"code"`
 	}
-	s.writeJSON(w, r, status, map[string]model{"error": {message, kind, status}})
+	s.writeJSON(w, r, status, map[string]model{"error": {phrase.Message(message), kind, status}})
 }
 
 // fail answers an error in the specification's words.

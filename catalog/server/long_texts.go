@@ -69,13 +69,34 @@ func longTextsOf(m table.Metadata) longTexts {
 
 // checkTexts refuses a commit that adds a long name or comment. before is nil for a new table.
 func checkTexts(before, after table.Metadata) error {
-	added := longTextsOf(after)
-	if len(added) > 0 && before != nil {
-		for t := range longTextsOf(before) {
-			delete(added, t)
+	return longTextsOf(after).refusalOfNew(before)
+}
+
+// checkNames is checkTexts for a client's schemas and specs, before the library indexes them.
+func (c *tableChange) checkNames(before table.Metadata) error {
+	if c.Accepted == nil {
+		return nil
+	}
+	l := longTexts{}
+	for _, u := range c.Updates {
+		if sc := fieldOf[ice.Schema](u, table.UpdateAddSchema, "Schema"); sc != nil {
+			l.addColumns(sc.Fields())
+		}
+		if spec := fieldOf[ice.UnboundPartitionSpec](u, table.UpdateAddSpec, "Spec"); spec != nil {
+			l.addSpec(&spec.PartitionSpec)
 		}
 	}
-	return added.refusal()
+	return l.refusalOfNew(before)
+}
+
+// refusalOfNew is refusal without the texts that the table already has.
+func (l longTexts) refusalOfNew(before table.Metadata) error {
+	if len(l) > 0 && before != nil {
+		for t := range longTextsOf(before) {
+			delete(l, t)
+		}
+	}
+	return l.refusal()
 }
 
 func checkSnapshotTexts(s *table.Snapshot) error {

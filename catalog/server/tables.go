@@ -15,6 +15,7 @@ import (
 
 	"tidewater/catalog"
 	"tidewater/internal/objstore"
+	"tidewater/internal/phrase"
 	"tidewater/internal/tablefile"
 )
 
@@ -59,7 +60,8 @@ func (s *Server) current(ctx context.Context, ident catalog.Ident) (*entry, erro
 		}
 	}
 	if fault != nil {
-		return &entry{record: r, fault: fmt.Errorf("%w: %s; drop the table, or register other metadata for it", catalog.ErrUnreadable, fault.Error())}, nil
+		return &entry{record: r, fault: fmt.Errorf("%w: %s; drop the table, or register other metadata for it",
+			catalog.ErrUnreadable, phrase.Message(fault.Error()))}, nil
 	}
 	if known.record.Commit == r.Commit {
 		e.writtenAt = known.writtenAt
@@ -320,7 +322,7 @@ func (s *Server) newMetadata(ctx context.Context, request catalog.CreateRequest)
 	}
 	m, err := table.NewMetadataWithUUID(request.Schema, spec, order, location, request.Properties, id)
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", catalog.ErrInvalid, err)
+		return nil, fmt.Errorf("%w: %w", catalog.ErrInvalid, tablefile.BriefError(err))
 	}
 	return m, nil
 }

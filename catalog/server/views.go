@@ -13,6 +13,7 @@ import (
 	"tidewater/catalog"
 	"tidewater/internal/guard"
 	"tidewater/internal/objstore"
+	"tidewater/internal/phrase"
 	"tidewater/internal/tablefile"
 )
 
@@ -91,7 +92,7 @@ func (s *Server) loadView(ctx context.Context, ident catalog.Ident) (*viewEntry,
 		e.record, err = r, s.locationPolicy.checkUnmoved(r, e.metadata.Location())
 	}
 	if errors.Is(err, errBadMetadata) {
-		return nil, publicError{fmt.Errorf("%w: %s", catalog.ErrUnreadable, err.Error()),
+		return nil, publicError{fmt.Errorf("%w: %s", catalog.ErrUnreadable, phrase.Message(err.Error())),
 			fmt.Sprintf("view %s cannot be read: %v; drop the view, and create it again", ident, err)}
 	}
 	return e, err

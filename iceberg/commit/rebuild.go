@@ -10,6 +10,7 @@ import (
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/maintain"
 	"tidewater/iceberg/snapshot"
+	"tidewater/internal/phrase"
 	"tidewater/internal/record"
 )
 
@@ -299,7 +300,7 @@ func (r *rebuilder) failed(err error) time.Duration {
 	if !needsOperator(err) && now.Sub(r.failingSince) < failingMax {
 		return rebuildRetry
 	}
-	r.report.Failure = err.Error()
+	r.report.Failure = phrase.Message(err.Error())
 	if stopped, ok := errors.AsType[*snapshot.StoppedError](err); ok {
 		r.report.Failure = stopped.Cause() // no choice can be made for the new table
 	}

@@ -15,6 +15,7 @@ import (
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/snapshot"
 	"tidewater/internal/limit/turns"
+	"tidewater/internal/phrase"
 )
 
 // rebuildLoss is something that the old table has, and the log cannot give the new one. An operator
@@ -84,7 +85,7 @@ type comparison struct {
 // losses returns the losses that only the rows show.
 func (c *comparison) losses(o, next *snapshot.Tables) (losses []rebuildLoss) {
 	if c.unread != nil {
-		losses = append(losses, rebuildLoss{"unread", "rows may be lost or return: " + c.unread.Error()})
+		losses = append(losses, rebuildLoss{"unread", "rows may be lost or return: " + phrase.Message(c.unread.Error())})
 	}
 	if c.lost > 0 {
 		losses = append(losses, rebuildLoss{"rows", fmt.Sprintf("rows or letters would be lost whose records do not fit, or have left the log: %d", c.lost)})

@@ -7,7 +7,6 @@ import (
 	"iter"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 	"unique"
 
@@ -19,6 +18,7 @@ import (
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/translate"
+	"tidewater/internal/phrase"
 )
 
 // Table is one Iceberg table of a topic, as of its last load or commit.
@@ -121,11 +121,7 @@ func (t *Table) Set(meta icetable.Metadata) error {
 // Stopped returns a *StoppedError for the table. A reason can quote what an engine wrote, so a long
 // one loses its middle. Its end has the remedy.
 func (t *Table) Stopped(reason string, choices ...Resolution) error {
-	const keptBytes = 2 << 10
-	if len(reason) > 2*keptBytes {
-		reason = strings.ToValidUTF8(reason[:keptBytes]+"…"+reason[len(reason)-keptBytes:], "")
-	}
-	return &StoppedError{Table: t.Ident, Reason: reason, Choices: choices, Resolve: t.Config.Ident}
+	return &StoppedError{Table: t.Ident, Reason: phrase.Message(reason), Choices: choices, Resolve: t.Config.Ident}
 }
 
 // CheckAncestry checks that nobody has rolled main back: the newest snapshot of ours among main's

@@ -21,6 +21,7 @@ import (
 	"tidewater/iceberg/translate"
 	"tidewater/internal/logio"
 	"tidewater/internal/observe/progress"
+	"tidewater/internal/phrase"
 	"tidewater/internal/record"
 )
 
@@ -159,7 +160,7 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 		v.report.Later += max(int64(o.LastStable)-max(v.end(p), int64(o.LogStart)), 0)
 	}
 	if err := commit.Stopped(cfg.Table.Ident, cfg.Table.Metadata, cfg.before); err != nil {
-		v.report.Stopped = err.Error()
+		v.report.Stopped = phrase.Message(err.Error())
 	}
 	v.report.Deviations = deviation.Of(cfg.Table.Metadata)
 	v.report.sort()

@@ -13,6 +13,7 @@ import (
 	"tidewater/iceberg/translate"
 	"tidewater/iceberg/upsert"
 	"tidewater/internal/guard"
+	"tidewater/internal/phrase"
 	"tidewater/internal/record"
 	"tidewater/internal/tablefile"
 )
@@ -126,7 +127,7 @@ type failure struct {
 }
 
 func failureOf(err error) *failure {
-	f := &failure{Text: err.Error()}
+	f := &failure{Text: phrase.Message(err.Error())}
 	for i, sentinel := range sentinels {
 		if errors.Is(err, sentinel) {
 			f.Sentinels = append(f.Sentinels, i)
@@ -134,7 +135,7 @@ func failureOf(err error) *failure {
 	}
 	f.Invalid, _ = errors.AsType[*translate.InvalidRecordError](err)
 	if e, ok := errors.AsType[*translate.UnreadableError](err); ok {
-		f.Unreadable, f.Text = e.Path, e.Err.Error()
+		f.Unreadable, f.Text = e.Path, phrase.Message(e.Err.Error())
 	}
 	if e, ok := errors.AsType[*guard.PanicError](err); ok {
 		f.Panic = &guard.PanicError{Value: fmt.Sprint(e.Value), Stack: e.Stack}

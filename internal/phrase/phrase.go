@@ -11,3 +11,13 @@ func Shorten(text string, bytesMax int) string {
 	}
 	return strings.ToValidUTF8(text[:bytesMax], "") + "…"
 }
+
+// Message limits an error text for an answer or a status to about 4 KiB. It cuts the middle,
+// because the end has the cause and the remedy.
+func Message(text string) string {
+	const keptBytes = 2 << 10
+	if len(text) <= 2*keptBytes {
+		return text
+	}
+	return strings.ToValidUTF8(text[:keptBytes]+"…"+text[len(text)-keptBytes:], "")
+}

@@ -4,7 +4,10 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"reflect"
+	"unicode/utf8"
 
+	"github.com/apache/iceberg-go"
 	"github.com/apache/iceberg-go/table"
 	iceview "github.com/apache/iceberg-go/view"
 
@@ -84,8 +87,8 @@ func Measure(text []byte) (size Size) {
 					i++ // whatever follows does not end the string
 				}
 			}
-			top.longest = max(top.longest, int64(i-start))
 			last = text[start+1 : min(i, len(text))]
+			top.longest = max(top.longest, decodedBytes(last)+1)
 		case c == ':':
 			top.hasTransform = top.hasTransform || mayBeKey(last, "transform")
 			top.next = max(top.factor, factorOf(last))
@@ -124,6 +127,15 @@ func Measure(text []byte) (size Size) {
 		}
 	}
 	return size
+}
+
+// decodedBytes returns the most bytes that a string has when decoded. The decoder replaces each
+// invalid byte with a character of three bytes.
+func decodedBytes(text []byte) int64 {
+	if utf8.Valid(text) {
+		return int64(len(text))
+	}
+	return 3 * int64(len(text))
 }
 
 func (s *Size) addValue(weight int64, inDefault bool) {
@@ -203,4 +215,18 @@ func parse[M any](text []byte, library func([]byte) (M, error)) (none M, err err
 		return none, refused(err)
 	}
 	return m, nil
+}
+
+// BriefError replaces the library's error for a schema that does not fit its format version, and
+// returns other errors. That error has the full name of each column up to three times, so call
+// BriefError before anything formats or wraps it.
+func BriefError(err error) error {
+	e, ok := errors.AsType[table.ErrIncompatibleSchema](err)
+	if !ok {
+		return err
+	}
+	// The library does not export the list, which is never empty.
+	name := reflect.ValueOf(e).FieldByName("fields").Index(0).FieldByName("ColName").String()
+	return fmt.Errorf("%w: the table's format version does not support the type or the default of the column %.200q: "+
+		"use format version 3, and no defaults for geospatial columns", iceberg.ErrInvalidSchema, name)
 }

@@ -75,3 +75,10 @@ func TestEntriesOfMapsAreHeavy(t *testing.T) {
 		}
 	}
 }
+
+func TestInvalidBytesInNamesCountAsDecoded(t *testing.T) {
+	text := `[{"name":"` + strings.Repeat("\xff", 1000) + `","fields":[{}` + strings.Repeat(",{}", 999) + `]}]`
+	if names := Measure([]byte(text)).Names; names < 3e6 {
+		t.Errorf("the full names weigh %d", names)
+	}
+}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tidewater/broker/cluster"
+	"tidewater/internal/phrase"
 	"tidewater/recovery/offline"
 )
 
@@ -115,7 +116,7 @@ func (p *Promotion) Run(ctx context.Context) error {
 			})
 			if err != nil {
 				p.log.Error("promote failed; this broker stays a read replica", "error", err)
-				p.set(PromotionStatus{State: PromotionFailed, Error: err.Error()})
+				p.set(PromotionStatus{State: PromotionFailed, Error: phrase.Message(err.Error())})
 				continue
 			}
 			p.log.Info("promoting", "step", StepStarting)
