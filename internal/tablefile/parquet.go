@@ -246,7 +246,11 @@ func dictionaryMemory(page file.Page, column *pqschema.Column) int64 {
 	if _, ok := page.(*file.DictionaryPage); !ok {
 		return 0
 	}
-	return 2 * int64(column.PhysicalType().ByteSize()) * int64(max(page.NumValues(), 0))
+	// That slice can grow again while the one of the last row group is alive. This happens in one
+	// column at a time, so it matters only above the usual size of a dictionary, 1 MiB.
+	const usualValuesMax, copies, furtherCopies = 1 << 18, 2, 3
+	values := int64(max(page.NumValues(), 0))
+	return int64(column.PhysicalType().ByteSize()) * (copies*values + furtherCopies*max(values-usualValuesMax, 0))
 }
 
 // checkOwnPage accepts only a page whose values take memory in proportion to its bytes, and

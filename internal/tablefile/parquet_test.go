@@ -169,3 +169,15 @@ func TestDictionaryIsReservedBeforeItIsDecoded(t *testing.T) {
 		t.Errorf("a dictionary of one text reserves %d bytes: %v", asked, chunk.Err())
 	}
 }
+
+// Ten row groups with such a dictionary took a broker from 120 to 1,605 MiB.
+func TestLargeDictionaryCountsAllItsCopies(t *testing.T) {
+	p, err := openBytes(oneList(t, "value", 1))
+	if err != nil {
+		t.Fatal(err)
+	}
+	page := file.NewDictionaryPage(nil, 15_000_000, parquet.Encodings.Plain)
+	if got := dictionaryMemory(page, p.Meta.Schema.Column(0)) >> 20; got < 1605-120 {
+		t.Errorf("it counts %d MiB", got)
+	}
+}
