@@ -23,6 +23,9 @@ const (
 	streamIdle = time.Minute
 	// streamBatchMax limits the records of a stream that are written together.
 	streamBatchMax = 256
+	// streamTextBytes is about how much of an answer is encoded at a time, and how much text of
+	// errors ends a step. A short record can get a long error.
+	streamTextBytes = limits.FreeBytes / 4
 )
 
 // bufferSizes returns the sizes of a stream's buffer. The first needs no reservation, so an idle
@@ -35,6 +38,8 @@ type stream struct {
 	control *http.ResponseController
 	buffer  []byte // what has arrived and is not answered yet
 	size    int    // an index of bufferSizes
+	// pending has the objects that were taken from the buffer and have no result yet.
+	pending [][]byte
 
 	// The scan has reached buffer[scanned], and is in this state there.
 	scanned, depth    int
@@ -82,27 +87,49 @@ func (s *stream) closeConnection() {
 
 // step waits for objects, and writes them. An error ends the stream.
 func (s *stream) step() (results []any, err error) {
-	objects, err := s.next()
-	if err != nil {
-		return nil, err
+	if len(s.pending) == 0 {
+		if s.pending, err = s.next(); err != nil {
+			return nil, err
+		}
 	}
 	// A stream outlives passwords and tokens. White space can delay even its first object for ever.
 	if err := s.logIn(); err != nil {
 		return nil, err
 	}
 	s.renew(requestTimeout)
-	return s.produceObjects(objects), nil
+	results = s.produceObjects(s.pending)
+	s.pending = slices.Delete(s.pending, 0, len(results))
+	return results, nil
 }
 
+// answer writes a line for each result. The results count toward the client's memory meanwhile.
 func (s *stream) answer(results []any) bool {
-	var text bytes.Buffer
+	size := itemBytes * len(results)
 	for _, result := range results {
-		line, _ := json.Marshal(result) // it has only texts and numbers
-		text.Write(append(line, '\r', '\n'))
+		switch r := result.(type) {
+		case *fault.Error:
+			size += len(r.Message)
+		case *delivery:
+			size += r.Key.subjectBytes() + r.Value.subjectBytes()
+		}
+	}
+	if size > limits.FreeBytes {
+		held := s.Proxy.memory.Open(limits.ClientOf(&s.kafka.Who))
+		defer held.Release()
+		held.Resize(size)
 	}
 	_ = s.control.SetWriteDeadline(time.Now().Add(answerWithin))
-	_, err := s.w.Write(text.Bytes())
-	return err == nil && s.control.Flush() == nil
+	var text bytes.Buffer
+	for i, result := range results {
+		line, _ := json.Marshal(result) // it has only texts and numbers
+		text.Write(append(line, '\r', '\n'))
+		if text.Len() >= streamTextBytes || i == len(results)-1 {
+			if _, err := text.WriteTo(s.w); err != nil {
+				return false
+			}
+		}
+	}
+	return s.control.Flush() == nil
 }
 
 // next returns at least one object, which may be invalid. The objects of the last call become
@@ -213,30 +240,24 @@ type dataInfo struct {
 	Version int32  `json:"schema_version,omitempty"`
 }
 
-// produceObjects returns a delivery or an error for each object.
+func (d *dataInfo) subjectBytes() int {
+	if d == nil {
+		return 0
+	}
+	return len(d.Subject)
+}
+
+// produceObjects returns a delivery or an error for the first objects, at least for one. It leaves
+// the others untouched.
 func (c *cluster) produceObjects(objects [][]byte) []any {
-	records, deliveries := make([]client.Record, len(objects)), make([]delivery, len(objects))
 	t, err := c.topic(true)
-	if err == nil {
-		t.KeepOnlyLeaders()
+	if err != nil {
+		return slices.Repeat([]any{inV3(fault.Of(err))}, len(objects))
 	}
-	headers, bytes, textBytes := 0, 0, 0
-	for i, text := range objects {
-		records[i] = client.Record{Partition: client.AnyPartition, Timestamp: time.Now().UnixMilli(), Err: err}
-		if err == nil {
-			records[i].Err = c.readRecord(t, text, &records[i], &deliveries[i], &headers)
-		}
-		textBytes += len(text)
-		if bytes += records[i].Bytes(); bytes > encodedBytesMax {
-			records[i] = client.Record{Err: fault.New(fault.TooLarge, "the record is too large once it is encoded")}
-		} else if busy := c.holdGrowth(bytes - textBytes); busy != nil {
-			records[i] = client.Record{Err: busy}
-		}
-	}
-	if err == nil {
-		c.send(t, records)
-	}
-	results := make([]any, len(objects))
+	t.KeepOnlyLeaders()
+	records, deliveries := c.readRecords(t, objects)
+	c.send(t, records)
+	results := make([]any, len(records))
 	for i, r := range records {
 		if r.Err != nil {
 			results[i] = inV3(fault.Of(r.Err))
@@ -247,6 +268,28 @@ func (c *cluster) produceObjects(objects [][]byte) []any {
 		d.Timestamp, results[i] = time.UnixMilli(r.Timestamp).UTC(), d
 	}
 	return results
+}
+
+// readRecords encodes objects until their errors have streamTextBytes.
+func (c *cluster) readRecords(t *client.Topic, objects [][]byte) ([]client.Record, []delivery) {
+	records, deliveries := make([]client.Record, len(objects)), make([]delivery, len(objects))
+	headers, bytes, textBytes, errorBytes := 0, 0, 0, 0
+	for i, text := range objects {
+		if errorBytes >= streamTextBytes {
+			return records[:i], deliveries[:i]
+		}
+		records[i] = client.Record{Partition: client.AnyPartition, Timestamp: time.Now().UnixMilli()}
+		if err := c.readRecord(t, text, &records[i], &deliveries[i], &headers); err != nil {
+			records[i].Err, errorBytes = err, errorBytes+len(err.Error())
+		}
+		textBytes += len(text)
+		if bytes += records[i].Bytes(); bytes > encodedBytesMax {
+			records[i] = client.Record{Err: fault.New(fault.TooLarge, "the record is too large once it is encoded")}
+		} else if busy := c.holdGrowth(bytes - textBytes); busy != nil {
+			records[i] = client.Record{Err: busy}
+		}
+	}
+	return records, deliveries
 }
 
 func (c *cluster) readRecord(t *client.Topic, text []byte, r *client.Record, d *delivery, headers *int) error {
