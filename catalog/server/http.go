@@ -150,6 +150,10 @@ func (s *Server) writeJSON(w http.ResponseWriter, r *http.Request, status int, v
 		s.writeError(w, r, http.StatusInternalServerError, "InternalServerError", err.Error())
 		return
 	}
+	if err := reservationOf(r.Context()).holdAnswer(int64(len(b)), r.Method); err != nil {
+		s.fail(w, r, err)
+		return
+	}
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store") // answers have tokens and keys
 	w.WriteHeader(status)

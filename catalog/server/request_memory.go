@@ -250,6 +250,21 @@ func (p *reservation) endTurn() {
 	}
 }
 
+// holdAnswer counts what an answer needs beyond the request's part. It refuses only a read that has
+// taken no room so far, such as a listing. Other requests may have had their effect.
+func (p *reservation) holdAnswer(bytes int64, method string) error {
+	if p == nil || p.beyond.Used() > 0 || bytes-p.steps.Used() <= budgetStep {
+		return nil
+	}
+	if method == http.MethodGet && p.steps.Used() == 0 {
+		if err := p.tryReserve(min(bytes, p.memoryBudget.steps.Max()/2)); err != nil {
+			return err
+		}
+	}
+	p.steps.Add(bytes - p.steps.Used())
+	return nil
+}
+
 // answer writes a response's body.
 func (p *reservation) answer(w io.Writer, body []byte) {
 	p.endTurn()

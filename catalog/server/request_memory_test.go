@@ -55,3 +55,19 @@ func TestRequirementsHaveALimit(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+func TestUnreadListingsAreCounted(t *testing.T) {
+	m := newMemoryBudget(nil, slog.Default())
+	hold := func(method string, bytes int64) error {
+		p := &reservation{memoryBudget: m}
+		m.steps.Join(&p.steps, fair.Client{})
+		m.beyond.Join(&p.beyond, fair.Client{})
+		return p.holdAnswer(bytes, method)
+	}
+	if err := errors.Join(hold(http.MethodGet, 2*m.steps.Max()), hold(http.MethodGet, budgetStep), hold(http.MethodPost, 1<<20)); err != nil {
+		t.Errorf("the first listing, a small one and a change: %v", err)
+	}
+	if err := hold(http.MethodGet, 1<<20); !errors.Is(err, catalog.ErrUnavailable) {
+		t.Errorf("a listing in a full pool: %v", err)
+	}
+}
