@@ -11,6 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"tidewater/broker/coordinator/group"
 	"tidewater/broker/kafka"
 	"tidewater/broker/peer/rpc"
 	"tidewater/internal/limit/fair"
@@ -46,7 +47,7 @@ func (r *Relay) Client(ctx context.Context, who auth.Principal, groups []string,
 	ctx, cancel := context.WithCancel(ctx)
 	d := r.newDialer(ctx, who, groups, from)
 	client, err = kgo.NewClient(append([]kgo.Opt{
-		kgo.WithContext(ctx), kgo.SeedBrokers(strconv.Itoa(int(r.node)) + ":1"), kgo.Dialer(d.dial), kgo.ClientID("tidewater-console"),
+		kgo.WithContext(ctx), kgo.SeedBrokers(strconv.Itoa(int(r.node)) + ":1"), kgo.Dialer(d.dial), kgo.ClientID(group.ConsoleClientID),
 		kgo.DisableClientMetrics(), kgo.DisableFetchSessions(), kgo.FetchMaxBytes(fetchBytesMax), kgo.RetryTimeout(retryFor),
 		kgo.MetadataMinAge(100 * time.Millisecond),
 	}, opts...)...)

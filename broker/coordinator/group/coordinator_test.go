@@ -303,3 +303,20 @@ func TestPatternFollowsRights(t *testing.T) {
 		t.Errorf("reads %q after its rights changed", got)
 	}
 }
+
+func TestConsoleGetsOffsetsWithoutMetadata(t *testing.T) {
+	w := newWorld(t)
+	w.topic("t", 1)
+	req := kmsg.NewPtrOffsetCommitRequest()
+	req.Version, req.Group = 10, "g"
+	req.Topics = []kmsg.OffsetCommitRequestTopic{{TopicID: fakeID("t"), Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 5, Metadata: new("m")}}}}
+	if _, err := w.c.Do(t.Context(), Client{}, req); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct{ id, want string }{{ConsoleClientID, ""}, {"other", "m"}} {
+		resp, _ := w.c.Do(t.Context(), Client{ID: c.id}, &kmsg.OffsetFetchRequest{Version: 10, Groups: []kmsg.OffsetFetchRequestGroup{{Group: "g"}}})
+		if p := resp.(*kmsg.OffsetFetchResponse).Groups[0].Topics[0].Partitions[0]; p.Offset != 5 || *p.Metadata != c.want {
+			t.Errorf("%s: offset %d with metadata %q", c.id, p.Offset, *p.Metadata)
+		}
+	}
+}

@@ -10,6 +10,19 @@ import (
 // groupsVersion is the first version of OffsetFetch in which a request can have several groups.
 const groupsVersion = 8
 
+// ConsoleClientID is the client id of the console. It gets offsets without their metadata, which it
+// does not show, and which can take 100 MiB for one page.
+const ConsoleClientID = "tidewater-console"
+
+func dropMetadata(topics []kmsg.OffsetFetchResponseGroupTopic) {
+	none := new("")
+	for _, t := range topics {
+		for i := range t.Partitions {
+			t.Partitions[i].Metadata = none
+		}
+	}
+}
+
 // fetch handles OffsetFetch.
 func (c *Coordinator) fetch(cl Client, req *kmsg.OffsetFetchRequest, done func(kmsg.Response)) {
 	r := req.ResponseKind().(*kmsg.OffsetFetchResponse)

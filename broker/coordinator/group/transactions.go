@@ -243,6 +243,9 @@ func (c *Coordinator) fetchStable(cl Client, req *kmsg.OffsetFetchRequest, ask k
 	if ask.Topics == nil { // the answer has all topics of the group: leave those that the client sees
 		a.Topics = slices.DeleteFunc(a.Topics, func(t kmsg.OffsetFetchResponseGroupTopic) bool { return cl.hides(t.Topic) })
 	}
+	if cl.ID == ConsoleClientID {
+		dropMetadata(a.Topics)
+	}
 	if req.RequireStable && a.ErrorCode == 0 && s.Deposed() {
 		return kmsg.OffsetFetchResponseGroup{Group: ask.Group, ErrorCode: kerr.NotCoordinator.Code}
 	}
