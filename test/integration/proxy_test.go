@@ -267,3 +267,22 @@ func TestProxyVersion3(t *testing.T) {
 	p.Want("GET "+topics+"/t", "", `404 {"error_code":40403`)
 	p.Want("POST "+topics+"/t/records", "{}", `200 {"error_code":40403`)
 }
+
+// Long errors split the records that have arrived together into several steps.
+func TestStreamAnswersEachRecordAmongLongErrors(t *testing.T) {
+	t.Parallel()
+	n := start(t)
+	n.topic("t", 1, nil)
+	const pairs = 600
+	body := strings.Repeat(`{"`+strings.Repeat("x", 100)+`":1}{}`, pairs)
+	got, _, err := n.proxy().With("Content-Type", "application/json").Try("POST /v3/clusters/"+n.clusterID()+"/topics/t/records", body)
+	lines := strings.Split(strings.TrimSpace(got), "\n")
+	if err != nil || len(lines) != 2*pairs {
+		t.Fatalf("%d lines: %v", len(lines), err)
+	}
+	for i := range pairs {
+		if !strings.Contains(lines[2*i], "xxx") || !strings.Contains(lines[2*i+1], fmt.Sprintf(`"offset":%d,`, i)) {
+			t.Fatalf("pair %d is answered with %q", i, lines[2*i:2*i+2])
+		}
+	}
+}
