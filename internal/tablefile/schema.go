@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	lru "github.com/hashicorp/golang-lru/v2"
 )
@@ -15,6 +16,7 @@ const (
 	schemaBytesMax = 256 << 10
 	// schemaTypesMax counts a named type at each of its uses. So it also refuses recursive types.
 	schemaTypesMax   = 5000
+	schemaValuesMax  = 5 * schemaTypesMax
 	schemaDepthMax   = 32
 	nameBytesMax     = 1024
 	decimalDigitsMax = 38
@@ -131,6 +133,10 @@ func OpenedSchema(text string) (string, error) {
 func parseSchema(text string) (*schema, error) {
 	if len(text) > schemaBytesMax {
 		return nil, fmt.Errorf("its Avro schema has %d bytes, and %d are the limit", len(text), schemaBytesMax)
+	}
+	// The decoded text is in no pool, and each object becomes a map of over 300 bytes.
+	if strings.Count(text, "{") > schemaTypesMax || strings.Count(text, ",")+strings.Count(text, "[") > schemaValuesMax {
+		return nil, fmt.Errorf("its Avro schema has more than %d types or %d values", schemaTypesMax, schemaValuesMax)
 	}
 	var tree any
 	if json.Unmarshal([]byte(text), &tree) != nil {

@@ -105,3 +105,12 @@ func FuzzWalkerAgreesWithLibrary(f *testing.F) {
 		}
 	}))
 }
+
+func TestSchemaWithManyValuesIsRefusedBeforeItIsDecoded(t *testing.T) {
+	for _, item := range []string{`{"":{"":{"":0}}},`, "[[[]]],", "0,"} {
+		text := `{"type":"int","doc":[` + strings.Repeat(item, 200_000/len(item)) + `0]}`
+		if _, err := parseSchema(text); err == nil || !strings.Contains(err.Error(), "values") {
+			t.Errorf("%s: %v", item, err)
+		}
+	}
+}
