@@ -70,7 +70,7 @@ type produceCall struct {
 	parts           []producedPartition // of all topics, in order
 	delay           time.Duration       // the longest that Config.ProduceDelay returned; the reader's
 	counted         *traffic.Flow       // of the last topic for which the request was counted; the reader's
-	grown           memoryCharge        // of the batches that masks have made much larger
+	grown           memoryCharge        // of refusals, and of the batches that masks have made much larger
 	recorded        func()              // ends the admission to the audit log, nil without one; the reader's
 
 	mu          sync.Mutex // guards what follows and parts' results
@@ -304,13 +304,22 @@ func (p *produceCall) keepError(err error) error {
 		return err
 	}
 	if p.faultsBytes > faultsBytesMax {
-		return &logio.BatchError{Err: refused.Err, Records: []int32{refused.Records[0]}}
+		return firstFault(refused)
 	}
-	p.faultsBytes += 4 * len(refused.Records)
-	for _, reason := range refused.Reasons {
-		p.faultsBytes += len(reason)
-	}
+	p.faultsBytes += faultListBytes(refused)
 	return err
+}
+
+func firstFault(refused *logio.BatchError) *logio.BatchError {
+	return &logio.BatchError{Err: refused.Err, Records: []int32{refused.Records[0]}}
+}
+
+func faultListBytes(refused *logio.BatchError) int {
+	n := 4 * len(refused.Records)
+	for _, reason := range refused.Reasons {
+		n += len(reason)
+	}
+	return n
 }
 
 // resultsBytes returns about the memory for the results of the request, as far as they are known.

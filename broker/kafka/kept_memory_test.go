@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -128,5 +129,33 @@ func TestRequestKeepsFewListsOfRefusedRecords(t *testing.T) {
 	}
 	if len(answer) > 2*call.resultsBytes() || len(answer) > 3*faultsBytesMax || !errors.Is(call.parts[99].err, logio.ErrInvalidRecord) {
 		t.Errorf("the lists have %d bytes, %d are counted, and the last error is %v", len(answer), call.resultsBytes(), call.parts[99].err)
+	}
+}
+
+// wordy is a policy that refuses 100 records of each batch, with long reasons.
+type wordy struct{ Policies }
+
+func (wordy) Apply(context.Context, *cluster.Topic, policy.Request) (record.Batch, error) {
+	reasons := slices.Repeat([]string{strings.Repeat("x", 1000)}, 100)
+	return nil, &logio.BatchError{Err: fmt.Errorf("%w: %s", logio.ErrInvalidRecord, reasons[0]), Records: make([]int32, 100), Reasons: reasons}
+}
+
+func TestRefusalsOfPoliciesCountForTheirRequest(t *testing.T) {
+	cfg := newWorld(newFakeCluster()).config()
+	cfg.Memory, cfg.Policies = requestPools(1<<20), wordy{}
+	c := entered(newServer(cfg.withDefaults()), nil)
+	var grown memoryCharge
+	kept, reasons := 0, 0
+	for range 4000 {
+		p := producedPartition{records: batchOf(t, 1, record.None)}
+		if p.applyPolicy(&request{from: c, who: c.who}, &cluster.Topic{}, &grown); !errors.Is(p.refusal, logio.ErrInvalidRecord) {
+			t.Fatalf("got %v", p.refusal)
+		}
+		if refused, ok := errors.AsType[*logio.BatchError](p.refusal); ok {
+			kept, reasons = kept+len(refused.Error())+1000*len(refused.Reasons), reasons+len(refused.Reasons)
+		}
+	}
+	if counted := c.memory.large.Used(); reasons != 200 || int64(kept) > counted || counted > 2<<20 {
+		t.Errorf("the request keeps %d reasons and %d bytes, and %d are counted", reasons, kept, counted)
 	}
 }

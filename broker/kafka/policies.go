@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -45,7 +46,7 @@ func (p *producedPartition) applyPolicy(r *request, t *cluster.Topic, grown *mem
 	if p.refusal != nil {
 		// Some clients, such as franz-go, drop the message of the answer.
 		s.lines.Warn(r.from.ip, "policy refused a batch", "user", r.who.Principal, "topic", t.Name, "error", p.refusal)
-		stored = slices.Clone(sent[:record.HeaderBytes])
+		stored, p.refusal = slices.Clone(sent[:record.HeaderBytes]), keepRefusal(p.refusal, grown)
 	} else if &stored[0] != &sent[0] {
 		p.sentBytes = len(sent)
 	}
@@ -53,6 +54,25 @@ func (p *producedPartition) applyPolicy(r *request, t *cluster.Topic, grown *mem
 	if p.records = stored; &stored[0] != &sent[0] {
 		clear(sent)
 	}
+}
+
+var errRefusedBriefly = fmt.Errorf("%w: the topic's policy refuses the batch, and memory is too short for the reason; send fewer batches at once to see it",
+	logio.ErrInvalidRecord)
+
+// keepRefusal counts the texts of a policy's refusal, which a request keeps until its answer. A
+// batch of 100 bytes can get 100 KiB of them. It returns a shorter error if they take too much.
+func keepRefusal(err error, grown *memoryCharge) error {
+	refused, ok := errors.AsType[*logio.BatchError](err)
+	if !ok || len(refused.Records) == 0 {
+		return err
+	}
+	if grown.bytes > faultsBytesMax {
+		refused = firstFault(refused)
+	}
+	if !grown.tryGrow(grown.bytes + len(refused.Error()) + faultListBytes(refused)) {
+		return errRefusedBriefly
+	}
+	return refused
 }
 
 // schemaAccess returns what the policy of a topic may reveal to the client.
