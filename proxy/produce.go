@@ -22,6 +22,10 @@ const (
 	// encodedBytesMax limits the records of a request once they are encoded. With a schema, they can
 	// be larger than their JSON.
 	encodedBytesMax = 2 * recordsBytesMax
+	// messagesBytesMax limits the error messages of an answer. A record of three bytes can get one of
+	// 6 kB. The later records get omittedMessage.
+	messagesBytesMax = 32 << 10
+	omittedMessage   = "too many records have failed to give each reason; see the earlier ones"
 )
 
 // produceRequest has the fields of a body, which are not decoded yet.
@@ -289,6 +293,7 @@ func (x *exchange) offsets(r *produceRequest, records []client.Record) (any, err
 		return nil, records[0].Err
 	}
 	b := append(make([]byte, 0, 64*len(records)+64), `{"offsets":[`...)
+	messagesBytes := 0
 	for i := range records {
 		if i > 0 {
 			b = append(b, ',')
@@ -306,7 +311,12 @@ func (x *exchange) offsets(r *produceRequest, records []client.Record) (any, err
 			code = fault.Retriable
 		}
 		b = fmt.Appendf(b, `{"partition":null,"offset":null,"error_code":%d,"error":`, code)
-		b = append(serde.AppendQuoted(b, e.Message), '}')
+		message, before := e.Message, len(b)
+		if messagesBytes > messagesBytesMax {
+			message = omittedMessage
+		}
+		b = append(serde.AppendQuoted(b, message), '}')
+		messagesBytes += len(b) - before
 	}
 	return format.JSON(fmt.Appendf(b, `],"key_schema_id":%s,"value_schema_id":%s}`, r.key.schemaID(), r.value.schemaID())), nil
 }
