@@ -145,7 +145,7 @@ type Console struct {
 	// formToken is the form token of visitors without a session.
 	formToken string
 
-	schemaCalls *fair.Capped
+	schemaCalls, listings *fair.Capped
 }
 
 // New returns a console. Until Attach, its pages say that the broker is starting.
@@ -158,6 +158,7 @@ func New(cfg Config) *Console {
 	c.exchanges = fair.New(fair.Config{Max: exchangesMax})
 	c.messages = newMessageLimiters(cfg.Memory.Turns(memory.ConsoleReads, readBytes))
 	c.schemaCalls = fair.NewTurns(schemaCallsMax, schemaCallsPerPersonMax)
+	c.listings = fair.NewTurns(visitsMax, listingsPerPersonMax)
 	c.routes()
 	return c
 }
@@ -175,14 +176,14 @@ func (c *Console) routes() {
 		c.handlePublic("GET "+CallbackPath, finishProviderLogin)
 	}
 	c.handle("POST /logout", logOut)
-	c.handle("GET /{$}", overviewPage)
-	c.handle("GET /find", findPage)
+	c.handle("GET /{$}", listing(overviewPage))
+	c.handle("GET /find", listing(findPage))
 	c.handle("GET /topics", topicsPage)
 	c.handle("GET /create-topic", createTopicPage)
 	c.handle("POST /create-topic", createTopicPage)
 	c.handle("GET /topics/{name}", topicHome)
 	c.handle("GET /topics/{name}/partitions", partitionsPage)
-	c.handle("GET /topics/{name}/groups", topicGroupsPage)
+	c.handle("GET /topics/{name}/groups", listing(topicGroupsPage))
 	c.handle("GET /topics/{name}/table", tablePage)
 	c.handle("GET /topics/{name}/table/query", tableQueryPage)
 	c.handle("GET /topics/{name}/table/files", tableFilesPage)
@@ -190,12 +191,12 @@ func (c *Console) routes() {
 	c.handle("POST /topics/{name}/settings", changeTopic(setProperty))
 	c.handle("POST /topics/{name}/trim", changeTopic(trimTopic))
 	c.handle("POST /topics/{name}/delete", changeTopic(deleteTopic))
-	c.handle("GET /groups", groupsPage)
-	c.handle("GET /group", groupPage)
-	c.handle("GET /group/reset", resetPage)
+	c.handle("GET /groups", listing(groupsPage))
+	c.handle("GET /group", listing(groupPage))
+	c.handle("GET /group/reset", listing(resetPage))
 	c.handle("POST /group/reset", resetOffsets)
 	c.handle("GET /tables", tablesPage)
-	c.handle("GET /tables/views", viewsPage)
+	c.handle("GET /tables/views", listing(viewsPage))
 	c.handle("GET /tables/view", viewPage)
 	c.handle("GET /sql", sqlPage)
 	c.handle("GET /schemas", schemasPage)
@@ -209,8 +210,8 @@ func (c *Console) routes() {
 	c.handle("GET /link", linkPage)
 	c.handle("GET /brokers", brokersPage)
 	c.handle("GET /bucket", bucketPage)
-	c.handle("GET /transactions", transactionsPage)
-	c.handle("GET /transactions/producers", producersPage)
+	c.handle("GET /transactions", listing(transactionsPage))
+	c.handle("GET /transactions/producers", listing(producersPage))
 	c.handle("GET /audit", auditPage)
 	c.handle("GET /access", usersPage)
 	c.handle("GET /access/roles", rolesPage)

@@ -78,7 +78,7 @@ func (v *pageRequest) allGroups(client *kgo.Client) (rows []*groupRow, complete 
 			// A transform has its own page, with the remedies that fit it.
 			if !seen[g.Group] && !auth.OfTransform(auth.Group, g.Group) && v.may(auth.Describe, auth.Group, g.Group) {
 				seen[g.Group] = true
-				rows = append(rows, &groupRow{ID: g.Group, URL: groupURL(g.Group), Type: strings.ToLower(g.GroupType), State: groupState(g.GroupState)})
+				rows = append(rows, &groupRow{ID: g.Group, Type: strings.ToLower(g.GroupType), State: groupState(g.GroupState)})
 			}
 		}
 	}
@@ -119,6 +119,7 @@ func (v *pageRequest) listGroups(rs *report.Reports, topic string, choose func([
 	slices.SortFunc(list.Rows, byLag)
 	var lags []*lag
 	for _, g := range list.Rows {
+		g.URL = groupURL(g.ID) // only now, because it can be three times as long as the id
 		if g.Type == "share" {
 			g.Lag.Behind = tag{Text: "not measured"}
 		} else if len(g.Topics) == 0 && !g.Lag.Partial {

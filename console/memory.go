@@ -11,9 +11,23 @@ const (
 	// textFactor is about how much memory a byte of a form or a schema takes: as it arrives, decoded,
 	// and escaped in a page.
 	textFactor = 8
+	// listingsPerPersonMax is low, because one user's groups can take 100 MiB in such a page.
+	listingsPerPersonMax = 2
 )
 
 var errConsoleBusy = refuse(http.StatusTooManyRequests, "The console is busy with other requests. Close some of its tabs, and try again.")
+
+// listing limits a page that loads all groups, offsets, transactions or views to show a few. It
+// learns their size only when it has them, so it cannot reserve memory.
+func listing(h handler) handler {
+	return func(v *pageRequest) error {
+		ctx, stop := context.WithTimeout(v.ctx, messageTurnTimeout)
+		defer stop()
+		err := errConsoleBusy
+		v.console.listings.Do(ctx, v.person(), func() { err = h(v) })
+		return err
+	}
+}
 
 // reserveForm waits for the memory that the body of the request needs.
 func (v *pageRequest) reserveForm(ctx context.Context) error {

@@ -68,3 +68,21 @@ func TestPersonHasOneLargeReadAtATime(t *testing.T) {
 		t.Errorf("after the first read: %v", err)
 	}
 }
+
+func TestPersonHasFewListingsAtATime(t *testing.T) {
+	ctx, stop := context.WithCancel(t.Context())
+	stop() // a request that has to wait gives up
+	c := New(Config{Memory: memory.New(0, nil)})
+	same, other := &pageRequest{console: c, ctx: ctx}, &pageRequest{console: c, ctx: ctx}
+	other.who.Principal = "User:other"
+	one := listing(func(*pageRequest) error { return nil })
+	err := listing(listing(func(*pageRequest) error {
+		if err := one(same); !errors.Is(err, errConsoleBusy) {
+			t.Errorf("the third page: %v", err)
+		}
+		return one(other)
+	}))(same)
+	if err := errors.Join(err, one(same)); err != nil {
+		t.Error(err)
+	}
+}

@@ -13,16 +13,8 @@ import (
 	"tidewater/security/auth"
 )
 
-const (
-	// sqlShownMax limits the characters of one SQL text on a view's page, and dialectsShown the texts.
-	sqlShownMax   = 64 << 10
-	dialectsShown = 8
-)
-
 // viewRow is an Iceberg view in the list. URL is empty if the visitor may not read the view.
 type viewRow struct{ Name, URL string }
-
-type viewSQL struct{ Dialect, Text string }
 
 var errNoViews = refuse(http.StatusNotFound, "This cluster writes no tables, so the console shows no views. An engine lists those of its catalog.")
 
@@ -73,16 +65,12 @@ func viewPage(v *pageRequest) error {
 		return refuse(http.StatusNotFound, "There is no view %s. It may have been renamed or dropped.", ident)
 	}
 	version, fields := m.CurrentVersion(), m.CurrentSchema().Fields()
-	var texts []viewSQL
-	for _, r := range version.Representations[:min(len(version.Representations), dialectsShown)] {
-		texts = append(texts, viewSQL{phrase.Shorten(r.Dialect, 60), phrase.Shorten(r.Sql, sqlShownMax)})
-	}
 	var columns []preview.Column
 	for _, f := range fields[:min(len(fields), preview.ListedMax)] {
 		columns = append(columns, preview.Column{Name: phrase.Shorten(f.Name, 200), Type: preview.TypeName(f.Type)})
 	}
 	return v.render("view", page{Title: ident.String(), Section: "/tables", Parent: &link{Text: "Views", URL: "/tables/views"}, Data: map[string]any{
-		"Version": version.VersionID, "At": time.UnixMilli(version.TimestampMS), "SQL": texts, "Columns": columns,
+		"Version": version.VersionID, "At": time.UnixMilli(version.TimestampMS), "SQL": preview.ViewTexts(version), "Columns": columns,
 		"Namespace": phrase.Shorten(strings.Join(version.DefaultNamespace, "."), 200),
 	}})
 }
