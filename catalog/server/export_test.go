@@ -20,3 +20,6 @@ func (s *Server) FillDecoding() (release func()) {
 	s.memoryBudget.decoding = fair.NewTurns(1, 1)
 	return s.memoryBudget.decoding.Reserve(context.Background(), fair.Client{}, 1).Release
 }
+
+// LimitNames sets the memory for the names of tables and views.
+func (s *Server) LimitNames(bytes int64) { s.known.bytesMax = bytes }

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"strings"
 	"sync"
@@ -43,6 +44,30 @@ type knownFolders struct {
 	// that this server has written since that reading began.
 	reading chan struct{}
 	written folderMap
+	// bytes estimates the memory of a reading: that of the last one, and of the names added since.
+	bytes int64
+	// bytesMax is constant: see admitName.
+	bytesMax int64
+}
+
+// nameBytes estimates the memory for a name in a folderMap. A commit can move a table to a folder
+// with a key of any length, so the next reading may find more.
+func nameBytes(dir, folder string) int64 {
+	const entryBytes = 128
+	return int64(entryBytes + len(dir) + len(folder))
+}
+
+// admitName refuses a name that the catalog has never had, if the others take too much memory. It
+// admits callers in this process, and clients that may use any file.
+func (k *knownFolders) admitName(ctx context.Context) error {
+	k.mu.Lock()
+	full := k.bytes > k.bytesMax
+	k.mu.Unlock()
+	if client, ok := ctx.Value(clientKey{}).(Client); !full || !ok || client.May(AnyFile, Target{}) == nil {
+		return nil
+	}
+	return fmt.Errorf("%w: the catalog has too many names of tables and views, including dropped ones: "+
+		"use the name of a dropped one, ask an administrator to create it, or raise the brokers' memory", catalog.ErrDenied)
 }
 
 // update applies a pointer that this server has written.
@@ -53,6 +78,9 @@ func (k *knownFolders) update(dir string, r record, folder string) {
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	if r.Number == 1 {
+		k.bytes += nameBytes(dir, folder)
+	}
 	for _, folders := range []folderMap{k.folders, k.written} {
 		if folders != nil {
 			folders[dir] = known
@@ -92,7 +120,10 @@ func (k *knownFolders) refresh(ctx context.Context, now func() time.Time, read f
 	defer k.mu.Unlock()
 	if err == nil {
 		maps.Copy(all, k.written) // the reading may have passed these tables before
-		k.read, k.folders, k.partial = now(), all, nil
+		k.read, k.folders, k.partial, k.bytes = now(), all, nil, 0
+		for dir, known := range all {
+			k.bytes += nameBytes(dir, known.folder)
+		}
 	} else if all != nil {
 		k.partial = all
 	}

@@ -80,6 +80,7 @@ func New(cfg Config) (*Server, error) {
 	s := &Server{cfg: cfg, memoryBudget: newMemoryBudget(cfg.Memory, cfg.Log), loading: semaphore.NewWeighted(loadsMax),
 		large: semaphore.NewWeighted(largeRoomBytes),
 		cache: cache{now: cfg.Now, memoryMax: cfg.Memory.Size(memory.CatalogCache), entries: map[string]*entry{}, pointers: map[string]pointer{}}}
+	s.known.bytesMax = cfg.Memory.Size(memory.CatalogCache) / 2 // up to three readings exist at once
 	cfg.Memory.Track(memory.CatalogCache, s.cache.memoryUsed)
 	cfg.Memory.Shrinkable(memory.CatalogCache, s.cache.resize)
 	s.routes, s.locationPolicy, s.contentPolicy = s.newRoutes(), locationPolicy{&s.cfg}, contentPolicy{&s.cfg}

@@ -295,6 +295,9 @@ func (s *Server) vacant(ctx context.Context, ident catalog.Ident, wanted kind) (
 	if _, err := s.namespace(ctx, ident.Namespace); err != nil {
 		return record{}, err
 	}
+	if e.record.Number == 0 {
+		return e.record, s.known.admitName(ctx)
+	}
 	return e.record, nil
 }
 

@@ -310,3 +310,28 @@ func TestViewsOfAllNamespaces(t *testing.T) {
 		}
 	}
 }
+
+func TestNewNamesHaveALimitInSum(t *testing.T) {
+	store := mem()
+	admin, made := setup(t, store)
+	s, restarted := open(t, store, user), open(t, store, user)
+	for _, one := range []*server.Server{admin, s, restarted} {
+		one.LimitNames(1)
+	}
+	expect(t, s, 200, "POST "+views, newView("v", "select 1"))
+	if _, err := restarted.AllViews(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	for _, one := range []*server.Server{s, restarted} {
+		wantIn(t, expect(t, one, 403, "POST "+views, newView("w", "select 1")), "too many names")
+		wantIn(t, expect(t, one, 403, "POST /v1/namespaces/n/tables", `{"name":"w",`+oneColumn+`}`), "too many names")
+		wantIn(t, expect(t, one, 403, "POST /v1/views/rename", renaming("v", "w")), "too many names")
+	}
+	expect(t, s, 204, "DELETE "+views+"/v", "")
+	expect(t, s, 200, "POST "+views, newView("v", "select 2"))
+	expect(t, admin, 200, "POST "+views, newView("w", "select 1"))
+	ofTopic := catalog.CreateRequest{Ident: catalog.Ident{Namespace: ident.Namespace, Name: "x"}, Schema: made.Metadata.CurrentSchema()}
+	if _, err := s.CreateTable(t.Context(), ofTopic); err != nil {
+		t.Errorf("the table of a topic: %v", err)
+	}
+}
