@@ -225,7 +225,7 @@ func (t comparedTable) mark(ctx context.Context, windows map[int32]offsetWindow)
 		if !wanted {
 			continue
 		}
-		if err := snapshot.CheckOwnFiles(ctx, t.rows, part); err != nil {
+		if err := t.rows.CheckOwnFiles(ctx, part); err != nil {
 			return err
 		}
 		err := t.rows.PartOffsets(ctx, part, func(partition int32, offset int64) error {

@@ -180,7 +180,7 @@ func (r *letterReplay) choose(ctx context.Context, letters *scan.Table) (chosen 
 			return chosen, true, nil
 		}
 		// A writer can list any file of the bucket as letters, and must not get its rows.
-		if err := snapshot.CheckOwnFiles(ctx, letters, part); err != nil {
+		if err := letters.CheckOwnFiles(ctx, part); err != nil {
 			return nil, false, err
 		}
 		chosen, rows, bytes = append(chosen, part), rows+part.Count(), bytes+part.FileSizeBytes()
@@ -214,7 +214,7 @@ func (r *letterReplay) withRows(ctx context.Context, letters *scan.Table, parts 
 	files, err := wanted.PartsToRead(ctx)
 	for i := 0; err == nil && i < len(files); i++ {
 		// The letters that disappear would tell a writer what another table's file has.
-		if err := snapshot.CheckOwnFiles(ctx, wanted.From, files[i]); err != nil {
+		if err := wanted.From.CheckOwnFiles(ctx, files[i]); err != nil {
 			return nil, err
 		}
 		err = wanted.From.PartOffsets(ctx, files[i], func(partition int32, offset int64) error {

@@ -96,6 +96,13 @@ func TestReplayReadsNoForeignFile(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "outside the folder") {
 		t.Errorf("the removal got %v", err)
 	}
+	// Nor do the reads of a restore, a resolve and a writer's start.
+	_, errMax := table.Rows().MaxOffsets(t.Context(), func(int32, int64) bool { return true })
+	for _, err := range []error{errMax, table.Rows().OffsetsBetween(t.Context(), 0, 0, 1000, func(int64) {})} {
+		if !needsOperator(err) || !strings.Contains(err.Error(), "outside the folder") {
+			t.Errorf("a read of offsets got %v", err)
+		}
+	}
 }
 
 // A row from a replay has the key, the headers and the time of its record. Empty is not null.

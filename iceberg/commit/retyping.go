@@ -206,7 +206,7 @@ func usesColumn(meta icetable.Metadata, id int) bool {
 
 // rewrite writes the rows of a file that are not deleted, with the columns of Target.
 func (o *retyping) rewrite(ctx context.Context, from *scan.Table, part *scan.Part) ([]ice.DataFile, error) {
-	if err := snapshot.CheckOwnFiles(ctx, from, part); err != nil {
+	if err := from.CheckOwnFiles(ctx, part); err != nil {
 		return nil, err
 	}
 	spec := o.t.Meta.PartitionSpecByID(int(part.SpecID()))

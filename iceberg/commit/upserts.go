@@ -192,7 +192,7 @@ func ownParts(ctx context.Context, from *scan.Table) ([]*scan.Part, error) {
 		if path := parts[i].FilePath(); i > 0 && parts[i-1].FilePath() == path {
 			return nil, fmt.Errorf("%w: it lists file %s twice", snapshot.ErrChanged, path)
 		}
-		_, err = snapshot.OwnKey(ctx, from, parts[i].FilePath())
+		_, err = from.OwnKey(ctx, parts[i].FilePath())
 	}
 	return parts, err
 }

@@ -218,7 +218,7 @@ func countRows(ctx context.Context, t *snapshot.Table, keys *upsert.Table, into 
 			return nil
 		}
 		// A count tells what a file has, so the file must be the table's own.
-		if err := snapshot.CheckOwnFiles(ctx, from, part); err != nil {
+		if err := from.CheckOwnFiles(ctx, part); err != nil {
 			return err
 		}
 		if keys == nil {
@@ -256,7 +256,7 @@ func countStale(ctx context.Context, t *snapshot.Table, keys *upsert.Table, into
 	}
 	from, n := scan.At(keys.Files(t.Config.FS), t.Ident, t.Meta), int64(0)
 	err := from.EachPart(ctx, func(part *scan.Part) error {
-		if err := snapshot.CheckOwnFiles(ctx, from, part); err != nil {
+		if err := from.CheckOwnFiles(ctx, part); err != nil {
 			return err
 		}
 		rows, err := stale.In(ctx, from, part)

@@ -50,7 +50,7 @@ func countEdited(ctx context.Context, t *snapshot.Table, before, after *icetable
 	}
 	for _, part := range slices.Concat(removed, changed) {
 		// A count tells what a file has, so the file must be the table's own.
-		if err := snapshot.CheckOwnFiles(ctx, from, part); err != nil {
+		if err := from.CheckOwnFiles(ctx, part); err != nil {
 			return 0, err
 		}
 	}

@@ -207,7 +207,7 @@ func (x *historyCopy) step(ctx context.Context, into *snapshot.Table, bytesMax i
 // copyPart returns the new table's files for one file of the old table.
 func (l *layer) copyPart(ctx context.Context, into *snapshot.Table, part *scan.Part) ([]ice.DataFile, error) {
 	from := l.rows.Metadata
-	key, err := snapshot.OwnKey(ctx, l.rows, part.FilePath())
+	key, err := l.rows.OwnKey(ctx, part.FilePath())
 	if err != nil {
 		return nil, err
 	}

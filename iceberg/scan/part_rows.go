@@ -61,13 +61,20 @@ func (t *Table) OffsetsBetween(ctx context.Context, partition int32, from, to in
 	})
 }
 
-// partsOffsets calls PartOffsets for the wanted parts.
+// partsOffsets calls PartOffsets for the wanted parts. It refuses those that the table does not
+// own, because what the broker does next would reveal their offsets.
 func (t *Table) partsOffsets(ctx context.Context, wanted func(*Part) bool, fn func(partition int32, offset int64) error) error {
 	parts, err := t.Parts(ctx)
 	for _, p := range parts {
-		if err == nil && wanted(p) {
+		if err != nil || !wanted(p) {
+			continue
+		}
+		if err = t.CheckOwnFiles(ctx, p); err == nil {
 			err = t.PartOffsets(ctx, p, fn)
 		}
+	}
+	if errors.Is(err, errForeign) {
+		return fmt.Errorf("%w: %w; rewrite or remove the file with an engine", tablefile.ErrRefused, err)
 	}
 	return err
 }

@@ -123,7 +123,7 @@ func (r *Rewriter) marks(ctx context.Context, parts []*scan.Part) ([]FileDeletes
 	byPath := map[string]FileDeletes{}
 	for _, part := range parts {
 		// The positions tell what a file has, so it must be the table's own.
-		if _, err := OwnKey(ctx, r.From, part.FilePath()); err != nil {
+		if _, err := r.From.OwnKey(ctx, part.FilePath()); err != nil {
 			return nil, err
 		}
 		positions := deleted[part.FilePath()].Bitmap
@@ -197,7 +197,7 @@ func (e *UnreadDeletesError) Unwrap() error { return e.Err }
 func ReadPositions(ctx context.Context, from *scan.Table, files []*scan.Deletes) (map[string]*scan.Positions, error) {
 	// The rows that a delete file removes tell what that file has, so it must be the table's own.
 	all := from.Positions(ctx, files, func(location string) error {
-		_, err := OwnKey(ctx, from, location)
+		_, err := from.OwnKey(ctx, location)
 		return err
 	})
 	var unread UnreadDeletesError

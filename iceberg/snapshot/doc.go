@@ -19,7 +19,7 @@
 //     offsets makes a snapshot. So of two writers that start from the same offsets, one wins.
 //   - No commit happens before the bucket has its files, which may wait in a tablefs.Batch (Send).
 //   - The offsets say which topic owns a table. Its name does not.
-//   - No row is copied from a file outside the table's folder (OwnKey).
+//   - No row is copied from a file outside the table's folder (scan.Table.OwnKey).
 //
 // The package has no goroutine, lock or clock, and a Table is for one caller at a time. After a
 // crash all state is read from the catalog. Files that no commit has added are orphans.

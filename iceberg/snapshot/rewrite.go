@@ -14,7 +14,6 @@ import (
 	iceio "github.com/apache/iceberg-go/io"
 	icetable "github.com/apache/iceberg-go/table"
 
-	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/translate"
@@ -27,31 +26,6 @@ const rewritePieceBytes = 32 << 20
 
 // rowSetWordsMax bounds a rowSet to about 50 MiB. That is enough for 64 million dense offsets.
 const rowSetWordsMax = 1 << 20
-
-// OwnKey returns the key of a table's file, or an error unless the table owns it. A writer can name
-// any file, and the broker's key opens the whole bucket. A copy would let that writer read it.
-func OwnKey(ctx context.Context, t *scan.Table, location string) (string, error) {
-	fs := tablefs.FS{Store: t.FS().Store, Root: t.FS().Root} // the table may be another cluster's
-	key, err := fs.Key(location)
-	if err != nil {
-		return "", err
-	}
-	owns, err := fs.Folder(t.Metadata.Location()).Owns(ctx, key)
-	if err == nil && !owns {
-		err = fmt.Errorf("file %.1024s is outside the folder of table %s", location, t.Ident)
-	}
-	return key, err
-}
-
-// CheckOwnFiles is OwnKey for a data file and its delete files.
-func CheckOwnFiles(ctx context.Context, t *scan.Table, part *scan.Part) error {
-	for _, path := range slices.AppendSeq([]string{part.FilePath()}, part.DeletePaths()) {
-		if _, err := OwnKey(ctx, t, path); err != nil {
-			return err
-		}
-	}
-	return nil
-}
 
 // Rewriter writes the rows of data files that are below Ends, not Dropped, and not deleted by an
 // engine, into new files. No delete file applies to a new file, so it must not have the deleted
@@ -121,7 +95,7 @@ func (s *rowSet) has(partition int32, offset int64) bool {
 // staying reads which rows of a file stay.
 func (r *Rewriter) staying(ctx context.Context, part *scan.Part) (*rowSet, error) {
 	// The result tells what the file and its delete files have, so they must be the table's own.
-	if err := CheckOwnFiles(ctx, r.From, part); err != nil {
+	if err := r.From.CheckOwnFiles(ctx, part); err != nil {
 		return nil, err
 	}
 	// Only the rows of our own files are copied by the bits. Their offsets are dense, so the set is

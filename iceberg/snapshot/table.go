@@ -67,7 +67,7 @@ func (t *Table) CountRows(ctx context.Context) (n int64, _ error) {
 			n += part.Count()
 			return nil
 		}
-		if err := CheckOwnFiles(ctx, rows, part); err != nil {
+		if err := rows.CheckOwnFiles(ctx, part); err != nil {
 			return err
 		}
 		return rows.PartOffsets(ctx, part, func(int32, int64) error { n++; return nil })
