@@ -137,16 +137,6 @@ func TestFewFilesAreWrittenAtATime(t *testing.T) {
 	}
 }
 
-func TestVeryWideFileIsWrittenAlone(t *testing.T) {
-	f, _ := bucket()
-	w := f.WideWriterIO(t.Context(), "", 2*openFieldsMax)
-	for _, want := range []error{nil, tablefile.ErrRefused} {
-		if _, err := w.Create("s3://lake/a"); !errors.Is(err, want) {
-			t.Errorf("got %v, want %v", err, want)
-		}
-	}
-}
-
 // refusing is a store that answers each read with one error.
 type refusing struct {
 	objstore.Store

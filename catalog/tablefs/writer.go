@@ -19,25 +19,15 @@ const openFilesMax = 32
 // WriterIO is like IO, but the library can also write files below one location, which ends in a
 // slash. A file stays in memory until it is closed.
 func (f FS) WriterIO(ctx context.Context, below string) iceio.WriteFileIO {
-	return f.WideWriterIO(ctx, below, 1)
-}
-
-// openFieldsMax limits the fields of all open files, because each has its own encoder and buffers.
-const openFieldsMax = 8192
-
-// WideWriterIO is WriterIO for files with so many fields, at least 1.
-func (f FS) WideWriterIO(ctx context.Context, below string, fields int) iceio.WriteFileIO {
-	openMax := int32(min(max(openFieldsMax/fields, 1), openFilesMax))
-	return writerIO{IO: f.IO(ctx), ctx: ctx, fs: f, below: below, open: new(atomic.Int32), openMax: openMax}
+	return writerIO{IO: f.IO(ctx), ctx: ctx, fs: f, below: below, open: new(atomic.Int32)}
 }
 
 type writerIO struct {
 	iceio.IO
-	ctx     context.Context
-	fs      FS
-	below   string
-	open    *atomic.Int32
-	openMax int32
+	ctx   context.Context
+	fs    FS
+	below string
+	open  *atomic.Int32
 }
 
 // WriteFile implements iceio.WriteFileIO.
@@ -50,9 +40,9 @@ func (w writerIO) WriteFile(location string, body []byte) error {
 
 // Create implements iceio.WriteFileIO.
 func (w writerIO) Create(location string) (iceio.FileWriter, error) {
-	if w.open.Add(1) > w.openMax {
+	if w.open.Add(1) > openFilesMax {
 		w.open.Add(-1)
-		return nil, fmt.Errorf("%w: its rows are in more than %d partitions", tablefile.ErrRefused, w.openMax)
+		return nil, fmt.Errorf("%w: its rows are in more than %d partitions", tablefile.ErrRefused, openFilesMax)
 	}
 	return &newFile{io: w, location: location}, nil
 }

@@ -2,6 +2,8 @@ package snapshot
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -14,31 +16,61 @@ import (
 
 	"tidewater/catalog/tablefs"
 	"tidewater/internal/objstore"
+	"tidewater/internal/tablefile"
 )
 
-// These values compress to nearly nothing, so the size of a file would end no piece.
-func TestRewriteWritesEachFullPiece(t *testing.T) {
+// writePieces writes the same batch five times. Its columns are s (id 1) and a.n (id 3).
+func writePieces(t *testing.T, rows string, by ...ice.PartitionField) ([]ice.DataFile, error) {
 	check := func(err error) {
 		t.Helper()
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
-	sc := ice.NewSchema(0, ice.NestedField{ID: 1, Name: "s", Type: ice.PrimitiveTypes.String})
-	meta, err := icetable.NewMetadata(sc, ice.UnpartitionedSpec, icetable.UnsortedSortOrder, "s3://lake/t", nil)
+	sc := ice.NewSchema(0, ice.NestedField{ID: 1, Name: "s", Type: ice.PrimitiveTypes.String},
+		ice.NestedField{ID: 2, Name: "a", Type: &ice.StructType{FieldList: []ice.NestedField{{ID: 3, Name: "n", Type: ice.PrimitiveTypes.Int32}}}})
+	meta, err := icetable.NewMetadata(sc, new(ice.NewPartitionSpec(by...)), icetable.UnsortedSortOrder, "s3://lake/t", nil)
 	check(err)
 	layout, err := icetable.SchemaToArrowSchema(sc, nil, true, false)
 	check(err)
 	fs := tablefs.FS{Store: objstore.NewMem(time.Now), Root: "s3://lake"}
 	open := func(ctx context.Context) (iceio.IO, error) { return fs.WriterIO(ctx, ""), nil }
-	w := &pieceWriter{target: icetable.New([]string{"t"}, meta, "", open, nil), layout: layout, fields: 1, bytesMax: 100 << 10}
+	w := &pieceWriter{target: icetable.New([]string{"t"}, meta, "", open, nil), schema: sc, layout: layout, fields: 3, bytesMax: 100 << 10}
 	for range 5 {
-		b, _, err := array.RecordFromJSON(memory.DefaultAllocator, layout, strings.NewReader(`[{"s": "`+strings.Repeat("a", 60<<10)+`"}]`))
+		b, _, err := array.RecordFromJSON(memory.DefaultAllocator, layout, strings.NewReader("["+rows+"]"))
 		check(err)
-		check(w.add(t.Context(), b))
+		if err := w.add(t.Context(), b); err != nil {
+			return nil, err
+		}
 	}
 	check(w.flush(t.Context()))
-	if rows := TotalsOf(w.files).Rows; len(w.files) != 3 || rows != 5 || w.files[0].FilePath() == w.files[1].FilePath() {
-		t.Errorf("%d files have %d rows, want 3 different ones with 5", len(w.files), rows)
+	return w.files, nil
+}
+
+// These values compress to nearly nothing, so the size of a file would end no piece.
+func TestRewriteWritesEachFullPiece(t *testing.T) {
+	files, err := writePieces(t, `{"s": "`+strings.Repeat("a", 60<<10)+`"}`)
+	if rows := TotalsOf(files).Rows; len(files) != 3 || rows != 5 || files[0].FilePath() == files[1].FilePath() {
+		t.Errorf("%d files have %d rows, want 3 different ones with 5: %v", len(files), rows, err)
+	}
+}
+
+// The library's clustered writer fails if it gets these batches as they are.
+func TestRewriteSplitsRowsByPartition(t *testing.T) {
+	tens := ice.PartitionField{SourceIDs: []int{3}, FieldID: 1000, Name: "tens", Transform: ice.TruncateTransform{Width: 10}}
+	rows := `{"a": {"n": 1}}, {"a": {"n": 11}}, {"a": null}, {"a": {"n": 2}}, {"a": {"n": null}}`
+	files, err := writePieces(t, rows, tens)
+	var got []string
+	for _, f := range files {
+		got = append(got, fmt.Sprintf("%v:%d", f.Partition()[tens.FieldID], f.Count()))
+	}
+	if strings.Join(got, " ") != "0:10 10:5 <nil>:10" {
+		t.Errorf("partitions and their rows are %v: %v", got, err)
+	}
+	for i := range piecePartitionsMax {
+		rows += fmt.Sprintf(`, {"a": {"n": %d}}`, 10*i)
+	}
+	if _, err := writePieces(t, rows, tens); !errors.Is(err, tablefile.ErrRefused) {
+		t.Errorf("one partition too many: %v", err)
 	}
 }

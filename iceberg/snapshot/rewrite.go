@@ -150,7 +150,7 @@ func (r *Rewriter) writeAny(ctx context.Context, part *scan.Part, spec *ice.Part
 	updates := []icetable.Update{icetable.NewRemovePropertiesUpdate(settings)}
 	// Arrow sorts in goroutines that do not recover from a panic. The rows keep their order instead.
 	updates = append(updates, icetable.NewAddSortOrderUpdate(new(icetable.UnsortedSortOrder)), icetable.NewSetDefaultSortOrderUpdate(-1))
-	// By the file's own spec all its rows are in one partition, so one new file is open at a time.
+	// By the file's own spec all its rows are in one partition, so each piece becomes one file.
 	if spec != nil && translate.CheckSpec(*spec, r.Into.Meta.CurrentSchema()) == nil {
 		updates = append(updates, icetable.NewSetDefaultSpecUpdate(spec.ID()))
 	}
@@ -158,7 +158,6 @@ func (r *Rewriter) writeAny(ctx context.Context, part *scan.Part, spec *ice.Part
 	if err != nil {
 		return nil, err
 	}
-	// The library computes partitions in goroutines that do not recover from a panic.
 	if err := translate.CheckSpec(meta.PartitionSpec(), meta.CurrentSchema()); err != nil {
 		return nil, fmt.Errorf("the table's partition spec cannot be used: %w", err)
 	}
@@ -171,9 +170,10 @@ func (r *Rewriter) writeAny(ctx context.Context, part *scan.Part, spec *ice.Part
 	}
 	folder, fields := strings.TrimSuffix(meta.Location(), "/")+"/data/", columns.CountFields(new(meta.CurrentSchema().AsStruct()))
 	open := func(ctx context.Context) (iceio.IO, error) {
-		return r.Into.Config.FS.WideWriterIO(ctx, folder, fields), nil
+		return r.Into.Config.FS.WriterIO(ctx, folder), nil
 	}
-	w := &pieceWriter{target: icetable.New([]string{r.Into.Ident.Name}, meta, "", open, nil), layout: layout, fields: fields, bytesMax: rewritePieceBytes}
+	w := &pieceWriter{target: icetable.New([]string{r.Into.Ident.Name}, meta, "", open, nil), schema: meta.CurrentSchema(),
+		layout: layout, fields: fields, bytesMax: rewritePieceBytes}
 	err = r.From.ReadPart(ctx, part, nil, func(b arrow.RecordBatch) error {
 		kept, err := r.filter(b)
 		if err != nil {
