@@ -30,9 +30,9 @@ import (
 func refusePanic(fn func() error) error {
 	err := guard.Call(fn)
 	if fault := (*guard.PanicError)(nil); errors.As(err, &fault) {
-		return fmt.Errorf("%w: it is malformed: %v", tablefile.ErrRefused, fault.Value)
+		err = fmt.Errorf("%w: it is malformed: %v", tablefile.ErrRefused, fault.Value)
 	}
-	return err
+	return tablefile.CutError(err)
 }
 
 // ReadPart calls fn with all rows of a part that are not deleted, in the named columns (none is

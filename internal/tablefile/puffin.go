@@ -15,6 +15,9 @@ const (
 	puffinMagic = "PFA1"
 	// puffinFooterMax limits the text and the weight of a footer. That is enough for 40,000 vectors.
 	puffinFooterMax = 16 << 20
+	// The memory for each byte and each value of a footer. Any value in the list of blobs, even a
+	// digit, becomes a struct of 88 bytes in a slice that grows by copying.
+	puffinByteCost, puffinValueCost = 8, 200
 	// vectorBytesMax limits a stored deletion vector. It has at most a bit for each of RowsMax rows.
 	vectorBytesMax = 64 << 20
 	// puffinTailBytes is how much the library reads to find the footer.
@@ -39,31 +42,43 @@ func openPuffinView(rows *Rows, body *io.SectionReader) (*puffinView, error) {
 	if length > min(puffinFooterMax, body.Size()-16) || binary.LittleEndian.Uint32(end[4:]) != 0 {
 		return nil, refused(fmt.Errorf("its footer is compressed, or has more than %d MiB", puffinFooterMax>>20))
 	}
+	if err := rows.check(func() error { return rows.expectFooter(length * puffinByteCost) }); err != nil {
+		return nil, err
+	}
 	v := &puffinView{rows: rows, body: body, tail: bufferedRange{at: max(body.Size()-max(length+16, puffinTailBytes), 0)}}
 	if v.tail.bytes, err = readAt(body, v.tail.at, body.Size()-v.tail.at); err != nil {
 		return nil, err
 	}
 	footerEnd := int64(len(v.tail.bytes) - len(end))
 	copy(v.tail.bytes[footerEnd:], end) // the object may have been replaced
-	return v, rows.check(func() error {
-		if Measure(v.tail.bytes[footerEnd-length:footerEnd]).Weight > rows.plan.limit(puffinFooterMax) {
-			return errors.New("its footer has too many values")
+	return v, rows.check(func() error { return v.listVectors(v.tail.bytes[footerEnd-length : footerEnd]) })
+}
+
+// listVectors decodes the footer. The caller holds Rows.mu.
+func (v *puffinView) listVectors(footer []byte) error {
+	size := Measure(footer)
+	if size.Weight > v.rows.plan.limit(puffinFooterMax) {
+		return errors.New("its footer has too many values")
+	}
+	decoded, longest := int64(len(footer))*puffinByteCost+size.Values*puffinValueCost, int64(0)
+	if err := v.rows.expectFooter(decoded); err != nil {
+		return err
+	}
+	r, err := puffin.NewReader(io.NewSectionReader(puffinEnds{v.tail}, 0, v.body.Size()))
+	if err != nil {
+		return err
+	}
+	for _, blob := range r.Blobs() {
+		if blob.Type != puffin.BlobTypeDeletionVector {
+			continue
 		}
-		r, err := puffin.NewReader(io.NewSectionReader(puffinEnds{v.tail}, 0, body.Size()))
-		if err != nil {
-			return err
+		if limit := v.rows.plan.limit(vectorBytesMax); blob.Length > limit {
+			return fmt.Errorf("a deletion vector has more than %d MiB", limit>>20)
 		}
-		for _, blob := range r.Blobs() {
-			if blob.Type != puffin.BlobTypeDeletionVector {
-				continue
-			}
-			if limit := rows.plan.limit(vectorBytesMax); blob.Length > limit {
-				return fmt.Errorf("a deletion vector has more than %d MiB", limit>>20)
-			}
-			v.vectors = append(v.vectors, [2]int64{blob.Offset, blob.Length})
-		}
-		return nil
-	})
+		v.vectors, longest = append(v.vectors, [2]int64{blob.Offset, blob.Length}), max(longest, blob.Length)
+	}
+	// The library and the store each allocate a vector before the view can check it.
+	return v.rows.expect(decoded + 2*longest)
 }
 
 // puffinEnds is a Puffin file without its blobs.

@@ -202,7 +202,7 @@ func (r *Rows) check(fn func() error) error {
 	if fault := (*guard.PanicError)(nil); errors.As(err, &fault) {
 		err = fmt.Errorf("it is malformed: %v", fault.Value)
 	}
-	if err != nil && !errors.Is(err, ErrRefused) && r.ctx.Err() == nil {
+	if err = CutError(err); err != nil && !errors.Is(err, ErrRefused) && r.ctx.Err() == nil {
 		return refused(err)
 	}
 	return err
