@@ -3,13 +3,19 @@ package translate
 import (
 	"bytes"
 	"errors"
+	"fmt"
+	"slices"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/apache/arrow-go/v18/parquet"
 	"github.com/apache/arrow-go/v18/parquet/file"
 	ice "github.com/apache/iceberg-go"
 
+	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/columns"
+	"tidewater/internal/objstore"
 	"tidewater/internal/tablefile"
 )
 
@@ -64,5 +70,34 @@ func TestMergeRefusesFilesThatUnpackToMuchMore(t *testing.T) {
 	stored := p.Meta.RowGroups[0].Columns[0].MetaData.TotalCompressedSize
 	if err := copyChunk(p, 0, 0, &into, stored, room); !errors.Is(err, errLarge) || len(into.Data) > 0 {
 		t.Errorf("copied %d bytes without room for the dictionary: %v", len(into.Data), err)
+	}
+}
+
+// A small file can have a large decoded footer: here 200 full names repeat that of their struct.
+// A merge reads those files again whose footers it does not keep.
+func TestMergeKeepsFewDecodedFooters(t *testing.T) {
+	inner := &ice.StructType{}
+	for i := range 200 {
+		inner.FieldList = append(inner.FieldList, ice.NestedField{ID: 101 + i, Name: fmt.Sprint("c", i), Type: ice.PrimitiveTypes.Int32})
+	}
+	outer := ice.NestedField{ID: 100, Name: strings.Repeat("n", keptFootersBytesMax/700), Type: inner}
+	sc := ice.NewSchema(0, append(columns.DeadLetterSchema().Fields(), outer)...)
+	node, err := parquetSchema(sc)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var body bytes.Buffer
+	store := &objstore.Fault{Store: objstore.NewMem(time.Now)}
+	fs := tablefs.FS{Store: store, Root: "s3://lake"}
+	if err := errors.Join(file.NewParquetWriter(&body, node).Close(), fs.Write(t.Context(), "s3://lake/a", body.Bytes())); err != nil {
+		t.Fatal(err)
+	}
+	const files, kept = 5, 3
+	reads := 0
+	store.Before = func(objstore.Call) { reads++ }
+	_, err = MergeFiles(t.Context(), Config{FS: fs},
+		MergeRequest{Schemas: []*ice.Schema{sc}, Files: slices.Repeat([]MergeFile{{Path: "s3://lake/a"}}, files)})
+	if err != nil || reads != 2*files-kept {
+		t.Errorf("%d files of %d bytes take %d reads: %v", files, body.Len(), reads, err)
 	}
 }

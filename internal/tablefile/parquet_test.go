@@ -28,7 +28,8 @@ func oneList(t testing.TB, value string, times int, opts ...parquet.WriterProper
 		t.Fatal(err)
 	}
 	var body bytes.Buffer
-	w := file.NewParquetWriter(&body, root, file.WithWriterProps(parquet.NewWriterProperties(append(opts, parquet.WithStats(false))...)))
+	opts = append([]parquet.WriterProperty{parquet.WithStats(false)}, opts...)
+	w := file.NewParquetWriter(&body, root, file.WithWriterProps(parquet.NewWriterProperties(opts...)))
 	group, err := w.AppendRowGroupChecked()
 	if err != nil {
 		t.Fatal(err)
@@ -179,5 +180,19 @@ func TestLargeDictionaryCountsAllItsCopies(t *testing.T) {
 	page := file.NewDictionaryPage(nil, 15_000_000, parquet.Encodings.Plain)
 	if got := dictionaryMemory(page, p.Meta.Schema.Column(0)) >> 20; got < 1605-120 {
 		t.Errorf("it counts %d MiB", got)
+	}
+}
+
+// The statistics in the header of a page repeat its only value two to four times.
+func TestLongPageHeaderIsNotRead(t *testing.T) {
+	for length, valid := range map[int]bool{pageHeaderBytesMax / 8: true, pageHeaderBytesMax: false} {
+		p, err := openBytes(oneList(t, strings.Repeat("x", length), 1, parquet.WithStats(true), parquet.WithMaxStatsSize(1<<20),
+			parquet.WithDictionaryDefault(false)))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := readFirstValues(p); (err == nil) != valid || !valid && !strings.Contains(err.Error(), "page header") {
+			t.Errorf("statistics of %d bytes: %v", length, err)
+		}
 	}
 }
