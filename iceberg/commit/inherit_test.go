@@ -372,6 +372,12 @@ func TestHistoryAppliesNoForeignDeleteFile(t *testing.T) {
 		}
 		return tx.NewRowDelta(nil).AddDeletes(b.EqualityFieldIDs([]int{1}).Build()).Commit(t.Context())
 	})
+	// So would the letters that a replay moves into a table with one row per key.
+	letters := &deadLetterIndex{t: &snapshot.Table{Config: new(w.config().Config), Ident: ident(), Meta: w.load(ident())},
+		byKey: map[[32]byte]deadLetterEntry{{}: {}}}
+	if err := letters.readRows(t.Context()); !strings.Contains(fmt.Sprint(err), "outside the folder") {
+		t.Errorf("the replay got %v", err)
+	}
 	w.wantStop(w.mount(1, &pending)(), "outside the folder")
 }
 

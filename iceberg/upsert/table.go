@@ -272,6 +272,10 @@ func (t *Table) eachKey(ctx context.Context, s Snapshot, part *scan.Part, ids *i
 // EachKey calls fn with the key of each live row of a file that has one. It is valid during the
 // call.
 func EachKey(ctx context.Context, from *scan.Table, part *scan.Part, fn func(key []byte)) error {
+	// Another table's file, listed as an equality delete, would reveal its values by the missing keys.
+	if err := from.CheckOwnFiles(ctx, part); err != nil {
+		return err
+	}
 	return from.ReadPart(ctx, part, keyColumns, func(b arrow.RecordBatch) error {
 		keys, ok := column(b, columns.ColumnKey).(*array.Binary)
 		if !ok {
