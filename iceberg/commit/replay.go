@@ -1,6 +1,7 @@
 package commit
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -188,22 +189,29 @@ func (r *letterReplay) choose(ctx context.Context, letters *scan.Table) (chosen 
 	return chosen, false, nil
 }
 
+// reserveLetters counts letter n of a pass over the step's files. Each pass counts for itself,
+// because a writer can replace a file between two of them.
+func (r *letterReplay) reserveLetters(ctx context.Context, part *scan.Part, n int) error {
+	if n%1024 != 0 {
+		return nil
+	}
+	if n > stepLettersMax(ctx) {
+		return fmt.Errorf("%w: file %s has too many dead letters for a replay; have an engine split it, or raise the broker's setting memory",
+			maintain.ErrInvalidJob, part.FilePath())
+	}
+	return r.memory.Grow(ctx, int64(n)*letterBytes)
+}
+
 // withRows returns the letters in parts for which the topic's table has a row.
 func (r *letterReplay) withRows(ctx context.Context, letters *scan.Table, parts []*scan.Part) (offsetLists, error) {
-	all, n, limit := offsetLists{}, 0, stepLettersMax(ctx)
+	all, n := offsetLists{}, 0
 	for _, part := range parts {
 		err := letters.PartOffsets(ctx, part, func(partition int32, offset int64) error {
-			if n++; n > limit {
-				return fmt.Errorf("%w: file %s has too many dead letters for a replay; have an engine split it, or raise the broker's setting memory",
-					maintain.ErrInvalidJob, part.FilePath())
-			}
 			if r.passed(partition, record.Offset(offset)) {
 				all.add(partition, record.Offset(offset))
 			}
-			if n%1024 == 0 {
-				return r.memory.Grow(ctx, int64(n)*letterBytes)
-			}
-			return nil
+			n++
+			return r.reserveLetters(ctx, part, n)
 		})
 		if err != nil {
 			return nil, err
@@ -259,11 +267,12 @@ func (r *letterReplay) addRows(ctx context.Context, letters *scan.Table, parts [
 					return nil
 				}
 				ok, err := add(partition, rec)
-				if ok {
-					added[id] = true
-					moved.add(partition, rec.Offset)
+				if !ok {
+					return err
 				}
-				return err
+				added[id] = true
+				moved.add(partition, rec.Offset)
+				return cmp.Or(r.reserveLetters(ctx, parts[i], len(added)), err)
 			})
 		}
 		again = errors.Is(err, translate.ErrEnough)

@@ -13,8 +13,10 @@ import (
 
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/maintain"
+	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/snapshot"
+	"tidewater/internal/limit/turns"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 )
@@ -238,3 +240,21 @@ func TestRestoreAroundAReplay(t *testing.T) {
 }
 
 func sorted(s []string) []string { return slices.Sorted(slices.Values(s)) }
+
+// A writer can replace a file of letters after the first pass has counted them.
+func TestSearchForLastRecordsReservesItsLetters(t *testing.T) {
+	w, pool := newWorld(t, 1, false), turns.NewPool(128<<20)
+	w.parts[0].AppendValues(slices.Repeat([]string{"v"}, 1024)...)
+	w.drain(w.committer())
+	cfg := w.config()
+	cfg.Topic.Upsert = mode.ByKey{}
+	// The rows have the columns of letters.
+	table, r := &snapshot.Table{Config: &cfg.Config, Ident: ident(), Meta: w.load(ident())}, &letterReplay{cfg: &cfg}
+	parts, err := table.Rows().Parts(t.Context())
+	if err == nil {
+		_, err = r.replayable(pool.WithJob(t.Context(), func() string { return "" }), table, table.Rows(), slices.Repeat(parts, 16))
+	}
+	if err != nil || pool.Used() != 16*1024*letterBytes {
+		t.Errorf("reserved %d bytes: %v", pool.Used(), err)
+	}
+}

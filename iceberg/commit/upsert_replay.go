@@ -49,8 +49,13 @@ func (r *letterReplay) replayable(ctx context.Context, t *snapshot.Table, letter
 	l := &deadLetterIndex{t: t, keyOf: upserts.Keys(), byKey: map[[sha256.Size]byte]deadLetterEntry{}}
 	l.changeOf, l.truncated = mode.NewChanges(upserts), snapshot.TruncatedAt(t.Meta)
 	var keyless []deadLetterEntry
+	read := 0
 	for _, part := range parts {
 		err := letters.PartRecords(ctx, part, func(partition int32, rec *record.Record) error {
+			read++
+			if err := r.reserveLetters(ctx, part, read); err != nil {
+				return err
+			}
 			c, err := l.changeOf(ctx, rec)
 			if err != nil || c.Row == nil || c.Carries {
 				return err
