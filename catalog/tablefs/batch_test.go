@@ -10,6 +10,7 @@ import (
 
 	"tidewater/catalog/tablefs"
 	"tidewater/internal/limit/parallel"
+	"tidewater/internal/limit/turns"
 	"tidewater/internal/objstore"
 )
 
@@ -64,6 +65,20 @@ func TestReadAheadReturnsWhatTheStoreHas(t *testing.T) {
 		}
 		if requests.Load() > 2*files {
 			t.Errorf("%d requests in steps of %d", requests.Load(), step)
+		}
+	}
+}
+
+// A quarter of this pool has room for one full window.
+func TestFewJobsReadAFullWindowAhead(t *testing.T) {
+	pool := turns.NewPool(32 << 20)
+	for _, want := range []int32{tablefs.RequestsMax, 8} {
+		fs, requests := countingFS()
+		ctx, ahead := pool.WithJob(t.Context(), func() string { return "" }), fs.ReadAhead()
+		t.Cleanup(turns.JobOf(ctx).Step())
+		ahead.Expect(100, numbered)
+		if _, err := ahead.Read(ctx, numbered(0)); !errors.Is(err, objstore.ErrNotFound) || requests.Load() != want || pool.Used() != 8<<20 {
+			t.Errorf("%d requests instead of %d reserve %d bytes: %v", requests.Load(), want, pool.Used(), err)
 		}
 	}
 }

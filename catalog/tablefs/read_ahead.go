@@ -6,6 +6,7 @@ import (
 
 	ice "github.com/apache/iceberg-go"
 
+	"tidewater/internal/limit/turns"
 	"tidewater/internal/objstore"
 )
 
@@ -13,8 +14,8 @@ import (
 const aheadBytes = 256 << 10
 
 // ReadAhead is an FS for a loop over files. When the loop opens a file that was announced, the
-// beginnings of RequestsMax files are read together. The loop still decodes one file at a time, so
-// all limits on memory hold. Without FS.Concurrent nothing is read ahead.
+// beginnings of up to RequestsMax files are read together. The loop still decodes one file at a
+// time, so all limits on memory hold. Without FS.Concurrent nothing is read ahead.
 type ReadAhead struct {
 	FS
 	store *aheadStore
@@ -98,7 +99,7 @@ func (s *aheadStore) Head(ctx context.Context, key string) (objstore.Info, error
 
 // start returns the beginning of an object, and false if that is not read ahead.
 func (s *aheadStore) start(ctx context.Context, key string) (fileStart, bool) {
-	next := s.nextWindow(key)
+	next := s.nextWindow(ctx, key)
 	if len(next) > 0 {
 		err := s.fs.Concurrent(ctx, len(next), func(ctx context.Context, i int) error {
 			// The error of a file counts only if the loop opens that file.
@@ -123,14 +124,19 @@ func (s *aheadStore) start(ctx context.Context, key string) (fileStart, bool) {
 }
 
 // nextWindow returns the objects to read now. There are none unless key is announced and unread.
-func (s *aheadStore) nextWindow(key string) (next []fileStart) {
+func (s *aheadStore) nextWindow(ctx context.Context, key string) (next []fileStart) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	first, ok := s.unread[key]
 	if !ok {
 		return nil
 	}
-	for _, key := range s.keys[first:min(first+RequestsMax, len(s.keys))] {
+	// Dozens of jobs can hold a window while they wait for memory.
+	files := min(RequestsMax, len(s.keys)-first)
+	if !turns.TryKeep(ctx, int64(files)*aheadBytes) {
+		files = turns.SmallBytes / aheadBytes
+	}
+	for _, key := range s.keys[first : first+files] {
 		if _, ok := s.unread[key]; ok {
 			delete(s.unread, key)
 			next = append(next, fileStart{key: key})

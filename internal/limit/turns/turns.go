@@ -146,6 +146,31 @@ func Keep(ctx context.Context, bytes int64) error {
 	return j.kept.Grow(ctx, bytes)
 }
 
+// TryKeep is Keep for memory that only saves time. It never waits, and reports whether the job may
+// use the bytes. It leaves three quarters of the Pool free.
+func TryKeep(ctx context.Context, bytes int64) bool {
+	j := JobOf(ctx)
+	if j == nil || bytes <= SmallBytes {
+		return true
+	}
+	if !j.mu.TryLock() { // another goroutine of the job may wait in Keep
+		return false
+	}
+	defer j.mu.Unlock()
+	p := j.pool
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if j.steps == 0 || bytes <= j.kept.bytes {
+		return true
+	}
+	if j.kept.large || p.shared-j.kept.bytes+bytes > p.size/4 {
+		return false
+	}
+	j.kept.job = j
+	p.set(&j.kept, bytes, false)
+	return true
+}
+
 // ReleaseKept releases the memory of Keep early. A job calls it before it waits for other jobs.
 func (j *Job) ReleaseKept() {
 	if j == nil {
