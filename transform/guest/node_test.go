@@ -8,6 +8,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/dop251/goja"
 )
 
 var (
@@ -26,7 +28,7 @@ var scriptGrammar = map[string]string{
 	"pattern": `«term» «term» «term»«term» «term»«term»«term» ^«term» «term»$ «term»|«term» («term»)«term» (?<a>«term»)(«term») («term»)\1 \b«term» «term»\B
 		«term»(?=«term») «term»(?!«term») (?<=«term»)«term» (?<!«term»)«term» (?<a>«term»)\k<a> (?:(«atom»)|«atom»)+`,
 	"term": `«atom» «atom» «atom»+ «atom»* «atom»? «atom»+? «atom»{2} «atom»{1,3}`,
-	"atom": `a e é ß k 1 - @ 😀 . . \. \d \D \w \W \s \S \n [a-z] [^a-z] [\w.-] [^\s@] [\d\s] [^\W\d] [^] [à-ü] \u00e9 \x41 \u{1F600}
+	"atom": `a e é ß k 1 - @ 😀 (?:🤔|😀) \ud83d[\ude00-\ude4f] . . \. \d \D \w \W \s \S \n [a-z] [^a-z] [\w.-] [^\s@] [\d\s] [^\W\d] [^] [à-ü] \u00e9 \x41 \u{1F600}
 		\p{L} \p{Lu} \P{L} \p{N} [\p{L}\d] [^\p{Ll}] \p{Script=Greek} \p{Letter} \p{Emoji_Presentation}`,
 	"with": `"*" "[$&]" "$1" "$2$1" "$<a>" "$$" "$'" m=>m.length (...a)=>a.length`,
 	"text": `"«word»" "«word»«word»" "«word»␣«word»«word»"`,
@@ -106,6 +108,12 @@ func TestScriptsAgreeWithNode(t *testing.T) {
 			t.Fatal(err)
 		}
 		want := strings.Split(string(out), "\n")
+		for i := range expressions {
+			// A script with this expression would be refused, but eval skips that check.
+			if tree, err := goja.Parse(scriptName, expressions[i]); err == nil && checkLiterals(tree) != nil {
+				expressions[i] = "throw 0"
+			}
+		}
 		var answers []string
 		for len(answers) < len(expressions) {
 			outputs, _, err := g.all(recordsOf(expressions[len(answers):]...))

@@ -57,6 +57,9 @@ func compileScript(c *child, code []byte) (run func() error, err error) {
 		}
 		return nil, faultf("the code is neither WebAssembly nor valid JavaScript (%s): %s", text, advice)
 	}
+	if err := checkLiterals(tree); err != nil {
+		return nil, err
+	}
 	return func() error {
 		s := &script{child: c, vm: goja.New()}
 		return s.explain(catch(func() error { return s.vm.Try(func() { s.run(program) }) }))

@@ -25,7 +25,7 @@ func (s *script) replaceBuiltIns() {
 	parse := func(call goja.FunctionCall) goja.Value {
 		return s.parseJSON(escapeHalves(call.Argument(0).(goja.String)))
 	}
-	check(run(goja.Undefined(), s.vm.ToValue(parse), s.vm.ToValue(s.withDigits)))
+	check(run(goja.Undefined(), s.vm.ToValue(parse), s.vm.ToValue(s.withDigits), s.vm.ToValue(s.checkPattern)))
 	json := s.vm.Get("JSON").ToObject(s.vm)
 	s.stringify, _ = goja.AssertFunction(json.Get("stringify"))
 	s.rawJSON, _ = goja.AssertFunction(json.Get("rawJSON"))

@@ -1,6 +1,7 @@
 // This function runs before each script. It replaces the built-in functions that lose digits, or whose results differ from those
 // of Node.js. parse(text) reads JSON, and withDigits(name, value) is a replacer for JSON.stringify: see script_json.go.
-(function (parse, withDigits) {
+// checkPattern(source, flags) can throw: see script_patterns.go.
+(function (parse, withDigits, checkPattern) {
   "use strict";
   const stringify = JSON.stringify;
 
@@ -63,4 +64,23 @@
   Object.setPrototypeOf(Date, NativeDate);
   Date.prototype = NativeDate.prototype;
   Date.prototype.constructor = Date;
+
+  const NativeRegExp = RegExp;
+  globalThis.RegExp = function RegExp(pattern, flags) {
+    const made = Reflect.construct(NativeRegExp, [pattern, flags], new.target ?? NativeRegExp);
+    checkPattern(made.source, made.flags);
+    return made;
+  };
+  Object.setPrototypeOf(RegExp, NativeRegExp);
+  RegExp.prototype = NativeRegExp.prototype;
+  RegExp.prototype.constructor = RegExp;
+  // With another species, each call of split would compile its pattern again.
+  Object.defineProperty(RegExp, Symbol.species, { get() { return this === RegExp ? NativeRegExp : this; } });
+  for (const name of ["match", "matchAll", "search"]) {
+    const original = String.prototype[name];
+    String.prototype[name] = function (pattern) {
+      if (typeof pattern === "string") checkPattern(pattern, "");
+      return original.call(this, pattern);
+    };
+  }
 });

@@ -25,11 +25,24 @@ func TestScriptHasTheAnswersOfNode(t *testing.T) {
 		`Date.parse("2026-00-12")`:                                             `"number NaN"`,
 		`new (class extends Date {})(Date.now()) instanceof Date`:              `true`,
 		`JSON.parse('{"a":1,"b":[true]}', (k, v) => k == "a" ? undefined : v)`: `{"b":[true]}`,
+		`"a😀b🤔".replace(RegExp("😀|🤔", "gu"), "*")`:                             `"a*b*"`,
+		`new RegExp("😀|🤔", "g")`:                                               `throws`,
+		`"🤔".search("😀|🤔")`:                                                    `throws`,
+		`/a/ instanceof RegExp && /a/.constructor === RegExp`:                  `true`,
 		`(1234.5).toLocaleString("de-DE")`:                                     `throws`,
 		`"a2".localeCompare("a10", "en", {numeric: true})`:                     `throws`,
 	} {
 		if got := g.values(expression)[0]; got != want {
 			t.Errorf("%s: got %s, want %s", expression, got, want)
+		}
+	}
+}
+
+func TestLiteralPatternWithEmojiNeedsTheFlagU(t *testing.T) {
+	for pattern, refused := range map[string]bool{`/😀|🤔/g`: true, `/[\uD800-\uDBFF][\uDC00-\uDFFF]/`: true, `/😀|🤔/gu`: false, `"/😀/"`: false} {
+		_, err := compileScript(nil, []byte("function transform(r) {\n var f = () => r.value.split("+pattern+") }"))
+		if (err != nil) != refused || refused && !strings.Contains(err.Error(), "in line 2, a pattern") {
+			t.Errorf("%s: got %v", pattern, err)
 		}
 	}
 }
