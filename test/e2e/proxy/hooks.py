@@ -33,3 +33,11 @@ def before_call(context, case, **kwargs):
         prepare()
         known = {"topic": "orders", "partition": 0, "group": "billing", "instance": "one"}
         path.update({name: value for name, value in known.items() if name in path})
+
+
+@schemathesis.hook
+def filter_failure(context, failure, case, response):
+    """Schemathesis takes each 404 below a new consumer for its loss (40403). Codes 40401 and 40402 are about a topic in the body."""
+    if type(failure).__name__ != "EnsureResourceAvailability" or not case.path.startswith("/consumers/"):
+        return True
+    return response.json()["error_code"] not in (40401, 40402)
