@@ -86,6 +86,7 @@ func newCursor[T any](cs *chunks, chunk file.ColumnChunkReader, read func(int64,
 		if cs.cancelled.Load() { // one row can have billions of entries
 			return context.Canceled
 		}
+		clear(allValues) // an old text would keep the buffer of its page
 		entries, n, err := read(int64(cs.batch), allValues, definitions, repetitions)
 		values, c.definitions, c.repetitions = allValues[:n], definitions[:entries], repetitions[:entries]
 		return cmp.Or(err, chunk.Err())

@@ -405,6 +405,7 @@ func copyValues[T any](read func(int64, []T, []int16, []int16) (int64, int, erro
 		if err := add(values[:got]); err != nil {
 			return err
 		}
+		clear(values[:got]) // an old text would keep the buffer of its page
 		if c.MaxDef > 0 {
 			c.Def = append(c.Def, def[:entries]...)
 		}

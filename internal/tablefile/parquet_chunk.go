@@ -36,11 +36,12 @@ const (
 var (
 	errDecoded = errors.New("its values are too many or too large for a file of its size")
 	errPage    = errors.New("a page is malformed")
+	errNoType  = errors.New("it is binary, and its logical type is null or unknown")
 )
 
 // columnMemory is the memory that the library needs for one column.
 type columnMemory struct {
-	held int64 // the current chunk, its dictionary and its largest page
+	held int64 // the current chunk, its dictionary and its largest pages
 	// last has the sizes of the newest rows, as a ring. A batch may begin at any row, and span row
 	// groups. sum is their sum, and batch its maximum in the current chunk.
 	last       []int64
@@ -54,9 +55,9 @@ type chunkMeter struct {
 	use    *columnMemory
 	column *pqschema.Column
 	levels *nesting
-	// pageBytes is the memory for the largest page so far, and encoding is that of the current one.
-	pageBytes int64
-	encoding  parquet.Encoding
+	// pageBytes is the memory for the largest page of each encoding. Each decoder keeps its last page.
+	pageBytes map[parquet.Encoding]int64
+	encoding  parquet.Encoding // of the current page
 	rows      int64
 	pageWork  int64 // what each page counts in addition to its bytes
 }
@@ -66,7 +67,10 @@ func (v *parquetView) measure(c chunkRange, stored []byte) error {
 	if v.columns[c.column] == nil {
 		v.columns[c.column] = &columnMemory{last: make([]int64, v.rows.plan.BatchRows)}
 	}
-	m := &chunkMeter{view: v, use: v.columns[c.column], column: v.meta.Schema.Column(c.column)}
+	m := &chunkMeter{view: v, use: v.columns[c.column], column: v.meta.Schema.Column(c.column), pageBytes: map[parquet.Encoding]int64{}}
+	if isUntypedBinary(m.column) {
+		return errNoType
+	}
 	m.levels = newNesting(m.column, v.seed)
 	if err := m.hold(columnCost + m.fixedBuffer() + c.size - m.use.held); err != nil {
 		return err
@@ -117,6 +121,13 @@ func (v *parquetView) measure(c chunkRange, stored []byte) error {
 	return m.levels.compare(c.group, v.structs)
 }
 
+// isUntypedBinary reports whether the library would return nulls for a column, and keep its values
+// until the end of the file. Engines store a column of nulls as integers.
+func isUntypedBinary(c *pqschema.Column) bool {
+	isBinary := c.PhysicalType() == parquet.Types.ByteArray || c.PhysicalType() == parquet.Types.FixedLenByteArray
+	return isBinary && (!c.LogicalType().IsValid() || c.LogicalType().Equals(pqschema.NullLogicalType{}))
+}
+
 // fixedBuffer returns the memory that the library allocates for a column of a fixed type before it
 // reads values. It makes room for up to 1,024 of them, however small the batch or the row group is,
 // and rounds that up to the next power of two.
@@ -147,7 +158,11 @@ func (m *chunkMeter) page(page file.Page) error {
 		return errPage
 	}
 	switch m.encoding = parquet.Encoding(page.Encoding()); m.encoding {
-	case parquet.Encodings.Plain, parquet.Encodings.PlainDict, parquet.Encodings.RLEDict, parquet.Encodings.RLE, parquet.Encodings.ByteStreamSplit:
+	case parquet.Encodings.Plain, parquet.Encodings.PlainDict, parquet.Encodings.RLEDict, parquet.Encodings.RLE:
+	case parquet.Encodings.ByteStreamSplit:
+		if m.lacksValues(page, m.splitValues(page)) {
+			return errPage
+		}
 	case parquet.Encodings.DeltaBinaryPacked, parquet.Encodings.DeltaLengthByteArray, parquet.Encodings.DeltaByteArray:
 		size += 8 * values // all lengths are decoded at once
 		if err := m.checkDelta(page); err != nil {
@@ -156,9 +171,27 @@ func (m *chunkMeter) page(page file.Page) error {
 	default:
 		return fmt.Errorf("a page has the encoding %s", m.encoding)
 	}
-	more := max(size-m.pageBytes, 0)
-	m.pageBytes += more
+	more := max(size-m.pageBytes[m.encoding], 0)
+	m.pageBytes[m.encoding] += more
 	return m.hold(more)
+}
+
+// lacksValues reports whether a page without levels stores fewer values than its header says. The
+// library would loop forever. meterValues checks the pages with levels.
+func (m *chunkMeter) lacksValues(page file.Page, stored int64) bool {
+	return m.column.MaxDefinitionLevel() == 0 && stored < int64(page.NumValues())
+}
+
+// splitValues returns the number of values in a page without levels that has split byte streams.
+func (m *chunkMeter) splitValues(page file.Page) int64 {
+	size, width := int64(len(page.Data())), m.column.PhysicalType().ByteSize()
+	if p, ok := page.(*file.DataPageV2); ok { // the library skips these bytes in any column
+		size -= int64(p.RepetitionLevelByteLen()) + int64(p.DefinitionLevelByteLen())
+	}
+	if m.column.PhysicalType() == parquet.Types.FixedLenByteArray {
+		width = max(m.column.TypeLength(), 1)
+	}
+	return size / int64(width)
 }
 
 // checkDelta checks the block sizes in a page with a delta encoding. The library allocates by them.
@@ -185,7 +218,7 @@ func (m *chunkMeter) checkDelta(page file.Page) error {
 	if m.encoding == parquet.Encodings.DeltaByteArray {
 		skipDeltas(c)
 	}
-	if deltaHeader(c); c.err != nil {
+	if _, _, count := deltaHeader(c); c.err != nil || m.lacksValues(page, int64(count)) {
 		return errPage
 	}
 	return nil
@@ -258,7 +291,7 @@ func meterValues[T any](m *chunkMeter, chunk file.ColumnChunkReader, read func(i
 		if m.encoding == parquet.Encodings.DeltaByteArray && size != nil || each > step {
 			n = 1 // each value is a new copy, and may be as large as the page
 		}
-		entries, _, err := read(n, values, def, rep)
+		entries, decoded, err := read(n, values, def, rep)
 		if err != nil || entries == 0 {
 			return errors.Join(errPage, err, chunk.Err())
 		}
@@ -273,10 +306,17 @@ func meterValues[T any](m *chunkMeter, chunk file.ColumnChunkReader, read func(i
 			}
 			if size != nil && def[i] == present {
 				text := int64(size(values[next]))
-				cost, texts, next = cost+text, texts+text, next+1
+				cost, texts = cost+text, texts+text
+			}
+			if def[i] == present {
+				next++
 			}
 			m.add(cost, rep[i] == 0)
 		}
+		if next != decoded { // the library would take the missing values from an earlier page
+			return errPage
+		}
+		clear(values[:decoded]) // each text keeps the buffer of its page
 		if err := m.checkUse(entries*each, texts); err != nil {
 			return err
 		}
