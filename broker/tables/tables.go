@@ -195,6 +195,7 @@ func Open(cfg Config) (*Tables, error) {
 		ending: map[chan struct{}]catalog.Ident{}}
 	t.backpressure.log, t.lane = cfg.Log, cfg.Pacer.Lane(pacing)
 	t.Final.t, t.leaders = t, leaderClient{t, fair.New(fair.Config{Max: callsMax})}
+	t.work.Overloaded = cfg.Memory.Overloaded
 	cfg.Memory.Track(memory.TableWork, t.work.Used)
 	t.tasks = newTasks(t)
 	t.compiled.schemas, t.compiled.wake, t.compiled.exhausted = cfg.Schemas, cfg.WakeFollower, cfg.Memory.Exhausted

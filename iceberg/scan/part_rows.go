@@ -13,6 +13,7 @@ import (
 	"github.com/apache/arrow-go/v18/arrow"
 	"github.com/apache/arrow-go/v18/arrow/array"
 	"github.com/apache/arrow-go/v18/arrow/memory"
+	"github.com/apache/arrow-go/v18/parquet"
 	"github.com/apache/arrow-go/v18/parquet/file"
 	"github.com/apache/arrow-go/v18/parquet/pqarrow"
 	ice "github.com/apache/iceberg-go"
@@ -226,11 +227,12 @@ func (r *partReader) decode(ctx context.Context, location string, format ice.Fil
 		return err
 	}
 	defer body.Close()
-	parquet, err := file.NewParquetReader(body)
-	if err != nil || parquet.NumRowGroups() == 0 {
+	buffers := r.rows.NewAllocator(location)
+	stored, err := file.NewParquetReader(body, file.WithReadProps(parquet.NewReaderProperties(buffers)))
+	if err != nil || stored.NumRowGroups() == 0 {
 		return err
 	}
-	columns, err := pqarrow.NewFileReader(parquet, pqarrow.ArrowReadProperties{BatchSize: int64(r.batchRows)}, memory.DefaultAllocator)
+	columns, err := pqarrow.NewFileReader(stored, pqarrow.ArrowReadProperties{BatchSize: int64(r.batchRows)}, buffers)
 	if err != nil {
 		return err
 	}
@@ -250,7 +252,7 @@ func (r *partReader) decode(ctx context.Context, location string, format ice.Fil
 		return err
 	}
 	defer batches.Release()
-	for batches.Next() {
+	for buffers.Next(batches) {
 		// A batch may be incomplete if a read has failed. A file in memory makes no request that would
 		// notice the end of ctx.
 		if err := cmp.Or(r.rows.Err(), ctx.Err()); err != nil {
@@ -264,7 +266,7 @@ func (r *partReader) decode(ctx context.Context, location string, format ice.Fil
 			return err
 		}
 	}
-	if err := batches.Err(); !errors.Is(err, io.EOF) {
+	if err := cmp.Or(r.rows.Err(), batches.Err()); !errors.Is(err, io.EOF) {
 		return err
 	}
 	return nil

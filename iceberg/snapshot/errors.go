@@ -11,6 +11,7 @@ import (
 	"tidewater/catalog/tablefs"
 	"tidewater/internal/logio"
 	"tidewater/internal/objstore"
+	"tidewater/internal/tablefile"
 )
 
 // ErrMoved reports that another committer moved the offsets first; the work was dropped and
@@ -109,10 +110,10 @@ func Undecided(err error) bool {
 // table.
 var ErrChanged = errors.New("another writer has changed the table")
 
-// Passing reports whether an error is one of the bucket, the catalog, the log or ctx, and not of
-// the table.
+// Passing reports whether an error is one of the bucket, the catalog, the log, the broker's memory
+// or ctx, and not of the table.
 func Passing(ctx context.Context, err error) bool {
-	return ctx.Err() != nil || tablefs.Passing(err) || Undecided(err) || errors.Is(err, ErrMoved) ||
+	return ctx.Err() != nil || tablefs.Passing(err) || Undecided(err) || errors.Is(err, ErrMoved) || errors.Is(err, tablefile.ErrOverloaded) ||
 		errors.Is(err, catalog.ErrUnavailable) || errors.Is(err, catalog.ErrDenied) ||
 		errors.Is(err, objstore.ErrUnavailable) || errors.Is(err, objstore.ErrDenied) || errors.Is(err, objstore.ErrReadLimit) || errors.Is(err, ErrLogUnread)
 }
@@ -121,7 +122,8 @@ func Passing(ctx context.Context, err error) bool {
 // Only such an error fails a restore. Unlike Passing, it does not cover denied access and
 // conflicts: these may concern one table alone, and come back with every attempt.
 func Outage(ctx context.Context, err error) bool {
-	kinds := []error{context.Canceled, context.DeadlineExceeded, catalog.ErrUnavailable, catalog.ErrUnknown, objstore.ErrUnavailable, objstore.ErrReadLimit}
+	kinds := []error{context.Canceled, context.DeadlineExceeded, catalog.ErrUnavailable, catalog.ErrUnknown, objstore.ErrUnavailable, objstore.ErrReadLimit,
+		tablefile.ErrOverloaded}
 	return ctx.Err() != nil || slices.ContainsFunc(kinds, func(kind error) bool { return errors.Is(err, kind) })
 }
 
@@ -130,11 +132,11 @@ func NoTable(err error) bool {
 	return errors.Is(err, catalog.ErrNoTable) || errors.Is(err, catalog.ErrNoNamespace)
 }
 
-// Unreachable reports whether the bucket or a log did not answer. Unlike Passing and Outage, it
-// does not cover the catalog.
+// Unreachable reports whether the bucket or a log did not answer, or the broker had no memory to
+// read them. Unlike Passing and Outage, it does not cover the catalog.
 func Unreachable(err error) bool {
 	return errors.Is(err, objstore.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded) ||
-		errors.Is(err, logio.ErrNotAvailable) || errors.Is(err, logio.ErrNotLeader)
+		errors.Is(err, logio.ErrNotAvailable) || errors.Is(err, logio.ErrNotLeader) || errors.Is(err, tablefile.ErrOverloaded)
 }
 
 // ErrLogUnread reports that the log could not say which records are aborted. It is no fault of a

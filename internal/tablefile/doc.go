@@ -6,7 +6,7 @@
 //	manifest, manifest list ▸ Edit ▸ the same file with other paths (bucket move)
 //	metadata file, request  ▸ Measure ▸ within limits ▸ library
 //	the broker's data file  ▸ OpenParquet ▸ checked footer and pages ▸ library
-//	any data or delete file ▸ Rows.Open ▸ checked footer, chunks and vectors ▸ library
+//	any data or delete file ▸ Rows.Open ▸ checked footer, chunks and vectors ▸ library ▸ Allocator
 //
 // The limits are on the decoded size. docs/formats/table-limits.md has the main ones. A test in
 // test/lint fails if another package calls the library's decoders.

@@ -52,6 +52,10 @@ var largeReads = semaphore.NewWeighted(largeReadsMax)
 // wraps it also wraps ErrRefused.
 var ErrLargeBatch = errors.New("its rows need too much memory")
 
+// ErrOverloaded ends the reads of all jobs while the process is about to run out of memory. It is
+// no fault of the file. Callers try again later, as after an outage of the bucket.
+var ErrOverloaded = errors.New("the broker's memory nearly ran out, so the read ended; if this repeats, raise the setting memory")
+
 var errLargeFill = fmt.Errorf("%w: the table's fixed types and defaults take more than %d MiB in each row; drop the longest of these columns",
 	ErrLargeBatch, fillBytesMax>>20)
 
@@ -100,6 +104,7 @@ type Rows struct {
 	batch         int64 // the decoded values of the largest batch
 	positions     int64 // the rows of position delete files
 	loading       int64 // the most that is allocated for a chunk or a footer before it is measured
+	buffers       int64 // the most that was reserved for the buffers of an Allocator
 	memory        turns.Reservation
 	large, closed bool
 	err           error
@@ -156,6 +161,7 @@ func (r *Rows) tooLarge(bytes int64) bool {
 // for a processor. The caller holds mu.
 func (r *Rows) reserve(held, deletes int64) error {
 	r.held, r.deletes = r.held+held, r.deletes+deletes
+	r.buffers = max(r.buffers, r.held+min(batchCopies*r.batch, arraysBytesMax))
 	// A job keeps positions in a bitmap, with about a byte for each.
 	ofJob := r.held + r.deletes - (positionCost-1)*r.positions
 	switch {
@@ -166,6 +172,8 @@ func (r *Rows) reserve(held, deletes int64) error {
 	case r.job != nil && ofJob > r.heldMax:
 		return refused(fmt.Errorf("a row group and its deletes need more than %d MiB, a limit that grows with the broker's setting memory", r.heldMax>>20))
 	case r.closed:
+	case r.job.Overloaded():
+		return ErrOverloaded
 	case r.job != nil:
 		return cmp.Or(r.memory.Grow(r.ctx, ofJob+r.loading+batchCopies*r.batch), r.job.Compute(r.ctx))
 	case r.held+r.deletes+batchCopies*r.batch > largeReadBytes && !r.large:
@@ -202,7 +210,7 @@ func (r *Rows) check(fn func() error) error {
 	if fault := (*guard.PanicError)(nil); errors.As(err, &fault) {
 		err = fmt.Errorf("it is malformed: %v", fault.Value)
 	}
-	if err = CutError(err); err != nil && !errors.Is(err, ErrRefused) && r.ctx.Err() == nil {
+	if err = CutError(err); err != nil && !errors.Is(err, ErrRefused) && !errors.Is(err, ErrOverloaded) && r.ctx.Err() == nil {
 		return refused(err)
 	}
 	return err
@@ -247,7 +255,7 @@ type File struct {
 
 // Open checks the footer of a Parquet or Puffin file. Users choose names, so the contents decide
 // which it is. Errors here and in later reads are those of body or of the context, or wrap
-// ErrRefused.
+// ErrRefused or ErrOverloaded.
 func (r *Rows) Open(name string, role Role, body *io.SectionReader) (*File, error) {
 	f := &File{rows: r, name: name}
 	body = io.NewSectionReader(idleReader{body, r.job}, 0, body.Size())

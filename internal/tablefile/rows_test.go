@@ -12,7 +12,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/apache/arrow-go/v18/arrow/memory"
 	"github.com/apache/arrow-go/v18/parquet"
 	"github.com/apache/arrow-go/v18/parquet/compress"
 	"github.com/apache/arrow-go/v18/parquet/file"
@@ -87,30 +86,35 @@ func section(body []byte) *io.SectionReader {
 	return io.NewSectionReader(bytes.NewReader(body), 0, int64(len(body)))
 }
 
-// readRows reads a file as Iceberg's library does, and returns the number of its rows.
+// readRows reads a file as a broker does, and returns the number of its rows.
 func readRows(t testing.TB, rows *Rows, role Role, body []byte) (n int64, _ error) {
 	f, err := rows.Open("file", role, section(body))
 	if err != nil {
 		return 0, err
 	}
 	defer f.Close()
-	r, err := file.NewParquetReader(io.NewSectionReader(f, 0, f.Size()))
+	err = eachBatch(t, rows.NewAllocator("file"), io.NewSectionReader(f, 0, f.Size()), func(rows int64) { n += rows })
+	return n, err
+}
+
+func eachBatch(t testing.TB, a *Allocator, body *io.SectionReader, fn func(rows int64)) error {
+	r, err := file.NewParquetReader(body, file.WithReadProps(parquet.NewReaderProperties(a)))
 	if err != nil {
-		return 0, err
+		return err
 	}
-	columns, err := pqarrow.NewFileReader(r, pqarrow.ArrowReadProperties{Parallel: true, BatchSize: int64(rows.plan.BatchRows)}, memory.DefaultAllocator)
+	columns, err := pqarrow.NewFileReader(r, pqarrow.ArrowReadProperties{BatchSize: int64(a.rows.plan.BatchRows)}, a)
 	if err != nil {
-		return 0, err
+		return err
 	}
 	batches, err := columns.GetRecordReader(t.Context(), nil, nil)
 	if err != nil {
-		return 0, cmp.Or(rows.Err(), err)
+		return cmp.Or(a.rows.Err(), err)
 	}
 	defer batches.Release()
-	for batches.Next() {
-		n += batches.RecordBatch().NumRows()
+	for a.Next(batches) {
+		fn(batches.RecordBatch().NumRows())
 	}
-	return n, cmp.Or(rows.Err(), batches.Err())
+	return cmp.Or(a.rows.Err(), batches.Err())
 }
 
 // pairs returns a file with one row: a list of structs, whose two columns have so many items.

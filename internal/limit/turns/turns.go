@@ -35,6 +35,10 @@ const SmallBytes = 2 << 20
 
 // Pool is the memory of some jobs. It is safe for concurrent use.
 type Pool struct {
+	// Overloaded, unless it is nil, reports that the process is about to run out of memory. Set it
+	// before the first job.
+	Overloaded func() bool
+
 	size int64
 	// These limit each user, in Job.Compute and Job.Long.
 	processors, long *fair.Capped
@@ -111,6 +115,9 @@ func (j *Job) User() string {
 
 // PoolBytes returns the size of the job's Pool. j must not be nil.
 func (j *Job) PoolBytes() int64 { return j.pool.size }
+
+// Overloaded reports that the job should end work that it can repeat later, to free memory.
+func (j *Job) Overloaded() bool { return j != nil && j.pool.Overloaded != nil && j.pool.Overloaded() }
 
 // Step begins a part of the job in which Keep reserves memory, and returns the function that ends
 // it. Steps may nest. The end of the outermost one releases the memory.
