@@ -12,6 +12,8 @@ STATICCHECK_VERSION := v0.8.2
 # With the tag, Pebble uses the same zstd as the binary, and compiles no C.
 RACE_FLAGS = -race -tags pebblegozstd
 RACE_TEST = $(GO) test $(RACE_FLAGS) -short -vet=off -timeout 30m
+# The tests of whole clusters and commands that a plain `make test` runs. The gate runs all of them.
+MAIN_TESTS := ^Test(Reference|FrozenData|DataSurvivesReopening|KilledBrokerIsReplaced|SecuredBroker|ReadReplicaFollows|RestoreContinuesAndFences)
 # list prints the targets of makefiles with their help texts.
 list = sed -n 's/^\([a-z0-9-]*\):.*\#\# \(.*\)/  make \1\t\2/p' $(1) | expand -t $(2)
 
@@ -31,8 +33,11 @@ demo: build ## the main job, end to end, on embedded defaults (KEEP=1 leaves it 
 test: ## unit and integration tests and the simulation's first seeds; needs Go only (PACKAGE=./server RUN=TestName, or LONG=1 for all crash points and slow tests)
 ifdef LONG # `make sim` and `make planted` run what this leaves out; the slowest package begins first
 	@$(GO) test -vet=off -timeout 30m ./server $(filter-out $(shell $(GO) list -m)/server %/test/sim,$(shell $(GO) list ./...))
-else
+else ifneq ($(PACKAGE)$(RUN),)
 	$(GO) test -short -vet=off -timeout 30m $(or $(PACKAGE),./...) $(if $(RUN),-run '$(RUN)')
+else # all tests of the last two packages would take longer than those of the others together
+	@$(GO) test -short -vet=off -timeout 30m $(filter-out $(addprefix $(shell $(GO) list -m)/,server cmd/tidewater),$(shell $(GO) list ./...))
+	$(GO) test -short -vet=off -timeout 30m -run '$(MAIN_TESTS)' ./server ./cmd/tidewater
 endif
 
 race: ## tests with goroutines, and chosen ones of whole brokers, under the race detector (ONLY=packages or ONLY=brokers)

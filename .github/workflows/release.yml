@@ -22,7 +22,7 @@ jobs:
       - uses: anchore/sbom-action/download-syft@v0
       - uses: azure/setup-helm@v4
       - run: sudo apt-get update && sudo apt-get install -y buildah mmdebstrap
-      - run: make test
+      - run: make test LONG=1 sim
       - run: go -C deploy/operator test . && go test -tags kubernetes -run TestOperatorNotice ./test/lint
       - name: The tag must match the file VERSION
         run: test "${GITHUB_REF_NAME%%-*}" = "v$(cat VERSION)"
