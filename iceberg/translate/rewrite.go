@@ -2,13 +2,17 @@ package translate
 
 import (
 	"context"
+	"errors"
 
 	ice "github.com/apache/iceberg-go"
 
 	"tidewater/iceberg/columns"
 )
 
-// WriteAnyRows is WriteRows for rows of any table partitions.
+// ErrManyPartitions reports that fewer rows must be written at once. One row never causes it.
+var ErrManyPartitions = errors.New("the rows are in too many table partitions")
+
+// WriteAnyRows is WriteRows for rows of any table partitions. The error may be ErrManyPartitions.
 func (t *Translator) WriteAnyRows(ctx context.Context, target Target, fill func(rows *columns.Builder, next func() error) error) ([]ice.DataFile, error) {
 	w, err := newWriter(&t.cfg, target, &columns.Type{Kind: columns.Struct})
 	if err != nil {
@@ -16,6 +20,19 @@ func (t *Translator) WriteAnyRows(ctx context.Context, target Target, fill func(
 	}
 	defer w.memory.Release()
 	err = fill(w.rows, func() error {
+		if err := w.reserve(ctx, 0); err != nil {
+			return err
+		}
+		if w.parts == nil {
+			return w.endBatch(ctx)
+		}
+		// A flush opens a file for each partition, so count and reserve those of the new rows first.
+		if err := w.parts.assign(w.rows); err != nil {
+			return err
+		}
+		if len(w.parts.tuples) > 1 && (w.parts.full() || w.chunks() > chunksMax) {
+			return ErrManyPartitions
+		}
 		if err := w.reserve(ctx, 0); err != nil {
 			return err
 		}

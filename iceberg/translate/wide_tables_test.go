@@ -1,6 +1,7 @@
 package translate
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -41,5 +42,17 @@ func TestWritersInABrokerKeepFewChunks(t *testing.T) {
 	})
 	if err != nil || len(got.Files) == 0 || len(got.Files) > rowsMax {
 		t.Errorf("a replay has made %d files: %v", len(got.Files), err)
+	}
+
+	source, _ = r.Table.Schema.FindFieldByName(columns.ColumnOffset)
+	r.Table.Spec = ice.NewPartitionSpec(ice.PartitionField{SourceIDs: []int{source.ID}, FieldID: 1000, Name: "o", Transform: ice.IdentityTransform{}})
+	files, err = tr.WriteAnyRows(t.Context(), r.Table, func(rows *columns.Builder, next func() error) error {
+		for i := range rowsMax {
+			rows.AppendTombstone(0, &record.Record{Offset: record.Offset(i), Key: []byte("a")})
+		}
+		return next()
+	})
+	if !errors.Is(err, ErrManyPartitions) {
+		t.Errorf("one batch has made %d files: %v", len(files), err)
 	}
 }

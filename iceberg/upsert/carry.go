@@ -16,6 +16,7 @@ import (
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
+	"tidewater/iceberg/translate"
 	"tidewater/internal/limit/turns"
 	"tidewater/internal/objstore"
 )
@@ -33,6 +34,9 @@ import (
 // carriedBytesMax bounds the values in memory. Each placeholder counts as carriedCost bytes more. A
 // small event can stand for a large value, so this is about the size of a round's records.
 const carriedBytesMax, carriedCost = 32 << 20, 1024
+
+// A file that Carry adds to a round counts as addedFileCost bytes, and columnCost for each column.
+const addedFileCost, columnCost = 32 << 10, 200
 
 // overflowFieldsMax limits the placeholders in a row's overflow that get values. Others stay lost.
 const overflowFieldsMax = 2000
@@ -151,18 +155,30 @@ func (t *Table) Carry(ctx context.Context, s Snapshot, p *Plan, files []ice.Data
 		}
 	}
 	// Last, write the files with placeholders again. Their first versions stay orphans.
-	written, err := write(func(rows *columns.Builder, next func() error) error {
-		for _, part := range again {
-			if err := c.copyRows(ctx, part, rows, next); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
+	written, err := c.rewrite(ctx, again, write)
 	if err == nil && rowsOf(written) != rowsOf(files)-rowsOf(same) { // a safeguard, as in a merge
 		err = fmt.Errorf("the files with the carried values have %d rows instead of %d", rowsOf(written), rowsOf(files)-rowsOf(same))
 	}
 	return append(same, written...), lost, err
+}
+
+// rewrite writes the rows of each file with their values. They stay in one table partition, unless
+// that depends on a carried value. Then each row may need a file of its own.
+func (c *valueCarrier) rewrite(ctx context.Context, parts []*scan.Part, write WriteFunc) (written []ice.DataFile, _ error) {
+	for _, part := range parts {
+		files, err := write(func(rows *columns.Builder, next func() error) error { return c.copyRows(ctx, part, rows, next) })
+		if c.limited && errors.Is(err, translate.ErrManyPartitions) {
+			return nil, ErrCarriesTooMuch
+		}
+		if err == nil && len(files) > 1 {
+			err = c.count(ctx, (len(files)-1)*(addedFileCost+columnCost*len(files[0].ValueCounts())))
+		}
+		if err != nil {
+			return nil, err
+		}
+		written = append(written, files...)
+	}
+	return written, nil
 }
 
 func rowsOf(files []ice.DataFile) (n int64) {

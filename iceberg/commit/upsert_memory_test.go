@@ -1,0 +1,47 @@
+package commit
+
+import (
+	"fmt"
+	"testing"
+
+	"tidewater/iceberg/columns"
+	"tidewater/iceberg/icebergtest"
+	"tidewater/iceberg/mode"
+	"tidewater/schema/serde"
+)
+
+func newEventWorld(t *testing.T) *keyed {
+	w := newKeyed(t, 1, 2)
+	w.topic.PartitionSpec = ""
+	w.topic.Mode, w.topic.Upsert = mode.Auto{Fixed: &columns.Type{Kind: columns.Struct, Overflow: true}}, mode.Debezium{}
+	return w
+}
+
+// updateRows appends one batch with an update for each of the first n keys.
+func (w *keyed) updateRows(n int, row func(id int) string) {
+	batch := make([]icebergtest.Rec, n)
+	for id := range batch {
+		batch[id] = icebergtest.Rec{Time: 1, Key: fmt.Appendf(nil, `{"id":%d}`, id), Value: []byte(`{"op":"u","after":` + row(id) + `}`)}
+	}
+	w.parts[0].Append(batch...)
+}
+
+// All placeholders are in one table partition, but each of their values is in another one.
+func TestCarriedValuesOpenFewPartitions(t *testing.T) {
+	const keys = 20
+	w := newEventWorld(t)
+	w.updateRows(keys, func(id int) string { return fmt.Sprintf(`{"s":"v%d"}`, id) })
+	w.drain(w.committer())
+	w.topic.PartitionSpec = "(s)"
+	c := w.committer()
+	c.dispatcher.local.PartitionsMax = 1 // allows 16 values
+	w.updateRows(keys, func(int) string { return fmt.Sprintf(`{"s":%q}`, serde.Placeholder) })
+	if round, err := c.RunOnce(t.Context()); err != nil || round.Moved || c.upserter.shorter == 0 {
+		t.Fatalf("the round was not shortened: %+v, %v", round, err)
+	}
+	w.drain(c)
+	w.equal("table", w.rows(ident()), want(0, upTo(2 * keys)[keys:]...))
+	if len(w.files()) != keys {
+		t.Errorf("%d values are in %d files", keys, len(w.files()))
+	}
+}
