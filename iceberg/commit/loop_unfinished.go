@@ -27,7 +27,14 @@ func unfinishedBytes(c *Committer) (bytes int64) {
 	if p.upserts != nil {
 		bytes += int64(p.upserts.records)*roundRecordBytes + p.upserts.plan.ExtraBytes()
 	}
-	return bytes + snapshot.MemoryBytes(p.main.Files) + int64(p.files.Bytes())
+	return bytes + snapshot.MemoryBytes(p.main.Files) + int64(p.files.Bytes()) + propertyBytes(p.main.Properties)
+}
+
+func propertyBytes(properties map[string]string) (bytes int64) {
+	for key, value := range properties { // the order does not matter
+		bytes += int64(len(key) + len(value))
+	}
+	return bytes
 }
 
 // reserveUnfinished replaces the table's part of the limit. If bytes do not fit, it has none.

@@ -2,8 +2,10 @@ package commit
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
+	"tidewater/catalog"
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/mode"
@@ -43,5 +45,44 @@ func TestCarriedValuesOpenFewPartitions(t *testing.T) {
 	w.equal("table", w.rows(ident()), want(0, upTo(2 * keys)[keys:]...))
 	if len(w.files()) != keys {
 		t.Errorf("%d values are in %d files", keys, len(w.files()))
+	}
+}
+
+func TestLongNamesOfPlaceholdersShortenTheRound(t *testing.T) {
+	w := newEventWorld(t)
+	c := w.committer()
+	w.updateRows(1, func(int) string { return `{"s":"v"}` })
+	w.drain(c)
+	row := fmt.Sprintf(`{%q:%q}`, strings.Repeat("n", 1<<20), serde.Placeholder)
+	w.updateRows(33, func(int) string { return row })
+	if round, err := c.RunOnce(t.Context()); err != nil || round.Moved || c.upserter.shorter == 0 {
+		t.Fatalf("the round was not shortened: %+v, %v", round, err)
+	}
+}
+
+func (w *keyed) failCommits() {
+	w.catalog.Before = func(method string) error {
+		if method == "commit" {
+			return catalog.ErrUnavailable
+		}
+		return nil
+	}
+}
+
+func TestFailedCommitKeepsOnlyWhatIsCounted(t *testing.T) {
+	w := newEventWorld(t)
+	c := w.committer()
+	w.updateRows(2, func(int) string { return `{"s":"v"}` })
+	w.drain(c)
+	w.updateRows(1, func(int) string { return fmt.Sprintf(`{"s":%q}`, serde.Placeholder) })
+	w.failCommits()
+	if _, err := c.RunOnce(t.Context()); c.pending == nil {
+		t.Fatalf("no round is pending: %v", err)
+	}
+	if x := c.pending.upserts; !x.plan.Carries() || x.first != nil {
+		t.Errorf("Carries is %t, and the round keeps %d manifest entries", x.plan.Carries(), len(x.first))
+	}
+	if c.pending.main.Properties["large"] = strings.Repeat("x", 1<<20); unfinishedBytes(c) < 1<<20 {
+		t.Error("the properties do not count")
 	}
 }

@@ -372,10 +372,11 @@ func (x *upsertDeletes) deletes(ctx context.Context) ([]snapshot.FileDeletes, ta
 	if err != nil {
 		return nil, tablefs.FS{}, fmt.Errorf("commit table %s: %w", t.Ident, err)
 	}
-	if t.Config.Faults.KeepPositions && x.first != nil {
+	if x.first != nil {
 		marks = x.first
+	} else if t.Config.Faults.KeepPositions {
+		x.first = marks
 	}
-	x.first = marks
 	return slices.Concat(marks, x.own), from.FS(), nil
 }
 

@@ -78,7 +78,7 @@ func (v *carriedValue) bytes() int {
 }
 
 // Carries reports whether rows of the round may have placeholders.
-func (p *Plan) Carries() bool { return len(p.carries) > 0 }
+func (p *Plan) Carries() bool { return p.hasCarries }
 
 // WriteFunc writes data files of a table. fill adds the rows, and calls next after each batch.
 type WriteFunc func(fill func(rows *columns.Builder, next func() error) error) ([]ice.DataFile, error)
@@ -106,6 +106,7 @@ func (t *Table) Carry(ctx context.Context, s Snapshot, p *Plan, files []ice.Data
 ) (_ []ice.DataFile, lost int64, _ error) {
 	c := &valueCarrier{t: t, s: s, byRow: map[RowID]*partialRow{}, names: map[string]bool{}, limited: limited}
 	defer c.memory.Release()
+	defer func() { p.carries = nil }() // the plan outlives the reservation for their values
 	c.fieldOf, c.columnOf = columns.FieldNames(sc)
 	for _, one := range p.carries {
 		c.byRow[one.row] = one
@@ -241,7 +242,11 @@ func (c *valueCarrier) findPlaceholders(ctx context.Context, part *scan.Part) (f
 					need(field, b.ColumnName(i))
 				}
 			}
-			if err := c.count(ctx, len(one.values)*carriedCost); err != nil {
+			bytes := 0
+			for field := range maps.Keys(one.values) {
+				bytes += carriedCost + len(field) // a name in the overflow has any length
+			}
+			if err := c.count(ctx, bytes); err != nil {
 				return err
 			}
 		}

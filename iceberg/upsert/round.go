@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 
 	"github.com/apache/iceberg-go/table/dv"
@@ -93,10 +92,11 @@ type Plan struct {
 	// NoDocument has the events with mode.NoDocument that are the last of their keys.
 	NoDocument []Origin
 	// Truncated includes the truncates of earlier rounds. truncates says that this one adds to them.
-	Truncated Truncates
-	truncates bool
-	carries   []*partialRow
-	removed   []deletedRow // the next Table.removed
+	Truncated  Truncates
+	truncates  bool
+	carries    []*partialRow // until Carry ends
+	hasCarries bool
+	removed    []deletedRow // the next Table.removed
 	// awaited has the sorted rows of old keys whose new keys are still to come. former is the next
 	// Table.former, and gets their files.
 	awaited []RowID
@@ -149,7 +149,7 @@ func (r *Round) Plan(ctx context.Context, s Snapshot, ends map[int32]record.Offs
 	if !ok {
 		return nil, ErrCarriesTooMuch
 	}
-	p.carries, p.former = carries, slices.Clone(r.t.former)
+	p.carries, p.hasCarries, p.former = carries, len(carries) > 0, slices.Clone(r.t.former)
 	p.removed, p.awaited = h.removals()
 	p.Early, p.sharedIDs = h.early, r.t.sharedIDs
 	for _, key := range keys {
@@ -273,17 +273,9 @@ func lastRow(partition int32, events []event, before []indexEntry) int64 {
 // Keys returns the number of keys that have records in the round.
 func (p *Plan) Keys() int { return len(p.winners) }
 
-// ExtraBytes estimates the memory for replaced rows and carried values. A single record can have
-// many of these.
+// ExtraBytes estimates the memory that does not depend on the number of records, after Carry.
 func (p *Plan) ExtraBytes() int64 {
-	bytes := rowBytes * (cap(p.replaced) + cap(p.replacedKeys))
-	for _, one := range p.carries {
-		bytes += entryBytes * len(one.from)
-		for v := range maps.Values(one.values) {
-			bytes += carriedCost + v.bytes()
-		}
-	}
-	return int64(bytes)
+	return int64(rowBytes * (cap(p.replaced) + cap(p.replacedKeys)))
 }
 
 // Deletes reports whether the plan may delete rows that the table has.
