@@ -90,6 +90,7 @@ func (l *Loop) Resolve(ctx context.Context, choice snapshot.Resolution) error {
 	return l.do(ctx, operator, func(ctx context.Context) error {
 		l.c.reload(ctx)
 		l.c.ready = false
+		l.c.upserter.repeatDroppedStop()
 		reported, _ := l.c.tables.Main.Divergence() // the round reports the error
 		edits := deviation.Unaccepted(l.c.tables)
 		_, why := l.round(ctx)

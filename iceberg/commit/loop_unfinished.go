@@ -75,9 +75,12 @@ func (l *Loop) limitUnfinished(ctx context.Context, err error) error {
 // cachedBytesMax for that, beyond the first cachedFreeBytes of each.
 const cachedBytesMax, cachedFreeBytes = 64 << 20, 64 << 10
 
-// limitCached drops the table's caches of manifests, if they do not fit.
+// limitCached drops the table's caches of manifests and the properties of its stop, if they do not
+// fit.
 func (l *Loop) limitCached() {
-	if !replacePart(&l.cfg.Loaded.cached, &l.cached, l.c.maintainer.CachedBytes()-cachedFreeBytes, cachedBytesMax) {
+	bytes := l.c.maintainer.CachedBytes() + propertyBytes(l.c.upserter.accept)
+	if !replacePart(&l.cfg.Loaded.cached, &l.cached, bytes-cachedFreeBytes, cachedBytesMax) {
 		l.c.maintainer.DropCaches()
+		l.c.upserter.dropAccept()
 	}
 }

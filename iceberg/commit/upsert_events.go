@@ -27,7 +27,21 @@ func (u *upserter) stopForEvents(ctx context.Context, t *snapshot.Table, reason 
 	}
 	accept[snapshot.PropertyStopped] = ""
 	u.missedAt, u.missed, u.accept = at, t.Stopped(reason, snapshot.Accept), accept
+	if u.replaces != nil {
+		u.dropAccept() // a choice applies only to the old table
+	}
 	return u.missed
+}
+
+// dropAccept frees the properties of a stop, which can have megabytes. The table stays stopped.
+func (u *upserter) dropAccept() { clear(u.accept) }
+
+// repeatDroppedStop makes the next round find the stop again, if dropAccept has freed its
+// properties.
+func (u *upserter) repeatDroppedStop() {
+	if u.accept != nil && len(u.accept) == 0 {
+		u.missed, u.accept = nil, nil
+	}
 }
 
 // stopPrefix returns the start of a PropertyStopped that holds for the table's present offsets.

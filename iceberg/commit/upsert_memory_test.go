@@ -1,6 +1,7 @@
 package commit
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -9,6 +10,7 @@ import (
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/mode"
+	"tidewater/iceberg/snapshot"
 	"tidewater/schema/serde"
 )
 
@@ -85,4 +87,24 @@ func TestFailedCommitKeepsOnlyWhatIsCounted(t *testing.T) {
 	if c.pending.main.Properties["large"] = strings.Repeat("x", 1<<20); unfinishedBytes(c) < 1<<20 {
 		t.Error("the properties do not count")
 	}
+}
+
+// Without room, a stopped table drops the properties that the choice sets. The choice still works.
+func TestStoppedTablesShareALimit(t *testing.T) {
+	w := newEventWorld(t)
+	w.updateRows(1, func(int) string { return `{"s":"v"}` })
+	c := w.committer()
+	w.drain(c)
+	key := "{" + strings.Repeat(`"`+strings.Repeat("<", 250)+`":1,`, 39) + `"id":1}`
+	w.parts[0].Append(icebergtest.Rec{Time: 2, Key: []byte(key), Value: []byte(`{"op":"c","after":{"s":"v"},"source":{"table":"a","ts_ms":5}}`)})
+	l := newLoop(t, c, LoopConfig{})
+	l.cfg.Loaded.cached.Store(cachedBytesMax)
+	_, err := l.round(t.Context())
+	if l.limitLoaded(); !errors.Is(err, ErrStopped) || c.upserter.accept == nil || len(c.upserter.accept) > 0 {
+		t.Fatalf("the table keeps %d bytes: %v", propertyBytes(c.upserter.accept), err)
+	}
+	if err := l.Resolve(t.Context(), snapshot.Accept); err != nil {
+		t.Fatal(err)
+	}
+	w.equal("table", w.rows(ident()), want(0, 0, 1))
 }

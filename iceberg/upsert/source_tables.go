@@ -21,6 +21,9 @@ import (
 // sourceTablesMax limits the source tables that a table keeps. Those with the newest events stay.
 const sourceTablesMax = 1024
 
+// A key is long above shortKeyBytesMax. Each field counts as its texts and keyFieldBytes.
+const shortKeyBytesMax, keyFieldBytes = 256, 24
+
 // sourceTime is source.ts_ms, and then the position in a binlog, whose times may be whole seconds.
 type sourceTime [2]int64
 
@@ -63,6 +66,8 @@ type sourceState struct {
 	SnapshotAfter int64 `json:"snapshot_after,omitempty"`
 	// Key is that of the newest event, once the topic has had several layouts of keys.
 	Key []mode.KeyField `json:"key,omitempty"`
+	// KeyOf replaces a long Key. It names another source table that has the same one.
+	KeyOf mode.SourceID `json:"key_of,omitempty"`
 }
 
 func (s *sourceState) add(e *event, era int) {
@@ -100,14 +105,53 @@ func (all SourceTables) String() string {
 	return string(text)
 }
 
+// parseSourceTables reverses String and shareLongKeys. A damaged text counts as none.
+func parseSourceTables(text string) (all SourceTables) {
+	if json.Unmarshal([]byte(text), &all) != nil || all == nil {
+		return SourceTables{}
+	}
+	for _, id := range slices.Sorted(maps.Keys(all)) {
+		if s := all[id]; s.KeyOf != 0 {
+			s.Key, s.KeyOf = all[s.KeyOf].Key, 0
+			all[id] = s
+		}
+	}
+	return all
+}
+
+// shareLongKeys leaves at most one long key for each known layout. A key can have 60 KB in JSON.
+func (all SourceTables) shareLongKeys(known []*mode.KeyLayout) {
+	owners := make([]mode.SourceID, len(known))
+	for _, id := range slices.Sorted(maps.Keys(all)) {
+		s, bytes := all[id], 0
+		for _, f := range s.Key {
+			bytes += keyFieldBytes + len(f.Name) + len(f.Type) + len(f.Unit)
+		}
+		if bytes <= shortKeyBytesMax {
+			continue
+		}
+		switch i := findLayout(known, s.Key); {
+		case i < 0:
+			s.Key = nil // checkKeyChange ignores it
+		case owners[i] == 0:
+			s.Key, owners[i] = known[i].Fields, id
+		default:
+			s.Key, s.KeyOf = nil, owners[i]
+		}
+		all[id] = s
+	}
+}
+
+// findLayout returns the index of a key's layout, or -1.
+func findLayout(known []*mode.KeyLayout, key []mode.KeyField) int {
+	return slices.IndexFunc(known, func(l *mode.KeyLayout) bool { return l.Merge(&mode.KeyLayout{Fields: key}) })
+}
+
 // CheckSources returns an error if a source table has changed to a key that the topic has had
 // before. kept is the text of the last result, and layouts is the result of CheckLayouts. With the
 // result next, the same round passes. Call it before Plan.
 func (r *Round) CheckSources(kept, layouts string) (next SourceTables, conflict error) {
-	var before SourceTables
-	if json.Unmarshal([]byte(kept), &before) != nil || before == nil {
-		before = SourceTables{}
-	}
+	before := parseSourceTables(kept)
 	next = maps.Clone(before)
 	known, keyAt := parseLayouts(layouts), map[mode.SourceID]sourceTime{}
 	for i := range r.events {
@@ -137,6 +181,7 @@ func (r *Round) CheckSources(kept, layouts string) (next SourceTables, conflict 
 	for _, id := range newestFirst[min(len(next), sourceTablesMax):] {
 		delete(next, id)
 	}
+	next.shareLongKeys(known)
 	return next, conflict
 }
 
@@ -145,10 +190,7 @@ func checkKeyChange(known []*mode.KeyLayout, from, to []mode.KeyField, row RowID
 	if from == nil || slices.Equal(from, to) {
 		return nil
 	}
-	find := func(fields []mode.KeyField) int {
-		return slices.IndexFunc(known, func(l *mode.KeyLayout) bool { return l.Merge(&mode.KeyLayout{Fields: fields}) })
-	}
-	i, j := find(from), find(to)
+	i, j := findLayout(known, from), findLayout(known, to)
 	if i < 0 || j < 0 || known[i].Renames(known[j]) {
 		return nil
 	}
