@@ -81,11 +81,9 @@ type Loop struct {
 	serial, merges, rebuilds *scheduler.Serial
 
 	// These belong to the jobs of serial.
-	c          *Committer
-	loaded     bool      // the table counts in cfg.Loaded
-	unfinished int64     // its part of unfinishedBytesMax
-	cached     int64     // the table's part of cachedBytesMax
-	planned    int64     // its part of plannedBytesMax
+	c      *Committer
+	loaded bool // the table counts in cfg.Loaded
+	limitParts
 	merging    bool      // a merge is planned or being written
 	mergeAfter time.Time // no merge before
 	logged     error     // the last error in the log, while rounds fail
@@ -168,6 +166,7 @@ func (l *Loop) Close() {
 	l.c.rebuilder.reset(false)
 	l.setLoaded(false)
 	l.reserveUnfinished(0)
+	l.reserveRemovals(0)
 	replacePart(&l.cfg.Loaded.planned, &l.planned, 0, plannedBytesMax)
 	replacePart(&l.cfg.Loaded.cached, &l.cached, 0, cachedBytesMax)
 	l.c.upserter.close()

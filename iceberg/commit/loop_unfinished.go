@@ -12,6 +12,9 @@ import (
 // share unfinishedBytesMax, beyond the first unfinishedFreeBytes of each.
 const unfinishedBytesMax, unfinishedFreeBytes = 64 << 20, 16 << 10
 
+// limitParts has a table's parts of the sums in LoadedTables, in bytes.
+type limitParts struct{ unfinished, planned, cached, removals int64 }
+
 // unfinishedBytes estimates the memory of what a committer keeps for its next round.
 func unfinishedBytes(c *Committer) (bytes int64) {
 	for _, t := range c.evolver.wanted {
@@ -83,4 +86,13 @@ func (l *Loop) limitCached() {
 		l.c.maintainer.DropCaches()
 		l.c.upserter.dropAccept()
 	}
+}
+
+// removalsBytesMax is for the deletes of changed primary keys that all tables remember. Rows can
+// lose values without them, so they do not compete with caches. Over 600 tables fit with all of
+// theirs.
+const removalsBytesMax = 128 << 20
+
+func (l *Loop) reserveRemovals(bytes int64) (fits bool) {
+	return replacePart(&l.cfg.Loaded.removals, &l.removals, bytes, removalsBytesMax)
 }

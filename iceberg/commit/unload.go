@@ -31,6 +31,7 @@ type LoadedTables struct {
 	unfinished atomic.Int64 // the sum of Loop.unfinished
 	planned    atomic.Int64 // the sum of Loop.planned
 	cached     atomic.Int64 // the sum of Loop.cached
+	removals   atomic.Int64 // the sum of Loop.removals
 }
 
 // identity returns a text that changes if the tables have to be prepared again.
@@ -117,6 +118,7 @@ func (l *Loop) runUnload() {
 // calls it at its end.
 func (l *Loop) limitLoaded() {
 	defer l.limitCached()
+	defer l.c.upserter.keys.LimitRemovals(l.reserveRemovals)
 	if l.setLoaded(l.c.unloaded == ""); !l.loaded || l.cfg.Loaded.tables.Load() <= loadedTablesMax {
 		return
 	}

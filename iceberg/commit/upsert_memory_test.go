@@ -11,6 +11,7 @@ import (
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/snapshot"
+	"tidewater/internal/record"
 	"tidewater/schema/serde"
 )
 
@@ -107,4 +108,40 @@ func TestStoppedTablesShareALimit(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.equal("table", w.rows(ident()), want(0, 0, 1))
+}
+
+func TestDeletesOfChangedKeysShareALimit(t *testing.T) {
+	w := newEventWorld(t)
+	batch := make([]icebergtest.Rec, 600)
+	for id := range batch {
+		batch[id] = icebergtest.Rec{Time: 1, Key: fmt.Appendf(nil, `{"id":%d}`, id), Value: fmt.Appendf(nil, `{"op":"d","source":{"lsn":%d}}`, id+1),
+			Headers: []record.Header{{Key: "__debezium.newkey", Value: []byte("x")}}}
+	}
+	w.parts[0].Append(batch...)
+	c := w.committer()
+	l := newLoop(t, c, LoopConfig{})
+	w.drain(c)
+	// Other tables fill the limit, and free it again.
+	for i, others := range []int64{0, removalsBytesMax, -removalsBytesMax} {
+		l.cfg.Loaded.removals.Add(others)
+		if l.limitLoaded(); (l.removals > 0) != (i == 0) {
+			t.Errorf("step %d: the table has %d bytes", i, l.removals)
+		}
+	}
+}
+
+// The delete of an old key takes its file out of the table. The bare entry is enough to read it.
+func TestFormerFilesStayReadable(t *testing.T) {
+	w := newEventWorld(t)
+	c := w.committer()
+	w.updateRows(1, func(int) string { return `{"s":"v"}` })
+	w.drain(c)
+	for id, e := range [][2]string{{"newkey", `"d"`}, {"oldkey", fmt.Sprintf(`"c","after":{"s":%q}`, serde.Placeholder)}} {
+		w.parts[0].Append(icebergtest.Rec{Time: 2, Key: fmt.Appendf(nil, `{"id":%d}`, id), Value: []byte(`{"source":{"lsn":9},"op":` + e[1] + `}`),
+			Headers: []record.Header{{Key: "__debezium." + e[0], Value: []byte("x")}}})
+		w.drain(c)
+	}
+	if w.equal("table", w.rows(ident()), want(0, 2)); c.upserter.counts.uncarried > 0 {
+		t.Error("the new key has lost its value")
+	}
 }

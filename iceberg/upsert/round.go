@@ -5,7 +5,9 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
+	ice "github.com/apache/iceberg-go"
 	"github.com/apache/iceberg-go/table/dv"
 
 	"tidewater/iceberg/columns"
@@ -275,7 +277,7 @@ func (p *Plan) Keys() int { return len(p.winners) }
 
 // ExtraBytes estimates the memory that does not depend on the number of records, after Carry.
 func (p *Plan) ExtraBytes() int64 {
-	return int64(rowBytes * (cap(p.replaced) + cap(p.replacedKeys)))
+	return int64(rowBytes*(cap(p.replaced)+cap(p.replacedKeys)) + removalBytes*len(p.removed))
 }
 
 // Deletes reports whether the plan may delete rows that the table has.
@@ -311,7 +313,13 @@ func (t *Table) deletedBy(ctx context.Context, from *scan.Table, part *scan.Part
 	if awaited, err := t.positions(ctx, from, part, p.awaited); err != nil {
 		return nil, err
 	} else if awaited != nil {
-		p.former = append(p.former[max(len(p.former)+1-formerFilesMax, 0):], part.Whole())
+		// Keep only what a read needs. Any other field of a manifest entry can have megabytes.
+		path, format := strings.Clone(part.FilePath()), ice.FileFormat(strings.Clone(string(part.FileFormat())))
+		bare, err := ice.NewDataFileBuilder(*ice.UnpartitionedSpec, ice.EntryContentData, path, format, nil, nil, nil, part.Count(), part.FileSizeBytes())
+		if err != nil {
+			return nil, fmt.Errorf("copy the entry of file %.1024s: %w", path, err)
+		}
+		p.former = append(p.former[max(len(p.former)+1-formerFilesMax, 0):], scan.NewPart(bare.Build()))
 	}
 	return t.positions(ctx, from, part, ids)
 }

@@ -35,6 +35,8 @@ const (
 	// removalsMax is how many deletes of earlier rounds a Table remembers, and formerFilesMax how many
 	// files of their rows.
 	removalsMax, formerFilesMax = 4096, 16
+	// Each delete takes removalBytes. A Table remembers removalsMin of them even if memory is short.
+	removalBytes, removalsMin = 56, 512
 	// sourcesMax bounds the sources of all rows of a round, each of which takes about sourceBytes.
 	// stepsMax bounds keyHistory.steps. Repeated events make both grow with the square of the records.
 	sourcesMax, sourceBytes, stepsMax = 128 << 10, 512, 64 << 20

@@ -82,6 +82,18 @@ func (t *Table) advance(s Snapshot, ends map[int32]record.Offset) tableEnds {
 	return next
 }
 
+// LimitRemovals calls reserve with the memory for the deletes of changed keys beyond removalsMin.
+// If that fails, it forgets these, as a restart does. t may be nil.
+func (t *Table) LimitRemovals(reserve func(bytes int64) bool) {
+	older := 0
+	if t != nil {
+		older = max(len(t.removed)-removalsMin, 0)
+	}
+	if !reserve(int64(older)*removalBytes) && older > 0 {
+		t.removed = slices.Clone(t.removed[older:])
+	}
+}
+
 const saltBytes = 16
 
 // NewTable returns a table without an index. salt is random. step is translate.Config.Step. The

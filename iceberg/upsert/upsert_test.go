@@ -6,7 +6,10 @@ import (
 	"slices"
 	"testing"
 
+	ice "github.com/apache/iceberg-go"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"tidewater/iceberg/scan"
 )
 
 func must(t testing.TB, err error) {
@@ -226,5 +229,17 @@ func TestDroppedIndexLeavesFilesToFree(t *testing.T) {
 	}
 	if must(t, s.Free()); s.HasFiles() {
 		t.Error("files after Free")
+	}
+}
+
+func TestFormerFilesHaveBareEntries(t *testing.T) {
+	b, err := ice.NewDataFileBuilder(*ice.UnpartitionedSpec, ice.EntryContentData, "a", ice.ParquetFile, nil, nil, nil, 1, 9)
+	must(t, err)
+	table, p := &Table{shared: open(t, Config{MemoryBytes: 1 << 20})}, &Plan{awaited: []RowID{{}}}
+	table.shared.cache.put("locator a", locator{}.add(0, RowID{}), blockBytes)
+	_, err = table.InRound(t.Context(), nil, scan.NewPart(b.KeyMetadata([]byte("large")).ReferencedDataFile("large").Build()), p)
+	must(t, err)
+	if f := p.former[0]; f.FilePath() != "a" || f.KeyMetadata() != nil || f.ReferencedDataFile() != nil {
+		t.Errorf("the plan keeps %+v", f.DataFile)
 	}
 }
