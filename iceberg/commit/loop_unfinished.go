@@ -68,10 +68,15 @@ func (l *Loop) limitUnfinished(ctx context.Context, err error) error {
 			return nil
 		}
 	}
-	// This leaves what a crash leaves. The table's offsets show whether an attempt was applied.
+	dropUnfinished(c)
+	return err
+}
+
+// dropUnfinished leaves what a crash leaves. The table's offsets show whether an attempt was
+// applied.
+func dropUnfinished(c *Committer) {
 	c.pending, c.evolver.wanted, c.ready = nil, nil, false
 	c.upserter.memory.Release()
-	return err
 }
 
 // Maintenance caches up to tens of megabytes of a table's manifests. The tables of a broker share

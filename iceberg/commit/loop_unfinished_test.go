@@ -1,9 +1,12 @@
 package commit
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"testing"
+
+	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/catalog"
 )
@@ -72,4 +75,52 @@ func TestCachedManifestsHaveALimitInSum(t *testing.T) {
 		t.Fatalf("the merge leaves %d files: %v", len(w.files()), err)
 	}
 	w.equal("table", w.rows(ident()), want(0, upTo(files)...))
+}
+
+// A rebuild keeps neither many new columns nor a large failed commit between its rounds.
+func TestRebuildKeepsNoLargeUnfinishedRound(t *testing.T) {
+	fields := make([]string, 150)
+	for i := range fields {
+		fields[i] = fmt.Sprintf(`"f%d": 1`, i)
+	}
+	w := newWorld(t, 1, false).auto("")
+	w.real = true
+	w.parts[0].AppendValues(`{"a": 1}`, "{"+strings.Join(fields, ",")+"}")
+	c := w.committer()
+	w.askRebuild(c, startRebuild)
+	b, err := c.rebuilder.plan(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	failures := 0
+	b.next.cfg.Catalog = hookedCommits{b.next.cfg.Catalog, func() error {
+		if p := b.next.pending; p == nil || p.main.To[0].End < 2 || failures > 0 {
+			return nil
+		}
+		failures++
+		return catalog.ErrUnavailable
+	}}
+	for range 6 {
+		if err := b.round(t.Context()); unfinishedBytes(b.next) > unfinishedFreeBytes {
+			t.Fatalf("the rebuild keeps %d bytes: %v", unfinishedBytes(b.next), err)
+		}
+	}
+	if losses := w.runRebuild(c); losses != "" || failures != 1 {
+		t.Fatalf("after %d failures, the losses are %q", failures, losses)
+	}
+	w.equal("table", w.rows(ident()), want(0, 0, 1))
+}
+
+// hookedCommits is a catalog whose commits fail if before does.
+type hookedCommits struct {
+	catalog.Catalog
+	before func() error
+}
+
+func (h hookedCommits) CommitTable(ctx context.Context, id catalog.Ident, needs []icetable.Requirement, updates []icetable.Update,
+) (icetable.Metadata, string, error) {
+	if err := h.before(); err != nil {
+		return nil, "", err
+	}
+	return h.Catalog.CommitTable(ctx, id, needs, updates)
 }

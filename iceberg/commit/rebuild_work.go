@@ -113,6 +113,13 @@ func (b *tableBuild) round(ctx context.Context) error {
 	b.next.ready = b.next.ready && b.complete // after a panic, too
 	b.complete, b.next.evolver.replaces = false, b.old.Main.Meta
 	round, err := b.next.RunOnce(ctx)
+	// A rebuild has no part of unfinishedBytesMax, and may wait long for its next round.
+	if err == nil && b.next.ready && unfinishedBytes(b.next) > unfinishedFreeBytes {
+		err = b.next.evolver.addColumns(ctx, b.next.tables.Main, &b.next.cfg.Topic)
+	}
+	if err != nil && unfinishedBytes(b.next) > unfinishedFreeBytes {
+		dropUnfinished(b.next)
+	}
 	if b.moved = round.Moved || round.Behind; err != nil {
 		return err
 	}
