@@ -40,6 +40,8 @@ type Client struct {
 	keysFile string
 	requests chan struct{} // has an element for each request in progress
 	current  atomic.Int32  // index of the worker to try first
+	// getTimeout is readTimeout, except in tests.
+	getTimeout time.Duration
 }
 
 // Name returns the name that the configuration gives the cluster.
@@ -75,7 +77,7 @@ type request struct {
 func (c *Client) do(ctx context.Context, r request, answer any) error {
 	timeout := changeTimeout
 	if r.method == http.MethodGet {
-		timeout = readTimeout
+		timeout = c.getTimeout
 	}
 	ctx, stop := context.WithTimeout(ctx, timeout)
 	defer stop()

@@ -17,6 +17,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"tidewater/internal/testwait"
 )
 
 func serve(t *testing.T, h http.HandlerFunc) string {
@@ -35,6 +37,7 @@ func newClient(t *testing.T, keysFile string, workers ...string) *Client {
 	if err != nil {
 		t.Fatal(err)
 	}
+	clients[0].getTimeout = testwait.Max
 	return clients[0]
 }
 

@@ -41,7 +41,7 @@ func Clients(entries []string, keysFile string) ([]*Client, error) {
 			return nil, fmt.Errorf("connect-clusters: entry %d: want NAME=URL, such as main=http://connect.example:8083", i+1)
 		}
 		if index(name) < 0 {
-			clients = append(clients, &Client{name: name, keysFile: keysFile, requests: make(chan struct{}, requestsMax)})
+			clients = append(clients, &Client{name: name, keysFile: keysFile, requests: make(chan struct{}, requestsMax), getTimeout: readTimeout})
 		}
 		c := clients[index(name)]
 		c.workers = append(c.workers, strings.TrimRight(u.String(), "/"))
