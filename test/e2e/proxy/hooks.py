@@ -37,7 +37,11 @@ def before_call(context, case, **kwargs):
 
 @schemathesis.hook
 def filter_failure(context, failure, case, response):
-    """Schemathesis takes each 404 below a new consumer for its loss (40403). Codes 40401 and 40402 are about a topic in the body."""
+    """Drops the two cases in which schemathesis guesses wrongly what a resource is."""
+    # A DELETE of a topic's property resets it to its default.
+    if type(failure).__name__ == "UseAfterFree" and "/configs/" in failure.free:
+        return case.method == "GET" and not response.json()["is_default"]
+    # A lost consumer has the code 40403. The codes 40401 and 40402 are about a topic in the body.
     if type(failure).__name__ != "EnsureResourceAvailability" or not case.path.startswith("/consumers/"):
         return True
     return response.json()["error_code"] not in (40401, 40402)
