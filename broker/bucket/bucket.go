@@ -65,10 +65,11 @@ type Config struct {
 	// RestoreWindow is how far back a restore can go, if that is longer than DeleteGrace.
 	RestoreWindow time.Duration
 	// Disk has the cache of bucket objects in CacheDir, with up to CacheBytes. FreeBytesMin of the
-	// disk are left alone.
+	// disk are left alone, and OwedBytes in addition.
 	Disk                     disk.FS
 	CacheDir                 string
 	CacheBytes, FreeBytesMin int64
+	OwedBytes                func() int64
 	// Memory has the broker's pools of memory.
 	Memory *memory.Budget
 	// ScratchDir is the path of a directory for temporary files, which each start empties.

@@ -26,7 +26,7 @@ const (
 func (b *Bucket) openCache() (err error) {
 	b.tokens = [remote.TaskKindCount]chan struct{}{remote.Ahead: make(chan struct{}, aheadWorkers), remote.Fill: make(chan struct{}, fillWorkers)}
 	b.cache, err = remote.OpenCache(remote.CacheConfig{
-		FS: b.cfg.Disk, Dir: b.cfg.CacheDir, BytesMax: b.cfg.CacheBytes, FreeBytesMin: b.cfg.FreeBytesMin,
+		FS: b.cfg.Disk, Dir: b.cfg.CacheDir, BytesMax: b.cfg.CacheBytes, FreeBytesMin: b.cfg.FreeBytesMin, OwedBytes: b.cfg.OwedBytes,
 		FetchBytesMax: b.cfg.Memory.Size(memory.BucketReads), MemoryBytesMax: b.cfg.Memory.Size(memory.BucketChunks),
 		Now: b.cfg.Now, Wake: func(w remote.TaskKind) { loop.Wake(b.tokens[w]) },
 	})

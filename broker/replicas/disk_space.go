@@ -198,7 +198,7 @@ func (ds *Dirs) LeastFree() int64 {
 // bucket has make room for them first, and they make room before any user is slowed or refused.
 func (d *Dir) HasRoom(bytes int64) bool {
 	total := d.Total()
-	return total > 0 && d.Free()-d.space.owed.Load()-bytes > SpareBytes(total)
+	return total > 0 && d.Free()-d.Owed()-bytes > SpareBytes(total)
 }
 
 // Full reports whether the disk is full. Other brokers then lead its partitions.

@@ -84,6 +84,9 @@ func (s *diskSpace) owe(bytes int64) {
 	}
 }
 
+// Owed returns the free bytes that the directory keeps for writes that it cannot refuse.
+func (d *Dir) Owed() int64 { return d.space.owed.Load() }
+
 // available is read without the owed space.
 func (s *diskSpace) available() (bytes, total int64) {
 	free, total := s.read()

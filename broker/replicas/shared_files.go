@@ -77,7 +77,7 @@ func (s sharedFiles) run(ctx context.Context) error {
 func (s sharedFiles) sweep(ctx context.Context, u shared.Urgency) error {
 	if needed, unneeded := s.d.sweeper.Bytes(); needed+unneeded > 0 {
 		// Hurry before the key indexes of tables are deleted for lack of space.
-		if total := s.d.Total(); s.d.Free() < max(hurryBytes, (TightBytes(total)+SpareBytes(total))/2) {
+		if total := s.d.Total(); s.d.Free()-s.d.Owed() < max(hurryBytes, (TightBytes(total)+SpareBytes(total))/2) {
 			u = shared.Hurried
 		}
 	}

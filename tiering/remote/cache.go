@@ -42,6 +42,8 @@ type CacheConfig struct {
 	Now func() time.Time
 	// FreeBytesMin is the space that the cache leaves free on the disk. 0 is 256 MiB.
 	FreeBytesMin int64
+	// OwedBytes returns the space that the cache leaves in addition, for writes to come. nil is 0.
+	OwedBytes func() int64
 }
 
 const (
@@ -99,6 +101,9 @@ func OpenCache(cfg CacheConfig) (*Cache, error) {
 	}
 	if cfg.FreeBytesMin == 0 {
 		cfg.FreeBytesMin = defaultFreeBytes
+	}
+	if cfg.OwedBytes == nil {
+		cfg.OwedBytes = func() int64 { return 0 }
 	}
 	pages, _ := lru.New[string, *page](pagesMax) // fails only for a size below 1
 	skipped, _ := lru.New[string, struct{}](int(min(max(cfg.BytesMax/defaultChunkBytes, skippedMin), skippedMax)))
@@ -285,7 +290,7 @@ func (c *Cache) admit(keys []string, cuts []int64) *cacheFile {
 	if !c.holds(size) || size == 0 {
 		return nil
 	}
-	if free, err := c.cfg.FS.Free(); err != nil || free-need < c.cfg.FreeBytesMin {
+	if free, err := c.cfg.FS.Free(); err != nil || free-need < c.cfg.FreeBytesMin+c.cfg.OwedBytes() {
 		return nil
 	}
 	// Evict one file per round. The lock is released while the file is removed, so each round has to
