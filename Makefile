@@ -35,9 +35,11 @@ ifdef LONG # `make sim` and `make planted` run what this leaves out; the slowest
 	@$(GO) test -vet=off -timeout 30m ./server $(filter-out $(shell $(GO) list -m)/server %/test/sim,$(shell $(GO) list ./...))
 else ifneq ($(PACKAGE)$(RUN),)
 	$(GO) test -short -vet=off -timeout 30m $(or $(PACKAGE),./...) $(if $(RUN),-run '$(RUN)')
-else # all tests of the last two packages would take longer than those of the others together
-	@$(GO) test -short -vet=off -timeout 30m $(filter-out $(addprefix $(shell $(GO) list -m)/,server cmd/tidewater),$(shell $(GO) list ./...))
-	$(GO) test -short -vet=off -timeout 30m -run '$(MAIN_TESTS)' ./server ./cmd/tidewater
+else # the main tests wait for most of their time, so they run next to the other packages
+	@$(GO) build ./cmd/tidewater ./server # or both commands would compile the same packages
+	@$(GO) test -short -vet=off -timeout 30m -run '$(MAIN_TESTS)' ./server ./cmd/tidewater & main=$$!; \
+	$(GO) test -short -vet=off -timeout 30m $(filter-out $(addprefix $(shell $(GO) list -m)/,server cmd/tidewater),$(shell $(GO) list ./...)); others=$$?; \
+	wait $$main && exit $$others
 endif
 
 race: ## tests with goroutines, and chosen ones of whole brokers, under the race detector (ONLY=packages or ONLY=brokers)
