@@ -180,6 +180,7 @@ func (d *limitedDisk) describe(user string) string {
 
 // largeUsers is one measurement of the limited disks. Only its bursts change. nil refuses no user.
 type largeUsers struct {
+	self  int32
 	nodes func(record.PartitionID) []int32 // of the replicas
 	disks []limitedDisk
 	own   []cluster.UserLimit // for the other brokers
@@ -208,7 +209,7 @@ func (ps *Set) watchLargeUsers(ctx context.Context) error {
 		if v := ps.view(); v != view {
 			view, passwords = v, severalPasswordUsers(v)
 		}
-		l := &largeUsers{nodes: ps.replicaNodes, disks: slices.Clone(others)}
+		l := &largeUsers{self: ps.cfg.Node, nodes: ps.replicaNodes, disks: slices.Clone(others)}
 		if ps.dirs.writers.several.Load() || passwords {
 			ps.addOwnDisks(l, reports)
 		}
@@ -329,13 +330,16 @@ func (ps *Set) AdmitMarker(user string, id record.PartitionID) bool {
 	return true
 }
 
-// problems names the largest users above the limit of each disk.
+// problems names the largest users above the limit of each own disk. Other brokers report theirs.
 func (l *largeUsers) problems() (out []problem.Problem) {
 	const namedMax = 5
 	if l == nil {
 		return nil
 	}
 	for _, d := range l.disks {
+		if d.node != l.self {
+			continue
+		}
 		users := slices.SortedFunc(maps.Keys(d.Refused), func(a, b string) int { return cmp.Compare(d.Refused[b], d.Refused[a]) })
 		for _, user := range users[:min(len(users), namedMax)] {
 			out = append(out, problem.Problem{Cause: d.describe(user), Remedy: largeUserRemedy})

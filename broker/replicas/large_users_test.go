@@ -70,6 +70,15 @@ func TestOnlyFreeSpaceStopsMoreThanTheLargestUser(t *testing.T) {
 	}
 }
 
+// The status of a cluster has the problems of all its brokers.
+func TestOnlyTheBrokerOfADiskReportsItsRefusedUser(t *testing.T) {
+	limit := cluster.UserLimit{Refused: map[string]int64{"eve": 1 << 30}}
+	l := &largeUsers{self: 2, disks: []limitedDisk{{UserLimit: limit, node: 1}, {UserLimit: limit, node: 2}}}
+	if got := l.problems(); len(got) != 1 || got[0].Cause != l.disks[1].describe("eve") {
+		t.Errorf("got %v", got)
+	}
+}
+
 func TestFollowerLimitsTheBurstOfEachUser(t *testing.T) {
 	l := &largeUsers{
 		nodes: func(id record.PartitionID) []int32 { return []int32{1, 2, 3}[:id.Partition] },
