@@ -116,7 +116,8 @@ func statusCode(err error) int {
 	case errors.Is(err, cluster.ErrInvalidRequest), errors.Is(err, cluster.ErrMoving), errors.Is(err, snapshot.ErrNoResolution),
 		errors.Is(err, commit.ErrNotReady):
 		return http.StatusConflict
-	case errors.Is(err, cluster.ErrNotController), errors.Is(err, cluster.ErrNotReady), errors.Is(err, cluster.ErrUnknownOutcome):
+	case errors.Is(err, cluster.ErrNotController), errors.Is(err, cluster.ErrNotReady), errors.Is(err, cluster.ErrUnknownOutcome),
+		errors.Is(err, commit.ErrClosed):
 		return http.StatusServiceUnavailable
 	}
 	return http.StatusInternalServerError
