@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -26,6 +27,9 @@ const (
 	// rebuildsMax limits how often the records for one partition are sent again because some of them
 	// were refused, or because their batch was too large.
 	rebuildsMax = 16
+	// reasonsBytesMax limits the reasons for single records that one call keeps. A policy can refuse a
+	// record of a few bytes with a long text.
+	reasonsBytesMax = 256 << 10
 	// commitTimeout is how long a leader waits for the commit.
 	commitTimeout = 15 * time.Second
 )
@@ -64,6 +68,8 @@ type queue struct {
 	sent       int   // how many records the batch in flight has
 	rebuilds   int   // see rebuildsMax
 	failure    error // of the last attempt, if another one may succeed
+
+	reasonsBytes *atomic.Int64 // of all queues of the call
 }
 
 // Produce writes records with acks=all, and sets the result of each. The records of a partition
@@ -102,7 +108,7 @@ func (c *Client) partition(t *Topic, records []Record) (queues []*queue) {
 		keyless = (keyless + 1) % n
 	}
 	keyed := new(kgo.Record)
-	index := map[int32]*queue{}
+	index, reasonsBytes := map[int32]*queue{}, new(atomic.Int64)
 	for i := range records {
 		r := &records[i]
 		switch {
@@ -120,7 +126,7 @@ func (c *Client) partition(t *Topic, records []Record) (queues []*queue) {
 		}
 		q := index[r.Partition]
 		if q == nil {
-			q = &queue{PartitionPosition: PartitionPosition{Topic: t, Partition: r.Partition}, batchBytes: batchBytes}
+			q = &queue{PartitionPosition: PartitionPosition{Topic: t, Partition: r.Partition}, batchBytes: batchBytes, reasonsBytes: reasonsBytes}
 			index[r.Partition], queues = q, append(queues, q)
 		}
 		q.records = append(q.records, r)
@@ -186,16 +192,28 @@ func (q *queue) finish(got loopback.ProduceResult) {
 		q.rebuilds, q.batchBytes = q.rebuilds+1, min(q.batchBytes, size)/2
 	case q.rebuilds < rebuildsMax && len(got.ErrorRecords) > 0:
 		// A policy refuses the whole batch, and names the records at fault. The others go again.
-		for _, named := range got.ErrorRecords {
-			if i := int(named.RelativeOffset); i >= 0 && i < len(batch) {
-				batch[i].Err = loopback.CodeError(q.String(), got.ErrorCode, cmp.Or(named.ErrorMessage, got.ErrorMessage))
-			}
-		}
+		q.refuseNamed(got)
 		q.rebuilds, q.records = q.rebuilds+1, slices.DeleteFunc(q.records, func(r *Record) bool { return r.Err != nil })
 	case len(got.ErrorRecords) > 0:
 		q.fail(q.sent, loopback.CodeError(q.String(), got.ErrorCode, new(fmt.Sprintf("too many records of this request were refused: %v", err))))
 	default:
 		q.fail(q.sent, err)
+	}
+}
+
+// refuseNamed sets the errors of those records of the batch in flight that the answer names.
+func (q *queue) refuseNamed(got loopback.ProduceResult) {
+	subject := q.String()
+	omitted := loopback.CodeError(subject, got.ErrorCode, new("too many records were refused to give each reason; see the others"))
+	for _, named := range got.ErrorRecords {
+		i, reason := int(named.RelativeOffset), cmp.Or(named.ErrorMessage, got.ErrorMessage)
+		switch {
+		case i < 0 || i >= q.sent:
+		case q.reasonsBytes.Add(int64(len(loopback.Text(reason)))) > reasonsBytesMax:
+			q.records[i].Err = omitted
+		default:
+			q.records[i].Err = loopback.CodeError(subject, got.ErrorCode, reason)
+		}
 	}
 }
 
