@@ -29,6 +29,9 @@ func (s *consumerGroup) join(now time.Time, cl Client, w *waitingJoin) bool {
 	if no == nil {
 		no = s.checkSubscription(cl, req.MemberID, req.InstanceID, said.Topics, new(string))
 	}
+	if no == nil && !cl.seesAll(said.Topics) { // an assignment would show which of them exist
+		no = refusalOf(kerr.TopicAuthorizationFailed.Code)
+	}
 	if no == nil {
 		no = s.c.hasRoom(cl, s.g.id, req.MemberID,
 			protocolBytes(req.Protocols)+size(said.Topics...)+sizeOf(said.Rack)+s.c.cfg.addedBytes(cl, s.g, said.Topics, nil))

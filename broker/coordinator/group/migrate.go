@@ -1,6 +1,7 @@
 package group
 
 import (
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -37,16 +38,13 @@ func (c *core) upgrade(g *group, now time.Time, cl Client) *refusal {
 	modern, more, owned := make([]*consumer, 0, len(old.members)), int64(0), map[ref]bool{}
 	named := map[string]bool{}
 	for _, m := range old.members {
-		n, err := c.modernize(owned, m, old)
+		n, topics, err := c.modernize(owned, m, old)
 		if err != nil {
 			return refuse(kerr.GroupIDNotFound, "Cannot upgrade the classic group %s to a consumer group: what member %s says of itself is malformed: %v.",
 				g.id, m.id, err)
 		}
-		for _, t := range n.topics {
-			named[t] = true
-		}
-		if len(named) > groupTopicsMax {
-			return errSubscriptions
+		if no := admitTopics(cl, named, topics); no != nil {
+			return no
 		}
 		modern, more = append(modern, n), more+n.bytes()-m.charge.bytes
 		// Partitions take many times the bytes that the classic protocol has for them.
@@ -76,27 +74,42 @@ func (c *core) upgrade(g *group, now time.Time, cl Client) *refusal {
 	return nil
 }
 
+// admitTopics adds topics to those that a classic group names. Nobody has checked the rights to
+// them, and the broker's assignments would show which of them exist.
+func admitTopics(cl Client, named map[string]bool, topics []string) *refusal {
+	for _, t := range topics {
+		if !named[t] && cl.hides(t) {
+			return refuse(kerr.TopicAuthorizationFailed, "A client must be authorized to describe all topics of a classic group to upgrade it.")
+		}
+		if named[t] = true; len(named) > groupTopicsMax {
+			return errSubscriptions
+		}
+	}
+	return nil
+}
+
 // modernize converts a member of the classic protocol. Its subscription and its assignment are in
 // the messages of Kafka's consumers, which the classic protocol only passes on. owned are the
-// partitions of the members before.
-func (c *core) modernize(owned map[ref]bool, m *member, old *classicGroup) (*consumer, error) {
+// partitions of the members before. topics are the names in both messages.
+func (c *core) modernize(owned map[ref]bool, m *member, old *classicGroup) (n *consumer, topics []string, err error) {
 	said, err := decodeSubscription(m.subscription(old.protocolName))
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	n := &consumer{id: m.id, instance: m.instance, rack: said.Rack, client: m.client, rebalance: m.rebalance,
+	n = &consumer{id: m.id, instance: m.instance, rack: said.Rack, client: m.client, rebalance: m.rebalance,
 		topics:  said.Topics,
 		classic: &classicMetadata{session: m.session, protocols: m.protocols}, epoch: old.generation, previous: old.generation}
 	if len(m.assignment) == 0 {
-		return n, nil
+		return n, said.Topics, nil
 	}
 	has, err := decodeAssignment(m.assignment)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
+	topics = slices.Clone(said.Topics)
 	assigned := make([]kmsg.ConsumerMemberMetadataOwnedPartition, len(has.Topics))
 	for i, t := range has.Topics {
-		assigned[i] = kmsg.ConsumerMemberMetadataOwnedPartition(t)
+		assigned[i], topics = kmsg.ConsumerMemberMetadataOwnedPartition(t), append(topics, t.Topic)
 	}
 	for _, r := range c.cfg.refs(assigned) {
 		// A classic leader may assign a partition twice. The consumer protocol allows one owner only: the
@@ -106,7 +119,7 @@ func (c *core) modernize(owned map[ref]bool, m *member, old *classicGroup) (*con
 			n.held, n.target = append(n.held, ownedPartition{r, old.generation}), append(n.target, r)
 		}
 	}
-	return n, nil
+	return n, topics, nil
 }
 
 // downgrade turns a group of the consumer protocol into one of the classic protocol. The group has

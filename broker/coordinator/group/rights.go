@@ -19,6 +19,9 @@ import (
 //
 // The handlers in the core build the answer. They get the refused topics, and put the codes where
 // the answer has a place for them.
+//
+// The exception is a classic member of a group that the broker assigns. Only the core decodes its
+// topics, and it checks at most groupTopicsMax of them.
 
 // Client is who sends a request. Functions that are nil allow everything. All calls end before
 // Submit returns.
