@@ -134,7 +134,7 @@ func (s *classicGroup) charges(fn func(*memoryCharge)) {
 
 func (s *classicGroup) charge(member string) int64 {
 	if m := s.member(member); m != nil {
-		return m.charge.bytes - m.reserved - int64(len(m.assignment))
+		return m.charge.bytes - m.reserved - int64(len(m.assignment)) - sizeOf(m.instance)
 	}
 	return 0
 }

@@ -33,8 +33,9 @@ func (s *consumerGroup) join(now time.Time, cl Client, w *waitingJoin) bool {
 		no = refusalOf(kerr.TopicAuthorizationFailed.Code)
 	}
 	if no == nil {
-		no = s.c.hasRoom(cl, s.g.id, req.MemberID,
-			protocolBytes(req.Protocols)+size(said.Topics...)+sizeOf(said.Rack)+s.c.cfg.addedBytes(cl, s.g, said.Topics, nil))
+		const regexAndAssignor = 2 * stringBytes // both are empty
+		no = s.c.hasRoom(cl, s.g.id, req.MemberID, req.InstanceID,
+			protocolBytes(req.Protocols)+regexAndAssignor+size(said.Topics...)+sizeOf(said.Rack)+s.c.cfg.addedBytes(cl, s.g, said.Topics, nil))
 	}
 	if no == nil && req.MemberID == "" && req.InstanceID == nil && req.Version >= memberIDRequiredVersion {
 		s.c.refuseJoin(w, s.c.cfg.newMemberID(cl.ID), kerr.MemberIDRequired.Code)

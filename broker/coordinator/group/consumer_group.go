@@ -154,7 +154,7 @@ func (s *consumerGroup) charges(fn func(*memoryCharge)) {
 
 func (s *consumerGroup) charge(member string) int64 {
 	if m := s.members[member]; m != nil {
-		return m.charge.bytes - m.assignmentBytes()
+		return m.charge.bytes - m.assignmentBytes() - sizeOf(m.instance)
 	}
 	return 0
 }

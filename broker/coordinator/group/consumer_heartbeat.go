@@ -51,7 +51,7 @@ func (c *core) beat(now time.Time, cl Client, req *kmsg.ConsumerGroupHeartbeatRe
 	}
 	no := c.checkBeat(cl, req)
 	if no == nil {
-		no = c.hasRoom(cl, req.Group, req.MemberID, c.beatBytes(cl, req))
+		no = c.hasRoom(cl, req.Group, req.MemberID, req.InstanceID, c.beatBytes(cl, req))
 	}
 	var s *consumerGroup
 	if no == nil {
@@ -122,18 +122,16 @@ func (c *core) checkBeat(cl Client, req *kmsg.ConsumerGroupHeartbeatRequest) *re
 // beatBytes returns what the properties of a member take after a heartbeat, and what its
 // subscription adds to the group. The member keeps the properties that the heartbeat leaves out.
 func (c *core) beatBytes(cl Client, req *kmsg.ConsumerGroupHeartbeatRequest) int64 {
-	g := c.groups[req.Group]
-	topics, regex, rack := req.SubscribedTopicNames, req.SubscribedTopicRegex, req.RackID
-	added := c.cfg.addedBytes(cl, g, topics, regex)
+	g, m, topics := c.groups[req.Group], &consumer{}, req.SubscribedTopicNames
+	added := c.cfg.addedBytes(cl, g, topics, req.SubscribedTopicRegex)
 	if g != nil && g.consumers() != nil {
-		if m := g.consumers().members[req.MemberID]; m != nil {
-			regex, rack = cmp.Or(regex, &m.regex), cmp.Or(rack, m.rack)
-			if topics == nil {
-				topics = m.topics
-			}
-		}
+		m = cmp.Or(g.consumers().members[req.MemberID], m)
 	}
-	return added + size(topics...) + sizeOf(regex) + sizeOf(rack) + sizeOf(req.InstanceID)
+	if topics == nil {
+		topics = m.topics
+	}
+	regex, assignor := cmp.Or(req.SubscribedTopicRegex, &m.regex), cmp.Or(req.ServerAssignor, &m.assignor)
+	return added + size(topics...) + size(*regex, *assignor) + sizeOf(cmp.Or(req.RackID, m.rack))
 }
 
 // consumerGroup returns a group of the consumer protocol. If create is set, it creates a missing

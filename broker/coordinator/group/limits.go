@@ -45,7 +45,7 @@ func (c *core) checkJoin(cl Client, req *kmsg.JoinGroupRequest) *refusal {
 	if no := c.checkIDs(req.Group, req.MemberID, req.InstanceID); no != nil {
 		return no
 	}
-	return c.hasRoom(cl, req.Group, req.MemberID, sizeOf(req.InstanceID)+protocolBytes(req.Protocols))
+	return c.hasRoom(cl, req.Group, req.MemberID, req.InstanceID, protocolBytes(req.Protocols))
 }
 
 // offsetRecordBytes is about the size of an offset's record in a batch.

@@ -214,9 +214,9 @@ func (g *group) charges(fn func(*memoryCharge)) {
 	g.protocol.charges(fn)
 }
 
-// chargeOf returns what a member takes at present besides the partitions that the broker assigned
-// to it, 0 if there is none of that id. It is negative if the group is missing, too: then the
-// member needs room for the group.
+// chargeOf returns what a member takes at present besides its partitions and its instance id, 0 if
+// there is none of that id. It is negative if the group is missing, too: then the member needs room
+// for the group.
 func (c *core) chargeOf(groupID, memberID string) int64 {
 	g := c.groups[groupID]
 	if g == nil {
@@ -225,16 +225,17 @@ func (c *core) chargeOf(groupID, memberID string) int64 {
 	return g.protocol.charge(memberID)
 }
 
-// hasRoom refuses a member that says more of itself than there is room for.
-func (c *core) hasRoom(cl Client, groupID, memberID string, said int64) *refusal {
+// hasRoom refuses a member that says more of itself than there is room for. said must cover all
+// its other properties after the request. If it lacked one, each request could add that much.
+func (c *core) hasRoom(cl Client, groupID, memberID string, instance *string, said int64) *refusal {
 	if no := c.checkIDs(groupID, memberID, nil); no != nil {
 		return no
 	}
 	has, fits := c.chargeOf(groupID, memberID), c.memoryBudget.admits
-	if has > 0 { // a known member
-		fits = c.memoryBudget.fits
+	if has > 0 { // a known member, whose instance id cannot change
+		fits, instance = c.memoryBudget.fits, nil
 	}
-	if fits(cl.payer(), memberBytes+size(memberID, cl.ID)+said-has) {
+	if fits(cl.payer(), memberBytes+size(memberID, cl.ID, cl.Host)+sizeOf(instance)+said-has) {
 		return nil
 	}
 	return errBudgetExceeded
@@ -308,14 +309,18 @@ func (m *shareMember) bytes() int64 {
 }
 
 func (m *streamsMember) bytes() int64 {
-	n := memberBytes + size(m.id, m.client.ID, m.client.Host, m.process) + sizeOf(m.rack)
+	return memberBytes + size(m.id, m.client.ID, m.client.Host) + m.propertyBytes() + m.assignmentBytes()
+}
+
+func (m *streamsMember) propertyBytes() int64 {
+	n := size(m.process) + sizeOf(m.rack)
 	if m.endpoint != nil {
 		n += size(m.endpoint.host)
 	}
 	for _, t := range m.tags {
 		n += size(t.key, t.value)
 	}
-	return n + m.assignmentBytes()
+	return n
 }
 
 // warnFull logs that there is no room for further offsets, now and then: each commit may find out.

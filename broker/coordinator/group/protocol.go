@@ -50,8 +50,8 @@ type protocol interface {
 	clear() bool
 
 	// charges calls fn for each member's use of memory. charge returns that of one member, or 0,
-	// without the partitions that the coordinator assigned to it. assigned is how many partitions or
-	// tasks it assigned to all members.
+	// without its instance id and its assigned partitions. assigned is how many partitions or
+	// tasks the coordinator assigned to all members.
 	charges(fn func(*memoryCharge))
 	charge(member string) int64
 	assigned() int

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -24,8 +25,7 @@ func (c *core) shareBeat(now time.Time, cl Client, req *kmsg.ShareGroupHeartbeat
 	}
 	no := c.checkShareBeat(req)
 	if no == nil {
-		no = c.hasRoom(cl, req.GroupID, req.MemberID,
-			size(req.SubscribedTopicNames...)+sizeOf(req.RackID)+c.cfg.addedBytes(cl, c.groups[req.GroupID], req.SubscribedTopicNames, nil))
+		no = c.hasRoom(cl, req.GroupID, req.MemberID, nil, c.shareBeatBytes(cl, req))
 	}
 	var s *shareGroup
 	if no == nil {
@@ -64,6 +64,19 @@ func (c *core) checkShareBeat(req *kmsg.ShareGroupHeartbeatRequest) *refusal {
 		return refuse(kerr.InvalidRequest, "The names of the subscribed topics take more than 512 KiB.")
 	}
 	return c.checkShareSubscription(req.GroupID, req.MemberID, req.SubscribedTopicNames)
+}
+
+// shareBeatBytes is beatBytes for a member of a share group.
+func (c *core) shareBeatBytes(cl Client, req *kmsg.ShareGroupHeartbeatRequest) int64 {
+	g, m, topics := c.groups[req.GroupID], &shareMember{}, req.SubscribedTopicNames
+	added := c.cfg.addedBytes(cl, g, topics, nil)
+	if g != nil && g.shares() != nil {
+		m = cmp.Or(g.shares().members[req.MemberID], m)
+	}
+	if topics == nil {
+		topics = m.topics
+	}
+	return added + size(topics...) + sizeOf(cmp.Or(req.RackID, m.rack))
 }
 
 // shareBlocked is blocked for requests about share groups.

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -30,7 +31,7 @@ func (c *core) beatStreams(now time.Time, cl Client, req *kmsg.StreamsGroupHeart
 	}
 	no := c.checkStreams(req)
 	if no == nil {
-		no = c.hasRoom(cl, req.Group, req.MemberID, int64(selfBytes(req)-len(req.MemberID))) // hasRoom adds the id
+		no = c.hasRoom(cl, req.Group, req.MemberID, nil, c.streamsBeatBytes(cl, req))
 	}
 	var g *group
 	var s *streamsGroup
@@ -311,6 +312,26 @@ func (s *streamsGroup) toClassic(now time.Time) {
 
 // hear stores what a heartbeat says about its member, and reports whether anything changed.
 func (s *streamsGroup) hear(now time.Time, m *streamsMember, cl Client, req *kmsg.StreamsGroupHeartbeatRequest) (changed bool) {
+	next := m.after(cl, req)
+	_, known := s.members[m.id]
+	if known && next.says(m) {
+		return false
+	}
+	*m = next
+	if !known {
+		if len(s.members) == 0 {
+			s.delayed = now.Add(s.c.cfg.streamsDelay(s.g.id))
+		}
+		s.members[m.id] = m
+		s.touchMember(m.id)
+	}
+	s.g.memoryBudget.set(&m.charge, m.client.payer(), m.bytes())
+	s.g.touch(streamsMemberKey, m.id)
+	return true
+}
+
+// after returns a copy of the member with what a heartbeat says about it.
+func (m *streamsMember) after(cl Client, req *kmsg.StreamsGroupHeartbeatRequest) streamsMember {
 	next := *m
 	next.client = cl.name()
 	if req.RackID != nil {
@@ -335,21 +356,17 @@ func (s *streamsGroup) hear(now time.Time, m *streamsMember, cl Client, req *kms
 		}
 		slices.SortFunc(next.tags, func(a, b keyValue) int { return strings.Compare(a.key, b.key) })
 	}
-	_, known := s.members[m.id]
-	if known && next.says(m) {
-		return false
+	return next
+}
+
+// streamsBeatBytes returns what the properties of a member take after a heartbeat.
+func (c *core) streamsBeatBytes(cl Client, req *kmsg.StreamsGroupHeartbeatRequest) int64 {
+	m := &streamsMember{}
+	if g := c.groups[req.Group]; g != nil && g.streams() != nil {
+		m = cmp.Or(g.streams().members[req.MemberID], m)
 	}
-	*m = next
-	if !known {
-		if len(s.members) == 0 {
-			s.delayed = now.Add(s.c.cfg.streamsDelay(s.g.id))
-		}
-		s.members[m.id] = m
-		s.touchMember(m.id)
-	}
-	s.g.memoryBudget.set(&m.charge, m.client.payer(), m.bytes())
-	s.g.touch(streamsMemberKey, m.id)
-	return true
+	next := m.after(cl, req)
+	return next.propertyBytes()
 }
 
 func (s *streamsGroup) touchMember(id string) {
