@@ -18,6 +18,8 @@ const (
 	// protocolNameBytesMax limits the type and the names of classic protocols. A group keeps them
 	// after the member has left, as a part of groupBytes.
 	protocolNameBytesMax = 255
+	// protocolsMax limits the assignors of a member. Many steps of a rebalance pass over them.
+	protocolsMax = 64
 	// commitBytesMax limits the records of one commit, which are one batch. Kafka allows 1 MiB.
 	commitBytesMax = 4 << 20
 	// embeddedElementsMax limits the topics and partitions in a subscription or assignment of the
@@ -39,7 +41,7 @@ func (c *core) checkIDs(groupID, memberID string, instance *string) *refusal {
 // checkJoin checks a JoinGroup against the limits, and against the memory for members.
 func (c *core) checkJoin(cl Client, req *kmsg.JoinGroupRequest) *refusal {
 	long := func(p kmsg.JoinGroupRequestProtocol) bool { return len(p.Name) > protocolNameBytesMax }
-	if len(req.ProtocolType) > protocolNameBytesMax || slices.ContainsFunc(req.Protocols, long) {
+	if len(req.ProtocolType) > protocolNameBytesMax || len(req.Protocols) > protocolsMax || slices.ContainsFunc(req.Protocols, long) {
 		return refusalOf(kerr.InconsistentGroupProtocol.Code)
 	}
 	if no := c.checkIDs(req.Group, req.MemberID, req.InstanceID); no != nil {

@@ -44,10 +44,11 @@ func firstBeat(member string, instance *string) *kmsg.ConsumerGroupHeartbeatRequ
 
 func TestLongIDsAreRefused(t *testing.T) {
 	w, long := limitedWorld(t), strings.Repeat("x", idBytesMax+1)
-	static, typed := firstJoin("g", 5), firstJoin("g", 5)
-	static.InstanceID, typed.ProtocolType = &long, long
+	static, typed, many := firstJoin("g", 5), firstJoin("g", 5), firstJoin("g", 5)
+	static.InstanceID, typed.ProtocolType, many.Protocols = &long, long, make([]kmsg.JoinGroupRequestProtocol, protocolsMax+1)
 	for req, want := range map[*kmsg.JoinGroupRequest]*kerr.Error{
 		firstJoin(long, 3): kerr.InvalidGroupID, static: kerr.InvalidRequest, typed: kerr.InconsistentGroupProtocol,
+		many: kerr.InconsistentGroupProtocol,
 	} {
 		if got := w.answerTo(req).(*kmsg.JoinGroupResponse).ErrorCode; got != want.Code {
 			t.Errorf("got %s, want %s", code(got), want.Message)
