@@ -176,7 +176,7 @@ func (c *conn) runFetch(ctx context.Context, r *request, m *kmsg.FetchRequest) (
 	if !c.reserveParts(ctx, m) {
 		return 0, refuse(kerr.FetchSessionIDNotFound, "the connection is closing")
 	}
-	if err := c.s.sessions.begin(m, f, time.Now()); err != nil {
+	if err := c.s.sessions.begin(m, f, c.counted.Load().client.User, time.Now()); err != nil {
 		f.parts = f.parts[:0]
 		return 0, err
 	}

@@ -97,13 +97,21 @@ func (c *fetchSessions) size(m *kmsg.FetchRequest) (n int) {
 	return n
 }
 
+// own returns a session if it is one of this user, else nil. It needs mu.
+func (c *fetchSessions) own(id int32, user string) *fetchSession {
+	if s := c.byID[id]; s != nil && s.of[0].user == user {
+		return s
+	}
+	return nil
+}
+
 // begin fills f with the partitions to fetch: those of the request itself, or those of its session
 // with the changes in the request.
-func (c *fetchSessions) begin(m *kmsg.FetchRequest, f *fetch, now time.Time) error {
+func (c *fetchSessions) begin(m *kmsg.FetchRequest, f *fetch, user string, now time.Time) error {
 	if m.Version < 7 || m.SessionEpoch == sessionEpochFinal || m.SessionEpoch == sessionEpochFirst {
 		if m.Version >= 7 && m.SessionID != 0 {
 			c.mu.Lock()
-			c.remove(c.byID[m.SessionID])
+			c.remove(c.own(m.SessionID, user))
 			c.mu.Unlock()
 		}
 		f.wantSession = m.Version >= 7 && m.SessionEpoch == sessionEpochFirst
@@ -112,7 +120,7 @@ func (c *fetchSessions) begin(m *kmsg.FetchRequest, f *fetch, now time.Time) err
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	s := c.byID[m.SessionID]
+	s := c.own(m.SessionID, user)
 	switch {
 	case s == nil:
 		return refuse(kerr.FetchSessionIDNotFound, "fetch session not found")

@@ -87,7 +87,10 @@ func TestPartitionsOfFetchSessionsAreSharedOut(t *testing.T) {
 	}
 	more := fetchOf(11, "t", record.TopicID{}, 0)
 	more.SessionID, more.SessionEpoch, more.Topics[0].Partitions[0].Partition = id, 1, 77
-	if err := c.begin(more, &fetch{}, now); err != nil || c.partitions > 100 {
+	if c.begin(more, &fetch{}, "User:eve", now) == nil {
+		t.Error("another user can use the session")
+	}
+	if err := c.begin(more, &fetch{}, "", now); err != nil || c.partitions > 100 {
 		t.Errorf("the other client's session does not grow: %v; there are %d partitions", err, c.partitions)
 	}
 }

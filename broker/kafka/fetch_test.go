@@ -314,7 +314,7 @@ func TestFetchSessionsKeepNoLongNames(t *testing.T) {
 	}
 	more := fetchOf(11, long, record.TopicID{}, 0)
 	more.SessionID, more.SessionEpoch = id, 1
-	if err := c.begin(more, &fetch{}, time.Unix(1000, 0)); err == nil || c.byID[id] != nil {
+	if err := c.begin(more, &fetch{}, "", time.Unix(1000, 0)); err == nil || c.byID[id] != nil {
 		t.Errorf("a long name that is added gives %v", err)
 	}
 }
