@@ -2,6 +2,8 @@ package kafka
 
 import (
 	"context"
+	"reflect"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -49,7 +51,7 @@ func (s *Server) answerEstimate(x *exchange) int {
 	case *kmsg.FindCoordinatorRequest:
 		n = len(m.CoordinatorKeys) * answerNameBytes
 	case *kmsg.JoinGroupRequest, *kmsg.SyncGroupRequest:
-		return 0 // they can wait for minutes; storedBytes counts their answers afterwards
+		return 0 // they can wait for minutes; awaitEncoding counts their answers afterwards
 	case *kmsg.EnvelopeRequest:
 		n = answerBytes
 	default:
@@ -84,39 +86,52 @@ func (s *Server) adminBytes(x *exchange) int {
 	return 0
 }
 
-// storedBytes returns how much of the state of groups or topics an answer repeats; 0 if that is too
-// little to count. The answer only refers to that state until it is encoded.
-func storedBytes(resp kmsg.Response) (n int) {
-	switch m := resp.(type) {
-	case *kmsg.JoinGroupResponse:
-		for i := range m.Members {
-			n += len(m.Members[i].MemberID) + len(m.Members[i].ProtocolMetadata)
-		}
-	case *kmsg.SyncGroupResponse:
-		n = len(m.MemberAssignment)
-	case *kmsg.DescribeConfigsResponse:
-		n = longValuesBytes(m)
+// awaitEncoding reserves and allocates the buffer for an answer that exceeds its estimate. Until it
+// is encoded, an answer only refers to the state of groups or topics, and can repeat that many
+// times. It returns false if ctx ended first.
+func (c *conn) awaitEncoding(ctx context.Context, x *exchange, resp kmsg.Response) bool {
+	if k := kmsg.Key(x.key); !x.api.grows && k != kmsg.JoinGroup && k != kmsg.SyncGroup && k != kmsg.DescribeConfigs {
+		return true
 	}
-	if n <= outKeptBytes {
-		return 0
+	const headerBytes = 9
+	n := headerBytes + encodedBytesMax(reflect.ValueOf(resp))
+	if n <= max(c.answerMemory, outKeptBytes) {
+		return true
 	}
-	return n
+	c.setAnswerMemory(0) // two connections must not wait for each other
+	if !c.awaitAnswerMemory(ctx, n) {
+		return false
+	}
+	c.out = slices.Grow(c.out, n) // growing in steps would allocate five times as much
+	return true
 }
 
-// longValuesBytes returns the memory for an answer whose values exceed its estimate; otherwise 0.
-func longValuesBytes(m *kmsg.DescribeConfigsResponse) int {
-	n, estimate := 0, len(m.Resources)*answerResourceBytes
-	for _, r := range m.Resources {
-		for _, c := range r.Configs {
-			if c.Value != nil {
-				n += len(*c.Value) * (1 + min(len(c.ConfigSynonyms), 1)) // the first synonym repeats it
-			}
+// encodedBytesMax returns the size of a value of kmsg in its largest version, without unknown tags.
+func encodedBytesMax(v reflect.Value) (n int) {
+	const lengthBytes = 4
+	switch v.Kind() {
+	case reflect.Pointer:
+		if v.IsNil() {
+			return lengthBytes
 		}
+		return 1 + encodedBytesMax(v.Elem())
+	case reflect.String:
+		return lengthBytes + v.Len()
+	case reflect.Struct:
+		for i := range v.NumField() {
+			n += encodedBytesMax(v.Field(i))
+		}
+		return n
+	case reflect.Slice:
+		if item := v.Type().Elem(); item.Kind() <= reflect.Float64 { // numbers
+			return lengthBytes + v.Len()*int(item.Size())
+		}
+		for i := range v.Len() {
+			n += encodedBytesMax(v.Index(i))
+		}
+		return lengthBytes + n
 	}
-	if n <= estimate {
-		return 0
-	}
-	return n + estimate
+	return int(v.Type().Size())
 }
 
 // partitionsOf counts the partitions that a Metadata request asks for.

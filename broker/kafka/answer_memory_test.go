@@ -3,6 +3,7 @@ package kafka
 import (
 	"fmt"
 	"math"
+	"reflect"
 	"runtime"
 	"slices"
 	"testing"
@@ -195,12 +196,23 @@ func requestPools(bytes int64) *memory.Budget {
 	return pools(memory.Sizes{memory.Requests: bytes, memory.SmallRequests: bytes / 2, memory.DecodedRequests: bytes / 2, memory.Logins: bytes / 16})
 }
 
-func TestLongPropertiesCountBeforeTheyAreEncoded(t *testing.T) {
-	value := string(make([]byte, 1<<20))
-	resp := &kmsg.DescribeConfigsResponse{Resources: []kmsg.DescribeConfigsResponseResource{
-		{Configs: []kmsg.DescribeConfigsResponseResourceConfig{{Value: &value}, {}}},
-	}}
-	if n := storedBytes(resp); n < len(value) {
-		t.Errorf("a value of %d bytes counts as %d", len(value), n)
+func TestRepeatedStateCountsBeforeItIsEncoded(t *testing.T) {
+	long := make([]byte, 20<<10)
+	topics := slices.Repeat([]kmsg.AssignmentTopicPartition{{Topic: string(long[:249]), Partitions: []int32{1, 2}}}, 800)
+	for _, resp := range []kmsg.Response{
+		&kmsg.DescribeConfigsResponse{Resources: []kmsg.DescribeConfigsResponseResource{
+			{Configs: []kmsg.DescribeConfigsResponseResourceConfig{{Value: new(string(long))}, {}}},
+		}},
+		&kmsg.JoinGroupResponse{Members: []kmsg.JoinGroupResponseMember{{ProtocolMetadata: long}}},
+		&kmsg.ConsumerGroupDescribeResponse{Groups: []kmsg.ConsumerGroupDescribeResponseGroup{
+			{Members: []kmsg.ConsumerGroupDescribeResponseGroupMember{{Assignment: kmsg.Assignment{TopicPartitions: topics}}}},
+		}},
+	} {
+		for version := range resp.MaxVersion() + 1 {
+			resp.SetVersion(version)
+			if got, want := encodedBytesMax(reflect.ValueOf(resp)), len(resp.AppendTo(nil)); got < want || got > want*11/10 {
+				t.Errorf("%T in version %d has %d bytes, and counts as %d", resp, version, want, got)
+			}
+		}
 	}
 }

@@ -222,11 +222,8 @@ func (x *exchange) finish(c *conn, live, patience context.Context) answer {
 		if resp == nil {
 			return answer{cut: true}
 		}
-		if n := storedBytes(resp); n > 0 {
-			c.setAnswerMemory(0) // two connections must not wait for each other
-			if !c.awaitAnswerMemory(live, n) {
-				return answer{cut: true}
-			}
+		if !c.awaitEncoding(live, x, resp) {
+			return answer{cut: true}
 		}
 		c.answerHandled(x, resp)
 	}
