@@ -53,7 +53,7 @@ const (
 	// register a metadata file, or to choose any location for a table. It also allows to change to
 	// which topic a table belongs.
 	AnyFile
-	// List allows to find a namespace in a list. Any right in or below the namespace includes it.
+	// List allows to learn that a namespace exists. Any right in or below the namespace includes it.
 	List
 )
 
@@ -123,6 +123,24 @@ func may(r *http.Request, right Right, on Target) error {
 		return fmt.Errorf("%w: the request has no client", catalog.ErrDenied)
 	}
 	return client.May(right, on)
+}
+
+// mayFind returns the error of a missing namespace unless the client has the right List.
+func mayFind(r *http.Request, n catalog.Namespace) error {
+	if n.Validate() == nil && may(r, List, Target{Namespace: n}) != nil {
+		return noNamespace(n)
+	}
+	return nil
+}
+
+// ifFound checks mayFind for the namespace in the path before it calls a handler.
+func ifFound(handle func(*http.Request) (int, any, error)) func(*http.Request) (int, any, error) {
+	return func(r *http.Request) (int, any, error) {
+		if err := mayFind(r, namespaceOf(r)); err != nil {
+			return 0, nil, err
+		}
+		return handle(r)
+	}
 }
 
 func withClient(r *http.Request, c Client) *http.Request {

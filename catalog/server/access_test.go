@@ -117,8 +117,14 @@ func TestRequestsNeedRights(t *testing.T) {
 	if _, body, _ := ask(t, s, "GET", "/v1/namespaces", "", "Authorization", "Bearer x"); body != `{"namespaces":[]}` {
 		t.Errorf("a client without rights sees %s", body)
 	}
+	for _, path := range []string{"/n", "/n/tables", "/n/views", "?parent=n"} {
+		if status, body, _ := ask(t, s, "GET", "/v1/namespaces"+path, "", "Authorization", "Bearer x"); status != http.StatusNotFound {
+			t.Errorf("%s shows a hidden namespace: %d %s", path, status, body)
+		}
+	}
+	has = []server.Right{server.List}
 	if status, body, _ := ask(t, s, "GET", "/v1/namespaces/n/tables", "", "Authorization", "Bearer x"); status != 200 || body != `{"identifiers":[]}` {
-		t.Errorf("a client without rights sees %d %s", status, body)
+		t.Errorf("a client without rights to tables sees %d %s", status, body)
 	}
 }
 

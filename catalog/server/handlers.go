@@ -80,6 +80,9 @@ func (s *Server) getNamespaces(r *http.Request) (int, any, error) {
 	var parent catalog.Namespace
 	if p := r.URL.Query().Get("parent"); p != "" {
 		parent = strings.Split(p, levelSeparator)
+		if err := mayFind(r, parent); err != nil {
+			return 0, nil, err
+		}
 	}
 	found, err := s.listAllNamespaces(r, parent)
 	if err != nil {
@@ -130,7 +133,7 @@ func (s *Server) getNamespace(r *http.Request) (int, any, error) {
 		return 0, nil, err
 	}
 	properties := map[string]string{"location": s.cfg.uri(home)}
-	// Engines load a namespace before they use a table in it, so that needs no right. But its
+	// Engines load a namespace before they use a table in it, so that needs only List. But its
 	// properties may have keys.
 	if may(r, Describe, Target{Namespace: n}) == nil {
 		maps.Copy(properties, found.Properties)

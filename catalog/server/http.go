@@ -62,10 +62,10 @@ func (s *Server) newRoutes() *http.ServeMux {
 	on("POST "+tokenPath, s.postToken)
 	on("GET /v1/namespaces", s.getNamespaces)
 	on("POST /v1/namespaces", s.postNamespace)
-	on("GET /v1/namespaces/{namespace}", s.getAnyNamespace) // HEAD too
+	on("GET /v1/namespaces/{namespace}", ifFound(s.getAnyNamespace)) // HEAD too
 	on("DELETE /v1/namespaces/{namespace}", s.deleteNamespace)
 	on("POST /v1/namespaces/{namespace}/properties", s.postProperties)
-	on("GET /v1/namespaces/{namespace}/tables", s.getAllTables)
+	on("GET /v1/namespaces/{namespace}/tables", ifFound(s.getAllTables))
 	on("POST /v1/namespaces/{namespace}/tables", s.postTable)
 	on("POST /v1/namespaces/{namespace}/register", s.postRegister)
 	mux.HandleFunc("GET /v1/namespaces/{namespace}/tables/{table}", s.getAnyTable)
@@ -78,7 +78,7 @@ func (s *Server) newRoutes() *http.ServeMux {
 	on("POST /v1/namespaces/{namespace}/tables/{table}/sign", timely(s.postSign))
 	on("POST /v1/tables/rename", s.postRename)
 	on("POST /v1/transactions/commit", s.postTransaction)
-	on("GET /v1/namespaces/{namespace}/views", s.getViews)
+	on("GET /v1/namespaces/{namespace}/views", ifFound(s.getViews))
 	on("POST /v1/namespaces/{namespace}/views", s.postView)
 	on("POST /v1/namespaces/{namespace}/register-view", s.postRegisterView)
 	on("GET /v1/namespaces/{namespace}/views/{view}", timely(s.getView)) // HEAD too

@@ -195,7 +195,9 @@ func TestLargeNamespaceBlocksNothing(t *testing.T) {
 func TestPropertiesOfANamespaceNeedDescribe(t *testing.T) {
 	describe := false
 	s := open(t, mem(), func(c *server.Config) {
-		c.Access = guard{secret: "x", allowed: func(right server.Right, _ server.Target) bool { return describe && right == server.Describe }}
+		c.Access = guard{secret: "x", allowed: func(right server.Right, _ server.Target) bool {
+			return right == server.List || describe && right == server.Describe
+		}}
 	})
 	if err := s.EnsureNamespace(t.Context(), ident.Namespace, map[string]string{"key": "secret"}); err != nil {
 		t.Fatal(err)

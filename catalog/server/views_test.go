@@ -139,6 +139,7 @@ func TestViewsNeedRights(t *testing.T) {
 		c.Access = guard{secret: "x", allowed: func(right server.Right, _ server.Target) bool { return slices.Contains(has, right) }}
 	})
 	file := parseLoaded(t, expect(t, admin, 200, "POST "+views, newView("v", "select 1"))).File
+	has = []server.Right{server.List}
 	wantIn(t, expect(t, s, 200, "GET "+views, ""), `{"identifiers":[]}`)
 	every := []server.Right{server.Describe, server.Read, server.Write, server.Alter, server.Create, server.Drop, server.AnyFile}
 	for _, tt := range []struct {
