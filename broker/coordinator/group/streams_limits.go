@@ -10,7 +10,7 @@ import (
 const (
 	// subtopologyIDBytesMax limits the id that each task is compared by. Kafka Streams uses numbers.
 	subtopologyIDBytesMax = 64
-	// topologyTopicsMax limits the names in a topology. A plan may read all for each subtopology.
+	// topologyTopicsMax limits the names in a topology.
 	topologyTopicsMax = 20_000
 	// taskInputsMax limits the topics that tasks read, summed over all tasks. An answer lists them.
 	taskInputsMax = 250_000

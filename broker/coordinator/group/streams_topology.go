@@ -260,32 +260,7 @@ func (p *planner) decideRepartition() *refusal {
 			}
 		}
 	}
-	widest := make([]int32, len(p.t.Subtopologies)) // of the source topics, computed once because there may be many
-	for i := range widest {
-		widest[i] = p.widest(p.t.Subtopologies[i].SourceTopics)
-	}
-	for open, before := 0, -1; open != before; {
-		before, open = open, 0
-		for i := range p.t.Subtopologies {
-			s := &p.t.Subtopologies[i]
-			n := widest[i]
-			for _, r := range s.RepartitionSourceTopics {
-				n = max(n, p.decided[r.Topic])
-			}
-			for _, sink := range s.RepartitionSinkTopics {
-				switch {
-				case p.decided[sink] != 0:
-				case n == 0:
-					open++
-				default:
-					p.decided[sink] = n
-				}
-			}
-		}
-		if open == 0 {
-			break
-		}
-	}
+	p.decideSinks()
 	for i := range p.t.Subtopologies {
 		s := &p.t.Subtopologies[i]
 		for _, r := range s.RepartitionSourceTopics {
@@ -296,6 +271,40 @@ func (p *planner) decideRepartition() *refusal {
 		}
 	}
 	return nil
+}
+
+// decideSinks passes the widths of subtopologies on to the topics that they write. A chain needs a
+// pass for each link, so a pass looks up no names of subtopologies that wait or are done.
+func (p *planner) decideSinks() {
+	all := p.t.Subtopologies
+	widest, done, readers := make([]int32, len(all)), make([]bool, len(all)), map[string][]int{}
+	for i := range all {
+		widest[i] = p.widest(all[i].SourceTopics)
+		for _, r := range all[i].RepartitionSourceTopics {
+			widest[i], readers[r.Topic] = max(widest[i], p.decided[r.Topic]), append(readers[r.Topic], i)
+		}
+	}
+	decide := func(sink string, partitions int32) {
+		if p.decided[sink] != 0 {
+			return
+		}
+		p.decided[sink] = partitions
+		for _, i := range readers[sink] {
+			widest[i] = max(widest[i], partitions)
+		}
+	}
+	for progress := true; progress; {
+		progress = false
+		for i := range all {
+			if done[i] || widest[i] == 0 {
+				continue
+			}
+			done[i], progress = true, true
+			for _, sink := range all[i].RepartitionSinkTopics {
+				decide(sink, widest[i])
+			}
+		}
+	}
 }
 
 // copartition gives topics that are joined the same number of partitions. It returns why that is
