@@ -53,8 +53,8 @@ func (t *Tables) lagging(now time.Time) (out []problem.Problem) {
 	var late, lateElsewhere, partial []string
 	for _, one := range t.all() {
 		behind, topic := one.loop.Behind(now), t.cfg.View().Topic(one.id)
-		switch status, err := one.loop.Status(); {
-		case err != nil || topic == nil:
+		switch status, _ := one.loop.Status(); {
+		case one.loop.Failure() != nil || topic == nil:
 		case status.LeftOut != nil:
 			partial = append(partial, one.name)
 		case behind <= max(lateMin, min(t.cfg.Settings(topic).Iceberg.TargetLag, lateMax)) && one.loop.ReaderDelay(now) <= lateMin:
@@ -131,7 +131,7 @@ func (t *Tables) failing(now time.Time) (out []tableProblem) {
 				Remedy: "check that the bucket answers, and what engines have committed to the table; " +
 					"to end the work, set tidewater.iceberg.mode=disabled with tidewater.iceberg.allow.incomplete=true, and set both back. " + keepsRecords}
 			out = append(out, tableProblem{Problem: p, topic: one.id})
-		} else if _, err := one.loop.Status(); err != nil {
+		} else if err := one.loop.Failure(); err != nil {
 			out = append(out, tableProblem{failure(one.ident, err), one.ident.String(), sharedFailure(one, err), one.id})
 		}
 	}

@@ -32,7 +32,7 @@ import (
 // waitersMax bounds the jobs of readers and operators that wait for one table.
 const waitersMax = 256
 
-// replicaDelayMax is how long rounds wait for a replica before that is logged.
+// replicaDelayMax is how long rounds wait for a replica before that is logged and reported.
 const replicaDelayMax = 5 * time.Second
 
 var (
@@ -97,6 +97,7 @@ type Loop struct {
 	mu     sync.Mutex // guards what follows
 	status Status
 	err    error // of the last round
+	brief  bool  // err is a wait for a replica, within replicaDelayMax
 	// failingSince is when the first of the rounds began that have failed in a row.
 	failingSince time.Time
 	// faultySince is the same without outages; zero after one.
@@ -241,7 +242,7 @@ func (l *Loop) round(ctx context.Context) (round Round, err error) {
 	}
 	// A replica is often behind its leader for a moment.
 	brief := errors.Is(err, logio.ErrNotAvailable) && began.Sub(l.failingSince) < replicaDelayMax
-	l.demand.ended = l.demand.begun
+	l.brief, l.demand.ended = brief, l.demand.begun
 	l.schedule.roundEnded(began, l.c.cfg.Now(), round, err)
 	l.gathered.roundEnded(began, round, l.gatherBytes(began))
 	l.mu.Unlock()
@@ -273,6 +274,16 @@ func (l *Loop) Status() (Status, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.status, l.err
+}
+
+// Failure is the error of Status, or nil after a short wait for a replica, as in an election.
+func (l *Loop) Failure() error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.brief {
+		return nil
+	}
+	return l.err
 }
 
 // Configure changes the topic's properties. It does not wait. The next Tick starts a round: the

@@ -253,6 +253,22 @@ func TestReadersWaitForAReplica(t *testing.T) {
 	}
 }
 
+func TestOnlyALongWaitForAReplicaIsAFailure(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1, false)
+		offset(w)
+		l := startWith(t, w, LoopConfig{}, func() error { return logio.ErrNotAvailable })
+		time.Sleep(time.Second)
+		if _, err := l.Status(); err == nil || l.Failure() != nil {
+			t.Errorf("after a second, the round has %v, and the failure is %v", err, l.Failure())
+		}
+		time.Sleep(3 * replicaDelayMax)
+		if err := l.Failure(); !errors.Is(err, logio.ErrNotAvailable) {
+			t.Errorf("later, the failure is %v", err)
+		}
+	})
+}
+
 // A reader gets an error, not an old table, if the bucket lacks its records. It leaves when its
 // time is over, or at once if uploads are held back.
 func TestReadersFailWithoutTheUpload(t *testing.T) {
