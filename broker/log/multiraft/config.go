@@ -92,10 +92,11 @@ type Config struct {
 	// (quiesce.go). nil is for hosts without heartbeats between brokers: then only PeerDown counts.
 	Answers func(node int32, within time.Duration) bool
 	// RoundTrip returns how long another broker takes to answer, 0 if that is unknown. Leaders request
-	// longer leases of voters that are far away (lease.go). nil: all brokers are close.
+	// longer leases of voters that are far away (lease.go). nil is allowed.
 	RoundTrip func(node int32) time.Duration
 	// TickEvery is the length of Raft's tick (0: TickEveryDefault). Followers notice a silent leader
-	// after 10 to 20 ticks. They notice a dead broker when PeerDown is called.
+	// after 10 to 20 ticks, or up to three times as many while answers are late. They notice a dead
+	// broker when PeerDown is called.
 	TickEvery time.Duration
 	// QueueMax limits the tasks that wait at a shard. At this limit, Do waits for QueueWait and then
 	// returns ErrBusy.

@@ -52,7 +52,8 @@
 // A group of one leads from its start and needs no ticks. Other groups get ticks until they have
 // nothing to do. Then they are quiesced, and the heartbeats between brokers (PeerUp, PeerDown)
 // replace theirs (quiesce.go). When a leader may serve reads is explained in lease.go, for quiesced
-// groups in quiesce.go. What happens when a broker is lost is in lost_broker.go.
+// groups in quiesce.go. What happens when a broker is lost is in lost_broker.go. Leases and
+// timeouts grow while brokers answer late (late_answers.go).
 //
 // # Goroutines and locks
 //

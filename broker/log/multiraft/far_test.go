@@ -16,6 +16,7 @@ type farNet struct {
 	*cluster
 	oneWay int
 	far    int // only messages from and to this node take time; 0: all do
+	held   int // further ticks for every message, which Config.RoundTrip does not show
 	tick   int
 	onWay  []farMessage
 	cut    int // the tick in which a broker was disconnected, 0: none was
@@ -74,7 +75,7 @@ func (n *farNet) beat(dark ...int) {
 // pack puts what was sent on its way.
 func (n *farNet) pack() {
 	for _, msg := range n.net {
-		n.onWay = append(n.onWay, farMessage{n.tick + n.way(int(msg.From), int(msg.Node)), msg})
+		n.onWay = append(n.onWay, farMessage{n.tick + n.held + n.way(int(msg.From), int(msg.Node)), msg})
 	}
 	n.net = nil
 	slices.SortStableFunc(n.onWay, func(a, b farMessage) int { return a.due - b.due })

@@ -79,6 +79,7 @@ type Group struct {
 	confirmation termConfirmation
 
 	quiescence quiescence
+	clock      raftClock
 	// campaignIn is the number of ticks until this replica starts an election. tries counts its
 	// elections since there was a leader.
 	campaignIn, tries int

@@ -47,8 +47,8 @@ type shardLoop struct {
 	// progress is when the journal last answered, or when it got a batch while it had none, in ns of
 	// Host.now.
 	progress int64
-	// doubted: in this pass, the leaders lost Ready until a majority confirms them (unconfirmed.go).
-	doubted bool
+	// resumed: resumeAfterStall has run in this pass (unconfirmed.go).
+	resumed bool
 	stood   bool // result of stands in the last pass
 }
 

@@ -175,7 +175,9 @@ func (g *Group) stamp(m *raftpb.Message) {
 // appendStamp appends the present time, and the length of the lease if it is longer than usual.
 func (g *Group) appendStamp(context []byte) []byte {
 	context = binary.BigEndian.AppendUint64(context, uint64(g.shard.state.now()))
-	if lease := g.leaseLength(); lease > g.shortLease() {
+	lease := g.leaseLength()
+	g.paceBy(lease)
+	if lease > g.shortLease() {
 		context = binary.BigEndian.AppendUint64(context, uint64(lease))
 	}
 	return context
@@ -193,9 +195,6 @@ func (g *Group) boundLease(asked uint64) int64 {
 // the usual length, in whole ticks. So nothing changes while answers arrive within a tick, and a
 // lease that an answer renews still lasts until the next answer, with some time to spare.
 func (g *Group) leaseLength() int64 {
-	if g.shard.cfg.RoundTrip == nil {
-		return g.shortLease()
-	}
 	trip := g.majorityTrip(g.conf.Voters)
 	if len(g.conf.VotersOutgoing) > 0 {
 		trip = max(trip, g.majorityTrip(g.conf.VotersOutgoing))
@@ -205,19 +204,24 @@ func (g *Group) leaseLength() int64 {
 	return min(g.shortLease()+extra, g.longestLease())
 }
 
-// majorityTrip returns the round trip within which a majority of the voters answers.
+// majorityTrip returns the round trip within which a majority of the voters answers, or 0 if too
+// many of their brokers are down.
 func (g *Group) majorityTrip(voters []uint64) time.Duration {
 	var room [8]time.Duration
 	trips := room[:0]
 	for _, id := range voters {
-		trip := time.Duration(0)
-		if id != g.replica {
-			trip = g.shard.cfg.RoundTrip(g.brokerOf(id))
+		// A broker that is down belongs to no majority, however fast it once was.
+		if node := g.brokerOf(id); id == g.replica {
+			trips = append(trips, 0)
+		} else if g.shard.notDown(node) {
+			trips = append(trips, g.shard.roundTrip(node))
 		}
-		trips = append(trips, trip)
+	}
+	if len(trips) <= len(voters)/2 {
+		return 0
 	}
 	slices.Sort(trips)
-	return trips[len(trips)/2]
+	return trips[len(voters)/2]
 }
 
 // hearAnswer records the answer to a heartbeat, and renews the lease.
@@ -225,6 +229,10 @@ func (g *Group) hearAnswer(m *raftpb.Message) {
 	sent, lease, ok := g.stampOf(m.Context)
 	if len(m.Context)%stampBytes != 0 {
 		m.Context = nil // Raft would take it for the id of a ReadIndex
+	}
+	// An answer that comes too late for its leader still helps the next ones.
+	if ok {
+		g.noteAnswer(m.From, time.Duration(g.shard.state.now()-sent))
 	}
 	if !ok || !g.lead.Leading || m.Term != g.lead.Term || sent < g.renewal.ceded {
 		return
@@ -344,8 +352,11 @@ func (g *Group) hearLeader(m *raftpb.Message) {
 		return
 	}
 	g.promises.term = m.Term
-	_, lease, _ := g.stampOf(m.Context)
+	_, lease, stamped := g.stampOf(m.Context)
 	g.promiseLease(lease)
+	if stamped {
+		g.paceBy(lease)
+	}
 }
 
 // sendPromise adds to a vote how many milliseconds are left of the promise to the old leader,

@@ -16,6 +16,7 @@ import (
 func leaderAt(now *int64) *Group {
 	cfg := &Config{Node: 1, TickEvery: TickEveryDefault}
 	g := &Group{replica: 1, lease: &lease{}, shard: &shard{cfg: cfg, state: &journalState{now: func() int64 { return *now }}}}
+	g.shard.late = map[int32]lateAnswers{}
 	g.conf.Voters = []uint64{1, 2, 3}
 	g.hard.Term, g.lead = 5, Leadership{Term: 5, Leading: true}
 	return g

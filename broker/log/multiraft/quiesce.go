@@ -84,7 +84,10 @@ func (g *Group) tickGroup() {
 	g.quiescence.sinceBeat++
 	g.tickCeding()
 	g.tickBusy()
-	g.tickCampaign()
+	counts := g.clock.tick()
+	if counts {
+		g.tickCampaign()
+	}
 	// The promises to an earlier leader may have ended (lease.go).
 	if g.promises.waiting {
 		g.tellReady()
@@ -96,7 +99,7 @@ func (g *Group) tickGroup() {
 	if g.quiescence.leaderQuiesced && g.quiescence.idle%heartbeatTicks == 0 {
 		g.wakeLeader()
 	}
-	if g.transfer != nil {
+	if g.transfer != nil && counts {
 		g.transfer.ticks++
 		g.handOver()
 		g.tellTransfer()
@@ -107,15 +110,23 @@ func (g *Group) tickGroup() {
 	if g.stopped != nil {
 		return
 	}
-	// A woken leader first waits for answers, see wakeGraceTicks.
-	if g.quiescence.grace > 0 && g.lead.Leading {
+	switch {
+	case !counts:
+	case g.quiescence.grace > 0 && g.lead.Leading:
+		// A woken leader first waits for answers, see wakeGraceTicks.
 		g.quiescence.grace--
-	} else {
+	default:
 		g.node.Tick()
 	}
 	// Raft may have something ready now, so the shard has to look at this group.
 	g.unseen = true
 	g.shard.touch(g)
+	g.keepHeartbeatRate()
+	g.tickIdle()
+}
+
+// tickIdle makes a leader that has been idle for long enough ask its followers to quiesce.
+func (g *Group) tickIdle() {
 	// Do not ask close to a heartbeat. The heartbeat, or its answers, would wake the replicas that have
 	// just agreed.
 	calm := g.quiescence.sinceBeat >= 2 && g.quiescence.sinceBeat < heartbeatTicks
@@ -192,7 +203,7 @@ func (g *Group) quiesceWithAll() {
 
 // quiesce stops the clock of this replica.
 func (g *Group) quiesce() {
-	g.quiescence.quiesced = true
+	g.quiescence.quiesced, g.clock = true, raftClock{}
 	// From now on, the leader of this follower relies on the answers of this broker.
 	g.quiescence.leaderQuiesced = !g.lead.Leading
 	if g.lead.Leading {
@@ -270,6 +281,11 @@ func (g *Group) wake() {
 	// the heartbeats below, this leader serves reads only if it has a lease and the brokers of a
 	// majority answer, as while it was quiesced (renewLease).
 	g.leaseFrom(max(g.answeredSince(), g.quiescence.woke))
+	g.sendHeartbeats()
+}
+
+// sendHeartbeats sends a heartbeat to each follower, next to those of Raft.
+func (g *Group) sendHeartbeats() {
 	for _, id := range members(&g.conf) {
 		if id != g.replica {
 			g.shard.send(g, raftpb.Message{Type: raftpb.MsgHeartbeat, From: g.replica, To: id, Term: g.hard.Term})

@@ -120,6 +120,8 @@ func (g *Group) tellLead(soft *etcdraft.SoftState) {
 func (g *Group) noteCandidacy() {
 	switch g.soft.RaftState {
 	case etcdraft.StateCandidate, etcdraft.StatePreCandidate:
+		// Votes may arrive as late as the answers to other groups. An early retry would void them.
+		g.paceBy(g.leaseLength())
 		if rank := g.rank(); rank >= 0 {
 			g.campaignAfter((1 + rank) * staggerTicks)
 		}

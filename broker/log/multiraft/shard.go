@@ -39,6 +39,7 @@ type shard struct {
 	ledChange    int64 // what stats.ledUnwritten does not include yet
 
 	peers        map[int32]peer
+	late         map[int32]lateAnswers
 	waking       []*Group // quiesced groups to be woken, some at each tick
 	wakesPerTick int
 
@@ -102,6 +103,7 @@ func newShard(cfg *Config, state *journalState, stats *counters) *shard {
 		groups:      map[record.PartitionID]*Group{},
 		installsMax: max(cfg.InstallsMax/cfg.Shards, 1),
 		peers:       map[int32]peer{},
+		late:        map[int32]lateAnswers{},
 	}
 }
 

@@ -9,13 +9,15 @@ import (
 
 // Reads while a shard's loop is stalled.
 //
-// A leader may serve reads only while no other replica can lead. Messages, ticks and the loss of
-// brokers tell it when that ends, and all of them are processed on the loop of its shard. But reads
-// are served on other goroutines. If the loop is blocked, for example by a slow flush, or if the
-// whole process was suspended, these would go on although the leader was replaced.
+// A leader may serve reads only while no other replica can lead. The lease of an active leader ends
+// by itself. But a quiesced leader depends on messages that wake it, and the loop of its shard
+// processes those. Reads are served on other goroutines. If the loop is blocked, for example by a
+// slow flush, or if the whole process was suspended, they would go on although the leader was
+// replaced.
 //
-// So readers check Unconfirmed. After a loop stalled, its leaders are not Ready until a majority
-// confirms them. Unconfirmed stays true until the loop has done this (owes).
+// So readers check Unconfirmed. After a loop stalled, its quiesced leaders wake without a lease.
+// For them, Unconfirmed stays true until the loop has done this (owes). All leaders stay Ready: an
+// overloaded loop stalls often, and refused producers would add their retries to the load.
 
 // stalledTicks is how long a message may wait before its loop counts as stalled. It is shorter than
 // the shortest time between a leader's last heartbeat and the election of another leader.
@@ -26,7 +28,7 @@ type loopLag struct {
 	// since is the arrival time of the oldest item in the inbox, pass that of the oldest item that the
 	// loop is processing. Both are times of Host.now, 0 if there is none.
 	since, pass atomic.Int64
-	// owes: the loop was stalled, and its leaders have not lost Ready yet.
+	// owes: the loop was stalled, and its quiesced leaders have not lost their leases yet.
 	owes atomic.Bool
 }
 
@@ -57,7 +59,8 @@ func (h *Host) stalledAfter() int64 { return stalledTicks * int64(h.cfg.TickEver
 
 // Unconfirmed reports whether another replica may lead without this one's knowledge. Before a read
 // is served, check Leadership.Ready first and then Unconfirmed. It is true if the group's lease has
-// ended (lease.go), if the loop of its shard is stalled, and after the whole process was suspended.
+// ended (lease.go). For a quiesced leader, it is also true if the loop of its shard is stalled, and
+// after the whole process was suspended.
 // A broker or a replica without others is never unconfirmed.
 func (h *Host) Unconfirmed(id record.PartitionID) bool {
 	if _, alone := h.cfg.Transport.(noTransport); alone {
@@ -71,11 +74,12 @@ func (h *Host) Unconfirmed(id record.PartitionID) bool {
 	}
 	now, limit := h.now(), h.stalledAfter()
 	// If the clock's loop has not run for this long, the process was suspended.
-	if now-h.clock.Load() > limit || h.loop(id).inbox.pace.stalled(now, limit) {
-		return true
+	stalled := now-h.clock.Load() > limit || h.loop(id).inbox.pace.stalled(now, limit)
+	if l == nil || h.cfg.Fault.StaleReads {
+		return stalled
 	}
-	if l == nil || h.cfg.Fault.StaleReads || l.holds(now) && l.answersWhileQuiesced(&h.cfg) {
-		return false
+	if l.holds(now) && l.answersWhileQuiesced(&h.cfg) {
+		return stalled && l.quiesced.Load() != nil
 	}
 	if l.tellRefused() {
 		_ = h.loop(id).inbox.put(item{call: func(s *shard) { s.run(id, (*Group).refused) }}, 0)
@@ -96,16 +100,16 @@ func (h *Host) beat() {
 	h.clock.Store(now)
 }
 
-// markStalled marks a loop as stalled, and takes Ready from its leaders on that loop. A closed host
-// needs neither.
+// markStalled marks a loop as stalled, and ends the leases of its quiesced leaders on that loop. A
+// closed host needs neither.
 func (h *Host) markStalled(l *shardLoop) {
 	// If the loop was marked before, the task is in its queue already.
 	if l.inbox.pace.owes.Swap(true) {
 		return
 	}
 	_ = l.inbox.put(item{call: func(s *shard) {
-		s.doubt()
-		l.doubted = true
+		s.resumeAfterStall()
+		l.resumed = true
 	}}, 0)
 }
 
@@ -113,10 +117,9 @@ func (h *Host) markStalled(l *shardLoop) {
 // took too long.
 func (h *Host) ended(l *shardLoop) {
 	p := &l.inbox.pace
-	// The task of markStalled ran in this pass: the leaders are not Ready, so readers need no further
-	// protection.
-	if l.doubted {
-		l.doubted = false
+	// The task of markStalled ran in this pass, so the leases protect the readers again.
+	if l.resumed {
+		l.resumed = false
 		p.owes.Store(false)
 	}
 	if began := p.pass.Load(); began != 0 && h.now()-began > h.stalledAfter() {
@@ -125,18 +128,20 @@ func (h *Host) ended(l *shardLoop) {
 	p.pass.Store(0)
 }
 
-// doubt takes Ready from every leader of the shard until a majority confirms it.
-func (s *shard) doubt() {
-	if s.cfg.Fault.StaleReads {
-		return
-	}
+// resumeAfterStall ends the leases that rest on the answers of brokers. Their leaders serve readers
+// again when a majority of their members has answered.
+func (s *shard) resumeAfterStall() {
 	for _, g := range s.order {
-		if g.stopped != nil || !g.lead.Leading || g.single() {
+		// A follower that agreed to quiesce before the stall may have elected another leader since.
+		g.quiescence.asked = 0
+		if g.stopped != nil || g.lease.quiesced.Load() == nil {
 			continue
 		}
 		g.handle()
 		if g.stopped == nil && g.lead.Leading {
-			g.doubt()
+			// wake begins a lease in advance. renewLease replaces it with what the members have promised.
+			g.wake()
+			g.renewLease()
 		}
 	}
 }

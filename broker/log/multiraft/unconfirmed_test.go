@@ -4,6 +4,7 @@ import (
 	"sync"
 	"testing"
 	"testing/cryptotest"
+	"testing/synctest"
 	"time"
 
 	"tidewater/internal/disk"
@@ -158,5 +159,82 @@ func (c *cluster) passOn(pass func(Message) bool) {
 		to := c.members[msg.Node-1].node
 		to.Receive([]Message{msg})
 		rest(to)
+	}
+}
+
+// A short stall of the loop interrupts no producer. A leader that was quiesced serves readers again
+// only after a majority has answered, because it may have missed an election.
+func TestLeaderStaysReadyAfterAStall(t *testing.T) {
+	for _, quiesced := range []bool{false, true} {
+		n := newFarNet(t, 1, 0, Fault{})
+		leader := n.lead(t)
+		for range 2 * quiesceTicks {
+			if !quiesced {
+				n.work(leader)
+			}
+			n.beat()
+		}
+		leader.node.shard(groupID(0)).resumeAfterStall()
+		if ready, serves := leader.tape[0].lead.Ready, leader.shows(0); !ready || serves == quiesced {
+			t.Errorf("quiesced %v: Ready is %v, and the leader serves readers: %v", quiesced, ready, serves)
+		}
+		if n.beat(); !leader.shows(0) {
+			t.Errorf("quiesced %v: a majority has answered, but the leader refuses readers", quiesced)
+		}
+	}
+}
+
+// Nothing shows a quiesced leader with a blocked loop that the others elect another one. So it
+// serves no readers, although their brokers answer.
+func TestQuiescedLeaderWithABlockedLoopShowsNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := openHosts(t, func(int32) disk.FS { return disk.NewMem(0) })
+		for node, one := range h.all {
+			gc := GroupConfig{ID: groupID(0), Replica: uint64(node), Voters: []uint64{1, 2, 3}, StateMachine: quiet{},
+				NodeOf: func(r uint64) (int32, bool) { return int32(r), true }, Order: func() []uint64 { return []uint64{1, 2, 3} }}
+			if err := one.Start(gc); err != nil {
+				t.Fatal(err)
+			}
+		}
+		time.Sleep(2 * quiesceTicks * TickEveryDefault)
+		leader := h.get(1)
+		if leader.Stats().Quiesced != 1 || leader.Unconfirmed(groupID(0)) {
+			t.Fatal("broker 1 has no quiesced leader that serves readers")
+		}
+		// From now on, the leader's loop is blocked for a second, and no message reaches the others.
+		h.mu.Lock()
+		clear(h.all)
+		h.mu.Unlock()
+		if err := leader.Do(groupID(0), func(g *Group) { time.Sleep(time.Second); g.wake() }); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(stalledTicks * TickEveryDefault)
+		for step := range 200 {
+			if time.Sleep(10 * time.Millisecond); !leader.Unconfirmed(groupID(0)) {
+				t.Fatalf("step %d: the leader serves readers", step)
+			}
+		}
+	})
+}
+
+// The followers agree to quiesce, but their answers reach the leader only after a stall.
+func TestAnswersFromBeforeAStallQuiesceNoLeader(t *testing.T) {
+	n := newFarNet(t, 1, 0, Fault{})
+	leader := n.lead(t)
+	s := leader.node.shard(groupID(0))
+	for range electionTicks {
+		n.beat()
+	}
+	s.groups[groupID(0)].askQuiesce()
+	s.work()
+	if len(n.net) != 2 {
+		t.Fatalf("the leader has asked %d followers", len(n.net))
+	}
+	s.resumeAfterStall()
+	for len(n.net) > 0 {
+		n.passOn(nil)
+	}
+	if leader.node.Stats().Quiesced > 0 {
+		t.Error("the leader has quiesced")
 	}
 }
