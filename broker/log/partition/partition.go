@@ -244,7 +244,7 @@ func (p *Partition) EpochEnd(epoch record.LeaderEpoch) (logio.EpochEnd, error) {
 // fn must not block. cancel removes the registration.
 func (p *Partition) Notify(iso logio.Isolation, after record.Offset, fn func()) (cancel func()) {
 	p.mu.Lock()
-	if p.readable(false) != nil && !p.following() || p.offsets().End(iso) > after {
+	if !p.following() && p.readable(false) != nil || p.offsets().End(iso) > after {
 		p.mu.Unlock()
 		fn()
 		return func() {}

@@ -333,5 +333,6 @@ func (p *Partition) Marks() (o logio.Offsets, leading bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	confirmed := p.lead.Ready || p.cfg.Fault.ShowUnconfirmed
-	return p.offsets(), p.readable(false) == nil && confirmed && p.stopped == nil
+	// Several loops poll every replica. readable would format an error for each follower.
+	return p.offsets(), !p.closed && p.lead.Leading && confirmed && p.stopped == nil
 }
