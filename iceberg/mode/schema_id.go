@@ -1,6 +1,7 @@
 package mode
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 
 	"tidewater/iceberg/columns"
 	"tidewater/internal/guard"
+	"tidewater/internal/limit/turns"
 	"tidewater/internal/phrase"
 	"tidewater/internal/record"
 	"tidewater/schema/avro"
@@ -37,6 +39,13 @@ func (schemas Schemas) lookUp(ctx context.Context, name serde.Ref) (s *serde.Sch
 
 // schemaPartsMax bounds the parts of the schemas that are held at a time, some hundred bytes each.
 const schemaPartsMax = 200_000
+
+// reserveParts reserves memory for parts of schemas in a replay, which runs in the broker's own
+// process. It does nothing in a worker, whose jobs have no steps.
+func reserveParts(ctx context.Context, parts int) error {
+	const partBytes = 400
+	return turns.Keep(ctx, partBytes*int64(parts))
+}
 
 // SchemaID is mode value_schema_id_prefix: each value names a schema of the registry, and the
 // table gets the columns of all these schemas.
@@ -79,6 +88,8 @@ type schemaIDRows struct {
 	work int
 
 	wanted []*columns.Type // types for which the table lacks columns
+	// wantedParts are the parts of wanted. From partsMax on, further types wait for a later commit.
+	wantedParts int
 	// columns are the names of the columns that values of the schemas seen may have.
 	columns map[string]bool
 }
@@ -102,7 +113,7 @@ type typeBinding struct {
 // Wanted implements Rows.
 func (r *schemaIDRows) Wanted() []*columns.Type {
 	wanted := r.wanted
-	r.wanted = nil
+	r.wanted, r.wantedParts = nil, 0
 	return wanted
 }
 
@@ -212,7 +223,7 @@ func (r *schemaIDRows) ask(ctx context.Context, name serde.Ref) (*roundSchema, e
 	k := &roundSchema{Schema: s, refused: refused, types: map[string]*typeBinding{}}
 	r.hold(1 + s.Bytes()/textBytesPerPart)
 	r.known[name] = k
-	return k, nil
+	return k, reserveParts(ctx, r.parts+r.wantedParts)
 }
 
 // textBytesPerPart is how much text takes as much memory, once read, as a part.
@@ -237,7 +248,7 @@ func (r *schemaIDRows) add(ctx context.Context, partition int32, rec *record.Rec
 		if r.table.OneRound && r.work > roundWorkMax {
 			return "", false, ErrColumns
 		}
-		if err := ctx.Err(); err != nil {
+		if err := cmp.Or(ctx.Err(), reserveParts(ctx, r.parts+r.wantedParts)); err != nil {
 			return "", false, err
 		}
 		j = r.judge(k, message)
@@ -266,7 +277,7 @@ func (r *schemaIDRows) judge(k *roundSchema, message serde.MessageIndexes) *type
 		}
 		parts, compiled.Type.OfKeys = compiled.Parts, r.rows.OfKeys()
 		compiled.Type.Substitute(r.rows.Substitutes())
-		return r.fit(j, compiled)
+		return r.fit(j, compiled, k.Bytes())
 	}); err != nil {
 		j.refused = err.Error()
 	}
@@ -307,7 +318,7 @@ func (r *schemaIDRows) compile(s *serde.Schema, message serde.MessageIndexes) (*
 }
 
 // fit binds a schema to the table's columns, or notes that it needs others.
-func (r *schemaIDRows) fit(j *typeBinding, a *columns.Compiled) (err error) {
+func (r *schemaIDRows) fit(j *typeBinding, a *columns.Compiled, textBytes int) (err error) {
 	_, changed, err := columns.Evolve(r.table.Schema, r.table.Schema.HighestFieldID(), a.Type, r.table.Partitions)
 	switch {
 	case err != nil:
@@ -316,7 +327,10 @@ func (r *schemaIDRows) fit(j *typeBinding, a *columns.Compiled) (err error) {
 		return errors.New("the table lacks its columns, and has changed its own too often for more: give such values a topic of their own")
 	case changed:
 		j.columns = true
-		r.wanted = append(r.wanted, a.Type)
+		// A replay continues after ErrColumns. The names and comments of a type can keep its text.
+		if r.wantedParts < r.partsMax && len(r.wanted) < wantedMax {
+			r.wanted, r.wantedParts = append(r.wanted, a.Type), r.wantedParts+a.Parts+textBytes/textBytesPerPart
+		}
 		return nil
 	}
 	for _, name := range columns.ColumnsOf(r.table.Schema, a.Type) {
