@@ -156,7 +156,13 @@ func vectorEnd(blob []byte) (end int64, _ error) {
 		return 0, errVector
 	}
 	for i := range containers {
-		end = max(end, (int64(number.Uint16(blob[keys+4*i:]))+1)<<16)
+		// The library accepts a repeated key. Each container can grow to 8 KiB, so end would
+		// not bound their memory.
+		start := int64(number.Uint16(blob[keys+4*i:])) << 16
+		if start < end {
+			return 0, errVector
+		}
+		end = start + 1<<16
 	}
 	return end, nil
 }

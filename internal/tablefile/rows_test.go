@@ -253,6 +253,9 @@ func TestDeletionVectorsThatExpandAreRefused(t *testing.T) {
 	// One container has the same full run twice.
 	runs := append(vector(1)[4:20], "\x3b\x30\x00\x00\x01\x00\x00\xff\xff\x02\x00\x00\x00\xff\xff\x00\x00\xff\xff"...)
 	runs = slices.Concat(binary.BigEndian.AppendUint32(nil, uint32(len(runs))), runs, binary.BigEndian.AppendUint32(nil, crc32.ChecksumIEEE(runs)))
+	// Two containers have the key 0, and one position each.
+	twice := append(vector(1)[4:20], "\x3b\x30\x01\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x01\x00\x02\x00"...)
+	twice = slices.Concat(binary.BigEndian.AppendUint32(nil, uint32(len(twice))), twice, binary.BigEndian.AppendUint32(nil, crc32.ChecksumIEEE(twice)))
 	manyBitmaps := vector(1)
 	binary.LittleEndian.PutUint64(manyBitmaps[8:], 30e6)
 	for name, tt := range map[string]struct {
@@ -263,6 +266,7 @@ func TestDeletionVectorsThatExpandAreRefused(t *testing.T) {
 	}{
 		"one position":                {blob: vector(70_000), fileRows: 100_000},
 		"runs that overlap":           {blob: runs, fileRows: 10, want: "repeats its positions"},
+		"a repeated container":        {blob: twice, fileRows: 10, want: "is malformed"},
 		"a far position":              {blob: vector(4e9), fileRows: 10, want: "more than 500000000 rows"},
 		"millions of bitmaps":         {blob: manyBitmaps, fileRows: 10, want: "positions that no file has"},
 		"a data file of endless rows": {blob: vector(1), fileRows: 1 << 40, want: "more than 500000000 rows"},
