@@ -6,6 +6,8 @@
 //	shared   leaves as much of the Pool free        so large ones leave room for smaller ones
 //	large    all others                             needs the Pool's one turn
 //
+// The shared reservations of one user leave a quarter of the Pool to other users.
+//
 // The job that has the turn gets all its reservations at once. So it ends, and no deadlock is
 // possible, although jobs wait while they hold memory. For the same reason that job must not wait
 // for another job of the Pool. The turn ends with the job's last large reservation.
@@ -50,6 +52,8 @@ type Pool struct {
 	turnSince     time.Time
 	waiting       []*request // in the order of the rotation
 	rank          int64      // the highest of the requests that have got the turn
+
+	sharedByUser map[string]int64 // without zeros
 }
 
 // request is a reservation that waits to grow.
@@ -65,7 +69,8 @@ type request struct {
 // NewPool returns a Pool with so many bytes for shared reservations.
 func NewPool(bytes int64) *Pool {
 	half := int64(max(runtime.GOMAXPROCS(0)/2, 1))
-	return &Pool{size: bytes, processors: fair.NewTurns(math.MaxInt32, half), long: fair.NewTurns(math.MaxInt32, longMax)}
+	return &Pool{size: bytes, sharedByUser: map[string]int64{},
+		processors: fair.NewTurns(math.MaxInt32, half), long: fair.NewTurns(math.MaxInt32, longMax)}
 }
 
 // Used returns the bytes of all shared and large reservations. It can exceed the size of the Pool.
@@ -164,7 +169,7 @@ func TryKeep(ctx context.Context, bytes int64) bool {
 		return false
 	}
 	defer j.mu.Unlock()
-	p := j.pool
+	p, user := j.pool, j.User()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if j.steps == 0 || bytes <= j.kept.bytes {
@@ -174,7 +179,7 @@ func TryKeep(ctx context.Context, bytes int64) bool {
 		return false
 	}
 	j.kept.job = j
-	p.set(&j.kept, bytes, false)
+	p.set(&j.kept, user, bytes, false)
 	return true
 }
 
@@ -215,6 +220,7 @@ type Reservation struct {
 	job   *Job  // nil while it is small
 	bytes int64 // 0 while it is small
 	large bool
+	owner string // the user for whose share it counts
 }
 
 // Grow raises the reservation to bytes, if it has less. It may wait. Its error wraps that of ctx.
@@ -254,14 +260,14 @@ func (r *Reservation) UpTo(ctx context.Context, bytes int64) int64 {
 	if j == nil || bytes <= SmallBytes {
 		return bytes
 	}
-	p := j.pool
+	p, user := j.pool, j.User()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if bytes = min(bytes, p.room(r)); bytes <= SmallBytes {
+	if bytes = min(bytes, p.room(r, user)); bytes <= SmallBytes {
 		return SmallBytes
 	}
 	r.job = j
-	p.set(r, bytes, false)
+	p.set(r, user, bytes, false)
 	return bytes
 }
 
@@ -273,32 +279,40 @@ func (r *Reservation) Release() {
 	p := r.job.pool
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.set(r, 0, false)
+	p.set(r, "", 0, false)
 	if r.job = nil; p.large == 0 {
 		p.turn = nil
 	}
 	p.dispatch()
 }
 
-// room returns the size that r may have as a shared reservation. It needs mu.
-func (p *Pool) room(r *Reservation) int64 {
+// room returns the size that r may have as a shared reservation of a user. It needs mu.
+func (p *Pool) room(r *Reservation, user string) int64 {
 	if r.large {
 		return 0
 	}
-	return (p.size - p.shared + r.bytes) / 2
+	share := p.size - p.size/4 - p.sharedByUser[user]
+	if r.owner == user {
+		share += r.bytes
+	}
+	return min((p.size-p.shared+r.bytes)/2, share)
 }
 
-// set gives a reservation a size and a kind. It needs mu.
-func (p *Pool) set(r *Reservation, bytes int64, large bool) {
-	sum := func() *int64 {
+// set gives a reservation an owner, a size and a kind. It needs mu.
+func (p *Pool) set(r *Reservation, user string, bytes int64, large bool) {
+	count := func(bytes int64) {
 		if r.large {
-			return &p.large
+			p.large += bytes
+			return
 		}
-		return &p.shared
+		p.shared += bytes
+		if p.sharedByUser[r.owner] += bytes; p.sharedByUser[r.owner] == 0 {
+			delete(p.sharedByUser, r.owner)
+		}
 	}
-	*sum() -= r.bytes
-	r.bytes, r.large = bytes, large
-	*sum() += r.bytes
+	count(-r.bytes)
+	r.owner, r.bytes, r.large = user, bytes, large
+	count(r.bytes)
 }
 
 // dispatch grants the requests that need not wait. It needs mu.
@@ -323,19 +337,20 @@ func (p *Pool) dispatch() {
 			next = w
 		}
 	}
-	// No request fits, so next becomes large, and its release ends the turn.
+	// next becomes large, even if a later grant has made room for it. Its release ends the turn.
 	p.turn, p.turnUser, p.turnSince, p.rank = next.job, next.user, time.Now(), max(p.rank, next.rank)
-	p.grant(next)
+	p.set(next.Reservation, next.user, next.wantedBytes, true)
+	close(next.granted)
 	p.waiting = slices.DeleteFunc(p.waiting, func(w *request) bool { return w == next || p.grant(w) })
 }
 
 // grant fulfills a request if it fits or its job has the turn, and reports that. It needs mu.
 func (p *Pool) grant(w *request) bool {
-	large := w.wantedBytes > p.room(w.Reservation)
+	large := w.wantedBytes > p.room(w.Reservation, w.user)
 	if large && p.turn != w.job {
 		return false
 	}
-	p.set(w.Reservation, w.wantedBytes, large)
+	p.set(w.Reservation, w.user, w.wantedBytes, large)
 	close(w.granted)
 	return true
 }

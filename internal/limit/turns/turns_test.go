@@ -88,3 +88,24 @@ func TestSmallerWorkNeedsNoTurn(t *testing.T) {
 		}
 	})
 }
+
+// One user's long jobs have the turn and all the shared memory that they can get.
+func TestOneUserLeavesRoomForOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := NewPool(128 * mib)
+		reserve(job(t, p, "e"), t, 200*mib)
+		held := make([]Reservation, 10)
+		for i := range held {
+			held[i].UpTo(job(t, p, "e"), 200*mib)
+		}
+		ctx, cancel := context.WithTimeout(job(t, p, "b"), time.Second)
+		defer cancel()
+		reserve(ctx, t, 16*mib).Release()
+		for i := range held {
+			held[i].Release()
+		}
+		if got := held[0].UpTo(job(t, p, "e"), 200*mib); got != 64*mib {
+			t.Errorf("after its releases, the user gets %d bytes", got)
+		}
+	})
+}
