@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
@@ -52,6 +53,22 @@ func stepLettersMax(ctx context.Context) int {
 		limit = min(limit, max(2*job.PoolBytes()/letterBytes, replayLettersMax))
 	}
 	return int(limit)
+}
+
+// replayTurnMax is how long a step decodes records with the turn for memory, if other jobs wait.
+const replayTurnMax = 20 * time.Second
+
+var errLongReplay = errors.New("other tables wait for the memory that this replay needs; " +
+	"try again when the broker is less busy, or raise its setting memory")
+
+// paceReplay precedes the decoding of each record. Each one can have a schema that must be
+// compiled, so the size of a step does not bound its time.
+func paceReplay(ctx context.Context) error {
+	job := turns.JobOf(ctx)
+	if job.Overdue(replayTurnMax) {
+		return errLongReplay
+	}
+	return job.Compute(ctx)
 }
 
 // letterReplay is the state of JobReplay. It does not survive the committer, whose successor reads
@@ -265,6 +282,9 @@ func (r *letterReplay) addRows(ctx context.Context, letters *scan.Table, parts [
 				id := upsert.RowID{Partition: partition, Offset: int64(rec.Offset)}
 				if !r.passed(partition, rec.Offset) || had.Has(partition, rec.Offset) || added[id] || last != nil && !last[id] {
 					return nil
+				}
+				if err := paceReplay(ctx); err != nil {
+					return err
 				}
 				ok, err := add(partition, rec)
 				if !ok {

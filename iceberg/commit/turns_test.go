@@ -3,6 +3,7 @@ package commit
 import (
 	"context"
 	"fmt"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -11,6 +12,8 @@ import (
 
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/icebergtest"
+	"tidewater/iceberg/maintain"
+	"tidewater/iceberg/mode"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/limit/scheduler"
 	"tidewater/internal/limit/turns"
@@ -116,5 +119,42 @@ func TestHeavyColumnsWaitForMemory(t *testing.T) {
 	other.Release()
 	if err := addTypes(job(), c.tables.Main, []*columns.Type{wide}); err != nil || pool.Used() != 0 {
 		t.Errorf("in an empty pool: %v; %d bytes stay reserved", err, pool.Used())
+	}
+}
+
+// A small file can have letters that take hours to decode.
+func TestReplayEndsWhenOthersWaitForItsTurn(t *testing.T) {
+	w, pool := withLetters(t), turns.NewPool(128<<20)
+	c := w.committer()
+	w.drain(c)
+	job := func() context.Context { return pool.WithJob(t.Context(), func() string { return "" }) }
+	ctx := job()
+	var own, other turns.Reservation
+	defer own.Release()
+	// The clock of the bubble is in the year 2000, so the turn has begun long ago.
+	synctest.Test(t, func(*testing.T) { _ = own.Grow(context.WithoutCancel(ctx), 1<<30) })
+	go func() { _ = other.Grow(job(), 1<<30) }()
+	for !turns.JobOf(ctx).Overdue(0) {
+		runtime.Gosched()
+	}
+	if _, err := c.Maintain(ctx, maintain.Job{Kind: maintain.JobReplay}); err == nil || !strings.Contains(err.Error(), "other tables wait") {
+		t.Fatalf("got %v", err)
+	}
+	w.wantReplay(c, 4, 1)
+}
+
+// Each record of the log can truncate another source table.
+func TestReplayRefusesEndlessTruncatedTables(t *testing.T) {
+	w := newKeyed(t, 1, 2)
+	w.parts[0].Append(make([]icebergtest.Rec, 20_000)...)
+	c := w.committer()
+	w.drain(c)
+	for sources, refused := range map[record.Offset]bool{1000: false, 20_000: true} {
+		l := deadLetterIndex{t: c.tables.Main, changeOf: func(_ context.Context, rec *record.Record) (mode.Change, error) {
+			return mode.Change{Effect: mode.Truncate, Source: mode.SourceID(rec.Offset % sources), Position: int64(rec.Offset)}, nil
+		}}
+		if err := l.readLog(t.Context()); (err != nil) != refused {
+			t.Errorf("%d source tables: %v", sources, err)
+		}
 	}
 }

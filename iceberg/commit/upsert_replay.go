@@ -1,12 +1,14 @@
 package commit
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"fmt"
 	"maps"
 	"slices"
 
+	"tidewater/iceberg/maintain"
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/snapshot"
@@ -25,6 +27,12 @@ import (
 //   - Below the table's offsets, the key has no later record, and none in another partition.
 //   - The key has no row.
 //   - No truncate follows, and the row needs no values of an earlier one.
+
+// replayTruncatesMax limits the truncated source tables that a step keeps, to about 2 MiB.
+const replayTruncatesMax = 16_384
+
+var errReplayTruncates = fmt.Errorf("%w: the log has truncates of more than %d source tables; delete its oldest records, or rebuild the table",
+	maintain.ErrInvalidJob, replayTruncatesMax)
 
 // deadLetterIndex finds these letters.
 type deadLetterIndex struct {
@@ -53,7 +61,7 @@ func (r *letterReplay) replayable(ctx context.Context, t *snapshot.Table, letter
 	for _, part := range parts {
 		err := letters.PartRecords(ctx, part, func(partition int32, rec *record.Record) error {
 			read++
-			if err := r.reserveLetters(ctx, part, read); err != nil {
+			if err := cmp.Or(r.reserveLetters(ctx, part, read), paceReplay(ctx)); err != nil {
 				return err
 			}
 			c, err := l.changeOf(ctx, rec)
@@ -99,10 +107,16 @@ func (l *deadLetterIndex) readLog(ctx context.Context) error {
 		}
 		want := l.t.Offsets.Marks[p].End
 		end, err := translate.Records(ctx, s, o.LogStart, want, func(rec *record.Record) error {
+			if err := paceReplay(ctx); err != nil {
+				return err
+			}
 			if rec.Key == nil {
 				c, err := l.changeOf(ctx, rec)
 				if c.Effect == mode.Truncate {
 					l.truncated.Add(upsert.OriginOf(p, rec, c))
+				}
+				if l.truncated.Len() > replayTruncatesMax {
+					return errReplayTruncates
 				}
 				return err
 			}

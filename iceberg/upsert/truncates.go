@@ -115,6 +115,9 @@ func (t *Truncates) add(scope truncateScope, p truncatePoint) bool {
 	return t.points[scope] != old
 }
 
+// Len returns the number of truncated source tables. Each era counts separately.
+func (t *Truncates) Len() int { return len(t.points) }
+
 // Ends reports whether a change is from before a truncate of its source table.
 func (t *Truncates) Ends(o Origin, hasRow bool) bool {
 	ended, _ := t.judge(o, hasRow)
