@@ -33,6 +33,7 @@ func (s *Server) group(ctx context.Context, r *request) kmsg.Response {
 		r.failed = true
 		return nil
 	}
+	limitDescriptions(resp, int(s.limits.answers.Max()))
 	return resp
 }
 

@@ -1,0 +1,54 @@
+package kafka
+
+import (
+	"context"
+	"reflect"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"tidewater/broker/coordinator/group"
+	"tidewater/internal/limit/memory"
+)
+
+// scriptedGroups is a coordinator whose answers a test fills in.
+type scriptedGroups struct {
+	Groups
+	fill func(kmsg.Response)
+}
+
+func (g scriptedGroups) Do(_ context.Context, _ group.Client, req kmsg.Request) (kmsg.Response, error) {
+	resp := req.ResponseKind()
+	g.fill(resp)
+	return resp, nil
+}
+
+// Of two large groups and a small one, the second does not fit.
+func TestDescriptionsOfGroupsFitIntoThePoolOfAnswers(t *testing.T) {
+	add := func(to reflect.Value, field string) reflect.Value {
+		list := to.FieldByName(field)
+		list.Set(reflect.Append(list, reflect.Zero(list.Type().Elem())))
+		return list.Index(list.Len() - 1)
+	}
+	c := open(t, func(c *Config) {
+		c.Memory = pools(memory.Sizes{memory.Answers: 1 << 20})
+		c.Groups = scriptedGroups{fill: func(resp kmsg.Response) {
+			for _, n := range []int{600 << 10, 600 << 10, 1} {
+				add(add(reflect.ValueOf(resp).Elem(), "Groups"), "Members").FieldByName("ClientID").SetString(strings.Repeat("x", n))
+			}
+		}}
+	}).dial(t)
+	for _, req := range []kmsg.Request{&kmsg.DescribeGroupsRequest{Version: 6}, &kmsg.ConsumerGroupDescribeRequest{},
+		&kmsg.ShareGroupDescribeRequest{Version: 1}, &kmsg.StreamsGroupDescribeRequest{}} {
+		c.send(frameOf(1, req))
+		groups := reflect.ValueOf(c.answer(1, req)).Elem().FieldByName("Groups")
+		for i, want := range []int16{0, kerr.MessageTooLarge.Code, 0} {
+			code, members := groups.Index(i).FieldByName("ErrorCode").Int(), groups.Index(i).FieldByName("Members").Len()
+			if int16(code) != want || (members > 0) != (want == 0) {
+				t.Errorf("%T: group %d has code %d and %d members", req, i, code, members)
+			}
+		}
+	}
+}
