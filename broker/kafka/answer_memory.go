@@ -9,6 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/loop"
 )
 
@@ -88,7 +89,7 @@ func (s *Server) adminBytes(x *exchange) int {
 
 // awaitEncoding reserves and allocates the buffer for an answer that exceeds its estimate. Until it
 // is encoded, an answer only refers to the state of groups or topics, and can repeat that many
-// times. It returns false if ctx ended first.
+// times. It returns false if the connection must end.
 func (c *conn) awaitEncoding(ctx context.Context, x *exchange, resp kmsg.Response) bool {
 	if k := kmsg.Key(x.key); !x.api.grows && k != kmsg.JoinGroup && k != kmsg.SyncGroup && k != kmsg.DescribeConfigs {
 		return true
@@ -99,11 +100,40 @@ func (c *conn) awaitEncoding(ctx context.Context, x *exchange, resp kmsg.Respons
 		return true
 	}
 	c.setAnswerMemory(0) // two connections must not wait for each other
-	if !c.awaitAnswerMemory(ctx, n) {
+	if c.memory.answers.TryTake(int64(n)) {
+		c.answerMemory = n
+	} else if !c.waitUnencoded(ctx, x, n) {
 		return false
 	}
 	c.out = slices.Grow(c.out, n) // growing in steps would allocate five times as much
 	return true
+}
+
+// waitUnencoded is awaitAnswerMemory for an answer that is built already. The answer keeps state
+// that its group may drop meanwhile, so it counts as a part of its decoded request.
+func (c *conn) waitUnencoded(ctx context.Context, x *exchange, n int) bool {
+	// No turn limits how many answers to JoinGroup and SyncGroup wait. Their members join again.
+	pool, k := c.s.limits.decoded, kmsg.Key(x.key)
+	if (k == kmsg.JoinGroup || k == kmsg.SyncGroup) && pool.UsedBy(c.counted.Load().client) >= pool.Max() {
+		c.s.lines.Warn(c.ip, "closed a connection because too many answers of its user wait for memory", "user", x.who.Principal, "api", x.api.name)
+		return false
+	}
+	c.memory.decoded.Add(int64(n))
+	defer c.memory.decoded.Add(-int64(n))
+	return c.awaitAnswerMemory(ctx, n)
+}
+
+// buildingTurns returns the turns that a request takes until its answer is encoded, or nil. The
+// broker learns the size of a growing answer only by building it. Requests that wait for other
+// brokers would keep a common turn for too long.
+func (s *Server) buildingTurns(x *exchange) *fair.Capped {
+	switch {
+	case !x.api.grows, x.api.waits, x.key == int16(kmsg.DescribeQuorum):
+		return nil
+	case x.key == int16(kmsg.DescribeShareGroupOffsets):
+		return s.limits.shareLags
+	}
+	return s.limits.building
 }
 
 // encodedBytesMax returns the size of a value of kmsg in its largest version, without unknown tags.

@@ -198,10 +198,8 @@ func (x *exchange) finish(c *conn, live, patience context.Context) answer {
 		if m, ok := x.msg.(*kmsg.OffsetFetchRequest); ok && c.s.cfg.AwaitOffsets != nil {
 			x.pendingGroups = c.s.cfg.AwaitOffsets(live, x.groupClient(), m)
 		}
-		// The broker learns the size of a growing answer only by building it, so clients take turns.
-		// Requests that wait for other brokers would keep their turn for too long.
-		if x.api.grows && !x.api.waits && x.key != int16(kmsg.DescribeQuorum) && x.key != int16(kmsg.DescribeShareGroupOffsets) {
-			turn := c.s.limits.building.Reserve(live, c.counted.Load().client, 1)
+		if turns := c.s.buildingTurns(x); turns != nil {
+			turn := turns.Reserve(live, c.counted.Load().client, 1)
 			if turn == nil {
 				return answer{cut: true}
 			}

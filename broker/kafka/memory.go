@@ -31,6 +31,7 @@ type limits struct {
 	partitions *fair.Limit  // bytes for the partitions of Fetches; a Fetch takes them before fetched
 	kept       *fair.Limit  // bytes that connections keep between requests; nobody waits for them
 	building   *fair.Capped // answers of unknown size that are built at the same time
+	shareLags  *fair.Capped // the same for DescribeShareGroupOffsets, which waits for other brokers
 	groups     *fair.Capped // requests that hold the lock of all groups, or wait for it
 	shareAcks  *fair.Limit  // goroutines that wait until an acknowledgement is stored
 	policies   *fair.Capped // requests that change the policy of a topic
@@ -78,6 +79,7 @@ func newLimits(cfg *Config, pressed func()) limits {
 		partitions: bytes(memory.FetchedPartitions, 0),
 		kept:       bytes(memory.ConnectionBuffers, ownBytes),
 		building:   fair.NewTurns(turnsMax, turnsPerClient),
+		shareLags:  fair.NewTurns(turnsMax, turnsPerClient),
 		shareAcks:  fair.New(fair.Config{Max: shareAcksMax}),
 		groups:     fair.NewTurns(turnsMax, turnsPerClient),
 		policies:   fair.NewTurns(turnsMax, 1),
