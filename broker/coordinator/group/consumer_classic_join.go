@@ -29,8 +29,8 @@ func (s *consumerGroup) join(now time.Time, cl Client, w *waitingJoin) bool {
 	if no == nil {
 		no = s.checkSubscription(cl, req.MemberID, req.InstanceID, said.Topics, new(string))
 	}
-	if no == nil && !cl.seesAll(said.Topics) { // an assignment would show which of them exist
-		no = refusalOf(kerr.TopicAuthorizationFailed.Code)
+	if no == nil {
+		no = cl.classic.admit(said.Topics)
 	}
 	if no == nil {
 		const regexAndAssignor = 2 * stringBytes // both are empty

@@ -95,7 +95,7 @@ func (c *Coordinator) Submit(cl Client, req kmsg.Request, done func(kmsg.Respons
 	now := c.cfg.Now()
 	switch r := req.(type) {
 	case *kmsg.JoinGroupRequest:
-		c.withQuota(cl, auth.Read, r.Group, func(k *core) { k.join(now, cl, r, done) })
+		c.join(now, cl, r, done)
 	case *kmsg.SyncGroupRequest:
 		c.with(cl, auth.Read, r.Group, charged(cl.payer(), r.Group, func(k *core) { k.sync(now, r, done) }))
 	case *kmsg.HeartbeatRequest:

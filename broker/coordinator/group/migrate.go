@@ -74,13 +74,12 @@ func (c *core) upgrade(g *group, now time.Time, cl Client) *refusal {
 	return nil
 }
 
-// admitTopics adds topics to those that a classic group names. Nobody has checked the rights to
-// them, and the broker's assignments would show which of them exist.
+// admitTopics adds topics to those that a classic group names, if the client may describe them.
 func admitTopics(cl Client, named map[string]bool, topics []string) *refusal {
+	if no := cl.classic.admit(topics); no != nil {
+		return no
+	}
 	for _, t := range topics {
-		if !named[t] && cl.hides(t) {
-			return refuse(kerr.TopicAuthorizationFailed, "A client must be authorized to describe all topics of a classic group to upgrade it.")
-		}
 		if named[t] = true; len(named) > groupTopicsMax {
 			return errSubscriptions
 		}

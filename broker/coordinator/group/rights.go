@@ -20,8 +20,7 @@ import (
 // The handlers in the core build the answer. They get the refused topics, and put the codes where
 // the answer has a place for them.
 //
-// The exception is a classic member of a group that the broker assigns. Only the core decodes its
-// topics, and it checks at most groupTopicsMax of them.
+// The exception is a classic member of a group that the broker assigns. See classicRights.
 
 // Client is who sends a request. Functions that are nil allow everything. All calls end before
 // Submit returns.
@@ -46,6 +45,8 @@ type Client struct {
 
 	// match is what the coordinator has matched with these rights for the request, or nil.
 	match *patternMatch
+	// classic has the rights to the topics of classic members, if the request needs them.
+	classic *classicRights
 }
 
 func (cl Client) inTurn(ctx context.Context, submit func()) {

@@ -64,13 +64,17 @@ type patternMatch struct {
 func (c *Coordinator) beat(now time.Time, cl Client, req *kmsg.ConsumerGroupHeartbeatRequest, done func(kmsg.Response)) {
 	expression := ""
 	c.withMember(cl, req.Group, req.MemberID, req.SubscribedTopicNames, func(k *core) {
-		if expression = k.dueExpression(now, req); expression == "" {
+		if expression, cl.classic = k.dueExpression(now, req), k.rightsToUpgrade(req); expression == "" && cl.classic == nil {
 			k.beat(now, cl, req, done)
 		}
 	})
 	if expression != "" {
 		cl.match = c.match(cl, expression)
+	}
+	if expression != "" || cl.classic != nil {
+		cl.classic.check(cl)
 		c.With(req.Group, charged(cl.payer(), req.Group, func(k *core) { k.beat(c.cfg.Now(), cl, req, done) }))
+		cl.classic.report(cl)
 	}
 }
 
