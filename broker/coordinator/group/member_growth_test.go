@@ -57,3 +57,29 @@ func TestMemberCannotGrowInAFullPool(t *testing.T) {
 		})
 	}
 }
+
+// The same holds for a classic member, in a group of either protocol. Its later joins leave the
+// instance id out.
+func TestClassicMemberCannotGrowInAFullPool(t *testing.T) {
+	for _, kind := range []string{"classic", "consumer"} {
+		t.Run(kind, func(t *testing.T) {
+			w, id := newWorld(t), ""
+			w.topic("t", 1)
+			if kind == "consumer" {
+				w.awaitAnswer(w.client("other"), firstConsumerBeat())
+			}
+			join := func(instance *string, userData string) int16 {
+				req := classicJoin(userData)
+				req.MemberID, req.InstanceID = id, instance
+				r := w.awaitAnswer(w.client("m"), req).(*kmsg.JoinGroupResponse)
+				id = r.MemberID
+				return r.ErrorCode
+			}
+			joined := join(new("a text that only the first request has"), "r")
+			defer w.c.memoryBudget.reserve(w.client("m").payer(), w.c.memoryBudget.Max())()
+			if same, longer := join(nil, "r"), join(nil, "rr"); joined != 0 || same != 0 || longer != kerr.GroupMaxSizeReached.Code {
+				t.Errorf("the join got code %d, the same data %d, and longer ones %d", joined, same, longer)
+			}
+		})
+	}
+}
