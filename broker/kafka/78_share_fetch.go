@@ -46,7 +46,7 @@ func (s *Server) shareFetch(ctx context.Context, r *request, m *kmsg.ShareFetchR
 	var parts []record.PartitionID
 	if err == nil {
 		add, forget := sharedPartitions(m)
-		parts, err = s.cfg.Shares.Enter(member, m.ShareSessionEpoch, r.sharing(), add, forget)
+		r.from.inSessionTurn(func() { parts, err = s.cfg.Shares.Enter(member, m.ShareSessionEpoch, r.sharing(), add, forget) })
 	}
 	if resp.ErrorCode, resp.ErrorMessage = s.message(r, err); err != nil {
 		if errors.Is(err, share.ErrSessions) { // who cannot have a session comes again at once
@@ -57,7 +57,7 @@ func (s *Server) shareFetch(ctx context.Context, r *request, m *kmsg.ShareFetchR
 	a, partitions := newShareAnswer(s, r), len(parts)
 	a.acknowledge(ctx, member, acksOfFetch(m), m.IsRenewAck)
 	if m.ShareSessionEpoch == share.Closing {
-		s.cfg.Shares.Leave(member)
+		r.from.inSessionTurn(func() { s.cfg.Shares.Leave(member) })
 	} else if !m.IsRenewAck && m.MaxRecords > 0 && m.MaxBytes > 0 && !r.from.throttleFetch(r.quotaUsage) {
 		f := shareFetch{answer: a, member: member, m: m}
 		f.reserveAndRun(r.from.withClient(ctx), partitions)
@@ -65,6 +65,15 @@ func (s *Server) shareFetch(ctx context.Context, r *request, m *kmsg.ShareFetchR
 	resp.AcquisitionLockTimeoutMillis = int32(s.cfg.Shares.Lock(member.Group).Milliseconds())
 	a.fetched(ctx, resp)
 	return resp
+}
+
+// inSessionTurn runs a change of share sessions in the client's turn, or at once if the server
+// stops. All sessions have one lock, and a tiny request can pass over 200,000 partitions. Without
+// turns, a client would get the lock once for each of its connections.
+func (c *conn) inSessionTurn(change func()) {
+	turn := c.s.limits.sessions.Reserve(c.s.cutting, c.counted.Load().client, 1)
+	defer turn.Release()
+	change()
 }
 
 // sharer finds out who asks for records of a share group, or acknowledges some.

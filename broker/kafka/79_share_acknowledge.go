@@ -27,7 +27,7 @@ func (s *Server) shareAcknowledge(ctx context.Context, r *request, m *kmsg.Share
 		err = share.ErrSessionEpoch
 	}
 	if err == nil {
-		_, err = s.cfg.Shares.Enter(member, m.ShareSessionEpoch, r.sharing(), nil, nil)
+		r.from.inSessionTurn(func() { _, err = s.cfg.Shares.Enter(member, m.ShareSessionEpoch, r.sharing(), nil, nil) })
 	}
 	if resp.ErrorCode, resp.ErrorMessage = s.message(r, err); err != nil {
 		return resp
@@ -35,7 +35,7 @@ func (s *Server) shareAcknowledge(ctx context.Context, r *request, m *kmsg.Share
 	a := newShareAnswer(s, r)
 	a.acknowledge(ctx, member, acksOf(m), m.IsRenewAck)
 	if m.ShareSessionEpoch == share.Closing {
-		s.cfg.Shares.Leave(member)
+		r.from.inSessionTurn(func() { s.cfg.Shares.Leave(member) })
 	}
 	resp.AcquisitionLockTimeoutMillis = int32(s.cfg.Shares.Lock(member.Group).Milliseconds())
 	a.acknowledged(ctx, resp)

@@ -33,6 +33,7 @@ type limits struct {
 	building   *fair.Capped // answers of unknown size that are built at the same time
 	shareLags  *fair.Capped // the same for DescribeShareGroupOffsets, which waits for other brokers
 	groups     *fair.Capped // requests that hold the lock of all groups, or wait for it
+	sessions   *fair.Capped // the same for the lock of all share sessions
 	shareAcks  *fair.Limit  // goroutines that wait until an acknowledgement is stored
 	policies   *fair.Capped // requests that change the policy of a topic
 	admin      *fair.Capped // bytes of large requests about topics and properties; see adminBytes
@@ -82,6 +83,7 @@ func newLimits(cfg *Config, pressed func()) limits {
 		shareLags:  fair.NewTurns(turnsMax, turnsPerClient),
 		shareAcks:  fair.New(fair.Config{Max: shareAcksMax}),
 		groups:     fair.NewTurns(turnsMax, turnsPerClient),
+		sessions:   fair.NewTurns(turnsMax, 1),
 		policies:   fair.NewTurns(turnsMax, 1),
 		admin:      fair.NewTurns(unlimited, cfg.Memory.Size(memory.Answers)/4+1),
 		verifying:  fair.NewTurns(unlimited, verifiedPerClientMax),

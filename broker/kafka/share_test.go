@@ -299,3 +299,20 @@ func TestPartitionsOfShareFetchesShareALimit(t *testing.T) {
 	<-ended
 	until(t, "both are answered", func() bool { return w.limits.partitions.Used() == 0 })
 }
+
+func TestShareSessionsChangeInTurns(t *testing.T) {
+	var server atomic.Pointer[Server]
+	var turns atomic.Int64
+	w := open(t, func(c *Config) {
+		c.Shares = share.New(share.Config{Group: func(string) share.Group { return share.Group{} }, Now: func() time.Time {
+			turns.Add(server.Load().limits.sessions.Used()) // each change reads the clock once
+			return time.Now()
+		}})
+	})
+	server.Store(w.Server)
+	m := &sharer{c: w.dial(t), name: "m"}
+	m.fetch(0, nil)
+	if m.acknowledge(0, 0, share.Accept); turns.Load() != 2 {
+		t.Errorf("two requests took %d turns", turns.Load())
+	}
+}

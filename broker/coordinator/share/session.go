@@ -65,8 +65,8 @@ func (s *Shares) Enter(m Member, epoch int32, owner Owner, add, remove []record.
 }
 
 func (s *Shares) enter(m Member, epoch int32, owner Owner, keep time.Duration, add, remove []record.PartitionID) (parts []record.PartitionID, err error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.sessionsMu.Lock()
+	defer s.sessionsMu.Unlock()
 	e := s.sessions[m]
 	switch {
 	case epoch == Opening && e == nil && len(s.sessions) >= s.cfg.SessionsMax, s.parts+len(add) > s.cfg.PartsMax:
@@ -74,9 +74,11 @@ func (s *Shares) enter(m Member, epoch int32, owner Owner, keep time.Duration, a
 	case epoch == Opening:
 		// The member keeps the records that it has acquired: perhaps it only lost an answer.
 		if e == nil {
+			s.mu.Lock()
 			if s.groups[m.Group]++; s.groups[m.Group] == 1 {
 				s.payers[m.Group] = owner.Payer
 			}
+			s.mu.Unlock()
 		} else {
 			s.parts -= len(e.parts)
 		}
@@ -103,8 +105,8 @@ const turnPartsMax = 5000
 // Partitions returns the result of the member's last Enter again, or nil if the session has ended.
 // So a request need not keep that list while it waits for memory.
 func (s *Shares) Partitions(m Member) []record.PartitionID {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.sessionsMu.Lock()
+	defer s.sessionsMu.Unlock()
 	if e := s.sessions[m]; e != nil {
 		return e.turn()
 	}
@@ -160,7 +162,7 @@ func (s *Shares) LeaveAll(conn any) {
 
 func (s *Shares) leave(goes func(Member, *session) bool) {
 	gone := map[string][]string{} // members by group
-	s.mu.Lock()
+	s.sessionsMu.Lock()
 	for m, e := range s.sessions { // a set
 		if goes(m, e) {
 			delete(s.sessions, m)
@@ -168,7 +170,7 @@ func (s *Shares) leave(goes func(Member, *session) bool) {
 			gone[m.Group] = append(gone[m.Group], m.ID)
 		}
 	}
-	s.mu.Unlock()
+	s.sessionsMu.Unlock()
 	if len(gone) == 0 {
 		return
 	}

@@ -20,8 +20,8 @@ func (s *Shares) dispensable(newcomer Member, client string, adds int) (Member, 
 		return Member{}, false
 	}
 	now := s.cfg.Now()
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.sessionsMu.Lock()
+	defer s.sessionsMu.Unlock()
 	// If the limit of partitions is reached, a session counts with its partitions.
 	weigh := func(*session) int { return 1 }
 	more := 1

@@ -89,12 +89,16 @@ type Shares struct {
 	budget   *fair.StorageLimit
 	searches *fair.Capped
 
-	mu       sync.Mutex // not held during any call
-	byKey    map[Key]*Partition
-	sessions map[Member]*session
-	groups   map[string]int         // number of sessions by group
-	payers   map[string]fair.Client // by group with sessions (memory.go)
-	parts    int                    // partitions in all sessions
+	mu     sync.Mutex // not held during any call
+	byKey  map[Key]*Partition
+	groups map[string]int         // number of sessions by group
+	payers map[string]fair.Client // by group with sessions (memory.go)
+
+	// A change of a large session takes long. It must not hold mu, which a request takes for each of
+	// its partitions.
+	sessionsMu sync.Mutex // taken before mu
+	sessions   map[Member]*session
+	parts      int // partitions in all sessions
 }
 
 // New returns Shares without share-partitions.
