@@ -35,6 +35,20 @@ func (s *streams) surplus() (n int) {
 	return max(n, 0)
 }
 
+// assignmentBytes includes the last assignment, which a member keeps until its next heartbeat.
+func (m *shareMember) assignmentBytes() int64 {
+	const refBytes = 32 // with the unused capacity of the list
+	return max(assignedBytes*int64(len(m.target)), refBytes*int64(len(m.has)+len(m.target)))
+}
+
+// surplus returns how many partitions the members have beyond twice their targets.
+func (s *shares) surplus() (n int) {
+	for _, m := range s.members { // a sum
+		n += len(m.has) - 2*len(m.target)
+	}
+	return max(n, 0)
+}
+
 // readTopicBytes is about the memory for an entry of consumers.reads.
 const readTopicBytes = 48
 

@@ -305,7 +305,7 @@ func (m *consumer) bytes() int64 {
 }
 
 func (m *shareMember) bytes() int64 {
-	return memberBytes + size(m.id, m.client.ID, m.client.Host) + sizeOf(m.rack) + size(m.topics...) + assignedBytes*int64(len(m.target))
+	return memberBytes + size(m.id, m.client.ID, m.client.Host) + sizeOf(m.rack) + size(m.topics...) + m.assignmentBytes()
 }
 
 func (m *streamsMember) bytes() int64 {

@@ -82,7 +82,7 @@ func (s *shareGroup) charges(fn func(*memoryCharge)) {
 
 func (s *shareGroup) charge(member string) int64 {
 	if m := s.members[member]; m != nil {
-		return m.charge.bytes - assignedBytes*int64(len(m.target))
+		return m.charge.bytes - m.assignmentBytes()
 	}
 	return 0
 }

@@ -124,12 +124,13 @@ func (s *shareGroup) attend(now time.Time, cl Client, req *kmsg.ShareGroupHeartb
 		s.epoch++
 		s.g.touch(shareEpochKey, "")
 	}
-	if s.epoch > s.targetEpoch && s.g.mayAssign(now, s.c.cfg.Log, cl, s.wants(s.c.cfg.Topics)) {
+	if s.epoch > s.targetEpoch && s.g.mayAssign(now, s.c.cfg.Log, cl, s.wants(s.c.cfg.Topics)+s.surplus()) {
 		s.retarget()
 	}
 	had := m.has
 	if m.epoch != s.targetEpoch {
 		m.previous, m.epoch, m.has = m.epoch, s.targetEpoch, m.target
+		s.g.memoryBudget.set(&m.charge, m.client.payer(), m.bytes())
 		s.g.touch(shareCurrentKey, m.id)
 	}
 	m.session = now.Add(s.c.cfg.shareSession(s.g.id))
@@ -206,7 +207,7 @@ func (s *shareGroup) fence(now time.Time, gone ...*shareMember) {
 		return
 	}
 	for _, m := range gone {
-		delete(s.members, m.id)
+		deleteKey(&s.members, m.id, &s.deletedMembers)
 		s.g.memoryBudget.free(&m.charge)
 		s.touchMember(m.id)
 	}

@@ -22,6 +22,8 @@ type shares struct {
 	kept        map[ref]*share.State
 	past        map[ref]bool // partitions whose state is from before a restore (lower)
 
+	deletedMembers int // for deleteKey
+
 	// hash is that of the topics that are read, seen the version of the cluster's topics from which it
 	// was computed.
 	hash uint64

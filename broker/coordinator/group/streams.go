@@ -46,6 +46,8 @@ type streams struct {
 	// shutdown is the member that requested the end of the whole application.
 	shutdown    string
 	description description
+
+	deletedMembers int // for deleteKey
 }
 
 // newStreams returns a state without members. endpoints begins with the time. So after a change of

@@ -419,7 +419,7 @@ func (s *streamsGroup) fence(now time.Time, gone ...*streamsMember) {
 		return
 	}
 	for _, m := range gone {
-		delete(s.members, m.id)
+		deleteKey(&s.members, m.id, &s.deletedMembers)
 		s.g.memoryBudget.free(&m.charge)
 		s.touchMember(m.id)
 		s.endpoints += int32(flag(m.endpoint != nil))
