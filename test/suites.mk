@@ -41,6 +41,9 @@ soak: build ## a secured cluster keeps every promise for hours, needs root (TIME
 
 # Outside the gate.
 
+sim-seeds: ## 1,000 seeds of the simulation, of which the gate runs 400
+	$(MAKE) sim SEEDS=1000
+
 sim-restores: ## the simulation's tests of restores, with more seeds than in the gate
 	$(GO) test -count=1 -vet=off -timeout 30m -skip 'TestSeeds$$|Planted|Caught|Storm' ./test/sim
 
@@ -151,5 +154,5 @@ docker-test: build ## the image, dev, Compose and Testcontainers, from the host 
 	./test/e2e/docker
 
 .PHONY: examples-test scripts-test database-test
-.PHONY: soak soak-short harness hostile planted e2e test-all sim-restores race-packages race-brokers together failover moves monitoring console-test
+.PHONY: soak soak-short harness hostile planted e2e test-all sim-seeds sim-restores race-packages race-brokers together failover moves monitoring console-test
 .PHONY: hostile-sweep docs-test oidc-test connect-test proxy-test json-test migrate-test debezium stores catalogs rck engines products compat compat-clients compat-c compat-java helm-test kubernetes package-test docker-test
