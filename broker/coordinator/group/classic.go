@@ -21,6 +21,7 @@ type classic struct {
 	missing      int                       // the index in members at which allJoined stopped
 	pending      map[string]*pendingMember // by the id that they got (KIP-394)
 	memoryBudget *memoryBudget             // for the memory of members
+	stored       storedGeneration
 
 	// rebalanceAt is when a rebalance continues without the members that are missing. In the first
 	// rebalance of an empty group, it is when the group is checked again.
@@ -138,6 +139,7 @@ func (s *classic) add(m *member) {
 		s.instances[*m.instance] = m
 	}
 	s.tally(m, 1)
+	s.chargeStoredGeneration()
 }
 
 // tally adds a member's memory and protocols to the counts, or subtracts them.
@@ -178,6 +180,7 @@ func (s *classic) remove(m *member) {
 		heir.reserved += m.reserved + int64(len(m.assignment))
 		s.memoryBudget.set(&heir.charge, heir.client.payer(), heir.bytes())
 	}
+	s.chargeStoredGeneration()
 	if s.byID[m.id] == m {
 		deleteKey(&s.byID, m.id, &s.deleted.byID)
 	}

@@ -124,6 +124,7 @@ func (s *classicGroup) renewable(idle bool) bool {
 func (s *classicGroup) assigned() int { return 0 }
 
 func (s *classicGroup) charges(fn func(*memoryCharge)) {
+	fn(&s.stored.excess)
 	for _, e := range s.pending { // the order does not matter
 		fn(&e.charge)
 	}

@@ -87,7 +87,7 @@ func (s *consumerGroup) depart(now time.Time, req *kmsg.ConsumerGroupHeartbeatRe
 }
 
 // fence removes members. The others get new targets with the next heartbeat of any of them. If all
-// of them speak the classic protocol, the group becomes a classic one.
+// of them speak the classic protocol, the group becomes a classic one, unless it is too large.
 func (s *consumerGroup) fence(now time.Time, gone ...*consumer) {
 	if len(gone) == 0 {
 		return
@@ -97,7 +97,7 @@ func (s *consumerGroup) fence(now time.Time, gone ...*consumer) {
 		s.touchMember(m.id)
 		s.dropPattern(m.regex)
 	}
-	if len(s.members) > 0 && s.modern() == 0 {
+	if len(s.members) > 0 && s.modern() == 0 && s.fitsClassicRecord() {
 		s.downgrade(now)
 		return
 	}

@@ -69,25 +69,23 @@ func (k recordKey) rank(gone bool) int {
 	return 10 + at
 }
 
-// records returns the changed records with their present values.
-func (g *group) records() []kv {
-	type ranked struct {
-		recordKey
-		kv
-		rank int
-	}
-	all := make([]ranked, 0, len(g.touched))
+// touchedRecord is a changed record with its present value.
+type touchedRecord struct {
+	recordKey
+	kv
+	rank int
+}
+
+// records returns the changed records in the order in which they must be written.
+func (g *group) records() []touchedRecord {
+	all := make([]touchedRecord, 0, len(g.touched))
 	for k := range maps.Keys(g.touched) {
-		r := ranked{recordKey: k, kv: kv{key: k.encode(g.id), value: g.protocol.value(k)}}
+		r := touchedRecord{recordKey: k, kv: kv{key: k.encode(g.id), value: g.protocol.value(k)}}
 		r.rank = k.rank(r.value == nil)
 		all = append(all, r)
 	}
-	slices.SortFunc(all, func(a, b ranked) int { return cmp.Or(a.rank-b.rank, cmp.Compare(a.name, b.name)) })
-	out := make([]kv, len(all))
-	for i, r := range all {
-		out[i] = r.kv
-	}
-	return out
+	slices.SortFunc(all, func(a, b touchedRecord) int { return cmp.Or(a.rank-b.rank, cmp.Compare(a.name, b.name)) })
+	return all
 }
 
 func (k recordKey) encode(group string) []byte {

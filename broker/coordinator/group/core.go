@@ -96,15 +96,18 @@ func (c *core) write(g *group, now time.Time, records []kv, then func(now time.T
 	}
 	g.writes++
 	g.own += own
-	inBatch, hasClassic := findClassicRecord(records)
+	inBatch, hasClassic := g.findClassicRecord(records)
 	w := &write{records: records, at: now}
 	w.then = func(now time.Time, code int16) {
 		if hasClassic && code == 0 {
-			g.classicRecord = recordLocation{w.base + inBatch.at, inBatch.bytes}
+			g.classicRecord = recordLocation{w.base + inBatch.at, inBatch.bytes, inBatch.members}
 		}
 		g.writes--
 		g.own -= own
 		then(now, code)
+		if hasClassic {
+			c.noteStoredGeneration(g)
+		}
 	}
 	c.queue(w)
 	return w

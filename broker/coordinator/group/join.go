@@ -240,6 +240,7 @@ func (s *classic) update(m *member, cl Client, req *kmsg.JoinGroupRequest) {
 	s.tally(m, -1)
 	m.update(cl, req)
 	s.tally(m, 1)
+	s.chargeStoredGeneration()
 }
 
 func (m *member) update(cl Client, req *kmsg.JoinGroupRequest) {

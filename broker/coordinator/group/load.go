@@ -61,7 +61,7 @@ func (l *loader) Take(r *record.Reader, b record.Batch) error {
 			d.offset.at, d.offset.past = rec.Offset, rec.Offset < l.past
 		}
 		if d.meta != nil {
-			l.metaAt[d.group] = recordLocation{rec.Offset, len(rec.Value)}
+			l.metaAt[d.group] = recordLocation{rec.Offset, len(rec.Value), len(d.meta.Members)}
 		}
 		if d.share != nil {
 			d.share.past = rec.Offset < l.past
@@ -179,6 +179,7 @@ func (c *core) Loaded(now time.Time) {
 		g := c.groupOf(id, payer{}, now)
 		c.restore(g, now, l.meta[id])
 		g.classicRecord = l.metaAt[id]
+		c.noteStoredGeneration(g)
 	}
 	c.restoreOpen(now, l.open)
 	for _, id := range slices.Sorted(maps.Keys(l.consumers)) {

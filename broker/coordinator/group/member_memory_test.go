@@ -47,6 +47,7 @@ func (w *world) checkRoom() {
 				w.t.Fatalf("offsets of %s count as %d bytes, want %d", g.id, g.stored.bytes, stored)
 			}
 			if s := g.classic(); s != nil {
+				all += s.stored.excess.bytes
 				for id, e := range s.pending {
 					add("expected member", id, e.charge.payer, e.charge, memberBytes+size(id))
 				}

@@ -121,6 +121,17 @@ func (c *core) modernize(owned map[ref]bool, m *member, old *classicGroup) (n *c
 	return n, topics, nil
 }
 
+// fitsClassicRecord reports whether the log surely accepts one record with all members. Otherwise
+// the broker goes on assigning their partitions.
+func (s *consumerGroup) fitsClassicRecord() bool {
+	const recordBytesMax, partitionBytesMax = 8 << 20, 260 // with the name of a topic
+	var n int64
+	for _, m := range s.members { // a sum
+		n += m.charge.bytes + partitionBytesMax*int64(len(m.held))
+	}
+	return n <= recordBytesMax
+}
+
 // downgrade turns a group of the consumer protocol into one of the classic protocol. The group has
 // no members, or all of them speak the classic protocol. They rebalance at once, and their leader
 // assigns the partitions.

@@ -42,7 +42,6 @@ func (c *core) persist(g *group, now time.Time, then func(now time.Time, code in
 	}
 	// The log commits in order. Once the last batch is committed, all earlier ones of the group are
 	// committed too, or have failed. So the group remembers only its newest write.
-	touched := g.touched
 	g.touched = nil
 	p := &pendingWrite{after: []func(time.Time, int16){then}}
 	g.persisting = p
@@ -53,28 +52,35 @@ func (c *core) persist(g *group, now time.Time, then func(now time.Time, code in
 			size += len(records[n].key) + len(records[n].value)
 			n++
 		}
-		last := n == len(records)
-		c.write(g, now, records[:n], func(now time.Time, code int16) {
-			failed = orCode(failed, code)
+		last, batch, keys := n == len(records), make([]kv, n), make([]recordKey, n)
+		for i, r := range records[:n] {
+			batch[i], keys[i] = r.kv, r.recordKey
+		}
+		c.write(g, now, batch, func(now time.Time, code int16) {
+			// Repeat only this batch. If it can never succeed, the others would fill the disk.
+			if failed = orCode(failed, code); code != 0 {
+				c.retryLater(g, now, keys)
+			}
 			if last {
-				c.persisted(g, p, touched, now, failed)
+				g.persisted(p, now, failed)
 			}
 		})
 		records = records[n:]
 	}
 }
 
-func (c *core) persisted(g *group, p *pendingWrite, touched map[recordKey]bool, now time.Time, code int16) {
+func (c *core) retryLater(g *group, now time.Time, keys []recordKey) {
+	for _, k := range keys {
+		g.touch(k.kind, k.name)
+	}
+	if !c.dropped {
+		c.alarms.Set(g, now.Add(persistAgain))
+	}
+}
+
+func (g *group) persisted(p *pendingWrite, now time.Time, code int16) {
 	if g.persisting == p {
 		g.persisting = nil
-	}
-	if code != 0 {
-		for k := range touched { // a set
-			g.touch(k.kind, k.name)
-		}
-		if !c.dropped {
-			c.alarms.Set(g, now.Add(persistAgain))
-		}
 	}
 	for _, f := range p.after {
 		f(now, code)

@@ -17,15 +17,20 @@ const renewReadsMax = 100
 
 // recordLocation is the offset of a record and the size of its value: 0 for none or a tombstone.
 type recordLocation struct {
-	at    record.Offset
-	bytes int
+	at      record.Offset
+	bytes   int
+	members int
 }
 
 // findClassicRecord locates the record of a classic group relative to the start of its batch.
-func findClassicRecord(records []kv) (recordLocation, bool) {
+func (g *group) findClassicRecord(records []kv) (recordLocation, bool) {
 	for i, r := range records {
 		if binary.BigEndian.Uint16(r.key) == groupKeyVersion {
-			return recordLocation{record.Offset(i), len(r.value)}, true
+			found := recordLocation{at: record.Offset(i), bytes: len(r.value)}
+			if s := g.classic(); s != nil {
+				found.members = len(s.members)
+			}
+			return found, true
 		}
 	}
 	return recordLocation{}, false
@@ -54,7 +59,9 @@ func (c *core) copyClassicRecord(g *group, room *int) (left bool) {
 		end(func(now time.Time) {
 			// The copy must not follow a newer record or a tombstone.
 			if err == nil && !c.dropped && c.groups[g.id] == g && g.state != dead && g.classic() != nil && g.own == 0 && g.classicRecord == last {
-				c.write(g, now, []kv{{groupKey(g.id), value}}, func(time.Time, int16) {})
+				c.write(g, now, []kv{{groupKey(g.id), value}}, func(time.Time, int16) {
+					g.classicRecord.members = last.members // the copy does not have the present ones
+				})
 			}
 		})
 	}})

@@ -12,14 +12,15 @@ import (
 
 // Log commits appends at once, unless it is told otherwise. One goroutine uses it.
 type Log struct {
-	Batches    []record.Batch // all that ever were
-	Start, End record.Offset
-	Epoch      record.LeaderEpoch // appends for another are refused
-	Unready    bool               // it does not know its ends
-	Fail       error              // refuses appends
-	Full       bool               // refuses appends that need space
-	Hold       bool               // appends wait for a Release, Refuse or Lose
-	Late       bool               // appends are committed, and answered by the next Release
+	Batches       []record.Batch // all that ever were
+	Start, End    record.Offset
+	Epoch         record.LeaderEpoch // appends for another are refused
+	Unready       bool               // it does not know its ends
+	Fail          error              // refuses appends
+	Full          bool               // refuses appends that need space
+	BatchBytesMax int                // refuses larger batches, unless it is 0
+	Hold          bool               // appends wait for a Release, Refuse or Lose
+	Late          bool               // appends are committed, and answered by the next Release
 
 	held    []logio.AppendRequest
 	answers []func()
@@ -30,6 +31,8 @@ func (l *Log) Append(r logio.AppendRequest) {
 	switch {
 	case r.Epoch != l.Epoch:
 		r.Done(logio.AppendResult{Err: logio.ErrNotLeader})
+	case l.BatchBytesMax > 0 && len(r.Batch) > l.BatchBytesMax:
+		r.Done(logio.AppendResult{Err: logio.ErrTooLarge})
 	case l.Fail != nil:
 		r.Done(logio.AppendResult{Err: l.Fail})
 	case l.Full && r.NeedsSpace:
