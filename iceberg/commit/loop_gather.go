@@ -6,7 +6,7 @@ import (
 
 	"tidewater/iceberg/translate"
 	"tidewater/internal/limit/scheduler"
-	"tidewater/internal/logio"
+	"tidewater/internal/limit/turns"
 	"tidewater/internal/record"
 )
 
@@ -152,7 +152,9 @@ func recordSize(ctx context.Context, s translate.Source, end record.Offset) int6
 	}
 	// The very last record is often the marker of a transaction, so read the one before.
 	at := max(min(end, o.LastStable)-2, o.LogStart)
-	got, err := s.Read(ctx, logio.ReadRequest{Offset: at, Isolation: logio.ReadCommitted, BytesMax: 1, MinOne: true, CurrentEpoch: -1})
+	var memory turns.Reservation
+	defer memory.Release()
+	got, err := translate.ReadCommitted(ctx, s, at, 1, &memory)
 	if err != nil {
 		return 0
 	}

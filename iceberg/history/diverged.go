@@ -12,6 +12,7 @@ import (
 
 	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
+	"tidewater/internal/limit/turns"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )
@@ -304,7 +305,9 @@ func sharedEnd(ctx context.Context, s translate.Source, start, end record.Offset
 
 // epochAt returns the leader epoch of the record at an offset, and -1 if the log no longer has it.
 func epochAt(ctx context.Context, s translate.Source, at record.Offset) (record.LeaderEpoch, error) {
-	got, err := s.Read(ctx, logio.ReadRequest{Offset: at, Isolation: logio.ReadCommitted, BytesMax: 1, MinOne: true, CurrentEpoch: -1})
+	var memory turns.Reservation
+	defer memory.Release()
+	got, err := translate.ReadCommitted(ctx, s, at, 1, &memory)
 	if errors.Is(err, logio.ErrOffsetOutOfRange) {
 		return -1, nil
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"tidewater/internal/limit/turns"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )
@@ -18,8 +19,10 @@ const abortedSpansMax = 4 << 20
 // no committed record. to must not be above the last stable offset.
 func (t *Translator) Aborted(ctx context.Context, s Source, from, to record.Offset) (spans []Span, _ error) {
 	extends := false // no committed record follows the last span
+	var memory turns.Reservation
+	defer memory.Release()
 	for at := from; at < to; {
-		got, err := s.Read(ctx, logio.ReadRequest{Offset: at, Isolation: logio.ReadCommitted, BytesMax: t.cfg.ReadBytes, MinOne: true, CurrentEpoch: -1})
+		got, err := ReadCommitted(ctx, s, at, t.cfg.ReadBytes, &memory)
 		if err != nil {
 			return nil, fmt.Errorf("read partition %s at offset %d: %w", s.ID(), at, err)
 		}

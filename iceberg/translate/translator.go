@@ -343,8 +343,10 @@ func scanRecords(ctx context.Context, s Source, from, to record.Offset, reader *
 	const readBytes = 1 << 20
 	defer reader.release()
 	job, unpacked := turns.JobOf(ctx), 0
+	var memory turns.Reservation
+	defer memory.Release()
 	for at := from; at < to; {
-		got, err := s.Read(ctx, logio.ReadRequest{Offset: at, Isolation: logio.ReadCommitted, BytesMax: readBytes, MinOne: true, CurrentEpoch: -1})
+		got, err := ReadCommitted(ctx, s, at, readBytes, &memory)
 		if err != nil {
 			return at, fmt.Errorf("read partition %s at offset %d: %w", s.ID(), at, err)
 		}

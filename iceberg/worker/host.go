@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -10,6 +11,8 @@ import (
 	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/translate"
+	"tidewater/internal/limit/fair"
+	"tidewater/internal/limit/turns"
 	"tidewater/internal/logio"
 	"tidewater/internal/objstore"
 	"tidewater/schema"
@@ -106,8 +109,16 @@ func (h *host) readLog(ctx context.Context, c *call) error {
 	if h.Kind == taskSample { // it announces no batches
 		h.batch = &translate.Position{Partition: source.ID().Partition, Offset: c.Read.Offset}
 	}
+	var memory *fair.Reservation
+	defer func() { memory.Release() }()
+	c.Read.Reserve = func(_ context.Context, bytes int) bool {
+		memory.Release() // a read that is repeated asks again
+		memory = h.table.Pool.largeBatches.Reserve(ctx, fair.Client{User: turns.JobOf(ctx).User()}, int64(bytes))
+		return memory != nil
+	}
 	got, err := source.Read(ctx, c.Read)
-	if err != nil {
+	// A read without its memory is empty, and must not look like the end of the log.
+	if err = cmp.Or(err, ctx.Err()); err != nil {
 		return err
 	}
 	h.reply(reply{Offsets: got.Offsets, Aborted: got.Aborted, Bytes: int64(got.Size())}, got.Batches...)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"tidewater/internal/confine"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/limit/turns"
 	"tidewater/internal/observe/metrics"
 )
@@ -26,6 +27,9 @@ type Config struct {
 
 const backgroundName, promptName, isolatedName = "background", "prompt", "isolated"
 
+// largeBatchBytesMax admits two batches of the largest size.
+const largeBatchBytesMax = 64 << 20
+
 var (
 	errDied   = errors.New("the table worker has died")
 	errClosed = errors.New("the table workers are closed, because the broker stops")
@@ -35,9 +39,12 @@ var (
 type Pool struct {
 	background, prompt, isolated lane
 	// alone has no bytes to share. The task in the isolated lane has its turn.
-	alone    *turns.Pool
-	suspects suspects
-	memory   memoryWatch
+	alone *turns.Pool
+	// largeBatches has the bytes of large stored batches on their way to a worker. Their holders wait
+	// for nothing else. The turn of the broker's table work would deadlock with that of a worker.
+	largeBatches *fair.Capped
+	suspects     suspects
+	memory       memoryWatch
 	// starvedAt is when the background worker last starved.
 	starvedAt       atomic.Pointer[time.Time]
 	starved, deaths atomic.Int64
@@ -48,7 +55,7 @@ func NewPool(cfg Config) *Pool {
 	registerValues()
 	cfg.MemoryBytes, cfg.IdleFor = cmp.Or(cfg.MemoryBytes, MemoryBytesMin), cmp.Or(cfg.IdleFor, time.Minute)
 	p := &Pool{background: lane{name: backgroundName, cfg: cfg}, prompt: lane{name: promptName, cfg: cfg}, isolated: lane{name: isolatedName, cfg: cfg},
-		alone: turns.NewPool(0)}
+		alone: turns.NewPool(0), largeBatches: fair.NewTurns(largeBatchBytesMax, largeBatchBytesMax/4)}
 	p.memory.bytesMax, p.memory.lanes = cfg.MemoryBytes, p.lanes()
 	return p
 }
