@@ -367,6 +367,12 @@ func TestLargeBatchLeavesNothingInMemory(t *testing.T) {
 		runtime.ReadMemStats(&m)
 		return int64(m.HeapAlloc)
 	}
+	// All tables share some recycled columns. Another table fills them, in case no other test has.
+	other, _ := translator(Config{})
+	if _, err := other.Translate(t.Context(), keyValue(Range{Source: log, To: log.End()})); err != nil {
+		t.Fatal(err)
+	}
+	defer runtime.KeepAlive(other)
 	before := use()
 	if _, err := tr.Translate(context.Background(), keyValue(Range{Source: log, To: log.End()})); err != nil {
 		t.Fatal(err)
