@@ -106,14 +106,14 @@ func (w *avroWalk) float(s *planStep, rep int16) bool {
 // same type, or something that is nested too deep for a table.
 func (w *avroWalk) text(s *planStep, rep int16) (ok bool) {
 	if s.to == nil {
-		_, ok = w.AvroToJSON(nil, s.avro, serde.Readable, serde.TextBytesMax)
-		return ok
+		text, ok := w.AvroToJSON(nil, s.avro, serde.Readable, serde.TextBytesMax)
+		return ok && w.countText(len(text))
 	}
 	leaf, from, replaced := s.to.leaf, len(s.to.leaf.Data), w.Replaced
 	if leaf.Data, ok = w.AvroToJSON(leaf.Data, s.avro, serde.Readable, serde.TextBytesMax); ok {
 		leaf.endBytes(rep)
 	}
-	return ok && (w.Replaced == replaced || w.keepRepaired(leaf.Data[from:]))
+	return ok && w.countText(len(leaf.Data)-from) && (w.Replaced == replaced || w.keepRepaired(leaf.Data[from:]))
 }
 
 // opaque adds a value that Avro writes as bytes.

@@ -15,6 +15,7 @@ import (
 // a time. Rows are appended whole or not at all.
 type Builder struct {
 	tree  *nodeBuilder
+	sizes *builderSizes
 	rows  int
 	value *Type // as given to NewBuilder
 	// values is the struct of all columns but the metadata.
@@ -43,7 +44,7 @@ func NewBuilder(sc *ice.Schema, value *Type) (*Builder, error) {
 	if err != nil {
 		return nil, err
 	}
-	b := &Builder{tree: t, value: value, values: &node{kind: Struct}}
+	b := &Builder{tree: t, sizes: &builderSizes{}, value: value, values: &node{kind: Struct}}
 	b.json.leaves, b.avro.leaves, b.protobuf.leaves = t.leaves, t.leaves, t.leaves
 	if err := b.bindMetadata(); err != nil {
 		return nil, err
@@ -186,6 +187,14 @@ func (b *Builder) TakeNulls() int {
 	return n
 }
 
+// TakeExpansion returns about how many bytes the rows since the last call have in addition to the
+// bytes of their records and to TakeNulls. A value of 150 bytes can have megabytes of text.
+func (b *Builder) TakeExpansion() int {
+	n := b.sizes.expansion
+	b.sizes.expansion = 0
+	return n
+}
+
 // TakeNeedsOverflow reports whether the last value has no row because the table lacks
 // ColumnOverflow. It then returns false until the next such value.
 func (b *Builder) TakeNeedsOverflow() bool {
@@ -202,8 +211,9 @@ func (b *Builder) TakeApproximated() []byte {
 	return text
 }
 
-// Reset empties the builder and keeps its memory.
+// Reset empties the builder and keeps its memory, unless that is far more than rows have used.
 func (b *Builder) Reset() {
+	b.trim()
 	for _, c := range b.tree.leaves {
 		c.reset()
 	}
@@ -293,11 +303,17 @@ func (b *Builder) Undo() {
 		c.rollback()
 	}
 	b.rows--
+	b.trim()
 }
 
 // end keeps the row whose value w walked through, or takes it back.
 func (b *Builder) end(w *walk, ok bool) (string, bool) {
-	b.rows++
+	if b.rows++; ok {
+		b.sizes.expansion += w.textBytes + len(w.exact)
+		if b.ofKeys {
+			b.sizes.expansion += w.absent // TakeNulls has only those of values
+		}
+	}
 	switch {
 	case ok && len(w.exact) == 0:
 		return "", true
@@ -310,6 +326,7 @@ func (b *Builder) end(w *walk, ok bool) (string, bool) {
 		return "", true
 	case b.ofKeys:
 		b.clearKey()
+		b.trim()
 		w.null(b.values, 0, 0)
 	default:
 		b.Undo()

@@ -150,8 +150,9 @@ func (p *jsonWalk) scaled(leaf *Column, rep int16) bool {
 // addScaled adds the text of a number. unscaled is its digits in big-endian two's complement, and
 // scale of them are after the point.
 func (w *walk) addScaled(leaf *Column, rep int16, unscaled []byte, scale int64) (ok bool) {
+	from := len(leaf.Data)
 	if leaf.Data, ok = w.AppendDecimal(leaf.Data, unscaled, scale); ok {
 		leaf.endBytes(rep)
 	}
-	return ok
+	return ok && w.countText(len(leaf.Data)-from)
 }

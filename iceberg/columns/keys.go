@@ -9,7 +9,8 @@ package columns
 //
 // The types that it is bound to must have OfKeys set.
 func (b *Builder) Keys() *Builder {
-	keys := &Builder{tree: b.tree, value: &Type{Kind: Struct, Substitutes: b.value.Substitutes}, values: b.field(ColumnKeyFields), ofKeys: true}
+	keys := &Builder{tree: b.tree, sizes: b.sizes, value: &Type{Kind: Struct, Substitutes: b.value.Substitutes},
+		values: b.field(ColumnKeyFields), ofKeys: true}
 	if n := keys.values; n == nil || n.kind != Struct || !n.optional {
 		keys.values = &node{kind: Struct}
 	}

@@ -59,3 +59,41 @@ func (c *Column) capacity() int {
 	return cap(c.Bools) + cap(c.Data) + 2*(cap(c.Def)+cap(c.Rep)) + 4*(cap(c.Ints)+cap(c.Floats)) +
 		8*(cap(c.Longs)+cap(c.Doubles)+cap(c.Ends))
 }
+
+// used returns the part of capacity that has content.
+func (c *Column) used() int {
+	return len(c.Bools) + len(c.Data) + 2*(len(c.Def)+len(c.Rep)) + 4*(len(c.Ints)+len(c.Floats)) +
+		8*(len(c.Longs)+len(c.Doubles)+len(c.Ends))
+}
+
+// builderSizes has the counts that a builder shares with its builder of Keys.
+type builderSizes struct {
+	expansion int // see TakeExpansion
+	usedMax   int // the most bytes of rows that trim has found
+}
+
+// trim frees the unused memory of the columns, if it is far more than rows have ever used. Each
+// refused value and each row group can leave megabytes in another column.
+func (b *Builder) trim() {
+	used, capacity := 0, 0
+	for _, c := range b.tree.leaves {
+		used, capacity = used+c.used(), capacity+c.capacity()
+	}
+	// Similar row groups stay below this limit, also in recycled memory.
+	if b.sizes.usedMax = max(b.sizes.usedMax, used); capacity <= recycledBytesMax+b.sizes.usedMax*3/2 {
+		return
+	}
+	for _, c := range b.tree.leaves {
+		c.Bools, c.Ints, c.Longs = trimmed(c.Bools), trimmed(c.Ints), trimmed(c.Longs)
+		c.Floats, c.Doubles, c.Data = trimmed(c.Floats), trimmed(c.Doubles), trimmed(c.Data)
+		c.Ends, c.Def, c.Rep = trimmed(c.Ends), trimmed(c.Def), trimmed(c.Rep)
+	}
+}
+
+// trimmed returns s, or a copy if s has more capacity than append would give it.
+func trimmed[T any](s []T) []T {
+	if cap(s) <= len(s)+len(s)/3 {
+		return s
+	}
+	return append([]T(nil), s...)
+}

@@ -43,12 +43,13 @@ func (w *protobufWalk) addMessageText(s *planStep, rep int16, b []byte) bool {
 		}
 		return w.Fail("the value is no %s: it was not written with this schema", s.message.FullName())
 	}
+	from := len(leaf.Data)
 	text, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(m)
 	if err != nil {
 		// JSON has no form for a google.protobuf.Any whose type is not known here.
 		leaf.Data = append(base64.StdEncoding.AppendEncode(append(leaf.Data, '"'), b), '"')
 		leaf.endBytes(rep)
-		return true
+		return w.countText(len(leaf.Data) - from)
 	}
 	// The library puts spaces at places that differ from build to build, while equal values must be
 	// equal text.
@@ -58,5 +59,5 @@ func (w *protobufWalk) addMessageText(s *planStep, rep int16, b []byte) bool {
 	}
 	leaf.Data = compact.Bytes()
 	leaf.endBytes(rep)
-	return true
+	return w.countText(len(leaf.Data) - from)
 }

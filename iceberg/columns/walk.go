@@ -20,9 +20,9 @@ type walk struct {
 	serde.Reader
 	leaves []*Column
 	absent int // fields of the value that have none
-	// symbolBytes are those of the value's enums in columns. A byte of the value can stand for a symbol
-	// of any length.
-	symbolBytes int
+	// textBytes are those of the value's enum symbols, decimals as text, and parts as JSON. A byte of
+	// the value can stand for a name of any length.
+	textBytes int
 	// superseded has the start and end of each entry of a binary map whose key comes again.
 	superseded map[int32]int32
 
@@ -36,7 +36,7 @@ type walk struct {
 
 func (w *walk) begin(value []byte) {
 	w.Reset(value)
-	w.absent, w.symbolBytes = 0, 0
+	w.absent, w.textBytes = 0, 0
 	w.exact, w.misfit, w.approximated = w.exact[:0], false, false
 }
 
@@ -96,10 +96,20 @@ func (w *walk) addText(leaf *Column, rep int16, text []byte) bool {
 	return true
 }
 
+// countText adds to textBytes, and fails if the value has too many.
+func (w *walk) countText(bytes int) bool {
+	w.textBytes += bytes
+	return w.textBytes <= serde.TextBytesMax || w.failLongTexts()
+}
+
+func (w *walk) failLongTexts() bool {
+	return w.Fail("its JSON texts, decimals and enum symbols have more than %d bytes; send smaller values", serde.TextBytesMax)
+}
+
 // addSymbol adds a symbol of an enum.
 func (w *walk) addSymbol(leaf *Column, rep int16, symbol string) bool {
-	if w.symbolBytes += len(symbol); w.symbolBytes > serde.TextBytesMax {
-		return w.Fail("its enum symbols have more than %d bytes", serde.TextBytesMax)
+	if !w.countText(len(symbol)) {
+		return false
 	}
 	leaf.Data = append(leaf.Data, symbol...)
 	leaf.endBytes(rep)

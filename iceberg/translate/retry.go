@@ -49,7 +49,7 @@ func (t *Translator) Retry(ctx context.Context, request Request, each func(add A
 				return true, err
 			}
 		}
-		if err = w.endRecord(ctx, rec); errors.Is(err, errFull) || err == nil && (left <= 0 || w.chunks() >= chunksMax) {
+		if err = w.endRecord(ctx, rec); errors.Is(err, errFull) || err == nil && (left <= int64(w.expansion) || w.chunks() >= chunksMax) {
 			err = ErrEnough
 		}
 		return true, err

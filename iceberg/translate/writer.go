@@ -27,8 +27,9 @@ type writer struct {
 	parquet *pqschema.Schema
 	open    []*dataFile // by group
 	files   []ice.DataFile
-	// records and bytes count the input since the last call of endBatch.
+	// records and bytes count the rows since the last call of endBatch.
 	records, bytes int
+	expansion      int               // the sum of Builder.TakeExpansion
 	groups         int               // the row groups that were written
 	memory         turns.Reservation // see reserve
 }
@@ -66,7 +67,9 @@ var errFull = errors.New("the round has enough table partitions")
 // the round has reached its limit of table partitions.
 func (w *writer) endRecord(ctx context.Context, rec *record.Record) error {
 	w.records++
-	w.bytes += mode.Weight(rec) + w.rows.TakeNulls()
+	expansion := w.rows.TakeExpansion()
+	w.expansion += expansion
+	w.bytes += mode.Weight(rec) + w.rows.TakeNulls() + expansion
 	if w.records < lookEvery && w.bytes < lookBytes {
 		return nil
 	}
