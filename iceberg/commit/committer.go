@@ -127,7 +127,7 @@ func New(cfg Config) (*Committer, error) {
 	c.deviations = deviation.NewCounter(c.tables)
 	c.dispatcher = taskDispatcher{cfg: &c.cfg, local: tc, wait: waitInPlace, mergeWait: waitInPlace}
 	c.evolver = schemaEvolver{translator: translator}
-	c.replay = letterReplay{cfg: &c.cfg, tables: c.tables, translator: translator, evolver: &c.evolver}
+	c.replay = letterReplay{cfg: &c.cfg, tables: c.tables, local: tc, evolver: &c.evolver}
 	c.upserter = upserter{cfg: &c.cfg, tables: c.tables, dispatcher: &c.dispatcher}
 	c.external = externalNames{cfg: &c.cfg, tables: c.tables, history: c.history}
 	c.rebuilder.c = c

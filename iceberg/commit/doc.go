@@ -13,7 +13,8 @@
 // The Committer owns the state of three packages: snapshot has the loaded tables, history makes
 // them fit a restored log, and maintain merges, expires and cleans. The files of rounds and merges
 // are written from plain values: a translate.Request, a translate.MergeRequest, or a Task. An
-// Executor writes them, which in a broker is a worker process.
+// Executor writes them, which in a broker is a worker process. It also decodes the records of a
+// replay (replay_tasks.go).
 //
 // Invariants:
 //   - A dead letter is in the dead-letter table before the table passes its

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"tidewater/iceberg/columns"
+	"tidewater/iceberg/mode"
 	"tidewater/iceberg/translate"
 	"tidewater/iceberg/upsert"
 )
@@ -15,6 +16,10 @@ type Executor interface {
 	Translate(ctx context.Context, cfg translate.Config, request translate.Request, keys *upsert.Round) (translate.Result, error)
 	// Sample is translate.Sample. wanted may get the same types several times.
 	Sample(ctx context.Context, cfg translate.Config, request translate.Request, wanted func([]*columns.Type) bool) (bool, error)
+	// Retry is translate.Translator.Retry.
+	Retry(ctx context.Context, cfg translate.Config, request translate.Request, records []translate.Packed) (translate.Result, translate.Retried, error)
+	// Changes is translate.Changes.
+	Changes(ctx context.Context, cfg translate.Config, u mode.Upsert, records []translate.Packed) ([]translate.Change, error)
 	// Merge is translate.MergeFiles.
 	Merge(ctx context.Context, cfg translate.Config, request translate.MergeRequest) (translate.Merged, error)
 }
@@ -37,6 +42,17 @@ func (inProcess) Translate(ctx context.Context, cfg translate.Config, request tr
 // Sample implements Executor.
 func (inProcess) Sample(ctx context.Context, _ translate.Config, request translate.Request, wanted func([]*columns.Type) bool) (bool, error) {
 	return translate.Sample(ctx, request, wanted)
+}
+
+// Retry implements Executor.
+func (inProcess) Retry(ctx context.Context, cfg translate.Config, request translate.Request,
+	records []translate.Packed) (translate.Result, translate.Retried, error) {
+	return translate.New(cfg).Retry(ctx, request, records)
+}
+
+// Changes implements Executor.
+func (inProcess) Changes(ctx context.Context, cfg translate.Config, u mode.Upsert, records []translate.Packed) ([]translate.Change, error) {
+	return translate.Changes(ctx, cfg, u, records)
 }
 
 // Merge implements Executor.

@@ -1,7 +1,6 @@
 package commit
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -61,7 +60,7 @@ const replayTurnMax = 20 * time.Second
 var errLongReplay = errors.New("other tables wait for the memory that this replay needs; " +
 	"try again when the broker is less busy, or raise its setting memory")
 
-// paceReplay precedes the decoding of each record. Each one can have a schema that must be
+// paceReplay precedes each record and each task. Each record can have a schema that must be
 // compiled, so the size of a step does not bound its time.
 func paceReplay(ctx context.Context) error {
 	job := turns.JobOf(ctx)
@@ -74,10 +73,10 @@ func paceReplay(ctx context.Context) error {
 // letterReplay is the state of JobReplay. It does not survive the committer, whose successor reads
 // all letters again.
 type letterReplay struct {
-	cfg        *Config
-	tables     *snapshot.Tables
-	translator *translate.Translator
-	evolver    *schemaEvolver
+	cfg     *Config
+	tables  *snapshot.Tables
+	local   translate.Config
+	evolver *schemaEvolver
 	// examined has the files of letters of which none fits, by path.
 	examined map[string]bool
 	memory   turns.Reservation // of the present step
@@ -267,7 +266,7 @@ func (r *letterReplay) addRows(ctx context.Context, letters *scan.Table, parts [
 	if err := t.ChooseSpec(ctx); err != nil {
 		return 0, false, err
 	}
-	had, added := moved.spans(), map[upsert.RowID]bool{}
+	had, tried := moved.spans(), map[upsert.RowID]bool{}
 	var last map[upsert.RowID]bool // nil if each record adds a row
 	if r.cfg.Topic.Upsert != nil {
 		var err error
@@ -275,42 +274,51 @@ func (r *letterReplay) addRows(ctx context.Context, letters *scan.Table, parts [
 			return 0, false, fmt.Errorf("find the letters that are the last record of their key: %w", err)
 		}
 	}
-	request := translate.Request{Table: t.Target(), Mode: r.cfg.Topic.Rows(), RangeBytesMax: replayBytesMax}
-	result, err := r.translator.Retry(ctx, request, func(add translate.AddFunc) (err error) {
-		for i := 0; err == nil && i < len(parts); i++ {
-			err = letters.PartRecords(ctx, parts[i], func(partition int32, rec *record.Record) error {
-				id := upsert.RowID{Partition: partition, Offset: int64(rec.Offset)}
-				if !r.passed(partition, rec.Offset) || had.Has(partition, rec.Offset) || added[id] || last != nil && !last[id] {
-					return nil
-				}
-				if err := paceReplay(ctx); err != nil {
-					return err
-				}
-				ok, err := add(partition, rec)
-				if !ok {
-					return err
-				}
-				added[id] = true
-				moved.add(partition, rec.Offset)
-				return cmp.Or(r.reserveLetters(ctx, parts[i], len(added)), err)
-			})
+	w := &replayRows{executor: r.cfg.Topic.executor(), cfg: r.local, moved: moved,
+		request: translate.Request{Table: t.Target(), Mode: r.cfg.Topic.Rows(), RangeBytesMax: replayBytesMax}}
+	err := r.decodeLetters(ctx, letters, parts, &recordQueue{run: w.write}, func(id upsert.RowID) bool {
+		offset := record.Offset(id.Offset)
+		if !r.passed(id.Partition, offset) || had.Has(id.Partition, offset) || tried[id] || last != nil && !last[id] {
+			return false
 		}
-		again = errors.Is(err, translate.ErrEnough)
-		return err
+		tried[id] = true // an engine can repeat a letter
+		return true
 	})
-	if err == nil && len(result.Files) > 0 {
+	if again = errors.Is(err, errEnoughRows); again {
+		err = nil
+	}
+	if err == nil && len(w.files) > 0 {
 		insert := t.NewOverwrite()
-		insert.Added = result.Files
+		insert.Added = w.files
 		err = insert.CommitAsEngine(ctx, icetable.OpAppend, icetable.NewSetPropertiesUpdate(ice.Properties{propertyReplaying: "true"}))
 	}
-	if err == nil && len(result.Wanted) > 0 {
+	if err == nil && len(w.wanted) > 0 {
 		before := t.Meta.CurrentSchema().ID
-		r.evolver.wanted = result.Wanted
+		r.evolver.wanted = w.wanted
 		err = r.evolver.addColumns(ctx, t, &r.cfg.Topic)
 		r.evolver.wanted = nil // after an error, the next replay finds them again
 		again = again || t.Meta.CurrentSchema().ID != before
 	}
-	return int64(len(added)), again, err
+	return w.rows, again, err
+}
+
+// decodeLetters runs the tasks of a queue for the wanted letters in parts.
+func (r *letterReplay) decodeLetters(ctx context.Context, letters *scan.Table, parts []*scan.Part, queue *recordQueue, wanted func(upsert.RowID) bool) error {
+	defer queue.memory.Release()
+	read := 0
+	for _, part := range parts {
+		err := letters.PartRecords(ctx, part, func(partition int32, rec *record.Record) error {
+			read++
+			if err := r.reserveLetters(ctx, part, read); err != nil || !wanted(upsert.RowID{Partition: partition, Offset: int64(rec.Offset)}) {
+				return err
+			}
+			return queue.add(ctx, partition, rec)
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return queue.flush(ctx)
 }
 
 // removeLetters commits the dead-letter table without some letters.

@@ -150,8 +150,9 @@ func TestReplayRefusesEndlessTruncatedTables(t *testing.T) {
 	c := w.committer()
 	w.drain(c)
 	for sources, refused := range map[record.Offset]bool{1000: false, 20_000: true} {
-		l := deadLetterIndex{t: c.tables.Main, changeOf: func(_ context.Context, rec *record.Record) (mode.Change, error) {
-			return mode.Change{Effect: mode.Truncate, Source: mode.SourceID(rec.Offset % sources), Position: int64(rec.Offset)}, nil
+		l := deadLetterIndex{t: c.tables.Main, changesOf: func(_ context.Context, records []translate.Packed) ([]translate.Change, error) {
+			_, rec := records[0].Unpack()
+			return []translate.Change{{Effect: mode.Truncate, Source: mode.SourceID(rec.Offset % sources), Position: int64(rec.Offset)}}, nil
 		}}
 		if err := l.readLog(t.Context()); (err != nil) != refused {
 			t.Errorf("%d source tables: %v", sources, err)

@@ -1,7 +1,6 @@
 package commit
 
 import (
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"fmt"
@@ -38,7 +37,7 @@ var errReplayTruncates = fmt.Errorf("%w: the log has truncates of more than %d s
 type deadLetterIndex struct {
 	t         *snapshot.Table
 	keyOf     func([]byte) []byte
-	changeOf  func(context.Context, *record.Record) (mode.Change, error)
+	changesOf func(context.Context, []translate.Packed) ([]translate.Change, error)
 	truncated upsert.Truncates
 	// byKey has the newest letter of each key that may still be its last record.
 	byKey map[[sha256.Size]byte]deadLetterEntry
@@ -51,35 +50,42 @@ type deadLetterEntry struct {
 
 func (l *deadLetterIndex) digest(key []byte) [sha256.Size]byte { return sha256.Sum256(l.keyOf(key)) }
 
+// newQueue returns a queue that calls fn with the change of each record, in order.
+func (l *deadLetterIndex) newQueue(fn func(key []byte, origin upsert.Origin, c translate.Change) error) *recordQueue {
+	return &recordQueue{run: func(ctx context.Context, records []translate.Packed) (int, error) {
+		changes, err := l.changesOf(ctx, records)
+		for i := 0; err == nil && i < len(changes); i++ {
+			c := changes[i]
+			partition, rec := records[i].Unpack()
+			err = fn(rec.Key, upsert.OriginOf(partition, rec, mode.Change{Source: c.Source, Position: c.Position, SourceMillis: c.SourceMillis}), c)
+		}
+		return len(changes), err
+	}}
+}
+
 // replayable returns the letters in parts that may get a row in the topic's table t.
 func (r *letterReplay) replayable(ctx context.Context, t *snapshot.Table, letters *scan.Table, parts []*scan.Part) (map[upsert.RowID]bool, error) {
 	upserts := r.cfg.Topic.Upsert
-	l := &deadLetterIndex{t: t, keyOf: upserts.Keys(), byKey: map[[sha256.Size]byte]deadLetterEntry{}}
-	l.changeOf, l.truncated = mode.NewChanges(upserts), snapshot.TruncatedAt(t.Meta)
+	l := &deadLetterIndex{t: t, keyOf: upserts.Keys(), truncated: snapshot.TruncatedAt(t.Meta), byKey: map[[sha256.Size]byte]deadLetterEntry{}}
+	l.changesOf = func(ctx context.Context, records []translate.Packed) ([]translate.Change, error) {
+		return r.cfg.Topic.executor().Changes(ctx, r.local, upserts, records)
+	}
 	var keyless []deadLetterEntry
-	read := 0
-	for _, part := range parts {
-		err := letters.PartRecords(ctx, part, func(partition int32, rec *record.Record) error {
-			read++
-			if err := cmp.Or(r.reserveLetters(ctx, part, read), paceReplay(ctx)); err != nil {
-				return err
-			}
-			c, err := l.changeOf(ctx, rec)
-			if err != nil || c.Row == nil || c.Carries {
-				return err
-			}
-			letter := deadLetterEntry{Origin: upsert.OriginOf(partition, rec, c)}
-			if c.Effect == mode.Append {
-				letter.inLog = true // no record replaces its row
-				keyless = append(keyless, letter)
-			} else if key := l.digest(rec.Key); letter.Row.Offset >= l.byKey[key].Row.Offset {
-				l.byKey[key] = letter
-			}
+	queue := l.newQueue(func(key []byte, origin upsert.Origin, c translate.Change) error {
+		if !c.WholeRow {
 			return nil
-		})
-		if err != nil {
-			return nil, err
 		}
+		letter := deadLetterEntry{Origin: origin}
+		if c.Effect == mode.Append {
+			letter.inLog = true // no record replaces its row
+			keyless = append(keyless, letter)
+		} else if key := l.digest(key); letter.Row.Offset >= l.byKey[key].Row.Offset {
+			l.byKey[key] = letter
+		}
+		return nil
+	})
+	if err := r.decodeLetters(ctx, letters, parts, queue, func(upsert.RowID) bool { return true }); err != nil {
+		return nil, err
 	}
 	if len(keyless)+len(l.byKey) == 0 {
 		return map[upsert.RowID]bool{}, nil
@@ -99,6 +105,16 @@ func (r *letterReplay) replayable(ctx context.Context, t *snapshot.Table, letter
 
 // readLog removes the letters whose keys have other records that may be later.
 func (l *deadLetterIndex) readLog(ctx context.Context) error {
+	keyless := l.newQueue(func(_ []byte, origin upsert.Origin, c translate.Change) error {
+		if c.Effect == mode.Truncate {
+			l.truncated.Add(origin)
+		}
+		if l.truncated.Len() > replayTruncatesMax {
+			return errReplayTruncates
+		}
+		return nil
+	})
+	defer keyless.memory.Release()
 	for _, s := range l.t.Config.Sources() {
 		p := s.ID().Partition
 		o, err := s.Offsets()
@@ -111,14 +127,7 @@ func (l *deadLetterIndex) readLog(ctx context.Context) error {
 				return err
 			}
 			if rec.Key == nil {
-				c, err := l.changeOf(ctx, rec)
-				if c.Effect == mode.Truncate {
-					l.truncated.Add(upsert.OriginOf(p, rec, c))
-				}
-				if l.truncated.Len() > replayTruncatesMax {
-					return errReplayTruncates
-				}
-				return err
+				return keyless.add(ctx, p, rec)
 			}
 			key := l.digest(rec.Key)
 			switch letter, ok := l.byKey[key]; {
@@ -138,7 +147,7 @@ func (l *deadLetterIndex) readLog(ctx context.Context) error {
 			return fmt.Errorf("read partition %d up to offset %d: %w", p, want, logio.ErrNotAvailable)
 		}
 	}
-	return nil
+	return keyless.flush(ctx)
 }
 
 // readRows removes the letters whose keys have a row.

@@ -334,5 +334,5 @@ func (r *eventReader) schema(ctx context.Context, name serde.Ref) (s eventSchema
 		r.parts = parts
 	}
 	r.named[name] = s
-	return s, reserveParts(ctx, r.parts)
+	return s, nil
 }

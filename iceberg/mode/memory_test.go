@@ -8,7 +8,6 @@ import (
 	"testing"
 
 	"tidewater/iceberg/columns"
-	"tidewater/internal/limit/turns"
 	"tidewater/internal/record"
 	"tidewater/schema/serde"
 )
@@ -45,24 +44,5 @@ func TestWantedTypesAreBounded(t *testing.T) {
 				t.Errorf("%d types are wanted", n)
 			}
 		}
-	}
-}
-
-// Many replays run at once in the broker's own process.
-func TestSchemasOfAStepAreReserved(t *testing.T) {
-	for name, read := range map[string]func(context.Context){
-		"rows":   func(ctx context.Context) { _, _, _ = rowsWithoutColumns(t).Append(ctx, 0, recordOfSchema(1)) },
-		"events": func(ctx context.Context) { _, _ = NewChanges(Debezium{Schemas: largeSchemas})(ctx, recordOfSchema(1)) },
-		"envelopes": func(ctx context.Context) {
-			_, _, _ = rowsWithoutColumns(t).appendEnvelope(ctx, 0, &record.Record{}, make([]byte, 200_000), nil)
-		},
-	} {
-		pool := turns.NewPool(128 << 20)
-		ctx := pool.WithJob(t.Context(), func() string { return "" })
-		end := turns.JobOf(ctx).Step()
-		if read(ctx); pool.Used() == 0 {
-			t.Errorf("%s: nothing is reserved", name)
-		}
-		end()
 	}
 }

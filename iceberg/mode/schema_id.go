@@ -1,7 +1,6 @@
 package mode
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,7 +9,6 @@ import (
 
 	"tidewater/iceberg/columns"
 	"tidewater/internal/guard"
-	"tidewater/internal/limit/turns"
 	"tidewater/internal/phrase"
 	"tidewater/internal/record"
 	"tidewater/schema/avro"
@@ -39,13 +37,6 @@ func (schemas Schemas) lookUp(ctx context.Context, name serde.Ref) (s *serde.Sch
 
 // schemaPartsMax bounds the parts of the schemas that are held at a time, some hundred bytes each.
 const schemaPartsMax = 200_000
-
-// reserveParts reserves memory for parts of schemas in a replay, which runs in the broker's own
-// process. It does nothing in a worker, whose jobs have no steps.
-func reserveParts(ctx context.Context, parts int) error {
-	const partBytes = 400
-	return turns.Keep(ctx, partBytes*int64(parts))
-}
 
 // SchemaID is mode value_schema_id_prefix: each value names a schema of the registry, and the
 // table gets the columns of all these schemas.
@@ -223,7 +214,7 @@ func (r *schemaIDRows) ask(ctx context.Context, name serde.Ref) (*roundSchema, e
 	k := &roundSchema{Schema: s, refused: refused, types: map[string]*typeBinding{}}
 	r.hold(1 + s.Bytes()/textBytesPerPart)
 	r.known[name] = k
-	return k, reserveParts(ctx, r.parts+r.wantedParts)
+	return k, nil
 }
 
 // textBytesPerPart is how much text takes as much memory, once read, as a part.
@@ -248,7 +239,7 @@ func (r *schemaIDRows) add(ctx context.Context, partition int32, rec *record.Rec
 		if r.table.OneRound && r.work > roundWorkMax {
 			return "", false, ErrColumns
 		}
-		if err := cmp.Or(ctx.Err(), reserveParts(ctx, r.parts+r.wantedParts)); err != nil {
+		if err := ctx.Err(); err != nil {
 			return "", false, err
 		}
 		j = r.judge(k, message)

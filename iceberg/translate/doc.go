@@ -26,9 +26,9 @@
 // badly (chunkWriter). Engines read the files like any other Parquet file.
 //
 // Translate runs in its caller's goroutine and keeps no state between rounds. All translators share
-// buffers for columns, pages and files. A broker runs rounds and merges in other processes
-// (package worker). Memory is bounded by RowGroupBytes and FileBytes for the table, and as
-// much again for dead letters. A batch that unpacks to more than largeBytes takes several times
+// buffers for columns, pages and files. A broker runs rounds, replays and merges in other
+// processes (package worker). Memory is bounded by RowGroupBytes and FileBytes for the table, and
+// as much again for dead letters. A batch that unpacks to more than largeBytes takes several times
 // that, so batches and rewrites reserve their memory first (memory.go). A merge holds about six
 // times RowGroupBytes, and twice that if it drops deleted rows of a large file.
 package translate

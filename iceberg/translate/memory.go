@@ -22,7 +22,7 @@ const (
 	// Decoding a record can take decodeGrowth times its size.
 	decodeGrowth = 20
 	// A column chunk takes about chunkBytes for its builder and metadata, however few values it has.
-	// Inside a broker, a writer keeps about chunksMax of them.
+	// In a rewrite or a replay, a writer keeps about chunksMax of them.
 	chunkBytes, chunksMax = 1536, 64 << 10
 	// turnTimeMax is how long work that can pause keeps the turn while others wait for it.
 	turnTimeMax = 500 * time.Millisecond

@@ -34,12 +34,11 @@ func TestWritersInABrokerKeepFewChunks(t *testing.T) {
 	source, _ := r.Table.Schema.FindFieldByName("f0")
 	r.Table.Spec = ice.NewPartitionSpec(ice.PartitionField{SourceIDs: []int{source.ID}, FieldID: 1000, Name: "f0", Transform: ice.IdentityTransform{}})
 	r.RangeBytesMax = 1 << 20
-	got, err := tr.Retry(t.Context(), r, func(add AddFunc) (err error) {
-		for i := 0; err == nil && i <= rowsMax; i++ {
-			_, err = add(0, &record.Record{Value: fmt.Appendf(nil, `{"f0": %d}`, i)})
-		}
-		return err
-	})
+	var records []Packed
+	for i := range rowsMax + 1 {
+		records = append(records, Pack(0, &record.Record{Offset: record.Offset(i), Value: fmt.Appendf(nil, `{"f0": %d}`, i)}))
+	}
+	got, _, err := tr.Retry(t.Context(), r, records)
 	if err != nil || len(got.Files) == 0 || len(got.Files) > rowsMax {
 		t.Errorf("a replay has made %d files: %v", len(got.Files), err)
 	}

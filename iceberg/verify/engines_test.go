@@ -141,14 +141,11 @@ func (d *database) writeRows(operation icetable.Operation, partition int32, rows
 	}
 	request := translate.Request{Table: table.Target(), Mode: d.topic.Mode, RangeBytesMax: 1 << 20}
 	name := func() string { return "engine-" + cfg.NewName() }
-	result, err := translate.New(translate.Config{FS: d.fs, Name: name}).Retry(ctx, request, func(add translate.AddFunc) error {
-		for i := range rows {
-			if _, err := add(partition, &rows[i]); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
+	var records []translate.Packed
+	for i := range rows {
+		records = append(records, translate.Pack(partition, &rows[i]))
+	}
+	result, _, err := translate.New(translate.Config{FS: d.fs, Name: name}).Retry(ctx, request, records)
 	insert := table.NewOverwrite()
 	insert.Added = result.Files
 	if err == nil && operation != icetable.OpAppend {

@@ -45,6 +45,9 @@ const (
 	roundTimeMax = 15 * time.Second
 	// isolatedTimeMax is lower, because all tasks of a worker that has died may wait for the round.
 	isolatedTimeMax = 2 * time.Second
+	// replayTimeMax is low, because the broker holds memory for a replay, and checks only between its
+	// tasks whether other tables wait for that.
+	replayTimeMax = 2 * time.Second
 )
 
 // child is the state that the tasks of a worker share.
@@ -139,7 +142,7 @@ type childTask struct {
 	notes []byte
 }
 
-func (t *childTask) run() error {
+func (t *childTask) run() (err error) {
 	if err := t.conn.decoder.Decode(&t.task); err != nil {
 		return fmt.Errorf("decode the task of a table worker: %w", err)
 	}
@@ -151,6 +154,10 @@ func (t *childTask) run() error {
 	cfg.BeforeLarge = freeMemory
 	if t.Kind == taskMerge {
 		return t.merge(ctx, cfg)
+	}
+	if t.Kind == taskChanges {
+		out.Changes, err = translate.Changes(ctx, cfg, mode.NewUpsert(&t.Settings, t.schema), t.Records)
+		return err
 	}
 	request, err := t.request()
 	if err != nil {
@@ -168,7 +175,12 @@ func (t *childTask) run() error {
 		out.HasRecords, err = translate.Sample(ctx, request, t.wanted)
 		return err
 	}
-	got, err := translate.New(cfg).Translate(ctx, request)
+	var got translate.Result
+	if t.Kind == taskRetry {
+		got, out.Retried, err = translate.New(cfg).Retry(ctx, request, t.Records)
+	} else {
+		got, err = translate.New(cfg).Translate(ctx, request)
+	}
 	out.Files, out.DeadFiles, out.Done, t.done.Wanted = entriesOf(got.Files...), entriesOf(got.DeadFiles...), got.Done, got.Wanted
 	if err == nil && keys != nil {
 		t.notes = keys.Notes()
@@ -211,6 +223,9 @@ func (t *childTask) merge(ctx context.Context, cfg translate.Config) (err error)
 // the round that has the memory may itself wait for a store that hangs.
 func (t *childTask) proceed(next translate.Position, heldBytes int) bool {
 	timeMax := roundTimeMax
+	if len(t.Records) > 0 {
+		timeMax = replayTimeMax
+	}
 	if t.Isolated {
 		timeMax = isolatedTimeMax
 		_, _ = t.ask(call{Kind: callBatch, Batch: next}) // the next read fails, too

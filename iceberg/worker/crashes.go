@@ -49,7 +49,7 @@ type suspects struct {
 	all map[suspectKey]suspect
 }
 
-// suspectKey keeps the crash of a merge from stopping the rounds of its table.
+// suspectKey keeps the crash of a merge or a replay from stopping the rounds of its table.
 type suspectKey struct {
 	topic record.TopicID
 	kind  taskKind

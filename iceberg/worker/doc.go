@@ -9,6 +9,7 @@
 // Each task has a socket of its own, on which the worker makes one call at a time (protocol.go).
 // The broker makes all requests, with the caller's context. So a worker needs no credentials, and
 // fences, bucket moves, tablefs.Batch and reading ahead work as they do inside the broker.
+// The task of a replay has its records with it, and reads no log.
 //
 // A Pool has up to three processes. Each starts with its first task, and ends when it is idle:
 //

@@ -73,6 +73,29 @@ func TestRepeatedCrashStopsOnlyItsTable(t *testing.T) {
 	w.wantRows(1)
 }
 
+// A replay whose worker always dies fails with the letter's offset. The table's rounds continue.
+func TestCrashOfAReplayStopsNoRound(t *testing.T) {
+	testrace.SkipSlow(t)
+	p := newPool(t, Config{})
+	w := newWorld(t, p, topicconfig.ModeKeyValue)
+	cfg := w.cfg
+	cfg.FS.Store = retryingStore{cfg.FS.Store, func() error {
+		for _, l := range p.lanes() {
+			if victim := l.running(); victim != nil {
+				_ = victim.cmd.Process.Kill()
+				<-victim.ended
+			}
+		}
+		return nil
+	}}
+	_, _, err := w.Retry(t.Context(), cfg, w.request, []translate.Packed{translate.Pack(3, &record.Record{Offset: 7})})
+	if crash, ok := errors.AsType[*CrashError](err); !ok || !strings.Contains(crash.Error(), "partition 3 from offset 7") {
+		t.Errorf("got %v", err)
+	}
+	w.log.AppendValues("a")
+	w.wantRows(1)
+}
+
 // A task gets done although the background worker gets no CPU time, and the next one avoids that
 // worker.
 func TestStarvedTaskMovesToThePromptWorker(t *testing.T) {

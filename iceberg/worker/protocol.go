@@ -30,6 +30,8 @@ const (
 	taskTranslate taskKind = iota
 	taskSample
 	taskMerge
+	taskRetry
+	taskChanges
 )
 
 // task is a translate.Request or a translate.MergeRequest as plain values.
@@ -47,7 +49,8 @@ type task struct {
 	EndAtInvalid                   bool
 	Ranges                         []taskRange
 	RangeBytesMax, RangeRecordsMax int64
-	Keys                           *upsert.RoundSeed // nil if each record adds a row
+	Keys                           *upsert.RoundSeed  // nil if each record adds a row
+	Records                        []translate.Packed // of a replay, instead of Ranges
 
 	Schemas asJSON[[]*ice.Schema]
 	Files   []taskFile
@@ -124,6 +127,8 @@ type result struct {
 	Sources          []string
 	Schemas          map[string]int
 	HasRecords       bool
+	Retried          translate.Retried
+	Changes          []translate.Change
 }
 
 // socketBytes lets the sender of one read of a log continue before the receiver has run.

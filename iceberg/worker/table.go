@@ -96,6 +96,35 @@ func (t *Table) Sample(ctx context.Context, cfg translate.Config, request transl
 	return err == nil && h.done.Result.HasRecords, err
 }
 
+// Retry is translate.Translator.Retry.
+func (t *Table) Retry(ctx context.Context, cfg translate.Config, request translate.Request,
+	records []translate.Packed) (translate.Result, translate.Retried, error) {
+	h, err := t.Pool.run(ctx, t.newJob(taskRetry, cfg, request).withRecords(records))
+	if err != nil {
+		return translate.Result{}, translate.Retried{}, err
+	}
+	files, err := filesOf(&request.Table, h.done.Result.Files)
+	return translate.Result{Files: files, Wanted: h.done.Wanted}, h.done.Result.Retried, err
+}
+
+// Changes is translate.Changes.
+func (t *Table) Changes(ctx context.Context, cfg translate.Config, _ mode.Upsert, records []translate.Packed) ([]translate.Change, error) {
+	j := t.newJob(taskChanges, cfg, translate.Request{Table: translate.Target{Spec: *ice.UnpartitionedSpec}})
+	h, err := t.Pool.run(ctx, j.withRecords(records))
+	if err != nil {
+		return nil, err
+	}
+	return h.done.Result.Changes, nil
+}
+
+func (j *job) withRecords(records []translate.Packed) *job {
+	j.Records = records
+	for _, r := range records {
+		j.bytes += int64(len(r)) + rowBytes
+	}
+	return j
+}
+
 // Merge is translate.MergeFiles.
 func (t *Table) Merge(ctx context.Context, cfg translate.Config, request translate.MergeRequest) (out translate.Merged, _ error) {
 	j := t.newJob(taskMerge, cfg, translate.Request{Table: translate.Target{Location: request.Location, Spec: *ice.UnpartitionedSpec}})

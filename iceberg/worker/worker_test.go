@@ -153,6 +153,31 @@ func TestWorkerTranslatesLikeItsBroker(t *testing.T) {
 	}
 }
 
+// A worker decodes the records of a replay like the broker's own process. Empty is not null.
+func TestWorkerReplaysLikeItsBroker(t *testing.T) {
+	w := newWorld(t, shared, topicconfig.ModeAuto)
+	w.Settings.Upsert = topicconfig.UpsertDebezium
+	u := mode.NewUpsert(&w.Settings, w.Schemas)
+	w.request.Mode, w.request.Ranges, w.request.RangeBytesMax = mode.UpsertFilter{Mode: w.request.Mode, Upsert: u}, nil, 1<<20
+	var records []translate.Packed
+	for i, row := range []string{`{"a": "x"}`, `no JSON`, `{"new": 1}`} {
+		records = append(records, translate.Pack(3, &record.Record{Offset: record.Offset(i), Key: []byte{}, Headers: []record.Header{{Key: "h"}},
+			Value: []byte(`{"op": "c", "source": {"table": "t", "lsn": 7, "ts_ms": 9}, "after": ` + row + `}`)}))
+	}
+	for i := range records { // one at a time, because a slow worker ends its task early
+		one := records[i : i+1]
+		got, gotRetried, err := w.Retry(t.Context(), w.cfg, w.request, one)
+		want, wantRetried, errWant := translate.New(w.cfg).Retry(t.Context(), w.request, one)
+		if err != nil || errWant != nil || !reflect.DeepEqual(gotRetried, wantRetried) || !reflect.DeepEqual(got.Wanted, want.Wanted) ||
+			w.describe(got.Files...) != w.describe(want.Files...) || (len(got.Files) == 1) != (i == 0) {
+			t.Errorf("got %+v, %+v, %v; want %+v, %+v, %v", got, gotRetried, err, want, wantRetried, errWant)
+		}
+		if got, want := must(w.Changes(t.Context(), w.cfg, u, one)), must(translate.Changes(t.Context(), w.cfg, u, one)); got[0] != want[0] {
+			t.Errorf("got %+v, want %+v", got, want)
+		}
+	}
+}
+
 // Each type of partition value arrives unchanged, and empty is not null.
 func TestPartitionValuesKeepTheirTypes(t *testing.T) {
 	want := map[int]any{}
