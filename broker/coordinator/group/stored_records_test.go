@@ -18,7 +18,7 @@ func (w *world) joinWith(id string, bytes int) *kmsg.JoinGroupResponse {
 	return r
 }
 
-// The next coordinator loads the last complete generation, whatever its members have given up since.
+// The next coordinator loads the last complete generation, even if its members are gone.
 func TestStoredGenerationCountsUntilItIsReplaced(t *testing.T) {
 	const large = 1 << 20
 	for _, change := range []string{"shrinks", "leaves", "shrinks after a load"} {
