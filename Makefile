@@ -57,15 +57,13 @@ long: ## the suites outside the gate, and a table of their results (SUITE=failov
 suites: ## lists the suites and the benchmarks; each is a target of its own
 	@$(call list,test/suites.mk bench/benchmarks.mk,24)
 
-sim: ## the simulation: make sim SEED=7 replays one, make sim SEEDS=5000 runs many on two cores
+sim: ## the simulation: make sim SEED=7 replays one, make sim SEEDS=5000 runs many on two cores (HALF=1: only the odd ones)
 	$(GO) test -c -o bin/sim.test ./test/sim
 ifdef SEED
 	cd test/sim && ../../bin/sim.test -test.v -test.run 'TestSeed$$' -seed $(SEED)
 else
 	cd test/sim && ../../bin/sim.test -test.short -test.timeout 90m -test.skip 'TestSeeds$$'
-	cd test/sim && ../../bin/sim.test -test.timeout 24h -test.v -test.run TestSeeds -seeds $(or $(SEEDS),1000) -share 0/2 & first=$$!; \
-	(cd test/sim && ../../bin/sim.test -test.timeout 24h -test.v -test.run TestSeeds -seeds $(or $(SEEDS),1000) -share 1/2); second=$$?; \
-	wait $$first && exit $$second
+	cd test/sim && echo 0/2 $(if $(HALF),,1/2) | xargs -n 1 -P 2 ../../bin/sim.test -test.timeout 24h -test.v -test.run TestSeeds -seeds $(or $(SEEDS),1000) -share
 endif
 
 reference: ## write the pages of docs/reference from the code again, and copy examples/ into the guides

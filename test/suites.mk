@@ -41,7 +41,7 @@ soak: build ## a secured cluster keeps every promise for hours, needs root (TIME
 
 # Outside the gate.
 
-sim-seeds: ## 1,000 seeds of the simulation, of which the gate runs 400
+sim-seeds: ## 1,000 seeds of the simulation, of which the gate runs half
 	$(MAKE) sim SEEDS=1000
 
 sim-restores: ## the simulation's tests of restores, with more seeds than in the gate
