@@ -10,7 +10,7 @@ export async function useStoppedTable(page, broker, visit, check) {
     ["SELECT 6 * 7", />42</],
     ["SHOW TABLES", /<td>sensors</],
     ["DESCRIBE orders", /<td>BIGINT</],
-    ["FROM orders JOIN sensors", /cannot continue with JOIN/i],
+    ["FROM orders JOIN sensors", /A join needs DuckDB/],
     ["FROM stopped", /is not written, and has no rows yet/],
     ["SELECT count(*) AS n FROM orders AT (TIMESTAMP => now())", /Download CSV/],
   ]) {
