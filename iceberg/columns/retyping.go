@@ -351,7 +351,7 @@ func WithWidest(fresh, old *ice.Schema) (*ice.Schema, error) {
 	if len(widest) == 0 {
 		return fresh, nil
 	}
-	added, err := ice.AssignFreshSchemaIDs(ice.NewSchema(0, widest...), counter(fresh.HighestFieldID()+1))
+	added, err := ice.AssignFreshSchemaIDs(ice.NewSchema(0, widest...), counter(HighestFieldID(fresh)+1))
 	if err != nil {
 		return nil, fmt.Errorf("copy the widened columns of the old table: %w", err)
 	}

@@ -42,7 +42,7 @@ func addTypes(ctx context.Context, t *snapshot.Table, types []*columns.Type) err
 			next, changed, err := columns.Evolve(current, lastColumnID, value, t.PartitionNames())
 			if err == nil && changed {
 				current, wide = next, true
-				lastColumnID = max(lastColumnID, next.HighestFieldID())
+				lastColumnID = max(lastColumnID, columns.HighestFieldID(next))
 				if errWait = memory.Grow(ctx, evolveFactor*columns.Weight(next)); errWait != nil {
 					return nil, false, nil
 				}
@@ -99,7 +99,7 @@ func setSchema(meta icetable.Metadata, sc *ice.Schema) []icetable.Update {
 	}
 	notes := ice.Properties{snapshot.PropertyColumnNotes: columns.Notes(sc)}
 	sc = columns.WithComments(sc, meta.CurrentSchema(), meta.Properties()[snapshot.PropertyColumnNotes])
-	add := schemaAddition{icetable.NewAddSchemaUpdate(sc), sc, max(meta.LastColumnID(), sc.HighestFieldID())}
+	add := schemaAddition{icetable.NewAddSchemaUpdate(sc), sc, max(meta.LastColumnID(), columns.HighestFieldID(sc))}
 	return []icetable.Update{add, icetable.NewSetCurrentSchemaUpdate(-1), icetable.NewSetPropertiesUpdate(notes)}
 }
 

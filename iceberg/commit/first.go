@@ -25,7 +25,7 @@ func firstColumns(ctx context.Context, cfg *Config, t *snapshot.Table, sc *ice.S
 	hasRecords, err := cfg.Topic.executor().Sample(ctx, translate.Config{Log: cfg.Log}, request, func(wanted []*columns.Type) bool {
 		for _, one := range wanted {
 			spec.declareTimes(one, "")
-			if next, _, err := columns.Evolve(sc, sc.HighestFieldID(), one, nil); err == nil {
+			if next, _, err := columns.Evolve(sc, columns.HighestFieldID(sc), one, nil); err == nil {
 				sc = next
 			}
 		}

@@ -101,7 +101,7 @@ func (r *autoRows) Append(ctx context.Context, partition int32, rec *record.Reco
 // If those hid a wanted one, each round would end at the same record.
 func (r *autoRows) canGrow() bool {
 	if changes := r.plain.Changes(); changes != r.checked {
-		_, changed, err := columns.Evolve(r.table.Schema, r.table.Schema.HighestFieldID(), r.plain.Wanted(), r.table.Partitions)
+		_, changed, err := columns.Evolve(r.table.Schema, columns.HighestFieldID(r.table.Schema), r.plain.Wanted(), r.table.Partitions)
 		r.checked, r.grows = changes, changed && err == nil
 	}
 	return r.grows

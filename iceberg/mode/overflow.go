@@ -26,7 +26,7 @@ func (r *overflowRows) Append(ctx context.Context, partition int32, rec *record.
 	// The table may be full, or a user may have given the name to a column of another type. Then the
 	// record stays invalid, or else each round would end here.
 	if !r.wanted && !r.impossible {
-		_, changed, err := columns.Evolve(r.table.Schema, r.table.Schema.HighestFieldID(), columns.OverflowOnly(), r.table.Partitions)
+		_, changed, err := columns.Evolve(r.table.Schema, columns.HighestFieldID(r.table.Schema), columns.OverflowOnly(), r.table.Partitions)
 		r.impossible = !changed || err != nil
 	}
 	if r.impossible {

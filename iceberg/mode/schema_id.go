@@ -310,7 +310,7 @@ func (r *schemaIDRows) compile(s *serde.Schema, message serde.MessageIndexes) (*
 
 // fit binds a schema to the table's columns, or notes that it needs others.
 func (r *schemaIDRows) fit(j *typeBinding, a *columns.Compiled, textBytes int) (err error) {
-	_, changed, err := columns.Evolve(r.table.Schema, r.table.Schema.HighestFieldID(), a.Type, r.table.Partitions)
+	_, changed, err := columns.Evolve(r.table.Schema, columns.HighestFieldID(r.table.Schema), a.Type, r.table.Partitions)
 	switch {
 	case err != nil:
 		return err
@@ -339,7 +339,7 @@ const settledFields = 100_000
 func Settled(schemas []*ice.Schema) bool {
 	fields, weight := 0, int64(0)
 	for _, sc := range schemas {
-		fields += sc.HighestFieldID()
+		fields += columns.HighestFieldID(sc)
 		weight += columns.Weight(sc)
 	}
 	return fields > settledFields || weight > columns.HistoryWeightMax

@@ -171,7 +171,7 @@ func newSchemaResolver(schemas []*ice.Schema) *schemaMatcher {
 	for i := range schemas {
 		sc := schemas[len(schemas)-1-i]
 		node, err := parquetSchema(sc)
-		if err != nil || sc.HighestFieldID() >= ice.LastUpdatedSequenceNumberFieldID { // a reserved id
+		if err != nil || columns.HighestFieldID(sc) >= ice.LastUpdatedSequenceNumberFieldID { // a reserved id
 			continue // no file was written with it
 		}
 		s.schemas[sc.ID], s.nodes[sc.ID] = sc, node
