@@ -273,7 +273,8 @@ type GroupConfig struct {
 	// at once, even while the group is busy (delayed_commits.go).
 	Prompt bool
 	// Essential: the group's entries pass those that wait for space in a full journal (priority.go).
-	// They must be few. The controller needs that, because it deletes topics.
+	// They must be few. The controller needs that, because it deletes topics. Its users check only
+	// Ready, so the leader loses that after a stall (unconfirmed.go), and its timeouts never grow.
 	Essential bool
 	// FloorTerm: the terms of a group that the journal does not know begin above this one. A restore
 	// sets it to the highest leader epoch in the bucket.

@@ -13,7 +13,7 @@ import "time"
 //  3. The heartbeats carry the length of the lease, so all members of a group know it. They slow
 //     their Raft clocks in proportion, to a third at most. Heartbeats keep their rate.
 //
-// Safety does not depend on Raft's clock. The loss of a broker still starts an election at once.
+// Leases do not depend on Raft's clock. The loss of a broker still starts an election at once.
 
 const (
 	// lateMemoryTicks is how long a shard remembers a late answer: ten seconds at the default tick.
@@ -73,7 +73,10 @@ type raftClock struct {
 
 // paceBy slows the Raft clock by the factor by which a lease is longer than usual, rounded.
 func (g *Group) paceBy(lease int64) {
-	g.clock.skip = int((lease - g.shortLease()/2) / g.shortLease())
+	// The users of an essential group check no lease, so a leader without a majority must end soon.
+	if !g.essential {
+		g.clock.skip = int((lease - g.shortLease()/2) / g.shortLease())
+	}
 }
 
 // tick reports whether this tick counts.

@@ -68,6 +68,9 @@ type lease struct {
 	asked atomic.Bool
 	// single is Group.single. No other replica can lead then, however long the loop stalls.
 	single atomic.Bool
+	// voidable: in this term, the leader has told another replica to take over. If that message arrives
+	// very late, voters forget their promises, and only their next messages end the lease.
+	voidable atomic.Bool
 }
 
 func (l *lease) holds(now int64) bool { return now < l.until.Load() }
@@ -321,6 +324,7 @@ func (g *Group) newLead() {
 	// of them began its promise (hearLeader), which is later than now.
 	g.leaseFrom(max(g.answeredSince(), g.shard.state.now()))
 	g.lease.quiesced.Store(nil)
+	g.lease.voidable.Store(false)
 	g.quiescence.leaderQuiesced = false
 	g.promises.electedIn(g.hard.Term)
 	// This replica voted for itself, so its own promise to the old leader counts, too.
@@ -402,6 +406,7 @@ func (g *Group) tellReady() {
 func (g *Group) cede() {
 	g.renewal.ceding = 2 * electionTicks
 	g.lease.until.Store(0)
+	g.lease.voidable.Store(true)
 }
 
 // tickCeding ends the time in which another replica may take over. Answers to heartbeats that were

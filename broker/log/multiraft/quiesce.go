@@ -82,10 +82,10 @@ const quiesceRetryTicks = 10
 func (g *Group) tickGroup() {
 	g.quiescence.idle++
 	g.quiescence.sinceBeat++
-	g.tickCeding()
 	g.tickBusy()
 	counts := g.clock.tick()
 	if counts {
+		g.tickCeding()
 		g.tickCampaign()
 	}
 	// The promises to an earlier leader may have ended (lease.go).

@@ -16,8 +16,11 @@ import (
 // replaced.
 //
 // So readers check Unconfirmed. After a loop stalled, its quiesced leaders wake without a lease.
-// For them, Unconfirmed stays true until the loop has done this (owes). All leaders stay Ready: an
+// For them, Unconfirmed stays true until the loop has done this (owes). They stay Ready: an
 // overloaded loop stalls often, and refused producers would add their retries to the load.
+//
+// Two kinds of leaders do lose Ready until a majority confirms them: that of an essential group,
+// and one whose transfer has failed (lease.voidable).
 
 // stalledTicks is how long a message may wait before its loop counts as stalled. It is shorter than
 // the shortest time between a leader's last heartbeat and the election of another leader.
@@ -59,8 +62,8 @@ func (h *Host) stalledAfter() int64 { return stalledTicks * int64(h.cfg.TickEver
 
 // Unconfirmed reports whether another replica may lead without this one's knowledge. Before a read
 // is served, check Leadership.Ready first and then Unconfirmed. It is true if the group's lease has
-// ended (lease.go). For a quiesced leader, it is also true if the loop of its shard is stalled, and
-// after the whole process was suspended.
+// ended (lease.go). For a quiesced leader, or after a failed transfer, it is also true if the loop
+// of its shard is stalled, and after the whole process was suspended.
 // A broker or a replica without others is never unconfirmed.
 func (h *Host) Unconfirmed(id record.PartitionID) bool {
 	if _, alone := h.cfg.Transport.(noTransport); alone {
@@ -79,7 +82,7 @@ func (h *Host) Unconfirmed(id record.PartitionID) bool {
 		return stalled
 	}
 	if l.holds(now) && l.answersWhileQuiesced(&h.cfg) {
-		return stalled && l.quiesced.Load() != nil
+		return stalled && (l.quiesced.Load() != nil || l.voidable.Load())
 	}
 	if l.tellRefused() {
 		_ = h.loop(id).inbox.put(item{call: func(s *shard) { s.run(id, (*Group).refused) }}, 0)
@@ -134,11 +137,15 @@ func (s *shard) resumeAfterStall() {
 	for _, g := range s.order {
 		// A follower that agreed to quiesce before the stall may have elected another leader since.
 		g.quiescence.asked = 0
-		if g.stopped != nil || g.lease.quiesced.Load() == nil {
+		if g.stopped != nil || !g.lead.Leading || g.single() {
 			continue
 		}
 		g.handle()
-		if g.stopped == nil && g.lead.Leading {
+		switch {
+		case g.stopped != nil || !g.lead.Leading:
+		case g.essential || g.lease.voidable.Load():
+			g.doubt()
+		case g.lease.quiesced.Load() != nil:
 			// wake begins a lease in advance. renewLease replaces it with what the members have promised.
 			g.wake()
 			g.renewLease()
