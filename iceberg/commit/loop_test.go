@@ -182,6 +182,8 @@ func TestReadersGetWhatWasAppendedBefore(t *testing.T) {
 			began := time.Now()
 			var readers sync.WaitGroup
 			for range 10 {
+				// A reader that arrives as the first round ends could wait out the pause that follows it.
+				synctest.Wait()
 				readers.Go(func() {
 					if err := l.Freshen(t.Context(), Demand{}); err != nil {
 						t.Error(err)
