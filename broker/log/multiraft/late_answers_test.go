@@ -67,3 +67,14 @@ func TestSilentLeaderIsReplacedAfterLateAnswers(t *testing.T) {
 		}
 	}
 }
+
+// Late answers slow the timeouts of partitions, but not those of the controller.
+func TestEssentialGroupKeepsItsTimeouts(t *testing.T) {
+	for _, essential := range []bool{false, true} {
+		g := leaderAt(new(int64))
+		g.essential = essential
+		if g.paceBy(g.longestLease()); g.clock.tick() != essential {
+			t.Errorf("essential %v: the clock skips %d ticks", essential, g.clock.skip)
+		}
+	}
+}

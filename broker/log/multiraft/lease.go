@@ -36,7 +36,10 @@ import (
 // that answered the heartbeat. This voter's promise began later than the lease, so it ends later.
 //
 // A leader that transfers its leadership ends its lease first, so voters can forget their promises
-// to it. The lease of a quiesced group depends on the heartbeats between brokers (quiesce.go).
+// to it. If the transfer fails, its messages can still arrive at any time. So for the rest of that
+// term, the leader requests firm promises, which voters do not forget.
+//
+// The lease of a quiesced group depends on the heartbeats between brokers (quiesce.go).
 //
 // The next lease must begin before this one ends. If brokers are far apart, an answer arrives so
 // late that most of the lease is over. Such a leader requests longer promises: its heartbeat
@@ -68,9 +71,6 @@ type lease struct {
 	asked atomic.Bool
 	// single is Group.single. No other replica can lead then, however long the loop stalls.
 	single atomic.Bool
-	// voidable: in this term, the leader has told another replica to take over. If that message arrives
-	// very late, voters forget their promises, and only their next messages end the lease.
-	voidable atomic.Bool
 }
 
 func (l *lease) holds(now int64) bool { return now < l.until.Load() }
@@ -107,7 +107,7 @@ type leaseRenewal struct {
 	answers []heartbeatAck // at most one for each member
 	// ceding is the number of ticks during which another replica may take over after a transfer.
 	ceding int
-	ceded  int64 // when ceding ended last
+	ceded  int64 // when ceding ended last; 0 if no transfer of this term has failed
 }
 
 // leasePromises are the promises that keep a new leader from serving during an old leader's lease.
@@ -115,6 +115,9 @@ type leasePromises struct {
 	// until is the end of this replica's promise to the leader of term.
 	until int64
 	term  uint64
+	// firmTerm is the last term whose leader has requested firm promises. After a restart, both terms
+	// are 0, so the promise that this replica may have given before is firm, too.
+	firmTerm uint64
 	// waitUntil is the end of the promises of the replicas that elected this one in waitTerm.
 	waitUntil int64
 	waitTerm  uint64
@@ -168,8 +171,9 @@ func (g *Group) stampOf(context []byte) (sent, lease int64, ok bool) {
 }
 
 // stamp writes the present time into the context of a heartbeat. The heartbeat of a ReadIndex has
-// it already.
+// it already. Reject, which Raft does not use in a heartbeat, requests a firm promise.
 func (g *Group) stamp(m *raftpb.Message) {
+	m.Reject = g.lead.Leading && g.renewal.ceded != 0
 	if len(m.Context) == 0 {
 		m.Context = g.appendStamp([]byte{'t'})
 	}
@@ -324,7 +328,6 @@ func (g *Group) newLead() {
 	// of them began its promise (hearLeader), which is later than now.
 	g.leaseFrom(max(g.answeredSince(), g.shard.state.now()))
 	g.lease.quiesced.Store(nil)
-	g.lease.voidable.Store(false)
 	g.quiescence.leaderQuiesced = false
 	g.promises.electedIn(g.hard.Term)
 	// This replica voted for itself, so its own promise to the old leader counts, too.
@@ -356,6 +359,9 @@ func (g *Group) hearLeader(m *raftpb.Message) {
 		return
 	}
 	g.promises.term = m.Term
+	if m.Reject {
+		g.promises.firmTerm = m.Term
+	}
 	_, lease, stamped := g.stampOf(m.Context)
 	g.promiseLease(lease)
 	if stamped {
@@ -406,7 +412,6 @@ func (g *Group) tellReady() {
 func (g *Group) cede() {
 	g.renewal.ceding = 2 * electionTicks
 	g.lease.until.Store(0)
-	g.lease.voidable.Store(true)
 }
 
 // tickCeding ends the time in which another replica may take over. Answers to heartbeats that were
@@ -454,9 +459,17 @@ func (l *lease) tellRefused() bool { return l.until.Load() == forever && !l.aske
 // apart: a new leader's first message may have been handled in the same pass, which updates the
 // promise at once and the stored term only at its end.
 func (g *Group) endsPromise(m *raftpb.Message) bool {
+	if !ofTransfer(m) || g.promises.firmTerm == g.promises.term {
+		return false
+	}
 	known := max(g.hard.Term, g.promises.term)
 	if m.Type == raftpb.MsgTimeoutNow { // from the leader, in its own term
 		return m.Term >= known
 	}
-	return string(m.Context) == transferContext && m.Term > known // from the candidate, in the next term
+	return m.Term > known // from the candidate, in the next term
+}
+
+// ofTransfer reports whether a message tells a replica to take over, or requests a vote for it.
+func ofTransfer(m *raftpb.Message) bool {
+	return m.Type == raftpb.MsgTimeoutNow || m.Type == raftpb.MsgVote && string(m.Context) == transferContext
 }

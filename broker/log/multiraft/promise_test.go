@@ -150,3 +150,64 @@ func TestLateTransferKeepsPromiseToNewerLeader(t *testing.T) {
 		}
 	}
 }
+
+// The message of a transfer arrives after its leader has given up and serves readers again. The
+// leader is cut off in that moment. No other leader may serve readers while it still does.
+func TestLateTransferVoidsNoLaterLease(t *testing.T) {
+	for _, quiesced := range []bool{false, true} {
+		cryptotest.SetGlobalRandom(t, 1)
+		cutFor := time.Duration(0)
+		c := newCluster(t, 1, 1, Fault{}, func(m *clusterMember) {
+			m.answers = func(_ int32, within time.Duration) bool { return cutFor < within }
+		})
+		c.lastedSince(t, 40)
+		old := c.leaderOf(0)
+		to, g := c.members[old.id%3], old.node.shard(groupID(0)).groups[groupID(0)]
+		late := raftpb.Message{Type: raftpb.MsgTimeoutNow, From: uint64(old.id), To: uint64(to.id), Term: g.hard.Term}
+		g.wake()
+		g.cede()
+		for range 2*electionTicks + 2*heartbeatTicks {
+			g.quiescence.idle = 0
+			c.beat()
+		}
+		if quiesced {
+			c.beats(quiesceTicks + 2*quiesceRetryTicks)
+		}
+		if !old.shows(0) || g.quiescence.quiesced != quiesced {
+			t.Fatalf("quiesced %v: the leader serves readers: %v, has quiesced: %v", quiesced, old.shows(0), g.quiescence.quiesced)
+		}
+
+		to.node.Receive([]Message{{Group: groupID(0), Node: int32(to.id), Message: late}})
+		followed, stale := 0, 0
+		for tick := range 6 * electionTicks {
+			if tick == 16 {
+				to.node.PeerDown(int32(old.id))
+				c.members[to.id%3].node.PeerDown(int32(old.id))
+			}
+			cutFor += TickEveryDefault
+			c.beat(old.id)
+			if followed, stale = c.twoShow(old); stale > 0 {
+				t.Errorf("quiesced %v: after %d ticks, two leaders serve readers", quiesced, tick+1)
+			}
+		}
+		if followed == 0 {
+			t.Errorf("quiesced %v: nobody has replaced the leader", quiesced)
+		}
+		c.verify(t)
+	}
+}
+
+// A failed transfer does not prevent the next one, whose leader waits for one lease at most.
+func TestTransferSucceedsAfterAFailedOne(t *testing.T) {
+	cryptotest.SetGlobalRandom(t, 1)
+	c := newCluster(t, 1, 1, Fault{})
+	c.lastedSince(t, 40)
+	old := c.leaderOf(0)
+	to := c.members[old.id%3]
+	_ = old.node.Do(groupID(0), func(g *Group) { g.wake(); g.cede() })
+	c.beats(2*electionTicks + quiesceTicks + 2*quiesceRetryTicks)
+	_ = old.node.Do(groupID(0), func(g *Group) { g.Transfer(uint64(to.id), nil) })
+	if c.beats(leaseTicks + 2); !to.shows(0) {
+		t.Errorf("the new leader is %+v", to.tape[0].lead)
+	}
+}

@@ -135,6 +135,11 @@ func (s *shard) receive(m Message) {
 	if g.receiveQuiesce(&m.Message) {
 		return
 	}
+	// A leader wakes its followers before a transfer, so this message can be from one that has failed.
+	// It would elect another leader at once, while the quiesced one still serves readers.
+	if g.quiescence.leaderQuiesced && ofTransfer(&m.Message) {
+		return
+	}
 	// Before Raft gets the message, handle what it does not know: promises and leases (lease.go),
 	// reports about memory (replicated.go), snapshots (snapshot.go), and a full journal.
 	switch m.Type {

@@ -19,8 +19,7 @@ import (
 // For them, Unconfirmed stays true until the loop has done this (owes). They stay Ready: an
 // overloaded loop stalls often, and refused producers would add their retries to the load.
 //
-// Two kinds of leaders do lose Ready until a majority confirms them: that of an essential group,
-// and one whose transfer has failed (lease.voidable).
+// Only the leader of an essential group loses Ready until a majority confirms it.
 
 // stalledTicks is how long a message may wait before its loop counts as stalled. It is shorter than
 // the shortest time between a leader's last heartbeat and the election of another leader.
@@ -62,8 +61,8 @@ func (h *Host) stalledAfter() int64 { return stalledTicks * int64(h.cfg.TickEver
 
 // Unconfirmed reports whether another replica may lead without this one's knowledge. Before a read
 // is served, check Leadership.Ready first and then Unconfirmed. It is true if the group's lease has
-// ended (lease.go). For a quiesced leader, or after a failed transfer, it is also true if the loop
-// of its shard is stalled, and after the whole process was suspended.
+// ended (lease.go). For a quiesced leader, it is also true if the loop of its shard is stalled, and
+// after the whole process was suspended.
 // A broker or a replica without others is never unconfirmed.
 func (h *Host) Unconfirmed(id record.PartitionID) bool {
 	if _, alone := h.cfg.Transport.(noTransport); alone {
@@ -82,7 +81,7 @@ func (h *Host) Unconfirmed(id record.PartitionID) bool {
 		return stalled
 	}
 	if l.holds(now) && l.answersWhileQuiesced(&h.cfg) {
-		return stalled && (l.quiesced.Load() != nil || l.voidable.Load())
+		return stalled && l.quiesced.Load() != nil
 	}
 	if l.tellRefused() {
 		_ = h.loop(id).inbox.put(item{call: func(s *shard) { s.run(id, (*Group).refused) }}, 0)
@@ -143,7 +142,7 @@ func (s *shard) resumeAfterStall() {
 		g.handle()
 		switch {
 		case g.stopped != nil || !g.lead.Leading:
-		case g.essential || g.lease.voidable.Load():
+		case g.essential:
 			g.doubt()
 		case g.lease.quiesced.Load() != nil:
 			// wake begins a lease in advance. renewLease replaces it with what the members have promised.

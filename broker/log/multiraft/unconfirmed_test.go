@@ -239,21 +239,16 @@ func TestAnswersFromBeforeAStallQuiesceNoLeader(t *testing.T) {
 	}
 }
 
-// The users of an essential group check no lease, and a late message of a transfer voids one.
+// The users of an essential group check no lease.
 func TestStallTakesReadyWhereALeaseIsNotEnough(t *testing.T) {
-	for name, prepare := range map[string]func(*Group){"essential": func(g *Group) { g.essential = true }, "transfer": (*Group).cede} {
-		n := newFarNet(t, 1, 0, Fault{})
-		leader := n.lead(t)
-		s := leader.node.shard(groupID(0))
-		prepare(s.groups[groupID(0)])
-		for range 3 * electionTicks {
-			n.beat()
-		}
-		if s.resumeAfterStall(); leader.tape[0].lead.Ready {
-			t.Errorf("%s: the leader is still Ready", name)
-		}
-		if n.beat(); !leader.shows(0) {
-			t.Errorf("%s: a majority has answered, but the leader refuses readers", name)
-		}
+	n := newFarNet(t, 1, 0, Fault{})
+	leader := n.lead(t)
+	s := leader.node.shard(groupID(0))
+	s.groups[groupID(0)].essential = true
+	if s.resumeAfterStall(); leader.tape[0].lead.Ready {
+		t.Error("the leader is still Ready")
+	}
+	if n.beat(); !leader.shows(0) {
+		t.Error("a majority has answered, but the leader refuses readers")
 	}
 }
