@@ -103,6 +103,7 @@ type Controller interface {
 	View() *cluster.View
 	Settings(*cluster.Topic) topicconfig.Settings
 	Leadership() cluster.Leadership
+	Fresh(context.Context) (*cluster.View, error)
 	// Cede transfers the controller's leadership. cutOff says that this broker cannot reach the
 	// bucket.
 	Cede(ctx context.Context, cutOff bool) error

@@ -203,11 +203,22 @@ func (b *Bucket) keepHouse(ctx context.Context) error {
 	})
 }
 
+// confirmTimeout limits the wait for a majority of the controller, which delays the answer to a
+// promote.
+const confirmTimeout = 2 * time.Second
+
 // SavedAsLeader saves the cluster's metadata, and reports whether this broker led the controller
 // all the while.
 func (b *Bucket) SavedAsLeader(ctx context.Context) bool {
 	before := b.cfg.Controller().Leadership()
-	return before.Leading && before.Ready && b.keepHouse(ctx) == nil && b.cfg.Controller().Leadership() == before
+	if !before.Leading || !before.Ready || b.keepHouse(ctx) != nil {
+		return false
+	}
+	// A leader that was replaced stays Ready for a while. Fresh asks a majority.
+	ctx, stop := context.WithTimeout(ctx, confirmTimeout)
+	defer stop()
+	_, err := b.cfg.Controller().Fresh(ctx)
+	return err == nil && b.cfg.Controller().Leadership() == before
 }
 
 // Flush uploads at once what would reach the bucket within the next second: the newest records of

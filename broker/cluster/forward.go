@@ -182,7 +182,8 @@ func (c *Controller) catchUp(ctx context.Context) error {
 	defer stop()
 	for {
 		l := c.Leadership()
-		if l.Leading && l.Ready {
+		// A leader stays Ready for a while after the others have replaced it.
+		if l.Leading && l.Ready && c.confirm(ctx) == nil {
 			return nil
 		}
 		err := fmt.Errorf("%w: %w", ErrNotController, ErrNotReady)
