@@ -411,6 +411,10 @@ func (c *core) fits(t *transaction, producer int64, epoch int16) int16 {
 		return kerr.InvalidProducerIDMapping.Code
 	case t.epoch != epoch && !c.cfg.Fault.ServeFenced:
 		return kerr.ProducerFenced.Code
+	case epoch == math.MaxInt16:
+		// No producer gets the last epoch, but a client can name it after an abort. The end of its
+		// transaction could not raise the epoch, so the logs would refuse the markers as late.
+		return kerr.ProducerFenced.Code
 	}
 	return 0
 }
