@@ -18,7 +18,8 @@ import (
 //
 // Behaviour decided:
 //   - The partition with the group's offsets must be in the transaction, like any
-//     other (verify_transaction.go).
+//     other (verify_transaction.go). Unlike Kafka, the broker checks that for each request, so that
+//     a user cannot join another's open transaction by guessing its producer id.
 //
 // Versions:
 //   - v2 leader epochs; v3 flexible, member and generation

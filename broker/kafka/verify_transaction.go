@@ -122,7 +122,10 @@ func (c *TransactionCheck) Request() *kmsg.AddPartitionsToTxnRequest {
 		var open bool
 		p.Guard = logio.Guard{}
 		p.Guard.ID, open, p.Err = p.Log.Guard(c.Producer, c.Epoch, p.Sequence)
-		if p.Decided = open || p.Err != nil; !p.Decided {
+		// Offsets are verified each time. All users share their partitions, and only the
+		// coordinator can check that the producer id belongs to the sender's transactional id.
+		offsets := p.Sequence < 0
+		if p.Decided = open && !offsets || p.Err != nil; !p.Decided {
 			c.asked = append(c.asked, p)
 			one.Topics = append(one.Topics, kmsg.AddPartitionsToTxnRequestTransactionTopic{Topic: p.Topic, Partitions: []int32{p.Partition}})
 		}
