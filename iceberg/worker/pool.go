@@ -41,7 +41,7 @@ type Pool struct {
 	// alone has no bytes to share. The task in the isolated lane has its turn.
 	alone *turns.Pool
 	// largeBatches has the bytes of large stored batches on their way to a worker. Their holders wait
-	// for nothing else. The turn of the broker's table work would deadlock with that of a worker.
+	// only for their read. The turn of the broker's table work would deadlock with that of a worker.
 	largeBatches *fair.Capped
 	suspects     suspects
 	memory       memoryWatch

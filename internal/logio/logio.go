@@ -257,8 +257,18 @@ type ReadRequest struct {
 	// Bucket says how to read records that only the bucket has.
 	Bucket BucketMode
 	// Reserve, if not nil, is called before a large first batch that exceeds BytesMax is read from the
-	// disk. It may wait for memory. If it returns false, the read returns nothing.
+	// disk, the bucket or another broker. It may wait for memory. If it returns false, the read returns
+	// nothing. A second call in one read replaces the first.
 	Reserve func(ctx context.Context, bytes int) bool
+}
+
+// LargeChunkBytes is twice the size of a usual chunk. Only a large batch makes a larger one.
+const LargeChunkBytes = 2 << 20
+
+// AdmitChunk reports whether the read may load so many bytes at once. It calls Reserve for a large
+// chunk, and so it may wait.
+func (r *ReadRequest) AdmitChunk(ctx context.Context, bytes int) bool {
+	return r.Reserve == nil || bytes <= max(r.BytesMax, LargeChunkBytes) || r.MinOne && r.Reserve(ctx, bytes)
 }
 
 // BucketMode is a way to read records that only the bucket has.

@@ -225,6 +225,10 @@ func (p *Partition) read(ctx context.Context, m *manifest.Manifest, first record
 			x = x.small
 		}
 		c := x.chunkOf(at)
+		r.MinOne = r.MinOne && size == 0 // a read that holds batches must not wait for memory
+		if from, to := x.span(c); !r.AdmitChunk(ctx, int(to-from)) {
+			break
+		}
 		var got chunk
 		if small {
 			got = p.blockFromDisk(&e, x, at)

@@ -1,12 +1,14 @@
 package remote_test
 
 import (
+	"context"
 	"errors"
 	"testing"
 
 	"tidewater/internal/disk"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
+	"tidewater/tiering/archive/archivetest"
 	"tidewater/tiering/remote"
 )
 
@@ -116,6 +118,28 @@ func TestWholeChunksAreDownloadedOnce(t *testing.T) {
 			}
 			at, err = b.release(at, res)
 			must(t, err)
+		}
+	}
+}
+
+func TestLargeChunkIsReservedBeforeItIsRead(t *testing.T) {
+	c := archivetest.NewCluster(t, 1)
+	var b record.Builder
+	b.Add(0, nil, make([]byte, 3<<20))
+	large, err := b.Build(0)
+	must(t, err)
+	c.Logs[0].AppendBatch(large)
+	c.Logs[0].Roll()
+	c.Step()
+	cache, err := remote.OpenCache(remote.CacheConfig{})
+	must(t, err)
+	p := remote.New(remote.Config{Store: c.Mem, Dir: c.Dir(0), Cache: cache})
+	for want, granted := range []bool{false, true} {
+		asked := 0
+		res, err := p.Read(t.Context(), logio.ReadRequest{BytesMax: 1, MinOne: true,
+			Reserve: func(_ context.Context, bytes int) bool { asked = bytes; return granted }})
+		if err != nil || asked != len(large) || len(res.Batches) != want {
+			t.Errorf("granted is %t: %d batches after asking for %d bytes, %v", granted, len(res.Batches), asked, err)
 		}
 	}
 }

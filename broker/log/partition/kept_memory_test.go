@@ -46,7 +46,10 @@ type oneChunk struct {
 	batches [][]byte
 }
 
-func (c oneChunk) Read(context.Context, logio.ReadRequest) (logio.ReadResult, error) {
+func (c oneChunk) Read(ctx context.Context, r logio.ReadRequest) (logio.ReadResult, error) {
+	if r.Reserve != nil && !r.Reserve(ctx, 31<<20) {
+		return logio.ReadResult{}, nil
+	}
 	return logio.ReadResult{Batches: c.batches}, nil
 }
 
@@ -59,6 +62,17 @@ func TestSmallBatchDoesNotKeepALargeChunk(t *testing.T) {
 	g := readState{limit: 1, minOne: true, mode: logio.WholeChunks}
 	if err := p.gatherRemote(t.Context(), &g); err != nil || len(g.batches) != 1 || &g.batches[0][0] == &small[0] {
 		t.Errorf("want a copy of one batch, got %d batches: %v", len(g.batches), err)
+	}
+}
+
+func TestReadFromTheBucketAsksForMemory(t *testing.T) {
+	p, _ := newReplica(t)
+	p.remote = oneChunk{batches: [][]byte{makeBatch(t, record.Builder{}, 0, 1, 1)}}
+	for want, granted := range []bool{false, true} {
+		g := readState{limit: 1, minOne: true, reserve: func(context.Context, int) bool { return granted }}
+		if err := p.gatherRemote(t.Context(), &g); err != nil || len(g.batches) != want {
+			t.Errorf("granted is %t: %d batches, %v", granted, len(g.batches), err)
+		}
 	}
 }
 

@@ -299,8 +299,15 @@ func (p *Partition) gatherRemote(ctx context.Context, g *readState) error {
 	if g.skipped = g.mode == logio.SkipBucket; g.skipped {
 		return nil
 	}
-	res, err := remote.Read(ctx, logio.ReadRequest{Offset: g.at, BytesMax: g.left, MinOne: g.one(), CurrentEpoch: -1, Bucket: g.mode})
-	if err != nil {
+	want, refused := logio.ReadRequest{Offset: g.at, BytesMax: g.left, MinOne: g.one(), CurrentEpoch: -1, Bucket: g.mode}, false
+	if reserve := g.reserve; reserve != nil {
+		want.Reserve = func(ctx context.Context, bytes int) bool {
+			refused = !reserve(ctx, bytes)
+			return !refused
+		}
+	}
+	res, err := remote.Read(ctx, want)
+	if err != nil || refused {
 		return err
 	}
 	g.releaseRemote = res.Release
