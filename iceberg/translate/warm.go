@@ -54,7 +54,9 @@ func (w *warmer) readFirst(ctx context.Context, i int) error {
 	if at < o.LogStart || at >= o.LocalLogStart {
 		return nil
 	}
-	got, err := w.sources[i].Read(ctx, logio.ReadRequest{Offset: at, Isolation: logio.ReadCommitted, BytesMax: 1, MinOne: true, CurrentEpoch: -1})
+	// Large batches would only push each other out of the cache. Manifest and index are still loaded.
+	got, err := w.sources[i].Read(ctx, logio.ReadRequest{Offset: at, Isolation: logio.ReadCommitted, BytesMax: 1, MinOne: true, CurrentEpoch: -1,
+		Reserve: func(context.Context, int) bool { return false }})
 	if err == nil {
 		release(got)
 	}
