@@ -1,6 +1,7 @@
 package tables
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -10,12 +11,17 @@ import (
 	"tidewater/broker/peer/rpc"
 	"tidewater/broker/replicas"
 	"tidewater/iceberg/translate"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )
 
 // remoteTimeout bounds one question for the offsets of a log on another broker.
 const remoteTimeout = 2 * time.Second
+
+// largeAnswerBytesMax admits two batches of the largest size on their way to other brokers. Each
+// is copied twice on that way.
+const largeAnswerBytesMax = 48 << 20
 
 // Replica is a partition's log as this broker has it: a broker/log/partition.
 type Replica interface {
@@ -133,7 +139,24 @@ func (r remoteLog) Offsets() (logio.Offsets, error) {
 
 // Read implements translate.Source.
 func (r remoteLog) Read(ctx context.Context, want logio.ReadRequest) (logio.ReadResult, error) {
-	return r.ask(ctx, rpc.ReadRequest{ID: r.id, Offset: want.Offset, BytesMax: min(want.BytesMax, rpc.ReadBytesMax)})
+	return readReserved(ctx, want, func() (logio.ReadResult, error) {
+		return r.ask(ctx, rpc.ReadRequest{ID: r.id, Offset: want.Offset, BytesMax: min(want.BytesMax, rpc.ReadBytesMax)})
+	})
+}
+
+// readReserved applies want.Reserve to a read whose size is known only from its answer. It drops a
+// large answer, so that no waiter holds one, and reads again when it has the memory.
+func readReserved(ctx context.Context, want logio.ReadRequest, read func() (logio.ReadResult, error)) (logio.ReadResult, error) {
+	res, err := read()
+	size := res.Size()
+	if err != nil || want.Reserve == nil || size <= rpc.ReadBytesMax {
+		return res, err
+	}
+	res = logio.ReadResult{Offsets: res.Offsets}
+	if !want.Reserve(ctx, size) {
+		return res, nil
+	}
+	return read()
 }
 
 func (r remoteLog) ask(ctx context.Context, want rpc.ReadRequest) (logio.ReadResult, error) {
@@ -151,8 +174,13 @@ func (r remoteLog) ask(ctx context.Context, want rpc.ReadRequest) (logio.ReadRes
 // AnswerRead answers rpc.Read from a log that this broker leads: with its committed, stable
 // records, or if the offset is negative with its offsets alone.
 func AnswerRead(set *replicas.Set) func(context.Context, int32, rpc.ReadRequest) (logio.ReadResult, error) {
+	return answerRead(func(id record.PartitionID) (translate.Source, error) { return set.Get(id) })
+}
+
+func answerRead(logOf func(record.PartitionID) (translate.Source, error)) func(context.Context, int32, rpc.ReadRequest) (logio.ReadResult, error) {
+	large := fair.NewTurns(largeAnswerBytesMax, largeAnswerBytesMax/4)
 	return func(ctx context.Context, _ int32, r rpc.ReadRequest) (logio.ReadResult, error) {
-		log, err := set.Get(r.ID)
+		log, err := logOf(r.ID)
 		if err != nil {
 			return logio.ReadResult{}, err
 		}
@@ -160,6 +188,17 @@ func AnswerRead(set *replicas.Set) func(context.Context, int32, rpc.ReadRequest)
 			o, err := log.Offsets()
 			return logio.ReadResult{Offsets: o}, err
 		}
-		return log.Read(ctx, logio.ReadRequest{Offset: r.Offset, Isolation: logio.ReadCommitted, BytesMax: r.BytesMax, MinOne: true, CurrentEpoch: -1})
+		var memory *fair.Reservation
+		res, err := log.Read(ctx, logio.ReadRequest{Offset: r.Offset, Isolation: logio.ReadCommitted, BytesMax: r.BytesMax, MinOne: true, CurrentEpoch: -1,
+			Reserve: func(ctx context.Context, bytes int) bool {
+				memory.Release()
+				// The request names no user, so topics take turns.
+				memory = large.Reserve(ctx, fair.Client{User: r.ID.Topic.String()}, int64(bytes))
+				return memory != nil
+			}})
+		// The network ends ctx when the answer is in its queue, which has a limit of its own.
+		context.AfterFunc(ctx, memory.Release)
+		// A read without its memory is empty, and must not look like the end of the log.
+		return res, cmp.Or(err, ctx.Err())
 	}
 }
