@@ -2,7 +2,6 @@ package readreplica
 
 import (
 	"context"
-	"fmt"
 	"slices"
 
 	"tidewater/internal/logio"
@@ -37,7 +36,7 @@ func (p *Partition) Find(ctx context.Context, ts int64, iso logio.Isolation) (lo
 	// Search the tails first. A new manifest moves records from there into segments at any moment, so
 	// the opposite order could miss them in both.
 	found := logio.FoundOffset{Offset: -1, Timestamp: -1, Epoch: -1}
-	err = p.eachTail(func(c *chunk) bool { return found.Offset < 0 && c.maxTimestamp >= ts }, func(batches []record.Batch) error {
+	err = p.eachTail(ctx, func(c *chunk) bool { return found.Offset < 0 && c.maxTimestamp >= ts }, func(batches []record.Batch) error {
 		for _, b := range batches {
 			if found.Offset >= 0 {
 				break
@@ -70,7 +69,7 @@ func (p *Partition) Find(ctx context.Context, ts int64, iso logio.Isolation) (lo
 func (p *Partition) findMax(ctx context.Context, o logio.Offsets, iso logio.Isolation) (logio.FoundOffset, error) {
 	end := o.End(iso)
 	at, ms, epoch := record.Offset(-1), int64(-1), record.LeaderEpoch(-1)
-	err := p.eachTail(func(c *chunk) bool { return c.maxTimestamp > ms }, func(batches []record.Batch) error {
+	err := p.eachTail(ctx, func(c *chunk) bool { return c.maxTimestamp > ms }, func(batches []record.Batch) error {
 		if a, m, e := record.Newest(batches, o.LogStart, end); m > ms {
 			at, ms, epoch = a, m, e
 		}
@@ -94,7 +93,7 @@ func (p *Partition) findMax(ctx context.Context, o logio.Offsets, iso logio.Isol
 
 // eachTail calls fn with the batches that may not be in a segment yet, oldest first: the wanted
 // chunks of the spool, then the batches in memory. The batches are read-only.
-func (p *Partition) eachTail(wanted func(*chunk) bool, fn func([]record.Batch) error) error {
+func (p *Partition) eachTail(ctx context.Context, wanted func(*chunk) bool, fn func([]record.Batch) error) error {
 	// Hold the files before unlocking. Otherwise a new manifest could remove them during the reads.
 	p.mu.Lock()
 	chunks, run := slices.Clone(p.spooled), slices.Clone(p.run)
@@ -107,11 +106,7 @@ func (p *Partition) eachTail(wanted func(*chunk) bool, fn func([]record.Batch) e
 		if !wanted(&chunks[i]) {
 			continue
 		}
-		batches, err := chunks[i].read()
-		if err != nil {
-			return fmt.Errorf("%w: %w", logio.ErrStorage, err)
-		}
-		if err := fn(batchesOf(batches)); err != nil {
+		if err := chunks[i].use(ctx, func(run []cachedBatch) error { return fn(batchesOf(run)) }); err != nil {
 			return err
 		}
 	}

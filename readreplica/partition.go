@@ -376,13 +376,14 @@ func (p *Partition) give(ctx context.Context, r logio.ReadRequest) (logio.ReadRe
 	}
 	p.mu.Unlock()
 	if onDisk {
-		var run []cachedBatch
-		run, err = spooled.read()
-		spooled.file.drop()
-		if err != nil {
-			return logio.ReadResult{Offsets: o}, fmt.Errorf("%w: offset %d: %w", logio.ErrStorage, r.Offset, err)
+		if r.AdmitChunk(ctx, int(spooled.length)) {
+			err = spooled.use(ctx, func(run []cachedBatch) error {
+				res = pick(run, r, end, logio.FromDisk)
+				res.Shrink(int(spooled.length)) // the caller counts only the batches that it gets
+				return nil
+			})
 		}
-		res = pick(run, r, end, logio.FromDisk)
+		spooled.file.drop()
 	}
 	if err != nil || inMemory || onDisk {
 		res.Offsets = o

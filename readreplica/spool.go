@@ -2,6 +2,7 @@ package readreplica
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -11,6 +12,8 @@ import (
 	"sync"
 
 	"tidewater/internal/disk"
+	"tidewater/internal/limit/fair"
+	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )
 
@@ -32,20 +35,24 @@ const (
 	spoolWriteBytes = 1 << 20
 	// spoolFreeBytesMin is the space that the spool leaves free on the disk.
 	spoolFreeBytesMin = 256 << 20
+	// largeChunksMax limits the chunks with a large batch that are being read. A client has one.
+	largeChunksMax = 2
 )
 
 // Spool is a directory of files, each with chunks of one or more partitions. Only Cluster.RunOnce
 // writes to it.
 type Spool struct {
-	fs   disk.FS
-	dir  string
-	next uint64 // number of the next file
+	fs    disk.FS
+	dir   string
+	next  uint64       // number of the next file
+	large *fair.Capped // see largeChunksMax
 }
 
 // spoolFile is removed when none of its chunks is needed any more.
 type spoolFile struct {
-	fs   disk.FS
-	name string
+	fs    disk.FS
+	name  string
+	large *fair.Capped // of its Spool
 
 	mu    sync.Mutex
 	users int // chunks that are needed, reads under way, and the writer
@@ -69,7 +76,7 @@ func OpenSpool(filesystem disk.FS, dir string) (*Spool, error) {
 	if err := filesystem.MkdirAll(dir); err != nil {
 		return nil, fmt.Errorf("make spool: %w", err)
 	}
-	return &Spool{fs: filesystem, dir: dir}, nil
+	return &Spool{fs: filesystem, dir: dir, large: fair.NewTurns(largeChunksMax, 1)}, nil
 }
 
 // write stores runs of batches, with a total size of bytes, in one new file. It returns the chunks
@@ -84,7 +91,7 @@ func (s *Spool) write(runs [][]cachedBatch, bytes int64) (chunks [][]chunk, err 
 	}
 	s.next++
 	// The writer holds the only reference until the end, so any error removes the file.
-	f := &spoolFile{fs: s.fs, name: s.dir + "/" + strconv.FormatUint(s.next, 10), users: 1}
+	f := &spoolFile{fs: s.fs, name: s.dir + "/" + strconv.FormatUint(s.next, 10), large: s.large, users: 1}
 	defer f.drop()
 	file, err := s.fs.Create(f.name)
 	if err != nil {
@@ -170,6 +177,23 @@ func (f *spoolFile) drop() {
 	if last {
 		_ = f.fs.Remove(f.name)
 	}
+}
+
+// use calls fn with the batches of a chunk. Large chunks take turns until fn returns. The caller
+// holds the chunk's file.
+func (c *chunk) use(ctx context.Context, fn func([]cachedBatch) error) error {
+	if c.length > logio.LargeChunkBytes {
+		turn := c.file.large.Reserve(ctx, fair.ClientOf(ctx), 1)
+		if turn == nil {
+			return fmt.Errorf("%w: wait for other reads of large batches: %w", logio.ErrStorage, ctx.Err())
+		}
+		defer turn.Release()
+	}
+	run, err := c.read()
+	if err != nil {
+		return fmt.Errorf("%w: offset %d: %w", logio.ErrStorage, c.base, err)
+	}
+	return fn(run)
 }
 
 // read returns the batches of a chunk, checked. The caller holds its file.

@@ -2,7 +2,10 @@ package readreplica_test
 
 import (
 	"bytes"
+	"context"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"tidewater/internal/disk"
@@ -136,4 +139,60 @@ func TestShrunkMemoryMovesBatchesToTheSpool(t *testing.T) {
 	if !bytes.Equal(consume(t, r.Partition(c.Dir(0).ID), 0), c.Logs[0].Bytes(0, 150)) {
 		t.Error("the replica has other bytes than the source")
 	}
+}
+
+// spoolLargeBatch returns a partition with one chunk in the spool: a small batch and a large one.
+func spoolLargeBatch(t *testing.T, files disk.FS) *readreplica.Partition {
+	c := archivetest.NewCluster(t, 1)
+	cfg := following(t, c, c.Mem)
+	spool, err := readreplica.OpenSpool(files, "spool")
+	must(t, err)
+	cfg.MemoryMax, cfg.Spool = 20_000, spool
+	r := readreplica.Open(cfg)
+	var b record.Builder
+	b.Add(1, nil, make([]byte, 3<<20))
+	large, err := b.Build(0)
+	must(t, err)
+	c.Logs[0].Append(1, 1)
+	c.Logs[0].AppendBatch(large)
+	for range 3 {
+		c.Step()
+		must(t, r.RunOnce(t.Context()))
+	}
+	return r.Partition(c.Dir(0).ID)
+}
+
+func TestLargeChunkOfTheSpoolIsReservedBeforeItIsRead(t *testing.T) {
+	p := spoolLargeBatch(t, disk.NewMem(0))
+	for want, granted := range []bool{false, true} {
+		asked := 0
+		res, err := p.Read(t.Context(), logio.ReadRequest{BytesMax: 1, MinOne: true, CurrentEpoch: -1,
+			Reserve: func(_ context.Context, bytes int) bool { asked = bytes; return granted }})
+		if err != nil || asked < 3<<20 || len(res.Batches) != want {
+			t.Errorf("granted is %t: %d batches after asking for %d bytes, %v", granted, len(res.Batches), asked, err)
+		}
+	}
+}
+
+func TestSearchesLoadLargeChunksOfTheSpoolInTurns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		slow, proceed := disk.NewFault(disk.NewMem(0)), make(chan struct{})
+		p := spoolLargeBatch(t, slow)
+		var reads atomic.Int32
+		slow.Before(func(c disk.Call) {
+			if c.Op == disk.OpRead {
+				reads.Add(1)
+				<-proceed
+			}
+		})
+		for range 4 {
+			go p.Find(t.Context(), 1, logio.ReadUncommitted)
+		}
+		synctest.Wait()
+		atOnce := reads.Load()
+		close(proceed)
+		if synctest.Wait(); atOnce != 1 || reads.Load() != 4 {
+			t.Errorf("%d reads at once, and %d in all", atOnce, reads.Load())
+		}
+	})
 }
