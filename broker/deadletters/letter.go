@@ -2,6 +2,7 @@ package deadletters
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -115,8 +116,15 @@ func (d *delivery) copyRecords(ctx context.Context, log share.Log, letters []let
 	if n > 0 {
 		return letters[:n], nil
 	}
-	read, err := log.Read(ctx, logio.ReadRequest{Offset: letters[0].Offset, BytesMax: batchBytesMax, MinOne: true, CurrentEpoch: o.Epoch})
-	if err != nil {
+	var refused error
+	read, err := log.Read(ctx, logio.ReadRequest{Offset: letters[0].Offset, BytesMax: batchBytesMax, MinOne: true, CurrentEpoch: o.Epoch,
+		Reserve: func(ctx context.Context, size int) bool {
+			if size > smallBodyBytes {
+				refused = d.awaitTurn(ctx)
+			}
+			return refused == nil
+		}})
+	if err = cmp.Or(refused, err); err != nil {
 		return nil, err
 	}
 	if read.Release != nil {
@@ -163,8 +171,7 @@ func (d *delivery) copyRecords(ctx context.Context, log share.Log, letters []let
 	return letters[:n], nil
 }
 
-// decompress starts r on a batch. For a large one it first waits for a turn. The delivery keeps the
-// turn while it produces, which cannot deadlock: no request waits for such a turn.
+// decompress starts r on a batch. For a large one it first waits for a turn.
 func (d *delivery) decompress(ctx context.Context, r *record.Reader, b record.Batch) error {
 	if len(b) <= smallBodyBytes {
 		if err := r.Reset(b, smallBodyBytes); !errors.Is(err, record.ErrLarge) {
@@ -173,9 +180,20 @@ func (d *delivery) decompress(ctx context.Context, r *record.Reader, b record.Ba
 	}
 	if d.turn == nil {
 		*r = record.Reader{} // keeps no buffer while it waits
+		if err := d.awaitTurn(ctx); err != nil {
+			return err
+		}
+	}
+	return r.Reset(b, bodyBytesMax)
+}
+
+// awaitTurn waits for the turn for large batches, unless the delivery has it. The delivery keeps
+// the turn while it produces, which cannot deadlock: no request waits for such a turn.
+func (d *delivery) awaitTurn(ctx context.Context) error {
+	if d.turn == nil {
 		if d.turn = d.w.large.Reserve(ctx, fair.Client{User: string(d.user.Principal)}, 1); d.turn == nil {
 			return errNoTurn
 		}
 	}
-	return r.Reset(b, bodyBytesMax)
+	return nil
 }
