@@ -1,6 +1,7 @@
 package mount
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"sync/atomic"
 
 	"tidewater/broker/cluster"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 	"tidewater/schema"
@@ -88,6 +90,8 @@ func (j *job) schemasOf(ctx context.Context, t *cluster.Topic) (found []schema.C
 
 // schemaSearch collects the ids and GUIDs that the records of a topic name.
 type schemaSearch struct {
+	large *fair.Capped // lets one log at a time hold a large batch
+
 	// mu guards the rest. Several logs wait for the bucket at a time, but only one is decompressed.
 	mu     sync.Mutex
 	reader record.Reader
@@ -100,7 +104,7 @@ type schemaSearch struct {
 }
 
 func newSchemaSearch(topic string, all schema.Inventory) *schemaSearch {
-	s := &schemaSearch{unseen: map[serde.Ref]bool{}, found: schema.ExportRequest{Topic: topic}, bytesLeft: searchBytesMax}
+	s := &schemaSearch{unseen: map[serde.Ref]bool{}, found: schema.ExportRequest{Topic: topic}, bytesLeft: searchBytesMax, large: fair.NewTurns(1, 1)}
 	for _, id := range all.IDs {
 		s.unseen[serde.Ref{ID: int32(id)}] = true
 	}
@@ -114,10 +118,20 @@ func newSchemaSearch(topic string, all schema.Inventory) *schemaSearch {
 // times.
 func (s *schemaSearch) readLog(ctx context.Context, read func(context.Context, logio.ReadRequest) (logio.ReadResult, error),
 	next, end record.Offset, samples int) error {
+	var turn *fair.Reservation
+	defer func() { turn.Release() }()
+	reserve := func(ctx context.Context, _ int) bool {
+		turn.Release()
+		turn = s.large.Reserve(ctx, fair.Client{}, 1)
+		return turn != nil
+	}
 	for next < end {
+		turn.Release()
+		turn = nil
 		from := next
-		res, err := read(ctx, logio.ReadRequest{Offset: from, BytesMax: sampleBytes, MinOne: true, CurrentEpoch: -1})
-		if err != nil {
+		res, err := read(ctx, logio.ReadRequest{Offset: from, BytesMax: sampleBytes, MinOne: true, CurrentEpoch: -1, Reserve: reserve})
+		// A read without its turn is empty, and must not look like the end of the log.
+		if err = cmp.Or(err, ctx.Err()); err != nil {
 			return err
 		}
 		var sample bool

@@ -3,7 +3,9 @@ package mount
 import (
 	"context"
 	"slices"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"tidewater/broker/cluster"
 	"tidewater/internal/logio"
@@ -53,4 +55,26 @@ func TestMountWarnsOfUnreadRecords(t *testing.T) {
 	if err := j.carrySchemas(t.Context(), &sourceTopic{sampled: true}, cluster.TopicSpec{}, false); err != nil || !slices.Contains(j.notes, sampledWarning) {
 		t.Errorf("got %q, %v", j.notes, err)
 	}
+}
+
+func TestSearchHoldsOneLargeBatchAtATime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, proceed := newSchemaSearch("t", schema.Inventory{}), make(chan struct{})
+		var loaded atomic.Int32
+		for range PartitionsAtOnce {
+			go s.readLog(t.Context(), func(ctx context.Context, r logio.ReadRequest) (res logio.ReadResult, _ error) {
+				if r.Reserve == nil || r.Reserve(ctx, 31<<20) {
+					loaded.Add(1)
+					<-proceed
+				}
+				return res, nil
+			}, 0, 1, 1)
+		}
+		synctest.Wait()
+		atOnce := loaded.Load()
+		close(proceed)
+		if synctest.Wait(); atOnce != 1 || loaded.Load() != PartitionsAtOnce {
+			t.Errorf("%d batches at once, and %d in all", atOnce, loaded.Load())
+		}
+	})
 }
