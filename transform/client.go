@@ -58,12 +58,13 @@ func retryFor(timeout time.Duration) loopback.RetryPolicy {
 	}}
 }
 
-// fetch reads committed records at an offset that the log has.
+// fetch reads committed records at an offset that the log has. loopback.FetchOptions describes the
+// two limits.
 func (c *client) fetch(ctx context.Context, leader int32, topic cluster.TopicRef, partition int32, from record.Offset,
-	bytes int,
+	bytes, batchBytes int,
 ) (*kmsg.FetchResponseTopicPartition, error) {
 	// The wait applies only to records that have to come from the bucket.
-	opts := loopback.FetchOptions{Committed: true, Bytes: bytes, Wait: requestTimeout / 2}
+	opts := loopback.FetchOptions{Committed: true, Bytes: bytes, BatchBytes: batchBytes, Wait: requestTimeout / 2}
 	switch got := c.kafka.Fetch(ctx, leader, opts, position{from, -1}.in(topic, partition))[0]; {
 	case got.Err != nil:
 		return nil, fmt.Errorf("fetch offset %d: %w", from, got.Err)

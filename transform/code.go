@@ -130,7 +130,7 @@ func (c *client) loadCode(ctx context.Context, t *cluster.Transform) ([]byte, er
 	if topic == nil {
 		return nil, errCodeMissing
 	}
-	fetched, err := c.fetch(ctx, c.s.cfg.Leader(topic, 0), topic.Ref(), 0, t.CodeOffset, 1)
+	fetched, err := c.fetch(ctx, c.s.cfg.Leader(topic, 0), topic.Ref(), 0, t.CodeOffset, 1, 0)
 	if errors.Is(err, kerr.OffsetOutOfRange) {
 		return nil, errCodeMissing
 	} else if err != nil {

@@ -5,7 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/broker/cluster"
@@ -54,7 +56,8 @@ type input struct {
 	damage string
 
 	bytes, items int
-	release      func() // frees the turn for a large batch
+	large        bool   // it has the turn for a large batch
+	release      func() // frees that turn
 }
 
 // after returns the position behind records[:n].
@@ -65,31 +68,40 @@ func (in *input) after(n int) position {
 	return position{record.Offset(in.records[n-1].Offset) + 1, in.epochs[n-1]}
 }
 
-// readInput reads from a partition at its leader. The caller calls release.
-func (c *client) readInput(ctx context.Context, leader int32, topic cluster.TopicRef, partition int32, from record.Offset) (*input, error) {
-	fetched, err := c.fetch(ctx, leader, topic, partition, from, fetchBytes)
-	if err != nil {
-		return nil, err
-	}
-	in := &input{end: position{next: from}, release: func() {}}
-	err = in.decode(fetched, func() error {
-		select {
-		case c.s.largeBatches <- struct{}{}:
-			in.release = func() { <-c.s.largeBatches }
-			return nil
-		case <-ctx.Done():
-			return ctx.Err()
+// readInput reads from a partition at its leader. The caller calls release. A large batch needs a
+// turn; the error is errRoundOver if that has not come by roundEnd.
+func (c *client) readInput(ctx context.Context, leader int32, topic cluster.TopicRef, partition int32, from record.Offset, roundEnd time.Time) (*input, error) {
+	read := func(large bool, batchBytes int) (*input, error) {
+		fetched, err := c.fetch(ctx, leader, topic, partition, from, fetchBytes, batchBytes)
+		if err != nil {
+			return nil, err
 		}
-	})
-	if err == nil && in.end.next == from {
-		err = errNothingFetched
+		in := &input{end: position{next: from}, large: large, release: func() {}}
+		if err = in.decode(fetched); err != nil || in.end.next == from {
+			return nil, cmp.Or(err, errNothingFetched)
+		}
+		return in, nil
 	}
+	if in, err := read(false, inputBytesMax); !errors.Is(err, errLargeBatch) && !errors.Is(err, kerr.MessageTooLarge) {
+		return in, err
+	}
+	// A waiter holds nothing of its batch, so it has to fetch again.
+	waiting, stop := context.WithDeadline(ctx, roundEnd)
+	defer stop()
+	turn := c.s.largeBatches.Reserve(waiting, c.fairClient(), 1)
+	if turn == nil {
+		return nil, cmp.Or(ctx.Err(), errRoundOver)
+	}
+	in, err := read(true, 0)
 	if err != nil {
-		in.release()
+		turn.Release()
 		return nil, err
 	}
+	in.release = turn.Release
 	return in, nil
 }
+
+var errLargeBatch = errors.New("the batch needs the turn for large batches")
 
 // largeBatchBytesMax limits a decompressed batch. A larger one counts as unreadable, because the
 // broker holds it for as long as the code runs.
@@ -98,16 +110,16 @@ const largeBatchBytesMax = 64 << 20
 // errNothingFetched is the error of a Fetch without batches from a log that has some.
 var errNothingFetched = errors.New("a Fetch returned no records: the transform's user is over its quota, or the broker is short of memory")
 
-// decode adds the committed records from in.end on, until the input is full. It calls awaitLarge
-// before it decompresses a batch that exceeds inputBytesMax.
-func (in *input) decode(fetched *kmsg.FetchResponseTopicPartition, awaitLarge func() error) error {
+// decode adds the committed records from in.end on, until the input is full. Without in.large, it
+// returns errLargeBatch if the first batch exceeds inputBytesMax, or the first record itemsMax.
+func (in *input) decode(fetched *kmsg.FetchResponseTopicPartition) error {
 	isAborted := fetch.AbortFilter(fetched.AbortedTransactions)
 	for b, err := range record.Batches(fetched.RecordBatches) {
 		if err != nil {
 			return fmt.Errorf("read the batch at offset %d: %w", in.end.next, err)
 		}
 		if !isAborted(b) && !b.Control() {
-			if whole, err := in.add(b, awaitLarge); !whole {
+			if whole, err := in.add(b); !whole {
 				return err
 			}
 		}
@@ -119,7 +131,7 @@ func (in *input) decode(fetched *kmsg.FetchResponseTopicPartition, awaitLarge fu
 
 // add adds the records of a batch from in.end on. It returns false if the input ends before the
 // batch does, or with it.
-func (in *input) add(b record.Batch, awaitLarge func() error) (whole bool, _ error) {
+func (in *input) add(b record.Batch) (whole bool, _ error) {
 	first := len(in.records)
 	if in.bytes >= inputBytesMax {
 		return false, nil
@@ -127,8 +139,8 @@ func (in *input) add(b record.Batch, awaitLarge func() error) (whole bool, _ err
 	var r record.Reader // the records refer to its buffer, so it is not used again
 	err := r.Reset(b, inputBytesMax-in.bytes)
 	if errors.Is(err, record.ErrLarge) && first == 0 {
-		if err := awaitLarge(); err != nil {
-			return false, err
+		if !in.large {
+			return false, errLargeBatch
 		}
 		in.bytes, err = inputBytesMax, r.Reset(b, largeBatchBytesMax)
 	}
@@ -141,11 +153,13 @@ func (in *input) add(b record.Batch, awaitLarge func() error) (whole bool, _ err
 			// records.
 			err = fmt.Errorf("%w: offset %d follows %d", record.ErrCorrupt, rec.Offset, last)
 		case rec.Offset < in.end.next:
-		case in.items >= itemsMax:
+		case in.items >= itemsMax, len(rec.Headers) > itemsMax && len(in.records) > 0:
 			if n := len(in.records); n > first {
 				in.end = position{record.Offset(in.records[n-1].Offset) + 1, b.Epoch()}
 			}
 			return false, nil
+		case len(rec.Headers) > itemsMax && !in.large:
+			return false, errLargeBatch
 		default:
 			in.append(rec, b.Epoch())
 		}

@@ -2,14 +2,23 @@ package transform
 
 import (
 	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
 	"fmt"
 	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"tidewater/broker/cluster"
+	"tidewater/broker/kafka"
 	"tidewater/internal/record"
 	"tidewater/internal/testalloc"
+	"tidewater/security/auth"
 )
 
 // logOf builds the batches of a log.
@@ -42,7 +51,12 @@ func (l *logOf) read(from record.Offset) (inputs [][]int64, large int) {
 			rest.RecordBatches = b[b.Size():]
 		}
 		in := &input{end: position{next: from}}
-		if err := in.decode(&rest, func() error { large++; return nil }); err != nil || in.end.next <= from {
+		err := in.decode(&rest)
+		if errors.Is(err, errLargeBatch) {
+			in, large = &input{end: position{next: from}, large: true}, large+1
+			err = in.decode(&rest)
+		}
+		if err != nil || in.end.next <= from {
 			l.t.Fatalf("from offset %d to %d: %v", from, in.end.next, err)
 		}
 		var offsets []int64
@@ -127,4 +141,45 @@ func FuzzInput(f *testing.F) {
 			t.Errorf("the offsets are %v", inputs)
 		}
 	}))
+}
+
+// send answers a Fetch with the whole log, or refuses it as a broker does.
+func (l *logOf) send(_ context.Context, _ int32, req kmsg.Request) (kmsg.Response, error) {
+	got := l.fetched
+	req.(*kmsg.FetchRequest).UnknownTags.Each(func(tag uint32, value []byte) {
+		if tag == kafka.BatchLimitTag && len(got.RecordBatches) > int(binary.BigEndian.Uint32(value)) {
+			got = kmsg.FetchResponseTopicPartition{ErrorCode: kerr.MessageTooLarge.Code}
+		}
+	})
+	return &kmsg.FetchResponse{Topics: []kmsg.FetchResponseTopic{{Partitions: []kmsg.FetchResponseTopicPartition{got}}}}, nil
+}
+
+func TestUserHoldsOneLargeInputAtATime(t *testing.T) {
+	stored, compressed, headers := &logOf{t: t}, &logOf{t: t}, &logOf{t: t}
+	stored.add(record.Builder{}, make([]byte, inputBytesMax))
+	compressed.add(record.Builder{Codec: record.Gzip}, make([]byte, inputBytesMax))
+	var b record.Builder
+	b.Add(1, nil, nil, make([]record.Header, itemsMax+1)...)
+	headers.add(b)
+	for name, l := range map[string]*logOf{"stored": stored, "compressed": compressed, "headers": headers} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := NewService()
+				read := func(user auth.Principal, want error) *input {
+					c := &client{s: s, who: auth.Client{Principal: user}}
+					c.kafka.Send = l.send
+					in, err := c.readInput(t.Context(), 0, cluster.TopicRef{}, 0, 0, time.Now().Add(roundMax))
+					if !errors.Is(err, want) || err == nil && (len(in.records) != 1 || in.damage != "") {
+						t.Fatalf("%s got %v, want %v and one sound record", user, err, want)
+					}
+					return in
+				}
+				first := read("mallory", nil)
+				read("mallory", errRoundOver)
+				read("alice", nil)
+				first.release()
+				read("mallory", nil)
+			})
+		})
+	}
 }

@@ -60,8 +60,8 @@ type Service struct {
 	kafka    *loopback.Caller
 	slots    *slots
 	throttle throttle
-	// largeBatches has a token for each large batch that is decompressed.
-	largeBatches chan struct{}
+	// largeBatches has the turns for inputs with a large batch. A user has one.
+	largeBatches *fair.Capped
 	// deploys and tests limit the calls that run code. A test takes longer, and must not delay a
 	// deploy.
 	deploys, tests *fair.Limit
@@ -94,7 +94,7 @@ const (
 // NewService returns a Service that refuses calls until Open.
 func NewService() *Service {
 	return &Service{wake: make(chan struct{}, 1), runners: map[string]*runner{}, histories: map[string]*history{},
-		sources: fair.NewTurns(sourcesMax, 1), schemaCalls: fair.NewTurns(schemaCallsMax, 1)}
+		largeBatches: fair.NewTurns(largeBatchesMax, 1), sources: fair.NewTurns(sourcesMax, 1), schemaCalls: fair.NewTurns(schemaCallsMax, 1)}
 }
 
 // Open connects the service with its broker. Call it once, before Run.
@@ -105,7 +105,6 @@ func (s *Service) Open(cfg Config) {
 	}
 	s.cfg, s.kafka, s.slots = cfg, loopback.NewCaller(cfg.Node, cfg.Kafka, cfg.Network), newSlots(bytes)
 	cfg.Memory.Track(memory.Transforms, s.slots.reservedBytes)
-	s.largeBatches = make(chan struct{}, largeBatchesMax)
 	s.deploys, s.tests = fair.New(fair.Config{Max: deploysMax}), fair.New(fair.Config{Max: testsMax})
 	s.open.Store(true)
 }

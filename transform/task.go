@@ -96,7 +96,10 @@ func (k *task) unwatch() {
 // prepare looks for more.
 func (k *task) step(ctx context.Context) error {
 	began := time.Now()
-	in, err := k.r.client.readInput(ctx, k.r.s.cfg.Node, k.r.t.Input, k.partition, k.session.at.next)
+	in, err := k.r.client.readInput(ctx, k.r.s.cfg.Node, k.r.t.Input, k.partition, k.session.at.next, k.r.usedAt.Add(roundMax))
+	if errors.Is(err, errRoundOver) {
+		return nil // a longer wait would keep the child's slot from other transforms
+	}
 	if err != nil {
 		return err
 	}

@@ -185,7 +185,7 @@ func (c *caller) newest(ctx context.Context, topic *cluster.Topic) (records []ap
 			continue
 		}
 		read++
-		in, err := c.readInput(ctx, c.s.cfg.Leader(topic, p), ref, p, from)
+		in, err := c.readInput(ctx, c.s.cfg.Leader(topic, p), ref, p, from, time.Now().Add(testTimeout))
 		if err != nil {
 			return nil, err
 		}

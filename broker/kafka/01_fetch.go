@@ -367,9 +367,9 @@ func (s *Server) readFetch(ctx context.Context, r *request, f *fetch, p *fetched
 		if f.tooLarge = true; res.Release != nil {
 			res.Release()
 		}
-		// The proxy asks again with more room, so the metrics do not count this as a failed request.
+		// The client asks again with more room, so the metrics do not count this as a failed request.
 		failed := r.failed
-		s.failFetch(r, f, p, refuse(kerr.MessageTooLarge, "the batch is too large for the HTTP proxy"))
+		s.failFetch(r, f, p, refuse(kerr.MessageTooLarge, "the batch is too large for this client inside the broker"))
 		r.failed = failed
 		return
 	}

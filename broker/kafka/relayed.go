@@ -27,8 +27,8 @@ const (
 	// RoutineTag marks an OffsetCommit of the HTTP proxy as the traffic of a consumer. On the Kafka
 	// port, the connection shows that (auditlog.Commits).
 	RoutineTag = 10_020
-	// BatchLimitTag is in a Fetch of the HTTP proxy, with a number of bytes as a big-endian uint32. A
-	// partition whose first batch is larger gets MESSAGE_TOO_LARGE. The proxy has the whole answer in
+	// BatchLimitTag is in a relayed Fetch, with a number of bytes as a big-endian uint32. A
+	// partition whose first batch is larger gets MESSAGE_TOO_LARGE. The client has the whole answer in
 	// memory, and has reserved only so much.
 	BatchLimitTag = 10_021
 )
@@ -45,7 +45,7 @@ func (r *request) routineByProxy() (routine bool) {
 
 // batchLimit returns the value of BatchLimitTag, 0 for none.
 func (r *request) batchLimit(m *kmsg.FetchRequest) (bytes int) {
-	if r.byProxy() {
+	if r.via == relayed {
 		m.UnknownTags.Each(func(tag uint32, value []byte) {
 			if tag == BatchLimitTag && len(value) == 4 {
 				bytes = int(binary.BigEndian.Uint32(value))
