@@ -31,6 +31,8 @@ type Builder struct {
 	needsOverflow bool
 	approximated  []byte
 
+	copies []*PartitionCopy // from Partition
+
 	json     jsonWalk
 	avro     avroWalk
 	protobuf protobufWalk
@@ -63,13 +65,18 @@ func NewBuilder(sc *ice.Schema, value *Type) (*Builder, error) {
 
 // Partition says how the table is partitioned. Numbers that truncate would round down below the
 // smallest one do not fit from then on: they wrap, in other libraries too, and engines that
-// look for small values pass such rows over.
+// look for small values pass such rows over. The spec also applies to LongPartition.
 func (b *Builder) Partition(spec ice.PartitionSpec) {
 	for _, f := range spec.Fields() {
 		by, ok := f.Transform.(ice.TruncateTransform)
 		for _, c := range b.tree.leaves {
-			switch {
-			case !ok || c.FieldID != f.SourceID():
+			if c.FieldID != f.SourceID() {
+				continue
+			}
+			switch copied := CopyOf(c, f.Transform); {
+			case copied != nil:
+				b.copies = append(b.copies, copied)
+			case !ok:
 			case c.Kind == Long:
 				c.room = max(c.room, -(math.MinInt64 % int64(by.Width)))
 			case c.Kind == Int:

@@ -254,7 +254,7 @@ func (c *Committer) prepare(ctx context.Context) error {
 }
 
 // deadLetters reports whether records that do not fit are kept in a table of their own. A mode that
-// fits all values needs that table only after a record over mode.RecordBytesMax.
+// fits all values needs that table only after a record over a limit of mode.NewRows.
 func (c *Committer) deadLetters() bool {
 	return c.cfg.Topic.Invalid == translate.DeadLetter && (c.hasLetters || !c.cfg.Topic.Rows().FitsAll())
 }

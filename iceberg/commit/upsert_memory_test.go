@@ -145,3 +145,20 @@ func TestFormerFilesStayReadable(t *testing.T) {
 		t.Error("the new key has lost its value")
 	}
 }
+
+// A small event can stand for a long value from before the spec. Another spec ends the stop.
+func TestCarriedValueMakesNoLongPartitionValue(t *testing.T) {
+	w := newEventWorld(t)
+	w.updateRows(1, func(int) string { return fmt.Sprintf(`{"s":%q}`, strings.Repeat("x", columns.PartitionBytesMax+1)) })
+	w.drain(w.committer())
+	w.topic.PartitionSpec = "(s)"
+	c := w.committer()
+	w.updateRows(1, func(int) string { return fmt.Sprintf(`{"s":%q}`, serde.Placeholder) })
+	if _, err := c.RunOnce(t.Context()); !needsOperator(err) {
+		t.Fatalf("got %v", err)
+	}
+	w.topic.PartitionSpec = "(truncate(4, s))"
+	c.Configure(w.topic)
+	w.drain(c)
+	w.equal("table", w.rows(ident()), want(0, 1))
+}

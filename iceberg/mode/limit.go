@@ -62,13 +62,36 @@ func DeadLetter(rec *record.Record) *record.Record {
 }
 
 // NewRows returns what adds records to the builder to, which was made for that table and for
-// m.Columns. A record over RecordBytesMax does not fit.
+// m.Columns. A record over RecordBytesMax or columns.PartitionBytesMax does not fit.
 func NewRows(m Mode, to *columns.Builder, table Table) Rows {
 	rows := m.bind(to, table)
 	if _, ok := rows.(*upsertRows); ok {
 		return rows // they use NewChanges, because a refused record also removes the row of its key
 	}
-	return limitedRows{rows}
+	return limitedRows{limitPartitions(rows, to)}
+}
+
+// limitPartitions makes rows refuse a record whose partition values are too long.
+func limitPartitions(rows Rows, to *columns.Builder) Rows {
+	if !to.HasPartitionCopies() {
+		return rows
+	}
+	return partitionedRows{rows, to}
+}
+
+type partitionedRows struct {
+	Rows
+	to *columns.Builder
+}
+
+// Append implements Rows.
+func (r partitionedRows) Append(ctx context.Context, partition int32, rec *record.Record) (reason string, ok bool, err error) {
+	r.to.Mark()
+	if reason, ok, err = r.Rows.Append(ctx, partition, rec); ok && r.to.LongPartition() {
+		r.to.Undo()
+		return columns.ErrLongPartition.Error(), false, nil
+	}
+	return reason, ok, err
 }
 
 type limitedRows struct{ Rows }

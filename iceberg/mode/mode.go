@@ -21,7 +21,7 @@ type Mode interface {
 	Columns() *columns.Type
 	// ColumnsFromValues reports whether values can require columns for further fields (Rows.Wanted).
 	ColumnsFromValues() bool
-	// FitsAll reports whether every record within RecordBytesMax gets a row.
+	// FitsAll reports whether every record within the limits of NewRows gets a row.
 	FitsAll() bool
 	// bind is NewRows without the limit.
 	bind(to *columns.Builder, table Table) Rows

@@ -144,7 +144,7 @@ func (UpsertFilter) FitsAll() bool { return false }
 
 func (m UpsertFilter) bind(to *columns.Builder, table Table) Rows {
 	table.RowField = m.Upsert.RowField()
-	return &upsertRows{Rows: m.Mode.bind(to, table), to: to, changeOf: NewChanges(m.Upsert), note: m.Note}
+	return &upsertRows{Rows: limitPartitions(m.Mode.bind(to, table), to), to: to, changeOf: NewChanges(m.Upsert), note: m.Note}
 }
 
 type upsertRows struct {

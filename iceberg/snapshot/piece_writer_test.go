@@ -74,3 +74,11 @@ func TestRewriteSplitsRowsByPartition(t *testing.T) {
 		t.Errorf("one partition too many: %v", err)
 	}
 }
+
+// The library would copy the value into the path of the file.
+func TestRewriteRefusesLongPartitionValues(t *testing.T) {
+	by := ice.PartitionField{SourceIDs: []int{1}, FieldID: 1000, Name: "s", Transform: ice.IdentityTransform{}}
+	if _, err := writePieces(t, `{"s": "`+strings.Repeat("a", 60<<10)+`"}`, by); !errors.Is(err, tablefile.ErrRefused) {
+		t.Errorf("got %.200v", err)
+	}
+}

@@ -11,15 +11,16 @@ import (
 	"github.com/apache/arrow-go/v18/arrow/extensions"
 	ice "github.com/apache/iceberg-go"
 
+	"tidewater/iceberg/columns"
 	"tidewater/internal/tablefile"
 )
 
-// partitionHash stands for the partition values of a row, which may have megabytes.
+// partitionHash stands for the partition values of a row.
 type partitionHash [sha256.Size]byte
 
 // rowPartitions returns the table partition of each row of a batch with the columns of sc.
 func rowPartitions(b arrow.RecordBatch, spec ice.PartitionSpec, sc *ice.Schema) ([]partitionHash, error) {
-	hashes := make([]partitionHash, b.NumRows())
+	hashes, sizes := make([]partitionHash, b.NumRows()), make([]int, b.NumRows())
 	var text []byte
 	for _, f := range spec.Fields() {
 		if _, void := f.Transform.(ice.VoidTransform); void {
@@ -35,6 +36,10 @@ func rowPartitions(b arrow.RecordBatch, spec ice.PartitionSpec, sc *ice.Schema) 
 			var err error
 			if text, err = appendPartitionValue(append(text[:0], hashes[row][:]...), f.Transform, chains[0], row); err != nil {
 				return nil, err
+			}
+			// The library copies the values into the path of each file.
+			if sizes[row] += max(len(text)-sha256.Size-1, 0); sizes[row] > columns.PartitionBytesMax {
+				return nil, fmt.Errorf("%w: %w", tablefile.ErrRefused, columns.ErrLongPartition)
 			}
 			hashes[row] = sha256.Sum256(text)
 		}

@@ -140,6 +140,8 @@ func (b *columnBounds) decimal(v decimal128.Num) {
 }
 
 func (b *columnBounds) bytes(v []byte) {
+	// Each open file keeps its bounds. The further byte shows truncateUp that the text is longer.
+	v = v[:min(len(v), boundRunes*utf8.UTFMax+1)]
 	if !b.set {
 		b.loS, b.hiS, b.set = bytes.Clone(v), bytes.Clone(v), true
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	ice "github.com/apache/iceberg-go"
@@ -32,6 +33,8 @@ type partitionField struct {
 	typ   ice.Type
 	leaf  int
 	value int // index of the leaf's next value, for the first row without a group
+
+	copied *columns.PartitionCopy // may be nil
 }
 
 func newPartitioner(spec ice.PartitionSpec, sc *ice.Schema, leaves []*columns.Column, groupsMax int) (*partitioner, error) {
@@ -51,7 +54,7 @@ func newPartitioner(spec ice.PartitionSpec, sc *ice.Schema, leaves []*columns.Co
 		if !f.Transform.CanTransform(source.Type) {
 			return nil, fmt.Errorf("partition field %s: %s does not apply to %s", f.Name, f.Transform, source.Type)
 		}
-		one := partitionField{field: f, typ: source.Type, leaf: at}
+		one := partitionField{field: f, typ: source.Type, leaf: at, copied: columns.CopyOf(leaves[at], f.Transform)}
 		if p.overuses(one) {
 			return nil, fmt.Errorf("partition field %s: too many fields have the same source column: use fewer", f.Name)
 		}
@@ -142,6 +145,9 @@ func (p *partitioner) restart() {
 // assign assigns a group to each row that was added since the last call. It creates groups as
 // needed.
 func (p *partitioner) assign(rows *columns.Builder) error {
+	if err := p.checkLengths(rows); err != nil {
+		return err
+	}
 	// First transform the new rows, one partition field at a time.
 	columns := make([][]partitionValue, len(p.fields))
 	for i := range p.fields {
@@ -171,11 +177,33 @@ func (p *partitioner) assign(rows *columns.Builder) error {
 			p.groups[string(key)] = g
 			tuple := map[int]any{}
 			for i, f := range p.fields {
-				tuple[f.field.FieldID] = columns[i][r].value
+				tuple[f.field.FieldID] = detached(columns[i][r].value)
 			}
 			p.tuples = append(p.tuples, tuple)
 		}
 		p.rows = append(p.rows, g)
+	}
+	return nil
+}
+
+// checkLengths refuses new rows over columns.PartitionBytesMax, before anything copies their
+// values. A mode adds no such row, but dead letters and carried values do not pass a mode.
+func (p *partitioner) checkLengths(rows *columns.Builder) error {
+	if !rows.HasPartitionCopies() {
+		return nil
+	}
+	sizes := make([]int, rows.Rows()-len(p.rows))
+	for _, f := range p.fields {
+		c, value := rows.Leaves()[f.leaf], f.value
+		for r := range sizes {
+			if f.copied == nil || c.MaxDef > 0 && c.Def[len(p.rows)+r] < c.MaxDef {
+				continue
+			}
+			if sizes[r] += len(f.copied.Value(value)); sizes[r] > columns.PartitionBytesMax {
+				return fmt.Errorf("%w: partition field %s: %w", tablefile.ErrRefused, f.field.Name, columns.ErrLongPartition)
+			}
+			value++
+		}
 	}
 	return nil
 }
@@ -229,6 +257,17 @@ func (f *partitionField) values(c *columns.Column, from, to int) ([]partitionVal
 		out[r] = last
 	}
 	return out, nil
+}
+
+// detached copies text and bytes. A result of truncate would keep its whole source in memory.
+func detached(value any) any {
+	switch v := value.(type) {
+	case string:
+		return strings.Clone(v)
+	case []byte:
+		return slices.Clone(v)
+	}
+	return value
 }
 
 func floorDiv(a, b int64) int64 {

@@ -1,8 +1,11 @@
 package verify
 
 import (
+	"strings"
 	"testing"
 
+	"tidewater/iceberg/columns"
+	"tidewater/iceberg/commit"
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/maintain"
 	"tidewater/iceberg/mode"
@@ -36,5 +39,40 @@ func TestRecordOverTheLimitRemovesTheRowOfItsKey(t *testing.T) {
 	}
 	if r := d.report(); !r.OK() || len(d.table()) != 0 {
 		t.Error(r.Differences, d.table())
+	}
+}
+
+// A long partition value makes a dead letter, which a replay adds once the spec allows it.
+func TestLongPartitionValueIsADeadLetter(t *testing.T) {
+	a := &autoTable{world: newWorld(t, false), log: icebergtest.NewPartition(topicID, 0)}
+	for replayed, spec := range []string{"kafka_value", "truncate(4, kafka_value)"} {
+		a.writer = a.committer(a.log, commit.Topic{Mode: a.mode, DeadOnDemand: true, PartitionSpec: spec})
+		a.add("before", strings.Repeat("x", columns.PartitionBytesMax+1), "after")
+		if r := a.verify(a.log); !r.OK() {
+			t.Error(spec, r.Differences)
+		}
+		r, err := a.writer.Maintain(t.Context(), maintain.Job{Kind: maintain.JobReplay})
+		if err != nil || int(r.Letters) != replayed || int(r.Left) != 1-replayed {
+			t.Errorf("%s: the replay reports %+v, %v", spec, r, err)
+		}
+	}
+	// The rows from under another spec stay valid.
+	a.writer = a.committer(a.log, commit.Topic{Mode: a.mode, PartitionSpec: "kafka_value"})
+	a.add("last")
+	if r := a.verify(a.log); !r.OK() {
+		t.Error(r.Differences)
+	}
+}
+
+func TestLongPartitionValueRemovesTheRowOfItsKey(t *testing.T) {
+	d := newDatabase(t, 0, "", 1)
+	d.topic.Upsert, d.topic.PartitionSpec = mode.ByKey{}, "s"
+	c := d.committer()
+	for _, s := range []string{"a", strings.Repeat("x", columns.PartitionBytesMax+1)} {
+		d.parts[0].Append(icebergtest.Rec{Key: []byte("k"), Value: []byte(`{"id": 1, "s": "` + s + `"}`)})
+		d.drain(c)
+	}
+	if r := d.report(); !r.OK() || r.Partitions[0].Rows != 0 {
+		t.Error(r.Differences, r.Partitions)
 	}
 }
