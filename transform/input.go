@@ -71,33 +71,43 @@ func (in *input) after(n int) position {
 // readInput reads from a partition at its leader. The caller calls release. A large batch needs a
 // turn; the error is errRoundOver if that has not come by roundEnd.
 func (c *client) readInput(ctx context.Context, leader int32, topic cluster.TopicRef, partition int32, from record.Offset, roundEnd time.Time) (*input, error) {
-	read := func(large bool, batchBytes int) (*input, error) {
-		fetched, err := c.fetch(ctx, leader, topic, partition, from, fetchBytes, batchBytes)
-		if err != nil {
-			return nil, err
+	fetched, err := c.fetch(ctx, leader, topic, partition, from, fetchBytes, inputBytesMax)
+	if err == nil {
+		if in, err := newInput(fetched, from, false); !errors.Is(err, errLargeBatch) {
+			return in, err
 		}
-		in := &input{end: position{next: from}, large: large, release: func() {}}
-		if err = in.decode(fetched); err != nil || in.end.next == from {
-			return nil, cmp.Or(err, errNothingFetched)
-		}
-		return in, nil
+	} else if !errors.Is(err, kerr.MessageTooLarge) {
+		return nil, err
 	}
-	if in, err := read(false, inputBytesMax); !errors.Is(err, errLargeBatch) && !errors.Is(err, kerr.MessageTooLarge) {
-		return in, err
-	}
-	// A waiter holds nothing of its batch, so it has to fetch again.
+	// A waiter keeps what it has fetched. That has used the quota, so a second Fetch could be empty.
 	waiting, stop := context.WithDeadline(ctx, roundEnd)
 	defer stop()
 	turn := c.s.largeBatches.Reserve(waiting, c.fairClient(), 1)
 	if turn == nil {
 		return nil, cmp.Or(ctx.Err(), errRoundOver)
 	}
-	in, err := read(true, 0)
+	if err != nil {
+		if fetched, err = c.fetch(ctx, leader, topic, partition, from, fetchBytes, 0); err != nil {
+			turn.Release()
+			return nil, err
+		}
+	}
+	in, err := newInput(fetched, from, true)
 	if err != nil {
 		turn.Release()
 		return nil, err
 	}
 	in.release = turn.Release
+	return in, nil
+}
+
+// newInput decodes the records from an offset on. large says that the caller has the turn for a
+// large batch.
+func newInput(fetched *kmsg.FetchResponseTopicPartition, from record.Offset, large bool) (*input, error) {
+	in := &input{end: position{next: from}, large: large, release: func() {}}
+	if err := in.decode(fetched); err != nil || in.end.next == from {
+		return nil, cmp.Or(err, errNothingFetched)
+	}
 	return in, nil
 }
 

@@ -183,3 +183,16 @@ func TestUserHoldsOneLargeInputAtATime(t *testing.T) {
 		})
 	}
 }
+
+// One batch can exhaust a user's quota. If the transform fetched it twice, it would never advance.
+func TestCompressedLargeBatchIsFetchedOnce(t *testing.T) {
+	l, c := &logOf{t: t}, &client{s: NewService()}
+	l.add(record.Builder{Codec: record.Gzip}, make([]byte, inputBytesMax))
+	c.kafka.Send = func(ctx context.Context, node int32, req kmsg.Request) (kmsg.Response, error) {
+		defer func() { l.fetched.RecordBatches = nil }()
+		return l.send(ctx, node, req)
+	}
+	if _, err := c.readInput(t.Context(), 0, cluster.TopicRef{}, 0, 0, time.Now().Add(roundMax)); err != nil {
+		t.Fatal(err)
+	}
+}
