@@ -27,7 +27,8 @@ func TestOffsetsJoinOnlyTheTransactionOfTheirID(t *testing.T) {
 	}
 	commit := func(id, group string) int16 {
 		req := &kmsg.TxnOffsetCommitRequest{TransactionalID: id, Group: group, ProducerID: alice.ProducerID, Generation: -1,
-			Topics: []kmsg.TxnOffsetCommitRequestTopic{{Topic: "t", TopicID: n.topicIDs["t"], Partitions: make([]kmsg.TxnOffsetCommitRequestTopicPartition, 1)}}}
+			Topics: []kmsg.TxnOffsetCommitRequestTopic{{Topic: "t", TopicID: n.topicIDs["t"],
+				Partitions: make([]kmsg.TxnOffsetCommitRequestTopicPartition, 1)}}}
 		resp, err := req.RequestWith(t.Context(), n.Client)
 		if err != nil {
 			t.Fatal(err)
