@@ -136,6 +136,8 @@ type Config struct {
 
 	// Space returns the disk space for this broker's replicas. nil: it is not measured.
 	Space func() DiskSpace
+	// Readiness returns an error while this broker starts, catches up or shuts down. It may be nil.
+	Readiness func() error
 	// Writers returns a new list of what users have sent through this broker. It may be nil.
 	Writers func() []Writer
 	// NearlyFull reports whether the disk of the store is in its last space, or would be with

@@ -33,7 +33,7 @@ const (
 	SpaceEnough Space = iota
 	// SpaceRegained: there is space, but there was none less than a minute ago. Such a replica leads
 	// only if no better one can. Otherwise a disk that fills again at once would make leaders move back
-	// and forth.
+	// and forth. A broker that is not ready for clients reports this value, too.
 	SpaceRegained
 	SpaceFull
 )
@@ -241,7 +241,7 @@ func (c *Controller) FullDisks(ctx context.Context, before *FullDisks, writers b
 // spaceOf returns the disk space of one broker, which may be this one.
 func (c *Controller) spaceOf(ctx context.Context, node int32, writers bool) (DiskSpace, error) {
 	if node == c.cfg.Node {
-		return c.cfg.Space(), nil
+		return c.ownSpace(), nil
 	}
 	var request []byte
 	if writers {
@@ -254,8 +254,22 @@ func (c *Controller) spaceOf(ctx context.Context, node int32, writers bool) (Dis
 	return decode[DiskSpace](b)
 }
 
+// ownSpace returns this broker's report. While the broker is not ready, its replicas should lead
+// only if no other can: producers would wait until it serves them.
+func (c *Controller) ownSpace() DiskSpace {
+	s := c.cfg.Space()
+	if c.cfg.Readiness == nil || c.cfg.Readiness() == nil {
+		return s
+	}
+	s.Most, s.Others = max(s.Most, SpaceRegained), maps.Clone(s.Others)
+	for id, space := range s.Others {
+		s.Others[id] = max(space, SpaceRegained)
+	}
+	return s
+}
+
 func (c *Controller) handleSpace(_ context.Context, from int32, request []byte) ([]byte, error) {
-	s, v := c.cfg.Space(), c.View()
+	s, v := c.ownSpace(), c.View()
 	if len(request) > 0 && c.cfg.Writers != nil {
 		s.Writers = slices.DeleteFunc(c.cfg.Writers(), func(w Writer) bool {
 			p := v.PartitionOf(w.Partition)

@@ -76,6 +76,37 @@ func TestLeadershipLeavesFullDisk(t *testing.T) {
 	})
 }
 
+func (n *node) readiness() error {
+	n.w.mu.Lock()
+	defer n.w.mu.Unlock()
+	return n.unready
+}
+
+// A broker answers the other brokers long before it serves clients. If it led partitions by then,
+// their producers would wait for the rest of its start.
+func TestLeadershipReturnsOnlyToAReadyBroker(t *testing.T) {
+	inCluster(t, 3, func(w *world) {
+		id := w.create(w.leader(), "t", 9, 3).ID
+		w.until("the preferred ones lead", func() bool { return w.preferredLeads(id) == 9 })
+		n := w.node(2)
+		setReadiness := func(err error) {
+			w.mu.Lock()
+			defer w.mu.Unlock()
+			n.unready = err
+		}
+		n.crash()
+		w.until("others lead", func() bool { return w.ledBy(id)[2] == 0 })
+		setReadiness(errors.New("starting"))
+		n.start()
+		time.Sleep(30 * time.Second)
+		if led := w.ledBy(id)[2]; led != 0 {
+			t.Errorf("the broker leads %d partitions while it starts", led)
+		}
+		setReadiness(nil)
+		w.becomes(5*time.Second, "the preferred ones lead again", func() bool { return w.preferredLeads(id) == 9 })
+	})
+}
+
 // Of several data directories only those that are full lose their leaders.
 func TestOnlyPartitionsOnFullDiskMove(t *testing.T) {
 	inCluster(t, 3, func(w *world) {

@@ -61,6 +61,7 @@ type node struct {
 	done     sync.WaitGroup
 	failed   error // why it could not start
 	space    DiskSpace
+	unready  error
 	dead     bool // crashed: nothing leaves it or is saved any more
 }
 
@@ -153,7 +154,7 @@ func (n *node) run(ctx context.Context, join *Joiner) error {
 	n.host = host
 	n.w.mu.Unlock()
 	c, err := Open(Config{Node: n.id, Membership: m, Session: n.boots, Peers: n, Seeds: n.w.seeds, Raft: HostedBy(host),
-		Groups: GroupsOn(host), Space: n.diskSpace, FS: n.store, Dir: "controller", Log: quiet()})
+		Groups: GroupsOn(host), Space: n.diskSpace, Readiness: n.readiness, FS: n.store, Dir: "controller", Log: quiet()})
 	if err != nil {
 		return err
 	}
