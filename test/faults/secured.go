@@ -2,15 +2,12 @@ package main
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 
-	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/sasl/scram"
 	"go.yaml.in/yaml/v3"
 
 	"tidewater/internal/devenv/launch"
@@ -127,7 +124,3 @@ func (c *secured) startAndWait(ctx context.Context, p *process) error {
 func (c *secured) watched() []*process { return append([]*process{c.replica}, c.brokers...) }
 
 func schemeOf(user, password string) string { return "https://" + user + ":" + password + "@" }
-
-func loginOf(user string) []kgo.Opt {
-	return []kgo.Opt{kgo.DialTLSConfig(&tls.Config{}), kgo.SASL(scram.Auth{User: user, Pass: userPassword}.AsSha256Mechanism())}
-}
