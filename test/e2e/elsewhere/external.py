@@ -51,7 +51,8 @@ class Run:
     def compare(self, moment):
         self.set(fault_rate=0, away=False)
         for topic, (_, upsert, _) in self.topics.items():
-            want = load.expected_rows(load.read_log(self.broker, topic), upsert == "key")
+            records = load.read_log(self.broker, topic)
+            want = load.expected_rows(records, upsert == "key")
 
             def equal():
                 if f"topics.{topic} rebuild" in self.broker.status():
@@ -61,11 +62,27 @@ class Run:
                 assert got == want, f"{topic} has {len(got)} rows, want {len(want)}; {sorted(set(got) ^ set(want))[:5]}\n{self.broker.status()}"
 
             until(f"{topic} equals its log", equal, 180)
-            self.broker.reader("verify", topic, "--brokers", self.broker.kafka)
+            self.verify(topic, sum(value == b"no JSON" for *_, value in records))
             assert str(len(want)) in self.broker.reader("sql", f"select count(n) from {topic}", "--engine", "builtin").replace(",", "")
             self.check_duckdb(topic, len(want))
             assert "moved 0" in self.broker.reader("table", "replay", topic)  # no letter is JSON
             print(f"   {moment}: {topic} equals its log, {len(want)} rows")
+
+    def verify(self, topic, invalid):
+        """The invalid records are the only deviation. A table with one row per key passes once an operator has accepted them."""
+        words = "verify", topic, "--brokers", self.broker.kafka
+        report = {}
+
+        def complete():
+            report.update({"later_offsets": 0} | json.loads(self.broker.reader(*words, "--format", "json", codes=(0, 3))))
+            assert report["differences"] or not report["later_offsets"], report
+
+        until(f"{topic} has the last offset", complete)
+        assert not report["differences"], report
+        assert [(d["kind"], d["count"]) for d in report["deviations"]] == [("dead_letters", invalid)], (invalid, report)
+        if report["deviations"][0]["open"]:
+            command("tidewater", "table", "resolve", topic, "accept-deviations", "--admin", self.broker.admin)
+        until(f"{topic} passes verify", lambda: self.broker.reader(*words))
 
     def check_duckdb(self, topic, rows):
         answer = self.broker.reader("sql", f"select count(n) + 0 as n from {topic}", "--engine", "duckdb", "-o", "json")

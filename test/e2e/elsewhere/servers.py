@@ -52,9 +52,9 @@ def http(url, body=None):
         return answer.read()
 
 
-def command(*words, **options):
+def command(*words, codes=(0,), **options):
     done = subprocess.run(words, capture_output=True, text=True, **options)
-    assert done.returncode == 0, f"{' '.join(words)}: exit code {done.returncode}\n{done.stdout}{done.stderr}"
+    assert done.returncode in codes, f"{' '.join(words)}: exit code {done.returncode}\n{done.stdout}{done.stderr}"
     return done.stdout
 
 
@@ -130,9 +130,9 @@ class Broker:
         sets = [f"--config=tidewater.iceberg.{name.replace('_', '.')}={value}" for name, value in properties.items()]
         command("tidewater", "topic", "create", topic, "--table", "-p", "3", "--brokers", self.kafka, *sets)
 
-    def reader(self, *words):
+    def reader(self, *words, **options):
         """Runs a command that reads tables, with an engine's key."""
-        return command("tidewater", *words, "--catalog", f"http://{self.catalog}",
+        return command("tidewater", *words, "--catalog", f"http://{self.catalog}", **options,
                        env={**os.environ, **DUCKDB, "AWS_ACCESS_KEY_ID": KEY, "AWS_SECRET_ACCESS_KEY": SECRET})
 
     def status(self):
