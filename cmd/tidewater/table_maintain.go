@@ -112,7 +112,7 @@ func tableOptimize() *cobra.Command {
 small files of the table and of its dead letters now, and waits until that is done. It also works
 with tidewater.iceberg.compaction=false. Producers and queries continue meanwhile.
 
-Files that an engine wrote, and files with rows that an engine deleted, stay as they are.`,
+Files that an engine wrote stay as they are. The merged files leave out deleted rows.`,
 		Example: "  tidewater table optimize topics.flights --dry-run",
 	}, job, func(table string, r maintain.Report) string {
 		if r.Files == 0 {
