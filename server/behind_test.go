@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"tidewater/broker/cluster"
 	"tidewater/internal/record"
@@ -28,6 +29,27 @@ func TestCatchingUpWithDeletedPartitions(t *testing.T) {
 	})
 	if behind, unknown := n.partitions.Behind(t.Context(), open); len(behind)+len(unknown) > 0 {
 		t.Errorf("%d behind, %d unknown", len(behind), len(unknown))
+	}
+}
+
+// A rolling restart stops the next broker as soon as this one is ready.
+func TestRestartedBrokerIsReadyWhenItLeadsAgain(t *testing.T) {
+	t.Parallel()
+	ns := openNodes(t, threeOf(t, testConfig))
+	ns.topic(0, "t", 6, nil)
+	ns.load("t").more(t, 50)
+	ns.again(2, func() {})
+	n := ns.all[2]
+	until(t, "it is ready", n.Readiness)
+	if time.Since(n.began) > 15*time.Second {
+		return // on a busy machine, the wait may have reached its limit
+	}
+	topic := n.controller.View().TopicByName("t")
+	for i, p := range topic.Partitions {
+		leader, _ := n.Leader(record.PartitionID{Topic: topic.ID, Partition: int32(i)})
+		if p.Replicas[0].Node == n.cfg.NodeID && leader >= 0 && leader != n.cfg.NodeID {
+			t.Errorf("broker %d still leads partition %d", leader, i)
+		}
 	}
 }
 

@@ -1,10 +1,10 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
-	"fmt"
 	"log/slog"
 	"slices"
 	"sync/atomic"
@@ -233,16 +233,17 @@ func (b *Broker) Err() error { return context.Cause(b.done) }
 // the next broker; nil if there is no reason. That other brokers are down is none: this broker can
 // still serve partitions with a majority, and needs clients for that.
 func (b *Broker) Readiness() error {
+	if err := b.canLead(); err != nil {
+		return err
+	}
+	return b.partitions.Resumed()
+}
+
+func (b *Broker) canLead() error {
 	if !b.ready.Load() {
 		return errStarting
 	}
-	if err := b.Err(); err != nil {
-		return err
-	}
-	if ok, behind := b.partitions.CaughtUp(); !ok {
-		return fmt.Errorf("catching up: %d replicas of this broker are behind their leaders", behind)
-	}
-	return nil
+	return cmp.Or(b.Err(), b.partitions.CaughtUp())
 }
 
 // ClusterID returns the cluster's id in the form for clients.

@@ -148,7 +148,7 @@ func (b *Broker) controllerConfig() cluster.Config {
 		DelegationLifetime: b.cfg.DelegationTokenMaxLifetime, DelegationExpiry: b.cfg.DelegationTokenExpiryTime,
 		BrokerConfigs: b.cfg.KafkaProperties, EvenAfter: b.cfg.BalanceAfter, NoCatalog: b.cfg.CatalogAddr == "", NoTables: !b.role.tiered,
 		CheckCatalogs: b.cfg.CheckCatalogs, CheckPolicy: b.cfg.CheckPolicy, NoBucket: b.cfg.Bucket == "", TierNewTopics: b.role.tiered, Admit: b.dataDirs.Admit,
-		UserReplicasMax: memory.ReplicasMax(b.cfg.MemoryBytes()), Exhausted: b.memory.Exhausted, NearlyFull: b.dataDirs.NearlyFull, Readiness: b.Readiness,
+		UserReplicasMax: memory.ReplicasMax(b.cfg.MemoryBytes()), Exhausted: b.memory.Exhausted, NearlyFull: b.dataDirs.NearlyFull, Readiness: b.canLead,
 	}
 	if !b.member.Alone() {
 		cfg.Peers, cfg.Groups, cfg.Space, cfg.Writers = b.member.Peers(), cluster.GroupsOn(b.dataDirs), b.dataDirs.Space, b.dataDirs.Writers

@@ -247,6 +247,18 @@ func (b *Bucket) Flush(ctx context.Context) error {
 	}
 }
 
+// AwaitUploads waits until the bucket has the records that this broker's leaders have committed by
+// now. It returns early if uploads fail or are paused. ctx must have a deadline.
+func (b *Bucket) AwaitUploads(ctx context.Context) {
+	tails := b.Tails()
+	if tails == nil {
+		return
+	}
+	wanted := b.ledHere()
+	for b.stillMissing(wanted) > 0 && !b.limits().Paused && b.uploader.failure(tails) == nil && loop.Sleep(ctx, tailLookEvery) == nil {
+	}
+}
+
 // awaitsManifest reports whether this broker leads a partition, and has not read its manifest yet.
 func awaitsManifest(p archive.HostedPartition) bool {
 	_, _, known := p.Archive.Manifest()

@@ -3,6 +3,7 @@ package replicas
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -38,17 +39,20 @@ const (
 //	its leader is unknown or does not answer             for leaderlessFor after the start: a restart may be
 //	                                                     what repairs it
 type catchUp struct {
-	done   atomic.Bool
-	behind atomic.Int64 // replicas that were behind at the last look
+	done    atomic.Bool
+	resumed atomic.Bool  // see resume
+	behind  atomic.Int64 // replicas that were behind at the last look
 }
 
-// CaughtUp reports whether all replicas have caught up with their leaders since the start. If not,
-// behind is how many had not at the last look.
-func (ps *Set) CaughtUp() (ok bool, behind int64) {
-	return ps.catchUp.done.Load(), ps.catchUp.behind.Load()
+// CaughtUp returns an error until all replicas have caught up with their leaders since the start.
+func (ps *Set) CaughtUp() error {
+	if ps.catchUp.done.Load() {
+		return nil
+	}
+	return fmt.Errorf("catching up: %d replicas of this broker are behind their leaders", ps.catchUp.behind.Load())
 }
 
-// CatchUp waits until all replicas have caught up with their leaders.
+// CatchUp waits until all replicas have caught up with their leaders, and leadership has returned.
 func (ps *Set) CatchUp(ctx context.Context) error {
 	if ps.cfg.Network == nil {
 		return nil // New has set done
@@ -68,6 +72,7 @@ func (ps *Set) CatchUp(ctx context.Context) error {
 		if len(behind) == 0 && !lacks && (len(unknown) == 0 && settled || time.Since(ps.cfg.Started) > cmp.Or(ps.cfg.LeaderlessFor, leaderlessFor)) {
 			ps.catchUp.done.Store(true)
 			ps.cfg.Log.Info("this broker's replicas have caught up", "after", time.Since(ps.cfg.Started).Round(time.Millisecond), "unknown", len(unknown))
+			ps.resume(ctx)
 			return nil
 		}
 		open = append(behind, unknown...)

@@ -108,6 +108,8 @@ type Controller interface {
 
 // Bucket is this broker's side of the bucket as replicas use it.
 type Bucket interface {
+	// AwaitUploads waits until the bucket has what the leaders here have committed, or cannot get it.
+	AwaitUploads(ctx context.Context)
 	// Remote returns the part of a partition's log that is in the bucket.
 	Remote(topic string, id record.PartitionID, compacted bool) partition.Remote
 	// Compact compacts a partition in the bucket until nothing is due, if this broker leads it.
