@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -25,6 +26,8 @@ const (
 	bucketFolder = "bucket"
 	// readyMax is how long a broker may take from its start until it serves.
 	readyMax = 30 * time.Second
+	// resumeMax covers the 15 s for which a broker then waits for its leaders.
+	resumeMax = 20 * time.Second
 	// diskBytes is the size of a broker's file system. The image file is sparse.
 	diskBytes = 8 << 30
 )
@@ -241,17 +244,23 @@ func (p *process) gone() bool {
 }
 
 // ready waits until every broker reports that it is ready. The limit applies to the whole wait.
+// Only a broker that has caught up, and waits for its leaders, gets resumeMax more.
 func (c *cluster) ready(ctx context.Context, limit time.Duration) error {
 	end := time.Now().Add(limit)
 	for _, b := range c.brokers {
-		err := run.Wait(ctx, time.Until(end), b.name+" to be ready", func() (bool, error) {
-			return run.IsReady(ctx, c.url(b.host, adminPort)), nil
+		err := run.Wait(ctx, time.Until(end), b.name+" to catch up", func() (bool, error) {
+			ctx, stop := context.WithTimeout(ctx, time.Second)
+			defer stop()
+			_, err := callJSON(ctx, http.MethodGet, c.url(b.host, adminPort)+"/health/ready", "", nil)
+			return err == nil || strings.Contains(err.Error(), "takes its leaders back"), nil
 		})
 		if err != nil {
 			return err
 		}
 	}
-	return nil
+	return run.Wait(ctx, resumeMax, "the brokers to be ready", func() (bool, error) {
+		return !slices.ContainsFunc(c.brokers, func(b *process) bool { return !run.IsReady(ctx, c.url(b.host, adminPort)) }), nil
+	})
 }
 
 // close kills all processes and unmounts the disks. It keeps the directories.
