@@ -193,14 +193,13 @@ func TestBucketTroubleWhileRunning(t *testing.T) {
 			}
 			w := newWorld(t)
 			n := openNode(t, w.config())
-			c := withTable()
-			c["local.retention.bytes"] = "0"
-			n.topic("t", 1, c)
+			n.topic("t", 1, withTable())
 			n.topic("hot", 1, tiered())
 			n.fill("t", 0, 0, 50)
 			n.fill("hot", 0, 0, 5)
-			// A table that reads these records from the bucket would leave them in the cache.
+			// If the table or the check read these records from the bucket, they would stay in the cache.
 			until(t, "the table has the first records", func() error { return n.agrees("t", 50) })
+			n.setProps("t", map[string]string{"local.retention.bytes": "0"})
 			n.untilCold("t", 0, 50)
 			w.way.set(func(r *http.Request) mishap {
 				if k.pick == nil || k.pick(r) {
