@@ -285,6 +285,7 @@ func (l *Log) write(ctx context.Context) error {
 	l.failure = err
 	overdue := err != nil && l.cfg.Now().Sub(l.queue[0].since) >= l.wait
 	if err == nil {
+		l.written.Add(int64(len(texts))) // before the requests get their answers
 		for _, e := range l.queue[:len(texts)] {
 			close(e.done)
 			if l.parts[e.owner] -= len(e.text); l.parts[e.owner] == 0 {
@@ -292,7 +293,6 @@ func (l *Log) write(ctx context.Context) error {
 			}
 		}
 		l.queue, l.bytes, l.late = slices.Delete(l.queue, 0, len(texts)), l.bytes-size, false
-		l.written.Add(int64(len(texts)))
 		loop.Wake(l.wake) // more may wait
 	}
 	l.mu.Unlock()
