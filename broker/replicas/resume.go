@@ -3,7 +3,6 @@ package replicas
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"tidewater/broker/cluster"
@@ -22,10 +21,14 @@ func (ps *Set) resume(ctx context.Context) {
 	defer ps.catchUp.resumed.Store(true)
 	ctx, stop := context.WithTimeout(ctx, resumeTimeout)
 	defer stop()
-	for ps.awaitsLeaders() && loop.Sleep(ctx, behindEvery) == nil {
+	hadLeader := map[*Replica]bool{}
+	for ps.awaitedLeaders(hadLeader) > 0 && loop.Sleep(ctx, behindEvery) == nil {
 	}
 	if ps.cfg.Bucket != nil {
 		ps.cfg.Bucket.AwaitUploads(ctx)
+	}
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		ps.cfg.Log.Info("stopped waiting for this broker's leaders and their uploads", "after", resumeTimeout, "leaders_away", ps.awaitedLeaders(hadLeader))
 	}
 }
 
@@ -37,16 +40,26 @@ func (ps *Set) Resumed() error {
 	return errors.New("catching up: this broker takes its leaders back")
 }
 
-// awaitsLeaders reports whether the leadership of a partition has yet to return to this broker.
-// Partitions without a leader do not count: they may lack a majority.
-func (ps *Set) awaitsLeaders() bool {
+// awaitedLeaders counts the partitions whose leadership has yet to return to this broker.
+//
+// A partition that has had no leader does not count: it may lack a majority. But each partition is
+// without a leader for a moment of its transfer, so hadLeader remembers what earlier calls saw.
+func (ps *Set) awaitedLeaders(hadLeader map[*Replica]bool) int {
 	v := ps.cfg.Controller.View()
 	if b := v.Broker(ps.cfg.Node); b == nil || b.Maintenance || b.Draining || ps.dirs.Space().Most != cluster.SpaceEnough {
-		return false
+		return 0
 	}
-	return slices.ContainsFunc(ps.All(), func(h *Replica) bool {
-		p := v.PartitionOf(h.ID())
-		leader, _ := ps.Leader(h.ID())
-		return p != nil && p.Move == nil && p.Replicas[0].Node == ps.cfg.Node && leader >= 0 && !h.Leadership().Ready
-	})
+	awaited := 0
+	for _, h := range ps.All() {
+		if p := v.PartitionOf(h.ID()); p == nil || p.Move != nil || p.Replicas[0].Node != ps.cfg.Node {
+			continue
+		}
+		if leader, _ := ps.Leader(h.ID()); leader >= 0 {
+			hadLeader[h] = true
+		}
+		if hadLeader[h] && !h.Leadership().Ready {
+			awaited++
+		}
+	}
+	return awaited
 }
