@@ -3,6 +3,7 @@ package restore_test
 import (
 	"bytes"
 	"context"
+	"math"
 	"testing"
 
 	"tidewater/internal/logio"
@@ -108,6 +109,23 @@ func (l producerLog) Borrow(context.Context, record.Offset, record.Offset, int, 
 // count as duplicates, and are acked but not stored.
 func TestProducerIDsInTailsAreNotHandedOutAgain(t *testing.T) {
 	const id = 1 << 40
+	if next := nextProducerIDAfter(t, id); next <= id {
+		t.Errorf("the next producer id is %d, the bucket has %d", next, int64(id))
+	}
+}
+
+// As in Kafka, a client can put any id into a batch. The restored cluster must have ids left, and
+// must still skip the real ones that the invented id hides.
+func TestInventedProducerIDLeavesIDsForOthers(t *testing.T) {
+	for _, id := range []int64{math.MaxInt64 - 2<<20, math.MaxInt64 - 1, math.MaxInt64} {
+		if next := nextProducerIDAfter(t, id); next <= 1<<40 || next > 1<<50 {
+			t.Errorf("after the invented id %d, the next producer id is %d", id, next)
+		}
+	}
+}
+
+// nextProducerIDAfter restores a bucket in which only an unlisted topic has the producer id.
+func nextProducerIDAfter(t *testing.T, id int64) int64 {
 	c := archivetest.NewCluster(t, 1)
 	c.Step()
 	log := archivetest.New(5)
@@ -117,7 +135,8 @@ func TestProducerIDsInTailsAreNotHandedOutAgain(t *testing.T) {
 	cfg.Topics = func([]byte) ([]restore.Topic, error) { return nil, nil }
 	plan, err := restore.Run(t.Context(), cfg)
 	must(t, err)
-	if len(plan.Unlisted) != 1 || plan.NextProducerID <= id {
-		t.Errorf("the next producer id is %d, the bucket has %d; partitions without a topic: %v", plan.NextProducerID, int64(id), plan.Unlisted)
+	if len(plan.Unlisted) != 1 {
+		t.Errorf("partitions without a topic: %v", plan.Unlisted)
 	}
+	return plan.NextProducerID
 }

@@ -102,6 +102,8 @@ const (
 	termGap = 64
 	// idGap is the same for producer and schema ids.
 	idGap = 1 << 20
+	// unsavedIDsMax is far more producer ids than a cluster assigns after its last saved metadata.
+	unsavedIDsMax = 1 << 41
 )
 
 // Plan is what package server applies.
@@ -489,9 +491,13 @@ func (plan *Plan) partitions(ctx context.Context, cfg Config, topics []Topic, ta
 	}); err != nil {
 		return err
 	}
+	// A client can put any producer id into a batch. Without a limit, one such id would leave the
+	// restored cluster no ids to assign.
+	plausible := max(plan.NextProducerID, plan.Metadata.NextProducerID) + unsavedIDsMax
+	tails.maxProducer = min(tails.maxProducer, plausible)
 	for i, r := range all {
 		plan.addLate(&plan.Partitions[i], traces[i])
-		plan.NextProducerID = max(plan.NextProducerID, r.maxProducer+1)
+		plan.NextProducerID = max(plan.NextProducerID, min(r.maxProducer, plausible)+1)
 	}
 	plan.date(tails, traces)
 	return plan.findUnlisted(ctx, cfg, tails)
