@@ -49,12 +49,16 @@ type ForeignOffsets struct {
 	groups  map[string]map[topicPartition]offset
 	open    map[int64]map[groupPartition]offset // of transactions without a marker, by producer
 	lacking [lackingSlots]bool
+	// These count the deletions from the inner maps of groups and open (deleteInnerKey).
+	groupsDeleted map[string]int
+	openDeleted   map[int64]int
 }
 
 // NewForeignOffsets returns an empty ForeignOffsets for the offsets of the topics that keeps
 // accepts.
 func NewForeignOffsets(room *ForeignBudget, keeps func(topic string) bool) *ForeignOffsets {
-	return &ForeignOffsets{room: room, keeps: keeps, groups: map[string]map[topicPartition]offset{}, open: map[int64]map[groupPartition]offset{}}
+	return &ForeignOffsets{room: room, keeps: keeps, groups: map[string]map[topicPartition]offset{}, open: map[int64]map[groupPartition]offset{},
+		groupsDeleted: map[string]int{}, openDeleted: map[int64]int{}}
 }
 
 // Take applies the next batch of the log.
@@ -131,14 +135,12 @@ func (f *ForeignOffsets) put(at groupPartition, o offset) {
 }
 
 func (f *ForeignOffsets) remove(at groupPartition) {
-	offsets := f.groups[at.group]
-	o, ok := offsets[at.topicPartition]
+	o, ok := f.groups[at.group][at.topicPartition]
 	if !ok {
 		return
 	}
 	f.count(-foreignBytes(at, o))
-	if delete(offsets, at.topicPartition); len(offsets) == 0 {
-		delete(f.groups, at.group)
+	if deleteInnerKey(f.groups, at.group, at.topicPartition, f.groupsDeleted); f.groups[at.group] == nil {
 		f.count(-foreignGroupBytes)
 	}
 }
@@ -155,14 +157,12 @@ func (f *ForeignOffsets) putOpen(producer int64, at groupPartition, o offset) {
 }
 
 func (f *ForeignOffsets) removeOpen(producer int64, at groupPartition) {
-	offsets := f.open[producer]
-	o, ok := offsets[at]
+	o, ok := f.open[producer][at]
 	if !ok {
 		return
 	}
 	f.count(-foreignBytes(at, o))
-	if delete(offsets, at); len(offsets) == 0 {
-		delete(f.open, producer)
+	if deleteInnerKey(f.open, producer, at, f.openDeleted); f.open[producer] == nil {
 		f.count(-foreignGroupBytes)
 	}
 }

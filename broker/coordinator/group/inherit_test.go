@@ -2,6 +2,7 @@ package group
 
 import (
 	"fmt"
+	"runtime"
 	"testing"
 	"time"
 
@@ -132,4 +133,30 @@ func TestForeignLowersOffsetsFromBeforeALoss(t *testing.T) {
 	if got, _ := f.Of("g"); listed(got) != "t-0@10 t-1@7 t-2@15 " {
 		t.Errorf("the offsets are %v", got)
 	}
+}
+
+// A group that has deleted most of its offsets takes about the memory that is counted for it.
+func TestForeignOffsetsFreeDeletedOffsets(t *testing.T) {
+	heap := func() int64 {
+		var m runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&m)
+		return int64(m.HeapAlloc)
+	}
+	f, before := NewForeignOffsets(&ForeignBudget{BytesMax: 1 << 30}, nil), heap()
+	for n := range int64(100) {
+		at := groupPartition{group: fmt.Sprint(n)}
+		for at.topicPartition.partition = range int32(1000) {
+			f.put(at, offset{})
+			f.putOpen(n, at, offset{})
+		}
+		for at.topicPartition.partition = range int32(998) {
+			f.remove(at)
+			f.removeOpen(n, at)
+		}
+	}
+	if used := heap() - before; used > f.bytes+4<<20 {
+		t.Errorf("%d bytes are counted, and %d are used", f.bytes, used)
+	}
+	runtime.KeepAlive(f)
 }
