@@ -271,3 +271,23 @@ func TestLeftoversOfJoinedSegmentsGoForGood(t *testing.T) {
 		}
 	}
 }
+
+// The seal of a rewrite replaces the old segment, so it must never happen before the last piece.
+func TestRewriteThatOutgrowsASegmentLosesNothing(t *testing.T) {
+	mem := disk.NewMem(0)
+	l, s := rotLog(t, mem, 900)
+	in := l.Segments()[0]
+	out, err := l.beside(in)
+	if err != nil {
+		t.Fatal(err)
+	}
+	out.cfg.SegmentBytes = in.DiskBytes() / 2
+	if err := l.Pieces(in, out.AppendPiece); err == nil || len(out.sealed) > 0 {
+		t.Fatalf("the rewrite has sealed %d segments, and returns %v", len(out.sealed), err)
+	}
+	if err := out.Close(); err != nil {
+		t.Fatal(err)
+	}
+	l, _ = reopened(t, l, mem, s.index)
+	checkThinned(t, l, s)
+}

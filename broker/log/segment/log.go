@@ -164,6 +164,10 @@ func (l *Log) put(c chunk, entries []Entry) error {
 	// Start a new segment if the chunk does not fit, or if compacted and uncompacted chunks would share
 	// a file (see Log.whole).
 	if l.active != nil && (l.active.info.DiskBytes()+alignUp(c.headerBytes+c.batchBytes) > l.cfg.SegmentBytes || l.active.info.Sparse != c.sparse && !l.whole) {
+		if l.whole { // a seal would replace the old segment by this part of it
+			return fmt.Errorf("the new copy of the segment at offset %d exceeds %d MiB; if compaction writes it, produce the current values "+
+				"of its keys again with another codec, then delete its records", l.active.info.Base, l.cfg.SegmentBytes>>20)
+		}
 		if err := l.Roll(); err != nil {
 			return err
 		}
