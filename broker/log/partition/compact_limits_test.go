@@ -40,3 +40,15 @@ func TestGrowthOfCompactedPieceIsLimited(t *testing.T) {
 		t.Errorf("got %v with %d bytes in memory", err, left.bytes)
 	}
 }
+
+// A large piece passes as it is, but it cannot grow a little in each pass.
+func TestLargeCompactedPieceDoesNotGrow(t *testing.T) {
+	batch := make(record.Batch, pieceGrowthMax+2)
+	piece := &segment.CompactedRange{Batches: [][]byte{batch[1:], batch[1:]}}
+	for _, after := range []record.Batch{batch[1:], batch} {
+		err := new(compactionBuffer).addPiece(piece, func(record.Batch) (record.Batch, error) { return after, nil })
+		if grows := len(after) == len(batch); (err != nil) != grows {
+			t.Errorf("grows: %v, error: %v", grows, err)
+		}
+	}
+}

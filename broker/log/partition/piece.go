@@ -61,19 +61,27 @@ type compactionBuffer struct {
 
 // pieceGrowthMax limits how much larger compaction makes a piece, which it must hold in memory. A
 // producer can compress each of its batches far better than the broker does.
-const pieceGrowthMax = record.RetainBytesMax
+// grownPieceBytesMax limits what several passes make of a piece.
+const (
+	pieceGrowthMax     = record.RetainBytesMax
+	grownPieceBytesMax = 2 * pieceGrowthMax
+)
 
 // addPiece adds what stays of each batch of a piece.
 func (r *compactionBuffer) addPiece(one *segment.CompactedRange, stays func(record.Batch) (record.Batch, error)) error {
-	grown := 0
+	before := 0
+	for _, b := range one.Batches {
+		before += len(b)
+	}
+	grown, grownMax := 0, min(pieceGrowthMax, max(grownPieceBytesMax-before, 0))
 	for _, b := range one.Batches {
 		after, err := stays(b)
 		if err != nil {
 			return err
 		}
-		if grown += len(after) - len(b); grown > pieceGrowthMax {
+		if grown += len(after) - len(b); grown > grownMax {
 			return fmt.Errorf("the batches from offset %d on grow by more than %d MiB when they are compressed again; produce the current values "+
-				"of the keys below offset %d again with another codec, then delete the records below that offset", one.Base, pieceGrowthMax>>20, one.Next)
+				"of the keys below offset %d again with another codec, then delete the records below that offset", one.Base, grownMax>>20, one.Next)
 		}
 		r.add(b, after)
 	}
