@@ -20,6 +20,9 @@ const (
 	// compactWaitMax is how long a pass of compaction waits for the archive or for the upload
 	// limit. Then it gives its memory to the next partition.
 	compactWaitMax = time.Minute
+	// compactTurn is the time after which a partition begins no further pass until the others had their
+	// turn. While a long pass runs, new records can always make the next one due.
+	compactTurn = time.Minute
 	// After a failure, a partition pauses for compactRetryMin, and twice as long after each further
 	// one. A pass may read the whole log before it fails.
 	compactRetryMin, compactRetryMax = 5 * time.Second, time.Hour
@@ -55,14 +58,15 @@ func CompactorConfig(p *partition.Partition, a *archive.Partition, limits *parti
 	}
 }
 
-// Compact compacts a partition in the bucket until nothing is due, if this broker leads it. It has
-// one caller. See CompactorConfig for limits.
+// Compact compacts a partition in the bucket for one turn, if this broker leads it. It has one
+// caller. See CompactorConfig for limits.
 func (b *Bucket) Compact(ctx context.Context, p *partition.Partition, limits *partition.Compaction) error {
 	c := b.compactorOf(p, limits)
 	if c == nil {
 		return nil
 	}
-	return c.withBackoff(b.cfg.Now, func() error { return c.run(ctx) })
+	defer c.Abandon() // the next partition needs the memory of the keys
+	return c.withBackoff(b.cfg.Now, func() error { return runTurn(ctx, c.Step, c.InPass) })
 }
 
 // withBackoff calls run. During the pause after a failure, it returns that failure instead.
@@ -109,12 +113,12 @@ func (b *Bucket) compactorOf(p *partition.Partition, limits *partition.Compactio
 	return b.compaction.parts[a]
 }
 
-// run steps the compactor until it is idle. It leaves no keys in memory.
-func (c *compactedPartition) run(ctx context.Context) error {
-	defer c.Abandon()
+// runTurn steps a compactor until it is idle, or until a pass ends after compactTurn.
+func runTurn(ctx context.Context, step func(context.Context) (compact.Status, error), inPass func() bool) error {
+	began := time.Now()
 	for waited := time.Duration(0); waited < compactWaitMax; {
-		status, err := c.Step(ctx)
-		if err != nil || status == compact.Idle {
+		status, err := step(ctx)
+		if err != nil || status == compact.Idle || !inPass() && time.Since(began) > compactTurn {
 			return err
 		}
 		if status == compact.Working {

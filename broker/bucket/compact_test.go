@@ -1,10 +1,32 @@
 package bucket
 
 import (
+	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"tidewater/tiering/compact"
 )
+
+// A partition whose next pass is always due finishes its long pass, and then lets others compact.
+func TestTurnOfCompactionEndsWithItsPass(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const stepsOfPass = 5
+		steps := 0
+		err := runTurn(t.Context(), func(context.Context) (compact.Status, error) {
+			if steps++; steps > 100 {
+				return compact.Idle, nil
+			}
+			time.Sleep(compactTurn / 2)
+			return compact.Working, nil
+		}, func() bool { return steps%stepsOfPass != 0 })
+		if steps != stepsOfPass || err != nil {
+			t.Errorf("the turn had %d steps, want %d: %v", steps, stepsOfPass, err)
+		}
+	})
+}
 
 // A compaction that fails for days is tried once an hour. A success resets the pause.
 func TestFailingCompactionIsTriedEachHour(t *testing.T) {

@@ -109,6 +109,9 @@ func New(cfg Config) *Compactor {
 // replaced.
 func (c *Compactor) Abandon() { c.cleanerRun = nil }
 
+// InPass reports whether a pass has begun and not ended, so that Abandon would waste work.
+func (c *Compactor) InPass() bool { return c.cleanerRun != nil }
+
 // Step does a bounded part of the work that is due, if this broker leads the partition. An error
 // ends the current pass.
 func (c *Compactor) Step(ctx context.Context) (Status, error) {
