@@ -18,7 +18,7 @@ const (
 	// due. Kafka's log.cleaner.backoff.ms is three times as long.
 	compactEvery = 5 * time.Second
 	// Two passes share memory.CompactionKeys: one on disk, and one in the bucket. 32 MiB hold nearly
-	// 800,000 keys.
+	// 400,000 keys.
 	passesMax = 2
 	// inUsePause is how long a pass waits for a step that uses the segments.
 	inUsePause = 5 * time.Millisecond

@@ -61,21 +61,29 @@ func (c *Cleaner) IsAborted(b record.Batch) bool {
 }
 
 // Gather adds the batch's keys, from an offset on, to Keys. It returns the offset up to which all
-// keys are known now. That is before the batch's end if Keys is full.
-func (c *Cleaner) Gather(b record.Batch, from record.Offset) record.Offset {
+// keys are known now. That is before the batch's end if Keys is full. An error must end the pass.
+func (c *Cleaner) Gather(b record.Batch, from record.Offset) (record.Offset, error) {
 	next := b.NextOffset()
 	if b.Control() || b.RecordCount() == 0 || c.IsAborted(b) {
-		return next
+		return next, nil
 	}
+	first, rising, last := c.Keys.Len() == 0, true, record.Offset(-1)
 	for one := range c.reader.Records(b) {
 		if one.Offset < max(from, c.LogStart) || one.Key == nil {
 			continue
 		}
-		if !c.Keys.Put(one.Key, one.Offset) {
-			return one.Offset
+		rising, last = rising && one.Offset > last, one.Offset
+		if c.Keys.Put(one.Key, one.Offset) {
+			continue
 		}
+		// A client can give many records the same offset. If their keys alone fill Keys, each pass
+		// would end where it began.
+		if first && !rising {
+			return from, tooLarge(b)
+		}
+		return one.Offset, nil
 	}
-	return next
+	return next, nil
 }
 
 // goes reports whether a record is removed.
@@ -111,13 +119,18 @@ func (c *Cleaner) Changes(b record.Batch) (bool, error) {
 			tombstones++
 		}
 	}
-	if errors.Is(c.reader.Err(), record.ErrLarge) {
+	if overLimit(c.reader.Err()) {
 		return false, tooLarge(b)
 	}
 	if c.reader.Err() == nil { // else it stays as it is
 		c.Tombstones += tombstones
 	}
 	return false, nil
+}
+
+// overLimit reports whether a read has failed because of a limit of the reader.
+func overLimit(err error) bool {
+	return errors.Is(err, record.ErrLarge) || errors.Is(err, record.ErrManyHeaders)
 }
 
 // tooLarge is the error for a batch that consumers can read, but that takes too much memory to
@@ -155,7 +168,7 @@ func (c *Cleaner) Clean(b record.Batch) (record.Batch, error) {
 		return stays
 	})
 	switch {
-	case errors.Is(err, record.ErrLarge) && !aborted && b.NextOffset() > c.LogStart:
+	case overLimit(err) && !aborted && b.NextOffset() > c.LogStart:
 		return nil, tooLarge(b)
 	case errors.Is(err, record.ErrCorrupt): // its producer made it so: its keys are not known, and it stays
 		if c.Tombstones = tombstones; aborted {

@@ -158,8 +158,8 @@ func TestWhatNeverCountedSupersedesNothing(t *testing.T) {
 	c := Cleaner{Keys: NewKeys(0, [16]byte{}), LogStart: 1, Needed: func(record.Batch) bool { return false }}
 	c.Aborted([]logio.AbortedTxn{{ProducerID: 7, FirstOffset: 3, LastOffset: 3}, {ProducerID: 8, FirstOffset: 4, LastOffset: 9}})
 	for _, b := range log {
-		if at := c.Gather(b, 0); at != b.NextOffset() {
-			t.Fatal(at)
+		if at, err := c.Gather(b, 0); at != b.NextOffset() || err != nil {
+			t.Fatal(at, err)
 		}
 	}
 	stays := ""
@@ -200,8 +200,8 @@ func TestUnreadableRecordsStay(t *testing.T) {
 	c := Cleaner{Keys: NewKeys(0, [16]byte{}), Needed: func(record.Batch) bool { return false }}
 	clean := func(b, want record.Batch) {
 		t.Helper()
-		if at := c.Gather(b, 0); at != 2 {
-			t.Errorf("keys are known up to offset %d", at)
+		if at, err := c.Gather(b, 0); at != 2 || err != nil {
+			t.Errorf("keys are known up to offset %d: %v", at, err)
 		}
 		if left, err := c.Clean(b); err != nil || !bytes.Equal(left, want) || c.Tombstones != 0 {
 			t.Errorf("left %v, %d tombstones, %v", left, c.Tombstones, err)
@@ -240,7 +240,68 @@ func TestTooLargeBatchEndsThePass(t *testing.T) {
 	}
 }
 
+// A batch with more keys than fit takes several passes. If its records share an offset, no pass can
+// advance, so it must fail.
+func TestPassAdvancesOrFails(t *testing.T) {
+	var all record.Builder
+	var sameOffset []byte
+	for i := range slotsMin {
+		var one record.Builder
+		one.Add(5, fmt.Append(nil, i), nil)
+		all.Add(5, fmt.Append(nil, i), nil)
+		b, err := one.Build(0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		sameOffset = append(sameOffset, b[record.HeaderBytes:]...)
+	}
+	b, err := all.Build(0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := Cleaner{Keys: NewKeys(0, [16]byte{})}
+	if at, err := c.Gather(b, 0); at == 0 || at == b.NextOffset() || err != nil {
+		t.Errorf("rising offsets: the pass ends at %d: %v", at, err)
+	}
+	c = Cleaner{Keys: NewKeys(0, [16]byte{})}
+	if at, err := c.Gather(append(b[:record.HeaderBytes], sameOffset...), 0); err == nil {
+		t.Errorf("one offset: the pass ends at %d without an error", at)
+	}
+}
+
 func TestKeysCopyNoKey(t *testing.T) {
 	key := make([]byte, 20<<20)
 	testalloc.Bounded(func(*testing.T) { NewKeys(0, [16]byte{}).Put(key, 0) })(t)
+}
+
+// Consumers can read a record with very many headers, so its batch must not be skipped either.
+func TestRecordWithTooManyHeadersEndsThePass(t *testing.T) {
+	var builder record.Builder
+	builder.Add(5, []byte("a"), []byte("v"), make([]record.Header, 300_000)...)
+	b, err := builder.Build(0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := Cleaner{Keys: NewKeys(0, [16]byte{})}
+	if _, err := c.Changes(b); err == nil {
+		t.Error("Changes skips the batch")
+	}
+	if _, err := c.Clean(b); err == nil {
+		t.Error("Clean skips the batch")
+	}
+}
+
+// Retention must not take the rest of a new batch for ancient.
+func TestRecordWithoutATimeKeepsThatOfItsBatch(t *testing.T) {
+	var builder record.Builder
+	builder.Add(-1, []byte("a"), []byte("v"))
+	builder.Add(5000, []byte("b"), nil)
+	b, err := builder.Build(0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := Cleaner{Keys: NewKeys(0, [16]byte{}), DropTombstones: true}
+	if b, err = c.Clean(b); err != nil || b.RecordCount() != 1 || b.MaxTimestamp() != 5000 {
+		t.Errorf("left %x, %v", b, err)
+	}
 }

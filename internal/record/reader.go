@@ -129,6 +129,9 @@ func (r *Reader) Err() error { return r.err }
 // makes nothing of, and 40 in memory: a batch of 20 kB could have a hundred million.
 const headersMax = 1 << 18
 
+// ErrManyHeaders is the ErrCorrupt for a record above that bound. Consumers may still read it.
+var ErrManyHeaders = fmt.Errorf("%w: a record has more than %d headers", ErrCorrupt, headersMax)
+
 func (r *Reader) decode() error {
 	n, w := binary.Varint(r.body)
 	if w <= 0 || n < 0 || n > int64(len(r.body)-w) {
@@ -142,8 +145,11 @@ func (r *Reader) decode() error {
 	r.rec.Key = c.bytes()
 	r.rec.Value = c.bytes()
 	count := c.varint()
-	if c.bad || count < 0 || count > min(int64(len(c.b)), headersMax) || !r.place(ts, delta) {
+	if c.bad || count < 0 || count > int64(len(c.b)) || !r.place(ts, delta) {
 		return fmt.Errorf("%w: record fields", ErrCorrupt)
+	}
+	if count > headersMax {
+		return ErrManyHeaders
 	}
 	clear(r.rec.Headers) // a record with fewer headers would keep the keys of earlier ones
 	r.rec.Headers = slices.Grow(r.rec.Headers[:0], int(count))

@@ -78,7 +78,7 @@ func (b Batch) with(base Offset, body []byte, count int32, newest int64) (Batch,
 			return nil, fmt.Errorf("batch at offset %d: %w", b.BaseOffset(), err)
 		}
 		out = packed
-		if !b.LogAppendTime() {
+		if !b.LogAppendTime() && newest >= 0 { // retention would delete a batch without a time at once
 			binary.BigEndian.PutUint64(out[35:], uint64(newest))
 		}
 	}

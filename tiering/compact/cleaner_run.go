@@ -129,7 +129,11 @@ func (p *cleanerRun) gather(ctx context.Context, m *manifest.Manifest) error {
 		if err := p.proof.take(b, !p.cleaner.IsAborted(b)); err != nil {
 			return err
 		}
-		if p.gathered = p.cleaner.Gather(b, p.gathered); p.gathered < b.NextOffset() || p.gathered >= p.gatherEnd {
+		next, err := p.cleaner.Gather(b, p.gathered)
+		if err != nil {
+			return err
+		}
+		if p.gathered = next; p.gathered < b.NextOffset() || p.gathered >= p.gatherEnd {
 			p.gatherEnd = p.gathered
 			return errStop
 		}

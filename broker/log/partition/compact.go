@@ -296,7 +296,10 @@ func (r *compaction) gather(ctx context.Context, infos []segment.Info, plan clea
 				if b.NextOffset() <= at {
 					continue
 				}
-				next := r.cleaner.Gather(b, at)
+				next, err := r.cleaner.Gather(b, at)
+				if err != nil {
+					return err
+				}
 				if at = next; next < b.NextOffset() {
 					return errFull
 				}
