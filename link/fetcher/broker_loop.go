@@ -16,6 +16,7 @@ import (
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/loop"
 	"tidewater/internal/record"
+	"tidewater/link/source"
 )
 
 const (
@@ -59,6 +60,8 @@ type brokerLoop struct {
 	session session
 	bytes   int // of records in the last response
 
+	suspects suspects
+
 	mu    sync.Mutex
 	feeds []*feed
 }
@@ -81,7 +84,7 @@ func (b *brokerLoop) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		began, all, wait := time.Now(), b.live(), idleWait
 		feeds := slices.DeleteFunc(all, func(f *feed) bool { return !f.Ready() || began.Before(f.notBefore) })
-		if len(feeds) < len(all) {
+		if feeds = b.suspects.narrow(feeds); len(feeds) < len(all) {
 			wait = shortWait
 		}
 		if len(feeds) == 0 {
@@ -89,6 +92,9 @@ func (b *brokerLoop) run(ctx context.Context) {
 			continue
 		}
 		if err := guard.Call(func() error { return b.round(ctx, feeds, wait) }); err != nil {
+			if errors.Is(err, source.ErrTooLarge) {
+				b.suspects.refused(feeds, err)
+			}
 			// The next connection may reach another cluster or topic. New feeds check both ids.
 			b.session.epoch, b.bytes = 0, 0
 			endAll(b.live(), fmt.Errorf("fetch from the source: %w", err))
@@ -170,6 +176,7 @@ func (b *brokerLoop) fetch(ctx context.Context, feeds []*feed, wait time.Duratio
 		b.bytes += len(p.RecordBatches)
 	}
 	held.Resize(2 * b.bytes)
+	b.suspects.answered(feeds, answers, b.bytes)
 	got.complete = resp.ThrottleMillis == 0 // a quota makes a response empty, whatever the source has
 	for f, p := range answers {
 		switch _, epoch := f.Position(); {

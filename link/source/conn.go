@@ -28,6 +28,9 @@ const (
 	smallBytesMax = 16 << 10
 )
 
+// ErrTooLarge says that a response exceeds a limit. A request for less may succeed.
+var ErrTooLarge = errors.New("the response is too large")
+
 // frames has the buffers in which responses are checked, so that an idle connection has none.
 var frames = sync.Pool{New: func() any { return new(bytes.Buffer) }}
 
@@ -90,6 +93,9 @@ func (c *checkedConn) receive() (*bytes.Buffer, error) {
 	}
 	sent, ok := c.dequeue()
 	size := int64(binary.BigEndian.Uint32(prefix[:]))
+	if ok && apis[sent.key].lists && size > ResponseBytesMax {
+		return nil, fmt.Errorf("%w: %s answers %s with %d bytes, and the limit is %d", ErrTooLarge, c.RemoteAddr(), sent.key.Name(), size, ResponseBytesMax)
+	}
 	if !ok || size > ResponseBytesMax || !apis[sent.key].lists && size > answerBytesBase+answerBytesFactor*int64(sent.bytes) {
 		return nil, fmt.Errorf("%s answers %s with %d bytes, which is too much; check that it is a Kafka broker, and whether it requires TLS",
 			c.RemoteAddr(), sent.key.Name(), size)

@@ -19,7 +19,7 @@ func TestLargeResponsesAreRefusedUnread(t *testing.T) {
 		size uint32
 		want string
 	}{
-		{kmsg.Fetch, ResponseBytesMax + 1, "too much"}, {kmsg.ListOffsets, 1 << 20, "too much"},
+		{kmsg.Fetch, ResponseBytesMax + 1, ErrTooLarge.Error()}, {kmsg.ApiVersions, ResponseBytesMax + 1, "TLS"}, {kmsg.ListOffsets, 1 << 20, "too much"},
 		{kmsg.Metadata, 1 << 20, "no memory"}, {kmsg.Metadata, smallBytesMax, "EOF"},
 	} {
 		ours, theirs := net.Pipe()
