@@ -9,14 +9,17 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"reflect"
 	"strings"
 
 	"tidewater/schema"
 )
 
 const (
-	// versionsAtOnce is the size of a page, and versionsMax limits all pages together.
+	// versionsAtOnce is the largest page, and versionsMax limits all pages together.
 	versionsAtOnce, versionsMax = 500, 100_000
+	// After a page below smallPageBytes, one with twice the versions is likely to fit.
+	smallPageBytes = schema.AnswerBytesMax / 4
 	// levelBytesMax limits the response with a compatibility level.
 	levelBytesMax = 1 << 20
 )
@@ -25,6 +28,8 @@ const (
 type Registry struct {
 	keys   registryKeys
 	client *http.Client
+	// listBytesMax limits a page, and the memory of all pages together.
+	listBytesMax int64
 }
 
 // VersionName identifies a version in its registry.
@@ -48,7 +53,7 @@ func OpenRegistry(cfg Config) (*Registry, error) {
 		return nil, e.errorf("registry: %v", err)
 	}
 	keys.URL = base
-	return &Registry{keys: keys, client: client}, nil
+	return &Registry{keys: keys, client: client, listBytesMax: keptBytesMax}, nil
 }
 
 // Close closes the connections.
@@ -69,13 +74,18 @@ func (r *Registry) get(ctx context.Context, path string, bytesMax int64, read fu
 		return false, fmt.Errorf("reach the source's registry: %w", err)
 	}
 	defer func() { _ = resp.Body.Close() }()
-	body := io.LimitReader(resp.Body, bytesMax)
+	body := &io.LimitedReader{R: resp.Body, N: bytesMax}
+	if resp.StatusCode == http.StatusUnprocessableEntity && strings.HasPrefix(path, "/schemas?") { // how Tidewater refuses a large page
+		return false, fmt.Errorf("the source's registry answers GET %.200s with status %d: %w", path, resp.StatusCode, ErrTooLarge)
+	}
 	if found = resp.StatusCode == http.StatusOK; !found && resp.StatusCode != http.StatusNotFound {
 		return false, fmt.Errorf("the source's registry answers GET %.200s with status %d; "+
 			"check --source-registry, the login in link-keys-file, and its right to read schemas", path, resp.StatusCode)
 	}
 	if found && read != nil {
-		if err := read(json.NewDecoder(body)); err != nil {
+		if err := read(json.NewDecoder(body)); err != nil && body.N == 0 {
+			return false, fmt.Errorf("read %.200s of the source's registry, up to %d bytes: %w", path, bytesMax, ErrTooLarge)
+		} else if err != nil {
 			return false, fmt.Errorf("read %.200s of the source's registry, up to %d bytes: %.200s", path, bytesMax, err)
 		}
 	}
@@ -119,32 +129,65 @@ func (r *Registry) Versions(ctx context.Context) (map[VersionName]*schema.Versio
 
 // list reads pages until one has nothing new. A registry may return smaller pages, or ignore them.
 func (r *Registry) list(ctx context.Context, deleted bool) (map[VersionName]*schema.Version, error) {
-	all, bytes := map[VersionName]*schema.Version{}, int64(0)
-	readPage := func(d *json.Decoder) error {
-		if begin, err := d.Token(); err != nil || begin != json.Delim('[') {
-			return errors.New("want a JSON array")
-		}
-		for n := 0; d.More(); n++ {
-			v, start := &schema.Version{}, d.InputOffset()
-			if err := d.Decode(v); err != nil {
-				return err
-			}
-			if name := (VersionName{v.Subject, v.Version}); all[name] == nil {
-				all[name], bytes = v, bytes+d.InputOffset()-start+entryBytes*int64(len(v.References))
-			}
-			if max(n, len(all)) > versionsMax || bytes > keptBytesMax {
-				return fmt.Errorf("it has more than %d versions, or they are too large", versionsMax)
-			}
-		}
-		_, err := d.Token() // fails if the array is cut off
-		return err
-	}
-	for before := -1; len(all) > before; {
-		before = len(all)
-		path := fmt.Sprintf("/schemas?deleted=%t&offset=%d&limit=%d", deleted, before, versionsAtOnce)
-		if found, err := r.get(ctx, path, keptBytesMax, readPage); !found {
+	l := versionList{all: map[VersionName]*schema.Version{}, byID: map[int]*schema.Schema{}, bytesMax: r.listBytesMax}
+	for limit := versionsAtOnce; ; {
+		before := len(l.all)
+		path := fmt.Sprintf("/schemas?deleted=%t&offset=%d&limit=%d", deleted, before, limit)
+		switch found, err := r.get(ctx, path, r.listBytesMax, l.readPage); {
+		case errors.Is(err, ErrTooLarge) && limit > 1:
+			limit /= 2
+		case !found:
 			return nil, cmp.Or(err, errors.New("the source's registry lacks GET /schemas; check --source-registry"))
+		case len(l.all) == before:
+			return l.all, nil
+		case l.pageBytes < smallPageBytes:
+			limit = min(2*limit, versionsAtOnce)
 		}
 	}
-	return all, nil
+}
+
+// versionList collects the pages of a list.
+type versionList struct {
+	all       map[VersionName]*schema.Version
+	byID      map[int]*schema.Schema // the first schema with each id
+	keptBytes int64
+	bytesMax  int64 // limits keptBytes
+	pageBytes int64 // of the last complete page
+}
+
+func (l *versionList) readPage(d *json.Decoder) error {
+	if begin, err := d.Token(); err != nil || begin != json.Delim('[') {
+		return errors.New("want a JSON array")
+	}
+	for n := 0; d.More(); n++ {
+		v, start := &schema.Version{}, d.InputOffset()
+		if err := d.Decode(v); err != nil {
+			return err
+		}
+		l.add(v, d.InputOffset()-start)
+		if max(n, len(l.all)) > versionsMax || l.keptBytes > l.bytesMax {
+			return fmt.Errorf("it has more than %d versions, or they are too large", versionsMax)
+		}
+	}
+	l.pageBytes = d.InputOffset()
+	_, err := d.Token() // fails if the array is cut off
+	return err
+}
+
+// add keeps a version, unless the list has it. Versions with the same schema share its memory.
+func (l *versionList) add(v *schema.Version, encodedBytes int64) {
+	name := VersionName{v.Subject, v.Version}
+	if l.all[name] != nil {
+		return
+	}
+	l.all[name] = v
+	// The id alone proves nothing: each context of a registry assigns its own ids.
+	if first := l.byID[v.ID]; first == nil {
+		l.byID[v.ID] = &v.Schema
+	} else if reflect.DeepEqual(first, &v.Schema) {
+		v.Schema = *first
+		l.keptBytes += entryBytes + int64(len(v.Subject))
+		return
+	}
+	l.keptBytes += encodedBytes + entryBytes*int64(len(v.References))
 }
