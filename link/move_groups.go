@@ -96,7 +96,7 @@ func readAtSource(ctx context.Context, from *source.Client, listed source.GroupL
 		byBroker[g.Broker] = append(byBroker[g.Broker], id)
 	}
 	for broker, ids := range byBroker {
-		for some := range slices.Chunk(ids, groupsAtOnce) {
+		err := source.InChunks(ids, groupsAtOnce, func(some []string) error {
 			found, err := from.ReadOffsets(ctx, broker, some, nil, func(topic string, p int32) bool { return p >= 0 && int(p) < len(ends[topic]) })
 			for id, g := range found {
 				err = cmp.Or(err, g.Err)
@@ -104,9 +104,10 @@ func readAtSource(ctx context.Context, from *source.Client, listed source.GroupL
 					read[group.Place{Group: id, Topic: o.Topic, Partition: o.Partition}] = min(o.Offset, int64(ends[o.Topic][o.Partition]))
 				}
 			}
-			if err != nil {
-				return nil, fmt.Errorf("read the offsets of groups at the source: %w", err)
-			}
+			return err
+		})
+		if err != nil {
+			return nil, fmt.Errorf("read the offsets of groups at the source: %w", err)
 		}
 	}
 	return read, nil

@@ -77,12 +77,8 @@ func (p *pass) run(ctx context.Context, wants func(group string) bool) (err erro
 		byBroker[g.Broker] = append(byBroker[g.Broker], id)
 	}
 	for broker, ids := range byBroker {
-		for some := range slices.Chunk(ids, groupsAtOnce) {
-			if failure := p.copy(ctx, broker, some); failure != nil {
-				err = cmp.Or(err, failure)
-				break
-			}
-		}
+		// A group that is too large must be an error, because a cutover ignores the Report.
+		err = cmp.Or(err, source.InChunks(ids, groupsAtOnce, func(some []string) error { return p.copy(ctx, broker, some) }))
 	}
 	return err
 }

@@ -115,6 +115,9 @@ func (c *checkedConn) receive() (*bytes.Buffer, error) {
 		return nil, err
 	}
 	named, ok := sent.weigh(frame.Bytes()[len(prefix):])
+	if !ok && named > namedMax && sent.key == kmsg.OffsetFetch {
+		return nil, fmt.Errorf("%w: %s answers with more than %d offsets", ErrTooLarge, c.RemoteAddr(), namedMax)
+	}
 	if !ok {
 		return nil, fmt.Errorf("the response of %s to %s v%d is malformed, or has more than %d elements or %d brokers",
 			c.RemoteAddr(), sent.key.Name(), sent.version, namedMax, brokersMax)
@@ -133,6 +136,12 @@ func (c *checkedConn) claimDecoded(key kmsg.Key, size, named int) error {
 		return c.largest.raise(size + named*namedBytes)
 	case kmsg.Fetch: // its caller reserves memory for the records
 		return c.last.raise(named * namedBytes)
+	case kmsg.OffsetFetch: // fewer groups may fit
+		err := c.last.raise(size + named*namedBytes)
+		if err != nil && !errors.Is(err, net.ErrClosed) {
+			return fmt.Errorf("%w: %w", ErrTooLarge, err)
+		}
+		return err
 	}
 	return c.last.raise(size + named*namedBytes)
 }

@@ -134,3 +134,17 @@ func TestDecodedResponsesCountWhileTheyAreKept(t *testing.T) {
 		t.Errorf("%d bytes stay reserved", used)
 	}
 }
+
+func TestTooManyOffsetsAreTooLarge(t *testing.T) {
+	noMemory := func(int) (func(), error) { return nil, errors.New("no memory") }
+	for topics, admit := range map[int]Admit{namedMax + 1: nil, 1000: noMemory} {
+		// Version 0 has a correlation id and the topics. An empty topic is six zeros.
+		body := append(binary.BigEndian.AppendUint32(make([]byte, 4), uint32(topics)), make([]byte, 6*topics)...)
+		ours, theirs := net.Pipe()
+		go func() { _, _ = theirs.Write(append(binary.BigEndian.AppendUint32(nil, uint32(len(body))), body...)) }()
+		conn := &checkedConn{Conn: ours, last: claim{admit: admit}, unanswered: []sentRequest{{key: kmsg.OffsetFetch}}}
+		if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, ErrTooLarge) {
+			t.Errorf("%d topics: %v", topics, err)
+		}
+	}
+}

@@ -73,6 +73,16 @@ func ask[R kmsg.Response](ctx context.Context, to kmsg.Requestor, req kmsg.Reque
 	return resp.(R), nil
 }
 
+// askWithRetry repeats a failed request once. An old connection may have broken, and franz-go
+// reports a refused response before it closes that connection.
+func askWithRetry[R kmsg.Response](ctx context.Context, to kmsg.Requestor, req kmsg.Request) (R, error) {
+	resp, err := ask[R](ctx, to, req)
+	if err != nil && ctx.Err() == nil && !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, ErrTooLarge) {
+		return ask[R](ctx, to, req)
+	}
+	return resp, err
+}
+
 // ListGroups lists the wanted groups, without share groups, if the source has this cluster id. With
 // an error, it still returns the groups of the brokers that answer.
 func (c *Client) ListGroups(ctx context.Context, clusterID string, wants func(id string) bool) (GroupListing, error) {
@@ -89,10 +99,7 @@ func (c *Client) ListGroups(ctx context.Context, clusterID string, wants func(id
 	requests.SetLimit(requestsAtOnce)
 	for _, b := range cluster.Brokers {
 		requests.Go(func() error {
-			resp, err := ask[*kmsg.ListGroupsResponse](ctx, c.Broker(int(b.NodeID)), &kmsg.ListGroupsRequest{})
-			if err != nil && ctx.Err() == nil && !errors.Is(err, context.DeadlineExceeded) { // an old connection may have broken
-				resp, err = ask[*kmsg.ListGroupsResponse](ctx, c.Broker(int(b.NodeID)), &kmsg.ListGroupsRequest{})
-			}
+			resp, err := askWithRetry[*kmsg.ListGroupsResponse](ctx, c.Broker(int(b.NodeID)), &kmsg.ListGroupsRequest{})
 			if err != nil {
 				return err
 			}
@@ -150,7 +157,7 @@ func (c *Client) ReadOffsets(ctx context.Context, broker int32, ids []string, na
 	found, bytes := map[string]GroupOffsets{}, 0
 	var mu sync.Mutex
 	read := func(ctx context.Context, ids []string) (version int16, _ error) {
-		resp, err := ask[*kmsg.OffsetFetchResponse](ctx, c.Broker(int(broker)), named.request(ids))
+		resp, err := askWithRetry[*kmsg.OffsetFetchResponse](ctx, c.Broker(int(broker)), named.request(ids))
 		if err != nil {
 			return 0, err
 		}
@@ -162,7 +169,7 @@ func (c *Client) ReadOffsets(ctx context.Context, broker int32, ids []string, na
 			}
 		}
 		if bytes > keptBytesMax {
-			return 0, errTooManyGroups
+			return 0, fmt.Errorf("%w: the offsets take more than %d bytes", ErrTooLarge, keptBytesMax)
 		}
 		return resp.Version, nil
 	}
@@ -175,6 +182,25 @@ func (c *Client) ReadOffsets(ctx context.Context, broker int32, ids []string, na
 		requests.Go(func() error { _, err := read(ctx, one); return err })
 	}
 	return found, requests.Wait()
+}
+
+// InChunks calls read for up to atOnce groups at a time, and for both halves of a chunk that fails
+// with ErrTooLarge. Any other error ends it. If groups are too large alone, it continues with the
+// others, and then returns an error that names one of them.
+func InChunks(ids []string, atOnce int, read func(ids []string) error) (tooLarge error) {
+	for some := range slices.Chunk(ids, atOnce) {
+		err := read(some)
+		if errors.Is(err, ErrTooLarge) && len(some) > 1 {
+			err = InChunks(some, (len(some)+1)/2, read)
+		} else if errors.Is(err, ErrTooLarge) {
+			err = fmt.Errorf("read group %.200q: %w; delete offsets that it does not need at the source", some[0], err)
+		}
+		if err != nil && !errors.Is(err, ErrTooLarge) {
+			return err
+		}
+		tooLarge = cmp.Or(tooLarge, err)
+	}
+	return tooLarge
 }
 
 // groupsOf returns a response in the form for several groups.
