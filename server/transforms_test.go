@@ -223,7 +223,7 @@ func TestTransformReadsEachRecordOnce(t *testing.T) {
 func TestTransformMeetsBadRecords(t *testing.T) {
 	t.Parallel()
 	n := openNode(t, testConfig(t.TempDir()))
-	n.topic("in", 1, nil)
+	n.topic("in", 1, map[string]string{"tidewater.trusted.producers": "true"})
 	n.topic("out", 1, map[string]string{"cleanup.policy": "compact", "max.message.bytes": "2000"})
 	n.topic("bad", 1, map[string]string{"max.message.bytes": "2000"})
 	sendTo(t, n.client, "in", 0, "a", "throw-SECRET", "b", "drop", "keyless", "c", "huge", "throw2", "d")
@@ -250,10 +250,10 @@ func TestTransformMeetsBadRecords(t *testing.T) {
 	same, _ := twice.Build(0)
 	same[len(same)-5] = 0 // the offset delta of the second record
 	same.SetCRC()
-	want := []string{"keyless", "huge", "throw2"}
+	want := []string{"keyless", "huge", "throw2", "", ""}
 	for _, b := range []record.Batch{garbage, same} {
-		if n.produce("in", 0, b).ErrorCode == 0 {
-			want = append(want, "")
+		if code := n.produce("in", 0, b).ErrorCode; code != 0 {
+			t.Fatalf("a trusted producer gets error %d", code)
 		}
 	}
 	sendTo(t, n.client, "in", 0, "e")

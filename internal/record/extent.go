@@ -6,6 +6,7 @@ import "math"
 type Extent struct {
 	Oldest, Newest int64 // the smallest and the greatest timestamp
 	Keyless        bool  // at least one record has no key
+	Misnumbered    bool  // the offset deltas are not 0, 1, 2 and so on
 }
 
 // Extent checks the records after the current one as HeadsLeft does, several times faster. If ok is
@@ -17,7 +18,7 @@ func (r *Reader) Extent() (e Extent, ok bool) {
 	b, at := r.body, 0
 	base, deltaMax := r.batch.BaseTimestamp(), int64(r.batch.LastOffsetDelta())
 	e = Extent{Oldest: math.MaxInt64, Newest: math.MinInt64}
-	for range r.left {
+	for i := range int64(r.left) {
 		ms, delta, key, end := headAt(b, at)
 		if end < 0 || delta < 0 || delta > deltaMax {
 			return Extent{}, false
@@ -25,6 +26,7 @@ func (r *Reader) Extent() (e Extent, ok bool) {
 		at = end
 		e.Oldest, e.Newest = min(e.Oldest, base+ms), max(e.Newest, base+ms)
 		e.Keyless = e.Keyless || key < 0
+		e.Misnumbered = e.Misnumbered || delta != i
 	}
 	if r.left > 0 && r.batch.LogAppendTime() {
 		e.Oldest, e.Newest = r.batch.MaxTimestamp(), r.batch.MaxTimestamp()

@@ -94,8 +94,9 @@ func compareReaders(t *testing.T, b Batch) bool {
 		return false
 	}
 	want := Extent{Oldest: math.MaxInt64, Newest: math.MinInt64}
-	for records.Next() {
+	for at := b.BaseOffset(); records.Next(); at++ {
 		one := records.Record()
+		want.Misnumbered = want.Misnumbered || one.Offset != at
 		want.Oldest, want.Newest = min(want.Oldest, one.Timestamp), max(want.Newest, one.Timestamp)
 		want.Keyless = want.Keyless || one.Key == nil
 		if len(one.Headers) == headersMax { // only Records has this limit

@@ -94,6 +94,7 @@ type admission struct {
 
 	first, last int64 // the timestamps that the topic accepts
 	keys        bool  // every record needs a key
+	numbered    bool  // the records must have consecutive offsets; mirrored ones may have gaps
 	compacted   bool  // compaction must be able to rewrite the batch
 	bodyMax     int64 // of the decompressed records
 
@@ -107,7 +108,7 @@ func newAdmission(r logio.AppendRequest, s *topicconfig.Settings, nowMs int64) *
 	if r.Internal {
 		return a
 	}
-	a.keys, a.compacted = s.CleanupCompact, s.CleanupCompact
+	a.keys, a.compacted, a.numbered = s.CleanupCompact, s.CleanupCompact, true
 	if !s.LogAppendTime && !unbounded(s.TimestampBeforeMax) {
 		a.first = nowMs - s.TimestampBeforeMax.Milliseconds()
 	}
@@ -186,13 +187,19 @@ func (a *admission) read(reader *record.Reader, body []byte, heads iter.Seq[*rec
 
 // accepts reports whether the topic accepts all records of the batch.
 func (a *admission) accepts(all record.Extent) bool {
-	return all.Oldest >= a.first && all.Newest <= a.last && !(a.keys && all.Keyless)
+	return all.Oldest >= a.first && all.Newest <= a.last && !(a.keys && all.Keyless) && !(a.numbered && all.Misnumbered)
+}
+
+// misnumbered reports whether the current record has a wrong offset. Consumers would skip it, or
+// others of its batch.
+func (a *admission) misnumbered(one *record.Record) bool {
+	return a.numbered && one.Offset != a.batch.BaseOffset()+record.Offset(a.seen)
 }
 
 func (a *admission) readEach(heads iter.Seq[*record.Record]) {
 	for one := range heads {
 		a.newest = max(a.newest, one.Timestamp)
-		if a.keys && one.Key == nil || one.Timestamp < a.first || one.Timestamp > a.last {
+		if a.keys && one.Key == nil || one.Timestamp < a.first || one.Timestamp > a.last || a.misnumbered(one) {
 			a.refuse(one)
 		}
 		if a.seen++; a.fault != nil && len(a.fault.Records) == atFaultMax {
@@ -218,6 +225,8 @@ func (a *admission) refuse(one *record.Record) {
 	switch {
 	case a.keys && one.Key == nil:
 		err = errNoKey
+	case a.misnumbered(one):
+		err = errMisnumbered
 	case one.Timestamp > a.last:
 		err = fmt.Errorf("%w: %d is later than %d (message.timestamp.after.max.ms)", logio.ErrInvalidTimestamp, one.Timestamp, a.last)
 	case one.Timestamp != -1: // -1 means no timestamp, which Kafka accepts
@@ -233,7 +242,10 @@ func (a *admission) refuse(one *record.Record) {
 	}
 }
 
-var errNoKey = fmt.Errorf("%w: a compacted topic needs a key in every record", logio.ErrInvalidRecord)
+var (
+	errNoKey       = fmt.Errorf("%w: a compacted topic needs a key in every record", logio.ErrInvalidRecord)
+	errMisnumbered = fmt.Errorf("%w: the offset deltas of a batch must be 0, 1, 2 and so on: update the client library", logio.ErrInvalidRecord)
+)
 
 // unbounded reports whether a topic's duration is no limit: it is negative, or as long as Kafka's
 // default (the largest int64 of ms).

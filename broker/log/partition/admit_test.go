@@ -342,3 +342,25 @@ func TestBodiesOfClientsHaveALimit(t *testing.T) {
 		}
 	}
 }
+
+// Consumers skip a record that repeats an offset, so it must not get an ack. The large batch is
+// read as a stream.
+func TestBatchThatRepeatsAnOffsetIsRefused(t *testing.T) {
+	settings := testSettings()
+	for _, valueBytes := range []int{1, 2 * record.PromptBytes} {
+		var two record.Builder
+		two.Add(1, nil, make([]byte, valueBytes))
+		two.Add(1, nil, []byte("y"))
+		b, err := two.Build(0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		b[len(b)-5] = 0 // the offset delta of the second record
+		if b, err = b.WithBody(b[record.HeaderBytes:], record.Zstd); err != nil {
+			t.Fatal(err)
+		}
+		if _, _, err := admit(logio.AppendRequest{Batch: b}, &settings, NewBudget(1<<30, 1), 1); !errors.Is(err, errMisnumbered) {
+			t.Errorf("with a value of %d bytes: %v", valueBytes, err)
+		}
+	}
+}
