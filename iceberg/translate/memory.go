@@ -3,6 +3,7 @@ package translate
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"tidewater/iceberg/mode"
@@ -81,8 +82,14 @@ func (r *batchReader) release() {
 // a corrupt record came from the producer, and consumers cannot read it either. In that case
 // unreadable is the cause, and fn has received the records before it.
 func (r *batchReader) each(ctx context.Context, from, to record.Offset, fn func(*record.Record) error) (unreadable, err error) {
+	last := record.Offset(-1)
 	for r.Next() {
 		rec := r.Record()
+		// A trusted producer can repeat an offset. But the offset identifies a row, also for upserts.
+		if rec.Offset <= last {
+			return fmt.Errorf("%w: offset %d follows offset %d", record.ErrCorrupt, rec.Offset, last), nil
+		}
+		last = rec.Offset
 		if rec.Offset < from || rec.Offset >= to {
 			continue
 		}

@@ -382,3 +382,24 @@ func TestLargeBatchLeavesNothingInMemory(t *testing.T) {
 	}
 	runtime.KeepAlive(tr)
 }
+
+// Two rows with one offset would let an upsert of one key delete the row of another.
+func TestRepeatedOffsetIsUnreadable(t *testing.T) {
+	var two record.Builder
+	two.Add(1, nil, []byte("x"))
+	two.Add(1, nil, []byte("y"))
+	b, err := two.Build(0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	b[len(b)-5] = 0 // the offset delta of the second record
+	var r batchReader
+	defer r.release()
+	if err := r.unpack(t.Context(), b); err != nil {
+		t.Fatal(err)
+	}
+	rows := 0
+	if unreadable, err := r.each(t.Context(), 0, 2, func(*record.Record) error { rows++; return nil }); rows != 1 || unreadable == nil || err != nil {
+		t.Errorf("%d rows; unreadable: %v; error: %v", rows, unreadable, err)
+	}
+}
