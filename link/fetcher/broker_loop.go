@@ -176,8 +176,10 @@ func (b *brokerLoop) fetch(ctx context.Context, feeds []*feed, wait time.Duratio
 		b.bytes += len(p.RecordBatches)
 	}
 	held.Resize(2 * b.bytes)
-	b.suspects.answered(feeds, answers, b.bytes)
 	got.complete = resp.ThrottleMillis == 0 // a quota makes a response empty, whatever the source has
+	if got.complete || b.bytes > 0 {
+		b.suspects.answered(feeds, answers, b.bytes)
+	}
 	for f, p := range answers {
 		switch _, epoch := f.Position(); {
 		case f.Err() != nil:
