@@ -137,7 +137,7 @@ func overLimit(err error) bool {
 // rewrite. If the pass skipped the batch, its old values would outlive their tombstones. The error
 // is no record.ErrCorrupt, because nothing is damaged.
 func tooLarge(b record.Batch) error {
-	return fmt.Errorf("the batch at offset %d is too large to compact; produce the current values of the keys below offset %d again "+
+	return fmt.Errorf("the batch at offset %d is too large to compact, or has too many headers; produce the current values of the keys below offset %d again "+
 		"in smaller batches, then delete the records below that offset", b.BaseOffset(), b.NextOffset())
 }
 
