@@ -110,7 +110,7 @@ func decodeCommit(r *record.Record) *offsetCommit {
 }
 
 // abortDependents aborts the transactions that build on aborted or lost records. It reports whether
-// there are new ones.
+// another round is needed.
 func (r *restorer) abortDependents(past *txn.RestoreResolver, offsets []*offsetsLog, metadata Metadata,
 	of map[txn.TopicPartition]*restore.Partition,
 ) (changed bool) {
@@ -127,6 +127,9 @@ func (r *restorer) abortDependents(past *txn.RestoreResolver, offsets []*offsets
 			for _, c := range list {
 				if !c.committed {
 					continue
+				}
+				if limit.lostSince < past.LossSince && limit.lostPassedBy(c) {
+					past.LossSince, changed = limit.lostSince, true
 				}
 				if follows || limit.passedBy(c) {
 					changed = past.Abort(c.txn) || changed
@@ -152,10 +155,12 @@ type readLimit struct {
 
 // passedBy reports whether the transaction of a commit has read beyond the limit.
 func (l readLimit) passedBy(c *offsetCommit) bool {
-	if c.written+txn.MarginMs < l.created {
-		return false
-	}
-	return c.offset > l.aborted && c.written >= l.abortedSince || c.offset > l.lost && c.written >= l.lostSince
+	return l.lostPassedBy(c) || c.offset > l.aborted && c.written >= max(l.abortedSince, l.created-txn.MarginMs)
+}
+
+// lostPassedBy is passedBy for lost records only.
+func (l readLimit) lostPassedBy(c *offsetCommit) bool {
+	return c.offset > l.lost && c.written >= max(l.lostSince, l.created-txn.MarginMs)
 }
 
 // readLimit returns the limit of a log. p is nil for a partition that is not restored.
@@ -167,7 +172,9 @@ func (r *restorer) readLimit(past *txn.RestoreResolver, metadata Metadata, p *re
 	limit.created = metadata.created(p.Dir.Topic)
 	for _, e := range r.aborted(p, past) {
 		if e.First < min(e.Last, limit.aborted) {
-			limit.aborted, limit.abortedSince = e.First, e.Began-txn.SkewMs
+			// A consumer of committed records commits after the transactions that it has read. So no real
+			// chain leads back before the loss. Invented offsets would lead back by the skew in each round.
+			limit.aborted, limit.abortedSince = e.First, max(e.Began-txn.SkewMs, past.LossSince)
 		}
 	}
 	// At a past time, the ends of logs are those that the user chose.

@@ -109,3 +109,24 @@ func TestOnlyRecentOffsetsPassALimit(t *testing.T) {
 		}
 	}
 }
+
+// Each minute, a transaction writes to a topic and commits an offset far beyond its end. So each
+// seems to have read the next one. Others may have read them, so only those near the loss may go.
+func TestInventedOffsetsAbortNoOldTransactions(t *testing.T) {
+	const minutes, minuteMs = 60, 60_000
+	p := &restore.Partition{End: 2 * minutes, Until: minutes * minuteMs}
+	spans, commits := map[record.Offset]*markerSpan{}, []*offsetCommit{}
+	var markers []logio.Marker
+	for i := range record.Offset(minutes) {
+		e := &markerSpan{logio.Marker{ProducerID: 1, Commit: true, Began: int64(i+1) * minuteMs}, partition.Span{First: 2 * i, Last: 2*i + 1}}
+		spans[e.Last], markers = e, append(markers, e.Marker)
+		commits = append(commits, &offsetCommit{offset: 1 << 60, transactional: true, committed: true, txn: e.txn(), written: e.Began})
+	}
+	r := restorer{replayed: map[record.PartitionID]*partition.ReplayResult{{}: {}}, endings: map[record.PartitionID]map[record.Offset]*markerSpan{{}: spans}}
+	past := txn.NewRestoreResolver(map[txn.TopicPartition]txn.Log{{}: {Markers: markers}}, p.Until)
+	for r.abortDependents(past, []*offsetsLog{{keys: [][]*offsetCommit{commits}}}, Metadata{}, map[txn.TopicPartition]*restore.Partition{{}: p}) {
+	}
+	if got, want := len(r.aborted(p, past)), txn.SkewMs/minuteMs+1; got != want {
+		t.Errorf("the restore aborts %d transactions, want %d", got, want)
+	}
+}

@@ -21,7 +21,8 @@ import (
 //	                     ▲                             ▼
 //	offsets.go: read or followed an aborted one ◂── aborted ──▸ abort markers replace its commit markers
 //
-// The set only grows, and each round that goes on adds a transaction. That bounds the rounds.
+// The set only grows, and each round that goes on adds a transaction, or finds an earlier loss in
+// one of the logs. That bounds the rounds.
 
 // markerSpan is a marker in a log.
 type markerSpan struct {

@@ -3,6 +3,7 @@ package txn
 import (
 	"cmp"
 	"maps"
+	"math"
 	"slices"
 
 	"tidewater/internal/logio"
@@ -36,6 +37,9 @@ type RestoreResolver struct {
 	// Whole has the result of NewestCommits at the promote that made the lost cluster. That promote had
 	// all records, so these transactions and the earlier ones of their producers need no proof.
 	Whole map[int64]logio.TxnPosition
+	// LossSince is the earliest time at which a transaction can have built on lost records, in ms since
+	// the Unix epoch. AbortUnproven lowers it, and so does a caller that finds another loss.
+	LossSince int64
 
 	logs   map[TopicPartition]Log
 	newest int64 // time of the last write to the bucket
@@ -137,7 +141,7 @@ const forgottenMs = 24 * 3_600_000
 func NewRestoreResolver(logs map[TopicPartition]Log, newest int64) *RestoreResolver {
 	p := &RestoreResolver{logs: logs, since: newest - reportedMs, markers: map[int64][]logio.Marker{}, open: map[int64]bool{},
 		decisions: map[int64][]restoredTransaction{}, ids: map[string]*stateRecord{}, lists: commitLists{max: listsBytesMax}}
-	p.newest, p.abortDecisions = newest, newAbortDecisions()
+	p.newest, p.abortDecisions, p.LossSince = newest, newAbortDecisions(), math.MaxInt64
 	for _, at := range slices.SortedFunc(maps.Keys(logs), comparePlaces) {
 		l := logs[at]
 		p.See(l.Markers)
@@ -159,11 +163,13 @@ func (p *RestoreResolver) Metadata(savedAt int64, has func(TopicPartition) bool)
 // Sought lists the producers whose markers the caller must look for in older parts of logs.
 // NewRestoreResolver got those of the newest parts only.
 func (p *RestoreResolver) Sought() (list []MarkerSearch) {
+	outcomes := p.outcomeSearches()
 	for _, at := range slices.SortedFunc(maps.Keys(p.logs), comparePlaces) {
 		for i := range p.logs[at].Producers {
 			x := &p.logs[at].Producers[i]
-			if x.TxnStart >= 0 {
-				list = append(list, p.elsewhere(at, x)...)
+			if s, ok := outcomes[x.ID]; ok && s.In(p.logs[at].Producers) {
+				s.TopicPartition = at
+				list = append(list, s)
 			}
 			// This log has the end of a transaction that the restored __transaction_state does not have yet.
 			// Only the marker can name the other partitions of the transaction, and they may lack their part.
@@ -182,13 +188,35 @@ func (p *RestoreResolver) Sought() (list []MarkerSearch) {
 	return list
 }
 
-// elsewhere returns the logs that may have the marker of a transaction that is open in the log at.
-// It returns none if the outcome is known already.
-func (p *RestoreResolver) elsewhere(at TopicPartition, x *logio.ProducerState) (list []MarkerSearch) {
-	s := MarkerSearch{ProducerID: x.ID, epoch: x.Epoch}
+// outcomeSearches returns, by producer, one search that covers its open transactions in all logs.
+// A search for each pair of logs would take gigabytes.
+func (p *RestoreResolver) outcomeSearches() map[int64]MarkerSearch {
+	all := map[int64]MarkerSearch{}
+	for at, l := range p.logs { // minimums, so the order does not matter
+		for i := range l.Producers {
+			s, needed := p.outcomeSearch(at, &l.Producers[i])
+			if !needed {
+				continue
+			}
+			if other, ok := all[s.ProducerID]; ok {
+				s.epoch, s.began = min(s.epoch, other.epoch), min(s.began, other.began)
+			}
+			all[s.ProducerID] = s
+		}
+	}
+	return all
+}
+
+// outcomeSearch returns the search for the marker of a transaction that is open in the log at. None
+// is needed if the outcome is known already.
+func (p *RestoreResolver) outcomeSearch(at TopicPartition, x *logio.ProducerState) (s MarkerSearch, needed bool) {
+	if x.TxnStart < 0 {
+		return s, false
+	}
+	s = MarkerSearch{ProducerID: x.ID, epoch: x.Epoch}
 	switch d := p.openIn(at, x); {
 	case d != nil && d.outcome != undecided:
-		return nil
+		return s, false
 	case d != nil:
 		s.began = d.began
 	default:
@@ -197,12 +225,7 @@ func (p *RestoreResolver) elsewhere(at TopicPartition, x *logio.ProducerState) (
 		_, to := p.decidedTo(x.ID)
 		s.began = max(x.Ended, to) + 1
 	}
-	for _, s.TopicPartition = range slices.SortedFunc(maps.Keys(p.logs), comparePlaces) {
-		if s.TopicPartition != at && s.In(p.logs[s.TopicPartition].Producers) {
-			list = append(list, s)
-		}
-	}
-	return list
+	return s, true
 }
 
 // Ends returns the markers that logs lack, and the parts of committed transactions that may have

@@ -379,3 +379,17 @@ func TestTransactionIsCommittedWhereItsStartIsUnknown(t *testing.T) {
 		}
 	}
 }
+
+// A transaction is open in many logs, and many others may have its marker. Each needs one search.
+func TestSearchesDoNotMultiply(t *testing.T) {
+	const half = 100
+	logs := map[TopicPartition]Log{}
+	for i := range int32(half) {
+		logs[TopicPartition{"open", i}] = Log{Producers: []logio.ProducerState{{ID: 7, Ended: int64(half - i), CoordinatorEpoch: -1}}}
+		logs[TopicPartition{"other", i}] = Log{Producers: []logio.ProducerState{{ID: 7, Epoch: 1, TxnStart: -1, CoordinatorEpoch: -1}}}
+	}
+	list := slices.DeleteFunc(NewRestoreResolver(logs, 2*reportedMs).Sought(), func(s MarkerSearch) bool { return s.Topic != "other" })
+	if len(list) != half || list[0].began != 2 {
+		t.Errorf("%d searches in %d logs; the first is %+v", len(list), half, list[0])
+	}
+}

@@ -95,6 +95,7 @@ func (p *RestoreResolver) AbortUnproven(complete func(TopicPartition, int64) boo
 		known := func(at TopicPartition) bool { return complete(at, producer) }
 		changed = p.findBehind(producer, known) || changed
 		if began := p.firstUnproven(producer, known); began > 0 {
+			p.LossSince = min(p.LossSince, began-SkewMs)
 			changed = p.Abort(Txn{producer, began}) || changed
 		}
 	}
@@ -225,6 +226,7 @@ func (p *RestoreResolver) findBehind(producer int64, complete func(TopicPartitio
 }
 
 // Abort aborts a transaction and all later ones of its producer. It reports whether that is new.
+// If the cause is a new loss, the caller must lower LossSince.
 func (p *RestoreResolver) Abort(t Txn) bool {
 	at := p.position(t)
 	if at < 0 || t.ProducerID < p.JudgedEnd || p.whole(t.ProducerID, &p.history(t.ProducerID)[at]) {
