@@ -10,6 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"golang.org/x/sync/errgroup"
 
 	"tidewater/broker/cluster"
 	"tidewater/broker/coordinator/group"
@@ -26,6 +27,8 @@ import (
 const (
 	// groupsAgain is the pause before a coordinator that is not ready is asked again.
 	groupsAgain = 20 * time.Millisecond
+	// adoptionsAtOnce lets many groups share each write to the disk.
+	adoptionsAtOnce = 32
 	// listVersion is the first version of ListGroups that has the type of a group.
 	listVersion = 5
 )
@@ -142,19 +145,8 @@ func (g *Groups) read(ctx context.Context, partition int32) (found partitionOffs
 // RestoreOffsets commits the offsets of a promotion that are newer than the source's, moves all
 // groups from its offsets to its report, and saves it in dataDir. It can run again after a crash.
 func RestoreOffsets(ctx context.Context, groups *group.Coordinator, p *offline.Promotion, dataDir string) error {
-	committing, stop := context.WithTimeout(ctx, groupsTimeout)
-	defer stop()
 	r := &p.Report
-	for _, g := range p.Offsets {
-		switch all, err := adopt(committing, groups, g); {
-		case err != nil:
-			r.LostGroups = append(r.LostGroups, fmt.Sprintf("%s (%v)", g.Group, err))
-		case all:
-			r.Groups = append(r.Groups, g.Group)
-		default:
-			r.SourceGroups = append(r.SourceGroups, g.Group)
-		}
-	}
+	adoptAll(ctx, p.Offsets, r, func(ctx context.Context, g offline.GroupOffsets) (bool, error) { return adopt(ctx, groups, g) })
 	p.Offsets = nil
 	for _, names := range [][]string{r.Groups, r.SourceGroups, r.LostGroups} {
 		slices.Sort(names)
@@ -163,6 +155,37 @@ func RestoreOffsets(ctx context.Context, groups *group.Coordinator, p *offline.P
 		return err // the next start tries again
 	}
 	return p.Save(dataDir)
+}
+
+// adoptAll adopts each group, and reports its outcome. It gives up only after groupsTimeout without
+// a success, so that one user's many groups cannot cost others their offsets.
+func adoptAll(ctx context.Context, list []offline.GroupOffsets, r *offline.PromoteReport, adopt func(context.Context, offline.GroupOffsets) (bool, error)) {
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	stalled := time.AfterFunc(groupsTimeout, stop)
+	defer stalled.Stop()
+	var mu sync.Mutex // guards r
+	var running errgroup.Group
+	running.SetLimit(adoptionsAtOnce)
+	for _, g := range list {
+		running.Go(func() error {
+			all, err := adopt(ctx, g)
+			mu.Lock()
+			defer mu.Unlock()
+			switch {
+			case err != nil:
+				r.LostGroups = append(r.LostGroups, fmt.Sprintf("%s (%v)", g.Group, err))
+				return nil
+			case all:
+				r.Groups = append(r.Groups, g.Group)
+			default:
+				r.SourceGroups = append(r.SourceGroups, g.Group)
+			}
+			stalled.Reset(groupsTimeout)
+			return nil
+		})
+	}
+	_ = running.Wait() // the report has the errors
 }
 
 // adopt calls Coordinator.Adopt until its error is not retriable, or the context ends.
