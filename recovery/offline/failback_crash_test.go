@@ -179,3 +179,11 @@ func TestUnreadableReplicaStopsOnlyItself(t *testing.T) {
 		t.Errorf("the report names %q as unread, want t-0 and its mark", report.Unread)
 	}
 }
+
+func TestLongTopicNamesLeaveRoomForTheFilesOfAReplay(t *testing.T) {
+	long := strings.Repeat("x", 248)
+	a, b := savedFileName(&cluster.Topic{Name: long + "a", ID: record.TopicID{1}}), savedFileName(&cluster.Topic{Name: long + "b", ID: record.TopicID{2}})
+	if a == b || len(a+".replayed.new-4294967295") > 255 {
+		t.Errorf("the files are %s and %s", a, b)
+	}
+}

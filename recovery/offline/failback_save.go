@@ -128,8 +128,7 @@ type topicFiles struct{ plain, committed, undecided *recordFile }
 
 // saveTopic writes the files of one topic, and adds those that have records to the report.
 func (s *saver) saveTopic(ctx context.Context, t *cluster.Topic) (err error) {
-	// A topic's name has up to 249 characters, so that the suffix fits into a file's name.
-	in := func(dir string) *recordFile { return s.file(t.Name, path.Join(dir, t.Name+".jsonl")) }
+	in := func(dir string) *recordFile { return s.file(t.Name, path.Join(dir, savedFileName(t))) }
 	files := topicFiles{plain: in(recordsDir), committed: in(transactionsDir), undecided: in(undecidedDir)}
 	files.committed.Transactional, files.undecided.Undecided = true, true
 	if t.Name == schemasTopic {
@@ -158,6 +157,16 @@ func (s *saver) saveTopic(ctx context.Context, t *cluster.Topic) (err error) {
 		}
 	}
 	return err
+}
+
+// savedFileName returns the name of a topic's files. It shortens a long one, because a file's name
+// has at most 255 bytes, and a replay appends suffixes. Each record names its topic.
+func savedFileName(t *cluster.Topic) string {
+	const nameBytesMax = 180
+	if len(t.Name) > nameBytesMax {
+		return fmt.Sprintf("%s+%x.jsonl", t.Name[:nameBytesMax], t.ID[:])
+	}
+	return t.Name + ".jsonl"
 }
 
 // file returns a file for records of a topic. name is relative to the folder.
