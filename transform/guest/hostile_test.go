@@ -106,7 +106,10 @@ func wantBoundedMemory(t *testing.T, ended *process) {
 }
 
 func TestHostileCodeFailsToStart(t *testing.T) {
-	good := testModule{}.assemble()
+	good, wantNesting := testModule{}.assemble(), "Maximum nesting depth"
+	if confine.MemoryFactor > 1 { // with the race detector, the parser runs out of memory first
+		wantNesting = wantMemory
+	}
 	for name, c := range map[string]struct {
 		code []byte
 		want string
@@ -116,7 +119,7 @@ func TestHostileCodeFailsToStart(t *testing.T) {
 		"export":             {[]byte("export function transform() {}"), "without import and export"},
 		"script throws":      {[]byte("throw 'early'"), "line 1: early"},
 		"script loops":       {[]byte("for (;;) {}"), wantTime},
-		"script nests":       {[]byte(strings.Repeat("(", 1<<18)), "Maximum nesting depth"},
+		"script nests":       {[]byte(strings.Repeat("(", 1<<18)), wantNesting},
 		"cut module":         {good[:len(good)/2], "not valid WebAssembly"},
 		"empty module":       {good[:8], "no function _start"},
 		"unknown import":     {[]byte(strings.Replace(string(good), "fd_write", "fd_wrote", 1)), `cannot start: "fd_wrote"`},
