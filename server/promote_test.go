@@ -294,6 +294,8 @@ func TestSourceResumesAfterAnAbandonedPromote(t *testing.T) {
 	stop(time.Hour)
 	source.close()
 	source = openNode(t, source.cfg)
+	// The broker has not answered this stop, so only the bucket has it.
+	until(t, "the broker has reached the bucket", func() error { return unless(source.bucket.Connected(), "not yet") })
 	if p := source.produce("t", 0, batchOf(t, nil, []byte("v"))); p.ErrorMessage == nil || !strings.Contains(*p.ErrorMessage, "being promoted") {
 		t.Errorf("produce to a stopped source: %+v", p)
 	}
