@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"math"
 	"math/rand/v2"
 	"os"
@@ -324,13 +325,16 @@ func (n *nemesis) diskFull(ctx context.Context) (string, error) {
 	return fmt.Sprintf("disk of broker %d, leader of partition 0, full (%d MiB taken)", id, taken>>20), err
 }
 
-// fillDisk takes up to bytesMax of a broker's disk, with a file of that name.
+// fillDisk extends a file on a broker's disk, until it has bytesMax or the disk is full.
 func (n *nemesis) fillDisk(id int, name string, bytesMax int64) (taken int64, _ error) {
-	f, err := os.Create(filepath.Join(n.cluster.mountPoint(id), name))
+	f, err := os.OpenFile(filepath.Join(n.cluster.mountPoint(id), name), os.O_CREATE|os.O_WRONLY, 0o600)
 	if err != nil {
 		return 0, fmt.Errorf("fill disk: %w", err)
 	}
 	defer f.Close()
+	if taken, err = f.Seek(0, io.SeekEnd); err != nil {
+		return 0, fmt.Errorf("fill disk: %w", err)
+	}
 	// Allocate ever smaller extents until no block is free.
 	for size := int64(1 << 30); size >= 4096; {
 		if size > bytesMax-taken || syscall.Fallocate(int(f.Fd()), 0, taken, size) != nil {
@@ -351,6 +355,10 @@ const leaveWithin = 30 * time.Second
 func (n *nemesis) diskFree(ctx context.Context) error {
 	var stays error
 	for end := time.Now().Add(leaveWithin); n.full != 0; time.Sleep(100 * time.Millisecond) {
+		// A broker frees spare journal files and uploaded segments. With that space it may stay leader.
+		if _, err := n.fillDisk(n.full, filler, math.MaxInt64); err != nil {
+			return err
+		}
 		id, err := n.leader(ctx)
 		if err == nil && id != n.full {
 			n.full = 0
