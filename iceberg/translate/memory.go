@@ -89,6 +89,10 @@ func (r *batchReader) each(ctx context.Context, from, to record.Offset, fn func(
 		if rec.Offset <= last {
 			return fmt.Errorf("%w: offset %d follows offset %d", record.ErrCorrupt, rec.Offset, last), nil
 		}
+		// A round ends a batch at its last offset. So it would not notice records that follow there.
+		if !r.RestFits() {
+			return fmt.Errorf("%w: offset %d leaves too few offsets for the rest of its batch", record.ErrCorrupt, rec.Offset), nil
+		}
 		last = rec.Offset
 		if rec.Offset < from || rec.Offset >= to {
 			continue

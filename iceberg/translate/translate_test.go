@@ -2,6 +2,7 @@ package translate
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -384,22 +385,29 @@ func TestLargeBatchLeavesNothingInMemory(t *testing.T) {
 }
 
 // Two rows with one offset would let an upsert of one key delete the row of another.
-func TestRepeatedOffsetIsUnreadable(t *testing.T) {
-	var two record.Builder
-	two.Add(1, nil, []byte("x"))
-	two.Add(1, nil, []byte("y"))
-	b, err := two.Build(0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	b[len(b)-5] = 0 // the offset delta of the second record
-	var r batchReader
-	defer r.release()
-	if err := r.unpack(t.Context(), b); err != nil {
-		t.Fatal(err)
-	}
-	rows := 0
-	if unreadable, err := r.each(t.Context(), 0, 2, func(*record.Record) error { rows++; return nil }); rows != 1 || unreadable == nil || err != nil {
-		t.Errorf("%d rows; unreadable: %v; error: %v", rows, unreadable, err)
+func TestOffsetThatDoesNotRiseIsUnreadable(t *testing.T) {
+	// No row may have the last offset, or the round would not count the rest as dropped.
+	for deltas, want := range map[[3]byte]int{{0, 0, 2}: 1, {2, 0, 1}: 0, {0, 2, 1}: 1, {0, 1, 1}: 2} {
+		var three record.Builder
+		for range deltas {
+			three.Add(1, nil, []byte("x"))
+		}
+		b, err := three.Build(0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		const recordBytes, deltaAt = 8, 3
+		for i, delta := range deltas {
+			binary.PutVarint(b[record.HeaderBytes+i*recordBytes+deltaAt:], int64(delta))
+		}
+		var r batchReader
+		if err := r.unpack(t.Context(), b); err != nil {
+			t.Fatal(err)
+		}
+		rows := 0
+		if unreadable, err := r.each(t.Context(), 0, 3, func(*record.Record) error { rows++; return nil }); rows != want || unreadable == nil || err != nil {
+			t.Errorf("deltas %v: %d rows, want %d; unreadable: %v; error: %v", deltas, rows, want, unreadable, err)
+		}
+		r.release()
 	}
 }

@@ -122,6 +122,10 @@ func (r *Reader) Next() bool {
 // Headers slice until the next Next.
 func (r *Reader) Record() *Record { return &r.rec }
 
+// RestFits reports whether the batch has an offset above the current one for each record that Next
+// has yet to read.
+func (r *Reader) RestFits() bool { return r.rec.Offset+Offset(r.left) <= r.batch.LastOffset() }
+
 // Err is what ended the walk, nil at the proper end.
 func (r *Reader) Err() error { return r.err }
 
