@@ -160,9 +160,9 @@ func RestoreOffsets(ctx context.Context, groups *group.Coordinator, p *offline.P
 // adoptAll adopts each group, and reports its outcome. It gives up only after groupsTimeout without
 // a success, so that one user's many groups cannot cost others their offsets.
 func adoptAll(ctx context.Context, list []offline.GroupOffsets, r *offline.PromoteReport, adopt func(context.Context, offline.GroupOffsets) (bool, error)) {
-	ctx, stop := context.WithCancel(ctx)
-	defer stop()
-	stalled := time.AfterFunc(groupsTimeout, stop)
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	stalled := time.AfterFunc(groupsTimeout, func() { stop(fmt.Errorf("no coordinator accepted offsets for %s", groupsTimeout)) })
 	defer stalled.Stop()
 	var mu sync.Mutex // guards r
 	var running errgroup.Group
@@ -170,6 +170,9 @@ func adoptAll(ctx context.Context, list []offline.GroupOffsets, r *offline.Promo
 	for _, g := range list {
 		running.Go(func() error {
 			all, err := adopt(ctx, g)
+			if errors.Is(err, context.Canceled) && ctx.Err() != nil {
+				err = context.Cause(ctx)
+			}
 			mu.Lock()
 			defer mu.Unlock()
 			switch {
