@@ -109,9 +109,14 @@ func newHistoryCopy(into *snapshot.Table) *historyCopy {
 	return &historyCopy{table: into.Meta.TableUUID(), done: map[string][]ice.DataFile{}}
 }
 
+// dropPlan frees the plan, which has an entry for each file of the old table.
+func (x *historyCopy) dropPlan() {
+	*x = historyCopy{table: x.table, done: x.done, refused: x.refused, refusedKey: x.refusedKey, history: &layerStack{}}
+}
+
 // plan lists the files to copy. Without an origin there are none.
 func (x *historyCopy) plan(ctx context.Context, findAborted abortedFinder, k tableKind, into *snapshot.Table, origin *Origin) (err error) {
-	*x = historyCopy{table: x.table, done: x.done, refused: x.refused, refusedKey: x.refusedKey, history: &layerStack{}}
+	x.dropPlan()
 	var from *snapshot.Table
 	if origin != nil {
 		if from, err = origin.table(ctx, into.Config, k); err != nil {

@@ -356,7 +356,7 @@ func (h *tableInheritor) fill(ctx context.Context, k tableKind, into *snapshot.T
 	}
 	if err != nil && !errors.Is(err, ErrCopying) && !snapshot.Passing(ctx, err) {
 		// The old table may be in use, and may have merged and deleted the file since the plan.
-		h.copy.planned = false
+		h.copy.dropPlan()
 		return h.stop(k, into, err)
 	}
 	if err != nil {
