@@ -82,6 +82,9 @@ func (r rules) checkHeaders(op operation) error {
 	for name := range op.headers {
 		value, lower := op.headers.Get(name), strings.ToLower(name)
 		switch {
+		// Nobody can read an archived object, so it would block a move of the bucket.
+		case lower == "x-amz-storage-class" && slices.Contains([]string{"GLACIER", "DEEP_ARCHIVE"}, strings.ToUpper(strings.TrimSpace(value))):
+			return fmt.Errorf("files in the storage class %.100s cannot be read; choose another one", value)
 		case slices.Contains(harmlessHeaders, lower), strings.HasPrefix(lower, "x-amz-checksum-"):
 		case lower == "x-amz-server-side-encryption-aws-kms-key-id" && value == r.kmsKey:
 		case name == copyHeader && op.method == http.MethodPut:

@@ -142,6 +142,7 @@ func TestCallsAndHeadersOutsideTheListAreRefused(t *testing.T) {
 		{Method: "POST", URI: file + "?select"}, {Method: "POST", URI: file}, {Method: "GET uploadId", URI: file}, {Method: "PUT", URI: file + "?a;acl"},
 		{Method: "PUT", URI: file + "?partNumber+uploadId"}, {Method: "PUT", URI: file + ".METADATA.JSON"}, {Method: "PUT", URI: bucket + "?policy"},
 		{Method: "GET", URI: bucket + "?uploads&prefix=t/"}, {Method: "POST", URI: bucket}, {Method: "DELETE", URI: bucket + "/t/metadata"},
+		header("x-amz-storage-class", "GLACIER"),
 		header("x-amz-acl", "public-read"), header("X-Amz-Grant-Read", "id=1"), header("x-amz-tagging", "a=b"), header("x-amz-date", "20990101T000000Z"),
 		header("x-amz-object-lock-legal-hold", "ON"), header("x-amz-rename-source", "/lake/log"), header("x-amz-te"),
 		header("x-amz-server-side-encryption-aws-kms-key-id", "other"), header("x-amz-checksum-a:1\nx-amz-copy-source", "lake/log"),

@@ -50,10 +50,16 @@ func (r *Rewriter) rewrites(key string) bool {
 	return r.From != r.To && strings.Contains(key, warehouse) && !r.leftBehind(key)
 }
 
-// Verbatim reports whether a Parquet file of this size has the same bytes in the new bucket. It
-// reads only the footer.
+// Verbatim reports whether a Parquet file, or any object of over 256 MiB, has the same bytes in the
+// new bucket. It reads only the footer. Metadata of that size are an error.
 func (r *Rewriter) Verbatim(ctx context.Context, key string, size int64) (bool, error) {
 	if !r.rewrites(key) {
+		return true, nil
+	}
+	if size > deleteBytesMax {
+		if strings.HasSuffix(key, ".metadata.json") || isManifest(key) {
+			return false, withRemedy(key, fmt.Errorf("it has more than %d MiB; if no table needs it, delete it", deleteBytesMax>>20))
+		}
 		return true, nil
 	}
 	is, err := isPositionDeletes(objectReader(func(at, n int64) ([]byte, error) { return r.Store.Get(ctx, key, at, n) }), size)

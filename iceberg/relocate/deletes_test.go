@@ -133,3 +133,13 @@ func TestUnreadableDeleteFileIsRefused(t *testing.T) {
 		t.Errorf("the error is %v", err)
 	}
 }
+
+// A move would hold such a file in memory, unless Verbatim accepts it or fails.
+func TestHugeFilesAreNotRewritten(t *testing.T) {
+	r := rewriter()
+	for name, want := range map[string]bool{"data/x.orc": true, "data/x.parquet": true, "metadata/x.avro": false, "metadata/1.metadata.json": false} {
+		if same, err := r.Verbatim(t.Context(), "c/warehouse/t/"+name, 1<<40); same != want || (err == nil) != want {
+			t.Errorf("%s: %t, %v", name, same, err)
+		}
+	}
+}

@@ -73,8 +73,12 @@ func (r *Rewriter) Rewrite(ctx context.Context, key string, body []byte) ([]byte
 	if err == nil || ctx.Err() != nil || errors.Is(err, objstore.ErrUnavailable) || errors.Is(err, objstore.ErrDenied) {
 		return body, err
 	}
+	return nil, withRemedy(key, err)
+}
+
+func withRemedy(key string, err error) error {
 	_, inside, _ := strings.Cut(key, warehouse)
-	return nil, fmt.Errorf("%w; or add --without-tables %s, which leaves this table in the old bucket", err, strings.TrimSuffix(path.Dir(inside), "/metadata"))
+	return fmt.Errorf("%w; or add --without-tables %s, which leaves this table in the old bucket", err, strings.TrimSuffix(path.Dir(inside), "/metadata"))
 }
 
 // warehouse is part of all keys of tables.
@@ -94,7 +98,7 @@ func (r *Rewriter) rewrite(ctx context.Context, key string, body []byte) ([]byte
 		return body, nil
 	case strings.HasSuffix(key, ".metadata.json"):
 		return r.metadata(body), nil
-	case path.Ext(key) == ".avro" && path.Base(path.Dir(key)) == "metadata":
+	case isManifest(key):
 		if r.From == r.To {
 			return body, nil
 		}
@@ -106,6 +110,11 @@ func (r *Rewriter) rewrite(ctx context.Context, key string, body []byte) ([]byte
 		return r.deletesOrSame(ctx, body)
 	}
 	return r.pointer(ctx, key, body)
+}
+
+// isManifest reports whether a key is that of a manifest or a manifest list.
+func isManifest(key string) bool {
+	return path.Ext(key) == ".avro" && path.Base(path.Dir(key)) == "metadata"
 }
 
 // moved returns the key and the new URI of a location, or false if it does not move.
@@ -205,7 +214,7 @@ func (r *Rewriter) length(ctx context.Context, key string, old int64) (int64, er
 	if errors.Is(err, objstore.ErrNotFound) {
 		return old, nil // the list belongs to an expired snapshot
 	}
-	if err == nil && path.Ext(key) == ".avro" && path.Base(path.Dir(key)) == "metadata" {
+	if err == nil && isManifest(key) {
 		body, err = r.avro(ctx, body, false)
 	} else if err == nil {
 		err = errors.New("it is no .avro file in a folder named metadata, so its paths would stay: rewrite the table's manifests there")

@@ -22,7 +22,7 @@ const (
 	// rangeKeys is how many keys a range has. Ranges are listed in parallel, which keeps the pause
 	// short.
 	rangeKeys = 4000
-	// memoryBytes bounds the objects that are in memory. A segment or Parquet file above wholeBytesMax
+	// memoryBytes bounds the objects that are in memory. An object above wholeBytesMax
 	// is read twice, in parts of partBytes: its checksum must be known before it is sent.
 	memoryBytes   = 512 << 20
 	wholeBytesMax = 256 << 20
@@ -160,7 +160,8 @@ func (m *mover) mayChange(key string) bool { return m.Verbatim != nil && path.Ex
 
 // verbatim reports whether an object is known to have the same bytes in both buckets.
 func (m *mover) verbatim(ctx context.Context, o objstore.Info, sameSize bool) (bool, error) {
-	if !m.mayChange(o.Key) {
+	// Users can put files of any name and size into their tables' folders.
+	if huge := m.Verbatim != nil && o.Size > wholeBytesMax; !huge && !m.mayChange(o.Key) {
 		return constant(o.Key), nil
 	}
 	// The question costs requests, so ask only if the answer can save reading the file whole.
@@ -178,7 +179,7 @@ func (m *mover) verbatim(ctx context.Context, o objstore.Info, sameSize bool) (b
 // sameSize that its size is that of the old one.
 func (m *mover) copy(ctx context.Context, o objstore.Info, present, sameSize bool) error {
 	verbatim, err := m.verbatim(ctx, o, sameSize)
-	if err != nil || verbatim && sameSize {
+	if err != nil || verbatim && sameSize && constant(o.Key) {
 		return err
 	}
 	large := o.Size > wholeBytesMax && verbatim
@@ -234,7 +235,7 @@ func (m *mover) copied(size int64) {
 	m.report(func(p *Progress) { p.Copied, p.CopiedBytes = p.Copied+1, p.CopiedBytes+size })
 }
 
-// copyInParts copies a constant object that is too large for memory.
+// copyInParts copies an object that is too large for memory.
 func (m *mover) copyInParts(ctx context.Context, o objstore.Info, present bool) error {
 	open := func(ctx context.Context) io.ReadCloser {
 		return io.NopCloser(&partReader{read: func(at int64) ([]byte, error) { return m.from.Store.Get(ctx, o.Key, at, partBytes) }})
@@ -242,7 +243,7 @@ func (m *mover) copyInParts(ctx context.Context, o objstore.Info, present bool) 
 	sum := crc32.New(crc32.MakeTable(crc32.Castagnoli))
 	_, err := io.Copy(sum, open(ctx))
 	if err == nil && present {
-		err = m.remove(ctx, o.Key) // it has another size
+		err = m.remove(ctx, o.Key) // it may have other bytes
 	}
 	if err == nil {
 		err = m.leads(ctx)

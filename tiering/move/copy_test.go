@@ -83,3 +83,10 @@ func TestParquetFileThatChangesIsRewritten(t *testing.T) {
 	w.must(err)
 	w.wantAt("a", "b", want)
 }
+
+func TestHugeObjectOfAnyNameIsNotReadWhole(t *testing.T) {
+	m := &mover{Plan: Plan{Verbatim: func(context.Context, string, int64) (bool, error) { return true, nil }}}
+	if same, err := m.verbatim(t.Context(), objstore.Info{Key: Prefix + "x.orc", Size: 1 << 40}, false); !same || err != nil {
+		t.Errorf("got %t, %v", same, err)
+	}
+}

@@ -50,8 +50,8 @@ type Plan struct {
 	// Rewrite returns the bytes that an object has in the new bucket, always the same for the same
 	// object. It is not called for segments.
 	Rewrite func(ctx context.Context, key string, body []byte) ([]byte, error)
-	// Verbatim reports whether Rewrite leaves a Parquet file as it is, without reading all of it. nil
-	// means that it leaves all.
+	// Verbatim reports whether Rewrite leaves a Parquet file, or any object of over 256 MiB, as it is.
+	// It does not read all of it. nil means that Rewrite leaves all Parquet files.
 	Verbatim func(ctx context.Context, key string, size int64) (bool, error)
 }
 
