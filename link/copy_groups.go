@@ -31,6 +31,8 @@ type groupsRequest struct {
 	Release map[string]bool `json:"release,omitempty"`
 	// List has the topics for Report.Own. It is empty for copyGroups, too.
 	List map[string]bool `json:"list,omitempty"`
+	// From is where the page of Report.Own begins.
+	From *group.Cursor `json:"from,omitempty"`
 }
 
 // AwaitOffsets implements kafka.Config.AwaitOffsets.
@@ -107,7 +109,7 @@ func (s *Service) askCoordinators(ctx context.Context, r groupsRequest) (all gro
 			case node == cluster.NoLeader || s.cfg.Network == nil:
 				err = errNoCoordinator
 			default:
-				*report, err = rpc.AskJSON[groups.Report](ctx, &rpc.LinkGroups, s.cfg.Network, node, r)
+				*report, err = s.askCoordinator(ctx, node, r)
 			}
 			return err
 		})
@@ -119,6 +121,18 @@ func (s *Service) askCoordinators(ctx context.Context, r groupsRequest) (all gro
 		all.BothSides, all.Ahead, all.Refused = append(all.BothSides, r.BothSides...), append(all.Ahead, r.Ahead...), append(all.Refused, r.Refused...)
 	}
 	return all, err
+}
+
+// askCoordinator asks another broker. Only an answer to List can have several pages.
+func (s *Service) askCoordinator(ctx context.Context, node int32, r groupsRequest) (report groups.Report, _ error) {
+	own := map[string][]group.Commit{}
+	err := group.JoinPages(own, func(from *group.Cursor) (_ map[string][]group.Commit, _ *group.Cursor, err error) {
+		r.From = from
+		report, err = rpc.AskJSON[groups.Report](ctx, &rpc.LinkGroups, s.cfg.Network, node, r)
+		return report.Own, report.Next, err
+	})
+	report.Own = own
+	return report, err
 }
 
 var errNoCoordinator = errors.New("a coordinator of groups is not ready (see 'tidewater cluster status')")
@@ -138,7 +152,8 @@ func (s *Service) answerGroups(ctx context.Context, r groupsRequest) (none group
 	}
 	if len(r.List) > 0 {
 		own, err := coordinator.OwnCommits(slices.Sorted(maps.Keys(r.Partitions)), r.List)
-		return groups.Report{Own: own}, err
+		own, next := group.Page(own, r.From)
+		return groups.Report{Own: own, Next: next}, err
 	}
 	for n := range r.Partitions {
 		if !coordinator.Loaded(n) {

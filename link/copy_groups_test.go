@@ -16,7 +16,7 @@ func TestGroupsCallKeepsItsBytes(t *testing.T) {
 	const answer = `{"both_sides":["a"],"ahead":["b"],"refused":["c"],"own":{"g":[` +
 		`{"Topic":"u","Partition":1,"Offset":2,"Metadata":"m","TimeMs":0,"Epoch":0,"TopicID":[0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0]}]}}`
 	method, handle := rpc.LinkGroups.Answer(rpc.JSON(func(_ context.Context, got groupsRequest) (groups.Report, error) {
-		if !reflect.DeepEqual(got, groupsRequest{"old", 7, map[int32]bool{3: true}, map[string]bool{"t": true}, map[string]bool{"u": true}}) {
+		if !reflect.DeepEqual(got, groupsRequest{"old", 7, map[int32]bool{3: true}, map[string]bool{"t": true}, map[string]bool{"u": true}, nil}) {
 			t.Errorf("the request is read as %+v", got)
 		}
 		return groups.Report{BothSides: []string{"a"}, Ahead: []string{"b"}, Refused: []string{"c"},

@@ -1,10 +1,10 @@
 package coordinatorhost
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -28,22 +28,26 @@ type offsetsRequest struct {
 	Partition int32              `json:"partition"`
 	Topic     string             `json:"topic"`
 	Add       group.TopicOffsets `json:"add,omitempty"`
+	From      *group.Cursor      `json:"from,omitempty"`
 }
 
 type offsetsAnswer struct {
 	Offsets group.TopicOffsets `json:"offsets,omitempty"`
 	Kept    []string           `json:"kept,omitempty"`
+	Next    *group.Cursor      `json:"next,omitempty"`
 }
 
 // ReadTopicOffsets returns the offsets of all groups in a topic, without those of share groups.
 func (c *Coordinators) ReadTopicOffsets(ctx context.Context, topic string) (group.TopicOffsets, error) {
 	found := group.TopicOffsets{}
 	for n := range c.partitionsOf(cluster.ConsumerOffsetsTopic) {
-		a, err := c.askTopicOffsets(ctx, offsetsRequest{Partition: n, Topic: topic})
+		err := group.JoinPages(found, func(from *group.Cursor) (map[string][]group.PartitionOffset, *group.Cursor, error) {
+			a, err := c.askTopicOffsets(ctx, offsetsRequest{Partition: n, Topic: topic, From: from})
+			return a.Offsets, a.Next, err
+		})
 		if err != nil {
 			return nil, err
 		}
-		maps.Copy(found, a.Offsets)
 	}
 	return found, nil
 }
@@ -61,14 +65,20 @@ func (c *Coordinators) AddTopicOffsets(ctx context.Context, topic string, offset
 		if byPartition[n] == nil {
 			byPartition[n] = group.TopicOffsets{}
 		}
-		byPartition[n][id] = list
+		byPartition[n][id] = slices.SortedFunc(slices.Values(list), func(a, b group.PartitionOffset) int { return cmp.Compare(a.Partition, b.Partition) })
 	}
 	for n, add := range byPartition {
-		a, err := c.askTopicOffsets(ctx, offsetsRequest{Partition: n, Topic: topic, Add: add})
-		if err != nil {
-			return nil, err
+		r := offsetsRequest{Partition: n, Topic: topic}
+		for from := new(group.Cursor); from != nil; {
+			if r.Add, from = group.Page(add, from); len(r.Add) == 0 {
+				break
+			}
+			a, err := c.askTopicOffsets(ctx, r)
+			if err != nil {
+				return nil, err
+			}
+			kept = append(kept, a.Kept...)
 		}
-		kept = append(kept, a.Kept...)
 	}
 	slices.Sort(kept)
 	return slices.Compact(kept), nil
@@ -100,6 +110,7 @@ func (c *Coordinators) AnswerTopicOffsets(ctx context.Context, from int32, reque
 func (c *Coordinators) localTopicOffsets(ctx context.Context, r offsetsRequest) (a offsetsAnswer, err error) {
 	if r.Add == nil {
 		a.Offsets, err = c.Groups.OffsetsIn(r.Partition, r.Topic)
+		a.Offsets, a.Next = group.Page(a.Offsets, r.From)
 		return a, err
 	}
 	// The topic is new. Adopt skips a topic that this broker's view lacks.

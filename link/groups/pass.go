@@ -3,6 +3,7 @@ package groups
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -30,6 +31,8 @@ type Report struct {
 	Refused []string `json:"refused,omitempty"`
 	// Own is only for a rollback. It has, by group, the offsets that clients have committed here.
 	Own map[string][]group.Commit `json:"own,omitempty"`
+	// Next is where the next page of Own begins.
+	Next *group.Cursor `json:"next,omitempty"`
 }
 
 func note(list *[]string, text string) {
@@ -48,6 +51,7 @@ type pass struct {
 	settled  map[string]bool      // groups for which another pass would achieve no more
 	pending  map[group.Place]bool // the exceptions in those groups
 	report   Report
+	full     error // a group whose copies found no memory
 }
 
 func (f *follower) newPass() *pass {
@@ -80,7 +84,7 @@ func (p *pass) run(ctx context.Context, wants func(group string) bool) (err erro
 		// A group that is too large must be an error, because a cutover ignores the Report.
 		err = cmp.Or(err, source.InChunks(ids, groupsAtOnce, func(some []string) error { return p.copy(ctx, broker, some) }))
 	}
-	return err
+	return cmp.Or(err, p.full)
 }
 
 // copy copies some groups of one broker of the source.
@@ -122,15 +126,25 @@ func (p *pass) copy(ctx context.Context, broker int32, ids []string) error {
 	}
 	for id, g := range read {
 		r := results[id]
-		failure := cmp.Or(g.Err, r.Err)
-		if p.settled[id] = !kerr.IsRetriable(failure); failure != nil {
-			note(&p.report.Refused, fmt.Sprintf("%s (%v)", id, failure))
-		}
+		p.settle(id, cmp.Or(g.Err, r.Err))
 		if r.Behind || r.Local && p.listing.Groups[id].Active {
 			note(&p.report.BothSides, id)
 		}
 	}
 	return nil
+}
+
+// settle records how the copy of a group has ended.
+func (p *pass) settle(id string, failure error) {
+	if p.settled[id] = !kerr.IsRetriable(failure); failure != nil {
+		note(&p.report.Refused, fmt.Sprintf("%s (%v)", id, failure))
+	}
+	// Other groups may have taken the memory. Without its offsets this one could skip records, so its
+	// consumers and a cutover must wait.
+	if errors.Is(failure, kerr.GroupMaxSizeReached) {
+		p.settled[id] = false
+		p.full = fmt.Errorf("no memory is left for the offsets of group %.200q; delete unused groups on both sides, or raise the setting memory", id)
+	}
 }
 
 // Owner returns the name under which the copies of a link count towards the limits of memory.

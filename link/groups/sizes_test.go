@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kbin"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"golang.org/x/sync/semaphore"
 
@@ -96,6 +97,14 @@ func passOver(t *testing.T, s sizedSource) *pass {
 	t.Cleanup(from.Close)
 	f := &follower{Config: Config{View: view, Coordinators: host}, link: new(cluster.Link), from: from, live: t.Context(), turn: semaphore.NewWeighted(1)}
 	return f.newPass()
+}
+
+func TestGroupWithoutMemoryFailsThePass(t *testing.T) {
+	p := passOver(t, sizedSource{})
+	p.settle("victim", kerr.GroupMaxSizeReached)
+	if err := p.run(t.Context(), func(string) bool { return true }); p.settled["victim"] || err == nil || !strings.Contains(err.Error(), "victim") {
+		t.Errorf("settled: %v; error: %v", p.settled, err)
+	}
 }
 
 // A group that is too large alone must cause an error, because a cutover ignores the Report.

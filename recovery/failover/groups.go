@@ -4,7 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
+	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -48,6 +51,13 @@ type Groups struct {
 type partitionOffsets struct {
 	Offsets []offline.GroupOffsets `json:"offsets,omitempty"`
 	Lost    []string               `json:"lost,omitempty"`
+	Next    *group.Cursor          `json:"next,omitempty"`
+}
+
+// pageRequest is the request of rpc.GroupOffsets. Older builds know only the bare partition.
+type pageRequest struct {
+	Partition int32         `json:"partition"`
+	From      *group.Cursor `json:"from"`
 }
 
 // SaveOffsets adds the committed offsets of all groups to a promotion. Its report names the groups
@@ -85,24 +95,50 @@ func (g *Groups) await(ctx context.Context, partition int32) partitionOffsets {
 func (g *Groups) askLeader(ctx context.Context, partition int32) (found partitionOffsets, err error) {
 	leader := g.Leader(g.View().TopicByName(cluster.ConsumerOffsetsTopic), partition)
 	if leader == g.Node {
-		return g.read(ctx, partition)
+		return g.read(ctx, pageRequest{Partition: partition})
 	}
 	if leader == cluster.NoLeader || g.Network == nil {
 		return found, errors.New("it has no leader")
 	}
-	if found, err = rpc.AskJSON[partitionOffsets](ctx, &rpc.GroupOffsets, g.Network, leader, partition); err != nil {
+	if found, err = g.askPages(ctx, leader, partition); err != nil {
 		return found, fmt.Errorf("ask broker %d: %w", leader, err)
+	}
+	return found, nil
+}
+
+// askPages asks another broker for all pages of a partition.
+func (g *Groups) askPages(ctx context.Context, leader, partition int32) (found partitionOffsets, _ error) {
+	for from := new(group.Cursor); from != nil; {
+		page, err := rpc.AskJSON[partitionOffsets](ctx, &rpc.GroupOffsets, g.Network, leader, pageRequest{partition, from})
+		if err != nil && strings.Contains(err.Error(), rpc.ErrMessage.Error()) { // only a peer's error text arrives
+			return rpc.AskJSON[partitionOffsets](ctx, &rpc.GroupOffsets, g.Network, leader, partition)
+		} else if err != nil {
+			return found, err
+		}
+		for _, saved := range page.Offsets {
+			// A group can continue from the previous page.
+			if last := len(found.Offsets) - 1; last >= 0 && found.Offsets[last].Group == saved.Group {
+				found.Offsets[last].Offsets = append(found.Offsets[last].Offsets, saved.Offsets...)
+			} else {
+				found.Offsets = append(found.Offsets, saved)
+			}
+		}
+		found.Lost, from = page.Lost, page.Next
 	}
 	return found, nil
 }
 
 // Answer answers rpc.GroupOffsets.
 func (g *Groups) Answer(ctx context.Context, from int32, request []byte) ([]byte, error) {
+	if partition, err := strconv.Atoi(string(request)); err == nil {
+		request = fmt.Appendf(nil, `{"partition":%d}`, partition)
+	}
 	return rpc.JSON(g.read)(ctx, from, request)
 }
 
 // read returns the groups of a partition that this broker leads.
-func (g *Groups) read(ctx context.Context, partition int32) (found partitionOffsets, err error) {
+func (g *Groups) read(ctx context.Context, r pageRequest) (found partitionOffsets, err error) {
+	partition, all := r.Partition, map[string][]group.Commit{}
 	// The list lacks the groups of a partition that is not led here, before or after it is made.
 	t := g.View().TopicByName(cluster.ConsumerOffsetsTopic)
 	if t == nil || !g.Here.Loaded(partition) {
@@ -128,13 +164,17 @@ func (g *Groups) read(ctx context.Context, partition int32) (found partitionOffs
 		if err != nil {
 			return found, err
 		}
-		saved := offline.GroupOffsets{Group: listed.Group}
-		for _, o := range commits {
+		if len(commits) > 0 {
+			all[listed.Group] = commits
+		}
+	}
+	all, found.Next = group.Page(all, r.From)
+	for _, id := range slices.Sorted(maps.Keys(all)) {
+		saved := offline.GroupOffsets{Group: id}
+		for _, o := range all[id] {
 			saved.Offsets = append(saved.Offsets, offline.GroupOffset(o))
 		}
-		if len(commits) > 0 {
-			found.Offsets = append(found.Offsets, saved)
-		}
+		found.Offsets = append(found.Offsets, saved)
 	}
 	if !g.Here.Loaded(partition) {
 		return found, kerr.NotCoordinator

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -68,7 +69,7 @@ func (c *core) copyOffsets(now time.Time, id string, offsets []Commit, writes *c
 		// The source's leader epochs mean nothing here, and would make a consumer rewind.
 		theirs := offset{offset: o.Offset, epoch: -1, metadata: o.Metadata, committed: now.UnixMilli(), expires: -1, copied: true}
 		if len(theirs.metadata) > c.cfg.MetadataBytesMax {
-			theirs.metadata, r.Err = "", kerr.OffsetMetadataTooLarge // the position matters more
+			theirs.metadata, r.Err = "", cmp.Or[error](r.Err, kerr.OffsetMetadataTooLarge) // the position matters more
 		}
 		switch topic, _ := c.cfg.topicID(p.topic); {
 		case topic != o.TopicID: // the mirror topic was just deleted

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"time"
+	"unicode/utf8"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -158,7 +159,8 @@ func (w *write) append(log coordinator.Log, epoch record.LeaderEpoch, end coordi
 // blocked returns the code that refuses every request for a group at the moment, or 0.
 func (c *core) blocked(groupID string) int16 {
 	code := c.unavailable(groupID)
-	if code == 0 && len(groupID) > idBytesMax && c.groups[groupID] == nil {
+	// A promote or a mount carries ids as JSON, which has only UTF-8.
+	if code == 0 && c.groups[groupID] == nil && (len(groupID) > idBytesMax || !utf8.ValidString(groupID)) {
 		return kerr.InvalidGroupID.Code
 	}
 	return code

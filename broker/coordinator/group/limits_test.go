@@ -48,7 +48,7 @@ func TestLongIDsAreRefused(t *testing.T) {
 	static.InstanceID, typed.ProtocolType, many.Protocols = &long, long, make([]kmsg.JoinGroupRequestProtocol, protocolsMax+1)
 	for req, want := range map[*kmsg.JoinGroupRequest]*kerr.Error{
 		firstJoin(long, 3): kerr.InvalidGroupID, static: kerr.InvalidRequest, typed: kerr.InconsistentGroupProtocol,
-		many: kerr.InconsistentGroupProtocol,
+		many: kerr.InconsistentGroupProtocol, firstJoin("g\xff", 3): kerr.InvalidGroupID,
 	} {
 		if got := w.answerTo(req).(*kmsg.JoinGroupResponse).ErrorCode; got != want.Code {
 			t.Errorf("got %s, want %s", code(got), want.Message)
