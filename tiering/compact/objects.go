@@ -85,7 +85,14 @@ func (p *cleanerRun) scan(ctx context.Context, e *manifest.Entry, fn func(record
 			return nil, fmt.Errorf("read %s: %w: block at offset %d has CRC-32C %08x, the index says %08x",
 				e.Key, manifest.ErrCorrupt, block.Base, sum, block.CRC)
 		}
-		if next, err = scanBlock(data[:size], next, fn); err != nil {
+		// A block can have hundreds of batches that take a second each.
+		next, err = scanBlock(data[:size], next, func(b record.Batch) error {
+			if err := ctx.Err(); err != nil {
+				return err
+			}
+			return fn(b)
+		})
+		if err != nil {
 			return nil, fmt.Errorf("read %s: %w", e.Key, err)
 		}
 		data = data[size:]

@@ -296,6 +296,9 @@ func (r *compaction) gather(ctx context.Context, infos []segment.Info, plan clea
 				if b.NextOffset() <= at {
 					continue
 				}
+				if err := r.ended(ctx); err != nil {
+					return err
+				}
 				next, err := r.cleaner.Gather(b, at)
 				if err != nil {
 					return err
@@ -363,7 +366,13 @@ func (r *compaction) segment(ctx context.Context, in segment.Info, end record.Of
 	}
 	// changes has counted some of the tombstones, Clean counts all that stay.
 	r.cleaner.Tombstones = 0
-	used, err := r.rewrite(ctx, []segment.Info{in}, r.cleaner.Clean, func() segment.CompactionProgress { return r.cleaned(&in, end) })
+	clean := func(b record.Batch) (record.Batch, error) {
+		if err := r.ended(ctx); err != nil {
+			return nil, err
+		}
+		return r.cleaner.Clean(b)
+	}
+	used, err := r.rewrite(ctx, []segment.Info{in}, clean, func() segment.CompactionProgress { return r.cleaned(&in, end) })
 	if err != nil || !used {
 		return err
 	}
@@ -392,6 +401,9 @@ func (r *compaction) changes(ctx context.Context, in segment.Info) (bool, error)
 	r.cleaner.Tombstones = 0
 	err := r.pieces(ctx, in, func(one *segment.CompactedRange) error {
 		for _, b := range one.Batches {
+			if err := r.ended(ctx); err != nil {
+				return err
+			}
 			if goes, err := r.cleaner.Changes(b); err != nil {
 				return err
 			} else if goes {
@@ -466,10 +478,16 @@ func (r *compaction) pause(ctx context.Context, bytes int64) error {
 	if err := r.Pace(ctx, bytes); err != nil {
 		return err
 	}
+	return r.ended(ctx)
+}
+
+// ended returns an error if the pass must end. It precedes each batch, because a batch of 6 kB can
+// take a second, and the pass keeps the file of a deleted topic on the disk meanwhile.
+func (r *compaction) ended(ctx context.Context) error {
 	if r.p.isClosed() {
 		return fmt.Errorf("%w: %s", logio.ErrClosed, r.p.Name())
 	}
-	return nil
+	return ctx.Err()
 }
 
 // use runs a short step that needs the segments for itself. It waits until no other step uses them.
