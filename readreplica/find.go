@@ -42,7 +42,7 @@ func (p *Partition) Find(ctx context.Context, ts int64, iso logio.Isolation) (lo
 				break
 			}
 			var err error
-			if found, err = remote.FindInBatches(b, o.LogStart, ts); err != nil {
+			if found, err = remote.FindInBatches(ctx, b, o.LogStart, ts); err != nil {
 				return err
 			}
 		}
@@ -70,10 +70,11 @@ func (p *Partition) findMax(ctx context.Context, o logio.Offsets, iso logio.Isol
 	end := o.End(iso)
 	at, ms, epoch := record.Offset(-1), int64(-1), record.LeaderEpoch(-1)
 	err := p.eachTail(ctx, func(c *chunk) bool { return c.maxTimestamp > ms }, func(batches []record.Batch) error {
-		if a, m, e := record.Newest(batches, o.LogStart, end); m > ms {
+		a, m, e, err := record.Newest(ctx, batches, o.LogStart, end)
+		if m > ms {
 			at, ms, epoch = a, m, e
 		}
-		return nil
+		return err
 	})
 	if err != nil {
 		return logio.FoundOffset{}, err

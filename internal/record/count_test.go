@@ -1,6 +1,7 @@
 package record
 
 import (
+	"context"
 	"encoding/binary"
 	"errors"
 	"testing"
@@ -28,7 +29,7 @@ func TestCount(t *testing.T) {
 
 func countError(b Batch) error {
 	var r Reader
-	for range r.Heads(b) {
+	for range r.Heads(context.Background(), b) {
 	}
 	return r.Err()
 }

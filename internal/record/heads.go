@@ -2,11 +2,14 @@ package record
 
 import (
 	"bufio"
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"iter"
+
+	"tidewater/internal/limit/fair"
 )
 
 // Heads is Records for callers who want offsets and times, and to know whether there is a
@@ -14,15 +17,23 @@ import (
 // Records does. Twenty kilobytes can hold a record of 200 MB, and anybody may send them: of
 // such a body only a part is in memory at a time.
 //
-// Nothing else may be decompressed inside the loop.
-func (r *Reader) Heads(b Batch) iter.Seq[*Record] {
+// Nothing else may be decompressed inside the loop. Heads yields nothing after ctx has ended, so a
+// caller that finds nothing must check ctx.
+func (r *Reader) Heads(ctx context.Context, b Batch) iter.Seq[*Record] {
 	return func(yield func(*Record) bool) {
+		if r.err = ctx.Err(); r.err != nil {
+			return
+		}
 		err := r.Reset(b, freeHeadsBytes)
 		if errors.Is(err, ErrLarge) {
-			headsTurns <- struct{}{}
+			turn := headsTurns.Reserve(ctx, fair.ClientOf(ctx), 1)
+			if turn == nil {
+				r.err = ctx.Err()
+				return
+			}
 			defer func() {
 				r.buf, r.body = nil, nil
-				<-headsTurns
+				turn.Release()
 			}()
 			err = r.Reset(b, PromptBytes)
 		}
@@ -36,10 +47,11 @@ func (r *Reader) Heads(b Batch) iter.Seq[*Record] {
 }
 
 // Dozens of searches by time call Heads at once. A body above freeHeadsBytes needs one of
-// headsTurns, because its buffer and decoder can take twice PromptBytes.
+// headsTurns, because its buffer and decoder can take twice PromptBytes. A batch of 2 kB can take
+// a second, so no client gets all turns.
 const freeHeadsBytes = 1 << 20
 
-var headsTurns = make(chan struct{}, 4)
+var headsTurns = fair.NewTurns(4, 2)
 
 // noBytes is a key that is not null.
 var noBytes = []byte{}

@@ -20,7 +20,7 @@ func BenchmarkCheckRecords(b *testing.B) {
 				b.ReportMetric(float64(raw)/float64(len(batch)), "ratio")
 				var r Reader
 				for b.Loop() {
-					for range r.Heads(batch) {
+					for range r.Heads(b.Context(), batch) {
 					}
 					if r.Err() != nil {
 						b.Fatal(r.Err())

@@ -1,10 +1,14 @@
 package record
 
 import (
+	"context"
+	"errors"
 	"runtime"
 	"slices"
 	"testing"
+	"time"
 
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/testrace"
 )
 
@@ -29,7 +33,7 @@ func TestHeadsOfALargeBody(t *testing.T) {
 			key bool
 		}
 		var got []head
-		for one := range r.Heads(batch) {
+		for one := range r.Heads(t.Context(), batch) {
 			got = append(got, head{one.Offset, one.Timestamp, one.Key != nil})
 		}
 		runtime.ReadMemStats(&after)
@@ -53,12 +57,34 @@ func TestHeadsOfALargeBodyNeedATurn(t *testing.T) {
 				t.Fatal(err)
 			}
 			r, turns := Reader{}, -1
-			for range r.Heads(b) {
-				turns = len(headsTurns)
+			for range r.Heads(t.Context(), b) {
+				turns = int(headsTurns.Used())
 			}
-			if turns != want || len(headsTurns) != 0 || cap(r.buf) > freeHeadsBytes || r.Err() != nil {
+			if turns != want || headsTurns.Used() != 0 || cap(r.buf) > freeHeadsBytes || r.Err() != nil {
 				t.Errorf("%s, %d bytes: %d turns, and a buffer of %d bytes stays: %v", codec, size, turns, cap(r.buf), r.Err())
 			}
 		}
+	}
+}
+
+// A search that waits for its client's turns ends with its context, and others pass it.
+func TestSearchesTakeTurnsByClient(t *testing.T) {
+	builder := Builder{Codec: Gzip}
+	builder.Add(7, nil, make([]byte, 2*freeHeadsBytes))
+	b, err := builder.Build(0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	eve := fair.Client{User: "eve"}
+	for range 2 {
+		defer headsTurns.Reserve(t.Context(), eve, 1).Release()
+	}
+	ctx, stop := context.WithTimeout(fair.WithClient(t.Context(), eve), 50*time.Millisecond)
+	defer stop()
+	if at, _, _, err := Newest(ctx, []Batch{b}, 0, 1); at != -1 || !errors.Is(err, context.DeadlineExceeded) {
+		t.Errorf("a third search of one client finds %d, %v", at, err)
+	}
+	if _, ms, _, err := Newest(fair.WithClient(t.Context(), fair.Client{User: "bob"}), []Batch{b}, 0, 1); ms != 7 || err != nil {
+		t.Errorf("another client finds %d, %v", ms, err)
 	}
 }

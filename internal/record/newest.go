@@ -2,6 +2,7 @@ package record
 
 import (
 	"cmp"
+	"context"
 	"slices"
 )
 
@@ -11,8 +12,8 @@ import (
 // if there is none. Control records do not count.
 //
 // It decodes the batch whose header claims the greatest timestamp, and others
-// only where that one has no such record inside the bounds.
-func Newest(batches []Batch, from, end Offset) (at Offset, ms int64, epoch LeaderEpoch) {
+// only where that one has no such record inside the bounds. The error is that of ctx.
+func Newest(ctx context.Context, batches []Batch, from, end Offset) (at Offset, ms int64, epoch LeaderEpoch, _ error) {
 	var look []Batch
 	for _, b := range batches {
 		if !b.Control() && b.MaxTimestamp() >= 0 && b.NextOffset() > from && b.BaseOffset() < end {
@@ -26,18 +27,18 @@ func Newest(batches []Batch, from, end Offset) (at Offset, ms int64, epoch Leade
 		if claim := b.MaxTimestamp(); claim < ms || claim == ms && b.BaseOffset() > at {
 			continue // nothing in it is newer, or as new and earlier
 		}
-		o, t := newestOf(&r, b, from, end)
+		o, t := newestOf(ctx, &r, b, from, end)
 		if t > ms || t == ms && o < at {
 			at, ms, epoch = o, t, b.Epoch()
 		}
 	}
-	return at, ms, epoch
+	return at, ms, epoch, ctx.Err()
 }
 
 // newestOf is Newest for one batch.
-func newestOf(r *Reader, b Batch, from, end Offset) (at Offset, ms int64) {
+func newestOf(ctx context.Context, r *Reader, b Batch, from, end Offset) (at Offset, ms int64) {
 	at, ms = -1, -1
-	for one := range r.Heads(b) {
+	for one := range r.Heads(ctx, b) {
 		if one.Offset >= from && one.Offset < end && one.Timestamp > ms {
 			at, ms = one.Offset, one.Timestamp
 		}

@@ -45,7 +45,7 @@ func TestNewestAgreesWithAWalk(t *testing.T) {
 				wantAt, wantMs = o, ms
 			}
 		}
-		at, ms, epoch := Newest(batches, from, end)
+		at, ms, epoch, _ := Newest(t.Context(), batches, from, end)
 		if at != wantAt || ms != wantMs || (at < 0) != (epoch < 0) || Offset(epoch) > at {
 			t.Fatalf("newest of %v in [%d, %d): %d at %d, epoch %d; want %d at %d", times, from, end, at, ms, epoch, wantAt, wantMs)
 		}

@@ -70,7 +70,7 @@ func (p *Partition) findIn(ctx context.Context, e *manifest.Entry, start record.
 		if err != nil {
 			return none(), err
 		}
-		found, err := FindInBatches(body, start, ts)
+		found, err := FindInBatches(ctx, body, start, ts)
 		release()
 		if err != nil {
 			return none(), fmt.Errorf("read %s: %w", e.Key, err)
@@ -84,7 +84,7 @@ func (p *Partition) findIn(ctx context.Context, e *manifest.Entry, start record.
 
 // FindInBatches returns the first record in whole batches that is neither older than ts nor before
 // start; offset -1 if there is none.
-func FindInBatches(p []byte, start record.Offset, ts int64) (logio.FoundOffset, error) {
+func FindInBatches(ctx context.Context, p []byte, start record.Offset, ts int64) (logio.FoundOffset, error) {
 	var r record.Reader
 	for b, err := range record.Batches(p) {
 		if err != nil {
@@ -93,13 +93,13 @@ func FindInBatches(p []byte, start record.Offset, ts int64) (logio.FoundOffset, 
 		if b.MaxTimestamp() < ts || b.NextOffset() <= start || b.Control() {
 			continue
 		}
-		for rec := range r.Heads(b) {
+		for rec := range r.Heads(ctx, b) {
 			if rec.Timestamp >= ts && rec.Offset >= start {
 				return logio.FoundOffset{Offset: rec.Offset, Timestamp: rec.Timestamp, Epoch: b.Epoch()}, nil
 			}
 		}
 	}
-	return none(), nil
+	return none(), ctx.Err()
 }
 
 // Keep applies the retention of a topic to the bucket. It returns the base offset of the oldest

@@ -137,9 +137,9 @@ func (s *maxTimestampSearch) chunk(ctx context.Context, e *manifest.Entry, x *in
 		}
 		batches = append(batches, b)
 	}
-	at, ms, epoch := record.Newest(batches, s.from, s.end)
+	at, ms, epoch, err := record.Newest(ctx, batches, s.from, s.end)
 	if ms > s.best.Timestamp || ms == s.best.Timestamp && at < s.best.Offset {
 		s.best = logio.FoundOffset{Offset: at, Timestamp: ms, Epoch: epoch}
 	}
-	return nil
+	return err
 }

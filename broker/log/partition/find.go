@@ -150,10 +150,7 @@ func (s *search) findFrom(ctx context.Context, from, end record.Offset, wanted f
 			if b.Control() {
 				continue
 			}
-			if err := ctx.Err(); err != nil { // a batch of 6 kB can take a second
-				return none, err
-			}
-			for one := range r.Heads(b) {
+			for one := range r.Heads(ctx, b) {
 				if one.Offset >= from && wanted(one) {
 					return logio.FoundOffset{Offset: one.Offset, Timestamp: one.Timestamp, Epoch: b.Epoch()}, nil
 				}
@@ -161,5 +158,5 @@ func (s *search) findFrom(ctx context.Context, from, end record.Offset, wanted f
 		}
 		at = g.at
 	}
-	return none, nil
+	return none, ctx.Err()
 }

@@ -97,7 +97,7 @@ func (b *bucket) FindMax(_ context.Context, from, end record.Offset, atLeast int
 			all = append(all, batch)
 		}
 	}
-	at, ms, epoch := record.Newest(all, from, end)
+	at, ms, epoch, _ := record.Newest(context.Background(), all, from, end)
 	if ms < atLeast {
 		return logio.FoundOffset{Offset: -1, Timestamp: -1, Epoch: -1}, nil
 	}

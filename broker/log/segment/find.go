@@ -63,12 +63,12 @@ func (l *Log) findIn(ctx context.Context, p *logFile, ts int64) (record.Offset, 
 			return nil
 		}
 		var ok bool
-		if offset, at, ok = findRecord(b, ts); ok {
+		if offset, at, ok = findRecord(ctx, b, ts); ok {
 			return errFound
 		}
 		// None of the records has the timestamp that the batch claims, which can happen after compaction.
 		// Continue with the next batch.
-		return nil
+		return ctx.Err()
 	})
 	if err == errFound {
 		return offset, at, true, nil
@@ -76,7 +76,7 @@ func (l *Log) findIn(ctx context.Context, p *logFile, ts int64) (record.Offset, 
 	return 0, 0, false, err
 }
 
-func findRecord(b record.Batch, ts int64) (record.Offset, int64, bool) {
+func findRecord(ctx context.Context, b record.Batch, ts int64) (record.Offset, int64, bool) {
 	// A control batch and a batch without records have nothing that a consumer could read.
 	if b.Control() || b.RecordCount() == 0 {
 		return 0, 0, false
@@ -87,7 +87,7 @@ func findRecord(b record.Batch, ts int64) (record.Offset, int64, bool) {
 		return b.BaseOffset(), b.MaxTimestamp(), true
 	}
 	var r record.Reader
-	for one := range r.Heads(b) {
+	for one := range r.Heads(ctx, b) {
 		if one.Timestamp >= ts {
 			return one.Offset, one.Timestamp, true
 		}
