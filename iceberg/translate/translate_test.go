@@ -411,3 +411,14 @@ func TestOffsetThatDoesNotRiseIsUnreadable(t *testing.T) {
 		r.release()
 	}
 }
+
+func TestOverdueRoundEndsInsideABatch(t *testing.T) {
+	p := part(0, slices.Repeat([]string{"x"}, 3*lookEvery)...)
+	tr, _ := translator(Config{Overdue: func() bool { return true }})
+	for from := record.Offset(0); from < p.End(); from += lookEvery {
+		got, err := tr.Translate(t.Context(), keyValue(Range{Source: p, From: from, To: p.End()}))
+		if err != nil || got.Done[0].To != from+lookEvery || got.Done[0].Rows != lookEvery {
+			t.Fatalf("from offset %d: %+v, %v", from, got.Done, err)
+		}
+	}
+}

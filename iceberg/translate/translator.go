@@ -28,7 +28,7 @@ type round struct {
 	request   Request
 	reader    batchReader
 	job       *turns.Job
-	cut       bool  // Config.Proceed or the end of its turn has ended the round
+	cut       bool  // Config.Proceed, Config.Overdue or the end of its turn has ended the round
 	doneBytes int64 // the keys and values of the ranges before the current one
 	table     *writer
 	dead      *writer
@@ -225,8 +225,11 @@ func (r *round) batch(ctx context.Context, a *Range, b record.Batch, aborted []l
 		if err := r.table.endRecord(ctx, rec); err != nil {
 			return err
 		}
-		// One batch can take many seconds. So check the turn whenever the writer has checked its limits.
-		if r.counted() || r.table.records == 0 && r.endsTurn(batchTurnMax) {
+		// One batch can take minutes. So check the time whenever the writer has checked its limits.
+		if r.table.records == 0 {
+			r.cut = r.endsTurn(batchTurnMax) || r.cfg.Overdue != nil && r.cfg.Overdue()
+		}
+		if r.counted() || r.cut {
 			return errFull
 		}
 		return nil

@@ -135,8 +135,9 @@ type childTask struct {
 	child   *child
 	conn    *conn
 	began   time.Time
-	batches int   // the calls of proceed
-	held    int64 // its part of child.held
+	decodes time.Time // the first call of overdue
+	batches int       // the calls of proceed
+	held    int64     // its part of child.held
 	// done and notes are its last call.
 	done  call
 	notes []byte
@@ -148,7 +149,7 @@ func (t *childTask) run() (err error) {
 	}
 	ctx, out := t.child.decoding.WithJob(context.Background(), func() string { return t.User }), t.done.Result
 	cfg := translate.Config{FS: tablefs.FS{Store: &brokerStore{t: t}, Root: t.Root}, Log: slog.New(brokerLog{slog.DiscardHandler, t}),
-		Name: func() string { return snapshot.RandomName(rand.Uint64) }, Proceed: t.proceed,
+		Name: func() string { return snapshot.RandomName(rand.Uint64) }, Proceed: t.proceed, Overdue: t.overdue,
 		RowGroupBytes: rowGroupBytes(t.child.memoryBytes)}
 	// A large batch can need nearly all memory, and Go would allocate that before it collects garbage.
 	cfg.BeforeLarge = freeMemory
@@ -222,18 +223,32 @@ func (t *childTask) merge(ctx context.Context, cfg translate.Config) (err error)
 // proceed is translate.Config.Proceed. A round ends early instead of waiting for memory, because
 // the round that has the memory may itself wait for a store that hangs.
 func (t *childTask) proceed(next translate.Position, heldBytes int) bool {
-	timeMax := roundTimeMax
-	if len(t.Records) > 0 {
-		timeMax = replayTimeMax
-	}
 	if t.Isolated {
-		timeMax = isolatedTimeMax
 		_, _ = t.ask(call{Kind: callBatch, Batch: next}) // the next read fails, too
 	}
 	fits := t.hold(int64(heldBytes)) <= heldBytesMax(t.child.roomBytes.Load())
 	// Dropped records take time and no memory, so the time counts after the first batch in any case.
 	t.batches++
-	return (fits || heldBytes <= roundBytesMin) && (t.batches == 1 || time.Since(t.began) < timeMax)
+	return (fits || heldBytes <= roundBytesMin) && (t.batches == 1 || time.Since(t.began) < t.timeMax())
+}
+
+// overdue is translate.Config.Overdue. Its time begins with the first records. Otherwise each round
+// could use all of it to read and decompress the same batch.
+func (t *childTask) overdue() bool {
+	if t.decodes.IsZero() {
+		t.decodes = time.Now()
+	}
+	return time.Since(t.decodes) >= t.timeMax()
+}
+
+func (t *childTask) timeMax() time.Duration {
+	switch {
+	case t.Isolated:
+		return isolatedTimeMax
+	case len(t.Records) > 0:
+		return replayTimeMax
+	}
+	return roundTimeMax
 }
 
 // hold sets the size of the task's rows and files, and returns the sum for all tasks.
