@@ -36,6 +36,9 @@ const (
 	// slowAfter is how long a client may take for the next part of its body or its answer while others
 	// wait for room.
 	slowAfter = 2 * time.Second
+	// beyondTimeMax is how long a request may stay beyond the room while a smaller user waits. That
+	// user may have to wait for two such requests within budgetWait.
+	beyondTimeMax = 8 * time.Second
 	// answerStep is a part of an answer.
 	answerStep = 256 << 10
 	// turnsPerCore limits the requests with a body that run for one user. A small body can take
@@ -75,6 +78,7 @@ func newMemoryBudget(pools *memory.Budget, log *slog.Logger) *memoryBudget {
 type reservation struct {
 	memoryBudget *memoryBudget
 	ctx          context.Context // of the request
+	cancel       context.CancelFunc
 	conn         *http.ResponseController
 	client       string // its address
 	who          fair.Client
@@ -85,6 +89,9 @@ type reservation struct {
 	// since is when the client began to send or to read its current step, in nanoseconds; 0 while the
 	// client is not waited for.
 	since atomic.Int64
+	// beyondSince is when the request went beyond the room, in nanoseconds; 0 if it did not.
+	beyondSince atomic.Int64
+	waits       atomic.Bool // for room
 }
 
 // reservationKey is the key of a request's *part in its context.
@@ -98,7 +105,8 @@ func reservationOf(ctx context.Context) *reservation {
 // enter assigns a part of the room to a request. The caller calls leave when the request is
 // answered.
 func (m *memoryBudget) enter(w http.ResponseWriter, r *http.Request, c Client) (in *http.Request, leave func()) {
-	p := &reservation{memoryBudget: m, ctx: r.Context(), conn: http.NewResponseController(w), client: r.RemoteAddr, tables: map[string]int64{}}
+	ctx, cancel := context.WithCancel(r.Context())
+	p := &reservation{memoryBudget: m, ctx: ctx, cancel: cancel, conn: http.NewResponseController(w), client: r.RemoteAddr, tables: map[string]int64{}}
 	who := fair.Client{Address: clientnet.Addr(r.RemoteAddr)}
 	if c != nil {
 		who.User, who.Admin = c.User()
@@ -109,7 +117,7 @@ func (m *memoryBudget) enter(w http.ResponseWriter, r *http.Request, c Client) (
 	m.mu.Lock()
 	m.parts[p] = struct{}{}
 	m.mu.Unlock()
-	in = r.WithContext(context.WithValue(r.Context(), reservationKey{}, p))
+	in = r.WithContext(context.WithValue(ctx, reservationKey{}, p))
 	if r.ContentLength != 0 {
 		in.Body = &sharedBody{ReadCloser: r.Body, part: p}
 		_ = p.conn.SetReadDeadline(time.Now().Add(bodyWait)) // only tests have connections without deadlines
@@ -118,6 +126,7 @@ func (m *memoryBudget) enter(w http.ResponseWriter, r *http.Request, c Client) (
 		m.mu.Lock()
 		delete(m.parts, p)
 		m.mu.Unlock()
+		cancel()
 		p.endTurn()
 		p.steps.Leave()
 		p.beyond.Leave()
@@ -131,7 +140,7 @@ func (m *memoryBudget) enter(w http.ResponseWriter, r *http.Request, c Client) (
 func (m *memoryBudget) cutSlow() {
 	now := time.Now()
 	for _, client := range m.cutSlowAt(now) {
-		m.log.Warn("closed a connection to the catalog: others wait for the memory that its request uses, and the client reads or sends too slowly",
+		m.log.Warn("closed a connection to the catalog: others wait for the memory that its request uses, and the client or its request is too slow",
 			"client", client, "slow_after", slowAfter)
 	}
 }
@@ -142,17 +151,35 @@ func (m *memoryBudget) cutSlowAt(now time.Time) (clients []string) {
 	defer m.mu.Unlock()
 	for p := range m.parts {
 		since := p.since.Load()
-		if since == 0 || now.UnixNano()-since < int64(slowAfter) || p.beyond.Used() == 0 && !p.steps.Excessive() {
-			continue
-		}
+		slow := since != 0 && now.UnixNano()-since >= int64(slowAfter) && (p.beyond.Used() > 0 || p.steps.Excessive())
 		// A client that took its step just now goes on, and has a new time.
-		if p.since.CompareAndSwap(since, 0) {
+		if slow && p.since.CompareAndSwap(since, 0) || m.overstays(p, now) {
+			p.beyondSince.Store(0)
+			p.cancel()
 			_ = p.conn.SetReadDeadline(now) // as in enter
 			_ = p.conn.SetWriteDeadline(now)
 			clients = append(clients, p.client)
 		}
 	}
 	return clients
+}
+
+// overstays reports whether p has been beyond the room for too long, and a user with less memory
+// waits. A client could otherwise keep that place for minutes, by reading just fast enough.
+func (m *memoryBudget) overstays(p *reservation, now time.Time) bool {
+	if since := p.beyondSince.Load(); since == 0 || now.UnixNano()-since < int64(beyondTimeMax) {
+		return false
+	}
+	used := map[fair.Owner]int64{}
+	for other := range m.parts {
+		used[other.who.Owner()] += other.steps.Used()
+	}
+	for other := range m.parts {
+		if other.waits.Load() && used[other.who.Owner()] < used[p.who.Owner()] {
+			return true
+		}
+	}
+	return false
 }
 
 // step takes the next bytes, budgetStep at most, and waits for them if it must.
@@ -162,6 +189,8 @@ func (p *reservation) step() (int64, error) {
 	}
 	ctx, stop := context.WithTimeout(p.ctx, budgetWait)
 	defer stop()
+	p.waits.Store(true)
+	defer p.waits.Store(false)
 	beyond := make(chan int64)
 	go func() {
 		n, _ := p.beyond.Take(ctx, 1, 1)
@@ -175,6 +204,7 @@ func (p *reservation) step() (int64, error) {
 		p.beyond.Add(-turn) // both came at once
 		return n, nil
 	case turn > 0:
+		p.beyondSince.Store(time.Now().UnixNano())
 		return budgetStep, nil
 	}
 	return 0, errRequestMemory

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"errors"
 	"io"
 	"log/slog"
@@ -69,5 +70,32 @@ func TestUnreadListingsAreCounted(t *testing.T) {
 	}
 	if err := hold(http.MethodGet, 1<<20); !errors.Is(err, catalog.ErrUnavailable) {
 		t.Errorf("a listing in a full pool: %v", err)
+	}
+}
+
+func TestOnlyASmallerUserEndsARequestBeyondTheRoom(t *testing.T) {
+	const large, small = "10.0.0.1", "10.0.0.2"
+	for _, c := range []struct {
+		holder, waiter string
+		ends           bool
+	}{{large, small, true}, {large, large, false}, {small, large, false}} {
+		synctest.Test(t, func(t *testing.T) {
+			m := newMemoryBudget(nil, slog.New(slog.DiscardHandler))
+			enter := func(from string) *reservation {
+				r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/", nil)
+				r.RemoteAddr = from + ":1"
+				r, leave := m.enter(httptest.NewRecorder(), r, nil)
+				context.AfterFunc(r.Context(), leave)
+				return reservationOf(r.Context())
+			}
+			enter(large).steps.Add(m.steps.Max())
+			holder := enter(c.holder)
+			if err := holder.load("t", 1<<20); err != nil {
+				t.Fatal(err)
+			}
+			if err := enter(c.waiter).load("u", 1<<20); (err == nil) != c.ends || (holder.ctx.Err() != nil) != c.ends {
+				t.Errorf("%+v: the waiter gets %v, and the holder %v", c, err, holder.ctx.Err())
+			}
+		})
 	}
 }
