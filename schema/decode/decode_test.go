@@ -146,10 +146,11 @@ func TestHostileValuesAreRefusedInBoundedMemory(t *testing.T) {
 }
 
 func TestUnknownIDsDoNotFloodTheRegistry(t *testing.T) {
-	asked := 0
-	d := New(func(ctx context.Context, id serde.Ref) (*serde.Schema, error) {
+	asked, cache := 0, map[serde.Ref]*serde.Schema{}
+	d := New(func(ctx context.Context, id serde.Ref) (_ *serde.Schema, err error) {
 		asked++
-		return lookup(ctx, id)
+		cache[id], err = lookup(ctx, id)
+		return cache[id], err
 	})
 	known := []byte(withID(4, "\x00"))
 	d.Decode(t.Context(), serde.Encoded{Data: known}, Auto)
@@ -158,6 +159,11 @@ func TestUnknownIDsDoNotFloodTheRegistry(t *testing.T) {
 	}
 	if v := d.Decode(t.Context(), serde.Encoded{Data: known}, Auto); asked != 1+missesMax || v.Format != Avro {
 		t.Errorf("%d lookups, want %d; the known schema returns %+v", asked, 1+missesMax, v)
+	}
+	clear(cache)
+	runtime.GC()
+	if v := d.Decode(t.Context(), serde.Encoded{Data: known}, Auto); asked != 2+missesMax || v.Format != Avro {
+		t.Errorf("the decoder must not keep a schema that has left the cache: %d lookups, %+v", asked, v)
 	}
 }
 

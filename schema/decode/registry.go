@@ -4,17 +4,19 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"weak"
 
 	"tidewater/schema/language"
 	"tidewater/schema/serde"
 )
 
-// Lookup returns a schema of the registry. Its error is shown to the person.
+// Lookup returns a schema of the registry. It should have a cache. Its error is shown to the
+// person.
 type Lookup func(ctx context.Context, ref serde.Ref) (*serde.Schema, error)
 
 const (
-	// heldBytesMax limits the schemas that a Decoder keeps in memory, by the size of their texts.
-	heldBytesMax = 2 * serde.SchemaBytesMax
+	// knownMax limits the results that a Decoder remembers.
+	knownMax = 4096
 	// missesMax limits the lookups of one Decoder that fail. Any bytes that begin with zero look
 	// like a schema ID, and must not cause a request to the registry each.
 	missesMax = 256
@@ -24,13 +26,15 @@ var schemaFormats = map[language.Name]Format{language.Avro: Avro, language.Proto
 
 // schemaLookups remembers the results of a Decoder's lookups.
 type schemaLookups struct {
-	lookup       Lookup
-	known        map[serde.Ref]lookupResult
-	held, misses int
+	lookup Lookup
+	known  map[serde.Ref]lookupResult
+	misses int
 }
 
 type lookupResult struct {
-	schema *serde.Schema
+	// A compiled schema can take 250 times its text, and many Decoders can wait. So only the cache
+	// keeps a schema in memory.
+	schema weak.Pointer[serde.Schema]
 	err    error
 }
 
@@ -57,20 +61,20 @@ func (s *schemaLookups) decode(ctx context.Context, e serde.Encoded) (Value, err
 }
 
 func (s *schemaLookups) get(ctx context.Context, ref serde.Ref) (*serde.Schema, error) {
-	if r, ok := s.known[ref]; ok {
-		return r.schema, r.err
+	r, known := s.known[ref]
+	if found := r.schema.Value(); found != nil || r.err != nil {
+		return found, r.err
 	}
-	if s.misses >= missesMax {
+	if !known && s.misses >= missesMax {
 		return nil, fmt.Errorf("it was not looked up, because %d other IDs had no schema", missesMax)
 	}
 	found, err := s.lookup(ctx, ref)
 	if err != nil || found.TooLarge != nil {
 		s.misses++
 	}
-	if s.held += found.Bytes(); s.held > heldBytesMax {
+	if len(s.known) >= knownMax {
 		clear(s.known)
-		s.held = found.Bytes()
 	}
-	s.known[ref] = lookupResult{found, err}
+	s.known[ref] = lookupResult{weak.Make(found), err}
 	return found, err
 }
