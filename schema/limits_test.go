@@ -21,6 +21,16 @@ func TestLargeNamesAndRulesAreRefused(t *testing.T) {
 	})(t)
 }
 
+// JSON would turn this name into that of another subject.
+func TestSubjectMustBeUTF8(t *testing.T) {
+	w := newWorld(t)
+	w.ask("POST /subjects/x%FF/versions "+given(one, ""), `422 {"error_code":42208,…`)
+	w.ask(`PUT /config/x%FF {"compatibility":"NONE"}`, `422 {"error_code":42208,…`)
+	w.ask(`PUT /mode/x%FF {"mode":"IMPORT"}`, `422 {"error_code":42208,…`)
+	w.ask("DELETE /config/x%FF", `404 …`)
+	w.ask("DELETE /mode/x%FF", `404 …`)
+}
+
 func TestLargeAnswerIsRefusedBeforeItIsEncoded(t *testing.T) {
 	text := strings.Repeat("<", 60_000)
 	for _, v := range []*Version{{Subject: text}, {Schema: Schema{Rules: json.RawMessage(`"` + text + `"`)}}} {

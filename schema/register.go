@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"tidewater/internal/record"
 	"tidewater/schema/language"
@@ -312,6 +313,8 @@ func (s *state) hasRoom(name string) error {
 		return s.incomplete
 	case len(name) > nameBytesMax && s.subjects[name] == nil:
 		return fault(codeInvalidSubject, "The subject has %d bytes, and the limit is %d: use a shorter name", len(name), nameBytesMax)
+	case !utf8.ValidString(name): // the key of its record is JSON, and would be that of another subject
+		return fault(codeInvalidSubject, "The subject %q is not UTF-8: use another name", name)
 	case s.bytes > limit:
 		return fault(codeNotPermitted, "All schemas together take more than %d bytes of memory: permanently delete unused schemas", limit)
 	}
