@@ -524,6 +524,14 @@ func (p *fetchedPartition) forget() {
 	}
 }
 
+// dropLogs precedes the write of an answer. A client can make that take minutes, and the state of a
+// deleted partition counts in no pool.
+func (f *fetch) dropLogs() {
+	for i := range f.parts {
+		f.parts[i].log = nil
+	}
+}
+
 // clearFetch releases the batches and their memory after they were written.
 func (c *conn) clearFetch() {
 	f := &c.fetch

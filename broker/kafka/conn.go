@@ -346,6 +346,7 @@ func (c *conn) answer(live, patience context.Context, x *exchange) bool {
 	case a.silent:
 		return true
 	case a.parts != nil:
+		c.fetch.dropLogs()
 		ok := c.flush() && c.write(a.parts)
 		c.clearFetch()
 		return ok

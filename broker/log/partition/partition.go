@@ -351,6 +351,9 @@ func (p *Partition) shutFiles() error {
 		err := p.segments.Remove()
 		p.mu.Lock()
 		p.gone = true
+		// A slow request can keep p in memory, and no pool counts these any more. The transactions stay,
+		// because a read in progress still needs the aborted ones.
+		p.live.producers.byID, p.stable.producers.byID, p.firstSequences, p.guards = nil, nil, nil, nil
 		p.mu.Unlock()
 		if err != nil {
 			return fmt.Errorf("remove %s: %w", p.Name(), err)

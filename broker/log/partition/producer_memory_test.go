@@ -83,3 +83,16 @@ func TestShortMemoryKeepsTheChecksOfActiveProducers(t *testing.T) {
 		t.Errorf("%d guards are left, and that of the verified transaction is %+v", len(p.guards), p.guards[7])
 	}
 }
+
+func TestRemovedPartitionKeepsNoProducers(t *testing.T) {
+	w := newWorld(t)
+	w.open()
+	w.append(w.batch(1, 5, &record.Producer{ID: 7}))
+	w.write(true)
+	if err := w.p.Remove(); err != nil || len(w.p.live.producers.byID)+len(w.p.stable.producers.byID) > 0 {
+		t.Errorf("producers stay: %v", err)
+	}
+	if _, _, err := w.p.Guard(8, 0, 0); !errors.Is(err, logio.ErrClosed) {
+		t.Errorf("a late request gets %v", err)
+	}
+}
