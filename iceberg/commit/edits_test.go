@@ -116,11 +116,14 @@ func TestRecordReplacesARowThatARewriteHasAdded(t *testing.T) {
 	w.updateOverHTTP(w.stageLike(old))
 	c.ready = false
 	w.wantEditStop(c)
-	if err := newLoop(t, c, LoopConfig{TargetLag: time.Hour}).Resolve(t.Context(), snapshot.AcceptEdits); err != nil {
+	l := newLoop(t, c, LoopConfig{TargetLag: time.Hour})
+	if err := l.Resolve(t.Context(), snapshot.AcceptEdits); err != nil {
 		t.Fatal(err)
 	}
 	w.put(0, "a", "UA")
-	w.drain(c)
+	if err := l.Freshen(t.Context(), Demand{}); err != nil { // the loop owns the committer now
+		t.Fatal(err)
+	}
 	w.equal("the table", w.rows(ident()), want(0, 1, 4))
 }
 

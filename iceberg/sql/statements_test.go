@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"tidewater/internal/testrace"
 )
 
 func TestStatementsWithoutATable(t *testing.T) {
@@ -97,7 +99,8 @@ func TestCostlyQueriesAreRefusedEarly(t *testing.T) {
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
 		w.wantRefusal("SELECT "+c[0]+" FROM t, unnest(split(s, '')) u(c)", limits, c[1])
-		if runtime.ReadMemStats(&after); after.TotalAlloc-before.TotalAlloc > 64<<20 {
+		// A build for the race detector allocates more.
+		if runtime.ReadMemStats(&after); after.TotalAlloc-before.TotalAlloc > 64<<20 && !testrace.Enabled {
 			t.Errorf("%.50s allocates %d MiB", c[0], (after.TotalAlloc-before.TotalAlloc)>>20)
 		}
 	}
