@@ -423,11 +423,16 @@ func (s *Server) commitAll(ctx context.Context, changes []tableChange) error {
 		all = append(all, staged{c.Ident, e})
 	}
 	var done []string
+	defer func() { // the other pointers must not wait for this
+		for _, t := range all[:len(done)] {
+			s.cfg.Changed(ctx, t.entry.metadata)
+		}
+	}()
+	defer reservationOf(ctx).protect()()
 	for _, t := range all {
 		err := s.point(ctx, t.ident, t.entry)
 		if err == nil {
 			done = append(done, t.ident.String())
-			defer s.cfg.Changed(ctx, t.entry.metadata) // the other pointers must not wait for it
 			continue
 		}
 		if len(done) > 0 {

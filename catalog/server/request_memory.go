@@ -182,6 +182,20 @@ func (m *memoryBudget) overstays(p *reservation, now time.Time) bool {
 	return false
 }
 
+// protect keeps other users from ending the request until end is called. A transaction would
+// otherwise commit only some of its tables.
+func (p *reservation) protect() (end func()) {
+	if p == nil {
+		return func() {}
+	}
+	p.memoryBudget.mu.Lock()
+	defer p.memoryBudget.mu.Unlock()
+	if p.beyondSince.Swap(0) == 0 {
+		return func() {}
+	}
+	return func() { p.beyondSince.Store(time.Now().UnixNano()) }
+}
+
 // step takes the next bytes, budgetStep at most, and waits for them if it must.
 func (p *reservation) step() (int64, error) {
 	if p.beyond.Used() > 0 || p.steps.TryTake(budgetStep) {

@@ -77,8 +77,8 @@ func TestOnlyASmallerUserEndsARequestBeyondTheRoom(t *testing.T) {
 	const large, small = "10.0.0.1", "10.0.0.2"
 	for _, c := range []struct {
 		holder, waiter string
-		ends           bool
-	}{{large, small, true}, {large, large, false}, {small, large, false}} {
+		commits, ends  bool
+	}{{large, small, false, true}, {large, small, true, false}, {large, large, false, false}, {small, large, false, false}} {
 		synctest.Test(t, func(t *testing.T) {
 			m := newMemoryBudget(nil, slog.New(slog.DiscardHandler))
 			enter := func(from string) *reservation {
@@ -92,6 +92,9 @@ func TestOnlyASmallerUserEndsARequestBeyondTheRoom(t *testing.T) {
 			holder := enter(c.holder)
 			if err := holder.load("t", 1<<20); err != nil {
 				t.Fatal(err)
+			}
+			if c.commits {
+				defer holder.protect()()
 			}
 			if err := enter(c.waiter).load("u", 1<<20); (err == nil) != c.ends || (holder.ctx.Err() != nil) != c.ends {
 				t.Errorf("%+v: the waiter gets %v, and the holder %v", c, err, holder.ctx.Err())
