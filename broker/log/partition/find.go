@@ -63,6 +63,9 @@ func (p *Partition) Find(ctx context.Context, ts int64, iso logio.Isolation) (lo
 		},
 	}
 	found, err := s.find(ctx, ts)
+	if err == nil && p.isClosed() { // the search may have missed the batches in memory
+		err = fmt.Errorf("%w: %s", logio.ErrClosed, s.name)
+	}
 	if err != nil && ctx.Err() != nil {
 		err = fmt.Errorf("search %s by time: %w", s.name, ctx.Err()) // no error of the disk or the bucket
 	}
