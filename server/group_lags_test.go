@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"tidewater/broker/coordinator/group"
 	"tidewater/broker/coordinator/share"
 	"tidewater/internal/record"
 )
@@ -48,10 +49,16 @@ func TestGroupLagIsTold(t *testing.T) {
 		n.fill("jobs", p, 0, 10*int(p+1))
 	}
 	until(t, "the groups commit", func() error {
-		if err := n.commitOffset(odd, "jobs", 10); err != nil {
+		if err := n.commitOffset("g", "jobs", 10, 5, 7); err != nil {
 			return err
 		}
-		return n.commitOffset("g", "jobs", 10, 5, 7)
+		// Clients cannot create such a group any more, but a log can have one.
+		for _, n := range ns.all {
+			if _, err = n.coordinators.Groups.Adopt(t.Context(), odd, []group.Commit{{Topic: "jobs", Offset: 10}}); err == nil {
+				break
+			}
+		}
+		return err
 	})
 	// Of partition 1 the share group has done four records, not the oldest ones.
 	until(t, "the share group begins", func() error { return beginShares(t.Context(), n.client, 3) })

@@ -126,7 +126,7 @@ func (p *pass) copy(ctx context.Context, broker int32, ids []string) error {
 	}
 	for id, g := range read {
 		r := results[id]
-		p.settle(id, cmp.Or(g.Err, r.Err))
+		p.settle(id, g.Err, r.Err)
 		if r.Behind || r.Local && p.listing.Groups[id].Active {
 			note(&p.report.BothSides, id)
 		}
@@ -135,13 +135,14 @@ func (p *pass) copy(ctx context.Context, broker int32, ids []string) error {
 }
 
 // settle records how the copy of a group has ended.
-func (p *pass) settle(id string, failure error) {
+func (p *pass) settle(id string, readErr, storeErr error) {
+	failure := cmp.Or(readErr, storeErr)
 	if p.settled[id] = !kerr.IsRetriable(failure); failure != nil {
 		note(&p.report.Refused, fmt.Sprintf("%s (%v)", id, failure))
 	}
 	// Other groups may have taken the memory. Without its offsets this one could skip records, so its
 	// consumers and a cutover must wait.
-	if errors.Is(failure, kerr.GroupMaxSizeReached) {
+	if errors.Is(storeErr, kerr.GroupMaxSizeReached) {
 		p.settled[id] = false
 		p.full = fmt.Errorf("no memory is left for the offsets of group %.200q; delete unused groups on both sides, or raise the setting memory", id)
 	}

@@ -101,7 +101,7 @@ func passOver(t *testing.T, s sizedSource) *pass {
 
 func TestGroupWithoutMemoryFailsThePass(t *testing.T) {
 	p := passOver(t, sizedSource{})
-	p.settle("victim", kerr.GroupMaxSizeReached)
+	p.settle("victim", nil, kerr.GroupMaxSizeReached)
 	if err := p.run(t.Context(), func(string) bool { return true }); p.settled["victim"] || err == nil || !strings.Contains(err.Error(), "victim") {
 		t.Errorf("settled: %v; error: %v", p.settled, err)
 	}

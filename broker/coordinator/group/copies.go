@@ -63,6 +63,7 @@ func (c *core) copyOffsets(now time.Time, id string, offsets []Commit, writes *c
 	g.copiesConfirmed = now
 	var changed []commitOffset
 	var added int64
+	var full error // no other error may hide this one
 	for _, o := range offsets {
 		p := topicPartition{o.Topic, o.Partition}
 		here, has := g.offsets[p]
@@ -79,11 +80,12 @@ func (c *core) copyOffsets(now time.Time, id string, offsets []Commit, writes *c
 		case g.committing[p] > 0 || g.unstable[p] > 0: // the copy could replace a client's commit
 			r.Err = kerr.UnstableOffsetCommit
 		case !c.mayKeep(writes.who, id, g, p, theirs, added):
-			r.Err = kerr.GroupMaxSizeReached
+			full = kerr.GroupMaxSizeReached
 		default:
 			changed, added = append(changed, commitOffset{p, theirs}), added+g.growth(id, p, theirs)
 		}
 	}
+	r.Err = cmp.Or(full, r.Err)
 	writes.start(c, g, now, changed)
 	if len(changed) == 0 {
 		c.dropUnused(g)
