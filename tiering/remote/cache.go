@@ -17,6 +17,7 @@ import (
 
 	"tidewater/internal/disk"
 	"tidewater/internal/limit/bytecache"
+	"tidewater/internal/limit/fair"
 )
 
 // CacheConfig configures the chunk cache of a broker.
@@ -64,7 +65,8 @@ type Cache struct {
 	skipped    *lru.Cache[string, struct{}] // keys of chunks that a scan did not write to the disk
 	memory     *memory
 	// See large_chunks.go. A caller acquires largeSearches, then largeLoads, then fetches.
-	largeSearches, largeLoads *semaphore.Weighted
+	largeSearches *fair.Capped
+	largeLoads    *semaphore.Weighted
 
 	mu    sync.Mutex
 	used  int64 // bytes on disk, including files that are being written or removed
@@ -109,7 +111,7 @@ func OpenCache(cfg CacheConfig) (*Cache, error) {
 	skipped, _ := lru.New[string, struct{}](int(min(max(cfg.BytesMax/defaultChunkBytes, skippedMin), skippedMax)))
 	c := &Cache{
 		cfg: cfg, fetches: semaphore.NewWeighted(cfg.FetchBytesMax),
-		largeSearches: semaphore.NewWeighted(cfg.FetchBytesMax), largeLoads: semaphore.NewWeighted(cfg.FetchBytesMax),
+		largeSearches: fair.NewTurns(cfg.FetchBytesMax, cfg.FetchBytesMax/4+1), largeLoads: semaphore.NewWeighted(cfg.FetchBytesMax),
 		indexes: bytecache.New[string, *index](indexBytesMax), pages: pages, skipped: skipped, memory: newMemory(cfg),
 		byKey: map[string]fileSlot{}, order: list.New(),
 	}

@@ -5,6 +5,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"tidewater/internal/limit/fair"
 	"tidewater/tiering/manifest"
 )
 
@@ -12,13 +13,13 @@ import (
 // chunks above largeChunkBytes take turns while they load, and while a search by time holds them.
 const largeChunkBytes = 2 * defaultChunkBytes
 
-// reserveLarge waits for room for chunk i in limit, unless the chunk is small.
-func (c *Cache) reserveLarge(ctx context.Context, limit *semaphore.Weighted, x *index, i int) (release func(), err error) {
+// reserveLarge waits for room to load chunk i, unless the chunk is small.
+func (c *Cache) reserveLarge(ctx context.Context, x *index, i int) (release func(), err error) {
 	from, to := x.span(i)
 	if to-from <= largeChunkBytes {
 		return func() {}, nil
 	}
-	return c.reserve(ctx, limit, to-from)
+	return c.reserve(ctx, c.largeLoads, to-from)
 }
 
 // reserve waits for room for so many bytes in limit.
@@ -36,9 +37,14 @@ func (c *Cache) reserve(ctx context.Context, limit *semaphore.Weighted, bytes in
 // searchedChunk returns the bytes of a chunk for a search. They are valid until done is called.
 func (p *Partition) searchedChunk(ctx context.Context, e *manifest.Entry, x *index, c int) (body []byte, done func(), err error) {
 	cache := p.cfg.Cache
-	release, err := cache.reserveLarge(ctx, cache.largeSearches, x, c)
-	if err != nil {
-		return nil, nil, err
+	release := func() {}
+	// A search can hold its chunk for minutes, so no client gets all the room.
+	if from, to := x.span(c); to-from > largeChunkBytes && !cache.cfg.Alone {
+		room := cache.largeSearches.Reserve(ctx, fair.ClientOf(ctx), min(to-from, cache.cfg.FetchBytesMax/2+1))
+		if room == nil {
+			return nil, nil, ctx.Err()
+		}
+		release = room.Release
 	}
 	got, err := p.chunk(ctx, e, x, c, 1)
 	if err != nil {

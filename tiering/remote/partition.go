@@ -342,7 +342,7 @@ type chunk struct {
 // bucket may fetch up to count chunks.
 func (p *Partition) chunk(ctx context.Context, e *manifest.Entry, x *index, c, count int) (chunk, error) {
 	key, cache := chunkKey(e, x, c), p.cfg.Cache
-	release, err := cache.reserveLarge(ctx, cache.largeLoads, x, c)
+	release, err := cache.reserveLarge(ctx, x, c)
 	if err != nil {
 		return chunk{}, err
 	}

@@ -63,7 +63,7 @@ func (p *Partition) Find(ctx context.Context, ts int64, iso logio.Isolation) (lo
 		},
 	}
 	found, err := s.find(ctx, ts)
-	if err == nil && p.isClosed() { // the search may have missed the batches in memory
+	if p.isClosed() { // the search may have missed the batches in memory, or lost its file
 		err = fmt.Errorf("%w: %s", logio.ErrClosed, s.name)
 	}
 	if err != nil && ctx.Err() != nil {

@@ -1,6 +1,7 @@
 package segment
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -67,13 +68,23 @@ func (l *Log) findIn(ctx context.Context, p *logFile, ts int64) (record.Offset, 
 			return errFound
 		}
 		// None of the records has the timestamp that the batch claims, which can happen after compaction.
-		// Continue with the next batch.
-		return ctx.Err()
+		// Continue with the next batch. That can take minutes, and must not keep a deleted file open.
+		return cmp.Or(ctx.Err(), l.checkListed(p))
 	})
 	if err == errFound {
 		return offset, at, true, nil
 	}
 	return 0, 0, false, err
+}
+
+// checkListed returns an error if the log has closed or failed, or no longer has the segment.
+func (l *Log) checkListed(p *logFile) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.failed == nil && !l.lists(p) {
+		return errReplaced
+	}
+	return l.failed
 }
 
 func findRecord(ctx context.Context, b record.Batch, ts int64) (record.Offset, int64, bool) {
