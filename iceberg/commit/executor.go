@@ -40,8 +40,8 @@ func (inProcess) Translate(ctx context.Context, cfg translate.Config, request tr
 }
 
 // Sample implements Executor.
-func (inProcess) Sample(ctx context.Context, _ translate.Config, request translate.Request, wanted func([]*columns.Type) bool) (bool, error) {
-	return translate.Sample(ctx, request, wanted)
+func (inProcess) Sample(ctx context.Context, cfg translate.Config, request translate.Request, wanted func([]*columns.Type) bool) (bool, error) {
+	return translate.Sample(ctx, cfg, request, wanted)
 }
 
 // Retry implements Executor.

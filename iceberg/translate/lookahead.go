@@ -24,7 +24,7 @@ func (r *round) lookahead(ctx context.Context, a *Range) error {
 	err := SomeRecords(ctx, a.Source, r.done.To, a.To, func(rec *record.Record) error {
 		look(rec)
 		// A record counts at least as much as the work for a row of many columns.
-		if left -= max(len(rec.Value), 128); left < 0 {
+		if left -= max(len(rec.Value), 128); left < 0 || r.cfg.Overdue != nil && r.cfg.Overdue() {
 			return errLookedEnough
 		}
 		return nil

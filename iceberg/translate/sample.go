@@ -14,6 +14,9 @@ import (
 // sampledBytesMax bounds the stored bytes that Sample reads, and also the bytes of their values.
 const sampledBytesMax = 16 << 20
 
+var errSlowSample = errors.New("ran out of time to find the fields of tidewater.iceberg.partition.spec in the first values; " +
+	"if this repeats, check their names, or declare them in tidewater.iceberg.json.schema")
+
 // limitedSource is a partition of which a bounded part is read.
 type limitedSource struct {
 	Source
@@ -32,8 +35,8 @@ func (s limitedSource) Read(ctx context.Context, r logio.ReadRequest) (logio.Rea
 
 // Sample reads the first stable records of a request's ranges, and writes no files. It calls wanted
 // with the types for which the table lacks columns, until that returns true. It reports whether it
-// has found a record.
-func Sample(ctx context.Context, request Request, wanted func([]*columns.Type) (enough bool)) (hasRecords bool, _ error) {
+// has found a record. It fails if Config.Overdue returns true first.
+func Sample(ctx context.Context, cfg Config, request Request, wanted func([]*columns.Type) (enough bool)) (hasRecords bool, _ error) {
 	builder, err := columns.NewBuilder(request.Table.Schema, request.Mode.Columns())
 	if err != nil {
 		return false, err
@@ -50,6 +53,9 @@ func Sample(ctx context.Context, request Request, wanted func([]*columns.Type) (
 		}
 		if types := rows.Wanted(); len(types) > 0 && wanted(types) || seen > sampledBytesMax {
 			return errLookedEnough
+		}
+		if cfg.Overdue != nil && cfg.Overdue() {
+			return errSlowSample
 		}
 		return nil
 	}

@@ -159,7 +159,7 @@ type Config struct {
 	// Proceed is called before each batch of a round, with the size of the rows and files that the
 	// round has in memory. If it returns false, the round ends early. Nil always proceeds.
 	Proceed func(next Position, heldBytes int) bool
-	// Overdue is called inside a batch, after some of its records. If it returns true, the round ends
+	// Overdue is called after each record, so it must be cheap. If it returns true, the round ends
 	// there. It may be nil.
 	Overdue func() bool
 	// Step paces the work that stays in a broker, such as rewrites. It is called with the bytes of each

@@ -413,12 +413,15 @@ func TestOffsetThatDoesNotRiseIsUnreadable(t *testing.T) {
 }
 
 func TestOverdueRoundEndsInsideABatch(t *testing.T) {
-	p := part(0, slices.Repeat([]string{"x"}, 3*lookEvery)...)
+	p := part(0, "a", "b", "c")
 	tr, _ := translator(Config{Overdue: func() bool { return true }})
-	for from := record.Offset(0); from < p.End(); from += lookEvery {
+	for from := record.Offset(0); from < p.End(); from++ {
 		got, err := tr.Translate(t.Context(), keyValue(Range{Source: p, From: from, To: p.End()}))
-		if err != nil || got.Done[0].To != from+lookEvery || got.Done[0].Rows != lookEvery {
+		if err != nil || got.Done[0].To != from+1 || got.Done[0].Rows != 1 {
 			t.Fatalf("from offset %d: %+v, %v", from, got.Done, err)
 		}
+	}
+	if _, err := Sample(t.Context(), tr.cfg, keyValue(Range{Source: p, To: p.End()}), nil); !errors.Is(err, errSlowSample) {
+		t.Errorf("a sample returns %v", err)
 	}
 }

@@ -225,10 +225,8 @@ func (r *round) batch(ctx context.Context, a *Range, b record.Batch, aborted []l
 		if err := r.table.endRecord(ctx, rec); err != nil {
 			return err
 		}
-		// One batch can take minutes. So check the time whenever the writer has checked its limits.
-		if r.table.records == 0 {
-			r.cut = r.endsTurn(batchTurnMax) || r.cfg.Overdue != nil && r.cfg.Overdue()
-		}
+		// One batch can take minutes. The turn needs a lock, so check it only with the writer's limits.
+		r.cut = r.table.records == 0 && r.endsTurn(batchTurnMax) || r.cfg.Overdue != nil && r.cfg.Overdue()
 		if r.counted() || r.cut {
 			return errFull
 		}

@@ -135,9 +135,9 @@ type childTask struct {
 	child   *child
 	conn    *conn
 	began   time.Time
-	decodes time.Time // the first call of overdue
-	batches int       // the calls of proceed
-	held    int64     // its part of child.held
+	late    *atomic.Bool // see overdue
+	batches int          // the calls of proceed
+	held    int64        // its part of child.held
 	// done and notes are its last call.
 	done  call
 	notes []byte
@@ -173,7 +173,7 @@ func (t *childTask) run() (err error) {
 		request.Mode = mode.UpsertFilter{Mode: request.Mode, Upsert: u}
 	}
 	if t.Kind == taskSample {
-		out.HasRecords, err = translate.Sample(ctx, request, t.wanted)
+		out.HasRecords, err = translate.Sample(ctx, cfg, request, t.wanted)
 		return err
 	}
 	var got translate.Result
@@ -232,13 +232,15 @@ func (t *childTask) proceed(next translate.Position, heldBytes int) bool {
 	return (fits || heldBytes <= roundBytesMin) && (t.batches == 1 || time.Since(t.began) < t.timeMax())
 }
 
-// overdue is translate.Config.Overdue. Its time begins with the first records. Otherwise each round
+// overdue is translate.Config.Overdue. Its time begins with the first record. Otherwise each round
 // could use all of it to read and decompress the same batch.
 func (t *childTask) overdue() bool {
-	if t.decodes.IsZero() {
-		t.decodes = time.Now()
+	if t.late == nil {
+		late := new(atomic.Bool) // the timer must not keep the task in memory
+		time.AfterFunc(t.timeMax(), func() { late.Store(true) })
+		t.late = late
 	}
-	return time.Since(t.decodes) >= t.timeMax()
+	return t.late.Load()
 }
 
 func (t *childTask) timeMax() time.Duration {

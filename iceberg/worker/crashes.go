@@ -11,6 +11,7 @@ import (
 
 	"tidewater/iceberg/translate"
 	"tidewater/internal/limit/turns"
+	"tidewater/internal/loop"
 	"tidewater/internal/record"
 )
 
@@ -24,6 +25,8 @@ const (
 	// After a CrashError, the table's tasks get the same error for crashPause. Readers would otherwise
 	// cause a crash with each load.
 	crashPause = time.Minute
+	// isolatedTurnMax is how long a task may keep the isolated worker while others wait.
+	isolatedTurnMax = 20 * time.Second
 	// suspectFor is how long the table's tasks run only in the isolated worker.
 	suspectFor = 10 * time.Minute
 )
@@ -95,9 +98,16 @@ func (p *Pool) run(ctx context.Context, j *job) (*host, error) {
 func (p *Pool) runIsolated(ctx context.Context, j *job) (h *host, err error) {
 	var turn turns.Reservation
 	defer turn.Release()
-	if err := turn.Grow(p.alone.WithJob(ctx, turns.JobOf(ctx).User), MemoryBytesMin); err != nil {
+	alone := p.alone.WithJob(ctx, turns.JobOf(ctx).User)
+	if err := turn.Grow(alone, MemoryBytesMin); err != nil {
 		return nil, err
 	}
+	ctx, stop := p.limitTurn(ctx, turns.JobOf(alone))
+	defer func() {
+		if stop(); err != nil && context.Cause(ctx) == errLongTurn {
+			err = errLongTurn
+		}
+	}()
 	j.Isolated = true
 	for range triesMax {
 		if h, err = p.attempt(ctx, &p.isolated, j); !errors.Is(err, errDied) {
@@ -116,6 +126,30 @@ func (p *Pool) runIsolated(ctx context.Context, j *job) (h *host, err error) {
 	}
 	p.suspects.add(j, crash)
 	return nil, crash
+}
+
+var errLongTurn = errors.New("the task took too long in the isolated table worker, for which other tables wait; the broker tries again")
+
+// limitTurn ends the isolated worker and the returned context, if others wait too long for the
+// turn. A merge cannot end early by itself. The caller calls stop before it releases the turn.
+func (p *Pool) limitTurn(ctx context.Context, alone *turns.Job) (_ context.Context, stop func()) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	var watcher sync.WaitGroup
+	watcher.Go(func() {
+		for !alone.Overdue(isolatedTurnMax) {
+			if loop.Sleep(ctx, time.Second) != nil {
+				return
+			}
+		}
+		cancel(errLongTurn)
+		if w := p.isolated.running(); w != nil {
+			p.isolated.end(w)
+		}
+	})
+	return ctx, func() {
+		cancel(nil)
+		watcher.Wait()
+	}
 }
 
 // endBefore shortens a translation to the records that precede a batch in its partition. It
