@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+	"weak"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -200,6 +202,21 @@ func TestDefaultTargetLag(t *testing.T) {
 	n.fill("t", 0, 1, 10)
 	n.setProperty(topicconfig.TargetLag, "200")
 	until(t, "the table commits without a reader", func() error { return n.agrees("t", 10) })
+}
+
+// The properties of a topic can take 1 MiB, and only the current ones count towards a limit.
+func TestTableKeepsNoOldVersionOfItsTopic(t *testing.T) {
+	n := openNode(t, newWorld(t).config())
+	n.topic("t", 1, tiered())
+	n.fill("t", 0, 0, 1)
+	n.setProps("t", withTable())
+	old := weak.Make(n.controller.View().TopicByName("t"))
+	until(t, "the table has the record", func() error { return n.agrees("t", 1) })
+	n.setProps("t", map[string]string{"retention.ms": "999999999"})
+	until(t, "the old version is freed", func() error {
+		runtime.GC()
+		return unless(old.Value() == nil, "something keeps it")
+	})
 }
 
 // Each leader of a busy topic writes data files, and the table equals the log.

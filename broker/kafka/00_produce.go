@@ -174,10 +174,11 @@ func (s *Server) checkPart(r *request, call *produceCall, t producedTopic, i int
 		call.finish(i, logio.AppendResult{Err: err})
 		return false
 	}
+	p.log, p.topic, p.topicID, p.version = log, topic.name, topic.id, topic.whole.ConfigVersion
+	// A policy can wait for long. A later use of topic would keep its old properties in memory.
 	if policed {
 		p.applyPolicy(r, topic.whole, &call.grown)
 	}
-	p.log, p.topic, p.topicID, p.version = log, topic.name, topic.id, topic.whole.ConfigVersion
 	return record.Batch(p.records).Transactional()
 }
 

@@ -78,8 +78,9 @@ func (s *Server) planTrim(t topicRef, p kmsg.DeleteRecordsRequestTopicPartition)
 	if before == -1 {
 		before = o.HighWatermark
 	}
+	id := record.PartitionID{Topic: t.id, Partition: p.Partition} // the wait must not keep the topic in memory
 	return func(ctx context.Context) (start record.Offset, err error) {
-		err = s.cfg.GuardTrim(ctx, record.PartitionID{Topic: t.id, Partition: p.Partition}, before, func() (err error) {
+		err = s.cfg.GuardTrim(ctx, id, before, func() (err error) {
 			start, err = log.Trim(ctx, before)
 			return err
 		})

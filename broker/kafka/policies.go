@@ -45,7 +45,7 @@ func (p *producedPartition) applyPolicy(r *request, t *cluster.Topic, grown *mem
 	}
 	if p.refusal != nil {
 		// Some clients, such as franz-go, drop the message of the answer.
-		s.lines.Warn(r.from.ip, "policy refused a batch", "user", r.who.Principal, "topic", t.Name, "error", p.refusal)
+		s.lines.Warn(r.from.ip, "policy refused a batch", "user", r.who.Principal, "topic", p.topic, "error", p.refusal)
 		stored, p.refusal = slices.Clone(sent[:record.HeaderBytes]), keepRefusal(p.refusal, grown)
 	} else if &stored[0] != &sent[0] {
 		p.sentBytes = len(sent)

@@ -133,9 +133,10 @@ func (p *Policies) Apply(ctx context.Context, t *cluster.Topic, r policy.Request
 		return nil, fmt.Errorf("%w: the policy of topic %s is invalid: %v", logio.ErrInvalidRecord, t.Name, *err)
 	}
 	r.Keys = p.keys.Load()
+	name, hashKey := t.Name, one.parsed.HashKey // a waiting batch must not keep an old version of the topic
 	stored, err := p.checker.Apply(ctx, one.compiled.Load(), r)
 	if errors.Is(err, policy.ErrNoKey) {
-		err = fmt.Errorf("%w: topic %s hashes with key %s, which is not in the policy-key-file of broker %d", err, t.Name, one.parsed.HashKey, p.cfg.Node)
+		err = fmt.Errorf("%w: topic %s hashes with key %s, which is not in the policy-key-file of broker %d", err, name, hashKey, p.cfg.Node)
 	}
 	return stored, err
 }

@@ -300,14 +300,13 @@ func (t *Tables) start(topic *cluster.Topic, s *topicconfig.Settings) error {
 	if err != nil {
 		return fmt.Errorf("open table %s: %w", ident, err)
 	}
+	id := topic.ID // the loop must not keep this version of the topic, which can take 1 MiB
 	t.mu.Lock()
 	started.loop = commit.NewLoop(t.cfg.Running, c, commit.LoopConfig{
 		Scheduler: t.cfg.Scheduler, Memory: t.work, Loaded: &t.loaded, TargetLag: s.Iceberg.TargetLag, Log: t.cfg.Log, Tracer: t.cfg.Tracer,
 		UpkeepSpread: time.Duration(len(t.topics)) * upkeepPerTable,
-		Goal: func(ctx context.Context, user string) (commit.Goal, error) {
-			return t.leaders.goal(ctx, topic.ID, user)
-		},
-		Upload: func(ctx context.Context, user string) error { return t.leaders.upload(ctx, topic.ID, user) },
+		Goal:         func(ctx context.Context, user string) (commit.Goal, error) { return t.leaders.goal(ctx, id, user) },
+		Upload:       func(ctx context.Context, user string) error { return t.leaders.upload(ctx, id, user) },
 	})
 	t.topics[topic.ID] = started
 	t.mu.Unlock()

@@ -219,7 +219,7 @@ func eachEntry(v string, entriesMax int, add func(left, right string) error) err
 		case left == "" || right == "":
 			return fmt.Errorf("entry %d needs a colon with text on both sides", n)
 		}
-		if err := add(left, right); err != nil {
+		if err := add(strings.Clone(left), strings.Clone(right)); err != nil { // without their padding
 			return fmt.Errorf("entry %d %w", n, err)
 		}
 		n++
