@@ -203,6 +203,8 @@ func (v *pageRequest) encode(part string, text []byte) (encoded []byte, _ error)
 	if err != nil {
 		return nil, err
 	}
+	// Without this turn, each waiting form would keep a compiled schema.
+	defer v.console.messages.own.Reserve(ctx, v.person(), 1).Release()
 	encoder, err := format.NewReadableEncoder(ctx, v.readRegistry, v.cluster.SchemaCache, id)
 	if err == nil && !v.console.schemaCalls.Do(ctx, v.person(), func() { encoded, err = encoder.Encode(ctx, text) }) {
 		return nil, ctx.Err()
