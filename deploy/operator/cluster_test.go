@@ -6,9 +6,13 @@ import (
 	"testing"
 
 	apps "k8s.io/api/apps/v1"
+	batch "k8s.io/api/batch/v1"
 	core "k8s.io/api/core/v1"
+	policy "k8s.io/api/policy/v1"
 	meta "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/util/managedfields"
+	"k8s.io/client-go/applyconfigurations"
 	builtin "k8s.io/client-go/kubernetes/scheme"
 	"k8s.io/client-go/tools/events"
 	ctrl "sigs.k8s.io/controller-runtime"
@@ -25,7 +29,11 @@ func newOperator(t *testing.T, objects ...client.Object) *operator {
 	addKinds(scheme)
 	chart, err := loadChart(chartDir)
 	check(t, errors.Join(err, builtin.AddToScheme(scheme)))
-	api := fake.NewClientBuilder().WithScheme(scheme).WithObjects(objects...).WithStatusSubresource(&Cluster{}, &Topic{}).Build()
+	// The fake gives a NetworkPolicy a status, which its schema lacks. So only these have a schema.
+	typed := runtime.NewScheme()
+	check(t, errors.Join(core.AddToScheme(typed), apps.AddToScheme(typed), batch.AddToScheme(typed), policy.AddToScheme(typed)))
+	api := fake.NewClientBuilder().WithScheme(scheme).WithObjects(objects...).WithStatusSubresource(&Cluster{}, &Topic{}).
+		WithTypeConverters(applyconfigurations.NewTypeConverter(typed), managedfields.NewDeducedTypeConverter()).Build()
 	return &operator{Client: api, events: &events.FakeRecorder{}, chart: chart}
 }
 
