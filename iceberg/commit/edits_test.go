@@ -124,6 +124,7 @@ func TestRecordReplacesARowThatARewriteHasAdded(t *testing.T) {
 	if err := l.Freshen(t.Context(), Demand{}); err != nil { // the loop owns the committer now
 		t.Fatal(err)
 	}
+	l.Close() // its tasks move the clock of the world
 	w.equal("the table", w.rows(ident()), want(0, 1, 4))
 }
 
