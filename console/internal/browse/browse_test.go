@@ -122,7 +122,7 @@ func (l *memoryLog) add(id int32, b record.Builder, state State, value []byte, k
 	if err != nil {
 		panic(err)
 	}
-	for r := range reader.Heads(t.Context(), built) {
+	for r := range reader.Heads(context.Background(), built) {
 		if !b.Control {
 			p.records = append(p.records, loggedRecord{id, int64(r.Offset), r.Timestamp, state})
 		}
