@@ -124,12 +124,13 @@ var errNothingFetched = errors.New("a Fetch returned no records: the transform's
 // returns errLargeBatch if the first batch exceeds inputBytesMax, or the first record itemsMax.
 func (in *input) decode(fetched *kmsg.FetchResponseTopicPartition) error {
 	isAborted := fetch.AbortFilter(fetched.AbortedTransactions)
+	var r record.Reader
 	for b, err := range record.Batches(fetched.RecordBatches) {
 		if err != nil {
 			return fmt.Errorf("read the batch at offset %d: %w", in.end.next, err)
 		}
 		if !isAborted(b) && !b.Control() {
-			if whole, err := in.add(b); !whole {
+			if whole, err := in.add(&r, b); !whole {
 				return err
 			}
 		}
@@ -141,12 +142,11 @@ func (in *input) decode(fetched *kmsg.FetchResponseTopicPartition) error {
 
 // add adds the records of a batch from in.end on. It returns false if the input ends before the
 // batch does, or with it.
-func (in *input) add(b record.Batch) (whole bool, _ error) {
+func (in *input) add(r *record.Reader, b record.Batch) (whole bool, _ error) {
 	first := len(in.records)
 	if in.bytes >= inputBytesMax {
 		return false, nil
 	}
-	var r record.Reader // the records refer to its buffer, so it is not used again
 	err := r.Reset(b, inputBytesMax-in.bytes)
 	if errors.Is(err, record.ErrLarge) && first == 0 {
 		if !in.large {
@@ -154,7 +154,10 @@ func (in *input) add(b record.Batch) (whole bool, _ error) {
 		}
 		in.bytes, err = inputBytesMax, r.Reset(b, largeBatchBytesMax)
 	}
-	in.bytes += len(r.Body())
+	if err == nil {
+		r.Keep()
+		in.bytes += len(r.Body())
+	}
 
 	for last := b.BaseOffset() - 1; err == nil && r.Next(); last = r.Record().Offset {
 		switch rec := r.Record(); {

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"runtime"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -111,6 +112,44 @@ func TestInputIsBounded(t *testing.T) {
 	}
 	if want := []int{itemsMax, itemsMax, 1, 1, 1}; !slices.Equal(sizes, want) || large != 1 {
 		t.Errorf("the inputs have %v records, want %v; %d were large", sizes, want, large)
+	}
+}
+
+// Kafka's Java client writes zstd frames without a size. Their buffer has 128 KiB for each block.
+func TestInputKeepsNoBufferOfSmallBatches(t *testing.T) {
+	const batches = 500
+	l := &logOf{t: t}
+	var fetched kmsg.FetchResponseTopicPartition
+	for i := range batches {
+		plain := l.add(record.Builder{}, fmt.Append(nil, i))
+		body := plain[record.HeaderBytes:]
+		// The frame has one compressed block, with raw literals and no sequences (RFC 8878).
+		frame := slices.Concat([]byte{0x28, 0xb5, 0x2f, 0xfd, 0, 0x58, byte((len(body)+2)<<3 | 5), 0, 0, byte(len(body) << 3)}, body, []byte{0})
+		if i%2 == 1 { // a raw block, which needs only a small part of the last buffer
+			frame = slices.Concat(frame[:6], []byte{byte(len(body)<<3 | 1), 0, 0}, body)
+		}
+		b, err := plain.WithBody(frame, record.None)
+		if err != nil {
+			t.Fatal(err)
+		}
+		b[22] |= byte(record.Zstd) // the attributes
+		b.SetCRC()
+		fetched.RecordBatches = append(fetched.RecordBatches, b...)
+	}
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	in, err := newInput(&fetched, 0, false)
+	runtime.ReadMemStats(&after)
+	if err != nil || len(in.records) != batches {
+		t.Fatalf("%v, %+v", err, in)
+	}
+	for i, r := range in.records {
+		if string(r.Value) != fmt.Sprint(i) {
+			t.Fatalf("record %d is %q", i, r.Value)
+		}
+	}
+	if took := after.TotalAlloc - before.TotalAlloc; took > 4*inputBytesMax {
+		t.Errorf("%d bytes of batches took %d", len(fetched.RecordBatches), took)
 	}
 }
 

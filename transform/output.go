@@ -3,6 +3,7 @@ package transform
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 
 	"tidewater/broker/cluster"
@@ -65,7 +66,10 @@ func (s *session) batches(outputs []guest.Output) (all []outBatch, _ error) {
 			all = append(all, outBatch{topic, s.partition % int32(len(topic.Partitions)), batch})
 		}
 	}
-	builders.Put(b)
+	// A builder keeps the buffers of its largest record.
+	if !slices.ContainsFunc(outputs, func(o guest.Output) bool { return recordBytes(&o.Record) > batchBytes }) {
+		builders.Put(b)
+	}
 	return all, nil
 }
 

@@ -185,7 +185,10 @@ func Decompress(dst, src []byte, c Codec, bytesMax int) ([]byte, error) {
 
 // collectAboveBytes is the size of a buffer for which garbage is collected first. The runtime
 // allocates before it collects, so it would exceed its memory limit by the whole buffer.
-const collectAboveBytes = 64 << 20
+const collectAboveBytes = usualBodyBytesMax + 2*zstdBlockBytesMax
+
+// usualBodyBytesMax is the largest body that a broker with the least memory admits.
+const usualBodyBytesMax = 64 << 20
 
 // grow is slices.Grow, but replaces an empty buffer with a large one of the exact size. slices.Grow
 // would copy the old capacity, and add up to a quarter.
@@ -267,7 +270,7 @@ func unzstd(dst, src []byte, bytesMax int) ([]byte, error) {
 	err = guard.Call(func() (err error) { out, err = decode(dst[:start:start+room], src); return err })
 	switch {
 	case err == nil && len(out)-start <= bytesMax:
-		return out, nil
+		return append(dst, out[start:]...), nil // out would hide the buffer's capacity
 	case most > int64(bytesMax): // the decoder has several errors for a lack of room
 		return dst[:start], tooLarge(Zstd, bytesMax)
 	}
@@ -484,7 +487,14 @@ func (b Batch) whole() (body []byte, done func(), err error) {
 	done = lockLarge()
 	// A buffer that is too small must not stay alive next to the new one.
 	body, large.buf = large.buf[:0], nil
-	if large.buf, err = Decompress(body, b[HeaderBytes:], b.Codec(), 0); err != nil {
+	// Empty blocks of zstd can make a small body look huge, so the first attempt has less room.
+	if err = ErrLarge; b.Codec() == Zstd {
+		body, err = Decompress(body, b[HeaderBytes:], Zstd, max(usualBodyBytesMax, min(cap(body)-2*zstdBlockBytesMax, DecompressedBytesMax)))
+	}
+	if errors.Is(err, ErrLarge) {
+		body, err = Decompress(body, b[HeaderBytes:], b.Codec(), 0)
+	}
+	if large.buf = body; err != nil {
 		done()
 		return nil, nil, err
 	}

@@ -83,6 +83,19 @@ func (r *Reader) borrow(b Batch) (done func()) {
 // Release drops the references to the batch. The Reader keeps its own buffer.
 func (r *Reader) Release() { *r = Reader{buf: r.buf} }
 
+// Keep makes the records of a successful Reset stay valid after the next one. Call it before Next.
+// They then keep at most twice their size. The Reader's own buffer can be thousands of times
+// larger, because zstd frames need not declare their size.
+func (r *Reader) Keep() {
+	switch {
+	case r.batch.Codec() == None:
+	case cap(r.buf) > 2*len(r.buf):
+		r.body = append([]byte{}, r.buf...)
+	default:
+		r.buf = nil
+	}
+}
+
 // Body returns the decompressed records that a Reset has left to read.
 func (r *Reader) Body() []byte { return r.body }
 

@@ -52,6 +52,7 @@ func (l *Log) findIn(ctx context.Context, p *logFile, ts int64) (record.Offset, 
 	w.reuse = true
 	var offset record.Offset
 	var at int64
+	var r record.Reader
 	err = w.each(func(h record.Batch) error {
 		if err := ctx.Err(); err != nil {
 			return err
@@ -64,7 +65,7 @@ func (l *Log) findIn(ctx context.Context, p *logFile, ts int64) (record.Offset, 
 			return nil
 		}
 		var ok bool
-		if offset, at, ok = findRecord(ctx, b, ts); ok {
+		if offset, at, ok = findRecord(ctx, &r, b, ts); ok {
 			return errFound
 		}
 		// None of the records has the timestamp that the batch claims, which can happen after compaction.
@@ -87,7 +88,7 @@ func (l *Log) checkListed(p *logFile) error {
 	return l.failed
 }
 
-func findRecord(ctx context.Context, b record.Batch, ts int64) (record.Offset, int64, bool) {
+func findRecord(ctx context.Context, r *record.Reader, b record.Batch, ts int64) (record.Offset, int64, bool) {
 	// A control batch and a batch without records have nothing that a consumer could read.
 	if b.Control() || b.RecordCount() == 0 {
 		return 0, 0, false
@@ -97,7 +98,6 @@ func findRecord(ctx context.Context, b record.Batch, ts int64) (record.Offset, i
 	if b.LogAppendTime() && b.RecordCount() == b.LastOffsetDelta()+1 {
 		return b.BaseOffset(), b.MaxTimestamp(), true
 	}
-	var r record.Reader
 	for one := range r.Heads(ctx, b) {
 		if one.Timestamp >= ts {
 			return one.Offset, one.Timestamp, true

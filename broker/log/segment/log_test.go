@@ -68,7 +68,7 @@ func storyFind(s *story, ts int64) (record.Offset, int64, bool) {
 		if b.MaxTimestamp() < ts {
 			continue
 		}
-		if offset, at, ok := findRecord(context.Background(), b, ts); ok {
+		if offset, at, ok := findRecord(context.Background(), new(record.Reader), b, ts); ok {
 			return offset, at, true
 		}
 	}
