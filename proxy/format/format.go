@@ -93,6 +93,13 @@ func (e *Encoder) Encode(ctx context.Context, j JSON) ([]byte, error) {
 		}
 		return nil, fault.New(fault.BadData, "want a string")
 	}
+	if len(j) > largeValueBytes && e.Format != Avro {
+		done, err := limits.Turn(ctx, e.schemas.large, e.who)
+		if err != nil {
+			return nil, err
+		}
+		defer done()
+	}
 	done, err := limits.Turn(ctx, e.schemas.work, e.who)
 	if err != nil {
 		return nil, err

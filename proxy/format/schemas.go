@@ -31,6 +31,9 @@ const (
 	asksMax, askPause = 4, 100 * time.Millisecond
 	// busyClientsMax is how many clients can convert values at full speed at once.
 	busyClientsMax = 4
+	// Libraries build a tree of up to 250 times the size of a value. So each client encodes only
+	// largeValuesMax values above largeValueBytes at once, however many processors there are.
+	largeValueBytes, largeValuesMax = 32 << 10, 2
 )
 
 // Registry sends a request of the schema registry's API, and checks no rights.
@@ -45,6 +48,7 @@ type Schemas struct {
 	authorizer *auth.Authorizer
 	audit      *auditlog.Log
 	asks, work *fair.Capped
+	large      *fair.Capped // taken before work
 	held       heldSchemas
 }
 
@@ -56,7 +60,8 @@ func NewSchemas(registry Registry, cache *serde.Cache, try schema.TryFunc, autho
 	return &Schemas{
 		registry: registry, cache: cache, try: try, authorizer: authorizer, audit: audit,
 		asks: fair.NewTurns(asksMax, asksMax/2), work: fair.NewTurns(busyClientsMax*own, own),
-		held: heldSchemas{bytesMax: heldBytesMax, uses: map[schemaHold]schemaUse{}, bytes: map[fair.Owner]int{}},
+		large: fair.NewTurns(busyClientsMax*largeValuesMax, largeValuesMax),
+		held:  heldSchemas{bytesMax: heldBytesMax, uses: map[schemaHold]schemaUse{}, bytes: map[fair.Owner]int{}},
 	}
 }
 
