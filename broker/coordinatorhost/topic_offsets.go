@@ -65,7 +65,9 @@ func (c *Coordinators) AddTopicOffsets(ctx context.Context, topic string, offset
 		if byPartition[n] == nil {
 			byPartition[n] = group.TopicOffsets{}
 		}
-		byPartition[n][id] = slices.SortedFunc(slices.Values(list), func(a, b group.PartitionOffset) int { return cmp.Compare(a.Partition, b.Partition) })
+		// Pages need distinct partitions, in order.
+		list = slices.SortedStableFunc(slices.Values(list), func(a, b group.PartitionOffset) int { return cmp.Compare(a.Partition, b.Partition) })
+		byPartition[n][id] = slices.CompactFunc(list, func(a, b group.PartitionOffset) bool { return a.Partition == b.Partition })
 	}
 	for n, add := range byPartition {
 		r := offsetsRequest{Partition: n, Topic: topic}

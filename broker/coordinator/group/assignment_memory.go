@@ -49,6 +49,15 @@ func (s *shares) surplus() (n int) {
 	return max(n, 0)
 }
 
+// surplus returns how many partitions the members have beyond twice their targets. The partitions
+// of a recreated topic do not wait until a member has given up the old ones.
+func (s *consumers) surplus() (n int) {
+	for _, m := range s.members { // a sum
+		n += len(m.held) + len(m.revoking) - 2*len(m.target)
+	}
+	return max(n, 0)
+}
+
 // readTopicBytes is about the memory for an entry of consumers.reads.
 const readTopicBytes = 48
 

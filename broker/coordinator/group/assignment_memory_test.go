@@ -234,3 +234,29 @@ func TestUnrevokedPartitionsCount(t *testing.T) {
 		t.Errorf("giving up %d partitions freed %d bytes", partitions, freed)
 	}
 }
+
+// Topics replace each other, and each has one reader that never gives its partitions up.
+func TestOldAssignmentsOfConsumersAreLimited(t *testing.T) {
+	const members, partitions = 4, 100
+	w := newWorld(t)
+	w.topic("0", partitions)
+	for i := range members {
+		w.awaitAnswer(w.client("m"), &kmsg.ConsumerGroupHeartbeatRequest{Version: 1, Group: "g", MemberID: fmt.Sprint(i), RebalanceTimeoutMillis: 60_000,
+			SubscribedTopicNames: []string{fmt.Sprint(i)}, Topics: []kmsg.ConsumerGroupHeartbeatRequestTopic{}})
+	}
+	var s *consumerGroup
+	w.c.With("g", func(k *core) { s = k.groups["g"].consumers() })
+	defer w.c.memoryBudget.reserve(w.client("m").payer(), w.c.memoryBudget.Max())()
+	kept := 0
+	for i := 1; i < members; i++ {
+		w.topic(fmt.Sprint(i-1), 0)
+		w.topic(fmt.Sprint(i), partitions)
+		m := s.members[fmt.Sprint(i)]
+		w.awaitAnswer(w.client("m"), &kmsg.ConsumerGroupHeartbeatRequest{Version: 1, Group: "g", MemberID: m.id, MemberEpoch: m.epoch,
+			RebalanceTimeoutMillis: -1})
+		kept += len(m.held)
+	}
+	if kept != 2*partitions {
+		t.Errorf("in a full pool, members got %d further partitions", kept)
+	}
+}

@@ -19,7 +19,7 @@ func (s *consumerGroup) advance(now time.Time, cl Client, changed bool) {
 	if s.refresh(now, cl, changed) || changed {
 		s.raise()
 	}
-	if s.epoch > s.targetEpoch && !now.Before(s.restUntil) && s.g.mayAssign(now, s.c.cfg.Log, cl, partitionsIn(s.c.cfg.Topics, s.readTopics())) {
+	if s.epoch > s.targetEpoch && !now.Before(s.restUntil) && s.g.mayAssign(now, s.c.cfg.Log, cl, partitionsIn(s.c.cfg.Topics, s.readTopics())+s.surplus()) {
 		s.retarget()
 		if n := len(s.members); n >= largeGroup {
 			s.restUntil = now.Add(time.Duration(n) * targetRest)

@@ -63,7 +63,7 @@ func TestConsumerRecordsAreKafkas(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		l.put(r)
+		l[r.recordKey] = r
 	}
 	c := newCore(&Config{}, time.UnixMilli(0))
 	c.cfg.fill()

@@ -11,14 +11,6 @@ import (
 // by key.
 type loadedConsumers map[recordKey]*consumerRecord
 
-func (l loadedConsumers) put(r *consumerRecord) {
-	if r.gone {
-		delete(l, r.recordKey)
-	} else {
-		l[r.recordKey] = r
-	}
-}
-
 // restoreConsumers restores a group from its records. Members get a whole session for their next
 // heartbeat, and a whole rebalance timeout if they have to give up partitions.
 func (c *core) restoreConsumers(g *group, now time.Time, l loadedConsumers) {

@@ -29,9 +29,9 @@ type loader struct {
 	open      map[int64]openRecords
 	producers producerIndex // of open
 	past      record.Offset // records below it are from before a restore
-	// These count the deletions from offsets and open, for deleteInnerKey.
-	deletedOffsets map[string]int
-	deletedOpen    map[int64]int
+	// These count the deletions from the inner maps, for deleteInnerKey.
+	deletedOffsets, deletedConsumers, deletedShares, deletedStreams map[string]int
+	deletedOpen                                                     map[int64]int
 }
 
 // Forget implements coordinator.State.
@@ -41,6 +41,7 @@ func (l *loader) Forget() { *l = loader{past: l.past} }
 func (l *loader) Take(r *record.Reader, b record.Batch) error {
 	if l.offsets == nil {
 		l.metaAt, l.deletedOffsets, l.deletedOpen = map[string]recordLocation{}, map[string]int{}, map[int64]int{}
+		l.deletedConsumers, l.deletedShares, l.deletedStreams = map[string]int{}, map[string]int{}, map[string]int{}
 		l.consumers, l.streams, l.shares = map[string]loadedConsumers{}, map[string]loadedStreams{}, map[string]loadedShares{}
 		l.offsets, l.meta, l.open = map[string]map[topicPartition]offset{}, map[string]*kmsg.GroupMetadataValue{}, map[int64]openRecords{}
 	}
@@ -114,32 +115,26 @@ func (l *loader) marker(producer int64, key []byte) {
 	delete(l.deletedOpen, producer)
 }
 
+// putRecord keeps the newest record of a group's key, or removes the key if it is gone.
+func putRecord[R any, M ~map[recordKey]R](all map[string]M, group string, key recordKey, r R, gone bool, deleted map[string]int) {
+	switch {
+	case gone:
+		deleteInnerKey(all, group, key, deleted)
+	case all[group] == nil:
+		all[group] = M{key: r}
+	default:
+		all[group][key] = r
+	}
+}
+
 func (l *loader) put(d decodedRecord) {
 	switch {
 	case d.consumer != nil:
-		if l.consumers[d.group] == nil {
-			l.consumers[d.group] = loadedConsumers{}
-		}
-		l.consumers[d.group].put(d.consumer)
-		if len(l.consumers[d.group]) == 0 {
-			delete(l.consumers, d.group)
-		}
+		putRecord(l.consumers, d.group, d.consumer.recordKey, d.consumer, d.consumer.gone, l.deletedConsumers)
 	case d.share != nil:
-		if l.shares[d.group] == nil {
-			l.shares[d.group] = loadedShares{}
-		}
-		l.shares[d.group].put(d.share)
-		if len(l.shares[d.group]) == 0 {
-			delete(l.shares, d.group)
-		}
+		putRecord(l.shares, d.group, d.share.recordKey, d.share, d.share.gone, l.deletedShares)
 	case d.streams != nil:
-		if l.streams[d.group] == nil {
-			l.streams[d.group] = loadedStreams{}
-		}
-		l.streams[d.group].put(d.streams)
-		if len(l.streams[d.group]) == 0 {
-			delete(l.streams, d.group)
-		}
+		putRecord(l.streams, d.group, d.streams.recordKey, d.streams, d.streams.gone, l.deletedStreams)
 	case d.isMeta && d.meta == nil:
 		delete(l.meta, d.group)
 		delete(l.metaAt, d.group)

@@ -48,7 +48,7 @@ func TestShareRecordsAreGolden(t *testing.T) {
 		if err != nil || !known || d.group != "g" {
 			t.Fatal(d, known, err)
 		}
-		l.put(d.share)
+		l[d.share.recordKey] = d.share
 	}
 	c := &core{cfg: &Config{}, groups: map[string]*group{}}
 	c.cfg.fill()

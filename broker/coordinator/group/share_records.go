@@ -152,14 +152,6 @@ func (d *consumerReader) refs() (out []ref) {
 // loadedShares are the newest records of a share group, by key.
 type loadedShares map[recordKey]*shareRecord
 
-func (l loadedShares) put(r *shareRecord) {
-	if r.gone {
-		delete(l, r.recordKey)
-	} else {
-		l[r.recordKey] = r
-	}
-}
-
 // member returns what a record of this kind has about a member.
 func (l loadedShares) member(kind int, id string) shareMember {
 	if r := l[recordKey{kind, id}]; r != nil {

@@ -55,7 +55,7 @@ func TestStreamsRecordsAreKafkas(t *testing.T) {
 		if err != nil || !known || d.group != "g" || d.streams.recordKey != c.recordKey {
 			t.Fatalf("decode %d %s: %+v %v %v", c.kind, c.name, d.streams, known, err)
 		}
-		l.put(d.streams)
+		l[d.streams.recordKey] = d.streams
 		if gone, _, err := decodeRecord(key, nil); err != nil || !gone.streams.gone {
 			t.Errorf("tombstone %d: %+v %v", c.kind, gone.streams, err)
 		}

@@ -9,14 +9,6 @@ import (
 // loadedStreams are the newest records of a streams group, by key.
 type loadedStreams map[recordKey]*streamsRecord
 
-func (l loadedStreams) put(r *streamsRecord) {
-	if r.gone {
-		delete(l, r.recordKey)
-	} else {
-		l[r.recordKey] = r
-	}
-}
-
 // restoreStreams restores a group from its records. If there is also the record of a classic group,
 // the group was changing from one protocol to the other. Then its streams records are removed
 // (restoreKind).
