@@ -88,7 +88,13 @@ func (c *Coordinators) VerifyPartitions(ctx context.Context, req *kmsg.AddPartit
 
 // AnswerVerifyPartitions answers rpc.VerifyPartitions.
 func (c *Coordinators) AnswerVerifyPartitions(ctx context.Context, _ int32, req *kmsg.AddPartitionsToTxnRequest) (*kmsg.AddPartitionsToTxnResponse, error) {
-	resp, err := c.Transactions.Do(ctx, fair.Client{}, req) // creates no transactional id
+	var from fair.Client
+	req.UnknownTags.Each(func(tag uint32, value []byte) {
+		if tag == kafka.ProducerUserTag {
+			from.User = string(value)
+		}
+	})
+	resp, err := c.Transactions.Do(ctx, from, req) // creates no transactional id
 	if err != nil {
 		return nil, err
 	}

@@ -104,6 +104,7 @@ func (s *Server) askCoordinator(ctx context.Context, client fair.Client, req *km
 		}
 		defer turn.Release()
 	}
+	req.UnknownTags.Set(ProducerUserTag, []byte(client.User))
 	return s.cfg.Transactions.VerifyPartitions(fair.WithClient(ctx, client), req)
 }
 
@@ -271,3 +272,7 @@ func (s *Server) verifyProduced(r *request, call *produceCall) {
 		}
 	}
 }
+
+// ProducerUserTag is the tagged field of Transactions.VerifyPartitions that has the producer's
+// user. A coordinator that has loaded the transactional id from its log does not know that user.
+const ProducerUserTag = 10000

@@ -58,7 +58,7 @@ func (c *Coordinator) addPartitions(now time.Time, from fair.Client, req *kmsg.A
 	left.Store(int32(len(req.Transactions)))
 	for i := range req.Transactions {
 		r.Transactions[i].TransactionalID = req.Transactions[i].TransactionalID
-		c.addOne(now, &req.Transactions[i], func(topics []kmsg.AddPartitionsToTxnResponseTransactionTopic, began int64) {
+		c.addOne(now, from, &req.Transactions[i], func(topics []kmsg.AddPartitionsToTxnResponseTransactionTopic, began int64) {
 			r.Transactions[i].Topics = topics
 			r.Transactions[i].UnknownTags.Set(logio.BeganTag, binary.BigEndian.AppendUint64(nil, uint64(began)))
 			if left.Add(-1) == 0 {
@@ -70,7 +70,9 @@ func (c *Coordinator) addPartitions(now time.Time, from fair.Client, req *kmsg.A
 
 // addOne verifies or adds the partitions of one transaction. done also gets the start time of the
 // transaction.
-func (c *Coordinator) addOne(now time.Time, a *kmsg.AddPartitionsToTxnRequestTransaction, done func([]kmsg.AddPartitionsToTxnResponseTransactionTopic, int64)) {
+func (c *Coordinator) addOne(now time.Time, from fair.Client, a *kmsg.AddPartitionsToTxnRequestTransaction,
+	done func([]kmsg.AddPartitionsToTxnResponseTransactionTopic, int64),
+) {
 	var places []TopicPartition
 	for _, t := range a.Topics {
 		for _, p := range t.Partitions {
@@ -81,6 +83,7 @@ func (c *Coordinator) addOne(now time.Time, a *kmsg.AddPartitionsToTxnRequestTra
 		// Version 2: the client never sends AddPartitionsToTxn. The leader adds the partition when it gets
 		// the first batch.
 		c.With(a.TransactionalID, func(k *core) {
+			k.attribute(k.txns[a.TransactionalID], from)
 			k.add(now, a.TransactionalID, a.ProducerID, a.ProducerEpoch, transactionsV2, places, func(code int16, began int64) {
 				done(addBatchAnswer(places, func(int) int16 { return code }), began)
 			})

@@ -77,3 +77,23 @@ func TestOpenTransactionDoesNotBlockRenewal(t *testing.T) {
 		t.Errorf("the shortened log has\n%swant\n%s", w.state(), before)
 	}
 }
+
+// With version 2, a producer can use a loaded id without any request to its coordinator.
+func TestLoadedIDCountsForTheUserThatALeaderNames(t *testing.T) {
+	w := openWorld(t)
+	w.lead()
+	w.c.cfg.AdmitMarker = func(user string, _ TopicPartition) bool { return user != "eve" }
+	for _, user := range []string{"", "eve"} {
+		add := &kmsg.AddPartitionsToTxnRequest{Version: 5, Transactions: []kmsg.AddPartitionsToTxnRequestTransaction{{TransactionalID: "a", ProducerID: 1001,
+			Topics: []kmsg.AddPartitionsToTxnRequestTransactionTopic{{Topic: "of-" + user, Partitions: []int32{0}}}}}}
+		if err := w.c.Submit(t.Context(), fair.Client{User: user}, add, func(kmsg.Response) {}); err != nil {
+			t.Fatal(err)
+		}
+		w.settle()
+		w.c.With("a", func(k *core) {
+			if added := k.txns["a"].has(TopicPartition{"of-" + user, 0}); added != (user == "") {
+				t.Errorf("user %q: added is %t", user, added)
+			}
+		})
+	}
+}

@@ -21,8 +21,8 @@ const (
 // it must accept each marker, and remember its producer to fence late batches and markers. So the
 // coordinator reserves the memory before a partition joins a transaction.
 //
-// Coordinators exchange no reservations. Each has a fixed share of each broker's limit: up to twice
-// an even share, because ids are spread unevenly and move when a broker fails.
+// Coordinators exchange no reservations. Each has an even share of each broker's limit. With more,
+// one user could fill the whole limit through all coordinators.
 //
 // All cores share one markerMemory, under the Runtime's mutex. Reservations outlast their core and
 // their transactional id, as the producers in partitions do. A restart loses them.
@@ -58,7 +58,7 @@ func (m *markerMemory) reserve(now time.Time, t *transaction, places []TopicPart
 	}
 	m.releaseExpired(now)
 	// Counting each producer n times leaves this coordinator one part in n of the limit.
-	bytes := producerBytes * int64(max((cfg.Coordinators()+1)/2, 1))
+	bytes := producerBytes * int64(max(cfg.Coordinators(), 1))
 	// The expiration counts from the marker, which is due by the transaction's timeout.
 	untilMs := now.Add(t.timeout).Add(cfg.Expiration()).UnixMilli()
 	next, more := make(map[producerPlace]reservation, len(places)), map[int32]int64{}

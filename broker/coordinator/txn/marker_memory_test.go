@@ -14,11 +14,11 @@ import (
 // A marker leaves a producer in its partition even if the transaction has no records. Shows that
 // the coordinator limits these for each broker, also if the partition's leader adds the partition.
 func TestEmptyTransactionsCannotFillPartitionsWithProducers(t *testing.T) {
-	const share = 32 // producers, for one of four coordinators
+	const share = 32 // producers, for one of two coordinators
 	for _, version := range []int16{3, 5} {
 		w := newWorld(t)
 		w.producers = ProducersConfig{BytesMax: 2 * share * 600, Expiration: func() time.Duration { return time.Hour },
-			Replicas: func(p TopicPartition) []int32 { return []int32{p.Partition} }, Coordinators: func() int { return 4 }}
+			Replicas: func(p TopicPartition) []int32 { return []int32{p.Partition} }, Coordinators: func() int { return 2 }}
 		w.lead()
 		run := func(user, id string, partition int32) int16 {
 			return w.emptyTransaction(fair.Client{User: user}, id, partition, version)
