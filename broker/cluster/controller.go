@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"tidewater/broker/log/multiraft"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/record"
 )
 
@@ -224,15 +225,20 @@ func (c *Controller) proposeWithinLimits(ctx context.Context, cmd Command, by re
 		return nil, err
 	}
 	defer turn.Release()
+	p := planner{cfg: &c.cfg, v: c.View(), by: by}
 	if by.user {
 		// Other changes may have used the room since the plan.
-		err = planner{cfg: &c.cfg, v: c.View(), by: by}.checkPartitions(cmd)
+		err = p.checkPartitions(cmd)
 		var stop context.CancelFunc
 		ctx, stop = withGrace(ctx)
 		defer stop()
 	}
+	var metadata fair.Growth
 	if err == nil {
-		err = c.checkRoom(cmd, by)
+		metadata, err = c.checkRoom(cmd, by)
+	}
+	if err == nil && by.reserved {
+		err = c.turns.last.take(by.client, p.growths(cmd, metadata), validateOnly)
 	}
 	if err == nil && c.cfg.stoppedFor(cmd) && (validateOnly || !revokes(cmd)) {
 		err = c.cfg.refusal()

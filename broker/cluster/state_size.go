@@ -38,33 +38,33 @@ const changedFactor = 9
 
 // checkRoom refuses a command that would make the state too large. It allows commands that make the
 // state smaller, and those that are needed for that or to operate the cluster. While there is much
-// space, it calculates nothing.
-func (c *Controller) checkRoom(cmd Command, by requester) error {
+// space, it calculates nothing, and returns no growth.
+func (c *Controller) checkRoom(cmd Command, by requester) (g fair.Growth, _ error) {
 	switch cmd.(type) {
 	case nil, *DeleteTransform, *DeleteLink, *SetMirrors, *DeleteTopic, *CloseTopic, *ReleaseTopic, *SetBrokerMode, *UnregisterBroker:
-		return nil // a deleted topic may take more for a while than it did before
+		return g, nil // a deleted topic may take more for a while than it did before
 	}
 	if err := c.checkDisk(cmd, by); err != nil {
-		return err
+		return g, err
 	}
 	m := &c.measure
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	limit, more := by.most(c.roomBytes), changedFactor*int64(len(EncodeCommand(nil, RequestID{}, cmd)))
-	if m.done && m.bytes+c.machine.written.Load()-m.written+more <= limit {
-		return nil
+	if m.done && m.bytes+c.machine.written.Load()-m.written+more <= fair.BeforeLastPart(limit) {
+		return g, nil
 	}
 	written := c.machine.written.Load()
 	v := c.View()
 	m.bytes, m.most = v.size()
 	m.done, m.written = true, written
-	if m.bytes+more <= limit {
-		return nil
+	if m.bytes+more <= fair.BeforeLastPart(limit) {
+		return g, nil
 	}
 	if more = v.grows(cmd); more <= 0 || m.bytes+more <= limit {
-		return nil
+		return fair.Growth{Used: m.bytes, More: more, Limit: limit}, nil
 	}
-	return fmt.Errorf("%w: the cluster's metadata takes %d bytes and would take %d, at most %d are allowed; "+
+	return g, fmt.Errorf("%w: the cluster's metadata takes %d bytes and would take %d, at most %d are allowed; "+
 		"most of it are %s: remove some that are not needed%s",
 		ErrPolicy, m.bytes, m.bytes+more, limit, m.most, by.reserveText())
 }
@@ -101,14 +101,7 @@ func (c *Controller) checkDisk(cmd Command, by requester) error {
 
 // addedReplicas returns how many new partitions of a command have a replica on a broker.
 func addedReplicas(cmd Command, node int32) (n int) {
-	var assignment [][]int32
-	switch cmd := cmd.(type) {
-	case *CreateTopic:
-		assignment = cmd.Assignment
-	case *CreatePartitions:
-		assignment = cmd.Assignment
-	}
-	for _, nodes := range assignment {
+	for _, nodes := range assignmentOf(cmd) {
 		if slices.Contains(nodes, node) {
 			n++
 		}

@@ -16,13 +16,14 @@ type userTurns struct {
 	// proposing is held from the check of the limits until the view shows the change. Apply checks no
 	// limit, so concurrent changes would otherwise all get the same room.
 	proposing *fair.Capped
+	last      lastParts
 }
 
 // plansMax and plansPerUser are the limits of userTurns.planning.
 const plansMax, plansPerUser = 64, 2
 
 func newUserTurns() userTurns {
-	return userTurns{planning: fair.NewTurns(plansMax, plansPerUser), proposing: fair.NewTurns(1, 1)}
+	return userTurns{planning: fair.NewTurns(plansMax, plansPerUser), proposing: fair.NewTurns(1, 1), last: lastParts{}}
 }
 
 // await waits for a turn, which the caller releases. It returns nil if the requester is no user.

@@ -10,6 +10,7 @@ import (
 
 	"tidewater/catalog"
 	"tidewater/internal/guard"
+	"tidewater/internal/limit/fair"
 )
 
 // knownFoldersFor returns how long OtherFolders uses one reading of a catalog with so many tables:
@@ -48,6 +49,7 @@ type knownFolders struct {
 	bytes int64
 	// bytesMax is constant: see admitName.
 	bytesMax int64
+	last     fair.LastPart // of bytesMax
 }
 
 // nameBytes estimates the memory for a name in a folderMap. A commit can move a table to a folder
@@ -60,10 +62,20 @@ func nameBytes(dir, folder string) int64 {
 // admitName refuses a name that the catalog has never had, if the others take too much memory. It
 // admits callers in this process, and clients that may use any file.
 func (k *knownFolders) admitName(ctx context.Context) error {
+	client, ok := ctx.Value(clientKey{}).(Client)
+	if !ok {
+		return nil
+	}
+	const nameBytesMax = 3 << 10
+	user, _ := client.User() // the request has passed its checks
 	k.mu.Lock()
-	full := k.bytes > k.bytesMax
+	who, growth := fair.Client{User: user}, fair.Growth{Used: k.bytes, More: nameBytesMax, Limit: k.bytesMax}
+	fits := k.bytes <= k.bytesMax && k.last.Fits(who, growth)
+	if fits {
+		k.last.Add(who, growth)
+	}
 	k.mu.Unlock()
-	if client, ok := ctx.Value(clientKey{}).(Client); !full || !ok || client.May(AnyFile, Target{}) == nil {
+	if fits || client.May(AnyFile, Target{}) == nil {
 		return nil
 	}
 	return fmt.Errorf("%w: the catalog has too many names of tables and views, including dropped ones: "+

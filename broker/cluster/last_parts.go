@@ -1,0 +1,64 @@
+package cluster
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"tidewater/internal/limit/fair"
+)
+
+// lastParts keeps one user from taking all partitions, replicas or metadata. Each broker counts the
+// changes that it has planned since its start. userTurns.proposing guards it.
+type lastParts map[string]*fair.LastPart
+
+// take refuses a user's growth of some limits, which are named for the error, or records it.
+func (l lastParts) take(client fair.Client, growths map[string]fair.Growth, validateOnly bool) error {
+	for _, name := range slices.Sorted(maps.Keys(growths)) {
+		if l[name] == nil {
+			l[name] = new(fair.LastPart)
+		}
+		if g := growths[name]; !l[name].Fits(client, g) {
+			return fmt.Errorf("%w: the %s would reach %d of %d, and the rest is reserved for administrators and other users: "+
+				"add less, delete what is not needed, or ask an administrator", ErrPolicy, name, g.Used+g.More, g.Limit)
+		}
+	}
+	if !validateOnly {
+		for name, g := range growths { // each by itself
+			l[name].Add(client, g)
+		}
+	}
+	return nil
+}
+
+// growths returns what a command adds to the limits of users. metadata is from checkRoom.
+func (p planner) growths(cmd Command, metadata fair.Growth) map[string]fair.Growth {
+	if t, ok := cmd.(*CreateTopic); ok && t.Internal {
+		return nil
+	}
+	all := map[string]fair.Growth{}
+	add := func(name string, g fair.Growth) {
+		if g.More > 0 {
+			all[name] = g
+		}
+	}
+	add("bytes of the cluster's metadata", metadata)
+	add("partitions of the cluster",
+		fair.Growth{Used: int64(p.v.partitions), More: int64(len(assignmentOf(cmd))), Limit: p.by.most(int64(p.cfg.PartitionsMax))})
+	for node := range p.v.brokers { // each by itself
+		add(fmt.Sprintf("replicas of broker %d", node),
+			fair.Growth{Used: int64(p.v.Load(node).Replicas), More: int64(addedReplicas(cmd, node)), Limit: int64(p.replicasMax())})
+	}
+	return all
+}
+
+// assignmentOf returns the brokers of the partitions that a command adds.
+func assignmentOf(cmd Command) [][]int32 {
+	switch cmd := cmd.(type) {
+	case *CreateTopic:
+		return cmd.Assignment
+	case *CreatePartitions:
+		return cmd.Assignment
+	}
+	return nil
+}
