@@ -101,10 +101,12 @@ func (d *delivery) build(letters []letter) (record.Batch, error) {
 	return b.Build(0)
 }
 
+// gone says why a letter lacks the content of a deleted record.
+const gone = "the record is no longer in the source topic"
+
 // copyRecords adds the content to letters, with one read of the log. It returns the letters
 // that it has reached, which are at least one.
 func (d *delivery) copyRecords(ctx context.Context, log share.Log, letters []letter) ([]letter, error) {
-	const gone = "the record is no longer in the source topic"
 	o, err := log.Offsets()
 	if err != nil {
 		return nil, err
@@ -130,7 +132,12 @@ func (d *delivery) copyRecords(ctx context.Context, log share.Log, letters []let
 	if read.Release != nil {
 		defer read.Release()
 	}
+	return d.copyBatches(ctx, read, letters)
+}
 
+// copyBatches is copyRecords for the batches that were read from the first letter on.
+func (d *delivery) copyBatches(ctx context.Context, read logio.ReadResult, letters []letter) ([]letter, error) {
+	n := 0
 	// omitUpTo completes the letters below an offset, whose records were not found.
 	omitUpTo := func(end record.Offset, why string) {
 		for ; n < len(letters) && letters[n].Offset < end; n++ {
@@ -138,7 +145,7 @@ func (d *delivery) copyRecords(ctx context.Context, log share.Log, letters []let
 		}
 	}
 	var r record.Reader
-	copied := 0
+	copied, decoded := 0, 0
 	for b, err := range record.Batches(read.Batches...) {
 		if err != nil {
 			return nil, err
@@ -146,8 +153,14 @@ func (d *delivery) copyRecords(ctx context.Context, log share.Log, letters []let
 		if omitUpTo(b.BaseOffset(), gone); n == len(letters) || letters[n].Offset >= b.NextOffset() {
 			continue
 		}
+		if decoded >= bodyBytesMax { // other users may wait for the turn
+			break
+		}
 		if err = d.decompress(ctx, &r, b); errors.Is(err, errNoTurn) {
 			return nil, err // the next step tries again, so the letter keeps its content
+		}
+		if decoded += len(r.Body()); err != nil {
+			decoded = bodyBytesMax
 		}
 		for err == nil && n < len(letters) && r.Next() {
 			one := r.Record()

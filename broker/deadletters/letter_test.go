@@ -37,13 +37,14 @@ func TestOnlyLargeBatchesTakeTurns(t *testing.T) {
 type largeBatchLog struct {
 	share.Log
 	loaded bool
+	result logio.ReadResult
 }
 
 func (*largeBatchLog) Offsets() (logio.Offsets, error) { return logio.Offsets{}, nil }
 
 func (l *largeBatchLog) Read(ctx context.Context, r logio.ReadRequest) (logio.ReadResult, error) {
 	l.loaded = r.Reserve == nil || r.Reserve(ctx, 31<<20)
-	return logio.ReadResult{}, nil
+	return l.result, nil
 }
 
 func TestLargeBatchIsNotReadBeforeItsTurn(t *testing.T) {
@@ -54,5 +55,24 @@ func TestLargeBatchIsNotReadBeforeItsTurn(t *testing.T) {
 	stop() // a delivery that has to wait gives up
 	if _, err := (&delivery{w: w}).copyRecords(ctx, log, make([]letter, 1)); log.loaded || !errors.Is(err, errNoTurn) {
 		t.Errorf("loaded is %t: %v", log.loaded, err)
+	}
+}
+
+// Each batch has a large record that was accepted, and a small one that was rejected.
+func TestStepDecodesFewLargeBatches(t *testing.T) {
+	w, log, letters := New(), new(largeBatchLog), make([]letter, 5)
+	w.Open(Config{})
+	for i := range letters {
+		b := record.Builder{Codec: record.Zstd}
+		b.Add(0, nil, make([]byte, bodyBytesMax/2))
+		b.Add(0, nil, []byte("rejected"))
+		batch, err := b.Build(record.Offset(2 * i))
+		if err != nil {
+			t.Fatal(err)
+		}
+		log.result.Batches, letters[i].Offset = append(log.result.Batches, batch), batch.LastOffset()
+	}
+	if got, err := (&delivery{w: w}).copyRecords(t.Context(), log, letters); len(got) != 2 || err != nil {
+		t.Errorf("the step has %d letters: %v", len(got), err)
 	}
 }
