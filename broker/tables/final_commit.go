@@ -13,6 +13,7 @@ import (
 	"tidewater/broker/cluster"
 	"tidewater/iceberg/commit"
 	"tidewater/iceberg/snapshot"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/logio"
 	"tidewater/internal/loop"
 	"tidewater/internal/observe/problem"
@@ -178,9 +179,10 @@ func (f *FinalCommit) commit(ctx context.Context, r *recordRemoval) (stallKind, 
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	var first commit.Goal
+	user := fair.ClientOf(ctx).User
 	for {
 		// The commit reaches at least the last stable offsets from before it.
-		goal, lacks := f.t.leaders.goal(ctx, r.topic.ID, "")
+		goal, lacks := f.t.leaders.goal(ctx, r.topic.ID, user)
 		if first == nil && lacks == nil {
 			first = goal
 		}
@@ -190,7 +192,7 @@ func (f *FinalCommit) commit(ctx context.Context, r *recordRemoval) (stallKind, 
 				lacks = fmt.Errorf("partition %d has an open transaction from offset %d", id.Partition, o.LastStable)
 			}
 		}
-		s, err := f.t.catchUp(ctx, r.topic.ID, commit.Demand{Final: true})
+		s, err := f.t.catchUp(ctx, r.topic.ID, commit.Demand{User: user, Final: true})
 		if s.Kind != "" {
 			return s.Kind, errors.New(s.Cause)
 		}
@@ -214,7 +216,7 @@ func (f *FinalCommit) missing(ctx context.Context, r *recordRemoval) (missing []
 	topic := r.topic
 	ctx, cancel := context.WithTimeout(ctx, partOfTime(ctx, gapWait))
 	defer cancel()
-	goal, _ := f.t.leaders.goal(ctx, topic.ID, "")
+	goal, _ := f.t.leaders.goal(ctx, topic.ID, fair.ClientOf(ctx).User)
 	var marks map[int32]snapshot.Mark
 	if v, err := f.t.external.loadTable(ctx, topic); err == nil {
 		offsets, _ := snapshot.ParseOffsets(v.table.Metadata.Properties()[snapshot.PropertyOffsets])

@@ -150,7 +150,7 @@ func awaitCall(ctx context.Context, calls *fair.Limit, user string) (end func(),
 	calls.Join(turn, fair.Client{User: user})
 	if n, _ := turn.Take(ctx, 1, 1); n == 0 {
 		turn.Leave()
-		return nil, fmt.Errorf("too many loads wait for other brokers: %w", ctx.Err())
+		return nil, fmt.Errorf("too many requests for tables wait for other brokers: %w", ctx.Err())
 	}
 	return turn.Leave, nil
 }

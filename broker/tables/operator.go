@@ -56,6 +56,11 @@ func (t *Tables) Maintain(ctx context.Context, ident catalog.Ident, job maintain
 	if err != nil {
 		return report, err
 	}
+	end, err := awaitCall(ctx, t.writerCalls, job.User)
+	if err != nil {
+		return report, err
+	}
+	defer end()
 	answer, err := rpc.Maintain.Ask(ctx, t.cfg.Network, writer, append(namesOf(ident), string(request)))
 	if err != nil {
 		return report, fmt.Errorf("ask broker %d, which writes table %s: %w", writer, ident, err)

@@ -152,7 +152,7 @@ type Tables struct {
 	metadata metadataLimits
 	loaded   commit.LoadedTables
 	keys     *upsert.IndexStore
-	// writerCalls is for the loads that wait for other brokers.
+	// writerCalls is for the loads and jobs that wait for other brokers.
 	writerCalls *fair.Limit
 	// readOnly is set on a read replica, which has only the catalog.
 	readOnly bool

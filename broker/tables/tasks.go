@@ -11,15 +11,15 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
 	"tidewater/broker/cluster"
 	"tidewater/broker/peer/rpc"
 	"tidewater/iceberg/commit"
 	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/guard"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/limit/scheduler"
+	"tidewater/internal/limit/turns"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )
@@ -38,12 +38,13 @@ const (
 // any table here.
 type taskRunner struct {
 	t                          *Tables
-	translateCalls, mergeCalls *semaphore.Weighted
+	translateCalls, mergeCalls *fair.Capped
 	done                       atomic.Int64 // here
 }
 
 func newTasks(t *Tables) *taskRunner {
-	return &taskRunner{t: t, translateCalls: semaphore.NewWeighted(translateCallsMax), mergeCalls: semaphore.NewWeighted(mergeCallsMax)}
+	limit := func(calls int64) *fair.Capped { return fair.NewTurns(calls, calls-calls/4) }
+	return &taskRunner{t: t, translateCalls: limit(translateCallsMax), mergeCalls: limit(mergeCallsMax)}
 }
 
 // spread returns the commit.Distribution of a table.
@@ -59,7 +60,7 @@ func (s *taskRunner) spread(of *tableWriter) commit.Distribution {
 		Run: func(ctx context.Context, assigned []*commit.Assignment) {
 			var running sync.WaitGroup
 			for _, a := range assigned {
-				a.Task.Urgent = a.Task.Merge == nil && of.loop.ReadersWait()
+				a.Task.Urgent, a.Task.User = a.Task.Merge == nil && of.loop.ReadersWait(), turns.JobOf(ctx).User()
 				running.Go(func() { a.Err = guard.Call(func() error { return s.run(ctx, a) }) })
 			}
 			running.Wait()
@@ -81,10 +82,11 @@ func (s *taskRunner) run(ctx context.Context, a *commit.Assignment) (err error) 
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	if err := calls.Acquire(ctx, 1); err != nil {
-		return err
+	turn := calls.Reserve(ctx, fair.Client{User: a.Task.User}, 1)
+	if turn == nil {
+		return ctx.Err()
 	}
-	defer calls.Release(1)
+	defer turn.Release()
 	output, err := rpc.AskJSON[commit.Output](ctx, &rpc.TableTask, s.t.cfg.Network, a.Node, &a.Task)
 	a.Output = output
 	return err
@@ -97,14 +99,14 @@ func (s *taskRunner) answer(ctx context.Context, _ int32, request []byte) ([]byt
 	if err := guard.Call(func() error { return json.Unmarshal(request, &task) }); err != nil {
 		return nil, fmt.Errorf("%w: %w", rpc.ErrMessage, err)
 	}
-	out, err := s.runHere(ctx, &task)
+	out, err := s.runHere(s.t.work.WithJob(ctx, func() string { return task.User }), &task)
 	if err != nil {
 		return nil, err
 	}
 	return json.Marshal(out)
 }
 
-// runHere runs a task as a job of this broker's scheduler, in which tables take turns.
+// runHere runs a task as a job of this broker's scheduler, in which users take turns.
 func (s *taskRunner) runHere(ctx context.Context, task *commit.Task) (out commit.Output, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -113,7 +115,7 @@ func (s *taskRunner) runHere(ctx context.Context, task *commit.Task) (out commit
 	if task.Merge != nil {
 		class = scheduler.Merge
 	}
-	late := s.t.cfg.Scheduler.Do(ctx, class, record.TopicID(task.Topic).String(), func() {
+	late := s.t.cfg.Scheduler.Do(ctx, class, task.User, func() {
 		// What clients stored in a topic must not end the broker.
 		err = guard.Call(func() error {
 			w, err := s.runnerFor(task)

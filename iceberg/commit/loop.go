@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -322,7 +323,7 @@ func (l *Loop) publish() {
 // keep the table from moving at all.
 func (l *Loop) do(ctx context.Context, user string, task func(ctx context.Context) error) error {
 	limit := int32(waitersMax)
-	if user == operator {
+	if strings.HasPrefix(user, operator) {
 		limit *= 2 // readers must not lock operators out
 	} else {
 		l.lastUser.Store(user)

@@ -27,6 +27,8 @@ type Task struct {
 	Settings string `json:"settings"`
 	// Urgent means that a reader waits, so the work gets a higher priority.
 	Urgent bool `json:"urgent,omitempty"`
+	// User is the last one who has asked for work on the table, if any. Users take turns.
+	User string `json:"user,omitempty"`
 
 	Table         translate.Target  `json:"table"`
 	Dead          *translate.Target `json:"dead,omitempty"`
