@@ -35,7 +35,7 @@ const (
 	// purgeBatch is how many objects are deleted with one request, the maximum of S3.
 	purgeBatch = 1000
 	// purgePathBytesMax limits the locations of the manifests that a purge keeps in memory. It is
-	// enough for 400,000.
+	// enough for 190,000.
 	purgePathBytesMax = 64 << 20
 )
 

@@ -15,7 +15,8 @@ import (
 // deleteBatch is how many objects are deleted with one request, the maximum of S3.
 const deleteBatch = 1000
 
-// tablesKnownMax limits Folder.tables. A user can name files with hundreds of new folders each.
+// tablesKnownMax limits the folders that a Folder asks the store about. A user can name files with
+// hundreds of new folders each. Files that need further requests count as another table's.
 const tablesKnownMax = 1000
 
 // Folder is the only way to delete files of a table. The broker's credentials cover the whole
@@ -75,12 +76,12 @@ func (d *Folder) Owns(ctx context.Context, key string) (bool, error) {
 		}
 		taken, known := d.tables[folder]
 		if !known {
+			if len(d.tables) >= tablesKnownMax {
+				return false, nil
+			}
 			var err error
 			if taken, err = d.fs.HasTable(ctx, folder); err != nil {
 				return false, err
-			}
-			if len(d.tables) >= tablesKnownMax {
-				clear(d.tables)
 			}
 			d.tables[folder] = taken
 		}

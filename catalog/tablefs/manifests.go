@@ -13,6 +13,9 @@ import (
 // read ahead.
 const firstSnapshots = 4
 
+// LocationBytes is about the memory that a kept location takes besides its text.
+const LocationBytes = 192
+
 // Manifest is a manifest of some snapshot.
 type Manifest struct {
 	File ice.ManifestFile
@@ -38,7 +41,7 @@ func (f FS) Manifests(ctx context.Context, snapshots []table.Snapshot, pathBytes
 			}
 			for _, m := range listed {
 				if !seen[m.FilePath()] && pathBytes <= pathBytesMax {
-					seen[m.FilePath()], pathBytes = true, pathBytes+len(m.FilePath())
+					seen[m.FilePath()], pathBytes = true, pathBytes+LocationBytes+len(m.FilePath())
 					found, foundBytes = append(found, m), foundBytes+entryBytes(m)
 				}
 			}

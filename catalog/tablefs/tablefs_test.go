@@ -175,13 +175,17 @@ func TestTablesInANamespaceCalledMetadataOwnTheirFiles(t *testing.T) {
 	}
 }
 
-func TestFolderRemembersFewOtherFolders(t *testing.T) {
+func TestFolderAsksAboutFewOtherFolders(t *testing.T) {
 	d := FS{Store: objstore.NewMem(time.Now), Root: "s3://b"}.Folder("s3://b/w/t")
 	for i := range 2 * tablesKnownMax {
-		if own, err := d.Owns(t.Context(), fmt.Sprintf("w/t/%d/data/x", i)); !own || err != nil || len(d.tables) > tablesKnownMax {
+		if own, err := d.Owns(t.Context(), fmt.Sprintf("w/t/%d/data/x", i)); own != (i < tablesKnownMax) || err != nil || len(d.tables) > tablesKnownMax {
 			t.Fatalf("file %d: %v, %v, with %d known folders", i, own, err, len(d.tables))
 		}
 	}
+	if own, err := d.Owns(t.Context(), "w/t/data/x"); !own || err != nil {
+		t.Errorf("an ordinary file: %v, %v", own, err)
+	}
+	clear(d.tables)
 	if own, err := d.Owns(t.Context(), "w/t/"+strings.Repeat("data/", 1000)+"x"); own || err != nil {
 		t.Errorf("a key that no bucket accepts: %v, %v", own, err)
 	}

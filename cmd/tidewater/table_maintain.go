@@ -165,6 +165,9 @@ found it unused at least 30 minutes ago, unless you pass --now.`,
 		if r.Waiting > 0 {
 			line += fmt.Sprintf("\nkept %s that running queries may still read; clean again in 30 minutes, or pass --now", count(r.Waiting, "unused file"))
 		}
+		if r.More {
+			line += "\nthe table may have more unused files than one search takes; clean again"
+		}
 		return line + gcNote(r)
 	})
 	c.Flags().Duration("older-than", maintain.OrphanAge,

@@ -62,6 +62,8 @@ func (l *Loop) runUpkeep() {
 	switch {
 	case notReady:
 		l.upkeep = upkeepSchedule{due: l.c.cfg.Now().Add(maintenanceFirst), pause: l.upkeep.pause}
+	case cleaned.More:
+		l.upkeep = upkeepSchedule{due: l.c.cfg.Now().Add(maintenanceSecond), pause: maintenanceSecond}
 	case err == nil && cleaned.Waiting == 0: // a second search would have nothing to delete
 		l.upkeep = upkeepSchedule{due: l.c.cfg.Now().Add(maintenanceEvery), pause: maintenanceEvery}
 	default:

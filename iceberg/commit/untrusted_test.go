@@ -1,13 +1,16 @@
 package commit
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/catalog"
@@ -145,4 +148,49 @@ func TestFirstSnapshotFollowsThoseOfBranches(t *testing.T) {
 	w.parts[0].AppendValues("x")
 	w.drain(c)
 	w.equal("the table", w.rows(ident()), want(0, 0))
+}
+
+// A user stores more files than a clean may keep in memory. Two cleans delete them, and no others.
+func TestCleanTakesManyOrphansInParts(t *testing.T) {
+	const orphans = 32_000
+	w := newWorld(t, 1, false)
+	c := w.committer()
+	w.parts[0].AppendValues("x")
+	w.drain(c)
+	for i := range orphans {
+		if err := w.fs().Write(t.Context(), fmt.Sprintf("%s/data/z%05d%0930d", c.tables.Main.Meta.Location(), i, 0), []byte("x")); err != nil {
+			t.Fatal(err)
+		}
+	}
+	w.clock = w.clock.Add(2 * maintain.OrphanAge)
+	job := maintain.Job{Kind: maintain.JobClean, Now: true}
+	if first, second := w.maintain(c, job), w.maintain(c, job); !first.More || second.More || first.Files+second.Files != orphans {
+		t.Errorf("the cleans report %+v and %+v of %d orphans", first, second, orphans)
+	}
+	w.equal("the table", w.rows(ident()), want(0, 0))
+}
+
+// A user's snapshots list many manifests with short names, each of which takes far more memory.
+func TestShortLocationsOfManifestsCount(t *testing.T) {
+	const listed = 1000
+	w := newWorld(t, 1, false)
+	var manifests []ice.ManifestFile
+	for i := range listed {
+		manifests = append(manifests, ice.NewManifestFile(2, fmt.Sprint(i), 1, 0, 1).Build())
+	}
+	var list bytes.Buffer
+	s := icetable.Snapshot{ManifestList: w.fs().Root + "/list.avro"}
+	err := ice.WriteManifestList(2, &list, 1, nil, new(int64(1)), 0, manifests)
+	if err := errors.Join(err, w.fs().Write(t.Context(), s.ManifestList, list.Bytes())); err != nil {
+		t.Fatal(err)
+	}
+	kept := 0
+	for _, err := range w.fs().Manifests(t.Context(), []icetable.Snapshot{s}, 20*listed) {
+		if kept++; err != nil {
+			t.Fatal(err)
+		}
+	}
+	if kept == 0 || kept > listed/5 {
+		t.Errorf("%d locations fit into %d bytes", kept, 20*listed)
+	}
 }

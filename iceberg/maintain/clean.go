@@ -16,6 +16,7 @@ import (
 	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/internal/manifestfile"
 	"tidewater/iceberg/snapshot"
+	"tidewater/internal/limit/turns"
 	"tidewater/internal/objstore"
 )
 
@@ -26,6 +27,10 @@ import (
 // unusedMax bounds how many unused files are remembered between two searches. A busy table replaces
 // 30,000 files a day.
 const unusedMax = 100_000
+
+// listedBytesMax is about the memory of the objects that one pass over the manifests checks. It is
+// enough for 100,000. A search also ends once it has found as many orphans.
+const listedBytesMax = 32 << 20
 
 // snapshotFileTypes are the endings of the files in metadata/ that belong to snapshots.
 var snapshotFileTypes = []string{".avro", ".stats", ".puffin", ".parquet", ".orc"}
@@ -44,19 +49,17 @@ func (mt *Maintainer) clean(ctx context.Context, job Job) (r Report, err error) 
 	}
 	unused := map[string]time.Time{} // the next mt.unused; files that are gone drop out
 	for _, t := range mt.tables.All() {
-		orphans, err := findOrphans(ctx, t, age)
+		folder := t.Config.FS.Folder(t.Meta.Location())
+		orphans, more, err := mt.findOrphans(ctx, t, folder, age)
 		if err != nil {
-			return r, err
+			return r, fmt.Errorf("collect orphans of %s: %w", t.Ident, err)
 		}
 		// findOrphans has loaded the table again.
 		if !gcEnabled(t.Meta) {
 			r.Disabled = true
 			continue
 		}
-		folder := t.Config.FS.Folder(t.Meta.Location())
-		if orphans, err = mt.owned(ctx, t, folder, orphans); err != nil {
-			return r, fmt.Errorf("collect orphans of %s: %w", t.Ident, err)
-		}
+		r.More = r.More || more
 		now := mt.tables.Config.Now()
 		var keys []string
 		for _, o := range orphans {
@@ -111,22 +114,47 @@ func (mt *Maintainer) owned(ctx context.Context, t *snapshot.Table, folder *tabl
 
 // findOrphans returns the objects below data/ and metadata/ that no snapshot refers to and that are
 // older than age by the store's clock. Of metadata/ only manifests, their lists and statistics
-// count; the rest belongs to the catalog.
-func findOrphans(ctx context.Context, t *snapshot.Table, age time.Duration) ([]objstore.Info, error) {
+// count; the rest belongs to the catalog. more reports that it has stopped at listedBytesMax.
+func (mt *Maintainer) findOrphans(ctx context.Context, t *snapshot.Table, folder *tablefs.Folder, age time.Duration) (all []objstore.Info, more bool, _ error) {
 	now, err := t.Config.FS.Store.Now(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("collect orphans of %s: %w", t.Ident, err)
+		return nil, false, err
 	}
-	// List the old objects before loading the table. A file that is committed in between is in the
-	// loaded table; one that is written in between is too young to be listed.
-	prefix, err := t.Config.FS.Key(t.Meta.Location() + "/")
+	location := t.Meta.Location()
+	prefix, err := t.Config.FS.Key(location + "/")
 	if err != nil {
-		return nil, err
+		return nil, false, err
 	}
-	old, err := olderThan(ctx, t, prefix, now, age)
-	if err != nil || len(old) == 0 {
-		return nil, err
+	for after := ""; ; {
+		old, next, err := olderThan(ctx, t, prefix, after, now, age)
+		if err == nil && len(old) > 0 {
+			old, err = unreferenced(ctx, t, old)
+		}
+		if err == nil {
+			old, err = mt.owned(ctx, t, folder, old)
+		}
+		if err != nil || t.Meta.Location() != location { // a table that has moved no longer owns them
+			return nil, false, err
+		}
+		if all, after = append(all, old...), next; after == "" || listedBytes(all) >= listedBytesMax {
+			return all, after != "", nil
+		}
+		turns.JobOf(ctx).ReleaseKept() // other tables may wait for that memory
 	}
+}
+
+// listedBytes estimates the memory of objects.
+func listedBytes(objects []objstore.Info) (bytes int64) {
+	for _, o := range objects {
+		bytes += int64(tablefs.LocationBytes + len(o.Key))
+	}
+	return bytes
+}
+
+// unreferenced loads the table, and returns those of the old objects that no snapshot refers to.
+func unreferenced(ctx context.Context, t *snapshot.Table, old []objstore.Info) ([]objstore.Info, error) {
+	// The load follows the listing. A file that was committed in between is in the loaded table; one
+	// that was written in between is too young to be listed.
 	if err := t.Load(ctx); err != nil {
 		return nil, err
 	}
@@ -136,7 +164,7 @@ func findOrphans(ctx context.Context, t *snapshot.Table, age time.Duration) ([]o
 	for _, o := range old {
 		unused[o.Key] = true
 	}
-	err = eachFile(ctx, t, func(location string) (more bool) {
+	err := eachFile(ctx, t, func(location string) (more bool) {
 		if key, err := t.Config.FS.Key(location); err == nil { // others are not in this bucket
 			delete(unused, key)
 		}
@@ -148,13 +176,15 @@ func findOrphans(ctx context.Context, t *snapshot.Table, age time.Duration) ([]o
 	return slices.DeleteFunc(old, func(o objstore.Info) bool { return !unused[o.Key] }), nil
 }
 
-// olderThan returns the committer's files that were last changed more than age ago.
-func olderThan(ctx context.Context, t *snapshot.Table, prefix string, now time.Time, age time.Duration) (old []objstore.Info, err error) {
-	for after := ""; ; {
+// olderThan returns the committer's files that were last changed more than age ago, from a key on.
+// If it has stopped at listedBytesMax, next is the key after which the rest begins.
+func olderThan(ctx context.Context, t *snapshot.Table, prefix, after string, now time.Time, age time.Duration) (old []objstore.Info, next string, _ error) {
+	for bytes := int64(0); bytes < listedBytesMax; {
 		page, err := t.Config.FS.Store.List(ctx, prefix, after, 1000)
 		if err != nil {
-			return nil, fmt.Errorf("list %s: %w", prefix, err)
+			return nil, "", fmt.Errorf("list %s: %w", prefix, err)
 		}
+		known := len(old)
 		for _, o := range page.Objects {
 			after = o.Key
 			dir := strings.TrimPrefix(o.Key, prefix)
@@ -168,10 +198,12 @@ func olderThan(ctx context.Context, t *snapshot.Table, prefix string, now time.T
 				old = append(old, o)
 			}
 		}
-		if !page.More {
-			return old, nil
+		bytes += listedBytes(old[known:])
+		if err := snapshot.ReserveGathered(ctx, "listed files", bytes); err != nil || !page.More {
+			return old, "", err
 		}
 	}
+	return old, after, nil
 }
 
 // eachFile calls fn, once or more, for every file that a snapshot refers to, until fn returns

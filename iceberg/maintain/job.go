@@ -94,6 +94,8 @@ type Report struct {
 	External bool `json:"external,omitempty"`
 	// Waiting files are unused, but not yet for UnusedFor.
 	Waiting int64 `json:"waiting"`
+	// More means that JobClean has stopped its search, because it had found so many unused files.
+	More bool `json:"more,omitempty"`
 	// Refused means that JobClean found unused files, but the bucket does not allow deletes.
 	Refused bool `json:"refused,omitempty"`
 	// Letters have got a row. Left is how many dead letters the table has when a replay has ended.

@@ -81,6 +81,7 @@ type schemaIDRows struct {
 	wanted []*columns.Type // types for which the table lacks columns
 	// wantedParts are the parts of wanted. From partsMax on, further types wait for a later commit.
 	wantedParts int
+	wantedBytes int64 // the same for wantedBytesMax
 	// columns are the names of the columns that values of the schemas seen may have.
 	columns map[string]bool
 }
@@ -104,7 +105,7 @@ type typeBinding struct {
 // Wanted implements Rows.
 func (r *schemaIDRows) Wanted() []*columns.Type {
 	wanted := r.wanted
-	r.wanted, r.wantedParts = nil, 0
+	r.wanted, r.wantedParts, r.wantedBytes = nil, 0, 0
 	return wanted
 }
 
@@ -189,6 +190,9 @@ const roundWorkMax = 100_000
 
 // wantedMax limits the schemas whose columns one commit adds.
 const wantedMax = 1000
+
+// wantedBytesMax limits the memory of their types. The broker gets a copy of each repeated name.
+const wantedBytesMax = 4 << 20
 
 // lookAtEnvelope adds the columns of an envelope's schema to those that Wanted returns. Otherwise
 // each new schema would take two commits, and any producer can make one for each record.
@@ -319,7 +323,8 @@ func (r *schemaIDRows) fit(j *typeBinding, a *columns.Compiled, textBytes int) (
 	case changed:
 		j.columns = true
 		// A replay continues after ErrColumns. The names and comments of a type can keep its text.
-		if r.wantedParts < r.partsMax && len(r.wanted) < wantedMax {
+		if r.wantedParts < r.partsMax && len(r.wanted) < wantedMax && r.wantedBytes < wantedBytesMax {
+			r.wantedBytes += a.Type.MemoryBytes()
 			r.wanted, r.wantedParts = append(r.wanted, a.Type), r.wantedParts+a.Parts+textBytes/textBytesPerPart
 		}
 		return nil

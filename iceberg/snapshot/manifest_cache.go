@@ -147,13 +147,16 @@ func (t *Table) MetadataFiles(ctx context.Context, ids []int64) (map[string]bool
 		}
 		for _, m := range manifests {
 			if bytes += handleBytes; !out[m.Value()] {
-				out[m.Value()], bytes = true, bytes+len(m.Value())
+				out[m.Value()], bytes = true, bytes+tablefs.LocationBytes+len(m.Value())
 			}
 		}
 		if bytes > manifestPathsBytesMax {
 			t.lists = nil
 			return nil, fmt.Errorf("the snapshots of table %s list more manifests than fit into %d bytes: "+
 				"expire snapshots and rewrite manifests with an engine", t.Ident, manifestPathsBytesMax)
+		}
+		if err := ReserveGathered(ctx, "locations of manifests", int64(bytes)); err != nil {
+			return nil, err
 		}
 	}
 	// The cache keeps only the lists of snapshots that still exist.

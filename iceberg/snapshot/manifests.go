@@ -157,8 +157,9 @@ func (t *Table) writeManifest(ctx context.Context, snapshot int64, spec ice.Part
 // writeList writes the snapshot's manifest list, with the offsets that the table has in it. From
 // format version 3 on it gives the rows their ids.
 func (t *Table) writeList(ctx context.Context, s *icetable.Snapshot, offsets Offsets, manifests []ice.ManifestFile) error {
+	schema := t.Meta.CurrentSchema() // a deep copy
 	for i, m := range manifests {
-		manifests[i] = t.withEmptyText(m)
+		manifests[i] = t.withEmptyText(schema, m)
 	}
 	list, err := manifestfile.EncodeList(t.Meta, s, manifests)
 	if err != nil {
@@ -174,7 +175,7 @@ func (t *Table) writeList(ctx context.Context, s *icetable.Snapshot, offsets Off
 // withEmptyText returns m with the ranges of its partition values as they must be listed:
 // iceberg-go 0.7.0 takes an empty text for none, and where a range has no bounds engines
 // pass the manifest over.
-func (t *Table) withEmptyText(m ice.ManifestFile) ice.ManifestFile {
+func (t *Table) withEmptyText(schema *ice.Schema, m ice.ManifestFile) ice.ManifestFile {
 	spec := t.Meta.PartitionSpecByID(int(m.PartitionSpecID()))
 	ranges := m.Partitions()
 	if spec == nil || len(ranges) != spec.NumFields() || m.FirstRowID() != nil {
@@ -183,7 +184,7 @@ func (t *Table) withEmptyText(m ice.ManifestFile) ice.ManifestFile {
 	changed := false
 	for i := range ranges {
 		field := spec.Field(i)
-		source, _ := t.Meta.CurrentSchema().FindFieldByID(field.SourceID())
+		source, _ := schema.FindFieldByID(field.SourceID())
 		switch field.Transform.ResultType(source.Type).(type) {
 		case ice.StringType, ice.BinaryType:
 			for _, bound := range []**[]byte{&ranges[i].LowerBound, &ranges[i].UpperBound} {

@@ -29,6 +29,9 @@ const (
 	// larger ones are open at a time.
 	smallBytes   = 4 << 20
 	largeOpenMax = 2
+	// repeatsMax limits the entries of a list that repeat a manifest. Readers decode it each time, so
+	// two small files could keep them busy for hours. Only a faulty engine writes such an entry.
+	repeatsMax = 64
 )
 
 // large counts the large files that are open. It is shared by the process, as its memory is.
@@ -171,7 +174,13 @@ func (b *Budget) plain(c *container, bytesMax int) ([]byte, error) {
 		}
 	}
 	out := c.plainHeader(append(header, [2]string{"avro.schema", c.schema.text}))
-	w := &walker{Edits: Edits{Text: upperCaseFormat}}
+	listed, distinct := 0, map[string]bool{}
+	w := &walker{Edits: Edits{Text: func(field, value string) string {
+		if field == "manifest_path" {
+			listed, distinct[value] = listed+1, true
+		}
+		return upperCaseFormat(field, value)
+	}}}
 	cost, err := w.walk(c, bytesMax, costMax, func(records int64, block []byte) error {
 		if records > 0 {
 			out = c.appendBlock(out, records, block)
@@ -180,6 +189,9 @@ func (b *Budget) plain(c *container, bytesMax int) ([]byte, error) {
 	})
 	if cost > 0 {
 		b.left.Add(-cost - schemaCost)
+	}
+	if repeats := listed - len(distinct); err == nil && repeats > repeatsMax {
+		return nil, refused(fmt.Errorf("%d of its entries repeat a manifest; roll the table back with an engine", repeats))
 	}
 	return out, err
 }

@@ -279,3 +279,13 @@ func TestValuesWithoutBytesCountTheirMemory(t *testing.T) {
 		}
 	}
 }
+
+func TestListThatRepeatsAManifestIsRefused(t *testing.T) {
+	schema := strings.Replace(recordSchema(`"string"`), "f0", "manifest_path", 1)
+	for entries, want := range map[int]error{repeatsMax + 1: nil, repeatsMax + 2: ErrRefused} {
+		list := avroFile(t, schema, "null", int64(entries), bytes.Repeat(appendBytes(nil, []byte("m.avro")), entries))
+		if _, err := NewBudget(DecodedMax).Open(t.Context(), list); !errors.Is(err, want) {
+			t.Errorf("%d entries: %v, want %v", entries, err, want)
+		}
+	}
+}
