@@ -11,6 +11,7 @@ import (
 
 	"tidewater/broker/cluster"
 	"tidewater/broker/loopback"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/limit/parallel"
 	"tidewater/security/auth"
 )
@@ -22,7 +23,7 @@ const fencesAtOnce = 16
 // administrators.
 func (c *caller) set(ctx context.Context, t cluster.Transform) (*cluster.Transform, error) {
 	if z := c.s.cfg.Authorizer; z != nil && !z.Administers(&c.who) {
-		ctx = cluster.ForUser(ctx, true)
+		ctx = cluster.WithClient(cluster.ForUser(ctx, true), fair.Client{User: string(c.who.Principal)})
 	}
 	return c.s.cfg.Controller.SetTransform(ctx, t)
 }

@@ -237,8 +237,9 @@ func (c *Controller) proposeWithinLimits(ctx context.Context, cmd Command, by re
 	if err == nil {
 		metadata, err = c.checkRoom(cmd, by)
 	}
-	if err == nil && by.reserved {
-		err = c.turns.last.take(by.client, p.growths(cmd, metadata), validateOnly)
+	growths := p.growths(cmd, metadata)
+	if err == nil {
+		err = c.turns.last.check(by.client, growths)
 	}
 	if err == nil && c.cfg.stoppedFor(cmd) && (validateOnly || !revokes(cmd)) {
 		err = c.cfg.refusal()
@@ -247,6 +248,9 @@ func (c *Controller) proposeWithinLimits(ctx context.Context, cmd Command, by re
 		return nil, err
 	}
 	result, err := c.do(ctx, cmd)
+	if !errors.Is(err, ErrConflict) {
+		c.turns.last.add(by.client, growths)
+	}
 	// This check comes after the view shows the change. So the view that a stopped broker names in its
 	// answer to the promote has every change that the broker confirms.
 	if err == nil && c.cfg.stoppedFor(cmd) {

@@ -12,8 +12,8 @@ import (
 // changes that it has planned since its start. userTurns.proposing guards it.
 type lastParts map[string]*fair.LastPart
 
-// take refuses a user's growth of some limits, which are named for the error, or records it.
-func (l lastParts) take(client fair.Client, growths map[string]fair.Growth, validateOnly bool) error {
+// check refuses a user's growth of some limits, which are named for the error.
+func (l lastParts) check(client fair.Client, growths map[string]fair.Growth) error {
 	for _, name := range slices.Sorted(maps.Keys(growths)) {
 		if l[name] == nil {
 			l[name] = new(fair.LastPart)
@@ -23,17 +23,23 @@ func (l lastParts) take(client fair.Client, growths map[string]fair.Growth, vali
 				"add less, delete what is not needed, or ask an administrator", ErrPolicy, name, g.Used+g.More, g.Limit)
 		}
 	}
-	if !validateOnly {
-		for name, g := range growths { // each by itself
-			l[name].Add(client, g)
-		}
-	}
 	return nil
 }
 
+// add records growths that have passed check.
+func (l lastParts) add(client fair.Client, growths map[string]fair.Growth) {
+	for name, g := range growths { // each by itself
+		l[name].Add(client, g)
+	}
+}
+
+// rationed reports whether lastParts applies. It spares links, which name no client: administrators
+// create them, and their topics must follow the source.
+func (a requester) rationed() bool { return a.reserved && a.client != (fair.Client{}) }
+
 // growths returns what a command adds to the limits of users. metadata is from checkRoom.
 func (p planner) growths(cmd Command, metadata fair.Growth) map[string]fair.Growth {
-	if t, ok := cmd.(*CreateTopic); ok && t.Internal {
+	if t, ok := cmd.(*CreateTopic); ok && t.Internal || !p.by.rationed() {
 		return nil
 	}
 	all := map[string]fair.Growth{}

@@ -51,14 +51,18 @@ func (c *Controller) checkRoom(cmd Command, by requester) (g fair.Growth, _ erro
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	limit, more := by.most(c.roomBytes), changedFactor*int64(len(EncodeCommand(nil, RequestID{}, cmd)))
-	if m.done && m.bytes+c.machine.written.Load()-m.written+more <= fair.BeforeLastPart(limit) {
+	unrationed := limit
+	if by.rationed() {
+		unrationed = fair.BeforeLastPart(limit)
+	}
+	if m.done && m.bytes+c.machine.written.Load()-m.written+more <= unrationed {
 		return g, nil
 	}
 	written := c.machine.written.Load()
 	v := c.View()
 	m.bytes, m.most = v.size()
 	m.done, m.written = true, written
-	if m.bytes+more <= fair.BeforeLastPart(limit) {
+	if m.bytes+more <= unrationed {
 		return g, nil
 	}
 	if more = v.grows(cmd); more <= 0 || m.bytes+more <= limit {

@@ -104,7 +104,9 @@ func (s *Server) askCoordinator(ctx context.Context, client fair.Client, req *km
 		}
 		defer turn.Release()
 	}
-	req.UnknownTags.Set(ProducerUserTag, []byte(client.User))
+	if !client.Admin {
+		req.UnknownTags.Set(ProducerUserTag, []byte(client.User))
+	}
 	return s.cfg.Transactions.VerifyPartitions(fair.WithClient(ctx, client), req)
 }
 
