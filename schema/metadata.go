@@ -41,8 +41,13 @@ func (r *Registry) getByMetadata(req *http.Request) (any, error) {
 		return nil, err
 	}
 	for _, v := range slices.Backward(versions) {
+		free, err := r.toRead(req.Context())
+		if err != nil {
+			return nil, err
+		}
 		var has metadata
-		if countValues(v.Metadata) > annotationValuesMax || json.Unmarshal(v.Metadata, &has) != nil { // it has none, or those of another client
+		valid := countValues(v.Metadata) <= annotationValuesMax && json.Unmarshal(v.Metadata, &has) == nil
+		if free(); !valid { // it has none, or those of another client
 			continue
 		}
 		i := 0

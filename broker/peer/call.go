@@ -14,18 +14,22 @@ import (
 type outboundCalls struct {
 	slots chan struct{} // limits the current ones
 	// clients limits the calls of each client (fair.WithClient) to half of the slots.
-	clients *fair.Capped
+	clients  *fair.Capped
+	ofClient int64 // that limit
 
-	mu      sync.Mutex // guards what follows
-	last    uint64
-	calls   map[uint64]chan reply
-	streams map[uint64]*streamReader
-	err     error // the connection ended
+	mu        sync.Mutex // guards what follows
+	last      uint64
+	calls     map[uint64]chan reply
+	streams   map[uint64]*streamReader
+	abandoned map[uint64]*fair.Reservation
+	err       error // the connection ended
 }
 
 func (a *outboundCalls) init(max int) {
 	a.slots = make(chan struct{}, max)
-	a.clients = fair.NewTurns(math.MaxInt32, int64(max+1)/2)
+	a.ofClient = int64(max+1) / 2
+	a.clients = fair.NewTurns(math.MaxInt32, a.ofClient)
+	a.abandoned = map[uint64]*fair.Reservation{}
 	a.calls, a.streams = map[uint64]chan reply{}, map[uint64]*streamReader{}
 }
 
@@ -65,10 +69,24 @@ func (a *outboundCalls) removeCall(id uint64) {
 	delete(a.calls, id)
 }
 
+// abandon keeps a client's turn, which may be nil, until the handler of its call has ended. A
+// client could otherwise start any number of slow handlers, by giving up on each.
+func (a *outboundCalls) abandon(id uint64, turn *fair.Reservation) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if turn != nil && a.calls[id] != nil {
+		a.abandoned[id] = turn
+	} else {
+		turn.Release()
+	}
+}
+
 // answer passes an answer to its caller, if the caller is still waiting.
 func (a *outboundCalls) answer(r reply) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	a.abandoned[r.id].Release()
+	delete(a.abandoned, r.id)
 	if ch := a.calls[r.id]; ch != nil {
 		delete(a.calls, r.id)
 		// This cannot block: the channel has one slot, and the call has just left the map.
@@ -84,6 +102,10 @@ func (a *outboundCalls) fail(err error) {
 	for id, ch := range a.calls {
 		delete(a.calls, id)
 		close(ch)
+	}
+	for id, turn := range a.abandoned {
+		delete(a.abandoned, id)
+		turn.Release()
 	}
 	a.streams = nil
 	a.mu.Unlock()
@@ -116,17 +138,22 @@ func withTimeout(ctx context.Context, ms uint32) (context.Context, context.Cance
 	return context.WithTimeout(ctx, time.Duration(ms)*time.Millisecond)
 }
 
+// callBytes of a request count as one more call of its client. So a client has at most 32 MiB of
+// requests on the other broker, with the default number of slots.
+const callBytes = 256 << 10
+
 // call sends a request and waits for the answer.
 func (c *conn) call(ctx context.Context, m Method, body []byte) ([]byte, error) {
 	if requestFixed+len(body) > c.n.cfg.FrameBytesMax {
 		return nil, fmt.Errorf("%w: request of %d bytes", ErrTooLarge, len(body))
 	}
+	var turn *fair.Reservation
+	defer func() { turn.Release() }()
 	if fair.HasClient(ctx) {
-		turn := c.asked.clients.Reserve(ctx, fair.ClientOf(ctx), 1)
+		turn = c.asked.clients.Reserve(ctx, fair.ClientOf(ctx), min(1+int64(len(body))/callBytes, c.asked.ofClient))
 		if turn == nil {
 			return nil, fmt.Errorf("%w: %w", ErrBusy, ctx.Err())
 		}
-		defer turn.Release()
 	}
 	if err := c.asked.enter(ctx); err != nil {
 		return nil, err
@@ -153,6 +180,8 @@ func (c *conn) call(ctx context.Context, m Method, body []byte) ([]byte, error) 
 		}
 		return r.body, nil
 	case <-ctx.Done():
+		c.asked.abandon(id, turn)
+		turn = nil
 		c.sayCancel(id)
 		return nil, ctx.Err()
 	}

@@ -287,3 +287,28 @@ func TestClientLeavesCallSlotsToOthers(t *testing.T) {
 		t.Errorf("another user's call: %v", err)
 	}
 }
+
+// A client gives up on a large call whose handler does not notice that.
+func TestAbandonedCallCountsUntilItsHandlerEnds(t *testing.T) {
+	a, b := open(t, 1, func(c *Config) { c.CallsMax = 4 }), open(t, 2, nil)
+	join(a, b)
+	a.linksUp(t)
+	eve, end := fair.WithClient(t.Context(), fair.Client{User: "eve"}), make(chan struct{})
+	first, giveUp := context.WithCancel(eve)
+	defer giveUp()
+	b.Handle(1, func(_ context.Context, _ int32, hold []byte) ([]byte, error) {
+		if len(hold) > 0 {
+			giveUp()
+			<-end
+		}
+		return nil, nil
+	})
+	_, abandoned := a.Call(first, 2, 1, make([]byte, callBytes))
+	short, cancel := context.WithTimeout(eve, 50*time.Millisecond)
+	defer cancel()
+	_, meanwhile := a.Call(short, 2, 1, nil)
+	close(end)
+	if _, err := a.Call(eve, 2, 1, nil); err != nil || !errors.Is(abandoned, context.Canceled) || !errors.Is(meanwhile, ErrBusy) {
+		t.Errorf("the first call: %v; one meanwhile: %v; one afterwards: %v", abandoned, meanwhile, err)
+	}
+}
