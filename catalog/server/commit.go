@@ -85,7 +85,7 @@ func (s *Server) CommitTable(ctx context.Context, ident catalog.Ident, requireme
 func (s *Server) commit(ctx context.Context, c tableChange) (now *entry, before table.Metadata, err error) {
 	var last error
 	for attempt := range attemptsMax {
-		old, next := s.prepareUnread(c, attempt)
+		old, next := s.prepareUnread(ctx, c, attempt)
 		unread := next != nil
 		if !unread {
 			if old, next, err = s.prepare(ctx, c); err != nil {
@@ -154,7 +154,7 @@ func (s *Server) unstage(ctx context.Context, e *entry) {
 // commit fails to write its own, and the next attempt reads it.
 //
 // next is nil if prepare has to decide. The cache may be out of date, so it decides no refusal.
-func (s *Server) prepareUnread(c tableChange, attempt int) (old *entry, next table.Metadata) {
+func (s *Server) prepareUnread(ctx context.Context, c tableChange, attempt int) (old *entry, next table.Metadata) {
 	if attempt > 0 || !c.routine() || len(c.Updates) > updatesMax {
 		return nil, nil
 	}
@@ -162,12 +162,12 @@ func (s *Server) prepareUnread(c tableChange, attempt int) (old *entry, next tab
 	if old == nil || old.metadata == nil || !old.successorRemains(s.cfg.Now()) {
 		return nil, nil
 	}
-	next, err := applyChecked(&s.cfg, old, c)
+	next, err := applyChecked(ctx, &s.cfg, old, c)
 	if err != nil || next == nil {
 		return nil, nil
 	}
 	if s.cfg.Amend != nil {
-		next = amended(&s.cfg, old, c, next)
+		next, _ = amended(ctx, &s.cfg, old, c, next) // nil after an error
 	}
 	return old, next
 }
@@ -210,30 +210,33 @@ func (s *Server) prepare(ctx context.Context, c tableChange) (old *entry, next t
 		}
 		return &entry{record: free}, next, err
 	}
-	next, err = applyChecked(&s.cfg, old, c)
+	next, err = applyChecked(ctx, &s.cfg, old, c)
 	if err == nil && next != nil && c.Accepted != nil && s.cfg.Moved {
 		err = checkArrived(ctx, &s.cfg, old.metadata, next)
 	}
 	if err == nil && next != nil && c.Accepted != nil {
-		next, err = marked(&s.cfg, old, &c, next)
+		next, err = marked(ctx, &s.cfg, old, &c, next)
 	}
 	if err == nil && next != nil && s.cfg.Amend != nil {
-		next = amended(&s.cfg, old, c, next)
+		next, err = amended(ctx, &s.cfg, old, c, next)
 	}
 	return old, next, err
 }
 
 // applyChecked is apply for a change whose requirements are met, and whose result is accepted.
-func applyChecked(cfg *Config, old *entry, c tableChange) (table.Metadata, error) {
+func applyChecked(ctx context.Context, cfg *Config, old *entry, c tableChange) (table.Metadata, error) {
 	if n := len(c.Requirements); n > updatesMax {
 		return nil, fmt.Errorf("%w: the commit has %d requirements, and %d are the limit: split it", catalog.ErrInvalid, n, updatesMax)
 	}
 	for _, r := range c.Requirements {
+		if err := ctx.Err(); err != nil { // each may copy a schema
+			return nil, err
+		}
 		if err := r.Validate(old.metadata); err != nil {
 			return nil, unmet(r.GetType(), err)
 		}
 	}
-	next, err := apply(cfg, old, c)
+	next, err := apply(ctx, cfg, old, c)
 	if err != nil || next == nil {
 		return nil, err
 	}
@@ -241,23 +244,27 @@ func applyChecked(cfg *Config, old *entry, c tableChange) (table.Metadata, error
 }
 
 // amended returns the result of a change together with the updates of Config.Amend. If these are
-// refused, it returns next, which is the result without them: the client's commit is valid.
-func amended(cfg *Config, old *entry, c tableChange, next table.Metadata) table.Metadata {
+// refused, it returns next, which is the result without them: the client's commit is valid. The
+// error is that of ctx.
+func amended(ctx context.Context, cfg *Config, old *entry, c tableChange, next table.Metadata) (table.Metadata, error) {
 	more := cfg.Amend(c.Ident, old.metadata, next)
 	if len(more) == 0 {
-		return next
+		return next, nil
 	}
 	c.Updates = slices.Concat(c.Updates, more)
-	both, err := apply(cfg, old, c)
+	both, err := apply(ctx, cfg, old, c)
+	if ctx.Err() != nil {
+		return nil, ctx.Err()
+	}
 	if err != nil || both == nil {
 		cfg.Log.Warn("failed to add the broker's branches to a commit; a restore may not undo it", "table", c.Ident.String(), "error", err)
-		return next
+		return next, nil
 	}
-	return both
+	return both, nil
 }
 
 // apply returns the table after a change, or nil if that changes nothing.
-func apply(cfg *Config, old *entry, c tableChange) (table.Metadata, error) {
+func apply(ctx context.Context, cfg *Config, old *entry, c tableChange) (table.Metadata, error) {
 	builder, err := table.MetadataBuilderFromBase(old.metadata, old.record.Metadata)
 	if err != nil {
 		return nil, fmt.Errorf("build on metadata of %s: %w", c.Ident, err)
@@ -268,7 +275,7 @@ func apply(cfg *Config, old *entry, c tableChange) (table.Metadata, error) {
 	if c.Accepted != nil && old.record.Topic != "" { // another cluster writes its tables as a client
 		markSummaries(c.Updates)
 	}
-	if err := applyAll(builder, c.Updates); err != nil {
+	if err := applyAll(ctx, builder, c.Updates); err != nil {
 		return nil, err
 	}
 	if !builder.HasChanges() {
@@ -318,12 +325,13 @@ func shortenMetadataLog(builder *table.MetadataBuilder, old table.Metadata) {
 // name. That branch or tag was set after the updates were decided.
 func keepsRefs(before, after table.Metadata, updates []table.Update) error {
 	left := maps.Collect(after.Refs())
-	for name := range before.Refs() {
-		if _, ok := left[name]; ok {
-			continue
+	for _, u := range updates {
+		if u.Action() == table.UpdateRemoveSnapshotRef {
+			left[reflect.ValueOf(u).Elem().FieldByName("RefName").String()] = table.SnapshotRef{} // the type is not exported
 		}
-		removal := table.Update(table.NewRemoveSnapshotRefUpdate(name))
-		if !slices.ContainsFunc(updates, func(u table.Update) bool { return reflect.DeepEqual(u, removal) }) {
+	}
+	for name := range before.Refs() {
+		if _, ok := left[name]; !ok {
 			return fmt.Errorf("%w: a snapshot to be removed is what %s refers to", catalog.ErrConflict, name)
 		}
 	}
@@ -346,7 +354,7 @@ func (s *Server) applyToNothing(ctx context.Context, c tableChange) (table.Metad
 			return nil, err
 		}
 	}
-	if err := applyAll(builder, inBuildOrder(c.Updates)); err != nil {
+	if err := applyAll(ctx, builder, inBuildOrder(c.Updates)); err != nil {
 		return nil, err
 	}
 	m, err := builder.Build()
@@ -385,8 +393,11 @@ func inBuildOrder(updates []table.Update) []table.Update {
 	return sorted
 }
 
-func applyAll(builder *table.MetadataBuilder, updates []table.Update) error {
+func applyAll(ctx context.Context, builder *table.MetadataBuilder, updates []table.Update) error {
 	for _, u := range updates {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
 		err := tablefile.BriefError(u.Apply(builder))
 		if err == nil {
 			continue

@@ -80,12 +80,12 @@ func edits(before, after table.Metadata) bool {
 
 // marked adds catalog.PropertyEdited to a client's change that needs it, and returns the result.
 // Snapshots expire, so only a property tells a later rebuild that it would undo this commit.
-func marked(cfg *Config, old *entry, c *tableChange, after table.Metadata) (table.Metadata, error) {
+func marked(ctx context.Context, cfg *Config, old *entry, c *tableChange, after table.Metadata) (table.Metadata, error) {
 	if !edits(old.metadata, after) {
 		return after, nil
 	}
 	c.Updates = append(slices.Clip(c.Updates), table.NewSetPropertiesUpdate(map[string]string{catalog.PropertyEdited: old.record.Commit}))
-	return apply(cfg, old, *c)
+	return apply(ctx, cfg, old, *c)
 }
 
 // rewritesMax is the number of snapshots from which on a commit counts as an edit in any case.

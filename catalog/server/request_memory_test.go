@@ -52,7 +52,7 @@ func TestRequestsWithABodyTakeTurnsByClient(t *testing.T) {
 }
 
 func TestRequirementsHaveALimit(t *testing.T) {
-	if _, err := applyChecked(nil, nil, tableChange{Requirements: make([]table.Requirement, updatesMax+1)}); !errors.Is(err, catalog.ErrInvalid) {
+	if _, err := applyChecked(t.Context(), nil, nil, tableChange{Requirements: make([]table.Requirement, updatesMax+1)}); !errors.Is(err, catalog.ErrInvalid) {
 		t.Errorf("got %v", err)
 	}
 }
@@ -100,5 +100,15 @@ func TestOnlyASmallerUserEndsARequestBeyondTheRoom(t *testing.T) {
 				t.Errorf("%+v: the waiter gets %v, and the holder %v", c, err, holder.ctx.Err())
 			}
 		})
+	}
+}
+
+// Each requirement and update can take as long as a copy of the table's schema.
+func TestAbandonedCommitStops(t *testing.T) {
+	ctx, stop := context.WithCancel(t.Context())
+	stop()
+	_, checked := applyChecked(ctx, nil, nil, tableChange{Requirements: make([]table.Requirement, 1)})
+	if applied := applyAll(ctx, nil, make([]table.Update, 1)); !errors.Is(checked, context.Canceled) || !errors.Is(applied, context.Canceled) {
+		t.Errorf("the requirements: %v; the updates: %v", checked, applied)
 	}
 }
