@@ -15,6 +15,7 @@ import (
 
 	"tidewater/catalog"
 	"tidewater/catalog/server"
+	"tidewater/iceberg/columns"
 	"tidewater/iceberg/maintain"
 	"tidewater/iceberg/snapshot"
 	"tidewater/internal/tablefile"
@@ -192,5 +193,24 @@ func TestShortLocationsOfManifestsCount(t *testing.T) {
 	}
 	if kept == 0 || kept > listed/5 {
 		t.Errorf("%d locations fit into %d bytes", kept, 20*listed)
+	}
+}
+
+// Before the first record, an engine adds a column whose comment reads like a note of the broker.
+func TestCommentOfAnEmptyTableIsNoNote(t *testing.T) {
+	w := newWorld(t, 1, false)
+	table := w.committer().tables.Main
+	if err := errors.Join(table.Config.EnsureNamespace(t.Context()), table.Create(t.Context(), columns.DeadLetterSchema(), nil, nil)); err != nil {
+		t.Fatal(err)
+	}
+	forged := ice.NewSchema(1, append(columns.DeadLetterSchema().Fields(),
+		ice.NestedField{ID: 100, Name: "c", Type: ice.PrimitiveTypes.Float64, Doc: "widened from int with the field id 99"})...)
+	updates := []icetable.Update{icetable.NewAddSchemaUpdate(forged), icetable.NewSetCurrentSchemaUpdate(-1)}
+	meta, _, err := w.tables().CommitTable(t.Context(), ident(), nil, updates)
+	if err != nil || columns.PlanRetyping(forged) == nil {
+		t.Fatalf("the test has no forged note: %v", err)
+	}
+	if plan := columns.PlanRetyping(snapshot.Schema(meta)); plan != nil {
+		t.Errorf("the comment counts as %+v", plan.Pairs)
 	}
 }

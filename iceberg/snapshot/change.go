@@ -158,7 +158,7 @@ func (t *Table) Attempt(ctx context.Context, c *Change) error {
 			properties[key] = value
 		}
 	}
-	// The catalog assigns the field ids, so Create cannot store the notes.
+	// The catalog assigns the field ids, so Create cannot store the notes that a rebuild inherits.
 	if t.Meta.Properties()[PropertyColumnNotes] == "" {
 		properties[PropertyColumnNotes] = columns.Notes(t.Meta.CurrentSchema())
 	}
@@ -305,6 +305,10 @@ func (t *Table) Create(ctx context.Context, sc *ice.Schema, spec *ice.PartitionS
 	}
 	maps.Copy(properties, engineProperties)
 	maps.Copy(properties, more)
+	// Without this property, a user's comments would count as notes.
+	if notes := columns.Notes(sc); notes == "{}" {
+		properties[PropertyColumnNotes] = notes
+	}
 	_, err := t.Config.Catalog.CreateTable(ctx, catalog.CreateRequest{Ident: t.Ident, Schema: sc, Spec: spec, Properties: properties})
 	if err != nil {
 		return fmt.Errorf("create table %s: %w", t.Ident, err)

@@ -84,7 +84,7 @@ const PropertyAcceptedUpdates = "tidewater.updates-accepted-below"
 // the reason. It only informs readers: each committer checks the events itself.
 const PropertyStopped = "tidewater.stopped"
 
-// PropertyColumnNotes has the columns.Notes of a table, from its first commit on.
+// PropertyColumnNotes has the columns.Notes of a table, at the latest from its first commit on.
 const PropertyColumnNotes = "tidewater.column-notes"
 
 // Schema returns a table's current schema as package columns needs it: no comment is a user's.
