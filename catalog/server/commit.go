@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/apache/iceberg-go"
 	"github.com/apache/iceberg-go/table"
 
 	"tidewater/catalog"
@@ -398,6 +399,11 @@ func applyAll(ctx context.Context, builder *table.MetadataBuilder, updates []tab
 		if err := ctx.Err(); err != nil {
 			return err
 		}
+		if spec := fieldOf[iceberg.UnboundPartitionSpec](u, table.UpdateAddSpec, "Spec"); spec != nil {
+			if err := checkSources(builder.CurrentSchema(), spec.Fields()); err != nil {
+				return err
+			}
+		}
 		err := tablefile.BriefError(u.Apply(builder))
 		if err == nil {
 			continue
@@ -435,9 +441,10 @@ func (s *Server) commitAll(ctx context.Context, changes []tableChange) error {
 	}
 	var done []string
 	defer func() { // the other pointers must not wait for this
-		for _, t := range all[:len(done)] {
-			s.cfg.Changed(ctx, t.entry.metadata)
-		}
+		_ = s.cfg.Concurrent.Run(context.WithoutCancel(ctx), len(done), func(ctx context.Context, i int) error { // it has no error
+			s.cfg.Changed(ctx, all[i].entry.metadata)
+			return nil
+		})
 	}()
 	defer reservationOf(ctx).protect()()
 	for _, t := range all {

@@ -312,6 +312,9 @@ func (s *Server) newMetadata(ctx context.Context, request catalog.CreateRequest)
 	if request.SortOrder != nil {
 		order = *request.SortOrder
 	}
+	if err := cmp.Or(checkSources(request.Schema, spec.Fields()), checkSources(request.Schema, order.Fields())); err != nil {
+		return nil, err
+	}
 	id := s.cfg.UUID()
 	location := strings.TrimSuffix(request.Location, "/")
 	if location == "" {
