@@ -236,7 +236,7 @@ func (s *state) takeVersion(name string, number int, value []byte) error {
 	if value == nil {
 		if found {
 			s.letGo(of.versions[i])
-			of.versions = slices.Concat(of.versions[:i], of.versions[i+1:])
+			of.versions = slices.Delete(of.versions, i, i+1)
 		}
 		return nil
 	}
@@ -263,15 +263,11 @@ func (s *state) takeVersion(name string, number int, value []byte) error {
 		}
 	}
 	s.hold(v)
-	switch {
-	case found:
+	if found {
 		s.letGo(of.versions[i])
-		of.versions = slices.Clone(of.versions)
 		of.versions[i] = v
-	case i == len(of.versions):
-		of.versions = append(of.versions, v) // append: answers may refer to the old slice
-	default:
-		of.versions = slices.Concat(of.versions[:i], []*Version{v}, of.versions[i:])
+	} else {
+		of.versions = slices.Insert(of.versions, i, v)
 	}
 	return nil
 }
@@ -327,16 +323,13 @@ func (s *subject) place(number int) (i int, found bool) {
 }
 
 // find returns a subject's versions, including softly deleted ones if deleted is true. It returns
-// none for an unknown subject.
+// none for an unknown subject. The result is a copy.
 func (s *state) find(name string, deleted bool) []*Version {
 	of := s.subjects[name]
-	if of == nil || deleted {
-		if of == nil {
-			return nil
-		}
-		return of.versions
+	if of == nil {
+		return nil
 	}
-	return slices.DeleteFunc(slices.Clone(of.versions), func(v *Version) bool { return v.Deleted })
+	return slices.DeleteFunc(slices.Clone(of.versions), func(v *Version) bool { return v.Deleted && !deleted })
 }
 
 // names returns the subjects that have versions, sorted.
@@ -351,8 +344,11 @@ func (s *state) users(name string, versions []*Version, deleted bool) (out []*Ve
 	for _, of := range s.names(deleted) {
 		for _, v := range s.find(of, deleted) {
 			if slices.ContainsFunc(v.References, func(r Reference) bool {
+				if r.Subject != name {
+					return false
+				}
 				_, found := used.place(r.Version)
-				return r.Subject == name && found
+				return found
 			}) {
 				out = append(out, v)
 			}

@@ -66,6 +66,7 @@ func (r *Registry) DeleteSubject(ctx context.Context, name string, forGood bool)
 			for _, v := range all {
 				numbers, out = append(numbers, v.Version), append(out, pendingRecord{schemaKey(name, v.Version), nil})
 			}
+			slices.Reverse(out[1:]) // the last version is the cheapest to remove
 			return out, s.unused(name, true, all...)
 		}
 		for _, v := range left {
