@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 
 	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
@@ -64,20 +65,27 @@ func Unchecked(meta icetable.Metadata) bool {
 }
 
 // trusted reports whether a snapshot, which may be nil, needs no comparison.
-func trusted(t *snapshot.Table, s *icetable.Snapshot) bool {
-	if s == nil || !byEngine(s, t.Config.External) || t.Harmless == snapshot.CheckedText(s) {
-		return true
+func trusted(t *snapshot.Table, s *icetable.Snapshot) bool { return trustedIn(t)(s) }
+
+// trustedIn is trusted for many snapshots. It copies the table's properties at most once.
+func trustedIn(t *snapshot.Table) func(*icetable.Snapshot) bool {
+	lastChecked := sync.OnceValue(func() *icetable.Snapshot { return snapshot.Checked(t.Meta) })
+	return func(s *icetable.Snapshot) bool {
+		if s == nil || !byEngine(s, t.Config.External) || t.Harmless == snapshot.CheckedText(s) {
+			return true
+		}
+		checked := lastChecked()
+		return checked != nil && checked.SnapshotID == s.SnapshotID && checked.SequenceNumber == s.SequenceNumber
 	}
-	checked := snapshot.Checked(t.Meta)
-	return checked != nil && checked.SnapshotID == s.SnapshotID && checked.SequenceNumber == s.SequenceNumber
 }
 
 // baselines returns the states with which a snapshot can be compared, the best first. nil is the
 // empty table. gap says that its ancestors end before a trusted one.
 func baselines(t *snapshot.Table, s *icetable.Snapshot) (states []*icetable.Snapshot, gap bool) {
 	t = t.Indexed()
+	isTrusted := trustedIn(t)
 	for s = range t.AncestryOf(s) {
-		if trusted(t, s) {
+		if isTrusted(s) {
 			return []*icetable.Snapshot{s}, false
 		}
 	}
@@ -87,7 +95,7 @@ func baselines(t *snapshot.Table, s *icetable.Snapshot) (states []*icetable.Snap
 		all = append(all, *checked)
 	}
 	for i := range all {
-		if all[i].SequenceNumber < s.SequenceNumber && trusted(t, &all[i]) {
+		if all[i].SequenceNumber < s.SequenceNumber && isTrusted(&all[i]) {
 			states = append(states, &all[i])
 		}
 	}
