@@ -61,13 +61,15 @@ func decode(r *http.Request, into any) error {
 		return err
 	}
 	size, escaped := tablefile.Measure(body), escapedBytes(body)
-	depthMax := min(decodeWorkMax/max(len(body), 1), bodyDepthMax)
+	depthMax := min(decodeWorkMax/max(int(escaped), 1), bodyDepthMax)
 	switch {
 	case err != nil:
 	case !utf8.Valid(body):
 		err = errors.New("it has invalid characters: encode it as UTF-8")
+	case escaped > bodyBytesMax:
+		err = fmt.Errorf("it has %d bytes when characters such as < are escaped, and %d are the limit: send shorter texts", escaped, bodyBytesMax)
 	case size.Depth > depthMax:
-		err = fmt.Errorf("%d bytes of JSON are nested %d levels deep; %d levels are the limit for this size", len(body), size.Depth, depthMax)
+		err = fmt.Errorf("%d bytes of JSON are nested %d levels deep; %d levels are the limit for this size", escaped, size.Depth, depthMax)
 	case size.Weight > bodyWeightMax:
 		err = fmt.Errorf("its values and the full names of its columns count as %d bytes, and %d are the limit: send fewer changes, or use shorter names",
 			size.Weight, bodyWeightMax)
@@ -77,8 +79,6 @@ func decode(r *http.Request, into any) error {
 		err = fmt.Errorf("the defaults of its lists, maps and structs hold %d values, and %d are the limit: shorten them", size.InDefaults, inDefaultsMax)
 	case size.Pairs > tablefile.PairsMax:
 		err = size.CheckWritten()
-	case escaped > bodyBytesMax:
-		err = fmt.Errorf("it has %d bytes when characters such as < are escaped, and %d are the limit: send shorter texts", escaped, bodyBytesMax)
 	default:
 		// The text has its room already. A short one can still stand for many values.
 		if err := reservationOf(r.Context()).load("", max(size.Counted(int(escaped)), size.Values*valueBytes)-int64(len(body))); err != nil {

@@ -20,6 +20,8 @@ func TestDeepRequestsAreRefused(t *testing.T) {
 	if status, body, _ := ask(t, s, "POST", "/v1/namespaces/n/tables", nested(3000, 1<<20)); status != 400 || !strings.Contains(body, "levels deep") {
 		t.Errorf("%d %.200s", status, body)
 	}
+	// The broker writes six bytes for each of these characters.
+	wantIn(t, expect(t, s, 400, "POST /v1/namespaces/n/tables", strings.ReplaceAll(nested(50, 1<<19), "x", "<")), "levels deep")
 	if status, body, _ := ask(t, s, "POST", "/v1/namespaces/n/tables", nested(1, 1<<20)); status != 200 {
 		t.Errorf("a large request that is not nested: %d %.200s", status, body)
 	}

@@ -69,6 +69,7 @@ func newMemoryBudget(pools *memory.Budget, log *slog.Logger) *memoryBudget {
 	m.decoding = fair.NewTurns(math.MaxInt32, int64(runtime.GOMAXPROCS(0)))
 	m.steps = pools.Limit(memory.Catalog, fair.Config{
 		Reserve: pools.Size(memory.Catalog) / reserveShare, Own: budgetStep, OwnSharesMax: firstStepsMax, Pressed: m.cutSlow,
+		UserMax: pools.Size(memory.Catalog) / 2, // nothing ends a request while Iceberg's library works on it
 	})
 	return m
 }

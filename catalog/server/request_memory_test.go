@@ -112,3 +112,19 @@ func TestAbandonedCommitStops(t *testing.T) {
 		t.Errorf("the requirements: %v; the updates: %v", checked, applied)
 	}
 }
+
+func TestUserLeavesRoomForALargeTable(t *testing.T) {
+	m := newMemoryBudget(nil, slog.Default())
+	takeAll := func(user string) int64 {
+		var s fair.Share
+		for m.steps.Join(&s, fair.Client{User: user}); s.TryTake(budgetStep); {
+		}
+		return s.Used()
+	}
+	for range 100 {
+		takeAll("eve")
+	}
+	if got := takeAll("bob"); got < m.steps.Max()/5 {
+		t.Errorf("another user at the same address gets %d bytes", got)
+	}
+}

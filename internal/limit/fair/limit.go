@@ -40,6 +40,9 @@ type Config struct {
 	Max int64
 	// Reserve is the part of Max that only administrators get.
 	Reserve int64
+	// UserMax is the amount from which on a user gets nothing but Own. It is for amounts that a user
+	// can hold for long. 0 is no such limit, and administrators have none.
+	UserMax int64
 	// Own is what each connection may hold, whatever the others hold.
 	Own int64
 	// OwnSharesMax ends Own for a user while so many of its other connections hold something. 0 is no
@@ -306,6 +309,9 @@ func (l *Limit) grant(s *Share, want, least int64) int64 {
 			return 0
 		}
 		if l.cfg.Exhausted != nil && l.cfg.Exhausted() && s.owner().used+least > l.cfg.ExhaustedMax {
+			return 0
+		}
+		if l.cfg.UserMax > 0 && s.user != nil && s.user.used >= l.cfg.UserMax {
 			return 0
 		}
 		free -= l.cfg.Reserve
