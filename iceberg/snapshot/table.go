@@ -309,7 +309,7 @@ func (t *Table) ChooseSpec(ctx context.Context) error {
 		return fmt.Errorf("add a partition spec without fields, since the table's own cannot be written (%w): %w", why, err)
 	}
 	for _, spec := range t.Meta.PartitionSpecs() {
-		if spec.IsUnpartitioned() {
+		if spec.NumFields() == 0 { // one with void fields may be what CheckSpec has refused
 			t.Spec = &spec
 			return nil
 		}
