@@ -55,17 +55,18 @@ type Registry struct {
 	// Try tries a schema that is not stored. It is nil without Config.Trials.
 	Try schema.TryFunc
 
-	cfg    Config
-	here   *schema.Registry // answers if this broker leads the topic
-	memory *requestMemory
-	turns  *fair.Capped                                                 // see askInTurn
-	find   atomic.Pointer[func(ctx context.Context, path string) error] // see OnMissing
+	cfg     Config
+	here    *schema.Registry // answers if this broker leads the topic
+	memory  *requestMemory
+	turns   *fair.Capped                                                 // see askInTurn
+	parsing *fair.Capped                                                 // see answer
+	find    atomic.Pointer[func(ctx context.Context, path string) error] // see OnMissing
 }
 
 // New returns the registry of a broker.
 func New(cfg Config) *Registry {
 	r := &Registry{Cache: serde.NewCache(time.Now, serde.SchemaBytesMax), cfg: cfg, memory: newMemory(cfg.Memory),
-		turns: fair.NewTurns(math.MaxInt32, turnsPerUser)}
+		turns: fair.NewTurns(math.MaxInt32, turnsPerUser), parsing: fair.NewTurns(math.MaxInt32, turnsPerUser)}
 	cfg.Memory.Track(memory.CompiledSchemas, r.Cache.Bytes)
 	cfg.Memory.Shrinkable(memory.CompiledSchemas, r.Cache.Resize)
 	if cfg.Trials {
@@ -188,6 +189,15 @@ func (r *Registry) answer(ctx context.Context, request []string) (schema.Answer,
 	}
 	if err != nil {
 		return schema.Answer{}, &schema.Error{Code: http.StatusBadRequest, Text: err.Error()}
+	}
+	// Such a request keeps parsed schemas while it waits, and a user can send it through each port of
+	// each broker.
+	if q.Method == http.MethodPost && fair.HasClient(ctx) {
+		turn := r.parsing.Reserve(ctx, fair.ClientOf(ctx), 1)
+		if turn == nil {
+			return schema.Refuse(fmt.Errorf("wait for other requests of this user: %w", ctx.Err())), nil
+		}
+		defer turn.Release()
 	}
 	a := r.doOrFind(q)
 	// A permanent deletion frees ids. An import, which begins with a change of the mode, can give them

@@ -31,3 +31,13 @@ func TestForwardedRequestKeepsItsClient(t *testing.T) {
 		}
 	}
 }
+
+func TestForwardedRequestsThatParseWaitForTheirUser(t *testing.T) {
+	r := &Registry{parsing: fair.NewTurns(2, 1)}
+	defer r.parsing.Reserve(t.Context(), fair.Client{User: "eve"}, 1).Release()
+	ctx, stop := context.WithCancel(t.Context())
+	stop()
+	if a, err := r.Answer(ctx, 2, []string{"POST", "/subjects/s?" + clientParameter + "eve", "", ""}); err != nil || a.Status < 500 {
+		t.Errorf("got %+v, %v", a, err)
+	}
+}
