@@ -138,8 +138,8 @@ func withTimeout(ctx context.Context, ms uint32) (context.Context, context.Cance
 	return context.WithTimeout(ctx, time.Duration(ms)*time.Millisecond)
 }
 
-// callBytes of a request count as one more call of its client. So a client has at most 32 MiB of
-// requests on the other broker, with the default number of slots.
+// callBytes of a request count as one more call of its client. So a client has about 32 MiB of
+// requests on the other broker at most, and one more frame, with the default number of slots.
 const callBytes = 256 << 10
 
 // call sends a request and waits for the answer.
