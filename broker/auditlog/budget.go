@@ -107,6 +107,33 @@ func (l *Log) Admit(ctx context.Context, c Change) (done func(), refusal *Thrott
 	return done, nil
 }
 
+// requestBytesMax limits the events of one Kafka request. It is a full budget by default.
+const requestBytesMax = 32 << 20
+
+// AdmitKafka is Admit for a call without a response yet. Four bytes of a request can become an
+// event of 2 kB, so it measures the events that the request would have, and refuses too many.
+func (l *Log) AdmitKafka(ctx context.Context, c Change, call KafkaCall) (done func(), refusal *ThrottledError) {
+	// The estimate limits how many large requests of a client are measured at once.
+	if done, refusal = l.Admit(ctx, c); refusal != nil || l == nil || c.Operator {
+		return done, refusal
+	}
+	bytes := 0
+	for e := range KafkaEvents(call) {
+		e.cutTexts()
+		if bytes += len(marshal(e)); bytes > requestBytesMax {
+			done()
+			l.refused.Add(1)
+			return nil, &ThrottledError{queueRetry, "the request has too many changes for the audit log; split it"}
+		}
+	}
+	if bytes <= 2*(eventBytes+namedBytes*c.Named) {
+		return done, nil
+	}
+	done()
+	c.Named = bytes / namedBytes
+	return l.Admit(ctx, c)
+}
+
 func overBudget(debt time.Duration) *ThrottledError {
 	return &ThrottledError{(debt + time.Second - 1).Truncate(time.Second),
 		"this client has made too many changes; make fewer, or raise the brokers' audit-log-bytes-per-day"}

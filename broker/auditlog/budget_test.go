@@ -10,6 +10,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 const patience = 10 * time.Second
@@ -158,4 +160,23 @@ func TestCrowdOfClientsCancelsNoDebt(t *testing.T) {
 	if len(l.budgets.of) != budgetsMax || l.budgets.debt(eve, now) != 24*time.Hour-burst {
 		t.Errorf("%d budgets; debt %s", len(l.budgets.of), l.budgets.debt(eve, now))
 	}
+}
+
+// Each repetition of a partition has an event of its own.
+func TestRequestReservesAllItsEvents(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, eve := newWorld(t), Actor{Principal: "User:eve"}
+		admitted := func(times int) bool {
+			req := &kmsg.OffsetDeleteRequest{Group: "g",
+				Topics: []kmsg.OffsetDeleteRequestTopic{{Topic: "t", Partitions: make([]kmsg.OffsetDeleteRequestTopicPartition, times)}}}
+			_, refusal := w.AdmitKafka(t.Context(), Change{Actor: eve}, KafkaCall{Actor: eve, Request: req})
+			return refusal == nil
+		}
+		if admitted(250_000) || !admitted(70_000) {
+			t.Fatal("want only the smaller request")
+		}
+		if admitted(70_000) && admitted(70_000) {
+			t.Error("three running requests share the rest of one budget")
+		}
+	})
 }

@@ -110,7 +110,15 @@ func Produced(by Actor, topic string, partition int32, first int64, records int3
 	}
 }
 
-func deleteTopics(d *describer, _ *kmsg.DeleteTopicsRequest, resp *kmsg.DeleteTopicsResponse) {
+func deleteTopics(d *describer, req *kmsg.DeleteTopicsRequest, resp *kmsg.DeleteTopicsResponse) {
+	if d.Response == nil {
+		for _, name := range req.TopicNames {
+			d.emit("topic.delete", name, nil, nil)
+		}
+		for _, t := range req.Topics {
+			d.emit("topic.delete", *cmp.Or(t.Topic, new(d.TopicName(t.TopicID))), nil, nil)
+		}
+	}
 	for _, t := range resp.Topics {
 		name := t.Topic
 		if name == nil {
@@ -178,7 +186,7 @@ func replaceConfigs(d *describer, req *kmsg.AlterConfigsRequest, resp *kmsg.Alte
 	if req.ValidateOnly {
 		return
 	}
-	for i, answer := range resp.Resources {
+	for i, answer := range answersOrBlanks(d, resp.Resources, len(req.Resources)) {
 		r, p := req.Resources[i], newProperties(resultOf(answer.ErrorCode, answer.ErrorMessage))
 		for _, c := range r.Configs {
 			p.add("set", c.Name, c.Value)
@@ -191,7 +199,7 @@ func alterConfigs(d *describer, req *kmsg.IncrementalAlterConfigsRequest, resp *
 	if req.ValidateOnly {
 		return
 	}
-	for i, answer := range resp.Resources {
+	for i, answer := range answersOrBlanks(d, resp.Resources, len(req.Resources)) {
 		r, p := req.Resources[i], newProperties(resultOf(answer.ErrorCode, answer.ErrorMessage))
 		for _, c := range r.Configs {
 			p.add(lower(c.Op), c.Name, c.Value)

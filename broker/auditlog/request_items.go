@@ -124,3 +124,11 @@ func namesOf[V any](parts []requestItem[V]) (names []string) {
 	}
 	return names
 }
+
+// answersOrBlanks returns the answers to n parts, or as many empty ones if there is no response.
+func answersOrBlanks[A any](d *describer, answers []A, n int) []A {
+	if d.Response == nil {
+		return make([]A, n)
+	}
+	return answers
+}

@@ -38,10 +38,16 @@ func (c *conn) handleAudited(x *exchange, live, patience context.Context) kmsg.R
 	change := changeOf(r, changePatience)
 	r.audited = true
 	change.Named = x.decoded.bytes / namedBytes
+	topicName := func(id [16]byte) string {
+		if t := c.s.cfg.View().Topic(id); t != nil {
+			return t.Name
+		}
+		return record.TopicID(id).String()
+	}
 
 	// The request holds its memory while it waits, but no turn at the controller.
 	c.handling.Store(time.Now().UnixNano())
-	done, refusal := log.Admit(patience, change)
+	done, refusal := log.AdmitKafka(patience, change, auditlog.KafkaCall{Actor: change.Actor, Request: r.msg, TopicName: topicName})
 	if refusal != nil {
 		c.s.lines.Warn(c.ip, "refused a change to protect the audit log", "user", r.who.Principal, "api", x.api.name, "error", refusal)
 		if !hasThrottlingError(r) {
@@ -53,12 +59,6 @@ func (c *conn) handleAudited(x *exchange, live, patience context.Context) kmsg.R
 	}
 	c.handling.Store(0)
 
-	topicName := func(id [16]byte) string {
-		if t := c.s.cfg.View().Topic(id); t != nil {
-			return t.Name
-		}
-		return record.TopicID(id).String()
-	}
 	resp := c.handle(x, live, patience)
 	c.commits.Note(r.msg, resp, time.Now())
 	log.RecordAll(auditlog.KafkaEvents(auditlog.KafkaCall{Actor: change.Actor, Request: r.msg, Response: resp, TopicName: topicName}))
