@@ -136,10 +136,16 @@ func TestInputKeepsNoBufferOfSmallBatches(t *testing.T) {
 		b.SetCRC()
 		fetched.RecordBatches = append(fetched.RecordBatches, b...)
 	}
-	var before, after runtime.MemStats
-	runtime.ReadMemStats(&before)
+	liveBytes := func() int64 {
+		var m runtime.MemStats
+		runtime.GC()
+		runtime.GC() // empties the pool of decoders
+		runtime.ReadMemStats(&m)
+		return int64(m.HeapAlloc)
+	}
+	before := liveBytes()
 	in, err := newInput(&fetched, 0, false)
-	runtime.ReadMemStats(&after)
+	kept := liveBytes() - before
 	if err != nil || len(in.records) != batches {
 		t.Fatalf("%v, %+v", err, in)
 	}
@@ -148,8 +154,8 @@ func TestInputKeepsNoBufferOfSmallBatches(t *testing.T) {
 			t.Fatalf("record %d is %q", i, r.Value)
 		}
 	}
-	if took := after.TotalAlloc - before.TotalAlloc; took > 4*inputBytesMax {
-		t.Errorf("%d bytes of batches took %d", len(fetched.RecordBatches), took)
+	if kept > inputBytesMax {
+		t.Errorf("%d bytes of batches keep %d", len(fetched.RecordBatches), kept)
 	}
 }
 
