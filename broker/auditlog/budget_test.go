@@ -175,7 +175,7 @@ func TestRequestReservesAllItsEvents(t *testing.T) {
 		if admitted(250_000) || !admitted(70_000) {
 			t.Fatal("want only the smaller request")
 		}
-		if admitted(70_000) && admitted(70_000) {
+		if second, third := admitted(70_000), admitted(70_000); second && third {
 			t.Error("three running requests share the rest of one budget")
 		}
 	})
