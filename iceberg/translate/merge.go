@@ -347,7 +347,7 @@ func copyChunk(r *tablefile.Parquet, g, i int, c *columns.Column, bytesMax int64
 		return err
 	}
 	start := len(c.Rep)
-	if err := cmp.Or(copyColumn(from, c, room), from.Err()); err != nil {
+	if err := copyColumn(from, c, room); err != nil {
 		return err
 	}
 	if len(c.Rep) > start && c.Rep[start] != 0 {
@@ -361,20 +361,20 @@ func copyChunk(r *tablefile.Parquet, g, i int, c *columns.Column, bytesMax int64
 func copyColumn(from file.ColumnChunkReader, c *columns.Column, room func() int) error {
 	switch r := from.(type) {
 	case *file.BooleanColumnChunkReader:
-		return copyValues(r.ReadBatch, c, room, func(v []bool) error { c.Bools = append(c.Bools, v...); return nil })
+		return copyValues(r, r.ReadBatch, c, room, func(v []bool) error { c.Bools = append(c.Bools, v...); return nil })
 	case *file.Int32ColumnChunkReader:
-		return copyValues(r.ReadBatch, c, room, func(v []int32) error { c.Ints = append(c.Ints, v...); return nil })
+		return copyValues(r, r.ReadBatch, c, room, func(v []int32) error { c.Ints = append(c.Ints, v...); return nil })
 	case *file.Int64ColumnChunkReader:
-		return copyValues(r.ReadBatch, c, room, func(v []int64) error { c.Longs = append(c.Longs, v...); return nil })
+		return copyValues(r, r.ReadBatch, c, room, func(v []int64) error { c.Longs = append(c.Longs, v...); return nil })
 	case *file.Float32ColumnChunkReader:
-		return copyValues(r.ReadBatch, c, room, func(v []float32) error { c.Floats = append(c.Floats, v...); return nil })
+		return copyValues(r, r.ReadBatch, c, room, func(v []float32) error { c.Floats = append(c.Floats, v...); return nil })
 	case *file.Float64ColumnChunkReader:
-		return copyValues(r.ReadBatch, c, room, func(v []float64) error { c.Doubles = append(c.Doubles, v...); return nil })
+		return copyValues(r, r.ReadBatch, c, room, func(v []float64) error { c.Doubles = append(c.Doubles, v...); return nil })
 	case *file.ByteArrayColumnChunkReader:
 		// ReadBatch would copy the values first, and a few thousand long ones do not fit into memory.
-		return copyValues(r.ReadBatchInPage, c, room, func(values []parquet.ByteArray) error { return addBytes(c, values, room()) })
+		return copyValues(r, r.ReadBatchInPage, c, room, func(values []parquet.ByteArray) error { return addBytes(c, values, room()) })
 	case *file.FixedLenByteArrayColumnChunkReader:
-		return copyValues(r.ReadBatchInPage, c, room, func(values []parquet.FixedLenByteArray) error { return addBytes(c, values, room()) })
+		return copyValues(r, r.ReadBatchInPage, c, room, func(values []parquet.FixedLenByteArray) error { return addBytes(c, values, room()) })
 	}
 	return fmt.Errorf("no reader for %T", from)
 }
@@ -391,16 +391,33 @@ func addBytes[T ~[]byte](c *columns.Column, values []T, room int) error {
 	return nil
 }
 
+// presentIn counts the definition levels that stand for a value.
+func presentIn(levels []int16, present int16) (n int) {
+	for _, level := range levels {
+		if level == present {
+			n++
+		}
+	}
+	return n
+}
+
 // copyBatch is how many entries of a column are copied at once.
 const copyBatch = 4096
 
-func copyValues[T any](read func(int64, []T, []int16, []int16) (int64, int, error), c *columns.Column, room func() int, add func([]T) error) error {
+func copyValues[T any](from file.ColumnChunkReader, read func(int64, []T, []int16, []int16) (int64, int, error), c *columns.Column,
+	room func() int, add func([]T) error,
+) error {
 	values, def, rep := make([]T, copyBatch), make([]int16, copyBatch), make([]int16, copyBatch)
 	for {
 		// entries counts levels, which include nulls. got counts only the values.
 		entries, got, err := read(copyBatch, values, def, rep)
-		if err != nil || entries == 0 {
+		// The library only stores the error of a page, and a later read would overwrite it.
+		if err = cmp.Or(err, from.Err()); err != nil || entries == 0 {
 			return err
+		}
+		// The writer finds values by their levels. Beyond them, c's buffers have those of other tables.
+		if c.MaxDef > 0 && presentIn(def[:entries], c.MaxDef) != got {
+			return errors.New("its levels and its values differ in number")
 		}
 		if err := add(values[:got]); err != nil {
 			return err

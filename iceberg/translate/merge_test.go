@@ -73,6 +73,40 @@ func TestMergeRefusesFilesThatUnpackToMuchMore(t *testing.T) {
 	}
 }
 
+// The library reads on after a page whose encoding it has refused, and returns its levels without
+// values. The merged file would get these values from a buffer that another table has used.
+func TestMergeRefusesLevelsWithoutValues(t *testing.T) {
+	check := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	node, err := parquetSchema(ice.NewSchema(0, ice.NestedField{ID: 1, Name: "n", Type: ice.PrimitiveTypes.Int64}))
+	check(err)
+	const pageRows = 100
+	var body bytes.Buffer
+	w := file.NewParquetWriter(&body, node, file.WithWriterProps(parquet.NewWriterProperties(parquet.WithDictionaryDefault(false),
+		parquet.WithBatchSize(pageRows), parquet.WithDataPageSize(8*pageRows))))
+	group, err := w.AppendRowGroupChecked()
+	check(err)
+	column, err := group.NextColumn()
+	check(err)
+	_, err = column.(*file.Int64ColumnChunkWriter).WriteBatch(make([]int64, 2*pageRows), slices.Repeat([]int16{1}, 2*pageRows), nil)
+	check(errors.Join(err, column.Close(), group.Close(), w.Close()))
+
+	// In Thrift, these are the encodings of the second page: PLAIN for values, and RLE for levels.
+	const field, plain, rle = 0x15, 0, 6
+	body.Bytes()[bytes.LastIndex(body.Bytes(), []byte{field, plain, field, rle, field, rle})+1] = rle
+	p, err := tablefile.OpenParquet(bytes.NewReader(body.Bytes()), int64(body.Len()), tablefile.FooterMemoryMax)
+	check(err)
+	var into columns.Column
+	into.MaxDef = 1
+	if err := copyChunk(p, 0, 0, &into, groupBytesMax, func() int { return groupBytesMax }); err == nil {
+		t.Errorf("copied %d levels and %d values", len(into.Def), len(into.Longs))
+	}
+}
+
 // A small file can have a large decoded footer: here 200 full names repeat that of their struct.
 // A merge reads those files again whose footers it does not keep.
 func TestMergeKeepsFewDecodedFooters(t *testing.T) {
