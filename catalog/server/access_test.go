@@ -235,3 +235,14 @@ func TestLoadWithoutCache(t *testing.T) {
 		}
 	}
 }
+
+func TestExternalTableNeedsTheRightsOfItsOwnTopic(t *testing.T) {
+	_, made := setup(t, mem())
+	for _, status := range []int{http.StatusOK, http.StatusNoContent} {
+		s := open(t, mem(), func(c *server.Config) {
+			c.Access = guard{secret: "x", allowed: func(_ server.Right, on server.Target) bool { return on.Metadata == nil || status == http.StatusOK }}
+			c.External = func(context.Context, server.Load) (*catalog.Table, error) { return made, nil }
+		})
+		expect(t, s, status, "GET /v1/namespaces/n/tables/t/external", "")
+	}
+}

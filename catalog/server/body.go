@@ -20,6 +20,8 @@ const (
 	// depth of 3,000 uses a CPU core for minutes. This much takes about two seconds; the largest
 	// requests may be nested eight levels deep, and those of a megabyte 128.
 	decodeWorkMax = 8 * bodyBytesMax
+	// deepMax limits tablefile.Size.Deep of a request, and of the metadata that requests build up.
+	deepMax = 32 << 20
 	// bodyWeightMax limits the values of a request and the full names of its columns (tablefile.Size).
 	bodyWeightMax = bodyBytesMax
 	// bodyDepthMax is enough for the 32 levels of a topic's columns, each a list of structs.
@@ -36,6 +38,8 @@ const (
 	// transactionTablesMax limits the tables of a transaction, which keeps all their metadata.
 	transactionTablesMax = 1000
 )
+
+var errTooDeep = errors.New("its deeply nested columns are too large: use fewer levels or shorter comments, and remove old schemas")
 
 // escapedBytes estimates the length of a text when it is encoded again, as JSON or in an error.
 // Some characters take six bytes there.
@@ -73,6 +77,8 @@ func decode(r *http.Request, into any) error {
 	case size.Weight > bodyWeightMax:
 		err = fmt.Errorf("its values and the full names of its columns count as %d bytes, and %d are the limit: send fewer changes, or use shorter names",
 			size.Weight, bodyWeightMax)
+	case size.Deep > deepMax:
+		err = errTooDeep
 	case size.Values > bodyValuesMax:
 		err = fmt.Errorf("it has %d values, and %d are the limit: send fewer changes at a time", size.Values, bodyValuesMax)
 	case size.InDefaults > inDefaultsMax:

@@ -2,6 +2,7 @@ package server_test
 
 import (
 	"context"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"runtime"
@@ -25,6 +26,25 @@ func TestDeepRequestsAreRefused(t *testing.T) {
 	if status, body, _ := ask(t, s, "POST", "/v1/namespaces/n/tables", nested(1, 1<<20)); status != 200 {
 		t.Errorf("a large request that is not nested: %d %.200s", status, body)
 	}
+}
+
+// Each request is within the limits, but all commits would have to encode the sum of their schemas.
+func TestCommitsDoNotAddUpDeepSchemas(t *testing.T) {
+	s, _ := setup(t, mem())
+	addSchema := func(id, docBytes int) string {
+		field := fmt.Sprintf(`{"id":%d,"name":"a","required":false,"type":"int"}`, 100*id)
+		for i := range docBytes / (10 << 10) {
+			field += fmt.Sprintf(`,{"id":%d,"name":"f%[1]d","required":false,"type":"int","doc":"%s"}`, 1000*id+i, strings.Repeat("x", 10<<10))
+		}
+		for level := 1; level <= 20; level++ {
+			field = fmt.Sprintf(`{"id":%d,"name":"a","required":false,"type":{"type":"struct","fields":[%s]}}`, 100*id+level, field)
+		}
+		return updates(fmt.Sprintf(`{"action":"add-schema","schema":{"type":"struct","schema-id":%d,"fields":[%s]}}`, id, field))
+	}
+	const commit = "POST /v1/namespaces/n/tables/t"
+	wantIn(t, expect(t, s, 400, commit, addSchema(1, 600<<10)), "deeply nested")
+	expect(t, s, 200, commit, addSchema(1, 200<<10))
+	wantIn(t, expect(t, s, 400, commit, addSchema(2, 500<<10)), "deeply nested")
 }
 
 // A client sends many large bodies, each without its last byte. One of them arrives up to there,

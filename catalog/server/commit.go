@@ -122,7 +122,7 @@ func (s *Server) commit(ctx context.Context, c tableChange) (now *entry, before 
 // stage writes the metadata file of a change, and prepares the pointer after old. It uploads the
 // other files of the change at the same time: no reader finds any of them before the pointer.
 func (s *Server) stage(ctx context.Context, c tableChange, old *entry, next table.Metadata) (*entry, error) {
-	e, err := s.encodeNext(old, next, c.routine())
+	e, err := s.encodeNext(ctx, old, next, c.routine())
 	if err != nil {
 		return nil, err
 	}
@@ -429,6 +429,9 @@ func (s *Server) commitAll(ctx context.Context, changes []tableChange) error {
 		old, next, err := s.prepare(ctx, c)
 		if err != nil {
 			return fmt.Errorf("commit table %s: %w", c.Ident, err)
+		}
+		if len(changes) > protectedTablesMax && reservationOf(ctx).isBeyond() {
+			return fmt.Errorf("%w; try again, or commit at most %d tables at a time", errRequestMemory, protectedTablesMax)
 		}
 		if next == nil {
 			continue

@@ -40,6 +40,10 @@ func (s *Server) getExternal(r *http.Request) (int, any, error) {
 	user, _ := r.Context().Value(clientKey{}).(Client).User() // may has found the client
 	t, err := cfg.External(ctx, Load{on, user, wantsNewest(r.Header)})
 	if err == nil && t != nil {
+		// Another topic may have got the name since the first check.
+		if on.Metadata = t.Metadata; may(r, Read, on) != nil {
+			return http.StatusNoContent, nil, nil
+		}
 		err = reservationOf(ctx).tryReserve(t.MetadataBytes)
 	}
 	if err != nil {

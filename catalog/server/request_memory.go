@@ -39,6 +39,9 @@ const (
 	// beyondTimeMax is how long a request may stay beyond the room while a smaller user waits. That
 	// user may have to wait for two such requests within budgetWait.
 	beyondTimeMax = 8 * time.Second
+	// protectedTablesMax limits a transaction beyond the room. Nobody can end it while it writes its
+	// pointers.
+	protectedTablesMax = 16
 	// answerStep is a part of an answer.
 	answerStep = 256 << 10
 	// turnsPerCore limits the requests with a body that run for one user. A small body can take
@@ -182,6 +185,9 @@ func (m *memoryBudget) overstays(p *reservation, now time.Time) bool {
 	}
 	return false
 }
+
+// isBeyond reports whether the request is the one that goes beyond the room.
+func (p *reservation) isBeyond() bool { return p != nil && p.beyond.Used() > 0 }
 
 // protect keeps other users from ending the request until end is called. A transaction would
 // otherwise commit only some of its tables.

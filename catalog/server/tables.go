@@ -141,7 +141,7 @@ func (s *Server) readMetadata(ctx context.Context, name, uri string) (*entry, er
 
 // encodeMetadata returns an entry for m without a pointer. routine says that m is the result of a
 // routine change of old (encode.go).
-func encodeMetadata(old *entry, m table.Metadata, routine bool) (e *entry, err error) {
+func encodeMetadata(ctx context.Context, old *entry, m table.Metadata, routine bool) (e *entry, err error) {
 	e = &entry{}
 	if routine && m.Version() == 2 {
 		e.metadata = m
@@ -158,6 +158,10 @@ func encodeMetadata(old *entry, m table.Metadata, routine bool) (e *entry, err e
 	}
 	size := tablefile.Measure(e.raw)
 	e.bytes = size.Counted(len(e.raw))
+	// Records can make a table deeper than deepMax. Clients may then still commit to it.
+	if byClient := reservationOf(ctx) != nil; byClient && size.Deep > deepMax && size.Deep > tablefile.Measure(old.raw).Deep {
+		return nil, fmt.Errorf("%w: %w", catalog.ErrInvalid, errTooDeep)
+	}
 	// Other changes can be of any kind, so only parsing their file proves that it can be read.
 	if err = size.CheckWritten(); err == nil && e.metadata == nil {
 		e.metadata, err = tablefile.Metadata(e.raw)
@@ -188,11 +192,11 @@ func (s *Server) writeMetadata(ctx context.Context, uri string, raw []byte) erro
 
 // encodeNext returns the metadata file and the pointer after old, and writes neither. For routine,
 // see encodeMetadata.
-func (s *Server) encodeNext(old *entry, m table.Metadata, routine bool) (*entry, error) {
+func (s *Server) encodeNext(ctx context.Context, old *entry, m table.Metadata, routine bool) (*entry, error) {
 	if err := s.fenced(old.record); err != nil {
 		return nil, err
 	}
-	e, err := encodeMetadata(old, m, routine)
+	e, err := encodeMetadata(ctx, old, m, routine)
 	if err != nil {
 		return nil, err
 	}

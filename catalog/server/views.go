@@ -153,7 +153,11 @@ func (s *Server) writeView(ctx context.Context, ident catalog.Ident, old record,
 		return nil, fmt.Errorf("%w: the view's metadata would have %d bytes, and %d are the limit: shorten its SQL, "+
 			"lower its property %s, or drop it and create it again", catalog.ErrInvalid, len(raw), viewWriteMax, view.VersionHistorySizeKey)
 	}
-	if err = tablefile.Measure(raw).CheckWritten(); err == nil {
+	size := tablefile.Measure(raw)
+	if size.Deep > deepMax {
+		return nil, fmt.Errorf("%w: %w", catalog.ErrInvalid, errTooDeep)
+	}
+	if err = size.CheckWritten(); err == nil {
 		m, err = tablefile.View(raw) // only parsing the file proves that it can be read
 	}
 	if err != nil {

@@ -26,6 +26,8 @@ type Size struct {
 	// Work adds up the lengths of all arrays and objects. The library reads the inside of a nested
 	// column again at each level, and gets through about 64 MiB a second.
 	Work int64
+	// Deep is the part of Work below usualDepth. The library encodes it several times.
+	Deep int64
 	// Copies is the part of Work that can be in memory at once: the largest sum for arrays and objects
 	// that are inside each other, below usualDepth.
 	Copies int64
@@ -115,6 +117,7 @@ func Measure(text []byte) (size Size) {
 			}
 			outer := &stack[len(stack)-2]
 			if len(stack)-1 > usualDepth {
+				size.Deep += int64(i - top.at)
 				outer.copies = max(outer.copies, top.copies+int64(i-top.at))
 				size.Copies = max(size.Copies, outer.copies)
 			}
