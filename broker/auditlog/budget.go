@@ -52,11 +52,16 @@ type Change struct {
 type ThrottledError struct {
 	// RetryAfter is when the client may succeed.
 	RetryAfter time.Duration
-	reason     string
+	// TooLarge is set if only a smaller request can succeed.
+	TooLarge bool
+	reason   string
 }
 
 // Error implements error.
 func (e *ThrottledError) Error() string {
+	if e.TooLarge {
+		return "nothing was changed: the request has too many changes for the audit log; split it"
+	}
 	return fmt.Sprintf("nothing was changed; retry in %s: %s", e.RetryAfter, e.reason)
 }
 
@@ -78,7 +83,8 @@ func (l *Log) Admit(ctx context.Context, c Change) (done func(), refusal *Thrott
 	case c.Operator:
 		wait, reserved = min(wait, operatorWait), 0
 	case l.late && l.crowds(who):
-		refusal = &ThrottledError{queueRetry, "too many audit events of this client wait for the audit log topic; 'tidewater cluster status' says why"}
+		refusal = &ThrottledError{RetryAfter: queueRetry,
+			reason: "too many audit events of this client wait for the audit log topic; 'tidewater cluster status' says why"}
 	case wait > c.Patience:
 		refusal = overBudget(wait)
 	}
@@ -123,7 +129,7 @@ func (l *Log) AdmitKafka(ctx context.Context, c Change, call KafkaCall) (done fu
 		if bytes += len(marshal(e)); bytes > requestBytesMax {
 			done()
 			l.refused.Add(1)
-			return nil, &ThrottledError{queueRetry, "the request has too many changes for the audit log; split it"}
+			return nil, &ThrottledError{RetryAfter: queueRetry, TooLarge: true}
 		}
 	}
 	if bytes <= 2*(eventBytes+namedBytes*c.Named) {
@@ -135,8 +141,8 @@ func (l *Log) AdmitKafka(ctx context.Context, c Change, call KafkaCall) (done fu
 }
 
 func overBudget(debt time.Duration) *ThrottledError {
-	return &ThrottledError{(debt + time.Second - 1).Truncate(time.Second),
-		"this client has made too many changes; make fewer, or raise the brokers' audit-log-bytes-per-day"}
+	return &ThrottledError{RetryAfter: (debt + time.Second - 1).Truncate(time.Second),
+		reason: "this client has made too many changes; make fewer, or raise the brokers' audit-log-bytes-per-day"}
 }
 
 // Debt returns how long a client has to wait until its budget allows another change.

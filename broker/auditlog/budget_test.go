@@ -170,6 +170,9 @@ func TestRequestReservesAllItsEvents(t *testing.T) {
 			req := &kmsg.OffsetDeleteRequest{Group: "g",
 				Topics: []kmsg.OffsetDeleteRequestTopic{{Topic: "t", Partitions: make([]kmsg.OffsetDeleteRequestTopicPartition, times)}}}
 			_, refusal := w.AdmitKafka(t.Context(), Change{Actor: eve}, KafkaCall{Actor: eve, Request: req})
+			if refusal != nil && refusal.TooLarge != (times == 250_000) {
+				t.Errorf("%d partitions: %v", times, refusal)
+			}
 			return refusal == nil
 		}
 		if admitted(250_000) || !admitted(70_000) {

@@ -128,6 +128,8 @@ func (c *conn) waitUnencoded(ctx context.Context, x *exchange, n int) bool {
 // brokers would keep a common turn for too long.
 func (s *Server) buildingTurns(x *exchange) *fair.Capped {
 	switch {
+	case x.key == int16(kmsg.Envelope):
+		return s.limits.envelopes
 	case !x.api.grows, x.api.waits, x.key == int16(kmsg.DescribeQuorum):
 		return nil
 	case x.key == int16(kmsg.DescribeShareGroupOffsets):

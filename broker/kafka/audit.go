@@ -15,6 +15,7 @@ import (
 	"tidewater/internal/logio"
 	"tidewater/internal/loop"
 	"tidewater/internal/record"
+	"tidewater/security/auth"
 )
 
 // Every change has an event in the audit log, so a client that makes too many changes is slowed
@@ -51,11 +52,14 @@ func (c *conn) handleAudited(x *exchange, live, patience context.Context) kmsg.R
 	if refusal != nil {
 		c.s.lines.Warn(c.ip, "refused a change to protect the audit log", "user", r.who.Principal, "api", x.api.name, "error", refusal)
 		if !hasThrottlingError(r) {
-			// Delay the answer to the failed login. It is the last answer of the connection.
 			_ = loop.Sleep(patience, min(refusal.RetryAfter, changePatience)) // or the client would be back at once
 			return nil
 		}
-		r.throttled, done = refuse(kerr.ThrottlingQuotaExceeded, refusal.Error()), func() {}
+		code := kerr.ThrottlingQuotaExceeded
+		if refusal.TooLarge {
+			code = kerr.PolicyViolation // clients do not retry it
+		}
+		r.throttled, done = refuse(code, refusal.Error()), func() {}
 	}
 	c.handling.Store(0)
 
@@ -99,7 +103,8 @@ func repairs(key int16) bool {
 }
 
 func changeOf(r *request, patience time.Duration) auditlog.Change {
-	operator := repairs(r.key) || r.from.s.cfg.Authorizer.Administers(r.who)
+	z := r.from.s.cfg.Authorizer
+	operator := z.Administers(r.who) || repairs(r.key) && (z == nil || z.Allows(z.Rules(), r.who, auth.Alter, auth.Cluster, auth.ClusterName))
 	return auditlog.Change{Actor: actorOf(r), Operator: operator, Patience: patience}
 }
 

@@ -129,6 +129,16 @@ func TestEveryAuditedAPIIsThrottled(t *testing.T) {
 	}
 }
 
+func TestRepairWithoutTheRightIsNoOperators(t *testing.T) {
+	for _, z := range []*auth.Authorizer{nil, rulesOf()} {
+		r := &request{from: &conn{s: &Server{cfg: Config{Authorizer: z}}}, who: &auth.Client{Principal: auth.Anonymous}}
+		r.key = int16(kmsg.ElectLeaders)
+		if got := changeOf(r, 0).Operator; got != (z == nil) {
+			t.Errorf("ACLs: %t, operator: %t", z != nil, got)
+		}
+	}
+}
+
 // Shows KIP-599 for a client that has spent its budget: it is told how long to wait and why, and
 // nothing is changed. Its reads go on.
 func TestSpentBudgetRefusesTopicChanges(t *testing.T) {

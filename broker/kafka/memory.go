@@ -32,6 +32,7 @@ type limits struct {
 	kept       *fair.Limit  // bytes that connections keep between requests; nobody waits for them
 	building   *fair.Capped // answers of unknown size that are built at the same time
 	shareLags  *fair.Capped // the same for DescribeShareGroupOffsets, which waits for other brokers
+	envelopes  *fair.Capped // the same for the calls of transforms and links
 	groups     *fair.Capped // requests that hold the lock of all groups, or wait for it
 	sessions   *fair.Capped // the same for the lock of all share sessions
 	shareAcks  *fair.Limit  // goroutines that wait until an acknowledgement is stored
@@ -80,6 +81,7 @@ func newLimits(cfg *Config, pressed func()) limits {
 		partitions: bytes(memory.FetchedPartitions, 0),
 		kept:       bytes(memory.ConnectionBuffers, ownBytes),
 		building:   fair.NewTurns(turnsMax, turnsPerClient),
+		envelopes:  fair.NewTurns(unlimited, envelopesPerClient),
 		shareLags:  fair.NewTurns(turnsMax, turnsPerClient),
 		shareAcks:  fair.New(fair.Config{Max: shareAcksMax}),
 		groups:     fair.NewTurns(turnsMax, turnsPerClient),
