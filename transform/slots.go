@@ -134,16 +134,18 @@ type preemptionState struct {
 // its slot. Only one caller gets the error, because one slot may be enough.
 //
 // Slow code begins its record again after a yield, so it might never finish. Therefore one
-// transform at a time is protected in its next attempt.
+// transform at a time is protected in its next attempt. It gets errHurry instead.
 func (s *slots) yield(t *preemptionState) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
-	case t.protected || s.starvesAt.IsZero() || time.Now().Before(s.starvesAt):
+	case s.starvesAt.IsZero() || time.Now().Before(s.starvesAt):
 		return nil
+	case t.protected:
+		return errHurry
 	case t.lostWork && !s.protecting:
 		s.protecting, t.protected, t.lostWork = true, true, false
-		return nil
+		return errHurry
 	}
 	s.starvesAt, t.yielded, t.lostWork = time.Now().Add(turnMin), true, true
 	return errYielded

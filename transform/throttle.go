@@ -20,6 +20,9 @@ const (
 // errYielded ends slow code whose process another transform has waited for too long.
 var errYielded = errors.New("the code is slow, and other transforms needed its process: look for an endless loop, or raise the brokers' memory")
 
+// errHurry ends the pause of code that keeps its process although another transform waits for it.
+var errHurry = errors.New("finish at full speed")
+
 // throttle limits all slow code of one user to about a tenth of a core (guest.Host.Throttle), in
 // equal shares. Many endless loops then cost as little as one, and do not delay other users.
 type throttle struct {
@@ -28,12 +31,14 @@ type throttle struct {
 }
 
 // pause waits until a process has paid for CPU time that it has just used. It ends early with the
-// error of yield.
+// error of yield, or with nil for errHurry.
 func (t *throttle) pause(ctx context.Context, user auth.Principal, used time.Duration, yield func() error) error {
 	t.count(user, 1)
 	defer t.count(user, -1)
 	for unpaid := pauseFactor * used; unpaid > 0; {
-		if err := yield(); err != nil {
+		if err := yield(); errors.Is(err, errHurry) {
+			return nil
+		} else if err != nil {
 			return err
 		}
 		// Processes that pause at the same time share what that time pays for.

@@ -104,6 +104,21 @@ func TestSlowRecordsFinishAlthoughTheyYield(t *testing.T) {
 	})
 }
 
+func TestProtectedCodeDoesNotPauseWhileAnotherStarves(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, own, began := &Service{slots: newSlots(1)}, preemptionState{lostWork: true}, time.Now()
+		s.slots.setStarvesAt(began.Add(starveAfter))
+		for range 10 {
+			if err := s.throttle.pause(t.Context(), "slow", time.Second, func() error { return s.slots.yield(&own) }); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if paused := time.Since(began); paused != starveAfter {
+			t.Errorf("the code has paused for %v", paused)
+		}
+	})
+}
+
 // A person waits for a test, so its endless loop ends after some seconds. A deploy has no throttle.
 func TestThrottleEndsATest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -342,3 +342,15 @@ func TestCacheKeepsTheEntriesThatWereUsedLast(t *testing.T) {
 	slices.Sort(want)
 	wantEqual(t, got, want)
 }
+
+// Waits for the registry use no CPU time, but keep the process from other transforms.
+func TestRegistryCallsOfAStepHaveATimeLimit(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for stepTimeMax")
+	}
+	g := started(t, onRecord("for (let i = 0; i < 199; i++) registry.create('s' + i, {type: 'JSON', schema: '{}'})"))
+	_, done, err := g.Run(t.Context(), 0, recordsOf("a"), nil)
+	if wantNoBlame(t, done, err); !errors.Is(err, ErrUnavailable) {
+		t.Errorf("got %v after %d calls", err, len(g.registry.created))
+	}
+}

@@ -20,6 +20,8 @@ const (
 	lookupCost, createCost, registryBurst = time.Millisecond, 100 * time.Millisecond, 5 * time.Second
 	// callTimeMax is how long the registry may take before it counts as unavailable.
 	callTimeMax = time.Minute
+	// After stepTimeMax in the registry, a step gets no further call. Others may wait for its process.
+	stepTimeMax = 5 * time.Second
 )
 
 // call is a request to the registry.
@@ -66,6 +68,11 @@ func (g *Guest) serveRegistry(ctx context.Context, kind byte, body []byte) error
 	if !ok { // a module passes its schema on as bytes
 		return writeMessage(g.child, kindRefusal, []byte("the schema is not in the format of the SDK"))
 	}
+	w, began := &g.child.watch, time.Now()
+	if w.inRegistry > stepTimeMax {
+		return fmt.Errorf("%w: the calls of one step took more than %v; if this repeats, make fewer", ErrUnavailable, stepTimeMax)
+	}
+	defer func() { w.inRegistry += time.Since(began) }()
 	if err := g.paceRegistry(ctx, kind); err != nil {
 		return err
 	}

@@ -38,6 +38,8 @@ type watch struct {
 	stopped bool // the child was asked to end the slice
 	// throttled is the CPU time that Host.Throttle has got, plus the pauses for it.
 	throttled time.Duration
+	// inRegistry is how long the child has waited for the registry.
+	inRegistry time.Duration
 
 	// The record at work, and what it has used since a check first saw it.
 	record   int
