@@ -214,13 +214,15 @@ func (c *cluster) addPartitions() (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	replicas := len(t.Partitions[0].Replicas)
+	t.KeepOnlyLeaders()
 	resp, err := client.Call[*kmsg.CreatePartitionsResponse](c.ctx, c.kafka,
 		&kmsg.CreatePartitionsRequest{Version: 3, Topics: []kmsg.CreatePartitionsRequestTopic{{Topic: t.Name, Count: r.Partitions}},
 			TimeoutMillis: changeTimeoutMs})
 	if err == nil {
 		err = loopback.CodeError("topic "+t.Name, resp.Topics[0].ErrorCode, resp.Topics[0].ErrorMessage)
 	}
-	return c.describeTopic(t.Name, t.Internal, int(r.Partitions), len(t.Partitions[0].Replicas)), err
+	return c.describeTopic(t.Name, t.Internal, int(r.Partitions), replicas), err
 }
 
 // deleteTopic and alter do not look the topic up first, so that the audit log has refused attempts.
