@@ -203,7 +203,7 @@ func (s *state) clear(only *string) {
 		if of == nil {
 			continue
 		}
-		of.versions = slices.DeleteFunc(slices.Clone(of.versions), func(v *Version) bool {
+		of.versions = slices.DeleteFunc(of.versions, func(v *Version) bool {
 			if v.Deleted {
 				s.letGo(v)
 			}
@@ -306,8 +306,7 @@ func (s *state) letGo(v *Version) {
 }
 
 func (s *state) deleteUpTo(name string, number int) {
-	of := s.subject(name)
-	versions := slices.Clone(of.versions)
+	versions := s.subject(name).versions
 	for i, v := range versions {
 		if v.Version <= number && !v.Deleted {
 			gone := *v
@@ -315,7 +314,6 @@ func (s *state) deleteUpTo(name string, number int) {
 			versions[i] = &gone
 		}
 	}
-	of.versions = versions
 }
 
 func (s *subject) place(number int) (i int, found bool) {

@@ -221,5 +221,5 @@ func (r *Registry) Compatible(ctx context.Context, name string, number int, give
 	if err != nil {
 		return nil, err
 	}
-	return r.compare(ctx, one, level, slices.Clone(earlier))
+	return r.compare(ctx, one, level, earlier)
 }
