@@ -45,6 +45,8 @@ var (
 // LoopConfig says when and where a Loop works.
 type LoopConfig struct {
 	Scheduler *scheduler.Scheduler
+	// Creator is the user who has created the topic, or empty.
+	Creator string
 	// Memory is for the work of all tables inside the broker. Nil sets no limit.
 	Memory *turns.Pool
 	// Loaded is shared by the tables of a broker. With nil, the table counts alone.
@@ -93,6 +95,7 @@ type Loop struct {
 	busy       atomic.Pointer[time.Time] // see BusySince
 	queued     atomic.Int32              // jobs of do that have not begun
 	readers    atomic.Int32              // calls of Freshen that have not returned
+	mergeBytes atomic.Int64              // see holdForMerge
 	lastUser   atomic.Value              // a string; see user
 
 	mu     sync.Mutex // guards what follows
@@ -132,11 +135,11 @@ func NewLoop(ctx context.Context, c *Committer, cfg LoopConfig) *Loop {
 	return l
 }
 
-// user returns the user to which the table's work counts. A topic has no owner, so that is the last
-// user who has asked for such work. It is empty if none has.
+// user returns the user to which the table's work counts: the last one who has asked for such work,
+// or else the topic's creator. It can be empty.
 func (l *Loop) user() string {
 	name, _ := l.lastUser.Load().(string)
-	return name
+	return cmp.Or(name, l.cfg.Creator)
 }
 
 // yield calls wait without a worker of the scheduler. A job that has the turn for memory keeps its
@@ -169,7 +172,7 @@ func (l *Loop) Close() {
 	l.setLoaded(false)
 	l.reserveUnfinished(0)
 	l.reserveRemovals(0)
-	replacePart(&l.cfg.Loaded.planned, &l.planned, 0, plannedBytesMax)
+	l.releaseMerge()
 	replacePart(&l.cfg.Loaded.cached, &l.cached, 0, cachedBytesMax)
 	l.c.upserter.close()
 }

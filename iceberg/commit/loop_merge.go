@@ -23,7 +23,26 @@ const mergeRetry = time.Minute
 // plannedFreeBytes of each.
 const plannedBytesMax, plannedFreeBytes = 64 << 20, 256 << 10
 
-var errManyPlans = errors.New("too many large merges of other tables are waiting; try again later")
+// Written merges can wait for their commits, too. What they have read shares heldBytesMax. Caches
+// leave half of it, and each merge gets heldFreeBytes for its deleted rows in any case.
+const heldBytesMax, heldFreeBytes = 128 << 20, 256 << 10
+
+// holdForMerge implements maintain.Merge.Hold.
+func (l *Loop) holdForMerge(bytes int64, cache bool) bool {
+	all := l.cfg.Loaded.mergeBytes.Add(bytes)
+	if cache && all > heldBytesMax/2 || all > heldBytesMax && bytes > heldFreeBytes {
+		l.cfg.Loaded.mergeBytes.Add(-bytes)
+		return false
+	}
+	l.mergeBytes.Add(bytes)
+	return true
+}
+
+// releaseMerge returns the memory of a merge that has ended.
+func (l *Loop) releaseMerge() {
+	replacePart(&l.cfg.Loaded.planned, &l.planned, 0, plannedBytesMax)
+	l.cfg.Loaded.mergeBytes.Add(-l.mergeBytes.Swap(0))
+}
 
 // runMerge is the job that writes the files of a merge. It leaves their commit to another job.
 func (l *Loop) runMerge(m *maintain.Merge) {
@@ -51,14 +70,14 @@ func (l *Loop) planMerge(ctx context.Context) {
 		return err
 	})
 	if m != nil && !replacePart(&l.cfg.Loaded.planned, &l.planned, m.MemoryBytes()-plannedFreeBytes, plannedBytesMax) {
-		m.Failed(errManyPlans)
-		m, err = nil, errManyPlans
+		m.Failed(maintain.ErrManyMerges)
+		m, err = nil, maintain.ErrManyMerges
 	}
 	if err != nil {
 		l.mergeFailed(ctx, err)
 	}
 	if m != nil {
-		l.merging = true
+		l.merging, m.Hold = true, l.holdForMerge
 		l.merges.Submit(scheduler.Merge, l.user(), func() { l.runMerge(m) })
 	}
 }
@@ -66,7 +85,7 @@ func (l *Loop) planMerge(ctx context.Context) {
 // replace commits a merge, unless writing it has failed with err.
 func (l *Loop) replace(ctx context.Context, m *maintain.Merge, err error) {
 	l.merging = false
-	replacePart(&l.cfg.Loaded.planned, &l.planned, 0, plannedBytesMax)
+	defer l.releaseMerge()
 	if l.c.cfg.Topic.KeepFiles && !l.c.maintainer.Optimizing() {
 		return // the property was changed meanwhile
 	}

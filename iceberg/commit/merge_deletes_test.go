@@ -512,3 +512,34 @@ func TestMergeReadsManyVectorsOfOneFile(t *testing.T) {
 	w.hasAllBut(deleted...)
 	w.hasFiles(2, 0)
 }
+
+// What a written merge has read counts until its commit. Without room, the merge fails.
+func TestWrittenMergesHaveALimitInSum(t *testing.T) {
+	w := newWorld(t, 1, false)
+	w.real, w.clock = true, time.Now()
+	w.drain(w.committer())
+	w.update(deleteKinds["vectors"]...)
+	w.addCommits(w.committer(), 2)
+	w.deleteOffsets(nil, 2)
+	c := merging(w.committer(), 2)
+	w.drain(c)
+	l := newLoop(t, c, LoopConfig{})
+	for _, want := range []error{maintain.ErrManyMerges, nil} {
+		m, err := c.PlanMerge(t.Context())
+		if err != nil || m == nil {
+			t.Fatalf("no merge was planned: %v", err)
+		}
+		if m.Hold = l.holdForMerge; want != nil {
+			m.Hold(heldBytesMax, false)
+			// The merge gets the answers that one with many deleted rows would get.
+			m.Hold = func(bytes int64, cache bool) bool { return l.holdForMerge(bytes+heldFreeBytes, cache) }
+		}
+		err = m.Write(t.Context())
+		held := l.cfg.Loaded.mergeBytes.Load()
+		l.replace(t.Context(), m, err)
+		if after := l.cfg.Loaded.mergeBytes.Load(); !errors.Is(err, want) || held < 1000 || after != 0 {
+			t.Errorf("got %v, want %v; %d bytes were held, and %d still are", err, want, held, after)
+		}
+	}
+	w.hasFiles(1, 0)
+}

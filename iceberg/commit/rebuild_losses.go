@@ -141,6 +141,11 @@ func compareRows(ctx context.Context, old, next *snapshot.Tables, done map[int32
 		return 0, 0, nil
 	}
 	var sides []comparedTable
+	bytes := int64(0)
+	reserve := func(more int64) error {
+		bytes += more
+		return snapshot.ReserveGathered(ctx, "manifest entries", bytes)
+	}
 	// List all files first: manifests are deleted much sooner than data files.
 	for i, t := range []*snapshot.Table{old.Main, old.Dead, next.Main, next.Dead} {
 		if t == nil {
@@ -148,7 +153,7 @@ func compareRows(ctx context.Context, old, next *snapshot.Tables, done map[int32
 		}
 		side := comparedTable{rows: t.Rows(), bit: 1 << i}
 		var err error
-		if side.parts, err = side.rows.Parts(ctx); err != nil {
+		if side.parts, err = side.rows.BareParts(ctx, func(*scan.Part) bool { return true }, reserve); err != nil {
 			return 0, 0, side.wrap(err)
 		}
 		sides = append(sides, side)

@@ -2,6 +2,7 @@ package commit
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"slices"
@@ -77,8 +78,8 @@ type letterReplay struct {
 	tables  *snapshot.Tables
 	local   translate.Config
 	evolver *schemaEvolver
-	// examined has the files of letters of which none fits, by path.
-	examined map[string]bool
+	// examined has the files of letters of which none fits, by the hash of their long paths.
+	examined map[[sha256.Size]byte]bool
 	memory   turns.Reservation // of the present step
 }
 
@@ -105,7 +106,7 @@ func (l offsetLists) spans() snapshot.RowSpans {
 // run does JobReplay: one step. The report is Running if more letters are left to examine.
 func (r *letterReplay) run(ctx context.Context, job maintain.Job) (maintain.Report, error) {
 	if !job.Continue || r.examined == nil {
-		r.examined = map[string]bool{}
+		r.examined = map[[sha256.Size]byte]bool{}
 	}
 	report, err := r.step(ctx, true)
 	if err == nil {
@@ -122,7 +123,7 @@ func (r *letterReplay) finish(ctx context.Context) error {
 	if r.tables.Main.Meta.Properties()[propertyReplaying] == "" {
 		return nil
 	}
-	r.examined = map[string]bool{}
+	r.examined = map[[sha256.Size]byte]bool{}
 	defer func() { r.examined = nil }()
 	// Each step examines a file or removes a letter, and nothing adds letters meanwhile.
 	for more := r.tables.Dead != nil; more; {
@@ -175,7 +176,7 @@ func (r *letterReplay) step(ctx context.Context, retry bool) (report maintain.Re
 		return report, err
 	}
 	for _, part := range parts {
-		r.examined[part.FilePath()] = true
+		r.examined[sha256.Sum256([]byte(part.FilePath()))] = true
 	}
 	// A file that has lost letters has a new name, so the next step reads it once more.
 	report.Running = more || len(moved) > 0
@@ -190,7 +191,7 @@ func (r *letterReplay) choose(ctx context.Context, letters *scan.Table) (chosen 
 	}
 	var rows, bytes int64
 	for _, part := range all {
-		if r.examined[part.FilePath()] {
+		if r.examined[sha256.Sum256([]byte(part.FilePath()))] {
 			continue
 		}
 		if len(chosen) > 0 && part.Count() > replayLettersMax-rows || bytes >= replayBytesMax {

@@ -30,6 +30,7 @@ type LoadedTables struct {
 	tables     atomic.Int32
 	unfinished atomic.Int64 // the sum of Loop.unfinished
 	planned    atomic.Int64 // the sum of Loop.planned
+	mergeBytes atomic.Int64 // the sum of Loop.mergeBytes
 	cached     atomic.Int64 // the sum of Loop.cached
 	removals   atomic.Int64 // the sum of Loop.removals
 }

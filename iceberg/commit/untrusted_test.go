@@ -15,6 +15,7 @@ import (
 
 	"tidewater/catalog"
 	"tidewater/catalog/server"
+	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/maintain"
 	"tidewater/iceberg/snapshot"
@@ -167,6 +168,29 @@ func TestCleanTakesManyOrphansInParts(t *testing.T) {
 	job := maintain.Job{Kind: maintain.JobClean, Now: true}
 	if first, second := w.maintain(c, job), w.maintain(c, job); !first.More || second.More || first.Files+second.Files != orphans {
 		t.Errorf("the cleans report %+v and %+v of %d orphans", first, second, orphans)
+	}
+	w.equal("the table", w.rows(ident()), want(0, 0))
+}
+
+// The first part of the listing has the table's data file, and orphans of just under 32 MiB. So the
+// same clean goes on to the second part, which has more orphans and the table's manifests.
+func TestOneCleanPassesOverSeveralParts(t *testing.T) {
+	const orphans, inFirstPart, partBytes = 30_000, 28_999, 32 << 20
+	w := newWorld(t, 1, false)
+	c := w.committer()
+	w.parts[0].AppendValues("x")
+	w.drain(c)
+	for i := range orphans {
+		location := fmt.Sprintf("%s/data/z%05d", c.tables.Main.Meta.Location(), i)
+		key, err := w.fs().Key(location)
+		location += strings.Repeat("0", (partBytes-1+i)/inFirstPart-tablefs.LocationBytes-len(key))
+		if err := errors.Join(err, w.fs().Write(t.Context(), location, []byte("x"))); err != nil {
+			t.Fatal(err)
+		}
+	}
+	w.clock = w.clock.Add(2 * maintain.OrphanAge)
+	if r := w.maintain(c, maintain.Job{Kind: maintain.JobClean, Now: true}); r.More || r.Files != orphans {
+		t.Errorf("the clean reports %+v of %d orphans", r, orphans)
 	}
 	w.equal("the table", w.rows(ident()), want(0, 0))
 }

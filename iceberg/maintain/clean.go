@@ -114,7 +114,7 @@ func (mt *Maintainer) owned(ctx context.Context, t *snapshot.Table, folder *tabl
 
 // findOrphans returns the objects below data/ and metadata/ that no snapshot refers to and that are
 // older than age by the store's clock. Of metadata/ only manifests, their lists and statistics
-// count; the rest belongs to the catalog. more reports that it has stopped at listedBytesMax.
+// count; the rest belongs to the catalog. more reports that it has stopped for lack of memory.
 func (mt *Maintainer) findOrphans(ctx context.Context, t *snapshot.Table, folder *tablefs.Folder, age time.Duration) (all []objstore.Info, more bool, _ error) {
 	now, err := t.Config.FS.Store.Now(ctx)
 	if err != nil {
@@ -140,6 +140,9 @@ func (mt *Maintainer) findOrphans(ctx context.Context, t *snapshot.Table, folder
 			return all, after != "", nil
 		}
 		turns.JobOf(ctx).ReleaseKept() // other tables may wait for that memory
+		if !turns.TryKeep(ctx, listedBytes(all)) {
+			return all, true, nil
+		}
 	}
 }
 

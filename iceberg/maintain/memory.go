@@ -1,6 +1,7 @@
 package maintain
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -8,6 +9,8 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"tidewater/iceberg/internal/deletes"
+	"tidewater/iceberg/scan"
+	"tidewater/iceberg/snapshot"
 )
 
 // partitionText returns the text of a file's partition values, or false if it is too long. Records
@@ -49,6 +52,21 @@ func (m *Merge) MemoryBytes() (bytes int64) {
 		bytes += groupBytes
 		for _, f := range g.files {
 			bytes += int64(f.memoryBytes())
+		}
+	}
+	return bytes
+}
+
+// ErrManyMerges reports that a merge does not fit into the memory that all merges share.
+var ErrManyMerges = errors.New("too many large merges of other tables are waiting; try again later")
+
+// positionsBytes estimates the memory of the deleted positions in the merge's files.
+func (m *Merge) positionsBytes(positions map[string]*scan.Positions) (bytes int64) {
+	for _, g := range m.groups {
+		for _, f := range g.files {
+			if p := positions[f.path]; p != nil {
+				bytes += snapshot.BitmapBytes(p.Bitmap.Cardinality(), f.rows)
+			}
 		}
 	}
 	return bytes

@@ -82,6 +82,10 @@ type Merges struct {
 type Merge struct {
 	// MergeFiles does the work of translate.MergeFiles on this broker. The caller sets it before Write.
 	MergeFiles func(context.Context, translate.Config, translate.MergeRequest) (translate.Merged, error)
+	// Hold reports whether the merge may keep so many more bytes until its end. Those of a cache only
+	// save time. The caller may replace it before Write, with a function that is safe for concurrent
+	// use. By default it allows everything.
+	Hold func(bytes int64, cache bool) bool
 
 	table    *mergePlanner
 	uuid     uuid.UUID
@@ -92,9 +96,9 @@ type Merge struct {
 	large bool
 	// thinPercent is that of the plan's policy.
 	thinPercent int64
-	// applied has the delete files whose rows Write has left out, and counted the numbers of these
-	// rows, by data file.
-	applied map[string]*scan.Deletes
+	// applied has the fingerprints of the delete files whose rows Write has left out, and counted the
+	// numbers of these rows, by data file.
+	applied map[string]uint64
 	counted map[pathHash]rowCount
 	began   time.Time // when Write was called
 	now     func() time.Time

@@ -13,6 +13,7 @@ import (
 
 	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/snapshot"
+	"tidewater/internal/limit/turns"
 )
 
 // Replacing small files by the merged one is one commit, like those that add rows:
@@ -78,6 +79,9 @@ func (t *mergePlanner) replacement(ctx context.Context, m *Merge, attempt int) (
 	// Deletes may have come since the plan. Only those by position can move to the merged file.
 	withDeletes := map[string]bool{}
 	for _, f := range m.sources() {
+		if err := turns.JobOf(ctx).Compute(ctx); err != nil {
+			return nil, err
+		}
 		now := t.deleted.index.Estimate(f.path, f.seq)
 		if now.Opaque {
 			return nil, ErrStale
@@ -86,6 +90,7 @@ func (t *mergePlanner) replacement(ctx context.Context, m *Merge, attempt int) (
 			withDeletes[f.path] = true
 		}
 	}
+	turns.JobOf(ctx).Idle()
 	manifests, entries, err := m.swapFiles(ctx, slices.DeleteFunc(have, snapshot.OnlyRemoves))
 	if err != nil {
 		return nil, err

@@ -13,6 +13,7 @@ import (
 	"tidewater/iceberg/internal/deletes"
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/snapshot"
+	"tidewater/internal/limit/turns"
 )
 
 // Engines delete single rows with delete files, which readers apply to data files. A merged file
@@ -111,6 +112,7 @@ func (m *Merge) readDeletes(ctx context.Context) error {
 	if len(paths) == 0 {
 		return nil
 	}
+	defer turns.JobOf(ctx).Step()()
 	planned, err := m.from.Leaving(ctx, paths)
 	if err != nil {
 		return blame(ctx, err, paths)
@@ -123,7 +125,10 @@ func (m *Merge) readDeletes(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	m.applied, m.counted = planned.Deletes, map[pathHash]rowCount{}
+	if !m.Hold(m.positionsBytes(positions), false) {
+		return ErrManyMerges
+	}
+	m.applied, m.counted = map[string]uint64{}, map[pathHash]rowCount{}
 	for _, g := range m.groups {
 		for i := range g.files {
 			f := &g.files[i]
@@ -131,6 +136,7 @@ func (m *Merge) readDeletes(ctx context.Context) error {
 				f.dropped, f.deleted = positions[f.path].Bitmap, positions[f.path].Bitmap.Cardinality()
 			}
 			if paths[f.path] {
+				m.applied[f.path] = planned.Deletes[f.path].Fingerprint()
 				m.counted[hashOf(f.path)] = rowCount{f.deleted, f.deletes.Newest}
 			}
 		}
@@ -158,7 +164,7 @@ func (t *mergePlanner) carryOver(ctx context.Context, m *Merge, summary *icetabl
 	}
 	var changed []*scan.Deletes
 	for _, f := range m.sources() {
-		if d := now.Deletes[f.path]; d != nil && !d.Same(m.applied[f.path]) {
+		if d := now.Deletes[f.path]; d != nil && d.Fingerprint() != m.applied[f.path] {
 			changed = append(changed, d)
 		}
 	}

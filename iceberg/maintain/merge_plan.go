@@ -16,6 +16,7 @@ import (
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
+	"tidewater/internal/limit/turns"
 )
 
 // mergePlanner is a table, and what the plans of its merges remember.
@@ -183,8 +184,9 @@ func (t *mergePlanner) planMerge(ctx context.Context, p mergePolicy) (*Merge, er
 	// The table partitions with the most files come first, so that none waits for ever.
 	slices.SortStableFunc(due, func(a, b *mergeGroup) int { return cmp.Compare(len(b.files), len(a.files)) })
 	fs := t.Config.FS
-	fs.Store = &readCache{Store: fs.Store}
-	m := &Merge{table: t, uuid: t.Meta.TableUUID(), snapshot: t.Config.NewID(), now: t.Config.Now,
+	var m *Merge
+	fs.Store = &readCache{Store: fs.Store, hold: func(bytes int64) bool { return m.Hold(bytes, true) }}
+	m = &Merge{Hold: func(int64, bool) bool { return true }, table: t, uuid: t.Meta.TableUUID(), snapshot: t.Config.NewID(), now: t.Config.Now,
 		from: scan.At(fs, t.Ident, t.Meta), large: !t.deleted.index.Empty(), thinPercent: p.thinPercent}
 	// A merge is no more work than one large file, so that other tables get their turn.
 	files, bytes := 0, int64(0)
@@ -237,6 +239,7 @@ func (t *mergePlanner) candidates(ctx context.Context) ([][]candidate, error) {
 	}
 	lists, large := map[string][]candidate{}, !t.deleted.index.Empty()
 	var seen fileCounts
+	job, bytes := turns.JobOf(ctx), t.deleted.index.Bytes()
 	current := map[manifestKey][]candidate{} // what to keep in t.listed
 	files := t.Config.FS.ReadAhead()
 	files.ExpectManifests(manifests, func(m ice.ManifestFile) bool {
@@ -252,6 +255,11 @@ func (t *mergePlanner) candidates(ctx context.Context) ([][]candidate, error) {
 			return nil, err
 		}
 		for _, f := range current[key] {
+			// Each file is compared with up to 10,000 delete files.
+			if err := job.Compute(ctx); err != nil {
+				return nil, err
+			}
+			bytes += int64(f.memoryBytes())
 			seen.add(t.isSmall(f.bytes), f.weight())
 			t.deleted.describe(&f)
 			if f.deletes.Opaque || t.failed[hashOf(f.path)] >= mergeTriesMax || !t.isSmall(f.bytes) && f.deleted == 0 {
@@ -261,6 +269,10 @@ func (t *mergePlanner) candidates(ctx context.Context) ([][]candidate, error) {
 				key := fmt.Sprint(id, f.partition)
 				lists[key] = append(lists[key], f)
 			}
+		}
+		job.Idle()
+		if err := turns.Keep(ctx, bytes); err != nil {
+			return nil, err
 		}
 	}
 	t.listed, t.small = current, seen.smallFiles

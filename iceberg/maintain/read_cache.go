@@ -18,7 +18,8 @@ const readCacheBytesMax, readCacheCost = 32 << 20, 128
 // come first.
 type readCache struct {
 	objstore.Store
-	mu      sync.Mutex // guards what follows
+	hold    func(bytes int64) bool // see Merge.Hold
+	mu      sync.Mutex             // guards what follows
 	answers map[readRange][]byte
 	bytes   int
 }
@@ -40,7 +41,7 @@ func (r *readCache) Get(ctx context.Context, key string, offset, length int64) (
 	body, err := r.Store.Get(ctx, key, offset, length)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if size := len(body) + len(key) + readCacheCost; err == nil && r.bytes+size <= readCacheBytesMax {
+	if size := len(body) + len(key) + readCacheCost; err == nil && r.bytes+size <= readCacheBytesMax && r.hold(int64(size)) {
 		if r.answers == nil {
 			r.answers = map[readRange][]byte{}
 		}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"hash/maphash"
 	"iter"
 	"maps"
 	"math"
@@ -91,8 +92,16 @@ func (t *Table) PartPositions(ctx context.Context, p *Part, fn func(position int
 	return err
 }
 
-// Same reports whether two snapshots have the same delete files for a data file. nil is none.
-func (d *Deletes) Same(other *Deletes) bool { return maps.Equal(d.ids(), other.ids()) }
+// fingerprintSeed is random, so nobody can choose names that collide.
+var fingerprintSeed = maphash.MakeSeed()
+
+// Fingerprint identifies the set of delete files within this process. It is 0 for none.
+func (d *Deletes) Fingerprint() (sum uint64) {
+	for id := range d.ids() {
+		sum += maphash.Comparable(fingerprintSeed, id)
+	}
+	return sum
+}
 
 func (d *Deletes) ids() map[DeleteID]bool {
 	ids := map[DeleteID]bool{}

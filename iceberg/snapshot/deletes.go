@@ -12,6 +12,8 @@ import (
 	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/internal/deletes"
 	"tidewater/iceberg/scan"
+	"tidewater/internal/limit/turns"
+	"tidewater/internal/tablefile"
 )
 
 // FileDeletes is a data file of which a snapshot deletes rows.
@@ -120,10 +122,14 @@ func (r *Rewriter) marks(ctx context.Context, parts []*scan.Part) ([]FileDeletes
 	if err != nil {
 		return nil, err
 	}
-	byPath := map[string]FileDeletes{}
+	byPath, rows := map[string]FileDeletes{}, int64(0)
 	for _, part := range parts {
 		// The positions tell what a file has, so it must be the table's own.
 		if _, err := r.From.OwnKey(ctx, part.FilePath()); err != nil {
+			return nil, err
+		}
+		rows += min(max(part.Count(), 0), tablefile.RowsMax)
+		if err := turns.Keep(ctx, BitmapBytes(rows, rows)); err != nil {
 			return nil, err
 		}
 		positions := deleted[part.FilePath()].Bitmap

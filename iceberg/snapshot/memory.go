@@ -25,10 +25,15 @@ func ReserveGathered(ctx context.Context, what string, bytes int64) error {
 	return turns.Keep(ctx, bytes)
 }
 
-// MemoryBytes estimates the memory of the positions. A bitmap has a part for each 65,536 rows, with
-// two bytes for each position or a bit for each row.
+// MemoryBytes estimates the memory of the positions.
 func (d FileDeletes) MemoryBytes() int64 {
+	return BitmapBytes(d.Positions.Cardinality(), d.Part.Count())
+}
+
+// BitmapBytes estimates the memory of so many positions in a file. A bitmap has a part for each
+// 65,536 rows, with two bytes for each position or a bit for each row.
+func BitmapBytes(positions, rows int64) int64 {
 	const partBytes = 64
-	positions, rows := d.Positions.Cardinality(), max(d.Part.Count(), 0)
+	rows = max(rows, 0)
 	return min(2*positions, rows/8) + partBytes*min(positions, rows>>16)
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	ice "github.com/apache/iceberg-go"
+	iceio "github.com/apache/iceberg-go/io"
 	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/iceberg/internal/deletes"
@@ -138,9 +139,10 @@ func (r *Overwrite) manifests(ctx context.Context) ([]ice.ManifestFile, error) {
 		r.removed = r.deletes.emptied
 		return append(out, rest...), err
 	}
+	io := r.t.Config.FS.IO(ctx) // one limit for all entries that are kept
 	for _, m := range slices.DeleteFunc(have, OnlyRemoves) {
 		if m.ManifestContent() == ice.ManifestContentData && len(r.Replaced) > 0 {
-			if m, err = r.rewrite(ctx, m); err != nil {
+			if m, err = r.rewrite(ctx, io, m); err != nil {
 				return nil, err
 			}
 		}
@@ -154,8 +156,8 @@ func (r *Overwrite) manifests(ctx context.Context) ([]ice.ManifestFile, error) {
 
 // rewrite returns a manifest like m that lists the files as deleted. That is m itself if it lists
 // none of them.
-func (r *Overwrite) rewrite(ctx context.Context, m ice.ManifestFile) (ice.ManifestFile, error) {
-	entries, removed, err := EntriesAfter(r.t.Config.FS.IO(ctx), r.t.Meta, r.snapshot, m, func(f ice.DataFile) bool { return r.Replaced[f.FilePath()] })
+func (r *Overwrite) rewrite(ctx context.Context, io iceio.IO, m ice.ManifestFile) (ice.ManifestFile, error) {
+	entries, removed, err := EntriesAfter(io, r.t.Meta, r.snapshot, m, func(f ice.DataFile) bool { return r.Replaced[f.FilePath()] })
 	if err != nil || len(removed) == 0 {
 		return m, err
 	}

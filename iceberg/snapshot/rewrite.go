@@ -17,6 +17,7 @@ import (
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/translate"
+	"tidewater/internal/limit/turns"
 	"tidewater/internal/record"
 	"tidewater/internal/tablefile"
 )
@@ -98,6 +99,7 @@ func (r *Rewriter) staying(ctx context.Context, part *scan.Part) (*rowSet, error
 	if err := r.From.CheckOwnFiles(ctx, part); err != nil {
 		return nil, err
 	}
+	const wordBytes, reserveEvery = 50, 1024 // an entry of the map, and rows
 	// Only the rows of our own files are copied by the bits. Their offsets are dense, so the set is
 	// small. But any writer can name a file like ours.
 	s, ours := &rowSet{bits: map[[2]int64]uint64{}}, Wrote(r.From.Metadata.Location(), part.FilePath())
@@ -110,7 +112,10 @@ func (r *Rewriter) staying(ctx context.Context, part *scan.Part) (*rowSet, error
 		if len(s.bits) > rowSetWordsMax {
 			s.bits, ours = nil, false
 		}
-		return nil
+		if s.count%reserveEvery != 0 {
+			return nil
+		}
+		return turns.Keep(ctx, wordBytes*int64(len(s.bits)))
 	})
 }
 

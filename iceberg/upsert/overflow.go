@@ -13,6 +13,7 @@ import (
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
+	"tidewater/internal/limit/turns"
 	"tidewater/schema/serde"
 )
 
@@ -87,6 +88,9 @@ func (t *Table) CountOverflows(ctx context.Context, from *scan.Table, part *scan
 					}
 				})
 				position++
+			}
+			if err := turns.Keep(ctx, int64(position/4)); err != nil {
+				return err
 			}
 			return t.step(ctx, int(b.NumRows())*rowBytes)
 		})

@@ -15,6 +15,7 @@ import (
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
+	"tidewater/internal/limit/turns"
 )
 
 var errHeaders = errors.New("column kafka_headers or kafka_timestamp is missing or has the wrong type")
@@ -116,6 +117,9 @@ func (t *Table) selectRows(ctx context.Context, from *scan.Table, part *scan.Par
 			row, position = row+1, position+1
 			return nil
 		})
+		if err == nil {
+			err = turns.Keep(ctx, int64(position/8)) // at most one bit for each row
+		}
 		if err != nil {
 			return err
 		}

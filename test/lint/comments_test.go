@@ -39,6 +39,7 @@ var explained = []string{
 	"broker/coordinator/txn/end.go",
 	"broker/coordinator/txn/ends.go",
 	"iceberg/commit/committer.go",
+	"iceberg/commit/prepare.go",
 	"iceberg/commit/resolve.go",
 	"iceberg/history/resolve.go",
 	"tiering/archive/housekeeper.go",

@@ -2,7 +2,9 @@ package deletes
 
 import (
 	"errors"
+	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -13,6 +15,7 @@ import (
 	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/internal/manifestfile"
 	"tidewater/iceberg/scan"
+	"tidewater/internal/limit/turns"
 	"tidewater/internal/objstore"
 	"tidewater/internal/tablefile"
 )
@@ -79,6 +82,45 @@ func TestWhichFilesHaveDeletedRows(t *testing.T) {
 		if !slices.Equal(got, test.want) {
 			t.Errorf("%s: the delete file applies to %v, want %v", name, got, test.want)
 		}
+	}
+}
+
+// A list can claim any number of large manifests. Each estimate would pass over all of them.
+func TestManifestsThatDoNotFitAreOneEntry(t *testing.T) {
+	var manifests []ice.ManifestFile
+	for _, seq := range []int64{3, 9, 5} {
+		manifests = append(manifests, ice.NewManifestFile(3, fmt.Sprint("s3://lake/", seq), 1, 0, 1).Content(ice.ManifestContentDeletes).
+			SequenceNum(seq, seq).AddedFiles(filesMax+1).Build())
+	}
+	var x Index
+	must(t, x.Load(t.Context(), bucket(), nil, manifests))
+	if e := x.Estimate("a", 0); e != (Estimate{Files: 1, Newest: 9, Opaque: true}) {
+		t.Errorf("the estimate is %+v", e)
+	}
+}
+
+// No manifest is large enough for a reservation of its own.
+func TestIndexReservesTheSumOfSmallManifests(t *testing.T) {
+	meta, err := icetable.NewMetadata(ice.NewSchema(0), ice.UnpartitionedSpec, icetable.UnsortedSortOrder, "s3://lake/t", nil)
+	must(t, err)
+	b, err := ice.NewDataFileBuilder(*ice.UnpartitionedSpec, ice.EntryContentPosDeletes, "s3://lake/deletes.parquet", ice.ParquetFile, nil, nil, nil, 5, 1)
+	must(t, err)
+	entry := ice.NewManifestEntry(ice.EntryStatusADDED, new(int64(1)), nil, nil, b.ReferencedDataFile(strings.Repeat("p", 2000)).Build())
+	fs, manifests := bucket(), make([]ice.ManifestFile, 50)
+	for i := range manifests {
+		body, m, err := manifestfile.Manifest{Location: fmt.Sprint("s3://lake/", i), Version: 3, Spec: *ice.UnpartitionedSpec, Schema: ice.NewSchema(0),
+			SnapshotID: 1, Entries: slices.Repeat([]ice.ManifestEntry{entry}, 50)}.Encode()
+		must(t, err)
+		must(t, fs.Write(t.Context(), m.FilePath(), body))
+		manifests[i] = ice.NewManifestFile(3, m.FilePath(), m.Length(), 0, 1).Content(m.ManifestContent()).SequenceNum(1, 1).Build()
+	}
+	pool := turns.NewPool(64 << 20)
+	ctx := pool.WithJob(t.Context(), func() string { return "" })
+	defer turns.JobOf(ctx).Step()()
+	var x Index
+	must(t, x.Load(ctx, fs, meta, manifests))
+	if pool.Used() < x.Bytes()*9/10 {
+		t.Errorf("an index of %d bytes has reserved %d", x.Bytes(), pool.Used())
 	}
 }
 

@@ -3,16 +3,18 @@ package deletes
 import (
 	"context"
 	"fmt"
+	"math"
 
 	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/internal/manifestfile"
+	"tidewater/internal/limit/turns"
 	"tidewater/internal/tablefile"
 )
 
-// filesMax bounds the delete files that an Index keeps. Each further manifest counts as one opaque
+// filesMax bounds the delete files that an Index keeps. All further manifests count as one opaque
 // delete file for all older data files.
 const filesMax = 10_000
 
@@ -53,15 +55,22 @@ func (x *Index) Empty() bool { return len(x.one) == 0 && len(x.many) == 0 }
 
 // Bytes estimates the memory of the index.
 func (x *Index) Bytes() int64 {
-	const entryBytes = 128
 	bytes := entryBytes * (len(x.one) + len(x.many))
 	for path, files := range x.byManifest {
-		bytes += entryBytes + len(path)
-		for _, f := range files {
-			bytes += entryBytes + len(f.first) + len(f.last)
-		}
+		bytes += manifestBytes(path, files)
 	}
 	return int64(bytes)
+}
+
+const entryBytes = 128
+
+// manifestBytes estimates the memory of one item of Index.byManifest.
+func manifestBytes(path string, files []indexEntry) int {
+	bytes := entryBytes + len(path)
+	for _, f := range files {
+		bytes += entryBytes + len(f.first) + len(f.last)
+	}
+	return bytes
 }
 
 // Estimate returns what may be deleted of a data file by the delete files from sequence number seq
@@ -85,21 +94,28 @@ func (x *Index) Load(ctx context.Context, fs tablefs.FS, meta icetable.Metadata,
 		_, known := x.byManifest[m.FilePath()]
 		return !known && m.ManifestContent() != ice.ManifestContentData
 	})
+	rest, bytes := indexEntry{seq: math.MinInt64}, 0 // rest stands for the manifests that do not fit
 	for _, m := range manifests {
 		if m.ManifestContent() == ice.ManifestContentData {
 			continue
 		}
 		files, known := x.byManifest[m.FilePath()]
-		if !known {
+		// The counts in the manifest list save reading a manifest that cannot fit.
+		tooMany := !known && int64(m.AddedDataFiles())+int64(m.ExistingDataFiles()) > int64(room)
+		if !known && !tooMany {
 			var err error
 			if files, err = readManifest(ctx, ahead.FS, meta, m, room); err != nil {
 				return err
 			}
 		}
 		// A manifest that does not fit is not kept, so that it is read when there is room again.
-		if len(files) > room {
-			next.many = append(next.many, indexEntry{seq: m.SequenceNum(), opaque: true})
+		if tooMany || len(files) > room {
+			rest = indexEntry{seq: max(rest.seq, m.SequenceNum()), opaque: true}
 			continue
+		}
+		bytes += manifestBytes(m.FilePath(), files)
+		if err := turns.Keep(ctx, int64(bytes)); err != nil {
+			return err
 		}
 		next.byManifest[m.FilePath()], room = files, room-len(files)
 		for _, f := range files {
@@ -110,16 +126,15 @@ func (x *Index) Load(ctx context.Context, fs tablefs.FS, meta icetable.Metadata,
 			}
 		}
 	}
+	if rest.opaque {
+		next.many = append(next.many, rest)
+	}
 	*x = next
 	return nil
 }
 
 // readManifest returns the live delete files of a manifest, but at most one more than room.
 func readManifest(ctx context.Context, fs tablefs.FS, meta icetable.Metadata, m ice.ManifestFile, room int) (files []indexEntry, _ error) {
-	// The counts in the manifest list save reading a manifest that cannot fit.
-	if int64(m.AddedDataFiles())+int64(m.ExistingDataFiles()) > int64(room) {
-		return make([]indexEntry, room+1), nil
-	}
 	for e, err := range manifestfile.Entries(fs.IO(ctx), meta, m) {
 		if err != nil {
 			return nil, fmt.Errorf("read manifest %s: %w", m.FilePath(), err)
