@@ -16,7 +16,8 @@ type CreateTopic struct {
 	Assignment [][]int32         `cbor:"5,keyasint,omitempty"`
 	Configs    map[string]string `cbor:"6,keyasint"`
 	// ReplicasMax is how many replicas each assigned broker may have afterwards; 0 is no limit.
-	ReplicasMax int `cbor:"7,keyasint,omitempty"`
+	ReplicasMax int    `cbor:"7,keyasint,omitempty"`
+	Creator     string `cbor:"8,keyasint,omitempty"`
 }
 
 func (t *CreateTopic) kind() uint64 { return kindCreateTopic }
@@ -28,7 +29,7 @@ func (t *CreateTopic) apply(s *state) (any, error) {
 	if err := s.assignable(t.Assignment, t.ReplicasMax); err != nil {
 		return nil, err
 	}
-	n := &Topic{ID: t.ID, Name: t.Name, Internal: t.Internal, CreatedMs: t.CreatedMs, Configs: t.Configs,
+	n := &Topic{ID: t.ID, Name: t.Name, Internal: t.Internal, CreatedMs: t.CreatedMs, Configs: t.Configs, Creator: t.Creator,
 		Partitions: s.assign(t.Assignment, s.firstEpoch(t.Configs))}
 	s.putTopic(t.ID, n)
 	return n, nil

@@ -33,3 +33,15 @@ func TestUserLeavesTheEndOfEachLimitToOthers(t *testing.T) {
 		}
 	}
 }
+
+func TestTopicKeepsItsCreator(t *testing.T) {
+	c, _, _ := cluster(t, 1)
+	eve := WithClient(ForUser(t.Context(), true), fair.Client{User: "User:eve"})
+	topic, err := c.CreateTopic(eve, TopicSpec{Name: "t", Partitions: 1, ReplicationFactor: 1}, false)
+	if err == nil {
+		topic, err = c.CreatePartitions(t.Context(), topic.ID, 2, nil, false)
+	}
+	if err != nil || topic.Creator != "User:eve" {
+		t.Errorf("got %+v, %v", topic, err)
+	}
+}

@@ -104,6 +104,9 @@ type Topic struct {
 	Configs map[string]string `cbor:"6,keyasint"`
 	// ConfigVersion rises by one with each change of Configs, and by RaiseConfigVersion.
 	ConfigVersion uint64 `cbor:"7,keyasint,omitempty"`
+	// Creator is the user for whose limits the topic's table counts. It gives no rights. It is empty
+	// if an administrator, an anonymous client or a broker has created the topic.
+	Creator string `cbor:"8,keyasint,omitempty"`
 }
 
 // OwnSettings returns the settings that follow from the topic's own properties, without the

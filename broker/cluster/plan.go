@@ -95,7 +95,7 @@ func (p planner) createTopic(s TopicSpec) (*CreateTopic, error) {
 	cmd := &CreateTopic{ID: s.ID, Name: s.Name, Internal: InternalTopic(s.Name),
 		CreatedMs: p.cfg.Now().UnixMilli(), Configs: canonical}
 	if !cmd.Internal {
-		cmd.ReplicasMax = p.replicasMax()
+		cmd.ReplicasMax, cmd.Creator = p.replicasMax(), p.by.client.User
 	}
 	if cmd.ID.IsZero() {
 		if cmd.ID, err = newTopicID(p.cfg.Random); err != nil {

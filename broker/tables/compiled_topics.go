@@ -52,6 +52,7 @@ type compiledTopics struct {
 // compiledTopic is one version of a table's properties. compiledTopics.mu guards it.
 type compiledTopic struct {
 	settings topicconfig.Iceberg
+	creator  string // of the topic; may be empty
 	arrival  int
 	steps    int           // for the next attempt
 	rows     *commit.Topic // nil until an attempt has had enough steps, and its result fits
@@ -60,7 +61,7 @@ type compiledTopic struct {
 }
 
 // get returns rowsOf for a topic, or nil while its schema waits. It has one caller.
-func (c *compiledTopics) get(id record.TopicID, s topicconfig.Iceberg) (*commit.Topic, error) {
+func (c *compiledTopics) get(id record.TopicID, creator string, s topicconfig.Iceberg) (*commit.Topic, error) {
 	s.TargetLag, s.TargetLagSet, s.LoadLag, s.MaxLag, s.AllowIncomplete = 0, false, 0, 0, false // rows do not depend on these
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -73,7 +74,7 @@ func (c *compiledTopics) get(id record.TopicID, s topicconfig.Iceberg) (*commit.
 	}
 	delete(c.topics, id) // makes room for the new version
 	c.arrivals++
-	one := &compiledTopic{settings: s, arrival: c.arrivals, steps: followStepsMax}
+	one := &compiledTopic{settings: s, creator: creator, arrival: c.arrivals, steps: followStepsMax}
 	c.attempt(one)
 	if c.topics == nil {
 		c.topics = map[record.TopicID]*compiledTopic{}
@@ -111,20 +112,33 @@ func (c *compiledTopics) attempt(one *compiledTopic) {
 		one.rows, one.err, one.excess = &commit.Topic{}, err, 0
 		return
 	}
-	if one.excess = max(rows.Mode.Columns().MemoryBytes()-compiledFreeBytes, 0); one.excess <= c.excessMax() {
+	if one.excess = max(rows.Mode.Columns().MemoryBytes()-compiledFreeBytes, 0); c.room().fits(one) {
 		one.rows = &rows
 	}
 }
 
-// excessMax returns the largest excess that a further topic may have. It needs mu.
-func (c *compiledTopics) excessMax() int64 {
-	free := c.bytesMax
+// compiledRoom is the use of compiledTopics.bytesMax at one moment.
+type compiledRoom struct {
+	limit, used int64
+	byCreator   map[string]int64
+}
+
+// room needs mu.
+func (c *compiledTopics) room() compiledRoom {
+	r := compiledRoom{limit: c.bytesMax, byCreator: map[string]int64{}}
 	for _, one := range c.topics {
-		if one.rows != nil {
-			free -= one.excess
+		if one.rows != nil && one.excess > 0 {
+			r.used += one.excess
+			r.byCreator[one.creator] += one.excess
 		}
 	}
-	return free / compiledHeadroom
+	return r
+}
+
+// fits reports whether there is room for a further topic.
+func (r compiledRoom) fits(one *compiledTopic) bool {
+	withinPart := one.creator == "" || r.byCreator[one.creator]+one.excess <= creatorsPart(r.limit)
+	return withinPart && one.excess <= (r.limit-r.used)/compiledHeadroom
 }
 
 // resume continues with the waiting topics if memory is free again.
@@ -162,9 +176,9 @@ func (c *compiledTopics) run() {
 
 // cheapest returns the oldest of the waiting topics with the fewest steps, or nil. It needs mu.
 func (c *compiledTopics) cheapest() (best *compiledTopic) {
-	excessMax := c.excessMax()
+	room := c.room()
 	for _, one := range c.topics {
-		if one.rows == nil && one.excess <= excessMax && (best == nil || one.steps < best.steps || one.steps == best.steps && one.arrival < best.arrival) {
+		if one.rows == nil && room.fits(one) && (best == nil || one.steps < best.steps || one.steps == best.steps && one.arrival < best.arrival) {
 			best = one
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"tidewater/iceberg/commit"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
 )
@@ -23,12 +24,12 @@ func TestSchemaIsCompiledOncePerVersion(t *testing.T) {
 	id, s := record.TopicID{1}, withSchemaOf(0)
 	for schema, valid := range map[string]bool{s.JSONSchema: true, `{"properties": {}}`: false} {
 		s.JSONSchema = schema
-		first, err := c.get(id, s)
+		first, err := c.get(id, "", s)
 		if first == nil || (err == nil) != valid {
 			t.Fatalf("%s: got %v, %v", schema, first, err)
 		}
 		s.TargetLag++
-		if again, err := c.get(id, s); again != first || (err == nil) != valid {
+		if again, err := c.get(id, "", s); again != first || (err == nil) != valid {
 			t.Errorf("%s was compiled again: %v", schema, err)
 		}
 	}
@@ -39,7 +40,7 @@ func TestExpensiveSchemasWaitForCheaperOnes(t *testing.T) {
 	var got []int
 	noteReady := func() {
 		for i, steps := range []int{20 * followStepsMax, followStepsMax, 0} {
-			if rows, err := c.get(record.TopicID{byte(i)}, withSchemaOf(steps)); rows != nil && err == nil && !slices.Contains(got, i) {
+			if rows, err := c.get(record.TopicID{byte(i)}, "", withSchemaOf(steps)); rows != nil && err == nil && !slices.Contains(got, i) {
 				got = append(got, i)
 			}
 		}
@@ -54,7 +55,7 @@ func TestExpensiveSchemasWaitForCheaperOnes(t *testing.T) {
 	// The next expensive schema starts the goroutine.
 	woken := make(chan struct{})
 	c.wake = func() { close(woken) }
-	if rows, err := c.get(record.TopicID{9}, withSchemaOf(followStepsMax)); rows != nil {
+	if rows, err := c.get(record.TopicID{9}, "", withSchemaOf(followStepsMax)); rows != nil {
 		t.Fatalf("the caller has compiled an expensive schema: %v", err)
 	}
 	<-woken
@@ -67,7 +68,7 @@ func TestLargeSchemasWaitWhileMemoryIsExhausted(t *testing.T) {
 	compiled := func(id byte, steps int) (bool, error) {
 		c.resume()
 		c.goroutine.Wait()
-		rows, err := c.get(record.TopicID{id}, withSchemaOf(steps))
+		rows, err := c.get(record.TopicID{id}, "", withSchemaOf(steps))
 		c.goroutine.Wait()
 		return rows != nil, err
 	}
@@ -93,11 +94,11 @@ func TestCompiledSchemasShareALimit(t *testing.T) {
 	results := 0
 	c := compiledTopics{bytesMax: 1100 << 10, wake: func() { results++ }, exhausted: func() bool { return false }}
 	starts := func(id byte, s topicconfig.Iceberg) bool {
-		_, _ = c.get(record.TopicID{id}, s) // queues the schema
+		_, _ = c.get(record.TopicID{id}, "", s) // queues the schema
 		c.goroutine.Wait()
 		c.resume()
 		c.goroutine.Wait()
-		rows, err := c.get(record.TopicID{id}, s)
+		rows, err := c.get(record.TopicID{id}, "", s)
 		return rows != nil && err == nil
 	}
 	for id := range byte(8) {
@@ -117,5 +118,17 @@ func TestTasksCompileNoSchemaInTheBroker(t *testing.T) {
 	task, err := new(Tables).inWorkers(record.TopicID{1}, s, false)
 	if err := errors.Join(err, errOwner); err != nil || task.Mode != nil || task.Settings != owner.Settings {
 		t.Errorf("got %+v, want the settings %q and no mode: %v", task, owner.Settings, err)
+	}
+}
+
+func TestOneCreatorLeavesCompiledColumnsToOthers(t *testing.T) {
+	c := compiledTopics{bytesMax: 4 << 20, topics: map[record.TopicID]*compiledTopic{}}
+	for i := range 1000 {
+		if one := (&compiledTopic{creator: "User:eve", excess: 8 << 10, rows: &commit.Topic{}}); c.room().fits(one) {
+			c.topics[record.TopicID{byte(i), byte(i >> 8)}] = one
+		}
+	}
+	if room := c.room(); room.used != 3<<20 || !room.fits(&compiledTopic{creator: "User:bob", excess: 32 << 10}) {
+		t.Errorf("one user has %d bytes; want three quarters, and room for another", room.used)
 	}
 }

@@ -43,13 +43,17 @@ type metadataLimits struct {
 }
 
 func newMetadataLimits(pools *memory.Budget) metadataLimits {
+	pool := pools.Size(memory.CatalogCache) // grows with the broker's memory
 	return metadataLimits{
 		recheck: semaphore.NewWeighted(1),
-		all:     fair.New(fair.Config{Max: metadataBytesMax, Own: metadataOwnBytes}),
-		medium:  fair.New(fair.Config{Max: pools.Size(memory.CatalogCache)}), // grows with the broker's memory
-		usual:   fair.New(fair.Config{Max: pools.Size(memory.CatalogCache)}),
+		all:     fair.New(fair.Config{Max: metadataBytesMax, UserMax: creatorsPart(metadataBytesMax), Own: metadataOwnBytes}),
+		medium:  fair.New(fair.Config{Max: pool, UserMax: creatorsPart(pool)}),
+		usual:   fair.New(fair.Config{Max: pool, UserMax: creatorsPart(pool)}),
 	}
 }
+
+// creatorsPart returns how much of a limit the tables of one creator get.
+func creatorsPart(limit int64) int64 { return limit - limit/4 }
 
 // mediumBytes returns the part of a table's bytes between metadataUsualBytes and metadataOwnBytes.
 func mediumBytes(bytes int64) int64 { return max(min(bytes, metadataOwnBytes)-metadataUsualBytes, 0) }
@@ -75,11 +79,12 @@ type limitedCatalog struct {
 
 // limitCatalog returns a catalog for a topic's committer. Call release when the committer has
 // ended.
-func limitCatalog(c catalog.Catalog, limits metadataLimits, topic string) *limitedCatalog {
+func limitCatalog(c catalog.Catalog, limits metadataLimits, topic, creator string) *limitedCatalog {
 	l := &limitedCatalog{Catalog: c, topic: topic, recheck: limits.recheck, bytes: map[string]int64{}, refused: map[string]int64{}}
-	limits.medium.Join(&l.medium, fair.Client{User: topic})
-	limits.usual.Join(&l.usual, fair.Client{User: topic})
-	limits.all.Join(&l.share, fair.Client{User: topic})
+	who := fair.Client{User: cmp.Or(creator, topic)}
+	limits.medium.Join(&l.medium, who)
+	limits.usual.Join(&l.usual, who)
+	limits.all.Join(&l.share, who)
 	return l
 }
 
@@ -189,7 +194,8 @@ func (l *limitedCatalog) hold(ident catalog.Ident, bytes int64) error {
 	}
 	if !fits {
 		l.usual.Add(-usual)
-		return fmt.Errorf("%w: the metadata of table %s have %d bytes, and the tables of this broker have %d together, of at most %d: "+
+		return fmt.Errorf("%w: the metadata of table %s have %d bytes, and the tables of this broker have %d together, of at most %d "+
+			"(three quarters for the topics of one user): "+
 			"remove properties, columns or old schemas of the largest tables",
 			catalog.ErrUnavailable, ident, bytes, l.share.Limit().Used(), l.share.Limit().Max())
 	}

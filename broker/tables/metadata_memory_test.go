@@ -43,7 +43,7 @@ func TestLargeMetadataLeaveRoomForOtherTables(t *testing.T) {
 	refused := 0
 	for i := range many {
 		ident := create("large"+strings.Repeat("x", i), large)
-		l := limitCatalog(real, limits, ident.Name)
+		l := limitCatalog(real, limits, ident.Name, "")
 		loaded = append(loaded, l)
 		for range 2 { // the second time, nothing more is taken
 			if _, err := l.LoadTable(t.Context(), ident); errors.Is(err, catalog.ErrUnavailable) {
@@ -57,7 +57,7 @@ func TestLargeMetadataLeaveRoomForOtherTables(t *testing.T) {
 		t.Errorf("the tables take %d bytes, %d loads were refused", used, refused)
 	}
 	small := create("small", 10)
-	l := limitCatalog(real, limits, "small")
+	l := limitCatalog(real, limits, "small", "")
 	if _, err := l.LoadTable(t.Context(), small); err != nil {
 		t.Errorf("an ordinary table: %v", err)
 	}
@@ -88,9 +88,9 @@ func TestLargeMetadataLeaveRoomForOtherTables(t *testing.T) {
 func TestManyMediumTablesShareALimit(t *testing.T) {
 	limits, ident := newMetadataLimits(nil), catalog.Ident{Name: "t"}
 	for i := range 500 {
-		_ = limitCatalog(nil, limits, strings.Repeat("x", i+1)).hold(ident, metadataOwnBytes) // most are refused
+		_ = limitCatalog(nil, limits, strings.Repeat("x", i+1), "").hold(ident, metadataOwnBytes) // most are refused
 	}
-	if err := limitCatalog(nil, limits, "usual").hold(ident, metadataUsualBytes); err != nil || limits.all.Used() > 2*metadataBytesMax {
+	if err := limitCatalog(nil, limits, "usual", "").hold(ident, metadataUsualBytes); err != nil || limits.all.Used() > 2*metadataBytesMax {
 		t.Errorf("the tables take %d bytes, and a usual one gets %v", limits.all.Used(), err)
 	}
 }
@@ -98,20 +98,35 @@ func TestManyMediumTablesShareALimit(t *testing.T) {
 func TestManyUsualTablesShareALimit(t *testing.T) {
 	limits, ident := newMetadataLimits(nil), catalog.Ident{Name: "t"}
 	for i := range 2000 {
-		_ = limitCatalog(nil, limits, strings.Repeat("x", i+1)).hold(ident, metadataUsualBytes) // most are refused
+		_ = limitCatalog(nil, limits, strings.Repeat("x", i+1), "").hold(ident, metadataUsualBytes) // most are refused
 	}
-	if err := limitCatalog(nil, limits, "small").hold(ident, metadataFreeBytes); err != nil || limits.all.Used() > 2*metadataBytesMax {
+	if err := limitCatalog(nil, limits, "small", "").hold(ident, metadataFreeBytes); err != nil || limits.all.Used() > 2*metadataBytesMax {
 		t.Errorf("the tables take %d bytes, and a small one gets %v", limits.all.Used(), err)
 	}
 }
 
 func TestRefusedTablesLoadOneAtATime(t *testing.T) {
 	limits, ident := newMetadataLimits(nil), catalog.Ident{Name: "t"}
-	l := limitCatalog(nil, limits, "refused") // a load would panic
-	if limitCatalog(nil, limits, "first").hold(ident, metadataBytesMax) != nil || l.hold(ident, metadataBytesMax) == nil || !limits.recheck.TryAcquire(1) {
+	l := limitCatalog(nil, limits, "refused", "") // a load would panic
+	if limitCatalog(nil, limits, "first", "").hold(ident, metadataBytesMax) != nil || l.hold(ident, metadataBytesMax) == nil || !limits.recheck.TryAcquire(1) {
 		t.Fatal("want room for exactly one table, and a free turn")
 	}
 	if _, err := l.LoadTable(t.Context(), ident); !errors.Is(err, catalog.ErrUnavailable) {
 		t.Errorf("a load during that of another refused table: %v", err)
+	}
+}
+
+// One user fills each limit with tables. A table of another user can still grow.
+func TestOneCreatorLeavesMetadataToOthers(t *testing.T) {
+	for _, bytes := range []int64{metadataUsualBytes, metadataOwnBytes, 4 * metadataOwnBytes} {
+		limits, ident := newMetadataLimits(nil), catalog.Ident{Name: "t"}
+		other := limitCatalog(nil, limits, "other", "User:bob")
+		before := other.hold(ident, bytes/2)
+		for i := range 2000 {
+			_ = limitCatalog(nil, limits, strings.Repeat("x", i+1), "User:eve").hold(ident, bytes) // most are refused
+		}
+		if after := other.hold(ident, bytes); before != nil || after != nil {
+			t.Errorf("%d bytes: %v, then %v", bytes, before, after)
+		}
 	}
 }

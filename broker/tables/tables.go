@@ -270,7 +270,7 @@ func (t *Tables) get(id record.TopicID) *tableWriter {
 
 // start runs a topic's committer, or gives a running one the topic's new properties.
 func (t *Tables) start(topic *cluster.Topic, s *topicconfig.Settings) error {
-	rows, err := t.compiled.get(topic.ID, s.Iceberg)
+	rows, err := t.compiled.get(topic.ID, topic.Creator, s.Iceberg)
 	if rows == nil {
 		// Follow runs again when the schema is compiled. The old one could reject new records.
 		t.stop(topic.ID)
@@ -304,6 +304,7 @@ func (t *Tables) start(topic *cluster.Topic, s *topicconfig.Settings) error {
 	t.mu.Lock()
 	started.loop = commit.NewLoop(t.cfg.Running, c, commit.LoopConfig{
 		Scheduler: t.cfg.Scheduler, Memory: t.work, Loaded: &t.loaded, TargetLag: s.Iceberg.TargetLag, Log: t.cfg.Log, Tracer: t.cfg.Tracer,
+		Creator:      topic.Creator,
 		UpkeepSpread: time.Duration(len(t.topics)) * upkeepPerTable,
 		Goal:         func(ctx context.Context, user string) (commit.Goal, error) { return t.leaders.goal(ctx, id, user) },
 		Upload:       func(ctx context.Context, user string) error { return t.leaders.upload(ctx, id, user) },
@@ -350,7 +351,7 @@ func (t *Tables) newCommitter(of *tableWriter, want commit.Topic) (*commit.Commi
 		cfg.FS.Concurrent = requests
 		cfg.External, cfg.RestoreWindow, cfg.Maintain.OtherFolders, cfg.Point = true, nil, nil, nil
 	}
-	limited := limitCatalog(cfg.Catalog, t.metadata, id.String())
+	limited := limitCatalog(cfg.Catalog, t.metadata, id.String(), of.topic.Creator)
 	if of.external == "" {
 		limited.own = p.catalog
 	}

@@ -17,7 +17,7 @@ import (
 )
 
 // Min is the lowest level that this build supports. It is that of version 0.1, and stays.
-const Min = 28
+const Min = 29
 
 // Max is the highest level that this build supports, and that of a new cluster. Only the test of a
 // rolling upgrade assigns to it, when its process starts.

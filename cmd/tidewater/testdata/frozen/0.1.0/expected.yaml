@@ -3,96 +3,96 @@ questions:
     - do: RECORDS tiered
       answer: |
         6 records
-        0/001 1798761568814 [{"name" "value"}] "key" `plain`
-        0/002 1798761568995 [] "" `gzip gzip gzip gzip gzip gzip gzip gzip gzip gzip gzip gzip gzip gzip gzip`
-        0/003 1798761569479 [] "" `committed`
-        1/000 1798761569265 [] "" `snappy snappy snappy snappy snappy snappy snappy snappy snappy snappy`
-        1/001 1798761569440 [] "" `lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4`
-        1/004 1798761589407 [] "" `zstd zstd zstd zstd zstd zstd zstd zstd zstd zstd zstd zstd zstd zstd zstd`
+        0/001 1798894250180 [{"name" "value"}] "key" `plain`
+        0/002 1798894250667 [] "" `gzip gzip gzip gzip gzip gzip gzip gzip gzip gzip gzip gzip gzip gzip gzip`
+        0/005 1798894252237 [] "" `committed`
+        1/000 1798894251620 [] "" `snappy snappy snappy snappy snappy snappy snappy snappy snappy snappy`
+        1/001 1798894252093 [] "" `lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4`
+        1/002 1798894274620 [] "" `zstd zstd zstd zstd zstd zstd zstd zstd zstd zstd zstd zstd zstd zstd zstd`
     - do: RECORDS tiered uncommitted
       answer: |
         7 records
-        0/001 1798761568814 [{"name" "value"}] "key" `plain`
-        0/002 1798761568995 [] "" `gzip gzip gzip gzip gzip gzip gzip gzip gzip gzip gzip gzip gzip gzip gzip`
-        0/003 1798761569479 [] "" `committed`
-        1/000 1798761569265 [] "" `snappy snappy snappy snappy snappy snappy snappy snappy snappy snappy`
-        1/001 1798761569440 [] "" `lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4`
-        1/002 1798761569469 [] "" `aborted`
-        1/004 1798761589407 [] "" `zstd zstd zstd zstd zstd zstd zstd zstd zstd zstd zstd zstd zstd zstd zstd`
+        0/001 1798894250180 [{"name" "value"}] "key" `plain`
+        0/002 1798894250667 [] "" `gzip gzip gzip gzip gzip gzip gzip gzip gzip gzip gzip gzip gzip gzip gzip`
+        0/003 1798894252188 [] "" `aborted`
+        0/005 1798894252237 [] "" `committed`
+        1/000 1798894251620 [] "" `snappy snappy snappy snappy snappy snappy snappy snappy snappy snappy`
+        1/001 1798894252093 [] "" `lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4`
+        1/002 1798894274620 [] "" `zstd zstd zstd zstd zstd zstd zstd zstd zstd zstd zstd zstd zstd zstd zstd`
     - do: RECORDS pending uncommitted
       answer: |
         2 records
-        0/000 1798761622539 [] "" `committed`
-        0/002 1798761622606 [] "" `open`
+        0/000 1798894307483 [] "" `committed`
+        0/002 1798894307514 [] "" `open`
     - do: RECORDS local
       in: directory
       answer: |
         2 records
-        0/002 1798761589919 [] "" `committed`
-        0/004 1798761622317 [] "" `in the journal`
+        0/002 1798894275743 [] "" `committed`
+        0/004 1798894307074 [] "" `in the journal`
     - do: RECORDS large
       in: directory
       answer: |
         30 records
-        0/000 1798761589620 [] "" `500000 bytes 0071c4a7e7200b57`
-        0/001 1798761589636 [] "" `500000 bytes 2efbdf95c3b2b788`
-        0/002 1798761589639 [] "" `500000 bytes 38a0208cb774f843`
-        0/003 1798761589644 [] "" `500000 bytes b9e85c3e6d812157`
-        0/004 1798761589652 [] "" `500000 bytes cd6b76b9a5a3c623`
-        0/005 1798761589653 [] "" `500000 bytes 9254d1ce4698c4e9`
-        0/006 1798761589656 [] "" `500000 bytes 62e8eb8b3d70fd88`
-        0/007 1798761589658 [] "" `500000 bytes 1f9bfec1eae47136`
-        0/008 1798761589659 [] "" `500000 bytes a8d0ae1e048f6998`
-        0/009 1798761589664 [] "" `500000 bytes 5ec868083b6826bb`
-        0/010 1798761589666 [] "" `500000 bytes 4b365800bb4b36ba`
-        0/011 1798761589672 [] "" `500000 bytes cacef696bd9074b8`
-        0/012 1798761589675 [] "" `500000 bytes 689607806b6118e2`
-        0/013 1798761589682 [] "" `500000 bytes a793b20e36200a5f`
-        0/014 1798761589691 [] "" `500000 bytes 34d809a32cc55860`
-        0/015 1798761589694 [] "" `500000 bytes 55ad8da91b524b83`
-        0/016 1798761589701 [] "" `500000 bytes e58edbbc0a6eecab`
-        0/017 1798761589711 [] "" `500000 bytes af17a2e903937744`
-        0/018 1798761589714 [] "" `500000 bytes bbe08693b004ec7b`
-        0/019 1798761589715 [] "" `500000 bytes 9f02bb8f37193389`
-        0/020 1798761589717 [] "" `500000 bytes a2b3f77073564130`
-        0/021 1798761589720 [] "" `500000 bytes 659ff66afee1aeb2`
-        0/022 1798761589721 [] "" `500000 bytes db833440d2bddcf4`
-        0/023 1798761589723 [] "" `500000 bytes c7adf6280412b3f9`
-        0/024 1798761589724 [] "" `500000 bytes 43c781823f147e1e`
-        0/025 1798761589726 [] "" `500000 bytes cd77859bbdee710e`
-        0/026 1798761589728 [] "" `500000 bytes 0071c4a7e7200b57`
-        0/027 1798761589729 [] "" `500000 bytes 2efbdf95c3b2b788`
-        0/028 1798761589731 [] "" `500000 bytes 38a0208cb774f843`
-        0/029 1798761589736 [] "" `500000 bytes b9e85c3e6d812157`
+        0/000 1798894275030 [] "" `500000 bytes 0071c4a7e7200b57`
+        0/001 1798894275095 [] "" `500000 bytes 2efbdf95c3b2b788`
+        0/002 1798894275106 [] "" `500000 bytes 38a0208cb774f843`
+        0/003 1798894275111 [] "" `500000 bytes b9e85c3e6d812157`
+        0/004 1798894275114 [] "" `500000 bytes cd6b76b9a5a3c623`
+        0/005 1798894275117 [] "" `500000 bytes 9254d1ce4698c4e9`
+        0/006 1798894275121 [] "" `500000 bytes 62e8eb8b3d70fd88`
+        0/007 1798894275126 [] "" `500000 bytes 1f9bfec1eae47136`
+        0/008 1798894275133 [] "" `500000 bytes a8d0ae1e048f6998`
+        0/009 1798894275137 [] "" `500000 bytes 5ec868083b6826bb`
+        0/010 1798894275142 [] "" `500000 bytes 4b365800bb4b36ba`
+        0/011 1798894275147 [] "" `500000 bytes cacef696bd9074b8`
+        0/012 1798894275153 [] "" `500000 bytes 689607806b6118e2`
+        0/013 1798894275157 [] "" `500000 bytes a793b20e36200a5f`
+        0/014 1798894275173 [] "" `500000 bytes 34d809a32cc55860`
+        0/015 1798894275178 [] "" `500000 bytes 55ad8da91b524b83`
+        0/016 1798894275188 [] "" `500000 bytes e58edbbc0a6eecab`
+        0/017 1798894275197 [] "" `500000 bytes af17a2e903937744`
+        0/018 1798894275201 [] "" `500000 bytes bbe08693b004ec7b`
+        0/019 1798894275205 [] "" `500000 bytes 9f02bb8f37193389`
+        0/020 1798894275210 [] "" `500000 bytes a2b3f77073564130`
+        0/021 1798894275214 [] "" `500000 bytes 659ff66afee1aeb2`
+        0/022 1798894275229 [] "" `500000 bytes db833440d2bddcf4`
+        0/023 1798894275232 [] "" `500000 bytes c7adf6280412b3f9`
+        0/024 1798894275236 [] "" `500000 bytes 43c781823f147e1e`
+        0/025 1798894275239 [] "" `500000 bytes cd77859bbdee710e`
+        0/026 1798894275243 [] "" `500000 bytes 0071c4a7e7200b57`
+        0/027 1798894275247 [] "" `500000 bytes 2efbdf95c3b2b788`
+        0/028 1798894275253 [] "" `500000 bytes 38a0208cb774f843`
+        0/029 1798894275259 [] "" `500000 bytes b9e85c3e6d812157`
     - do: RECORDS compacted
       in: directory
       answer: |
         2 records
-        0/001 1798761590390 [] "b" `only`
-        0/002 1798761590390 [] "a" `new`
+        0/001 1798894276816 [] "b" `only`
+        0/002 1798894276816 [] "a" `new`
     - do: RECORDS compacted-tiered
       answer: |
         2 records
-        0/001 1798761590543 [] "b" `only`
-        0/002 1798761590543 [] "a" `new`
+        0/001 1798894277279 [] "b" `only`
+        0/002 1798894277279 [] "a" `new`
     - do: RECORDS mounted
       answer: |
         1 records
-        0/000 1798761598769 [] "" `{"id": 1}`
+        0/000 1798894293155 [] "" `{"id": 1}`
     - do: RECORDS mirrored
       answer: |
         3 records
-        0/000 1798761567998 [] "" `record 0`
-        0/001 1798761567998 [] "" `record 1`
-        0/002 1798761567998 [] "" `record 2`
+        0/000 1798894248078 [] "" `record 0`
+        0/001 1798894248078 [] "" `record 1`
+        0/002 1798894248078 [] "" `record 2`
     - do: RECORDS masked
       answer: |
         1 records
-        0/000 1798761602446 [] "" `{"n": 1, "email": "bc482d908cafd9707fe96b5c7c36903a63889319f699bae0"}`
+        0/000 1798894297494 [] "" `{"n": 1, "email": "bc482d908cafd9707fe96b5c7c36903a63889319f699bae0"}`
     - do: RECORDS transformed
       answer: |
         1 records
-        0/000 1798761602967 [] "" `first-seen`
+        0/000 1798894298582 [] "" `first-seen`
     - do: PROPERTIES tiered local compacted compacted-tiered raw typed fixed upsert3 masked
       in: directory restore
       answer: |
@@ -133,18 +133,18 @@ questions:
       in: directory restore
       fields: ClusterID TopicID
       answer: |
-        ClusterID=oQo-o0UDXG9U5RQtxwYthQ
-        TopicID=[195 136 60 175 212 239 75 170 176 251 53 189 79 237 197 251]
+        ClusterID=85_jiNZOq2SwmrkRS9TVeQ
+        TopicID=[208 76 111 214 237 114 68 122 159 54 26 158 88 129 254 221]
     - do: RECORDS tiered as-ana
       answer: |
         6 records
-        0/001 1798761568814 [{"name" "value"}] "key" `plain`
-        0/002 1798761568995 [] "" `gzip gzip gzip gzip gzip gzip gzip gzip gzip gzip gzip gzip gzip gzip gzip`
-        0/003 1798761569479 [] "" `committed`
-        1/000 1798761569265 [] "" `snappy snappy snappy snappy snappy snappy snappy snappy snappy snappy`
-        1/001 1798761569440 [] "" `lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4`
-        1/004 1798761589407 [] "" `zstd zstd zstd zstd zstd zstd zstd zstd zstd zstd zstd zstd zstd zstd zstd`
-    - do: LOGIN 3ajeQ2bmQrOWBGmLAbIpjg cXNCFTvVvbxaLbwfXSsNSs/q/A6cOhCZL4F6QHC+ti5eOsAUPa6UwhAbGLQSb5oDp2EFdnR3E1WFPwkf1z0eaQ==
+        0/001 1798894250180 [{"name" "value"}] "key" `plain`
+        0/002 1798894250667 [] "" `gzip gzip gzip gzip gzip gzip gzip gzip gzip gzip gzip gzip gzip gzip gzip`
+        0/005 1798894252237 [] "" `committed`
+        1/000 1798894251620 [] "" `snappy snappy snappy snappy snappy snappy snappy snappy snappy snappy`
+        1/001 1798894252093 [] "" `lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4 lz4`
+        1/002 1798894274620 [] "" `zstd zstd zstd zstd zstd zstd zstd zstd zstd zstd zstd zstd zstd zstd zstd`
+    - do: LOGIN rO_GMeVZT-CATxy5wrbo7g YkZVz+JaXAx8zw+nSdM3tTiZY4VRFki9KMBhHgBfOT5G8IXOFcSZIhnrsyIwW8P4kLEsXgH5bQpxMC1dSHK/NQ==
       in: directory
       answer: accepted
     - do: KAFKA DescribeACLs
@@ -189,14 +189,14 @@ questions:
       in: directory restore
       fields: time principal action resource outcome
       answer: |
-        time=2027-01-01T00:00:09.374Z principal=User:admin action=topic.delete resource=map[name:deleted type:topic] outcome=success
-        time=2027-01-01T00:00:09.374Z principal=User:admin action=topic.delete resource=map[name:kept type:topic] outcome=success
-        time=2027-01-01T00:00:09.374Z principal=User:admin action=topic.delete resource=map[name:purged type:topic] outcome=success
+        time=2027-01-02T12:51:45.809Z principal=User:admin action=topic.delete resource=map[name:deleted type:topic] outcome=success
+        time=2027-01-02T12:51:45.809Z principal=User:admin action=topic.delete resource=map[name:kept type:topic] outcome=success
+        time=2027-01-02T12:51:45.809Z principal=User:admin action=topic.delete resource=map[name:purged type:topic] outcome=success
     - do: KAFKA ListGroups
       in: directory restore
       fields: Group GroupType
       answer: |
-        Group=__transform.append.45b8c8b63e6b0132 GroupType=classic
+        Group=__transform.append.9bdb3d88c7b5f050 GroupType=classic
         Group=classic GroupType=classic
         Group=consumer GroupType=consumer
         Group=copied GroupType=classic
@@ -286,17 +286,17 @@ questions:
       fields: table-uuid name
       answer: |
         name=n
-        table-uuid=18130cf9-60d4-4d14-9bb6-80082925f0cc
+        table-uuid=6b45a6d5-6e0c-419d-b83b-4cac5160756d
     - do: GET catalog/v1/namespaces/own/views/seen
       fields: view-uuid sql
       answer: |
         sql=select id from events
-        view-uuid=f328116a-dc67-4162-8490-0bf2615d53b6
+        view-uuid=f3d6e358-2a81-4c5b-8ecf-041fb66185f8
     - do: link list -o json
       in: directory restore
       fields: link source paused
       answer: |
-        link=old source=127.84.115.1:9092 paused=true
+        link=old source=127.221.27.1:9092 paused=true
 then:
     - do: RECORDS masked as-ana
       has: TOPIC_AUTHORIZATION_FAILED
@@ -360,7 +360,7 @@ then:
     - do: RECORDS deleted
       in: directory
       has: was deleted
-    - do: topic restore jobs --at 2027-01-01T00:00:25Z --as past
+    - do: topic restore jobs --at 2027-01-02T12:51:52Z --as past
       in: directory
     - do: RECORDS past
       in: directory
