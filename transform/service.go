@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"maps"
+	"math"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -62,6 +63,8 @@ type Service struct {
 	throttle throttle
 	// largeBatches has the turns for inputs with a large batch. A user has one.
 	largeBatches *fair.Capped
+	// outputs limits the bytes of each user that wait for their commits.
+	outputs *fair.Capped
 	// deploys and tests limit the calls that run code. A test takes longer, and must not delay a
 	// deploy.
 	deploys, tests *fair.Limit
@@ -104,6 +107,8 @@ func (s *Service) Open(cfg Config) {
 		bytes = cfg.Memory.Size(memory.Transforms)
 	}
 	s.cfg, s.kafka, s.slots = cfg, loopback.NewCaller(cfg.Node, cfg.Kafka, cfg.Network), newSlots(bytes)
+	s.slots.exhausted = cfg.Memory.Exhausted
+	s.outputs = fair.NewTurns(math.MaxInt64>>8, max(bytes/outputsShare, outputBytesMax))
 	cfg.Memory.Track(memory.Transforms, s.slots.reservedBytes)
 	s.deploys, s.tests = fair.New(fair.Config{Max: deploysMax}), fair.New(fair.Config{Max: testsMax})
 	s.open.Store(true)

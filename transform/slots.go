@@ -15,21 +15,30 @@ const (
 	// starveAfter is how long the first in line waits until throttled code has to end for it. A
 	// transform that is not throttled offers its slot earlier.
 	starveAfter = turnMin + roundMax
+	// spareAfter is how long a user without a process waits until it may take the spare one.
+	spareAfter = 10 * time.Second
 )
 
 // slots limits the child processes and their memory. If there are more transforms than fit, they
 // take turns: the first in line sends on wanted, and a runner that receives from it ends its child.
 // Of the runners that wait for input, the one that has waited longest receives first. Each user has
 // one place in the line, however many transforms the user has, and a second one for calls.
+//
+// Nothing ends a compilation or a commit early, so one user can keep all memory for a minute. For
+// the other users, there is one spare process beyond the limits.
 type slots struct {
-	bytesMax int64
-	wanted   chan struct{} // unbuffered
-	line     chan struct{} // has the token of the first in line; Go wakes senders in order
-	freed    chan struct{} // wakes the first in line
+	bytesMax  int64
+	exhausted func() bool   // the broker has no memory for the spare process
+	wanted    chan struct{} // unbuffered
+	line      chan struct{} // has the token of the first in line; Go wakes senders in order
+	freed     chan struct{} // wakes the first in line
 
 	mu         sync.Mutex
 	processes  int
 	bytes      int64
+	byUser     map[auth.Principal]int // the processes; it has no zeros
+	spareBytes int64                  // 0 while the spare process is free
+	spareUser  auth.Principal
 	places     map[waiter]*queueTicket
 	starvesAt  time.Time // of the first in line; zero if there is none
 	protecting bool      // a tenure is protected
@@ -50,7 +59,7 @@ type queueTicket struct {
 
 func newSlots(bytesMax int64) *slots {
 	return &slots{bytesMax: bytesMax, wanted: make(chan struct{}), line: make(chan struct{}, 1), freed: make(chan struct{}, 1),
-		places: map[waiter]*queueTicket{}}
+		exhausted: func() bool { return false }, byUser: map[auth.Principal]int{}, places: map[waiter]*queueTicket{}}
 }
 
 // acquire waits until a process of the given size fits. The caller calls release after it has
@@ -65,30 +74,83 @@ func (s *slots) acquire(ctx context.Context, who waiter, bytes int64) (release f
 	}
 	own := s.count(who, 1)
 	defer s.count(who, -1)
-	for _, turn := range []chan struct{}{own.taken, s.line} {
-		select {
-		case turn <- struct{}{}:
-			defer func() { <-turn }()
-		case <-ctx.Done():
-			return nil, ctx.Err()
-		}
+	select {
+	case own.taken <- struct{}{}:
+		defer func() { <-own.taken }()
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+
+	// The waiter looks for the spare process from time to time, and keeps its place in the line.
+	waiting, stop := context.WithCancel(ctx)
+	spare := make(chan func(), 1)
+	go func() {
+		defer stop()
+		spare <- s.awaitSpare(waiting, who.user, bytes)
+	}()
+	release = s.awaitRoom(waiting, who.user, bytes)
+	stop()
+	switch releaseSpare := <-spare; {
+	case release == nil && releaseSpare == nil:
+		return nil, ctx.Err()
+	case release == nil:
+		return releaseSpare, nil
+	case releaseSpare != nil: // both came at once
+		releaseSpare()
+	}
+	return release, nil
+}
+
+// awaitRoom waits in the line. It returns nil if ctx ends first.
+func (s *slots) awaitRoom(ctx context.Context, user auth.Principal, bytes int64) (release func()) {
+	select {
+	case s.line <- struct{}{}:
+		defer func() { <-s.line }()
+	case <-ctx.Done():
+		return nil
 	}
 	s.setStarvesAt(time.Now().Add(starveAfter))
 	defer s.setStarvesAt(time.Time{})
-	for ask := s.wanted; !s.add(1, bytes); {
+	for ask := s.wanted; !s.add(user, 1, bytes); {
 		select {
 		case ask <- struct{}{}:
 			ask = nil // one child may be enough
 		case <-s.freed:
 			ask = s.wanted
 		case <-ctx.Done():
-			return nil, ctx.Err()
+			return nil
 		}
 	}
 	return func() {
-		s.add(-1, -bytes)
+		s.add(user, -1, -bytes)
 		loop.Wake(s.freed)
-	}, nil
+	}
+}
+
+// awaitSpare waits for the spare process. It returns nil if ctx ends first.
+func (s *slots) awaitSpare(ctx context.Context, user auth.Principal, bytes int64) (release func()) {
+	for wait := spareAfter; loop.Sleep(ctx, wait) == nil; wait = turnMin {
+		if s.takeSpare(user, bytes) {
+			return func() {
+				s.mu.Lock()
+				defer s.mu.Unlock()
+				s.spareBytes = 0
+				loop.Wake(s.freed) // the first in line may have asked this process to end
+			}
+		}
+	}
+	return nil
+}
+
+// takeSpare reports whether a user gets the spare process. It has up to two thirds of bytesMax.
+func (s *slots) takeSpare(user auth.Principal, bytes int64) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.spareBytes > 0 || s.processes == 0 || s.byUser[user] > 0 || bytes > s.bytesMax*2/3 || s.exhausted() {
+		return false
+	}
+	s.spareBytes, s.spareUser = bytes, user
+	return true
 }
 
 // count changes how many wait for a place, and returns it.
@@ -107,13 +169,20 @@ func (s *slots) count(who waiter, by int) *queueTicket {
 }
 
 // add changes what is used, unless that would exceed a limit.
-func (s *slots) add(processes int, bytes int64) bool {
+func (s *slots) add(user auth.Principal, processes int, bytes int64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.processes+processes > processesMax || s.bytes+bytes > s.bytesMax {
 		return false
 	}
+	// One user must not have both the spare process and the others.
+	if processes > 0 && s.spareBytes > 0 && s.spareUser == user {
+		return false
+	}
 	s.processes, s.bytes = s.processes+processes, s.bytes+bytes
+	if s.byUser[user] += processes; s.byUser[user] == 0 {
+		delete(s.byUser, user)
+	}
 	return true
 }
 
@@ -165,11 +234,11 @@ func (s *slots) endRound(t *preemptionState) (yielded bool) {
 func (s *slots) used() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.processes
+	return s.processes + int(min(s.spareBytes, 1))
 }
 
 func (s *slots) reservedBytes() int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.bytes
+	return s.bytes + s.spareBytes
 }

@@ -1,6 +1,7 @@
 package transform
 
 import (
+	"context"
 	"fmt"
 	"testing"
 	"testing/synctest"
@@ -25,6 +26,36 @@ func TestSlotsAreFairToUsers(t *testing.T) {
 		synctest.Wait()
 		if fmt.Sprint(order) != "[{many false} {one false} {many true} {many false} {many false}]" || len(s.places) > 0 || s.used() > 0 {
 			t.Errorf("the order is %v, and %d places and %d slots are left", order, len(s.places), s.used())
+		}
+	})
+}
+
+// One user keeps the whole pool, and is also the first in line. Only another gets the spare process.
+func TestAnotherUserGetsTheSpareProcess(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSlots(9)
+		acquire := func(who waiter, bytes int64) func() {
+			ctx, stop := context.WithTimeout(t.Context(), 2*spareAfter)
+			defer stop()
+			release, _ := s.acquire(ctx, who, bytes)
+			return release
+		}
+		eve, bob := waiter{user: "eve"}, waiter{user: "bob"}
+		releaseAll := acquire(eve, 9)
+		if acquire(eve, 1) != nil || acquire(bob, 7) != nil {
+			t.Fatal("the spare process went to the same user, or is too large")
+		}
+		go acquire(eve, 9)
+		synctest.Wait()
+		releaseSpare := acquire(bob, 6)
+		if releaseSpare == nil || acquire(waiter{user: "third"}, 1) != nil || s.reservedBytes() != 15 {
+			t.Fatalf("want one spare process; %d bytes are reserved", s.reservedBytes())
+		}
+		if releaseAll(); acquire(bob, 9) != nil {
+			t.Error("one user has the spare process and the pool")
+		}
+		if releaseSpare(); s.used() != 0 || acquire(bob, 9) == nil {
+			t.Errorf("%d processes are left", s.used())
 		}
 	})
 }

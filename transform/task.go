@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 	"tidewater/transform/guest"
@@ -21,6 +22,9 @@ const (
 	// A transaction has the output of at most workMax of the code's time, and about outputBytesMax.
 	workMax        = 250 * time.Millisecond
 	outputBytesMax = 4 << 20
+	// A commit makes several copies of its output. So the outputs of a user get one part in
+	// outputsShare of the pool's size. Those up to outputBytesFew do not count.
+	outputsShare, outputBytesFew = 16, 256 << 10
 	// The pause after an error doubles up to retryMax.
 	retryMin, retryMax = 50 * time.Millisecond, 5 * time.Second
 	// loggedFailure is the failure in a row that is logged. The first ones are part of any
@@ -44,7 +48,8 @@ type task struct {
 	session   *session // nil at the start and after an error
 	hasInput  bool     // the result of prepare
 	notBefore time.Time
-	failures  int // in a row
+	failures  int               // in a row
+	output    *fair.Reservation // from transform until the end of the step
 }
 
 func (k *task) id() record.PartitionID {
@@ -104,6 +109,7 @@ func (k *task) step(ctx context.Context) error {
 		return err
 	}
 	defer in.release()
+	defer func() { k.output.Release(); k.output = nil }()
 	outputs, done, err := k.transform(ctx, in)
 	if errors.Is(err, errRoundOver) {
 		return nil // the task is among the first of the next round
@@ -148,6 +154,29 @@ func (k *task) transform(ctx context.Context, in *input) (outputs []guest.Output
 		return nil, 0, errRoundOver
 	}
 	k.r.served = true
+	outputs, done, err := k.run(ctx, in)
+	// The task keeps the child while it waits. So each child has one output without a reservation.
+	if !k.reserve(ctx, outputs) {
+		return nil, 0, ctx.Err()
+	}
+	return outputs, done, err
+}
+
+// reserve waits until the user has room for outputs. It returns false if ctx ends first.
+func (k *task) reserve(ctx context.Context, outputs []guest.Output) bool {
+	bytes := 0
+	for i := range outputs {
+		bytes += recordBytes(&outputs[i].Record)
+	}
+	if bytes <= outputBytesFew {
+		return true
+	}
+	k.output = k.r.s.outputs.Reserve(ctx, k.r.client.fairClient(), int64(bytes))
+	return k.output != nil
+}
+
+// run is transform for a task that has the child.
+func (k *task) run(ctx context.Context, in *input) (outputs []guest.Output, done int, _ error) {
 	outputs = make([]guest.Output, 0, len(in.records))
 	for began, bytes := time.Now(), 0; done < len(in.records) && bytes < outputBytesMax && time.Since(began) < workMax; {
 		more, n, err := k.r.guest.Run(ctx, k.partition, in.records[done:], outputs)
