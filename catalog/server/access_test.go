@@ -246,3 +246,18 @@ func TestExternalTableNeedsTheRightsOfItsOwnTopic(t *testing.T) {
 		expect(t, s, status, "GET /v1/namespaces/n/tables/t/external", "")
 	}
 }
+
+func TestRefusedCreationDoesNotShowWhetherTheTableExists(t *testing.T) {
+	store := mem()
+	setup(t, store)
+	s := open(t, store, func(c *server.Config) {
+		c.Access = guard{secret: "x", allowed: func(server.Right, server.Target) bool { return false }}
+	})
+	refusal := func(name string) string {
+		text := expect(t, s, http.StatusForbidden, "POST /v1/namespaces/n/tables/"+name, `{"requirements":[{"type":"assert-create"}],"updates":[]}`)
+		return strings.ReplaceAll(text, "n."+name, "")
+	}
+	if present, missing := refusal("t"), refusal("none"); present != missing {
+		t.Errorf("%s differs from %s", present, missing)
+	}
+}

@@ -278,8 +278,11 @@ func (s *Server) change(r *http.Request, ident catalog.Ident, c *commitJSON) tab
 		return err
 	}
 	change.Allowed = func(old *entry) error {
-		if old.metadata == nil && old.fault == nil && change.creates() {
-			return mayOnTable(r, Create, ident, nil)
+		// This right comes first in any case, or the refusal would show whether the table exists.
+		if change.creates() {
+			if err := mayOnTable(r, Create, ident, nil); err != nil || old.metadata == nil && old.fault == nil {
+				return err
+			}
 		}
 		// The answer has the table's metadata, so a writer must also be allowed to read.
 		if err := mayOnTable(r, Write, ident, old); err != nil {

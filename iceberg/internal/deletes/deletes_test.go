@@ -99,6 +99,23 @@ func TestManifestsThatDoNotFitAreOneEntry(t *testing.T) {
 	}
 }
 
+// A user lists other objects of the bucket as manifests, or as data files.
+func TestErrorsDoNotShowWhichObjectsExist(t *testing.T) {
+	const pointer, other = "s3://lake/catalog/n/u.table/00000000000000000001", "s3://lake/logs/1"
+	meta, err := icetable.NewMetadata(ice.NewSchema(0), ice.UnpartitionedSpec, icetable.UnsortedSortOrder, "s3://lake/t", nil)
+	must(t, err)
+	fs, m := bucket(), ice.NewManifestFile(3, other, 1, 0, 1).Content(ice.ManifestContentDeletes).Build()
+	answers := func() string {
+		_, err := fs.Parquet(t.Context(), pointer)
+		return fmt.Sprint(err, new(Index).Load(t.Context(), fs, meta, []ice.ManifestFile{m}))
+	}
+	missing := answers()
+	must(t, errors.Join(fs.Write(t.Context(), pointer, []byte("x")), fs.Write(t.Context(), other, []byte("x"))))
+	if present := answers(); present != missing {
+		t.Errorf("without the objects: %s; with them: %s", missing, present)
+	}
+}
+
 // No manifest is large enough for a reservation of its own.
 func TestIndexReservesTheSumOfSmallManifests(t *testing.T) {
 	meta, err := icetable.NewMetadata(ice.NewSchema(0), ice.UnpartitionedSpec, icetable.UnsortedSortOrder, "s3://lake/t", nil)
@@ -108,7 +125,7 @@ func TestIndexReservesTheSumOfSmallManifests(t *testing.T) {
 	entry := ice.NewManifestEntry(ice.EntryStatusADDED, new(int64(1)), nil, nil, b.ReferencedDataFile(strings.Repeat("p", 2000)).Build())
 	fs, manifests := bucket(), make([]ice.ManifestFile, 50)
 	for i := range manifests {
-		body, m, err := manifestfile.Manifest{Location: fmt.Sprint("s3://lake/", i), Version: 3, Spec: *ice.UnpartitionedSpec, Schema: ice.NewSchema(0),
+		body, m, err := manifestfile.Manifest{Location: fmt.Sprint("s3://lake/t/", i), Version: 3, Spec: *ice.UnpartitionedSpec, Schema: ice.NewSchema(0),
 			SnapshotID: 1, Entries: slices.Repeat([]ice.ManifestEntry{entry}, 50)}.Encode()
 		must(t, err)
 		must(t, fs.Write(t.Context(), m.FilePath(), body))

@@ -4,10 +4,13 @@ import (
 	"cmp"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"io"
 	"iter"
+	"path"
 	"slices"
 	"strconv"
+	"strings"
 
 	ice "github.com/apache/iceberg-go"
 	"github.com/apache/iceberg-go/codec"
@@ -21,7 +24,7 @@ import (
 const smallFileBytesMax = 256 << 10
 
 // Entries yields the live entries of manifest m, as m.Entries(files, true) does. meta is any state
-// of its table, and only makes a small manifest faster to read. An error ends the sequence.
+// of its table, and makes a small manifest faster to read. An error ends the sequence.
 func Entries(files iceio.IO, meta icetable.Metadata, m ice.ManifestFile) iter.Seq2[ice.ManifestEntry, error] {
 	return func(yield func(ice.ManifestEntry, error) bool) {
 		err := eachEntry(files, meta, m, func(e ice.ManifestEntry) bool { return e.Status() == ice.EntryStatusDELETED || yield(e, nil) })
@@ -33,6 +36,11 @@ func Entries(files iceio.IO, meta icetable.Metadata, m ice.ManifestFile) iter.Se
 
 // eachEntry calls fn with the entries of a manifest, until fn returns false.
 func eachEntry(files iceio.IO, meta icetable.Metadata, m ice.ManifestFile, fn func(ice.ManifestEntry) bool) error {
+	// The error of a read would show whether another object of the bucket exists. A table that has
+	// moved has manifests in its old folder, but their names are random.
+	if name := m.FilePath(); path.Ext(name) != ".avro" && !strings.HasPrefix(name, strings.TrimSuffix(meta.Location(), "/")+"/") {
+		return fmt.Errorf("%w: it is outside the table's folder, and its name does not end in .avro", tablefile.ErrRefused)
+	}
 	file, err := files.Open(m.FilePath())
 	if err != nil {
 		return err
