@@ -67,7 +67,7 @@ type Service struct {
 	outputs *fair.Capped
 	// deploys and tests limit the calls that run code. A test takes longer, and must not delay a
 	// deploy.
-	deploys, tests *fair.Limit
+	deploys, tests *fair.Capped
 	// sources limits the descriptions that unpack code, and schemaCalls the requests to the registry.
 	// Each can take tens of MiB. A user has one turn of each.
 	sources, schemaCalls *fair.Capped
@@ -90,7 +90,7 @@ const (
 	// vanish without a new view.
 	guardEvery = 10 * time.Second
 
-	largeBatchesMax, deploysMax, testsMax = 2, 2, 1
+	largeBatchesMax, deploysMax, testsMax = 2, 3, 2
 	sourcesMax, schemaCallsMax            = 2, 4
 )
 
@@ -110,7 +110,7 @@ func (s *Service) Open(cfg Config) {
 	s.slots.exhausted = cfg.Memory.Exhausted
 	s.outputs = fair.NewTurns(math.MaxInt64>>8, max(bytes/outputsShare, outputBytesMax))
 	cfg.Memory.Track(memory.Transforms, s.slots.reservedBytes)
-	s.deploys, s.tests = fair.New(fair.Config{Max: deploysMax}), fair.New(fair.Config{Max: testsMax})
+	s.deploys, s.tests = fair.NewTurns(deploysMax, deploysMax-1), fair.NewTurns(testsMax, testsMax-1) // a user leaves one turn
 	s.open.Store(true)
 }
 

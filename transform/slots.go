@@ -37,11 +37,16 @@ type slots struct {
 	processes  int
 	bytes      int64
 	byUser     map[auth.Principal]int // the processes; it has no zeros
-	spareBytes int64                  // 0 while the spare process is free
-	spareUser  auth.Principal
+	spare      *spareProcess          // nil while it is free
 	places     map[waiter]*queueTicket
 	starvesAt  time.Time // of the first in line; zero if there is none
 	protecting bool      // a tenure is protected
+}
+
+// spareProcess is a process that has started beyond the limits.
+type spareProcess struct {
+	user  auth.Principal
+	bytes int64
 }
 
 // waiter is who has a place in the line. A deploy or a test is a call: a person waits for it, so it
@@ -72,7 +77,7 @@ func (s *slots) acquire(ctx context.Context, who waiter, bytes int64) (release f
 		return nil, stopf("its process needs %d MiB, and all transforms have %d MiB on a broker: "+
 			"deploy the transform with less --memory, or raise the brokers' memory", bytes>>20, s.bytesMax>>20)
 	}
-	own := s.count(who, 1)
+	own, spareAt := s.count(who, 1), time.Now().Add(spareAfter)
 	defer s.count(who, -1)
 	select {
 	case own.taken <- struct{}{}:
@@ -86,7 +91,7 @@ func (s *slots) acquire(ctx context.Context, who waiter, bytes int64) (release f
 	spare := make(chan func(), 1)
 	go func() {
 		defer stop()
-		spare <- s.awaitSpare(waiting, who.user, bytes)
+		spare <- s.awaitSpare(waiting, &spareProcess{who.user, bytes}, spareAt)
 	}()
 	release = s.awaitRoom(waiting, who.user, bytes)
 	stop()
@@ -127,30 +132,36 @@ func (s *slots) awaitRoom(ctx context.Context, user auth.Principal, bytes int64)
 	}
 }
 
-// awaitSpare waits for the spare process. It returns nil if ctx ends first.
-func (s *slots) awaitSpare(ctx context.Context, user auth.Principal, bytes int64) (release func()) {
-	for wait := spareAfter; loop.Sleep(ctx, wait) == nil; wait = turnMin {
-		if s.takeSpare(user, bytes) {
-			return func() {
-				s.mu.Lock()
-				defer s.mu.Unlock()
-				s.spareBytes = 0
-				loop.Wake(s.freed) // the first in line may have asked this process to end
-			}
+// awaitSpare waits for the spare process, from a time on. It returns nil if ctx ends first.
+func (s *slots) awaitSpare(ctx context.Context, p *spareProcess, from time.Time) (release func()) {
+	for loop.Sleep(ctx, max(time.Until(from), turnMin)) == nil {
+		if s.takeSpare(p) {
+			return func() { s.releaseSpare(p) }
 		}
 	}
 	return nil
 }
 
 // takeSpare reports whether a user gets the spare process. It has up to two thirds of bytesMax.
-func (s *slots) takeSpare(user auth.Principal, bytes int64) bool {
+func (s *slots) takeSpare(p *spareProcess) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.spareBytes > 0 || s.processes == 0 || s.byUser[user] > 0 || bytes > s.bytesMax*2/3 || s.exhausted() {
+	if s.spare != nil || s.processes == 0 || s.byUser[p.user] > 0 || p.bytes > s.bytesMax*2/3 || s.exhausted() {
 		return false
 	}
-	s.spareBytes, s.spareUser = bytes, user
+	s.spare = p
 	return true
+}
+
+func (s *slots) releaseSpare(p *spareProcess) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.spare == p {
+		s.spare = nil
+	} else { // add has moved it into the pool
+		s.addLocked(p.user, -1, -p.bytes)
+	}
+	loop.Wake(s.freed) // the first in line may have asked this process to end
 }
 
 // count changes how many wait for a place, and returns it.
@@ -172,11 +183,18 @@ func (s *slots) count(who waiter, by int) *queueTicket {
 func (s *slots) add(user auth.Principal, processes int, bytes int64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.processes+processes > processesMax || s.bytes+bytes > s.bytesMax {
-		return false
+	// One user must not have both the spare process and the pool. So its spare one moves in first.
+	if processes > 0 && s.spare != nil && s.spare.user == user {
+		if !s.addLocked(user, 1, s.spare.bytes) {
+			return false
+		}
+		s.spare = nil
 	}
-	// One user must not have both the spare process and the others.
-	if processes > 0 && s.spareBytes > 0 && s.spareUser == user {
+	return s.addLocked(user, processes, bytes)
+}
+
+func (s *slots) addLocked(user auth.Principal, processes int, bytes int64) bool {
+	if s.processes+processes > processesMax || s.bytes+bytes > s.bytesMax {
 		return false
 	}
 	s.processes, s.bytes = s.processes+processes, s.bytes+bytes
@@ -234,11 +252,17 @@ func (s *slots) endRound(t *preemptionState) (yielded bool) {
 func (s *slots) used() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.processes + int(min(s.spareBytes, 1))
+	if s.spare != nil {
+		return s.processes + 1
+	}
+	return s.processes
 }
 
 func (s *slots) reservedBytes() int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.bytes + s.spareBytes
+	if s.spare != nil {
+		return s.bytes + s.spare.bytes
+	}
+	return s.bytes
 }

@@ -30,7 +30,7 @@ func TestSlotsAreFairToUsers(t *testing.T) {
 	})
 }
 
-// One user keeps the whole pool, and is also the first in line. Only another gets the spare process.
+// One user keeps the whole pool, and is the first in line. Only another gets the spare process.
 func TestAnotherUserGetsTheSpareProcess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSlots(9)
@@ -51,7 +51,7 @@ func TestAnotherUserGetsTheSpareProcess(t *testing.T) {
 		if releaseSpare == nil || acquire(waiter{user: "third"}, 1) != nil || s.reservedBytes() != 15 {
 			t.Fatalf("want one spare process; %d bytes are reserved", s.reservedBytes())
 		}
-		if releaseAll(); acquire(bob, 9) != nil {
+		if releaseAll(); acquire(bob, 9) != nil || s.spare != nil {
 			t.Error("one user has the spare process and the pool")
 		}
 		if releaseSpare(); s.used() != 0 || acquire(bob, 9) == nil {

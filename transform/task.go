@@ -164,9 +164,10 @@ func (k *task) transform(ctx context.Context, in *input) (outputs []guest.Output
 
 // reserve waits until the user has room for outputs. It returns false if ctx ends first.
 func (k *task) reserve(ctx context.Context, outputs []guest.Output) bool {
+	const structBytes = 96 // about the memory of a record or a header, without its contents
 	bytes := 0
 	for i := range outputs {
-		bytes += recordBytes(&outputs[i].Record)
+		bytes += recordBytes(&outputs[i].Record) + structBytes*(1+len(outputs[i].Headers))
 	}
 	if bytes <= outputBytesFew {
 		return true

@@ -7,7 +7,6 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"net/netip"
 	"slices"
 	"time"
 
@@ -36,12 +35,10 @@ const (
 
 // withCode starts packed code without the right to write schemas, and calls use. It sets
 // program.Code. The caller first waits for its turn, because code takes much memory.
-func (c *caller) withCode(ctx context.Context, turns *fair.Limit, as *client, program *guest.Program, packed []byte, use func(*trial.Trial) error) (err error) {
-	var turn fair.Share
-	from, _ := netip.ParseAddr(c.who.Host) // a client without an address counts under the zero value
-	turns.Join(&turn, fair.Client{Address: from, User: string(c.who.Principal)})
-	defer turn.Leave()
-	if n, _ := turn.Take(ctx, 1, 1); n == 0 {
+func (c *caller) withCode(ctx context.Context, turns *fair.Capped, as *client, program *guest.Program, packed []byte, use func(*trial.Trial) error) (err error) {
+	turn := turns.Reserve(ctx, c.fairClient(), 1)
+	defer turn.Release()
+	if turn == nil {
 		return fmt.Errorf("wait for other calls that run code: %w", ctx.Err())
 	}
 	if program.Code, err = api.Unpack(packed); err != nil {
