@@ -59,6 +59,9 @@ func nameBytes(dir, folder string) int64 {
 	return int64(entryBytes + len(dir) + len(folder))
 }
 
+// movedFactor is how many times its first nameBytes a name can take with the longest folder.
+const movedFactor = 8
+
 // admitName refuses a name that the catalog has never had, if the others take too much memory. It
 // admits callers in this process, and clients that may use any file.
 func (k *knownFolders) admitName(ctx context.Context) error {
@@ -70,7 +73,8 @@ func (k *knownFolders) admitName(ctx context.Context) error {
 	user, _ := client.User() // the request has passed its checks
 	k.mu.Lock()
 	who, growth := fair.Client{User: user}, fair.Growth{Used: k.bytes, More: nameBytesMax, Limit: k.bytesMax}
-	fits := k.bytes <= k.bytesMax && k.last.Fits(who, growth)
+	// One user can exceed the limit by moving its tables to long folders. Others keep their rations.
+	fits := k.bytes <= movedFactor*k.bytesMax && k.last.Fits(who, growth)
 	if fits {
 		k.last.Add(who, growth)
 	}
