@@ -23,3 +23,6 @@ func (s *Server) FillDecoding() (release func()) {
 
 // LimitNames sets the memory for the names of tables and views.
 func (s *Server) LimitNames(bytes int64) { s.known.bytesMax = bytes }
+
+// OverfillNames has the names take twice their limit, as after moves to long folders.
+func (s *Server) OverfillNames() { s.known.bytes = 2 * s.known.bytesMax }

@@ -336,3 +336,13 @@ func TestNewNamesHaveALimitInSum(t *testing.T) {
 		t.Errorf("the table of a topic: %v", err)
 	}
 }
+
+func TestUserKeepsItsRationOfNamesAboveTheLimit(t *testing.T) {
+	store := mem()
+	setup(t, store)
+	s := open(t, store, user)
+	s.LimitNames(512 << 10) // a ration is one name
+	s.OverfillNames()
+	expect(t, s, 200, "POST "+views, newView("v", "select 1"))
+	wantIn(t, expect(t, s, 403, "POST "+views, newView("w", "select 1")), "too many names")
+}
