@@ -8,8 +8,8 @@ import (
 	"tidewater/internal/limit/fair"
 )
 
-// lastParts keeps one user from taking all partitions, replicas or metadata. Each broker counts the
-// changes that it has planned since its start. userTurns.proposing guards it.
+// lastParts keeps one user from taking all of a limit, such as the partitions. Each broker counts
+// the changes that it has planned since its start. userTurns.proposing guards it.
 type lastParts map[string]*fair.LastPart
 
 // check refuses a user's growth of some limits, which are named for the error.
@@ -51,6 +51,19 @@ func (p planner) growths(cmd Command, metadata fair.Growth) map[string]fair.Grow
 	add("bytes of the cluster's metadata", metadata)
 	add("partitions of the cluster",
 		fair.Growth{Used: int64(p.v.partitions), More: int64(len(assignmentOf(cmd))), Limit: p.by.most(int64(p.cfg.PartitionsMax))})
+	switch cmd := cmd.(type) {
+	case *CreatePartitions:
+		add(transformTasksName, p.transformTasks(cmd))
+	case *SetTransform:
+		add(transformTasksName, p.transformTasks(cmd))
+		if cmd.Expected == 0 {
+			add("transforms", fair.Growth{Used: int64(len(p.v.transforms)), More: 1, Limit: p.by.most(transformsMax)})
+		}
+	case *SetResourceConfigs:
+		if _, known := p.v.resources[cmd.Config.Resource]; !known {
+			add("groups with properties", fair.Growth{Used: int64(len(p.v.resources)), More: 1, Limit: p.by.most(resourcesMax)})
+		}
+	}
 	for node := range p.v.brokers { // each by itself
 		add(fmt.Sprintf("replicas of broker %d", node),
 			fair.Growth{Used: int64(p.v.Load(node).Replicas), More: int64(addedReplicas(cmd, node)), Limit: int64(p.replicasMax())})

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"tidewater/internal/limit/fair"
+	"tidewater/internal/record"
 )
 
 func TestUserLeavesTheEndOfEachLimitToOthers(t *testing.T) {
@@ -43,5 +44,41 @@ func TestTopicKeepsItsCreator(t *testing.T) {
 	}
 	if err != nil || topic.Creator != "User:eve" {
 		t.Errorf("got %+v, %v", topic, err)
+	}
+}
+
+func TestUserLeavesTransformsAndGroupPropertiesToOthers(t *testing.T) {
+	for _, partitions := range []int{0, 1, 100} { // 0 stands for the properties of groups
+		input := TopicRef{ID: record.TopicID{1}}
+		s := stateOf(emptyView())
+		s.putTopic(input.ID, &Topic{ID: input.ID, Partitions: make([]Partition, partitions)})
+		parts, made := lastParts{}, 0
+		as := func(user string) planner {
+			return planner{cfg: &Config{}, v: &s.v, by: requester{user: true, reserved: true, client: fair.Client{User: user}}}
+		}
+		add := func(p planner) error {
+			made++
+			var cmd Command = &SetTransform{Transform: &Transform{Name: fmt.Sprint(made), Input: input}}
+			err := errors.Join(p.checkTransformTasks(cmd), p.checkCount(made, transformsMax, "transforms"))
+			if partitions == 0 {
+				cmd = &SetResourceConfigs{ResourceConfig{Resource: Resource{Name: fmt.Sprint(made)}, Props: map[string]string{"a": "b"}}}
+				err = p.checkCount(made, resourcesMax, "groups")
+			}
+			growths := p.growths(cmd, fair.Growth{})
+			if err = errors.Join(err, parts.check(p.by.client, growths)); err == nil {
+				parts.add(p.by.client, growths)
+				_, err = cmd.apply(s)
+			}
+			return err
+		}
+		for add(as("eve")) == nil {
+		}
+		if err := add(as("bob")); err != nil || made < 800 {
+			t.Errorf("%d partitions: another user, after %d: %v", partitions, made, err)
+		}
+		err := as("eve").checkTransformTasks(&CreatePartitions{Topic: input.ID, Assignment: make([][]int32, 100)})
+		if errors.Is(err, ErrPolicy) != (partitions > 0) {
+			t.Errorf("%d partitions, and 100 more: %v", partitions, err)
+		}
 	}
 }

@@ -82,7 +82,11 @@ func (c *Controller) CreatePartitions(ctx context.Context, id record.TopicID, co
 		if err := p.v.CheckNotMirrored(id, "have more partitions than its source"); err != nil {
 			return nil, err
 		}
-		return asCommand(p.createPartitions(id, count, assignment))
+		cmd, err := p.createPartitions(id, count, assignment)
+		if err != nil {
+			return nil, err
+		}
+		return cmd, p.checkTransformTasks(cmd)
 	})
 	if err != nil {
 		return nil, err

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/record"
 	"tidewater/security/auth"
 )
@@ -190,12 +192,48 @@ func (c *Controller) SetTransform(ctx context.Context, t Transform) (*Transform,
 				return nil, err
 			}
 		}
-		return &SetTransform{Expected: t.Revision, Transform: &t}, p.v.CheckTransform(&t)
+		cmd := &SetTransform{Expected: t.Revision, Transform: &t}
+		return cmd, cmp.Or(p.v.CheckTransform(&t), p.checkTransformTasks(cmd))
 	})
 	if result, ok := stored.(*Transform); ok || err != nil {
 		return result, err
 	}
 	return nil, ErrUnknownOutcome // a snapshot has replaced the log, and the result with it
+}
+
+// transformTasksMax limits the input partitions of all transforms together. A broker keeps a task
+// and a transactional id for each of them.
+const transformTasksMax = 100_000
+
+const transformTasksName = "input partitions of all transforms"
+
+// transformTasks returns how a command changes the use of transformTasksMax.
+func (p planner) transformTasks(cmd Command) fair.Growth {
+	tasks := func(t *Transform) int64 {
+		if t == nil || p.v.Topic(t.Input.ID) == nil {
+			return 0
+		}
+		return int64(len(p.v.Topic(t.Input.ID).Partitions))
+	}
+	g := fair.Growth{Limit: p.by.most(transformTasksMax)}
+	if set, ok := cmd.(*SetTransform); ok {
+		g.More = tasks(set.Transform) - tasks(p.v.transforms[set.Transform.Name])
+	}
+	for _, t := range p.v.transforms { // order does not matter
+		g.Used += tasks(t)
+		if added, ok := cmd.(*CreatePartitions); ok && added.Topic == t.Input.ID {
+			g.More += int64(len(added.Assignment))
+		}
+	}
+	return g
+}
+
+// checkTransformTasks refuses a command that adds tasks beyond their limit.
+func (p planner) checkTransformTasks(cmd Command) error {
+	if g := p.transformTasks(cmd); g.More > 0 {
+		return p.checkCount(int(g.Used+g.More), transformTasksMax, transformTasksName)
+	}
+	return nil
 }
 
 // DeleteTransform removes a transform, if it still has its revision.
