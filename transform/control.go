@@ -19,13 +19,18 @@ import (
 // fencesAtOnce limits the partitions that a call fences at a time.
 const fencesAtOnce = 16
 
-// set stores a transform for the caller. A part of the controller's limits is reserved for
-// administrators.
+// set stores a transform for the caller.
 func (c *caller) set(ctx context.Context, t cluster.Transform) (*cluster.Transform, error) {
-	if z := c.s.cfg.Authorizer; z != nil && !z.Administers(&c.who) {
-		ctx = cluster.WithClient(cluster.ForUser(ctx, true), fair.Client{User: string(c.who.Principal)})
+	return c.s.setFor(ctx, &c.who, t)
+}
+
+// setFor stores a transform for a client. A part of the controller's limits is reserved for
+// administrators.
+func (s *Service) setFor(ctx context.Context, who *auth.Client, t cluster.Transform) (*cluster.Transform, error) {
+	if z := s.cfg.Authorizer; z != nil && !z.Administers(who) {
+		ctx = cluster.WithClient(cluster.ForUser(ctx, true), fair.Client{User: string(who.Principal)})
 	}
-	return c.s.cfg.Controller.SetTransform(ctx, t)
+	return s.cfg.Controller.SetTransform(ctx, t)
 }
 
 // fenceAll ends the sessions of a transform in all partitions. The caller has changed the transform

@@ -89,7 +89,12 @@ func (s *Service) halt(ctx context.Context, t *cluster.Transform, why *fatalErro
 	defer cancel()
 	stopped := *t
 	stopped.State, stopped.Cause, stopped.Detail = cluster.TransformStopped, why.cause, printable(why.detail, detailBytesMax)
-	_, err := s.cfg.Controller.SetTransform(ctx, stopped)
+	// These texts count for the user. Those of many transforms would fill the room of other users.
+	_, err := s.setFor(ctx, &t.User, stopped)
+	if errors.Is(err, cluster.ErrPolicy) {
+		stopped.Cause, stopped.Detail = "the cluster has no room to store why: the broker's log has the cause", ""
+		_, err = s.cfg.Controller.SetTransform(ctx, stopped)
+	}
 	if errors.Is(err, cluster.ErrTransformChanged) {
 		return nil
 	}

@@ -35,7 +35,9 @@ const (
 
 // withCode starts packed code without the right to write schemas, and calls use. It sets
 // program.Code. The caller first waits for its turn, because code takes much memory.
-func (c *caller) withCode(ctx context.Context, turns *fair.Capped, as *client, program *guest.Program, packed []byte, use func(*trial.Trial) error) (err error) {
+func (c *caller) withCode(ctx context.Context, turns *fair.Capped, as *client, program *guest.Program, packed []byte,
+	use func(*trial.Trial) error,
+) (err error) {
 	turn := turns.Reserve(ctx, c.fairClient(), 1)
 	defer turn.Release()
 	if turn == nil {
