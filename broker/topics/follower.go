@@ -15,6 +15,9 @@ import (
 // retryAfter is the pause before a failed cleanup of a deleted topic is tried again.
 const retryAfter = 2 * time.Second
 
+// tablesEvery is how long a series of cleanups may keep the tables from following a newer view.
+const tablesEvery = time.Second
+
 // Config is what a Follower needs of its broker.
 type Config struct {
 	Controller *cluster.Controller
@@ -103,8 +106,13 @@ func (f *Follower) follow(ctx context.Context, v *cluster.View) {
 	if l := f.cfg.Controller.Leadership(); l.Leading && l.Ready && f.cfg.Bucket != nil && !f.cfg.ReadOnly {
 		f.tierCoordinators(ctx, v)
 	}
-	failed, current := false, map[cluster.Deletion]bool{}
+	failed, current, followed := false, map[cluster.Deletion]bool{}, time.Now()
 	for _, d := range v.Deletions() {
+		// Thousands of cleanups take minutes, and a new table must not wait for them.
+		if f.cfg.Tables != nil && time.Since(followed) > tablesEvery && ctx.Err() == nil {
+			f.cfg.Tables.Follow(ctx, f.cfg.Controller.View())
+			followed = time.Now()
+		}
 		current[*d] = true
 		if f.cfg.Bucket != nil {
 			f.cfg.Bucket.Forget(d.Topic)
