@@ -70,11 +70,23 @@ func (x *extent) appendTo(b []byte) []byte {
 	return b
 }
 
-func decodeExtent(r *wire.Reader) extent {
+// extentDecoder decodes the extents of one partition. Each of them repeats all open transactions,
+// which can add up to gigabytes. So only the first extent of a leader keeps each one.
+type extentDecoder map[reportedOpen]bool
+
+type reportedOpen struct {
+	logio.OpenTransaction
+	by record.LeaderEpoch
+}
+
+func (seen extentDecoder) decode(r *wire.Reader) extent {
 	x := extent{piece: decodePiece(r), Epoch: record.LeaderEpoch(r.Int64()),
 		HighWatermark: record.Offset(r.Int64()), LastStable: record.Offset(r.Int64()), LogStart: record.Offset(r.Int64())}
 	for range r.Int64() {
-		x.Open = append(x.Open, logio.OpenTransaction{ProducerID: r.Int64(), FirstOffset: record.Offset(r.Int64()), Began: r.Int64()})
+		o := logio.OpenTransaction{ProducerID: r.Int64(), FirstOffset: record.Offset(r.Int64()), Began: r.Int64()}
+		if report := (reportedOpen{o, x.Epoch}); !seen[report] {
+			seen[report], x.Open = true, append(x.Open, o)
+		}
 	}
 	return x
 }

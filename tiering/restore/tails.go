@@ -172,6 +172,7 @@ func (t *tails) take(id record.PartitionID) (*tailLog, error) {
 	p := cmp.Or(t.byID[id], &partitionExtents{})
 	delete(t.byID, id)
 	t.mu.Unlock()
+	decodeExtent := extentDecoder{}.decode
 	list := decodeAll(make([]extent, 0, p.count), p.pending, decodeExtent)
 	for _, b := range p.blocks {
 		encoded, err := t.cfg.Work.readBlock(b)
