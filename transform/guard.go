@@ -90,9 +90,15 @@ func (s *Service) halt(ctx context.Context, t *cluster.Transform, why *fatalErro
 	stopped := *t
 	stopped.State, stopped.Cause, stopped.Detail = cluster.TransformStopped, why.cause, printable(why.detail, detailBytesMax)
 	// These texts count for the user. Those of many transforms would fill the room of other users.
-	_, err := s.setFor(ctx, &t.User, stopped)
+	asUser, stop := context.WithTimeout(ctx, stopTimeout/5)
+	defer stop()
+	_, err := s.setFor(asUser, &t.User, stopped)
 	if errors.Is(err, cluster.ErrPolicy) {
-		stopped.Cause, stopped.Detail = "the cluster has no room to store why: the broker's log has the cause", ""
+		s.printCause(&stopped)
+		stopped.Cause, stopped.Detail = "there is no room to store why: see 'tidewater transform logs', or the brokers' logs", ""
+	}
+	// A stop must not wait for the user's other changes. The revision keeps it from applying twice.
+	if errors.Is(err, cluster.ErrPolicy) || err != nil && asUser.Err() != nil {
 		_, err = s.cfg.Controller.SetTransform(ctx, stopped)
 	}
 	if errors.Is(err, cluster.ErrTransformChanged) {
@@ -102,6 +108,16 @@ func (s *Service) halt(ctx context.Context, t *cluster.Transform, why *fatalErro
 		s.cfg.Log.Warn("transform stopped", "transform", t.Name, "cause", why.cause)
 	}
 	return err
+}
+
+// printCause adds to a transform's log why it has stopped, if it has run on this broker.
+func (s *Service) printCause(t *cluster.Transform) {
+	s.mu.Lock()
+	h := s.histories[t.Name]
+	s.mu.Unlock()
+	if h != nil && h.input == t.Input {
+		h.print(true, "tidewater: "+t.Cause+". "+t.Detail)
+	}
 }
 
 // printable returns at most bytesMax of a text that untrusted code has made, without the characters
