@@ -122,6 +122,7 @@ func CloseLog(ctx context.Context, store objstore.Store, dir manifest.Dir, write
 func SaveDeleted(ctx context.Context, cfg Config, l manifest.Layout, topics []Topic) error {
 	cfg.EndAtDamage = true
 	tails := newTails(cfg, l, topics)
+	tails.onlySaves = true
 	if err := tails.read(ctx); err != nil {
 		return err
 	}

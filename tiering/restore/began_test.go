@@ -31,3 +31,12 @@ func TestRepeatedOpenTransactionsAreKeptOnce(t *testing.T) {
 		t.Errorf("%d entries are kept for two transactions and two leaders, with the times %v", kept, got)
 	}
 }
+
+func TestSavingKeepsNoOpenTransactions(t *testing.T) {
+	all := newTails(Config{}, manifest.Layout{}, nil)
+	all.onlySaves = true
+	err := all.add(0, &manifest.Tail{Extents: []manifest.Extent{{Open: make([]logio.OpenTransaction, 5000)}}}, []int64{-1})
+	if err != nil || all.pendingBytes > 100 {
+		t.Errorf("one extent takes %d bytes of scratch space: %v", all.pendingBytes, err)
+	}
+}

@@ -135,6 +135,7 @@ func (e *IncarnationCleaner) saveTails(ctx context.Context, old manifest.Layout,
 	cfg := Config{Store: e.Store, AtOnce: e.AtOnce, Work: NewWorkspace(e.ScratchDir), EndAtDamage: expired}
 	defer cfg.Work.Close()
 	tails := newTails(cfg, old, nil)
+	tails.onlySaves = true
 	if err := tails.read(ctx); err != nil {
 		return err
 	}

@@ -31,6 +31,9 @@ type tails struct {
 	only map[record.TopicID]bool
 	// headsOnly says that the caller needs few batches, so none is downloaded in advance.
 	headsOnly bool
+	// onlySaves says that the caller ends no transactions. Each object repeats all open ones, so
+	// their lists could fill the disk of a running broker.
+	onlySaves bool
 	ran       bool // a broker of the incarnation reached the bucket
 	objects   []tailObject
 	// headBytes is the size of the head that was read last.
@@ -130,6 +133,9 @@ func (t *tails) add(object uint32, head *manifest.Tail, scratch []int64) error {
 		kept := extent{
 			piece: piece{Base: x.Base, Next: x.Next, Length: x.Length, crc: x.CRC, object: object, position: head.HeadBytes + x.Position, scratch: scratch[i]},
 			Epoch: x.Epoch, HighWatermark: x.HighWatermark, LastStable: x.LastStable, LogStart: x.LogStart, Open: x.Open,
+		}
+		if t.onlySaves {
+			kept.Open = nil
 		}
 		before := len(p.pending)
 		p.pending, p.count, p.hasData = kept.appendTo(p.pending), p.count+1, p.hasData || x.Length > 0
