@@ -86,6 +86,7 @@ func (r *runner) allTasks() []*task {
 }
 
 func (r *runner) run(ctx context.Context) {
+	defer r.s.Wake()
 	defer close(r.done)
 	defer r.lead(nil)
 	defer r.endGuest()

@@ -80,6 +80,7 @@ type Service struct {
 
 	mu        sync.Mutex
 	runners   map[string]*runner // by the name of the transform
+	stopping  map[string]*runner // only Run uses it
 	histories map[string]*history
 }
 
@@ -96,7 +97,7 @@ const (
 
 // NewService returns a Service that refuses calls until Open.
 func NewService() *Service {
-	return &Service{wake: make(chan struct{}, 1), runners: map[string]*runner{}, histories: map[string]*history{},
+	return &Service{wake: make(chan struct{}, 1), runners: map[string]*runner{}, stopping: map[string]*runner{}, histories: map[string]*history{},
 		largeBatches: fair.NewTurns(largeBatchesMax, 1), sources: fair.NewTurns(sourcesMax, 1), schemaCalls: fair.NewTurns(schemaCallsMax, 1)}
 }
 
@@ -125,7 +126,12 @@ func (s *Service) Wake() { loop.Wake(s.wake) }
 
 // Run runs transforms until ctx ends.
 func (s *Service) Run(ctx context.Context) error {
-	defer s.stopRunners(func(*runner) bool { return true })
+	defer func() {
+		s.stopRunners(func(*runner) bool { return true })
+		for _, r := range s.stopping {
+			<-r.done
+		}
+	}()
 	for {
 		v := s.cfg.Controller.View()
 		s.follow(ctx, v)
@@ -167,6 +173,9 @@ func (s *Service) follow(ctx context.Context, v *cluster.View) {
 		return v.Transform(name) == nil || v.Transform(name).Input != h.input
 	})
 	for name, partitions := range led { // order does not matter
+		if s.stopping[name] != nil {
+			continue // its end wakes Run
+		}
 		if t := v.Transform(name); s.runners[name] == nil {
 			if s.histories[name] == nil {
 				s.histories[name] = &history{input: t.Input}
@@ -177,19 +186,23 @@ func (s *Service) follow(ctx context.Context, v *cluster.View) {
 	}
 }
 
-// stopRunners stops the chosen runners, and waits for them.
+// stopRunners tells the chosen runners to stop, and forgets those that have ended. It does not
+// wait, because a slow runner would delay the transforms of all users.
 func (s *Service) stopRunners(chosen func(*runner) bool) {
-	var stopping []*runner
 	s.mu.Lock()
+	defer s.mu.Unlock()
 	for name, r := range s.runners {
 		if chosen(r) {
 			r.cancel()
-			stopping = append(stopping, r)
+			s.stopping[name] = r
 			delete(s.runners, name)
 		}
 	}
-	s.mu.Unlock()
-	for _, r := range stopping {
-		<-r.done
+	for name, r := range s.stopping {
+		select {
+		case <-r.done:
+			delete(s.stopping, name)
+		default:
+		}
 	}
 }
