@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -151,10 +152,14 @@ func withClient(r *http.Request, c Client) *http.Request {
 // catalog.ErrUnreadable it returns the table's pointer, too.
 func (s *Server) allowed(r *http.Request, ident catalog.Ident, rights ...Right) (*entry, error) {
 	e, err := s.current(r.Context(), ident)
-	if err != nil {
+	if e == nil {
 		return nil, err
 	}
-	return withRights(r, ident, e, rights...)
+	e, refusal := withRights(r, ident, e, rights...)
+	if err != nil {
+		return nil, cmp.Or(refusal, err)
+	}
+	return e, refusal
 }
 
 // withRights is allowed for the newest entry of a name.

@@ -261,3 +261,22 @@ func TestRefusedCreationDoesNotShowWhetherTheTableExists(t *testing.T) {
 		t.Errorf("%s differs from %s", present, missing)
 	}
 }
+
+// A client can cause such a failure, too, with a request that has no room for more metadata.
+func TestFailedLoadDoesNotShowWhetherTheTableExists(t *testing.T) {
+	store := &objstore.Fault{Store: mem()}
+	setup(t, store)
+	store.Rule = func(c objstore.Call) (e objstore.Effect) {
+		if strings.HasSuffix(c.Key, ".metadata.json") {
+			e.Err = objstore.ErrUnavailable
+		}
+		return e
+	}
+	for _, status := range []int{http.StatusForbidden, http.StatusServiceUnavailable} {
+		s := open(t, store, func(c *server.Config) {
+			c.Access = guard{secret: "x", allowed: func(server.Right, server.Target) bool { return status != http.StatusForbidden }}
+		})
+		expect(t, s, status, "GET /v1/namespaces/n/tables/t", "")
+		expect(t, s, status, "POST /v1/namespaces/n/tables/t", `{"requirements":[],"updates":[]}`)
+	}
+}

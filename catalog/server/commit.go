@@ -179,7 +179,7 @@ func (s *Server) prepare(ctx context.Context, c tableChange) (old *entry, next t
 	if err := c.checkUpdates(); err != nil {
 		return nil, nil, err
 	}
-	if old, err = s.current(ctx, c.Ident); err != nil {
+	if old, err = s.current(ctx, c.Ident); old == nil {
 		return nil, nil, err
 	}
 	// Check rights first. Without them, a client gets the same error for every name.
@@ -187,6 +187,9 @@ func (s *Server) prepare(ctx context.Context, c tableChange) (old *entry, next t
 		if err := c.Allowed(old); err != nil {
 			return nil, nil, err
 		}
+	}
+	if err != nil {
+		return nil, nil, err
 	}
 	if err := cmp.Or(old.fault, reserveLarge(ctx, old.bytes)); err != nil {
 		return nil, nil, err

@@ -350,3 +350,34 @@ func TestSessionsComeInACatalogThatNoRequestCanRead(t *testing.T) {
 	}
 	t.Error("no request gets a session")
 }
+
+// heldListing makes each listing of the whole catalog wait for a value.
+type heldListing struct {
+	objstore.Store
+	next chan struct{}
+}
+
+func (h heldListing) List(ctx context.Context, prefix, after string, most int) (objstore.Page, error) {
+	if strings.HasSuffix(prefix, "catalog/") {
+		<-h.next
+	}
+	return h.Store.List(ctx, prefix, after, most)
+}
+
+func TestAccessDoesNotWaitForALongListing(t *testing.T) {
+	store := heldListing{mem(), make(chan struct{}, 1)}
+	_, made := setup(t, store.Store)
+	var minutes atomic.Int64
+	s := vending(t, store, func(c *server.Config) {
+		c.Now = func() time.Time { return time.Now().Add(time.Duration(minutes.Load()) * time.Minute) }
+	}, server.Read)
+	store.next <- struct{}{}
+	defer close(store.next)
+	for range 2 {
+		wantAccess(t, s, "GET "+tablesOfN+"/t", "", "read "+strings.TrimPrefix(made.Metadata.Location(), "s3://tidewater/"))
+		minutes.Add(20)
+	}
+	if len(store.next) > 0 {
+		t.Error("the catalog was never listed")
+	}
+}

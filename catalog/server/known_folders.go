@@ -104,9 +104,15 @@ func (k *knownFolders) update(dir string, r record, folder string) {
 	}
 }
 
-// refresh reads the folders if they are too old. One caller reads. The others use the last reading
-// meanwhile, and wait only if there is none.
-func (k *knownFolders) refresh(ctx context.Context, now func() time.Time, read func(last folderMap) (folderMap, error)) error {
+// begunReading is what a reading starts with.
+type begunReading struct {
+	last   folderMap // what earlier readings have found
+	recent bool      // one of them has succeeded within readingAgeMax
+}
+
+// begin begins a reading if the folders are too old, and returns nil otherwise. One caller reads,
+// with readFolders. The others use the last reading meanwhile, and wait only if there is none.
+func (k *knownFolders) begin(ctx context.Context, now func() time.Time) (*begunReading, error) {
 	k.mu.Lock()
 	for k.folders == nil && k.reading != nil {
 		ended := k.reading
@@ -114,29 +120,39 @@ func (k *knownFolders) refresh(ctx context.Context, now func() time.Time, read f
 		select {
 		case <-ended:
 		case <-ctx.Done():
-			return ctx.Err()
+			return nil, ctx.Err()
 		}
 		k.mu.Lock()
 	}
+	defer k.mu.Unlock()
 	if k.folders != nil && (k.reading != nil || now().Sub(k.read) <= knownFoldersFor(len(k.folders))) {
-		k.mu.Unlock()
-		return nil
+		return nil, nil
 	}
 	k.reading, k.written = make(chan struct{}), folderMap{}
 	last := folderMap{}
 	maps.Copy(last, k.folders)
 	maps.Copy(last, k.partial)
-	k.mu.Unlock()
+	return &begunReading{last, k.folders != nil && now().Sub(k.read) <= readingAgeMax}, nil
+}
 
+// readFolders does and ends the reading that the caller has begun.
+func (s *Server) readFolders(ctx context.Context, last folderMap) error {
 	// A panic must end the reading too, or no other would ever begin.
 	var all folderMap
-	err := guard.Call(func() (err error) { all, err = read(last); return err })
+	err := guard.Call(func() error {
+		found, err := s.living(ctx, last)
+		if found != nil {
+			all = found.folders
+		}
+		return err
+	})
 
+	k := &s.known
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if err == nil {
 		maps.Copy(all, k.written) // the reading may have passed these tables before
-		k.read, k.folders, k.partial, k.bytes = now(), all, nil, 0
+		k.read, k.folders, k.partial, k.bytes = s.cfg.Now(), all, nil, 0
 		for dir, known := range all {
 			k.bytes += nameBytes(dir, known.folder)
 		}
@@ -162,15 +178,51 @@ func (s *Server) OtherFolders(ctx context.Context, except catalog.Ident) ([]stri
 
 // refreshFolders reads the folders of all tables, if the last reading is too old.
 func (s *Server) refreshFolders(ctx context.Context) error {
+	begun, err := s.known.begin(ctx, s.cfg.Now)
+	if begun == nil {
+		return err
+	}
 	// The reading is for all clients, and has many goroutines. A request's memory is for one of each.
-	ctx = context.WithValue(ctx, reservationKey{}, (*reservation)(nil))
-	return s.known.refresh(ctx, s.cfg.Now, func(last folderMap) (folderMap, error) {
-		all, err := s.living(ctx, last)
-		if all == nil {
-			return nil, err
+	return s.readFolders(context.WithValue(ctx, reservationKey{}, (*reservation)(nil)), begun.last)
+}
+
+// A client waits readingWaitMax for a new reading if the last one is within readingAgeMax.
+// readingTimeMax ends a reading for which nobody waits.
+const (
+	readingWaitMax = 2 * time.Second
+	readingAgeMax  = time.Hour
+	readingTimeMax = 10 * time.Minute
+)
+
+// refreshFoldersBriefly is refreshFolders for a client that waits. Another user's tables can make a
+// reading long. It then goes on alone, and this caller uses the last one, as all other callers do.
+func (s *Server) refreshFoldersBriefly(ctx context.Context) error {
+	k := &s.known
+	begun, err := k.begin(ctx, s.cfg.Now)
+	if begun == nil {
+		return err
+	}
+	var enough <-chan time.Time
+	if begun.recent {
+		enough = time.After(readingWaitMax)
+	}
+	ended := make(chan error, 1)
+	go func() {
+		ctx, stop := context.WithTimeout(context.Background(), readingTimeMax)
+		defer stop()
+		err := s.readFolders(ctx, begun.last)
+		if ended <- err; err != nil {
+			s.cfg.Log.Warn("failed to read the folders of all tables", "error", err)
 		}
-		return all.folders, err
-	})
+	}()
+	select {
+	case err := <-ended:
+		return err
+	case <-enough:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 }
 
 // overlapping returns where the pointers are of the other tables whose folders overlap with one.

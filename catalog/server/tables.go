@@ -33,7 +33,8 @@ func (s *Server) latest(ctx context.Context, ident catalog.Ident) (*entry, error
 }
 
 // current is latest, but returns a table that cannot be read as an entry with a fault. Such a table
-// still has an owner, and can be dropped or replaced.
+// still has an owner, and can be dropped or replaced. If only the metadata fail to load, the error
+// comes with an entry, too. It shows that the table exists, so callers check rights first.
 func (s *Server) current(ctx context.Context, ident catalog.Ident) (*entry, error) {
 	if err := ident.Validate(); err != nil {
 		return nil, err
@@ -56,7 +57,7 @@ func (s *Server) current(ctx context.Context, ident catalog.Ident) (*entry, erro
 		if errors.Is(err, errBadMetadata) {
 			fault = err
 		} else if err != nil {
-			return nil, err
+			return &entry{record: r, fault: err}, err
 		}
 	}
 	if fault != nil {
