@@ -244,6 +244,9 @@ func (c *Controller) proposeWithinLimits(ctx context.Context, cmd Command, by re
 	if err == nil && c.cfg.stoppedFor(cmd) && (validateOnly || !revokes(cmd)) {
 		err = c.cfg.refusal()
 	}
+	if err == nil {
+		err = c.turns.large.admit(p, cmd, validateOnly)
+	}
 	if err != nil || validateOnly {
 		return nil, err
 	}

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"tidewater/broker/peer"
 	"tidewater/internal/record"
 )
@@ -51,5 +53,13 @@ func TestTooLargeStateIsNamed(t *testing.T) {
 	s.putTopic(id, &Topic{ID: id, Name: "t", Configs: map[string]string{"tidewater.iceberg.json.schema": strings.Repeat("x", snapshotBytesMax)}})
 	if _, err := snapshotOf(s.View()); err == nil || !strings.Contains(err.Error(), "properties") {
 		t.Errorf("%v", err)
+	}
+}
+
+func TestLargeSnapshotNeedsFreeSpace(t *testing.T) {
+	c, _, _ := cluster(t, 1)
+	c.store.usage = func() (vfs.DiskUsage, error) { return vfs.DiskUsage{AvailBytes: 10 << 20}, nil }
+	if fits, large := c.store.stage(make([]byte, 3<<20)), c.store.stage(make([]byte, 4<<20)); fits != nil || large == nil {
+		t.Errorf("with 10 MiB free, 3 MiB get %v, and 4 MiB get %v", fits, large)
 	}
 }

@@ -34,6 +34,7 @@ const (
 type store struct {
 	db    *pebble.DB
 	cache *pebble.Cache
+	usage func() (vfs.DiskUsage, error)
 	ran   bool // it had applied entries when it was opened
 }
 
@@ -56,7 +57,7 @@ func openStore(fs vfs.FS, dir string, log *slog.Logger) (*store, *state, error) 
 		cache.Unref()
 		return nil, nil, fmt.Errorf("open controller store %s: %w", dir, err)
 	}
-	s := &store{db: db, cache: cache}
+	s := &store{db: db, cache: cache, usage: func() (vfs.DiskUsage, error) { return fs.GetDiskUsage(dir) }}
 	state, err := s.read()
 	if err != nil {
 		_ = s.close() // return the first error
@@ -138,6 +139,15 @@ func (s *store) read() (*state, error) {
 
 // stage durably stores a metadata snapshot next to the state.
 func (s *store) stage(snapshot []byte) error {
+	// Pebble ends the process if its log finds no space. It logs the snapshot here and in replace, and
+	// flushes it between them. A small one fits in the reserve of a full disk.
+	const copies, smallBytes = 3, 2 << 20
+	if need := copies * uint64(len(snapshot)); len(snapshot) > smallBytes {
+		if disk, err := s.usage(); err == nil && disk.AvailBytes < need {
+			return fmt.Errorf("the cluster's metadata needs %d MiB, and the first data directory has %d MiB free: enlarge its disk",
+				need>>20, disk.AvailBytes>>20)
+		}
+	}
 	if err := s.db.Set([]byte(stagedKey), snapshot, pebble.Sync); err != nil {
 		return fmt.Errorf("stage controller snapshot: %w", err)
 	}

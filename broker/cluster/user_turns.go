@@ -17,13 +17,14 @@ type userTurns struct {
 	// limit, so concurrent changes would otherwise all get the same room.
 	proposing *fair.Capped
 	last      lastParts
+	large     largeChanges
 }
 
 // plansMax and plansPerUser are the limits of userTurns.planning.
 const plansMax, plansPerUser = 64, 2
 
 func newUserTurns() userTurns {
-	return userTurns{planning: fair.NewTurns(plansMax, plansPerUser), proposing: fair.NewTurns(1, 1), last: lastParts{}}
+	return userTurns{planning: fair.NewTurns(plansMax, plansPerUser), proposing: fair.NewTurns(1, 1), last: lastParts{}, large: largeChanges{}}
 }
 
 // await waits for a turn, which the caller releases. It returns nil if the requester is no user.

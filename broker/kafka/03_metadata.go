@@ -213,7 +213,7 @@ func (s *Server) metadataBroker(r *request, b *cluster.Broker) kmsg.MetadataResp
 
 func (s *Server) metadataTopic(h *leaderHints, r *request, t *cluster.Topic) kmsg.MetadataResponseTopic {
 	rt := kmsg.NewMetadataResponseTopic()
-	rt.Topic, rt.TopicID, rt.IsInternal = &t.Name, t.ID, t.Internal
+	rt.Topic, rt.TopicID, rt.IsInternal = new(t.Name), t.ID, t.Internal // a pointer into t would keep this version
 	rt.Partitions = make([]kmsg.MetadataResponseTopicPartition, 0, len(t.Partitions))
 	for i := range t.Partitions {
 		p := &t.Partitions[i]

@@ -29,13 +29,13 @@ func (s *Server) deleteTopics(ctx context.Context, r *request, m *kmsg.DeleteTop
 	for _, name := range m.TopicNames {
 		topics = append(topics, kmsg.DeleteTopicsRequestTopic{Topic: &name})
 	}
-	policies := map[*cluster.Topic]error{} // parsing is slow, and a request can repeat a topic
+	policies := map[topicVersion]error{} // parsing is slow, and a request can repeat a topic
 	for _, t := range topics {
 		rt := kmsg.NewDeleteTopicsResponseTopic()
 		rt.Topic, rt.TopicID = t.Topic, t.TopicID
 		found, err := s.deletable(r, t.Topic, t.TopicID, policies)
 		if err == nil {
-			rt.Topic, rt.TopicID = &found.Name, found.ID
+			rt.Topic, rt.TopicID = new(found.Name), found.ID
 			n := len(found.Partitions)
 			err = r.mutate(n, func() (int, error) { return n, s.cfg.Cluster.DeleteTopic(ctx, found.ID) })
 		}
@@ -45,10 +45,16 @@ func (s *Server) deleteTopics(ctx context.Context, r *request, m *kmsg.DeleteTop
 	return resp
 }
 
+// topicVersion names the properties of a topic without keeping them in memory.
+type topicVersion struct {
+	id         record.TopicID
+	properties uint64
+}
+
 // deleteStrictMin is the first version that knows THROTTLING_QUOTA_EXCEEDED.
 const deleteStrictMin = 5
 
-func (s *Server) deletable(r *request, name *string, id record.TopicID, policies map[*cluster.Topic]error) (*cluster.Topic, error) {
+func (s *Server) deletable(r *request, name *string, id record.TopicID, policies map[topicVersion]error) (*cluster.Topic, error) {
 	var t *cluster.Topic
 	switch {
 	case name != nil && !id.IsZero():
@@ -71,8 +77,9 @@ func (s *Server) deletable(r *request, name *string, id record.TopicID, policies
 	if t.Internal {
 		return nil, refuse(kerr.InvalidRequest, fmt.Sprintf("topic %s is internal and cannot be deleted", t.Name))
 	}
-	if _, checked := policies[t]; !checked {
-		policies[t] = r.needToDeletePolicy(t)
+	version := topicVersion{t.ID, t.ConfigVersion}
+	if _, checked := policies[version]; !checked {
+		policies[version] = r.needToDeletePolicy(t)
 	}
-	return t, policies[t]
+	return t, policies[version]
 }

@@ -126,7 +126,7 @@ func (s *Server) describedError(r *request, name string, err error) kmsg.Describ
 // describeTopic returns the partitions from start up to end.
 func (s *Server) describeTopic(h *leaderHints, r *request, t *cluster.Topic, start, end int32) kmsg.DescribeTopicPartitionsResponseTopic {
 	rt := kmsg.NewDescribeTopicPartitionsResponseTopic()
-	rt.Topic, rt.TopicID, rt.IsInternal = &t.Name, t.ID, t.Internal
+	rt.Topic, rt.TopicID, rt.IsInternal = new(t.Name), t.ID, t.Internal // a pointer into t would keep this version
 	rt.AuthorizedOperations = r.operations(auth.Topic, t.Name)
 	for i := start; i < end; i++ {
 		p := &t.Partitions[i]

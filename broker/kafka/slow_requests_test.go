@@ -82,7 +82,7 @@ func TestDeleteTopicsParsesEachPolicyOnce(t *testing.T) {
 	fake, id := newFakeCluster(), record.TopicID{1}
 	s := newServer(newWorld(fake).config().withDefaults())
 	fake.topics[id] = &cluster.Topic{ID: id, Name: "t", Configs: map[string]string{topicconfig.PolicyMasks: "a: remove; b: remove; c: remove"}}
-	r, policies := &request{access: &access{}}, map[*cluster.Topic]error{}
+	r, policies := &request{access: &access{}}, map[topicVersion]error{}
 	parsing := testing.AllocsPerRun(10, func() { fake.topics[id].Policy() })
 	repeated := testing.AllocsPerRun(10, func() {
 		if _, err := s.deletable(r, nil, id, policies); err != nil {
