@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/record"
 )
 
@@ -62,5 +63,18 @@ func TestExpiredSegmentsWaitForTheLeastSealAge(t *testing.T) {
 				t.Errorf("exhausted %v, after %v: sealWanted is %v", exhausted, age, p.sealWanted)
 			}
 		}
+	}
+}
+
+func TestStartLoadsNoExpiredProducersIntoACrowdedPool(t *testing.T) {
+	w, sent := manyProducers(t)
+	w.close()
+	w.now = w.now.Add(2 * w.p.cfg.ProducerExpiration)
+	w.budget = NewBudget(1<<30, 1<<20)
+	w.budget.producers.Add(fair.Client{}, w.budget.producers.Max()/2+1)
+	w.open()
+	// The batches after the snapshot at 120 count as new.
+	if n := len(w.p.live.producers.byID); n > len(sent)-120 {
+		t.Errorf("%d of %d producers are back", n, len(sent))
 	}
 }

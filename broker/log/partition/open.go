@@ -8,6 +8,7 @@ import (
 	"tidewater/broker/log/journal"
 	"tidewater/broker/log/segment"
 	"tidewater/internal/record"
+	"tidewater/internal/topicconfig"
 )
 
 // Open opens the partition in the state at its group's mark. The caller then starts the group with
@@ -18,6 +19,7 @@ func Open(cfg Config) (*Partition, error) {
 		return nil, err
 	}
 	p := &Partition{cfg: cfg, settings: cfg.Settings, remote: cfg.Remote}
+	p.cfg.Settings = topicconfig.Settings{} // they can be large, and Configure replaces only p.settings
 	if err := p.open(); err != nil {
 		return nil, fmt.Errorf("open partition %s: %w", p.Name(), err)
 	}
@@ -55,7 +57,13 @@ func (p *Partition) open() error {
 	}
 	p.stable.producers.txns.forgetBefore(at.logStart)
 	p.stable.producers.txns.commit(at.next)
+	// An idle partition writes no new mark, so all marks together can have more than fits in memory.
+	// Otherwise retention does this later, when the broker knows the cluster's newest settings.
+	if limit := p.cfg.Budget.producers; limit.Used() > limit.Max()/2 {
+		p.stable.producers.expire(p.producersExpireBefore())
+	}
 	p.live = p.stable.clone()
+	p.chargeProducers()
 	p.marks = position{logStart: at.logStart, archived: at.archived, manifest: at.manifest, floor: at.floor}
 	p.committed, p.durable, p.released, p.highWatermark = mark.Index, mark.Index, mark.Index, at.next
 	p.localStart = at.next

@@ -94,13 +94,18 @@ func (p *Partition) expireProducers() {
 			p.guards = maps.Collect(maps.All(p.guards))
 		}
 	}
-	expiration := p.cfg.ProducerExpiration
-	if p.cfg.ProducerExpirationMin != nil {
-		expiration = max(expiration, p.cfg.ProducerExpirationMin())
-	}
-	before := p.nowMs() - expiration.Milliseconds()
+	before := p.producersExpireBefore()
 	p.live.producers.expire(before)
 	p.stable.producers.expire(before)
 	p.chargeProducers()
 	p.producerCharge.last = fair.Client{}
+}
+
+// producersExpireBefore returns the time of last use, in ms, below which a producer is forgotten.
+func (p *Partition) producersExpireBefore() int64 {
+	expiration := p.cfg.ProducerExpiration
+	if p.cfg.ProducerExpirationMin != nil {
+		expiration = max(expiration, p.cfg.ProducerExpirationMin())
+	}
+	return p.nowMs() - expiration.Milliseconds()
 }
