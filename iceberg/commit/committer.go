@@ -342,7 +342,7 @@ func (c *Committer) plan(ctx context.Context) (ranges []translate.Range, asked [
 		if r.Marked = c.uploaded[id.Partition]; end >= o.HighWatermark {
 			r.Marked = o.LastStable
 		}
-		if r.Decided, err = c.decided(ctx, id.Partition, from); err != nil {
+		if err := c.findDecided(ctx, &r, decidedWordsMax/len(sources)); err != nil {
 			return nil, nil, err
 		}
 		ranges = append(ranges, r)

@@ -11,6 +11,7 @@ import (
 
 	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
+	"tidewater/internal/phrase"
 )
 
 // applyLayout gives the table the topic's partition spec, if that has changed. The spec applies to
@@ -29,7 +30,8 @@ func (c *Committer) applyLayout(ctx context.Context) error {
 	}
 	spec, unfit := nextSpec(t, topic.PartitionSpec)
 	if unfit != nil {
-		c.unapplied = errors.Join(c.unapplied, unfit)
+		// The text can name a column of a megabyte, and stay after the topic has dropped the spec.
+		c.unapplied = errors.Join(c.unapplied, errors.New(phrase.Message(unfit.Error())))
 		return nil
 	}
 	requirements := append(t.Requirements(), icetable.AssertDefaultSpecID(t.Meta.DefaultPartitionSpec()))

@@ -19,6 +19,7 @@ import (
 	"tidewater/internal/limit/turns"
 	"tidewater/internal/logio"
 	"tidewater/internal/observe/tracing"
+	"tidewater/internal/phrase"
 	"tidewater/internal/tablefile"
 )
 
@@ -226,7 +227,7 @@ func (l *Loop) round(ctx context.Context) (round Round, err error) {
 		round, err = l.c.RunOnce(ctx)
 		return err
 	})
-	err = l.limitUnfinished(ctx, err)
+	err = keptError(l.limitUnfinished(ctx, err))
 	endTrace(work, l.c.cfg.Ident, round, err)
 	l.c.uploaded = nil
 
@@ -255,6 +256,19 @@ func (l *Loop) round(ctx context.Context) (round Round, err error) {
 		l.logged = err
 	}
 	return round, err
+}
+
+// keptError limits the error that a table keeps until its next round. Any error can quote a user's
+// file or property. One that stops the table is short already, and must keep its type.
+func keptError(err error) error {
+	const bytesMax = 32 << 10
+	if err == nil || len(err.Error()) <= bytesMax {
+		return err
+	}
+	if stopped, ok := errors.AsType[*snapshot.StoppedError](err); ok {
+		return stopped
+	}
+	return errors.New(phrase.Message(err.Error()))
 }
 
 // logFailure logs the error of a round, unless the round before had the same one.

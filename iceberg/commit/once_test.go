@@ -3,6 +3,8 @@ package commit
 import (
 	"context"
 	"errors"
+	"slices"
+	"strings"
 	"testing"
 
 	ice "github.com/apache/iceberg-go"
@@ -136,5 +138,34 @@ func TestTableOfAThirdTopicStays(t *testing.T) {
 	}
 	if found, err := snapshot.DeadLetters(t.Context(), w.catalog, ident(), old.Topic); !errors.Is(err, catalog.ErrNoTable) {
 		t.Errorf("dead letters of a topic that has none: %+v, %v", found, err)
+	}
+}
+
+// The dead letters of a dropped table can be ahead by the whole topic.
+func TestManyDecidedOffsetsShortenTheRange(t *testing.T) {
+	w := newWorld(t, 1, true)
+	c := w.committer()
+	w.parts[0].AppendValues(slices.Repeat([]string{`{"carrier": "UA"}`, `bad`}, 1000)...)
+	w.drain(c)
+	for from := record.Offset(0); from < 2000; {
+		r := translate.Range{Source: w.parts[0], From: from, To: 2000}
+		if err := c.findDecided(t.Context(), &r, 4); err != nil || len(r.Decided) > 4 || r.To <= from || r.To < 2000 && r.Marked < r.To {
+			t.Fatalf("got %+v, %v", r, err)
+		}
+		for ; from < r.To; from++ {
+			if r.Decided.Has(from) != (from%2 == 1) {
+				t.Fatalf("offset %d is wrong in %+v", from, r)
+			}
+		}
+	}
+}
+
+func TestTableKeepsNoLongError(t *testing.T) {
+	long, stopped := errors.New(strings.Repeat("x", 1<<20)), &snapshot.StoppedError{}
+	if got := keptError(long); len(got.Error()) > 5<<10 || errors.Is(got, long) {
+		t.Errorf("%d bytes are kept", len(got.Error()))
+	}
+	if got := keptError(errors.Join(long, stopped)); !errors.Is(got, stopped) || errors.Is(got, long) {
+		t.Errorf("a stop becomes %.100v", got)
 	}
 }

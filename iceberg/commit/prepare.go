@@ -56,7 +56,7 @@ func (c *Committer) deadLetters() bool {
 
 // prepareDead loads or creates the table of dead letters. It loads an existing one even if the
 // topic no longer makes dead letters: after a crash that table may be ahead of the topic's table
-// (decided).
+// (findDecided).
 func (c *Committer) prepareDead(ctx context.Context) error {
 	c.tables.Dead = nil
 	letters := &snapshot.Table{Config: c.tables.Config}

@@ -34,6 +34,10 @@ func tablesVersion(ctx context.Context, c *Committer) (version string) {
 	for _, t := range c.tables.All() {
 		if got, err := c.cfg.Catalog.LoadTable(ctx, t.Ident); err == nil {
 			version += got.MetadataLocation + "\n"
+			// Only the newest metadata count as memory, and no round may get as far as the dead letters.
+			if t == c.tables.Dead && !c.ready && c.pending == nil {
+				_ = t.Set(got.Metadata) // prepareDead reports the error
+			}
 		}
 	}
 	return version

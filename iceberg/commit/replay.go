@@ -254,7 +254,7 @@ func (r *letterReplay) withRows(ctx context.Context, letters *scan.Table, parts 
 }
 
 // passed reports whether the topic's table has passed an offset. A letter above its offsets belongs
-// to a round that is not complete (decided).
+// to a round that is not complete (findDecided).
 func (r *letterReplay) passed(partition int32, offset record.Offset) bool {
 	m := r.tables.Main.Offsets.Marks[partition]
 	return m.Start <= offset && offset < m.End

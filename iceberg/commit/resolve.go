@@ -12,26 +12,40 @@ import (
 	"tidewater/internal/record"
 )
 
-// decided returns the offsets of partition p, from an offset on, that are in the dead-letter table
-// although the topic's table has not passed them. A crash, or another committer, came between the
-// two commits. These records are dead letters for good: translating them again could write them
-// twice, or also as rows if the topic's schema has changed since.
-func (c *Committer) decided(ctx context.Context, p int32, from record.Offset) (translate.OffsetSet, error) {
+// decidedWordsMax limits the sets Decided of one round to about 5 MiB.
+const decidedWordsMax = 1 << 18
+
+// findDecided sets r.Decided to the offsets that are in the dead-letter table although the topic's
+// table has not passed them. A crash, or another committer, came between the two commits. These
+// records are dead letters for good: translating them again could write them twice, or also as rows
+// if the topic's schema has changed since. It shortens r until the set fits in wordsMax.
+func (c *Committer) findDecided(ctx context.Context, r *translate.Range, wordsMax int) error {
 	if c.tables.Dead == nil {
-		return nil, nil
+		return nil
 	}
+	p := r.Source.ID().Partition
 	m, ok := c.tables.Dead.Offsets.Marks[p]
 	// Normally both tables end at the same offset, and nothing has to be read.
-	if !ok || m.End <= from {
-		return nil, nil
+	if !ok || m.End <= r.From {
+		return nil
 	}
-	out := translate.OffsetSet{}
-	rows := c.tables.Dead.Rows()
-	err := rows.OffsetsBetween(ctx, p, int64(from), int64(m.End), func(offset int64) { out.Add(record.Offset(offset)) })
+	r.Decided = translate.OffsetSet{}
+	err := c.tables.Dead.Rows().OffsetsBetween(ctx, p, int64(r.From), int64(m.End), func(offset int64) {
+		if record.Offset(offset) < r.To {
+			r.Decided.Add(record.Offset(offset))
+		}
+		for len(r.Decided) > max(wordsMax, 2) {
+			// The new end may be inside a transaction. The dead-letter table has passed only those whose
+			// markers are uploaded.
+			r.To = r.From + (min(r.To, m.End)-r.From)/2
+			r.Marked = max(r.Marked, r.To)
+			r.Decided.DropWordsAbove(r.To)
+		}
+	})
 	if err != nil {
-		return nil, fmt.Errorf("read dead letters of partition %d: %w", p, err)
+		return fmt.Errorf("read dead letters of partition %d: %w", p, err)
 	}
-	return out, nil
+	return nil
 }
 
 // Resolve applies an operator's choice for a stopped table: it commits offsets that match the main

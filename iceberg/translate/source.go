@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"maps"
 
 	ice "github.com/apache/iceberg-go"
 
@@ -78,6 +79,11 @@ func (s OffsetSet) Add(o record.Offset) { s[o>>6] |= 1 << (o & 63) }
 
 // Has reports whether an offset was added.
 func (s OffsetSet) Has(o record.Offset) bool { return s[o>>6]&(1<<(o&63)) != 0 }
+
+// DropWordsAbove removes the words that have only offsets above o.
+func (s OffsetSet) DropWordsAbove(o record.Offset) {
+	maps.DeleteFunc(s, func(word record.Offset, _ uint64) bool { return word > o>>6 })
+}
 
 // Request is one round.
 type Request struct {

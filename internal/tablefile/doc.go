@@ -28,7 +28,7 @@ func refused(why error) error { return fmt.Errorf("%w: %w", ErrRefused, why) }
 // CutError replaces a very long error by its start, wrapped in ErrRefused. Libraries quote strings
 // of a file, which can have megabytes, and each table keeps its last error.
 func CutError(err error) error {
-	const bytesMax = 64 << 10
+	const bytesMax = 8 << 10
 	if err == nil || len(err.Error()) <= bytesMax {
 		return err
 	}

@@ -167,8 +167,12 @@ func (b *Budget) plain(c *container, bytesMax int) ([]byte, error) {
 		costMax = min(costMax, b.listMax)
 	}
 	for _, key := range keys {
-		if value, ok := c.header[key]; len(value) > schemaBytesMax {
-			return nil, refused(fmt.Errorf("the property %s of its header has more than %d bytes", key, schemaBytesMax))
+		most := 32 // a number or a word, which the library quotes in its errors
+		if key == "partition-spec" {
+			most = schemaBytesMax
+		}
+		if value, ok := c.header[key]; len(value) > most {
+			return nil, refused(fmt.Errorf("the property %s of its header has more than %d bytes", key, most))
 		} else if ok {
 			header = append(header, [2]string{key, value})
 		}

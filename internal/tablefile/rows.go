@@ -44,6 +44,8 @@ const (
 	// In a job, row group and deletes together take at most jobPools times the size of its pool,
 	// and a batch of several rows jobBatchBytesMax.
 	jobPools, jobBatchBytesMax = 3, 16 << 20
+	// A job may have rowCopies of a larger row at once. With the rest, they take at most rowPools.
+	rowCopies, rowPools = 4, 5
 )
 
 var largeReads = semaphore.NewWeighted(largeReadsMax)
@@ -171,6 +173,8 @@ func (r *Rows) reserve(held, deletes int64) error {
 		return refused(fmt.Errorf("the deletes for one data file need more than %d MiB of memory", r.plan.limit(deletesBytesMax)>>20))
 	case r.job != nil && ofJob > r.heldMax:
 		return refused(fmt.Errorf("a row group and its deletes need more than %d MiB, a limit that grows with the broker's setting memory", r.heldMax>>20))
+	case r.job != nil && r.batch > jobBatchBytesMax && ofJob+rowCopies*r.batch > rowPools*r.job.PoolBytes():
+		return refused(fmt.Errorf("a row of %d MiB and its row group need too much memory; raise the broker's setting memory", r.batch>>20))
 	case r.closed:
 	case r.job.Overloaded():
 		return ErrOverloaded
