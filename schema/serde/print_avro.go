@@ -132,8 +132,27 @@ func (p *avroPrinter) blocks(t *avro.Type, depth int) bool {
 
 func (p *avroPrinter) text() bool {
 	b, ok := p.AvroString()
+	b, whole := p.clip(b)
 	p.out = AppendQuoted(p.out, string(b))
-	return ok
+	return ok && whole
+}
+
+// clip cuts a string just after its text exceeds bytesMax, and then fails. A control character
+// takes six bytes. Tables use the other style, in a worker, and accept a long last value.
+func (p *avroPrinter) clip(b []byte) (_ []byte, whole bool) {
+	room := p.bytesMax - (len(p.out) - p.start)
+	if p.style != Standard || 6*len(b) <= room {
+		return b, true
+	}
+	for i, c := range b {
+		if room--; c < ' ' {
+			room -= 5
+		}
+		if room < 0 {
+			return b[:i+1], p.Fail("its text has more than %d bytes", p.bytesMax)
+		}
+	}
+	return b, true
 }
 
 func (p *avroPrinter) scalar(t *avro.Type) bool {
@@ -167,12 +186,13 @@ func (p *avroPrinter) scalar(t *avro.Type) bool {
 		p.out = append(base64.StdEncoding.AppendEncode(append(p.out, '"'), b), '"')
 		return ok
 	}
+	b, whole := p.clip(b)
 	var text []byte
 	for _, c := range b {
 		text = utf8.AppendRune(text, rune(c))
 	}
 	p.out = AppendQuoted(p.out, string(text))
-	return ok
+	return ok && whole
 }
 
 // moment writes a date or time in ISO 8601, or its count if that is out of range.
