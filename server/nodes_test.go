@@ -310,8 +310,8 @@ func TestRollingRestartIsNotSeen(t *testing.T) {
 	ns.topic(1, "t", partitions, nil)
 	start := kgo.ConsumeResetOffset(kgo.NewOffset().AtStart())
 	groups := map[string]func() int{
-		"classic": consumeAll(t, ns.client(kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"), start)),
-		"consumer": consumeAll(t, ns.client(kgo.ConsumerGroup("h"), kgo.ConsumeTopics("t"), start,
+		"classic": consumeAll(t, ns.client(kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"), start, retryRefused)),
+		"consumer": consumeAll(t, ns.client(kgo.ConsumerGroup("h"), kgo.ConsumeTopics("t"), start, retryRefused,
 			kgo.ServerSideBalancer(), kgo.Balancers(kgo.StickyBalancer()))),
 	}
 	l := ns.load("t")

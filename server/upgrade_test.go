@@ -3,12 +3,15 @@ package server
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -142,7 +145,7 @@ func TestRollingUpgrade(t *testing.T) {
 	if _, err := kadm.NewClient(u.client).CreateTopic(t.Context(), partitions, 3, nil, "t"); err != nil {
 		t.Fatal(err)
 	}
-	consumed := consumeAll(t, open("consumer", kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart())))
+	consumed := consumeAll(t, open("consumer", retryRefused, kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart())))
 	l := startLoad(t, open("producer", kgo.DefaultProduceTopic("t"), kgo.ProducerLinger(0)))
 	l.more(t, 50)
 	joined(t, consumed)
@@ -192,3 +195,14 @@ func TestRollingUpgrade(t *testing.T) {
 	})
 	t.Logf("%d records; the longest pause between acks was %s", l.count(), l.gap)
 }
+
+// retryRefused makes franz-go retry a refused connection as it does after a timeout. By default,
+// some of its requests fail at once if they meet a stopped broker, which no cluster can prevent.
+// A refusal that outlasts the retries is still an error.
+var retryRefused = kgo.Dialer(func(ctx context.Context, network, addr string) (net.Conn, error) {
+	conn, err := new(net.Dialer).DialContext(ctx, network, addr)
+	if errors.Is(err, syscall.ECONNREFUSED) {
+		err = &net.OpError{Op: "dial", Net: network, Err: os.NewSyscallError(err.Error(), syscall.ETIMEDOUT)}
+	}
+	return conn, err
+})
