@@ -52,9 +52,11 @@ const (
 // diskSpace is the disk space of a data directory, as last read. It is safe for concurrent use.
 type diskSpace struct {
 	mu          sync.Mutex
-	free, total int64      // bytes; 0 and 0 before the first look
-	fullAt      time.Time  // when the disk was last seen full
-	overdraft   *overdraft // nil while the owed space is unused
+	free, total int64     // bytes; 0 and 0 before the first look
+	fullAt      time.Time // when the disk was last seen full
+	// journalFullSince is zero while the journal takes entries.
+	journalFullSince time.Time
+	overdraft        *overdraft // nil while the owed space is unused
 
 	freed atomic.Int64 // bytes of local segments that were removed for want of space
 	owed  atomic.Int64 // see owed_space.go
@@ -87,6 +89,11 @@ func (s *diskSpace) look(now time.Time, free, total int64, journalFull bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.free, s.total = free, total
+	if !journalFull {
+		s.journalFullSince = time.Time{}
+	} else if s.journalFullSince.IsZero() {
+		s.journalFullSince = now
+	}
 	bound := s.bound(fullShare, fullBytesMax)
 	if now.Sub(s.fullAt) < steadyAfter {
 		bound *= 2 // a disk that hovers around the bound stays full
@@ -94,6 +101,13 @@ func (s *diskSpace) look(now time.Time, free, total int64, journalFull bool) {
 	if free < bound || free <= 0 || journalFull && free < 2*journal.FileBytesDefault {
 		s.fullAt = now
 	}
+}
+
+// journalStuck reports whether the journal has refused entries for longer than after a burst.
+func (s *diskSpace) journalStuck(now time.Time) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return !s.journalFullSince.IsZero() && now.Sub(s.journalFullSince) >= 10*time.Second
 }
 
 // refused records that a write has found no space.
@@ -257,6 +271,10 @@ func (ds *Dirs) Problems(now time.Time) (out []problem.Problem) {
 		if now.Sub(time.Unix(d.space.copyPausedAt.Load(), 0)) < pauseShownFor {
 			out = append(out, problem.Problem{Cause: fmt.Sprintf("replicas in data directory %s do not catch up, because its disk is nearly full", d.Path),
 				Remedy: pausedCopyRemedy + ". Until then, their partitions have one copy less"})
+		}
+		if d.space.journalStuck(now) && !d.Full() {
+			out = append(out, problem.Problem{Cause: fmt.Sprintf("the journal of data directory %s is full, so its partitions take no records", d.Path),
+				Remedy: "start brokers that are down, repair offline replicas, and check the speed of the disk"})
 		}
 		if what := d.space.problem(now); what != "" {
 			if lasts, fills := d.lasts(0); fills && !d.Full() {

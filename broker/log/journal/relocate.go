@@ -2,6 +2,7 @@ package journal
 
 import (
 	"errors"
+	"math"
 
 	"go.etcd.io/raft/v3/raftpb"
 
@@ -41,10 +42,14 @@ func (j *Journal) Relocate(id record.PartitionID, entries []raftpb.Entry) (reloc
 	return true, nil
 }
 
-// carry writes the record.
+// A record that needs a larger file than usual is written only if it is at most this part of the
+// live journal. Otherwise the journal would do little but copy it.
+const oversizeShare = 3
+
+// relocate writes the record.
 func (j *Journal) relocate(f *frame) error {
 	size := f.size()
-	if size > j.entryBytesMax() {
+	if size > max(j.entryBytesMax(), min(j.LiveBytes()/oversizeShare, math.MaxInt32)) {
 		return ErrFull
 	}
 	// A small record may use the last free file, as a state may, because it helps to free others.

@@ -1,11 +1,13 @@
 package journal
 
 import (
+	"errors"
 	"testing"
 
 	"go.etcd.io/raft/v3/raftpb"
 
 	"tidewater/internal/disk"
+	"tidewater/internal/record"
 )
 
 // Relocate writes uncommitted entries again, so that their old journal file can be reused. Since
@@ -40,8 +42,8 @@ func TestCarrySkipsReplacedEntries(t *testing.T) {
 	}
 }
 
-// The uncommitted entries of a group are larger than a file. They cannot be written again as one
-// record, so Relocate leaves them where they are.
+// The uncommitted entries of a group are larger than a file, and most of the journal. A copy would
+// free nothing, so Relocate leaves them where they are.
 func TestCarryLeavesMoreThanAFileInPlace(t *testing.T) {
 	mem := disk.NewMem(0)
 	cfg := small(mem)
@@ -58,5 +60,37 @@ func TestCarryLeavesMoreThanAFileInPlace(t *testing.T) {
 	_, groups := mustOpen(t, cfg)
 	if diff := truth.equal(groups); diff != "" {
 		t.Errorf("after a restart: %s", diff)
+	}
+}
+
+// A group without a majority can have more uncommitted entries than a file takes. They must not
+// keep the journal full for all other groups.
+func TestMoreThanAFileIsRelocatedFromALongJournal(t *testing.T) {
+	for _, flush := range []bool{true, false} {
+		mem := disk.NewMem(0)
+		cfg := small(mem)
+		cfg.LiveBytesMax = 8 * cfg.FileBytes
+		j, truth := flushed(t, cfg, 20)
+		for i := uint64(1); j.LiveBytes() < cfg.LiveBytesMax; i++ {
+			for _, w := range []Write{{Entries: []raftpb.Entry{entry(i, 1, 5000)}}, {Mark: &CheckpointMark{Index: record.Index(i), Term: 1}}} {
+				w.Group = testID(1)
+				must(t, errors.Join(j.Append(w), j.Flush()))
+				truth.apply(w)
+			}
+		}
+		if relocated, err := j.Relocate(testID(0), truth[testID(0)].Entries); !relocated || err != nil {
+			t.Fatalf("Relocate: %v, %v", relocated, err)
+		}
+		if flush {
+			must(t, j.Flush())
+			if full, err := j.Full(); full || err != nil {
+				t.Errorf("Full: %v, %v", full, err)
+			}
+		}
+		kill(mem)
+		_, groups := mustOpen(t, cfg)
+		if diff := truth.equal(groups); diff != "" {
+			t.Errorf("after a restart, with flush %v: %s", flush, diff)
+		}
 	}
 }
