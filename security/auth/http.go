@@ -2,6 +2,7 @@ package auth
 
 import (
 	"errors"
+	"fmt"
 	"net/http"
 	"slices"
 	"strings"
@@ -12,6 +13,8 @@ import (
 // ErrNoCredentials: the request has no name and password. That is no failed login: many clients
 // send them only after the first response asked for them.
 var ErrNoCredentials = errors.New("the request has no credentials")
+
+var errNoTokens = fmt.Errorf("%w: this port does not know the bearer token; log in with user and password", ErrDenied)
 
 // BearerOf returns the token in a request's Authorization header, and false if there is none.
 func BearerOf(r *http.Request) (string, bool) {
@@ -36,6 +39,10 @@ func (l *Logins) HTTP(listener string, r *http.Request) (*Login, error) {
 			return nil, ErrDenied // the reason may describe the provider, so only the log has it
 		}
 		return login, nil
+	}
+	if _, ok := BearerOf(r); ok {
+		l.Attempts.Failed(listener, "", from, errNoTokens)
+		return nil, errNoTokens
 	}
 	user, password, ok := r.BasicAuth()
 	if !ok {

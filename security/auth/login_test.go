@@ -4,12 +4,15 @@ import (
 	"bytes"
 	"crypto/pbkdf2"
 	"crypto/rand"
+	"crypto/sha256"
+	"crypto/subtle"
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/asn1"
 	"encoding/base64"
 	"errors"
 	"log/slog"
+	"net/http"
 	"net/netip"
 	"strings"
 	"testing"
@@ -157,5 +160,28 @@ func TestCertificateNames(t *testing.T) {
 		if _, err := ParseCertificateNames(rules); err == nil {
 			t.Errorf("%q is taken", rules)
 		}
+	}
+}
+
+// kcat with librdkafka 2.0.2 sends its nonce twice. No other change of the nonce passes.
+func TestScramAcceptsARepeatedClientNonce(t *testing.T) {
+	l := logins(t)
+	c, _ := l.Credential("alice", ScramSHA256)
+	salted, _ := pbkdf2.Key(sha256.New, "pencil", c.Salt, int(c.Iterations), sha256.Size)
+	for before, want := range map[string]bool{"": true, "abc": true, "xyz": false, "abcabc": false} {
+		e, _ := l.Begin(ScramSHA256, netip.Addr{})
+		answer, _, _ := e.Step([]byte("n,,n=alice,r=abc"))
+		bare := "c=biws,r=" + before + strings.Split(string(answer), ",")[0][len("r="):]
+		proof := ScramSHA256.sign(salted, "Client Key")
+		subtle.XORBytes(proof, proof, ScramSHA256.sign(c.StoredKey, "n=alice,r=abc,"+string(answer)+","+bare))
+		if _, login, err := e.Step([]byte(bare + ",p=" + base64.StdEncoding.EncodeToString(proof))); (login != nil) != want {
+			t.Errorf("with %q before the nonce: %v, %v", before, login, err)
+		}
+	}
+}
+
+func TestUnexpectedBearerTokenIsAFailedLogin(t *testing.T) {
+	if _, err := logins(t).HTTP("proxy", &http.Request{Header: http.Header{"Authorization": {"Bearer x"}}}); !errors.Is(err, ErrDenied) {
+		t.Errorf("got %v", err)
 	}
 }

@@ -29,6 +29,7 @@ type scram struct {
 	login      *Login // of who knows the password; nil lets nobody in
 	header     string // of the client's first message, which its last repeats
 	nonce      string // the client's and ours
+	theirs     string // the client's part of it
 	signed     string // what has been said, as both sides sign it
 	over       bool
 }
@@ -96,7 +97,7 @@ func (s *scram) first(said string) ([]byte, error) {
 	} else {
 		s.credential, s.login = s.logins.credential(user, s.mechanism), &Login{Principal: UserPrincipal(user), ByPassword: true}
 	}
-	s.nonce = nonce + base64.RawStdEncoding.EncodeToString(ours)
+	s.theirs, s.nonce = nonce, nonce+base64.RawStdEncoding.EncodeToString(ours)
 	answer := fmt.Sprintf("r=%s,s=%s,i=%d", s.nonce, base64.StdEncoding.EncodeToString(s.credential.Salt), s.credential.Iterations)
 	s.signed = parts[2] + "," + answer
 	return []byte(answer), nil
@@ -105,7 +106,9 @@ func (s *scram) first(said string) ([]byte, error) {
 func (s *scram) last(said string) ([]byte, error) {
 	bare, proof, ok := strings.Cut(said, ",p=")
 	fields := strings.Split(bare, ",")
-	if !ok || len(fields) < 2 || fields[0] != "c="+base64.StdEncoding.EncodeToString([]byte(s.header)) || fields[1] != "r="+s.nonce {
+	// Older versions of librdkafka repeat their own part of the nonce. The proof still covers ours.
+	nonces := []string{"r=" + s.nonce, "r=" + s.theirs + s.nonce}
+	if !ok || len(fields) < 2 || fields[0] != "c="+base64.StdEncoding.EncodeToString([]byte(s.header)) || !slices.Contains(nonces, fields[1]) {
 		return nil, fmt.Errorf("%w: the last SCRAM message does not match this exchange", ErrDenied)
 	}
 	given, err := base64.StdEncoding.DecodeString(proof)
