@@ -328,3 +328,29 @@ func TestRepeatedOffsetsOfATransactionAreKeptOnce(t *testing.T) {
 		}
 	})
 }
+
+// An open offset is in memory next to the committed one.
+func TestOpenOffsetsDoNotDoubleAFullPool(t *testing.T) {
+	w := newWorld(t)
+	const limit = 1_000_000
+	w.c.storage = newMemoryBudget(limit)
+	w.c.Resign(0)
+	w.c.Lead(0, w.log.Epoch, w.log)
+	w.settle()
+	metadata := strings.Repeat("m", 4000)
+	for g := range 250 {
+		w.c.Submit(Client{}, &kmsg.OffsetCommitRequest{Version: 8, Group: fmt.Sprint(g), Generation: -1, Topics: []kmsg.OffsetCommitRequestTopic{
+			{Topic: "t", Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Metadata: &metadata}}}}}, func(kmsg.Response) {})
+		w.settle()
+	}
+	committed := w.c.OffsetsBytes()
+	for g := range 250 {
+		req := &kmsg.TxnOffsetCommitRequest{Version: 3, Group: fmt.Sprint(g), ProducerID: 7, Generation: -1, Topics: []kmsg.TxnOffsetCommitRequestTopic{
+			{Topic: "t", Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{{Metadata: &metadata}}}}}
+		w.c.SubmitTransactional(Client{}, req, logio.Guard{ID: 1}, func(kmsg.Response) {})
+		w.settle()
+	}
+	if all := w.c.OffsetsBytes(); all == committed || all > limit*9/8 {
+		t.Errorf("%d bytes are committed, and there are %d with the open offsets", committed, all)
+	}
+}

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/record"
 )
 
@@ -16,6 +17,7 @@ type openOffsets struct {
 	byProducer map[int64]map[groupPartition]openOffset
 	deleted    map[int64]int // for deleteInnerKey
 	producers  producerIndex
+	bytesBy    map[fair.Owner]int64 // with those that are being written
 }
 
 // producerIndex has the producers with an open offset for each partition, so that a tombstone need
@@ -66,9 +68,44 @@ type openOffset struct {
 }
 
 // count adds an open offset to what its client has stored, or removes it if sign is -1.
-func (o openOffset) count(storage *memoryBudget, sign int64) {
-	if storage != nil {
-		storage.Add(o.payer.client(), sign*offsetBytes(o.g.id, o.topicPartition, o.offset))
+func (t *openOffsets) count(o openOffset, sign int64) {
+	t.charge(o.payer, sign*offsetBytes(o.g.id, o.topicPartition, o.offset))
+}
+
+func (t *openOffsets) charge(who payer, bytes int64) {
+	if t.storage != nil {
+		t.storage.Add(who.client(), bytes)
+		t.countFor(who, bytes)
+	}
+}
+
+func (t *openOffsets) countFor(who payer, bytes int64) {
+	if t.bytesBy == nil {
+		t.bytesBy = map[fair.Owner]int64{}
+	}
+	owner := who.client().Owner()
+	if t.bytesBy[owner] += bytes; t.bytesBy[owner] == 0 {
+		delete(t.bytesBy, owner)
+	}
+}
+
+// reserve reserves memory for offsets while they are written, next to the committed ones that they
+// will replace. It returns nil without room. A few of each user always fit, so that running
+// applications go on in a full pool.
+func (t *openOffsets) reserve(who payer, groupID string, offsets []commitOffset) (release func()) {
+	const alwaysShare, alwaysBytesMin = 256, 64 << 10
+	var more int64
+	for _, o := range offsets {
+		more += offsetBytes(groupID, o.topicPartition, o.offset)
+	}
+	if t.storage != nil && t.bytesBy[who.client().Owner()]+more > max(t.storage.Max()/alwaysShare, alwaysBytesMin) && !t.storage.fits(who, more) {
+		return nil
+	}
+	t.countFor(who, more)
+	unreserve := t.storage.reserve(who, more)
+	return func() {
+		t.countFor(who, -more)
+		unreserve()
 	}
 }
 
@@ -78,7 +115,7 @@ func (t *openOffsets) add(producer int64, o openOffset) {
 	if t.byProducer == nil {
 		t.byProducer, t.deleted = map[int64]map[groupPartition]openOffset{}, map[int64]int{}
 	}
-	o.count(t.storage, 1)
+	t.count(o, 1)
 	if t.byProducer[producer] == nil {
 		t.byProducer[producer] = map[groupPartition]openOffset{}
 	}
@@ -102,7 +139,7 @@ type groupPartition struct {
 // drop makes the partition of an offset stable again, unless it has other open offsets.
 func (t *openOffsets) drop(o openOffset) {
 	o.g.unsettle(o.topicPartition, -1)
-	o.count(t.storage, -1)
+	t.count(o, -1)
 }
 
 // end removes the transaction of a producer, and returns its offsets. The caller drops each of
@@ -149,7 +186,7 @@ func (t *openOffsets) anyBefore(before record.Offset) bool {
 func (t *openOffsets) release() {
 	for _, list := range t.byProducer { // each by itself
 		for _, o := range list {
-			o.count(t.storage, -1)
+			t.count(o, -1)
 		}
 	}
 	t.storage = nil

@@ -81,12 +81,18 @@ func (c *core) commitOpen(now time.Time, cl Client, req *kmsg.TxnOffsetCommitReq
 	if code == 0 && c.delaysRenewal(now, req.Group, req.ProducerID, offsets) {
 		code = kerr.CoordinatorLoadInProgress.Code // clients retry
 	}
+	var release func()
+	if code == 0 && len(offsets) > 0 {
+		if release = c.open.reserve(cl.payer(), req.Group, offsets); release == nil {
+			code = kerr.CoordinatorLoadInProgress.Code // the user's other transactions will end
+			c.warnFull(now)
+		}
+	}
 	if setCodes(checked, code); code != 0 || len(offsets) == 0 {
 		c.answer(reply, transactionalAnswer(req, checked))
 		return
 	}
 	g := c.groupOf(req.Group, cl.payer(), now)
-	release := g.reserveOffsets(cl.payer(), offsets)
 	records := make([]kv, len(offsets))
 	for i, o := range offsets {
 		records[i] = offsetRecord(g.id, o.topicPartition, o.offset)
