@@ -261,6 +261,10 @@ func (ps *Set) addOwnDisks(l *largeUsers, reports *cluster.FullDisks) {
 				sizes[h.ID()] = h.RequiredBytes()
 			}
 			writers = append(reports.Writers(), ps.dirs.Writers()...)
+			if code := ps.view().TopicByName(cluster.TransformCodeTopic); code != nil {
+				id := record.PartitionID{Topic: code.ID}
+				writers = withUnknownWriter(writers, id, sizes[id])
+			}
 			return bytesByUser(sizes, writers)
 		})
 		d.budget.setLargest(limit.Largest)

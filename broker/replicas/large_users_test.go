@@ -139,3 +139,13 @@ func TestSmallerUserCannotUseUpTheOwedSpace(t *testing.T) {
 		}
 	}
 }
+
+func TestCodeOfUnknownWritersCountsForNobody(t *testing.T) {
+	id := record.PartitionID{}
+	for sent, want := range map[int64]int64{1: 2, 900: 1000} {
+		writers := withUnknownWriter([]cluster.Writer{{User: "bob", Bytes: sent}}, id, 1000)
+		if got := bytesByUser(map[record.PartitionID]int64{id: 1000}, writers); got["bob"] != want {
+			t.Errorf("after %d bytes from bob: %v", sent, got)
+		}
+	}
+}

@@ -220,6 +220,7 @@ func newBudget(pools *memory.Budget) *partition.Budget {
 	pools.Shrinkable(memory.RecentBatches, b.ResizeCache)
 	producers := fair.NewStorageLimit(pools.Size(memory.Producers))
 	producers.Exhausted = pools.Exhausted
+	b.LimitHugeBatches(pools.BatchBytesMax(), pools.Short)
 	b.LimitBodies(pools.BodyBytesMax())
 	b.LimitProducers(producers)
 	pools.Track(memory.Producers, producers.Used)

@@ -136,6 +136,18 @@ func bytesByUser(sizes map[record.PartitionID]int64, writers []cluster.Writer) m
 	return users
 }
 
+// withUnknownWriter is for a partition of this size to which all users write. The counts of a
+// broker that is down are missing, and their bytes must not count for the other writers.
+func withUnknownWriter(writers []cluster.Writer, id record.PartitionID, size int64) []cluster.Writer {
+	unknown := min(size, writersBytesMax) / 2
+	for _, w := range writers {
+		if w.Partition == id {
+			unknown -= w.Bytes
+		}
+	}
+	return append(writers, cluster.Writer{Partition: id, Bytes: max(unknown, 0)})
+}
+
 // keepWriters loads the counts, and saves them until ctx ends.
 func (ps *Set) keepWriters(ctx context.Context) error {
 	if err := ps.dirs.loadWriters(); err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -162,7 +162,7 @@ func TestProxyCommitsNothingToANewTopicOfTheSameName(t *testing.T) {
 // empty answers for ever.
 func TestProxyReportsABatchThatIsTooLarge(t *testing.T) {
 	t.Parallel()
-	n := start(t, set("memory", "1GiB")) // for the log to take such a batch
+	n := start(t, set("memory", "2GiB")) // for the log to take such a batch
 	n.topic("t", 1, map[string]string{"max.message.bytes": "30000000"})
 	k, _ := testclient.Open(t, n.KafkaAddr(), kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerBatchMaxBytes(30<<20))
 	for _, size := range []int{25 << 20, 3 << 20} {

@@ -476,6 +476,8 @@ func (j *Journal) Prepare() (more bool, err error) {
 		err = j.recycle()
 	case j.spares(0) < spareGoal:
 		err = j.beginSpare()
+	case len(j.free) > spareGoal && slices.ContainsFunc(j.free, j.oversize):
+		err = j.discardFree(j.oversize)
 	// Also replace small files from the journal's beginning by files of full size.
 	case len(j.free) > freeFilesMax || len(j.free) > spareGoal && j.smallest() < j.cfg.FileBytes:
 		err = j.discardSmallest()
@@ -524,9 +526,17 @@ func (j *Journal) smallest() int64 {
 	return size
 }
 
+// oversize reports whether a file was made for a large relocation.
+func (j *Journal) oversize(f *file) bool { return f.size > j.cfg.FileBytes }
+
 func (j *Journal) discardSmallest() error {
+	return j.discardFree(func(f *file) bool { return f.size == j.smallest() })
+}
+
+// discardFree deletes the first free file that is chosen.
+func (j *Journal) discardFree(chosen func(*file) bool) error {
 	for i, f := range j.free {
-		if f.size == j.smallest() {
+		if chosen(f) {
 			j.free = append(j.free[:i:i], j.free[i+1:]...)
 			return j.discard(f)
 		}

@@ -93,7 +93,8 @@ type Group struct {
 	halting func(*HaltedReplica, error)
 
 	sent     []inflightSnapshot // snapshots without an acknowledgement
-	stuck    uncommittedRange   // see relocate.go
+	stuck    stuckCommit        // see relocate.go
+	backlog  backlog
 	install  *install
 	restored *journal.CheckpointMark // the mark of a snapshot that Raft accepted, until it is written
 }
@@ -253,6 +254,7 @@ func (g *Group) enter(e raftpb.Entry) error {
 	g.uncommitted += n
 	g.unreleased += n
 	g.shard.memory.add(memoryUse{n, n, n})
+	g.countPair()
 	return g.machine.Append(view(&e))
 }
 

@@ -12,6 +12,8 @@ import "sync/atomic"
 type Memory struct {
 	max              int64
 	unreleased, kept atomic.Int64
+	pairs            pairBytes
+	overdrawn        atomic.Bool // a group may exceed the limit (backlog.go)
 }
 
 // NewMemory returns a limit in bytes, above 0.
@@ -58,8 +60,9 @@ func (s *shard) crowded() bool {
 // stop leaders, so a client of this broker could otherwise keep all followers from accepting data.
 const followersShare = 4
 
-// countLed updates the group's part of counters.ledUnwritten.
+// countLed updates the group's part of counters.ledUnwritten and Memory.pairs.
 func (g *Group) countLed() {
+	g.countPair()
 	n := int64(0)
 	if g.lead.Leading {
 		n = g.unreleased - g.uncommitted
@@ -90,5 +93,6 @@ func (s *shard) forgetEntries(g *Group) {
 	s.memory.add(memoryUse{-g.log.bytes, -g.unreleased, -g.uncommitted})
 	g.log.entries, g.log.bytes = nil, 0
 	g.unreleased, g.uncommitted = 0, 0
+	g.ageOverdraft(g.backlog.overdraftTicks)
 	g.countLed()
 }

@@ -40,11 +40,11 @@ const relocateShare = 4
 // before they are written again. Most entries are committed before that.
 const relocateAfter = 10
 
-// uncommittedRange is the range of uncommitted entries that a group had when Pinning named it last.
-// times counts the calls that found the same range.
-type uncommittedRange struct {
-	applied, last uint64
-	times         int
+// stuckCommit is the commit index that a group had when Pinning named it last. times counts the
+// calls that found the same one. New entries do not matter, or a trickle would pin a file for ever.
+type stuckCommit struct {
+	applied uint64
+	times   int
 }
 
 // takePinning returns the groups that the journal's loop found since the last call, and requests a
@@ -82,8 +82,8 @@ func (s *shard) relocate(ids []record.PartitionID) {
 		if g == nil || g.stopped != nil || g.writesInFlight > 0 || uint64(g.mark) != g.applied || g.log.last() <= g.applied {
 			continue
 		}
-		if g.stuck.applied != g.applied || g.stuck.last != g.log.last() {
-			g.stuck = uncommittedRange{applied: g.applied, last: g.log.last()}
+		if g.stuck.applied != g.applied {
+			g.stuck = stuckCommit{applied: g.applied}
 		}
 		if g.stuck.times++; g.stuck.times < relocateAfter {
 			continue

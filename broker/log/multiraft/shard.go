@@ -168,7 +168,7 @@ func (s *shard) receive(m Message) {
 			return
 		}
 		// An essential group keeps at most as much as a leader may have uncommitted.
-		if len(m.Entries) > 0 && s.crowded() && (!g.essential || g.uncommitted > s.cfg.GroupBytesMax) {
+		if len(m.Entries) > 0 && s.crowded() && (!g.essential || g.uncommitted > s.cfg.GroupBytesMax) && !g.mayOverdraw(&m.Message) {
 			m.Entries = g.small(m.Entries)
 		}
 	case raftpb.MsgPreVote, raftpb.MsgVote:
@@ -215,9 +215,11 @@ func (s *shard) tick() {
 	// A group may stop or quiesce during its tick. Then it leaves the list.
 	for _, g := range all {
 		if g.stopped == nil && !g.single() && !g.quiescence.quiesced {
+			g.ageOverdraft(1)
 			g.tickGroup()
 		}
 		if g.stopped != nil || g.single() || g.quiescence.quiesced {
+			g.ageOverdraft(g.backlog.overdraftTicks)
 			g.ticking = false
 			continue
 		}

@@ -43,10 +43,9 @@ func admit(r logio.AppendRequest, s *topicconfig.Settings, budget *Budget, nowMs
 	if min(len(b), cmp.Or(r.SentBytes, len(b))) > a.settings.MaxMessageBytes && !r.Internal {
 		return nil, a.queued, fmt.Errorf("%w: batch of %d bytes, at most %d", logio.ErrTooLarge, len(b), s.MaxMessageBytes)
 	}
-	// Such a batch would never find room, and its client would try again for ever.
-	if int64(len(b)) > budget.pendingMax && !r.Internal {
+	if most := budget.batchBytesMax(&r); int64(len(b)) > most && !r.Internal {
 		return nil, a.queued, fmt.Errorf("%w: batch of %d bytes, and this broker's memory holds at most %d: send smaller batches, or raise its setting memory",
-			logio.ErrTooLarge, len(b), budget.pendingMax)
+			logio.ErrTooLarge, len(b), most)
 	}
 	timeless := b.BaseTimestamp() == -1 && b.MaxTimestamp() == -1
 	switch {

@@ -107,6 +107,9 @@ func (p *Partition) appendBatch(g Group, r logio.AppendRequest) (later error) {
 	r.Batch.SetBaseOffset(res.BaseOffset)
 	r.Batch.SetEpoch(record.LeaderEpoch(l.Term))
 	index, err := p.proposeBatch(g, &r)
+	if err == nil {
+		p.cfg.Budget.countHuge(&r, p.cfg.Now)
+	}
 	switch {
 	case errors.Is(err, logio.ErrBusy):
 		return err
@@ -130,6 +133,9 @@ func (p *Partition) appendBatch(g Group, r logio.AppendRequest) (later error) {
 
 // proposeBatch proposes a batch if it can reserve disk space for it.
 func (p *Partition) proposeBatch(g Group, r *logio.AppendRequest) (record.Index, error) {
+	if err := p.cfg.Budget.admitLarge(r, g.PairCrowded(len(r.Batch)), p.cfg.Now); err != nil {
+		return 0, err
+	}
 	if p.cfg.ReserveSpace == nil || r.Internal && !r.NeedsSpace {
 		return g.Propose(r.Batch)
 	}

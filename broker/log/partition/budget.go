@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"tidewater/internal/limit/fair"
+	"tidewater/internal/limit/rate"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )
@@ -19,6 +20,7 @@ import (
 // concurrent use.
 type Budget struct {
 	pendingMax           int64
+	batchMax             int64 // see LimitHugeBatches
 	decompressionLimiter decompressionLimiter
 	endings              atomic.Int64       // ended transactions that partitions remember (openings)
 	waiting              *fair.Limit        // bytes of appends in the queues of all partitions
@@ -26,11 +28,13 @@ type Budget struct {
 	shared               *fair.Limit        // shares pendingMax out
 	producers            *fair.StorageLimit // see producer_memory.go
 	searches             *fair.Capped
+	short                func() bool // see LimitHugeBatches
 	retained             retainedTotals
 	writers              map[fair.Client]*writer
 
 	mu       sync.Mutex
-	queues   map[queueKey]*fair.Share // what the clients hold of waiting
+	queues   map[queueKey]*fair.Share   // what the clients hold of waiting
+	huge     map[fair.Owner]rate.Bucket // see hugeBatchRate
 	pending  int64
 	cached   int64
 	cacheMax int64
@@ -58,11 +62,11 @@ type queueKey struct {
 // NewBudget returns a budget with limits for pending and cached bytes.
 func NewBudget(pendingMax, cacheMax int64) *Budget {
 	return &Budget{
-		pendingMax: pendingMax, cacheMax: cacheMax, decompressionLimiter: newDecompressionLimiter(),
+		pendingMax: pendingMax, batchMax: pendingMax, cacheMax: cacheMax, decompressionLimiter: newDecompressionLimiter(),
 		waiting: fair.New(fair.Config{Max: max(pendingMax/4, 1)}), queues: map[queueKey]*fair.Share{},
 		shared: fair.New(fair.Config{Max: pendingMax, Reserve: pendingMax / adminShare}), writers: map[fair.Client]*writer{},
 		queued:    fair.New(fair.Config{Max: max(pendingMax/4, queuedBytesMin), Overdraft: true}),
-		producers: fair.NewStorageLimit(1 << 50), searches: fair.NewTurns(searchesMax, searchesPerClient),
+		producers: fair.NewStorageLimit(1 << 50), searches: fair.NewTurns(searchesMax, searchesPerClient), huge: map[fair.Owner]rate.Bucket{},
 	}
 }
 

@@ -244,6 +244,8 @@ type Group interface {
 	Leadership() multiraft.Leadership
 	// Propose appends data to the log. It has called StateMachine.Append with it when it returns.
 	Propose(data []byte) (record.Index, error)
+	// PairCrowded reports that groups of two already await much from the only follower.
+	PairCrowded(bytes int) bool
 	// AskReplicated asks for a call of Replicated when an entry is in the memory of a majority. If
 	// Commit comes first, there may be no such call.
 	AskReplicated(index record.Index)

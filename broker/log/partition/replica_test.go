@@ -41,6 +41,7 @@ func (g *fakeGroup) DoWithin(id record.PartitionID, _ time.Duration, task func(G
 func (g *fakeGroup) Unconfirmed(record.PartitionID) bool { return g.late }
 func (g *fakeGroup) Leadership() multiraft.Leadership    { return g.lead }
 func (g *fakeGroup) Release(m journal.CheckpointMark)    { g.mark = m }
+func (g *fakeGroup) PairCrowded(int) bool                { return false }
 func (g *fakeGroup) AskReplicated(index record.Index)    { g.asks = append(g.asks, index) }
 func (g *fakeGroup) asked(index record.Index) bool       { return slices.Contains(g.asks, index) }
 func (g *fakeGroup) ReadIndex(done func(record.Index, error)) {

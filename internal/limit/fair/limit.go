@@ -348,6 +348,13 @@ func (l *Limit) grantOverdraft(s *Share, want, least int64) int64 {
 	return n
 }
 
+// OwnerUsed returns what all shares of the same user hold, or of the same address without a user.
+func (s *Share) OwnerUsed() int64 {
+	s.limit.mu.Lock()
+	defer s.limit.mu.Unlock()
+	return s.owner().used
+}
+
 func (s *Share) addOverdrawn(n int64) {
 	s.overdrawn += n
 	s.limit.overdrawn += n

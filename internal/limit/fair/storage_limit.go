@@ -21,6 +21,9 @@ type StorageLimit struct {
 // together always get one part in smallUsersShare, because Add lets a greedy user exceed the limit.
 const smallUserShare, smallUsersShare = 128, 16
 
+// A user is modest while it has at most one part in modestUserShare of the limit.
+const modestUserShare = 16
+
 // NewStorageLimit returns a limit for what all clients may leave together.
 func NewStorageLimit(limit int64) *StorageLimit {
 	return &StorageLimit{limit: New(Config{Max: limit}), shares: map[Client]*Share{}}
@@ -45,6 +48,10 @@ func (s *StorageLimit) Fits(c Client, more int64) bool {
 	if share.user != nil && !c.Admin {
 		// The amounts after the change count, so that one large request cannot take all that is free.
 		has := share.user.used + more
+		// Other brokers can add any amount for no user. That must not stop users of modest size.
+		if unowned := s.shares[Client{}]; unowned != nil && has <= s.Max()/modestUserShare {
+			free += unowned.Used()
+		}
 		return has <= moreFactor*free || has <= s.Max()/smallUserShare && s.small+more <= s.Max()/smallUsersShare
 	}
 	fits := free >= 0 && share.TryTake(more)

@@ -73,3 +73,13 @@ func TestExhaustedMemoryStopsOnlyLargeClients(t *testing.T) {
 		}
 	}
 }
+
+func TestBytesOfNoUserStopOnlyLargeUsers(t *testing.T) {
+	const limit = 1 << 20
+	s, eve, bob := NewStorageLimit(limit), Client{User: "eve"}, Client{User: "bob"}
+	s.Add(eve, limit/2)
+	s.Add(Client{}, limit)
+	if s.Fits(eve, 1) || !s.Fits(bob, limit/modestUserShare) || s.Fits(bob, limit/modestUserShare+1) {
+		t.Error("the modest user has no room, or a large one has")
+	}
+}

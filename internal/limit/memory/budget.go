@@ -16,6 +16,7 @@ import (
 type Budget struct {
 	total      int64
 	sizes      Sizes
+	short      atomic.Bool
 	exhausted  atomic.Bool
 	overloaded atomic.Bool
 	shed       atomic.Pointer[func()]
@@ -58,6 +59,14 @@ func (b *Budget) BodyBytesMax() int64 {
 	}
 	return max(b.total/share, least)
 }
+
+// BatchBytesMax returns the limit for a client's batch as it is stored. Fetches, uploads, searches,
+// compaction and tables each hold a few whole batches, about 25 together.
+func (b *Budget) BatchBytesMax() int64 { return b.BodyBytesMax() / 4 }
+
+// Short reports that the pools and caches have to shrink. It takes no lock, and is false without a
+// Governor.
+func (b *Budget) Short() bool { return b != nil && b.short.Load() }
 
 // Exhausted reports that memory is nearly full of things that waiting does not free, such as
 // connections, groups and tables. Clients that have many of them must then get no more. It takes no

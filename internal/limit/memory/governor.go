@@ -147,6 +147,7 @@ func (g *Governor) step(now time.Time, s sample) (limit int64, collect bool) {
 	exhausted := overloaded || g.isExhausted(s)
 	g.budget.overloaded.Store(overloaded)
 	g.budget.exhausted.Store(exhausted)
+	g.budget.short.Store(free < 0 || exhausted)
 	if overloaded {
 		g.budget.endOptional()
 	}

@@ -1,0 +1,70 @@
+package partition
+
+import (
+	"maps"
+	"time"
+
+	"tidewater/internal/limit/fair"
+	"tidewater/internal/limit/rate"
+	"tidewater/internal/logio"
+)
+
+const (
+	// A user is modest while it has at most one part in modestShare of the pending bytes' limit.
+	modestShare = 32
+	// Uploads, searches and followers copy a batch whole, in no pool. That matters from this size on.
+	hugeBatchBytes = 4 << 20
+)
+
+// hugeBatchRate limits the bytes of a user's huge batches while memory is short.
+var hugeBatchRate = rate.Limit{PerSecond: 8 << 20}
+
+// LimitHugeBatches sets the largest batch of a client, and what reports that the broker's memory is
+// short. Call it before the first partition opens. short must not block.
+func (b *Budget) LimitHugeBatches(bytesMax int64, short func() bool) {
+	b.batchMax, b.short = min(bytesMax, b.pendingMax), short
+}
+
+// batchBytesMax returns the limit for an append. A link cannot send smaller batches than its source
+// has. But one above pendingMax would never find room, and be sent again for ever.
+func (b *Budget) batchBytesMax(r *logio.AppendRequest) int64 {
+	if r.Mirrored {
+		return b.pendingMax
+	}
+	return b.batchMax
+}
+
+// admitLarge returns errShare if a batch that has room must still wait, because its client writes
+// much. pairCrowded is from Group.PairCrowded.
+func (b *Budget) admitLarge(r *logio.AppendRequest, pairCrowded bool, now func() time.Time) error {
+	n := int64(len(r.Batch))
+	paced := b.paces(r)
+	if r.Internal || !pairCrowded && !paced {
+		return nil
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	w := b.writer(r.Client)
+	defer b.unref(w)
+	if pairCrowded && w.share.OwnerUsed()+n > b.pendingMax/modestShare || paced && b.huge[r.Client.Owner()].Debt(now()) > 0 {
+		return errShare
+	}
+	return nil
+}
+
+func (b *Budget) paces(r *logio.AppendRequest) bool {
+	return len(r.Batch) > hugeBatchBytes && !r.Internal && b.short != nil && b.short()
+}
+
+// countHuge counts a batch that was appended toward hugeBatchRate.
+func (b *Budget) countHuge(r *logio.AppendRequest, now func() time.Time) {
+	if !b.paces(r) {
+		return
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	maps.DeleteFunc(b.huge, func(_ fair.Owner, old rate.Bucket) bool { return old.Debt(now()) == 0 })
+	bucket := b.huge[r.Client.Owner()]
+	bucket.Take(now(), float64(len(r.Batch)), hugeBatchRate)
+	b.huge[r.Client.Owner()] = bucket
+}
