@@ -49,7 +49,7 @@ func auditCommand() *cobra.Command {
 	fl.StringVar(&f.filter.Principal, "principal", "", "only events of this principal, such as alice or User:alice")
 	fl.StringVar(&f.filter.Action, "action", "", "only this action, such as topic.delete, or all actions of a kind, such as acl")
 	fl.StringVar(&f.filter.Resource, "resource", "", "only resources whose type and name contain this text")
-	fl.StringVar((*string)(&f.filter.Interface), "interface", "", "only this interface: kafka, console, admin, catalog or schema-registry")
+	fl.StringVar((*string)(&f.filter.Interface), "interface", "", "only this interface: kafka, console, admin, catalog, schema-registry, proxy or transform")
 	fl.StringVar((*string)(&f.filter.Outcome), "outcome", "", "only this outcome: success, denied, failed or unknown")
 	return c
 }
