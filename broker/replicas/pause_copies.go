@@ -32,7 +32,8 @@ func (ps *Set) checkCopy(h *Replica, replaced, copied int64) error {
 		return nil
 	}
 	refused := slices.ContainsFunc(large.disks, func(d limitedDisk) bool { return d.ofRefused[id] && !d.Elsewhere[id] })
-	if h.on.space.fitsCopy(refused, replaced, copied) {
+	// A broker that starts is not ready without the copy, so one user could halt a rolling restart.
+	if h.on.space.fitsCopy(refused && ps.catchUp.done.Load(), replaced, copied) {
 		return nil
 	}
 	v, full := ps.view(), ps.fullDisks.Load()
