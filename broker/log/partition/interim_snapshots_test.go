@@ -78,3 +78,17 @@ func TestStartLoadsNoExpiredProducersIntoACrowdedPool(t *testing.T) {
 		t.Errorf("%d of %d producers are back", n, len(sent))
 	}
 }
+
+func TestStartWithACrowdedPoolStoresNoRetryTwice(t *testing.T) {
+	w, sent := manyProducers(t)
+	w.close()
+	w.now = w.now.Add(w.p.cfg.ProducerExpiration / 2)
+	w.budget = NewBudget(1<<30, 1<<20)
+	w.budget.producers.Add(fair.Client{}, w.budget.producers.Max()/2+1)
+	w.open()
+	for id, b := range sent {
+		if base := w.append(b); base != record.Offset(id) {
+			t.Fatalf("the batch at %d was appended again at %d", id, base)
+		}
+	}
+}
