@@ -75,7 +75,7 @@ func (m *Membership) addrs() map[int32]string {
 func (c *Controller) GroupConfig() multiraft.GroupConfig {
 	m := &c.cfg.Membership
 	g := multiraft.GroupConfig{ID: GroupID(), Replica: m.Replica, NodeOf: c.NodeOf, Origin: multiraft.Joining,
-		StateMachine: stateMachine{machine: c.machine}, Prompt: true, Essential: true}
+		StateMachine: stateMachine{machine: c.machine}, Prompt: true, Essential: true, CopiesFirst: true}
 	switch {
 	case m.Founder && c.store.ran:
 		// Everything in the store was in the journal first. If the journal does not have the group, the

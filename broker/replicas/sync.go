@@ -335,7 +335,7 @@ func (ps *Set) groupOf(r *missingReplica, p *partition.Partition, first *partiti
 		ID: id, Replica: r.id, Mark: p.StartMark(), Voters: t.Partitions[id.Partition].Voters(),
 		NodeOf:       func(replica uint64) (int32, bool) { return ps.nodeOf(id, replica) },
 		Order:        func() []uint64 { return ps.turns(id) },
-		StateMachine: p.StateMachine(), Sum: partition.Sum,
+		StateMachine: p.StateMachine(), Sum: partition.Sum, CopiesFirst: ps.brokerState(t.Name),
 		OnLead:    func(l multiraft.Leadership) { ps.Leads.Add(id, l) },
 		FloorTerm: uint64(max(t.Partitions[id.Partition].LeaderEpoch, 0)),
 	}

@@ -28,7 +28,8 @@ type Group struct {
 	log     storage
 	stopped error
 
-	essential bool // GroupConfig.Essential
+	essential   bool // GroupConfig.Essential
+	copiesFirst bool // GroupConfig.CopiesFirst
 
 	lead Leadership
 	soft etcdraft.SoftState // Raft's newest; Raft reports it only when it changes
@@ -93,7 +94,7 @@ type Group struct {
 	halting func(*HaltedReplica, error)
 
 	sent     []inflightSnapshot // snapshots without an acknowledgement
-	stuck    stuckCommit        // see relocate.go
+	stuck    stuckMark          // see relocate.go
 	backlog  backlog
 	install  *install
 	restored *journal.CheckpointMark // the mark of a snapshot that Raft accepted, until it is written

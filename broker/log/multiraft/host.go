@@ -262,7 +262,7 @@ func (h *Host) Stats() Stats { return h.stats.stats(h.state.full.Load()) }
 // (relocate.go).
 func (h *Host) Pinning() []record.PartitionID {
 	ids := h.state.takePinning()
-	if h.state.relocatable(len(ids), h.stats.uncommitted.Load()) {
+	if len(ids) > 0 {
 		h.mu.RLock()
 		unstarted := unstartedEntries(ids, h.known, h.halted)
 		h.mu.RUnlock()

@@ -236,7 +236,7 @@ func (n *Node) Groups() []record.PartitionID {
 // Pinning is like Host.Pinning.
 func (n *Node) Pinning() []record.PartitionID {
 	ids := n.state.takePinning()
-	if n.state.relocatable(len(ids), n.stats.uncommitted.Load()) {
+	if len(ids) > 0 {
 		for _, s := range n.shards {
 			s.relocate(ids)
 		}

@@ -21,7 +21,7 @@ import (
 //	                files 1 to 8 can be reused
 //
 // Host.Pinning names the groups that keep the oldest file in use. After relocateAfter times with
-// the same uncommitted entries, these are written to the newest file, in one record. Raft is not
+// the same mark, its later entries go to the newest file, in one record. Raft is not
 // involved: the entries are the same, and they are durable all the time. The journal accepts them
 // only if they are exactly what it holds of the group.
 
@@ -36,15 +36,19 @@ type relocatedEntries struct {
 // copies.
 const relocateShare = 4
 
-// relocateAfter is how many times Pinning has to name a group with the same uncommitted entries
-// before they are written again. Most entries are committed before that.
+// relocateAlwaysBytes may be written again in each round of a shard, whatever relocateShare says.
+// Otherwise the entries in flight of busy groups would let one tiny entry pin the journal.
+const relocateAlwaysBytes = 256 << 10
+
+// relocateAfter is how many times Pinning has to name a group with the same mark before
+// its entries are written again. Most entries are committed before that.
 const relocateAfter = 10
 
-// stuckCommit is the commit index that a group had when Pinning named it last. times counts the
+// stuckMark is the mark that a group had when Pinning named it last. times counts the
 // calls that found the same one. New entries do not matter, or a trickle would pin a file for ever.
-type stuckCommit struct {
-	applied uint64
-	times   int
+type stuckMark struct {
+	mark  record.Index
+	times int
 }
 
 // takePinning returns the groups that the journal's loop found since the last call, and requests a
@@ -58,40 +62,41 @@ func (s *journalState) takePinning() []record.PartitionID {
 	return *ids
 }
 
-// relocatable reports whether the uncommitted entries of the named groups may be written again.
+// relocatable reports whether entries of any size may be written again.
 // uncommitted is the size of all uncommitted entries in bytes.
-func (s *journalState) relocatable(groups int, uncommitted int64) bool {
-	return groups > 0 && uncommitted <= s.live.Load()/relocateShare
+func (s *journalState) relocatable(uncommitted int64) bool {
+	return uncommitted <= s.live.Load()/relocateShare
 }
 
 // relocate counts how often each group was named, and queues the uncommitted entries of those that
 // were named often enough. Groups of other shards are skipped.
 func (s *shard) relocate(ids []record.PartitionID) {
+	anySize, left := s.state.relocatable(s.stats.uncommitted.Load()), int64(relocateAlwaysBytes)
 	for _, id := range ids {
 		g := s.groups[id]
 		// Skip groups that are about to change, or can free the file in another way:
 		//
 		//   - Writes are on their way to the journal.
 		//   - The mark is below applied: committed entries are not in segments yet. Once they are,
-		//     the file may be free.
-		//   - There are no uncommitted entries.
+		//     the file may be free. But they cannot get there during an install.
+		//   - There are no entries above the mark.
 		//
 		// If such a group still keeps the file in use, Pinning names it again. Skipping only saves
 		// work. It is not needed for safety: the journal refuses entries that are not exactly what
 		// it holds.
-		if g == nil || g.stopped != nil || g.writesInFlight > 0 || uint64(g.mark) != g.applied || g.log.last() <= g.applied {
+		if g == nil || g.stopped != nil || g.writesInFlight > 0 || uint64(g.mark) != g.applied && g.install == nil || g.log.last() <= uint64(g.mark) {
 			continue
 		}
-		if g.stuck.applied != g.applied {
-			g.stuck = stuckCommit{applied: g.applied}
+		if g.stuck.mark != g.mark {
+			g.stuck = stuckMark{mark: g.mark}
 		}
-		if g.stuck.times++; g.stuck.times < relocateAfter {
+		if g.stuck.times++; g.stuck.times < relocateAfter || !anySize && g.unreleased > left {
 			continue
 		}
-		g.stuck.times = 0
-		// The mark equals the commit index, so these are all entries that the journal holds of the group.
+		g.stuck.times, left = 0, left-g.unreleased
+		// These are all entries that the journal holds of the group.
 		b := s.current()
-		b.relocations = append(b.relocations, relocatedEntries{id, g.log.entries[g.applied-g.log.markIndex:]})
+		b.relocations = append(b.relocations, relocatedEntries{id, slices.Clone(g.log.entries[uint64(g.mark)-g.log.markIndex:])})
 	}
 }
 
@@ -112,7 +117,7 @@ func unstartedEntries(ids []record.PartitionID, known map[record.PartitionID]*jo
 // relocateUnstarted queues the result of unstartedEntries. Any shard can do that. If a group starts
 // or is removed in the meantime, the journal refuses entries that it no longer holds.
 func (s *shard) relocateUnstarted(all []relocatedEntries) {
-	if len(all) > 0 {
+	if len(all) > 0 && s.state.relocatable(s.stats.uncommitted.Load()) {
 		b := s.current()
 		b.relocations = append(b.relocations, all...)
 	}

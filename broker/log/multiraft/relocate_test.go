@@ -63,17 +63,7 @@ func TestUndecidedEntriesDoNotFillTheJournal(t *testing.T) {
 	rest(n)
 	liveMax, rng := int64(0), rand.New(rand.NewPCG(1, 9))
 	for i := range 400 {
-		if _, err := propose(t, n, 1, strings.Repeat("x", 32<<10)); err != nil {
-			t.Fatalf("proposal %d beside stuck groups: %v (%d live bytes)", i, err, j.LiveBytes())
-		}
-		rest(n)
-		_ = n.Pinning()
-		_ = n.Do(groupID(1), func(g *Group) {
-			g.Release(journal.CheckpointMark{Index: g.Committed(), Term: m.at(g.Committed()).Term})
-		})
-		rest(n)
-		for n.writer.prepare() { // as a Host's loop does when nothing waits
-		}
+		writeAndRelease(t, n, m)
 		liveMax = max(liveMax, j.LiveBytes())
 		if i%50 == 49 {
 			keepsUndecided(t, fs.CrashClone(rng))
@@ -167,26 +157,70 @@ func TestUnstartedGroupDoesNotFillTheJournal(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	n, j = pinnedNode(t, fs)
+	n, _ = pinnedNode(t, fs)
 	m := startOne(t, n, 1)
 	rest(n)
-	for i := range 200 {
-		if _, err := propose(t, n, 1, strings.Repeat("x", 32<<10)); err != nil {
-			t.Fatalf("proposal %d: %v (%d live bytes)", i, err, j.LiveBytes())
-		}
-		rest(n)
-		_ = n.Pinning()
-		_ = n.Do(groupID(1), func(g *Group) {
-			g.Release(journal.CheckpointMark{Index: g.Committed(), Term: m.at(g.Committed()).Term})
-		})
-		rest(n)
-		for n.writer.prepare() {
-		}
+	for range 200 {
+		writeAndRelease(t, n, m)
 	}
 	n, _ = pinnedNode(t, fs.CrashClone(rand.New(rand.NewPCG(1, 2))))
 	kept := startOne(t, n, 2)
 	rest(n)
 	if got := string(kept.at(2).Data); got != "kept" {
 		t.Errorf("the entry is %q", got)
+	}
+}
+
+// Each of these groups would keep the oldest file in use for as long as its condition lasts.
+func TestPinningGroupsAreRelocated(t *testing.T) {
+	receive := func(n *Node, m raftpb.Message) {
+		m.From, m.To, m.Term = 2, 1, 1
+		n.Receive([]Message{{Group: groupID(2), Node: 2, Message: m}})
+	}
+	for name, pin := range map[string]func(n *Node, round uint64){
+		"a copy keeps committed entries out of the segments": func(n *Node, _ uint64) {
+			receive(n, raftpb.Message{Type: raftpb.MsgHeartbeat, Commit: 2})
+			_ = n.Do(groupID(2), func(g *Group) { g.install = &install{running: true} })
+		},
+		"other groups have much in flight": func(n *Node, round uint64) {
+			if round == 0 {
+				n.stats.uncommitted.Add(1 << 20)
+			}
+		},
+		"new entries trickle in": func(n *Node, round uint64) {
+			receive(n, raftpb.Message{Type: raftpb.MsgApp, Index: 2 + round, LogTerm: 1, Entries: []raftpb.Entry{{Term: 1, Index: 3 + round}}})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			fs := disk.NewMem(0)
+			n, _ := pinnedNode(t, fs)
+			stuck(t, n, 2, "kept")
+			m := startOne(t, n, 1)
+			for round := range uint64(200) {
+				pin(n, round)
+				rest(n)
+				writeAndRelease(t, n, m)
+			}
+			_, groups := openJournal(t, fs.CrashClone(rand.New(rand.NewPCG(1, 2))))
+			if entries := groups[1].Entries; len(entries) == 0 || string(entries[0].Data) != "kept" {
+				t.Errorf("after a power cut, the journal has %v", entries)
+			}
+		})
+	}
+}
+
+// writeAndRelease passes 32 KiB of group 1 through the journal.
+func writeAndRelease(t *testing.T, n *Node, m *tape) {
+	t.Helper()
+	if _, err := propose(t, n, 1, strings.Repeat("x", 32<<10)); err != nil {
+		t.Fatalf("a proposal beside stuck groups: %v", err)
+	}
+	rest(n)
+	_ = n.Pinning()
+	_ = n.Do(groupID(1), func(g *Group) {
+		g.Release(journal.CheckpointMark{Index: g.Committed(), Term: m.at(g.Committed()).Term})
+	})
+	rest(n)
+	for n.writer.prepare() { // as a Host's loop does when nothing waits
 	}
 }

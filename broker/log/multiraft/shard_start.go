@@ -55,7 +55,7 @@ func (s *shard) start(gc GroupConfig, known *journal.Group) error {
 // does not add the replica to the shard.
 func (s *shard) newGroup(gc GroupConfig, known *journal.Group) (*Group, error) {
 	g := &Group{id: gc.ID, replica: gc.Replica, shard: s, machine: gc.StateMachine, onLead: gc.OnLead, nodeOf: gc.NodeOf,
-		order: gc.Order, delayed: delayedCommits{prompt: gc.Prompt}, sum: gc.Sum, essential: gc.Essential, lease: new(lease)}
+		order: gc.Order, delayed: delayedCommits{prompt: gc.Prompt}, sum: gc.Sum, essential: gc.Essential, copiesFirst: gc.CopiesFirst, lease: new(lease)}
 	if err := g.restore(gc, known); err != nil {
 		return nil, err
 	}

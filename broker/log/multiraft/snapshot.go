@@ -146,7 +146,11 @@ func (g *Group) has(s *raftpb.Snapshot) bool {
 
 // queueInstall starts an install when it is its turn.
 func (s *shard) queueInstall(g *Group) {
-	s.installs = append(s.installs, g)
+	at := len(s.installs)
+	if g.copiesFirst {
+		at = 0
+	}
+	s.installs = slices.Insert(s.installs, at, g)
 	s.beginInstalls()
 }
 
@@ -215,10 +219,11 @@ func (g *Group) useInstall() {
 		m.Term, m.From = g.hard.Term, g.soft.Lead
 	}
 	g.install = nil
+	overtaken := g.log.markIndex >= m.Snapshot.Metadata.Index
 	g.step(m)
 	g.handle()
-	// Raft did not use the snapshot, because the log caught up by itself.
-	if g.stopped == nil && g.log.markIndex < m.Snapshot.Metadata.Index {
+	// Raft did not use the snapshot. The log has caught up by itself, or Raft has refused the message.
+	if g.stopped == nil && (overtaken || g.log.markIndex < m.Snapshot.Metadata.Index) {
 		g.machine.Abandon()
 	}
 }

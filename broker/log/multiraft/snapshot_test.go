@@ -11,6 +11,21 @@ import (
 // leader when the machine has finished. The machine must learn that the copy is not used: until
 // then it may write no segments and release nothing.
 func TestLeaderAbandonsItsCopy(t *testing.T) {
+	overtakeCopy(t, func(c *cluster, late *clusterMember) { c.lead(t, uint64(late.id)) })
+}
+
+// The same holds for a follower that has already released the entries of the copy.
+func TestFollowerAbandonsAnOvertakenCopy(t *testing.T) {
+	overtakeCopy(t, func(c *cluster, late *clusterMember) {
+		c.beats(10)
+		late.releaseTo(0, late.tape[0].committed)
+		_ = late.node.Do(groupID(0), func(g *Group) { g.drop(true) })
+		rest(late.node)
+	})
+}
+
+// overtakeCopy begins a copy, ends it after meanwhile, and checks that the machine abandons it.
+func overtakeCopy(t *testing.T, meanwhile func(c *cluster, late *clusterMember)) {
 	cryptotest.SetGlobalRandom(t, 1)
 	c := newCluster(t, 1, 1, Fault{})
 	c.lastedSince(t, 40)
@@ -34,11 +49,11 @@ func TestLeaderAbandonsItsCopy(t *testing.T) {
 	}
 	done := late.installs[0]
 	late.installs = nil
-	c.lead(t, uint64(late.id))
+	meanwhile(c, late)
 	done(nil)
 	rest(late.node)
 	if s := late.tape[0].prepared; s != nil {
-		t.Errorf("the leader's machine still keeps its copy up to entry %d", s.Index)
+		t.Errorf("the machine still keeps its copy up to entry %d", s.Index)
 	}
 	c.verify(t)
 }
