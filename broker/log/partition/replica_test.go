@@ -75,12 +75,14 @@ func (g *fakeGroup) truncate(last record.Index) {
 	g.machine.Truncate(last)
 }
 
-func newReplica(t testing.TB) (*Partition, *fakeGroup) {
+func newReplica(t testing.TB) (*Partition, *fakeGroup) { return newReplicaOn(t, disk.NewMem(0)) }
+
+func newReplicaOn(t testing.TB, fs disk.FS) (*Partition, *fakeGroup) {
 	t.Helper()
 	g := &fakeGroup{}
 	now := time.UnixMilli(1_700_000_000_000)
 	p, err := Open(Config{
-		ID: testID, Topic: "t", Host: g, FS: disk.NewMem(0), Dir: "log", Settings: testSettings(),
+		ID: testID, Topic: "t", Host: g, FS: fs, Dir: "log", Settings: testSettings(),
 		Budget: NewBudget(1<<30, 1<<20), Now: func() time.Time { return now }, Log: slog.New(slog.DiscardHandler),
 		After: func(_ time.Duration, fn func()) { g.later = fn },
 	})

@@ -65,9 +65,14 @@ func (p *Partition) writePending(ctx context.Context) error {
 	if err := p.segments.Dead(); err != nil {
 		return err
 	}
+	// Later entries wait for the next step. Otherwise a steady producer would keep this step from
+	// releasing anything, and other partitions from their turn.
+	p.mu.Lock()
+	last := p.durable
+	p.mu.Unlock()
 	for {
 		p.mu.Lock()
-		chunk := p.tail.pendingTo(p.durable, chunkBytesMax)
+		chunk := p.tail.pendingTo(last, chunkBytesMax)
 		p.mu.Unlock()
 		if len(chunk) == 0 {
 			return nil

@@ -99,6 +99,28 @@ func TestBusyRelease(t *testing.T) {
 	}
 }
 
+// A write ends and releases its entries, although a new batch is committed during each of its syncs.
+func TestSteadyProducerDoesNotProlongAWrite(t *testing.T) {
+	fs := disk.NewFault(disk.NewMem(0))
+	p, g := newReplicaOn(t, fs)
+	g.term(t, 1, true)
+	sent := int32(0)
+	produce := func() {
+		p.Append(logio.AppendRequest{Batch: idempotent(t, sent), Acks: logio.AcksLeader, Done: func(logio.AppendResult) {}})
+		g.machine.Commit(g.last)
+		sent++
+	}
+	produce()
+	fs.Before(func(c disk.Call) {
+		if c.Changes() && sent < 100 {
+			produce()
+		}
+	})
+	if err := p.WriteSegments(t.Context(), false); err != nil || g.mark.Index != 2 || !p.Due(1, time.Hour) {
+		t.Errorf("the write ended at entry %d, after %d batches: %v", g.mark.Index, sent, err)
+	}
+}
+
 // BenchmarkAppend asks what the partition itself costs per idempotent batch of
 // 16 KiB, from Append to the answer: go test -bench Append -benchmem.
 func BenchmarkAppend(b *testing.B) {
