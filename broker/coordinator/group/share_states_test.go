@@ -68,3 +68,25 @@ func TestCounterOfShareStatesWraps(t *testing.T) {
 		t.Error("a late state from before the wrap is saved")
 	}
 }
+
+// A loaded group has no user. It gets one with its next request, and can then grow in a full pool.
+func TestLoadedShareGroupGrowsInAFullPool(t *testing.T) {
+	const limit = 1 << 20
+	now := time.UnixMilli(0)
+	c, err := Open(Config{Partitions: func() int32 { return 1 }, Topics: &fakeTopics{}, Now: func() time.Time { return now }, MembersBytesMax: limit})
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.Lead(0, 0, &blindLog{})
+	c.Step(t.Context(), now)
+	for _, from := range []Client{{}, {User: "bob"}} {
+		if _, err := c.Do(t.Context(), from, &kmsg.AlterShareGroupOffsetsRequest{GroupID: "g"}); err != nil {
+			t.Fatal(err)
+		}
+		c.Each(func(k *core) { k.memoryBudget.Add(payer{user: "eve"}.client(), limit) })
+	}
+	code := int16(-1)
+	if c.TakeShare(share.Key{Group: "g"}, 1, func(_ *share.State, got int16) { code = got }); code != 0 {
+		t.Errorf("the first state of the group gets code %d", code)
+	}
+}

@@ -68,6 +68,9 @@ func charged(who payer, id string, fn func(*core)) func(*core) {
 		k.writer = nil
 		if g := k.groups[id]; g != nil {
 			g.writer = who
+			if g.itself.payer == (payer{}) { // it was loaded, and only a user's group grows in a full pool
+				g.memoryBudget.set(&g.itself, who, g.itself.bytes)
+			}
 		}
 	}
 }

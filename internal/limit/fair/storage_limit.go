@@ -15,14 +15,16 @@ type StorageLimit struct {
 	mu     sync.Mutex
 	shares map[Client]*Share // of those that have something
 	small  int64             // what all small users have together
+	modest int64             // and all modest users, which include the small ones
 }
 
 // A user is small while it has at most one part in smallUserShare of the limit. Small users
 // together always get one part in smallUsersShare, because Add lets a greedy user exceed the limit.
 const smallUserShare, smallUsersShare = 128, 16
 
-// A user is modest while it has at most one part in modestUserShare of the limit.
-const modestUserShare = 16
+// A user is modest while it has at most one part in modestUserShare of the limit. Modest users
+// together always get one part in modestUsersShare.
+const modestUserShare, modestUsersShare = 16, 8
 
 // NewStorageLimit returns a limit for what all clients may leave together.
 func NewStorageLimit(limit int64) *StorageLimit {
@@ -51,6 +53,10 @@ func (s *StorageLimit) Fits(c Client, more int64) bool {
 		// Other brokers can add any amount for no user. That must not stop users of modest size.
 		if unowned := s.shares[Client{}]; unowned != nil && has <= s.Max()/modestUserShare {
 			free += unowned.Used()
+		}
+		// A failover also adds any amount for a greedy user, or for its address.
+		if has <= s.Max()/modestUserShare && s.modest+more <= s.Max()/modestUsersShare {
+			return true
 		}
 		return has <= moreFactor*free || has <= s.Max()/smallUserShare && s.small+more <= s.Max()/smallUsersShare
 	}
@@ -83,18 +89,23 @@ func (s *StorageLimit) Add(c Client, n int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	share := s.open(c)
-	s.small -= s.smallPart(share)
+	s.count(share, -1)
 	share.Add(n)
-	s.small += s.smallPart(share)
+	s.count(share, 1)
 	s.close(c)
 }
 
-// smallPart returns what the user of a share has if that user is small, and else 0.
-func (s *StorageLimit) smallPart(share *Share) int64 {
-	if share.user == nil || share.user.used > s.Max()/smallUserShare {
-		return 0
+// count adds what the user of a share has to the sums of its size. sign is 1 or -1.
+func (s *StorageLimit) count(share *Share, sign int64) {
+	if share.user == nil {
+		return
 	}
-	return share.user.used
+	if share.user.used <= s.Max()/smallUserShare {
+		s.small += sign * share.user.used
+	}
+	if share.user.used <= s.Max()/modestUserShare {
+		s.modest += sign * share.user.used
+	}
 }
 
 // open returns the share of a client, and close forgets it if it is empty.

@@ -43,12 +43,15 @@ func TestSmallUsersHaveRoomAboveTheLimit(t *testing.T) {
 		t.Error("one request takes all")
 	}
 	s.Add(Client{User: "eve"}, limit)
+	s.Add(Client{User: "modest"}, limit/modestUserShare)
+	s.Add(Client{User: "also modest"}, limit/modestUserShare)
+	before := s.Used()
 	for i := range 100 {
 		if c := (Client{User: string(rune('A' + i))}); s.Fits(c, 1024) {
 			s.Add(c, 1024)
 		}
 	}
-	if got := s.Used() - limit; got != limit/smallUsersShare {
+	if got := s.Used() - before; got != limit/smallUsersShare {
 		t.Errorf("the other users got %d", got)
 	}
 }
@@ -81,5 +84,21 @@ func TestBytesOfNoUserStopOnlyLargeUsers(t *testing.T) {
 	s.Add(Client{}, limit)
 	if s.Fits(eve, 1) || !s.Fits(bob, limit/modestUserShare) || s.Fits(bob, limit/modestUserShare+1) {
 		t.Error("the modest user has no room, or a large one has")
+	}
+}
+
+func TestFailoverLeavesRoomForModestUsers(t *testing.T) {
+	const limit, modest = 1 << 20, 1 << 20 / modestUserShare
+	for _, loaded := range []Client{{User: "eve"}, {Address: address(1)}} {
+		s := NewStorageLimit(limit)
+		s.Add(loaded, 2*limit)
+		for _, user := range []string{"a", "b", "c"} {
+			if c := (Client{User: user}); s.Fits(c, modest) {
+				s.Add(c, modest)
+			}
+		}
+		if got := s.Used() - 2*limit; got != limit/modestUsersShare {
+			t.Errorf("next to %v, the modest users got %d", loaded, got)
+		}
 	}
 }
