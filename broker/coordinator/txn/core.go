@@ -239,10 +239,14 @@ func (c *core) entered(t *transaction, now time.Time) {
 		t.rewound = 0
 		// After a load it is not known which partitions have their marker, so all get one. A repeated
 		// marker does no harm.
-		t.left, t.marking, t.markAt = t.places, false, now
+		t.left, t.marking, t.markAt, t.markTries = t.places, false, now, 0
 		c.mark(t, now)
 	}
 }
+
+// The pause between two sends of markers grows after an election would have ended. Thousands of
+// transactions can wait for one broker that is down.
+const triesPerDoubling, doublingsMax = 30, 5
 
 // mark sends the missing markers of a prepared transaction, and completes it when none is missing.
 func (c *core) mark(t *transaction, now time.Time) {
@@ -260,7 +264,8 @@ func (c *core) mark(t *transaction, now time.Time) {
 		CoordinatorEpoch: c.epoch, Raised: t.version >= 2, Began: t.started}
 	done := func(now time.Time, left []TopicPartition) {
 		// Partitions without a leader, for example, are left. They are tried again at markAt.
-		t.left, t.marking, t.markAt = left, false, now.Add(c.cfg.MarkersRetry)
+		t.left, t.marking, t.markAt = left, false, now.Add(c.cfg.MarkersRetry<<min(t.markTries/triesPerDoubling, doublingsMax))
+		t.markTries++
 		t.queueMarkers = nil
 		if len(left) == 0 {
 			c.mark(t, now)

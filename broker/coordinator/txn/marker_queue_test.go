@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/internal/limit/fair"
+	"tidewater/internal/logio"
 )
 
 // Shows that a user with many addresses has few markers in flight, that another user does not wait
@@ -53,5 +54,18 @@ func TestReturningProducerDoesNotWaitForOtherLoadedIDs(t *testing.T) {
 	unblock()
 	if after := markers(); before != 0 || returned != 1 || after != 0 {
 		t.Errorf("%d markers before the request, %d with it and %d after it; want 0, 1 and 0", before, returned, after)
+	}
+}
+
+func TestMarkersForAnUnavailablePartitionBackOff(t *testing.T) {
+	w, sends := openWorld(t), 0
+	w.c.cfg.Mark = func(_ logio.Marker, places []TopicPartition, done func([]TopicPartition)) {
+		sends++
+		done(places)
+	}
+	w.advance(20 * time.Minute)
+	sends = 0
+	if w.advance(time.Minute); sends < 10 || sends > 30 {
+		t.Errorf("%d sends in a minute", sends)
 	}
 }

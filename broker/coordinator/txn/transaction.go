@@ -89,6 +89,8 @@ type transaction struct {
 	left    []TopicPartition
 	marking bool
 	markAt  time.Time
+	// markTries counts the sends of these markers.
+	markTries int
 	// queueMarkers puts these markers into the queue of from. It is set while marking.
 	queueMarkers func()
 	// pause: after a failed write, the id's alarm does nothing before this time.
