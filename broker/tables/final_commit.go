@@ -45,6 +45,8 @@ const (
 // The log and Tables.Problems then name the offsets that the table lacks.
 type FinalCommit struct {
 	t *Tables
+	// goals is not that of Tables, because a final commit needs a turn of both.
+	goals goalLimit
 
 	mu   sync.Mutex
 	gaps []missingRecords // the oldest first
@@ -116,6 +118,11 @@ func (f *FinalCommit) Alter(ctx context.Context, topic *cluster.Topic, next *top
 		// The records that wait were written for the old properties, and may not fit the new ones. They
 		// stay in the log, and the change may be the repair of a failing table.
 		r := &recordRemoval{topic: topic, forced: now.AllowIncomplete || f.forced(topic)}
+		end, err := f.goals.await(ctx, fair.ClientOf(ctx).User, topic)
+		if err != nil {
+			return err
+		}
+		defer end()
 		kind, err := f.commit(ctx, r)
 		if err != nil && kind != stallStopped && kind != stallFailing && !r.forced {
 			return f.refusal(topic, err)
@@ -128,6 +135,11 @@ func (f *FinalCommit) run(ctx context.Context, r *recordRemoval) error {
 	if !f.t.cfg.Settings(r.topic).Iceberg.On() {
 		return r.do()
 	}
+	end, err := f.goals.await(ctx, fair.ClientOf(ctx).User, r.topic)
+	if err != nil {
+		return err
+	}
+	defer end()
 	r.forced = r.forced || f.forced(r.topic)
 	kind, err := f.commit(ctx, r)
 	if err == nil {

@@ -135,6 +135,13 @@ func (t *Tables) catchUpHere(ctx context.Context, id record.TopicID, d commit.De
 	case running == nil:
 		return catchUpResult{}, errNoWriter
 	}
+	if topic := t.cfg.View().Topic(id); topic != nil && !d.Changed {
+		end, err := t.goals.await(ctx, d.User, topic)
+		if err != nil {
+			return catchUpResult{}, err
+		}
+		defer end()
+	}
 	t.cfg.Workers.Expect() // it starts while the newest records are uploaded
 	switch err := running.loop.Freshen(ctx, d); {
 	case errors.Is(err, commit.ErrStopped):

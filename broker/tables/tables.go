@@ -154,6 +154,7 @@ type Tables struct {
 	keys     *upsert.IndexStore
 	// writerCalls is for the loads and jobs that wait for other brokers.
 	writerCalls *fair.Limit
+	goals       goalLimit
 	// readOnly is set on a read replica, which has only the catalog.
 	readOnly bool
 
@@ -194,6 +195,7 @@ func Open(cfg Config) (*Tables, error) {
 		topics: map[record.TopicID]*tableWriter{}, metadata: newMetadataLimits(cfg.Memory),
 		ending: map[chan struct{}]catalog.Ident{}}
 	t.backpressure.log, t.lane = cfg.Log, cfg.Pacer.Lane(pacing)
+	t.goals, t.Final.goals = newGoalLimit(), newGoalLimit()
 	t.Final.t, t.leaders = t, leaderClient{t, fair.New(fair.Config{Max: callsMax})}
 	t.work.Overloaded = cfg.Memory.Overloaded
 	cfg.Memory.Track(memory.TableWork, t.work.Used)

@@ -150,6 +150,7 @@ func (in *instance) follow(ctx context.Context, a *kmsg.ConsumerGroupHeartbeatRe
 			} else if err != nil {
 				return false, err
 			}
+			t.KeepOnlyLeaders()
 		}
 		for _, number := range at.Partitions {
 			id := record.PartitionID{Topic: t.ID, Partition: number}

@@ -249,6 +249,7 @@ func (in *instance) lookUp(ctx context.Context, list []partitionJSON) (found []c
 			if topics[n.Topic], err = in.kafka.Topic(ctx, n.Topic, false); err != nil {
 				return nil, err
 			}
+			topics[n.Topic].KeepOnlyLeaders()
 		}
 		o := client.Offset{PartitionPosition: client.PartitionPosition{Topic: topics[n.Topic], Partition: *n.Partition, Position: loopback.NoPosition},
 			Metadata: loopback.Text(n.Metadata)}

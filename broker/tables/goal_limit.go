@@ -1,0 +1,32 @@
+package tables
+
+import (
+	"context"
+	"fmt"
+	"math"
+
+	"tidewater/broker/cluster"
+	"tidewater/internal/limit/fair"
+)
+
+// goalPartitionsMax is the number of partitions in all goals of one user. Each takes up to 600 bytes.
+const goalPartitionsMax = 64 << 10
+
+// goalLimit bounds the requests that wait for tables. Each keeps the offsets of all partitions of
+// its topic (commit.Goal), and waits for seconds if one of them has no leader.
+type goalLimit struct{ turns *fair.Capped }
+
+func newGoalLimit() goalLimit { return goalLimit{fair.NewTurns(math.MaxInt32, goalPartitionsMax)} }
+
+// await returns when a user may keep a goal for the topic. It fails if ctx has ended, so that a
+// request with many items begins no further wait.
+func (l goalLimit) await(ctx context.Context, user string, topic *cluster.Topic) (end func(), _ error) {
+	if ctx.Err() != nil {
+		return nil, fmt.Errorf("the request ran out of time: %w", ctx.Err())
+	}
+	turn := l.turns.Reserve(ctx, fair.Client{User: user}, min(int64(len(topic.Partitions)), goalPartitionsMax))
+	if turn == nil {
+		return nil, fmt.Errorf("too many requests of this user wait for tables: %w", ctx.Err())
+	}
+	return turn.Release, nil
+}
