@@ -242,7 +242,8 @@ type Filter struct {
 func (f *Filter) Matches(e *Event) bool {
 	return (f.Principal == "" || e.Principal == f.Principal || e.Principal == "User:"+f.Principal) &&
 		(f.Action == "" || e.Action == f.Action || strings.HasPrefix(e.Action, f.Action+".")) &&
-		strings.Contains(e.Resource.String(), f.Resource) &&
+		// The resource of a refused request is its API. Only the error names the topic or group.
+		(strings.Contains(e.Resource.String(), f.Resource) || e.Action == actionRefuse && strings.Contains(e.Error, f.Resource)) &&
 		(f.Interface == "" || e.Interface == f.Interface) &&
 		(f.Outcome == "" || e.Outcome == f.Outcome)
 }

@@ -24,3 +24,10 @@ func TestLoginsAndRefusedRequestsAreLimited(t *testing.T) {
 		}
 	}
 }
+
+func TestRefusedRequestIsFoundByItsTopic(t *testing.T) {
+	e := Event{Action: actionRefuse, Resource: Resource{"request", "Fetch"}, Error: `User:ada may not Read topic "orders"`}
+	if !(&Filter{Resource: "orders"}).Matches(&e) || (&Filter{Resource: "payments"}).Matches(&e) {
+		t.Error("the filter misses the topic, or finds another one")
+	}
+}
