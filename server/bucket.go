@@ -91,7 +91,7 @@ func (b *Broker) openBucket(ctx context.Context) error {
 		Layout: manifest.Layout{ClusterID: b.identity.ClusterID, Incarnation: uint32(b.identity.Incarnation)},
 		InUse:  b.identity.InBucket, SaveInUse: b.saveInBucket, RevokeChecks: func() error { return replicas.RevokeChecks(b.dirs) },
 		Properties: b.cfg.KafkaProperties, TailEvery: b.cfg.TailEvery, DeleteGrace: b.cfg.DeleteGrace, RestoreWindow: b.cfg.RestoreWindow,
-		ScratchDir: filepath.Join(b.cfg.DataDir, datadir.CopyingDir), OwedBytes: b.dirs[0].Owed,
+		ScratchDir: filepath.Join(b.cfg.DataDir, datadir.CopyingDir), BehindFile: filepath.Join(b.cfg.DataDir, datadir.BehindFile), OwedBytes: b.dirs[0].Owed,
 		Disk: disk, CacheDir: datadir.CacheDir, CacheBytes: b.cfg.CacheBytes, FreeBytesMin: max(cacheFreeBytesMin, replicas.TightBytes(total)),
 		Controller: func() bucket.Controller { return b.controller }, Network: b.member.Calls(), Others: b.member.Others,
 		State: func() (archive.ClusterState, error) {

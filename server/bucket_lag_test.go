@@ -2,7 +2,11 @@ package server
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"testing"
+
+	"tidewater/broker/replicas/datadir"
 )
 
 // Shows that a bucket that cannot be written is seen by how far it is behind, and for how
@@ -48,4 +52,34 @@ func TestBucketLagIsKnownRightAfterARestart(t *testing.T) {
 		t.Errorf("the lag is %v records, want 7", got)
 	}
 	w.way.set(nil)
+}
+
+// Shows that a restart in an outage does not reset the age of the lag, and that the saved time ends
+// with the outage.
+func TestBucketLagOutlastsARestart(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits until the lag is a problem")
+	}
+	w := newWorld(t)
+	cfg := w.config()
+	n := openNode(t, cfg)
+	n.topic("t", 1, tiered())
+	n.untilInBucket()
+	w.way.all(cut)
+	n.fill("t", 0, 0, 7)
+	saved := func() error {
+		_, err := os.Stat(filepath.Join(cfg.DataDir, datadir.BehindFile))
+		return err
+	}
+	age := func() float64 { return n.values("bucket_lag_seconds")[""] }
+	until(t, "the time is saved", saved)
+	before := age()
+	n.close()
+	n = openNode(t, cfg)
+	until(t, "the lag is measured", func() error { return unless(age() > 0, "not yet") })
+	if got := age(); got < before {
+		t.Errorf("the lag is %v s after the restart, and was %v s before", got, before)
+	}
+	w.way.set(nil)
+	until(t, "the lag and its file are gone", func() error { return unless(age() == 0 && saved() != nil, "not yet") })
 }

@@ -74,6 +74,8 @@ type Config struct {
 	Memory *memory.Budget
 	// ScratchDir is the path of a directory for temporary files, which each start empties.
 	ScratchDir string
+	// BehindFile is the path of datadir.BehindFile.
+	BehindFile string
 	// RevokeChecks deletes the saved checks of uploaded segments, when the bucket forbids a start.
 	RevokeChecks func() error
 	// DiskForecast says how long the disks last without uploads (replicas.Set.Forecast).

@@ -18,6 +18,8 @@ const lagEvery = time.Second
 type lag struct {
 	// waits has what the bucket lacks of each led partition, oldest first. Owned by step's caller.
 	waits map[record.PartitionID][]lagWait
+	// beforeStart is the saved since of the last process, while it applies. Inherited waits get it.
+	beforeStart time.Time
 
 	mu    sync.Mutex // guards what follows
 	since time.Time  // the oldest of waits, zero while there is none
@@ -103,6 +105,9 @@ func (l *lag) step(now time.Time, logs []ledLog) {
 		w = slices.DeleteFunc(w, func(w lagWait) bool { return w.end <= log.there })
 		if len(w) == 0 || w[len(w)-1].end < log.committed {
 			w = appendWait(w, lagWait{log.committed, now, !ledBefore})
+		}
+		if !ledBefore && !l.beforeStart.IsZero() {
+			w[0].since = l.beforeStart
 		}
 		waits[log.id], inherited = w, inherited || w[0].inherited
 		if since.IsZero() || w[0].since.Before(since) {

@@ -150,9 +150,7 @@ func (b *Bucket) Loops() []func(context.Context) error {
 			return b.predecessorMonitor.step(ctx)
 		}).Run,
 		scrubber{&b.cfg, &b.archives}.run,
-		func(ctx context.Context) error {
-			return loop.Every(ctx, lagEvery, func() { b.lag.step(time.Now(), b.ledHere()) })
-		},
+		b.watchLag,
 	)
 	if b.cfg.Network != nil {
 		var tried time.Time

@@ -24,8 +24,11 @@ func (ps *Set) FreeInOutages(ctx context.Context) error {
 			d.space.freed.Add(freed)
 			if (freed > 0 || err != nil) && ctx.Err() == nil && time.Since(logged) >= freeLogEvery {
 				logged = time.Now()
-				ps.cfg.Log.Warn("disk space is low and the bucket does not answer; removing local segments that it had at a recent check",
-					"dir", d.Path, "bytes", freed, "error", err)
+				log := ps.cfg.Log.With("dir", d.Path, "bytes", freed)
+				if err != nil {
+					log = log.With("error", err)
+				}
+				log.Warn("disk space is low and the bucket does not answer; removing local segments that it had at a recent check")
 			}
 		}
 	})

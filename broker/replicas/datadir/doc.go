@@ -28,6 +28,8 @@ const (
 	CheckedFile = "checked.json"
 	// WritersFile says which users have written to each partition through this broker.
 	WritersFile = "writers.json"
+	// BehindFile says since when the bucket lacks records, while that is a problem.
+	BehindFile = "behind.json"
 	// CacheDir has chunks of objects in the bucket. Each start empties it.
 	CacheDir = "cache"
 	// KeysDir has the key indexes of tables. Each start empties it.

@@ -183,7 +183,7 @@ func findDir(path string) (f foundDir, err error) {
 		switch name {
 		case JournalDir, JournalEndFile, PartitionsDir:
 			f.used = true
-		case disk.LockFile, disk.ReserveFile, CheckedFile, WritersFile, IdentityFile, "lost+found", ".direct-probe":
+		case disk.LockFile, disk.ReserveFile, CheckedFile, WritersFile, BehindFile, IdentityFile, "lost+found", ".direct-probe":
 		default:
 			f.other = e.Name()
 		}
