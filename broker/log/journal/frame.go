@@ -63,6 +63,7 @@ type frame struct {
 	sum     func(sum uint32, data []byte) uint32 // Write.Sum, for encoding
 
 	essential bool // Write.Essential; it is not stored
+	relocated bool // by Relocate; the same
 }
 
 // size returns the size of the record in bytes.

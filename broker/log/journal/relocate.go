@@ -31,7 +31,7 @@ func (j *Journal) Relocate(id record.PartitionID, entries []raftpb.Entry) (reloc
 	if g == nil || !g.holds(entries) || g.spans[0].use == j.active().use {
 		return false, nil
 	}
-	f := frame{kind: kindWrite, group: id, entries: entries}
+	f := frame{kind: kindWrite, group: id, entries: entries, relocated: true}
 	switch err := j.relocate(&f); {
 	case errors.Is(err, ErrFull):
 		return false, nil

@@ -70,7 +70,8 @@ func (s *sharedFileWriter) split(entries []raftpb.Entry) int {
 // come before it. A fill is a record, because replay takes zeros inside a flush for a torn write.
 func (s *sharedFileWriter) place(f *frame) error {
 	j, active := s.j, s.j.active()
-	large := len(f.entries) == 1 && s.large(&f.entries[0])
+	// A row stays as long as the segment of its index, so each relocation would leave one more.
+	large := len(f.entries) == 1 && !f.relocated && s.large(&f.entries[0])
 	f.shared = large && active.shared && len(s.rows) < shared.RowsMax(active.size)
 	if large && !f.shared {
 		s.largeBytes += disk.RoundUp(f.size()) // add counts the others, also in a replay

@@ -378,3 +378,28 @@ func TestBatchesDoNotKeepManyMarks(t *testing.T) {
 		t.Errorf("%d bytes of batches keep %d bytes", batches, needed)
 	}
 }
+
+// A large entry that stays uncommitted is relocated again and again. Its old copies must not stay.
+func TestRelocatedEntryLeavesNoCopies(t *testing.T) {
+	w := filledWorld(t)
+	w.must(errors.Join(w.produce(0, 2*largeBytes), w.flush()))
+	stuck := w.entries[0][len(w.entries[0])-1]
+	relocate := func(times int) int64 {
+		for range times {
+			for range 10 {
+				w.must(errors.Join(w.produce(1, 2*largeBytes), w.flush(), w.retain(1, 1)))
+			}
+			if wrote, err := w.journal.Relocate(idOf(0), []raftpb.Entry{{Index: uint64(stuck.Index), Term: 1, Data: stuck.Data}}); !wrote {
+				t.Fatalf("the entry was not relocated: %v", err)
+			}
+			w.must(errors.Join(w.flush(), w.sweep(time.Hour, true)))
+		}
+		bytes, _ := w.sweeper.Bytes()
+		return bytes
+	}
+	if before, after := relocate(5), relocate(40); after > before+fileBytes {
+		t.Errorf("the shared files have grown from %d to %d bytes", before, after)
+	}
+	w.must(errors.Join(w.writeSegments(0), w.flush(), w.sweep(time.Hour, true)))
+	w.mustRead()
+}
