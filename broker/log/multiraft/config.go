@@ -276,7 +276,7 @@ type GroupConfig struct {
 	// They must be few. The controller needs that, because it deletes topics. Its users check only
 	// Ready, so the leader loses that after a stall (unconfirmed.go), and its timeouts never grow.
 	Essential bool
-	// CopiesFirst: all users depend on the group, so its snapshot passes those that wait for an install.
+	// CopiesFirst: all users depend on the group, so its install passes those that wait.
 	CopiesFirst bool
 	// FloorTerm: the terms of a group that the journal does not know begin above this one. A restore
 	// sets it to the highest leader epoch in the bucket.

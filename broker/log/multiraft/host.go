@@ -60,7 +60,8 @@ func Open(cfg Config) (*Host, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	h := &Host{cfg: cfg, known: byID(cfg.Recovered), halted: map[record.PartitionID]*HaltedReplica{},
+	known := cfg.takeRecovered()
+	h := &Host{cfg: cfg, known: known, halted: map[record.PartitionID]*HaltedReplica{},
 		live: map[record.PartitionID]*lease{}, closing: make(chan struct{}), opened: time.Now()}
 	h.clock.Store(h.now())
 	h.state.now = h.now

@@ -117,4 +117,6 @@ type Member struct {
 	Active bool `cbor:"4,keyasint,omitempty"`
 	// Copying: it is installing a snapshot.
 	Copying bool `cbor:"5,keyasint,omitempty"`
+	// MayNeedCopy is also set between two offers of a snapshot. Other brokers do not get it.
+	MayNeedCopy bool `cbor:"-"`
 }

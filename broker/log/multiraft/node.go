@@ -40,7 +40,8 @@ func NewNode(cfg Config) (*Node, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	n := &Node{cfg: cfg, known: byID(cfg.Recovered), halted: map[record.PartitionID]*HaltedReplica{}}
+	known := cfg.takeRecovered()
+	n := &Node{cfg: cfg, known: known, halted: map[record.PartitionID]*HaltedReplica{}}
 	n.clock = int64(n.cfg.TickEvery)
 	n.state.now = func() int64 { return n.clock }
 	n.state.post = func(_ *shard, fn func()) { n.posts = append(n.posts, fn) }
@@ -51,11 +52,14 @@ func NewNode(cfg Config) (*Node, error) {
 	return n, nil
 }
 
-func byID(groups []journal.Group) map[record.PartitionID]*journal.Group {
-	known := make(map[record.PartitionID]*journal.Group, len(groups))
-	for i := range groups {
-		known[groups[i].ID] = &groups[i]
+// takeRecovered moves the groups out of Recovered. Any pointer into that slice would keep all
+// replayed entries in memory.
+func (c *Config) takeRecovered() map[record.PartitionID]*journal.Group {
+	known := make(map[record.PartitionID]*journal.Group, len(c.Recovered))
+	for _, g := range c.Recovered {
+		known[g.ID] = &g
 	}
+	c.Recovered = nil
 	return known
 }
 

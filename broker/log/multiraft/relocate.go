@@ -44,6 +44,9 @@ const relocateAlwaysBytes = 256 << 10
 // its entries are written again. Most entries are committed before that.
 const relocateAfter = 10
 
+// relocateCommittedAfter outlasts the backlog of a slow disk, which copies would only prolong.
+const relocateCommittedAfter = 20 * relocateAfter
+
 // stuckMark is the mark that a group had when Pinning named it last. times counts the
 // calls that found the same one. New entries do not matter, or a trickle would pin a file for ever.
 type stuckMark struct {
@@ -74,23 +77,21 @@ func (s *shard) relocate(ids []record.PartitionID) {
 	anySize, left := s.state.relocatable(s.stats.uncommitted.Load()), int64(relocateAlwaysBytes)
 	for _, id := range ids {
 		g := s.groups[id]
-		// Skip groups that are about to change, or can free the file in another way:
-		//
-		//   - Writes are on their way to the journal.
-		//   - The mark is below applied: committed entries are not in segments yet. Once they are,
-		//     the file may be free. But they cannot get there during an install.
-		//   - There are no entries above the mark.
-		//
-		// If such a group still keeps the file in use, Pinning names it again. Skipping only saves
-		// work. It is not needed for safety: the journal refuses entries that are not exactly what
-		// it holds.
-		if g == nil || g.stopped != nil || g.writesInFlight > 0 || uint64(g.mark) != g.applied && g.install == nil || g.log.last() <= uint64(g.mark) {
+		// Skip groups whose writes are on their way to the journal. If such a group still keeps the file
+		// in use, Pinning names it again. Skipping only saves work. It is not needed for safety: the
+		// journal refuses entries that are not exactly what it holds.
+		if g == nil || g.stopped != nil || g.writesInFlight > 0 || g.log.last() <= uint64(g.mark) {
 			continue
+		}
+		// Committed entries soon leave for the segments, unless an install has those, or they have failed.
+		after := relocateAfter
+		if uint64(g.mark) != g.applied && g.install == nil {
+			after = relocateCommittedAfter
 		}
 		if g.stuck.mark != g.mark {
 			g.stuck = stuckMark{mark: g.mark}
 		}
-		if g.stuck.times++; g.stuck.times < relocateAfter || !anySize && g.unreleased > left {
+		if g.stuck.times++; g.stuck.times < after || !anySize && g.unreleased > left {
 			continue
 		}
 		g.stuck.times, left = 0, left-g.unreleased

@@ -3,8 +3,10 @@ package multiraft
 import (
 	"fmt"
 	"math/rand/v2"
+	"runtime"
 	"strings"
 	"testing"
+	"weak"
 
 	"go.etcd.io/raft/v3/raftpb"
 
@@ -182,6 +184,10 @@ func TestPinningGroupsAreRelocated(t *testing.T) {
 			receive(n, raftpb.Message{Type: raftpb.MsgHeartbeat, Commit: 2})
 			_ = n.Do(groupID(2), func(g *Group) { g.install = &install{running: true} })
 		},
+		"segments have failed for long": func(n *Node, _ uint64) {
+			receive(n, raftpb.Message{Type: raftpb.MsgHeartbeat, Commit: 2})
+			_ = n.Do(groupID(2), func(g *Group) { g.stuck.times *= 2 })
+		},
 		"other groups have much in flight": func(n *Node, round uint64) {
 			if round == 0 {
 				n.stats.uncommitted.Add(1 << 20)
@@ -223,4 +229,27 @@ func writeAndRelease(t *testing.T, n *Node, m *tape) {
 	rest(n)
 	for n.writer.prepare() { // as a Host's loop does when nothing waits
 	}
+}
+
+// What a start has replayed leaves memory with its release, even if another group never starts.
+func TestReplayedEntriesLeaveMemory(t *testing.T) {
+	fs := disk.NewMem(0)
+	n, _ := pinnedNode(t, fs)
+	stuck(t, n, 2, "never starts again")
+	startOne(t, n, 1)
+	rest(n)
+	if _, err := propose(t, n, 1, strings.Repeat("x", 32<<10)); err != nil {
+		t.Fatal(err)
+	}
+	rest(n)
+	n, _ = pinnedNode(t, fs.CrashClone(rand.New(rand.NewPCG(1, 2))))
+	replayed := weak.Make(&n.known[groupID(1)].Entries[1].Data[0])
+	m := startOne(t, n, 1)
+	rest(n)
+	writeAndRelease(t, n, m)
+	clear(m.log)
+	if runtime.GC(); replayed.Value() != nil {
+		t.Error("the entry is still in memory")
+	}
+	n.Close()
 }
