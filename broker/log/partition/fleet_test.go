@@ -44,6 +44,7 @@ type fleet struct {
 
 // station is one broker of a fleet.
 type station struct {
+	pinned bool // a reader keeps all segments, so a copy lies beside the old log
 	f      *fleet
 	id     int
 	mem    *disk.Mem
@@ -131,6 +132,9 @@ func (b *station) start() error {
 	}
 	if b.p, err = Open(cfg); err != nil {
 		return err
+	}
+	if b.pinned {
+		b.p.hold()
 	}
 	b.down = false
 	for _, o := range f.brokers {

@@ -103,6 +103,10 @@ func (p *Partition) install(ctx context.Context, s multiraft.Snapshot) error {
 	if err := p.clearStale(); err != nil {
 		return err
 	}
+	if err := p.shrinkBeforeCopy(ctx, state.logStart); err != nil {
+		// On a full disk, the copy may be what frees space.
+		p.cfg.Log.Debug("failed to shrink a log before its copy", "partition", p.Name(), "error", err)
+	}
 	c, err := p.copySegments(ctx, s.Node, state)
 	if err == nil {
 		err = p.finishCopy(c, snapshot)
@@ -114,6 +118,25 @@ func (p *Partition) install(ctx context.Context, s multiraft.Snapshot) error {
 		p.setStale(c.log, false)
 	}
 	return err
+}
+
+// shrinkBeforeCopy frees what would otherwise stay until the copy ends: the memory of committed
+// entries, and the segments below the snapshot's log start. A disk may have no room for both logs.
+//
+// That log start is committed. This replica cannot lead before it has the entry that moved it.
+func (p *Partition) shrinkBeforeCopy(ctx context.Context, logStart record.Offset) error {
+	err := errors.Join(p.writePending(ctx), p.release())
+	p.mu.Lock()
+	deleted := min(logStart, p.stable.next)
+	if at, ok := p.pinned(); ok {
+		deleted = min(deleted, at)
+	}
+	p.marks.logStart = max(p.marks.logStart, deleted)
+	p.mu.Unlock()
+	if in, ok := p.segments.Active(); ok && err == nil && in.Base < in.Next && in.Next <= deleted {
+		err = p.seal()
+	}
+	return errors.Join(err, p.removeBefore(p.segmentInfos(), deleted))
 }
 
 // prepare makes c the copy that Restore or Abandon gets; nil is none. It returns an error if the

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"testing"
 	"testing/cryptotest"
 
@@ -20,7 +21,7 @@ func behind(f *fleet, kind string) (seq int32) {
 	f.brokers[0].boot()
 	f.until("broker 1 leads", func() bool { return f.leader() != nil })
 	seq = f.fill(12, 0)
-	late := kind == "late" || kind == "late, trimmed"
+	late := strings.HasPrefix(kind, "late")
 	if late {
 		f.brokers[1].boot()
 		f.change("[1] [2] []", learners(2))
@@ -28,7 +29,8 @@ func behind(f *fleet, kind string) (seq int32) {
 		f.brokers[1].stop()
 	}
 	seq = f.fill(30, seq)
-	if kind == "trimmed" || kind == "late, trimmed" {
+	f.brokers[1].pinned = strings.HasSuffix(kind, "pinned")
+	if strings.Contains(kind, "trimmed") {
 		f.trim(60)
 	}
 	if kind == "emptied" {
@@ -59,7 +61,7 @@ func (f *fleet) trim(before record.Offset) {
 // joinAndLead boots the second broker, as a learner and then a voter that leads.
 func joinAndLead(f *fleet, kind string, seq int32) {
 	f.t.Helper()
-	if kind != "late" && kind != "late, trimmed" {
+	if !strings.HasPrefix(kind, "late") {
 		f.change("[1] [2] []", learners(2))
 	}
 	f.same(2)
@@ -80,7 +82,7 @@ func joinAndLead(f *fleet, kind string, seq int32) {
 	f.same(2)
 }
 
-var copyKinds = []string{"new", "trimmed", "emptied", "late", "late, trimmed"}
+var copyKinds = []string{"new", "trimmed", "emptied", "late", "late, trimmed", "late, trimmed, pinned"}
 
 // A replica that lies behind what its leader has in memory copies segments,
 // goes on from there, and can lead: from nothing, from an old state, with or
@@ -142,7 +144,7 @@ func copyRun(t *testing.T, kind string, at int) int {
 			}
 		}()
 		b.boot()
-		if kind != "late" && kind != "late, trimmed" {
+		if !strings.HasPrefix(kind, "late") {
 			f.change("[1] [2] []", learners(2))
 		}
 		for n := 0; n < 40 && !b.down && !f.caughtUp(2)(); n++ {
@@ -384,7 +386,7 @@ func TestColdHistoryIsNotCopied(t *testing.T) {
 }
 
 func TestPausedCopyEndsLater(t *testing.T) {
-	for kind, replaces := range map[string]bool{"late": false, "late, trimmed": true} {
+	for kind, replaces := range map[string]bool{"late": false, "late, trimmed, pinned": true} {
 		t.Run(kind, func(t *testing.T) {
 			cryptotest.SetGlobalRandom(t, 1)
 			f := newFleet(t, 1, 2)
@@ -405,5 +407,23 @@ func TestPausedCopyEndsLater(t *testing.T) {
 				t.Errorf("%d checks in %d copies", checks, f.copies)
 			}
 		})
+	}
+}
+
+// The leader has deleted all that a returning replica has. Its disk need not have room for both.
+func TestDeletedRecordsGoBeforeTheCopy(t *testing.T) {
+	cryptotest.SetGlobalRandom(t, 1)
+	f := newFleet(t, 1, 2)
+	seq, checks := behind(f, "late, trimmed"), 0
+	f.brokers[1].boot()
+	p := f.brokers[1].p
+	p.cfg.CheckCopy = func(replaced, _ int64) error {
+		if checks++; replaced > 0 || p.Pending().Writable {
+			t.Errorf("during the copy, the old log has %d bytes, and %+v waits for it", replaced, p.Pending())
+		}
+		return nil
+	}
+	if joinAndLead(f, "late, trimmed", seq); checks == 0 {
+		t.Error("nothing was copied")
 	}
 }

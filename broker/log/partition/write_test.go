@@ -99,7 +99,7 @@ func TestBusyRelease(t *testing.T) {
 	}
 }
 
-// A write ends and releases its entries, although a new batch is committed during each of its syncs.
+// A write ends and releases its entries, although a new batch is committed during each sync.
 func TestSteadyProducerDoesNotProlongAWrite(t *testing.T) {
 	fs := disk.NewFault(disk.NewMem(0))
 	p, g := newReplicaOn(t, fs)
