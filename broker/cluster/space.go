@@ -154,7 +154,8 @@ func (d *leaderTasks) space(ctx context.Context, now time.Time) error {
 }
 
 // askSpaces asks all brokers that are online, in parallel. If one does not answer, its last answer
-// stays. The answers of offline brokers are dropped.
+// stays. The answers of offline brokers are dropped, except for their writers: the other disks
+// still have those records.
 func (c *Controller) askSpaces(ctx context.Context, before spaceReports, writers bool) spaceReports {
 	ctx, stop := context.WithTimeout(ctx, spaceTimeout)
 	defer stop()
@@ -162,11 +163,10 @@ func (c *Controller) askSpaces(ctx context.Context, before spaceReports, writers
 	var mu sync.Mutex // guards heard
 	var asking sync.WaitGroup
 	for _, b := range c.View().Brokers() {
-		if b.Offline {
-			continue
-		}
-		if last, ok := before[b.ID]; ok {
+		if last, ok := before[b.ID]; ok && !b.Offline {
 			heard[b.ID] = last
+		} else if len(last.Writers) > 0 {
+			heard[b.ID] = DiskSpace{Writers: last.Writers}
 		}
 	}
 	for _, b := range c.View().Brokers() {

@@ -23,9 +23,11 @@ const (
 	behindTimeout = 2 * time.Second
 	// behindAtOnce is how many partitions one call names.
 	behindAtOnce = 1000
-	// leaderlessFor is how long after the start the broker waits for partitions whose leader is
-	// unknown or does not answer.
+	// leaderlessFor is how long the broker waits for partitions whose leader is unknown or does not
+	// answer, once no other is behind.
 	leaderlessFor = 10 * time.Second
+	// refusedCopiesFor is how long it waits for copies of refused users that its disk has no room for.
+	refusedCopiesFor = 45 * time.Second
 )
 
 // catchUp finds out when a broker that has started is of use to its partitions again. Until then
@@ -36,8 +38,8 @@ const (
 //	its leader says that it lacks records                until it has them
 //	was lost with a disk                                 until it is rebuilt
 //	of the controller's group, lost with a disk          until it votes again
-//	its leader is unknown or does not answer             for leaderlessFor after the start: a restart may be
-//	                                                     what repairs it
+//	its leader is unknown or does not answer             for leaderlessFor: a restart may be what repairs it
+//	has no room for the records of a refused user        for refusedCopiesFor: one user must not halt a rolling restart
 type catchUp struct {
 	done    atomic.Bool
 	resumed atomic.Bool  // see resume
@@ -61,15 +63,18 @@ func (ps *Set) CatchUp(ctx context.Context) error {
 	for _, h := range ps.All() {
 		open = append(open, h.ID())
 	}
-	for {
+	for behindAt := time.Now(); ; {
 		behind, unknown := ps.Behind(ctx, open)
+		if behind = ps.withoutRefusedCopies(behind); len(behind) > 0 {
+			behindAt = time.Now() // one late answer must not turn these into partitions without a leader
+		}
 		lacks, settled := ps.lacksVote(ctx)
 		waits := len(behind) + len(unknown)
 		if !settled {
 			waits++
 		}
 		ps.catchUp.behind.Store(int64(waits))
-		if len(behind) == 0 && !lacks && (len(unknown) == 0 && settled || time.Since(ps.cfg.Started) > cmp.Or(ps.cfg.LeaderlessFor, leaderlessFor)) {
+		if len(behind) == 0 && !lacks && (len(unknown) == 0 && settled || time.Since(behindAt) > cmp.Or(ps.cfg.LeaderlessFor, leaderlessFor)) {
 			ps.catchUp.done.Store(true)
 			ps.cfg.Log.Info("this broker's replicas have caught up", "after", time.Since(ps.cfg.Started).Round(time.Millisecond), "unknown", len(unknown))
 			ps.resume(ctx)
@@ -80,6 +85,18 @@ func (ps *Set) CatchUp(ctx context.Context) error {
 			return nil
 		}
 	}
+}
+
+// withoutRefusedCopies removes the partitions that no longer delay readiness, although they are
+// behind. The status still reports that their copies pause.
+func (ps *Set) withoutRefusedCopies(behind []record.PartitionID) []record.PartitionID {
+	if time.Since(ps.cfg.Started) < refusedCopiesFor {
+		return behind
+	}
+	return slices.DeleteFunc(behind, func(id record.PartitionID) bool {
+		h, err := ps.Get(id)
+		return err == nil && h.refusedCopy.Load() && time.Since(time.Unix(h.on.space.copyPausedAt.Load(), 0)) < pauseShownFor
+	})
 }
 
 // lacksVote reports whether this broker should wait until it votes in the controller's group: a

@@ -173,6 +173,7 @@ func (ps *Set) watchSpace(ctx context.Context) error {
 			d.look(now)
 			d.space.owe(ps.owedIn(d, unwritten+d.space.journalGrowth(d.Host.Stats().Capacity), brokers))
 			d.budget.update(unwritten, d.budget.fitting(d.space.read()))
+			d.budget.setUncommitted(d.Host.Stats().Uncommitted)
 			if d.budget.logins.Load() {
 				d.budget.limitBurst(burstBytes(d.space.available()))
 			}

@@ -51,7 +51,7 @@ func (h *Replica) inStep(node int32, p *cluster.Partition) bool {
 
 // keepsUp reports whether a member can serve consumers, and can form a majority with the leader.
 func keepsUp(g *multiraft.Group, m *multiraft.Member) bool {
-	return m.Voter && m.Active && !m.Copying && m.Match+StepEntries >= g.Committed()
+	return m.Voter && m.Active && !m.Copying && !m.MayNeedCopy && m.Match+StepEntries >= g.Committed()
 }
 
 // update runs on the group's loop.

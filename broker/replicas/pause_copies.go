@@ -32,8 +32,7 @@ func (ps *Set) checkCopy(h *Replica, replaced, copied int64) error {
 		return nil
 	}
 	refused := slices.ContainsFunc(large.disks, func(d limitedDisk) bool { return d.ofRefused[id] && !d.Elsewhere[id] })
-	// A broker that starts is not ready without the copy, so one user could halt a rolling restart.
-	if h.on.space.fitsCopy(refused && ps.catchUp.done.Load(), replaced, copied) {
+	if h.on.space.fitsCopy(refused, !ps.catchUp.done.Load(), replaced, copied) {
 		return nil
 	}
 	v, full := ps.view(), ps.fullDisks.Load()
@@ -45,14 +44,19 @@ func (ps *Set) checkCopy(h *Replica, replaced, copied int64) error {
 		return nil
 	}
 	h.on.space.copyPausedAt.Store(time.Now().Unix())
+	h.refusedCopy.Store(refused)
 	return errCopyPaused
 }
 
 // fitsCopy reports whether a copy may go on. One that frees space has the limits of compaction.
-func (s *diskSpace) fitsCopy(refused bool, replaced, copied int64) bool {
+func (s *diskSpace) fitsCopy(refused, starting bool, replaced, copied int64) bool {
 	free, total := s.read()
 	size := diskSpace{total: total}
 	floor := size.bound(fullShare, fullBytesMax) + size.bound(copiesLeaveShare, copiesLeaveBytesMax)
+	if refused && starting {
+		// The next broker may stop soon, so this copy goes on, too. It leaves some room for the others.
+		refused, floor = false, floor+floor/4
+	}
 	return !refused && free >= floor || s.checkRewrite(replaced, copied) == nil
 }
 

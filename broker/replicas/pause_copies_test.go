@@ -13,7 +13,7 @@ func TestCopiesLeaveTheLastSpace(t *testing.T) {
 		var s diskSpace
 		s.look(time.Now(), c.free, 1000, false)
 		s.owe(200)
-		if s.fitsCopy(c.refused, c.replaced, 10) != c.fits {
+		if s.fitsCopy(c.refused, false, c.replaced, 10) != c.fits {
 			t.Errorf("%+v: got the opposite", c)
 		}
 	}
@@ -30,6 +30,17 @@ func TestNeededCopyDoesNotPause(t *testing.T) {
 	} {
 		if othersSuffice(1, c.nodes, c.adding, func(node int32) bool { return node != down }) != c.pauses {
 			t.Errorf("%+v: got the opposite", c)
+		}
+	}
+}
+
+func TestStartingBrokerCopiesForRefusedUsersAndLeavesRoom(t *testing.T) {
+	for free, fits := range map[int64]bool{250: true, 160: false} {
+		var s diskSpace
+		s.look(time.Now(), free, 1000, false)
+		s.owe(200)
+		if s.fitsCopy(true, true, 0, 10) != fits || !s.fitsCopy(false, true, 0, 10) {
+			t.Errorf("with %d bytes free: got the opposite", free)
 		}
 	}
 }

@@ -37,6 +37,7 @@ type Replica struct {
 	folder                         string // in that directory
 	followers                      inSyncFollowers
 	trims                          atomic.Int64 // in the last space, since the last records
+	refusedCopy                    atomic.Bool  // a copy has paused while one of its writers was refused
 	archived                       bool         // its segments are uploaded to the bucket
 	compacted                      bool         // its reader of the bucket expects compaction
 	checking                       checkFailures

@@ -30,6 +30,8 @@ type spaceBudget struct {
 	bytesMax  int64 // of batches that fit into the free space
 	burstMax  int64 // limits recent and earlier by the available space; 0 is no limit
 	unwritten int64 // bytes that were in no segment at the last update
+	// uncommitted is a part of unwritten. It can stay for the whole outage of another broker.
+	uncommitted int64
 	// recent was reserved since the last update, and earlier in the interval before. That still
 	// counts, because the update may have missed batches on their way into the log.
 	recent, earlier     int64
@@ -76,6 +78,12 @@ func (b *spaceBudget) update(unwritten, bytesMax int64) {
 	b.earlierBy, b.recentBy = b.recentBy, map[string]int64{}
 }
 
+func (b *spaceBudget) setUncommitted(bytes int64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.uncommitted = min(bytes, b.unwritten)
+}
+
 func (b *spaceBudget) setLargest(user string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -103,6 +111,8 @@ func (b *spaceBudget) reserve(user string, bytes int64) error {
 	case user != "" && own+bytes <= stepBytesMin && b.unwritten+burst <= b.bytesMax+min(b.bytesMax/2, stepBytesMin):
 		// A user with many waiting batches takes the whole budget after each update. So users who have
 		// sent little may exceed it by a step.
+	case isSmaller(user, b.largest) && own+bytes <= stepBytesMin && b.unwritten-b.uncommitted+b.uncommitted/spacePerByte+burst <= b.bytesMax:
+		// The journal has the stuck batches already. They only need their space in segments.
 	case b.unwritten+burst > b.bytesMax || !inBurst:
 		return errSpaceReserved
 	}
@@ -117,7 +127,9 @@ func (b *spaceBudget) reserve(user string, bytes int64) error {
 func (b *spaceBudget) excess() int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return max(b.unwritten-b.bytesMax/2, 0)
+	// Uncommitted bytes cannot go. Without some room next to them, each tiny write would take a block.
+	room := max(b.bytesMax-b.uncommitted, min(b.bytesMax, stepBytesMin))
+	return max(b.unwritten-b.uncommitted-room/2, 0)
 }
 
 // unwrittenIn returns at least the bytes in d that are in no segment yet. It visits the replicas

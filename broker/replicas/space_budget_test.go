@@ -118,3 +118,13 @@ func TestOnlyAppendedBatchesCountForAFollower(t *testing.T) {
 	expect("too much for the follower", 3, logio.ErrStorage)
 	expect("the rest of its burst", 1, nil)
 }
+
+func TestStuckBatchesLeaveRoomForSmallerUsers(t *testing.T) {
+	var b spaceBudget
+	b.update(64<<20+1000, 50<<20)
+	b.setUncommitted(64 << 20)
+	b.setLargest("eve")
+	if eve, bob := b.reserve("eve", 100), b.reserve("bob", 100); eve == nil || bob != nil || b.excess() != 0 {
+		t.Errorf("the largest user gets %v, and the other %v; %d bytes are to be written early", eve, bob, b.excess())
+	}
+}
