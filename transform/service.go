@@ -65,6 +65,9 @@ type Service struct {
 	largeBatches *fair.Capped
 	// outputs limits the bytes of each user that wait for their commits.
 	outputs *fair.Capped
+	// letters gives each user one large dead letter of a refused output at a time. A second
+	// reservation in outputs could deadlock.
+	letters *fair.Capped
 	// deploys and tests limit the calls that run code. A test takes longer, and must not delay a
 	// deploy.
 	deploys, tests *fair.Capped
@@ -109,6 +112,7 @@ func (s *Service) Open(cfg Config) {
 	}
 	s.cfg, s.kafka, s.slots = cfg, loopback.NewCaller(cfg.Node, cfg.Kafka, cfg.Network), newSlots(bytes)
 	s.slots.exhausted = cfg.Memory.Exhausted
+	s.letters = fair.NewTurns(math.MaxInt32, 1)
 	s.outputs = fair.NewTurns(math.MaxInt64>>8, max(bytes/outputsShare, outputBytesMax))
 	cfg.Memory.Track(memory.Transforms, s.slots.reservedBytes)
 	s.deploys, s.tests = fair.NewTurns(deploysMax, deploysMax-1), fair.NewTurns(testsMax, testsMax-1) // a user leaves one turn

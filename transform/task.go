@@ -231,8 +231,18 @@ func (k *task) commit(ctx context.Context, in *input, from, to int, outputs []gu
 	if err != nil {
 		return err
 	}
+	if recordBytes(&letter.Record) > outputBytesFew {
+		turn := k.r.s.letters.Reserve(ctx, k.r.client.fairClient(), 1)
+		if turn == nil {
+			return ctx.Err()
+		}
+		defer turn.Release()
+	}
 	return k.commit(ctx, in, from, to, []guest.Output{letter})
 }
+
+// A dead letter that exceeds a batch has at most one part in letterShare of the transforms' pool.
+const letterShare = 20
 
 // deadLetter returns the dead letter of an input record: the record as it was, with more headers.
 // Its topic follows the outputs in cluster.Transform.Written. The error is a *fatalError if the
@@ -241,6 +251,10 @@ func (k *task) deadLetter(in *input, i int, what, detail string) (guest.Output, 
 	t := k.r.t
 	if t.DeadLetter.Name == "" {
 		return guest.Output{}, k.stopAt(in, i, what, detail)
+	}
+	// Building and compressing the letter takes up to seven times its size.
+	if int64(recordBytes(&in.records[i])) > max(batchBytesMax+batchBytes, k.r.s.slots.bytesMax/letterShare) {
+		return guest.Output{}, k.stopAt(in, i, what+", and it is too large for a dead letter", detail)
 	}
 	letter := guest.Output{Record: in.records[i], Topic: len(t.Outputs), From: i}
 	letter.Headers = slices.Clip(letter.Headers)
