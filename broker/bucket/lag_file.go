@@ -13,7 +13,7 @@ import (
 	"tidewater/internal/observe/loglimit"
 )
 
-// A log does not store when its records were acked. So a broker that is far behind saves since when.
+// A log does not store when its records were acked. A broker that is far behind saves that time.
 // Otherwise a restart in an outage would reset the lag, and end its alerts.
 
 // savedLag is the content of datadir.BehindFile.
@@ -22,24 +22,29 @@ type savedLag struct {
 	SinceMs     int64  `json:"since_ms"`
 }
 
-// leadWithin is how long after its start a broker has usually got its partitions back.
+// leadWithin is how long a broker may lead nothing around a restart.
 const leadWithin = time.Minute
 
 // watchLag measures the lag, and keeps Config.BehindFile current.
 func (b *Bucket) watchLag(ctx context.Context) error {
-	l, started := &b.lag, time.Now()
+	l, ledAt := &b.lag, time.Now()
 	saved := b.loadLag()
-	if saved.Before(started) { // the clock may have gone back
+	if saved.Before(ledAt) { // the clock may have gone back
 		l.beforeStart = saved
 	}
 	var failures loglimit.RepeatFilter
 	return loop.Every(ctx, lagEvery, func() {
 		now, logs := time.Now(), b.ledHere()
 		l.step(now, logs)
+		if len(logs) > 0 {
+			ledAt = now
+		} else if now.Sub(ledAt) < leadWithin {
+			return // a broker gives its partitions away before it stops, and that uploads nothing
+		}
 		since := l.since
 		if !l.beforeStart.IsZero() {
 			// The saved time applies until the bucket has the old records, or other brokers lead them.
-			if !b.Connected() || since.Equal(l.beforeStart) || len(logs) == 0 && now.Sub(started) < leadWithin {
+			if !b.Connected() || since.Equal(l.beforeStart) {
 				return
 			}
 			l.beforeStart = time.Time{}
@@ -47,7 +52,6 @@ func (b *Bucket) watchLag(ctx context.Context) error {
 		if l.age(now) <= behindAfter+b.cfg.TailEvery {
 			since = time.Time{}
 		}
-		// A broker that stops gives its partitions away first. That uploads nothing.
 		if since.Sub(saved).Abs() < behindAfter || since.IsZero() && b.Away(now) {
 			return
 		}
@@ -61,7 +65,7 @@ func (b *Bucket) watchLag(ctx context.Context) error {
 	})
 }
 
-// loadLag returns the saved time. It is zero if the file is missing, damaged, or of another incarnation.
+// loadLag returns the saved time. It is zero without an intact file of this incarnation.
 func (b *Bucket) loadLag() time.Time {
 	var saved savedLag
 	text, err := os.ReadFile(b.cfg.BehindFile)
