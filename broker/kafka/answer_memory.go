@@ -51,6 +51,15 @@ func (s *Server) answerEstimate(x *exchange) int {
 		n = len(m.Topics) * answerResourceBytes / 2
 	case *kmsg.FindCoordinatorRequest:
 		n = len(m.CoordinatorKeys) * answerNameBytes
+	case *kmsg.DeleteRecordsRequest: // these two keep an error for each item while they wait
+		for _, t := range m.Topics {
+			n += (1 + len(t.Partitions)) * answerNameBytes
+		}
+	case *kmsg.ShareAcknowledgeRequest:
+		n = x.decoded.bytes / namedBytes * answerNamedBytes
+		for _, t := range m.Topics {
+			n += (1 + len(t.Partitions)) * answerNameBytes
+		}
 	case *kmsg.JoinGroupRequest, *kmsg.SyncGroupRequest:
 		return 0 // they can wait for minutes; awaitEncoding counts their answers afterwards
 	case *kmsg.EnvelopeRequest:

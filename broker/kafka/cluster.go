@@ -212,7 +212,8 @@ func (s *Server) resolve(name []byte, id record.TopicID, byID bool) (topicRef, e
 // partition returns the log of a partition.
 func (s *Server) partition(t topicRef, partition int32) (Partition, error) {
 	if partition < 0 || int(partition) >= len(t.partitions) {
-		return nil, fmt.Errorf("%w: topic %s has %d partitions, and no partition %d", logio.ErrUnknownPartition, t.name, len(t.partitions), partition)
+		// A waiting request can keep a thousand of these errors, and its answer names the topic.
+		return nil, fmt.Errorf("%w: the topic has %d partitions", logio.ErrUnknownPartition, len(t.partitions))
 	}
 	return s.cfg.Partitions.Partition(record.PartitionID{Topic: t.id, Partition: partition})
 }

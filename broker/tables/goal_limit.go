@@ -9,7 +9,7 @@ import (
 	"tidewater/internal/limit/fair"
 )
 
-// goalPartitionsMax is the number of partitions in all goals of one user. Each takes up to 600 bytes.
+// goalPartitionsMax limits the partitions in all goals of one user. Each takes up to 600 bytes.
 const goalPartitionsMax = 64 << 10
 
 // goalLimit bounds the requests that wait for tables. Each keeps the offsets of all partitions of

@@ -180,10 +180,11 @@ func (in *instance) setPartitions(partitions []*partition) error {
 	for _, name := range in.topics {
 		bytes += len(name)
 	}
-	// A topic's metadata have all its partitions, however few of them are assigned.
+	// A topic's metadata have all its partitions, however few of them are assigned. They can
+	// be older than the assignment.
 	for i, p := range partitions {
-		if i == 0 || p.Topic != partitions[i-1].Topic {
-			bytes += partitionBytes * len(p.Topic.Leaders)
+		if i+1 == len(partitions) || p.Topic != partitions[i+1].Topic {
+			bytes += partitionBytes * max(len(p.Topic.Leaders), int(p.Partition)+1)
 		}
 	}
 	// No instance gets more than half of what is free.
