@@ -55,6 +55,7 @@ type clusterMember struct {
 	mark map[int]record.Index
 	// installs are the snapshots that machines are installing.
 	installs []func(error)
+	slow     bool // beat ends none of them
 	boots    uint64
 	off      bool // gets no ticks and no messages
 	answers  func(node int32, within time.Duration) bool

@@ -155,7 +155,7 @@ func (g *Group) Members() []Member {
 		all = append(all, Member{
 			Replica: id, Voter: !pr.IsLearner, Match: record.Index(pr.Match),
 			Active: pr.RecentActive || g.answersNow(id), Copying: pr.State == tracker.StateSnapshot,
-			MayNeedCopy: pr.State != tracker.StateReplicate && pr.Match < g.log.markIndex,
+			MayNeedCopy: g.mayNeedCopy(&pr),
 		})
 	})
 	return all

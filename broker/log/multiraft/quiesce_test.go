@@ -35,7 +35,7 @@ func (c *cluster) beat(dark ...int) {
 		}
 		m.node.Receive([]Message{msg})
 		rest(m.node)
-		for len(m.installs) > 0 {
+		for len(m.installs) > 0 && !m.slow {
 			c.install(m, nil)
 			rest(m.node)
 		}

@@ -86,6 +86,10 @@ func (s *shard) relocate(ids []record.PartitionID) {
 		// Committed entries soon leave for the segments, unless an install has those, or they have failed.
 		after := relocateAfter
 		if uint64(g.mark) != g.applied && g.install == nil {
+			// On a full disk, all segments fail. Copies would take the space that a topic's deletion needs.
+			if all := s.stats.unreleased.Load(); all > relocateAlwaysBytes && (s.state.full.Load() || !s.state.relocatable(all)) {
+				continue
+			}
 			after = relocateCommittedAfter
 		}
 		if g.stuck.mark != g.mark {

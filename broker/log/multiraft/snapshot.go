@@ -262,6 +262,11 @@ func (g *Group) drop(all bool) {
 	g.shard.memory.held -= g.log.release(to, term)
 }
 
+// mayNeedCopy reports whether a member is not known to have the entries that have left memory.
+func (g *Group) mayNeedCopy(pr *tracker.Progress) bool {
+	return pr.State != tracker.StateReplicate && pr.Match < g.log.markIndex
+}
+
 // keepFrom returns the entry up to which memory can be released: the last one that all active
 // members have, at most mark. If that would keep too much, it returns a later one. The limit is
 // keepBytesMax, or keepForCopyBytesMax while a member installs a snapshot. All groups together keep
@@ -271,11 +276,13 @@ func (g *Group) keepFrom(mark uint64) uint64 {
 	room := g.shard.cfg.Memory.max/4 - g.shard.keptByAll() + g.log.bytes - g.unreleased
 	if g.lead.Leading {
 		g.node.WithProgress(func(id uint64, _ etcdraft.ProgressType, pr tracker.Progress) {
-			if has := max(pr.Match, pr.PendingSnapshot); id != g.replica && pr.RecentActive && has > 0 {
-				need = min(need, has)
-				if pr.State == tracker.StateSnapshot {
-					keep = keepForCopyBytesMax
-				}
+			switch {
+			case id == g.replica:
+			case g.mayNeedCopy(&pr) && (pr.RecentActive || g.answersNow(id)):
+				// It may be copying an older offer than pr.PendingSnapshot. Other groups keep some room.
+				need, keep = 0, max(keep, min(keepForCopyBytesMax, room-g.shard.cfg.Memory.max/16))
+			case pr.RecentActive && pr.Match > 0:
+				need = min(need, pr.Match)
 			}
 		})
 		room = min(room, keep)

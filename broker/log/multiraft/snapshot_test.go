@@ -84,3 +84,30 @@ func TestSnapshotAheadOfTheCommitIndexIsSent(t *testing.T) {
 	}
 	c.verify(t)
 }
+
+// A copy outlasts several offers of newer snapshots. The log must still continue where it ends.
+func TestSlowCopyJoinsTheLog(t *testing.T) {
+	cryptotest.SetGlobalRandom(t, 1)
+	c := newCluster(t, 1, 1, Fault{})
+	c.lastedSince(t, 40)
+	m := c.leaderOf(0)
+	late := c.members[m.id%3]
+	write := func(dark ...int) {
+		c.proposeOnLeader(func(g *Group) { _, _ = g.Propose([]byte("entry")) })
+		c.beats(2, dark...)
+		m.releaseTo(0, m.tape[0].committed)
+	}
+	write(late.id)
+	_ = m.node.Do(groupID(0), func(g *Group) { g.drop(true) })
+	late.slow = true
+	for range 2 * snapshotTicks {
+		write()
+	}
+	if len(late.installs) != 1 {
+		t.Fatalf("%d copies have begun, want 1", len(late.installs))
+	}
+	c.install(late, nil)
+	if c.beats(2 * snapshotTicks); late.tape[0].committed != m.tape[0].committed {
+		t.Errorf("after its copy, the follower has entry %d of %d", late.tape[0].committed, m.tape[0].committed)
+	}
+}
