@@ -75,7 +75,9 @@ type Sweeper struct {
 	needed map[record.PartitionID]ReferencedRanges
 	// later are the groups to check once in laterEvery. changed wait for a check, and recent have had
 	// one for a change in this period.
-	later, changed, recent   map[record.PartitionID]bool
+	later, changed, recent map[record.PartitionID]bool
+	// unchecked are those of later that have new entries. They do not wait if space is short.
+	unchecked                map[record.PartitionID]bool
 	checkedLater, checkedAll time.Time
 	due                      []*file // files with space to free, by file.due
 }
@@ -103,7 +105,8 @@ type file struct {
 // NewSweeper returns the sweeper of a store whose journal is open. A store must have at most one.
 func NewSweeper(store *Store, log *slog.Logger) *Sweeper {
 	return &Sweeper{store: store, log: log, files: map[uint64]*file{}, groups: map[record.PartitionID]runs{}, needed: map[record.PartitionID]ReferencedRanges{},
-		later: map[record.PartitionID]bool{}, changed: map[record.PartitionID]bool{}, recent: map[record.PartitionID]bool{}}
+		later: map[record.PartitionID]bool{}, changed: map[record.PartitionID]bool{}, recent: map[record.PartitionID]bool{},
+		unchecked: map[record.PartitionID]bool{}}
 }
 
 // Bytes returns the space in released files that segments may need, and the space that waits to be
@@ -212,7 +215,7 @@ func (s *Sweeper) add(use uint64, c *contents, now time.Time) {
 		s.groups[r.Group] = own
 		// A check syncs a directory. For an entry that the last check has covered, wait for Changed.
 		if !s.needed[r.Group].covers(Range{r.Index, r.Index}) {
-			s.later[r.Group] = true
+			s.later[r.Group], s.unchecked[r.Group] = true, true
 		}
 		if gap := rangeOfRow(i) - 1; r.AfterCopied || r.From-c.start(gap) > keptGapBytesMax {
 			s.drop(f, c, gap, now)
@@ -253,6 +256,10 @@ func (s *Sweeper) dueGroups(now time.Time, u Urgency) []record.PartitionID {
 		s.checkedLater, ids = now, slices.AppendSeq(ids, maps.Keys(s.later))
 		clear(s.later)
 		clear(s.recent)
+		clear(s.unchecked)
+	} else if u > Paced {
+		ids = slices.AppendSeq(ids, maps.Keys(s.unchecked))
+		clear(s.unchecked)
 	}
 	for id := range s.changed {
 		if u > Paced || !s.recent[id] {

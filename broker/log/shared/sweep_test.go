@@ -403,3 +403,23 @@ func TestRelocatedEntryLeavesNoCopies(t *testing.T) {
 	w.must(errors.Join(w.writeSegments(0), w.flush(), w.sweep(time.Hour, true)))
 	w.mustRead()
 }
+
+// A partition is deleted before the journal releases its first file. A disk that is short of space
+// gets its bytes back with the next sweep.
+func TestHurriedSweepFindsShortLivedPartitions(t *testing.T) {
+	w := newWorld(t, 1)
+	w.must(w.open())
+	produce := func(p, batches int) {
+		for range batches {
+			w.must(errors.Join(w.produce(p, 2*largeBytes), w.flush(), w.writeSegments(p), w.flush()))
+		}
+	}
+	produce(1, 30)
+	produce(0, 1)
+	w.must(errors.Join(w.logs[0].Remove(), w.sweep(0, false)))
+	produce(1, 30)
+	w.must(w.sweep(time.Second, true))
+	if _, data := w.released(); bytes.Contains(data, signature(0)) {
+		t.Error("bytes of the deleted partition stay")
+	}
+}
