@@ -3,6 +3,7 @@ package cluster
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -131,7 +132,7 @@ func (m *machine) Truncate(last record.Index) {
 			for _, gone := range m.entries[i:] {
 				m.answer(gone.entryID, nil, fmt.Errorf("%w: the command was replaced", ErrNotController))
 			}
-			m.entries = m.entries[:i]
+			m.entries = slices.Delete(m.entries, i, len(m.entries))
 			return
 		}
 	}
@@ -161,7 +162,7 @@ func (m *machine) Commit(last record.Index) {
 	if n == 0 {
 		return
 	}
-	m.entries = append(m.entries[:0], m.entries[n:]...)
+	m.entries = slices.Delete(m.entries, 0, n)
 	changes := m.state.Changes()
 	if err := m.store.write(changes); err != nil {
 		m.fail(err)

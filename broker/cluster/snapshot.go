@@ -80,7 +80,7 @@ func (s stateMachine) Restore(snap multiraft.Snapshot) (mark []byte) {
 			return nil
 		}
 	}
-	m.entries = m.entries[:0]
+	m.entries = nil
 	m.applied.Store(&entryID{m.state.v.applied, m.state.v.term})
 	m.publish()
 	m.abandon(func(p entryID) bool { return p.index <= m.state.v.applied }, ErrUnknownOutcome)

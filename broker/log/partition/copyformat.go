@@ -139,9 +139,14 @@ func readFrame(r io.Reader) (copyFrame, error) {
 	if n > frameBytesMax {
 		return copyFrame{}, fmt.Errorf("%w: copy of segments: frame of %d bytes, at most %d", ErrCorrupt, n, int64(frameBytesMax))
 	}
-	// Allocate memory for what arrives, not for what the frame declares.
+	// Allocate memory for what arrives, not for what the frame declares. But doubling up to the end
+	// would allocate four times the frame.
 	var body bytes.Buffer
-	if _, err := io.CopyN(&body, r, n); err != nil {
+	if _, err := io.CopyN(&body, r, n/8); err != nil {
+		return copyFrame{}, cutShort(err)
+	}
+	body.Grow(int(n-n/8) + bytes.MinRead)
+	if _, err := io.CopyN(&body, r, n-n/8); err != nil {
 		return copyFrame{}, cutShort(err)
 	}
 	if got, want := crc32.Checksum(body.Bytes(), crc32.MakeTable(crc32.Castagnoli)), binary.BigEndian.Uint32(head[8:]); got != want {

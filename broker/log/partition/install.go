@@ -103,7 +103,9 @@ func (p *Partition) install(ctx context.Context, s multiraft.Snapshot) error {
 	if err := p.clearStale(); err != nil {
 		return err
 	}
-	if err := p.shrinkBeforeCopy(ctx, state.logStart); err != nil {
+	// Free the disk space and memory that would stay until the copy ends. Delete first: after a crash,
+	// the producers at the old mark must be known.
+	if err := errors.Join(p.dropDeleted(state.logStart), p.writePending(ctx), p.release()); err != nil {
 		// On a full disk, the copy may be what frees space.
 		p.cfg.Log.Debug("failed to shrink a log before its copy", "partition", p.Name(), "error", err)
 	}
@@ -120,12 +122,14 @@ func (p *Partition) install(ctx context.Context, s multiraft.Snapshot) error {
 	return err
 }
 
-// shrinkBeforeCopy frees what would otherwise stay until the copy ends: the memory of committed
-// entries, and the segments below the snapshot's log start. A disk may have no room for both logs.
-//
-// That log start is committed. This replica cannot lead before it has the entry that moved it.
-func (p *Partition) shrinkBeforeCopy(ctx context.Context, logStart record.Offset) error {
-	err := errors.Join(p.writePending(ctx), p.release())
+// dropDeleted removes the segments below a snapshot's log start, because the disk may have no room
+// for both logs. That log start is committed, and this replica cannot lead before it knows of it.
+func (p *Partition) dropDeleted(logStart record.Offset) (err error) {
+	if p.cfg.BrokerState {
+		return nil // these records were only written again, and a recovery may need the old ones
+	}
+	before := p.LocalBytes()
+	defer func() { p.freedForCopy += max(before-p.LocalBytes(), 0) }()
 	p.mu.Lock()
 	deleted := min(logStart, p.stable.next)
 	if at, ok := p.pinned(); ok {
@@ -133,7 +137,7 @@ func (p *Partition) shrinkBeforeCopy(ctx context.Context, logStart record.Offset
 	}
 	p.marks.logStart = max(p.marks.logStart, deleted)
 	p.mu.Unlock()
-	if in, ok := p.segments.Active(); ok && err == nil && in.Base < in.Next && in.Next <= deleted {
+	if in, ok := p.segments.Active(); ok && in.Base < in.Next && in.Next <= deleted {
 		err = p.seal()
 	}
 	return errors.Join(err, p.removeBefore(p.segmentInfos(), deleted))
@@ -222,7 +226,7 @@ func (p *Partition) openAbove(c *copiedSnapshot, begin *copyFrame) error {
 func (p *Partition) receive(ctx context.Context, log *segment.Log, stream io.Reader, end segment.Position) error {
 	var replaced int64
 	if log != p.segments {
-		replaced = p.LocalBytes()
+		replaced = p.freedForCopy + p.LocalBytes()
 	}
 	counted := &io.LimitedReader{R: stream, N: math.MaxInt64}
 	for {
@@ -385,6 +389,7 @@ func (m *stateMachine) Restore(s multiraft.Snapshot) []byte {
 
 // endCopy lets other steps use the segments again.
 func (p *Partition) endCopy() {
+	p.freedForCopy = 0
 	if err := p.end(); err != nil {
 		p.cfg.Log.Warn("failed to release a partition's segments", "topic", p.cfg.Topic, "partition", p.cfg.ID.Partition, "error", err)
 	}

@@ -386,7 +386,7 @@ func TestColdHistoryIsNotCopied(t *testing.T) {
 }
 
 func TestPausedCopyEndsLater(t *testing.T) {
-	for kind, replaces := range map[string]bool{"late": false, "late, trimmed, pinned": true} {
+	for kind, replaces := range map[string]bool{"late": false, "late, trimmed": true, "late, trimmed, pinned": true} {
 		t.Run(kind, func(t *testing.T) {
 			cryptotest.SetGlobalRandom(t, 1)
 			f := newFleet(t, 1, 2)
@@ -417,9 +417,9 @@ func TestDeletedRecordsGoBeforeTheCopy(t *testing.T) {
 	seq, checks := behind(f, "late, trimmed"), 0
 	f.brokers[1].boot()
 	p := f.brokers[1].p
-	p.cfg.CheckCopy = func(replaced, _ int64) error {
-		if checks++; replaced > 0 || p.Pending().Writable {
-			t.Errorf("during the copy, the old log has %d bytes, and %+v waits for it", replaced, p.Pending())
+	p.cfg.CheckCopy = func(_, _ int64) error {
+		if checks++; p.LocalBytes() > 0 {
+			t.Errorf("during the copy, the old log has %d bytes", p.LocalBytes())
 		}
 		return nil
 	}

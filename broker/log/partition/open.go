@@ -23,6 +23,8 @@ func Open(cfg Config) (*Partition, error) {
 	if err := p.open(); err != nil {
 		return nil, fmt.Errorf("open partition %s: %w", p.Name(), err)
 	}
+	// Mark can point into the journal's group, and would keep all its replayed entries in memory.
+	p.cfg.Mark, p.cfg.Restored, p.cfg.Remote = nil, nil, nil
 	return p, nil
 }
 

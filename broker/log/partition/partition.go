@@ -68,6 +68,8 @@ type Partition struct {
 	// prepared is a finished copy until Raft uses it (Restore) or not (Abandon). The segments are in
 	// use until then.
 	prepared *copiedSnapshot
+	// freedForCopy is what dropDeleted has freed since the last copy ended. It counts as replaced.
+	freedForCopy int64
 	// stale are segments that do not count any more: those that a copy above a gap has replaced, or the
 	// copy if it was not used. They are deleted once the mark of the copy is durable; staleHeld means
 	// that it is not yet.

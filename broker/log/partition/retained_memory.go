@@ -32,6 +32,12 @@ const (
 var errAbortMemory = fmt.Errorf("%w: shorten the retention of their topics, delete these topics, or raise the broker's setting memory",
 	logio.ErrTooManyAborts)
 
+// abortsMax keeps a RaftSnapshot within a frame between brokers (40 MiB), next to the most
+// producers. A replica could never catch up with a larger one.
+const abortsMax = 900_000
+
+var errAbortsMax = fmt.Errorf("%w: a partition keeps at most %d; delete its old records, or shorten its retention", logio.ErrTooManyAborts, abortsMax)
+
 // retainedTotals counts the aborted transactions and the segments of all partitions.
 type retainedTotals struct {
 	abortsMax, segmentsMax int64 // 0 for no limit
@@ -146,6 +152,9 @@ func (p *Partition) admitTransaction(r *logio.AppendRequest) error {
 	p.retained.countAborts(t, txns)
 	if t.refuses(user) {
 		return errAbortMemory
+	}
+	if len(txns.aborted) >= abortsMax && !r.Internal { // all users share the logs of coordinators
+		return errAbortsMax
 	}
 	p.retained.setUser(id, user)
 	return nil

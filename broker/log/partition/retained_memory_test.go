@@ -2,6 +2,7 @@ package partition
 
 import (
 	"errors"
+	"slices"
 	"testing"
 	"time"
 
@@ -93,5 +94,17 @@ func TestLastSpaceLimitsTinySegmentsAndTrims(t *testing.T) {
 	}
 	if _, err := w.p.Trim(t.Context(), 1); !errors.Is(err, logio.ErrStorage) {
 		t.Errorf("a refused trim: %v", err)
+	}
+}
+
+func TestAbortsOfOnePartitionAreLimited(t *testing.T) {
+	w := newWorld(t)
+	w.open()
+	txns := &w.p.live.producers.txns
+	txns.aborted = slices.Grow(txns.aborted, abortsMax)[:abortsMax]
+	for internal, want := range map[bool]error{false: errAbortsMax, true: nil} {
+		if err := w.p.admitTransaction(&logio.AppendRequest{Batch: w.txn(0, 0), Internal: internal}); !errors.Is(err, want) {
+			t.Errorf("internal %t: got %v, want %v", internal, err, want)
+		}
 	}
 }

@@ -2,9 +2,11 @@ package partition
 
 import (
 	"context"
+	"runtime"
 	"slices"
 	"testing"
 	"time"
+	"weak"
 
 	"tidewater/broker/log/multiraft"
 	"tidewater/internal/disk"
@@ -207,4 +209,21 @@ func TestFailedWriteIsDueAgainSoon(t *testing.T) {
 		t.Error("a write is due after a successful one")
 	}
 	w.append(w.batch(1, 100, nil))
+}
+
+func TestReplayedBatchLeavesMemory(t *testing.T) {
+	w := newWorld(t)
+	w.open()
+	w.append(w.batch(1, 5000, nil))
+	w.close()
+	w.open()
+	at := slices.IndexFunc(w.p.tail.entries, func(e tailEntry) bool { return isBatch(e.Data) })
+	replayed := weak.Make(&w.p.tail.entries[at].Data[0])
+	w.write(false)
+	w.step()
+	w.budget.ResizeCache(0)
+	if runtime.GC(); replayed.Value() != nil {
+		t.Error("the batch is still in memory")
+	}
+	w.close()
 }
