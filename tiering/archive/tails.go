@@ -143,7 +143,8 @@ func NewTails(cfg TailsConfig) *Tails {
 		cfg.TrimEvery = defaultTrimEvery
 	}
 	return &Tails{
-		cfg: cfg, builder: tailBuilder{cfg: cfg, sent: map[record.PartitionID]sentMarks{}, unsealed: map[record.PartitionID]int64{}},
+		cfg: cfg, builder: tailBuilder{cfg: cfg, sent: map[record.PartitionID]sentMarks{}, unsealed: map[record.PartitionID]int64{},
+			large: map[record.PartitionID]bool{}},
 		ends: map[record.PartitionID]record.Offset{}, starts: map[record.PartitionID]record.Offset{},
 		trim: newSeriesTrim(cfg.Store, cfg.Layout, cfg.Series, cfg.Grace), trimmed: cfg.Now(),
 	}

@@ -23,6 +23,9 @@ type tailBuilder struct {
 	sent      map[record.PartitionID]sentMarks
 	// unsealed has the bytes of each partition in objects since its last seal or manifest.
 	unsealed map[record.PartitionID]int64
+	// large has the partitions that have filled half an object, and have not caught up since.
+	// Source.BytesFrom can be far too low for them.
+	large map[record.PartitionID]bool
 	// data is the buffer in which collect gathers batches. Growing a new one for each object would
 	// copy each byte several times.
 	data []byte
@@ -57,6 +60,7 @@ func (b *tailBuilder) forget(ids ...record.PartitionID) {
 	for _, id := range ids {
 		delete(b.sent, id)
 		delete(b.unsealed, id)
+		delete(b.large, id)
 	}
 }
 
@@ -97,11 +101,12 @@ func (b *tailBuilder) rotated() []HostedPartition {
 
 // smallFirst moves the partitions with the fewest waiting bytes to the front, as many as fill half
 // an object. So a quiet topic, or the offsets of groups, do not wait for the backlog of others.
-func (b *tailBuilder) smallFirst(list []HostedPartition) []HostedPartition {
+func (b *tailBuilder) smallFirst(list []HostedPartition) (_ []HostedPartition, moved int) {
 	waiting := map[*Partition]int64{}
 	var small []HostedPartition
 	for _, p := range list {
-		if s, ok := b.sent[p.Archive.Dir().ID]; ok && s.next < p.Source.Marks().HighWatermark {
+		id := p.Archive.Dir().ID
+		if s, ok := b.sent[id]; ok && !b.large[id] && s.next < p.Source.Marks().HighWatermark {
 			small, waiting[p.Archive] = append(small, p), p.Source.BytesFrom(s.next)
 		}
 	}
@@ -113,7 +118,7 @@ func (b *tailBuilder) smallFirst(list []HostedPartition) []HostedPartition {
 		}
 	}
 	rest := slices.DeleteFunc(slices.Clone(list), func(p HostedPartition) bool { return chosen[p.Archive] })
-	return append(small[:len(chosen)], rest...)
+	return append(small[:len(chosen)], rest...), len(chosen)
 }
 
 // collect gathers the next object: an extent for each partition with new batches or new marks. It
@@ -124,11 +129,12 @@ func (b *tailBuilder) collect(ctx context.Context, skipped map[record.PartitionI
 	tail := &manifest.Tail{Header: b.cfg.Layout.Header(), Series: b.cfg.Series, Created: b.cfg.Now().UnixMilli(), Data: b.data}
 	var faults []error
 	var open []manifest.Extent // extents that only repeat which transactions are open, or how far the log is
-	list, full := b.rotated(), false
+	list, moved, full := b.rotated(), 0, false
 	if b.behind && !marksOnly {
-		list, b.behind = b.smallFirst(list), false
+		list, moved = b.smallFirst(list)
+		b.behind = false
 	}
-	for _, p := range list {
+	for i, p := range list {
 		id, marks := p.Archive.Dir().ID, p.Source.Marks()
 		x, ok := b.nextExtent(p, marks)
 		if !ok {
@@ -137,15 +143,21 @@ func (b *tailBuilder) collect(ctx context.Context, skipped map[record.PartitionI
 		}
 		// A partition that is held back sends its marks only: deleted records have to stay deleted.
 		held := marksOnly || marks.CopyDisabled
+		before := len(tail.Data)
 		if !held && !skipped[id] && x.Base < x.HighWatermark {
 			if len(tail.Data) < b.cfg.ObjectBytesMax {
 				if err := b.addBatches(ctx, p.Source, &x, tail); err != nil {
 					faults, skipped[id] = append(faults, fmt.Errorf("tail of %s-%d: %w", x.Topic, id.Partition, err)), true
 					continue
 				}
-			} else if !full {
+			} else if !full && i >= moved { // a partition that was moved must not turn the rotation back
 				full, b.first = true, id
 			}
+		}
+		if x.Next >= x.HighWatermark {
+			delete(b.large, id)
+		} else if len(tail.Data)-before > b.cfg.ObjectBytesMax/2 {
+			b.large[id] = true
 		}
 		// Write an extent only if something changed. Marks count, too: a restore takes the log start from
 		// them, and a read replica the high watermark.

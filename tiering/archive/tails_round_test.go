@@ -283,3 +283,20 @@ func TestTailsForgetADeletedPartitionWithoutRecords(t *testing.T) {
 		}
 	}
 }
+
+// The size of a backlog is estimated from offsets, which a producer can inflate. A backlog that
+// looks small passes the others only once.
+func TestHiddenBacklogDoesNotStayInFront(t *testing.T) {
+	const quiet = 2
+	w := newRoundWorld(t, quiet+1)
+	for n := range quiet {
+		w.Logs[n].LooksEmpty = true
+		w.Fill(n, 200*objectBatches)
+	}
+	for range quiet + 1 {
+		w.send(w.round(archive.WindowFull)...)
+	}
+	w.Fill(quiet, 1)
+	w.send(w.round(archive.WindowFull)[0])
+	w.wantComplete(quiet)
+}

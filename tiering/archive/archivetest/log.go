@@ -17,6 +17,9 @@ import (
 
 // Log is one partition. All methods are safe for concurrent use.
 type Log struct {
+	// LooksEmpty makes BytesFrom return 0, as a real estimate can. Set it while nothing reads the log.
+	LooksEmpty bool
+
 	mu        sync.Mutex
 	batches   []record.Batch
 	sealed    []record.Offset // exclusive ends of sealed segments
@@ -163,6 +166,9 @@ func (l *Log) Bytes(from, to record.Offset) []byte {
 
 // BytesFrom implements archive.Source.
 func (l *Log) BytesFrom(from record.Offset) (bytes int64) {
+	if l.LooksEmpty {
+		return 0
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, b := range slices.Backward(l.batches) {
