@@ -32,6 +32,8 @@ const (
 	// If a round takes longer than roundLong, the next one writes more partitions at the same
 	// time. After a much shorter one it writes fewer.
 	roundLong = 200 * time.Millisecond
+	// After roundMax, any round ends. Memory may have filled up while it wrote tiny segments.
+	roundMax = 2 * time.Second
 	// When the batches that wait for a segment fill spillThirds of their limit, even partitions with
 	// less than a chunk are written.
 	spillThirds = 2
@@ -120,7 +122,8 @@ func writersAfter(n int, took time.Duration) int {
 
 // dueForSegments returns the partitions to write to segments. First come those that keep the oldest
 // files of the journal in use, as the journal says, then those whose oldest record has waited
-// longest. pressed reports that memory, the journal or the disk fills up.
+// longest. pressed reports that memory, the journal or the disk fills up. Full chunks then pass
+// all others, unless the journal is full.
 func (ps *Set) dueForSegments(d *Dir) (due []*Replica, pressed bool) {
 	pending, _ := ps.Budget.Use()
 	full := d.Host.Stats().Full
@@ -145,6 +148,8 @@ func (ps *Set) dueForSegments(d *Dir) (due []*Replica, pressed bool) {
 		switch {
 		case pinning && !waits.Writable:
 			continue // it is in sinceMs already, and spillBytes has left out what is uncommitted
+		case pressed && !full && waits.Writable && p.bytes >= chunkBytes:
+			sinceMs[h] = -2
 		case pinning:
 		case h.Due(p.enough(), d.space.chunkAgeFor(p.bytes)):
 			sinceMs[h] = p.sinceMs
@@ -239,7 +244,7 @@ func inRound[T any](due []T, atATime int, write func(T) error) (left []T, err er
 	workers.SetLimit(atATime)
 	began := time.Now()
 	for i, one := range due {
-		if atATime < segmentWorkers && time.Since(began) > roundLong {
+		if took := time.Since(began); took > roundMax || took > roundLong && atATime < segmentWorkers {
 			left = due[i:]
 			break
 		}

@@ -110,3 +110,13 @@ func TestManySmallWritesAreNotOneRound(t *testing.T) {
 		}
 	})
 }
+
+func TestRoundWithAllWorkersEnds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		began := time.Now()
+		left, _ := inRound(make([]int, 4000), segmentWorkers, func(int) error { time.Sleep(100 * time.Millisecond); return nil })
+		if took := time.Since(began); took > 2*roundMax || len(left) == 0 {
+			t.Errorf("the round took %s, and left %d partitions", took, len(left))
+		}
+	})
+}
