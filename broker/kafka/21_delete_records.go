@@ -25,6 +25,7 @@ func (s *Server) deleteRecords(ctx context.Context, r *request, m *kmsg.DeleteRe
 	resp := m.ResponseKind().(*kmsg.DeleteRecordsResponse)
 	ctx, cancel := context.WithTimeout(r.from.withClient(ctx), boundedTimeout(m.TimeoutMillis))
 	defer cancel()
+	begun := false
 	for _, t := range m.Topics {
 		rt := kmsg.NewDeleteRecordsResponseTopic()
 		rt.Topic = t.Topic
@@ -39,7 +40,11 @@ func (s *Server) deleteRecords(ctx context.Context, r *request, m *kmsg.DeleteRe
 		for i, p := range t.Partitions {
 			rp := kmsg.NewDeleteRecordsResponseTopicPartition()
 			start, err := record.Offset(-1), refusals[i]
+			if err == nil && begun {
+				err = ctx.Err() // each item could otherwise wait for its table again
+			}
 			if err == nil {
+				begun = true
 				start, err = trims[i](ctx)
 			}
 			if rp.ErrorCode, _ = s.produceCode(r, err); err != nil {

@@ -18,12 +18,8 @@ type goalLimit struct{ turns *fair.Capped }
 
 func newGoalLimit() goalLimit { return goalLimit{fair.NewTurns(math.MaxInt32, goalPartitionsMax)} }
 
-// await returns when a user may keep a goal for the topic. It fails if ctx has ended, so that a
-// request with many items begins no further wait.
+// await returns when a user may keep a goal for the topic.
 func (l goalLimit) await(ctx context.Context, user string, topic *cluster.Topic) (end func(), _ error) {
-	if ctx.Err() != nil {
-		return nil, fmt.Errorf("the request ran out of time: %w", ctx.Err())
-	}
 	turn := l.turns.Reserve(ctx, fair.Client{User: user}, min(int64(len(topic.Partitions)), goalPartitionsMax))
 	if turn == nil {
 		return nil, fmt.Errorf("too many requests of this user wait for tables: %w", ctx.Err())

@@ -27,8 +27,8 @@ func TestGoalsAreLimitedForEachUser(t *testing.T) {
 		if _, err := l.await(t.Context(), "bob", topic); err != nil || held < 14 || held > 17 {
 			t.Errorf("one user has %d goals, and the other gets %v", held, err)
 		}
-		if _, err := l.await(ctx, "bob", topic); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("a request that has ended gets %v", err)
+		if _, err := l.await(ctx, "eve", topic); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("a request without a turn gets %v", err)
 		}
 	})
 }
