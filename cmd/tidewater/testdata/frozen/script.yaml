@@ -253,6 +253,7 @@ absent:
   unmounting/<topic>~<topic id>: *brief
   cache/: &cache may be deleted when the broker is down
   checked.json: *cache
+  behind.json: *cache
   keys/: *cache
   transforms/: *cache
   writers.json: *cache
