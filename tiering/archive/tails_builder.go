@@ -23,8 +23,7 @@ type tailBuilder struct {
 	sent      map[record.PartitionID]sentMarks
 	// unsealed has the bytes of each partition in objects since its last seal or manifest.
 	unsealed map[record.PartitionID]int64
-	// large has the partitions that have filled half an object, and have not caught up since.
-	// Source.BytesFrom can be far too low for them.
+	// large has the partitions that had far more than Source.BytesFrom said, until they catch up.
 	large map[record.PartitionID]bool
 	// data is the buffer in which collect gathers batches. Growing a new one for each object would
 	// copy each byte several times.
@@ -134,7 +133,8 @@ func (b *tailBuilder) collect(ctx context.Context, skipped map[record.PartitionI
 		list, moved = b.smallFirst(list)
 		b.behind = false
 	}
-	for i, p := range list {
+	for i := 0; i < len(list); i++ {
+		p := list[i]
 		id, marks := p.Archive.Dir().ID, p.Source.Marks()
 		x, ok := b.nextExtent(p, marks)
 		if !ok {
@@ -154,10 +154,13 @@ func (b *tailBuilder) collect(ctx context.Context, skipped map[record.PartitionI
 				full, b.first = true, id
 			}
 		}
+		// A partition that only looked small goes to the end of the list, which happens once at most.
+		if i < moved && len(tail.Data) > b.cfg.ObjectBytesMax/2 && int64(len(tail.Data)-before) > 2*p.Source.BytesFrom(x.Base) {
+			tail.Data, list, b.large[id] = tail.Data[:before], append(list, p), true
+			continue
+		}
 		if x.Next >= x.HighWatermark {
 			delete(b.large, id)
-		} else if len(tail.Data)-before > b.cfg.ObjectBytesMax/2 {
-			b.large[id] = true
 		}
 		// Write an extent only if something changed. Marks count, too: a restore takes the log start from
 		// them, and a read replica the high watermark.

@@ -285,17 +285,15 @@ func TestTailsForgetADeletedPartitionWithoutRecords(t *testing.T) {
 }
 
 // The size of a backlog is estimated from offsets, which a producer can inflate. A backlog that
-// looks small passes the others only once.
+// only looks small does not pass the others.
 func TestHiddenBacklogDoesNotStayInFront(t *testing.T) {
-	const quiet = 2
+	const quiet = 29
 	w := newRoundWorld(t, quiet+1)
 	for n := range quiet {
 		w.Logs[n].LooksEmpty = true
-		w.Fill(n, 200*objectBatches)
+		w.Fill(n, 20*objectBatches)
 	}
-	for range quiet + 1 {
-		w.send(w.round(archive.WindowFull)...)
-	}
+	w.send(w.round(archive.WindowFull)...)
 	w.Fill(quiet, 1)
 	w.send(w.round(archive.WindowFull)[0])
 	w.wantComplete(quiet)
