@@ -97,6 +97,7 @@ func (g *Group) tickSent() {
 	for _, s := range g.sent {
 		if s.ticks++; g.lead.Leading && s.ticks >= snapshotTicks {
 			g.node.ReportSnapshot(s.to, etcdraft.SnapshotFailure)
+			g.drop(false) // an idle group gives room back, too (keepFrom)
 			continue
 		}
 		if g.lead.Leading {
@@ -280,7 +281,7 @@ func (g *Group) keepFrom(mark uint64) uint64 {
 			case id == g.replica:
 			case g.mayNeedCopy(&pr) && (pr.RecentActive || g.answersNow(id)):
 				// It may be copying an older offer than pr.PendingSnapshot. Other groups keep some room.
-				need, keep = 0, max(keep, min(keepForCopyBytesMax, room-g.shard.cfg.Memory.max/16))
+				need, keep = 0, min(keepForCopyBytesMax, room/2)
 			case pr.RecentActive && pr.Match > 0:
 				need = min(need, pr.Match)
 			}
