@@ -23,7 +23,7 @@ type tailBuilder struct {
 	sent      map[record.PartitionID]sentMarks
 	// unsealed has the bytes of each partition in objects since its last seal or manifest.
 	unsealed map[record.PartitionID]int64
-	// large has the partitions that had far more than Source.BytesFrom said, until they catch up.
+	// large has the partitions that took too much when they passed others, until they catch up.
 	large map[record.PartitionID]bool
 	// data is the buffer in which collect gathers batches. Growing a new one for each object would
 	// copy each byte several times.
@@ -120,6 +120,12 @@ func (b *tailBuilder) smallFirst(list []HostedPartition) (_ []HostedPartition, m
 	return append(small[:len(chosen)], rest...), len(chosen)
 }
 
+// tookTooMuch reports whether an extent that has passed others must leave an object that now has
+// size bytes. The rotation always gets a quarter of the object.
+func (b *tailBuilder) tookTooMuch(src Source, x *manifest.Extent, size int) bool {
+	return size > b.cfg.ObjectBytesMax/4*3 || size > b.cfg.ObjectBytesMax/2 && x.Length > 2*src.BytesFrom(x.Base)
+}
+
 // collect gathers the next object: an extent for each partition with new batches or new marks. It
 // takes no batches of skipped partitions, and none at all if marksOnly is set. With repeat, it has
 // the extents that only repeat something even if nothing is new. The caller must encode an object
@@ -155,7 +161,7 @@ func (b *tailBuilder) collect(ctx context.Context, skipped map[record.PartitionI
 			}
 		}
 		// A partition that only looked small goes to the end of the list, which happens once at most.
-		if i < moved && len(tail.Data) > b.cfg.ObjectBytesMax/2 && int64(len(tail.Data)-before) > 2*p.Source.BytesFrom(x.Base) {
+		if i < moved && b.tookTooMuch(p.Source, &x, len(tail.Data)) {
 			tail.Data, list, b.large[id] = tail.Data[:before], append(list, p), true
 			continue
 		}
