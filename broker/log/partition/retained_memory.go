@@ -36,7 +36,8 @@ var errAbortMemory = fmt.Errorf("%w: shorten the retention of their topics, dele
 // producers. A replica could never catch up with a larger one.
 const abortsMax = 900_000
 
-var errAbortsMax = fmt.Errorf("%w: a partition keeps at most %d; delete its old records, or shorten its retention", logio.ErrTooManyAborts, abortsMax)
+var errAbortsMax = fmt.Errorf("%w: a partition keeps at most %d; shorten its retention, or copy a compacted topic to a new one",
+	logio.ErrTooManyAborts, abortsMax)
 
 // retainedTotals counts the aborted transactions and the segments of all partitions.
 type retainedTotals struct {
