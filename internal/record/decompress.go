@@ -431,6 +431,16 @@ func (b Batch) MayExceed(bytesMax int64) bool {
 	return most > bytesMax
 }
 
+// OnlyStreams reports whether Decompress refuses the body by its headers, whatever it really holds.
+// That applies to several zstd frames with many small blocks.
+func (b Batch) OnlyStreams() bool {
+	if b.Codec() != Zstd {
+		return false
+	}
+	least, _, _ := zstdBytes(b[HeaderBytes:], new(Work)) // each reader stops at the same error
+	return least > DecompressedBytesMax
+}
+
 // zstdStreamWindowMax is what zstd's levels 1 to 19 use.
 const zstdStreamWindowMax = 8 << 20
 
