@@ -43,7 +43,7 @@ func (b *Broker) openCoordinators(context.Context) (err error) {
 		Node: b.cfg.NodeID, Running: b.done, Log: b.log, Properties: b.cfg.KafkaProperties, Memory: b.memory,
 		GroupDelay: kafkaconfig.Broker(b.cfg.KafkaProperties).GroupDelay(b.cfg.GroupInitialDelay),
 		View:       b.controller.View, Fresh: b.controller.Fresh, ProducerID: kafka.ProducerIDs(b.controller), Source: b.role.sourceGroups,
-		Network: b.member.Calls(), FreeBytes: func() int64 { return b.dataDirs.LeastFree() },
+		Network: b.member.Calls(), FreeBytes: func() int64 { return b.partitions.FreeForCoordinators() },
 		LastSpace: func() (int64, bool) { return b.dataDirs.LastSpace() }, Admit: func(c fair.Client, node int32) { b.dataDirs.Admit(c, node) },
 		AdmitMarker: func(user string, id record.PartitionID) bool { return b.partitions.AdmitMarker(user, id) },
 		Past: func(topic string) func(int32) record.Offset {

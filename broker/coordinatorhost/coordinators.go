@@ -38,7 +38,7 @@ type Config struct {
 	Memory *memory.Budget
 	// LastSpace is for coordinator.WriteQuota.WithLastSpace. It may be nil.
 	LastSpace func() (bytes int64, limited bool)
-	// FreeBytes returns the free disk space, for coordinator.WriteQuota. It may be nil.
+	// FreeBytes returns the disk space that coordinator.WriteQuota may share out. It may be nil.
 	FreeBytes func() int64
 	// AdmitMarker is replicas.Set.AdmitMarker.
 	AdmitMarker func(user string, id record.PartitionID) bool

@@ -231,6 +231,15 @@ func newBudget(pools *memory.Budget) *partition.Budget {
 	return b
 }
 
+// FreeForCoordinators returns the disk space in bytes from which coordinators derive each user's
+// rate of writes. Those do not wait for the Budget, so it is 0 while that is overfull.
+func (ps *Set) FreeForCoordinators() int64 {
+	if ps.Budget.Overfull() {
+		return 0
+	}
+	return ps.dirs.LeastFree()
+}
+
 // pendingMax returns how many bytes of batches may be in no segment yet, uncommitted ones included.
 //
 // Budget shares these bytes fairly among clients. The layers below have two limits that are not

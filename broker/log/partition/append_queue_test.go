@@ -239,6 +239,22 @@ func TestOwnAppendsPassMemoryThatOthersFill(t *testing.T) {
 	}
 }
 
+// Commits and other leaders may have filled the memory. A user with few bytes still writes.
+func TestModestUserPassesMemoryThatOthersFill(t *testing.T) {
+	const limit = 3200
+	for others, want := range map[int64]int{limit - 100: 2, limit + 100: 2, limit * 5 / 4: 0} {
+		b, p := NewBudget(limit, limit), &Partition{}
+		b.append(&Partition{}, others)
+		got := 0
+		for ; got < 100 && b.room(p, &logio.AppendRequest{Client: fair.Client{User: "bob"}}, 50) == nil; got++ {
+			b.append(p, 50)
+		}
+		if got != want {
+			t.Errorf("next to %d bytes of others, %d batches have room, want %d", others, got, want)
+		}
+	}
+}
+
 // A batch that is larger than all memory for appends gets an error that no client retries.
 func TestBatchThatCanNeverFitIsRefused(t *testing.T) {
 	w := newWorld(t)

@@ -13,8 +13,8 @@ import (
 
 // Budget bounds the memory of all partitions of a broker. It has two limits. pendingMax is for
 // bytes that are not in a segment yet, committed or not: above it appends queue, up to a quarter of
-// pendingMax in total. Clients share both amounts fairly. Only the broker's own appends may pass
-// pendingMax. cacheMax is for the cache of the newest batches: above
+// pendingMax in total. Clients share both amounts fairly. Only modest users and the broker's own
+// appends may pass pendingMax. cacheMax is for the cache of the newest batches: above
 // it the oldest cached batches are evicted, whichever partition owns them. Pending batches take
 // room from the cache, so that both together stay below the larger limit. Budget is safe for
 // concurrent use.
@@ -77,6 +77,12 @@ func (b *Budget) Use() (pending, cached int64) {
 	return b.pending, b.cached
 }
 
+// Overfull reports whether the pending bytes exceed their limit.
+func (b *Budget) Overfull() bool {
+	pending, _ := b.Use()
+	return pending > b.pendingMax
+}
+
 // unwrittenBatches are the pending batches of a partition, from the oldest to the newest: how many
 // bytes in a row are of the same client. Those that another broker's leader sent are of the zero
 // client. Budget.mu guards it.
@@ -130,21 +136,25 @@ func (b *Budget) unref(w *writer) {
 func (b *Budget) room(owner *Partition, r *logio.AppendRequest, n int64) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	// Entries of other leaders count, too, and may take all of pendingMax while this disk is slower
-	// than theirs. The broker's own appends must go on then: coordinators depend on them. They are few,
-	// and multiraft.Memory limits them.
-	if !r.Internal && b.pending+n > b.pendingMax {
-		return errPending
-	}
 	u := &owner.unwritten
 	if u.admitted == nil || u.admitted.client != r.Client {
 		old := u.admitted
 		u.admitted = b.writer(r.Client)
 		b.unref(old)
 	}
+	// Entries of other leaders count, too, and may take all of pendingMax while this disk is slower
+	// than theirs. The broker's own appends must go on then: coordinators depend on them. They are few,
+	// and multiraft.Memory limits them.
+	if r.Internal || b.passesUnowned(u.admitted, n) {
+		u.next = true
+		return nil
+	}
+	if b.pending+n > b.pendingMax {
+		return errPending
+	}
 	// A client may have seven times what is free. Up to seven eighths of the limit without the reserve,
 	// even a client that has everything stays within that, so the shares need not be asked.
-	if !r.Internal && b.pending > (b.pendingMax-b.pendingMax/adminShare)/8*7 {
+	if b.pending > (b.pendingMax-b.pendingMax/adminShare)/8*7 {
 		if !u.admitted.share.TryTake(n) {
 			return errShare
 		}

@@ -46,10 +46,23 @@ func (b *Budget) admitLarge(r *logio.AppendRequest, pairCrowded bool, now func()
 	defer b.mu.Unlock()
 	w := b.writer(r.Client)
 	defer b.unref(w)
-	if pairCrowded && w.share.OwnerUsed()+n > b.pendingMax/modestShare || paced && b.huge[r.Client.Owner()].Debt(now()) > 0 {
+	if pairCrowded && !b.modest(w, n) || paced && b.huge[r.Client.Owner()].Debt(now()) > 0 {
 		return errShare
 	}
 	return nil
+}
+
+// modest reports whether a writer's user is still modest with n more bytes.
+func (b *Budget) modest(w *writer, n int64) bool {
+	return w.share.OwnerUsed()+n <= b.pendingMax/modestShare
+}
+
+// passesUnowned reports whether a modest user has room for n bytes, if those of coordinators and of
+// other leaders do not count. A hostile user can cause these. The sum may then exceed pendingMax by
+// a quarter, which multiraft.Memory still has. It needs mu.
+func (b *Budget) passesUnowned(w *writer, n int64) bool {
+	unowned, sum := b.writers[fair.Client{}], b.pending+n
+	return unowned != nil && sum <= b.pendingMax/4*5 && sum-unowned.share.Used() <= b.pendingMax-b.pendingMax/adminShare && b.modest(w, n)
 }
 
 func (b *Budget) paces(r *logio.AppendRequest) bool {
