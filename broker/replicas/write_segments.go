@@ -34,6 +34,8 @@ const (
 	roundLong = 200 * time.Millisecond
 	// After roundMax, any round ends. Memory may have filled up while it wrote tiny segments.
 	roundMax = 2 * time.Second
+	// In one round of byAgeEvery, nothing overtakes. Otherwise small partitions could starve.
+	byAgeEvery = 4
 	// When the batches that wait for a segment fill spillThirds of their limit, even partitions with
 	// less than a chunk are written.
 	spillThirds = 2
@@ -50,7 +52,7 @@ func (ps *Set) runSegmentWriter(ctx context.Context, d *Dir) error {
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
 	var lookedAll, lookedLater time.Time
-	atATime := 1
+	atATime, round := 1, 0
 	err := loop.Every(ctx, segmentsEvery, func() {
 		if now := time.Now(); now.Sub(lookedLater) >= laterEvery {
 			lookedLater = now
@@ -60,7 +62,8 @@ func (ps *Set) runSegmentWriter(ctx context.Context, d *Dir) error {
 				d.pending.add(ps.In(d)...)
 			}
 		}
-		due, pressed := ps.dueForSegments(d)
+		round++
+		due, pressed := ps.dueForSegments(d, round%byAgeEvery == 0)
 		if pressed {
 			atATime = segmentWorkers
 		}
@@ -122,9 +125,9 @@ func writersAfter(n int, took time.Duration) int {
 
 // dueForSegments returns the partitions to write to segments. First come those that keep the oldest
 // files of the journal in use, as the journal says, then those whose oldest record has waited
-// longest. pressed reports that memory, the journal or the disk fills up. Full chunks then pass
-// all others, unless the journal is full.
-func (ps *Set) dueForSegments(d *Dir) (due []*Replica, pressed bool) {
+// longest. pressed reports that memory, the journal or the disk fills up. Large backlogs can
+// pass all others (overtake), unless byAge is set or the journal is full.
+func (ps *Set) dueForSegments(d *Dir, byAge bool) (due []*Replica, pressed bool) {
 	pending, _ := ps.Budget.Use()
 	full := d.Host.Stats().Full
 	spill := spillBytes(pending, ps.dirs.Stats().Uncommitted, pendingMax(ps.cfg.Memory), full)
@@ -133,7 +136,7 @@ func (ps *Set) dueForSegments(d *Dir) (due []*Replica, pressed bool) {
 	}
 	spill = max(spill, d.budget.excess())
 	pressed = spill > 0
-	sinceMs := map[*Replica]int64{}
+	sinceMs, bytes := map[*Replica]int64{}, map[*Replica]int64{}
 	for _, id := range d.Host.Pinning() {
 		if h, err := ps.Get(id); err == nil {
 			sinceMs[h] = -1
@@ -148,11 +151,12 @@ func (ps *Set) dueForSegments(d *Dir) (due []*Replica, pressed bool) {
 		switch {
 		case pinning && !waits.Writable:
 			continue // it is in sinceMs already, and spillBytes has left out what is uncommitted
-		case pressed && !full && waits.Writable && p.bytes >= chunkBytes:
-			sinceMs[h] = -2
 		case pinning:
+			bytes[h] = p.bytes
 		case h.Due(p.enough(), d.space.chunkAgeFor(p.bytes)):
-			sinceMs[h] = p.sinceMs
+			if sinceMs[h] = p.sinceMs; waits.Writable {
+				bytes[h] = p.bytes
+			}
 		case p.bytes > 0 && !waits.Writable:
 			// Its followers are slower than this loop. Nothing can be written until they answer.
 			d.pending.add(h)
@@ -167,7 +171,7 @@ func (ps *Set) dueForSegments(d *Dir) (due []*Replica, pressed bool) {
 	}
 	more, rest := largest(small, spill)
 	for _, p := range more {
-		sinceMs[p.Replica] = p.sinceMs
+		sinceMs[p.Replica], bytes[p.Replica] = p.sinceMs, p.bytes
 	}
 	for _, p := range rest {
 		d.pending.add(p.Replica)
@@ -176,7 +180,20 @@ func (ps *Set) dueForSegments(d *Dir) (due []*Replica, pressed bool) {
 	slices.SortFunc(due, func(x, y *Replica) int {
 		return cmp.Or(cmp.Compare(sinceMs[x], sinceMs[y]), x.ID().Compare(y.ID()))
 	})
+	if !full && !byAge {
+		overtake(due, bytes, pressed)
+	}
 	return due, pressed
+}
+
+// overtake moves large backlogs to the front, the largest first. Thousands of tiny segments take
+// many rounds, in which these would fill the limit of their partition, or of the broker if pressed.
+func overtake[T comparable](due []T, bytes map[T]int64, pressed bool) {
+	from := int64(8 * chunkBytes)
+	if pressed {
+		from = chunkBytes / 16
+	}
+	slices.SortStableFunc(due, func(x, y T) int { return cmp.Compare(max(bytes[y], from), max(bytes[x], from)) })
 }
 
 // largest selects the partitions with the most bytes, until they have the given number of bytes

@@ -95,6 +95,16 @@ func TestLargestAreWrittenFirst(t *testing.T) {
 	}
 }
 
+func TestLargeBacklogsOvertakeTinySegments(t *testing.T) {
+	bytes := map[rune]int64{'a': 10, 'b': 900, 'c': 200 << 10, 'd': 900 << 10, 'e': 20 << 20}
+	for pressed, want := range map[bool]string{false: "eabcd", true: "edcab"} {
+		due := []rune("abcde")
+		if overtake(due, bytes, pressed); string(due) != want {
+			t.Errorf("pressed %t: the order is %s, want %s", pressed, string(due), want)
+		}
+	}
+}
+
 // Many partitions of a few records each fall due at once: one after the other they would
 // take 20 s, in which memory and journal fill up.
 func TestManySmallWritesAreNotOneRound(t *testing.T) {
