@@ -259,8 +259,7 @@ func (h *Host) Stats() Stats { return h.stats.stats(h.state.full.Load()) }
 // however few they are. It returns nil while there is space. The result is from the first flush
 // after the previous call.
 //
-// Uncommitted entries cannot go to segments. They are written again to the journal's newest file
-// (relocate.go).
+// Entries that cannot go to segments are written again to the journal's newest file (relocate.go).
 func (h *Host) Pinning() []record.PartitionID {
 	ids := h.state.takePinning()
 	if len(ids) > 0 {

@@ -10,11 +10,12 @@ import (
 	"tidewater/internal/record"
 )
 
-// Writing uncommitted entries again, so that old journal files can be reused. This has nothing to
+// Writing stuck entries again, so that old journal files can be reused. This has nothing to
 // do with moves of replicas between data directories.
 //
-// A journal file cannot be reused while it holds an uncommitted entry. A group without a majority
-// may have one for hours, and the journal of a busy broker would fill up:
+// A journal file cannot be reused while it holds an entry that is in no segment. A group may have
+// one for hours: it has no majority, an install has its segments, or they have failed. The journal
+// of a busy broker would fill up:
 //
 //	journal files   [ 1: entry 7 of group g ] [ 2 ] [ 3 ] … [ 9: active ]
 //	                     └──────── written again ──────────────▲
@@ -71,7 +72,7 @@ func (s *journalState) relocatable(uncommitted int64) bool {
 	return uncommitted <= s.live.Load()/relocateShare
 }
 
-// relocate counts how often each group was named, and queues the uncommitted entries of those that
+// relocate counts how often each group was named, and queues the unreleased entries of those that
 // were named often enough. Groups of other shards are skipped.
 func (s *shard) relocate(ids []record.PartitionID) {
 	anySize, left := s.state.relocatable(s.stats.uncommitted.Load()), int64(relocateAlwaysBytes)
@@ -84,6 +85,7 @@ func (s *shard) relocate(ids []record.PartitionID) {
 			continue
 		}
 		// Committed entries soon leave for the segments, unless an install has those, or they have failed.
+		// During an install they count as uncommitted ones, because only a copy can free a full journal.
 		after := relocateAfter
 		if uint64(g.mark) != g.applied && g.install == nil {
 			// On a full disk, all segments fail. Copies would take the space that a topic's deletion needs.
