@@ -10,9 +10,9 @@ import (
 	"tidewater/broker/coordinator/share"
 )
 
-// Neither many states nor a large one exceed the limit, and a small one can still be replaced.
-func TestMemoryOfShareStatesIsBounded(t *testing.T) {
-	const limit = 64 << 10
+// leadingWithMemory returns a coordinator that leads all groups, with a limit for members in bytes.
+func leadingWithMemory(t *testing.T, limit int64) *Coordinator {
+	t.Helper()
 	now := time.UnixMilli(0)
 	c, err := Open(Config{Partitions: func() int32 { return 1 }, Topics: &fakeTopics{}, Now: func() time.Time { return now }, MembersBytesMax: limit})
 	if err != nil {
@@ -20,6 +20,13 @@ func TestMemoryOfShareStatesIsBounded(t *testing.T) {
 	}
 	c.Lead(0, 0, &blindLog{})
 	c.Step(t.Context(), now)
+	return c
+}
+
+// Neither many states nor a large one exceed the limit, and a small one can still be replaced.
+func TestMemoryOfShareStatesIsBounded(t *testing.T) {
+	const limit = 64 << 10
+	c := leadingWithMemory(t, limit)
 	if _, err := c.Do(t.Context(), Client{}, &kmsg.AlterShareGroupOffsetsRequest{GroupID: "g"}); err != nil {
 		t.Fatal(err)
 	}
@@ -45,13 +52,8 @@ func TestMemoryOfShareStatesIsBounded(t *testing.T) {
 
 // A leader that saves a thousand states a second passes the largest int32 after 25 days.
 func TestCounterOfShareStatesWraps(t *testing.T) {
-	now, k := time.UnixMilli(0), share.Key{Group: "g"}
-	c, err := Open(Config{Partitions: func() int32 { return 1 }, Topics: &fakeTopics{}, Now: func() time.Time { return now }, MembersBytesMax: 1 << 20})
-	if err != nil {
-		t.Fatal(err)
-	}
-	c.Lead(0, 0, &blindLog{})
-	c.Step(t.Context(), now)
+	k := share.Key{Group: "g"}
+	c := leadingWithMemory(t, 1<<20)
 	if _, err := c.Do(t.Context(), Client{}, &kmsg.AlterShareGroupOffsetsRequest{GroupID: k.Group}); err != nil {
 		t.Fatal(err)
 	}
@@ -72,13 +74,7 @@ func TestCounterOfShareStatesWraps(t *testing.T) {
 // A loaded group has no user. It gets one with its next request, and can then grow in a full pool.
 func TestLoadedShareGroupGrowsInAFullPool(t *testing.T) {
 	const limit = 1 << 20
-	now := time.UnixMilli(0)
-	c, err := Open(Config{Partitions: func() int32 { return 1 }, Topics: &fakeTopics{}, Now: func() time.Time { return now }, MembersBytesMax: limit})
-	if err != nil {
-		t.Fatal(err)
-	}
-	c.Lead(0, 0, &blindLog{})
-	c.Step(t.Context(), now)
+	c := leadingWithMemory(t, limit)
 	for _, from := range []Client{{}, {User: "bob"}} {
 		if _, err := c.Do(t.Context(), from, &kmsg.AlterShareGroupOffsetsRequest{GroupID: "g"}); err != nil {
 			t.Fatal(err)
