@@ -26,6 +26,17 @@ const comparedMax = 100 * partsMax
 
 func mismatch(t *avro.Type) error { return fmt.Errorf("want a value of type %.200s", t.BranchName()) }
 
+// pathBytesMax limits the path in an error, because each level keeps a copy of the text.
+const pathBytesMax = 1024
+
+// within adds a field, item or key to the path in an error. A long path lacks its outer levels.
+func within(err error, format string, place any) error {
+	if len(err.Error()) > pathBytesMax {
+		return err
+	}
+	return fmt.Errorf("%s: %w", fmt.Sprintf(format, place), err)
+}
+
 func (w *avroWriter) long(n int64) { w.out = binary.AppendVarint(w.out, n) }
 
 func (w *avroWriter) bytes(b []byte) {
@@ -90,7 +101,7 @@ func (w *avroWriter) record(t *avro.Type, j JSON) error {
 				return err
 			}
 		} else if err := w.value(f.Type, given[f.Name]); err != nil {
-			return fmt.Errorf("field %.200s: %w", f.Name, err)
+			return within(err, "field %.200s", f.Name)
 		}
 		delete(given, f.Name)
 	}
@@ -107,7 +118,7 @@ func (w *avroWriter) block(t *avro.Type, j JSON) error {
 	case t.Kind == "array" && j.IsArray():
 		for v := range j.Items() {
 			if err := w.value(t.Element, v); err != nil {
-				return fmt.Errorf("item %d: %w", count, err)
+				return within(err, "item %d", count)
 			}
 			count++
 		}
@@ -115,7 +126,7 @@ func (w *avroWriter) block(t *avro.Type, j JSON) error {
 		for key, v := range j.Fields() {
 			w.bytes(key)
 			if err := w.value(t.Element, v); err != nil {
-				return fmt.Errorf("key %.200q: %w", key, err)
+				return within(err, "key %.200q", key)
 			}
 			count++
 		}

@@ -59,6 +59,20 @@ func TestReadableAvroLimitsItsWork(t *testing.T) {
 	}
 }
 
+// Each level of a value keeps the text of its error, and each union keeps such a chain.
+func TestErrorOfADeepValueIsShort(t *testing.T) {
+	nest := func(open, inner string) string { return strings.Repeat(open, 90) + inner + strings.Repeat("}", 90) }
+	w := avroWriter{notation: readable}
+	err := w.value(avroType(t, nest(`{"type":"map","values":`, `"int"`)), JSON(nest(`{"`+strings.Repeat("\x7f", 200)+`":`, "true")))
+	kept := 0
+	for ; err != nil; err = errors.Unwrap(err) {
+		kept += len(err.Error())
+	}
+	if kept == 0 || kept > 8<<10 {
+		t.Errorf("the error keeps %d bytes", kept)
+	}
+}
+
 // Whatever is accepted can be read again.
 func FuzzReadableAvro(f *testing.F) {
 	root := avroType(f, orderType)
