@@ -297,16 +297,26 @@ func (w *walker) value(n *node) {
 			w.value(field)
 		}
 	case kindArray:
-		w.list = n.path
-		for count := w.count(); count > 0 && w.err == nil; count = w.count() {
-			for w.out = binary.AppendVarint(w.out, count); count > 0 && w.err == nil; count-- {
-				least := w.cost + itemCostMin
-				w.value(n.parts[0])
-				w.cost = max(w.cost, least)
-			}
-		}
-		w.out, w.list = append(w.out, 0), ""
+		w.array(n)
 	}
+}
+
+// array copies an array as one block, because the library copies all earlier items for each block.
+func (w *walker) array(n *node) {
+	w.list = n.path
+	start, items := len(w.out), int64(0)
+	for count := w.count(); count > 0 && w.err == nil; count = w.count() {
+		for ; count > 0 && w.err == nil; count-- {
+			least := w.cost + itemCostMin
+			w.value(n.parts[0])
+			w.cost, items = max(w.cost, least), items+1
+		}
+	}
+	if items > 0 {
+		var head [binary.MaxVarintLen64]byte
+		w.out = slices.Insert(w.out, start, binary.AppendVarint(head[:0], items)...)
+	}
+	w.out, w.list = append(w.out, 0), ""
 }
 
 // checkDecimal refuses a decimal that may need more than 127 bits. The library panics over those.

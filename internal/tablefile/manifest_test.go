@@ -289,3 +289,11 @@ func TestListThatRepeatsAManifestIsRefused(t *testing.T) {
 		}
 	}
 }
+
+// The library's time for an array grows with the square of its blocks.
+func TestBlocksOfAnArrayAreJoined(t *testing.T) {
+	file := avroFile(t, recordSchema(`{"type":"array","items":"long"}`), "null", 2, []byte{2, 6, 1, 2, 8, 0, 0})
+	if _, got, err := AvroRecords(file, 1<<20); err != nil || !slices.EqualFunc(got, [][]byte{{4, 6, 8, 0}, {0}}, bytes.Equal) {
+		t.Errorf("the records are %v: %v", got, err)
+	}
+}

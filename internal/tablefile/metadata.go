@@ -79,7 +79,7 @@ func Measure(text []byte) (size Size) {
 	}
 	stack := []open{{factor: 1, next: 1}} // the first one stands for the whole text
 	var last []byte                       // the newest string
-	for i := 0; i < len(text) && len(stack) <= jsonDepthMax; i++ {
+	for i := 0; i < len(text) && size.Depth <= jsonDepthMax; i++ {
 		top := &stack[len(stack)-1]
 		switch c := text[i]; {
 		case c == '"':

@@ -1,6 +1,7 @@
 package tablefile
 
 import (
+	"encoding/json"
 	"errors"
 	"strings"
 	"testing"
@@ -80,5 +81,15 @@ func TestInvalidBytesInNamesCountAsDecoded(t *testing.T) {
 	text := `[{"name":"` + strings.Repeat("\xff", 1000) + `","fields":[{}` + strings.Repeat(",{}", 999) + `]}]`
 	if names := Measure([]byte(text)).Names; names < 3e6 {
 		t.Errorf("the full names weigh %d", names)
+	}
+}
+
+// Whatever encoding/json decodes must be measured to its end.
+func TestDeepestJSONHidesNothing(t *testing.T) {
+	for n := jsonDepthMax - 2; n <= jsonDepthMax+1; n++ {
+		text := []byte(`{"x":` + strings.Repeat("[", n) + strings.Repeat("]", n) + `,"blobs":[` + strings.Repeat("0,", 100_000) + `0]}`)
+		if json.Valid(text) && Measure(text).Values < 100_000 {
+			t.Errorf("a depth of %d hides the values after it", n+1)
+		}
 	}
 }

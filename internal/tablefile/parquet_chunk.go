@@ -91,7 +91,9 @@ func (v *parquetView) measure(c chunkRange, stored []byte) error {
 		}
 		props.MaxUncompressedPageSize = min(props.MaxUncompressedPageSize, max(declared, turns.SmallBytes))
 	}
-	props.MaxCompressedPageSize = v.rows.plan.limit(props.GetMaxCompressedPageSize())
+	// The library allocates what a page claims before it reads. It pads the chunks of old writers.
+	const paddingMax = 100
+	props.MaxCompressedPageSize = min(v.rows.plan.limit(props.GetMaxCompressedPageSize()), c.size+paddingMax)
 	// A buffer spares a second copy of a large chunk. It must hold the header of a page.
 	props.BufferedStreamEnabled, props.BufferSize = c.size > 8<<20, 8<<20
 	r, err := file.NewParquetReader(io.NewSectionReader(bufferedRange{c.at, stored}, 0, v.body.Size()), file.WithMetadata(v.meta), file.WithReadProps(props))

@@ -50,6 +50,9 @@ var otherLists = map[string]byte{"\x05": thriftStruct, "\x04\x01\x03\x08": thrif
 // The ids that lead to the schema's fields, and to their type, length, name and number of children.
 const schemaList, fieldType, fieldLength, fieldName, fieldChildren = "\x02", "\x02\x01", "\x02\x02", "\x02\x04", "\x02\x05"
 
+// createdBy is the id of the writer's name. The library parses it with a slow regular expression.
+const createdBy = "\x06"
+
 var errFooter = errors.New("its footer is malformed, or has parts that the broker does not read")
 
 // footerWalker checks a footer.
@@ -126,6 +129,8 @@ func (w *footerWalker) value(kind byte, path []byte) {
 	case thriftBinary:
 		if b := w.take(w.length()); string(path) == fieldName {
 			w.field.nameBytes = int64(len(b))
+		} else if string(path) == createdBy && len(b) > nameBytesMax {
+			w.fail(errFooter)
 		}
 	case thriftList:
 		w.list(path)

@@ -185,6 +185,8 @@ func TestRowsThatExpandAreRefused(t *testing.T) {
 			m.RowGroups[0].Columns[0].MetaData.TotalCompressedSize = 1 << 40
 		}),
 			want: "more than 768 MiB"},
+		"a long name of the writer": {body: withFooter(t, claims(10), func(m *metadata.FileMetaData) { m.CreatedBy = new(strings.Repeat(" ", 2000)) }),
+			want: "footer is malformed"},
 		"chunks that overlap": {body: withFooter(t, claims(10), func(m *metadata.FileMetaData) { m.RowGroups = append(m.RowGroups, m.RowGroups[0]) }),
 			want: "outside its parts"},
 		"a wide fixed column": {body: withFooter(t, claims(1000), func(m *metadata.FileMetaData) {
