@@ -53,6 +53,10 @@ func (f FS) Folder(location string) *Folder {
 // (docs/formats/catalog.md).
 var catalogObject = regexp.MustCompile(`\.(table|namespace)/\d{20}$|/\.purge/`)
 
+// tailObject matches the keys of tail objects (docs/formats/bucket.md). One holds the batches of
+// many users, and its last writer can make it end like a Parquet file.
+var tailObject = regexp.MustCompile(`/tail/[^/]+/[0-9a-f]{16}$`)
+
 // Owns reports whether the table may delete an object. For ordinary files it makes no request.
 func (d *Folder) Owns(ctx context.Context, key string) (bool, error) {
 	if d.prefix == "" || !strings.HasPrefix(key, d.prefix) || path.Clean(key) != key || catalogObject.MatchString(key) {

@@ -251,8 +251,8 @@ func (b bucketIO) object(name string, whole bool) (*file, []byte, error) {
 		return nil, nil, err
 	}
 	// A user can guess these keys, and list them as files. The error must not show which exist.
-	if catalogObject.MatchString(key) {
-		return nil, nil, fmt.Errorf("%w: the name is that of an object of the catalog", tablefile.ErrRefused)
+	if catalogObject.MatchString(key) || tailObject.MatchString(path.Clean(key)) {
+		return nil, nil, fmt.Errorf("%w: the name is that of an object of the catalog or the log", tablefile.ErrRefused)
 	}
 	if body, ok := BatchOf(b.ctx).find(b.fs, key); ok {
 		return wholeFile(objstore.Info{Key: key}, body), body, nil

@@ -49,6 +49,15 @@ func TestWriteIsIdempotent(t *testing.T) {
 	}
 }
 
+func TestTailObjectIsNoFileOfATable(t *testing.T) {
+	f, m := bucket()
+	const key = "default/cluster/0/tail/1-1/000000000000002a"
+	_ = m.Put(t.Context(), key, []byte("PAR1"))
+	if _, _, err := (bucketIO{ctx: t.Context(), fs: f}).object("s3://lake/"+key, false); !errors.Is(err, tablefile.ErrRefused) {
+		t.Errorf("open: %v", err)
+	}
+}
+
 // Small files are read whole, large ones by range; a missing one is
 // fs.ErrNotExist.
 func TestOpen(t *testing.T) {

@@ -21,7 +21,8 @@ func (t *Table) OwnKey(ctx context.Context, location string) (string, error) {
 	}
 	owns, err := fs.Folder(t.Metadata.Location()).Owns(ctx, key)
 	if err == nil && !owns {
-		err = fmt.Errorf("file %.1024s is %w of table %s", location, errForeign, t.Ident)
+		// The path may come from another table's manifest, and contain partition values.
+		err = fmt.Errorf("a listed file is %w of table %s; find it with a query engine, and remove it from the table", errForeign, t.Ident)
 	}
 	return key, err
 }
