@@ -131,11 +131,16 @@ func (s *server) forward(ctx context.Context, w http.ResponseWriter, r *http.Req
 	}
 }
 
+// mayParse reports whether a request may parse a schema.
+func mayParse(r *http.Request) bool {
+	return r.Method == http.MethodPost || r.URL.Query().Has("format")
+}
+
 // askInTurn is ask, but a request that may parse a schema first waits for a turn of its user. The
 // leader keeps waiting requests in memory, so one user must not send many.
 func (s *server) askInTurn(ctx context.Context, r *http.Request, who auth.Principal, request []string) (schema.Answer, error) {
 	client := clientOf(r, who)
-	if r.Method == http.MethodPost || r.URL.Query().Has("format") {
+	if mayParse(r) {
 		turn := s.turns.Reserve(ctx, client, 1)
 		if turn == nil {
 			return schema.Answer{}, fmt.Errorf("wait for other requests of this user: %w", ctx.Err())

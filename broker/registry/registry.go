@@ -192,7 +192,7 @@ func (r *Registry) answer(ctx context.Context, request []string) (schema.Answer,
 	}
 	// Such a request keeps parsed schemas while it waits, and a user can send it through each port of
 	// each broker.
-	if q.Method == http.MethodPost && fair.HasClient(ctx) {
+	if mayParse(q) && fair.HasClient(ctx) {
 		turn := r.parsing.Reserve(ctx, fair.ClientOf(ctx), 1)
 		if turn == nil {
 			return schema.Refuse(fmt.Errorf("wait for other requests of this user: %w", ctx.Err())), nil
