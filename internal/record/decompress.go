@@ -68,8 +68,9 @@ func DecodeZstd(dst, src []byte) (out []byte, err error) {
 }
 
 // decodeLargeZstd uses a new decoder, because a decoder keeps a reference to its last output.
+// Its limit of memory also limits the window, which must be as large as in DecodeZstd.
 func decodeLargeZstd(dst, src []byte) ([]byte, error) {
-	d, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecodeAllCapLimit(true), zstd.WithDecoderMaxMemory(DecompressedBytesMax))
+	d, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecodeAllCapLimit(true), zstd.WithDecoderMaxMemory(zstd.MaxWindowSize))
 	if err != nil {
 		return nil, err
 	}
@@ -444,7 +445,7 @@ func (b Batch) OnlyStreams() bool {
 // zstdStreamWindowMax is what zstd's levels 1 to 19 use.
 const zstdStreamWindowMax = 8 << 20
 
-// open returns the body as it is decompressed, up to DecompressedBytesMax. The caller must call
+// open returns the body as it is decompressed. The caller must limit what it reads, must call
 // done, and must not open another body before. It keeps no more than wholeBytesMax in memory.
 func (b Batch) open(wholeBytesMax int64) (body io.Reader, done func(), err error) {
 	src := []byte(b[HeaderBytes:])
@@ -457,7 +458,7 @@ func (b Batch) open(wholeBytesMax int64) (body io.Reader, done func(), err error
 		if err != nil {
 			return nil, nil, err
 		}
-		return io.LimitReader(s, DecompressedBytesMax), s.Close, nil
+		return s, s.Close, nil
 	case Zstd:
 		var h zstd.Header
 		if err := cmp.Or(h.Decode(src), new(Work).CheckZstd(src)); err != nil {
@@ -468,7 +469,7 @@ func (b Batch) open(wholeBytesMax int64) (body io.Reader, done func(), err error
 			if err != nil {
 				return nil, nil, fmt.Errorf("%w: zstd: %v", ErrCorrupt, err)
 			}
-			return io.LimitReader(guardedReader{z}, DecompressedBytesMax), z.Close, nil
+			return guardedReader{z}, z.Close, nil
 		}
 	}
 	// The decoder needs the whole output in memory, or a window of the same size.

@@ -131,7 +131,8 @@ func (a *admission) needed() bool {
 		return false
 	}
 	// The owner of a topic can trust its producers, so that must not lift the limit on memory.
-	return !a.settings.TrustedProducers || !b.CountPlausible() || a.keys || a.first != math.MinInt64 || b.MaxTimestamp() > a.last || b.MayExceed(a.bodyMax)
+	return !a.settings.TrustedProducers || !b.CountPlausible() || a.keys || a.first != math.MinInt64 || b.MaxTimestamp() > a.last ||
+		b.MayExceed(a.bodyMax) || b.OnlyStreams()
 }
 
 // recompressed reports whether the topic stores the batch with another codec.

@@ -15,7 +15,9 @@ import (
 
 // Admission streams a large body, but tables and compaction decompress it whole.
 func TestAckedBatchCanBeDecompressed(t *testing.T) {
-	w := newWorld(t).open()
+	w := newWorld(t)
+	w.settings.TrustedProducers = true
+	w.open()
 	plain := w.batch(1, 400_000, nil)
 	copy(plain[1000:], bytes.Repeat([]byte("tide"), 99_000))
 	packed, err := plain.WithBody(plain[record.HeaderBytes:], record.Zstd)
