@@ -179,6 +179,7 @@ func (p *Parquet) decodeFooter(footer []byte) (err error) {
 	if p.Meta, err = metadata.NewFileMetaData(footer, nil); err != nil {
 		return err
 	}
+	dropUnusedLists(p.Meta)
 	p.Meta.SetSourceFileSize(p.body.Size())
 	for i := range p.Meta.NumRowGroups() {
 		group := p.Meta.RowGroup(i)
@@ -197,6 +198,18 @@ func (p *Parquet) decodeFooter(footer []byte) (err error) {
 		}
 	}
 	return nil
+}
+
+// dropUnusedLists removes what the library copies for each reader of a column, and does not need.
+func dropUnusedLists(m *metadata.FileMetaData) {
+	for _, group := range m.RowGroups {
+		group.SortingColumns = nil
+		for _, c := range group.Columns {
+			if c.MetaData != nil {
+				c.MetaData.Encodings, c.MetaData.EncodingStats = nil, nil
+			}
+		}
+	}
 }
 
 // Column returns the reader of a column chunk, which the caller closes. It fails at a page that is

@@ -98,6 +98,7 @@ func cleanFooter(ctx context.Context, footer []byte) ([]byte, error) {
 	if m.IsSetEncryptionAlgorithm() {
 		return nil, errors.New("it is encrypted")
 	}
+	dropUnusedLists(m)
 	groups := m.RowGroups
 	m.FileMetaData.KeyValueMetadata, m.RowGroups, m.NumRows = nil, groups[:0], 0
 	for _, group := range groups {

@@ -377,3 +377,15 @@ func TestHugeRowOfAJobNeedsRoomForItsCopies(t *testing.T) {
 		}
 	}
 }
+
+// The library copies these lists for each open column, and a query opens up to 2,000.
+func TestFooterKeepsNoUnusedLists(t *testing.T) {
+	p, err := openBytes(oneList(t, "x", 1, parquet.WithSortingColumns([]parquet.SortingColumn{{}})))
+	if err != nil {
+		t.Fatal(err)
+	}
+	group := p.Meta.RowGroups[0]
+	if chunk := group.Columns[0].MetaData; len(group.SortingColumns)+len(chunk.Encodings)+len(chunk.EncodingStats) > 0 {
+		t.Errorf("the footer keeps %v, %v and %v", group.SortingColumns, chunk.Encodings, chunk.EncodingStats)
+	}
+}
