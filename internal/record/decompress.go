@@ -68,9 +68,8 @@ func DecodeZstd(dst, src []byte) (out []byte, err error) {
 }
 
 // decodeLargeZstd uses a new decoder, because a decoder keeps a reference to its last output.
-// Its limit of memory also limits the window, which must be as large as in DecodeZstd.
 func decodeLargeZstd(dst, src []byte) ([]byte, error) {
-	d, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecodeAllCapLimit(true), zstd.WithDecoderMaxMemory(zstd.MaxWindowSize))
+	d, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecodeAllCapLimit(true), zstd.WithDecoderMaxMemory(DecompressedBytesMax))
 	if err != nil {
 		return nil, err
 	}
