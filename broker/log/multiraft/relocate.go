@@ -85,7 +85,7 @@ func (s *shard) relocate(ids []record.PartitionID) {
 			continue
 		}
 		// Committed entries soon leave for the segments, unless an install has those, or they have failed.
-		// During an install they count as uncommitted ones, because only a copy can free a full journal.
+		// During an install they count as uncommitted ones, because nothing else frees a full journal.
 		after := relocateAfter
 		if uint64(g.mark) != g.applied && g.install == nil {
 			// On a full disk, all segments fail. Copies would take the space that a topic's deletion needs.
