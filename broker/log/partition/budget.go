@@ -142,19 +142,19 @@ func (b *Budget) room(owner *Partition, r *logio.AppendRequest, n int64) error {
 		u.admitted = b.writer(r.Client)
 		b.unref(old)
 	}
-	// Entries of other leaders count, too, and may take all of pendingMax while this disk is slower
-	// than theirs. The broker's own appends must go on then: coordinators depend on them. They are few,
-	// and multiraft.Memory limits them.
-	if r.Internal || b.passesUnowned(u.admitted, n) {
-		u.next = true
-		return nil
-	}
-	if b.pending+n > b.pendingMax {
+	full := b.pending+n > b.pendingMax
+	switch {
+	case r.Internal:
+		// Entries of other leaders count, too, and may take all of pendingMax while this disk is slower
+		// than theirs. The broker's own appends must go on then: coordinators depend on them. They are
+		// few, and multiraft.Memory limits them.
+	case !full && b.pending <= (b.pendingMax-b.pendingMax/adminShare)/8*7:
+		// A client may have seven times what is free. Up to seven eighths of the limit without the
+		// reserve, even a client that has everything stays within that, so the shares need not be asked.
+	case b.passesUnowned(u.admitted, n):
+	case full:
 		return errPending
-	}
-	// A client may have seven times what is free. Up to seven eighths of the limit without the reserve,
-	// even a client that has everything stays within that, so the shares need not be asked.
-	if b.pending > (b.pendingMax-b.pendingMax/adminShare)/8*7 {
+	default:
 		if !u.admitted.share.TryTake(n) {
 			return errShare
 		}
