@@ -347,7 +347,7 @@ func TestTypes(t *testing.T) {
 
 // Two bytes of a batch make a header of 40 in memory, and compression makes nothing of them.
 func TestHeadersOfARecordAreBounded(t *testing.T) {
-	for count, readable := range map[int]bool{headersMax: true, headersMax + 1: false} {
+	for count, readable := range map[int]bool{HeadersMax: true, HeadersMax + 1: false} {
 		var b Builder
 		b.Add(1, nil, []byte("v"), make([]Header, count)...)
 		batch, err := b.Build(0)

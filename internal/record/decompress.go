@@ -283,7 +283,7 @@ const zstdBlockBytesMax = 128 << 10
 // zstdBytes returns how many bytes src holds at least and at most, by the headers of its frames and
 // blocks (RFC 8878, section 3.1.1). Kafka's Java client does not store the size.
 func zstdBytes(src []byte, w *Work) (least, most int64, err error) {
-	frames := 0
+	frames, window := 0, uint64(0)
 	for ; len(src) > 0; frames++ {
 		var h zstd.Header
 		if err := h.Decode(src); err != nil {
@@ -327,10 +327,14 @@ func zstdBytes(src []byte, w *Work) (least, most int64, err error) {
 		if h.HasFCS {
 			frame = min(frame, int64(min(h.FrameContentSize, 1<<62)))
 		}
-		most, src = most+frame, src[at:]
+		most, src, window = most+frame, src[at:], max(window, h.WindowSize)
 	}
 	if frames > 1 && most > DecompressedBytesMax {
 		least = most // the decoder's limit applies to each frame, so it would stop too late
+	}
+	if most > PromptBytes && window > DecompressedBytesMax {
+		// decodeLargeZstd refuses this window, so all readers must treat the body as too large.
+		least, most = max(least, int64(window)), max(most, int64(window))
 	}
 	return least, most, nil
 }

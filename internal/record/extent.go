@@ -10,8 +10,8 @@ type Extent struct {
 }
 
 // Extent checks the records after the current one as HeadsLeft does, several times faster. If ok is
-// false, one of them cannot be read, or bytes are left over. The Reader does not move, so HeadsLeft
-// can return the records one by one, and the error.
+// false, one of them cannot be read or has too many headers, or bytes are left over. The Reader
+// does not move, so HeadsLeft can return the records one by one, and the error.
 func (r *Reader) Extent() (e Extent, ok bool) {
 	// All that the loop needs is in local variables. The next record then depends on nothing but the
 	// length of this one, and the processor reads several at the same time.
@@ -19,8 +19,8 @@ func (r *Reader) Extent() (e Extent, ok bool) {
 	base, deltaMax := r.batch.BaseTimestamp(), int64(r.batch.LastOffsetDelta())
 	e = Extent{Oldest: math.MaxInt64, Newest: math.MinInt64}
 	for i := range int64(r.left) {
-		ms, delta, key, end := headAt(b, at)
-		if end < 0 || delta < 0 || delta > deltaMax {
+		ms, delta, key, headers, end := headAt(b, at)
+		if end < 0 || delta < 0 || delta > deltaMax || headers > HeadersMax {
 			return Extent{}, false
 		}
 		at = end

@@ -99,7 +99,7 @@ func compareReaders(t *testing.T, b Batch) bool {
 		want.Misnumbered = want.Misnumbered || one.Offset != at
 		want.Oldest, want.Newest = min(want.Oldest, one.Timestamp), max(want.Newest, one.Timestamp)
 		want.Keyless = want.Keyless || one.Key == nil
-		if len(one.Headers) == headersMax { // only Records has this limit
+		if len(one.Headers) == HeadersMax { // only Records has this limit
 			return false
 		}
 	}

@@ -82,13 +82,17 @@ func (r *Reader) HeadsLeft() iter.Seq[*Record] {
 	}
 }
 
+// HeaderCount returns the number of headers of the current record in a loop over heads. Unlike
+// Records, such a loop accepts more than HeadersMax.
+func (r *Reader) HeaderCount() int64 { return r.headers }
+
 // decodeHead is decode without allocations. It returns false if the record is corrupt.
 func (r *Reader) decodeHead() bool {
-	ms, delta, key, end := headAt(r.body, 0)
+	ms, delta, key, headers, end := headAt(r.body, 0)
 	if end < 0 {
 		return false
 	}
-	r.body = r.body[end:]
+	r.body, r.headers = r.body[end:], headers
 	r.rec.Key = nil
 	if key >= 0 {
 		r.rec.Key = noBytes
@@ -96,31 +100,31 @@ func (r *Reader) decodeHead() bool {
 	return r.place(ms, delta)
 }
 
-// headAt reads the fields of the record at a position: the deltas of timestamp and offset, and the
-// length of the key, -1 if there is none. It returns the position after the record, or -1 if its
-// fields do not fit.
+// headAt reads the fields of the record at a position: the deltas of timestamp and offset, the
+// length of the key (-1 if there is none), and the number of headers. It returns the position after
+// the record, or -1 if its fields do not fit.
 //
 // It runs for every record that a client sends, so it works on positions and not with a cursor.
 // Fields are read from b and not from a slice of the record: a field that ends after its record
 // also moves the position beyond the end.
-func headAt(b []byte, start int) (ms, delta, key int64, end int) {
+func headAt(b []byte, start int) (ms, delta, key, headers int64, end int) {
 	n, at := varintAt(b, start)
 	if at < 0 || n < 0 || n > int64(len(b)-at) {
-		return 0, 0, 0, -1
+		return 0, 0, 0, 0, -1
 	}
 	end = at + int(n)
 	ms, at = varintAt(b, at+1) // after the attributes
 	delta, at = varintAt(b, at)
 	key, at = varintAt(b, at)
 	value, at := varintAt(b, after(at, key, end))
-	headers, at := varintAt(b, after(at, value, end))
+	headers, at = varintAt(b, after(at, value, end))
 	if headers != 0 {
 		at = afterHeaders(b, at, headers, end)
 	}
 	if at != end {
-		return 0, 0, 0, -1
+		return 0, 0, 0, 0, -1
 	}
-	return ms, delta, key, end
+	return ms, delta, key, headers, end
 }
 
 // afterHeaders returns the position after the headers of a record that ends at end, or -1 if they
@@ -233,6 +237,7 @@ func (r *Reader) streamHead(c *streamCursor) error {
 	}
 	c.skip() // value
 	headers := c.varint()
+	r.headers = headers
 	for ; headers > 0 && c.err == nil; headers-- {
 		if !c.skip() {
 			return errFields

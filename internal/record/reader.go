@@ -37,6 +37,7 @@ type Reader struct {
 	// borrowed is set while body is the process's buffer for large bodies.
 	borrowed bool
 	streamed int64 // see StreamedBytes
+	headers  int64 // see HeaderCount
 }
 
 // borrowedKeyBytesMax is where the keys of headers are cut in a borrowed body. They are copies, so
@@ -142,12 +143,12 @@ func (r *Reader) RestFits() bool { return r.rec.Offset+Offset(r.left) <= r.batch
 // Err is what ended the walk, nil at the proper end.
 func (r *Reader) Err() error { return r.err }
 
-// headersMax bounds the headers of a record. One takes two bytes in a batch, which compression
+// HeadersMax bounds the headers of a record. One takes two bytes in a batch, which compression
 // makes nothing of, and 40 in memory: a batch of 20 kB could have a hundred million.
-const headersMax = 1 << 18
+const HeadersMax = 1 << 18
 
 // ErrManyHeaders is the ErrCorrupt for a record above that bound. Consumers may still read it.
-var ErrManyHeaders = fmt.Errorf("%w: a record has more than %d headers", ErrCorrupt, headersMax)
+var ErrManyHeaders = fmt.Errorf("%w: a record has more than %d headers", ErrCorrupt, HeadersMax)
 
 func (r *Reader) decode() error {
 	n, w := binary.Varint(r.body)
@@ -165,7 +166,7 @@ func (r *Reader) decode() error {
 	if c.bad || count < 0 || count > int64(len(c.b)) || !r.place(ts, delta) {
 		return fmt.Errorf("%w: record fields", ErrCorrupt)
 	}
-	if count > headersMax {
+	if count > HeadersMax {
 		return ErrManyHeaders
 	}
 	clear(r.rec.Headers) // a record with fewer headers would keep the keys of earlier ones

@@ -94,6 +94,7 @@ type admission struct {
 	first, last int64 // the timestamps that the topic accepts
 	keys        bool  // every record needs a key
 	numbered    bool  // the records must have consecutive offsets; mirrored ones may have gaps
+	fewHeaders  bool  // tables must be able to read each record; a link cannot change its records
 	compacted   bool  // compaction must be able to rewrite the batch
 	bodyMax     int64 // of the decompressed records
 
@@ -107,7 +108,7 @@ func newAdmission(r logio.AppendRequest, s *topicconfig.Settings, nowMs int64) *
 	if r.Internal {
 		return a
 	}
-	a.keys, a.compacted, a.numbered = s.CleanupCompact, s.CleanupCompact, true
+	a.keys, a.compacted, a.numbered, a.fewHeaders = s.CleanupCompact, s.CleanupCompact, true, true
 	if !s.LogAppendTime && !unbounded(s.TimestampBeforeMax) {
 		a.first = nowMs - s.TimestampBeforeMax.Milliseconds()
 	}
@@ -146,11 +147,11 @@ func (a *admission) read(reader *record.Reader, body []byte, heads iter.Seq[*rec
 	// Nearly all batches pass as a whole. Only of others the records are read one by one, to name those
 	// that the topic does not accept.
 	if body == nil {
-		a.readEach(heads)
+		a.readEach(reader, heads)
 	} else if all, ok := reader.Extent(); ok && a.accepts(all) {
 		a.newest = all.Newest
 	} else {
-		a.readEach(heads)
+		a.readEach(reader, heads)
 	}
 	if err := reader.Err(); errors.Is(err, record.ErrLarge) && a.bodyMax < record.DecompressedBytesMax {
 		return fmt.Errorf("%w: the batch needs over %d MiB to decompress: send smaller batches, or raise the broker's setting memory",
@@ -196,8 +197,12 @@ func (a *admission) misnumbered(one *record.Record) bool {
 	return a.numbered && one.Offset != a.batch.BaseOffset()+record.Offset(a.seen)
 }
 
-func (a *admission) readEach(heads iter.Seq[*record.Record]) {
+func (a *admission) readEach(reader *record.Reader, heads iter.Seq[*record.Record]) {
 	for one := range heads {
+		if a.fewHeaders && reader.HeaderCount() > record.HeadersMax {
+			a.fault = &logio.BatchError{Err: errManyHeaders, Records: []int32{a.seen}}
+			return
+		}
 		a.newest = max(a.newest, one.Timestamp)
 		if a.keys && one.Key == nil || one.Timestamp < a.first || one.Timestamp > a.last || a.misnumbered(one) {
 			a.refuse(one)
@@ -244,6 +249,7 @@ func (a *admission) refuse(one *record.Record) {
 
 var (
 	errNoKey       = fmt.Errorf("%w: a compacted topic needs a key in every record", logio.ErrInvalidRecord)
+	errManyHeaders = fmt.Errorf("%w: a record can have %d headers: move the rest into its value", logio.ErrTooLarge, record.HeadersMax)
 	errMisnumbered = fmt.Errorf("%w: the offset deltas of a batch must be 0, 1, 2 and so on: update the client library", logio.ErrInvalidRecord)
 )
 
