@@ -216,7 +216,9 @@ func dropUnusedLists(m *metadata.FileMetaData) {
 // not encoded like those of the broker. The library decodes a dictionary outside the allocator of
 // props, so reserve gets these bytes first, and may refuse them.
 func (p *Parquet) Column(group, column int, props *parquet.ReaderProperties, reserve func(bytes int64) error) (file.ColumnChunkReader, error) {
-	r, err := file.NewParquetReader(p.body, file.WithMetadata(p.Meta), file.WithReadProps(props))
+	limited, stored := *props, p.Meta.RowGroups[group].Columns[column].MetaData.TotalCompressedSize
+	limited.MaxCompressedPageSize = min(props.GetMaxCompressedPageSize(), storedPageBytesMax(stored))
+	r, err := file.NewParquetReader(p.body, file.WithMetadata(p.Meta), file.WithReadProps(&limited))
 	if err != nil {
 		return nil, err
 	}

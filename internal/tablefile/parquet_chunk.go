@@ -91,9 +91,7 @@ func (v *parquetView) measure(c chunkRange, stored []byte) error {
 		}
 		props.MaxUncompressedPageSize = min(props.MaxUncompressedPageSize, max(declared, turns.SmallBytes))
 	}
-	// The library allocates what a page claims before it reads. It pads the chunks of old writers.
-	const paddingMax = 100
-	props.MaxCompressedPageSize = min(v.rows.plan.limit(props.GetMaxCompressedPageSize()), c.size+paddingMax)
+	props.MaxCompressedPageSize = min(v.rows.plan.limit(props.GetMaxCompressedPageSize()), storedPageBytesMax(c.size))
 	// A buffer spares a second copy of a large chunk. It must hold the header of a page.
 	props.BufferedStreamEnabled, props.BufferSize = c.size > 8<<20, 8<<20
 	r, err := file.NewParquetReader(io.NewSectionReader(bufferedRange{c.at, stored}, 0, v.body.Size()), file.WithMetadata(v.meta), file.WithReadProps(props))
@@ -363,3 +361,7 @@ func (m *chunkMeter) checkUse(fixed, texts int64) error {
 	}
 	return v.rows.reserve(0, kept)
 }
+
+// storedPageBytesMax returns the limit for a page of a chunk. The library allocates what a page
+// claims before it reads. It pads the chunks of old writers with up to 100 bytes.
+func storedPageBytesMax(chunkBytes int64) int64 { return max(chunkBytes, 0) + 100 }
