@@ -48,6 +48,9 @@ func TestMatchesOfDeleteFilesAreReserved(t *testing.T) {
 	if kept := parts[0].deletes; len(kept) != 1 || cap(kept) > 8 {
 		t.Errorf("a part with a vector has %d delete files, and room for %d", len(kept), cap(kept))
 	}
+	if _, err := table.match(ctx, data, []*entry{vector, vector}); !errors.Is(err, tablefile.ErrRefused) {
+		t.Errorf("two vectors for one file: %v", err)
+	}
 }
 
 func TestBarePartKeepsOnlyWhatItCounts(t *testing.T) {

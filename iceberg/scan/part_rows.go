@@ -147,18 +147,9 @@ func (r *partReader) project(ctx context.Context, f ice.DataFile, views [][]ice.
 		schemas = append(schemas, ice.NewSchema(0, view...))
 	}
 	mapping := meta.NameMapping()
-	wanted := func(column arrow.Field) bool {
-		text, _ := column.Metadata.GetValue(icetable.ArrowParquetFieldIDKey)
-		id, err := strconv.Atoi(text)
-		// A file without field ids gets them from the table's name mapping.
-		if i := slices.IndexFunc(mapping, func(m ice.MappedField) bool { return slices.Contains(m.Names, column.Name) }); (err != nil || id <= 0) && i >= 0 {
-			id = mapping[i].ID()
-		}
-		return slices.ContainsFunc(fields, func(f ice.NestedField) bool { return f.ID == id })
-	}
 	var stored *ice.Schema
 	var byID map[int]ice.NestedField
-	return r.decode(ctx, f.FilePath(), f.FileFormat(), wanted, func(b arrow.RecordBatch) (err error) {
+	return r.decode(ctx, f.FilePath(), f.FileFormat(), columnsOf(fields, mapping), func(b arrow.RecordBatch) (err error) {
 		if stored == nil {
 			if stored, byID, err = storedSchema(b, mapping, needed); err != nil {
 				return err
@@ -177,6 +168,29 @@ func (r *partReader) project(ctx context.Context, f ice.DataFile, views [][]ice.
 		}
 		return fn(batches)
 	})
+}
+
+// columnsOf returns a function that reports whether a column of a file holds one of the fields. It
+// uses maps, because a file can have tens of thousands of columns.
+func columnsOf(fields []ice.NestedField, mapping ice.NameMapping) func(arrow.Field) bool {
+	wanted, mapped := map[int]bool{}, map[string]int{}
+	for _, f := range fields {
+		wanted[f.ID] = true
+	}
+	for _, m := range slices.Backward(mapping) { // the first entry for a name wins
+		for _, name := range m.Names {
+			mapped[name] = m.ID()
+		}
+	}
+	return func(column arrow.Field) bool {
+		text, _ := column.Metadata.GetValue(icetable.ArrowParquetFieldIDKey)
+		id, err := strconv.Atoi(text)
+		// A file without field ids gets them from the table's name mapping.
+		if byName, ok := mapped[column.Name]; ok && (err != nil || id <= 0) {
+			id = byName
+		}
+		return wanted[id]
+	}
 }
 
 // storedSchema returns the schema of a file's batch, and its fields by id.
