@@ -177,11 +177,20 @@ func (b *Builder) Leaves() []*Column { return b.tree.leaves }
 // Rows is the number of rows, Bytes about what they take.
 func (b *Builder) Rows() int { return b.rows }
 
-// Bytes is the memory of the rows' content.
+// Bytes is about the size of the rows in Parquet's plain encoding.
 func (b *Builder) Bytes() int {
 	n := 0
 	for _, c := range b.tree.leaves {
-		n += c.bytes()
+		n += c.Bytes()
+	}
+	return n
+}
+
+// MemoryBytes is the memory of the rows' content. With many nulls, it is eight times Bytes.
+func (b *Builder) MemoryBytes() int {
+	n := 0
+	for _, c := range b.tree.leaves {
+		n += c.MemoryBytes()
 	}
 	return n
 }

@@ -155,8 +155,8 @@ func (c *Column) addDecimal(rep int16, v decimal128.Num) {
 	}
 }
 
-// bytes returns the size of the column's content, about as in Parquet's plain encoding.
-func (c *Column) bytes() int {
+// Bytes returns the size of the column's content, about as in Parquet's plain encoding.
+func (c *Column) Bytes() int {
 	return len(c.Bools) + 4*len(c.Ints) + 8*len(c.Longs) + 4*len(c.Floats) + 8*len(c.Doubles) + len(c.Data) + 4*len(c.Ends) + len(c.Def)/4 + len(c.Rep)/4
 }
 

@@ -60,8 +60,8 @@ func (c *Column) capacity() int {
 		8*(cap(c.Longs)+cap(c.Doubles)+cap(c.Ends))
 }
 
-// used returns the part of capacity that has content.
-func (c *Column) used() int {
+// MemoryBytes returns the part of the column's memory that has content.
+func (c *Column) MemoryBytes() int {
 	return len(c.Bools) + len(c.Data) + 2*(len(c.Def)+len(c.Rep)) + 4*(len(c.Ints)+len(c.Floats)) +
 		8*(len(c.Longs)+len(c.Doubles)+len(c.Ends))
 }
@@ -77,7 +77,7 @@ type builderSizes struct {
 func (b *Builder) trim() {
 	used, capacity := 0, 0
 	for _, c := range b.tree.leaves {
-		used, capacity = used+c.used(), capacity+c.capacity()
+		used, capacity = used+c.MemoryBytes(), capacity+c.capacity()
 	}
 	// Similar row groups stay below this limit, also in recycled memory.
 	if b.sizes.usedMax = max(b.sizes.usedMax, used); capacity <= recycledBytesMax+b.sizes.usedMax*3/2 {

@@ -227,6 +227,9 @@ func (t *Table) entryOf(m ice.ManifestFile, listed ice.ManifestEntry) (*entry, e
 		return nil, fmt.Errorf("manifest %s has partition spec %d, which the table does not", m.FilePath(), m.PartitionSpecID())
 	}
 	e := newEntry(listed.DataFile(), listed.SequenceNum())
+	if e.Count() < 0 || e.FileSizeBytes() < 0 { // they would lower the sums that limit memory
+		return nil, fmt.Errorf("%w: manifest %s has a negative number of rows or bytes", tablefile.ErrRefused, m.FilePath())
+	}
 	e.manifest = m.FilePath()
 	if !spec.IsUnpartitioned() {
 		byField, values := e.Partition(), make([]any, spec.NumFields())

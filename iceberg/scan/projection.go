@@ -35,6 +35,18 @@ func countArrays[F any](fields []F, copies int64, inside func(F) (_ []F, isMap b
 	return n
 }
 
+// NestedBytes returns the memory for the arrays inside an array of a type, without their values.
+func NestedBytes(t arrow.DataType) int64 {
+	return arrayBytes * (countArrays([]arrow.Field{{Type: t}}, 1, insideArrowField) - 1)
+}
+
+func insideArrowField(f arrow.Field) (inner []arrow.Field, isMap bool) {
+	if t, ok := f.Type.(arrow.NestedType); ok {
+		inner = t.Fields()
+	}
+	return inner, f.Type.ID() == arrow.MAP
+}
+
 func insideTableField(f ice.NestedField) (inner []ice.NestedField, isMap bool) {
 	if t, ok := f.Type.(ice.NestedType); ok {
 		inner = t.Fields()

@@ -17,6 +17,9 @@ import (
 // piecePartitionsMax limits the files for one piece. A user's file can have millions of partitions.
 const piecePartitionsMax = 32
 
+// encoderBytes is the memory that the library takes to write a column, however few values it has.
+const encoderBytes = 40 << 10
+
 // pieceWriter passes rows to the Iceberg library in pieces of about bytesMax. The library keeps a
 // file in memory, with a page for each column. Only its input limits their sum.
 //
@@ -77,11 +80,11 @@ func (w *pieceWriter) addTo(ctx context.Context, partition partitionHash, b arro
 	if at < 0 {
 		at, w.piece = len(w.piece), append(w.piece, partitionRows{partition: partition})
 	}
-	w.piece[at].batches, w.pieceBytes = append(w.piece[at].batches, b), w.pieceBytes+arrayBytes*int64(w.fields)
+	w.piece[at].batches, w.pieceBytes = append(w.piece[at].batches, b), w.pieceBytes+arrayBytes*b.NumCols()
 	for _, column := range b.Columns() {
-		w.pieceBytes += int64(column.Data().SizeInBytes())
+		w.pieceBytes += int64(column.Data().SizeInBytes()) + scan.NestedBytes(column.DataType())
 	}
-	if err := turns.Keep(ctx, copies*w.pieceBytes); err != nil || w.pieceBytes < w.bytesMax {
+	if err := turns.Keep(ctx, w.filesBytes+encoderBytes*int64(w.fields)+copies*w.pieceBytes); err != nil || w.pieceBytes < w.bytesMax {
 		return err
 	}
 	return w.flush(ctx)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -15,9 +16,23 @@ import (
 	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/catalog/tablefs"
+	"tidewater/internal/limit/turns"
 	"tidewater/internal/objstore"
 	"tidewater/internal/tablefile"
 )
+
+func newPieceWriter(t *testing.T, sc *ice.Schema, by ...ice.PartitionField) *pieceWriter {
+	t.Helper()
+	meta, err1 := icetable.NewMetadata(sc, new(ice.NewPartitionSpec(by...)), icetable.UnsortedSortOrder, "s3://lake/t", nil)
+	layout, err2 := icetable.SchemaToArrowSchema(sc, nil, true, false)
+	if err := errors.Join(err1, err2); err != nil {
+		t.Fatal(err)
+	}
+	fs := tablefs.FS{Store: objstore.NewMem(time.Now), Root: "s3://lake"}
+	open := func(ctx context.Context) (iceio.IO, error) { return fs.WriterIO(ctx, ""), nil }
+	return &pieceWriter{target: icetable.New([]string{"t"}, meta, "", open, nil), schema: sc, layout: layout,
+		fields: sc.HighestFieldID(), bytesMax: 100 << 10}
+}
 
 // writePieces writes the same batch five times. Its columns are s (id 1) and a.n (id 3).
 func writePieces(t *testing.T, rows string, by ...ice.PartitionField) ([]ice.DataFile, error) {
@@ -29,15 +44,9 @@ func writePieces(t *testing.T, rows string, by ...ice.PartitionField) ([]ice.Dat
 	}
 	sc := ice.NewSchema(0, ice.NestedField{ID: 1, Name: "s", Type: ice.PrimitiveTypes.String},
 		ice.NestedField{ID: 2, Name: "a", Type: &ice.StructType{FieldList: []ice.NestedField{{ID: 3, Name: "n", Type: ice.PrimitiveTypes.Int32}}}})
-	meta, err := icetable.NewMetadata(sc, new(ice.NewPartitionSpec(by...)), icetable.UnsortedSortOrder, "s3://lake/t", nil)
-	check(err)
-	layout, err := icetable.SchemaToArrowSchema(sc, nil, true, false)
-	check(err)
-	fs := tablefs.FS{Store: objstore.NewMem(time.Now), Root: "s3://lake"}
-	open := func(ctx context.Context) (iceio.IO, error) { return fs.WriterIO(ctx, ""), nil }
-	w := &pieceWriter{target: icetable.New([]string{"t"}, meta, "", open, nil), schema: sc, layout: layout, fields: 3, bytesMax: 100 << 10}
+	w := newPieceWriter(t, sc, by...)
 	for range 5 {
-		b, _, err := array.RecordFromJSON(memory.DefaultAllocator, layout, strings.NewReader("["+rows+"]"))
+		b, _, err := array.RecordFromJSON(memory.DefaultAllocator, w.layout, strings.NewReader("["+rows+"]"))
 		check(err)
 		if err := w.add(t.Context(), b); err != nil {
 			return nil, err
@@ -80,5 +89,37 @@ func TestRewriteRefusesLongPartitionValues(t *testing.T) {
 	by := ice.PartitionField{SourceIDs: []int{1}, FieldID: 1000, Name: "s", Transform: ice.IdentityTransform{}}
 	if _, err := writePieces(t, `{"s": "`+strings.Repeat("a", 60<<10)+`"}`, by); !errors.Is(err, tablefile.ErrRefused) {
 		t.Errorf("got %.200v", err)
+	}
+}
+
+// The library has an encoder with tables and buffers for each column, even for a single row.
+func TestRewriteReservesForEachColumn(t *testing.T) {
+	for _, c := range []struct {
+		kind  ice.Type
+		value string
+	}{
+		{ice.PrimitiveTypes.String, `null`}, {ice.PrimitiveTypes.String, `"a"`}, {ice.PrimitiveTypes.Int64, `1`},
+		{ice.PrimitiveTypes.Bool, `true`}, {ice.PrimitiveTypes.Float64, `1`}, {ice.DecimalTypeOf(38, 0), `"1"`},
+	} {
+		var fields []ice.NestedField
+		var row []string
+		for i := range 500 {
+			fields, row = append(fields, ice.NestedField{ID: 1 + i, Name: fmt.Sprint("c", i), Type: c.kind}), append(row, fmt.Sprintf(`"c%d":%s`, i, c.value))
+		}
+		w, pool := newPieceWriter(t, ice.NewSchema(0, fields...)), turns.NewPool(1<<30)
+		b, _, err := array.RecordFromJSON(memory.DefaultAllocator, w.layout, strings.NewReader("[{"+strings.Join(row, ",")+"}]"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		ctx := pool.WithJob(t.Context(), func() string { return "" })
+		end := turns.JobOf(ctx).Step()
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		err = errors.Join(w.add(ctx, b), w.flush(ctx))
+		runtime.ReadMemStats(&after)
+		if allocated := int64(after.TotalAlloc - before.TotalAlloc); err != nil || allocated > 2*pool.Used() { // much of it is garbage
+			t.Errorf("%s with %s: allocated %d bytes, and reserved %d: %v", c.kind, c.value, allocated, pool.Used(), err)
+		}
+		end()
 	}
 }

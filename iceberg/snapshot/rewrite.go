@@ -22,7 +22,8 @@ import (
 	"tidewater/internal/tablefile"
 )
 
-// rewritePieceBytes bounds the decoded rows of an engine's file that are written together.
+// rewritePieceBytes bounds the decoded rows of an engine's file that are written together, and the
+// copy of any other file while it is in memory.
 const rewritePieceBytes = 32 << 20
 
 // rowSetWordsMax bounds a rowSet to about 50 MiB. That is enough for 64 million dense offsets.
@@ -126,15 +127,15 @@ func (r *Rewriter) write(ctx context.Context, part *scan.Part, stay *rowSet, spe
 	}
 	// A file of ours stays one of ours, so that merges and the console can still read it.
 	if spec != nil && len(stay.bits) > 0 {
-		cfg := translate.Config{FS: r.Into.Config.FS, Name: r.Into.Config.NewName}
+		cfg := translate.Config{FS: r.Into.Config.FS, Name: r.Into.Config.NewName, FileBytes: rewritePieceBytes}
 		request := translate.MergeRequest{Schemas: r.From.Metadata.Schemas(), Spec: *spec, Partition: part.Partition(), Location: r.Into.Meta.Location(),
 			Files: []translate.MergeFile{{Path: part.FilePath(), Bytes: part.FileSizeBytes(), Rows: part.Count()}}}
-		f, err := translate.FilterFile(ctx, cfg, request, stay.has)
+		files, err := translate.FilterFile(ctx, cfg, request, stay.has)
 		if err != nil && !errors.Is(err, translate.ErrOtherLayout) && !errors.Is(err, tablefile.ErrRefused) {
 			return nil, err
 		}
-		if f != nil && f.Count() == stay.count {
-			return []ice.DataFile{f}, nil
+		if TotalsOf(files).Rows == stay.count {
+			return files, nil
 		}
 	}
 	files, err := r.writeAny(ctx, part, spec)
@@ -149,6 +150,11 @@ func (r *Rewriter) write(ctx context.Context, part *scan.Part, stay *rowSet, spe
 
 // writeAny is write for a file of any layout. The Iceberg library writes it.
 func (r *Rewriter) writeAny(ctx context.Context, part *scan.Part, spec *ice.PartitionSpec) ([]ice.DataFile, error) {
+	// Reserve before the schema is copied, because many tables can wait here.
+	fields := columns.CountFields(new(r.Into.Meta.CurrentSchema().AsStruct()))
+	if err := ReserveGathered(ctx, "columns", encoderBytes*int64(fields)); err != nil {
+		return nil, err
+	}
 	// The properties write.* could send the files to any folder, or make them take any amount of
 	// memory.
 	settings := slices.DeleteFunc(slices.Sorted(maps.Keys(r.Into.Meta.Properties())), func(key string) bool { return !strings.HasPrefix(key, "write.") })
@@ -173,7 +179,7 @@ func (r *Rewriter) writeAny(ctx context.Context, part *scan.Part, spec *ice.Part
 	if err != nil {
 		return nil, err
 	}
-	folder, fields := strings.TrimSuffix(meta.Location(), "/")+"/data/", columns.CountFields(new(meta.CurrentSchema().AsStruct()))
+	folder := strings.TrimSuffix(meta.Location(), "/") + "/data/"
 	open := func(ctx context.Context) (iceio.IO, error) {
 		return r.Into.Config.FS.WriterIO(ctx, folder), nil
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 
 	pqschema "github.com/apache/arrow-go/v18/parquet/schema"
@@ -17,23 +16,28 @@ import (
 // ErrOtherLayout reports a data file whose rows cannot be copied, such as one that an engine wrote.
 var ErrOtherLayout = errors.New("the data file was not written by a translator")
 
-// FilterFile writes the rows of the request's only file for which keep is true into a new file. It
-// returns nil if there are none. No snapshot refers to the new file yet. The file has no columns of
-// row lineage, so its rows get new ids.
-func FilterFile(ctx context.Context, cfg Config, request MergeRequest, keep func(partition int32, offset int64) bool) (ice.DataFile, error) {
+// FilterFile writes the rows of the request's only file for which keep is true into new files of
+// about cfg.FileBytes. No snapshot refers to them yet. They have no columns of row lineage, so
+// their rows get new ids.
+//
+// A user can replace the file, and its size says nothing about that of its rows or of their copy.
+func FilterFile(ctx context.Context, cfg Config, request MergeRequest, keep func(partition int32, offset int64) bool) ([]ice.DataFile, error) {
 	cfg.withDefaults()
-	cfg.FileBytes = math.MaxInt // write a single file; the source file limits its size
-	shapes, from := newSchemaResolver(request.Schemas), mergeSource{MergeFile: request.Files[0]}
-	// The size of a file does not show that of its rows, so assume two builders with full row groups.
+	from := mergeSource{MergeFile: request.Files[0], memoryMax: 2 * groupBytesMax}
+	// The largest row group is in memory as a page and in a builder. The writer reserves the rest.
 	var memory turns.Reservation
 	defer memory.Release()
-	err := memory.Grow(ctx, int64(2*valueCopies*cfg.RowGroupBytes)+min(max(from.Bytes, 0), math.MaxInt32))
+	err := memory.Grow(ctx, int64(groupBytesMax+from.memoryMax))
 	if err != nil {
 		return nil, err
 	}
 	if from.open, err = cfg.FS.Parquet(ctx, from.Path); err != nil {
 		return nil, err
 	}
+	if err := memory.Grow(ctx, int64(groupBytesMax+from.memoryMax)+from.open.FooterMemory); err != nil {
+		return nil, err
+	}
+	shapes := newSchemaResolver(request.Schemas)
 	id := shapes.of(from.open, from.MergeFile)
 	if id == NoSchema {
 		return nil, fmt.Errorf("%s: %w", from.Path, ErrOtherLayout)
@@ -46,28 +50,21 @@ func FilterFile(ctx context.Context, cfg Config, request MergeRequest, keep func
 	}
 	w := &writer{cfg: &cfg, target: Target{Schema: sc, Spec: request.Spec, Location: request.Location},
 		rows: kept, parquet: pqschema.NewSchema(shapes.nodes[id])}
+	defer w.memory.Release()
 	// Filter one row group at a time: all receives its rows, and kept receives those to write.
-	want := int64(0)
 	err = copyRows(ctx, &cfg, from, all, func(int64) error {
 		defer all.Reset()
-		defer kept.Reset()
-		if err := filterRows(all, kept, keep); err != nil || kept.Rows() == 0 {
+		if err := filterRows(all, kept, keep); err != nil {
 			return err
 		}
-		want += int64(kept.Rows())
-		return w.group(ctx, 0, request.Partition, kept)
+		return w.reservedGroup(ctx, request.Partition, 0)
 	})
-	if err != nil || want == 0 {
+	if errors.Is(err, errLarge) {
+		return nil, fmt.Errorf("%w: %w", ErrOtherLayout, err)
+	} else if err != nil {
 		return nil, err
 	}
-	out, err := w.close(ctx)
-	if err != nil {
-		return nil, err
-	}
-	if len(out) != 1 || out[0].Count() != want {
-		return nil, fmt.Errorf("copy rows of %s: the new file does not have the expected %d rows", from.Path, want)
-	}
-	return out[0], nil
+	return w.close(ctx)
 }
 
 // filterRows copies the rows for which keep returns true to another builder with the same columns.

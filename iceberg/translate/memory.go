@@ -9,6 +9,7 @@ import (
 	"tidewater/iceberg/mode"
 	"tidewater/internal/limit/turns"
 	"tidewater/internal/record"
+	"tidewater/internal/tablefile"
 )
 
 // Twenty kilobytes can decompress to 200 MB, and many tables work at once. So this package reserves
@@ -25,6 +26,9 @@ const (
 	// A column chunk takes about chunkBytes for its builder and metadata, however few values it has.
 	// In a rewrite or a replay, a writer keeps about chunksMax of them.
 	chunkBytes, chunksMax = 1536, 64 << 10
+	// The manifest entry of a finished file takes entryColumnBytes for each column. Those of one
+	// rewrite may take entriesBytesMax.
+	entryColumnBytes, entriesBytesMax = 200, 64 << 20
 	// turnTimeMax is how long work that can pause keeps the turn while others wait for it.
 	turnTimeMax = 500 * time.Millisecond
 	// batchTurnMax is the same inside a batch, which the next round must decompress again.
@@ -116,7 +120,11 @@ func (r *batchReader) each(ctx context.Context, from, to record.Offset, fn func(
 // reserve covers the rows and files of a writer, and moreBytes. A round does not call it, because a
 // round can end early instead (Config.Proceed).
 func (w *writer) reserve(ctx context.Context, moreBytes int) error {
-	return w.memory.Grow(ctx, int64(w.heldBytes()+(valueCopies-1)*w.rows.Bytes()+chunkBytes*w.chunks()+moreBytes))
+	entries := entryColumnBytes * len(w.files) * len(w.rows.Leaves())
+	if entries > entriesBytesMax {
+		return fmt.Errorf("%w: its copy needs over %d files; have an engine split it", tablefile.ErrRefused, len(w.files))
+	}
+	return w.memory.Grow(ctx, int64(entries+w.heldBytes()+(valueCopies-1)*w.rows.MemoryBytes()+chunkBytes*w.chunks()+moreBytes))
 }
 
 // chunks returns how many column chunks the writer may have after its next flush.

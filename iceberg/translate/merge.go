@@ -79,6 +79,8 @@ const keptFootersBytesMax = 16 << 20
 type mergeSource struct {
 	MergeFile
 	open *tablefile.Parquet // nil if the file has to be opened again
+	// memoryMax limits Builder.MemoryBytes. It is 0 in a worker, whose process has a limit.
+	memoryMax int
 }
 
 // UnreadableError says which file could not be merged.
@@ -290,7 +292,7 @@ func copyRows(ctx context.Context, cfg *Config, f mergeSource, rows *columns.Bui
 	}
 	position := int64(0)
 	for g := range r.Meta.NumRowGroups() {
-		if err := copyGroup(r, g, f.MergeFile, position, rows); err != nil {
+		if err := copyGroup(r, g, f, position, rows); err != nil {
 			return &UnreadableError{f.Path, fmt.Errorf("row group %d: %w", g, err)}
 		}
 		if err := next(position); err != nil {
@@ -305,15 +307,18 @@ func copyRows(ctx context.Context, cfg *Config, f mergeSource, rows *columns.Bui
 }
 
 // copyGroup adds row group g of a file to the builder. Its first row has the given position.
-func copyGroup(r *tablefile.Parquet, g int, f MergeFile, position int64, rows *columns.Builder) error {
-	n, before := r.Meta.RowGroup(g).NumRows(), rows.Bytes()
+func copyGroup(r *tablefile.Parquet, g int, f mergeSource, position int64, rows *columns.Builder) error {
+	n := r.Meta.RowGroup(g).NumRows()
 	// Each row takes 8 bytes for its offset alone.
 	if n < 0 || n > f.Rows-position || n > int64(f.groupBytesMax()/8) {
 		return fmt.Errorf("it has %d rows, which is more than its manifest says or than fit into memory", n)
 	}
 	// The builder may still hold rows of earlier row groups, so limit only what this one adds.
-	room := func() int { return f.groupBytesMax() - (rows.Bytes() - before) }
+	left, memoryLeft := f.groupBytesMax(), cmp.Or(f.memoryMax, math.MaxInt)-rows.MemoryBytes()
 	for i, c := range rows.Leaves() {
+		// room runs for each page, so it must not visit the other columns.
+		end, memoryEnd := c.Bytes()+left, c.MemoryBytes()+memoryLeft
+		room := func() int { return min(end-c.Bytes(), memoryEnd-c.MemoryBytes()) }
 		var err error
 		if ice.IsMetadataColumn(c.FieldID) {
 			err = copyLineage(r, g, i, f.Lineage, position, c)
@@ -323,6 +328,7 @@ func copyGroup(r *tablefile.Parquet, g int, f MergeFile, position int64, rows *c
 		if err != nil {
 			return fmt.Errorf("column %v: %w", c.Path, err)
 		}
+		left, memoryLeft = end-c.Bytes(), memoryEnd-c.MemoryBytes()
 	}
 	// The columns were filled directly, so the builder does not have the row count yet.
 	return rows.Filled(int(n))

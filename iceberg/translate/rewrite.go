@@ -7,6 +7,7 @@ import (
 	ice "github.com/apache/iceberg-go"
 
 	"tidewater/iceberg/columns"
+	"tidewater/internal/limit/turns"
 )
 
 // ErrManyPartitions reports that fewer rows must be written at once. One row never causes it.
@@ -14,7 +15,7 @@ var ErrManyPartitions = errors.New("the rows are in too many table partitions")
 
 // WriteAnyRows is WriteRows for rows of any table partitions. The error may be ErrManyPartitions.
 func (t *Translator) WriteAnyRows(ctx context.Context, target Target, fill func(rows *columns.Builder, next func() error) error) ([]ice.DataFile, error) {
-	w, err := newWriter(&t.cfg, target, &columns.Type{Kind: columns.Struct})
+	w, err := t.newReservedWriter(ctx, target)
 	if err != nil {
 		return nil, err
 	}
@@ -52,28 +53,46 @@ func (t *Translator) WriteRows(ctx context.Context, target Target, partition map
 ) ([]ice.DataFile, error) {
 	spec := target.Spec
 	target.Spec = *ice.UnpartitionedSpec // the writer needs no partitioner
-	w, err := newWriter(&t.cfg, target, &columns.Type{Kind: columns.Struct})
+	w, err := t.newReservedWriter(ctx, target)
 	if err != nil {
 		return nil, err
 	}
 	defer w.memory.Release()
 	w.target.Spec = spec
-	flush := func(atLeast int) error {
-		if err := w.reserve(ctx, 0); err != nil || w.rows.Rows() == 0 || w.rows.Bytes() < atLeast {
-			return err
-		}
-		defer w.rows.Reset()
-		if err := w.group(ctx, 0, partition, w.rows); err != nil || w.open[0] == nil || w.chunks() < chunksMax {
-			return err
-		}
-		w.groups = 0 // a finished file keeps no chunks
-		return w.finish(ctx, 0)
-	}
-	if err := fill(w.rows, func() error { return flush(t.cfg.RowGroupBytes) }); err != nil {
+	if err := fill(w.rows, func() error { return w.reservedGroup(ctx, partition, t.cfg.RowGroupBytes) }); err != nil {
 		return nil, err
 	}
-	if err := flush(0); err != nil {
+	if err := w.reservedGroup(ctx, partition, 0); err != nil {
 		return nil, err
 	}
 	return w.close(ctx)
+}
+
+// newReservedWriter reserves the memory of the columns before it builds them, because many tables
+// can wait for memory at once. The caller releases the writer's memory.
+func (t *Translator) newReservedWriter(ctx context.Context, target Target) (w *writer, err error) {
+	var memory turns.Reservation
+	if err = memory.Grow(ctx, 2*chunkBytes*int64(columns.CountFields(new(target.Schema.AsStruct())))); err == nil {
+		w, err = newWriter(&t.cfg, target, &columns.Type{Kind: columns.Struct})
+	}
+	if err != nil {
+		memory.Release()
+		return nil, err
+	}
+	w.memory = memory
+	return w, nil
+}
+
+// reservedGroup reserves the memory of a writer for one table partition. It then writes the rows as
+// a row group, if they have atLeast bytes.
+func (w *writer) reservedGroup(ctx context.Context, partition map[int]any, atLeast int) error {
+	if err := w.reserve(ctx, 0); err != nil || w.rows.Rows() == 0 || w.rows.Bytes() < atLeast {
+		return err
+	}
+	defer w.rows.Reset()
+	if err := w.group(ctx, 0, partition, w.rows); err != nil || w.open[0] == nil || w.chunks() < chunksMax {
+		return err
+	}
+	w.groups = 0 // a finished file keeps no chunks
+	return w.finish(ctx, 0)
 }

@@ -9,6 +9,7 @@ import (
 	ice "github.com/apache/iceberg-go"
 
 	"tidewater/iceberg/columns"
+	"tidewater/internal/limit/turns"
 	"tidewater/internal/record"
 )
 
@@ -53,5 +54,29 @@ func TestWritersInABrokerKeepFewChunks(t *testing.T) {
 	})
 	if !errors.Is(err, ErrManyPartitions) {
 		t.Errorf("one batch has made %d files: %v", len(files), err)
+	}
+}
+
+// Many tables can wait for memory at once, so each must wait before it builds its columns.
+func TestRewriteReservesItsColumnsFirst(t *testing.T) {
+	r := jsonRequest(t, `{"properties": {"a": {"type": "integer"}}}`)
+	fields := r.Table.Schema.Fields()
+	for i := range 5000 {
+		fields = append(fields, ice.NestedField{ID: 1000 + i, Name: fmt.Sprint("c", i), Type: ice.PrimitiveTypes.Int32})
+	}
+	r.Table.Schema = ice.NewSchema(0, fields...)
+	pool := turns.NewPool(1 << 30)
+	ctx := pool.WithJob(t.Context(), func() string { return "" })
+	fill := func(*columns.Builder, func() error) error {
+		if pool.Used() < 5000*chunkBytes {
+			t.Errorf("%d bytes are reserved", pool.Used())
+		}
+		return nil
+	}
+	tr, _ := translator(Config{})
+	_, err1 := tr.WriteRows(ctx, r.Table, nil, fill)
+	_, err2 := tr.WriteAnyRows(ctx, r.Table, fill)
+	if err := errors.Join(err1, err2); err != nil || pool.Used() != 0 {
+		t.Errorf("%d bytes stay reserved: %v", pool.Used(), err)
 	}
 }

@@ -105,7 +105,7 @@ func (w *writer) heldBytes() int {
 	n := w.rows.Bytes()
 	for _, f := range w.open {
 		if f != nil {
-			n += f.body.size
+			n += f.heldBytes()
 		}
 	}
 	return n
@@ -162,7 +162,7 @@ func (w *writer) group(ctx context.Context, g int, tuple map[int]any, rows *colu
 	if err := w.cfg.Step(ctx, rows.Bytes()); err != nil {
 		return err
 	}
-	if w.open[g].body.size >= w.cfg.FileBytes {
+	if w.open[g].heldBytes() >= w.cfg.FileBytes {
 		return w.finish(ctx, g)
 	}
 	return nil
@@ -208,7 +208,13 @@ type dataFile struct {
 	metrics *columnMetrics
 	rows    int64
 	splits  []int64
+	// footerBytes counts the column names and statistics, which the footer repeats for each row group.
+	footerBytes int
 }
+
+// heldBytes returns the memory that the file takes when it is closed. The footer is then in its
+// builder, in a buffer that doubles, and in the body.
+func (f *dataFile) heldBytes() int { return f.body.size + 4*f.footerBytes }
 
 const parquetMagic = "PAR1"
 
@@ -233,6 +239,12 @@ func (f *dataFile) write(rows *columns.Builder) error {
 		}
 		f.metrics.add(i, c, different)
 		f.metrics.sizes[c.FieldID] += chunk.TotalCompressedSize()
+		for _, name := range c.Path {
+			f.footerBytes += len(name)
+		}
+		if s := chunk.Contents().MetaData.Statistics; s != nil {
+			f.footerBytes += len(s.MinValue) + len(s.MaxValue)
+		}
 	}
 	f.rows += int64(rows.Rows())
 	group.SetNumRows(rows.Rows())
