@@ -63,6 +63,26 @@ func TestLongNamesOfPlaceholdersShortenTheRound(t *testing.T) {
 	}
 }
 
+// Each field of a carried struct has an Arrow array of its own, even for one null.
+func TestWideCarriedValuesShortenTheRound(t *testing.T) {
+	w := newEventWorld(t)
+	wide := &columns.Type{Kind: columns.Struct}
+	for i := range 100 {
+		wide.Fields = append(wide.Fields, columns.Field{Name: fmt.Sprint("f", i), Type: &columns.Type{Kind: columns.Int}})
+	}
+	byName := columns.Field{Name: "s", Type: &columns.Type{Kind: columns.Map, Elem: wide}}
+	w.topic.Mode = mode.Auto{Fixed: &columns.Type{Kind: columns.Struct, Overflow: true, Fields: []columns.Field{byName}}}
+	c := w.committer()
+	w.updateRows(300, func(int) string { return `{"s":{"a":{"f0":1}}}` })
+	w.drain(c)
+	w.updateRows(300, func(int) string { return fmt.Sprintf(`{"s":{%q:{}}}`, serde.Placeholder) })
+	if round, err := c.RunOnce(t.Context()); err != nil || round.Moved || c.upserter.shorter == 0 {
+		t.Fatalf("the round was not shortened: %+v, %v", round, err)
+	}
+	w.drain(c)
+	w.equal("table", w.rows(ident()), want(0, upTo(600)[300:]...))
+}
+
 func (w *keyed) failCommits() {
 	w.catalog.Before = func(method string) error {
 		if method == "commit" {

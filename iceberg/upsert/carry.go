@@ -372,7 +372,7 @@ func (c *valueCarrier) offer(ctx context.Context, u valueRequest, b arrow.Record
 			if slice.Release(); err != nil {
 				return err
 			}
-			best.value = value
+			best.value, bytes = value, bytes+int(scan.NestedBytes(value.DataType()))
 		}
 		bytes += best.bytes()
 	}

@@ -3,6 +3,7 @@ package upsert
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"strconv"
@@ -16,6 +17,7 @@ import (
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
 	"tidewater/internal/limit/turns"
+	"tidewater/internal/tablefile"
 )
 
 var errHeaders = errors.New("column kafka_headers or kafka_timestamp is missing or has the wrong type")
@@ -103,6 +105,9 @@ func (t *Table) selectRows(ctx context.Context, from *scan.Table, part *scan.Par
 		times, hasTimes := column(b, columns.ColumnTimestamp).(*array.Timestamp)
 		if !ok || !hasTimes {
 			return errHeaders
+		}
+		if int64(position)+b.NumRows() > part.Count() { // callers derive the memory of positions from it
+			return fmt.Errorf("%w: it has more rows than its manifest says", tablefile.ErrRefused)
 		}
 		row := 0
 		err := scan.EachOffset(b, func(partition int32, offset int64) error {
