@@ -60,12 +60,14 @@ func (m *Merge) MemoryBytes() (bytes int64) {
 // ErrManyMerges reports that a merge does not fit into the memory that all merges share.
 var ErrManyMerges = errors.New("too many large merges of other tables are waiting; try again later")
 
-// positionsBytes estimates the memory of the deleted positions in the merge's files.
-func (m *Merge) positionsBytes(positions map[string]*scan.Positions) (bytes int64) {
+// positionsBytes estimates the memory of the deleted positions in the merge's files. A writer can
+// list a file many times, with different numbers of rows. Each entry then gets the positions that
+// were read for the one in read.
+func (m *Merge) positionsBytes(read map[string]*scan.Deletes, positions map[string]*scan.Positions) (bytes int64) {
 	for _, g := range m.groups {
 		for _, f := range g.files {
 			if p := positions[f.path]; p != nil {
-				bytes += snapshot.BitmapBytes(p.Bitmap.Cardinality(), f.rows)
+				bytes += snapshot.BitmapBytes(p.Bitmap.Cardinality(), read[f.path].Rows)
 			}
 		}
 	}

@@ -125,7 +125,7 @@ func (m *Merge) readDeletes(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if !m.Hold(m.positionsBytes(positions), false) {
+	if !m.Hold(m.positionsBytes(planned.Deletes, positions), false) {
 		return ErrManyMerges
 	}
 	m.applied, m.counted = map[string]uint64{}, map[pathHash]rowCount{}
