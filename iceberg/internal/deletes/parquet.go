@@ -28,6 +28,7 @@ type Encoder struct {
 	positions []int64
 	path      parquet.ByteArray // of the last row
 	rows      int64
+	pathBytes int // of the open row group, without repetitions in a row
 }
 
 // NewEncoder returns the encoder of a file without rows.
@@ -45,7 +46,7 @@ func NewEncoder() *Encoder {
 // Add adds a row. The specification requires that rows are sorted by path, and then by position.
 func (e *Encoder) Add(path string, position int64) error {
 	if path != string(e.path) {
-		e.path = parquet.ByteArray(path)
+		e.path, e.pathBytes = parquet.ByteArray(path), e.pathBytes+len(path)
 	}
 	e.paths, e.positions = append(e.paths, e.path), append(e.positions, position)
 	if e.rows++; len(e.positions) < batchRows {
@@ -54,8 +55,8 @@ func (e *Encoder) Add(path string, position int64) error {
 	return e.flush()
 }
 
-// Size returns the bytes of the complete row groups.
-func (e *Encoder) Size() int { return e.body.Len() }
+// Size returns the bytes of the complete row groups, and of the paths in the open one.
+func (e *Encoder) Size() int { return e.body.Len() + e.pathBytes }
 
 func (e *Encoder) flush() error {
 	if len(e.positions) == 0 {
@@ -79,7 +80,7 @@ func (e *Encoder) flush() error {
 		return err
 	}
 	group := e.group
-	e.group = nil
+	e.group, e.pathBytes = nil, 0
 	return group.Close()
 }
 
