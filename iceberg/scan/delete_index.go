@@ -85,7 +85,7 @@ func (x *DeleteIndex) add(ctx context.Context, gone *dv.RoaringPositionBitmap, f
 	if f.vector() {
 		vector, err := dv.ReadDV(r.bucket, f.DataFile)
 		if err == nil {
-			gone.Or(vector)
+			err = addVector(gone, vector)
 		}
 		return err
 	}

@@ -35,7 +35,7 @@ func (r *partReader) deletes(ctx context.Context, p *Part) (*deleteFilter, error
 		case f.vector():
 			var vector *dv.RoaringPositionBitmap
 			if vector, err = dv.ReadDV(r.bucket, f.DataFile); err == nil {
-				d.positions.Or(vector)
+				err = addVector(d.positions, vector)
 			}
 		case f.ContentType() == ice.EntryContentPosDeletes:
 			err = r.readPositions(ctx, f, p, d)
@@ -47,6 +47,19 @@ func (r *partReader) deletes(ctx context.Context, p *Part) (*deleteFilter, error
 		}
 	}
 	return d, nil
+}
+
+// joinedPositionsMax limits the positions in several deletion vectors for one data file.
+const joinedPositionsMax = 1 << 20
+
+// addVector adds a deletion vector to those of the same data file. The specification allows only
+// one, but engines have written more. A large union takes minutes, and cannot be cancelled.
+func addVector(to, vector *dv.RoaringPositionBitmap) error {
+	if !to.IsEmpty() && to.Cardinality()+vector.Cardinality() > joinedPositionsMax {
+		return fmt.Errorf("%w: its data file has several deletion vectors, with over %d positions", tablefile.ErrRefused, joinedPositionsMax)
+	}
+	to.Or(vector)
+	return nil
 }
 
 // readPositions adds the rows of a position delete file that name the part.

@@ -8,6 +8,7 @@ import (
 
 	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
+	"github.com/apache/iceberg-go/table/dv"
 
 	"tidewater/internal/limit/turns"
 	"tidewater/internal/tablefile"
@@ -48,8 +49,22 @@ func TestMatchesOfDeleteFilesAreReserved(t *testing.T) {
 	if kept := parts[0].deletes; len(kept) != 1 || cap(kept) > 8 {
 		t.Errorf("a part with a vector has %d delete files, and room for %d", len(kept), cap(kept))
 	}
-	if _, err := table.match(ctx, data, []*entry{vector, vector}); !errors.Is(err, tablefile.ErrRefused) {
-		t.Errorf("two vectors for one file: %v", err)
+}
+
+func TestOnlySmallVectorsAreJoined(t *testing.T) {
+	vector := func(from, to uint64) *dv.RoaringPositionBitmap {
+		v := dv.NewRoaringPositionBitmap()
+		for ; from < to; from++ {
+			v.Set(from)
+		}
+		return v
+	}
+	small, large := vector(0, 2), vector(0, joinedPositionsMax+1)
+	if err := errors.Join(addVector(small, vector(1, 3)), addVector(vector(0, 0), large)); err != nil || small.Cardinality() != 3 {
+		t.Errorf("two small vectors have %d positions: %v", small.Cardinality(), err)
+	}
+	if err := addVector(small, large); !errors.Is(err, tablefile.ErrRefused) {
+		t.Errorf("a large second vector: %v", err)
 	}
 }
 

@@ -339,11 +339,7 @@ func (m *matcher) part(e *entry) (*Part, error) {
 		}
 	}
 	// A deletion vector replaces the position delete files.
-	if i := slices.IndexFunc(p.deletes, (*entry).vector); i >= 0 {
-		// The specification allows one. The union of two can take minutes, and cannot be cancelled.
-		if slices.ContainsFunc(p.deletes[i+1:], (*entry).vector) {
-			return nil, fmt.Errorf("%w: data file %s has more than one deletion vector", tablefile.ErrRefused, e.FilePath())
-		}
+	if slices.ContainsFunc(p.deletes, (*entry).vector) {
 		p.deletes = slices.DeleteFunc(p.deletes, func(d *entry) bool { return d.ContentType() == ice.EntryContentPosDeletes && !d.vector() })
 		p.deletes = slices.Clone(p.deletes) // only the length counts, so drop the capacity
 	}

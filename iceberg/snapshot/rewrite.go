@@ -125,7 +125,8 @@ func (r *Rewriter) write(ctx context.Context, part *scan.Part, stay *rowSet, spe
 	if stay.count == 0 {
 		return nil, nil
 	}
-	// A file of ours stays one of ours, so that merges and the console can still read it.
+	// A file of ours stays one of ours, so that merges and the console can still read it. Only one
+	// with a very large row group is left to the library.
 	if spec != nil && len(stay.bits) > 0 {
 		cfg := translate.Config{FS: r.Into.Config.FS, Name: r.Into.Config.NewName, FileBytes: rewritePieceBytes}
 		request := translate.MergeRequest{Schemas: r.From.Metadata.Schemas(), Spec: *spec, Partition: part.Partition(), Location: r.Into.Meta.Location(),

@@ -122,7 +122,7 @@ func (r *batchReader) each(ctx context.Context, from, to record.Offset, fn func(
 func (w *writer) reserve(ctx context.Context, moreBytes int) error {
 	entries := entryColumnBytes * len(w.files) * len(w.rows.Leaves())
 	if entries > entriesBytesMax {
-		return fmt.Errorf("%w: its copy needs over %d files; have an engine split it", tablefile.ErrRefused, len(w.files))
+		return fmt.Errorf("%w: the rows need over %d files; drop unused columns of the table", tablefile.ErrRefused, len(w.files))
 	}
 	return w.memory.Grow(ctx, int64(entries+w.heldBytes()+(valueCopies-1)*w.rows.MemoryBytes()+chunkBytes*w.chunks()+moreBytes))
 }
