@@ -281,7 +281,8 @@ func unzstd(dst, src []byte, bytesMax int) ([]byte, error) {
 const zstdBlockBytesMax = 128 << 10
 
 // zstdBytes returns how many bytes src holds at least and at most, by the headers of its frames and
-// blocks (RFC 8878, section 3.1.1). Kafka's Java client does not store the size.
+// blocks (RFC 8878, section 3.1.1). Kafka's Java client does not store the size. For frames that
+// decodeLargeZstd must not get, least is above DecompressedBytesMax.
 func zstdBytes(src []byte, w *Work) (least, most int64, err error) {
 	frames, window := 0, uint64(0)
 	for ; len(src) > 0; frames++ {
@@ -435,9 +436,9 @@ func (b Batch) MayExceed(bytesMax int64) bool {
 	return most > bytesMax
 }
 
-// OnlyStreams reports whether Decompress refuses the body by its headers, whatever it really holds.
-// That applies to several zstd frames with many small blocks.
-func (b Batch) OnlyStreams() bool {
+// LooksTooLarge reports whether Decompress refuses the body by its headers, whatever it really holds.
+// That applies to several zstd frames with many small blocks, and to a huge window.
+func (b Batch) LooksTooLarge() bool {
 	if b.Codec() != Zstd {
 		return false
 	}

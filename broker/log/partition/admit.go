@@ -133,7 +133,7 @@ func (a *admission) needed() bool {
 	}
 	// The owner of a topic can trust its producers, so that must not lift the limit on memory.
 	return !a.settings.TrustedProducers || !b.CountPlausible() || a.keys || a.first != math.MinInt64 || b.MaxTimestamp() > a.last ||
-		b.MayExceed(a.bodyMax) || b.OnlyStreams()
+		b.MayExceed(a.bodyMax) || b.LooksTooLarge()
 }
 
 // recompressed reports whether the topic stores the batch with another codec.
@@ -153,7 +153,9 @@ func (a *admission) read(reader *record.Reader, body []byte, heads iter.Seq[*rec
 	} else {
 		a.readEach(reader, heads)
 	}
-	if err := reader.Err(); errors.Is(err, record.ErrLarge) && a.bodyMax < record.DecompressedBytesMax {
+	if err := reader.Err(); errors.Is(err, record.ErrLarge) && a.batch.LooksTooLarge() {
+		return errZstdHeaders
+	} else if errors.Is(err, record.ErrLarge) && a.bodyMax < record.DecompressedBytesMax {
 		return fmt.Errorf("%w: the batch needs over %d MiB to decompress: send smaller batches, or raise the broker's setting memory",
 			logio.ErrTooLarge, a.bodyMax>>20)
 	} else if err != nil {
@@ -249,6 +251,8 @@ func (a *admission) refuse(one *record.Record) {
 
 var (
 	errNoKey       = fmt.Errorf("%w: a compacted topic needs a key in every record", logio.ErrInvalidRecord)
+	errZstdHeaders = fmt.Errorf("%w: its zstd headers ask for over %d MiB: send smaller batches, with one frame and a smaller window",
+		logio.ErrTooLarge, record.DecompressedBytesMax>>20)
 	errManyHeaders = fmt.Errorf("%w: a record can have %d headers: move the rest into its value", logio.ErrTooLarge, record.HeadersMax)
 	errMisnumbered = fmt.Errorf("%w: the offset deltas of a batch must be 0, 1, 2 and so on: update the client library", logio.ErrInvalidRecord)
 )

@@ -3,7 +3,6 @@ package partition
 import (
 	"context"
 	"errors"
-	"fmt"
 	"iter"
 	"runtime"
 	"sync"
@@ -82,8 +81,8 @@ func (b *Budget) open(r logio.AppendRequest, compresses bool, read contentReader
 	if errors.Is(err, record.ErrLarge) {
 		reader := new(record.Reader)
 		o.large.Do(context.Background(), r.Client, func() { err = read(reader, nil, reader.LargeHeads(r.Batch, b.bodyMax(r))) })
-		if err == nil && !r.Mirrored && r.Batch.OnlyStreams() { // tables and compaction could not read it
-			err = fmt.Errorf("%w: its zstd frames have too many blocks: send smaller batches, or one frame in each", logio.ErrTooLarge)
+		if err == nil && !r.Mirrored && r.Batch.LooksTooLarge() { // tables and compaction could not read it
+			err = errZstdHeaders
 		}
 	}
 	return err

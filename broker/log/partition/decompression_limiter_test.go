@@ -66,7 +66,7 @@ func TestBatchThatReadersRefuseIsNotAdmitted(t *testing.T) {
 		want  error
 	}{
 		"window of 128 MiB":             {withWindow(27), nil},
-		"window of 256 MiB":             {withWindow(28), logio.ErrInvalidRecord}, // like each body above 200 MiB
+		"window of 256 MiB":             {withWindow(28), logio.ErrTooLarge},
 		"most headers":                  {build(0, 262_144, record.Gzip), nil},
 		"one more":                      {build(0, 262_145, record.Gzip), logio.ErrTooLarge},
 		"most headers in a large batch": {build(9<<20, 262_144, record.Gzip), nil},
