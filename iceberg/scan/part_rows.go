@@ -272,6 +272,11 @@ func (r *partReader) decode(ctx context.Context, location string, format ice.Fil
 		if err := cmp.Or(r.rows.Err(), ctx.Err()); err != nil {
 			return err
 		}
+		for _, column := range batches.RecordBatch().Columns() {
+			if err := checkLongTexts(column.Data(), false); err != nil {
+				return err
+			}
+		}
 		// Casts and the library's writer run in goroutines, so they get only consistent arrays.
 		if err := array.ValidateRecordFull(batches.RecordBatch()); err != nil {
 			return fmt.Errorf("%w: %w", tablefile.ErrRefused, err)

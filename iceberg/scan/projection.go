@@ -100,6 +100,9 @@ func (c *conversion) checkField(wanted, stored ice.NestedField, data arrow.Array
 	if wanted.ID != stored.ID || !convertible(wanted.Type, stored.Type, data.DataType()) {
 		return misfit(wanted)
 	}
+	if text := ice.PrimitiveTypes.String; text.Equals(wanted.Type) && !text.Equals(stored.Type) {
+		return checkLongTexts(data, true)
+	}
 	want, isMap := insideTableField(wanted)
 	have, _ := insideTableField(stored)
 	if _, isStruct := wanted.Type.(*ice.StructType); isStruct {

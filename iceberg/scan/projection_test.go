@@ -38,6 +38,8 @@ func TestCostlyConversionsAreRefused(t *testing.T) {
 		"nested maps in the file":  {file: nestedMaps(12), table: nestedMaps(1), want: "maps inside maps"},
 		"nulls in each item": {file: listOfStructs(1), table: listOfStructs(1000),
 			values: `, "items": [{}` + strings.Repeat(",{}", 10_000) + "]", want: "too much memory"},
+		"long bytes for a string": {file: field(2, "b", ice.PrimitiveTypes.Binary), table: field(2, "b", text),
+			values: `, "b": "` + strings.Repeat("////", 2000) + `"`, want: "a long string"},
 		"a struct for a string": {file: origin, table: field(4, "origin", text), want: "another place or type"},
 		"a field of another struct": {file: structOf(4, "origin", city, structOf(8, "inner", twin)), table: structOf(4, "origin", twin),
 			want: "another place or type"},

@@ -436,7 +436,7 @@ func (b Batch) MayExceed(bytesMax int64) bool {
 	return most > bytesMax
 }
 
-// LooksTooLarge reports whether Decompress refuses the body by its headers, whatever it really holds.
+// LooksTooLarge reports whether Decompress refuses the body by its headers, whatever it holds.
 // That applies to several zstd frames with many small blocks, and to a huge window.
 func (b Batch) LooksTooLarge() bool {
 	if b.Codec() != Zstd {
