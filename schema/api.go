@@ -120,7 +120,7 @@ const largeAnswerBytes = 2 << 20
 // encode is Tell, but a large answer waits for its turn.
 func (r *Registry) encode(ctx context.Context, value any, err error) Answer {
 	if err == nil && encodedBytes(value) > largeAnswerBytes {
-		free, err := r.toRead(ctx)
+		free, err := take(ctx, r.reading)
 		if err != nil {
 			return Refuse(err)
 		}

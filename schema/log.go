@@ -64,11 +64,11 @@ type Registry struct {
 	// reading has the turns at parsing, comparing and encoding. This work takes much memory, and
 	// nothing can interrupt it. A client gets one turn, so a slow schema leaves one for the others.
 	reading *fair.Capped
-	// writing has capacity 1. It is held during an append. unsure gets the result of an append for
+	// writing has one turn. It is held during an append. unsure gets the result of an append for
 	// which nobody waited; nil if there is none.
-	writing chan struct{}
+	writing *fair.Capped
 	unsure  chan logio.AppendResult
-	turn    chan struct{} // capacity 1: held by users of the fields below
+	turn    *fair.Capped // one turn: held by users of the fields below
 
 	stateBytes atomic.Int64 // state.bytes for the metric, which reads it without turn
 
@@ -84,28 +84,19 @@ type Registry struct {
 
 // New returns a Registry that has read nothing yet.
 func New(cfg Config) *Registry {
-	r := &Registry{cfg: cfg, languages: Languages(), reading: fair.NewTurns(readersMax, 1), writing: make(chan struct{}, 1),
-		turn: make(chan struct{}, 1), ours: map[contentHash]contentHash{}, state: newState(cfg.Memory.Size(memory.Schemas))}
+	r := &Registry{cfg: cfg, languages: Languages(), reading: fair.NewTurns(readersMax, 1), writing: fair.NewTurns(1, 1),
+		turn: fair.NewTurns(1, 1), ours: map[contentHash]contentHash{}, state: newState(cfg.Memory.Size(memory.Schemas))}
 	cfg.Memory.Track(memory.Schemas, r.stateBytes.Load)
 	r.api = r.routes()
 	return r
 }
 
-// take waits for the lock turn. The caller releases it with free.
-func take(ctx context.Context, turn chan struct{}) (free func(), err error) {
-	select {
-	case turn <- struct{}{}:
-		return func() { <-turn }, nil
-	case <-ctx.Done():
-		return nil, fmt.Errorf("wait for other requests: %w", ctx.Err())
-	}
-}
-
-// toRead waits until the client of ctx (fair.WithClient) has a turn of reading.
-func (r *Registry) toRead(ctx context.Context) (free func(), err error) {
+// take waits until the client of ctx (fair.WithClient) has one of turns. Only one request of each
+// client waits in their common queue.
+func take(ctx context.Context, turns *fair.Capped) (free func(), err error) {
 	// Reserve grants a free turn also after ctx has ended.
 	if ctx.Err() == nil {
-		if turn := r.reading.Reserve(ctx, fair.ClientOf(ctx), 1); turn != nil {
+		if turn := turns.Reserve(ctx, fair.ClientOf(ctx), 1); turn != nil {
 			return turn.Release, nil
 		}
 	}

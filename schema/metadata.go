@@ -41,7 +41,7 @@ func (r *Registry) getByMetadata(req *http.Request) (any, error) {
 		return nil, err
 	}
 	for _, v := range slices.Backward(versions) {
-		free, err := r.toRead(req.Context())
+		free, err := take(req.Context(), r.reading)
 		if err != nil {
 			return nil, err
 		}

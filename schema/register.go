@@ -482,7 +482,7 @@ func (r *Registry) compare(ctx context.Context, one *parsedSchema, level Level, 
 // work runs a task that may take long, in a turn. If a schema makes a library panic, the schema
 // is refused.
 func (r *Registry) work(ctx context.Context, fn func() error) (err error) {
-	free, err := r.toRead(ctx)
+	free, err := take(ctx, r.reading)
 	if err != nil {
 		return err
 	}

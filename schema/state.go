@@ -332,7 +332,9 @@ func (s *state) find(name string, deleted bool) []*Version {
 
 // names returns the subjects that have versions, sorted.
 func (s *state) names(deleted bool) []string {
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(s.subjects)), func(name string) bool { return len(s.find(name, deleted)) == 0 })
+	names := slices.DeleteFunc(slices.Collect(maps.Keys(s.subjects)), func(name string) bool { return len(s.find(name, deleted)) == 0 })
+	slices.Sort(names)
+	return names
 }
 
 // users returns the versions that refer to one of the given versions of a subject, including softly

@@ -3,6 +3,7 @@ package schema
 import (
 	"context"
 	"errors"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -13,7 +14,7 @@ import (
 func TestSlowSchemaDelaysOnlyItsUser(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &Registry{reading: fair.NewTurns(readersMax, 1)}
-		free, err := r.toRead(fair.WithClient(t.Context(), fair.Client{User: "eve"}))
+		free, err := take(fair.WithClient(t.Context(), fair.Client{User: "eve"}), r.reading)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -24,6 +25,30 @@ func TestSlowSchemaDelaysOnlyItsUser(t *testing.T) {
 				t.Errorf("%s: got %v, want %v", user, err, want)
 			}
 			stop()
+		}
+	})
+}
+
+// A listing holds the state while it sorts all subjects. A producer's lookup gives up after 3 s.
+func TestSlowListingsDelayOthersByOneTurn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := New(Config{Log: func() (Log, error) { return nil, nil }})
+		look := func(user string, lasts time.Duration) {
+			if err := r.look(fair.WithClient(t.Context(), fair.Client{User: user}), func(*state) error { time.Sleep(lasts); return nil }); err != nil {
+				t.Error(err)
+			}
+		}
+		var eve sync.WaitGroup
+		defer eve.Wait()
+		for range 60 {
+			eve.Go(func() { look("eve", time.Second) })
+		}
+		for range 10 {
+			synctest.Wait()
+			began := time.Now()
+			if look("bob", 0); time.Since(began) > time.Second {
+				t.Errorf("bob has waited for %v", time.Since(began))
+			}
 		}
 	})
 }
