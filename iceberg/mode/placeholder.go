@@ -81,6 +81,9 @@ func IsPlaceholder(column arrow.Array, i int) bool {
 // spellsPlaceholder reports whether the integers from an index on are the bytes of the placeholder.
 // Their column may have a wider type.
 func spellsPlaceholder(numbers arrow.Array, from int) bool {
+	if t := numbers.DataType().ID(); !arrow.IsInteger(t) && !arrow.IsFloating(t) && !arrow.IsDecimal(t) && t != arrow.STRING {
+		return false // the text of another value can be far larger than the value
+	}
 	for i, b := range []byte(serde.Placeholder) {
 		if numbers.ValueStr(from+i) != strconv.Itoa(int(b)) {
 			return false

@@ -141,6 +141,9 @@ func (r *Rewriter) positions(ctx context.Context, body []byte) (_ []byte, f dele
 	out := deletes.NewEncoder()
 	var from, to string // the path of the previous row
 	err := scan.ReadPositions(ctx, fs, location, func(old string, position int64) error {
+		if len(old) > tablefile.PathBytesMax {
+			return fmt.Errorf("it has a path of more than %d bytes", tablefile.PathBytesMax)
+		}
 		if old != from {
 			from = strings.Clone(old)
 			_, to, _ = r.moved(from)

@@ -321,5 +321,7 @@ func extremeBytes(c *columns.Column) []parquet.ByteArray {
 			hi = v
 		}
 	}
-	return []parquet.ByteArray{lo, hi}
+	// The library copies each value twice, and only then drops one above its limit.
+	const tooLong = int(parquet.DefaultMaxStatsSize) + 1
+	return []parquet.ByteArray{lo[:min(len(lo), tooLong)], hi[:min(len(hi), tooLong)]}
 }

@@ -45,7 +45,8 @@ const (
 	// and a batch of several rows jobBatchBytesMax.
 	jobPools, jobBatchBytesMax = 3, 16 << 20
 	// A job may have rowCopies of a larger row at once. With the rest, they take at most rowPools.
-	rowCopies, rowPools = 4, 5
+	// Arrow's writer alone makes seven, for its dictionary and statistics.
+	rowCopies, rowPools = 10, 5
 )
 
 var largeReads = semaphore.NewWeighted(largeReadsMax)

@@ -371,7 +371,7 @@ func TestTinyBrotliPageCountsAsWork(t *testing.T) {
 func TestHugeRowOfAJobNeedsRoomForItsCopies(t *testing.T) {
 	for group, want := range map[int64]error{128 << 20: nil, 384 << 20: ErrRefused} {
 		rows := NewRows(turns.NewPool(128<<20).WithJob(t.Context(), func() string { return "" }), Plan{BatchRows: 1})
-		rows.batch = 120 << 20
+		rows.batch = 48 << 20 // the largest row with carried values
 		if err := errors.Join(rows.reserve(group, 0), rows.Close()); !errors.Is(err, want) {
 			t.Errorf("in a row group of %d MiB: got %v, want %v", group>>20, err, want)
 		}
