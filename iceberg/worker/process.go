@@ -166,6 +166,7 @@ func (l *lane) start() (*process, error) {
 	if w.ended, err = confine.StartTiedAt(cmd, startNiceness); err != nil {
 		return nil, errors.Join(err, control.Close())
 	}
+	confine.Protect(cmd.Process) // the broker keeps room for workers, and memoryWatch limits them
 	return w, nil
 }
 

@@ -11,7 +11,7 @@ import (
 // children has the children of this process.
 var children struct {
 	sync.Mutex
-	all []*os.Process
+	all, protected []*os.Process
 }
 
 // Start starts a child from Command, and counts it in ChildrenBytes. The caller waits for it.
@@ -37,6 +37,31 @@ func ChildrenBytes() (sum int64) {
 		sum += PrivateBytes(p.Pid)
 	}
 	return sum
+}
+
+// Protect exempts a started child from KillLargest.
+func Protect(child *os.Process) {
+	children.Lock()
+	defer children.Unlock()
+	children.protected = append(slices.DeleteFunc(children.protected, reaped), child)
+}
+
+// KillLargest kills the unprotected child with the most PrivateBytes, if it has more than bytesMin.
+// It reports whether there was one.
+func KillLargest(bytesMin int64) bool {
+	children.Lock()
+	candidates := slices.DeleteFunc(slices.Clone(children.all), func(p *os.Process) bool { return slices.Contains(children.protected, p) })
+	children.Unlock()
+	var largest *os.Process
+	for _, p := range candidates {
+		if bytes := PrivateBytes(p.Pid); bytes > bytesMin && !reaped(p) {
+			largest, bytesMin = p, bytes
+		}
+	}
+	if largest != nil {
+		Kill(largest)
+	}
+	return largest != nil
 }
 
 // PrivateBytes returns the resident memory of a child, without files and shared memory. It returns

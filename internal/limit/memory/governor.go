@@ -39,6 +39,8 @@ const (
 	overloadPercent = 88
 	// An overload limits clients for overloadLasts, and stays in the status for overloadReported.
 	overloadLasts, overloadReported = 10 * time.Second, 10 * time.Minute
+	// A child with less than killedBytesMin is not worth a kill.
+	killedBytesMin = 32 * mib
 	// shedEvery gives the requests of closed connections time to end.
 	shedEvery = 3 * time.Second
 
@@ -82,6 +84,7 @@ type Governor struct {
 	budget     *Budget
 	shortSince atomic.Pointer[time.Time] // nil while memory is free
 	shedAt     atomic.Pointer[time.Time] // nil before the first overload
+	killedAt   atomic.Pointer[time.Time] // nil before the first kill of a child
 
 	// Only Run uses these: the last collection that it has seen, and the memory of the pools then.
 	cycle       uint64
@@ -100,6 +103,7 @@ func (g *Governor) Run(ctx context.Context) error {
 	var applied int64
 	for {
 		s := measure()
+		g.killChild(time.Now(), s, confine.KillLargest)
 		limit, collect := g.step(time.Now(), s)
 		// A new limit stops all goroutines for a moment, so small changes are left out.
 		if max(limit-applied, applied-limit) > limit/32 {
@@ -107,7 +111,7 @@ func (g *Governor) Run(ctx context.Context) error {
 			applied = limit
 		}
 		if collect {
-			debug.FreeOSMemory()
+			g.collect()
 		}
 		pause := calmPause
 		if s.resident > max(g.budget.total, CoveredMin)/2 {
@@ -116,6 +120,18 @@ func (g *Governor) Run(ctx context.Context) error {
 		if err := loop.Sleep(ctx, pause); err != nil {
 			return err
 		}
+	}
+}
+
+// collect returns garbage to the system. That can take seconds, in which children go on growing.
+func (g *Governor) collect() {
+	collecting, done := context.WithCancel(context.Background())
+	go func() {
+		defer done()
+		debug.FreeOSMemory()
+	}()
+	for loop.Sleep(collecting, busyPause) == nil {
+		g.killChild(time.Now(), measure(), confine.KillLargest)
 	}
 }
 
@@ -182,6 +198,15 @@ func (g *Governor) mustShed(s sample) bool {
 	return !g.hasShed(g.cycleAt, shedEvery)
 }
 
+// killChild kills the largest child if the figure is exceeded, and garbage is not the reason.
+// Lasting data leave room only for the workers of tables, so all children together may not fit.
+func (g *Governor) killChild(now time.Time, s sample, killLargest func(bytesMin int64) bool) {
+	total := max(g.budget.total, CoveredMin)
+	if s.resident > total && 100*(s.live+s.outside) >= overloadPercent*total && killLargest(killedBytesMin) {
+		g.killedAt.Store(&now)
+	}
+}
+
 // hasShed reports whether the last overload was less than period before a time.
 func (g *Governor) hasShed(before time.Time, period time.Duration) bool {
 	last := g.shedAt.Load()
@@ -233,6 +258,12 @@ func (g *Governor) Problems(now time.Time) []problem.Problem {
 		found = append(found, problem.Problem{
 			Cause:  "memory nearly ran out in the last ten minutes. If a client had many Kafka connections, the broker closed most of them",
 			Remedy: "find that client in the broker's log, and limit its connections; or raise the setting memory",
+		})
+	}
+	if last := g.killedAt.Load(); last != nil && now.Sub(*last) < overloadReported {
+		found = append(found, problem.Problem{
+			Cause:  "memory ran out in the last ten minutes, so the broker killed the process of a transform, a schema check or a filter",
+			Remedy: "deploy large transforms with less --memory, delete unused topics and groups, or raise the setting memory",
 		})
 	}
 	for _, pool := range slices.Sorted(maps.Keys(used)) {

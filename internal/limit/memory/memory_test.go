@@ -229,3 +229,17 @@ func TestOverloadShedsClientsUntilMemoryIsFree(t *testing.T) {
 		t.Errorf("the problems are %v, and later %v", recent, later)
 	}
 }
+
+func TestChildIsKilledOnlyAboveTheFigure(t *testing.T) {
+	for s, want := range map[sample]bool{
+		{resident: 1030 * mib, live: 500 * mib, outside: 450 * mib}: true,
+		{resident: 1000 * mib, live: 500 * mib, outside: 450 * mib}: false,
+		{resident: 1030 * mib, live: 200 * mib, outside: 450 * mib}: false, // a collection is enough
+	} {
+		g, now, killed := NewGovernor(New(1<<30, nil)), time.Now(), false
+		g.killChild(now, s, func(int64) bool { killed = true; return true })
+		if reported := len(g.Problems(now)) > 0; killed != want || reported != want {
+			t.Errorf("%+v: killed is %t, and reported %t", s, killed, reported)
+		}
+	}
+}

@@ -1,0 +1,35 @@
+package confine
+
+import (
+	"fmt"
+	"os/exec"
+	"testing"
+)
+
+func TestLargestUnprotectedChildIsKilled(t *testing.T) {
+	// dd fills its buffer, and then waits for the reader of its output.
+	start := func(mebibytes int) *exec.Cmd {
+		child := exec.CommandContext(t.Context(), "dd", "if=/dev/zero", fmt.Sprint("bs=", mebibytes<<20), "count=1")
+		out, err := child.StdoutPipe()
+		if err == nil {
+			err = Start(child)
+		}
+		if err == nil {
+			_, err = out.Read(make([]byte, 1))
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = child.Wait() }) // the end of the test kills it
+		return child
+	}
+	small, large := start(8), start(24)
+	Protect(start(40).Process)
+	if !KillLargest(4 << 20) {
+		t.Fatal("no child was killed")
+	}
+	_ = large.Wait() // returns only after a kill
+	if KillLargest(16<<20) || PrivateBytes(small.Process.Pid) == 0 {
+		t.Error("a second child was killed")
+	}
+}
