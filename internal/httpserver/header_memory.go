@@ -48,7 +48,9 @@ func (c *meteredConn) Read(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.inHeader {
-		c.lastRead = int64(n + headerLineBytes*bytes.Count(p[:n], []byte("\n")))
+		// Each name in the header Trailer takes as much as a line.
+		lines := bytes.Count(p[:n], []byte("\n")) + bytes.Count(p[:n], []byte(","))
+		c.lastRead = int64(n + headerLineBytes*lines)
 	}
 	return n, err
 }

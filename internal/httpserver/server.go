@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"regexp"
 	"runtime/debug"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -80,7 +81,7 @@ func Open(cfg Config) (*Server, error) {
 	s.open = fair.New(fair.Config{Max: connectionsMax})
 	s.admit = fair.NewProcessors(s.open).Admit
 	s.server = &http.Server{
-		Handler:           s.logPanics(s.inTurns(checkHeaders(cfg.Handler))),
+		Handler:           s.logPanics(checkHeaders(s.inTurns(cfg.Handler))),
 		ReadHeaderTimeout: headerTimeout,
 		IdleTimeout:       idleTimeout,
 		MaxHeaderBytes:    headerBytes,
@@ -127,8 +128,9 @@ func (s *Server) inTurns(next http.Handler) http.Handler {
 				return
 			}
 			if r.Body != http.NoBody {
+				body := &bodyInTurns{ReadCloser: r.Body, conn: c, lastTurn: time.Now(), trailer: &r.Trailer}
 				r = r.WithContext(r.Context()) // a copy, because net/http needs the type of its own body
-				r.Body = &bodyInTurns{ReadCloser: r.Body, conn: c, lastTurn: time.Now()}
+				r.Body = body
 			}
 		}
 		next.ServeHTTP(w, r)
@@ -144,11 +146,15 @@ type bodyInTurns struct {
 	io.ReadCloser
 	conn     *conn
 	lastTurn time.Time
+	trailer  *http.Header // net/http fills it at the end of the body
 }
 
 // Read implements io.Reader.
 func (b *bodyInTurns) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
+	if err == io.EOF {
+		*b.trailer = nil // see checkHeaders
+	}
 	if time.Since(b.lastTurn) >= turnLasts {
 		if !b.conn.awaitProcessor() {
 			return 0, net.ErrClosed
@@ -168,21 +174,32 @@ const hostBytesMax = 254 + len(":65535")
 // as long as its request runs.
 const headersMax = 100
 
+// parametersMax limits those of a query, for the same reason.
+const parametersMax = 200
+
 // keptLineBytesMax is the longest request line after which a connection stays open. An idle
 // connection of net/http keeps its last method, and with that substring the whole line.
 const keptLineBytesMax = 4 << 10
 
-// checkHeaders refuses too many headers, and a Host header that names no host. Handlers repeat that
-// header in links.
+// checkHeaders refuses too many headers or parameters, and a Host header that names no host.
+// Handlers repeat that header in links. It runs before any wait, which would keep the headers.
 func checkHeaders(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		// net/http makes a map of the names in the header Trailer. No handler reads trailers.
+		r.Trailer = nil
 		headers := 0
 		for _, values := range r.Header {
 			headers += len(values)
 		}
 		if headers > headersMax {
+			r.Header = nil // net/http keeps the request until its body has arrived
 			w.Header().Set("Connection", "close")
 			http.Error(w, fmt.Sprintf("the request has %d headers: send at most %d", headers, headersMax), http.StatusRequestHeaderFieldsTooLarge)
+			return
+		}
+		if _, query, _ := strings.Cut(r.RequestURI, "?"); strings.Count(query, "&") >= parametersMax {
+			w.Header().Set("Connection", "close")
+			http.Error(w, fmt.Sprintf("the URL has too many parameters: send at most %d", parametersMax), http.StatusRequestURITooLong)
 			return
 		}
 		if len(r.Host) > hostBytesMax || !hostSyntax.MatchString(r.Host) {

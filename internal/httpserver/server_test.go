@@ -155,6 +155,45 @@ func TestTooManyHeadersAreRefused(t *testing.T) {
 	}
 }
 
+// Each name takes a hundred bytes in a map, for as long as the client keeps its request waiting.
+func TestRequestKeepsNoLongListOfNames(t *testing.T) {
+	s, err := Open(Config{Addr: "127.0.0.1:0", Log: slog.New(slog.DiscardHandler), Handler: http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		_, _ = io.Copy(io.Discard, r.Body)
+	})})
+	if err != nil {
+		t.Fatal(err)
+	}
+	inner, kept := s.server.Handler, make(chan int, 1)
+	s.server.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		inner.ServeHTTP(w, r)
+		kept <- len(r.Trailer) + len(r.Header)
+	})
+	go func() { _ = s.Run() }()
+	defer s.Close(t.Context())
+	for _, c := range []struct {
+		query, header, trailer string
+		want                   int
+	}{
+		{header: "Trailer: a,b,c\r\n", want: http.StatusOK},
+		{trailer: "a: 1\r\n", want: http.StatusOK},
+		{header: strings.Repeat("a:\r\n", headersMax+1), want: http.StatusRequestHeaderFieldsTooLarge},
+		{query: strings.Repeat("a&", 1000), want: http.StatusRequestURITooLong},
+	} {
+		nc, err := net.Dial("tcp", s.Addr().String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, _ = io.WriteString(nc, "POST /?"+c.query+" HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n"+c.header+"\r\n0\r\n"+c.trailer+"\r\n")
+		answer, err := http.ReadResponse(bufio.NewReader(nc), nil)
+		if err := errors.Join(err, nc.Close()); err != nil {
+			t.Fatal(err)
+		}
+		if names := <-kept; names > 0 || answer.StatusCode != c.want {
+			t.Errorf("%.20q: status %d, and %d names are kept", c.query+c.header+c.trailer, answer.StatusCode, names)
+		}
+	}
+}
+
 // Headers that never end fill the memory. The next large one is refused, and usual ones are served.
 func TestUnfinishedHeadersShareALimit(t *testing.T) {
 	w := serve(t, 100, nil)
