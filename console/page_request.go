@@ -5,6 +5,7 @@ import (
 	"crypto/subtle"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"net/netip"
 	"slices"
@@ -73,7 +74,7 @@ func (v *pageRequest) admit(public bool) error {
 	case !v.admitted && !public:
 		return errLoginNeeded
 	case !v.admitted:
-		return v.readForm(loginBytesMax) // strangers take no turn from people who have logged in
+		return v.readForm(httpserver.SmallForm(v.r.Body), loginBytesMax) // strangers take no turn from people who have logged in
 	}
 	if err := auditlog.AdmitHTTP(v.r); err != nil {
 		return refuse(http.StatusTooManyRequests, "The audit log limits changes, and %v.", err)
@@ -92,17 +93,17 @@ func (v *pageRequest) admit(public bool) error {
 	if err := v.reserveForm(ctx); err != nil {
 		return err
 	}
-	return v.readForm(formBytesMax)
+	return v.readForm(v.r.Body, formBytesMax)
 }
 
 // readForm reads the body of a request that may change something, and checks its form token.
-func (v *pageRequest) readForm(bytesMax int64) error {
+func (v *pageRequest) readForm(body io.ReadCloser, bytesMax int64) error {
 	if v.r.Method == http.MethodGet || v.r.Method == http.MethodHead {
 		return nil
 	}
 	control := http.NewResponseController(v.w)
 	_ = control.SetReadDeadline(time.Now().Add(transferTimeout)) // every connection here has one
-	v.r.Body = http.MaxBytesReader(v.w, v.r.Body, bytesMax)
+	v.r.Body = http.MaxBytesReader(v.w, body, bytesMax)
 	if err := v.r.ParseForm(); err != nil {
 		return refuse(http.StatusBadRequest, "The form is not readable, or is larger than %s: %v.", formatBytes(bytesMax), err)
 	}

@@ -61,7 +61,7 @@ func (s *Server) getConfig(r *http.Request) (int, any, error) {
 // postToken answers as RFC 6749 and the catalog's specification say, not with the catalog's own
 // errors.
 func (s *Server) postToken(r *http.Request) (int, any, error) {
-	r.Body = http.MaxBytesReader(nil, r.Body, tokenBytesMax)
+	r.Body = http.MaxBytesReader(nil, httpserver.SmallForm(r.Body), tokenBytesMax)
 	if err := r.ParseForm(); err != nil {
 		return 0, nil, fmt.Errorf("%w: form: %w", catalog.ErrInvalid, err)
 	}

@@ -174,7 +174,7 @@ const hostBytesMax = 254 + len(":65535")
 // as long as its request runs.
 const headersMax = 100
 
-// parametersMax limits those of a query, for the same reason.
+// parametersMax limits those of a query or a small form, for the same reason.
 const parametersMax = 200
 
 // keptLineBytesMax is the longest request line after which a connection stays open. An idle
@@ -206,6 +206,9 @@ func checkHeaders(next http.Handler) http.Handler {
 			w.Header().Set("Connection", "close") // or net/http waits for the body
 			http.Error(w, "the Host header is invalid: send a host name or an IP address, with an optional port", http.StatusBadRequest)
 			return
+		}
+		if c, ok := r.Context().Value(connKey{}).(*conn); ok {
+			_ = c.SetDeadline(time.Time{}) // see follow
 		}
 		if len(r.Method)+len(r.RequestURI) > keptLineBytesMax {
 			w.Header().Set("Connection", "close")
@@ -284,12 +287,20 @@ type decodedKey struct{}
 // loginKey is the key of the function of OnLogin in a context.
 type loginKey struct{}
 
+// refusalTimeout limits a request that does not reach Config.Handler.
+const refusalTimeout = time.Second
+
 // follow notes what a connection does. net/http calls it from the loop of the connection: for the
 // first time after the handshake when the header of a request has arrived, or at the end.
 func follow(nc net.Conn, state http.ConnState) {
 	c := meteredOf(nc)
 	c.accepted.place.SetBusy(state == http.StateActive)
 	c.setInHeader(state == http.StateNew || state == http.StateIdle)
+	if state == http.StateActive {
+		// A refused request stays in memory while net/http waits for its body. net/http also answers
+		// some requests without a handler. checkHeaders clears this deadline for all others.
+		_ = c.SetDeadline(time.Now().Add(refusalTimeout))
+	}
 	if state == http.StateClosed || state == http.StateHijacked {
 		c.memory.Leave()
 		c.accepted.counted.Leave()

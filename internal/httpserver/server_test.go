@@ -194,6 +194,34 @@ func TestRequestKeepsNoLongListOfNames(t *testing.T) {
 	}
 }
 
+// Without a deadline, net/http would keep the headers of these requests until their bodies arrive.
+func TestOnlyAcceptedRequestsWaitForTheirBody(t *testing.T) {
+	w := serve(t, 100, nil)
+	send := func(start string) net.Conn {
+		nc := w.dial()
+		_, _ = io.WriteString(nc, start+"\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n")
+		return nc
+	}
+	slow := send("POST / HTTP/1.1")
+	for _, start := range []string{"OPTIONS * HTTP/1.1", "POST / HTTP/1.1\r\nExpect: x"} {
+		if _, err := io.Copy(io.Discard, send(start)); err != nil {
+			t.Errorf("%q: %v", start, err)
+		}
+	}
+	_, _ = io.WriteString(slow, "0\r\n\r\n")
+	if _, err := http.ReadResponse(bufio.NewReader(slow), nil); err != nil {
+		t.Errorf("a slow body: %v", err)
+	}
+}
+
+func TestSmallFormHasFewFields(t *testing.T) {
+	for fields, want := range map[int]error{parametersMax: nil, parametersMax + 1: errManyFields} {
+		if _, err := io.ReadAll(SmallForm(io.NopCloser(strings.NewReader("a" + strings.Repeat("&a", fields-1))))); !errors.Is(err, want) {
+			t.Errorf("%d fields: got %v, want %v", fields, err, want)
+		}
+	}
+}
+
 // Headers that never end fill the memory. The next large one is refused, and usual ones are served.
 func TestUnfinishedHeadersShareALimit(t *testing.T) {
 	w := serve(t, 100, nil)
