@@ -61,9 +61,11 @@ func TestFilteredFilesHaveALimit(t *testing.T) {
 		if err != nil || len(files) != 5 {
 			t.Errorf("large %s: %d files, want 5: %v", name, len(files), err)
 		}
-		for _, f := range files {
-			if f.Count() != 2 {
-				t.Errorf("large %s: a file has %d rows, want 2", name, f.Count())
+		const offsetID = 2
+		for i, f := range files {
+			first, last := int(f.LowerBoundValues()[offsetID][0]), int(f.UpperBoundValues()[offsetID][0])
+			if f.Count() != 2 || first != 4*i || last != 4*i+2 {
+				t.Errorf("large %s: file %d has %d rows, from offset %d to %d", name, i, f.Count(), first, last)
 			}
 		}
 	}
