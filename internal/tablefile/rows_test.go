@@ -378,6 +378,17 @@ func TestHugeRowOfAJobNeedsRoomForItsCopies(t *testing.T) {
 	}
 }
 
+// Ten copies of this row would exceed the memory of a broker with 1 GiB.
+func TestLargestRowIsRefusedInASmallPool(t *testing.T) {
+	for pool, want := range map[int64]error{128 << 20: ErrRefused, 512 << 20: nil} {
+		rows := NewRows(turns.NewPool(pool).WithJob(t.Context(), func() string { return "" }), Plan{BatchRows: 1})
+		rows.batch = 120 << 20
+		if err := errors.Join(rows.reserve(128<<20, 0), rows.Close()); !errors.Is(err, want) {
+			t.Errorf("in a pool of %d MiB: got %v, want %v", pool>>20, err, want)
+		}
+	}
+}
+
 // The library copies these lists for each open column, and a query opens up to 2,000.
 func TestFooterKeepsNoUnusedLists(t *testing.T) {
 	p, err := openBytes(oneList(t, "x", 1, parquet.WithSortingColumns([]parquet.SortingColumn{{}})))
