@@ -174,7 +174,7 @@ const hostBytesMax = 254 + len(":65535")
 // as long as its request runs.
 const headersMax = 100
 
-// parametersMax limits those of a query or a small form, for the same reason.
+// parametersMax limits the parameters of a query or a small form. Each takes an entry in a map.
 const parametersMax = 200
 
 // keptLineBytesMax is the longest request line after which a connection stays open. An idle
@@ -182,7 +182,8 @@ const parametersMax = 200
 const keptLineBytesMax = 4 << 10
 
 // checkHeaders refuses too many headers or parameters, and a Host header that names no host.
-// Handlers repeat that header in links. It runs before any wait, which would keep the headers.
+// Handlers repeat that header in links. The check comes first, because a waiting request keeps its
+// headers in memory.
 func checkHeaders(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		// net/http makes a map of the names in the header Trailer. No handler reads trailers.

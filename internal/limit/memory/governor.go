@@ -198,8 +198,9 @@ func (g *Governor) mustShed(s sample) bool {
 	return !g.hasShed(g.cycleAt, shedEvery)
 }
 
-// killChild kills the largest child if the figure is exceeded, and garbage is not the reason.
-// Lasting data leave room only for the workers of tables, so all children together may not fit.
+// killChild kills the largest child if the figure is exceeded, and the last collection found too
+// much live data. The broker keeps room only for the workers of tables, so the other children may
+// not fit.
 func (g *Governor) killChild(now time.Time, s sample, killLargest func(bytesMin int64) bool) {
 	total := max(g.budget.total, CoveredMin)
 	if s.resident > total && 100*(s.live+s.outside) >= overloadPercent*total && killLargest(killedBytesMin) {
