@@ -1,6 +1,8 @@
 package auth
 
 import (
+	"bytes"
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -40,18 +42,45 @@ const (
 	// tokenBytesMax limits a token, whose header is decoded before its signature is checked. One with
 	// groupsBytesMax of groups has about 25 KiB.
 	tokenBytesMax = 64 << 10
+	// headerContainersMax limits the objects and arrays in a token's header, and so their nesting. A
+	// header with certificates has two.
+	headerContainersMax = 32
 	// reasonBytesMax limits the error that an exchange keeps, which can quote the token's header.
 	reasonBytesMax = 512
 )
 
-// Check returns the user of a token, and until when it is valid.
-func (r *TokenRules) Check(token string, keys *jose.JSONWebKeySet, now time.Time) (*Login, error) {
+// ParseToken decodes the header of a signed token from a client. It checks no signature. Each error
+// wraps ErrDenied.
+func ParseToken(token string, algorithms ...jose.SignatureAlgorithm) (*jwt.JSONWebToken, error) {
 	if len(token) > tokenBytesMax {
 		return nil, fmt.Errorf("%w: the token has more than %d bytes: let the provider list fewer claims", ErrDenied, tokenBytesMax)
 	}
-	parsed, err := jwt.ParseSigned(token, TokenAlgorithms)
+	// The library recurses for each level of the header, which takes about 400 bytes of stack.
+	encoded, _, _ := strings.Cut(token, ".")
+	header, err := base64.RawURLEncoding.DecodeString(encoded)
+	if err != nil {
+		return nil, fmt.Errorf("%w: the token's header: %w", ErrDenied, err)
+	}
+	if bytes.Count(header, []byte("{"))+bytes.Count(header, []byte("[")) > headerContainersMax {
+		return nil, fmt.Errorf("%w: the token's header has more than %d objects and arrays", ErrDenied, headerContainersMax)
+	}
+	// It also validates a private key in the header, in a time that grows with the cube of its size.
+	var members struct{ JWK json.RawMessage }
+	if json.Unmarshal(header, &members) != nil || members.JWK != nil {
+		return nil, fmt.Errorf("%w: the token's header is no JSON object, or has a key of its own (jwk)", ErrDenied)
+	}
+	parsed, err := jwt.ParseSigned(token, algorithms)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrDenied, err)
+	}
+	return parsed, nil
+}
+
+// Check returns the user of a token, and until when it is valid.
+func (r *TokenRules) Check(token string, keys *jose.JSONWebKeySet, now time.Time) (*Login, error) {
+	parsed, err := ParseToken(token, TokenAlgorithms...)
+	if err != nil {
+		return nil, err
 	}
 	found := keys.Key(parsed.Headers[0].KeyID)
 	if len(found) == 0 {

@@ -1,6 +1,7 @@
 package auth
 
 import (
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -44,5 +45,15 @@ func TestLargeTokensAreNeitherParsedNorKept(t *testing.T) {
 	}
 	if _, _, err := b.Step(nil); !errors.Is(err, ErrDenied) || len(err.Error()) > 2*reasonBytesMax {
 		t.Errorf("the exchange keeps %.100v", err)
+	}
+}
+
+func TestCostlyHeaderOfATokenIsNotParsed(t *testing.T) {
+	nested := func(depth int) string { return `"x":` + strings.Repeat("[", depth) + strings.Repeat("]", depth) }
+	for member, refusal := range map[string]string{nested(4): "", nested(9900): "objects and arrays", `"\u006awk":{"kty":"RSA"}`: "key of its own"} {
+		token := base64.RawURLEncoding.EncodeToString([]byte(`{"alg":"ES256",`+member+"}")) + ".e30.AAAA"
+		if _, err := ParseToken(token, TokenAlgorithms...); (err == nil) != (refusal == "") || !strings.Contains(fmt.Sprint(err), refusal) {
+			t.Errorf("%.30s: %v", member, err)
+		}
 	}
 }

@@ -154,7 +154,7 @@ func (a *Access) issue(user string, loggedIn time.Time) (server.Token, error) {
 // checkToken returns who a token belongs to: one of ours, or one of the OpenID provider. Only ours
 // have loggedIn.
 func (a *Access) checkToken(r *http.Request, text string) (_ *auth.Login, loggedIn time.Time, _ error) {
-	token, err := jwt.ParseSigned(text, []jose.SignatureAlgorithm{jose.HS256})
+	token, err := auth.ParseToken(text, jose.HS256)
 	if err != nil {
 		// The provider's tokens are signed with other algorithms.
 		if a.cfg.Logins.AcceptsTokens() {
