@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"tidewater/internal/record"
+	"tidewater/internal/testalloc"
 	"tidewater/internal/topicconfig"
 	"tidewater/schema/language"
 )
@@ -236,5 +237,34 @@ func TestEmbeddedDocumentsShareTheLimitOfGrowth(t *testing.T) {
 	}
 	if n := allocated(func() { w.want(p, valued(value), "too large with the masks") }); n > 200<<20 {
 		t.Errorf("the masks allocate %d bytes", n)
+	}
+}
+
+// The check follows references by recursion. Each connection would keep that stack.
+func TestCallerKeepsNoGrownStack(t *testing.T) {
+	const callers, depth = 20, 60
+	w := newWorld(t)
+	p := w.policy(topicconfig.PolicyPayload, "true")
+	chain := `"20":{"items":{"$ref":"#/definitions/0"}}`
+	for i := range 20 {
+		chain += fmt.Sprintf(`,"%d":{"$ref":"#/definitions/%d"}`, i, i+1)
+	}
+	id := w.register(language.JSON, `{"$ref":"#/definitions/0","definitions":{`+chain+`}}`)
+	r := valued(id + strings.Repeat("[", depth) + strings.Repeat("]", depth))
+	stored := make(chan error)
+	kept := testalloc.KeptStack(func() {
+		for range callers {
+			go func() {
+				_, err := w.store(p, r)
+				stored <- err
+				<-t.Context().Done()
+			}()
+			if err := <-stored; err != nil {
+				t.Fatal(err)
+			}
+		}
+	})
+	if kept > callers<<18 {
+		t.Errorf("%d callers keep %d KiB of stack", callers, kept>>10)
 	}
 }

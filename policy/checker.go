@@ -136,7 +136,7 @@ func (c *Checker) Apply(ctx context.Context, p *Policy, r Request) (out record.B
 		return nil, err
 	}
 	err = guard.Call(func() (err error) {
-		out, err = c.inTurn(ctx, p, r, masker)
+		guard.OnNewStack(func() { out, err = c.inTurn(ctx, p, r, masker) }) // the caller serves a connection
 		return err
 	})
 	if panicked := (*guard.PanicError)(nil); errors.As(err, &panicked) {

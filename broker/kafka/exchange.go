@@ -230,7 +230,7 @@ func (x *exchange) finish(c *conn, live, patience context.Context) answer {
 
 // handle waits for the memory and the turn that a request needs, and calls its handler. It returns
 // nil if the connection must end.
-func (c *conn) handle(x *exchange, live, patience context.Context) kmsg.Response {
+func (c *conn) handle(x *exchange, live, patience context.Context) (resp kmsg.Response) {
 	if !c.awaitAnswerMemory(live, c.s.answerEstimate(x)) {
 		return nil
 	}
@@ -258,7 +258,9 @@ func (c *conn) handle(x *exchange, live, patience context.Context) kmsg.Response
 		x.quotaUsage.start()
 	}
 	defer x.quotaUsage.stop()
-	return x.api.handle(ctx, &x.request)
+	// Patterns, rules and schemas in a request can be nested.
+	guard.OnNewStack(func() { resp = x.api.handle(ctx, &x.request) })
+	return resp
 }
 
 // release releases the memory of the exchange. The last owner calls it once.

@@ -74,6 +74,17 @@ func (g *Group) Wait() {
 	}
 }
 
+// OnNewStack calls fn in a new goroutine, and waits for it. A panic continues in the caller.
+//
+// A decoder that recurses can grow a stack by megabytes for an input of some kilobytes. The stack
+// then stays with its goroutine, and only halves at each collection. So the goroutines of
+// connections, of which one client can have thousands, decode nested input only through this call.
+func OnNewStack(fn func()) {
+	var g Group
+	g.Go(fn)
+	g.Wait()
+}
+
 // forwarded is the value with which Wait panics.
 type forwarded struct{ first *PanicError }
 

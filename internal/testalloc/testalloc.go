@@ -6,6 +6,7 @@ package testalloc
 import (
 	"reflect"
 	"runtime"
+	"runtime/debug"
 	"testing"
 )
 
@@ -44,4 +45,15 @@ func allocated() uint64 {
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	return m.TotalAlloc
+}
+
+// KeptStack returns by how many bytes the stacks of all goroutines are larger after work than
+// before. No collection shrinks them meanwhile, so the test must not run in parallel.
+func KeptStack(work func()) int64 {
+	defer debug.SetGCPercent(debug.SetGCPercent(-1))
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	work()
+	runtime.ReadMemStats(&after)
+	return int64(after.StackInuse) - int64(before.StackInuse)
 }
