@@ -46,22 +46,25 @@ func Protect(child *os.Process) {
 	children.protected = append(slices.DeleteFunc(children.protected, reaped), child)
 }
 
-// KillLargest kills the unprotected child with the most PrivateBytes, if it has more than bytesMin.
-// It reports whether there was one.
+// KillLargest kills the unprotected child with the most PrivateBytes, if all unprotected children
+// together have more than bytesMin. It reports whether it has killed one.
 func KillLargest(bytesMin int64) bool {
 	children.Lock()
 	candidates := slices.DeleteFunc(slices.Clone(children.all), func(p *os.Process) bool { return slices.Contains(children.protected, p) })
 	children.Unlock()
 	var largest *os.Process
+	var most, sum int64
 	for _, p := range candidates {
-		if bytes := PrivateBytes(p.Pid); bytes > bytesMin && !reaped(p) {
-			largest, bytesMin = p, bytes
+		if bytes := PrivateBytes(p.Pid); !reaped(p) {
+			if sum += bytes; bytes > most {
+				largest, most = p, bytes
+			}
 		}
 	}
-	if largest != nil {
+	if sum > bytesMin {
 		Kill(largest)
 	}
-	return largest != nil
+	return sum > bytesMin
 }
 
 // PrivateBytes returns the resident memory of a child, without files and shared memory. It returns

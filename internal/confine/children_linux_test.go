@@ -25,7 +25,7 @@ func TestLargestUnprotectedChildIsKilled(t *testing.T) {
 	}
 	small, large := start(8), start(24)
 	Protect(start(40).Process)
-	if !KillLargest(4 << 20) {
+	if !KillLargest(28 << 20) { // only their sum is that large
 		t.Fatal("no child was killed")
 	}
 	_ = large.Wait() // returns only after a kill

@@ -10,15 +10,16 @@ import (
 	"net"
 	"net/http"
 	"regexp"
-	"runtime/debug"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"tidewater/internal/clientnet"
+	"tidewater/internal/guard"
 	"tidewater/internal/limit/connlimit"
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/limit/handshake"
+	"tidewater/internal/limit/memory"
 	"tidewater/internal/observe/loglimit"
 )
 
@@ -50,8 +51,8 @@ type Config struct {
 	Handler    http.Handler
 	Log        *slog.Logger
 	Lines      *loglimit.Lines // of Log
-	// Exhausted is memory.Budget.Exhausted. It may be nil.
-	Exhausted func() bool
+	// Memory limits the connections of each client while it is exhausted. It may be nil.
+	Memory *memory.Budget
 }
 
 // Server is an HTTP server that listens. Open makes it, Run serves, Close ends it.
@@ -75,13 +76,14 @@ func Open(cfg Config) (*Server, error) {
 		cfg.Handshakes = handshake.NewLimiter()
 	}
 	s := &Server{cfg: cfg, listen: l, limit: connlimit.New(connlimit.Config{
-		Max: connectionsMax, Strangers: connectionsMax / strangersShare, Trusted: connectionsMax / administratorsShare, Exhausted: cfg.Exhausted,
+		Max: connectionsMax, Strangers: connectionsMax / strangersShare, Trusted: connectionsMax / administratorsShare, Exhausted: cfg.Memory.Exhausted,
 	})}
+	cfg.Memory.OnOverload(s.shed)
 	s.headers = fair.New(fair.Config{Max: headerMemoryMax, Own: headerMemoryOwn})
 	s.open = fair.New(fair.Config{Max: connectionsMax})
 	s.admit = fair.NewProcessors(s.open).Admit
 	s.server = &http.Server{
-		Handler:           s.logPanics(checkHeaders(s.inTurns(cfg.Handler))),
+		Handler:           s.guarded(checkHeaders(s.inTurns(cfg.Handler))),
 		ReadHeaderTimeout: headerTimeout,
 		IdleTimeout:       idleTimeout,
 		MaxHeaderBytes:    headerBytes,
@@ -99,23 +101,32 @@ func Open(cfg Config) (*Server, error) {
 	return s, nil
 }
 
-// logPanics logs the panics of a handler as errors, within the limits of loglimit.Handler. Those of
-// Config.Lines would cut the stack. net/http would log a panic only as a debug line.
-func (s *Server) logPanics(next http.Handler) http.Handler {
+// shed is the last resort when the broker's measured memory nears its limit.
+func (s *Server) shed() {
+	if client, closed := s.limit.Shed(); closed > 0 {
+		s.cfg.Log.Warn("memory is nearly full; closed HTTP connections of the client that has the most",
+			"server", s.cfg.Name, "client", client, "closed", closed)
+	}
+}
+
+// guarded runs each request on a stack of its own, which an idle connection does not keep. It logs
+// the panics of a handler as errors, within the limits of loglimit.Handler. Those of Config.Lines
+// would cut the stack. net/http would log a panic only as a debug line.
+func (s *Server) guarded(next http.Handler) http.Handler {
 	log := slog.New(loglimit.NewHandler(s.cfg.Log.Handler(), time.Now))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		defer func() {
-			p := recover()
-			if p == nil {
-				return
-			}
-			if err, _ := p.(error); !errors.Is(err, http.ErrAbortHandler) {
-				log.Error("an HTTP request caused a panic; please report it with this stack",
-					"server", s.cfg.Name, "client", r.RemoteAddr, "panic", fmt.Sprint(p), "stack", string(debug.Stack()))
-			}
-			panic(http.ErrAbortHandler) // net/http closes the connection, and logs nothing
-		}()
-		next.ServeHTTP(w, r)
+		p, panicked := errors.AsType[*guard.PanicError](guard.Call(func() error {
+			guard.OnNewStack(func() { next.ServeHTTP(w, r) })
+			return nil
+		}))
+		if !panicked {
+			return
+		}
+		if err, _ := p.Value.(error); !errors.Is(err, http.ErrAbortHandler) {
+			log.Error("an HTTP request caused a panic; please report it with this stack",
+				"server", s.cfg.Name, "client", r.RemoteAddr, "panic", fmt.Sprint(p.Value), "stack", string(p.Stack))
+		}
+		panic(http.ErrAbortHandler) // net/http closes the connection, and logs nothing
 	})
 }
 

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"crypto/tls"
+	"encoding/json"
 	"errors"
 	"io"
 	"log/slog"
@@ -20,6 +21,7 @@ import (
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/limit/handshake/handshaketest"
 	"tidewater/internal/observe/loglimit"
+	"tidewater/internal/testalloc"
 	"tidewater/internal/testwait"
 )
 
@@ -285,7 +287,7 @@ func TestPanicsAreLogged(t *testing.T) {
 				t.Errorf("the request ends with %v", err)
 			}
 		}()
-		w.logPanics(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(value) })).ServeHTTP(nil, &http.Request{})
+		w.guarded(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(value) })).ServeHTTP(nil, &http.Request{})
 	}
 	if request(http.ErrAbortHandler); w.logged.String() != "" {
 		t.Errorf("an abort is logged: %s", w.logged.String())
@@ -397,5 +399,27 @@ func TestReplacedConnectionEndsARequestWithAnUnreadBody(t *testing.T) {
 		case <-time.After(testwait.Max):
 			t.Fatal("the request of a closed connection still waits")
 		}
+	}
+}
+
+func TestIdleConnectionsKeepNoGrownStacks(t *testing.T) {
+	const conns, depth = 20, 9000 // each request takes some MiB of stack
+	nested := []byte(strings.Repeat(`{"":`, depth) + "0" + strings.Repeat("}", depth))
+	w := serve(t, 2*conns, nil, func(s *Server) {
+		s.server.Handler = s.guarded(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			if json.Unmarshal(nested, new(any)) == nil {
+				w.WriteHeader(http.StatusNoContent)
+			}
+		}))
+	})
+	kept := testalloc.KeptStack(func() {
+		for range conns {
+			if !asks(w.dial(), "eve") {
+				t.Fatal("no answer")
+			}
+		}
+	})
+	if kept > conns<<19 {
+		t.Errorf("%d idle connections keep %d KiB of stack", conns, kept>>10)
 	}
 }

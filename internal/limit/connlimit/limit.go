@@ -16,6 +16,7 @@
 package connlimit
 
 import (
+	"cmp"
 	"net"
 	"net/netip"
 	"slices"
@@ -142,6 +143,33 @@ func (c *Conn) replaceOwn() {
 	if out != nil {
 		_ = out.nc.Close() // its own loop reports the end
 	}
+}
+
+// Shed closes connections of the client that has the most, until it has ExhaustedMax. Busy ones go
+// first, because their requests hold memory. Trusted clients do not count. It returns the user or
+// the address of that client, and how many connections it has closed.
+func (l *Limit) Shed() (client string, closed int) {
+	l.mu.Lock()
+	largest := &account{}
+	for _, c := range l.conns {
+		if c.class != Trusted && c.whole.conns > largest.conns {
+			largest = c.whole
+		}
+	}
+	var out []*Conn
+	for _, busy := range []bool{true, false} {
+		for _, c := range slices.Clone(l.conns) {
+			if c.whole == largest && c.busy == busy && largest.conns > ExhaustedMax {
+				out = append(out, c)
+				l.remove(c)
+			}
+		}
+	}
+	l.mu.Unlock()
+	for _, c := range out {
+		_ = c.nc.Close()
+	}
+	return cmp.Or(largest.user, largest.from.String()), len(out)
 }
 
 // surplus returns the connection that has to go for a new one, which is counted already.

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 	"testing"
 )
 
@@ -132,5 +133,33 @@ func TestExhaustedMemoryLimitsEachClient(t *testing.T) {
 		if evicted := other.Leave(); evicted || w.open-1 != want {
 			t.Errorf("class %d has %d connections, want %d; another client was closed: %t", class, w.open-1, want, evicted)
 		}
+	}
+}
+
+func TestShedClosesBusyConnectionsOfTheLargestClient(t *testing.T) {
+	w := &world{Limit: New(Config{Max: 1000})}
+	for i := range 400 {
+		c := w.enter(0, Stranger)
+		switch {
+		case i < 200:
+			c.Identify("admin", Trusted)
+		case i < 290:
+			c.Identify("bob", User)
+		default:
+			c.Identify("eve", User)
+			c.SetBusy(i >= 390)
+		}
+	}
+	if client, closed := w.Shed(); client != "eve" || closed != 110-ExhaustedMax || w.open != 400-closed {
+		t.Errorf("closed %d connections of %s, and %d are open", closed, client, w.open)
+	}
+	if slices.ContainsFunc(w.conns, func(c *Conn) bool { return c.busy }) {
+		t.Error("a busy connection stays")
+	}
+	if client, _ := w.Shed(); client != "bob" {
+		t.Errorf("the second client is %s", client)
+	}
+	if _, closed := w.Shed(); closed != 0 {
+		t.Errorf("closed %d connections of a client with %d", closed, ExhaustedMax)
 	}
 }

@@ -19,12 +19,12 @@ type Budget struct {
 	short      atomic.Bool
 	exhausted  atomic.Bool
 	overloaded atomic.Bool
-	shed       atomic.Pointer[func()]
 
 	mu      sync.Mutex
 	used    map[Pool]func() int64
 	elastic map[Pool]*fair.Limit
 	caches  map[Pool]func(bytes int64)
+	sheds   []func()
 	// optional has the running calls of Optional.
 	optional map[context.Context]context.CancelCauseFunc
 }
@@ -77,11 +77,22 @@ func (b *Budget) Exhausted() bool { return b != nil && b.exhausted.Load() }
 // of all pools. Memory is then also Exhausted. It takes no lock, and is false without a Governor.
 func (b *Budget) Overloaded() bool { return b != nil && b.overloaded.Load() }
 
-// OnOverload names the function that ends the requests of the largest client. The Governor calls it
-// again if the next collection shows that this was not enough. It must not wait for I/O.
+// OnOverload adds a function that ends the requests of the largest client of one server. The Governor
+// calls all again if the next collection shows that this was not enough. None may wait for I/O.
 func (b *Budget) OnOverload(shed func()) {
 	if b != nil {
-		b.shed.Store(&shed)
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		b.sheds = append(b.sheds, shed)
+	}
+}
+
+func (b *Budget) shed() {
+	b.mu.Lock()
+	sheds := b.sheds
+	b.mu.Unlock()
+	for _, shed := range sheds {
+		shed()
 	}
 }
 

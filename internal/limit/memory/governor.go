@@ -39,13 +39,16 @@ const (
 	overloadPercent = 88
 	// An overload limits clients for overloadLasts, and stays in the status for overloadReported.
 	overloadLasts, overloadReported = 10 * time.Second, 10 * time.Minute
-	// A child with less than killedBytesMin is not worth a kill.
-	killedBytesMin = 32 * mib
+	// Children are killed in the last part in reserveShare of the figure, if they have more than
+	// killedBytesMin together.
+	reserveShare, killedBytesMin = 16, 32 * mib
 	// shedEvery gives the requests of closed connections time to end.
 	shedEvery = 3 * time.Second
 
-	// The pause between two measurements is busyPause from half of the figure on.
-	calmPause, busyPause = 500 * time.Millisecond, 20 * time.Millisecond
+	// The pause between two measurements is busyPause from half of the figure on. It is shorter, down
+	// to urgentPause, if children that grow by growthBytesPerMs could reach the reserve meanwhile.
+	calmPause, busyPause, urgentPause = 500 * time.Millisecond, 20 * time.Millisecond, 5 * time.Millisecond
+	growthBytesPerMs                  = 3 * mib
 	// collectEvery is the shortest time between two forced collections.
 	collectEvery = time.Second
 	// recheckEvery is the longest time between two collections while memory is exhausted.
@@ -111,28 +114,42 @@ func (g *Governor) Run(ctx context.Context) error {
 			applied = limit
 		}
 		if collect {
-			g.collect()
+			s = g.collect(s)
 		}
-		pause := calmPause
-		if s.resident > max(g.budget.total, CoveredMin)/2 {
-			pause = busyPause
-		}
-		if err := loop.Sleep(ctx, pause); err != nil {
+		if err := loop.Sleep(ctx, g.pauseAfter(s)); err != nil {
 			return err
 		}
 	}
 }
 
+// pauseAfter returns the time until the next measurement.
+func (g *Governor) pauseAfter(s sample) time.Duration {
+	longest := calmPause
+	if s.resident > max(g.budget.total, CoveredMin)/2 {
+		longest = busyPause
+	}
+	return min(max(time.Duration(g.bytesUntilReserve(s)/growthBytesPerMs)*time.Millisecond, urgentPause), longest)
+}
+
+// bytesUntilReserve is negative if the broker and its children are in the last part of the figure.
+func (g *Governor) bytesUntilReserve(s sample) int64 {
+	total := max(g.budget.total, CoveredMin)
+	return total - total/reserveShare - s.resident
+}
+
 // collect returns garbage to the system. That can take seconds, in which children go on growing.
-func (g *Governor) collect() {
+// It takes the last sample, and returns a newer one if it has measured.
+func (g *Governor) collect(s sample) sample {
 	collecting, done := context.WithCancel(context.Background())
 	go func() {
 		defer done()
 		debug.FreeOSMemory()
 	}()
-	for loop.Sleep(collecting, busyPause) == nil {
-		g.killChild(time.Now(), measure(), confine.KillLargest)
+	for loop.Sleep(collecting, g.pauseAfter(s)) == nil {
+		s = measure()
+		g.killChild(time.Now(), s, confine.KillLargest)
 	}
+	return s
 }
 
 // step sets the soft limits of the pools. It returns the limit for the runtime, and whether to
@@ -168,8 +185,8 @@ func (g *Governor) step(now time.Time, s sample) (limit int64, collect bool) {
 		g.budget.endOptional()
 	}
 	// The limits apply first, so that the client cannot replace its closed connections.
-	if fn := g.budget.shed.Load(); shed && fn != nil {
-		(*fn)()
+	if shed {
+		g.budget.shed()
 	}
 	// Caches that grew into freed memory would keep it exhausted.
 	g.fitCaches(now, free < 0 || exhausted)
@@ -198,12 +215,11 @@ func (g *Governor) mustShed(s sample) bool {
 	return !g.hasShed(g.cycleAt, shedEvery)
 }
 
-// killChild kills the largest child if the figure is exceeded, and the last collection found too
-// much live data. The broker keeps room only for the workers of tables, so the other children may
-// not fit.
+// killChild kills the largest child shortly before the figure is exceeded. The broker keeps room
+// only for the workers of tables, so the other children may not fit. It does not wait for a
+// collection, even if that would be enough: a child grows faster than the collector frees memory.
 func (g *Governor) killChild(now time.Time, s sample, killLargest func(bytesMin int64) bool) {
-	total := max(g.budget.total, CoveredMin)
-	if s.resident > total && 100*(s.live+s.outside) >= overloadPercent*total && killLargest(killedBytesMin) {
+	if g.bytesUntilReserve(s) < 0 && killLargest(killedBytesMin) {
 		g.killedAt.Store(&now)
 	}
 }
@@ -257,13 +273,13 @@ func (g *Governor) Problems(now time.Time) []problem.Problem {
 	}
 	if g.hasShed(now, overloadReported) {
 		found = append(found, problem.Problem{
-			Cause:  "memory nearly ran out in the last ten minutes. If a client had many Kafka connections, the broker closed most of them",
+			Cause:  "memory nearly ran out in the last ten minutes. If a client had many connections, the broker closed most of them",
 			Remedy: "find that client in the broker's log, and limit its connections; or raise the setting memory",
 		})
 	}
 	if last := g.killedAt.Load(); last != nil && now.Sub(*last) < overloadReported {
 		found = append(found, problem.Problem{
-			Cause:  "memory ran out in the last ten minutes, so the broker killed the process of a transform, a schema check or a filter",
+			Cause:  "memory nearly ran out in the last ten minutes, so the broker killed the process of a transform, a schema check or a filter",
 			Remedy: "deploy large transforms with less --memory, delete unused topics and groups, or raise the setting memory",
 		})
 	}

@@ -230,16 +230,27 @@ func TestOverloadShedsClientsUntilMemoryIsFree(t *testing.T) {
 	}
 }
 
-func TestChildIsKilledOnlyAboveTheFigure(t *testing.T) {
+func TestChildIsKilledBeforeTheFigureIsReached(t *testing.T) {
 	for s, want := range map[sample]bool{
-		{resident: 1030 * mib, live: 500 * mib, outside: 450 * mib}: true,
-		{resident: 1000 * mib, live: 500 * mib, outside: 450 * mib}: false,
-		{resident: 1030 * mib, live: 200 * mib, outside: 450 * mib}: false, // a collection is enough
+		{resident: 970 * mib, live: 500 * mib, outside: 450 * mib}: true,
+		{resident: 950 * mib, live: 500 * mib, outside: 450 * mib}: false,
+		{resident: 970 * mib, live: 200 * mib, outside: 450 * mib}: true, // a collection would come too late
 	} {
 		g, now, killed := NewGovernor(New(1<<30, nil)), time.Now(), false
 		g.killChild(now, s, func(int64) bool { killed = true; return true })
 		if reported := len(g.Problems(now)) > 0; killed != want || reported != want {
 			t.Errorf("%+v: killed is %t, and reported %t", s, killed, reported)
+		}
+	}
+}
+
+func TestChildrenCannotPassTheFigureBetweenTwoMeasurements(t *testing.T) {
+	for _, total := range []int64{CoveredMin, 4 << 30} {
+		g := NewGovernor(New(total, nil))
+		for s := (sample{}); g.bytesUntilReserve(s) >= 0; s.resident += mib {
+			if reached := s.resident + g.pauseAfter(s).Milliseconds()*growthBytesPerMs; reached > total {
+				t.Fatalf("from %d MiB, children reach %d of %d MiB", s.resident/mib, reached/mib, total/mib)
+			}
 		}
 	}
 }
