@@ -116,10 +116,11 @@ func (s *Server) getTable(w http.ResponseWriter, r *http.Request) {
 func (s *Server) freshened(r *http.Request, ident catalog.Ident) (*entry, error) {
 	// The first reading only says which topic to ask, so the cache can answer it. The reading after the
 	// commit shows whether the cache was right. The cache decides no refusal.
-	if cached, _ := s.cache.get(s.tableSeries(ident).dir); cached != nil && cached.metadata != nil && mayOnTable(r, Read, ident, cached) == nil {
-		if err := reservationOf(r.Context()).load(s.tableSeries(ident).dir, cached.bytes); err != nil {
-			return nil, err
-		}
+	cached, err := s.readableInCache(r, ident)
+	if err != nil {
+		return nil, err
+	}
+	if cached != nil {
 		known, late := s.freshen(r, ident, cached)
 		e, err := s.newest(r, ident, known)
 		if err == nil && e.record.Table == cached.record.Table && ownerOf(e.metadata) == ownerOf(cached.metadata) {
@@ -139,6 +140,16 @@ func (s *Server) freshened(r *http.Request, ident catalog.Ident) (*entry, error)
 		return nil, err
 	}
 	return s.newest(r, ident, known)
+}
+
+// readableInCache returns the cached table if the client may read it, or else nil.
+func (s *Server) readableInCache(r *http.Request, ident catalog.Ident) (*entry, error) {
+	dir := s.tableSeries(ident).dir
+	cached, _ := s.cache.get(dir)
+	if cached == nil || cached.metadata == nil || mayOnTable(r, Read, ident, cached) != nil {
+		return nil, nil
+	}
+	return reservationOf(r.Context()).loadCached(dir, cached)
 }
 
 // freshen calls Config.Freshen for the table as it was, which is nil if there was none. It returns
@@ -165,12 +176,14 @@ func (s *Server) freshen(r *http.Request, ident catalog.Ident, was *entry) (*ent
 
 // newest returns the table after freshen, which has returned known. Another table may have got the
 // name meanwhile, so it checks the right again.
-func (s *Server) newest(r *http.Request, ident catalog.Ident, known *entry) (*entry, error) {
+func (s *Server) newest(r *http.Request, ident catalog.Ident, known *entry) (_ *entry, err error) {
+	if known != nil {
+		if known, err = reservationOf(r.Context()).loadCached(s.tableSeries(ident).dir, known); err != nil {
+			return nil, err
+		}
+	}
 	if known == nil {
 		return s.allowed(r, ident, Read)
-	}
-	if err := reservationOf(r.Context()).load(s.tableSeries(ident).dir, known.bytes); err != nil {
-		return nil, err
 	}
 	return withRights(r, ident, known, Read)
 }

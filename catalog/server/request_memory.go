@@ -11,6 +11,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+	"weak"
 
 	"tidewater/catalog"
 	"tidewater/internal/clientnet"
@@ -267,6 +268,20 @@ func (p *reservation) load(name string, bytes int64) error {
 		p.tables[name] += n
 	}
 	return nil
+}
+
+// loadCached is load for an entry from the cache. It returns the entry, or nil if that was evicted
+// and freed meanwhile. The caller must keep no other reference during the call. Otherwise each
+// waiting request could keep a copy of its own, outside the cache and the room.
+func (p *reservation) loadCached(name string, e *entry) (*entry, error) {
+	if p == nil || e.bytes <= p.tables[name] {
+		return e, nil
+	}
+	bytes, cached := e.bytes, weak.Make(e)
+	if err := p.load(name, bytes); err != nil {
+		return nil, err
+	}
+	return cached.Value(), nil
 }
 
 // awaitTurn waits for one of the user's turns, which lasts until the answer is ready. The request

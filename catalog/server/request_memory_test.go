@@ -11,11 +11,15 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
+	"weak"
 
+	"github.com/apache/iceberg-go"
 	"github.com/apache/iceberg-go/table"
 
 	"tidewater/catalog"
 	"tidewater/internal/limit/fair"
+	"tidewater/internal/objstore"
 )
 
 func TestLoadedMetadataAreRefusedInAFullPool(t *testing.T) {
@@ -127,4 +131,56 @@ func TestUserLeavesRoomForALargeTable(t *testing.T) {
 	if got := takeAll("bob"); got < m.steps.Max()/5 {
 		t.Errorf("another user at the same address gets %d bytes", got)
 	}
+}
+
+func TestWaitingLoadKeepsNoEvictedTable(t *testing.T) {
+	for name, load := range map[string]func(*Server, *http.Request, catalog.Ident) (*entry, error){
+		"exists": func(s *Server, r *http.Request, ident catalog.Ident) (*entry, error) {
+			return s.allowed(r, ident, Describe)
+		},
+		"load": (*Server).freshened,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s, ident := serverWithLargeTable(t)
+			enter := func() (*http.Request, func()) {
+				ctx := context.WithValue(t.Context(), clientKey{}, openAccess{})
+				return s.memoryBudget.enter(httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, http.MethodGet, "/", nil), nil)
+			}
+			full, free := enter()
+			reservationOf(full.Context()).steps.Add(s.memoryBudget.steps.Max())
+			reservationOf(full.Context()).beyond.Add(1)
+			go func() {
+				r, leave := enter()
+				defer leave()
+				if e, err := load(s, r, ident); err != nil || e.metadata == nil {
+					t.Errorf("%s: after the wait: %v", name, err)
+				}
+			}()
+			synctest.Wait()
+			evicted := weak.Make(s.cache.entries[s.tableSeries(ident).dir])
+			s.cache.keep("another table", &entry{bytes: s.cache.memoryMax})
+			if runtime.GC(); evicted.Value() != nil {
+				t.Errorf("%s: the waiting request keeps the table", name)
+			}
+			free()
+			synctest.Wait()
+		})
+	}
+}
+
+// serverWithLargeTable has a table in its cache that needs more than a request's first step.
+func serverWithLargeTable(t *testing.T) (*Server, catalog.Ident) {
+	s, err := New(Config{Store: objstore.NewMem(time.Now), Root: "s3://lake", Freshen: func(context.Context, Load) (string, error) { return "", nil }})
+	if err != nil {
+		t.Fatal(err)
+	}
+	ident := catalog.Ident{Namespace: []string{"n"}, Name: "t"}
+	if err = s.createNamespace(t.Context(), ident.Namespace, nil); err == nil {
+		_, err = s.CreateTable(t.Context(), catalog.CreateRequest{Ident: ident, Properties: iceberg.Properties{"a": strings.Repeat("x", 1<<20)},
+			Schema: iceberg.NewSchema(0, iceberg.NestedField{ID: 1, Name: "a", Type: iceberg.PrimitiveTypes.String})})
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s, ident
 }

@@ -47,7 +47,11 @@ func (s *Server) current(ctx context.Context, ident catalog.Ident) (*entry, erro
 	}
 	if cached != nil && cached.record.Commit == r.Commit {
 		// Its client may read the answer long after the cache has dropped the table.
-		return cached, reservationOf(ctx).load(series.dir, cached.bytes)
+		if cached, err = reservationOf(ctx).loadCached(series.dir, cached); err != nil {
+			return &entry{record: r, fault: err}, err
+		} else if cached != nil {
+			return cached, nil
+		}
 	}
 	e, fault := &entry{}, r.corrupt
 	if r.holds(aTable) && fault == nil {
