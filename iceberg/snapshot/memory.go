@@ -14,13 +14,18 @@ const gatheredPools = 2
 // ReserveGathered reserves bytes for all that a commit has gathered file by file, until the step of
 // its job ends. Above the limit, the error wraps tablefile.ErrRefused, and names what.
 func ReserveGathered(ctx context.Context, what string, bytes int64) error {
+	return reserveGathered(ctx, what, "compact the table", bytes)
+}
+
+// reserveGathered is ReserveGathered with the remedy that its error names.
+func reserveGathered(ctx context.Context, what, remedy string, bytes int64) error {
 	job := turns.JobOf(ctx)
 	if job == nil {
 		return nil
 	}
 	if limit := max(gatheredPools*job.PoolBytes(), tablefile.DecodedMin); bytes > limit {
-		return fmt.Errorf("%w: the %s of one commit need more than %d MiB; compact the table, or raise the broker's setting memory",
-			tablefile.ErrRefused, what, limit>>20)
+		return fmt.Errorf("%w: the %s of one commit need more than %d MiB; %s, or raise the broker's setting memory",
+			tablefile.ErrRefused, what, limit>>20, remedy)
 	}
 	return turns.Keep(ctx, bytes)
 }

@@ -153,7 +153,7 @@ func (r *Rewriter) write(ctx context.Context, part *scan.Part, stay *rowSet, spe
 func (r *Rewriter) writeAny(ctx context.Context, part *scan.Part, spec *ice.PartitionSpec) ([]ice.DataFile, error) {
 	// Reserve before the schema is copied, because many tables can wait here.
 	fields := columns.CountFields(new(r.Into.Meta.CurrentSchema().AsStruct()))
-	if err := ReserveGathered(ctx, "columns", encoderBytes*int64(fields)); err != nil {
+	if err := reserveGathered(ctx, "columns", "drop unused columns", encoderBytes*int64(fields)); err != nil {
 		return nil, err
 	}
 	// The properties write.* could send the files to any folder, or make them take any amount of
