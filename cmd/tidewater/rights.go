@@ -41,6 +41,9 @@ func explainRefusal(c *cobra.Command, err error) error {
 	if !ofGroup && !errors.Is(err, kerr.TopicAuthorizationFailed) && !errors.Is(err, kerr.ClusterAuthorizationFailed) {
 		return err
 	}
+	if strings.Contains(err.Error(), "needs an ACL") {
+		return err // the broker has named the missing right, which need not be the usual one
+	}
 	right, ok := neededRights[subcommandOf(c)]
 	if !ok {
 		if right, ok = neededRights[subcommandOf(c.Parent())]; !ok {
