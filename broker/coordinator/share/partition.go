@@ -82,12 +82,18 @@ func (p *Partition) Fetch(ctx context.Context, want AcquireRequest) (given []Acq
 	defer p.end()
 	request := logio.ReadRequest{Offset: from, Isolation: g.Isolation, BytesMax: want.BytesMax, MinOne: want.MinOne, CurrentEpoch: p.epoch,
 		Reserve: want.Reserve}
-	if want.ReadCold != nil {
-		request.Bucket = logio.SkipBucket
-	}
-	read, err := p.log.Read(ctx, request)
-	if err == nil && read.Cold {
-		read, err = want.ReadCold(p.log, request, read.Offsets)
+	read, err := p.read(ctx, want, request)
+	// The log reserves nothing for a batch in its memory, but the answer gets a copy. The log can evict
+	// the batch during the wait, so drop it, and read again afterwards.
+	if n := int(read.Bytes[logio.FromMemory]); err == nil && n > want.BytesMax && want.Reserve != nil {
+		if read.Release != nil {
+			read.Release()
+		}
+		if read = (logio.ReadResult{}); !want.Reserve(ctx, n) {
+			return nil, nil, nil
+		}
+		request.Reserve = func(ctx context.Context, bytes int) bool { return bytes <= n || want.Reserve(ctx, bytes) }
+		read, err = p.read(ctx, want, request)
 	}
 	if errors.Is(err, logio.ErrOffsetOutOfRange) { // retention has deleted the offset; the next Fetch begins after it
 		return nil, nil, nil
@@ -97,10 +103,6 @@ func (p *Partition) Fetch(ctx context.Context, want AcquireRequest) (given []Acq
 	}
 	if read.Release != nil {
 		defer read.Release()
-	}
-	// The log reserves nothing for a batch in its memory, but the answer gets a copy.
-	if n := int(read.Bytes[logio.FromMemory]); n > want.BytesMax && want.Reserve != nil && !want.Reserve(ctx, n) {
-		return nil, nil, nil
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -114,6 +116,18 @@ func (p *Partition) Fetch(ctx context.Context, want AcquireRequest) (given []Acq
 		p.changes++ // the member has the records only while this leader leads
 	}
 	return given, pick(given, read), nil
+}
+
+// read reads from the log, and leaves records in the bucket to want.ReadCold.
+func (p *Partition) read(ctx context.Context, want AcquireRequest, request logio.ReadRequest) (logio.ReadResult, error) {
+	if want.ReadCold != nil {
+		request.Bucket = logio.SkipBucket
+	}
+	read, err := p.log.Read(ctx, request)
+	if err == nil && read.Cold {
+		return want.ReadCold(p.log, request, read.Offsets)
+	}
+	return read, err
 }
 
 // begin returns where to read. ok is false if there can be nothing for the member.

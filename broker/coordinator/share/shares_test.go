@@ -5,10 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"runtime"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
+	"weak"
 
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
@@ -57,6 +60,7 @@ func (m *memory) Read(_ context.Context, r logio.ReadRequest) (res logio.ReadRes
 	for _, b := range m.batches {
 		if b.NextOffset() > r.Offset {
 			res.Batches = append(res.Batches, b)
+			res.Bytes[logio.FromMemory] += int64(len(b))
 		}
 	}
 	return res, nil
@@ -477,5 +481,24 @@ func TestSessionEpochWraps(t *testing.T) {
 		if epoch == Opening {
 			s.sessions[a].epoch = math.MaxInt32 - 1
 		}
+	}
+}
+
+func TestFetchKeepsNoEvictedBatchWhileItWaitsForMemory(t *testing.T) {
+	m, leader := newMemory(Reset{Earliest: true})
+	m.append(t, 5)
+	reserved := 0
+	evict := func(_ context.Context, bytes int) bool {
+		evicted := weak.Make(&m.batches[0][0])
+		m.batches[0], reserved = slices.Clone(m.batches[0]), reserved+bytes
+		if runtime.GC(); evicted.Value() != nil {
+			t.Error("the waiting fetch keeps the batch")
+		}
+		return true
+	}
+	want := AcquireRequest{Member: "a", Records: 5, BatchSize: 100, BytesMax: 1, MinOne: true, Reserve: evict}
+	given, batches, err := openShare(t, leader(), m).Fetch(t.Context(), want)
+	if err != nil || len(given) != 1 || !slices.Equal(batches, m.batches[0]) || reserved != len(batches) {
+		t.Errorf("given %v with %d bytes, after reserving %d: %v", given, len(batches), reserved, err)
 	}
 }
