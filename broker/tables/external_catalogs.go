@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 
 	icetable "github.com/apache/iceberg-go/table"
 	"golang.org/x/sync/semaphore"
@@ -15,6 +16,7 @@ import (
 	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/commit"
 	"tidewater/iceberg/snapshot"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
 )
@@ -26,7 +28,13 @@ type externalCatalogs struct {
 	// publishing has room for the publications that may run at once, by catalog. So one that hangs
 	// stops no other. The runs that publish to none have the key "".
 	publishing map[string]*semaphore.Weighted
+	// loading has the turns of clients' loads. Each decodes metadata of its own, which are in no pool
+	// until the load returns.
+	loading *fair.Capped
 }
+
+// userLoadsMax limits the loads of one user in one external catalog.
+const userLoadsMax = 4
 
 func openExternalCatalogs(t *Tables) (*externalCatalogs, error) {
 	catalogs, err := external.Open(t.cfg.External)
@@ -34,7 +42,7 @@ func openExternalCatalogs(t *Tables) (*externalCatalogs, error) {
 	for _, e := range t.cfg.External {
 		publishing[e.Name] = semaphore.NewWeighted(publishingMax)
 	}
-	return &externalCatalogs{t: t, catalogs: catalogs, publishing: publishing}, err
+	return &externalCatalogs{t: t, catalogs: catalogs, publishing: publishing, loading: fair.NewTurns(math.MaxInt32, userLoadsMax)}, err
 }
 
 func (x *externalCatalogs) owner(topic record.TopicID) snapshot.Owner {
@@ -141,6 +149,12 @@ func (x *externalCatalogs) load(ctx context.Context, on server.Load) (*catalog.T
 	if _, err := t.freshen(ctx, topic, commit.Demand{User: on.User}); err != nil {
 		return nil, fmt.Errorf("%w: the table did not get its topic's newest records: %s", catalog.ErrUnavailable, err.Error())
 	}
+	// A catalog that hangs must not delay the user's loads in another one.
+	turn := x.loading.Reserve(ctx, fair.Client{User: on.User + " in " + t.cfg.Settings(topic).Iceberg.Catalog}, 1)
+	if turn == nil {
+		return nil, fmt.Errorf("%w: other loads of this user are still running; send fewer at a time", catalog.ErrUnavailable)
+	}
+	defer turn.Release()
 	v, err := x.loadTable(ctx, topic)
 	// The name of the dead letters follows from the table's real name, with its number.
 	if err == nil && on.Table != first {

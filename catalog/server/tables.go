@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"weak"
 
 	"github.com/apache/iceberg-go"
 	"github.com/apache/iceberg-go/table"
@@ -40,12 +41,13 @@ func (s *Server) current(ctx context.Context, ident catalog.Ident) (*entry, erro
 		return nil, err
 	}
 	series := s.tableSeries(ident)
-	cached, known := s.cache.get(series.dir)
+	found, known := s.cache.get(series.dir)
+	inCache := weak.Make(found) // the store can be slow, and the request has no room for the entry yet
 	r, err := series.latest(ctx, known.record)
 	if err != nil {
 		return nil, err
 	}
-	if cached != nil && cached.record.Commit == r.Commit {
+	if cached := inCache.Value(); cached != nil && cached.record.Commit == r.Commit {
 		// Its client may read the answer long after the cache has dropped the table.
 		if cached, err = reservationOf(ctx).loadCached(series.dir, cached); err != nil {
 			return &entry{record: r, fault: err}, err
