@@ -7,5 +7,6 @@
 // A handler that checks logins calls LoggedIn, which counts the connection toward the user's share.
 //
 // Run is the server's loop; the goroutines of connections are those of net/http. Each request has
-// a further one. meteredConn counts the memory of headers; its lock comes before that of fair.Limit.
+// a further one. meteredConn counts the memory of headers; its lock comes before that of
+// fair.Limit.
 package httpserver

@@ -77,7 +77,7 @@ func (b *Budget) Exhausted() bool { return b != nil && b.exhausted.Load() }
 // of all pools. Memory is then also Exhausted. It takes no lock, and is false without a Governor.
 func (b *Budget) Overloaded() bool { return b != nil && b.overloaded.Load() }
 
-// OnOverload adds a function that ends the requests of the largest client of one server. The Governor
+// OnOverload adds a function that ends the requests of one server's largest client. The Governor
 // calls all again if the next collection shows that this was not enough. None may wait for I/O.
 func (b *Budget) OnOverload(shed func()) {
 	if b != nil {
