@@ -17,7 +17,7 @@ const (
 
 var errConsoleBusy = refuse(http.StatusTooManyRequests, "The console is busy with other requests. Close some of its tabs, and try again.")
 
-// listing limits a page that loads all groups, offsets, transactions or views to show a few. It
+// listing limits a page that loads all groups, offsets, transactions, transforms or views. It
 // learns their size only when it has them, so it cannot reserve memory.
 func listing(h handler) handler {
 	return func(v *pageRequest) error {

@@ -24,7 +24,7 @@ const transformRowsMax = 100
 var stateTones = map[string]string{api.Running: "ok", api.Paused: "warn", api.Stopped: "bad"}
 
 func (c *Console) transformRoutes() {
-	c.handle("GET /transforms", transformsPage)
+	c.handle("GET /transforms", listing(transformsPage))
 	c.handle("GET /transform", transformPage)
 	c.handle("POST /transform", controlTransform)
 	c.handle("GET /transform/edit", transformEditor)
