@@ -12,6 +12,7 @@ import (
 	"tidewater/internal/clientnet"
 	"tidewater/internal/limit/connlimit"
 	"tidewater/internal/limit/fair"
+	"tidewater/internal/limit/handshake"
 	"tidewater/internal/observe/loglimit"
 )
 
@@ -44,6 +45,9 @@ const (
 	// silentAfter is how long a client may keep the broker waiting for its login while others wait for
 	// a connection.
 	silentAfter = time.Second
+	// While more than one in queuedShare of the connections without a login wait for a turn at TLS,
+	// the address with most of them replaces none.
+	queuedShare = 32
 	// A login may take loginHalves times Config.HalfTimeout.
 	loginHalves = 2
 )
@@ -120,7 +124,7 @@ func (cs *connections) replaceLogin(who fair.Client) bool {
 // surplusLogin returns the connection that gives way to a client. The caller holds mu.
 func (cs *connections) surplusLogin(who fair.Client, now time.Time) *conn {
 	for _, c := range cs.loggingIn {
-		if since := c.awaited.Load(); since != 0 && now.UnixNano()-since > int64(silentAfter) && c.pendingShare.Excessive() {
+		if c.silentFor(now) > silentAfter && c.pendingShare.Excessive() {
 			return c
 		}
 	}
@@ -129,12 +133,43 @@ func (cs *connections) surplusLogin(who fair.Client, now time.Time) *conn {
 	// most of the places replaces only its own connections.
 	half := len(cs.loggingIn) / 2
 	hasMost := cs.pending.UsedBy(who) > int64(half)
+	// If hellos arrive faster than TLS answers them, the rotation would close each connection before
+	// its turn, and no login from that address would end. A refusal slows the rotation to the pace of
+	// TLS, and a client that retries soon gets a place that lasts.
+	if hasMost && cs.queuedHandshakes() > len(cs.loggingIn)/queuedShare {
+		return nil
+	}
 	for _, c := range cs.loggingIn[half:] {
 		if !hasMost || clientnet.Of(c.ip) == clientnet.Of(who.Address) {
 			return c
 		}
 	}
 	return nil
+}
+
+// silentFor returns how long the client has kept its login waiting. A wait for a turn at TLS does
+// not count.
+func (c *conn) silentFor(now time.Time) time.Duration {
+	since := c.awaited.Load()
+	secure, ok := c.nc.(*handshake.Conn)
+	switch {
+	case since == 0 || ok && secure.Queued():
+		return 0
+	case ok:
+		since = max(since, secure.LastTurn())
+	}
+	return time.Duration(now.UnixNano() - since)
+}
+
+// queuedHandshakes counts the connections without a login that wait for a turn at TLS. The caller
+// holds mu.
+func (cs *connections) queuedHandshakes() (n int) {
+	for _, c := range cs.loggingIn {
+		if secure, ok := c.nc.(*handshake.Conn); ok && secure.Queued() {
+			n++
+		}
+	}
+	return n
 }
 
 // releasePending frees the place of a connection in pending, if it has one. The caller holds mu.

@@ -9,6 +9,7 @@ import (
 	"math"
 	"net"
 	"net/netip"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -344,5 +345,41 @@ func TestUserChangesOnePolicyAtATime(t *testing.T) {
 	c.handle(&exchange{api: &api{changes: true, handle: handle}, request: request{from: c, msg: msg}}, t.Context(), t.Context())
 	if !waits || s.limits.policies.Used() != 0 {
 		t.Errorf("a second change waits: %v; %d turns are left", waits, s.limits.policies.Used())
+	}
+}
+
+// Hellos from one address arrive faster than TLS answers them. Shows that a connection which waits
+// for its turn counts neither as silent nor as surplus, so that its login can end.
+func TestQueuedHandshakesKeepTheirPlaces(t *testing.T) {
+	const places = 10
+	cert := handshaketest.Certificate(t)
+	gate := handshaketest.Guard(&cert)
+	w := guardedWith(t, nil, func(c *Config) {
+		c.Listeners[0].TLS, c.HalfTimeout = &tls.Config{Certificates: []tls.Certificate{cert}}, testwait.Max
+		c.ConnectionsMax = (places + runtime.GOMAXPROCS(0)) * pendingShare
+	})
+	var clients sync.WaitGroup
+	var finished atomic.Int64
+	pending := w.conns.pending
+	for n := int64(1); w.Stats().Refused == 0; n++ {
+		clients.Go(func() {
+			if nc, err := tls.Dial("tcp", w.Addr().String(), &tls.Config{InsecureSkipVerify: true}); err == nil {
+				finished.Add(1)
+				nc.Close()
+			}
+		})
+		until(t, "the hello waits, or is refused", func() bool {
+			return w.Stats().Refused > 0 || pending.Used() == n && int64(w.cfg.Handshakes.Waiting()+w.cfg.Handshakes.Max()) >= n
+		})
+	}
+	w.conns.mu.Lock()
+	admitted, newest := len(w.conns.loggingIn), w.conns.loggingIn[len(w.conns.loggingIn)-1]
+	if surplus := w.conns.surplusLogin(newest.counted.Load().client, time.Now()); surplus != nil || newest.silentFor(time.Now().Add(time.Hour)) != 0 {
+		t.Error("a queued handshake would give way")
+	}
+	w.conns.mu.Unlock()
+	gate.Open()
+	if clients.Wait(); finished.Load() != int64(admitted) {
+		t.Errorf("%d of %d admitted handshakes have ended", finished.Load(), admitted)
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"errors"
 	"net"
 	"runtime"
+	"sync/atomic"
 	"time"
 
 	"tidewater/internal/clientnet"
@@ -52,6 +53,9 @@ type turnConn struct {
 	share   fair.Share
 	joined  bool // share is in use
 	ended   bool
+
+	queued   atomic.Bool  // see Conn.Queued
+	lastTurn atomic.Int64 // see Conn.LastTurn
 }
 
 // end ends the turns: from now on, c only passes calls on.
@@ -79,9 +83,12 @@ func (c *turnConn) Read(b []byte) (int, error) {
 	}
 	ctx, stop := context.WithTimeout(c.life, turnWait)
 	defer stop()
+	c.queued.Store(true)
+	defer c.queued.Store(false)
 	if got, _ := c.share.Take(ctx, 1, 1); got == 0 {
 		return 0, errBusy
 	}
+	c.lastTurn.Store(time.Now().UnixNano())
 	return n, err
 }
 
