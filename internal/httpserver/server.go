@@ -103,8 +103,8 @@ func Open(cfg Config) (*Server, error) {
 
 // shed is the last resort when the broker's measured memory nears its limit.
 func (s *Server) shed() {
-	if client, closed := s.limit.Shed(); closed > 0 {
-		s.cfg.Log.Warn("memory is nearly full; closed HTTP connections of the client that has the most",
+	if client, closed := s.limit.Shed(time.Now()); closed > 0 {
+		s.cfg.Log.Warn("memory is nearly full; closed HTTP connections of the client with the most requests",
 			"server", s.cfg.Name, "client", client, "closed", closed)
 	}
 }

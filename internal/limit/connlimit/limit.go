@@ -21,6 +21,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"time"
 
 	"tidewater/internal/clientnet"
 )
@@ -38,6 +39,10 @@ const (
 
 // ExhaustedMax is how many connections a client can reach while memory is exhausted.
 const ExhaustedMax = 64
+
+// A few waiting requests can fill the memory, if each keeps something large. So Shed leaves a client
+// only ExhaustedMax / slowLoad requests that have run for slowAfter.
+const slowLoad, slowAfter = 32, time.Second
 
 // Config describes a Limit.
 type Config struct {
@@ -83,12 +88,13 @@ type Conn struct {
 	nc    net.Conn
 	from  netip.Prefix
 
-	class   Class
-	user    string
-	whole   *account // of the client
-	part    *account // of the client at this address
-	busy    bool
-	evicted bool
+	class     Class
+	user      string
+	whole     *account // of the client
+	part      *account // of the client at this address
+	busy      bool
+	busySince time.Time
+	evicted   bool
 }
 
 // New returns a limit without connections.
@@ -145,21 +151,28 @@ func (c *Conn) replaceOwn() {
 	}
 }
 
-// Shed closes connections of the client that has the most, until it has ExhaustedMax. Busy ones go
-// first, because their requests hold memory. Trusted clients do not count. It returns the user or
-// the address of that client, and how many connections it has closed.
-func (l *Limit) Shed() (client string, closed int) {
+// Shed closes connections of the client with the highest load, until that is ExhaustedMax. A
+// connection counts once, or slowLoad times if it has been busy for slowAfter. Such connections go
+// first, and idle ones last. Trusted clients do not count. Shed returns the user or the address of
+// that client, and how many connections it has closed.
+func (l *Limit) Shed(now time.Time) (client string, closed int) {
 	l.mu.Lock()
-	largest := &account{}
+	largest, loads := &account{}, map[*account]int{}
 	for _, c := range l.conns {
-		if c.class != Trusted && c.whole.conns > largest.conns {
+		if c.class == Trusted {
+			continue
+		}
+		if loads[c.whole] += c.load(now); loads[c.whole] > loads[largest] {
 			largest = c.whole
 		}
 	}
 	var out []*Conn
 	for _, busy := range []bool{true, false} {
-		for _, c := range slices.Clone(l.conns) {
-			if c.whole == largest && c.busy == busy && largest.conns > ExhaustedMax {
+		own := slices.DeleteFunc(slices.Clone(l.conns), func(c *Conn) bool { return c.whole != largest || c.busy != busy })
+		slices.SortStableFunc(own, func(a, b *Conn) int { return b.load(now) - a.load(now) })
+		for _, c := range own {
+			if loads[largest] > ExhaustedMax {
+				loads[largest] -= c.load(now)
 				out = append(out, c)
 				l.remove(c)
 			}
@@ -170,6 +183,13 @@ func (l *Limit) Shed() (client string, closed int) {
 		_ = c.nc.Close()
 	}
 	return cmp.Or(largest.user, largest.from.String()), len(out)
+}
+
+func (c *Conn) load(now time.Time) int {
+	if c.busy && now.Sub(c.busySince) >= slowAfter {
+		return slowLoad
+	}
+	return 1
 }
 
 // surplus returns the connection that has to go for a new one, which is counted already.
@@ -202,7 +222,7 @@ func (c *Conn) before(older *Conn) bool {
 func (c *Conn) SetBusy(busy bool) {
 	c.limit.mu.Lock()
 	defer c.limit.mu.Unlock()
-	c.busy = busy
+	c.busy, c.busySince = busy, time.Now()
 }
 
 // Identify says who the client is, after a login.

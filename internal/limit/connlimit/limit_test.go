@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"slices"
 	"testing"
+	"time"
 )
 
 // fakeConn is a connection from an address.
@@ -137,7 +138,7 @@ func TestExhaustedMemoryLimitsEachClient(t *testing.T) {
 }
 
 func TestShedClosesBusyConnectionsOfTheLargestClient(t *testing.T) {
-	w := &world{Limit: New(Config{Max: 1000})}
+	w, began := &world{Limit: New(Config{Max: 1000})}, time.Now()
 	for i := range 400 {
 		c := w.enter(0, Stranger)
 		switch {
@@ -150,16 +151,37 @@ func TestShedClosesBusyConnectionsOfTheLargestClient(t *testing.T) {
 			c.SetBusy(i >= 390)
 		}
 	}
-	if client, closed := w.Shed(); client != "eve" || closed != 110-ExhaustedMax || w.open != 400-closed {
+	if client, closed := w.Shed(began); client != "eve" || closed != 110-ExhaustedMax || w.open != 400-closed {
 		t.Errorf("closed %d connections of %s, and %d are open", closed, client, w.open)
 	}
 	if slices.ContainsFunc(w.conns, func(c *Conn) bool { return c.busy }) {
 		t.Error("a busy connection stays")
 	}
-	if client, _ := w.Shed(); client != "bob" {
+	if client, _ := w.Shed(began); client != "bob" {
 		t.Errorf("the second client is %s", client)
 	}
-	if _, closed := w.Shed(); closed != 0 {
+	if _, closed := w.Shed(began); closed != 0 {
 		t.Errorf("closed %d connections of a client with %d", closed, ExhaustedMax)
+	}
+}
+
+// Twenty requests that wait can keep a gigabyte. Shows that they end, although another client has
+// more connections, and that quick requests go on.
+func TestShedEndsAFewSlowRequests(t *testing.T) {
+	w, began := &world{Limit: New(Config{Max: 1000})}, time.Now()
+	for i := range 80 {
+		c := w.enter(0, Stranger)
+		if i < 60 {
+			c.Identify("bob", User)
+			continue
+		}
+		c.Identify("eve", User)
+		c.SetBusy(true)
+	}
+	if _, closed := w.Shed(began); closed != 0 {
+		t.Errorf("closed %d connections with quick requests", closed)
+	}
+	if client, closed := w.Shed(time.Now().Add(slowAfter)); client != "eve" || closed != 18 {
+		t.Errorf("closed %d connections of %s, want 18 of eve", closed, client)
 	}
 }
