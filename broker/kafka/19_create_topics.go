@@ -105,6 +105,9 @@ func (s *Server) createTopic(ctx context.Context, r *request, t kmsg.CreateTopic
 		if c.Value == nil {
 			return refuse(kerr.InvalidConfig, fmt.Sprintf("%s has no value", c.Name))
 		}
+		if err := checkValueLength(c.Name, *c.Value); err != nil {
+			return err
+		}
 		spec.Configs[c.Name] = *c.Value
 	}
 	var made *cluster.Topic

@@ -50,6 +50,9 @@ func (s *Server) replaceConfigs(ctx context.Context, r *request, res kmsg.AlterC
 		if _, twice := props[c.Name]; twice {
 			return refuse(kerr.InvalidRequest, fmt.Sprintf("%s is in the request more than once", c.Name))
 		}
+		if err := checkValueLength(c.Name, *c.Value); err != nil {
+			return err
+		}
 		props[c.Name] = *c.Value
 	}
 	switch res.ResourceType {

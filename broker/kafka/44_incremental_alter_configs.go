@@ -60,6 +60,9 @@ func (s *Server) changeConfigs(ctx context.Context, r *request, res kmsg.Increme
 		case c.Value != nil:
 			op.Value = *c.Value
 		}
+		if err := checkValueLength(c.Name, op.Value); err != nil {
+			return err
+		}
 		named[c.Name] = true
 		ops = append(ops, op)
 	}

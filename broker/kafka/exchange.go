@@ -152,6 +152,7 @@ func (c *conn) decode(ctx context.Context, h header, body []byte) (msg kmsg.Requ
 		held.release()
 		return nil, held, fmt.Errorf("%w: body of %s v%d: %v", errMalformed, apiName(h.key), h.version, err)
 	}
+	cutLongValues(msg)
 	return msg, held, nil
 }
 

@@ -39,6 +39,7 @@ type field struct {
 //	p           the number of a partition, 4 bytes
 //	s y         string, bytes; either may be null
 //	g           the name of a group or transaction to describe, a string
+//	v           a string that may exceed 32,767 bytes in flexible versions; the caller limits it
 //	t           the tags that end a struct which is never null
 //	[ … ]       array of plain values
 //	{ … }       array of structs, each with tags at its end in flexible versions
@@ -114,6 +115,8 @@ func (w *walk) field(f *field) {
 		w.Span(16)
 	case 's', 'g', 'y':
 		w.Span(w.length(f.kind != 'y'))
+	case 'v':
+		w.Span(w.length(!w.flexible))
 	case 't':
 		w.tags(nil)
 	case '[', '{':
