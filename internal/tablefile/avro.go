@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 )
 
 // An Avro file is checked and edited in its binary form. Decoding it into values and encoding those
@@ -20,9 +21,11 @@ const (
 	// What the library needs to hold an entry of a manifest or list, a record, a string and any other
 	// value, in bytes and roughly.
 	entryCost, recordCost, stringCost, valueCost = 512, 16, 16, 8
-	// An item of a list costs at least itemCostMin: the library allocates a pair of statistics also
-	// for an empty one.
-	itemCostMin = 40
+	// An item of a list costs at least itemCostMin, or boundCostMin if it is a bound: the library
+	// allocates a pair of statistics also for an empty one. It later copies each list into a map, in
+	// which a bound costs boundInMapCost more. Go rounds the size of a map up, so the real memory can
+	// be 60% above these costs.
+	itemCostMin, boundCostMin, boundInMapCost = 40, 56, 24
 	// Each partition value is in two maps, and costs partitionCost more.
 	partitionCost = 128
 	// entryCostMax limits one decoded entry. Statistics of 10,000 columns take a quarter of it.
@@ -305,11 +308,15 @@ func (w *walker) value(n *node) {
 func (w *walker) array(n *node) {
 	w.list = n.path
 	start, items := len(w.out), int64(0)
+	costMin, inMap := int64(itemCostMin), int64(0)
+	if strings.HasSuffix(n.path, "_bounds") {
+		costMin, inMap = boundCostMin, boundInMapCost
+	}
 	for count := w.count(); count > 0 && w.err == nil; count = w.count() {
 		for ; count > 0 && w.err == nil; count-- {
-			least := w.cost + itemCostMin
+			least := w.cost + costMin
 			w.value(n.parts[0])
-			w.cost, items = max(w.cost, least), items+1
+			w.cost, items = max(w.cost, least)+inMap, items+1
 		}
 	}
 	if items > 0 {

@@ -112,7 +112,11 @@ func (b *Budget) Open(ctx context.Context, file []byte) (*Manifest, error) {
 // OpenReserved is Open for a turns.Job that opens one file at a time. A large file grows memory,
 // which the caller releases. It does not also wait for other large files, whose readers may wait
 // for the job's pool. The entries of all files of b stay reserved until the job's step ends.
+// If they are many, the error can also be ErrOverloaded.
 func (b *Budget) OpenReserved(ctx context.Context, file []byte, memory *turns.Reservation) (*Manifest, error) {
+	if b.size-b.left.Load() > turns.SmallBytes && turns.JobOf(ctx).Overloaded() {
+		return nil, ErrOverloaded
+	}
 	m, err := b.open(file, func() (func(), error) {
 		return func() {}, memory.Grow(ctx, int64(len(file)+3*b.plainMax)) // a block, its edited copy, and the result
 	})
@@ -155,8 +159,10 @@ func (b *Budget) open(file []byte, admit func() (release func(), err error)) (*M
 }
 
 func (b *Budget) plain(c *container, bytesMax int) ([]byte, error) {
-	// Entries keep names from their file's schema, and a list can name one file many times.
-	schemaCost := int64(len(c.schema.text))
+	// Entries keep names from their file's schema, and a map of the fields in its partition spec. A
+	// list can name one file many times.
+	const specCopies = 2
+	schemaCost := int64(len(c.schema.text) + specCopies*len(c.header["partition-spec"]))
 	costMax := max(b.left.Load()-schemaCost, 0)
 	var header [][2]string
 	keys := []string{"format-version", "content", "partition-spec", "partition-spec-id", "schema-id"}
