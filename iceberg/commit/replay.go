@@ -158,6 +158,10 @@ func (r *letterReplay) step(ctx context.Context, retry bool) (report maintain.Re
 	if err != nil || len(parts) == 0 {
 		return report, err
 	}
+	// The step keeps these parts while it lists the topic's table, which can take as much memory.
+	if parts, err = scan.Bare(parts); err != nil {
+		return report, err
+	}
 	defer r.memory.Release()
 	moved, err := r.withRows(ctx, letters, parts)
 	if err != nil {

@@ -32,6 +32,14 @@ func reserveMatches(ctx context.Context, matches int) error {
 	return turns.Keep(ctx, bytes)
 }
 
+// mustEnd returns an error if a listing has to end: with ctx, or because memory nearly ran out.
+func mustEnd(ctx context.Context) error {
+	if turns.JobOf(ctx).Overloaded() {
+		return tablefile.ErrOverloaded
+	}
+	return ctx.Err()
+}
+
 // BareParts returns the wanted parts with only what a read of their rows needs. Their entries have
 // no statistics or partition values, which can take megabytes. It calls reserve with the memory
 // that each part adds.
@@ -49,6 +57,15 @@ func (t *Table) BareParts(ctx context.Context, wanted func(*Part) bool, reserve 
 		return reserve(bytes)
 	})
 	return parts, err
+}
+
+// Bare returns copies of parts, like those of BareParts.
+func Bare(parts []*Part) (bare []*Part, err error) {
+	bare, copies := make([]*Part, len(parts)), map[*entry]*entry{}
+	for i := 0; err == nil && i < len(parts); i++ {
+		bare[i], _, err = barePart(parts[i], copies)
+	}
+	return bare, err
 }
 
 // barePart copies a part for BareParts. copies has the delete files that earlier calls have copied.

@@ -206,7 +206,7 @@ func (t *Table) manifests(io iceio.IO) ([]ice.ManifestFile, error) {
 // eachEntry calls fn with the live files of a manifest.
 func (t *Table) eachEntry(ctx context.Context, io iceio.IO, m ice.ManifestFile, fn func(*entry) error) error {
 	for listed, err := range manifestfile.Entries(io, t.Metadata, m) {
-		if err := cmp.Or(err, ctx.Err()); err != nil {
+		if err := cmp.Or(err, mustEnd(ctx)); err != nil {
 			return fmt.Errorf("read manifest %s: %w", m.FilePath(), err)
 		}
 		e, err := t.entryOf(m, listed)
@@ -283,7 +283,7 @@ func (t *Table) match(ctx context.Context, data, deletes []*entry) (parts []*Par
 	slices.SortStableFunc(data, func(a, b *entry) int { return cmp.Compare(a.FilePath(), b.FilePath()) })
 	for _, e := range data {
 		p, err := m.part(e)
-		if err := cmp.Or(ctx.Err(), err); err != nil {
+		if err := cmp.Or(mustEnd(ctx), err); err != nil {
 			return nil, err
 		}
 		if err := reserveMatches(ctx, m.matches); err != nil {
