@@ -40,8 +40,8 @@ func (s *state) nameFree(name string, id record.TopicID) error {
 	if s.v.names[name] != nil {
 		return fmt.Errorf("%w: %s", ErrTopicExists, name)
 	}
-	if other, taken := s.plain[plainName(name)]; taken {
-		return fmt.Errorf("%w: %s and the topic %s differ only in '.' and '_'", ErrInvalidTopicName, name, s.v.topics[other].Name)
+	if _, taken := s.plain[plainName(name)]; taken { // the client may have no right to see that topic
+		return fmt.Errorf("%w: %s collides with a topic whose name differs only in '.' and '_'; choose another name", ErrInvalidTopicName, name)
 	}
 	if s.v.topics[id] != nil || s.v.deletions[id] != nil || id.IsZero() {
 		return fmt.Errorf("%w: topic id %s is taken", ErrInvalidRequest, id)

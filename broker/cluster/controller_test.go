@@ -58,7 +58,8 @@ func TestCreateTopicRefuses(t *testing.T) {
 		t.Errorf("%d commands were proposed for refused topics", len(raft.entries)-before)
 	}
 	// The collision of '.' and '_' is found when the command is applied.
-	if _, err := c.CreateTopic(context.Background(), TopicSpec{Name: "a_b", Partitions: 1, ReplicationFactor: 1}, false); !errors.Is(err, ErrInvalidTopicName) {
+	if _, err := c.CreateTopic(context.Background(), TopicSpec{Name: "a_b", Partitions: 1, ReplicationFactor: 1}, false); !errors.Is(err, ErrInvalidTopicName) ||
+		strings.Contains(err.Error(), "a.b") { // the client may not be allowed to see that name
 		t.Errorf("create a_b beside a.b: got %v", err)
 	}
 }
