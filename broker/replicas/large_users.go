@@ -142,6 +142,7 @@ type limitedDisk struct {
 	burst *userBursts
 	// ofRefused has the partitions to which a refused user has written. It is nil for other brokers.
 	ofRefused map[record.PartitionID]bool
+	owedBytes int64 // 0 for other brokers
 }
 
 // userBursts counts what users have sent to another broker's disk since its last report.
@@ -276,7 +277,7 @@ func (ps *Set) addOwnDisks(l *largeUsers, reports *cluster.FullDisks) {
 				}
 			}
 		}
-		l.disks = append(l.disks, limitedDisk{UserLimit: limit, node: ps.cfg.Node, ofRefused: writtenBy(limit.Refused, writers)})
+		l.disks = append(l.disks, limitedDisk{UserLimit: limit, node: ps.cfg.Node, ofRefused: writtenBy(limit.Refused, writers), owedBytes: d.Owed()})
 		small := (&diskSpace{total: total}).bound(smallUserShare, smallUserBytesMax)
 		limit.Refused = maps.Clone(limit.Refused)
 		maps.DeleteFunc(limit.Refused, func(_ string, bytes int64) bool { return bytes <= small })
@@ -346,7 +347,12 @@ func (l *largeUsers) problems() (out []problem.Problem) {
 		}
 		users := slices.SortedFunc(maps.Keys(d.Refused), func(a, b string) int { return cmp.Compare(d.Refused[b], d.Refused[a]) })
 		for _, user := range users[:min(len(users), namedMax)] {
-			out = append(out, problem.Problem{Cause: d.describe(user), Remedy: largeUserRemedy})
+			p := problem.Problem{Cause: d.describe(user), Remedy: largeUserRemedy}
+			if owed := d.owedBytes >> 20; owed > 0 { // or the operator would find a disk with much free space
+				p.Cause += fmt.Sprintf(". %d MiB of its free space are owed to the journal, partitions, groups and transactions of all users", owed)
+				p.Remedy += ". Deleting unused topics and groups of any user also helps"
+			}
+			out = append(out, p)
 		}
 	}
 	return out

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -75,6 +76,10 @@ func TestOnlyTheBrokerOfADiskReportsItsRefusedUser(t *testing.T) {
 	limit := cluster.UserLimit{Refused: map[string]int64{"eve": 1 << 30}}
 	l := &largeUsers{self: 2, disks: []limitedDisk{{UserLimit: limit, node: 1}, {UserLimit: limit, node: 2}}}
 	if got := l.problems(); len(got) != 1 || got[0].Cause != l.disks[1].describe("eve") {
+		t.Errorf("got %v", got)
+	}
+	l.disks[1].owedBytes = 300 << 20
+	if got := l.problems(); !strings.Contains(got[0].Cause, "300 MiB of its free space are owed") {
 		t.Errorf("got %v", got)
 	}
 }
