@@ -20,6 +20,24 @@ const piecePartitionsMax = 32
 // encoderBytes is the memory that the library takes to write a column, however few values it has.
 const encoderBytes = 40 << 10
 
+// withoutLongBounds returns the properties that keep long values out of manifest entries. The
+// library truncates the bounds of strings and binary values, but not those of fixed ones. It writes
+// none for nested fields.
+func withoutLongBounds(schema *ice.Schema) ice.Properties {
+	const boundBytesMax = 16 // as for a binary value
+	properties := ice.Properties{}
+	escaped, err := ice.SanitizeColumnNames(schema) // the library looks for these names
+	if err != nil {
+		return properties // it fails with the same error, and writes no file
+	}
+	for _, f := range escaped.Fields() {
+		if fixed, ok := f.Type.(ice.FixedType); ok && fixed.Len() > boundBytesMax {
+			properties[icetable.MetricsModeColumnConfPrefix+"."+f.Name] = "counts"
+		}
+	}
+	return properties
+}
+
 // pieceWriter passes rows to the Iceberg library in pieces of about bytesMax. The library keeps a
 // file in memory, with a page for each column. Only its input limits their sum.
 //

@@ -23,7 +23,7 @@ import (
 
 func newPieceWriter(t *testing.T, sc *ice.Schema, by ...ice.PartitionField) *pieceWriter {
 	t.Helper()
-	meta, err1 := icetable.NewMetadata(sc, new(ice.NewPartitionSpec(by...)), icetable.UnsortedSortOrder, "s3://lake/t", nil)
+	meta, err1 := icetable.NewMetadata(sc, new(ice.NewPartitionSpec(by...)), icetable.UnsortedSortOrder, "s3://lake/t", withoutLongBounds(sc))
 	layout, err2 := icetable.SchemaToArrowSchema(sc, nil, true, false)
 	if err := errors.Join(err1, err2); err != nil {
 		t.Fatal(err)
@@ -89,6 +89,28 @@ func TestRewriteRefusesLongPartitionValues(t *testing.T) {
 	by := ice.PartitionField{SourceIDs: []int{1}, FieldID: 1000, Name: "s", Transform: ice.IdentityTransform{}}
 	if _, err := writePieces(t, `{"s": "`+strings.Repeat("a", 60<<10)+`"}`, by); !errors.Is(err, tablefile.ErrRefused) {
 		t.Errorf("got %.200v", err)
+	}
+}
+
+// MemoryBytes counts a fixed size for each column, and a manifest has thousands of entries.
+func TestRewriteKeepsLongValuesOutOfEntries(t *testing.T) {
+	w := newPieceWriter(t, ice.NewSchema(0, ice.NestedField{ID: 1, Name: "a.b", Type: ice.FixedTypeOf(3000)},
+		ice.NestedField{ID: 2, Name: "c", Type: ice.PrimitiveTypes.Binary}, ice.NestedField{ID: 3, Name: "d", Type: ice.PrimitiveTypes.String},
+		ice.NestedField{ID: 4, Name: "e", Type: &ice.StructType{FieldList: []ice.NestedField{{ID: 5, Name: "f", Type: ice.FixedTypeOf(3000)}}}}))
+	row := fmt.Sprintf(`[{"a.b": %[1]q, "c": %[1]q, "d": %[1]q, "e": {"f": %[1]q}}]`, strings.Repeat("a", 4000)) // 3,000 bytes in Base64
+	b, _, err := array.RecordFromJSON(memory.DefaultAllocator, w.layout, strings.NewReader(row))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(w.add(t.Context(), b), w.flush(t.Context())); err != nil || len(w.files[0].ValueCounts()) != 4 {
+		t.Fatalf("the file lacks counts: %v", err)
+	}
+	for _, bounds := range []map[int][]byte{w.files[0].LowerBoundValues(), w.files[0].UpperBoundValues()} {
+		for id, bound := range bounds {
+			if len(bound) > 16 {
+				t.Errorf("field %d has a bound of %d bytes", id, len(bound))
+			}
+		}
 	}
 }
 

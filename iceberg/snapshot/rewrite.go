@@ -159,7 +159,8 @@ func (r *Rewriter) writeAny(ctx context.Context, part *scan.Part, spec *ice.Part
 	// The properties write.* could send the files to any folder, or make them take any amount of
 	// memory.
 	settings := slices.DeleteFunc(slices.Sorted(maps.Keys(r.Into.Meta.Properties())), func(key string) bool { return !strings.HasPrefix(key, "write.") })
-	updates := []icetable.Update{icetable.NewRemovePropertiesUpdate(settings)}
+	updates := []icetable.Update{icetable.NewRemovePropertiesUpdate(settings),
+		icetable.NewSetPropertiesUpdate(withoutLongBounds(r.Into.Meta.CurrentSchema()))}
 	// Arrow sorts in goroutines that do not recover from a panic. The rows keep their order instead.
 	updates = append(updates, icetable.NewAddSortOrderUpdate(new(icetable.UnsortedSortOrder)), icetable.NewSetDefaultSortOrderUpdate(-1))
 	// By the file's own spec all its rows are in one partition, so each piece becomes one file.
