@@ -13,16 +13,10 @@ hostile: build ## an ordinary user attacks a secured broker; other clients must 
 	$(GO) build -o bin/hostile ./test/faults/hostile
 	bin/hostile -binary bin/tidewater -time $(or $(TIME),1m) -seed $(or $(SEED),1)
 
-planted: ## the simulation on builds that are broken on purpose: each fault and the seed that caught it
-	@mkdir -p bin
-	@$(GO) test -count=1 -timeout 90m -v -run 'Planted|Caught|Storm' ./test/sim >bin/planted.log 2>&1 || { cat bin/planted.log; exit 1; }
-	@sed -n 's/.*planted: //p' bin/planted.log | awk -F'\t' '{ printf "%-52s seed %-3d %s\n", $$1, $$2, $$3 } END { print NR " planted faults, all caught" }'
-
-e2e: build ## the same road with kcat, librdkafka, the Java client, PyIceberg and DuckDB; Kafka's operator tools on three brokers
+e2e: build ## the same road with kcat, librdkafka, the Java client, PyIceberg and DuckDB
 	./test/e2e/run
-	./test/e2e/operator
 
-# Too long for `make long`. The gate and sim-restores run every test of the first, and three brief suites those of the second.
+# Too long for `make long`. The gate, planted and sim-restores run every test of the first, and three brief suites those of the second.
 
 test-all: ## the tests of all packages, with all seeds and crash points
 	$(GO) test -timeout 120m ./...
@@ -43,6 +37,11 @@ soak: build ## a secured cluster keeps every promise for hours, needs root (TIME
 
 sim-seeds: ## 1,000 seeds of the simulation, of which the gate runs half
 	$(MAKE) sim SEEDS=1000
+
+planted: ## the simulation on builds that are broken on purpose: each fault and the seed that caught it
+	@mkdir -p bin
+	@$(GO) test -count=1 -timeout 90m -v -run 'Planted|Caught|Storm' ./test/sim >bin/planted.log 2>&1 || { cat bin/planted.log; exit 1; }
+	@sed -n 's/.*planted: //p' bin/planted.log | awk -F'\t' '{ printf "%-52s seed %-3d %s\n", $$1, $$2, $$3 } END { print NR " planted faults, all caught" }'
 
 sim-restores: ## the simulation's tests of restores, with more seeds than in the gate
 	$(GO) test -count=1 -vet=off -timeout 30m -skip 'TestSeeds$$|Planted|Caught|Storm' ./test/sim
@@ -81,6 +80,13 @@ hostile-sweep: build ## each Kafka API and each HTTP route gets input that ampli
 scripts-test: ## random JavaScript against Node.js, and rules on Protobuf against cel-go's own support (SEED=1 SEEDS=50)
 	$(GO) test -count=1 -vet=off -timeout 30m -v ./transform/guest -run AgreeWithNode -node-seed $(or $(SEED),1) -node-seeds $(or $(SEEDS),50)
 	$(GO) test -count=1 -vet=off -timeout 30m ./policy -run AgreeWithCEL -rules-seed $(or $(SEED),1) -rules-seeds $(or $(SEEDS),50)
+
+sql-test: ## 4,000 random queries of the built-in engine against DuckDB, of which the gate runs a quarter
+	./test/e2e/install
+	$(GO) test -count=1 -vet=off -timeout 30m ./iceberg/sql -run TestAnswersAreThoseOfDuckDB -python "$$PWD/.venv/bin/python" -queries 4000
+
+kafka-tools: build ## Kafka's own tools for operators on three brokers; needs Java and Maven
+	./test/e2e/operator
 
 monitoring: build ## the alert rules with promtool, and every query of the dashboard on a real Prometheus
 	./test/e2e/monitoring
@@ -153,6 +159,6 @@ package-test: ## the Debian package and the archive of a release in a chroot: in
 docker-test: build ## the image, dev, Compose and Testcontainers, from the host and from containers; needs Docker, or root, apt and micromamba
 	./test/e2e/docker
 
-.PHONY: examples-test scripts-test database-test
+.PHONY: sql-test kafka-tools examples-test scripts-test database-test
 .PHONY: soak soak-short harness hostile planted e2e test-all sim-seeds sim-restores race-packages race-brokers together failover moves monitoring console-test
 .PHONY: hostile-sweep docs-test oidc-test connect-test proxy-test json-test migrate-test debezium stores catalogs rck engines products compat compat-clients compat-c compat-java helm-test kubernetes package-test docker-test
