@@ -58,8 +58,9 @@ func TestCreateTopicRefuses(t *testing.T) {
 		t.Errorf("%d commands were proposed for refused topics", len(raft.entries)-before)
 	}
 	// The collision of '.' and '_' is found when the command is applied.
-	if _, err := c.CreateTopic(context.Background(), TopicSpec{Name: "a_b", Partitions: 1, ReplicationFactor: 1}, false); !errors.Is(err, ErrInvalidTopicName) ||
-		strings.Contains(err.Error(), "a.b") { // the client may not be allowed to see that name
+	// The client may have no right to see the other name.
+	colliding := TopicSpec{Name: "a_b", Partitions: 1, ReplicationFactor: 1}
+	if _, err := c.CreateTopic(context.Background(), colliding, false); !errors.Is(err, ErrInvalidTopicName) || strings.Contains(err.Error(), "a.b") {
 		t.Errorf("create a_b beside a.b: got %v", err)
 	}
 }

@@ -49,6 +49,11 @@ func TestMatchesOfDeleteFilesAreReserved(t *testing.T) {
 	if kept := parts[0].deletes; len(kept) != 1 || cap(kept) > 8 {
 		t.Errorf("a part with a vector has %d delete files, and room for %d", len(kept), cap(kept))
 	}
+
+	pool.Overloaded = func() bool { return true }
+	if _, err := table.match(ctx, data, deletes); !errors.Is(err, tablefile.ErrOverloaded) {
+		t.Errorf("while memory nearly runs out: %v", err)
+	}
 }
 
 func TestOnlySmallVectorsAreJoined(t *testing.T) {

@@ -40,8 +40,8 @@ const (
 // ExhaustedMax is how many connections a client can reach while memory is exhausted.
 const ExhaustedMax = 64
 
-// A few waiting requests can fill the memory, if each keeps something large. So Shed leaves a client
-// only ExhaustedMax / slowLoad requests that have run for slowAfter.
+// A few waiting requests can fill the memory, if each keeps something large. So Shed leaves a
+// client only ExhaustedMax / slowLoad requests that have run for slowAfter.
 const slowLoad, slowAfter = 32, time.Second
 
 // Config describes a Limit.

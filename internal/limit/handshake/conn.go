@@ -76,8 +76,8 @@ func (c *Conn) Read(b []byte) (int, error) {
 // Queued reports that the handshake waits for a turn. Any goroutine may call it.
 func (c *Conn) Queued() bool { return c.below.queued.Load() }
 
-// LastTurn returns when the handshake's last turn began, in Unix nanoseconds, or 0 before the first.
-// The client is not to blame for the time until then. Any goroutine may call it.
+// LastTurn returns when the handshake's last turn began, in Unix nanoseconds, or 0 before the
+// first. The client is not to blame for the time until then. Any goroutine may call it.
 func (c *Conn) LastTurn() int64 { return c.below.lastTurn.Load() }
 
 // NetConn returns the connection that Server got.
