@@ -134,8 +134,8 @@ func (cs *connections) surplusLogin(who fair.Client, now time.Time) *conn {
 	half := len(cs.loggingIn) / 2
 	hasMost := cs.pending.UsedBy(who) > int64(half)
 	// If hellos arrive faster than TLS answers them, the rotation would close each connection before
-	// its turn, and no login from that address would end. A refusal slows the rotation to the pace of
-	// TLS, and a client that retries soon gets a place that lasts.
+	// its turn, and no login from that address would end. So refuse the new connection, and let the
+	// admitted ones finish. A flood still takes nearly all places that become free.
 	if hasMost && cs.queuedHandshakes() > len(cs.loggingIn)/queuedShare {
 		return nil
 	}

@@ -348,7 +348,8 @@ func (l *largeUsers) problems() (out []problem.Problem) {
 		users := slices.SortedFunc(maps.Keys(d.Refused), func(a, b string) int { return cmp.Compare(d.Refused[b], d.Refused[a]) })
 		for _, user := range users[:min(len(users), namedMax)] {
 			p := problem.Problem{Cause: d.describe(user), Remedy: largeUserRemedy}
-			if owed := d.owedBytes >> 20; owed > 0 { // or the operator would find a disk with much free space
+			// Owed space explains why a disk with much free space refuses a user.
+			if owed := d.owedBytes >> 20; owed > 0 {
 				p.Cause += fmt.Sprintf(". %d MiB of its free space are owed to the journal, partitions, groups and transactions of all users", owed)
 				p.Remedy += ". Deleting unused topics and groups of any user also helps"
 			}

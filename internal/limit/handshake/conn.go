@@ -77,7 +77,7 @@ func (c *Conn) Read(b []byte) (int, error) {
 func (c *Conn) Queued() bool { return c.below.queued.Load() }
 
 // LastTurn returns when the handshake's last turn began, in Unix nanoseconds, or 0 before the
-// first. The client is not to blame for the time until then. Any goroutine may call it.
+// first. Any goroutine may call it.
 func (c *Conn) LastTurn() int64 { return c.below.lastTurn.Load() }
 
 // NetConn returns the connection that Server got.
