@@ -53,6 +53,9 @@ type Config struct {
 	Lines      *loglimit.Lines // of Log
 	// Memory limits the connections of each client while it is exhausted. It may be nil.
 	Memory *memory.Budget
+	// KeepsSlowRequests makes the last resort count only connections, however long their requests have
+	// run. It is for a server whose clients can lose data with a response.
+	KeepsSlowRequests bool
 }
 
 // Server is an HTTP server that listens. Open makes it, Run serves, Close ends it.
@@ -103,7 +106,11 @@ func Open(cfg Config) (*Server, error) {
 
 // shed is the last resort when the broker's measured memory nears its limit.
 func (s *Server) shed() {
-	if client, closed := s.limit.Shed(time.Now()); closed > 0 {
+	now := time.Now()
+	if s.cfg.KeepsSlowRequests {
+		now = time.Time{} // no request began before that
+	}
+	if client, closed := s.limit.Shed(now); closed > 0 {
 		s.cfg.Log.Warn("memory is nearly full; closed HTTP connections of the client with the most requests",
 			"server", s.cfg.Name, "client", client, "closed", closed)
 	}
