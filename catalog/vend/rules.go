@@ -8,6 +8,7 @@ import (
 	"maps"
 	"net/http"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 	"unicode"
@@ -108,6 +109,10 @@ func decodedAgain(key string) string {
 	return key
 }
 
+// hiddenParent matches a level that becomes ".." in a proxy that decodes a path twice, or that drops
+// the parameters after a semicolon, as Java's servlet containers do.
+var hiddenParent = regexp.MustCompile(`(?i)(^|/|%2f|%5c)(\.|%2e){2}($|/|;|%2f|%5c|%3b)`)
+
 // checkKey checks the key of an object, or the prefix of a list.
 func (r rules) checkKey(key string, writes bool) error {
 	if len(key) > keyBytesMax {
@@ -120,7 +125,7 @@ func (r rules) checkKey(key string, writes bool) error {
 	// A store on a file system, or a proxy in front of a store, may resolve such names.
 	odd := func(level string) bool { return strings.Trim(level, ". ") == "" }
 	if inside != "" && slices.ContainsFunc(strings.Split(strings.TrimSuffix(inside, "/"), "/"), odd) ||
-		strings.Contains(inside, `\`) || hasControl(inside) {
+		hiddenParent.MatchString(inside) || strings.Contains(inside, `\`) || hasControl(inside) {
 		return fmt.Errorf("%.300q has an empty level, a level of dots, a backslash or a control character", key)
 	}
 	// A store on a file system may ignore the case of letters.

@@ -132,7 +132,8 @@ func TestCallsAndHeadersOutsideTheListAreRefused(t *testing.T) {
 		return Request{Method: "POST", URI: bucket + "?delete", Body: `<?xml version="1.0"?><Delete xmlns="n">` + objects + "</Delete>"}
 	}
 	const own = "<Object><Key>t/x</Key></Object>"
-	for _, r := range []Request{header("x-amz-copy-source", "/lake/t/y"), header("x-amz-checksum-crc32", "AAAA"), list(own + "<Quiet>true</Quiet>")} {
+	for _, r := range []Request{header("x-amz-copy-source", "/lake/t/y"), header("x-amz-checksum-crc32", "AAAA"), list(own + "<Quiet>true</Quiet>"),
+		{Method: "PUT", URI: file + "/path=..%252Fa;b/y"}} { // Iceberg escapes a partition value in the key
 		if err := check(r); err != nil {
 			t.Errorf("%v: %v", r, err)
 		}
@@ -142,6 +143,7 @@ func TestCallsAndHeadersOutsideTheListAreRefused(t *testing.T) {
 		{Method: "POST", URI: file + "?select"}, {Method: "POST", URI: file}, {Method: "GET uploadId", URI: file}, {Method: "PUT", URI: file + "?a;acl"},
 		{Method: "PUT", URI: file + "?partNumber+uploadId"}, {Method: "PUT", URI: file + ".METADATA.JSON"}, {Method: "PUT", URI: bucket + "?policy"},
 		{Method: "GET", URI: bucket + "?uploads&prefix=t/"}, {Method: "POST", URI: bucket}, {Method: "DELETE", URI: bucket + "/t/metadata"},
+		{Method: "GET", URI: bucket + "/t/..;a/log"}, {Method: "GET", URI: bucket + "/t/%252e%252E/log"}, {Method: "GET", URI: bucket + "/t/..%252Flog"},
 		header("x-amz-storage-class", "GLACIER"),
 		header("x-amz-acl", "public-read"), header("X-Amz-Grant-Read", "id=1"), header("x-amz-tagging", "a=b"), header("x-amz-date", "20990101T000000Z"),
 		header("x-amz-object-lock-legal-hold", "ON"), header("x-amz-rename-source", "/lake/log"), header("x-amz-te"),
