@@ -6,7 +6,10 @@ import (
 	"iter"
 
 	ice "github.com/apache/iceberg-go"
+	iceio "github.com/apache/iceberg-go/io"
 	"github.com/apache/iceberg-go/table"
+
+	"tidewater/internal/tablefile"
 )
 
 // firstSnapshots are read one at a time. Most searches end there, and would waste what they have
@@ -25,6 +28,13 @@ type Manifest struct {
 	List string
 }
 
+// ReadList returns the manifests of a snapshot. The error of a malformed list wraps
+// tablefile.ErrRefused.
+func ReadList(files iceio.IO, s *table.Snapshot) ([]ice.ManifestFile, error) {
+	manifests, err := s.Manifests(files)
+	return manifests, tablefile.LibraryError(err)
+}
+
 // Manifests yields the manifests of snapshots, each of them once, and the error of each list that
 // it cannot read. It leaves out all further manifests once their locations exceed pathBytesMax.
 func (f FS) Manifests(ctx context.Context, snapshots []table.Snapshot, pathBytesMax int) iter.Seq2[Manifest, error] {
@@ -35,7 +45,7 @@ func (f FS) Manifests(ctx context.Context, snapshots []table.Snapshot, pathBytes
 		var found []ice.ManifestFile
 		var foundBytes int
 		for i, s := range snapshots {
-			listed, err := s.Manifests(lists.IO(ctx))
+			listed, err := ReadList(lists.IO(ctx), &s)
 			if err != nil && !yield(Manifest{List: s.ManifestList}, fmt.Errorf("read manifest list %s: %w", s.ManifestList, err)) {
 				return
 			}

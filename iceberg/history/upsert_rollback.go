@@ -11,6 +11,7 @@ import (
 	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
 
+	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/snapshot"
 	"tidewater/internal/record"
 )
@@ -216,7 +217,7 @@ func rollBackTo(ctx context.Context, t *snapshot.Table, to checkpoint, more []ic
 	var manifests []ice.ManifestFile
 	if to.snapshot != nil {
 		var err error
-		if manifests, err = to.snapshot.Manifests(t.Config.FS.IO(ctx)); err != nil {
+		if manifests, err = tablefs.ReadList(t.Config.FS.IO(ctx), to.snapshot); err != nil {
 			return err
 		}
 		then.Meta, summary.Properties[snapshot.SummaryUpserts] = headOverride{t.Meta, to.snapshot}, "0"

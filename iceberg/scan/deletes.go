@@ -34,7 +34,8 @@ func (r *partReader) deletes(ctx context.Context, p *Part) (*deleteFilter, error
 		switch {
 		case f.vector():
 			var vector *dv.RoaringPositionBitmap
-			if vector, err = dv.ReadDV(r.bucket, f.DataFile); err == nil {
+			vector, err = dv.ReadDV(r.bucket, f.DataFile)
+			if err = tablefile.LibraryError(err); err == nil {
 				err = addVector(d.positions, vector)
 			}
 		case f.ContentType() == ice.EntryContentPosDeletes:

@@ -9,6 +9,7 @@ import (
 	"github.com/apache/arrow-go/v18/parquet/file"
 	ice "github.com/apache/iceberg-go"
 
+	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/internal/manifestfile"
 	"tidewater/internal/objstore"
 	"tidewater/internal/tablefile"
@@ -30,7 +31,7 @@ func (t *Table) Files(ctx context.Context) (files []File, deletes bool, err erro
 	}
 	ahead := t.fs.ReadAhead()
 	io := ahead.IO(ctx) // one limit for all entries that are kept
-	manifests, err := s.Manifests(io)
+	manifests, err := tablefs.ReadList(io, s)
 	if err != nil {
 		return nil, false, fmt.Errorf("read manifest list %s: %w", s.ManifestList, err)
 	}

@@ -152,7 +152,7 @@ func (r *partReader) project(ctx context.Context, f ice.DataFile, views [][]ice.
 	return r.decode(ctx, f.FilePath(), f.FileFormat(), columnsOf(fields, mapping), func(b arrow.RecordBatch) (err error) {
 		if stored == nil {
 			if stored, byID, err = storedSchema(b, mapping, needed); err != nil {
-				return err
+				return tablefile.LibraryError(err)
 			}
 		}
 		if err := r.admit(b, fields, stored, byID); err != nil {
@@ -162,7 +162,7 @@ func (r *partReader) project(ctx context.Context, f ice.DataFile, views [][]ice.
 		for i, requested := range schemas {
 			// The library gets no table properties. It would copy one for each geometry that names it.
 			if batches[i], err = icetable.ToRequestedSchema(ctx, requested, stored, b, icetable.SchemaOptions{}); err != nil {
-				return err
+				return tablefile.LibraryError(err)
 			}
 			defer batches[i].Release()
 		}
@@ -244,11 +244,11 @@ func (r *partReader) decode(ctx context.Context, location string, format ice.Fil
 	buffers := r.rows.NewAllocator(location)
 	stored, err := file.NewParquetReader(body, file.WithReadProps(parquet.NewReaderProperties(buffers)))
 	if err != nil || stored.NumRowGroups() == 0 {
-		return err
+		return tablefile.LibraryError(err)
 	}
 	columns, err := pqarrow.NewFileReader(stored, pqarrow.ArrowReadProperties{BatchSize: int64(r.batchRows)}, buffers)
 	if err != nil {
-		return err
+		return tablefile.LibraryError(err)
 	}
 	var leaves []int
 	read := slices.DeleteFunc(slices.Clone(columns.Manifest.Fields), func(f pqarrow.SchemaField) bool { return !wanted(*f.Field) })
@@ -263,7 +263,7 @@ func (r *partReader) decode(ctx context.Context, location string, format ice.Fil
 	}
 	batches, err := columns.GetRecordReader(ctx, leaves, nil)
 	if err != nil {
-		return err
+		return tablefile.LibraryError(err)
 	}
 	defer batches.Release()
 	for buffers.Next(batches) {
@@ -279,13 +279,13 @@ func (r *partReader) decode(ctx context.Context, location string, format ice.Fil
 		}
 		// Casts and the library's writer run in goroutines, so they get only consistent arrays.
 		if err := array.ValidateRecordFull(batches.RecordBatch()); err != nil {
-			return fmt.Errorf("%w: %w", tablefile.ErrRefused, err)
+			return tablefile.LibraryError(err)
 		}
 		if err := fn(batches.RecordBatch()); err != nil {
 			return err
 		}
 	}
-	if err := cmp.Or(r.rows.Err(), batches.Err()); !errors.Is(err, io.EOF) {
+	if err := cmp.Or(r.rows.Err(), tablefile.LibraryError(batches.Err())); !errors.Is(err, io.EOF) {
 		return err
 	}
 	return nil

@@ -15,6 +15,7 @@ import (
 	iceio "github.com/apache/iceberg-go/io"
 	"github.com/google/uuid"
 
+	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/internal/manifestfile"
 	"tidewater/internal/tablefile"
@@ -196,7 +197,7 @@ func (t *Table) manifests(io iceio.IO) ([]ice.ManifestFile, error) {
 	if s == nil {
 		return nil, nil
 	}
-	manifests, err := s.Manifests(io)
+	manifests, err := tablefs.ReadList(io, s)
 	if err != nil {
 		return nil, fmt.Errorf("read manifest list %s: %w", s.ManifestList, err)
 	}
@@ -224,7 +225,7 @@ func (t *Table) eachEntry(ctx context.Context, io iceio.IO, m ice.ManifestFile, 
 func (t *Table) entryOf(m ice.ManifestFile, listed ice.ManifestEntry) (*entry, error) {
 	spec := t.Metadata.PartitionSpecByID(int(m.PartitionSpecID()))
 	if spec == nil {
-		return nil, fmt.Errorf("manifest %s has partition spec %d, which the table does not", m.FilePath(), m.PartitionSpecID())
+		return nil, fmt.Errorf("%w: manifest %s has partition spec %d, which the table does not", tablefile.ErrRefused, m.FilePath(), m.PartitionSpecID())
 	}
 	e := newEntry(listed.DataFile(), listed.SequenceNum())
 	if e.Count() < 0 || e.FileSizeBytes() < 0 { // they would lower the sums that limit memory

@@ -73,7 +73,7 @@ func (t *Table) manifestsIn(ctx context.Context, fs tablefs.FS, s *icetable.Snap
 	if t.own.manifests != nil && t.own.list == s.ManifestList {
 		return slices.Clone(t.own.manifests), nil
 	}
-	manifests, err := s.Manifests(fs.IO(ctx))
+	manifests, err := tablefs.ReadList(fs.IO(ctx), s)
 	if err != nil {
 		return nil, fmt.Errorf("read manifest list %.1024s: %w", s.ManifestList, err)
 	}

@@ -9,6 +9,7 @@ import (
 	iceio "github.com/apache/iceberg-go/io"
 	icetable "github.com/apache/iceberg-go/table"
 
+	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/internal/deletes"
 	"tidewater/iceberg/scan"
 )
@@ -126,7 +127,7 @@ func (r *Overwrite) manifests(ctx context.Context) ([]ice.ManifestFile, error) {
 	if parent == nil {
 		return nil, nil
 	}
-	have, err := parent.Manifests(r.t.Config.FS.IO(ctx))
+	have, err := tablefs.ReadList(r.t.Config.FS.IO(ctx), parent)
 	if err != nil {
 		return nil, fmt.Errorf("read manifest list %.1024s: %w", parent.ManifestList, err)
 	}

@@ -110,7 +110,7 @@ func (s *source) open(ctx context.Context) error {
 	if s.snapshot == nil {
 		return nil
 	}
-	all, err := s.snapshot.Manifests(s.fs.IOWithin(ctx, manifestDecodedMax))
+	all, err := tablefs.ReadList(s.fs.IOWithin(ctx, manifestDecodedMax), s.snapshot)
 	if err != nil {
 		return fmt.Errorf("read manifest list %s: %w", s.snapshot.ManifestList, err)
 	}

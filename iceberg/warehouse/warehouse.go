@@ -13,6 +13,7 @@ import (
 
 	ice "github.com/apache/iceberg-go"
 
+	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/snapshot"
 	"tidewater/internal/tablefile"
@@ -106,7 +107,7 @@ func (c *checker) countDeletes(ctx context.Context) error {
 	if s == nil {
 		return nil
 	}
-	manifests, err := s.Manifests(c.FS().IOWithin(ctx, tablefile.DecodedMin))
+	manifests, err := tablefs.ReadList(c.FS().IOWithin(ctx, tablefile.DecodedMin), s)
 	for _, m := range manifests {
 		if m.ManifestContent() == ice.ManifestContentData {
 			continue

@@ -16,14 +16,27 @@
 package tablefile
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 )
 
 // ErrRefused means that a file is malformed or passes a limit. Reading it again does not help.
 var ErrRefused = errors.New("file is refused")
 
 func refused(why error) error { return fmt.Errorf("%w: %w", ErrRefused, why) }
+
+// LibraryError wraps an error of a library's decoder in ErrRefused. It returns nil, the error of an
+// Open, and that of a context unchanged. A library can turn a failed read into text, so a caller
+// with Rows gives precedence to Rows.Err.
+func LibraryError(err error) error {
+	_, opening := errors.AsType[*fs.PathError](err)
+	if err == nil || opening || errors.Is(err, ErrRefused) || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
+		return err
+	}
+	return refused(err)
+}
 
 // CutError replaces a very long error by its start, wrapped in ErrRefused. Libraries quote strings
 // of a file, which can have megabytes, and each table keeps its last error.

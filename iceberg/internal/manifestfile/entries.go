@@ -57,7 +57,7 @@ func eachEntry(files iceio.IO, meta icetable.Metadata, m ice.ManifestFile, fn fu
 	}
 	reader, err := ice.NewManifestReader(m, io.NewSectionReader(file, 0, size))
 	if err != nil {
-		return err
+		return tablefile.LibraryError(err)
 	}
 	defer reader.Close()
 	for {
@@ -65,7 +65,7 @@ func eachEntry(files iceio.IO, meta icetable.Metadata, m ice.ManifestFile, fn fu
 		if errors.Is(err, io.EOF) {
 			return nil
 		} else if err != nil || !fn(e) {
-			return err
+			return tablefile.LibraryError(err)
 		}
 	}
 }
