@@ -270,6 +270,27 @@ func TestRetypingIsRepeatedForAnEnginesInsert(t *testing.T) {
 	}
 }
 
+// The library would copy the default of a long fixed column into both bounds of each new entry.
+func TestRewriteKeepsLongDefaultsOutOfEntries(t *testing.T) {
+	w := newWorld(t, 1, false).auto("")
+	w.commitEach(w.committer(), `{"price": 10}`)
+	meta, cfg := w.load(ident()), w.config()
+	long := ice.NestedField{ID: meta.LastColumnID() + 1, Name: "long", Type: ice.FixedTypeOf(3000), InitialDefault: strings.Repeat("61", 3000)}
+	meta, err := icetable.UpdateTableMetadata(meta, []icetable.Update{icetable.NewUpgradeFormatVersionUpdate(3),
+		icetable.NewAddSchemaUpdate(ice.NewSchema(99, append(meta.CurrentSchema().Fields(), long)...)), icetable.NewSetCurrentSchemaUpdate(-1)}, "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	copier := snapshot.Rewriter{From: scan.At(w.fs(), ident(), meta), Into: &snapshot.Table{Config: &cfg.Config, Ident: ident(), Meta: meta}}
+	files, _, err := copier.Rewrite(t.Context(), scan.NewPart(w.files()[0]), nil, false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if values, bound := files[0].ValueCounts()[long.ID], files[0].LowerBoundValues()[long.ID]; values != 1 || len(bound) > 0 {
+		t.Errorf("the column has %d values, and a bound of %d bytes", values, len(bound))
+	}
+}
+
 // envelope returns a value of Kafka Connect with one field.
 func envelope(field, kind string, value any) string {
 	return fmt.Sprintf(`{"schema":{"type":"struct","fields":[{"field":%q,"type":%q}]},"payload":{%q:%v}}`, field, kind, field, value)

@@ -158,10 +158,6 @@ func (r *letterReplay) step(ctx context.Context, retry bool) (report maintain.Re
 	if err != nil || len(parts) == 0 {
 		return report, err
 	}
-	// The step keeps these parts while it lists the topic's table, which can take as much memory.
-	if parts, err = scan.Bare(parts); err != nil {
-		return report, err
-	}
 	defer r.memory.Release()
 	moved, err := r.withRows(ctx, letters, parts)
 	if err != nil {
@@ -199,7 +195,8 @@ func (r *letterReplay) choose(ctx context.Context, letters *scan.Table) (chosen 
 			continue
 		}
 		if len(chosen) > 0 && part.Count() > replayLettersMax-rows || bytes >= replayBytesMax {
-			return chosen, true, nil
+			more = true
+			break
 		}
 		// A writer can list any file of the bucket as letters, and must not get its rows.
 		if err := letters.CheckOwnFiles(ctx, part); err != nil {
@@ -207,7 +204,9 @@ func (r *letterReplay) choose(ctx context.Context, letters *scan.Table) (chosen 
 		}
 		chosen, rows, bytes = append(chosen, part), rows+part.Count(), bytes+part.FileSizeBytes()
 	}
-	return chosen, false, nil
+	// The step keeps these parts while it lists the topic's table, which can take as much memory.
+	chosen, err = scan.Bare(chosen)
+	return chosen, more, err
 }
 
 // reserveLetters counts letter n of a pass over the step's files. Each pass counts for itself,

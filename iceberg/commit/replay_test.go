@@ -69,6 +69,16 @@ func TestReplayMovesTheLettersThatFit(t *testing.T) {
 	w.equal("dead letters", w.rows(w.deadIdent()), want(0, 2))
 }
 
+// A writer can put megabytes of statistics into each entry.
+func TestReplayKeepsNoStatisticsOfItsFiles(t *testing.T) {
+	w := withLetters(t)
+	letters := scan.At(w.fs(), w.deadIdent(), w.load(w.deadIdent()))
+	parts, _, err := new(letterReplay).choose(t.Context(), letters)
+	if err != nil || len(parts) == 0 || len(parts[0].LowerBoundValues()) > 0 {
+		t.Errorf("a step keeps %d files, or their bounds: %v", len(parts), err)
+	}
+}
+
 // A writer has listed another table's file as rows. A replay does not search it for offsets.
 func TestReplayReadsNoForeignFile(t *testing.T) {
 	w := newWorld(t, 2, false)
