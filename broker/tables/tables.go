@@ -197,7 +197,7 @@ func Open(cfg Config) (*Tables, error) {
 	t.backpressure.log, t.lane = cfg.Log, cfg.Pacer.Lane(pacing)
 	t.goals, t.Final.goals = newGoalLimit(), newGoalLimit()
 	t.Final.t, t.leaders = t, leaderClient{t, fair.New(fair.Config{Max: callsMax})}
-	t.work.Overloaded = cfg.Memory.Overloaded
+	t.work.Overloaded, t.work.HasRoom = cfg.Memory.Overloaded, cfg.Memory.HasRoom
 	cfg.Memory.Track(memory.TableWork, t.work.Used)
 	t.tasks = newTasks(t)
 	t.compiled.schemas, t.compiled.wake, t.compiled.exhausted = cfg.Schemas, cfg.WakeFollower, cfg.Memory.Exhausted

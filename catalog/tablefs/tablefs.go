@@ -13,6 +13,7 @@ import (
 	"io"
 	"io/fs"
 	"path"
+	"slices"
 	"strings"
 	"time"
 
@@ -314,14 +315,19 @@ type rangeReader struct {
 	key string
 }
 
-func (r rangeReader) ReadAt(p []byte, off int64) (int, error) {
-	got, err := r.io.fs.Store.Get(r.io.ctx, r.key, off, int64(len(p)))
-	if err != nil {
-		return 0, fmt.Errorf("read %s at %d: %w", r.key, off, storeError{err})
-	}
-	n := copy(p, got)
-	if n < len(p) {
-		return n, io.EOF
+// rangeBytesMax limits a request of a rangeReader. The store returns a buffer of its own, which no
+// pool counts.
+const rangeBytesMax = 16 << 20
+
+func (r rangeReader) ReadAt(p []byte, off int64) (n int, _ error) {
+	for piece := range slices.Chunk(p, rangeBytesMax) {
+		got, err := r.io.fs.Store.Get(r.io.ctx, r.key, off+int64(n), int64(len(piece)))
+		if err != nil {
+			return n, fmt.Errorf("read %s at %d: %w", r.key, off+int64(n), storeError{err})
+		}
+		if n += copy(piece, got); len(got) < len(piece) {
+			return n, io.EOF
+		}
 	}
 	return n, nil
 }

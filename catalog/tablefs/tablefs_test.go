@@ -1,7 +1,9 @@
 package tablefs
 
 import (
+	"bytes"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"hash/crc32"
@@ -91,6 +93,19 @@ func TestOpen(t *testing.T) {
 	}
 	if _, err := f.IO(context.Background()).Open("s3://lake/none"); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("missing file: %v", err)
+	}
+}
+
+// One request for a whole column chunk would hold it twice in memory.
+func TestLongRangeIsReadInPieces(t *testing.T) {
+	f, m := bucket()
+	body := make([]byte, 2*rangeBytesMax+10)
+	_, _ = rand.Read(body)
+	_ = m.Put(t.Context(), "a", body)
+	p := make([]byte, len(body))
+	n, err := rangeReader{bucketIO{ctx: t.Context(), fs: f}, "a"}.ReadAt(p, 1)
+	if gets := m.Stats().Gets; !bytes.Equal(p[:n], body[1:]) || err != io.EOF || gets != 3 {
+		t.Errorf("read %d bytes with %d requests: %v", n, gets, err)
 	}
 }
 

@@ -35,7 +35,7 @@ func reserveMatches(ctx context.Context, matches int) error {
 // mustEnd returns an error if a listing has to end: with ctx, or because memory nearly ran out.
 func mustEnd(ctx context.Context) error {
 	if turns.JobOf(ctx).Overloaded() {
-		return tablefile.ErrOverloaded
+		return turns.ErrOverloaded
 	}
 	return ctx.Err()
 }

@@ -51,7 +51,7 @@ func TestMatchesOfDeleteFilesAreReserved(t *testing.T) {
 	}
 
 	pool.Overloaded = func() bool { return true }
-	if _, err := table.match(ctx, data, deletes); !errors.Is(err, tablefile.ErrOverloaded) {
+	if _, err := table.match(ctx, data, deletes); !errors.Is(err, turns.ErrOverloaded) {
 		t.Errorf("while memory nearly runs out: %v", err)
 	}
 }

@@ -9,9 +9,9 @@ import (
 
 	"tidewater/catalog"
 	"tidewater/catalog/tablefs"
+	"tidewater/internal/limit/turns"
 	"tidewater/internal/logio"
 	"tidewater/internal/objstore"
-	"tidewater/internal/tablefile"
 )
 
 // ErrMoved reports that another committer moved the offsets first; the work was dropped and
@@ -113,7 +113,7 @@ var ErrChanged = errors.New("another writer has changed the table")
 // Passing reports whether an error is one of the bucket, the catalog, the log, the broker's memory
 // or ctx, and not of the table.
 func Passing(ctx context.Context, err error) bool {
-	return ctx.Err() != nil || tablefs.Passing(err) || Undecided(err) || errors.Is(err, ErrMoved) || errors.Is(err, tablefile.ErrOverloaded) ||
+	return ctx.Err() != nil || tablefs.Passing(err) || Undecided(err) || errors.Is(err, ErrMoved) || errors.Is(err, turns.ErrOverloaded) ||
 		errors.Is(err, catalog.ErrUnavailable) || errors.Is(err, catalog.ErrDenied) ||
 		errors.Is(err, objstore.ErrUnavailable) || errors.Is(err, objstore.ErrDenied) || errors.Is(err, objstore.ErrReadLimit) || errors.Is(err, ErrLogUnread)
 }
@@ -123,7 +123,7 @@ func Passing(ctx context.Context, err error) bool {
 // conflicts: these may concern one table alone, and come back with every attempt.
 func Outage(ctx context.Context, err error) bool {
 	kinds := []error{context.Canceled, context.DeadlineExceeded, catalog.ErrUnavailable, catalog.ErrUnknown, objstore.ErrUnavailable, objstore.ErrReadLimit,
-		tablefile.ErrOverloaded}
+		turns.ErrOverloaded}
 	return ctx.Err() != nil || slices.ContainsFunc(kinds, func(kind error) bool { return errors.Is(err, kind) })
 }
 
@@ -136,7 +136,7 @@ func NoTable(err error) bool {
 // read them. Unlike Passing and Outage, it does not cover the catalog.
 func Unreachable(err error) bool {
 	return errors.Is(err, objstore.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded) ||
-		errors.Is(err, logio.ErrNotAvailable) || errors.Is(err, logio.ErrNotLeader) || errors.Is(err, tablefile.ErrOverloaded)
+		errors.Is(err, logio.ErrNotAvailable) || errors.Is(err, logio.ErrNotLeader) || errors.Is(err, turns.ErrOverloaded)
 }
 
 // ErrLogUnread reports that the log could not say which records are aborted. It is no fault of a

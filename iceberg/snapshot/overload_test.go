@@ -4,12 +4,12 @@ import (
 	"fmt"
 	"testing"
 
-	"tidewater/internal/tablefile"
+	"tidewater/internal/limit/turns"
 )
 
 // After a fault of a table, a copy may leave the file out.
 func TestOverloadIsNoFaultOfATable(t *testing.T) {
-	if err := fmt.Errorf("read: %w", tablefile.ErrOverloaded); !Passing(t.Context(), err) || !Outage(t.Context(), err) || !Unreachable(err) {
+	if err := fmt.Errorf("read: %w", turns.ErrOverloaded); !Passing(t.Context(), err) || !Outage(t.Context(), err) || !Unreachable(err) {
 		t.Error("an overload counts as a fault")
 	}
 }

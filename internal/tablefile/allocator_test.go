@@ -174,7 +174,7 @@ func TestOverloadEndsAReadAndRefusesNoFile(t *testing.T) {
 		if _ = rows.Close(); left >= 0 && steps > 0 && n == 4 && err == nil {
 			return
 		}
-		if !errors.Is(err, ErrOverloaded) || errors.Is(err, ErrRefused) {
+		if !errors.Is(err, turns.ErrOverloaded) || errors.Is(err, ErrRefused) {
 			t.Fatalf("after %d steps: %d rows, %v", steps, n, err)
 		}
 	}

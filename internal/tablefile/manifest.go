@@ -112,10 +112,10 @@ func (b *Budget) Open(ctx context.Context, file []byte) (*Manifest, error) {
 // OpenReserved is Open for a turns.Job that opens one file at a time. A large file grows memory,
 // which the caller releases. It does not also wait for other large files, whose readers may wait
 // for the job's pool. The entries of all files of b stay reserved until the job's step ends.
-// If they are many, the error can also be ErrOverloaded.
+// If they are many, the error can also be turns.ErrOverloaded.
 func (b *Budget) OpenReserved(ctx context.Context, file []byte, memory *turns.Reservation) (*Manifest, error) {
 	if b.size-b.left.Load() > turns.SmallBytes && turns.JobOf(ctx).Overloaded() {
-		return nil, ErrOverloaded
+		return nil, turns.ErrOverloaded
 	}
 	m, err := b.open(file, func() (func(), error) {
 		return func() {}, memory.Grow(ctx, int64(len(file)+3*b.plainMax)) // a block, its edited copy, and the result

@@ -80,7 +80,7 @@ func TestLongListingEndsInAnOverload(t *testing.T) {
 	budget, file := BudgetFor(turns.JobOf(ctx), DecodedMax), avroFile(t, recordSchema(), "null", 1000, nil)
 	for opened := 0; ; opened++ {
 		if _, err := budget.OpenReserved(ctx, file, new(turns.Reservation)); err != nil {
-			if opened == 0 || opened > 10 || !errors.Is(err, ErrOverloaded) || errors.Is(err, ErrRefused) {
+			if opened == 0 || opened > 10 || !errors.Is(err, turns.ErrOverloaded) || errors.Is(err, ErrRefused) {
 				t.Errorf("after %d files: %v", opened, err)
 			}
 			return

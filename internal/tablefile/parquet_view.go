@@ -21,9 +21,9 @@ const decodedBase, decodedRatio, decodedBytesMax = 4 << 30, 1000, 256 << 30
 // footerGrowth is about how many times its size a decoded footer takes.
 const footerGrowth = 6
 
-// The library allocates a chunk before the view sees its read. So a file with a chunk above
-// unreservedChunkMax reserves that size when it is opened, even if the column is not wanted.
-const unreservedChunkMax = 4 << 20
+// The library allocates a chunk before the view sees its read. So a file keeps room for its largest
+// unread chunk above largeChunkBytes, even if that column is not wanted.
+const largeChunkBytes = 4 << 20
 
 // parquetView passes on a cleaned footer of any writer's Parquet file, and checks each column chunk
 // when the library reads it. Columns that nobody reads cost nothing.
@@ -38,6 +38,7 @@ type parquetView struct {
 	partial atomic.Pointer[bufferedRange]
 
 	// Rows.mu guards the rest.
+	unread  []int64 // the sizes of the large chunks that were not loaded yet, sorted
 	columns map[int]*columnMemory
 	structs map[structKey]uint64 // hashes of levels, with seed
 	seed    maphash.Seed
@@ -139,13 +140,14 @@ func (v *parquetView) listChunks() error {
 			if room -= group.NumRows * levelCost; room < 0 {
 				return errDecoded
 			}
-			if stored += size; size > unreservedChunkMax {
-				v.rows.loading = max(v.rows.loading, size)
+			if stored += size; size > largeChunkBytes {
+				v.unread, v.rows.nextChunk = append(v.unread, size), max(v.rows.nextChunk, size)
 			}
 			v.chunks = append(v.chunks, chunkRange{at: cmp.Or(c.MetaData.GetDictionaryPageOffset(), c.MetaData.DataPageOffset),
 				size: size, group: i, column: j})
 		}
 	}
+	slices.Sort(v.unread)
 	// Bytes that belong to two chunks would be checked as one column and decoded as another.
 	slices.SortFunc(v.chunks, func(a, b chunkRange) int { return cmp.Compare(a.at, b.at) })
 	end := int64(len(parquetMagic))
@@ -195,6 +197,11 @@ func (v *parquetView) load(c chunkRange, p []byte) error {
 		return err
 	}
 	return v.rows.check(func() error {
+		if i, ok := slices.BinarySearch(v.unread, c.size); ok {
+			if v.unread, v.rows.nextChunk = slices.Delete(v.unread, i, i+1), 0; len(v.unread) > 0 {
+				v.rows.nextChunk = v.unread[len(v.unread)-1]
+			}
+		}
 		if err := v.measure(c, p); err != nil {
 			return fmt.Errorf("row group %d, column %d: %w", c.group, c.column, err)
 		}

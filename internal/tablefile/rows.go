@@ -55,10 +55,6 @@ var largeReads = semaphore.NewWeighted(largeReadsMax)
 // wraps it also wraps ErrRefused.
 var ErrLargeBatch = errors.New("its rows need too much memory")
 
-// ErrOverloaded ends the reads of all jobs while the process is about to run out of memory. It is
-// no fault of the file. Callers try again later, as after an outage of the bucket.
-var ErrOverloaded = errors.New("the broker's memory nearly ran out, so the read ended; if this repeats, raise the setting memory")
-
 var errLargeFill = fmt.Errorf("%w: the table's fixed types and defaults take more than %d MiB in each row; drop the longest of these columns",
 	ErrLargeBatch, fillBytesMax>>20)
 
@@ -106,7 +102,8 @@ type Rows struct {
 	held, deletes int64
 	batch         int64 // the decoded values of the largest batch
 	positions     int64 // the rows of position delete files
-	loading       int64 // the most that is allocated for a chunk or a footer before it is measured
+	loading       int64 // the most that is allocated for a page or a footer before it is measured
+	nextChunk     int64 // the largest chunk that the library may still allocate; see largeChunkBytes
 	buffers       int64 // the most that was reserved for the buffers of an Allocator
 	memory        turns.Reservation
 	large, closed bool
@@ -178,9 +175,9 @@ func (r *Rows) reserve(held, deletes int64) error {
 		return refused(fmt.Errorf("a row of %d MiB and its row group need too much memory; raise the broker's setting memory", r.batch>>20))
 	case r.closed:
 	case r.job.Overloaded():
-		return ErrOverloaded
+		return turns.ErrOverloaded
 	case r.job != nil:
-		return cmp.Or(r.memory.Grow(r.ctx, ofJob+r.loading+batchCopies*r.batch), r.job.Compute(r.ctx))
+		return r.reserveForJob(ofJob)
 	case r.held+r.deletes+batchCopies*r.batch > largeReadBytes && !r.large:
 		if err := largeReads.Acquire(r.ctx, 1); err != nil {
 			return err
@@ -188,6 +185,15 @@ func (r *Rows) reserve(held, deletes int64) error {
 		r.large = true
 	}
 	return r.ctx.Err()
+}
+
+// reserveForJob reserves the bytes that are in use, and those that the library may allocate before
+// the next check.
+func (r *Rows) reserveForJob(usedBytes int64) error {
+	// The library allocates these again for each chunk and batch, while it still has the last ones.
+	// Others may have filled the memory since the reservation.
+	next := max(r.loading, r.nextChunk) + batchCopies*r.batch
+	return cmp.Or(r.memory.Grow(r.ctx, usedBytes+next), r.job.Compute(r.ctx), r.job.CheckRoom(next))
 }
 
 // expect reserves bytes that are allocated before they can be measured. The caller holds mu.
@@ -215,7 +221,7 @@ func (r *Rows) check(fn func() error) error {
 	if fault := (*guard.PanicError)(nil); errors.As(err, &fault) {
 		err = fmt.Errorf("it is malformed: %v", fault.Value)
 	}
-	if err = CutError(err); err != nil && !errors.Is(err, ErrRefused) && !errors.Is(err, ErrOverloaded) && r.ctx.Err() == nil {
+	if err = CutError(err); err != nil && !errors.Is(err, ErrRefused) && !errors.Is(err, turns.ErrOverloaded) && r.ctx.Err() == nil {
 		return refused(err)
 	}
 	return err
@@ -260,7 +266,7 @@ type File struct {
 
 // Open checks the footer of a Parquet or Puffin file. Users choose names, so the contents decide
 // which it is. Errors here and in later reads are those of body or of the context, or wrap
-// ErrRefused or ErrOverloaded.
+// ErrRefused or turns.ErrOverloaded.
 func (r *Rows) Open(name string, role Role, body *io.SectionReader) (*File, error) {
 	f := &File{rows: r, name: name}
 	body = io.NewSectionReader(idleReader{body, r.job}, 0, body.Size())

@@ -400,3 +400,27 @@ func TestFooterKeepsNoUnusedLists(t *testing.T) {
 		t.Errorf("the footer keeps %v, %v and %v", group.SortingColumns, chunk.Encodings, chunk.EncodingStats)
 	}
 }
+
+// The library allocates a chunk while it still has the one before. Shows that a read asks for that
+// room until its last chunk, and ends without a refusal if others take the room meanwhile.
+func TestReadNeedsRoomForItsNextChunk(t *testing.T) {
+	const groupRows, chunkBytes = 8 << 10, 8 << 20
+	body := textFile(t, textField("a"), 2, []textChunk{repeated(chunkBytes/groupRows, groupRows)}, parquet.WithDictionaryDefault(false))
+	body = withFooter(t, body, func(m *metadata.FileMetaData) {
+		for _, group := range m.RowGroups {
+			group.Columns[0].MetaData.TotalUncompressedSize = 0 // so that pages need no room
+		}
+	})
+	for fullAfterRows, want := range map[int64]error{0: turns.ErrOverloaded, groupRows / 2: turns.ErrOverloaded, groupRows + groupRows/2: nil} {
+		pool, read := turns.NewPool(8<<20), int64(0)
+		pool.HasRoom = func(bytes int64) bool { return read < fullAfterRows || bytes < chunkBytes }
+		rows := NewRows(pool.WithJob(t.Context(), func() string { return "" }), Plan{BatchRows: 64})
+		f, err := rows.Open("file", Data, section(body))
+		if err == nil {
+			err = eachBatch(t, rows.NewAllocator("file"), io.NewSectionReader(f, 0, f.Size()), func(n int64) { read += n })
+		}
+		if _ = rows.Close(); !errors.Is(err, want) || errors.Is(err, ErrRefused) || want != nil && read > groupRows {
+			t.Errorf("with no room after %d rows, %d were read: %v, want %v", fullAfterRows, read, err, want)
+		}
+	}
+}

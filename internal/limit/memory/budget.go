@@ -19,6 +19,7 @@ type Budget struct {
 	short      atomic.Bool
 	exhausted  atomic.Bool
 	overloaded atomic.Bool
+	room       atomic.Pointer[roomMeter] // nil without a Governor
 
 	mu      sync.Mutex
 	used    map[Pool]func() int64

@@ -8,9 +8,10 @@
 //
 // The shared reservations of one user leave a quarter of the Pool to other users.
 //
-// The job that has the turn gets all its reservations at once. So it ends, and no deadlock is
-// possible, although jobs wait while they hold memory. For the same reason that job must not wait
-// for another job of the Pool. The turn ends with the job's last large reservation.
+// The job that has the turn gets all its reservations at once, or fails if the process has no room
+// for them. So it ends, and no deadlock is possible, although jobs wait while they hold memory. For
+// the same reason that job must not wait for another job of the Pool. The turn ends with the job's
+// last large reservation.
 //
 // Users get the turn in rotation, however many jobs they have. Among the jobs of one user, small
 // requests pass large ones, but not forever. Jobs that compute for long also share processors
@@ -22,6 +23,7 @@ package turns
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"runtime"
@@ -35,11 +37,16 @@ import (
 // SmallBytes is the largest reservation that never waits.
 const SmallBytes = 2 << 20
 
+// ErrOverloaded ends the work of a job while the process is about to run out of memory. It is no
+// fault of the job's input. Callers try again later, as after an outage of the bucket.
+var ErrOverloaded = errors.New("the broker has too little free memory for this work; if this repeats, raise the setting memory")
+
 // Pool is the memory of some jobs. It is safe for concurrent use.
 type Pool struct {
-	// Overloaded, unless it is nil, reports that the process is about to run out of memory. Set it
-	// before the first job.
+	// Overloaded reports that the process is about to run out of memory, and HasRoom that it can
+	// allocate so many further bytes. Either may be nil. Set them before the first job.
 	Overloaded func() bool
+	HasRoom    func(bytes int64) bool
 
 	size int64
 	// These limit each user, in Job.Compute and Job.Long.
@@ -123,6 +130,15 @@ func (j *Job) PoolBytes() int64 { return j.pool.size }
 
 // Overloaded reports that the job should end work that it can repeat later, to free memory.
 func (j *Job) Overloaded() bool { return j != nil && j.pool.Overloaded != nil && j.pool.Overloaded() }
+
+// CheckRoom returns ErrOverloaded if the job has the turn, and the process cannot allocate so many
+// further bytes. Grow calls it. A job calls it again if it allocates long after its reservation.
+func (j *Job) CheckRoom(bytes int64) error {
+	if j.HasTurn() && j.pool.HasRoom != nil && !j.pool.HasRoom(bytes) {
+		return fmt.Errorf("allocate %d MiB more: %w", (bytes+1<<20-1)>>20, ErrOverloaded)
+	}
+	return nil
+}
 
 // Step begins a part of the job in which Keep reserves memory, and returns the function that ends
 // it. Steps may nest. The end of the outermost one releases the memory.
@@ -223,7 +239,8 @@ type Reservation struct {
 	owner string // the user for whose share it counts
 }
 
-// Grow raises the reservation to bytes, if it has less. It may wait. Its error wraps that of ctx.
+// Grow raises the reservation to bytes, if it has less. It may wait. Its error wraps that of ctx, or
+// ErrOverloaded.
 func (r *Reservation) Grow(ctx context.Context, bytes int64) error {
 	if bytes <= max(r.bytes, SmallBytes) {
 		return nil
@@ -233,6 +250,7 @@ func (r *Reservation) Grow(ctx context.Context, bytes int64) error {
 	}
 	p, w := r.job.pool, &request{Reservation: r, user: r.job.User(), wantedBytes: bytes, granted: make(chan struct{})}
 	p.mu.Lock()
+	more := bytes - r.bytes
 	w.rank, p.waiting = p.rank+bytes, append(p.waiting, w)
 	p.dispatch()
 	waits := r.bytes < bytes
@@ -242,7 +260,7 @@ func (r *Reservation) Grow(ctx context.Context, bytes int64) error {
 	}
 	select {
 	case <-w.granted:
-		return nil
+		return r.job.CheckRoom(more)
 	case <-ctx.Done():
 	}
 	// If the request was granted meanwhile, Release returns its bytes.

@@ -109,3 +109,20 @@ func TestOneUserLeavesRoomForOthers(t *testing.T) {
 		}
 	})
 }
+
+// Ordinary rounds must go on while memory is nearly full.
+func TestOnlyLargeReservationsNeedRoom(t *testing.T) {
+	p := NewPool(64 * mib)
+	p.HasRoom = func(bytes int64) bool { return bytes <= 20*mib }
+	ctx := job(t, p, "a")
+	r := reserve(ctx, t, 30*mib)
+	if err := r.Grow(ctx, 50*mib); err != nil {
+		t.Errorf("only the growth needs room: %v", err)
+	}
+	if err := r.Grow(ctx, 71*mib); !errors.Is(err, ErrOverloaded) {
+		t.Errorf("got %v", err)
+	}
+	if r.Release(); p.Used() != 0 || JobOf(ctx).HasTurn() {
+		t.Errorf("%d bytes or the turn stay after the refusal", p.Used())
+	}
+}
