@@ -33,6 +33,8 @@ type connections struct {
 	mu        sync.Mutex
 	all       map[*conn]struct{}
 	loggingIn []*conn // those with a place in pending, the oldest first
+	familiar  *connlimit.Familiar
+	expected  map[*conn]func() // those of loggingIn with a place in familiar, and its release
 	perIP     map[netip.Addr]int
 }
 
@@ -48,6 +50,8 @@ const (
 	// While more than one in queuedShare of the connections without a login wait for a turn at TLS,
 	// the address with most of them replaces none.
 	queuedShare = 32
+	// One in familiarShare of the connections without a login can have a place in connections.familiar.
+	familiarShare = 4
 	// A login may take loginHalves times Config.HalfTimeout.
 	loginHalves = 2
 )
@@ -70,6 +74,7 @@ func newConnections(cfg *Config, memory *limits, counters *counters) *connection
 		perIPMax: cfg.ConnectionsPerIPMax,
 		loginMax: loginHalves * cfg.HalfTimeout,
 		memory:   memory, counters: counters, lines: cfg.Lines,
+		familiar: connlimit.NewFamiliar(pending / familiarShare), expected: map[*conn]func(){},
 		all: map[*conn]struct{}{}, perIP: map[netip.Addr]int{},
 	}
 }
@@ -102,6 +107,9 @@ func (cs *connections) enter(c *conn) bool {
 	cs.perIP[c.ip]++
 	if !c.known() {
 		cs.loggingIn = append(cs.loggingIn, c)
+		if release := cs.familiar.Take(clientnet.Of(c.ip)); release != nil {
+			cs.expected[c] = release
+		}
 		c.loginEnd = time.AfterFunc(cs.loginMax, c.loginTimedOut)
 	}
 	c.memory.join(cs.memory, who)
@@ -139,8 +147,10 @@ func (cs *connections) surplusLogin(who fair.Client, now time.Time) *conn {
 	if hasMost && cs.queuedHandshakes() > len(cs.loggingIn)/queuedShare {
 		return nil
 	}
+	// A flood from many addresses can turn that half over faster than a login ends. So the clients at
+	// familiar addresses stay.
 	for _, c := range cs.loggingIn[half:] {
-		if !hasMost || clientnet.Of(c.ip) == clientnet.Of(who.Address) {
+		if cs.expected[c] == nil && (!hasMost || clientnet.Of(c.ip) == clientnet.Of(who.Address)) {
 			return c
 		}
 	}
@@ -178,6 +188,10 @@ func (cs *connections) releasePending(c *conn) {
 		cs.loggingIn = slices.Delete(cs.loggingIn, i, i+1)
 		c.pendingShare.Add(-1)
 	}
+	if release := cs.expected[c]; release != nil {
+		release()
+		delete(cs.expected, c)
+	}
 }
 
 func (c *conn) loginTimedOut() {
@@ -212,6 +226,7 @@ func (cs *connections) loggedIn(c *conn) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	cs.releasePending(c)
+	cs.familiar.LoggedIn(string(c.who.Principal), clientnet.Of(c.ip))
 }
 
 // closeAll closes all sockets. The loops of the connections then end.

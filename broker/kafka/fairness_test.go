@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/netip"
 	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -177,6 +178,43 @@ func TestLoginFloodReplacesItsOwnNewerConnections(t *testing.T) {
 		if stays := c.readerLife.Err() == nil; stays != (i < places/2 || i == places) {
 			t.Errorf("connection %d stays: %t", i, stays)
 		}
+	}
+}
+
+// A flood from many addresses turns the newer places over before any login ends.
+func TestLoginFromAFamiliarAddressOutlastsAFlood(t *testing.T) {
+	const places = 16
+	cfg := newWorld(newFakeCluster()).config().withDefaults()
+	cfg.ConnectionsMax, cfg.Listeners[0].Logins = places*pendingShare, &auth.Logins{}
+	s := newServer(cfg)
+	enter := func(from netip.Addr) *conn {
+		nc, _ := net.Pipe()
+		c := newConn(s, nc, from)
+		s.conns.mu.Lock()
+		defer s.conns.mu.Unlock()
+		if !s.conns.enter(c) {
+			t.Fatalf("%s is refused", from)
+		}
+		t.Cleanup(func() { s.conns.exit(c) })
+		return c
+	}
+	alice, other := netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("10.1.0.1")
+	flood := func() {
+		for range places {
+			other = other.Next()
+			enter(other)
+		}
+	}
+	flood()
+	for _, familiar := range []bool{false, true} {
+		c := enter(alice)
+		if flood(); slices.Contains(s.conns.loggingIn, c) != familiar {
+			t.Errorf("the connection stays: %t, want %t", !familiar, familiar)
+		}
+		s.conns.loggedIn(c)
+	}
+	if len(s.conns.expected) > 0 {
+		t.Error("a place stays taken after the login")
 	}
 }
 

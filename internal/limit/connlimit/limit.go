@@ -4,7 +4,7 @@
 // A new connection is never refused. At the limit, an older one is closed for it:
 //
 //	a class that has more than its part: strangers first, then users, then trusted clients
-//	  └ the client that has the most connections
+//	  └ the client that has the most connections, but no stranger with a place in Familiar
 //	      └ a connection that is idle, or else any; the oldest first
 //
 // So a client that uses few connections keeps them, however many greedy clients there are. Alone, a
@@ -61,10 +61,11 @@ type Limit struct {
 	part      [classes]int
 	exhausted func() bool
 
-	mu     sync.Mutex
-	conns  []*Conn // the oldest first
-	count  [classes]int
-	owners map[owner]*account
+	mu       sync.Mutex
+	conns    []*Conn // the oldest first
+	count    [classes]int
+	owners   map[owner]*account
+	familiar *Familiar
 }
 
 // owner is who has connections: an address before the login, a user after it, or a user at an
@@ -95,12 +96,13 @@ type Conn struct {
 	busy      bool
 	busySince time.Time
 	evicted   bool
+	expected  func() // releases its place in Limit.familiar; nil without one
 }
 
 // New returns a limit without connections.
 func New(cfg Config) *Limit {
 	return &Limit{
-		max: cfg.Max, exhausted: cfg.Exhausted, owners: map[owner]*account{},
+		max: cfg.Max, exhausted: cfg.Exhausted, owners: map[owner]*account{}, familiar: NewFamiliar(cfg.Strangers / 2),
 		part: [classes]int{Stranger: cfg.Strangers, User: cfg.Max - cfg.Strangers - cfg.Trusted, Trusted: cfg.Trusted},
 	}
 }
@@ -110,7 +112,9 @@ func New(cfg Config) *Limit {
 func (l *Limit) Enter(nc net.Conn, class Class) *Conn {
 	c := &Conn{limit: l, nc: nc, from: clientnet.Of(clientnet.Addr(nc.RemoteAddr().String())), class: class}
 	l.mu.Lock()
-	c.open()
+	if c.open(); class == Stranger {
+		c.expected = l.familiar.Take(c.from)
+	}
 	var out *Conn
 	if len(l.conns) >= l.max {
 		if out = l.surplus(); out != nil {
@@ -210,6 +214,8 @@ func (l *Limit) surplus() (out *Conn) {
 // before reports whether c has to go rather than an older connection.
 func (c *Conn) before(older *Conn) bool {
 	switch {
+	case (c.expected == nil) != (older.expected == nil):
+		return c.expected == nil
 	case c.whole.conns != older.whole.conns:
 		return c.whole.conns > older.whole.conns
 	case c.part.conns != older.part.conns:
@@ -235,6 +241,7 @@ func (c *Conn) Identify(user string, class Class) {
 	}
 	c.close()
 	c.user, c.class = user, class
+	l.familiar.LoggedIn(user, c.from)
 	c.open()
 	l.mu.Unlock()
 	c.replaceOwn()
@@ -274,6 +281,10 @@ func (c *Conn) open() {
 // close reverses open.
 func (c *Conn) close() {
 	l := c.limit
+	if c.expected != nil {
+		c.expected()
+		c.expected = nil
+	}
 	l.count[c.class]--
 	l.leave(c.whole)
 	if c.part != c.whole {
