@@ -109,8 +109,8 @@ func decodedAgain(key string) string {
 	return key
 }
 
-// hiddenParent matches a level that becomes ".." in a proxy that decodes a path twice, or that drops
-// the parameters after a semicolon, as Java's servlet containers do.
+// hiddenParent matches a level that becomes ".." in a proxy that decodes a path twice, or that
+// drops the parameters after a semicolon, as Java's servlet containers do.
 var hiddenParent = regexp.MustCompile(`(?i)(^|/|%2f|%5c)(\.|%2e){2}($|/|;|%2f|%5c|%3b)`)
 
 // checkKey checks the key of an object, or the prefix of a list.

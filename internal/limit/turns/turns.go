@@ -239,8 +239,8 @@ type Reservation struct {
 	owner string // the user for whose share it counts
 }
 
-// Grow raises the reservation to bytes, if it has less. It may wait. Its error wraps that of ctx, or
-// ErrOverloaded.
+// Grow raises the reservation to bytes, if it has less. It may wait. Its error wraps that of ctx,
+// or ErrOverloaded.
 func (r *Reservation) Grow(ctx context.Context, bytes int64) error {
 	if bytes <= max(r.bytes, SmallBytes) {
 		return nil
