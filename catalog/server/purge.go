@@ -169,7 +169,7 @@ func (s *Server) unmarkPurge(ctx context.Context, id string) error {
 
 // purgeRecord reads a purge object. It returns the zero record if the object does not exist.
 func (s *Server) purgeRecord(ctx context.Context, key string) (record, error) {
-	b, err := s.cfg.Store.Get(ctx, key, 0, -1)
+	b, err := s.cfg.Store.Get(ctx, key, 0, recordBytesMax+1)
 	if errors.Is(err, objstore.ErrNotFound) {
 		return record{}, nil
 	}

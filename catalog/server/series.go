@@ -225,7 +225,7 @@ func (s versionSeries) put(ctx context.Context, r record) error {
 			return storeError("write", key, last)
 		}
 		// Exists, or the reply was lost: whose is it?
-		there, err := s.store.Get(ctx, key, 0, -1)
+		there, err := s.store.Get(ctx, key, 0, recordBytesMax+1)
 		if err == nil && bytes.Equal(there, body) {
 			return s.counts(ctx, r)
 		}

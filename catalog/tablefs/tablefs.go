@@ -69,7 +69,7 @@ func (f FS) Inside(folder, location string) bool {
 // Location turns a key into a location.
 func (f FS) Location(key string) string { return f.Root + "/" + key }
 
-// Read returns the whole object at location.
+// Read returns the whole object at location. It has no limit, so it is only for tests.
 func (f FS) Read(ctx context.Context, location string) ([]byte, error) {
 	key, err := f.Key(location)
 	if err != nil {
@@ -100,7 +100,7 @@ func (f FS) put(ctx context.Context, key string, body []byte) error {
 	if !errors.Is(err, objstore.ErrExists) {
 		return err
 	}
-	have, errGet := f.Store.Get(ctx, key, 0, -1)
+	have, errGet := f.Store.Get(ctx, key, 0, int64(len(body))+1) // a user may have replaced it with a huge one
 	if errGet != nil {
 		return errGet
 	}

@@ -60,6 +60,15 @@ func TestTailObjectIsNoFileOfATable(t *testing.T) {
 	}
 }
 
+// A user can replace a file between two attempts of the broker to write it.
+func TestWriteComparesNoMoreThanItsOwnBytes(t *testing.T) {
+	f, m := bucket()
+	_ = m.Put(t.Context(), "a", bytes.Repeat([]byte("x"), 1<<20))
+	if err := f.Write(t.Context(), "s3://lake/a", []byte("x")); !errors.Is(err, objstore.ErrExists) || m.Stats().BytesOut > 2 {
+		t.Errorf("read %d bytes: %v", m.Stats().BytesOut, err)
+	}
+}
+
 // Small files are read whole, large ones by range; a missing one is
 // fs.ErrNotExist.
 func TestOpen(t *testing.T) {

@@ -42,6 +42,29 @@ func TestTableFilesAreDeletedByTheirOwner(t *testing.T) {
 	})
 }
 
+// TestReadsOfUsersObjectsNameALength shows that no code for tables reads an object to its end. A
+// user can replace any file of a table with a huge one, at any time.
+func TestReadsOfUsersObjectsNameALength(t *testing.T) {
+	folders := []string{"iceberg/", "catalog/", "broker/tables/", "tiering/move/", "console/"}
+	walk(t, func(path string, f *ast.File, fset *token.FileSet) {
+		if !slices.ContainsFunc(folders, func(folder string) bool { return strings.HasPrefix(path, folder) }) || strings.Contains(path, "test/") {
+			return
+		}
+		for _, d := range f.Decls {
+			if fn, ok := d.(*ast.FuncDecl); ok && funcName(fn) == "FS.Read" { // for tests
+				continue
+			}
+			ast.Inspect(d, func(n ast.Node) bool {
+				call, ok := n.(*ast.CallExpr)
+				if ok && len(call.Args) == 4 && strings.HasSuffix(types.ExprString(call.Fun), ".Get") && types.ExprString(call.Args[3]) == "-1" {
+					t.Errorf("%s reads an object of any size: name the most bytes that it may have", fset.Position(call.Pos()))
+				}
+				return true
+			})
+		}
+	})
+}
+
 // TestTableFilesAreReadWithinLimits shows that the files of tables reach Iceberg's library only
 // through internal/tablefile. Methods such as Snapshot.Manifests need an iceio.IO, and only
 // catalog/tablefs can implement one, because no other package names iceio.File.

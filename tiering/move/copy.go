@@ -131,7 +131,7 @@ func (m *mover) compare(ctx context.Context, from, to *lister, start func(func(c
 			continue
 		}
 		start(func(ctx context.Context) error {
-			if err := m.copy(ctx, *want, present, sameSize); err != nil {
+			if err := m.copyNewest(ctx, *want, present, sameSize); err != nil {
 				return fmt.Errorf("copy %s: %w", want.Key, err)
 			}
 			m.report(done)
@@ -175,6 +175,27 @@ func (m *mover) verbatim(ctx context.Context, o objstore.Info, sameSize bool) (b
 	return same, err
 }
 
+// errGrown means that an object is larger than its list or Head has said.
+var errGrown = errors.New("it keeps growing; stop its writer, and move again")
+
+// copyNewest is copy for an object that may have been replaced since the list. The size decides
+// whether it fits into memory, so a larger object starts over.
+func (m *mover) copyNewest(ctx context.Context, o objstore.Info, present, sameSize bool) error {
+	const triesMax = 5
+	err := m.copy(ctx, o, present, sameSize)
+	for try := 1; errors.Is(err, errGrown) && try < triesMax; try++ {
+		newest, errHead := m.from.Store.Head(ctx, o.Key)
+		if errors.Is(errHead, objstore.ErrNotFound) {
+			return m.remove(ctx, o.Key)
+		} else if errHead != nil {
+			return errHead
+		}
+		o.Size = newest.Size
+		err = m.copy(ctx, o, present, false)
+	}
+	return err
+}
+
 // copy copies one object. present says that the new bucket has an object under the key, and
 // sameSize that its size is that of the old one.
 func (m *mover) copy(ctx context.Context, o objstore.Info, present, sameSize bool) error {
@@ -194,7 +215,12 @@ func (m *mover) copy(ctx context.Context, o objstore.Info, present, sameSize boo
 	if large {
 		return m.copyInParts(ctx, o, present)
 	}
-	body, err := readWhole(ctx, m.from.Store, o.Key, o.Size)
+	// Each read names its length, and one byte more to notice a longer object. A store's client also
+	// allows more time for a large read only if it knows the length.
+	body, err := m.from.Store.Get(ctx, o.Key, 0, o.Size+1)
+	if int64(len(body)) > o.Size {
+		return errGrown
+	}
 	if errors.Is(err, objstore.ErrNotFound) {
 		return m.remove(ctx, o.Key) // it was deleted after the list
 	}
@@ -205,7 +231,7 @@ func (m *mover) copy(ctx context.Context, o objstore.Info, present, sameSize boo
 		return err
 	}
 	if present {
-		if have, err := readWhole(ctx, m.To.Store, o.Key, int64(len(body))); err != nil && !errors.Is(err, objstore.ErrNotFound) {
+		if have, err := m.To.Store.Get(ctx, o.Key, 0, int64(len(body))+1); err != nil && !errors.Is(err, objstore.ErrNotFound) {
 			return err
 		} else if err == nil && bytes.Equal(have, body) {
 			return nil
@@ -219,16 +245,6 @@ func (m *mover) copy(ctx context.Context, o objstore.Info, present, sameSize boo
 	}
 	m.copied(int64(len(body)))
 	return nil
-}
-
-// readWhole reads an object that probably has the given size. A store's client allows more time for
-// a large read only if the request names its length.
-func readWhole(ctx context.Context, store objstore.Store, key string, size int64) ([]byte, error) {
-	body, err := store.Get(ctx, key, 0, size+1)
-	if int64(len(body)) > size {
-		return store.Get(ctx, key, 0, -1)
-	}
-	return body, err
 }
 
 func (m *mover) copied(size int64) {

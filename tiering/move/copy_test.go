@@ -29,7 +29,7 @@ func TestObjectsAreReadWithTheirLength(t *testing.T) {
 	w.put("a", "tail/1", strings.Repeat("t", 2<<20))
 	w.put("a", "empty", "")
 	want := w.contents(w.buckets["a"])
-	want["manifest/1"] = "much longer than the list has said"
+	want["manifest/1"] = strings.Repeat("m", 2<<20) // much longer than the list has said
 	cfg := w.config("a", once(func(_ string, c objstore.Call) bool { return c.Key == Prefix+"manifest/1" }, func() {
 		w.put("a", "manifest/1", want["manifest/1"])
 	}))
