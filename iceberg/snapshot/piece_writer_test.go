@@ -19,6 +19,7 @@ import (
 	"tidewater/internal/limit/turns"
 	"tidewater/internal/objstore"
 	"tidewater/internal/tablefile"
+	"tidewater/internal/testrace"
 )
 
 func newPieceWriter(t *testing.T, sc *ice.Schema, by ...ice.PartitionField) *pieceWriter {
@@ -116,6 +117,7 @@ func TestRewriteKeepsLongValuesOutOfEntries(t *testing.T) {
 
 // The library has an encoder with tables and buffers for each column, even for a single row.
 func TestRewriteReservesForEachColumn(t *testing.T) {
+	testrace.SkipAllocations(t)
 	for _, c := range []struct {
 		kind  ice.Type
 		value string

@@ -13,6 +13,7 @@ import (
 	ice "github.com/apache/iceberg-go"
 
 	"tidewater/internal/limit/turns"
+	"tidewater/internal/testrace"
 )
 
 // manifestWith returns a manifest of one entry, whose data file has a list with these items.
@@ -29,6 +30,7 @@ func manifestWith(spec, list, itemFields string, items [][]byte) []byte {
 // The heap is the witness here: the library builds maps that no walk of the file can see. 15,000
 // items are just beyond a size at which Go doubles a map.
 func TestLibraryKeepsAtMost60PercentMoreThanTheBudgetCounts(t *testing.T) {
+	testrace.SkipAllocations(t)
 	const key, manifests = `{"name":"key","type":"int"}`, 10
 	items := func(value []byte) (all [][]byte) {
 		for i := range int64(15_000) {

@@ -13,3 +13,12 @@ func SkipSlow(t testing.TB) {
 		t.Skip("too slow under the race detector; make test runs it without")
 	}
 }
+
+// SkipAllocations skips a test that measures the heap under the race detector. There, sync.Pool
+// drops buffers at random, and tiny objects take more space.
+func SkipAllocations(t testing.TB) {
+	t.Helper()
+	if Enabled {
+		t.Skip("the race detector changes allocations; make test runs it without")
+	}
+}
