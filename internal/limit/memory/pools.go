@@ -134,7 +134,7 @@ var rules = map[Pool]rule{
 	KeyIndexes:     {fraction: 1. / 8, least: 16 * mib},
 	TableWork:      {fraction: 1. / 8, least: CoveredMin / 8}, // it also limits the files that tables can read
 	ReplicaTails:   {fraction: 1. / 8, least: 16 * mib},
-	ReplicaOffsets: {fraction: 1. / 16, least: 8 * mib},
+	ReplicaOffsets: {fraction: 1. / 4, least: 32 * mib}, // GroupOffsets of two brokers of the source
 
 	// These caches do not grow with the figure. They are pools so that they can shrink.
 	SegmentBuffers:  {least: 136 * mib}, // all spare buffers of a segment.Cache
