@@ -167,12 +167,13 @@ type storeError struct{ error }
 
 func (e storeError) Unwrap() error { return e.error }
 
-// Passing reports whether a read through IO failed for a transient reason: the store or the
-// context. Other errors mean that the table's files are missing or malformed, or have names that
-// the store rejects.
+// Passing reports whether a read through IO failed for a transient reason: the store, the broker's
+// memory or the context. Other errors mean that the table's files are missing or malformed, or have
+// names that the store rejects.
 func Passing(err error) bool {
 	trouble := errors.Is(err, objstore.ErrUnavailable) || errors.Is(err, objstore.ErrDenied) || errors.Is(err, objstore.ErrReadLimit)
-	return trouble && errors.As(err, &storeError{}) || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
+	return trouble && errors.As(err, &storeError{}) || errors.Is(err, turns.ErrOverloaded) ||
+		errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
 }
 
 // bucketIO carries the context because iceberg-go's IO has none.

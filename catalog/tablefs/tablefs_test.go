@@ -15,6 +15,7 @@ import (
 
 	icetable "github.com/apache/iceberg-go/table"
 
+	"tidewater/internal/limit/turns"
 	"tidewater/internal/objstore"
 	"tidewater/internal/tablefile"
 )
@@ -190,6 +191,18 @@ func TestOnlyTroubleOfTheStorePasses(t *testing.T) {
 		if _, err := f.IO(t.Context()).Open("s3://lake/t/metadata/list.avro"); err == nil || Passing(err) != want {
 			t.Errorf("%v: Passing is %t", err, !want)
 		}
+	}
+}
+
+// A purge goes on without a list whose error does not pass, and would leave its files for good.
+func TestLackOfMemoryPasses(t *testing.T) {
+	f, m := bucket()
+	_ = m.Put(t.Context(), "list.avro", make([]byte, 2*turns.SmallBytes))
+	pool := turns.NewPool(turns.SmallBytes)
+	pool.HasRoom = func(int64) bool { return false }
+	_, err := f.IO(pool.WithJob(t.Context(), func() string { return "" })).Open("s3://lake/list.avro")
+	if !errors.Is(err, turns.ErrOverloaded) || !Passing(err) || pool.Used() != 0 {
+		t.Errorf("Passing is %t, and %d bytes stay reserved: %v", Passing(err), pool.Used(), err)
 	}
 }
 

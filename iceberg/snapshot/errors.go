@@ -113,7 +113,7 @@ var ErrChanged = errors.New("another writer has changed the table")
 // Passing reports whether an error is one of the bucket, the catalog, the log, the broker's memory
 // or ctx, and not of the table.
 func Passing(ctx context.Context, err error) bool {
-	return ctx.Err() != nil || tablefs.Passing(err) || Undecided(err) || errors.Is(err, ErrMoved) || errors.Is(err, turns.ErrOverloaded) ||
+	return ctx.Err() != nil || tablefs.Passing(err) || Undecided(err) || errors.Is(err, ErrMoved) ||
 		errors.Is(err, catalog.ErrUnavailable) || errors.Is(err, catalog.ErrDenied) ||
 		errors.Is(err, objstore.ErrUnavailable) || errors.Is(err, objstore.ErrDenied) || errors.Is(err, objstore.ErrReadLimit) || errors.Is(err, ErrLogUnread)
 }

@@ -250,7 +250,7 @@ func (r *Reservation) Grow(ctx context.Context, bytes int64) error {
 	}
 	p, w := r.job.pool, &request{Reservation: r, user: r.job.User(), wantedBytes: bytes, granted: make(chan struct{})}
 	p.mu.Lock()
-	more := bytes - r.bytes
+	before := *r
 	w.rank, p.waiting = p.rank+bytes, append(p.waiting, w)
 	p.dispatch()
 	waits := r.bytes < bytes
@@ -260,7 +260,11 @@ func (r *Reservation) Grow(ctx context.Context, bytes int64) error {
 	}
 	select {
 	case <-w.granted:
-		return r.job.CheckRoom(more)
+		err := r.job.CheckRoom(bytes - before.bytes)
+		if err != nil { // undo the grant, or the next call would pass without a check
+			r.shrink(before)
+		}
+		return err
 	case <-ctx.Done():
 	}
 	// If the request was granted meanwhile, Release returns its bytes.
@@ -291,14 +295,18 @@ func (r *Reservation) UpTo(ctx context.Context, bytes int64) int64 {
 
 // Release empties the reservation.
 func (r *Reservation) Release() {
-	if r.job == nil {
-		return
+	if r.job != nil {
+		r.shrink(Reservation{})
 	}
+}
+
+// shrink gives r an earlier state.
+func (r *Reservation) shrink(to Reservation) {
 	p := r.job.pool
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.set(r, "", 0, false)
-	if r.job = nil; p.large == 0 {
+	p.set(r, to.owner, to.bytes, to.large)
+	if r.job = to.job; p.large == 0 {
 		p.turn = nil
 	}
 	p.dispatch()

@@ -119,8 +119,10 @@ func TestOnlyLargeReservationsNeedRoom(t *testing.T) {
 	if err := r.Grow(ctx, 50*mib); err != nil {
 		t.Errorf("only the growth needs room: %v", err)
 	}
-	if err := r.Grow(ctx, 71*mib); !errors.Is(err, ErrOverloaded) {
-		t.Errorf("got %v", err)
+	for range 2 {
+		if err := r.Grow(ctx, 71*mib); !errors.Is(err, ErrOverloaded) || p.Used() != 50*mib {
+			t.Errorf("%d bytes are in use: %v", p.Used(), err)
+		}
 	}
 	if r.Release(); p.Used() != 0 || JobOf(ctx).HasTurn() {
 		t.Errorf("%d bytes or the turn stay after the refusal", p.Used())
