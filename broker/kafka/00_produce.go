@@ -31,7 +31,8 @@ import (
 //     a batch that consumers cannot read would stop them.
 //   - Batches are appended in the order of the connection's requests. The answer waits for the
 //     commit as acks says, up to the timeout of the request. After that it is REQUEST_TIMED_OUT,
-//     but the append continues.
+//     but the append continues. If the broker closes the connection, it drops the batches that it
+//     has not passed to their logs yet.
 //   - acks=0 has no answer. An error closes the connection, so that the client refreshes its
 //     metadata.
 //   - A topic's policy may refuse a batch, or replace it by a masked one (policies.go).
@@ -128,7 +129,7 @@ func (s *Server) beginProduce(r *request, call *produceCall) {
 			} else {
 				// The log reads the records again. Right after their check they are still in the processor's
 				// cache. After the check of all partitions they would not be.
-				s.appendPart(call, client, r.from.backlog, next)
+				s.appendPart(call, client, r.from, next)
 			}
 			next++
 		}
@@ -141,7 +142,7 @@ func (s *Server) beginProduce(r *request, call *produceCall) {
 	s.verifyProduced(r, call)
 	r.quotaUsage.start()
 	for i := range call.parts {
-		s.appendPart(call, client, r.from.backlog, i)
+		s.appendPart(call, client, r.from, i)
 	}
 }
 
@@ -183,13 +184,19 @@ func (s *Server) checkPart(r *request, call *produceCall, t producedTopic, i int
 }
 
 // appendPart passes a partition's records to its log, unless they were refused or it has them.
-func (s *Server) appendPart(call *produceCall, client fair.Client, backlog *backlog, i int) {
+func (s *Server) appendPart(call *produceCall, client fair.Client, from *conn, i int) {
 	p := &call.parts[i]
 	if p.log == nil {
 		return
 	}
 	log := p.log
 	p.log = nil // from now on, finish may change p at any time
+	if from.readerLife.Err() != nil {
+		// The broker has closed the connection. In an overload, each append of a busy client waits. The
+		// rest of its request would keep its memory, and delay a shutdown by minutes.
+		call.finish(i, logio.AppendResult{Err: logio.ErrClosed})
+		return
+	}
 	s.counters.produceBytes.Add(int64(len(p.records)))
 	if s.cfg.ProduceDelay != nil {
 		id := record.PartitionID{Topic: p.topicID, Partition: p.partition}
@@ -205,7 +212,7 @@ func (s *Server) appendPart(call *produceCall, client fair.Client, backlog *back
 		Acks:          call.acks,
 		Client:        client,
 		Guard:         p.guard,
-		Waits:         backlog.count,
+		Waits:         from.backlog.count,
 		Done: func(res logio.AppendResult) {
 			s.counters.countAppend(flow, bytes, records, res.Err)
 			call.finish(i, res)

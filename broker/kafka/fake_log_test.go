@@ -31,6 +31,7 @@ type fakeLog struct {
 	unavailable int                             // so many reads fail at first
 	bytesMax    int                             // max.message.bytes, 0 for none
 	copies      bool                            // what is read is a copy, as from a disk
+	appending   func()                          // called by Append without mu, nil for nothing
 	searching   func(ctx context.Context)       // called by Find, nil for nothing
 	bucket      func(ctx context.Context) error // called by a read below offsets.LocalLogStart
 }
@@ -53,6 +54,11 @@ func newFakeLog() *fakeLog {
 
 func (l *fakeLog) Append(r logio.AppendRequest) {
 	l.mu.Lock()
+	if appending := l.appending; appending != nil {
+		l.mu.Unlock()
+		appending()
+		l.mu.Lock()
+	}
 	defer l.mu.Unlock()
 	res := l.append(r.Batch)
 	answer := func() { r.Done(res) }

@@ -6,6 +6,7 @@ import (
 	"io"
 	"math"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -224,6 +225,31 @@ func TestCloseIsBounded(t *testing.T) {
 		t.Error(err)
 	}
 	log.release() // the log answers after all
+}
+
+// Each append of a slowed client waits. Close must not wait for all partitions of its request.
+func TestCloseDropsTheRestOfASlowedRequest(t *testing.T) {
+	const partitions = 1000
+	w := open(t, nil)
+	w.topic(t, "t", partitions)
+	var appends atomic.Int32
+	produce := produceOf(9, "t", record.TopicID{}, 0, -1, batchOf(t, 1, record.None))
+	part := produce.Topics[0].Partitions[0]
+	produce.Topics[0].Partitions = nil
+	for part.Partition = range int32(partitions) {
+		produce.Topics[0].Partitions = append(produce.Topics[0].Partitions, part)
+		log := w.cluster.log("t", part.Partition)
+		log.mu.Lock()
+		log.appending = func() { appends.Add(1); time.Sleep(10 * time.Millisecond) }
+		log.mu.Unlock()
+	}
+	w.dial(t).send(frameOf(1, produce))
+	until(t, "the first batch waits", func() bool { return appends.Load() > 0 })
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	if err := w.Close(ended); err != nil || appends.Load() == partitions {
+		t.Errorf("Close returned %v after %d appends, want no error and fewer than all", err, appends.Load())
+	}
 }
 
 // Shows that a member that waits in JoinGroup is let go when its client leaves.
