@@ -55,7 +55,20 @@ func (h *Host) receiveNotices(messages []Message) {
 	}
 }
 
-// ProposalDelay counts a proposal of a client, and returns how long the caller must wait before it.
+// Replicating stepBytes costs about as much as a tiny proposal. So do the ticks and heartbeats that
+// keep a group awake for stepAwake.
+const stepBytes, stepAwake = 64 << 10, 2 * heartbeatTicks * TickEveryDefault
+
+// ProposalSteps returns the cost of a proposal in steps, at least 1. pause is the time since the
+// group's previous proposal. A group stays awake for quiesceTicks after its last one, so a proposal
+// adds up to that much time. Rare proposals to many groups therefore cost far more than as many
+// proposals to one group.
+func ProposalSteps(bytes int, pause time.Duration) int {
+	awake := min(max(pause, 0), quiesceTicks*TickEveryDefault)
+	return 1 + bytes/stepBytes + int(awake/stepAwake)
+}
+
+// ProposalDelay counts one step of a client, and returns how long the caller must wait before it.
 // That is 0 unless the loops are congested and this client is among the busiest.
 func (h *Host) ProposalDelay(c fair.Client) time.Duration { return h.delay(&h.throttle, c) }
 

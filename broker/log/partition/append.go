@@ -29,8 +29,8 @@ import (
 // the queue of the shard loop is full, Append waits for room: at most roomMax, or only for a moment
 // if r.Internal is set.
 func (p *Partition) Append(r logio.AppendRequest) {
-	if p.cfg.Admit != nil && !r.Internal {
-		p.cfg.Admit(r.Client)
+	if !r.Internal {
+		p.takeSteps(r.Client, len(r.Batch))
 	}
 	p.mu.Lock()
 	settings := p.settings

@@ -91,7 +91,7 @@ type Config struct {
 	// ReserveSpace is called just before such records enter the log, and with the negative size if
 	// that fails. After logio.ErrBusy the batch waits; other errors refuse it. It may be nil.
 	ReserveSpace func(user string, bytes int64) error
-	// Admit waits for multiraft.Host.ProposalDelay. It may be nil.
+	// Admit waits for one step of a client (multiraft.Host.ProposalDelay). It may be nil.
 	Admit func(fair.Client)
 	// CheckRewrite returns an error if compaction must give up a copy of segments for lack of disk
 	// space. It gets the bytes of the originals, and of the copy so far. It may be nil.
