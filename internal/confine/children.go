@@ -39,7 +39,7 @@ func ChildrenBytes() (sum int64) {
 	return sum
 }
 
-// Protect exempts a started child from KillLargest.
+// Protect exempts a started child from KillLargest, unless its caller says otherwise.
 func Protect(child *os.Process) {
 	children.Lock()
 	defer children.Unlock()
@@ -47,10 +47,11 @@ func Protect(child *os.Process) {
 }
 
 // KillLargest kills the unprotected child with the most PrivateBytes, if all unprotected children
-// together have more than bytesMin. It reports whether it has killed one.
-func KillLargest(bytesMin int64) bool {
+// together have more than bytesMin. With protectedToo, no child counts as protected. It reports
+// whether it has killed one.
+func KillLargest(bytesMin int64, protectedToo bool) bool {
 	children.Lock()
-	candidates := slices.DeleteFunc(slices.Clone(children.all), func(p *os.Process) bool { return slices.Contains(children.protected, p) })
+	candidates := slices.DeleteFunc(slices.Clone(children.all), func(p *os.Process) bool { return !protectedToo && slices.Contains(children.protected, p) })
 	children.Unlock()
 	var largest *os.Process
 	var most, sum int64

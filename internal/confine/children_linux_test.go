@@ -23,13 +23,17 @@ func TestLargestUnprotectedChildIsKilled(t *testing.T) {
 		t.Cleanup(func() { _ = child.Wait() }) // the end of the test kills it
 		return child
 	}
-	small, large := start(8), start(24)
-	Protect(start(40).Process)
-	if !KillLargest(28 << 20) { // only their sum is that large
+	small, large, protected := start(8), start(24), start(40)
+	Protect(protected.Process)
+	if !KillLargest(28<<20, false) { // only their sum is that large
 		t.Fatal("no child was killed")
 	}
 	_ = large.Wait() // returns only after a kill
-	if KillLargest(16<<20) || PrivateBytes(small.Process.Pid) == 0 {
+	if KillLargest(16<<20, false) || PrivateBytes(small.Process.Pid) == 0 {
 		t.Error("a second child was killed")
 	}
+	if !KillLargest(16<<20, true) {
+		t.Fatal("the protected child was not killed")
+	}
+	_ = protected.Wait()
 }

@@ -220,8 +220,11 @@ func (g *Governor) mustShed(s sample) bool {
 // killChild kills the largest child shortly before the figure is exceeded. The broker keeps room
 // only for the workers of tables, so the other children may not fit. It does not wait for a
 // collection, even if that would be enough: a child grows faster than the collector frees memory.
-func (g *Governor) killChild(now time.Time, s sample, killLargest func(bytesMin int64) bool) {
-	if g.bytesUntilReserve(s) < 0 && killLargest(killedBytesMin) {
+func (g *Governor) killChild(now time.Time, s sample, killLargest func(bytesMin int64, workersToo bool) bool) {
+	// In the second half of the reserve, the broker itself has taken the room of the workers. Their
+	// tasks can be repeated, whereas a container that exceeds its limit loses the broker.
+	over := -g.bytesUntilReserve(s)
+	if over > 0 && killLargest(killedBytesMin, over > max(g.budget.total, CoveredMin)/reserveShare/2) {
 		g.killedAt.Store(&now)
 	}
 }
@@ -281,7 +284,8 @@ func (g *Governor) Problems(now time.Time) []problem.Problem {
 	}
 	if last := g.killedAt.Load(); last != nil && now.Sub(*last) < overloadReported {
 		found = append(found, problem.Problem{
-			Cause:  "memory nearly ran out in the last ten minutes, so the broker killed the process of a transform, a schema check or a filter",
+			Cause: "memory nearly ran out in the last ten minutes, so the broker killed a child process: " +
+				"a transform, a schema check, a filter or a table worker",
 			Remedy: "deploy large transforms with less --memory, delete unused topics and groups, or raise the setting memory",
 		})
 	}

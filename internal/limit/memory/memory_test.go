@@ -237,9 +237,19 @@ func TestChildIsKilledBeforeTheFigureIsReached(t *testing.T) {
 		{resident: 970 * mib, live: 200 * mib, outside: 450 * mib}: true, // a collection would come too late
 	} {
 		g, now, killed := NewGovernor(New(1<<30, nil)), time.Now(), false
-		g.killChild(now, s, func(int64) bool { killed = true; return true })
+		g.killChild(now, s, func(int64, bool) bool { killed = true; return true })
 		if reported := len(g.Problems(now)) > 0; killed != want || reported != want {
 			t.Errorf("%+v: killed is %t, and reported %t", s, killed, reported)
+		}
+	}
+}
+
+func TestWorkersOfTablesAreKilledLast(t *testing.T) {
+	for resident, want := range map[int64]bool{970 * mib: false, 1000 * mib: true} {
+		got := !want
+		NewGovernor(New(1<<30, nil)).killChild(time.Now(), sample{resident: resident}, func(_ int64, workersToo bool) bool { got = workersToo; return true })
+		if got != want {
+			t.Errorf("at %d MiB, workers may be killed: %t", resident/mib, got)
 		}
 	}
 }
