@@ -2,7 +2,6 @@ package partition
 
 import (
 	"fmt"
-	"maps"
 
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/logio"
@@ -16,10 +15,9 @@ const (
 	// producerBytes is about the memory for a producer, in the live and in the stable state.
 	// expectedBytes is that for an entry of firstSequences or guards.
 	producerBytes, expectedBytes = 600, 80
-	// producersFew is how many producers each partition accepts in any case.
+	// producersFew is how many producers each partition accepts in any case. While memory is short, it
+	// is also how many unused entries firstSequences and guards may keep.
 	producersFew = 16
-	// pressedExpectedMax is the size above which firstSequences and guards shrink if memory is short.
-	pressedExpectedMax = 256
 )
 
 var errProducerMemory = fmt.Errorf("%w: reuse producers instead of creating new ones, or raise the broker's setting memory", logio.ErrTooManyProducers)
@@ -85,20 +83,35 @@ func (p *Partition) admitProducer(r *logio.AppendRequest) error {
 func (p *Partition) expireProducers() {
 	p.firstSequences.forget(&p.live.producers)
 	if limit := p.cfg.Budget.producers; limit.Used() > limit.Max()/2 {
-		if len(p.firstSequences) > pressedExpectedMax {
+		// Refused batches leave these entries, and a client can send some to each of its partitions.
+		if len(p.firstSequences) > producersFew {
 			p.firstSequences = p.firstSequences.withoutIdle()
 		}
-		if len(p.guards) > pressedExpectedMax {
-			// checkLate needs the guard of a verified transaction, until its marker removes the guard.
-			maps.DeleteFunc(p.guards, func(_ int64, g guard) bool { return g.began == 0 || g.term != p.lead.Term })
-			p.guards = maps.Collect(maps.All(p.guards))
-		}
+		p.dropUnusedGuards()
 	}
 	before := p.producersExpireBefore()
 	p.live.producers.expire(before)
 	p.stable.producers.expire(before)
 	p.chargeProducers()
 	p.producerCharge.last = fair.Client{}
+}
+
+// dropUnusedGuards removes the guards under which nothing was appended, unless they are few. A
+// batch that is being verified is then refused, and its producer sends it again. It needs mu.
+func (p *Partition) dropUnusedGuards() {
+	if len(p.guards) <= producersFew {
+		return
+	}
+	// checkLate needs the guard of a verified transaction, until its marker removes the guard.
+	used := guards{}
+	for id, g := range p.guards { // each by itself
+		if g.began != 0 && g.term == p.lead.Term {
+			used[id] = g
+		}
+	}
+	if len(p.guards)-len(used) > producersFew {
+		p.guards = used
+	}
 }
 
 // producersExpireBefore returns the time of last use, in ms, below which a producer is forgotten.

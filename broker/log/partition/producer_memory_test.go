@@ -68,7 +68,7 @@ func TestShortMemoryKeepsTheChecksOfActiveProducers(t *testing.T) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.guards = guards{}
-	for id := range int64(2 * pressedExpectedMax) {
+	for id := range int64(2 * producersFew) {
 		p.firstSequences.expect(&p.live.producers, id, 0, 0)
 		p.guards[id] = guard{term: p.lead.Term}
 	}
@@ -81,6 +81,13 @@ func TestShortMemoryKeepsTheChecksOfActiveProducers(t *testing.T) {
 	}
 	if p.guards[7].began != 1 || len(p.guards) != 1 {
 		t.Errorf("%d guards are left, and that of the verified transaction is %+v", len(p.guards), p.guards[7])
+	}
+	for id := range int64(2 * producersFew) {
+		p.guards[id] = guard{term: p.lead.Term, began: 1}
+	}
+	p.guards[1000] = guard{id: 5, term: p.lead.Term}
+	if p.expireProducers(); p.guards[1000].id != 5 {
+		t.Error("many open transactions have displaced the guard of a new one")
 	}
 }
 
