@@ -33,6 +33,8 @@ const (
 	// metadataFreeBytes is what each table may have in any case. The bytes between this and
 	// metadataUsualBytes have a third limit, which only hundreds of tables can fill.
 	metadataFreeBytes = 16 << 10
+	// While memory is exhausted, the unusual tables of a creator grow only up to this sum.
+	metadataExhaustedBytes = metadataBytesMax / 8
 )
 
 // metadataLimits count all bytes of the tables, their mediumBytes and their usualBytes.
@@ -40,15 +42,18 @@ type metadataLimits struct {
 	all, medium, usual *fair.Limit
 	// recheck is the turn to load a refused table, which may have become smaller.
 	recheck *semaphore.Weighted
+	// exhausted is memory.Budget.Exhausted.
+	exhausted func() bool
 }
 
 func newMetadataLimits(pools *memory.Budget) metadataLimits {
 	pool := pools.Size(memory.CatalogCache) // grows with the broker's memory
 	return metadataLimits{
-		recheck: semaphore.NewWeighted(1),
-		all:     fair.New(fair.Config{Max: metadataBytesMax, UserMax: creatorsPart(metadataBytesMax), Own: metadataOwnBytes}),
-		medium:  fair.New(fair.Config{Max: pool, UserMax: creatorsPart(pool)}),
-		usual:   fair.New(fair.Config{Max: pool, UserMax: creatorsPart(pool)}),
+		recheck:   semaphore.NewWeighted(1),
+		exhausted: pools.Exhausted,
+		all:       fair.New(fair.Config{Max: metadataBytesMax, UserMax: creatorsPart(metadataBytesMax), Own: metadataOwnBytes}),
+		medium:    fair.New(fair.Config{Max: pool, UserMax: creatorsPart(pool)}),
+		usual:     fair.New(fair.Config{Max: pool, UserMax: creatorsPart(pool)}),
 	}
 }
 
@@ -65,9 +70,10 @@ func usualBytes(bytes int64) int64 { return max(min(bytes, metadataUsualBytes)-m
 // committer has loaded.
 type limitedCatalog struct {
 	catalog.Catalog
-	own     *server.Server // Catalog, if that is the cluster's own
-	topic   string         // its id
-	recheck *semaphore.Weighted
+	own       *server.Server // Catalog, if that is the cluster's own
+	topic     string         // its id
+	recheck   *semaphore.Weighted
+	exhausted func() bool
 
 	mu                   sync.Mutex // guards what follows
 	share, medium, usual fair.Share
@@ -80,7 +86,8 @@ type limitedCatalog struct {
 // limitCatalog returns a catalog for a topic's committer. Call release when the committer has
 // ended.
 func limitCatalog(c catalog.Catalog, limits metadataLimits, topic, creator string) *limitedCatalog {
-	l := &limitedCatalog{Catalog: c, topic: topic, recheck: limits.recheck, bytes: map[string]int64{}, refused: map[string]int64{}}
+	l := &limitedCatalog{Catalog: c, topic: topic, recheck: limits.recheck, exhausted: limits.exhausted,
+		bytes: map[string]int64{}, refused: map[string]int64{}}
 	who := fair.Client{User: cmp.Or(creator, topic)}
 	limits.medium.Join(&l.medium, who)
 	limits.usual.Join(&l.usual, who)
@@ -183,6 +190,10 @@ func (l *limitedCatalog) hold(ident catalog.Ident, bytes int64) error {
 	more := bytes - l.bytes[name]
 	medium := mediumBytes(bytes) - mediumBytes(l.bytes[name])
 	usual := usualBytes(bytes) - usualBytes(l.bytes[name])
+	if more > 0 && bytes > metadataUsualBytes && l.exhausted() && l.share.OwnerUsed()+more > metadataExhaustedBytes {
+		return fmt.Errorf("%w: memory is exhausted, so the metadata of table %s cannot grow to %d bytes: "+
+			"remove properties, columns or old schemas of the largest tables, or raise the broker's setting memory", catalog.ErrUnavailable, ident, bytes)
+	}
 	if usual > 0 && !l.usual.TryTake(usual) {
 		return fmt.Errorf("%w: this broker writes too many tables to keep the metadata of table %s: raise its setting memory, add brokers, or remove tables",
 			catalog.ErrUnavailable, ident)

@@ -95,6 +95,23 @@ func TestManyMediumTablesShareALimit(t *testing.T) {
 	}
 }
 
+func TestExhaustedMemoryStopsOnlyTheGrowthOfLargeMetadata(t *testing.T) {
+	limits, ident, exhausted := newMetadataLimits(nil), catalog.Ident{Name: "t"}, false
+	limits.exhausted = func() bool { return exhausted }
+	large := limitCatalog(nil, limits, "large", "eve")
+	if err := large.hold(ident, metadataExhaustedBytes); err != nil {
+		t.Fatal(err)
+	}
+	exhausted = true
+	if err := large.hold(ident, metadataExhaustedBytes+1); !errors.Is(err, catalog.ErrUnavailable) {
+		t.Errorf("the growth of a large table gets %v", err)
+	}
+	if err := errors.Join(large.hold(ident, metadataExhaustedBytes), limitCatalog(nil, limits, "usual", "eve").hold(ident, metadataUsualBytes),
+		limitCatalog(nil, limits, "other", "bob").hold(ident, metadataOwnBytes)); err != nil {
+		t.Errorf("a table that does not grow, a usual one, and another user's get %v", err)
+	}
+}
+
 func TestManyUsualTablesShareALimit(t *testing.T) {
 	limits, ident := newMetadataLimits(nil), catalog.Ident{Name: "t"}
 	for i := range 2000 {
