@@ -86,10 +86,11 @@ type Coordinators struct {
 	Transactions *txn.Coordinator
 	Shares       *share.Shares
 
-	cfg     Config
-	quota   *coordinator.WriteQuota
-	lags    lags
-	marking sync.WaitGroup // markers on their way to partitions
+	cfg      Config
+	quota    *coordinator.WriteQuota
+	lags     lags
+	marking  sync.WaitGroup // markers on their way to partitions
+	markedAt markerTimes
 
 	forgetting deletedTopics
 }

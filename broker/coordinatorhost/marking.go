@@ -10,6 +10,7 @@ import (
 
 	"tidewater/broker/cluster"
 	"tidewater/broker/coordinator/txn"
+	"tidewater/broker/log/multiraft"
 	"tidewater/broker/peer/rpc"
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/logio"
@@ -23,12 +24,8 @@ const markTimeout = 10 * time.Second
 // mark implements txn.Config.Mark: it ends a transaction in partitions wherever they are led.
 func (c *Coordinators) mark(m logio.Marker, places []txn.TopicPartition, done func(left []txn.TopicPartition)) {
 	c.marking.Go(func() {
-		// A marker costs Raft as much as a batch.
-		for i := 0; i < len(places) && c.cfg.Admit != nil && c.cfg.Running.Err() == nil; i++ {
-			if t := topicWith(c.cfg.View(), places[i]); t != nil {
-				leader, _ := c.leadOf(t, places[i].Partition)
-				c.cfg.Admit(fair.Client{User: m.User}, leader)
-			}
+		for i := 0; i < len(places) && c.cfg.Admit != nil; i++ {
+			c.takeMarkerSteps(m.User, places[i])
 		}
 		v := c.cfg.View()
 		router := Router{Lead: func(p txn.TopicPartition) (int32, record.LeaderEpoch, bool) {
@@ -56,6 +53,44 @@ func (c *Coordinators) mark(m logio.Marker, places []txn.TopicPartition, done fu
 		asking.Wait()
 		done(left)
 	})
+}
+
+// takeMarkerSteps waits if the partition's leader is overloaded, and the user is among its busiest.
+// A marker costs Raft as much as a batch. A transaction without records can wake many partitions.
+func (c *Coordinators) takeMarkerSteps(user string, p txn.TopicPartition) {
+	t := topicWith(c.cfg.View(), p)
+	if t == nil {
+		return
+	}
+	leader, _ := c.leadOf(t, p.Partition)
+	pause := c.markedAt.pause(record.PartitionID{Topic: t.ID, Partition: p.Partition}, time.Now())
+	for left := multiraft.ProposalSteps(0, pause); left > 0 && c.cfg.Running.Err() == nil; left-- {
+		c.cfg.Admit(fair.Client{User: user}, leader)
+	}
+}
+
+// markerTimesLast is how long markerTimes keeps its entries at most, while markers arrive.
+const markerTimesLast = time.Minute
+
+// markerTimes remembers when this broker last sent a marker to each partition. The zero value is
+// ready, and safe for concurrent use.
+type markerTimes struct {
+	mu    sync.Mutex // a leaf
+	last  map[record.PartitionID]time.Time
+	since time.Time
+}
+
+// pause notes a marker, and returns the time since the partition's previous one. That time is very
+// long if none is known.
+func (m *markerTimes) pause(id record.PartitionID, now time.Time) time.Duration {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if now.Sub(m.since) > markerTimesLast {
+		m.last, m.since = map[record.PartitionID]time.Time{}, now // this also forgets deleted topics
+	}
+	pause := now.Sub(m.last[id])
+	m.last[id] = now
+	return pause
 }
 
 // topicWith returns the topic of a partition, or nil if the partition does not exist. A transaction
