@@ -292,6 +292,7 @@ func (ps *Set) openFiles(r *missingReplica) (*openedReplica, error) {
 		Sealed: func() { d.sealed.Store(true) }, LastSpace: d.space.last.Load, CheckTrim: h.checkTrim,
 		Restored: first, Closed: func() error { return ps.view().RefusesRecords(id.Topic) },
 		Admit:        func(c fair.Client) { ps.admit(c, d, id) },
+		Congested:    d.Host.Congested,
 		ReserveSpace: func(user string, bytes int64) error { return ps.dirs.reserveSpace(d, id, user, bytes) },
 		Link:         func() logio.LinkState { return ps.view().LinkState(id.Topic) },
 	}

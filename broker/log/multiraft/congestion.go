@@ -29,11 +29,18 @@ func (h *Host) noteCongestion(l *shardLoop, w *work) {
 	if now-since <= congestedTicks*h.cfg.TickEvery || !h.throttle.congested(h.opened.Add(since), h.opened.Add(now)) {
 		return
 	}
+	h.congestedAt.Store(int64(now))
 	for node, p := range l.shard.peers {
 		if p.up {
 			h.cfg.Transport.Send([]Message{CongestionNotice(h.cfg.Node, node, now-since)})
 		}
 	}
+}
+
+// Congested reports whether a loop was congested in the last ten seconds. It takes no lock.
+func (h *Host) Congested() bool {
+	at := h.congestedAt.Load()
+	return at != 0 && h.now()-at < int64(calmAfter)
 }
 
 const congestedContext = "congested"

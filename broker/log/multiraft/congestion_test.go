@@ -90,10 +90,16 @@ func TestOtherBrokersLearnOfCongestion(t *testing.T) {
 		if there == 0 || elsewhere != 0 {
 			t.Errorf("work for the congested broker has waited %v, and other work %v", there, elsewhere)
 		}
+		if !busy.Congested() || other.Congested() {
+			t.Errorf("the busy broker is congested: %t, and the other one: %t", busy.Congested(), other.Congested())
+		}
 		for _, h := range []*Host{busy, other} {
 			if got := h.Overloaded(time.Second); !slices.Equal(got, []int32{1}) {
 				t.Errorf("broker %d reports %v as overloaded", h.cfg.Node, got)
 			}
+		}
+		if time.Sleep(calmAfter); busy.Congested() {
+			t.Error("the congestion does not end")
 		}
 	})
 }

@@ -13,12 +13,13 @@ import (
 // Host runs a broker's groups over one journal: one loop per shard, one for the journal, one for
 // the clock. Its methods are safe for concurrent use. Tasks and state machines may call only Do.
 type Host struct {
-	cfg      Config
-	state    journalState
-	stats    counters
-	loops    []*shardLoop
-	writer   journalWriter
-	throttle clientThrottle // see congestion.go
+	cfg         Config
+	state       journalState
+	stats       counters
+	loops       []*shardLoop
+	writer      journalWriter
+	throttle    clientThrottle // see congestion.go
+	congestedAt atomic.Int64   // the time of Host.now at the last congestion; 0 for never
 	// peerThrottles has a *clientThrottle for the id of each broker that has reported congestion.
 	peerThrottles sync.Map
 	// batches are the writes for the journal's loop. That loop never waits for a shard, so a shard that

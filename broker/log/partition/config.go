@@ -93,6 +93,8 @@ type Config struct {
 	ReserveSpace func(user string, bytes int64) error
 	// Admit waits for one step of a client (multiraft.Host.ProposalDelay). It may be nil.
 	Admit func(fair.Client)
+	// Congested is multiraft.Host.Congested. It may be nil.
+	Congested func() bool
 	// CheckRewrite returns an error if compaction must give up a copy of segments for lack of disk
 	// space. It gets the bytes of the originals, and of the copy so far. It may be nil.
 	CheckRewrite func(original, copied int64) error

@@ -24,6 +24,8 @@ const (
 	modestAbortShare = 64
 	// At the limit, a partition with more than segmentsFew seals by age only after crowdedSealAge.
 	segmentsFew, crowdedSealAge = 16, time.Hour
+	// While Raft is congested, a segment is sealed by age only after congestedSealAge.
+	congestedSealAge = time.Minute
 	// Each seal writes a producer snapshot, also if the segment has only one marker. Seals by age write
 	// about snapshotBytesPerSecond at most, beyond the first snapshotFreeBytes of each snapshot.
 	snapshotFreeBytes, snapshotBytesPerSecond = 16 << 10, 4 << 10
@@ -183,7 +185,12 @@ func (p *Partition) sealAgeMin() time.Duration {
 	if p.crowded() || p.sealWastesSpace() || p.settings.Tiered && exhausted != nil && exhausted() {
 		return crowdedSealAge
 	}
-	return time.Duration(max(p.stable.producers.encodedBytes(0)-snapshotFreeBytes, 0)/snapshotBytesPerSecond) * time.Second
+	age := time.Duration(max(p.stable.producers.encodedBytes(0)-snapshotFreeBytes, 0)/snapshotBytesPerSecond) * time.Second
+	if p.cfg.Congested != nil && p.cfg.Congested() {
+		// A seal leads to an upload and to retention. Both propose, and no throttle slows them.
+		return max(age, congestedSealAge)
+	}
+	return age
 }
 
 // sealExpired seals an expired active segment, so that it may go with the next step of retention.

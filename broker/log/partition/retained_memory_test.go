@@ -108,3 +108,22 @@ func TestAbortsOfOnePartitionAreLimited(t *testing.T) {
 		}
 	}
 }
+
+func TestCongestionDelaysSealsByAge(t *testing.T) {
+	w, congested := newWorld(t), true
+	w.open()
+	w.p.cfg.Congested = func() bool { return congested }
+	w.p.settings.SegmentAge = time.Millisecond
+	sealedAfter := func(wait time.Duration) int {
+		w.append(w.batch(1, 5, nil))
+		w.write(false)
+		w.now = w.now.Add(wait)
+		w.write(false)
+		return w.p.segments.SealedCount()
+	}
+	early, late := sealedAfter(time.Second), sealedAfter(congestedSealAge)
+	congested = false
+	if calm := sealedAfter(time.Second); early != 0 || late != 1 || calm != 2 {
+		t.Errorf("sealed segments: %d after a second, %d after a minute, %d after the congestion; want 0, 1 and 2", early, late, calm)
+	}
+}
