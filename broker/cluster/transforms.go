@@ -25,6 +25,8 @@ const (
 	transformsMax = 2000
 	// transformBytesMax limits a stored transform. Its environment is the largest part.
 	transformBytesMax = 16 << 10
+	// transformVariablesMax limits its variables. In a map, a short one takes 20 times its stored size.
+	transformVariablesMax = 128
 )
 
 var transformTable = table[string, *Transform]{
@@ -148,6 +150,11 @@ func (v *View) CheckTransform(t *Transform) error {
 	bare.Cause, bare.Detail = "", "" // a stop must always fit
 	if size := len(marshal(&bare)); size > transformBytesMax {
 		return fmt.Errorf("%w: the transform's topics and environment have %d bytes, at most %d are kept", ErrPolicy, size, transformBytesMax)
+	}
+	// A transform that has more already must still be able to stop and to resume.
+	if old := v.transforms[t.Name]; len(t.Env) > transformVariablesMax && (old == nil || len(t.Env) > len(old.Env)) {
+		return fmt.Errorf("%w: the transform has %d variables, at most %d are allowed: put several values into one variable",
+			ErrPolicy, len(t.Env), transformVariablesMax)
 	}
 	if t.State == TransformRunning && v.feedsItself(t) {
 		return fmt.Errorf("%w: the output would reach the input %s again, directly or through other transforms: choose another output",
