@@ -124,6 +124,10 @@ func (p *Pool) attempt(ctx context.Context, l *lane, j *job) (*host, error) {
 	}
 	// A worker that lives ends each task with callDone.
 	first := l.retire(w)
+	if w.displaced.Load() {
+		// That says nothing about the task, so it must not count toward a CrashError.
+		return nil, fmt.Errorf("a table worker was killed: %w", turns.ErrOverloaded)
+	}
 	err = fmt.Errorf("%w (%s)", errDied, w.whyEnded(ctx))
 	if first {
 		p.deaths.Add(1)

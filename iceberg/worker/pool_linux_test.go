@@ -10,6 +10,7 @@ import (
 
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/translate"
+	"tidewater/internal/limit/turns"
 	"tidewater/internal/record"
 	"tidewater/internal/testrace"
 	"tidewater/internal/topicconfig"
@@ -37,6 +38,26 @@ func TestKilledWorkerCostsOneAttempt(t *testing.T) {
 	if files := must(w.cfg.FS.Store.List(t.Context(), "", "", 10)).Objects; len(files) != 1 || p.deaths.Load() != 1 {
 		t.Errorf("after %d deaths, the bucket has %v", p.deaths.Load(), files)
 	}
+}
+
+// The broker kills workers because it needs their memory. That is no crash of the table's task.
+func TestDisplacedWorkerIsNoCrash(t *testing.T) {
+	p, short := newPool(t, Config{}), true
+	w := newWorld(t, p, topicconfig.ModeKeyValue)
+	w.log.AppendValues("a", "b")
+	w.cfg.FS.Store = retryingStore{w.cfg.FS.Store, func() error {
+		if victim := p.prompt.running(); short {
+			victim.displaced.Store(true)
+			_ = victim.cmd.Process.Kill()
+			<-victim.ended
+		}
+		return nil
+	}}
+	if _, err := w.translate(); !errors.Is(err, turns.ErrOverloaded) || len(p.suspects.all) > 0 {
+		t.Errorf("got %v, and %d tables are suspected", err, len(p.suspects.all))
+	}
+	short = false
+	w.wantRows(2)
 }
 
 // A batch needs more memory than a worker has. Its table gets the records before it, and then an

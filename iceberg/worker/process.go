@@ -55,6 +55,8 @@ type process struct {
 	// one to free memory.
 	roomBytes atomic.Int64
 	evicted   atomic.Bool
+	// displaced is set if the broker kills the worker because it needs the memory itself.
+	displaced atomic.Bool
 	// The lane's lock guards these.
 	tasks   int
 	idle    *time.Timer
@@ -166,7 +168,7 @@ func (l *lane) start() (*process, error) {
 	if w.ended, err = confine.StartTiedAt(cmd, startNiceness); err != nil {
 		return nil, errors.Join(err, control.Close())
 	}
-	confine.Protect(cmd.Process) // the broker keeps room for workers, and memoryWatch limits them
+	confine.Protect(cmd.Process, &w.displaced) // the broker keeps room for workers, and memoryWatch limits them
 	return w, nil
 }
 

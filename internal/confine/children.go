@@ -1,17 +1,20 @@
 package confine
 
 import (
+	"maps"
 	"os"
 	"os/exec"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 )
 
 // children has the children of this process.
 var children struct {
 	sync.Mutex
-	all, protected []*os.Process
+	all       []*os.Process
+	protected map[*os.Process]*atomic.Bool
 }
 
 // Start starts a child from Command, and counts it in ChildrenBytes. The caller waits for it.
@@ -39,11 +42,16 @@ func ChildrenBytes() (sum int64) {
 	return sum
 }
 
-// Protect exempts a started child from KillLargest, unless its caller says otherwise.
-func Protect(child *os.Process) {
+// Protect exempts a started child from KillLargest, unless its caller says otherwise. In that case,
+// KillLargest sets killed before it kills the child.
+func Protect(child *os.Process, killed *atomic.Bool) {
 	children.Lock()
 	defer children.Unlock()
-	children.protected = append(slices.DeleteFunc(children.protected, reaped), child)
+	if children.protected == nil {
+		children.protected = map[*os.Process]*atomic.Bool{}
+	}
+	maps.DeleteFunc(children.protected, func(p *os.Process, _ *atomic.Bool) bool { return reaped(p) })
+	children.protected[child] = killed
 }
 
 // KillLargest kills the unprotected child with the most PrivateBytes, if all unprotected children
@@ -51,7 +59,8 @@ func Protect(child *os.Process) {
 // whether it has killed one.
 func KillLargest(bytesMin int64, protectedToo bool) bool {
 	children.Lock()
-	candidates := slices.DeleteFunc(slices.Clone(children.all), func(p *os.Process) bool { return !protectedToo && slices.Contains(children.protected, p) })
+	protected := maps.Clone(children.protected)
+	candidates := slices.DeleteFunc(slices.Clone(children.all), func(p *os.Process) bool { return !protectedToo && protected[p] != nil })
 	children.Unlock()
 	var largest *os.Process
 	var most, sum int64
@@ -63,6 +72,9 @@ func KillLargest(bytesMin int64, protectedToo bool) bool {
 		}
 	}
 	if sum > bytesMin {
+		if killed := protected[largest]; killed != nil {
+			killed.Store(true)
+		}
 		Kill(largest)
 	}
 	return sum > bytesMin

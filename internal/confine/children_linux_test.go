@@ -3,6 +3,7 @@ package confine
 import (
 	"fmt"
 	"os/exec"
+	"sync/atomic"
 	"testing"
 )
 
@@ -24,7 +25,8 @@ func TestLargestUnprotectedChildIsKilled(t *testing.T) {
 		return child
 	}
 	small, large, protected := start(8), start(24), start(40)
-	Protect(protected.Process)
+	var killed atomic.Bool
+	Protect(protected.Process, &killed)
 	if !KillLargest(28<<20, false) { // only their sum is that large
 		t.Fatal("no child was killed")
 	}
@@ -32,7 +34,7 @@ func TestLargestUnprotectedChildIsKilled(t *testing.T) {
 	if KillLargest(16<<20, false) || PrivateBytes(small.Process.Pid) == 0 {
 		t.Error("a second child was killed")
 	}
-	if !KillLargest(16<<20, true) {
+	if killed.Load() || !KillLargest(16<<20, true) || !killed.Load() {
 		t.Fatal("the protected child was not killed")
 	}
 	_ = protected.Wait()
