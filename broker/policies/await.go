@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"tidewater/broker/cluster"
-	"tidewater/broker/log/multiraft"
 	"tidewater/broker/log/partition"
 	"tidewater/broker/peer/rpc"
 	"tidewater/internal/limit/fair"
@@ -135,12 +134,10 @@ func (p *Policies) unconfirmed(ctx context.Context, t *cluster.Topic, r Enforce)
 		client := fair.ClientOf(ctx)
 		defer p.rounds.Reserve(ctx, client, 1).Release() // without a turn, ctx has ended
 		for _, i := range r.Partitions {
-			for range multiraft.ProposalSteps(0, time.Hour) { // the change can wake each partition
-				if ctx.Err() != nil {
-					return r.Partitions
-				}
-				p.cfg.Admit(client, t.Partitions[i].Leader)
+			if ctx.Err() != nil {
+				return r.Partitions
 			}
+			p.cfg.Admit(client, t.Partitions[i].Leader)
 		}
 	}
 	ctx, stop := context.WithTimeout(ctx, askWithin)
