@@ -24,9 +24,8 @@ const markTimeout = 10 * time.Second
 // mark implements txn.Config.Mark: it ends a transaction in partitions wherever they are led.
 func (c *Coordinators) mark(m logio.Marker, places []txn.TopicPartition, done func(left []txn.TopicPartition)) {
 	c.marking.Go(func() {
-		for i := 0; i < len(places) && c.cfg.Admit != nil; i++ {
-			c.takeMarkerSteps(m.User, places[i])
-		}
+		// A marker costs Raft as much as a batch.
+		c.takeSteps(m.User, places, func(record.PartitionID) int { return 1 })
 		v := c.cfg.View()
 		router := Router{Lead: func(p txn.TopicPartition) (int32, record.LeaderEpoch, bool) {
 			t := topicWith(v, p)
@@ -51,21 +50,26 @@ func (c *Coordinators) mark(m logio.Marker, places []txn.TopicPartition, done fu
 			})
 		}
 		asking.Wait()
+		// A transaction without records can also wake many partitions. The user waits for those steps
+		// only now, because the readers of these partitions wait for the markers.
+		c.takeSteps(m.User, places, func(id record.PartitionID) int {
+			return multiraft.ProposalSteps(0, c.markedAt.pause(id, time.Now())) - 1
+		})
 		done(left)
 	})
 }
 
-// takeMarkerSteps waits if the partition's leader is overloaded, and the user is among its busiest.
-// A marker costs Raft as much as a batch. A transaction without records can wake many partitions.
-func (c *Coordinators) takeMarkerSteps(user string, p txn.TopicPartition) {
-	t := topicWith(c.cfg.View(), p)
-	if t == nil {
-		return
-	}
-	leader, _ := c.leadOf(t, p.Partition)
-	pause := c.markedAt.pause(record.PartitionID{Topic: t.ID, Partition: p.Partition}, time.Now())
-	for left := multiraft.ProposalSteps(0, pause); left > 0 && c.cfg.Running.Err() == nil; left-- {
-		c.cfg.Admit(fair.Client{User: user}, leader)
+// takeSteps waits for the steps of markers, if their leaders are overloaded and the user is among
+// the busiest.
+func (c *Coordinators) takeSteps(user string, places []txn.TopicPartition, steps func(record.PartitionID) int) {
+	for i := 0; i < len(places) && c.cfg.Admit != nil; i++ {
+		p := places[i]
+		if t := topicWith(c.cfg.View(), p); t != nil {
+			leader, _ := c.leadOf(t, p.Partition)
+			for left := steps(record.PartitionID{Topic: t.ID, Partition: p.Partition}); left > 0 && c.cfg.Running.Err() == nil; left-- {
+				c.cfg.Admit(fair.Client{User: user}, leader)
+			}
+		}
 	}
 }
 
