@@ -33,7 +33,8 @@ const (
 	// metadataFreeBytes is what each table may have in any case. The bytes between this and
 	// metadataUsualBytes have a third limit, which only hundreds of tables can fill.
 	metadataFreeBytes = 16 << 10
-	// While memory is exhausted, the unusual tables of a creator grow only up to this sum.
+	// While memory is exhausted, a table grows by at most metadataUsualBytes if the tables of its
+	// creator have more than metadataExhaustedBytes. That is enough for its own commits.
 	metadataExhaustedBytes = metadataBytesMax / 8
 )
 
@@ -78,6 +79,7 @@ type limitedCatalog struct {
 	mu                   sync.Mutex // guards what follows
 	share, medium, usual fair.Share
 	bytes                map[string]int64 // by table: the topic's own, and that of its dead letters
+	calm                 map[string]int64 // by table: the last size before memory was exhausted
 	refused              map[string]int64 // by table: the size that did not fit at the last attempt
 	// The last rename, until the old name counts for another table.
 	renamedFrom, renamedTo catalog.Ident
@@ -87,7 +89,7 @@ type limitedCatalog struct {
 // ended.
 func limitCatalog(c catalog.Catalog, limits metadataLimits, topic, creator string) *limitedCatalog {
 	l := &limitedCatalog{Catalog: c, topic: topic, recheck: limits.recheck, exhausted: limits.exhausted,
-		bytes: map[string]int64{}, refused: map[string]int64{}}
+		bytes: map[string]int64{}, calm: map[string]int64{}, refused: map[string]int64{}}
 	who := fair.Client{User: cmp.Or(creator, topic)}
 	limits.medium.Join(&l.medium, who)
 	limits.usual.Join(&l.usual, who)
@@ -190,7 +192,8 @@ func (l *limitedCatalog) hold(ident catalog.Ident, bytes int64) error {
 	more := bytes - l.bytes[name]
 	medium := mediumBytes(bytes) - mediumBytes(l.bytes[name])
 	usual := usualBytes(bytes) - usualBytes(l.bytes[name])
-	if more > 0 && bytes > metadataUsualBytes && l.exhausted() && l.share.OwnerUsed()+more > metadataExhaustedBytes {
+	exhausted := l.exhausted()
+	if exhausted && more > 0 && bytes > l.calm[name]+metadataUsualBytes && l.share.OwnerUsed()+more > metadataExhaustedBytes {
 		return fmt.Errorf("%w: memory is exhausted, so the metadata of table %s cannot grow to %d bytes: "+
 			"remove properties, columns or old schemas of the largest tables, or raise the broker's setting memory", catalog.ErrUnavailable, ident, bytes)
 	}
@@ -216,6 +219,9 @@ func (l *limitedCatalog) hold(ident catalog.Ident, bytes int64) error {
 		l.usual.Add(usual)
 	}
 	l.bytes[name] = bytes
+	if !exhausted {
+		l.calm[name] = bytes
+	}
 	delete(l.refused, name)
 	if name == l.renamedFrom.String() {
 		l.renamedFrom, l.renamedTo = catalog.Ident{}, catalog.Ident{}

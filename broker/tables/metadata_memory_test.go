@@ -103,12 +103,13 @@ func TestExhaustedMemoryStopsOnlyTheGrowthOfLargeMetadata(t *testing.T) {
 		t.Fatal(err)
 	}
 	exhausted = true
-	if err := large.hold(ident, metadataExhaustedBytes+1); !errors.Is(err, catalog.ErrUnavailable) {
+	if err := large.hold(ident, metadataExhaustedBytes+metadataUsualBytes+1); !errors.Is(err, catalog.ErrUnavailable) {
 		t.Errorf("the growth of a large table gets %v", err)
 	}
-	if err := errors.Join(large.hold(ident, metadataExhaustedBytes), limitCatalog(nil, limits, "usual", "eve").hold(ident, metadataUsualBytes),
+	if err := errors.Join(large.hold(ident, metadataExhaustedBytes+1000),
+		limitCatalog(nil, limits, "usual", "eve").hold(ident, metadataUsualBytes),
 		limitCatalog(nil, limits, "other", "bob").hold(ident, metadataOwnBytes)); err != nil {
-		t.Errorf("a table that does not grow, a usual one, and another user's get %v", err)
+		t.Errorf("a commit of the large table, a usual one, and another user's get %v", err)
 	}
 }
 
