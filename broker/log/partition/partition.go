@@ -53,6 +53,7 @@ type Partition struct {
 	queues            queues   // appends that wait for room
 	watchers          watchers // callers of Notify
 	firstSequences    firstSequences
+	idleDroppedMs     int64 // when firstSequences last forgot idle producers
 	guards            guards
 	producerCharge    producerCharge
 	transactionStarts transactionStarts

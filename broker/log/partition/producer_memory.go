@@ -18,6 +18,9 @@ const (
 	// producersFew is how many producers each partition accepts in any case. While memory is short, it
 	// is also how many unused entries firstSequences and guards may keep.
 	producersFew = 16
+	// While memory is short, firstSequences forget a producer that is idle for idleExpectedMs. Its
+	// other batches have arrived by then. Above pressedExpectedMax entries, they do not wait for that.
+	idleExpectedMs, pressedExpectedMax = 60_000, 256
 )
 
 var errProducerMemory = fmt.Errorf("%w: reuse producers instead of creating new ones, or raise the broker's setting memory", logio.ErrTooManyProducers)
@@ -84,8 +87,8 @@ func (p *Partition) expireProducers() {
 	p.firstSequences.forget(&p.live.producers)
 	if limit := p.cfg.Budget.producers; limit.Used() > limit.Max()/2 {
 		// Refused batches leave these entries, and a client can send some to each of its partitions.
-		if len(p.firstSequences) > producersFew {
-			p.firstSequences = p.firstSequences.withoutIdle()
+		if n, now := len(p.firstSequences), p.nowMs(); n > pressedExpectedMax || n > producersFew && now-p.idleDroppedMs >= idleExpectedMs {
+			p.firstSequences, p.idleDroppedMs = p.firstSequences.withoutIdle(), now
 		}
 		p.dropUnusedGuards()
 	}

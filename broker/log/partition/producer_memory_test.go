@@ -74,6 +74,10 @@ func TestShortMemoryKeepsTheChecksOfActiveProducers(t *testing.T) {
 	}
 	p.guards[7] = guard{term: p.lead.Term, began: 1}
 	p.expireProducers()
+	if p.expireProducers(); len(p.firstSequences) != 2*producersFew {
+		t.Errorf("only %d first batches are known, although later ones may be on their way", len(p.firstSequences))
+	}
+	w.now = w.now.Add(idleExpectedMs * time.Millisecond)
 	p.firstSequences.expect(&p.live.producers, 7, 0, 1)
 	p.expireProducers()
 	if f, ok := p.firstSequences[7]; !ok || f.sequence != 0 || len(p.firstSequences) != 1 {
