@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )
@@ -416,5 +417,17 @@ func TestHalfRequestsTakeBoundedMemory(t *testing.T) {
 	}
 	if answered == 0 || answered == many {
 		t.Errorf("%d of %d are answered", answered, many)
+	}
+}
+
+// A batch that is dropped with its connection must get an error, and not reach the log.
+func TestDroppedBatchIsNotAcked(t *testing.T) {
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	log := newFakeLog()
+	call := &produceCall{pending: 1, done: make(chan struct{}), parts: []producedPartition{{log: log, records: batchOf(t, 1, record.None)}}}
+	new(Server).appendPart(call, fair.Client{}, &conn{readerLife: ended}, 0)
+	if p := call.parts[0]; !errors.Is(p.err, logio.ErrClosed) || len(log.batches) > 0 {
+		t.Errorf("the batch gets %v, and the log has %d batches", p.err, len(log.batches))
 	}
 }
