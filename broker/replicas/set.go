@@ -222,7 +222,7 @@ func newBudget(pools *memory.Budget) *partition.Budget {
 	producers := fair.NewStorageLimit(pools.Size(memory.Producers))
 	producers.Exhausted = pools.Exhausted
 	b.LimitHugeBatches(pools.BatchBytesMax(), pools.Short)
-	b.LimitBodies(pools.BodyBytesMax())
+	b.LimitBodies(pools.BodyBytesMax(), pools.Exhausted)
 	b.LimitProducers(producers)
 	pools.Track(memory.Producers, producers.Used)
 	b.LimitRetained(pools.Size(memory.Aborts), pools.Size(memory.SegmentLists))

@@ -326,7 +326,7 @@ func TestLargeUncompressedBodyIsRecompressedAsLarge(t *testing.T) {
 func TestBodiesOfClientsHaveALimit(t *testing.T) {
 	const now, limit = 1_700_000_000_000, record.PromptBytes + 1<<20
 	budget, s := NewBudget(1<<30, 1), testSettings()
-	budget.LimitBodies(limit)
+	budget.LimitBodies(limit, func() bool { return false })
 	s.MaxMessageBytes = 1 << 30
 	for _, codec := range codecs[1:] {
 		for size, want := range map[int]error{record.PromptBytes: nil, limit: logio.ErrTooLarge} {
@@ -338,6 +338,26 @@ func TestBodiesOfClientsHaveALimit(t *testing.T) {
 			}
 			if _, _, err := admit(logio.AppendRequest{Batch: batch, Mirrored: true}, &s, budget, now); err != nil {
 				t.Errorf("%s, %d bytes from a link: %v", codec, size, err)
+			}
+		}
+	}
+}
+
+func TestLargeBodiesAreRetriedWhileMemoryIsExhausted(t *testing.T) {
+	const now = 1_700_000_000_000
+	budget, s, exhausted := NewBudget(1<<30, 1), testSettings(), false
+	budget.LimitBodies(64<<20, func() bool { return exhausted })
+	s.MaxMessageBytes = 1 << 30
+	for _, codec := range codecs[1:] {
+		usual, large := makeBatch(t, record.Builder{Codec: codec}, now, 1, 1<<20), makeBatch(t, record.Builder{Codec: codec}, now, 1, record.PromptBytes)
+		for _, exhausted = range []bool{true, false} {
+			if _, _, err := admit(logio.AppendRequest{Batch: large}, &s, budget, now); retried(err) != exhausted || !exhausted && err != nil {
+				t.Errorf("%s, exhausted %t: the large batch got %v", codec, exhausted, err)
+			}
+			for _, r := range []logio.AppendRequest{{Batch: usual}, {Batch: large, Mirrored: true}} {
+				if _, _, err := admit(r, &s, budget, now); err != nil {
+					t.Errorf("%s, exhausted %t, from a link %t: %v", codec, exhausted, r.Mirrored, err)
+				}
 			}
 		}
 	}

@@ -3,6 +3,7 @@ package partition
 import (
 	"context"
 	"errors"
+	"fmt"
 	"iter"
 	"runtime"
 	"sync"
@@ -21,7 +22,9 @@ type decompressionLimiter struct {
 	large *fair.Capped
 	// readers keep their buffers, at most record.PromptBytes for each place in small.
 	readers *sync.Pool
-	bodyMax int64 // see LimitBodies
+	// See LimitBodies.
+	bodyMax   int64
+	exhausted func() bool
 }
 
 // largeDecompressionsMax is how many large bodies of a client are read at once. Most need little
@@ -33,15 +36,19 @@ func newDecompressionLimiter() decompressionLimiter {
 	return decompressionLimiter{
 		small:   fair.NewTurns(cores+1, cores),
 		large:   fair.NewTurns(largeDecompressionsMax+1, largeDecompressionsMax),
-		bodyMax: record.DecompressedBytesMax,
+		bodyMax: record.DecompressedBytesMax, exhausted: func() bool { return false },
 		readers: &sync.Pool{New: func() any { return new(record.Reader) }},
 	}
 }
 
-// LimitBodies limits the decompressed bytes of a client's batch. Call it before the first append.
-func (b *Budget) LimitBodies(bytes int64) {
-	b.decompressionLimiter.bodyMax = min(bytes, record.DecompressedBytesMax)
+// LimitBodies limits the decompressed bytes of a client's batch. While exhausted reports true,
+// bodies above record.PromptBytes get a retriable error. Call it before the first append.
+func (b *Budget) LimitBodies(bytes int64, exhausted func() bool) {
+	b.decompressionLimiter.bodyMax, b.decompressionLimiter.exhausted = min(bytes, record.DecompressedBytesMax), exhausted
 }
+
+var errLargeBody = fmt.Errorf("%w: its memory is exhausted, and the batch has over %d MiB when decompressed: send smaller batches, or try again later",
+	logio.ErrBusy, record.PromptBytes>>20)
 
 // bodyMax returns the limit for an append. A link cannot send smaller batches than its source has.
 func (b *Budget) bodyMax(r logio.AppendRequest) int64 {
@@ -79,11 +86,21 @@ func (b *Budget) open(r logio.AppendRequest, compresses bool, read contentReader
 		o.small.Do(context.Background(), r.Client, small)
 	}
 	if errors.Is(err, record.ErrLarge) {
-		reader := new(record.Reader)
-		o.large.Do(context.Background(), r.Client, func() { err = read(reader, nil, reader.LargeHeads(r.Batch, b.bodyMax(r))) })
-		if err == nil && !r.Mirrored && r.Batch.LooksTooLarge() { // tables and compaction could not read it
-			err = errZstdHeaders
-		}
+		o.large.Do(context.Background(), r.Client, func() { err = b.readLarge(r, read) })
+	}
+	return err
+}
+
+// readLarge calls read for a body above record.PromptBytes.
+func (b *Budget) readLarge(r logio.AppendRequest, read contentReader) error {
+	// Such a body is in no pool, neither here nor in the table worker that reads it next.
+	if !r.Mirrored && !r.Internal && b.decompressionLimiter.exhausted() {
+		return errLargeBody
+	}
+	reader := new(record.Reader)
+	err := read(reader, nil, reader.LargeHeads(r.Batch, b.bodyMax(r)))
+	if err == nil && !r.Mirrored && r.Batch.LooksTooLarge() { // tables and compaction could not read it
+		return errZstdHeaders
 	}
 	return err
 }
