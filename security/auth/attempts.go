@@ -14,6 +14,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/singleflight"
+
 	"tidewater/internal/clientnet"
 	"tidewater/internal/observe/loglimit"
 )
@@ -45,6 +47,7 @@ type Attempts struct {
 	secret [sha256.Size]byte
 	// computing limits the CPU time for passwords to half of the cores, however many clients send some.
 	computing chan struct{}
+	checks    singleflight.Group // by client, password and user
 
 	mu                 sync.Mutex
 	worked             map[string][sha256.Size]byte // by user, at most usersMax
@@ -121,16 +124,23 @@ func (a *Attempts) check(user string, from netip.Addr, c *Credential, password s
 	if a.works(user, from, hash) {
 		return true, nil
 	}
+	client := clientnet.Of(from)
+	if !a.enqueue(client) {
+		return false, fmt.Errorf("too many logins at once, or %w", ErrTooManyFailures)
+	}
+	defer a.dequeue(client)
+	// An application opens many connections at once. Their equal passwords are one guess.
+	ok, err, _ := a.checks.Do(client.String()+string(hash[:])+user, func() (any, error) { return a.compute(user, from, c, password, hash) })
+	return ok.(bool), err
+}
+
+// compute is the slow part of check.
+func (a *Attempts) compute(user string, from netip.Addr, c *Credential, password string, hash [sha256.Size]byte) (bool, error) {
 	// The failure is counted before the password is checked. Otherwise, many connections could each
-	// send one at once.
+	// send another one at once.
 	if !a.fail(user, from, 1) {
 		return false, ErrTooManyFailures
 	}
-	if !a.enqueue(clientnet.Of(from)) {
-		a.fail(user, from, -1)
-		return false, fmt.Errorf("too many logins at once, or %w", ErrTooManyFailures)
-	}
-	defer a.dequeue(clientnet.Of(from))
 	a.computing <- struct{}{}
 	ok := a.works(user, from, hash) || c.Checks(password) // many clients of one user can start at once
 	<-a.computing
@@ -203,7 +213,7 @@ func (a *Attempts) works(user string, from netip.Addr, hash [sha256.Size]byte) b
 	return a.familiar[key]
 }
 
-// succeed remembers a password that works, and takes back the failure that check counted.
+// succeed remembers a password that works, and takes back the failure that compute counted.
 func (a *Attempts) succeed(user string, from netip.Addr, hash [sha256.Size]byte) {
 	a.fail(user, from, -1)
 	a.mu.Lock()

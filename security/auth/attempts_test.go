@@ -9,7 +9,9 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"tidewater/internal/clientnet"
@@ -108,6 +110,26 @@ func TestGuessesDoNotLockOutTheUser(t *testing.T) {
 			t.Fatalf("alice cannot log in while somebody else guesses: %v", err)
 		}
 	}
+}
+
+// After a start, the broker knows no password yet, and all connections of an application return.
+func TestManyFirstLoginsAtOnceSucceed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, _, _ := attempted(t)
+		l.Attempts.computing = make(chan struct{}, 1)
+		l.Attempts.computing <- struct{}{} // no check ends before all have begun
+		var all sync.WaitGroup
+		for range 100 {
+			all.Go(func() {
+				if _, err := l.Password("alice", "pencil", office); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		synctest.Wait()
+		<-l.Attempts.computing
+		all.Wait()
+	})
 }
 
 func TestRememberedPasswordCannotBeGuessedFromElsewhere(t *testing.T) {
