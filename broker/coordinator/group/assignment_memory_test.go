@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cockroachdb/datadriven"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -258,5 +259,28 @@ func TestOldAssignmentsOfConsumersAreLimited(t *testing.T) {
 	}
 	if kept != 2*partitions {
 		t.Errorf("in a full pool, members got %d further partitions", kept)
+	}
+}
+
+// The assignor runs under the lock of all groups, so changes must not keep it running.
+func TestLargeStreamsGroupRestsBetweenAssignments(t *testing.T) {
+	const partitions = 10_000
+	w := newWorld(t)
+	w.properties["streams.initial.rebalance.delay.ms"] = "0"
+	w.topic("t", partitions)
+	join := func(rack string) (epoch int32) {
+		req := w.streamsRequest(args{&datadriven.TestData{}}, "g", "m")
+		req.RackID = &rack
+		w.c.Submit(Client{ID: "c"}, req, func(r kmsg.Response) { epoch = r.(*StreamsAnswer).MemberEpoch })
+		w.settle()
+		return epoch
+	}
+	first := join("a")
+	if next := join("b"); first == 0 || next != first {
+		t.Errorf("the epoch went from %d to %d without a pause", first, next)
+	}
+	w.now = w.now.Add(assignRest(partitions, 1))
+	if next := join("b"); next <= first {
+		t.Errorf("after the pause, the epoch is still %d", next)
 	}
 }

@@ -41,6 +41,8 @@ type streams struct {
 	readers map[string]string
 	// delayed is how long a new group waits for more members before its first targets.
 	delayed time.Time
+	// restUntil is the end of the pause after the last targets; see assignRest.
+	restUntil time.Time
 	// endpoints increases when the assignments change. Members that answer interactive queries need it.
 	endpoints int32
 	// shutdown is the member that requested the end of the whole application.

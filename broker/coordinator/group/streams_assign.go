@@ -35,6 +35,7 @@ type thread struct {
 type process struct {
 	threads, busy int // busy is how many tasks all of them have
 	has           map[task]bool
+	skippedIn     int // the last search of idlest for a task that the process has
 }
 
 func (t *thread) give(role int, one task) {
@@ -51,6 +52,7 @@ type taskAssignor struct {
 	threads []*thread
 	had     map[task][]*thread // the members that had a task before, the active one first
 	given   int                // number of tasks that were assigned, or will be in this call
+	search  int                // counts the calls of idlest
 }
 
 // assignTasks returns a target for each member, in their order.
@@ -129,9 +131,15 @@ func (s *taskAssignor) share(role int, all []task) {
 // idlest returns the thread with the fewest tasks, from a process that does not have this task; nil
 // if all have it. If there are several, it prefers the process with the fewest tasks.
 func (s *taskAssignor) idlest(t task) (best *thread) {
+	s.search++
 	for _, one := range s.threads {
-		idler := best == nil || cmp.Or(one.gets.count()-best.gets.count(), one.in.busy*best.in.threads-best.in.busy*one.in.threads) < 0
-		if idler && !one.in.has[t] { // the lookup is slow, so it comes last
+		// The lookup in has is slow. So it comes last, and is not repeated for the threads of a process.
+		switch {
+		case one.in.skippedIn == s.search:
+		case best != nil && cmp.Or(one.gets.count()-best.gets.count(), one.in.busy*best.in.threads-best.in.busy*one.in.threads) >= 0:
+		case one.in.has[t]:
+			one.in.skippedIn = s.search
+		default:
 			best = one
 		}
 	}

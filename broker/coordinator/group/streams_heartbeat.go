@@ -386,9 +386,12 @@ func (s *streamsGroup) advance(now time.Time, cl Client, p *plan, changed bool) 
 		s.hash, s.validated, s.standbys = p.hash, validated, standbys
 		s.raise()
 	}
-	if s.epoch > s.targetEpoch && !now.Before(s.delayed) && p.assignable(s.topology, len(s.members)) &&
-		s.g.mayAssign(now, s.c.cfg.Log, cl, p.count(s.topology, s.copies())+s.surplus()) {
+	if s.epoch <= s.targetEpoch || now.Before(s.delayed) || now.Before(s.restUntil) || !p.assignable(s.topology, len(s.members)) {
+		return
+	}
+	if tasks := p.count(s.topology, s.copies()); s.g.mayAssign(now, s.c.cfg.Log, cl, tasks+s.surplus()) {
 		s.retarget(p)
+		s.restUntil = now.Add(assignRest(tasks, len(s.members)))
 	}
 }
 

@@ -2,6 +2,7 @@ package group
 
 import (
 	"slices"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -28,6 +29,18 @@ const (
 // assignable reports whether the assignor may run for so many members.
 func (p *plan) assignable(t *topology, members int) bool {
 	return members*p.count(t, 0) <= assignStepsMax
+}
+
+// assignRest returns the pause after new targets: several times as long as the assignor needs,
+// or 0 if that is short. Otherwise each heartbeat could keep all other groups waiting again. tasks
+// includes the standby tasks.
+func assignRest(tasks, members int) time.Duration {
+	// To sort and index a task takes as long as to compare taskSteps members.
+	const taskSteps, stepRest, restMin = 250, 30 * time.Nanosecond, 50 * time.Millisecond
+	if rest := time.Duration(tasks*(members+taskSteps)) * stepRest; rest >= restMin {
+		return rest
+	}
+	return 0
 }
 
 // checkSentTopology is checkTopology with the limits that do not apply to a topology in the log.
