@@ -114,10 +114,12 @@ func (d *documents) find(address string) (string, bool) {
 	if _, ok := d.byName[address]; ok {
 		return address, true
 	}
-	found := ""
+	// The longest path wins. Of "a" and "./a", the first does, whatever the order of the map.
+	found, longest := "", 0
 	for name := range d.byName {
-		if len(name) > len(found) && strings.HasSuffix(address, "/"+strings.TrimPrefix(name, "./")) {
-			found = name
+		path := strings.TrimPrefix(name, "./")
+		if (len(path) > longest || len(path) == longest && path == name) && strings.HasSuffix(address, "/"+path) {
+			found, longest = name, len(path)
 		}
 	}
 	return found, found != ""

@@ -116,6 +116,15 @@ func TestPatternsOfOtherEngines(t *testing.T) {
 
 // TestReferences shows that documents are found by their names, however $ref resolves against
 // the $id of the text it stands in, and that theirs are found too.
+// The trial in a child process must compile the same documents as the broker.
+func TestSimilarReferencesHaveOneMeaning(t *testing.T) {
+	references := []language.Source{{Name: "./ab", Text: `{}`}, {Name: "./x/ab", Text: `{}`}, {Name: "x/ab", Text: `{"x": true}`}}
+	for range 50 {
+		parse(t, `{"$ref": "http://h/x/ab#/x"}`, references...)
+		parse(t, `{"$ref": "http://h/x/ab#/x"}`, references[0], references[2])
+	}
+}
+
 func TestReferences(t *testing.T) {
 	for _, c := range []struct{ text, address, ref, street string }{
 		{`{"$ref": "address.json"}`, "address.json", "street.json", "street.json"},
