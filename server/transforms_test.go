@@ -359,7 +359,7 @@ func TestTransformHasTheRightsOfItsUser(t *testing.T) {
 	n.client, n.admin = openClient(t, n.KafkaAddr(), root...)
 	n.topic("in", 1, nil)
 	n.topic("out", 1, nil)
-	for _, user := range []string{"ada", "bob"} {
+	for _, user := range []string{"ada", "bob", "cy"} {
 		password := kadm.UpsertSCRAM{User: user, Mechanism: kadm.ScramSha512, Iterations: 4096, Password: "pw"}
 		if _, err := n.admin.AlterUserSCRAMs(ctx, nil, []kadm.UpsertSCRAM{password}); err != nil {
 			t.Fatal(err)
@@ -392,6 +392,15 @@ func TestTransformHasTheRightsOfItsUser(t *testing.T) {
 	if stopped := ada.untilStopped("the code fails"); !strings.Contains(stopped.Detail, "User:ada lacks a right on the topic _schemas") {
 		t.Errorf("the detail is %q", stopped.Detail)
 	}
+
+	// A reader of the input sees the transform only if it may also know the output.
+	cy := transformsAt(t, n, "x", loginAs("cy", "pw")...)
+	allow("cy", kmsg.ACLResourceTypeTopic, "in", kmsg.ACLOperationRead)
+	if seen := cy.do(api.List, "").Transforms; len(seen) > 0 {
+		t.Errorf("without a right on the output, cy sees %+v", seen)
+	}
+	allow("cy", kmsg.ACLResourceTypeTopic, "out", kmsg.ACLOperationDescribe)
+	cy.do(api.Logs, "")
 
 	// Bob sees nothing. With the right to control it, he still sees nothing that may quote a
 	// record.

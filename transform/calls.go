@@ -189,9 +189,12 @@ func (s *Service) record(e auditlog.Event, err error) {
 	s.cfg.Audit.Record(e)
 }
 
-// sees reports whether the caller may know of a transform.
+// sees reports whether the caller may know of a transform. Its definition, errors and log name all
+// its topics, so a reader of the input must also see the others.
 func (c *caller) sees(t *cluster.Transform) bool {
-	return c.s.cfg.Authorizer.MayDeploy(&c.who, t.Name) || c.s.allows(&c.who, auth.Read, t.Input.Name)
+	hidden := func(topic string) bool { return topic != "" && !c.s.allows(&c.who, auth.Describe, topic) }
+	return c.s.cfg.Authorizer.MayDeploy(&c.who, t.Name) ||
+		c.s.allows(&c.who, auth.Read, t.Input.Name) && !hidden(t.DeadLetter.Name) && !slices.ContainsFunc(c.s.program(t).Outputs, hidden)
 }
 
 // find returns the transform that the call names. The error does not reveal whether a hidden one
