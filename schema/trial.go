@@ -9,6 +9,7 @@ import (
 	"io"
 	"strconv"
 
+	"tidewater/internal/logio"
 	"tidewater/schema/language"
 )
 
@@ -93,5 +94,22 @@ func (r *Registry) admit(ctx context.Context, given *Schema) (exact []Reference,
 	if err = checkNeeded(from.Text, from.References); err == nil && !stored {
 		err = r.try(ctx, Trial{Sources: from})
 	}
+	if err == nil {
+		err = r.checkRoom(from)
+	}
 	return exact, from, err
+}
+
+// checkRoom returns logio.ErrBusy if the broker has too little free memory to parse a large schema.
+// The parsers' memory is in no pool.
+func (r *Registry) checkRoom(s Sources) error {
+	const largeBytes, parsedFactor = 256 << 10, 100
+	bytes := len(s.Text)
+	for _, reference := range s.References {
+		bytes += len(reference.Text)
+	}
+	if bytes > largeBytes && !r.cfg.Memory.HasRoom(int64(min(bytes*parsedFactor, 128<<20))) {
+		return fmt.Errorf("%w: too little memory is free for a schema of %d bytes: try again later, or raise the setting memory", logio.ErrBusy, bytes)
+	}
+	return nil
 }

@@ -3,7 +3,10 @@ package schema
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
+
+	"tidewater/internal/limit/memory"
 )
 
 func TestOnlyTextsThatAreNotStoredAreTried(t *testing.T) {
@@ -52,4 +55,14 @@ func TestReferenceThatIsReplacedDuringATrialIsTried(t *testing.T) {
 	}
 	user := given(`{"type":"array","items":"R"}`, `,"references":[{"name":"R","subject":"r","version":1}]`)
 	w.ask("POST /subjects/u/versions "+user, `422 {"error_code":42201,"message":"Reading the schema…`)
+}
+
+func TestLargeSchemaNeedsFreeMemory(t *testing.T) {
+	w := newWorld(t)
+	large := given(`{"type":"record","name":"r","fields":[],"doc":"`+strings.Repeat("d", 300<<10)+`"}`, "")
+	w.ask("POST /subjects/large/versions "+large, `200 {"id":1}`)
+	w.api.cfg.Memory = memory.New(memory.CoveredMin, nil)
+	w.api.cfg.Memory.Measure(func() int64 { return memory.CoveredMin }, func() {})
+	w.ask("POST /compatibility/subjects/large/versions/latest "+large, `500 {"error_code":50001,…`)
+	w.ask("POST /subjects/s/versions "+given(one, ""), `200 {"id":2}`)
 }

@@ -163,8 +163,12 @@ func (s *Server) prepareUnread(ctx context.Context, c tableChange, attempt int) 
 	if old == nil || old.metadata == nil || !old.successorRemains(s.cfg.Now()) {
 		return nil, nil
 	}
-	next, err := applyChecked(ctx, &s.cfg, old, c)
-	if err != nil || next == nil {
+	release, err := s.claimMemory(ctx, old.bytes)
+	if err != nil {
+		return nil, nil
+	}
+	defer release()
+	if next, err = applyChecked(ctx, &s.cfg, old, c); err != nil || next == nil {
 		return nil, nil
 	}
 	if s.cfg.Amend != nil {
@@ -214,6 +218,11 @@ func (s *Server) prepare(ctx context.Context, c tableChange) (old *entry, next t
 		}
 		return &entry{record: free}, next, err
 	}
+	release, err := s.claimMemory(ctx, old.bytes)
+	if err != nil {
+		return nil, nil, err
+	}
+	defer release()
 	next, err = applyChecked(ctx, &s.cfg, old, c)
 	if err == nil && next != nil && c.Accepted != nil && s.cfg.Moved {
 		err = checkArrived(ctx, &s.cfg, old.metadata, next)

@@ -6,6 +6,8 @@ import (
 	"fmt"
 
 	"golang.org/x/sync/semaphore"
+
+	"tidewater/catalog"
 )
 
 // A committer learns only from its next load or commit that an engine has made its table large, and
@@ -56,4 +58,24 @@ func reserveLarge(ctx context.Context, bytes int64) error {
 	}
 	share.held = bytes
 	return nil
+}
+
+// claimAboveBytes is the size of metadata from which work on them needs free memory. The limits do
+// not suffice, because one request, one caller in this process and one cached table can each exceed
+// theirs.
+const claimAboveBytes = 4 << 20
+
+// claimMemory claims memory for one step on metadata of this size: to decode them, to apply
+// updates, or to encode the result. The other tables of a request count toward claimAboveBytes.
+// release is never nil. The error is catalog.ErrUnavailable.
+func (s *Server) claimMemory(ctx context.Context, bytes int64) (release func(), err error) {
+	if max(bytes, reservationOf(ctx).loaded()) <= claimAboveBytes {
+		return func() {}, nil
+	}
+	release, ok := s.cfg.Memory.Claim(cachedFactor * bytes)
+	if !ok {
+		err = fmt.Errorf("%w: the broker has too little free memory for %d bytes of table metadata: try again later, or raise its setting memory",
+			catalog.ErrUnavailable, bytes)
+	}
+	return release, err
 }

@@ -1,13 +1,17 @@
 package server_test
 
 import (
+	"errors"
 	"net/http"
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"tidewater/catalog"
 	"tidewater/catalog/catalogtest"
+	"tidewater/catalog/server"
+	"tidewater/internal/limit/memory"
 )
 
 func TestOnlyLargeTablesWaitForRoom(t *testing.T) {
@@ -48,5 +52,36 @@ func TestLoadWaitsForATurnToDecode(t *testing.T) {
 		expect(t, s, http.StatusServiceUnavailable, "GET "+tablesOfN+"/t", "")
 		release()
 		expect(t, s, http.StatusOK, "GET "+tablesOfN+"/t", "")
+	})
+}
+
+func TestLargeMetadataNeedFreeMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store, small := mem(), catalog.Ident{Namespace: ident.Namespace, Name: "small"}
+		pools, resident := memory.New(memory.CoveredMin, nil), int64(0)
+		pools.Measure(func() int64 { return resident }, func() {})
+		measured := func(cfg *server.Config) { cfg.Memory = pools }
+		first, made := setup(t, store)
+		catalogtest.Create(t, first, small)
+		cached, fresh := open(t, store, measured), open(t, store, measured)
+		if err := set(t, cached, made.Metadata, strings.Repeat("x", 5<<20)); err != nil {
+			t.Fatal(err)
+		}
+		resident = memory.CoveredMin
+		if err := set(t, cached, made.Metadata, "short"); !errors.Is(err, catalog.ErrUnavailable) {
+			t.Errorf("a commit without free memory: %v", err)
+		}
+		if _, err := fresh.LoadTable(t.Context(), ident); !errors.Is(err, catalog.ErrUnavailable) {
+			t.Errorf("a load without free memory: %v", err)
+		}
+		expect(t, fresh, http.StatusServiceUnavailable, "GET "+tablesOfN+"/t", "")
+		expect(t, fresh, http.StatusOK, "GET "+tablesOfN+"/small", "")
+		// The room suffices for one step at a time, so a claim that is not released would fail the next.
+		resident = memory.CoveredMin/100*88 - 30<<20
+		time.Sleep(time.Second)
+		expect(t, fresh, http.StatusOK, "GET "+tablesOfN+"/t", "")
+		if err := set(t, cached, made.Metadata, "short"); err != nil {
+			t.Error(err)
+		}
 	})
 }

@@ -250,13 +250,7 @@ func (p *reservation) load(name string, bytes int64) error {
 	if p == nil || bytes <= p.tables[name] {
 		return nil
 	}
-	all := bytes
-	for other, n := range p.tables {
-		if other != name {
-			all += n
-		}
-	}
-	if all > requestMetadataMax && all > bytes {
+	if all := p.loaded() - p.tables[name] + bytes; all > requestMetadataMax && all > bytes {
 		return fmt.Errorf("%w: the tables of this request have more than %d bytes of metadata together: use fewer tables at a time",
 			catalog.ErrInvalid, requestMetadataMax)
 	}
@@ -268,6 +262,16 @@ func (p *reservation) load(name string, bytes int64) error {
 		p.tables[name] += n
 	}
 	return nil
+}
+
+// loaded returns the sum of all calls of load.
+func (p *reservation) loaded() (bytes int64) {
+	if p != nil {
+		for _, n := range p.tables {
+			bytes += n
+		}
+	}
+	return bytes
 }
 
 // loadCached is load for an entry from the cache. It returns the entry, or nil if that was evicted

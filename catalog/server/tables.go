@@ -137,6 +137,11 @@ func (s *Server) readMetadata(ctx context.Context, name, uri string) (*entry, er
 	if err := cmp.Or(p.load(name, e.bytes), reserveLarge(ctx, e.bytes)); err != nil {
 		return nil, err
 	}
+	release, err := s.claimMemory(ctx, e.bytes)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
 	if late := p.decodeInTurn(ctx, func() { e.metadata, err = tablefile.Metadata(raw) }); late != nil {
 		return nil, late
 	}
@@ -203,6 +208,11 @@ func (s *Server) encodeNext(ctx context.Context, old *entry, m table.Metadata, r
 	if err := s.fenced(old.record); err != nil {
 		return nil, err
 	}
+	release, err := s.claimMemory(ctx, old.bytes)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
 	e, err := encodeMetadata(ctx, old, m, routine)
 	if err != nil {
 		return nil, err

@@ -19,7 +19,7 @@
 //
 // Pools rest on estimates. If the measured memory still comes close to the figure, the last resort
 // is to close the connections of the largest client (Budget.OnOverload), and to end the work in
-// Budget.Optional. Work that is larger than its pool asks Budget.HasRoom first.
+// Budget.Optional. Work that is larger than its pool asks Budget.HasRoom or Budget.Claim first.
 //
 // Budget.mu is a leaf. Governor.Run is the only loop. Nothing is stored.
 package memory

@@ -103,8 +103,7 @@ func NewGovernor(b *Budget) *Governor { return &Governor{budget: b, cacheFractio
 
 // Run measures and adjusts until ctx ends.
 func (g *Governor) Run(ctx context.Context) error {
-	g.budget.room.Store(&roomMeter{total: max(g.budget.total, CoveredMin), collect: debug.FreeOSMemory,
-		measure: func() int64 { return measure().resident }})
+	g.budget.Measure(func() int64 { return measure().resident }, debug.FreeOSMemory)
 	var applied int64
 	for {
 		s := measure()

@@ -2,6 +2,7 @@ package memory
 
 import (
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -13,28 +14,55 @@ const measurementLasts = time.Millisecond
 // too large for a pool, and can be repeated later. It may wait for a collection of garbage. It is
 // true without a Governor.
 func (b *Budget) HasRoom(bytes int64) bool {
-	if b == nil {
-		return true
-	}
-	m := b.room.Load()
-	return m == nil || m.fits(time.Now(), bytes)
+	release, ok := b.Claim(bytes)
+	release()
+	return ok
 }
 
-// roomMeter answers Budget.HasRoom. It goes by resident memory, because the runtime does not wait
+// Claim is HasRoom for work that allocates gradually. Other callers do not get the same room until
+// release is called. Call it once when the allocations are done; it is never nil.
+func (b *Budget) Claim(bytes int64) (release func(), ok bool) {
+	if b == nil || b.room.Load() == nil {
+		return func() {}, true
+	}
+	m := b.room.Load()
+	if !m.claim(time.Now(), bytes) {
+		return func() {}, false
+	}
+	return func() { m.claimed.Add(-bytes) }, true
+}
+
+// Measure makes HasRoom and Claim go by these functions. collect returns garbage to the system. A
+// Governor calls Measure.
+func (b *Budget) Measure(residentBytes func() int64, collect func()) {
+	b.room.Store(&roomMeter{total: max(b.total, CoveredMin), measure: residentBytes, collect: collect})
+}
+
+// roomMeter answers Budget.Claim. It goes by resident memory, because the runtime does not wait
 // for a collection before it allocates.
 type roomMeter struct {
 	total   int64
 	measure func() (residentBytes int64)
 	collect func()
+	claimed atomic.Int64 // grows only under mu
 
 	mu                    sync.Mutex // held during a collection, so that callers share it
 	resident              int64
 	measuredAt, refusedAt time.Time
 }
 
-func (m *roomMeter) fits(now time.Time, bytes int64) bool {
+func (m *roomMeter) claim(now time.Time, bytes int64) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	fits := m.fits(now, bytes+m.claimed.Load())
+	if fits {
+		m.claimed.Add(bytes)
+	}
+	return fits
+}
+
+// fits needs mu.
+func (m *roomMeter) fits(now time.Time, bytes int64) bool {
 	if now.Sub(m.measuredAt) >= measurementLasts {
 		m.resident, m.measuredAt = m.measure(), now
 	}

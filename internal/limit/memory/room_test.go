@@ -35,3 +35,17 @@ func TestRoomCountsGarbageUntilItIsCollected(t *testing.T) {
 		}
 	})
 }
+
+func TestClaimedRoomIsNotGivenTwice(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := New(1024*mib, nil)
+		b.Measure(func() int64 { return 500 * mib }, func() {})
+		release, ok := b.Claim(300 * mib)
+		if !ok || b.HasRoom(300*mib) || !b.HasRoom(50*mib) {
+			t.Errorf("granted: %t; then only a small claim should fit", ok)
+		}
+		if release(); !b.HasRoom(300 * mib) {
+			t.Error("the released room does not fit")
+		}
+	})
+}
