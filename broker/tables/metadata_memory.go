@@ -73,6 +73,7 @@ type limitedCatalog struct {
 	catalog.Catalog
 	own       *server.Server // Catalog, if that is the cluster's own
 	topic     string         // its id
+	creator   fair.Client
 	recheck   *semaphore.Weighted
 	exhausted func() bool
 
@@ -88,9 +89,9 @@ type limitedCatalog struct {
 // limitCatalog returns a catalog for a topic's committer. Call release when the committer has
 // ended.
 func limitCatalog(c catalog.Catalog, limits metadataLimits, topic, creator string) *limitedCatalog {
-	l := &limitedCatalog{Catalog: c, topic: topic, recheck: limits.recheck, exhausted: limits.exhausted,
-		bytes: map[string]int64{}, calm: map[string]int64{}, refused: map[string]int64{}}
 	who := fair.Client{User: cmp.Or(creator, topic)}
+	l := &limitedCatalog{Catalog: c, topic: topic, creator: who, recheck: limits.recheck, exhausted: limits.exhausted,
+		bytes: map[string]int64{}, calm: map[string]int64{}, refused: map[string]int64{}}
 	limits.medium.Join(&l.medium, who)
 	limits.usual.Join(&l.usual, who)
 	limits.all.Join(&l.share, who)
@@ -123,7 +124,7 @@ func (l *limitedCatalog) LoadTable(ctx context.Context, ident catalog.Ident) (*c
 			defer l.recheck.Release(1)
 		}
 	}
-	t, err := l.Catalog.LoadTable(ctx, ident)
+	t, err := l.Catalog.LoadTable(fair.WithClient(ctx, l.creator), ident)
 	if err != nil {
 		return nil, err
 	}
@@ -149,7 +150,7 @@ func (l *limitedCatalog) LoadTable(ctx context.Context, ident catalog.Ident) (*c
 func (l *limitedCatalog) CommitTable(ctx context.Context, ident catalog.Ident, requirements []icetable.Requirement,
 	updates []icetable.Update,
 ) (icetable.Metadata, string, error) {
-	m, location, err := l.Catalog.CommitTable(ctx, ident, requirements, updates)
+	m, location, err := l.Catalog.CommitTable(fair.WithClient(ctx, l.creator), ident, requirements, updates)
 	if err != nil || l.own == nil { // an external table counts again when it is loaded
 		return m, location, err
 	}

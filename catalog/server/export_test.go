@@ -9,10 +9,12 @@ import (
 // Waiting returns how many requests wait for memory.
 func (s *Server) Waiting() int { return s.memoryBudget.beyond.Waiting() }
 
-// FillLargeRoom takes all room for large metadata. If some is in use, release panics.
+// FillLargeRoom takes all room for large metadata, for callers without a client.
 func (s *Server) FillLargeRoom() (release func()) {
-	s.large.TryAcquire(largeRoomBytes)
-	return func() { s.large.Release(largeRoomBytes) }
+	share := new(fair.Share)
+	s.large.Join(share, fair.ClientOf(context.Background()))
+	share.Add(largeRoomBytes)
+	return share.Leave
 }
 
 // FillDecoding leaves no client a turn to decode metadata.

@@ -5,9 +5,8 @@ import (
 	"errors"
 	"fmt"
 
-	"golang.org/x/sync/semaphore"
-
 	"tidewater/catalog"
+	"tidewater/internal/limit/fair"
 )
 
 // A committer learns only from its next load or commit that an engine has made its table large, and
@@ -18,45 +17,48 @@ const largeBytes, largeRoomBytes = 512 << 10, 16 << 20
 // errNoRoom does not leave inLargeRoom.
 var errNoRoom = errors.New("other large tables are being loaded or committed")
 
+// newLargeRoom returns the limit for inLargeRoom. With the overdraft, a table of up to 1 MiB does not
+// wait for the huge ones of another user.
+func newLargeRoom() *fair.Limit { return fair.New(fair.Config{Max: largeRoomBytes, Overdraft: true}) }
+
 // largeShare is what one call of inLargeRoom holds and needs.
 type largeShare struct {
-	room         *semaphore.Weighted
-	held, wanted int64
+	fair.Share
+	wanted int64
 }
 
 type largeShareKey struct{}
 
 // inLargeRoom calls work, and calls it again if it has ended with the error of reserveLarge. It
-// waits in between, so a waiter holds no metadata and no other turn.
-func inLargeRoom(ctx context.Context, room *semaphore.Weighted, work func(context.Context) error) error {
-	share := &largeShare{room: room}
-	defer func() { room.Release(share.held) }()
+// waits in between, so a waiter holds no metadata and no other turn. Clients take turns
+// (fair.WithClient).
+func inLargeRoom(ctx context.Context, room *fair.Limit, work func(context.Context) error) error {
+	share := new(largeShare)
+	room.Join(&share.Share, fair.ClientOf(ctx))
+	defer share.Leave()
 	ctx = context.WithValue(ctx, largeShareKey{}, share)
 	for {
 		if err := work(ctx); !errors.Is(err, errNoRoom) {
 			return err
 		}
-		room.Release(share.held)
-		share.held = 0
-		if err := room.Acquire(ctx, share.wanted); err != nil {
-			return fmt.Errorf("wait for other large tables: %w", err)
+		share.Add(-share.Used())
+		if n, _ := share.Take(ctx, share.wanted, share.wanted); n == 0 {
+			return fmt.Errorf("wait for other large tables: %w", ctx.Err())
 		}
-		share.held = share.wanted
 	}
 }
 
 // reserveLarge takes room for metadata without waiting. Outside inLargeRoom it does nothing.
 func reserveLarge(ctx context.Context, bytes int64) error {
 	share, _ := ctx.Value(largeShareKey{}).(*largeShare)
-	if bytes = min(bytes, largeRoomBytes); share == nil || bytes <= max(share.held, largeBytes) {
+	if bytes = min(bytes, largeRoomBytes); share == nil || bytes <= max(share.Used(), largeBytes) {
 		return nil
 	}
-	if !share.room.TryAcquire(bytes - share.held) {
+	if held := share.Used(); !share.TryTake(bytes - held) {
 		// The table may grow during each wait. Doubling limits the number of waits.
-		share.wanted = min(max(bytes, 2*share.held), largeRoomBytes)
+		share.wanted = min(max(bytes, 2*held), largeRoomBytes)
 		return errNoRoom
 	}
-	share.held = bytes
 	return nil
 }
 

@@ -11,6 +11,7 @@ import (
 	"tidewater/catalog"
 	"tidewater/catalog/catalogtest"
 	"tidewater/catalog/server"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/limit/memory"
 )
 
@@ -31,6 +32,9 @@ func TestOnlyLargeTablesWaitForRoom(t *testing.T) {
 		synctest.Wait()
 		if _, err := fresh.LoadTable(t.Context(), small); err != nil || len(done) > 0 {
 			t.Errorf("%d large calls have ended, and a small load gets %v", len(done), err)
+		}
+		if _, err := fresh.LoadTable(fair.WithClient(t.Context(), fair.Client{User: "bob"}), ident); err != nil {
+			t.Errorf("another user's load of a medium table: %v", err)
 		}
 		releaseFresh()
 		synctest.Wait()

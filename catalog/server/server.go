@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"tidewater/catalog"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/limit/memory"
 )
 
@@ -26,7 +27,7 @@ type Server struct {
 	contentPolicy  contentPolicy
 	// loading limits how many metadata files callers in this process read at a time.
 	loading *semaphore.Weighted
-	large   *semaphore.Weighted // see inLargeRoom
+	large   *fair.Limit // see inLargeRoom
 	known   knownFolders
 	cache   cache
 }
@@ -78,7 +79,7 @@ func New(cfg Config) (*Server, error) {
 	}
 	cfg = cfg.withDefaults()
 	s := &Server{cfg: cfg, memoryBudget: newMemoryBudget(cfg.Memory, cfg.Log), loading: semaphore.NewWeighted(loadsMax),
-		large: semaphore.NewWeighted(largeRoomBytes),
+		large: newLargeRoom(),
 		cache: cache{now: cfg.Now, memoryMax: cfg.Memory.Size(memory.CatalogCache), entries: map[string]*entry{}, pointers: map[string]pointer{}}}
 	s.known.bytesMax = cfg.Memory.Size(memory.CatalogCache) / 2 // up to three readings exist at once
 	cfg.Memory.Track(memory.CatalogCache, s.cache.memoryUsed)
