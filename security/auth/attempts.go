@@ -64,6 +64,9 @@ const usersMax = 10_000
 // on connections do not, because a request keeps waiting after its connection is closed.
 const pendingMax = 1024
 
+// pendingPerClientMax keeps one client from taking all those places with copies of one guess.
+const pendingPerClientMax = pendingMax / 8
+
 // ErrTooManyFailures means that a password was not checked, since too many from the same client
 // were wrong.
 var ErrTooManyFailures = errors.New("too many failed logins from this address; try again in a few seconds")
@@ -171,7 +174,7 @@ const networkLevels = 4
 func (a *Attempts) enqueue(client netip.Prefix) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.pending == pendingMax {
+	if a.pending == pendingMax || a.pendingOf[client] == pendingPerClientMax {
 		return false
 	}
 	networks := networksOf(client)

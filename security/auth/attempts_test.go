@@ -274,3 +274,13 @@ func TestBusyNetworkLeavesRoomForOtherPasswords(t *testing.T) {
 		}
 	}
 }
+
+func TestOneClientLeavesPlacesForParallelLogins(t *testing.T) {
+	l, _, _ := attempted(t)
+	for range pendingMax {
+		l.Attempts.enqueue(clientnet.Of(office))
+	}
+	if here := clientnet.Of(other); !l.Attempts.enqueue(here) || !l.Attempts.enqueue(here) {
+		t.Error("another client does not get two places")
+	}
+}
