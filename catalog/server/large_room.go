@@ -17,8 +17,8 @@ const largeBytes, largeRoomBytes = 512 << 10, 16 << 20
 // errNoRoom does not leave inLargeRoom.
 var errNoRoom = errors.New("other large tables are being loaded or committed")
 
-// newLargeRoom returns the limit for inLargeRoom. With the overdraft, a table of up to 1 MiB does not
-// wait for the huge ones of another user.
+// newLargeRoom returns the limit for inLargeRoom. The last table that gets room can exceed it. With
+// the overdraft, a table of up to 1 MiB does not wait for the huge ones of another user.
 func newLargeRoom() *fair.Limit { return fair.New(fair.Config{Max: largeRoomBytes, Overdraft: true}) }
 
 // largeShare is what one call of inLargeRoom holds and needs.

@@ -8,6 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/google/uuid"
+
 	"tidewater/catalog"
 	"tidewater/catalog/catalogtest"
 	"tidewater/catalog/server"
@@ -80,6 +82,11 @@ func TestLargeMetadataNeedFreeMemory(t *testing.T) {
 		}
 		expect(t, fresh, http.StatusServiceUnavailable, "GET "+tablesOfN+"/t", "")
 		expect(t, fresh, http.StatusOK, "GET "+tablesOfN+"/small", "")
+		// A refusal between the two pointers of a rename would leave the table without a name.
+		away := catalog.Ident{Namespace: ident.Namespace, Name: "away"}
+		if err := errors.Join(cached.RenameTable(t.Context(), ident, away, uuid.Nil), cached.RenameTable(t.Context(), away, ident, uuid.Nil)); err != nil {
+			t.Errorf("renames of a loaded table: %v", err)
+		}
 		// The room suffices for one step at a time, so a claim that is not released would fail the next.
 		resident = memory.CoveredMin/100*88 - 30<<20
 		time.Sleep(time.Second)

@@ -45,7 +45,7 @@ func (s *Server) rename(ctx context.Context, from, to catalog.Ident, k kind, id 
 		if !old.record.Dropped || old.record.kind() != k || !slices.Equal(old.record.RenamedTo, target) {
 			return k.missing(from)
 		}
-		return s.completeRename(ctx, from, old.record)
+		return s.completeRename(ctx, from, old.record, nil)
 	}
 	if id != uuid.Nil && old.record.Table != id.String() {
 		return fmt.Errorf("%w: %s is another one now", catalog.ErrNoTable, from)
@@ -66,7 +66,7 @@ func (s *Server) rename(ctx context.Context, from, to catalog.Ident, k kind, id 
 	if err := s.point(ctx, from, &entry{record: gone}); err != nil {
 		return err
 	}
-	return s.completeRename(ctx, from, gone)
+	return s.completeRename(ctx, from, gone, old)
 }
 
 // moving reports whether the table of a dropped name is on its way to another name, and so
@@ -82,8 +82,9 @@ func (s *Server) moving(ctx context.Context, gone record) (bool, error) {
 
 // completeRename finishes the rename that gone, the newest record of the name from, describes. It
 // creates the new name unless the table already had it, and then removes the reference to the new
-// name from the old one.
-func (s *Server) completeRename(ctx context.Context, from catalog.Ident, gone record) error {
+// name from the old one. loaded is the table, or nil if the caller does not have it. A second load
+// could fail for lack of memory while the table has no name.
+func (s *Server) completeRename(ctx context.Context, from catalog.Ident, gone record, loaded *entry) error {
 	last := len(gone.RenamedTo) - 1
 	to := catalog.Ident{Namespace: gone.RenamedTo[:last], Name: gone.RenamedTo[last]}
 	arrived, err := s.arrived(ctx, to, gone)
@@ -106,11 +107,13 @@ func (s *Server) completeRename(ctx context.Context, from catalog.Ident, gone re
 		r.Rename, r.Topic = gone.Rename, gone.Topic
 		e := &entry{record: r}
 		if !r.View {
-			if e, err = s.readMetadata(ctx, s.tableSeries(from).dir, gone.Metadata); err != nil {
-				return err
+			if loaded == nil {
+				if loaded, err = s.readMetadata(ctx, s.tableSeries(from).dir, gone.Metadata); err != nil {
+					return err
+				}
 			}
 			// A table whose file was overwritten gets its new name all the same, so that it can be dropped.
-			e = e.under(r)
+			e = loaded.under(r)
 			e.fault = s.locationPolicy.checkUnmoved(r, e.metadata.Location())
 		}
 		if err := s.point(ctx, to, e); err != nil {

@@ -137,18 +137,26 @@ func (s *Server) readMetadata(ctx context.Context, name, uri string) (*entry, er
 	if err := cmp.Or(p.load(name, e.bytes), reserveLarge(ctx, e.bytes)); err != nil {
 		return nil, err
 	}
-	release, err := s.claimMemory(ctx, e.bytes)
-	if err != nil {
-		return nil, err
-	}
-	defer release()
-	if late := p.decodeInTurn(ctx, func() { e.metadata, err = tablefile.Metadata(raw) }); late != nil {
+	if late := p.decodeInTurn(ctx, func() { err = s.decode(ctx, e, uri) }); late != nil {
 		return nil, late
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%w %s: %w", errBadMetadata, uri, err)
+		return nil, err
 	}
 	return e, nil
+}
+
+// decode sets the metadata of e from its text, which is the file at uri.
+func (s *Server) decode(ctx context.Context, e *entry, uri string) error {
+	release, err := s.claimMemory(ctx, e.bytes)
+	if err != nil {
+		return err
+	}
+	defer release()
+	if e.metadata, err = tablefile.Metadata(e.raw); err != nil {
+		return fmt.Errorf("%w %s: %w", errBadMetadata, uri, err)
+	}
+	return nil
 }
 
 // encodeMetadata returns an entry for m without a pointer. routine says that m is the result of a
@@ -303,7 +311,7 @@ func (s *Server) vacant(ctx context.Context, ident catalog.Ident, wanted kind) (
 	}
 	if len(e.record.RenamedTo) > 0 {
 		// A rename of the last table was cut off. Complete it now: a new table would hide it.
-		if err := s.completeRename(ctx, ident, e.record); err != nil {
+		if err := s.completeRename(ctx, ident, e.record, nil); err != nil {
 			return record{}, err
 		}
 		if e, err = s.latest(ctx, ident); err != nil {

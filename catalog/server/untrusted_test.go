@@ -155,7 +155,7 @@ func TestOverwrittenMetadataMoveNoTable(t *testing.T) {
 }
 
 // The server has a table in its cache, so it does not see that the metadata file is overwritten.
-// A rename reads that file again, and must not bring it into the cache.
+// A rename must not bring that file into the cache.
 func TestRenameTrustsNoOverwrittenMetadata(t *testing.T) {
 	l := newLake(t)
 	s := l.open()
@@ -167,8 +167,11 @@ func TestRenameTrustsNoOverwrittenMetadata(t *testing.T) {
 	if err := s.RenameTable(t.Context(), from, to, made.Metadata.TableUUID()); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.LoadTable(t.Context(), to); !errors.Is(err, catalog.ErrUnreadable) {
-		t.Errorf("load: %v", err)
+	if loaded, err := s.LoadTable(t.Context(), to); err != nil || loaded.Metadata.Location() != made.Metadata.Location() {
+		t.Errorf("load: %+v, %v", loaded, err)
+	}
+	if _, err := l.open().LoadTable(t.Context(), to); !errors.Is(err, catalog.ErrUnreadable) {
+		t.Errorf("load without a cache: %v", err)
 	}
 }
 
