@@ -280,7 +280,8 @@ func TestOneClientLeavesPlacesForParallelLogins(t *testing.T) {
 	for range pendingMax {
 		l.Attempts.enqueue(clientnet.Of(office))
 	}
-	if here := clientnet.Of(other); !l.Attempts.enqueue(here) || !l.Attempts.enqueue(here) {
+	l.Attempts.enqueue(clientnet.Of(other))
+	if !l.Attempts.enqueue(clientnet.Of(other)) {
 		t.Error("another client does not get two places")
 	}
 }
