@@ -134,9 +134,6 @@ func (f *fetch) merge(w partitionRequest) {
 		f.parts[i].want = w
 		return
 	}
-	if f.listed == nil {
-		f.listed = map[fetchKey]int{}
-	}
 	f.listed[w.fetchKey] = len(f.parts)
 	f.add(w, nil)
 }

@@ -85,14 +85,19 @@ func (c *fetchSessions) stats() (sessions, partitions, evictions int64) {
 }
 
 // size returns how many partitions a request has at most, with those of its session.
-func (c *fetchSessions) size(m *kmsg.FetchRequest) (n int) {
-	for i := range m.Topics {
-		n += len(m.Topics[i].Partitions)
-	}
+func (c *fetchSessions) size(m *kmsg.FetchRequest) int {
+	n := countFetched(m)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if s := c.byID[m.SessionID]; s != nil {
 		n += len(s.order)
+	}
+	return n
+}
+
+func countFetched(m *kmsg.FetchRequest) (n int) {
+	for i := range m.Topics {
+		n += len(m.Topics[i].Partitions)
 	}
 	return n
 }
@@ -115,6 +120,11 @@ func (c *fetchSessions) begin(m *kmsg.FetchRequest, f *fetch, user string, now t
 			c.mu.Unlock()
 		}
 		f.wantSession = m.Version >= 7 && m.SessionEpoch == sessionEpochFirst
+		// Both get their size at once. To grow step by step takes several times the reserved memory.
+		n := countFetched(m)
+		if f.parts = slices.Grow(f.parts, n); f.listed == nil {
+			f.listed = make(map[fetchKey]int, n)
+		}
 		eachWant(m, f.merge)
 		return nil
 	}
@@ -141,7 +151,7 @@ func (c *fetchSessions) begin(m *kmsg.FetchRequest, f *fetch, user string, now t
 		return refuse(kerr.FetchSessionIDNotFound, "the limit of fetch sessions is reached")
 	}
 	s.epoch = nextSessionEpoch(s.epoch)
-	f.session = s
+	f.session, f.parts = s, slices.Grow(f.parts, len(s.order))
 	for _, p := range s.order {
 		f.add(p.partitionRequest, p)
 	}

@@ -4,6 +4,7 @@ import (
 	"math"
 	"math/rand/v2"
 	"net/netip"
+	"runtime"
 	"testing"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/record"
+	"tidewater/internal/testrace"
 	"tidewater/security/auth"
 )
 
@@ -159,5 +161,22 @@ func TestFetchSessionEpochWraps(t *testing.T) {
 		if r := f.fetch(req); r.ErrorCode != 0 || r.SessionID != req.SessionID {
 			t.Fatalf("epoch %d: code %d, session %d", req.SessionEpoch, r.ErrorCode, r.SessionID)
 		}
+	}
+}
+
+// A slice that grows step by step would allocate five times its final size.
+func TestPartitionsOfAFetchFitTheirReservation(t *testing.T) {
+	testrace.SkipAllocations(t)
+	const n = 50_000
+	m := &kmsg.FetchRequest{Version: 4, Topics: []kmsg.FetchRequestTopic{{Topic: "t", Partitions: make([]kmsg.FetchRequestTopicPartition, n)}}}
+	for i := range int32(n) {
+		m.Topics[0].Partitions[i].Partition = i
+	}
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	err := newFetchSessions(1, 1).begin(m, new(fetch), "", time.Now())
+	runtime.ReadMemStats(&after)
+	if each := (after.TotalAlloc - before.TotalAlloc) / n; err != nil || each > fetchedBytes {
+		t.Errorf("each partition takes %d bytes, and %d are reserved; error: %v", each, fetchedBytes, err)
 	}
 }

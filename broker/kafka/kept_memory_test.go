@@ -35,6 +35,7 @@ func TestIdleConnectionKeepsLittle(t *testing.T) {
 	cfg := newWorld(newFakeCluster()).config()
 	cfg.Memory, cfg.Authorizer = pools(memory.Sizes{memory.ConnectionBuffers: 1 << 20}), rulesOf()
 	c := entered(newServer(cfg.withDefaults()), nil)
+	c.fetch.listed = map[fetchKey]int{}
 	for i := range 500 {
 		name := fmt.Sprintf("%32000d", i)
 		c.answering.may(c.who, auth.Read, auth.Topic, name)
