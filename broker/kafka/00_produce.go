@@ -330,11 +330,11 @@ func faultListBytes(refused *logio.BatchError) int {
 	return n
 }
 
-// resultsBytes returns about the memory for the results of the request, as far as they are known.
-func (p *produceCall) resultsBytes() int {
+// faultsSoFar returns the bytes of the lists of refused records, as far as they are known.
+func (p *produceCall) faultsSoFar() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return min(len(p.parts), namedFew)*producedBytes + p.faultsBytes // more partitions count in another pool
+	return p.faultsBytes
 }
 
 // ready reports whether all appends have their results, or the client wants none.

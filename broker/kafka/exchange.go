@@ -87,9 +87,12 @@ func (c *conn) receive(ctx context.Context, f frame) (*exchange, error) {
 			return nil, fmt.Errorf("%w: body of Produce v%d", err, h.version)
 		}
 		if n := len(x.produce.parts); n > namedFew { // each may get an error, which takes memory in the answer
-			if x.decoded, err = c.holdDecoded(ctx, n*producedBytes); err != nil {
-				return nil, err
-			}
+			x.decoded, err = c.holdDecoded(ctx, n*producedBytes)
+		} else {
+			err = c.admitExtra(n * producedBytes)
+		}
+		if err != nil {
+			return nil, err
 		}
 	}
 	x.came = time.Now()
@@ -101,7 +104,7 @@ func (c *conn) receive(ctx context.Context, f frame) (*exchange, error) {
 	if x.produce != nil {
 		x.access = &c.appending
 		c.s.beginProduce(&x.request, x.produce)
-		c.countExtra(x.produce.resultsBytes())
+		c.countExtra(x.produce.faultsSoFar())
 	} else if x.msg, x.decoded, err = c.decode(ctx, h, body.b); err == nil {
 		c.logIn(x)
 	}
@@ -133,11 +136,12 @@ func (c *conn) decode(ctx context.Context, h header, body []byte) (msg kmsg.Requ
 	// ordinary one of its size.
 	ordinaryFetch := h.key == int16(kmsg.Fetch) && named*fetchPartitionWireBytes <= len(body)
 	if named > namedFew && !ordinaryFetch {
-		if held, err = c.holdDecoded(ctx, named*namedBytes); err != nil {
-			return nil, held, err
-		}
+		held, err = c.holdDecoded(ctx, named*namedBytes)
 	} else {
-		c.countExtra(named * namedBytes)
+		err = c.admitExtra(named * namedBytes)
+	}
+	if err != nil {
+		return nil, held, err
 	}
 	if len(body) > trustBytesMin {
 		if n, _ := c.memory.decoding.Take(ctx, 1, 1); n == 0 {

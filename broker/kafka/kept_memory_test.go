@@ -58,7 +58,9 @@ func wideFetch(partitions int32) *kmsg.FetchRequest {
 
 func TestSessionFreesForgottenPartitions(t *testing.T) {
 	sessions, m, f := newFetchSessions(10, 10_000), wideFetch(1000), &fetch{}
-	eachWant(m, f.merge)
+	if err := sessions.begin(m, f, "", time.Now()); err != nil {
+		t.Fatal(err)
+	}
 	s := sessions.byID[sessions.create(m, f, sessionOwners{}, time.Now())]
 	forgotten := kmsg.FetchRequestForgottenTopic{Topic: "t"}
 	for p := range int32(999) {
@@ -128,8 +130,9 @@ func TestRequestKeepsFewListsOfRefusedRecords(t *testing.T) {
 		call.finish(i, logio.AppendResult{Err: &logio.BatchError{Err: logio.ErrInvalidRecord, Records: make([]int32, 10_000)}})
 		answer = appendAtFault(answer, call.parts[i].err, true)
 	}
-	if len(answer) > 2*call.resultsBytes() || len(answer) > 3*faultsBytesMax || !errors.Is(call.parts[99].err, logio.ErrInvalidRecord) {
-		t.Errorf("the lists have %d bytes, %d are counted, and the last error is %v", len(answer), call.resultsBytes(), call.parts[99].err)
+	counted := len(call.parts)*producedBytes + call.faultsSoFar()
+	if len(answer) > 2*counted || len(answer) > 3*faultsBytesMax || !errors.Is(call.parts[99].err, logio.ErrInvalidRecord) {
+		t.Errorf("the lists have %d bytes, %d are counted, and the last error is %v", len(answer), counted, call.parts[99].err)
 	}
 }
 
@@ -158,5 +161,28 @@ func TestRefusalsOfPoliciesCountForTheirRequest(t *testing.T) {
 	}
 	if counted := c.memory.large.Used(); reasons != 200 || int64(kept) > counted || counted > 2<<20 {
 		t.Errorf("the request keeps %d reasons and %d bytes, and %d are counted", reasons, kept, counted)
+	}
+}
+
+// All connections of a client can complete their requests at once, after each has been admitted.
+func TestAdmittedRequestsDoNotGrowBeyondTheLimit(t *testing.T) {
+	const room, many = 1 << 20, 200
+	produce := produceOf(9, "t", record.TopicID{}, 0, -1, batchOf(t, 1, record.None))
+	produce.Topics[0].Partitions = slices.Repeat(produce.Topics[0].Partitions, 200)
+	for _, m := range []kmsg.Request{wideFetch(2000), produce} {
+		cfg := newWorld(newFakeCluster()).config()
+		cfg.Memory = pools(memory.Sizes{memory.SmallRequests: room})
+		s, whole, refused := newServer(cfg.withDefaults()), frameOf(1, m)[4:], 0
+		for range many {
+			c := entered(s, nil)
+			c.reading = memoryCharge{of: &c.memory.small}
+			f := frame{whole: whole, bytes: len(whole)}
+			if _, err := c.receive(t.Context(), f); err != nil && errors.Is(c.giveUp(f, err), errOverload) {
+				refused++
+			}
+		}
+		if used := s.limits.small.Used(); refused == many || used > 2*overloadFactor*room {
+			t.Errorf("%s: %d of %d are refused, and the others take %d bytes", apiName(m.Key()), refused, many, used)
+		}
 	}
 }

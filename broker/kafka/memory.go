@@ -180,11 +180,22 @@ func (c *conn) arrived(n int) {
 }
 
 // countExtra counts memory that the current request takes besides its bytes, unless that is little.
-// It does not wait, but the client's next requests may.
-func (c *conn) countExtra(n int) {
-	if n > ownBytes && c.reading.of != nil {
-		c.arrived(n)
+// It does not wait, but the client's next requests may. It reports whether it has counted n.
+func (c *conn) countExtra(n int) bool {
+	if n <= ownBytes || c.reading.of == nil {
+		return false
 	}
+	c.arrived(n)
+	return true
+}
+
+// admitExtra is countExtra before the allocation. A client can complete thousands of admitted
+// requests at once, so they are checked again. The error is errOverload.
+func (c *conn) admitExtra(n int) error {
+	if c.countExtra(n) && c.crowded() {
+		return errOverload
+	}
+	return nil
 }
 
 // holdDecoded waits for the memory of a decoded request that names many things.
