@@ -393,3 +393,19 @@ func TestRetypingWithUpserts(t *testing.T) {
 		}
 	}
 }
+
+// The library does not raise last-column-id for a schema with an empty struct. A new column with
+// the id of a dropped one would show that column's values.
+func TestNewColumnAvoidsIDsAboveTheLastColumnID(t *testing.T) {
+	w := newWorld(t, 1, false).auto("")
+	w.commitEach(w.committer(), `{"price": 10}`)
+	meta := w.load(ident())
+	fields, last := meta.CurrentSchema().Fields(), meta.LastColumnID()
+	added := append(slices.Clone(fields), ice.NestedField{ID: last + 1, Name: "mine", Type: ice.PrimitiveTypes.Int64},
+		ice.NestedField{ID: last + 2, Name: "empty", Type: &ice.StructType{}})
+	w.update(icetable.NewAddSchemaUpdate(ice.NewSchema(7, added...)))
+	w.commitEach(w.committer(), `{"amount": 3}`)
+	if f, _ := w.load(ident()).CurrentSchema().FindFieldByName("amount"); f.ID != last+3 {
+		t.Errorf("the new column has id %d, want %d", f.ID, last+3)
+	}
+}

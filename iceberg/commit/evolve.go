@@ -32,6 +32,9 @@ const evolveFactor = 8
 // addTypes gives the table the columns of these types of values. One that does not fit beside
 // those before it is passed over: its values will be dead letters.
 func addTypes(ctx context.Context, t *snapshot.Table, types []*columns.Type) error {
+	if len(types) == 0 {
+		return nil
+	}
 	// A few small records can make a schema heavy, and it counts as metadata only after the commit.
 	var memory turns.Reservation
 	defer memory.Release()
@@ -55,7 +58,7 @@ func addTypes(ctx context.Context, t *snapshot.Table, types []*columns.Type) err
 
 // reshape commits the schema that evolved returns for the table's, if that is another.
 func reshape(ctx context.Context, t *snapshot.Table, evolved func(current *ice.Schema, lastColumnID int) (*ice.Schema, bool, error)) error {
-	want, changed, err := evolved(snapshot.Schema(t.Meta), t.Meta.LastColumnID())
+	want, changed, err := evolved(snapshot.Schema(t.Meta), lastFieldID(t.Meta))
 	if err != nil {
 		return t.Stopped(err.Error())
 	}
@@ -68,11 +71,21 @@ func reshape(ctx context.Context, t *snapshot.Table, evolved func(current *ice.S
 		if errLoad := t.Load(ctx); errLoad != nil {
 			return errLoad
 		}
-		if _, changed, _ = evolved(snapshot.Schema(t.Meta), t.Meta.LastColumnID()); !changed {
+		if _, changed, _ = evolved(snapshot.Schema(t.Meta), lastFieldID(t.Meta)); !changed {
 			return nil
 		}
 	}
 	return err
+}
+
+// lastFieldID returns the highest id that a table has used. The library does not raise
+// last-column-id for a schema with an empty struct.
+func lastFieldID(meta icetable.Metadata) int {
+	last := meta.LastColumnID()
+	for _, sc := range meta.Schemas() {
+		last = max(last, columns.HighestFieldID(sc))
+	}
+	return last
 }
 
 // renameNotice returns a notice if the next schema adds a column for a field whose first column a
