@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/broker/cluster"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/limit/memory"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
@@ -184,5 +185,31 @@ func TestAdmittedRequestsDoNotGrowBeyondTheLimit(t *testing.T) {
 		if used := s.limits.small.Used(); refused == many || used > 2*overloadFactor*room {
 			t.Errorf("%s: %d of %d are refused, and the others take %d bytes", apiName(m.Key()), refused, many, used)
 		}
+	}
+}
+
+func TestFullLimitSparesAModestUserWithManyConnections(t *testing.T) {
+	const room = 16 << 20
+	cfg := newWorld(newFakeCluster()).config()
+	cfg.Memory = pools(memory.Sizes{memory.SmallRequests: room})
+	s := newServer(cfg.withDefaults())
+	holding := func(user string, n int) *conn {
+		c := entered(s, nil)
+		c.memory.small.Is(fair.Client{User: user})
+		c.reading = memoryCharge{of: &c.memory.small}
+		c.arrived(n)
+		return c
+	}
+	for range 64 {
+		holding("greedy", overloadFactor*room/64)
+	}
+	for range 500 {
+		holding("modest", 100)
+	}
+	if err := holding("modest", 100).admitExtra(1 << 20); err != nil {
+		t.Errorf("the modest user gets %v", err)
+	}
+	if err := holding("greedy", 100).admitExtra(1 << 20); !errors.Is(err, errOverload) {
+		t.Errorf("the greedy user gets %v", err)
 	}
 }

@@ -237,7 +237,9 @@ func (c *conn) crowded() bool {
 	// Requests exceed their limit only as far as the broker has free memory.
 	most := min(overloadFactor*of.Limit().Max(), max(of.Limit().SoftMax(), of.Limit().Max()))
 	// The request's own bytes count only up to half of that, so a single one can have any size.
-	return of.Limit().Used()-max(int64(c.reading.bytes)-most/2, 0) >= most && of.Over(most)
+	full := of.Limit().Used()-max(int64(c.reading.bytes)-most/2, 0) >= most
+	// A modest user can have a thousand waiting Fetches, so the part of each connection is tiny.
+	return full && of.Over(most) && of.OwnerOver(most)
 }
 
 // change waits until the client may change the cluster. If ok, the caller calls done after the

@@ -274,6 +274,13 @@ func (s *Share) Over(total int64) bool {
 	return s.used > total/int64(max(s.limit.owners, 1))/int64(max(s.owner().holding, 1))
 }
 
+// OwnerOver reports whether the owner of s holds at least an equal part of total.
+func (s *Share) OwnerOver(total int64) bool {
+	s.limit.mu.Lock()
+	defer s.limit.mu.Unlock()
+	return s.owner().owned >= total/int64(max(s.limit.owners, 1))
+}
+
 // Blocks reports whether s is Excessive and somebody waits.
 func (s *Share) Blocks() bool {
 	s.limit.mu.Lock()
