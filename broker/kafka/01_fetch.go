@@ -130,11 +130,13 @@ func (f *fetch) add(w partitionRequest, remembered *sessionPart) {
 
 // merge adds a partition. If the request had it before, the new entry replaces the old one.
 func (f *fetch) merge(w partitionRequest) {
-	if i, again := f.listed[w.fetchKey]; again {
+	key := w.fetchKey
+	key.name = key.name[:min(len(key.name), topicNameBytesMax+1)] // as in cutName, but without a copy
+	if i, again := f.listed[key]; again {
 		f.parts[i].want = w
 		return
 	}
-	f.listed[w.fetchKey] = len(f.parts)
+	f.listed[key] = len(f.parts)
 	f.add(w, nil)
 }
 

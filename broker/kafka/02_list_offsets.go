@@ -35,18 +35,20 @@ func (s *Server) listOffsets(ctx context.Context, r *request, m *kmsg.ListOffset
 	defer cancel()
 	listed := map[topicPartition]int{}
 	for _, t := range m.Topics {
+		name := string(cutName(t.Topic))
 		for _, p := range t.Partitions {
-			listed[topicPartition{t.Topic, p.Partition}]++
+			listed[topicPartition{name, p.Partition}]++
 		}
 	}
 	var cold []offsetSearch
 	for _, t := range m.Topics {
 		rt := kmsg.NewListOffsetsResponseTopic()
 		rt.Topic, rt.Partitions = t.Topic, make([]kmsg.ListOffsetsResponseTopicPartition, len(t.Partitions))
+		name := string(cutName(t.Topic))
 		for i, p := range t.Partitions {
 			rt.Partitions[i].Partition = p.Partition
 			q := offsetSearch{timestamp: p.Timestamp, isolation: isolation(m.IsolationLevel), answer: &rt.Partitions[i], err: errListedTwice}
-			if listed[topicPartition{t.Topic, p.Partition}] == 1 {
+			if listed[topicPartition{name, p.Partition}] == 1 {
 				q.log, q.err = s.logToSearch(r, t.Topic, p)
 			}
 			if q.err == nil && q.byTime() && beginsInBucket(q.log) {

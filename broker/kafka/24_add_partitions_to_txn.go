@@ -62,6 +62,7 @@ func (s *Server) addPartitionsToTxn(ctx context.Context, r *request, m *kmsg.Add
 	for _, t := range m.Topics {
 		topic := kmsg.AddPartitionsToTxnResponseTopic{Topic: t.Topic}
 		for _, p := range t.Partitions {
+			r.nextPartition()
 			one := kmsg.AddPartitionsToTxnResponseTopicPartition{Partition: p, ErrorCode: kerr.OperationNotAttempted.Code}
 			err := denied
 			if err == nil {

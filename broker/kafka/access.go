@@ -204,6 +204,7 @@ func (s *Server) resolveFor(r *request, o auth.Operation, name []byte, id record
 
 // findFor is resolveFor and partition, for requests that name topics.
 func (s *Server) findFor(r *request, o auth.Operation, topic string, partition int32) (Partition, error) {
+	r.nextPartition()
 	t, err := s.resolveFor(r, o, cutName(topic), record.TopicID{}, false)
 	if err != nil {
 		return nil, err

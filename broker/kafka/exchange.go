@@ -12,6 +12,7 @@ import (
 
 	"tidewater/broker/auditlog"
 	"tidewater/internal/guard"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/loop"
 	"tidewater/security/auth"
 )
@@ -56,6 +57,22 @@ type request struct {
 	quotaUsage    *quotaUsage
 	throttled     error           // if not nil, mutate refuses each change with this error
 	pendingGroups map[string]bool // the result of Config.AwaitOffsets
+	step          fair.LongStep
+}
+
+// nextPartition precedes the work on each partition of a request. It waits now and then while the
+// processors are congested, so the caller must hold no lock.
+func (r *request) nextPartition() {
+	if r.from == nil {
+		return
+	}
+	r.step.Next(func() {
+		if u := r.quotaUsage; u != nil && !u.begun.IsZero() { // the wait does not count for the client's quota
+			u.stop()
+			defer u.start()
+		}
+		r.from.awaitProcessor(r.from.readerLife)
+	})
 }
 
 // answer is the result of an exchange. The zero value: the answer was appended to the writer's

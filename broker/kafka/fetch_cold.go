@@ -92,6 +92,7 @@ func (c *conn) readAll(ctx context.Context, r *request, version int16) {
 	}
 	f.wanted -= kept
 	for i := range f.parts {
+		r.nextPartition()
 		c.s.openFetch(r, f, &f.parts[i], version)
 		c.s.readFetch(ctx, r, f, &f.parts[i])
 	}

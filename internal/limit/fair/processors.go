@@ -61,6 +61,32 @@ func (p *Processors) Admit(ctx context.Context, c Client) {
 	})
 }
 
+// A LongStep calls Admit again if it has computed for sliceMax. It reads the clock once in
+// itemsPerCheck items.
+const sliceMax, itemsPerCheck = 2 * time.Millisecond, 32
+
+// LongStep divides a step with many items. Otherwise dozens of such steps would be runnable at
+// once, and the loops of Raft would wait for all of them. The zero value is ready. It is not safe
+// for concurrent use.
+type LongStep struct {
+	items int
+	since time.Time
+}
+
+// Next precedes each item. It calls admit if the step has run for long enough.
+func (s *LongStep) Next(admit func()) {
+	if s.items++; s.items%itemsPerCheck != 0 {
+		return
+	}
+	if !s.since.IsZero() {
+		if time.Since(s.since) < sliceMax {
+			return
+		}
+		admit()
+	}
+	s.since = time.Now()
+}
+
 // hasManyConnections is false without a user, because the logins of all users can share an address.
 func (p *Processors) hasManyConnections(c Client) bool {
 	return c.User != "" && p.connections.UsedBy(c) > fewConnections*p.turns.perClient

@@ -73,3 +73,19 @@ func TestLongRoundsDelayOnlyUsersWithManyConnections(t *testing.T) {
 		}
 	})
 }
+
+func TestOnlyLongStepsAskAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for each, want := range map[time.Duration]int{0: 0, sliceMax / itemsPerCheck: 99} {
+			var step LongStep
+			asked := 0
+			for range 100 * itemsPerCheck {
+				step.Next(func() { asked++ })
+				time.Sleep(each)
+			}
+			if asked != want {
+				t.Errorf("with %s for each item, it asked %d times, want %d", each, asked, want)
+			}
+		}
+	})
+}
