@@ -175,6 +175,7 @@ func (l *Loop) Close() {
 	l.reserveRemovals(0)
 	l.releaseMerge()
 	replacePart(&l.cfg.Loaded.cached, &l.cached, 0, cachedBytesMax)
+	replacePart(&l.cfg.Loaded.written, &l.written, 0, writtenBytesMax)
 	l.c.upserter.close()
 }
 

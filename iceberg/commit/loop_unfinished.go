@@ -13,7 +13,7 @@ import (
 const unfinishedBytesMax, unfinishedFreeBytes = 64 << 20, 16 << 10
 
 // limitParts has a table's parts of the sums in LoadedTables, in bytes.
-type limitParts struct{ unfinished, planned, cached, removals int64 }
+type limitParts struct{ unfinished, planned, cached, written, removals int64 }
 
 // unfinishedBytes estimates the memory of what a committer keeps for its next round.
 func unfinishedBytes(c *Committer) (bytes int64) {
@@ -90,6 +90,23 @@ func (l *Loop) limitCached() {
 	if !replacePart(&l.cfg.Loaded.cached, &l.cached, bytes-cachedFreeBytes, cachedBytesMax) {
 		l.c.maintainer.DropCaches()
 		l.c.upserter.dropAccept()
+	}
+}
+
+// A commit caches its manifest and its list, which saves the next commits some reads. That takes
+// up to 400 KiB. The tables of a broker share writtenBytesMax, beyond writtenFreeBytes of each.
+const writtenBytesMax, writtenFreeBytes = 32 << 20, 8 << 10
+
+// limitWritten drops what the table's commits have cached, if it does not fit.
+func (l *Loop) limitWritten() {
+	tables, bytes := l.c.tables.All(), int64(0)
+	for _, t := range tables {
+		bytes += t.WrittenBytes()
+	}
+	if !replacePart(&l.cfg.Loaded.written, &l.written, bytes-writtenFreeBytes, writtenBytesMax) {
+		for _, t := range tables {
+			t.DropWritten()
+		}
 	}
 }
 

@@ -77,6 +77,29 @@ func TestCachedManifestsHaveALimitInSum(t *testing.T) {
 	w.equal("table", w.rows(ident()), want(0, upTo(files)...))
 }
 
+// Thousands of wide tables once took a gigabyte for the entries of their last commits.
+func TestWrittenManifestsHaveALimitInSum(t *testing.T) {
+	w := newWorld(t, 1, false)
+	c := w.committer()
+	l := newLoop(t, c, LoopConfig{})
+	commit := func(n int) {
+		for range n {
+			w.parts[0].AppendValues("a")
+			w.drain(c)
+		}
+		l.limitLoaded()
+	}
+	if commit(6); l.written == 0 {
+		t.Fatalf("with room, none of %d bytes are reserved", c.tables.Main.WrittenBytes())
+	}
+	l.cfg.Loaded.written.Add(writtenBytesMax)
+	if commit(1); l.cfg.Loaded.written.Load() != writtenBytesMax || c.tables.Main.WrittenBytes() != 0 {
+		t.Fatalf("without room, %d of %d bytes are reserved", l.written, c.tables.Main.WrittenBytes())
+	}
+	commit(5) // merges the dropped manifests
+	w.equal("table", w.rows(ident()), want(0, upTo(12)...))
+}
+
 // A rebuild keeps neither many new columns nor a large failed commit between its rounds.
 func TestRebuildKeepsNoLargeUnfinishedRound(t *testing.T) {
 	fields := make([]string, 150)

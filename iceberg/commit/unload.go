@@ -32,6 +32,7 @@ type LoadedTables struct {
 	planned    atomic.Int64 // the sum of Loop.planned
 	mergeBytes atomic.Int64 // the sum of Loop.mergeBytes
 	cached     atomic.Int64 // the sum of Loop.cached
+	written    atomic.Int64 // the sum of Loop.written
 	removals   atomic.Int64 // the sum of Loop.removals
 }
 
@@ -119,6 +120,7 @@ func (l *Loop) runUnload() {
 // calls it at its end.
 func (l *Loop) limitLoaded() {
 	defer l.limitCached()
+	defer l.limitWritten()
 	defer l.c.upserter.keys.LimitRemovals(l.reserveRemovals)
 	if l.setLoaded(l.c.unloaded == ""); !l.loaded || l.cfg.Loaded.tables.Load() <= loadedTablesMax {
 		return

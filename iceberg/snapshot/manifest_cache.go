@@ -23,6 +23,11 @@ func MemoryBytes(files []ice.DataFile) (bytes int64) {
 	const fileBytes, columnBytes = 1024, 200
 	for _, f := range files {
 		bytes += fileBytes + columnBytes*int64(len(f.ValueCounts()))
+		for _, bounds := range []map[int][]byte{f.LowerBoundValues(), f.UpperBoundValues()} {
+			for _, bound := range bounds {
+				bytes += 2 * int64(len(bound)) // the library keeps each in a list and in a map
+			}
+		}
 		for _, value := range f.Partition() {
 			text, _ := value.(string)
 			binary, _ := value.([]byte)
@@ -41,25 +46,50 @@ type manifestCache struct {
 	manifests []ice.ManifestFile // of list; nil if it is too large to keep
 	// added has the data files of manifests of the lowest tier, by location. A merge ends that tier at
 	// manifestTier manifests.
-	added map[string][]ice.DataFile
+	added map[string]addedFiles
 }
+
+// addedFiles has the data files of a manifest, and their MemoryBytes.
+type addedFiles struct {
+	files []ice.DataFile
+	bytes int64
+}
+
+// WrittenBytes estimates the memory that DropWritten frees.
+func (t *Table) WrittenBytes() (bytes int64) {
+	const manifestBytes, summaryBytes = 512, 128
+	for _, m := range t.own.manifests {
+		bytes += int64(manifestBytes + summaryBytes*len(m.Partitions()))
+	}
+	for _, added := range t.own.added {
+		bytes += added.bytes
+	}
+	return bytes
+}
+
+// DropWritten frees the manifests and the list that commits have cached. Later commits read them.
+func (t *Table) DropWritten() { t.own = manifestCache{} }
 
 // wroteManifest remembers a manifest that adds files.
 func (o *manifestCache) wroteManifest(m ice.ManifestFile, files []ice.DataFile) {
-	if len(files) >= manifestTier || MemoryBytes(files) > rememberedBytesMax {
+	if len(files) >= manifestTier {
+		return
+	}
+	bytes := MemoryBytes(files)
+	if bytes > rememberedBytesMax {
 		return
 	}
 	// A manifest is forgotten when a list omits it. This limit holds also if no list is written.
 	if o.added == nil || len(o.added) > 2*manifestTier {
-		o.added = map[string][]ice.DataFile{}
+		o.added = map[string]addedFiles{}
 	}
-	o.added[m.FilePath()] = files
+	o.added[m.FilePath()] = addedFiles{files, bytes}
 }
 
 // wroteList remembers a manifest list in place of the last one.
 func (o *manifestCache) wroteList(location string, manifests []ice.ManifestFile) {
 	o.list, o.manifests = location, manifests
-	maps.DeleteFunc(o.added, func(location string, _ []ice.DataFile) bool {
+	maps.DeleteFunc(o.added, func(location string, _ addedFiles) bool {
 		return !slices.ContainsFunc(manifests, func(m ice.ManifestFile) bool { return m.FilePath() == location })
 	})
 }
@@ -83,7 +113,7 @@ func (t *Table) manifestsIn(ctx context.Context, fs tablefs.FS, s *icetable.Snap
 // has reports whether the files of m need no read. After an upgrade of the table, only reading
 // gives them their row ids.
 func (o *manifestCache) has(m ice.ManifestFile) bool {
-	return m.FirstRowID() == nil && o.added[m.FilePath()] != nil
+	return m.FirstRowID() == nil && o.added[m.FilePath()].files != nil
 }
 
 // takeEntries returns the entries with which a later manifest keeps the files of m, or nil if m has
@@ -93,7 +123,7 @@ func (o *manifestCache) takeEntries(m ice.ManifestFile) (entries []ice.ManifestE
 	if !o.has(m) {
 		return nil
 	}
-	for _, f := range o.added[m.FilePath()] {
+	for _, f := range o.added[m.FilePath()].files {
 		// A file that a manifest adds inherits the snapshot and both sequence numbers from the list.
 		entries = append(entries, ice.NewManifestEntry(ice.EntryStatusEXISTING, new(m.SnapshotID()), new(m.SequenceNum()), new(m.SequenceNum()), f))
 	}
