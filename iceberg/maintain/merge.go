@@ -211,10 +211,12 @@ func (m *Merge) Written() {
 	t := m.table
 	t.Pinned = nil
 	if t.shapes == nil {
-		t.shapes = map[string]int{}
+		t.shapes = map[pathHash]int{}
 	}
 	for _, g := range m.groups {
-		maps.Copy(t.shapes, g.merged.Schemas)
+		for path, id := range g.merged.Schemas { // the order does not matter
+			t.shapes[hashOf(path)] = id
+		}
 	}
 	if t.deleted.counted == nil {
 		t.deleted.counted = map[pathHash]rowCount{}
@@ -230,7 +232,7 @@ func (t *mergePlanner) pruneNotes() {
 			live[hashOf(f.path)] = true
 		}
 	}
-	maps.DeleteFunc(t.shapes, func(path string, _ int) bool { return !live[hashOf(path)] })
+	maps.DeleteFunc(t.shapes, func(path pathHash, _ int) bool { return !live[path] })
 	maps.DeleteFunc(t.failed, func(path pathHash, _ int) bool { return !live[path] })
 	maps.DeleteFunc(t.deleted.counted, func(path pathHash, _ rowCount) bool { return !live[path] })
 }

@@ -27,7 +27,7 @@ type mergePlanner struct {
 	listed map[manifestKey][]candidate
 	small  int
 	// shapes has the schema ids of the files that were opened, as of schema shapesFor.
-	shapes    map[string]int
+	shapes    map[pathHash]int
 	shapesFor int
 	failed    map[pathHash]int // how often a file could not be read
 	deleted   deletedRows
@@ -342,7 +342,7 @@ func (t *mergePlanner) wrote(path string) bool { return snapshot.Wrote(t.Meta.Lo
 // shape returns which columns a file has, as far as that is known. New files have those of the
 // table's schema.
 func (t *mergePlanner) shape(path string) int {
-	if id, ok := t.shapes[path]; ok {
+	if id, ok := t.shapes[hashOf(path)]; ok {
 		return id
 	}
 	return t.shapesFor
