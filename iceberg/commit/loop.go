@@ -176,6 +176,7 @@ func (l *Loop) Close() {
 	l.releaseMerge()
 	replacePart(&l.cfg.Loaded.cached, &l.cached, 0, cachedBytesMax)
 	replacePart(&l.cfg.Loaded.written, &l.written, 0, writtenBytesMax)
+	replacePart(&l.cfg.Loaded.unused, &l.unused, 0, unusedFilesMax)
 	l.c.upserter.close()
 }
 

@@ -62,7 +62,7 @@ func (l *Loop) runUpkeep() {
 	switch {
 	case notReady:
 		l.upkeep = upkeepSchedule{due: l.c.cfg.Now().Add(maintenanceFirst), pause: l.upkeep.pause}
-	case cleaned.More:
+	case cleaned.More, cleaned.Waiting > int64(l.c.maintainer.UnusedFiles()): // not all orphans have a note
 		l.upkeep = upkeepSchedule{due: l.c.cfg.Now().Add(maintenanceSecond), pause: maintenanceSecond}
 	case err == nil && cleaned.Waiting == 0: // a second search would have nothing to delete
 		l.upkeep = upkeepSchedule{due: l.c.cfg.Now().Add(maintenanceEvery), pause: maintenanceEvery}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync/atomic"
 
+	"tidewater/iceberg/maintain"
 	"tidewater/iceberg/snapshot"
 )
 
@@ -12,8 +13,8 @@ import (
 // share unfinishedBytesMax, beyond the first unfinishedFreeBytes of each.
 const unfinishedBytesMax, unfinishedFreeBytes = 64 << 20, 16 << 10
 
-// limitParts has a table's parts of the sums in LoadedTables, in bytes.
-type limitParts struct{ unfinished, planned, cached, written, removals int64 }
+// limitParts has a table's parts of the sums in LoadedTables: unused in files, the others in bytes.
+type limitParts struct{ unfinished, planned, cached, written, unused, removals int64 }
 
 // unfinishedBytes estimates the memory of what a committer keeps for its next round.
 func unfinishedBytes(c *Committer) (bytes int64) {
@@ -103,10 +104,25 @@ func (l *Loop) limitWritten() {
 	for _, t := range tables {
 		bytes += t.WrittenBytes()
 	}
-	if !replacePart(&l.cfg.Loaded.written, &l.written, bytes-writtenFreeBytes, writtenBytesMax) {
+	room := int64(writtenBytesMax)
+	if l.c.unloaded != "" {
+		room /= 2 // the table may never commit again, so it leaves room for those that do
+	}
+	if !replacePart(&l.cfg.Loaded.written, &l.written, bytes-writtenFreeBytes, room) {
 		for _, t := range tables {
-			t.DropWritten()
+			t.DropWritten(writtenFreeBytes / int64(len(tables)))
 		}
+	}
+}
+
+// A search for orphans notes those that it may not delete yet. The tables of a broker share
+// unusedFilesMax notes, which take 32 MiB, beyond the first unusedFreeFiles of each.
+const unusedFilesMax, unusedFreeFiles = (32 << 20) / maintain.UnusedFileBytes, 1024
+
+// limitUnused drops the table's notes about orphans that do not fit.
+func (l *Loop) limitUnused() {
+	if !replacePart(&l.cfg.Loaded.unused, &l.unused, int64(l.c.maintainer.UnusedFiles()-unusedFreeFiles), unusedFilesMax) {
+		l.c.maintainer.ForgetUnused(unusedFreeFiles)
 	}
 }
 

@@ -5,10 +5,12 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/catalog"
+	"tidewater/iceberg/maintain"
 )
 
 // If other tables have filled the limit, a table keeps neither new columns nor a failed commit. It
@@ -93,11 +95,59 @@ func TestWrittenManifestsHaveALimitInSum(t *testing.T) {
 		t.Fatalf("with room, none of %d bytes are reserved", c.tables.Main.WrittenBytes())
 	}
 	l.cfg.Loaded.written.Add(writtenBytesMax)
-	if commit(1); l.cfg.Loaded.written.Load() != writtenBytesMax || c.tables.Main.WrittenBytes() != 0 {
+	if commit(1); l.written != 0 || c.tables.Main.WrittenBytes() > writtenFreeBytes {
 		t.Fatalf("without room, %d of %d bytes are reserved", l.written, c.tables.Main.WrittenBytes())
 	}
 	commit(5) // merges the dropped manifests
 	w.equal("table", w.rows(ident()), want(0, upTo(12)...))
+}
+
+// Idle tables cannot keep all of that limit. They keep their short lists.
+func TestIdleTablesLeaveRoomForWrittenManifests(t *testing.T) {
+	w := newWorld(t, 1, false)
+	c := w.committer()
+	l := newLoop(t, c, LoopConfig{})
+	l.cfg.Loaded.written.Add(writtenBytesMax / 2)
+	w.commits(c, 6)
+	if l.limitLoaded(); l.written == 0 {
+		t.Fatal("a table that commits has reserved nothing")
+	}
+	l.unloadAt = time.Time{}
+	l.runUnload()
+	if bytes := c.tables.Main.WrittenBytes(); l.written != 0 || bytes == 0 || bytes > writtenFreeBytes {
+		t.Fatalf("an idle table has reserved %d of %d bytes", l.written, bytes)
+	}
+}
+
+// If other tables have filled the limit, a table remembers only some orphans. It searches again as
+// soon as it may delete them, until all are gone.
+func TestNotesAboutOrphansHaveALimitInSum(t *testing.T) {
+	const orphans = 2*unusedFreeFiles + 10
+	w := newWorld(t, 1, false)
+	c := w.committer()
+	l := newLoop(t, c, LoopConfig{})
+	w.commits(c, 1)
+	for i := range orphans {
+		if err := w.fs().Write(t.Context(), fmt.Sprintf("%s/data/z%05d", c.tables.Main.Meta.Location(), i), []byte("x")); err != nil {
+			t.Fatal(err)
+		}
+	}
+	w.clock = w.clock.Add(2 * maintain.OrphanAge)
+	l.cfg.Loaded.unused.Add(unusedFilesMax)
+	for _, deleted := range []int64{0, unusedFreeFiles, 2 * unusedFreeFiles} {
+		l.runUpkeep()
+		if got, notes := c.Status().Deleted, c.maintainer.UnusedFiles(); got != deleted || notes > unusedFreeFiles {
+			t.Fatalf("%d orphans are deleted and %d noted, want %d deleted", got, notes, deleted)
+		}
+		if pause := l.upkeep.due.Sub(w.clock); deleted < 2*unusedFreeFiles && pause != maintenanceSecond {
+			t.Fatalf("the next search is due in %v", pause)
+		}
+		w.clock = l.upkeep.due
+	}
+	if l.runUpkeep(); c.Status().Deleted != orphans {
+		t.Errorf("%d of %d orphans are deleted", c.Status().Deleted, orphans)
+	}
+	w.equal("table", w.rows(ident()), want(0, 0))
 }
 
 // A rebuild keeps neither many new columns nor a large failed commit between its rounds.

@@ -33,6 +33,7 @@ type LoadedTables struct {
 	mergeBytes atomic.Int64 // the sum of Loop.mergeBytes
 	cached     atomic.Int64 // the sum of Loop.cached
 	written    atomic.Int64 // the sum of Loop.written
+	unused     atomic.Int64 // the sum of Loop.unused
 	removals   atomic.Int64 // the sum of Loop.removals
 }
 
@@ -113,6 +114,7 @@ func (l *Loop) runUnload() {
 	if idle && !l.merging {
 		l.inspect(l.c.unload)
 		l.setLoaded(false)
+		l.limitWritten()
 	}
 }
 
@@ -121,6 +123,7 @@ func (l *Loop) runUnload() {
 func (l *Loop) limitLoaded() {
 	defer l.limitCached()
 	defer l.limitWritten()
+	defer l.limitUnused()
 	defer l.c.upserter.keys.LimitRemovals(l.reserveRemovals)
 	if l.setLoaded(l.c.unloaded == ""); !l.loaded || l.cfg.Loaded.tables.Load() <= loadedTablesMax {
 		return

@@ -1,6 +1,7 @@
 package maintain
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,6 +29,26 @@ import (
 // 30,000 files a day.
 const unusedMax = 100_000
 
+// unusedFile is an orphan that waits for its deletion. If two keys have the same hash, the second
+// file only waits less for queries.
+type unusedFile struct {
+	key   pathHash
+	since int64 // when it was found, in Unix nanoseconds
+}
+
+// UnusedFileBytes is the memory for one orphan that waits for its deletion.
+const UnusedFileBytes = 16
+
+func byKey(a, b unusedFile) int { return cmp.Compare(a.key, b.key) }
+
+// UnusedFiles returns how many orphans the next JobClean knows from earlier ones.
+func (mt *Maintainer) UnusedFiles() int { return len(mt.unused) }
+
+// ForgetUnused keeps at most n of those orphans. The others begin their wait with a later search.
+func (mt *Maintainer) ForgetUnused(n int) {
+	mt.unused = slices.Clone(mt.unused[:min(n, len(mt.unused))])
+}
+
 // listedBytesMax is about the memory of the objects that one pass over the manifests checks. It is
 // enough for 100,000. A search also ends once it has found as many orphans.
 const listedBytesMax = 32 << 20
@@ -47,7 +68,7 @@ func (mt *Maintainer) clean(ctx context.Context, job Job) (r Report, err error) 
 	if job.OlderThan != nil {
 		age = *job.OlderThan
 	}
-	unused := map[string]time.Time{} // the next mt.unused; files that are gone drop out
+	var unused []unusedFile // the next mt.unused; files that are gone drop out
 	for _, t := range mt.tables.All() {
 		folder := t.Config.FS.Folder(t.Meta.Location())
 		orphans, more, err := mt.findOrphans(ctx, t, folder, age)
@@ -63,18 +84,18 @@ func (mt *Maintainer) clean(ctx context.Context, job Job) (r Report, err error) 
 		now := mt.tables.Config.Now()
 		var keys []string
 		for _, o := range orphans {
-			since, known := mt.unused[o.Key]
-			if !known {
-				since = now
+			f := unusedFile{hashOf(o.Key), now.UnixNano()}
+			if i, known := slices.BinarySearchFunc(mt.unused, f, byKey); known {
+				f = mt.unused[i]
 			}
-			if job.Now || now.Sub(since) >= UnusedFor {
+			if job.Now || now.Sub(time.Unix(0, f.since)) >= UnusedFor {
 				keys = append(keys, o.Key)
 				r.Files, r.Bytes = r.Files+1, r.Bytes+o.Size
 				continue
 			}
 			r.Waiting++
 			if len(unused) < unusedMax {
-				unused[o.Key] = since
+				unused = append(unused, f)
 			}
 		}
 		if job.DryRun {
@@ -89,7 +110,8 @@ func (mt *Maintainer) clean(ctx context.Context, job Job) (r Report, err error) 
 		}
 	}
 	if !job.DryRun {
-		mt.unused = unused
+		slices.SortFunc(unused, byKey)
+		mt.unused = slices.Clone(unused) // without spare capacity
 	}
 	return r, nil
 }

@@ -41,8 +41,8 @@ type Maintainer struct {
 	merged           Merges
 	expired, deleted int64         // snapshots and orphans
 	optimization     *optimization // the last one; nil if there was none
-	// unused has the orphans of both tables that wait for their deletion, and when each was found.
-	unused map[string]time.Time
+	// unused has the orphans of both tables that wait for their deletion, sorted by key.
+	unused []unusedFile
 }
 
 // New returns the maintainer of a topic's tables. It fills in the defaults of cfg.

@@ -39,8 +39,8 @@ func (f candidate) memoryBytes() int {
 // weight returns how much a file counts toward smallFilesMax.
 func (f candidate) weight() int { return 1 + f.memoryBytes()/usualFileBytes }
 
-// pathHash stands for a path in the notes that outlive DropCaches. These only influence which files
-// a plan chooses, so a collision does no harm.
+// pathHash stands for a path in the notes that outlive DropCaches. These only influence when a file
+// is merged or deleted, so a collision loses no rows.
 type pathHash uint64
 
 func hashOf(path string) pathHash { return pathHash(xxhash.Sum64String(path)) }

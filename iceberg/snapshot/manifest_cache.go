@@ -55,11 +55,14 @@ type addedFiles struct {
 	bytes int64
 }
 
-// WrittenBytes estimates the memory that DropWritten frees.
+// WrittenBytes estimates the memory of the manifests and the list that commits have cached.
 func (t *Table) WrittenBytes() (bytes int64) {
-	const manifestBytes, summaryBytes = 512, 128
+	const manifestBytes, summaryBytes = 320, 128
 	for _, m := range t.own.manifests {
-		bytes += int64(manifestBytes + summaryBytes*len(m.Partitions()))
+		bytes += int64(manifestBytes + len(m.FilePath()))
+		for _, p := range m.Partitions() {
+			bytes += int64(summaryBytes + boundBytes(p.LowerBound) + boundBytes(p.UpperBound))
+		}
 	}
 	for _, added := range t.own.added {
 		bytes += added.bytes
@@ -67,8 +70,20 @@ func (t *Table) WrittenBytes() (bytes int64) {
 	return bytes
 }
 
-// DropWritten frees the manifests and the list that commits have cached. Later commits read them.
-func (t *Table) DropWritten() { t.own = manifestCache{} }
+func boundBytes(bound *[]byte) int {
+	if bound == nil {
+		return 0
+	}
+	return len(*bound)
+}
+
+// DropWritten frees the cached manifests, and also the list if it has more than keptBytes. Later
+// commits read them.
+func (t *Table) DropWritten(keptBytes int64) {
+	if t.own.added = nil; t.WrittenBytes() > keptBytes {
+		t.own = manifestCache{}
+	}
+}
 
 // wroteManifest remembers a manifest that adds files.
 func (o *manifestCache) wroteManifest(m ice.ManifestFile, files []ice.DataFile) {
