@@ -53,82 +53,79 @@ func check(acks []Acknowledgement, renew bool) error {
 	return nil
 }
 
-// ackRange is an acknowledgement of the records from first to before next.
-type ackRange struct {
-	first, next record.Offset
-	what        int8
-}
-
 // runsMax limits a window. It is stored as one record in the group's partition, with 20 bytes for
 // each run. The header of a batch may claim billions of records.
 const runsMax = 100_000
 
 var errRuns = fmt.Errorf("%w: too many separate ranges of records, at most %d are allowed", ErrRequest, runsMax)
 
-// pieces divides acknowledgements into ranges of records with the same type.
-func pieces(acks []Acknowledgement) (out []ackRange, err error) {
-	for _, a := range acks {
-		if len(a.Types) == 1 {
-			out = append(out, ackRange{a.First, a.Last + 1, a.Types[0]})
-			continue
-		}
-		for i, what := range a.Types {
-			if len(out) > runsMax {
-				return nil, errRuns
-			}
-			at := a.First + record.Offset(i)
-			if n := len(out); i > 0 && out[n-1].what == what {
-				out[n-1].next = at + 1
-			} else {
-				out = append(out, ackRange{at, at + 1, what})
-			}
-		}
+// typeAt returns the type of the record at an offset, and where the records with that type end. It
+// looks no further than end.
+func (a Acknowledgement) typeAt(at, end record.Offset) (what int8, next record.Offset) {
+	end = min(end, a.Last+1)
+	if len(a.Types) == 1 {
+		return a.Types[0], end
 	}
-	return out, nil
+	what, next = a.Types[at-a.First], at+1
+	for next < end && a.Types[next-a.First] == what {
+		next++
+	}
+	return what, next
 }
 
 // acknowledge applies a member's acknowledgements, all or none. Records before the start are done,
-// whatever the member says. It passes over the window once, because a member can send a different
-// type for each of very many records.
+// whatever the member says.
 func (w *window) acknowledge(now time.Time, l limits, member string, acks []Acknowledgement) error {
 	if n := len(acks); n > 0 && acks[n-1].Last >= w.end {
 		return fmt.Errorf("%w: offset %d was not delivered", ErrRecordState, acks[n-1].Last)
 	}
-	left, err := pieces(acks)
-	if err != nil {
+	// Each byte of a request can become a run, and thousands of partitions acknowledge at once. So the
+	// first pass only counts, and the memory is reserved before the second one builds the runs.
+	count := 0
+	if err := w.runsAfter(now, l, member, acks, func(run) { count++ }); err != nil {
 		return err
 	}
-	next := window{end: w.end}
+	if count > max(runsMax, len(w.runs)) {
+		return errRuns
+	}
+	if count > len(w.runs) && !l.reserve(count) {
+		return ErrMemory
+	}
+	runs := make([]run, 0, count)
+	_ = w.runsAfter(now, l, member, acks, func(r run) { runs = append(runs, r) }) // as in the first pass
+	w.runs = runs
+	return nil
+}
+
+// runsAfter calls fn with each run that the window has after the acknowledgements, as settle would
+// leave them. It passes over the window once, and does not change it.
+func (w *window) runsAfter(now time.Time, l limits, member string, acks []Acknowledgement, fn func(run)) error {
+	last := recordState{delivery: Done} // as the records before the window
 	for i, r := range w.runs {
 		for at, end := r.first, w.next(i); at < end; {
-			for len(left) > 0 && left[0].next <= at {
-				left = left[1:]
+			for len(acks) > 0 && acks[0].Last < at {
+				acks = acks[1:]
 			}
 			upto, f := end, r.recordState
 			switch {
-			case len(left) == 0:
-			case left[0].first > at:
-				upto = min(end, left[0].first)
+			case len(acks) == 0:
+			case acks[0].First > at:
+				upto = min(end, acks[0].First)
 			case r.delivery != Acquired || r.member != member:
 				return fmt.Errorf("%w: offset %d", ErrRecordState, at)
-			case left[0].what == Renew && l.noRenewal:
-				return ErrRenewal
 			default:
-				upto, f = min(end, left[0].next), l.after(now, r.recordState, left[0].what)
-			}
-			if n := len(next.runs); n == 0 || next.runs[n-1].recordState != f {
-				if n >= max(runsMax, len(w.runs)) {
-					return errRuns
+				var what int8
+				if what, upto = acks[0].typeAt(at, end); what == Renew && l.noRenewal {
+					return ErrRenewal
 				}
-				next.runs = append(next.runs, run{at, f})
+				f = l.after(now, f, what)
 			}
-			at = upto
+			if !last.joins(f) {
+				fn(run{at, f})
+			}
+			at, last = upto, f
 		}
 	}
-	if next.settle(); len(next.runs) > len(w.runs) && !l.allows(len(next.runs)) {
-		return ErrMemory
-	}
-	*w = next
 	return nil
 }
 

@@ -77,6 +77,15 @@ func (p *Partition) paused() bool {
 // allows reports whether there is memory for a window with so many runs.
 func (l limits) allows(runs int) bool { return l.charge == nil || l.charge.fits(runs) }
 
+// reserve is allows, and counts the runs if they fit.
+func (l limits) reserve(runs int) bool {
+	fits := l.allows(runs)
+	if fits && l.charge != nil {
+		l.charge.set(runs)
+	}
+	return fits
+}
+
 // shrunk returns a list, or a copy if most of its capacity is unused.
 func shrunk[T any](list []T) []T {
 	const unusedMax = 8

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"time"
 
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/record"
@@ -36,6 +37,22 @@ func TestMemoryOfSharePartitionsIsBounded(t *testing.T) {
 	m.offsets.Epoch++
 	if s.Step(); s.Bytes() != 0 {
 		t.Errorf("%d bytes count without a share-partition", s.Bytes())
+	}
+}
+
+// A thousand refused acknowledgements at once built their windows first, which took 2.8 GB.
+func TestRefusedAcknowledgementBuildsNoWindow(t *testing.T) {
+	const records = runsMax - 1000
+	l := limits{deliveries: 5, charge: &charge{limit: fair.NewStorageLimit(1 << 20)}}
+	w := window{end: records, runs: []run{{0, recordState{delivery: Acquired, count: 1, member: "m"}}}}
+	acks := []Acknowledgement{{0, records - 1, slices.Repeat([]int8{Release, Accept}, records/2)}}
+	allocations := testing.AllocsPerRun(3, func() {
+		if err := w.acknowledge(time.Now(), l, "m", acks); !errors.Is(err, ErrMemory) {
+			t.Errorf("got %v", err)
+		}
+	})
+	if allocations > 2 { // the limit opens the accounts of the client
+		t.Errorf("%v allocations", allocations)
 	}
 }
 

@@ -31,6 +31,11 @@ type recordState struct {
 
 func (f recordState) terminal() bool { return f.delivery == Done || f.delivery == Archived }
 
+// joins reports whether adjacent records with these states are one run.
+func (f recordState) joins(next recordState) bool {
+	return f == next || f.terminal() && next.terminal()
+}
+
 func (w *window) start() record.Offset {
 	if len(w.runs) == 0 {
 		return w.end
@@ -99,7 +104,7 @@ func (w *window) extend(end record.Offset, f recordState) {
 // settle joins adjacent runs with the same state, and those that are done: after a record that
 // takes long there may be any number of them. It removes what is done at the start.
 func (w *window) settle() {
-	w.runs = slices.CompactFunc(w.runs, func(a, b run) bool { return a.recordState == b.recordState || a.terminal() && b.terminal() })
+	w.runs = slices.CompactFunc(w.runs, func(a, b run) bool { return a.joins(b.recordState) })
 	through := 0
 	for through < len(w.runs) && w.runs[through].terminal() {
 		through++
