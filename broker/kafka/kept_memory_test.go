@@ -188,6 +188,20 @@ func TestAdmittedRequestsDoNotGrowBeyondTheLimit(t *testing.T) {
 	}
 }
 
+// A connection can queue many requests, so only the first one has small structs for free.
+func TestStructsOfQueuedRequestsCount(t *testing.T) {
+	cfg := newWorld(newFakeCluster()).config()
+	c := entered(newServer(cfg.withDefaults()), nil)
+	for i := range 3 {
+		if err := c.begin(t.Context(), 100); err != nil {
+			t.Fatal(err)
+		}
+		if counted := c.countExtra(ownBytes); counted != (i > 0) {
+			t.Errorf("request %d: counted is %v", i, counted)
+		}
+	}
+}
+
 func TestFullLimitSparesAModestUserWithManyConnections(t *testing.T) {
 	const room = 16 << 20
 	cfg := newWorld(newFakeCluster()).config()

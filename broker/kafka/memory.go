@@ -182,7 +182,10 @@ func (c *conn) arrived(n int) {
 // countExtra counts memory that the current request takes besides its bytes, unless that is little.
 // It does not wait, but the client's next requests may. It reports whether it has counted n.
 func (c *conn) countExtra(n int) bool {
-	if n <= ownBytes || c.reading.of == nil {
+	if n <= producedBytes || c.reading.of == nil {
+		return false
+	}
+	if n <= ownBytes && c.reading.of.Used() <= int64(c.reading.bytes) { // no other request is queued
 		return false
 	}
 	c.arrived(n)
