@@ -25,8 +25,17 @@ func (r *together) engine(name string, t *topicModel) icebergtest.Engine {
 	return icebergtest.Engine{Catalog: r.source.tables.Catalog(), FS: r.source.tableFiles(), Table: tables.Ident(name, t.namespace)}
 }
 
-func (r *together) tag() bool {
+// pickTable picks a topic with rows. The first step of a run may have to wait for its table.
+func (r *together) pickTable() (string, *topicModel) {
 	name, t := r.pick(hasRows)
+	if t != nil {
+		r.eventually("the table of "+name+" has its rows", func() error { return r.compareTable(name, t) })
+	}
+	return name, t
+}
+
+func (r *together) tag() bool {
+	name, t := r.pickTable()
 	if t == nil {
 		return false
 	}
@@ -45,7 +54,7 @@ func (r *together) tag() bool {
 
 // deleteRows lets an engine delete a row.
 func (r *together) deleteRows() bool {
-	name, t := r.pick(hasRows)
+	name, t := r.pickTable()
 	if t != nil {
 		r.deleteRow(name, t)
 	}
@@ -65,7 +74,7 @@ func (r *together) deleteRow(name string, t *topicModel) {
 
 // rollBack lets an engine delete a row, and roll that back a moment later.
 func (r *together) rollBack() bool {
-	name, t := r.pick(hasRows)
+	name, t := r.pickTable()
 	if t == nil {
 		return false
 	}
@@ -87,7 +96,7 @@ func (r *together) rollBack() bool {
 // expireSnapshots leaves a table as a busy topic would: with no snapshot that no tag or branch
 // keeps.
 func (r *together) expireSnapshots() bool {
-	name, t := r.pick(hasRows)
+	name, t := r.pickTable()
 	if t == nil {
 		return false
 	}

@@ -312,7 +312,10 @@ func (r *together) remember() {
 	r.source.flush()
 	r.check()
 	r.source.point()
-	r.past = append(r.past, moment{time.Now(), r.clone()})
+	now := time.Now()
+	r.past = append(r.past, moment{now, r.clone()})
+	// A restore keeps all changes of its millisecond, so the next step must begin in a later one.
+	until(r.t, "the clock goes on", func() error { return unless(time.Now().UnixMilli() > now.UnixMilli(), "not yet") })
 }
 
 // say records a step before it runs.
