@@ -19,6 +19,8 @@ const (
 	headerMemoryMax, headerMemoryOwn = 16 << 20, 16 << 10
 	// headerLineBytes is about the memory of a parsed line, without its text.
 	headerLineBytes = 100
+	// bufferBytes is the size of the buffer of net/http. A read puts at most bufferedMax bytes into it.
+	bufferBytes, bufferedMax = 4 << 10, 512
 )
 
 var errHeaderMemory = errors.New("large headers take too much memory")
@@ -43,6 +45,11 @@ func (c *meteredConn) Read(p []byte) (int, error) {
 		_ = c.SetWriteDeadline(time.Now().Add(time.Second))
 		_, _ = io.WriteString(c.Conn, answer)
 		return 0, errors.Join(errHeaderMemory, c.Close())
+	}
+	// The buffer can keep the start of the next header, which is then parsed without a read. So it gets
+	// only as many lines as fit into headerMemoryOwn. Larger reads go directly into a handler's memory.
+	if len(p) <= bufferBytes {
+		p = p[:min(len(p), bufferedMax)]
 	}
 	n, err := c.Conn.Read(p)
 	c.mu.Lock()

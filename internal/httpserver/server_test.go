@@ -260,6 +260,20 @@ func TestUnfinishedHeadersShareALimit(t *testing.T) {
 	}
 }
 
+// A header behind another request once came from the buffer of net/http, where nothing counted it.
+func TestPipelinedHeaderCounts(t *testing.T) {
+	const lines = 1000
+	w := serve(t, 8, nil)
+	nc := w.dial()
+	defer nc.Close()
+	_, _ = io.WriteString(nc, "OPTIONS * HTTP/1.1\r\nHost: a\r\n\r\nGET / HTTP/1.1\r\n"+strings.Repeat("ab:\n", lines))
+	for end := time.Now().Add(testwait.Max); w.headers.Used() < lines*headerLineBytes*3/4; time.Sleep(time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatalf("the header counts %d bytes", w.headers.Used())
+		}
+	}
+}
+
 func TestPlainRequestToTLSIsExplained(t *testing.T) {
 	w := serve(t, 8, &tls.Config{Certificates: []tls.Certificate{handshaketest.Certificate(t)}})
 	nc := w.dial()
