@@ -35,10 +35,10 @@ var (
 
 // check returns an error for acknowledgements that are invalid whatever the state is.
 func check(acks []Acknowledgement, renew bool) error {
-	next := record.Offset(0)
+	last := record.Offset(-1) // not the offset after it, which can overflow
 	for _, a := range acks {
-		if a.First < next || a.Last < a.First {
-			return fmt.Errorf("%w: offsets %d to %d after %d", ErrRequest, a.First, a.Last, next)
+		if a.First <= last || a.Last < a.First {
+			return fmt.Errorf("%w: offsets %d to %d after %d", ErrRequest, a.First, a.Last, last)
 		}
 		if n := len(a.Types); n != 1 && record.Offset(n) != a.Last-a.First+1 {
 			return fmt.Errorf("%w: %d types for offsets %d to %d", ErrRequest, n, a.First, a.Last)
@@ -48,7 +48,7 @@ func check(acks []Acknowledgement, renew bool) error {
 				return fmt.Errorf("%w: type %d", ErrRequest, t)
 			}
 		}
-		next = a.Last + 1
+		last = a.Last
 	}
 	return nil
 }

@@ -3,6 +3,7 @@ package share
 import (
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"testing"
 	"time"
@@ -53,6 +54,14 @@ func TestRefusedAcknowledgementBuildsNoWindow(t *testing.T) {
 	})
 	if allocations > 2 { // the limit opens the accounts of the client
 		t.Errorf("%v allocations", allocations)
+	}
+}
+
+// The offset after the largest one is negative. That once let the next range go back, and the
+// acknowledgement never ended.
+func TestAcknowledgementOfTheLargestOffsetIsRefused(t *testing.T) {
+	if err := check([]Acknowledgement{{0, math.MaxInt64, []int8{Accept}}, {0, 0, []int8{Accept}}}, false); !errors.Is(err, ErrRequest) {
+		t.Errorf("got %v", err)
 	}
 }
 
