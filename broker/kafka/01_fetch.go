@@ -133,6 +133,8 @@ func (f *fetch) merge(w partitionRequest) {
 	key := w.fetchKey
 	key.name = key.name[:min(len(key.name), topicNameBytesMax+1)] // as in cutName, but without a copy
 	if i, again := f.listed[key]; again {
+		// The name stays. Otherwise two long ones could alternate, and the answer would repeat them.
+		w.fetchKey = f.parts[i].want.fetchKey
 		f.parts[i].want = w
 		return
 	}

@@ -57,6 +57,26 @@ func wideFetch(partitions int32) *kmsg.FetchRequest {
 	return m
 }
 
+// Two long names with the same start once alternated in the answer, which then had 1.3 GB.
+func TestAnswerOfFetchRepeatsNoLongName(t *testing.T) {
+	m, f := wideFetch(1000), &fetch{}
+	m.Topics[0].Topic = strings.Repeat("x", 32_000)
+	other := kmsg.FetchRequestTopic{Topic: m.Topics[0].Topic + "y"}
+	for i := 0; i < 1000; i += 2 {
+		other.Partitions = append(other.Partitions, m.Topics[0].Partitions[i])
+	}
+	m.Topics = append(m.Topics, other)
+	if err := newFetchSessions(10, 10_000).begin(m, f, "", time.Now()); err != nil {
+		t.Fatal(err)
+	}
+	for i := range f.parts {
+		f.parts[i].shown = true
+	}
+	if n := f.topics(); n == 0 || n > len(m.Topics) {
+		t.Errorf("the answer has %d names", n)
+	}
+}
+
 func TestSessionFreesForgottenPartitions(t *testing.T) {
 	sessions, m, f := newFetchSessions(10, 10_000), wideFetch(1000), &fetch{}
 	if err := sessions.begin(m, f, "", time.Now()); err != nil {
