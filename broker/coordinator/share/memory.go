@@ -77,7 +77,7 @@ func (p *Partition) paused() bool {
 // allows reports whether there is memory for a window with so many runs.
 func (l limits) allows(runs int) bool { return l.charge == nil || l.charge.fits(runs) }
 
-// reserve is allows, and counts the runs if they fit.
+// reserve reports whether a window with so many runs fits. If so, it counts their memory at once.
 func (l limits) reserve(runs int) bool {
 	fits := l.allows(runs)
 	if fits && l.charge != nil {

@@ -57,6 +57,18 @@ func TestRefusedAcknowledgementBuildsNoWindow(t *testing.T) {
 	}
 }
 
+// Other partitions must see the memory of a window while an acknowledgement still builds it.
+func TestAcknowledgementReservesItsWindow(t *testing.T) {
+	const records = 1000
+	limit := fair.NewStorageLimit(1 << 20)
+	w := window{end: records, runs: []run{{0, recordState{delivery: Acquired, count: 1, member: "m"}}}}
+	acks := []Acknowledgement{{0, records - 1, slices.Repeat([]int8{Release, Accept}, records/2)}}
+	err := w.acknowledge(time.Now(), limits{deliveries: 5, charge: &charge{limit: limit}}, "m", acks)
+	if err != nil || limit.Used() != records*runBytes {
+		t.Errorf("%d runs count %d bytes: %v", len(w.runs), limit.Used(), err)
+	}
+}
+
 // The offset after the largest one is negative. That once let the next range go back, and the
 // acknowledgement never ended.
 func TestAcknowledgementOfTheLargestOffsetIsRefused(t *testing.T) {
