@@ -203,14 +203,25 @@ func TestRequiredColumnsBecomeOptional(t *testing.T) {
 		case *ice.ListType:
 			t.ElementRequired = true
 		}
-		fields[i].Required = !isOwn(fields[i].Name) || fields[i].Name == ColumnPartition || fields[i].Name == ColumnOffset
+		fields[i].Required = true
+	}
+	fields[4].Type.(*ice.ListType).Element.(*ice.StructType).FieldList[1].Required = true
+	// Each of these columns alone keeps records out.
+	for i := 2; i < len(fields); i++ {
+		one := TableSchema(v).Fields()
+		if one[i].Required = i != 4; i == 4 {
+			one[i].Type = fields[i].Type // the value of a header
+		}
+		if err := CheckNulls(ice.NewSchema(0, one...), v); err == nil || !strings.Contains(err.Error(), one[i].Name) {
+			t.Errorf("with a required %s: %v", one[i].Name, err)
+		}
 	}
 	got, changed, err := Evolve(ice.NewSchema(0, fields...), 100, v, nil)
 	if err != nil || !changed {
 		t.Fatal(changed, err)
 	}
-	if must, _ := got.FindFieldByName("must"); !must.Required {
-		t.Error("a column that each value has is optional")
+	if err := CheckNulls(got, v); err != nil {
+		t.Error(err)
 	}
 	b, err := NewBuilder(got, v)
 	if err != nil {
@@ -221,6 +232,24 @@ func TestRequiredColumnsBecomeOptional(t *testing.T) {
 	}
 	if _, changed, err := Evolve(got, 100, v, nil); changed || err != nil {
 		t.Errorf("the table changes again: %v", err)
+	}
+}
+
+func TestRequiredFieldThatValuesLackIsRefused(t *testing.T) {
+	v := compile(t, `{"type": "object", "properties": {"s": {"type": "object", "properties": {"x": {"type": "integer"}}}}}`)
+	fields := TableSchema(v).Fields()
+	s := fields[len(fields)-1].Type.(*ice.StructType)
+	s.FieldList = append(s.FieldList, ice.NestedField{ID: 100, Name: "added", Type: ice.PrimitiveTypes.Int64, Required: true})
+	if _, err := NewBuilder(ice.NewSchema(0, fields...), v); err == nil || !strings.Contains(err.Error(), "s.added") {
+		t.Errorf("the builder returns %v", err)
+	}
+}
+
+func TestIdentifierFieldsStayWhileTheyAreRequired(t *testing.T) {
+	v := compile(t, `{"type": "object", "properties": {"a": {"type": "integer"}}}`)
+	got, _, err := Evolve(ice.NewSchemaWithIdentifiers(0, []int{1, 2}, TableSchema(KeyValue()).Fields()...), 100, v, nil)
+	if err != nil || !slices.Equal(got.IdentifierFieldIDs, []int{1, 2}) {
+		t.Errorf("the identifier fields are %v: %v", got.IdentifierFieldIDs, err)
 	}
 }
 

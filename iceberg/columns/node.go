@@ -180,5 +180,11 @@ func (n *node) bindFields(want *Type, at string) error {
 		}
 		n.index[f.Name] = child
 	}
+	// CheckNulls covers the table's own level.
+	for _, f := range n.fields {
+		if f.absent && !f.optional && at != "" {
+			return fmt.Errorf("column %s.%s is required in the table and missing in the JSON Schema", at, f.name)
+		}
+	}
 	return nil
 }

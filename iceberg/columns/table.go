@@ -92,7 +92,7 @@ func TableSchema(t *Type) *ice.Schema {
 // added again when somebody dropped them.
 func metadata() []Field {
 	header := &Type{Kind: Struct, Fields: []Field{{Name: "key", Required: true, Type: &Type{Kind: String}}, {Name: "value", Type: &Type{Kind: Binary}}}}
-	return []Field{{Name: ColumnPartition, Type: &Type{Kind: Int}}, {Name: ColumnOffset, Type: &Type{Kind: Long}},
+	return []Field{{Name: ColumnPartition, Required: true, Type: &Type{Kind: Int}}, {Name: ColumnOffset, Required: true, Type: &Type{Kind: Long}},
 		{Name: ColumnTimestamp, Type: &Type{Kind: Timestamp}}, {Name: ColumnKey, Type: &Type{Kind: Binary}},
 		{Name: ColumnHeaders, Type: &Type{Kind: List, Elem: header}}}
 }
@@ -104,7 +104,8 @@ func KeyValue() *Type {
 
 // DeadLetterValue is what a dead letter has in addition to the columns of every table.
 func DeadLetterValue() *Type {
-	return &Type{Kind: Struct, Own: true, Fields: []Field{{Name: ColumnValue, Type: &Type{Kind: Binary}}, {Name: ColumnReason, Type: &Type{Kind: String}}}}
+	reason := Field{Name: ColumnReason, Required: true, Type: &Type{Kind: String}}
+	return &Type{Kind: Struct, Own: true, Fields: []Field{{Name: ColumnValue, Type: &Type{Kind: Binary}}, reason}}
 }
 
 // Evolve returns the schema that a table of schema current needs for values of type t, with new
@@ -145,7 +146,7 @@ func Evolve(current *ice.Schema, lastColumnID int, t *Type, partitions []string)
 		leaves(fields[i].Type) > 2*keyColumnsMax {
 		return current, false, fmt.Errorf("keys would have more than %d columns", 2*keyColumnsMax)
 	}
-	evolved = ice.NewSchemaWithIdentifiers(current.ID+1, current.IdentifierFieldIDs, fields...)
+	evolved = ice.NewSchemaWithIdentifiers(current.ID+1, identifiers(current, fields), fields...)
 	if n := leaves(&ice.StructType{FieldList: fields}); n > columnsMax+len(metadata())+1 {
 		return current, false, fmt.Errorf("the table would have more than %d columns, those inside others counted: give such values a topic of their own",
 			columnsMax)
@@ -240,7 +241,7 @@ func (e *evolution) fields(have []ice.NestedField, want []Field, at fieldPath, o
 	out := slices.Clone(have)
 	kept := map[string]bool{} // columns that may stay required
 	for _, f := range own {
-		kept[f.Name] = true
+		kept[f.Name] = f.Required
 	}
 	for i := range want {
 		c := columnOf(columns, &want[i], want)
@@ -254,7 +255,8 @@ func (e *evolution) fields(have []ice.NestedField, want []Field, at fieldPath, o
 		if have[c].Doc == wholeComment && !want[i].Inferred {
 			out[c].Doc, e.changed = "", true
 		}
-		kept[have[c].Name] = want[i].Required && !want[i].Nullable
+		// A tombstone is null in each column of values, whatever their schema requires.
+		kept[have[c].Name] = want[i].Required && !want[i].Nullable && at != fieldPath{}
 		out[c].Type = e.evolve(have[c].Type, want[i].Type, at.field(have[c].Name))
 	}
 	for i, f := range have {

@@ -179,7 +179,7 @@ func (c *Committer) round(ctx context.Context) (Round, error) {
 		c.next = nil
 	}
 	// Maintenance loads the table, too, and may have found that of another committer's rebuild.
-	if !c.ready || c.tables.Main.Meta.TableUUID() != c.prepared {
+	if !c.ready || c.tables.Main.Meta.TableUUID() != c.prepared || c.forbidsNulls() {
 		c.ready = false
 		// A partitioned table cannot be created before its columns are known. create reads
 		// the first values in the log to find the columns (first.go). errNoValues: there are none yet, so
@@ -208,7 +208,7 @@ func (c *Committer) round(ctx context.Context) (Round, error) {
 			return Round{Behind: behind, AwaitsUpload: c.bucketLacks}, err
 		}
 		round, err := c.finish(ctx)
-		round.Behind = behind || err == nil && mayRetype(c.tables.Main, c.evolver.retypedAt)
+		round.Behind = behind || err == nil && (mayRetype(c.tables.Main, c.evolver.retypedAt) || c.forbidsNulls())
 		return round, err
 	}
 	round, err := c.finish(ctx)

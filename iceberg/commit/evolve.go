@@ -25,6 +25,12 @@ func evolve(ctx context.Context, t *snapshot.Table, value *columns.Type) error {
 	})
 }
 
+// forbidsNulls reports whether an engine has made a column required that records may leave null.
+// A commit that is repeated after a conflict takes over such a schema, and only prepare repairs it.
+func (c *Committer) forbidsNulls() bool {
+	return columns.CheckNulls(c.tables.Main.Meta.CurrentSchema(), c.cfg.Topic.Mode.Columns()) != nil
+}
+
 // evolveFactor is about the memory that a change of a schema takes for each byte of columns.Weight.
 // Most of it is indexes of the full names.
 const evolveFactor = 8

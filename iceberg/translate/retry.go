@@ -28,7 +28,7 @@ type Retried struct {
 // Retry writes data files for those of some records that fit the table. The Result has Files and
 // Wanted. A record whose columns the table lacks gets no row.
 func (t *Translator) Retry(ctx context.Context, request Request, records []Packed) (_ Result, out Retried, _ error) {
-	w, err := newWriter(&t.cfg, request.Table, request.Mode.Columns())
+	w, err := newRecordWriter(&t.cfg, request.Table, request.Mode.Columns())
 	if err != nil {
 		return Result{}, out, fmt.Errorf("write table %s: %w", request.Table.Location, err)
 	}

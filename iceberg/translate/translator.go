@@ -44,7 +44,7 @@ func (t *Translator) Translate(ctx context.Context, request Request) (Result, er
 	r := &round{Translator: t, request: request, reader: batchReader{beforeLarge: t.cfg.BeforeLarge}, job: turns.JobOf(ctx)}
 	defer r.reader.release()
 	var err error
-	if r.table, err = newWriter(&t.cfg, request.Table, request.Mode.Columns()); err != nil {
+	if r.table, err = newRecordWriter(&t.cfg, request.Table, request.Mode.Columns()); err != nil {
 		return Result{}, fmt.Errorf("write table %s: %w", request.Table.Location, err)
 	}
 	r.table.rows.Reuse()
@@ -53,7 +53,7 @@ func (t *Translator) Translate(ctx context.Context, request Request) (Result, er
 		Schema: request.Table.Schema, Partitions: request.Table.Partitions, Settled: request.Table.Settled, OneRound: true,
 	})
 	if request.Dead != nil {
-		if r.dead, err = newWriter(&t.cfg, *request.Dead, columns.DeadLetterValue()); err == nil {
+		if r.dead, err = newRecordWriter(&t.cfg, *request.Dead, columns.DeadLetterValue()); err == nil {
 			err = r.dead.rows.TakesDeadLetters()
 		}
 		if err != nil {

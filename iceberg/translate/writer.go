@@ -52,6 +52,14 @@ func newWriter(cfg *Config, target Target, value *columns.Type) (*writer, error)
 	return w, err
 }
 
+// newRecordWriter is newWriter for rows that come from records, which may lack any value.
+func newRecordWriter(cfg *Config, target Target, value *columns.Type) (*writer, error) {
+	if err := columns.CheckNulls(target.Schema, value); err != nil {
+		return nil, err
+	}
+	return newWriter(cfg, target, value)
+}
+
 // Within a batch, the writer checks its limits after lookEvery records or lookBytes bytes. A client
 // can send a batch in which every record is in a different hour, or one that decompresses to twenty
 // million records.

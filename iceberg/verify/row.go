@@ -67,7 +67,7 @@ func newRowHasherFor(cfg *Config, sc *ice.Schema) (*rowHasher, error) {
 	r.inferred = cfg.Mode.Columns().Overflow
 	r.values.emptyIsNull = r.inferred
 	var err error
-	if r.table, err = columns.NewBuilder(sc, cfg.Mode.Columns()); err != nil {
+	if r.table, err = newBuilder(sc, cfg.Mode.Columns()); err != nil {
 		return nil, err
 	}
 	r.table.Partition(cfg.Table.Metadata.PartitionSpec())
@@ -79,12 +79,20 @@ func newRowHasherFor(cfg *Config, sc *ice.Schema) (*rowHasher, error) {
 		if cfg.Dead != nil {
 			letters = cfg.Dead.Metadata.CurrentSchema()
 		}
-		if r.dead, err = columns.NewBuilder(letters, columns.DeadLetterValue()); err != nil {
+		if r.dead, err = newBuilder(letters, columns.DeadLetterValue()); err != nil {
 			return nil, err
 		}
 		r.walk[inDead] = r.canonical(r.dead)
 	}
 	return r, nil
+}
+
+// newBuilder returns a builder for the rows of records.
+func newBuilder(sc *ice.Schema, value *columns.Type) (*columns.Builder, error) {
+	if err := columns.CheckNulls(sc, value); err != nil {
+		return nil, err
+	}
+	return columns.NewBuilder(sc, value)
 }
 
 func (r *rowHasher) canonical(b *columns.Builder) *columns.Canonical {

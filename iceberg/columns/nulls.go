@@ -1,0 +1,57 @@
+package columns
+
+import (
+	"fmt"
+	"slices"
+
+	ice "github.com/apache/iceberg-go"
+)
+
+// CheckNulls returns an error if a schema requires a column that a record with a value of type t
+// may leave null. An engine can make such a schema, and Evolve undoes that. Until then, no record
+// may be added to a Builder: a required column cannot hold a null, so later values would move up
+// into its row.
+func CheckNulls(sc *ice.Schema, t *Type) error {
+	refuse := func(name string) error {
+		return fmt.Errorf("column %s is required, but records may have no value for it: the table's next commit makes it optional", name)
+	}
+	own := metadata()
+	if t.Own {
+		own = append(own, t.Fields...)
+	}
+	for _, f := range sc.Fields() {
+		if f.Required && !slices.ContainsFunc(own, func(o Field) bool { return o.Name == f.Name && o.Required }) {
+			return refuse(f.Name)
+		}
+		if list, ok := f.Type.(*ice.ListType); ok && f.Name == ColumnHeaders {
+			if header, ok := list.Element.(*ice.StructType); ok && len(header.FieldList) == 2 && header.FieldList[1].Required {
+				return refuse(ColumnHeaders + "." + header.FieldList[1].Name)
+			}
+		}
+	}
+	return nil
+}
+
+// identifiers returns the identifier fields for the next columns of a table. The Iceberg
+// specification requires them and the structs around them. If one is optional now, the others no
+// longer identify a row, so none remains.
+func identifiers(current *ice.Schema, next []ice.NestedField) []int {
+	if len(current.IdentifierFieldIDs) == 0 {
+		return current.IdentifierFieldIDs
+	}
+	required := map[int]bool{}
+	var add func(fields []ice.NestedField)
+	add = func(fields []ice.NestedField) {
+		for _, f := range fields {
+			required[f.ID] = f.Required
+			if inner, ok := f.Type.(*ice.StructType); ok && f.Required {
+				add(inner.FieldList)
+			}
+		}
+	}
+	add(next)
+	if slices.ContainsFunc(current.IdentifierFieldIDs, func(id int) bool { return !required[id] }) {
+		return []int{}
+	}
+	return current.IdentifierFieldIDs
+}
