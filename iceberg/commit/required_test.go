@@ -11,7 +11,7 @@ import (
 	"tidewater/iceberg/icebergtest"
 )
 
-// An engine makes a column required and a part of the table's key. Then a record has no value for it.
+// An engine makes a column required and an identifier. Then a record has no value for it.
 func TestNullsReachAColumnThatAnEngineMadeRequired(t *testing.T) {
 	for _, name := range []string{columns.ColumnTimestamp, columns.ColumnKey, columns.ColumnValue, "carrier"} {
 		t.Run(name, func(t *testing.T) {
