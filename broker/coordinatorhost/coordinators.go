@@ -112,6 +112,8 @@ func Open(cfg Config) (*Coordinators, error) {
 	cfg.Memory.Track(memory.GroupMembers, c.Groups.MembersBytes)
 	cfg.Memory.Track(memory.GroupOffsets, c.Groups.OffsetsBytes)
 	cfg.Memory.Track(memory.Transactions, c.Transactions.IDsBytes)
+	cfg.Memory.OnFragmented(c.Groups.Defragment)
+	cfg.Memory.OnFragmented(c.Transactions.Defragment)
 	c.Shares = share.New(c.shareConfig())
 	cfg.Memory.Track(memory.SharePartitions, c.Shares.Bytes)
 	return c, nil

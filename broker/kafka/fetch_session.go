@@ -9,6 +9,7 @@ import (
 	"slices"
 	"sync"
 	"time"
+	"unique"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -236,6 +237,18 @@ func (c *fetchSessions) remove(s *fetchSession) {
 	delete(c.byID, s.id)
 	c.byUse.Remove(s.place)
 	c.count(s, -1, -len(s.parts))
+}
+
+// defragment moves the topic names to new memory (memory.Budget.OnFragmented).
+func (c *fetchSessions) defragment() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, s := range c.byID {
+		for _, p := range s.order {
+			p.name = unique.Make(p.name).Value()
+			s.parts[p.fetchKey] = p // this also replaces the key
+		}
+	}
 }
 
 // freeID returns an unused random id, so that a client cannot reach another client's session by

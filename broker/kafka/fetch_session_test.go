@@ -12,6 +12,7 @@ import (
 
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/record"
+	"tidewater/internal/testalloc"
 	"tidewater/internal/testrace"
 	"tidewater/security/auth"
 )
@@ -178,5 +179,29 @@ func TestPartitionsOfAFetchFitTheirReservation(t *testing.T) {
 	runtime.ReadMemStats(&after)
 	if each := (after.TotalAlloc - before.TotalAlloc) / n; err != nil || each > fetchedBytes {
 		t.Errorf("each partition takes %d bytes, and %d are reserved; error: %v", each, fetchedBytes, err)
+	}
+}
+
+func TestDefragmentFreesTheNamesInSessions(t *testing.T) {
+	c, texts := newFetchSessions(1, 10), new(testalloc.Texts)
+	fetchFrom := func(id, epoch int32, topic string) (*kmsg.FetchRequest, *fetch) {
+		req, f := fetchOf(11, texts.New(topic), record.TopicID{}, 0), new(fetch)
+		req.SessionID, req.SessionEpoch = id, epoch
+		if err := c.begin(req, f, "", time.Time{}); err != nil {
+			t.Fatal(err)
+		}
+		return req, f
+	}
+	req, f := fetchFrom(0, 0, "a")
+	id := c.create(req, f, sessionOwnersOf(fair.Client{}, "connection"), time.Time{})
+	fetchFrom(id, 1, "b")
+	if kept := texts.Kept(); len(kept) != 2 {
+		t.Fatalf("the session keeps %q", kept)
+	}
+	if c.defragment(); len(texts.Kept()) > 0 {
+		t.Errorf("these were not moved: %q", texts.Kept())
+	}
+	if _, f := fetchFrom(id, 2, "a"); len(f.parts) != 2 {
+		t.Errorf("the session has %d partitions, want 2", len(f.parts))
 	}
 }

@@ -80,6 +80,7 @@ func newServer(cfg Config) *Server {
 	s.conns = newConnections(&s.cfg, &s.limits, &s.counters)
 	s.processors = fair.NewProcessors(s.conns.served)
 	cfg.Memory.OnOverload(s.conns.shed)
+	cfg.Memory.OnFragmented(s.sessions.defragment)
 	s.apis = s.apiTable()
 	s.draining, s.drain = context.WithCancel(context.Background())
 	s.cutting, s.cut = context.WithCancel(context.Background())

@@ -1,6 +1,6 @@
 // Package testalloc makes a fuzzer fail if an input allocates far more memory than its size. Such
 // an input can stop a broker, although its decoder returns the right result. test/lint checks that
-// each fuzzer uses the package.
+// each fuzzer uses the package. Texts shows which parts of an input stay in memory.
 package testalloc
 
 import (

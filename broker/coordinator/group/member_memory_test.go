@@ -15,6 +15,7 @@ import (
 // checkRoom fails the test if the memory of members is not counted as what they have.
 func (w *world) checkRoom() {
 	w.t.Helper()
+	w.c.Defragment() // no test may notice it
 	all, offsets := int64(0), int64(0)
 	add := func(what, id string, who payer, counted memoryCharge, bytes int64) {
 		if want := (memoryCharge{who, bytes}); counted != want {

@@ -55,6 +55,8 @@ type protocol interface {
 	charges(fn func(*memoryCharge))
 	charge(member string) int64
 	assigned() int
+	// defragment is Coordinator.Defragment for the members.
+	defragment()
 }
 
 // classic, consumers, streams and shares return the group's protocol if it is that one, else nil.

@@ -26,6 +26,7 @@ type Budget struct {
 	elastic map[Pool]*fair.Limit
 	caches  map[Pool]func(bytes int64)
 	sheds   []func()
+	moves   []func()
 	// optional has the running calls of Optional.
 	optional map[context.Context]context.CancelCauseFunc
 }

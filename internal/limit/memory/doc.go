@@ -15,11 +15,12 @@
 // cache only costs time.
 //
 // What clients leave behind does not shrink, and its limits also add up to more than the figure. If
-// it nearly fills the memory, Budget.Exhausted stops its growth.
+// it nearly fills the memory, Budget.Exhausted stops its growth. If it is scattered over the heap,
+// its owners move it (Budget.OnFragmented).
 //
 // Pools rest on estimates. If the measured memory still comes close to the figure, the last resort
 // is to close the connections of the largest client (Budget.OnOverload), and to end the work in
 // Budget.Optional. Work that is larger than its pool asks Budget.HasRoom or Budget.Claim first.
 //
-// Budget.mu is a leaf. Governor.Run is the only loop. Nothing is stored.
+// Budget.mu is a leaf. Governor.Run has the only loops. Nothing is stored.
 package memory

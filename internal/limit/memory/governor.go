@@ -10,6 +10,7 @@ import (
 	"runtime/metrics"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -96,6 +97,8 @@ type Governor struct {
 	// The caches have had this fraction of their sizes since resizedAt.
 	cacheFraction float64
 	resizedAt     time.Time
+
+	gapsLeft int64 // the fewest bytes of gaps since the last pass; only defragment uses it
 }
 
 // NewGovernor returns a Governor that does nothing until Run.
@@ -104,6 +107,9 @@ func NewGovernor(b *Budget) *Governor { return &Governor{budget: b, cacheFractio
 // Run measures and adjusts until ctx ends.
 func (g *Governor) Run(ctx context.Context) error {
 	g.budget.Measure(func() int64 { return measure().resident }, debug.FreeOSMemory)
+	var moving sync.WaitGroup
+	defer moving.Wait()
+	moving.Go(func() { g.defragment(ctx) })
 	var applied int64
 	for {
 		s := measure()
