@@ -179,7 +179,8 @@ func (k *task) reserve(ctx context.Context, outputs []guest.Output) bool {
 // run is transform for a task that has the child.
 func (k *task) run(ctx context.Context, in *input) (outputs []guest.Output, done int, _ error) {
 	outputs = make([]guest.Output, 0, len(in.records))
-	for began, bytes := time.Now(), 0; done < len(in.records) && bytes < outputBytesMax && time.Since(began) < workMax; {
+	// A commit needs at least one record, even if the process was paused before the first one.
+	for began, bytes := time.Now(), 0; done < len(in.records) && bytes < outputBytesMax && (done == 0 || time.Since(began) < workMax); {
 		more, n, err := k.r.guest.Run(ctx, k.partition, in.records[done:], outputs)
 		for i := len(outputs); i < len(more); i++ {
 			more[i].From += done
