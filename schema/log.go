@@ -71,6 +71,7 @@ type Registry struct {
 	turn    *fair.Capped // one turn: held by users of the fields below
 
 	stateBytes atomic.Int64 // state.bytes for the metric, which reads it without turn
+	scattered  atomic.Bool  // see defragment
 
 	log   Log // from which state was read
 	epoch record.LeaderEpoch
@@ -87,6 +88,7 @@ func New(cfg Config) *Registry {
 	r := &Registry{cfg: cfg, languages: Languages(), reading: fair.NewTurns(readersMax, 1), writing: fair.NewTurns(1, 1),
 		turn: fair.NewTurns(1, 1), ours: map[contentHash]contentHash{}, state: newState(cfg.Memory.Size(memory.Schemas))}
 	cfg.Memory.Track(memory.Schemas, r.stateBytes.Load)
+	cfg.Memory.OnFragmented(r.defragment)
 	r.api = r.routes()
 	return r
 }
@@ -168,6 +170,7 @@ func (r *Registry) catchUp(ctx context.Context) error {
 				return err
 			}
 			r.batch(&of, b)
+			r.moveIfScattered()
 		}
 	}
 	return nil
