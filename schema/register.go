@@ -321,6 +321,11 @@ func (s *state) hasRoom(name string) error {
 	return nil
 }
 
+// sameVersion compares two versions of a subject. Their addresses change in moveIfScattered.
+func sameVersion(a, b *Version) bool {
+	return a.Version == b.Version && a.ID == b.ID && a.identity == b.identity
+}
+
 // register makes one attempt. It returns nil without an error if other changes came first. A
 // comparison takes long, so it is made before writing is locked.
 func (r *Registry) register(ctx context.Context, name string, given *Registration, one *parsedSchema) (*Version, error) {
@@ -359,7 +364,7 @@ func (r *Registry) register(ctx context.Context, name string, given *Registratio
 	defer free()
 	var epoch record.LeaderEpoch
 	if err := r.lookLoaded(ctx, func(s *state) (err error) {
-		if s.level(name) != level || !slices.Equal(s.find(name, false), earlier) {
+		if s.level(name) != level || !slices.EqualFunc(s.find(name, false), earlier, sameVersion) {
 			return nil // the versions have changed since the comparison
 		}
 		if err := cmp.Or(r.checkNotFollowing(), s.mayWrite(name, given)); err != nil {
