@@ -13,7 +13,7 @@ import (
 // into its row.
 func CheckNulls(sc *ice.Schema, t *Type) error {
 	refuse := func(name string) error {
-		return fmt.Errorf("column %s is required, but records may have no value for it: the table's next commit makes it optional", name)
+		return fmt.Errorf("column %s is required, but records may have no value for it: make it optional, or wait until the broker writes to that table", name)
 	}
 	own := metadata()
 	if t.Own {

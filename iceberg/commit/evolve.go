@@ -111,15 +111,21 @@ func renameNotice(t *snapshot.Table, next *ice.Schema) []icetable.Update {
 	return nil
 }
 
-// setSchema gives a new schema the next id, and returns the updates that make it the current one.
+// setSchema gives a schema its id, and returns the updates that make it the current one.
 func setSchema(meta icetable.Metadata, sc *ice.Schema) []icetable.Update {
+	notes := icetable.NewSetPropertiesUpdate(ice.Properties{snapshot.PropertyColumnNotes: columns.Notes(sc)})
+	sent := columns.WithComments(sc, meta.CurrentSchema(), meta.Properties()[snapshot.PropertyColumnNotes])
 	for _, s := range meta.Schemas() {
+		// Iceberg's Java library does not add an equal schema again, and then refuses the id -1.
+		if s.Equals(sent) {
+			sc.ID = s.ID
+			return []icetable.Update{icetable.NewSetCurrentSchemaUpdate(s.ID), notes}
+		}
 		sc.ID = max(sc.ID, s.ID+1)
 	}
-	notes := ice.Properties{snapshot.PropertyColumnNotes: columns.Notes(sc)}
-	sc = columns.WithComments(sc, meta.CurrentSchema(), meta.Properties()[snapshot.PropertyColumnNotes])
-	add := schemaAddition{icetable.NewAddSchemaUpdate(sc), sc, max(meta.LastColumnID(), columns.HighestFieldID(sc))}
-	return []icetable.Update{add, icetable.NewSetCurrentSchemaUpdate(-1), icetable.NewSetPropertiesUpdate(notes)}
+	sent.ID = sc.ID
+	add := schemaAddition{icetable.NewAddSchemaUpdate(sent), sent, max(meta.LastColumnID(), columns.HighestFieldID(sent))}
+	return []icetable.Update{add, icetable.NewSetCurrentSchemaUpdate(-1), notes}
 }
 
 // schemaAddition is the update add-schema with last-column-id. The specification has made that

@@ -28,6 +28,9 @@ func TestNullsReachAColumnThatAnEngineMadeRequired(t *testing.T) {
 			fields[at].Required = true
 			strict := ice.NewSchemaWithIdentifiers(sc.ID+1, []int{fields[at].ID}, fields...)
 			w.update(icetable.NewAddSchemaUpdate(strict), icetable.NewSetCurrentSchemaUpdate(-1))
+			if back := setSchema(w.load(ident()), sc); back[0].Action() != icetable.UpdateSetCurrentSchema {
+				t.Errorf("the way back to the first schema begins with %s", back[0].Action())
+			}
 
 			w.parts[0].Append(icebergtest.Rec{Time: -1}, full)
 			w.drain(c) // it has not seen the engine's commit

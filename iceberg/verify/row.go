@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"fmt"
 
 	"github.com/apache/arrow-go/v18/arrow"
 	"github.com/apache/arrow-go/v18/arrow/array"
@@ -80,7 +81,7 @@ func newRowHasherFor(cfg *Config, sc *ice.Schema) (*rowHasher, error) {
 			letters = cfg.Dead.Metadata.CurrentSchema()
 		}
 		if r.dead, err = newBuilder(letters, columns.DeadLetterValue()); err != nil {
-			return nil, err
+			return nil, fmt.Errorf("table of dead letters: %w", err)
 		}
 		r.walk[inDead] = r.canonical(r.dead)
 	}
