@@ -2,9 +2,12 @@ package kafka
 
 import (
 	"context"
+	"io"
 	"reflect"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -50,5 +53,30 @@ func TestDescriptionsOfGroupsFitIntoThePoolOfAnswers(t *testing.T) {
 				t.Errorf("%T: group %d has code %d and %d members", req, i, code, members)
 			}
 		}
+	}
+}
+
+func TestLargeAnswerNeedsFreeMemory(t *testing.T) {
+	var resident, size atomic.Int64
+	w := open(t, func(c *Config) {
+		c.Memory = memory.New(1<<30, memory.Sizes{memory.Answers: 8 << 20})
+		c.Memory.Measure(resident.Load, func() {})
+		c.Groups = scriptedGroups{fill: func(r kmsg.Response) {
+			r.(*kmsg.OffsetFetchResponse).Groups = []kmsg.OffsetFetchResponseGroup{{Group: strings.Repeat("x", int(size.Load()))}}
+		}}
+	})
+	for _, step := range []struct {
+		residentMiB, answerKiB int64
+		answered               bool
+	}{{0, 4096, true}, {1000, 1500, true}, {1000, 4096, false}} {
+		resident.Store(step.residentMiB << 20)
+		size.Store(step.answerKiB << 10)
+		time.Sleep(2 * time.Millisecond) // the last measurement expires
+		c := w.dial(t)
+		c.send(frameOf(1, &kmsg.OffsetFetchRequest{Version: 8}))
+		if _, err := io.ReadFull(c, make([]byte, 4)); (err == nil) != step.answered {
+			t.Errorf("%+v: %v", step, err)
+		}
+		c.Close()
 	}
 }
