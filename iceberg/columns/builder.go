@@ -241,17 +241,8 @@ func (b *Builder) Reset() {
 func (b *Builder) Filled(n int) error {
 	b.rows += n
 	for _, c := range b.tree.leaves {
-		rows := c.entries()
-		if c.MaxRep > 0 {
-			rows = 0
-			for _, rep := range c.Rep {
-				if rep == 0 {
-					rows++
-				}
-			}
-		}
-		if rows != b.rows {
-			return fmt.Errorf("column %v has %d rows, not %d", c.Path, rows, b.rows)
+		if err := c.checkRows(b.rows); err != nil {
+			return err
 		}
 	}
 	return nil

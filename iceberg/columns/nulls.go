@@ -32,6 +32,37 @@ func CheckNulls(sc *ice.Schema, t *Type) error {
 	return nil
 }
 
+// Check returns an error unless the column has so many rows, and the values that its levels
+// announce. Engines cannot read a file with any other column.
+func (c *Column) Check(rows int) error {
+	if c.MaxDef > 0 {
+		if want := countLevel(c.Def, c.MaxDef); c.Values() != want {
+			return fmt.Errorf("column %v has %d values, not %d", c.Path, c.Values(), want)
+		}
+	}
+	return c.checkRows(rows)
+}
+
+func (c *Column) checkRows(want int) error {
+	rows := c.entries()
+	if c.MaxRep > 0 {
+		rows = countLevel(c.Rep, 0)
+	}
+	if rows != want {
+		return fmt.Errorf("column %v has %d rows, not %d", c.Path, rows, want)
+	}
+	return nil
+}
+
+func countLevel(levels []int16, level int16) (n int) {
+	for _, l := range levels {
+		if l == level {
+			n++
+		}
+	}
+	return n
+}
+
 // identifiers returns the identifier fields for the next columns of a table. The Iceberg
 // specification requires them and the structs around them. If one is optional now, the others no
 // longer identify a row, so none remains.

@@ -118,24 +118,11 @@ func TestRequiredPartsNeverGetNulls(t *testing.T) {
 			for _, rec := range records {
 				b, _ := appendEvolving(t, m, ice.NewSchema(1, edited.FieldList...), rec)
 				for _, c := range b.Leaves() {
-					if want := announced(c, b.Rows()); c.Values() != want {
-						t.Fatalf("mode %s, seed %d, value %q: column %v has %d values, want %d", s.Mode, seed, rec.Value, c.Path, c.Values(), want)
+					if err := c.Check(b.Rows()); err != nil {
+						t.Fatalf("mode %s, seed %d, value %q: %v", s.Mode, seed, rec.Value, err)
 					}
 				}
 			}
 		}
 	}
-}
-
-// announced returns how many values a reader of Parquet expects in a column.
-func announced(c *columns.Column, rows int) (n int) {
-	if c.MaxDef == 0 {
-		return rows
-	}
-	for _, def := range c.Def {
-		if def == c.MaxDef {
-			n++
-		}
-	}
-	return n
 }

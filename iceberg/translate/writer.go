@@ -240,6 +240,10 @@ func (f *dataFile) write(rows *columns.Builder) error {
 	chunks := chunkWriters.Get().(*chunkWriter)
 	defer chunks.release()
 	for i, c := range rows.Leaves() {
+		// A fault of ours must stop the table before it commits an unreadable file.
+		if err := c.Check(rows.Rows()); err != nil {
+			return err
+		}
 		chunk := group.NextColumnChunk()
 		different, err := chunks.write(&f.body, chunk, c, number, i)
 		if err != nil {
