@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"sync"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -33,7 +34,7 @@ import (
 func (s *Server) describeConfigs(_ context.Context, r *request, m *kmsg.DescribeConfigsRequest) kmsg.Response {
 	resp := m.ResponseKind().(*kmsg.DescribeConfigsResponse)
 	var seen seenResources
-	others := 0
+	others, defaults := 0, sync.OnceValue(s.configDefaults)
 	for _, res := range m.Resources {
 		if seen.add(res.ResourceType, res.ResourceName) != nil {
 			continue
@@ -44,7 +45,7 @@ func (s *Server) describeConfigs(_ context.Context, r *request, m *kmsg.Describe
 		switch {
 		case err != nil:
 		case res.ResourceType == kmsg.ConfigResourceTypeTopic:
-			rr.Configs, err = s.describeTopicConfigs(m, res)
+			rr.Configs, err = s.describeTopicConfigs(m, res, defaults())
 		case res.ResourceType == kmsg.ConfigResourceTypeBroker:
 			rr.Configs, err = s.describeBrokerConfigs(m, res)
 		case res.ResourceType == kmsg.ConfigResourceTypeBrokerLogger:
@@ -53,7 +54,7 @@ func (s *Server) describeConfigs(_ context.Context, r *request, m *kmsg.Describe
 			err = refuse(kerr.InvalidRequest, fmt.Sprintf("a request can name at most %d groups", describedMax))
 		default:
 			others++
-			rr.Configs, err = s.describeResource(m, res)
+			rr.Configs, err = s.describeResource(m, res, defaults().static)
 		}
 		rr.ErrorCode, rr.ErrorMessage = s.message(r, err)
 		resp.Resources = append(resp.Resources, rr)
@@ -64,6 +65,11 @@ func (s *Server) describeConfigs(_ context.Context, r *request, m *kmsg.Describe
 // describedMax bounds the groups and subscriptions of one answer. They need not exist,
 // and a name of a few bytes is answered by some kilobytes.
 const describedMax = 10_000
+
+// describedBytes is about the memory of the answer's structs.
+func (s *Server) describedBytes(m *kmsg.DescribeConfigsRequest) int {
+	return min(len(m.Resources), describedMax+len(s.cfg.View().Topics())) * answerResourceBytes
+}
 
 // needConfigs asks whether the client may see or change a resource's properties;
 // those of brokers and client metrics are the cluster's.
@@ -94,18 +100,35 @@ type configLayer struct {
 	values map[string]string
 }
 
-// defaultLayers are the topic properties that broker properties stand for,
-// strongest first.
-func (s *Server) defaultLayers() []configLayer {
+// configDefaults is what all resources of a request share. It takes far more memory than one.
+type configDefaults struct {
+	static      map[string]string // the properties that the broker was told at its start
+	layers      []configLayer     // the topic properties that broker properties stand for, strongest first
+	definitions []topicconfig.Definition
+}
+
+func (s *Server) configDefaults() *configDefaults {
 	layer := func(source kmsg.ConfigSource, props map[string]string) configLayer {
 		values, _ := topicconfig.BrokerDefaults(props) // faults were refused when they were set
 		return configLayer{source, values}
 	}
-	return []configLayer{
+	all := &configDefaults{static: map[string]string{}, definitions: topicconfig.Definitions()}
+	for _, c := range s.brokerConfigs() {
+		if !c.Default {
+			all.static[c.Name] = c.Value
+		}
+	}
+	builtIn := configLayer{kmsg.ConfigSourceDefaultConfig, map[string]string{}}
+	for _, d := range all.definitions {
+		builtIn.values[d.Name] = d.Default
+	}
+	all.layers = []configLayer{
 		layer(kmsg.ConfigSourceDynamicBrokerConfig, s.cfg.View().BrokerConfigs(s.cfg.NodeID)),
 		layer(kmsg.ConfigSourceDynamicDefaultBrokerConfig, s.cfg.View().BrokerConfigs(cluster.ClusterDefault)),
-		layer(kmsg.ConfigSourceStaticBrokerConfig, s.staticConfigs()),
+		layer(kmsg.ConfigSourceStaticBrokerConfig, all.static),
+		builtIn,
 	}
+	return all
 }
 
 func (s *Server) brokerConfigs() []BrokerConfig {
@@ -115,27 +138,20 @@ func (s *Server) brokerConfigs() []BrokerConfig {
 	return s.cfg.BrokerConfigs()
 }
 
-// staticConfigs are the properties that the broker was told at its start.
-func (s *Server) staticConfigs() map[string]string {
-	static := map[string]string{}
-	for _, c := range s.brokerConfigs() {
-		if !c.Default {
-			static[c.Name] = c.Value
-		}
-	}
-	return static
-}
-
 func (s *Server) describeTopicConfigs(m *kmsg.DescribeConfigsRequest,
-	res kmsg.DescribeConfigsRequestResource,
+	res kmsg.DescribeConfigsRequestResource, defaults *configDefaults,
 ) ([]kmsg.DescribeConfigsResponseResourceConfig, error) {
 	t, err := s.topicResource(res.ResourceName)
 	if err != nil {
 		return nil, err
 	}
-	layers := append([]configLayer{{kmsg.ConfigSourceDynamicTopicConfig, s.cfg.Followed.properties(t)}}, s.defaultLayers()...)
+	layers := append([]configLayer{{kmsg.ConfigSourceDynamicTopicConfig, s.cfg.Followed.properties(t)}}, defaults.layers...)
 	var out []kmsg.DescribeConfigsResponseResourceConfig
-	for _, d := range topicconfig.Definitions() {
+	if res.ConfigNames == nil {
+		out = slices.Grow(out, len(defaults.definitions))
+	}
+	for i := range defaults.definitions {
+		d := &defaults.definitions[i]
 		for _, name := range append([]string{d.Name}, d.Aliases...) {
 			if res.ConfigNames == nil && name == d.Name || slices.Contains(res.ConfigNames, name) {
 				out = append(out, describeProperty(m, d, name, layers))
@@ -145,22 +161,21 @@ func (s *Server) describeTopicConfigs(m *kmsg.DescribeConfigsRequest,
 	return out, nil
 }
 
-func describeProperty(m *kmsg.DescribeConfigsRequest, d topicconfig.Definition, name string, layers []configLayer) kmsg.DescribeConfigsResponseResourceConfig {
+func describeProperty(m *kmsg.DescribeConfigsRequest, d *topicconfig.Definition, name string, layers []configLayer) kmsg.DescribeConfigsResponseResourceConfig {
 	c := kmsg.NewDescribeConfigsResponseResourceConfig()
 	c.Name, c.ConfigType = name, kmsg.ConfigType(d.Type)
 	c.Source = kmsg.ConfigSourceUnknown
-	layers = append(slices.Clip(layers), configLayer{kmsg.ConfigSourceDefaultConfig, map[string]string{d.Name: d.Default}})
 	for _, l := range layers {
 		value, ok := l.values[d.Name]
 		if !ok {
 			continue
 		}
 		if c.Value == nil {
-			c.Value, c.Source, c.IsDefault = &value, l.source, l.source == kmsg.ConfigSourceDefaultConfig
+			c.Value, c.Source, c.IsDefault = new(value), l.source, l.source == kmsg.ConfigSourceDefaultConfig
 		}
 		if m.IncludeSynonyms {
 			syn := kmsg.NewDescribeConfigsResponseResourceConfigConfigSynonym()
-			syn.Name, syn.Value, syn.Source = synonymName(d, l.source), &value, l.source
+			syn.Name, syn.Value, syn.Source = synonymName(d, l.source), new(value), l.source
 			c.ConfigSynonyms = append(c.ConfigSynonyms, syn)
 		}
 	}
@@ -171,7 +186,7 @@ func describeProperty(m *kmsg.DescribeConfigsRequest, d topicconfig.Definition, 
 }
 
 // synonymName is the broker property behind a topic property's default.
-func synonymName(d topicconfig.Definition, source kmsg.ConfigSource) string {
+func synonymName(d *topicconfig.Definition, source kmsg.ConfigSource) string {
 	if source != kmsg.ConfigSourceDynamicTopicConfig && len(d.Synonyms) > 0 {
 		return d.Synonyms[0].Name
 	}

@@ -28,7 +28,7 @@ func resourceOf(t kmsg.ConfigResourceType, name string) (cluster.Resource, error
 // what is not set has the default's source also where a broker's property gives it,
 // and a value of a group is its own only synonym.
 func (s *Server) describeResource(m *kmsg.DescribeConfigsRequest,
-	res kmsg.DescribeConfigsRequestResource,
+	res kmsg.DescribeConfigsRequestResource, static map[string]string,
 ) ([]kmsg.DescribeConfigsResponseResourceConfig, error) {
 	r, err := resourceOf(res.ResourceType, res.ResourceName)
 	if err != nil {
@@ -37,10 +37,14 @@ func (s *Server) describeResource(m *kmsg.DescribeConfigsRequest,
 	own := s.cfg.View().ResourceConfigs(r)
 	table, source, value := kafkaconfig.ClientMetrics(), kmsg.ConfigSourceClientMetricsConfig, kafkaconfig.Subscription(own).Text
 	if r.Kind == cluster.Group {
-		table, source, value = kafkaconfig.Groups(), kmsg.ConfigSourceGroupConfig, kafkaconfig.Group{Own: own, Broker: s.staticConfigs()}.Text
+		table, source, value = kafkaconfig.Groups(), kmsg.ConfigSourceGroupConfig, kafkaconfig.Group{Own: own, Broker: static}.Text
 	}
 	var out []kmsg.DescribeConfigsResponseResourceConfig
-	for _, d := range table {
+	if len(res.ConfigNames) == 0 {
+		out = slices.Grow(out, len(table))
+	}
+	for i := range table {
+		d := &table[i]
 		if len(res.ConfigNames) > 0 && !slices.Contains(res.ConfigNames, d.Name) {
 			continue
 		}

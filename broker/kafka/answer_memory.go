@@ -114,14 +114,22 @@ func (c *conn) awaitEncoding(ctx context.Context, x *exchange, resp kmsg.Respons
 	} else if !c.waitUnencoded(ctx, x, n) {
 		return false
 	}
-	// The pool lets one answer of any size pass, and the last one may still be in memory as garbage.
-	if int64(n) > c.s.limits.answers.Max()/4 && !c.s.cfg.Memory.HasRoom(int64(n)) {
-		c.s.lines.Warn(c.ip, "closed a connection because its answer needs more memory than is free: ask for less at once, or raise 'memory'",
-			"user", x.who.Principal, "api", x.api.name, "bytes", n)
+	if !c.hasRoomFor(x, n) {
 		return false
 	}
 	c.out = slices.Grow(c.out, n) // growing in steps would allocate five times as much
 	return true
+}
+
+// hasRoomFor reports whether an answer of n bytes may be built. If not, the connection must end.
+// The pool lets one answer of any size pass, and the last one may still be in memory as garbage.
+func (c *conn) hasRoomFor(x *exchange, n int) bool {
+	if int64(n) <= c.s.limits.answers.Max()/4 || c.s.cfg.Memory.HasRoom(int64(n)) {
+		return true
+	}
+	c.s.lines.Warn(c.ip, "closed a connection because its answer needs more memory than is free: ask for less at once, or raise 'memory'",
+		"user", x.who.Principal, "api", x.api.name, "bytes", n)
+	return false
 }
 
 // waitUnencoded is awaitAnswerMemory for an answer that is built already. The answer keeps state

@@ -233,6 +233,9 @@ func (x *exchange) finish(c *conn, live, patience context.Context) answer {
 				return answer{cut: true}
 			}
 			defer turn.Release()
+			if m, ok := x.msg.(*kmsg.DescribeConfigsRequest); ok && !c.hasRoomFor(x, c.s.describedBytes(m)) {
+				return answer{cut: true}
+			}
 		}
 		respond := c.handle
 		if c.s.cfg.Audit != nil && auditlog.RecordsKafka(x.key) && !c.commits.Routine(x.msg, time.Now()) && !x.routineByProxy() {

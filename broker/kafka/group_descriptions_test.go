@@ -4,6 +4,8 @@ import (
 	"context"
 	"io"
 	"reflect"
+	"runtime"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -14,6 +16,7 @@ import (
 
 	"tidewater/broker/coordinator/group"
 	"tidewater/internal/limit/memory"
+	"tidewater/internal/testrace"
 )
 
 // scriptedGroups is a coordinator whose answers a test fills in.
@@ -78,5 +81,39 @@ func TestLargeAnswerNeedsFreeMemory(t *testing.T) {
 			t.Errorf("%+v: %v", step, err)
 		}
 		c.Close()
+	}
+}
+
+func TestDescribeConfigsTakesAboutItsEstimate(t *testing.T) {
+	const each = 200
+	var resident atomic.Int64
+	w := open(t, func(c *Config) {
+		c.Memory = memory.New(1<<30, memory.Sizes{memory.Answers: 8 << 20})
+		c.Memory.Measure(resident.Load, func() {})
+		c.BrokerConfigs = func() []BrokerConfig { return make([]BrokerConfig, 1000) }
+	})
+	req := &kmsg.DescribeConfigsRequest{Version: 4, IncludeSynonyms: true}
+	for i := range each {
+		name := strconv.Itoa(i)
+		w.topic(t, name, 1)
+		req.Resources = append(req.Resources, kmsg.DescribeConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: name},
+			kmsg.DescribeConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: name})
+	}
+	ask := func() error {
+		c := w.dial(t)
+		defer c.Close()
+		c.send(frameOf(1, req))
+		_, err := io.ReadFull(c, make([]byte, 4))
+		return err
+	}
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	err := ask()
+	runtime.ReadMemStats(&after)
+	if got := (after.TotalAlloc - before.TotalAlloc) / (2 * each); err != nil || got > 2*answerResourceBytes && !testrace.Enabled {
+		t.Errorf("a resource takes %d bytes: %v", got, err)
+	}
+	if resident.Store(1000 << 20); ask() == nil {
+		t.Error("the broker answers without free memory")
 	}
 }
