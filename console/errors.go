@@ -13,6 +13,7 @@ import (
 	"tidewater/broker/auditlog"
 	"tidewater/console/connect"
 	"tidewater/console/forms"
+	"tidewater/internal/limit/memory"
 	"tidewater/internal/phrase"
 )
 
@@ -64,6 +65,8 @@ func refusalOf(err error) *refusal {
 	case errors.As(err, &denied), errors.Is(err, kerr.TopicAuthorizationFailed), errors.Is(err, kerr.GroupAuthorizationFailed),
 		errors.Is(err, kerr.ClusterAuthorizationFailed), errors.Is(err, kerr.TransactionalIDAuthorizationFailed):
 		return &refusal{http.StatusForbidden, fmt.Sprintf("The ACLs do not allow you this. An administrator can add one with 'tidewater acl'. (%v)", err)}
+	case errors.Is(err, memory.ErrExhausted):
+		return &refusal{http.StatusServiceUnavailable, "This broker has no memory left for that. Try again later, or use the command line."}
 	case errors.Is(err, context.DeadlineExceeded):
 		return &refusal{http.StatusGatewayTimeout,
 			"The cluster did not answer in time. If you made a change, check whether it took effect. The overview shows whether brokers are down."}

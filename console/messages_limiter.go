@@ -56,7 +56,8 @@ func (v *pageRequest) withReadTurn(search bool, fn func() error) error {
 	ctx, stop := context.WithTimeout(v.ctx, messageTurnTimeout)
 	defer stop()
 	person, err := v.person(), errNoTurn
-	read := func() { v.console.messages.reads.Do(ctx, person, func() { err = fn() }) }
+	inRoom := func() { err = v.console.cfg.Memory.WithRoom(readBytes, fn) }
+	read := func() { v.console.messages.reads.Do(ctx, person, inRoom) }
 	if search {
 		v.console.messages.own.Do(ctx, person, func() { v.console.messages.searches.Do(ctx, person, read) })
 	} else {

@@ -20,7 +20,6 @@ import (
 	"tidewater/iceberg/deviation"
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/sql"
-	"tidewater/internal/limit/memory"
 )
 
 const (
@@ -226,9 +225,6 @@ func (a *queryAnswer) run(ctx context.Context, v *pageRequest, q *sql.Query, tab
 		r, err = v.withTableNames(q).Run(ctx, table, snapshot, queryLimits)
 		return err
 	})
-	if errors.Is(err, memory.ErrExhausted) {
-		return refuse(http.StatusServiceUnavailable, "This broker has no memory left for queries. Try again later, or use 'tidewater sql'.")
-	}
 	if errors.Is(err, context.DeadlineExceeded) {
 		return refuse(http.StatusGatewayTimeout, "The query did not end within %s. Select fewer columns, or add a condition on kafka_timestamp.",
 			formatDuration(queryTimeout))

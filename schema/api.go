@@ -117,16 +117,26 @@ func (r *Registry) routes() *http.ServeMux {
 // three times the size.
 const largeAnswerBytes = 2 << 20
 
-// encode is Tell, but a large answer waits for its turn.
+// encode is Tell, but a large answer waits for its turn, and needs free memory.
 func (r *Registry) encode(ctx context.Context, value any, err error) Answer {
-	if err == nil && encodedBytes(value) > largeAnswerBytes {
+	if err != nil {
+		return Refuse(err)
+	}
+	if bytes := encodedBytes(value); bytes > largeAnswerBytes && bytes <= AnswerBytesMax {
 		free, err := take(ctx, r.reading)
 		if err != nil {
 			return Refuse(err)
 		}
 		defer free()
+		const copies = 5 // in a buffer that doubles, and on the way to the client
+		release, ok := r.cfg.Memory.Claim(copies * bytes)
+		if !ok {
+			return Refuse(fmt.Errorf("%w: too little memory is free for an answer of %d bytes: request fewer results, or raise the setting memory",
+				logio.ErrBusy, bytes))
+		}
+		defer release()
 	}
-	return Tell(value, err)
+	return Tell(value, nil)
 }
 
 // Tell returns the answer for the result of a request.

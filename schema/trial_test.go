@@ -65,4 +65,7 @@ func TestLargeSchemaNeedsFreeMemory(t *testing.T) {
 	w.api.cfg.Memory.Measure(func() int64 { return memory.CoveredMin }, func() {})
 	w.ask("POST /compatibility/subjects/large/versions/latest "+large, `500 {"error_code":50001,…`)
 	w.ask("POST /subjects/s/versions "+given(one, ""), `200 {"id":2}`)
+	if a := w.api.encode(t.Context(), strings.Repeat("x", 2*largeAnswerBytes), nil); a.Status != 500 {
+		t.Errorf("a large answer has status %d", a.Status)
+	}
 }

@@ -86,6 +86,13 @@ func (c *client) readInput(ctx context.Context, leader int32, topic cluster.Topi
 	if turn == nil {
 		return nil, cmp.Or(ctx.Err(), errRoundOver)
 	}
+	// The batch is in no pool, and its buffer grows in steps.
+	release, ok := c.s.cfg.Memory.Claim(2 * largeBatchBytesMax)
+	if !ok {
+		turn.Release()
+		return nil, errNoRoom
+	}
+	defer release()
 	if err != nil {
 		if fetched, err = c.fetch(ctx, leader, topic, partition, from, fetchBytes, 0); err != nil {
 			turn.Release()
@@ -112,6 +119,8 @@ func newInput(fetched *kmsg.FetchResponseTopicPartition, from record.Offset, lar
 }
 
 var errLargeBatch = errors.New("the batch needs the turn for large batches")
+
+var errNoRoom = errors.New("the broker has too little free memory for a large batch: raise its setting memory if this lasts")
 
 // largeBatchBytesMax limits a decompressed batch. A larger one counts as unreadable, because the
 // broker holds it for as long as the code runs.

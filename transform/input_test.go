@@ -17,6 +17,7 @@ import (
 
 	"tidewater/broker/cluster"
 	"tidewater/broker/kafka"
+	"tidewater/internal/limit/memory"
 	"tidewater/internal/record"
 	"tidewater/internal/testalloc"
 	"tidewater/security/auth"
@@ -239,5 +240,19 @@ func TestCompressedLargeBatchIsFetchedOnce(t *testing.T) {
 	}
 	if _, err := c.readInput(t.Context(), 0, cluster.TopicRef{}, 0, 0, time.Now().Add(roundMax)); err != nil {
 		t.Fatal(err)
+	}
+}
+
+func TestLargeBatchNeedsFreeMemory(t *testing.T) {
+	l, c := &logOf{t: t}, &client{s: NewService()}
+	l.add(record.Builder{Codec: record.Gzip}, make([]byte, inputBytesMax))
+	c.kafka.Send = l.send
+	for _, want := range []error{errNoRoom, nil} { // the refusal frees the turn
+		if c.s.cfg.Memory = memory.New(memory.CoveredMin, nil); want != nil {
+			c.s.cfg.Memory.Measure(func() int64 { return memory.CoveredMin }, func() {})
+		}
+		if _, err := c.readInput(t.Context(), 0, cluster.TopicRef{}, 0, 0, time.Now().Add(roundMax)); !errors.Is(err, want) {
+			t.Errorf("got %v, want %v", err, want)
+		}
 	}
 }

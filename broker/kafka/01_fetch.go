@@ -177,6 +177,10 @@ func (c *conn) runFetch(ctx context.Context, r *request, m *kmsg.FetchRequest) (
 	if !c.reserveParts(ctx, m) {
 		return 0, refuse(kerr.FetchSessionIDNotFound, "the connection is closing")
 	}
+	if n := int64(f.partsMemory.bytes); n > c.s.limits.partitions.Max()/2 && !c.s.cfg.Memory.HasRoom(n) {
+		c.s.lines.Warn(c.ip, "refused a Fetch whose partitions need more memory than is free: fetch fewer at once, or raise 'memory'", "user", r.who.Principal)
+		return 0, refuse(kerr.FetchSessionIDNotFound, "too little memory is free") // clients retry
+	}
 	if err := c.s.sessions.begin(m, f, c.counted.Load().client.User, time.Now()); err != nil {
 		f.parts = f.parts[:0]
 		return 0, err

@@ -5,12 +5,14 @@ import (
 	"math/rand/v2"
 	"net/netip"
 	"runtime"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/internal/limit/fair"
+	"tidewater/internal/limit/memory"
 	"tidewater/internal/record"
 	"tidewater/internal/testalloc"
 	"tidewater/internal/testrace"
@@ -179,6 +181,21 @@ func TestPartitionsOfAFetchFitTheirReservation(t *testing.T) {
 	runtime.ReadMemStats(&after)
 	if each := (after.TotalAlloc - before.TotalAlloc) / n; err != nil || each > fetchedBytes {
 		t.Errorf("each partition takes %d bytes, and %d are reserved; error: %v", each, fetchedBytes, err)
+	}
+}
+
+func TestWideFetchNeedsFreeMemory(t *testing.T) {
+	w := open(t, func(c *Config) {
+		c.Memory = memory.New(memory.CoveredMin, memory.Sizes{memory.FetchedPartitions: 4000 * fetchedBytes})
+		c.Memory.Measure(func() int64 { return memory.CoveredMin }, func() {})
+	})
+	f := &fetcher{rawConn: w.dial(t), next: 2}
+	for _, partitions := range []int{2000, 2001, 1} {
+		req := fetchOf(11, "t", record.TopicID{}, 0)
+		req.Topics[0].Partitions = slices.Repeat(req.Topics[0].Partitions, partitions)
+		if code := f.fetch(req).ErrorCode; (code != 0) != (partitions > 2000) {
+			t.Errorf("%d partitions get code %d", partitions, code)
+		}
 	}
 }
 

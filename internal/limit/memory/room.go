@@ -19,6 +19,14 @@ func (b *Budget) HasRoom(bytes int64) bool {
 	return ok
 }
 
+// WithRoom runs work if HasRoom is true, and otherwise returns ErrExhausted.
+func (b *Budget) WithRoom(bytes int64, work func() error) error {
+	if !b.HasRoom(bytes) {
+		return ErrExhausted
+	}
+	return work()
+}
+
 // Claim is HasRoom for work that allocates gradually. Other callers do not get the same room until
 // release is called. Call it once when the allocations are done; it is never nil.
 func (b *Budget) Claim(bytes int64) (release func(), ok bool) {
