@@ -33,10 +33,10 @@ func CheckNulls(sc *ice.Schema, t *Type) error {
 }
 
 // Check returns an error unless the column has so many rows, and the values that its levels
-// announce. Engines cannot read a file with any other column.
+// announce. Engines cannot read a file whose column fails this check.
 func (c *Column) Check(rows int) error {
 	if c.MaxDef > 0 {
-		if want := countLevel(c.Def, c.MaxDef); c.Values() != want {
+		if want := CountLevel(c.Def, c.MaxDef); c.Values() != want {
 			return fmt.Errorf("column %v has %d values, not %d", c.Path, c.Values(), want)
 		}
 	}
@@ -46,7 +46,7 @@ func (c *Column) Check(rows int) error {
 func (c *Column) checkRows(want int) error {
 	rows := c.entries()
 	if c.MaxRep > 0 {
-		rows = countLevel(c.Rep, 0)
+		rows = CountLevel(c.Rep, 0)
 	}
 	if rows != want {
 		return fmt.Errorf("column %v has %d rows, not %d", c.Path, rows, want)
@@ -54,7 +54,8 @@ func (c *Column) checkRows(want int) error {
 	return nil
 }
 
-func countLevel(levels []int16, level int16) (n int) {
+// CountLevel returns how many of the definition or repetition levels are equal to level.
+func CountLevel(levels []int16, level int16) (n int) {
 	for _, l := range levels {
 		if l == level {
 			n++
@@ -64,8 +65,8 @@ func countLevel(levels []int16, level int16) (n int) {
 }
 
 // identifiers returns the identifier fields for the next columns of a table. The Iceberg
-// specification requires them and the structs around them. If one is optional now, the others no
-// longer identify a row, so none remains.
+// specification allows only required fields in required structs. If one is optional now, the others
+// no longer identify a row, so none remains.
 func identifiers(current *ice.Schema, next []ice.NestedField) []int {
 	if len(current.IdentifierFieldIDs) == 0 {
 		return current.IdentifierFieldIDs

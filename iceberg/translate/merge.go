@@ -397,16 +397,6 @@ func addBytes[T ~[]byte](c *columns.Column, values []T, room int) error {
 	return nil
 }
 
-// presentIn counts the definition levels that stand for a value.
-func presentIn(levels []int16, present int16) (n int) {
-	for _, level := range levels {
-		if level == present {
-			n++
-		}
-	}
-	return n
-}
-
 // copyBatch is how many entries of a column are copied at once.
 const copyBatch = 4096
 
@@ -422,7 +412,7 @@ func copyValues[T any](from file.ColumnChunkReader, read func(int64, []T, []int1
 			return err
 		}
 		// The writer finds values by their levels. Beyond them, c's buffers have those of other tables.
-		if c.MaxDef > 0 && presentIn(def[:entries], c.MaxDef) != got {
+		if c.MaxDef > 0 && columns.CountLevel(def[:entries], c.MaxDef) != got {
 			return errors.New("its levels and its values differ in number")
 		}
 		if err := add(values[:got]); err != nil {
