@@ -100,7 +100,7 @@ type configLayer struct {
 	values map[string]string
 }
 
-// configDefaults is what all resources of a request share. It takes far more memory than one.
+// configDefaults is built once for each request, because it takes more memory than a resource.
 type configDefaults struct {
 	static      map[string]string // the properties that the broker was told at its start
 	layers      []configLayer     // the topic properties that broker properties stand for, strongest first

@@ -22,10 +22,11 @@ func TestDefragmentFreesTheStringsOfRequests(t *testing.T) {
 	}
 	func() { // the requests end with it
 		submit(&kmsg.OffsetCommitRequest{Version: 8, Group: "offsets", Generation: -1, Topics: []kmsg.OffsetCommitRequestTopic{
-			{Topic: texts.New("topic"), Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Metadata: new(texts.New("metadata"))}}}}})
+			{Topic: texts.New("topic"),
+				Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Partition: 1, Offset: 5, Metadata: new(texts.New("metadata"))}}}}})
 		w.c.SubmitTransactional(Client{}, &kmsg.TxnOffsetCommitRequest{Version: 3, Group: "open", ProducerID: 7, Generation: -1,
 			Topics: []kmsg.TxnOffsetCommitRequestTopic{{Topic: texts.New("topic"),
-				Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{{Metadata: new(texts.New("open metadata"))}}}}},
+				Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{{Partition: 1, Offset: 5, Metadata: new(texts.New("open metadata"))}}}}},
 			logio.Guard{ID: 1}, func(kmsg.Response) {})
 		submit(&kmsg.JoinGroupRequest{Version: 3, Group: "classic", SessionTimeoutMillis: 30_000, RebalanceTimeoutMillis: 30_000,
 			ProtocolType: texts.New("type"), Protocols: []kmsg.JoinGroupRequestProtocol{{Name: texts.New("protocol")}}})
@@ -50,4 +51,16 @@ func TestDefragmentFreesTheStringsOfRequests(t *testing.T) {
 		t.Errorf("these were not moved: %q", texts.Kept())
 	}
 	w.checkRoom()
+
+	// The committed and the open offset are unchanged.
+	w.c.EndTransaction(0, logio.Marker{ProducerID: 7, Commit: true}, func(error) {})
+	w.settle()
+	for id, metadata := range map[string]string{"offsets": "metadata", "open": "open metadata"} {
+		w.c.With(id, func(k *core) {
+			got := k.groups[id].offsets
+			if o := got[topicPartition{texts.New("topic"), 1}]; len(got) != 1 || o.offset != 5 || o.metadata != texts.New(metadata) {
+				t.Errorf("group %s has %+v", id, got)
+			}
+		})
+	}
 }

@@ -1,6 +1,7 @@
 package txn
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -24,5 +25,12 @@ func TestDefragmentFreesTheNamesOfRequests(t *testing.T) {
 	if w.c.Defragment(); len(texts.Kept()) > 0 {
 		t.Errorf("these were not moved: %q", texts.Kept())
 	}
-	w.settle()
+
+	// The commit still reaches each partition.
+	w.told()
+	w.submit(&kmsg.EndTxnRequest{Version: 3, TransactionalID: "id", ProducerID: w.ids, Commit: true})
+	topic := texts.New("open")
+	if got, want := w.told(), names([]TopicPartition{{topic, 0}, {topic, 1}}); !strings.Contains(got, want) {
+		t.Errorf("no marker goes to %s:\n%s", want, got)
+	}
 }
