@@ -10,13 +10,15 @@ import "math"
 // two never wait for each other.
 //
 // An overloaded peer answers late. To give it up starts elections and handshakes, which add to the
-// load and cause the next false alarm. So a false alarm widens the window for a while. No lease
+// load and cause the next false alarm. So the window grows to twice the longest recent silence. A
+// pause of this broker counts as a silence at once, because it sent no pings meanwhile. No lease
 // depends on the window, and a refused connection still ends a peer at once.
 type failureDetector struct {
 	window int64 // how old the last answer may usually be
-	// doublings of the window apply until calmAt.
-	doublings int
-	calmAt    int64
+	// wide replaces the window until calmAt.
+	wide, calmAt int64
+	// ticked is when this broker last sent its heartbeats.
+	ticked int64
 	// boot identifies the process behind our control connection, 0 before the first.
 	boot uint64
 	// live: there is a control connection, or it was just lost and the next attempt has not failed.
@@ -32,14 +34,14 @@ type failureDetector struct {
 
 const (
 	never = math.MinInt64 / 2
-	// doublingsMax limits the default window to 6.4 s.
-	doublingsMax = 3
+	// windowsMax limits the default window to 6.4 s.
+	windowsMax = 8
 	// calmWindows is how long a wider window outlasts the last late answer: a minute by default.
 	calmWindows = 75
 )
 
 func newFailureDetector(window int64) failureDetector {
-	return failureDetector{window: window, echoed: never, heard: never}
+	return failureDetector{window: window, ticked: never, echoed: never, heard: never}
 }
 
 // connect records a new control connection to a process.
@@ -58,25 +60,43 @@ func (p *failureDetector) fail() { p.live = false }
 
 // echo records the answer to the ping that was sent at the time sent.
 func (p *failureDetector) echo(sent, now int64) {
-	// After a silence that even the widest window would not cover, the peer was really away.
-	if silence := now - p.echoed; silence >= p.window && silence < p.window<<doublingsMax {
-		if now >= p.calmAt {
-			p.doublings = 0
-		}
-		for silence >= p.window<<p.doublings {
-			p.doublings++
-		}
-		p.calmAt = now + calmWindows*p.window
-	}
+	p.widen(now-p.echoed, now)
 	p.echoed = max(p.echoed, sent)
+}
+
+// tick records that this broker sends its heartbeats.
+func (p *failureDetector) tick(now int64) {
+	p.widen(now-p.ticked, now)
+	p.ticked = now
+}
+
+// widen adapts the window to a silence that has just ended.
+func (p *failureDetector) widen(silence, now int64) {
+	if now >= p.calmAt {
+		p.wide = p.window
+	}
+	// A silence within the usual window does not prolong a much wider one. Otherwise a distant peer
+	// would keep the widest window that it ever had.
+	if needed := p.windowFor(silence); needed > min(p.wide, 2*p.window) {
+		p.wide, p.calmAt = max(p.wide, needed), now+calmWindows*p.window
+	}
+}
+
+// windowFor returns the window that a silence calls for.
+func (p *failureDetector) windowFor(silence int64) int64 {
+	if silence >= windowsMax*p.window {
+		return p.window // the peer was really away, or this broker was
+	}
+	return min(max(2*silence, p.window), windowsMax*p.window)
 }
 
 // windowAt returns how old the last answer may be.
 func (p *failureDetector) windowAt(now int64) int64 {
-	if now >= p.calmAt {
-		return p.window
+	window := p.windowFor(now - p.ticked) // after a pause, other goroutines can run before tick
+	if now < p.calmAt {
+		return max(window, p.wide)
 	}
-	return p.window << p.doublings
+	return window
 }
 
 // say records the hears flag of a heartbeat that process boot sent at time told, by its own clock.

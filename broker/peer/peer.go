@@ -209,6 +209,7 @@ func (p *peer) ping(c *conn) {
 func (p *peer) tick() {
 	now := p.n.now()
 	p.mu.Lock()
+	p.failureDetector.tick(now)
 	all := now-p.linksAt >= int64(p.n.cfg.linkBeatEvery)
 	if all {
 		p.linksAt = now
