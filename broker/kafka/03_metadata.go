@@ -47,7 +47,7 @@ func (s *Server) metadata(ctx context.Context, r *request, m *kmsg.MetadataReque
 	if m.Version >= 8 && m.Version <= 10 {
 		resp.AuthorizedOperations = r.clusterOperations(m.IncludeClusterAuthorizedOperations)
 	}
-	s.metadataTopics(newLeaderHints(ctx, r, metadataWait), r, m, resp)
+	s.metadataTopics(newMetadataHints(ctx, r), r, m, resp)
 	if m.IncludeTopicAuthorizedOperations {
 		for i := range resp.Topics {
 			if t := &resp.Topics[i]; t.ErrorCode == 0 && t.Topic != nil {

@@ -28,7 +28,7 @@ import (
 //   - v4 several keys; v5 for transactions v2; v6 share groups
 func (s *Server) findCoordinator(ctx context.Context, r *request, m *kmsg.FindCoordinatorRequest) kmsg.Response {
 	resp := m.ResponseKind().(*kmsg.FindCoordinatorResponse)
-	h := newLeaderHints(ctx, r, metadataWait)
+	h := newMetadataHints(ctx, r)
 	if m.Version < 4 {
 		c := s.coordinator(h, r, m.CoordinatorType, m.CoordinatorKey)
 		resp.ErrorCode, resp.ErrorMessage = c.ErrorCode, c.ErrorMessage

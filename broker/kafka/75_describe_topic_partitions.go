@@ -36,7 +36,7 @@ func (s *Server) describeTopicPartitions(ctx context.Context, r *request, m *kms
 		return resp
 	}
 	left := max(min(m.ResponsePartitionLimit, describedPartitionsMax), 1) // with none a client would ask on for ever
-	h := newLeaderHints(ctx, r, metadataWait)
+	h := newMetadataHints(ctx, r)
 	for _, name := range names {
 		if left <= 0 {
 			resp.NextCursor = describedCursor(name, 0)

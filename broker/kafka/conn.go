@@ -89,8 +89,9 @@ type conn struct {
 	out          []byte // answers that are not yet written
 	answerMemory int    // bytes reserved of the memory for answers
 	// told: something other than ApiVersions was answered.
-	told  bool
-	fetch fetch
+	told        bool
+	recentWaits recentWaits
+	fetch       fetch
 }
 
 // errMalformed: the bytes are not a valid request. The connection is closed, and the log names the

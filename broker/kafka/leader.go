@@ -50,10 +50,10 @@ func (ls *leaders) leader(id record.PartitionID, p *cluster.Partition) leaderAnd
 // leaderHints finds the leaders for one answer.
 type leaderHints struct {
 	ctx        context.Context
-	until      time.Time   // leaders that are not known by then are left out
-	named      []int32     // the leaders that were found
-	there      []int32     // brokers that answered since the request came
-	quotaUsage *quotaUsage // of the request: its time does not count while the answer waits
+	until      time.Time    // leaders that are not known by then are left out
+	named      []int32      // the leaders that were found
+	recent     *recentWaits // nil unless it comes from newMetadataHints
+	quotaUsage *quotaUsage  // of the request: its time does not count while the answer waits
 }
 
 const (
@@ -70,6 +70,34 @@ const (
 
 func newLeaderHints(ctx context.Context, r *request, wait time.Duration) *leaderHints {
 	return &leaderHints{ctx: ctx, until: time.Now().Add(wait), quotaUsage: r.quotaUsage}
+}
+
+// recentWaits keeps the waits of one connection's requests from adding up. After a failover,
+// librdkafka sends over a hundred FindCoordinator requests, and its next Fetch comes behind them.
+// Only the connection's writer uses it.
+type recentWaits struct {
+	// The brokers in there have answered. They are not asked again before thereUntil, which is as
+	// much later as their answers took.
+	there      []int32
+	took       time.Duration
+	thereUntil time.Time
+	// gaveUp is when a wait for an election ran out. The next wait begins metadataWait later.
+	gaveUp time.Time
+}
+
+// newMetadataHints returns the hints for livingLeader.
+func newMetadataHints(ctx context.Context, r *request) *leaderHints {
+	h, now := newLeaderHints(ctx, r, metadataWait), time.Now()
+	if h.recent = new(recentWaits); r.from != nil {
+		h.recent = &r.from.recentWaits
+	}
+	if !now.Before(h.recent.thereUntil) {
+		h.recent.there, h.recent.took = h.recent.there[:0], 0
+	}
+	if now.Sub(h.recent.gaveUp) < metadataWait {
+		h.until = h.recent.gaveUp
+	}
+	return h
 }
 
 // sleep waits a moment before the next check. It returns false if the client is gone.
@@ -104,7 +132,11 @@ func (ls *leaders) livingLeader(h *leaderHints, id record.PartitionID, p *cluste
 			return l
 		}
 		l.node = cluster.NoLeader
-		if !ls.electable(p) && !ls.followed.has(id) || time.Now().After(h.until) {
+		if !ls.electable(p) && !ls.followed.has(id) {
+			return l
+		}
+		if !time.Now().Before(h.until) {
+			h.recent.gaveUp = h.until
 			return l
 		}
 		if !h.sleep() {
@@ -131,13 +163,16 @@ func (ls *leaders) electable(p *cluster.Partition) bool {
 // there reports whether a broker answers now. A client whose broker was killed asks another one
 // within a millisecond, and that one may not have noticed the loss yet.
 func (ls *leaders) there(h *leaderHints, node int32) bool {
-	if node == ls.self || slices.Contains(h.there, node) {
+	w := h.recent
+	if node == ls.self || slices.Contains(w.there, node) {
 		return true
 	}
+	asked := time.Now()
 	if !ls.alive(node) || ls.answers != nil && !ls.answers(h.ctx, node) {
 		return false
 	}
-	h.there = append(h.there, node)
+	w.there, w.took = append(w.there, node), w.took+time.Since(asked)
+	w.thereUntil = time.Now().Add(w.took)
 	return true
 }
 

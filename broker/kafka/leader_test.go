@@ -5,6 +5,8 @@ import (
 	"errors"
 	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -13,6 +15,7 @@ import (
 	"tidewater/broker/cluster"
 	"tidewater/internal/featurelevel"
 	"tidewater/internal/logio"
+	"tidewater/internal/loop"
 	"tidewater/internal/record"
 )
 
@@ -183,6 +186,37 @@ func TestCoordinatorWaitsForAnElection(t *testing.T) {
 		if c.ErrorCode != want || c.NodeID != elected {
 			t.Errorf("broker %d is elected: %+v", elected, c)
 		}
+	}
+}
+
+// A connection has 100 FindCoordinator requests in its queue. When each of them asked a slow
+// broker, or waited for an election, the Fetch behind them waited for all of that.
+func TestWaitsOfOneConnectionDoNotAddUp(t *testing.T) {
+	const slow = 100 * time.Millisecond
+	for leader, want := range map[int32]time.Duration{2: slow, cluster.NoLeader: metadataWait} {
+		w, topic := threeOf(t, func(cfg *Config) {
+			cfg.Answers = func(ctx context.Context, _ int32) bool { return loop.Sleep(ctx, slow) == nil }
+		})
+		w.cluster.mu.Lock()
+		w.cluster.led, w.cluster.elected = leaderAndEpoch{leader, 29}, leaderAndEpoch{leader, 29}
+		w.cluster.mu.Unlock()
+		partition := topic.Partitions[0]
+		partition.Leader = leader
+		synctest.Test(t, func(t *testing.T) {
+			r := &request{from: new(conn)}
+			for range 2 { // after a pause, the connection waits again
+				began := time.Now()
+				for range 100 {
+					if l := w.Server.leaders.livingLeader(newMetadataHints(t.Context(), r), record.PartitionID{Topic: topic.ID}, &partition); l.node != leader {
+						t.Fatalf("the leader is %d, want %d", l.node, leader)
+					}
+				}
+				if took := time.Since(began); took != want {
+					t.Errorf("with leader %d, the requests took %s, want %s", leader, took, want)
+				}
+				<-time.After(want)
+			}
+		})
 	}
 }
 
