@@ -6,6 +6,7 @@ import (
 	"maps"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/observe/metrics"
@@ -20,6 +21,8 @@ type Budget struct {
 	exhausted  atomic.Bool
 	overloaded atomic.Bool
 	room       atomic.Pointer[roomMeter] // nil without a Governor
+	refusals   atomic.Int64              // of Claim
+	movingTime atomic.Int64              // nanoseconds in the functions of OnFragmented
 
 	mu      sync.Mutex
 	used    map[Pool]func() int64
@@ -230,6 +233,10 @@ func (b *Budget) Metrics() metrics.Collector {
 	return metrics.Collector{
 		metrics.Gauge("memory_limit_bytes", "The setting memory, which covers the broker and its child processes.", func() float64 { return float64(b.total) }),
 		metrics.Gauge("memory_used_bytes", "Resident memory of the broker and its child processes.", func() float64 { return float64(measure().resident) }),
+		metrics.Counter("memory_refusals_total", "Large reads and steps of work that were refused for lack of free memory.",
+			func() float64 { return float64(b.refusals.Load()) }),
+		metrics.Counter("memory_defragment_seconds_total", "Time spent closing gaps in the heap. Groups and transactions can wait meanwhile.",
+			func() float64 { return time.Duration(b.movingTime.Load()).Seconds() }),
 		metrics.Gauges("memory_pool_limit_bytes", "Size of each pool of memory.", []string{"pool"}, b.sizes.samples),
 		metrics.Gauges("memory_pool_used_bytes", "Use of each pool of memory.", []string{"pool"}, func() []metrics.Sample { return b.usage().samples() }),
 	}

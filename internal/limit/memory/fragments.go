@@ -59,9 +59,11 @@ func (g *Governor) closeGaps(measure func() int64, collect func()) {
 	b.mu.Lock()
 	moves := b.moves
 	b.mu.Unlock()
+	began := time.Now()
 	for _, move := range moves {
 		move()
 	}
+	b.movingTime.Add(int64(time.Since(began)))
 	collect()
 	g.gapsLeft = measure()
 }

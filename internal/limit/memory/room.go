@@ -35,6 +35,7 @@ func (b *Budget) Claim(bytes int64) (release func(), ok bool) {
 	}
 	m := b.room.Load()
 	if !m.claim(time.Now(), bytes) {
+		b.refusals.Add(1)
 		return func() {}, false
 	}
 	return func() { m.claimed.Add(-bytes) }, true

@@ -47,5 +47,8 @@ func TestClaimedRoomIsNotGivenTwice(t *testing.T) {
 		if release(); !b.HasRoom(300 * mib) {
 			t.Error("the released room does not fit")
 		}
+		if n := b.refusals.Load(); n != 1 {
+			t.Errorf("%d refusals were counted, want 1", n)
+		}
 	})
 }
