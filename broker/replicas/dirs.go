@@ -42,6 +42,7 @@ type Dir struct {
 	growth           diskGrowth
 	reserving        loglimit.RepeatFilter // of watchSpace
 	producerThrottle producerThrottle
+	oldSpares        oldSpares             // of watchLargeUsers
 	freeing          loglimit.RepeatFilter // of FreeSpace
 	// freedLogged is when FreeSpace last logged that it removed segments, freeFailed when it last
 	// failed.

@@ -22,8 +22,8 @@ import (
 //	───────────   ─────────────────────────────────────────────────────────────────
 //	below 15 %    chunks of the bucket's cache, then segments that the bucket has, are removed (free_space.go);
 //	              if few of them are left, open segments are sealed and uploaded (seal_early.go)
-//	below 12 %    the key indexes of tables are deleted (broker/tables/keys.go); if the bucket does not answer,
-//	              segments that it had at a recent check are removed (outage.go)
+//	below 12 %    large segments go first, and the key indexes of tables are deleted (broker/tables/keys.go);
+//	              if the bucket does not answer, segments that it had at a recent check are removed (outage.go)
 //	below 10 %    the broker reports the disk as nearly full, and slows producers (slow_producers.go)
 //	below 6 %     the records of the largest users are refused (large_users.go), and links stop copying
 //	below 2 %     the disk counts as full, as it does when a write found no space:

@@ -86,13 +86,48 @@ type evictableSegment struct {
 // belong to, until need bytes are free. Segments that a table has yet to read go last: the table
 // then reads them from the bucket, which is slower.
 func (ps *Set) FreeSegments(ctx context.Context, d *Dir, need int64) (freed int64, err error) {
-	return freeOldest(ctx, ps.sparesIn(d), need, func(s evictableSegment) (int64, error) {
-		n, err := s.free(ctx)
+	return d.space.freeInTime(ctx, ps.sparesIn(d), need, func(s evictableSegment, tries int) (int64, error) {
+		n, err := s.free(ctx, tries)
 		if err != nil && !unanswered(err) {
 			d.checks.revoke(s.of.ID())
 		}
 		return n, err
 	})
+}
+
+// freeFunc is evictableSegment.free, without the context.
+type freeFunc func(s evictableSegment, tries int) (freed int64, err error)
+
+// freeInTime is freeOldest for a disk that may fill meanwhile. Each segment costs a request to the
+// bucket, and users choose their sizes and timestamps. So the oldest ones may free too little.
+func (s *diskSpace) freeInTime(ctx context.Context, spares []evictableSegment, need int64, free freeFunc) (int64, error) {
+	began, total := s.available()
+	tries := busyTries
+	if began < SpareBytes(total) {
+		tries = 1
+		sortLargestFirst(spares)
+	}
+	// The round ends when the disk has shrunk further. The next one lists the segments again.
+	round, end := context.WithCancel(ctx)
+	defer end()
+	return freeOldest(round, spares, need, func(spare evictableSegment) (int64, error) {
+		n, err := free(spare, tries)
+		if available, _ := s.available(); began-available > TightBytes(total)/10 {
+			end()
+		}
+		return n, err
+	})
+}
+
+// sortLargestFirst orders replicas by the mean size of their segments. Those of one replica keep
+// their order.
+func sortLargestFirst(spares []evictableSegment) {
+	bytes, count := map[*Replica]int64{}, map[*Replica]int64{}
+	for _, s := range spares {
+		bytes[s.of] += s.Bytes
+		count[s.of]++
+	}
+	slices.SortStableFunc(spares, func(x, y evictableSegment) int { return cmp.Compare(bytes[y.of]/count[y.of], bytes[x.of]/count[x.of]) })
 }
 
 // NextToFree returns the replica whose segment FreeSegments tries first, nil if there is none.
@@ -130,10 +165,10 @@ func (ps *Set) sparesIn(d *Dir) []evictableSegment {
 const busyTries, busyPause = 4, 20 * time.Millisecond
 
 // free removes the segment, and returns how many bytes that has freed.
-func (s evictableSegment) free(ctx context.Context) (int64, error) {
+func (s evictableSegment) free(ctx context.Context, tries int) (int64, error) {
 	for try := 1; ; try++ {
 		n, err := s.of.FreeBefore(ctx, s.Next)
-		if n > 0 || err != nil || try == busyTries {
+		if n > 0 || err != nil || try == tries {
 			return n, err
 		}
 		if err := loop.Sleep(ctx, busyPause); err != nil {

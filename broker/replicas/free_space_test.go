@@ -3,8 +3,11 @@ package replicas
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"testing"
+	"time"
 
+	"tidewater/broker/log/partition"
 	"tidewater/internal/objstore"
 )
 
@@ -22,5 +25,30 @@ func TestFreeingSpaceEndsWithoutTheBucket(t *testing.T) {
 	})
 	if asked != 1 || !errors.Is(err, objstore.ErrUnavailable) {
 		t.Errorf("%d partitions asked the bucket: %v", asked, err)
+	}
+}
+
+// The oldest segments are 1,500 tiny ones. A producer writes 1 MiB during each request to the
+// bucket. One round used to last until the disk was full.
+func TestTinySegmentsDoNotKeepLargeOnesOnTheDisk(t *testing.T) {
+	const total, tiny, large = 2 << 30, 4 << 10, 50 << 20
+	var spares []evictableSegment
+	for _, bytes := range append(slices.Repeat([]int64{tiny}, 1500), large, large, large) {
+		spares = append(spares, evictableSegment{of: &Replica{}, EvictableSegment: partition.EvictableSegment{Bytes: bytes}})
+	}
+	var space diskSpace
+	free := TightBytes(total) - 1
+	space.look(time.Now(), free, total, false)
+	for round := 0; round < 10 && free < TightBytes(total); round++ {
+		_, _ = space.freeInTime(t.Context(), slices.Clone(spares), space.lacks(), func(s evictableSegment, _ int) (int64, error) {
+			if free += s.Bytes - 1<<20; producerLimit(free, total) > 0 {
+				t.Fatalf("in round %d, the disk is nearly full", round)
+			}
+			space.look(time.Now(), free, total, false)
+			return s.Bytes, nil
+		})
+	}
+	if free < TightBytes(total) {
+		t.Errorf("only %d MiB are free", free>>20)
 	}
 }

@@ -251,16 +251,16 @@ func otherDisks(limits map[int32][]cluster.UserLimit, self int32) (disks []limit
 func (ps *Set) addOwnDisks(l *largeUsers, reports *cluster.FullDisks) {
 	for _, d := range ps.dirs.all {
 		d.budget.logins.Store(true) // a disk that only follows owes space, too
+		old := d.oldSpares
+		d.oldSpares = nil // unless limitUsers asks for the bytes again
 		available, total := d.space.available()
 		if total == 0 || available >= ampleBytes {
 			continue
 		}
 		var writers []cluster.Writer
 		limit := d.space.limitUsers(time.Now(), func() map[string]int64 {
-			sizes := map[record.PartitionID]int64{}
-			for _, h := range ps.In(d) {
-				sizes[h.ID()] = h.RequiredBytes()
-			}
+			sizes, next := old.count(ps.bytesIn(d))
+			d.oldSpares = next
 			writers = append(reports.Writers(), ps.dirs.Writers()...)
 			if code := ps.view().TopicByName(cluster.TransformCodeTopic); code != nil {
 				id := record.PartitionID{Topic: code.ID}
