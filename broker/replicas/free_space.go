@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"math"
 	"slices"
 	"time"
 
@@ -80,11 +81,12 @@ type evictableSegment struct {
 	partition.EvictableSegment
 	// unread: a table has yet to read its records from this replica.
 	unread bool
+	gain   int64 // set by sortLargestFirst
 }
 
 // FreeSegments removes segments that the bucket has, the oldest first whichever topic they
 // belong to, until need bytes are free. Segments that a table has yet to read go last: the table
-// then reads them from the bucket, which is slower.
+// then reads them from the bucket, which is slower. Below SpareBytes, the largest go first.
 func (ps *Set) FreeSegments(ctx context.Context, d *Dir, need int64) (freed int64, err error) {
 	return d.space.freeInTime(ctx, ps.sparesIn(d), need, func(s evictableSegment, tries int) (int64, error) {
 		n, err := s.free(ctx, tries)
@@ -119,18 +121,29 @@ func (s *diskSpace) freeInTime(ctx context.Context, spares []evictableSegment, n
 	})
 }
 
-// sortLargestFirst orders replicas by the mean size of their segments. Those of one replica keep
-// their order.
+// sortLargestFirst orders segments by the bytes that each request to the bucket frees. It ignores
+// tables. A partition gives up its segments from the front, so they keep their order.
 func sortLargestFirst(spares []evictableSegment) {
-	bytes, count := map[*Replica]int64{}, map[*Replica]int64{}
-	for _, s := range spares {
-		bytes[s.of] += s.Bytes
-		count[s.of]++
+	const lookAhead = 16 // so that a few small segments do not hide large ones
+	byReplica := map[*Replica][]*evictableSegment{}
+	for i, s := range spares {
+		byReplica[s.of] = append(byReplica[s.of], &spares[i])
 	}
-	slices.SortStableFunc(spares, func(x, y evictableSegment) int { return cmp.Compare(bytes[y.of]/count[y.of], bytes[x.of]/count[x.of]) })
+	for _, own := range byReplica {
+		gain := int64(math.MaxInt64)
+		for i, s := range own {
+			next, bytes := own[i:min(i+lookAhead, len(own))], int64(0)
+			for _, n := range next {
+				bytes += n.Bytes
+			}
+			gain = min(gain, bytes/int64(len(next)))
+			s.gain = gain
+		}
+	}
+	slices.SortStableFunc(spares, func(x, y evictableSegment) int { return cmp.Compare(y.gain, x.gain) })
 }
 
-// NextToFree returns the replica whose segment FreeSegments tries first, nil if there is none.
+// NextToFree returns the replica whose segment is the first of sparesIn, nil if there is none.
 func (ps *Set) NextToFree(d *Dir) *Replica {
 	if spares := ps.sparesIn(d); len(spares) > 0 {
 		return spares[0].of
@@ -138,7 +151,7 @@ func (ps *Set) NextToFree(d *Dir) *Replica {
 	return nil
 }
 
-// sparesIn returns the segments of a directory that may be removed, in the order of their removal.
+// sparesIn returns the segments of a directory that may be removed, in their usual order.
 func (ps *Set) sparesIn(d *Dir) []evictableSegment {
 	var spares []evictableSegment
 	for _, h := range ps.In(d) {
@@ -153,7 +166,7 @@ func (ps *Set) sparesIn(d *Dir) []evictableSegment {
 			// before.
 			newest = max(newest, s.Newest)
 			s.Newest = newest
-			spares = append(spares, evictableSegment{h, s, read && s.Next > tableEnd})
+			spares = append(spares, evictableSegment{of: h, EvictableSegment: s, unread: read && s.Next > tableEnd})
 		}
 	}
 	slices.SortStableFunc(spares, compareSpares)

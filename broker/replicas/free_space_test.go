@@ -28,13 +28,16 @@ func TestFreeingSpaceEndsWithoutTheBucket(t *testing.T) {
 	}
 }
 
-// The oldest segments are 1,500 tiny ones. A producer writes 1 MiB during each request to the
-// bucket. One round used to last until the disk was full.
+// The oldest segments are 1,500 tiny ones, with a huge one behind them. A producer writes 1 MiB
+// during each request to the bucket. One round used to last until the disk was full.
 func TestTinySegmentsDoNotKeepLargeOnesOnTheDisk(t *testing.T) {
-	const total, tiny, large = 2 << 30, 4 << 10, 50 << 20
+	const total, tiny, large, huge = 2 << 30, 4 << 10, 50 << 20, 1 << 40
 	var spares []evictableSegment
-	for _, bytes := range append(slices.Repeat([]int64{tiny}, 1500), large, large, large) {
-		spares = append(spares, evictableSegment{of: &Replica{}, EvictableSegment: partition.EvictableSegment{Bytes: bytes}})
+	for _, sizes := range [][]int64{append(slices.Repeat([]int64{tiny}, 1500), huge), {tiny, large, large, large}} {
+		of := new(Replica)
+		for _, bytes := range sizes {
+			spares = append(spares, evictableSegment{of: of, EvictableSegment: partition.EvictableSegment{Bytes: bytes}})
+		}
 	}
 	var space diskSpace
 	free := TightBytes(total) - 1

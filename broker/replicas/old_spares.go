@@ -16,10 +16,13 @@ type replicaBytes struct{ required, spare int64 }
 func (o oldSpares) count(replicas map[record.PartitionID]replicaBytes) (counted map[record.PartitionID]int64, next oldSpares) {
 	counted, next = map[record.PartitionID]int64{}, oldSpares{}
 	for id, b := range replicas {
-		if next[id] = b.spare; o != nil {
-			next[id] = min(b.spare, o[id]) // what was freed gives no credit
+		old, known := o[id]
+		if !known {
+			old = b.spare
 		}
-		counted[id] = b.required + b.spare - next[id]
+		// Freed bytes give no credit. Those that a copy pins for a while get theirs back.
+		next[id] = min(old, b.required+b.spare)
+		counted[id] = b.required + max(b.spare-old, 0)
 	}
 	return counted, next
 }

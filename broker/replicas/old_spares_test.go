@@ -9,16 +9,17 @@ import (
 // A user stalled FreeSpace, and wrote segments that were uploaded at once. They counted for nobody,
 // so the disk got full.
 func TestNewSparesCountForTheirWriters(t *testing.T) {
-	calm, growing, created := record.PartitionID{Partition: 1}, record.PartitionID{Partition: 2}, record.PartitionID{Partition: 3}
 	var old oldSpares
-	for i, step := range []struct{ spare, want int64 }{{100, 1}, {150, 51}, {20, 1}, {100, 81}} {
-		replicas := map[record.PartitionID]replicaBytes{calm: {1, 1000}, growing: {1, step.spare}, created: {1, int64(i)}}
-		if i == 0 {
-			delete(replicas, created)
-		}
-		counted, next := old.count(replicas)
-		if old = next; counted[calm] != 1 || counted[growing] != step.want || i > 0 && counted[created] != 1+int64(i) {
-			t.Errorf("step %d: counted %v, want %d for the growing replica", i, counted, step.want)
+	for _, step := range []struct {
+		name                  string
+		required, spare, want int64
+	}{
+		{"the disk is nearly full", 0, 100, 0}, {"new spares", 0, 150, 50}, {"a copy pins all", 150, 0, 150}, {"the copy has ended", 0, 150, 50},
+		{"most are freed", 0, 20, 0}, {"further spares", 5, 100, 85},
+	} {
+		counted, next := old.count(map[record.PartitionID]replicaBytes{{}: {step.required, step.spare}})
+		if old = next; counted[record.PartitionID{}] != step.want {
+			t.Errorf("%s: counted %v, want %d", step.name, counted, step.want)
 		}
 	}
 }
