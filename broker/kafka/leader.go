@@ -165,7 +165,7 @@ func (ls *leaders) electable(p *cluster.Partition) bool {
 func (ls *leaders) there(h *leaderHints, node int32) bool {
 	w := h.recent
 	if node == ls.self || slices.Contains(w.there, node) {
-		return true
+		return ls.alive(node)
 	}
 	asked := time.Now()
 	if !ls.alive(node) || ls.answers != nil && !ls.answers(h.ctx, node) {

@@ -162,7 +162,8 @@ func (p *peer) measure(rtt int64) {
 // the caller must reset the links, at most once each time the peer is down. The caller holds mu.
 func (p *peer) judge() (silent bool) {
 	now := p.n.now()
-	if up := p.failureDetector.up(now) && !p.removed; up != p.up {
+	// A wider window alone brings no peer back.
+	if up := p.failureDetector.up(now) && !p.removed && p.failureDetector.heard >= p.gaveUp; up != p.up {
 		p.up, p.resetDue = up, !up
 		if !up {
 			p.gaveUp = now
