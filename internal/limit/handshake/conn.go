@@ -7,7 +7,6 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"math"
 	"net"
 )
 
@@ -19,9 +18,6 @@ const (
 	ticketBytesMax = 8 << 10
 	// certificatesMax limits a client's chain, and its certificate timestamps. Java accepts 10.
 	certificatesMax = 16
-	// recordBytesMax limits what a client sends after the handshake until TLS returns data. The largest
-	// record fits, with some key updates. crypto/tls would collect a handshake message of 256 KiB.
-	recordBytesMax = 20 << 10
 )
 
 var (
@@ -60,7 +56,7 @@ func (c *Conn) HandshakeContext(ctx context.Context) error {
 	c.below.life = ctx
 	defer c.below.end()
 	err := c.Conn.HandshakeContext(ctx)
-	c.below.bytesLeft, c.below.hellos = recordBytesMax, helloScanner{}
+	c.below.records.completed, c.below.hellos = 0, helloScanner{}
 	return err
 }
 
@@ -68,7 +64,7 @@ func (c *Conn) HandshakeContext(ctx context.Context) error {
 func (c *Conn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if n > 0 {
-		c.below.bytesLeft = recordBytesMax
+		c.below.records.completed = 0
 	}
 	return n, err
 }
@@ -85,29 +81,30 @@ func (c *Conn) NetConn() net.Conn { return c.below.Conn }
 
 // Unlimited ends the limits for a trusted client. The caller uses only the result afterwards.
 func (c *Conn) Unlimited() *tls.Conn {
-	c.below.bytesLeft = math.MaxInt64
+	c.below.records.trusted = true
 	return c.Conn
 }
 
 // limitedConn checks the bytes of a client before TLS gets them.
 type limitedConn struct {
 	turnConn
-	bytesLeft int64
+	bytesLeft int64 // of the handshake
 	hellos    helloScanner
+	records   recordReader
 }
 
 // Read implements net.Conn.
 func (c *limitedConn) Read(b []byte) (int, error) {
+	if c.ended {
+		return c.records.read(&c.turnConn, b)
+	}
 	// TLS reads ahead, so reaching the limit is no error. Needing more is.
-	switch {
-	case c.bytesLeft == 0 && c.ended:
-		return 0, errNoData
-	case c.bytesLeft == 0:
+	if c.bytesLeft == 0 {
 		return 0, errLarge
 	}
 	n, err := c.turnConn.Read(b[:min(int64(len(b)), c.bytesLeft)])
 	c.bytesLeft -= int64(n)
-	if !c.ended && !c.hellos.scan(b[:n]) {
+	if c.records.scan(b[:n]); !c.hellos.scan(b[:n]) {
 		return 0, errLists
 	}
 	return n, err
