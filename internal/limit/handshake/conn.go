@@ -24,7 +24,7 @@ var (
 	errLarge = fmt.Errorf("the client's handshake exceeds %d bytes, or %d with certificates: send fewer extensions or a shorter chain",
 		handshakeBytesMax, handshakeBytesMax+chainBytesMax)
 	errChain  = fmt.Errorf("the client sent more than %d certificates or certificate timestamps: send only its own chain", certificatesMax)
-	errNoData = errors.New("the client sent too many TLS messages without data: turn off renegotiation in the client")
+	errNoData = errors.New("the client sent too many TLS messages without data: turn off renegotiation and record padding in the client")
 )
 
 // Conn is the server's side of a TLS connection. It limits the bytes that TLS buffers, and the
@@ -101,6 +101,10 @@ func (c *limitedConn) Read(b []byte) (int, error) {
 	// TLS reads ahead, so reaching the limit is no error. Needing more is.
 	if c.bytesLeft == 0 {
 		return 0, errLarge
+	}
+	// Records that arrive with the handshake's last one escape the limits of recordReader.
+	if c.records.completed > 0 {
+		b = b[:min(len(b), max(c.records.bodyLeft, firstReadBytes))]
 	}
 	n, err := c.turnConn.Read(b[:min(int64(len(b)), c.bytesLeft)])
 	c.bytesLeft -= int64(n)

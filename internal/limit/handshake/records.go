@@ -5,14 +5,14 @@ import "io"
 const (
 	// firstReadBytes is how much is read at the start of a record. Most small requests fit.
 	firstReadBytes = 512
-	// noDataBytesMax limits a run of records without data. A key update has 27 bytes.
+	// A connection ends after over noDataBytesMax of records without data. A key update has 27.
 	noDataBytesMax = 1 << 10
 )
 
-// recordReader passes one record at a time to crypto/tls, which has two buffers in no pool. If it
-// reads ahead, a client can fill both, and then make them double on thousands of connections at
-// once. This way, the buffer of raw bytes is empty after each large record, and the buffer of
-// handshake messages stays small.
+// recordReader keeps crypto/tls from reading far ahead. TLS has two buffers in no pool. A client
+// could fill both, and then make them double on thousands of connections at once. This way, the
+// buffer of raw bytes is empty after each large record. The buffer of handshake messages can still
+// grow once, but then the connection ends.
 type recordReader struct {
 	header    [recordHeaderBytes]byte
 	headerLen int // of the next record, as far as TLS has it
@@ -35,6 +35,8 @@ func (r *recordReader) read(from io.Reader, b []byte) (n int, err error) {
 		r.held = append(r.held[:0], r.held[n:]...)
 	case r.trusted:
 		return from.Read(b)
+	case r.headerLen > 0: // or TLS would never have an empty buffer
+		n, err = from.Read(b[:min(len(b), recordHeaderBytes-r.headerLen)])
 	case r.bodyLeft == 0:
 		n, err = from.Read(b[:min(len(b), firstReadBytes)])
 	default:

@@ -49,6 +49,21 @@ func TestLargeRecordsArePassedAlone(t *testing.T) {
 	}
 }
 
+// A bytes.Buffer reuses its start only when it is empty. Reads could always end in a header.
+func TestReadsReturnToTheBoundariesOfRecords(t *testing.T) {
+	const size = firstReadBytes - recordHeaderBytes
+	var r recordReader
+	from, b := bytes.NewReader(records(size-1, size, size, size)), make([]byte, 1<<16)
+	for range 3 {
+		if _, err := r.read(from, b); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if r.headerLen != 0 || r.bodyLeft != 0 {
+		t.Errorf("the third read has ended within a record: %+v", r)
+	}
+}
+
 // A client staged 19 KiB of a handshake message on each of 6,400 connections. 34 further bytes made
 // all buffers double, and a broker with 1 GiB took 1,193 MiB.
 func TestRecordsWithoutDataEndTheConnection(t *testing.T) {
