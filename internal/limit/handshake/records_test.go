@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"math/rand/v2"
+	"net"
 	"testing"
 )
 
@@ -76,6 +77,39 @@ func TestRecordsWithoutDataEndTheConnection(t *testing.T) {
 		}
 		if !errors.Is(err, want) {
 			t.Errorf("got %v, want %v", err, want)
+		}
+	}
+}
+
+// A broker becomes trusted after its handshake. The reader may hold a header at that moment.
+func TestTrustedClientLosesNoHeldBytes(t *testing.T) {
+	sent := records(600, 600)
+	var r recordReader
+	var got []byte
+	from, b := bytes.NewReader(sent), make([]byte, 1<<16)
+	for i := range 5 {
+		r.trusted = i >= 2
+		n, _ := r.read(from, b)
+		got = append(got, b[:n]...)
+	}
+	if !bytes.Equal(got, sent) {
+		t.Errorf("the %d bytes differ from the %d that were sent", len(got), len(sent))
+	}
+}
+
+func TestHandshakeReadsLittleAheadAfterItsFirstRecord(t *testing.T) {
+	near, far := net.Pipe()
+	defer far.Close()
+	go func() {
+		defer near.Close()
+		_, _ = near.Write(records(100))
+		_, _ = near.Write(records(100, 8000))
+	}()
+	c := &limitedConn{turnConn: turnConn{Conn: far, limiter: NewLimiter(), life: t.Context()}, bytesLeft: handshakeBytesMax}
+	defer c.end()
+	for _, want := range []int{recordHeaderBytes + 100, firstReadBytes} {
+		if n, err := c.Read(make([]byte, 1<<16)); n != want || err != nil {
+			t.Errorf("read %d bytes, want %d: %v", n, want, err)
 		}
 	}
 }
