@@ -76,8 +76,8 @@ func newLeaderHints(ctx context.Context, r *request, wait time.Duration) *leader
 // librdkafka sends over a hundred FindCoordinator requests, and its next Fetch comes behind them.
 // Only the connection's writer uses it.
 type recentWaits struct {
-	// The brokers in there have answered. They are not asked again before thereUntil, which is as
-	// much later as their answers took.
+	// there lists the brokers that have answered, and took is how long they needed together. The
+	// connection reuses their answers for the same time, until thereUntil.
 	there      []int32
 	took       time.Duration
 	thereUntil time.Time

@@ -102,7 +102,7 @@ func (c *limitedConn) Read(b []byte) (int, error) {
 	if c.bytesLeft == 0 {
 		return 0, errLarge
 	}
-	// Records that arrive with the handshake's last one escape the limits of recordReader.
+	// Read little ahead: recordReader does not count records that arrive during the handshake.
 	if c.records.completed > 0 {
 		b = b[:min(len(b), max(c.records.bodyLeft, firstReadBytes))]
 	}

@@ -5,7 +5,7 @@ import "io"
 const (
 	// firstReadBytes is how much is read at the start of a record. Most small requests fit.
 	firstReadBytes = 512
-	// A connection ends after over noDataBytesMax of records without data. A key update has 27.
+	// A connection ends if its records without data exceed noDataBytesMax. A key update has 27 bytes.
 	noDataBytesMax = 1 << 10
 )
 
@@ -35,7 +35,7 @@ func (r *recordReader) read(from io.Reader, b []byte) (n int, err error) {
 		r.held = append(r.held[:0], r.held[n:]...)
 	case r.trusted:
 		return from.Read(b)
-	case r.headerLen > 0: // or TLS would never have an empty buffer
+	case r.headerLen > 0: // end at this record, so that the buffer of TLS becomes empty
 		n, err = from.Read(b[:min(len(b), recordHeaderBytes-r.headerLen)])
 	case r.bodyLeft == 0:
 		n, err = from.Read(b[:min(len(b), firstReadBytes)])
