@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"container/heap"
+	"iter"
 	"time"
 )
 
@@ -43,17 +44,26 @@ func (s *Alarms[T]) Cancel(item T) {
 	}
 }
 
-// Take returns the next item that is due, and removes its alarm. ok is false if there is none.
-func (s *Alarms[T]) Take(now time.Time) (item T, ok bool) {
-	if len(s.all) == 0 || s.Next().After(now) {
-		return item, false
+// dueTimeMax is about how long requests wait for the alarms of one core. A client can set thousands
+// of them for the same moment, and so does each load.
+const dueTimeMax = 10 * time.Millisecond
+
+// Due yields the items that are due at now, and removes their alarms. It ends early when clock has
+// advanced by dueTimeMax. Next is then not after now.
+func (s *Alarms[T]) Due(now time.Time, clock func() time.Time) iter.Seq[T] {
+	return func(yield func(T) bool) {
+		began := clock()
+		for len(s.all) > 0 && !s.Next().After(now) {
+			item := s.all[0]
+			s.Cancel(item)
+			if !yield(item) || clock().Sub(began) >= dueTimeMax {
+				return
+			}
+		}
 	}
-	item = s.all[0]
-	s.Cancel(item)
-	return item, true
 }
 
-// Next is when to call Take again; the zero time is never.
+// Next is when to call Due again; the zero time is never.
 func (s *Alarms[T]) Next() time.Time {
 	if len(s.all) == 0 {
 		return time.Time{}

@@ -11,6 +11,8 @@ type sleeper struct {
 	Alarm
 }
 
+func stoppedClock() time.Time { return time.Time{} }
+
 func TestAlarmsComeInOrderOnceEach(t *testing.T) {
 	at := time.Unix(1000, 0)
 	var s Alarms[*sleeper]
@@ -22,7 +24,7 @@ func TestAlarmsComeInOrderOnceEach(t *testing.T) {
 	s.Set(c, at)
 	var got []string
 	for _, now := range []time.Time{at, at.Add(time.Second), at.Add(24 * time.Hour)} {
-		for x, ok := s.Take(now); ok; x, ok = s.Take(now) {
+		for x := range s.Due(now, stoppedClock) {
 			got = append(got, x.name)
 		}
 	}
@@ -43,7 +45,7 @@ func TestAlarmsAreBounded(t *testing.T) {
 		s.Set(x, now.Add(24*time.Hour))
 		s.Set(x, now.Add(time.Second))
 		now = now.Add(time.Second)
-		if _, ok := s.Take(now); !ok {
+		if len(slices.Collect(s.Due(now, stoppedClock))) != 1 {
 			t.Fatal("it was not woken")
 		}
 	}

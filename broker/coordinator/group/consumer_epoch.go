@@ -101,12 +101,10 @@ func (s *consumerGroup) fence(now time.Time, gone ...*consumer) {
 		s.downgrade(now)
 		return
 	}
-	// Topics that only the removed members read are gone from the subscriptions. Update the hash with
-	// the epoch that is raised here. Otherwise refresh would see the difference later and raise it
-	// once more.
-	if s.c.cfg.Topics != nil {
-		s.hash = s.hashTopics(s.c.cfg.Topics)
-	}
+	// Topics that only the removed members read are gone from the subscriptions, so the hash changes.
+	// The next heartbeat updates it without raising the epoch again. The hash can read each partition
+	// of the cluster, and only requests wait for their user's turn.
+	s.hashPending = true
 	s.raise()
 	s.settle(now)
 }

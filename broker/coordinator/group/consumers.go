@@ -39,6 +39,8 @@ type consumers struct {
 	// topics it was computed.
 	hash uint64
 	seen uint64
+	// hashPending: members have left, and the new epoch has neither a hash nor targets yet.
+	hashPending bool
 }
 
 func newConsumers() *consumers {

@@ -200,7 +200,7 @@ func (c *core) Step(now time.Time) {
 	if c.loading || c.dropped {
 		return
 	}
-	for g, ok := c.alarms.Take(now); ok; g, ok = c.alarms.Take(now) {
+	for g := range c.alarms.Due(now, c.cfg.Now) {
 		if c.groups[g.id] == g {
 			g.protocol.due(now)
 			// Write what that changed, and again what failed to get into the log.

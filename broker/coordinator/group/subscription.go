@@ -147,16 +147,18 @@ func (s *consumerGroup) refresh(now time.Time, cl Client, force bool) (changed b
 	}
 	version := topics.Version()
 	matched := cl.match != nil && s.applyMatch(now, cl.payer(), cl.match)
-	if version == s.seen && !force && !matched {
+	pending := s.hashPending
+	if version == s.seen && !force && !matched && !pending {
 		return false
 	}
-	s.seen = version
+	s.seen, s.hashPending = version, false
 	hash := s.hashTopics(topics)
 	if hash == s.hash {
 		return false
 	}
 	s.hash = hash
-	return true
+	s.g.touch(epochKey, "")
+	return !pending // the targets of the current epoch will include the change
 }
 
 // applyMatch stores the result of a match, and reports whether it did.

@@ -357,7 +357,7 @@ func (c *core) Step(now time.Time) {
 		return
 	}
 	c.followClock(now)
-	for t, ok := c.alarms.Take(now); ok; t, ok = c.alarms.Take(now) {
+	for t := range c.alarms.Due(now, c.cfg.Now) {
 		if c.txns[t.id] != t {
 			continue // the id was removed
 		}

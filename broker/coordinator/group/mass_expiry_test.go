@@ -1,0 +1,68 @@
+package group
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"tidewater/internal/record"
+)
+
+// countedRacks counts the partitions whose racks are read.
+type countedRacks struct {
+	fakeTopics
+	read int
+}
+
+func (c *countedRacks) Racks(record.TopicID, int32) []string {
+	c.read++
+	return nil
+}
+
+// A user made the members of 11,000 groups expire at one moment. Each group then hashed the racks
+// of 11,000 partitions, for which it had no memory reserved. All other groups waited for 70 s.
+func TestMassExpiryLetsRequestsIn(t *testing.T) {
+	const groups = 200
+	start, topics := time.Unix(1000, 0), &countedRacks{}
+	now, perReading := start, time.Duration(0)
+	c, err := Open(Config{Partitions: func() int32 { return 1 }, Topics: topics, Now: func() time.Time {
+		now = now.Add(perReading)
+		return now
+	}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.Lead(0, 0, &blindLog{})
+	c.Step(t.Context(), now)
+	for _, member := range []string{"early", "late"} {
+		for i := range groups {
+			req := kmsg.NewPtrConsumerGroupHeartbeatRequest()
+			req.Version, req.Group, req.MemberID, req.RackID, req.RebalanceTimeoutMillis = 1, fmt.Sprint(i), member, new("r"), 1000
+			req.SubscribedTopicNames, req.Topics = []string{"t"}, []kmsg.ConsumerGroupHeartbeatRequestTopic{}
+			c.Submit(Client{}, req, func(kmsg.Response) {})
+		}
+		now = now.Add(30 * time.Second)
+	}
+	members := func() (n int) {
+		c.With("0", func(k *core) {
+			for _, g := range k.groups {
+				n += len(g.consumers().members)
+			}
+		})
+		return n
+	}
+	topics.set("t", 1000)
+	perReading = time.Millisecond
+
+	if next := c.Step(t.Context(), now); members() < groups*3/2 || next.After(now) {
+		t.Errorf("one step left %d of %d members, and the next one is due in %v", members(), 2*groups, next.Sub(now))
+	}
+	for range groups {
+		c.Step(t.Context(), now)
+	}
+	if members() != groups || topics.read > 0 {
+		t.Errorf("%d members remain, want %d; the racks of %d partitions were read", members(), groups, topics.read)
+	}
+}
