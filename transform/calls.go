@@ -25,6 +25,8 @@ const (
 	callPatience = 10 * time.Second
 	// valuesMax limits the outputs, variables and offsets of a call together.
 	valuesMax = 50_000
+	// fromBytesMax limits the position of a call, which its audit event repeats.
+	fromBytesMax = 20 * valuesMax
 )
 
 func denied(format string, args ...any) error {
@@ -78,6 +80,9 @@ func decodeCall(request []byte, into *api.Request) error {
 	decoder.DisallowUnknownFields()
 	if err := decoder.Decode(into); err != nil {
 		return fmt.Errorf("the broker does not understand the call (%.200v): use the tidewater command of the brokers' version", err)
+	}
+	if len(into.From) > fromBytesMax {
+		return fmt.Errorf("--from has %d bytes, and %d are the limit: name fewer offsets", len(into.From), fromBytesMax)
 	}
 	return nil
 }

@@ -17,6 +17,9 @@ func TestCallIsCountedBeforeItIsDecoded(t *testing.T) {
 	if err == nil || r.Deployment != nil {
 		t.Errorf("the call was decoded: %v", err)
 	}
+	if decodeCall([]byte(`{"from":"`+strings.Repeat("0", fromBytesMax+1)+`"}`), &r) == nil {
+		t.Error("a huge position was accepted")
+	}
 }
 
 func TestMissingFilterIsAProblem(t *testing.T) {

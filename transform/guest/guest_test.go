@@ -284,6 +284,7 @@ func TestFailedRestartBlamesNoRecord(t *testing.T) {
 func TestSettingsAreChecked(t *testing.T) {
 	for want, change := range map[string]func(*Program){
 		"name 1 to 8":          func(p *Program) { p.Outputs = nil },
+		"has at most 249":      func(p *Program) { p.Outputs[0] = strings.Repeat("<", 250) },
 		"choose 16 to 1024":    func(p *Program) { p.MemoryBytes = -1 },
 		"may have 16 MiB":      func(p *Program) { p.Code = make([]byte, CodeBytesMax+1) },
 		"needs a name without": func(p *Program) { p.Env["A=B"] = "" },

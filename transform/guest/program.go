@@ -35,6 +35,8 @@ const (
 	OutputsMax         = 8
 	// EnvBytesMax limits the sum of all names and values.
 	EnvBytesMax = 64 << 10
+	// topicBytesMax is Kafka's limit for the name of a topic.
+	topicBytesMax = 249
 )
 
 // Program is a transform's code, with its settings.
@@ -56,6 +58,12 @@ func (p *Program) Check() error {
 		return fmt.Errorf("the transform has %d output topics; name 1 to %d", len(p.Outputs), OutputsMax)
 	case memory < MemoryBytesMin || memory > MemoryBytesMax:
 		return fmt.Errorf("the memory limit is %d bytes; choose %d to %d MiB", memory, MemoryBytesMin>>20, MemoryBytesMax>>20)
+	}
+	// A test writes to no topic, so no other check has seen these names.
+	for _, name := range p.Outputs {
+		if len(name) > topicBytesMax {
+			return fmt.Errorf("the name of output %.40q has %d bytes; a topic's name has at most %d", name, len(name), topicBytesMax)
+		}
 	}
 	size := 0
 	for name, value := range p.Env {
