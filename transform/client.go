@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -32,6 +33,8 @@ type client struct {
 	kafka loopback.Client
 	// throttled is until when a broker has asked the client to wait, in ns since the Unix epoch.
 	throttled atomic.Int64
+	// firstInput is locked from admitInput until the input that needed no free memory is released.
+	firstInput sync.Mutex
 }
 
 func (s *Service) newClient(who auth.Client, transform string) *client {

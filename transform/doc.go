@@ -26,7 +26,7 @@
 //
 // Locks: Service.mu guards the maps of runners and histories, runner.mu a runner's tasks, and
 // history.mu the log. None is held during a call. runner.guestMu gives the tasks turns at the
-// child.
+// child, and client.firstInput at reading while memory is short. A task takes firstInput first.
 //
 // After a crash, the next leader's fence aborts the open transaction. Counts and log lines are
 // lost.

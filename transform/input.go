@@ -13,6 +13,7 @@ import (
 	"tidewater/broker/cluster"
 	"tidewater/broker/loopback"
 	"tidewater/internal/fetch"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/record"
 	"tidewater/transform/guest"
 )
@@ -24,6 +25,9 @@ const (
 	// each takes more memory than it needs in a batch.
 	inputBytesMax = 4 << 20
 	itemsMax      = 20_000
+	// inputMemoryMax is about the most that an input allocates: its batches, their records, and the
+	// copies of the headers' keys.
+	inputMemoryMax = 4 * inputBytesMax
 )
 
 // position is a place in a log.
@@ -56,8 +60,15 @@ type input struct {
 	damage string
 
 	bytes, items int
-	large        bool   // it has the turn for a large batch
-	release      func() // frees that turn
+	large        bool              // it has the turn for a large batch
+	turn         *fair.Reservation // that turn
+	done         func()            // of admitInput
+}
+
+// release frees the turns of an input that is no longer used.
+func (in *input) release() {
+	in.turn.Release()
+	in.done()
 }
 
 // after returns the position behind records[:n].
@@ -68,18 +79,56 @@ func (in *input) after(n int) position {
 	return position{record.Offset(in.records[n-1].Offset) + 1, in.epochs[n-1]}
 }
 
-// readInput reads from a partition at its leader. The caller calls release. A large batch needs a
-// turn; the error is errRoundOver if that has not come by roundEnd.
+// readInput reads from a partition at its leader. The caller calls release. The error is
+// errRoundOver if the input needs a turn, and that has not come by roundEnd.
 func (c *client) readInput(ctx context.Context, leader int32, topic cluster.TopicRef, partition int32, from record.Offset, roundEnd time.Time) (*input, error) {
-	fetched, err := c.fetch(ctx, leader, topic, partition, from, fetchBytes, inputBytesMax)
-	if err == nil {
-		if in, err := newInput(fetched, from, false); !errors.Is(err, errLargeBatch) {
-			return in, err
-		}
-	} else if !errors.Is(err, kerr.MessageTooLarge) {
+	decoded, done, err := c.admitInput(roundEnd)
+	if err != nil {
 		return nil, err
 	}
-	// A waiter keeps what it has fetched. That has used the quota, so a second Fetch could be empty.
+	var in *input
+	fetched, err := c.fetch(ctx, leader, topic, partition, from, fetchBytes, inputBytesMax)
+	if err == nil {
+		in, err = newInput(fetched, from, false)
+	}
+	decoded()
+	if errors.Is(err, errLargeBatch) || errors.Is(err, kerr.MessageTooLarge) {
+		in, err = c.readLarge(ctx, from, roundEnd, func() (*kmsg.FetchResponseTopicPartition, error) {
+			// The first Fetch has used the quota, so a second one could be empty.
+			if fetched != nil {
+				return fetched, nil
+			}
+			return c.fetch(ctx, leader, topic, partition, from, fetchBytes, 0)
+		})
+	}
+	if err != nil {
+		done()
+		return nil, err
+	}
+	in.done = done
+	return in, nil
+}
+
+// admitInput limits the inputs, which are in no pool. A transform can always have one. Each further
+// one needs free memory, or else waits for the first. The caller calls decoded when it has
+// allocated the input, and done when it has dropped it.
+func (c *client) admitInput(roundEnd time.Time) (decoded, done func(), _ error) {
+	if !c.firstInput.TryLock() {
+		if release, ok := c.s.cfg.Memory.Claim(inputMemoryMax); ok {
+			return release, func() {}, nil
+		}
+		if c.firstInput.Lock(); time.Now().After(roundEnd) {
+			c.firstInput.Unlock()
+			return nil, nil, errRoundOver
+		}
+	}
+	return func() {}, c.firstInput.Unlock, nil
+}
+
+// readLarge waits for the turn for a large batch, and decodes what fetch returns.
+func (c *client) readLarge(ctx context.Context, from record.Offset, roundEnd time.Time,
+	fetch func() (*kmsg.FetchResponseTopicPartition, error),
+) (*input, error) {
 	waiting, stop := context.WithDeadline(ctx, roundEnd)
 	defer stop()
 	turn := c.s.largeBatches.Reserve(waiting, c.fairClient(), 1)
@@ -93,25 +142,23 @@ func (c *client) readInput(ctx context.Context, leader int32, topic cluster.Topi
 		return nil, errNoRoom
 	}
 	defer release()
-	if err != nil {
-		if fetched, err = c.fetch(ctx, leader, topic, partition, from, fetchBytes, 0); err != nil {
-			turn.Release()
-			return nil, err
-		}
+	var in *input
+	fetched, err := fetch()
+	if err == nil {
+		in, err = newInput(fetched, from, true)
 	}
-	in, err := newInput(fetched, from, true)
 	if err != nil {
 		turn.Release()
 		return nil, err
 	}
-	in.release = turn.Release
+	in.turn = turn
 	return in, nil
 }
 
 // newInput decodes the records from an offset on. large says that the caller has the turn for a
 // large batch.
 func newInput(fetched *kmsg.FetchResponseTopicPartition, from record.Offset, large bool) (*input, error) {
-	in := &input{end: position{next: from}, large: large, release: func() {}}
+	in := &input{end: position{next: from}, large: large}
 	if err := in.decode(fetched); err != nil || in.end.next == from {
 		return nil, cmp.Or(err, errNothingFetched)
 	}

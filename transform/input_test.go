@@ -256,3 +256,34 @@ func TestLargeBatchNeedsFreeMemory(t *testing.T) {
 		}
 	}
 }
+
+// Four slow transforms held eight inputs each, which took 450 MiB of a full broker.
+func TestParallelInputsNeedFreeMemory(t *testing.T) {
+	l, c := &logOf{t: t}, &client{s: NewService()}
+	l.add(record.Builder{}, []byte("one"))
+	c.kafka.Send, c.s.cfg.Memory = l.send, memory.New(memory.CoveredMin, nil)
+	read := func(roundEnd time.Time) error {
+		in, err := c.readInput(t.Context(), 0, cluster.TopicRef{}, 0, 0, roundEnd)
+		if err == nil {
+			in.release()
+		}
+		return err
+	}
+	first, err := c.readInput(t.Context(), 0, cluster.TopicRef{}, 0, 0, time.Time{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	// There is room for one more input, and each returns its claim.
+	c.s.cfg.Memory.Measure(func() int64 { return memory.CoveredMin*88/100 - inputMemoryMax*3/2 }, func() {})
+	if err := errors.Join(read(time.Time{}), read(time.Time{})); err != nil {
+		t.Errorf("with free memory: %v", err)
+	}
+	// Without room, the second input waits for the first. By then, its round is over.
+	c.s.cfg.Memory.Measure(func() int64 { return memory.CoveredMin }, first.release)
+	if err := read(time.Time{}); !errors.Is(err, errRoundOver) {
+		t.Errorf("the second input of a full broker: %v", err)
+	}
+	if err := read(time.Time{}); err != nil {
+		t.Errorf("the only input of a full broker: %v", err)
+	}
+}
