@@ -67,11 +67,6 @@ func TestPersonHasOneLargeReadAtATime(t *testing.T) {
 	if err := same.withReadTurn(false, read); err != nil {
 		t.Errorf("after the first read: %v", err)
 	}
-	c.cfg.Memory = memory.New(memory.CoveredMin, nil)
-	c.cfg.Memory.Measure(func() int64 { return memory.CoveredMin }, func() {})
-	if err := same.withReadTurn(false, read); explain(err).status != http.StatusServiceUnavailable {
-		t.Errorf("without free memory: %v", err)
-	}
 }
 
 func TestPersonHasFewListingsAtATime(t *testing.T) {

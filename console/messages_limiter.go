@@ -56,8 +56,7 @@ func (v *pageRequest) withReadTurn(search bool, fn func() error) error {
 	ctx, stop := context.WithTimeout(v.ctx, messageTurnTimeout)
 	defer stop()
 	person, err := v.person(), errNoTurn
-	inRoom := func() { err = v.console.cfg.Memory.WithRoom(readBytes, fn) }
-	read := func() { v.console.messages.reads.Do(ctx, person, inRoom) }
+	read := func() { v.console.messages.reads.Do(ctx, person, func() { err = fn() }) }
 	if search {
 		v.console.messages.own.Do(ctx, person, func() { v.console.messages.searches.Do(ctx, person, read) })
 	} else {

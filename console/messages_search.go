@@ -86,6 +86,7 @@ func (m *messageReader) read(q browse.Query, use func(*browse.Page) error) error
 				m.filter = nil
 			}
 		}()
+		q.NoRoom = m.v.console.cfg.Memory.CheckRoom(readBytes)
 		if q.Budget = browseBudget; m.q.Searches() {
 			q.Budget, q.Match = searchBudget, m.match
 		}

@@ -379,6 +379,28 @@ func TestHugeBatches(t *testing.T) {
 	}
 }
 
+// Each read needed room for the largest batch, so a busy broker showed no record for minutes.
+func TestSmallBatchesNeedNoRoom(t *testing.T) {
+	noRoom := errors.New("no room")
+	for _, codec := range []record.Codec{record.None, record.LZ4} {
+		l := newLog(1)
+		for ms := range int64(4) {
+			l.add(0, record.Builder{Codec: codec}, Plain, make([]byte, smallBytesMax/4), nil, ms)
+		}
+		l.add(0, record.Builder{Codec: codec}, Plain, make([]byte, smallBytesMax), nil, 4)
+		q := Query{Limit: 10, Budget: testwait.Max, NoRoom: noRoom}
+		page := read(t, l, q)
+		if offsets(page) != "0:0 0:1 0:2" || !page.Full || len(page.Failed) > 0 {
+			t.Errorf("%v: the first page has %s, and %v", codec, offsets(page), page.Failed)
+		}
+		q.Cursor = page.Next
+		page, _ = Read(t.Context(), l, q)
+		if offsets(page) != "0:3" || page.Failed[0] != noRoom || page.Next[0] != 4 {
+			t.Errorf("%v: the second page has %s, %v, and ends at %v", codec, offsets(page), page.Failed, page.Next)
+		}
+	}
+}
+
 func TestPageOfManyPartitionsTakesFewRequests(t *testing.T) {
 	for _, backward := range []bool{false, true} {
 		l := newLog(500)

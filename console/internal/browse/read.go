@@ -61,6 +61,9 @@ const AllPartitions = -1
 // pageBytesMax limits the records of a page, apart from the first.
 const pageBytesMax = 16 << 20
 
+// smallBytesMax limits a page and a decompressed batch if Query.NoRoom is set.
+const smallBytesMax = 2 << 20
+
 // Query says what to read.
 type Query struct {
 	Partition int32
@@ -89,6 +92,9 @@ type Query struct {
 	// all their records. It counts from offset on, or downward from the one below it for a backward
 	// read. Its time does not count toward Budget, so it needs a limit of its own.
 	Skip func(partition int32, offset int64, backward bool) int64
+	// NoRoom, if set, says that memory is short. The page then has about 2 MiB at most, and a partition
+	// fails with this error at a larger batch.
+	NoRoom error
 }
 
 // Page is the result of a Read.
@@ -309,6 +315,12 @@ func (r *pageReader) step(ctx context.Context, p *partition) (err error) {
 		if b.Control() || b.RecordCount() == 0 || b.state == Aborted && !r.Uncommitted {
 			continue
 		}
+		if r.NoRoom != nil && (len(b.Batch) > smallBytesMax || errors.Is(r.reader.Reset(b.Batch, smallBytesMax), record.ErrLarge)) {
+			if !r.offer(p, waiting) {
+				return nil
+			}
+			return r.NoRoom
+		}
 		for more := true; more; {
 			var records []Record
 			records, more = p.chunk(&r.reader, b, r.Backward)
@@ -409,7 +421,7 @@ func (r *pageReader) insert(rec Record) {
 	records := r.page.Records
 	at := sort.Search(len(records), func(i int) bool { return records[i].rank > rec.rank })
 	records, r.bytes = slices.Insert(records, at, rec), r.bytes+rec.memory()
-	for len(records) > r.Limit || len(records) > 1 && r.bytes > pageBytesMax {
+	for len(records) > r.Limit || len(records) > 1 && (r.bytes > pageBytesMax || r.NoRoom != nil && r.bytes > smallBytesMax) {
 		out := &records[len(records)-1]
 		p := r.parts[out.Partition]
 		if p.closed, r.page.Full = true, true; r.Backward {

@@ -101,7 +101,7 @@ func (b *Budget) shed() {
 	}
 }
 
-// ErrExhausted means that Optional or WithRoom has refused or ended work.
+// ErrExhausted means that Optional or CheckRoom has refused or ended work.
 var ErrExhausted = errors.New("the broker's memory is exhausted: try again later, or raise its setting memory")
 
 // Optional runs large work that no producer or consumer needs. The work does not start while memory

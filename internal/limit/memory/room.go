@@ -19,12 +19,12 @@ func (b *Budget) HasRoom(bytes int64) bool {
 	return ok
 }
 
-// WithRoom runs work if HasRoom is true, and otherwise returns ErrExhausted.
-func (b *Budget) WithRoom(bytes int64, work func() error) error {
+// CheckRoom returns ErrExhausted unless HasRoom is true.
+func (b *Budget) CheckRoom(bytes int64) error {
 	if !b.HasRoom(bytes) {
 		return ErrExhausted
 	}
-	return work()
+	return nil
 }
 
 // Claim is HasRoom for work that allocates gradually. Other callers do not get the same room until
