@@ -188,10 +188,10 @@ func (l *messageList) link(page *browse.Page) {
 		l.Start = q.url(path)
 	}
 	if q.Follow {
-		// A partition that has failed keeps its earlier place.
+		// A partition that has failed keeps its earlier place, unless that would repeat shown records.
 		since := slices.Clone(page.Origin)
 		for i, offset := range q.read.Floor[:min(len(q.read.Floor), len(since))] {
-			if since[i] == browse.Unknown {
+			if page.Failed[int32(i)] != nil && page.Next[i] == page.Origin[i] {
 				since[i] = offset
 			}
 		}

@@ -26,7 +26,7 @@ func (m *messageReader) readWithTable(q browse.Query) (browse.Page, error) {
 		left -= time.Since(began)
 	}
 	var index *sql.Index
-	if !m.q.withoutTable && !m.withoutTable && !m.q.Follow {
+	if !m.q.withoutTable && !m.withoutTable && !m.q.Follow && q.NoRoom == nil {
 		timed(func(ctx context.Context) { index = m.openIndex(ctx) })
 	}
 	if index != nil {

@@ -398,6 +398,10 @@ func TestSmallBatchesNeedNoRoom(t *testing.T) {
 		if offsets(page) != "0:3" || page.Failed[0] != noRoom || page.Next[0] != 4 {
 			t.Errorf("%v: the second page has %s, %v, and ends at %v", codec, offsets(page), page.Failed, page.Next)
 		}
+		q.Limit = 1
+		if page, _ = Read(t.Context(), l, q); offsets(page) != "0:3" || len(page.Failed) > 0 {
+			t.Errorf("%v: a page that ends before the large batch has %s, and %v", codec, offsets(page), page.Failed)
+		}
 	}
 }
 

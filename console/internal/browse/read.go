@@ -316,8 +316,8 @@ func (r *pageReader) step(ctx context.Context, p *partition) (err error) {
 			continue
 		}
 		if r.NoRoom != nil && (len(b.Batch) > smallBytesMax || errors.Is(r.reader.Reset(b.Batch, smallBytesMax), record.ErrLarge)) {
-			if !r.offer(p, waiting) {
-				return nil
+			if !r.offer(p, waiting) || !r.open(p) {
+				return nil // the page does not need this batch
 			}
 			return r.NoRoom
 		}
