@@ -24,6 +24,7 @@ func (c *core) restoreConsumers(g *group, now time.Time, l loadedConsumers) {
 	if r := l[recordKey{kind: targetEpochKey}]; r != nil {
 		s.targetEpoch = r.epoch
 	}
+	s.hashPending = s.epoch > s.targetEpoch
 	var members []*consumer
 	for k, r := range l {
 		if k.kind == memberKey {

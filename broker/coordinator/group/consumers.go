@@ -39,7 +39,7 @@ type consumers struct {
 	// topics it was computed.
 	hash uint64
 	seen uint64
-	// hashPending: members have left, and the new epoch has neither a hash nor targets yet.
+	// hashPending: the epoch has no targets yet, and the hash may be that of an earlier one.
 	hashPending bool
 }
 

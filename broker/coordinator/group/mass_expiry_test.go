@@ -65,4 +65,11 @@ func TestMassExpiryLetsRequestsIn(t *testing.T) {
 	if members() != groups || topics.read > 0 {
 		t.Errorf("%d members remain, want %d; the racks of %d partitions were read", members(), groups, topics.read)
 	}
+	// Two joins and the expiry have raised the epoch. The new topic does not raise it again.
+	req := kmsg.NewPtrConsumerGroupHeartbeatRequest()
+	req.Version, req.Group, req.MemberID, req.MemberEpoch = 1, "0", "late", 2
+	reply, err := c.Do(t.Context(), Client{}, req)
+	if r := reply.(*kmsg.ConsumerGroupHeartbeatResponse); err != nil || r.MemberEpoch != 3 || r.Assignment == nil || len(r.Assignment.Topics) != 1 {
+		t.Errorf("the remaining member got %+v, %v; want the topic in epoch 3", r, err)
+	}
 }
