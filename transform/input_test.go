@@ -283,7 +283,11 @@ func TestParallelInputsNeedFreeMemory(t *testing.T) {
 	if err := read(time.Time{}); !errors.Is(err, errRoundOver) {
 		t.Errorf("the second input of a full broker: %v", err)
 	}
-	if err := read(time.Time{}); err != nil {
-		t.Errorf("the only input of a full broker: %v", err)
+	if first, err = c.readInput(t.Context(), 0, cluster.TopicRef{}, 0, 0, time.Time{}); err != nil {
+		t.Fatalf("the only input of a full broker: %v", err)
+	}
+	c.s.cfg.Memory.Measure(func() int64 { return memory.CoveredMin }, first.release)
+	if err := read(time.Now().Add(time.Hour)); err != nil {
+		t.Errorf("the second input of a full broker, in a long round: %v", err)
 	}
 }

@@ -233,7 +233,7 @@ func (b *Budget) Metrics() metrics.Collector {
 	return metrics.Collector{
 		metrics.Gauge("memory_limit_bytes", "The setting memory, which covers the broker and its child processes.", func() float64 { return float64(b.total) }),
 		metrics.Gauge("memory_used_bytes", "Resident memory of the broker and its child processes.", func() float64 { return float64(measure().resident) }),
-		metrics.Counter("memory_refusals_total", "Large reads and steps of work that were refused for lack of free memory.",
+		metrics.Counter("memory_refusals_total", "Large reads and steps of work that were refused, delayed or reduced for lack of free memory.",
 			func() float64 { return float64(b.refusals.Load()) }),
 		metrics.Counter("memory_defragment_seconds_total", "Time spent closing gaps in the heap. Groups and transactions can wait meanwhile.",
 			func() float64 { return time.Duration(b.movingTime.Load()).Seconds() }),
