@@ -291,3 +291,12 @@ func TestParallelInputsNeedFreeMemory(t *testing.T) {
 		t.Errorf("the second input of a full broker, in a long round: %v", err)
 	}
 }
+
+// Otherwise a transform on a full broker would never read again after one error.
+func TestFailedReadReleasesTheFirstInput(t *testing.T) {
+	c := &client{s: NewService()}
+	c.kafka.Send = (&logOf{t: t}).send
+	if _, err := c.readInput(t.Context(), 0, cluster.TopicRef{}, 0, 0, time.Time{}); err == nil || !c.firstInput.TryLock() {
+		t.Errorf("the read of an empty log returned %v, or has kept the lock", err)
+	}
+}
