@@ -73,3 +73,34 @@ func TestMassExpiryLetsRequestsIn(t *testing.T) {
 		t.Errorf("the remaining member got %+v, %v; want the topic in epoch 3", r, err)
 	}
 }
+
+// A topic grows while the coordinator moves. The member must get the new partition, and the epoch
+// must rise once, whether or not another member has just left.
+func TestLoadKeepsThePendingHash(t *testing.T) {
+	for _, members := range []int{1, 2} {
+		w := newWorld(t)
+		w.topic("t", 1)
+		g := &benchGroup{c: w.c, id: "g"}
+		beat := func(member string, epoch int32) (r *kmsg.ConsumerGroupHeartbeatResponse) {
+			req := kmsg.NewPtrConsumerGroupHeartbeatRequest()
+			req.Version, req.Group, req.MemberID, req.MemberEpoch = 1, g.id, member, epoch
+			w.c.Submit(Client{}, req, func(reply kmsg.Response) { r = reply.(*kmsg.ConsumerGroupHeartbeatResponse) })
+			w.settle()
+			return r
+		}
+		for i := range members {
+			g.welcome()
+			g.beat(i)
+			w.settle()
+		}
+		if members == 2 {
+			beat(g.ids[1], -1)
+		}
+		w.topic("t", 2)
+		w.open(0)
+		r, want := beat(g.ids[0], g.epoch[0]), int32(members+1)
+		if r.MemberEpoch != want || r.Assignment == nil || len(r.Assignment.Topics[0].Partitions) != 2 {
+			t.Errorf("%d members: got %+v, want both partitions in epoch %d", members, r, want)
+		}
+	}
+}
