@@ -11,11 +11,14 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
 
+	"tidewater/internal/limit/shrink"
 	"tidewater/internal/record"
 )
 
-// readsMax limits how many calls of ReadIndex wait in a group at a time.
-const readsMax = 1024
+// These limit how many calls of ReadIndex wait in a group at a time. Raft keeps the memory of the
+// largest number until the term ends, about 100 bytes for each, and clients can cause such calls in
+// all partitions.
+const readsMax, essentialReadsMax = 64, 1024
 
 // ConfState is the group's membership as applied here.
 func (g *Group) ConfState() raftpb.ConfState { return g.conf }
@@ -259,7 +262,7 @@ func (g *Group) ReadIndex(done func(record.Index, error)) {
 	case !g.lead.Leading:
 		done(0, g.notLeader())
 		return
-	case len(g.reads) >= readsMax:
+	case len(g.reads) >= essentialReadsMax, len(g.reads) >= readsMax && !g.essential:
 		done(0, fmt.Errorf("%w: group %s: %d wait for the leader's confirmation", ErrBusy, g.id, len(g.reads)))
 		return
 	case g.shard.cfg.Fault.StaleReads:
@@ -302,6 +305,7 @@ func (g *Group) tellReads() {
 		}
 		return ok
 	})
+	g.reads = shrink.Slice(g.reads)
 	// Answer only when g.reads is consistent: done may call ReadIndex again.
 	for _, r := range done {
 		r.done(record.Index(g.applied), nil)

@@ -7,6 +7,7 @@ import (
 
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/limit/rate"
+	"tidewater/internal/limit/shrink"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )
@@ -216,7 +217,7 @@ func (b *Budget) remove(owner *Partition, n int64) {
 		}
 		b.unref(r.of)
 	}
-	u.runs = slices.Delete(u.runs, 0, gone)
+	u.runs = shrink.Slice(slices.Delete(u.runs, 0, gone))
 	u.early += n
 }
 

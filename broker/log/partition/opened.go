@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"tidewater/internal/limit/shrink"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )
@@ -51,7 +52,7 @@ func (o *transactionStarts) end(producer int64, marker record.Offset, all *atomi
 		if n == 0 {
 			return // other partitions use all of it
 		}
-		o.ended = slices.Delete(o.ended, 0, (n+1)/2)
+		o.ended = shrink.Slice(slices.Delete(o.ended, 0, (n+1)/2))
 		all.Add(-int64(n+1) / 2)
 	}
 	o.ended = append(o.ended, endedTransaction{t, marker})
@@ -68,7 +69,7 @@ func (o *transactionStarts) clear(all *atomic.Int64) {
 // forgets those that ended before next.
 func (o *transactionStarts) at(next record.Offset, all *atomic.Int64) (list []logio.OpenTransaction) {
 	before := len(o.ended)
-	o.ended = slices.DeleteFunc(o.ended, func(t endedTransaction) bool { return t.marker < next })
+	o.ended = shrink.Slice(slices.DeleteFunc(o.ended, func(t endedTransaction) bool { return t.marker < next }))
 	all.Add(int64(len(o.ended) - before))
 	for _, t := range o.ended {
 		if t.FirstOffset < next {

@@ -18,6 +18,8 @@ import (
 type tail struct {
 	entries []tailEntry
 	written int // how many entries at the front are in segments
+	// forgotten is how many entries were removed from the front since forget last copied the rest.
+	forgotten int
 	// cachedBytes and pendingBytes are the sizes of the two parts.
 	cachedBytes, pendingBytes int64
 }
@@ -127,11 +129,11 @@ func (t *tail) forget(next record.Offset) int64 {
 	if n == 0 {
 		return 0
 	}
-	if n == len(t.entries) || cap(t.entries) > 4*(len(t.entries)-n) {
-		t.entries = slices.Clone(t.entries[n:]) // frees the room of the removed entries
+	if t.forgotten+cap(t.entries) > 4*(len(t.entries)-n) {
+		t.entries, t.forgotten = slices.Concat(t.entries[n:]), 0 // frees the room of the removed entries
 	} else {
 		clear(t.entries[:n])
-		t.entries = t.entries[n:]
+		t.entries, t.forgotten = t.entries[n:], t.forgotten+n
 	}
 	t.written -= n
 	t.cachedBytes -= size

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sort"
 
+	"tidewater/internal/limit/shrink"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )
@@ -105,6 +106,7 @@ func (t *transactions) commit(highWatermark record.Offset) {
 		}
 		return done
 	})
+	t.undecided = shrink.Slice(t.undecided)
 	slices.SortFunc(ended, func(a, b logio.AbortedTxn) int { return int(a.LastOffset - b.LastOffset) })
 	t.aborted = append(t.aborted, ended...)
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"sort"
 
+	"tidewater/internal/limit/shrink"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )
@@ -105,7 +106,7 @@ func (w *watchers) passed(o logio.Offsets) []*watcher {
 		}
 	}
 	clear((*w)[len(rest):])
-	*w = rest
+	*w = shrink.Slice(rest)
 	return out
 }
 
@@ -128,7 +129,7 @@ func (w *watchers) remove(x *watcher) {
 	last := (*w)[end]
 	(*w)[x.at], last.at = last, x.at // the last one fills the gap
 	(*w)[end], x.at = nil, -1
-	*w = (*w)[:end]
+	*w = shrink.Slice((*w)[:end])
 }
 
 func call(ws []*watcher) {

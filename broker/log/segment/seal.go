@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"slices"
 
 	"tidewater/internal/disk"
 	"tidewater/internal/record"
@@ -105,7 +106,9 @@ func (l *Log) RemoveBefore(next record.Offset) error {
 		n++
 	}
 	gone := l.sealed[:n]
-	l.sealed = l.sealed[n:]
+	if n > 0 {
+		l.sealed = slices.Concat(l.sealed[n:]) // the old array would keep the removed segments
+	}
 	for _, p := range gone {
 		delete(l.damaged, p.info.First)
 	}
