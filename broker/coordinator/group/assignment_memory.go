@@ -61,6 +61,9 @@ func (s *consumers) surplus() (n int) {
 // readTopicBytes is about the memory for an entry of consumers.reads.
 const readTopicBytes = 48
 
+// readBytes also counts the entry's key, which can be the string of a former subscription.
+func readBytes(topic string) int64 { return readTopicBytes + int64(len(topic)) }
+
 // addedBytes returns about how much memory the partitions take that a subscription adds to those
 // that the group reads already; g is nil for a new group. expression is a regular expression for
 // topics, or nil.
@@ -93,7 +96,10 @@ func (c *Config) addedBytes(cl Client, g *group, names []string, expression *str
 			added[name] = true
 		}
 	}
-	return matchBytes + readTopicBytes*int64(len(added)) + assignedBytes*int64(partitionsIn(c.Topics, added))
+	for topic := range added {
+		matchBytes += readBytes(topic)
+	}
+	return matchBytes + assignedBytes*int64(partitionsIn(c.Topics, added))
 }
 
 // partitionsIn returns how many partitions topics have together.

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"tidewater/internal/limit/shrink"
 )
 
 // classic is the state of a group with the classic protocol. Its members assign partitions
@@ -32,7 +34,7 @@ type classic struct {
 	// assigning is the last generation whose assignments were sent to the log, 0 for none.
 	assigning int32
 
-	deleted struct{ byID, instances, knows, pending int } // for deleteKey
+	deleted struct{ byID, instances, knows, pending int } // for shrink.DeleteKey
 }
 
 func newClassic(r *memoryBudget) *classic {
@@ -117,7 +119,7 @@ func (s *classic) expectID(id string, who payer, lapse time.Time) {
 // forgetID removes an id that was used or has expired.
 func (s *classic) forgetID(id string) {
 	if e := s.pending[id]; e != nil {
-		deleteKey(&s.pending, id, &s.deleted.pending)
+		shrink.DeleteKey(&s.pending, id, &s.deleted.pending)
 		s.memoryBudget.free(&e.charge)
 	}
 }
@@ -156,7 +158,7 @@ func (s *classic) tally(m *member, by int) {
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
 		if s.knows[name] += by; s.knows[name] == 0 {
-			deleteKey(&s.knows, name, &s.deleted.knows)
+			shrink.DeleteKey(&s.knows, name, &s.deleted.knows)
 		}
 	}
 }
@@ -170,10 +172,7 @@ func (s *classic) rename(m *member, id string) {
 
 // remove removes a member. If it was the leader, the oldest remaining member becomes leader.
 func (s *classic) remove(m *member) {
-	s.members = slices.DeleteFunc(s.members, func(o *member) bool { return o == m })
-	if cap(s.members) > 4*len(s.members) {
-		s.members = slices.Clone(s.members)
-	}
+	s.members = shrink.Slice(slices.DeleteFunc(s.members, func(o *member) bool { return o == m }))
 	s.tally(m, -1)
 	if len(s.members) > 0 { // the others will get its partitions
 		heir := s.members[0]
@@ -182,10 +181,10 @@ func (s *classic) remove(m *member) {
 	}
 	s.chargeStoredGeneration()
 	if s.byID[m.id] == m {
-		deleteKey(&s.byID, m.id, &s.deleted.byID)
+		shrink.DeleteKey(&s.byID, m.id, &s.deleted.byID)
 	}
 	if m.instance != nil && s.instances[*m.instance] == m {
-		deleteKey(&s.instances, *m.instance, &s.deleted.instances)
+		shrink.DeleteKey(&s.instances, *m.instance, &s.deleted.instances)
 	}
 	if s.leader == m.id {
 		s.leader = ""

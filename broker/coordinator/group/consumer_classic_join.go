@@ -1,6 +1,7 @@
 package group
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -25,8 +26,13 @@ func (s *consumerGroup) join(now time.Time, cl Client, w *waitingJoin) bool {
 	if s.g.consumers() != s {
 		return false
 	}
+	defer func() {
+		if len(s.g.touched) > 0 { // a refusal must not leave the records of the fence unwritten
+			s.c.persist(s.g, now, func(time.Time, int16) {})
+		}
+	}()
 	said, no := s.canJoin(req)
-	if no == nil {
+	if no = cmp.Or(no, s.c.checkWaiting(now, req.Group, req.MemberID)); no == nil {
 		no = s.checkSubscription(cl, req.MemberID, req.InstanceID, said.Topics, new(string))
 	}
 	if no == nil {
@@ -72,7 +78,7 @@ func (s *consumerGroup) answerJoin(now time.Time, m *consumer, w *waitingJoin) {
 	r := w.req.ResponseKind().(*kmsg.JoinGroupResponse)
 	protocolType := consumerProtocolType
 	r.Generation, r.MemberID, r.ProtocolType, r.Protocol = m.epoch, m.id, &protocolType, &m.classic.protocols[0].Name
-	s.c.persist(s.g, now, func(_ time.Time, code int16) {
+	s.c.persistAnswer(s.g, now, protocolBytes(w.req.Protocols), func(code int16) {
 		if code != 0 {
 			s.c.refuseJoin(w, w.req.MemberID, serverError(code))
 			return

@@ -60,6 +60,8 @@ func (s *consumerGroup) sync(now time.Time, w *waitingSync) {
 	case s.epoch > m.epoch && m.state != memberUnrevoked:
 		s.expectJoin(now, m)
 		code = kerr.RebalanceInProgress.Code
+	case s.c.checkWaiting(now, req.Group, req.MemberID) != nil:
+		code = kerr.RebalanceInProgress.Code // not all clients retry the code of checkWaiting here
 	}
 	if code != 0 {
 		s.c.refuseSync(w, code)
@@ -70,7 +72,7 @@ func (s *consumerGroup) sync(now time.Time, w *waitingSync) {
 	r := req.ResponseKind().(*kmsg.SyncGroupResponse)
 	protocolType := consumerProtocolType
 	r.ProtocolType, r.Protocol, r.MemberAssignment = &protocolType, &m.classic.protocols[0].Name, s.c.assignmentFor(m)
-	s.c.persist(s.g, now, func(_ time.Time, code int16) {
+	s.c.persistAnswer(s.g, now, int64(cap(r.MemberAssignment)), func(code int16) {
 		if code != 0 {
 			s.c.refuseSync(w, serverError(code))
 			return

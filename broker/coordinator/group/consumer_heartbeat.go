@@ -50,6 +50,9 @@ func (c *core) beat(now time.Time, cl Client, req *kmsg.ConsumerGroupHeartbeatRe
 		c.answer(reply, r)
 	}
 	no := c.checkBeat(cl, req)
+	if no == nil && req.MemberEpoch >= joining { // a member that leaves does not retry
+		no = c.checkWaiting(now, req.Group, req.MemberID)
+	}
 	if no == nil {
 		no = c.hasRoom(cl, req.Group, req.MemberID, req.InstanceID, c.beatBytes(cl, req))
 	}
@@ -71,7 +74,13 @@ func (c *core) beat(now time.Time, cl Client, req *kmsg.ConsumerGroupHeartbeatRe
 		}
 		return
 	}
-	c.persist(s.g, now, func(_ time.Time, code int16) { done(refusalOf(code)) })
+	bytes := 0
+	if r.Assignment != nil {
+		for _, t := range r.Assignment.Topics {
+			bytes += answerTopicBytes + 4*cap(t.Partitions)
+		}
+	}
+	c.persistAnswer(s.g, now, int64(bytes), func(code int16) { done(refusalOf(code)) })
 }
 
 // checkBeat checks the fields that do not depend on the group. The messages are Kafka's where Kafka

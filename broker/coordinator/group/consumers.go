@@ -3,6 +3,8 @@ package group
 import (
 	"slices"
 	"time"
+
+	"tidewater/internal/limit/shrink"
 )
 
 // The states of a group of the consumer protocol, in addition to Empty, Stable and Dead.
@@ -30,10 +32,11 @@ type consumers struct {
 	owners       map[ref]*consumer    // including partitions that still have to be given up
 	reads        map[string]int       // how many members name a topic
 	named        int                  // the sum of reads
+	readsBytes   int64                // the sum of readBytes
 	readsCharge  memoryCharge         // of reads
 	patterns     map[string]*pattern  // regular expressions that members name
 
-	deleted struct{ members, instances, owners, reads, patterns int } // for deleteKey
+	deleted struct{ members, instances, owners, reads, patterns int } // for shrink.DeleteKey
 
 	// hash is that of the topics that are read. seen says from which version of the cluster's
 	// topics it was computed.
@@ -77,9 +80,9 @@ func (s *consumers) remove(m *consumer) {
 	s.disown(m)
 	s.subscribe(m, -1)
 	s.memoryBudget.free(&m.charge)
-	deleteKey(&s.members, m.id, &s.deleted.members)
+	shrink.DeleteKey(&s.members, m.id, &s.deleted.members)
 	if m.instance != nil && s.instances[*m.instance] == m {
-		deleteKey(&s.instances, *m.instance, &s.deleted.instances)
+		shrink.DeleteKey(&s.instances, *m.instance, &s.deleted.instances)
 	}
 }
 
@@ -87,16 +90,18 @@ func (s *consumers) remove(m *consumer) {
 func (s *consumers) subscribe(m *consumer, by int) {
 	s.named += by * len(m.topics)
 	for _, t := range m.topics {
+		had := len(s.reads)
 		if s.reads[t] += by; s.reads[t] == 0 {
-			deleteKey(&s.reads, t, &s.deleted.reads)
+			shrink.DeleteKey(&s.reads, t, &s.deleted.reads)
 		}
+		s.readsBytes += int64(len(s.reads)-had) * readBytes(t)
 	}
 	if len(m.topics) > 0 {
 		who := s.readsCharge.payer
 		if by > 0 {
 			who = m.client.payer()
 		}
-		s.memoryBudget.set(&s.readsCharge, who, readTopicBytes*int64(len(s.reads)))
+		s.memoryBudget.set(&s.readsCharge, who, s.readsBytes)
 	}
 	if m.regex == "" {
 		return
@@ -108,7 +113,7 @@ func (s *consumers) subscribe(m *consumer, by int) {
 	}
 	if p.members += by; p.members == 0 {
 		s.memoryBudget.free(&p.charge)
-		deleteKey(&s.patterns, m.regex, &s.deleted.patterns)
+		shrink.DeleteKey(&s.patterns, m.regex, &s.deleted.patterns)
 	}
 }
 
@@ -127,7 +132,7 @@ func (s *consumers) disown(m *consumer) {
 	for _, held := range [][]ownedPartition{m.held, m.revoking} {
 		for _, h := range held {
 			if s.owners[h.ref] == m {
-				deleteKey(&s.owners, h.ref, &s.deleted.owners)
+				shrink.DeleteKey(&s.owners, h.ref, &s.deleted.owners)
 			}
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"tidewater/broker/coordinator"
+	"tidewater/internal/limit/shrink"
 )
 
 // state is a group's, under Kafka's names.
@@ -53,7 +54,7 @@ type group struct {
 	// unstable counts the offsets by place that open transactions have committed,
 	// or are about to.
 	unstable map[topicPartition]int
-	deleted  struct{ offsets, committing, unstable int } // for deleteKey
+	deleted  struct{ offsets, committing, unstable int } // for shrink.DeleteKey
 
 	coordinator.Alarm
 }
@@ -113,6 +114,6 @@ func (g *group) places() []topicPartition {
 // committed: a record of a place is through, or failed.
 func (g *group) committed(p topicPartition) {
 	if g.committing[p]--; g.committing[p] == 0 {
-		deleteKey(&g.committing, p, &g.deleted.committing)
+		shrink.DeleteKey(&g.committing, p, &g.deleted.committing)
 	}
 }

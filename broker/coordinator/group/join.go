@@ -66,6 +66,7 @@ func (c *core) join(now time.Time, cl Client, req *kmsg.JoinGroupRequest, reply 
 		g = c.newGroup(req.Group, cl.payer(), now)
 		defer c.dropUnused(g)
 	}
+	req.Group = g.id // the request can outlast its connection, and counts only as its member
 	// A group of the consumer protocol accepts members that still speak the classic one.
 	// consumerGroup.join returns false if the group has become a classic group instead (migrate.go).
 	if s := g.consumers(); s != nil && g.state != dead && s.join(now, cl, w) {

@@ -173,20 +173,6 @@ func TestHeartbeatMatchesOneExpressionWithoutTheLock(t *testing.T) {
 	}
 }
 
-func TestMapIsReplacedAfterItShrinks(t *testing.T) {
-	m, deleted := map[int]int{}, 0
-	for i := range 100 {
-		m[i] = i
-	}
-	large := reflect.ValueOf(m)
-	for i := range 99 {
-		deleteKey(&m, i, &deleted)
-	}
-	if len(m) != 1 || m[99] != 99 || reflect.ValueOf(m).Pointer() == large.Pointer() {
-		t.Errorf("the map is wrong, or still the large one: %v", m)
-	}
-}
-
 func TestOpenTransactionShrinksWithItsOffsets(t *testing.T) {
 	var open openOffsets
 	g := newGroup(&core{}, "g", payer{}, time.UnixMilli(0))

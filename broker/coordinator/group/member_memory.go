@@ -1,7 +1,6 @@
 package group
 
 import (
-	"maps"
 	"net/netip"
 	"strings"
 	"sync"
@@ -12,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/internal/limit/fair"
+	"tidewater/internal/limit/shrink"
 )
 
 // memoryBudget bounds what the members of all groups on this broker keep in its memory: their ids,
@@ -32,7 +32,8 @@ type memoryBudget struct {
 
 	mu sync.Mutex
 	// warned is when the last warning was logged that there is none left.
-	warned time.Time
+	warned  time.Time
+	waiting map[fair.Owner]int64 // see waiting_answers.go
 }
 
 // memoryCharge is what one member takes of the room.
@@ -150,7 +151,7 @@ func (g *group) keep(p topicPartition, o offset) {
 // discard removes a committed offset.
 func (g *group) discard(p topicPartition) {
 	if have, known := g.offsets[p]; known {
-		deleteKey(&g.offsets, p, &g.deleted.offsets)
+		shrink.DeleteKey(&g.offsets, p, &g.deleted.offsets)
 		g.storage.set(&g.stored, g.stored.payer, g.stored.bytes-offsetBytes(g.id, p, have))
 	}
 }
@@ -244,22 +245,10 @@ func (c *core) hasRoom(cl Client, groupID, memberID string, instance *string, sa
 var errBudgetExceeded = refuse(kerr.GroupMaxSizeReached, "The members of all groups take more than their share of the broker's memory. "+
 	"Subscribe to fewer topics, or stop members that are not needed.")
 
-// deleteKey deletes a key, and replaces the map with a smaller one after many deletions, which it
-// counts in deleted. A Go map keeps the memory of its largest size, and no budget counts that.
-func deleteKey[K comparable, V any](m *map[K]V, key K, deleted *int) {
-	const smallMap = 8 // a map with fewer entries is not smaller
-	delete(*m, key)
-	if *deleted++; *deleted > len(*m)+smallMap {
-		smaller := make(map[K]V, len(*m))
-		maps.Copy(smaller, *m)
-		*m, *deleted = smaller, 0
-	}
-}
-
-// deleteInnerKey is deleteKey for a map inside another. It also removes an empty inner map.
+// deleteInnerKey is shrink.DeleteKey for a map inside another. It also removes an empty inner map.
 func deleteInnerKey[O, K comparable, V any, M ~map[K]V](all map[O]M, outer O, key K, deleted map[O]int) {
 	inner, count := map[K]V(all[outer]), deleted[outer]
-	if deleteKey(&inner, key, &count); len(inner) > 0 {
+	if shrink.DeleteKey(&inner, key, &count); len(inner) > 0 {
 		all[outer], deleted[outer] = inner, count
 		return
 	}

@@ -57,7 +57,11 @@ func (w *world) checkRoom() {
 				}
 			}
 			if s := g.consumers(); s != nil {
-				add("topics of", g.id, s.readsCharge.payer, s.readsCharge, readTopicBytes*int64(len(s.reads)))
+				var reads int64
+				for topic := range s.reads {
+					reads += readBytes(topic)
+				}
+				add("topics of", g.id, s.readsCharge.payer, s.readsCharge, reads)
 				for e, p := range s.patterns {
 					add("pattern", e, p.charge.payer, p.charge, size(p.topics...))
 				}

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"tidewater/internal/limit/fair"
+	"tidewater/internal/limit/shrink"
 	"tidewater/internal/record"
 )
 
@@ -24,7 +25,7 @@ type openOffsets struct {
 // not pass over all transactions.
 type producerIndex struct {
 	of      map[groupPartition][]int64 // sorted
-	deleted int                        // for deleteKey
+	deleted int                        // for shrink.DeleteKey
 }
 
 func (x *producerIndex) add(at groupPartition, producer int64) {
@@ -41,13 +42,10 @@ func (x *producerIndex) remove(at groupPartition, producer int64) {
 	if i, found := slices.BinarySearch(list, producer); found {
 		list = slices.Delete(list, i, i+1)
 	}
-	switch {
-	case len(list) == 0:
-		deleteKey(&x.of, at, &x.deleted)
-	case cap(list) > 4*len(list):
-		x.of[at] = slices.Clone(list)
-	default:
-		x.of[at] = list
+	if len(list) == 0 {
+		shrink.DeleteKey(&x.of, at, &x.deleted)
+	} else {
+		x.of[at] = shrink.Slice(list)
 	}
 }
 
@@ -55,7 +53,7 @@ func (x *producerIndex) remove(at groupPartition, producer int64) {
 func (x *producerIndex) removeAll(at groupPartition) []int64 {
 	list, found := x.of[at]
 	if found {
-		deleteKey(&x.of, at, &x.deleted)
+		shrink.DeleteKey(&x.of, at, &x.deleted)
 	}
 	return list
 }

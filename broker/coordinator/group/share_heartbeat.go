@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"tidewater/internal/limit/shrink"
 	"tidewater/internal/record"
 )
 
@@ -24,6 +25,9 @@ func (c *core) shareBeat(now time.Time, cl Client, req *kmsg.ShareGroupHeartbeat
 		c.answer(reply, r)
 	}
 	no := c.checkShareBeat(req)
+	if no == nil && req.MemberEpoch >= joining { // a member that leaves does not retry
+		no = c.checkWaiting(now, req.GroupID, req.MemberID)
+	}
 	if no == nil {
 		no = c.hasRoom(cl, req.GroupID, req.MemberID, nil, c.shareBeatBytes(cl, req))
 	}
@@ -40,7 +44,13 @@ func (c *core) shareBeat(now time.Time, cl Client, req *kmsg.ShareGroupHeartbeat
 		done(no)
 		return
 	}
-	c.persist(s.g, now, func(_ time.Time, code int16) { done(refusalOf(code)) })
+	bytes := 0
+	if r.Assignment != nil {
+		for _, t := range r.Assignment.TopicPartitions {
+			bytes += answerTopicBytes + 4*cap(t.Partitions)
+		}
+	}
+	c.persistAnswer(s.g, now, int64(bytes), func(code int16) { done(refusalOf(code)) })
 }
 
 func (c *core) checkShareBeat(req *kmsg.ShareGroupHeartbeatRequest) *refusal {
@@ -207,7 +217,7 @@ func (s *shareGroup) fence(now time.Time, gone ...*shareMember) {
 		return
 	}
 	for _, m := range gone {
-		deleteKey(&s.members, m.id, &s.deletedMembers)
+		shrink.DeleteKey(&s.members, m.id, &s.deletedMembers)
 		s.g.memoryBudget.free(&m.charge)
 		s.touchMember(m.id)
 	}

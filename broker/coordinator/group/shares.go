@@ -22,7 +22,7 @@ type shares struct {
 	kept        map[ref]*share.State
 	past        map[ref]bool // partitions whose state is from before a restore (lower)
 
-	deletedMembers int // for deleteKey
+	deletedMembers int // for shrink.DeleteKey
 
 	// hash is that of the topics that are read, seen the version of the cluster's topics from which it
 	// was computed.

@@ -49,7 +49,7 @@ type streams struct {
 	shutdown    string
 	description description
 
-	deletedMembers int // for deleteKey
+	deletedMembers int // for shrink.DeleteKey
 }
 
 // newStreams returns a state without members. endpoints begins with the time. So after a change of

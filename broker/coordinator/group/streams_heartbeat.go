@@ -9,6 +9,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"tidewater/internal/limit/shrink"
 )
 
 // StreamsAnswer answers a StreamsGroupHeartbeat. Missing are internal topics that the application
@@ -422,7 +424,7 @@ func (s *streamsGroup) fence(now time.Time, gone ...*streamsMember) {
 		return
 	}
 	for _, m := range gone {
-		deleteKey(&s.members, m.id, &s.deletedMembers)
+		shrink.DeleteKey(&s.members, m.id, &s.deletedMembers)
 		s.g.memoryBudget.free(&m.charge)
 		s.touchMember(m.id)
 		s.endpoints += int32(flag(m.endpoint != nil))

@@ -65,7 +65,7 @@ func (c *core) sync(now time.Time, req *kmsg.SyncGroupRequest, reply func(kmsg.R
 		if m.sync != nil { // the client repeats its request; only the newest one gets the assignment
 			c.refuseSync(m.sync, kerr.RebalanceInProgress.Code)
 		}
-		m.sync = w
+		m.sync, req.Group = w, s.g.id                        // as in join
 		if m.id == s.leader && s.assigning != s.generation { // the first write also answers a repeated request
 			s.assign(now, m.client.payer(), given)
 		}

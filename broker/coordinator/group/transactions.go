@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/broker/coordinator"
+	"tidewater/internal/limit/shrink"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 	"tidewater/security/auth"
@@ -49,7 +50,7 @@ func (o offset) newer(than offset) bool { return o.at > than.at }
 // unsettle changes the number of open transactional offsets for a partition.
 func (g *group) unsettle(p topicPartition, by int) {
 	if g.unstable[p] += by; g.unstable[p] <= 0 {
-		deleteKey(&g.unstable, p, &g.deleted.unstable)
+		shrink.DeleteKey(&g.unstable, p, &g.deleted.unstable)
 	}
 }
 
