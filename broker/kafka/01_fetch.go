@@ -73,6 +73,7 @@ const (
 // fetch is the Fetch that a connection answers at the moment. Its writer reuses it.
 type fetch struct {
 	session     *fetchSession // nil without a session
+	nextEpoch   int32         // of session, when the Fetch began
 	wantSession bool
 	parts       []fetchedPartition
 	listed      map[fetchKey]int // the index in parts of each partition, for a request without a session
@@ -234,7 +235,7 @@ func (c *conn) reserveParts(ctx context.Context, m *kmsg.FetchRequest) bool {
 	held := &c.fetch.partsMemory
 	for {
 		need := c.s.sessions.size(m) * fetchedBytes
-		if need <= max(2*held.bytes, ownBytes) {
+		if c.fetch.hasReserved(need) {
 			return true
 		}
 		held.release() // two Fetches must not wait for each other
@@ -244,6 +245,9 @@ func (c *conn) reserveParts(ctx context.Context, m *kmsg.FetchRequest) bool {
 		*held = memoryCharge{&c.memory.partitions, need}
 	}
 }
+
+// hasReserved reports whether the reservation is enough for partitions that need so many bytes.
+func (f *fetch) hasReserved(bytes int) bool { return bytes <= max(2*f.partsMemory.bytes, ownBytes) }
 
 // within returns how many of n bytes the partitions can fill. Memory that is reserved for nothing
 // keeps others waiting.
@@ -554,7 +558,7 @@ func (c *conn) clearFetch() {
 		f.parts, f.head, f.cuts, f.listed, f.answered = nil, nil, nil, nil, nil
 		f.kept.release()
 	}
-	f.session, f.wantSession, f.failed, f.size, f.endpoints, f.cold = nil, false, false, 0, nil, coldFetch{}
+	f.session, f.wantSession, f.rack, f.failed, f.size, f.endpoints, f.cold = nil, false, "", false, 0, nil, coldFetch{}
 }
 
 // fetchKeptBytes limits the memory that a connection keeps between two Fetches.

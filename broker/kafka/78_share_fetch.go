@@ -46,6 +46,7 @@ func (s *Server) shareFetch(ctx context.Context, r *request, m *kmsg.ShareFetchR
 	var parts []record.PartitionID
 	if err == nil {
 		add, forget := sharedPartitions(m)
+		r.from.shared = true
 		r.from.inSessionTurn(func() { parts, err = s.cfg.Shares.Enter(member, m.ShareSessionEpoch, r.sharing(), add, forget) })
 	}
 	if resp.ErrorCode, resp.ErrorMessage = s.message(r, err); err != nil {
@@ -74,6 +75,14 @@ func (c *conn) inSessionTurn(change func()) {
 	turn := c.s.limits.sessions.Reserve(c.s.cutting, c.counted.Load().client, 1)
 	defer turn.Release()
 	change()
+}
+
+// leaveShareSessions ends the sessions of a closed connection. That passes over all
+// share-partitions, and a client can close thousands of connections at once.
+func (c *conn) leaveShareSessions() {
+	if c.shared {
+		c.inSessionTurn(func() { c.s.cfg.Shares.LeaveAll(c) })
+	}
 }
 
 // sharer finds out who asks for records of a share group, or acknowledges some.
@@ -263,7 +272,8 @@ func (f *shareFetch) run(ctx context.Context) {
 		for _, cancel := range cancels {
 			cancel()
 		}
-		if !more {
+		// Without a session, another round would open share-partitions that count for no user.
+		if !more || !s.cfg.Shares.HasSession(f.member) {
 			break
 		}
 		if woken > 0 {
@@ -272,7 +282,7 @@ func (f *shareFetch) run(ctx context.Context) {
 		r.from.awaitProcessor(ctx)
 	}
 	r.quotaUsage.take(quota.ConsumerBytes, float64(f.size))
-	conn.answered.reset()
+	conn.answered = nil // only a Fetch counts what its connection keeps
 	if conn.reader != nil {
 		conn.reader.EndFetch()
 	}

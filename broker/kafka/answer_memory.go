@@ -100,7 +100,7 @@ func (s *Server) adminBytes(x *exchange) int {
 // is encoded, an answer only refers to the state of groups or topics, and can repeat that many
 // times. It returns false if the connection must end.
 func (c *conn) awaitEncoding(ctx context.Context, x *exchange, resp kmsg.Response) bool {
-	if k := kmsg.Key(x.key); !x.api.grows && k != kmsg.JoinGroup && k != kmsg.SyncGroup && k != kmsg.DescribeConfigs {
+	if k := kmsg.Key(x.key); !x.api.grows && !answersMember(k) && k != kmsg.DescribeConfigs {
 		return true
 	}
 	const headerBytes = 9
@@ -121,6 +121,12 @@ func (c *conn) awaitEncoding(ctx context.Context, x *exchange, resp kmsg.Respons
 	return true
 }
 
+// answersMember reports whether an API sends a member its assignment, or all subscriptions. Such
+// requests wait for the log or for other members, so they take no turn to build their answer.
+func answersMember(k kmsg.Key) bool {
+	return k == kmsg.JoinGroup || k == kmsg.SyncGroup || k == kmsg.ConsumerGroupHeartbeat || k == kmsg.ShareGroupHeartbeat
+}
+
 // hasRoomFor reports whether an answer of n bytes may be built. If not, the connection must end.
 // The pool lets one answer of any size pass, and the last one may still be in memory as garbage.
 func (c *conn) hasRoomFor(x *exchange, n int) bool {
@@ -135,9 +141,8 @@ func (c *conn) hasRoomFor(x *exchange, n int) bool {
 // waitUnencoded is awaitAnswerMemory for an answer that is built already. The answer keeps state
 // that its group may drop meanwhile, so it counts as a part of its decoded request.
 func (c *conn) waitUnencoded(ctx context.Context, x *exchange, n int) bool {
-	// No turn limits how many answers to JoinGroup and SyncGroup wait. Their members join again.
-	pool, k := c.s.limits.decoded, kmsg.Key(x.key)
-	if (k == kmsg.JoinGroup || k == kmsg.SyncGroup) && pool.UsedBy(c.counted.Load().client) >= pool.Max() {
+	// No turn limits how many answers to members wait. They join again.
+	if pool := c.s.limits.decoded; answersMember(kmsg.Key(x.key)) && pool.UsedBy(c.counted.Load().client) >= pool.Max() {
 		c.s.lines.Warn(c.ip, "closed a connection because too many answers of its user wait for memory", "user", x.who.Principal, "api", x.api.name)
 		return false
 	}

@@ -39,6 +39,8 @@ type conn struct {
 	backlog *backlog
 	// commits finds the offset resets for the audit log. Only the writer uses it.
 	commits auditlog.Commits
+	// shared: the connection may have share sessions. Only the writer uses it.
+	shared bool
 
 	// The times at which the connection began to wait for its client or for a handler, in nanoseconds
 	// of the wall clock; 0 while it does not wait.
@@ -165,10 +167,9 @@ func (c *conn) leave() {
 // side or the server drains. Requests that wait are then answered with what there is.
 func (c *conn) serve() {
 	defer c.s.conns.exit(c)
+	defer c.dropBuffers()
 	defer c.closeColdReader()
-	if c.s.cfg.Shares != nil {
-		defer c.s.cfg.Shares.LeaveAll(c)
-	}
+	defer c.leaveShareSessions()
 	live, end := context.WithCancel(c.s.cutting)
 	defer end()
 	context.AfterFunc(live, c.endReader)
@@ -199,6 +200,13 @@ func (c *conn) serve() {
 		x.release(c)
 	}
 	reader.Wait()
+}
+
+// dropBuffers frees what the loops have kept between requests. No pool counts it after the
+// connection's end, but a stopped timer or a pending append can still refer to c.
+func (c *conn) dropBuffers() {
+	c.appending.decided, c.answering.decided, c.scratch, c.out = nil, nil, nil, nil
+	c.fetch, c.commits = fetch{}, auditlog.Commits{}
 }
 
 // stopReading makes the reader's current and next read fail.

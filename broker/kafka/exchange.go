@@ -83,11 +83,16 @@ type answer struct {
 	cut    bool        // end the connection
 }
 
+// keptClientIDBytesMax limits conn.clientID, which an idle connection keeps outside the pools.
+const keptClientIDBytesMax = 512
+
 // receive turns a frame into an exchange. For Produce, it also makes the appends, which keeps those
 // of one connection in order.
 func (c *conn) receive(ctx context.Context, f frame) (*exchange, error) {
 	h, body, err := c.s.parseHeader(f, c.clientID)
-	c.clientID = h.clientID
+	if len(h.clientID) <= keptClientIDBytesMax {
+		c.clientID = h.clientID
+	}
 	x := &exchange{request: request{header: h, clientHost: c.host, via: c.via, from: c, who: c.who, access: &c.answering}, bytes: f.bytes}
 	switch {
 	case errors.Is(err, errVersion) && h.key == int16(kmsg.ApiVersions):
@@ -103,10 +108,12 @@ func (c *conn) receive(ctx context.Context, f frame) (*exchange, error) {
 		if x.produce, err = walkProduce(h.version, body); err != nil {
 			return nil, fmt.Errorf("%w: body of Produce v%d", err, h.version)
 		}
-		if n := len(x.produce.parts); n > namedFew { // each may get an error, which takes memory in the answer
-			x.decoded, err = c.holdDecoded(ctx, n*producedBytes)
+		// Each part may get an error, which takes memory in the answer. A long id is a large copy.
+		n := len(x.produce.parts)
+		if extra := (n + len(x.produce.transactionalID)/producedBytes) * producedBytes; n > namedFew {
+			x.decoded, err = c.holdDecoded(ctx, extra)
 		} else {
-			err = c.admitExtra(n * producedBytes)
+			err = c.admitExtra(extra)
 		}
 		if err != nil {
 			return nil, err

@@ -139,6 +139,8 @@ func (c *fetchSessions) begin(m *kmsg.FetchRequest, f *fetch, user string, now t
 		return refuse(kerr.InvalidFetchSessionEpoch, "fetch session epoch does not match")
 	case s.byIDs != (m.Version >= fetchIDsMin):
 		return refuse(kerr.FetchSessionTopicIDError, "a fetch session cannot mix topic names and topic IDs")
+	case !f.hasReserved((len(s.order) + countFetched(m)) * fetchedBytes):
+		return refuse(kerr.InvalidFetchSessionEpoch, "another request has changed the fetch session meanwhile")
 	}
 	if longNames(m) {
 		c.remove(s)
@@ -152,7 +154,7 @@ func (c *fetchSessions) begin(m *kmsg.FetchRequest, f *fetch, user string, now t
 		return refuse(kerr.FetchSessionIDNotFound, "the limit of fetch sessions is reached")
 	}
 	s.epoch = nextSessionEpoch(s.epoch)
-	f.session, f.parts = s, slices.Grow(f.parts, len(s.order))
+	f.session, f.nextEpoch, f.parts = s, s.epoch, slices.Grow(f.parts, len(s.order))
 	for _, p := range s.order {
 		f.add(p.partitionRequest, p)
 	}
@@ -237,6 +239,7 @@ func (c *fetchSessions) remove(s *fetchSession) {
 	delete(c.byID, s.id)
 	c.byUse.Remove(s.place)
 	c.count(s, -1, -len(s.parts))
+	s.parts, s.order = nil, nil // a waiting Fetch keeps s, which may have grown since its reservation
 }
 
 // defragment moves the topic names to new memory (memory.Budget.OnFragmented).
@@ -285,7 +288,8 @@ func (c *fetchSessions) end(f *fetch) {
 		p.remembered.answered = p.size > 0
 		moved = moved || p.size > 0
 	}
-	if moved {
+	// After a later request, the session can be far larger than this Fetch has reserved.
+	if moved && f.session.epoch == f.nextEpoch {
 		slices.SortStableFunc(f.session.order, func(a, b *sessionPart) int { return btoi(a.answered) - btoi(b.answered) })
 		for _, p := range f.session.order {
 			p.answered = false

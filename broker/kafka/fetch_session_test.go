@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"runtime"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -95,7 +96,7 @@ func TestPartitionsOfFetchSessionsAreSharedOut(t *testing.T) {
 	if c.begin(more, &fetch{}, "User:eve", now) == nil {
 		t.Error("another user can use the session")
 	}
-	if err := c.begin(more, &fetch{}, "", now); err != nil || c.partitions > 100 {
+	if err := c.begin(more, &fetch{partsMemory: memoryCharge{bytes: 11 * fetchedBytes}}, "", now); err != nil || c.partitions > 100 {
 		t.Errorf("the other client's session does not grow: %v; there are %d partitions", err, c.partitions)
 	}
 }
@@ -220,5 +221,63 @@ func TestDefragmentFreesTheNamesInSessions(t *testing.T) {
 	}
 	if _, f := fetchFrom(id, 2, "a"); len(f.parts) != 2 {
 		t.Errorf("the session has %d partitions, want 2", len(f.parts))
+	}
+}
+
+// sessionFetch begins a Fetch of so many partitions of "t". The Fetch has reserved their memory.
+func sessionFetch(c *fetchSessions, id, epoch int32, partitions int) (*kmsg.FetchRequest, *fetch, error) {
+	req, f := fetchOf(11, "t", record.TopicID{}, 0), new(fetch)
+	for n := range int32(partitions - 1) {
+		req.Topics[0].Partitions = append(req.Topics[0].Partitions, kmsg.FetchRequestTopicPartition{Partition: n + 1})
+	}
+	req.SessionID, req.SessionEpoch, f.partsMemory.bytes = id, epoch, partitions*fetchedBytes
+	return req, f, c.begin(req, f, "", time.Time{})
+}
+
+// Several connections can use one session. It grows after their Fetches have reserved memory.
+func TestSmallFetchNeitherReadsNorKeepsASessionThatHasGrown(t *testing.T) {
+	c := newFetchSessions(1, 100_000)
+	req, f, _ := sessionFetch(c, 0, sessionEpochFirst, 1)
+	id := c.create(req, f, sessionOwnersOf(fair.Client{}, "connection"), time.Time{})
+	_, waiting, err := sessionFetch(c, id, 1, 1)
+	if _, _, grown := sessionFetch(c, id, 2, 10_000); err != nil || grown != nil {
+		t.Fatal(err, grown)
+	}
+	if _, late, err := sessionFetch(c, id, 3, 1); err == nil {
+		t.Errorf("a Fetch that has reserved for one partition gets %d", len(late.parts))
+	}
+	waiting.parts[0].size = 1
+	if c.end(waiting); waiting.session.order[0] != waiting.parts[0].remembered {
+		t.Error("the small Fetch has sorted the large session")
+	}
+	if _, _, err := sessionFetch(c, id, sessionEpochFinal, 1); err != nil || len(waiting.session.parts)+len(waiting.session.order) > 0 {
+		t.Errorf("the waiting Fetch keeps %d partitions of a closed session: %v", len(waiting.session.parts), err)
+	}
+}
+
+func TestIdleConnectionKeepsNoLongTextsOfItsLastFetch(t *testing.T) {
+	w := open(t, nil)
+	w.topic(t, "t", 1)
+	const connections = 100
+	long := strings.Repeat("x", math.MaxInt16)
+	liveBytes := func() int64 {
+		var m runtime.MemStats
+		runtime.GC()
+		runtime.GC() // the second collection empties each sync.Pool
+		runtime.ReadMemStats(&m)
+		return int64(m.HeapAlloc)
+	}
+	withTexts := func(text string) int64 {
+		before := liveBytes()
+		for range connections {
+			c, req := w.dial(t), fetchOf(11, "t", record.TopicID{}, 0)
+			req.Rack = text
+			c.send(kmsg.NewRequestFormatter(kmsg.FormatterClientID(text)).AppendRequest(nil, req, 1))
+			c.answer(1, req)
+		}
+		return (liveBytes() - before) / connections
+	}
+	if short, long := withTexts("x"), withTexts(long); long > short+16<<10 {
+		t.Errorf("a connection keeps %d bytes after long texts, and %d after short ones", long, short)
 	}
 }

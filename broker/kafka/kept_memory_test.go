@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"testing"
@@ -245,5 +246,17 @@ func TestFullLimitSparesAModestUserWithManyConnections(t *testing.T) {
 	}
 	if err := holding("greedy", 100).admitExtra(1 << 20); !errors.Is(err, errOverload) {
 		t.Errorf("the greedy user gets %v", err)
+	}
+}
+
+// A timer or an append can refer to a connection for a minute after its end.
+func TestEndedConnectionKeepsNoBuffers(t *testing.T) {
+	cfg := newWorld(newFakeCluster()).config()
+	client, socket := net.Pipe()
+	c := entered(newServer(cfg.withDefaults()), socket)
+	c.answering.decided, c.scratch, c.fetch.head = map[accessCheck]bool{{}: true}, make([]byte, 1), make([]byte, 1)
+	client.Close()
+	if c.serve(); c.answering.decided != nil || c.scratch != nil || c.fetch.head != nil {
+		t.Error("the connection keeps its decisions or buffers")
 	}
 }

@@ -147,6 +147,9 @@ func (a *shareAnswer) acknowledge(ctx context.Context, m share.Member, all []par
 	for i, one := range all {
 		p := a.part(one.PartitionID)
 		p.AcknowledgeErrorCode, p.AcknowledgeErrorMessage = a.s.message(a.r, errs[i])
+		if errs[i] != nil {
+			a.failed++ // a ShareFetch must not keep the messages while it waits
+		}
 	}
 }
 

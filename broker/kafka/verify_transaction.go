@@ -97,7 +97,8 @@ func (s *Server) verifyTransaction(ctx context.Context, c *TransactionCheck) {
 
 // askCoordinator sends a question of TransactionCheck.Request within the client's limit.
 func (s *Server) askCoordinator(ctx context.Context, client fair.Client, req *kmsg.AddPartitionsToTxnRequest) (*kmsg.AddPartitionsToTxnResponse, error) {
-	if n := len(req.Transactions[0].Topics); n > verifiedFew {
+	const idBytesPerPartition = 128 // the question waits with an encoded copy of the id
+	if n := len(req.Transactions[0].Topics) + len(req.Transactions[0].TransactionalID)/idBytesPerPartition; n > verifiedFew {
 		turn := s.limits.verifying.Reserve(ctx, client, int64(n))
 		if turn == nil {
 			return nil, fmt.Errorf("this user adds too many partitions to transactions at once: %w", ctx.Err())

@@ -11,8 +11,11 @@ import (
 // has none), modulo n. Kafka's tools reckon the same.
 func KeyedPartition(key string, n int32) int32 {
 	var h int32
-	for _, u := range utf16.Encode([]rune(key)) {
-		h = 31*h + int32(u)
+	var units [2]uint16
+	for _, r := range key {
+		for _, u := range utf16.AppendRune(units[:0], r) {
+			h = 31*h + int32(u)
+		}
 	}
 	switch {
 	case h == math.MinInt32:

@@ -2,7 +2,6 @@ package share
 
 import (
 	"errors"
-	"slices"
 	"sync"
 
 	"tidewater/internal/limit/fair"
@@ -84,13 +83,4 @@ func (l limits) reserve(runs int) bool {
 		l.charge.set(runs)
 	}
 	return fits
-}
-
-// shrunk returns a list, or a copy if most of its capacity is unused.
-func shrunk[T any](list []T) []T {
-	const unusedMax = 8
-	if cap(list) <= 2*len(list)+unusedMax {
-		return list
-	}
-	return slices.Concat(list) // an empty result of Clone may keep the array
 }

@@ -92,3 +92,20 @@ func TestLargeSessionTakesTurnsAndShrinks(t *testing.T) {
 		t.Errorf("one partition keeps the memory of %d", cap(e.parts))
 	}
 }
+
+// A ShareFetch can wait for minutes. It must not keep a window that counts no more.
+func TestForgottenSharePartitionWakesItsWaiters(t *testing.T) {
+	m, leader := newMemory(Reset{Earliest: true})
+	s := leader()
+	p := openShare(t, s, m)
+	before, after := make(chan struct{}, 1), make(chan struct{}, 1)
+	defer p.Listen(before)()
+	if len(before) > 0 {
+		t.Fatal("woken without a reason")
+	}
+	s.drop(p)
+	defer p.Listen(after)()
+	if len(before) != 1 || len(after) != 1 {
+		t.Errorf("wakes: %d for an earlier waiter, %d for a later one", len(before), len(after))
+	}
+}

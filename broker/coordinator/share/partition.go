@@ -51,6 +51,7 @@ type Partition struct {
 	state          State         // the last one that was sent to the coordinator, without batches
 	saving         chan struct{} // closed when the current save ends; nil for none
 	lost           error         // another leader has it
+	closed         bool          // Shares has forgotten it
 }
 
 // live returns why the share-partition can no longer be used, nil if it can.
@@ -196,7 +197,7 @@ func (p *Partition) Listen(wake chan<- struct{}) (cancel func()) {
 	p.wakes[wake] = struct{}{}
 	p.wakesPeak = max(p.wakesPeak, len(p.wakes))
 	end := p.window.end
-	if p.turned = p.turned || p.reading; !p.reading && p.window.available() < end {
+	if p.turned = p.turned || p.reading; p.closed || !p.reading && p.window.available() < end {
 		p.wake()
 	}
 	full := p.window.inFlight() >= g.InFlight

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tidewater/internal/limit/fair"
+	"tidewater/internal/limit/shrink"
 	"tidewater/internal/record"
 )
 
@@ -113,6 +114,13 @@ func (s *Shares) Partitions(m Member) []record.PartitionID {
 	return nil
 }
 
+// HasSession reports whether a member has a session.
+func (s *Shares) HasSession(m Member) bool {
+	s.sessionsMu.Lock()
+	defer s.sessionsMu.Unlock()
+	return s.sessions[m] != nil
+}
+
 // turn returns the partitions for the request of the present epoch.
 func (e *session) turn() []record.PartitionID {
 	if len(e.parts) == 0 {
@@ -142,7 +150,7 @@ func (e *session) change(add, remove []record.PartitionID) {
 	for _, p := range remove {
 		have[p] = false
 	}
-	e.parts = shrunk(slices.DeleteFunc(e.parts, func(p record.PartitionID) bool { return !have[p] }))
+	e.parts = shrink.Slice(slices.DeleteFunc(e.parts, func(p record.PartitionID) bool { return !have[p] }))
 }
 
 func nextEpoch(e int32) int32 {
@@ -179,7 +187,9 @@ func (s *Shares) leave(goes func(Member, *session) bool) {
 		for _, member := range gone[p.key.Group] {
 			p.change(func(w *window) (bool, error) { return w.leave(member), nil }) // a lost share-partition has nothing to release
 		}
-		withLetters[p] = len(gone[p.key.Group]) > 0 && p.needsLetters()
+		if len(gone[p.key.Group]) > 0 && p.needsLetters() {
+			withLetters[p] = true
+		}
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -198,7 +208,7 @@ func (s *Shares) leave(goes func(Member, *session) bool) {
 		}
 		if p.left = true; !withLetters[p] {
 			delete(s.byKey, k)
-			p.charge.close()
+			p.close()
 		}
 	}
 }

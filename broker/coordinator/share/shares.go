@@ -89,7 +89,7 @@ type Shares struct {
 	budget   *fair.StorageLimit
 	searches *fair.Capped
 
-	mu     sync.Mutex // not held during any call
+	mu     sync.Mutex // taken before Partition.mu; not held during calls to other packages
 	byKey  map[Key]*Partition
 	groups map[string]int         // number of sessions by group
 	payers map[string]fair.Client // by group with sessions (memory.go)
@@ -150,7 +150,7 @@ func (s *Shares) Open(ctx context.Context, k Key, log Log) (*Partition, error) {
 			left = p
 		}
 		if p != nil {
-			p.charge.close()
+			p.close()
 		}
 		c := &charge{limit: s.budget, payer: s.payers[k.Group], fixedBytes: partitionBytes + int64(len(k.Group))}
 		p = &Partition{key: k, epoch: o.Epoch, log: log, s: s, charge: c, opened: make(chan struct{})}
@@ -187,8 +187,18 @@ func (s *Shares) drop(p *Partition) {
 	defer s.mu.Unlock()
 	if s.byKey[p.key] == p {
 		delete(s.byKey, p.key)
-		p.charge.close()
+		p.close()
 	}
+}
+
+// close ends the charge of a share-partition that has left byKey. It wakes the waiting members,
+// whose requests would keep its window in memory.
+func (p *Partition) close() {
+	p.charge.close()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.closed = true
+	p.wake()
 }
 
 // open takes the share-partition over. It stores where the group begins before the first record is

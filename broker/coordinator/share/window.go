@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"tidewater/internal/limit/shrink"
 	"tidewater/internal/record"
 )
 
@@ -109,7 +110,7 @@ func (w *window) settle() {
 	for through < len(w.runs) && w.runs[through].terminal() {
 		through++
 	}
-	w.runs = shrunk(slices.Delete(w.runs, 0, through))
+	w.runs = shrink.Slice(slices.Delete(w.runs, 0, through))
 }
 
 // trim removes what is outside of a log. A record that retention has deleted still gets its dead

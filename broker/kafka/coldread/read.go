@@ -28,9 +28,15 @@ type read struct {
 	done   bool
 	result logio.ReadResult
 	err    error
-	used   time.Time // when the read ended, or a part was served
-	// users counts the Reader and the answers that refer to the batches.
-	users atomic.Int32
+	used   time.Time   // when the read ended, or a part was served
+	users  *batchUsers // nil until done
+}
+
+// batchUsers counts the Reader and the answers that refer to the batches of a read. It is no part
+// of read, so that a slowly sent answer does not keep a deleted log in memory.
+type batchUsers struct {
+	count atomic.Int32
+	free  func() // may be nil
 }
 
 // run reads, and then watches the result until it is dropped.
@@ -58,7 +64,8 @@ func (r *Reader) finish(one *read, res logio.ReadResult, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	one.done, one.result, one.err, one.used = true, res, err, time.Now()
-	one.users.Store(1)
+	one.users = &batchUsers{free: res.Release}
+	one.users.count.Store(1)
 	if r.reads[one.request.ID] != one {
 		r.free(one)
 		return
@@ -104,9 +111,9 @@ func (r *Reader) expire(one *read) {
 }
 
 // release ends one use of the batches.
-func (one *read) release() {
-	if one.users.Add(-1) == 0 && one.result.Release != nil {
-		one.result.Release()
+func (u *batchUsers) release() {
+	if u.count.Add(-1) == 0 && u.free != nil {
+		u.free()
 	}
 }
 
@@ -159,8 +166,8 @@ func (one *read) slice(q *Request) logio.ReadResult {
 		}
 	}
 	res.Bytes[most] = int64(size)
-	one.users.Add(1)
-	res.Release = one.release
+	one.users.count.Add(1)
+	res.Release = one.users.release
 	res.Shrink(int(one.reserved)) // the answer can outlast the reservation
 	return res
 }

@@ -136,8 +136,7 @@ func (r *Reader) mustYield() bool {
 // follow for a partition that was Cold since the last call.
 func (r *Reader) Start(ctx context.Context, window int) (pending bool) {
 	queued := r.queued
-	pending, r.pending, r.queued = r.pending, false, queued[:0]
-	defer clear(queued)
+	pending, r.pending, r.queued = r.pending, false, nil // an idle connection must not keep a long list
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if len(queued) == 0 || r.active && r.full(window) {
@@ -214,5 +213,5 @@ func (r *Reader) drop(one *read) {
 
 func (r *Reader) free(one *read) {
 	r.memory.Add(-one.reserved)
-	one.release()
+	one.users.release()
 }
