@@ -192,6 +192,9 @@ func (c Config) Validate() error {
 
 // key returns the store's key for a URI below Root.
 func (c Config) key(uri string) (string, error) {
+	if len(uri) > pathBytesMax { // a commit checks each of its files against the table's location
+		return "", fmt.Errorf("%w: location %.300q is longer than %d bytes: use a shorter one", catalog.ErrInvalid, uri, pathBytesMax)
+	}
 	key, ok := objstore.KeyOf(c.Root, uri)
 	if !ok {
 		return "", fmt.Errorf("%w: location %q is not below %s/", catalog.ErrInvalid, uri, c.Root)

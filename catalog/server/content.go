@@ -96,7 +96,7 @@ func (p contentPolicy) check(r *http.Request, before, after table.Metadata) erro
 	for uri := range pathsOf(after) {
 		// A commit that moves the table may have written its files before the move.
 		if !known[uri] && !p.inside(after.Location(), uri) && (before == nil || !p.inside(before.Location(), uri)) {
-			return fmt.Errorf("%w: %.300q is no plain path in the table's folder %s: load the table again, and write its files there",
+			return fmt.Errorf("%w: %.300q is no plain path in the table's folder %.1024s: load the table again, and write its files there",
 				catalog.ErrDenied, uri, after.Location())
 		}
 	}

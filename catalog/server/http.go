@@ -125,6 +125,13 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	r, leave := s.memoryBudget.enter(w, r, client)
 	defer leave()
+	// A login has no user yet, and strangers at the same address must not block it.
+	if r.URL.Path != tokenPath {
+		if err := reservationOf(r.Context()).awaitStart(); err != nil {
+			s.fail(w, r, err)
+			return
+		}
+	}
 	s.routes.ServeHTTP(w, r)
 }
 

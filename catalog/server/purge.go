@@ -89,11 +89,19 @@ func (s *Server) Purge(ctx context.Context, grace time.Duration) (int, error) {
 			}
 			purged++
 		}
-		if err := s.cfg.Store.Delete(ctx, s.purgeKey(r.Commit)); err != nil {
-			return purged, storeError("delete", s.purgeKey(r.Commit), err)
+		if err := s.deletePurge(ctx, r.record); err != nil {
+			return purged, err
 		}
 	}
 	return purged, errors.Join(faults...)
+}
+
+// deletePurge deletes the purge object of a drop.
+func (s *Server) deletePurge(ctx context.Context, drop record) error {
+	if err := s.cfg.Store.Delete(ctx, s.purgeKey(drop.Commit)); err != nil {
+		return storeError("delete", s.purgeKey(drop.Commit), err)
+	}
+	return nil
 }
 
 // duePurge is a purge object that is due.
@@ -104,24 +112,18 @@ type duePurge struct {
 
 // duePurges returns the purge objects that are due. With an error, it may still return some.
 func (s *Server) duePurges(ctx context.Context, grace time.Duration) (due []duePurge, err error) {
-	type found struct {
-		record
-		written time.Time
-	}
-	var all []found
-	faults := s.eachPurge(ctx, func(written time.Time, r record) { all = append(all, found{r, written}) })
-	if len(all) == 0 {
-		return nil, faults
-	}
-	now, err := s.cfg.Store.Now(ctx)
-	if err != nil {
-		return nil, storeError("read the clock for", s.purgeKey(""), err)
-	}
-	for _, f := range all {
-		young := now.Sub(f.written) < grace
-		if (f.AtOnce || !young) && s.fenced(f.record) == nil {
-			due = append(due, duePurge{f.record, young})
+	// Most passes find no object, and need no clock.
+	clock := sync.OnceValues(func() (time.Time, error) { return s.cfg.Store.Now(ctx) })
+	var noClock error
+	faults := s.eachPurge(ctx, func(written time.Time, r record) {
+		var now time.Time
+		now, noClock = clock()
+		if young := now.Sub(written) < grace; (r.AtOnce || !young) && s.fenced(r) == nil {
+			due = append(due, duePurge{r, young})
 		}
+	})
+	if noClock != nil {
+		return nil, storeError("read the clock for", s.purgeKey(""), noClock)
 	}
 	return due, faults
 }
@@ -210,6 +212,7 @@ func (s *Server) living(ctx context.Context, last folderMap) (*liveTables, error
 		}
 	}
 	var mu sync.Mutex // guards all
+	var arrivals arrivals
 	return all, s.cfg.Concurrent.Run(ctx, len(changed), func(ctx context.Context, i int) error {
 		dir := changed[i]
 		r, err := s.listedPointer(ctx, dir, newest[dir])
@@ -218,7 +221,7 @@ func (s *Server) living(ctx context.Context, last folderMap) (*liveTables, error
 		}
 		known, alive := knownFolder{number: r.Number, view: r.holds(aView)}, !r.Dropped
 		if r.Dropped {
-			if alive, err = s.moving(ctx, r); alive {
+			if alive, err = s.moving(ctx, r, &arrivals); alive {
 				known.number = 0 // the rename can end without another pointer here
 			}
 		}

@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 
 	"github.com/google/uuid"
 
 	"tidewater/catalog"
+	"tidewater/internal/limit/parallel"
 	"tidewater/internal/objstore"
 )
 
@@ -71,12 +73,12 @@ func (s *Server) rename(ctx context.Context, from, to catalog.Ident, k kind, id 
 
 // moving reports whether the table of a dropped name is on its way to another name, and so
 // has none.
-func (s *Server) moving(ctx context.Context, gone record) (bool, error) {
+func (s *Server) moving(ctx context.Context, gone record, known *arrivals) (bool, error) {
 	last := len(gone.RenamedTo) - 1
 	if last < 0 {
 		return false, nil
 	}
-	arrived, err := s.arrived(ctx, catalog.Ident{Namespace: gone.RenamedTo[:last], Name: gone.RenamedTo[last]}, gone)
+	arrived, err := s.arrived(ctx, catalog.Ident{Namespace: gone.RenamedTo[:last], Name: gone.RenamedTo[last]}, gone, known)
 	return !arrived, err
 }
 
@@ -87,7 +89,7 @@ func (s *Server) moving(ctx context.Context, gone record) (bool, error) {
 func (s *Server) completeRename(ctx context.Context, from catalog.Ident, gone record, loaded *entry) error {
 	last := len(gone.RenamedTo) - 1
 	to := catalog.Ident{Namespace: gone.RenamedTo[:last], Name: gone.RenamedTo[last]}
-	arrived, err := s.arrived(ctx, to, gone)
+	arrived, err := s.arrived(ctx, to, gone, &arrivals{})
 	if err != nil {
 		return err
 	}
@@ -131,12 +133,16 @@ func (s *Server) completeRename(ctx context.Context, from catalog.Ident, gone re
 
 // arrived reports whether the rename of gone was completed: the table has its new name, or
 // had it by this rename and left it since.
-func (s *Server) arrived(ctx context.Context, to catalog.Ident, gone record) (bool, error) {
-	now, err := s.current(ctx, to)
+func (s *Server) arrived(ctx context.Context, to catalog.Ident, gone record, known *arrivals) (bool, error) {
+	if err := to.Validate(); err != nil {
+		return false, err
+	}
+	series := s.tableSeries(to)
+	now, err := series.latest(ctx, s.cache.pointer(series.dir))
 	if err != nil {
 		return false, err
 	}
-	if !now.record.Dropped && now.record.Table == gone.Table {
+	if !now.Dropped && now.Table == gone.Table {
 		return true, nil
 	}
 	// A table without a name gets no commits, so its metadata file stays. If the file is gone,
@@ -150,19 +156,39 @@ func (s *Server) arrived(ctx context.Context, to catalog.Ident, gone record) (bo
 	} else if err != nil {
 		return false, storeError("look up metadata", key, err)
 	}
-	series := s.tableSeries(to)
-	numbers, err := series.list(ctx)
-	if err != nil || gone.Rename == "" {
-		return false, err
+	if gone.Rename == "" {
+		return false, nil
 	}
-	for _, n := range numbers {
-		r, _, err := series.get(ctx, n.number)
+	renames, err := known.at(ctx, series, s.cfg.Concurrent)
+	return renames[gone.Rename], err
+}
+
+// arrivals remembers the renames in the pointers of each name, for one reading of the catalog. Any
+// number of unfinished renames can lead to one name with a thousand pointers.
+type arrivals struct{ byName sync.Map }
+
+// at returns the ids of the renames in a series. It reads each series once.
+func (a *arrivals) at(ctx context.Context, series versionSeries, concurrent parallel.Func) (map[string]bool, error) {
+	read, _ := a.byName.LoadOrStore(series.dir, sync.OnceValues(func() (map[string]bool, error) {
+		numbers, err := series.list(ctx)
 		if err != nil {
-			return false, err
+			return nil, err
 		}
-		if r.Rename == gone.Rename {
-			return true, nil
-		}
-	}
-	return false, nil
+		renames := map[string]bool{}
+		var mu sync.Mutex // guards renames
+		const readers = 4 // many names can be read at once, too
+		return renames, concurrent.Run(ctx, readers, func(ctx context.Context, first int) error {
+			for i := first; i < len(numbers); i += readers {
+				r, _, err := series.get(ctx, numbers[i].number)
+				if err != nil {
+					return err
+				}
+				mu.Lock()
+				renames[r.Rename] = true
+				mu.Unlock()
+			}
+			return nil
+		})
+	}))
+	return read.(func() (map[string]bool, error))()
 }

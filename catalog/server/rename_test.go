@@ -134,3 +134,36 @@ func TestManyTablesAreListedInTime(t *testing.T) {
 		}
 	})
 }
+
+// Renames that lose the race for one name stay unfinished. Each reading of the catalog checks them.
+func TestUnfinishedRenamesShareOneReadingOfTheirTarget(t *testing.T) {
+	const renames, commits = 20, 50
+	store := mem()
+	s, made := setup(t, store)
+	cut := open(t, &objstore.Fault{Store: store, Rule: func(c objstore.Call) objstore.Effect {
+		if c.Op == objstore.OpPutIfAbsent && strings.Contains(c.Key, "/target.table/") {
+			return objstore.Effect{Err: objstore.ErrDenied}
+		}
+		return objstore.Effect{}
+	}}, nil)
+	for i := range renames {
+		name := fmt.Sprint("a", i)
+		catalogtest.Create(t, s, catalog.Ident{Namespace: ident.Namespace, Name: name})
+		rename(t, cut, name, "target", 403)
+	}
+	catalogtest.Create(t, s, catalog.Ident{Namespace: ident.Namespace, Name: "target"})
+	for i := range commits {
+		expect(t, s, 200, "POST "+tablesOfN+"/target", updates(fmt.Sprintf(`{"action":"set-properties","updates":{"k":"%d"}}`, i)))
+	}
+	reads := 0
+	counted := open(t, &objstore.Fault{Store: store, Rule: func(c objstore.Call) objstore.Effect {
+		if c.Op == objstore.OpGet {
+			reads++
+		}
+		return objstore.Effect{}
+	}}, nil)
+	folders, err := counted.OtherFolders(t.Context(), made.Ident)
+	if err != nil || len(folders) != renames+1 || reads > commits+6*renames {
+		t.Errorf("found %d folders with %d reads: %v", len(folders), reads, err)
+	}
+}

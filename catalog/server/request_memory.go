@@ -28,6 +28,9 @@ const (
 	// firstStepsMax is how many requests of one user get that step although the room is full. Decoded,
 	// the first steps of all connections would take 500 MiB.
 	firstStepsMax = 64
+	// runningMax limits the requests of one user that have begun. Each can keep about 1 MB that the
+	// room does not count, such as a page of the bucket's keys or the user's namespaces.
+	runningMax = 64
 	// requestMetadataMax bounds the metadata of all tables in one request. A single table can have
 	// more.
 	requestMetadataMax = 2 * metadataWriteMax
@@ -62,6 +65,7 @@ type memoryBudget struct {
 	turns  *fair.Capped
 	// decoding has the turns of decodeInTurn. Their holders wait for nothing.
 	decoding *fair.Capped
+	running  *fair.Capped // see runningMax
 
 	mu    sync.Mutex // may be held when a Limit is locked
 	parts map[*reservation]struct{}
@@ -71,6 +75,7 @@ func newMemoryBudget(pools *memory.Budget, log *slog.Logger) *memoryBudget {
 	m := &memoryBudget{log: log, beyond: fair.New(fair.Config{Max: 1}), parts: map[*reservation]struct{}{}}
 	m.turns = fair.NewTurns(math.MaxInt32, int64(turnsPerCore*runtime.GOMAXPROCS(0)))
 	m.decoding = fair.NewTurns(math.MaxInt32, int64(runtime.GOMAXPROCS(0)))
+	m.running = fair.NewTurns(math.MaxInt32, runningMax)
 	m.steps = pools.Limit(memory.Catalog, fair.Config{
 		Reserve: pools.Size(memory.Catalog) / reserveShare, Own: budgetStep, OwnSharesMax: firstStepsMax, Pressed: m.cutSlow,
 		UserMax: pools.Size(memory.Catalog) / 2, // nothing ends a request while Iceberg's library works on it
@@ -87,6 +92,7 @@ type reservation struct {
 	conn         *http.ResponseController
 	client       string // its address
 	who          fair.Client
+	place        *fair.Reservation // of running
 	turn         *fair.Reservation
 	steps        fair.Share
 	beyond       fair.Share
@@ -288,18 +294,28 @@ func (p *reservation) loadCached(name string, e *entry) (*entry, error) {
 	return cached.Value(), nil
 }
 
+// awaitStart waits until the user has fewer than runningMax requests whose answer is not ready.
+func (p *reservation) awaitStart() (err error) {
+	p.place, err = p.await(p.memoryBudget.running)
+	return err
+}
+
 // awaitTurn waits for one of the user's turns, which lasts until the answer is ready. The request
 // that goes beyond the room needs none: those that have the turns may wait for its memory.
-func (p *reservation) awaitTurn() error {
-	if p == nil || p.beyond.Used() > 0 {
-		return nil
+func (p *reservation) awaitTurn() (err error) {
+	if p != nil && p.beyond.Used() == 0 {
+		p.turn, err = p.await(p.memoryBudget.turns)
 	}
+	return err
+}
+
+func (p *reservation) await(turns *fair.Capped) (*fair.Reservation, error) {
 	ctx, stop := context.WithTimeout(p.ctx, budgetWait)
 	defer stop()
-	if p.turn = p.memoryBudget.turns.Reserve(ctx, p.who, 1); p.turn == nil {
-		return fmt.Errorf("%w: other requests of this user are still running; send fewer at a time", ErrTooManyRequests)
+	if turn := turns.Reserve(ctx, p.who, 1); turn != nil {
+		return turn, nil
 	}
-	return nil
+	return nil, fmt.Errorf("%w: other requests of this user are still running; send fewer at a time", ErrTooManyRequests)
 }
 
 // decodeInTurn runs the decoding of a metadata file, for each user one at a time on each processor.
@@ -316,7 +332,8 @@ func (p *reservation) decodeInTurn(ctx context.Context, run func()) error {
 func (p *reservation) endTurn() {
 	if p != nil {
 		p.turn.Release()
-		p.turn = nil
+		p.place.Release()
+		p.turn, p.place = nil, nil
 	}
 }
 
@@ -337,7 +354,7 @@ func (p *reservation) holdAnswer(bytes int64, method string) error {
 
 // answer writes a response's body.
 func (p *reservation) answer(w io.Writer, body []byte) {
-	p.endTurn()
+	p.endTurn() // a client that reads slowly must not block the other requests of its user
 	for len(body) > 0 {
 		if p != nil {
 			p.since.Store(time.Now().UnixNano())

@@ -400,6 +400,9 @@ func (s *Server) dropTable(ctx context.Context, ident catalog.Ident, id uuid.UUI
 			}
 		}
 		err = s.point(ctx, ident, &entry{record: r})
+		if purge && errors.Is(err, errTaken) {
+			_ = s.deletePurge(ctx, r) // if the object stays, Purge checks the table as above
+		}
 		if errors.Is(err, catalog.ErrConflict) {
 			continue
 		}

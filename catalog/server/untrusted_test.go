@@ -5,9 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/http/httptest"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"github.com/apache/iceberg-go/table"
 
@@ -342,4 +345,33 @@ func TestPurgeEndsWithAMalformedList(t *testing.T) {
 	if l.purge(s, 1); slices.Contains(l.keys(), folder+"/data/2.parquet") {
 		t.Error("the files of the other snapshot are there")
 	}
+}
+
+// Each running request can keep a page of keys, or all namespaces of its user.
+func TestRunningRequestsOfAUserAreLimited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var lists atomic.Int64
+		store := &objstore.Fault{Store: hanging{}, Rule: func(objstore.Call) objstore.Effect {
+			lists.Add(1)
+			return objstore.Effect{}
+		}}
+		s := open(t, store, user)
+		for range 200 {
+			r := httptest.NewRequestWithContext(t.Context(), "GET", "/v1/namespaces", nil)
+			r.Header.Set("Authorization", "Bearer x")
+			go s.ServeHTTP(httptest.NewRecorder(), r)
+		}
+		if synctest.Wait(); lists.Load() < 60 || lists.Load() > 64 {
+			t.Errorf("%d listings run", lists.Load())
+		}
+	})
+}
+
+// The check of each path would scan the whole location.
+func TestLongLocationIsRefusedAtOnce(t *testing.T) {
+	store := mem()
+	setup(t, store)
+	location := "s3://tidewater/" + strings.Repeat("./", 4<<10)
+	text := expect(t, open(t, store, user), 400, "POST "+tablesOfN+"/t", updates(`{"action":"set-location","location":"`+location+`"}`))
+	wantIn(t, text, "longer than 4096 bytes")
 }

@@ -22,7 +22,7 @@ var unlimitedDecoders = []string{
 func TestTableFilesAreDeletedByTheirOwner(t *testing.T) {
 	allowed := []string{"catalog/tablefs/folder.go:Folder.Delete",
 		"catalog/server/series.go:versionSeries.counts", "catalog/server/series.go:versionSeries.clean",
-		"catalog/server/purge.go:Server.Purge", "catalog/server/purge.go:Server.unmarkPurge"}
+		"catalog/server/purge.go:Server.deletePurge", "catalog/server/purge.go:Server.unmarkPurge"}
 	walk(t, func(path string, f *ast.File, fset *token.FileSet) {
 		if !strings.HasPrefix(path, "iceberg/") && !strings.HasPrefix(path, "catalog/") && !strings.HasPrefix(path, "broker/tables/") {
 			return

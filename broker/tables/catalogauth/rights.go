@@ -3,6 +3,7 @@ package catalogauth
 import (
 	"fmt"
 	"strings"
+	"weak"
 
 	"tidewater/catalog"
 	"tidewater/catalog/server"
@@ -21,7 +22,9 @@ import (
 type client struct {
 	access *Access
 	who    auth.Client
-	used   map[string]bool // see usedNamespaces; nil until the request needs it
+	// used has the last result of usedNamespaces. It can take a megabyte, so a request must not keep
+	// it while its client reads the answer.
+	used weak.Pointer[map[string]bool]
 }
 
 // operations are those of Kafka's ACLs that stand for the rights.
@@ -87,10 +90,12 @@ func (c *client) May(right server.Right, on server.Target) error {
 
 // mayList is May for server.List. It reads nothing from the bucket.
 func (c *client) mayList(on server.Target) error {
-	if c.used == nil {
-		c.used = c.usedNamespaces()
+	used := c.used.Value()
+	if used == nil {
+		used = new(c.usedNamespaces())
+		c.used = weak.Make(used)
 	}
-	if c.used[on.Namespace.String()] || c.May(server.Create, on) == nil {
+	if (*used)[on.Namespace.String()] || c.May(server.Create, on) == nil {
 		return nil
 	}
 	return c.May(server.Describe, on)
