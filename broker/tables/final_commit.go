@@ -118,7 +118,7 @@ func (f *FinalCommit) Alter(ctx context.Context, topic *cluster.Topic, next *top
 		// The records that wait were written for the old properties, and may not fit the new ones. They
 		// stay in the log, and the change may be the repair of a failing table.
 		r := &recordRemoval{topic: topic, forced: now.AllowIncomplete || f.forced(topic)}
-		end, err := f.goals.await(ctx, fair.ClientOf(ctx).User, topic)
+		end, err := f.goals.await(ctx, fair.ClientOf(ctx).User, len(topic.Partitions))
 		if err != nil {
 			return err
 		}
@@ -135,11 +135,17 @@ func (f *FinalCommit) run(ctx context.Context, r *recordRemoval) error {
 	if !f.t.cfg.Settings(r.topic).Iceberg.On() {
 		return r.do()
 	}
-	end, err := f.goals.await(ctx, fair.ClientOf(ctx).User, r.topic)
+	// Each waiting request could keep another version of the topic, with its own list of partitions.
+	id, partitions := r.topic.ID, len(r.topic.Partitions)
+	r.topic = nil
+	end, err := f.goals.await(ctx, fair.ClientOf(ctx).User, partitions)
 	if err != nil {
 		return err
 	}
 	defer end()
+	if r.topic = f.t.cfg.View().Topic(id); r.topic == nil {
+		return r.do()
+	}
 	r.forced = r.forced || f.forced(r.topic)
 	kind, err := f.commit(ctx, r)
 	if err == nil {

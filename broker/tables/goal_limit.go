@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"math"
 
-	"tidewater/broker/cluster"
 	"tidewater/internal/limit/fair"
 )
 
@@ -18,9 +17,9 @@ type goalLimit struct{ turns *fair.Capped }
 
 func newGoalLimit() goalLimit { return goalLimit{fair.NewTurns(math.MaxInt32, goalPartitionsMax)} }
 
-// await returns when a user may keep a goal for the topic.
-func (l goalLimit) await(ctx context.Context, user string, topic *cluster.Topic) (end func(), _ error) {
-	turn := l.turns.Reserve(ctx, fair.Client{User: user}, min(int64(len(topic.Partitions)), goalPartitionsMax))
+// await returns when a user may keep a goal for a topic with so many partitions.
+func (l goalLimit) await(ctx context.Context, user string, partitions int) (end func(), _ error) {
+	turn := l.turns.Reserve(ctx, fair.Client{User: user}, min(int64(partitions), goalPartitionsMax))
 	if turn == nil {
 		return nil, fmt.Errorf("too many requests of this user wait for tables: %w", ctx.Err())
 	}

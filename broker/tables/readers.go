@@ -136,7 +136,7 @@ func (t *Tables) catchUpHere(ctx context.Context, id record.TopicID, d commit.De
 		return catchUpResult{}, errNoWriter
 	}
 	if topic := t.cfg.View().Topic(id); topic != nil && !d.Changed {
-		end, err := t.goals.await(ctx, d.User, topic)
+		end, err := t.goals.await(ctx, d.User, len(topic.Partitions))
 		if err != nil {
 			return catchUpResult{}, err
 		}

@@ -19,6 +19,7 @@ import (
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/phrase"
+	"tidewater/internal/record"
 )
 
 // Table is one Iceberg table of a topic, as of its last load or commit.
@@ -93,7 +94,7 @@ func (t *Table) Load(ctx context.Context) error {
 func (t *Table) Set(meta icetable.Metadata) error {
 	text, ok := meta.Properties()[PropertyOffsets]
 	if !ok {
-		return &NameTakenError{ident: t.Ident, meta: meta}
+		return nameTaken(t.Ident, meta, record.TopicID{})
 	}
 	offsets, err := ParseOffsets(text)
 	if err != nil {
@@ -104,7 +105,7 @@ func (t *Table) Set(meta icetable.Metadata) error {
 	}
 	switch owner := offsets.Owner; {
 	case owner.Topic != t.Config.Owner.Topic:
-		return &NameTakenError{ident: t.Ident, meta: meta, owner: owner.Topic}
+		return nameTaken(t.Ident, meta, owner.Topic)
 	case owner.Incarnation > t.Config.Owner.Incarnation:
 		return t.Stopped(fmt.Sprintf("it belongs to %s now, not to %s", owner, t.Config.Owner))
 	}

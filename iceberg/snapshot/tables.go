@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	icetable "github.com/apache/iceberg-go/table"
+	"github.com/google/uuid"
 
 	"tidewater/catalog"
 	"tidewater/iceberg/columns"
@@ -32,11 +33,17 @@ func (ts *Tables) All() []*Table {
 	return []*Table{ts.Main, ts.Dead}
 }
 
-// NameTakenError reports that a table of that name exists, and is not this topic's.
+// NameTakenError reports that a table of that name exists, and is not this topic's. It does not
+// keep that table's metadata, because an idle table can keep its last error.
 type NameTakenError struct {
-	ident catalog.Ident
-	meta  icetable.Metadata
-	owner record.TopicID // zero if it is not made from a topic
+	ident       catalog.Ident
+	table       uuid.UUID
+	deadLetters bool           // it has the columns of a dead-letter table
+	owner       record.TopicID // zero if it is not made from a topic
+}
+
+func nameTaken(ident catalog.Ident, meta icetable.Metadata, owner record.TopicID) error {
+	return &NameTakenError{ident, meta.TableUUID(), columns.OfDeadLetters(meta.Schemas()), owner}
 }
 
 func (e *NameTakenError) Error() string {
@@ -59,7 +66,7 @@ func (ts *Tables) FreeName(ctx context.Context, taken *NameTakenError) error {
 		return ts.Main.Stopped("it exists and was not made by this broker (no property " + PropertyOffsets +
 			"): drop or rename it, or give the topic another namespace")
 	}
-	if !columns.OfDeadLetters(taken.meta.Schemas()) {
+	if !taken.deadLetters {
 		// Rename its dead letters first. If a crash follows, the next attempt finds the table here again,
 		// and continues.
 		dead := ts.Config.Table(DeadIdent(taken.ident))
@@ -75,6 +82,11 @@ func (ts *Tables) FreeName(ctx context.Context, taken *NameTakenError) error {
 			}
 		case err != nil && !catalog.Unusable(err):
 			return err
+		case err == nil && ts.Dead != nil && ts.Dead.Ident.String() == dead.Ident.String():
+			// These are this topic's letters. From now on only the new metadata count against the memory.
+			if err := ts.Dead.Set(dead.Meta); err != nil {
+				return err
+			}
 		}
 	}
 	return ts.setAside(ctx, taken)
@@ -97,7 +109,7 @@ func (ts *Tables) setAside(ctx context.Context, taken *NameTakenError) error {
 	var err error
 	// The short name may exist already; then try the one with the whole id.
 	for _, to := range AsideNames(taken.ident, taken.owner) {
-		err = ts.Config.Catalog.RenameTable(ctx, taken.ident, to, taken.meta.TableUUID())
+		err = ts.Config.Catalog.RenameTable(ctx, taken.ident, to, taken.table)
 		if err == nil {
 			ts.Config.Log.Info("renamed the table of another topic that had this topic's table name", "table", taken.ident.String(), "to", to.String(),
 				"owner", taken.owner.String(), "topic", ts.Config.Owner.Topic.String())
@@ -119,7 +131,7 @@ func (ts *Tables) FreeDeadName(ctx context.Context) (free bool, err error) {
 	first := ts.Config.Table(DeadIdent(ts.Main.Ident))
 	var taken *NameTakenError
 	// Only the dead letters of another topic are renamed. If there is no table, the name is free.
-	if err := first.Load(ctx); !errors.As(err, &taken) || ts.Config.External || taken.owner.IsZero() || !columns.OfDeadLetters(taken.meta.Schemas()) {
+	if err := first.Load(ctx); !errors.As(err, &taken) || ts.Config.External || taken.owner.IsZero() || !taken.deadLetters {
 		return errors.Is(err, catalog.ErrNoTable) && !errors.Is(err, catalog.ErrView), nil
 	}
 	return true, ts.setAside(ctx, taken)
