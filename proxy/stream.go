@@ -23,6 +23,8 @@ const (
 	streamIdle = time.Minute
 	// streamBatchMax limits the records of a stream that are written together.
 	streamBatchMax = 256
+	// streamRecordBytes is about the memory for the structs of a record, until it is written.
+	streamRecordBytes = 512
 	// streamTextBytes is about how much of an answer is encoded at a time, and how much text of
 	// errors ends a step. A short record can get a long error.
 	streamTextBytes = limits.FreeBytes / 4
@@ -285,7 +287,7 @@ func (c *cluster) readRecords(t *client.Topic, objects [][]byte) ([]client.Recor
 		textBytes += len(text)
 		if bytes += records[i].Bytes(); bytes > encodedBytesMax {
 			records[i] = client.Record{Err: fault.New(fault.TooLarge, "the record is too large once it is encoded")}
-		} else if busy := c.holdGrowth(bytes - textBytes); busy != nil {
+		} else if busy := c.holdGrowth(bytes - textBytes + streamRecordBytes*(i+1)); busy != nil {
 			records[i] = client.Record{Err: busy}
 		}
 	}

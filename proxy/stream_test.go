@@ -46,11 +46,15 @@ func TestUnreadAnswerOfStreamIsCounted(t *testing.T) {
 }
 
 func TestLongErrorsEndTheStepOfStream(t *testing.T) {
-	c := &cluster{exchange: &exchange{}}
+	p := &Proxy{memory: limits.NewMemory(nil)}
+	c := &cluster{exchange: &exchange{Proxy: p, kafka: &client.Client{Who: auth.Client{Principal: auth.Anonymous, Host: "192.0.2.1"}}}}
 	for text, valid := range map[string]bool{"{}": true, `{"` + strings.Repeat("x", 100) + `":1}`: false} {
 		records, _ := c.readRecords(&client.Topic{}, slices.Repeat([][]byte{[]byte(text)}, streamBatchMax))
 		if last := records[len(records)-1]; (len(records) == streamBatchMax) != valid || (last.Err == nil) != valid {
 			t.Errorf("%s: %d records, and the last has the error %v", text, len(records), last.Err)
+		}
+		if valid && p.memory.Used() < streamRecordBytes*streamBatchMax {
+			t.Errorf("a full step of tiny records counts %d bytes", p.memory.Used())
 		}
 	}
 }

@@ -28,8 +28,8 @@ const (
 	// were refused, or because their batch was too large.
 	rebuildsMax = 16
 	// reasonsBytesMax limits the reasons for single records that one call keeps. A policy can refuse a
-	// record of a few bytes with a long text.
-	reasonsBytesMax = 256 << 10
+	// record of a few bytes with a long text, and a small request has no reservation.
+	reasonsBytesMax = 32 << 10
 	// commitTimeout is how long a leader waits for the commit.
 	commitTimeout = 15 * time.Second
 )

@@ -25,7 +25,7 @@ func TestRefusedRecordsKeepFewReasons(t *testing.T) {
 	records := make([]Record, 1000)
 	c.Produce(t.Context(), &Topic{Leaders: []int32{1}}, records)
 	for i, r := range records {
-		if !errors.Is(r.Err, kerr.InvalidRecord) || strings.Contains(r.Err.Error(), reason) != (i < 256) {
+		if !errors.Is(r.Err, kerr.InvalidRecord) || strings.Contains(r.Err.Error(), reason) != (i < 32) {
 			t.Fatalf("record %d: got %.100v", i, r.Err)
 		}
 	}
