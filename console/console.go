@@ -178,7 +178,7 @@ func (c *Console) routes() {
 	c.handle("POST /logout", logOut)
 	c.handle("GET /{$}", listing(overviewPage))
 	c.handle("GET /find", listing(findPage))
-	c.handle("GET /topics", topicsPage)
+	c.handle("GET /topics", listing(topicsPage))
 	c.handle("GET /create-topic", createTopicPage)
 	c.handle("POST /create-topic", createTopicPage)
 	c.handle("GET /topics/{name}", topicHome)
@@ -195,7 +195,7 @@ func (c *Console) routes() {
 	c.handle("GET /group", listing(groupPage))
 	c.handle("GET /group/reset", listing(resetPage))
 	c.handle("POST /group/reset", resetOffsets)
-	c.handle("GET /tables", tablesPage)
+	c.handle("GET /tables", listing(tablesPage))
 	c.handle("GET /tables/views", listing(viewsPage))
 	c.handle("GET /tables/view", viewPage)
 	c.handle("GET /sql", sqlPage)
@@ -240,7 +240,7 @@ func (c *Console) Before(api http.Handler) http.Handler {
 		h.Set("Cache-Control", "no-store")
 		if err := webguard.CheckPage(r, c.cfg.Hosts, "http-hosts"); err != nil {
 			c.cfg.Lines.Warn(clientnet.Addr(r.RemoteAddr), "rejected a request to the console", "method", r.Method, "path", r.URL.Path, "error", err)
-			http.Error(w, err.Error(), http.StatusForbidden)
+			webguard.Refuse(w, r, err)
 			return
 		}
 		c.mux.ServeHTTP(w, r)

@@ -3,14 +3,18 @@ package console
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"net/http"
+	"net/http/httptest"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"tidewater/iceberg/deviation"
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/limit/memory"
+	"tidewater/internal/observe/loglimit"
 	"tidewater/internal/testalloc"
 )
 
@@ -84,5 +88,15 @@ func TestPersonHasFewListingsAtATime(t *testing.T) {
 	}))(same)
 	if err := errors.Join(err, one(same)); err != nil {
 		t.Error(err)
+	}
+}
+
+// net/http would wait for the body while it writes the page, for as long as the client likes.
+func TestRequestForAPageHasNoBody(t *testing.T) {
+	w := httptest.NewRecorder()
+	c := New(Config{Memory: memory.New(0, nil), Lines: loglimit.New(slog.New(slog.DiscardHandler), time.Now)})
+	c.Before(nil).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "http://localhost/topics", strings.NewReader("x")))
+	if w.Code != http.StatusForbidden || w.Header().Get("Connection") != "close" {
+		t.Errorf("got status %d with %v", w.Code, w.Header())
 	}
 }

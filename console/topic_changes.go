@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/broker/cluster"
+	"tidewater/console/forms"
 	"tidewater/internal/loop"
 	"tidewater/internal/phrase"
 	"tidewater/internal/topicconfig"
@@ -77,14 +78,12 @@ func createTopic(v *pageRequest, name string, form url.Values) error {
 	} else if v.cluster.Bucket != nil {
 		properties["remote.storage.enable"] = new("false") // the user has cleared the box
 	}
-	for line := range strings.Lines(form.Get("properties")) {
-		key, value, ok := strings.Cut(line, "=")
-		if ok {
-			properties[strings.TrimSpace(key)] = new(strings.TrimSpace(value))
-		} else if strings.TrimSpace(line) != "" {
-			return refuse(http.StatusBadRequest, "The property %q has no value. Write one NAME=VALUE on each line.",
-				phrase.Shorten(strings.TrimSpace(line), 80))
-		}
+	pairs, err := forms.Pairs(form.Get("properties"))
+	if err != nil {
+		return refuse(http.StatusBadRequest, "The properties are invalid: %v.", err)
+	}
+	for _, pair := range pairs {
+		properties[strings.TrimSpace(pair[0])] = new(strings.TrimSpace(pair[1]))
 	}
 	created, err := adm.CreateTopic(v.ctx, int32(partitions), int16(replicas), properties, name)
 	if err != nil {

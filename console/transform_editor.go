@@ -9,6 +9,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"tidewater/console/forms"
 	"tidewater/internal/phrase"
 	"tidewater/transform/api"
 )
@@ -111,13 +112,12 @@ func (f *transformForm) request(v *pageRequest) (r api.Request, err error) {
 	} else {
 		d.MemoryBytes = f.Deployed.MemoryBytes
 	}
-	for line := range strings.Lines(f.Env) {
-		name, value, ok := strings.Cut(strings.TrimSuffix(line, "\n"), "=")
-		if ok {
-			d.Env[name] = value
-		} else if strings.TrimSpace(line) != "" {
-			return r, refuse(http.StatusBadRequest, "Write each variable on a line of its own, as NAME=VALUE.")
-		}
+	pairs, err := forms.Pairs(f.Env)
+	if err != nil {
+		return r, refuse(http.StatusBadRequest, "The variables are invalid: %v.", err)
+	}
+	for _, pair := range pairs {
+		d.Env[pair[0]] = pair[1]
 	}
 	if d.Code, err = api.Pack([]byte(f.Script)); err != nil {
 		return r, refuse(http.StatusBadRequest, "The script is too large: %v.", err)
