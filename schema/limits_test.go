@@ -19,6 +19,11 @@ func TestLargeNamesAndRulesAreRefused(t *testing.T) {
 	testalloc.Bounded(func(*testing.T) {
 		w.ask("POST /subjects/s/versions "+given(one, rules), `422 …remove some entries"}`)
 	})(t)
+	// A lookup or a check would encode each of these characters as six bytes.
+	w.ask("POST /subjects/s/versions "+given(one, ""), `200 …`)
+	metadata := `,"metadata":"` + strings.Repeat("<", annotationBytesMax) + `"`
+	w.ask("POST /subjects/s "+given(one, metadata), `422 …remove some entries"}`)
+	w.ask("POST /compatibility/subjects/s/versions/1 "+given(one, metadata), `422 …remove some entries"}`)
 }
 
 // JSON would turn this name into that of another subject.

@@ -62,6 +62,15 @@ func (r *Registry) read(ctx context.Context, given *Schema, normalize bool) (*pa
 	return out, nil
 }
 
+// readRequested is read for the schema in a request. The limits come first, because the encoding of
+// its metadata can take six times their size.
+func (r *Registry) readRequested(ctx context.Context, given *Schema, normalize bool) (*parsedSchema, error) {
+	if err := given.checkLimits(); err != nil {
+		return nil, err
+	}
+	return r.read(ctx, given, normalize)
+}
+
 // canonicalize gives the schema the form in which it is stored. It takes as much memory as parsing.
 func (p *parsedSchema) canonicalize(normalize bool) error {
 	if p.Text = p.parsed.Canonical(); normalize {
@@ -237,7 +246,7 @@ func (r *Registry) Lookup(ctx context.Context, name string, given *Schema, norma
 	}); err != nil {
 		return nil, err
 	}
-	one, err := r.read(ctx, given, normalize)
+	one, err := r.readRequested(ctx, given, normalize)
 	if err != nil {
 		return nil, err
 	}
@@ -270,7 +279,7 @@ func (r *Registry) Register(ctx context.Context, name string, given *Registratio
 	}); err != nil {
 		return nil, err
 	}
-	one, err := r.read(ctx, &given.Schema, normalize)
+	one, err := r.readRequested(ctx, &given.Schema, normalize)
 	if err != nil {
 		return nil, err
 	}

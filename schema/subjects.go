@@ -217,7 +217,7 @@ func (r *Registry) Compatible(ctx context.Context, name string, number int, give
 	}); err != nil {
 		return nil, err
 	}
-	one, err := r.read(ctx, given, normalize)
+	one, err := r.readRequested(ctx, given, normalize)
 	if err != nil {
 		return nil, err
 	}
