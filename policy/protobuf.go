@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"cmp"
 	"math"
 	"strconv"
 
@@ -189,6 +190,9 @@ func (d *decoder) maskMessage(m protoreflect.Message, p maskPosition) {
 		return
 	}
 	m.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
+		if d.misfit = cmp.Or(d.misfit, d.ctx.Err()); d.misfit != nil {
+			return false
+		}
 		inner := d.masker.enter(p, string(f.Name()), f.JSONName())
 		if f.Kind() == protoreflect.StringKind && !f.IsList() {
 			d.masker.compareWithKey(inner, v.String())
@@ -215,6 +219,9 @@ func (d *decoder) maskMap(of protoreflect.FieldDescriptor, m protoreflect.Map, p
 		d.refuse(p.hit)
 	}
 	m.Range(func(key protoreflect.MapKey, v protoreflect.Value) bool {
+		if d.misfit = cmp.Or(d.misfit, d.ctx.Err()); d.misfit != nil {
+			return false
+		}
 		if inner := d.masker.enter(p, key.String()); inner.removed() {
 			m.Clear(key)
 		} else if inner.masked() {

@@ -97,6 +97,9 @@ func (p *Policies) policyOf(t *cluster.Topic) *topicPolicy {
 		return known
 	}
 	s, faults := topicconfig.Parse(t.Configs)
+	if shared := p.cfg.Controller.Settings(t).Policy; shared.Equal(s.Policy) {
+		s.Policy = shared // one copy is enough
+	}
 	now := &topicPolicy{of: t, name: t.Name, parsed: s.Policy}
 	// Other settings fall back to their defaults. The default of a policy is to let everything in.
 	if i := slices.IndexFunc(faults, func(f topicconfig.Fault) bool { return topicconfig.IsPolicy(f.Name) }); i >= 0 {

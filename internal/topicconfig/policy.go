@@ -284,7 +284,7 @@ func parsePath(text string) (path []string, _ error) {
 		}
 		path = append(path, name)
 	}
-	return path, nil
+	return slices.Clone(path), nil // without spare room, because thousands of topics can have masks
 }
 
 func (m Mask) validAction() bool {
