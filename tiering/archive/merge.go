@@ -176,6 +176,8 @@ func (p *Partition) storeMerged(ctx context.Context, sources []manifest.Entry, w
 	if err != nil {
 		return manifest.Entry{}, p.skip(first, err)
 	}
+	// A snapshot can have 30 MB, and a view would keep the other one of its index, too.
+	producersAtBase := bytes.Clone(atBase.ProducersAtBase)
 	atEnd, err := manifest.ReadIndex(ctx, p.cfg.Store, last)
 	if err != nil {
 		return manifest.Entry{}, p.skip(last, err)
@@ -190,7 +192,7 @@ func (p *Partition) storeMerged(ctx context.Context, sources []manifest.Entry, w
 		held = append(held, batches...)
 	}
 	return p.putChecked(ctx, &b, held, writer, manifest.Index{
-		Epochs: atEnd.Epochs, ProducersAtBase: atBase.ProducersAtBase, ProducersAtEnd: atEnd.ProducersAtEnd,
+		Epochs: atEnd.Epochs, ProducersAtBase: producersAtBase, ProducersAtEnd: bytes.Clone(atEnd.ProducersAtEnd),
 	})
 }
 

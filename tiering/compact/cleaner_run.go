@@ -1,6 +1,7 @@
 package compact
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -223,7 +224,7 @@ func (p *cleanerRun) rewrite(ctx context.Context, m *manifest.Manifest, old []ma
 	if err != nil {
 		return err
 	}
-	out.atBase = x.ProducersAtBase
+	out.atBase = bytes.Clone(x.ProducersAtBase) // a view would keep both snapshots of the index
 	for i := range old {
 		x, err = p.scan(ctx, &old[i], func(b record.Batch) (err error) {
 			epoch, known := epochs[b.ProducerID()]

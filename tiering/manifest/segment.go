@@ -2,6 +2,7 @@ package manifest
 
 import (
 	"fmt"
+	"slices"
 
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
@@ -74,6 +75,8 @@ func (x *Index) AppendTo(b []byte) []byte {
 		e.u32(k.CRC)
 	}
 	e.epochs(x.Epochs)
+	const lengthsAndSum = 64
+	e.b = slices.Grow(e.b, len(x.ProducersAtBase)+len(x.ProducersAtEnd)+lengthsAndSum) // each can have 30 MB
 	e.blob(x.ProducersAtBase)
 	e.blob(x.ProducersAtEnd)
 	return sealFrom(e.b, start)

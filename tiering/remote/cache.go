@@ -303,7 +303,7 @@ func (c *Cache) admit(keys []string, cuts []int64) *cacheFile {
 			c.mu.Unlock()
 			return nil
 		}
-		if c.used+need <= c.cfg.BytesMax {
+		if c.used+need <= c.cfg.BytesMax && int64(c.order.Len()) < c.filesMax() {
 			c.next++
 			f := &cacheFile{keys: keys, cuts: cuts, name: c.cfg.Dir + "/" + strconv.FormatUint(c.next, 10), disk: need}
 			for i, k := range keys {
@@ -326,6 +326,10 @@ func (c *Cache) admit(keys []string, cuts []int64) *cacheFile {
 		}
 	}
 }
+
+// filesMax limits the files of the cache, because each takes up to 700 bytes of memory. Only those
+// of tiny segments reach this limit.
+func (c *Cache) filesMax() int64 { return max(c.cfg.BytesMax/(defaultChunkBytes/4), 16<<10) }
 
 func (c *Cache) anyThere(keys []string) bool {
 	for _, k := range keys {
