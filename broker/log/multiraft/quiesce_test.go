@@ -531,3 +531,25 @@ func TestFollowerAppliesAllBeforeItQuiesces(t *testing.T) {
 		}
 	}
 }
+
+// Raft keeps the memory for the most reads that have waited at once.
+func TestWaitingReadsOfAPartitionAreLimited(t *testing.T) {
+	cryptotest.SetGlobalRandom(t, 6)
+	c := newCluster(t, 6, 1, Fault{})
+	c.lastedSince(t, 40)
+	confirmed, busy := 0, 0
+	_ = c.leaderOf(0).node.Do(groupID(0), func(g *Group) {
+		for range readsMax + 5 {
+			g.ReadIndex(func(_ record.Index, err error) {
+				if err == nil {
+					confirmed++
+				} else if errors.Is(err, ErrBusy) {
+					busy++
+				}
+			})
+		}
+	})
+	if c.beats(4); confirmed != readsMax || busy != 5 {
+		t.Errorf("%d reads are confirmed, and %d refused", confirmed, busy)
+	}
+}
