@@ -232,6 +232,7 @@ func (c *Console) Before(api http.Handler) http.Handler {
 			api.ServeHTTP(w, r)
 			return
 		}
+		webguard.IgnoreBodyOfGet(w, r)
 		h := w.Header()
 		h.Set("Content-Security-Policy", contentPolicy)
 		h.Set("X-Content-Type-Options", "nosniff")
@@ -240,7 +241,7 @@ func (c *Console) Before(api http.Handler) http.Handler {
 		h.Set("Cache-Control", "no-store")
 		if err := webguard.CheckPage(r, c.cfg.Hosts, "http-hosts"); err != nil {
 			c.cfg.Lines.Warn(clientnet.Addr(r.RemoteAddr), "rejected a request to the console", "method", r.Method, "path", r.URL.Path, "error", err)
-			webguard.Refuse(w, r, err)
+			http.Error(w, err.Error(), http.StatusForbidden)
 			return
 		}
 		c.mux.ServeHTTP(w, r)

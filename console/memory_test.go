@@ -3,7 +3,9 @@ package console
 import (
 	"context"
 	"errors"
-	"log/slog"
+	"fmt"
+	"io"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -14,7 +16,6 @@ import (
 	"tidewater/iceberg/deviation"
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/limit/memory"
-	"tidewater/internal/observe/loglimit"
 	"tidewater/internal/testalloc"
 )
 
@@ -91,12 +92,18 @@ func TestPersonHasFewListingsAtATime(t *testing.T) {
 	}
 }
 
-// net/http would wait for the body while it writes the page, for as long as the client likes.
-func TestRequestForAPageHasNoBody(t *testing.T) {
-	w := httptest.NewRecorder()
-	c := New(Config{Memory: memory.New(0, nil), Lines: loglimit.New(slog.New(slog.DiscardHandler), time.Now)})
-	c.Before(nil).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "http://localhost/topics", strings.NewReader("x")))
-	if w.Code != http.StatusForbidden || w.Header().Get("Connection") != "close" {
-		t.Errorf("got status %d with %v", w.Code, w.Header())
+// net/http would wait for the body while it writes the answer, for as long as the client likes.
+func TestAnswerDoesNotWaitForTheBodyOfAGet(t *testing.T) {
+	server := httptest.NewServer(New(Config{Memory: memory.New(0, nil)}).Before(nil))
+	defer server.Close()
+	c, err := net.Dial("tcp", server.Listener.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	c.SetDeadline(time.Now().Add(30 * time.Second))
+	fmt.Fprint(c, "GET /static/none HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\n\r\n")
+	if answer, err := io.ReadAll(c); err != nil || !strings.HasPrefix(string(answer), "HTTP/1.1 404") {
+		t.Errorf("got %q, %v", answer, err)
 	}
 }

@@ -1,7 +1,6 @@
 package webguard
 
 import (
-	"errors"
 	"fmt"
 	"net/http"
 	"time"
@@ -20,10 +19,6 @@ func CheckPage(r *http.Request, hosts []string, option string) error {
 	if err := CheckHost(r, hosts, option); err != nil {
 		return err
 	}
-	// net/http would wait for the body while it writes the page, which keeps the page in memory.
-	if (r.Method == http.MethodGet || r.Method == http.MethodHead) && r.ContentLength != 0 {
-		return errors.New("a request for a page has no body: leave it out")
-	}
 	followsLink := r.Method == http.MethodGet && r.Header.Get("Sec-Fetch-Mode") == "navigate" && r.Header.Get("Sec-Fetch-Dest") == "document"
 	if !followsLink && foreign(r) {
 		return fmt.Errorf("this server does not accept requests from other sites (Origin %q)", loglimit.Cut(r.Header.Get("Origin")))
@@ -31,13 +26,13 @@ func CheckPage(r *http.Request, hosts []string, option string) error {
 	return nil
 }
 
-// Refuse answers a request with an error of CheckPage, and does not wait for its body.
-func Refuse(w http.ResponseWriter, r *http.Request, err error) {
-	if r.ContentLength != 0 {
+// IgnoreBodyOfGet makes net/http close the connection instead of reading such a body. It would
+// otherwise wait for the body while it writes the page, which keeps the page in memory.
+func IgnoreBodyOfGet(w http.ResponseWriter, r *http.Request) {
+	if (r.Method == http.MethodGet || r.Method == http.MethodHead) && r.ContentLength != 0 {
 		w.Header().Set("Connection", "close")
 		_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(time.Second)) // only tests have no deadlines
 	}
-	http.Error(w, err.Error(), http.StatusForbidden)
 }
 
 // CheckHost returns an error if a request names an unknown host, on whichever address it arrives.
