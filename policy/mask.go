@@ -22,25 +22,27 @@ import (
 type mask struct {
 	topicconfig.Mask
 	index int
-	// text is With, if isText. scope is that of a hash.
-	text, scope string
-	isText      bool
+	// text is With, if isText.
+	text   string
+	isText bool
 }
 
-func compileMask(index int, m topicconfig.Mask, topic string) mask {
+func compileMask(index int, m topicconfig.Mask) mask {
 	out := mask{Mask: m, index: index}
 	out.isText = json.Unmarshal([]byte(m.With), &out.text) == nil
-	// The scope of a topic is its name. No such name has a colon, so a user cannot get the hashes of a
-	// shared scope by creating a topic.
-	switch other, ofTopic := strings.CutPrefix(out.text, "topic:"); {
-	case out.text == "":
-		out.scope = topic
-	case ofTopic:
-		out.scope = other
-	default:
-		out.scope = "shared:" + out.text
-	}
 	return out
+}
+
+// scope returns the scope of a mask that hashes. That of a topic is its name. No such name has a
+// colon, so a user cannot get the hashes of a shared scope by creating a topic.
+func (m *mask) scope(topic string) string {
+	if m.text == "" {
+		return topic
+	}
+	if other, ok := strings.CutPrefix(m.text, "topic:"); ok {
+		return other
+	}
+	return "shared:" + m.text
 }
 
 // integer, float and boolean return the new value of a mask that replaces, if it has that type.
@@ -107,7 +109,7 @@ func newMasker(p *Policy, keys *keyring.Ring, replay bool) (*masker, error) {
 	m.proof, m.digests = hmac.New(sha256.New, key), make([]hash.Hash, len(p.masks))
 	for i, one := range p.masks {
 		if one.Action == topicconfig.MaskHash {
-			m.digests[i] = hmac.New(sha256.New, keys.Derive(p.cfg.HashKey, scopeLabel+one.scope))
+			m.digests[i] = hmac.New(sha256.New, keys.Derive(p.cfg.HashKey, scopeLabel+one.scope(p.topic)))
 		}
 	}
 	if replay {

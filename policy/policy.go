@@ -67,7 +67,7 @@ func Compile(topic string, cfg topicconfig.Policy) (*Policy, error) {
 		return nil, err
 	}
 	for i, m := range cfg.Masks {
-		p.masks = append(p.masks, compileMask(i, m, topic))
+		p.masks = append(p.masks, compileMask(i, m))
 		p.starts = append(p.starts, pathCursor{mask: uint16(i)})
 	}
 	p.counters = make([]maskCounters, len(p.masks))
