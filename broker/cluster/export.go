@@ -18,7 +18,10 @@ const (
 
 // EncodeWithSecrets returns the whole view in the form of Export. Only brokers may see it.
 func (v *View) EncodeWithSecrets() []byte {
-	b := append([]byte(nil), metadataMagic...)
+	// A buffer that grows in steps would allocate five times the size.
+	const frameBytes = 128
+	size, _ := v.size()
+	b := append(make([]byte, 0, frameBytes+size), metadataMagic...)
 	b = binary.BigEndian.AppendUint16(b, metadataVersion)
 	b = binary.BigEndian.AppendUint16(b, metadataReaderVersion)
 	b = append(b, v.identity.ClusterID[:]...)
@@ -30,7 +33,7 @@ func (v *View) EncodeWithSecrets() []byte {
 	b = binary.AppendUvarint(b, uint64(len(keys)))
 	for _, k := range keys {
 		b = wire.AppendBytes(b, k)
-		b = wire.AppendBytes(b, string(v.stored(k)))
+		b = wire.AppendBytes(b, v.stored(k))
 	}
 	return binary.BigEndian.AppendUint32(b, crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)))
 }

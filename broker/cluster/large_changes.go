@@ -15,6 +15,10 @@ import (
 // smallChangeBytes is the part of each command that does not count.
 const smallChangeBytes = 16 << 10
 
+// exhaustedChangeBytes limits a command that adds to the state while memory is exhausted. A user
+// can repeat it for thousands of topics, and parsed properties take several times their size.
+const exhaustedChangeBytes = 1 << 10
+
 // largeChangeRate has a burst of about stateBytesMax, so it does not slow a first set-up.
 var largeChangeRate = rate.Limit{PerSecond: 64 << 10, Burst: 8 * time.Minute}
 
@@ -27,12 +31,12 @@ func (l largeChanges) admit(p planner, cmd Command, validateOnly bool) error {
 		return nil
 	}
 	bytes := len(EncodeCommand(nil, RequestID{}, cmd))
-	if bytes <= smallChangeBytes {
-		return nil
-	}
-	if p.cfg.Exhausted != nil && p.cfg.Exhausted() && p.v.needsSpace(cmd) {
+	if bytes > exhaustedChangeBytes && p.cfg.Exhausted != nil && p.cfg.Exhausted() && p.v.needsSpace(cmd) {
 		return fmt.Errorf("%w: the memory of broker %d is exhausted, so only administrators can write %d bytes of metadata at once: "+
 			"delete unused topics, or ask an administrator", ErrPolicy, p.cfg.Node, bytes)
+	}
+	if bytes <= smallChangeBytes {
+		return nil
 	}
 	now, bucket := p.cfg.Now(), l[p.by.client.Owner()]
 	if wait := bucket.Debt(now); wait > 0 {

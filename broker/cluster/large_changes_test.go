@@ -46,3 +46,20 @@ func TestChangesOfLargeTopicsHaveARate(t *testing.T) {
 		t.Errorf("a change that leaves small properties: %v", err)
 	}
 }
+
+// Changes below the rate's threshold add up over many topics.
+func TestExhaustedMemoryLetsUsersAddOnlyFewProperties(t *testing.T) {
+	c, _, _ := cluster(t, 1)
+	topic, err := c.CreateTopic(t.Context(), TopicSpec{Name: "t", Partitions: 1, ReplicationFactor: 1}, false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.cfg.Exhausted = func() bool { return true }
+	user := WithClient(ForUser(t.Context(), true), fair.Client{User: "eve"})
+	for padding, want := range map[int]error{100: nil, 2000: ErrPolicy} {
+		op := ConfigOp{Name: "tidewater.iceberg.json.schema", Value: "{" + strings.Repeat(" ", padding) + "}"}
+		if err := c.AlterTopicConfigs(user, topic.ID, []ConfigOp{op}, true); !errors.Is(err, want) {
+			t.Errorf("%d bytes: got %v, want %v", padding, err, want)
+		}
+	}
+}

@@ -6,6 +6,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"tidewater/internal/kafkaconfig"
 	"tidewater/internal/record"
@@ -35,6 +36,10 @@ func (p planner) checked(own map[string]string) (map[string]string, topicconfig.
 	size := 0
 	for name, value := range own {
 		size += len(name) + len(value)
+		// Kafka's strings are UTF-8. JSON would turn each other byte into three.
+		if !utf8.ValidString(value) {
+			return nil, topicconfig.Settings{}, fmt.Errorf("%w: the value of %.100q has invalid characters: encode it as UTF-8", ErrInvalidConfig, name)
+		}
 	}
 	if size > CommandBytesMax {
 		return nil, topicconfig.Settings{}, fmt.Errorf("%w: the topic's properties have %d bytes, and %d are the limit: shorten them",

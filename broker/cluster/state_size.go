@@ -60,12 +60,17 @@ func (c *Controller) checkRoom(cmd Command, by requester) (g fair.Growth, _ erro
 	}
 	written := c.machine.written.Load()
 	v := c.View()
-	m.bytes, m.most = v.size()
-	m.done, m.written = true, written
+	if more = v.grows(cmd); more <= 0 {
+		return g, nil
+	}
+	if !m.done || written != m.written {
+		m.bytes, m.most = v.size() // encodes the whole state
+		m.done, m.written = true, written
+	}
 	if m.bytes+more <= unrationed {
 		return g, nil
 	}
-	if more = v.grows(cmd); more <= 0 || m.bytes+more <= limit {
+	if m.bytes+more <= limit {
 		return fair.Growth{Used: m.bytes, More: more, Limit: limit}, nil
 	}
 	return g, fmt.Errorf("%w: the cluster's metadata takes %d bytes and would take %d, at most %d are allowed; "+

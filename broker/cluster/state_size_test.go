@@ -107,6 +107,7 @@ func TestPropertiesThatExpandAreRefused(t *testing.T) {
 	for want, op := range map[string]ConfigOp{
 		"shorten them":       {Kind: ConfigSet, Name: "cleanup.policy", Value: strings.Repeat(",", CommandBytesMax)},
 		"set the whole list": {Kind: ConfigAppend, Name: "cleanup.policy", Value: strings.Repeat(",", opItemsMax)},
+		"encode it as UTF-8": {Kind: ConfigSet, Name: "tidewater.policy.masks", Value: "a: replace \"\xff\""},
 		"use fewer masks":    {Kind: ConfigSet, Name: "tidewater.policy.masks", Value: "a" + deep + "b" + deep + "c" + deep},
 	} {
 		err := c.AlterTopicConfigs(t.Context(), topic.ID, []ConfigOp{op}, true)

@@ -19,7 +19,7 @@ type parsedSettings struct {
 
 // parsedTopic has the settings of all versions of a topic that have the same properties.
 type parsedTopic struct {
-	of       *Topic // the newest such version
+	of       *Topic // the newest such version; nil if the properties have changed since
 	settings topicconfig.Settings
 }
 
@@ -35,10 +35,13 @@ func (s *parsedSettings) follow(v *View, node int32) {
 		s.byTopic = map[record.TopicID]*parsedTopic{}
 	}
 	for id, known := range s.byTopic {
-		if t := v.Topic(id); sameProperties(t, known.of) {
-			known.of = t
-		} else {
+		switch t := v.Topic(id); {
+		case t == nil:
 			delete(s.byTopic, id)
+		case known.of != nil && sameProperties(t, known.of):
+			known.of = t
+		default:
+			known.of = nil
 		}
 	}
 	s.view = v
@@ -58,8 +61,12 @@ func (c *Controller) Settings(t *Topic) topicconfig.Settings {
 	if parsed.view != p.v {
 		parsed.follow(p.v, c.cfg.Node)
 	}
-	if parsed.byTopic[t.ID] == nil {
-		parsed.byTopic[t.ID] = &parsedTopic{of: current, settings: p.settings(current)}
+	if known := parsed.byTopic[t.ID]; known == nil || known.of == nil {
+		settings := p.settings(current)
+		if known != nil && known.settings.Policy.Equal(settings.Policy) {
+			settings.Policy = known.settings.Policy // the compiled policy keeps that copy
+		}
+		parsed.byTopic[t.ID] = &parsedTopic{of: current, settings: settings}
 	}
 	return parsed.byTopic[t.ID].settings
 }

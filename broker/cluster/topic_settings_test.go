@@ -37,6 +37,13 @@ func TestPolicyIsNotParsedAgain(t *testing.T) {
 			t.Error("a change that keeps the topic's properties has made the controller parse the policy again")
 		}
 	}
+	if err := c.AlterTopicConfigs(t.Context(), masked.ID, []ConfigOp{{Name: "max.message.bytes", Value: "1000"}}, false); err != nil {
+		t.Fatal(err)
+	}
+	masked = c.View().Topic(masked.ID)
+	if now := c.Settings(masked); &now.Policy.Masks[0] != &first[0] || now.MaxMessageBytes != 1000 {
+		t.Errorf("another property has made a second copy of the policy, or is missing: max.message.bytes is %d", now.MaxMessageBytes)
+	}
 	if with, without := testing.AllocsPerRun(3, func() { masked.OwnSettings() }), testing.AllocsPerRun(3, func() { plain.OwnSettings() }); with > without+20 {
 		t.Errorf("OwnSettings allocates %v times with a policy, and %v without", with, without)
 	}
