@@ -20,6 +20,7 @@ type Budget struct {
 	short      atomic.Bool
 	exhausted  atomic.Bool
 	overloaded atomic.Bool
+	paused     atomic.Bool               // see Governor.pause
 	room       atomic.Pointer[roomMeter] // nil without a Governor
 	refusals   atomic.Int64              // of Claim
 	movingTime atomic.Int64              // nanoseconds in the functions of OnFragmented
@@ -163,10 +164,12 @@ func (b *Budget) Used(pool Pool) int64 {
 }
 
 // Limit returns the limit of a pool that clients share, and for which they can wait. It sets
-// cfg.Max. The Governor lowers the limit while memory is short. A second call for a pool replaces
-// the first limit.
+// cfg.Max, cfg.Exhausted and cfg.ExhaustedMax. The Governor lowers the limit while memory is short,
+// and pauses large clients at the end of the figure. A second call for a pool replaces the first
+// limit.
 func (b *Budget) Limit(pool Pool, cfg fair.Config) *fair.Limit {
 	cfg.Max = b.Size(pool)
+	cfg.Exhausted, cfg.ExhaustedMax = func() bool { return b != nil && b.paused.Load() }, pausedBytesMax
 	l := fair.New(cfg)
 	if b != nil {
 		b.mu.Lock()

@@ -21,6 +21,7 @@
 // Pools rest on estimates. If the measured memory still comes close to the figure, the last resort
 // is to close the connections of the largest client (Budget.OnOverload), and to end the work in
 // Budget.Optional. Work that is larger than its pool asks Budget.HasRoom or Budget.Claim first.
+// In the last part of the figure, all pools pause large reservations until the next collection.
 //
 // Budget.mu is a leaf. Governor.Run has the only loops. Nothing is stored.
 package memory

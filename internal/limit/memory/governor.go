@@ -41,8 +41,11 @@ const (
 	// An overload limits clients for overloadLasts, and stays in the status for overloadReported.
 	overloadLasts, overloadReported = 10 * time.Second, 10 * time.Minute
 	// Children are killed in the last part in reserveShare of the figure, if they have more than
-	// killedBytesMin together.
-	reserveShare, killedBytesMin = 16, 32 * mib
+	// killedBytesMin together. That spares one ordinary transform next to a table worker.
+	reserveShare, killedBytesMin = 16, 64 * mib
+	// During a pause, each client gets up to pausedBytesMax of each pool: two batches of the usual
+	// limit. After a collection, one part in resumeShare of the figure may be filled before the next.
+	pausedBytesMax, resumeShare = 2 * mib, 32
 	// shedEvery gives the requests of closed connections time to end.
 	shedEvery = 3 * time.Second
 
@@ -97,6 +100,8 @@ type Governor struct {
 	// The caches have had this fraction of their sizes since resizedAt.
 	cacheFraction float64
 	resizedAt     time.Time
+	// collected is the lowest resident memory since the last forced collection.
+	collected int64
 
 	gapsLeft int64 // the fewest bytes of gaps since the last pass; only defragment uses it
 }
@@ -145,7 +150,7 @@ func (g *Governor) bytesUntilReserve(s sample) int64 {
 }
 
 // collect returns garbage to the system. That can take seconds, in which children go on growing.
-// It takes the last sample, and returns a newer one if it has measured.
+// It takes the last sample, and returns a new one.
 func (g *Governor) collect(s sample) sample {
 	collecting, done := context.WithCancel(context.Background())
 	go func() {
@@ -155,8 +160,24 @@ func (g *Governor) collect(s sample) sample {
 	for loop.Sleep(collecting, g.pauseAfter(s)) == nil {
 		s = measure()
 		g.killChild(time.Now(), s, confine.KillLargest)
+		g.pause(s)
 	}
+	s = measure()
+	g.collected = s.resident
 	return s
+}
+
+// pause stops the large reservations of all pools in the last part of the figure, and reports
+// whether it has. Each pool lets one large item pass. One after the other, such items leave garbage
+// faster than the collector frees it.
+//
+// The pause ends with a collection, even if that frees nothing. Otherwise lasting data would keep a
+// consumer from ever getting a large batch.
+func (g *Governor) pause(s sample) bool {
+	g.collected = min(g.collected, s.resident)
+	paused := g.bytesUntilReserve(s) < 0 && s.resident > g.collected+max(g.budget.total, CoveredMin)/resumeShare
+	g.budget.paused.Store(paused)
+	return paused
 }
 
 // step sets the soft limits of the pools. It returns the limit for the runtime, and whether to
@@ -176,6 +197,8 @@ func (g *Governor) step(now time.Time, s sample) (limit int64, collect bool) {
 	free := limit - limit/garbageShare - s.live - max(held-g.heldAtCycle, 0)
 
 	// Each pool may take half of what is free until the next step. If free is negative, it must shrink.
+	// SetSoftMax also serves the clients that have waited for the end of a pause.
+	paused := g.pause(s)
 	for pool, l := range pools {
 		l.SetSoftMax(max(l.Used()+free/2/max(rules[pool].cost, 1), l.Max()/floorShare))
 	}
@@ -207,7 +230,7 @@ func (g *Governor) step(now time.Time, s sample) (limit int64, collect bool) {
 	limit = max(limit, s.live+s.live/8)
 	// The runtime collects only when it allocates. Without a collection, clients would wait for memory
 	// that is free again, and a child that has grown would not get the pages of the garbage.
-	stale := free < 0 || s.mapped > limit+limit/16 || exhausted && now.Sub(g.cycleAt) >= recheckEvery
+	stale := paused || free < 0 || s.mapped > limit+limit/16 || exhausted && now.Sub(g.cycleAt) >= recheckEvery
 	return limit, stale && now.Sub(g.cycleAt) >= collectEvery
 }
 

@@ -264,3 +264,35 @@ func TestChildrenCannotPassTheFigureBetweenTwoMeasurements(t *testing.T) {
 		}
 	}
 }
+
+func TestLargeReservationsPauseUntilACollection(t *testing.T) {
+	b := New(1<<30, nil)
+	g, now, pool := NewGovernor(b), time.Now(), b.Limit(FetchAnswers, fair.Config{})
+	gets := func(bytes int64) bool {
+		s := join(pool, "alice")
+		defer s.Leave()
+		return s.TryTake(bytes)
+	}
+	for _, phase := range []struct {
+		name      string
+		collected bool  // just before
+		resident  int64 // in MiB
+		paused    bool
+	}{
+		{"below the reserve", false, 950, false},
+		{"in the reserve", false, 970, true},
+		{"a collection has freed nothing", true, 1100, false},
+		{"new garbage", false, 1140, true},
+		{"the load has gone", false, 500, false},
+		{"in the reserve again", false, 970, true},
+	} {
+		s := sample{resident: phase.resident * mib}
+		if phase.collected {
+			g.collected = s.resident
+		}
+		now = now.Add(collectEvery)
+		if _, collect := g.step(now, s); collect != phase.paused || gets(15*mib) == phase.paused || !gets(mib) {
+			t.Errorf("%s: collect is %t; 15 MiB are granted: %t; 1 MiB is: %t", phase.name, collect, gets(15*mib), gets(mib))
+		}
+	}
+}
