@@ -87,7 +87,11 @@ func decode(r *http.Request, into any) error {
 		err = size.CheckWritten()
 	default:
 		// The text has its room already. A short one can still stand for many values.
-		if err := reservationOf(r.Context()).load("", max(size.Counted(int(escaped)), size.Values*valueBytes)-int64(len(body))); err != nil {
+		part, counted := reservationOf(r.Context()), max(size.Counted(int(escaped)), size.Values*valueBytes)
+		if err := part.load("", counted-int64(len(body))); err != nil {
+			return err
+		}
+		if err := part.checkRoom(counted); err != nil {
 			return err
 		}
 		err = json.Unmarshal(body, into)

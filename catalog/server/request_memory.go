@@ -46,6 +46,8 @@ const (
 	// protectedTablesMax limits a transaction beyond the room. Nobody can end it while it writes its
 	// pointers.
 	protectedTablesMax = 16
+	// bodyFactor is how many times its size a body takes while it is decoded, applied and answered.
+	bodyFactor = 8
 	// answerStep is a part of an answer.
 	answerStep = 256 << 10
 	// turnsPerCore limits the requests with a body that run for one user. A small body can take
@@ -60,6 +62,7 @@ const (
 // the room: it ends, and the next one can.
 type memoryBudget struct {
 	log    *slog.Logger
+	pools  *memory.Budget
 	steps  *fair.Limit
 	beyond *fair.Limit // the one request that goes beyond the room
 	turns  *fair.Capped
@@ -72,7 +75,7 @@ type memoryBudget struct {
 }
 
 func newMemoryBudget(pools *memory.Budget, log *slog.Logger) *memoryBudget {
-	m := &memoryBudget{log: log, beyond: fair.New(fair.Config{Max: 1}), parts: map[*reservation]struct{}{}}
+	m := &memoryBudget{log: log, pools: pools, beyond: fair.New(fair.Config{Max: 1}), parts: map[*reservation]struct{}{}}
 	m.turns = fair.NewTurns(math.MaxInt32, int64(turnsPerCore*runtime.GOMAXPROCS(0)))
 	m.decoding = fair.NewTurns(math.MaxInt32, int64(runtime.GOMAXPROCS(0)))
 	m.running = fair.NewTurns(math.MaxInt32, runningMax)
@@ -268,6 +271,16 @@ func (p *reservation) load(name string, bytes int64) error {
 		p.tables[name] += n
 	}
 	return nil
+}
+
+// checkRoom refuses a large body unless the process has free memory to work on it. The pool does
+// not suffice, because one request at a time can go beyond it.
+func (p *reservation) checkRoom(bodyBytes int64) error {
+	if p == nil || bodyBytes <= claimAboveBytes || p.memoryBudget.pools.HasRoom(bodyFactor*bodyBytes) {
+		return nil
+	}
+	return fmt.Errorf("%w: the broker has too little free memory for a request of %d bytes: try again later, or raise its setting memory",
+		catalog.ErrUnavailable, bodyBytes)
 }
 
 // loaded returns the sum of all calls of load.

@@ -19,6 +19,7 @@ import (
 
 	"tidewater/catalog"
 	"tidewater/internal/limit/fair"
+	"tidewater/internal/limit/memory"
 	"tidewater/internal/objstore"
 )
 
@@ -28,6 +29,22 @@ func TestLoadedMetadataAreRefusedInAFullPool(t *testing.T) {
 	m.steps.Join(&p.steps, fair.Client{})
 	if first, second := p.tryReserve(m.steps.Max()), p.tryReserve(1<<20); first != nil || !errors.Is(second, catalog.ErrUnavailable) {
 		t.Errorf("got %v and %v", first, second)
+	}
+}
+
+func TestLargeBodyNeedsFreeMemory(t *testing.T) {
+	for _, c := range []struct {
+		bodyBytes, resident int64
+		want                error
+	}{{1 << 20, memory.CoveredMin, nil}, {15 << 20, 600 << 20, nil}, {15 << 20, 800 << 20, catalog.ErrUnavailable}} {
+		pools := memory.New(memory.CoveredMin, nil)
+		pools.Measure(func() int64 { return c.resident }, func() {})
+		r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/", strings.NewReader(`"`+strings.Repeat("x", int(c.bodyBytes))+`"`))
+		r, leave := newMemoryBudget(pools, slog.Default()).enter(httptest.NewRecorder(), r, nil)
+		if err := decode(r, new(string)); !errors.Is(err, c.want) {
+			t.Errorf("%+v: got %v", c, err)
+		}
+		leave()
 	}
 }
 
