@@ -348,7 +348,7 @@ func TestLargeBodiesAreRetriedWhileMemoryIsExhausted(t *testing.T) {
 	budget, s, exhausted := NewBudget(1<<30, 1), testSettings(), false
 	budget.LimitBodies(64<<20, func() bool { return exhausted })
 	s.MaxMessageBytes = 1 << 30
-	for _, codec := range codecs[1:] {
+	for _, codec := range codecs {
 		usual, large := makeBatch(t, record.Builder{Codec: codec}, now, 1, 1<<20), makeBatch(t, record.Builder{Codec: codec}, now, 1, record.PromptBytes)
 		for _, exhausted = range []bool{true, false} {
 			if _, _, err := admit(logio.AppendRequest{Batch: large}, &s, budget, now); retried(err) != exhausted || !exhausted && err != nil {

@@ -76,6 +76,8 @@ func (b *Budget) open(r logio.AppendRequest, compresses bool, read contentReader
 		o.readers.Put(reader)
 	}
 	switch {
+	case len(r.Batch) > record.HeaderBytes+record.PromptBytes && b.refusesLarge(r):
+		err = errLargeBody
 	case r.Batch.Codec() == record.None && !compresses: // needs no buffer
 		err = readSmall(new(record.Reader), r.Batch, read)
 	case r.Internal: // the broker's own batches may come from a loop that must not wait
@@ -91,10 +93,15 @@ func (b *Budget) open(r logio.AppendRequest, compresses bool, read contentReader
 	return err
 }
 
+// refusesLarge reports whether a body above record.PromptBytes has to wait. Its copies are in no
+// pool: here, in the upload of tails, and in the table worker that reads it next.
+func (b *Budget) refusesLarge(r logio.AppendRequest) bool {
+	return !r.Mirrored && !r.Internal && b.decompressionLimiter.exhausted()
+}
+
 // readLarge calls read for a body above record.PromptBytes.
 func (b *Budget) readLarge(r logio.AppendRequest, read contentReader) error {
-	// Such a body is in no pool, neither here nor in the table worker that reads it next.
-	if !r.Mirrored && !r.Internal && b.decompressionLimiter.exhausted() {
+	if b.refusesLarge(r) {
 		return errLargeBody
 	}
 	reader := new(record.Reader)
