@@ -22,6 +22,7 @@ import (
 // (fetch_session_limit.go).
 type fetchSessions struct {
 	sessionsMax, partitionsMax int
+	exhausted                  func() bool // memory.Budget.Exhausted
 
 	mu         sync.Mutex // guards everything below and all sessions
 	byID       map[int32]*fetchSession
@@ -76,7 +77,7 @@ type sessionPart struct {
 
 func newFetchSessions(sessionsMax, partitionsMax int) *fetchSessions {
 	return &fetchSessions{sessionsMax: sessionsMax, partitionsMax: partitionsMax, byID: map[int32]*fetchSession{}, byUse: list.New(),
-		held: map[sessionOwner]*sessionUsage{}}
+		held: map[sessionOwner]*sessionUsage{}, exhausted: func() bool { return false }}
 }
 
 func (c *fetchSessions) stats() (sessions, partitions, evictions int64) {
@@ -148,8 +149,9 @@ func (c *fetchSessions) begin(m *kmsg.FetchRequest, f *fetch, user string, now t
 	}
 	s.used = now
 	c.byUse.MoveToBack(s.place)
+	before := c.partitions
 	c.change(s, m)
-	if c.partitions > c.partitionsMax && !c.makeRoom(s.holders(), 0, 0, now) {
+	if c.partitions > before && !c.mayGrow(s.holders(), 0) || c.partitions > c.partitionsMax && !c.makeRoom(s.holders(), 0, 0, now) {
 		c.remove(s)
 		return refuse(kerr.FetchSessionIDNotFound, "the limit of fetch sessions is reached")
 	}
@@ -210,7 +212,7 @@ func (c *fetchSessions) change(s *fetchSession, m *kmsg.FetchRequest) {
 func (c *fetchSessions) create(m *kmsg.FetchRequest, f *fetch, who sessionOwners, now time.Time) int32 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(f.parts) == 0 || longNames(m) || !c.makeRoom(who, 1, len(f.parts), now) {
+	if len(f.parts) == 0 || longNames(m) || !c.mayGrow(who, len(f.parts)) || !c.makeRoom(who, 1, len(f.parts), now) {
 		return 0
 	}
 	s := &fetchSession{id: c.freeID(), epoch: 1, byIDs: m.Version >= fetchIDsMin, used: now,

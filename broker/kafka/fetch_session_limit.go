@@ -89,6 +89,16 @@ func (s *fetchSession) holders() (who sessionOwners) {
 	return who
 }
 
+// exhaustedShare is the part of all partitions that a client's sessions can reach while memory is
+// exhausted. With long names, all sessions take 90 MB.
+const exhaustedShare = 128
+
+// mayGrow reports whether the broker's memory allows a client more partitions in its sessions. If
+// not, the client fetches in full.
+func (c *fetchSessions) mayGrow(who sessionOwners, partitions int) bool {
+	return !c.exhausted() || c.held[who[0]].weigh(true)+partitions <= c.partitionsMax/exhaustedShare
+}
+
 // makeRoom ends other sessions until there is space for more sessions and partitions of a client.
 func (c *fetchSessions) makeRoom(who sessionOwners, sessions, partitions int, now time.Time) bool {
 	if partitions > c.partitionsMax {

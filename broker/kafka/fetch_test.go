@@ -394,3 +394,27 @@ func TestFetchChecksEpochs(t *testing.T) {
 		}
 	}
 }
+
+func TestExhaustedMemoryLimitsTheSessionsOfAClient(t *testing.T) {
+	c, now := newFetchSessions(10, 2*exhaustedShare), time.Unix(1000, 0)
+	session := func(user string) int32 {
+		f := &fetch{wantSession: true}
+		f.add(partitionRequest{fetchKey: fetchKey{name: "t"}}, nil)
+		return c.create(fetchOf(11, "t", record.TopicID{}, 0), f, sessionOwnersOf(fair.Client{User: user}, ""), now)
+	}
+	id := session("eve")
+	session("eve")
+	session("eve")
+	c.exhausted = func() bool { return true }
+	if eve, bob := session("eve"), session("bob"); eve != 0 || bob == 0 {
+		t.Errorf("the large user gets session %d, and a new one %d", eve, bob)
+	}
+	// The session goes on until it names a new topic.
+	for i, topic := range []string{"t", "new"} {
+		m := fetchOf(11, topic, record.TopicID{}, 0)
+		m.SessionID, m.SessionEpoch = id, int32(i+1)
+		if err := c.begin(m, &fetch{}, "eve", now); (err != nil) != (topic == "new") {
+			t.Errorf("topic %s: %v", topic, err)
+		}
+	}
+}

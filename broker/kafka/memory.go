@@ -39,6 +39,8 @@ type limits struct {
 	policies   *fair.Capped // requests that change the policy of a topic
 	admin      *fair.Capped // bytes of large requests about topics and properties; see adminBytes
 	verifying  *fair.Capped // partitions in large questions to the coordinators of transactions
+
+	exhausted func() bool // memory.Budget.Exhausted
 }
 
 const (
@@ -89,6 +91,8 @@ func newLimits(cfg *Config, pressed func()) limits {
 		policies:   fair.NewTurns(turnsMax, 1),
 		admin:      fair.NewTurns(unlimited, cfg.Memory.Size(memory.Answers)/4+1),
 		verifying:  fair.NewTurns(unlimited, verifiedPerClientMax),
+
+		exhausted: cfg.Memory.Exhausted,
 	}
 }
 
@@ -162,6 +166,9 @@ type memoryCharge struct {
 // and of the first buffer of a large one.
 func (c *conn) begin(ctx context.Context, size int) error {
 	of, first := c.memoryFor(size), min(size, c.trustBytes)
+	if c.s.limits.exhausted() {
+		first = size // many first buffers would fit, and all could then grow beyond the soft limit
+	}
 	n, waited := of.Take(ctx, int64(first), int64(first))
 	if waited {
 		c.s.counters.memoryWaits.Add(1)

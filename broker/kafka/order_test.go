@@ -358,6 +358,17 @@ func TestRequestMemoryIsBounded(t *testing.T) {
 	}
 }
 
+func TestRequestReservesAllItsBytesWhileMemoryIsExhausted(t *testing.T) {
+	w := open(t, func(*Config) {})
+	w.limits.exhausted = func() bool { return true }
+	b := record.Builder{}
+	b.Add(1, nil, make([]byte, 8*trustBytesMin))
+	batch, _ := b.Build(0)
+	sent := frameOf(1, produceOf(9, "t", record.TopicID{}, 0, -1, batch))
+	w.dial(t).send(sent[:100])
+	until(t, "the whole request is reserved", func() bool { return w.limits.large.Used() == int64(len(sent)-4) })
+}
+
 // Two bytes of a request can take fifty once they are decoded. Shows that these are counted
 // while the request waits for its turn, and that another one is decoded after it.
 func TestDecodedNamesAreCounted(t *testing.T) {

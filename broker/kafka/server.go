@@ -76,6 +76,7 @@ func newServer(cfg Config) *Server {
 		producerIDs: newProducerIDs(),
 		lines:       cfg.Lines,
 	}
+	s.sessions.exhausted = cfg.Memory.Exhausted
 	s.limits = newLimits(&s.cfg, func() { s.conns.closeStalled(time.Now()) })
 	s.conns = newConnections(&s.cfg, &s.limits, &s.counters)
 	s.processors = fair.NewProcessors(s.conns.served)
