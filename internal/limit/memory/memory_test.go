@@ -295,4 +295,7 @@ func TestLargeReservationsPauseUntilACollection(t *testing.T) {
 			t.Errorf("%s: collect is %t; 15 MiB are granted: %t; 1 MiB is: %t", phase.name, collect, gets(15*mib), gets(mib))
 		}
 	}
+	if after := g.collect(sample{}); g.collected != after.resident {
+		t.Errorf("a collection has left %d bytes, but the next pause goes by %d", after.resident, g.collected)
+	}
 }
