@@ -2,9 +2,9 @@ package cluster
 
 import "fmt"
 
-// topicNameBytesMax is Kafka's limit: the name and the partition number have to fit into a
+// TopicNameBytesMax is Kafka's limit: the name and the partition number have to fit into a
 // directory name of 255 bytes.
-const topicNameBytesMax = 249
+const TopicNameBytesMax = 249
 
 // CheckTopicName applies Kafka's rules: letters, digits, '.', '_' and '-', at
 // most 249 of them, and not "." or "..". The error is ErrInvalidTopicName.
@@ -14,8 +14,8 @@ func CheckTopicName(name string) error {
 		return fmt.Errorf("%w: it is empty", ErrInvalidTopicName)
 	case name == "." || name == "..":
 		return fmt.Errorf("%w: %q is a directory", ErrInvalidTopicName, name)
-	case len(name) > topicNameBytesMax:
-		return fmt.Errorf("%w: %d characters, at most %d are allowed", ErrInvalidTopicName, len(name), topicNameBytesMax)
+	case len(name) > TopicNameBytesMax:
+		return fmt.Errorf("%w: %d characters, at most %d are allowed", ErrInvalidTopicName, len(name), TopicNameBytesMax)
 	}
 	for i := range len(name) {
 		if !topicNameByte(name[i]) {

@@ -132,7 +132,7 @@ func (f *fetch) add(w partitionRequest, remembered *sessionPart) {
 // merge adds a partition. If the request had it before, the new entry replaces the old one.
 func (f *fetch) merge(w partitionRequest) {
 	key := w.fetchKey
-	key.name = key.name[:min(len(key.name), topicNameBytesMax+1)] // as in cutName, but without a copy
+	key.name = key.name[:min(len(key.name), cluster.TopicNameBytesMax+1)] // as in cutName, but without a copy
 	if i, again := f.listed[key]; again {
 		// The name stays. Otherwise two long ones could alternate, and the answer would repeat them.
 		w.fetchKey = f.parts[i].want.fetchKey

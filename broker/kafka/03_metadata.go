@@ -3,7 +3,6 @@ package kafka
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -140,7 +139,7 @@ func (s *Server) topicOrCreate(ctx context.Context, r *request, name string, cre
 	if t := s.cfg.View().TopicByName(name); t != nil {
 		return t, nil
 	}
-	if err := checkTopicName(name); err != nil {
+	if err := cluster.CheckTopicName(name); err != nil {
 		return nil, err
 	}
 	if *create <= 0 || cluster.InternalTopic(name) {
@@ -162,26 +161,6 @@ func (s *Server) topicOrCreate(ctx context.Context, r *request, name string, cre
 		return nil, refuse(kerr.LeaderNotAvailable, "topic is being created")
 	}
 	return t, err
-}
-
-// topicNameBytesMax is Kafka's limit: the name and the partition have to fit into a file name.
-const topicNameBytesMax = 249
-
-// checkTopicName checks a name by Kafka's rule.
-func checkTopicName(name string) error {
-	switch {
-	case name == "" || name == "." || name == "..":
-		return refuse(kerr.InvalidTopicException, fmt.Sprintf("topic name %q is not allowed", name))
-	case len(name) > topicNameBytesMax:
-		return refuse(kerr.InvalidTopicException, fmt.Sprintf("topic name is %d bytes long, the limit is %d", len(name), topicNameBytesMax))
-	}
-	for i := range len(name) {
-		c := name[i]
-		if !(c >= '0' && c <= '9' || c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c == '.' || c == '_' || c == '-') {
-			return refuse(kerr.InvalidTopicException, fmt.Sprintf("topic name %q is invalid: use only ASCII letters, digits, '.', '_' and '-'", name))
-		}
-	}
-	return nil
 }
 
 // metadataBrokers returns the brokers that are up. If this broker sees no majority of them, it

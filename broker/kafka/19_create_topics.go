@@ -87,7 +87,7 @@ func (s *Server) createTopic(ctx context.Context, r *request, t kmsg.CreateTopic
 	if err := r.needCreate(t.Topic); err != nil {
 		return err
 	}
-	if err := checkTopicName(t.Topic); err != nil {
+	if err := cluster.CheckTopicName(t.Topic); err != nil {
 		return err
 	}
 	if cluster.InternalTopic(t.Topic) {

@@ -110,7 +110,7 @@ func describedCursor(topic string, partition int32) *kmsg.DescribeTopicPartition
 }
 
 func missingTopic(name string) error {
-	if err := checkTopicName(name); err != nil {
+	if err := cluster.CheckTopicName(name); err != nil {
 		return err
 	}
 	return refuse(kerr.UnknownTopicOrPartition, "unknown topic")

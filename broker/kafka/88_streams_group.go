@@ -66,7 +66,7 @@ func checkTopologyNames(m *kmsg.StreamsGroupHeartbeatRequest) error {
 		if cluster.InternalTopic(name) {
 			return refuse(kerr.StreamsInvalidTopology, fmt.Sprintf("Use of Kafka internal topics %s in a Kafka Streams topology is prohibited.", name))
 		}
-		if err := checkTopicName(name); err != nil {
+		if err := cluster.CheckTopicName(name); err != nil {
 			return refuse(kerr.StreamsInvalidTopology, fmt.Sprintf("Topic names %s are not valid topic names.", name))
 		}
 	}

@@ -179,7 +179,7 @@ func kindName(kind auth.ResourceType) string {
 // cutName shortens a name that is too long for a topic. It is still too long, but cheap to copy for
 // each partition of a request.
 func cutName[T string | []byte](name T) []byte {
-	return []byte(name[:min(len(name), topicNameBytesMax+1)])
+	return []byte(name[:min(len(name), cluster.TopicNameBytesMax+1)])
 }
 
 // resolveFor finds a topic to which the client wants to do o. Without the right, the error is the

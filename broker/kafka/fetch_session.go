@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"tidewater/broker/cluster"
 	"tidewater/internal/record"
 )
 
@@ -166,8 +167,8 @@ func (c *fetchSessions) begin(m *kmsg.FetchRequest, f *fetch, user string, now t
 // longNames reports whether a request has names that are too long for a topic. A session would
 // store them or look them up: 32 KB for each of its partitions.
 func longNames(m *kmsg.FetchRequest) bool {
-	return slices.ContainsFunc(m.Topics, func(t kmsg.FetchRequestTopic) bool { return len(t.Topic) > topicNameBytesMax }) ||
-		slices.ContainsFunc(m.ForgottenTopics, func(t kmsg.FetchRequestForgottenTopic) bool { return len(t.Topic) > topicNameBytesMax })
+	return slices.ContainsFunc(m.Topics, func(t kmsg.FetchRequestTopic) bool { return len(t.Topic) > cluster.TopicNameBytesMax }) ||
+		slices.ContainsFunc(m.ForgottenTopics, func(t kmsg.FetchRequestForgottenTopic) bool { return len(t.Topic) > cluster.TopicNameBytesMax })
 }
 
 func nextSessionEpoch(e int32) int32 {

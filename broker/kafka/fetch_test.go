@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"tidewater/broker/cluster"
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/limit/memory"
 	"tidewater/internal/logio"
@@ -307,7 +308,7 @@ func TestFetchSessionsKeepNoLongNames(t *testing.T) {
 		f.add(partitionRequest{fetchKey: fetchKey{name: name}}, nil)
 		return c.create(fetchOf(11, name, record.TopicID{}, 0), f, sessionOwnersOf(fair.Client{}, ""), time.Unix(1000, 0))
 	}
-	long := strings.Repeat("t", topicNameBytesMax+1)
+	long := strings.Repeat("t", cluster.TopicNameBytesMax+1)
 	id := session(long[1:])
 	if id == 0 || session(long) != 0 {
 		t.Error("which names get a session")
