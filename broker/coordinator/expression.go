@@ -27,5 +27,5 @@ func Expression(text string) (*regexp.Regexp, error) {
 	if regexcost.Steps(parsed) > expressionMax {
 		return nil, errExpression
 	}
-	return regexp.Compile(`^(?:` + text + `)$`)
+	return regexcost.Compile(`^(?:` + text + `)$`)
 }

@@ -3,6 +3,8 @@ package coordinator
 import (
 	"strings"
 	"testing"
+
+	"tidewater/internal/testalloc"
 )
 
 // Shows that an expression which would keep the coordinator from all other groups for
@@ -18,5 +20,17 @@ func TestExpressionsAreBounded(t *testing.T) {
 		if _, err := Expression(expression); (err == nil) != fits {
 			t.Errorf("%.30s: %v", expression, err)
 		}
+	}
+}
+
+// For an anchored pattern, Go can copy a class of characters into each of its steps.
+func TestExpressionStoresALargeClassOnce(t *testing.T) {
+	const text = `[\pL\pM\pN\pS]{990}`
+	if bytes := testalloc.Allocated(func() { Expression(text) }); bytes > 1<<20 {
+		t.Errorf("the expression allocates %d bytes", bytes)
+	}
+	re, err := Expression(text)
+	if err != nil || !re.MatchString(strings.Repeat("a", 990)) || re.MatchString(strings.Repeat("a", 991)) {
+		t.Errorf("the expression must match only whole names: %v", err)
 	}
 }

@@ -41,6 +41,13 @@ func Within[F any](extraBytes uint64, target F) F {
 	}).Interface().(F)
 }
 
+// Allocated returns how many bytes the process allocates during work.
+func Allocated(work func()) uint64 {
+	before := allocated()
+	work()
+	return allocated() - before
+}
+
 func allocated() uint64 {
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)

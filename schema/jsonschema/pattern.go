@@ -19,7 +19,7 @@ func (p pattern) String() string { return string(p) }
 
 // MatchString returns false for an expression that Go does not support.
 func (p pattern) MatchString(s string) bool {
-	expression, err := regexp.Compile(string(p))
+	expression, err := regexcost.Compile(string(p))
 	return err == nil && expression.MatchString(s)
 }
 
