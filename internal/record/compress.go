@@ -34,6 +34,9 @@ func appendZstd(dst, src []byte) (_ []byte, err error) {
 	return e.EncodeAll(src, dst), nil
 }
 
+// A new gzip writer allocates about 1 MiB, however small its input is.
+var gzipWriters = sync.Pool{New: func() any { return gzip.NewWriter(nil) }}
+
 // Compress appends src, compressed, to dst. An unknown codec is ErrCodec.
 func Compress(dst, src []byte, c Codec) ([]byte, error) {
 	switch c {
@@ -48,7 +51,11 @@ func Compress(dst, src []byte, c Codec) ([]byte, error) {
 	var w io.WriteCloser
 	switch c {
 	case Gzip:
-		w = gzip.NewWriter(out)
+		z := gzipWriters.Get().(*gzip.Writer)
+		defer gzipWriters.Put(z)
+		defer func() { *out = bytes.Buffer{} }() // the idle writer must not keep the result
+		z.Reset(out)
+		w = z
 	case LZ4:
 		w = lz4.NewWriter(out)
 	default:

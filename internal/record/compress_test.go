@@ -11,6 +11,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"tidewater/internal/testalloc"
+	"tidewater/internal/testrace"
 )
 
 // Each codec's output comes back, appended to what was there, and the bound on
@@ -186,5 +187,22 @@ func TestZstdFrameBeyondItsDeclaredSizeGetsNoSecondBuffer(t *testing.T) {
 func TestLargeBufferGrowsToTheExactSize(t *testing.T) {
 	if got := cap(grow(make([]byte, 0, PromptBytes), PromptBytes+1)); got != PromptBytes+1 {
 		t.Errorf("the buffer has %d bytes", got)
+	}
+}
+
+// A client chooses the codec of its topic, and can send thousands of tiny batches a second.
+func TestCompressingLittleAllocatesLittle(t *testing.T) {
+	testrace.SkipAllocations(t)
+	const batches = 1000
+	src := bytes.Repeat([]byte("tide "), 40)
+	for _, c := range codecs {
+		total := testalloc.Allocated(func() {
+			for range batches {
+				Compress(nil, src, c)
+			}
+		})
+		if total/batches > 64<<10 {
+			t.Errorf("%s allocates %d bytes for each batch", c, total/batches)
+		}
 	}
 }
