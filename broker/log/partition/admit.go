@@ -31,17 +31,15 @@ func admit(r logio.AppendRequest, s *topicconfig.Settings, budget *Budget, nowMs
 	if r.Mirrored {
 		a = newMirroredAdmission(r.Batch, s)
 	}
-	a.budget, a.client, a.bodyMax = budget, r.Client, budget.bodyMax(r)
+	a.budget, a.client, a.bodyMax, a.sentBytes = budget, r.Client, budget.bodyMax(r), r.SentBytes
 	if r.Refusal == nil && a.needed() {
 		if err := budget.open(r, a.recompressed(), a.read); err != nil {
 			return nil, a.queued, err
 		}
 	}
 	b = a.batch
-	// max.message.bytes limits the batch as it is stored, so it is checked after the compression. A
-	// masked batch also passes if it was legal as sent: its producer cannot know what masks add.
-	if min(len(b), cmp.Or(r.SentBytes, len(b))) > a.settings.MaxMessageBytes && !r.Internal {
-		return nil, a.queued, fmt.Errorf("%w: batch of %d bytes, at most %d", logio.ErrTooLarge, len(b), s.MaxMessageBytes)
+	if err := a.checkSize(len(b)); err != nil {
+		return nil, a.queued, err
 	}
 	if most := budget.batchBytesMax(&r); int64(len(b)) > most && !r.Internal {
 		return nil, a.queued, fmt.Errorf("%w: batch of %d bytes, and this broker's memory holds at most %d: send smaller batches, or raise its setting memory",
@@ -97,6 +95,7 @@ type admission struct {
 	fewHeaders  bool  // tables must be able to read each record; a link cannot change its records
 	compacted   bool  // compaction must be able to rewrite the batch
 	bodyMax     int64 // of the decompressed records
+	sentBytes   int   // see logio.AppendRequest
 
 	newest int64 // the greatest timestamp of a record
 	seen   int32
@@ -178,6 +177,12 @@ func (a *admission) read(reader *record.Reader, body []byte, heads iter.Seq[*rec
 	if !a.recompressed() {
 		return nil
 	}
+	// A tiny batch that is refused would otherwise leave megabytes of garbage.
+	if body != nil && a.settings.Compression == record.None {
+		if err := a.checkSize(record.HeaderBytes + len(body)); err != nil {
+			return err
+		}
+	}
 	out, err := a.recompress(body)
 	if errors.Is(err, record.ErrLarge) {
 		return fmt.Errorf("%w: %v", logio.ErrTooLarge, err)
@@ -186,6 +191,15 @@ func (a *admission) read(reader *record.Reader, body []byte, heads iter.Seq[*rec
 	}
 	a.batch = out
 	return a.reserve() // during the turn, so that only a few such batches wait
+}
+
+// checkSize applies max.message.bytes to the batch as it is stored, after the compression. A masked
+// batch also passes if it was legal as sent: its producer cannot know what masks add.
+func (a *admission) checkSize(storedBytes int) error {
+	if most := a.settings.MaxMessageBytes; min(storedBytes, cmp.Or(a.sentBytes, storedBytes)) > most && !a.internal {
+		return fmt.Errorf("%w: batch of %d bytes, at most %d", logio.ErrTooLarge, storedBytes, most)
+	}
+	return nil
 }
 
 // accepts reports whether the topic accepts all records of the batch.

@@ -17,6 +17,7 @@ import (
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
+	"tidewater/internal/testalloc"
 	"tidewater/internal/testrace"
 )
 
@@ -360,6 +361,32 @@ func TestLargeBodiesAreRetriedWhileMemoryIsExhausted(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+// The size of an uncompressed batch is known before it is built.
+func TestTooLargeBatchIsRefusedBeforeItIsCopied(t *testing.T) {
+	testrace.SkipAllocations(t)
+	const now, batches, valueBytes = 1_700_000_000_000, 50, 1 << 20
+	budget, s := NewBudget(1<<30, 1), testSettings()
+	s.CompressionProducer, s.Compression = false, record.None
+	sent := makeBatch(t, record.Builder{Codec: record.Zstd}, now, 1, valueBytes)
+	storedBytes := len(makeBatch(t, record.Builder{}, now, 1, valueBytes))
+	send := func(want error) {
+		if _, _, err := admit(logio.AppendRequest{Batch: sent}, &s, budget, now); !errors.Is(err, want) {
+			t.Fatalf("with a limit of %d for %d bytes: %v", s.MaxMessageBytes, storedBytes, err)
+		}
+	}
+	s.MaxMessageBytes = storedBytes
+	send(nil)
+	s.MaxMessageBytes--
+	total := testalloc.Allocated(func() {
+		for range batches {
+			send(logio.ErrTooLarge)
+		}
+	})
+	if total/batches > valueBytes/2 {
+		t.Errorf("each refused batch allocates %d bytes", total/batches)
 	}
 }
 
