@@ -23,6 +23,7 @@ import (
 	"tidewater/internal/httpserver/webguard"
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/limit/memory"
+	"tidewater/internal/limit/turns"
 	"tidewater/internal/observe/loglimit"
 	"tidewater/internal/topicconfig"
 	"tidewater/schema"
@@ -131,17 +132,18 @@ type Cluster struct {
 
 // Console is the web console of one broker. It is safe for concurrent use.
 type Console struct {
-	cfg        Config
-	path       string // of cfg.URL
-	mux        *http.ServeMux
-	cluster    atomic.Pointer[Cluster] // nil while the broker starts
-	sessions   *session.Store
-	visits     *fair.Limit
-	memory     *fair.Limit
-	tableReads *fair.Limit
-	queries    *fair.Capped
-	exchanges  *fair.Limit
-	messages   messageLimiters
+	cfg         Config
+	path        string // of cfg.URL
+	mux         *http.ServeMux
+	cluster     atomic.Pointer[Cluster] // nil while the broker starts
+	sessions    *session.Store
+	visits      *fair.Limit
+	memory      *fair.Limit
+	tableReads  *fair.Limit
+	tableMemory *turns.Pool
+	queries     *fair.Capped
+	exchanges   *fair.Limit
+	messages    messageLimiters
 	// formToken is the form token of visitors without a session.
 	formToken string
 
@@ -153,7 +155,7 @@ func New(cfg Config) *Console {
 	c := &Console{cfg: cfg, path: pathOf(cfg.URL), mux: http.NewServeMux(), sessions: session.NewStore(time.Now),
 		visits: fair.New(fair.Config{Max: visitsMax}), formToken: rand.Text()}
 	c.memory = cfg.Memory.Limit(memory.Console, fair.Config{Overdraft: true})
-	c.tableReads = fair.New(fair.Config{Max: tableReadsMax})
+	c.tableReads, c.tableMemory = fair.New(fair.Config{Max: tableReadsMax}), newTableMemory(cfg.Memory)
 	c.queries = fair.NewTurns(queriesMax, queriesPerPersonMax)
 	c.exchanges = fair.New(fair.Config{Max: exchangesMax})
 	c.messages = newMessageLimiters(cfg.Memory.Turns(memory.ConsoleReads, readBytes))

@@ -14,6 +14,7 @@ import (
 	"tidewater/console/connect"
 	"tidewater/console/forms"
 	"tidewater/internal/limit/memory"
+	"tidewater/internal/limit/turns"
 	"tidewater/internal/phrase"
 )
 
@@ -65,7 +66,7 @@ func refusalOf(err error) *refusal {
 	case errors.As(err, &denied), errors.Is(err, kerr.TopicAuthorizationFailed), errors.Is(err, kerr.GroupAuthorizationFailed),
 		errors.Is(err, kerr.ClusterAuthorizationFailed), errors.Is(err, kerr.TransactionalIDAuthorizationFailed):
 		return &refusal{http.StatusForbidden, fmt.Sprintf("The ACLs do not allow you this. An administrator can add one with 'tidewater acl'. (%v)", err)}
-	case errors.Is(err, memory.ErrExhausted):
+	case errors.Is(err, memory.ErrExhausted), errors.Is(err, turns.ErrOverloaded):
 		return &refusal{http.StatusServiceUnavailable, "This broker has no memory left for that. Try again later, or use the command line."}
 	case errors.Is(err, context.DeadlineExceeded):
 		return &refusal{http.StatusGatewayTimeout,

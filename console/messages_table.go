@@ -17,10 +17,12 @@ const indexBudget = 3 * time.Second
 // readWithTable reads a page, and skips the records that the topic's table rules out. Whatever is
 // wrong with the table only makes the search read more.
 func (m *messageReader) readWithTable(q browse.Query) (browse.Page, error) {
+	reading, end := m.v.withTableMemory(m.v.ctx)
+	defer end()
 	left := indexBudget
 	timed := func(fn func(ctx context.Context)) {
 		began := time.Now()
-		ctx, stop := context.WithTimeout(m.v.ctx, left)
+		ctx, stop := context.WithTimeout(reading, left)
 		defer stop()
 		fn(ctx)
 		left -= time.Since(began)

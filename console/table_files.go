@@ -1,6 +1,7 @@
 package console
 
 import (
+	"context"
 	"errors"
 	"net/http"
 	"net/url"
@@ -34,7 +35,12 @@ func tableFilesPage(v *pageRequest) error {
 	}
 	parsed, _ := strconv.ParseUint(v.r.URL.Query().Get("page"), 10, 24) // anything else is the first page
 	n := max(int(parsed), 1)
-	files, total, err := sql.List(v.ctx, table, snapshot, int64((n-1)*rowsMax), rowsMax)
+	var files []sql.File
+	var total int64
+	err = v.readTable(v.ctx, func(ctx context.Context) (err error) {
+		files, total, err = sql.List(ctx, table, snapshot, int64((n-1)*rowsMax), rowsMax)
+		return err
+	})
 	if refused := (*sql.Error)(nil); errors.As(err, &refused) {
 		return refuse(http.StatusBadRequest, "%s", refused.Text)
 	}

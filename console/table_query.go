@@ -221,7 +221,7 @@ func (a *queryAnswer) fill(v *pageRequest, t *cluster.Topic) error {
 // run sets the result and its summary. table is nil if the query needs none.
 func (a *queryAnswer) run(ctx context.Context, v *pageRequest, q *sql.Query, table *scan.Table, snapshot *int64, began time.Time) error {
 	var r *sql.Result
-	err := v.console.cfg.Memory.Optional(ctx, func(ctx context.Context) (err error) {
+	err := v.readTable(ctx, func(ctx context.Context) (err error) {
 		r, err = v.withTableNames(q).Run(ctx, table, snapshot, queryLimits)
 		return err
 	})

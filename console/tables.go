@@ -271,33 +271,39 @@ func tablePage(v *pageRequest) error {
 	data := map[string]any{
 		"Topic": t.Name, "Name": row.Name, "Location": table.Metadata.Location(), "Columns": columns, "Versions": versions,
 		"Form": newQueryForm(t.Name, table), "Snapshots": snapshotsOf(table, snapshotsShown),
-		"SnapshotCount": len(table.Metadata.Snapshots()), "Preview": previewOf(v.ctx, table),
+		"SnapshotCount": len(table.Metadata.Snapshots()), "Preview": v.previewOf(table),
 		"RowsCommand": preview.RowsCommand(table), "Elsewhere": row.Elsewhere, "Deviations": deviation.Of(table.Metadata),
 		"Health": row.verdict(),
 		"Tiles": []widget.Tile{
-			rowsTile(v.ctx, table, settings),
+			v.rowsTile(table, settings),
 			widget.NewTile("Size", formatBytes(size), "as Parquet in the bucket", nil),
 			widget.NewTile("Data files", formatCount(files), formatBytes(size/max(files, 1))+" on average", nil),
 			widget.NewTile("Snapshots", formatCount(int64(len(table.Metadata.Snapshots()))), "for time travel", nil),
 		},
 	}
 	if row.Dead > 0 {
-		data["DeadName"], data["DeadCount"], data["Dead"] = dead.Ident.String(), row.Dead, previewOf(v.ctx, dead)
+		data["DeadName"], data["DeadCount"], data["Dead"] = dead.Ident.String(), row.Dead, v.previewOf(dead)
 		data["DeadQuery"] = "SELECT reason, count(*) FROM " + sql.Quote(dead.Ident.Name) + " GROUP BY reason ORDER BY 2 DESC LIMIT 100"
 	}
 	p.Data = data
 	return v.render("table", p)
 }
 
-func previewOf(ctx context.Context, t *scan.Table) *preview.Preview {
-	return preview.Of(ctx, t, preview.Total(t, "total-data-files"), queryLimits)
+func (v *pageRequest) previewOf(t *scan.Table) (p *preview.Preview) {
+	if err := v.readTable(v.ctx, func(ctx context.Context) error {
+		p = preview.Of(ctx, t, preview.Total(t, "total-data-files"), queryLimits)
+		return ctx.Err()
+	}); err != nil {
+		return preview.Failed(err)
+	}
+	return p
 }
 
 // countTimeout limits the count of a table's rows for its page, and the search for detached tables.
 const countTimeout = 2 * time.Second
 
 // rowsTile counts the rows of a table.
-func rowsTile(ctx context.Context, t *scan.Table, settings topicconfig.Iceberg) widget.Tile {
+func (v *pageRequest) rowsTile(t *scan.Table, settings topicconfig.Iceberg) widget.Tile {
 	rows, mode := preview.Total(t, "total-records"), "in mode "+string(settings.Mode)
 	if settings.UpsertName() == "" {
 		return widget.NewTile("Rows", formatCount(rows), mode, nil)
@@ -305,9 +311,13 @@ func rowsTile(ctx context.Context, t *scan.Table, settings topicconfig.Iceberg) 
 	// An engine that rewrites data files may leave their delete files. The summary still counts these.
 	note := "one per key, " + mode
 	if deleted := preview.Total(t, "total-position-deletes"); deleted > 0 {
-		ctx, cancel := context.WithTimeout(ctx, countTimeout)
+		ctx, cancel := context.WithTimeout(v.ctx, countTimeout)
 		defer cancel()
-		if live, err := preview.CountRows(ctx, t, queryLimits); err == nil {
+		var live int64
+		if err := v.readTable(ctx, func(ctx context.Context) (err error) {
+			live, err = preview.CountRows(ctx, t, queryLimits)
+			return err
+		}); err == nil {
 			rows = live
 		} else {
 			rows, note = max(rows-deleted, 0), "or more; "+note

@@ -45,7 +45,7 @@ func Of(ctx context.Context, t *scan.Table, files int64, query sql.Limits) *Prev
 	case errors.As(err, &refused):
 		return noPreview(refused.Text)
 	case err != nil:
-		return noPreview(fmt.Sprintf("Reading the table failed: %v.", err))
+		return Failed(err)
 	case r.Files == 0:
 		return noPreview("The table has no rows.")
 	case len(r.Rows) == 0:
@@ -62,6 +62,9 @@ func Of(ctx context.Context, t *scan.Table, files int64, query sql.Limits) *Prev
 	}
 	return p
 }
+
+// Failed returns the preview of a table that could not be read.
+func Failed(err error) *Preview { return noPreview(fmt.Sprintf("Reading the table failed: %v.", err)) }
 
 func noPreview(why string) *Preview { return &Preview{Why: "There is no preview. " + why} }
 

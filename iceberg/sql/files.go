@@ -105,12 +105,15 @@ func (s *source) guarded(fn func() error) error {
 // manifestDecodedMax limits the memory for opening a manifest. It is enough for 25,000 data files.
 const manifestDecodedMax = 128 << 20
 
+// listDecodedMax limits the manifest list, which stays in memory, whatever schema its file claims.
+const listDecodedMax = 64 << 20
+
 // open reads the manifest list.
 func (s *source) open(ctx context.Context) error {
 	if s.snapshot == nil {
 		return nil
 	}
-	all, err := tablefs.ReadList(s.fs.IOWithin(ctx, manifestDecodedMax), s.snapshot)
+	all, err := tablefs.ReadList(s.fs.IOWithin(ctx, listDecodedMax), s.snapshot)
 	if err != nil {
 		return fmt.Errorf("read manifest list %s: %w", s.snapshot.ManifestList, err)
 	}

@@ -3,6 +3,7 @@ package sql
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 
 	ice "github.com/apache/iceberg-go"
@@ -35,7 +36,7 @@ func Preview(ctx context.Context, t *scan.Table, fields []ice.NestedField, limit
 		files, err := s.newestFiles(ctx)
 		for _, f := range files {
 			if err == nil && len(e.top.rows) == 0 {
-				err = e.readOwnFile(ctx, f.manifest, f.entry)
+				err = e.readListed(ctx, f)
 			}
 		}
 		return err
@@ -44,8 +45,25 @@ func Preview(ctx context.Context, t *scan.Table, fields []ice.NestedField, limit
 
 type listedFile struct {
 	manifest ice.ManifestFile
-	entry    ice.ManifestEntry
-	newest   int64 // the highest timestamp of a record
+	position int               // among the live entries of manifest
+	entry    ice.ManifestEntry // nil except for the newest file, because one can take 25 MiB
+	newest   int64             // the highest timestamp of a record
+}
+
+// readListed adds the rows of a file. It reads the manifest again if f has no entry.
+func (e *execution) readListed(ctx context.Context, f listedFile) error {
+	if f.entry != nil {
+		return e.readOwnFile(ctx, f.manifest, f.entry)
+	}
+	for entry, err := range f.manifest.Entries(e.source.fs.IOWithin(ctx, manifestDecodedMax), true) {
+		if err = cmp.Or(err, ctx.Err()); err != nil {
+			return fmt.Errorf("read manifest %s: %w", f.manifest.FilePath(), err)
+		}
+		if f.position--; f.position < 0 {
+			return e.readOwnFile(ctx, f.manifest, entry)
+		}
+	}
+	return nil
 }
 
 // newestFiles returns the committer's files with the newest records, the newest first.
@@ -55,10 +73,18 @@ func (s *source) newestFiles(ctx context.Context) (files []listedFile, _ error) 
 	}
 	f, _ := s.schema.FindFieldByName(columns.ColumnTimestamp) // without the column, there are no bounds for id 0
 	timestamp := []column{{valueType: valueType{kind: columns.Long}, id: f.ID}}
+	var last ice.ManifestFile
+	position := 0
 	err := s.each(ctx, 0, func(m ice.ManifestFile, e ice.ManifestEntry) (bool, error) {
+		if position++; m != last {
+			last, position = m, 0
+		}
 		if s.wrote(e.DataFile()) {
-			files = append(files, listedFile{m, e, fileStatistics(e.DataFile(), timestamp)[0].extent().Last})
+			files = append(files, listedFile{m, position, e, fileStatistics(e.DataFile(), timestamp)[0].extent().Last})
 			slices.SortStableFunc(files, func(a, b listedFile) int { return cmp.Compare(b.newest, a.newest) })
+			for i := range files[1:] {
+				files[1+i].entry = nil
+			}
 			files = files[:min(len(files), previewFilesMax)]
 		}
 		return true, nil
