@@ -47,6 +47,7 @@ func TestHotPathNeedsNoBucket(t *testing.T) {
 	n.addSchema("first", 100, `"string"`)
 	endTransaction(t, n.beginWith("app", "t", "first"), kgo.TryCommit)
 	n.untilArchived()
+	n.untilMetadataHas("table") // the restore at the end needs it
 	if freed, err := n.partitions.FreeSegments(t.Context(), n.dirs[0], 1<<40); freed != 0 || err != nil {
 		t.Fatalf("%d bytes of internal topics were freed, %v", freed, err)
 	}
