@@ -15,6 +15,7 @@ import (
 	"tidewater/broker/tables"
 	"tidewater/console/connect"
 	"tidewater/console/internal/oidc"
+	"tidewater/console/preview"
 	"tidewater/console/report"
 	"tidewater/console/session"
 	"tidewater/console/watch"
@@ -23,7 +24,6 @@ import (
 	"tidewater/internal/httpserver/webguard"
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/limit/memory"
-	"tidewater/internal/limit/turns"
 	"tidewater/internal/observe/loglimit"
 	"tidewater/internal/topicconfig"
 	"tidewater/schema"
@@ -140,7 +140,7 @@ type Console struct {
 	visits      *fair.Limit
 	memory      *fair.Limit
 	tableReads  *fair.Limit
-	tableMemory *turns.Pool
+	tableMemory *preview.Memory
 	queries     *fair.Capped
 	exchanges   *fair.Limit
 	messages    messageLimiters
@@ -155,7 +155,7 @@ func New(cfg Config) *Console {
 	c := &Console{cfg: cfg, path: pathOf(cfg.URL), mux: http.NewServeMux(), sessions: session.NewStore(time.Now),
 		visits: fair.New(fair.Config{Max: visitsMax}), formToken: rand.Text()}
 	c.memory = cfg.Memory.Limit(memory.Console, fair.Config{Overdraft: true})
-	c.tableReads, c.tableMemory = fair.New(fair.Config{Max: tableReadsMax}), newTableMemory(cfg.Memory)
+	c.tableReads, c.tableMemory = fair.New(fair.Config{Max: tableReadsMax}), preview.NewMemory(cfg.Memory)
 	c.queries = fair.NewTurns(queriesMax, queriesPerPersonMax)
 	c.exchanges = fair.New(fair.Config{Max: exchangesMax})
 	c.messages = newMessageLimiters(cfg.Memory.Turns(memory.ConsoleReads, readBytes))

@@ -70,12 +70,7 @@ func formatRate(perSecond float64) string {
 }
 
 // plural returns a number with its noun: "1 topic", "2 topics".
-func plural(n int64, noun string) string {
-	if n == 1 {
-		return "1 " + noun
-	}
-	return formatCount(n) + " " + noun + "s"
-}
+func plural(n int64, noun string) string { return phrase.Plural(n, noun) }
 
 // formatDuration returns a time in the unit that fits: "8.1 ms", "6 min", "7 days".
 func formatDuration(d time.Duration) string {

@@ -17,7 +17,7 @@ const indexBudget = 3 * time.Second
 // readWithTable reads a page, and skips the records that the topic's table rules out. Whatever is
 // wrong with the table only makes the search read more.
 func (m *messageReader) readWithTable(q browse.Query) (browse.Page, error) {
-	reading, end := m.v.withTableMemory(m.v.ctx)
+	reading, end := m.v.console.tableMemory.Begin(m.v.ctx, string(m.v.who.Principal))
 	defer end()
 	left := indexBudget
 	timed := func(fn func(ctx context.Context)) {

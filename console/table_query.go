@@ -47,7 +47,7 @@ type snapshotChoice struct{ ID, Text string }
 // newQueryForm returns the form with an example.
 func newQueryForm(topic string, t *scan.Table) *queryForm {
 	f := &queryForm{Topic: topic, SQL: "SELECT * FROM " + sql.Quote(t.Ident.Name) + " ORDER BY kafka_timestamp DESC LIMIT 20"}
-	for _, s := range snapshotsOf(t, snapshotsOffered) {
+	for _, s := range preview.Snapshots(t, snapshotsOffered) {
 		f.Snapshots = append(f.Snapshots, snapshotChoice{strconv.FormatInt(s.ID, 10), formatTime(s.At) + ", " + cmp.Or(s.Rows, s.Operation)})
 	}
 	return f

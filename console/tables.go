@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -193,12 +192,6 @@ func (v *pageRequest) detachedTables() map[string]any {
 	return map[string]any{"Rows": all[:min(len(all), detachedShown)], "More": len(all) > detachedShown, "Failed": err != nil}
 }
 
-type snapshotRow struct {
-	ID                     int64
-	At                     time.Time
-	Operation, Rows, Files string
-}
-
 // tableFrame returns the page that all views of a table share. They need the right to read the
 // topic, as the catalog does to load its table.
 func (v *pageRequest) tableFrame() (page, *cluster.Topic, error) {
@@ -230,6 +223,11 @@ func (v *pageRequest) awaitTableRead() error {
 		return v.ctx.Err()
 	}
 	return nil
+}
+
+// readTable runs work that reads the files of a table.
+func (v *pageRequest) readTable(ctx context.Context, work func(context.Context) error) error {
+	return v.console.tableMemory.Read(ctx, string(v.who.Principal), work)
 }
 
 // freshenTable commits the records that wait for a topic's table, as a load through the catalog
@@ -270,7 +268,7 @@ func tablePage(v *pageRequest) error {
 	columns, versions := preview.History(table)
 	data := map[string]any{
 		"Topic": t.Name, "Name": row.Name, "Location": table.Metadata.Location(), "Columns": columns, "Versions": versions,
-		"Form": newQueryForm(t.Name, table), "Snapshots": snapshotsOf(table, snapshotsShown),
+		"Form": newQueryForm(t.Name, table), "Snapshots": preview.Snapshots(table, snapshotsShown),
 		"SnapshotCount": len(table.Metadata.Snapshots()), "Preview": v.previewOf(table),
 		"RowsCommand": preview.RowsCommand(table), "Elsewhere": row.Elsewhere, "Deviations": deviation.Of(table.Metadata),
 		"Health": row.verdict(),
@@ -324,29 +322,4 @@ func (v *pageRequest) rowsTile(t *scan.Table, settings topicconfig.Iceberg) widg
 		}
 	}
 	return widget.NewTile("Rows", formatCount(rows), note, nil)
-}
-
-// snapshotsOf returns the current snapshot and its newest ancestors, at most limit in all.
-func snapshotsOf(t *scan.Table, limit int) (rows []snapshotRow) {
-	for s := t.Metadata.CurrentSnapshot(); s != nil && len(rows) < limit; s = t.Metadata.SnapshotByID(*s.ParentSnapshotID) {
-		row := snapshotRow{ID: s.SnapshotID, At: time.UnixMilli(s.TimestampMs), Operation: "unknown"}
-		if s.Summary != nil {
-			count := func(key string) int64 { n, _ := strconv.ParseInt(s.Summary.Properties[key], 10, 64); return n }
-			row.Operation, row.Rows, row.Files = string(s.Summary.Operation), "same rows", plural(count("added-data-files"), "file")
-			if n := count("added-records") - count("deleted-records"); n > 0 {
-				row.Rows = "+" + plural(n, "row")
-			} else if n < 0 {
-				row.Rows = "−" + plural(-n, "row")
-			} else if count("added-delete-files") > 0 {
-				row.Rows = "rows deleted"
-			}
-			if n := count("deleted-data-files"); n > 0 {
-				row.Files = fmt.Sprintf("%s to %d", plural(n, "file"), count("added-data-files"))
-			}
-		}
-		if rows = append(rows, row); s.ParentSnapshotID == nil {
-			break
-		}
-	}
-	return rows
 }

@@ -61,7 +61,8 @@ func rewrittenTable(t *testing.T, paddingBytes int) *scan.Table {
 		ice.ParquetFile, nil, nil, nil, 2, 1000)
 	must(err)
 	must(engine.Change(ctx, func(tx *icetable.Transaction) error {
-		return tx.ReplaceDataFilesWithDataFiles(ctx, []ice.DataFile{files[0].DataFile}, []ice.DataFile{rewritten.KeyMetadata(make([]byte, paddingBytes)).Build()}, nil)
+		padded := rewritten.KeyMetadata(make([]byte, paddingBytes)).Build()
+		return tx.ReplaceDataFilesWithDataFiles(ctx, []ice.DataFile{files[0].DataFile}, []ice.DataFile{padded}, nil)
 	}))
 	table, err = scan.Open(ctx, engine.Catalog, engine.FS, engine.Table)
 	must(err)

@@ -1,5 +1,5 @@
-// Package preview reads the columns, the totals and a few rows of a table for the console. It
-// keeps no state.
+// Package preview reads the columns, the totals and a few rows of a table for the console.
+// Its only state is the Memory of running reads.
 package preview
 
 import (
