@@ -53,7 +53,8 @@
 // nothing to do. Then they are quiesced, and the heartbeats between brokers (PeerUp, PeerDown)
 // replace theirs (quiesce.go). When a leader may serve reads is explained in lease.go, for quiesced
 // groups in quiesce.go. What happens when a broker is lost is in lost_broker.go. Leases and
-// timeouts grow while brokers answer late (late_answers.go).
+// timeouts grow while brokers answer late (late_answers.go). If answers take longer than any lease,
+// readers wait for them (late_reads.go).
 //
 // # Goroutines and locks
 //

@@ -309,6 +309,7 @@ func (g *Group) stop(err error) {
 	g.node = nil
 	was := g.lead
 	g.lead = Leadership{Term: g.lead.Term, Leader: -1}
+	g.lease.answered.Store(notLeading)
 	s := g.shard
 	s.forgetEntries(g)
 	g.heldBack, g.delayed.messages, g.replication = nil, nil, nil

@@ -63,6 +63,8 @@ const forever = 1<<63 - 1
 // own goroutines.
 type lease struct {
 	until atomic.Int64
+	// answered is when the newest heartbeat was sent that a majority has answered (late_reads.go).
+	answered atomic.Int64
 	// quiesced are the brokers of the other voters. It is set while the leader is quiesced, and after
 	// that until a majority has answered the leader. nil while the group is active.
 	quiesced atomic.Pointer[[]int32]
@@ -252,6 +254,7 @@ func (g *Group) hearAnswer(m *raftpb.Message) {
 	if sent >= g.renewal.answers[i].sent {
 		g.renewal.answers[i].sent, g.renewal.answers[i].lease = sent, lease
 	}
+	g.publishAnswers()
 	g.renewLease()
 }
 
@@ -328,6 +331,7 @@ func (g *Group) newLead() {
 	// of them began its promise (hearLeader), which is later than now.
 	g.leaseFrom(max(g.answeredSince(), g.shard.state.now()))
 	g.lease.quiesced.Store(nil)
+	g.lease.answered.Store(unanswered)
 	g.quiescence.leaderQuiesced = false
 	g.promises.electedIn(g.hard.Term)
 	// This replica voted for itself, so its own promise to the old leader counts, too.

@@ -96,6 +96,7 @@ func (g *Group) tellLead(soft *etcdraft.SoftState) {
 	// too.
 	lost := g.lead.Leading && (!l.Leading || l.Term != g.lead.Term)
 	if lost {
+		g.lease.answered.Store(notLeading)
 		g.heldBack, g.delayed.messages, g.replication, g.delayed.busy, g.promises.waiting = nil, nil, nil, false, false
 	}
 	began := l.Leading && (!g.lead.Leading || l.Term != g.lead.Term)
