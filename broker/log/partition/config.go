@@ -239,6 +239,8 @@ type Host interface {
 	// Unconfirmed reports that the last call of Lead may be out of date, since the group's lease has
 	// ended or its shard loop is late.
 	Unconfirmed(id record.PartitionID) bool
+	// AwaitMajority reports whether a majority has confirmed the leader after a request arrived.
+	AwaitMajority(ctx context.Context, id record.PartitionID, a logio.Arrival) bool
 }
 
 // Group is the partition's Raft group. It may be used inside a task only.

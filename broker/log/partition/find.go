@@ -40,7 +40,8 @@ type search struct {
 // for one of logio.Time….
 func (p *Partition) Find(ctx context.Context, ts int64, iso logio.Isolation) (logio.FoundOffset, error) {
 	p.mu.Lock()
-	o, remote, err := p.offsets(), p.remote, p.readable(true)
+	err := p.awaitReadable(ctx)
+	o, remote := p.offsets(), p.remote
 	p.mu.Unlock()
 	if err != nil {
 		return logio.FoundOffset{Offset: -1, Timestamp: -1, Epoch: -1}, err

@@ -1,9 +1,11 @@
 package partition
 
 import (
+	"context"
 	"time"
 
 	"tidewater/broker/log/multiraft"
+	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )
 
@@ -22,6 +24,10 @@ func (r raftHost) DoWithin(id record.PartitionID, wait time.Duration, task func(
 
 func (r raftHost) Unconfirmed(id record.PartitionID) bool { return r.h.Unconfirmed(id) }
 
+func (r raftHost) AwaitMajority(ctx context.Context, id record.PartitionID, a logio.Arrival) bool {
+	return r.h.AwaitMajority(ctx, id, a.At, a.Wait)
+}
+
 // OnNode runs the groups of partitions on a multiraft.Node, which its caller advances step by step.
 func OnNode(n *multiraft.Node) Host { return raftNode{n} }
 
@@ -37,3 +43,8 @@ func (r raftNode) DoWithin(id record.PartitionID, _ time.Duration, task func(Gro
 }
 
 func (r raftNode) Unconfirmed(id record.PartitionID) bool { return r.n.Unconfirmed(id) }
+
+// AwaitMajority confirms nothing, since an arrival is no time of the Node's clock.
+func (r raftNode) AwaitMajority(context.Context, record.PartitionID, logio.Arrival) bool {
+	return false
+}

@@ -2,6 +2,7 @@ package partition
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 
@@ -234,14 +235,16 @@ func (p *Partition) following() bool {
 // nowMs returns the broker's clock in ms since the Unix epoch.
 func (p *Partition) nowMs() int64 { return p.cfg.Now().UnixMilli() }
 
-// EpochEnd implements Kafka's OffsetForLeaderEpoch.
+// EpochEnd implements Kafka's OffsetForLeaderEpoch. With logio.ErrLeaseEnded it also returns the
+// result, which holds for a request that logio.AwaitOffsets has confirmed before.
 func (p *Partition) EpochEnd(epoch record.LeaderEpoch) (logio.EpochEnd, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if err := p.readable(true); err != nil {
+	err := p.readable(true)
+	if err != nil && !errors.Is(err, logio.ErrLeaseEnded) {
 		return logio.EpochEnd{Epoch: -1, End: -1}, err
 	}
-	return p.live.epochs.endOf(epoch, record.LeaderEpoch(p.lead.Term), p.live.next), nil
+	return p.live.epochs.endOf(epoch, record.LeaderEpoch(p.lead.Term), p.live.next), err
 }
 
 // Notify calls fn once: when readers of isolation iso can read beyond the offset after, or when the

@@ -14,7 +14,7 @@ import (
 // Read returns whole batches, beginning with the one that contains r.Offset, up to the end of what
 // the isolation level shows. They come from memory, from this disk, or from the bucket.
 func (p *Partition) Read(ctx context.Context, r logio.ReadRequest) (logio.ReadResult, error) {
-	res, err := p.beginRead(&r)
+	res, err := p.beginRead(ctx, &r)
 	if errors.Is(err, logio.ErrOffsetOutOfRange) && r.Offset > res.Offsets.LogEnd {
 		if p.linkState().Mirrored {
 			// The consumer may have its offset from the source, and must not reset it.
@@ -23,7 +23,7 @@ func (p *Partition) Read(ctx context.Context, r logio.ReadRequest) (logio.ReadRe
 		if err := p.confirmAbove(ctx, r.Offset); err != nil {
 			return res, err
 		}
-		res, err = p.beginRead(&r)
+		res, err = p.beginRead(ctx, &r)
 	}
 	if err != nil {
 		return res, err
@@ -57,11 +57,39 @@ func (p *Partition) Read(ctx context.Context, r logio.ReadRequest) (logio.ReadRe
 }
 
 // beginRead returns the offsets that a read reports, and an error if this replica cannot serve it.
-func (p *Partition) beginRead(r *logio.ReadRequest) (logio.ReadResult, error) {
+func (p *Partition) beginRead(ctx context.Context, r *logio.ReadRequest) (logio.ReadResult, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	err := p.awaitReadable(ctx)
 	res := logio.ReadResult{Offsets: p.offsets(), Followed: !p.lead.Leading}
+	// A leader whose term is not confirmed serves nothing, not even records that are surely committed.
+	// The response also has its high watermark, and the previous leader may have reported a higher one
+	// to the same client.
+	if err != nil && !(r.Follower && p.following()) {
+		return res, err
+	}
 	return res, p.checkRead(r, &res.Offsets)
+}
+
+// awaitReadable is readable for a request. If only the lease is missing, a confirmation after the
+// request's logio.Arrival is enough. It needs mu, and releases it while it waits.
+func (p *Partition) awaitReadable(ctx context.Context) error {
+	err := p.readable(true)
+	if !errors.Is(err, logio.ErrLeaseEnded) {
+		return err
+	}
+	arrival, ok := logio.ArrivalOf(ctx)
+	if !ok {
+		return err
+	}
+	p.mu.Unlock()
+	confirmed := p.cfg.Host.AwaitMajority(ctx, p.cfg.ID, arrival)
+	p.mu.Lock()
+	// The replica may lead a later term by now. If it is ready, it has all that the earlier one had.
+	if err = p.readable(true); confirmed && errors.Is(err, logio.ErrLeaseEnded) {
+		return nil
+	}
+	return err
 }
 
 // confirmAbove must succeed before a client is told that an offset is above the end of the log. A
@@ -76,14 +104,8 @@ func (p *Partition) confirmAbove(ctx context.Context, at record.Offset) error {
 	return nil
 }
 
-// checkRead returns why this replica cannot serve r, nil if it can. A leader whose term is not
-// confirmed serves nothing, not even records that are surely committed: the response also has its
-// high watermark, and the previous leader may have reported a higher one to the same client. It
-// needs mu.
+// checkRead returns why the offset or epoch of r does not fit the log, nil if both do. It needs mu.
 func (p *Partition) checkRead(r *logio.ReadRequest, o *logio.Offsets) error {
-	if err := p.readable(true); err != nil && !(r.Follower && p.following()) {
-		return err
-	}
 	switch {
 	case !p.lead.Leading && r.Offset > o.HighWatermark:
 		// This replica may only be behind. The leader decides what is out of range.

@@ -25,6 +25,7 @@ type fakeGroup struct {
 	err     error          // what Propose and ReadIndex answer
 	busy    error          // what Do answers
 	late    bool           // its loop stands still
+	awaited func() bool    // what AwaitMajority does
 	asks    []record.Index // what AskReplicated was called for
 }
 
@@ -37,6 +38,9 @@ func (g *fakeGroup) Do(_ record.PartitionID, task func(Group)) error {
 }
 func (g *fakeGroup) DoWithin(id record.PartitionID, _ time.Duration, task func(Group)) error {
 	return g.Do(id, task)
+}
+func (g *fakeGroup) AwaitMajority(context.Context, record.PartitionID, logio.Arrival) bool {
+	return g.awaited()
 }
 func (g *fakeGroup) Unconfirmed(record.PartitionID) bool { return g.late }
 func (g *fakeGroup) Leadership() multiraft.Leadership    { return g.lead }
@@ -509,6 +513,40 @@ func TestDeposedLeaderDoesNotJudgeOffsets(t *testing.T) {
 	}
 	if err := read(0); err != nil {
 		t.Errorf("an offset in range needs no confirmation: %v", err)
+	}
+}
+
+// The lease has ended, and no new one begins. A request is served if a majority confirms the leader
+// after it arrived, and if the replica still leads then.
+func TestRequestsWithoutALeaseAwaitAMajority(t *testing.T) {
+	arrived := logio.WithArrival(t.Context(), logio.Arrival{At: time.Now()})
+	for name, c := range map[string]struct {
+		ctx               context.Context
+		confirmed, ousted bool
+		want              error
+	}{
+		"confirmed":          {ctx: arrived, confirmed: true},
+		"not confirmed":      {ctx: arrived, want: logio.ErrLeaseEnded},
+		"replaced meanwhile": {ctx: arrived, confirmed: true, ousted: true, want: logio.ErrNotLeader},
+		"without an arrival": {ctx: t.Context(), confirmed: true, want: logio.ErrLeaseEnded},
+	} {
+		for call, ask := range map[string]func(*Partition) error{
+			"read":    func(p *Partition) error { return second(p.Read(c.ctx, logio.ReadRequest{CurrentEpoch: -1})) },
+			"find":    func(p *Partition) error { return second(p.Find(c.ctx, logio.TimeLatest, logio.ReadCommitted)) },
+			"offsets": func(p *Partition) error { return second(logio.AwaitOffsets(c.ctx, p)) },
+		} {
+			p, g := newReplica(t)
+			g.term(t, 1, true)
+			g.late, g.awaited = true, func() bool {
+				if c.ousted {
+					g.term(t, 2, false)
+				}
+				return c.confirmed
+			}
+			if err := ask(p); !errors.Is(err, c.want) {
+				t.Errorf("%s, %s: got %v, want %v", name, call, err, c.want)
+			}
+		}
 	}
 }
 
