@@ -118,6 +118,7 @@ func (r *Registry) look(ctx context.Context, fn func(s *state) error) error {
 // lookLoaded is look for a search whose result also holds if the state is incomplete. A failure
 // does not hold then: the schema may be one of those that are not loaded.
 func (r *Registry) lookLoaded(ctx context.Context, fn func(s *state) error) error {
+	ctx = logio.WithArrival(ctx, logio.Arrival{At: time.Now(), Wait: logio.ConfirmationWait})
 	free, err := take(ctx, r.turn)
 	if err != nil {
 		return err
@@ -143,7 +144,7 @@ func (r *Registry) catchUp(ctx context.Context) error {
 		r.log, r.next, r.state, r.incarnation = nil, 0, newState(r.state.bytesMax), 1
 		return nil
 	}
-	o, err := log.Offsets()
+	o, err := logio.AwaitOffsets(ctx, log)
 	if err != nil {
 		return err
 	}

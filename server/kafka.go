@@ -88,7 +88,8 @@ func (b *Broker) kafkaConfig() kafka.Config {
 			return b.dataDirs.ProduceDelay(user, id, bytes)
 		},
 
-		Groups: b.coordinators.Groups, Shares: b.coordinators.Shares, Ends: b.coordinators.HighWatermarks,
+		AwaitCoordinator: b.coordinators.Groups.AwaitLeader,
+		Groups:           b.coordinators.Groups, Shares: b.coordinators.Shares, Ends: b.coordinators.HighWatermarks,
 
 		Memory:     b.memory,
 		Handshakes: b.handshakes, ConnectionsMax: kafkaconfig.Broker(b.cfg.KafkaProperties).ConnectionsMax(b.cfg.MemoryBytes()),

@@ -63,8 +63,9 @@ func (k *task) prepare(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	// The offsets need no lease. If another broker leads by now, transactions fence one of the two.
 	offsets, err := log.Offsets()
-	if err != nil {
+	if err != nil && !errors.Is(err, logio.ErrLeaseEnded) {
 		return err
 	}
 	// Another broker may have led the partition meanwhile, and moved the position. Only a new

@@ -30,6 +30,7 @@ type State interface {
 // Replay reads a log from its start to its high watermark, one piece at a time. The zero value
 // begins at the start.
 type Replay struct {
+	began   time.Time // of the first Step
 	started bool
 	next    record.Offset
 	end     record.Offset // the high watermark when it began
@@ -53,7 +54,11 @@ func (p *Replay) Step(ctx context.Context, now time.Time, log ReadableLog, bytes
 	if now.Before(p.retry) {
 		return false, nil
 	}
-	done, err = p.piece(ctx, log, bytes, into)
+	// One confirmation of the leader is enough for the whole load, so it goes on without a lease.
+	if p.began.IsZero() {
+		p.began = now
+	}
+	done, err = p.piece(logio.WithArrival(ctx, logio.Arrival{At: p.began}), log, bytes, into)
 	if p.stalled = err != nil; !p.stalled {
 		return done, nil
 	}
@@ -69,7 +74,7 @@ func (p *Replay) piece(ctx context.Context, log ReadableLog, bytes int, into Sta
 	if !p.started {
 		// The end is fixed here. The coordinator that loads is the only one that writes to this log, and it
 		// serves no requests before the load is done.
-		o, err := log.Offsets()
+		o, err := logio.AwaitOffsets(ctx, log)
 		if err != nil {
 			return false, fmt.Errorf("find ends of the log: %w", err)
 		}

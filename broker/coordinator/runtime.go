@@ -186,16 +186,21 @@ func (c *Runtime[C]) serving(partition int32) *Shard[C] {
 	return nil
 }
 
+// shardOf returns the partition of a key, or nobody. The caller holds mu.
+func (c *Runtime[C]) shardOf(key string) *Shard[C] {
+	if n := c.cfg.Partitions(); n > 0 {
+		if led := c.shards[record.KeyedPartition(key, n)]; led != nil {
+			return led
+		}
+	}
+	return c.nobody
+}
+
 // With runs fn on the core of a key, and carries out its effects. If this broker does not lead the
 // key's partition, fn gets a core that refuses all requests.
 func (c *Runtime[C]) With(key string, fn func(C)) *Shard[C] {
 	c.mu.Lock()
-	s := c.nobody
-	if n := c.cfg.Partitions(); n > 0 {
-		if led := c.shards[record.KeyedPartition(key, n)]; led != nil {
-			s = led
-		}
-	}
+	s := c.shardOf(key)
 	fn(s.core)
 	c.collect(s)
 	c.nudge(s)
@@ -230,15 +235,31 @@ func (c *Runtime[C]) Each(fn func(C)) {
 	c.settle()
 }
 
-// Deposed reports whether another broker may have led the partition since the core loaded. Its
+// Replaced reports whether another broker may have led the partition since the core loaded. Its
 // decisions are in the log, and not in the core. Requests that write do not need this check: the
 // log refuses writes of an older epoch. Requests that only read the core call it after the read.
-func (s *Shard[C]) Deposed() bool {
+// arrived is the request's time for AwaitLeader, or zero. Replaced does not wait.
+func (s *Shard[C]) Replaced(arrived time.Time) bool {
 	if s.log == nil {
 		return true
 	}
-	o, err := s.log.Offsets()
+	ctx := context.Background()
+	if !arrived.IsZero() {
+		ctx = logio.WithArrival(ctx, logio.Arrival{At: arrived})
+	}
+	o, err := logio.AwaitOffsets(ctx, s.log)
 	return err != nil || o.Epoch != s.epoch
+}
+
+// AwaitLeader waits while the log of a key has no lease, until it can serve the logio.Arrival of
+// ctx. It precedes a request that calls Replaced, so the caller must hold no turn yet.
+func (c *Runtime[C]) AwaitLeader(ctx context.Context, key string) {
+	c.mu.Lock()
+	s := c.shardOf(key)
+	c.mu.Unlock()
+	if s.log != nil {
+		_, _ = logio.AwaitOffsets(ctx, s.log) // Replaced reports an error
+	}
 }
 
 // collect moves a core's effects to the queues of the Runtime. The caller holds mu, calls settle or

@@ -25,7 +25,8 @@ import (
 //   - The answer waits for min bytes, but no longer than max wait, which Config.FetchWaitMax
 //     limits. An error of any partition ends the wait.
 //   - A replica that cannot serve reads for a moment is asked again before the client gets
-//     OFFSET_NOT_AVAILABLE (fetch.askAgain).
+//     OFFSET_NOT_AVAILABLE (fetch.askAgain). A leader without a lease waits for its followers, even
+//     beyond max wait (request.reading).
 //   - If the request has a partition more than once, the last entry counts.
 //   - Max bytes limit the answer and each partition. The first batch of an answer is complete,
 //     whatever its size is. If the memory for answers is short, answers get smaller. If it is used
@@ -65,8 +66,7 @@ const (
 	// fetchedBytes is about the memory for a partition while the answer is written, in addition to its
 	// records.
 	fetchedBytes = 512
-	// unavailableWait bounds how long one Fetch waits for replicas that cannot serve reads. It is
-	// longer than the pause between two Raft heartbeats, which renew a leader's lease.
+	// unavailableWait bounds how long one Fetch waits for new leaders and lagging followers.
 	unavailableWait = 250 * time.Millisecond
 )
 
@@ -154,7 +154,7 @@ func (c *conn) finishFetch(ctx context.Context, x *exchange) answer {
 	m := x.msg.(*kmsg.FetchRequest)
 	f := &c.fetch
 	x.quotaUsage.start()
-	id, err := c.runFetch(c.withClient(ctx), &x.request, m)
+	id, err := c.runFetch(x.reading(c.withClient(ctx)), &x.request, m)
 	code, _ := c.s.code(&x.request, err)
 	parts := f.encode(&x.request, code, id)
 	x.quotaUsage.stop()
@@ -393,7 +393,7 @@ func (s *Server) readFetch(ctx context.Context, r *request, f *fetch, p *fetched
 }
 
 // askAgain waits a moment and returns true if err says that a replica cannot serve reads just now:
-// a leader is new, or a late heartbeat let its lease end. That usually passes within milliseconds.
+// a leader is new, or a follower is behind. That usually passes within milliseconds.
 // The error would cost the client a backoff and a metadata refresh, and some clients refresh only
 // every few seconds.
 func (f *fetch) askAgain(ctx context.Context, r *request, err error) bool {
@@ -427,15 +427,12 @@ func (s *Server) nameLeaders(ctx context.Context, r *request, f *fetch) {
 // leader, it gets an error. Otherwise it could take the records of the new leader for diverged or
 // lost.
 func (s *Server) checkDiverging(ctx context.Context, r *request, f *fetch, p *fetchedPartition) bool {
-	end, err := p.log.EpochEnd(p.want.lastEpoch)
+	end, current, err := findEpochEnd(ctx, p.log, p.want.lastEpoch, p.want.currentEpoch)
 	for f.askAgain(ctx, r, err) {
-		end, err = p.log.EpochEnd(p.want.lastEpoch)
+		end, current, err = findEpochEnd(ctx, p.log, p.want.lastEpoch, p.want.currentEpoch)
 	}
-	if err == nil {
-		offsets, _ := p.log.Offsets() // an error was EpochEnd's, too
-		if err = checkEpoch(offsets.Epoch, int32(p.want.currentEpoch)); err == nil && p.want.lastEpoch > offsets.Epoch {
-			err = fmt.Errorf("%w: last fetched epoch is %d, the partition's is %d", logio.ErrUnknownEpoch, p.want.lastEpoch, offsets.Epoch)
-		}
+	if err == nil && p.want.lastEpoch > current {
+		err = fmt.Errorf("%w: last fetched epoch is %d, the partition's is %d", logio.ErrUnknownEpoch, p.want.lastEpoch, current)
 	}
 	switch {
 	case errors.Is(err, logio.ErrNotLeader) && f.rack != "":

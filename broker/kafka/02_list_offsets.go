@@ -6,7 +6,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"tidewater/internal/limit/fair"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 	"tidewater/security/auth"
@@ -31,7 +30,7 @@ import (
 //   - v6 flexible; v7 -3; v8 -4; v9 -5; v10 timeout; v11 -6
 func (s *Server) listOffsets(ctx context.Context, r *request, m *kmsg.ListOffsetsRequest) kmsg.Response {
 	resp := m.ResponseKind().(*kmsg.ListOffsetsResponse)
-	ctx, cancel := context.WithTimeout(fair.WithClient(ctx, r.from.counted.Load().client), boundedTimeout(m.TimeoutMillis))
+	ctx, cancel := context.WithTimeout(r.reading(r.from.withClient(ctx)), boundedTimeout(m.TimeoutMillis))
 	defer cancel()
 	listed := map[topicPartition]int{}
 	for _, t := range m.Topics {
@@ -49,7 +48,7 @@ func (s *Server) listOffsets(ctx context.Context, r *request, m *kmsg.ListOffset
 			rt.Partitions[i].Partition = p.Partition
 			q := offsetSearch{timestamp: p.Timestamp, isolation: isolation(m.IsolationLevel), answer: &rt.Partitions[i], err: errListedTwice}
 			if listed[topicPartition{name, p.Partition}] == 1 {
-				q.log, q.err = s.logToSearch(r, t.Topic, p)
+				q.log, q.err = s.logToSearch(ctx, r, t.Topic, p)
 			}
 			if q.err == nil && q.byTime() && beginsInBucket(q.log) {
 				cold = append(cold, q)
@@ -106,7 +105,7 @@ var errListedTwice = refuse(kerr.InvalidRequest, "the partition is in the reques
 const timeEarliestPending = -6
 
 // logToSearch checks a partition of the request, and returns its log.
-func (s *Server) logToSearch(r *request, topic string, p kmsg.ListOffsetsRequestTopicPartition) (Partition, error) {
+func (s *Server) logToSearch(ctx context.Context, r *request, topic string, p kmsg.ListOffsetsRequestTopicPartition) (Partition, error) {
 	if since, ok := map[int64]int16{
 		logio.TimeLatest: 1, logio.TimeEarliest: 1, logio.TimeMaxTimestamp: 7,
 		logio.TimeEarliestLocal: 8, logio.TimeLatestTiered: 9, timeEarliestPending: 11,
@@ -117,7 +116,7 @@ func (s *Server) logToSearch(r *request, topic string, p kmsg.ListOffsetsRequest
 	if err != nil {
 		return nil, err
 	}
-	offsets, err := log.Offsets()
+	offsets, err := logio.AwaitOffsets(ctx, log)
 	if err != nil {
 		return nil, err
 	}
@@ -144,7 +143,7 @@ func (q *offsetSearch) run(ctx context.Context) {
 		q.found, q.err = q.log.Find(ctx, q.timestamp, q.isolation)
 		return
 	}
-	offsets, err := q.log.Offsets()
+	offsets, err := logio.AwaitOffsets(ctx, q.log)
 	q.found, q.err = logio.FoundOffset{Offset: -1, Timestamp: -1, Epoch: -1}, err
 	if offsets.Archived > 0 {
 		q.found.Offset, q.found.Epoch = max(offsets.Archived, offsets.LogStart), offsets.Epoch

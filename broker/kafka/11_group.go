@@ -37,13 +37,34 @@ func (s *Server) group(ctx context.Context, r *request) kmsg.Response {
 	return resp
 }
 
+// awaitOffsets has the waits of an OffsetFetch. They come before its turns, so that neither the
+// source of a link nor a slow follower delays other clients.
+func (s *Server) awaitOffsets(ctx context.Context, r *request, m *kmsg.OffsetFetchRequest) {
+	if s.cfg.AwaitOffsets != nil {
+		r.pendingGroups = s.cfg.AwaitOffsets(ctx, r.groupClient(), m)
+	}
+	if s.cfg.AwaitCoordinator == nil || !m.RequireStable {
+		return
+	}
+	ctx = r.reading(ctx)
+	if len(m.Groups) == 0 {
+		s.cfg.AwaitCoordinator(ctx, m.Group)
+	}
+	// Each call takes the lock of all groups. Consumers name one group.
+	for _, g := range m.Groups[:min(len(m.Groups), awaitedGroupsMax)] {
+		s.cfg.AwaitCoordinator(ctx, g.Group)
+	}
+}
+
+const awaitedGroupsMax = 4
+
 // groupClient is the sender of a request, with its rights, for the coordinator of groups.
 func (r *request) groupClient() group.Client {
 	user := ""
 	if r.who.Principal != auth.Anonymous {
 		user = string(r.who.Principal)
 	}
-	return group.Client{ID: r.clientID, Host: r.clientHost, User: user, Pending: r.pendingGroups,
+	return group.Client{ID: r.clientID, Host: r.clientHost, User: user, Pending: r.pendingGroups, Arrived: r.came,
 		Turn: func(ctx context.Context, submit func()) {
 			r.from.s.limits.groups.Do(ctx, r.from.counted.Load().client, submit)
 		},

@@ -61,7 +61,7 @@ func (s *Server) shareFetch(ctx context.Context, r *request, m *kmsg.ShareFetchR
 		r.from.inSessionTurn(func() { s.cfg.Shares.Leave(member) })
 	} else if !m.IsRenewAck && m.MaxRecords > 0 && m.MaxBytes > 0 && !r.from.throttleFetch(r.quotaUsage) {
 		f := shareFetch{answer: a, member: member, m: m}
-		f.reserveAndRun(r.from.withClient(ctx), partitions)
+		f.reserveAndRun(r.reading(r.from.withClient(ctx)), partitions)
 	}
 	resp.AcquisitionLockTimeoutMillis = int32(s.cfg.Shares.Lock(member.Group).Milliseconds())
 	a.fetched(ctx, resp)

@@ -72,6 +72,9 @@ type Config struct {
 	// AwaitOffsets has links update the offsets that an OffsetFetch needs, and returns
 	// group.Client.Pending. It may be nil.
 	AwaitOffsets func(context.Context, group.Client, *kmsg.OffsetFetchRequest) map[string]bool
+	// AwaitCoordinator waits until the log of a group's coordinator can serve the logio.Arrival of the
+	// context. It may be nil.
+	AwaitCoordinator func(ctx context.Context, group string)
 	// Shares has the share-partitions that this broker leads; nil serves no share groups.
 	Shares *share.Shares
 	// Ends returns the end offsets of partitions with any leader, in the order of ids; -1 is not known.

@@ -13,6 +13,7 @@ import (
 	"tidewater/broker/auditlog"
 	"tidewater/internal/guard"
 	"tidewater/internal/limit/fair"
+	"tidewater/internal/logio"
 	"tidewater/internal/loop"
 	"tidewater/security/auth"
 )
@@ -25,7 +26,6 @@ type exchange struct {
 	bytes int // of the request
 	// held and decoded are the memory reserved for the request and for its decoded message.
 	held, decoded memoryCharge
-	came          time.Time // when the request was complete
 	// produce is set for Produce. Its batches were appended; the results may be outstanding.
 	produce *produceCall
 	// unsupported marks an ApiVersions request of a version that is not supported.
@@ -45,6 +45,7 @@ type exchange struct {
 // request is the argument of a handler.
 type request struct {
 	header
+	came          time.Time // when the request was complete
 	clientHost    string
 	via           *Listener
 	from          *conn // its share sessions end with the connection
@@ -58,6 +59,12 @@ type request struct {
 	throttled     error           // if not nil, mutate refuses each change with this error
 	pendingGroups map[string]bool // the result of Config.AwaitOffsets
 	step          fair.LongStep
+}
+
+// reading returns the context for a request's reads. On overloaded brokers, a leader may have no
+// lease for minutes. These reads then wait for one round trip to the followers.
+func (r *request) reading(ctx context.Context) context.Context {
+	return logio.WithArrival(ctx, logio.Arrival{At: r.came, Wait: logio.ConfirmationWait})
 }
 
 // nextPartition precedes the work on each partition of a request. It waits now and then while the
@@ -223,9 +230,8 @@ func (x *exchange) finish(c *conn, live, patience context.Context) answer {
 	case x.key == int16(kmsg.Fetch):
 		return c.finishFetch(patience, x)
 	default:
-		// This comes before the turns, so that the source of a link delays no other client.
-		if m, ok := x.msg.(*kmsg.OffsetFetchRequest); ok && c.s.cfg.AwaitOffsets != nil {
-			x.pendingGroups = c.s.cfg.AwaitOffsets(live, x.groupClient(), m)
+		if m, ok := x.msg.(*kmsg.OffsetFetchRequest); ok {
+			c.s.awaitOffsets(live, &x.request, m)
 		}
 		if turns := c.s.buildingTurns(x); turns != nil {
 			turn := turns.Reserve(live, c.counted.Load().client, 1)

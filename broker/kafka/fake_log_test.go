@@ -1,11 +1,13 @@
 package kafka
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
 	"sync"
 
+	"tidewater/broker/coordinator/logtest"
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
@@ -23,6 +25,7 @@ type fakeLog struct {
 	listened    int
 	appendErr   error
 	readErr     error
+	lease       logtest.Lease
 	held        []func() // answers of appends, while holding
 	holding     bool
 	full        bool // while holding, appends say that they wait for room
@@ -129,7 +132,7 @@ func (l *fakeLog) heldCount() int {
 func (l *fakeLog) Offsets() (logio.Offsets, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.offsets, l.readErr
+	return l.offsets, cmp.Or(l.readErr, l.lease.Err())
 }
 
 func (l *fakeLog) Read(ctx context.Context, r logio.ReadRequest) (logio.ReadResult, error) {
@@ -141,8 +144,8 @@ func (l *fakeLog) Read(ctx context.Context, r logio.ReadRequest) (logio.ReadResu
 		return logio.ReadResult{}, logio.ErrNotAvailable
 	}
 	end := l.offsets.End(r.Isolation)
-	if l.readErr != nil {
-		return logio.ReadResult{}, l.readErr
+	if err := cmp.Or(l.readErr, l.lease.Await(ctx)); err != nil {
+		return logio.ReadResult{}, err
 	}
 	if err := checkEpoch(l.offsets.Epoch, int32(r.CurrentEpoch)); err != nil {
 		return logio.ReadResult{}, err
@@ -210,8 +213,8 @@ func (l *fakeLog) Find(ctx context.Context, ts int64, iso logio.Isolation) (logi
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.readErr != nil {
-		return logio.FoundOffset{}, l.readErr
+	if err := cmp.Or(l.readErr, l.lease.Await(ctx)); err != nil {
+		return logio.FoundOffset{}, err
 	}
 	f := logio.FoundOffset{Offset: -1, Timestamp: -1, Epoch: l.offsets.Epoch}
 	switch ts {
@@ -245,7 +248,7 @@ func (l *fakeLog) EpochEnd(epoch record.LeaderEpoch) (logio.EpochEnd, error) {
 	if epoch != l.offsets.Epoch {
 		return logio.EpochEnd{Epoch: -1, End: -1}, nil
 	}
-	return logio.EpochEnd{Epoch: l.offsets.Epoch, End: l.offsets.LogEnd}, nil
+	return logio.EpochEnd{Epoch: l.offsets.Epoch, End: l.offsets.LogEnd}, l.lease.Err()
 }
 
 func (l *fakeLog) Shorten(before, _ record.Offset) (bool, error) {

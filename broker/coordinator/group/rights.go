@@ -3,6 +3,7 @@ package group
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
@@ -42,6 +43,8 @@ type Client struct {
 	Turn func(ctx context.Context, submit func())
 	// Pending has the groups whose OffsetFetch must be retried, because a link lacks their offsets.
 	Pending map[string]bool
+	// Arrived is when the request came, for coordinator.Shard.Replaced. It may be zero.
+	Arrived time.Time
 
 	// match is what the coordinator has matched with these rights for the request, or nil.
 	match *patternMatch

@@ -253,7 +253,7 @@ func (c *Coordinator) fetchStable(cl Client, req *kmsg.OffsetFetchRequest, ask k
 	if cl.ID == ConsoleClientID {
 		dropMetadata(a.Topics)
 	}
-	if req.RequireStable && a.ErrorCode == 0 && s.Deposed() {
+	if req.RequireStable && a.ErrorCode == 0 && s.Replaced(cl.Arrived) {
 		return kmsg.OffsetFetchResponseGroup{Group: ask.Group, ErrorCode: kerr.NotCoordinator.Code}
 	}
 	return a

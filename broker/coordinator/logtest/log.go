@@ -21,6 +21,7 @@ type Log struct {
 	BatchBytesMax int                // refuses larger batches, unless it is 0
 	Hold          bool               // appends wait for a Release, Refuse or Lose
 	Late          bool               // appends are committed, and answered by the next Release
+	Lease         Lease
 
 	held    []logio.AppendRequest
 	answers []func()
@@ -104,7 +105,7 @@ func (l *Log) Offsets() (logio.Offsets, error) {
 	if l.Unready {
 		return logio.Offsets{}, logio.ErrNotAvailable
 	}
-	return logio.Offsets{LogStart: l.Start, HighWatermark: l.End, Epoch: l.Epoch}, nil
+	return logio.Offsets{LogStart: l.Start, HighWatermark: l.End, Epoch: l.Epoch}, l.Lease.Err()
 }
 
 // Shorten implements coordinator.Log.
@@ -119,7 +120,11 @@ func (l *Log) Shorten(before, kept record.Offset) (done bool, err error) {
 
 // Read implements coordinator.Log. It returns one batch at a time, so that loads take
 // several pieces.
-func (l *Log) Read(_ context.Context, r logio.ReadRequest) (res logio.ReadResult, err error) {
+func (l *Log) Read(ctx context.Context, r logio.ReadRequest) (res logio.ReadResult, err error) {
+	if err := l.Lease.Await(ctx); err != nil {
+		return res, err
+	}
+	res.Offsets, _ = l.Offsets()
 	if r.Offset < l.Start {
 		return res, fmt.Errorf("%w: %d", logio.ErrOffsetOutOfRange, r.Offset)
 	}

@@ -72,7 +72,7 @@ func (p *Partition) live() error {
 // see Listen.
 func (p *Partition) Fetch(ctx context.Context, want AcquireRequest) (given []AcquiredRange, batches []byte, err error) {
 	g := p.s.group(p.key.Group)
-	o, err := p.log.Offsets()
+	o, err := logio.AwaitOffsets(ctx, p.log)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -133,14 +133,14 @@ func (g *Group) limits(c *charge) limits {
 // Open returns the share-partition of a partition that this broker leads. The first caller takes it
 // over from the last leader, and other callers wait for that.
 func (s *Shares) Open(ctx context.Context, k Key, log Log) (*Partition, error) {
-	o, err := log.Offsets()
+	o, err := logio.AwaitOffsets(ctx, log)
 	if err != nil && !errors.Is(err, logio.ErrLeaseEnded) {
 		return nil, err
 	}
 	s.mu.Lock()
 	p := s.byKey[k]
 	fresh := p == nil || p.left || p.epoch != o.Epoch || p.log != log
-	if fresh && err != nil { // only a leader with a lease may take over
+	if fresh && err != nil { // only a confirmed leader may take over
 		s.mu.Unlock()
 		return nil, err
 	}
@@ -219,7 +219,7 @@ func (p *Partition) open(ctx context.Context) error {
 			return fmt.Errorf("find where group %s begins: %w", p.key.Group, err)
 		}
 	}
-	o, err := p.log.Offsets()
+	o, err := logio.AwaitOffsets(ctx, p.log)
 	if err != nil {
 		return err
 	}
@@ -246,7 +246,7 @@ const searchesMax, searchesPerClient = 48, 32
 // findStart returns where a new group begins to read.
 func (p *Partition) findStart(ctx context.Context) (record.Offset, error) {
 	r, now := p.s.cfg.Group(p.key.Group).Reset, p.s.cfg.Now()
-	o, err := p.log.Offsets()
+	o, err := logio.AwaitOffsets(ctx, p.log)
 	switch {
 	case err != nil:
 		return 0, err

@@ -28,7 +28,7 @@ const (
 	transactionsV0 = 0
 )
 
-func (c *Coordinator) addPartitions(now time.Time, from fair.Client, req *kmsg.AddPartitionsToTxnRequest, done func(kmsg.Response)) {
+func (c *Coordinator) addPartitions(now, arrived time.Time, from fair.Client, req *kmsg.AddPartitionsToTxnRequest, done func(kmsg.Response)) {
 	r := req.ResponseKind().(*kmsg.AddPartitionsToTxnResponse)
 	if req.Version < addBatchMin {
 		// All partitions are added, or none: the answer has the same code for each.
@@ -58,7 +58,7 @@ func (c *Coordinator) addPartitions(now time.Time, from fair.Client, req *kmsg.A
 	left.Store(int32(len(req.Transactions)))
 	for i := range req.Transactions {
 		r.Transactions[i].TransactionalID = req.Transactions[i].TransactionalID
-		c.addOne(now, from, &req.Transactions[i], func(topics []kmsg.AddPartitionsToTxnResponseTransactionTopic, began int64) {
+		c.addOne(now, arrived, from, &req.Transactions[i], func(topics []kmsg.AddPartitionsToTxnResponseTransactionTopic, began int64) {
 			r.Transactions[i].Topics = topics
 			r.Transactions[i].UnknownTags.Set(logio.BeganTag, binary.BigEndian.AppendUint64(nil, uint64(began)))
 			if left.Add(-1) == 0 {
@@ -70,7 +70,7 @@ func (c *Coordinator) addPartitions(now time.Time, from fair.Client, req *kmsg.A
 
 // addOne verifies or adds the partitions of one transaction. done also gets the start time of the
 // transaction.
-func (c *Coordinator) addOne(now time.Time, from fair.Client, a *kmsg.AddPartitionsToTxnRequestTransaction,
+func (c *Coordinator) addOne(now, arrived time.Time, from fair.Client, a *kmsg.AddPartitionsToTxnRequestTransaction,
 	done func([]kmsg.AddPartitionsToTxnResponseTransactionTopic, int64),
 ) {
 	var places []TopicPartition
@@ -99,9 +99,9 @@ func (c *Coordinator) addOne(now time.Time, from fair.Client, a *kmsg.AddPartiti
 	// a read does not notice it. The new coordinator may have ended the transaction already. A batch
 	// that is appended after the marker would open a transaction that nothing ends. So check after
 	// verify that this broker still leads.
-	deposed := s.Deposed()
+	replaced := s.Replaced(arrived)
 	done(addBatchAnswer(places, func(i int) int16 {
-		if deposed {
+		if replaced {
 			return kerr.NotCoordinator.Code
 		}
 		return codes[i]

@@ -86,8 +86,13 @@ func (c *Coordinator) Do(ctx context.Context, from fair.Client, req kmsg.Request
 	if err != nil {
 		return nil, err
 	}
+	// A verification needs a confirmed leader (addOne). A leader asks about one transaction at a time.
+	arrived := c.cfg.Now()
+	if r, ok := req.(*kmsg.AddPartitionsToTxnRequest); ok && len(r.Transactions) > 0 && r.Transactions[0].VerifyOnly {
+		c.AwaitLeader(logio.WithArrival(ctx, logio.Arrival{At: arrived, Wait: logio.ConfirmationWait}), r.Transactions[0].TransactionalID)
+	}
 	return coordinator.Wait(ctx, func(done func(kmsg.Response)) {
-		submit := func() { c.submit(from, req, fresh, done) }
+		submit := func() { c.submit(from, req, arrived, fresh, done) }
 		if _, lists := req.(ListRequest); lists {
 			submit() // its pattern could keep a turn for seconds, and the Kafka server has turns for lists
 			return
@@ -102,7 +107,7 @@ func (c *Coordinator) Do(ctx context.Context, from fair.Client, req kmsg.Request
 func (c *Coordinator) Submit(ctx context.Context, from fair.Client, req kmsg.Request, done func(kmsg.Response)) error {
 	fresh, err := c.freshID(ctx, req)
 	if err == nil {
-		c.submit(from, req, fresh, done)
+		c.submit(from, req, time.Time{}, fresh, done)
 	}
 	return err
 }
@@ -128,7 +133,7 @@ func (c *Coordinator) wantsID(req kmsg.Request) (wants bool) {
 	return wants
 }
 
-func (c *Coordinator) submit(from fair.Client, req kmsg.Request, fresh int64, done func(kmsg.Response)) {
+func (c *Coordinator) submit(from fair.Client, req kmsg.Request, arrived time.Time, fresh int64, done func(kmsg.Response)) {
 	now := c.cfg.Now()
 	switch r := req.(type) {
 	case *kmsg.InitProducerIDRequest:
@@ -139,7 +144,7 @@ func (c *Coordinator) submit(from fair.Client, req kmsg.Request, fresh int64, do
 			k.end(now, r, fresh, done)
 		})
 	case *kmsg.AddPartitionsToTxnRequest:
-		c.addPartitions(now, from, r, done)
+		c.addPartitions(now, arrived, from, r, done)
 	case *kmsg.AddOffsetsToTxnRequest:
 		c.addOffsets(now, from, r, done)
 	case *kmsg.DescribeTransactionsRequest:

@@ -158,7 +158,7 @@ func (w *world) submit(req kmsg.Request) {
 		fresh = w.ids
 	}
 	answered := false
-	w.c.submit(fair.Client{}, req, fresh, func(r kmsg.Response) {
+	w.c.submit(fair.Client{}, req, time.Time{}, fresh, func(r kmsg.Response) {
 		if answered {
 			w.t.Errorf("a %T is answered twice", req)
 		}

@@ -49,7 +49,7 @@ func TestReturningProducerDoesNotWaitForOtherLoadedIDs(t *testing.T) {
 	markers := func() int { return strings.Count(w.told(), "marker:") }
 	w.advance(16 * time.Minute)
 	before := markers()
-	w.c.submit(fair.Client{User: "bob"}, initOf("a"), -1, func(kmsg.Response) {})
+	w.c.submit(fair.Client{User: "bob"}, initOf("a"), time.Time{}, -1, func(kmsg.Response) {})
 	returned := markers()
 	unblock()
 	if after := markers(); before != 0 || returned != 1 || after != 0 {

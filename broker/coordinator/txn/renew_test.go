@@ -81,7 +81,7 @@ func (w *world) anySteps(random *rand.Rand) {
 
 func (w *world) ask(req kmsg.Request, then func(kmsg.Response)) {
 	w.ids++
-	w.c.submit(fair.Client{}, req, w.ids, then)
+	w.c.submit(fair.Client{}, req, time.Time{}, w.ids, then)
 }
 
 // state tells all that the coordinator would write.
