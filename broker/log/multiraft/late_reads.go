@@ -37,7 +37,8 @@ func (h *Host) AwaitMajority(ctx context.Context, id record.PartitionID, arrived
 		if answered == notLeading {
 			break
 		}
-		if answered > max(int64(arrived.Sub(h.opened)), unanswered) {
+		// A new lease confirms the leader, too. A quiesced one sends no heartbeats, and gets only that.
+		if answered > max(int64(arrived.Sub(h.opened)), unanswered) || !h.Unconfirmed(id) {
 			return true
 		}
 		age := time.Since(arrived)

@@ -13,8 +13,9 @@ import (
 // and to the broker dark are lost.
 type slowHosts struct {
 	*hosts
-	delay atomic.Int64
-	dark  atomic.Int32
+	delay     atomic.Int64
+	dark      atomic.Int32
+	pingsLate atomic.Bool // the heartbeats between the brokers
 }
 
 // Send implements Transport.
@@ -26,11 +27,14 @@ func (s *slowHosts) Send(messages []Message) {
 	}
 }
 
-// overload starts a busy group, and raises the round trip to 1.4 s, which no lease covers.
-func overload(t *testing.T) (s *slowHosts, leader *Host, ready chan int32) {
+// startSlowHosts starts one group. ready gets the brokers of its later leaders.
+func startSlowHosts(t *testing.T) (s *slowHosts, leader *Host, ready chan int32) {
 	s = &slowHosts{hosts: &hosts{all: map[int32]*Host{}}}
 	for node := int32(1); node <= 3; node++ {
-		one := openHost(t, disk.NewMem(0), func(c *Config) { c.Node, c.Transport, c.TickEvery = node, s, TickEveryDefault })
+		one := openHost(t, disk.NewMem(0), func(c *Config) {
+			c.Node, c.Transport, c.TickEvery = node, s, TickEveryDefault
+			c.Answers = func(int32, time.Duration) bool { return !s.pingsLate.Load() }
+		})
 		s.all[node] = one
 		for other := int32(1); other <= 3; other++ {
 			if other != node {
@@ -39,7 +43,12 @@ func overload(t *testing.T) (s *slowHosts, leader *Host, ready chan int32) {
 		}
 	}
 	ready = startThree(t, s.hosts, 1)[0][1].ready
-	leader = s.get(<-ready)
+	return s, s.get(<-ready), ready
+}
+
+// overload keeps the group busy, and raises the round trip to 1.4 s, which no lease covers.
+func overload(t *testing.T) (s *slowHosts, leader *Host, ready chan int32) {
+	s, leader, ready = startSlowHosts(t)
 	for range 140 {
 		s.delay.Add(int64(5 * time.Millisecond))
 		_ = leader.Do(groupID(0), func(g *Group) { _, _ = g.Propose([]byte("busy")) })
@@ -88,6 +97,23 @@ func TestCutOffLeaderConfirmsNoLaterRead(t *testing.T) {
 		}
 		if next := s.get(<-ready); !next.AwaitMajority(t.Context(), groupID(0), time.Now(), time.Second) {
 			t.Error("the next leader confirms no read")
+		}
+	})
+}
+
+// A quiesced leader sends no heartbeats. Its reader waits only until the brokers answer again.
+func TestReaderOfQuiescedLeaderWaitsForTheBrokers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, leader, _ := startSlowHosts(t)
+		time.Sleep(3 * quiesceTicks * TickEveryDefault)
+		if s.pingsLate.Store(true); !leader.Unconfirmed(groupID(0)) {
+			t.Fatal("the leader does not depend on the brokers")
+		}
+		time.AfterFunc(100*time.Millisecond, func() { s.pingsLate.Store(false) })
+		arrived := time.Now()
+		confirmed := leader.AwaitMajority(t.Context(), groupID(0), arrived, time.Minute)
+		if took := time.Since(arrived); !confirmed || took < 100*time.Millisecond || took > 120*time.Millisecond {
+			t.Errorf("confirmed: %t after %v, want true after 100 ms", confirmed, took)
 		}
 	})
 }
