@@ -28,10 +28,11 @@ func shareProperties() []Definition {
 	locks := integer(1).named("share.partition.max.record.locks", "", "The maximum number of records of a partition that this share group can lock at a time.")
 	locks.Broker = "group.share.partition.max.record.locks"
 	locks.Least, locks.Most = "group.share.min.partition.max.record.locks", "group.share.max.partition.max.record.locks"
-	reset := Definition{Type: topicconfig.String, Allowed: "earliest, latest or by_duration:PnDTnHnMn.nS", check: func(v string) bool {
-		_, _, ok := shareReset(v)
-		return ok
-	}}.named("share.auto.offset.reset", "latest", "Where this share group begins in a partition that it has not read yet. The first fetch decides.")
+	reset := Definition{Type: topicconfig.String, Allowed: "earliest, latest or by_duration:PnDTnHnMn.nS, in at most 60 characters",
+		check: func(v string) bool {
+			_, _, ok := shareReset(v)
+			return ok
+		}}.named("share.auto.offset.reset", "latest", "Where this share group begins in a partition that it has not read yet. The first fetch decides.")
 	isolation := Definition{Type: topicconfig.String, Allowed: "read_committed or read_uncommitted", check: func(v string) bool {
 		return slices.Contains([]string{"read_committed", "read_uncommitted"}, v)
 	}}.named("share.isolation.level", "read_uncommitted", "Whether this share group also gets records of transactions that are open or were aborted.")
@@ -88,8 +89,15 @@ func shareReset(v string) (earliest bool, back time.Duration, ok bool) {
 
 var iso8601 = regexp.MustCompile(`(?i)^P(?:(\d+)D)?(?:T(?:(\d+)H)?(?:(\d+)M)?(?:(\d+(?:\.\d{1,9})?)S)?)?$`)
 
-// duration reads an ISO 8601 duration as Java does, but does not accept negative ones.
+// durationBytesMax leaves no room for thousands of leading zeros, which each read of a share
+// group's properties would parse again.
+const durationBytesMax = 48
+
+// duration reads an ISO 8601 duration as Java does, except for negative and very long ones.
 func duration(text string) (d time.Duration, ok bool) {
+	if len(text) > durationBytesMax {
+		return 0, false
+	}
 	parts := iso8601.FindStringSubmatch(text)
 	if parts == nil || strings.HasSuffix(strings.ToUpper(text), "T") || len(text) < 3 {
 		return 0, false

@@ -1,6 +1,7 @@
 package kafkaconfig
 
 import (
+	"strings"
 	"testing"
 	"time"
 )
@@ -23,6 +24,8 @@ func TestShareReset(t *testing.T) {
 		{"by_duration:P1DT", false, 0, false},
 		{"by_duration:PT-1H", false, 0, false},
 		{"by_duration:PT99999999999999999999H", false, 0, false},
+		{"by_duration:PT" + strings.Repeat("0", 44) + "1S", false, time.Second, true},
+		{"by_duration:PT" + strings.Repeat("0", 45) + "1S", false, 0, false},
 		{"none", false, 0, false},
 		{"", false, 0, false},
 	} {
