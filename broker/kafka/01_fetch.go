@@ -239,7 +239,7 @@ func (c *conn) reserveParts(ctx context.Context, m *kmsg.FetchRequest) bool {
 			return true
 		}
 		held.release() // two Fetches must not wait for each other
-		if n, _ := c.memory.partitions.Take(ctx, int64(need), int64(need)); n == 0 {
+		if c.reserve(ctx, &c.memory.partitions, need, need) == 0 {
 			return false
 		}
 		*held = memoryCharge{&c.memory.partitions, need}
@@ -264,8 +264,8 @@ func (f *fetch) within(n int) int {
 // grantFetch reserves memory for the records. It returns false if there is none and ctx has ended.
 func (c *conn) grantFetch(ctx context.Context) bool {
 	f := &c.fetch
-	n, _ := c.memory.fetched.Take(ctx, int64(max(f.wanted-f.size, grantBytesMin)), grantBytesMin)
-	f.granted += int(n)
+	n := c.reserve(ctx, &c.memory.fetched, max(f.wanted-f.size, grantBytesMin), grantBytesMin)
+	f.granted += n
 	return n > 0
 }
 
@@ -273,8 +273,7 @@ func (c *conn) grantFetch(ctx context.Context) bool {
 func (c *conn) reserveBatch(ctx context.Context, bytes int) bool {
 	if bytes > c.fetch.granted {
 		c.holdFetch(0) // two Fetches must not wait for each other
-		n, _ := c.memory.fetched.Take(ctx, int64(bytes), int64(bytes))
-		c.fetch.granted = int(n)
+		c.fetch.granted = c.reserve(ctx, &c.memory.fetched, bytes, bytes)
 	}
 	return bytes <= c.fetch.granted
 }

@@ -210,12 +210,12 @@ func (f *shareFetch) reserveBatch(ctx context.Context, bytes int) bool {
 // cover that memory: any number of connections can wait in one session.
 func (f *shareFetch) reserveAndRun(ctx context.Context, n int) {
 	c := f.answer.r.from
-	if need := int64(n * fetchedBytes); need > ownBytes {
+	if need := n * fetchedBytes; need > ownBytes {
 		c.setAnswerMemory(0) // two requests must not wait for each other
-		if got, _ := c.memory.partitions.Take(ctx, need, need); got == 0 {
+		if c.reserve(ctx, &c.memory.partitions, need, need) == 0 {
 			return
 		}
-		defer c.memory.partitions.Add(-need)
+		defer c.memory.partitions.Add(-int64(need))
 	}
 	if f.parts = c.s.cfg.Shares.Partitions(f.member); len(f.parts) > n {
 		return // another connection has changed the session
@@ -258,6 +258,7 @@ func (f *shareFetch) run(ctx context.Context) {
 		wake := conn.wakeChannel()
 		cancels := make([]func(), len(open))
 		for i, p := range open {
+			r.nextPartition()
 			cancels[i] = p.Listen(wake)
 		}
 		more := false

@@ -224,9 +224,9 @@ func (c *conn) awaitAnswerMemory(ctx context.Context, n int) bool {
 // reserveAnswer is like awaitAnswerMemory for an answer that can be smaller than want, but not than
 // least. It returns the reserved bytes, 0 if ctx ended first.
 func (c *conn) reserveAnswer(ctx context.Context, want, least int) int {
-	n, _ := c.memory.answers.Take(ctx, int64(want), int64(least))
-	c.answerMemory += int(n)
-	return int(n)
+	n := c.reserve(ctx, &c.memory.answers, want, least)
+	c.answerMemory += n
+	return n
 }
 
 // setAnswerMemory corrects the connection's reservation to the n bytes that it really uses.

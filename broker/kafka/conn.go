@@ -136,7 +136,7 @@ func (c *conn) evict() {
 
 // awaitProcessor waits for the client's turn while the processors are congested.
 func (c *conn) awaitProcessor(ctx context.Context) {
-	c.s.processors.Admit(ctx, c.counted.Load().client)
+	c.s.awaitProcessor(ctx, c.counted.Load().client)
 }
 
 // withClient names the client in ctx, so that a log can slow the work that it causes in Raft.

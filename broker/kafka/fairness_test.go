@@ -15,12 +15,14 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/limit/handshake/handshaketest"
 	"tidewater/internal/record"
 	"tidewater/internal/testwait"
@@ -420,4 +422,24 @@ func TestQueuedHandshakesKeepTheirPlaces(t *testing.T) {
 	if clients.Wait(); finished.Load() != int64(admitted) {
 		t.Errorf("%d of %d admitted handshakes have ended", finished.Load(), admitted)
 	}
+}
+
+// A request that has waited for a pool asks for the processors again, and no other one does.
+func TestWaitForMemoryEndsTheTurn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		turns := 0
+		c := &conn{s: &Server{awaitProcessor: func(context.Context, fair.Client) { turns++ }}}
+		c.counted.Store(&limitIdentity{})
+		pool, holder := fair.New(fair.Config{Max: 100}), new(fair.Share)
+		pool.Join(holder, fair.Client{})
+		pool.Join(&c.memory.answers, fair.Client{})
+		if c.reserveAnswer(t.Context(), 10, 10); turns != 0 {
+			t.Errorf("free memory has cost %d turns", turns)
+		}
+		holder.Add(1000)
+		time.AfterFunc(time.Second, func() { holder.Add(-1000) })
+		if c.reserveAnswer(t.Context(), 10, 10); turns != 1 {
+			t.Errorf("a wait has cost %d turns, want 1", turns)
+		}
+	})
 }

@@ -208,9 +208,19 @@ func (c *conn) admitExtra(n int) error {
 	return nil
 }
 
+// reserve is fair.Share.Take for a request that has had its turn at the processors. A client can
+// let thousands of requests wait for a pool, and then free it. So a wait ends that turn.
+func (c *conn) reserve(ctx context.Context, pool *fair.Share, want, least int) int {
+	n, waited := pool.Take(ctx, int64(want), int64(least))
+	if waited && n > 0 {
+		c.awaitProcessor(ctx)
+	}
+	return int(n)
+}
+
 // holdDecoded waits for the memory of a decoded request that names many things.
 func (c *conn) holdDecoded(ctx context.Context, n int) (memoryCharge, error) {
-	if got, _ := c.memory.decoded.Take(ctx, int64(n), int64(n)); got == 0 {
+	if c.reserve(ctx, &c.memory.decoded, n, n) == 0 {
 		return memoryCharge{}, ctx.Err()
 	}
 	return memoryCharge{&c.memory.decoded, n}, nil

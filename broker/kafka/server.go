@@ -32,9 +32,9 @@ type Server struct {
 	lines       *loglimit.Lines
 
 	// searches limits how many requests search logs by time at once.
-	searches   *fair.Capped
-	helpers    *fair.Limit // see withHelpers
-	processors *fair.Processors
+	searches       *fair.Capped
+	helpers        *fair.Limit                        // see withHelpers
+	awaitProcessor func(context.Context, fair.Client) // fair.Processors.Admit
 
 	draining context.Context // ended by Close: no new request is read
 	drain    context.CancelFunc
@@ -79,7 +79,7 @@ func newServer(cfg Config) *Server {
 	s.sessions.exhausted = cfg.Memory.Exhausted
 	s.limits = newLimits(&s.cfg, func() { s.conns.closeStalled(time.Now()) })
 	s.conns = newConnections(&s.cfg, &s.limits, &s.counters)
-	s.processors = fair.NewProcessors(s.conns.served)
+	s.awaitProcessor = fair.NewProcessors(s.conns.served).Admit
 	cfg.Memory.OnOverload(s.conns.shed)
 	cfg.Memory.OnFragmented(s.sessions.defragment)
 	s.apis = s.apiTable()

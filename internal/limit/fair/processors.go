@@ -61,9 +61,9 @@ func (p *Processors) Admit(ctx context.Context, c Client) {
 	})
 }
 
-// A LongStep calls Admit again if it has computed for sliceMax. It reads the clock once in
-// itemsPerCheck items.
-const sliceMax, itemsPerCheck = 2 * time.Millisecond, 32
+// A LongStep calls Admit again if it has computed for sliceMax. It reads the clock at its first
+// item, and then once in itemsPerCheck. Each connection can run so many items unchecked.
+const sliceMax, itemsPerCheck = 2 * time.Millisecond, 4
 
 // LongStep divides a step with many items. Otherwise dozens of such steps would be runnable at
 // once, and the loops of Raft would wait for all of them. The zero value is ready. It is not safe
@@ -75,7 +75,7 @@ type LongStep struct {
 
 // Next precedes each item. It calls admit if the step has run for long enough.
 func (s *LongStep) Next(admit func()) {
-	if s.items++; s.items%itemsPerCheck != 0 {
+	if s.items++; s.items%itemsPerCheck != 1 {
 		return
 	}
 	if !s.since.IsZero() {

@@ -89,3 +89,18 @@ func TestOnlyLongStepsAskAgain(t *testing.T) {
 		}
 	})
 }
+
+// Thousands of steps can begin at once, so each must ask after its first few slow items.
+func TestSlowItemsAskEarly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var step LongStep
+		asked := false
+		for range 5 {
+			step.Next(func() { asked = true })
+			time.Sleep(sliceMax)
+		}
+		if !asked {
+			t.Error("five slow items have not asked")
+		}
+	})
+}
