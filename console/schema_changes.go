@@ -26,8 +26,8 @@ const namesBytesMax = 128 << 10
 // changeSubject sends a change to the registry, with the right that its HTTP API requires. The
 // subject takes the place of {} in path.
 func (v *pageRequest) changeSubject(method, path, subject string, request, into any) error {
-	if err := v.need(auth.Write, auth.Topic, schema.Topic); err != nil {
-		return err
+	if lacks := v.lacksFor(schema.Change{Subject: subject, Registers: method == http.MethodPost}); lacks != "" {
+		return refuse(http.StatusForbidden, "%s needs an ACL for %s. An administrator can add it with 'tidewater acl'.", v.who.Principal, lacks)
 	}
 	if strings.Trim(subject, "./") == "" { // the path would name something else
 		return refuse(http.StatusBadRequest, "Enter a subject, such as orders-value for the values of the topic orders.")

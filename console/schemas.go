@@ -70,14 +70,18 @@ func schemasPage(v *pageRequest) error {
 		rows[i].Subject, rows[i].Schema = subject, ""
 	}
 	p := page{Title: "Schemas", Section: "/schemas", Data: map[string]any{"Rows": rows, "Pager": pages}}
-	if v.mayChangeSchemas() {
+	if v.mayChange(schema.Change{Registers: true}) {
 		p.Actions = []link{{Text: "Register a schema", URL: "/schema/new"}}
 	}
 	return v.render("schemas", p)
 }
 
-func (v *pageRequest) mayChangeSchemas() bool {
-	return !v.cluster.ReadReplica && v.may(auth.Write, auth.Topic, schema.Topic)
+func (v *pageRequest) mayChange(c schema.Change) bool {
+	return !v.cluster.ReadReplica && v.lacksFor(c) == ""
+}
+
+func (v *pageRequest) lacksFor(c schema.Change) string {
+	return c.Lacks(func(o auth.Operation, topic string) bool { return v.may(o, auth.Topic, topic) })
 }
 
 // schemaPage shows a version of a subject, and how it differs from the version before.
@@ -113,7 +117,7 @@ func schemaPage(v *pageRequest) error {
 	p := page{Title: phrase.Shorten(subject, 200), Section: "/schemas", Parent: &link{Text: "Schemas", URL: "/schemas"},
 		Tags: []tag{{shown.Language(), "accent"}, {Text: "compatibility: " + strings.ToLower(config.CompatibilityLevel)}}}
 	p.Actions = []link{{Text: "Check a schema", URL: schemaCheckURL(subject)}}
-	if v.mayChangeSchemas() {
+	if v.mayChange(schema.Change{Subject: subject, Registers: true}) {
 		p.Actions = append(p.Actions, link{Text: "New version", URL: "/schema/new?subject=" + url.QueryEscape(subject)})
 	}
 	const neighbours = 4 // versions on each side that get a tab
@@ -122,6 +126,7 @@ func schemaPage(v *pageRequest) error {
 	}
 	lines := textdiff.Compare(old, textdiff.Split(shown.Schema))
 	p.Data = map[string]any{"Shown": shown, "Before": before.Version, "Lines": lines[:min(len(lines), textdiff.LinesMax)],
-		"Cut": len(lines) > textdiff.LinesMax, "Subject": subject, "Level": config.CompatibilityLevel, "May": v.mayChangeSchemas()}
+		"Cut": len(lines) > textdiff.LinesMax, "Subject": subject, "Level": config.CompatibilityLevel,
+		"May": v.mayChange(schema.Change{Subject: subject})}
 	return v.render("schema", p)
 }

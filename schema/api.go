@@ -193,18 +193,6 @@ func Refuse(err error) Answer {
 // the latest version is repeated, it deletes the version before, too.
 func Repeatable(method string) bool { return method != http.MethodDelete }
 
-// questions are the POST routes that change nothing.
-var questions = []string{
-	"POST /subjects/{subject}",
-	"POST /compatibility/subjects/{subject}/versions", "POST /compatibility/subjects/{subject}/versions/{version}",
-}
-
-// Writes reports whether a request changes something.
-func (r *Registry) Writes(req *http.Request) bool {
-	_, pattern := r.api.Handler(req)
-	return req.Method != http.MethodGet && req.Method != http.MethodHead && !slices.Contains(questions, pattern)
-}
-
 func (r *Registry) types() (names []language.Name) {
 	return slices.Sorted(maps.Keys(r.languages))
 }

@@ -100,6 +100,14 @@ func TestSecuredSchemas(t *testing.T) {
 	r.SetBasicAuth("admin", "first secret")
 	r.Body = io.NopCloser(strings.NewReader(testclient.LongSchema))
 	her.Send(r, `404 {"error_code":404`)
+	// The subjects of a topic belong to its writers.
+	if _, err := admin.CreateACLs(t.Context(), kadm.NewACLs().Topics(schema.Topic, "hers").ResourcePatternType(kadm.ACLPatternLiteral).
+		Operations(kadm.OpWrite).Allow("User:her").AllowHosts("*")); err != nil {
+		t.Fatal(err)
+	}
+	subjects := "https://" + n.RegistryAddr() + "/subjects/"
+	her.Want(subjects+"hers-value/versions", testclient.IntSchema, `200 {"id":1}`)
+	her.Want(subjects+"his-value/versions", testclient.IntSchema, `403 {"error_code":403`)
 }
 
 // A read replica and a restored cluster know the schemas of the records that they have; the

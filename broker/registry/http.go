@@ -202,13 +202,17 @@ func (s *server) admit(r *http.Request) (auth.Principal, error) {
 	if s.security.Authorizer == nil {
 		return who.Principal, nil
 	}
-	what, word := auth.Read, "Read"
-	if s.here.Writes(r) {
-		what, word = auth.Write, "Write"
+	rules, lacks := s.security.Authorizer.Rules(), ""
+	may := func(o auth.Operation, topic string) bool {
+		return s.security.Authorizer.Allows(rules, &who, o, auth.Topic, topic)
 	}
-	if !s.security.Authorizer.Allows(s.security.Authorizer.Rules(), &who, what, auth.Topic, schema.Topic) {
-		return "", &schema.Error{Code: http.StatusForbidden, Text: fmt.Sprintf("%s needs an ACL for the operation %s on the topic %s, where schemas are",
-			who.Principal, word, schema.Topic)}
+	if change, ok := s.here.ChangeOf(r); ok {
+		lacks = change.Lacks(may)
+	} else if !may(auth.Read, schema.Topic) {
+		lacks = "the operation Read on the topic " + schema.Topic + ", where schemas are"
+	}
+	if lacks != "" {
+		return "", &schema.Error{Code: http.StatusForbidden, Text: fmt.Sprintf("%s needs an ACL for %s", who.Principal, lacks)}
 	}
 	return who.Principal, nil
 }

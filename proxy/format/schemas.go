@@ -80,7 +80,7 @@ type SchemaSelector struct {
 // Encoder returns the encoder for a schema. It registers a Text that the subject lacks. The caller
 // calls Release.
 func (s *Schemas) Encoder(ctx context.Context, who *auth.Client, c SchemaSelector) (*Encoder, error) {
-	if err := s.allow(who, auth.Read); err != nil {
+	if err := s.allowReading(who); err != nil {
 		return nil, err
 	}
 	e := &Encoder{ID: c.ID, schemas: s, who: who}
@@ -116,10 +116,21 @@ func (e *Encoder) Release() {
 	}
 }
 
-func (s *Schemas) allow(who *auth.Client, o auth.Operation) error {
-	if s.authorizer != nil && !s.authorizer.Allows(s.authorizer.Rules(), who, o, auth.Topic, schema.Topic) {
-		word := map[auth.Operation]string{auth.Read: "Read", auth.Write: "Write"}[o]
-		return fault.New(fault.Denied, "%s needs an ACL for the operation %s on the topic %s, where schemas are", who.Principal, word, schema.Topic)
+func (s *Schemas) may(who *auth.Client, o auth.Operation, topic string) bool {
+	return s.authorizer == nil || s.authorizer.Allows(s.authorizer.Rules(), who, o, auth.Topic, topic)
+}
+
+func (s *Schemas) allowReading(who *auth.Client) error {
+	if !s.may(who, auth.Read, schema.Topic) {
+		return fault.New(fault.Denied, "%s needs an ACL for the operation Read on the topic %s, where schemas are", who.Principal, schema.Topic)
+	}
+	return nil
+}
+
+func (s *Schemas) allowRegistering(who *auth.Client, subject string) error {
+	change := schema.Change{Subject: subject, Registers: true}
+	if lacks := change.Lacks(func(o auth.Operation, topic string) bool { return s.may(who, o, topic) }); lacks != "" {
+		return fault.New(fault.Denied, "%s needs an ACL for %s", who.Principal, lacks)
 	}
 	return nil
 }
@@ -231,7 +242,7 @@ func (s *Schemas) register(ctx context.Context, who *auth.Client, subject, path 
 	}
 	defer done()
 	var answer struct{ ID int32 }
-	err := s.allow(who, auth.Write)
+	err := s.allowRegistering(who, subject)
 	if err == nil {
 		_, err = s.ask(ctx, who, http.MethodPost, path, body, &answer)
 	}
@@ -295,7 +306,7 @@ func (s *Schemas) cached(key serde.CacheKey, keep time.Duration, load func() (se
 // lookUp returns a schema of the registry. It checks the client's rights first, because the cache
 // has the schemas of all clients.
 func (s *Schemas) lookUp(ctx context.Context, who *auth.Client, ref serde.Ref) (*serde.Schema, error) {
-	if err := s.allow(who, auth.Read); err != nil {
+	if err := s.allowReading(who); err != nil {
 		return nil, err
 	}
 	return s.cache.Lookup(ctx, func(ctx context.Context, path string) (schema.Answer, error) {

@@ -1,0 +1,60 @@
+package schema
+
+import (
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+
+	"tidewater/security/auth"
+)
+
+// Change is a request that changes the registry.
+type Change struct {
+	Subject   string // empty for the settings of all subjects
+	Registers bool   // it adds a version; all other changes delete something or alter settings
+}
+
+// questions are the POST routes that change nothing.
+var questions = []string{
+	"POST /subjects/{subject}",
+	"POST /compatibility/subjects/{subject}/versions", "POST /compatibility/subjects/{subject}/versions/{version}",
+}
+
+// ChangeOf returns what a request changes. ok is false if it only reads.
+func (r *Registry) ChangeOf(req *http.Request) (c Change, ok bool) {
+	_, pattern := r.api.Handler(req)
+	if req.Method == http.MethodGet || req.Method == http.MethodHead || slices.Contains(questions, pattern) {
+		return c, false
+	}
+	// Each route with a subject has it in its second segment. A path that the router cleans first is
+	// only redirected, and changes nothing.
+	if segments := strings.Split(req.URL.EscapedPath(), "/"); len(segments) > 2 {
+		c.Subject, _ = url.PathUnescape(segments[2]) // after an error, the strictest rule applies
+	}
+	c.Registers = req.Method == http.MethodPost
+	return c, true
+}
+
+// Lacks returns the ACL that a client lacks for the change, in words, or "" if it may make it. may
+// reports the client's rights on a topic.
+//
+// Producers, policies and tables depend on a topic's subjects, so only its writers change them.
+// Other subjects have no owner. Any user of the registry can add to those, but not take from them.
+func (c Change) Lacks(may func(o auth.Operation, topic string) bool) string {
+	if !may(auth.Write, Topic) {
+		return "the operation Write on the topic " + Topic + ", where schemas are"
+	}
+	topic, owned := strings.CutSuffix(c.Subject, "-value")
+	if !owned {
+		topic, owned = strings.CutSuffix(c.Subject, "-key")
+	}
+	switch {
+	case owned && may(auth.Write, topic), !owned && c.Registers, may(auth.Alter, Topic):
+		return ""
+	case owned:
+		return fmt.Sprintf("the operation Write on the topic %.249s, which owns this subject, or for Alter on the topic %s", topic, Topic)
+	}
+	return "the operation Alter on the topic " + Topic + ", because this change can affect the topics of all users"
+}

@@ -1,0 +1,48 @@
+package schema
+
+import (
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"tidewater/security/auth"
+)
+
+// A user who may register schemas, and write to the topic eve, cannot take another topic's away.
+func TestOnlyWritersOfATopicChangeItsSubjects(t *testing.T) {
+	r := new(Registry)
+	r.api = r.routes()
+	for request, want := range map[string]bool{
+		"POST /subjects/eve-value/versions":     true,
+		"DELETE /subjects/eve-key":              true,
+		"PUT /config/eve-value":                 true,
+		"POST /subjects/com.shop.Item/versions": true,
+		"POST /subjects/vic-value":              true, // a lookup
+
+		"POST /subjects/vic-value/versions":     false,
+		"POST /%73ubjects/vic%2Dvalue/versions": false,
+		"POST /subjects/vic-key/versions":       false,
+		"DELETE /subjects/vic-value":            false,
+		"DELETE /subjects/vic-value/versions/1": false,
+		"DELETE /subjects/eve-value-value":      false,
+		"PUT /mode/vic-value":                   false,
+		"DELETE /subjects/com.shop.Item":        false,
+		"PUT /config":                           false,
+		"PUT /mode":                             false,
+	} {
+		method, path, _ := strings.Cut(request, " ")
+		c, changes := r.ChangeOf(httptest.NewRequestWithContext(t.Context(), method, path, nil))
+		lacks := c.Lacks(func(o auth.Operation, topic string) bool {
+			return o == auth.Write && (topic == Topic || topic == "eve")
+		})
+		if (!changes || lacks == "") != want {
+			t.Errorf("%s: eve lacks %q; want allowed: %t", request, lacks, want)
+		}
+		if lacks := c.Lacks(func(_ auth.Operation, topic string) bool { return topic == Topic }); lacks != "" {
+			t.Errorf("%s: the registry's operator lacks %q", request, lacks)
+		}
+		if c.Lacks(func(_ auth.Operation, topic string) bool { return topic != Topic }) == "" {
+			t.Errorf("%s needs no right on the registry", request)
+		}
+	}
+}
