@@ -79,6 +79,9 @@ func (s *shareGroup) defragment() {
 }
 
 func (s *streamsGroup) defragment() {
+	// The description is only for tools, and a member sends it again.
+	s.g.grow(-s.description.bytes)
+	s.description.graph, s.description.bytes = nil, 0
 	for _, m := range s.members { // each by itself
 		m.client.ID, m.rack, m.process = strings.Clone(m.client.ID), cloneOptional(m.rack), strings.Clone(m.process)
 		if m.endpoint != nil {

@@ -42,9 +42,11 @@ func TestDefragmentFreesTheStringsOfRequests(t *testing.T) {
 		streams.UserEndpoint = &kmsg.StreamsGroupHeartbeatRequestUserEndpoint{Host: texts.New("host")}
 		streams.ClientTags = []kmsg.StreamsGroupHeartbeatRequestClientTag{{Key: texts.New("key"), Value: texts.New("value")}}
 		submit(streams)
+		submit(&kmsg.StreamsGroupTopologyDescriptionUpdateRequest{Group: "streams", MemberID: "m",
+			TopologyDescription: kmsg.TopologyDescription{Subtopologies: []kmsg.TopologyDescriptionSubtopology{{SubtopologyID: texts.New("description")}}}})
 	}()
 	w.advance(5 * time.Second) // the first rebalance ends
-	if kept := texts.Kept(); len(kept) != 20 {
+	if kept := texts.Kept(); len(kept) != 21 {
 		t.Fatalf("the groups keep %d strings: %q", len(kept), kept)
 	}
 	if w.c.Defragment(); len(texts.Kept()) > 0 {

@@ -63,7 +63,7 @@ func (s *streamsGroup) storeDescription(req *kmsg.StreamsGroupTopologyDescriptio
 	switch {
 	case bytes > descriptionBytesMax:
 		return refuse(kerr.StreamsTopologyDescriptionUpdateFailed, "The description takes %d bytes, at most %d are kept.", bytes, descriptionBytesMax)
-	case !s.c.memoryBudget.fits(s.g.itself.payer, bytes-d.bytes):
+	case !s.c.memoryBudget.admits(s.g.itself.payer, bytes-d.bytes):
 		return refuse(kerr.StreamsTopologyDescriptionUpdateFailed, "The coordinator has no memory left for the description.")
 	}
 	s.g.grow(bytes - d.bytes)

@@ -52,6 +52,14 @@ func TestTopologyDescription(t *testing.T) {
 	if code := ask(many).(*kmsg.StreamsGroupTopologyDescriptionUpdateResponse).ErrorCode; code != kerr.StreamsTopologyDescriptionUpdateFailed.Code {
 		t.Errorf("a description with very many nodes: %v", kerr.ErrorForCode(code))
 	}
+	// In exhausted memory, the strings of a large user could keep the spans that other data have left.
+	var other memoryCharge
+	w.c.memoryBudget.set(&other, w.client("m").payer(), w.c.memoryBudget.Max()/8)
+	w.c.memoryBudget.Exhausted = func() bool { return true }
+	if err := update("g", "a", 0, "n"); err != kerr.StreamsTopologyDescriptionUpdateFailed {
+		t.Errorf("a description in exhausted memory: %v", err)
+	}
+	w.c.memoryBudget.free(&other)
 	if g := describe(); g.TopologyDescriptionStatus != descriptionNotStored {
 		t.Errorf("before the update, the status is %d", g.TopologyDescriptionStatus)
 	}
