@@ -3,6 +3,7 @@ package cluster
 import (
 	"fmt"
 
+	"tidewater/internal/limit/shrink"
 	"tidewater/internal/record"
 )
 
@@ -185,7 +186,7 @@ func (k *SetTopicConfigs) apply(s *state) (any, error) {
 		return nil, fmt.Errorf("%w: properties of topic %s", ErrConflict, t.Name)
 	}
 	n := *t
-	n.Configs, n.ConfigVersion = k.Props, t.ConfigVersion+1
+	n.Configs, n.ConfigVersion = shrink.Properties(k.Props), t.ConfigVersion+1
 	s.putTopic(n.ID, &n)
 	return &n, nil
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"tidewater/internal/kafkaconfig"
+	"tidewater/internal/limit/shrink"
 	"tidewater/internal/topicconfig"
 )
 
@@ -166,6 +167,6 @@ func (s *state) putResource(r Resource, props map[string]string) {
 	if len(props) == 0 {
 		resourceTable.remove(s, r)
 	} else {
-		resourceTable.put(s, r, ResourceConfig{r, uint64(s.v.applied), props})
+		resourceTable.put(s, r, ResourceConfig{r, uint64(s.v.applied), shrink.Properties(props)})
 	}
 }

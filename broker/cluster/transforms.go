@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"tidewater/internal/limit/fair"
+	"tidewater/internal/limit/shrink"
 	"tidewater/internal/record"
 	"tidewater/security/auth"
 )
@@ -274,7 +275,7 @@ func (c *SetTransform) apply(s *state) (any, error) {
 	if s.v.transforms[t.Name].revision() != c.Expected {
 		return nil, fmt.Errorf("%w: transform %s", ErrConflict, t.Name)
 	}
-	t.Revision = uint64(s.v.applied)
+	t.Revision, t.Env = uint64(s.v.applied), shrink.Properties(t.Env)
 	transformTable.put(s, t.Name, &t)
 	return &t, nil
 }

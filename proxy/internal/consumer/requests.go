@@ -170,7 +170,7 @@ func (in *instance) subscribe(ctx context.Context, body []byte) error {
 		return nil
 	}
 	topics, pattern := in.topics, in.pattern
-	in.topics, in.pattern = shrink.Slice(slices.Compact(slices.Sorted(slices.Values(r.Topics)))), r.Pattern
+	in.topics, in.pattern = shrink.Strings(shrink.Slice(slices.Compact(slices.Sorted(slices.Values(r.Topics))))), r.Pattern
 	// Joining now lets the first poll return records. With auto.offset.reset=latest, these are the
 	// records that are written after this answer.
 	ctx, stop := context.WithTimeout(ctx, joinTimeout)
