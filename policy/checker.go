@@ -86,6 +86,7 @@ func NewChecker(cfg Config) *Checker {
 	programs := newPrograms(programsBytesMax)
 	cfg.Memory.Track(memory.CompiledRules, programs.known.Bytes)
 	cfg.Memory.Shrinkable(memory.CompiledRules, programs.resize)
+	cfg.Memory.OnFragmented(programs.known.Clear)
 	// Usual batches fit into Own, and never wait for memory.
 	pool := cfg.Memory.Limit(memory.Policies, fair.Config{Own: memoryFactor * 4 * bodyBytesLeast, Overdraft: true})
 	perUser := max(pool.Max()/unreservedBytes, 2)

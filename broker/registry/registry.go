@@ -69,6 +69,7 @@ func New(cfg Config) *Registry {
 		turns: fair.NewTurns(math.MaxInt32, turnsPerUser), parsing: fair.NewTurns(math.MaxInt32, turnsPerUser)}
 	cfg.Memory.Track(memory.CompiledSchemas, r.Cache.Bytes)
 	cfg.Memory.Shrinkable(memory.CompiledSchemas, r.Cache.Resize)
+	cfg.Memory.OnFragmented(r.Cache.Clear)
 	if cfg.Trials {
 		r.Try = trial.New().Try
 	}

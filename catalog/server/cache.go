@@ -113,10 +113,25 @@ func (c *cache) evict(now time.Time) {
 		if len(c.entries) <= tablesCachedMax && fits && now.Sub(oldest.usedAt) <= cachedFor {
 			return
 		}
-		if len(c.pointers) >= pointersMax {
-			clear(c.pointers)
-		}
-		c.pointers[dir], c.bytes = pointer{oldest.record, oldest.writtenAt, oldest.bytes}, c.bytes-oldest.bytes
-		delete(c.entries, dir)
+		c.keepPointer(dir, oldest)
 	}
+}
+
+// evictAll drops all metadata. They consist of small objects, which cannot be moved
+// (memory.Budget.OnFragmented).
+func (c *cache) evictAll() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for dir, e := range c.entries {
+		c.keepPointer(dir, e)
+	}
+}
+
+// keepPointer replaces an entry with its pointer. The caller holds the lock.
+func (c *cache) keepPointer(dir string, e *entry) {
+	if len(c.pointers) >= pointersMax {
+		clear(c.pointers)
+	}
+	c.pointers[dir], c.bytes = pointer{e.record, e.writtenAt, e.bytes}, c.bytes-e.bytes
+	delete(c.entries, dir)
 }

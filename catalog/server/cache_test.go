@@ -31,3 +31,12 @@ func TestShrunkCacheKeepsTheTableInUse(t *testing.T) {
 		t.Errorf("the cache has %d bytes and %d pointers; the table in use is %v", c.bytes, len(c.pointers), e)
 	}
 }
+
+func TestDefragmentedCacheKeepsOnlyPointers(t *testing.T) {
+	c := cache{now: func() time.Time { return time.Time{} }, memoryMax: 80 * cachedFactor, entries: map[string]*entry{}, pointers: map[string]pointer{}}
+	c.keep("a", &entry{bytes: 20})
+	c.evictAll()
+	if e, known := c.get("a"); e != nil || c.bytes != 0 || known.bytes != 20 {
+		t.Errorf("the cache has %d bytes, the entry %v and the pointer %v", c.bytes, e, known)
+	}
+}

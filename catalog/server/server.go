@@ -84,6 +84,7 @@ func New(cfg Config) (*Server, error) {
 	s.known.bytesMax = cfg.Memory.Size(memory.CatalogCache) / 2 // up to three readings exist at once
 	cfg.Memory.Track(memory.CatalogCache, s.cache.memoryUsed)
 	cfg.Memory.Shrinkable(memory.CatalogCache, s.cache.resize)
+	cfg.Memory.OnFragmented(s.cache.evictAll)
 	s.routes, s.locationPolicy, s.contentPolicy = s.newRoutes(), locationPolicy{&s.cfg}, contentPolicy{&s.cfg}
 	return s, nil
 }

@@ -76,6 +76,13 @@ func (c *Cache) Resize(bytes int64) {
 	c.entries.Resize(max(bytes, cacheFactor*int64(c.schemaBytesMax)/2))
 }
 
+// Clear drops all answers. Compiled schemas consist of small objects, which cannot be moved.
+func (c *Cache) Clear() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.entries.Clear()
+}
+
 // Get returns a cached answer. One that is found but not fresh can bridge an outage of the
 // registry.
 func (c *Cache) Get(key CacheKey) (e CacheEntry, found, fresh bool) {

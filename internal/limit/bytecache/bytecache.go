@@ -60,6 +60,13 @@ func (c *Cache[K, V]) Resize(bytes int64) {
 	c.evict()
 }
 
+// Clear removes all values.
+func (c *Cache[K, V]) Clear() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.entries.Purge()
+}
+
 // Size returns the current limit in bytes.
 func (c *Cache[K, V]) Size() int64 {
 	c.mu.Lock()

@@ -18,3 +18,12 @@ func TestResizeEvictsAllButTheLastUsedValue(t *testing.T) {
 		c.Resize(1000)
 	}
 }
+
+func TestClearAlsoDropsTheLastUsedValue(t *testing.T) {
+	c := New[string, int](10)
+	c.Put("a", 1, 4)
+	c.Clear()
+	if _, found := c.Get("a"); found || c.Bytes() != 0 {
+		t.Errorf("after Clear, the cache has %d bytes", c.Bytes())
+	}
+}

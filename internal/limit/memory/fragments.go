@@ -18,7 +18,7 @@ const (
 )
 
 // OnFragmented adds a function that copies small, lasting data to new memory, and drops the old
-// copies. It may wait for a lock.
+// copies. A cache of small objects drops its entries instead. The function may wait for a lock.
 //
 // Go's collector moves nothing, so one string of 100 bytes can keep a span of 8 KiB. A client can
 // cause that for each of its offsets: it replaces them in requests that are mostly garbage. No pool
