@@ -13,12 +13,6 @@ import (
 // retryAfter is how long a replay waits after the log could not be read.
 const retryAfter = 100 * time.Millisecond
 
-// ReadableLog is a log that can be read.
-type ReadableLog interface {
-	Read(ctx context.Context, r logio.ReadRequest) (logio.ReadResult, error)
-	Offsets() (logio.Offsets, error)
-}
-
 // State collects the contents of a log.
 type State interface {
 	// Take reads one batch. After an error it gets the same batch again, since no batch may be skipped.
@@ -50,7 +44,7 @@ func (p *Replay) Due() time.Time { return p.retry }
 // Step reads the next piece, of about the given size, into a state, and reports whether it was the
 // last one. After an error, the next call from Due on tries again. Step returns a repeated error
 // only once.
-func (p *Replay) Step(ctx context.Context, now time.Time, log ReadableLog, bytes int, into State) (done bool, err error) {
+func (p *Replay) Step(ctx context.Context, now time.Time, log logio.OffsetReader, bytes int, into State) (done bool, err error) {
 	if now.Before(p.retry) {
 		return false, nil
 	}
@@ -70,7 +64,7 @@ func (p *Replay) Step(ctx context.Context, now time.Time, log ReadableLog, bytes
 	return false, err
 }
 
-func (p *Replay) piece(ctx context.Context, log ReadableLog, bytes int, into State) (done bool, err error) {
+func (p *Replay) piece(ctx context.Context, log logio.OffsetReader, bytes int, into State) (done bool, err error) {
 	if !p.started {
 		// The end is fixed here. The coordinator that loads is the only one that writes to this log, and it
 		// serves no requests before the load is done.

@@ -66,7 +66,7 @@ type Effect struct {
 	Write func(log Log, epoch record.LeaderEpoch, end CompletionFunc)
 	// Read reads the log, and calls end before it returns. The next Step runs it, unless the core is
 	// dropped by then.
-	Read func(ctx context.Context, log ReadableLog, end CompletionFunc)
+	Read func(ctx context.Context, log logio.OffsetReader, end CompletionFunc)
 	// Begin starts other asynchronous work.
 	Begin func(end CompletionFunc)
 }

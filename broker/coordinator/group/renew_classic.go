@@ -51,7 +51,7 @@ func (c *core) copyClassicRecord(g *group, room *int) (left bool) {
 		return true
 	}
 	*room -= max(renewMax/renewReadsMax, last.bytes/renewRecordBytes)
-	c.effects = append(c.effects, coordinator.Effect{Read: func(ctx context.Context, log coordinator.ReadableLog, end coordinator.CompletionFunc) {
+	c.effects = append(c.effects, coordinator.Effect{Read: func(ctx context.Context, log logio.OffsetReader, end coordinator.CompletionFunc) {
 		value, err := readValueAt(ctx, log, last.at)
 		if err != nil {
 			c.cfg.Log.Warn("failed to read the record of a group to shorten its log; retrying", "group", g.id, "error", err)
@@ -69,7 +69,7 @@ func (c *core) copyClassicRecord(g *group, room *int) (left bool) {
 }
 
 // readValueAt returns the value of the record at an offset.
-func readValueAt(ctx context.Context, log coordinator.ReadableLog, at record.Offset) ([]byte, error) {
+func readValueAt(ctx context.Context, log logio.OffsetReader, at record.Offset) ([]byte, error) {
 	res, err := log.Read(ctx, logio.ReadRequest{Offset: at, BytesMax: 1, MinOne: true, CurrentEpoch: -1})
 	if err != nil {
 		return nil, fmt.Errorf("read offset %d: %w", at, err)
