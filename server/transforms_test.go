@@ -386,7 +386,7 @@ func TestTransformHasTheRightsOfItsUser(t *testing.T) {
 	wantRefusal(t, ada.tryDeploy(upperScript, "", api.Deployment{User: "admin"}), "only an administrator")
 	// awaitEvents fails for an event with this word.
 	wantRefusal(t, ada.tryDeploy(`throw env.KEY`, "", api.Deployment{Env: map[string]string{"KEY": "SECRET"}}), "SECRET")
-	const registers = `function transform(r) { return {value: String(registry.create("s", {schema: '"string"'}).id)} }`
+	const registers = `function transform(r) { return {value: String(registry.create("in-value", {schema: '"string"'}).id)} }`
 	ada.deploy(registers, "", api.Deployment{})
 	sendTo(t, n.client, "in", 0, "a")
 	if stopped := ada.untilStopped("the code fails"); !strings.Contains(stopped.Detail, "User:ada lacks a right on the topic _schemas") {
@@ -414,7 +414,14 @@ func TestTransformHasTheRightsOfItsUser(t *testing.T) {
 	}
 	_, err = bob.try(api.Resume, "earliest")
 	wantRefusal(t, err, "needs the rights to read its input")
-	allow("ada", kmsg.ACLResourceTypeTopic, "_schemas", kmsg.ACLOperationAll)
+	// The subjects of the input belong to its writers.
+	allow("ada", kmsg.ACLResourceTypeTopic, "_schemas", kmsg.ACLOperationRead)
+	allow("ada", kmsg.ACLResourceTypeTopic, "_schemas", kmsg.ACLOperationWrite)
+	ada.do(api.Resume, "")
+	if stopped := ada.untilStopped("the code fails"); !strings.Contains(stopped.Detail, "which owns this subject") {
+		t.Errorf("the detail is %q", stopped.Detail)
+	}
+	allow("ada", kmsg.ACLResourceTypeTopic, "in", kmsg.ACLOperationWrite)
 	bob.do(api.Resume, "")
 	ada.untilDone()
 	wantOutput(t, n, "out", 0, "1", root...)
@@ -449,7 +456,7 @@ func TestTransformHasTheRightsOfItsUser(t *testing.T) {
 	}
 	boss.untilStopped("User:ada was deleted")
 	testclient.AwaitEvents(t, n.client, "User:ada kafka transform.deploy transform x success", "User:bob kafka transform.resume transform x success",
-		"User:ada transform subject.register-schema subject s success", "User:admin kafka transform.deploy transform x success")
+		"User:ada transform subject.register-schema subject in-value success", "User:admin kafka transform.deploy transform x success")
 }
 
 // More transforms than fit into their pool take turns, and one that fails on everything stops

@@ -15,12 +15,14 @@ import (
 	"tidewater/transform/schemas"
 )
 
-// A transform's code uses the schema registry with the rights of its user, which are those on the
-// topic _schemas.
+// A transform's code uses the schema registry with the rights of its user, as over HTTP.
 
 // readSchemas implements schemas.RequestFunc.
 func (c *client) readSchemas(ctx context.Context, method, path string, in, out any) error {
-	return c.askRegistry(ctx, auth.Read, method, path, in, out)
+	if !c.s.allows(&c.who, auth.Read, schema.Topic) {
+		return denied("%s lacks a right on the topic %s, where schemas are", c.who.Principal, schema.Topic)
+	}
+	return c.askRegistry(ctx, method, path, in, out)
 }
 
 // registerSchema implements schemas.Registry.Register. It has an audit event, as over HTTP.
@@ -35,16 +37,20 @@ func (c *client) registerSchema(ctx context.Context, subject, path string, in an
 	var answer struct {
 		ID int32 `json:"id"`
 	}
-	err := c.askRegistry(ctx, auth.Write, http.MethodPost, path, in, &answer)
+	var err error
+	may := func(o auth.Operation, topic string) bool { return c.s.allows(&c.who, o, topic) }
+	if lacks := (schema.Change{Subject: subject, Registers: true}).Lacks(may); lacks != "" {
+		err = denied("%s needs an ACL for %s", c.who.Principal, lacks)
+	} else {
+		err = c.askRegistry(ctx, http.MethodPost, path, in, &answer)
+	}
 	c.s.record(auditlog.Event{Actor: actor, Action: "subject.register-schema", Resource: auditlog.Resource{Type: "subject", Name: subject},
 		Details: auditlog.Details{"id": answer.ID}}, err)
 	return err
 }
 
-func (c *client) askRegistry(ctx context.Context, o auth.Operation, method, path string, in, out any) error {
-	if !c.s.allows(&c.who, o, schema.Topic) {
-		return denied("%s lacks a right on the topic %s, where schemas are", c.who.Principal, schema.Topic)
-	}
+// askRegistry checks no rights.
+func (c *client) askRegistry(ctx context.Context, method, path string, in, out any) error {
 	turn := c.s.schemaCalls.Reserve(ctx, c.fairClient(), 1)
 	if turn == nil {
 		return fmt.Errorf("%w: %w", guest.ErrUnavailable, ctx.Err())
