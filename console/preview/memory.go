@@ -8,7 +8,7 @@ import (
 )
 
 // Memory bounds what pages take to read the files of tables. A user who may write to a table
-// chooses the sizes of these files. Large reads run one at a time, and fail with
+// chooses the sizes of these files. Large reads take turns, and fail with
 // turns.ErrOverloaded unless the process has free memory for them. It is safe for concurrent use.
 type Memory struct {
 	budget *memory.Budget

@@ -4,7 +4,7 @@
 //
 //	small    up to SmallBytes                       never waits; the number of jobs bounds the sum
 //	shared   leaves as much of the Pool free        so large ones leave room for smaller ones
-//	large    all others                             needs the Pool's one turn
+//	large    all others                             needs the Pool's turn
 //
 // The shared reservations of one user leave a quarter of the Pool to other users.
 //
@@ -16,6 +16,10 @@
 // Users get the turn in rotation, however many jobs they have. Among the jobs of one user, small
 // requests pass large ones, but not forever. Jobs that compute for long also share processors
 // (Job.Compute).
+//
+// Some work keeps the turn for hours, and a time limit would let any user keep it from ever ending.
+// So after some seconds, another user gets a further turn. Pool.HasRoom then limits both jobs. A
+// Pool without it has only one turn.
 //
 // A context carries the Job. Without one, nothing is counted, nothing waits, and no clock is read.
 // The package starts only timers, and Pool.mu is a leaf.
@@ -37,6 +41,10 @@ import (
 // SmallBytes is the largest reservation that never waits.
 const SmallBytes = 2 << 20
 
+// When the newest turn has lasted for patience, a user without one gets a further turn, up to
+// turnsMax. Ordinary rounds of a table pass the turn on sooner.
+const patience, turnsMax = 3 * time.Second, 4
+
 // ErrOverloaded ends the work of a job while the process is about to run out of memory. It is no
 // fault of the job's input. Callers try again later, as after an outage of the bucket.
 var ErrOverloaded = errors.New("the broker has too little free memory for this work; if this repeats, raise the setting memory")
@@ -52,13 +60,13 @@ type Pool struct {
 	// These limit each user, in Job.Compute and Job.Long.
 	processors, long *fair.Capped
 
-	mu            sync.Mutex // guards what follows, and the state of all jobs and reservations
-	shared, large int64      // the sums of these kinds
-	turn          *Job       // nil if large is 0
-	turnUser      string     // of the present turn, or else of the last one
-	turnSince     time.Time
-	waiting       []*request // in the order of the rotation
-	rank          int64      // the highest of the requests that have got the turn
+	mu            sync.Mutex  // guards what follows, and the state of all jobs and reservations
+	shared, large int64       // the sums of these kinds
+	turns         []*Job      // the jobs with large reservations, oldest turn first
+	lastUser      string      // of the turn that began last
+	impatience    *time.Timer // calls dispatch when patience ends; nil before its first use
+	waiting       []*request  // in the order of the rotation
+	rank          int64       // the highest of the requests that have got the turn
 
 	sharedByUser map[string]int64 // without zeros
 }
@@ -94,10 +102,18 @@ type Job struct {
 	user func() string
 
 	computation computation
+	turn        turn // Pool.mu guards it
 
 	mu    sync.Mutex // guards what follows; held while kept waits, and taken before Pool.mu
 	steps int        // that have begun and not ended
 	kept  Reservation
+}
+
+// turn is the state of a job with large reservations.
+type turn struct {
+	bytes int64 // of these reservations; 0 without a turn
+	user  string
+	since time.Time
 }
 
 type jobKey struct{}
@@ -216,7 +232,7 @@ func (j *Job) HasTurn() bool {
 	}
 	j.pool.mu.Lock()
 	defer j.pool.mu.Unlock()
-	return j.pool.turn == j
+	return j.turn.bytes > 0
 }
 
 // Overdue reports whether the job has had the turn for limit, and another one waits.
@@ -227,7 +243,7 @@ func (j *Job) Overdue(limit time.Duration) bool {
 	p := j.pool
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.turn == j && len(p.waiting) > 0 && time.Since(p.turnSince) >= limit
+	return j.turn.bytes > 0 && len(p.waiting) > 0 && time.Since(j.turn.since) >= limit
 }
 
 // Reservation is the memory for one purpose. The zero value is empty. It is not safe for concurrent
@@ -306,9 +322,8 @@ func (r *Reservation) shrink(to Reservation) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.set(r, to.owner, to.bytes, to.large)
-	if r.job = to.job; p.large == 0 {
-		p.turn = nil
-	}
+	r.job = to.job
+	p.turns = slices.DeleteFunc(p.turns, func(j *Job) bool { return j.turn.bytes == 0 })
 	p.dispatch()
 }
 
@@ -329,6 +344,7 @@ func (p *Pool) set(r *Reservation, user string, bytes int64, large bool) {
 	count := func(bytes int64) {
 		if r.large {
 			p.large += bytes
+			r.job.turn.bytes += bytes
 			return
 		}
 		p.shared += bytes
@@ -344,36 +360,69 @@ func (p *Pool) set(r *Reservation, user string, bytes int64, large bool) {
 // dispatch grants the requests that need not wait. It needs mu.
 func (p *Pool) dispatch() {
 	p.waiting = slices.DeleteFunc(p.waiting, p.grant)
-	if p.turn != nil || len(p.waiting) == 0 {
+	if !p.mayBeginTurn() {
 		return
 	}
-	// The user who has had the turn goes to the end. The first user gets it, for its lowest rank.
+	// The user who has had the turn goes to the end. The first user without a turn gets it, for its
+	// lowest rank.
 	var last, others []*request
 	for _, w := range p.waiting {
-		if w.user == p.turnUser {
+		if w.user == p.lastUser {
 			last = append(last, w)
 		} else {
 			others = append(others, w)
 		}
 	}
 	p.waiting = slices.Concat(others, last)
-	next := p.waiting[0]
+	next := p.waiting[slices.IndexFunc(p.waiting, p.userLacksTurn)]
 	for _, w := range p.waiting {
 		if w.user == next.user && w.rank < next.rank {
 			next = w
 		}
 	}
 	// next becomes large, even if a later grant has made room for it. Its release ends the turn.
-	p.turn, p.turnUser, p.turnSince, p.rank = next.job, next.user, time.Now(), max(p.rank, next.rank)
+	next.job.turn = turn{user: next.user, since: time.Now()}
+	p.turns, p.lastUser, p.rank = append(p.turns, next.job), next.user, max(p.rank, next.rank)
 	p.set(next.Reservation, next.user, next.wantedBytes, true)
 	close(next.granted)
-	p.waiting = slices.DeleteFunc(p.waiting, func(w *request) bool { return w == next || p.grant(w) })
+	p.waiting = slices.DeleteFunc(p.waiting, func(w *request) bool { return w == next })
+	p.dispatch() // grants the job's other requests, and sets the timer for the next user
+}
+
+// mayBeginTurn reports whether a waiting request can get a turn now. If it is only too early, a
+// timer calls dispatch again. It needs mu.
+func (p *Pool) mayBeginTurn() bool {
+	if len(p.turns) == 0 {
+		return len(p.waiting) > 0
+	}
+	if p.HasRoom == nil || len(p.turns) == turnsMax || !slices.ContainsFunc(p.waiting, p.userLacksTurn) {
+		return false
+	}
+	left := patience - time.Since(p.turns[len(p.turns)-1].turn.since)
+	switch {
+	case left <= 0:
+		return true
+	case p.impatience == nil:
+		p.impatience = time.AfterFunc(left, func() {
+			p.mu.Lock()
+			defer p.mu.Unlock()
+			p.dispatch()
+		})
+	default:
+		p.impatience.Reset(left)
+	}
+	return false
+}
+
+// userLacksTurn reports whether no job has a turn for the user of a request. It needs mu.
+func (p *Pool) userLacksTurn(w *request) bool {
+	return !slices.ContainsFunc(p.turns, func(j *Job) bool { return j.turn.user == w.user })
 }
 
 // grant fulfills a request if it fits or its job has the turn, and reports that. It needs mu.
 func (p *Pool) grant(w *request) bool {
 	large := w.wantedBytes > p.room(w.Reservation, w.user)
-	if large && p.turn != w.job {
+	if large && w.job.turn.bytes == 0 {
 		return false
 	}
 	p.set(w.Reservation, w.user, w.wantedBytes, large)

@@ -44,7 +44,7 @@ func TestGrowingJobsEndWithinTheBound(t *testing.T) {
 				held[1].Release()
 			})
 		}
-		if all.Wait(); p.Used() != 0 || p.turn != nil {
+		if all.Wait(); p.Used() != 0 || len(p.turns) > 0 {
 			t.Errorf("%d bytes are left", p.Used())
 		}
 	})
@@ -127,4 +127,47 @@ func TestOnlyLargeReservationsNeedRoom(t *testing.T) {
 	if r.Release(); p.Used() != 0 || JobOf(ctx).HasTurn() {
 		t.Errorf("%d bytes or the turn stay after the refusal", p.Used())
 	}
+}
+
+// A job that never ends its turn delays the large work of other users only for some seconds.
+func TestLongTurnDelaysOnlyItsOwnUser(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, began := NewPool(0), time.Now()
+		p.HasRoom = func(int64) bool { return true }
+		reserve(job(t, p, "e"), t, 100*mib)
+		waits := func(user string) bool {
+			ctx, cancel := context.WithTimeout(job(t, p, user), time.Hour)
+			defer cancel()
+			return new(Reservation).Grow(ctx, 30*mib) != nil
+		}
+		for range 3 {
+			reserve(job(t, p, "b"), t, 30*mib).Release()
+		}
+		if took := time.Since(began); took != patience {
+			t.Errorf("three turns of another user took %s", took)
+		}
+		if !waits("e") {
+			t.Error("a user has got two turns")
+		}
+		// These users keep their turns, too. Each waits for the patience of the one before it.
+		began = time.Now()
+		var all sync.WaitGroup
+		for _, user := range []string{"b", "c", "d"} {
+			all.Go(func() { reserve(job(t, p, user), t, 30*mib) })
+		}
+		if all.Wait(); time.Since(began) != 2*patience || !waits("f") {
+			t.Errorf("%d jobs have turns after %s", len(p.turns), time.Since(began))
+		}
+	})
+}
+
+func TestFurtherTurnNeedsRoom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := NewPool(0)
+		p.HasRoom = func(int64) bool { return p.Used() <= 100*mib }
+		reserve(job(t, p, "e"), t, 100*mib)
+		if err := new(Reservation).Grow(job(t, p, "b"), 30*mib); !errors.Is(err, ErrOverloaded) || len(p.turns) != 1 || p.Used() != 100*mib {
+			t.Errorf("%d turns have %d bytes: %v", len(p.turns), p.Used(), err)
+		}
+	})
 }
