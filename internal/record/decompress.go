@@ -176,7 +176,7 @@ func Decompress(dst, src []byte, c Codec, bytesMax int) ([]byte, error) {
 	case Snappy:
 		return unsnappy(dst, src, bytesMax)
 	case Zstd:
-		return unzstd(dst, src, bytesMax)
+		return new(Work).Unzstd(dst, src, bytesMax)
 	case Gzip, LZ4:
 		return unstream(dst, src, c, bytesMax)
 	}
@@ -247,10 +247,12 @@ func readBounded(dst []byte, r io.Reader, c Codec, bytesMax int) ([]byte, error)
 	}
 }
 
-// unzstd needs no memory for the window that a frame declares, which is 128 MiB at zstd's level 22:
-// the output is the window.
-func unzstd(dst, src []byte, bytesMax int) ([]byte, error) {
-	least, most, err := zstdBytes(src, new(Work))
+// Unzstd appends the frames in src to dst. Above bytesMax, the error wraps ErrLarge.
+//
+// It needs no memory for the window that a frame declares, which is 128 MiB at zstd's level 22: the
+// output is the window.
+func (w *Work) Unzstd(dst, src []byte, bytesMax int) ([]byte, error) {
+	least, most, err := zstdBytes(src, w)
 	switch {
 	case err != nil:
 		return dst, fmt.Errorf("%w: zstd: %v", ErrCorrupt, err)

@@ -45,7 +45,7 @@ func TestOversizedZstdBodyTakesOneBuffer(t *testing.T) {
 	var before, after runtime.MemStats
 	buffer := make([]byte, 0, DecompressedBytesMax+1<<20)
 	runtime.ReadMemStats(&before)
-	_, err := unzstd(buffer, frame.Bytes(), DecompressedBytesMax)
+	_, err := new(Work).Unzstd(buffer, frame.Bytes(), DecompressedBytesMax)
 	runtime.ReadMemStats(&after)
 	if allocated := after.TotalAlloc - before.TotalAlloc; !errors.Is(err, ErrLarge) || allocated > DecompressedBytesMax/2 {
 		t.Errorf("allocated %d MiB more: %v", allocated>>20, err)

@@ -7,9 +7,10 @@ import (
 	"tidewater/internal/testalloc"
 )
 
-func TestBlocksOfAFileShareOneWindow(t *testing.T) {
+// A small file reserves no memory, and about 60 jobs can each read one.
+func TestDeclaredWindowTakesNoMemory(t *testing.T) {
 	frame := []byte("\x28\xb5\x2f\xfd\x00\x78\x09\x00\x00x") // declares a window of 32 MiB
-	testalloc.Within(2*zstdWindowMax, func(t *testing.T) {
+	testalloc.Within(1<<20, func(t *testing.T) {
 		var d blockDecoder
 		for range 20 {
 			if got, err := d.decompress("zstandard", frame, 1); err != nil || string(got) != "x" {

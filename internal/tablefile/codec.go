@@ -15,61 +15,40 @@ import (
 	"tidewater/internal/record"
 )
 
-// zstdWindowMax limits the memory that a block can request for its decoder.
-const zstdWindowMax = 32 << 20
-
 // blockDecoder decompresses the blocks of one file.
 type blockDecoder struct {
-	work record.Work
-	zstd *zstd.Decoder // a new one for each block would allocate a window each time
+	work   record.Work
+	buffer []byte // for zstd, whose blocks need room for the most that they could have
 }
 
-// resetZstd starts no goroutine, so the decoder needs no Close.
-func (d *blockDecoder) resetZstd(b []byte) (err error) {
-	if err := d.work.CheckZstd(b); err != nil {
-		return err
-	}
-	if d.zstd != nil {
-		return d.zstd.Reset(bytes.NewReader(b))
-	}
-	d.zstd, err = zstd.NewReader(bytes.NewReader(b), zstd.WithDecoderConcurrency(1),
-		zstd.WithDecoderMaxMemory(BytesMax), zstd.WithDecoderMaxWindow(zstdWindowMax))
-	return err
-}
-
-// decompress returns a block of at most limit bytes, or errExpands.
-func (d *blockDecoder) decompress(codec string, b []byte, limit int) ([]byte, error) {
-	var r io.Reader
+// decompress returns a block of at most limit bytes, or errExpands. The block is valid until the
+// next call.
+func (d *blockDecoder) decompress(codec string, b []byte, limit int) (block []byte, err error) {
 	switch codec {
 	case "", "null":
-		if len(b) > limit {
+		block = b
+	case "deflate":
+		block, err = io.ReadAll(io.LimitReader(d.work.Inflate(bytes.NewReader(b)), int64(limit)+1))
+	case "zstandard":
+		if d.buffer, err = d.work.Unzstd(d.buffer[:0], b, limit); errors.Is(err, record.ErrLarge) {
 			return nil, errExpands
 		}
-		return b, nil
-	case "deflate":
-		r = d.work.Inflate(bytes.NewReader(b))
-	case "zstandard":
-		if err := d.resetZstd(b); err != nil {
-			return nil, err
-		}
-		r = d.zstd
+		block = d.buffer
 	case "snappy": // a checksum of the decompressed bytes follows the block
 		if n, err := snappy.DecodedLen(b); err != nil || len(b) < 4 {
 			return nil, errors.New("bad snappy block")
 		} else if n > limit {
 			return nil, errExpands
 		}
-		block, err := snappy.Decode(nil, b[:len(b)-4])
+		block, err = snappy.Decode(nil, b[:len(b)-4])
 		if err == nil && crc32.ChecksumIEEE(block) != binary.BigEndian.Uint32(b[len(b)-4:]) {
 			err = errors.New("bad snappy checksum")
 		}
-		return block, err
 	default:
 		return nil, fmt.Errorf("unknown codec %.40q", codec)
 	}
-	block, err := io.ReadAll(io.LimitReader(r, int64(limit)+1))
 	if len(block) > limit {
-		err = errExpands
+		return nil, errExpands
 	}
 	return block, err
 }

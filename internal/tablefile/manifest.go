@@ -29,6 +29,9 @@ const (
 	// larger ones are open at a time.
 	smallBytes   = 4 << 20
 	largeOpenMax = 2
+	// unreservedBytes is the decompressed size up to which a job reserves nothing. Its three copies fit
+	// into turns.SmallBytes.
+	unreservedBytes = turns.SmallBytes / 4
 	// repeatsMax limits the entries of a list that repeat a manifest. Readers decode it each time, so
 	// two small files could keep them busy for hours. Only a faulty engine writes such an entry.
 	repeatsMax = 64
@@ -104,21 +107,21 @@ func (m *Manifest) Close() error {
 // The caller closes the result before it opens another one. The error wraps ErrRefused, or is that
 // of ctx.
 func (b *Budget) Open(ctx context.Context, file []byte) (*Manifest, error) {
-	return b.open(file, func() (func(), error) {
+	return b.open(file, smallBytes, func(int) (func(), error) {
 		return sync.OnceFunc(func() { large.Release(1) }), large.Acquire(ctx, 1)
 	})
 }
 
-// OpenReserved is Open for a turns.Job that opens one file at a time. A large file grows memory,
-// which the caller releases. It does not also wait for other large files, whose readers may wait
-// for the job's pool. The entries of all files of b stay reserved until the job's step ends.
+// OpenReserved is Open for a turns.Job that opens one file at a time. All but tiny files grow
+// memory, which the caller releases. It does not also wait for other large files, whose readers may
+// wait for the job's pool. The entries of all files of b stay reserved until the job's step ends.
 // If they are many, the error can also be turns.ErrOverloaded.
 func (b *Budget) OpenReserved(ctx context.Context, file []byte, memory *turns.Reservation) (*Manifest, error) {
 	if b.size-b.left.Load() > turns.SmallBytes && turns.JobOf(ctx).Overloaded() {
 		return nil, turns.ErrOverloaded
 	}
-	m, err := b.open(file, func() (func(), error) {
-		return func() {}, memory.Grow(ctx, int64(len(file)+3*b.plainMax)) // a block, its edited copy, and the result
+	m, err := b.open(file, unreservedBytes, func(plainBytes int) (func(), error) {
+		return func() {}, memory.Grow(ctx, int64(len(file)+3*plainBytes)) // a block, its edited copy, and the result
 	})
 	if err != nil {
 		return nil, err
@@ -129,8 +132,9 @@ func (b *Budget) OpenReserved(ctx context.Context, file []byte, memory *turns.Re
 	return m, nil
 }
 
-// open calls admit before it expands a large file.
-func (b *Budget) open(file []byte, admit func() (release func(), err error)) (*Manifest, error) {
+// open calls admit before it expands a file beyond freeBytes, and again before it goes beyond
+// smallBytes. Only the release of the second call is used.
+func (b *Budget) open(file []byte, freeBytes int, admit func(plainBytes int) (release func(), err error)) (*Manifest, error) {
 	if err := b.CheckSize(int64(len(file))); err != nil {
 		return nil, err
 	}
@@ -139,9 +143,15 @@ func (b *Budget) open(file []byte, admit func() (release func(), err error)) (*M
 		return nil, err
 	}
 	m := &Manifest{release: func() {}}
-	plain, err := b.plain(c, smallBytes)
+	plain, err := b.plain(c, freeBytes)
+	if errors.Is(err, errExpands) && freeBytes < smallBytes {
+		if _, err := admit(smallBytes); err != nil {
+			return nil, err
+		}
+		plain, err = b.plain(c, smallBytes)
+	}
 	if errors.Is(err, errExpands) {
-		if m.release, err = admit(); err != nil {
+		if m.release, err = admit(b.plainMax); err != nil {
 			return nil, err
 		}
 		// Entries that are kept leave less room. Usual ones take five times their plain size.

@@ -226,6 +226,18 @@ func TestLargeFileOfAJobWaitsForItsPool(t *testing.T) {
 	}
 }
 
+// About 60 jobs run at once, so each reserves for a file of a few megabytes, too.
+func TestOnlyTinyFilesReserveNothing(t *testing.T) {
+	for plainBytes, want := range map[int]int64{unreservedBytes / 2: 0, smallBytes / 2: 3 * smallBytes} {
+		file := avroFile(t, recordSchema(`"bytes"`), "zstandard", 1, appendBytes(nil, make([]byte, plainBytes)))
+		pool := turns.NewPool(128 << 20)
+		ctx := pool.WithJob(t.Context(), func() string { return "" })
+		if _, err := NewBudget(DecodedMax).OpenReserved(ctx, file, new(turns.Reservation)); err != nil || pool.Used()>>20 != want>>20 {
+			t.Errorf("a file of %d bytes reserves %d: %v", plainBytes, pool.Used(), err)
+		}
+	}
+}
+
 func TestBigDecimalIsRefused(t *testing.T) {
 	if _, err := OpenedSchema(`{"type":"bytes","logicalType":"big-decimal"}`); !errors.Is(err, ErrRefused) {
 		t.Errorf("got %v", err)
