@@ -114,12 +114,11 @@ func (s *Server) unlessExternal(change answer) answer {
 // listAllNamespaces adds the namespaces of external tables to those of this catalog. It omits
 // those in which the client has no right.
 func (s *Server) listAllNamespaces(r *http.Request, parent catalog.Namespace) ([]catalog.Namespace, error) {
-	found, err := s.listNamespaces(r.Context(), parent)
+	found, err := s.listNamespaces(r.Context(), parent, func(n catalog.Namespace) bool { return may(r, List, Target{Namespace: n}) == nil })
 	more := s.externalsBelow(r, parent)
 	if err != nil && (len(more) == 0 || !errors.Is(err, catalog.ErrNoNamespace)) {
 		return nil, err
 	}
-	found = slices.DeleteFunc(found, func(n catalog.Namespace) bool { return may(r, List, Target{Namespace: n}) != nil })
 	for _, t := range more {
 		child := t.Ident.Namespace[:min(len(parent)+1, len(t.Ident.Namespace))]
 		if len(child) > len(parent) && !slices.ContainsFunc(found, func(n catalog.Namespace) bool { return slices.Equal(n, child) }) {

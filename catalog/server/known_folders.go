@@ -62,6 +62,10 @@ func nameBytes(dir, folder string) int64 {
 // movedFactor is how many times its first nameBytes a name can take with the longest folder.
 const movedFactor = 8
 
+// namespaceNameBytes is what a namespace counts in knownFolders.bytes. That is far more than its
+// memory, because each user's list of namespaces passes over those of all users.
+const namespaceNameBytes = 3 << 10
+
 // admitName refuses a name that the catalog has never had, if the others take too much memory. It
 // admits callers in this process, and clients that may use any file.
 func (k *knownFolders) admitName(ctx context.Context) error {
@@ -82,7 +86,7 @@ func (k *knownFolders) admitName(ctx context.Context) error {
 	if fits || client.May(AnyFile, Target{}) == nil {
 		return nil
 	}
-	return fmt.Errorf("%w: the catalog has too many names of tables and views, including dropped ones: "+
+	return fmt.Errorf("%w: the catalog has too many names of tables, views and namespaces, including dropped ones: "+
 		"use the name of a dropped one, ask an administrator to create it, or raise the brokers' memory", catalog.ErrDenied)
 }
 
@@ -102,6 +106,13 @@ func (k *knownFolders) update(dir string, r record, folder string) {
 			folders[dir] = known
 		}
 	}
+}
+
+// addNamespace counts a new name of a namespace, until the next reading does.
+func (k *knownFolders) addNamespace() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.bytes += namespaceNameBytes
 }
 
 // begunReading is what a reading starts with.
@@ -139,10 +150,11 @@ func (k *knownFolders) begin(ctx context.Context, now func() time.Time) (*begunR
 func (s *Server) readFolders(ctx context.Context, last folderMap) error {
 	// A panic must end the reading too, or no other would ever begin.
 	var all folderMap
+	var namespaces int
 	err := guard.Call(func() error {
 		found, err := s.living(ctx, last)
 		if found != nil {
-			all = found.folders
+			all, namespaces = found.folders, found.namespaces
 		}
 		return err
 	})
@@ -152,7 +164,7 @@ func (s *Server) readFolders(ctx context.Context, last folderMap) error {
 	defer k.mu.Unlock()
 	if err == nil {
 		maps.Copy(all, k.written) // the reading may have passed these tables before
-		k.read, k.folders, k.partial, k.bytes = s.cfg.Now(), all, nil, 0
+		k.read, k.folders, k.partial, k.bytes = s.cfg.Now(), all, nil, int64(namespaces)*namespaceNameBytes
 		for dir, known := range all {
 			k.bytes += nameBytes(dir, known.folder)
 		}

@@ -88,12 +88,20 @@ func (s *Server) createNamespace(ctx context.Context, n catalog.Namespace, prope
 	if err := s.fenced(old); err != nil {
 		return err
 	}
+	if old.Number == 0 {
+		if err := s.known.admitName(ctx); err != nil {
+			return err
+		}
+	}
 	next := s.newRecord(namespaceFormat, old.Number+1)
 	next.Properties = properties
 	if err := series.put(ctx, next); errors.Is(err, catalog.ErrConflict) {
 		return namespaceExists(n)
 	} else if err != nil {
 		return fmt.Errorf("create namespace %s: %w", n, err)
+	}
+	if old.Number == 0 {
+		s.known.addNamespace()
 	}
 	return nil
 }
@@ -175,11 +183,11 @@ func (s *Server) dropNamespace(ctx context.Context, n catalog.Namespace) error {
 	if err := s.fenced(old); err != nil {
 		return err
 	}
-	tables, err := s.names(ctx, n, tableSuffix)
+	tables, err := s.names(ctx, n, tableSuffix, anyName)
 	if err != nil {
 		return err
 	}
-	children, err := s.names(ctx, n, namespaceSuffix)
+	children, err := s.names(ctx, n, namespaceSuffix, anyName)
 	if err != nil {
 		return err
 	}
@@ -194,15 +202,22 @@ func (s *Server) dropNamespace(ctx context.Context, n catalog.Namespace) error {
 	return nil
 }
 
+func anyName(string) bool { return true }
+
 // names returns the newest records of what is directly in a namespace, by name: of the tables and
-// views with tableSuffix, and of the namespaces with namespaceSuffix.
-func (s *Server) names(ctx context.Context, n catalog.Namespace, suffix string) (map[string]record, error) {
+// views with tableSuffix, and of the namespaces with namespaceSuffix. It reads only the records of
+// the names that are shown.
+func (s *Server) names(ctx context.Context, n catalog.Namespace, suffix string, shown func(name string) bool) (map[string]record, error) {
 	dir := s.namespaceDir(n)
 	listed, err := s.folders(ctx, dir)
 	if err != nil {
 		return nil, err
 	}
-	folders := slices.DeleteFunc(slices.Sorted(maps.Keys(listed)), func(folder string) bool { return !strings.HasSuffix(folder+"/", suffix) })
+	folders := slices.DeleteFunc(slices.Sorted(maps.Keys(listed)), func(folder string) bool {
+		escaped, wanted := strings.CutSuffix(folder+"/", suffix)
+		name, valid := unescape(escaped)
+		return !wanted || !valid || !shown(name)
+	})
 	if suffix == namespaceSuffix {
 		reading := min(len(folders), tablefs.RequestsMax) * namespaceBytesMax
 		if err := reservationOf(ctx).load(listMemory, int64(max(len(listed)*listedBytes, reading))); err != nil {
@@ -213,13 +228,11 @@ func (s *Server) names(ctx context.Context, n catalog.Namespace, suffix string) 
 	var mu sync.Mutex // guards found
 	return found, s.cfg.Concurrent.Run(ctx, len(folders), func(ctx context.Context, i int) (err error) {
 		folder := folders[i]
-		name, ok := unescape(strings.TrimSuffix(folder+"/", suffix))
+		name, _ := unescape(strings.TrimSuffix(folder+"/", suffix))
 		var r record
-		switch {
-		case !ok:
-		case suffix == tableSuffix:
+		if suffix == tableSuffix {
 			r, err = s.listedPointer(ctx, dir+folder+"/", listed[folder])
-		default:
+		} else {
 			r, err = versionSeries{store: s.cfg.Store, dir: dir + folder + "/", format: namespaceFormat}.latestFrom(ctx, listed[folder], record{})
 		}
 		if err != nil || r.Number == 0 || r.Dropped {
@@ -282,7 +295,7 @@ func (s *Server) list(ctx context.Context, n catalog.Namespace, k kind, shown fu
 	if _, err := s.namespace(ctx, n); err != nil {
 		return nil, err
 	}
-	tables, err := s.names(ctx, n, tableSuffix)
+	tables, err := s.names(ctx, n, tableSuffix, anyName)
 	if err != nil {
 		return nil, err
 	}
@@ -295,20 +308,21 @@ func (s *Server) list(ctx context.Context, n catalog.Namespace, k kind, shown fu
 	return idents, nil
 }
 
-// listNamespaces returns the namespaces directly in parent; the root is empty.
-func (s *Server) listNamespaces(ctx context.Context, parent catalog.Namespace) ([]catalog.Namespace, error) {
+// listNamespaces returns the namespaces directly in parent that are shown; the root is empty.
+func (s *Server) listNamespaces(ctx context.Context, parent catalog.Namespace, shown func(catalog.Namespace) bool) ([]catalog.Namespace, error) {
 	if len(parent) > 0 {
 		if _, err := s.namespace(ctx, parent); err != nil {
 			return nil, err
 		}
 	}
-	names, err := s.names(ctx, parent, namespaceSuffix)
+	child := func(name string) catalog.Namespace { return append(slices.Clone(parent), name) }
+	names, err := s.names(ctx, parent, namespaceSuffix, func(name string) bool { return shown(child(name)) })
 	if err != nil {
 		return nil, err
 	}
 	out := make([]catalog.Namespace, len(names))
 	for i, name := range slices.Sorted(maps.Keys(names)) {
-		out[i] = append(slices.Clone(parent), name)
+		out[i] = child(name)
 	}
 	return out, nil
 }

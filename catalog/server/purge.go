@@ -191,18 +191,19 @@ type tableIdentity struct{ uuid, folder string }
 
 // liveTables has the ids of the tables in the catalog, and the folders of their files.
 type liveTables struct {
-	tables  map[tableIdentity]bool
-	folders folderMap
+	tables     map[tableIdentity]bool
+	folders    folderMap
+	namespaces int // including dropped ones
 }
 
 // living reads the pointers of all tables. It skips those that are unchanged since the reading
 // last, and then has only their folders. last may be nil. With an error, it may return a part.
 func (s *Server) living(ctx context.Context, last folderMap) (*liveTables, error) {
-	newest, err := s.tableDirs(ctx)
+	newest, namespaces, err := s.tableDirs(ctx)
 	if err != nil {
 		return nil, err
 	}
-	all := &liveTables{tables: map[tableIdentity]bool{}, folders: folderMap{}}
+	all := &liveTables{tables: map[tableIdentity]bool{}, folders: folderMap{}, namespaces: namespaces}
 	var changed []string
 	for _, dir := range slices.Sorted(maps.Keys(newest)) {
 		if known := last[dir]; known.number != 0 && known.number == newest[dir] {

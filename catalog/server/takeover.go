@@ -26,7 +26,7 @@ func (s *Server) TakeOver(ctx context.Context, names ...catalog.Ident) error {
 			dirs = append(dirs, s.tableSeries(n).dir)
 		}
 	}
-	made, err := s.tableDirs(ctx)
+	made, _, err := s.tableDirs(ctx)
 	if err != nil {
 		return err
 	}
@@ -42,23 +42,27 @@ func (s *Server) TakeOver(ctx context.Context, names ...catalog.Ident) error {
 }
 
 // tableDirs returns the folders of the series of all names that tables have or had. Each has the
-// highest number of its series, or 0 if the list has skipped that.
-func (s *Server) tableDirs(ctx context.Context) (map[string]uint64, error) {
-	dirs := map[string]uint64{}
+// highest number of its series, or 0 if the list has skipped that. It also counts the namespaces,
+// including dropped ones.
+func (s *Server) tableDirs(ctx context.Context) (dirs map[string]uint64, namespaces int, _ error) {
+	dirs = map[string]uint64{}
+	namespaceDirs := map[string]bool{}
 	for after := ""; ; {
 		page, err := s.cfg.Store.List(ctx, s.root(), after, 1000)
 		if err != nil {
-			return nil, storeError("list", s.root(), err)
+			return nil, 0, storeError("list", s.root(), err)
 		}
 		var dir string
 		for _, o := range page.Objects {
 			after = pastSeries(o.Key)
 			if dir = o.Key[:strings.LastIndexByte(o.Key, '/')+1]; strings.HasSuffix(dir, tableSuffix) {
 				dirs[dir], _ = numberOf(o.Key, dir)
+			} else if strings.HasSuffix(dir, namespaceSuffix) {
+				namespaceDirs[dir] = true
 			}
 		}
 		if !page.More {
-			return dirs, nil
+			return dirs, len(namespaceDirs), nil
 		}
 		if _, cut := dirs[dir]; cut {
 			dirs[dir] = 0 // the next page begins after this series
