@@ -9,6 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
 
 	"tidewater/broker/cluster"
 	"tidewater/catalog"
@@ -108,10 +110,20 @@ func TestRightToRegisterSchemasDoesNotOpenTheirTopic(t *testing.T) {
 		t.Fatal(err)
 	}
 	n.allow("_schemas", kadm.OpWrite)
+	if _, err := n.admin.CreateACLs(t.Context(), kadm.NewACLs().TransactionalIDs("x").ResourcePatternType(kadm.ACLPatternLiteral).
+		Operations(kadm.OpWrite).Allow("User:alice")); err != nil {
+		t.Fatal(err)
+	}
 	for _, want := range []error{kerr.TopicAuthorizationFailed, nil} {
-		alice, _ := openClient(t, n.KafkaAddr(), n.signer.as("alice", "pencil")...)
+		alice, _ := openClient(t, n.KafkaAddr(), append(n.signer.as("alice", "pencil"), kgo.MaxVersions(kversion.V3_0_0()))...)
 		if err := alice.ProduceSync(t.Context(), &kgo.Record{Topic: "_schemas", Key: []byte(`{"keytype":"NOOP"}`)}).FirstErr(); !errors.Is(err, want) {
 			t.Errorf("got %v, want %v", err, want)
+		}
+		// A transaction would append its marker. With the right, only its producer id is wrong.
+		add := kmsg.AddPartitionsToTxnRequest{TransactionalID: "x", Topics: []kmsg.AddPartitionsToTxnRequestTopic{{Topic: "_schemas", Partitions: []int32{0}}}}
+		resp, err := add.RequestWith(t.Context(), alice.Broker(1))
+		if err != nil || (resp.Topics[0].Partitions[0].ErrorCode == kerr.TopicAuthorizationFailed.Code) != (want != nil) {
+			t.Errorf("add the topic to a transaction: %+v, %v", resp, err)
 		}
 		n.allow("_schemas", kadm.OpAlter)
 	}

@@ -233,15 +233,23 @@ func (s *Server) producible(r *request, acks logio.Acks, t producedTopic, partit
 	if acks < logio.AcksAll || acks > logio.AcksLeader {
 		return nil, topic, refuse(kerr.InvalidRequiredAcks, fmt.Sprintf("acks is %d, want -1, 0 or 1", acks))
 	}
-	// Write lets a user register schemas. Records in the topic would bypass the registry's limits.
-	if topic.name == schemasTopic && !r.may(auth.Alter, auth.Topic, schemasTopic) {
-		return nil, topic, refuse(kerr.TopicAuthorizationFailed, "producing to "+schemasTopic+" also needs the right Alter: use the registry's API instead")
-	}
-	if topic.internal && !(topic.name == cluster.TransformCodeTopic && r.who.ForTransform) {
-		return nil, topic, refuse(kerr.InvalidTopicException, fmt.Sprintf("topic %s is internal: clients cannot write to it", topic.name))
+	if err := r.mayAppendTo(topic); err != nil {
+		return nil, topic, err
 	}
 	log, err = s.partition(topic, partition)
 	return log, topic, err
+}
+
+// mayAppendTo refuses records and markers in the broker's own topics. The caller checks Write.
+func (r *request) mayAppendTo(topic topicRef) error {
+	// Write lets a user register schemas. Appends to the topic would bypass the registry's limits.
+	if topic.name == schemasTopic && !r.may(auth.Alter, auth.Topic, schemasTopic) {
+		return refuse(kerr.TopicAuthorizationFailed, "producing to "+schemasTopic+" also needs the right Alter: use the registry's API instead")
+	}
+	if topic.internal && !(topic.name == cluster.TransformCodeTopic && r.who.ForTransform) {
+		return refuse(kerr.InvalidTopicException, fmt.Sprintf("topic %s is internal: clients cannot write to it", topic.name))
+	}
+	return nil
 }
 
 // checkRecords checks everything about a client's records that can be checked without decoding

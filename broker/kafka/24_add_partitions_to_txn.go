@@ -88,10 +88,9 @@ const addBatchMin = 4
 // addable says why a client cannot bring a partition into a transaction.
 func (s *Server) addable(r *request, topic string, partition int32) error {
 	t, err := s.resolveFor(r, auth.Write, cutName(topic), record.TopicID{}, false)
-	if err == nil && t.internal {
-		// Its marker would come into a log that is the coordinators' own. A group's
-		// offsets are added by AddOffsetsToTxn.
-		err = refuse(kerr.InvalidTopicException, fmt.Sprintf("topic %s is internal: clients cannot write to it", t.name))
+	if err == nil {
+		// The transaction will append its marker there. AddOffsetsToTxn adds a group's offsets.
+		err = r.mayAppendTo(t)
 	}
 	if err == nil && (partition < 0 || int(partition) >= len(t.partitions)) {
 		err = refuse(kerr.UnknownTopicOrPartition, fmt.Sprintf("topic %s has %d partitions", topic, len(t.partitions)))
