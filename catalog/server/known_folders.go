@@ -206,6 +206,18 @@ const (
 	readingTimeMax = 10 * time.Minute
 )
 
+// PrepareDelegationEvery is how often a broker calls PrepareDelegation.
+const PrepareDelegationEvery = readingAgeMax / 3
+
+// PrepareDelegation reads the folders of all tables, if clients can get access to files. Without a
+// recent reading, a client's load would wait for one that passes over the tables of all users.
+func (s *Server) PrepareDelegation(ctx context.Context) error {
+	if s.cfg.Sessions == nil && s.cfg.Signer == nil {
+		return nil
+	}
+	return s.refreshFolders(ctx)
+}
+
 // refreshFoldersBriefly is refreshFolders for a client that waits. Another user's tables can make a
 // reading long. It then goes on alone, and this caller uses the last one, as all other callers do.
 func (s *Server) refreshFoldersBriefly(ctx context.Context) error {

@@ -19,6 +19,7 @@ import (
 	"tidewater/catalog"
 	"tidewater/catalog/catalogtest"
 	"tidewater/catalog/server"
+	"tidewater/catalog/vend"
 	panics "tidewater/internal/guard"
 	"tidewater/internal/objstore"
 )
@@ -365,6 +366,21 @@ func TestReadingOfTheFoldersSkipsUnchangedTables(t *testing.T) {
 		now = now.Add(time.Hour)
 		if folders, err := s.OtherFolders(t.Context(), ident); err != nil || len(folders) != n || lists.Load() != int64(n) {
 			t.Fatalf("%d lists in %d readings found %v: %v", lists.Load(), n, folders, err)
+		}
+	}
+}
+
+// A broker whose clients get access to files has a reading before the first of them asks.
+func TestOnlyDelegationPreparesAReadingOfTheFolders(t *testing.T) {
+	for signer, want := range map[*vend.Signer]int64{nil: 0, new(vend.Signer): 1} {
+		l := newLake(t)
+		var lists atomic.Int64
+		s := open(t, countedLists{l.store, &lists}, func(c *server.Config) { user(c); c.Prefix, c.Signer = warehouse, signer })
+		if err := s.PrepareDelegation(t.Context()); err != nil || lists.Load() != want {
+			t.Errorf("%d lists, want %d: %v", lists.Load(), want, err)
+		}
+		if _, err := s.OtherFolders(t.Context(), ident); err != nil || lists.Load() != 1 {
+			t.Errorf("%d lists after the first use: %v", lists.Load(), err)
 		}
 	}
 }
