@@ -208,6 +208,11 @@ func anyName(string) bool { return true }
 // views with tableSuffix, and of the namespaces with namespaceSuffix. It reads only the records of
 // the names that are shown.
 func (s *Server) names(ctx context.Context, n catalog.Namespace, suffix string, shown func(name string) bool) (map[string]record, error) {
+	turn, err := reservationOf(ctx).awaitList()
+	if err != nil {
+		return nil, err
+	}
+	defer turn.Release()
 	dir := s.namespaceDir(n)
 	listed, err := s.folders(ctx, dir)
 	if err != nil {

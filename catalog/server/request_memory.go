@@ -53,6 +53,9 @@ const (
 	// turnsPerCore limits the requests with a body that run for one user. A small body can take
 	// seconds of CPU time, but an ordinary commit mostly waits for the store.
 	turnsPerCore = 8
+	// listsMax limits the lists of a namespace that run for one user. Each can send thousands of
+	// requests to the store, which all users share.
+	listsMax = 2
 )
 
 // memoryBudget is the memory that the requests of all clients share.
@@ -69,6 +72,7 @@ type memoryBudget struct {
 	// decoding has the turns of decodeInTurn. Their holders wait for nothing.
 	decoding *fair.Capped
 	running  *fair.Capped // see runningMax
+	lists    *fair.Capped // see listsMax
 
 	mu    sync.Mutex // may be held when a Limit is locked
 	parts map[*reservation]struct{}
@@ -79,6 +83,7 @@ func newMemoryBudget(pools *memory.Budget, log *slog.Logger) *memoryBudget {
 	m.turns = fair.NewTurns(math.MaxInt32, int64(turnsPerCore*runtime.GOMAXPROCS(0)))
 	m.decoding = fair.NewTurns(math.MaxInt32, int64(runtime.GOMAXPROCS(0)))
 	m.running = fair.NewTurns(math.MaxInt32, runningMax)
+	m.lists = fair.NewTurns(math.MaxInt32, listsMax)
 	m.steps = pools.Limit(memory.Catalog, fair.Config{
 		Reserve: pools.Size(memory.Catalog) / reserveShare, Own: budgetStep, OwnSharesMax: firstStepsMax, Pressed: m.cutSlow,
 		UserMax: pools.Size(memory.Catalog) / 2, // nothing ends a request while Iceberg's library works on it
@@ -320,6 +325,15 @@ func (p *reservation) awaitTurn() (err error) {
 		p.turn, err = p.await(p.memoryBudget.turns)
 	}
 	return err
+}
+
+// awaitList is awaitTurn for the list of a namespace. The caller releases the result, which may be
+// nil.
+func (p *reservation) awaitList() (*fair.Reservation, error) {
+	if p == nil || p.beyond.Used() > 0 {
+		return nil, nil
+	}
+	return p.await(p.memoryBudget.lists)
 }
 
 func (p *reservation) await(turns *fair.Capped) (*fair.Reservation, error) {

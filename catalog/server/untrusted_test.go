@@ -347,24 +347,27 @@ func TestPurgeEndsWithAMalformedList(t *testing.T) {
 	}
 }
 
-// Each running request can keep a page of keys, or all namespaces of its user.
+// Each running request can keep a page of keys, or all namespaces of its user. A list can also send
+// thousands of requests to the store.
 func TestRunningRequestsOfAUserAreLimited(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var lists atomic.Int64
-		store := &objstore.Fault{Store: hanging{}, Rule: func(objstore.Call) objstore.Effect {
-			lists.Add(1)
-			return objstore.Effect{}
-		}}
-		s := open(t, store, user)
-		for range 200 {
-			r := httptest.NewRequestWithContext(t.Context(), "GET", "/v1/namespaces", nil)
-			r.Header.Set("Authorization", "Bearer x")
-			go s.ServeHTTP(httptest.NewRecorder(), r)
-		}
-		if synctest.Wait(); lists.Load() < 60 || lists.Load() > 64 {
-			t.Errorf("%d listings run", lists.Load())
-		}
-	})
+	for path, want := range map[string]int64{"/v1/namespaces/n": 64, "/v1/namespaces": 2} {
+		synctest.Test(t, func(t *testing.T) {
+			var requests atomic.Int64
+			store := &objstore.Fault{Store: hanging{}, Rule: func(objstore.Call) objstore.Effect {
+				requests.Add(1)
+				return objstore.Effect{}
+			}}
+			s := open(t, store, user)
+			for range 200 {
+				r := httptest.NewRequestWithContext(t.Context(), "GET", path, nil)
+				r.Header.Set("Authorization", "Bearer x")
+				go s.ServeHTTP(httptest.NewRecorder(), r)
+			}
+			if synctest.Wait(); requests.Load() < want-want/16 || requests.Load() > want {
+				t.Errorf("%s: the store has %d requests", path, requests.Load())
+			}
+		})
+	}
 }
 
 // The check of each path would scan the whole location.
