@@ -233,8 +233,11 @@ func (s *Server) producible(r *request, acks logio.Acks, t producedTopic, partit
 	if acks < logio.AcksAll || acks > logio.AcksLeader {
 		return nil, topic, refuse(kerr.InvalidRequiredAcks, fmt.Sprintf("acks is %d, want -1, 0 or 1", acks))
 	}
-	if err := r.mayAppendTo(topic); err != nil {
-		return nil, topic, err
+	// The service for transforms stores their code in an internal topic.
+	if storesCode := topic.name == cluster.TransformCodeTopic && r.who.ForTransform; !storesCode {
+		if err := r.mayAppendTo(topic); err != nil {
+			return nil, topic, err
+		}
 	}
 	log, err = s.partition(topic, partition)
 	return log, topic, err
@@ -246,7 +249,7 @@ func (r *request) mayAppendTo(topic topicRef) error {
 	if topic.name == schemasTopic && !r.may(auth.Alter, auth.Topic, schemasTopic) {
 		return refuse(kerr.TopicAuthorizationFailed, "producing to "+schemasTopic+" also needs the right Alter: use the registry's API instead")
 	}
-	if topic.internal && !(topic.name == cluster.TransformCodeTopic && r.who.ForTransform) {
+	if topic.internal {
 		return refuse(kerr.InvalidTopicException, fmt.Sprintf("topic %s is internal: clients cannot write to it", topic.name))
 	}
 	return nil
