@@ -1,12 +1,14 @@
 package schema
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
 	"testing"
 
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/testalloc"
 )
 
@@ -49,12 +51,43 @@ func TestLargeAnswerIsRefusedBeforeItIsEncoded(t *testing.T) {
 
 func TestFullRegistryAllowsDeletions(t *testing.T) {
 	w := newWorld(t)
-	w.api.state.bytesMax = 2 * entryBytes
 	w.ask("POST /subjects/s/versions "+given(one, ""), `200 {"id":1}`)
+	w.api.state.bytesMax = 2 * entryBytes
 	w.ask("POST /subjects/t/versions "+given(two, ""), `422 {"error_code":42205,…`)
 	w.ask("DELETE /subjects/s/versions/1", `200 1`)
 	w.ask("DELETE /subjects/s?permanent=true", `200 [1]`)
+	w.api.state.bytesMax = 5 * entryBytes // room for one schema, with its subject
 	w.ask("POST /subjects/t/versions "+given(two, ""), `200 {"id":2}`)
+}
+
+func TestOneUserCannotFillTheRegistry(t *testing.T) {
+	for kind, add := range map[string]func(context.Context, *Registry, string) error{
+		"versions": func(ctx context.Context, r *Registry, name string) error {
+			_, err := r.Register(ctx, name, &Registration{Schema: Schema{Text: `{"type":"fixed","size":1,"name":"` + name + `"}`}}, false)
+			return err
+		},
+		"levels": func(ctx context.Context, r *Registry, name string) error {
+			_, err := r.SetConfig(ctx, name, &SubjectConfig{Level: "NONE"})
+			return err
+		},
+		"modes": func(ctx context.Context, r *Registry, name string) error {
+			_, err := r.SetMode(ctx, name, ReadWrite, false)
+			return err
+		},
+	} {
+		r := newWorld(t).api
+		r.state.bytesMax = 400 << 10
+		var err error
+		for i := 0; i < 1000 && err == nil; i++ {
+			err = add(fair.WithClient(t.Context(), fair.Client{User: "eve"}), r, fmt.Sprint("s", i))
+		}
+		if err == nil || !strings.Contains(err.Error(), "permanently delete") {
+			t.Errorf("%s: the first user's last change: %v", kind, err)
+		}
+		if err := add(fair.WithClient(t.Context(), fair.Client{User: "ann"}), r, "other"); err != nil {
+			t.Errorf("%s: another user's change: %v", kind, err)
+		}
+	}
 }
 
 // A broker that cannot load a record does not deny that it exists, and overwrites nothing.

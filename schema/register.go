@@ -11,6 +11,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/record"
 	"tidewater/schema/language"
 )
@@ -314,10 +315,13 @@ func (s *state) mayWrite(name string, given *Registration) error {
 	return cmp.Or(s.hasRoom(name), given.checkLimits())
 }
 
+// bytesLimit returns up to which size the state accepts changes. That is only half of its memory,
+// so that a broker with half as much can still load all schemas.
+func (s *state) bytesLimit() int64 { return min(s.bytesMax/2, totalBytesMax) }
+
 // hasRoom returns an error if the limits allow no new version or setting for a subject.
 func (s *state) hasRoom(name string) error {
-	// Only half is used, so that a broker with half the memory can still load all schemas.
-	switch limit := min(s.bytesMax/2, totalBytesMax); {
+	switch limit := s.bytesLimit(); {
 	case s.incomplete != nil:
 		return s.incomplete
 	case len(name) > nameBytesMax && s.subjects[name] == nil:
@@ -327,6 +331,29 @@ func (s *state) hasRoom(name string) error {
 	case s.bytes > limit:
 		return fault(codeNotPermitted, "All schemas together take more than %d bytes of memory: permanently delete unused schemas", limit)
 	}
+	return nil
+}
+
+// takeRoom is hasRoom for the client of ctx, which adds a version to a subject, or a setting if v
+// is nil. It counts the growth for that client, so that one user cannot fill the registry.
+func (s *state) takeRoom(ctx context.Context, name string, v *Version) error {
+	if err := s.hasRoom(name); err != nil {
+		return err
+	}
+	who, growth := fair.ClientOf(ctx), fair.Growth{Used: s.bytes, Limit: s.bytesLimit()}
+	if name != "" && s.subjects[name] == nil {
+		growth.More += int64(len(name)) + entryBytes
+	}
+	if v != nil {
+		if growth.More += entryBytes; s.byID[v.ID] == nil {
+			growth.More += v.size()
+		}
+	}
+	if !s.lastPart.Fits(who, growth) {
+		return fault(codeNotPermitted, "All schemas together take nearly %d bytes of memory, and the rest is kept for other users: "+
+			"permanently delete unused schemas", growth.Limit)
+	}
+	s.lastPart.Add(who, growth)
 	return nil
 }
 
@@ -384,8 +411,10 @@ func (r *Registry) register(ctx context.Context, name string, given *Registratio
 			return err
 		}
 		epoch = r.epoch
-		v, err = r.place(name, given, one)
-		return err
+		if v, err = r.place(name, given, one); err != nil {
+			return err
+		}
+		return s.takeRoom(ctx, name, v)
 	}); err != nil || v == nil {
 		return nil, err
 	}

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"tidewater/internal/limit/fair"
 	"tidewater/schema/language"
 )
 
@@ -25,6 +26,8 @@ type state struct {
 	newestID int
 	bytes    int64 // approximate memory use
 	bytesMax int64 // of this broker
+	// lastPart rations the end of bytesLimit. A new leader begins it again.
+	lastPart fair.LastPart
 	// incomplete is set if a record did not fit into bytesMax. It is the error for all requests whose
 	// answer could depend on that record.
 	incomplete error

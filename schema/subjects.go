@@ -127,7 +127,7 @@ func (r *Registry) SetConfig(ctx context.Context, name string, c *SubjectConfig)
 			return nil, fault(codeInvalidLevel,
 				"Invalid compatibility level. Valid values are none, backward, forward, full, backward_transitive, forward_transitive, and full_transitive")
 		}
-		if err := s.hasRoom(name); err != nil {
+		if err := s.takeRoom(ctx, name, nil); err != nil {
 			return nil, err
 		}
 		if before != nil { // fields that are not set now stay
@@ -182,7 +182,7 @@ func (r *Registry) SetMode(ctx context.Context, name string, m Mode, force bool)
 		case m == Import && !force && s.hasVersions(name):
 			return nil, fault(codeNotPermitted, "Cannot import since found existing subjects: set force=true to import anyway")
 		}
-		return []pendingRecord{{subjectKey(keyMode, name), modeValue{m}}}, s.hasRoom(name)
+		return []pendingRecord{{subjectKey(keyMode, name), modeValue{m}}}, s.takeRoom(ctx, name, nil)
 	})
 	return before, err
 }
