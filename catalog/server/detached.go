@@ -34,7 +34,7 @@ func (s *Server) whyDetached(ident catalog.Ident, topic string) string {
 // DetachedTables returns the detached tables of all namespaces, by name. It checks no ACL, and may
 // lack the recent changes of other servers, as OtherFolders does.
 func (s *Server) DetachedTables(ctx context.Context) (all []DetachedTable, _ error) {
-	if err := s.refreshFolders(ctx); err != nil {
+	if err := s.refreshFoldersBriefly(ctx); err != nil {
 		return nil, err
 	}
 	for dir, topic := range s.known.topics() {

@@ -385,6 +385,49 @@ func TestOnlyDelegationPreparesAReadingOfTheFolders(t *testing.T) {
 	}
 }
 
+// Another user's tables can make a reading long. The console's pages then use the last one.
+func TestListsOfAllNamespacesDoNotWaitForALongReading(t *testing.T) {
+	for name, list := range map[string]func(context.Context, *server.Server) error{
+		"views":           func(ctx context.Context, s *server.Server) error { _, err := s.AllViews(ctx); return err },
+		"detached tables": func(ctx context.Context, s *server.Server) error { _, err := s.DetachedTables(ctx); return err },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			l := newLake(t)
+			now, store := l.clock, hangingLists{l.store, new(atomic.Bool), t.Context().Done()}
+			s := open(t, store, func(c *server.Config) { c.Prefix, c.Now = warehouse, func() time.Time { return now } })
+			if err := list(t.Context(), s); err != nil {
+				t.Fatal(err)
+			}
+			store.hangs.Store(true)
+			now = now.Add(30 * time.Minute)
+			ctx, stop := context.WithTimeout(t.Context(), 20*time.Second)
+			defer stop()
+			if err := list(ctx, s); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+}
+
+// hangingLists answers no list while hangs is set, until end is closed.
+type hangingLists struct {
+	objstore.Store
+	hangs *atomic.Bool
+	end   <-chan struct{}
+}
+
+func (s hangingLists) List(ctx context.Context, prefix, after string, limit int) (objstore.Page, error) {
+	if s.hangs.Load() {
+		select {
+		case <-s.end:
+		case <-ctx.Done():
+			return objstore.Page{}, ctx.Err()
+		}
+	}
+	return s.Store.List(ctx, prefix, after, limit)
+}
+
 type countedLists struct {
 	objstore.Store
 	n *atomic.Int64

@@ -41,7 +41,7 @@ type viewEntry struct {
 // AllViews returns the views of all namespaces, sorted by name. Like OtherFolders, it may lack what
 // other servers have changed in the last minutes. It checks no ACL.
 func (s *Server) AllViews(ctx context.Context) (all []catalog.Ident, _ error) {
-	if err := s.refreshFolders(ctx); err != nil {
+	if err := s.refreshFoldersBriefly(ctx); err != nil {
 		return nil, err
 	}
 	for _, dir := range s.known.views() {
