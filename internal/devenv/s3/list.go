@@ -55,6 +55,7 @@ type listing struct {
 	after             string // keys up to and including it are not given
 	skip              string // keys that begin with it are not given, unless empty
 	max               int
+	canceled          func() error // not nil once the client has gone
 
 	objects  []objectXML
 	prefixes []prefixXML
@@ -67,6 +68,9 @@ var errEnough = errors.New("page is full")
 
 // walk lists the directory dir, whose keys all begin with base.
 func (l *listing) walk(dir, base string) error {
+	if err := l.canceled(); err != nil {
+		return err
+	}
 	if l.full() {
 		return l.probe(dir, base)
 	}
@@ -81,9 +85,11 @@ func (l *listing) walk(dir, base string) error {
 		key   string
 		entry fs.DirEntry
 	}
-	sorted := make([]keyed, len(entries))
-	for i, e := range entries {
-		sorted[i] = keyed{keyOf(base, e), e}
+	var sorted []keyed
+	for _, e := range entries {
+		if key := keyOf(base, e); l.wants(key, e) {
+			sorted = append(sorted, keyed{key, e})
+		}
 	}
 	slices.SortFunc(sorted, func(a, b keyed) int { return strings.Compare(a.key, b.key) })
 	for _, k := range sorted {
@@ -136,21 +142,23 @@ func keyOf(base string, e fs.DirEntry) string {
 
 func (l *listing) full() bool { return len(l.objects)+len(l.prefixes) >= l.max }
 
+// wants reports whether a file belongs in the rest of the list, or a directory can have such files.
+func (l *listing) wants(key string, e fs.DirEntry) bool {
+	switch {
+	case l.skip != "" && strings.HasPrefix(key, l.skip):
+		return false
+	case e.IsDir():
+		return (strings.HasPrefix(key, l.prefix) || strings.HasPrefix(l.prefix, key)) && (key >= l.after || strings.HasPrefix(l.after, key))
+	}
+	return strings.HasPrefix(key, l.prefix) && key > l.after
+}
+
 func (l *listing) visit(key string, e fs.DirEntry, dir string) error {
-	if l.skip != "" && strings.HasPrefix(key, l.skip) {
+	if !l.wants(key, e) {
 		return nil
 	}
 	if e.IsDir() {
-		if !strings.HasPrefix(key, l.prefix) && !strings.HasPrefix(l.prefix, key) {
-			return nil
-		}
-		if key < l.after && !strings.HasPrefix(l.after, key) {
-			return nil
-		}
 		return l.walk(filepath.Join(dir, e.Name()), key)
-	}
-	if !strings.HasPrefix(key, l.prefix) || key <= l.after {
-		return nil
 	}
 	if l.full() {
 		l.more = true
@@ -216,7 +224,7 @@ func (f *apiHandler) listObjects(w http.ResponseWriter, r *http.Request, bucket 
 		limit = min(n, listKeysMax)
 	}
 	second := q.Get("list-type") == "2"
-	l := listing{prefix: q.Get("prefix"), delimiter: q.Get("delimiter"), after: q.Get("marker"), max: limit}
+	l := listing{prefix: q.Get("prefix"), delimiter: q.Get("delimiter"), after: q.Get("marker"), max: limit, canceled: r.Context().Err}
 	if second {
 		l.after = max(q.Get("start-after"), q.Get("continuation-token"))
 	}

@@ -9,6 +9,8 @@ import (
 	"io"
 	"math/rand/v2"
 	"net"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -346,6 +348,20 @@ func TestListPages(t *testing.T) {
 }
 
 // Deletes take the keys, tolerate missing ones, and leave no empty directory.
+// A client that times out sends its list again. The abandoned ones must not pile up.
+func TestAbandonedListEnds(t *testing.T) {
+	dir, err := openDirectory(t.TempDir(), true)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, abandon := context.WithCancel(t.Context())
+	abandon()
+	r := httptest.NewRequestWithContext(ctx, http.MethodGet, "/"+Bucket, nil)
+	if err := (&apiHandler{dir: dir}).listObjects(httptest.NewRecorder(), r, Bucket); !errors.Is(err, context.Canceled) {
+		t.Errorf("the list has ended with %v", err)
+	}
+}
+
 func TestDelete(t *testing.T) {
 	dir := t.TempDir()
 	c := owner(t, open(t, dir))
