@@ -3,6 +3,7 @@ package schema
 import (
 	"cmp"
 	"crypto/md5"
+	"crypto/sha256"
 	"encoding/binary"
 	"encoding/hex"
 	"encoding/json"
@@ -15,6 +16,8 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+
+	"tidewater/schema/language"
 )
 
 // guid identifies a schema by its contents. It is the same in all registries, and some serializers
@@ -26,15 +29,47 @@ func (g guid) String() string {
 	return fmt.Sprintf("%x-%x-%x-%x-%x", g[:4], g[4:6], g[6:8], g[8:10], g[10:])
 }
 
-func (s *Schema) newGUID() (g guid) {
-	h := md5.New() // never returns an error
-	_, _ = io.WriteString(h, s.Text)
+func (s *Schema) newGUID() guid {
+	h := partsHash{Hash: md5.New()}
+	s.addTo(h)
+	return guid(h.Sum(nil))
+}
+
+// meaning is a hash of what the GUID covers, and of the language. Unlike the GUID, it counts the
+// boundaries of the parts. Unlike identity, it ignores how metadata and rules are spelled.
+func (s *Schema) meaning() contentHash {
+	h := partsHash{Hash: sha256.New(), delimited: true}
+	h.add(string(cmp.Or(s.Language, language.Avro)))
+	s.addTo(h)
+	return contentHash(h.Sum(nil))
+}
+
+func (s *Schema) addTo(h partsHash) {
+	h.add(s.Text)
+	h.delimit(len(s.References))
 	for _, r := range s.References {
-		_, _ = h.Write(binary.BigEndian.AppendUint32([]byte(r.Name+r.Subject), uint32(r.Version)))
+		h.add(r.Name, r.Subject, string(binary.BigEndian.AppendUint32(nil, uint32(r.Version))))
 	}
 	addJSON[metadata](h, s.Metadata)
 	addJSON[ruleSet](h, s.Rules)
-	return guid(h.Sum(nil))
+}
+
+// checkGUID refuses a schema if another one has its GUID. A GUID joins the parts of a schema
+// without boundaries, so a user can build a different schema with the same one. That schema could
+// then decode another user's records, and hide their fields from masks.
+func (s *state) checkGUID(one *Schema) error {
+	for id, other := range s.byID {
+		if other.guid != one.guid {
+			continue
+		}
+		// This check has made all schemas with that GUID equal, so one comparison is enough.
+		if other.meaning() == one.meaning() {
+			return nil
+		}
+		return fault(codeInvalidSchema, "The schema would have the GUID %s, which belongs to the different schema %d: "+
+			"change its text, for example with a doc or description", one.guid, id)
+	}
+	return nil
 }
 
 // Newer is the header of clients that accept properties which older clients reject. Confluent's
@@ -60,7 +95,7 @@ func (r *Registry) byGUID(req *http.Request, found func(*state, *Schema)) error 
 		return fault(http.StatusBadRequest, "'%s' is not a GUID: want 32 hexadecimal digits", text)
 	}
 	return r.lookLoaded(req.Context(), func(s *state) error {
-		oldest := math.MaxInt // a text may be a valid schema in two languages
+		oldest := math.MaxInt // several ids can have one GUID: see checkGUID
 		for id, one := range s.byID {
 			if one.guid == want {
 				oldest = min(oldest, id)
@@ -92,18 +127,61 @@ func (r *Registry) getSourcesByGUID(req *http.Request) (any, error) {
 	return &out, errors.Join(err, missing)
 }
 
+// partsHash is a hash of the parts of a schema. A hash never returns an error.
+type partsHash struct {
+	hash.Hash
+	delimited bool // it also covers the lengths of texts and lists
+}
+
+func (h partsHash) add(texts ...string) {
+	for _, text := range texts {
+		h.delimit(len(text))
+		_, _ = io.WriteString(h, text)
+	}
+}
+
+// delimit adds a length, if the hash covers those.
+func (h partsHash) delimit(length int) {
+	if h.delimited {
+		_, _ = h.Write(binary.AppendUvarint(nil, uint64(length)))
+	}
+}
+
+// addFlag adds the byte 1 for true.
+func (h partsHash) addFlag(set bool) {
+	if set {
+		h.add("\x01")
+	} else {
+		h.add("")
+	}
+}
+
+func (h partsHash) addSet(set []string) {
+	sorted := slices.Compact(slices.Sorted(slices.Values(set)))
+	h.delimit(len(sorted))
+	h.add(sorted...)
+}
+
+func (h partsHash) addMap(m map[string]string) {
+	h.delimit(len(m))
+	for _, key := range slices.Sorted(maps.Keys(m)) {
+		h.add(key, m[key])
+	}
+}
+
 // addJSON adds JSON from a client: its values one after the other, or the text itself if it has
 // none of the expected values or too many to decode.
-func addJSON[T interface{ addTo(h hash.Hash) }](h hash.Hash, text json.RawMessage) {
+func addJSON[T interface{ addTo(h partsHash) }](h partsHash, text json.RawMessage) {
+	h.addFlag(text != nil)
 	if text == nil {
 		return
 	}
-	_, _ = h.Write([]byte{1})
 	var value T
 	if countValues(text) > annotationValuesMax || json.Unmarshal(text, &value) != nil {
-		_, _ = h.Write(text)
+		h.add(string(text))
 		return
 	}
+	h.add("") // no text stands in for the values
 	value.addTo(h)
 }
 
@@ -128,27 +206,16 @@ type rule struct {
 	Disabled  bool              `json:"disabled"`
 }
 
-func (s ruleSet) addTo(h hash.Hash) {
-	for _, r := range slices.Concat(s.Migration, s.Domain, s.Encoding) {
-		_, _ = io.WriteString(h, r.Name+r.Doc+cmp.Or(r.Kind, "TRANSFORM")+cmp.Or(r.Mode, "WRITEREAD")+r.Type)
-		addSet(h, r.Tags)
-		addMap(h, r.Params)
-		_, _ = io.WriteString(h, r.Expr+r.OnSuccess+r.OnFailure)
-		if r.Disabled {
-			_, _ = h.Write([]byte{1})
+func (s ruleSet) addTo(h partsHash) {
+	for _, rules := range [][]rule{s.Migration, s.Domain, s.Encoding} {
+		h.delimit(len(rules))
+		for _, r := range rules {
+			h.add(r.Name, r.Doc, cmp.Or(r.Kind, "TRANSFORM"), cmp.Or(r.Mode, "WRITEREAD"), r.Type)
+			h.addSet(r.Tags)
+			h.addMap(r.Params)
+			h.add(r.Expr, r.OnSuccess, r.OnFailure)
+			h.addFlag(r.Disabled)
 		}
 	}
-	_, _ = io.WriteString(h, s.EnableAt)
-}
-
-func addSet(h hash.Hash, set []string) {
-	for _, one := range slices.Compact(slices.Sorted(slices.Values(set))) {
-		_, _ = io.WriteString(h, one)
-	}
-}
-
-func addMap(h hash.Hash, m map[string]string) {
-	for _, key := range slices.Sorted(maps.Keys(m)) {
-		_, _ = io.WriteString(h, key+m[key])
-	}
+	h.add(s.EnableAt)
 }

@@ -28,6 +28,39 @@ func TestGUID(t *testing.T) {
 	want("5c08d70e-5347-41b2-6369-199425d044eb")
 }
 
+// A second schema with the same GUID would decode the records of the first.
+func TestDifferentSchemasDoNotShareAGUID(t *testing.T) {
+	const order = `{"type":"record","name":"Order","fields":[{"name":"pay","type":"Pay"}]}`
+	const both = `{"type":"string","logicalType":"uuid"}`
+	refer := func(name, subject string) string {
+		return given(order, `,"references":[{"name":"`+name+`","subject":"`+subject+`","version":1}]`)
+	}
+	with := func(field, value string) string { return given(one, `,"`+field+`":`+value) }
+	const refused, accepted = `422 {"error_code":42201,"message":"The schema would have the GUID …`, `200 {"id":4}`
+	for _, c := range []struct{ first, second, want string }{
+		{refer("Pay", "pay-value"), refer("Paypay-", "value"), refused},
+		{given(both, ``), given(both, `,"schemaType":"JSON"`), refused},
+		{with("metadata", `{"properties":{"a":"bc"}}`), with("metadata", `{"properties":{"ab":"c"}}`), refused},
+		{with("metadata", `{"tags":{"a":["PII"]}}`), with("metadata", `{"sensitive":["aPII"]}`), refused},
+		{with("metadata", `{}`), with("ruleSet", `{}`), refused},
+		{with("ruleSet", `{"domainRules":[{"type":"ENCRYPT"}]}`), with("ruleSet", `{"migrationRules":[{"type":"ENCRYPT"}]}`), refused},
+		{with("ruleSet", `{"domainRules":[{"type":"ENCRYPT"}]}`), with("ruleSet", `{"domainRules":[{"expr":"ENCRYPT"}]}`), refused},
+		// Clients spell the same rules and metadata in different ways.
+		{with("ruleSet", `{"domainRules":[{"name":"r"}]}`), with("ruleSet", `{"domainRules":[{"name":"r","kind":"TRANSFORM","tags":[]}]}`), accepted},
+		{with("metadata", `{"sensitive":["a","b"]}`), with("metadata", `{"sensitive":["b","a"]}`), accepted},
+	} {
+		w := newWorld(t)
+		w.ask(`POST /subjects/pay-value/versions `+given(`{"type":"record","name":"Pay","fields":[{"name":"card","type":"string"}]}`, ``), `200 …`)
+		w.ask(`POST /subjects/value/versions `+given(`{"type":"record","name":"Pay","fields":[{"name":"evil","type":"string"}]}`, ``), `200 …`)
+		w.ask(`POST /subjects/first/versions `+c.first, `200 {"id":3}`)
+		w.ask(`POST /subjects/second/versions `+c.second, c.want)
+		if c.want == refused {
+			w.ask(`PUT /mode/second {"mode":"IMPORT"}`, `200 …`)
+			w.ask(`POST /subjects/second/versions {"id":9,`+c.second[1:], refused)
+		}
+	}
+}
+
 // Clients that know GUIDs are given them, and find schemas by them; others get no property
 // that they may refuse. The newest version with certain metadata is found.
 func TestNewerClients(t *testing.T) {

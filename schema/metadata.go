@@ -2,8 +2,6 @@ package schema
 
 import (
 	"encoding/json"
-	"hash"
-	"io"
 	"maps"
 	"net/http"
 	"slices"
@@ -16,13 +14,14 @@ type metadata struct {
 	Sensitive  []string            `json:"sensitive"`
 }
 
-func (m metadata) addTo(h hash.Hash) {
+func (m metadata) addTo(h partsHash) {
+	h.delimit(len(m.Tags))
 	for _, key := range slices.Sorted(maps.Keys(m.Tags)) {
-		_, _ = io.WriteString(h, key)
-		addSet(h, m.Tags[key])
+		h.add(key)
+		h.addSet(m.Tags[key])
 	}
-	addMap(h, m.Properties)
-	addSet(h, m.Sensitive)
+	h.addMap(m.Properties)
+	h.addSet(m.Sensitive)
 }
 
 // getByMetadata returns the newest version that has certain properties.

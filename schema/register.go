@@ -475,6 +475,9 @@ func (r *Registry) place(name string, given *Registration, one *parsedSchema) (*
 		return nil, fault(codeNotPermitted, "Id %d or version %d is above the maximum of %d: "+
 			"delete the schemas that were imported with such large numbers, or import them with smaller ones", v.ID, v.Version, idMax)
 	}
+	if r.state.byID[v.ID] == nil {
+		return v, r.state.checkGUID(&v.Schema)
+	}
 	return v, nil
 }
 

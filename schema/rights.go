@@ -12,7 +12,7 @@ import (
 
 // Change is a request that changes the registry.
 type Change struct {
-	Subject   string // empty for the settings of all subjects
+	Subject   string // empty if the change can affect all subjects
 	Registers bool   // it adds a version; all other changes delete something or alter settings
 }
 
@@ -27,6 +27,11 @@ func (r *Registry) ChangeOf(req *http.Request) (c Change, ok bool) {
 	_, pattern := r.api.Handler(req)
 	if req.Method == http.MethodGet || req.Method == http.MethodHead || slices.Contains(questions, pattern) {
 		return c, false
+	}
+	// The mode IMPORT lets a writer choose ids, which all subjects share. It could take one that
+	// another user's records name.
+	if strings.Contains(pattern, " /mode") {
+		return c, true
 	}
 	// Each route with a subject has it in its second segment. A path that the router cleans first is
 	// only redirected, and changes nothing.
