@@ -17,6 +17,15 @@ func (s *Server) FillLargeRoom() (release func()) {
 	return share.Leave
 }
 
+// FillRoom leaves each request only its first step of memory.
+func (s *Server) FillRoom() {
+	var steps, beyond fair.Share
+	s.memoryBudget.steps.Join(&steps, fair.Client{User: "other"})
+	s.memoryBudget.beyond.Join(&beyond, fair.Client{User: "other"})
+	steps.Add(s.memoryBudget.steps.Max())
+	beyond.Add(1)
+}
+
 // FillDecoding leaves no client a turn to decode metadata.
 func (s *Server) FillDecoding() (release func()) {
 	s.memoryBudget.decoding = fair.NewTurns(1, 1)

@@ -34,12 +34,16 @@ func TestNamespacesCountAsNames(t *testing.T) {
 	create(restarted, fitting+1, 403)
 }
 
-func TestListReadsNoHiddenNamespaces(t *testing.T) {
+func TestHiddenNamespacesCostAListNoReadsAndNoMemory(t *testing.T) {
 	store := &objstore.Fault{Store: mem()}
 	s := open(t, store, func(c *server.Config) {
-		c.Access = guard{secret: "x", allowed: func(_ server.Right, on server.Target) bool { return on.Namespace.String() != "hidden" }}
+		c.Access = guard{secret: "x", allowed: func(_ server.Right, on server.Target) bool { return on.Namespace.String() == "shown" }}
 	})
-	for _, name := range []string{"hidden", "shown"} {
+	names := []string{"shown"}
+	for i := range 1500 { // more than a page of the store's list
+		names = append(names, fmt.Sprint("hidden", i))
+	}
+	for _, name := range names {
 		if err := s.EnsureNamespace(t.Context(), catalog.Namespace{name}, nil); err != nil {
 			t.Fatal(err)
 		}
@@ -49,5 +53,6 @@ func TestListReadsNoHiddenNamespaces(t *testing.T) {
 			t.Errorf("the list reads %s", c.Key)
 		}
 	}
+	s.FillRoom()
 	wantIn(t, expect(t, s, 200, "GET /v1/namespaces", ""), `[["shown"]]`)
 }

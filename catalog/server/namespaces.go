@@ -205,8 +205,8 @@ func (s *Server) dropNamespace(ctx context.Context, n catalog.Namespace) error {
 func anyName(string) bool { return true }
 
 // names returns the newest records of what is directly in a namespace, by name: of the tables and
-// views with tableSuffix, and of the namespaces with namespaceSuffix. It reads only the records of
-// the names that are shown.
+// views with tableSuffix, and of the namespaces with namespaceSuffix. Only the names that are shown
+// cost a read and memory.
 func (s *Server) names(ctx context.Context, n catalog.Namespace, suffix string, shown func(name string) bool) (map[string]record, error) {
 	turn, err := reservationOf(ctx).awaitList()
 	if err != nil {
@@ -214,15 +214,15 @@ func (s *Server) names(ctx context.Context, n catalog.Namespace, suffix string, 
 	}
 	defer turn.Release()
 	dir := s.namespaceDir(n)
-	listed, err := s.folders(ctx, dir)
+	listed, err := s.folders(ctx, dir, func(folder string) bool {
+		escaped, wanted := strings.CutSuffix(folder+"/", suffix)
+		name, valid := unescape(escaped)
+		return wanted && valid && shown(name)
+	})
 	if err != nil {
 		return nil, err
 	}
-	folders := slices.DeleteFunc(slices.Sorted(maps.Keys(listed)), func(folder string) bool {
-		escaped, wanted := strings.CutSuffix(folder+"/", suffix)
-		name, valid := unescape(escaped)
-		return !wanted || !valid || !shown(name)
-	})
+	folders := slices.Sorted(maps.Keys(listed))
 	if suffix == namespaceSuffix {
 		reading := min(len(folders), tablefs.RequestsMax) * namespaceBytesMax
 		if err := reservationOf(ctx).load(listMemory, int64(max(len(listed)*listedBytes, reading))); err != nil {
@@ -256,21 +256,23 @@ func (s *Server) listedPointer(ctx context.Context, dir string, listed uint64) (
 	return versionSeries{store: s.cfg.Store, dir: dir, format: tableFormat}.latestFrom(ctx, listed, s.cache.pointer(dir))
 }
 
-// folders returns the folders directly in dir that have the records of a table (NAME.table) or of a
-// namespace (NAME.namespace). Each has the highest number of its series, or 0 if the list has
-// skipped that.
-func (s *Server) folders(ctx context.Context, dir string) (map[string]uint64, error) {
+// folders returns the wanted folders directly in dir. They have the records of a table (NAME.table)
+// or of a namespace (NAME.namespace). Each has the highest number of its series, or 0 if the list
+// has skipped that.
+func (s *Server) folders(ctx context.Context, dir string, wanted func(folder string) bool) (map[string]uint64, error) {
 	found := map[string]uint64{}
 	for after := ""; ; {
 		page, err := s.cfg.Store.List(ctx, dir, after, 1000)
 		if err != nil {
 			return nil, storeError("list", dir, err)
 		}
-		var folder string
+		folder, keep := "", false
 		for _, o := range page.Objects {
 			after = pastSeries(o.Key)
-			folder, _, _ = strings.Cut(strings.TrimPrefix(o.Key, dir), "/")
-			if strings.Contains(folder, ".") {
+			if next, _, _ := strings.Cut(strings.TrimPrefix(o.Key, dir), "/"); next != folder {
+				folder, keep = next, wanted(next)
+			}
+			if keep {
 				found[folder], _ = numberOf(o.Key, dir+folder+"/")
 			}
 		}
@@ -283,7 +285,7 @@ func (s *Server) folders(ctx context.Context, dir string) (map[string]uint64, er
 		if _, cut := found[folder]; cut {
 			found[folder] = 0 // the next page may begin after this series
 		} else if strings.HasPrefix(after, dir+folder+"/") {
-			// The page ends among the contents of a namespace, so skip the rest of them. No escaped name
+			// The page ends in a folder that is not wanted, so skip the rest of it. No escaped name
 			// begins with this byte or a higher one.
 			after = max(after, dir+folder+"/~")
 		}

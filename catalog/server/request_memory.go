@@ -40,8 +40,8 @@ const (
 	// slowAfter is how long a client may take for the next part of its body or its answer while others
 	// wait for room.
 	slowAfter = 2 * time.Second
-	// beyondTimeMax is how long a request may stay beyond the room while a smaller user waits. That
-	// user may have to wait for two such requests within budgetWait.
+	// beyondTimeMax is how long a request may stay beyond the room: see overstays. Another user may
+	// have to wait for two such requests within budgetWait.
 	beyondTimeMax = 8 * time.Second
 	// protectedTablesMax limits a transaction beyond the room. Nobody can end it while it writes its
 	// pointers.
@@ -183,8 +183,9 @@ func (m *memoryBudget) cutSlowAt(now time.Time) (clients []string) {
 	return clients
 }
 
-// overstays reports whether p has been beyond the room for too long, and a user with less memory
-// waits. A client could otherwise keep that place for minutes, by reading just fast enough.
+// overstays reports whether p has been beyond the room for too long, and another user waits. While
+// the broker itself works on p, only a user with less memory counts. While it waits for p's client,
+// any user does: a client could keep the place for minutes, by sending or reading just fast enough.
 func (m *memoryBudget) overstays(p *reservation, now time.Time) bool {
 	if since := p.beyondSince.Load(); since == 0 || now.UnixNano()-since < int64(beyondTimeMax) {
 		return false
@@ -193,8 +194,9 @@ func (m *memoryBudget) overstays(p *reservation, now time.Time) bool {
 	for other := range m.parts {
 		used[other.who.Owner()] += other.steps.Used()
 	}
+	holder, slowClient := p.who.Owner(), p.since.Load() != 0
 	for other := range m.parts {
-		if other.waits.Load() && used[other.who.Owner()] < used[p.who.Owner()] {
+		if waiter := other.who.Owner(); other.waits.Load() && waiter != holder && (slowClient || used[waiter] < used[holder]) {
 			return true
 		}
 	}

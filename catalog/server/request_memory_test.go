@@ -94,12 +94,19 @@ func TestUnreadListingsAreCounted(t *testing.T) {
 	}
 }
 
-func TestOnlyASmallerUserEndsARequestBeyondTheRoom(t *testing.T) {
+func TestOnlyASmallerUserOrASlowClientEndsARequestBeyondTheRoom(t *testing.T) {
 	const large, small = "10.0.0.1", "10.0.0.2"
 	for _, c := range []struct {
-		holder, waiter string
-		commits, ends  bool
-	}{{large, small, false, true}, {large, small, true, false}, {large, large, false, false}, {small, large, false, false}} {
+		holder, waiter          string
+		commits, trickles, ends bool
+	}{
+		{holder: large, waiter: small, ends: true},
+		{holder: large, waiter: small, commits: true},
+		{holder: large, waiter: large},
+		{holder: small, waiter: large},
+		{holder: small, waiter: large, trickles: true, ends: true},
+		{holder: large, waiter: large, trickles: true},
+	} {
 		synctest.Test(t, func(t *testing.T) {
 			m := newMemoryBudget(nil, slog.New(slog.DiscardHandler))
 			enter := func(from string) *reservation {
@@ -116,6 +123,9 @@ func TestOnlyASmallerUserEndsARequestBeyondTheRoom(t *testing.T) {
 			}
 			if c.commits {
 				defer holder.protect()()
+			}
+			if c.trickles { // each step of the client is in time
+				holder.since.Store(time.Now().Add(budgetWait).UnixNano())
 			}
 			if err := enter(c.waiter).load("u", 1<<20); (err == nil) != c.ends || (holder.ctx.Err() != nil) != c.ends {
 				t.Errorf("%+v: the waiter gets %v, and the holder %v", c, err, holder.ctx.Err())
