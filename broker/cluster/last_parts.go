@@ -20,7 +20,7 @@ func (l lastParts) check(client fair.Client, growths map[string]fair.Growth) err
 		}
 		if g := growths[name]; !l[name].Fits(client, g) {
 			return fmt.Errorf("%w: the %s would reach %d of %d, and the rest is reserved for administrators and other users: "+
-				"add less, delete what is not needed, or ask an administrator", ErrPolicy, name, g.Used+g.More, g.Limit)
+				"add less at a time, delete what is not needed, or ask an administrator", ErrPolicy, name, g.Used+g.More, g.Limit)
 		}
 	}
 	return nil
@@ -37,14 +37,38 @@ func (l lastParts) add(client fair.Client, growths map[string]fair.Growth) {
 // create them, and their topics must follow the source.
 func (a requester) rationed() bool { return a.reserved && a.client != (fair.Client{}) }
 
-// growths returns what a command adds to the limits of users. metadata is from checkRoom.
+// plannersMax limits planners. With more, a large cluster would refuse ordinary changes.
+const plannersMax = 16
+
+// planners returns for how many brokers that plan at the same time the rations must allow.
+func (v *View) planners() int64 { return int64(min(max(len(v.brokers), 1), plannersMax)) }
+
+// confineReplicas reports whether the new replicas of a command stay before the last part of their
+// brokers. If so, it makes that a condition of the command. Apply then checks it exactly, so a
+// large topic needs no room for what other brokers may plan meanwhile.
+func (p planner) confineReplicas(cmd Command) bool {
+	before := int(fair.BeforeLastPart(int64(p.replicasMax())))
+	if _, over := overloaded(p.v, assignmentOf(cmd), before); over {
+		return false
+	}
+	switch cmd := cmd.(type) {
+	case *CreateTopic:
+		cmd.ReplicasMax = before
+	case *CreatePartitions:
+		cmd.ReplicasMax = before
+	}
+	return true
+}
+
+// growths returns what a command adds to the limits of users. metadata is from checkRoom. It calls
+// confineReplicas, which can change the command.
 func (p planner) growths(cmd Command, metadata fair.Growth) map[string]fair.Growth {
 	if t, ok := cmd.(*CreateTopic); ok && t.Internal || !p.by.rationed() {
 		return nil
 	}
 	all := map[string]fair.Growth{}
 	add := func(name string, g fair.Growth) {
-		if g.More > 0 {
+		if g.Planners = p.v.planners(); g.More > 0 {
 			all[name] = g
 		}
 	}
@@ -63,6 +87,9 @@ func (p planner) growths(cmd Command, metadata fair.Growth) map[string]fair.Grow
 		if _, known := p.v.resources[cmd.Config.Resource]; !known {
 			add("groups with properties", fair.Growth{Used: int64(len(p.v.resources)), More: 1, Limit: p.by.most(resourcesMax)})
 		}
+	}
+	if p.confineReplicas(cmd) {
+		return all
 	}
 	for node := range p.v.brokers { // each by itself
 		add(fmt.Sprintf("replicas of broker %d", node),

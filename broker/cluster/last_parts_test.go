@@ -3,6 +3,7 @@ package cluster
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"testing"
 
 	"tidewater/internal/limit/fair"
@@ -31,6 +32,50 @@ func TestUserLeavesTheEndOfEachLimitToOthers(t *testing.T) {
 		}
 		if err := create("eve", false); !errors.Is(err, ErrPolicy) {
 			t.Errorf("%s: the first user again: %v", name, err)
+		}
+	}
+}
+
+// A user sends a change to each broker at once, so that all plan with the same view.
+func TestChangesThatRaceLeaveTheEndOfEachLimit(t *testing.T) {
+	const limit = 4096
+	for name, cfg := range map[string]*Config{
+		"replicas":   {UserReplicasMax: limit, PartitionsMax: 100_000},
+		"partitions": {PartitionsMax: limit},
+	} {
+		for _, brokers := range []int32{3, 5, plannersMax} {
+			s, parts, made := stateOf(emptyView()), map[int32]lastParts{}, 0
+			for node := range brokers {
+				s.v.brokers[node], parts[node] = &Broker{ID: node}, lastParts{}
+			}
+			// race creates a topic through each broker, and reports whether one was created.
+			race := func(user string, partitions int) (created bool) {
+				p := planner{cfg: cfg, v: s.View(), by: requester{user: true, reserved: true, client: fair.Client{User: user}}}
+				for node := range brokers {
+					made++
+					cmd := &CreateTopic{ID: record.TopicID{1, byte(made), byte(made >> 8)}, Name: fmt.Sprint(made), ReplicasMax: p.replicasMax(),
+						Assignment: slices.Repeat([][]int32{{0}}, partitions)}
+					growths := p.growths(cmd, fair.Growth{})
+					if p.checkPartitions(cmd) != nil || parts[node].check(p.by.client, growths) != nil {
+						continue
+					}
+					if _, err := cmd.apply(s); err == nil {
+						parts[node].add(p.by.client, growths)
+						created = true
+					}
+				}
+				return created
+			}
+			if name == "replicas" && !race("eve", limit/2) {
+				t.Errorf("%d brokers: a large topic is refused in an empty cluster", brokers)
+			}
+			for partitions := limit; partitions > 0; partitions = partitions * 7 / 8 {
+				for race("eve", partitions) {
+				}
+			}
+			if used := s.View().partitions; used < limit*3/4 || !race("bob", 1) {
+				t.Errorf("%s, %d brokers: another user's topic is refused, or the first has too few with %d", name, brokers, used)
+			}
 		}
 	}
 }

@@ -51,11 +51,11 @@ func (c *Controller) checkRoom(cmd Command, by requester) (g fair.Growth, _ erro
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	limit, more := by.most(c.roomBytes), changedFactor*int64(len(EncodeCommand(nil, RequestID{}, cmd)))
-	unrationed := limit
+	unrationed, planners := limit, int64(1)
 	if by.rationed() {
-		unrationed = fair.BeforeLastPart(limit)
+		unrationed, planners = fair.BeforeLastPart(limit), c.View().planners()
 	}
-	if m.done && m.bytes+c.machine.written.Load()-m.written+more <= unrationed {
+	if m.done && m.bytes+c.machine.written.Load()-m.written+more*planners <= unrationed {
 		return g, nil
 	}
 	written := c.machine.written.Load()
@@ -67,7 +67,7 @@ func (c *Controller) checkRoom(cmd Command, by requester) (g fair.Growth, _ erro
 		m.bytes, m.most = v.size() // encodes the whole state
 		m.done, m.written = true, written
 	}
-	if m.bytes+more <= unrationed {
+	if m.bytes+more*planners <= unrationed {
 		return g, nil
 	}
 	if m.bytes+more <= limit {
