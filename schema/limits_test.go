@@ -10,6 +10,7 @@ import (
 
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/testalloc"
+	"tidewater/schema/language"
 )
 
 func TestLargeNamesAndRulesAreRefused(t *testing.T) {
@@ -86,6 +87,26 @@ func TestOneUserCannotFillTheRegistry(t *testing.T) {
 		}
 		if err := add(fair.WithClient(t.Context(), fair.Client{User: "ann"}), r, "other"); err != nil {
 			t.Errorf("%s: another user's change: %v", kind, err)
+		}
+	}
+}
+
+// A ration counts the size of a schema before it is stored.
+func TestStoringDoesNotEnlargeASchema(t *testing.T) {
+	annotation := json.RawMessage(`{"a": "<>&` + "\u2028\xff" + `"}`)
+	for _, given := range []Schema{
+		{Text: one, Metadata: annotation, Rules: annotation},
+		{Text: `{"type":"fixed","name":"f","size":1,"doc":"<\ud800"}`},
+		{Language: language.JSON, Text: `{"title":"<\ud800"}`},
+		{Language: language.Protobuf, Text: `syntax="proto2"; option java_package="\xff<"; message M { optional bytes b=1 [default="\xff"]; }`},
+	} {
+		r := newWorld(t).api
+		v, err := r.Register(t.Context(), "s", &Registration{Schema: given}, false)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if stored := r.state.byID[v.ID]; stored.size() != v.size() {
+			t.Errorf("%s has counted %d bytes, and takes %d", given.Text, v.size(), stored.size())
 		}
 	}
 }

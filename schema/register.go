@@ -84,7 +84,7 @@ func (p *parsedSchema) canonicalize(normalize bool) error {
 	if p.Language == language.Avro {
 		p.Language = "" // as other registries write it
 	}
-	p.Metadata, p.Rules = compact(p.Metadata), compact(p.Rules)
+	p.Metadata, p.Rules = escapeAsStored(compact(p.Metadata)), escapeAsStored(compact(p.Rules))
 	p.identify()
 	return nil
 }
@@ -100,6 +100,14 @@ func compact(raw json.RawMessage) json.RawMessage {
 		return nil
 	}
 	return bytes.Clone(b.Bytes()) // the buffer has room for the white space
+}
+
+// escapeAsStored returns JSON with the escapes that its record will have. They can make it six
+// times as long, and the limits must count that.
+func escapeAsStored(raw json.RawMessage) json.RawMessage {
+	var b bytes.Buffer
+	json.HTMLEscape(&b, raw)
+	return b.Bytes() // nil for nil
 }
 
 // resolve returns the texts of all references, each one after those that it needs itself. It also
