@@ -26,15 +26,15 @@ const namesBytesMax = 128 << 10
 // changeSubject sends a change to the registry, with the right that its HTTP API requires. The
 // subject takes the place of {} in path.
 func (v *pageRequest) changeSubject(method, path, subject string, request, into any) error {
-	if lacks := v.lacksFor(schema.Change{Subject: subject, Registers: method == http.MethodPost}); lacks != "" {
+	body, err := json.Marshal(request)
+	if err != nil {
+		return refuse(http.StatusBadRequest, "The references are not valid JSON. Write them as in the example below their field.")
+	}
+	if lacks := v.lacksFor(schema.Change{Subject: subject, Registers: method == http.MethodPost, Body: string(body)}); lacks != "" {
 		return refuse(http.StatusForbidden, "%s needs an ACL for %s. An administrator can add it with 'tidewater acl'.", v.who.Principal, lacks)
 	}
 	if strings.Trim(subject, "./") == "" { // the path would name something else
 		return refuse(http.StatusBadRequest, "Enter a subject, such as orders-value for the values of the topic orders.")
-	}
-	body, err := json.Marshal(request)
-	if err != nil {
-		return refuse(http.StatusBadRequest, "The references are not valid JSON. Write them as in the example below their field.")
 	}
 	path = strings.Replace(path, "{}", url.PathEscape(subject), 1)
 	for {

@@ -1,6 +1,7 @@
 package schema
 
 import (
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -14,6 +15,8 @@ import (
 type Change struct {
 	Subject   string // empty if the change can affect all subjects
 	Registers bool   // it adds a version; all other changes delete something or alter settings
+	// Body is that of a request that Registers. Its references can need further rights.
+	Body string
 }
 
 // questions are the POST routes that change nothing.
@@ -51,15 +54,39 @@ func (c Change) Lacks(may func(o auth.Operation, topic string) bool) string {
 	if !may(auth.Write, Topic) {
 		return "the operation Write on the topic " + Topic + ", where schemas are"
 	}
-	topic, owned := strings.CutSuffix(c.Subject, "-value")
-	if !owned {
-		topic, owned = strings.CutSuffix(c.Subject, "-key")
-	}
-	switch {
-	case owned && may(auth.Write, topic), !owned && c.Registers, may(auth.Alter, Topic):
+	switch topic, owned := topicOf(c.Subject); {
+	case owned && may(auth.Write, topic), !owned && c.Registers:
+		return c.lacksForReferences(may)
+	case may(auth.Alter, Topic):
 		return ""
 	case owned:
 		return fmt.Sprintf("the operation Write on the topic %.249s, which owns this subject, or for Alter on the topic %s", topic, Topic)
 	}
 	return "the operation Alter on the topic " + Topic + ", because this change can affect the topics of all users"
+}
+
+// lacksForReferences is Lacks for the references in the body. A reference keeps the owners of a
+// subject from deleting it, so a stranger to their topic must not add one.
+func (c Change) lacksForReferences(may func(o auth.Operation, topic string) bool) string {
+	if !c.Registers {
+		return ""
+	}
+	var given struct {
+		References references `json:"references"`
+	}
+	_ = json.NewDecoder(strings.NewReader(c.Body)).Decode(&given) // Registry.body refuses what fails here
+	for _, r := range given.References {
+		if topic, owned := topicOf(r.Subject); owned && !may(auth.Describe, topic) && !may(auth.Alter, Topic) {
+			return fmt.Sprintf("the operation Describe on the topic %.249s, which owns a subject that the schema refers to", topic)
+		}
+	}
+	return ""
+}
+
+// topicOf returns the topic that owns a subject, if one does.
+func topicOf(subject string) (topic string, owned bool) {
+	if topic, owned = strings.CutSuffix(subject, "-value"); owned {
+		return topic, true
+	}
+	return strings.CutSuffix(subject, "-key")
 }

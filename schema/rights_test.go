@@ -47,3 +47,34 @@ func TestOnlyWritersOfATopicChangeItsSubjects(t *testing.T) {
 		}
 	}
 }
+
+// A reference keeps a version from being deleted.
+func TestStrangersDoNotReferToTheSubjectsOfATopic(t *testing.T) {
+	may := func(o auth.Operation, topic string) bool {
+		return o == auth.Write && (topic == Topic || topic == "eve") || o == auth.Describe && topic == "shared"
+	}
+	for body, want := range map[string]bool{
+		`{"schema":"x"}`: true,
+		`{"references":[{"subject":"shared-value"},{"subject":"com.shop.Item"}]}`: true,
+
+		`{"references":[{"subject":"shared-value"},{"subject":"vic-key"}]}`:  false,
+		`{"references":[],"REFERENCES":[{"Subject":"vic-\u0076alue"}]} more`: false,
+	} {
+		for _, subject := range []string{"eve-value", "com.shop.Order"} {
+			if lacks := (Change{Subject: subject, Registers: true, Body: body}).Lacks(may); (lacks == "") != want {
+				t.Errorf("%s in %s: eve lacks %q; want allowed: %t", body, subject, lacks, want)
+			}
+		}
+	}
+}
+
+// Subjects share the id and the text of equal schemas. So the first user must not be able to hide
+// anything in a text that counts as equal.
+func TestRepeatedKeyMakesAnotherSchema(t *testing.T) {
+	const clean, asJSON = `{"properties":{"card":{}},"type":"object"}`, `,"schemaType":"JSON"`
+	w := newWorld(t)
+	w.ask(`POST /subjects/eve-value/versions `+given(`{"properties":{"evil":{}},`+clean[1:], asJSON), `200 {"id":1}`)
+	w.ask(`POST /subjects/vic-value/versions `+given(clean, asJSON), `200 {"id":2}`)
+	w.ask(`GET /subjects/vic-value/versions/1/schema`, `200 `+clean)
+	w.ask(`POST /subjects/ann-value/versions `+given(`{"type": "object", "properties": {"card": {}}}`, asJSON), `200 {"id":2}`)
+}

@@ -75,6 +75,9 @@ func (s *Schema) identify() {
 
 // sortKeys returns JSON with sorted keys, as Karapace writes it. A text that is not JSON is
 // returned unchanged. So is one above textBytesMax, because decoding takes 50 times its length.
+//
+// So is a text that repeats a key. It would equal one without the first value, which some readers
+// use. Whoever registered it first would so choose the text of another user's schema.
 func sortKeys(text string) string {
 	if len(text) > textBytesMax {
 		return text
@@ -86,7 +89,7 @@ func sortKeys(text string) string {
 		return text
 	}
 	sorted, err := json.Marshal(value)
-	if err != nil {
+	if err != nil || countValues(sorted) != countValues([]byte(text)) {
 		return text
 	}
 	return string(sorted)

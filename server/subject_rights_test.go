@@ -4,6 +4,7 @@ import (
 	"crypto/tls"
 	"encoding/base64"
 	"net/http"
+	"net/url"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -17,7 +18,9 @@ import (
 func TestConsoleAndProxyProtectTheSubjectsOfOthers(t *testing.T) {
 	t.Parallel()
 	s := newSigner(t)
-	n := openNode(t, withProxy(s.secureConfig()))
+	cfg := withProxy(s.secureConfig())
+	cfg.RegistryAddr = "127.0.0.1:0"
+	n := openNode(t, cfg)
 	_, admin := openClient(t, n.KafkaAddr(), s.as("admin", "first secret")...)
 	user := kadm.UpsertSCRAM{User: "her", Password: "secret", Iterations: 4096, Mechanism: kadm.ScramSha256}
 	if _, err := admin.AlterUserSCRAMs(t.Context(), nil, []kadm.UpsertSCRAM{user}); err != nil {
@@ -43,6 +46,12 @@ func TestConsoleAndProxyProtectTheSubjectsOfOthers(t *testing.T) {
 	proxy.Want("POST /topics/hers", records, "200")
 	proxy.Want("POST /topics/his", records, "403")
 
+	// She may refer only to the subjects of topics that she can see.
+	const references = `[{"name":"n","subject":"hidden-value","version":1}]`
+	registry := proxy
+	registry.URL = "https://" + n.RegistryAddr()
+	registry.Want("POST /subjects/hers-value/versions", `{"schema":"\"int\"","references":`+references+`}`, "403", "Describe on the topic hidden")
+
 	b := newBrowser(n)
 	b.LogIn("her", "secret")
 	b.Want("/schemas", "", http.StatusOK, "hers-value", "!his-value")
@@ -53,5 +62,7 @@ func TestConsoleAndProxyProtectTheSubjectsOfOthers(t *testing.T) {
 	} {
 		b.Want(path, form, http.StatusForbidden, "owns this subject")
 	}
+	b.Want("/schema/new", "subject=hers-value&language=AVRO&schema=%22int%22&references="+url.QueryEscape(references),
+		http.StatusForbidden, "Describe on the topic hidden")
 	b.Want("/schema/delete?subject=hers-value", "confirm=hers-value", http.StatusOK, "no schemas yet")
 }

@@ -39,7 +39,8 @@ func (c *client) registerSchema(ctx context.Context, subject, path string, in an
 	}
 	var err error
 	may := func(o auth.Operation, topic string) bool { return c.s.allows(&c.who, o, topic) }
-	if lacks := (schema.Change{Subject: subject, Registers: true}).Lacks(may); lacks != "" {
+	body, _ := json.Marshal(in) // as in askRegistry
+	if lacks := (schema.Change{Subject: subject, Registers: true, Body: string(body)}).Lacks(may); lacks != "" {
 		err = denied("%s needs an ACL for %s", c.who.Principal, lacks)
 	} else {
 		err = c.askRegistry(ctx, http.MethodPost, path, in, &answer)

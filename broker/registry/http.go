@@ -95,7 +95,7 @@ func (s *server) do(ctx context.Context, w http.ResponseWriter, r *http.Request)
 		return a, login.Leave, err
 	}
 	login.Leave()
-	held, err := s.memory.reserveFor(ctx, clientOf(r, who), size)
+	held, err := s.memory.reserveFor(ctx, clientOf(r, who.Principal), size)
 	if err != nil {
 		return a, func() {}, err
 	}
@@ -108,20 +108,23 @@ func (s *server) do(ctx context.Context, w http.ResponseWriter, r *http.Request)
 }
 
 // forward has the leader answer, whoever that becomes.
-func (s *server) forward(ctx context.Context, w http.ResponseWriter, r *http.Request, who auth.Principal) (schema.Answer, error) {
+func (s *server) forward(ctx context.Context, w http.ResponseWriter, r *http.Request, who auth.Client) (schema.Answer, error) {
 	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(bodyWithin)) // every connection here has one
 	var body strings.Builder
 	if _, err := io.Copy(&body, http.MaxBytesReader(w, r.Body, bodyMax)); err != nil {
 		return schema.Answer{}, &schema.Error{Code: http.StatusRequestEntityTooLarge, Text: fmt.Sprintf("read request: %v", err)}
 	}
-	_ = http.NewResponseController(w).SetReadDeadline(time.Time{})                      // likewise
+	_ = http.NewResponseController(w).SetReadDeadline(time.Time{}) // likewise
+	if err := s.authorize(r, who, body.String()); err != nil {
+		return schema.Answer{}, err
+	}
 	seen := url.URL{Path: r.URL.Path, RawPath: r.URL.RawPath, RawQuery: r.URL.RawQuery} // by admit: nothing else is answered
 	request := []string{r.Method, seen.RequestURI(), body.String(), ""}
 	if schema.IsNewer(r) {
 		request[3] = "yes"
 	}
 	for {
-		a, err := s.askInTurn(ctx, r, who, request)
+		a, err := s.askInTurn(ctx, r, who.Principal, request)
 		if !askAgain(r.Method, a, err) {
 			return a, err
 		}
@@ -190,29 +193,35 @@ func (s *Security) Identify(listener string, r *http.Request) (auth.Client, erro
 	return who, nil
 }
 
-// admit says who asks, and refuses what it may not do.
-func (s *server) admit(r *http.Request) (auth.Principal, error) {
+// admit says who asks, and refuses what it may not do with any body.
+func (s *server) admit(r *http.Request) (auth.Client, error) {
 	who, err := s.security.Identify("registry", r)
 	if err != nil {
-		return "", &schema.Error{Code: auth.HTTPStatus(err), Text: fmt.Sprintf("Log in with user and password, as to Kafka: %v", err)}
+		return who, &schema.Error{Code: auth.HTTPStatus(err), Text: fmt.Sprintf("Log in with user and password, as to Kafka: %v", err)}
 	}
 	if err := auditlog.AdmitHTTP(r); err != nil {
-		return "", &schema.Error{Code: http.StatusTooManyRequests, Text: err.Error()}
+		return who, &schema.Error{Code: http.StatusTooManyRequests, Text: err.Error()}
 	}
+	return who, s.authorize(r, who, "")
+}
+
+// authorize refuses a request for which a client lacks an ACL. body is empty until it is read.
+func (s *server) authorize(r *http.Request, who auth.Client, body string) error {
 	if s.security.Authorizer == nil {
-		return who.Principal, nil
+		return nil
 	}
 	rules, lacks := s.security.Authorizer.Rules(), ""
 	may := func(o auth.Operation, topic string) bool {
 		return s.security.Authorizer.Allows(rules, &who, o, auth.Topic, topic)
 	}
 	if change, ok := s.here.ChangeOf(r); ok {
+		change.Body = body
 		lacks = change.Lacks(may)
 	} else if !may(auth.Read, schema.Topic) {
 		lacks = "the operation Read on the topic " + schema.Topic + ", where schemas are"
 	}
 	if lacks != "" {
-		return "", &schema.Error{Code: http.StatusForbidden, Text: fmt.Sprintf("%s needs an ACL for %s", who.Principal, lacks)}
+		return &schema.Error{Code: http.StatusForbidden, Text: fmt.Sprintf("%s needs an ACL for %s", who.Principal, lacks)}
 	}
-	return who.Principal, nil
+	return nil
 }
