@@ -1,8 +1,12 @@
 package schema
 
 import (
+	"cmp"
 	"encoding/json"
+	"fmt"
 	"testing"
+
+	"tidewater/schema/language"
 )
 
 // A schema has the GUID that Confluent's registry gives it, which was taken from there.
@@ -57,6 +61,20 @@ func TestDifferentSchemasDoNotShareAGUID(t *testing.T) {
 		if c.want == refused {
 			w.ask(`PUT /mode/second {"mode":"IMPORT"}`, `200 …`)
 			w.ask(`POST /subjects/second/versions {"id":9,`+c.second[1:], refused)
+		}
+	}
+}
+
+func TestAnIDKeepsItsTextAndGUID(t *testing.T) {
+	r := newWorld(t).api
+	var first *Version
+	for i, text := range []string{`{"title":"a","type":"string"}`, `{"type":"string","title":"\u0061"}`} {
+		v, err := r.Register(t.Context(), fmt.Sprint("s", i), &Registration{Schema: Schema{Language: language.JSON, Text: text}}, false)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if first = cmp.Or(first, v); v.ID != first.ID || v.Text != first.Text || v.guid != first.guid {
+			t.Errorf("%s is stored as %+v, want %+v", text, v, first)
 		}
 	}
 }

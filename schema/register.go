@@ -483,9 +483,13 @@ func (r *Registry) place(name string, given *Registration, one *parsedSchema) (*
 		return nil, fault(codeNotPermitted, "Id %d or version %d is above the maximum of %d: "+
 			"delete the schemas that were imported with such large numbers, or import them with smaller ones", v.ID, v.Version, idMax)
 	}
-	if r.state.byID[v.ID] == nil {
+	known := r.state.byID[v.ID]
+	if known == nil {
 		return v, r.state.checkGUID(&v.Schema)
 	}
+	// The record repeats the known text. Another spelling would take its place once the first version
+	// is deleted and compacted, with a size and a GUID that nothing has checked.
+	v.Schema = *known
 	return v, nil
 }
 
