@@ -131,8 +131,9 @@ func TestDeletedTopicKeepsTable(t *testing.T) {
 	if len(kept) != 1 || kept[0].Name != "kept" || kept[0].Namespace != "topics" {
 		t.Fatalf("kept tables: %+v", kept)
 	}
-	if err := c.ForgetKeptTable(ctx, kept[0].Topic); err != nil || len(c.View().KeptTables()) != 0 {
-		t.Errorf("forget kept table: %v", err)
+	// Otherwise, deleted topics would fill the metadata for ever.
+	if err := c.ForgetDeletions(ctx, []record.TopicID{kept[0].Topic}); err != nil || len(c.View().KeptTables()) != 0 {
+		t.Errorf("after the cleanup, the kept tables are %+v: %v", c.View().KeptTables(), err)
 	}
 }
 

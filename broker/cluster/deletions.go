@@ -48,8 +48,8 @@ type Deletion struct {
 	Namespace string `cbor:"8,keyasint,omitempty"`
 }
 
-// KeptTable is a table whose topic was deleted. It is listed so that a new
-// topic of the same name does not write into it unknowingly.
+// KeptTable is a table whose topic was deleted. It is forgotten with its Deletion. Only the frozen
+// format needs it: a table itself names the id of its topic.
 type KeptTable struct {
 	Topic     record.TopicID `cbor:"1,keyasint"`
 	Name      string         `cbor:"2,keyasint,omitempty"` // the topic's name

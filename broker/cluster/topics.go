@@ -143,14 +143,17 @@ func asCommand[T Command](cmd T, err error) (Command, error) {
 	return cmd, nil
 }
 
-// ForgetDeletions removes deletions whose cleanup is complete.
+// ForgetDeletions removes deletions whose cleanup is complete, and their KeptTables.
 func (c *Controller) ForgetDeletions(ctx context.Context, topics []record.TopicID) error {
+	// The deletions go last, so that the cleanup is repeated after a failure.
+	for _, id := range topics {
+		if c.View().keptTables[id] == nil {
+			continue
+		}
+		if _, err := c.do(ctx, &ForgetKeptTable{Topic: id}); err != nil {
+			return err
+		}
+	}
 	_, err := c.do(ctx, &ForgetDeletions{Topics: topics})
-	return err
-}
-
-// ForgetKeptTable removes a table from the KeptTables.
-func (c *Controller) ForgetKeptTable(ctx context.Context, topic record.TopicID) error {
-	_, err := c.do(ctx, &ForgetKeptTable{Topic: topic})
 	return err
 }
