@@ -94,7 +94,7 @@ func addEncoded(n int64, v reflect.Value) int64 {
 	return n
 }
 
-// escapedBytes returns the length of a text after json.Marshal has escaped its ASCII characters.
+// escapedBytes returns the length of a text after json.Marshal has escaped its characters.
 // asString is false for a text that is JSON already.
 func escapedBytes[T string | []byte](text T, asString bool) int64 {
 	n := int64(len(text))
@@ -104,6 +104,8 @@ func escapedBytes[T string | []byte](text T, asString bool) int64 {
 			n++
 		case c < ' ' || c == '<' || c == '>' || c == '&':
 			n += int64(len(`\u0000`)) - 1
+		case c == 0xE2 && i+2 < len(text) && text[i+1] == 0x80 && text[i+2]&^1 == 0xA8: // U+2028 and U+2029
+			n += int64(len(`\u2028`) - len("\u2028"))
 		}
 	}
 	return n

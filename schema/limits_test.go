@@ -91,6 +91,19 @@ func TestOneUserCannotFillTheRegistry(t *testing.T) {
 	}
 }
 
+// The list takes no larger part of an answer than its subjects take of the largest registry.
+func TestSubjectsOfAFullRegistryFitIntoAnAnswer(t *testing.T) {
+	for _, filler := range []string{"s", "<", `"`, "\u2028"} {
+		s, names := newState(2*totalBytesMax), []string{}
+		for i := range 10 {
+			names = append(names, s.subject(fmt.Sprint(i, strings.Repeat(filler, (nameBytesMax-1)/len(filler)))).name)
+		}
+		if list := Tell(names, nil).Body; int64(len(list))*totalBytesMax > s.bytes*AnswerBytesMax {
+			t.Errorf("%q: subjects that count %d bytes have a list of %d", filler, s.bytes, len(list))
+		}
+	}
+}
+
 // A ration counts the size of a schema before it is stored.
 func TestStoringDoesNotEnlargeASchema(t *testing.T) {
 	annotation := json.RawMessage(`{"a": "<>&` + "\u2028\xff" + `"}`)

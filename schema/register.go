@@ -350,7 +350,7 @@ func (s *state) takeRoom(ctx context.Context, name string, v *Version) error {
 	}
 	who, growth := fair.ClientOf(ctx), fair.Growth{Used: s.bytes, Limit: s.bytesLimit()}
 	if name != "" && s.subjects[name] == nil {
-		growth.More += int64(len(name)) + entryBytes
+		growth.More += subjectBytes(name)
 	}
 	if v != nil {
 		if growth.More += entryBytes; s.byID[v.ID] == nil {

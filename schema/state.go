@@ -36,6 +36,12 @@ type state struct {
 // entryBytes is about the memory for a version or subject, in addition to its text.
 const entryBytes = 500
 
+// subjectBytes is what a subject counts. Its name counts several times, so that the list of all
+// subjects of a full registry fits into an answer.
+func subjectBytes(name string) int64 {
+	return entryBytes + totalBytesMax/AnswerBytesMax*escapedBytes(name, true)
+}
+
 // idMax is the largest id that fits into a record.
 const idMax = math.MaxInt32
 
@@ -195,7 +201,7 @@ func (s *state) admitGrowth() error {
 func (s *state) forget(name string) {
 	if of := s.subjects[name]; of != nil && len(of.versions) == 0 && of.subjectSettings == (subjectSettings{}) {
 		delete(s.subjects, name)
-		s.bytes -= int64(len(name)) + entryBytes
+		s.bytes -= subjectBytes(name)
 	}
 }
 
@@ -231,7 +237,7 @@ func (s *state) properties(name string) *subjectSettings {
 func (s *state) subject(name string) *subject {
 	if s.subjects[name] == nil {
 		s.subjects[name] = &subject{name: name}
-		s.bytes += int64(len(name)) + entryBytes
+		s.bytes += subjectBytes(name)
 	}
 	return s.subjects[name]
 }
