@@ -80,6 +80,39 @@ func TestChangesThatRaceLeaveTheEndOfEachLimit(t *testing.T) {
 	}
 }
 
+func TestAddedPartitionsThatRaceStayBeforeTheLastPart(t *testing.T) {
+	s := stateOf(emptyView())
+	s.v.brokers[0] = &Broker{}
+	for _, id := range []byte{1, 2} {
+		s.putTopic(record.TopicID{id}, &Topic{ID: record.TopicID{id}, Name: fmt.Sprint(id)})
+	}
+	p := planner{cfg: &Config{UserReplicasMax: 4096}, v: s.View(), by: requester{user: true, reserved: true, client: fair.Client{User: "eve"}}}
+	for i, want := range []error{nil, ErrConflict} {
+		cmd := &CreatePartitions{Topic: record.TopicID{byte(i + 1)}, Assignment: slices.Repeat([][]int32{{0}}, 2048), ReplicasMax: p.replicasMax()}
+		p.growths(cmd, fair.Growth{})
+		if _, err := cmd.apply(s); !errors.Is(err, want) {
+			t.Errorf("change %d: got %v, want %v", i, err, want)
+		}
+	}
+}
+
+// The other brokers may each accept a change of the same size at this moment.
+func TestLargeMetadataNeedRoomForEachBroker(t *testing.T) {
+	for _, brokers := range [][]int32{{1}, {1, 2, 3}} {
+		c, _, _ := cluster(t, brokers...)
+		spec := TopicSpec{Name: "t", Partitions: 1000, ReplicationFactor: 1}
+		cmd, err := c.plan().createTopic(spec)
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.roomBytes = 5 * c.View().grows(cmd) / 2
+		_, err = c.CreateTopic(WithClient(ForUser(t.Context(), true), fair.Client{User: "eve"}), spec, true)
+		if alone := len(brokers) == 1; alone && err != nil || !alone && !errors.Is(err, ErrPolicy) {
+			t.Errorf("%d brokers: %v", len(brokers), err)
+		}
+	}
+}
+
 func TestTopicKeepsItsCreator(t *testing.T) {
 	c, _, _ := cluster(t, 1)
 	eve := WithClient(ForUser(t.Context(), true), fair.Client{User: "User:eve"})
