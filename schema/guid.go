@@ -62,7 +62,7 @@ func (s *state) checkGUID(one *Schema) error {
 		if other.guid != one.guid {
 			continue
 		}
-		// This check has made all schemas with that GUID equal, so one comparison is enough.
+		// All registered schemas with that GUID have passed this check, so one comparison is enough.
 		if other.meaning() == one.meaning() {
 			return nil
 		}
@@ -181,7 +181,7 @@ func addJSON[T interface{ addTo(h partsHash) }](h partsHash, text json.RawMessag
 		h.add(string(text))
 		return
 	}
-	h.add("") // no text stands in for the values
+	h.add("") // an empty text distinguishes this case from the one above
 	value.addTo(h)
 }
 

@@ -15,7 +15,7 @@ import (
 type Change struct {
 	Subject   string // empty if the change can affect all subjects
 	Registers bool   // it adds a version; all other changes delete something or alter settings
-	// Body is that of a request that Registers. Its references can need further rights.
+	// Body is the request's JSON. The references in a registration can need further rights.
 	Body string
 }
 

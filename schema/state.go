@@ -26,7 +26,7 @@ type state struct {
 	newestID int
 	bytes    int64 // approximate memory use
 	bytesMax int64 // of this broker
-	// lastPart rations the end of bytesLimit. A new leader begins it again.
+	// lastPart rations the end of bytesLimit. A new leader starts with unused rations.
 	lastPart fair.LastPart
 	// incomplete is set if a record did not fit into bytesMax. It is the error for all requests whose
 	// answer could depend on that record.
@@ -82,8 +82,8 @@ func (s *Schema) identify() {
 // sortKeys returns JSON with sorted keys, as Karapace writes it. A text that is not JSON is
 // returned unchanged. So is one above textBytesMax, because decoding takes 50 times its length.
 //
-// So is a text that repeats a key. It would equal one without the first value, which some readers
-// use. Whoever registered it first would so choose the text of another user's schema.
+// So is a text that repeats a key. Sorting drops the first value, which some readers use. The text
+// would then share its id with another user's schema that lacks this value.
 func sortKeys(text string) string {
 	if len(text) > textBytesMax {
 		return text
@@ -95,7 +95,7 @@ func sortKeys(text string) string {
 		return text
 	}
 	sorted, err := json.Marshal(value)
-	if err != nil || countValues(sorted) != countValues([]byte(text)) {
+	if err != nil || countValues(sorted) != countValues([]byte(text)) { // a repeated key is gone
 		return text
 	}
 	return string(sorted)

@@ -40,7 +40,7 @@ func (a requester) rationed() bool { return a.reserved && a.client != (fair.Clie
 // plannersMax limits planners. With more, a large cluster would refuse ordinary changes.
 const plannersMax = 16
 
-// planners returns for how many brokers that plan at the same time the rations must allow.
+// planners returns how many brokers can plan a change at the same time, up to plannersMax.
 func (v *View) planners() int64 { return int64(min(max(len(v.brokers), 1), plannersMax)) }
 
 // confineReplicas reports whether the new replicas of a command stay before the last part of their

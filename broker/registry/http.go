@@ -193,7 +193,7 @@ func (s *Security) Identify(listener string, r *http.Request) (auth.Client, erro
 	return who, nil
 }
 
-// admit says who asks, and refuses what it may not do with any body.
+// admit identifies the client, and checks the ACLs that do not depend on the body.
 func (s *server) admit(r *http.Request) (auth.Client, error) {
 	who, err := s.security.Identify("registry", r)
 	if err != nil {
