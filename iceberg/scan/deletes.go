@@ -18,12 +18,14 @@ import (
 type deleteFilter struct {
 	positions *dv.RoaringPositionBitmap
 	values    []*deletedValues
+	compared  int // the ids in values
 }
 
 // deletedValues holds the rows of all equality deletes that compare the same fields.
 type deletedValues struct {
-	ids  []int // sorted
-	keys map[string]struct{}
+	ids    []int             // sorted
+	fields []ice.NestedField // from keyFields
+	keys   map[string]struct{}
 }
 
 // deletes reads the delete files of a part.
@@ -76,14 +78,18 @@ func (r *partReader) readPositions(ctx context.Context, f *entry, p *Part, d *de
 // readValues adds the rows of an equality delete file.
 func (r *partReader) readValues(ctx context.Context, f *entry, d *deleteFilter) error {
 	ids := slices.Compact(slices.Sorted(slices.Values(f.EqualityFieldIDs())))
-	fields, err := r.t.keyFields(ids)
-	if err != nil {
-		return err
-	}
 	at := slices.IndexFunc(d.values, func(v *deletedValues) bool { return slices.Equal(v.ids, ids) })
 	if at < 0 {
-		at, d.values = len(d.values), append(d.values, &deletedValues{ids: ids, keys: map[string]struct{}{}})
+		if d.compared += len(ids); d.compared > comparedMax {
+			return errCompared
+		}
+		fields, err := r.t.keyFields(ids)
+		if err != nil {
+			return err
+		}
+		at, d.values = len(d.values), append(d.values, &deletedValues{ids: ids, fields: fields, keys: map[string]struct{}{}})
 	}
+	fields := d.values[at].fields
 	return r.project(ctx, f, [][]ice.NestedField{fields}, ids, func(b []arrow.RecordBatch) error {
 		eachKey(b[0], fields, ids, func(_ int, key []byte) { d.values[at].keys[string(key)] = struct{}{} })
 		return nil
@@ -107,26 +113,51 @@ func (d *deleteFilter) in(b arrow.RecordBatch, fields []ice.NestedField, positio
 	return gone
 }
 
+// comparedMax limits the fields that the equality deletes of one data file compare. A field counts
+// once for each set of fields that has it, because each set needs a pass over the rows. That work
+// cannot be cancelled inside a batch.
+const comparedMax = 4096
+
+var errCompared = fmt.Errorf("%w: the equality deletes of one data file compare over %d columns together: rewrite the data file with an engine",
+	tablefile.ErrRefused, comparedMax)
+
 // keyFields returns columns that have the fields with the ids, and no others. A delete still
 // applies after its field was dropped, so each field has the type of the last schema that had it.
 func (t *Table) keyFields(ids []int) (fields []ice.NestedField, _ error) {
-	if len(ids) == 0 {
+	switch {
+	case len(ids) == 0:
 		return nil, fmt.Errorf("%w: its manifest lists no columns to compare", tablefile.ErrRefused)
+	case len(ids) > comparedMax:
+		return nil, errCompared
 	}
-	schemas := append(t.Metadata.Schemas(), t.Metadata.CurrentSchema())
-	for _, id := range ids {
-		for i := len(schemas) - 1; i >= 0 && pathTo(fields, id) == nil; i-- {
-			columns := schemas[i].Fields()
-			if path := pathTo(columns, id); path != nil {
-				fields = withPath(fields, columns, path)
-			}
+	missing := setOf(ids)
+	addFrom := func(sc *ice.Schema) {
+		columns := sc.Fields()
+		takePaths(columns, missing, nil, func(_ int, path []int) { fields = withPath(fields, columns, path) })
+	}
+	// A user chooses both the ids and the schemas, so each schema gets only one pass.
+	if addFrom(t.Metadata.CurrentSchema()); len(missing) > 0 {
+		for _, sc := range slices.Backward(t.Metadata.Schemas()) {
+			addFrom(sc)
 		}
-		if pathTo(fields, id) == nil {
+	}
+	// A field that was found is still missing if its id is that of a struct in another schema.
+	paths := pathsTo(fields, ids)
+	for _, id := range ids {
+		if paths[id] == nil {
 			return nil, fmt.Errorf("%w: it compares the field with id %d, which is no primitive field of the table outside lists and maps",
 				tablefile.ErrRefused, id)
 		}
 	}
 	return fields, nil
+}
+
+func setOf(ids []int) map[int]bool {
+	set := make(map[int]bool, len(ids))
+	for _, id := range ids {
+		set[id] = true
+	}
+	return set
 }
 
 // withPath adds the field at a path of columns to fields, with the structs around it.
@@ -148,28 +179,35 @@ func withPath(fields, columns []ice.NestedField, path []int) []ice.NestedField {
 	return fields
 }
 
-// pathTo returns the indexes that lead through structs to the primitive field with an id, or nil.
-func pathTo(fields []ice.NestedField, id int) []int {
+// pathsTo returns the indexes that lead through structs to the primitive fields with the ids.
+func pathsTo(fields []ice.NestedField, ids []int) map[int][]int {
+	paths := make(map[int][]int, len(ids))
+	takePaths(fields, setOf(ids), nil, func(id int, path []int) { paths[id] = slices.Clone(path) })
+	return paths
+}
+
+// takePaths calls fn for each primitive field outside lists and maps whose id is missing, and
+// removes that id. above leads to fields. A path is valid during the call only.
+func takePaths(fields []ice.NestedField, missing map[int]bool, above []int, fn func(id int, path []int)) {
+	path := append(above, 0)
 	for i, f := range fields {
-		if _, primitive := f.Type.(ice.PrimitiveType); primitive && f.ID == id {
-			return []int{i}
-		}
-		if inner, ok := f.Type.(*ice.StructType); ok {
-			if path := pathTo(inner.FieldList, id); path != nil {
-				return append([]int{i}, path...)
-			}
+		path[len(above)] = i
+		if _, primitive := f.Type.(ice.PrimitiveType); primitive && missing[f.ID] {
+			delete(missing, f.ID)
+			fn(f.ID, path)
+		} else if inner, ok := f.Type.(*ice.StructType); ok {
+			takePaths(inner.FieldList, missing, path, fn)
 		}
 	}
-	return nil
 }
 
 // eachKey calls fn with a key for each row of a batch. Two keys are equal if the fields with the
 // ids are. The key is valid during the call only.
 func eachKey(b arrow.RecordBatch, fields []ice.NestedField, ids []int, fn func(row int, key []byte)) {
 	// Each chain has the structs around a field, and then the field.
-	chains := make([][]arrow.Array, len(ids))
+	chains, paths := make([][]arrow.Array, len(ids)), pathsTo(fields, ids)
 	for i, id := range ids {
-		path := pathTo(fields, id)
+		path := paths[id]
 		chains[i] = []arrow.Array{b.Column(path[0])}
 		for level, at := range path[1:] {
 			chains[i] = append(chains[i], chains[i][level].(*array.Struct).Field(at))

@@ -2,6 +2,7 @@ package scan_test
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -21,6 +22,7 @@ import (
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/scan"
 	"tidewater/internal/objstore"
+	"tidewater/internal/tablefile"
 )
 
 // engineTable is a table whose files and schemas a test writes by hand, as any engine may.
@@ -274,5 +276,53 @@ func TestEqualityDeletesFollowTheSpecification(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) { run(newEngineTable(t)) })
+	}
+}
+
+// readError returns the error of reading the table's first data file.
+func (e *engineTable) readError() error {
+	table := e.open()
+	parts, err := table.Parts(e.t.Context())
+	e.must(err)
+	return table.ReadPart(e.t.Context(), parts[0], nil, func(arrow.RecordBatch) error { return nil })
+}
+
+// manyColumns returns n columns and their ids, which begin at 100.
+func manyColumns(n int) (fields []ice.NestedField, ids []int) {
+	for id := 100; id < 100+n; id++ {
+		fields, ids = append(fields, field(id, fmt.Sprint("c", id), integer)), append(ids, id)
+	}
+	return fields, ids
+}
+
+// The search for compared columns must pass over each schema once, and not once for each column.
+// Each pass copies the schema, so allocations show the number of passes.
+func TestEqualityDeleteOfDroppedColumnsReadsEachSchemaOnce(t *testing.T) {
+	e := newEngineTable(t)
+	fields, ids := manyColumns(500)
+	e.setColumns(fields...)
+	e.insert(`"c100": 1`, `"c100": 2`)
+	e.deleteEqual(`[{"c100": 1}]`, ids, fields...)
+	before := testing.AllocsPerRun(1, func() { e.wantOffsets(1) })
+	for id := 1000; id < 1050; id++ {
+		e.setColumns(structOf(2*id, "s", field(2*id+1, "f", text)))
+	}
+	if after := testing.AllocsPerRun(1, func() { e.wantOffsets(1) }); after > before+50_000 {
+		t.Errorf("50 small schemas raised the allocations from %.0f to %.0f", before, after)
+	}
+}
+
+func TestEqualityDeletesCompareALimitedNumberOfColumns(t *testing.T) {
+	e := newEngineTable(t)
+	fields, ids := manyColumns(1100)
+	e.setColumns(fields...)
+	e.insert(`"c100": 1`)
+	for _, skipped := range []int{0, 1, 2, 2} { // a repeated set counts once
+		e.deleteEqual(`[{}]`, ids[:len(ids)-skipped], fields...)
+	}
+	e.must(e.readError())
+	e.deleteEqual(`[{}]`, ids[3:], fields...)
+	if err := e.readError(); !errors.Is(err, tablefile.ErrRefused) || !strings.Contains(err.Error(), "over 4096 columns") {
+		t.Errorf("got %v", err)
 	}
 }
