@@ -253,10 +253,15 @@ func Copied(ctx context.Context, t *snapshot.Table, snapshots []*icetable.Snapsh
 	if e := openEdit(t.Meta); e.Snapshot == nil {
 		most = e
 	}
+	// The broker has compared each snapshot on which it has built.
+	isTrusted, builtOn := trustedIn(t), map[int64]bool{}
+	for _, child := range t.Meta.Snapshots() {
+		if child.ParentSnapshotID != nil && !byEngine(&child, false) {
+			builtOn[*child.ParentSnapshotID] = true
+		}
+	}
 	for _, s := range snapshots {
-		if trusted(t, s) || slices.ContainsFunc(t.Meta.Snapshots(), func(child icetable.Snapshot) bool {
-			return child.ParentSnapshotID != nil && *child.ParentSnapshotID == s.SnapshotID && !byEngine(&child, false)
-		}) {
+		if isTrusted(s) || builtOn[s.SnapshotID] {
 			continue
 		}
 		if e, err := compare(ctx, t, s); err != nil {

@@ -39,9 +39,9 @@ func shapeUpdates(like icetable.Metadata) (updates []icetable.Update) {
 	}
 	updates = append(updates, icetable.NewSetCurrentSchemaUpdate(-1))
 	// The last one becomes the default.
-	usable := 0
+	usable, current := 0, like.CurrentSchema()
 	for _, spec := range append(like.PartitionSpecs(), like.PartitionSpec()) {
-		if translate.CheckSpec(spec, like.CurrentSchema()) == nil {
+		if translate.CheckSpec(spec, current) == nil {
 			updates, usable = append(updates, icetable.NewAddPartitionSpecUpdate(&spec, false)), usable+1
 		}
 	}

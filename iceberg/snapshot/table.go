@@ -291,8 +291,12 @@ func (t *Table) ChooseSpec(ctx context.Context) error {
 	specs := slices.Clone(t.Meta.PartitionSpecs())
 	slices.SortFunc(specs, func(a, b ice.PartitionSpec) int { return cmp.Compare(b.ID(), a.ID()) })
 	var why error
+	current := t.Meta.CurrentSchema()
 	for _, spec := range append([]ice.PartitionSpec{t.Meta.PartitionSpec()}, specs...) {
-		err := translate.CheckSpec(spec, t.Meta.CurrentSchema())
+		if ctx.Err() != nil { // each check passes over all columns
+			return ctx.Err()
+		}
+		err := translate.CheckSpec(spec, current)
 		if err != nil {
 			why = cmp.Or(why, err)
 			continue

@@ -32,11 +32,11 @@ func (v *verifier) inside(ctx context.Context, t *scan.Table, f *dataFile) (righ
 
 // columns implements inside for an open file.
 func (v *verifier) columns(t *scan.Table, f *dataFile, r *file.Reader) (bool, error) {
-	columns := r.MetaData().Schema
+	columns, current := r.MetaData().Schema, t.Metadata.CurrentSchema()
 	right := true
 	for i := range columns.NumColumns() {
 		c := columns.Column(i)
-		field, ok := t.Metadata.CurrentSchema().FindFieldByID(int(c.SchemaNode().FieldID()))
+		field, ok := current.FindFieldByID(int(c.SchemaNode().FieldID()))
 		if ok && !sameValues(field.Type, c.LogicalType()) {
 			v.ofFile(Mistyped, f, fmt.Sprintf("stores column %s as %s, but its type in the table is %s", c.Path(), c.LogicalType(), field.Type))
 			right = false

@@ -124,6 +124,8 @@ type verifier struct {
 	cfg    *Config
 	rows   *rowHasher
 	others otherColumns
+	// These schemas of the table are kept, because its metadata return a new copy for each call.
+	firstSchema, currentSchema *ice.Schema
 	// earlier is commit.EarlierSettings.
 	earlier func(partition int32, offset record.Offset) bool
 	keys    *keyCheck // nil unless the table has one row per key
@@ -139,6 +141,7 @@ type verifier struct {
 func newVerifier(cfg Config) *verifier {
 	cfg.KeysMax = cmp.Or(cfg.KeysMax, keysMaxDefault)
 	return &verifier{cfg: &cfg, others: otherColumns{cfg: &cfg}, parts: map[int32]*partitionCheck{}, files: map[string]*dataFile{},
+		firstSchema: cfg.Table.Metadata.Schemas()[0], currentSchema: cfg.Table.Metadata.CurrentSchema(),
 		earlier: commit.EarlierSettings(cfg.Table.Metadata, cfg.Mode),
 		named:   map[Kind]int{}, report: &Report{Table: cfg.Table.Ident.String(), otherUnchecked: cfg.Upsert != nil}}
 }

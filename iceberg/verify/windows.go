@@ -272,7 +272,7 @@ func (v *verifier) isWidened(name string) bool {
 
 // hasParts reports whether a column has several fields of values.
 func (v *verifier) hasParts(name string) bool {
-	column, _ := v.cfg.Table.Metadata.CurrentSchema().FindFieldByName(name)
+	column, _ := v.currentSchema.FindFieldByName(name)
 	_, nested := column.Type.(ice.NestedType)
 	return nested && name != columns.ColumnHeaders || name == columns.ColumnOverflow
 }
@@ -292,9 +292,8 @@ func (v *verifier) beforeSettings(r row) bool {
 	if r.tableKind != inTable || !v.rows.inferred {
 		return false
 	}
-	first := v.cfg.Table.Metadata.Schemas()[0]
 	return slices.ContainsFunc(v.rows.table.Required(), func(id int) bool {
-		_, original := first.FindFieldByID(id)
+		_, original := v.firstSchema.FindFieldByID(id)
 		_, counted := r.file.ValueCounts()[id]
 		return !original && !counted
 	})
@@ -302,21 +301,20 @@ func (v *verifier) beforeSettings(r row) bool {
 
 // isLate reports whether a column of the table was added after its creation.
 func (v *verifier) isLate(name string) bool {
-	first := v.cfg.Table.Metadata.Schemas()[0]
-	_, there := first.FindFieldByName(name)
+	_, there := v.firstSchema.FindFieldByName(name)
 	return !there
 }
 
 // hasLateParts reports whether nested fields were added to a column after the row's file was
 // written. Such fields read as null, and the file's manifest has no value count for them.
 func (v *verifier) hasLateParts(r row, name string) bool {
-	column, _ := v.cfg.Table.Metadata.CurrentSchema().FindFieldByName(name)
+	column, _ := v.currentSchema.FindFieldByName(name)
 	parts, err := ice.IndexByID(ice.NewSchema(0, column))
 	if err != nil {
 		return false
 	}
 	for id, part := range parts {
-		_, first := v.cfg.Table.Metadata.Schemas()[0].FindFieldByID(id)
+		_, first := v.firstSchema.FindFieldByID(id)
 		_, counted := r.file.ValueCounts()[id]
 		if _, leaf := part.Type.(ice.PrimitiveType); leaf && !first && !counted {
 			return true
