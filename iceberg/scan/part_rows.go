@@ -21,6 +21,7 @@ import (
 	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/internal/guard"
+	"tidewater/internal/limit/turns"
 	"tidewater/internal/tablefile"
 )
 
@@ -39,9 +40,15 @@ func refusePanic(fn func() error) error {
 // ReadPart calls fn with all rows of a part that are not deleted, in the named columns (none is
 // all). A batch is valid during the call only.
 func (t *Table) ReadPart(ctx context.Context, p *Part, columns []string, fn func(b arrow.RecordBatch) error) error {
-	fields := slices.DeleteFunc(t.Metadata.CurrentSchema().Fields(), func(f ice.NestedField) bool {
+	// A wide schema takes time to copy, also for a tiny file. Only its wanted part stays in memory.
+	job := turns.JobOf(ctx)
+	defer job.Idle()
+	if err := job.Compute(ctx); err != nil {
+		return err
+	}
+	fields := slices.Clone(slices.DeleteFunc(t.Metadata.CurrentSchema().Fields(), func(f ice.NestedField) bool {
 		return len(columns) > 0 && !slices.Contains(columns, f.Name)
-	})
+	}))
 	return t.inBatches(p.FilePath(), fn, func(batchRows int, fn func(arrow.RecordBatch) error) error {
 		return refusePanic(func() error { return t.readPart(ctx, p, fields, batchRows, fn) })
 	})
