@@ -16,7 +16,7 @@ import (
 	"tidewater/internal/observe/loglimit"
 )
 
-// connections has the open connections of a server, and limits them by address and user. On
+// connections has the open connections of a server, and limits them by user or address. On
 // listeners that require a login, connections have a small limit of their own until they have
 // logged in. When that is reached, each new connection closes another one (surplusLogin).
 type connections struct {
@@ -214,7 +214,7 @@ func (c *conn) identify() error {
 	}
 	if !c.connShare.TryTake(1) {
 		c.s.counters.refused.Add(1)
-		return fmt.Errorf("%w of %s or from its address: the broker serves %d in all (max.connections), and fewer while its memory is exhausted",
+		return fmt.Errorf("%w of %s: the broker serves %d in all (max.connections), and fewer while its memory is exhausted",
 			errNoPlace, c.who.Principal, c.s.cfg.ConnectionsMax)
 	}
 	c.loginEnd.Stop() // if it is too late, the socket is closed

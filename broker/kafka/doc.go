@@ -48,7 +48,7 @@
 // Config limits: connections (connections.go), requests that are read ahead, the size of a request,
 // the memory of all requests and of all answers, fetch sessions and their partitions, and the time
 // that a client may take to send a request, to read an answer, or to be idle. Connections and
-// memory are divided by connection, address and user (memory.go, internal/limit/fair), so that one
+// memory are divided by user, or else by address (memory.go, internal/limit/fair), so that one
 // client cannot take them from the others. Before the login, one request is read at a time. If an
 // address sends something other than Kafka requests, the log names it once.
 //

@@ -10,8 +10,8 @@ import (
 )
 
 // limits are shared by all connections of a server. Most of them limit memory. Each is divided by
-// connection, address and user (fair.Limit): if a client uses much, its next requests wait, and the
-// others are served.
+// connection, and by user or address (fair.Limit): if a client uses much, its next requests wait,
+// and the others are served.
 //
 // A request waits before it is read, never in the middle: two half-read requests could wait for
 // each other. So the requests together can exceed their limit. At overloadFactor times the limit,

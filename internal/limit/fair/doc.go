@@ -4,12 +4,11 @@
 //
 // Five rules do this:
 //
-//   - Headroom. An address or a user gets more only while it holds at most seven times what is free
-//     (moreFactor). One greedy client stops at seven eighths, and each further one leaves an eighth
-//     of the rest. This is the dynamic threshold of shared packet buffers (Choudhury and Hahne,
-//     1998). A connection that holds nothing may go further (firstFactor), and a user that holds
-//     nothing even further (newFactor), so each gets a first part even if others of its address or
-//     user are greedy.
+//   - Headroom. A user, or an address without a user, gets more only while it holds at most seven
+//     times what is free (moreFactor). One greedy client stops at seven eighths, and each further
+//     one leaves an eighth of the rest. This is the dynamic threshold of shared packet buffers
+//     (Choudhury and Hahne, 1998). A connection that holds nothing may go further (firstFactor), so
+//     it gets a first part even if others of its owner are greedy.
 //   - Turns. Those that wait are served by start-time fair queueing: a client with a thousand
 //     requests in the queue has one turn, then the next client has one. A newcomer waits for one
 //     turn of each other client at most.

@@ -1,7 +1,6 @@
 package fair
 
 import (
-	"cmp"
 	"container/heap"
 	"context"
 	"math"
@@ -13,13 +12,10 @@ import (
 )
 
 const (
-	// moreFactor and firstFactor say how many times the free amount an address or a user may hold and
-	// still get more: the first for a connection that holds something, the second for one that holds
-	// nothing. For a user that holds nothing, newFactor is how many times the free amount the other
-	// users at the same address may hold.
+	// moreFactor and firstFactor say how many times the free amount an owner may hold and still get
+	// more: the first for a connection that holds something, the second for one that holds nothing.
 	moreFactor  = 7
 	firstFactor = 31
-	newFactor   = 127
 	// A client that holds less than one part in modestShare of the limit may pass the soft limit.
 	modestShare = 32
 	// The overdraft is one part in overdraftShare of the limit. It serves an owner up to one part in
@@ -69,8 +65,8 @@ type Limit struct {
 	used      int64
 	overdrawn int64 // the part of used that came from the overdraft
 	softMax   int64
-	parties   map[Owner]*account
-	owners    int // those that hold something; see Share.owner
+	accounts  map[Owner]*account
+	owners    int // those that hold something
 	waiting   queue
 	turn      int64 // the tag of the newest waiter that was served
 }
@@ -88,7 +84,8 @@ type Owner struct {
 	user    string
 }
 
-// Owner returns the user, or the address if the user is unknown.
+// Owner returns the user, or the address if the user is unknown. So further addresses gain a user
+// nothing, and users behind one proxy do not count for each other.
 func (c Client) Owner() Owner {
 	if c.User == "" {
 		return Owner{address: clientnet.Of(c.Address)}
@@ -96,11 +93,10 @@ func (c Client) Owner() Owner {
 	return Owner{user: c.User}
 }
 
-// account is what one party holds.
+// account is what one owner holds.
 type account struct {
 	used    int64
-	shares  int   // all of the party
-	owned   int64 // what the shares hold whose owner it is
+	shares  int
 	holding int   // how many of these hold something
 	last    int64 // the tag of its newest waiter
 }
@@ -109,15 +105,14 @@ type account struct {
 type Share struct {
 	limit     *Limit
 	client    Client
-	address   *account
-	user      *account // nil while the user is unknown
+	owner     *account
 	used      int64
 	overdrawn int64 // the part of used that came from the overdraft
 }
 
 // New returns a limit.
 func New(cfg Config) *Limit {
-	return &Limit{cfg: cfg, softMax: math.MaxInt64, parties: map[Owner]*account{}}
+	return &Limit{cfg: cfg, softMax: math.MaxInt64, accounts: map[Owner]*account{}}
 }
 
 // Used returns what all clients hold.
@@ -131,8 +126,8 @@ func (l *Limit) Used() int64 {
 func (l *Limit) UsedBy(c Client) int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if a := l.parties[c.Owner()]; a != nil {
-		return a.owned
+	if a := l.accounts[c.Owner()]; a != nil {
+		return a.used
 	}
 	return 0
 }
@@ -271,14 +266,14 @@ func (s *Share) Excessive() bool {
 func (s *Share) Over(total int64) bool {
 	s.limit.mu.Lock()
 	defer s.limit.mu.Unlock()
-	return s.used > total/int64(max(s.limit.owners, 1))/int64(max(s.owner().holding, 1))
+	return s.used > total/int64(max(s.limit.owners, 1))/int64(max(s.owner.holding, 1))
 }
 
 // OwnerOver reports whether the owner of s holds at least an equal part of total.
 func (s *Share) OwnerOver(total int64) bool {
 	s.limit.mu.Lock()
 	defer s.limit.mu.Unlock()
-	return s.owner().owned >= total/int64(max(s.limit.owners, 1))
+	return s.owner.used >= total/int64(max(s.limit.owners, 1))
 }
 
 // Blocks reports whether s is Excessive and somebody waits.
@@ -289,18 +284,16 @@ func (s *Share) Blocks() bool {
 }
 
 func (s *Share) excessive() bool {
-	l, a := s.limit, s.owner()
-	return s.used > 0 && s.used*int64(a.holding) >= a.owned && a.owned*int64(l.owners) >= l.used
+	l, a := s.limit, s.owner
+	return s.used > 0 && s.used*int64(a.holding) >= a.used && a.used*int64(l.owners) >= l.used
 }
 
-// owner returns the account of the user, or of the address if the user is unknown. So further
-// addresses gain a user nothing.
-func (s *Share) owner() *account { return cmp.Or(s.user, s.address) }
+func (s *Share) hasUser() bool { return s.client.User != "" }
 
 // hasOwnPart reports whether Config.Own applies to s.
 func (s *Share) hasOwnPart() bool {
 	most := s.limit.cfg.OwnSharesMax
-	return most == 0 || s.user == nil || s.user.holding-one(s.used > 0) < most
+	return most == 0 || !s.hasUser() || s.owner.holding-one(s.used > 0) < most
 }
 
 // grant adds what s may have now and returns it, 0 for nothing.
@@ -312,13 +305,13 @@ func (l *Limit) grant(s *Share, want, least int64) int64 {
 	}
 	free := l.cfg.Max - l.used
 	if !s.client.Admin {
-		if l.used >= l.softMax && s.owner().used > l.cfg.Max/modestShare {
+		if l.used >= l.softMax && s.owner.used > l.cfg.Max/modestShare {
 			return 0
 		}
-		if l.cfg.Exhausted != nil && l.cfg.Exhausted() && s.owner().used+least > l.cfg.ExhaustedMax {
+		if l.cfg.Exhausted != nil && l.cfg.Exhausted() && s.owner.used+least > l.cfg.ExhaustedMax {
 			return 0
 		}
-		if l.cfg.UserMax > 0 && s.user != nil && s.user.used >= l.cfg.UserMax {
+		if l.cfg.UserMax > 0 && s.hasUser() && s.owner.used >= l.cfg.UserMax {
 			return 0
 		}
 		free -= l.cfg.Reserve
@@ -326,11 +319,7 @@ func (l *Limit) grant(s *Share, want, least int64) int64 {
 		if s.used == 0 {
 			factor = firstFactor
 		}
-		ofAddress := factor
-		if s.user != nil && s.user.used == 0 {
-			ofAddress = newFactor
-		}
-		if s.address.used > ofAddress*free || s.user != nil && s.user.used > factor*free {
+		if s.owner.used > factor*free {
 			return l.grantOverdraft(s, want, least)
 		}
 	}
@@ -345,7 +334,7 @@ func (l *Limit) grant(s *Share, want, least int64) int64 {
 // grantOverdraft is grant for a full limit. It ignores how much others hold, because Add and a
 // large last grant let one owner hold any amount.
 func (l *Limit) grantOverdraft(s *Share, want, least int64) int64 {
-	room := min(l.cfg.Max/overdraftOwnerShare-s.owner().owned, l.cfg.Max/overdraftShare-l.overdrawn)
+	room := min(l.cfg.Max/overdraftOwnerShare-s.owner.used, l.cfg.Max/overdraftShare-l.overdrawn)
 	if !l.cfg.Overdraft || least > room {
 		return 0
 	}
@@ -359,7 +348,7 @@ func (l *Limit) grantOverdraft(s *Share, want, least int64) int64 {
 func (s *Share) OwnerUsed() int64 {
 	s.limit.mu.Lock()
 	defer s.limit.mu.Unlock()
-	return s.owner().used
+	return s.owner.used
 }
 
 func (s *Share) addOverdrawn(n int64) {
@@ -367,23 +356,19 @@ func (s *Share) addOverdrawn(n int64) {
 	s.limit.overdrawn += n
 }
 
-// add changes what s, its address, its user and all hold.
+// add changes what s, its owner and all hold.
 func (s *Share) add(n int64) {
-	l, a := s.limit, s.owner()
+	l, a := s.limit, s.owner
 	if n < 0 { // the overdraft is repaid first, so a connection that is never idle does not keep it
 		s.addOverdrawn(max(n, -s.overdrawn))
 	}
 	a.holding -= one(s.used > 0)
-	l.owners -= one(a.owned > 0)
+	l.owners -= one(a.used > 0)
 	s.used += n
-	a.owned += n
-	s.address.used += n
+	a.used += n
 	l.used += n
 	a.holding += one(s.used > 0)
-	l.owners += one(a.owned > 0)
-	if s.user != nil {
-		s.user.used += n
-	}
+	l.owners += one(a.used > 0)
 }
 
 func one(yes bool) int {
@@ -394,34 +379,17 @@ func one(yes bool) int {
 }
 
 func (s *Share) open() {
-	s.address = s.limit.account(Owner{address: clientnet.Of(s.client.Address)})
-	s.user = nil
-	if s.client.User != "" {
-		s.user = s.limit.account(Owner{user: s.client.User})
+	l, owner := s.limit, s.client.Owner()
+	if s.owner = l.accounts[owner]; s.owner == nil {
+		s.owner = &account{}
+		l.accounts[owner] = s.owner
 	}
+	s.owner.shares++
 }
 
 func (s *Share) close() {
-	s.limit.leave(Owner{address: clientnet.Of(s.client.Address)})
-	if s.user != nil {
-		s.limit.leave(Owner{user: s.client.User})
-	}
-}
-
-func (l *Limit) account(p Owner) *account {
-	a := l.parties[p]
-	if a == nil {
-		a = &account{}
-		l.parties[p] = a
-	}
-	a.shares++
-	return a
-}
-
-func (l *Limit) leave(p Owner) {
-	a := l.parties[p]
-	if a.shares--; a.shares == 0 {
-		delete(l.parties, p)
+	if s.owner.shares--; s.owner.shares == 0 {
+		delete(s.limit.accounts, s.client.Owner())
 	}
 }
 
@@ -440,7 +408,7 @@ type waiter struct {
 // address, if the user is unknown). It is never earlier than the turn being served, so an idle
 // client cannot save up turns.
 func (l *Limit) enqueue(w *waiter) {
-	whose := w.share.owner()
+	whose := w.share.owner
 	if w.share.client.Admin {
 		w.tag = l.turn
 	} else {

@@ -7,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"tidewater/internal/clientnet"
 	"tidewater/internal/testwait"
 )
 
@@ -34,10 +33,9 @@ func fill(n int64, shares ...*Share) {
 func TestGreedyClientsLeaveRoom(t *testing.T) {
 	const most, n = 1 << 20, 100
 	for name, greedy := range map[string]func(i int) Client{
-		"one connection":            func(int) Client { return Client{Address: address(1)} },
-		"one address":               func(int) Client { return Client{Address: address(1)} },
-		"one user, many addresses":  func(i int) Client { return Client{Address: address(i), User: "greedy"} },
-		"many users at one address": func(i int) Client { return Client{Address: address(1), User: string(rune('a' + i))} },
+		"one connection":           func(int) Client { return Client{Address: address(1)} },
+		"one address":              func(int) Client { return Client{Address: address(1)} },
+		"one user, many addresses": func(i int) Client { return Client{Address: address(i), User: "greedy"} },
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := New(Config{Max: most})
@@ -74,6 +72,26 @@ func TestConnectionsOfOneAddressShare(t *testing.T) {
 	}
 	if !join(l, Client{Address: address(1), User: "other"}).TryTake(100) {
 		t.Error("one user keeps the other out")
+	}
+}
+
+// Users behind one proxy share an address. That must not change what any of them gets, even before
+// the login.
+func TestSharedAddressCostsAClientNothing(t *testing.T) {
+	for _, user := range []string{"honest", ""} {
+		connections := func(greedyAt netip.Addr) (n int) {
+			l, honest := New(Config{Max: 3200}), Client{Address: address(1), User: user}
+			join(l, honest).Add(1)
+			for join(l, Client{Address: greedyAt, User: "greedy"}).TryTake(1) {
+			}
+			for join(l, honest).TryTake(1) {
+				n++
+			}
+			return n
+		}
+		if shared, apart := connections(address(1)), connections(address(2)); shared != apart || shared < 90 {
+			t.Errorf("user %q gets %d connections at the greedy user's address, and %d at another", user, shared, apart)
+		}
 	}
 }
 
@@ -145,12 +163,12 @@ func TestSharesMoveAndEnd(t *testing.T) {
 	s := join(l, Client{Address: address(1)})
 	s.Add(500)
 	s.Is(Client{Address: address(1), User: "u"})
-	if l.parties[Owner{user: "u"}].used != 500 || l.parties[Owner{address: clientnet.Of(address(1))}].used != 500 || s.Used() != 500 {
+	if l.accounts[Owner{user: "u"}].used != 500 || l.UsedBy(Client{Address: address(1)}) != 0 || s.Used() != 500 {
 		t.Error("the share did not move")
 	}
 	s.Leave()
-	if l.Used() != 0 || len(l.parties) != 0 || l.owners != 0 {
-		t.Errorf("%d are left, %d parties, %d owners", l.Used(), len(l.parties), l.owners)
+	if l.Used() != 0 || len(l.accounts) != 0 || l.owners != 0 {
+		t.Errorf("%d are left, %d accounts, %d owners", l.Used(), len(l.accounts), l.owners)
 	}
 }
 

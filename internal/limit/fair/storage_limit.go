@@ -47,14 +47,14 @@ func (s *StorageLimit) Fits(c Client, more int64) bool {
 	share := s.open(c)
 	defer s.close(c)
 	free := s.Max() - s.Used() - more
-	if share.user != nil && !c.Admin {
+	if share.hasUser() && !c.Admin {
 		// The amounts after the change count, so that one large request cannot take all that is free.
-		has := share.user.used + more
+		has := share.owner.used + more
 		// Other brokers can add any amount for no user. That must not stop users of modest size.
 		if unowned := s.shares[Client{}]; unowned != nil && has <= s.Max()/modestUserShare {
 			free += unowned.Used()
 		}
-		// A failover also adds any amount for a greedy user, or for its address.
+		// A failover also adds any amount for a greedy user.
 		if has <= s.Max()/modestUserShare && s.modest+more <= s.Max()/modestUsersShare {
 			return true
 		}
@@ -80,7 +80,7 @@ func (s *StorageLimit) usedBy(c Client) int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	defer s.close(c)
-	return s.open(c).owner().used
+	return s.open(c).owner.used
 }
 
 // Add changes what a client has left, whether or not it fits: what is in a log already, and loaded
@@ -97,14 +97,14 @@ func (s *StorageLimit) Add(c Client, n int64) {
 
 // count adds what the user of a share has to the sums of its size. sign is 1 or -1.
 func (s *StorageLimit) count(share *Share, sign int64) {
-	if share.user == nil {
+	if !share.hasUser() {
 		return
 	}
-	if share.user.used <= s.Max()/smallUserShare {
-		s.small += sign * share.user.used
+	if share.owner.used <= s.Max()/smallUserShare {
+		s.small += sign * share.owner.used
 	}
-	if share.user.used <= s.Max()/modestUserShare {
-		s.modest += sign * share.user.used
+	if share.owner.used <= s.Max()/modestUserShare {
+		s.modest += sign * share.owner.used
 	}
 }
 

@@ -31,7 +31,7 @@ func TestStoredIsSharedOut(t *testing.T) {
 	for c, n := range given {
 		s.Add(c, -n)
 	}
-	if s.Used() != 0 || len(s.shares) != 0 || len(s.limit.parties) != 0 {
+	if s.Used() != 0 || len(s.shares) != 0 || len(s.limit.accounts) != 0 {
 		t.Errorf("%d are left, of %d clients", s.Used(), len(s.shares))
 	}
 }
