@@ -386,9 +386,10 @@ func TestTransformHasTheRightsOfItsUser(t *testing.T) {
 	wantRefusal(t, ada.tryDeploy(upperScript, "", api.Deployment{User: "admin"}), "only an administrator")
 	// awaitEvents fails for an event with this word.
 	wantRefusal(t, ada.tryDeploy(`throw env.KEY`, "", api.Deployment{Env: map[string]string{"KEY": "SECRET"}}), "SECRET")
-	const registers = `function transform(r) { return {value: String(registry.create("in-value", {schema: '"string"'}).id)} }`
+	const registers = `function transform(r) { const references = r.offset ? [] : [{name: "n", subject: "hidden-value", version: 1}]
+		return {value: String(registry.create("in-value", {schema: '"string"', references}).id)} }`
 	ada.deploy(registers, "", api.Deployment{})
-	sendTo(t, n.client, "in", 0, "a")
+	sendTo(t, n.client, "in", 0, "a", "b")
 	if stopped := ada.untilStopped("the code fails"); !strings.Contains(stopped.Detail, "User:ada lacks a right on the topic _schemas") {
 		t.Errorf("the detail is %q", stopped.Detail)
 	}
@@ -423,6 +424,11 @@ func TestTransformHasTheRightsOfItsUser(t *testing.T) {
 	}
 	allow("ada", kmsg.ACLResourceTypeTopic, "in", kmsg.ACLOperationWrite)
 	bob.do(api.Resume, "")
+	// A reference would keep the owner of a subject from deleting it.
+	if stopped := ada.untilStopped("the code fails"); !strings.Contains(stopped.Detail, "Describe on the topic hidden") {
+		t.Errorf("the detail is %q", stopped.Detail)
+	}
+	ada.do(api.Resume, "0:1")
 	ada.untilDone()
 	wantOutput(t, n, "out", 0, "1", root...)
 
