@@ -17,6 +17,8 @@ const retryAfter = 100 * time.Millisecond
 type State interface {
 	// Take reads one batch. After an error it gets the same batch again, since no batch may be skipped.
 	Take(r *record.Reader, b record.Batch) error
+	// Finish follows the last batch. After an error it is called again.
+	Finish() error
 	// Forget drops everything. Replay calls it before it starts again.
 	Forget()
 }
@@ -53,6 +55,9 @@ func (p *Replay) Step(ctx context.Context, now time.Time, log logio.OffsetReader
 		p.began = now
 	}
 	done, err = p.piece(logio.WithArrival(ctx, logio.Arrival{At: p.began}), log, bytes, into)
+	if done {
+		err = into.Finish()
+	}
 	if p.stalled = err != nil; !p.stalled {
 		return done, nil
 	}

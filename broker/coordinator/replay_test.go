@@ -44,6 +44,8 @@ type seen struct {
 
 func (s *seen) Forget() { s.values = nil }
 
+func (s *seen) Finish() error { return s.fails }
+
 func (s *seen) Take(r *record.Reader, b record.Batch) error {
 	if s.fails != nil {
 		return s.fails
@@ -55,6 +57,18 @@ func (s *seen) Take(r *record.Reader, b record.Batch) error {
 		s.values = append(s.values, string(r.Record().Value))
 	}
 	return r.Err()
+}
+
+func TestLoadDoesNotEndBeforeItsStateIsFinished(t *testing.T) {
+	var p Replay
+	into := &seen{fails: errors.New("strange record")}
+	if done, err := p.Step(t.Context(), time.Unix(0, 0), &fakeLog{}, 1, into); done || err == nil {
+		t.Errorf("got %v, %v", done, err)
+	}
+	into.fails = nil
+	if done, err := p.Step(t.Context(), p.Due(), &fakeLog{}, 1, into); !done {
+		t.Errorf("the second attempt ends with %v", err)
+	}
 }
 
 // A log is read once from its start to where it ended at the beginning. A failure is

@@ -103,6 +103,8 @@ type ignoredState struct{ State }
 
 func (ignoredState) Take(*record.Reader, record.Batch) error { return nil }
 
+func (ignoredState) Finish() error { return nil }
+
 // longLog has four batches of half of loadingBytesMax. It fails from the offset readable on.
 type longLog struct {
 	Log

@@ -72,13 +72,28 @@ func (q *WriteQuota) Charge(now time.Time, c fair.Client, bytes int) (refund fun
 	return q.charge(now, c, bytes, max(float64(q.freeBytes())/spaceLasts.Seconds(), writeRateMin))
 }
 
-// ChargeAtLowestRate is Charge for a long log that cannot be shortened yet. At the rate of a large
-// disk, it would soon take minutes to load.
-func (q *WriteQuota) ChargeAtLowestRate(now time.Time, c fair.Client, bytes int) (refund func()) {
-	if q == nil {
-		return func() {}
+// Growth keeps a log from growing fast while it cannot be shortened. Open transactions can make a
+// renewal last 30 minutes. At the rate of a large disk, the log would then take minutes to load.
+//
+// It has the bytes that each client has written during the renewal. It is nil between renewals.
+type Growth map[fair.Owner]int
+
+const (
+	// GrowthMax is how many bytes a client may write at its full rate during one renewal of a log.
+	GrowthMax = 16 << 20
+	// slowRecordBytes is what each record counts in addition after that, for its time in a load.
+	slowRecordBytes = 200
+)
+
+// Charge is WriteQuota.Charge for a batch with this many records. Above GrowthMax, the client gets
+// the lowest rate.
+func (g Growth) Charge(q *WriteQuota, now time.Time, c fair.Client, records, bytes int) (refund func()) {
+	if g != nil && q != nil {
+		if g[c.Owner()] += bytes; g[c.Owner()] > GrowthMax {
+			return q.charge(now, c, bytes+records*slowRecordBytes, writeRateMin)
+		}
 	}
-	return q.charge(now, c, bytes, writeRateMin)
+	return q.Charge(now, c, bytes)
 }
 
 func (q *WriteQuota) charge(now time.Time, c fair.Client, bytes int, perSecond float64) (refund func()) {

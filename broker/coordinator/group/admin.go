@@ -158,7 +158,7 @@ func (c *core) tombstone(g *group, now time.Time, places []topicPartition, done 
 		for _, p := range places[len(some):] {
 			rest += offsetRecordBytes(g.id, p, "")
 		}
-		c.chargeWrite(now, rest)
+		c.chargeWrite(now, len(places)-len(some), rest)
 	}
 	records := make([]kv, len(some))
 	for i, p := range some {

@@ -11,7 +11,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/broker/coordinator"
-	"tidewater/internal/limit/fair"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )
@@ -47,9 +46,7 @@ type core struct {
 	// The last renewal began at renewSince, and replaces the records below renewBefore.
 	renewSince  time.Time
 	renewBefore record.Offset
-	// renewalGrowth has the bytes that each client has written during this renewal. It is nil between
-	// renewals.
-	renewalGrowth map[fair.Owner]int
+	growth      coordinator.Growth
 }
 
 // write is a batch of records; then is called once, with 0 when they are
@@ -119,7 +116,7 @@ func (c *core) queue(w *write) {
 	for _, r := range w.records {
 		bytes += len(r.key) + len(r.value)
 	}
-	renewal, then, refund := c.writes.Begin(), w.then, c.chargeWrite(w.at, bytes)
+	renewal, then, refund := c.writes.Begin(), w.then, c.chargeWrite(w.at, len(w.records), bytes)
 	w.then = func(now time.Time, code int16) {
 		if code != 0 {
 			refund()

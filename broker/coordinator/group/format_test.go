@@ -128,7 +128,7 @@ func FuzzDecodeRecord(f *testing.F) {
 			t.Fatal(err)
 		}
 		var r record.Reader
-		if err := l.Take(&r, batch); err != nil {
+		if err := errors.Join(l.Take(&r, batch), l.Finish()); err != nil {
 			t.Fatal(err)
 		}
 		c := &core{cfg: &Config{}, groups: map[string]*group{}, loading: true, load: l}

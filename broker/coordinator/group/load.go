@@ -1,6 +1,7 @@
 package group
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/binary"
 	"fmt"
@@ -17,8 +18,14 @@ import (
 )
 
 // loader reads the records of a partition, the oldest first. The newest record of a key counts.
+//
+// Take decodes only the values of offsets. Other values can have long lists, which decode at
+// 20 MB/s. So Finish decodes them, when it is clear which ones are the newest.
 type loader struct {
 	offsets map[string]map[topicPartition]offset
+	// encoded has the newest records that are no offsets. It maps a group, and then the rest of a
+	// key. So it keeps each group's id only once.
+	encoded map[string]map[keyRest]encodedRecord
 	meta    map[string]*kmsg.GroupMetadataValue
 	metaAt  map[string]recordLocation // of meta
 	// consumers are the records of groups of the consumer protocol.
@@ -30,8 +37,20 @@ type loader struct {
 	producers producerIndex // of open
 	past      record.Offset // records below it are from before a restore
 	// These count the deletions from the inner maps, for deleteInnerKey.
-	deletedOffsets, deletedConsumers, deletedShares, deletedStreams map[string]int
-	deletedOpen                                                     map[int64]int
+	deletedOffsets, deletedEncoded map[string]int
+	deletedOpen                    map[int64]int
+}
+
+// keyRest is a key without its group's id. All keys begin with a version, the length of that id,
+// and the id.
+type keyRest struct {
+	head [4]byte
+	tail string
+}
+
+type encodedRecord struct {
+	value    []byte
+	position record.Offset
 }
 
 // Forget implements coordinator.State.
@@ -41,7 +60,7 @@ func (l *loader) Forget() { *l = loader{past: l.past} }
 func (l *loader) Take(r *record.Reader, b record.Batch) error {
 	if l.offsets == nil {
 		l.metaAt, l.deletedOffsets, l.deletedOpen = map[string]recordLocation{}, map[string]int{}, map[int64]int{}
-		l.deletedConsumers, l.deletedShares, l.deletedStreams = map[string]int{}, map[string]int{}, map[string]int{}
+		l.encoded, l.deletedEncoded = map[string]map[keyRest]encodedRecord{}, map[string]int{}
 		l.consumers, l.streams, l.shares = map[string]loadedConsumers{}, map[string]loadedStreams{}, map[string]loadedShares{}
 		l.offsets, l.meta, l.open = map[string]map[topicPartition]offset{}, map[string]*kmsg.GroupMetadataValue{}, map[int64]openRecords{}
 	}
@@ -54,21 +73,21 @@ func (l *loader) Take(r *record.Reader, b record.Batch) error {
 			l.marker(b.ProducerID(), rec.Key)
 			continue
 		}
-		d, known, err := decodeRecord(rec.Key, rec.Value)
+		value := rec.Value
+		if len(rec.Key) >= 2 && !isOffset(rec.Key) {
+			value = nil // check only the key
+		}
+		d, known, err := decodeRecord(rec.Key, value)
 		if err != nil {
 			return fmt.Errorf("offset %d: %w", rec.Offset, err)
 		}
 		if d.offset != nil {
 			d.offset.at, d.offset.past = rec.Offset, rec.Offset < l.past
 		}
-		if d.meta != nil {
-			l.metaAt[d.group] = recordLocation{rec.Offset, len(rec.Value), len(d.meta.Members)}
-		}
-		if d.share != nil {
-			d.share.past = rec.Offset < l.past
-		}
 		switch {
 		case !known:
+		case !isOffset(rec.Key):
+			l.keepEncoded(d.group, rec.Key, encodedRecord{bytes.Clone(rec.Value), rec.Offset})
 		case b.Transactional():
 			d.group = unique.Make(d.group).Value() // or each open offset would keep a copy of the id
 			if l.open[b.ProducerID()] == nil {
@@ -77,7 +96,7 @@ func (l *loader) Take(r *record.Reader, b record.Batch) error {
 			l.open[b.ProducerID()][groupPartition{d.group, d.topicPartition}] = openRecord{d, rec.Offset}
 			l.producers.add(groupPartition{d.group, d.topicPartition}, b.ProducerID())
 		default:
-			l.put(d)
+			l.putOffset(d)
 		}
 	}
 	return r.Err()
@@ -105,7 +124,7 @@ func (l *loader) marker(producer int64, key []byte) {
 			if d.offset != nil && l.offsets[d.group][d.topicPartition].newer(*d.offset) {
 				continue
 			}
-			l.put(d.decodedRecord)
+			l.putOffset(d.decodedRecord)
 		}
 	}
 	for at := range l.open[producer] { // each by itself
@@ -115,42 +134,67 @@ func (l *loader) marker(producer int64, key []byte) {
 	delete(l.deletedOpen, producer)
 }
 
-// putRecord keeps the newest record of a group's key, or removes the key if it is gone.
-func putRecord[R any, M ~map[recordKey]R](all map[string]M, group string, key recordKey, r R, gone bool, deleted map[string]int) {
-	switch {
-	case gone:
-		deleteInnerKey(all, group, key, deleted)
-	case all[group] == nil:
-		all[group] = M{key: r}
-	default:
-		all[group][key] = r
+// keepEncoded keeps a record as the newest one of its key, or removes the key for a tombstone.
+func (l *loader) keepEncoded(group string, key []byte, r encodedRecord) {
+	rest := keyRest{head: [4]byte(key)}
+	rest.tail = string(key[len(rest.head)+len(group):])
+	if r.value == nil {
+		deleteInnerKey(l.encoded, group, rest, l.deletedEncoded)
+	} else {
+		putInner(l.encoded, group, rest, r)
 	}
 }
 
-func (l *loader) put(d decodedRecord) {
-	switch {
+// Finish implements coordinator.State.
+func (l *loader) Finish() error {
+	for _, group := range slices.Sorted(maps.Keys(l.encoded)) {
+		records := l.encoded[group]
+		byPosition := func(a, b keyRest) int { return cmp.Compare(records[a].position, records[b].position) }
+		for _, rest := range slices.SortedFunc(maps.Keys(records), byPosition) { // so that each attempt reports the same error
+			if err := l.decode(slices.Concat(rest.head[:], []byte(group), []byte(rest.tail)), records[rest]); err != nil {
+				return err
+			}
+			delete(records, rest)
+		}
+		delete(l.encoded, group)
+	}
+	return nil
+}
+
+func (l *loader) decode(key []byte, r encodedRecord) error {
+	switch d, _, err := decodeRecord(key, r.value); {
+	case err != nil:
+		return fmt.Errorf("offset %d: %w", r.position, err)
 	case d.consumer != nil:
-		putRecord(l.consumers, d.group, d.consumer.recordKey, d.consumer, d.consumer.gone, l.deletedConsumers)
+		putInner(l.consumers, d.group, d.consumer.recordKey, d.consumer)
 	case d.share != nil:
-		putRecord(l.shares, d.group, d.share.recordKey, d.share, d.share.gone, l.deletedShares)
+		d.share.past = r.position < l.past
+		putInner(l.shares, d.group, d.share.recordKey, d.share)
 	case d.streams != nil:
-		putRecord(l.streams, d.group, d.streams.recordKey, d.streams, d.streams.gone, l.deletedStreams)
-	case d.isMeta && d.meta == nil:
-		delete(l.meta, d.group)
-		delete(l.metaAt, d.group)
-	case d.isMeta:
-		l.meta[d.group] = d.meta
-	case d.offset == nil:
-		deleteInnerKey(l.offsets, d.group, d.topicPartition, l.deletedOffsets)
-		at := groupPartition{d.group, d.topicPartition}
-		for _, producer := range l.producers.removeAll(at) {
-			deleteInnerKey(l.open, producer, at, l.deletedOpen)
-		}
+		putInner(l.streams, d.group, d.streams.recordKey, d.streams)
 	default:
-		if l.offsets[d.group] == nil {
-			l.offsets[d.group] = map[topicPartition]offset{}
-		}
-		l.offsets[d.group][d.topicPartition] = *d.offset
+		l.meta[d.group], l.metaAt[d.group] = d.meta, recordLocation{r.position, len(r.value), len(d.meta.Members)}
+	}
+	return nil
+}
+
+func putInner[K comparable, V any, M ~map[K]V](all map[string]M, group string, key K, v V) {
+	if all[group] == nil {
+		all[group] = M{}
+	}
+	all[group][key] = v
+}
+
+// putOffset applies the record of an offset, or its tombstone.
+func (l *loader) putOffset(d decodedRecord) {
+	if d.offset != nil {
+		putInner(l.offsets, d.group, d.topicPartition, *d.offset)
+		return
+	}
+	deleteInnerKey(l.offsets, d.group, d.topicPartition, l.deletedOffsets)
+	at := groupPartition{d.group, d.topicPartition}
+	for _, producer := range l.producers.removeAll(at) {
+		deleteInnerKey(l.open, producer, at, l.deletedOpen)
 	}
 }
 
@@ -178,19 +222,13 @@ func (c *core) Loaded(now time.Time) {
 	}
 	c.restoreOpen(now, l.open)
 	for _, id := range slices.Sorted(maps.Keys(l.consumers)) {
-		if len(l.consumers[id]) > 0 {
-			c.restoreKind(id, now, l.meta[id] != nil, l.consumers[id])
-		}
+		c.restoreKind(id, now, l.meta[id] != nil, l.consumers[id])
 	}
 	for _, id := range slices.Sorted(maps.Keys(l.shares)) {
-		if len(l.shares[id]) > 0 {
-			c.restoreShares(c.groupOf(id, payer{}, now), now, l.shares[id])
-		}
+		c.restoreShares(c.groupOf(id, payer{}, now), now, l.shares[id])
 	}
 	for _, id := range slices.Sorted(maps.Keys(l.streams)) {
-		if len(l.streams[id]) > 0 {
-			c.restoreStreams(id, now, l.meta[id] != nil, l.streams[id])
-		}
+		c.restoreStreams(id, now, l.meta[id] != nil, l.streams[id])
 	}
 }
 

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"errors"
 	"strconv"
 	"testing"
 	"time"
@@ -10,6 +11,8 @@ import (
 
 	"tidewater/broker/coordinator"
 	"tidewater/internal/logio"
+	"tidewater/internal/record"
+	"tidewater/internal/testalloc"
 )
 
 // joinAs joins group g as a static member with long timeouts. It returns nil if the join waits.
@@ -246,16 +249,38 @@ func TestLogGrowsSlowlyDuringALongRenewal(t *testing.T) {
 		write := func(user string, bytes int, exceeds bool) {
 			t.Helper()
 			who := payer{user: user}
-			charged(who, "g", func(k *core) { k.chargeWrite(w.now, bytes) })(k)
+			charged(who, "g", func(k *core) { k.chargeWrite(w.now, 1, bytes) })(k)
 			if w.c.cfg.Quota.Exceeded(w.now, who.client()) != exceeds {
 				t.Errorf("after %d more bytes of %s, exceeded is not %v", bytes, user, exceeds)
 			}
 		}
 		k.BeginRenewal()
-		write("eve", renewalGrowthMax, false)
-		write("eve", renewalGrowthMax, true)
-		write("bob", renewalGrowthMax, false)
+		write("eve", coordinator.GrowthMax, false)
+		write("eve", coordinator.GrowthMax, true)
+		write("bob", coordinator.GrowthMax, false)
 		k.Renew(w.now, 1)
-		write("bob", 2*renewalGrowthMax, false)
+		write("bob", 2*coordinator.GrowthMax, false)
 	})
+}
+
+// A user can fill a log with values that are slow to decode. All groups would wait for them.
+func TestLoadDecodesOnlyTheNewestValues(t *testing.T) {
+	topic := kmsg.TopicInfo{Configs: make([]kmsg.TopicInfoConfig, 10_000)}
+	value := appendTopology([]byte{0, 0}, &topology{Subtopologies: []subtopology{{StateChangelogTopics: []kmsg.TopicInfo{topic}}}})
+	var l loader
+	take := func(value []byte) (allocated uint64, err error) {
+		var b record.Builder
+		b.Add(0, []byte{0, streamsTopologyKey, 0, 1, 'g'}, value)
+		batch, built := b.Build(0)
+		return testalloc.Allocated(func() { err = errors.Join(built, l.Take(new(record.Reader), batch)) }), err
+	}
+	if allocated, err := take(value); err != nil || allocated > 2*uint64(len(value)) {
+		t.Errorf("a value of %d bytes allocates %d: %v", len(value), allocated, err)
+	}
+	if _, err := take(value[:100]); err != nil || !errors.Is(l.Finish(), errRecord) || l.Finish() == nil {
+		t.Errorf("a damaged newest value does not stop each attempt to finish: %v", err)
+	}
+	if _, err := take(value); err != nil || l.Finish() != nil || len(l.streams["g"]) != 1 {
+		t.Errorf("the load has %d records: %v", len(l.streams["g"]), err)
+	}
 }

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"tidewater/internal/limit/fair"
+	"tidewater/broker/coordinator"
 	"tidewater/internal/record"
 )
 
@@ -42,7 +42,7 @@ func (c *core) LiveBytes() (n int64) {
 // BeginRenewal implements coordinator.Core.
 func (c *core) BeginRenewal() {
 	c.writes.BeginRenewal()
-	c.renewedAll, c.renewalGrowth = false, map[fair.Owner]int{}
+	c.renewedAll, c.growth = false, coordinator.Growth{}
 }
 
 // Renew implements coordinator.Core. It writes an offset again only if no other record with its key
@@ -66,7 +66,7 @@ func (c *core) Renew(now time.Time, before record.Offset) (left bool) {
 	}
 	c.renewedAll = !left
 	if !left && !waits {
-		c.renewalGrowth = nil
+		c.growth = nil
 	}
 	return left || waits
 }

@@ -75,20 +75,10 @@ func charged(who payer, id string, fn func(*core)) func(*core) {
 	}
 }
 
-// renewalGrowthMax is how much a client may write at its full rate during one renewal of a log.
-// Open transactions can make a renewal last 30 minutes.
-const renewalGrowthMax = 16 << 20
-
-// chargeWrite is WriteQuota.Charge for the client of the running request, if there is one.
-func (c *core) chargeWrite(now time.Time, bytes int) (refund func()) {
+// chargeWrite charges a batch to the client of the running request, if there is one.
+func (c *core) chargeWrite(now time.Time, records, bytes int) (refund func()) {
 	if c.writer == nil {
 		return func() {}
 	}
-	client := c.writer.client()
-	if c.renewalGrowth != nil {
-		if c.renewalGrowth[client.Owner()] += bytes; c.renewalGrowth[client.Owner()] > renewalGrowthMax {
-			return c.cfg.Quota.ChargeAtLowestRate(now, client, bytes)
-		}
-	}
-	return c.cfg.Quota.Charge(now, client, bytes)
+	return c.growth.Charge(c.cfg.Quota, now, c.writer.client(), records, bytes)
 }

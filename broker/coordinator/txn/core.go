@@ -42,6 +42,7 @@ type core struct {
 	alarms  coordinator.Alarms[*transaction]
 	effects []coordinator.Effect
 	load    loader
+	growth  coordinator.Growth
 	writes  coordinator.Writes
 }
 
@@ -181,7 +182,7 @@ func (c *core) change(t *transaction, now time.Time, next stateRecord, done func
 		c.entered(t, now)
 	}
 	// Every change counts, but only requests are refused: a decided transaction must complete.
-	refund := c.cfg.Quota.Charge(now, t.from, len(t.id)+len(value))
+	refund := c.growth.Charge(c.cfg.Quota, now, t.from, 1, len(t.id)+len(value))
 	c.write(t, now, value, func(now time.Time, code int16) {
 		if code != 0 {
 			refund()

@@ -41,6 +41,9 @@ func (l *loader) Take(r *record.Reader, b record.Batch) error {
 	return r.Err()
 }
 
+// Finish implements coordinator.State.
+func (l *loader) Finish() error { return nil }
+
 func (l *loader) put(key, value []byte, old bool) error {
 	id, f, known, err := decodeRecord(key, value)
 	switch {

@@ -46,6 +46,21 @@ func TestClientAboveItsQuotaCanOnlyEndTransactions(t *testing.T) {
 	expect(initOf("b"), "init: ok")
 }
 
+// The open transaction delays the renewal that the first 16 MiB start.
+func TestLogGrowsSlowlyDuringARenewal(t *testing.T) {
+	w := openWorld(t)
+	w.c.cfg.Quota = coordinator.NewWriteQuota(func() int64 { return 1 << 40 })
+	refusedWithin := func(mebibytes int) bool {
+		for range mebibytes * 32 {
+			w.submit(initOf(strings.Repeat("x", 32_000)))
+		}
+		return strings.Contains(w.told(), "COORDINATOR_LOAD_IN_PROGRESS")
+	}
+	if refusedWithin(40) || !refusedWithin(20) {
+		t.Error("the refusals do not begin between 40 and 60 MiB")
+	}
+}
+
 func TestUserWithoutDiskSpaceAddsNoPartitions(t *testing.T) {
 	w := openWorld(t)
 	w.c.With("a", func(k *core) { k.attribute(k.txns["a"], fair.Client{User: "eve"}) })

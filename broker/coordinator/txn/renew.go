@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"tidewater/broker/coordinator"
 	"tidewater/internal/record"
 )
 
@@ -33,7 +34,10 @@ func (c *core) LiveBytes() (n int64) {
 }
 
 // BeginRenewal implements coordinator.Core.
-func (c *core) BeginRenewal() { c.writes.BeginRenewal() }
+func (c *core) BeginRenewal() {
+	c.writes.BeginRenewal()
+	c.growth = coordinator.Growth{}
+}
 
 // Renew implements coordinator.Core.
 func (c *core) Renew(now time.Time, _ record.Offset) (left bool) {
@@ -54,6 +58,9 @@ func (c *core) Renew(now time.Time, _ record.Offset) (left bool) {
 			room--
 			c.write(t, now, c.encodeWhole(&t.stateRecord), func(time.Time, int16) {})
 		}
+	}
+	if !left {
+		c.growth = nil
 	}
 	return left
 }
