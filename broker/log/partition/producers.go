@@ -17,7 +17,8 @@ const (
 	// producer has at most so many in flight.
 	recentMax = 5
 	// producersMax limits the producers that a partition remembers (about 300 bytes each). At the limit
-	// the tenth that has been idle longest is forgotten, as after expiration.
+	// the tenth that has been idle longest is forgotten, as after expiration. Producers with an open
+	// transaction can exceed the limit.
 	producersMax = 100_000
 )
 
@@ -177,8 +178,9 @@ func (s *producers) producer(id int64, nowMs int64) *producer {
 	if s.byID == nil {
 		s.byID = map[int64]*producer{}
 	}
-	if len(s.byID) >= producersMax {
-		s.forgetIdlest(producersMax / 10)
+	// Open transactions stay. Wait until a whole tenth can go, or each new producer would sort all.
+	if tenth := producersMax / 10; len(s.byID) >= producersMax && len(s.byID)-len(s.txns.open) >= tenth {
+		s.forgetIdlest(tenth)
 	}
 	p := &producer{epoch: -1, coordinatorEpoch: -1, usedMs: nowMs}
 	s.byID[id] = p

@@ -224,6 +224,20 @@ func TestProducersAreBounded(t *testing.T) {
 	}
 }
 
+func TestOpenTransactionsLeaveRoomForOtherProducers(t *testing.T) {
+	var s producers
+	for id := range int64(producersMax) {
+		s.producer(id, 0)
+		s.txns.begin(id, record.Offset(id))
+	}
+	for i := range int64(producersMax/10 + 1) {
+		s.producer(producersMax+i, 1)
+		if others := int64(len(s.byID) - producersMax); others != i%(producersMax/10)+1 {
+			t.Fatalf("%d of %d other producers are known", others, i+1)
+		}
+	}
+}
+
 // Nested transactions end in another order than they began. A read finds all that span its offset.
 func TestAbortedTransactionsAreFoundAtEachOffset(t *testing.T) {
 	var txns transactions
