@@ -37,6 +37,7 @@ const (
 	codeNotPermitted      = 42205
 	codeReferenced        = 42206
 	codeInvalidSubject    = 42208
+	codeTooManyChanges    = 42901
 	codeStore             = 50001
 	codeNoLeader          = 50003
 )

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/testalloc"
@@ -88,6 +89,37 @@ func TestOneUserCannotFillTheRegistry(t *testing.T) {
 		if err := add(fair.WithClient(t.Context(), fair.Client{User: "ann"}), r, "other"); err != nil {
 			t.Errorf("%s: another user's change: %v", kind, err)
 		}
+	}
+}
+
+func TestOneUserCannotMakeTheLogLong(t *testing.T) {
+	r, now := newWorld(t).api, time.Unix(1e9, 0)
+	r.quota.bytes, r.cfg.Now = 10<<10, func() time.Time { return now }
+	cycle := func(user string) error {
+		ctx := fair.WithClient(t.Context(), fair.Client{User: user})
+		if _, err := r.Register(ctx, "s", &Registration{Schema: Schema{Text: one}}, false); err != nil {
+			return err
+		}
+		for _, permanent := range []bool{false, true} {
+			if _, err := r.DeleteSubject(ctx, "s", permanent); err != nil {
+				t.Fatalf("a deletion is refused: %v", err)
+			}
+		}
+		return nil
+	}
+	var err error
+	for i := 0; i < 100 && err == nil; i++ {
+		err = cycle("eve")
+	}
+	if err == nil || !strings.Contains(err.Error(), "try again in") {
+		t.Errorf("the last registration: %v", err)
+	}
+	if err := cycle("ann"); err != nil {
+		t.Errorf("another user: %v", err)
+	}
+	now = now.Add(2 * time.Hour)
+	if err := cycle("eve"); err != nil {
+		t.Errorf("two hours later: %v", err)
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/limit/memory"
+	"tidewater/internal/limit/rate"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 	"tidewater/schema/language"
@@ -68,6 +69,7 @@ type Registry struct {
 	// which nobody waited; nil if there is none.
 	writing *fair.Capped
 	unsure  chan logio.AppendResult
+	quota   writeQuota   // used with writing held
 	turn    *fair.Capped // one turn: held by users of the fields below
 
 	stateBytes atomic.Int64 // state.bytes for the metric, which reads it without turn
@@ -87,6 +89,7 @@ type Registry struct {
 func New(cfg Config) *Registry {
 	r := &Registry{cfg: cfg, languages: Languages(), reading: fair.NewTurns(readersMax, 1), writing: fair.NewTurns(1, 1),
 		turn: fair.NewTurns(1, 1), ours: map[contentHash]contentHash{}, state: newState(cfg.Memory.Size(memory.Schemas))}
+	r.quota = writeQuota{bytes: r.state.bytesLimit(), users: map[string]rate.Bucket{}}
 	cfg.Memory.Track(memory.Schemas, r.stateBytes.Load)
 	cfg.Memory.OnFragmented(r.defragment)
 	r.api = r.routes()
@@ -263,8 +266,8 @@ func (r *Registry) toWrite(ctx context.Context) (free func(), err error) {
 }
 
 // write appends changes that were decided in a leader epoch, and waits until they are committed.
-// Only changes of up to writeBytes are atomic. A lack of disk space refuses them if needsSpace is
-// set. The caller holds writing.
+// Only changes of up to writeBytes are atomic. If needsSpace is set, a lack of disk space or the
+// user's quota refuses them. The caller holds writing.
 func (r *Registry) write(ctx context.Context, epoch record.LeaderEpoch, needsSpace bool, changes ...pendingRecord) error {
 	log, err := r.cfg.Log()
 	if err == nil && log == nil {
@@ -272,6 +275,10 @@ func (r *Registry) write(ctx context.Context, epoch record.LeaderEpoch, needsSpa
 	}
 	if err != nil {
 		return fmt.Errorf("write to %s: %w", Topic, err)
+	}
+	user := fair.ClientOf(ctx).User
+	if err := r.quota.check(r.cfg.Now(), user); err != nil && needsSpace {
+		return err
 	}
 	var headers []record.Header
 	if r.cfg.Incarnation > 1 {
@@ -286,7 +293,11 @@ func (r *Registry) write(ctx context.Context, epoch record.LeaderEpoch, needsSpa
 		}
 		b.Add(r.cfg.Now().UnixMilli(), key, value, headers...)
 		if size += len(key) + len(value); size >= writeBytes || i == len(changes)-1 {
-			if err := r.appendBatch(ctx, log, epoch, needsSpace, &b); err != nil {
+			err := r.appendBatch(ctx, log, epoch, needsSpace, &b)
+			if err == nil || r.unsure != nil { // a client that leaves early must pay, too
+				r.quota.charge(r.cfg.Now(), user, size)
+			}
+			if err != nil {
 				return err
 			}
 			b, size = record.Builder{}, 0
