@@ -7,8 +7,15 @@ import (
 )
 
 // The flood comes from more addresses than there are places, and its user has logged in from all.
+// That user has also logged in from alice's address, before or after those others.
 func TestLoginFromAFamiliarAddressOutlastsAFlood(t *testing.T) {
-	const alice, flood = 0, 2000
+	t.Run("before", func(t *testing.T) { testFlood(t, 0) })
+	t.Run("after", func(t *testing.T) { testFlood(t, flood-1) })
+}
+
+const alice, flood = 0, 2000
+
+func testFlood(t *testing.T, visitAfter int) {
 	w := &world{Limit: New(Config{Max: 100, Strangers: 32})}
 	logIn := func(user string, machine int) {
 		c := w.enter(machine, Stranger)
@@ -17,7 +24,9 @@ func TestLoginFromAFamiliarAddressOutlastsAFlood(t *testing.T) {
 	}
 	logIn("alice", alice)
 	for machine := range flood {
-		logIn("mallory", 1+machine)
+		if logIn("mallory", 1+machine); machine == visitAfter {
+			logIn("mallory", alice)
+		}
 	}
 	for round := range 5 { // more than the places of one user
 		returning, unknown := w.enter(alice, Stranger), w.enter(1+flood, Stranger)
@@ -39,8 +48,8 @@ func TestFamiliarIsBounded(t *testing.T) {
 		f.LoggedIn(fmt.Sprint(i/8), address(i))
 		f.LoggedIn(fmt.Sprint(i/8), address(i))
 	}
-	if len(f.userAt) > addressesMax || f.addresses.Len() != addressesMax/8 {
-		t.Errorf("it has %d addresses of %d users", len(f.userAt), f.addresses.Len())
+	if len(f.usersAt) > addressesMax || f.addresses.Len() != addressesMax/8 {
+		t.Errorf("it has %d addresses of %d users", len(f.usersAt), f.addresses.Len())
 	}
 	taken := 0
 	for i := range 2 * addressesMax {
@@ -50,5 +59,16 @@ func TestFamiliarIsBounded(t *testing.T) {
 	}
 	if taken != 16 || len(f.placesOf) != userPlacesShare {
 		t.Errorf("%d users have taken %d places", len(f.placesOf), taken)
+	}
+}
+
+func TestAddressWithManyUsersGetsOnePart(t *testing.T) {
+	f, shared := NewFamiliar(16), netip.MustParsePrefix("10.0.0.1/32")
+	for i := range 16 {
+		f.LoggedIn(fmt.Sprint(i), shared)
+		f.Take(shared)
+	}
+	if f.places != 16/userPlacesShare {
+		t.Errorf("it has taken %d places", f.places)
 	}
 }
