@@ -85,16 +85,11 @@ func (s *server) do(ctx context.Context, w http.ResponseWriter, r *http.Request)
 	if r.URL.Path == "/schemas" || r.ContentLength < 0 { // a list of them, or a body of any size
 		size = schema.AnswerBytesMax
 	}
-	// To check a password is work, so the login counts for the address.
-	login, err := s.memory.reserve(ctx, clientOf(r, auth.Anonymous), bodyMax)
+	// The login reserves nothing, because a wrong password can wait for seconds in auth.Attempts.
+	who, err := s.admit(r)
 	if err != nil {
 		return a, func() {}, err
 	}
-	who, err := s.admit(r)
-	if err != nil {
-		return a, login.Leave, err
-	}
-	login.Leave()
 	held, err := s.memory.reserveFor(ctx, clientOf(r, who.Principal), size)
 	if err != nil {
 		return a, func() {}, err

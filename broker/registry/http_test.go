@@ -75,24 +75,16 @@ func TestUserWithManyAddressesLeavesMemory(t *testing.T) {
 	})
 }
 
-// Who guesses passwords does so in as few requests at a time as others may have.
-func TestGuessesTakeMemory(t *testing.T) {
+// Otherwise strangers at many addresses could keep the whole pool while their passwords wait.
+func TestLoginTakesNoMemory(t *testing.T) {
 	s := &server{&Registry{memory: newMemory(nil)}, Security{Logins: &auth.Logins{}}}
-	r := httptest.NewRequest(http.MethodGet, "/subjects", nil)
-	share, err := s.memory.reserve(t.Context(), clientOf(r, auth.Anonymous), s.memory.all.Max())
-	if err != nil {
+	ctx, stop := context.WithCancel(t.Context())
+	r, w := httptest.NewRequestWithContext(ctx, http.MethodGet, "/subjects", nil), httptest.NewRecorder()
+	if _, err := s.memory.reserve(ctx, clientOf(r, auth.Anonymous), s.memory.all.Max()); err != nil {
 		t.Fatal(err)
 	}
-	free := share.Leave
-	ctx, stop := context.WithCancel(t.Context())
 	stop()
-	for _, want := range []int{http.StatusInternalServerError, http.StatusUnauthorized} {
-		w := httptest.NewRecorder()
-		s.ServeHTTP(w, r.WithContext(ctx))
-		if w.Code != want {
-			t.Errorf("%d %s, want %d", w.Code, w.Body, want)
-		}
-		free()
-		ctx, free = t.Context(), func() {}
+	if s.ServeHTTP(w, r); w.Code != http.StatusUnauthorized {
+		t.Errorf("a full pool changes the answer to %d %s", w.Code, w.Body)
 	}
 }
