@@ -40,7 +40,7 @@ func (b *Broker) guard(name string, h http.Handler) http.Handler {
 func (b *Broker) listen(name, addr string, secure *tls.Config, h http.Handler) error {
 	s, err := httpserver.Open(httpserver.Config{Name: name, Setting: name + "-addr", Addr: addr,
 		TLS: secure, Handler: b.directory.Before(name, h), Log: b.log, Lines: b.lines, Handshakes: b.handshakes, Memory: b.memory,
-		KeepsSlowRequests: name == "proxy"}) // a consumer without a cursor loses the records of a closed poll
+		RequiresLogin: !b.cfg.OpenToAll(), KeepsSlowRequests: name == "proxy"}) // a consumer without a cursor loses the records of a closed poll
 	if err != nil {
 		return err
 	}

@@ -31,10 +31,11 @@ type meteredConn struct {
 	net.Conn // accepted, or TLS on it
 	accepted *conn
 
-	mu       sync.Mutex
-	memory   fair.Share
-	inHeader bool
-	lastRead int64 // the memory for the last read, if all its bytes belong to the header
+	mu        sync.Mutex
+	memory    fair.Share
+	inHeader  bool
+	inTrailer bool
+	lastRead  int64 // the memory for the last read, if all its bytes belong to the header
 }
 
 // Read implements net.Conn.
@@ -54,7 +55,7 @@ func (c *meteredConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.inHeader {
+	if c.inHeader || c.inTrailer {
 		// Each name in the header Trailer takes as much as a line.
 		lines := bytes.Count(p[:n], []byte("\n")) + bytes.Count(p[:n], []byte(","))
 		c.lastRead = int64(n + headerLineBytes*lines)
@@ -74,8 +75,19 @@ func (c *meteredConn) reserve() bool {
 func (c *meteredConn) setInHeader(inHeader bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.inHeader, c.lastRead = inHeader, 0; inHeader {
+	if c.inHeader, c.inTrailer, c.lastRead = inHeader, false, 0; inHeader {
 		c.memory.Add(-c.memory.Used())
+	}
+}
+
+// setInTrailer says whether the next bytes can be a trailer that no handler reads. net/http skips
+// the rest of a chunked body by itself, and keeps its trailer until the client has read the answer.
+// So these bytes count like a header.
+func (c *meteredConn) setInTrailer(inTrailer bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.inHeader { // or the next request has begun, and a goroutine of the last one still reads
+		c.inTrailer, c.lastRead = inTrailer, 0
 	}
 }
 

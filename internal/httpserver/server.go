@@ -56,6 +56,8 @@ type Config struct {
 	// KeepsSlowRequests makes the last resort count only connections, however long their requests have
 	// run. It is for a server whose clients can lose data with a response.
 	KeepsSlowRequests bool
+	// RequiresLogin is connlimit.Config.RequiresLogin.
+	RequiresLogin bool
 }
 
 // Server is an HTTP server that listens. Open makes it, Run serves, Close ends it.
@@ -80,6 +82,7 @@ func Open(cfg Config) (*Server, error) {
 	}
 	s := &Server{cfg: cfg, listen: l, limit: connlimit.New(connlimit.Config{
 		Max: connectionsMax, Strangers: connectionsMax / strangersShare, Trusted: connectionsMax / administratorsShare, Exhausted: cfg.Memory.Exhausted,
+		RequiresLogin: cfg.RequiresLogin,
 	})}
 	cfg.Memory.OnOverload(s.shed)
 	s.headers = fair.New(fair.Config{Max: headerMemoryMax, Own: headerMemoryOwn})
@@ -145,8 +148,9 @@ func (s *Server) inTurns(next http.Handler) http.Handler {
 			if !c.awaitProcessor() {
 				return
 			}
+			c.metered.setInTrailer(r.ContentLength < 0)
 			if r.Body != http.NoBody {
-				body := &bodyInTurns{ReadCloser: r.Body, conn: c, lastTurn: time.Now(), trailer: &r.Trailer}
+				body := &bodyInTurns{ReadCloser: r.Body, conn: c, lastTurn: time.Now(), trailer: &r.Trailer, chunked: r.ContentLength < 0}
 				r = r.WithContext(r.Context()) // a copy, because net/http needs the type of its own body
 				r.Body = body
 			}
@@ -165,11 +169,14 @@ type bodyInTurns struct {
 	conn     *conn
 	lastTurn time.Time
 	trailer  *http.Header // net/http fills it at the end of the body
+	chunked  bool
 }
 
 // Read implements io.Reader.
 func (b *bodyInTurns) Read(p []byte) (int, error) {
+	b.conn.metered.setInTrailer(false)
 	n, err := b.ReadCloser.Read(p)
+	b.conn.metered.setInTrailer(b.chunked && err != io.EOF)
 	if err == io.EOF {
 		*b.trailer = nil // see checkHeaders
 	}
@@ -319,6 +326,7 @@ func follow(nc net.Conn, state http.ConnState) {
 		// A refused request stays in memory while net/http waits for its body. net/http also answers
 		// some requests without a handler. checkHeaders clears this deadline for all others.
 		_ = c.SetDeadline(time.Now().Add(refusalTimeout))
+		c.setInTrailer(true)
 	}
 	if state == http.StateClosed || state == http.StateHijacked {
 		c.memory.Leave()
@@ -352,6 +360,7 @@ func (l *listener) Accept() (net.Conn, error) {
 	c.life, c.end = context.WithCancel(context.Background())
 	c.place = l.server.limit.Enter(endingConn{nc, c.end}, connlimit.Stranger)
 	metered := &meteredConn{Conn: c, accepted: c}
+	c.metered = metered
 	client := fair.Client{Address: clientnet.Addr(nc.RemoteAddr().String())}
 	c.client.Store(&client)
 	l.server.open.Join(&c.counted, client)
@@ -370,6 +379,7 @@ type conn struct {
 	*net.TCPConn
 	server  *Server
 	place   *connlimit.Conn
+	metered *meteredConn
 	client  atomic.Pointer[fair.Client]
 	counted fair.Share      // of Server.open
 	life    context.Context // ends when the server closes the connection

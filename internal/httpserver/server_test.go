@@ -274,6 +274,17 @@ func TestPipelinedHeaderCounts(t *testing.T) {
 	}
 }
 
+func TestTrailerOfAnUnreadBodyCounts(t *testing.T) {
+	const lines = 1000
+	w := serve(t, 8, nil)
+	_, _ = io.WriteString(w.dial(), "POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n"+strings.Repeat("ab:\n", lines))
+	for end := time.Now().Add(testwait.Max); w.headers.Used() < lines*headerLineBytes*3/4; time.Sleep(time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatalf("the trailer counts %d bytes", w.headers.Used())
+		}
+	}
+}
+
 func TestPlainRequestToTLSIsExplained(t *testing.T) {
 	w := serve(t, 8, &tls.Config{Certificates: []tls.Certificate{handshaketest.Certificate(t)}})
 	nc := w.dial()
@@ -337,7 +348,7 @@ func TestLateBodyTakesAnotherTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for delay, want := range map[time.Duration]int{0: 1, turnLasts: 2} {
 			turns := 0
-			c := &conn{life: t.Context(), server: &Server{admit: func(context.Context, fair.Client) { turns++ }}}
+			c := &conn{metered: &meteredConn{}, life: t.Context(), server: &Server{admit: func(context.Context, fair.Client) { turns++ }}}
 			c.client.Store(new(fair.Client))
 			body, sender := io.Pipe()
 			time.AfterFunc(delay, func() { sender.Close() })

@@ -53,6 +53,9 @@ type Config struct {
 	Strangers, Trusted int
 	// Exhausted reports that the broker's memory is nearly full. It may be nil.
 	Exhausted func() bool
+	// RequiresLogin makes all strangers one client while memory is short. Otherwise each of many
+	// addresses would stay below ExhaustedMax.
+	RequiresLogin bool
 }
 
 // Limit has the accepted connections of a server. It is safe for concurrent use.
@@ -61,11 +64,12 @@ type Limit struct {
 	part      [classes]int
 	exhausted func() bool
 
-	mu       sync.Mutex
-	conns    []*Conn // the oldest first
-	count    [classes]int
-	owners   map[owner]*account
-	familiar *Familiar
+	mu        sync.Mutex
+	conns     []*Conn // the oldest first
+	count     [classes]int
+	owners    map[owner]*account
+	familiar  *Familiar
+	strangers *account // all of them; nil without Config.RequiresLogin
 }
 
 // owner is who has connections: an address before the login, a user after it, or a user at an
@@ -93,6 +97,7 @@ type Conn struct {
 	user      string
 	whole     *account // of the client
 	part      *account // of the client at this address
+	payer     *account // for short memory: whole, or Limit.strangers
 	busy      bool
 	busySince time.Time
 	evicted   bool
@@ -101,10 +106,14 @@ type Conn struct {
 
 // New returns a limit without connections.
 func New(cfg Config) *Limit {
-	return &Limit{
+	l := &Limit{
 		max: cfg.Max, exhausted: cfg.Exhausted, owners: map[owner]*account{}, familiar: NewFamiliar(cfg.Strangers / 2),
 		part: [classes]int{Stranger: cfg.Strangers, User: cfg.Max - cfg.Strangers - cfg.Trusted, Trusted: cfg.Trusted},
 	}
+	if cfg.RequiresLogin {
+		l.strangers = &account{owner: owner{user: "clients without a login"}}
+	}
+	return l
 }
 
 // Enter counts a connection that was accepted. If there are too many, it closes another one, whose
@@ -140,9 +149,9 @@ func (c *Conn) replaceOwn() {
 	}
 	var out *Conn
 	l.mu.Lock()
-	if c.class != Trusted && c.whole.conns > ExhaustedMax {
+	if c.class != Trusted && c.payer.conns > ExhaustedMax {
 		for _, other := range l.conns {
-			if other != c && other.whole == c.whole && (out == nil || other.before(out)) {
+			if other != c && other.payer == c.payer && (out == nil || other.before(out)) {
 				out = other
 			}
 		}
@@ -166,13 +175,13 @@ func (l *Limit) Shed(now time.Time) (client string, closed int) {
 		if c.class == Trusted {
 			continue
 		}
-		if loads[c.whole] += c.load(now); loads[c.whole] > loads[largest] {
-			largest = c.whole
+		if loads[c.payer] += c.load(now); loads[c.payer] > loads[largest] {
+			largest = c.payer
 		}
 	}
 	var out []*Conn
 	for _, busy := range []bool{true, false} {
-		own := slices.DeleteFunc(slices.Clone(l.conns), func(c *Conn) bool { return c.whole != largest || c.busy != busy })
+		own := slices.DeleteFunc(slices.Clone(l.conns), func(c *Conn) bool { return c.payer != largest || c.busy != busy })
 		slices.SortStableFunc(own, func(a, b *Conn) int { return b.load(now) - a.load(now) })
 		for _, c := range own {
 			if loads[largest] > ExhaustedMax {
@@ -272,10 +281,14 @@ func (c *Conn) open() {
 	if c.user == "" {
 		c.whole = l.join(owner{class: c.class, from: c.from})
 		c.part = c.whole
-		return
+	} else {
+		c.whole = l.join(owner{class: c.class, user: c.user})
+		c.part = l.join(owner{c.class, c.user, c.from})
 	}
-	c.whole = l.join(owner{class: c.class, user: c.user})
-	c.part = l.join(owner{c.class, c.user, c.from})
+	if c.payer = c.whole; c.class == Stranger && l.strangers != nil {
+		c.payer = l.strangers
+		c.payer.conns++
+	}
 }
 
 // close reverses open.
@@ -286,6 +299,9 @@ func (c *Conn) close() {
 		c.expected = nil
 	}
 	l.count[c.class]--
+	if c.payer != c.whole {
+		c.payer.conns--
+	}
 	l.leave(c.whole)
 	if c.part != c.whole {
 		l.leave(c.part)

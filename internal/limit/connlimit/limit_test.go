@@ -185,3 +185,23 @@ func TestShedEndsAFewSlowRequests(t *testing.T) {
 		t.Errorf("closed %d connections of %s, want 18 of eve", closed, client)
 	}
 }
+
+// Without logins, each address is a user, and keeps its connection.
+func TestStrangersCountTogetherWhileMemoryIsShort(t *testing.T) {
+	for requires, want := range map[bool]int{true: ExhaustedMax, false: 300} {
+		for _, exhausted := range []bool{true, false} {
+			w := &world{Limit: New(Config{Max: 400, Strangers: 50, RequiresLogin: requires, Exhausted: func() bool { return exhausted }})}
+			user := w.enter(0, Stranger)
+			user.Identify("alice", User)
+			for machine := range 300 {
+				w.enter(machine, Stranger)
+			}
+			if !exhausted {
+				w.Shed(time.Now())
+			}
+			if w.open != want+1 || !slices.Contains(w.conns, user) {
+				t.Errorf("login required: %t, exhausted: %t: %d connections are open", requires, exhausted, w.open)
+			}
+		}
+	}
+}
