@@ -17,9 +17,13 @@ const (
 	// dead is the length at which a log is shortened, as a multiple of its current records. So each
 	// record that a renewal writes removes at least dead-1 others.
 	dead = 4
-	// shortBytes is the size up to which a log of few records counts as short. Compactor also checks a
-	// log whenever it has grown by this much, since a minute of writes can fill a disk.
+	// manySuperseded records shorten a log earlier, once they are half of it. Each adds to a load.
+	manySuperseded = 300_000
+	// shortBytes is the size up to which a log of few records counts as short.
 	shortBytes = 16 << 20
+	// Compactor also checks a log whenever it has grown by lookBytes, since a minute of writes can fill
+	// a disk.
+	lookBytes = 4 << 20
 )
 
 // CompactedLog is a log whose start can move.
@@ -66,7 +70,7 @@ type Compactor struct {
 }
 
 // urgent reports whether Step has work before Due. It is safe for concurrent use.
-func (p *Compactor) urgent() bool { return p.grown.Load() > shortBytes }
+func (p *Compactor) urgent() bool { return p.grown.Load() > lookBytes }
 
 // countedLog adds the size of each committed batch to bytes.
 type countedLog struct {
@@ -136,7 +140,9 @@ func (p *Compactor) begin(now time.Time, o logio.Offsets, records int, mu sync.L
 	needsBucket := p.looked && o.LocalLogStart > o.LogStart
 	p.looked = true
 	large := p.bytes > shortBytes && p.bytes > dead*state.LiveBytes()
-	if !needsBucket && !large && int(o.HighWatermark-o.LogStart) <= max(records, dead*state.Live()) {
+	live := state.Live()
+	longest := max(records, min(dead*live, live+max(live, manySuperseded)))
+	if !needsBucket && !large && int(o.HighWatermark-o.LogStart) <= longest {
 		p.due = now.Add(lookEvery)
 		return false
 	}

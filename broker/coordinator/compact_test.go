@@ -21,6 +21,7 @@ type renewing struct {
 	fails      error
 	left       int // renewals until all is written again
 	told       []string
+	live       int
 }
 
 func (r *renewing) Offsets() (logio.Offsets, error) {
@@ -34,7 +35,7 @@ func (r *renewing) Shorten(before, kept record.Offset) (done bool, err error) {
 	return done, nil
 }
 
-func (r *renewing) Live() int { return 10 }
+func (r *renewing) Live() int { return max(r.live, 10) }
 
 func (r *renewing) LiveBytes() int64 { return 1000 }
 
@@ -91,5 +92,16 @@ func TestRestoredLogMovesToTheDisk(t *testing.T) {
 	}
 	if r.start != 20 {
 		t.Errorf("the log begins at %d after %q", r.start, r.told)
+	}
+}
+
+func TestLargeStateKeepsFewSupersededRecords(t *testing.T) {
+	for live, longest := range map[int]record.Offset{50_000: 200_000, 200_000: 500_000, 400_000: 800_000} {
+		for _, end := range []record.Offset{longest, longest + 1} {
+			r := &renewing{end: end, live: live}
+			if new(Compactor).Step(time.UnixMilli(0), r, 0, 40, &sync.Mutex{}, r); (r.told != nil) != (end > longest) {
+				t.Errorf("%d of %d records are current: %q", live, end, r.told)
+			}
+		}
 	}
 }

@@ -31,9 +31,10 @@ type WriteQuota struct {
 	freeBytes func() int64
 	lastSpace func() (bytes int64, limited bool)
 
-	mu      sync.Mutex
-	buckets map[fair.Owner]rate.Bucket
-	swept   time.Time
+	mu       sync.Mutex
+	buckets  map[fair.Owner]rate.Bucket
+	blockers map[fair.Owner]blocker
+	swept    time.Time
 }
 
 // NewWriteQuota returns the quota for a disk, or nil if freeBytes is nil. freeBytes must not block.
@@ -41,7 +42,7 @@ func NewWriteQuota(freeBytes func() int64) *WriteQuota {
 	if freeBytes == nil {
 		return nil
 	}
-	return &WriteQuota{freeBytes: freeBytes, buckets: map[fair.Owner]rate.Bucket{}}
+	return &WriteQuota{freeBytes: freeBytes, buckets: map[fair.Owner]rate.Bucket{}, blockers: map[fair.Owner]blocker{}}
 }
 
 // WithLastSpace makes users leave each other the space before a disk is full. left returns that
@@ -60,7 +61,8 @@ func (q *WriteQuota) Exceeded(now time.Time, c fair.Client) bool {
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.buckets[c.Owner()].Debt(now) > 0
+	b := q.blockers[c.Owner()]
+	return q.buckets[c.Owner()].Debt(now) > 0 || now.Before(b.until) && b.records.Debt(now) > 0
 }
 
 // Charge counts a batch whose keys and values have this size. The caller calls refund if the write
@@ -78,22 +80,69 @@ func (q *WriteQuota) Charge(now time.Time, c fair.Client, bytes int) (refund fun
 // It has the bytes that each client has written during the renewal. It is nil between renewals.
 type Growth map[fair.Owner]int
 
-const (
-	// GrowthMax is how many bytes a client may write at its full rate during one renewal of a log.
-	GrowthMax = 16 << 20
-	// slowRecordBytes is what each record counts in addition after that, for its time in a load.
-	slowRecordBytes = 200
-)
+// GrowthMax is how many bytes a client may write at its full rate during one renewal of a log.
+const GrowthMax = 16 << 20
 
 // Charge is WriteQuota.Charge for a batch with this many records. Above GrowthMax, the client gets
-// the lowest rate.
+// the lowest rate. The records count if the client is a blocker (WriteQuota.Blocks).
 func (g Growth) Charge(q *WriteQuota, now time.Time, c fair.Client, records, bytes int) (refund func()) {
-	if g != nil && q != nil {
-		if g[c.Owner()] += bytes; g[c.Owner()] > GrowthMax {
-			return q.charge(now, c, bytes+records*slowRecordBytes, writeRateMin)
-		}
+	if q == nil {
+		return func() {}
 	}
-	return q.Charge(now, c, bytes)
+	if g != nil {
+		g[c.Owner()] += bytes
+	}
+	var refundBytes func()
+	if g[c.Owner()] > GrowthMax {
+		refundBytes = q.charge(now, c, bytes, writeRateMin)
+	} else {
+		refundBytes = q.Charge(now, c, bytes)
+	}
+	cost := q.chargeBlocker(now, c.Owner(), records+bytes/blockerRecordBytes)
+	return func() {
+		refundBytes()
+		q.chargeBlocker(now, c.Owner(), -cost)
+	}
+}
+
+// blocker is a client whose transactions keep a log from being shortened. It could do that to all
+// logs, and fill one after the other. So its records in all logs have a limit.
+type blocker struct {
+	until   time.Time
+	records rate.Bucket
+}
+
+// blockerLimit allows 500,000 records at once, and 900,000 more in the longest renewal. Each takes
+// up to 5 µs to load.
+var blockerLimit = rate.Limit{PerSecond: 500, Burst: 1000 * time.Second}
+
+const (
+	// blockerRecordBytes take as long to load as one record.
+	blockerRecordBytes = 4 << 10
+	blocksFor          = 10 * time.Second
+)
+
+// Blocks makes a client a blocker for the next seconds.
+func (q *WriteQuota) Blocks(now time.Time, who fair.Owner) {
+	if q == nil {
+		return
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.blockers[who] = blocker{now.Add(blocksFor), q.blockers[who].records}
+}
+
+// chargeBlocker counts records if the client is a blocker, and returns how many have counted.
+func (q *WriteQuota) chargeBlocker(now time.Time, who fair.Owner, records int) int {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	b := q.blockers[who]
+	if !now.Before(b.until) {
+		return 0
+	}
+	b.records.Take(now, float64(records), blockerLimit)
+	q.blockers[who] = b
+	return records
 }
 
 func (q *WriteQuota) charge(now time.Time, c fair.Client, bytes int, perSecond float64) (refund func()) {
@@ -113,6 +162,7 @@ func (q *WriteQuota) take(now time.Time, c fair.Client, bytes int, limit rate.Li
 	if since := now.Add(-writeBurst); since.After(q.swept) { // a full bucket is the same as none
 		q.swept = now
 		maps.DeleteFunc(q.buckets, func(_ fair.Owner, b rate.Bucket) bool { return b.Debt(since) == 0 })
+		maps.DeleteFunc(q.blockers, func(_ fair.Owner, b blocker) bool { return b.until.Before(since.Add(-blockerLimit.Burst)) })
 	}
 	key := c.Owner()
 	b := q.buckets[key]

@@ -20,11 +20,3 @@ func TestLastSpaceSlowsOnlyUsersWhoWriteMuch(t *testing.T) {
 		}
 	}
 }
-
-func TestTinyRecordsCountMoreInALongRenewal(t *testing.T) {
-	q, now, eve := NewWriteQuota(func() int64 { return 1 << 40 }), time.Unix(1000, 0), fair.Client{User: "eve"}
-	Growth{eve.Owner(): GrowthMax}.Charge(q, now, eve, 100_000, 5<<20)
-	if !q.Exceeded(now, eve) {
-		t.Error("100,000 records fit into a minute")
-	}
-}

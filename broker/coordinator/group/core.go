@@ -44,9 +44,10 @@ type core struct {
 	// it can add records that have to be written again.
 	renewedAll bool
 	// The last renewal began at renewSince, and replaces the records below renewBefore.
-	renewSince  time.Time
-	renewBefore record.Offset
-	growth      coordinator.Growth
+	renewSince    time.Time
+	renewBefore   record.Offset
+	renewAdvanced time.Time // when it last filled a step
+	growth        coordinator.Growth
 }
 
 // write is a batch of records; then is called once, with 0 when they are

@@ -263,6 +263,36 @@ func TestLogGrowsSlowlyDuringALongRenewal(t *testing.T) {
 	})
 }
 
+// A user could keep a transaction open in each log, and then fill one log after the other.
+func TestUserWhoBlocksARenewalWritesFewRecords(t *testing.T) {
+	w := newWorld(t)
+	w.open(4)
+	q := coordinator.NewWriteQuota(func() int64 { return 1 << 40 })
+	w.c.cfg.Quota = q
+	req := &kmsg.TxnOffsetCommitRequest{Version: 3, Group: "o", ProducerID: 1, Generation: -1,
+		Topics: []kmsg.TxnOffsetCommitRequestTopic{{Topic: "t", Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{{Offset: 9}}}}}
+	eve, bob := Client{User: "eve"}, Client{User: "bob"}
+	w.c.SubmitTransactional(eve, req, logio.Guard{ID: 1}, func(kmsg.Response) {})
+	expect := func(when string, cl Client, exceeds bool) {
+		t.Helper()
+		coordinator.Growth(nil).Charge(q, w.now, cl.payer().client(), 600_000, 0) // in another log
+		if q.Exceeded(w.now, cl.payer().client()) != exceeds {
+			t.Errorf("%s: exceeded is not %v for %s", when, exceeds, cl.User)
+		}
+	}
+	w.advance(2 * time.Minute)
+	expect("in a short log", eve, false)
+	for range 20 {
+		w.commitOne()
+	}
+	w.advance(2 * time.Minute)
+	expect("in a stalled renewal", eve, true)
+	expect("in a stalled renewal", bob, false)
+	w.c.EndTransaction(0, logio.Marker{ProducerID: 1}, func(error) {})
+	w.advance(20 * time.Second)
+	expect("after the transaction", eve, false)
+}
+
 // A user can fill a log with values that are slow to decode. All groups would wait for them.
 func TestLoadDecodesOnlyTheNewestValues(t *testing.T) {
 	topic := kmsg.TopicInfo{Configs: make([]kmsg.TopicInfoConfig, 10_000)}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tidewater/broker/coordinator"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/record"
 )
 
@@ -49,7 +50,10 @@ func (c *core) BeginRenewal() {
 // is being written. Otherwise the old value could follow the new one in the log, and replace it.
 func (c *core) Renew(now time.Time, before record.Offset) (left bool) {
 	if c.renewBefore != before {
-		c.renewBefore, c.renewSince = before, now
+		c.renewBefore, c.renewSince, c.renewAdvanced = before, now, now
+	}
+	if now.Sub(c.renewAdvanced) >= stalledAfter {
+		c.reportBlockers(now)
 	}
 	waits := c.dropped || c.writes.Older() || c.open.anyBefore(before)
 	if waits && c.renewedAll {
@@ -58,6 +62,7 @@ func (c *core) Renew(now time.Time, before record.Offset) (left bool) {
 	room := renewMax
 	for _, id := range slices.Sorted(maps.Keys(c.groups)) {
 		if room <= 0 {
+			c.renewAdvanced = now
 			return true
 		}
 		g := c.groups[id]
@@ -69,6 +74,25 @@ func (c *core) Renew(now time.Time, before record.Offset) (left bool) {
 		c.growth = nil
 	}
 	return left || waits
+}
+
+// A renewal is stalled if it has not filled a step for stalledAfter.
+const stalledAfter = 5 * time.Second
+
+// reportBlockers tells the quota whose open transactions a stalled renewal waits for. Their
+// records, or those that they would replace, are below the new start of the log.
+func (c *core) reportBlockers(now time.Time) {
+	blockers := map[fair.Owner]bool{}
+	for _, offsets := range c.open.byProducer { // a set
+		for _, o := range offsets {
+			if have, known := o.g.offsets[o.topicPartition]; o.offset.at < c.renewBefore || known && have.at < c.renewBefore {
+				blockers[o.payer.client().Owner()] = true
+			}
+		}
+	}
+	for who := range blockers { // each by itself
+		c.cfg.Quota.Blocks(now, who)
+	}
 }
 
 // renewOffsets writes those offsets of a group again whose records are below before. It reports
