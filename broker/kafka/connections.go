@@ -34,7 +34,7 @@ type connections struct {
 	all       map[*conn]struct{}
 	loggingIn []*conn // those with a place in pending, the oldest first
 	familiar  *connlimit.Familiar
-	expected  map[*conn]func() // those of loggingIn with a place in familiar, and its release
+	expected  map[*conn]*connlimit.Place // of loggingIn, in familiar
 	perIP     map[netip.Addr]int
 }
 
@@ -74,7 +74,7 @@ func newConnections(cfg *Config, memory *limits, counters *counters) *connection
 		perIPMax: cfg.ConnectionsPerIPMax,
 		loginMax: loginHalves * cfg.HalfTimeout,
 		memory:   memory, counters: counters, lines: cfg.Lines,
-		familiar: connlimit.NewFamiliar(pending / familiarShare), expected: map[*conn]func(){},
+		familiar: connlimit.NewFamiliar(pending / familiarShare), expected: map[*conn]*connlimit.Place{},
 		all: map[*conn]struct{}{}, perIP: map[netip.Addr]int{},
 	}
 }
@@ -107,8 +107,8 @@ func (cs *connections) enter(c *conn) bool {
 	cs.perIP[c.ip]++
 	if !c.known() {
 		cs.loggingIn = append(cs.loggingIn, c)
-		if release := cs.familiar.Take(clientnet.Of(c.ip)); release != nil {
-			cs.expected[c] = release
+		if place := cs.familiar.Take(clientnet.Of(c.ip)); place != nil {
+			cs.expected[c] = place
 		}
 		c.loginEnd = time.AfterFunc(cs.loginMax, c.loginTimedOut)
 	}
@@ -150,7 +150,7 @@ func (cs *connections) surplusLogin(who fair.Client, now time.Time) *conn {
 	// A flood from many addresses can turn that half over faster than a login ends. So the clients at
 	// familiar addresses stay.
 	for _, c := range cs.loggingIn[half:] {
-		if cs.expected[c] == nil && (!hasMost || clientnet.Of(c.ip) == clientnet.Of(who.Address)) {
+		if !cs.expected[c].Held() && (!hasMost || clientnet.Of(c.ip) == clientnet.Of(who.Address)) {
 			return c
 		}
 	}
@@ -188,10 +188,8 @@ func (cs *connections) releasePending(c *conn) {
 		cs.loggingIn = slices.Delete(cs.loggingIn, i, i+1)
 		c.pendingShare.Add(-1)
 	}
-	if release := cs.expected[c]; release != nil {
-		release()
-		delete(cs.expected, c)
-	}
+	cs.familiar.Release(cs.expected[c])
+	delete(cs.expected, c)
 }
 
 func (c *conn) loginTimedOut() {

@@ -25,14 +25,23 @@ type Familiar struct {
 	addresses *simplelru.LRU[string, []netip.Prefix] // by user, the oldest first
 	listed    int                                    // the sum of these lists
 
-	placesMax, places int
-	placesOf          map[string]int
-	placesAt          map[netip.Prefix]int
+	placesMax int
+	places    []*Place // the oldest first
 }
+
+// Place protects one connection without a login. A nil Place protects nothing.
+type Place struct {
+	user string
+	from netip.Prefix
+	held bool
+}
+
+// Held reports whether the connection still has the place.
+func (p *Place) Held() bool { return p != nil && p.held }
 
 // NewFamiliar returns a Familiar with so many places.
 func NewFamiliar(places int) *Familiar {
-	f := &Familiar{usersAt: map[netip.Prefix][]string{}, placesMax: places, placesOf: map[string]int{}, placesAt: map[netip.Prefix]int{}}
+	f := &Familiar{usersAt: map[netip.Prefix][]string{}, placesMax: places}
 	f.addresses, _ = simplelru.NewLRU[string, []netip.Prefix](math.MaxInt, nil) // fails only for a size below 1
 	return f
 }
@@ -65,31 +74,49 @@ func (f *Familiar) forget(user string, list []netip.Prefix) {
 	}
 }
 
-// Take returns a place for a connection without a login, or nil. The caller calls the result once,
-// after the login or at the end of the connection.
-func (f *Familiar) Take(from netip.Prefix) (release func()) {
-	part := max(f.placesMax/userPlacesShare, 1)
-	if f.places >= f.placesMax || f.placesAt[from] >= part {
+// Take returns a place for a connection without a login, or nil. The caller calls Release after the
+// login, or at the end of the connection. A new connection can take the place of an older one of
+// its address or user. Otherwise a few idle connections would keep these places.
+func (f *Familiar) Take(from netip.Prefix) *Place {
+	users := f.usersAt[from]
+	if len(users) == 0 {
 		return nil
+	}
+	isHere := func(p *Place) bool { return p.from == from }
+	if f.hasPart(isHere) {
+		f.Release(f.places[slices.IndexFunc(f.places, isHere)])
 	}
 	// The search is short, because only a few users can have their whole part.
-	i := slices.IndexFunc(f.usersAt[from], func(user string) bool { return f.placesOf[user] < part })
+	i := slices.IndexFunc(users, func(user string) bool { return !f.hasPart(ofUser(user)) })
 	if i < 0 {
+		i = 0
+		f.Release(f.places[slices.IndexFunc(f.places, ofUser(users[0]))])
+	}
+	if len(f.places) >= f.placesMax {
 		return nil
 	}
-	user := f.usersAt[from][i]
-	f.places++
-	f.placesOf[user]++
-	f.placesAt[from]++
-	return func() {
-		f.places--
-		countDown(f.placesOf, user)
-		countDown(f.placesAt, from)
+	p := &Place{user: users[i], from: from, held: true}
+	f.places = append(f.places, p)
+	return p
+}
+
+// Release frees a place, if it is held.
+func (f *Familiar) Release(p *Place) {
+	if p.Held() {
+		p.held = false
+		f.places = slices.DeleteFunc(f.places, func(other *Place) bool { return other == p })
 	}
 }
 
-func countDown[K comparable](counts map[K]int, key K) {
-	if counts[key]--; counts[key] == 0 {
-		delete(counts, key)
+func ofUser(user string) func(*Place) bool { return func(p *Place) bool { return p.user == user } }
+
+// hasPart reports whether the places that match are as many as one user or address may have.
+func (f *Familiar) hasPart(matches func(*Place) bool) bool {
+	n := 0
+	for _, p := range f.places {
+		if matches(p) {
+			n++
+		}
 	}
+	return n >= max(f.placesMax/userPlacesShare, 1)
 }

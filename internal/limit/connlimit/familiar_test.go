@@ -51,14 +51,25 @@ func TestFamiliarIsBounded(t *testing.T) {
 	if len(f.usersAt) > addressesMax || f.addresses.Len() != addressesMax/8 {
 		t.Errorf("it has %d addresses of %d users", len(f.usersAt), f.addresses.Len())
 	}
-	taken := 0
 	for i := range 2 * addressesMax {
-		if f.Take(address(i)) != nil {
-			taken++
-		}
+		f.Take(address(i))
 	}
-	if taken != 16 || len(f.placesOf) != userPlacesShare {
-		t.Errorf("%d users have taken %d places", len(f.placesOf), taken)
+	users := map[string]bool{}
+	for _, p := range f.places {
+		users[p.user] = true
+	}
+	if len(f.places) != 16 || len(users) != userPlacesShare {
+		t.Errorf("%d users have taken %d places", len(users), len(f.places))
+	}
+}
+
+func TestIdleConnectionsGiveTheirPlacesToNewOnes(t *testing.T) {
+	f, shared, own := NewFamiliar(16), netip.MustParsePrefix("10.0.0.1/32"), netip.MustParsePrefix("10.0.0.2/32")
+	f.LoggedIn("alice", shared)
+	f.LoggedIn("alice", own)
+	idle := []*Place{f.Take(shared), f.Take(shared)}
+	if !f.Take(shared).Held() || !f.Take(own).Held() || idle[0].Held() || idle[1].Held() {
+		t.Errorf("the idle connections keep their places: %v, %v", idle[0], idle[1])
 	}
 }
 
@@ -68,7 +79,7 @@ func TestAddressWithManyUsersGetsOnePart(t *testing.T) {
 		f.LoggedIn(fmt.Sprint(i), shared)
 		f.Take(shared)
 	}
-	if f.places != 16/userPlacesShare {
-		t.Errorf("it has taken %d places", f.places)
+	if len(f.places) != 16/userPlacesShare {
+		t.Errorf("it has taken %d places", len(f.places))
 	}
 }

@@ -101,7 +101,7 @@ type Conn struct {
 	busy      bool
 	busySince time.Time
 	evicted   bool
-	expected  func() // releases its place in Limit.familiar; nil without one
+	expected  *Place // in Limit.familiar
 }
 
 // New returns a limit without connections.
@@ -223,8 +223,8 @@ func (l *Limit) surplus() (out *Conn) {
 // before reports whether c has to go rather than an older connection.
 func (c *Conn) before(older *Conn) bool {
 	switch {
-	case (c.expected == nil) != (older.expected == nil):
-		return c.expected == nil
+	case c.expected.Held() != older.expected.Held():
+		return !c.expected.Held()
 	case c.whole.conns != older.whole.conns:
 		return c.whole.conns > older.whole.conns
 	case c.part.conns != older.part.conns:
@@ -294,10 +294,7 @@ func (c *Conn) open() {
 // close reverses open.
 func (c *Conn) close() {
 	l := c.limit
-	if c.expected != nil {
-		c.expected()
-		c.expected = nil
-	}
+	l.familiar.Release(c.expected)
 	l.count[c.class]--
 	if c.payer != c.whole {
 		c.payer.conns--
