@@ -29,17 +29,18 @@ type balancer struct {
 	movesMax, balanceMax int
 	bytes                map[record.PartitionID]int64 // nil when unknown
 
-	pl   *placer
-	room int
-	ops  []MoveOp
-	busy map[record.PartitionID]bool // moving, or in ops
+	topics []*Topic // in the order in which their partitions move
+	pl     *placer
+	room   int
+	ops    []MoveOp
+	busy   map[record.PartitionID]bool // moving, or in ops
 }
 
 // plan returns the moves to take back, or else the moves to begin. canWait is true if these only
 // even out the load.
 func (b *balancer) plan() (ops []MoveOp, canWait bool) {
 	b.pl, b.busy = b.targetLoads(), map[record.PartitionID]bool{}
-	b.room = b.movesMax - b.v.moves
+	b.topics, b.room = b.v.Topics(), b.movesMax-b.v.moves
 	for _, id := range b.v.Moving() {
 		b.busy[id] = true
 	}
@@ -58,6 +59,11 @@ func (b *balancer) plan() (ops []MoveOp, canWait bool) {
 	if b.spreadRacks(); len(b.ops) > 0 {
 		return b.ops, false
 	}
+	// Internal topics move last. A new coordinator first has to load, and its clients wait for that.
+	// One user's uneven topic should not move all coordinators to one broker.
+	isInternal := func(t *Topic) bool { return InternalTopic(t.Name) }
+	internal := slices.DeleteFunc(slices.Clone(b.topics), func(t *Topic) bool { return !isInternal(t) })
+	b.topics = append(slices.DeleteFunc(b.topics, isInternal), internal...)
 	b.evenCounts()
 	b.evenBytes()
 	b.evenFirsts()
@@ -87,9 +93,9 @@ func (b *balancer) targetLoads() *placer {
 }
 
 // each calls fn for every partition that does not move and has had a leader, while there is room
-// for more moves. The order is by topic name and partition.
+// for more moves. The order is that of topics, and then by partition.
 func (b *balancer) each(fn func(id record.PartitionID, p *Partition)) {
-	for _, t := range b.v.Topics() {
+	for _, t := range b.topics {
 		for i := range t.Partitions {
 			id := record.PartitionID{Topic: t.ID, Partition: int32(i)}
 			if b.room <= 0 {

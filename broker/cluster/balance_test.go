@@ -266,6 +266,24 @@ func TestBalancerThatIsOffOnlyRepairs(t *testing.T) {
 	}
 }
 
+func TestUnevenTopicMovesNoCoordinator(t *testing.T) {
+	w := &plannerWorld{t: t, r: newRand(1), s: stateOf(emptyView()), now: time.UnixMilli(1_000_000)}
+	for id := range int32(3) {
+		w.register(id, 1)
+	}
+	offsets, uneven := record.TopicID{1}, record.TopicID{2}
+	w.apply(&CreateTopic{ID: offsets, Name: ConsumerOffsetsTopic, Internal: true, Assignment: [][]int32{{0, 1, 2}, {1, 2, 0}, {2, 0, 1}}})
+	w.apply(&CreateTopic{ID: uneven, Name: "eve", Assignment: slices.Repeat([][]int32{{0, 1, 2}, {1, 0, 2}}, 15)})
+	w.lead(offsets)
+	w.lead(uneven)
+	w.rest()
+	for i, p := range w.s.v.topics[offsets].Partitions {
+		if p.Replicas[0].Node != int32(i) {
+			t.Errorf("partition %d of the offsets has moved to %v", i, p.Nodes())
+		}
+	}
+}
+
 // An exchange evens out disks and leaves the counts.
 func TestBalancerEvensBytes(t *testing.T) {
 	w := &plannerWorld{t: t, r: newRand(1), s: stateOf(emptyView()), now: time.UnixMilli(1_000_000), bytes: map[record.PartitionID]int64{}}
