@@ -52,7 +52,7 @@ func (c *core) Renew(now time.Time, before record.Offset) (left bool) {
 	if c.renewBefore != before {
 		c.renewBefore, c.renewSince, c.renewAdvanced = before, now, now
 	}
-	if now.Sub(c.renewAdvanced) >= stalledAfter {
+	if now.Sub(c.renewSince) >= blocksAfter {
 		c.reportBlockers(now)
 	}
 	waits := c.dropped || c.writes.Older() || c.open.anyBefore(before)
@@ -76,16 +76,17 @@ func (c *core) Renew(now time.Time, before record.Offset) (left bool) {
 	return left || waits
 }
 
-// A renewal is stalled if it has not filled a step for stalledAfter.
-const stalledAfter = 5 * time.Second
+// blocksAfter is how long a renewal waits for a transaction before its client counts as a blocker.
+const blocksAfter = 5 * time.Second
 
-// reportBlockers tells the quota whose open transactions a stalled renewal waits for. Their
-// records, or those that they would replace, are below the new start of the log.
+// reportBlockers tells the quota whose open transactions the renewal waits for. Their records are
+// below the new start of the log. A transaction also delays the renewal of an offset that it would
+// replace, but that counts only when little other work is left.
 func (c *core) reportBlockers(now time.Time) {
-	blockers := map[fair.Owner]bool{}
+	blockers, stalled := map[fair.Owner]bool{}, now.Sub(c.renewAdvanced) >= blocksAfter
 	for _, offsets := range c.open.byProducer { // a set
 		for _, o := range offsets {
-			if have, known := o.g.offsets[o.topicPartition]; o.offset.at < c.renewBefore || known && have.at < c.renewBefore {
+			if have, known := o.g.offsets[o.topicPartition]; o.offset.at < c.renewBefore || stalled && known && have.at < c.renewBefore {
 				blockers[o.payer.client().Owner()] = true
 			}
 		}
