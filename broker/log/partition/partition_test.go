@@ -306,6 +306,10 @@ func TestDiskFull(t *testing.T) {
 	if len(w.readAll(0)) != 1 {
 		t.Fatal("reads stopped")
 	}
+	w.p.begin()
+	if err := errors.Join(w.p.WriteSegments(t.Context(), true), w.p.end()); !errors.Is(err, disk.ErrFull) {
+		t.Errorf("a skipped write reports a recovery: %v", err)
+	}
 	faulty.Clear()
 	w.write(true)
 	w.append(w.batch(1, 100, nil))

@@ -27,10 +27,10 @@ import (
 // WriteSegments writes committed entries to the active segment, syncs it, and lets the journal and
 // the memory budget release them. It seals the segment if it is full or old enough, or if Seal or
 // the argument seal asks for it. If it fails, appends are refused with ErrStorage until a later
-// call succeeds. If another step uses the segments, it does nothing.
+// call succeeds. If another step uses the segments, it does nothing, and repeats that failure.
 func (p *Partition) WriteSegments(ctx context.Context, seal bool) error {
 	if !p.begin() {
-		return nil
+		return p.lastWriteError()
 	}
 	p.mu.Lock()
 	p.sealWanted = p.sealWanted || seal
@@ -58,6 +58,15 @@ func (p *Partition) WriteSegments(ctx context.Context, seal bool) error {
 		return fmt.Errorf("write segments of %s: %w", p.Name(), err)
 	}
 	return nil
+}
+
+func (p *Partition) lastWriteError() error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.storage == nil || p.closed {
+		return nil
+	}
+	return fmt.Errorf("write segments of %s: %w", p.Name(), p.storage)
 }
 
 // writePending writes the entries that are committed and on this disk, in chunks.
