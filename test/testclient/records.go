@@ -143,7 +143,7 @@ func BatchOf(t *testing.T, p *record.Producer, values ...[]byte) record.Batch {
 // SendBatch sends one batch to a broker as it is, and returns the answer without retries.
 func (k Kafka) SendBatch(node int32, topic string, id [16]byte, partition int32, batch []byte) (found kmsg.ProduceResponseTopicPartition, err error) {
 	req := kmsg.NewPtrProduceRequest()
-	req.Acks, req.TimeoutMillis = -1, 60_000 // a busy disk can stall for ten seconds
+	req.Acks, req.TimeoutMillis = -1, 5000
 	rt := kmsg.NewProduceRequestTopic()
 	rt.Topic, rt.TopicID = topic, id
 	rp := kmsg.NewProduceRequestTopicPartition()
