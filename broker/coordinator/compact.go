@@ -15,9 +15,10 @@ const (
 	lookEvery  = time.Minute
 	renewEvery = time.Second
 	// dead is the length at which a log is shortened, as a multiple of its current records. So each
-	// record that a renewal writes removes at least dead-1 others.
+	// record that a renewal writes usually removes at least dead-1 others.
 	dead = 4
-	// manySuperseded records shorten a log earlier, once they are half of it. Each adds to a load.
+	// A log with over manySuperseded superseded records is shortened as soon as they are half of it.
+	// That keeps the load of a large state short.
 	manySuperseded = 300_000
 	// shortBytes is the size up to which a log of few records counts as short.
 	shortBytes = 16 << 20

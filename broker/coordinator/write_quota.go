@@ -117,12 +117,13 @@ type blocker struct {
 var blockerLimit = rate.Limit{PerSecond: 500, Burst: 1000 * time.Second}
 
 const (
-	// blockerRecordBytes take as long to load as one record.
+	// blockerRecordBytes is how many bytes take as long to load as one record.
 	blockerRecordBytes = 4 << 10
-	blocksFor          = 10 * time.Second
+	// blocksFor is how long a client stays a blocker after a call of Blocks.
+	blocksFor = 10 * time.Second
 )
 
-// Blocks makes a client a blocker for the next seconds.
+// Blocks makes a client a blocker for the time blocksFor.
 func (q *WriteQuota) Blocks(now time.Time, who fair.Owner) {
 	if q == nil {
 		return

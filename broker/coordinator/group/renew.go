@@ -91,7 +91,7 @@ func (c *core) reportBlockers(now time.Time) {
 			}
 		}
 	}
-	for who := range blockers { // each by itself
+	for who := range blockers { // the order does not matter
 		c.cfg.Quota.Blocks(now, who)
 	}
 }

@@ -27,7 +27,8 @@ import (
 // WriteSegments writes committed entries to the active segment, syncs it, and lets the journal and
 // the memory budget release them. It seals the segment if it is full or old enough, or if Seal or
 // the argument seal asks for it. If it fails, appends are refused with ErrStorage until a later
-// call succeeds. If another step uses the segments, it does nothing, and repeats that failure.
+// call succeeds. If another step uses the segments, it writes nothing, and returns the error of the
+// last write.
 func (p *Partition) WriteSegments(ctx context.Context, seal bool) error {
 	if !p.begin() {
 		return p.lastWriteError()
