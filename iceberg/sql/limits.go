@@ -26,6 +26,10 @@ const (
 	depthMax = 200
 	// patternBytesMax limits a regular expression and its replacement.
 	patternBytesMax = 1024
+	// groupsMax is the highest group of a regular expression that a query can name, as in DuckDB.
+	groupsMax = 9
+	// foldedPerNode characters of regexcost.Folded count like one node.
+	foldedPerNode = 32
 )
 
 // Limits bound one query in a broker.

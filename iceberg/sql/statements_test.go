@@ -91,6 +91,8 @@ func TestCostlyQueriesAreRefusedEarly(t *testing.T) {
 		{"s ~ '(" + strings.Repeat("a", 1000) + "){1000}'", "too large"},
 		{"s ~ '(a?){900}b'", "too much work"},
 		{"regexp_replace(s, 'a*b|a', '', 'g')", "too much work"},
+		{`regexp_matches(s, '[B-\x{1e942}B-\x{1e942}]', 'i')`, "too wide"},
+		{"regexp_extract(s, '" + strings.Repeat("(a)", 10) + "', 10)", "regexp_extract"}, // DuckDB refuses it, too
 		{"string_agg(s)", "memory"},
 		{"list(s)", "memory"},
 		{"first(c ORDER BY n)", "memory"},

@@ -11,6 +11,7 @@ import (
 	"unicode/utf8"
 
 	"tidewater/iceberg/columns"
+	"tidewater/internal/regexcost"
 )
 
 var textTests = map[string]func(text, part []byte) bool{
@@ -199,13 +200,21 @@ func (c *call) pattern(before, after string) *pattern {
 	options := string(c.fixed(len(c.args) - 1).bytes)
 	c.require(len(options) <= 3 && strings.Trim(options, "gis") == "" && len(text) <= patternBytesMax)
 	before = "(?" + strings.ReplaceAll(options, "g", "") + ":" + before
-	c.spend(c.span, 4*len(text)) // parsing three bytes such as \pL takes kilobytes
-	tree, err := syntax.Parse(text, syntax.Perl)
+	// Parsing three bytes such as \pL takes kilobytes. Wide ranges that ignore case take time.
+	c.spend(c.span, 4*len(text)+regexcost.Folded(before+text)/foldedPerNode)
+	err := regexcost.Check(before + text)
+	var tree *syntax.Regexp
+	if err == nil {
+		tree, err = regexcost.Parse(text)
+	}
+	if err == nil {
+		text, err = regexcost.LimitGroups(before+text+after+")", groupsMax)
+	}
 	p := &pattern{stepsMax: c.bounds.patternSteps}
 	if err == nil {
-		p.cost = instructions(tree) * (1 + tree.MaxCap()/8)
+		p.cost = instructions(tree) * (1 + min(tree.MaxCap(), groupsMax)/8)
 		c.spend(c.span, p.cost)
-		p.Regexp, err = regexp.Compile(before + text + after + ")")
+		p.Regexp, err = regexp.Compile(text)
 	}
 	if p.Regexp == nil {
 		c.args[1].reject("This is no regular expression: %v.", err)
@@ -274,7 +283,7 @@ func (c *call) regexpReplace() *expr {
 	// Each piece after the first begins with the number of a group.
 	pieces := bytes.Split(c.fixed(2).bytes, []byte(`\`))
 	for _, piece := range pieces[1:] {
-		c.require(len(piece) > 0 && int(piece[0]-'0') <= min(p.NumSubexp(), 9))
+		c.require(len(piece) > 0 && int(piece[0]-'0') <= p.NumSubexp())
 	}
 	return c.strict(textType, func(r *row, a []value) value {
 		var out []byte

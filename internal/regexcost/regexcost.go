@@ -96,8 +96,13 @@ func Runes(e *syntax.Regexp) int {
 	return n
 }
 
-// Compile compiles a text that Parse has accepted, so that Steps and Runes bound its memory.
+// Compile compiles a text that Parse has accepted, so that Steps and Runes bound its memory. The
+// result reports no positions of groups.
 func Compile(text string) (*regexp.Regexp, error) {
+	text, err := LimitGroups(text, 0)
+	if err != nil {
+		return nil, err
+	}
 	// For a pattern that begins with ^, Go builds a second program, with a copy of the classes in each
 	// instruction. The empty group prevents that.
 	return regexp.Compile("()" + text)
