@@ -104,6 +104,15 @@ func TestLookupsGoOnWhileSomebodyWrites(t *testing.T) {
 	w.ask("POST /subjects/s/versions "+given(two, ""), `200 {"id":2}`)
 }
 
+// The followers of an overloaded cluster answer so late that the leader never has a lease.
+func TestRegistryAnswersWithoutALease(t *testing.T) {
+	w := newWorld(t)
+	w.ask("POST /subjects/s/versions "+given(one, ""), `200 {"id":1}`)
+	w.log.Lease.Ended = true
+	w.ask("POST /subjects/s/versions "+given(two, ""), `200 {"id":2}`)
+	w.ask("GET /subjects/s/versions", `200 [1,2]`)
+}
+
 // Other registries write what this one does not.
 func TestRecordsOfOtherRegistries(t *testing.T) {
 	w := newWorld(t)
