@@ -3,10 +3,10 @@ package server
 import (
 	"context"
 
+	"tidewater/broker/admin"
 	"tidewater/broker/coordinatorhost"
 	"tidewater/broker/kafka"
 	"tidewater/broker/peer"
-	"tidewater/broker/peer/rpc"
 	"tidewater/internal/kafkaconfig"
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/logio"
@@ -18,15 +18,7 @@ import (
 func (b *Broker) coordinatorsComponent() Component {
 	return Component{
 		Name: "coordinators", Open: b.openCoordinators,
-		Calls: func(n *peer.Network) {
-			n.Handle(rpc.Forget.Answer(b.coordinators.AnswerForget))
-			n.Handle(rpc.VerifyPartitions.Answer(b.coordinators.AnswerVerifyPartitions))
-			n.Handle(rpc.Mark.Answer(b.coordinators.AnswerMark))
-			n.Handle(rpc.TakeShare.Answer(b.coordinators.AnswerTakeShare))
-			n.Handle(rpc.SaveShare.Answer(b.coordinators.AnswerSaveShare))
-			n.Handle(rpc.Watermarks.Answer(b.coordinators.AnswerWatermarks))
-			n.Handle(rpc.LogStarts.Answer(b.coordinators.AnswerLogStarts))
-		},
+		Calls: func(n *peer.Network) { b.coordinators.Handle(n) },
 		Loops: func() []Loop {
 			c := b.coordinators
 			return []Loop{
@@ -35,6 +27,9 @@ func (b *Broker) coordinatorsComponent() Component {
 			}
 		},
 		Metrics: func() metrics.Collector { return b.coordinators.Metrics() },
+		Problems: func() []admin.Source {
+			return []admin.Source{{Kind: admin.ProblemCoordinator, Find: b.coordinators.Problems}}
+		},
 	}
 }
 

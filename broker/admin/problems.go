@@ -52,6 +52,8 @@ const (
 	ProblemDeadLetters ProblemKind = "dead-letters"
 	// ProblemMemory is about a broker that is short of memory, or has a nearly full pool.
 	ProblemMemory ProblemKind = "memory"
+	// ProblemCoordinator is about a client whose offset commits and transactions are slowed.
+	ProblemCoordinator ProblemKind = "coordinator"
 	// ProblemUnanswered is about a broker that is up and does not report its problems.
 	ProblemUnanswered ProblemKind = "unanswered"
 
@@ -62,7 +64,7 @@ const (
 // sourceKinds are the kinds that sources report, in the order in which a status lists them.
 var sourceKinds = []ProblemKind{
 	ProblemDisk, ProblemBucket, ProblemTable, ProblemReplica, ProblemCertificate, ProblemSecurity, ProblemRestore, ProblemAuditLog,
-	ProblemTransform, ProblemLink, ProblemPolicy, ProblemDeadLetters, ProblemMemory,
+	ProblemTransform, ProblemLink, ProblemPolicy, ProblemDeadLetters, ProblemMemory, ProblemCoordinator,
 }
 
 // OpenPort is an address that other machines can use without a login. An operator may want that, on

@@ -34,6 +34,8 @@ type WriteQuota struct {
 	mu       sync.Mutex
 	buckets  map[fair.Owner]rate.Bucket
 	blockers map[fair.Owner]blocker
+	refusals map[fair.Owner]refusal
+	refused  int64
 	swept    time.Time
 }
 
@@ -42,7 +44,7 @@ func NewWriteQuota(freeBytes func() int64) *WriteQuota {
 	if freeBytes == nil {
 		return nil
 	}
-	return &WriteQuota{freeBytes: freeBytes, buckets: map[fair.Owner]rate.Bucket{}, blockers: map[fair.Owner]blocker{}}
+	return &WriteQuota{freeBytes: freeBytes, buckets: map[fair.Owner]rate.Bucket{}, blockers: map[fair.Owner]blocker{}, refusals: map[fair.Owner]refusal{}}
 }
 
 // WithLastSpace makes users leave each other the space before a disk is full. left returns that
@@ -54,7 +56,8 @@ func (q *WriteQuota) WithLastSpace(left func() (bytes int64, limited bool)) *Wri
 	return q
 }
 
-// Exceeded reports whether the client has to wait before it writes more.
+// Exceeded reports whether the client has to wait before it writes more. If so, the caller must
+// refuse the request, which counts for Refused and Problems.
 func (q *WriteQuota) Exceeded(now time.Time, c fair.Client) bool {
 	if q == nil {
 		return false
@@ -62,7 +65,12 @@ func (q *WriteQuota) Exceeded(now time.Time, c fair.Client) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	b := q.blockers[c.Owner()]
-	return q.buckets[c.Owner()].Debt(now) > 0 || now.Before(b.until) && b.records.Debt(now) > 0
+	blocks := now.Before(b.until) && b.records.Debt(now) > 0
+	exceeded := blocks || q.buckets[c.Owner()].Debt(now) > 0
+	if exceeded {
+		q.noteRefusal(now, c.Owner(), blocks)
+	}
+	return exceeded
 }
 
 // Charge counts a batch whose keys and values have this size. The caller calls refund if the write
@@ -164,6 +172,7 @@ func (q *WriteQuota) take(now time.Time, c fair.Client, bytes int, limit rate.Li
 		q.swept = now
 		maps.DeleteFunc(q.buckets, func(_ fair.Owner, b rate.Bucket) bool { return b.Debt(since) == 0 })
 		maps.DeleteFunc(q.blockers, func(_ fair.Owner, b blocker) bool { return b.until.Before(since.Add(-blockerLimit.Burst)) })
+		maps.DeleteFunc(q.refusals, func(_ fair.Owner, r refusal) bool { return r.ended(now) })
 	}
 	key := c.Owner()
 	b := q.buckets[key]

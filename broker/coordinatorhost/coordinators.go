@@ -14,10 +14,12 @@ import (
 	"tidewater/broker/coordinator/share"
 	"tidewater/broker/coordinator/txn"
 	"tidewater/broker/log/multiraft"
+	"tidewater/broker/peer"
 	"tidewater/broker/peer/rpc"
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/limit/memory"
 	"tidewater/internal/logio"
+	"tidewater/internal/observe/problem"
 	"tidewater/internal/record"
 )
 
@@ -119,8 +121,22 @@ func Open(cfg Config) (*Coordinators, error) {
 	return c, nil
 }
 
+// Handle answers the calls of other brokers to these coordinators.
+func (c *Coordinators) Handle(n *peer.Network) {
+	n.Handle(rpc.Forget.Answer(c.AnswerForget))
+	n.Handle(rpc.VerifyPartitions.Answer(c.AnswerVerifyPartitions))
+	n.Handle(rpc.Mark.Answer(c.AnswerMark))
+	n.Handle(rpc.TakeShare.Answer(c.AnswerTakeShare))
+	n.Handle(rpc.SaveShare.Answer(c.AnswerSaveShare))
+	n.Handle(rpc.Watermarks.Answer(c.AnswerWatermarks))
+	n.Handle(rpc.LogStarts.Answer(c.AnswerLogStarts))
+}
+
 // Close waits for the markers that are on their way. Config.Running must have ended.
 func (c *Coordinators) Close() { c.marking.Wait() }
+
+// Problems names the clients whose writes to the logs of coordinators are slowed.
+func (c *Coordinators) Problems(now time.Time) []problem.Problem { return c.quota.Problems(now) }
 
 // Follow tells the coordinators about a change of leadership, if the partition is one of theirs.
 func (c *Coordinators) Follow(topic string, id record.PartitionID, l multiraft.Leadership) {

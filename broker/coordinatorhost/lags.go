@@ -60,7 +60,8 @@ func (c *Coordinators) Metrics() metrics.Collector {
 		"Writes of the group or the transaction coordinator that wait for their commit.", []string{"coordinator"},
 		func() []metrics.Sample {
 			return []metrics.Sample{metrics.Of(float64(c.Groups.PendingWrites()), "group"), metrics.Of(float64(c.Transactions.PendingWrites()), "transaction")}
-		}))
+		}), metrics.Counter("coordinator_refused_total", "Requests of groups and transactions that were refused because their client wrote too much.",
+		func() float64 { return float64(c.quota.Refused()) }))
 }
 
 // step compares the committed offsets with the ends of the logs.

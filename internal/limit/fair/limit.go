@@ -93,6 +93,19 @@ func (c Client) Owner() Owner {
 	return Owner{user: c.User}
 }
 
+// String returns the user, or else the address or network, for a message.
+func (o Owner) String() string {
+	switch {
+	case o.user != "":
+		return o.user
+	case o.address.IsSingleIP():
+		return o.address.Addr().String()
+	case o.address.IsValid():
+		return o.address.String()
+	}
+	return "an unknown client"
+}
+
 // account is what one owner holds.
 type account struct {
 	used    int64
