@@ -245,7 +245,7 @@ func (t *Tables) eachLed(fn func(topic string, s *topicconfig.Iceberg, led []led
 			if !ok || !r.Leadership().Ready {
 				continue
 			}
-			if o, err := r.Offsets(); err == nil {
+			if o, err := (leaderLog{r}).Offsets(); err == nil {
 				end, _ := t.End(id)
 				led = append(led, ledPartition{Offsets: o, id: id, tableEnd: max(end, o.LogStart)})
 			}

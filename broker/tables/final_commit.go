@@ -100,7 +100,7 @@ func (f *FinalCommit) Trim(ctx context.Context, id record.PartitionID, before re
 		return do()
 	}
 	// The log may reach the offset during the commit, which would then lack those records.
-	if o, err := f.t.logs.LeaderOffsets(id); err == nil && before > o.HighWatermark {
+	if o, err := f.t.leaderOffsets(ctx, id, time.Now()); err == nil && before > o.HighWatermark {
 		return fmt.Errorf("%w: the high watermark is %d", logio.ErrOffsetOutOfRange, o.HighWatermark)
 	}
 	return f.run(ctx, &recordRemoval{topic: topic, event: "they were deleted", do: do, trimmed: id.Partition, before: before})

@@ -95,13 +95,14 @@ func (l leaderClient) goal(ctx context.Context, id record.TopicID, user string) 
 		return nil, cluster.ErrUnknownTopic
 	}
 	goal = commit.Goal{}
-	var mu sync.Mutex // guards the results
+	began := time.Now() // so that the partitions here wait for the same round trip
+	var mu sync.Mutex   // guards the results
 	var calls sync.WaitGroup
 	var late error
 	for n := range int32(len(topic.Partitions)) {
 		ask := func() {
 			p := record.PartitionID{Topic: id, Partition: n}
-			o, err := l.t.logs.LeaderOffsets(p)
+			o, err := l.t.leaderOffsets(ctx, p, began)
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {

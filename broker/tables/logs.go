@@ -3,6 +3,7 @@ package tables
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -16,8 +17,10 @@ import (
 	"tidewater/internal/record"
 )
 
-// remoteTimeout bounds one question for the offsets of a log on another broker.
-const remoteTimeout = 2 * time.Second
+// remoteTimeout bounds one question for the offsets of a log on another broker. confirmTimeout
+// replaces it if that broker may have to wait for a majority. A load waits twice as long, so the
+// partitions that have answered still reach the table.
+const remoteTimeout, confirmTimeout = 2 * time.Second, 5 * time.Second
 
 // largeAnswerBytesMax admits two batches of the largest size on their way to other brokers. Each
 // is copied twice on that way.
@@ -75,18 +78,46 @@ func (l *Logs) Source(id record.PartitionID) translate.Source {
 	case !ok:
 		return l.Remote(id)
 	case r.Leadership().Leading:
-		return r
+		return leaderLog{r}
 	default:
 		return followerLog{r, l}
 	}
 }
 
-// LeaderOffsets returns the offsets of a partition at its leader.
-func (l *Logs) LeaderOffsets(id record.PartitionID) (logio.Offsets, error) {
-	if r, ok := l.Replica(id); ok && r.Leadership().Leading {
-		return r.Offsets()
+// leaderLog is a log that this broker leads. It needs no lease, which an overloaded cluster may
+// lack for minutes. A committer already expects offsets that are as old as a follower's. Only a
+// reader's goal needs the newest ones (leaderOffsets).
+type leaderLog struct{ translate.Source }
+
+// Offsets implements translate.Source.
+func (l leaderLog) Offsets() (logio.Offsets, error) {
+	o, err := l.Source.Offsets()
+	if errors.Is(err, logio.ErrLeaseEnded) {
+		return o, nil
 	}
-	return l.Remote(id).Offsets()
+	return o, err
+}
+
+// Read implements translate.Source.
+func (l leaderLog) Read(ctx context.Context, r logio.ReadRequest) (logio.ReadResult, error) {
+	r.WithoutLease = true
+	return l.Source.Read(ctx, r)
+}
+
+// leaderOffsets returns offsets of a partition that include all records that were acknowledged
+// before since. If the leader has no lease, it waits for a majority.
+func (t *Tables) leaderOffsets(ctx context.Context, id record.PartitionID, since time.Time) (logio.Offsets, error) {
+	if r, ok := t.cfg.Replica(id); ok && r.Leadership().Leading {
+		return confirmedOffsets(ctx, r, since)
+	}
+	ctx, stop := context.WithTimeout(ctx, confirmTimeout)
+	defer stop()
+	res, err := remoteLog{t, id}.ask(ctx, rpc.ReadRequest{ID: id, Offset: rpc.OffsetsConfirmed})
+	return res.Offsets, err
+}
+
+func confirmedOffsets(ctx context.Context, log translate.Source, since time.Time) (logio.Offsets, error) {
+	return logio.AwaitOffsets(logio.WithArrival(ctx, logio.Arrival{At: since, Wait: confirmTimeout}), log)
 }
 
 // followerLog is a log that another broker leads, read from the replica here.
@@ -133,7 +164,7 @@ func (r remoteLog) ID() record.PartitionID { return r.id }
 func (r remoteLog) Offsets() (logio.Offsets, error) {
 	ctx, stop := context.WithTimeout(r.t.cfg.Running, remoteTimeout)
 	defer stop()
-	res, err := r.ask(ctx, rpc.ReadRequest{ID: r.id, Offset: -1})
+	res, err := r.ask(ctx, rpc.ReadRequest{ID: r.id, Offset: rpc.OffsetsKnown})
 	return res.Offsets, err
 }
 
@@ -184,6 +215,11 @@ func answerRead(logOf func(record.PartitionID) (translate.Source, error)) func(c
 		if err != nil {
 			return logio.ReadResult{}, err
 		}
+		if r.Offset == rpc.OffsetsConfirmed {
+			o, err := confirmedOffsets(ctx, log, time.Now())
+			return logio.ReadResult{Offsets: o}, err
+		}
+		log = leaderLog{log}
 		if r.Offset < 0 {
 			o, err := log.Offsets()
 			return logio.ReadResult{Offsets: o}, err

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"tidewater/broker/log/multiraft"
 	"tidewater/broker/peer/rpc"
@@ -35,6 +36,56 @@ func TestReplicaWithoutALeaderHasNoOffsets(t *testing.T) {
 		}
 		if _, err := logs.Source(record.PartitionID{}).Offsets(); !errors.Is(err, want) {
 			t.Errorf("with leader %d: got %v, want %v", leader, err, want)
+		}
+	}
+}
+
+// lateLeader leads a partition whose followers answer so late that it never has a lease.
+type lateLeader struct {
+	follower
+	cutOff bool // no majority answers
+}
+
+func (lateLeader) Leadership() multiraft.Leadership {
+	return multiraft.Leadership{Leading: true, Ready: true}
+}
+
+func (lateLeader) Offsets() (logio.Offsets, error) {
+	return logio.Offsets{HighWatermark: 5}, logio.ErrLeaseEnded
+}
+
+func (l lateLeader) Read(ctx context.Context, r logio.ReadRequest) (logio.ReadResult, error) {
+	o, err := l.Offsets()
+	if a, _ := logio.ArrivalOf(ctx); r.WithoutLease || a.Wait > 0 && !l.cutOff {
+		err = nil
+	}
+	return logio.ReadResult{Offsets: o}, err
+}
+
+// A committer goes on without a lease. But a reader's goal needs a majority: a leader that is cut
+// off may lack records that its successor has acknowledged.
+func TestTablesGoOnWithoutALease(t *testing.T) {
+	for _, cutOff := range []bool{false, true} {
+		var id record.PartitionID
+		leader := lateLeader{cutOff: cutOff}
+		tables := &Tables{cfg: Config{Replica: func(record.PartitionID) (Replica, bool) { return leader, true }}}
+		source := (&Logs{Replica: tables.cfg.Replica}).Source(id)
+		answer := answerRead(func(record.PartitionID) (translate.Source, error) { return leader, nil })
+		remote := func(at record.Offset) error {
+			_, err := answer(t.Context(), 2, rpc.ReadRequest{Offset: at})
+			return err
+		}
+
+		_, errOffsets := source.Offsets()
+		_, errRead := source.Read(t.Context(), logio.ReadRequest{})
+		if err := errors.Join(errOffsets, errRead, remote(rpc.OffsetsKnown), remote(0)); err != nil {
+			t.Errorf("cut off is %t, and a committer gets: %v", cutOff, err)
+		}
+		_, errGoal := tables.leaderOffsets(t.Context(), id, time.Now())
+		for _, err := range []error{errGoal, remote(rpc.OffsetsConfirmed)} {
+			if (err != nil) != cutOff {
+				t.Errorf("cut off is %t, and a reader's goal gets: %v", cutOff, err)
+			}
 		}
 	}
 }

@@ -33,6 +33,7 @@ import (
 	"tidewater/internal/limit/pace"
 	"tidewater/internal/limit/scheduler"
 	"tidewater/internal/limit/turns"
+	"tidewater/internal/logio"
 	"tidewater/internal/observe/tracing"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
@@ -203,7 +204,7 @@ func Open(cfg Config) (*Tables, error) {
 	t.compiled.schemas, t.compiled.wake, t.compiled.exhausted = cfg.Schemas, cfg.WakeFollower, cfg.Memory.Exhausted
 	t.compiled.bytesMax = cfg.Memory.Size(memory.CatalogCache) // grows with the broker's memory
 	t.forks = newForkCache(cfg.Forks)
-	t.logs = Logs{Replica: t.replica, BucketEnd: cfg.Ends.OfLeader, Remote: t.remote}
+	t.logs = Logs{Replica: cfg.Replica, BucketEnd: cfg.Ends.OfLeader, Remote: t.remote}
 	var err error
 	if t.external, err = openExternalCatalogs(t); err != nil {
 		return nil, err
@@ -335,8 +336,10 @@ func (t *Tables) newCommitter(of *tableWriter, want commit.Topic) (*commit.Commi
 			Forks: func(ctx context.Context, incarnation uint64) (map[int32]history.Fork, bool, error) {
 				return t.forks.of(ctx, id, incarnation)
 			},
-			Origin:        func(ctx context.Context) (*history.Origin, error) { return originReader{p, t.cfg.Layout}.of(ctx, id) },
-			LeaderOffsets: t.logs.LeaderOffsets,
+			Origin: func(ctx context.Context) (*history.Origin, error) { return originReader{p, t.cfg.Layout}.of(ctx, id) },
+			LeaderOffsets: func(ctx context.Context, id record.PartitionID) (logio.Offsets, error) {
+				return t.leaderOffsets(ctx, id, time.Now())
+			},
 		},
 		Maintain: maintain.Config{OtherFolders: p.catalog.OtherFolders, MergeBytes: min(maintain.MergeBytesDefault, t.cfg.Workers.MergeBytesMax())},
 		Topic:    want, Spread: t.tasks.spread(of),

@@ -151,7 +151,9 @@ func (w *world) config() Config {
 			Forks: func(context.Context, uint64) (map[int32]history.Fork, bool, error) {
 				return w.forks, w.forks != nil, nil
 			},
-			LeaderOffsets: func(id record.PartitionID) (logio.Offsets, error) { return w.parts[id.Partition].Offsets() },
+			LeaderOffsets: func(_ context.Context, id record.PartitionID) (logio.Offsets, error) {
+				return w.parts[id.Partition].Offsets()
+			},
 		},
 		Topic: w.topic,
 		BucketEnd: func(id record.PartitionID) record.Offset {

@@ -208,7 +208,7 @@ func (r *Reconciler) CompareElected(ctx context.Context, s translate.Source, o l
 			complete = false
 			continue
 		}
-		short, err := r.endsBefore(s.ID(), o, m)
+		short, err := r.endsBefore(ctx, s.ID(), o, m)
 		if err == nil {
 			err = compareMark(ctx, t, s, o, short, found)
 		}
@@ -239,11 +239,11 @@ func (r *Reconciler) Warming(sources []translate.Source) []translate.Source {
 // endsBefore reports whether a log ends before a mark for certain. Its offsets o may be those of a
 // late replica or of a former leader, while another committer has moved the table. But a leader has
 // all committed records of the epochs before its own.
-func (r *Reconciler) endsBefore(id record.PartitionID, o logio.Offsets, m snapshot.Mark) (bool, error) {
+func (r *Reconciler) endsBefore(ctx context.Context, id record.PartitionID, o logio.Offsets, m snapshot.Mark) (bool, error) {
 	if o.HighWatermark >= m.End || r.cfg.LeaderOffsets == nil {
 		return false, nil
 	}
-	leader, err := r.cfg.LeaderOffsets(id)
+	leader, err := r.cfg.LeaderOffsets(ctx, id)
 	if err != nil {
 		return false, fmt.Errorf("read offsets of partition %s at its leader: %w", id, err)
 	}

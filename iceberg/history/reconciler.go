@@ -20,7 +20,7 @@ type Config struct {
 	// LeaderOffsets returns the offsets of a partition at its leader. It is called only if a source
 	// ends before the table. Nil: a log that lost records without a restore is noticed at its next
 	// record.
-	LeaderOffsets func(record.PartitionID) (logio.Offsets, error)
+	LeaderOffsets func(context.Context, record.PartitionID) (logio.Offsets, error)
 	// RemovalTime returns a context that ends when Match has had enough time to remove rows from one
 	// table. Match then renames the table instead. Nil: the time has no limit.
 	RemovalTime func(context.Context) (context.Context, context.CancelFunc)

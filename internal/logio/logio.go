@@ -254,6 +254,9 @@ type ReadRequest struct {
 	// Follower: a replica that does not lead may answer too, up to what it
 	// knows to be committed.
 	Follower bool
+	// WithoutLease lets a leader answer at once although its lease has ended. Like a follower, it then
+	// returns committed records, but may lack the newest ones.
+	WithoutLease bool
 	// Bucket says how to read records that only the bucket has.
 	Bucket BucketMode
 	// Reserve, if not nil, is called before a large first batch that exceeds BytesMax is read from the

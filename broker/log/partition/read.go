@@ -60,7 +60,12 @@ func (p *Partition) Read(ctx context.Context, r logio.ReadRequest) (logio.ReadRe
 func (p *Partition) beginRead(ctx context.Context, r *logio.ReadRequest) (logio.ReadResult, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	err := p.awaitReadable(ctx)
+	var err error
+	if !r.WithoutLease {
+		err = p.awaitReadable(ctx)
+	} else if err = p.readable(true); errors.Is(err, logio.ErrLeaseEnded) {
+		err = nil
+	}
 	res := logio.ReadResult{Offsets: p.offsets(), Followed: !p.lead.Leading}
 	// A leader whose term is not confirmed serves nothing, not even records that are surely committed.
 	// The response also has its high watermark, and the previous leader may have reported a higher one

@@ -516,6 +516,22 @@ func TestDeposedLeaderDoesNotJudgeOffsets(t *testing.T) {
 	}
 }
 
+// A reader that accepts old offsets needs no lease, but still a leader whose term has begun.
+func TestReadWithoutLeaseWaitsForNoMajority(t *testing.T) {
+	p, g := newReplica(t)
+	read := func() error {
+		return second(p.Read(t.Context(), logio.ReadRequest{CurrentEpoch: -1, WithoutLease: true}))
+	}
+	g.term(t, 1, true)
+	g.late, g.awaited = true, func() bool { t.Error("the read waits for a majority"); return false }
+	if err := read(); err != nil {
+		t.Errorf("a leader without a lease: %v", err)
+	}
+	if g.term(t, 2, false); !errors.Is(read(), logio.ErrNotLeader) {
+		t.Errorf("a replaced leader: %v", read())
+	}
+}
+
 // The lease has ended, and no new one begins. A request is served if a majority confirms the leader
 // after it arrived, and if the replica still leads then.
 func TestRequestsWithoutALeaseAwaitAMajority(t *testing.T) {

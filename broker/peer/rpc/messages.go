@@ -256,13 +256,22 @@ var problems = codec[[]Problem]{
 	},
 }
 
-// ReadRequest asks for records from Offset on, about BytesMax bytes. A negative Offset asks for the
-// log's offsets alone.
+// ReadRequest asks for records from Offset on, about BytesMax bytes. Offset can also be
+// OffsetsConfirmed or OffsetsKnown.
 type ReadRequest struct {
 	ID       record.PartitionID
 	Offset   record.Offset
 	BytesMax int
 }
+
+// These values of ReadRequest.Offset ask for the log's offsets alone.
+const (
+	// OffsetsConfirmed includes all records that were acknowledged before the call. A leader without a
+	// lease waits for a majority.
+	OffsetsConfirmed record.Offset = -1
+	// OffsetsKnown never waits. A leader that is cut off can return old offsets.
+	OffsetsKnown record.Offset = -2
+)
 
 // ReadBytesMax bounds the records of one answer. A single batch may be larger.
 const ReadBytesMax = 4 << 20
