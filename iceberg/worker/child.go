@@ -56,6 +56,7 @@ type child struct {
 	roomBytes   atomic.Int64
 	held        atomic.Int64 // the rows and files of all tasks
 	tasks       atomic.Int64
+	abandoned   abandonedTasks
 	shrink      *time.Timer
 	decoding    *turns.Pool
 	schemas     *serde.Cache
@@ -73,7 +74,7 @@ func Main() {
 
 // runChild returns when the broker has ended.
 func runChild() (err error) {
-	c := &child{schemas: serde.NewCache(time.Now, serde.SchemaBytesMax)}
+	c := &child{schemas: serde.NewCache(time.Now, serde.SchemaBytesMax), abandoned: abandonedTasks{byUser: map[string]int{}}}
 	if c.memoryBytes, err = strconv.ParseInt(os.Getenv(memoryEnv), 10, 64); err != nil {
 		return fmt.Errorf("only a broker can start a table worker: %w", err)
 	}
@@ -96,7 +97,7 @@ func runChild() (err error) {
 	for err == nil {
 		var socket *net.UnixConn
 		if socket, err = receiveSocket(control); err == nil {
-			go c.serve(socket) // the broker's scheduler bounds the tasks
+			go c.serve(socket) // the broker's scheduler bounds the tasks, except for abandoned ones
 		}
 	}
 	return fmt.Errorf("wait for a task: %w", err)
@@ -113,7 +114,7 @@ func (c *child) setRoom(bytes int64) {
 	}
 }
 
-// serve runs one task. If the broker closes the socket, the task fails at its next call.
+// serve runs one task. If the broker closes the socket, the task ends after its present record.
 func (c *child) serve(socket *net.UnixConn) {
 	defer socket.Close()
 	c.tasks.Add(1)
@@ -147,9 +148,15 @@ func (t *childTask) run() (err error) {
 	if err := t.conn.decoder.Decode(&t.task); err != nil {
 		return fmt.Errorf("decode the task of a table worker: %w", err)
 	}
-	ctx, out := t.child.decoding.WithJob(context.Background(), func() string { return t.User }), t.done.Result
+	ctx, end := t.child.abandoned.begin(t.User, t.conn.socket)
+	defer end()
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	ctx, out := t.child.decoding.WithJob(ctx, func() string { return t.User }), t.done.Result
+	overdue := func() bool { return t.overdue() || ctx.Err() != nil }
 	cfg := translate.Config{FS: tablefs.FS{Store: &brokerStore{t: t}, Root: t.Root}, Log: slog.New(brokerLog{slog.DiscardHandler, t}),
-		Name: func() string { return snapshot.RandomName(rand.Uint64) }, Proceed: t.proceed, Overdue: t.overdue,
+		Name: func() string { return snapshot.RandomName(rand.Uint64) }, Proceed: t.proceed, Overdue: overdue,
 		RowGroupBytes: rowGroupBytes(t.child.memoryBytes)}
 	// A large batch can need nearly all memory, and Go would allocate that before it collects garbage.
 	cfg.BeforeLarge = freeMemory

@@ -24,6 +24,7 @@
 //   - Only a task that has crashed while it was alone gets that error.
 //
 // A task runs in its caller's goroutine, and has one more while it is in the background process.
-// Each process has a goroutine that waits for its end. A worker ends with its broker, and keeps
-// nothing that has to survive. docs/decisions/0058 has the reasons.
+// In the worker, one more watches its socket (abandoned.go). Each process has a goroutine that
+// waits for its end. A worker ends with its broker, and keeps nothing that has to survive.
+// docs/decisions/0058 has the reasons.
 package worker
