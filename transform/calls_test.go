@@ -31,7 +31,7 @@ func TestMissingFilterIsAProblem(t *testing.T) {
 }
 
 func TestNoMemoryTurnsTransformsOff(t *testing.T) {
-	if _, err := newSlots(0).acquire(t.Context(), waiter{}, 1); err == nil || !strings.Contains(err.Error(), "turned off") {
+	if _, _, err := newSlots(0).acquire(t.Context(), waiter{}, 1); err == nil || !strings.Contains(err.Error(), "turned off") {
 		t.Errorf("got %v", err)
 	}
 }

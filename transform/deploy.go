@@ -162,7 +162,7 @@ func (c *caller) bindTopics(v *cluster.View, t *cluster.Transform, d *api.Deploy
 // says about the code.
 func (c *caller) tryCode(ctx context.Context, t *cluster.Transform, packed []byte) error {
 	program := c.s.program(t)
-	return c.withCode(ctx, c.s.deploys, c.s.newClient(t.User, t.Name), program, packed, func(*trial.Trial) error {
+	return c.withCode(ctx, c.s.deploys, c.s.newClient(t.User, t.Name), program, packed, func(context.Context, *trial.Trial) error {
 		t.Digest, t.Language, t.ProcessBytes = digest(program.Code), string(guest.LanguageOf(program.Code)), guest.ProcessBytes(program)
 		return nil
 	})

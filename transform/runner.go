@@ -46,6 +46,7 @@ type runner struct {
 	// The child, nil while there is none. Only run starts and ends it.
 	guestMu         sync.Mutex
 	guest           *guest.Guest
+	slot            context.Context // ends if the child is evicted
 	release         func()
 	startedAt       time.Time
 	usedAt          time.Time // when its last round began
@@ -129,12 +130,12 @@ func later(a, b time.Time) time.Time {
 // long or another transform needs its slot.
 func (r *runner) wait(ctx context.Context, next time.Time) {
 	var due, idle <-chan time.Time
-	var wanted <-chan struct{}
+	var wanted, evicted <-chan struct{}
 	if !next.IsZero() {
 		due = time.After(time.Until(next))
 	}
 	if r.guest != nil {
-		idle, wanted = time.After(guestIdleMax-time.Since(r.usedAt)), r.s.slots.wanted
+		idle, wanted, evicted = time.After(guestIdleMax-time.Since(r.usedAt)), r.s.slots.wanted, r.slot.Done()
 	}
 	select {
 	case <-ctx.Done():
@@ -143,6 +144,8 @@ func (r *runner) wait(ctx context.Context, next time.Time) {
 	case <-idle:
 		r.endGuest()
 	case <-wanted:
+		r.endGuest()
+	case <-evicted:
 		r.endGuest()
 	}
 }
@@ -160,13 +163,13 @@ func (r *runner) round(ctx context.Context, due []*task) {
 		return
 	}
 	r.usedAt, r.served = time.Now(), false
-	r.each(ctx, due, func(k *task) error { return k.step(ctx) })
+	r.each(ctx, due, func(k *task) error { return whyEnded(r.slot, k.step(r.slot)) })
 }
 
-// offerSlot ends the child if it has yielded. It also does if the child has had its turn, and
-// another transform needs its slot.
+// offerSlot ends the child if it has yielded or was evicted. It also does if the child has had its
+// turn, and another transform needs its slot.
 func (r *runner) offerSlot() {
-	if r.s.slots.endRound(&r.preemptionState) {
+	if r.s.slots.endRound(&r.preemptionState) || r.guest != nil && r.slot.Err() != nil {
 		r.endGuest()
 	}
 	if r.guest != nil && time.Since(r.startedAt) > turnMin {
@@ -202,7 +205,7 @@ func (r *runner) startGuest(ctx context.Context) error {
 		return nil
 	}
 	program := r.s.program(r.t)
-	release, err := r.s.slots.acquire(ctx, waiter{user: r.t.User.Principal}, r.t.ProcessBytes)
+	ctx, release, err := r.s.slots.acquire(ctx, waiter{user: r.t.User.Principal}, r.t.ProcessBytes)
 	if err != nil {
 		return err
 	}
@@ -210,14 +213,14 @@ func (r *runner) startGuest(ctx context.Context) error {
 		registry := &schemas.Registry{Read: r.client.readSchemas, Register: r.client.registerSchema}
 		r.guest, err = guest.Start(ctx, program, guest.Host{Registry: registry, Log: r.history.print, Throttle: r.throttle, Unsealed: r.s.noteUnsealed})
 	}
-	if err != nil {
+	if err = whyEnded(ctx, err); err != nil {
 		release()
 		if failure := (*guest.Failure)(nil); errors.As(err, &failure) {
 			return &fatalError{"its code fails when it starts: deploy a corrected version, or resume the transform", failure.Reason}
 		}
 		return err
 	}
-	r.release, r.startedAt = release, time.Now()
+	r.slot, r.release, r.startedAt = ctx, release, time.Now()
 	return nil
 }
 

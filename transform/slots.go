@@ -2,6 +2,7 @@ package transform
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
@@ -17,15 +18,22 @@ const (
 	starveAfter = turnMin + roundMax
 	// spareAfter is how long a user without a process waits until it may take the spare one.
 	spareAfter = 10 * time.Second
+	// evictAfter is how long a process runs before it can be evicted.
+	evictAfter = 5 * time.Second
 )
+
+// errEvicted ends the work of a process whose memory another user has waited for too long.
+var errEvicted = errors.New("the broker's memory is exhausted, and another user's transform needed this one's process: " +
+	"try again, or raise the brokers' memory")
 
 // slots limits the child processes and their memory. If there are more transforms than fit, they
 // take turns: the first in line sends on wanted, and a runner that receives from it ends its child.
 // Of the runners that wait for input, the one that has waited longest receives first. Each user has
 // one place in the line, however many transforms the user has, and a second one for calls.
 //
-// Nothing ends a compilation or a commit early, so one user can keep all memory for a minute. For
-// the other users, there is one spare process beyond the limits.
+// A compilation or a commit does not offer its slot, so one user can keep all memory for a minute.
+// For the other users, there is one spare process beyond the limits. If the broker has no memory
+// for that, they evict the largest process instead.
 type slots struct {
 	bytesMax  int64
 	exhausted func() bool   // the broker has no memory for the spare process
@@ -38,6 +46,7 @@ type slots struct {
 	bytes      int64
 	byUser     map[auth.Principal]int // the processes; it has no zeros
 	spare      *spareProcess          // nil while it is free
+	holders    map[*holder]bool
 	places     map[waiter]*queueTicket
 	starvesAt  time.Time // of the first in line; zero if there is none
 	protecting bool      // a tenure is protected
@@ -47,6 +56,14 @@ type slots struct {
 type spareProcess struct {
 	user  auth.Principal
 	bytes int64
+}
+
+// holder is a process that has a slot.
+type holder struct {
+	bytes   int64
+	since   time.Time
+	evict   context.CancelCauseFunc
+	evicted bool
 }
 
 // waiter is who has a place in the line. A deploy or a test is a call: a person waits for it, so it
@@ -64,12 +81,32 @@ type queueTicket struct {
 
 func newSlots(bytesMax int64) *slots {
 	return &slots{bytesMax: bytesMax, wanted: make(chan struct{}), line: make(chan struct{}, 1), freed: make(chan struct{}, 1),
-		exhausted: func() bool { return false }, byUser: map[auth.Principal]int{}, places: map[waiter]*queueTicket{}}
+		exhausted: func() bool { return false }, byUser: map[auth.Principal]int{}, holders: map[*holder]bool{}, places: map[waiter]*queueTicket{}}
 }
 
-// acquire waits until a process of the given size fits. The caller calls release after it has
-// ended.
-func (s *slots) acquire(ctx context.Context, who waiter, bytes int64) (release func(), _ error) {
+// acquire waits until a process of the given size fits. The caller works with the returned context,
+// which errEvicted can end. It calls release after the process has ended.
+func (s *slots) acquire(ctx context.Context, who waiter, bytes int64) (_ context.Context, release func(), _ error) {
+	free, err := s.reserve(ctx, who, bytes)
+	if err != nil {
+		return ctx, nil, err
+	}
+	ctx, evict := context.WithCancelCause(ctx)
+	h := &holder{bytes: bytes, since: time.Now(), evict: evict}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.holders[h] = true
+	return ctx, func() {
+		evict(nil)
+		s.mu.Lock()
+		delete(s.holders, h)
+		s.mu.Unlock()
+		free()
+	}, nil
+}
+
+// reserve waits for room in the pool, or for the spare process.
+func (s *slots) reserve(ctx context.Context, who waiter, bytes int64) (release func(), _ error) {
 	if s.bytesMax == 0 {
 		return nil, stopf("transforms are turned off: set transforms to true on all brokers")
 	}
@@ -142,15 +179,45 @@ func (s *slots) awaitSpare(ctx context.Context, p *spareProcess, from time.Time)
 	return nil
 }
 
-// takeSpare reports whether a user gets the spare process. It has up to two thirds of bytesMax.
+// takeSpare reports whether a user gets the spare process. It has up to two thirds of bytesMax. In
+// exhausted memory, takeSpare makes room in the pool instead.
 func (s *slots) takeSpare(p *spareProcess) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.spare != nil || s.processes == 0 || s.byUser[p.user] > 0 || p.bytes > s.bytesMax*2/3 || s.exhausted() {
-		return false
+	switch {
+	case s.processes == 0 || s.byUser[p.user] > 0 || p.bytes > s.bytesMax*2/3:
+	case s.exhausted():
+		s.evictLargest()
+	case s.spare == nil:
+		s.spare = p
+		return true
 	}
-	s.spare = p
-	return true
+	return false
+}
+
+// evictLargest ends the work of one process, unless an evicted one still runs. It needs mu.
+func (s *slots) evictLargest() {
+	var largest *holder
+	for h := range s.holders {
+		if h.evicted {
+			return
+		}
+		if time.Since(h.since) >= evictAfter && (largest == nil || h.bytes > largest.bytes) {
+			largest = h
+		}
+	}
+	if largest != nil {
+		largest.evicted = true
+		largest.evict(errEvicted)
+	}
+}
+
+// whyEnded returns errEvicted if that has caused err, and else err. ctx is from acquire.
+func whyEnded(ctx context.Context, err error) error {
+	if err != nil && errors.Is(context.Cause(ctx), errEvicted) {
+		return errEvicted
+	}
+	return err
 }
 
 func (s *slots) releaseSpare(p *spareProcess) {

@@ -2,20 +2,22 @@ package transform
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"testing"
 	"testing/synctest"
+	"time"
 )
 
 // A user with many transforms that wait delays another user, and an own call, by one turn.
 func TestSlotsAreFairToUsers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSlots(10)
-		release, _ := s.acquire(t.Context(), waiter{user: "first"}, 10)
+		_, release, _ := s.acquire(t.Context(), waiter{user: "first"}, 10)
 		var order []waiter
 		for _, user := range []waiter{{user: "many"}, {user: "many"}, {user: "many"}, {user: "one"}, {"many", true}} {
 			go func() {
-				release, _ := s.acquire(t.Context(), user, 6)
+				_, release, _ := s.acquire(t.Context(), user, 6)
 				order = append(order, user)
 				release()
 			}()
@@ -37,7 +39,7 @@ func TestAnotherUserGetsTheSpareProcess(t *testing.T) {
 		acquire := func(who waiter, bytes int64) func() {
 			ctx, stop := context.WithTimeout(t.Context(), 2*spareAfter)
 			defer stop()
-			release, _ := s.acquire(ctx, who, bytes)
+			_, release, _ := s.acquire(ctx, who, bytes)
 			return release
 		}
 		eve, bob := waiter{user: "eve"}, waiter{user: "bob"}
@@ -56,6 +58,38 @@ func TestAnotherUserGetsTheSpareProcess(t *testing.T) {
 		}
 		if releaseSpare(); s.used() != 0 || acquire(bob, 9) == nil {
 			t.Errorf("%d processes are left", s.used())
+		}
+	})
+}
+
+// In exhausted memory there is no spare process. One user keeps the pool, and has both of its
+// places in the line.
+func TestAnotherUserEvictsAProcessInExhaustedMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSlots(9)
+		s.exhausted = func() bool { return true }
+		for _, eve := range []waiter{{user: "eve"}, {user: "eve"}, {"eve", true}} {
+			go func() {
+				ctx, release, _ := s.acquire(t.Context(), eve, 9)
+				defer release()
+				if <-ctx.Done(); !errors.Is(whyEnded(ctx, ctx.Err()), errEvicted) {
+					t.Errorf("a process ends with: %v", context.Cause(ctx))
+				}
+			}()
+			synctest.Wait()
+		}
+		<-time.After(time.Minute)
+		if len(s.places) != 2 {
+			t.Error("a user has evicted its own process")
+		}
+		ctx, stop := context.WithTimeout(t.Context(), spareAfter+2*(evictAfter+turnMin)+turnMin)
+		defer stop()
+		_, release, err := s.acquire(ctx, waiter{user: "bob"}, 4)
+		if err != nil || s.reservedBytes() != 4 {
+			t.Fatalf("another user gets %v, and %d bytes are reserved", err, s.reservedBytes())
+		}
+		if release(); len(s.holders) != 0 {
+			t.Errorf("%d processes are left", len(s.holders))
 		}
 	})
 }

@@ -157,7 +157,8 @@ func (k *task) transform(ctx context.Context, in *input) (outputs []guest.Output
 	k.r.served = true
 	outputs, done, err := k.run(ctx, in)
 	// The task keeps the child while it waits. So each child has one output without a reservation.
-	if !k.reserve(ctx, outputs) {
+	// After an eviction, a failure need not be the code's fault, so no dead letter may be committed.
+	if ctx.Err() != nil || !k.reserve(ctx, outputs) {
 		return nil, 0, ctx.Err()
 	}
 	return outputs, done, err

@@ -51,7 +51,7 @@ func TestThrottledCodeYieldsOnlyToATransformThatStarves(t *testing.T) {
 		var yielded atomic.Int64
 		var all sync.WaitGroup
 		for range 2 {
-			release, _ := s.slots.acquire(t.Context(), waiter{user: "loops"}, 1)
+			_, release, _ := s.slots.acquire(t.Context(), waiter{user: "loops"}, 1)
 			all.Go(func() {
 				defer release()
 				if err := s.throttle.pause(t.Context(), "loops", time.Minute, func() error { return s.slots.yield(&preemptionState{}) }); errors.Is(err,
@@ -63,7 +63,7 @@ func TestThrottledCodeYieldsOnlyToATransformThatStarves(t *testing.T) {
 		var turns sync.WaitGroup
 		for range 10 {
 			turns.Go(func() {
-				release, _ := s.slots.acquire(t.Context(), waiter{user: "quick"}, 1)
+				_, release, _ := s.slots.acquire(t.Context(), waiter{user: "quick"}, 1)
 				time.Sleep(roundMax)
 				release()
 			})
@@ -72,7 +72,7 @@ func TestThrottledCodeYieldsOnlyToATransformThatStarves(t *testing.T) {
 			t.Fatal("slow code was ended although the line moved")
 		}
 		began := time.Now()
-		release, _ := s.slots.acquire(t.Context(), waiter{user: "large"}, 2)
+		_, release, _ := s.slots.acquire(t.Context(), waiter{user: "large"}, 2)
 		if waited := time.Since(began); yielded.Load() != 1 || waited > starveAfter+yieldLookEvery {
 			t.Errorf("%d loops ended, and the transform waited %v", yielded.Load(), waited)
 		}
@@ -90,7 +90,7 @@ func TestSlowRecordsFinishAlthoughTheyYield(t *testing.T) {
 			all.Go(func() {
 				var own preemptionState
 				for range 5 {
-					release, _ := s.slots.acquire(t.Context(), waiter{user: "slow"}, 1)
+					_, release, _ := s.slots.acquire(t.Context(), waiter{user: "slow"}, 1)
 					_ = s.throttle.pause(t.Context(), "slow", 2*time.Second, func() error { return s.slots.yield(&own) })
 					yielded := s.slots.endRound(&own)
 					if release(); !yielded {

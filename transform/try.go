@@ -36,7 +36,7 @@ const (
 // withCode starts packed code without the right to write schemas, and calls use. It sets
 // program.Code. The caller first waits for its turn, because code takes much memory.
 func (c *caller) withCode(ctx context.Context, turns *fair.Capped, as *client, program *guest.Program, packed []byte,
-	use func(*trial.Trial) error,
+	use func(context.Context, *trial.Trial) error,
 ) (err error) {
 	turn := turns.Reserve(ctx, c.fairClient(), 1)
 	defer turn.Release()
@@ -49,7 +49,7 @@ func (c *caller) withCode(ctx context.Context, turns *fair.Capped, as *client, p
 	if err := program.Check(); err != nil {
 		return err
 	}
-	release, err := c.s.slots.acquire(ctx, waiter{user: c.who.Principal, call: true}, guest.ProcessBytes(program))
+	ctx, release, err := c.s.slots.acquire(ctx, waiter{user: c.who.Principal, call: true}, guest.ProcessBytes(program))
 	if err != nil && ctx.Err() == nil {
 		return fmt.Errorf("start the transform: %w", err)
 	}
@@ -57,12 +57,13 @@ func (c *caller) withCode(ctx context.Context, turns *fair.Capped, as *client, p
 		return fmt.Errorf("all processes for transforms are busy; try again, or raise the brokers' memory: %w", err)
 	}
 	defer release()
+	defer func() { err = whyEnded(ctx, err) }()
 	started, err := trial.Start(ctx, program, as.readSchemas, guest.Host{Throttle: c.throttle(), Unsealed: c.s.noteUnsealed})
 	if err != nil {
 		return &fatalError{"the code does not start", printable(err.Error(), detailBytesMax)}
 	}
 	defer started.Close()
-	return use(started)
+	return use(ctx, started)
 }
 
 // throttle returns guest.Host.Throttle for a call. A deploy has none: it only starts the code once,
@@ -130,7 +131,7 @@ func (c *caller) runTest(ctx context.Context, program *guest.Program) error {
 		return fmt.Errorf("%w: %s (see 'tidewater topic list')", cluster.ErrUnknownTopic, d.Input)
 	}
 	*program = guest.Program{Input: d.Input, Outputs: d.Outputs, Env: d.Env, MemoryBytes: d.MemoryBytes, CacheDir: c.s.cfg.CacheDir}
-	err := c.withCode(ctx, c.s.tests, c.client, program, d.Code, func(t *trial.Trial) error {
+	err := c.withCode(ctx, c.s.tests, c.client, program, d.Code, func(ctx context.Context, t *trial.Trial) error {
 		records, err := c.newest(ctx, topic)
 		for room := testBytesMax; err == nil && len(records) > 0 && room > 0; records = records[1:] {
 			var tried api.TrialResult
