@@ -238,7 +238,7 @@ func merge(ctx context.Context, cfg Config, request *MergeRequest, sc *ice.Schem
 	// The row groups of the sources are gathered until they have the wanted size.
 	flush := func(atLeast int) error {
 		if rows.Rows() == 0 || rows.Bytes() < atLeast {
-			return nil
+			return ctx.Err() // many sources can pass without a write, if their rows are deleted
 		}
 		if err := w.group(ctx, 0, request.Partition, rows); err != nil {
 			return err
