@@ -23,6 +23,7 @@ import (
 	"tidewater/iceberg/upsert"
 	"tidewater/internal/confine"
 	"tidewater/internal/guard"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/limit/turns"
 	"tidewater/schema/serde"
 )
@@ -58,6 +59,7 @@ type child struct {
 	tasks       atomic.Int64
 	abandoned   abandonedTasks
 	shrink      *time.Timer
+	processors  *fair.Capped
 	decoding    *turns.Pool
 	schemas     *serde.Cache
 }
@@ -74,7 +76,7 @@ func Main() {
 
 // runChild returns when the broker has ended.
 func runChild() (err error) {
-	c := &child{schemas: serde.NewCache(time.Now, serde.SchemaBytesMax), abandoned: abandonedTasks{byUser: map[string]int{}}}
+	c := &child{schemas: serde.NewCache(time.Now, serde.SchemaBytesMax), abandoned: abandonedTasks{byUser: map[string]int{}}, processors: newProcessors()}
 	if c.memoryBytes, err = strconv.ParseInt(os.Getenv(memoryEnv), 10, 64); err != nil {
 		return fmt.Errorf("only a broker can start a table worker: %w", err)
 	}
@@ -135,6 +137,7 @@ type childTask struct {
 	task
 	child   *child
 	conn    *conn
+	turn    processorTurn
 	began   time.Time
 	late    *atomic.Bool // see overdue
 	batches int          // the calls of proceed
@@ -150,10 +153,12 @@ func (t *childTask) run() (err error) {
 	}
 	ctx, end := t.child.abandoned.begin(t.User, t.conn.socket)
 	defer end()
-	if err := ctx.Err(); err != nil {
-		return err
-	}
 	ctx, out := t.child.decoding.WithJob(ctx, func() string { return t.User }), t.done.Result
+	t.turn = processorTurn{processors: t.child.processors, ctx: ctx}
+	defer t.turn.pass()
+	if t.turn.take(); ctx.Err() != nil {
+		return ctx.Err()
+	}
 	overdue := func() bool { return t.overdue() || ctx.Err() != nil }
 	cfg := translate.Config{FS: tablefs.FS{Store: &brokerStore{t: t}, Root: t.Root}, Log: slog.New(brokerLog{slog.DiscardHandler, t}),
 		Name: func() string { return snapshot.RandomName(rand.Uint64) }, Proceed: t.proceed, Overdue: overdue,

@@ -17,7 +17,16 @@ import (
 
 // This file has the log, the bucket and the registry as a worker reaches them. host.go answers.
 
+// ask makes a call whose reply has no further bytes.
 func (t *childTask) ask(c call) (reply, error) {
+	defer t.turn.take()
+	return t.begin(c)
+}
+
+// begin passes the processor on, and makes a call. The caller takes a new turn after the last bytes
+// of the reply, so that the broker does not wait for that turn.
+func (t *childTask) begin(c call) (reply, error) {
+	t.turn.pass()
 	t.conn.send(&c)
 	return t.await()
 }
@@ -82,7 +91,16 @@ func (s brokerSource) Offsets() (logio.Offsets, error) {
 
 // Read implements translate.Source.
 func (s brokerSource) Read(_ context.Context, request logio.ReadRequest) (logio.ReadResult, error) {
-	r, err := s.t.ask(call{Kind: callRead, Range: s.index, Read: request})
+	got, err := s.receive(request)
+	// An abandoned task gets no turn, so it must not decode the records.
+	if s.t.turn.take(); err == nil {
+		err = s.t.turn.ctx.Err()
+	}
+	return got, err
+}
+
+func (s brokerSource) receive(request logio.ReadRequest) (logio.ReadResult, error) {
+	r, err := s.t.begin(call{Kind: callRead, Range: s.index, Read: request})
 	got := logio.ReadResult{Offsets: r.Offsets, Aborted: r.Aborted}
 	if err != nil || r.Bytes == 0 {
 		return got, err
@@ -107,7 +125,8 @@ func (s *brokerStore) Head(_ context.Context, key string) (objstore.Info, error)
 
 // Get implements objstore.Store.
 func (s *brokerStore) Get(_ context.Context, key string, offset, length int64) ([]byte, error) {
-	r, err := s.t.ask(call{Kind: callGet, Key: key, Offset: offset, Bytes: length})
+	defer s.t.turn.take()
+	r, err := s.t.begin(call{Kind: callGet, Key: key, Offset: offset, Bytes: length})
 	if err != nil {
 		return nil, err
 	}
@@ -118,7 +137,8 @@ func (s *brokerStore) Get(_ context.Context, key string, offset, length int64) (
 
 // PutStreamIfAbsent implements objstore.Store. The file stays here while the broker uploads it.
 func (s *brokerStore) PutStreamIfAbsent(ctx context.Context, key string, body objstore.Stream) error {
-	r, err := s.t.ask(call{Kind: callPut, Key: key, Bytes: body.Size, CRC: body.CRC})
+	defer s.t.turn.take()
+	r, err := s.t.begin(call{Kind: callPut, Key: key, Bytes: body.Size, CRC: body.CRC})
 	for ; err == nil && r.SendFile; r, err = s.t.await() {
 		s.t.conn.do(func() error {
 			file := body.Open(ctx)
