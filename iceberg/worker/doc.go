@@ -19,6 +19,7 @@
 //
 // Invariants:
 //   - All workers share one limit on their memory (memory.go).
+//   - The tasks of each user take turns at a worker's processors (processors.go).
 //   - A worker only writes data files with new names. An attempt that fails leaves at most orphans.
 //   - A crash decides nothing about a record: the task runs again, or fails with a *CrashError.
 //   - Only a task that has crashed while it was alone gets that error.
