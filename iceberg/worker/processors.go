@@ -35,12 +35,7 @@ func (p *processorTurn) take() {
 		return
 	}
 	if turn := p.processors.Reserve(p.ctx, fair.Client{User: job.User()}, 1); turn != nil {
-		lease := time.AfterFunc(processorLease, turn.Release)
-		p.release = func() {
-			if lease.Stop() {
-				turn.Release()
-			}
-		}
+		p.release = turn.ReleaseAfter(processorLease)
 	}
 }
 

@@ -3,6 +3,7 @@ package fair
 import (
 	"context"
 	"sync"
+	"time"
 )
 
 // Capped adds a fixed limit for each client to a Limit. It is for work that gets all that it needs
@@ -96,6 +97,17 @@ func (r *Reservation) Resize(amount int) {
 		more := int64(amount) - r.all.Used()
 		r.own.Add(more)
 		r.all.Add(more)
+	}
+}
+
+// ReleaseAfter ends the reservation after d, or when the caller calls release, if that is earlier.
+// It replaces Release.
+func (r *Reservation) ReleaseAfter(d time.Duration) (release func()) {
+	timer := time.AfterFunc(d, r.Release)
+	return func() {
+		if timer.Stop() {
+			r.Release()
+		}
 	}
 }
 

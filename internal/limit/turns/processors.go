@@ -65,12 +65,7 @@ func (j *Job) Compute(ctx context.Context) error {
 		if processor == nil {
 			return ctx.Err()
 		}
-		lease := time.AfterFunc(leaseTime, processor.Release)
-		c.release = func() {
-			if lease.Stop() {
-				processor.Release()
-			}
-		}
+		c.release = processor.ReleaseAfter(leaseTime)
 	}
 	c.since = time.Now()
 	return ctx.Err()
