@@ -139,5 +139,7 @@ func (s *Service) Metrics() metrics.Collector {
 		metrics.Counters("transform_dead_letters_total", "Input records that a transform has written to its dead-letter topic.", "transform",
 			ofHistories(func(c api.Counts) int64 { return c.DeadLetters })),
 		metrics.Gauge("transform_processes", "Child processes that run transforms.", func() float64 { return float64(s.slots.used()) }),
+		metrics.Counter("transform_evictions_total", "Processes of transforms that were ended in exhausted memory, so that another user's transform could run.",
+			func() float64 { return float64(s.slots.evictions.Load()) }),
 	}
 }

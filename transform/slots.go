@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"tidewater/internal/loop"
@@ -40,6 +41,7 @@ type slots struct {
 	wanted    chan struct{} // unbuffered
 	line      chan struct{} // has the token of the first in line; Go wakes senders in order
 	freed     chan struct{} // wakes the first in line
+	evictions atomic.Int64
 
 	mu         sync.Mutex
 	processes  int
@@ -209,6 +211,7 @@ func (s *slots) evictLargest() {
 	if largest != nil {
 		largest.evicted = true
 		largest.evict(errEvicted)
+		s.evictions.Add(1)
 	}
 }
 

@@ -79,7 +79,7 @@ func TestAnotherUserEvictsAProcessInExhaustedMemory(t *testing.T) {
 			synctest.Wait()
 		}
 		<-time.After(time.Minute)
-		if len(s.places) != 2 {
+		if len(s.places) != 2 || s.evictions.Load() != 0 {
 			t.Error("a user has evicted its own process")
 		}
 		ctx, stop := context.WithTimeout(t.Context(), spareAfter+2*(evictAfter+turnMin)+turnMin)
@@ -88,8 +88,8 @@ func TestAnotherUserEvictsAProcessInExhaustedMemory(t *testing.T) {
 		if err != nil || s.reservedBytes() != 4 {
 			t.Fatalf("another user gets %v, and %d bytes are reserved", err, s.reservedBytes())
 		}
-		if release(); len(s.holders) != 0 {
-			t.Errorf("%d processes are left", len(s.holders))
+		if release(); len(s.holders) != 0 || s.evictions.Load() != 3 {
+			t.Errorf("%d processes are left after %d evictions", len(s.holders), s.evictions.Load())
 		}
 	})
 }
