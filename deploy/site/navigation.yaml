@@ -67,6 +67,7 @@ Guides:
       - security.md
       - kerberos.md
       - operations/audit-log.md
+      - operations/erase.md
       - ../SECURITY.md
   - Monitoring and troubleshooting:
       - operations/symptoms.md

@@ -18,6 +18,10 @@ prints carrier inline 'tidewater table describe topics.flights'
 stop
 dev --data-dir modes
 inline 'tidewater topic create events --table'
+tidewater topic create plain
+echo '{"id": 7}' | tidewater produce plain
+inline 'tidewater topic alter orders --table' orders=plain
+prints '^7$' tidewater sql 'select id from plain'
 inline 'tidewater topic create flights --tiered --json-schema flight.schema.json'
 inline 'tidewater topic create orders --tiered -c tidewater.iceberg.mode=key_value'
 inline 'tidewater topic create trips --tiered -c tidewater.iceberg.mode=value_schema_id_prefix'
