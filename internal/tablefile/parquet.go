@@ -181,6 +181,9 @@ func (p *Parquet) decodeFooter(footer []byte) (err error) {
 	}
 	dropUnusedLists(p.Meta)
 	p.Meta.SetSourceFileSize(p.body.Size())
+	// All chunks together must fit into the file. Otherwise a footer could list the same bytes
+	// thousands of times, and a small file would take hours to read.
+	room := p.body.Size()
 	for i := range p.Meta.NumRowGroups() {
 		group := p.Meta.RowGroup(i)
 		if group.NumColumns() != p.Meta.Schema.NumColumns() {
@@ -192,9 +195,10 @@ func (p *Parquet) decodeFooter(footer []byte) (err error) {
 				return err
 			}
 			codec, size := chunk.Compression(), chunk.TotalCompressedSize()
-			if codec != compress.Codecs.Zstd && codec != compress.Codecs.Uncompressed || size < 0 || size > min(p.body.Size(), chunkBytesMax) {
+			if codec != compress.Codecs.Zstd && codec != compress.Codecs.Uncompressed || size < 0 || size > min(room, chunkBytesMax) {
 				return errFooter
 			}
+			room -= size
 		}
 	}
 	return nil

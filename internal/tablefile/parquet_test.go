@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 
@@ -70,6 +71,25 @@ func TestFootersThatExpandAreRefused(t *testing.T) {
 	}
 	if _, err := checkFooter([]byte(schema(2) + group("a", 1) + group("b", 0) + "\x00")); err != nil {
 		t.Errorf("a plain footer: %v", err)
+	}
+}
+
+func TestFooterThatRepeatsAChunkIsRefused(t *testing.T) {
+	body := oneList(t, strings.Repeat("a", 10_000), 1)
+	p, err := openBytes(body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for times, want := range map[int]error{1: nil, 3: ErrRefused} {
+		p.Meta.RowGroups = slices.Repeat(p.Meta.RowGroups[:1], times)
+		footer, err := p.Meta.Serialize(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		length := binary.LittleEndian.AppendUint32(nil, uint32(len(footer)))
+		if _, err := openBytes(slices.Concat(body, footer, length, []byte(parquetMagic))); !errors.Is(err, want) {
+			t.Errorf("a footer with the same row group %d times: got %v, want %v", times, err, want)
+		}
 	}
 }
 
