@@ -138,6 +138,10 @@ func MergeFiles(ctx context.Context, cfg Config, request MergeRequest) (Merged, 
 		if err != nil {
 			return out, &UnreadableError{f.Path, err}
 		}
+		// The plan has bounded the new file, which stays in memory, by the sizes in the manifests.
+		if r.Size() > f.Bytes {
+			return out, &UnreadableError{f.Path, fmt.Errorf("it has %d bytes, but its manifest says %d", r.Size(), f.Bytes)}
+		}
 		id, one := shapes.of(r, f), mergeSource{MergeFile: f}
 		if r.Size() <= keptOpenBytesMax && footersBytes+r.FooterMemory <= keptFootersBytesMax {
 			one.open, footersBytes = r, footersBytes+r.FooterMemory

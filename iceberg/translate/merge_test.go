@@ -130,7 +130,7 @@ func TestMergeKeepsFewDecodedFooters(t *testing.T) {
 	reads := 0
 	store.Before = func(objstore.Call) { reads++ }
 	_, err = MergeFiles(t.Context(), Config{FS: fs},
-		MergeRequest{Schemas: []*ice.Schema{sc}, Files: slices.Repeat([]MergeFile{{Path: "s3://lake/a"}}, files)})
+		MergeRequest{Schemas: []*ice.Schema{sc}, Files: slices.Repeat([]MergeFile{{Path: "s3://lake/a", Bytes: int64(body.Len())}}, files)})
 	if err != nil || reads != 2*files-kept {
 		t.Errorf("%d files of %d bytes take %d reads: %v", files, body.Len(), reads, err)
 	}

@@ -208,7 +208,8 @@ func TestWorkerMergesLikeItsBroker(t *testing.T) {
 		_, _ = rand.Read(value)
 		w.request.Ranges[0].From = w.log.AppendValues("a", string(value))
 		f := w.wantRows(2).Files[0]
-		request.Files = append(request.Files, translate.MergeFile{Path: f.FilePath(), Rows: 2, Lineage: &translate.Lineage{FirstRowID: int64(2 * i)}})
+		request.Files = append(request.Files,
+			translate.MergeFile{Path: f.FilePath(), Bytes: f.FileSizeBytes(), Rows: 2, Lineage: &translate.Lineage{FirstRowID: int64(2 * i)}})
 	}
 	request.Files[1].Deleted = dv.NewRoaringPositionBitmap()
 	request.Files[1].Deleted.Set(0)
@@ -220,8 +221,13 @@ func TestWorkerMergesLikeItsBroker(t *testing.T) {
 	if gotTrips > wantTrips || w.describe(got.File) != w.describe(want.File) || fmt.Sprint(got.Sources, got.Schemas) != fmt.Sprint(want.Sources, want.Schemas) {
 		t.Errorf("after %d round trips: %swant after %d: %s", gotTrips, w.describe(got.File), wantTrips, w.describe(want.File))
 	}
-	request.Files[2].Path += ".missing"
+	request.Files[4].Bytes--
 	_, err := w.Merge(t.Context(), w.cfg, request)
+	if e, ok := errors.AsType[*translate.UnreadableError](err); !ok || e.Path != request.Files[4].Path {
+		t.Errorf("a file that is larger than its manifest says: %v", err)
+	}
+	request.Files[2].Path += ".missing"
+	_, err = w.Merge(t.Context(), w.cfg, request)
 	if e, ok := errors.AsType[*translate.UnreadableError](err); !ok || e.Path != request.Files[2].Path || !errors.Is(err, objstore.ErrNotFound) {
 		t.Errorf("a missing file causes %v", err)
 	}
