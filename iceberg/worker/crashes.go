@@ -27,6 +27,9 @@ const (
 	crashPause = time.Minute
 	// isolatedTurnMax is how long a task may keep the isolated worker while others wait.
 	isolatedTurnMax = 20 * time.Second
+	// mergeTurnMax applies to a merge while other kinds of tasks wait. No reader waits for a merge, but
+	// a load that waits for a round fails after 10 s.
+	mergeTurnMax = 2 * time.Second
 	// suspectFor is how long the table's tasks run only in the isolated worker.
 	suspectFor = 10 * time.Minute
 )
@@ -99,10 +102,10 @@ func (p *Pool) runIsolated(ctx context.Context, j *job) (h *host, err error) {
 	var turn turns.Reservation
 	defer turn.Release()
 	alone := p.alone.WithJob(ctx, turns.JobOf(ctx).User)
-	if err := turn.Grow(alone, MemoryBytesMin); err != nil {
+	if err := p.awaitTurn(alone, &turn, j.Kind); err != nil {
 		return nil, err
 	}
-	ctx, stop := p.limitTurn(ctx, turns.JobOf(alone))
+	ctx, stop := p.limitTurn(ctx, turns.JobOf(alone), j.Kind)
 	defer func() {
 		if stop(); err != nil && context.Cause(ctx) == errLongTurn {
 			err = errLongTurn
@@ -130,25 +133,42 @@ func (p *Pool) runIsolated(ctx context.Context, j *job) (h *host, err error) {
 
 var errLongTurn = errors.New("the task took too long in the isolated table worker, for which other tables wait; the broker tries again")
 
-// limitTurn ends the isolated worker and the returned context, if others wait too long for the
-// turn. A merge cannot end early by itself. The caller calls stop before it releases the turn.
-func (p *Pool) limitTurn(ctx context.Context, alone *turns.Job) (_ context.Context, stop func()) {
+// awaitTurn waits for the isolated worker. ctx has a job of p.alone.
+func (p *Pool) awaitTurn(ctx context.Context, turn *turns.Reservation, kind taskKind) error {
+	if kind != taskMerge {
+		p.beforeMerges.Add(1)
+		defer p.beforeMerges.Add(-1)
+	}
+	return turn.Grow(ctx, MemoryBytesMin)
+}
+
+// limitTurn ends the returned context if others wait too long for the turn. A merge cannot end early
+// by itself. The caller calls stop before it releases the turn.
+//
+// stop ends the isolated worker. An abandoned task could otherwise keep its memory there, and the
+// other workers would be killed for it.
+func (p *Pool) limitTurn(ctx context.Context, alone *turns.Job, kind taskKind) (_ context.Context, stop func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
+	limit := func() time.Duration {
+		if kind == taskMerge && p.beforeMerges.Load() > 0 {
+			return mergeTurnMax
+		}
+		return isolatedTurnMax
+	}
 	var watcher sync.WaitGroup
 	watcher.Go(func() {
-		for !alone.Overdue(isolatedTurnMax) {
-			if loop.Sleep(ctx, time.Second) != nil {
-				return
+		for loop.Sleep(ctx, mergeTurnMax/4) == nil {
+			if alone.Overdue(limit()) {
+				cancel(errLongTurn)
 			}
-		}
-		cancel(errLongTurn)
-		if w := p.isolated.running(); w != nil {
-			p.isolated.end(w)
 		}
 	})
 	return ctx, func() {
 		cancel(nil)
 		watcher.Wait()
+		if w := p.isolated.running(); w != nil {
+			p.isolated.end(w)
+		}
 	}
 }
 

@@ -40,6 +40,8 @@ type Pool struct {
 	background, prompt, isolated lane
 	// alone has no bytes to share. The task in the isolated lane has its turn.
 	alone *turns.Pool
+	// beforeMerges counts the tasks that wait for that turn, except merges.
+	beforeMerges atomic.Int64
 	// largeBatches has the bytes of large stored batches on their way to a worker. Their holders wait
 	// only for their read. The turn of the broker's table work would deadlock with that of a worker.
 	largeBatches *fair.Capped

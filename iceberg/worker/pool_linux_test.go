@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"strings"
@@ -115,6 +116,30 @@ func TestCrashOfAReplayStopsNoRound(t *testing.T) {
 	}
 	w.log.AppendValues("a")
 	w.wantRows(1)
+}
+
+// A task may not notice for minutes that it was abandoned. In the isolated worker, which is killed
+// last, it would keep its memory from all others.
+func TestAbandonedTaskEndsTheIsolatedWorker(t *testing.T) {
+	p := newPool(t, Config{})
+	w := newWorld(t, p, topicconfig.ModeKeyValue)
+	w.log.AppendValues("a")
+	p.suspects.add(w.newJob(taskTranslate, w.cfg, w.request), nil)
+	ctx, abandon := context.WithCancel(t.Context())
+	var used *process
+	w.beforeRead = func() error {
+		used = p.isolated.running()
+		abandon()
+		return ctx.Err()
+	}
+	if _, err := w.Translate(ctx, w.cfg, w.request, nil); !errors.Is(err, context.Canceled) || used == nil || p.isolated.running() != nil {
+		t.Fatalf("got %v, and the isolated worker is %v", err, p.isolated.running())
+	}
+	<-used.ended
+	w.beforeRead = func() error { return nil }
+	if w.wantRows(1); p.deaths.Load() > 0 {
+		t.Errorf("%d deaths", p.deaths.Load())
+	}
 }
 
 // A task gets done although the background worker gets no CPU time, and the next one avoids that
