@@ -142,8 +142,8 @@ func (p *Pool) awaitTurn(ctx context.Context, turn *turns.Reservation, kind task
 	return turn.Grow(ctx, MemoryBytesMin)
 }
 
-// limitTurn ends the returned context if others wait too long for the turn. A merge cannot end early
-// by itself. The caller calls stop before it releases the turn.
+// limitTurn ends the returned context if others wait too long for the turn. A merge cannot end
+// early by itself. The caller calls stop before it releases the turn.
 //
 // stop ends the isolated worker. An abandoned task could otherwise keep its memory there, and the
 // other workers would be killed for it.

@@ -11,8 +11,8 @@
 // fences, bucket moves, tablefs.Batch and reading ahead work as they do inside the broker.
 // The task of a replay has its records with it, and reads no log.
 //
-// A Pool has up to three processes. Each starts with its first task. The isolated one ends with that
-// task, and the others when they are idle:
+// A Pool has up to three processes. Each starts with its first task. The isolated one ends with
+// that task, and the others when they are idle:
 //
 //	background   gets only the CPU time that no other process wants (starvation.go)
 //	prompt       for small tasks, those that a reader waits for, and those that starve
