@@ -177,7 +177,7 @@ func (r *Registry) catchUp(ctx context.Context) error {
 			r.moveIfScattered()
 		}
 	}
-	return nil
+	return r.state.identifyNew(ctx)
 }
 
 // logReplay reads records for catchUp and counts the invalid ones, which are skipped as in other
@@ -285,22 +285,22 @@ func (r *Registry) write(ctx context.Context, epoch record.LeaderEpoch, needsSpa
 		headers = []record.Header{{Key: incarnationHeader, Value: strconv.AppendUint(nil, r.cfg.Incarnation, 10)}}
 	}
 	var b record.Builder
-	size := 0
+	size, cost := 0, 0
 	for i, c := range changes {
 		key, value, err := c.encode()
 		if err != nil {
 			return err
 		}
 		b.Add(r.cfg.Now().UnixMilli(), key, value, headers...)
-		if size += len(key) + len(value); size >= writeBytes || i == len(changes)-1 {
+		if size, cost = size+len(key)+len(value), cost+len(key)+weight(value); size >= writeBytes || i == len(changes)-1 {
 			err := r.appendBatch(ctx, log, epoch, needsSpace, &b)
 			if err == nil || r.unsure != nil { // a client that leaves early must pay, too
-				r.quota.charge(r.cfg.Now(), user, size)
+				r.quota.charge(r.cfg.Now(), user, cost)
 			}
 			if err != nil {
 				return err
 			}
-			b, size = record.Builder{}, 0
+			b, size, cost = record.Builder{}, 0, 0
 		}
 	}
 	return nil

@@ -2,16 +2,13 @@ package schema
 
 import (
 	"cmp"
-	"crypto/sha256"
 	"encoding/json"
 	"fmt"
 	"maps"
 	"math"
 	"slices"
-	"strings"
 
 	"tidewater/internal/limit/fair"
-	"tidewater/schema/language"
 )
 
 // state is built from the records of the topic. Its elements never change, so answers may refer to
@@ -26,6 +23,9 @@ type state struct {
 	newestID int
 	bytes    int64 // approximate memory use
 	bytesMax int64 // of this broker
+	// unidentified has the ids that wait for identifyNew, each with the count of arrivals at its own.
+	unidentified map[int]int64
+	arrivals     int64
 	// lastPart rations the end of bytesLimit. A new leader starts with unused rations.
 	lastPart fair.LastPart
 	// incomplete is set if a record did not fit into bytesMax. It is the error for all requests whose
@@ -62,43 +62,9 @@ type subjectSettings struct {
 	mode   Mode
 }
 
-// contentHash is equal for schemas that get the same id.
-type contentHash [sha256.Size]byte
-
 func newState(bytesMax int64) *state {
 	return &state{bytesMax: bytesMax, subjects: map[string]*subject{}, byID: map[int]*Schema{}, uses: map[int]int{}, ids: map[contentHash]int{},
-		texts: map[contentHash]int{}}
-}
-
-func (s *Schema) identify() {
-	b, err := json.Marshal(Schema{Language: cmp.Or(s.Language, language.Avro), References: s.References,
-		Metadata: s.Metadata, Rules: s.Rules, Text: sortKeys(s.Text)})
-	if err != nil {
-		panic(fmt.Sprintf("schema: %v", err)) // raw JSON was checked before
-	}
-	s.identity, s.guid, s.GUID = sha256.Sum256(b), s.newGUID(), ""
-}
-
-// sortKeys returns JSON with sorted keys, as Karapace writes it. A text that is not JSON is
-// returned unchanged. So is one above textBytesMax, because decoding takes 50 times its length.
-//
-// So is a text that repeats a key. Sorting drops the first value, which some readers use. The text
-// would then share its id with another user's schema that lacks this value.
-func sortKeys(text string) string {
-	if len(text) > textBytesMax {
-		return text
-	}
-	d := json.NewDecoder(strings.NewReader(text))
-	d.UseNumber()
-	var value any
-	if err := d.Decode(&value); err != nil {
-		return text
-	}
-	sorted, err := json.Marshal(value)
-	if err != nil || countValues(sorted) != countValues([]byte(text)) { // a repeated key is gone
-		return text
-	}
-	return string(sorted)
+		texts: map[contentHash]int{}, unidentified: map[int]int64{}}
 }
 
 // recordBytesMax limits the records that are parsed, because JSON takes several times its length in
@@ -259,14 +225,13 @@ func (s *state) takeVersion(name string, number int, value []byte) error {
 	if v.ID < 1 || v.ID > idMax || number < 1 || number > idMax {
 		return fmt.Errorf("version %d of subject %.200s: the version or id %d is out of range", number, name, v.ID)
 	}
-	v.Subject, v.Version = of.name, number
+	v.Subject, v.Version, v.GUID = of.name, number, ""
 	v.Metadata, v.Rules = compact(v.Metadata), compact(v.Rules)
 	s.newestID = max(s.newestID, v.ID)
 	if encodedBytes(&v.Schema) > recordBytesMax { // another writer has used fewer escapes
 		return fmt.Errorf("version %d of subject %.200s: it has more than %d bytes as JSON", number, name, recordBytesMax)
 	}
-	v.identify()
-	if known := s.byID[v.ID]; known != nil && known.identity != v.identity {
+	if known := s.byID[v.ID]; known != nil && !sameIdentity(*known, v.Schema) {
 		return fmt.Errorf("version %d of subject %.200s: id %d belongs to another schema", number, name, v.ID)
 	}
 	if !found || of.versions[i].ID != v.ID { // a soft deletion adds nothing
@@ -295,9 +260,8 @@ func (s *state) hold(v *Version) {
 	s.byID[v.ID] = new(v.Schema) // a copy, which does not keep the name of a deleted subject in memory
 	s.bytes += v.size()
 	s.texts[v.textHash()]++
-	if s.ids[v.identity] == 0 {
-		s.ids[v.identity] = v.ID
-	}
+	s.arrivals++
+	s.unidentified[v.ID] = s.arrivals
 }
 
 func (s *state) letGo(v *Version) {
@@ -305,15 +269,16 @@ func (s *state) letGo(v *Version) {
 	if s.uses[v.ID]--; s.uses[v.ID] > 0 {
 		return
 	}
+	if identity := s.byID[v.ID].identity; s.ids[identity] == v.ID {
+		delete(s.ids, identity)
+	}
+	delete(s.unidentified, v.ID)
 	delete(s.uses, v.ID)
 	delete(s.byID, v.ID)
 	s.bytes -= v.size()
 	text := v.textHash()
 	if s.texts[text]--; s.texts[text] == 0 {
 		delete(s.texts, text)
-	}
-	if s.ids[v.identity] == v.ID {
-		delete(s.ids, v.identity)
 	}
 }
 

@@ -11,7 +11,7 @@ import (
 const quotaPeriod = 24 * time.Hour
 
 // writeQuota limits how fast each user adds to the log. The log keeps deleted schemas, and each new
-// leader reads all of it at 4 to 13 MiB/s. Without a limit, a user who registers and deletes in a
+// leader reads all of it at about 40 MiB/s. Without a limit, a user who registers and deletes in a
 // loop would make that take minutes.
 //
 // Clients without a user have no limit. A new leader starts with unused quotas.

@@ -1,0 +1,77 @@
+package schema
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+)
+
+// slowRules has a few bytes for each rule, whose GUID takes microseconds.
+var slowRules = `{"domainRules":[` + strings.Repeat("{},", 999) + `{}]}`
+
+func versionKey(subject string) string {
+	return fmt.Sprintf(`{"keytype":"SCHEMA","subject":%q,"version":1,"magic":1}`, subject)
+}
+
+// A load decodes no rules of deleted schemas, and those of a repeated schema once.
+func TestLoadIdentifiesEachRemainingSchemaOnce(t *testing.T) {
+	const schemas = 50
+	allocations := func(id func(int) int, deleted bool) float64 {
+		w := newWorld(t)
+		w.ask("POST /subjects/s/versions "+given(one, ""), `200 {"id":1…`)
+		for i := range schemas {
+			key := versionKey(fmt.Sprint("s", i))
+			if w.add(key, fmt.Sprintf(`{"id":%d,"schema":"\"int\"","ruleSet":%s}`, id(i), slowRules)); deleted {
+				w.add(key, "")
+			}
+		}
+		return testing.AllocsPerRun(1, func() {
+			w.open()
+			w.ask("GET /subjects/s/versions", "200 [1]")
+		})
+	}
+	distinct, same := func(i int) int { return 2 + i }, func(int) int { return 2 }
+	all, deleted, repeated := allocations(distinct, false), allocations(distinct, true), allocations(same, false)
+	if max(deleted, repeated) > all/10 {
+		t.Errorf("%v allocations for deleted schemas, and %v for a repeated one; distinct ones take %v", deleted, repeated, all)
+	}
+}
+
+// Records may arrive between an interrupted identifyNew and the next one.
+func TestInterruptedLoadIdentifiesAllVersions(t *testing.T) {
+	s := newState(totalBytesMax)
+	take := func(subject string, id int, text string) error {
+		return s.take([]byte(versionKey(subject)), fmt.Appendf(nil, `{"id":%d,"schema":%q}`, id, text))
+	}
+	ended, stop := context.WithCancel(t.Context())
+	stop()
+	if err := errors.Join(take("a", 9, `{"a":1,"b":2}`), take("b", 5, `{"b":2,"a":1}`), take("c", 7, "{}")); err != nil || s.identifyNew(ended) == nil {
+		t.Fatalf("want only identifyNew to fail: %v", err)
+	}
+	if err := take("d", 9, "{}"); err == nil {
+		t.Error("an id gets a second schema")
+	}
+	if err := errors.Join(take("e", 9, `{"b":2,"a":1}`), s.take([]byte(versionKey("c")), nil), s.identifyNew(t.Context())); err != nil {
+		t.Fatal(err)
+	}
+	want := Schema{Text: `{"a":1,"b":2}`}
+	want.identify()
+	for _, name := range []string{"a", "b", "e"} {
+		if v := s.version(name, 1, false); v.identity != want.identity || v.guid != s.byID[v.ID].newGUID() {
+			t.Errorf("subject %s has %+v", name, v)
+		}
+	}
+	if len(s.ids) != 1 || s.ids[want.identity] != 9 {
+		t.Errorf("the ids are %v, want the one that came first", s.ids)
+	}
+}
+
+func TestTinyRulesCountMoreThanTheirBytes(t *testing.T) {
+	w := newWorld(t)
+	w.ask("POST /subjects/s/versions "+given(one, `,"ruleSet":`+slowRules), `200 {"id":1…`)
+	if w.ask("GET /subjects", `200 ["s"]`); w.api.state.bytes < 5*int64(len(slowRules)) {
+		t.Errorf("rules of %d bytes count %d", len(slowRules), w.api.state.bytes)
+	}
+}
