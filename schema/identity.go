@@ -66,8 +66,8 @@ func sameIdentity(a, b Schema) bool {
 }
 
 // identifyNew identifies the schemas that records have added. It must succeed before anybody reads
-// the state, because it changes these schemas and their versions. Its error is that of ctx; the next
-// call continues.
+// the state, because it changes these schemas and their versions. Its error is that of ctx;
+// the next call continues.
 func (s *state) identifyNew(ctx context.Context) error {
 	if len(s.unidentified) == 0 {
 		return nil

@@ -47,8 +47,8 @@ func checkNeeded(text string, sources []language.Source) error {
 	return nil
 }
 
-// weight is what JSON counts in the limits on stored and written bytes. These also bound the time of
-// a load, and a tiny value takes as long to decode as valueBytes of a text.
+// weight is what JSON counts in the limits on stored and written bytes. These also bound the time
+// of a load, and a tiny value takes as long to decode as valueBytes of a text.
 func weight(text []byte) int {
 	const valueBytes = 12
 	return len(text) + valueBytes*countValues(text)
