@@ -52,10 +52,18 @@ type commitLists struct{ bytes, max int64 }
 func (l *commitLists) follow(f, before *stateRecord) {
 	l.drop(before)
 	f.follow(before)
-	if l.bytes += f.commitsSize(); l.bytes > l.max {
-		l.drop(f)
+	l.add(f)
+}
+
+// add counts the list of a record, or forgets it. It returns the bytes that it has counted.
+func (l *commitLists) add(f *stateRecord) int64 {
+	size := f.commitsSize()
+	if l.bytes+size > l.max {
 		f.forgetCommits()
+		return 0
 	}
+	l.bytes += size
+	return size
 }
 
 // drop subtracts the list of a record that is not used any more, if there is one.
@@ -68,6 +76,12 @@ func (l *commitLists) drop(f *stateRecord) {
 // follow completes facts that were decoded from a record: it adds what the id's record before says.
 // before is nil for the first one.
 func (f *stateRecord) follow(before *stateRecord) {
+	f.inherit(before)
+	f.remember()
+}
+
+// inherit is follow without the record's own commit.
+func (f *stateRecord) inherit(before *stateRecord) {
 	switch {
 	case f.commits != nil: // the record has the list
 	case before != nil:
@@ -77,7 +91,6 @@ func (f *stateRecord) follow(before *stateRecord) {
 		// The id is older than this record, and its earlier records are below the start of the log.
 		f.forgotten, f.aborted = f.updated, max(f.started, 0)
 	}
-	f.remember()
 }
 
 // noteAbort sets f.aborted. If the end of a transaction raises the epoch, none is aborted in the
@@ -95,33 +108,50 @@ func (f *stateRecord) noteAbort(before *stateRecord) {
 
 // remember adds the transaction that these facts commit, if any.
 func (f *stateRecord) remember() {
-	if f.state != prepareCommit || len(f.places) == 0 {
-		return
+	if one, ok := f.ownCommit(); ok {
+		f.addCommits(one)
 	}
+}
+
+// ownCommit returns the transaction that these facts commit, if any.
+func (f *stateRecord) ownCommit() (_ commit, ok bool) {
 	one := commit{f.identity(), f.started, f.updated, f.aborted, f.places}
 	if f.version >= 2 {
 		one.epoch-- // the end raised it
 	}
-	// Older facts share the list, so it is copied.
-	list, places := make([]commit, 0, len(f.commits)+1), len(one.places)
-	for _, c := range f.commits {
-		if c.producer == one.producer {
-			c.places = without(c.places, one.places)
+	return one, f.state == prepareCommit && len(f.places) > 0
+}
+
+// addCommits adds one or more commits, oldest first. Its time grows with the whole list.
+func (f *stateRecord) addCommits(added ...commit) {
+	type write struct {
+		producer int64
+		place    TopicPartition
+	}
+	// Older facts share the list and its partitions, so both are copied before a change.
+	list, places := slices.Concat(f.commits, added), 0
+	newer, since := map[write]bool{}, added[len(added)-1].decided-reportedMs
+	for i := len(list) - 1; i >= 0; i-- {
+		c := &list[i]
+		replaced := func(p TopicPartition) bool { return newer[write{c.producer, p}] }
+		if c.decided < since {
+			c.places = nil
+		} else if slices.ContainsFunc(c.places, replaced) {
+			c.places = append([]TopicPartition(nil), slices.DeleteFunc(slices.Clone(c.places), replaced)...) // frees the unused capacity
 		}
-		if len(c.places) > 0 && c.decided >= f.updated-reportedMs {
-			list, places = append(list, c), places+len(c.places)
+		if places += len(c.places); i >= len(f.commits) {
+			for _, p := range c.places {
+				newer[write{c.producer, p}] = true
+			}
 		}
 	}
-	list = append(list, one)
+	list = slices.DeleteFunc(list, func(c commit) bool { return len(c.places) == 0 })
 	for places > commitPlacesMax || len(list) > commitsMax {
 		f.forgotten = max(f.forgotten, list[0].decided)
 		places -= len(list[0].places)
 		list = list[1:]
 	}
-	if len(list) < len(f.commits) || cap(list) <= len(f.commits) {
-		list = append([]commit{}, list...) // the old array has unused capacity, or forgotten commits
-	}
-	f.commits = list
+	f.commits = append([]commit{}, list...) // the old array has unused capacity, or forgotten commits
 }
 
 // forgetCommits removes the list to free its memory.
@@ -130,24 +160,6 @@ func (f *stateRecord) forgetCommits() {
 		f.forgotten = max(f.forgotten, f.commits[i].decided)
 	}
 	f.commits = nil
-}
-
-// without returns the partitions that others lacks. Both lists are sorted and stay as they are.
-func without(places, others []TopicPartition) []TopicPartition {
-	has := func(p TopicPartition) bool {
-		_, found := slices.BinarySearchFunc(others, p, comparePlaces)
-		return found
-	}
-	if !slices.ContainsFunc(places, has) {
-		return places
-	}
-	var left []TopicPartition
-	for _, p := range places {
-		if !has(p) {
-			left = append(left, p)
-		}
-	}
-	return left
 }
 
 // commitsSize is about the memory of the list.

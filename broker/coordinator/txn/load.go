@@ -16,6 +16,16 @@ type loader struct {
 	past  record.Offset   // records below it are from before a restore
 	ofOld map[string]bool // whether the newest record of an id is from before a restore
 	lists commitLists
+	// backlogs has an entry for each id with commits.
+	backlogs map[string]*commitBacklog
+}
+
+// commitBacklog has the commits that the list of an id still lacks. Each change of a list passes over
+// all of it, and a tiny record can follow thousands of remembered partitions. So commits wait until
+// they are as large as the list. A load then takes time in proportion to its log.
+type commitBacklog struct {
+	commits          []commit
+	bytes, listBytes int64 // loader.lists counts only listBytes
 }
 
 // State implements coordinator.Core.
@@ -42,7 +52,52 @@ func (l *loader) Take(r *record.Reader, b record.Batch) error {
 }
 
 // Finish implements coordinator.State.
-func (l *loader) Finish() error { return nil }
+func (l *loader) Finish() error {
+	for _, id := range slices.Sorted(maps.Keys(l.backlogs)) { // the order decides which lists fit
+		l.flush(l.byID[id], l.backlogs[id])
+	}
+	return nil
+}
+
+// flush adds a backlog to the list of its id.
+func (l *loader) flush(f *stateRecord, b *commitBacklog) {
+	if len(b.commits) > 0 {
+		f.addCommits(b.commits...)
+	}
+	l.lists.bytes -= b.listBytes
+	*b = commitBacklog{listBytes: l.lists.add(f)}
+}
+
+// follow is commitLists.follow with a backlog.
+func (l *loader) follow(id string, f *stateRecord) {
+	hasList := f.commits != nil
+	f.inherit(l.byID[id])
+	one, commits := f.ownCommit()
+	if !hasList && !commits {
+		return
+	}
+	if hasList {
+		l.dropList(id)
+	}
+	b := l.backlogs[id]
+	if b == nil {
+		b = &commitBacklog{}
+		l.backlogs[id] = b
+	}
+	if commits {
+		b.commits, b.bytes = append(b.commits, one), b.bytes+commitBytes+placesMemory(one.places)
+	}
+	if b.bytes >= b.listBytes {
+		l.flush(f, b)
+	}
+}
+
+func (l *loader) dropList(id string) {
+	if b := l.backlogs[id]; b != nil {
+		l.lists.bytes -= b.listBytes
+		delete(l.backlogs, id)
+	}
+}
 
 func (l *loader) put(key, value []byte, old bool) error {
 	id, f, known, err := decodeRecord(key, value)
@@ -50,13 +105,13 @@ func (l *loader) put(key, value []byte, old bool) error {
 	case err != nil || !known:
 		return err
 	case f == nil || f.state == dead:
-		l.lists.drop(l.byID[id])
+		l.dropList(id)
 		delete(l.byID, id)
 	default:
 		if l.byID == nil {
-			l.byID, l.ofOld = map[string]*stateRecord{}, map[string]bool{}
+			l.byID, l.ofOld, l.backlogs = map[string]*stateRecord{}, map[string]bool{}, map[string]*commitBacklog{}
 		}
-		l.lists.follow(f, l.byID[id])
+		l.follow(id, f)
 		l.byID[id], l.ofOld[id] = f, old
 	}
 	return nil
