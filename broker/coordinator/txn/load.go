@@ -20,9 +20,9 @@ type loader struct {
 	backlogs map[string]*commitBacklog
 }
 
-// commitBacklog has the commits that the list of an id still lacks. Each change of a list passes over
-// all of it, and a tiny record can follow thousands of remembered partitions. So commits wait until
-// they are as large as the list. A load then takes time in proportion to its log.
+// commitBacklog has the commits that the list of an id still lacks. Each change passes over the
+// whole list, and a tiny record can follow thousands of remembered partitions. So commits wait
+// until they are as large as the list. A load then takes time in proportion to its log.
 type commitBacklog struct {
 	commits          []commit
 	bytes, listBytes int64 // loader.lists counts only listBytes
