@@ -52,3 +52,26 @@ func TestLoadAddsCommitsInBatches(t *testing.T) {
 		}
 	}
 }
+
+// A renewal's record has the whole list. An older commit that still waits must not follow that list,
+// or it would replace the newer commit of its partition.
+func TestRenewalReplacesTheCommitsThatWait(t *testing.T) {
+	l := loader{lists: commitLists{max: 1 << 20}}
+	live := stateRecord{state: prepareCommit, previous: -1, next: -1, forgotten: 1}
+	commitTo := func(encode func(*stateRecord) []byte, partitions int32) {
+		live.updated, live.places = live.updated+1000, nil
+		for p := range partitions {
+			live.places = append(live.places, TopicPartition{"t", p})
+		}
+		live.remember()
+		if err := l.put(encodeKey("t"), encode(&live), false); err != nil {
+			t.Fatal(err)
+		}
+	}
+	commitTo(encodeWhole, 100)
+	commitTo(encodeValue, 2) // it waits, because it is smaller than the list
+	commitTo(func(f *stateRecord) []byte { f.state = completeCommit; return encodeWhole(f) }, 1)
+	if err := l.Finish(); err != nil || fmt.Sprint(l.byID["t"].commits) != fmt.Sprint(live.commits) {
+		t.Errorf("got %v, %v; want %v", l.byID["t"].commits, err, live.commits)
+	}
+}
