@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"tidewater/internal/limit/fair"
 )
 
 // slowRules has a few bytes for each rule, whose GUID takes microseconds.
@@ -73,5 +75,17 @@ func TestTinyRulesCountMoreThanTheirBytes(t *testing.T) {
 	w.ask("POST /subjects/s/versions "+given(one, `,"ruleSet":`+slowRules), `200 {"id":1…`)
 	if w.ask("GET /subjects", `200 ["s"]`); w.api.state.bytes < 5*int64(len(slowRules)) {
 		t.Errorf("rules of %d bytes count %d", len(slowRules), w.api.state.bytes)
+	}
+}
+
+func TestTinyRulesUseMoreOfTheQuotaThanTheirBytes(t *testing.T) {
+	r := newWorld(t).api
+	r.quota.bytes = 3 * int64(len(slowRules))
+	ctx := fair.WithClient(t.Context(), fair.Client{User: "eve"})
+	if _, err := r.Register(ctx, "a", &Registration{Schema: Schema{Text: one, Rules: []byte(slowRules)}}, false); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := r.Register(ctx, "b", &Registration{Schema: Schema{Text: one}}, false); err == nil || !strings.Contains(err.Error(), "try again in") {
+		t.Errorf("the next registration: %v", err)
 	}
 }

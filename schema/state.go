@@ -23,7 +23,7 @@ type state struct {
 	newestID int
 	bytes    int64 // approximate memory use
 	bytesMax int64 // of this broker
-	// unidentified has the ids that wait for identifyNew, each with the count of arrivals at its own.
+	// unidentified maps each id that waits for identifyNew to its position in the order of arrival.
 	unidentified map[int]int64
 	arrivals     int64
 	// lastPart rations the end of bytesLimit. A new leader starts with unused rations.
