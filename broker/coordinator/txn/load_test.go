@@ -53,8 +53,8 @@ func TestLoadAddsCommitsInBatches(t *testing.T) {
 	}
 }
 
-// A renewal's record has the whole list. An older commit that still waits must not follow that list,
-// or it would replace the newer commit of its partition.
+// A renewal's record has the whole list. An older commit that still waits must not follow that
+// list, or it would replace the newer commit of its partition.
 func TestRenewalReplacesTheCommitsThatWait(t *testing.T) {
 	l := loader{lists: commitLists{max: 1 << 20}}
 	live := stateRecord{state: prepareCommit, previous: -1, next: -1, forgotten: 1}
