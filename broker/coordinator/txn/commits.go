@@ -44,43 +44,8 @@ const (
 	commitBytes, commitPlaceBytes = 80, 24
 )
 
-// commitLists bounds the memory of the lists of many ids while a log is read: any client may commit
-// transactions with many partitions. Lists that do not fit are forgotten.
-type commitLists struct{ bytes, max int64 }
-
-// follow calls f.follow. before, the id's record before, is not used any more.
-func (l *commitLists) follow(f, before *stateRecord) {
-	l.drop(before)
-	f.follow(before)
-	l.add(f)
-}
-
-// add counts the list of a record, or forgets it. It returns the bytes that it has counted.
-func (l *commitLists) add(f *stateRecord) int64 {
-	size := f.commitsSize()
-	if l.bytes+size > l.max {
-		f.forgetCommits()
-		return 0
-	}
-	l.bytes += size
-	return size
-}
-
-// drop subtracts the list of a record that is not used any more, if there is one.
-func (l *commitLists) drop(f *stateRecord) {
-	if f != nil {
-		l.bytes -= f.commitsSize()
-	}
-}
-
-// follow completes facts that were decoded from a record: it adds what the id's record before says.
-// before is nil for the first one.
-func (f *stateRecord) follow(before *stateRecord) {
-	f.inherit(before)
-	f.remember()
-}
-
-// inherit is follow without the record's own commit.
+// inherit completes a decoded record with what the id's record before says, but does not add its
+// own commit. before is nil for the first record.
 func (f *stateRecord) inherit(before *stateRecord) {
 	switch {
 	case f.commits != nil: // the record has the list

@@ -132,7 +132,7 @@ func TestRemovedRecordsWithoutCommitsAreForgotten(t *testing.T) {
 		{"another epoch", stateRecord{state: empty, epoch: 1, previous: -1, updated: 9}, 9},
 		{"another producer", stateRecord{state: empty, previous: 6, updated: 9}, 9},
 	} {
-		l := loader{lists: commitLists{max: 1 << 20}}
+		l := loader{ids: idRecords{listBytesMax: 1 << 20}}
 		if err := l.put(encodeKey("t"), encodeValue(&c.stateRecord), false); err != nil {
 			t.Fatal(err)
 		}
@@ -141,7 +141,7 @@ func TestRemovedRecordsWithoutCommitsAreForgotten(t *testing.T) {
 		if err := l.put(encodeKey("t"), encodeValue(&next), false); err != nil {
 			t.Fatal(err)
 		}
-		if f := l.byID["t"]; f.forgotten != c.forgotten {
+		if f := l.ids.newest["t"]; f.forgotten != c.forgotten {
 			t.Errorf("%s: forgotten up to %d, want %d", c.name, f.forgotten, c.forgotten)
 		}
 		p := NewRestoreResolver(nil, 9)
@@ -154,7 +154,7 @@ func TestRemovedRecordsWithoutCommitsAreForgotten(t *testing.T) {
 		if err := l.put(encodeKey("t"), encodeWhole(&next), false); err != nil {
 			t.Fatal(err)
 		}
-		if f := l.byID["t"]; f.forgotten != 3 || fmt.Sprint(f.commits) != fmt.Sprint(next.commits) {
+		if f := l.ids.newest["t"]; f.forgotten != 3 || fmt.Sprint(f.commits) != fmt.Sprint(next.commits) {
 			t.Errorf("%s: the list of a record comes back as %+v, forgotten up to %d", c.name, f.commits, f.forgotten)
 		}
 	}
@@ -193,7 +193,7 @@ func TestLoadedCommitsLeaveRoomForIDs(t *testing.T) {
 // Shows that many ids with many partitions each do not fill memory while a log is read, and that
 // what is left out is known.
 func TestListsOfManyIDsAreBoundedWhileALogIsRead(t *testing.T) {
-	lists, ids := commitLists{max: 100_000}, map[string]*stateRecord{}
+	ids := idRecords{listBytesMax: 100_000}
 	var places []TopicPartition
 	for p := range int32(100) {
 		places = append(places, TopicPartition{"t", p})
@@ -201,15 +201,14 @@ func TestListsOfManyIDsAreBoundedWhileALogIsRead(t *testing.T) {
 	for n := range int64(1000) {
 		id := fmt.Sprint(n % 500)
 		f := &stateRecord{state: prepareCommit, producer: n % 500, started: 1000 + n, updated: 2000 + n, places: places}
-		lists.follow(f, ids[id])
-		ids[id] = f
+		ids.put(id, f)
 	}
 	sum, forgotten := int64(0), int64(0)
-	for _, f := range ids {
+	for _, f := range ids.all() {
 		sum += f.commitsSize()
 		forgotten = max(forgotten, f.forgotten)
 	}
-	if sum == 0 || sum > lists.max || sum != lists.bytes || forgotten < 2900 {
-		t.Errorf("the lists have %d bytes, counted are %d; commits up to %d are forgotten", sum, lists.bytes, forgotten)
+	if sum == 0 || sum > ids.listBytesMax || sum != ids.listBytes || forgotten < 2900 {
+		t.Errorf("the lists have %d bytes, counted are %d; commits up to %d are forgotten", sum, ids.listBytes, forgotten)
 	}
 }

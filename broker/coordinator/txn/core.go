@@ -49,7 +49,7 @@ type core struct {
 func newCore(cfg *Config, ids *fair.StorageLimit, epoch int32) *core {
 	return &core{cfg: cfg, ids: ids, epoch: epoch, loading: true, txns: map[string]*transaction{},
 		// A broker may load all 50 partitions at a time.
-		load: loader{lists: commitLists{max: cfg.IDsBytesMax / 32}}}
+		load: loader{ids: idRecords{listBytesMax: cfg.IDsBytesMax / 32}}}
 }
 
 const (

@@ -56,8 +56,7 @@ type RestoreResolver struct {
 	abortDecisions abortDecisions
 	// ids has the newest record of each transactional id, and commits the lists of all ids by producer.
 	// commits is nil until it is needed.
-	ids     map[string]*stateRecord
-	lists   commitLists
+	ids     idRecords
 	commits map[int64][]commit
 	read    record.Reader
 	// unlisted reports whether a place is missing in the cluster's metadata, which were saved at
@@ -140,7 +139,7 @@ const forgottenMs = 24 * 3_600_000
 // last write to the bucket, in ms since the Unix epoch.
 func NewRestoreResolver(logs map[TopicPartition]Log, newest int64) *RestoreResolver {
 	p := &RestoreResolver{logs: logs, since: newest - reportedMs, markers: map[int64][]logio.Marker{}, open: map[int64]bool{},
-		decisions: map[int64][]restoredTransaction{}, ids: map[string]*stateRecord{}, lists: commitLists{max: listsBytesMax}}
+		decisions: map[int64][]restoredTransaction{}, ids: idRecords{listBytesMax: listsBytesMax}}
 	p.newest, p.abortDecisions, p.LossSince = newest, newAbortDecisions(), math.MaxInt64
 	for _, at := range slices.SortedFunc(maps.Keys(logs), comparePlaces) {
 		l := logs[at]
@@ -259,7 +258,7 @@ func (p *RestoreResolver) Ends() (lacking []End, cut []TruncatedWrite) {
 // the coordinator no longer knew where they wrote (facts.forgotten), in ms since the Unix epoch. 0
 // is never in the time that Ends reports.
 func (p *RestoreResolver) Forgotten() (last int64) {
-	for _, f := range p.ids {
+	for _, f := range p.ids.all() {
 		if f.forgotten >= p.since {
 			last = max(last, f.forgotten)
 		}
@@ -370,7 +369,7 @@ func (p *RestoreResolver) producers() []int64 {
 	for id := range p.markers {
 		producers[id] = true
 	}
-	for _, f := range p.ids {
+	for _, f := range p.ids.all() {
 		for _, c := range f.commits {
 			producers[c.producer] = true
 		}

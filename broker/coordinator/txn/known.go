@@ -64,15 +64,14 @@ func (p *RestoreResolver) Take(b record.Batch) error {
 		if err != nil {
 			return err
 		}
-		p.abortDecisions.note(f, p.ids[id])
+		p.abortDecisions.note(f, p.ids.newest[id])
+		p.commits = nil
 		if f == nil {
 			// The id was not used for a week, or it is from before an earlier restore.
-			p.lists.drop(p.ids[id])
-			delete(p.ids, id)
+			p.ids.remove(id)
 			continue
 		}
-		p.lists.follow(f, p.ids[id])
-		p.ids[id], p.commits = f, nil
+		p.ids.put(id, f)
 		p.put(f)
 	}
 	return p.read.Err()
@@ -135,7 +134,7 @@ func (p *RestoreResolver) decidedTo(producer int64) (epoch int16, began int64) {
 func (p *RestoreResolver) committed(producer int64) []commit {
 	if p.commits == nil {
 		p.commits = map[int64][]commit{}
-		for _, f := range p.ids { // a producer belongs to one id, so their order does not matter
+		for _, f := range p.ids.all() { // a producer belongs to one id, so their order does not matter
 			for _, c := range f.commits {
 				p.commits[c.producer] = append(p.commits[c.producer], c)
 			}

@@ -12,27 +12,18 @@ import (
 
 // loader reads the records of a partition, oldest first. The newest record of an id counts.
 type loader struct {
-	byID  map[string]*stateRecord
+	ids   idRecords
 	past  record.Offset   // records below it are from before a restore
 	ofOld map[string]bool // whether the newest record of an id is from before a restore
-	lists commitLists
-	// backlogs has an entry for each id with commits.
-	backlogs map[string]*commitBacklog
-}
-
-// commitBacklog has the commits that the list of an id still lacks. Each change passes over the
-// whole list, and a tiny record can follow thousands of remembered partitions. So commits wait
-// until they are as large as the list. A load then takes time in proportion to its log.
-type commitBacklog struct {
-	commits          []commit
-	bytes, listBytes int64 // loader.lists counts only listBytes
 }
 
 // State implements coordinator.Core.
 func (c *core) State() coordinator.State { return &c.load }
 
 // Forget implements coordinator.State.
-func (l *loader) Forget() { *l = loader{past: l.past, lists: commitLists{max: l.lists.max}} }
+func (l *loader) Forget() {
+	*l = loader{past: l.past, ids: idRecords{listBytesMax: l.ids.listBytesMax}}
+}
 
 // Take implements coordinator.State.
 func (l *loader) Take(r *record.Reader, b record.Batch) error {
@@ -53,50 +44,8 @@ func (l *loader) Take(r *record.Reader, b record.Batch) error {
 
 // Finish implements coordinator.State.
 func (l *loader) Finish() error {
-	for _, id := range slices.Sorted(maps.Keys(l.backlogs)) { // the order decides which lists fit
-		l.flush(l.byID[id], l.backlogs[id])
-	}
+	l.ids.all() // here, so that Loaded need not complete the lists under the lock
 	return nil
-}
-
-// flush adds a backlog to the list of its id.
-func (l *loader) flush(f *stateRecord, b *commitBacklog) {
-	if len(b.commits) > 0 {
-		f.addCommits(b.commits...)
-	}
-	l.lists.bytes -= b.listBytes
-	*b = commitBacklog{listBytes: l.lists.add(f)}
-}
-
-// follow is commitLists.follow with a backlog.
-func (l *loader) follow(id string, f *stateRecord) {
-	hasList := f.commits != nil
-	f.inherit(l.byID[id])
-	one, commits := f.ownCommit()
-	if !hasList && !commits {
-		return
-	}
-	if hasList {
-		l.dropList(id)
-	}
-	b := l.backlogs[id]
-	if b == nil {
-		b = &commitBacklog{}
-		l.backlogs[id] = b
-	}
-	if commits {
-		b.commits, b.bytes = append(b.commits, one), b.bytes+commitBytes+placesMemory(one.places)
-	}
-	if b.bytes >= b.listBytes {
-		l.flush(f, b)
-	}
-}
-
-func (l *loader) dropList(id string) {
-	if b := l.backlogs[id]; b != nil {
-		l.lists.bytes -= b.listBytes
-		delete(l.backlogs, id)
-	}
 }
 
 func (l *loader) put(key, value []byte, old bool) error {
@@ -105,14 +54,13 @@ func (l *loader) put(key, value []byte, old bool) error {
 	case err != nil || !known:
 		return err
 	case f == nil || f.state == dead:
-		l.dropList(id)
-		delete(l.byID, id)
+		l.ids.remove(id)
 	default:
-		if l.byID == nil {
-			l.byID, l.ofOld, l.backlogs = map[string]*stateRecord{}, map[string]bool{}, map[string]*commitBacklog{}
+		if l.ofOld == nil {
+			l.ofOld = map[string]bool{}
 		}
-		l.follow(id, f)
-		l.byID[id], l.ofOld[id] = f, old
+		l.ids.put(id, f)
+		l.ofOld[id] = old
 	}
 	return nil
 }
@@ -121,7 +69,7 @@ func (l *loader) put(key, value []byte, old bool) error {
 // continues where the last coordinator stopped: entered sends the markers of prepared transactions
 // again (a repeated marker does no harm), and rearm sets the alarms of all ids.
 func (c *core) Loaded(now time.Time) {
-	read, old := c.load.byID, c.load.ofOld
+	read, old := c.load.ids.all(), c.load.ofOld
 	c.load, c.loading = loader{}, false
 	ids := slices.Sorted(maps.Keys(read))
 	// The ids must fit, so they come first. Their lists of commits get what is left.
