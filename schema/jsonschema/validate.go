@@ -138,7 +138,11 @@ func (v *Validator) take() (one *validation, err error) {
 	if one.opposite, err = compiler.Compile(oppositeURL); err != nil {
 		return nil, err
 	}
-	eachPart(reflect.ValueOf(parts), map[*compiled.Schema]bool{}, one.count)
+	seen := map[*compiled.Schema]bool{}
+	eachPart(reflect.ValueOf(parts), seen, one.count)
+	// A $ref can also name the meta-schemas that the library has built in. No text has their parts.
+	builtIn := max(len(seen)-one.size.parts-2, 0) // opposite has two
+	one.size.parts, one.size.weight = one.size.parts+builtIn, one.size.weight+4*valueWeight*builtIn
 	return one, nil
 }
 

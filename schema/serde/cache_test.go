@@ -70,15 +70,16 @@ func TestCacheIsBounded(t *testing.T) {
 	}
 }
 
+func heapBytes() int64 {
+	var m runtime.MemStats
+	runtime.GC()
+	runtime.GC() // the second empties the pools
+	runtime.ReadMemStats(&m)
+	return int64(m.HeapAlloc)
+}
+
 // The cache counts a compiled schema for about the memory that it takes.
 func TestCacheCountsCompiledForms(t *testing.T) {
-	heap := func() int64 {
-		var m runtime.MemStats
-		runtime.GC()
-		runtime.GC() // the second empties the pools
-		runtime.ReadMemStats(&m)
-		return int64(m.HeapAlloc)
-	}
 	for name, form := range map[language.Name]struct{ head, field, tail string }{
 		language.Avro:     {`{"type":"record","name":"R","fields":[`, `{"name":"f%d","type":"int"},`, `{"name":"z","type":"int"}]}`},
 		language.JSON:     {`{"properties":{`, `"f%d":{"type":"string"},`, `"z":{}}}`},
@@ -88,14 +89,40 @@ func TestCacheCountsCompiledForms(t *testing.T) {
 		for i := range 2000 {
 			fmt.Fprintf(&fields, form.field, i+1)
 		}
-		c, before := NewCache(time.Now, SchemaBytesMax), heap()
+		c, before := NewCache(time.Now, SchemaBytesMax), heapBytes()
 		var first MessageIndexes
 		if _, err := c.Update(Ref{ID: 1}, schema.Sources{Language: name, Text: form.head + fields.String() + form.tail}).Type(first); err != nil {
 			t.Fatal(err)
 		}
-		taken := heap() - before
+		taken := heapBytes() - before
 		if counted := c.entries.Bytes(); counted < taken/2 || counted > 4*taken {
 			t.Errorf("%s: takes %d bytes, and counts for %d", name, taken, counted)
+		}
+	}
+}
+
+// A short text can refer to large schemas that the compiler has built in.
+func TestCacheCountsBuiltInSchemas(t *testing.T) {
+	for _, s := range []schema.Sources{
+		{Language: language.JSON, Text: `{"$ref":"http://json-schema.org/draft-07/schema"}`},
+		{Language: language.JSON, Text: `{"$id":"https://json-schema.org/draft/x","allOf":[{"$ref":"2019-09/schema"},{"$ref":"2020-12/schema"}]}`},
+		{Language: language.Protobuf, Text: `syntax="proto3"; import "google/protobuf/descriptor.proto"; import "confluent/meta.proto";
+			import "google/type/date.proto"; import "google/protobuf/api.proto"; message R { google.protobuf.FileDescriptorSet f = 1; }`},
+	} {
+		c := NewCache(time.Now, SchemaBytesMax)
+		add := func(id int32) {
+			var first MessageIndexes
+			if _, err := c.Update(Ref{ID: id}, s).Type(first); err != nil {
+				t.Fatal(err)
+			}
+		}
+		add(1) // builds what all schemas share
+		takenBefore, countedBefore := heapBytes(), c.entries.Bytes()
+		for id := range int32(10) {
+			add(2 + id)
+		}
+		if taken, counted := heapBytes()-takenBefore, c.entries.Bytes()-countedBefore; counted < taken/2 {
+			t.Errorf("%s: ten take %d bytes, and count for %d", s.Text, taken, counted)
 		}
 	}
 }
