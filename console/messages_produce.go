@@ -205,7 +205,7 @@ func (v *pageRequest) encode(part string, text []byte) (encoded []byte, _ error)
 	}
 	// Without this turn, each waiting form would keep a compiled schema.
 	defer v.console.messages.own.Reserve(ctx, v.person(), 1).Release()
-	encoder, err := format.NewReadableEncoder(ctx, v.readRegistry, v.cluster.SchemaCache, id)
+	encoder, err := format.NewReadableEncoder(ctx, v.readRegistry, v.cluster.SchemaCache, id, v.console.cfg.Memory)
 	if err == nil && !v.console.schemaCalls.Do(ctx, v.person(), func() { encoded, err = encoder.Encode(ctx, text) }) {
 		return nil, ctx.Err()
 	}

@@ -95,7 +95,7 @@ func NewChecker(cfg Config) *Checker {
 	return &Checker{
 		cfg: cfg, schemas: &schemaResolver{registry: cfg.Registry, cache: cfg.Schemas, now: cfg.Now},
 		programs: programs, memory: pool, turns: fair.NewTurns(math.MaxInt32, perAddress), userTurns: fair.NewTurns(math.MaxInt32, perUser),
-		works: sync.Pool{New: func() any { return new(batchProcessor) }},
+		works: sync.Pool{New: func() any { return &batchProcessor{decoder: decoder{memory: cfg.Memory}} }},
 	}
 }
 

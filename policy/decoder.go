@@ -7,6 +7,7 @@ import (
 
 	"cel.dev/cel-go/common/types/ref"
 
+	"tidewater/internal/limit/memory"
 	"tidewater/schema/serde"
 )
 
@@ -102,9 +103,10 @@ func (d *decoder) textOf(at int32, name string) string {
 type decoder struct {
 	// Its Reason can quote the record, so it is never used.
 	serde.Reader
-	ctx   context.Context
-	in    string // a copy of Data, which the texts of nodes are parts of
-	nodes []node
+	memory *memory.Budget
+	ctx    context.Context
+	in     string // a copy of Data, which the texts of nodes are parts of
+	nodes  []node
 	// root is the index of the payload in Connect's envelope, and otherwise 0.
 	root    int32
 	connect connectSchemas
@@ -131,7 +133,7 @@ type decoder struct {
 
 func (d *decoder) reset(ctx context.Context, in []byte, m *masker) {
 	clear(d.nodes)
-	*d = decoder{Reader: serde.Reader{Data: in}, ctx: ctx, in: string(in), nodes: d.nodes[:0], masker: m, out: d.out[:0], connect: d.connect}
+	*d = decoder{Reader: serde.Reader{Data: in}, memory: d.memory, ctx: ctx, in: string(in), nodes: d.nodes[:0], masker: m, out: d.out[:0], connect: d.connect}
 	if m != nil {
 		m.matched = 0
 	}

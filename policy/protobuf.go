@@ -2,6 +2,7 @@ package policy
 
 import (
 	"cmp"
+	"fmt"
 	"math"
 	"strconv"
 
@@ -13,6 +14,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/dynamicpb"
 
+	"tidewater/internal/limit/memory"
+	"tidewater/internal/logio"
 	"tidewater/internal/topicconfig"
 	"tidewater/schema/serde"
 )
@@ -31,6 +34,11 @@ func (d *decoder) protobuf(of protoreflect.MessageDescriptor, data []byte) error
 	if err := d.measure(of, data, 0); err != nil {
 		return err
 	}
+	release, ok := d.memory.ClaimTree(d.steps)
+	if !ok {
+		return fmt.Errorf("%w: %w", logio.ErrNotChecked, memory.ErrExhausted)
+	}
+	defer release()
 	m := dynamicpb.NewMessage(of)
 	if serde.UnmarshalProtobuf(proto.UnmarshalOptions{Resolver: new(protoregistry.Types)}, data, m) != nil {
 		return errProtobuf

@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"errors"
 	"flag"
 	"fmt"
 	"math/rand/v2"
@@ -12,6 +13,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/dynamicpb"
 
+	"tidewater/internal/limit/memory"
+	"tidewater/internal/logio"
 	"tidewater/internal/topicconfig"
 	"tidewater/schema/language"
 	"tidewater/schema/protobuf"
@@ -148,4 +151,19 @@ func TestValuesThatHarmTheProtobufLibraryAreRefused(t *testing.T) {
 		w.want(p, valued(id+strings.Repeat("\x20\x01", 70_000)), string(errOneofs))
 		w.want(p, valued(id+"\x20\x01"), "")
 	}
+}
+
+func TestLargeTreeNeedsFreeMemory(t *testing.T) {
+	w, resident := newWorld(t), int64(memory.CoveredMin/100*88-60<<20)
+	w.checker.cfg.Memory.Measure(func() int64 { return resident }, func() {})
+	id, p := w.register(language.Protobuf, `syntax = "proto3"; message M { repeated M m = 1; int32 n = 2; }`)+"\x00", w.masks("n: remove")
+	large := valued(id + strings.Repeat("\x0a\x00", 50_000))
+	for range 3 { // two do not fit together, so each must return its claim
+		w.want(p, large, "")
+	}
+	resident = memory.CoveredMin
+	if _, err := w.store(p, large); !errors.Is(err, logio.ErrNotChecked) {
+		t.Errorf("in full memory, a large value gets %v", err)
+	}
+	w.want(p, valued(id+"\x0a\x00"), "")
 }

@@ -81,7 +81,7 @@ func (p *Proxy) Open(cfg Config) {
 	stateBytes := cfg.Memory.Size(memory.ProxyConsumers)
 	state := fair.New(fair.Config{Max: stateBytes, Exhausted: cfg.Memory.Exhausted, ExhaustedMax: stateBytes / smallUserShare})
 	cfg.Memory.Track(memory.ProxyConsumers, state.Used)
-	p.schemas, p.memory = format.NewSchemas(cfg.Registry, cfg.Schemas, cfg.TrySchema, cfg.Authorizer, cfg.Audit), limits.NewMemory(cfg.Memory)
+	p.schemas, p.memory = format.NewSchemas(cfg.Registry, cfg.Schemas, cfg.TrySchema, cfg.Authorizer, cfg.Audit, cfg.Memory), limits.NewMemory(cfg.Memory)
 	p.consumers = consumer.New(consumer.Config{
 		Node: cfg.Node, Network: cfg.Network, Others: cfg.Others, Brokers: p.brokers, Schemas: p.schemas, Memory: p.memory,
 		State: state, PerUser: cfg.ProxyConsumersMax, Idle: cfg.ProxyConsumerIdle,

@@ -63,7 +63,7 @@ func schemaEncoder(c *cobra.Command, choice string) (*format.ReadableEncoder, er
 		}
 		fmt.Fprintf(c.ErrOrStderr(), "encoding JSON with schema %d, the latest of %s\n", id, choice)
 	}
-	encoder, err := format.NewReadableEncoder(c.Context(), registryOf(client), serde.NewCache(time.Now, schema.AnswerBytesMax), id)
+	encoder, err := format.NewReadableEncoder(c.Context(), registryOf(client), serde.NewCache(time.Now, schema.AnswerBytesMax), id, nil)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errSchemaLoad, err)
 	}

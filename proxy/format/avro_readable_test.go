@@ -79,7 +79,7 @@ func FuzzReadableAvro(f *testing.F) {
 	f.Add([]byte(order))
 	f.Fuzz(testalloc.Bounded(func(t *testing.T, text []byte) {
 		w := avroWriter{notation: readable}
-		if j, err := ParseJSON(text); err == nil && j.checkSize() == nil && w.value(root, j) == nil {
+		if j, err := ParseJSON(text); err == nil && withinLimits(j) && w.value(root, j) == nil {
 			if _, err := fromAvro(root, w.out, 1<<30); err != nil {
 				t.Error(err)
 			}

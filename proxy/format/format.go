@@ -24,6 +24,7 @@ import (
 
 	"tidewater/internal/guard"
 	"tidewater/internal/limit/fair"
+	"tidewater/internal/limit/memory"
 	"tidewater/proxy/internal/fault"
 	"tidewater/proxy/internal/limits"
 	"tidewater/schema/serde"
@@ -73,6 +74,7 @@ type Encoder struct {
 	held     schemaHold
 	typ      serde.Type
 	schemas  *Schemas
+	memory   *memory.Budget
 	who      *auth.Client
 	notation notation
 }
@@ -110,13 +112,25 @@ func (e *Encoder) Encode(ctx context.Context, j JSON) ([]byte, error) {
 
 func (e *Encoder) withSchema(ctx context.Context, j JSON) ([]byte, error) {
 	out := serde.AppendID(make([]byte, 0, 6+len(j)), e.ID)
-	err := guard.Call(func() (err error) {
-		if err = j.checkSize(); err == nil {
-			out, err = e.appendPayload(ctx, out, j)
+	err := guard.Call(func() error {
+		parts, err := j.checkSize()
+		if err != nil {
+			return err
 		}
+		if e.Format == Avro {
+			parts = 0 // its writer builds no tree
+		}
+		release, ok := e.memory.ClaimTree(parts)
+		if !ok {
+			return memory.ErrExhausted
+		}
+		defer release()
+		out, err = e.appendPayload(ctx, out, j)
 		return err
 	})
 	switch {
+	case errors.Is(err, memory.ErrExhausted):
+		return nil, fault.New(fault.Unavailable, "%v", err)
 	case ctx.Err() != nil:
 		return nil, ctx.Err()
 	case err != nil:

@@ -15,6 +15,7 @@ import (
 
 	library "github.com/twmb/avro"
 
+	"tidewater/internal/limit/memory"
 	"tidewater/internal/testalloc"
 	"tidewater/proxy/internal/fault"
 	"tidewater/schema"
@@ -94,7 +95,7 @@ func fromAvro(root *avro.Type, payload []byte, bytesMax int) ([]byte, error) {
 func toAvro(root *avro.Type, text []byte) ([]byte, error) {
 	j, err := ParseJSON(text)
 	if err == nil {
-		err = j.checkSize()
+		_, err = j.checkSize()
 	}
 	if err != nil {
 		return nil, err
@@ -146,7 +147,7 @@ func FuzzAvro(f *testing.F) {
 			data = encoded
 		}
 		text, err := fromAvro(root, data, 1<<16)
-		if err != nil || JSON(text).checkSize() != nil {
+		if err != nil || !withinLimits(text) {
 			return
 		}
 		encoded, err := toAvro(root, text)
@@ -181,7 +182,7 @@ func TestUnregisteredTextsEvictNoSchema(t *testing.T) {
 	cache.Put(known, serde.CacheEntry{}, serde.FreshFor)
 	s := NewSchemas(func(context.Context, string, string, []byte) (schema.Answer, error) {
 		return schema.Answer{Status: http.StatusInternalServerError}, nil
-	}, cache, nil, nil, nil)
+	}, cache, nil, nil, nil, nil)
 	for i := range 20 {
 		text := fmt.Sprintf(`{"type":"record","name":"R%d","fields":[]}`, i)
 		if _, err := s.Encoder(t.Context(), &auth.Client{}, SchemaSelector{Format: Avro, Text: text, ByRecord: true}); !fault.Temporary(err) {
@@ -196,7 +197,7 @@ func TestUnregisteredTextsEvictNoSchema(t *testing.T) {
 func TestSchemasOfRunningRequestsHaveALimit(t *testing.T) {
 	s := NewSchemas(func(context.Context, string, string, []byte) (schema.Answer, error) {
 		return schema.Answer{Status: http.StatusOK, Body: []byte(`{"schemaType":"AVRO","schema":"\"int\""}`)}, nil
-	}, serde.NewCache(time.Now, serde.SchemaBytesMax), nil, nil, nil)
+	}, serde.NewCache(time.Now, serde.SchemaBytesMax), nil, nil, nil, nil)
 	s.held.bytesMax = len(`"int"`) // only a compiled schema exceeds it
 	use := func(user auth.Principal, id int32, want error) *Encoder {
 		t.Helper()
@@ -214,5 +215,36 @@ func TestSchemasOfRunningRequestsHaveALimit(t *testing.T) {
 	use("User:a", 2, nil).Release()
 	if len(s.held.uses)+len(s.held.bytes) > 0 {
 		t.Errorf("still held: %v, %v", s.held.uses, s.held.bytes)
+	}
+}
+
+func withinLimits(j JSON) bool {
+	_, err := j.checkSize()
+	return err == nil
+}
+
+func TestLargeTreeNeedsFreeMemory(t *testing.T) {
+	pools, resident := memory.New(memory.CoveredMin, nil), int64(memory.CoveredMin/100*88-100<<20)
+	pools.Measure(func() int64 { return resident }, func() {})
+	s := NewSchemas(func(context.Context, string, string, []byte) (schema.Answer, error) {
+		return schema.Answer{Status: http.StatusOK, Body: []byte(`{"schemaType":"PROTOBUF","schema":"message M { repeated M m = 1; }"}`)}, nil
+	}, serde.NewCache(time.Now, serde.SchemaBytesMax), nil, nil, nil, pools)
+	e, err := s.Encoder(t.Context(), &auth.Client{}, SchemaSelector{ID: 1})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer e.Release()
+	encode := func(items int) error {
+		_, err := e.Encode(t.Context(), JSON(`{"m":[{}`+strings.Repeat(",{}", items)+`]}`))
+		return err
+	}
+	for range 3 { // two do not fit together, so each must return its claim
+		if err := encode(40_000); err != nil {
+			t.Fatal(err)
+		}
+	}
+	resident = memory.CoveredMin
+	if large, small := encode(40_000), encode(100); !fault.Temporary(large) || small != nil {
+		t.Errorf("in full memory, a large value gets %v, and a small one %v", large, small)
 	}
 }

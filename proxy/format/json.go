@@ -135,9 +135,9 @@ func (j JSON) compact() []byte {
 	return append(out, j[copied:]...)
 }
 
-// checkSize returns an error if a library would need too much memory or stack for the value.
-func (j JSON) checkSize() error {
-	parts, depth := 0, 0
+// checkSize counts the fields and items. It fails if a library would need too much memory or stack.
+func (j JSON) checkSize() (parts int, _ error) {
+	depth := 0
 	for at := 0; at < len(j) && depth <= depthMax; at++ {
 		switch j[at] {
 		case '"':
@@ -151,9 +151,9 @@ func (j JSON) checkSize() error {
 		}
 	}
 	if parts > partsMax || depth > depthMax || len(j) > valueBytesMax {
-		return errLimits
+		return 0, errLimits
 	}
-	return nil
+	return parts, nil
 }
 
 // Decode reads a body that is valid JSON into a struct. An empty body sets no field. It refuses
@@ -165,7 +165,7 @@ func Decode(body JSON, into any) error {
 	if !body.IsObject() {
 		return fault.New(fault.Invalid, "want a JSON object")
 	}
-	if err := body.checkSize(); err != nil {
+	if _, err := body.checkSize(); err != nil {
 		return fault.New(fault.TooLarge, "the body is too large: %v", err)
 	}
 	decoder := json.NewDecoder(bytes.NewReader(body))

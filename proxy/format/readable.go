@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/url"
 
+	"tidewater/internal/limit/memory"
 	"tidewater/schema/serde"
 )
 
@@ -40,8 +41,8 @@ func LatestID(ctx context.Context, registry serde.Registry, subject string) (int
 // ISO 8601, and bytes are in base64. The caller checks rights and limits how many run at once.
 type ReadableEncoder struct{ e Encoder }
 
-// NewReadableEncoder returns the encoder for the schema with an id.
-func NewReadableEncoder(ctx context.Context, registry serde.Registry, cache *serde.Cache, id int32) (*ReadableEncoder, error) {
+// NewReadableEncoder returns the encoder for the schema with an id. pools may be nil.
+func NewReadableEncoder(ctx context.Context, registry serde.Registry, cache *serde.Cache, id int32, pools *memory.Budget) (*ReadableEncoder, error) {
 	s, err := cache.Lookup(ctx, registry, serde.Ref{ID: id})
 	if err != nil {
 		return nil, fmt.Errorf("schema %d: %w", id, err)
@@ -50,7 +51,7 @@ func NewReadableEncoder(ctx context.Context, registry serde.Registry, cache *ser
 	if err != nil {
 		return nil, fmt.Errorf("schema %d: %w", id, err)
 	}
-	return &ReadableEncoder{Encoder{Format: formatOf[s.Language], ID: id, schema: s, typ: t, notation: readable}}, nil
+	return &ReadableEncoder{Encoder{Format: formatOf[s.Language], ID: id, schema: s, typ: t, memory: pools, notation: readable}}, nil
 }
 
 // Encode returns a key or value as Confluent's serializers write it.

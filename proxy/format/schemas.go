@@ -15,6 +15,7 @@ import (
 
 	"tidewater/broker/auditlog"
 	"tidewater/internal/limit/fair"
+	"tidewater/internal/limit/memory"
 	"tidewater/internal/loop"
 	"tidewater/proxy/internal/fault"
 	"tidewater/proxy/internal/limits"
@@ -47,18 +48,19 @@ type Schemas struct {
 	try        schema.TryFunc
 	authorizer *auth.Authorizer
 	audit      *auditlog.Log
+	memory     *memory.Budget
 	asks, work *fair.Capped
 	large      *fair.Capped // taken before work
 	held       heldSchemas
 }
 
-// NewSchemas returns the schemas of a registry. try, authorizer and audit may be nil.
-func NewSchemas(registry Registry, cache *serde.Cache, try schema.TryFunc, authorizer *auth.Authorizer, audit *auditlog.Log) *Schemas {
+// NewSchemas returns the schemas of a registry. try, authorizer, audit and pools may be nil.
+func NewSchemas(registry Registry, cache *serde.Cache, try schema.TryFunc, authorizer *auth.Authorizer, audit *auditlog.Log, pools *memory.Budget) *Schemas {
 	// One value can take long, so each client gets half of the processors, and the Go scheduler shares
 	// these.
 	own := int64(max(runtime.GOMAXPROCS(0)/2, 1))
 	return &Schemas{
-		registry: registry, cache: cache, try: try, authorizer: authorizer, audit: audit,
+		registry: registry, cache: cache, try: try, authorizer: authorizer, audit: audit, memory: pools,
 		asks: fair.NewTurns(asksMax, asksMax/2), work: fair.NewTurns(busyClientsMax*own, own),
 		large: fair.NewTurns(busyClientsMax*largeValuesMax, largeValuesMax),
 		held:  heldSchemas{bytesMax: heldBytesMax, uses: map[schemaHold]schemaUse{}, bytes: map[fair.Owner]int{}},
@@ -83,7 +85,7 @@ func (s *Schemas) Encoder(ctx context.Context, who *auth.Client, c SchemaSelecto
 	if err := s.allowReading(who); err != nil {
 		return nil, err
 	}
-	e := &Encoder{ID: c.ID, schemas: s, who: who}
+	e := &Encoder{ID: c.ID, schemas: s, memory: s.memory, who: who}
 	var err error
 	if c.ID == 0 {
 		var found serde.CacheEntry

@@ -41,6 +41,17 @@ func (b *Budget) Claim(bytes int64) (release func(), ok bool) {
 	return func() { m.claimed.Add(-bytes) }, true
 }
 
+// ClaimTree is Claim for the tree that a library builds from a value with so many fields and items.
+// Protobuf's takes hundreds of bytes for each, so a value of 130 kB can need 50 MB. Trees of usual
+// values are never refused.
+func (b *Budget) ClaimTree(parts int) (release func(), ok bool) {
+	const partBytes, usualParts = 768, 10_000
+	if parts <= usualParts {
+		return func() {}, true
+	}
+	return b.Claim(int64(parts) * partBytes)
+}
+
 // Measure makes HasRoom and Claim go by these functions. collect returns garbage to the system. A
 // Governor calls Measure.
 func (b *Budget) Measure(residentBytes func() int64, collect func()) {
