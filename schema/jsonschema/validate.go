@@ -140,8 +140,8 @@ func (v *Validator) take() (one *validation, err error) {
 	}
 	seen := map[*compiled.Schema]bool{}
 	eachPart(reflect.ValueOf(parts), seen, one.count)
-	// A $ref can also name the meta-schemas that the library has built in. No text has their parts.
-	builtIn := max(len(seen)-one.size.parts-2, 0) // opposite has two
+	// Some parts are in no text: those of opposite, and of the built-in meta-schemas that a $ref names.
+	builtIn := max(len(seen)-one.size.parts, 0)
 	one.size.parts, one.size.weight = one.size.parts+builtIn, one.size.weight+4*valueWeight*builtIn
 	return one, nil
 }

@@ -108,21 +108,31 @@ func TestCacheCountsBuiltInSchemas(t *testing.T) {
 		{Language: language.JSON, Text: `{"$id":"https://json-schema.org/draft/x","allOf":[{"$ref":"2019-09/schema"},{"$ref":"2020-12/schema"}]}`},
 		{Language: language.Protobuf, Text: `syntax="proto3"; import "google/protobuf/descriptor.proto"; import "confluent/meta.proto";
 			import "google/type/date.proto"; import "google/protobuf/api.proto"; message R { google.protobuf.FileDescriptorSet f = 1; }`},
+		{Language: language.Protobuf, Text: `import "google/protobuf/descriptor.proto"; import "google/protobuf/compiler/plugin.proto";
+			import "google/protobuf/cpp_features.proto"; import "google/protobuf/java_features.proto"; message R {}`},
+		{Language: language.Protobuf, Text: `message R {}`},
+		{Language: language.JSON, Text: `{}`},
+		{Language: language.Avro, Text: `"int"`},
 	} {
 		c := NewCache(time.Now, SchemaBytesMax)
 		add := func(id int32) {
 			var first MessageIndexes
-			if _, err := c.Update(Ref{ID: id}, s).Type(first); err != nil {
+			one := c.Update(Ref{ID: id}, s)
+			_, err := one.Type(first)
+			if err == nil && s.Language == language.Protobuf {
+				_, err = one.AnyTypes()
+			}
+			if err != nil {
 				t.Fatal(err)
 			}
 		}
 		add(1) // builds what all schemas share
 		takenBefore, countedBefore := heapBytes(), c.entries.Bytes()
-		for id := range int32(10) {
+		for id := range int32(50) {
 			add(2 + id)
 		}
-		if taken, counted := heapBytes()-takenBefore, c.entries.Bytes()-countedBefore; counted < taken/2 {
-			t.Errorf("%s: ten take %d bytes, and count for %d", s.Text, taken, counted)
+		if taken, counted := heapBytes()-takenBefore, c.entries.Bytes()-countedBefore; counted < taken*2/3 {
+			t.Errorf("%s: they take %d bytes, and count for %d", s.Text, taken, counted)
 		}
 	}
 }

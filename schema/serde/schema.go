@@ -168,9 +168,15 @@ func (s *Schema) AnyTypes() (*dynamicpb.Types, error) {
 	}
 	s.typesOnce.Do(func() {
 		files := new(protoregistry.Files)
-		_ = files.RegisterFile(file) // after a conflict, an Any lacks some types
+		// All schemas share the standard imports, but each has its own index of their names.
+		add := func(f protoreflect.FileDescriptor) {
+			const fileBytes, nameBytes = 1024, 192
+			_ = files.RegisterFile(f) // after a conflict, an Any lacks some types
+			s.grow(fileBytes + nameBytes*(f.Messages().Len()+f.Enums().Len()+f.Extensions().Len()))
+		}
+		add(file)
 		for i := range file.Imports().Len() {
-			_ = files.RegisterFile(file.Imports().Get(i).FileDescriptor) // likewise
+			add(file.Imports().Get(i).FileDescriptor)
 		}
 		s.types = dynamicpb.NewTypes(files)
 	})
