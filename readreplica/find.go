@@ -36,7 +36,7 @@ func (p *Partition) Find(ctx context.Context, ts int64, iso logio.Isolation) (lo
 	// Search the tails first. A new manifest moves records from there into segments at any moment, so
 	// the opposite order could miss them in both.
 	found := logio.FoundOffset{Offset: -1, Timestamp: -1, Epoch: -1}
-	err = p.eachTail(ctx, func(c *chunk) bool { return found.Offset < 0 && c.maxTimestamp >= ts }, func(batches []record.Batch) error {
+	err = p.eachTail(ctx, o.End(iso), func(newest int64) bool { return found.Offset < 0 && newest >= ts }, func(batches []record.Batch) error {
 		for _, b := range batches {
 			if found.Offset >= 0 {
 				break
@@ -69,7 +69,7 @@ func (p *Partition) Find(ctx context.Context, ts int64, iso logio.Isolation) (lo
 func (p *Partition) findMax(ctx context.Context, o logio.Offsets, iso logio.Isolation) (logio.FoundOffset, error) {
 	end := o.End(iso)
 	at, ms, epoch := record.Offset(-1), int64(-1), record.LeaderEpoch(-1)
-	err := p.eachTail(ctx, func(c *chunk) bool { return c.maxTimestamp > ms }, func(batches []record.Batch) error {
+	err := p.eachTail(ctx, end, func(newest int64) bool { return newest > ms }, func(batches []record.Batch) error {
 		a, m, e, err := record.Newest(ctx, batches, o.LogStart, end)
 		if m > ms {
 			at, ms, epoch = a, m, e
@@ -80,7 +80,7 @@ func (p *Partition) findMax(ctx context.Context, o logio.Offsets, iso logio.Isol
 		return logio.FoundOffset{}, err
 	}
 	// Pass the best timestamp of the tails, so that segments with only older records are not read.
-	// The tails had all that follows the known segments, so the search needs no newer manifest.
+	// The tails had all that follows the segments known now, so the search needs no newer manifest.
 	found, err := p.src.FindMax(ctx, o.LogStart, min(end, p.src.End()), ms)
 	if err != nil {
 		return found, err
@@ -92,26 +92,51 @@ func (p *Partition) findMax(ctx context.Context, o logio.Offsets, iso logio.Isol
 	return found, nil
 }
 
-// eachTail calls fn with the batches that may not be in a segment yet, oldest first: the wanted
-// chunks of the spool, then the batches in memory. The batches are read-only.
-func (p *Partition) eachTail(ctx context.Context, wanted func(*chunk) bool, fn func([]record.Batch) error) error {
-	// Hold the files before unlocking. Otherwise a new manifest could remove them during the reads.
-	p.mu.Lock()
-	chunks, run := slices.Clone(p.spooled), slices.Clone(p.run)
-	for i := range chunks {
-		chunks[i].file.hold(1)
-	}
-	p.mu.Unlock()
-	defer dropAll(chunks)
-	for i := range chunks {
-		if !wanted(&chunks[i]) {
-			continue
+// eachTail calls fn with the read-only batches that may not be in a segment yet, oldest first, until
+// it has passed end. It takes one piece at a time: a chunk of the spool, or as much from memory. So
+// a search that waits keeps little, however long the tail is. wanted gets the greatest timestamp
+// that a piece claims.
+//
+// Records that a manifest covers in the meantime are left out, so the caller searches segments next.
+func (p *Partition) eachTail(ctx context.Context, end record.Offset, wanted func(newest int64) bool, fn func([]record.Batch) error) error {
+	for at := record.Offset(0); at < end && ctx.Err() == nil; {
+		piece, run := p.pieceAfter(at)
+		var err error
+		switch {
+		case piece.next <= at:
+			return nil
+		case !wanted(piece.maxTimestamp):
+		case piece.file == nil:
+			err = fn(batchesOf(run)) // run is not used again, so a slow fn does not keep all of p.run
+		default:
+			err = piece.use(ctx, func(run []cachedBatch) error { return fn(batchesOf(run)) })
 		}
-		if err := chunks[i].use(ctx, func(run []cachedBatch) error { return fn(batchesOf(run)) }); err != nil {
+		if piece.file != nil {
+			piece.file.drop()
+		}
+		if err != nil {
 			return err
 		}
+		at = piece.next
 	}
-	return fn(batchesOf(run))
+	return ctx.Err()
+}
+
+// pieceAfter returns the first piece of the tail that ends after an offset, or a zero chunk. If the
+// piece has a file, the caller must drop that. Otherwise run has its batches.
+func (p *Partition) pieceAfter(at record.Offset) (piece chunk, run []cachedBatch) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if i := chunkAfter(p.spooled, at); i < len(p.spooled) {
+		p.spooled[i].file.hold(1)
+		return p.spooled[i], nil
+	}
+	run, piece.maxTimestamp = p.run[batchAfter(p.run, at):], -1
+	n := 0
+	for ; n < len(run) && piece.length < chunkBytes; n++ {
+		piece.add(run[n])
+	}
+	return piece, run[:n] // appends to p.run leave this part alone, and other changes copy it
 }
 
 func batchesOf(run []cachedBatch) []record.Batch {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sort"
 	"sync"
 	"time"
 
@@ -49,6 +50,17 @@ type Partition struct {
 type cachedBatch struct {
 	base, next record.Offset
 	batch      []byte
+}
+
+// memoryBytes includes the batch's place in a run, which is as large as a tiny batch.
+func (b cachedBatch) memoryBytes() int64 {
+	const placeBytes = 64
+	return placeBytes + int64(len(b.batch))
+}
+
+// batchAfter returns the index of the first batch that ends after an offset, or the length.
+func batchAfter(run []cachedBatch, o record.Offset) int {
+	return sort.Search(len(run), func(i int) bool { return run[i].next > o })
 }
 
 // extent is one partition's part of a tail object.
@@ -166,7 +178,7 @@ func (p *Partition) take(i int) {
 			return
 		}
 		p.run = append(p.run, cachedBatch{base: b.BaseOffset(), next: b.NextOffset(), batch: raw})
-		p.bytes += int64(len(raw))
+		p.bytes += p.run[len(p.run)-1].memoryBytes()
 		p.end = b.NextOffset()
 		if n := len(p.epochs); n == 0 || p.epochs[n-1].Epoch < b.Epoch() {
 			p.epochs = append(p.epochs, logio.EpochStart{Epoch: b.Epoch(), Start: b.BaseOffset()})
@@ -195,15 +207,11 @@ func (p *Partition) covered(m *manifest.Manifest) {
 		p.join()
 		n := 0
 		for n < len(p.run) && p.run[n].next <= p.archived {
-			p.bytes -= int64(len(p.run[n].batch))
+			p.bytes -= p.run[n].memoryBytes()
 			n++
 		}
 		p.run = slices.Clone(p.run[n:])
-		n = 0
-		for n < len(p.spooled) && p.spooled[n].next <= p.archived {
-			n++
-		}
-		p.unspool(0, n)
+		p.unspool(0, chunkAfter(p.spooled, p.archived))
 		p.reckon()
 	}
 	fire, old := p.ripe(), p.takeDropped()
@@ -232,7 +240,7 @@ func (p *Partition) oldest(bytesMax int64) (run []cachedBatch, bytes int64) {
 	defer p.mu.Unlock()
 	n := 0
 	for n < len(p.run) && bytes < bytesMax {
-		bytes += int64(len(p.run[n].batch))
+		bytes += p.run[n].memoryBytes()
 		n++
 	}
 	return p.run[:n:n], bytes
@@ -430,8 +438,8 @@ func (p *Partition) refuse(r logio.ReadRequest, o logio.Offsets) error {
 // holdChunk returns the chunk that contains an offset, and holds its file. The caller must drop the
 // file.
 func (p *Partition) holdChunk(o record.Offset) (chunk, bool) {
-	i := slices.IndexFunc(p.spooled, func(c chunk) bool { return o < c.next })
-	if i < 0 || o < p.spooled[i].base {
+	i := chunkAfter(p.spooled, o)
+	if i == len(p.spooled) || o < p.spooled[i].base {
 		return chunk{}, false
 	}
 	p.spooled[i].file.hold(1)
@@ -442,13 +450,7 @@ func (p *Partition) holdChunk(o record.Offset) (chunk, bool) {
 func pick(run []cachedBatch, r logio.ReadRequest, end record.Offset, from logio.Source) logio.ReadResult {
 	var res logio.ReadResult
 	size := 0
-	i, _ := slices.BinarySearchFunc(run, r.Offset, func(b cachedBatch, o record.Offset) int {
-		if b.next <= o {
-			return -1
-		}
-		return 1
-	})
-	for ; i < len(run) && run[i].next <= end; i++ {
+	for i := batchAfter(run, r.Offset); i < len(run) && run[i].next <= end; i++ {
 		b := run[i].batch
 		if size+len(b) > r.BytesMax && !(r.MinOne && size == 0) {
 			break

@@ -16,24 +16,23 @@ import (
 // begins records that epoch begins at or below offset at, and removes the batches of earlier epochs
 // above that offset.
 func (p *Partition) begins(epoch record.LeaderEpoch, at record.Offset) {
-	if i := slices.IndexFunc(p.spooled, func(c chunk) bool { return c.next > at && c.epoch < epoch }); i >= 0 {
+	// Epochs never fall, so only the first chunk or batch after the offset can show an earlier one.
+	if i := chunkAfter(p.spooled, at); i < len(p.spooled) && p.spooled[i].epoch < epoch {
 		// Drop the whole chunk and everything after it. The new leader's tail begins at the end of the
 		// manifest, so it supplies the valid batches again.
 		p.cut(0, max(p.spooled[i].base, p.archived))
 		p.unspool(i, len(p.spooled))
 		return
 	}
-	i := slices.IndexFunc(p.run, func(b cachedBatch) bool { return b.next > at && record.Batch(b.batch).Epoch() < epoch })
-	if i < 0 {
-		return
+	if i := batchAfter(p.run, at); i < len(p.run) && record.Batch(p.run[i].batch).Epoch() < epoch {
+		p.cut(i, max(p.run[i].base, p.archived))
 	}
-	p.cut(i, max(p.run[i].base, p.archived))
 }
 
 // cut removes the batches from index i on from the run, which then ends at end.
 func (p *Partition) cut(i int, end record.Offset) {
 	for _, b := range p.run[i:] {
-		p.bytes -= int64(len(b.batch))
+		p.bytes -= b.memoryBytes()
 	}
 	p.end = end
 	p.run = slices.Clone(p.run[:i])

@@ -8,6 +8,7 @@ import (
 	"io"
 	"io/fs"
 	"slices"
+	"sort"
 	"strconv"
 	"sync"
 
@@ -68,6 +69,18 @@ type chunk struct {
 	maxTimestamp int64
 }
 
+// add extends a chunk by the next batch.
+func (c *chunk) add(b cachedBatch) {
+	c.epoch = record.Batch(b.batch).Epoch()
+	c.next, c.length = b.next, c.length+int64(len(b.batch))
+	c.maxTimestamp = max(c.maxTimestamp, record.Batch(b.batch).MaxTimestamp())
+}
+
+// chunkAfter returns the index of the first chunk that ends after an offset, or the length.
+func chunkAfter(chunks []chunk, o record.Offset) int {
+	return sort.Search(len(chunks), func(i int) bool { return chunks[i].next > o })
+}
+
 // OpenSpool returns an empty spool in dir. It removes the files of an earlier process.
 func OpenSpool(filesystem disk.FS, dir string) (*Spool, error) {
 	if err := filesystem.RemoveAll(dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -105,10 +118,7 @@ func (s *Spool) write(runs [][]cachedBatch, bytes int64) (chunks [][]chunk, err 
 			if n := len(mine); n == 0 || mine[n-1].length >= chunkBytes {
 				mine = append(mine, chunk{file: f, base: p.base, position: w.position + int64(len(w.buffer)), maxTimestamp: -1})
 			}
-			c := &mine[len(mine)-1]
-			c.epoch = record.Batch(p.batch).Epoch()
-			c.next, c.length = p.next, c.length+int64(len(p.batch))
-			c.maxTimestamp = max(c.maxTimestamp, record.Batch(p.batch).MaxTimestamp())
+			mine[len(mine)-1].add(p)
 			if err := w.write(p.batch); err != nil {
 				return nil, fmt.Errorf("write spool file: %w", err)
 			}
