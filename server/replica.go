@@ -152,7 +152,7 @@ func (b *Broker) replicaLeader(id record.PartitionID) (int32, record.LeaderEpoch
 // sourceGroups returns coordinatorhost.Config.Source. Clients come after openSource.
 func (b *Broker) sourceGroups() *coordinatorhost.Source {
 	return &coordinatorhost.Source{
-		Inherited: func(name string) group.InheritedOffsets { return b.replica.Inherited(name) },
+		Inherited: func(name string, w group.WantedOffsets) group.InheritedOffsets { return b.replica.Inherited(name, w) },
 		Followed: func(topic string, partition int32) (group.FollowedLog, bool) {
 			return b.replica.FollowedLog(topic, partition)
 		},

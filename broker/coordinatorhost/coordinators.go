@@ -71,7 +71,7 @@ type Config struct {
 // Source is what the groups of a read replica need to know of its source. group.Config describes
 // the functions.
 type Source struct {
-	Inherited func(name string) group.InheritedOffsets
+	Inherited func(name string, wanted group.WantedOffsets) group.InheritedOffsets
 	Followed  func(topic string, partition int32) (group.FollowedLog, bool)
 	LostFrom  func(topic string, partition int32, epoch record.LeaderEpoch) (record.Offset, bool)
 }

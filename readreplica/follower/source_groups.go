@@ -185,7 +185,7 @@ func (l *offsetsLog) follow(ctx context.Context, log logReader, ends logio.Offse
 }
 
 // of returns the offsets of a group in the topics that this cluster follows.
-func (s *sourceGroups) of(name string) group.InheritedOffsets {
+func (s *sourceGroups) of(name string, wanted group.WantedOffsets) group.InheritedOffsets {
 	s.mu.Lock()
 	read, log := s.read, (*offsetsLog)(nil)
 	if len(s.logs) > 0 {
@@ -196,7 +196,7 @@ func (s *sourceGroups) of(name string) group.InheritedOffsets {
 	if waits || log == nil {
 		return group.InheritedOffsets{Incomplete: waits}
 	}
-	offsets, complete := log.table.Of(name)
+	offsets, complete := log.table.Of(name, wanted)
 	out, v := group.InheritedOffsets{Incomplete: !complete}, s.view()
 	for _, o := range offsets {
 		t := v.TopicByName(o.Topic)
@@ -274,4 +274,6 @@ func (f *Follower) look(failed bool) {
 func (f *Follower) FollowGroups(ctx context.Context) error { return f.groups.step(ctx) }
 
 // Inherited implements group.Config.Inherited.
-func (f *Follower) Inherited(name string) group.InheritedOffsets { return f.groups.of(name) }
+func (f *Follower) Inherited(name string, wanted group.WantedOffsets) group.InheritedOffsets {
+	return f.groups.of(name, wanted)
+}

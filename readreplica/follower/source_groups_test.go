@@ -46,7 +46,7 @@ func TestSourceOffsetsFollowTheLogStart(t *testing.T) {
 		t.Helper()
 		err, got := l.follow(t.Context(), &log, logio.Offsets{LogStart: start, HighWatermark: end}), ""
 		for _, name := range []string{"stays", "deleted"} {
-			offsets, _ := l.table.Of(name)
+			offsets, _ := l.table.Of(name, nil)
 			for _, o := range offsets {
 				got += fmt.Sprint(name, "=", o.Offset, " ")
 			}
@@ -133,8 +133,8 @@ func TestGroupsWaitForTheTailObjects(t *testing.T) {
 		if err := s.step(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if read := int(s.logs[0].next); read < len(log) != waits || s.of("new").Incomplete != waits {
-			t.Errorf("after %d of %d commits, a group gets %+v", read, len(log), s.of("new"))
+		if read := int(s.logs[0].next); read < len(log) != waits || s.of("new", nil).Incomplete != waits {
+			t.Errorf("after %d of %d commits, a group gets %+v", read, len(log), s.of("new", nil))
 		}
 	}
 }

@@ -36,7 +36,7 @@ type Config struct {
 	// all (LowerOffsets).
 	Past func(partition int32) record.Offset
 	// Inherited returns a group's offsets on the source of a read replica; nil elsewhere.
-	Inherited func(group string) InheritedOffsets
+	Inherited func(group string, wanted WantedOffsets) InheritedOffsets
 	// Followed returns a partition that a read replica follows; nil elsewhere.
 	Followed func(topic string, partition int32) (FollowedLog, bool)
 

@@ -207,12 +207,12 @@ func (f *ForeignOffsets) Close() {
 	f.count(-f.bytes)
 }
 
-// Of returns the offsets of a group, as its own coordinator would (Config.withinLog). complete is
-// false if some may not have fit into the memory.
-func (f *ForeignOffsets) Of(group string) (offsets []Commit, complete bool) {
+// Of returns the wanted offsets of a group, as its own coordinator would (Config.withinLog).
+// complete is false if some may not have fit into the memory.
+func (f *ForeignOffsets) Of(group string, wanted WantedOffsets) (offsets []Commit, complete bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	offsets = commitsOf(f.groups[group])
+	offsets = commitsOf(wanted.among(f.groups[group]))
 	for i := 0; f.LostFrom != nil && i < len(offsets); i++ {
 		o := &offsets[i]
 		epoch := f.groups[group][topicPartition{o.Topic, o.Partition}].epoch

@@ -40,13 +40,50 @@ type InheritedOffsets struct {
 	Incomplete bool
 }
 
+// WantedOffsets lists partitions by topic. nil stands for all.
+type WantedOffsets map[string][]int32
+
+// among returns the wanted offsets. Its time does not depend on the others.
+func (w WantedOffsets) among(all map[topicPartition]offset) map[topicPartition]offset {
+	if w == nil {
+		return all
+	}
+	found := map[topicPartition]offset{}
+	for topic, partitions := range w {
+		for _, p := range partitions {
+			if o, ok := all[topicPartition{topic, p}]; ok {
+				found[topicPartition{topic, p}] = o
+			}
+		}
+	}
+	return found
+}
+
+// lacking returns the partitions for which an answer has no offset.
+func lacking(names []topicName, answer []kmsg.OffsetFetchResponseGroupTopic) WantedOffsets {
+	wanted := WantedOffsets{}
+	for i, t := range answer {
+		for _, p := range t.Partitions {
+			if p.Offset < 0 && p.ErrorCode == 0 {
+				wanted[names[i].name] = append(wanted[names[i].name], p.Partition)
+			}
+		}
+	}
+	return wanted
+}
+
 // inherit adds a group's offsets on the source to the answer of an OffsetFetch, where the group has
 // none here. topics are those of the request, unless it asks for all.
 func (c *Config) inherit(version int16, all bool, topics []topicName, a *kmsg.OffsetFetchResponseGroup) {
 	if c.Inherited == nil || a.ErrorCode != 0 {
 		return
 	}
-	from := c.Inherited(a.Group)
+	// A request can name a group once for each partition, so none may cost all offsets of the group.
+	var wanted WantedOffsets
+	if !all {
+		wanted = lacking(topics, a.Topics)
+	}
+	from := c.Inherited(a.Group, wanted)
 	unknown := all && from.Incomplete
 	if all {
 		a.Topics, topics = c.withInherited(version, a.Topics, from.Offsets)
@@ -61,7 +98,7 @@ func (c *Config) inherit(version int16, all bool, topics []topicName, a *kmsg.Of
 				return topicPartition{o.Topic, o.Partition}.compare(p)
 			})
 			if found {
-				p.Offset, p.Metadata = from.Offsets[n].Offset, &from.Offsets[n].Metadata
+				p.Offset, p.Metadata = from.Offsets[n].Offset, new(from.Offsets[n].Metadata)
 			}
 			unknown = unknown || !found && from.Incomplete
 		}

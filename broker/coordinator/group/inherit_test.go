@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/internal/record"
+	"tidewater/internal/testalloc"
 )
 
 // Shows that a ForeignOffsets counts only committed transactions and chosen topics, stays within
@@ -44,10 +45,10 @@ func TestForeignOffsets(t *testing.T) {
 		commit(-1, fmt.Sprint("late", i), topicPartition{"t", 0}, 1)
 	}
 	commit(-1, "g", topicPartition{"t", 1}, 4) // needs no more memory
-	if got, complete := f.Of("g"); listed(got) != "t-1@4 t-2@1 t-3@1 t-4@3 " || !complete {
+	if got, complete := f.Of("g", nil); listed(got) != "t-1@4 t-2@1 t-3@1 t-4@3 " || !complete {
 		t.Errorf("the offsets are %v, complete: %v", got, complete)
 	}
-	if got, complete := f.Of("late99"); len(got) > 0 || complete || room.used.Load() > room.BytesMax {
+	if got, complete := f.Of("late99", nil); len(got) > 0 || complete || room.used.Load() > room.BytesMax {
 		t.Errorf("a group that does not fit has %v, complete: %v; %d bytes are used", got, complete, room.used.Load())
 	}
 	if f.Close(); room.used.Load() != 0 {
@@ -61,7 +62,7 @@ func TestOffsetFetchInherits(t *testing.T) {
 	w := newWorld(t)
 	w.topic("t", 3)
 	from := InheritedOffsets{Offsets: []Commit{{Topic: "t", Offset: 10}, {Topic: "t", Partition: 1, Offset: 11}}}
-	w.c.cfg.Inherited = func(string) InheritedOffsets { return from }
+	w.c.cfg.Inherited = func(string, WantedOffsets) InheritedOffsets { return from }
 	if _, err := w.c.Adopt(t.Context(), "g", []Commit{{Topic: "t", Partition: 1, Offset: 5}}); err != nil {
 		t.Fatal(err)
 	}
@@ -91,6 +92,33 @@ func TestOffsetFetchInherits(t *testing.T) {
 	want("code 0 10 5", 0, 1)
 	want("code 14", 2)
 	want("code 14")
+}
+
+// A request can name a group once for each of its partitions.
+func TestInheritedOffsetsCostOnlyWhatARequestNames(t *testing.T) {
+	const partitions = 1000
+	w, source := newWorld(t), NewForeignOffsets(&ForeignBudget{}, nil)
+	w.topic("t", partitions)
+	source.groups["g"] = map[topicPartition]offset{}
+	req := &kmsg.OffsetFetchRequest{Version: 8}
+	for p := range int32(partitions) {
+		source.groups["g"][topicPartition{"t", p}] = offset{offset: int64(p)}
+		topics := []kmsg.OffsetFetchRequestGroupTopic{{Topic: "t", Partitions: []int32{p}}}
+		req.Groups = append(req.Groups, kmsg.OffsetFetchRequestGroup{Group: "g", Topics: topics})
+	}
+	w.c.cfg.Inherited = func(group string, wanted WantedOffsets) InheritedOffsets {
+		offsets, _ := source.Of(group, wanted)
+		return InheritedOffsets{Offsets: offsets}
+	}
+	var resp kmsg.Response
+	if bytes := testalloc.Allocated(func() { resp, _ = w.c.Do(t.Context(), Client{}, req) }); bytes > partitions*10_000 {
+		t.Errorf("the request allocates %d bytes", bytes)
+	}
+	for p, g := range resp.(*kmsg.OffsetFetchResponse).Groups {
+		if got := g.Topics[0].Partitions[0].Offset; got != int64(p) {
+			t.Fatalf("partition %d has offset %d", p, got)
+		}
+	}
 }
 
 // Shows which side's offset a promote keeps.
@@ -130,7 +158,7 @@ func TestForeignLowersOffsetsFromBeforeALoss(t *testing.T) {
 	if batch, err := b.Build(0); err != nil || f.Take(new(record.Reader), batch) != nil {
 		t.Fatal("the batch is not taken:", err)
 	}
-	if got, _ := f.Of("g"); listed(got) != "t-0@10 t-1@7 t-2@15 " {
+	if got, _ := f.Of("g", nil); listed(got) != "t-0@10 t-1@7 t-2@15 " {
 		t.Errorf("the offsets are %v", got)
 	}
 }

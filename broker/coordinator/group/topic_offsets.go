@@ -50,7 +50,7 @@ func (f *ForeignOffsets) AddTo(found TopicOffsets, topic string) (complete bool)
 	groups := slices.Sorted(maps.Keys(f.groups))
 	f.mu.Unlock()
 	for _, id := range groups {
-		offsets, _ := f.Of(id)
+		offsets, _ := f.Of(id, nil)
 		for _, o := range offsets {
 			if o.Topic == topic {
 				found[id] = append(found[id], PartitionOffset{o.Partition, o.Offset, o.Metadata})
