@@ -92,12 +92,12 @@ func (p *Partition) findMax(ctx context.Context, o logio.Offsets, iso logio.Isol
 	return found, nil
 }
 
-// eachTail calls fn with the read-only batches that may not be in a segment yet, oldest first, until
-// it has passed end. It takes one piece at a time: a chunk of the spool, or as much from memory. So
-// a search that waits keeps little, however long the tail is. wanted gets the greatest timestamp
-// that a piece claims.
+// eachTail calls fn with the read-only batches that may not be in a segment yet, oldest first, up
+// to end. It takes one piece at a time: a chunk of the spool, or as much from memory. So a search
+// that waits keeps little, however long the tail is. wanted gets the greatest timestamp that a
+// piece claims.
 //
-// Records that a manifest covers in the meantime are left out, so the caller searches segments next.
+// It skips what a manifest covers in the meantime, so the caller must search the segments next.
 func (p *Partition) eachTail(ctx context.Context, end record.Offset, wanted func(newest int64) bool, fn func([]record.Batch) error) error {
 	for at := record.Offset(0); at < end && ctx.Err() == nil; {
 		piece, run := p.pieceAfter(at)
