@@ -35,6 +35,9 @@ type Partition struct {
 	// left says that the group's last member has gone. The share-partition stays only for its dead
 	// letters, and the next member gets a new one. Shares.mu guards it.
 	left bool
+	// acknowledging has a token while an acknowledgement changes the window, which can take 10 ms.
+	// The others wait here and not at mu, which the loops for all groups need, too.
+	acknowledging chan struct{}
 
 	mu     sync.Mutex // guards the fields below; not held during calls to other packages
 	window window
@@ -225,15 +228,34 @@ func (p *Partition) Acknowledge(ctx context.Context, member string, acks []Ackno
 		return err
 	}
 	l := p.limits()
+	if err := p.awaitTurn(ctx); err != nil {
+		return err
+	}
 	err := p.change(func(w *window) (bool, error) {
 		err := w.acknowledge(p.s.cfg.Now(), l, member, acks)
 		p.s.announceLetters(l.letters && w.archiving() > 0)
 		return err == nil, err
 	})
-	if err != nil || p.s.cfg.Fault.AnswerUnkept {
+	if <-p.acknowledging; err != nil || p.s.cfg.Fault.AnswerUnkept {
 		return err
 	}
 	return p.Keep(ctx)
+}
+
+// awaitTurn puts a token into acknowledging. A free turn is taken even if ctx has ended, so that
+// the last acknowledgements of a member count.
+func (p *Partition) awaitTurn(ctx context.Context) error {
+	select {
+	case p.acknowledging <- struct{}{}:
+		return nil
+	default:
+	}
+	select {
+	case p.acknowledging <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 }
 
 // limits returns the present settings of the group.

@@ -191,6 +191,14 @@ func (s *Shares) leave(goes func(Member, *session) bool) {
 			withLetters[p] = true
 		}
 	}
+	for _, p := range s.forgetMembers(gone, withLetters) {
+		p.close()
+	}
+}
+
+// forgetMembers counts the members that are gone, by group. It removes and returns the
+// share-partitions of groups without members, except those with dead letters.
+func (s *Shares) forgetMembers(gone map[string][]string, withLetters map[*Partition]bool) (unused []*Partition) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for group, members := range gone {
@@ -208,7 +216,8 @@ func (s *Shares) leave(goes func(Member, *session) bool) {
 		}
 		if p.left = true; !withLetters[p] {
 			delete(s.byKey, k)
-			p.close()
+			unused = append(unused, p)
 		}
 	}
+	return unused
 }

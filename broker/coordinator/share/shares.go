@@ -89,7 +89,7 @@ type Shares struct {
 	budget   *fair.StorageLimit
 	searches *fair.Capped
 
-	mu     sync.Mutex // taken before Partition.mu; not held during calls to other packages
+	mu     sync.Mutex // not held while Partition.mu is taken, or during calls to other packages
 	byKey  map[Key]*Partition
 	groups map[string]int         // number of sessions by group
 	payers map[string]fair.Client // by group with sessions (memory.go)
@@ -144,22 +144,19 @@ func (s *Shares) Open(ctx context.Context, k Key, log Log) (*Partition, error) {
 		s.mu.Unlock()
 		return nil, err
 	}
-	var left *Partition
+	old, left := p, p != nil && p.left
 	if fresh {
-		if p != nil && p.left {
-			left = p
-		}
-		if p != nil {
-			p.close()
-		}
 		c := &charge{limit: s.budget, payer: s.payers[k.Group], fixedBytes: partitionBytes + int64(len(k.Group))}
-		p = &Partition{key: k, epoch: o.Epoch, log: log, s: s, charge: c, opened: make(chan struct{})}
+		p = &Partition{key: k, epoch: o.Epoch, log: log, s: s, charge: c, opened: make(chan struct{}), acknowledging: make(chan struct{}, 1)}
 		s.byKey[k] = p
 	}
 	s.mu.Unlock()
 	if fresh {
-		if left != nil {
-			_ = left.Keep(ctx) // if that fails, its last letters are written again
+		if old != nil {
+			old.close()
+		}
+		if left {
+			_ = old.Keep(ctx) // if that fails, its last letters are written again
 		}
 		if p.fault = p.open(ctx); p.fault != nil {
 			s.drop(p)
@@ -184,15 +181,18 @@ func (s *Shares) Open(ctx context.Context, k Key, log Log) (*Partition, error) {
 
 func (s *Shares) drop(p *Partition) {
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.byKey[p.key] == p {
+	current := s.byKey[p.key] == p
+	if current {
 		delete(s.byKey, p.key)
+	}
+	s.mu.Unlock()
+	if current {
 		p.close()
 	}
 }
 
 // close ends the charge of a share-partition that has left byKey. It wakes the waiting members,
-// whose requests would keep its window in memory.
+// whose requests would keep its window in memory. It may wait, so the caller must hold no lock.
 func (p *Partition) close() {
 	p.charge.close()
 	p.mu.Lock()
