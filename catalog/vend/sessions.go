@@ -235,7 +235,7 @@ func (s *Sessions) assumeRole(ctx context.Context, user, policy string) (credent
 type statement struct {
 	Effect    string
 	Action    []string
-	Resource  []string
+	Resource  []string                     `json:",omitempty"`
 	Condition map[string]map[string]string `json:",omitempty"`
 }
 
@@ -273,6 +273,10 @@ func (s *Sessions) policy(prefix string, write bool) string {
 	// The bucket may encrypt with KMS by default. The condition lets only S3 use the keys.
 	if s.bucket.atAWS() {
 		all = append(all, statement{"Allow", onKeys, []string{"*"}, like("kms:ViaService", "s3.*")})
+	} else {
+		// Unless a policy denies it, MinIO lets any session create a service account. That account has
+		// all rights of the broker's key, and never expires. AWS knows no such actions.
+		all = append(all, statement{"Deny", []string{"admin:*"}, nil, nil})
 	}
 	text, _ := json.Marshal(map[string]any{"Version": "2012-10-17", "Statement": all}) // strings always have a JSON form
 	return string(text)

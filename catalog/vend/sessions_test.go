@@ -80,6 +80,15 @@ func TestLongFolderHarmsNobodyElse(t *testing.T) {
 	})
 }
 
+// The suite `stores` shows on a real MinIO what a session can do without this denial.
+func TestSessionsOutsideAWSDenyAdministration(t *testing.T) {
+	for _, write := range []bool{false, true} {
+		if policy := (&fakeStore{}).sessions(t).policy("folder/", write); !strings.Contains(policy, `{"Effect":"Deny","Action":["admin:*"]}`) {
+			t.Errorf("the policy is %s", policy)
+		}
+	}
+}
+
 // While STS hangs, readers and writers keep their sessions, and few requests wait. The status has
 // the failure until STS works again.
 func TestSessionsOutlastAnSTSThatHangs(t *testing.T) {

@@ -168,6 +168,11 @@ func (l *Lake) As(user string) *Engine {
 	return &Engine{l, user, loaded.Config}
 }
 
+// Session returns the keys that the catalog has given to the engine.
+func (e *Engine) Session() (key, secret, token string) {
+	return e.config["s3.access-key-id"], e.config["s3.secret-access-key"], e.config["s3.session-token"]
+}
+
 // request is a request to the store.
 type request struct {
 	method string

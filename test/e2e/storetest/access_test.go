@@ -51,6 +51,19 @@ func TestSessionsOpenOnlyTheTable(t *testing.T) {
 	writer.Attacks()
 }
 
+// A service account that a session creates would have all rights of the broker's key.
+func TestSessionsCreateNoServiceAccount(t *testing.T) {
+	l := lake(t, "accounts", vendtest.Sessions, true)
+	for _, user := range []string{"reader", "writer"} {
+		key, secret, token := l.As(user).Session()
+		host := fmt.Sprintf("MC_HOST_session=http://%s:%s:%s@%s", key, secret, token, minioAddr)
+		out, err := try("", "env", host, "mc", "admin", "user", "svcacct", "add", "session", rootKey)
+		if err == nil || !strings.Contains(err.Error(), "Access Denied") {
+			t.Errorf("%s: got %v\n%s", user, err, out)
+		}
+	}
+}
+
 // MinIO obeys headers that are not signed, so the catalog signs only reads for it.
 func TestSigningOnMinIOOnlyReads(t *testing.T) {
 	writer := lake(t, "signing", vendtest.Signing, false).As("writer")
