@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"tidewater/broker/admin"
@@ -85,11 +84,9 @@ func (b *Broker) openSource(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// The topics are there when clients come. With other brokers, the controller may have no leader
-	// yet: the loop tries again then.
-	if err := b.replica.Sync(ctx); err != nil && b.member.Alone() {
-		return fmt.Errorf("follow cluster %s: %w", cluster.FormatID(layout.ClusterID), err)
-	}
+	// The topics are there when clients come. A failure must not end the start, because its cause may
+	// end only in a running broker: an election, or a topic's deletion. The loop retries and logs it.
+	_ = b.replica.Sync(ctx)
 	return nil
 }
 

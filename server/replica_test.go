@@ -5,10 +5,13 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"tidewater/broker/cluster"
 )
 
 // Shows a read replica with credentials that may not write: it follows records
@@ -84,6 +87,34 @@ func TestReadReplicaFollows(t *testing.T) {
 	w.way.set(nil)
 	source.fill("t", 0, 20, 30)
 	until(t, "the replica catches up", func() error { return n.holds("t", 0, 30) })
+}
+
+// A topic that cannot be followed keeps no replica from starting, and the status names it.
+func TestReplicaStartsDespiteATopicThatItCannotFollow(t *testing.T) {
+	w := newWorld(t)
+	source := openNode(t, w.config())
+	source.topic("t", 1, tiered())
+	source.fill("t", 0, 0, 10)
+	source.untilInBucket()
+	cfg := w.config()
+	cfg.Replica, cfg.CatalogAddr = true, ""
+	n := openNode(t, cfg)
+	if _, err := n.controller.CreateTopic(t.Context(), cluster.TopicSpec{Name: "taken", Assignment: [][]int32{{cfg.NodeID}}}, false); err != nil {
+		t.Fatal(err)
+	}
+	n.close()
+	source.topic("taken", 1, tiered())
+	source.fill("taken", 0, 0, 1)
+	source.untilInBucket()
+
+	n = openNode(t, cfg)
+	until(t, "the other topic is served", func() error { return n.holds("t", 0, 10) })
+	until(t, "the status names the topic", func() error {
+		if found := fmt.Sprint(n.replica.Problems(time.Now().Add(time.Hour))); !strings.Contains(found, "follow topic taken") {
+			return fmt.Errorf("the problems are %s", found)
+		}
+		return nil
+	})
 }
 
 // mustServe says that a broker answers for a topic, whatever its bucket does.

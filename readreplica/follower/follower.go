@@ -66,6 +66,7 @@ type Follower struct {
 	groups sourceGroups
 	// compared is when Sync last read the source's metadata. Only Sync uses it.
 	compared time.Time
+	unsynced syncFailure
 }
 
 // readTopics are the topics at the end of a Step, which has looked for their manifests. A partition

@@ -3,6 +3,7 @@ package follower
 import (
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -100,12 +101,12 @@ func (b lagSummary) problem(err error) []problem.Problem {
 }
 
 // Problems reports whether partitions are behind the source, or its groups' offsets are missing.
-func (f *Follower) Problems(time.Time) []problem.Problem {
+func (f *Follower) Problems(now time.Time) []problem.Problem {
 	var err error
 	if last := f.watch.err.Load(); last != nil {
 		err = *last
 	}
-	return append(f.behind().problem(err), f.groups.problems()...)
+	return slices.Concat(f.behind().problem(err), f.groups.problems(), f.unsynced.problems(now))
 }
 
 // lagWatch logs when a read replica falls behind its source, whatever the reason, and when it has

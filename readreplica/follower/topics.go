@@ -7,10 +7,12 @@ import (
 	"fmt"
 	"path"
 	"slices"
+	"sync"
 	"time"
 
 	"tidewater/broker/bucket"
 	"tidewater/broker/cluster"
+	"tidewater/internal/observe/problem"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
 	"tidewater/readreplica"
@@ -61,11 +63,44 @@ func (c TopicFilter) of(v *cluster.View) (out []readreplica.Topic) {
 // wait for the controller, so it does not share a loop with Step.
 func (f *Follower) Sync(ctx context.Context) error {
 	var err error
-	if !sameTopics(f.cfg.Controller.View(), f.followed()) && time.Since(f.compared) >= compareEvery {
+	switch {
+	case sameTopics(f.cfg.Controller.View(), f.followed()):
+		f.unsynced.note(time.Now(), nil)
+	case time.Since(f.compared) >= compareEvery:
 		f.compared = time.Now()
 		err = f.syncTopics(ctx)
+		f.unsynced.note(f.compared, err)
 	}
 	return errors.Join(err, f.tellEpochs(ctx))
+}
+
+// syncFailure is why Sync has failed in a row, and since when. It is safe for concurrent use.
+type syncFailure struct {
+	mu    sync.Mutex
+	err   error
+	since time.Time
+}
+
+func (s *syncFailure) note(now time.Time, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.err == nil {
+		s.since = now
+	}
+	s.err = err
+}
+
+// problems leaves out short failures, which an election or a topic's deletion can cause.
+func (s *syncFailure) problems(now time.Time) []problem.Problem {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.err == nil || now.Sub(s.since) < time.Minute {
+		return nil
+	}
+	return []problem.Problem{{
+		Cause:  "the topics of this read replica differ from those of its source: " + s.err.Error(),
+		Remedy: "if an id is taken, wait until the earlier topic is cleaned up; otherwise correct the cause, and the replica tries again",
+	}}
 }
 
 // sameTopics reports whether a view follows exactly these topics.
