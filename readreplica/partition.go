@@ -384,7 +384,8 @@ func (p *Partition) give(ctx context.Context, r logio.ReadRequest) (logio.ReadRe
 	}
 	p.mu.Unlock()
 	if onDisk {
-		if r.AdmitChunk(ctx, int(spooled.length)) {
+		// A Fetch whose answer is full still asks each of its partitions, which must cost no I/O.
+		if (r.MinOne || r.BytesMax >= record.HeaderBytes) && r.AdmitChunk(ctx, int(spooled.length)) {
 			err = spooled.use(ctx, func(run []cachedBatch) error {
 				res = pick(run, r, end, logio.FromDisk)
 				res.Shrink(int(spooled.length)) // the caller counts only the batches that it gets

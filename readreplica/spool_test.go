@@ -174,6 +174,19 @@ func TestLargeChunkOfTheSpoolIsReservedBeforeItIsRead(t *testing.T) {
 	}
 }
 
+func TestReadWithoutRoomLeavesTheSpoolAlone(t *testing.T) {
+	files := disk.NewFault(disk.NewMem(0))
+	p := spoolLargeBatch(t, files)
+	files.Before(func(c disk.Call) {
+		if c.Op == disk.OpRead {
+			t.Error("the spool is read")
+		}
+	})
+	if res, err := p.Read(t.Context(), logio.ReadRequest{BytesMax: 1, CurrentEpoch: -1}); err != nil || len(res.Batches) > 0 || res.Offsets.HighWatermark != 2 {
+		t.Errorf("got %+v, %v", res, err)
+	}
+}
+
 func TestSearchesLoadLargeChunksOfTheSpoolInTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		slow, proceed := disk.NewFault(disk.NewMem(0)), make(chan struct{})
