@@ -262,14 +262,16 @@ func (c *Cluster) reset(topics []Topic) {
 	}
 	kept := c.parts
 	c.mu.Unlock()
+	now := c.cfg.Now()
+	for _, s := range c.series {
+		s.forgetPassed(now)
+	}
 	// Close outside c.mu: close calls the waiters of the partition.
 	for _, id := range oldIDs {
 		if kept[id] == nil {
 			old[id].close()
 			for _, s := range c.series {
-				// The partition's batches are discarded. If it comes back, 0 makes goBack restart the series from
-				// its oldest object.
-				s.passed[id] = 0
+				s.leave(id, now)
 			}
 		}
 	}
@@ -279,8 +281,8 @@ func (c *Cluster) reset(topics []Topic) {
 func (c *Cluster) goBack(id record.PartitionID) {
 	for _, s := range c.series {
 		s.Select(c.wants) // the objects that were read ahead lack its batches
-		if n, ok := s.passed[id]; ok {
-			s.Back(n)
+		if p, ok := s.passed[id]; ok {
+			s.Back(p.number)
 			s.ended = time.Time{}
 			delete(s.passed, id)
 		}

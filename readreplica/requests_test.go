@@ -1,6 +1,7 @@
 package readreplica_test
 
 import (
+	"fmt"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -66,6 +67,36 @@ func TestNewTopicCostsFewRequests(t *testing.T) {
 	}
 	if gets > 40 { // ten new objects, at most eight again, and a look behind each
 		t.Errorf("%d requests for tail objects", gets)
+	}
+}
+
+// A user switches the tiering of a topic off, and on again at once or much later. All partitions
+// would wait while the replica read hundreds of tail objects again.
+func TestReturningTopicCostsFewRequests(t *testing.T) {
+	for _, changesAway := range []int{1, 20} {
+		c, gets := archivetest.NewCluster(t, 1), 0
+		cfg := following(t, c, counted(c.Mem, "/tail", &gets))
+		cfg.Topics = func(blob []byte) ([]readreplica.Topic, error) {
+			all := []readreplica.Topic{{Name: "flights", ID: c.ID, Partitions: 1}, {Name: "other", ID: record.TopicID{8, 8}, Partitions: 1}}
+			return all[:1+strings.Count(string(blob), "other")], nil
+		}
+		r := readreplica.Open(cfg)
+		run := func(metadata string, seconds int) {
+			c.Topic = metadata
+			for range seconds {
+				c.Fill(0, 1)
+				c.Step()
+				must(t, r.RunOnce(t.Context()))
+			}
+		}
+		run("flights, other", 200)
+		for n := range changesAway {
+			run(fmt.Sprint("flights ", n), 10)
+		}
+		gets = 0
+		if run("flights, other", 10); gets > 60 || len(r.Topics()) != 2 {
+			t.Errorf("after %d changes: %d requests for tail objects, and the topics %v", changesAway, gets, r.Topics())
+		}
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -18,7 +19,8 @@ type series struct {
 	*remote.TailReader
 	// passed maps each partition that is not followed to the first object that may have its data. If
 	// the partition is followed later, reading restarts there.
-	passed map[record.PartitionID]uint64
+	passed map[record.PartitionID]passedObject
+	last   uint64 // the number of the object that was applied last
 
 	ended   time.Time // when there was no further object; zero: there may be one
 	alive   time.Time // when an object was found last
@@ -27,6 +29,33 @@ type series struct {
 	// read is the time up to which all objects were read. At the end of the series it is by the local
 	// clock, before the end by the source's clock.
 	read time.Time
+}
+
+// passedObject is the number of a tail object, and when the replica passed it.
+type passedObject struct {
+	number uint64
+	at     time.Time
+}
+
+// All partitions wait while a series is read again, and any user can make its topics come and go.
+// So a series goes back only as far as a topic's records can precede its metadata. If records are
+// missed nevertheless, their partition lags until its next manifest.
+const (
+	// passedFor is how long a partition stays in passed, once newer metadata lack it.
+	passedFor = 30 * time.Second
+	// overlapObjects is how far a series goes back, from where a partition left, when that returns.
+	overlapObjects = 10
+)
+
+// leave notes that a partition is no longer followed. If its tiering is enabled again, the source
+// uploads all its records anew, and may have begun with that.
+func (s *series) leave(id record.PartitionID, now time.Time) {
+	s.passed[id] = passedObject{max(s.last, overlapObjects) - overlapObjects, now}
+}
+
+// forgetPassed removes the old entries of passed. Call it after goBack, for new metadata.
+func (s *series) forgetPassed(now time.Time) {
+	maps.DeleteFunc(s.passed, func(_ record.PartitionID, p passedObject) bool { return now.Sub(p.at) >= passedFor })
 }
 
 // due reports whether it is time to look for the next object.
@@ -96,7 +125,7 @@ func (c *Cluster) listSeries(ctx context.Context) error {
 			now := c.cfg.Now()
 			r := remote.NewTailReader(c.cfg.Store, c.layout, name, c.cfg.Now)
 			r.Select(c.wants)
-			all = append(all, &series{TailReader: r, passed: map[record.PartitionID]uint64{}, alive: now, news: now, read: now})
+			all = append(all, &series{TailReader: r, passed: map[record.PartitionID]passedObject{}, alive: now, news: now, read: now})
 		}
 	}
 	c.series, c.listed = all, true
@@ -234,7 +263,7 @@ func (c *Cluster) applyNext(s *series, t *manifest.Tail, err error, now time.Tim
 		s.caughtUp(now)
 		return nil
 	}
-	s.alive, s.damaged, s.read = now, false, time.UnixMilli(t.Created)
+	s.last, s.alive, s.damaged, s.read = t.Number, now, false, time.UnixMilli(t.Created)
 	if len(t.Extents) > 0 {
 		s.news = now
 	}
@@ -254,7 +283,7 @@ func (c *Cluster) readExtent(s *series, t *manifest.Tail, i int) (err error) {
 	f := c.follow(x.Partition)
 	if f == nil {
 		if _, ok := s.passed[x.Partition]; !ok {
-			s.passed[x.Partition] = t.Number
+			s.passed[x.Partition] = passedObject{t.Number, c.cfg.Now()}
 		}
 		return nil
 	}
