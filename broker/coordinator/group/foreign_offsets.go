@@ -44,11 +44,12 @@ type ForeignOffsets struct {
 	room  *ForeignBudget
 	keeps func(topic string) bool
 
-	mu      sync.Mutex // guards what follows
-	bytes   int64
-	groups  map[string]map[topicPartition]offset
-	open    map[int64]map[groupPartition]offset // of transactions without a marker, by producer
-	lacking [lackingSlots]bool
+	mu        sync.Mutex // guards what follows
+	bytes     int64
+	groups    map[string]map[topicPartition]offset
+	open      map[int64]map[groupPartition]offset // of transactions without a marker, by producer
+	producers producerIndex                       // of open
+	lacking   [lackingSlots]bool
 	// These count the deletions from the inner maps of groups and open (deleteInnerKey).
 	groupsDeleted map[string]int
 	openDeleted   map[int64]int
@@ -87,7 +88,7 @@ func (f *ForeignOffsets) Take(r *record.Reader, b record.Batch) error {
 		case !f.keeps(d.topicPartition.topic), d.offset == nil && f.KeepDeleted:
 		case d.offset == nil:
 			f.remove(at)
-			for producer := range f.open { // order does not matter
+			for _, producer := range f.producers.removeAll(at) {
 				f.removeOpen(producer, at)
 			}
 		case b.Transactional():
@@ -153,6 +154,7 @@ func (f *ForeignOffsets) putOpen(producer int64, at groupPartition, o offset) {
 	}
 	if f.reserve(at.group, bytes) {
 		offsets[at], f.open[producer] = o, offsets
+		f.producers.add(at, producer)
 	}
 }
 
@@ -162,6 +164,7 @@ func (f *ForeignOffsets) removeOpen(producer int64, at groupPartition) {
 		return
 	}
 	f.count(-foreignBytes(at, o))
+	f.producers.remove(at, producer)
 	if deleteInnerKey(f.open, producer, at, f.openDeleted); f.open[producer] == nil {
 		f.count(-foreignGroupBytes)
 	}

@@ -39,6 +39,8 @@ func TestForeignOffsets(t *testing.T) {
 	commit(-1, "g", topicPartition{"t", 4}, 3)
 	commit(2, "g", topicPartition{"t", 2}, 2)
 	commit(3, "g", topicPartition{"t", 3}, 2)
+	commit(1, "g", topicPartition{"t", 0}, 2) // deleted while its transaction is open
+	add(-1, false, kv{key: offsetKey("g", topicPartition{"t", 0})})
 	add(1, true, kv{key: []byte{0, 0, 0, 1}}) // 1 commits
 	add(2, true, kv{key: []byte{0, 0, 0, 0}}) // 2 aborts, 3 stays open
 	for i := range 100 {
@@ -47,6 +49,9 @@ func TestForeignOffsets(t *testing.T) {
 	commit(-1, "g", topicPartition{"t", 1}, 4) // needs no more memory
 	if got, complete := f.Of("g", nil); listed(got) != "t-1@4 t-2@1 t-3@1 t-4@3 " || !complete {
 		t.Errorf("the offsets are %v, complete: %v", got, complete)
+	}
+	if len(f.producers.of) != 1 {
+		t.Errorf("the index of open offsets is %v", f.producers.of)
 	}
 	if got, complete := f.Of("late99", nil); len(got) > 0 || complete || room.used.Load() > room.BytesMax {
 		t.Errorf("a group that does not fit has %v, complete: %v; %d bytes are used", got, complete, room.used.Load())
