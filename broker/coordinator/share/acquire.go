@@ -43,12 +43,16 @@ type limits struct {
 	charge     *charge // of the share-partition; nil for no limit on memory
 }
 
+// movedRunsMax limits the time of one acquisition, which holds the share-partition's lock. Each
+// batch can split a run, and so move all later ones. The member's next request gets the rest.
+const movedRunsMax = 1 << 22
+
 // acquire gives a member the available records in the batches that were read from an offset on.
 // There is nothing to deliver in gaps between batches, in control batches and in aborted
 // transactions.
 func (w *window) acquire(now time.Time, l limits, want AcquireRequest, from record.Offset, read logio.ReadResult) []AcquiredRange {
 	a := acquisition{window: w, want: want, limits: l, until: now.Add(l.lock), room: l.inFlight - w.inFlight()}
-	at, checkAt := from, runsReserved
+	at, checkAt, moved := from, runsReserved, 0
 	for b, err := range record.Batches(read.Batches...) {
 		if err != nil {
 			break // a log returns whole batches
@@ -58,6 +62,9 @@ func (w *window) acquire(now time.Time, l limits, want AcquireRequest, from reco
 		if b.Control() || b.Hole() || aborted(read.Aborted, b) {
 			a.skip(max(b.BaseOffset(), from), at)
 		} else if !a.take(b.BaseOffset(), at) {
+			break
+		}
+		if moved += len(w.runs); moved > movedRunsMax {
 			break
 		}
 		// Each batch can add runs. This check comes last, so that a full window still makes progress.

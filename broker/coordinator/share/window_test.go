@@ -237,6 +237,27 @@ func batch(t testing.TB, at record.Offset, n int) record.Batch {
 	return built
 }
 
+// Thousands of released batches precede a large window. They are delivered over several requests.
+func TestAcquisitionMovesFewRuns(t *testing.T) {
+	const batches = 200
+	w, read := window{}, logio.ReadResult{}
+	w.extend(batches, recordState{count: 1})
+	for n := range int16(runsMax / 4) {
+		w.extend(w.end+1, recordState{delivery: Acquired, count: n % 2, member: "other"})
+	}
+	for at := range record.Offset(batches) {
+		read.Batches = append(read.Batches, batch(t, at, 1))
+	}
+	l, want := limits{deliveries: 9, inFlight: runsMax}, AcquireRequest{Member: "m", Records: batches, BatchSize: batches}
+	first := w.acquire(time.Time{}, l, want, 0, read)
+	from := w.available()
+	read.Batches = read.Batches[min(from, batches):]
+	second := w.acquire(time.Time{}, l, want, from, read)
+	if len(first) != 1 || len(second) != 1 || second[0].First != first[0].Last+1 || second[0].Last != batches-1 {
+		t.Errorf("the requests get %v and %v", first, second)
+	}
+}
+
 // Shows what is never delivered: markers, aborted transactions, and offsets that the
 // log has no records for.
 func TestNothingToDeliver(t *testing.T) {
