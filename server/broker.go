@@ -50,9 +50,6 @@ import (
 	"tidewater/transform"
 )
 
-// startTimeout limits how long a broker without others may take until it leads its controller.
-const startTimeout = 30 * time.Second
-
 // Broker is a running broker. Open starts it, and Close stops it.
 type Broker struct {
 	// Promotion makes a read replica the writable cluster. When its channel Restored is closed, the
@@ -181,14 +178,9 @@ func newBroker(cfg Config, origin failover.Origin, log *slog.Logger) (*Broker, e
 	return b, nil
 }
 
-// start locks the data directories, chooses the broker's role, and opens its components.
+// start locks the data directories, chooses the broker's role, and opens its components. It has
+// no time limit, because users decide how much there is to read.
 func (b *Broker) start(ctx context.Context) error {
-	if b.cfg.RPCAddr == "" {
-		// A broker alone has a time limit. With others, it waits for them as long as it takes.
-		var stop context.CancelFunc
-		ctx, stop = context.WithTimeout(ctx, startTimeout)
-		defer stop()
-	}
 	if err := b.openDisk(); err != nil {
 		return err
 	}

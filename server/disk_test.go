@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -126,4 +127,32 @@ func TestFailedSegmentSyncEndsTheBrokerOfACluster(t *testing.T) {
 	broken.closed = true
 	ns.again(0, nil)
 	ns.whole()
+}
+
+// Users decide how long the logs of a broker take to open. A time limit would end each start in the
+// same way, and nobody could delete their topics.
+func TestSlowLogsEndNoStart(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for 31 s")
+	}
+	t.Parallel()
+	cfg := testConfig(t.TempDir())
+	n := openNode(t, cfg)
+	n.topic("t", 1, nil)
+	n.fill("t", 0, 0, 10)
+	n.close()
+	var delayed atomic.Bool
+	cfg.disk = func(below disk.FS) disk.FS {
+		d := disk.NewFault(below)
+		d.Before(func(c disk.Call) {
+			if c.Op == disk.OpRead && strings.Contains(c.Name, "partitions/") && delayed.CompareAndSwap(false, true) {
+				time.Sleep(31 * time.Second) // longer than any wait for the controller
+			}
+		})
+		return d
+	}
+	if n = openNode(t, cfg); !delayed.Load() {
+		t.Fatal("the start has read no log")
+	}
+	until(t, "the records are there", func() error { return n.holds("t", 0, 10) })
 }

@@ -111,6 +111,8 @@ func (m *Member) Save(place cluster.Membership) error {
 // controller sets it. A broker alone waits until it leads, because it has to make every change
 // itself.
 func (m *Member) AwaitIdentity(ctx context.Context) error {
+	ctx, stop := m.limitIfAlone(ctx)
+	defer stop()
 	for {
 		_, err := m.Controller.WaitView(ctx, func(v *cluster.View) bool {
 			return v.Identity() != (cluster.Identity{}) && !m.Alone() || m.Controller.Leadership().Ready

@@ -20,6 +20,14 @@ import (
 // againAfter is the pause before a request that the controller has not accepted is sent again.
 const againAfter = time.Second
 
+// limitIfAlone limits a wait for the controller. With other brokers, it lasts as long as they need.
+func (m *Member) limitIfAlone(ctx context.Context) (context.Context, context.CancelFunc) {
+	if m.Alone() {
+		return context.WithTimeout(ctx, 30*time.Second)
+	}
+	return ctx, func() {}
+}
+
 // registration returns the broker's registration, without its addresses for clients.
 func (m *Member) registration() cluster.Registration {
 	return cluster.Registration{
@@ -52,6 +60,8 @@ func (m *Member) Register(ctx context.Context, listens []net.Addr) error {
 	if _, err := rand.Read(r.Boot[:]); err != nil {
 		return err
 	}
+	ctx, stop := m.limitIfAlone(ctx)
+	defer stop()
 	for {
 		_, err := m.Controller.RegisterBroker(ctx, r)
 		if err == nil {
