@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"tidewater/internal/testalloc"
 	"tidewater/internal/testrace"
 )
 
@@ -112,6 +113,17 @@ func TestCostlyQueriesAreRefusedEarly(t *testing.T) {
 	q, _ := Parse("SELECT max(upper(s)) FROM t, unnest(split(s, ''))")
 	if _, err := q.Run(ctx, w.table(), nil, roomy); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("after its deadline, a query returns %v", err)
+	}
+}
+
+// For a pattern that begins with ^, Go can build a second program with many copies of a class.
+func TestAnchoredPatternTakesLittleMemory(t *testing.T) {
+	q, err := Parse(`SELECT regexp_matches('a', '(?:` + strings.Repeat("^", 20) + `){49}[\p{Ll}\p{Cn}\p{Mn}\p{Po}\p{Ps}]')`)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if bytes := testalloc.Allocated(func() { _, err = q.Run(t.Context(), nil, nil, roomy) }); err != nil || bytes > 4<<20 {
+		t.Errorf("the query allocates %d bytes: %v", bytes, err)
 	}
 }
 

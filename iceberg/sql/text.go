@@ -214,7 +214,8 @@ func (c *call) pattern(before, after string) *pattern {
 	if err == nil {
 		p.cost = instructions(tree) * (1 + min(tree.MaxCap(), groupsMax)/8)
 		c.spend(c.span, p.cost)
-		p.Regexp, err = regexp.Compile(text)
+		// regexcost.Compile says why there is an empty group. groups and matches hide it.
+		p.Regexp, err = regexp.Compile("()" + text)
 	}
 	if p.Regexp == nil {
 		c.args[1].reject("This is no regular expression: %v.", err)
@@ -235,12 +236,24 @@ func (p *pattern) searches(r *row, text []byte, needed int) int {
 func (p *pattern) find(r *row, text []byte, all bool) [][]int {
 	n := p.searches(r, text, 1)
 	if !all {
-		return p.FindAllSubmatchIndex(text, min(n, 1))
+		return p.matches(text, min(n, 1))
 	}
-	found := p.FindAllSubmatchIndex(text, n)
+	found := p.matches(text, n)
 	p.searches(r, text, len(found)+1)
 	if slices.ContainsFunc(found, func(match []int) bool { return match[0] == match[1] }) {
 		r.fail("The regular expression matches an empty text. To find all matches, write + instead of *.")
+	}
+	return found
+}
+
+// groups returns the number of the user's groups.
+func (p *pattern) groups() int { return p.NumSubexp() - 1 }
+
+// matches returns up to n matches, each with the positions of the user's groups.
+func (p *pattern) matches(text []byte, n int) [][]int {
+	found := p.FindAllSubmatchIndex(text, n)
+	for i := range found {
+		found[i] = slices.Delete(found[i], 2, 4)
 	}
 	return found
 }
@@ -264,7 +277,7 @@ func (c *call) regexp() *expr {
 	case "regexp_extract":
 		p := c.optional(2, intType, exactValue(0)).optional(3, textType, none).takes(textType, textType, intType, textType).pattern("", "")
 		group := int(c.fixed(2).int())
-		c.require(0 <= group && group <= p.NumSubexp())
+		c.require(0 <= group && group <= p.groups())
 		return c.strict(textType, func(r *row, a []value) value {
 			if found := p.find(r, a[0].bytes, false); found != nil {
 				return bytesValue(submatch(a[0].bytes, found[0], group))
@@ -283,7 +296,7 @@ func (c *call) regexpReplace() *expr {
 	// Each piece after the first begins with the number of a group.
 	pieces := bytes.Split(c.fixed(2).bytes, []byte(`\`))
 	for _, piece := range pieces[1:] {
-		c.require(len(piece) > 0 && int(piece[0]-'0') <= p.NumSubexp())
+		c.require(len(piece) > 0 && int(piece[0]-'0') <= p.groups())
 	}
 	return c.strict(textType, func(r *row, a []value) value {
 		var out []byte
