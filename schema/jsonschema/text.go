@@ -105,12 +105,17 @@ func (e *compileCost) add(value any, levels, path, base int) error {
 		for name, v := range value {
 			e.indexes.addValue(name, v)
 			e.addKeyword(name, v)
-			if err := e.add(v, levels+1, path+len("/")+len(name), base); err != nil {
+			if err := e.add(v, levels+1, path+len("/")+pointerBytes(name), base); err != nil {
 				return err
 			}
 		}
 	}
 	return e.check(levels)
+}
+
+// pointerBytes returns the length of a name in a JSON pointer, which escapes two characters.
+func pointerBytes(name string) int {
+	return len(name) + strings.Count(name, "/") + strings.Count(name, "~")
 }
 
 // addPlaces counts the ids and anchors of an object, and a $ref that points outside the

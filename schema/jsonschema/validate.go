@@ -107,7 +107,7 @@ func (v *validation) memoryBytes() int {
 		}
 	}
 	// About half of the weight stands for errors and pointers that only the compiler holds.
-	return partBytes*v.size.parts + v.size.weight/2 + instructionBytes*min(n, instructionsMax)
+	return partBytes*v.size.parts + v.size.pathBytes + v.size.weight/2 + instructionBytes*min(n, instructionsMax)
 }
 
 func (v *Validator) take() (one *validation, err error) {

@@ -101,8 +101,8 @@ func TestCacheCountsCompiledForms(t *testing.T) {
 	}
 }
 
-// A short text can refer to large schemas that the compiler has built in.
-func TestCacheCountsBuiltInSchemas(t *testing.T) {
+// A short text can refer to large built-in schemas, or give each of its parts a long path.
+func TestCacheCountsShortTextsWithLargeForms(t *testing.T) {
 	for _, s := range []schema.Sources{
 		{Language: language.JSON, Text: `{"$ref":"http://json-schema.org/draft-07/schema"}`},
 		{Language: language.JSON, Text: `{"$id":"https://json-schema.org/draft/x","allOf":[{"$ref":"2019-09/schema"},{"$ref":"2020-12/schema"}]}`},
@@ -112,6 +112,7 @@ func TestCacheCountsBuiltInSchemas(t *testing.T) {
 			import "google/protobuf/cpp_features.proto"; import "google/protobuf/java_features.proto"; message R {}`},
 		{Language: language.Protobuf, Text: `message R {}`},
 		{Language: language.JSON, Text: `{}`},
+		{Language: language.JSON, Text: `{"properties":{"` + strings.Repeat("/", 1100) + `":{"allOf":[` + strings.Repeat("{},", 100) + `{}]}}}`},
 		{Language: language.Avro, Text: `"int"`},
 	} {
 		c := NewCache(time.Now, SchemaBytesMax)
@@ -132,7 +133,7 @@ func TestCacheCountsBuiltInSchemas(t *testing.T) {
 			add(2 + id)
 		}
 		if taken, counted := heapBytes()-takenBefore, c.entries.Bytes()-countedBefore; counted < taken*2/3 {
-			t.Errorf("%s: they take %d bytes, and count for %d", s.Text, taken, counted)
+			t.Errorf("%.200s: they take %d bytes, and count for %d", s.Text, taken, counted)
 		}
 	}
 }
