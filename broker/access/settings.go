@@ -110,7 +110,7 @@ func (s *Settings) Flags(f *pflag.FlagSet) {
 		"file with additional users of this broker, such as the first administrator, one NAME:PASSWORD per line; reread at each login")
 	f.StringVar(&s.SASLIssuer, "sasl-issuer", s.SASLIssuer, "URL of the OpenID provider that issues tokens for OAUTHBEARER and for HTTP clients, https://...")
 	f.StringVar(&s.SASLAudience, "sasl-audience", s.SASLAudience, "expected token audience; empty disables the check")
-	f.StringVar(&s.SASLClaim, "sasl-claim", s.SASLClaim, "token claim that contains the user name")
+	f.StringVar(&s.SASLClaim, "sasl-claim", s.SASLClaim, "token claim that contains the user name; people must not be able to choose its value")
 	f.StringVar(&s.SASLGroupsClaim, "sasl-groups-claim", s.SASLGroupsClaim,
 		"token claim that lists the user's groups, which can be members of roles, such as groups or realm_access.roles; empty ignores groups")
 	f.StringVar(&s.SASLKerberosKeytab, "sasl-kerberos-keytab", s.SASLKerberosKeytab,

@@ -106,6 +106,10 @@ func (r *TokenRules) Check(token string, keys *jose.JSONWebKeySet, now time.Time
 	if user == "" || claims.Expiry == nil {
 		return nil, fmt.Errorf("%w: the token has no %s or no expiry", ErrDenied, name)
 	}
+	// At many providers, people can enter any address. Many access tokens lack this claim.
+	if verified, said := all["email_verified"]; name == "email" && said && verified != true && verified != "true" {
+		return nil, fmt.Errorf("%w: the provider has not verified the email address; verify it there, or name users by another claim", ErrDenied)
+	}
 	login := &Login{Principal: UserPrincipal(user), Until: claims.Expiry.Time()}
 	if r.GroupsClaim != "" {
 		if login.Groups, err = groupsOf(all, r.GroupsClaim); err != nil {

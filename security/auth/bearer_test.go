@@ -76,6 +76,19 @@ func TestTokens(t *testing.T) {
 	}
 }
 
+func TestUnverifiedEmailNamesNoUser(t *testing.T) {
+	for verified, ok := range map[any]bool{nil: true, true: true, "true": true, false: false, "false": false} {
+		claims := map[string]any{"email": "alice@example.com", "exp": 2000}
+		if verified != nil {
+			claims["email_verified"] = verified
+		}
+		token, keys := signedBy(t, claims)
+		if _, err := (&TokenRules{Claim: "email"}).Check(token, keys, time.Unix(1000, 0)); ok != (err == nil) {
+			t.Errorf("email_verified is %#v: %v", verified, err)
+		}
+	}
+}
+
 // Shows the steps of OAUTHBEARER: a refused token is answered, and then the
 // exchange fails.
 func TestBearerSteps(t *testing.T) {
