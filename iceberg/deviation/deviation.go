@@ -103,13 +103,30 @@ func AcceptAdvice(table string) string {
 // namesBytesMax limits the names of columns in a text.
 const namesBytesMax = 300
 
+// withNames adds a list of quoted names to a text. Producers choose the names, which can have
+// megabytes together, so it stops soon after namesBytesMax.
+func withNames(text string, names []string) string {
+	if len(text) > namesBytesMax {
+		return text
+	}
+	if text != "" {
+		text += ", "
+	}
+	var quoted []string
+	for size := len(text); len(quoted) < len(names) && size <= namesBytesMax; {
+		one := fmt.Sprintf("%.*q", namesBytesMax, names[len(quoted)])
+		quoted, size = append(quoted, one), size+len(one)
+	}
+	return text + "[" + strings.Join(quoted, " ") + "]"
+}
+
 // Of returns the deviations of a table. It reads no file. A table of no topic has none.
 func Of(meta icetable.Metadata) (list List) {
 	if _, ours := meta.Properties()[snapshot.PropertyOffsets]; !ours {
 		return nil
 	}
 	s := stateOf(meta)
-	names := map[Kind][]string{}
+	names := map[Kind]string{}
 	s.Counts[SplitColumns] = 0
 	// The stop is the problem that an operator sees, so these rows are not open.
 	stopping := openEdit(meta).Rows
@@ -117,13 +134,13 @@ func Of(meta icetable.Metadata) (list List) {
 	s.Accepted[EditedRows] += stopping
 	for _, split := range columns.Splits(snapshot.Schema(meta), meta.Schemas()) {
 		s.Counts[SplitColumns] += int64(len(split) - 1)
-		names[SplitColumns] = append(names[SplitColumns], fmt.Sprintf("%q", split)) // producers choose the names
+		names[SplitColumns] = withNames(names[SplitColumns], split)
 	}
 	source := upsert.ParseSourceColumns(meta.Properties()[snapshot.PropertySourceColumns])
 	if s.Counts[ChangedColumns] = source.Changes; source.Changes > 0 {
 		_, fields := columns.FieldNames(snapshot.Schema(meta))
 		maps.DeleteFunc(fields, func(field, _ string) bool { return !source.Changed(field) })
-		names[ChangedColumns] = []string{fmt.Sprintf("%q", slices.Sorted(maps.Keys(fields)))}
+		names[ChangedColumns] = withNames("", slices.Sorted(maps.Keys(fields)))
 	}
 	for _, w := range wordings {
 		n := s.Counts[w.kind]
@@ -132,8 +149,8 @@ func Of(meta icetable.Metadata) (list List) {
 		}
 		accepted := n <= s.Accepted[w.kind] || w.kind == InexactRows && s.AllowInexact
 		d := Deviation{Kind: w.kind, Count: n, Open: snapshot.HasUpserts(meta) && !accepted, Text: fmt.Sprintf("%s: %d", w.what, n), Remedy: w.remedy}
-		if names[w.kind] != nil {
-			d.Text += ", in " + phrase.Shorten(strings.Join(names[w.kind], ", "), namesBytesMax)
+		if names[w.kind] != "" {
+			d.Text += ", in " + phrase.Shorten(names[w.kind], namesBytesMax)
 		}
 		list = append(list, d)
 	}
