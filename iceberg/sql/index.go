@@ -41,8 +41,10 @@ type Index struct {
 	marks  map[int32]snapshot.Mark
 	// columns begins with partition and offset.
 	plan
-	unread []*scanUnit
-	blocks map[blockKey]*block // nil until the files are listed
+	// history has the fields of all schemas of the table, but only while the predicate is bound.
+	history [][]ice.NestedField
+	unread  []*scanUnit
+	blocks  map[blockKey]*block // nil until the files are listed
 	// footerBytes is the memory of the files that were opened.
 	footerBytes int
 	// Err is why the index has stopped reading. What it had read until then remains valid.
@@ -86,7 +88,8 @@ func NewIndex(t *scan.Table, owner snapshot.Owner, test SearchPredicate, limits 
 			return nil
 		}
 	}
-	if x.where = x.bindTest(test); x.where == always || len(x.columns) > columnsMax {
+	x.where = x.bindTest(test)
+	if x.history = nil; x.where == always || len(x.columns) > columnsMax {
 		return nil
 	}
 	return x

@@ -126,8 +126,10 @@ func (x *Index) bindComparison(t SearchPredicate) condition {
 // holdsField reports whether a column with this path has held the values' field of that name, in
 // every schema that had such a column.
 func (x *Index) holdsField(names []string) bool {
-	for _, sc := range x.source.meta.Schemas() {
-		fields := sc.Fields()
+	if x.history == nil { // each of these calls returns a deep copy
+		x.history = mapped(x.source.meta.Schemas(), (*ice.Schema).Fields)
+	}
+	for _, fields := range x.history {
 		for _, name := range names {
 			i := slices.IndexFunc(fields, func(f ice.NestedField) bool { return f.Name == name })
 			if i < 0 {

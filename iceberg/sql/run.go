@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"unicode"
 
 	ice "github.com/apache/iceberg-go"
 	"github.com/apache/iceberg-go/table/dv"
@@ -57,8 +58,11 @@ func (q *Query) Choose(tables ...*scan.Table) (*scan.Table, error) {
 
 // Quote returns a name in double quotes, if a query needs these.
 func Quote(name string) string {
-	if q, err := Parse("SELECT * FROM " + name); err == nil && slices.Equal(q.table, []string{name}) {
-		return name
+	// Only a word is parsed, because other texts can take quadratic time.
+	if !strings.ContainsFunc(name, func(r rune) bool { return r != '_' && !unicode.IsLetter(r) && !unicode.IsNumber(r) }) {
+		if q, err := Parse("SELECT * FROM " + name); err == nil && slices.Equal(q.table, []string{name}) {
+			return name
+		}
 	}
 	return `"` + strings.ReplaceAll(name, `"`, `""`) + `"`
 }

@@ -127,6 +127,17 @@ func TestAnchoredPatternTakesLittleMemory(t *testing.T) {
 	}
 }
 
+func TestQuote(t *testing.T) {
+	for name, want := range map[string]string{"größe_1": "größe_1", "select": `"select"`, "1a": `"1a"`, `a"/*`: `"a""/*"`, "": `""`} {
+		if got := Quote(name); got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}
+	if n := testing.AllocsPerRun(1, func() { Quote(strings.Repeat("/*a", 300)) }); n > 10 {
+		t.Errorf("a name that is no word is parsed, with %v allocations", n)
+	}
+}
+
 func TestCancelledRowComparesNothing(t *testing.T) {
 	var r row
 	r.cancelled.Store(true)
