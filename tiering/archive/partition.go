@@ -117,6 +117,7 @@ type Partition struct {
 	mu        sync.Mutex
 	number    uint64        // newest manifest known here
 	end       record.Offset // its end
+	logStart  record.Offset // its log start, which can be above its end
 	bytes     int64         // of the batches that it names
 	open      bool          // number and end are valid for the term that this broker leads
 	settled   bool          // see Settled
@@ -169,6 +170,14 @@ func (p *Partition) Manifest() (number uint64, end record.Offset, known bool) {
 	return p.number, p.end, p.open
 }
 
+// tailsFrom returns the offset below which the newest manifest makes tail objects needless. Records
+// that were deleted before their upload never get a segment, so its log start counts, too.
+func (p *Partition) tailsFrom() (_ record.Offset, known bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return max(p.end, p.logStart), p.open
+}
+
 // Bytes returns the size of the batches that the newest manifest names, or -1 until it was read in
 // the term that this broker leads.
 func (p *Partition) Bytes() int64 {
@@ -204,7 +213,7 @@ func (p *Partition) publish() {
 		if m.Number != p.number || m.End != p.end {
 			p.bytes = m.Bytes()
 		}
-		p.number, p.end = m.Number, m.End
+		p.number, p.end, p.logStart = m.Number, m.End, m.LogStart
 	}
 }
 

@@ -290,13 +290,12 @@ func (t *Tails) forgetUntiered() {
 	}
 }
 
-// archivedEnd tells the trim how far segments cover a partition: to the end of its manifest, or
-// everything if no broker archives it. It returns false if another broker leads: then the trim
-// reads the manifest from the bucket.
+// archivedEnd tells the trim how far a partition needs no tails: as far as its manifest says, or at
+// all if no broker archives it. It returns false if another broker leads: then the trim reads the
+// manifest from the bucket.
 func (t *Tails) archivedEnd(id record.PartitionID) (record.Offset, bool) {
 	if p, ok := t.hosted(id); ok {
-		_, end, known := p.Archive.Manifest()
-		return end, known
+		return p.Archive.tailsFrom()
 	}
 	end, untiered := untieredEnd(t.cfg.Untiered, id)
 	if untiered {

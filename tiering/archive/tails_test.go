@@ -304,6 +304,28 @@ func TestCoveredTailsAreRetiredByList(t *testing.T) {
 	}
 }
 
+// Records that are deleted before their upload never get a segment. Their tail objects must go all
+// the same, or they would keep all later ones. The batch with the log start stays.
+func TestTailsOfDeletedRecordsAreRetired(t *testing.T) {
+	w := newWorld(t)
+	p := w.partition(w.log)
+	w.run(p)
+	tails := w.tails(1, archive.Faults{}, archive.HostedPartition{Source: w.log, Archive: p})
+	for range 6 {
+		w.fill(w.log, 3)
+		w.must(tails.RunOnce(t.Context()))
+	}
+	w.log.Trim(44)
+	w.run(p)
+	for _, pause := range []time.Duration{20 * time.Second, 2 * time.Minute} {
+		w.clock = w.clock.Add(pause)
+		w.must(tails.RunOnce(t.Context()))
+	}
+	if _, end := w.tailRun(36); w.readAll()[0].Number != 5 || end != 54 {
+		t.Errorf("the oldest object is %d, and the tails reach offset %d", w.readAll()[0].Number, end)
+	}
+}
+
 // keeper is the controller's part with two coordinator topics.
 func (w *world) keeper(node int32, epoch record.LeaderEpoch, live []manifest.Series, asked *[]manifest.Class) *archive.Housekeeper {
 	return archive.NewHousekeeper(archive.HousekeeperConfig{
