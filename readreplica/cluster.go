@@ -281,11 +281,11 @@ func (c *Cluster) reset(topics []Topic) {
 func (c *Cluster) goBack(id record.PartitionID) {
 	for _, s := range c.series {
 		s.Select(c.wants) // the objects that were read ahead lack its batches
-		if p, ok := s.passed[id]; ok {
+		if p, ok := s.passed[id]; ok && !p.stale(c.cfg.Now()) {
 			s.Back(p.number)
 			s.ended = time.Time{}
-			delete(s.passed, id)
 		}
+		delete(s.passed, id)
 	}
 }
 

@@ -116,6 +116,7 @@ func (p *Partition) apply(x *manifest.Extent, batches [][]byte, created time.Tim
 		p.bytes -= p.waiting[0].Length
 		p.waiting = slices.Delete(p.waiting, 0, 1)
 	}
+	p.dropNeedless()
 	p.reckon()
 	// Remove files and call waiters after unlocking: a waiter may call back into the partition.
 	fire, old := p.ripe(), p.takeDropped()
@@ -201,23 +202,55 @@ func (p *Partition) covered(m *manifest.Manifest) {
 			p.begins(e.Epoch, e.Start)
 		}
 		p.mergeEpochs(m.Epochs)
-		// The manifest may close the gap before waiting extents. Join them first, so that the loop below
+		// The manifest may close the gap before waiting extents. Join them first, so that dropNeedless
 		// also drops what they have below the manifest's end.
 		p.end = max(p.end, m.End)
 		p.join()
-		n := 0
-		for n < len(p.run) && p.run[n].next <= p.archived {
-			p.bytes -= p.run[n].memoryBytes()
-			n++
-		}
-		p.run = slices.Clone(p.run[n:])
-		p.unspool(0, chunkAfter(p.spooled, p.archived))
+		p.dropNeedless()
 		p.reckon()
 	}
 	fire, old := p.ripe(), p.takeDropped()
 	p.mu.Unlock()
 	dropAll(old)
 	call(fire)
+}
+
+// dropNeedless drops the batches in memory and in the spool that the manifest covers, or that were
+// deleted. No manifest ever covers those that were deleted before their upload.
+func (p *Partition) dropNeedless() {
+	from := max(p.archived, p.logStart)
+	if n := batchAfter(p.run, from); n > 0 {
+		for _, b := range p.run[:n] {
+			p.bytes -= b.memoryBytes()
+		}
+		p.run = slices.Clone(p.run[n:])
+	}
+	if n := chunkAfter(p.spooled, from); n > 0 {
+		p.unspool(0, n)
+	}
+}
+
+// waitingBytes returns the size of the extents behind a gap.
+func (p *Partition) waitingBytes() (bytes int64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for i := range p.waiting {
+		bytes += p.waiting[i].Length
+	}
+	return bytes
+}
+
+// dropWaiting drops the oldest extents behind a gap, until so many bytes are free or none is left.
+// It returns the bytes that it has freed.
+func (p *Partition) dropWaiting(bytes int64) (freed int64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for freed < bytes && len(p.waiting) > 0 {
+		freed += p.waiting[0].Length
+		p.waiting = slices.Delete(p.waiting, 0, 1)
+	}
+	p.bytes -= freed
+	return freed
 }
 
 // unspool removes the chunks [from, to) from spooled. The caller drops their files after it has
@@ -304,10 +337,11 @@ func (p *Partition) Opened() bool {
 	return p.opened
 }
 
-func (p *Partition) archivedEnd() record.Offset {
+// tailsFrom returns the offset below which no batch of a tail is needed.
+func (p *Partition) tailsFrom() record.Offset {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.archived
+	return max(p.archived, p.logStart)
 }
 
 func (p *Partition) known() uint64 {

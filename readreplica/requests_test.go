@@ -73,7 +73,7 @@ func TestNewTopicCostsFewRequests(t *testing.T) {
 // A user switches the tiering of a topic off, and on again at once or much later. All partitions
 // would wait while the replica read hundreds of tail objects again.
 func TestReturningTopicCostsFewRequests(t *testing.T) {
-	for _, changesAway := range []int{1, 20} {
+	for _, away := range []struct{ changes, seconds int }{{1, 10}, {20, 10}, {1, 200}} {
 		c, gets := archivetest.NewCluster(t, 1), 0
 		cfg := following(t, c, counted(c.Mem, "/tail", &gets))
 		cfg.Topics = func(blob []byte) ([]readreplica.Topic, error) {
@@ -90,12 +90,12 @@ func TestReturningTopicCostsFewRequests(t *testing.T) {
 			}
 		}
 		run("flights, other", 200)
-		for n := range changesAway {
-			run(fmt.Sprint("flights ", n), 10)
+		for n := range away.changes {
+			run(fmt.Sprint("flights ", n), away.seconds)
 		}
 		gets = 0
 		if run("flights, other", 10); gets > 60 || len(r.Topics()) != 2 {
-			t.Errorf("after %d changes: %d requests for tail objects, and the topics %v", changesAway, gets, r.Topics())
+			t.Errorf("%+v: %d requests for tail objects, and the topics %v", away, gets, r.Topics())
 		}
 	}
 }

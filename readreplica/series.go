@@ -35,7 +35,11 @@ type series struct {
 type passedObject struct {
 	number uint64
 	at     time.Time
+	left   bool // the partition has left, and has had no batches since
 }
+
+// stale reports whether a partition has left so long ago that its new tail cannot begin there.
+func (p passedObject) stale(now time.Time) bool { return p.left && now.Sub(p.at) >= passedFor }
 
 // All partitions wait while a series is read again, and any user can make its topics come and go.
 // So a series goes back only as far as a topic's records can precede its metadata. If records are
@@ -50,7 +54,17 @@ const (
 // leave notes that a partition is no longer followed. If its tiering is enabled again, the source
 // uploads all its records anew, and may have begun with that.
 func (s *series) leave(id record.PartitionID, now time.Time) {
-	s.passed[id] = passedObject{max(s.last, overlapObjects) - overlapObjects, now}
+	s.passed[id] = passedObject{max(s.last, overlapObjects) - overlapObjects, now, true}
+}
+
+// pass notes an extent of a partition that is not followed.
+func (s *series) pass(x *manifest.Extent, number uint64, now time.Time) {
+	switch p, known := s.passed[x.Partition]; {
+	case !known || p.stale(now):
+		s.passed[x.Partition] = passedObject{number: number, at: now}
+	case p.left && x.Length > 0: // its new tail has begun, and its metadata follow soon
+		s.passed[x.Partition] = passedObject{number: p.number, at: now}
+	}
 }
 
 // forgetPassed removes the old entries of passed. Call it after goBack, for new metadata.
@@ -142,7 +156,7 @@ func (c *Cluster) listSeries(ctx context.Context) error {
 // wants reports whether the replica needs the batches of an extent.
 func (c *Cluster) wants(x *manifest.Extent) bool {
 	f := c.follow(x.Partition)
-	return f != nil && x.Next > f.archivedEnd()
+	return f != nil && x.Next > f.tailsFrom()
 }
 
 // CaughtUp reports whether the last RunOnce has read all tail objects, and the partition has all
@@ -282,9 +296,7 @@ func (c *Cluster) readExtent(s *series, t *manifest.Tail, i int) (err error) {
 	x := &t.Extents[i]
 	f := c.follow(x.Partition)
 	if f == nil {
-		if _, ok := s.passed[x.Partition]; !ok {
-			s.passed[x.Partition] = passedObject{t.Number, c.cfg.Now()}
-		}
+		s.pass(x, t.Number, c.cfg.Now())
 		return nil
 	}
 	var batches [][]byte

@@ -256,6 +256,9 @@ func (c *Cluster) makeRoom() error {
 		return nil
 	}
 	parts := c.follows()
+	if held -= c.limitWaiting(parts); held <= limit {
+		return nil
+	}
 	slices.SortStableFunc(parts, func(a, b *followedPartition) int { return cmp.Compare(b.memory(), a.memory()) })
 	var runs [][]cachedBatch
 	var sizes []int64
@@ -283,4 +286,24 @@ func (c *Cluster) makeRoom() error {
 		parts[i].spool(len(run), sizes[i], chunks[i])
 	}
 	return nil
+}
+
+// limitWaiting keeps the extents behind gaps to half of the memory, and returns the bytes that it
+// has freed. They cannot move to the spool, and in full memory no partition would get new records.
+// The partitions with the most lose theirs, and lag until a manifest has them.
+func (c *Cluster) limitWaiting(parts []*followedPartition) (freed int64) {
+	// A manifest that was announced and not read yet is about to close its partition's gap.
+	parts = slices.DeleteFunc(slices.Clone(parts), func(f *followedPartition) bool { return f.wanted > f.known() })
+	excess := -c.cfg.MemoryMax / 2
+	for _, f := range parts {
+		excess += f.waitingBytes()
+	}
+	if excess <= 0 {
+		return 0
+	}
+	slices.SortStableFunc(parts, func(a, b *followedPartition) int { return cmp.Compare(b.waitingBytes(), a.waitingBytes()) })
+	for _, f := range parts {
+		freed += f.dropWaiting(excess - freed)
+	}
+	return freed
 }

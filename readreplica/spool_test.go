@@ -141,6 +141,65 @@ func TestShrunkMemoryMovesBatchesToTheSpool(t *testing.T) {
 	}
 }
 
+// No manifest ever covers records that are deleted before their upload.
+func TestDeletedRecordsLeaveMemoryAndSpool(t *testing.T) {
+	c, files := archivetest.NewCluster(t, 1), disk.NewMem(0)
+	cfg := following(t, c, c.Mem)
+	spool, err := readreplica.OpenSpool(files, "spool")
+	must(t, err)
+	cfg.MemoryMax, cfg.Spool = 5000, spool
+	r := readreplica.Open(cfg)
+	for range 10 {
+		c.Fill(0, 10)
+		c.Step()
+		must(t, r.RunOnce(t.Context()))
+	}
+	c.Logs[0].Trim(298) // inside the last batch
+	for range 15 {
+		c.Step()
+		must(t, r.RunOnce(t.Context()))
+	}
+	if names, err := files.List("spool"); err != nil || len(names) > 0 || r.MemoryBytes() > 500 {
+		t.Errorf("%d bytes are in memory, and the spool has %v, %v", r.MemoryBytes(), names, err)
+	}
+	if !bytes.Equal(consume(t, r.Partition(c.Dir(0).ID), 298), c.Logs[0].Bytes(297, 300)) {
+		t.Error("the replica lacks the last records")
+	}
+}
+
+// Batches behind a gap cannot move to the spool. They must not stop the tails of other partitions.
+func TestGapInOnePartitionStopsNoOther(t *testing.T) {
+	c := archivetest.NewCluster(t, 2)
+	partitions := int32(1)
+	cfg := following(t, c, c.Mem)
+	spool, err := readreplica.OpenSpool(disk.NewMem(0), "spool")
+	must(t, err)
+	cfg.MemoryMax, cfg.Spool = 10_000, spool
+	cfg.Topics = func([]byte) ([]readreplica.Topic, error) {
+		return []readreplica.Topic{{Name: "flights", ID: c.ID, Partitions: partitions}}, nil
+	}
+	r := readreplica.Open(cfg)
+	run := func(metadata string, seconds, batches int) {
+		c.Topic = metadata
+		for range seconds {
+			c.Fill(0, 1)
+			c.Fill(1, batches)
+			c.Step()
+			must(t, r.RunOnce(t.Context()))
+		}
+	}
+	// The replica forgets where partition 1 began, because newer metadata still lack it.
+	run("first", 40, 1)
+	run("second", 10, 1)
+	partitions = 2
+	run("third", 40, 10)
+	for n, caughtUp := range []bool{true, false} {
+		if o, err := r.Partition(c.Dir(n).ID).Offsets(); err != nil || (o.HighWatermark == c.Logs[n].Marks().HighWatermark) != caughtUp {
+			t.Errorf("partition %d shows %+v, %v", n, o, err)
+		}
+	}
+}
+
 // spoolLargeBatch returns a partition with one chunk in the spool: a small batch and a large one.
 func spoolLargeBatch(t *testing.T, files disk.FS) *readreplica.Partition {
 	c := archivetest.NewCluster(t, 1)
