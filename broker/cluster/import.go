@@ -61,7 +61,7 @@ func (c *Controller) Import(ctx context.Context, from *View, o ImportOptions) er
 }
 
 func planImport(now, from *View, o ImportOptions) ([]*Restore, error) {
-	first := &Restore{Deletions: from.Deletions(), KeptTables: from.KeptTables(),
+	first := &Restore{
 		ClusterConfigs:  topicconfig.Merge(from.BrokerConfigs(ClusterDefault), o.Inherited),
 		ProducerIDFloor: max(from.nextProducerID, o.ProducerIDFloor) + producerIDGap,
 		ReplicaIDFloor:  max(from.nextReplicaID, o.Floors.ReplicaID), EpochFloor: o.Floors.Epoch}
@@ -91,8 +91,8 @@ func planImport(now, from *View, o ImportOptions) ([]*Restore, error) {
 	return cmds, nil
 }
 
-// planRest returns the commands for everything except topics and brokers: users, ACLs, quotas, and
-// the properties of groups. The commands have a limited size.
+// planRest returns the commands for everything except topics and brokers: deletions, kept tables,
+// users, ACLs, quotas, and the properties of groups. The commands have a limited size.
 func planRest(from *View) []*Restore {
 	var cmds []*Restore
 	size := restoreBytesMax
@@ -101,6 +101,14 @@ func planRest(from *View) []*Restore {
 			cmds, size = append(cmds, &Restore{}), bytes
 		}
 		return cmds[len(cmds)-1]
+	}
+	for _, d := range from.Deletions() {
+		r := room(len(marshal(d)))
+		r.Deletions = append(r.Deletions, d)
+	}
+	for _, k := range from.KeptTables() {
+		r := room(len(marshal(k)))
+		r.KeptTables = append(r.KeptTables, k)
 	}
 	for _, u := range from.Credentials() {
 		r := room(len(marshal(u)))
