@@ -32,6 +32,8 @@ const (
 	groupsAgain = 20 * time.Millisecond
 	// adoptionsAtOnce lets many groups share each write to the disk.
 	adoptionsAtOnce = 32
+	// adoptTimeout is far above the load of the logs of groups, to which one user can add 40 s.
+	adoptTimeout = 2 * time.Minute
 	// listVersion is the first version of ListGroups that has the type of a group.
 	listVersion = 5
 )
@@ -197,12 +199,12 @@ func RestoreOffsets(ctx context.Context, groups *group.Coordinator, p *offline.P
 	return p.Save(dataDir)
 }
 
-// adoptAll adopts each group, and reports its outcome. It gives up only after groupsTimeout without
+// adoptAll adopts each group, and reports its outcome. It gives up only after adoptTimeout without
 // a success, so that one user's many groups cannot cost others their offsets.
 func adoptAll(ctx context.Context, list []offline.GroupOffsets, r *offline.PromoteReport, adopt func(context.Context, offline.GroupOffsets) (bool, error)) {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	stalled := time.AfterFunc(groupsTimeout, func() { stop(fmt.Errorf("no coordinator accepted offsets for %s", groupsTimeout)) })
+	stalled := time.AfterFunc(adoptTimeout, func() { stop(fmt.Errorf("no coordinator accepted offsets for %s", adoptTimeout)) })
 	defer stalled.Stop()
 	var mu sync.Mutex // guards r
 	var running errgroup.Group
@@ -224,7 +226,7 @@ func adoptAll(ctx context.Context, list []offline.GroupOffsets, r *offline.Promo
 			default:
 				r.SourceGroups = append(r.SourceGroups, g.Group)
 			}
-			stalled.Reset(groupsTimeout)
+			stalled.Reset(adoptTimeout)
 			return nil
 		})
 	}

@@ -20,7 +20,7 @@ func TestManyGroupsKeepTheirOffsets(t *testing.T) {
 			if g.Group == "hangs" {
 				return false, loop.Sleep(ctx, time.Hour)
 			}
-			return true, loop.Sleep(ctx, groupsTimeout/2)
+			return true, loop.Sleep(ctx, time.Minute)
 		})
 		if len(r.Groups) != len(list)-1 || len(r.LostGroups) != 1 {
 			t.Errorf("%d groups have their offsets; lost: %v", len(r.Groups), r.LostGroups)
