@@ -9,7 +9,9 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"runtime"
 	"testing"
+	"unsafe"
 
 	"tidewater/broker/log/journal"
 	"tidewater/internal/logio"
@@ -136,6 +138,26 @@ func TestReplaySnapshot(t *testing.T) {
 	_, next, s, err := decodeSnapshot(found.Snapshot)
 	if err != nil || next != 4 || len(s.txns.undecided) != 1 || s.txns.undecided[0].producer != 7 || len(s.txns.aborted) != 1 {
 		t.Fatalf("at %d: %+v, %v", next, s.txns, err)
+	}
+}
+
+// The markers of a transaction in 1,000 partitions each name all of these.
+func TestReplayedMarkersShareTheirPartitions(t *testing.T) {
+	replay := func() *ReplayResult {
+		marker, err := EncodeMarker(logio.Marker{ProducerID: 6, Places: "orders"}, 1)
+		if err != nil {
+			t.Fatal(err)
+		}
+		found, err := ReplaySnapshot(t.Context(), testIdentity(), nil, 1, 1, func(_ context.Context, fn func(record.Batch) error) error { return fn(marker) })
+		if err != nil {
+			t.Fatal(err)
+		}
+		return found
+	}
+	first := replay()
+	runtime.GC()
+	if second := replay().Markers[0].Places; second != "orders" || unsafe.StringData(second) != unsafe.StringData(first.Markers[0].Places) {
+		t.Errorf("the second partition has its own copy of %q", second)
 	}
 }
 

@@ -3,6 +3,7 @@ package partition
 import (
 	"context"
 	"fmt"
+	"unique"
 
 	"tidewater/broker/log/segment"
 	"tidewater/internal/logio"
@@ -16,6 +17,8 @@ type ReplayResult struct {
 	Producers []logio.ProducerState
 	Markers   []logio.Marker
 	Spans     []Span // of the Markers
+	// shared lets later replays find the Places of these Markers, and use the same memory.
+	shared []unique.Handle[string]
 }
 
 // Span is where a transaction is in a log: from its first record to its marker, inclusive. Both are
@@ -61,10 +64,12 @@ func ReplaySnapshot(ctx context.Context, id segment.Identity, snapshot []byte, n
 			if i := s.txns.find(b.ProducerID()); i >= 0 {
 				span.First = s.txns.undecided[i].first
 			}
-			out.Spans = append(out.Spans, span)
+			// A restore keeps the markers of all partitions. Those of one transaction share their list.
+			places := unique.Make(m.places)
+			out.Spans, out.shared = append(out.Spans, span), append(out.shared, places)
 			out.Markers = append(out.Markers, logio.Marker{
 				ProducerID: b.ProducerID(), ProducerEpoch: b.ProducerEpoch(), Commit: m.commit, CoordinatorEpoch: m.coordinatorEpoch,
-				Began: m.began, Places: m.places, Written: b.MaxTimestamp(),
+				Began: m.began, Places: places.Value(), Written: b.MaxTimestamp(),
 				Raised: known != nil && known.epoch < b.ProducerEpoch(), MayRaise: known == nil,
 			})
 		}
