@@ -98,10 +98,11 @@ type Partition struct {
 	// urgentEnd: the upload of records below it is not delayed (Seal, Hurry).
 	urgentEnd record.Offset
 	// expired is how far retention has moved the log start since this replica was opened.
-	expired   record.Offset
-	arrivals  arrivalTimes    // only trim uses it
-	interim   interimSnapshot // only snapshotIfDue uses it
-	snapshots snapshotFiles   // has its own lock
+	expired        record.Offset
+	awaitsUploadMs int64           // since when retention is ahead of the bucket; 0 if it is not
+	arrivals       arrivalTimes    // only trim uses it
+	interim        interimSnapshot // only snapshotIfDue uses it
+	snapshots      snapshotFiles   // has its own lock
 	// activeSinceMs is when the first chunk of the active segment was written.
 	activeSinceMs int64
 	// released is the Index of the last mark that the group got.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"tidewater/broker/log/segment"
 	"tidewater/internal/logio"
@@ -52,8 +53,34 @@ func (p *Partition) proposeLogStart(ctx context.Context, s *topicconfig.Settings
 		p.expired = target
 	}
 	p.mu.Unlock()
+	if s.Tiered && !s.CopyDisabled && p.bucket() != nil {
+		target = p.awaitUpload(target)
+	}
 	p.moveLogStart(target)
 	return nil
+}
+
+// uploadWaitMax limits how long retention waits for the upload of records that it gives up.
+const uploadWaitMax = 2 * time.Minute
+
+// awaitUpload lowers a target of retention to what the bucket has, and hurries the upload of the
+// rest. A restore to a past time needs these records in segments. If the bucket stays behind, the
+// disk must get its space, so retention does not wait again before the bucket has caught up.
+func (p *Partition) awaitUpload(target record.Offset) record.Offset {
+	p.mu.Lock()
+	archived, moves := p.marks.archived, target > p.marks.logStart
+	if target <= archived {
+		p.awaitsUploadMs = 0
+	} else if moves && p.awaitsUploadMs == 0 {
+		p.awaitsUploadMs = p.nowMs()
+	}
+	waits := moves && p.awaitsUploadMs > 0 && p.nowMs()-p.awaitsUploadMs < uploadWaitMax.Milliseconds()
+	p.mu.Unlock()
+	if !waits {
+		return target
+	}
+	p.Hurry(target)
+	return archived
 }
 
 // Expired returns the offset below which retention on this replica has given up the records of p.

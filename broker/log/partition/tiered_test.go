@@ -139,6 +139,34 @@ func (b *bucket) restored(logStart record.Offset, term uint64) *RestoredState {
 	}
 }
 
+// A retention that was lowered by mistake must leave the records in the restore window, so it waits
+// for their upload. It waits only once for a bucket that is away.
+func TestRetentionWaitsForUploads(t *testing.T) {
+	for _, uploads := range []bool{true, false} {
+		w, b := spareWorld(t) // the bucket has 8 of 12 records
+		w.settings.Retention = time.Second
+		w.p.Configure(w.settings)
+		want := func(after time.Duration, start record.Offset) {
+			t.Helper()
+			w.now = w.now.Add(after)
+			if w.retain(); w.offsets().LogStart != start {
+				t.Fatalf("with uploads %t: the log starts at %d, want %d", uploads, w.offsets().LogStart, start)
+			}
+		}
+		want(time.Minute, 8)
+		if uploads {
+			b.archive(t, w.p)
+			want(0, 12)
+		} else {
+			want(uploadWaitMax, 12)
+			want(0, 12)
+		}
+		w.append(w.batch(2, 450, nil))
+		w.write(true)
+		want(time.Minute, map[bool]record.Offset{true: 12, false: 14}[uploads])
+	}
+}
+
 // TestRetentionHistories plays the scripts of testdata/retention.
 func TestRetentionHistories(t *testing.T) {
 	datadriven.Walk(t, "testdata/retention", func(t *testing.T, path string) {
