@@ -150,6 +150,20 @@ func TestDisabledCopyCoversItsTail(t *testing.T) {
 	}
 }
 
+// Tiering is switched off, and on again with a disabled copy. The new archive does not know what
+// the tail has, but must cover it all the same.
+func TestNewArchiveWithDisabledCopyCoversTheOldTail(t *testing.T) {
+	l := newLimited(t)
+	l.fill(l.log, 10)
+	l.seconds(1)
+	l.log.CopyDisabled, l.p = true, l.partition(l.log)
+	l.fill(l.log, 10)
+	l.seconds(40)
+	if end, _ := l.log.Archived(); end != 30 {
+		t.Errorf("segments end at %d", end)
+	}
+}
+
 // The records of a delayed segment are in the tail at once. If more arrive than the tail can carry,
 // the delay ends, so that the bucket does not fall behind.
 func TestDelayedSegmentsReachTheBucketInTheTail(t *testing.T) {

@@ -61,7 +61,12 @@ func (t *Tails) sealOld(newest uint64) {
 		if !hosted {
 			continue
 		}
-		if _, _, leads := p.Archive.Manifest(); leads && !p.Source.Marks().CopyDisabled {
+		switch _, _, leads := p.Archive.Manifest(); {
+		case !leads:
+		case p.Source.Marks().CopyDisabled:
+			// The builder does this, too, but knows only the tail of the present term and archive.
+			p.Archive.cover(u.ends[len(u.ends)-1].end)
+		default:
 			sources, ages = append(sources, p.Source), append(ages, int(newest-u.first()))
 		}
 	}
