@@ -116,7 +116,11 @@ func (p *Partition) due(m *manifest.Manifest) bool {
 // ripe returns the next objects to delete, at a time of the store's clock.
 func (p *Partition) ripe(m *manifest.Manifest, clock time.Time) []string {
 	ripe := m.Ripe(clock.UnixMilli(), p.cfg.periods().Grace.Milliseconds(), len(p.deleted)+ripeKeysMax)
-	return slices.DeleteFunc(ripe, func(k string) bool { return slices.Contains(p.deleted, k) })
+	deleted := slices.Sorted(slices.Values(p.deleted)) // there can be 100,000
+	return slices.DeleteFunc(ripe, func(k string) bool {
+		_, found := slices.BinarySearch(deleted, k)
+		return found
+	})
 }
 
 func (p *Partition) deleteRipe(ctx context.Context, m *manifest.Manifest) error {

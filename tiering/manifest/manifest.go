@@ -253,7 +253,11 @@ func (m *Manifest) Ripe(now, graceMs int64, keysMax int) []string {
 
 // Forget drops keys from the retired list, after they were deleted.
 func (m *Manifest) Forget(keys []string) {
-	m.Retired = slices.DeleteFunc(m.Retired, func(r Retired) bool { return slices.Contains(keys, r.Key) })
+	sorted := slices.Sorted(slices.Values(keys))
+	m.Retired = slices.DeleteFunc(m.Retired, func(r Retired) bool {
+		_, found := slices.BinarySearch(sorted, r.Key)
+		return found
+	})
 }
 
 // Spill replaces the oldest n entries with a page and returns them. The caller must store them
