@@ -104,7 +104,8 @@ func (p *Partition) eachTail(ctx context.Context, end record.Offset, wanted func
 		var err error
 		switch {
 		case piece.next <= at:
-			return nil
+			_, err = p.Offsets() // a closed partition has dropped its tail
+			return err
 		case !wanted(piece.maxTimestamp):
 		case piece.file == nil:
 			err = fn(batchesOf(run)) // run is not used again, so a slow fn does not keep all of p.run

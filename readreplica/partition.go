@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"tidewater/internal/limit/shrink"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 	"tidewater/tiering/manifest"
@@ -22,28 +23,29 @@ type Partition struct {
 	src    *remote.Partition
 	source [16]byte // the followed cluster
 
-	mu       sync.Mutex
-	closed   bool
-	opened   bool          // a poll of the manifest has succeeded
-	archived record.Offset // end of the manifest
-	manifest uint64        // its number
-	logStart record.Offset
-	end      record.Offset // of the contiguous run: high watermark shown
-	stable   record.Offset // highest last stable offset that the source has reported
-	epoch    record.LeaderEpoch
-	epochs   []logio.EpochStart
-	newest   logio.EpochStart       // the newest epoch that a tail object stated; it begins at or below Start
-	spooled  []chunk                // contiguous batches up to run; older ones may be in the manifest, too
-	dropped  []chunk                // taken out of spooled
-	run      []cachedBatch          // contiguous batches up to end, after those that are spooled
-	waiting  []extent               // read, but after a gap
-	bytes    int64                  // of run and waiting
-	told     watermarkSample        // the newest high watermark that the source has reported
-	lacks    watermarkSample        // the oldest reported one that is not served yet; zero: none
-	doubted  time.Time              // since when there may be a manifest that was not announced here; zero: there is none
-	endings  map[int64]markerResult // by producer, see aborted.go
-	waiters  map[uint64]waiter      // by turn
-	turn     uint64
+	mu             sync.Mutex
+	closed         bool
+	opened         bool          // a poll of the manifest has succeeded
+	archived       record.Offset // end of the manifest
+	manifest       uint64        // its number
+	logStart       record.Offset
+	end            record.Offset // of the contiguous run: high watermark shown
+	stable         record.Offset // highest last stable offset that the source has reported
+	epoch          record.LeaderEpoch
+	epochs         []logio.EpochStart
+	newest         logio.EpochStart       // the newest epoch that a tail object stated; it begins at or below Start
+	spooled        []chunk                // contiguous batches up to run; older ones may be in the manifest, too
+	dropped        []chunk                // taken out of spooled
+	run            []cachedBatch          // contiguous batches up to end, after those that are spooled
+	waiting        []extent               // read, but after a gap
+	bytes          int64                  // of run and waiting
+	told           watermarkSample        // the newest high watermark that the source has reported
+	lacks          watermarkSample        // the oldest reported one that is not served yet; zero: none
+	doubted        time.Time              // since when there may be a manifest that was not announced here; zero: there is none
+	endings        map[int64]markerResult // by producer, see aborted.go
+	waiters        map[uint64]waiter      // by turn
+	turn           uint64
+	waitersDeleted int // for shrink.DeleteKey
 }
 
 // cachedBatch is one batch in memory.
@@ -512,7 +514,7 @@ func (p *Partition) Notify(iso logio.Isolation, after record.Offset, fn func()) 
 	return func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		delete(p.waiters, turn)
+		shrink.DeleteKey(&p.waiters, turn, &p.waitersDeleted)
 	}
 }
 
@@ -532,7 +534,7 @@ func (p *Partition) ripe() []func() {
 	var fire []func()
 	for _, t := range turns {
 		fire = append(fire, p.waiters[t].fn)
-		delete(p.waiters, t)
+		shrink.DeleteKey(&p.waiters, t, &p.waitersDeleted)
 	}
 	return fire
 }
@@ -543,10 +545,11 @@ func call(fns []func()) {
 	}
 }
 
-// close wakes all waiters and releases the spool. Later reads return ErrClosed.
+// close wakes all waiters and releases the batches. Later reads return ErrClosed.
 func (p *Partition) close() {
 	p.mu.Lock()
-	p.closed = true
+	// A slow request can keep the partition, whose batches then count in no limit.
+	p.closed, p.run, p.waiting, p.endings, p.bytes = true, nil, nil, nil, 0
 	p.unspool(0, len(p.spooled))
 	fire, old := p.ripe(), p.takeDropped()
 	p.mu.Unlock()

@@ -35,7 +35,7 @@ type series struct {
 type passedObject struct {
 	number uint64
 	at     time.Time
-	left   bool // the partition has left, and has had no batches since
+	left   bool // the partition was followed before; at is then when it left, or last had batches
 }
 
 // stale reports whether a partition has left so long ago that its new tail cannot begin there.
@@ -63,7 +63,7 @@ func (s *series) pass(x *manifest.Extent, number uint64, now time.Time) {
 	case !known || p.stale(now):
 		s.passed[x.Partition] = passedObject{number: number, at: now}
 	case p.left && x.Length > 0: // its new tail has begun, and its metadata follow soon
-		s.passed[x.Partition] = passedObject{number: p.number, at: now}
+		s.passed[x.Partition] = passedObject{p.number, now, true}
 	}
 }
 
