@@ -52,7 +52,7 @@ const (
 )
 
 // leave notes that a partition is no longer followed. If its tiering is enabled again, the source
-// uploads all its records anew, and may have begun with that.
+// uploads all its records again, and may have begun with that.
 func (s *series) leave(id record.PartitionID, now time.Time) {
 	s.passed[id] = passedObject{max(s.last, overlapObjects) - overlapObjects, now, true}
 }
