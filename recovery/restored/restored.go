@@ -222,10 +222,7 @@ func (r *restorer) logs(ctx context.Context, plan *restore.Plan,
 	for i := range plan.Partitions {
 		p := &plan.Partitions[i]
 		found := r.replayed[p.Dir.ID]
-		for i := range found.Producers {
-			x := &found.Producers[i]
-			x.Began = p.Began[restore.TransactionStart{ProducerID: x.ID, FirstOffset: x.TxnStart}]
-		}
+		p.DateOpen(found.Producers)
 		at := txn.TopicPartition{Topic: p.Dir.Topic, Partition: p.Dir.ID.Partition}
 		of[at] = p
 		logs[at] = txn.Log{End: p.End, Producers: found.Producers, Markers: found.Markers,

@@ -72,21 +72,27 @@ func (x *extent) appendTo(b []byte) []byte {
 
 // extentDecoder decodes the extents of one partition. Each of them repeats all open transactions,
 // which can add up to gigabytes. So only the first extent of a leader keeps each one.
-type extentDecoder map[reportedOpen]bool
+type extentDecoder struct {
+	seen map[reportedOpen]bool
+	// openUntil says up to which offset, exclusive, each transaction is known to be open.
+	openUntil map[TransactionStart]record.Offset
+}
 
 type reportedOpen struct {
 	logio.OpenTransaction
 	by record.LeaderEpoch
 }
 
-func (seen extentDecoder) decode(r *wire.Reader) extent {
+func (d extentDecoder) decode(r *wire.Reader) extent {
 	x := extent{piece: decodePiece(r), Epoch: record.LeaderEpoch(r.Int64()),
 		HighWatermark: record.Offset(r.Int64()), LastStable: record.Offset(r.Int64()), LogStart: record.Offset(r.Int64())}
 	for range r.Int64() {
 		o := logio.OpenTransaction{ProducerID: r.Int64(), FirstOffset: record.Offset(r.Int64()), Began: r.Int64()}
-		if report := (reportedOpen{o, x.Epoch}); !seen[report] {
-			seen[report], x.Open = true, append(x.Open, o)
+		if report := (reportedOpen{o, x.Epoch}); !d.seen[report] {
+			d.seen[report], x.Open = true, append(x.Open, o)
 		}
+		at := TransactionStart{o.ProducerID, o.FirstOffset}
+		d.openUntil[at] = max(d.openUntil[at], x.Next)
 	}
 	return x
 }

@@ -62,7 +62,7 @@ func (r *recovery) past(ctx context.Context, want manifest.Span) (Partition, err
 	}
 	to := r.dir
 	to.Layout = r.plan.Layout
-	p := Partition{Dir: to, FloorTerm: floor(now, l.tail.extents), Began: began(l.tail.extents),
+	p := Partition{Dir: to, FloorTerm: floor(now, l.tail.extents), Began: began(l.tail.extents), openUntil: l.tail.openUntil,
 		Compacted: compacted(now), whole: l.m, shortened: now.LogStart > want.Start}
 	w, err := r.writer(ctx, &p, l.m)
 	if err != nil {

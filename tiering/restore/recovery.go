@@ -52,7 +52,8 @@ func (r *recovery) run(ctx context.Context) (Partition, error) {
 	// Read from the source, write to the new incarnation.
 	to := r.dir
 	to.Layout = r.plan.Layout
-	p := Partition{Dir: to, FloorTerm: floor(m, extents), Began: began(extents), Compacted: compacted(m), Acked: r.tail.acked(m)}
+	p := Partition{Dir: to, FloorTerm: floor(m, extents), Began: began(extents), openUntil: r.tail.openUntil,
+		Compacted: compacted(m), Acked: r.tail.acked(m)}
 	// Records may have been deleted after the last manifest was written.
 	for _, x := range extents {
 		m.LogStart = max(m.LogStart, x.LogStart)

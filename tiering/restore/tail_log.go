@@ -22,8 +22,9 @@ type tailLog struct {
 	tails *tails
 	id    record.PartitionID
 	// extents are sorted by epoch, highest first, and then by offset.
-	extents []extent
-	beyond  leaderMark
+	extents   []extent
+	beyond    leaderMark
+	openUntil map[TransactionStart]record.Offset // see extentDecoder
 }
 
 // selection is a piece whose batches were verified, with the epochs of the first and the last one.

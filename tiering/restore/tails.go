@@ -178,19 +178,19 @@ func (t *tails) take(id record.PartitionID) (*tailLog, error) {
 	p := cmp.Or(t.byID[id], &partitionExtents{})
 	delete(t.byID, id)
 	t.mu.Unlock()
-	decodeExtent := extentDecoder{}.decode
-	list := decodeAll(make([]extent, 0, p.count), p.pending, decodeExtent)
+	decoder := extentDecoder{seen: map[reportedOpen]bool{}, openUntil: map[TransactionStart]record.Offset{}}
+	list := decodeAll(make([]extent, 0, p.count), p.pending, decoder.decode)
 	for _, b := range p.blocks {
 		encoded, err := t.cfg.Work.readBlock(b)
 		if err != nil {
 			return nil, err
 		}
-		list = decodeAll(list, encoded, decodeExtent)
+		list = decodeAll(list, encoded, decoder.decode)
 	}
 	slices.SortFunc(list, func(a, b extent) int {
 		return cmp.Or(cmp.Compare(b.Epoch, a.Epoch), cmp.Compare(a.Base, b.Base), cmp.Compare(a.object, b.object))
 	})
-	return &tailLog{tails: t, id: id, extents: list, beyond: p.beyond}, nil
+	return &tailLog{tails: t, id: id, extents: list, beyond: p.beyond, openUntil: decoder.openUntil}, nil
 }
 
 // left returns the partitions that have data and were not taken, sorted.
