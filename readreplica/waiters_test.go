@@ -1,11 +1,13 @@
 package readreplica
 
 import (
+	"errors"
 	"runtime"
 	"testing"
 	"time"
 
 	"tidewater/internal/logio"
+	"tidewater/internal/record"
 )
 
 // A user can have thousands of Fetches wait for one partition after the other.
@@ -30,4 +32,13 @@ func TestPartitionKeepsNothingOfWaitersOrAfterItsClose(t *testing.T) {
 		t.Errorf("the partition keeps %d bytes", kept)
 	}
 	runtime.KeepAlive(p)
+}
+
+// A close drops the tail. A running search must fail then, or it would miss the records there.
+func TestSearchFailsIfItsPartitionCloses(t *testing.T) {
+	p := newPartition(nil, [16]byte{}, time.Time{})
+	p.close()
+	if err := p.eachTail(t.Context(), 1, func(int64) bool { return true }, func([]record.Batch) error { return nil }); !errors.Is(err, logio.ErrClosed) {
+		t.Errorf("got %v", err)
+	}
 }

@@ -153,7 +153,9 @@ func TestRetentionWaitsForUploads(t *testing.T) {
 				t.Fatalf("with uploads %t: the log starts at %d, want %d", uploads, w.offsets().LogStart, start)
 			}
 		}
-		want(time.Minute, 8)
+		if want(time.Minute, 8); w.p.urgentEnd != 12 {
+			t.Errorf("a copy lag may delay the upload from offset %d on", w.p.urgentEnd)
+		}
 		if uploads {
 			b.archive(t, w.p)
 			want(0, 12)
