@@ -32,7 +32,7 @@ const (
 	groupsAgain = 20 * time.Millisecond
 	// adoptionsAtOnce lets many groups share each write to the disk.
 	adoptionsAtOnce = 32
-	// adoptTimeout is far above the load of the logs of groups, to which one user can add 40 s.
+	// adoptTimeout leaves the coordinators time to load their logs, which can take about 40 s.
 	adoptTimeout = 2 * time.Minute
 	// listVersion is the first version of ListGroups that has the type of a group.
 	listVersion = 5

@@ -290,9 +290,9 @@ func (t *Tails) forgetUntiered() {
 	}
 }
 
-// archivedEnd tells the trim how far a partition needs no tails: as far as its manifest says, or at
-// all if no broker archives it. It returns false if another broker leads: then the trim reads the
-// manifest from the bucket.
+// archivedEnd returns the offset below which a partition needs no tail objects. If no broker
+// archives the partition, it needs none. The result is false if another broker leads: then the trim
+// reads the manifest from the bucket.
 func (t *Tails) archivedEnd(id record.PartitionID) (record.Offset, bool) {
 	if p, ok := t.hosted(id); ok {
 		return p.Archive.tailsFrom()

@@ -175,7 +175,7 @@ type Partition struct {
 	// Began is when transactions began that may be open at End, by their coordinators' clocks,
 	// in ms since the Unix epoch.
 	Began     map[TransactionStart]int64
-	openUntil map[TransactionStart]record.Offset
+	openUntil map[TransactionStart]record.Offset // see extentDecoder
 	// Fork is End before the restore has appended markers.
 	Fork record.Offset
 	// Behind is the end of what tail objects have behind End and a gap, and what is therefore
