@@ -348,6 +348,10 @@ func (p *RestoreResolver) absent(cut []TruncatedWrite) []TruncatedWrite {
 				if !ok && p.unlisted != nil {
 					ok = p.unlisted(at) && d.updated > p.metadataAt
 				}
+				// A marker that a client has deleted with its records is no loss.
+				if ok && (l.Gap || l.Created > d.began) {
+					ok = p.lacks(at, producer, &d)
+				}
 				// The log does not know the transaction's end, and has nothing of it open (cut has those).
 				x := producerIn(l.Producers, producer)
 				if ok && !seen[part{at, producer}] && (x == nil || !endedIn(x, &d)) {
