@@ -192,17 +192,24 @@ func (p fieldPath) part(name string, isStruct bool) fieldPath {
 // engines ignore case.
 type columnNames struct {
 	full, short map[string]string
-	reserved    []string // not possible as a full or a short name
+	reserved    map[string]bool // not possible as a full or a short name; see folded
+	// numbers has the highest number that choose has tried behind each second name.
+	numbers map[string]int
 }
 
 // namesOf returns the names of all columns. It includes partition fields, whose names must differ
 // from those of columns.
 func namesOf(columns []ice.NestedField, partitions []string) *columnNames {
-	n := &columnNames{full: map[string]string{}, short: map[string]string{}}
-	n.reserved = slices.Concat(reservedNames, metadataNames(), []string{ColumnValue, ColumnOverflow, ColumnKeyFields}, partitions)
+	n := &columnNames{full: map[string]string{}, short: map[string]string{}, reserved: map[string]bool{}, numbers: map[string]int{}}
+	for _, name := range slices.Concat(reservedNames, metadataNames(), []string{ColumnValue, ColumnOverflow, ColumnKeyFields}, partitions) {
+		n.reserved[folded(name)] = true
+	}
 	n.addFields(columns, fieldPath{})
 	return n
 }
+
+// folded returns the same string for names that Java's equalsIgnoreCase takes as equal.
+func folded(name string) string { return strings.ToLower(strings.ToUpper(name)) }
 
 func (n *columnNames) addFields(fields []ice.NestedField, at fieldPath) {
 	for _, f := range fields {
@@ -257,7 +264,7 @@ func (n *columnNames) fits(name string, t *Type, at fieldPath) bool {
 
 // free reports whether a new column, or a part of one, can have the names of a place.
 func (n *columnNames) free(at fieldPath) bool {
-	if slices.ContainsFunc(n.reserved, func(r string) bool { return strings.EqualFold(r, at.full) || strings.EqualFold(r, at.short) }) {
+	if n.reserved[folded(at.full)] || n.reserved[folded(at.short)] {
 		return false
 	}
 	if _, taken := n.full[strings.ToLower(at.full)]; taken {
@@ -276,9 +283,11 @@ func (n *columnNames) free(at fieldPath) bool {
 func (n *columnNames) choose(f *Field, at fieldPath) (name, comment string) {
 	second := secondName(f.Name, f.Type)
 	name = f.Name
-	for i := 1; !n.fits(name, f.Type, at); i++ {
-		if name = second; i > 1 {
-			name = second + "_" + strconv.Itoa(i)
+	// Thousands of fields can have the same second name, so each continues with the next number.
+	for key := strings.ToLower(at.full + second); !n.fits(name, f.Type, at); {
+		n.numbers[key]++
+		if name = second; n.numbers[key] > 1 {
+			name = second + "_" + strconv.Itoa(n.numbers[key])
 		}
 	}
 	if name != f.Name || looksSecond(name) {

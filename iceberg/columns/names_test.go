@@ -275,3 +275,30 @@ func TestNamesOfColumnsAreBounded(t *testing.T) {
 		t.Errorf("Protocol Buffers: %v", err)
 	}
 }
+
+// All fields have the same second name. Each try of a name allocates, so allocations count them.
+func TestEqualSecondNamesTakeLinearTime(t *testing.T) {
+	const fields = 1000
+	v := &Type{Kind: Struct}
+	for i := range fields {
+		v.Fields = append(v.Fields, Field{Name: string([]byte{'a', byte(i / 32), byte(i % 32)}), Type: &Type{Kind: String}})
+	}
+	var got *ice.Schema
+	allocations := testing.AllocsPerRun(1, func() { got, _, _ = Evolve(TableSchema(KeyValue()), 100, v, []string{"A____STRING_7"}) })
+	names := valueNames(t, got)
+	if allocations > 200*fields || slices.Contains(names, "a____string_7") || !slices.Contains(names, "a____string_1001") {
+		t.Errorf("%.0f allocations for %d columns, from %s on", allocations, len(names), names[0])
+	}
+}
+
+// Each pair keeps the full name of its column twice.
+func TestForgedNotesNameALimitedNumberOfPairs(t *testing.T) {
+	var clauses []string
+	for id := range 2 * pairsMax {
+		clauses = append(clauses, fmt.Sprint(widenedClause, "int", idsPrefix, 100+id))
+	}
+	forged := ice.NewSchema(0, ice.NestedField{ID: 1, Name: "c", Type: ice.PrimitiveTypes.Float64, Doc: strings.Join(clauses, "; ")})
+	if got := len(PlanRetyping(forged).Pairs); got != pairsMax {
+		t.Errorf("the plan has %d pairs", got)
+	}
+}

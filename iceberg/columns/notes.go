@@ -50,7 +50,7 @@ func Notes(sc *ice.Schema) string {
 }
 
 // WithNotes returns a table's schema with a result of Notes in place of its comments. Without such
-// a text, as at the start of a rebuild, the comments are the notes.
+// a text, the comments are the notes.
 func WithNotes(table *ice.Schema, text string) *ice.Schema {
 	var notes map[int]string
 	if json.Unmarshal([]byte(text), &notes) != nil {

@@ -64,6 +64,10 @@ type Retyping struct {
 	taken map[int]bool
 }
 
+// pairsMax limits the earlier retypings that a plan repeats. Only forged notes name more, which
+// an engine can write in an external catalog.
+const pairsMax = 4 * columnsMax
+
 // PlanRetyping returns the pairs of a table's schema, or nil if it has none.
 func PlanRetyping(current *ice.Schema) *Retyping {
 	t := &Retyping{older: map[int][]int{}, taken: map[int]bool{}}
@@ -216,6 +220,9 @@ func (t *Retyping) addPairs(fields []ice.NestedField, at string, current *ice.Sc
 		// A note may be damaged, so none of its ids may be in use.
 		used := func(id int) bool { _, found := current.FindFieldByID(id); return found }
 		for _, clause := range clauses {
+			if len(t.Pairs) >= pairsMax {
+				break
+			}
 			old := parseReplaced(clause)
 			if converts(old.inner, wide.inner) && len(old.ids) == len(wide.ids) && !slices.ContainsFunc(old.ids, used) && t.claim(old.ids) {
 				add(old, RetypedColumn{Name: at + f.Name})

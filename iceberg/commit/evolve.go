@@ -46,15 +46,18 @@ func addTypes(ctx context.Context, t *snapshot.Table, types []*columns.Type) err
 	defer memory.Release()
 	var errWait error
 	err := reshape(ctx, t, func(current *ice.Schema, lastColumnID int) (*ice.Schema, bool, error) {
-		wide := false
+		wide, partitions := false, t.PartitionNames()
 		for _, value := range types {
-			next, changed, err := columns.Evolve(current, lastColumnID, value, t.PartitionNames())
+			next, changed, err := columns.Evolve(current, lastColumnID, value, partitions)
 			if err == nil && changed {
 				current, wide = next, true
 				lastColumnID = max(lastColumnID, columns.HighestFieldID(next))
 				if errWait = memory.Grow(ctx, evolveFactor*columns.Weight(next)); errWait != nil {
 					return nil, false, nil
 				}
+			}
+			if errWait = turns.JobOf(ctx).Compute(ctx); errWait != nil {
+				return nil, false, nil
 			}
 		}
 		return current, wide, nil
@@ -114,7 +117,7 @@ func renameNotice(t *snapshot.Table, next *ice.Schema) []icetable.Update {
 // setSchema gives a schema its id, and returns the updates that make it the current one.
 func setSchema(meta icetable.Metadata, sc *ice.Schema) []icetable.Update {
 	notes := icetable.NewSetPropertiesUpdate(ice.Properties{snapshot.PropertyColumnNotes: columns.Notes(sc)})
-	sent := columns.WithComments(sc, meta.CurrentSchema(), meta.Properties()[snapshot.PropertyColumnNotes])
+	sent := columns.WithComments(sc, meta.CurrentSchema(), snapshot.ColumnNotes(meta))
 	for _, s := range meta.Schemas() {
 		// Iceberg's Java library does not add an equal schema again, and then refuses the id -1.
 		if s.Equals(sent) {

@@ -158,11 +158,12 @@ func (o *retyping) concerns(f *scan.Part) bool {
 
 // admit returns why the files must not be written again, or nil.
 func (o *retyping) admit(parts []*scan.Part) error {
+	used := usedColumns(o.t.Meta)
 	for _, p := range o.due {
 		if p.Declared {
 			return pairError{p.NewID, errors.New("a schema has declared the first")}
 		}
-		if usesColumn(o.t.Meta, p.OldID) {
+		if used[p.OldID] {
 			return pairError{p.NewID, errors.New("the table is partitioned, sorted or identified by the first")}
 		}
 	}
@@ -187,21 +188,25 @@ func (o *retyping) admit(parts []*scan.Part) error {
 	return nil
 }
 
-// usesColumn reports whether a table's metadata refer to a column outside its schemas.
-func usesColumn(meta icetable.Metadata, id int) bool {
+// usedColumns returns the field ids to which a table's metadata refer outside its schemas.
+func usedColumns(meta icetable.Metadata) map[int]bool {
+	used := map[int]bool{}
 	for _, spec := range meta.PartitionSpecs() {
-		if len(spec.FieldsBySourceID(id)) > 0 {
-			return true
+		for _, f := range spec.Fields() {
+			for _, id := range f.SourceIDs {
+				used[id] = true
+			}
 		}
 	}
 	for _, order := range meta.SortOrders() {
 		for _, f := range order.Fields() {
-			if f.SourceID() == id {
-				return true
-			}
+			used[f.SourceID()] = true
 		}
 	}
-	return slices.Contains(meta.CurrentSchema().IdentifierFieldIDs, id)
+	for _, id := range meta.CurrentSchema().IdentifierFieldIDs {
+		used[id] = true
+	}
+	return used
 }
 
 // rewrite writes the rows of a file that are not deleted, with the columns of Target.

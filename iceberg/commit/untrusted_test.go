@@ -222,19 +222,25 @@ func TestShortLocationsOfManifestsCount(t *testing.T) {
 
 // Before the first record, an engine adds a column whose comment reads like a note of the broker.
 func TestCommentOfAnEmptyTableIsNoNote(t *testing.T) {
-	w := newWorld(t, 1, false)
-	table := w.committer().tables.Main
-	if err := errors.Join(table.Config.EnsureNamespace(t.Context()), table.Create(t.Context(), columns.DeadLetterSchema(), nil, nil)); err != nil {
-		t.Fatal(err)
-	}
-	forged := ice.NewSchema(1, append(columns.DeadLetterSchema().Fields(),
-		ice.NestedField{ID: 100, Name: "c", Type: ice.PrimitiveTypes.Float64, Doc: "widened from int with the field id 99"})...)
-	updates := []icetable.Update{icetable.NewAddSchemaUpdate(forged), icetable.NewSetCurrentSchemaUpdate(-1)}
-	meta, _, err := w.tables().CommitTable(t.Context(), ident(), nil, updates)
-	if err != nil || columns.PlanRetyping(forged) == nil {
-		t.Fatalf("the test has no forged note: %v", err)
-	}
-	if plan := columns.PlanRetyping(snapshot.Schema(meta)); plan != nil {
-		t.Errorf("the comment counts as %+v", plan.Pairs)
+	for _, note := range []string{"", `the values' field "_file"`} {
+		w := newWorld(t, 1, false)
+		table := w.committer().tables.Main
+		first := append(columns.DeadLetterSchema().Fields(), ice.NestedField{ID: 90, Name: "_file__string", Type: ice.PrimitiveTypes.String, Doc: note})
+		if err := errors.Join(table.Config.EnsureNamespace(t.Context()), table.Create(t.Context(), ice.NewSchema(0, first...), nil, nil)); err != nil {
+			t.Fatal(err)
+		}
+		forged := ice.NewSchema(1, append(w.load(ident()).CurrentSchema().Fields(),
+			ice.NestedField{ID: 100, Name: "c", Type: ice.PrimitiveTypes.Float64, Doc: "widened from int with the field id 99"})...)
+		updates := []icetable.Update{icetable.NewAddSchemaUpdate(forged), icetable.NewSetCurrentSchemaUpdate(-1)}
+		meta, _, err := w.tables().CommitTable(t.Context(), ident(), nil, updates)
+		if err != nil || columns.PlanRetyping(forged) == nil {
+			t.Fatalf("the test has no forged note: %v", err)
+		}
+		if plan := columns.PlanRetyping(snapshot.Schema(meta)); plan != nil {
+			t.Errorf("the comment counts as %+v", plan.Pairs)
+		}
+		if c, _ := snapshot.Schema(meta).FindFieldByName("_file__string"); c.Doc != note {
+			t.Errorf("the note %q has become %q", note, c.Doc)
+		}
 	}
 }

@@ -59,7 +59,8 @@ func createLike(ctx context.Context, t *snapshot.Table, like icetable.Metadata) 
 	}
 	properties := snapshot.UserProperties(like)
 	properties[snapshot.PropertyOffsets] = snapshot.Offsets{Owner: t.Config.Owner}.String()
-	for _, key := range []string{snapshot.PropertyUpsert, snapshot.PropertySettings, snapshot.PropertyKeyLayouts, snapshot.PropertyColumnNotes,
+	properties[snapshot.PropertyColumnNotes] = snapshot.ColumnNotes(like)
+	for _, key := range []string{snapshot.PropertyUpsert, snapshot.PropertySettings, snapshot.PropertyKeyLayouts,
 		snapshot.PropertyKeyMoves, snapshot.PropertySourceTables, snapshot.PropertySourceColumns, snapshot.PropertySpec, catalog.PropertyEdited} {
 		if value, set := like.Properties()[key]; set {
 			properties[key] = value

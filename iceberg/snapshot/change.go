@@ -158,9 +158,8 @@ func (t *Table) Attempt(ctx context.Context, c *Change) error {
 			properties[key] = value
 		}
 	}
-	// The catalog assigns the field ids, so Create cannot store the notes that a rebuild inherits.
 	if t.Meta.Properties()[PropertyColumnNotes] == "" {
-		properties[PropertyColumnNotes] = columns.Notes(t.Meta.CurrentSchema())
+		properties[PropertyColumnNotes] = ColumnNotes(t.Meta)
 	}
 	maps.Copy(properties, c.Properties)
 	updates := append(t.Advance(snapshot), SetProperties(properties)...)
@@ -305,7 +304,7 @@ func (t *Table) Create(ctx context.Context, sc *ice.Schema, spec *ice.PartitionS
 	}
 	maps.Copy(properties, engineProperties)
 	maps.Copy(properties, more)
-	// Without this property, a user's comments would count as notes.
+	// Without notes, no field id is needed. See ColumnNotes.
 	if notes := columns.Notes(sc); notes == "{}" {
 		properties[PropertyColumnNotes] = notes
 	}

@@ -89,7 +89,22 @@ const PropertyColumnNotes = "tidewater.column-notes"
 
 // Schema returns a table's current schema as package columns needs it: no comment is a user's.
 func Schema(meta icetable.Metadata) *ice.Schema {
-	return columns.WithNotes(meta.CurrentSchema(), meta.Properties()[PropertyColumnNotes])
+	return columns.WithNotes(meta.CurrentSchema(), ColumnNotes(meta))
+}
+
+// ColumnNotes returns the columns.Notes of a table. The catalog assigns the field ids of a new
+// table, so Create cannot store its notes. Until a commit does, they are the comments of the first
+// schema. Users may have written the later ones.
+func ColumnNotes(meta icetable.Metadata) string {
+	if text := meta.Properties()[PropertyColumnNotes]; text != "" {
+		return text
+	}
+	for _, sc := range meta.Schemas() {
+		if sc.ID == 0 {
+			return columns.Notes(sc)
+		}
+	}
+	return "{}"
 }
 
 // PropertyDeviations has the counts of package deviation.
