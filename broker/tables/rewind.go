@@ -89,10 +89,11 @@ func (r *Rewind) forks() *forkCache {
 
 // configs returns what package history needs for a topic, or nil if the topic has no table.
 func (r *Rewind) configs(t *cluster.Topic, tables *server.Server, forks *forkCache) (*snapshot.Config, *history.Config) {
-	ident, _, err := Of(t.Name, t.Configs, nil)
-	if err != nil {
+	s := t.OwnSettings() // compiles no schema, and a topic with faults may still have a table
+	if !s.Iceberg.On() {
 		return nil, nil
 	}
+	ident := Ident(t.Name, s.Iceberg.Namespace)
 	cfg := &snapshot.Config{Catalog: tables, FS: tablefs.FS{Store: r.Store, Root: r.Bucket.Root(), Concurrent: requests}, Ident: ident,
 		Owner: snapshot.Owner{Topic: t.ID, Incarnation: uint64(r.Layout.Incarnation)}, Now: time.Now, Random: rand.Uint64,
 		Point: tables.PointTable, Log: slog.New(slog.DiscardHandler), RestoreWindow: func() time.Duration { return r.RestoreWindow }}

@@ -4,9 +4,12 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	ice "github.com/apache/iceberg-go"
+	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/iceberg/history"
 	"tidewater/iceberg/snapshot"
@@ -110,4 +113,33 @@ func TestRemovalMayRunOutOfTimeAtAnyRequest(t *testing.T) {
 			w.equal("the table", w.rows(ident()), want(0, 0, 2, 4, 5, 7, 8))
 		}
 	}
+}
+
+// A user moves main back and forth after the restored time. The restore does not follow all these
+// steps, and the copy has the rows of that time.
+func TestRollbacksDoNotHoldUpARestore(t *testing.T) {
+	w := inPast(t)
+	var heads [2]int64
+	for i := range heads {
+		w.parts[0].AppendValues(goodValue)
+		w.drain(w.committer())
+		heads[i] = snapshot.Head(w.load(ident()))
+	}
+	at := w.moment()
+	w.clock = time.Now()
+	for i := range 200 {
+		w.update(icetable.NewSetSnapshotRefUpdate(icetable.MainBranch, heads[i%2], icetable.BranchRef, 0, 0, 0))
+	}
+	w.restoreTo(at, 2)
+	var requests atomic.Int64
+	w.store.Before = func(c objstore.Call) {
+		if strings.HasSuffix(c.Key, ".avro") {
+			requests.Add(1)
+		}
+	}
+	if replaced, err := w.match(); err != nil || len(replaced) != 1 || requests.Load() > 50 {
+		t.Fatalf("the restore renames %v after %d requests for manifest lists: %v", replaced, requests.Load(), err)
+	}
+	w.drain(w.committer())
+	w.equal("the table", w.rows(ident()), want(0, 0, 1))
 }

@@ -213,7 +213,11 @@ func Match(ctx context.Context, cfg *snapshot.Config, past *Config, restored map
 
 // outdatedOrAborted is outdated for a restore. It first tries to make the table fit in place.
 func (h *tableInheritor) outdatedOrAborted(ctx context.Context, t *snapshot.Table) (bool, error) {
-	if replace, err := h.outdated(ctx, t); replace || err != nil {
+	replace, err := h.outdated(ctx, withFewReads(t))
+	if errors.Is(err, errOverBudget) {
+		return true, nil // the copy finds out what to take back
+	}
+	if replace || err != nil {
 		return replace, err
 	}
 	return removeListed(ctx, h.cfg, t)

@@ -10,6 +10,7 @@ import (
 	"tidewater/iceberg/deviation"
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/snapshot"
+	"tidewater/internal/objstore"
 )
 
 // All topics wait while a restore removes rows from one table, and users decide how much work that
@@ -21,10 +22,34 @@ const (
 	// table. A delete file counts once for each data file to which it may apply.
 	removalFilesMax = 1024
 	removalBytesMax = 1 << 30
+	// undoReadsMax bounds the reads with which a restore looks for changes after its time. Each
+	// rollback costs one.
+	undoReadsMax = 32
 )
 
 // errOverBudget is a fault of one table. It wraps no error of a context, so it is no Outage.
 var errOverBudget = errors.New("to remove the rows in place would hold up the restore")
+
+// withFewReads returns a view of a table that can read undoReadsMax files, one at a time. Further
+// reads fail with errOverBudget.
+func withFewReads(t *snapshot.Table) *snapshot.Table {
+	view, cfg := *t, *t.Config
+	view.Config, cfg.FS.Store = &cfg, &countedStore{Store: cfg.FS.Store}
+	return &view
+}
+
+type countedStore struct {
+	objstore.Store
+	reads int
+}
+
+// Get implements objstore.Store.
+func (s *countedStore) Get(ctx context.Context, key string, offset, length int64) ([]byte, error) {
+	if s.reads++; s.reads > undoReadsMax {
+		return nil, errOverBudget
+	}
+	return s.Store.Get(ctx, key, offset, length)
+}
 
 // checkBudget returns errOverBudget if a restore must not read the parts. Their manifests may
 // understate the sizes; then Config.RemovalTime ends the work.
