@@ -28,6 +28,7 @@ type externalCatalogs struct {
 	// publishing has room for the publications that may run at once, by catalog. So one that hangs
 	// stops no other. The runs that publish to none have the key "".
 	publishing map[string]*semaphore.Weighted
+	large      *semaphore.Weighted // publish.Publisher.Large
 	// loading has the turns of clients' loads. Each decodes metadata of its own, which are in no pool
 	// until the load returns.
 	loading *fair.Capped
@@ -42,7 +43,8 @@ func openExternalCatalogs(t *Tables) (*externalCatalogs, error) {
 	for _, e := range t.cfg.External {
 		publishing[e.Name] = semaphore.NewWeighted(publishingMax)
 	}
-	return &externalCatalogs{t: t, catalogs: catalogs, publishing: publishing, loading: fair.NewTurns(math.MaxInt32, userLoadsMax)}, err
+	return &externalCatalogs{t: t, catalogs: catalogs, publishing: publishing, large: semaphore.NewWeighted(1),
+		loading: fair.NewTurns(math.MaxInt32, userLoadsMax)}, err
 }
 
 func (x *externalCatalogs) owner(topic record.TopicID) snapshot.Owner {

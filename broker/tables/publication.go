@@ -179,6 +179,7 @@ func (p *publication) record(run publishRun, err error) (firstFailure bool) {
 
 func (o *externalCatalogs) publisher(p *openedWarehouse, topic record.TopicID, ident catalog.Ident) publish.Publisher {
 	return publish.Publisher{Catalog: p.catalog, FS: p.files, Ident: ident, Owner: o.owner(topic), Now: time.Now,
+		Large: o.large, Memory: o.t.cfg.Memory,
 		Glue: func(name string) (*glue.Client, error) { return o.catalogs.Glue(name, ident.Namespace) }}
 }
 

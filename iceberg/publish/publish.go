@@ -13,11 +13,13 @@ import (
 
 	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
+	"golang.org/x/sync/semaphore"
 
 	"tidewater/catalog"
 	"tidewater/catalog/glue"
 	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/snapshot"
+	"tidewater/internal/limit/memory"
 	"tidewater/internal/tablename"
 )
 
@@ -46,17 +48,53 @@ type Publisher struct {
 	// Glue returns the client of a catalog by its name.
 	Glue func(name string) (*glue.Client, error)
 	Now  func() time.Time
+	// Large is the turn for a table with large metadata, which all publishers of a broker share. Memory
+	// may be nil.
+	Large  *semaphore.Weighted
+	Memory *memory.Budget
+}
+
+const (
+	// largeBytes is the size of metadata from which a publication needs Publisher.Large.
+	largeBytes = 512 << 10
+	// copiesFactor is about the memory that pinned takes for each byte of metadata.
+	copiesFactor = 6
+)
+
+// load loads the table, and reserves the memory for its publication. Call release after it, unless
+// there is an error.
+func (p Publisher) load(ctx context.Context) (_ icetable.Metadata, release func(), _ error) {
+	loaded, err := p.Catalog.LoadTable(ctx, p.Ident)
+	if err != nil {
+		return nil, nil, err
+	}
+	if loaded.MetadataBytes <= largeBytes {
+		return loaded.Metadata, func() {}, nil
+	}
+	// Load it again after the wait, so that waiters keep no metadata.
+	if err := p.Large.Acquire(ctx, 1); err != nil {
+		return nil, nil, err
+	}
+	if loaded, err = p.Catalog.LoadTable(ctx, p.Ident); err == nil {
+		if unclaim, ok := p.Memory.Claim(copiesFactor * loaded.MetadataBytes); ok {
+			return loaded.Metadata, func() { unclaim(); p.Large.Release(1) }, nil
+		}
+		err = fmt.Errorf("the broker has too little free memory for %d bytes of table metadata: make them smaller, or raise its setting memory",
+			loaded.MetadataBytes)
+	}
+	p.Large.Release(1)
+	return nil, nil, err
 }
 
 // Run makes the catalog with the name to point at the table's current state. If the table was
 // published to another catalog, Run first removes it there; with an empty name it does only that.
 // The error wraps catalog.ErrNoTable while the topic has no table. Repeat Run after any error.
 func (p Publisher) Run(ctx context.Context, to string) error {
-	loaded, err := p.Catalog.LoadTable(ctx, p.Ident)
+	meta, release, err := p.load(ctx)
 	if err != nil {
 		return err
 	}
-	meta := loaded.Metadata
+	defer release()
 	if owner, _ := snapshot.OwnerOf(meta); owner != p.Owner.Topic {
 		return fmt.Errorf("%w: %s is not the topic's table yet", catalog.ErrNoTable, p.Ident)
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
+	"golang.org/x/sync/semaphore"
 
 	"tidewater/catalog"
 	"tidewater/catalog/glue"
@@ -55,7 +56,7 @@ func newWorld(t *testing.T) *world {
 	client := glue.New(glue.Config{Endpoint: w.glue.URL, Region: "here", Keys: keys, HTTP: &http.Client{}})
 	w.Publisher = Publisher{Catalog: icebergtest.NewCatalog("s3://lake/tables"), FS: tablefs.FS{Store: objstore.NewMem(now), Root: "s3://lake"},
 		Ident: catalog.Ident{Namespace: catalog.Namespace{"topics"}, Name: "Web-Clicks"}, Owner: snapshot.Owner{Topic: record.TopicID{1}, Incarnation: 2},
-		Glue: func(string) (*glue.Client, error) { return client, nil }, Now: now}
+		Glue: func(string) (*glue.Client, error) { return client, nil }, Now: now, Large: semaphore.NewWeighted(1)}
 	var err error
 	w.committer, err = commit.New(commit.Config{
 		Config: snapshot.Config{
@@ -262,4 +263,36 @@ func TestPublicationOutlivesARestoreAndEnds(t *testing.T) {
 	if tags, copies := w.kept(); tags+copies > 0 || w.pointer() != "" {
 		t.Errorf("%d tags, %d copies and the pointer %q are left", tags, copies, w.pointer())
 	}
+}
+
+// sizedCatalog reports a size for all metadata.
+type sizedCatalog struct {
+	catalog.Catalog
+	bytes int64
+}
+
+func (c sizedCatalog) LoadTable(ctx context.Context, ident catalog.Ident) (*catalog.Table, error) {
+	t, err := c.Catalog.LoadTable(ctx, ident)
+	if err == nil {
+		t.MetadataBytes = c.bytes
+	}
+	return t, err
+}
+
+// A publication copies the metadata several times. So large ones take turns, and small ones pass.
+func TestLargeTablesArePublishedOneAtATime(t *testing.T) {
+	w := newWorld(t)
+	w.commit(0, "a")
+	large := w.Publisher
+	large.Catalog = sizedCatalog{w.Catalog, largeBytes + 1}
+	_, release, err := large.load(t.Context())
+	must(t, err)
+	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+	defer cancel()
+	if err := large.Run(ctx, "glue"); !errors.Is(err, context.DeadlineExceeded) || w.pointer() != "" {
+		t.Errorf("a second large table is published at %q: %v", w.pointer(), err)
+	}
+	must(t, w.Run(t.Context(), "glue"))
+	release()
+	must(t, errors.Join(large.Run(t.Context(), "glue"), large.Run(t.Context(), "glue")))
 }
