@@ -1,6 +1,7 @@
 package server
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"sync"
@@ -62,7 +63,7 @@ func TestLargeOffsetsReachOtherBrokers(t *testing.T) {
 	for i, n := range joined {
 		var found group.TopicOffsets
 		hasAll := func(topic string) (err error) {
-			found, err = n.coordinators.ReadTopicOffsets(t.Context(), topic)
+			found, err = n.coordinators.ReadTopicOffsets(t.Context(), topic, 64<<20)
 			sum := 0
 			for _, list := range found {
 				sum += len(list)
@@ -70,6 +71,9 @@ func TestLargeOffsetsReachOtherBrokers(t *testing.T) {
 			return unless(sum == groups*partitions+1, fmt.Sprint(sum, " offsets, ", err))
 		}
 		until(t, "a broker reads all offsets", func() error { return hasAll("t") })
+		if _, err := n.coordinators.ReadTopicOffsets(t.Context(), "t", 32<<20); !errors.Is(err, group.ErrTooManyOffsets) {
+			t.Errorf("42 MiB of JSON within a limit of 32 MiB: %v", err)
+		}
 		mounted := fmt.Sprint("mounted", i)
 		n.topic(mounted, partitions, nil)
 		until(t, "it adds them to another topic", func() error {

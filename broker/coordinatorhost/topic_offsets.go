@@ -37,12 +37,19 @@ type offsetsAnswer struct {
 	Next    *group.Cursor      `json:"next,omitempty"`
 }
 
-// ReadTopicOffsets returns the offsets of all groups in a topic, without those of share groups.
-func (c *Coordinators) ReadTopicOffsets(ctx context.Context, topic string) (group.TopicOffsets, error) {
-	found := group.TopicOffsets{}
+// ReadTopicOffsets returns the offsets of all groups in a topic, without those of share groups. It
+// fails with group.ErrTooManyOffsets if they may take more than bytesMax as JSON.
+func (c *Coordinators) ReadTopicOffsets(ctx context.Context, topic string, bytesMax int) (group.TopicOffsets, error) {
+	found, size := group.TopicOffsets{}, 0
 	for n := range c.partitionsOf(cluster.ConsumerOffsetsTopic) {
 		err := group.JoinPages(found, func(from *group.Cursor) (map[string][]group.PartitionOffset, *group.Cursor, error) {
 			a, err := c.askTopicOffsets(ctx, offsetsRequest{Partition: n, Topic: topic, From: from})
+			for id, offsets := range a.Offsets { // a sum, so the order does not matter
+				size += group.JSONBytes(id, offsets)
+			}
+			if size > bytesMax {
+				return nil, nil, fmt.Errorf("%w: they may take more than %d MiB", group.ErrTooManyOffsets, bytesMax>>20)
+			}
 			return a.Offsets, a.Next, err
 		})
 		if err != nil {

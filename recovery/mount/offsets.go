@@ -32,14 +32,15 @@ import (
 type Groups struct {
 	// CreateTopic creates __consumer_offsets unless it exists.
 	CreateTopic func(context.Context) error
-	Read        func(ctx context.Context, topic string) (group.TopicOffsets, error)
+	// Read fails with group.ErrTooManyOffsets above bytesMax.
+	Read func(ctx context.Context, topic string, bytesMax int) (group.TopicOffsets, error)
 	// Add commits offsets where their groups have none. It returns the groups that keep others.
 	Add func(ctx context.Context, topic string, offsets group.TopicOffsets) (kept []string, err error)
 	// SetTransform stores a transform whose group has got its position back.
 	SetTransform func(context.Context, cluster.Transform) (*cluster.Transform, error)
 }
 
-// offsetsBytesMax limits the memory for the offsets of a restored topic.
+// offsetsBytesMax limits the memory for the offsets of a restored or unmounted topic.
 const offsetsBytesMax = 64 << 20
 
 // awaitGroups waits until all coordinators answer, if there are offsets for them. Consumers may be
@@ -52,7 +53,7 @@ func (j *job) awaitGroups(ctx context.Context, topic string, offsets group.Topic
 		if err := j.cfg.Groups.CreateTopic(ctx); err != nil {
 			return err
 		}
-		_, err := j.cfg.Groups.Read(ctx, topic)
+		_, err := j.cfg.Groups.Read(ctx, topic, offsetsBytesMax)
 		return err
 	})
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"tidewater/broker/cluster"
+	"tidewater/broker/coordinator/group"
 	"tidewater/broker/peer/rpc"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
@@ -125,7 +126,7 @@ func (j *job) await(ctx context.Context, step func() error) error {
 	wait := cmp.Or(j.Wait, waitDefault)
 	for end := j.cfg.Now().Add(wait); ; {
 		err := step()
-		if err == nil || errors.Is(err, errCanceled) {
+		if err == nil || errors.Is(err, errCanceled) || errors.Is(err, group.ErrTooManyOffsets) {
 			return err
 		}
 		if j.cfg.Now().After(end) {

@@ -29,10 +29,12 @@ func (j *job) saveState(ctx context.Context, closed *cluster.View, t *cluster.To
 	}
 	if err := j.await(ctx, func() (err error) {
 		if j.cfg.Groups != nil {
-			saved.Groups, err = j.cfg.Groups.Read(ctx, t.Name)
+			saved.Groups, err = j.cfg.Groups.Read(ctx, t.Name, offsetsBytesMax)
 		}
 		return err
-	}); err != nil {
+	}); errors.Is(err, group.ErrTooManyOffsets) {
+		return fmt.Errorf("%w: delete groups of this topic that are not needed (see 'tidewater group list')", err)
+	} else if err != nil {
 		return fmt.Errorf("read the offsets of its groups: %w", err)
 	}
 	body, err := json.Marshal(saved)

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"errors"
 	"maps"
 	"slices"
 )
@@ -56,6 +57,19 @@ func Page[T pageItem](all map[string][]T, from *Cursor) (page map[string][]T, ne
 		}
 	}
 	return page, nil
+}
+
+// ErrTooManyOffsets means that the offsets of a topic exceed what their reader can keep in memory.
+var ErrTooManyOffsets = errors.New("the offsets are too large")
+
+// JSONBytes estimates the size of a group's offsets as JSON. It is not too low.
+func JSONBytes(id string, offsets []PartitionOffset) int {
+	const offsetBytes = len(`{"partition":1000000,"offset":9223372036854775807,"metadata":""},`)
+	size := escapeBytes * len(id)
+	for _, o := range offsets {
+		size += offsetBytes + escapeBytes*len(o.Metadata)
+	}
+	return size
 }
 
 // JoinPages adds all pages to found. It ends at the first error of ask.
