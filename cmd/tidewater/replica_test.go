@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"net"
@@ -301,6 +302,15 @@ func TestReplayChecksFirstAndContinues(t *testing.T) {
 	refused(t, replay(one), "has changed", "--force")
 	must(t, "", replay(one, "--force")...)
 	holds("orders", 4)
+
+	// The records fit the topic's limit, but not all in one batch.
+	must(t, "", "topic", "create", "small", "-p", "1", "-c", "max.message.bytes=300", "-b", a.kafka)
+	var many []string
+	for i := range 50 {
+		many = append(many, line("small", 0, i, fmt.Sprintf("%q", rand.Text())))
+	}
+	must(t, "", replay(write("many", many...))...)
+	holds("small", 50)
 }
 
 // A second promote says that it does nothing, and fails once the cluster is fenced. Commands that

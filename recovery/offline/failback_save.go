@@ -292,7 +292,7 @@ func (f *recordFile) write(partition int32, b record.Batch, logStart record.Offs
 			}
 			f.out = out
 		}
-		if err := json.NewEncoder(f.out).Encode(savedRecord(f.Topic, partition, b.Epoch(), r)); err != nil {
+		if err := writeLine(f.out, savedRecord(f.Topic, partition, b.Epoch(), r)); err != nil {
 			return fmt.Errorf("%w: %w", errWriteSaved, err)
 		}
 		if n := len(f.Ranges); n == 0 || f.Ranges[n-1].Partition != partition {

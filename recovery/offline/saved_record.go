@@ -1,7 +1,10 @@
 package offline
 
 import (
+	"bytes"
 	"encoding/json"
+	"io"
+	"slices"
 	"unicode/utf8"
 
 	"tidewater/internal/record"
@@ -34,8 +37,8 @@ func savedRecord(topic string, partition int32, epoch record.LeaderEpoch, r *rec
 	return s
 }
 
-// SavedBytes are null in JSON if they are nil, a string if they are UTF-8, and otherwise
-// {"base64": "…"}.
+// SavedBytes are null in JSON if they are nil, a string if they are text, and otherwise
+// {"base64": "…"}. Text is UTF-8 without the control characters for which JSON needs six bytes.
 type SavedBytes []byte
 
 type binaryBytes struct {
@@ -47,10 +50,19 @@ func (b SavedBytes) MarshalJSON() ([]byte, error) {
 	switch {
 	case b == nil:
 		return []byte("null"), nil
-	case utf8.Valid(b):
-		return json.Marshal(string(b))
+	case utf8.Valid(b) && !slices.ContainsFunc(b, func(c byte) bool { return c < ' ' && c != '\t' && c != '\n' && c != '\r' }):
+		var text bytes.Buffer
+		err := writeLine(&text, string(b))
+		return text.Bytes(), err
 	}
 	return json.Marshal(binaryBytes{b})
+}
+
+// writeLine writes a value as a line of JSON. It keeps <, > and &, whose escapes take six bytes.
+func writeLine(to io.Writer, value any) error {
+	e := json.NewEncoder(to)
+	e.SetEscapeHTML(false)
+	return e.Encode(value)
 }
 
 // UnmarshalJSON implements json.Unmarshaler.

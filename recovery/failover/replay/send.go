@@ -48,13 +48,23 @@ type topicPartition struct {
 	partition int32
 }
 
-// send produces records of one partition as one batch.
+// send produces records of one partition as one batch, or as several if the topic requires that.
 func (r *Replay) send(ctx context.Context, f *savedFile, pending []pendingRecord) error {
+	first := pending[0]
+	to := topicPartition{first.Topic, first.Partition}
+	sequence := r.sequences[to]
 	if err := r.stage(ctx, f, pending); err != nil {
 		return err
 	}
-	if err := r.finish(ctx, f); err != nil {
-		first := pending[0]
+	err := r.finish(ctx, f)
+	if half := len(pending) / 2; half > 0 && errors.Is(err, kerr.MessageTooLarge) {
+		r.sequences[to] = sequence // the partition has not seen the batch
+		if err := r.send(ctx, f, pending[:half]); err != nil {
+			return err
+		}
+		return r.send(ctx, f, pending[half:])
+	}
+	if err != nil {
 		return fmt.Errorf("produce line %d of %s to %s-%d: %w; remove the cause and run the same command again, which continues at this line",
 			first.at.Lines, f.path, first.Topic, first.Partition, err)
 	}
