@@ -1,6 +1,7 @@
 package restore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -82,7 +83,8 @@ func (cfg *Config) checkPast(ctx context.Context, newest manifest.Layout) error 
 			dirs = append(dirs, manifest.Dir{Layout: plan.Source, Topic: t.Name, ID: record.PartitionID{Topic: t.ID, Partition: n}})
 		}
 	}
-	return cfg.EachLog(ctx, len(dirs), func(i int) string { return dirs[i].Topic }, func(ctx context.Context, i int) error {
+	refusals := make([]error, len(dirs))
+	err = cfg.EachLog(ctx, len(dirs), func(i int) string { return dirs[i].Topic }, func(ctx context.Context, i int) error {
 		reader := manifest.NewReader(cfg.Store, dirs[i])
 		if err := reader.Load(ctx); errors.Is(err, objstore.ErrNotFound) {
 			return nil
@@ -94,11 +96,23 @@ func (cfg *Config) checkPast(ctx context.Context, newest manifest.Layout) error 
 		if err != nil {
 			return err
 		}
-		if err := checkCompaction(now, append(named, retiredSegments(now.Retired)...), cfg.point(), wanted[dirs[i].ID]); err != nil {
-			return err
+		if err = checkCompaction(now, append(named, retiredSegments(now.Retired)...), cfg.point(), wanted[dirs[i].ID]); err == nil {
+			err = cfg.checkLaterCompaction(ctx, dirs[i], newest, named, wanted[dirs[i].ID])
 		}
-		return cfg.checkLaterCompaction(ctx, dirs[i], newest, named, wanted[dirs[i].ID])
+		if errors.Is(err, ErrCompacted) {
+			refusals[i], err = err, nil
+		}
+		return err
 	})
+	// Name all such topics, each once, so that the operator needs only one more run.
+	named := map[string]bool{}
+	for i, dir := range dirs {
+		if named[dir.Topic] {
+			refusals[i] = nil
+		}
+		named[dir.Topic] = named[dir.Topic] || refusals[i] != nil
+	}
+	return cmp.Or(errors.Join(refusals...), err)
 }
 
 // checkLaterCompaction fails if a later incarnation has compacted a log, and wanted segments of the
