@@ -111,6 +111,11 @@ func (s *sourceGroups) step(ctx context.Context) error {
 			faults = append(faults, fmt.Errorf("read %s-%d of the source: its manifest is not read yet", cluster.ConsumerOffsetsTopic, n))
 			continue
 		}
+		// A busy source moves its log start more often than a sight gets old enough. So a reader that it
+		// has passed reads to the newest end. That is safe, because sourceGroups.of lowers the offsets.
+		if now, err := p.Offsets(); err == nil && l.next < now.LogStart && ends.LogStart < now.LogStart {
+			ends = now
+		}
 		if l.next < ends.LogStart { // the offsets that still count come after the log start
 			s.mu.Lock()
 			l.loaded = false

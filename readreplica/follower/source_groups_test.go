@@ -138,3 +138,39 @@ func TestGroupsWaitForTheTailObjects(t *testing.T) {
 		}
 	}
 }
+
+// The source moves its log start after the sight that is in use. Shows that groups do not wait for
+// a newer sight, because the log start may then have moved again.
+func TestGroupsDoNotWaitForALogStartThatKeepsMoving(t *testing.T) {
+	c := archivetest.NewCluster(t, 1)
+	c.Topic = cluster.ConsumerOffsetsTopic
+	c.Boot(c.Mem)
+	cache, err := remote.OpenCache(remote.CacheConfig{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	source := readreplica.Open(readreplica.Config{Store: c.Mem, Layout: c.Layout.At(0), Cache: cache, Now: c.Now,
+		Topics: func([]byte) ([]readreplica.Topic, error) {
+			return []readreplica.Topic{{Name: c.Topic, ID: c.ID, Partitions: 1}}, nil
+		}})
+	s := sourceGroups{source: source, keeps: TopicFilter{}.Has, view: func() *cluster.View { return nil }, room: group.ForeignBudget{BytesMax: 1 << 20}}
+	var log commitLog
+	for i := range record.Offset(2) {
+		log.commit(t, "g", 1)
+		c.Logs[0].AppendBatch(log[i])
+		c.Logs[0].Roll()
+		c.Logs[0].Trim(i)
+		for range 10 {
+			c.Step()
+			if err := source.RunOnce(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if i == 0 {
+			s.see(sourceProgressOf(source, false), rangeMargin)
+		}
+	}
+	if err := s.step(t.Context()); err != nil || s.logs[0].next != 2 || s.of("new", nil).Incomplete {
+		t.Errorf("the reader is at %d, and a group gets %+v: %v", s.logs[0].next, s.of("new", nil), err)
+	}
+}
