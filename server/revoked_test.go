@@ -56,3 +56,26 @@ func TestDeletedUserLosesItsConnections(t *testing.T) {
 		until(t, "the client has to log in again", func() error { return unless(errors.Is(ask(k), kerr.SaslAuthenticationFailed), "it is served") })
 	}
 }
+
+// The source removes a user and adds it again, faster than the replica follows. The tokens that the
+// old user has created on the replica end.
+func TestReplicaEndsTheTokensOfAReplacedUser(t *testing.T) {
+	w, ctx := newSecretWorld(t), t.Context()
+	source := w.source(w.config(w.keys(firstKey)))
+	cfg := w.config(w.keys(firstKey))
+	cfg.Replica = true
+	replica := openNode(t, cfg)
+	_, billing := openClient(t, replica.KafkaAddr(), loginAs("billing", "letmein")...)
+	token, err := billing.CreateDelegationToken(ctx, kadm.CreateDelegationToken{})
+	login := scram.Auth{User: token.TokenID, Pass: base64.StdEncoding.EncodeToString(token.HMAC), IsToken: true}
+	job, _ := openClient(t, replica.KafkaAddr(), kgo.SASL(login.AsSha512Mechanism()))
+	ask := func() error { return second(job.SeedBrokers()[0].Request(ctx, kmsg.NewPtrMetadataRequest())) }
+	if err := errors.Join(err, ask()); err != nil {
+		t.Fatal(err)
+	}
+	_, err = source.admin.AlterUserSCRAMs(ctx, nil, []kadm.UpsertSCRAM{{User: "billing", Mechanism: kadm.ScramSha512, Iterations: 4096, Password: "new"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	until(t, "the token ends", func() error { return unless(errors.Is(ask(), kerr.SaslAuthenticationFailed), "it is served") })
+}

@@ -83,12 +83,12 @@ func (g *Authenticator) Users() *Users {
 func (g *Authenticator) Logins() *auth.Logins {
 	s, users := g.Settings, g.Users()
 	l := &auth.Logins{Credential: users.Credential, SessionMax: s.SASLSession, Attempts: g.Attempts, Random: rand.Reader, SaltKey: users.SaltKey}
-	l.FileUsers = users.namesInFile
+	l.FileUsers, l.SourcePassword = users.namesInFile, users.sourcePassword
 	rules := auth.TokenRules{Issuer: s.SASLIssuer, Audience: s.SASLAudience, Claim: s.SASLClaim, GroupsClaim: s.SASLGroupsClaim}
 	l.Token = NewProvider("sasl-issuer", rules, g.Log).Check
 	l.HTTPTokens, l.Kerberos = s.httpTokens(), g.Kerberos.Begin
 	if s.DelegationTokenMaxLifetime > 0 {
-		l.Delegation = func(id string) *auth.Delegation { return FindDelegation(id, g.Controller.WaitView) }
+		l.Delegation = func(id string) *auth.Delegation { return users.unlessStale(FindDelegation(id, g.Controller.WaitView)) }
 	}
 	for _, m := range s.SASLMechanisms {
 		l.Mechanisms = append(l.Mechanisms, auth.Mechanism(m))

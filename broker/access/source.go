@@ -1,6 +1,7 @@
 package access
 
 import (
+	"crypto/sha256"
 	"errors"
 	"log/slog"
 	"slices"
@@ -68,6 +69,18 @@ func (s *Source) Credential(user string, m auth.Mechanism) (auth.Credential, boo
 		return auth.Credential{}, false
 	}
 	return s.view.Load().Credential(user, m)
+}
+
+// passwordHash returns bytes that change with the password of a user of the source, and nil if
+// there is no such user.
+func (s *Source) passwordHash(user string) (hash []byte) {
+	for _, m := range []auth.Mechanism{auth.ScramSHA256, auth.ScramSHA512} {
+		if c, ok := s.Credential(user, m); ok {
+			sum := sha256.Sum256(append(hash, c.StoredKey...))
+			hash = sum[:]
+		}
+	}
+	return hash
 }
 
 // Rules are the replica's own ACLs together with the source's. It returns the same Rules until an

@@ -129,6 +129,22 @@ func (u *Users) storedStamp(user string) ([]byte, bool) {
 	return stamp, found
 }
 
+// sourcePassword implements auth.Logins.SourcePassword.
+func (u *Users) sourcePassword(user string) []byte {
+	if _, own := u.inFile(user); own {
+		return nil
+	}
+	return u.Source.passwordHash(user)
+}
+
+// unlessStale returns a token, or nil if the source no longer has the password that created it.
+func (u *Users) unlessStale(t *auth.Delegation) *auth.Delegation {
+	if t == nil || t.SourcePassword != nil && !bytes.Equal(t.SourcePassword, u.Source.passwordHash(t.Requester.User())) {
+		return nil
+	}
+	return t
+}
+
 // Watch calls closeRevoked with the result of Revoked each second, until ctx ends. It polls because
 // no view announces a change of the file.
 func (u *Users) Watch(ctx context.Context, closeRevoked func(func(*auth.Login) bool)) error {
@@ -151,7 +167,7 @@ func (u *Users) Revoked() func(*auth.Login) bool {
 		if !l.ByToken {
 			return l.ByPassword && gone(l.Principal)
 		}
-		t := u.View().Delegation(l.TokenID)
+		t := u.unlessStale(u.View().Delegation(l.TokenID))
 		return t == nil || t.ByPassword && gone(t.Requester)
 	}
 }

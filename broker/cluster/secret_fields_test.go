@@ -21,8 +21,11 @@ var secretFields = map[string]func(*View){
 	"Credential.StoredKey": func(v *View) { v.Credentials()[0].StoredKey = []byte(marker) },
 	"Credential.ServerKey": func(v *View) { v.Credentials()[0].ServerKey = []byte(marker) },
 	"Delegation.Secret":    func(v *View) { v.Delegations(func(t *auth.Delegation) { t.Secret = []byte(marker) }) },
-	"Transform.Env":        func(v *View) { v.Transforms()[0].Env = map[string]string{"KEY": marker} },
-	"Transform.Detail":     func(v *View) { v.Transforms()[0].Detail = marker },
+	"Delegation.SourcePassword": func(v *View) {
+		v.Delegations(func(t *auth.Delegation) { t.SourcePassword = []byte(marker) })
+	},
+	"Transform.Env":    func(v *View) { v.Transforms()[0].Env = map[string]string{"KEY": marker} },
+	"Transform.Detail": func(v *View) { v.Transforms()[0].Detail = marker },
 }
 
 // textFields adds the stored fields below a type that hold texts or bytes.

@@ -43,7 +43,9 @@ func (s *Server) createToken(ctx context.Context, r *request, m *kmsg.CreateDele
 	if err == nil && len(r.who.Groups) > 0 {
 		err = refuse(kerr.DelegationTokenRequestNotAllowed, "a delegation token cannot have the groups of this login: log in with a password or a certificate")
 	}
-	wish.ByPassword = r.who.ByPassword
+	if wish.ByPassword = r.who.ByPassword; wish.ByPassword && r.via.Logins.SourcePassword != nil {
+		wish.SourcePassword = r.via.Logins.SourcePassword(r.who.Principal.User())
+	}
 	made := &wish
 	if err == nil {
 		if made, err = s.cfg.Cluster.Delegate(r.planned(ctx), wish, millis(m.MaxLifetimeMillis)); err != nil {

@@ -56,6 +56,9 @@ type Logins struct {
 	Credential func(user string, m Mechanism) (Credential, bool)
 	// FileUsers returns the names in the broker's file, which the cluster cannot change. It may be nil.
 	FileUsers func() []string
+	// SourcePassword returns a hash that identifies the password of a user of a read replica's
+	// source, and nil for other users. It may be nil.
+	SourcePassword func(user string) []byte
 	// Token returns the user of an OAUTHBEARER token. An error other than ErrDenied is a problem of
 	// this broker. nil: the mechanism is not supported.
 	Token func(token string) (*Login, error)
