@@ -87,18 +87,14 @@ func (a *Access) Login(r *http.Request) (server.Client, error) {
 // login checks the credentials of a request: a token, or a name and a password.
 func (a *Access) login(r *http.Request) (*auth.Login, error) {
 	if token, ok := auth.BearerOf(r); ok {
-		login, _, err := a.checkToken(r, token)
-		return login, err
+		p, err := a.checkToken(r, token)
+		return p.Login, err
 	}
 	if user, password, ok := r.BasicAuth(); ok {
-		return a.checkPassword(r, user, password)
+		login, err := a.cfg.Logins.Password(user, password, clientnet.Addr(r.RemoteAddr))
+		return login, a.logged(r, user, err)
 	}
 	return nil, fmt.Errorf("%w: the request has no token", auth.ErrDenied)
-}
-
-func (a *Access) checkPassword(r *http.Request, user, password string) (*auth.Login, error) {
-	login, err := a.cfg.Logins.Password(user, password, clientnet.Addr(r.RemoteAddr))
-	return login, a.logged(r, user, err)
 }
 
 // logged logs a failed login, and returns its error.

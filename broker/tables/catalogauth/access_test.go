@@ -202,3 +202,29 @@ func TestUserListsOnlyNamespacesWithItsRights(t *testing.T) {
 		}
 	}
 }
+
+// The password changes after a request was checked, and before its token is signed.
+func TestTokenDoesNotOutliveAChangeDuringItsRequest(t *testing.T) {
+	c := &cluster{key: "k", password: "old", now: time.Now()}
+	first, err := c.ask("alice:old", credentialsGrant)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, form := range []url.Values{
+		{"grant_type": {grantCredentials}, "client_secret": {"alice:old"}},
+		{"grant_type": {grantExchange}, "subject_token": {first.Token}},
+	} {
+		c.password = "old"
+		a, r := c.access(), httptest.NewRequest(http.MethodPost, "/v1/oauth/tokens", nil)
+		r.PostForm = form
+		checked, err := a.exchange(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.password = "new"
+		token, err := a.issue(checked)
+		if who, denied := c.login("Bearer " + token.Token); err != nil || denied == nil {
+			t.Errorf("%s: the token logs in %q: %v", form.Get("grant_type"), who, err)
+		}
+	}
+}

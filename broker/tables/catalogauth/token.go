@@ -51,7 +51,7 @@ func (a *Access) Token(r *http.Request) (server.Token, error) {
 		// Nobody checks this token: the client shows a certificate, or is anonymous.
 		return server.Token{Token: "none-needed", Life: tokenLife}, nil
 	}
-	login, loggedIn, err := a.exchange(r)
+	login, err := a.exchange(r)
 	if refused := (*server.TokenError)(nil); errors.As(err, &refused) {
 		return server.Token{}, err
 	}
@@ -68,34 +68,51 @@ func (a *Access) Token(r *http.Request) (server.Token, error) {
 		// A token of the OpenID provider cannot be renewed here. It is valid for the catalog as it is.
 		return server.Token{Token: r.PostForm.Get("subject_token"), Life: login.Until.Sub(a.cfg.Now())}, nil
 	}
-	return a.issue(login.Principal.User(), loggedIn)
+	return a.issue(login)
 }
 
-// exchange checks the credentials in a request for a token. loggedIn is as in claims.
-func (a *Access) exchange(r *http.Request) (login *auth.Login, loggedIn time.Time, err error) {
+// proof is a login with what a token for it needs. The OpenID provider's users have only the login.
+type proof struct {
+	*auth.Login
+	loggedIn time.Time // as in claims
+	// stamp is not newer than the password that was checked. Otherwise a request that meets a change of
+	// the password would get a token for the new one.
+	stamp []byte
+}
+
+// exchange checks the credentials in a request for a token.
+func (a *Access) exchange(r *http.Request) (proof, error) {
 	switch grant := r.PostForm.Get("grant_type"); grant {
 	case grantCredentials:
 		user, password := credentials(r)
 		if user == "" || password == "" {
-			return nil, loggedIn, fmt.Errorf("%w: the request has no client_id or no client_secret", auth.ErrDenied)
+			return proof{}, fmt.Errorf("%w: the request has no client_id or no client_secret", auth.ErrDenied)
 		}
-		if login = a.checkEncoded(r); login == nil {
-			login, err = a.checkPassword(r, user, password)
+		if p := a.checkEncoded(r); p.Login != nil {
+			return p, nil
 		}
-		return login, a.cfg.Now(), err
+		p, err := a.provePassword(r, user, password)
+		return p, a.logged(r, user, err)
 	case grantExchange:
-		login, loggedIn, err = a.checkToken(r, r.PostForm.Get("subject_token"))
+		p, err := a.checkToken(r, r.PostForm.Get("subject_token"))
 		// The password of the token's own user begins a new chain, even if the token is still valid.
 		user, password, ok := r.BasicAuth()
-		if ok && (errors.Is(err, auth.ErrDenied) || err == nil && login.ByPassword && login.Principal.User() == user) {
-			login, err = a.checkPassword(r, user, password)
-			loggedIn = a.cfg.Now()
+		if ok && (errors.Is(err, auth.ErrDenied) || err == nil && p.ByPassword && p.Principal.User() == user) {
+			p, err = a.provePassword(r, user, password)
+			err = a.logged(r, user, err)
 		}
-		return login, loggedIn, err
+		return p, err
 	default:
-		return nil, loggedIn, &server.TokenError{Status: http.StatusBadRequest, Kind: "unsupported_grant_type",
+		return proof{}, &server.TokenError{Status: http.StatusBadRequest, Kind: "unsupported_grant_type",
 			Text: fmt.Sprintf("grant_type %q: want %s or %s", grant, grantCredentials, grantExchange)}
 	}
+}
+
+// provePassword checks a password. It counts a failure, but does not log it.
+func (a *Access) provePassword(r *http.Request, user, password string) (proof, error) {
+	stamp, _ := a.cfg.Stamp(user) // checkToken refuses the token of a user who does not exist
+	login, err := a.cfg.Logins.Password(user, password, clientnet.Addr(r.RemoteAddr))
+	return proof{login, a.cfg.Now(), stamp}, err
 }
 
 // credentials are name and password in a request for a token.
@@ -112,73 +129,70 @@ func credentials(r *http.Request) (user, password string) {
 }
 
 // checkEncoded returns the login of a client that encodes name and password like a form, inside
-// Basic authentication (RFC 6749, section 2.3.1). Many clients do not, so nil is no refusal.
-func (a *Access) checkEncoded(r *http.Request) *auth.Login {
+// Basic authentication (RFC 6749, section 2.3.1). Many clients do not, so a failure is no
+// refusal.
+func (a *Access) checkEncoded(r *http.Request) proof {
 	user, password, _ := r.BasicAuth()
 	if !strings.Contains(user+password, "%") || r.PostForm.Get("client_secret") != "" {
-		return nil
+		return proof{}
 	}
 	user, errUser := url.QueryUnescape(user)
 	password, errPassword := url.QueryUnescape(password)
 	if errUser != nil || errPassword != nil {
-		return nil
+		return proof{}
 	}
-	login, _ := a.cfg.Logins.Password(user, password, clientnet.Addr(r.RemoteAddr)) // it counts a failure
-	return login
+	p, _ := a.provePassword(r, user, password)
+	return p
 }
 
 // issue signs a token for a user who logged in.
-func (a *Access) issue(user string, loggedIn time.Time) (server.Token, error) {
+func (a *Access) issue(p proof) (server.Token, error) {
 	// Near the end of a chain, tokens get shorter instead of being refused. After a refusal, Iceberg's
 	// Java client renews nothing more. When its token expires, it sends the password.
 	now := a.cfg.Now()
-	life := min(tokenLife, loggedIn.Add(chainLife).Sub(now))
-	stamp, ok := a.cfg.Stamp(user)
-	if !ok { // deleted since the login
-		return server.Token{}, &server.TokenError{Status: http.StatusUnauthorized, Kind: "invalid_client", Text: loginHelp}
-	}
+	life := min(tokenLife, p.loggedIn.Add(chainLife).Sub(now))
 	key := a.cfg.Key()
 	signer, err := jose.NewSigner(jose.SigningKey{Algorithm: jose.HS256, Key: key}, nil)
 	if err != nil {
 		return server.Token{}, fmt.Errorf("sign token: %w", err)
 	}
-	text, err := jwt.Signed(signer).Claims(jwt.Claims{Issuer: tokenIssuer, Audience: jwt.Audience{tokenAudience}, Subject: user,
+	text, err := jwt.Signed(signer).Claims(jwt.Claims{Issuer: tokenIssuer, Audience: jwt.Audience{tokenAudience}, Subject: p.Principal.User(),
 		IssuedAt: jwt.NewNumericDate(now), Expiry: jwt.NewNumericDate(now.Add(life))}).
-		Claims(claims{passwordHash(key, stamp), *jwt.NewNumericDate(loggedIn)}).Serialize()
+		Claims(claims{passwordHash(key, p.stamp), *jwt.NewNumericDate(p.loggedIn)}).Serialize()
 	if err != nil {
 		return server.Token{}, fmt.Errorf("sign token: %w", err)
 	}
 	return server.Token{Token: text, Life: max(life, time.Second)}, nil
 }
 
-// checkToken returns who a token belongs to: one of ours, or one of the OpenID provider. Only ours
-// have loggedIn.
-func (a *Access) checkToken(r *http.Request, text string) (_ *auth.Login, loggedIn time.Time, _ error) {
+// checkToken returns who a token belongs to: one of ours, or one of the OpenID provider.
+func (a *Access) checkToken(r *http.Request, text string) (proof, error) {
 	token, err := auth.ParseToken(text, jose.HS256)
 	if err != nil {
 		// The provider's tokens are signed with other algorithms.
 		if a.cfg.Logins.AcceptsTokens() {
 			login, err := a.cfg.Logins.Token(text)
-			return login, loggedIn, a.logged(r, "", err)
+			return proof{Login: login}, a.logged(r, "", err)
 		}
 		// Not logged: clients without a login send texts such as "None".
-		return nil, loggedIn, fmt.Errorf("%w: this is no token of the catalog", auth.ErrDenied)
+		return proof{}, fmt.Errorf("%w: this is no token of the catalog", auth.ErrDenied)
 	}
 	key := a.cfg.Key()
 	var common jwt.Claims
 	var own claims
 	if err := token.Claims(key, &common, &own); err != nil {
-		return nil, loggedIn, a.logged(r, "", fmt.Errorf("%w: the token's signature is wrong", auth.ErrDenied))
+		return proof{}, a.logged(r, "", fmt.Errorf("%w: the token's signature is wrong", auth.ErrDenied))
 	}
 	want := jwt.Expected{Issuer: tokenIssuer, AnyAudience: jwt.Audience{tokenAudience}, Time: a.cfg.Now()}
 	if err := common.Validate(want); err != nil || common.Expiry == nil {
-		return nil, loggedIn, fmt.Errorf("%w: the token has expired", auth.ErrDenied) // not logged: many clients renew it only now
+		return proof{}, fmt.Errorf("%w: the token has expired", auth.ErrDenied) // not logged: many clients renew it only now
 	}
 	stamp, ok := a.cfg.Stamp(common.Subject)
 	if !ok || subtle.ConstantTimeCompare(passwordHash(key, stamp), own.Password) != 1 {
-		return nil, loggedIn, a.logged(r, common.Subject, fmt.Errorf("%w: the password was changed, or the user deleted", auth.ErrDenied))
+		return proof{}, a.logged(r, common.Subject, fmt.Errorf("%w: the password was changed, or the user deleted", auth.ErrDenied))
 	}
-	return &auth.Login{Principal: auth.UserPrincipal(common.Subject), Until: common.Expiry.Time(), ByPassword: true}, own.LoggedIn.Time(), nil
+	login := &auth.Login{Principal: auth.UserPrincipal(common.Subject), Until: common.Expiry.Time(), ByPassword: true}
+	return proof{login, own.LoggedIn.Time(), stamp}, nil
 }
 
 // passwordHash stands for a password in a token. Without the key, nobody can guess the password
