@@ -24,7 +24,7 @@ type loginForm struct {
 }
 
 func (v *pageRequest) loginForm(next string) loginForm {
-	next = localPath(next)
+	next = session.LocalPath(next)
 	return loginForm{ByToken: v.console.cfg.Login == TokenLogin, Next: next, Provider: v.providerLink(next)}
 }
 
@@ -139,13 +139,4 @@ func (v *pageRequest) setCookie(name, value string, seconds int) {
 	secure := v.r.TLS != nil || strings.HasPrefix(v.r.Header.Get("Origin"), "https://") ||
 		strings.HasPrefix(v.r.URL.Path, providerPath) && strings.HasPrefix(v.console.cfg.URL, "https://")
 	http.SetCookie(v.w, &http.Cookie{Name: name, Value: value, Path: "/", MaxAge: seconds, HttpOnly: true, Secure: secure, SameSite: http.SameSiteLaxMode})
-}
-
-// localPath returns path if it leads to a page of this server, else the root. Browsers read a
-// backslash as a slash, and skip tabs and line breaks.
-func localPath(path string) string {
-	if !strings.HasPrefix(path, "/") || strings.HasPrefix(path, "//") || strings.ContainsFunc(path, func(r rune) bool { return r == '\\' || r <= ' ' }) {
-		return "/"
-	}
-	return path
 }

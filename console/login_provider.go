@@ -39,7 +39,7 @@ func (v *pageRequest) providerLink(next string) *link {
 // beginProviderLogin sends the browser to the provider. Another site can link here, but the person
 // then logs in with their own account.
 func beginProviderLogin(v *pageRequest) error {
-	next := localPath(v.r.URL.Query().Get("next"))
+	next := session.LocalPath(v.r.URL.Query().Get("next"))
 	if v.admitted {
 		return v.redirect(next)
 	}
@@ -59,7 +59,7 @@ func finishProviderLogin(v *pageRequest) error {
 		ticket = cookie.Value
 	}
 	next, err := provider.Next(ticket, answer)
-	if next = localPath(next); err != nil {
+	if next = session.LocalPath(next); err != nil {
 		// A forged answer changes nothing: it ends neither a session nor a login in progress.
 		if v.admitted {
 			return v.redirect(next)

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"slices"
 	"strconv"
 	"time"
 
@@ -249,6 +250,12 @@ func (d *messageDownload) next() error {
 	var page *browse.Page
 	if err := d.m.read(d.query, func(read *browse.Page) error { page = read; return nil }); err != nil {
 		return err
+	}
+	// A download can last an hour, and reaches records that were written after its start.
+	if v := d.m.v; v.session != nil {
+		if s, groups := v.findSession(); s == nil || !slices.Equal(groups, v.who.Groups) {
+			return refuse(http.StatusForbidden, "Your login has ended or changed. Log in again.")
+		}
 	}
 	return d.send(page)
 }

@@ -1,6 +1,9 @@
 package server
 
 import (
+	"bytes"
+	"errors"
+	"io"
 	"net/http"
 	"net/url"
 	"slices"
@@ -79,5 +82,30 @@ func TestConsoleMessagesFollowTheACLs(t *testing.T) {
 	b.Load("/topics/write/messages/new", url.Values{"value": {"x"}}, 200, "was produced")
 	for _, path := range []string{"", "/download", "/0/0", "/0/0/value", "/new?partition=0&offset=0"} {
 		b.Load("/topics/write/messages"+path, nil, http.StatusForbidden, "operation read")
+	}
+}
+
+// A download ends with its user's login, although the user keeps its ACLs.
+func TestDownloadEndsWithTheLogin(t *testing.T) {
+	w, ctx := newSecretWorld(t), t.Context()
+	n := w.source(w.config(w.keys(firstKey)))
+	records := make([]*kgo.Record, 5000) // more than the buffers of a connection can take
+	for i := range records {
+		records[i] = &kgo.Record{Topic: "t", Value: bytes.Repeat([]byte("x"), 4<<10)}
+	}
+	if err := n.client.ProduceSync(ctx, records...).FirstErr(); err != nil {
+		t.Fatal(err)
+	}
+	b := testclient.NewBrowser(t, n.AdminAddr())
+	b.LogIn("billing", "letmein")
+	download, err := b.Client.Get(b.Base + "/topics/t/messages/download?from=oldest")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer download.Body.Close()
+	_, err = n.admin.AlterUserSCRAMs(ctx, []kadm.DeleteSCRAM{{User: "billing", Mechanism: kadm.ScramSha512}}, nil)
+	lines, errRead := io.ReadAll(download.Body)
+	if err := errors.Join(err, errRead); err != nil || !bytes.Contains(lines, []byte("Your login has ended")) {
+		t.Errorf("the download has %d lines: %v", bytes.Count(lines, []byte("\n")), err)
 	}
 }
