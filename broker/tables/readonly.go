@@ -50,7 +50,7 @@ func OpenReadOnly(cfg Config, log func(record.PartitionID) (logio.Offsets, bool)
 // ServeHTTP serves the requests that change nothing, and refuses the others.
 func (r *ReadOnly) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	// Engines log in, report their scans, and have their reads signed with POST.
-	harmless := req.Method == http.MethodPost && (strings.HasSuffix(req.URL.Path, "/oauth/tokens") || onlyReads(req.URL.Path))
+	harmless := req.Method == http.MethodPost && (strings.HasSuffix(req.URL.EscapedPath(), "/oauth/tokens") || onlyReads(req.URL.EscapedPath()))
 	if req.Method == http.MethodGet || req.Method == http.MethodHead || harmless {
 		r.t.ServeHTTP(w, req)
 		return
@@ -60,9 +60,10 @@ func (r *ReadOnly) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	_, _ = w.Write([]byte(readOnlyAnswer)) // the client may have gone
 }
 
-// onlyReads reports whether a path ends with tables/NAME/metrics or tables/NAME/sign.
+// onlyReads reports whether a path ends with namespaces/NAME/tables/NAME/metrics, or with sign in
+// place of metrics.
 func onlyReads(path string) bool {
 	parts := strings.Split(path, "/")
 	n := len(parts)
-	return n > 3 && (parts[n-1] == "metrics" || parts[n-1] == "sign") && parts[n-3] == "tables"
+	return n > 5 && (parts[n-1] == "metrics" || parts[n-1] == "sign") && parts[n-3] == "tables" && parts[n-5] == "namespaces"
 }
