@@ -324,6 +324,10 @@ func endedIn(x *logio.ProducerState, d *restoredTransaction) bool {
 
 // absent adds the partitions that have no record of a committed transaction, although it wrote
 // there. One entry stands for all transactions of the producer from there on.
+//
+// Unlike lacks, it does not trust Log.Until, and so also names a log whose marker a client has
+// deleted. A restore to a past time extends the logs that it names, and there Until is not the time
+// of the log's end.
 func (p *RestoreResolver) absent(cut []TruncatedWrite) []TruncatedWrite {
 	type part struct {
 		TopicPartition
@@ -347,10 +351,6 @@ func (p *RestoreResolver) absent(cut []TruncatedWrite) []TruncatedWrite {
 				// created after the metadata were saved, and all of it is lost.
 				if !ok && p.unlisted != nil {
 					ok = p.unlisted(at) && d.updated > p.metadataAt
-				}
-				// A marker that a client has deleted with its records is no loss.
-				if ok && (l.Gap || l.Created > d.began) {
-					ok = p.lacks(at, producer, &d)
 				}
 				// The log does not know the transaction's end, and has nothing of it open (cut has those).
 				x := producerIn(l.Producers, producer)
