@@ -45,7 +45,7 @@ type offsetsLog struct {
 	table   *group.ForeignOffsets
 	next    record.Offset
 	skipped bool // the log start has passed next, and table may have deleted offsets
-	loaded  bool // guarded by sourceGroups.mu
+	loaded  bool // step writes it under sourceGroups.mu
 }
 
 // sourceGroups has the committed offsets of the source's groups.
@@ -58,6 +58,7 @@ type sourceGroups struct {
 
 	mu     sync.Mutex        // guards what follows
 	sights []*sourceProgress // the first one is in use, the others are too new
+	newest *sourceProgress   // the last one that see got
 	read   *sourceProgress   // the one that logs follow; nil before the first
 	logs   []*offsetsLog
 	err    error // of the last step
@@ -68,6 +69,7 @@ type sourceGroups struct {
 func (s *sourceGroups) see(next *sourceProgress, wait time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.newest = next
 	if n := len(s.sights); n == 0 || wait == 0 || s.sights[0].incarnation != next.incarnation {
 		s.sights = []*sourceProgress{next}
 	} else if next.at.Sub(s.sights[n-1].at) >= sourceProgressEvery {
@@ -85,7 +87,7 @@ func (s *sourceGroups) step(ctx context.Context) error {
 		s.mu.Unlock()
 		return nil
 	}
-	to := s.sights[0]
+	to, newest := s.sights[0], s.newest
 	if s.read == nil || s.read.incarnation != to.incarnation || s.read.offsets != to.offsets {
 		for _, l := range s.logs {
 			l.table.Close()
@@ -111,10 +113,11 @@ func (s *sourceGroups) step(ctx context.Context) error {
 			faults = append(faults, fmt.Errorf("read %s-%d of the source: its manifest is not read yet", cluster.ConsumerOffsetsTopic, n))
 			continue
 		}
-		// A busy source moves its log start more often than a sight gets old enough. So a reader that it
-		// has passed reads to the newest end. That is safe, because sourceGroups.of lowers the offsets.
-		if now, err := p.Offsets(); err == nil && l.next < now.LogStart && ends.LogStart < now.LogStart {
-			ends = now
+		// A busy source moves its log start more often than a sight gets old enough. So a log that must be
+		// loaded is read to its newest end. That is safe, because sourceGroups.of lowers the offsets.
+		behind := to.behind[int32(n)]
+		if now, known := newest.logs[id]; known && (!l.loaded || l.next < now.LogStart) {
+			ends, behind = now, newest.behind[int32(n)]
 		}
 		if l.next < ends.LogStart { // the offsets that still count come after the log start
 			s.mu.Lock()
@@ -125,7 +128,7 @@ func (s *sourceGroups) step(ctx context.Context) error {
 		switch err := l.follow(ctx, p, ends); {
 		case err == nil:
 			s.mu.Lock()
-			l.loaded = l.loaded || !to.behind[int32(n)]
+			l.loaded = l.loaded || !behind
 			s.mu.Unlock()
 		case !errors.Is(err, logio.ErrOffsetOutOfRange) && !errors.Is(err, logio.ErrClosed):
 			faults = append(faults, fmt.Errorf("read %s-%d of the source: %w", cluster.ConsumerOffsetsTopic, n, err))

@@ -166,10 +166,16 @@ func TestGroupsDoNotWaitForALogStartThatKeepsMoving(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if i == 0 {
-			s.see(sourceProgressOf(source, false), rangeMargin)
+		s.see(sourceProgressOf(source, false), rangeMargin)
+	}
+	// The bucket may have more of the newest log, so "no offset" may be wrong.
+	s.newest.behind[0] = true
+	for range 2 {
+		if err := s.step(t.Context()); err != nil || !s.of("new", nil).Incomplete {
+			t.Errorf("a group gets %+v from a part of the log: %v", s.of("new", nil), err)
 		}
 	}
+	s.newest.behind[0] = false
 	if err := s.step(t.Context()); err != nil || s.logs[0].next != 2 || s.of("new", nil).Incomplete {
 		t.Errorf("the reader is at %d, and a group gets %+v: %v", s.logs[0].next, s.of("new", nil), err)
 	}
