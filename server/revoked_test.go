@@ -78,4 +78,11 @@ func TestReplicaEndsTheTokensOfAReplacedUser(t *testing.T) {
 		t.Fatal(err)
 	}
 	until(t, "the token ends", func() error { return unless(errors.Is(ask(), kerr.SaslAuthenticationFailed), "it is served") })
+
+	// A connection from before the change gets no valid token either.
+	token, err = billing.CreateDelegationToken(ctx, kadm.CreateDelegationToken{})
+	login = scram.Auth{User: token.TokenID, Pass: base64.StdEncoding.EncodeToString(token.HMAC), IsToken: true}
+	if job, _ = openClient(t, replica.KafkaAddr(), kgo.SASL(login.AsSha512Mechanism())); err == nil && ask() == nil {
+		t.Error("an old connection has created a token for the new password")
+	}
 }

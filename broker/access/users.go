@@ -131,10 +131,21 @@ func (u *Users) storedStamp(user string) ([]byte, bool) {
 
 // sourcePassword implements auth.Logins.SourcePassword.
 func (u *Users) sourcePassword(user string) []byte {
+	hash := u.Source.passwordHash(user)
+	if hash == nil {
+		return nil
+	}
+	// The source's password does not count if the replica has its own for each of its mechanisms.
 	if _, own := u.inFile(user); own {
 		return nil
 	}
-	return u.Source.passwordHash(user)
+	for _, m := range []auth.Mechanism{auth.ScramSHA256, auth.ScramSHA512} {
+		_, own := u.View().Credential(user, m)
+		if _, theirs := u.Source.Credential(user, m); theirs && !own {
+			return hash
+		}
+	}
+	return nil
 }
 
 // unlessStale returns a token, or nil if the source no longer has the password that created it.

@@ -43,8 +43,9 @@ func (s *Server) createToken(ctx context.Context, r *request, m *kmsg.CreateDele
 	if err == nil && len(r.who.Groups) > 0 {
 		err = refuse(kerr.DelegationTokenRequestNotAllowed, "a delegation token cannot have the groups of this login: log in with a password or a certificate")
 	}
-	if wish.ByPassword = r.who.ByPassword; wish.ByPassword && r.via.Logins.SourcePassword != nil {
-		wish.SourcePassword = r.via.Logins.SourcePassword(r.who.Principal.User())
+	wish.ByPassword = r.who.ByPassword
+	if login := r.from.login.current.Load(); login != nil {
+		wish.SourcePassword = login.SourcePassword
 	}
 	made := &wish
 	if err == nil {

@@ -26,7 +26,7 @@ type Delegation struct {
 	// ByPassword says that Requester had a password. The token is valid only while that user exists,
 	// which the controller does not know for the users of a file.
 	ByPassword bool `cbor:"9,keyasint,omitempty"`
-	// SourcePassword is Logins.SourcePassword of Requester. The token is valid only while that stays
+	// SourcePassword is Login.SourcePassword of Requester. The token is valid only while that stays
 	// the same, because a read replica may miss that its source has removed and added the user.
 	SourcePassword []byte `cbor:"10,keyasint,omitempty"`
 

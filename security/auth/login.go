@@ -23,6 +23,8 @@ type Login struct {
 	// ByPassword: the client is a user of Logins.Credential. The login is valid as long as the user
 	// exists.
 	ByPassword bool
+	// SourcePassword is Logins.SourcePassword from before the password was checked.
+	SourcePassword []byte
 	// Groups are the groups that a token of the OpenID provider lists, sorted. They lead to roles.
 	Groups []string
 }
@@ -110,6 +112,7 @@ func (l *Logins) Begin(m Mechanism, from netip.Addr) (Exchange, error) {
 // Password checks a user's password, as HTTP's Basic authentication and the mechanism PLAIN send
 // it. The error wraps ErrDenied or ErrTooManyFailures; the caller reports it to Attempts.Failed.
 func (l *Logins) Password(user, password string, from netip.Addr) (*Login, error) {
+	login := l.byPassword(user)
 	c, ok := l.Credential(user, ScramSHA512)
 	if !ok {
 		c = l.credential(user, ScramSHA256)
@@ -121,7 +124,17 @@ func (l *Logins) Password(user, password string, from netip.Addr) (*Login, error
 	case !ok:
 		return nil, ErrDenied
 	}
-	return &Login{Principal: UserPrincipal(user), ByPassword: true}, nil
+	return login, nil
+}
+
+// byPassword returns the login that a user gets for the right password. Call it before reading the
+// credential, or an old password could get the SourcePassword of a new one.
+func (l *Logins) byPassword(user string) *Login {
+	login := &Login{Principal: UserPrincipal(user), ByPassword: true}
+	if l.SourcePassword != nil {
+		login.SourcePassword = l.SourcePassword(user)
+	}
+	return login
 }
 
 // credential returns the credential of a user. For an unknown user it makes one up for which there

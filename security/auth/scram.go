@@ -95,7 +95,8 @@ func (s *scram) first(said string) ([]byte, error) {
 	if slices.Contains(fields[2:], "tokenauth=true") {
 		s.credential, s.login = s.logins.delegated(user, s.mechanism)
 	} else {
-		s.credential, s.login = s.logins.credential(user, s.mechanism), &Login{Principal: UserPrincipal(user), ByPassword: true}
+		s.login = s.logins.byPassword(user)
+		s.credential = s.logins.credential(user, s.mechanism)
 	}
 	s.theirs, s.nonce = nonce, nonce+base64.RawStdEncoding.EncodeToString(ours)
 	answer := fmt.Sprintf("r=%s,s=%s,i=%d", s.nonce, base64.StdEncoding.EncodeToString(s.credential.Salt), s.credential.Iterations)
