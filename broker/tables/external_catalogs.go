@@ -28,7 +28,8 @@ type externalCatalogs struct {
 	// publishing has room for the publications that may run at once, by catalog. So one that hangs
 	// stops no other. The runs that publish to none have the key "".
 	publishing map[string]*semaphore.Weighted
-	large      *semaphore.Weighted // publish.Publisher.Large
+	// large has the publish.Publisher.Large of each catalog, with the same keys.
+	large map[string]*semaphore.Weighted
 	// loading has the turns of clients' loads. Each decodes metadata of its own, which are in no pool
 	// until the load returns.
 	loading *fair.Capped
@@ -40,11 +41,11 @@ const userLoadsMax = 4
 func openExternalCatalogs(t *Tables) (*externalCatalogs, error) {
 	catalogs, err := external.Open(t.cfg.External)
 	publishing := map[string]*semaphore.Weighted{"": semaphore.NewWeighted(publishingMax)}
+	large := map[string]*semaphore.Weighted{"": semaphore.NewWeighted(1)}
 	for _, e := range t.cfg.External {
-		publishing[e.Name] = semaphore.NewWeighted(publishingMax)
+		publishing[e.Name], large[e.Name] = semaphore.NewWeighted(publishingMax), semaphore.NewWeighted(1)
 	}
-	return &externalCatalogs{t: t, catalogs: catalogs, publishing: publishing, large: semaphore.NewWeighted(1),
-		loading: fair.NewTurns(math.MaxInt32, userLoadsMax)}, err
+	return &externalCatalogs{t: t, catalogs: catalogs, publishing: publishing, large: large, loading: fair.NewTurns(math.MaxInt32, userLoadsMax)}, err
 }
 
 func (x *externalCatalogs) owner(topic record.TopicID) snapshot.Owner {

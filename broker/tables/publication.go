@@ -121,15 +121,17 @@ func (o *externalCatalogs) publishIfDue(one *tableWriter, now time.Time) {
 	if next.to == "" && !o.catalogs.Has(external.Glue) || !p.due(next, cmp.Or(o.t.cfg.PublishPause, publishPauseMin)) {
 		return
 	}
-	room := o.publishing[""]
+	key := ""
 	if client, err := o.catalogs.Glue(next.to, one.ident.Namespace); err == nil { // else the run reports that
 		if err := client.Away(); err != nil {
 			next.skipped = true
 			p.record(next, fmt.Errorf("catalog %s is away; its last answer was: %w", next.to, err))
 			return
 		}
-		room = o.publishing[next.to]
+		key = next.to
 	}
+	room, publisher := o.publishing[key], o.publisher(one.warehouse, one.id, one.ident)
+	publisher.Large, publisher.Memory = o.large[key], o.t.cfg.Memory
 	if !room.TryAcquire(1) {
 		return
 	}
@@ -138,7 +140,7 @@ func (o *externalCatalogs) publishIfDue(one *tableWriter, now time.Time) {
 	p.done.Go(func() {
 		defer room.Release(1)
 		// Users write the metadata of tables.
-		err := guard.Call(func() error { return o.publisher(one.warehouse, one.id, one.ident).Run(ctx, next.to) })
+		err := guard.Call(func() error { return publisher.Run(ctx, next.to) })
 		if p.end(next, err) && o.t.cfg.Running.Err() == nil {
 			o.t.cfg.Log.Warn("failed to publish a table; retrying", "table", one.ident.String(), "err", err)
 		}
@@ -179,7 +181,6 @@ func (p *publication) record(run publishRun, err error) (firstFailure bool) {
 
 func (o *externalCatalogs) publisher(p *openedWarehouse, topic record.TopicID, ident catalog.Ident) publish.Publisher {
 	return publish.Publisher{Catalog: p.catalog, FS: p.files, Ident: ident, Owner: o.owner(topic), Now: time.Now,
-		Large: o.large, Memory: o.t.cfg.Memory,
 		Glue: func(name string) (*glue.Client, error) { return o.catalogs.Glue(name, ident.Namespace) }}
 }
 

@@ -48,8 +48,8 @@ type Publisher struct {
 	// Glue returns the client of a catalog by its name.
 	Glue func(name string) (*glue.Client, error)
 	Now  func() time.Time
-	// Large is the turn for a table with large metadata, which all publishers of a broker share. Memory
-	// may be nil.
+	// Large is the turn for a table with large metadata, which the publishers to one catalog share.
+	// Memory may be nil. Only Run uses them.
 	Large  *semaphore.Weighted
 	Memory *memory.Budget
 }
