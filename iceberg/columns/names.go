@@ -193,7 +193,7 @@ func (p fieldPath) part(name string, isStruct bool) fieldPath {
 type columnNames struct {
 	full, short map[string]string
 	reserved    map[string]bool // not possible as a full or a short name; see folded
-	// numbers has the highest number that choose has tried behind each second name.
+	// numbers has the highest number that choose has tried as a suffix of each second name.
 	numbers map[string]int
 }
 

@@ -304,7 +304,7 @@ func (t *Table) Create(ctx context.Context, sc *ice.Schema, spec *ice.PartitionS
 	}
 	maps.Copy(properties, engineProperties)
 	maps.Copy(properties, more)
-	// Without notes, no field id is needed. See ColumnNotes.
+	// Notes use field ids, which the catalog assigns. So only empty notes can be stored here.
 	if notes := columns.Notes(sc); notes == "{}" {
 		properties[PropertyColumnNotes] = notes
 	}

@@ -53,8 +53,10 @@ func (j *job) awaitGroups(ctx context.Context, topic string, offsets group.Topic
 		if err := j.cfg.Groups.CreateTopic(ctx); err != nil {
 			return err
 		}
-		_, err := j.cfg.Groups.Read(ctx, topic, offsetsBytesMax)
-		return err
+		if _, err := j.cfg.Groups.Read(ctx, topic, offsetsBytesMax); !errors.Is(err, group.ErrTooManyOffsets) {
+			return err
+		}
+		return nil // only the answer counts here
 	})
 }
 
