@@ -2,6 +2,7 @@ package server
 
 import (
 	"fmt"
+	"math"
 
 	ice "github.com/apache/iceberg-go"
 	"github.com/apache/iceberg-go/table"
@@ -72,7 +73,8 @@ func checkTexts(before, after table.Metadata) error {
 	return longTextsOf(after).refusalOfNew(before)
 }
 
-// checkNames is checkTexts for a client's schemas and specs, before the library indexes them.
+// checkNames is checkTexts for a client's schemas and specs, before the library indexes them. It
+// also checks the ids of the schemas.
 func (c *tableChange) checkNames(before table.Metadata) error {
 	if c.Accepted == nil {
 		return nil
@@ -80,6 +82,10 @@ func (c *tableChange) checkNames(before table.Metadata) error {
 	l := longTexts{}
 	for _, u := range c.Updates {
 		if sc := fieldOf[ice.Schema](u, table.UpdateAddSchema, "Schema"); sc != nil {
+			// After an overflow, a schema could get the id of the first one, which the broker trusts.
+			if sc.ID > math.MaxInt32 {
+				return fmt.Errorf("%w: the schema-id %d does not fit into 32 bits: use a smaller one", catalog.ErrInvalid, sc.ID)
+			}
 			l.addColumns(sc.Fields())
 		}
 		if spec := fieldOf[ice.UnboundPartitionSpec](u, table.UpdateAddSpec, "Spec"); spec != nil {

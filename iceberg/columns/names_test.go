@@ -294,11 +294,11 @@ func TestEqualSecondNamesTakeLinearTime(t *testing.T) {
 // Each pair keeps the full name of its column twice.
 func TestForgedNotesNameALimitedNumberOfPairs(t *testing.T) {
 	var clauses []string
-	for id := range 2 * pairsMax {
+	for id := range 10_000 {
 		clauses = append(clauses, fmt.Sprint(widenedClause, "int", idsPrefix, 100+id))
 	}
-	forged := ice.NewSchema(0, ice.NestedField{ID: 1, Name: "c", Type: ice.PrimitiveTypes.Float64, Doc: strings.Join(clauses, "; ")})
-	if got := len(PlanRetyping(forged).Pairs); got != pairsMax {
+	forged := ice.NewSchema(0, ice.NestedField{ID: 1, Name: strings.Repeat("c", 10_000), Type: ice.PrimitiveTypes.Float64, Doc: strings.Join(clauses, "; ")})
+	if got := len(PlanRetyping(forged).Pairs); got == 0 || got*10_000 > pairsBytesMax {
 		t.Errorf("the plan has %d pairs", got)
 	}
 }

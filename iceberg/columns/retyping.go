@@ -62,11 +62,12 @@ type Retyping struct {
 	older map[int][]int
 	// taken has the ids of all parts of those columns.
 	taken map[int]bool
+	bytes int // see pairsBytesMax
 }
 
-// pairsMax limits the earlier retypings that a plan repeats. Only forged notes name more, which
-// an engine can write in an external catalog.
-const pairsMax = 4 * columnsMax
+// pairsBytesMax limits the earlier retypings that a plan repeats. Each pair counts as pairBytes and
+// its full name. Only forged notes name more, which an engine can write in an external catalog.
+const pairBytes, pairsBytesMax = 256, 4 * (columnsMax*256 + fullNamesBytesMax)
 
 // PlanRetyping returns the pairs of a table's schema, or nil if it has none.
 func PlanRetyping(current *ice.Schema) *Retyping {
@@ -184,21 +185,26 @@ func hasReplaced(c *ice.NestedField, t *Type) bool {
 	})
 }
 
-// replaces reports whether the retyping of a column is due, and includes an earlier column.
-func replaces(wide, old *ice.NestedField) bool {
-	switch clauses := clausesOf(wide); {
-	case len(clauses) == 0 || sourceOf(old) != sourceOf(wide) || isOwn(old.Name) || !sameNesting(old.Type, wide.Type):
+// replaces reports whether the retyping of a column is due, and includes an earlier column of the
+// same field. last is the last clause of its note.
+func replaces(wide, old *ice.NestedField, last string) bool {
+	switch {
+	case isOwn(old.Name) || !sameNesting(old.Type, wide.Type):
 		return false
-	case clauses[len(clauses)-1] == dueComment:
+	case last == dueComment:
 		return NamedLikeField(old) && partsOf(old).inner.Equals(ice.PrimitiveTypes.Int64)
 	default:
-		return clauses[len(clauses)-1] == widerClause && converts(partsOf(old).inner, partsOf(wide).inner)
+		return last == widerClause && converts(partsOf(old).inner, partsOf(wide).inner)
 	}
 }
 
 // addPairs finds the pairs among the fields of a struct. It returns the fields with the columns
 // that were replaced.
 func (t *Retyping) addPairs(fields []ice.NestedField, at string, current *ice.Schema) []ice.NestedField {
+	sources := make([]string, len(fields))
+	for i := range fields {
+		sources[i] = sourceOf(&fields[i])
+	}
 	// The last column of a field comes first, because it may replace several.
 	for i, f := range slices.Backward(fields) {
 		if f.Doc == "" || t.taken[f.ID] {
@@ -207,11 +213,13 @@ func (t *Retyping) addPairs(fields []ice.NestedField, at string, current *ice.Sc
 		wide, clauses := partsOf(&f), clausesOf(&f)
 		add := func(old columnParts, pair RetypedColumn) {
 			pair.Second, pair.OldID, pair.NewID = at+f.Name, old.innerID(), wide.innerID()
+			t.bytes += pairBytes + len(pair.Second)
 			t.Pairs, t.older[f.ID] = append(t.Pairs, pair), append(t.older[f.ID], old.ids[0])
 		}
-		if inferred := strings.HasSuffix(f.Doc, dueComment); inferred || strings.HasSuffix(f.Doc, widerClause) {
-			for _, old := range fields[:i] {
-				if replaces(&f, &old) && t.claim(partsOf(&old).ids) {
+		if inferred := strings.HasSuffix(f.Doc, dueComment); len(clauses) > 0 && (inferred || strings.HasSuffix(f.Doc, widerClause)) {
+			last := clauses[len(clauses)-1]
+			for j, old := range fields[:i] {
+				if sources[j] == sources[i] && replaces(&f, &old, last) && t.claim(partsOf(&old).ids) {
 					add(partsOf(&old), RetypedColumn{Name: at + old.Name, Due: true, Inferred: inferred, Declared: inferred && old.Doc != wholeComment})
 					clauses = append(clauses, clausesOf(&old)...)
 				}
@@ -220,7 +228,7 @@ func (t *Retyping) addPairs(fields []ice.NestedField, at string, current *ice.Sc
 		// A note may be damaged, so none of its ids may be in use.
 		used := func(id int) bool { _, found := current.FindFieldByID(id); return found }
 		for _, clause := range clauses {
-			if len(t.Pairs) >= pairsMax {
+			if t.bytes >= pairsBytesMax {
 				break
 			}
 			old := parseReplaced(clause)
