@@ -157,9 +157,9 @@ func (t *Table) writeManifest(ctx context.Context, snapshot int64, spec ice.Part
 // writeList writes the snapshot's manifest list, with the offsets that the table has in it. From
 // format version 3 on it gives the rows their ids.
 func (t *Table) writeList(ctx context.Context, s *icetable.Snapshot, offsets Offsets, manifests []ice.ManifestFile) error {
-	schema := t.Meta.CurrentSchema() // a deep copy
+	texts := textPartitions(t.Meta)
 	for i, m := range manifests {
-		manifests[i] = t.withEmptyText(schema, m)
+		manifests[i] = withEmptyText(m, texts[int(m.PartitionSpecID())])
 	}
 	list, err := manifestfile.EncodeList(t.Meta, s, manifests)
 	if err != nil {
@@ -172,25 +172,42 @@ func (t *Table) writeList(ctx context.Context, s *icetable.Snapshot, offsets Off
 	return nil
 }
 
+// textPartitions returns, by spec id, whether each partition field has strings or bytes. The
+// library copies a spec or a column at each lookup, and a user decides how large they are. So this
+// looks at each only once.
+func textPartitions(meta icetable.Metadata) map[int][]bool {
+	schema, sources, texts := meta.CurrentSchema(), map[int]ice.Type{}, map[int][]bool{}
+	for _, spec := range meta.PartitionSpecs() {
+		for _, field := range spec.Fields() {
+			source, known := sources[field.SourceID()]
+			if !known {
+				source, _ = schema.FindTypeByID(field.SourceID())
+				sources[field.SourceID()] = source
+			}
+			text := false
+			switch field.Transform.ResultType(source).(type) {
+			case ice.StringType, ice.BinaryType:
+				text = true
+			}
+			texts[spec.ID()] = append(texts[spec.ID()], text)
+		}
+	}
+	return texts
+}
+
 // withEmptyText returns m with the ranges of its partition values as they must be listed:
 // iceberg-go 0.7.0 takes an empty text for none, and where a range has no bounds engines
-// pass the manifest over.
-func (t *Table) withEmptyText(schema *ice.Schema, m ice.ManifestFile) ice.ManifestFile {
-	spec := t.Meta.PartitionSpecByID(int(m.PartitionSpecID()))
+// pass the manifest over. text is from textPartitions.
+func withEmptyText(m ice.ManifestFile, text []bool) ice.ManifestFile {
 	ranges := m.Partitions()
-	if spec == nil || len(ranges) != spec.NumFields() || m.FirstRowID() != nil {
+	if len(ranges) != len(text) || m.FirstRowID() != nil {
 		return m // with row ids it was listed before, as it must be
 	}
 	changed := false
 	for i := range ranges {
-		field := spec.Field(i)
-		source, _ := schema.FindFieldByID(field.SourceID())
-		switch field.Transform.ResultType(source.Type).(type) {
-		case ice.StringType, ice.BinaryType:
-			for _, bound := range []**[]byte{&ranges[i].LowerBound, &ranges[i].UpperBound} {
-				if *bound == nil || **bound == nil {
-					*bound, changed = &[]byte{}, true
-				}
+		for _, bound := range []**[]byte{&ranges[i].LowerBound, &ranges[i].UpperBound} {
+			if text[i] && (*bound == nil || **bound == nil) {
+				*bound, changed = &[]byte{}, true
 			}
 		}
 	}

@@ -26,8 +26,9 @@ func NewSummary(operation icetable.Operation, parent *icetable.Snapshot, added [
 		p["total-records"], p["total-data-files"], p["total-files-size"] = "0", "0", "0"
 	} else {
 		for _, name := range []string{"records", "data-files", "files-size", "delete-files", "position-deletes", "equality-deletes"} {
-			if text, ok := SummaryValue(parent, "total-"+name); ok {
-				p["total-"+name] = text
+			text, _ := SummaryValue(parent, "total-"+name)
+			if total, err := strconv.ParseInt(text, 10, 64); err == nil { // an engine may have written any text
+				p["total-"+name] = strconv.FormatInt(total, 10)
 			}
 		}
 	}
