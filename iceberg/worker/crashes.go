@@ -11,7 +11,6 @@ import (
 
 	"tidewater/iceberg/translate"
 	"tidewater/internal/limit/turns"
-	"tidewater/internal/loop"
 	"tidewater/internal/record"
 )
 
@@ -25,11 +24,6 @@ const (
 	// After a CrashError, the table's tasks get the same error for crashPause. Readers would otherwise
 	// cause a crash with each load.
 	crashPause = time.Minute
-	// isolatedTurnMax is how long a task may keep the isolated worker while others wait.
-	isolatedTurnMax = 20 * time.Second
-	// mergeTurnMax applies to a merge while other kinds of tasks wait. No reader waits for a merge, but
-	// a load that waits for a round fails after 10 s.
-	mergeTurnMax = 2 * time.Second
 	// suspectFor is how long the table's tasks run only in the isolated worker.
 	suspectFor = 10 * time.Minute
 )
@@ -101,14 +95,18 @@ func (p *Pool) run(ctx context.Context, j *job) (*host, error) {
 func (p *Pool) runIsolated(ctx context.Context, j *job) (h *host, err error) {
 	var turn turns.Reservation
 	defer turn.Release()
-	alone := p.alone.WithJob(ctx, turns.JobOf(ctx).User)
-	if err := p.awaitTurn(alone, &turn, j.Kind); err != nil {
+	alone := p.alone.pool.WithJob(ctx, turns.JobOf(ctx).User)
+	if err := p.alone.await(alone, &turn, j); err != nil {
 		return nil, err
 	}
-	ctx, stop := p.limitTurn(ctx, turns.JobOf(alone), j.Kind)
+	ctx, stop := p.alone.limit(ctx, turns.JobOf(alone), j.Kind)
 	defer func() {
 		if stop(); err != nil && context.Cause(ctx) == errLongTurn {
 			err = errLongTurn
+		}
+		// An abandoned task could keep its memory, and the other workers would be killed for it.
+		if w := p.isolated.running(); w != nil {
+			p.isolated.end(w)
 		}
 	}()
 	j.Isolated = true
@@ -129,47 +127,6 @@ func (p *Pool) runIsolated(ctx context.Context, j *job) (h *host, err error) {
 	}
 	p.suspects.add(j, crash)
 	return nil, crash
-}
-
-var errLongTurn = errors.New("the task took too long in the isolated table worker, for which other tables wait; the broker tries again")
-
-// awaitTurn waits for the isolated worker. ctx has a job of p.alone.
-func (p *Pool) awaitTurn(ctx context.Context, turn *turns.Reservation, kind taskKind) error {
-	if kind != taskMerge {
-		p.beforeMerges.Add(1)
-		defer p.beforeMerges.Add(-1)
-	}
-	return turn.Grow(ctx, MemoryBytesMin)
-}
-
-// limitTurn ends the returned context if others wait too long for the turn. A merge cannot end
-// early by itself. The caller calls stop before it releases the turn.
-//
-// stop ends the isolated worker. An abandoned task could otherwise keep its memory there, and the
-// other workers would be killed for it.
-func (p *Pool) limitTurn(ctx context.Context, alone *turns.Job, kind taskKind) (_ context.Context, stop func()) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	limit := func() time.Duration {
-		if kind == taskMerge && p.beforeMerges.Load() > 0 {
-			return mergeTurnMax
-		}
-		return isolatedTurnMax
-	}
-	var watcher sync.WaitGroup
-	watcher.Go(func() {
-		for loop.Sleep(ctx, mergeTurnMax/4) == nil {
-			if alone.Overdue(limit()) {
-				cancel(errLongTurn)
-			}
-		}
-	})
-	return ctx, func() {
-		cancel(nil)
-		watcher.Wait()
-		if w := p.isolated.running(); w != nil {
-			p.isolated.end(w)
-		}
-	}
 }
 
 // endBefore shortens a translation to the records that precede a batch in its partition. It

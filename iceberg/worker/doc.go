@@ -16,7 +16,7 @@
 //
 //	background   gets only the CPU time that no other process wants (starvation.go)
 //	prompt       for small tasks, those that a reader waits for, and those that starve
-//	isolated     runs one task at a time, to find the cause of repeated crashes (crashes.go)
+//	isolated     runs one task at a time, to find the cause of repeated crashes (crashes.go, turn.go)
 //
 // Invariants:
 //   - All workers share one limit on their memory (memory.go).

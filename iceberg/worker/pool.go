@@ -38,10 +38,7 @@ var (
 // Pool has the workers of a broker. It is safe for concurrent use.
 type Pool struct {
 	background, prompt, isolated lane
-	// alone has no bytes to share. The task in the isolated lane has its turn.
-	alone *turns.Pool
-	// beforeMerges counts the tasks that wait for that turn, except merges.
-	beforeMerges atomic.Int64
+	alone                        isolatedTurns
 	// largeBatches has the bytes of large stored batches on their way to a worker. Their holders wait
 	// only for their read. The turn of the broker's table work would deadlock with that of a worker.
 	largeBatches *fair.Capped
@@ -57,7 +54,7 @@ func NewPool(cfg Config) *Pool {
 	registerValues()
 	cfg.MemoryBytes, cfg.IdleFor = cmp.Or(cfg.MemoryBytes, MemoryBytesMin), cmp.Or(cfg.IdleFor, time.Minute)
 	p := &Pool{background: lane{name: backgroundName, cfg: cfg}, prompt: lane{name: promptName, cfg: cfg}, isolated: lane{name: isolatedName, cfg: cfg},
-		alone: turns.NewPool(0), largeBatches: fair.NewTurns(largeBatchBytesMax, largeBatchBytesMax/4)}
+		alone: isolatedTurns{pool: turns.NewPool(0)}, largeBatches: fair.NewTurns(largeBatchBytesMax, largeBatchBytesMax/4)}
 	p.memory.bytesMax, p.memory.lanes = cfg.MemoryBytes, p.lanes()
 	return p
 }
