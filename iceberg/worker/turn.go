@@ -16,8 +16,10 @@ import (
 const (
 	// longTurnMax is how long a task may keep the isolated worker while others wait.
 	longTurnMax = 20 * time.Second
-	// shortTurnMax replaces it where a load, which fails after 10 s, is at stake: for a merge while
-	// other kinds of tasks wait, and for all tasks after readers have waited for a long turn.
+	// readersWaitMax is how long readers wait for one turn. A load fails after that time.
+	readersWaitMax = 10 * time.Second
+	// shortTurnMax applies to a merge while other kinds of tasks wait. It also applies while readers
+	// wait, if they have waited for a long turn recently.
 	shortTurnMax = 2 * time.Second
 	// shortTurnsFactor is how many times longer than that wait the turns stay short.
 	shortTurnsFactor = 3
@@ -64,7 +66,7 @@ func (t *isolatedTurns) limit(ctx context.Context, holder *turns.Job, kind taskK
 				readersWaited += step
 			}
 			limit := longTurnMax
-			if round && kind == taskMerge || reader && time.Now().Before(t.shortUntil) {
+			if round && kind == taskMerge || readersWaited >= readersWaitMax || reader && time.Now().Before(t.shortUntil) {
 				limit = shortTurnMax
 			}
 			if holder.Overdue(limit) {

@@ -60,12 +60,12 @@ func TestReadersWaitForFewLongTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		alone := &isolatedTurns{pool: turns.NewPool(0)}
 		var long []int
-		for i := range 61 {
+		for i := range 31 {
 			if takeTurn(t, alone, taskTranslate, taskTranslate, true, 0) > shortTurnMax {
 				long = append(long, i)
 			}
 		}
-		if !slices.Equal(long, []int{0, 30, 60}) {
+		if !slices.Equal(long, []int{0, 15, 30}) {
 			t.Errorf("these turns are long: %v", long)
 		}
 	})
