@@ -282,8 +282,7 @@ func (c *Cluster) goBack(id record.PartitionID) {
 	for _, s := range c.series {
 		s.Select(c.wants) // the objects that were read ahead lack its batches
 		if p, ok := s.passed[id]; ok && !p.stale(c.cfg.Now()) {
-			s.Back(p.number)
-			s.ended = time.Time{}
+			s.goBack(p.number)
 		}
 		delete(s.passed, id)
 	}

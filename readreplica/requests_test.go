@@ -226,3 +226,33 @@ func TestBacklogOfTailObjectsIsReadInOneRun(t *testing.T) {
 		t.Errorf("%d lists for three new objects", lists.Load())
 	}
 }
+
+// A user switches the tiering of many partitions off, and brings them back one by one. Only those
+// that return soon make the replica read its tails again.
+func TestReturningPartitionsDoNotStopTheTails(t *testing.T) {
+	const partitions = 100
+	c, gets := archivetest.NewCluster(t, partitions), 0
+	cfg := following(t, c, counted(c.Mem, "/tail", &gets))
+	cfg.Topics = func(blob []byte) ([]readreplica.Topic, error) {
+		return []readreplica.Topic{{Name: "flights", ID: c.ID, Partitions: partitions - int32(strings.Count(string(blob), "-"))}}, nil
+	}
+	r := readreplica.Open(cfg)
+	for second := range partitions {
+		if second == 0 {
+			for n := range partitions {
+				c.Fill(n, 1)
+			}
+		} else if second >= 5 {
+			c.Topic = "flights" + strings.Repeat("-", partitions+4-second)
+		}
+		c.Fill(0, 1)
+		c.Step()
+		before := gets
+		must(t, r.RunOnce(t.Context()))
+		o, err := r.Partition(c.Dir(0).ID).Offsets()
+		must(t, err)
+		if behind := second + 2 - int(o.HighWatermark)/3; behind > 3 || second > 60 && gets-before > 5 {
+			t.Fatalf("second %d: the replica is %d s behind, after %d requests for tail objects", second, behind, gets-before)
+		}
+	}
+}

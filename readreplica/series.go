@@ -20,7 +20,11 @@ type series struct {
 	// passed maps each partition that is not followed to the first object that may have its data. If
 	// the partition is followed later, reading restarts there.
 	passed map[record.PartitionID]passedObject
-	last   uint64 // the number of the object that was applied last
+	unread uint64 // the number after the highest one of an object that was applied
+	// back is where the series must go back to, nil if nowhere. That waits while rereads is set: from
+	// the last rewind until the end of the series. Otherwise new records might never be reached.
+	back    *uint64
+	rereads bool
 
 	ended   time.Time // when there was no further object; zero: there may be one
 	alive   time.Time // when an object was found last
@@ -54,16 +58,32 @@ const (
 // leave notes that a partition is no longer followed. If its tiering is enabled again, the source
 // uploads all its records again, and may have begun with that.
 func (s *series) leave(id record.PartitionID, now time.Time) {
-	s.passed[id] = passedObject{max(s.last, overlapObjects) - overlapObjects, now, true}
+	s.passed[id] = passedObject{max(s.unread, overlapObjects+1) - overlapObjects - 1, now, true}
 }
 
 // pass notes an extent of a partition that is not followed.
 func (s *series) pass(x *manifest.Extent, number uint64, now time.Time) {
 	switch p, known := s.passed[x.Partition]; {
+	case number < s.unread: // a second reading must not keep an old position alive
 	case !known || p.stale(now):
 		s.passed[x.Partition] = passedObject{number: number, at: now}
 	case p.left && x.Length > 0: // its new tail has begun, and its metadata follow soon
 		s.passed[x.Partition] = passedObject{p.number, now, true}
+	}
+}
+
+// goBack makes the series go back to an object soon.
+func (s *series) goBack(number uint64) {
+	if s.back == nil || number < *s.back {
+		s.back = &number
+	}
+}
+
+// rewind carries out goBack, unless the series is still being read again.
+func (s *series) rewind() {
+	if s.back != nil && !s.rereads {
+		s.Back(*s.back)
+		s.back, s.rereads, s.ended = nil, true, time.Time{}
 	}
 }
 
@@ -164,7 +184,7 @@ func (c *Cluster) wants(x *manifest.Extent) bool {
 // concurrently with RunOnce.
 func (c *Cluster) CaughtUp(id record.PartitionID) bool {
 	f := c.follow(id)
-	if f == nil || !c.listed || slices.ContainsFunc(c.series, func(s *series) bool { return s.ended.IsZero() }) {
+	if f == nil || !c.listed || slices.ContainsFunc(c.series, func(s *series) bool { return s.ended.IsZero() || s.back != nil }) {
 		return false
 	}
 	// A source that was lost never uploads the missing records, so stop waiting after deadAfter.
@@ -177,7 +197,7 @@ func (c *Cluster) CaughtUp(id record.PartitionID) bool {
 func (c *Cluster) readTails(ctx context.Context, now time.Time) error {
 	var active []*series
 	for _, s := range c.series {
-		if s.due(now) {
+		if s.rewind(); s.due(now) {
 			s.ended, active = time.Time{}, append(active, s)
 		} else {
 			s.caughtUp(now) // the pause is too short to count as lag
@@ -273,11 +293,11 @@ func (c *Cluster) applyNext(s *series, t *manifest.Tail, err error, now time.Tim
 		return err
 	}
 	if t == nil {
-		s.ended = now
+		s.ended, s.rereads = now, false
 		s.caughtUp(now)
 		return nil
 	}
-	s.last, s.alive, s.damaged, s.read = t.Number, now, false, time.UnixMilli(t.Created)
+	s.alive, s.damaged, s.read = now, false, time.UnixMilli(t.Created)
 	if len(t.Extents) > 0 {
 		s.news = now
 	}
@@ -287,6 +307,7 @@ func (c *Cluster) applyNext(s *series, t *manifest.Tail, err error, now time.Tim
 			faults = append(faults, err)
 		}
 	}
+	s.unread = max(s.unread, t.Number+1)
 	return errors.Join(faults...)
 }
 
