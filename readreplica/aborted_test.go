@@ -90,3 +90,26 @@ func TestSearchForAMarkerKeepsNoLargeBatch(t *testing.T) {
 		}
 	}
 }
+
+// The second read of a response reaches further than the first, as it can with a warmer cache. The
+// search has not covered these records, so a consumer would take aborted ones for committed.
+func TestSecondReadReturnsOnlyDecidedRecords(t *testing.T) {
+	build := func(at record.Offset, producer int64, key []byte, size int) []byte {
+		b := record.Builder{Transactional: true, Control: key != nil, Producer: &record.Producer{ID: producer, Sequence: -1}}
+		b.Add(0, key, make([]byte, size))
+		batch, err := b.Build(at)
+		if err != nil {
+			t.Fatal(err)
+		}
+		batch.SetEpoch(1)
+		return batch
+	}
+	p, commit, abort := newPartition(nil, [16]byte{}, time.Time{}), []byte{0, 0, 0, 1}, []byte{0, 0, 0, 0}
+	p.apply(&manifest.Extent{Next: 4, Length: 1, Epoch: 1, LastStable: 4},
+		[][]byte{build(0, 7, nil, 6), build(1, 8, nil, 6), build(2, 7, commit, 6), build(3, 8, abort, 6)}, time.Time{})
+	res := logio.ReadResult{Offsets: p.offsets(), Batches: [][]byte{build(0, 7, nil, 2*logio.LargeChunkBytes)}}
+	err := p.decide(t.Context(), logio.ReadRequest{BytesMax: 1 << 20, MinOne: true, Isolation: logio.ReadCommitted, CurrentEpoch: -1}, &res)
+	if err != nil || len(res.Batches) != 1 {
+		t.Errorf("%d batches, aborted %v: %v", len(res.Batches), res.Aborted, err)
+	}
+}
