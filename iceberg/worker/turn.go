@@ -21,7 +21,7 @@ const (
 	// shortTurnMax applies to a merge while other kinds of tasks wait. It also applies while readers
 	// wait, if they have waited for a long turn recently.
 	shortTurnMax = 2 * time.Second
-	// shortTurnsFactor is how many times longer than that wait the turns stay short.
+	// After readers have waited for a long turn, turns stay short for shortTurnsFactor times as long.
 	shortTurnsFactor = 3
 )
 

@@ -56,7 +56,7 @@ func (j *job) awaitGroups(ctx context.Context, topic string, offsets group.Topic
 		if _, err := j.cfg.Groups.Read(ctx, topic, offsetsBytesMax); !errors.Is(err, group.ErrTooManyOffsets) {
 			return err
 		}
-		return nil // only the answer counts here
+		return nil // a coordinator has answered, and the offsets are not needed
 	})
 }
 

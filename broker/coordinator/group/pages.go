@@ -62,7 +62,7 @@ func Page[T pageItem](all map[string][]T, from *Cursor) (page map[string][]T, ne
 // ErrTooManyOffsets means that the offsets of a topic exceed what their reader can keep in memory.
 var ErrTooManyOffsets = errors.New("the offsets are too large")
 
-// JSONBytes estimates the size of a group's offsets as JSON. It is not too low.
+// JSONBytes returns an upper bound for the size of a group's offsets as JSON.
 func JSONBytes(id string, offsets []PartitionOffset) int {
 	const offsetBytes = len(`{"partition":1000000,"offset":9223372036854775807,"metadata":""},`)
 	size := escapeBytes * len(id)

@@ -75,8 +75,8 @@ func (a *Access) Token(r *http.Request) (server.Token, error) {
 type proof struct {
 	*auth.Login
 	loggedIn time.Time // as in claims
-	// stamp is not newer than the password that was checked. Otherwise a request that meets a change of
-	// the password would get a token for the new one.
+	// stamp is read before the password is checked, or is the one that a token was checked against.
+	// Otherwise a request during a change of the password could get a token for the new one.
 	stamp []byte
 }
 
