@@ -229,61 +229,6 @@ func (c *conn) runFetch(ctx context.Context, r *request, m *kmsg.FetchRequest) (
 	return c.s.sessions.create(m, f, who, time.Now()), nil
 }
 
-// reserveParts waits for the memory of a Fetch's partitions. A request of a few bytes can stand for
-// a large session, which may grow during the wait. It returns false if ctx has ended first.
-func (c *conn) reserveParts(ctx context.Context, m *kmsg.FetchRequest) bool {
-	held := &c.fetch.partsMemory
-	for {
-		need := c.s.sessions.size(m) * fetchedBytes
-		if c.fetch.hasReserved(need) {
-			return true
-		}
-		held.release() // two Fetches must not wait for each other
-		if c.reserve(ctx, &c.memory.partitions, need, need) == 0 {
-			return false
-		}
-		*held = memoryCharge{&c.memory.partitions, need}
-	}
-}
-
-// hasReserved reports whether the reservation is enough for partitions that need so many bytes.
-func (f *fetch) hasReserved(bytes int) bool { return bytes <= max(2*f.partsMemory.bytes, ownBytes) }
-
-// within returns how many of n bytes the partitions can fill. Memory that is reserved for nothing
-// keeps others waiting.
-func (f *fetch) within(n int) int {
-	sum := 0
-	for i := range f.parts {
-		if sum += max(f.parts[i].want.bytesMax, 0); sum >= n {
-			return n
-		}
-	}
-	return max(sum, 1) // at least 1, else the wait would end without records
-}
-
-// grantFetch reserves memory for the records. It returns false if there is none and ctx has ended.
-func (c *conn) grantFetch(ctx context.Context) bool {
-	f := &c.fetch
-	n := c.reserve(ctx, &c.memory.fetched, max(f.wanted-f.size, grantBytesMin), grantBytesMin)
-	f.granted += n
-	return n > 0
-}
-
-// reserveBatch waits for the memory of an answer's first batch, if that exceeds the reservation.
-func (c *conn) reserveBatch(ctx context.Context, bytes int) bool {
-	if bytes > c.fetch.granted {
-		c.holdFetch(0) // two Fetches must not wait for each other
-		c.fetch.granted = c.reserve(ctx, &c.memory.fetched, bytes, bytes)
-	}
-	return bytes <= c.fetch.granted
-}
-
-// holdFetch corrects the reservation to n bytes.
-func (c *conn) holdFetch(n int) {
-	c.memory.fetched.Add(int64(n - c.fetch.granted))
-	c.fetch.granted = n
-}
-
 // nothing empties the answer, and returns the id of the session. An existing session continues, and
 // the next answer has its changes. A client that asked for a new session asks again (KIP-219).
 func (f *fetch) nothing() (session int32) {
@@ -357,9 +302,9 @@ func (s *Server) readFetch(ctx context.Context, r *request, f *fetch, p *fetched
 		BytesMax: max(min(p.want.bytesMax, f.wanted-others, f.granted-others), 0), MinOne: others == 0 && !f.tooLarge, Reserve: f.reserve,
 	}
 	log := consumerLog{p.log, f.stored}
-	res, err := log.Read(ctx, want)
+	res, err := r.from.readReserved(ctx, log, want)
 	for f.askAgain(ctx, r, err) {
-		res, err = log.Read(ctx, want)
+		res, err = r.from.readReserved(ctx, log, want)
 	}
 	if p.offsets, p.cold = res.Offsets, false; err == nil && !res.Followed {
 		if p.preferred = s.leaders.preferred(f.rack, p.id(), &p.meta); p.preferred >= 0 {
@@ -368,13 +313,11 @@ func (s *Server) readFetch(ctx context.Context, r *request, f *fetch, p *fetched
 		}
 	}
 	if err == nil && res.Cold {
-		want.Reserve = nil // cold reads have a pool of their own
 		res, err = r.from.readCold(ctx, p, want)
 	}
 	if err == nil && f.batchLimit > 0 && res.Size() > f.batchLimit {
-		if f.tooLarge = true; res.Release != nil {
-			res.Release()
-		}
+		f.tooLarge = true
+		res.Drop()
 		// The client asks again with more room, so the metrics do not count this as a failed request.
 		failed := r.failed
 		s.failFetch(r, f, p, refuse(kerr.MessageTooLarge, "the batch is too large for this client inside the broker"))

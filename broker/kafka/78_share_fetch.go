@@ -317,7 +317,7 @@ func (f *shareFetch) acquire(ctx context.Context, id record.PartitionID, p *shar
 		Member: f.member.ID, Records: int(f.m.MaxRecords) - f.records, Exact: f.m.ShareAcquireMode == 1, BatchSize: int(f.m.BatchSize),
 		BytesMax: min(f.max-f.size, shareReadBytesMax), MinOne: f.size == 0, Reserve: f.reserveBatch,
 		ReadCold: func(log share.Log, want logio.ReadRequest, o logio.Offsets) (logio.ReadResult, error) {
-			res, err := c.coldReader().Read(coldread.Request{ReadRequest: want, ID: id, Log: log, Offsets: o, PartitionBytes: shareReadBytesMax})
+			res, err := c.coldReader().Read(ctx, coldread.Request{ReadRequest: want, ID: id, Log: log, Offsets: o, PartitionBytes: shareReadBytesMax})
 			cold = res.Cold
 			return res, err
 		},

@@ -153,17 +153,24 @@ func (l *fakeLog) Read(ctx context.Context, r logio.ReadRequest) (logio.ReadResu
 	if r.Offset < l.offsets.LogStart || r.Offset > l.offsets.LogEnd {
 		return logio.ReadResult{}, fmt.Errorf("%w: %d", logio.ErrOffsetOutOfRange, r.Offset)
 	}
-	res := logio.ReadResult{Offsets: l.offsets}
+	res, source := logio.ReadResult{Offsets: l.offsets}, logio.FromMemory
 	if bucket := l.bucket; bucket != nil && r.Offset < l.offsets.LocalLogStart {
 		if res.Cold = r.Bucket == logio.SkipBucket; res.Cold {
 			return res, nil
 		}
+		first := slices.IndexFunc(l.batches, func(b record.Batch) bool { return b.LastOffset() >= r.Offset })
+		chunkBytes := len(l.batches[first])
 		l.mu.Unlock()
-		err := bucket(ctx)
+		var err error
+		admitted := r.AdmitChunk(ctx, chunkBytes)
+		if admitted {
+			err = bucket(ctx)
+		}
 		l.mu.Lock()
-		if err != nil {
+		if err != nil || !admitted {
 			return res, err
 		}
+		source = logio.FromBucket
 	}
 	size := 0
 	for _, b := range l.batches {
@@ -180,7 +187,7 @@ func (l *fakeLog) Read(ctx context.Context, r logio.ReadRequest) (logio.ReadResu
 		res.Batches = append(res.Batches, b)
 		size += len(b)
 	}
-	res.Bytes[logio.FromMemory] = int64(size)
+	res.Bytes[source] = int64(size)
 	if r.Isolation == logio.ReadCommitted {
 		res.Aborted = l.aborted
 	}

@@ -63,11 +63,11 @@ func (c *conn) readCold(ctx context.Context, p *fetchedPartition, want logio.Rea
 	f.cold.any, p.cold = true, true
 	if first && c.via == relayed {
 		want.Bucket = logio.WaitForBucket
-		res, err := log.Read(ctx, want)
+		res, err := c.readReserved(ctx, log, want)
 		f.cold.firstBytes = min(res.Size(), p.want.bytesMax)
 		return res, err
 	}
-	res, err := reader.Read(coldread.Request{ReadRequest: want, ID: p.id(), Log: log, Offsets: p.offsets, PartitionBytes: p.want.bytesMax})
+	res, err := reader.Read(ctx, coldread.Request{ReadRequest: want, ID: p.id(), Log: log, Offsets: p.offsets, PartitionBytes: p.want.bytesMax})
 	f.cold.starved = f.cold.starved && len(res.Batches) == 0
 	return res, err
 }

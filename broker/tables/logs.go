@@ -183,8 +183,7 @@ func readReserved(ctx context.Context, want logio.ReadRequest, read func() (logi
 	if err != nil || want.Reserve == nil || size <= rpc.ReadBytesMax {
 		return res, err
 	}
-	res = logio.ReadResult{Offsets: res.Offsets}
-	if !want.Reserve(ctx, size) {
+	if res.Drop(); !want.Reserve(ctx, size) {
 		return res, nil
 	}
 	return read()

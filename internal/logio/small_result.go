@@ -26,6 +26,15 @@ func AbortedFor(batches [][]byte, aborted []AbortedTxn) []AbortedTxn {
 	return needed
 }
 
+// Drop releases the batches and removes them from the result, so that a caller can wait for their
+// memory without holding them.
+func (r *ReadResult) Drop() {
+	if r.Release != nil {
+		r.Release()
+	}
+	*r = ReadResult{Offsets: r.Offsets, Followed: r.Followed}
+}
+
 // Shrink is for a result that is a part of one with wholeBytes. A small part gets memory of its
 // own, and releases that of the whole.
 func (r *ReadResult) Shrink(wholeBytes int) {

@@ -90,10 +90,7 @@ func (p *Partition) Fetch(ctx context.Context, want AcquireRequest) (given []Acq
 	// The log reserves nothing for a batch in its memory, but the answer gets a copy. The log can evict
 	// the batch during the wait, so drop it, and read again afterwards.
 	if n := int(read.Bytes[logio.FromMemory]); err == nil && n > want.BytesMax && want.Reserve != nil {
-		if read.Release != nil {
-			read.Release()
-		}
-		if read = (logio.ReadResult{}); !want.Reserve(ctx, n) {
+		if read.Drop(); !want.Reserve(ctx, n) {
 			return nil, nil, nil
 		}
 		request.Reserve = func(ctx context.Context, bytes int) bool { return bytes <= n || want.Reserve(ctx, bytes) }

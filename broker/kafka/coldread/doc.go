@@ -12,8 +12,9 @@
 //   - A partition has at most one read. Partitions start in the order of their ids, round robin.
 //   - A read reserves memory of a fair.Limit from its start until its result is dropped. That also
 //     bounds the goroutines and the requests to the bucket.
-//   - A connection's first read waits for memory. Further reads start only within an equal part of
-//     half of the limit.
+//   - A read reserves a large chunk before it loads it.
+//   - At most one read of a connection waits for memory. Further reads start only within an equal
+//     part of half of the limit.
 //   - A result that the client does not fetch is dropped, and soon if other clients wait.
 //
 // Each read has a goroutine, for which Close waits. Only the lock of the fair.Limit and that of a

@@ -42,21 +42,76 @@ type batchUsers struct {
 // run reads, and then watches the result until it is dropped.
 func (r *Reader) run(ctx context.Context, one *read, need int64) {
 	if one.reserved == 0 {
-		one.reserved, _ = r.memory.Take(ctx, need, need)
+		r.await(ctx, one, need)
 	}
-	res, err := logio.ReadResult{}, ctx.Err()
-	if q := &one.request; err == nil {
-		res, err = q.Log.Read(ctx, logio.ReadRequest{Offset: q.Offset, Isolation: q.Isolation, Follower: q.Follower, CurrentEpoch: -1,
-			BytesMax: one.bytesMax, MinOne: true, Bucket: logio.WholeChunks})
-	}
-	if err != nil {
-		res.Batches = nil
+	res, err := r.load(ctx, one)
+	// The log announces only large chunks, so the result can still exceed the reservation. It must not
+	// wait for memory while it holds the batches.
+	if size := res.Size(); !r.tryGrow(one, size) {
+		if res.Drop(); r.grow(ctx, one, size) {
+			res, err = r.load(ctx, one)
+		}
 	}
 	r.finish(one, res, err)
 	loop.Wake(r.wake)
 	for loop.Sleep(ctx, pressedIdleMax) == nil {
 		r.expire(one)
 	}
+}
+
+func (r *Reader) load(ctx context.Context, one *read) (logio.ReadResult, error) {
+	if err := ctx.Err(); err != nil {
+		return logio.ReadResult{}, err
+	}
+	q := &one.request
+	res, err := q.Log.Read(ctx, logio.ReadRequest{Offset: q.Offset, Isolation: q.Isolation, Follower: q.Follower, CurrentEpoch: -1,
+		BytesMax: one.bytesMax, MinOne: true, Bucket: logio.WholeChunks,
+		Reserve: func(ctx context.Context, bytes int) bool { return r.tryGrow(one, bytes) || r.grow(ctx, one, bytes) }})
+	if err != nil {
+		res.Drop()
+	}
+	return res, err
+}
+
+// tryGrow raises the reservation of a read to at least bytes, if that needs no wait.
+func (r *Reader) tryGrow(one *read, bytes int) bool {
+	extra := int64(bytes) - one.reserved
+	if extra <= 0 {
+		return true
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.largest = bytes // later reads reserve as much from their start
+	if !r.memory.TryTake(extra) {
+		return false
+	}
+	one.reserved += extra
+	return true
+}
+
+// grow waits for a reservation of so many bytes. If another read of the connection waits already,
+// it drops this one, which the next Fetch starts again.
+func (r *Reader) grow(ctx context.Context, one *read, bytes int) bool {
+	r.mu.Lock()
+	second := r.waiting
+	if r.waiting = true; second && r.reads[one.request.ID] == one {
+		r.drop(one)
+	}
+	r.mu.Unlock()
+	if second {
+		return false
+	}
+	r.memory.Add(-one.reserved) // two reads must not wait for each other
+	r.await(ctx, one, int64(bytes))
+	return one.reserved > 0
+}
+
+// await waits for the whole reservation of a read. The caller has set r.waiting.
+func (r *Reader) await(ctx context.Context, one *read, bytes int64) {
+	one.reserved, _ = r.memory.Take(ctx, bytes, bytes)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.waiting = false
 }
 
 // finish stores the result of a read, and corrects its reservation.
@@ -70,33 +125,10 @@ func (r *Reader) finish(one *read, res logio.ReadResult, err error) {
 		r.free(one)
 		return
 	}
-	size := res.Size()
-	extra := int64(max(size, ReadBytes)) - one.reserved
-	expected := size <= r.largest
-	r.largest -= r.largest / 8
-	if extra > 0 {
-		// A batch can have any size. Later reads reserve as much. Of those that have started already, only
-		// one may pass the limit, like the first batch of an answer.
-		r.largest = size
-		if r.memory.TryTake(extra) {
-			one.reserved += extra
-			return
-		}
-		// Many connections could each pass it once. When memory is short, the read starts again, and
-		// waits for its real size.
-		if limit := r.memory.Limit(); !expected && limit.Used() > limit.Max()/4*3 {
-			r.drop(one)
-			return
-		}
-		for _, other := range r.reads {
-			if other != one && other.done && other.reserved > ReadBytes {
-				r.drop(one)
-				return
-			}
-		}
-	}
-	r.memory.Add(extra)
-	one.reserved += extra
+	size := max(res.Size(), ReadBytes)
+	r.largest -= max(r.largest-size, 0) / 8
+	r.memory.Add(int64(size) - one.reserved)
+	one.reserved = int64(size)
 }
 
 // expire drops a result for which the client has not come in time.

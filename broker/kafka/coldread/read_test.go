@@ -27,10 +27,10 @@ func TestAnswerKeepsNoLog(t *testing.T) {
 	log := &oneBatch{make([]byte, ReadBytes)} // its header says that it has offset 0
 	kept := weak.Make(log)
 	q := Request{ReadRequest: logio.ReadRequest{MinOne: true}, Log: log, Offsets: logio.Offsets{HighWatermark: 1, LastStable: 1, LogEnd: 1}}
-	_, _ = r.Read(q) // the result is Cold
+	_, _ = r.Read(t.Context(), q) // the result is Cold
 	r.Start(t.Context(), ReadBytes)
 	<-wake
-	answer, err := r.Read(q)
+	answer, err := r.Read(t.Context(), q)
 	if err != nil || answer.Release == nil {
 		t.Fatalf("the answer has %d batches, and nothing to release: %v", len(answer.Batches), err)
 	}

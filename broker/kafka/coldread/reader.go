@@ -50,7 +50,8 @@ type Reader struct {
 
 	mu      sync.Mutex // guards what follows, and the fields of each read that change
 	reads   map[record.PartitionID]*read
-	largest int // the size of the last result that exceeded its reservation; it decays
+	largest int  // the size of the last result that exceeded its reservation; it decays
+	waiting bool // a read waits for memory. Its goroutine is in no pool, so no second one may.
 	starved bool
 }
 
@@ -60,10 +61,33 @@ func New(memory *fair.Share, wake chan<- struct{}) *Reader {
 	return &Reader{memory: memory, wake: wake, reads: map[record.PartitionID]*read{}}
 }
 
-// Read returns the batches for q, or the error of their read. It never waits. If the result is
-// Cold, the caller calls Start, and asks again after a wake. The batches stay valid until the
-// result's Release, and Read returns them again until Served is called.
-func (r *Reader) Read(q Request) (logio.ReadResult, error) {
+// Read returns the batches for q, or the error of their read. If the result is Cold, the caller
+// calls Start, and asks again after a wake. The batches stay valid until the result's Release, and
+// Read returns them again until Served is called.
+//
+// The caller can keep the batches for longer than their read has its reservation. So Read calls
+// q.Reserve for a first batch above q.BytesMax. It waits only in that case.
+func (r *Reader) Read(ctx context.Context, q Request) (logio.ReadResult, error) {
+	res, err := r.ready(q)
+	size := res.Size()
+	if size <= q.BytesMax || q.Reserve == nil {
+		return res, err
+	}
+	if res.Drop(); !q.Reserve(ctx, size) {
+		return res, nil
+	}
+	if r.Has(q.ID) {
+		return r.ready(q)
+	}
+	// The result has expired during the wait, and so could each later one. The caller has the memory
+	// now, so it reads the batch itself.
+	q.Bucket = logio.WaitForBucket
+	return q.Log.Read(ctx, q.ReadRequest)
+}
+
+// ready is Read without a reservation.
+func (r *Reader) ready(q Request) (logio.ReadResult, error) {
+	q.Reserve = nil // a read outlasts its request, and must not keep it
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	one := r.reads[q.ID]
@@ -157,8 +181,10 @@ func (r *Reader) Start(ctx context.Context, window int) (pending bool) {
 		// The first read takes its turn among the clients, and waits for it in its goroutine.
 		if !r.full(window) && r.memory.TryTake(need) {
 			one.reserved = need
-		} else if r.active {
-			break
+		} else if r.active || r.waiting {
+			return pending || r.waiting
+		} else {
+			r.waiting = true
 		}
 		reading, cancel := context.WithCancel(ctx)
 		one.cancel, r.reads[q.ID] = cancel, one
