@@ -55,3 +55,23 @@ func TestReadersAreToldWhatWasAborted(t *testing.T) {
 		}
 	}
 }
+
+// The memory pools count only the batches of a result. So it must not keep the chunk of a hidden
+// one.
+func TestUndecidedBatchLeavesMemory(t *testing.T) {
+	var batches [][]byte
+	for i, b := range []record.Builder{{}, {Transactional: true, Producer: &record.Producer{ID: 7, Sequence: -1}}} {
+		b.Add(0, nil, make([]byte, 6))
+		batch, err := b.Build(record.Offset(i))
+		if err != nil {
+			t.Fatal(err)
+		}
+		batches = append(batches, batch)
+	}
+	released := false
+	res := logio.ReadResult{Offsets: logio.Offsets{HighWatermark: 2, LastStable: 2}, Batches: batches, Release: func() { released = true }}
+	err := newPartition(nil, [16]byte{}, time.Time{}).decide(t.Context(), &res)
+	if err != nil || len(res.Batches) != 1 || !released || &res.Batches[0][0] == &batches[0][0] {
+		t.Errorf("%d batches, released %v: %v", len(res.Batches), released, err)
+	}
+}

@@ -453,8 +453,12 @@ func (p *Partition) give(ctx context.Context, r logio.ReadRequest) (logio.ReadRe
 
 // clip drops the batches that reach beyond end (exclusive).
 func clip(res *logio.ReadResult, end record.Offset) {
-	for n := len(res.Batches); n > 0 && record.Batch(res.Batches[n-1]).NextOffset() > end; n-- {
+	had := len(res.Batches)
+	for n := had; n > 0 && record.Batch(res.Batches[n-1]).NextOffset() > end; n-- {
 		res.Batches = res.Batches[:n-1]
+	}
+	if len(res.Batches) < had {
+		res.Detach() // the caller counts only the batches that it gets
 	}
 }
 

@@ -39,9 +39,13 @@ func (r *ReadResult) Drop() {
 // own, and releases that of the whole.
 func (r *ReadResult) Shrink(wholeBytes int) {
 	r.Aborted = AbortedFor(r.Batches, r.Aborted)
-	if 3*r.Size() >= wholeBytes {
-		return
+	if 3*r.Size() < wholeBytes {
+		r.Detach()
 	}
+}
+
+// Detach copies the batches, and releases the memory that they were a part of.
+func (r *ReadResult) Detach() {
 	copies := make([][]byte, len(r.Batches))
 	for i, b := range r.Batches {
 		copies[i] = bytes.Clone(b)

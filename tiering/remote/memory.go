@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"tidewater/internal/logio"
 	"tidewater/internal/objstore"
 )
 
@@ -276,6 +277,18 @@ func (m *memory) has(key string) bool {
 type lease struct {
 	memory *memory
 	spans  []*span
+	bytes  int // of the chunks that the read has used
+}
+
+// passTo lets a result release the spans. A small batch can share its chunk with a large one, so a
+// result that is much smaller than its chunks gets a copy instead.
+func (l *lease) passTo(res *logio.ReadResult) {
+	if len(l.spans) > 0 {
+		res.Release = l.release
+	}
+	if l.bytes > largeChunkBytes {
+		res.Shrink(l.bytes)
+	}
 }
 
 func (l *lease) release() {

@@ -205,9 +205,7 @@ func (p *Partition) read(ctx context.Context, m *manifest.Manifest, first record
 	held := lease{memory: p.cfg.Cache.memory}
 	defer func() {
 		p.stopped(s, at, end, size, err)
-		if len(held.spans) > 0 {
-			res.Release = held.release
-		}
+		held.passTo(&res)
 	}()
 	for at < m.End && fits(r, size) {
 		e, ok, err := p.entryAt(ctx, m, at)
@@ -248,7 +246,7 @@ func (p *Partition) read(ctx context.Context, m *manifest.Manifest, first record
 		if size == before {
 			held.memory.leave(got.span)
 		} else {
-			held.spans = append(held.spans, got.span)
+			held.spans, held.bytes = append(held.spans, got.span), held.bytes+len(got.bytes)
 		}
 		if err != nil {
 			return res, fmt.Errorf("read %s: %w", e.Key, err)

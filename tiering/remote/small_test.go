@@ -143,3 +143,18 @@ func TestLargeChunkIsReservedBeforeItIsRead(t *testing.T) {
 		}
 	}
 }
+
+// The memory pools count only the batches of a result.
+func TestSmallResultKeepsNoLargeChunk(t *testing.T) {
+	c := archivetest.NewCluster(t, 1)
+	c.FillBytes(0, 10)
+	c.FillBytes(0, 3<<20)
+	c.Logs[0].Roll()
+	c.Step()
+	cache, err := remote.OpenCache(remote.CacheConfig{})
+	must(t, err)
+	res, err := remote.New(remote.Config{Store: c.Mem, Dir: c.Dir(0), Cache: cache}).Read(t.Context(), logio.ReadRequest{BytesMax: 1 << 20})
+	if err != nil || len(res.Batches) != 1 || res.Release != nil {
+		t.Errorf("%d batches, and they refer to the chunk: %t, %v", len(res.Batches), res.Release != nil, err)
+	}
+}

@@ -351,10 +351,10 @@ func (p *Partition) gatherRemote(ctx context.Context, g *readState) error {
 		for src, n := range res.Bytes {
 			g.bytes[src] += n
 		}
-	} else if whole := res.Size(); whole > usualChunkBytes {
+	} else if res.Size() > usualChunkBytes {
 		// The caller counts only the batches that it gets.
 		res.Batches = g.batches[had:]
-		res.Shrink(whole)
+		res.Detach()
 		copy(g.batches[had:], res.Batches)
 		g.releaseRemote = res.Release
 	}
