@@ -199,9 +199,11 @@ func (f *shareFetch) openCold(ctx context.Context) {
 	})
 }
 
-// reserveBatch waits for the memory of a large first batch. The answer makes two copies of it.
+// reserveBatch waits for the memory of a large first batch. The answer makes two copies of it, and
+// has no room for further batches.
 func (f *shareFetch) reserveBatch(ctx context.Context, bytes int) bool {
 	c := f.answer.r.from
+	f.max = min(f.max, bytes)
 	c.setAnswerMemory(0) // two requests must not wait for each other
 	return c.awaitAnswerMemory(ctx, 3*bytes)
 }

@@ -8,9 +8,9 @@ import (
 	"tidewater/internal/logio"
 )
 
-// A Fetch can take seconds after it has read a partition, and its client minutes to read the answer.
-// Meanwhile the log or a cache may drop the batches. So a Fetch keeps none without a reservation,
-// whatever their source is.
+// A Fetch can take seconds after it has read a partition, and its client minutes to read the
+// answer. Meanwhile the log or a cache may drop the batches. So a Fetch keeps none without a
+// reservation, whatever their source is.
 
 // reserveParts waits for the memory of a Fetch's partitions. A request of a few bytes can stand for
 // a large session, which may grow during the wait. It returns false if ctx has ended first.

@@ -14,7 +14,8 @@ import (
 
 const largeBatchBytes = 12 << 20
 
-// openLargeTopic returns a topic whose partitions each have one large batch, in the bucket or in memory.
+// openLargeTopic returns a topic whose partitions each have one large batch, in the bucket or in
+// memory.
 func openLargeTopic(t *testing.T, partitions int32, cold bool) *coldTopic {
 	c := &coldTopic{world: open(t, nil), partitions: partitions, answers: make(chan error)}
 	c.id = c.topic(t, "t", partitions).ID
@@ -34,8 +35,8 @@ func openLargeTopic(t *testing.T, partitions int32, cold bool) *coldTopic {
 	return c
 }
 
-// fillForOthers lets other clients take all of a limit. They leave the test's client an overdraft of
-// 1 MiB. Each of them holds less than that, so the test's client counts as the largest.
+// fillForOthers lets other clients take all of a limit. They leave the test's client an overdraft
+// of 1 MiB. Each of them holds less than that, so the test's client counts as the largest.
 func fillForOthers(t *testing.T, limit *fair.Limit) (release func()) {
 	shares := make([]fair.Share, limit.Max()>>19+1)
 	own := &shares[0]
