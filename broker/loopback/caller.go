@@ -52,12 +52,11 @@ func (c *Caller) send(ctx context.Context, who auth.Client, clientID string, nod
 		return nil, fmt.Errorf("broker %d is down", node)
 	}
 	from, _ := netip.ParseAddr(who.Host) // as in Server.AnswerRelayed
-	var turn fair.Share
-	r.limits.of(node).calls.Join(&turn, fair.Client{Address: from, User: string(who.Principal)})
-	defer turn.Leave()
-	if n, _ := turn.Take(ctx, 1, 1); n == 0 {
+	turn := r.limits.of(node).calls.Reserve(ctx, fair.Client{Address: from, User: string(who.Principal)}, 1)
+	if turn == nil {
 		return nil, ctx.Err()
 	}
+	defer turn.Release()
 	who.ForTransform = true
 	return r.Send(ctx, who, clientID, node, req)
 }

@@ -18,8 +18,11 @@ const (
 	// callsMax limits the requests on their way to one broker. They share peer.CallsMaxDefault with the
 	// cluster's own calls. Each broker has its own limit, so one that hangs delays no call to another.
 	callsMax = 24
+	// callsPerUserMax leaves room for others. A request keeps its turn while it waits for its user's
+	// limits at the other broker.
+	callsPerUserMax = 16
 	// listingsMax limits those of them that are listings. The size of an answer is known only when it
-	// has arrived, so this bounds the memory before listedBytesMax applies.
+	// has arrived, so this bounds the memory before listedBytesMax applies. A user gets one.
 	listingsMax = 2
 	// listedBytesMax limits the memory for the answers to listings, until their clients are closed.
 	// Each client may have listedBytesOwn in any case, which is enough for most pages.
@@ -51,7 +54,7 @@ type limits struct {
 	toNode map[int32]*nodeLimits // only for brokers that were up
 }
 
-type nodeLimits struct{ calls, listings *fair.Limit }
+type nodeLimits struct{ calls, listings *fair.Capped }
 
 func newLimits() *limits {
 	return &limits{listed: fair.New(fair.Config{Max: listedBytesMax, Own: listedBytesOwn}), toNode: map[int32]*nodeLimits{}}
@@ -61,7 +64,7 @@ func (l *limits) of(node int32) *nodeLimits {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.toNode[node] == nil {
-		l.toNode[node] = &nodeLimits{fair.New(fair.Config{Max: callsMax}), fair.New(fair.Config{Max: listingsMax})}
+		l.toNode[node] = &nodeLimits{fair.NewTurns(callsMax, callsPerUserMax), fair.NewTurns(listingsMax, 1)}
 	}
 	return l.toNode[node]
 }
@@ -70,17 +73,16 @@ func (l *limits) of(node int32) *nodeLimits {
 // held, which is the client's share of listed, or drops the answer if it does not fit.
 func (l *limits) within(ctx context.Context, who fair.Client, held *fair.Share, node int32, request []byte, send func() ([]byte, error)) ([]byte, error) {
 	to, listing := l.of(node), isListing(request)
-	turns := []*fair.Limit{to.calls}
+	turns := []*fair.Capped{to.calls}
 	if listing {
-		turns = []*fair.Limit{to.listings, to.calls}
+		turns = []*fair.Capped{to.listings, to.calls}
 	}
 	for _, limit := range turns {
-		share := new(fair.Share)
-		limit.Join(share, who)
-		defer share.Leave()
-		if n, _ := share.Take(ctx, 1, 1); n == 0 {
+		turn := limit.Reserve(ctx, who, 1)
+		if turn == nil {
 			return nil, ctx.Err()
 		}
+		defer turn.Release()
 	}
 	answer, err := send()
 	// Clients that waited here for each other's memory would never release their own.

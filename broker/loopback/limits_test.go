@@ -67,6 +67,24 @@ func TestCallsToABrokerAreLimited(t *testing.T) {
 	}
 }
 
+func TestOneUserLeavesCallsToOthers(t *testing.T) {
+	for _, key := range []kmsg.Key{kmsg.Fetch, kmsg.OffsetFetch} {
+		synctest.Test(t, func(t *testing.T) {
+			network := new(brokers)
+			r := New(1, nil, network)
+			for range 64 {
+				go person(t.Context(), r, 0).ask(2, requestOf(key))
+			}
+			synctest.Wait()
+			before := network.hanging.Load()
+			go person(t.Context(), r, 1).ask(2, requestOf(key))
+			if synctest.Wait(); network.hanging.Load() != before+1 {
+				t.Errorf("%s: the second user waits behind %d calls", key.Name(), before)
+			}
+		})
+	}
+}
+
 // Pages that get the largest answers share one budget, and pages with small answers still work.
 func TestAnswersToListingsShareABudget(t *testing.T) {
 	network := &brokers{answer: make([]byte, kafka.RelayedBytesMax)}
