@@ -184,7 +184,7 @@ func (c *Console) routes() {
 	c.handle("GET /create-topic", createTopicPage)
 	c.handle("POST /create-topic", createTopicPage)
 	c.handle("GET /topics/{name}", topicHome)
-	c.handle("GET /topics/{name}/partitions", partitionsPage)
+	c.handle("GET /topics/{name}/partitions", listing(partitionsPage))
 	c.handle("GET /topics/{name}/groups", listing(topicGroupsPage))
 	c.handle("GET /topics/{name}/table", tablePage)
 	c.handle("GET /topics/{name}/table/query", tableQueryPage)

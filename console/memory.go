@@ -17,8 +17,8 @@ const (
 
 var errConsoleBusy = refuse(http.StatusTooManyRequests, "The console is busy with other requests. Close some of its tabs, and try again.")
 
-// listing limits a page that loads all topics, groups, offsets, transactions, transforms or views.
-// It learns their size only when it has them, so it cannot reserve memory.
+// listing limits a page that loads all topics, partitions, groups, offsets, transactions,
+// transforms or views. It learns their size only when it has them, so it cannot reserve memory.
 func listing(h handler) handler {
 	return func(v *pageRequest) error {
 		ctx, stop := context.WithTimeout(v.ctx, messageTurnTimeout)

@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"tidewater/broker/auditlog"
+	"tidewater/internal/httpserver/webguard"
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/observe/bundle"
 	"tidewater/internal/observe/loglimit"
@@ -82,11 +83,8 @@ func limitScrapes(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		from, _ := netip.ParseAddrPort(r.RemoteAddr) // clients without an address count as one
 		served := turns.Do(r.Context(), fair.Client{Address: from.Addr()}, func() {
-			control, end := http.NewResponseController(w), time.Now().Add(scrapeTimeout)
-			_ = control.SetWriteDeadline(end) // net/http removes it after the request
-			if r.ContentLength != 0 {
-				_ = control.SetReadDeadline(end) // net/http reads a body before it answers
-			}
+			_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(scrapeTimeout)) // net/http removes it after the request
+			webguard.IgnoreBodyOfGet(w, r)
 			next.ServeHTTP(w, r)
 		})
 		if !served {
