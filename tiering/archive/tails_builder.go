@@ -14,6 +14,10 @@ import (
 // pruneEvery is the number of objects between two looks for partitions that have left.
 const pruneEvery = 64
 
+// backlogTime is how long one object reads backlogs. Tiny segments can take minutes to fill an
+// object, and the new records of all partitions wait for it.
+const backlogTime = 500 * time.Millisecond
+
 // tailBuilder reads the logs into tail objects. What it has built counts as sent, because an object
 // is uploaded until the store has it.
 type tailBuilder struct {
@@ -32,6 +36,9 @@ type tailBuilder struct {
 	first record.PartitionID
 	// behind is true from a round that has left records behind until the next object with batches.
 	behind bool
+	// began is when collect began the object. late is true if that has left a backlog for lack of time.
+	began time.Time
+	late  bool
 }
 
 // sentMarks is the state of a partition in the last object that has an extent for it.
@@ -132,6 +139,7 @@ func (b *tailBuilder) tookTooMuch(src Source, x *manifest.Extent, size int) bool
 // that has extents. A partition that cannot be read is added to skipped.
 func (b *tailBuilder) collect(ctx context.Context, skipped map[record.PartitionID]bool, marksOnly, repeat bool) (*manifest.Tail, []error) {
 	tail := &manifest.Tail{Header: b.cfg.Layout.Header(), Series: b.cfg.Series, Created: b.cfg.Now().UnixMilli(), Data: b.data}
+	b.began, b.late = b.cfg.Now(), false
 	var faults []error
 	var open []manifest.Extent // extents that only repeat which transactions are open, or how far the log is
 	list, moved, full := b.rotated(), 0, false
@@ -151,7 +159,7 @@ func (b *tailBuilder) collect(ctx context.Context, skipped map[record.PartitionI
 		held := marksOnly || marks.CopyDisabled
 		before := len(tail.Data)
 		if !held && !skipped[id] && x.Base < x.HighWatermark {
-			if len(tail.Data) < b.cfg.ObjectBytesMax {
+			if b.takes(p.Source, x.Base, tail) {
 				if err := b.addBatches(ctx, p.Source, &x, tail); err != nil {
 					faults, skipped[id] = append(faults, fmt.Errorf("tail of %s-%d: %w", x.Topic, id.Partition, err)), true
 					continue
@@ -221,11 +229,22 @@ func (b *tailBuilder) nextExtent(p HostedPartition, marks SourceState) (manifest
 	}, true
 }
 
+// takes reports whether the object takes a partition's batches from an offset on. After
+// backlogTime, it takes only new ones: those of the active segment and the one before.
+func (b *tailBuilder) takes(src Source, from record.Offset, tail *manifest.Tail) bool {
+	if len(tail.Data) >= b.cfg.ObjectBytesMax {
+		return false
+	}
+	late := b.cfg.Now().Sub(b.began) > backlogTime && len(src.Sealed(from)) > 1
+	b.late = b.late || late
+	return !late
+}
+
 // addBatches appends the partition's committed batches from x.Base on to the object, and completes
 // x. On an error the object has none of them.
 func (b *tailBuilder) addBatches(ctx context.Context, src Source, x *manifest.Extent, tail *manifest.Tail) error {
 	start := len(tail.Data)
-	for x.Next < x.HighWatermark && len(tail.Data) < b.cfg.ObjectBytesMax {
+	for x.Next < x.HighWatermark && b.takes(src, x.Next, tail) {
 		batches, release, err := src.Borrow(ctx, x.Next, x.HighWatermark, b.cfg.ObjectBytesMax-len(tail.Data), nil)
 		if err == nil {
 			err = appendBatches(tail, start, x, batches)

@@ -74,9 +74,9 @@ func (t *Tails) Round(ctx context.Context, final bool, start func(*TailUpload)) 
 			res.Started++
 			start(t.enqueue(b.encode(tail, confirmed)))
 		}
-		if len(tail.Data) < t.cfg.ObjectBytesMax {
+		if len(tail.Data) < t.cfg.ObjectBytesMax && !b.late {
 			b.behind = !admitted
-			break // nothing was left for lack of room
+			break // nothing was left for lack of room or time
 		}
 		// The first object is open to all partitions. So a partition whose segments are stuck still
 		// advances.

@@ -1,11 +1,13 @@
 package archive_test
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"testing"
 	"time"
 
+	"tidewater/internal/logio"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 	"tidewater/tiering/archive"
@@ -297,4 +299,45 @@ func TestHiddenBacklogDoesNotStayInFront(t *testing.T) {
 	w.Fill(quiet, 1)
 	w.send(w.round(archive.WindowFull)[0])
 	w.wantComplete(quiet)
+}
+
+// slowLog is a log of tiny segments: a read returns one batch, and takes 100 ms.
+type slowLog struct {
+	archive.Source
+	clock *time.Time
+}
+
+func (l slowLog) Borrow(ctx context.Context, from, limit record.Offset, _ int, _ *logio.ReadAhead) ([][]byte, func(), error) {
+	*l.clock = l.clock.Add(100 * time.Millisecond)
+	return l.Source.Borrow(ctx, from, limit, 1, nil)
+}
+
+// A table load waits for the first object with its records, whatever backlog other topics have.
+func TestNewRecordsDoNotWaitForManyTinySegments(t *testing.T) {
+	w := newRoundWorld(t, 4)
+	list := slices.Clone(w.Set.List())
+	for n := range 3 {
+		list[n].Source = slowLog{list[n].Source, &w.Clock}
+		for range 40 {
+			w.Fill(n, 1)
+			w.Logs[n].Roll()
+		}
+	}
+	w.Fill(3, 1)
+	w.Tails = archive.NewTails(archive.TailsConfig{Store: w.store, Layout: w.Layout, Series: manifest.Series{Node: 1, Boot: 2}, Now: w.Now,
+		Partitions: func() []archive.HostedPartition { return list }})
+	began, objects := w.Clock, 0
+	res, err := w.Tails.Round(t.Context(), false, func(u *archive.TailUpload) {
+		w.send(u)
+		if objects++; objects == 1 && w.Clock.Sub(began) > time.Second {
+			t.Errorf("the first object took %s", w.Clock.Sub(began))
+		}
+		w.wantComplete(3)
+	})
+	if err != nil || res.Holdup != archive.NoHoldup {
+		t.Fatalf("%+v, %v", res, err)
+	}
+	for n := range w.Logs {
+		w.wantComplete(n)
+	}
 }
