@@ -16,6 +16,7 @@ import (
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/deviation"
 	"tidewater/iceberg/history"
+	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
@@ -37,6 +38,9 @@ import (
 // roundRecordsMax bounds the records of a round, each of which takes about roundRecordBytes until
 // the commit.
 const roundRecordsMax, roundRecordBytes = 1 << 20, 200
+
+// changeEventBytes replaces roundRecordBytes for Debezium's events, which may all change their key.
+const changeEventBytes = 450
 
 // upserter is the part of a committer that keeps one row per key.
 type upserter struct {
@@ -158,9 +162,13 @@ func (u *upserter) begin(ctx context.Context, request *translate.Request) *upser
 	for _, r := range request.Ranges {
 		wanted += min(int64(r.To-r.From), request.RangeRecordsMax)
 	}
+	each := int64(roundRecordBytes)
+	if _, events := u.cfg.Topic.Upsert.(mode.Debezium); events {
+		each = changeEventBytes
+	}
 	// If memory is short, the round gets shorter. It must not take the turn, because it keeps its
 	// memory for as long as its commit fails.
-	if got := u.memory.UpTo(ctx, wanted*roundRecordBytes) / roundRecordBytes; got < wanted {
+	if got := u.memory.UpTo(ctx, wanted*each) / each; got < wanted {
 		request.RangeRecordsMax = max(got/ranges, 1)
 	}
 	// One record of each partition can carry too much. The next round begins with another partition.

@@ -18,8 +18,10 @@ import (
 const (
 	// RoundLayoutsMax limits the layouts that one reader of events returns.
 	RoundLayoutsMax = 16
-	// Databases allow fewer columns in a key, shorter names, and fewer columns in a table.
-	keyFieldsMax, keyNameBytesMax, layoutNamesMax = 40, 255, 4096
+	// KeyFieldsMax limits the fields of a KeyLayout. Databases allow fewer columns in a key.
+	KeyFieldsMax = 40
+	// They also allow only shorter names, and fewer columns in a table.
+	keyNameBytesMax, layoutNamesMax = 255, 4096
 	// keySchemaBytesMax limits the schema in a key's envelope, which is parsed into a tree.
 	keySchemaBytesMax = 64 << 10
 )
@@ -139,7 +141,7 @@ func avroKeyFields(root *avro.Type) []KeyField {
 		return []KeyField{avroKeyField("", root)}
 	}
 	fields := []KeyField{}
-	for _, f := range root.Fields[:min(len(root.Fields), keyFieldsMax)] {
+	for _, f := range root.Fields[:min(len(root.Fields), KeyFieldsMax)] {
 		fields = append(fields, avroKeyField(f.Name, f.Type))
 	}
 	return fields
@@ -211,7 +213,7 @@ func (r *layoutReader) jsonFields(key []byte) []KeyField {
 		r.json.Each(func(name []byte, _ int) bool {
 			f := KeyField{Name: phrase.Shorten(string(name), keyNameBytesMax), Type: jsonKeyType(r.json.Peek()), Unit: r.declared[string(name)].unit}
 			r.fields = append(r.fields, f)
-			return len(r.fields) < keyFieldsMax && r.json.Skip(0)
+			return len(r.fields) < KeyFieldsMax && r.json.Skip(0)
 		})
 	}
 	return r.fields

@@ -299,6 +299,7 @@ func (c *valueCarrier) readValues(ctx context.Context, parts []*scan.Part, inRou
 		}
 		position := int64(0)
 		err = c.eachBatch(ctx, part, names, func(b arrow.RecordBatch, ids []RowID) error {
+			defer turns.JobOf(ctx).Idle()
 			for row, id := range ids {
 				if requests[id] == nil {
 					continue
@@ -333,6 +334,10 @@ func (one *partialRow) lacks(rank int) bool {
 
 // offer gives a partial row those values of a row that are better than its own.
 func (c *valueCarrier) offer(ctx context.Context, u valueRequest, b arrow.RecordBatch, row int, deleted bool) error {
+	// Any number of partial rows can ask the same large row.
+	if err := turns.JobOf(ctx).Compute(ctx); err != nil {
+		return err
+	}
 	// An engine's UPDATE leaves a deleted row with the same id. The live one must win.
 	rank := 2 * u.index
 	if deleted {

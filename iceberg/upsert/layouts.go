@@ -4,12 +4,23 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 
 	"tidewater/iceberg/mode"
 )
 
 // layoutsMax limits the layouts of keys that a table keeps.
 const layoutsMax = 2 * mode.RoundLayoutsMax
+
+// keptValuesMax is about twice the number of JSON values in the largest property that a round
+// writes.
+const keptValuesMax = 1 << 19
+
+// decodeKept decodes a property in which a table keeps state between rounds, and reports success.
+// In an external catalog, users can set it to any text, and two bytes of it can take 90 in memory.
+func decodeKept(text string, into any) bool {
+	return strings.Count(text, ",") < keptValuesMax && json.Unmarshal([]byte(text), into) == nil
+}
 
 // notedLayout is a layout of keys, and the first record of the round that has it.
 type notedLayout struct {
@@ -28,7 +39,8 @@ func (r *Round) noteLayout(l *mode.KeyLayout, row RowID) uint32 {
 
 // parseLayouts reads a result of CheckLayouts. A damaged text counts as none.
 func parseLayouts(text string) (all []*mode.KeyLayout) {
-	if json.Unmarshal([]byte(text), &all) != nil || slices.Contains(all, nil) {
+	damaged := func(l *mode.KeyLayout) bool { return l == nil || len(l.Fields) > mode.KeyFieldsMax }
+	if !decodeKept(text, &all) || len(all) > layoutsMax || slices.ContainsFunc(all, damaged) {
 		return nil
 	}
 	return all
@@ -52,10 +64,9 @@ func NewAmbiguousField(kept, next string) (name string, found bool) {
 // ambiguousFields compares each field with itself, also under its other names.
 func ambiguousFields(all []*mode.KeyLayout) (names []string) {
 	for _, l := range all {
+		related := slices.DeleteFunc(slices.Clone(all), func(other *mode.KeyLayout) bool { return !l.Renames(other) })
 		for i, f := range l.Fields {
-			if slices.ContainsFunc(all, func(other *mode.KeyLayout) bool {
-				return i < len(other.Fields) && f.Fractions.MayEqual(other.Fields[i].Fractions) && l.Renames(other)
-			}) {
+			if slices.ContainsFunc(related, func(other *mode.KeyLayout) bool { return f.Fractions.MayEqual(other.Fields[i].Fractions) }) {
 				names = append(names, f.Name)
 			}
 		}

@@ -81,7 +81,7 @@ type shapeSpan struct {
 
 // ParseSourceColumns reads a result of CheckColumns. A damaged text counts as none.
 func ParseSourceColumns(text string) (s SourceColumns) {
-	if json.Unmarshal([]byte(text), &s) != nil || s.Spans == nil || s.Shapes == nil {
+	if !decodeKept(text, &s) || s.Spans == nil || s.Shapes == nil {
 		return SourceColumns{Spans: map[mode.SourceID][]shapeSpan{}, Shapes: map[uint32]mode.RowShape{}}
 	}
 	return s

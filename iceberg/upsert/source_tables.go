@@ -107,7 +107,7 @@ func (all SourceTables) String() string {
 
 // parseSourceTables reverses String and shareLongKeys. A damaged text counts as none.
 func parseSourceTables(text string) (all SourceTables) {
-	if json.Unmarshal([]byte(text), &all) != nil || all == nil {
+	if !decodeKept(text, &all) || all == nil {
 		return SourceTables{}
 	}
 	for _, id := range slices.Sorted(maps.Keys(all)) {
@@ -154,6 +154,13 @@ func (r *Round) CheckSources(kept, layouts string) (next SourceTables, conflict 
 	before := parseSourceTables(kept)
 	next = maps.Clone(before)
 	known, keyAt := parseLayouts(layouts), map[mode.SourceID]sourceTime{}
+	// One check can compare thousands of names, and says the same for all events of a source and
+	// layout.
+	type sourceLayout struct {
+		source mode.SourceID
+		layout uint32
+	}
+	checked := map[sourceLayout]bool{}
 	for i := range r.events {
 		e := &r.events[i]
 		if e.source == 0 && e.traits&mode.FromCollection == 0 {
@@ -166,8 +173,8 @@ func (r *Round) CheckSources(kept, layouts string) (next SourceTables, conflict 
 		s.add(e, r.truncated.era(e.row))
 		if at := e.sourceTime(); e.source != 0 && len(known) > 1 && e.layout > 0 && at.after(before[e.source].Last) {
 			key := r.layouts[e.layout-1].Layout.Fields
-			if conflict == nil {
-				conflict = checkKeyChange(known, before[e.source].Key, key, e.row)
+			if from, pair := before[e.source].Key, (sourceLayout{e.source, e.layout}); conflict == nil && from != nil && !checked[pair] {
+				conflict, checked[pair] = checkKeyChange(known, from, key, e.row), true
 			}
 			if !keyAt[e.source].after(at) {
 				s.Key, keyAt[e.source] = key, at
@@ -187,7 +194,7 @@ func (r *Round) CheckSources(kept, layouts string) (next SourceTables, conflict 
 
 // checkKeyChange returns an error if two keys have known layouts that cannot be compared.
 func checkKeyChange(known []*mode.KeyLayout, from, to []mode.KeyField, row RowID) error {
-	if from == nil || slices.Equal(from, to) {
+	if slices.Equal(from, to) {
 		return nil
 	}
 	i, j := findLayout(known, from), findLayout(known, to)

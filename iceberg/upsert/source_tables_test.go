@@ -32,3 +32,16 @@ func TestLongKeyIsStoredOnce(t *testing.T) {
 		}
 	}
 }
+
+// In an external catalog, users can set the properties in which a table keeps its state.
+func TestOversizedStateCountsAsDamaged(t *testing.T) {
+	list := func(item string, n int) string { return "[" + strings.Repeat(item+",", n) + item + "]" }
+	for _, text := range []string{list("{}", layoutsMax), `[{"fields":` + list("{}", mode.KeyFieldsMax) + "}]"} {
+		if got := parseLayouts(text); got != nil {
+			t.Errorf("%d layouts from %.30s", len(got), text)
+		}
+	}
+	if got := ParseSourceColumns(`{"shapes":{},"spans":{"1":` + list("{}", keptValuesMax) + "}}"); len(got.Spans) > 0 {
+		t.Errorf("%d spans", len(got.Spans[1]))
+	}
+}
