@@ -13,12 +13,17 @@ import (
 
 // Work limits the blocks of one compressed batch or file. Sizes do not limit the time to decompress
 // it: a block of 16 bytes can make the decoder build tables for 6 µs. The zero value is ready.
-type Work struct{ spent int }
+type Work struct {
+	spent    int
+	partEnd  int       // see BeginPart; 0 without parts
+	inflater *inflater // nil before the first stream
+}
 
 // A unit of work is about a quarter of a microsecond. An encoder that flushes after each record can
 // put more than 100,000 records into a batch.
 const (
 	workMax          = 1 << 22
+	partWorkMax      = workMax / 32 // enough for 128 MiB from a usual encoder
 	zstdTablesWork   = 32
 	deflateBlockWork = 8 // the library does not report whether a block has tables
 	inflaterWork     = 16
@@ -27,11 +32,15 @@ const (
 var errBlocks = errors.New("too many compressed blocks; flush the compressor less often, or write fewer records at a time")
 
 func (w *Work) spend(units int) error {
-	if w.spent += units; w.spent > workMax {
+	if w.spent += units; w.spent > workMax || w.partEnd > 0 && w.spent > w.partEnd {
 		return errBlocks
 	}
 	return nil
 }
+
+// BeginPart limits the work until its next call to about 30 ms. It is for a file whose reader lets
+// others have the processor between its parts.
+func (w *Work) BeginPart() { w.partEnd = w.spent + partWorkMax }
 
 // CheckZstd counts the blocks of zstd frames. It fails if they are too many, or incomplete.
 func (w *Work) CheckZstd(src []byte) error {
@@ -71,11 +80,16 @@ func zstdHasTables(b []byte) bool {
 	return sequences[0] != 0 && (modes>>6 == described || modes>>4&3 == described || modes>>2&3 == described)
 }
 
-// Inflate returns a reader of the deflate stream in src, which fails after too many blocks.
+// Inflate returns a reader of the deflate stream in src, which fails after too many blocks. The next
+// call uses that reader again: a new one takes 40 kB, and a stream can have two bytes.
 func (w *Work) Inflate(src *bytes.Reader) io.Reader {
 	w.spent += inflaterWork
-	r := new(inflater)
-	r.z = flate.NewReaderOpts(src, flate.WithEobCallback(func(flate.InflateCheckpoint) {
+	if w.inflater == nil {
+		w.inflater = &inflater{z: flate.NewReader(src).(resumableReader)}
+	}
+	r := w.inflater
+	r.err = r.z.ResetCP(src, flate.InflateCheckpoint{})
+	applyOption(r.z, flate.WithEobCallback(func(flate.InflateCheckpoint) {
 		if r.err = w.spend(deflateBlockWork); r.err != nil {
 			src.Reset(nil) // a Read continues for as long as it finds empty blocks
 		}
@@ -83,8 +97,17 @@ func (w *Work) Inflate(src *bytes.Reader) io.Reader {
 	return r
 }
 
+// applyOption sets an option again after a reset. The library does not export T, its reader's type.
+func applyOption[T any](reader any, option func(T)) { option(reader.(T)) }
+
+// resumableReader is the library's reader. ResetCP keeps all its buffers, which Reset does not.
+type resumableReader interface {
+	io.Reader
+	ResetCP(io.Reader, flate.InflateCheckpoint) error
+}
+
 type inflater struct {
-	z   io.Reader
+	z   resumableReader
 	err error
 }
 

@@ -35,7 +35,7 @@ func TestTooManyBlocksAreRefused(t *testing.T) {
 			}
 		}
 	}
-	src := &lz4Source{src: strings.NewReader("\x04\x22\x4d\x18\x40\x40\xc0" + strings.Repeat("\x01\x00\x00\x80x", 100)), work: Work{workMax - 100}}
+	src := &lz4Source{src: strings.NewReader("\x04\x22\x4d\x18\x40\x40\xc0" + strings.Repeat("\x01\x00\x00\x80x", 100)), work: Work{spent: workMax - 100}}
 	if _, err := io.ReadAll(lz4.NewReader(src)); !errors.Is(err, errBlocks) {
 		t.Errorf("lz4: %v", err)
 	}

@@ -168,6 +168,9 @@ func (w *walker) walk(c *container, bytesMax int, costMax int64, emit func(recor
 		if in.err != nil || records < 0 || !bytes.Equal(sync, c.sync) {
 			return 0, refused(errNoAvro)
 		}
+		if err := w.awaitTurn(); err != nil {
+			return 0, err
+		}
 		block, err := blocks.decompress(c.header["avro.codec"], packed, bytesMax)
 		if err != nil {
 			return 0, refused(err)
@@ -176,6 +179,11 @@ func (w *walker) walk(c *container, bytesMax int, costMax int64, emit func(recor
 		w.cursor, w.out = cursor{rest: block}, slices.Grow(w.out[:0], len(block))
 		// An entry may take no bytes at all, so its cost is what ends this loop.
 		for i := int64(0); i < records && w.err == nil; i++ {
+			if i%turnEntries == turnEntries-1 {
+				if err := w.awaitTurn(); err != nil {
+					return 0, err
+				}
+			}
 			if w.cost = entryCost; w.Entry != nil {
 				w.Entry()
 			}
@@ -198,6 +206,16 @@ func (w *walker) walk(c *container, bytesMax int, costMax int64, emit func(recor
 		}
 	}
 	return cost, nil
+}
+
+// turnEntries is how many usual entries a walk reads in about a millisecond.
+const turnEntries = 256
+
+func (w *walker) awaitTurn() error {
+	if w.turn == nil {
+		return nil
+	}
+	return w.turn()
 }
 
 func appendBytes(out, b []byte) []byte { return append(binary.AppendVarint(out, int64(len(b))), b...) }
@@ -247,6 +265,7 @@ func (c *cursor) count() int64 {
 
 // walker copies values from its cursor to out.
 type walker struct {
+	turn func() error // waits for a turn at the processors; may be nil
 	cursor
 	Edits
 	out     []byte

@@ -24,6 +24,7 @@ type blockDecoder struct {
 // decompress returns a block of at most limit bytes, or errExpands. The block is valid until the
 // next call.
 func (d *blockDecoder) decompress(codec string, b []byte, limit int) (block []byte, err error) {
+	d.work.BeginPart()
 	switch codec {
 	case "", "null":
 		block = b

@@ -107,7 +107,7 @@ func (m *Manifest) Close() error {
 // The caller closes the result before it opens another one. The error wraps ErrRefused, or is that
 // of ctx.
 func (b *Budget) Open(ctx context.Context, file []byte) (*Manifest, error) {
-	return b.open(file, smallBytes, func(int) (func(), error) {
+	return b.open(ctx, file, smallBytes, func(int) (func(), error) {
 		return sync.OnceFunc(func() { large.Release(1) }), large.Acquire(ctx, 1)
 	})
 }
@@ -120,7 +120,7 @@ func (b *Budget) OpenReserved(ctx context.Context, file []byte, memory *turns.Re
 	if b.size-b.left.Load() > turns.SmallBytes && turns.JobOf(ctx).Overloaded() {
 		return nil, turns.ErrOverloaded
 	}
-	m, err := b.open(file, unreservedBytes, func(plainBytes int) (func(), error) {
+	m, err := b.open(ctx, file, unreservedBytes, func(plainBytes int) (func(), error) {
 		return func() {}, memory.Grow(ctx, int64(len(file)+3*plainBytes)) // a block, its edited copy, and the result
 	})
 	if err != nil {
@@ -134,7 +134,7 @@ func (b *Budget) OpenReserved(ctx context.Context, file []byte, memory *turns.Re
 
 // open calls admit before it expands a file beyond freeBytes, and again before it goes beyond
 // smallBytes. Only the release of the second call is used.
-func (b *Budget) open(file []byte, freeBytes int, admit func(plainBytes int) (release func(), err error)) (*Manifest, error) {
+func (b *Budget) open(ctx context.Context, file []byte, freeBytes int, admit func(plainBytes int) (release func(), err error)) (*Manifest, error) {
 	if err := b.CheckSize(int64(len(file))); err != nil {
 		return nil, err
 	}
@@ -143,19 +143,19 @@ func (b *Budget) open(file []byte, freeBytes int, admit func(plainBytes int) (re
 		return nil, err
 	}
 	m := &Manifest{release: func() {}}
-	plain, err := b.plain(c, freeBytes)
+	plain, err := b.plain(ctx, c, freeBytes)
 	if errors.Is(err, errExpands) && freeBytes < smallBytes {
 		if _, err := admit(smallBytes); err != nil {
 			return nil, err
 		}
-		plain, err = b.plain(c, smallBytes)
+		plain, err = b.plain(ctx, c, smallBytes)
 	}
 	if errors.Is(err, errExpands) {
 		if m.release, err = admit(b.plainMax); err != nil {
 			return nil, err
 		}
 		// Entries that are kept leave less room. Usual ones take five times their plain size.
-		plain, err = b.plain(c, min(b.plainMax, max(int(b.left.Load()/2), smallBytes)))
+		plain, err = b.plain(ctx, c, min(b.plainMax, max(int(b.left.Load()/2), smallBytes)))
 	}
 	if errors.Is(err, errExpands) || errors.Is(err, errEntries) {
 		err = b.withRemedy(err)
@@ -168,7 +168,7 @@ func (b *Budget) open(file []byte, freeBytes int, admit func(plainBytes int) (re
 	return m, nil
 }
 
-func (b *Budget) plain(c *container, bytesMax int) ([]byte, error) {
+func (b *Budget) plain(ctx context.Context, c *container, bytesMax int) ([]byte, error) {
 	// Entries keep names from their file's schema, and a map of the fields in its partition spec. A
 	// list can name one file many times.
 	const specCopies = 2
@@ -195,7 +195,10 @@ func (b *Budget) plain(c *container, bytesMax int) ([]byte, error) {
 	}
 	out := c.plainHeader(append(header, [2]string{"avro.schema", c.schema.text}))
 	listed, distinct := 0, map[string]bool{}
-	w := &walker{Edits: Edits{Text: func(field, value string) string {
+	// A small file can take a second, and a user's tables can have thousands of them.
+	job := turns.JobOf(ctx)
+	defer job.Idle()
+	w := &walker{turn: func() error { return job.Compute(ctx) }, Edits: Edits{Text: func(field, value string) string {
 		if field == "manifest_path" {
 			listed, distinct[value] = listed+1, true
 		}

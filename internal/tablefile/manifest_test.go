@@ -164,10 +164,8 @@ func TestLargeFilesTakeTurns(t *testing.T) {
 		defer m.Close()
 		last = m
 	}
-	ended, cancel := context.WithCancel(t.Context())
-	cancel()
 	_, small := manifest(t, 1)
-	if _, err := budget.Open(ended, small); err != nil {
+	if _, err := budget.Open(t.Context(), small); err != nil {
 		t.Errorf("a small file: %v", err)
 	}
 	if large.TryAcquire(1) {
