@@ -13,8 +13,8 @@ type job struct {
 
 // queue has the jobs of one class.
 type queue struct {
-	turns            list.List // of *userJobs, none of them empty; the next user first
-	byUser           map[string]*userJobs
+	turns            list.List                // of *userJobs, none of them empty; the next user first
+	byUser           map[string]*list.Element // of turns
 	waiting, running int
 	workers          int            // without the spare ones
 	runningFor       map[string]int // by user; it has no zeros
@@ -58,22 +58,11 @@ func (q *queue) count(user string, workers int) {
 func (q *queue) push(j job) {
 	user := j.user
 	if q.byUser[user] == nil {
-		q.byUser[user] = &userJobs{name: user}
-		q.turns.PushBack(q.byUser[user])
+		q.byUser[user] = q.turns.PushBack(&userJobs{name: user})
 	}
-	q.byUser[user].jobs.PushBack(j)
+	q.byUser[user].Value.(*userJobs).jobs.PushBack(j)
 	q.waiting++
-}
-
-// next returns the first job that may start and its user, or nil. It drops the jobs of closed
-// Serials on its way.
-func (q *queue) next(now time.Time) (user, first *list.Element) {
-	for {
-		if user, first = q.firstIdle(now); first == nil || !first.Value.(job).serial.closed {
-			return user, first
-		}
-		q.remove(user, first)
-	}
+	j.serial.queued++
 }
 
 // firstIdle returns the first job whose Serial runs no other job, and which can get a worker.
@@ -95,6 +84,7 @@ func (q *queue) firstIdle(now time.Time) (user, first *list.Element) {
 func (q *queue) remove(user, element *list.Element) job {
 	u := user.Value.(*userJobs)
 	j := u.jobs.Remove(element).(job)
+	j.serial.queued--
 	if q.waiting--; u.jobs.Len() > 0 {
 		q.turns.MoveToBack(user)
 	} else {
@@ -102,4 +92,24 @@ func (q *queue) remove(user, element *list.Element) job {
 		delete(q.byUser, u.name)
 	}
 	return j
+}
+
+// drop takes all jobs of a Serial out of the queue.
+func (q *queue) drop(serial *Serial) {
+	for user, u := range q.byUser { // the order does not matter
+		jobs := &u.Value.(*userJobs).jobs
+		for e := jobs.Front(); e != nil; {
+			next := e.Next()
+			if e.Value.(job).serial == serial {
+				jobs.Remove(e)
+				q.waiting--
+				serial.queued--
+			}
+			e = next
+		}
+		if jobs.Len() == 0 {
+			q.turns.Remove(u)
+			delete(q.byUser, user)
+		}
+	}
 }

@@ -93,7 +93,7 @@ func ForBroker() *Scheduler { return New(Config{Processors: runtime.GOMAXPROCS(0
 func New(cfg Config) *Scheduler {
 	s := &Scheduler{free: max(cfg.Processors, 1)}
 	for class, workers := range workersMax {
-		s.queues[class] = queue{workers: workers, byUser: map[string]*userJobs{}, runningFor: map[string]int{}}
+		s.queues[class] = queue{workers: workers, byUser: map[string]*list.Element{}, runningFor: map[string]int{}}
 	}
 	return s
 }
@@ -130,6 +130,7 @@ type Serial struct {
 	running   *queue // of the job that runs; nil if none does
 	user      string // of that job
 	slowUntil time.Time
+	queued    int // its jobs in all queues
 	closed    bool
 	worker    sync.WaitGroup
 }
@@ -143,8 +144,10 @@ func (r *Serial) Submit(class Class, user string, run func()) {
 	s := r.scheduler
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.queues[class].push(job{r, user, run})
-	s.dispatch()
+	if !r.closed {
+		s.queues[class].push(job{r, user, run})
+		s.dispatch()
+	}
 }
 
 // Yield calls wait without a worker, and then waits for one. Only the job that runs may call it. No
@@ -172,11 +175,16 @@ func (s *Scheduler) release(q *queue, user string) {
 	s.dispatch()
 }
 
-// Close waits for the job that runs. Queued jobs and later ones never run.
+// Close waits for the job that runs. Queued jobs and later ones never run. Their memory is free at
+// once, even if their user gets no worker for a long time.
 func (r *Serial) Close() {
-	r.scheduler.mu.Lock()
+	s := r.scheduler
+	s.mu.Lock()
 	r.closed = true
-	r.scheduler.mu.Unlock()
+	for class := 0; class < len(s.queues) && r.queued > 0; class++ {
+		s.queues[class].drop(r)
+	}
+	s.mu.Unlock()
 	r.worker.Wait()
 }
 
@@ -200,7 +208,7 @@ func (s *Scheduler) dispatch() {
 		var user, first *list.Element
 		for class := range s.queues {
 			q := &s.queues[class]
-			u, j := q.next(now)
+			u, j := q.firstIdle(now)
 			if j == nil {
 				continue
 			}

@@ -153,3 +153,25 @@ func TestSlowJobsLeaveSpareWorkers(t *testing.T) {
 		}
 	})
 }
+
+// A user can keep all its workers busy for hours, and close one Serial after the other meanwhile.
+func TestCloseDropsJobsThatGetNoWorker(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, end := New(Config{}), make(chan struct{})
+		defer close(end)
+		s.Serial().Submit(Merge, "a", func() { <-end })
+		closed, ran := s.Serial(), false
+		closed.Submit(Merge, "a", func() { t.Error("a closed job runs") })
+		s.Serial().Submit(Merge, "a", func() { ran = true })
+		closed.Submit(Merge, "b", func() { t.Error("a closed job runs") })
+		closed.Close()
+		closed.Submit(Merge, "a", func() { t.Error("a late job runs") })
+		if q := &s.queues[Merge]; q.waiting != 1 || q.turns.Len() != 1 {
+			t.Errorf("%d jobs of %d users wait", q.waiting, q.turns.Len())
+		}
+		end <- struct{}{}
+		if synctest.Wait(); !ran {
+			t.Error("the job of another Serial was dropped")
+		}
+	})
+}
