@@ -86,7 +86,13 @@ func (r *Relay) newDialer(ctx context.Context, who auth.Principal, groups []stri
 	return d
 }
 
-func (d *dialer) client() fair.Client { return fair.Client{Address: d.from, User: string(d.who)} }
+// client returns for which user the requests count. People without a login differ by their address.
+func (d *dialer) client() fair.Client {
+	if d.who == auth.Anonymous {
+		return fair.Client{Address: d.from}
+	}
+	return fair.Client{Address: d.from, User: string(d.who)}
+}
 
 // dial connects to the broker whose id is the host of addr.
 func (d *dialer) dial(_ context.Context, _, addr string) (net.Conn, error) {
