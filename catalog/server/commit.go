@@ -242,10 +242,12 @@ func applyChecked(ctx context.Context, cfg *Config, old *entry, c tableChange) (
 		return nil, fmt.Errorf("%w: the commit has %d requirements, and %d are the limit: split it", catalog.ErrInvalid, n, updatesMax)
 	}
 	for _, r := range c.Requirements {
-		if err := ctx.Err(); err != nil { // each may copy a schema
-			return nil, err
+		var err error
+		// Each may copy a schema.
+		if late := reservationOf(ctx).decodeInTurn(ctx, func() { err = r.Validate(old.metadata) }); late != nil {
+			return nil, late
 		}
-		if err := r.Validate(old.metadata); err != nil {
+		if err != nil {
 			return nil, unmet(r.GetType(), err)
 		}
 	}
@@ -408,25 +410,29 @@ func inBuildOrder(updates []table.Update) []table.Update {
 
 func applyAll(ctx context.Context, builder *table.MetadataBuilder, updates []table.Update) error {
 	for _, u := range updates {
-		if err := ctx.Err(); err != nil {
-			return err
+		var err error
+		if late := reservationOf(ctx).decodeInTurn(ctx, func() { err = applyOne(builder, u) }); late != nil || err != nil {
+			return cmp.Or(late, err)
 		}
-		if spec := fieldOf[iceberg.UnboundPartitionSpec](u, table.UpdateAddSpec, "Spec"); spec != nil {
-			if err := checkSources(builder.CurrentSchema(), spec.Fields()); err != nil {
-				return err
-			}
-		}
-		err := tablefile.BriefError(u.Apply(builder))
-		if err == nil {
-			continue
-		}
-		kind := catalog.ErrInvalid
-		if u.Action() == table.UpdateAddSnapshot && strings.Contains(err.Error(), "sequence number") {
-			kind = catalog.ErrConflict // another commit took the number
-		}
-		return fmt.Errorf("%w: %s: %w", kind, u.Action(), err)
 	}
 	return nil
+}
+
+func applyOne(builder *table.MetadataBuilder, u table.Update) error {
+	if spec := fieldOf[iceberg.UnboundPartitionSpec](u, table.UpdateAddSpec, "Spec"); spec != nil {
+		if err := checkSources(builder.CurrentSchema(), spec.Fields()); err != nil {
+			return err
+		}
+	}
+	err := tablefile.BriefError(u.Apply(builder))
+	if err == nil {
+		return nil
+	}
+	kind := catalog.ErrInvalid
+	if u.Action() == table.UpdateAddSnapshot && strings.Contains(err.Error(), "sequence number") {
+		kind = catalog.ErrConflict // another commit took the number
+	}
+	return fmt.Errorf("%w: %s: %w", kind, u.Action(), err)
 }
 
 // commitAll commits changes of several tables. It updates no pointer before all requirements are

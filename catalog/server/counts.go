@@ -24,9 +24,28 @@ var countLimits = []struct {
 }{
 	{"properties", 10_000, func(m table.Metadata) int { return len(m.Properties()) }},
 	{"tags and branches", 10_000, func(m table.Metadata) int { return len(maps.Collect(m.Refs())) }},
+	{"summary entries in the snapshots of its tags and branches", 300_000, taggedSummaryEntries},
 	{"schemas", 2000, func(m table.Metadata) int { return len(m.Schemas()) }},
 	{"partition specs", 500, func(m table.Metadata) int { return len(m.PartitionSpecs()) }},
 	{"sort orders", 500, func(m table.Metadata) int { return len(m.SortOrders()) }},
+}
+
+// taggedSummaryEntries counts a snapshot's summary once for each of its tags and branches.
+func taggedSummaryEntries(m table.Metadata) (n int) {
+	refs, all := map[int64]int{}, 0
+	for _, ref := range m.Refs() {
+		refs[ref.SnapshotID]++
+		all++
+	}
+	if all <= 100 {
+		return 0 // too few to reach the limit, and Snapshots copies all snapshots
+	}
+	for _, s := range m.Snapshots() {
+		if s.Summary != nil {
+			n += refs[s.SnapshotID] * len(s.Summary.Properties)
+		}
+	}
+	return n
 }
 
 // checkCounts refuses a commit that raises a count above its limit. before is nil for a new table.

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	ice "github.com/apache/iceberg-go"
 	"github.com/apache/iceberg-go/table"
@@ -29,6 +30,9 @@ func TestCountsOfACommitHaveLimits(t *testing.T) {
 			`{"action":"add-schema","schema":{"type":"struct","fields":[{"id":1,"name":"a%d","type":"int","required":false}]}}`),
 		"summary entries": `{"action":"add-snapshot","snapshot":{"snapshot-id":7,"sequence-number":1,"timestamp-ms":1,"manifest-list":"l",
 			"summary":{` + numbered(2001, `"%d":""`) + `}}}`,
+		"of its tags and branches": `{"action":"add-snapshot","snapshot":{"snapshot-id":7,"sequence-number":1,"timestamp-ms":` +
+			fmt.Sprint(time.Now().UnixMilli()) + `,"manifest-list":"l","summary":{"operation":"append",` + numbered(1900, `"%d":""`) + `}}},` +
+			numbered(200, `{"action":"set-snapshot-ref","ref-name":"t%d","type":"tag","snapshot-id":7}`),
 	} {
 		wantIn(t, expect(t, s, 400, "POST "+tablesOfN+"/t", updates(update)), want)
 	}

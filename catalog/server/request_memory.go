@@ -347,13 +347,16 @@ func (p *reservation) await(turns *fair.Capped) (*fair.Reservation, error) {
 	return nil, fmt.Errorf("%w: other requests of this user are still running; send fewer at a time", ErrTooManyRequests)
 }
 
-// decodeInTurn runs the decoding of a metadata file, for each user one at a time on each processor.
-// A load has no other turn, and the store can answer hundreds of them at once.
+// decodeInTurn runs the decoding of a metadata file, or a step of a commit, for each user one at a
+// time on each processor. The store can answer hundreds of loads at once, and a step can copy a
+// large schema.
 func (p *reservation) decodeInTurn(ctx context.Context, run func()) error {
-	if p == nil {
+	if err := ctx.Err(); err != nil {
+		return err
+	} else if p == nil {
 		run()
 	} else if !p.memoryBudget.decoding.Do(ctx, p.who, run) {
-		return fmt.Errorf("wait for other loads of this user: %w", ctx.Err())
+		return fmt.Errorf("wait for other requests of this user: %w", ctx.Err())
 	}
 	return nil
 }
