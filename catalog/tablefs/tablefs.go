@@ -196,18 +196,34 @@ func (b bucketIO) Open(name string) (iceio.File, error) {
 	return f, nil
 }
 
-// openReserved is open with a reservation that lasts until the file is closed.
+// openReserved is open with a reservation that lasts until the file is closed. For so long, the job
+// also takes turns at the processors.
 func (b bucketIO) openReserved(name string) (*file, error) {
+	job := turns.JobOf(b.ctx)
+	job.Idle() // it waits for the store
 	b.memory = new(turns.Reservation)
+	release := func() {
+		b.memory.Release()
+		job.Idle()
+	}
 	f, err := b.open(name)
 	if err != nil {
-		b.memory.Release()
+		release()
 		return nil, err
 	}
-	return &file{SectionReader: f.SectionReader, info: f.info, close: func() error {
-		defer b.memory.Release()
+	return &file{SectionReader: f.SectionReader, info: f.info, turn: func() error { return job.Compute(b.ctx) }, close: func() error {
+		defer release()
 		return f.Close()
 	}}, nil
+}
+
+// AwaitTurn precedes the decoding of each entry of a file that IO has opened. It is Job.Compute for
+// the file's job, if there is one.
+func AwaitTurn(opened io.ReaderAt) error {
+	if f, ok := opened.(*file); ok && f.turn != nil {
+		return f.turn()
+	}
+	return nil
 }
 
 func (b bucketIO) openManifest(body []byte) (*tablefile.Manifest, error) {
@@ -308,6 +324,7 @@ type file struct {
 	*io.SectionReader
 	info  objstore.Info // of the object as it is stored; without the time if it is small
 	close func() error  // may be nil
+	turn  func() error  // see AwaitTurn; may be nil
 }
 
 // rangeReader reads a large data file.

@@ -26,6 +26,7 @@ type DeleteIndex struct {
 	// One delete file can name many data files, and is read only once.
 	read            map[*entry]map[string]*[]uint32
 	bytes, bytesMax int64
+	spec            *ice.PartitionSpec // of the last Part
 }
 
 // IndexDeletes reads manifests of delete files. bytesMax limits each of these: the entries of the
@@ -52,7 +53,10 @@ func (t *Table) IndexDeletes(ctx context.Context, manifests []ice.ManifestFile, 
 
 // Part returns a data file that manifest m lists, with its delete files.
 func (x *DeleteIndex) Part(m ice.ManifestFile, listed ice.ManifestEntry) (*Part, error) {
-	e, err := x.t.entryOf(m, listed)
+	if x.spec == nil || x.spec.ID() != int(m.PartitionSpecID()) {
+		x.spec = x.t.specOf(m)
+	}
+	e, err := entryOf(m, x.spec, listed)
 	if err != nil {
 		return nil, err
 	}

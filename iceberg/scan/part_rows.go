@@ -145,6 +145,9 @@ func (t *Table) readPart(ctx context.Context, p *Part, wanted []ice.NestedField,
 // project calls fn with the rows of a file: a batch for each view, which is a list of columns. The
 // file must have the fields with the ids in needed.
 func (r *partReader) project(ctx context.Context, f ice.DataFile, views [][]ice.NestedField, needed []int, fn func([]arrow.RecordBatch) error) error {
+	if err := turns.JobOf(ctx).Compute(ctx); err != nil { // the name mapping can take 10 ms for each file
+		return err
+	}
 	meta, fields := r.t.Metadata, slices.Concat(views...)
 	if err := r.t.checkEmbedded(fields); err != nil {
 		return err

@@ -18,6 +18,7 @@ import (
 	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/internal/manifestfile"
+	"tidewater/internal/limit/turns"
 	"tidewater/internal/tablefile"
 )
 
@@ -206,11 +207,12 @@ func (t *Table) manifests(io iceio.IO) ([]ice.ManifestFile, error) {
 
 // eachEntry calls fn with the live files of a manifest.
 func (t *Table) eachEntry(ctx context.Context, io iceio.IO, m ice.ManifestFile, fn func(*entry) error) error {
+	spec := t.specOf(m)
 	for listed, err := range manifestfile.Entries(io, t.Metadata, m) {
 		if err := cmp.Or(err, mustEnd(ctx)); err != nil {
 			return fmt.Errorf("read manifest %s: %w", m.FilePath(), err)
 		}
-		e, err := t.entryOf(m, listed)
+		e, err := entryOf(m, spec, listed)
 		if err != nil {
 			return err
 		}
@@ -221,9 +223,13 @@ func (t *Table) eachEntry(ctx context.Context, io iceio.IO, m ice.ManifestFile, 
 	return nil
 }
 
-// entryOf returns a file that manifest m lists.
-func (t *Table) entryOf(m ice.ManifestFile, listed ice.ManifestEntry) (*entry, error) {
-	spec := t.Metadata.PartitionSpecByID(int(m.PartitionSpecID()))
+// specOf returns the partition spec of a manifest, or nil. The library copies it in each call.
+func (t *Table) specOf(m ice.ManifestFile) *ice.PartitionSpec {
+	return t.Metadata.PartitionSpecByID(int(m.PartitionSpecID()))
+}
+
+// entryOf returns a file that manifest m lists. spec is the result of specOf.
+func entryOf(m ice.ManifestFile, spec *ice.PartitionSpec, listed ice.ManifestEntry) (*entry, error) {
 	if spec == nil {
 		return nil, fmt.Errorf("%w: manifest %s has partition spec %d, which the table does not", tablefile.ErrRefused, m.FilePath(), m.PartitionSpecID())
 	}
@@ -282,9 +288,11 @@ func (t *Table) match(ctx context.Context, data, deletes []*entry) (parts []*Par
 		return nil, err
 	}
 	slices.SortStableFunc(data, func(a, b *entry) int { return cmp.Compare(a.FilePath(), b.FilePath()) })
+	job := turns.JobOf(ctx)
+	defer job.Idle()
 	for _, e := range data {
 		p, err := m.part(e)
-		if err := cmp.Or(mustEnd(ctx), err); err != nil {
+		if err := cmp.Or(mustEnd(ctx), err, job.Compute(ctx)); err != nil {
 			return nil, err
 		}
 		if err := reserveMatches(ctx, m.matches); err != nil {

@@ -18,6 +18,7 @@ import (
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/translate"
+	"tidewater/internal/limit/turns"
 	"tidewater/internal/phrase"
 	"tidewater/internal/record"
 )
@@ -292,11 +293,13 @@ func (t *Table) ChooseSpec(ctx context.Context) error {
 	slices.SortFunc(specs, func(a, b ice.PartitionSpec) int { return cmp.Compare(b.ID(), a.ID()) })
 	var why error
 	current := t.Meta.CurrentSchema()
+	job := turns.JobOf(ctx)
 	for _, spec := range append([]ice.PartitionSpec{t.Meta.PartitionSpec()}, specs...) {
-		if ctx.Err() != nil { // each check passes over all columns
-			return ctx.Err()
+		if err := job.Compute(ctx); err != nil { // each check passes over all columns
+			return err
 		}
 		err := translate.CheckSpec(spec, current)
+		job.Idle()
 		if err != nil {
 			why = cmp.Or(why, err)
 			continue

@@ -80,8 +80,8 @@ func zstdHasTables(b []byte) bool {
 	return sequences[0] != 0 && (modes>>6 == described || modes>>4&3 == described || modes>>2&3 == described)
 }
 
-// Inflate returns a reader of the deflate stream in src, which fails after too many blocks. The next
-// call uses that reader again: a new one takes 40 kB, and a stream can have two bytes.
+// Inflate returns a reader of the deflate stream in src, which fails after too many blocks. The
+// next call uses that reader again: a new one takes 40 kB, and a stream can have two bytes.
 func (w *Work) Inflate(src *bytes.Reader) io.Reader {
 	w.spent += inflaterWork
 	if w.inflater == nil {

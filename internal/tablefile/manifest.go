@@ -115,10 +115,14 @@ func (b *Budget) Open(ctx context.Context, file []byte) (*Manifest, error) {
 // OpenReserved is Open for a turns.Job that opens one file at a time. All but tiny files grow
 // memory, which the caller releases. It does not also wait for other large files, whose readers may
 // wait for the job's pool. The entries of all files of b stay reserved until the job's step ends.
-// If they are many, the error can also be turns.ErrOverloaded.
+// If they are many, the error can also be turns.ErrOverloaded. It calls Job.Compute, and the caller
+// calls Job.Idle when it has decoded the file.
 func (b *Budget) OpenReserved(ctx context.Context, file []byte, memory *turns.Reservation) (*Manifest, error) {
 	if b.size-b.left.Load() > turns.SmallBytes && turns.JobOf(ctx).Overloaded() {
 		return nil, turns.ErrOverloaded
+	}
+	if err := turns.JobOf(ctx).Compute(ctx); err != nil { // the header alone can take 30 ms
+		return nil, err
 	}
 	m, err := b.open(ctx, file, unreservedBytes, func(plainBytes int) (func(), error) {
 		return func() {}, memory.Grow(ctx, int64(len(file)+3*plainBytes)) // a block, its edited copy, and the result
@@ -197,7 +201,6 @@ func (b *Budget) plain(ctx context.Context, c *container, bytesMax int) ([]byte,
 	listed, distinct := 0, map[string]bool{}
 	// A small file can take a second, and a user's tables can have thousands of them.
 	job := turns.JobOf(ctx)
-	defer job.Idle()
 	w := &walker{turn: func() error { return job.Compute(ctx) }, Edits: Edits{Text: func(field, value string) string {
 		if field == "manifest_path" {
 			listed, distinct[value] = listed+1, true

@@ -17,6 +17,7 @@ import (
 	iceio "github.com/apache/iceberg-go/io"
 	icetable "github.com/apache/iceberg-go/table"
 
+	"tidewater/catalog/tablefs"
 	"tidewater/internal/tablefile"
 )
 
@@ -51,8 +52,12 @@ func eachEntry(files iceio.IO, meta icetable.Metadata, m ice.ManifestFile, fn fu
 	if err != nil {
 		return err
 	}
-	if entries, ok := decodeSmall(io.NewSectionReader(file, 0, size), meta, m); ok {
-		slices.Values(entries)(fn)
+	if entries, ok := decodeSmall(file, size, meta, m); ok {
+		for _, e := range entries {
+			if err := tablefs.AwaitTurn(file); err != nil || !fn(e) {
+				return err
+			}
+		}
 		return nil
 	}
 	reader, err := ice.NewManifestReader(m, io.NewSectionReader(file, 0, size))
@@ -61,6 +66,9 @@ func eachEntry(files iceio.IO, meta icetable.Metadata, m ice.ManifestFile, fn fu
 	}
 	defer reader.Close()
 	for {
+		if err := tablefs.AwaitTurn(file); err != nil {
+			return err
+		}
 		e, err := reader.ReadEntry()
 		if errors.Is(err, io.EOF) {
 			return nil
@@ -72,14 +80,14 @@ func eachEntry(files iceio.IO, meta icetable.Metadata, m ice.ManifestFile, fn fu
 
 // decodeSmall decodes a small manifest with a header as Encode writes it. ok is false for any
 // other, also for an invalid one: the library then reports what is wrong.
-func decodeSmall(file *io.SectionReader, meta icetable.Metadata, m ice.ManifestFile) (entries []ice.ManifestEntry, ok bool) {
+func decodeSmall(file io.ReaderAt, size int64, meta icetable.Metadata, m ice.ManifestFile) (entries []ice.ManifestEntry, ok bool) {
 	// From format version 3 on, files inherit row ids, which only the library can set.
 	listed := meta.PartitionSpecByID(int(m.PartitionSpecID()))
-	if m.Version() != smallVersion || m.FirstRowID() != nil || listed == nil || file.Size() > smallFileBytesMax || limitLibraryCache() != nil {
+	if m.Version() != smallVersion || m.FirstRowID() != nil || listed == nil || size > smallFileBytesMax || limitLibraryCache() != nil {
 		return nil, false
 	}
-	body := make([]byte, file.Size())
-	if _, err := io.ReadFull(file, body); err != nil {
+	body := make([]byte, size)
+	if _, err := io.ReadFull(io.NewSectionReader(file, 0, size), body); err != nil {
 		return nil, false
 	}
 	schema := meta.CurrentSchema()
@@ -97,7 +105,7 @@ func decodeSmall(file *io.SectionReader, meta icetable.Metadata, m ice.ManifestF
 			return nil, false
 		}
 		e, ok := entryOf(record, f, m)
-		if !ok {
+		if !ok || tablefs.AwaitTurn(file) != nil {
 			return nil, false
 		}
 		entries = append(entries, e)

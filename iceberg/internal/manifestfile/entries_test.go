@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"io"
 	"io/fs"
 	"iter"
 	"reflect"
@@ -80,7 +79,7 @@ func decodedHere(t *testing.T, body oneFile, meta icetable.Metadata, listed ice.
 		t.Fatal(err)
 	}
 	defer file.Close()
-	_, ok := decodeSmall(io.NewSectionReader(file, 0, file.(openFile).Size()), meta, listed)
+	_, ok := decodeSmall(file, file.(openFile).Size(), meta, listed)
 	return ok
 }
 

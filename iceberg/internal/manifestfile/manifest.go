@@ -167,6 +167,10 @@ func appendOptional(block []byte, number *int64) []byte {
 // partitionRanges returns the range of each partition field, by which readers skip the manifest.
 func (m Manifest) partitionRanges() (ranges []ice.FieldSummary, ok bool) {
 	ranges = []ice.FieldSummary{}
+	partitions := make([]map[int]any, len(m.Entries))
+	for i, e := range m.Entries {
+		partitions[i] = e.DataFile().Partition() // each call copies all fields
+	}
 	for _, field := range m.Spec.PartitionType(m.Schema).FieldList {
 		// A bound is a little-endian integer (specification, "Binary single-value serialization").
 		width := integerBytes(field.Type)
@@ -175,8 +179,8 @@ func (m Manifest) partitionRanges() (ranges []ice.FieldSummary, ok bool) {
 		}
 		summary := ice.FieldSummary{ContainsNaN: new(false)}
 		var values []int64
-		for _, e := range m.Entries {
-			switch value := reflect.ValueOf(e.DataFile().Partition()[field.ID]); {
+		for _, partition := range partitions {
+			switch value := reflect.ValueOf(partition[field.ID]); {
 			case !value.IsValid():
 				summary.ContainsNull = true
 			case value.CanInt() && (width == 8 || value.Int() == int64(int32(value.Int()))):
