@@ -113,6 +113,7 @@ type Loop struct {
 	demand      readerState
 	upkeep      upkeepSchedule
 	rebuild     rebuildSchedule
+	abandoned   *atomic.Bool // whether the job of keepAbandoned has begun; nil before the first
 }
 
 // NewLoop makes the shell of c, which it owns from now on. The first Tick starts its work, which
@@ -337,9 +338,11 @@ func (l *Loop) publish() {
 	l.status, l.unloadAt = status, l.c.cfg.Now().Add(unloadAfter)
 }
 
-// do runs task as a job for which a user waits. If ctx ends first, the task still runs. Its context
-// is that of the Loop: a round that is cut off is lost work, and readers that keep asking would
-// keep the table from moving at all.
+// do runs task as a job for which a user waits. Its context is that of the Loop: a round that is
+// cut off is lost work, and readers that keep asking would keep the table from moving at all.
+//
+// If ctx ends before the job begins, that of an operator still runs, and so does one other for each
+// table. No limit counts what these jobs keep, and their user may get no worker for hours.
 func (l *Loop) do(ctx context.Context, user string, task func(ctx context.Context) error) error {
 	limit := int32(waitersMax)
 	if strings.HasPrefix(user, operator) {
@@ -352,7 +355,9 @@ func (l *Loop) do(ctx context.Context, user string, task func(ctx context.Contex
 		return errBusy
 	}
 	done := make(chan error, 1)
-	l.serial.Submit(scheduler.Reader, user, func() {
+	began := new(atomic.Bool)
+	withdraw := l.serial.Submit(scheduler.Reader, user, func() {
+		began.Store(true)
 		l.queued.Add(-1)
 		err := l.guarded(func() error { return task(l.ctx) })
 		l.mu.Lock()
@@ -367,6 +372,19 @@ func (l *Loop) do(ctx context.Context, user string, task func(ctx context.Contex
 	case <-l.ctx.Done():
 		return ErrClosed
 	case <-ctx.Done():
+		if user != operator && !l.keepAbandoned(began) && withdraw() {
+			l.queued.Add(-1)
+		}
 		return ctx.Err()
 	}
+}
+
+// keepAbandoned reports whether a job whose caller has left stays queued, because no other one does.
+func (l *Loop) keepAbandoned(began *atomic.Bool) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.abandoned == nil || l.abandoned.Load() {
+		l.abandoned = began
+	}
+	return l.abandoned == began
 }

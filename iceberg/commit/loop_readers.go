@@ -87,8 +87,6 @@ type freshenCall struct {
 	after int64
 	// afterUpload is the same for the moment when the bucket had the goal.
 	afterUpload int64
-	// left is set when the call has returned, and after then counts from that moment.
-	left bool
 }
 
 // Freshen returns nil when the table has every record that a read_committed consumer could read at
@@ -113,7 +111,7 @@ func (l *Loop) Freshen(ctx context.Context, d Demand) error {
 		r.User = operator + d.User // has the limit of an operator, and turns of its own
 	}
 	l.readers.Add(1)
-	defer r.leave()
+	defer l.readers.Add(-1)
 	for cause := errBehind; ; {
 		err := r.attempt(ctx)
 		if err == nil {
@@ -135,15 +133,6 @@ func (l *Loop) Freshen(ctx context.Context, d Demand) error {
 		l.demand.completeAt = began
 	}
 	return nil
-}
-
-// leave ends the call. Its job may wait for a worker for much longer, and no limit counts the goal
-// any more.
-func (r *freshenCall) leave() {
-	r.readers.Add(-1)
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.left, r.after, r.goal = true, r.demand.begun, nil
 }
 
 // ReadersWait reports whether a call of Freshen is waiting. Rounds should then run at full speed.
@@ -295,9 +284,6 @@ func (r *freshenCall) served() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	compared, offsets := r.demand.ended > r.after, &r.status.Offsets
-	if r.left {
-		return compared // all readers that have given up share one round
-	}
 	if len(r.goal) == 0 && !r.complete {
 		return false
 	}

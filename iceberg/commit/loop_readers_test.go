@@ -13,7 +13,7 @@ import (
 	"tidewater/internal/record"
 )
 
-// The jobs of readers that have given up keep no goals, and share one round.
+// The jobs of readers that have given up leave the queue, except for one.
 func TestReadersThatGiveUpLeaveLittleBehind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1, false)
@@ -40,14 +40,14 @@ func TestReadersThatGiveUpLeaveLittleBehind(t *testing.T) {
 				t.Error(err)
 			}
 		}
-		if kept := heap() - before; kept > 30<<20 {
-			t.Errorf("the jobs keep %d bytes", kept)
+		if kept := heap() - before; kept > 30<<20 || l.queued.Load() != 1 {
+			t.Errorf("%d jobs keep %d bytes", l.queued.Load(), kept)
 		}
 		close(busy)
 		time.Sleep(time.Minute)
 		l.Close()
-		if rounds := l.demand.begun; rounds < 1 || rounds > 2 {
-			t.Errorf("%d rounds", rounds)
+		if l.demand.begun == 0 {
+			t.Error("the table has had no round")
 		}
 	})
 }

@@ -9,24 +9,27 @@ type job struct {
 	serial *Serial
 	user   string
 	run    func()
+
+	queue             *queue // nil unless the job waits there
+	inQueue, inSerial *list.Element
 }
 
 // queue has the jobs of one class.
 type queue struct {
-	turns            list.List                // of *userJobs, none of them empty; the next user first
-	byUser           map[string]*list.Element // of turns
+	turns            list.List // of *userJobs, none of them empty; the next user first
+	byUser           map[string]*userJobs
 	waiting, running int
 	workers          int            // without the spare ones
 	runningFor       map[string]int // by user; it has no zeros
 	// resuming has the jobs that wait for a worker after their Yield. Their run wakes them.
-	resuming []job
+	resuming []*job
 	// passed counts the jobs that have started since one of this queue could.
 	passed int
 }
 
 type userJobs struct {
-	name string
-	jobs list.List // of job; the oldest first
+	turn *list.Element // in queue.turns
+	jobs list.List     // of *job; the oldest first
 }
 
 // hasWorker reports whether a job of a user can get a worker. quick says that its Serial has had no
@@ -43,7 +46,7 @@ func (q *queue) hasWorker(user string, quick bool) bool {
 }
 
 // admits reports whether a job can get a worker.
-func (q *queue) admits(j job, now time.Time) bool {
+func (q *queue) admits(j *job, now time.Time) bool {
 	return q.hasWorker(j.user, now.After(j.serial.slowUntil))
 }
 
@@ -55,61 +58,50 @@ func (q *queue) count(user string, workers int) {
 	}
 }
 
-func (q *queue) push(j job) {
-	user := j.user
-	if q.byUser[user] == nil {
-		q.byUser[user] = q.turns.PushBack(&userJobs{name: user})
+func (q *queue) push(j *job) {
+	u := q.byUser[j.user]
+	if u == nil {
+		u = &userJobs{}
+		u.turn, q.byUser[j.user] = q.turns.PushBack(u), u
 	}
-	q.byUser[user].Value.(*userJobs).jobs.PushBack(j)
+	j.queue, j.inQueue, j.inSerial = q, u.jobs.PushBack(j), j.serial.queued.PushBack(j)
 	q.waiting++
-	j.serial.queued++
 }
 
-// firstIdle returns the first job whose Serial runs no other job, and which can get a worker.
-func (q *queue) firstIdle(now time.Time) (user, first *list.Element) {
-	for user = q.turns.Front(); user != nil; user = user.Next() {
-		if !q.hasWorker(user.Value.(*userJobs).name, true) {
+// next returns the first job whose Serial runs no other job, and which can get a worker; or nil.
+func (q *queue) next(now time.Time) *job {
+	for user := q.turns.Front(); user != nil; user = user.Next() {
+		jobs := &user.Value.(*userJobs).jobs
+		if !q.hasWorker(jobs.Front().Value.(*job).user, true) {
 			continue
 		}
-		for first = user.Value.(*userJobs).jobs.Front(); first != nil; first = first.Next() {
-			if j := first.Value.(job); j.serial.running == nil && q.admits(j, now) {
-				return user, first
+		for e := jobs.Front(); e != nil; e = e.Next() {
+			if j := e.Value.(*job); j.serial.running == nil && q.admits(j, now) {
+				return j
 			}
 		}
 	}
-	return nil, nil
+	return nil
 }
 
-// remove takes a job out of the queue, and ends its user's turn.
-func (q *queue) remove(user, element *list.Element) job {
-	u := user.Value.(*userJobs)
-	j := u.jobs.Remove(element).(job)
-	j.serial.queued--
-	if q.waiting--; u.jobs.Len() > 0 {
-		q.turns.MoveToBack(user)
-	} else {
-		q.turns.Remove(user)
-		delete(q.byUser, u.name)
-	}
-	return j
+// take removes a job that starts, and ends its user's turn.
+func (q *queue) take(j *job) {
+	q.turns.MoveToBack(q.byUser[j.user].turn)
+	j.remove()
 }
 
-// drop takes all jobs of a Serial out of the queue.
-func (q *queue) drop(serial *Serial) {
-	for user, u := range q.byUser { // the order does not matter
-		jobs := &u.Value.(*userJobs).jobs
-		for e := jobs.Front(); e != nil; {
-			next := e.Next()
-			if e.Value.(job).serial == serial {
-				jobs.Remove(e)
-				q.waiting--
-				serial.queued--
-			}
-			e = next
-		}
-		if jobs.Len() == 0 {
-			q.turns.Remove(u)
-			delete(q.byUser, user)
-		}
+// remove takes a job out of its queue. It returns false if the job has left that already.
+func (j *job) remove() bool {
+	q := j.queue
+	if q == nil {
+		return false
 	}
+	u := q.byUser[j.user]
+	u.jobs.Remove(j.inQueue)
+	j.serial.queued.Remove(j.inSerial)
+	if j.queue, q.waiting = nil, q.waiting-1; u.jobs.Len() == 0 {
+		q.turns.Remove(u.turn)
+		delete(q.byUser, j.user)
+	}
+	return true
 }

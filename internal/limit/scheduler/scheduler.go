@@ -93,7 +93,7 @@ func ForBroker() *Scheduler { return New(Config{Processors: runtime.GOMAXPROCS(0
 func New(cfg Config) *Scheduler {
 	s := &Scheduler{free: max(cfg.Processors, 1)}
 	for class, workers := range workersMax {
-		s.queues[class] = queue{workers: workers, byUser: map[string]*list.Element{}, runningFor: map[string]int{}}
+		s.queues[class] = queue{workers: workers, byUser: map[string]*userJobs{}, runningFor: map[string]int{}}
 	}
 	return s
 }
@@ -130,7 +130,7 @@ type Serial struct {
 	running   *queue // of the job that runs; nil if none does
 	user      string // of that job
 	slowUntil time.Time
-	queued    int // its jobs in all queues
+	queued    list.List // of *job, in all classes
 	closed    bool
 	worker    sync.WaitGroup
 }
@@ -139,14 +139,20 @@ type Serial struct {
 func (s *Scheduler) Serial() *Serial { return &Serial{scheduler: s} }
 
 // Submit queues a job for a user, who may be empty. It does not wait. The caller must bound the
-// number of its jobs. A job waits for another job only in Yield.
-func (r *Serial) Submit(class Class, user string, run func()) {
-	s := r.scheduler
+// number of its jobs. A job waits for another job only in Yield. withdraw removes the job if it has
+// not begun, and reports whether it has removed it.
+func (r *Serial) Submit(class Class, user string, run func()) (withdraw func() bool) {
+	s, j := r.scheduler, &job{serial: r, user: user, run: run}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !r.closed {
-		s.queues[class].push(job{r, user, run})
+		s.queues[class].push(j)
 		s.dispatch()
+	}
+	return func() bool {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return j.remove()
 	}
 }
 
@@ -161,7 +167,7 @@ func (r *Serial) Yield(wait func()) {
 	defer func() {
 		resumed := make(chan struct{})
 		s.mu.Lock()
-		q.resuming = append(q.resuming, job{r, r.user, func() { close(resumed) }})
+		q.resuming = append(q.resuming, &job{serial: r, user: r.user, run: func() { close(resumed) }})
 		s.dispatch()
 		s.mu.Unlock()
 		<-resumed
@@ -178,13 +184,12 @@ func (s *Scheduler) release(q *queue, user string) {
 // Close waits for the job that runs. Queued jobs and later ones never run. Their memory is free at
 // once, even if their user gets no worker for a long time.
 func (r *Serial) Close() {
-	s := r.scheduler
-	s.mu.Lock()
+	r.scheduler.mu.Lock()
 	r.closed = true
-	for class := 0; class < len(s.queues) && r.queued > 0; class++ {
-		s.queues[class].drop(r)
+	for r.queued.Len() > 0 {
+		r.queued.Front().Value.(*job).remove()
 	}
-	s.mu.Unlock()
+	r.scheduler.mu.Unlock()
 	r.worker.Wait()
 }
 
@@ -194,7 +199,7 @@ func (s *Scheduler) dispatch() {
 	// Jobs that have begun come first.
 	for class := range s.queues {
 		q := &s.queues[class]
-		q.resuming = slices.DeleteFunc(q.resuming, func(j job) bool {
+		q.resuming = slices.DeleteFunc(q.resuming, func(j *job) bool {
 			if !q.admits(j, now) {
 				return false
 			}
@@ -205,27 +210,28 @@ func (s *Scheduler) dispatch() {
 	}
 	for s.free > 0 {
 		var chosen *queue
-		var user, first *list.Element
+		var first *job
 		for class := range s.queues {
 			q := &s.queues[class]
-			u, j := q.firstIdle(now)
+			j := q.next(now)
 			if j == nil {
 				continue
 			}
 			if q.passed++; chosen == nil || q.passed > passedMax {
-				chosen, user, first = q, u, j
+				chosen, first = q, j
 			}
 		}
 		if chosen == nil {
 			return
 		}
 		chosen.passed = 0
-		s.start(chosen, chosen.remove(user, first))
+		chosen.take(first)
+		s.start(chosen, first)
 	}
 }
 
 // start runs a job of q on a new worker. The caller holds mu.
-func (s *Scheduler) start(q *queue, j job) {
+func (s *Scheduler) start(q *queue, j *job) {
 	s.free--
 	q.count(j.user, 1)
 	j.serial.running, j.serial.user = q, j.user
