@@ -102,6 +102,7 @@ type Governor struct {
 	resizedAt     time.Time
 	// collected is the lowest resident memory since the last forced collection.
 	collected int64
+	forcedAt  time.Time // when step has asked for that collection
 
 	gapsLeft int64 // the fewest bytes of gaps since the last pass; only defragment uses it
 }
@@ -230,8 +231,12 @@ func (g *Governor) step(now time.Time, s sample) (limit int64, collect bool) {
 	limit = max(limit, s.live+s.live/8)
 	// The runtime collects only when it allocates. Without a collection, clients would wait for memory
 	// that is free again, and a child that has grown would not get the pages of the garbage.
-	stale := paused || free < 0 || s.mapped > limit+limit/16 || exhausted && now.Sub(g.cycleAt) >= recheckEvery
-	return limit, stale && now.Sub(g.cycleAt) >= collectEvery
+	stale := free < 0 || s.mapped > limit+limit/16 || exhausted && now.Sub(g.cycleAt) >= recheckEvery
+	// Only a forced collection ends a pause, however often the runtime collects by itself.
+	if collect = stale && now.Sub(g.cycleAt) >= collectEvery || paused && now.Sub(g.forcedAt) >= collectEvery; collect {
+		g.forcedAt = now
+	}
+	return limit, collect
 }
 
 // mustShed reports that the process is about to exceed its figure. That happens if requests take

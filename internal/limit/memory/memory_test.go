@@ -273,7 +273,7 @@ func TestLargeReservationsPauseUntilACollection(t *testing.T) {
 		defer s.Leave()
 		return s.TryTake(bytes)
 	}
-	for _, phase := range []struct {
+	for i, phase := range []struct {
 		name      string
 		collected bool  // just before
 		resident  int64 // in MiB
@@ -286,7 +286,7 @@ func TestLargeReservationsPauseUntilACollection(t *testing.T) {
 		{"the load has gone", false, 500, false},
 		{"in the reserve again", false, 970, true},
 	} {
-		s := sample{resident: phase.resident * mib}
+		s := sample{resident: phase.resident * mib, cycle: uint64(i)} // the runtime has just collected
 		if phase.collected {
 			g.collected = s.resident
 		}
