@@ -13,6 +13,7 @@ const partitionsAtOnce, userAtOnce, groupAtOnce = 4, 3, 2
 
 // fairQueue has the share-partitions that wait for a worker, or have one. Users take turns, and so
 // do the groups of a user and the partitions of a group. It has one user at a time.
+// It keeps only keys, because a share-partition can be closed long before its turn.
 type fairQueue struct {
 	root  queueNode
 	known map[share.Key]bool
@@ -26,12 +27,10 @@ type queueNode struct {
 
 	members map[any]*list.Element
 	order   list.List // of *line; the next one first
-
-	source *share.Partition // only of a share-partition
 }
 
 // add queues a share-partition that is not known yet.
-func (t *fairQueue) add(user string, key share.Key, source *share.Partition) {
+func (t *fairQueue) add(user string, key share.Key) {
 	t.known[key] = true
 	l := &t.root
 	for _, name := range []any{user, key.Group, key} {
@@ -43,7 +42,6 @@ func (t *fairQueue) add(user string, key share.Key, source *share.Partition) {
 		}
 		l = l.members[name].Value.(*queueNode)
 	}
-	l.source = source
 }
 
 // start returns the next share-partition that may write, or nil. The caller passes it to end.

@@ -21,12 +21,12 @@ func TestSlowLettersDelayNoOthers(t *testing.T) {
 	}{"another user": {1000, "other"}, "another group": {1, "slow"}} {
 		all := &fairQueue{known: map[share.Key]bool{}}
 		for i := range 1000 {
-			all.add("slow", keyOf(fmt.Sprint(i%c.groups), i), nil)
+			all.add("slow", keyOf(fmt.Sprint(i%c.groups), i))
 		}
 		for all.start() != nil {
 		}
 		for range 10 {
-			all.add(c.user, keyOf("quick", 0), nil)
+			all.add(c.user, keyOf("quick", 0))
 			l := all.start()
 			if l == nil || l.name != keyOf("quick", 0) || all.start() != nil {
 				t.Fatalf("%s does not get the one free worker", name)
@@ -40,7 +40,7 @@ func TestSlowLettersDelayNoOthers(t *testing.T) {
 func TestUsersAndGroupsTakeTurns(t *testing.T) {
 	all := &fairQueue{known: map[share.Key]bool{}}
 	for i, group := range []string{"a1", "a1", "a1", "a2", "b1", "b1"} {
-		all.add(group[:1], keyOf(group, i), nil)
+		all.add(group[:1], keyOf(group, i))
 	}
 	var order []int32
 	for l := all.start(); l != nil; l = all.start() {

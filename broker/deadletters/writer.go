@@ -95,7 +95,9 @@ func (w *Writer) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
 		for l := all.start(); l != nil; l = all.start() {
 			workers.Go(func() {
-				w.step(ctx, l.source)
+				if p := w.cfg.Shares.Find(l.name.(share.Key)); p != nil {
+					w.step(ctx, p)
+				}
 				ended <- l
 			})
 		}
@@ -103,8 +105,9 @@ func (w *Writer) Run(ctx context.Context) error {
 		case <-ctx.Done():
 		case l := <-ended:
 			// Each turn is one batch. A search for due ones after each would pass over all share-partitions.
-			if all.end(l); l.source.WaitingLetters() > 0 {
-				w.enqueue(all, l.source)
+			all.end(l)
+			if p := w.cfg.Shares.Find(l.name.(share.Key)); p != nil && p.WaitingLetters() > 0 {
+				w.enqueue(all, p)
 			}
 		case <-again:
 			look()
@@ -131,7 +134,7 @@ func (w *Writer) enqueue(all *fairQueue, p *share.Partition) {
 		props := w.cfg.Controller.View().ResourceConfigs(cluster.Resource{Kind: cluster.Group, Name: key.Group})
 		_ = json.Unmarshal([]byte(props[kafkaconfig.DeadLetterUser]), &user) // the step reports that error
 	}
-	all.add(string(user.Principal), key, p)
+	all.add(string(user.Principal), key)
 }
 
 // due returns the share-partitions that have letters and no pause. some reports whether any has

@@ -57,6 +57,16 @@ func (s *Shares) WithLetters() []*Partition {
 	return slices.DeleteFunc(s.all(), func(p *Partition) bool { return p.WaitingLetters() == 0 })
 }
 
+// Find returns the share-partition of a key, or nil unless it is open.
+func (s *Shares) Find(key Key) *Partition {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if p := s.byKey[key]; p != nil && p.isOpened() {
+		return p
+	}
+	return nil
+}
+
 // finished reports whether a share-partition has stayed for its letters, and has stored that they
 // are written.
 func (s *Shares) finished(p *Partition) bool {

@@ -355,13 +355,20 @@ func (s *Shares) all() []*Partition {
 	defer s.mu.Unlock()
 	out := make([]*Partition, 0, len(s.byKey))
 	for _, p := range s.byKey { // each by itself: the order shows nowhere
-		select {
-		case <-p.opened:
+		if p.isOpened() {
 			out = append(out, p)
-		default:
 		}
 	}
 	return out
+}
+
+func (p *Partition) isOpened() bool {
+	select {
+	case <-p.opened:
+		return true
+	default:
+		return false
+	}
 }
 
 func (p *Partition) unsaved() bool {
