@@ -113,7 +113,6 @@ type Loop struct {
 	demand      readerState
 	upkeep      upkeepSchedule
 	rebuild     rebuildSchedule
-	abandoned   *atomic.Bool // whether the job of keepAbandoned has begun; nil before the first
 }
 
 // NewLoop makes the shell of c, which it owns from now on. The first Tick starts its work, which
@@ -379,12 +378,12 @@ func (l *Loop) do(ctx context.Context, user string, task func(ctx context.Contex
 	}
 }
 
-// keepAbandoned reports whether a job whose caller has left stays queued, because no other one does.
+// keepAbandoned reports whether the job of a caller that has left stays queued. Only one does.
 func (l *Loop) keepAbandoned(began *atomic.Bool) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.abandoned == nil || l.abandoned.Load() {
-		l.abandoned = began
+	if l.demand.abandoned == nil || l.demand.abandoned.Load() {
+		l.demand.abandoned = began
 	}
-	return l.abandoned == began
+	return l.demand.abandoned == began
 }

@@ -122,8 +122,8 @@ func (l *Loop) Resolve(ctx context.Context, choice snapshot.Resolution) error {
 	})
 }
 
-// Maintain does a job between two rounds: see Committer.Maintain. If ctx ends first, an operator's job
-// that has been queued is still done.
+// Maintain does a job between two rounds: see Committer.Maintain. If ctx ends first, an operator's
+// job that has been queued is still done.
 func (l *Loop) Maintain(ctx context.Context, job maintain.Job) (maintain.Report, error) {
 	if job.Kind == maintain.JobRebuild || job.Kind == maintain.JobCancelRebuild {
 		return l.requestRebuild(ctx, job)

@@ -73,6 +73,8 @@ type readerState struct {
 	changed atomic.Bool
 	// uploaded is the next round's Committer.uploaded.
 	uploaded map[int32]record.Offset
+	// abandoned says whether the last job that keepAbandoned has kept has begun. It is nil before.
+	abandoned *atomic.Bool
 }
 
 // freshenCall is one call of Freshen.
