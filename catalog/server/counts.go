@@ -33,9 +33,11 @@ var countLimits = []struct {
 // taggedSummaryEntries counts a snapshot's summary once for each of its tags and branches.
 func taggedSummaryEntries(m table.Metadata) (n int) {
 	refs, all := map[int64]int{}, 0
-	for _, ref := range m.Refs() {
-		refs[ref.SnapshotID]++
-		all++
+	for name, ref := range m.Refs() {
+		if name != table.MainBranch { // an append must not fail for the size of its summary
+			refs[ref.SnapshotID]++
+			all++
+		}
 	}
 	if all <= 100 {
 		return 0 // too few to reach the limit, and Snapshots copies all snapshots

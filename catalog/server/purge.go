@@ -16,6 +16,7 @@ import (
 
 	"tidewater/catalog/tablefs"
 	"tidewater/internal/guard"
+	"tidewater/internal/limit/turns"
 	"tidewater/internal/objstore"
 	"tidewater/internal/observe/loglimit"
 )
@@ -405,6 +406,7 @@ func (p *purge) add(ctx context.Context, location string) error {
 }
 
 func (p *purge) flush(ctx context.Context) error {
+	turns.JobOf(ctx).Idle() // a manifest may be open
 	deleted, err := p.folder.Delete(ctx, p.keys...)
 	if err != nil {
 		return storeError("purge", "files", err)

@@ -200,7 +200,6 @@ func (b bucketIO) Open(name string) (iceio.File, error) {
 // also takes turns at the processors.
 func (b bucketIO) openReserved(name string) (*file, error) {
 	job := turns.JobOf(b.ctx)
-	job.Idle() // it waits for the store
 	b.memory = new(turns.Reservation)
 	release := func() {
 		b.memory.Release()
@@ -275,6 +274,7 @@ func (b bucketIO) object(name string, whole bool) (*file, []byte, error) {
 	if body, ok := BatchOf(b.ctx).find(b.fs, key); ok {
 		return wholeFile(objstore.Info{Key: key}, body), body, nil
 	}
+	turns.JobOf(b.ctx).Idle()
 	// Most objects are small. One request reads such an object, and shows that nothing follows.
 	start, err := b.fs.Store.Get(b.ctx, key, 0, firstReadBytes)
 	if err != nil {

@@ -110,7 +110,7 @@ func (l *Loop) Freshen(ctx context.Context, d Demand) error {
 		return nil
 	}
 	if d.Final {
-		r.User = operator + d.User // has the limit of an operator, and turns of its own
+		r.User = operator + " for " + d.User // has the limit of an operator, and turns of its own
 	}
 	l.readers.Add(1)
 	defer l.readers.Add(-1)

@@ -14,6 +14,7 @@ import (
 
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/scan"
+	"tidewater/internal/limit/turns"
 	"tidewater/internal/phrase"
 )
 
@@ -205,6 +206,7 @@ func (e *execution) readOwnFile(ctx context.Context, m ice.ManifestFile, entry i
 		return refuse("The query needs a data file that an engine wrote, and the console reads only those of the broker. " +
 			"Use 'tidewater sql', or query only newer rows.")
 	}
+	turns.JobOf(ctx).Idle() // the manifest stays open while the query waits for the store
 	p, err := e.source.partOf(ctx, m, entry)
 	if err != nil {
 		return refuseDeletes(err)
